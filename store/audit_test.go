@@ -10,7 +10,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// kimDoes is a state of rules 3 in which kim does things.
+// kimDoes returns a state at feature level 3 in which kim has run the commands.
 func kimDoes(t *testing.T, commands ...Command) *state {
 	t.Helper()
 	s := newState()
@@ -25,8 +25,8 @@ func kimDoes(t *testing.T, commands ...Command) *state {
 	return &s
 }
 
-// TestAudit: what was asked for and made is remembered, with who asked; what was
-// refused, or nobody asked for, is not.
+// TestAudit checks that requested changes are recorded with their author, whereas rejected and automatic ones
+// are not.
 func TestAudit(t *testing.T) {
 	t.Parallel()
 	kim := catalog.Origin{Name: "kim", Role: "admin", Address: "192.0.2.1"}
@@ -44,7 +44,7 @@ func TestAudit(t *testing.T) {
 		by(catalog.Deploy("nope")),
 		Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "a", ID: "c"}, By: kim},
 		Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.DeleteConsumer, Domain: "a", ID: "nobody"}, By: kim},
-		Command{Kind: KindReset, Target: quota.Target{Domain: "a", Name: quota.LimitName{ResetSeconds: 60}}, By: kim}, // none runs
+		Command{Kind: KindReset, Target: quota.Target{Domain: "a", Name: quota.LimitName{ResetSeconds: 60}}, By: kim}, // there is no current window
 		Command{Kind: KindAudit, Action: ActionLeave, Of: "n3", By: kim},
 		Command{Kind: KindCheckpoint},
 		by(catalog.Delete("a")),
@@ -67,7 +67,7 @@ func TestAudit(t *testing.T) {
 	}
 }
 
-// TestAuditBounds: the newest changes are remembered, and a snapshot keeps what it had.
+// TestAuditBounds checks that the latest changes are retained, and that a snapshot keeps the ones it had.
 func TestAuditBounds(t *testing.T) {
 	t.Parallel()
 	s := newState()
@@ -89,8 +89,8 @@ func TestAuditBounds(t *testing.T) {
 	}
 }
 
-// TestAuditOfKeys: the audit names the consumer and the key that were changed, also after a snapshot.
-// Members before these rules cannot read such a snapshot, and get none.
+// TestAuditOfKeys checks that the audit log names the changed consumer and API key, even after a snapshot.
+// Members at an earlier feature level cannot read such a snapshot, and are never sent one.
 func TestAuditOfKeys(t *testing.T) {
 	t.Parallel()
 	kim := catalog.Origin{Name: "kim"}

@@ -15,13 +15,13 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// replicas apply what they are given, one of them through a snapshot each time.
+// replicas apply the same commands, and one of them goes through a snapshot each time.
 type replicas struct {
 	t    *testing.T
 	a, b *machine
 	at   uint64
 	now  int64
-	// level are those that commands are applied by.
+	// level is the feature level at which commands are applied.
 	level FeatureLevel
 }
 
@@ -73,7 +73,7 @@ func (r *replicas) deploy(key string, document string) {
 	r.must(Command{Kind: KindCatalog, Catalog: &put})
 }
 
-// batch has n1 take units, of the domain's two rules.
+// batch makes n1 take units from the API's two rules.
 func (r *replicas) batch(seq uint64, key string, n uint32, want uint32) quota.Result {
 	r.t.Helper()
 	level := r.a.state.quota.Rules(key)
@@ -95,7 +95,7 @@ func (r *replicas) used(key string) string {
 	return text
 }
 
-// backup is the file of what there is now.
+// backup returns a backup file of the current state.
 func (r *replicas) backup() []byte {
 	r.t.Helper()
 	var file bytes.Buffer
@@ -106,7 +106,7 @@ func (r *replicas) backup() []byte {
 	return file.Bytes()
 }
 
-// restore puts a backup in, each piece twice.
+// restore restores a backup, sending each piece twice.
 func (r *replicas) restore(file []byte) {
 	r.t.Helper()
 	back, err := ReadBackup(file)
@@ -128,9 +128,9 @@ func (r *replicas) restore(file []byte) {
 
 var update = flag.Bool("update", false, "rewrite testdata/backup1")
 
-// TestBackup: what a backup has is there again, over other things too: domains with
-// their history, consumers, and what of the quotas was used, without leases. Members and
-// the cluster's ID stay, and words about what was there before count on nothing.
+// TestBackup checks that a restore replaces existing state with the backup's APIs, history, consumers and quota
+// usage, without leases. The members and cluster ID are kept, and messages about the earlier state have no
+// effect.
 func TestBackup(t *testing.T) {
 	t.Parallel()
 	from := newReplicas(t)
@@ -185,14 +185,14 @@ func TestBackup(t *testing.T) {
 		t.Errorf("the audit ends with %+v", last)
 	}
 
-	// Over itself: what is leased now is used then.
+	// When a cluster restores its own backup, leased units become used.
 	to.restore(to.backup())
 	if got := to.used("shop"); !strings.HasPrefix(got, fmt.Sprint(7+leased, " 0 ")) {
 		t.Errorf("after a restore of itself: %q", got)
 	}
 }
 
-// TestBackupOfBefore: a backup that an earlier release has written is read.
+// TestBackupOfBefore checks that an earlier release's backup can be read.
 func TestBackupOfBefore(t *testing.T) {
 	const name = "testdata/backup1"
 	if *update {
@@ -219,8 +219,8 @@ func TestBackupOfBefore(t *testing.T) {
 	}
 }
 
-// TestBackupByOlderLevel: a backup of a cluster that had not come to the newest rules is
-// restored into one that has. What its windows had counted and leased is used there.
+// TestBackupByOlderLevel restores a backup from an older feature level into a cluster at the latest one. Both
+// counted and leased units must become used.
 func TestBackupByOlderLevel(t *testing.T) {
 	t.Parallel()
 	from, to := newReplicas(t), newReplicas(t)
@@ -246,8 +246,8 @@ func TestBackupByOlderLevel(t *testing.T) {
 	}
 }
 
-// TestRestoreOutOfOrder: pieces that fit nothing are refused, another restore takes the
-// place of one under way, and one that nobody goes on with is dropped.
+// TestRestoreOutOfOrder checks that stray pieces are rejected, a new restore replaces one in progress, and an
+// abandoned restore is dropped.
 func TestRestoreOutOfOrder(t *testing.T) {
 	t.Parallel()
 	r := newReplicas(t)
@@ -284,8 +284,8 @@ func TestRestoreOutOfOrder(t *testing.T) {
 	}
 }
 
-// TestDamagedBackup: whichever byte of a backup is another, and wherever it is cut off,
-// it is refused whole; and so is one of another format, or of newer rules, by name.
+// TestDamagedBackup checks that a backup is rejected entirely if any byte is changed or it is truncated
+// anywhere. An unknown format or newer feature level is rejected with an error that names it.
 func TestDamagedBackup(t *testing.T) {
 	t.Parallel()
 	r := newReplicas(t)

@@ -14,7 +14,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// noise is bytes that cannot be compressed; others for another seed.
+// noise returns incompressible bytes that depend on the seed.
 func noise(n int, seed byte) []byte {
 	b := make([]byte, n)
 	_, _ = rand.NewChaCha8([32]byte{seed}).Read(b)
@@ -26,7 +26,7 @@ func putOf(key string, document []byte, deploy bool) Command {
 	return Command{Kind: KindCatalog, Catalog: &c}
 }
 
-// document is what the store has as a domain's draft.
+// document returns the store's draft of an API.
 func document(t *testing.T, s *Store, key string) []byte {
 	t.Helper()
 	e, _ := s.Domain(key)
@@ -37,9 +37,8 @@ func document(t *testing.T, s *Store, key string) []byte {
 	return doc
 }
 
-// TestPieces: a change that comes in pieces is the change that came whole, also
-// over a snapshot in the middle; and it is made only of pieces that belong
-// together.
+// TestPieces checks that a change sent in pieces equals the same change sent whole, even with a snapshot in
+// between, and that pieces of different changes are never mixed.
 func TestPieces(t *testing.T) {
 	t.Parallel()
 	whole := putOf("d", noise(3*pieceBytes, 1), true)
@@ -58,7 +57,7 @@ func TestPieces(t *testing.T) {
 
 	m := newMachine(func(string, uint64) {}, nil)
 	piece(m, 5, 3, list[0], 0)
-	if res := piece(m, 6, 3, list[0], 0); res.Err != nil { // the one before is dropped
+	if res := piece(m, 6, 3, list[0], 0); res.Err != nil { // drops the previous change
 		t.Fatal(res.Err)
 	}
 	if res := piece(m, 7, 3, list[1], 5); res.Err != errPiece {
@@ -83,7 +82,7 @@ func TestPieces(t *testing.T) {
 		}
 	}
 
-	// What a leader did not bring to an end leaves nothing behind.
+	// A change that a leader did not finish leaves nothing behind.
 	for name, drop := range map[string]Command{
 		"the next term":      {Kind: KindMember, Term: 4, Member: Member{ID: "n1"}},
 		"a piece of nothing": {Kind: KindPiece, Level: Level2, Term: 3},
@@ -96,8 +95,8 @@ func TestPieces(t *testing.T) {
 	}
 }
 
-// TestLargeChange: a document that does not fit one entry is saved as any other,
-// no entry is large, and others are proposed in between.
+// TestLargeChange checks that a document too large for one entry is saved in small entries, with other
+// proposals interleaved.
 func TestLargeChange(t *testing.T) {
 	t.Parallel()
 	s := found(t, t.TempDir())
@@ -118,9 +117,9 @@ func TestLargeChange(t *testing.T) {
 		t.Errorf("%d bytes of text took %d entries", len(text), entries)
 	}
 
-	// One whose caller is gone is not made, and the next one is.
+	// A change whose caller has gone is abandoned, and the next one succeeds.
 	revision, err := uint64(1), error(nil)
-	for tries := 0; err == nil && tries < 20; tries++ { // a busy machine may give it up too late
+	for tries := 0; err == nil && tries < 20; tries++ { // a busy machine may cancel it too late
 		revision++
 		ctx, cancel := context.WithCancel(t.Context())
 		gone := make(chan error)
@@ -144,8 +143,8 @@ func TestLargeChange(t *testing.T) {
 	}
 }
 
-// TestPieceFromOutside: pieces are the store's own. What they come to is decoded
-// when the last one is applied, and every node would stop at one that cannot be.
+// TestPieceFromOutside checks that only the store itself can propose pieces. They are decoded when the last one
+// is applied, so an undecodable result would stop every node.
 func TestPieceFromOutside(t *testing.T) {
 	t.Parallel()
 	s := found(t, t.TempDir())
@@ -156,8 +155,8 @@ func TestPieceFromOutside(t *testing.T) {
 	}
 }
 
-// TestUnchanged: saving what is there makes no entry and no revision; a
-// precondition holds all the same, and what the caller asks for is so.
+// TestUnchanged checks that saving an unchanged document creates no entry or revision, but still enforces
+// preconditions and leaves the state that the caller asked for.
 func TestUnchanged(t *testing.T) {
 	t.Parallel()
 	s := found(t, t.TempDir())
@@ -205,8 +204,7 @@ func TestUnchanged(t *testing.T) {
 	}
 }
 
-// BenchmarkImport is what a document of 5 MB costs as it is saved again and
-// again, each time a little different.
+// BenchmarkImport measures saving a 5 MB document repeatedly, with a small change each time.
 func BenchmarkImport(b *testing.B) {
 	m := newMachine(func(string, uint64) {}, nil)
 	text := bytes.Repeat([]byte(`{"path":"/things","get":{"summary":"a thing"}},`), 5<<20/48)

@@ -21,7 +21,7 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// Few names, so that commands meet.
+// Use few names, so that commands collide.
 var (
 	genKey      = rapid.SampledFrom([]string{"a", "b", "key.~-_", strings.Repeat("k", config.MaxKeyBytes)})
 	genNode     = rapid.SampledFrom([]string{"n1", "n2", strings.Repeat("n", 64)})
@@ -32,7 +32,7 @@ var (
 	genAddress  = rapid.SampledFrom([]string{"", "127.0.0.1:9001", strings.Repeat("h", maxAddressBytes)})
 )
 
-// leasing has windows shared out in blocks, down to small ones.
+// leasing makes even small windows leasable.
 var leasing = quota.Params{LeaseMillis: 100, MinLease: 1}
 
 func genDraft(t *rapid.T) config.Draft {
@@ -46,7 +46,7 @@ func genDraft(t *rapid.T) config.Draft {
 		d.Limits = append(d.Limits, quota.Limit{
 			Endpoint:     genEndpoint.Draw(t, "endpoint"),
 			Max:          rapid.SampledFrom([]uint64{1, 5, 50, 500, config.MaxQuota}).Draw(t, "max"),
-			ResetSeconds: uint32(i + 1), // no two conditions may share a counter
+			ResetSeconds: uint32(i + 1), // limits must not share a counter
 		})
 	}
 	return d
@@ -106,7 +106,7 @@ func genBatch(t *rapid.T, v quota.Version) []byte {
 	return f.Append(nil)
 }
 
-// genID draws a counter that a frame of the version may name.
+// genID draws a counter ID that is valid in a batch of the given version.
 func genID(t *rapid.T, v quota.Version) quota.ID {
 	id := quota.ID{Rule: genCounter.Draw(t, "rule")}
 	if v >= quota.Third {
@@ -115,7 +115,7 @@ func genID(t *rapid.T, v quota.Version) quota.ID {
 	return id
 }
 
-// genTarget draws a window that an administrator may mean.
+// genTarget draws a window that an administrator might target.
 func genTarget(t *rapid.T) quota.Target {
 	limit := quota.Limit{Endpoint: genEndpoint.Draw(t, "endpoint"), ResetSeconds: rapid.Uint32Range(1, 3).Draw(t, "reset")}
 	target := quota.Target{Domain: genKey.Draw(t, "domain"), Name: limit.Name(), Window: genWindow.Draw(t, "window")}
@@ -148,7 +148,7 @@ func genConsumer(t *rapid.T) catalog.ConsumerCommand {
 	return c
 }
 
-// genPiece draws a piece of a put, or one of nothing.
+// genPiece draws a piece of a put, or a stray piece.
 func genPiece(t *rapid.T) Piece {
 	whole := catalog.Put(config.Draft{Key: "p", Document: []byte("{}")}, true)
 	b := whole.Append(nil)
@@ -159,10 +159,10 @@ func genPiece(t *rapid.T) Piece {
 	}).Draw(t, "piece")
 }
 
-// kinds are all kinds of command.
+// kinds lists every command kind.
 var kinds = []Kind{KindInit, KindCatalog, KindBatches, KindMember, KindForget, KindCheckpoint, KindPiece, KindConsumer, KindReset, KindAdjust, KindSealed, KindFreeSlots, KindUsageSent, KindRegions}
 
-// genCommand draws a command such as a leader proposes.
+// genCommand draws a command that a leader might propose.
 func genCommand(t *rapid.T) Command {
 	c := Command{
 		Kind: rapid.SampledFrom(kinds).Draw(t, "kind"),
@@ -244,7 +244,7 @@ func TestCommandRoundTrip(t *testing.T) {
 	})
 }
 
-// TestCommandBytes pins the encoding: it is in the logs of running clusters.
+// TestCommandBytes pins the encoding, because running clusters have it in their logs.
 func TestCommandBytes(t *testing.T) {
 	t.Parallel()
 	deploy := catalog.Deploy("a")
@@ -275,8 +275,8 @@ func TestCommandBytes(t *testing.T) {
 	}
 }
 
-// TestOverlongNumbers: by the first rules, numbers in more bytes than they must have
-// are read for ever; later rules have one encoding.
+// TestOverlongNumbers checks that feature level 1 still accepts overlong numbers, whereas later levels allow
+// only one encoding.
 func TestOverlongNumbers(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -294,8 +294,7 @@ func TestOverlongNumbers(t *testing.T) {
 	}
 }
 
-// TestDecodeCommandRejects has every way in which bytes can be no command; the
-// message must say which.
+// TestDecodeCommandRejects covers every way a command can be malformed, and checks that the error says which.
 func TestDecodeCommandRejects(t *testing.T) {
 	t.Parallel()
 	batch := (&quota.Batch{Node: "n1", Incarnation: 1, Seq: 1}).Append(nil)
@@ -377,11 +376,10 @@ func TestDecodeCommandRejects(t *testing.T) {
 	}
 }
 
-// TestCommandAtTheCap: what is exactly as large as allowed is read, and not a
-// byte more.
+// TestCommandAtTheCap checks that a command of exactly the maximum size is accepted, and one byte more is not.
 func TestCommandAtTheCap(t *testing.T) {
 	t.Parallel()
-	// frame has so many bytes: charges of ten each, and a name that fills up.
+	// batch returns a batch of the given size, made of 10-byte charges and a name as padding.
 	batch := func(size int) []byte {
 		f := quota.Batch{Node: "n", Incarnation: 1, Seq: 1}
 		for range (size-len(f.Append(nil)))/10 - 1 {
@@ -395,7 +393,7 @@ func TestCommandAtTheCap(t *testing.T) {
 	for range MaxCommandBytes/(len(full)+2) - 1 {
 		c.Batches = append(c.Batches, full)
 	}
-	// What is left is between one and two of them.
+	// The remaining space is between one and two such batches.
 	c.Batches = append(c.Batches, batch(2000), batch(1000))
 	c.Batches[len(c.Batches)-1] = batch(1000 + MaxCommandBytes - len(c.Append(nil)))
 	b := c.Append(nil)
@@ -411,8 +409,8 @@ func TestCommandAtTheCap(t *testing.T) {
 	}
 }
 
-// FuzzDecodeCommand: what is accepted means the same once more when it is
-// encoded, and applying it leaves a state that a restart can read.
+// FuzzDecodeCommand checks that an accepted command survives a round trip, and that applying it leaves a state
+// that a restart can read.
 func FuzzDecodeCommand(f *testing.F) {
 	put := catalog.Put(config.Draft{Key: "a", Name: "n", Endpoints: 1, Document: []byte("{}"), Limits: []quota.Limit{{Endpoint: "GET /", Max: 100, ResetSeconds: 2}}}, true)
 	batch := (&quota.Batch{Node: "n1", Incarnation: 1, Seq: 1, Reports: []quota.Report{{Counter: of(1), Want: 5, Renew: true}}, Takes: []quota.Take{take(3, 1)}, Charges: []quota.Charge{{Counter: of(1), N: 1}}}).Append(nil)
@@ -438,7 +436,7 @@ func FuzzDecodeCommand(f *testing.F) {
 		}
 		if whole := c.Piece; c.Kind == KindPiece && whole.Of == 0 && uint64(len(whole.Bytes)) == whole.Total {
 			if _, err := catalog.DecodeCommand(whole.Bytes); err != nil {
-				return // no leader makes it, and nobody else can (TestPieceFromOutside)
+				return // leaders never produce it, and nothing else can (TestPieceFromOutside)
 			}
 		}
 		s := newState()

@@ -13,12 +13,11 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestFixtures: the entries of testdata/rules1/log.bin come for ever to the states and
-// answers that they came to in the release that wrote them. log.bin is { index:u
-// term:u entry:s }; sums.txt has, every 50 entries, a hash over the one before, the
-// state, and the results of frames; snapshot.bin is the largest state on the way. They
-// were written once, by random commands, before there were rules. The sums of rules 2
-// are of the same commands by those rules.
+// TestFixtures checks that the entries in testdata/rules1/log.bin still produce the same states and results as
+// in the release that wrote them. The format of log.bin is { index:u term:u entry:s }. Every 50 entries,
+// sums.txt has a hash of the previous hash, the state and the batch results. snapshot.bin is the largest
+// intermediate state. The files were generated once from random commands, before feature levels existed. The
+// level 2 sums come from applying the same commands at that level.
 func TestFixtures(t *testing.T) {
 	t.Parallel()
 	for level, dir := range map[FeatureLevel]string{Level1: "rules1/", Level2: "rules2/"} {
@@ -43,8 +42,8 @@ func TestFixtures(t *testing.T) {
 	}
 }
 
-// replayFixture applies the fixture's commands by those rules. It returns the sums, and
-// whether the snapshot was the state on the way.
+// replayFixture applies the fixture's commands at the given level. It returns the sums, and whether the
+// snapshot matched an intermediate state.
 func replayFixture(t *testing.T, level FeatureLevel, snapshot []byte) (sums string, found bool) {
 	t.Helper()
 	log := fixture(t, "rules1/log.bin")
@@ -91,10 +90,10 @@ func fixture(t *testing.T, name string) []byte {
 	return b
 }
 
-// of is the counter of all calls of a rule.
+// of returns the ID of a rule's global counter.
 func of(rule uint64) quota.ID { return quota.ID{Rule: rule} }
 
-// take is n calls on counters of all calls.
+// take returns n requests on global counters.
 func take(n uint32, level ...uint64) quota.Take {
 	t := quota.Take{N: n, Units: 1}
 	for _, id := range level {

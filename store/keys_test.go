@@ -9,8 +9,7 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
-// TestKeys: the keys of consumers are found as they are made and taken away, and anew
-// after a restore.
+// TestKeys checks that API key lookups follow additions and removals, and work after a restore.
 func TestKeys(t *testing.T) {
 	t.Parallel()
 	m := newMachine(func(string, uint64) {}, nil)
@@ -78,8 +77,8 @@ func TestKeys(t *testing.T) {
 	}
 }
 
-// BenchmarkConsumer finds the consumer of a key among 100,000, its digest included: of one
-// that is asked for again and again, and of ever another.
+// BenchmarkConsumer measures looking up a consumer by API key among 100,000, including the digest, both for one
+// hot key and for a different key each time.
 func BenchmarkConsumer(b *testing.B) {
 	const consumers = 100_000
 	m := newMachine(func(string, uint64) {}, nil)

@@ -17,9 +17,8 @@ import (
 	"github.com/tollgate/tollgate/store/config/toast"
 )
 
-// TestUnknownLevel: an entry by rules that this release does not know ends the
-// applying: nothing of it nor of what follows is applied, and nothing is written of
-// the state. The error says where, which rules, and what to do.
+// TestUnknownLevel checks that the store stops at an entry with an unknown feature level: it applies neither
+// that entry nor later ones, and persists no state. The error gives the position, the level and the remedy.
 func TestUnknownLevel(t *testing.T) {
 	t.Parallel()
 	var fatal []error
@@ -50,8 +49,8 @@ func TestUnknownLevel(t *testing.T) {
 	}
 }
 
-// TestLevelOfSnapshots: a state by later rules knows them when it is read again; one
-// by unknown rules is refused.
+// TestLevelOfSnapshots checks that a snapshot preserves its feature level, and is rejected if the level is
+// unknown.
 func TestLevelOfSnapshots(t *testing.T) {
 	t.Parallel()
 	m := newMachine(func(string, uint64) {}, nil)
@@ -72,7 +71,7 @@ func TestLevelOfSnapshots(t *testing.T) {
 	}
 }
 
-// TestKindsHaveLevel: a command of a kind that its rules do not have does not decode.
+// TestKindsHaveLevel checks that a command does not decode if its kind is newer than its feature level.
 func TestKindsHaveLevel(t *testing.T) {
 	t.Parallel()
 	early := Command{Kind: KindCheckpoint}
@@ -86,8 +85,8 @@ func TestKindsHaveLevel(t *testing.T) {
 	}
 }
 
-// TestCheckpoint: a checkpoint's digest is that of the state at its index, also when
-// more has been applied since.
+// TestCheckpoint checks that a checkpoint's digest reflects the state at its index, even after more entries are
+// applied.
 func TestCheckpoint(t *testing.T) {
 	t.Parallel()
 	m := newMachine(func(string, uint64) {}, nil)
@@ -104,8 +103,8 @@ func TestCheckpoint(t *testing.T) {
 	m.checkpoints.wg.Wait()
 }
 
-// TestNewFields: a document with a field that some members may not know is saved only
-// once the cluster has come to the rules that have the field.
+// TestNewFields checks that a document with a new field can be saved only once the cluster reaches that field's
+// feature level.
 func TestNewFields(t *testing.T) {
 	t.Parallel()
 	doc, err := toast.Parse([]byte(`{"swagger":"2.0","info":{"title":"D","version":"1"},"basePath":"/d","schemes":["http"],"paths":{},
@@ -122,7 +121,7 @@ func TestNewFields(t *testing.T) {
 	put := catalog.Put(doc.Draft(), false)
 	c := Command{Kind: KindCatalog, Catalog: &put}
 	c.Level = c.LeastLevel()
-	// As it comes from another node.
+	// Decode it as if it came from another node.
 	sent, err := DecodeCommand(c.Append(nil))
 	if err != nil {
 		t.Fatal(err)
@@ -138,7 +137,8 @@ func TestNewFields(t *testing.T) {
 	}
 }
 
-// TestFilesHaveLevel: a cluster of older rules saves the document, and leaves out where it comes from.
+// TestFilesHaveLevel checks that a cluster at an older feature level saves the document without its source
+// information.
 func TestFilesHaveLevel(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, "n1", t.TempDir())
@@ -159,7 +159,8 @@ func TestFilesHaveLevel(t *testing.T) {
 	}
 }
 
-// TestPublicURLsHaveLevel: members of older rules would not refuse a URL that is taken.
+// TestPublicURLsHaveLevel checks that public URLs need their feature level, because older members would not
+// reject a URL that is already taken.
 func TestPublicURLsHaveLevel(t *testing.T) {
 	t.Parallel()
 	put := catalog.Put(config.Draft{Key: "k", Document: []byte("{}"), PublicURLs: []string{"https://a.example"}}, true)
@@ -175,9 +176,8 @@ func TestPublicURLsHaveLevel(t *testing.T) {
 	}
 }
 
-// TestOlderLogs: what commit 2b1396f has in its logs and snapshots is read, and
-// comes to the state that commit made of it, to the byte. The file was written
-// by that commit; it is never written anew.
+// TestOlderLogs checks that the logs and snapshots of commit 2b1396f still produce a byte-identical state. That
+// commit wrote the file, so never regenerate it.
 func TestOlderLogs(t *testing.T) {
 	t.Parallel()
 	file, err := os.Open("testdata/2b1396f.txt")

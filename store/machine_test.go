@@ -26,7 +26,7 @@ func applied(t interface{ Fatalf(string, ...any) }, f *machine, index uint64, c 
 	return res
 }
 
-// persisted is a snapshot of f as it would be on disk.
+// persisted returns a snapshot of f in its on-disk form.
 func persisted(t interface{ Fatalf(string, ...any) }, f *machine) []byte {
 	var sink bytes.Buffer
 	if _, err := f.Snapshot().WriteTo(&sink); err != nil {
@@ -35,8 +35,8 @@ func persisted(t interface{ Fatalf(string, ...any) }, f *machine) []byte {
 	return sink.Bytes()
 }
 
-// TestUndecodableEntryPanics: a node that cannot read what is committed stops,
-// and says where, rather than drift from the others.
+// TestUndecodableEntryPanics checks that a node that cannot decode a committed entry stops and reports its
+// position, rather than diverging from the others.
 func TestUndecodableEntryPanics(t *testing.T) {
 	t.Parallel()
 	f := newMachine(func(string, uint64) {}, nil)
@@ -59,8 +59,8 @@ func TestUndecodableEntryPanics(t *testing.T) {
 	}
 }
 
-// TestRestoreGivesTheSameDigest: a replica made from a snapshot at any place
-// equals the one the snapshot was taken of, then and later.
+// TestRestoreGivesTheSameDigest checks that a replica restored from a snapshot taken at any point equals its
+// source, and stays equal.
 func TestRestoreGivesTheSameDigest(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -86,7 +86,7 @@ func TestRestoreGivesTheSameDigest(t *testing.T) {
 	})
 }
 
-// TestRestore: whoever waits for something of the snapshot is told.
+// TestRestore checks that a restore wakes anything waiting for an entry in the snapshot.
 func TestRestore(t *testing.T) {
 	t.Parallel()
 	f := newMachine(func(string, uint64) {}, nil)
@@ -110,7 +110,7 @@ func TestRestore(t *testing.T) {
 	}
 }
 
-// observed is a QuotaObserver that writes down what it is told.
+// observed is a QuotaObserver that records its notifications.
 type observed struct{ told []string }
 
 func (o *observed) Restored() { o.told = append(o.told, "restored") }
@@ -131,7 +131,7 @@ func (o *observed) PhasesChanged(changed []quota.Info) {
 	}
 }
 
-// says compares what was told since the last time.
+// says checks the notifications since the previous call.
 func (o *observed) says(t *testing.T, name string, want ...string) {
 	t.Helper()
 	if !slices.Equal(o.told, want) {
@@ -140,9 +140,8 @@ func (o *observed) says(t *testing.T, name string, want ...string) {
 	o.told = nil
 }
 
-// TestObserver: a ledger is told all there is when it begins to watch, and from
-// then on every change, once, in the order of the log; also of what a snapshot
-// brings and takes away.
+// TestObserver checks that an observer first gets the full state and then every change exactly once, in log
+// order, including additions and removals caused by a snapshot.
 func TestObserver(t *testing.T) {
 	t.Parallel()
 	f := newMachine(func(string, uint64) {}, nil)
@@ -201,7 +200,7 @@ func TestObserver(t *testing.T) {
 	if _, err := f.Restore(bytes.NewReader(snapshot)); err != nil {
 		t.Fatal(err)
 	}
-	// Of a domain that stands in both it may be told twice, but last what is.
+	// An API that exists in both states may be reported twice, but the last report must be current.
 	if o.told[0] != "restored" {
 		t.Errorf("first it was told %q", o.told[0])
 	}
@@ -214,8 +213,7 @@ func TestObserver(t *testing.T) {
 	}
 }
 
-// TestSnapshotIsOfItsMoment: what is applied while a snapshot is written is
-// not in it.
+// TestSnapshotIsOfItsMoment checks that a snapshot excludes entries applied while it is being written.
 func TestSnapshotIsOfItsMoment(t *testing.T) {
 	t.Parallel()
 	f := newMachine(func(string, uint64) {}, nil)
@@ -237,8 +235,7 @@ func TestSnapshotIsOfItsMoment(t *testing.T) {
 	}
 }
 
-// TestRestoreOfGarbage: the state stays what it was, and nobody is told of a
-// change.
+// TestRestoreOfGarbage checks that a failed restore leaves the state unchanged and notifies no observer.
 func TestRestoreOfGarbage(t *testing.T) {
 	t.Parallel()
 	f := newMachine(func(id string, _ uint64) { t.Errorf("the cluster is called %q now", id) }, nil)

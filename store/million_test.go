@@ -13,9 +13,9 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
-// BenchmarkMillionConsumers measures a product with a million consumers, each with a plan, a label
-// and a key: its memory, the time for which a snapshot blocks the state, the times to write and to
-// restore the snapshot, the time to find the consumer of a key, and to search all of them.
+// BenchmarkMillionConsumers measures a product with a million consumers, each with a plan, a label and an API
+// key. It reports memory use, how long a snapshot blocks the state, and the time to write and restore the
+// snapshot, look up a key, and search all consumers.
 func BenchmarkMillionConsumers(b *testing.B) {
 	const consumers = 1_000_000
 	for b.Loop() {
@@ -48,7 +48,7 @@ func BenchmarkMillionConsumers(b *testing.B) {
 		for i := range digests {
 			digests[i] = key(i * 7919 % consumers)
 		}
-		var times []time.Duration // of which the machine has interrupted some
+		var times []time.Duration // some samples include interruptions by the OS
 		for some := range slices.Chunk(digests, 100) {
 			times = append(times, elapsed(func() {
 				for _, digest := range some {

@@ -9,7 +9,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestOwner: a directory belongs to the node that made it.
+// TestOwner checks that a directory belongs to the node that created it.
 func TestOwner(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -24,12 +24,12 @@ func TestOwner(t *testing.T) {
 	lead(t, mustOpen(t, "n1", dir))
 }
 
-// TestIncarnationOfACopy: a directory that was put back from a copy does not send
-// frames under numbers that its former life has used.
+// TestIncarnationOfACopy checks that a node whose directory was restored from a copy does not reuse earlier
+// batch numbers.
 func TestIncarnationOfACopy(t *testing.T) {
 	t.Parallel()
 	s := found(t, t.TempDir())
-	fill(t, s) // a frame of incarnation 1
+	fill(t, s) // a batch of incarnation 1
 	if s.Incarnation() != 1 {
 		t.Fatalf("incarnation %d", s.Incarnation())
 	}
@@ -45,8 +45,8 @@ func TestIncarnationOfACopy(t *testing.T) {
 	}
 }
 
-// TestPrivateFiles: nobody but the owner reads what a store keeps, whoever made
-// its directory.
+// TestPrivateFiles checks that only the owner can read the store's files, even if the store did not create the
+// directory.
 func TestPrivateFiles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

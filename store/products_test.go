@@ -9,7 +9,7 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
-// script has commands applied to a machine, one after the other.
+// script applies commands to a machine in sequence.
 type script struct {
 	*testing.T
 	m     *machine
@@ -34,7 +34,7 @@ func (a *script) put(key string, offer *config.Offer) {
 	}
 }
 
-// consumer makes a consumer with a key.
+// consumer creates a consumer with an API key.
 func (a *script) consumer(c catalog.ConsumerCommand, key string) error {
 	a.Helper()
 	c.Op = catalog.PutConsumer
@@ -46,8 +46,8 @@ func (a *script) consumer(c catalog.ConsumerCommand, key string) error {
 	}})
 }
 
-// TestCaller: a key opens the API of its consumer, or those of his product, and those alone. It
-// does so again when the state is restored.
+// TestCaller checks that an API key grants access only to its consumer's API or its product's APIs, including
+// after a restore.
 func TestCaller(t *testing.T) {
 	t.Parallel()
 	m := newMachine(func(string, uint64) {}, nil)
@@ -99,7 +99,7 @@ func TestCaller(t *testing.T) {
 		for _, c := range []struct {
 			domain, issuer, claim, value, want string
 		}{
-			{"shop", "https://login.example", "client_id", "0oa1", "partners"}, // both have the API
+			{"shop", "https://login.example", "client_id", "0oa1", "partners"}, // both include the API
 			{"chat", "https://login.example", "client_id", "0oa1", "staff"},
 			{"chat", "https://login.example", "sub", "0oa1", ""},
 			{"chat", "https://other.example", "client_id", "0oa1", ""},
@@ -132,7 +132,7 @@ func TestCaller(t *testing.T) {
 	}
 }
 
-// TestProductKeys: a product and an API never replace each other.
+// TestProductKeys checks that a product and an API never replace each other.
 func TestProductKeys(t *testing.T) {
 	t.Parallel()
 	a := &script{T: t, m: newMachine(func(string, uint64) {}, nil)}
@@ -146,7 +146,8 @@ func TestProductKeys(t *testing.T) {
 	}
 }
 
-// TestProductsHaveLevel: an older member reads neither products nor what consumers have since.
+// TestProductsHaveLevel checks that products and the newer consumer fields need their feature level, because
+// older members cannot read them.
 func TestProductsHaveLevel(t *testing.T) {
 	t.Parallel()
 	put := catalog.Put(config.Draft{Key: "k", Document: []byte("{}"), Offer: &config.Offer{APIs: []string{"a"}}}, true)
@@ -167,7 +168,7 @@ func TestProductsHaveLevel(t *testing.T) {
 	}
 }
 
-// TestOldSharedKeys: two domains may have the same key since before rules 6. Both go on.
+// TestOldSharedKeys checks that two APIs that have shared a key since before feature level 6 both keep working.
 func TestOldSharedKeys(t *testing.T) {
 	t.Parallel()
 	m := newMachine(func(string, uint64) {}, nil)

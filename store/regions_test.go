@@ -11,7 +11,7 @@ var (
 	genEpoch  = rapid.SampledFrom([]uint64{0, 1, 2, 1_000_000, 1_010_000})
 )
 
-// genRegionEntry draws what regions may say, ask and answer, in any order.
+// genRegionEntry draws regions' statements, transfer requests and responses, in any order.
 func genRegionEntry(t *rapid.T) (e quota.RegionEntry) {
 	target := func() quota.Target {
 		one := genTarget(t)

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestSealed: values are set, replaced and removed by all replicas alike; a snapshot does
-// not see what is set later.
+// TestSealed checks that all replicas set, replace and remove values identically, and that a snapshot excludes
+// later changes.
 func TestSealed(t *testing.T) {
 	t.Parallel()
 	r := newReplicas(t)
@@ -39,7 +39,8 @@ func TestSealed(t *testing.T) {
 	}
 }
 
-// TestSealedHasLevel: members of older rules would stop at such an entry.
+// TestSealedHasLevel checks that sealed values need their feature level, because older members would stop at
+// such an entry.
 func TestSealedHasLevel(t *testing.T) {
 	t.Parallel()
 	c := Command{Kind: KindSealed, Sealed: []Sealed{{"k", []byte("v")}}}
@@ -52,8 +53,7 @@ func TestSealedHasLevel(t *testing.T) {
 	}
 }
 
-// TestRestoreSealed: a backup brings the values that are missing, and none that would
-// take the place of a newer one.
+// TestRestoreSealed checks that a backup restores missing values but never overwrites newer ones.
 func TestRestoreSealed(t *testing.T) {
 	t.Parallel()
 	from, to := newReplicas(t), newReplicas(t)
@@ -66,7 +66,7 @@ func TestRestoreSealed(t *testing.T) {
 	}
 }
 
-// TestSealedBounds: values have a size, and there is an end to their number.
+// TestSealedBounds checks the limits on the size and number of values.
 func TestSealedBounds(t *testing.T) {
 	t.Parallel()
 	for _, bad := range []Sealed{{"", []byte("v")}, {strings.Repeat("k", maxSealedKey+1), nil}, {"k", make([]byte, MaxSealedBytes+1)}} {

@@ -16,9 +16,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestSnapshotsStandStill: a snapshot that was taken at any place among commands
-// is written as the state was then, however much is applied before and while it
-// is written.
+// TestSnapshotsStandStill checks that a snapshot captures the state when it was taken, however many commands
+// are applied before or while it is written.
 func TestSnapshotsStandStill(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -61,8 +60,8 @@ func TestSnapshotsStandStill(t *testing.T) {
 	})
 }
 
-// crowd is a machine with so many domains, of so many counters and document
-// bytes each; every counter has a window and a lease.
+// crowd returns a machine with the given number of APIs, and of counters and document bytes per API. Every
+// counter has a window and a lease.
 func crowd(t testing.TB, domains, counters, document int) *machine {
 	t.Helper()
 	m := newMachine(func(string, uint64) {}, nil)
@@ -94,7 +93,7 @@ func crowd(t testing.TB, domains, counters, document int) *machine {
 	return m
 }
 
-// touch is an entry that changes some counters of the first domain.
+// touch returns an entry that changes some of the first API's counters.
 func touch(m *machine, index, seq uint64) []byte {
 	f := quota.Batch{Node: "n2", Incarnation: 1, Seq: seq}
 	for id := range uint64(10) {
@@ -104,7 +103,7 @@ func touch(m *machine, index, seq uint64) []byte {
 	return c.Append(nil)
 }
 
-// allocated is how many bytes f allocates.
+// allocated returns how many bytes f allocates.
 func allocated(f func()) uint64 {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
@@ -113,8 +112,8 @@ func allocated(f func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// TestSnapshotCost: taking a snapshot costs the same whatever there is to be
-// taken; writing it needs little memory, and so does going on meanwhile.
+// TestSnapshotCost checks that taking a snapshot has a constant cost, and that writing it and applying entries
+// meanwhile need little memory.
 func TestSnapshotCost(t *testing.T) {
 	m := crowd(t, 100, 100, 10_000)
 	size := uint64(len(persisted(t, m)))
@@ -130,8 +129,8 @@ func TestSnapshotCost(t *testing.T) {
 	}
 }
 
-// BenchmarkSnapshot is what a snapshot costs: how long Apply is held for it, in
-// all, with the entry after it, and how much memory it takes by its size.
+// BenchmarkSnapshot measures how long a snapshot blocks Apply in total, including the following entry, and its
+// memory use relative to its size.
 func BenchmarkSnapshot(b *testing.B) {
 	for _, c := range []struct{ domains, counters, document int }{
 		{3000, 33, 1000}, {3000, 334, 1000}, {1000, 10, 100_000},

@@ -14,9 +14,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestStateSurvivesItsEncoding: after any commands, and at any place among
-// them, the encoded state read again is the same state: it has the same bytes,
-// and answers every further command alike.
+// TestStateSurvivesItsEncoding checks that a state encoded and decoded at any point has the same bytes, and
+// gives the same result for every later command.
 func TestStateSurvivesItsEncoding(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -43,8 +42,8 @@ func TestStateSurvivesItsEncoding(t *testing.T) {
 	})
 }
 
-// TestApplyIsPure: the same commands make the same bytes, whatever is done with
-// the memory they came in.
+// TestApplyIsPure checks that the same commands produce the same bytes, even if their buffers are modified
+// afterward.
 func TestApplyIsPure(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -62,7 +61,7 @@ func TestApplyIsPure(t *testing.T) {
 	})
 }
 
-// TestApply says what each kind of command changes, and what it does not.
+// TestApply checks what each kind of command changes, and what it leaves alone.
 func TestApply(t *testing.T) {
 	t.Parallel()
 	s := newState()
@@ -96,20 +95,20 @@ func TestApply(t *testing.T) {
 		t.Errorf("3 calls on a quota of 2: %+v", got)
 	}
 
-	// Time stands still rather than run back: the window goes on.
+	// Time never runs backward, so the window continues.
 	apply(Command{Kind: KindBatches, Time: 900})
 	if got := s.quota.Now(); got != 1000 {
 		t.Errorf("time ran back to %d", got)
 	}
 
-	// A time that was stamped in another term than the entry's moves nothing.
+	// A time stamped in a different term than the entry's is ignored.
 	stray := Command{Kind: KindBatches, Time: 5000, Term: 1}
 	index++
 	if s.apply(index, 2, mustDecode(t, stray.Append(nil))); s.quota.Now() != 1000 {
 		t.Errorf("a stamp of term 1 in an entry of term 2 moved time to %d", s.quota.Now())
 	}
 
-	// What is refused changes nothing but the index.
+	// A rejected command changes only the index.
 	before := s.append(nil)
 	none := catalog.Deploy("none")
 	if res := apply(Command{Kind: KindCatalog, Time: 1000, Catalog: &none}); res.Err != catalog.ErrNotFound || res.Catalog.Deployed {
@@ -120,7 +119,7 @@ func TestApply(t *testing.T) {
 		t.Error("a refused command changed the state")
 	}
 
-	// A member that leaves is forgotten, with its frames but not its counts.
+	// When a member leaves, its batches are forgotten but its counts are kept.
 	apply(Command{Kind: KindMember, Time: 1000, Member: Member{ID: "n1", AdminAddress: "a:1", ProxyAddress: "a:2"}})
 	apply(Command{Kind: KindMember, Time: 1000, Member: Member{ID: "n2", AdminAddress: "b:1", ProxyAddress: "b:2"}})
 	apply(Command{Kind: KindForget, Time: 1000, Member: Member{ID: "n1"}})
@@ -138,8 +137,8 @@ func TestApply(t *testing.T) {
 	}
 }
 
-// TestApplyLeases: what leases depend on comes with the commands: their bounds
-// with the frames, the number of members they are shared out to, and the term.
+// TestApplyLeases checks that everything leases depend on comes from the commands: the lease bounds in the
+// batches, the member count, and the term.
 func TestApplyLeases(t *testing.T) {
 	t.Parallel()
 	s := newState()
@@ -172,13 +171,12 @@ func TestApplyLeases(t *testing.T) {
 	back.Back = 249
 	want("of one again", ask(1000, quota.Params{LeaseMillis: 300, MinLease: 1}, back), 498, 300, quota.Leasing)
 
-	// A new term has the lease waited for anew, whatever its first command is,
-	// and whatever clock that was stamped with.
+	// A new term restarts the wait for the lease, whatever its first command and that command's timestamp.
 	held := s.quota.Readings("d", 0)[0]
 	if held.Leased != 498 {
 		t.Fatalf("before the new term: %+v", held)
 	}
-	apply(Command{Kind: KindMember, Time: 1300, Member: Member{ID: "n1"}}) // 300 + 2 % + 60 ms are not over
+	apply(Command{Kind: KindMember, Time: 1300, Member: Member{ID: "n1"}}) // 300 ms + 2% + 60 ms have not passed yet
 	term++
 	apply(Command{Kind: KindMember, Time: 1360, Member: Member{ID: "n1"}})
 	drain := quota.Batch{Node: "n3", Incarnation: 1, Seq: 1, Takes: []quota.Take{take(600, 1)}}
@@ -192,7 +190,7 @@ func TestApplyLeases(t *testing.T) {
 	if d := decide(1725); d.Decided != 0 {
 		t.Errorf("a millisecond before the end of the lease: %+v", d)
 	}
-	for range 10 { // whoever lives has been given the time to say so
+	for range 10 { // give live holders time to report
 		decide(1725)
 	}
 	if d := decide(1726); d.Decided != 600 || d.Admitted != 0 {
@@ -200,8 +198,7 @@ func TestApplyLeases(t *testing.T) {
 	}
 }
 
-// TestDecodeStateRejects: each cut of a state, and what is put behind it, is
-// noticed.
+// TestDecodeStateRejects checks that every truncation of a state is detected, as is trailing data.
 func TestDecodeStateRejects(t *testing.T) {
 	t.Parallel()
 	b := busyState(t).append(nil)
@@ -225,14 +222,14 @@ func TestDecodeStateRejects(t *testing.T) {
 	}
 }
 
-// busyState has something of everything.
+// busyState returns a state with every kind of data in it.
 func busyState(t interface{ Fatalf(string, ...any) }) *state {
 	s := newState()
 	put := catalog.Put(config.Draft{Key: "d", Name: "name", Endpoints: 2, Document: []byte(`{"x":1}`), Limits: []quota.Limit{
 		{Max: 3, ResetSeconds: 60}, {Endpoint: "GET /x", Max: 200, ResetSeconds: 60}, {Endpoint: "GET /x", Max: 90, ResetSeconds: 3600},
 	}}, true)
 	draft := catalog.Put(config.Draft{Key: "d", Document: []byte(`{"y":2}`)}, false)
-	// The first counter is used up, the others are leased in part.
+	// The first counter is used up, and the others are partly leased.
 	batch := quota.Batch{
 		Node: "n1", Incarnation: 2, Seq: 7,
 		Reports: []quota.Report{{Counter: of(1), Want: 1}, {Counter: of(2), Want: 20}, {Counter: of(3), Want: 3}},
@@ -252,8 +249,7 @@ func busyState(t interface{ Fatalf(string, ...any) }) *state {
 	return &s
 }
 
-// FuzzDecodeStoreState: a snapshot that is accepted holds a state that has an
-// encoding, and only one, and that works.
+// FuzzDecodeStoreState checks that an accepted snapshot yields a working state with exactly one encoding.
 func FuzzDecodeStoreState(f *testing.F) {
 	empty := newState()
 	f.Add(empty.append(nil))
@@ -282,7 +278,7 @@ func FuzzDecodeStoreState(f *testing.F) {
 		if !bytes.Equal(again.append(nil), kept) {
 			t.Fatalf("%x is encoded as %x", kept, again.append(nil))
 		}
-		// It must take commands without a panic.
+		// It must apply commands without panicking.
 		put := catalog.Put(config.Draft{Key: "d", Document: []byte("{}"), Limits: []quota.Limit{{Endpoint: "GET /x", Max: 1, ResetSeconds: 60}}}, true)
 		batch := quota.Batch{
 			Node: "n1", Incarnation: 2, Seq: 8,

@@ -22,14 +22,14 @@ import (
 // timeout is how long a test waits for a state before it fails.
 const timeout = 3 * time.Minute
 
-// tcp is a Network of one port.
+// tcp is a single-port Network.
 type tcp struct{ net.Listener }
 
 func (tcp) Dial(_, addr string, timeout time.Duration) (net.Conn, error) {
 	return net.DialTimeout("tcp", addr, timeout)
 }
 
-// openAt opens a store in dir, on a port of its own.
+// openAt opens a store in dir, on a separate port.
 func openAt(t *testing.T, id, dir string) (*Store, error) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -57,7 +57,7 @@ func mustOpen(t *testing.T, id, dir string) *Store {
 	return s
 }
 
-// found opens a store that is a cluster of its own, and leads it.
+// found opens a store as the leader of a new single-node cluster.
 func found(t *testing.T, dir string) *Store {
 	t.Helper()
 	s := mustOpen(t, "n1", dir)
@@ -75,7 +75,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 		if time.Now().After(deadline) {
 			t.Fatalf("waited %v, and still not: %s", timeout, what)
 		}
-		time.Sleep(2 * time.Millisecond) // between two looks, not for a state
+		time.Sleep(2 * time.Millisecond) // polling interval
 	}
 }
 
@@ -97,7 +97,7 @@ func mustApply(t *testing.T, s *Store, c Command) Result {
 	return res
 }
 
-// fill puts something of everything into the store.
+// fill puts every kind of data into the store.
 func fill(t *testing.T, s *Store) {
 	t.Helper()
 	put := catalog.Put(config.Draft{Key: "d", Name: "name", Document: []byte("{}"), Limits: []quota.Limit{{Max: 5, ResetSeconds: 3600}}}, true)
@@ -108,9 +108,8 @@ func fill(t *testing.T, s *Store) {
 	mustApply(t, s, Command{Kind: KindBatches, Batches: [][]byte{batch.Append(nil)}})
 }
 
-// TestReopen: a store that was closed has the state it had, knows its cluster
-// before it has read the log, and counts the start; from the log as well as
-// from a snapshot.
+// TestReopen checks that a reopened store recovers its state from either the log or a snapshot, knows its
+// cluster before reading the log, and counts the restart.
 func TestReopen(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"log", "snapshot"} {
@@ -152,8 +151,7 @@ func TestReopen(t *testing.T) {
 	}
 }
 
-// TestFreshUntilStarted: a store is fresh until it belongs to a cluster, also
-// over a restart.
+// TestFreshUntilStarted checks that a store stays fresh across restarts until it joins a cluster.
 func TestFreshUntilStarted(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -168,8 +166,8 @@ func TestFreshUntilStarted(t *testing.T) {
 	}
 }
 
-// TestDirectoryInUse: a second store on the same directory is refused in words,
-// and does the first no harm.
+// TestDirectoryInUse checks that a second store on the same directory fails with a clear error and does not
+// affect the first.
 func TestDirectoryInUse(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -197,7 +195,7 @@ func TestDirectoryInUse(t *testing.T) {
 	}
 }
 
-// TestBootstrapOnce: a cluster is founded from nothing, once.
+// TestBootstrapOnce checks that a cluster can be bootstrapped only once, from an empty store.
 func TestBootstrapOnce(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -219,8 +217,7 @@ func TestBootstrapOnce(t *testing.T) {
 	}
 }
 
-// TestErrors: what a caller is told where nothing can be proposed, or the
-// outcome cannot be known.
+// TestErrors checks the errors returned when nothing can be proposed or the outcome is unknown.
 func TestErrors(t *testing.T) {
 	t.Parallel()
 	s := found(t, t.TempDir())
@@ -267,7 +264,7 @@ func TestErrors(t *testing.T) {
 	for _, closing := range []*Store{follower, s} {
 		waiting := make(chan error, 1)
 		go func() { waiting <- closing.WaitApplied(ctx, 1<<40) }()
-		for range 2 { // closing twice is closing once
+		for range 2 { // Close is idempotent
 			if err := closing.Close(); err != nil {
 				t.Error(err)
 			}
@@ -287,8 +284,8 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// TestDamagedDirectory: where the state on disk cannot be read, the store does
-// not start, and says which file; it never starts with an empty state instead.
+// TestDamagedDirectory checks that a store with unreadable state fails to start and names the file, rather than
+// starting empty.
 func TestDamagedDirectory(t *testing.T) {
 	t.Parallel()
 	for name, damage := range map[string]func(t *testing.T, dir string){
@@ -335,7 +332,7 @@ func TestDamagedDirectory(t *testing.T) {
 				t.Fatal(err)
 			}
 			damage(t, dir)
-			for range 2 { // a second try is no way in
+			for range 2 { // a second attempt must fail too
 				s, err := openAt(t, "n1", dir)
 				if err == nil {
 					s.Close()
@@ -349,8 +346,8 @@ func TestDamagedDirectory(t *testing.T) {
 	}
 }
 
-// TestDamagedSnapshot: a newest snapshot that is damaged is passed over; with
-// the log behind an older one, nothing is lost.
+// TestDamagedSnapshot checks that if the latest snapshot is damaged, the store recovers everything from an
+// older one and the log.
 func TestDamagedSnapshot(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -370,7 +367,7 @@ func TestDamagedSnapshot(t *testing.T) {
 	var latest string
 	if err := filepath.WalkDir(filepath.Join(dir, "snapshots"), func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.Name() == "state.bin" {
-			latest = max(latest, path) // they are named for term, index and time
+			latest = max(latest, path) // names consist of term, index and time
 		}
 		return err
 	}); err != nil {
@@ -396,15 +393,14 @@ func overwrite(t *testing.T, path, with string) {
 	}
 }
 
-// anHourLate is Others who know after a while that this node's clock is an hour late.
+// anHourLate is an Others that eventually reports this node's clock as an hour behind.
 type anHourLate struct{ known atomic.Bool }
 
 func (o *anHourLate) ClockOffset([]Server) (time.Duration, bool) { return time.Hour, o.known.Load() }
 
 func (*anHourLate) End(context.Context, string, string) (End, bool) { return End{}, false }
 
-// TestNoStampBeforeTheClocks: while a leader does not know what time it is for the
-// others, it proposes nothing; then it does.
+// TestNoStampBeforeTheClocks checks that a leader proposes nothing until it knows the other nodes' clocks.
 func TestNoStampBeforeTheClocks(t *testing.T) {
 	t.Parallel()
 	var others anHourLate

@@ -20,7 +20,7 @@ func zone(t testing.TB, name string) *time.Location {
 	return loc
 }
 
-// TestNext: windows at the odd places of the calendar.
+// TestNext checks windows at the calendar's edge cases.
 func TestNext(t *testing.T) {
 	const day = "2006-01-02T15:04:05Z07:00"
 	for _, c := range []struct {
@@ -34,19 +34,19 @@ func TestNext(t *testing.T) {
 		{quota.Week, "UTC", "2026-11-29T23:59:59Z", "2026-11-30T00:00:00Z"},
 		{quota.Day, "Asia/Kathmandu", "2026-05-05T12:00:00+05:45", "2026-05-06T00:00:00+05:45"},
 		{quota.Hour, "Asia/Kathmandu", "2026-05-05T12:10:00+05:45", "2026-05-05T13:00:00+05:45"},
-		// 23 and 25 hours.
+		// Days of 23 and 25 hours.
 		{quota.Day, "America/New_York", "2026-03-08T00:00:00-05:00", "2026-03-09T00:00:00-04:00"},
 		{quota.Day, "America/New_York", "2026-11-01T00:00:00-04:00", "2026-11-02T00:00:00-05:00"},
-		// The hour that comes twice is two, and no minute is longer than one.
+		// The repeated hour is two windows, and no minute window lasts longer than a minute.
 		{quota.Hour, "America/New_York", "2026-11-01T01:30:00-04:00", "2026-11-01T01:00:00-05:00"},
 		{quota.Minute, "America/New_York", "2026-11-01T01:59:30-04:00", "2026-11-01T01:00:00-05:00"},
 		{quota.Hour, "America/New_York", "2026-11-01T01:30:00-05:00", "2026-11-01T02:00:00-05:00"},
-		// A change of half an hour cuts an hour.
+		// A half-hour clock change shortens an hour.
 		{quota.Hour, "Australia/Lord_Howe", "2026-04-05T01:45:00+11:00", "2026-04-05T01:30:00+10:30"},
-		// Clocks go from midnight to one: the day begins at one.
+		// Clocks jump from midnight to 01:00, so the day starts at 01:00.
 		{quota.Day, "America/Havana", "2026-03-07T12:00:00-05:00", "2026-03-08T01:00:00-04:00"},
 		{quota.Day, "America/Havana", "2026-03-08T01:00:00-04:00", "2026-03-09T00:00:00-04:00"},
-		// A day that was not.
+		// A skipped day.
 		{quota.Day, "Pacific/Apia", "2011-12-29T10:00:00-10:00", "2011-12-31T00:00:00+14:00"},
 		{quota.Month, "Asia/Seoul", "1987-05-10T00:00:00+10:00", "1987-06-01T00:00:00+10:00"},
 		{quota.Day, "Africa/Casablanca", "2026-02-15T01:00:00+01:00", "2026-02-16T00:00:00Z"},
@@ -61,9 +61,8 @@ func TestNext(t *testing.T) {
 	}
 }
 
-// TestWindowsFollow: from anywhere, the ends of windows rise, by no more than their
-// nominal length and what a zone may skip, and no window of days begins and ends on one
-// date.
+// TestWindowsFollow checks that from any start, window ends increase by at most the nominal length plus a time
+// zone's jump, and that no day-based window starts and ends on the same date.
 func TestWindowsFollow(t *testing.T) {
 	names := []string{"America/New_York", "America/Havana", "Australia/Lord_Howe", "Asia/Kathmandu", "Pacific/Apia", "Asia/Seoul", "Africa/Casablanca", "Asia/Beirut", "UTC", "America/Sao_Paulo"}
 	rapid.Check(t, func(t *rapid.T) {

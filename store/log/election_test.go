@@ -14,8 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 )
 
-// namedNetwork is a Network in which the first line of a connection is the ID of the node that
-// dials.
+// namedNetwork is a Network in which each connection starts with a line containing the dialer's ID.
 type namedNetwork struct {
 	tcp
 	id string
@@ -49,7 +48,7 @@ type namedPeer struct {
 func (g *namedPeer) Read(b []byte) (int, error) { return g.r.Read(b) }
 func (g *namedPeer) Peer() string               { return g.id }
 
-// ends implements Others. It knows where the logs end.
+// ends implements Others by reporting each log's last index.
 type ends struct{ of atomic.Pointer[[3]*replica] }
 
 func (*ends) ClockOffset([]Server) (time.Duration, bool) { return 0, true }
@@ -66,8 +65,8 @@ func (e *ends) End(_ context.Context, id, _ string) (end End, ok bool) {
 	return End{}, false
 }
 
-// TestLeaderGone: if the connections of a leader end and it stays silent, the others elect a new
-// leader before their timeouts.
+// TestLeaderGone checks that if a leader's connections close and it stays silent, the others elect a new one
+// before their timeouts.
 func TestLeaderGone(t *testing.T) {
 	t.Parallel()
 	var group [3]*replica
@@ -90,7 +89,7 @@ func TestLeaderGone(t *testing.T) {
 	for _, r := range others {
 		eventually(t, "all know the leader", func() bool { id, _ := r.Leader(); return id == leader.cfg.ID })
 	}
-	// No election starts if a connection ends while the leader is up.
+	// No election starts if a connection closes while the leader is up.
 	for _, r := range others {
 		at := time.Now()
 		eventually(t, "the leader is heard of", func() bool { return r.raft.LastContact().After(at) })
@@ -116,8 +115,7 @@ func TestLeaderGone(t *testing.T) {
 	}
 }
 
-// TestElectionTurns: the member with the longest log comes last, and of two equal ones the one with
-// the greater ID.
+// TestElectionTurns checks that the member with the longest log goes last, with ties going to the greater ID.
 func TestElectionTurns(t *testing.T) {
 	t.Parallel()
 	voters := []raft.Server{{ID: "n3"}, {ID: "n1"}, {ID: "n2"}}
@@ -137,7 +135,7 @@ func TestElectionTurns(t *testing.T) {
 	}
 }
 
-// TestAloneLeadsAtOnce: the only member of a group waits for no election timeout, neither at first nor after a
+// TestAloneLeadsAtOnce checks that a group's only member skips the election timeout, both initially and after a
 // restart.
 func TestAloneLeadsAtOnce(t *testing.T) {
 	t.Parallel()
@@ -154,8 +152,8 @@ func TestAloneLeadsAtOnce(t *testing.T) {
 	lead(t, start(t, "n1", dir, long))
 }
 
-// TestHeartbeatOfLaterTerm: raft gets only heartbeats that change neither the term nor the role of a node. Otherwise, a leader
-// that was suspended could write an entry with the term of the next leader.
+// TestHeartbeatOfLaterTerm checks that raft only receives heartbeats that change neither a node's term nor its
+// role. Otherwise a suspended leader could write an entry with the next leader's term.
 func TestHeartbeatOfLaterTerm(t *testing.T) {
 	const term = 3
 	for role, follower := range map[string]bool{"a follower": true, "a former leader": false} {

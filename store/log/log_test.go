@@ -38,7 +38,7 @@ type toy struct {
 	Index   uint64
 }
 
-// number returns a number as a payload for a toy.
+// number encodes a number as a toy's payload.
 func number(n uint64) []byte { return binary.AppendUvarint(nil, n) }
 
 func (m *toy) Apply(index, _ uint64, payload []byte) any {
@@ -70,7 +70,6 @@ func (m *toy) Restore(r io.Reader) (uint64, error) {
 	return kept.Index, nil
 }
 
-// state returns the state of the toy.
 func (m *toy) state() [3]uint64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -131,7 +130,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 		if time.Now().After(deadline) {
 			t.Fatalf("waited %v, and still not: %s", timeout, what)
 		}
-		time.Sleep(2 * time.Millisecond) // between two checks of the state
+		time.Sleep(2 * time.Millisecond) // polling interval
 	}
 }
 
@@ -153,8 +152,8 @@ func (r *replica) add(ctx context.Context, n uint64) (uint64, error) {
 	return sum.(uint64), nil
 }
 
-// TestTwoGroups: one process can have two logs with different machines. After a restart, each has
-// its own entries.
+// TestTwoGroups checks that one process can run two logs with different machines, and that each keeps its
+// entries across a restart.
 func TestTwoGroups(t *testing.T) {
 	t.Parallel()
 	dirs := [2]string{t.TempDir(), t.TempDir()}
@@ -191,7 +190,7 @@ func TestTwoGroups(t *testing.T) {
 	}
 }
 
-// TestNotStarted: a log that was opened but not started closes, and keeps its stable values.
+// TestNotStarted checks that a log that was never started can be closed, and keeps its stable values.
 func TestNotStarted(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -210,8 +209,7 @@ func TestNotStarted(t *testing.T) {
 	}
 }
 
-// TestChangesAgainstAnOldConfiguration: a change of the membership fails if another change came
-// first.
+// TestChangesAgainstAnOldConfiguration checks that a membership change fails if another one came first.
 func TestChangesAgainstAnOldConfiguration(t *testing.T) {
 	t.Parallel()
 	r := startLeader(t, "n1", t.TempDir())
@@ -245,7 +243,7 @@ func TestChangesAgainstAnOldConfiguration(t *testing.T) {
 	}
 }
 
-// TestTranslate: each error of raft becomes the one that says whether something may have happened.
+// TestTranslate checks that each raft error maps to one that says whether the operation may have taken effect.
 func TestTranslate(t *testing.T) {
 	t.Parallel()
 	disk := errors.New("disk full")
@@ -269,7 +267,7 @@ func TestTranslate(t *testing.T) {
 	}
 }
 
-// TestLeaderMoved: LeaderMoved receives a value when there is a leader.
+// TestLeaderMoved checks that LeaderMoved receives a value once there is a leader.
 func TestLeaderMoved(t *testing.T) {
 	t.Parallel()
 	r := start(t, "n1", t.TempDir(), nil)
@@ -293,8 +291,8 @@ func TestLeaderMoved(t *testing.T) {
 	}
 }
 
-// TestProgress: only goroutines whose index was reached continue. Those that gave up leave nothing
-// behind.
+// TestProgress checks that waiters resume only when their index is reached, and that canceled waiters leak
+// nothing.
 func TestProgress(t *testing.T) {
 	t.Parallel()
 	var p Progress
@@ -338,14 +336,14 @@ func TestProgress(t *testing.T) {
 	}
 }
 
-// clockOffsets implements Others. It knows only the clocks.
+// clockOffsets implements only the clock part of Others.
 type clockOffsets func() (time.Duration, bool)
 
 func (c clockOffsets) ClockOffset([]Server) (time.Duration, bool)    { return c() }
 func (clockOffsets) End(context.Context, string, string) (End, bool) { return End{}, false }
 
-// TestNoStampBeforeTheClocks: a leader makes no stamps before it knows the clocks of the others. It
-// asks without a lock, so nobody else waits for the answer.
+// TestNoStampBeforeTheClocks checks that a leader issues no stamps until it knows the other nodes' clocks. It
+// queries them without holding a lock, so nothing else blocks on the response.
 func TestNoStampBeforeTheClocks(t *testing.T) {
 	t.Parallel()
 	var known atomic.Bool
@@ -407,7 +405,7 @@ func TestNoStampBeforeTheClocks(t *testing.T) {
 	}
 }
 
-// TestCloseWhileAsking: if the log closes while it asks for the clocks, Stamp returns.
+// TestCloseWhileAsking checks that Stamp returns if the log closes while it is querying the clocks.
 func TestCloseWhileAsking(t *testing.T) {
 	t.Parallel()
 	asked, response := make(chan struct{}, 100), make(chan struct{})
@@ -438,7 +436,7 @@ func TestCloseWhileAsking(t *testing.T) {
 	}
 }
 
-// failingSink is a destination of snapshots that can fail.
+// failingSink is a snapshot sink that can fail.
 type failingSink struct {
 	bytes.Buffer
 	writeErr, closeErr error
@@ -456,7 +454,7 @@ func (b *failingSink) Close() error  { b.closed++; return b.closeErr }
 func (b *failingSink) Cancel() error { b.cancelled++; return nil }
 func (b *failingSink) ID() string    { return "snapshot" }
 
-// TestPersistCancels: an incomplete snapshot must never count as complete.
+// TestPersistCancels checks that an incomplete snapshot never counts as complete.
 func TestPersistCancels(t *testing.T) {
 	t.Parallel()
 	f := fsm{machine: &toy{}}
@@ -483,7 +481,7 @@ func TestPersistCancels(t *testing.T) {
 	}
 }
 
-// closer notes that it was closed.
+// closer records that it was closed.
 type closer struct {
 	io.Reader
 	closed bool
@@ -491,8 +489,8 @@ type closer struct {
 
 func (c *closer) Close() error { c.closed = true; return nil }
 
-// TestRestore: goroutines that wait for an entry of the snapshot continue. The file of the snapshot
-// is closed, also after an error.
+// TestRestore checks that a restore wakes goroutines waiting for an entry in the snapshot, and closes the
+// snapshot file even after an error.
 func TestRestore(t *testing.T) {
 	t.Parallel()
 	f := fsm{machine: &toy{}}

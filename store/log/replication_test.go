@@ -11,10 +11,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// faultyLog is a log that can refuse or delay writes.
+// faultyLog is a log that can fail or delay writes.
 type faultyLog struct {
 	raft.LogStore
-	reject atomic.Int64 // the number of writes to refuse
+	reject atomic.Int64 // the number of writes to fail
 	held   atomic.Pointer[chan struct{}]
 }
 
@@ -81,9 +81,9 @@ func leaderOf(t *testing.T, group []*replica) (leader *replica) {
 	return leader
 }
 
-// TestRejectedEntry: a follower that rejects entries under load, for example because its disk is
-// full, gets them again, and the load continues. With the pipeline of raft, the follower would get
-// no further entries. With two such followers, nothing would be committed any more.
+// TestRejectedEntry checks that when a follower rejects entries under load, for example because its disk is
+// full, they are resent and the load continues. With raft's pipelining, the follower would get no further
+// entries, and two such followers would block all commits.
 func TestRejectedEntry(t *testing.T) {
 	t.Parallel()
 	group, logs := startThree(t, 0)
@@ -108,7 +108,7 @@ func TestRejectedEntry(t *testing.T) {
 					}
 				}
 				if !tried {
-					time.Sleep(time.Millisecond) // leave the processor to the election
+					time.Sleep(time.Millisecond) // yield the CPU to the election
 				}
 			}
 		})
@@ -137,15 +137,15 @@ func TestRejectedEntry(t *testing.T) {
 	})
 }
 
-// TestStalls: a member that answers but stores no entries while the log grows is reported once. No
-// other member is reported.
+// TestStalls checks that a member is reported, once, only if it responds but stores no entries while the log
+// grows.
 func TestStalls(t *testing.T) {
 	t.Parallel()
 	members := []raft.Server{{ID: "n2"}}
 	for _, c := range []struct {
 		name string
-		// matched and last return the index of the member and the end of the log at second s.
-		// silent: the member does not answer.
+		// matched and last return the member's index and the log's last index at second s. A silent member does
+		// not respond.
 		matched, last func(s uint64) uint64
 		silent        bool
 		found         bool
@@ -180,7 +180,7 @@ func TestStalls(t *testing.T) {
 	}
 }
 
-// TestReset: reset closes the connections to one node only.
+// TestReset checks that reset closes only the connections to one node.
 func TestReset(t *testing.T) {
 	t.Parallel()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -210,11 +210,11 @@ func TestReset(t *testing.T) {
 	}
 }
 
-// TestHungDisk: a leader with a hanging disk fails. A follower does not, because nobody waits for
-// it.
+// TestHungDisk checks that a hung disk makes a leader fail, but not a follower, because nothing waits for a
+// follower.
 func TestHungDisk(t *testing.T) {
 	t.Parallel()
-	group, logs := startThree(t, 3*time.Second) // the real disk of a busy machine takes less
+	group, logs := startThree(t, 3*time.Second) // longer than a real disk takes on a busy machine
 	leader := leaderOf(t, group[:])
 	for i, s := range group {
 		if s == leader {
@@ -240,9 +240,9 @@ func TestHungDisk(t *testing.T) {
 	}
 }
 
-// TestTransferToMemberThatIsDown: a transfer to a member that is down fails, and the leader still
-// accepts entries, however often somebody tries. Raft would wait for the sender of that member, and
-// accept no entries during the transfer.
+// TestTransferToMemberThatIsDown checks that transferring leadership to a dead member fails, and that the
+// leader keeps accepting entries however often it is tried. On its own, raft would wait for that member's
+// sender and accept no entries during the transfer.
 func TestTransferToMemberThatIsDown(t *testing.T) {
 	t.Parallel()
 	group, _ := startThree(t, 0)
@@ -291,7 +291,8 @@ func (d *deadlines) SetDeadline(t time.Time) error {
 
 func (*deadlines) Write(b []byte) (int, error) { return len(b), nil }
 
-// TestLargeRequestsHaveTime: a larger request gets more time, and the next request starts anew.
+// TestLargeRequestsHaveTime checks that a larger request gets a longer deadline, which does not carry over to
+// the next request.
 func TestLargeRequestsHaveTime(t *testing.T) {
 	t.Parallel()
 	var c deadlines

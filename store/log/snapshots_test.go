@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// newMemoryLog returns a recent in front of a log in memory.
+// newMemoryLog returns a recent cache in front of an in-memory log.
 func newMemoryLog(t *testing.T, limit int) (*recent, *raft.InmemStore) {
 	t.Helper()
 	store := raft.NewInmemStore()
@@ -22,8 +22,8 @@ func entry(index uint64, size int) *raft.Log {
 	return &raft.Log{Index: index, Term: 1, Data: make([]byte, size-entryBytes)}
 }
 
-// TestRecent: the log returns what was stored, from memory or from the disk. The part in memory
-// keeps its limit.
+// TestRecent checks that the log returns the stored entries from memory or disk, and that the cache stays
+// within its limit.
 func TestRecent(t *testing.T) {
 	t.Parallel()
 	r, _ := newMemoryLog(t, 1000)
@@ -82,7 +82,7 @@ func TestRecent(t *testing.T) {
 	has(11, 100)
 }
 
-// TestSizesAfterRestart: after a restart, the sizes of the entries are known that raft has read.
+// TestSizesAfterRestart checks that after a restart, the log knows the sizes of the entries that raft has read.
 func TestSizesAfterRestart(t *testing.T) {
 	t.Parallel()
 	_, store := newMemoryLog(t, 0)
@@ -105,7 +105,7 @@ func TestSizesAfterRestart(t *testing.T) {
 	}
 }
 
-// TestEntriesPerRequest: a request contains as many entries as fit, and at least one.
+// TestEntriesPerRequest checks that a request contains as many entries as fit, and at least one.
 func TestEntriesPerRequest(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -128,11 +128,11 @@ func TestEntriesPerRequest(t *testing.T) {
 	}
 }
 
-// numberOfSize returns a number for a toy, as a payload of that size.
+// numberOfSize returns a toy's payload padded to the given size.
 func numberOfSize(size int) []byte { return append(number(1), make([]byte, size)...) }
 
-// TestBounds: the log of each member keeps its limits, whatever the size of its entries. A member
-// that was down meanwhile catches up.
+// TestBounds checks that each member's log stays within its limits for any entry size, and that a member that
+// was down catches up.
 func TestBounds(t *testing.T) {
 	t.Parallel()
 	small := func(cfg *Config) { cfg.bounds = bounds{snapshot: 256 << 10, trailing: 64 << 10, memory: 32 << 10} }
@@ -170,8 +170,8 @@ func TestBounds(t *testing.T) {
 	eventually(t, "the member is back", func() bool { return back.toy.state() == leader.toy.state() })
 }
 
-// TestSnapshotEnd: if the log begins after the newest snapshot, it knows the term of the last entry
-// in the snapshot, and no other entry before its beginning.
+// TestSnapshotEnd checks that a log that starts after the latest snapshot knows the term of the snapshot's last
+// entry, but no earlier entries.
 func TestSnapshotEnd(t *testing.T) {
 	t.Parallel()
 	store := raft.NewInmemStore()

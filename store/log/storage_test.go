@@ -19,8 +19,8 @@ func withEngine(e Engine) func(*Config) {
 	return func(c *Config) { c.Engine, c.Keys = e, [][]byte{testKey} }
 }
 
-// TestEngines: a log that moves to the other engine and back keeps its entries, its vote and its
-// stable values, also if a snapshot has replaced its first entries.
+// TestEngines checks that migrating to the other engine and back preserves the entries, vote and stable values,
+// even if a snapshot has replaced the first entries.
 func TestEngines(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -70,7 +70,7 @@ func TestEngines(t *testing.T) {
 	}
 }
 
-// TestInterruptedMove: wherever a move was interrupted, the next start has the whole log.
+// TestInterruptedMove checks that the whole log survives a migration that is interrupted at any point.
 func TestInterruptedMove(t *testing.T) {
 	t.Parallel()
 	for _, from := range []Engine{BoltDB, WAL} {
@@ -146,8 +146,8 @@ func TestInterruptedMove(t *testing.T) {
 	}
 }
 
-// TestWALInUse: a second process gets an error that says so. A release that knows only raft.db
-// finds no database there.
+// TestWALInUse checks that a second process is told that the WAL is in use, and that a release that knows only
+// raft.db finds no database there.
 func TestWALInUse(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -163,8 +163,8 @@ func TestWALInUse(t *testing.T) {
 	}
 }
 
-// TestWALFollows: a group on WAL commits entries. A follower that was down for too long catches up
-// by a snapshot.
+// TestWALFollows checks that a group using the WAL commits entries, and that a follower that was down too long
+// catches up from a snapshot.
 func TestWALFollows(t *testing.T) {
 	t.Parallel()
 	var group [3]*replica
@@ -187,7 +187,7 @@ func TestWALFollows(t *testing.T) {
 	if err := away.Close(); err != nil {
 		t.Fatal(err)
 	}
-	// WAL removes entries only with their whole file.
+	// The WAL only removes entries a whole file at a time.
 	for n := range uint64(3 * walSegment / (64 << 10)) {
 		eventually(t, "an entry is taken", func() bool {
 			_, err := leaderOf(t, up).Propose(append(number(n), make([]byte, 64<<10)...)).Wait(t.Context())
@@ -206,7 +206,7 @@ func TestWALFollows(t *testing.T) {
 	eventually(t, "the follower has all of it", func() bool { return back.toy.state() == leaderOf(t, up).toy.state() })
 	eventually(t, "its log begins with the snapshot", func() bool {
 		first, err := back.db.FirstIndex()
-		return err == nil && (first == 0 || first > 100) // 0: the log is empty
+		return err == nil && (first == 0 || first > 100) // 0 means that the log is empty
 	})
 	for n := range uint64(3) {
 		eventually(t, "an entry is taken", func() bool {
@@ -231,8 +231,8 @@ func TestWALFollows(t *testing.T) {
 	}
 }
 
-// TestWALSuffix: a new leader can delete the last entries of a log, and the rest is there after a
-// restart. raft-wal 0.4.0 lost the whole file (hashicorp/raft-wal#31).
+// TestWALSuffix checks that when a new leader truncates the log's tail, the rest survives a restart. raft-wal
+// 0.4.0 lost the whole file (hashicorp/raft-wal#31).
 func TestWALSuffix(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), walDir)
@@ -275,8 +275,8 @@ func (f *failing) StoreLogs([]*raft.Log) error {
 
 func (f *failing) SetUint64([]byte, uint64) error { return f.StoreLogs(nil) }
 
-// TestFailedWrite: after a failed write, all further writes fail, although the disk has space
-// again. Failed receives one error, and raft does not panic.
+// TestFailedWrite checks that after one write fails, all later writes fail even if the disk has space again.
+// Failed receives one error, and raft does not panic.
 func TestFailedWrite(t *testing.T) {
 	t.Parallel()
 	var told []error

@@ -13,7 +13,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// gather returns the metrics of a registry by name, followed by the values of their labels.
+// gather returns a registry's metrics, keyed by name and label values.
 func gather(t *testing.T, reg *prometheus.Registry) map[string]*dto.Metric {
 	t.Helper()
 	families, err := reg.Gather()
@@ -33,7 +33,7 @@ func gather(t *testing.T, reg *prometheus.Registry) map[string]*dto.Metric {
 	return all
 }
 
-// TestMetrics: the metrics show what Raft does, on the leader and on a follower.
+// TestMetrics checks the Raft metrics on the leader and on a follower.
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	regs := [2]*prometheus.Registry{prometheus.NewPedanticRegistry(), prometheus.NewPedanticRegistry()}
@@ -103,8 +103,8 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// TestRaftLogger: messages of raft are readable: times in seconds, the unit in the key, and no Go
-// syntax.
+// TestRaftLogger checks that raft's log messages are readable, with times in seconds, the unit in the key, and
+// no Go syntax.
 func TestRaftLogger(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder

@@ -2,8 +2,8 @@ package quota
 
 import "testing"
 
-// TestCarry: what a caller has used of one condition counts on another one, beside its calls there, and
-// the window ends with the first one. Leased units count as used.
+// TestCarry checks that a caller's usage of one limit is added to its usage of another, whose window then ends
+// with the first one's. Leased units count as used.
 func TestCarry(t *testing.T) {
 	limit := Limit{Max: 10, ResetSeconds: 60, By: ByConsumer, MaxCallers: 100}
 	d := strictDesk(t, limit)
@@ -37,7 +37,7 @@ func TestCarry(t *testing.T) {
 	if r := read("p", "nobody"); r.Used != 0 || r.WindowEnds != 0 {
 		t.Errorf("a caller without calls has %+v", r)
 	}
-	d.Carry("d", limit.Name(), "p", LimitName{By: ByConsumer}, []Carried{{"kim", "p-kim", ""}}) // no such condition
+	d.Carry("d", limit.Name(), "p", LimitName{By: ByConsumer}, []Carried{{"kim", "p-kim", ""}}) // no such limit
 	d.Advance(from.WindowEnds)
 	if got := use("p", "p-kim", 9); got.Admitted != 8 {
 		t.Errorf("in the next window, %+v", got)

@@ -9,11 +9,10 @@ import (
 	"pgregory.net/rapid"
 )
 
-// strictly makes every window strict from its first call, because no share reaches
-// MinLease.
+// strictly makes every window strict from its first request, because no share reaches MinLease.
 var strictly = Params{LeaseMillis: DefaultLeaseMillis, MinLease: MaxMinLease}
 
-// machine returns a state with the domain "d" and these conditions, in strict windows.
+// machine returns a state with these limits on API "d", in strict windows.
 func machine(limits ...Limit) *State {
 	s := NewState()
 	s.Upgrade(Third)
@@ -24,7 +23,7 @@ func machine(limits ...Limit) *State {
 	return s
 }
 
-// on returns the rules that apply to calls of an endpoint.
+// on returns the rules that apply to an endpoint's requests.
 func (s *State) on(domain, endpoint string) (ids []uint64) {
 	for _, r := range s.Rules(domain) {
 		if r.Endpoint == "" || r.Endpoint == endpoint {
@@ -35,7 +34,7 @@ func (s *State) on(domain, endpoint string) (ids []uint64) {
 	return ids
 }
 
-// requests returns n calls of an endpoint of "d".
+// requests returns n requests to an endpoint of "d".
 func (s *State) requests(endpoint string, n uint32) Take { return take(n, s.on("d", endpoint)...) }
 
 func batchOf(node string, incarnation, seq uint64, takes ...Take) *Batch {
@@ -69,8 +68,8 @@ func TestCounterThatIsGoneAllowsEverything(t *testing.T) {
 	}
 }
 
-// TestRuleThatIsGone: a call that names a removed rule is answered Superseded, so that the
-// node asks again by the new rules.
+// TestRuleThatIsGone checks that a request naming a removed rule gets Superseded, so that the node retries
+// under the new rules.
 func TestRuleThatIsGone(t *testing.T) {
 	s := machine(condition("", 3, 60))
 	d := s.Apply(batchOf("n1", 1, 1, take(2, 1, 77))).Decisions[0]
@@ -105,7 +104,7 @@ func TestBatchCountsOnce(t *testing.T) {
 	s := machine(condition("", 10, 60))
 	f := batchOf("n1", 1, 1, s.requests("", 4))
 	first := s.Apply(f)
-	s.Advance(s.Now() + 5000) // the answer was lost, so the node sends the frame again
+	s.Advance(s.Now() + 5000) // the response was lost, so the node resends the batch
 	if again := s.Apply(f); !reflect.DeepEqual(first, again) {
 		t.Fatalf("sent again: %+v, first %+v", again, first)
 	}
@@ -125,7 +124,7 @@ func TestBatchCountsOnce(t *testing.T) {
 	}
 }
 
-// returning returns a frame that gives back n units of the running window.
+// returning returns a batch that gives back n units of the current window.
 func (s *State) returning(node string, seq uint64, n uint32, takes ...Take) *Batch {
 	f := batchOf(node, 1, seq, takes...)
 	info := s.Rules("d")[0].Info
@@ -150,7 +149,7 @@ func TestUnitsAreGivenBackOnce(t *testing.T) {
 func TestNothingReturnsToAnExhaustedWindow(t *testing.T) {
 	s := machine(condition("", 2, 60))
 	s.Apply(batchOf("n1", 1, 1, s.requests("", 2)))
-	s.Apply(batchOf("n2", 1, 1, s.requests("", 1))) // refused: n2 has answered 20004
+	s.Apply(batchOf("n2", 1, 1, s.requests("", 1))) // rejected, so n2 has returned error 20004
 	if got := admitted(t, s.Apply(s.returning("n1", 2, 2, s.requests("", 1)))); got != 0 {
 		t.Fatal("admitted after another node has refused")
 	}
@@ -180,7 +179,7 @@ func TestRedeployKeepsUsage(t *testing.T) {
 		t.Fatalf("admitted %d, want 1 of the lowered maximum", got)
 	}
 	s = machine(condition("", 5, 60))
-	s.Apply(batchOf("n1", 1, 1, s.requests("", 5))) // used up, but no call was refused
+	s.Apply(batchOf("n1", 1, 1, s.requests("", 5))) // used up, but no request was rejected
 	s.SetLimits("d", []Limit{condition("", 7, 60)}, "")
 	if got := admitted(t, s.Apply(batchOf("n1", 1, 2, s.requests("", 5)))); got != 2 {
 		t.Fatalf("admitted %d, want 2 of the raised maximum", got)
@@ -196,14 +195,14 @@ func TestForgottenNodeStartsAnew(t *testing.T) {
 	}
 }
 
-// Generators for the parts of a frame.
+// Generators for the parts of a batch.
 var (
 	anyUnits  = rapid.Uint64Range(1, MaxRequests)
 	anyWindow = rapid.Int64Range(0, 1<<50)
 	anyRule   = rapid.Uint64Range(1, 1<<40)
 )
 
-// anyID returns an ID that a frame of the version can contain.
+// anyID returns an ID that is valid in a batch of the given version.
 func anyID(t *rapid.T, v Version) ID {
 	id := ID{Rule: anyRule.Draw(t, "rule")}
 	if v >= Third && rapid.Bool().Draw(t, "caller") {
@@ -336,7 +335,7 @@ func FuzzDecodeState(f *testing.F) {
 	})
 }
 
-// BenchmarkApply measures a frame with calls of ten endpoints.
+// BenchmarkApply measures a batch with requests to ten endpoints.
 func BenchmarkApply(b *testing.B) {
 	s := machine(condition("", 1<<40, 3600), condition("GET /x", 1<<40, 3600))
 	f := batchOf("n1", 1, 0)

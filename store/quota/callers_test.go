@@ -19,8 +19,8 @@ func caller(n uint64) (d Digest) {
 	return d
 }
 
-// calling returns n calls of one caller. They count on a rule with callers, and on other
-// rules for all calls.
+// calling returns n requests from one caller, which count against a per-caller rule and the other, global
+// rules.
 func calling(n uint32, rule, who uint64, others ...uint64) Take {
 	t := take(n)
 	for _, id := range append([]uint64{rule}, others...) {
@@ -39,13 +39,13 @@ func (d *desk) decides(t Take) Decision {
 	return d.from("n1", Batch{Takes: []Take{t}}).Decisions[0]
 }
 
-// strictDesk returns a desk whose windows are strict from the first call.
+// strictDesk returns a desk whose windows are strict from the first request.
 func strictDesk(t *testing.T, limits ...Limit) *desk {
 	return &desk{machine(limits...), t, map[string]uint64{}}
 }
 
-// TestCallersCountByThemselves: each caller has the maximum for itself. Its counter exists
-// from its first call to the end of its window.
+// TestCallersCountByThemselves checks that each caller gets the full limit, with a counter that exists from its
+// first request until its window ends.
 func TestCallersCountByThemselves(t *testing.T) {
 	d := strictDesk(t, byIP(2))
 	d.says("one", d.decides(calling(3, 1, 1)), 3, 2)
@@ -63,9 +63,8 @@ func TestCallersCountByThemselves(t *testing.T) {
 	}
 }
 
-// TestCallersBeyond: callers beyond MaxCallers share a counter with the smallest maximum.
-// While the shared window runs, no new caller gets a counter, and callers with a counter
-// keep it.
+// TestCallersBeyond checks that callers beyond MaxCallers share a counter with the lowest limit. During the
+// shared window, new callers get no counter and existing callers keep theirs.
 func TestCallersBeyond(t *testing.T) {
 	limit := byIP(5)
 	limit.Plans = []Plan{{"free", 3}}
@@ -81,7 +80,7 @@ func TestCallersBeyond(t *testing.T) {
 	if events := d.TakeEvents(); len(events) != 1 || events[0].Percent != 0 || !events[0].Shared || !d.Readings("d", 0)[0].Shared {
 		t.Errorf("%+v are told", events)
 	}
-	d.Advance(d.Now() + 59_500) // the windows of the three callers are over, the shared one is not
+	d.Advance(d.Now() + 59_500) // the three callers' windows have ended, but the shared one has not
 	d.says("there is room", d.decides(calling(1, 1, 8)), 1, 0)
 	d.Advance(d.Now() + 500)
 	d.says("the shared window is over", d.decides(calling(5, 1, 8)), 5, 5)
@@ -90,9 +89,8 @@ func TestCallersBeyond(t *testing.T) {
 	}
 }
 
-// TestWhoIsCharged: a call that a caller's condition refuses counts on no other condition.
-// A call that a condition of all calls refuses counts on the other conditions of all calls,
-// and creates no caller.
+// TestWhoIsCharged checks that a request rejected by a per-caller limit counts against no other limit. One
+// rejected by a global limit counts against the other global limits, and creates no caller.
 func TestWhoIsCharged(t *testing.T) {
 	d := strictDesk(t, byIP(2), condition("", 10, 60), condition("e", 4, 60)) // rules 1, 2, 3
 	used := func(name string, all, endpoint uint64) {
@@ -118,8 +116,8 @@ func TestWhoIsCharged(t *testing.T) {
 	}
 }
 
-// TestPlans: a window has the highest maximum that the caller's plans have given in it,
-// even if it was exhausted. A lower plan holds from the next window on.
+// TestPlans checks that a window uses the highest limit of any plan that the caller had during it, even if it
+// was exhausted. A downgrade takes effect in the next window.
 func TestPlans(t *testing.T) {
 	limit := byIP(2)
 	limit.By, limit.Plans = ByConsumer, []Plan{{"pro", 5}}
@@ -141,8 +139,8 @@ func TestPlans(t *testing.T) {
 	d.says("in the next window", d.decides(by(3, 2)), 3, 2)
 }
 
-// TestRaisedByDeployment: a deployment raises the maximum of an exhausted window, which keeps its end
-// and its usage. Under older rules, the new maximum holds from the next window on.
+// TestRaisedByDeployment checks that a deployment raises an exhausted window's limit while keeping its end and
+// usage. At older feature levels, the new limit takes effect in the next window.
 func TestRaisedByDeployment(t *testing.T) {
 	all, own := condition("", 3, 60), byIP(3)
 	for _, one := range []struct {
@@ -178,8 +176,8 @@ func cost(units uint32, reserve bool, t Take) Take {
 	return t
 }
 
-// TestCost: a call without enough units is refused for good, and so are all calls that cost
-// as much or more. Cheaper calls pass.
+// TestCost checks that once a request is definitively rejected for lack of units, so are all that cost as much
+// or more. Cheaper requests are still admitted.
 func TestCost(t *testing.T) {
 	d := strictDesk(t, condition("", 10, 60))
 	d.says("two of four", d.decides(cost(4, false, take(3, 1))), 3, 2)
@@ -193,7 +191,7 @@ func TestCost(t *testing.T) {
 	}
 }
 
-// giveBackOne returns the four units of a call.
+// giveBackOne returns one request's four units.
 func (d *desk) giveBackOne(t *testing.T) {
 	t.Helper()
 	d.from("n1", Batch{Returns: []Return{{of(1), d.rules[1].total.window.windowID, 4}}})
@@ -202,9 +200,9 @@ func (d *desk) giveBackOne(t *testing.T) {
 	}
 }
 
-// TestReservations: a call is refused only for now if reserved units could still pay for
-// it. Settled units return, unless the window is exhausted. If the holder is gone, its
-// reservations count as used.
+// TestReservations checks that a rejection is only temporary while reserved units could still pay for the
+// request. Settled units are returned unless the window is exhausted. The reservations of a dead holder count
+// as used.
 func TestReservations(t *testing.T) {
 	d := strictDesk(t, condition("", 100, 60))
 	d.says("80 reserved", d.decides(cost(40, true, take(2, 1))), 2, 2)
@@ -242,8 +240,8 @@ func (d *desk) reserved(t *testing.T, used, reserved uint64) {
 	}
 }
 
-// TestReset: the next call opens a new window. Late reports about the old window change
-// nothing.
+// TestReset checks that the first request after a reset opens a new window, and that late reports on the old
+// window change nothing.
 func TestReset(t *testing.T) {
 	d := strictDesk(t, condition("", 5, 60), byIP(2))
 	d.says("five", d.decides(take(6, 1)), 6, 5)
@@ -269,8 +267,8 @@ func TestReset(t *testing.T) {
 	d.says("a caller, reset", d.decides(calling(3, 2, 1)), 3, 2)
 }
 
-// TestAdjust: an adjustment holds at once, and a deployment keeps it. An exhausted window
-// continues under a new serial.
+// TestAdjust checks that an adjustment takes effect immediately and survives a deployment. An exhausted window
+// continues under a new window ID.
 func TestAdjust(t *testing.T) {
 	d := strictDesk(t, condition("", 5, 60))
 	d.says("five", d.decides(take(6, 1)), 6, 5)
@@ -294,8 +292,8 @@ func TestAdjust(t *testing.T) {
 	d.says("in the next window", d.decides(take(7, 1)), 7, 6)
 }
 
-// TestCalendar: a calendar window ends when the log says so, also for callers. Before the
-// end is known, calls stay undecided.
+// TestCalendar checks that a calendar window ends when the log says so, including for callers. Requests stay
+// undecided until the end is known.
 func TestCalendar(t *testing.T) {
 	monthly := Limit{Max: 3, Period: Period{Month, "Asia/Seoul"}}
 	mine := Limit{Max: 2, Period: Period{Day, "UTC"}, By: ByIP, MaxCallers: 10}
@@ -308,7 +306,7 @@ func TestCalendar(t *testing.T) {
 	d.SetEnd(CalendarEnd{1, d.Now()}) // in the past: ignored
 	d.says("nobody knows better", d.decides(take(1, 1)), 0, 0)
 	d.SetEnd(CalendarEnd{1, d.Now() + 5000})
-	d.SetEnd(CalendarEnd{1, d.Now() + 9000}) // the known window still runs: ignored
+	d.SetEnd(CalendarEnd{1, d.Now() + 9000}) // ignored, because the known window has not ended
 	d.SetEnd(CalendarEnd{2, d.Now() + 2000})
 	d.says("known", d.decides(take(4, 1)), 4, 3)
 	d.says("a caller", d.decides(calling(3, 2, 1)), 3, 2)
@@ -325,7 +323,7 @@ func TestCalendar(t *testing.T) {
 	}
 }
 
-// TestShadow: a shadow condition counts beyond its maximum, and reports that.
+// TestShadow checks that a shadow limit keeps counting beyond its value, and reports the excess.
 func TestShadow(t *testing.T) {
 	limit := condition("", 5, 60)
 	limit.Shadow = true
@@ -340,7 +338,7 @@ func TestShadow(t *testing.T) {
 	}
 }
 
-// TestAlerts: a window causes one event for each alert.
+// TestAlerts checks that a window produces one event per alert.
 func TestAlerts(t *testing.T) {
 	limit := byIP(10)
 	limit.Alerts = []uint8{50, 100}
@@ -360,8 +358,8 @@ func TestAlerts(t *testing.T) {
 	}
 }
 
-// TestSignaturesAreGoodOnce: each signature is accepted once while its timestamp is valid,
-// even if the plugin's clockSkew changes.
+// TestSignaturesAreGoodOnce checks that each signature is accepted only once while its timestamp is valid, even
+// if the plugin's clockSkew changes.
 func TestSignaturesAreGoodOnce(t *testing.T) {
 	d := strictDesk(t)
 	use := func(name string, who uint64, at int64, want SignatureResult) {
@@ -402,8 +400,8 @@ func TestSignaturesAreGoodOnce(t *testing.T) {
 	}
 }
 
-// TestLeasedCallers: nodes lease a caller's units as they lease those of all calls. The
-// caller is removed with its window, even if units are still leased.
+// TestLeasedCallers checks that per-caller units are leased like global ones. A caller is removed when its
+// window ends, even if units are still leased.
 func TestLeasedCallers(t *testing.T) {
 	d := newDesk(t, 3, Limit{Max: 1000, ResetSeconds: 60, By: ByIP, MaxCallers: 10})
 	id := ID{1, caller(1)}
@@ -429,9 +427,9 @@ func TestLeasedCallers(t *testing.T) {
 	}
 }
 
-// TestCallersByRandom applies random frames to rules of every kind. At any point, a state
-// restored from a snapshot has identical bytes. Snapshots do not change,
-// even if they are written later. No window admits more than its maximum.
+// TestCallersByRandom applies random batches to rules of every kind. It checks that a state restored at any
+// point has identical bytes, that snapshots are unaffected by being written later, and that no window exceeds
+// its limit.
 func TestCallersByRandom(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		b := newCrowd(t)
@@ -451,7 +449,7 @@ type crowd struct {
 	were     [][]byte
 	admitted map[int64]uint64 // by window
 	most     map[int64]uint64
-	// By version Fourth, the windows of callers last an hour, and are recorded.
+	// From version Fourth on, callers' windows last an hour and are recorded.
 	version Version
 	seconds uint32
 	// all, ip and consumer are the IDs of the rules.
@@ -489,7 +487,7 @@ func (b *crowd) deploy() {
 	if b.version >= Fourth {
 		list[2].Period.Unit = Hour
 	}
-	renew := b.version >= Fourth && b.pick(3) == 0 // the conditions go, and others come
+	renew := b.version >= Fourth && b.pick(3) == 0 // replace the limits with new ones
 	b.both(func(s *State) {
 		if renew {
 			s.SetLimits("d", nil, "salt")
@@ -627,8 +625,8 @@ func (b *crowd) end() {
 	}
 }
 
-// TestGoneCallersAreLetGo: after a decision on a caller, the state must not keep a removed
-// rule, with all its callers, in memory.
+// TestGoneCallersAreLetGo checks that deciding a caller's request does not keep a removed rule and all its
+// callers in memory.
 func TestGoneCallersAreLetGo(t *testing.T) {
 	d := strictDesk(t, byIP(5))
 	d.says("a call", d.decides(calling(1, 1, 1)), 1, 1)

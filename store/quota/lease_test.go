@@ -16,7 +16,7 @@ var testLeases = Params{LeaseMillis: 1000, MinLease: 4}
 // wait is how long the state waits for a lease of testLeases, in ms.
 const wait = 1000 + 1000*WaitPercent/100 + WaitMillis
 
-// desk is a state with the domain "d". Its methods send frames of several nodes.
+// desk is a state with API "d". Its methods send batches from several nodes.
 type desk struct {
 	*State
 	t    *testing.T
@@ -31,7 +31,7 @@ func newDesk(t *testing.T, members int, limits ...Limit) *desk {
 	return &desk{s, t, map[string]uint64{}}
 }
 
-// from applies a frame of the node's first incarnation.
+// from applies a batch from the node's first incarnation.
 func (d *desk) from(node string, f Batch) Result {
 	d.t.Helper()
 	d.seqs[node]++
@@ -43,8 +43,7 @@ func (d *desk) from(node string, f Batch) Result {
 	return res
 }
 
-// report applies a report of a node. If the report names no window, it is about the running
-// one.
+// report applies a node's report, which defaults to the current window.
 func (d *desk) report(node string, r Report) Grant {
 	d.t.Helper()
 	if r.Window == 0 && d.rules[r.Counter.Rule] != nil {
@@ -59,7 +58,7 @@ func (d *desk) lease(node string, want uint32) Grant {
 	return d.report(node, Report{Counter: of(1), Want: want})
 }
 
-// request makes n calls on the first counter, through a node.
+// request makes n requests on the first counter through a node.
 func (d *desk) request(node string, n uint32) Decision {
 	d.t.Helper()
 	return d.from(node, Batch{Takes: []Take{take(n, 1)}}).Decisions[0]
@@ -73,7 +72,7 @@ func (d *desk) after(ms int64) {
 	d.Advance(d.Now() + ms)
 }
 
-// reads compares the state of a counter with the wanted one.
+// reads checks a counter's state.
 func (d *desk) reads(name string, id uint64, used, leased, pool uint64, phase Phase) {
 	d.t.Helper()
 	r := d.rules[id].total.read(d.State, d.now)
@@ -83,7 +82,7 @@ func (d *desk) reads(name string, id uint64, used, leased, pool uint64, phase Ph
 	}
 }
 
-// says compares a decision with the wanted one.
+// says checks a decision.
 func (d *desk) says(name string, got Decision, decided, admitted uint32) {
 	d.t.Helper()
 	if got.Decided != decided || got.Admitted != admitted || (got.RetryAfter > 0) != (admitted < decided) {
@@ -203,8 +202,8 @@ func TestDrainingEndsWithTheLastWord(t *testing.T) {
 	d.reads("at the end", 1, 100, 0, 0, Exhausted)
 }
 
-// TestDrainingWaitsForUnexpiredLeasesOnly: the state waits for a lease exactly until it
-// expires. Units that were not returned count as used.
+// TestDrainingWaitsForUnexpiredLeasesOnly checks that the state waits for a lease exactly until it expires.
+// Unreturned units then count as used.
 func TestDrainingWaitsForUnexpiredLeasesOnly(t *testing.T) {
 	d := newDesk(t, 3, condition("", 100, 60))
 	d.request("n1", 1)
@@ -223,7 +222,7 @@ func TestDrainingWaitsForUnexpiredLeasesOnly(t *testing.T) {
 }
 
 func TestExpiredLeaseCountsAsUsed(t *testing.T) {
-	// A draining window: the units count as used when the draining ends.
+	// In a draining window, the units count as used when the drain ends.
 	d := newDesk(t, 3, condition("", 100, 60))
 	d.request("n1", 1)
 	d.lease("n1", 10)
@@ -234,7 +233,7 @@ func TestExpiredLeaseCountsAsUsed(t *testing.T) {
 	d.reads("n1 is lost, n2 is late and gives back", 1, 92, 0, 8, Strict)
 	d.says("the pool", d.request("n3", 9), 9, 8)
 
-	// The next call ends the draining, even if the pool has enough units for the call.
+	// The next request ends the drain, even if the pool has enough units for it.
 	d = newDesk(t, 3, condition("", 100, 60))
 	d.request("n1", 1)
 	d.lease("n1", 10)
@@ -246,7 +245,7 @@ func TestExpiredLeaseCountsAsUsed(t *testing.T) {
 	d.says("n1 is lost", d.request("n3", 3), 3, 3)
 	d.reads("then", 1, 95, 0, 5, Strict)
 
-	// A leasing window: the lease can still be renewed until the window has drained.
+	// In a leasing window, the lease can still be renewed until the window has drained.
 	d = newDesk(t, 3, condition("", 100, 60))
 	d.request("n1", 1)
 	d.lease("n1", 10)
@@ -267,15 +266,14 @@ func TestExpiredLeaseCountsAsUsed(t *testing.T) {
 	}
 }
 
-// TestHoldersAreGivenTime: if the log stood still for longer than a lease, holders learn
-// late that the window drains. They still get some entries in which to return their units,
-// although their leases have expired long ago.
+// TestHoldersAreGivenTime covers a log that stalls for longer than a lease, so that holders learn of the drain
+// late. They still get a few entries in which to return their units, although their leases expired long ago.
 func TestHoldersAreGivenTime(t *testing.T) {
 	d := newDesk(t, 3, condition("", 100, 60))
 	d.request("n1", 1)
 	d.lease("n1", 10)
 	d.lease("n2", 10)
-	d.request("n3", 80) // starts the draining
+	d.request("n3", 80) // starts the drain
 	entry := func(ms int64) {
 		d.BeginBatches(d.params)
 		d.Advance(d.Now() + ms)
@@ -295,8 +293,7 @@ func TestHoldersAreGivenTime(t *testing.T) {
 	d.reads("at the end", 1, 100, 0, 0, Exhausted)
 }
 
-// TestExhaustedOnlyWhenNobodyHoldsAUnit makes a call that the pool has no unit for, while
-// units may be held elsewhere.
+// TestExhaustedOnlyWhenNobodyHoldsAUnit makes a request while the pool is empty but nodes may still hold units.
 func TestExhaustedOnlyWhenNobodyHoldsAUnit(t *testing.T) {
 	for name, c := range map[string]struct {
 		prepare func(d *desk)
@@ -346,7 +343,7 @@ func TestGiveBackIsCreditedOnce(t *testing.T) {
 	}
 	d.reads("sent twice", 1, 21, 0, 979, Leasing)
 	d.seqs["n1"] = 3
-	d.report("n1", Report{Counter: of(1), Spent: 20, Back: 80}) // a new frame, but the lease is gone
+	d.report("n1", Report{Counter: of(1), Spent: 20, Back: 80}) // a new batch, but the lease is gone
 	d.reads("said twice", 1, 21, 0, 979, Leasing)
 
 	d.lease("n1", 10)
@@ -370,7 +367,7 @@ func TestOnlyTheHolderGivesBack(t *testing.T) {
 	}
 	back("n2", 1)
 	back("n", 1)
-	back("n1", 2) // a restarted node cannot return the units of the process before it, which may have spent them
+	back("n1", 2) // a restarted node cannot return its previous process's units, which may have been spent
 	if res := d.Apply(&Batch{Node: "n1", Incarnation: 1, Seq: 10, Reports: []Report{{Counter: of(1), Window: d.Now(), Back: 50}}}); !res.Stale {
 		t.Errorf("a frame that the dead process left behind: %+v", res)
 	}
@@ -382,9 +379,8 @@ func TestOnlyTheHolderGivesBack(t *testing.T) {
 	d.reads("two leases of a node", 1, 1, 120, 879, Leasing)
 }
 
-// TestRejoinedNodeIsAnotherHolder: a node that left and joined again with an empty disk
-// counts its incarnations anew. It does not own the leases of its former self, whose units
-// may be spent.
+// TestRejoinedNodeIsAnotherHolder covers a node that rejoins with an empty disk, which restarts its incarnation
+// count. It must not inherit its earlier leases, whose units may have been spent.
 func TestRejoinedNodeIsAnotherHolder(t *testing.T) {
 	d := newDesk(t, 3, condition("", 1000, 60))
 	d.request("n1", 1)
@@ -460,7 +456,7 @@ func TestGiveBackComesTooLate(t *testing.T) {
 		d.report("n1", Report{Counter: of(1), Window: old, Back: 9, Renew: true})
 		d.reads(name+", said again", 1, c.used, leased, before.Pool, c.phase)
 	}
-	// When the window has ended and no new one runs, a return changes nothing either.
+	// A return also changes nothing if the window has ended and no new one has started.
 	d := newDesk(t, 3, condition("", 100, 1))
 	d.request("n1", 1)
 	d.lease("n1", 10)
@@ -502,7 +498,7 @@ func TestBeginTermRenews(t *testing.T) {
 	if got, want := expiries(), []int64{wait, wait, short}; !slices.Equal(got, want) {
 		t.Errorf("a new term: leases are waited for %v ms, want %v", got, want)
 	}
-	// The wait is the same if the clock of the new leader is ahead of the former one.
+	// The wait is the same if the new leader's clock is ahead of the former leader's.
 	d.after(3_000_000)
 	d.BeginTerm(7)
 	if got, want := expiries(), []int64{wait, wait, short}; !slices.Equal(got, want) {
@@ -529,16 +525,16 @@ func TestLeaseOfAShortWindow(t *testing.T) {
 	}
 }
 
-// TestRejectedRequestsChargeThroughDebt: a call that one counter refuses is charged on the
-// other, even if all units left there are leased.
+// TestRejectedRequestsChargeThroughDebt checks that a request rejected by one counter is charged to the other,
+// even if all of that counter's remaining units are leased.
 func TestRejectedRequestsChargeThroughDebt(t *testing.T) {
 	d := newDesk(t, 3, condition("", 1, 60), condition("e", 100, 60))
 	d.from("n1", Batch{Takes: []Take{take(1, 2)}})
 	d.report("n1", Report{Counter: of(2), Want: 10})
 	d.report("n2", Report{Counter: of(2), Want: 10})
-	d.from("n1", Batch{Takes: []Take{take(2, 1)}}) // exhausts the domain's counter
+	d.from("n1", Batch{Takes: []Take{take(2, 1)}}) // exhausts the API's counter
 
-	// While the pool has units, they pay.
+	// The pool pays while it has units.
 	res := d.from("n3", Batch{Takes: []Take{take(70, 1, 2)}})
 	d.says("refused", res.Decisions[0], 70, 0)
 	d.reads("charged", 2, 71, 20, 9, Leasing)
@@ -547,8 +543,7 @@ func TestRejectedRequestsChargeThroughDebt(t *testing.T) {
 			t.Errorf("charged in %+v, which is %+v", taken, w)
 		}
 	}
-	// Beyond the pool, the charge becomes a debt, and the leases are called back. No call
-	// waits.
+	// Beyond the pool, the charge becomes a debt and the leases are recalled. No request waits.
 	d.says("refused", d.from("n3", Batch{Takes: []Take{take(14, 1, 2)}}).Decisions[0], 14, 0)
 	d.reads("charged", 2, 80, 20, 0, Draining)
 	d.from("n3", Batch{Charges: []Charge{{Counter: of(2), N: 4}}})
@@ -566,8 +561,8 @@ func TestRejectedRequestsChargeThroughDebt(t *testing.T) {
 	d.says("one more than there are", d.from("n3", Batch{Takes: []Take{take(10, 2)}}).Decisions[0], 10, 9)
 }
 
-// TestDebtOfALostLease: if the leased units never return, the debt ends with the window.
-// The usage never exceeds the maximum.
+// TestDebtOfALostLease checks that if the leased units are never returned, the debt expires with the window and
+// usage never exceeds the limit.
 func TestDebtOfALostLease(t *testing.T) {
 	d := newDesk(t, 3, condition("", 100, 60))
 	d.request("n1", 1)
@@ -584,7 +579,7 @@ func TestDebtOfALostLease(t *testing.T) {
 	d.reads("charged again", 1, 100, 0, 0, Exhausted)
 }
 
-// TestDebtIsPaidOfARaisedLimit: the new units pay the debt when the draining ends.
+// TestDebtIsPaidOfARaisedLimit checks that the added units pay the debt when the drain ends.
 func TestDebtIsPaidOfARaisedLimit(t *testing.T) {
 	d := newDesk(t, 3, condition("", 100, 60))
 	d.request("n1", 1)
@@ -604,8 +599,7 @@ func TestChargeOpensAWindowAndCounts(t *testing.T) {
 	d.reads("charged past the end", 1, 100, 0, 0, Exhausted)
 }
 
-// TestNarrowestCounterDecides: while calls wait for the units of one counter, they take no
-// units of the others.
+// TestNarrowestCounterDecides checks that requests waiting for one counter take no units from the others.
 func TestNarrowestCounterDecides(t *testing.T) {
 	d := newDesk(t, 3, condition("", 100, 60), condition("e", 1000, 60))
 	both := []Take{take(30, 1, 2)}
@@ -675,8 +669,8 @@ func TestLimitLoweredDrains(t *testing.T) {
 	d.reads("nobody holds", 1, 50, 0, 0, Strict)
 }
 
-// TestSmallWindowStartsStrict: if even the first share is below the smallest lease, calls
-// never wait for leases.
+// TestSmallWindowStartsStrict checks that requests never wait for leases if even the first share is below the
+// minimum lease.
 func TestSmallWindowStartsStrict(t *testing.T) {
 	for limit, want := range map[uint64]Phase{23: Strict, 24: Leasing, 1: Strict} {
 		d := newDesk(t, 3, condition("", limit, 60))
@@ -701,8 +695,8 @@ func TestSmallWindowStartsStrict(t *testing.T) {
 	}
 }
 
-// TestWantOpensNoWindow: only calls open a window. A node that asks for units before the
-// first call, or after the end of the last window, gets none.
+// TestWantOpensNoWindow checks that only requests open a window. A node gets no units before the first request
+// or after the last window has ended.
 func TestWantOpensNoWindow(t *testing.T) {
 	d := newDesk(t, 3, condition("", 1000, 1))
 	if g := d.lease("n1", 10); g != (Grant{}) {
@@ -711,7 +705,7 @@ func TestWantOpensNoWindow(t *testing.T) {
 	if d.rules[1].total.window.windowID != 0 {
 		t.Error("the window began")
 	}
-	// In the frame of the first call, the node gets units: Takes are applied before.
+	// The node does get units in the first request's batch, because Takes are applied first.
 	res := d.from("n1", Batch{Reports: []Report{{Counter: of(1), Want: 10}}, Takes: []Take{take(1, 1)}})
 	if res.Grants[0].Units != 10 || res.Grants[0].Window != d.windowID {
 		t.Errorf("with the first call: %+v", res)
@@ -729,8 +723,8 @@ func TestWantOpensNoWindow(t *testing.T) {
 	}
 }
 
-// TestSessionKeepsGrants: a repeated frame gets the same grant, even after a restore, and
-// the units are leased once.
+// TestSessionKeepsGrants checks that a retried batch gets the same grant, even after a restore, and that the
+// units are leased only once.
 func TestSessionKeepsGrants(t *testing.T) {
 	d := newDesk(t, 3, condition("", 1000, 60))
 	f := &Batch{Node: "n1", Incarnation: 1, Seq: 1, Reports: []Report{{Counter: of(1), Want: 10}}, Takes: []Take{take(3, 1)}}
@@ -748,21 +742,21 @@ func TestSessionKeepsGrants(t *testing.T) {
 	}
 }
 
-// heldUnits is what a spender has leased of a counter.
+// heldUnits is a spender's lease on one counter.
 type heldUnits struct {
 	window    int64
 	out, left uint64
 }
 
-// spender is a process that ignores all clocks. It spends its units at any time. Its
-// reports are true, but may never come.
+// spender is a process that ignores all clocks and spends its units at any time. Its reports are accurate but
+// may never arrive.
 type spender struct {
 	name             string
 	incarnation, seq uint64
 	held             map[uint64]*heldUnits
 	last             *Batch
 	lastResult       Result
-	// owing lists the units that its calls have taken in the log and may still return.
+	// owing lists the units that its requests took through the log and may still return.
 	owing []Return
 }
 
@@ -771,7 +765,7 @@ type spenders struct {
 	t        *rapid.T
 	s        *State
 	nodes    []*spender
-	old      []*spender // processes that the others take for dead
+	old      []*spender // processes that are presumed dead
 	admitted map[[2]int64]uint64
 	limits   map[[2]int64]uint64 // the highest limit of each window
 }
@@ -823,7 +817,7 @@ func (b *spenders) spend(n *spender) {
 	}
 }
 
-// batch makes a frame of a process and applies it.
+// batch builds and applies a process's batch.
 func (b *spenders) batch(n *spender) {
 	n.seq++
 	f := &Batch{Node: n.name, Incarnation: n.incarnation, Seq: n.seq}
@@ -859,7 +853,7 @@ func (b *spenders) batch(n *spender) {
 	b.applyResult(n)
 }
 
-// applyResult gives a process the result of its frame.
+// applyResult gives a process the result of its batch.
 func (b *spenders) applyResult(n *spender) {
 	if n.lastResult.Stale {
 		return
@@ -912,7 +906,7 @@ func (b *spenders) step() {
 	switch rapid.SampledFrom(steps).Draw(b.t, "step") {
 	case "time":
 		b.s.Advance(b.s.Now() + int64(b.pick(1, 60, 600, 1100, 4000)))
-	case "restart": // the process before it may go on spending
+	case "restart": // the previous process may keep spending
 		b.old = append(b.old, n)
 		b.nodes[i] = &spender{name: n.name, incarnation: n.incarnation + 1, held: map[uint64]*heldUnits{}}
 	case "rejoin": // the node leaves, and joins again with an empty disk
@@ -943,7 +937,7 @@ func (b *spenders) step() {
 
 func (b *spenders) pick(list ...int) int { return rapid.SampledFrom(list).Draw(b.t, "pick") }
 
-// check checks what must hold in every state.
+// check verifies the invariants.
 func (b *spenders) check() {
 	for id, r := range b.s.rules {
 		w := &r.total.window
@@ -962,9 +956,9 @@ func (b *spenders) check() {
 	}
 }
 
-// TestNeverOverWhateverTheClocks: no window admits more than its limit, however late
-// holders spend, die, return, report or repeat a frame. The processes know no time, because
-// promise 1 needs no clocks.
+// TestNeverOverWhateverTheClocks checks that no window exceeds its limit, however late holders spend, die,
+// return units, report or retry a batch. The processes have no notion of time, because guarantee 1 does not
+// depend on clocks.
 func TestNeverOverWhateverTheClocks(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		b := newSpenders(t)
@@ -975,8 +969,8 @@ func TestNeverOverWhateverTheClocks(t *testing.T) {
 	})
 }
 
-// TestRestoreWithLeases: a replica that was restored from a snapshot has the same bytes and
-// gives the same results as the original.
+// TestRestoreWithLeases checks that a replica restored from a snapshot has the same bytes and gives the same
+// results as its source.
 func TestRestoreWithLeases(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		b := newSpenders(t)
@@ -999,8 +993,8 @@ func TestRestoreWithLeases(t *testing.T) {
 				s.Advance(s.Now() + ms)
 				s.BeginTerm(term)
 			}
-			// A snapshot stores the waiting time that a new term has extended. So this
-			// state computes it after each term, and the other one only when it is needed.
+			// A snapshot stores the wait that a new term has extended, so this state computes it after each
+			// term, whereas the other does so lazily.
 			if restored, err = DecodeState(restored.Append(nil), restored.version); err != nil {
 				t.Fatal(err)
 			}
@@ -1021,7 +1015,7 @@ func TestRestoreWithLeases(t *testing.T) {
 	})
 }
 
-// TestLongLeases: leases are long while the pool will last, and short near its end.
+// TestLongLeases checks that leases are long while the pool will last, and short when it is nearly empty.
 func TestLongLeases(t *testing.T) {
 	d := newDesk(t, 3, condition("", 10_000, 3600))
 	d.BeginBatches(Params{LeaseMillis: 200, LongLeaseMillis: 2000, MinLease: 4})
@@ -1045,8 +1039,8 @@ func TestLongLeases(t *testing.T) {
 	granted("more than half gone", 200)
 }
 
-// TestNewTermWaitsForLongLeases: a new term waits as long as the longest grant that the
-// holder may still follow.
+// TestNewTermWaitsForLongLeases checks that a new term waits for the longest grant that the holder may still be
+// using.
 func TestNewTermWaitsForLongLeases(t *testing.T) {
 	d := newDesk(t, 3, condition("", 10_000, 3600))
 	d.BeginBatches(Params{LeaseMillis: 200, LongLeaseMillis: 2000, MinLease: 4})
@@ -1054,7 +1048,7 @@ func TestNewTermWaitsForLongLeases(t *testing.T) {
 	d.after(1000)
 	d.lease("n1", 10) // for 2000 ms
 	d.request("n2", 6000)
-	d.report("n1", Report{Counter: of(1), Renew: true}) // for 200 ms, but the holder may still follow the grant of 2000 ms
+	d.report("n1", Report{Counter: of(1), Renew: true}) // for 200 ms, but the holder may still be using the 2000 ms grant
 	expires := func(when string, want int64) {
 		t.Helper()
 		if got := d.rules[1].total.window.leases[0].waitedUntil(&d.terms) - d.Now(); got != want {

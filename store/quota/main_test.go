@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestMain lets rapid try more than its usual hundred cases. They are cheap here, and this
-// package is the heart of the product.
+// TestMain makes rapid try more than its default hundred cases, since they are cheap and this package is
+// critical.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	if f := flag.Lookup("rapid.checks"); f.Value.String() == f.DefValue {
@@ -18,15 +18,15 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// condition returns a condition for a number of calls in a number of seconds.
+// condition returns a limit of that many requests per that many seconds.
 func condition(endpoint string, limit uint64, seconds uint32) Limit {
 	return Limit{Endpoint: endpoint, Max: limit, ResetSeconds: seconds}
 }
 
-// of returns the ID of a rule's counter of all calls.
+// of returns the ID of a rule's global counter.
 func of(rule uint64) ID { return ID{Rule: rule} }
 
-// take returns n calls on counters of all calls.
+// take returns n requests on global counters.
 func take(n uint32, rules ...uint64) Take {
 	t := Take{N: n, Units: 1}
 	for _, id := range rules {
@@ -35,8 +35,7 @@ func take(n uint32, rules ...uint64) Take {
 	return t
 }
 
-// byIP returns a condition of the domain that admits limit calls a minute from each
-// address.
+// byIP returns an API-level limit of that many requests per minute per address.
 func byIP(limit uint64) Limit {
 	return Limit{Max: limit, ResetSeconds: 60, By: ByIP, MaxCallers: 3}
 }

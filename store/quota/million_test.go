@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// BenchmarkMillionCallers measures a rule with a million callers: its memory, the time for
-// which a snapshot blocks the state, the times to write and to restore the snapshot, and
-// the slowest entry while all callers are removed.
+// BenchmarkMillionCallers measures a rule with a million callers. It reports memory use, how long a snapshot
+// blocks the state, the time to write and restore the snapshot, and the slowest entry while all callers are
+// removed.
 func BenchmarkMillionCallers(b *testing.B) {
 	const callers = 1_000_000
 	for b.Loop() {
@@ -48,9 +48,8 @@ func BenchmarkMillionCallers(b *testing.B) {
 	}
 }
 
-// BenchmarkCallers measures the items of frames with callers: decoding, applying, and
-// encoding the result. One item is a call of one of 100,000 rare callers. The other is a
-// report on the lease of one of 1,000 frequent callers.
+// BenchmarkCallers measures decoding and applying per-caller batch items, and encoding the result. An item is
+// either a request from one of 100,000 rare callers or a lease report for one of 1,000 frequent callers.
 func BenchmarkCallers(b *testing.B) {
 	const aBatch = 50
 	far := Limit{Max: 1 << 39, ResetSeconds: 3600, By: ByIP, MaxCallers: 1_000_000}

@@ -8,11 +8,11 @@ import (
 	"pgregory.net/rapid"
 )
 
-// model is a literal version of the specification. It decides one call at a time and has a
-// list of counts, but no pools and no batches.
+// model is a literal implementation of the specification. It decides one request at a time from a list of
+// counts, without pools or batches.
 type model struct {
 	now int64
-	// raises: a higher maximum also holds for a counter that has refused a call.
+	// raises is set if a higher limit also applies to a counter that has rejected a request.
 	raises   bool
 	counters map[string]*modelCounter // by "domain|endpoint|reset"
 	limits   map[string][]Limit
@@ -24,7 +24,7 @@ type modelCounter struct {
 	start, max int64
 	used       int64
 	rejected   bool
-	raised     int // how often the maximum was raised after a refusal
+	raised     int // how often the limit was raised after a rejection
 }
 
 func (m *model) counter(domain string, c Limit) *modelCounter {
@@ -40,7 +40,7 @@ func (m *model) running(c *modelCounter, reset uint32) bool {
 	return c.start != 0 && m.now < c.start+int64(reset)*1000
 }
 
-// request decides one call.
+// request decides one request.
 func (m *model) request(domain, endpoint string) bool {
 	admitted := true
 	for _, limit := range m.limits[domain] {
@@ -61,7 +61,7 @@ func (m *model) request(domain, endpoint string) bool {
 	return admitted
 }
 
-// giveBack undoes an admitted call. starts has the windows in which the call was counted.
+// giveBack undoes an admitted request. starts holds the windows in which it was counted.
 func (m *model) giveBack(domain, endpoint string, starts map[string]modelWindow) {
 	for _, limit := range m.limits[domain] {
 		if limit.Endpoint != "" && limit.Endpoint != endpoint {
@@ -79,10 +79,10 @@ func (m *model) giveBack(domain, endpoint string, starts map[string]modelWindow)
 type modelWindow struct {
 	id     int
 	start  int64
-	raised int // units return to a window that was raised once since
+	raised int // units can be returned to a window that was raised once since
 }
 
-// starts returns the windows in which a call is counted.
+// starts returns the windows in which a request is counted.
 func (m *model) starts(domain, endpoint string) map[string]modelWindow {
 	list := map[string]modelWindow{}
 	for _, limit := range m.limits[domain] {
@@ -140,7 +140,7 @@ type pair struct {
 	t *rapid.T
 	s *State
 	m *model
-	// nodes has what is needed for the next frame of each node.
+	// nodes holds the state for each node's next batch.
 	nodes map[string]*sender
 }
 
@@ -151,7 +151,7 @@ type sender struct {
 	lastRequests     []modelRequest
 }
 
-// modelRequest is the call that a Take stands for.
+// modelRequest is the request that a Take represents.
 type modelRequest struct {
 	domain, endpoint string
 	n                uint32
@@ -183,7 +183,7 @@ func (p *pair) deploy() {
 	p.m.deploy(d, c)
 }
 
-// batch sends a new frame of a node, or repeats the last one.
+// batch sends a node's next batch, or resends its last one.
 func (p *pair) batch() {
 	name := rapid.SampledFrom([]string{"n1", "n2"}).Draw(p.t, "node")
 	n := p.nodes[name]
@@ -259,7 +259,7 @@ func (p *pair) compare() {
 	}
 }
 
-// recode replaces the state by its decoded encoding.
+// recode encodes and decodes the state.
 func (p *pair) recode() {
 	b := p.s.Append(nil)
 	s, err := DecodeState(b, p.s.version)
@@ -272,10 +272,9 @@ func (p *pair) recode() {
 	p.s = s
 }
 
-// TestAgainstModel compares strict windows with the model. (The simulation in
-// cluster/ledger does the same for leased windows.) It applies random commands: repeated
-// frames, restarts, returned units, changed limits, and snapshots that are restored at any
-// point.
+// TestAgainstModel compares strict windows with the model, as the simulation in cluster/ledger does for leased
+// windows. Its random commands include retried batches, restarts, returned units, changed limits, and restores
+// from snapshots.
 func TestAgainstModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := newPair(t)

@@ -11,8 +11,9 @@ import (
 
 var agreeSeeds = flag.Uint64("agreeseeds", 3000, "schedules of TestAgreement")
 
-// TestAgreement: people change the shares of a quota in some regions and back, remove it and deploy it again. Statements come late, in
-// any order, and again. Regions lose state. The shares that all regions use in a window never exceed the maximum together.
+// TestAgreement checks that the shares that all regions use in a window never add up to more than the limit.
+// Meanwhile, operators change, revert, remove and redeploy the quota in some regions, statements are delayed,
+// reordered and duplicated, and regions lose state.
 func TestAgreement(t *testing.T) {
 	t.Parallel()
 	raised := 0
@@ -31,7 +32,7 @@ func TestAgreement(t *testing.T) {
 	}
 }
 
-// TestAgreementCanFail switches off one rule at a time.
+// TestAgreementCanFail disables one safeguard at a time.
 func TestAgreementCanFail(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
@@ -54,22 +55,22 @@ func TestAgreementCanFail(t *testing.T) {
 	}
 }
 
-// agreeMax is the maximum of all terms: they differ in the shares.
+// agreeMax is the limit in all terms, which differ only in their shares.
 const agreeMax = 100
 
-// agreement is a schedule of some regions without calls.
+// agreement is a multi-region schedule without requests.
 type agreement struct {
 	rng     *rand.Rand
 	states  []*State
 	now     int64
 	choices []Limit
-	// said has all statements so far, by the receiver.
+	// said holds all statements so far, by receiver.
 	said map[string][]Statement
-	// stopped: the first region is lost for good, and the others may be told so.
+	// stopped is set once the first region is permanently lost, which the others may then be told.
 	stopped bool
-	// copies has an old state of each region.
+	// copies holds an old state of each region.
 	copies [][]byte
-	// used has the largest share of each region, for each end of a window.
+	// used holds each region's largest share, by window end.
 	used   map[int64][]uint64
 	raised int
 }
@@ -107,7 +108,7 @@ func (l *agreement) fresh(i int) *State {
 	return s
 }
 
-// lose has a region lose state: its units, what is newer than a copy, or everything.
+// lose makes a region lose its units, all changes since a copy, or its entire state.
 func (l *agreement) lose(i int) {
 	s := l.states[i]
 	switch n := l.rng.IntN(5); {
@@ -123,16 +124,16 @@ func (l *agreement) lose(i int) {
 			panic(err)
 		}
 		s.Replace(old, true)
-	case i == 0: // somebody must remember the window
+	case i == 0: // one region must remember the window
 		now := max(s.Now(), l.now) + 1
-		l.now = now // each epoch needs a time of its own
+		l.now = now // each epoch needs a distinct time
 		l.states[i] = l.fresh(i)
 	}
 }
 
 func (l *agreement) name(i int) string { return string(rune('a' + i)) }
 
-// step does one random thing in one region.
+// step performs a random action in one region.
 func (l *agreement) step() {
 	i := l.rng.IntN(len(l.states))
 	if i == 0 && l.stopped {
@@ -150,7 +151,7 @@ func (l *agreement) step() {
 		l.lose(i)
 	case n < 13:
 		l.now += l.rng.Int64N(1_800_000)
-		for _, s := range l.states { // the clocks are apart
+		for _, s := range l.states { // the clocks are skewed
 			s.Advance(l.now + l.rng.Int64N(clockMargin))
 			l.end(s)
 		}
@@ -179,7 +180,7 @@ func (l *agreement) end(s *State) {
 	s.dropLeft()
 }
 
-// check returns the most units that all regions use in one window.
+// check returns the highest total that the regions use in any one window.
 func (l *agreement) check() (most uint64) {
 	for i, s := range l.states {
 		if i == 0 && l.stopped {
@@ -211,8 +212,8 @@ func (l *agreement) check() (most uint64) {
 	return most
 }
 
-// TestNewQuotaAfterLoss: when a region has lost state or was removed, a new quota has its share in the other regions at once. One that
-// the region may have used before has to wait for the next window.
+// TestNewQuotaAfterLoss checks that after a region loses state or is removed, the others get their share of a
+// new quota immediately. A quota that the region may already have used must wait for the next window.
 func TestNewQuotaAfterLoss(t *testing.T) {
 	for name, lose := range map[string]func(a, b *State) *State{
 		"removed": func(a, b *State) *State {
@@ -266,7 +267,8 @@ func TestNewQuotaAfterLoss(t *testing.T) {
 	}
 }
 
-// TestRemovedAhead: the clock of a removed region was ahead, so it has used units of the next window, too.
+// TestRemovedAhead covers a removed region whose clock was ahead, so that it also used units of the next
+// window.
 func TestRemovedAhead(t *testing.T) {
 	const hour = 3_600_000
 	a, b := twoRegions(sharedLimit(100, 1, 1))

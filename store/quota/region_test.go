@@ -9,7 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestShares: the shares of all regions are the whole maximum, and no share is a unit or more beside its part.
+// TestShares checks that the regions' shares add up to the limit, and that each is less than one unit from its
+// exact proportion.
 func TestShares(t *testing.T) {
 	for _, c := range []struct {
 		limit   uint64
@@ -56,7 +57,7 @@ func sharesOf(limit uint64, weights []uint32) (shares []uint64) {
 	return shares
 }
 
-// sharedLimit is one quota of the regions a and b.
+// sharedLimit returns a quota shared by regions a and b.
 func sharedLimit(most uint64, weights ...uint32) Limit {
 	c := Limit{Max: most, Period: Period{Hour, "UTC"}}
 	for i, w := range weights {
@@ -80,7 +81,7 @@ func twoRegions(limit Limit) (a, b *State) {
 	return states[0], states[1]
 }
 
-// talk lets two regions tell each other what they know, until there is no news. Windows are told their ends.
+// talk exchanges statements between two regions until they converge, and sets the windows' ends.
 func talk(a, b *State) {
 	for range 6 {
 		for _, s := range []*State{a, b} {
@@ -103,7 +104,7 @@ func ends(s *State) []CalendarEnd {
 	return due
 }
 
-// take has a node call n times, one call after the other.
+// takeShared makes n sequential requests through one node.
 func takeShared(s *State, seq *uint64, n int) (admitted int) {
 	for range n {
 		*seq++
@@ -114,7 +115,8 @@ func takeShared(s *State, seq *uint64, n int) (admitted int) {
 	return admitted
 }
 
-// TestGiveOnce: units that a region gives are gone there, and come once, however often messages are repeated.
+// TestGiveOnce checks that transferred units leave the sender and arrive exactly once, however often messages
+// are duplicated.
 func TestGiveOnce(t *testing.T) {
 	a, b := twoRegions(sharedLimit(100, 1, 1))
 	var seqA, seqB uint64
@@ -161,7 +163,7 @@ func TestGiveOnce(t *testing.T) {
 	}
 }
 
-// TestChangedShares: a changed share holds from the next window after both regions have it.
+// TestChangedShares checks that a changed share takes effect in the first window after both regions have it.
 func TestChangedShares(t *testing.T) {
 	const hour = 3_600_000
 	a, b := twoRegions(sharedLimit(100, 1, 1))
@@ -189,7 +191,8 @@ func TestChangedShares(t *testing.T) {
 	}
 }
 
-// TestLostState: a region that has lost state has no share until the window ends, and its lost questions do no harm.
+// TestLostState checks that a region that lost state has no share until the window ends, and that its forgotten
+// transfer requests are harmless.
 func TestLostState(t *testing.T) {
 	const hour = 3_600_000
 	a, b := twoRegions(sharedLimit(100, 1, 1))
@@ -214,7 +217,8 @@ func TestLostState(t *testing.T) {
 	}
 }
 
-// TestRemovedRegion: a lost region is not waited for any more. If it comes back, it begins anew.
+// TestRemovedRegion checks that the others stop waiting for a removed region, and that it starts afresh if it
+// returns.
 func TestRemovedRegion(t *testing.T) {
 	const hour = 3_600_000
 	a, b := twoRegions(sharedLimit(100, 1, 1))
@@ -238,7 +242,8 @@ func TestRemovedRegion(t *testing.T) {
 	}
 }
 
-// TestAskPause: a region asks for a counter once a second, and does not wait for a question that it has not asked.
+// TestAskPause checks that a region requests a counter's units once per second, and does not wait for a request
+// that it never sent.
 func TestAskPause(t *testing.T) {
 	a, _ := twoRegions(sharedLimit(1000, 1, 1))
 	var seq uint64
@@ -265,8 +270,8 @@ func TestAskPause(t *testing.T) {
 	}
 }
 
-// TestRestoreBeforeName: a cluster can get the backup of a region before it has the region's name. It has no share of the
-// running window either.
+// TestRestoreBeforeName checks that a cluster that restores a region's backup before it gets the region's name
+// also has no share of the current window.
 func TestRestoreBeforeName(t *testing.T) {
 	a, _ := twoRegions(sharedLimit(100, 1, 1))
 	fresh := NewState()
@@ -283,7 +288,8 @@ func TestRestoreBeforeName(t *testing.T) {
 	}
 }
 
-// TestSharedPlans: each region has its share of what the caller's plan allows, also for a caller who has not called there.
+// TestSharedPlans checks that each region has its share of a caller's plan, even if the caller has sent it no
+// requests.
 func TestSharedPlans(t *testing.T) {
 	limit := sharedLimit(100, 1, 1)
 	limit.By, limit.MaxCallers, limit.Plans = ByConsumer, 10, []Plan{{"team", 1000}}

@@ -195,8 +195,8 @@ func TestUnitsInTransit(t *testing.T) {
 	a.expect(Take{Units: 1}, "rejected")
 }
 
-// TestOverflowWaitsForShares: callers beyond MaxCallers get nothing from other regions, but they are not rejected while
-// this region's own share is still unknown.
+// TestOverflowWaitsForShares checks that callers beyond MaxCallers get nothing from other regions, but are not
+// rejected while this region's share is still unknown.
 func TestOverflowWaitsForShares(t *testing.T) {
 	limit := sharedLimit(20, 1, 1)
 	limit.By, limit.MaxCallers = "ip", 1
@@ -220,8 +220,8 @@ func TestOverflowWaitsForShares(t *testing.T) {
 	}
 }
 
-// TestRecall: before a region answers another one that has nothing left, its nodes give back what they hold. If its window
-// has not begun, the answer waits for that.
+// TestRecall checks that a region recalls its leases before responding to a region that has nothing left. If
+// its window has not started, the response waits until it does.
 func TestRecall(t *testing.T) {
 	limit := sharedLimit(100, 1, 1)
 	_, b := twoRegions(limit)
@@ -269,7 +269,8 @@ func TestRecall(t *testing.T) {
 	}
 }
 
-// TestResponsesToEarlierQuestion: the answers to an earlier question do not end the wait for those to the last one.
+// TestResponsesToEarlierQuestion checks that responses to an earlier transfer request do not end the wait for
+// the latest one.
 func TestResponsesToEarlierQuestion(t *testing.T) {
 	a, _ := twoRegions(sharedLimit(1000, 1, 1))
 	var seq uint64

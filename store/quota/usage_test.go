@@ -6,13 +6,13 @@ import (
 	"testing"
 )
 
-// hourly returns a condition whose windows are recorded.
+// hourly returns a limit whose windows are recorded.
 func hourly(c Limit) Limit {
 	c.ResetSeconds = 3600
 	return c
 }
 
-// recordDesk is a desk by version Fourth.
+// recordDesk returns a desk at version Fourth.
 func recordDesk(t *testing.T, limits ...Limit) *desk {
 	s := NewState()
 	s.Upgrade(Fourth)
@@ -24,7 +24,7 @@ func recordDesk(t *testing.T, limits ...Limit) *desk {
 	return d
 }
 
-// records passes time and returns the records as text: the units, "+" and the lost ones.
+// records advances time and returns each record as a string: the units, "+" and the lost units.
 func (d *desk) records(seconds int64) (list []string) {
 	d.Advance(d.Now() + seconds*1000)
 	d.BeginBatches(testLeases)
@@ -48,8 +48,8 @@ func (d *desk) wants(what string, got []string, want ...string) {
 	}
 }
 
-// TestRecordWaitsForReports: a window is recorded when its holders have accounted for their units. What
-// comes after an hour corrects the record.
+// TestRecordWaitsForReports checks that a window is recorded once its holders have accounted for their units.
+// Reports that arrive after an hour correct the record.
 func TestRecordWaitsForReports(t *testing.T) {
 	d := recordDesk(t, hourly(Limit{Max: 1000}))
 	d.request("n1", 3)
@@ -65,7 +65,7 @@ func TestRecordWaitsForReports(t *testing.T) {
 	d.wants("nothing is left", d.records(7200))
 }
 
-// TestRecordOfALostNode: units of a process that has ended are lost. Nobody waits an hour for it.
+// TestRecordOfALostNode checks that a dead process's units count as lost without the one-hour wait.
 func TestRecordOfALostNode(t *testing.T) {
 	d := recordDesk(t, hourly(Limit{Max: 1000}))
 	d.request("n1", 3)
@@ -74,7 +74,7 @@ func TestRecordOfALostNode(t *testing.T) {
 	d.wants("the end", d.records(3611), fmt.Sprintf("3+%d", units))
 }
 
-// TestRecordOfRejectedRequests: refused calls use up a quota, and are not in its record.
+// TestRecordOfRejectedRequests checks that rejected requests consume a quota but do not appear in its record.
 func TestRecordOfRejectedRequests(t *testing.T) {
 	small := hourly(condition("GET /x", 5, 0))
 	d := recordDesk(t, hourly(Limit{Max: 100}), small)
@@ -84,7 +84,8 @@ func TestRecordOfRejectedRequests(t *testing.T) {
 	d.wants("the end", d.records(3611), "5+0", "5+0")
 }
 
-// TestRecordOfReservations: the final number of units counts. A call that runs on keeps the record waiting.
+// TestRecordOfReservations checks that the settled cost is recorded, and that the record waits for a request
+// that is still running.
 func TestRecordOfReservations(t *testing.T) {
 	d := recordDesk(t, hourly(Limit{Max: 1000}))
 	reserving := take(2, 1)
@@ -96,7 +97,8 @@ func TestRecordOfReservations(t *testing.T) {
 	d.wants("both have ended", d.records(0), "18+0")
 }
 
-// TestRecordAfterChanges: a reset window, a raised one and one whose condition is removed are recorded, too.
+// TestRecordAfterChanges checks that a window is still recorded if it is reset or raised, or its limit is
+// removed.
 func TestRecordAfterChanges(t *testing.T) {
 	limit := hourly(Limit{Max: 5})
 	d := recordDesk(t, limit)
@@ -116,8 +118,8 @@ func TestRecordAfterChanges(t *testing.T) {
 	}
 }
 
-// TestRecordOfCallers: many windows that end at the same moment are recorded a few at a time, also if their
-// condition is removed. Callers beyond the maximum have one record together.
+// TestRecordOfCallers checks that many windows ending at once are recorded a few at a time, even if their limit
+// is removed. Callers beyond MaxCallers share one record.
 func TestRecordOfCallers(t *testing.T) {
 	const callers = 3 * sweptPerEntry
 	for _, remove := range []bool{false, true} {
@@ -146,15 +148,15 @@ func TestRecordOfCallers(t *testing.T) {
 	}
 }
 
-// TestRecordOfAShadow: a shadow condition counts all calls. Its record has those that were served.
+// TestRecordOfAShadow checks that a shadow limit counts all requests, but records only those that were served.
 func TestRecordOfAShadow(t *testing.T) {
 	d := recordDesk(t, hourly(Limit{Max: 5, Shadow: true}))
 	d.from("n1", Batch{Charges: []Charge{{Counter: of(1), N: 9}}, Corrections: []Correction{{Counter: of(1), Served: -2}}})
 	d.wants("the end", d.records(3611), "7+0")
 }
 
-// TestRecordsBegin: windows that opened before the upgrade are not recorded, because their served calls are not
-// known.
+// TestRecordsBegin checks that windows opened before the upgrade are not recorded, because their served
+// requests are unknown.
 func TestRecordsBegin(t *testing.T) {
 	s := machine(hourly(Limit{Max: 100}), hourly(Limit{Max: 100, By: ByIP, MaxCallers: 9}))
 	d := &desk{s, t, map[string]uint64{}}
@@ -167,7 +169,7 @@ func TestRecordsBegin(t *testing.T) {
 	d.wants("the next one", d.records(3700), "3+0", "3+0")
 }
 
-// TestMeter: a meter refuses nothing, and its units are leased.
+// TestMeter checks that a meter never rejects, and that its units are leased.
 func TestMeter(t *testing.T) {
 	d := recordDesk(t, hourly(Limit{Max: MeterMax, Meter: true}))
 	most := take(MaxRequests, 1)
@@ -182,8 +184,8 @@ func TestMeter(t *testing.T) {
 	}
 }
 
-// TestRestoreRecordsOnce: after a restore, each served unit is recorded once. A backup of this cluster has
-// units that are recorded anyway; one of another cluster brings them.
+// TestRestoreRecordsOnce checks that each served unit is recorded once after a restore. The units in this
+// cluster's own backup are recorded anyway, whereas another cluster's backup adds new ones.
 func TestRestoreRecordsOnce(t *testing.T) {
 	for _, own := range []bool{true, false} {
 		d := recordDesk(t, hourly(Limit{Max: 100}), hourly(Limit{Max: 100, By: ByIP, MaxCallers: 9}))

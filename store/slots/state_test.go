@@ -13,12 +13,12 @@ import (
 
 func encoded(s *State) []byte {
 	var b bytes.Buffer
-	_, _ = s.WriteTo(&b) // a buffer refuses nothing
+	_, _ = s.WriteTo(&b) // writing to a buffer cannot fail
 	return b.Bytes()
 }
 
-// TestNeverOver: whatever nodes say, they never hold more than there is, unless the maximum was lowered. A copy and
-// a decoded state go the same way.
+// TestNeverOver checks that whatever nodes report, they never hold more slots than the limit unless it was
+// lowered. A copy and a decoded state must behave identically.
 func TestNeverOver(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -105,7 +105,7 @@ func genItem(t *rapid.T) Item {
 	return i
 }
 
-// TestBatchRoundTrip: each frame and each result has one encoding.
+// TestBatchRoundTrip checks that each batch and result has exactly one encoding.
 func TestBatchRoundTrip(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -126,7 +126,8 @@ func TestBatchRoundTrip(t *testing.T) {
 	})
 }
 
-// TestLowerMaximum: a lower maximum takes no place away. The nodes are told that they hold too many.
+// TestLowerMaximum checks that lowering the limit revokes no slots, but tells the nodes that they hold too
+// many.
 func TestLowerMaximum(t *testing.T) {
 	t.Parallel()
 	s := NewState()
@@ -159,8 +160,8 @@ func TestLowerMaximum(t *testing.T) {
 	}
 }
 
-// TestPausedNodeGetsOneSlot: at feature level 7, a node that stops reporting gets one of the freed slots, and the
-// rest go to the healthy node. Entries of level 6 still give it all of them.
+// TestPausedNodeGetsOneSlot checks that at feature level 7, a node that stops reporting gets one of the freed
+// slots, and the healthy node gets the rest. At level 6, it still gets them all.
 func TestPausedNodeGetsOneSlot(t *testing.T) {
 	t.Parallel()
 	for limited, want := range map[bool]uint32{true: 1, false: 8} {

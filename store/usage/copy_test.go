@@ -9,8 +9,8 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// TestArchive: the records of another cluster stand beside those of this one, whose entries have the same
-// numbers. An archive replaces one that covers less.
+// TestArchive checks that another cluster's records coexist with this one's despite equal entry numbers, and
+// that an archive replaces one that covers less.
 func TestArchive(t *testing.T) {
 	from, dir := open(t, t.TempDir()), t.TempDir()
 	to := open(t, dir)

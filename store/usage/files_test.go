@@ -9,8 +9,8 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-// TestNext: a receiver gets each record once and in order, however many it takes at a time, while files grow,
-// are closed and expire.
+// TestNext checks that a receiver gets each record once and in order, for any batch size, while files grow, are
+// closed and expire.
 func TestNext(t *testing.T) {
 	for seed := range uint64(30) {
 		random, f := rand.New(rand.NewPCG(seed, 1)), open(t, t.TempDir())
@@ -38,7 +38,7 @@ func TestNext(t *testing.T) {
 				b := batch(entry)
 				for i := range random.IntN(5) {
 					s := monthly
-					s.Domain = fmt.Sprint("d", random.IntN(20)) // so that files describe new sources all the time
+					s.Domain = fmt.Sprint("d", random.IntN(20)) // so that files keep describing new sources
 					b.Records = append(b.Records, used(s, "", january, int64(i)))
 				}
 				f.Add(b)
@@ -52,7 +52,7 @@ func TestNext(t *testing.T) {
 	}
 }
 
-// TestNextReadsOn: who has all records does not read the file from its beginning again.
+// TestNextReadsOn checks that a receiver that has caught up does not reread the file from the start.
 func TestNextReadsOn(t *testing.T) {
 	f := open(t, t.TempDir())
 	const entries = 5000

@@ -14,7 +14,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// people are the live consumers of all domains in a test.
+// people are the live consumers of all APIs in a test.
 type people []*catalog.Consumer
 
 func (p people) CallersOf(domain string, visit func(string, *catalog.Consumer) bool) {
@@ -54,7 +54,7 @@ func open(t *testing.T, dir string) *Files {
 	return f
 }
 
-// all lists the records as text.
+// all lists the records as strings.
 func all(t *testing.T, f *Files, q Query, p people) (list []string) {
 	t.Helper()
 	err := f.Records(q, p, func(r *Record) error {
@@ -71,7 +71,7 @@ func batch(index uint64, records ...quota.Record) Batch {
 	return Batch{Index: index, At: january.UnixMilli() + int64(index), Records: records}
 }
 
-// TestReplay: after a restart, the log gives entries again, and each is kept once.
+// TestReplay checks that entries replayed after a restart are stored only once.
 func TestReplay(t *testing.T) {
 	dir := t.TempDir()
 	f := open(t, dir)
@@ -89,8 +89,8 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// TestCrash cuts the file off at each byte. What is left are whole batches, and the log then gives the
-// others again.
+// TestCrash truncates the file at every byte. Only whole batches must remain, and the log then replays the
+// rest.
 func TestCrash(t *testing.T) {
 	dir := t.TempDir()
 	f := open(t, dir)
@@ -129,7 +129,7 @@ func TestCrash(t *testing.T) {
 	}
 }
 
-// TestCopy: a node that has installed a snapshot copies what it misses.
+// TestCopy checks that a node that installed a snapshot copies the records it is missing.
 func TestCopy(t *testing.T) {
 	old, fresh := open(t, t.TempDir()), open(t, t.TempDir())
 	for i := range uint64(30) {
@@ -170,7 +170,8 @@ func TestCopy(t *testing.T) {
 	}
 }
 
-// TestNames: records have the consumer as it was when the window ended, also after a change or a deletion.
+// TestNames checks that a record shows the consumer as of the window's end, even if it was later changed or
+// deleted.
 func TestNames(t *testing.T) {
 	f := open(t, t.TempDir())
 	consumer := func(id, plan string) *catalog.Consumer {
@@ -209,7 +210,8 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// TestNamesAfterReset: a reset ends a window early. Later changes of its consumer do not reach the record.
+// TestNamesAfterReset checks that when a reset ends a window early, later changes to the consumer do not affect
+// the record.
 func TestNamesAfterReset(t *testing.T) {
 	f := open(t, t.TempDir())
 	reset := december.AddDate(0, 0, 9).UnixMilli()
@@ -221,8 +223,8 @@ func TestNamesAfterReset(t *testing.T) {
 	}
 }
 
-// TestSumWithinTime: a month in another time zone lies mostly after the time of the query. Its units do not
-// make it the condition to add up.
+// TestSumWithinTime covers a month in another time zone that lies mostly after the queried period. Its units
+// must not make its limit the one that is summed.
 func TestSumWithinTime(t *testing.T) {
 	f := open(t, t.TempDir())
 	daily, seoul := monthly, monthly
@@ -248,7 +250,7 @@ func TestSumWithinTime(t *testing.T) {
 	}
 }
 
-// TestChoose: a call that counts on several conditions is added up once.
+// TestChoose checks that a request that counts against several limits is summed only once.
 func TestChoose(t *testing.T) {
 	hourly, monthly, endpoint := RecordedLimit{Name: total.Name, Units: 90}, RecordedLimit{Name: monthly.Name, Units: 50}, RecordedLimit{Name: total.Name, Units: 20}
 	endpoint.Name.Endpoint = "GET /x"
@@ -275,7 +277,7 @@ func TestChoose(t *testing.T) {
 	}
 }
 
-// TestExpire deletes old files, and does not ask others for them again.
+// TestExpire checks that old files are deleted and not requested from peers again.
 func TestExpire(t *testing.T) {
 	f := open(t, t.TempDir())
 	f.Add(batch(1, used(total, "", january, 1)))
@@ -294,7 +296,7 @@ func TestExpire(t *testing.T) {
 	}
 }
 
-// TestBegin: a record knows the calendar, also where a month has 31 days or a day 23 hours.
+// TestBegin checks that records follow the calendar, including 31-day months and 23-hour days.
 func TestBegin(t *testing.T) {
 	for _, c := range []struct {
 		unit       quota.Unit

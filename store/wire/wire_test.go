@@ -11,7 +11,7 @@ import (
 	_ "github.com/tollgate/tollgate/store/testutil/seeded"
 )
 
-// TestRoundTrip: what was appended is read back, and nothing is left.
+// TestRoundTrip checks that appended values are read back with no bytes left over.
 func TestRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		numbers := rapid.SliceOf(rapid.Uint64()).Draw(t, "numbers")
@@ -35,7 +35,7 @@ func TestRoundTrip(t *testing.T) {
 	})
 }
 
-// TestOneEncoding: a number has one encoding, but where old entries had others.
+// TestOneEncoding checks that a number has only one encoding, except where old entries used others.
 func TestOneEncoding(t *testing.T) {
 	for _, overlong := range [][]byte{{0x80, 0}, {0x81, 0}, {0x81, 0x80, 0}, {0xff, 0}} {
 		r := NewReader(overlong)
@@ -53,7 +53,7 @@ func TestOneEncoding(t *testing.T) {
 	}
 }
 
-// TestBounds: what is out of bounds, or not there, is said, once, with its place.
+// TestBounds checks that an out-of-range or missing value is reported once, with its position.
 func TestBounds(t *testing.T) {
 	for want, read := range map[string]func(*Reader){
 		"byte 0: n is 5, must be 6 to 7":        func(r *Reader) { r.Uint("n", 6, 7) },
