@@ -25,7 +25,7 @@ func TestReferences(t *testing.T) {
 		"a string":          {"store/a.go", "package a\n\nconst x = \"NONE.md\"\n", nil},
 		"elsewhere":         {"store/a.go", "package a // https://example.com/x/README.md\n", nil},
 		"Makefile":          {"Makefile", "x: ## see docs/none.md\n", []string{"Makefile:1: there is no docs/none.md"}},
-		"links":             {"docs/x.md", "[a](quotas.md) [b](../store/DESIGN.md#commands) [c](#top) [d](https://e.example/x.md)\n\n# Top\n", nil},
+		"links":             {"docs/x.md", "[a](quotas.md) [b](../store/DESIGN.md#store) [c](#top) [d](https://e.example/x.md)\n\n# Top\n", nil},
 		"broken link":       {"docs/x.md", "ok\n[a](design.md)\n", []string{"docs/x.md:2: there is no docs/design.md"}},
 		"broken anchor":     {"docs/x.md", "[a](quotas.md#12-less)\n", []string{"docs/x.md:1: docs/quotas.md has no heading #12-less"}},
 		"an anchor of many": {"docs/x.md", "[a](quotas.md#12-more)\n", nil},
