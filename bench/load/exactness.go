@@ -425,8 +425,8 @@ func takers(requests []Request) *unexplained {
 }
 
 // explain matches missing units to requests that started before the time of the rejection, and returns the
-// number of units left unmatched. Each request can account for one unit, either in its own window or, if the
-// gateway handled it late, in a later one. Windows must be processed in order.
+// number of units left unmatched. Each request matches at most one unit. That unit is normally in the request's
+// own window, but can be in a later one if the gateway was slow. Windows must be processed in order.
 func (u *unexplained) explain(units uint64, rejected time.Duration) (left uint64) {
 	before, _ := slices.BinarySearch(u.begins, rejected)
 	n := min(units, uint64(max(before-u.taken, 0)))

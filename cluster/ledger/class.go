@@ -24,8 +24,8 @@ type class struct {
 	common uint64
 	// recorded has bit i set if rules[i] produces usage records.
 	recorded uint64
-	// askAgain marks a class that has undecided requests while putBehind reorders the queue. It is protected by
-	// the ledger's lock.
+	// askAgain is scratch space for putBehind, which sets it on classes that have undecided requests. It is
+	// protected by the ledger's lock.
 	askAgain bool
 }
 

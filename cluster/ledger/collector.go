@@ -223,8 +223,8 @@ func (c *collector) untilDue(at instant) time.Duration {
 	return time.Duration(max(due, 0))
 }
 
-// markDeferred adds the deferred counters to the batch if one is being sent anyway or their renewal tick has
-// come.
+// markDeferred includes the deferred counters in the next batch. It does so only when the renewal tick has
+// come, or when a batch is due for some other reason.
 func (c *collector) markDeferred(fl *inFlight) {
 	if len(c.deferred) == 0 {
 		return

@@ -349,8 +349,8 @@ func (d *Coordinator) Waits(e *quota.RegionEntry) bool {
 	return coming
 }
 
-// Reply returns the reply to a message. If the message had a transfer request, the ask argument is that request
-// and a is the log's response to it.
+// Reply builds the reply to a message. If the message contained a transfer request, pass that request along
+// with the log's response to it.
 func (d *Coordinator) Reply(to string, ask *quota.TransferRequest, a quota.TransferResponse) []byte {
 	st, _, _ := d.state.Say(to)
 	m := quota.RegionEntry{Self: d.self, Heard: &st}

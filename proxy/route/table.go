@@ -103,8 +103,8 @@ type node struct {
 	// accept holds the matches for a path that ends at this node: accept[0] without a trailing slash, and
 	// accept[1] with one. Both are the same for the node after a "**".
 	accept [2]found
-	// Nothing below this node can match unless between min and max tokens remain. kidMin and kidMax are the
-	// same bounds for its children.
+	// A path can match below this node only if its number of remaining tokens is in [min, max]. kidMin and
+	// kidMax are the same bounds for the node's children.
 	min, max, kidMin, kidMax int32
 }
 

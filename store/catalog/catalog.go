@@ -264,8 +264,8 @@ func (s *State) Deployed() []Entry {
 	return list
 }
 
-// Replace restores a backup by replacing all APIs and consumers with those of the given state, and takes
-// ownership of that state. The restored revisions get serials that s has never used.
+// Replace restores a backup by taking over all APIs and consumers from the given state, which the caller must
+// not use afterward. The restored revisions get serials that s has never used.
 func (s *State) Replace(from *State) {
 	offset := s.serial
 	s.serial += from.serial

@@ -35,8 +35,8 @@ type SignatureResult uint8
 const (
 	// SignatureAccepted means that this is the first use.
 	SignatureAccepted SignatureResult = iota
-	// SignatureRejected means that the signature was used before, or that its timestamp is too old or too new
-	// to tell.
+	// SignatureRejected means that the signature was used before, or that its timestamp is outside the range in
+	// which uses are tracked.
 	SignatureRejected
 	// SignaturesFull means that MaxSignatures has been reached.
 	SignaturesFull

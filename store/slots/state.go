@@ -54,9 +54,9 @@ const silent = 3000
 const (
 	// confirmTimeout is how long free slots are set aside for such a node.
 	confirmTimeout = 100
-	// confirmSlack is a condition for setting slots aside: the node's requests must have waited this much
-	// longer than those of the next node in line. Without it, slots would sit idle for a round trip even when
-	// requests take no longer than that.
+	// confirmSlack is a condition for setting slots aside: the node must be ahead of the next node in line by
+	// at least this much waiting time. Without it, slots would sit idle for a round trip even when requests
+	// take no longer than that.
 	confirmSlack = 20
 )
 

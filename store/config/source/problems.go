@@ -74,7 +74,7 @@ func (p *Path) Exact() string {
 	return b.String()
 }
 
-// MaxPathKey and MaxShown limit how many bytes of a document a problem quotes, so that a hostile document
+// MaxPathKey and MaxShown limit the length of excerpts in error messages, in bytes, so that a hostile document
 // cannot produce a huge error.
 const (
 	MaxPathKey = 200
