@@ -9,8 +9,8 @@ import (
 	"github.com/tollgate/tollgate/bench/report"
 )
 
-// TestConsole: a terminal has one line for the load under way, written over by
-// what stays; elsewhere there is only that.
+// TestConsole checks that a terminal gets one progress line, which permanent output overwrites, and that other
+// writers get only the permanent output.
 func TestConsole(t *testing.T) {
 	at := load.Progress{Elapsed: 2 * time.Second, Whole: 6 * time.Second, Requests: 500, Seconds: 0.5, P99: 1500 * time.Microsecond, Failed: 3}
 	result := report.Result{Scenario: "s", System: "tollgate", Slices: []report.Slice{{Seconds: 2, Requests: 100}, {Seconds: 2, Requests: 300}},

@@ -10,7 +10,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
-// history makes calls on a cell, 1 ms each and one after the other.
+// history returns sequential 1 ms requests on one cell.
 func history(verdicts ...load.Verdict) []load.Request {
 	var list []load.Request
 	for i, v := range verdicts {
@@ -20,8 +20,7 @@ func history(verdicts ...load.Verdict) []load.Request {
 	return list
 }
 
-// TestJudge: a wrong count fails a result, and so do calls that come to nothing
-// where nothing has happened to them.
+// TestJudge checks that a result fails on a wrong count, or if requests fail without an injected fault.
 func TestJudge(t *testing.T) {
 	one := []Quota{{OnDomain, 2, time.Hour}}
 	many := []Quota{{OnDomain, 1000, time.Hour}}
@@ -31,7 +30,7 @@ func TestJudge(t *testing.T) {
 		setup    Setup
 		requests []load.Request
 		counts   report.Counts
-		failed   string // "" is none
+		failed   string // empty if it passes
 		notes    string
 	}{
 		"exact":             {setup: Setup{Quotas: one}, requests: history(load.Admitted, load.Admitted, load.Rejected)},
@@ -66,13 +65,12 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-// TestExactnessByFirstQuota: calls of all endpoints and nodes are on one counter
-// of the domain.
+// TestExactnessByFirstQuota checks that the requests of all endpoints and nodes map to one API-level counter.
 func TestExactnessByFirstQuota(t *testing.T) {
 	s := Setup{Nodes: 2, Domains: 2, Endpoints: 2, Quotas: []Quota{{OnDomain, 3, time.Hour}}}.withDefaults()
 	requests := history(load.Admitted, load.Admitted, load.Admitted, load.Admitted, load.Admitted, load.Admitted, load.Admitted)
 	for i := range requests {
-		requests[i].Counter = int32(i) // cells 0 to 3 are the first domain, 4 to 6 the second
+		requests[i].Counter = int32(i) // cells 0 to 3 are the first API, 4 to 6 the second
 	}
 	if e := s.exactness(requests); e.Counters != 2 || e.Over != 1 {
 		t.Errorf("by domain: %+v", e)
@@ -83,11 +81,11 @@ func TestExactnessByFirstQuota(t *testing.T) {
 	}
 }
 
-// TestUsed: what the quotas must read out is every call, up to the limit.
+// TestUsed checks that the expected quota usage includes every request, up to the limit.
 func TestUsed(t *testing.T) {
 	p := point{Setup: Setup{Nodes: 1, Domains: 2, Endpoints: 2, Quotas: []Quota{{OnEndpoint, 3, time.Hour}, {OnDomain, 100, 2 * time.Hour}}}.withDefaults()}
 	requests := history(load.Admitted, load.Admitted, load.Admitted, load.Rejected, load.Admitted)
-	requests[4].Counter = 3 // the second endpoint of the second domain
+	requests[4].Counter = 3 // the second endpoint of the second API
 	if !p.readable(requests, time.Minute) {
 		t.Fatal("nothing is unknown, and no window has ended, but it is not to be read")
 	}

@@ -14,12 +14,12 @@ import (
 	"github.com/tollgate/tollgate/proxy/hmacsign"
 )
 
-// gateway answers as a Tollgate does whose quota admits so many calls.
+// gateway imitates a Tollgate whose quota admits a given number of requests.
 type gateway struct {
 	addr     string
 	admit    int64
 	requests atomic.Int64
-	check    func(*fasthttp.Request) bool // nil takes all
+	check    func(*fasthttp.Request) bool // nil accepts all
 	wrong    atomic.Int64
 }
 
@@ -53,7 +53,7 @@ func openGateway(t *testing.T, admit int64, check func(*fasthttp.Request) bool) 
 	return g
 }
 
-// own is a short load of a gateway.
+// own returns a short load against a gateway.
 func own(g *gateway) Own {
 	return Own{
 		Nodes: []OwnNode{{g.addr, "/shop/x?page=2"}, {g.addr, "/shop/y"}}, Method: "GET", Connections: 4,
@@ -61,7 +61,7 @@ func own(g *gateway) Own {
 	}
 }
 
-// TestOwnLoad: the load is judged by the quota that it is said to be on.
+// TestOwnLoad checks that a load is judged against its declared quota.
 func TestOwnLoad(t *testing.T) {
 	for admit, failed := range map[int64]string{
 		20: "",
@@ -71,7 +71,7 @@ func TestOwnLoad(t *testing.T) {
 		var g *gateway
 		var o Own
 		var run *report.Run
-		for duration := 100 * time.Millisecond; ; duration *= 4 { // a busy machine takes longer for as many calls
+		for duration := 100 * time.Millisecond; ; duration *= 4 { // a busy machine needs longer for as many requests
 			g = openGateway(t, admit, nil)
 			o = own(g)
 			o.Duration = duration
@@ -84,13 +84,13 @@ func TestOwnLoad(t *testing.T) {
 			}
 		}
 		r := run.Results[0]
-		after := g.requests.Load() - int64(r.Counts.Offered) // under way at the end
+		after := g.requests.Load() - int64(r.Counts.Offered) // in flight at the end
 		if after < 0 || after > int64(o.Connections) || r.Counts.Admitted != uint64(admit) || r.Load != "closed loop, 4 connections" || len(r.Slices) != 1 {
 			t.Errorf("the gateway had %d calls and admitted %d: %+v, %s, %d slices", g.requests.Load(), admit, r.Counts, r.Load, len(r.Slices))
 		}
 		wrong := strings.Join(Failed(run), "; ")
 		if strings.HasPrefix(strings.Join(r.Notes, ""), "20 of 20 units were left over: calls took up to ") {
-			wrong = failed // this machine stood still for longer than a lease
+			wrong = failed // this machine stalled for longer than a lease
 		}
 		if wrong != failed {
 			t.Errorf("%d admitted of 20: %q", admit, wrong)
@@ -98,7 +98,7 @@ func TestOwnLoad(t *testing.T) {
 	}
 }
 
-// TestOwnRequests: calls are made as they are asked for.
+// TestOwnRequests checks that requests are sent as configured.
 func TestOwnRequests(t *testing.T) {
 	for name, c := range map[string]struct {
 		auth  Auth

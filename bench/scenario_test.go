@@ -34,8 +34,8 @@ func defaultPoints(t *testing.T) []point {
 	return points
 }
 
-// TestScenarios: names are good and unique, quotas are ones that can be judged,
-// and the whole run keeps to its time.
+// TestScenarios checks that names are valid and unique, quotas can be verified, and the whole run fits its time
+// budget.
 func TestScenarios(t *testing.T) {
 	form := regexp.MustCompile(`^[a-z-]{1,32}$`)
 	names := map[string]bool{}
@@ -73,8 +73,8 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-// TestDocuments: nodes take the documents of every point without a warning, with
-// as many endpoints and quotas as the scenario says, and the calls find them.
+// TestDocuments checks that every point's documents are accepted without warnings and have the scenario's
+// number of endpoints and quotas, and that the requests match them.
 func TestDocuments(t *testing.T) {
 	for _, p := range defaultPoints(t) {
 		doc, err := p.document(p.keys()[0], "http://127.0.0.1:8080", 1)
@@ -82,7 +82,7 @@ func TestDocuments(t *testing.T) {
 			t.Fatal(err)
 		}
 		parsed, err := toast.Parse(doc, node.ParseOptions())
-		if err != nil || parsed.Warnings != nil && p.Auth != SingleUse { // which warns of the rate that it can take
+		if err != nil || parsed.Warnings != nil && p.Auth != SingleUse { // which warns about the rate it can sustain
 			t.Errorf("%s: %v, %+v", p.name(), err, parsed)
 			continue
 		}
@@ -100,7 +100,7 @@ func TestDocuments(t *testing.T) {
 	}
 }
 
-// calls makes calls of a setup as the load does, n of each connection.
+// calls generates a setup's requests as the load would, n per connection.
 func calls(t *testing.T, s Setup, n int) (requests []string, cells []int) {
 	t.Helper()
 	prepare, err := s.prepare(time.Second, slices.Repeat([]string{"tg_key"}, s.Domains*s.callers()))
@@ -117,8 +117,8 @@ func calls(t *testing.T, s Setup, n int) (requests []string, cells []int) {
 	return requests, cells
 }
 
-// TestCallers: every caller of every domain has a cell and a counter of its own,
-// and calls of strangers have none.
+// TestCallers checks that every caller of every API has a separate cell and counter, and that unknown callers
+// have none.
 func TestCallers(t *testing.T) {
 	q := Quota{OnCaller, 10, time.Hour}
 	s := Setup{Nodes: 3, Domains: 2, Endpoints: 2, Callers: 5, Strangers: true, Units: 1, Connections: 4, Quotas: []Quota{q}}
@@ -153,8 +153,7 @@ func TestCallers(t *testing.T) {
 	}
 }
 
-// TestCells: the cell of a call says which node it goes to, and which counter
-// of which quota it is on.
+// TestCells checks that a request's cell identifies its node, quota and counter.
 func TestCells(t *testing.T) {
 	s := Setup{Nodes: 3, Domains: 2, Endpoints: 4, Connections: 5, Quotas: []Quota{{OnDomain, 10, time.Hour}, {OnEndpoint, 10, time.Hour}}}
 	requests, cells := calls(t, s, 16)
@@ -186,8 +185,7 @@ func TestCells(t *testing.T) {
 	}
 }
 
-// TestRequestsMatch: what is called is an endpoint of the document, and the rewrite
-// of the pipeline takes it.
+// TestRequestsMatch checks that each request matches an endpoint of the document and the pipeline's rewrite.
 func TestRequestsMatch(t *testing.T) {
 	compiled, err := route.Compile(pattern(17))
 	if err != nil {
@@ -244,8 +242,8 @@ func TestPoints(t *testing.T) {
 	}
 }
 
-// TestConfig: what a person asks for is what is measured, and everything that
-// is wrong with it is said at once.
+// TestConfig checks that the requested configuration is the one measured, and that all validation errors are
+// reported together.
 func TestConfig(t *testing.T) {
 	cfg := defaults()
 	cfg.Scenarios = []string{"log", "open-loop", "proxy", "connections"}

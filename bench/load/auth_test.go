@@ -40,8 +40,8 @@ func TestSignedRequestsAreAccepted(t *testing.T) {
 	}
 }
 
-// TestSignatureIsRenewed makes calls over some time, at a gateway that takes
-// signatures of the same second only.
+// TestSignatureIsRenewed sends requests over time to a gateway that accepts only signatures from the current
+// second.
 func TestSignatureIsRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, targets := range [][]Target{{{URI: "/a"}}, {{URI: "/a"}, {URI: "/b"}}} {
@@ -63,7 +63,7 @@ func TestSignatureIsRenewed(t *testing.T) {
 
 func TestTokenIsAccepted(t *testing.T) {
 	fields := [][2]string{{"Accept", "text/plain"}, {"Authorization", "left alone"}}
-	targets := []Target{{URI: "/shop/a", Header: fields[:1]}} // with room behind
+	targets := []Target{{URI: "/shop/a", Header: fields[:1]}} // with spare capacity
 	prepare, err := JWT("a key", "somebody", time.Hour, targets...)
 	if err != nil {
 		t.Fatal(err)
@@ -90,9 +90,8 @@ func TestTokensThatAreNone(t *testing.T) {
 	}
 }
 
-// TestTargetsAreCalledInTurn counts what each of some targets gets of calls that
-// connections make, of which some are faster: all get the same, and none twice before the
-// others had their turn.
+// TestTargetsAreCalledInTurn checks that targets are used in strict rotation, even if some connections are
+// faster than others.
 func TestTargetsAreCalledInTurn(t *testing.T) {
 	for _, count := range []int{2, 3, 7, 1000} {
 		targets := make([]Target, count)
@@ -102,7 +101,7 @@ func TestTargetsAreCalledInTurn(t *testing.T) {
 		prepare := Plain(targets...)
 		called, made := make([]int, count), make([]int, 8)
 		for request := range 5 * count {
-			conn := request * request % len(made) // some come more often
+			conn := request * request % len(made) // some connections send more often
 			var req fasthttp.Request
 			called[prepare(&req, conn, made[conn])]++
 			made[conn]++
@@ -113,8 +112,7 @@ func TestTargetsAreCalledInTurn(t *testing.T) {
 	}
 }
 
-// TestPlainLeavesNothingBehind alternates between targets that have fields and
-// bodies, and those that have not.
+// TestPlainLeavesNothingBehind alternates between targets with and without headers and bodies.
 func TestPlainLeavesNothingBehind(t *testing.T) {
 	prepare := Plain(
 		Target{Method: "PUT", URI: "/a", Header: [][2]string{{"Content-Type", "text/plain"}, {"X-A", "1"}, {"Host", "elsewhere"}}, Body: []byte("body")},

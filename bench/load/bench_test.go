@@ -11,8 +11,8 @@ import (
 	"github.com/valyala/fasthttp"
 )
 
-// BenchmarkRequest is what a call costs on the generator's side, without the
-// system's part: the connection is memory.
+// BenchmarkRequest measures the generator's cost per request. It uses an in-memory connection to exclude the
+// kernel.
 func BenchmarkRequest(b *testing.B) {
 	response := []byte("HTTP/1.1 200 OK\r\nServer: s\r\nDate: Sun, 22 Nov 2026 18:11:18 GMT\r\n" +
 		"Content-Type: application/json\r\nContent-Length: 12\r\n\r\n{\"id\":42345}")
@@ -47,8 +47,8 @@ func BenchmarkRequest(b *testing.B) {
 	}
 }
 
-// BenchmarkLoopback is Run as a whole, closed loop against a fasthttp server in
-// this process: the time is of both, on all cores.
+// BenchmarkLoopback measures a closed-loop Run against an in-process fasthttp server. The time covers both, on
+// all cores.
 func BenchmarkLoopback(b *testing.B) {
 	for _, connections := range []int{1, 64} {
 		b.Run(fmt.Sprint(connections), func(b *testing.B) {
@@ -77,8 +77,7 @@ func BenchmarkLoopback(b *testing.B) {
 	}
 }
 
-// BenchmarkLateness is how late an open loop sends its calls, against a server
-// that does nothing.
+// BenchmarkLateness measures how late an open loop sends its requests to a no-op server.
 func BenchmarkLateness(b *testing.B) {
 	for _, rate := range []float64{500, 5000, 20_000} {
 		b.Run(fmt.Sprint(rate), func(b *testing.B) {
@@ -100,8 +99,7 @@ func BenchmarkLateness(b *testing.B) {
 	}
 }
 
-// BenchmarkExactness judges two million calls on windows of a second, at their
-// end.
+// BenchmarkExactness measures checking two million requests on one-second windows that reach their limit.
 func BenchmarkExactness(b *testing.B) {
 	sim := simulation{
 		limit: 10_000, window: time.Second, length: 60 * time.Second, callers: 64,

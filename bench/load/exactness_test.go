@@ -12,7 +12,7 @@ import (
 	"github.com/tollgate/tollgate/bench/report"
 )
 
-// calls on counter 0, each a verdict with the milliseconds it began and ended at.
+// at is a request on counter 0, with its verdict and its start and end in ms.
 type at struct {
 	verdict    Verdict
 	begin, end int
@@ -26,7 +26,7 @@ func history0(list ...at) []Request {
 	return requests
 }
 
-// times repeats a call.
+// times returns n copies of a request.
 func times(n int, a at) []at {
 	list := make([]at, n)
 	for i := range list {
@@ -42,11 +42,10 @@ func join(parts ...[]at) (all []at) {
 	return all
 }
 
-// TestExactnessByHand has a limit of 3. Windows are of an hour, or of a second.
+// TestExactnessByHand uses a limit of 3, with windows of an hour or a second.
 func TestExactnessByHand(t *testing.T) {
 	const long, second = time.Hour, time.Second
-	// Three windows of a second as they should be: the next is opened 1 ms
-	// after the one before is over.
+	// Three correct one-second windows, each opened 1 ms after the previous one ends.
 	window := func(from int, more ...at) []at {
 		return join(times(3, at{Admitted, from, from + 3}), more, times(2, at{Rejected, from + 10, from + 12}), times(2, at{Rejected, from + 990, from + 995}))
 	}
@@ -84,7 +83,7 @@ func TestExactnessByHand(t *testing.T) {
 		{"too many at once, a while after the first", join(times(1, at{Admitted, 0, 3}), times(7, at{Admitted, 5000, 5001})), second, report.Exactness{Over: 1}},
 		{"too many in less than two windows", join(times(1, at{Admitted, 0, 3}), times(4, at{Admitted, 5000, 5001}), times(2, at{Admitted, 6050, 6051}), times(4, at{Admitted, 6900, 6901})), second, report.Exactness{Over: 1}},
 
-		// Nobody may be accused of these.
+		// These must not be reported as violations.
 		{"opened by a call without an answer", join(window(0), []at{{Unknown, 1001, 1005}}, times(2, at{Admitted, 1500, 1503}), []at{{Rejected, 1510, 1512}}, window(2002)), second, report.Exactness{Windows: 3, Used: 8. / 9}},
 		{"a slow refusal of the window before", join(times(3, at{Admitted, 0, 3}), []at{{Rejected, 10, 12}, {Rejected, 1003, 1200}}, times(2, at{Admitted, 1002, 1005}), []at{{Admitted, 1980, 1990}, {Rejected, 1992, 1995}}), second, report.Exactness{Windows: 1, Used: 1}},
 		{"a slow refusal, decided after the last admission", join(times(2, at{Admitted, 0, 3}), []at{{Rejected, 100, 1600}, {Admitted, 990, 995}, {Rejected, 996, 999}}), second, report.Exactness{}},
@@ -106,10 +105,10 @@ func TestExactnessByHand(t *testing.T) {
 func TestExactnessByCounter(t *testing.T) {
 	var requests []Request
 	for counter, verdicts := range [][]Verdict{
-		{Admitted, Admitted, Rejected},           // as it should be
+		{Admitted, Admitted, Rejected},           // correct
 		{Admitted, Rejected},                     // early by 1
 		{Admitted, Admitted, Admitted, Rejected}, // over by 1
-		{},                                       // not called
+		{},                                       // no requests
 	} {
 		for _, v := range verdicts {
 			requests = append(requests, Request{Counter: int32(counter), Verdict: v, Begin: time.Millisecond, End: 2 * time.Millisecond})
@@ -123,7 +122,7 @@ func TestExactnessByCounter(t *testing.T) {
 	}
 }
 
-// drawSimulation makes up any load on any counter.
+// drawSimulation generates a random load and counter.
 func drawSimulation(t *rapid.T) *simulation {
 	millis := func(name string, least, most int) time.Duration {
 		return time.Duration(rapid.IntRange(least, most).Draw(t, name)) * time.Millisecond
@@ -140,7 +139,7 @@ func drawSimulation(t *rapid.T) *simulation {
 	}
 }
 
-// TestExactCounterIsNeverAccused has any load on a counter that counts exactly.
+// TestExactCounterIsNeverAccused checks that an exact counter passes under any load.
 func TestExactCounterIsNeverAccused(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		sim := drawSimulation(t)
@@ -155,34 +154,33 @@ func TestExactCounterIsNeverAccused(t *testing.T) {
 	})
 }
 
-// saturated makes up a load that uses each window up in its first third.
+// saturated generates a load that exhausts each window in its first third.
 func saturated(t *rapid.T) *simulation {
 	sim := &simulation{
 		limit:   uint64(rapid.IntRange(10, 60).Draw(t, "limit")),
 		window:  time.Second,
 		length:  time.Duration(rapid.IntRange(1100, 5000).Draw(t, "length")) * time.Millisecond,
 		callers: rapid.IntRange(2, 8).Draw(t, "callers"),
-		slowest: 2 * time.Millisecond, // there, and back
+		slowest: 2 * time.Millisecond, // each way
 		rng:     rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0)),
 	}
 	sim.think = time.Duration(sim.callers) * 300 * time.Millisecond / time.Duration(sim.limit) / 2
 	return sim
 }
 
-// TestEveryWindowIsJudged has loads that use windows up: each is told apart.
+// TestEveryWindowIsJudged checks that every window is identified under loads that exhaust them.
 func TestEveryWindowIsJudged(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		sim := saturated(t)
 		e := Exactness(sim.run(), sim.limit, sim.window, 1)
-		// What ends the load may be too short to be refused in.
+		// The last window may be too short to reject anything.
 		if e.Windows < sim.full-1 || e.Windows < 1 || e.Used != 1 {
 			t.Fatalf("%d windows, %d of them full: %+v", sim.windows, sim.full, e)
 		}
 	})
 }
 
-// TestWrongCounterIsCaught has counters that admit some units more or fewer
-// than they say, in every window.
+// TestWrongCounterIsCaught uses counters that admit a few units too many or too few in every window.
 func TestWrongCounterIsCaught(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		sim := saturated(t)
@@ -197,13 +195,12 @@ func TestWrongCounterIsCaught(t *testing.T) {
 	})
 }
 
-// TestLateAdmissionIsCaught admits calls that were refused in the middle of
-// windows.
+// TestLateAdmissionIsCaught changes mid-window rejections into admissions.
 func TestLateAdmissionIsCaught(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		sim := saturated(t)
 		requests := sim.run()
-		var middle []int // refused in the middle of the first window, which begins within 200 ms
+		var middle []int // rejected in the middle of the first window, which starts within 200 ms
 		for i, c := range requests {
 			if c.Verdict == Rejected && c.Begin > 500*time.Millisecond && c.End < 950*time.Millisecond {
 				middle = append(middle, i)

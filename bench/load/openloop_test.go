@@ -8,8 +8,8 @@ import (
 	"github.com/valyala/fasthttp"
 )
 
-// atRate is one connection for two slices of 200 ms, at a server that holds
-// calls until slice release begins.
+// atRate returns a plan for one connection and two 200 ms slices, against a server that blocks requests until
+// slice release starts.
 func atRate(t *testing.T, rate float64, release int) Plan {
 	open := make(chan struct{})
 	addr := serve(t, func(*fasthttp.RequestCtx) { <-open })
@@ -23,7 +23,7 @@ func atRate(t *testing.T, rate float64, release int) Plan {
 	return p
 }
 
-// slower is how many calls of the outcome took d or longer.
+// slower returns how many of the outcome's requests took at least d.
 func slower(o *Outcome, d time.Duration) (n int64) {
 	for _, bar := range o.Latency.Distribution() {
 		if bar.From >= d.Microseconds() {
@@ -33,24 +33,23 @@ func slower(o *Outcome, d time.Duration) (n int64) {
 	return n
 }
 
-// TestOpenLoopHidesNoStall has a server that stalls for 200 ms. Each of the 100
-// calls that were due in the first half of it waited for 100 ms or longer, or
-// was never made; a closed loop makes one call, and hides the others.
+// TestOpenLoopHidesNoStall stalls the server for 200 ms. Each of the 100 requests due in the first half must
+// either wait at least 100 ms or never be sent. A closed loop would send one request and hide the rest.
 func TestOpenLoopHidesNoStall(t *testing.T) {
 	t.Parallel()
 	const mostLate = 50_000 // µs
 	o := mustRun(t, atRate(t, 1000, 1))
 	for tries := 0; o.Lateness.ValueAtQuantile(75) > mostLate && tries < 20; tries++ {
-		o = mustRun(t, atRate(t, 1000, 1)) // perhaps the machine has stalled, and not only the server
+		o = mustRun(t, atRate(t, 1000, 1)) // the machine itself may have stalled
 	}
 	if o.Slices[0].Requests != 0 {
 		t.Errorf("%d calls were answered during the stall", o.Slices[0].Requests)
 	}
-	// One call may have been answered after the end, and is not counted.
+	// One request may have completed after the end, and is not counted.
 	if n := slower(o, 99*time.Millisecond) + int64(o.Counts.Unsent); n < 99 {
 		t.Errorf("%d calls show the stall, want 100", n)
 	}
-	// That they were sent late was the server's doing.
+	// The server caused the delay, so it does not count as lateness.
 	if late := o.Lateness.ValueAtQuantile(75); late > mostLate {
 		t.Errorf("a quarter of the calls are said to be sent %d µs late", late)
 	}
@@ -70,8 +69,8 @@ func TestOpenLoopHidesNoStall(t *testing.T) {
 	}
 }
 
-// TestUnsent has a server that stalls until the load is over: the first call is
-// answered after it, the other 399 are never made.
+// TestUnsent stalls the server until the load ends, so the first request completes afterward and the other 399
+// are never sent.
 func TestUnsent(t *testing.T) {
 	t.Parallel()
 	o := mustRun(t, atRate(t, 1000, 2))
@@ -83,7 +82,7 @@ func TestUnsent(t *testing.T) {
 	}
 }
 
-// TestNoResponseAtTheEnd has a server that stalls for longer than the timeout.
+// TestNoResponseAtTheEnd stalls the server for longer than the timeout.
 func TestNoResponseAtTheEnd(t *testing.T) {
 	t.Parallel()
 	open := make(chan struct{})
@@ -95,8 +94,8 @@ func TestNoResponseAtTheEnd(t *testing.T) {
 	}
 }
 
-// TestRequestsAreDue looks at when the calls of an open loop were sent: never
-// before they were due, each by its own connection, none left out.
+// TestRequestsAreDue checks that an open loop sends each request on its assigned connection, never early, and
+// skips none.
 func TestRequestsAreDue(t *testing.T) {
 	t.Parallel()
 	addr := serve(t, func(*fasthttp.RequestCtx) {})
@@ -113,7 +112,7 @@ func TestRequestsAreDue(t *testing.T) {
 		return conn
 	}
 	o := mustRun(t, p)
-	// 700 calls a second for 200 ms.
+	// 700 requests per second for 200 ms.
 	if sum := len(o.Requests) + int(o.Counts.Unsent); sum != 140 {
 		t.Errorf("%d calls made and %d not, want 140 in all", len(o.Requests), o.Counts.Unsent)
 	}

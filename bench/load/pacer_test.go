@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestPacerWakesForTheRightRequest has a connection that waits for its third call
-// while the pacer comes to the calls before it, late.
+// TestPacerWakesForTheRightRequest makes a connection wait for its third request while the pacer is still
+// catching up on earlier ones.
 func TestPacerWakesForTheRightRequest(t *testing.T) {
 	var stopped atomic.Bool
 	s := newPacer(&Plan{Connections: 2, Rate: 100, Slice: time.Second, Slices: 1}, &stopped)
@@ -30,7 +30,7 @@ func TestPacerWakesForTheRightRequest(t *testing.T) {
 	s.passed.Store(6)
 	s.release(5)
 	<-woken
-	s.wait(1, 3) // the pacer is past it: nobody would come
+	s.wait(1, 3) // the pacer has passed it, so no wakeup would come
 	s.releaseAll()
 	s.wait(1, 1000)
 }

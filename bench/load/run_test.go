@@ -14,7 +14,7 @@ import (
 	"github.com/valyala/fasthttp"
 )
 
-// short is a closed loop of a few connections and slices.
+// short returns a closed-loop plan with a few connections and slices.
 func short(addr string, targets ...Target) Plan {
 	return Plan{
 		Addresses: []string{addr}, Connections: 4, Warmup: 40 * time.Millisecond, Slice: 40 * time.Millisecond, Slices: 3,
@@ -22,8 +22,7 @@ func short(addr string, targets ...Target) Plan {
 	}
 }
 
-// mustRun carries the plan out, and compares what the outcome says in several
-// ways. All calls must be on counters, and sent.
+// mustRun runs the plan and cross-checks the outcome. Every request must be sent and belong to a counter.
 func mustRun(t *testing.T, p Plan) *Outcome {
 	t.Helper()
 	var slicesSeen []int
@@ -51,8 +50,8 @@ func mustRun(t *testing.T, p Plan) *Outcome {
 	return o
 }
 
-// enough makes the load in longer and longer slices until its outcome is enough: a busy machine may make no call in a
-// short one.
+// enough reruns the load with longer slices until its outcome is sufficient, because a busy machine may send
+// nothing in a short slice.
 func enough(t *testing.T, p Plan, is func(*Outcome) bool) *Outcome {
 	t.Helper()
 	for ; ; p.Slice *= 4 {
@@ -62,10 +61,10 @@ func enough(t *testing.T, p Plan, is func(*Outcome) bool) *Outcome {
 	}
 }
 
-// longEnough is a slice in which every machine makes many calls.
+// longEnough is a slice length in which any machine sends many requests.
 const longEnough = 5 * time.Second
 
-// checkCounts compares the figures of an outcome with its calls.
+// checkCounts compares an outcome's counts with its requests.
 func checkCounts(t *testing.T, p *Plan, o *Outcome) {
 	t.Helper()
 	var counts [Unknown + 1]uint64
@@ -192,7 +191,7 @@ func TestRequestsOnNoCounterAreNotKept(t *testing.T) {
 
 func TestConnectionsAreKeptAndShared(t *testing.T) {
 	var mu sync.Mutex
-	from := map[string]int{} // calls by server and client address
+	from := map[string]int{} // requests by server and client address
 	count := func(ctx *fasthttp.RequestCtx) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -219,8 +218,8 @@ func TestConnectionsAreKeptAndShared(t *testing.T) {
 	}
 }
 
-// TestEveryKindOfBody has calls and answers with bodies of all sizes, and a
-// HEAD, on the same connections.
+// TestEveryKindOfBody sends request and response bodies of all sizes, and a HEAD request, over the same
+// connections.
 func TestEveryKindOfBody(t *testing.T) {
 	large := slices.Repeat([]byte("0123456789abcdef"), 1<<16)
 	var mu sync.Mutex
@@ -290,15 +289,14 @@ func TestPrepareThatIsWrong(t *testing.T) {
 }
 
 func TestNobodyListens(t *testing.T) {
-	const addr = "127.0.0.1:1" // no system gives this port to somebody else meanwhile
+	const addr = "127.0.0.1:1" // the OS never assigns this port to another process
 	var rejected *net.OpError
 	if _, err := Run(t.Context(), short(addr, Target{URI: "/"})); !errors.As(err, &rejected) || !strings.Contains(err.Error(), addr) {
 		t.Errorf("got %v, want one that names %s", err, addr)
 	}
 }
 
-// TestRunEndsWithItsContext has calls under way that nobody answers, and some
-// that are not due yet.
+// TestRunEndsWithItsContext cancels a run while some requests hang and others are not yet due.
 func TestRunEndsWithItsContext(t *testing.T) {
 	for _, rate := range []float64{0, 200, 1} {
 		release := make(chan struct{})

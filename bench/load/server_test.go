@@ -7,7 +7,7 @@ import (
 	"github.com/valyala/fasthttp"
 )
 
-// serve starts an HTTP server on loopback, for as long as the test runs.
+// serve runs an HTTP server on loopback until the test ends.
 func serve(t testing.TB, handler fasthttp.RequestHandler) (addr string) {
 	t.Helper()
 	ln := listen(t)
@@ -34,7 +34,7 @@ func listen(t testing.TB) net.Listener {
 	return ln
 }
 
-// silent is a logger that says nothing.
+// silent is a logger that discards its output.
 type silent struct{}
 
 func (silent) Printf(string, ...any) {}

@@ -7,33 +7,31 @@ import (
 	"time"
 )
 
-// simulation is callers in closed loops and the one counter they call, which
-// counts exactly: it opens a window with the first call it decides, and admits
-// the first limit calls of each.
+// simulation models closed-loop callers and one exact counter. The counter opens a window with the first
+// request that it decides, and admits the first limit requests in each window.
 type simulation struct {
 	limit   uint64
 	window  time.Duration
 	length  time.Duration
 	callers int
-	// think bounds the time between an answer and the next call, slowest the
-	// way there and back each.
+	// think bounds the time between a response and the next request, and slowest the one-way latency.
 	think, slowest time.Duration
-	// lost is the share of calls whose answer does not tell what became of
-	// them, one in lost; 0 is none. The counter may come to them at any time.
+	// One in lost requests has an unknown outcome, or none if lost is 0. The counter may decide such a request
+	// at any time.
 	lost int
 	rng  *rand.Rand
-	// windows is how many were opened, full how many of them refused calls.
+	// windows counts the opened windows, and full those that rejected requests.
 	windows, full int
 }
 
-// simulated is a call and when it was decided.
+// simulated is a request and the time it was decided.
 type simulated struct {
 	Request
 	decided time.Duration
 	lost    bool
 }
 
-// run makes the calls of all callers, one caller's after the other's.
+// run generates the requests, one caller at a time.
 func (s *simulation) run() []Request {
 	var all []simulated
 	for range s.callers {
@@ -59,7 +57,7 @@ func (s *simulation) run() []Request {
 	return requests
 }
 
-// decide gives the calls their verdicts, in the order they are decided in.
+// decide assigns verdicts in decision order.
 func (s *simulation) decide(all []simulated) {
 	order := make([]*simulated, len(all))
 	for i := range all {
@@ -70,7 +68,7 @@ func (s *simulation) decide(all []simulated) {
 	var used uint64
 	for _, c := range order {
 		if c.decided >= ends {
-			// Clocks of nodes tell whole milliseconds.
+			// Node clocks have millisecond resolution.
 			ends, used = c.decided.Truncate(time.Millisecond)+s.window, 0
 			s.windows++
 		}
@@ -84,7 +82,7 @@ func (s *simulation) decide(all []simulated) {
 	}
 }
 
-// upTo is a time from 0 to most.
+// upTo returns a random duration from 0 to most.
 func (s *simulation) upTo(most time.Duration) time.Duration {
 	return time.Duration(s.rng.Int64N(int64(most) + 1))
 }

@@ -12,9 +12,8 @@ import (
 	"github.com/valyala/fasthttp"
 )
 
-// scripted is a server that reads requests one by one; script tells what it
-// does with the nth, from 0, of all connections: it returns the bytes that it
-// answers, and whether it closes the connection then.
+// scripted is a server that reads one request at a time. For the nth request across all connections, starting
+// at 0, script returns the response bytes and whether to close the connection.
 type scripted struct {
 	ln     net.Listener
 	script func(n int) (response string, closes bool)
@@ -81,7 +80,7 @@ func (s *scripted) stop() {
 	s.wg.Wait()
 }
 
-// numbered gives each call a URI of its own, on a counter of its own.
+// numbered gives each request a unique URI and counter.
 func numbered(most int) func(req *fasthttp.Request, conn, n int) int {
 	return func(req *fasthttp.Request, conn, n int) int {
 		counter := min(conn*most+n, 4*most-1)
@@ -90,8 +89,8 @@ func numbered(most int) func(req *fasthttp.Request, conn, n int) int {
 	}
 }
 
-// TestNoRequestIsSentTwice has a server that closes connections in all ways. A
-// client that retried what looks repeatable would be seen at once.
+// TestNoRequestIsSentTwice closes connections in every possible way, which would expose a client that retries
+// seemingly idempotent requests.
 func TestNoRequestIsSentTwice(t *testing.T) {
 	ways := []struct {
 		response string
@@ -99,19 +98,19 @@ func TestNoRequestIsSentTwice(t *testing.T) {
 		want     Verdict
 	}{
 		{fine, false, Admitted},
-		{"", true, Unknown},                               // closed without an answer
-		{fine, true, Admitted},                            // closed after it, without a word: the next call finds out
-		{ending, true, Admitted},                          // closed after it, as announced
+		{"", true, Unknown},                               // closed without a response
+		{fine, true, Admitted},                            // closed silently afterward, which the next request discovers
+		{ending, true, Admitted},                          // closed afterward, as announced
 		{fine[:20], true, Unknown},                        // within the header
 		{fine[:len(fine)-1], true, Unknown},               // within the body
-		{fine + fine, false, Admitted},                    // with an answer that nobody asked for
+		{fine + fine, false, Admitted},                    // with an unsolicited response
 		{"no HTTP\r\n\r\n", false, Unknown},               //
-		{"HTTP/1.1 100 \r\n\r\n" + fine, false, Admitted}, // an interim answer first
+		{"HTTP/1.1 100 \r\n\r\n" + fine, false, Admitted}, // an interim response first
 	}
 	const most = 100_000
 	var s *scripted
 	var o *Outcome
-	for slice := 100 * time.Millisecond; o == nil || len(o.Requests) < 10*len(ways) && slice < longEnough; slice *= 4 { // a busy machine takes longer for as many calls
+	for slice := 100 * time.Millisecond; o == nil || len(o.Requests) < 10*len(ways) && slice < longEnough; slice *= 4 { // a busy machine needs longer for as many requests
 		s = serveScript(t, func(n int) (string, bool) { w := ways[n%len(ways)]; return w.response, w.closes })
 		p := short(s.addr())
 		p.Prepare, p.Counters, p.Slice = numbered(most), 4*most, slice
@@ -163,8 +162,8 @@ func TestResponsesThatAreNone(t *testing.T) {
 	}
 }
 
-// TestServerThatIsGone stops the server in the middle. What cannot be sent is
-// no call on a counter.
+// TestServerThatIsGone stops the server mid-run. Requests that cannot be sent must not be attributed to a
+// counter.
 func TestServerThatIsGone(t *testing.T) {
 	t.Parallel()
 	s := serveScript(t, func(int) (string, bool) { return fine, false })
@@ -191,8 +190,8 @@ func TestServerThatIsGone(t *testing.T) {
 	}
 }
 
-// TestServerThatResponsesTooLate has calls given up after the timeout, and made
-// again on a new connection.
+// TestServerThatResponsesTooLate checks that requests are abandoned at the timeout, and that the load continues
+// on a new connection.
 func TestServerThatResponsesTooLate(t *testing.T) {
 	t.Parallel()
 	release := make(chan struct{})
@@ -218,7 +217,7 @@ func TestServerThatResponsesTooLate(t *testing.T) {
 	}
 }
 
-// parrot is a connection that gives the same answer to whatever it is sent.
+// parrot is a connection that always returns the same response.
 type parrot struct {
 	net.Conn
 	response  []byte
@@ -235,8 +234,8 @@ func (p *parrot) SetDeadline(t time.Time) error {
 	return nil
 }
 
-// TestDeadlines has calls over 10 s on one connection, and one on the next. A
-// call has the timeout at least, and no more than an eighth above it.
+// TestDeadlines sends requests for 10 s on one connection, and then one on the next. Each must get at least the
+// timeout, and at most an eighth more.
 func TestDeadlines(t *testing.T) {
 	var stopped atomic.Bool
 	w := newWire("parrot:0", 8*time.Second, &stopped)

@@ -13,8 +13,7 @@ import (
 	"github.com/tollgate/tollgate/bench/report"
 )
 
-// TestClosedLoop: two callers whose calls take 10 ms, but for one that takes
-// 150 ms, in time that is not real.
+// TestClosedLoop runs two callers in virtual time. Their requests take 10 ms, except for one that takes 150 ms.
 func TestClosedLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var made [2]atomic.Int64
@@ -46,8 +45,7 @@ func TestClosedLoop(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// A call that ends on a border is of the slice that begins there. The
-		// long one is made at 690 ms.
+		// A request that ends on a boundary belongs to the next slice. The long one starts at 690 ms.
 		if want := []uint64{100, 86, 100}; !slices.Equal(requests(out.Slices), want) {
 			t.Errorf("calls of the slices are %v, expected %v", requests(out.Slices), want)
 		}
@@ -86,8 +84,7 @@ func requests(slices []report.Slice) (list []uint64) {
 	return list
 }
 
-// TestClosedLoopGivesUp: calls that nothing answers do not hold the load up
-// for ever, and do not count as answered.
+// TestClosedLoopGivesUp checks that hanging requests neither block the load forever nor count as completed.
 func TestClosedLoopGivesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
@@ -107,7 +104,7 @@ func TestClosedLoopGivesUp(t *testing.T) {
 		if took := time.Since(began); took != 62*time.Second {
 			t.Errorf("it took %v, expected the load and the patience", took)
 		}
-		// A caller without an answer waits for 10 ms.
+		// A caller that gets no response waits for 10 ms.
 		if want := (report.Counts{Offered: 400, Unknown: 400}); out.Counts != want {
 			t.Errorf("counts are %+v, expected %+v", out.Counts, want)
 		}

@@ -17,31 +17,31 @@ import (
 	"github.com/tollgate/tollgate/bench/rig"
 )
 
-// duelRound is how long a proxy is called in each round.
+// duelRound is how long each proxy is under load per round.
 const duelRound = 2 * time.Second
 
-// duelPlan is what proxies are compared by.
+// duelPlan describes a comparison of proxies.
 type duelPlan struct {
 	connections, streams int
 	http2                bool
-	// cert is a PEM file with a certificate and its key; empty: without TLS.
+	// cert is a PEM file with a certificate and its key, or empty to disable TLS.
 	cert string
-	// half has the proxies called at half of the rate that the slowest of them reaches, and
-	// reports how long answers take. rps is that rate for a connection.
+	// half loads the proxies at half the slowest one's throughput, and reports latency. rps is that rate per
+	// connection.
 	half bool
 	rps  float64
-	// path is what is called, without its slash. load are more arguments of h2load.
+	// path is the request path, without its leading slash. load holds extra arguments for h2load.
 	path string
 	load []string
 	// flags are Tollgate's.
 	flags []string
-	// plugins has a node of Tollgate for each of its names, with these plugins. They are
-	// compared with the node without any.
+	// plugins starts one Tollgate node per name, with the given plugins, to compare with the node that has
+	// none.
 	plugins map[string]string
 }
 
-// duel calls nginx, HAProxy and a node of Tollgate in turns, and reports the medians of the
-// ratios to nginx of each round.
+// duel loads nginx, HAProxy and a Tollgate node in turn, and reports the median of the per-round ratios to
+// nginx.
 func duel(b *testing.B, plan duelPlan) {
 	b.Helper()
 	if _, err := exec.LookPath("h2load"); err != nil {
@@ -58,7 +58,7 @@ func duel(b *testing.B, plan duelPlan) {
 	}
 	slowest := math.Inf(1)
 	for _, p := range proxies {
-		p.round(b, &plan) // the first one makes the connections to the backend
+		p.round(b, &plan) // the first round opens the backend connections
 		slowest = min(slowest, p.rounds[0].rate)
 		p.rounds = nil
 	}
@@ -86,15 +86,14 @@ func duel(b *testing.B, plan duelPlan) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// dueller is one of those that are compared.
+// dueller is one of the proxies being compared.
 type dueller struct {
 	name, url string
 	cpu       func() (float64, error)
 	rounds    []duelFigures
 }
 
-// duelFigures are requests a second, and CPU seconds for each request. p99 are the seconds that
-// 99 % of the answers take at most, at half of the load.
+// duelFigures holds requests per second, CPU seconds per request, and the p99 latency in seconds at half load.
 type duelFigures struct{ rate, cpu, p99 float64 }
 
 func (plan *duelPlan) scheme() string {
@@ -104,7 +103,7 @@ func (plan *duelPlan) scheme() string {
 	return "http"
 }
 
-// peer starts another maker's proxy.
+// peer starts a third-party proxy.
 func (plan *duelPlan) peer(b *testing.B, name, origin string) *dueller {
 	b.Helper()
 	i := slices.IndexFunc(Peers, func(p Peer) bool { return p.Name == name && p.Duty == Proxy })
@@ -116,7 +115,7 @@ func (plan *duelPlan) peer(b *testing.B, name, origin string) *dueller {
 	return &dueller{name: name, url: plan.scheme() + "://" + running.Addresses[0] + "/" + plan.path, cpu: running.CPU}
 }
 
-// node starts a node of Tollgate with one domain.
+// node starts a Tollgate node with one API.
 func (plan *duelPlan) node(b *testing.B, name, origin, plugins string) *dueller {
 	b.Helper()
 	document := filepath.Join(b.TempDir(), "k.json")
@@ -135,7 +134,7 @@ func (plan *duelPlan) node(b *testing.B, name, origin, plugins string) *dueller 
 
 var duelDone = regexp.MustCompile(`(?s)finished in ([0-9.]+)s.*?status codes: (\d+) 2xx, 0 3xx, 0 4xx, 0 5xx`)
 
-// round calls the proxy for a while.
+// round loads the proxy for one round.
 func (p *dueller) round(b *testing.B, plan *duelPlan) {
 	b.Helper()
 	before, err := p.cpu()

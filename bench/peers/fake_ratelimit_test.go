@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// fakeRatelimit decides by the fake Redis.
+// fakeRatelimit makes its decisions using the fake Redis.
 func fakeRatelimit([]string) {
 	directory := filepath.Join(os.Getenv("RUNTIME_ROOT"), os.Getenv("RUNTIME_SUBDIRECTORY"), "config")
 	var config struct {
@@ -47,7 +47,7 @@ func fakeRatelimit([]string) {
 			}
 			return response
 		}
-		return fakeResponse{code: codeOK} // it knows no limit
+		return fakeResponse{code: codeOK} // no limit is configured
 	}).Wait()
 }
 
@@ -63,7 +63,7 @@ type fakeService struct {
 	served chan struct{}
 }
 
-// serveRatelimit serves until close. Calls are decided at the same time.
+// serveRatelimit serves calls concurrently until close.
 func serveRatelimit(ln net.Listener, decide func(fakeRequest) fakeResponse) *fakeService {
 	handler := func(_ any, stream grpc.ServerStream) error {
 		var raw []byte
@@ -73,7 +73,7 @@ func serveRatelimit(ln net.Listener, decide func(fakeRequest) fakeResponse) *fak
 		return stream.SendMsg(decide(readRequest(raw)).encode())
 	}
 	s := &fakeService{
-		// A call with one message each way goes over the wire as a stream does.
+		// On the wire, a unary call is the same as a stream.
 		server: grpc.NewServer(grpc.ForceServerCodecV2(rawCodec{}), grpc.UnknownServiceHandler(handler)),
 		served: make(chan struct{}),
 	}
@@ -84,7 +84,7 @@ func serveRatelimit(ln net.Listener, decide func(fakeRequest) fakeResponse) *fak
 	return s
 }
 
-// Wait returns once it is closed.
+// Wait blocks until the service is closed.
 func (s *fakeService) Wait() { <-s.served }
 
 func (s *fakeService) close() {
@@ -126,7 +126,7 @@ func readRequest(raw []byte) (r fakeRequest) {
 	return r
 }
 
-// rawCodec has gRPC send and receive bytes as they are, on a server.
+// rawCodec makes a gRPC server send and receive raw bytes.
 type rawCodec struct{}
 
 func (rawCodec) Marshal(v any) (mem.BufferSlice, error) {

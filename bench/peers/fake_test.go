@@ -22,12 +22,12 @@ import (
 	"time"
 )
 
-// servesBefore is how many calls a fake answers before it goes wrong: enough to be taken for ready, and fewer than the
-// first calls of all connections.
+// servesBefore is how many requests a fake serves before it fails. That is enough to pass the readiness check,
+// but less than one per connection.
 const servesBefore = 3
 
-// The test binary stands for the peers' programs where it is run by their
-// names. They work by the configuration that they are given.
+// The test binary impersonates a peer's program when run under its name, and follows the configuration that it
+// is given.
 var fakes = map[string]func(args []string){
 	"nginx":        fakeNginx,
 	"haproxy":      fakeHAProxy,
@@ -36,7 +36,7 @@ var fakes = map[string]func(args []string){
 	"ratelimit":    fakeRatelimit,
 }
 
-// What is to go wrong, each with the name of a program as its value.
+// These select the failure to inject. Each takes a program name as its value.
 const (
 	failsToStart   = "PEERS_TEST_FAILS_TO_START"
 	diesLater      = "PEERS_TEST_DIES_LATER"
@@ -47,7 +47,7 @@ func TestMain(m *testing.M) {
 	name := filepath.Base(os.Args[0])
 	fake, ok := fakes[name]
 	if !ok {
-		// A program with the race detector waits for a second as it ends.
+		// By default, a program built with the race detector sleeps for a second on exit.
 		os.Setenv("GORACE", "atexit_sleep_ms=0")
 		os.Exit(m.Run())
 	}
@@ -64,12 +64,12 @@ func TestMain(m *testing.M) {
 	go fake(os.Args[1:])
 	select {
 	case <-terms:
-	case <-time.After(10 * time.Minute): // should a test leave it behind
+	case <-time.After(10 * time.Minute): // in case a test leaks it
 		os.Exit(9)
 	}
 }
 
-// must ends a fake where it cannot go on.
+// must exits a fake on error.
 func must[T any](v T, err error) T {
 	if err != nil {
 		fmt.Println(err)
@@ -78,7 +78,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// found is what the pattern's group matches in a configuration.
+// found returns what the pattern's group matches in a configuration.
 func found(config, pattern string) string {
 	match := regexp.MustCompile(`(?m)` + pattern).FindStringSubmatch(config)
 	if match == nil {
@@ -87,7 +87,7 @@ func found(config, pattern string) string {
 	return match[1]
 }
 
-// after is what follows a flag.
+// after returns a flag's value.
 func after(args []string, flag string) string {
 	i := slices.Index(args, flag)
 	if i < 0 || i+1 == len(args) {
@@ -106,7 +106,7 @@ func fakeCaddy(args []string) {
 	fakeProxy("caddy", found(config, `^http://(\S+) {`), found(config, `^\s*reverse_proxy (\S+) {`))
 }
 
-// fakeHAProxy is a proxy, or counts for itself where it has a quota.
+// fakeHAProxy acts as a proxy, or counts locally if it has a quota.
 func fakeHAProxy(args []string) {
 	config := string(must(os.ReadFile(after(args, "-f"))))
 	listen := found(config, `^\s*bind (\S+)`)
@@ -129,7 +129,7 @@ func fakeHAProxy(args []string) {
 	}))
 }
 
-// serveControl answers "show peers".
+// serveControl responds to "show peers".
 func serveControl(ln net.Listener, response func() string) {
 	for {
 		conn, err := ln.Accept()
@@ -160,7 +160,7 @@ func fakeProxy(name, listen, origin string) {
 	})))
 }
 
-// fakeRedis counts: it answers a line that is a key by the key's number.
+// fakeRedis reads one key per line and responds with the key's count.
 func fakeRedis(args []string) {
 	ln := must(net.Listen("tcp", net.JoinHostPort(after(args, "--bind"), after(args, "--port"))))
 	var mu sync.Mutex
@@ -180,8 +180,8 @@ func fakeRedis(args []string) {
 	}
 }
 
-// fakePrograms is a folder with the fakes of those names, fakePeers the peers
-// that they make up: what a Go program was built from cannot be faked.
+// fakePrograms returns a directory with the named fakes. fakePeers returns the peers that they form, since a Go
+// program's build info cannot be faked.
 func fakePrograms(t *testing.T, names ...string) []string {
 	t.Helper()
 	self, err := os.Executable()
@@ -208,7 +208,7 @@ func fakePeers() []Peer {
 	return peers
 }
 
-// startFake starts a peer of fakes until the test ends.
+// startFake runs a fake peer until the test ends.
 func startFake(t *testing.T, peer *Peer, origin string) *Running {
 	t.Helper()
 	running, err := peer.Start(context.WithoutCancel(t.Context()), Site{

@@ -16,8 +16,8 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 )
 
-// BenchmarkHTTP1 compares Tollgate with proxies for clients that speak HTTP/1.1 and keep their
-// connections, as BenchmarkHTTP2 does. Only Tollgate has quotas and checks tokens.
+// BenchmarkHTTP1 is like BenchmarkHTTP2, but for HTTP/1.1 clients with keep-alive. Only Tollgate enforces
+// quotas and checks tokens.
 func BenchmarkHTTP1(b *testing.B) {
 	kilobyte := filepath.Join(b.TempDir(), "kilobyte")
 	if err := os.WriteFile(kilobyte, bytes.Repeat([]byte("x"), 1<<10), 0o600); err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
-// TestRunning: what a started peer tells of itself.
+// TestRunning checks what a running peer reports about itself.
 func TestRunning(t *testing.T) {
 	running := startFake(t, &fakePeers()[3], "")
 	if running.Version != "9.8.7-fake, redis-server 9.8.7-fake" || len(running.Addresses) != 3 {

@@ -19,7 +19,7 @@ import (
 	"github.com/tollgate/tollgate/bench/report"
 )
 
-// config is of a short load on fakes, those of names.
+// config returns the config for a short load on the named fakes.
 func config(t *testing.T, names ...string) Config {
 	t.Helper()
 	origin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "{}") }))
@@ -31,7 +31,7 @@ func config(t *testing.T, names ...string) Config {
 	}
 }
 
-// names are those of results.
+// names returns the results' names.
 func names(results []report.Result) (list []string) {
 	for i := range results {
 		list = append(list, results[i].Name())
@@ -86,7 +86,7 @@ func TestMeasure(t *testing.T) {
 	}
 }
 
-// TestMissing: what is not installed is named, with what of it is not there.
+// TestMissing checks that peers that are not installed are listed with their missing parts.
 func TestMissing(t *testing.T) {
 	cfg := config(t, "nginx", "ratelimit")
 	results, missing, err := Measure(t.Context(), cfg)
@@ -124,8 +124,7 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-// TestPeersFail: a peer that does not do its work is told of, and the others are
-// measured.
+// TestPeersFail checks that a failing peer is reported and the others are still measured.
 func TestPeersFail(t *testing.T) {
 	for setting, want := range map[string]string{
 		failsToStart:   "no licence",
@@ -150,7 +149,7 @@ func TestPeersFail(t *testing.T) {
 	}
 }
 
-// TestNotExhausted: a load that does not reach the limit shows nothing.
+// TestNotExhausted checks that a load that never reaches the limit is inconclusive.
 func TestNotExhausted(t *testing.T) {
 	cfg := config(t, "redis-server", "ratelimit")
 	cfg.Scenarios, cfg.Limit = []string{ScenarioSharedExact}, mostLimit
@@ -160,7 +159,7 @@ func TestNotExhausted(t *testing.T) {
 	}
 }
 
-// TestMeasureStopped: nothing runs any more once it has been stopped.
+// TestMeasureStopped checks that nothing keeps running after a measurement is stopped.
 func TestMeasureStopped(t *testing.T) {
 	cfg := config(t, "nginx", "caddy")
 	ctx, cancel := context.WithCancel(t.Context())

@@ -11,7 +11,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
-// ownNodes are nodes of Tollgate that run beside peers.
+// ownNodes are Tollgate nodes that run alongside peers.
 type ownNodes struct {
 	program       string
 	listen, admin []string

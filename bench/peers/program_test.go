@@ -21,7 +21,7 @@ func TestFind(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "server is not installed") || !strings.Contains(err.Error(), first) || !strings.Contains(err.Error(), "make bench-peers") {
 		t.Errorf("no such program: %v", err)
 	}
-	write(filepath.Join(first, "server"), 0o600) // no program
+	write(filepath.Join(first, "server"), 0o600) // not executable
 	write(filepath.Join(second, "server"), 0o700)
 	if path, err := program.find(directories); err != nil || path != filepath.Join(second, "server") {
 		t.Errorf("the program in the second folder is found at %q, error %v", path, err)

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// rls is what is used of envoy/service/ratelimit/v3/rls.proto and of the
-// messages that it refers to, for the protobuf library.
+// rls returns protobuf descriptors for the parts of envoy/service/ratelimit/v3/rls.proto and its imports that
+// we use.
 func rls(t testing.TB) protoreflect.MessageDescriptors {
 	t.Helper()
 	field := func(name string, number int32, kind descriptorpb.FieldDescriptorProto_Type, message string) *descriptorpb.FieldDescriptorProto {
@@ -54,7 +54,7 @@ func rls(t testing.TB) protoreflect.MessageDescriptors {
 	return file.Messages()
 }
 
-// get is a field of a message, by name.
+// get returns a message's field by name.
 func get(m protoreflect.Message, name protoreflect.Name) protoreflect.Value {
 	return m.Get(m.Descriptor().Fields().ByName(name))
 }
@@ -87,14 +87,15 @@ func TestRateLimitRequest(t *testing.T) {
 	}
 }
 
-// FuzzRateLimitResponse: what the protobuf library reads, we read, and the same.
+// FuzzRateLimitResponse checks that our parser agrees with the protobuf library on everything that the library
+// accepts.
 func FuzzRateLimitResponse(f *testing.F) {
 	f.Add(fakeResponse{code: codeOK, perUnit: 10_000, unit: unitHour}.encode())
 	f.Add(fakeResponse{code: codeOverLimit, perUnit: math.MaxUint32, unit: unitHour}.encode())
 	f.Add(fakeResponse{code: codeOK}.encode())
 	f.Add(append(fakeResponse{code: codeOK, perUnit: 1, unit: 1}.encode(), fakeResponse{code: codeOverLimit, perUnit: 2, unit: 2}.encode()...))
 	f.Add([]byte{0x0a, 0x01, 0x02})        // overall_code as bytes
-	f.Add([]byte{0x12, 0x7f})              // a status that is cut off
+	f.Add([]byte{0x12, 0x7f})              // a truncated status
 	f.Add([]byte("\xb5\xb5\xb5\xb500000")) // a field number that is too large
 	descriptor := rls(f).ByName("Response")
 	f.Fuzz(func(t *testing.T, raw []byte) {

@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	// limitCallers is how many callers call a rate limit service at a time, all instances together.
+	// limitCallers is the number of concurrent callers across all instances of a rate limit service.
 	limitCallers = 48
-	// limitRound is how long each service is called in a round, after a short warm-up.
+	// limitRound is how long each service is under load per round, after a short warm-up.
 	limitRound, limitWarmup = 3 * time.Second, 500 * time.Millisecond
 )
 
-// limitService is one of those that are compared.
+// limitService is one of the services being compared.
 type limitService struct {
 	name   string
 	caller *ratelimitCaller
@@ -28,12 +28,11 @@ type limitService struct {
 	rounds []limitFigures
 }
 
-// limitFigures are calls a second, CPU seconds for each call, and latencies in ms.
+// limitFigures holds calls per second, CPU seconds per call, and latencies in ms.
 type limitFigures struct{ rate, cpu, p50, p99 float64 }
 
-// BenchmarkRateLimit compares three nodes of Tollgate with three instances of envoyproxy/ratelimit
-// and their Redis: the same calls over gRPC, with the same configuration file, in turns. A run of
-// the benchmark is a round of both.
+// BenchmarkRateLimit compares three Tollgate nodes with three instances of envoyproxy/ratelimit and their
+// Redis, using the same gRPC calls and config file. Each iteration loads both in turn.
 func BenchmarkRateLimit(b *testing.B) {
 	i := slices.IndexFunc(Peers, func(p Peer) bool { return p.Duty == RatelimitQuota })
 	dir := b.TempDir()
@@ -83,7 +82,7 @@ func BenchmarkRateLimit(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// round calls the service for a while.
+// round loads the service for one round.
 func (s *limitService) round(b *testing.B) {
 	b.Helper()
 	request := rateLimitRequest(ratelimitDomain, ratelimitKey, farValue)

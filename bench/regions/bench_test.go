@@ -12,7 +12,7 @@ import (
 	"github.com/valyala/fasthttp"
 )
 
-// maximum is that of the condition which all calls use up.
+// maximum is the global limit that the requests exhaust.
 const maximum = 90_000
 
 // BenchmarkRegions measures one quota for three regions.
@@ -23,8 +23,8 @@ func BenchmarkRegions(b *testing.B) {
 	b.Run("killed", func(b *testing.B) { r.moving(b, 1) })
 }
 
-// moving has a demand that is uneven and moves, until a hundredth of the units is left, and then more calls than that. One
-// region may die in the middle.
+// moving applies uneven, shifting demand until 1% of the units is left, and then sends more requests than
+// remain. One region may be killed midway.
 func (t *trial) moving(b *testing.B, victim int) {
 	domain := fmt.Sprintf("moving%d", victim+1)
 	if err := t.share(b.Context(), domain, maximum, 1, ""); err != nil {
@@ -69,18 +69,18 @@ func (t *trial) moving(b *testing.B, victim int) {
 	checkAdmitted(b, domain, maximum, n, victim >= 0)
 }
 
-// A caller has 1,000 units a day. A call costs ten of them, and most callers come near their end, so that a day fits into some
-// minutes.
+// Each caller has 1,000 units per day. A request costs ten, and most callers nearly exhaust their quota, so a
+// day fits into a few minutes.
 const (
 	callerUnits    = 1000
 	unitsOfRequest = 10
 	callerRequests = 90
-	callerRate     = 4500 // calls a second of all callers
+	callerRate     = 4500 // requests per second across all callers
 )
 
 var callersFlag = flag.Int("callers", 10_000, "how many callers BenchmarkRegions has")
 
-// callers has many callers with a quota each, who stay in one region.
+// callers runs many callers that each have a quota and stay in one region.
 func (t *trial) callers(b *testing.B) {
 	if err := t.share(b.Context(), "callers", callerUnits, unitsOfRequest, `,"by":"header:X-Caller"`); err != nil {
 		b.Fatal(err)
@@ -101,7 +101,7 @@ func (t *trial) callers(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// waited returns the part of the calls, in percent, that took as long as a message to another region and back.
+// waited returns the percentage of requests that took at least a round trip to another region.
 func waited(tallies []*tally) float64 {
 	requests, slow := 0, 0
 	for _, t := range tallies {
@@ -111,7 +111,7 @@ func waited(tallies []*tally) float64 {
 	return 100 * float64(slow) / float64(max(requests, 1))
 }
 
-// atHome makes calls of random callers of a region.
+// atHome generates requests from random callers of a region.
 func atHome(region int) func(*fasthttp.Request, int, int) int {
 	var mu sync.Mutex
 	random := rand.New(rand.NewPCG(1, uint64(region)))

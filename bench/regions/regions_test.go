@@ -10,7 +10,7 @@ import (
 	"github.com/tollgate/tollgate/bench/load"
 )
 
-// shared makes the calls of a domain whose condition counts them all.
+// shared generates requests to an API with a global limit.
 func shared(domain string) func(int) func(*fasthttp.Request, int, int) int {
 	return func(int) func(*fasthttp.Request, int, int) int {
 		return load.Plain(load.Target{URI: "/" + domain + "/x"})
@@ -25,7 +25,8 @@ func admitted(tallies []*tally) (n int) {
 	return n
 }
 
-// TestClusterRegions: the demand is uneven and moves, and all units are used. When a region dies, at most its share is lost.
+// TestClusterRegions checks that all units are used under uneven, shifting demand, and that killing a region
+// loses at most its share.
 func TestClusterRegions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
@@ -60,7 +61,7 @@ func TestClusterRegions(t *testing.T) {
 			t.Logf("%s, region %s: %s", c.domain, names[i], sum)
 		}
 		n := admitted(tallies)
-		for end := time.Now().Add(3 * time.Minute); n < leastAdmitted(maximum, c.kill >= 0) && time.Now().Before(end); { // a busy machine takes longer for as many calls
+		for end := time.Now().Add(3 * time.Minute); n < leastAdmitted(maximum, c.kill >= 0) && time.Now().Before(end); { // a busy machine needs longer for as many requests
 			if tallies, err = r.run(t.Context(), 1, shared(c.domain), demand{time.Second, [3]float64{600, 600, 600}}); err != nil {
 				t.Fatal(err)
 			}
@@ -70,7 +71,8 @@ func TestClusterRegions(t *testing.T) {
 	}
 }
 
-// leastAdmitted returns how many calls must be admitted when no units are left over. A killed region may have lost its share.
+// leastAdmitted returns how many requests must be admitted if no units are left over. A killed region may have
+// lost its share.
 func leastAdmitted(maximum int, killed bool) int {
 	if killed {
 		return maximum - maximum/len(names)
@@ -78,7 +80,7 @@ func leastAdmitted(maximum int, killed bool) int {
 	return maximum
 }
 
-// checkAdmitted fails if calls were admitted beyond the maximum, or if units are left over.
+// checkAdmitted fails if requests were admitted beyond the limit, or if units are left over.
 func checkAdmitted(tb testing.TB, domain string, maximum, got int, killed bool) {
 	tb.Helper()
 	if least := leastAdmitted(maximum, killed); got > maximum || got < least {

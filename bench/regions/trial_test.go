@@ -17,28 +17,28 @@ import (
 	"github.com/tollgate/tollgate/bench/rig"
 )
 
-// delay is the way from one region to another, as between continents.
+// delay is the one-way latency between regions, as between continents.
 const delay = 75 * time.Millisecond
 
 // names are the regions.
 var names = []string{"eu", "us", "ap"}
 
-// demand is the calls of some time.
+// demand is the request rate during one period.
 type demand struct {
 	time.Duration
-	rates [3]float64 // calls a second in each region
+	rates [3]float64 // requests per second per region
 }
 
-// tally is what became of the calls of one region.
+// tally holds the outcomes of one region's requests.
 type tally struct {
 	admitted, rejected, undecided, failed, lost int
-	// slow calls took as long as a message to another region and back.
+	// slow counts the requests that took at least a round trip to another region.
 	slow int
-	// longest is the time of the slowest call.
+	// longest is the duration of the slowest request.
 	longest time.Duration
-	// latency is in µs, and counts from the time that a call was due.
+	// latency is in µs, measured from when each request was due.
 	latency *hdrhistogram.Histogram
-	// counters are the admitted calls of each counter.
+	// counters holds the admitted requests per counter.
 	counters []int
 }
 
@@ -80,8 +80,8 @@ func open(tb testing.TB) *trial {
 	return &trial{Regions: r, origin: origin}
 }
 
-// share deploys a domain with a condition that all regions share evenly, and waits until each has its share. A call costs
-// some units; more are members of the condition.
+// share deploys an API with a limit split evenly across the regions, and waits until each has its share. units
+// is the cost per request, and more holds extra fields for the limit.
 func (t *trial) share(ctx context.Context, domain string, maximum, units int, more string) error {
 	document := fmt.Appendf(nil, `{"swagger":"2.0","info":{"title":%q},"basePath":"/%s","schemes":["http"],
 		"paths":{"/x":{"get":{"x-toastcloud-apigw":{"plugins":{"USAGE_COST":{"units":%d},"MOCK":{"statusCode":200,"body":"yes"}}}}}},
@@ -94,12 +94,12 @@ func (t *trial) share(ctx context.Context, domain string, maximum, units int, mo
 	return t.AwaitShares(ctx, domain)
 }
 
-// noon is a time zone in which the day does not end soon.
+// noon returns a time zone in which the day will not end soon.
 func noon(now time.Time) string {
-	return fmt.Sprintf("Etc/GMT%+d", now.UTC().Hour()-12) // the sign is that of POSIX
+	return fmt.Sprintf("Etc/GMT%+d", now.UTC().Hour()-12) // POSIX inverts the sign
 }
 
-// run makes the calls of all regions, and returns what became of them.
+// run sends every region's requests and returns their outcomes.
 func (t *trial) run(ctx context.Context, counters int, prepare func(region int) func(*fasthttp.Request, int, int) int, demands ...demand) ([]*tally, error) {
 	tallies := make([]*tally, len(names))
 	errs := make([]error, len(names))
@@ -153,7 +153,7 @@ func (t *trial) request(ctx context.Context, region int, prepare func(*fasthttp.
 	return nil
 }
 
-// kill ends a region for good.
+// kill stops a region permanently.
 func (t *trial) kill(ctx context.Context, region int) error {
 	t.dead[region].Store(true)
 	return t.Clusters[region].Kill(ctx, t.Clusters[region].Nodes[0])

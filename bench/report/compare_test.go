@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// twoRuns are samples of the same code, of a few scenarios.
+// twoRuns returns two sample runs of the same code, with a few scenarios.
 func twoRuns(t *testing.T) (a, b *Run) {
 	a, b = sampleRun(t, 1), sampleRun(t, 2)
 	b.Began = b.Began.Add(30 * time.Minute)
@@ -64,7 +64,7 @@ func TestCompareCommits(t *testing.T) {
 	golden(t, "compare-commits.txt", Compare(a, b).Write)
 }
 
-// Two builds that do not tell their commit are not taken for the same one.
+// Two builds with unknown commits are not assumed to be the same.
 func TestCompareUnknownCommits(t *testing.T) {
 	a, b := twoRuns(t)
 	for _, commits := range [][2]string{{"unknown", "unknown"}, {"", ""}, {"cc558a7", "unknown"}, {"cc558a7", "cc558a7+dirty"}} {
@@ -102,9 +102,8 @@ func TestCompareUnlike(t *testing.T) {
 	golden(t, "compare-unlike.txt", Compare(a, b).Write)
 }
 
-// A run that the machine slowed as a whole differs in every figure, by slices
-// that are all apart. That is noise as far as the machine's speed tells it, and
-// no further.
+// If the whole machine was slower, every figure differs and no slices overlap. That counts as noise only to the
+// extent that the machine's speed explains it.
 func TestCompareDrift(t *testing.T) {
 	a, b := twoRuns(t)
 	for i := range b.Results {
@@ -124,7 +123,7 @@ func TestCompareDrift(t *testing.T) {
 	}
 }
 
-// Which run is the old one changes the sign of what is found and nothing else.
+// Swapping the runs changes only the sign of the findings.
 func TestCompareBothWays(t *testing.T) {
 	a, b := twoRuns(t)
 	for i := range b.Results {
@@ -147,7 +146,7 @@ func TestCompareBothWays(t *testing.T) {
 	}
 }
 
-// What cannot be told of is said to be so, and not to agree.
+// Results that cannot be compared are reported as such, not as equal.
 func TestCompareNothing(t *testing.T) {
 	empty := &Run{Commit: "cc558a7a8723"}
 	short := sampleRun(t, 1)

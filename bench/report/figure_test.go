@@ -5,14 +5,14 @@ import (
 	"testing"
 )
 
-// A slice that nothing was answered in counts as one for the throughput, and
-// has no latency; one whose CPU time is not known has none.
+// A slice without responses counts toward throughput but not latency. A slice with unknown CPU time is left out
+// of the CPU figure.
 func TestFigureLeavesOut(t *testing.T) {
 	stalled := []Slice{
 		{Seconds: 1, Requests: 100, P50: 2, P99: 9, CPUSeconds: 0.01},
 		{Seconds: 1},
 		{Seconds: 1, Requests: 50, P50: 4, P99: 11},
-		{Requests: 7, P50: 3, P99: 10}, // of no length: it has no throughput
+		{Requests: 7, P50: 3, P99: 10}, // zero length, so no throughput
 	}
 	for _, c := range []struct {
 		figure figure
@@ -33,7 +33,7 @@ func TestFigureLeavesOut(t *testing.T) {
 	}
 }
 
-// Medians far apart are not enough while the slices are mixed.
+// Distant medians are not significant while the slices overlap.
 func TestCompareMixedSlices(t *testing.T) {
 	run := func(requests ...uint64) *Run {
 		r := Result{Scenario: "proxy", System: tollgate, Speed: 1}

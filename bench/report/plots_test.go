@@ -13,11 +13,10 @@ import (
 	"time"
 )
 
-// coarse is the resolution of pictures that nobody looks at: the race detector
-// makes pixels dear.
+// coarse is a low resolution for throwaway images, because rendering is slow under the race detector.
 const coarse = 12
 
-// checkPicture reads a picture through.
+// checkPicture checks that an image can be read in full.
 func checkPicture(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
@@ -37,7 +36,7 @@ func checkPicture(path string) error {
 	}
 }
 
-// checkPlots draws a run and gives the names of what was drawn.
+// checkPlots plots a run and returns the plots' names.
 func checkPlots(t *testing.T, r *Run) (names []string) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "plots")
@@ -73,7 +72,7 @@ func TestPlots(t *testing.T) {
 	}
 }
 
-// What a run lacks, or has of an odd kind, is left out and breaks nothing.
+// Missing or unusual data in a run is skipped without errors.
 func TestPlotsOddRuns(t *testing.T) {
 	slice := Slice{Seconds: 1, Requests: 100, P50: 1, P99: 2, CPUSeconds: 0.1}
 	at := func(axis string, value float64) Result {

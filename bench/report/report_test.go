@@ -15,7 +15,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite testdata/*.txt and *.md")
 
-// golden holds what is written to a file of testdata.
+// golden compares the output with a file in testdata.
 func golden(t *testing.T, name string, write func(io.Writer) error) string {
 	t.Helper()
 	var out bytes.Buffer
@@ -93,7 +93,7 @@ func TestPage(t *testing.T) {
 	golden(t, "page-failed.md", func(w io.Writer) error { return failingRun(t).WritePage(w, []string{"latency.png"}, nil) })
 }
 
-// fullWriter takes nothing.
+// fullWriter fails every write.
 type fullWriter struct{}
 
 func (fullWriter) Write([]byte) (int, error) { return 0, os.ErrDeadlineExceeded }

@@ -9,26 +9,26 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// sample makes runs that look like real ones.
+// sample generates realistic runs.
 type sample struct {
 	t    testing.TB
 	rand *rand.Rand
 	run  *Run
 }
 
-// traits are what a result of a sample is like.
+// traits describe one result of a sample.
 type traits struct {
 	system   string
 	point    *Point
 	load     string
-	rate     float64 // calls/s
+	rate     float64 // requests/s
 	p50, p99 float64 // ms
-	cpu      float64 // µs a call
-	noise    float64 // of the slices, a share
+	cpu      float64 // µs per request
+	noise    float64 // relative variation between slices
 	slices   int
-	entries  float64 // of the log, a second; 0 is no cluster
+	entries  float64 // log entries per second, or 0 without a cluster
 	quota    *Exactness
-	rejected float64 // share of the calls
+	rejected float64 // fraction of the requests
 	notes    []string
 }
 
@@ -37,8 +37,7 @@ const (
 	openLoad   = "open loop, 5000 calls/s, 64 connections"
 )
 
-// sampleRun is a run of the benchmark as it comes out where all goes well, but
-// for a peer that is not there.
+// sampleRun returns a successful benchmark run in which one peer is missing.
 func sampleRun(t testing.TB, seed uint64) *Run {
 	s := &sample{t: t, rand: rand.New(rand.NewPCG(seed, 5)), run: &Run{
 		Format:  Format,
@@ -55,7 +54,7 @@ func sampleRun(t testing.TB, seed uint64) *Run {
 	return s.run
 }
 
-// mains adds what is measured at one point.
+// mains adds the single-point scenarios.
 func (s *sample) mains() {
 	s.add("proxy", traits{rate: 33600, p50: 1.7, p99: 5.3, cpu: 31, entries: 2})
 	for i, auth := range []string{"plain", "hmac", "jwt"} {
@@ -87,7 +86,7 @@ func (s *sample) mains() {
 	failover.Lateness = &Latency{P50: 0.05, P99: 1.4, Max: 9}
 }
 
-// sweeps adds what is measured at several points.
+// sweeps adds the multi-point scenarios.
 func (s *sample) sweeps() {
 	for _, limit := range []float64{10, 100, 1000} {
 		s.add("strict", traits{point: &Point{Axis: "limit", Value: limit}, rate: 58000, p50: 0.94, p99: 4.9, cpu: 19, entries: 20 + limit/20, rejected: 1 - limit/58000,
@@ -114,7 +113,7 @@ func (s *sample) sweeps() {
 	}
 }
 
-// peers adds what others did.
+// peers adds the peers' results.
 func (s *sample) peers() {
 	for i, name := range []string{"nginx", "haproxy", "caddy"} {
 		s.add("proxy", traits{system: name, rate: []float64{41000, 44000, 19000}[i], p50: 1.4, p99: []float64{4.1, 3.9, 9.6}[i], cpu: []float64{22, 20, 61}[i],
@@ -165,23 +164,23 @@ func (s *sample) add(scenario string, c traits) {
 	s.run.Results = append(s.run.Results, r)
 }
 
-// about is 1, more or less.
+// about returns 1 with random noise.
 func (s *sample) about(noise float64) float64 {
 	return 1 + noise*max(-2, min(2, s.rand.NormFloat64()))
 }
 
-// latencies are those made already, by p50 and p99. No test is parallel.
+// latencies caches distributions by p50 and p99. It needs no lock, since no test is parallel.
 var latencies = map[[2]float64]Latency{}
 
-// latency is a distribution with a long tail, of 100,000 calls.
+// latency returns a long-tailed distribution of 100,000 requests.
 func (s *sample) latency(p50, p99 float64) Latency {
 	if l, ok := latencies[[2]float64{p50, p99}]; ok {
 		return l
 	}
 	h := hdrhistogram.New(1, 60_000_000, 3)
-	sigma := math.Log(p99/p50) / 2.326 // deviations from p50 to p99
+	sigma := math.Log(p99/p50) / 2.326 // standard deviations from p50 to p99
 	const requests, step = 1e5, 0.02
-	for x := 0.0; x < 5; x += step { // from -log10(1-p) to the next
+	for x := 0.0; x < 5; x += step { // x is -log10(1-p)
 		share := math.Pow(10, -x)
 		us := 1000 * p50 * math.Exp(sigma*math.Sqrt2*math.Erfinv(1-2*share*math.Pow(10, -step/2)))
 		if err := h.RecordValues(int64(max(1, us)), int64(math.Ceil(requests*(share-math.Pow(10, -x-step))))); err != nil {

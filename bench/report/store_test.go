@@ -15,7 +15,7 @@ import (
 func TestSaveAndLoad(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "bench-results", "one")
 	r := sampleRun(t, 1)
-	r.Format = 0 // Save says it
+	r.Format = 0 // Save sets it
 	if err := r.Save(dir); err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +59,7 @@ func TestSaveKeepsTheOld(t *testing.T) {
 	if back, err := Load(dir); err != nil || back.Commit != r.Commit {
 		t.Errorf("after a second Save: %v, %v", back, err)
 	}
-	// A folder in the way of the file makes the renaming fail.
+	// A directory at the file's path makes the rename fail.
 	blocked := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(blocked, File, "full"), 0o755); err != nil {
 		t.Fatal(err)

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// TestRelay: bytes arrive complete and in order, each direction takes the delay, and the end of a stream arrives, too.
+// TestRelay checks that bytes arrive complete and in order, that each direction is delayed, and that EOF is
+// forwarded.
 func TestRelay(t *testing.T) {
 	const delay = 30 * time.Millisecond
 	server, err := net.Listen("tcp", "127.0.0.1:0")
@@ -53,7 +54,7 @@ func TestRelay(t *testing.T) {
 		t.Errorf("%d of %d bytes came back as they were sent, %v", 1+len(rest), len(sent), err)
 	}
 
-	// A relay to a server that is gone ends connections, as the server would.
+	// If the server is gone, the relay closes connections as the server would.
 	server.Close()
 	gone, err := net.Dial("tcp", r.Addr())
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"testing"
 )
 
-// build makes the program under test.
+// build builds the program under test.
 func build(t *testing.T) string {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), "tollgate")
@@ -24,14 +24,14 @@ func build(t *testing.T) string {
 	return binary
 }
 
-// limited is a domain of one endpoint, with a quota of its own.
+// limited returns an API with one endpoint and its own quota.
 func limited(key, origin string, limit int) Domain {
 	return Domain{key, fmt.Appendf(nil, `{"swagger":"2.0","info":{"title":%q},"basePath":"/%s","schemes":["http"],"paths":{"/x":{"get":{}}},
 		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":%q},"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":%d,"resetTimeSeconds":3600}]}}}}`,
 		key, key, origin, limit)}
 }
 
-// request makes a call of a node and returns its status and body.
+// request sends a request to a node and returns the status and body.
 func request(t *testing.T, method, url, body string) (int, string) {
 	t.Helper()
 	req, err := http.NewRequest(method, url, strings.NewReader(body))
@@ -65,9 +65,8 @@ func openOrigin(t *testing.T) *Origin {
 	return o
 }
 
-// TestCluster is the life of a cluster, one node of which has no vote: domains
-// are served by all nodes, calls are counted, and the count of a leader that
-// dies goes on with the next.
+// TestCluster runs a cluster with one nonvoter. It checks that all nodes serve the APIs, that requests are
+// counted, and that the count survives a leader failover.
 func TestCluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
@@ -173,13 +172,13 @@ func testLostLeader(t *testing.T, c *Cluster, leader *Node, requests int) {
 	if err != nil || len(readings) != 1 || readings[0].Endpoint != nil || readings[0].MaxUsageQuota != 1000 || readings[0].ResetTimeSeconds != 3600 || readings[0].Used < 1 {
 		t.Errorf("%+v, %v", readings, err)
 	}
-	leader.process().Kill() // not by the cluster: it must tell
+	leader.process().Kill() // behind the cluster's back, so it must report the exit
 	if err := c.Err(); err == nil || !strings.HasPrefix(err.Error(), leader.ID+" has ended: signal: killed") {
 		t.Errorf("a node has ended by itself: %v", err)
 	}
 }
 
-// TestNodeDoesNotStart: what the program says is in the error.
+// TestNodeDoesNotStart checks that the error includes the program's output.
 func TestNodeDoesNotStart(t *testing.T) {
 	script := filepath.Join(t.TempDir(), "broken")
 	if err := os.WriteFile(script, []byte("#!/bin/sh\necho no such luck\nexit 3\n"), 0o700); err != nil {

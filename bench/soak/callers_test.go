@@ -16,13 +16,13 @@ import (
 	"github.com/tollgate/tollgate/proxy/hmacsign"
 )
 
-// timeout bounds one call.
+// timeout bounds one request.
 const timeout = 3 * time.Minute
 
-// caller makes one call of a kind, or one session, and says what was wrong.
+// caller runs one request or session of some kind, and returns what went wrong.
 type caller func(ctx context.Context, s *soak) error
 
-// callers are the kinds, with how many of each are at work.
+// callers lists the kinds of caller, and how many of each run concurrently.
 var callers = map[string]struct {
 	at      int
 	request caller
@@ -45,7 +45,7 @@ var callers = map[string]struct {
 	"WebSocket, broken":  {1, chatBroken},
 }
 
-// session is one call that lasts for all the time that the others call.
+// session is a single request that lasts as long as the other callers run.
 type session func(ctx context.Context, s *soak, ends time.Time) error
 
 var sessions = map[string]session{
@@ -68,7 +68,7 @@ func (s *soak) do(ctx context.Context, method, path string, body io.Reader, chan
 	return s.http.Do(req)
 }
 
-// want makes a call and wants status and body.
+// want sends a request and checks the status and body.
 func (s *soak) want(ctx context.Context, method, path string, body io.Reader, change func(*http.Request), status int, said string) error {
 	resp, err := s.do(ctx, method, path, body, change)
 	if err != nil {
@@ -176,7 +176,7 @@ func events(ctx context.Context, s *soak) error {
 	return s.follow(ctx, func(i int) bool { return i < 100 })
 }
 
-// follow reads a stream of events, each of which must come once and in turn.
+// follow reads an event stream and checks that each event arrives once and in order.
 func (s *soak) follow(ctx context.Context, more func(i int) bool) error {
 	resp, err := s.do(ctx, "GET", "/open/events", nil, nil)
 	if err != nil {

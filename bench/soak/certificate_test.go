@@ -25,7 +25,7 @@ func newAuthority(t *testing.T) (a authority) {
 	return a
 }
 
-// issue makes a certificate of the authority, or its own where it has none.
+// issue returns a certificate signed by the authority, or a self-signed one if the authority has none yet.
 func (a authority) issue(t *testing.T) (cert *x509.Certificate, key *ecdsa.PrivateKey, der []byte) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -50,7 +50,7 @@ func (a authority) issue(t *testing.T) (cert *x509.Certificate, key *ecdsa.Priva
 	return cert, key, der
 }
 
-// renew puts a new certificate in the place of the node's.
+// renew replaces the node's certificate.
 func (s *soak) renew(t *testing.T) {
 	t.Helper()
 	_, key, der := s.ca.issue(t)

@@ -9,14 +9,13 @@ import (
 	"time"
 )
 
-// TestLameDuck: a node that is stopped under calls fails none of a client that
-// looks at its readiness now and then and goes elsewhere when that ends: what
-// is called until then, and what is under way, is answered.
+// TestLameDuck stops a node under load. A client that polls readiness and then switches nodes must see no
+// failures, either for in-flight requests or for those sent before it notices.
 func TestLameDuck(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
 	}
-	s := start(t, "--lame-duck", "10s", "--drain-timeout", "3m") // the client may look late, and calls may take long
+	s := start(t, "--lame-duck", "10s", "--drain-timeout", "3m") // the client may poll late, and requests may be slow
 	if err := s.deploy(t.Context(), []string{startOrigin(t, "a")}, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +45,7 @@ func TestLameDuck(t *testing.T) {
 			resp.Body.Close()
 		}
 		gone.Store(err != nil || resp.StatusCode != http.StatusOK)
-		time.Sleep(50 * time.Millisecond) // as often as the client looks
+		time.Sleep(50 * time.Millisecond) // the client's polling interval
 	}
 	atEnd := requests.Load()
 	wg.Wait()

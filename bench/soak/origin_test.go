@@ -13,12 +13,12 @@ import (
 	"github.com/coder/websocket"
 )
 
-// zeros is as many zeros as are read.
+// zeros is an endless stream of zeros.
 type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
-// startOrigin starts a backend that says its name with every answer.
+// startOrigin starts a backend that includes its name in every response.
 func startOrigin(t *testing.T, name string) string {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/echo/", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.URL.Path) })

@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// size asks the system and the node itself.
+// size queries the OS and the node for the node's resource usage.
 func (s *soak) size(ctx context.Context) (size, error) {
 	goroutines, err := s.metric(ctx, "go_goroutines")
 	if err != nil {
@@ -20,7 +20,7 @@ func (s *soak) size(ctx context.Context) (size, error) {
 	if err != nil {
 		return size{}, err
 	}
-	var virtual, resident, shared int // shared is of files: the binary, and the log, which the system may drop
+	var virtual, resident, shared int // shared is file-backed memory (the binary and the log), which the OS may evict
 	if _, err := fmt.Sscan(string(raw), &virtual, &resident, &shared); err != nil {
 		return size{}, err
 	}

@@ -26,7 +26,7 @@ var durationFlag = flag.Duration("soak.duration", 5*time.Second, "how long the c
 
 const secret = "the secret key of the soak"
 
-// soak is one node and what calls it.
+// soak is one node and its clients.
 type soak struct {
 	node  *process.Process
 	http  *http.Client
@@ -38,8 +38,7 @@ type soak struct {
 	dir   string
 }
 
-// start starts a node that serves TLS, with every feature that is on by a flag,
-// and more arguments.
+// start starts a node with TLS, every optional feature enabled, and any extra arguments.
 func start(t *testing.T, more ...string) *soak {
 	s := &soak{dir: t.TempDir(), ca: newAuthority(t)}
 	binary := filepath.Join(s.dir, "tollgate")
@@ -83,7 +82,7 @@ func start(t *testing.T, more ...string) *soak {
 
 func (s *soak) file(name string) string { return filepath.Join(s.dir, name) }
 
-// deploy deploys the three domains; turn changes the order of their targets.
+// deploy deploys the three APIs. turn changes the order of their targets.
 func (s *soak) deploy(ctx context.Context, origins []string, turn int) error {
 	type object map[string]any
 	targets := []object{}
@@ -113,9 +112,8 @@ func (s *soak) deploy(ctx context.Context, origins []string, turn int) error {
 	return nil
 }
 
-// TestSoak: calls of every kind at once, with deploys and new certificates under
-// them, all answered as they should be; and when they are over, the node is as
-// small as it was before.
+// TestSoak sends every kind of request at once during deploys and certificate renewals. All must get the
+// expected response, and the node's resource usage must return to its baseline afterward.
 func TestSoak(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
@@ -133,7 +131,7 @@ func TestSoak(t *testing.T) {
 	grown := func() bool {
 		return after.goroutines > before.goroutines+20 || after.descriptors > before.descriptors+20
 	}
-	for end := time.Now().Add(timeout); grown() && time.Now().Before(end); { // a busy node rests before all is given up
+	for end := time.Now().Add(timeout); grown() && time.Now().Before(end); { // a busy node may look idle before it has released everything
 		after = s.atRest(t)
 	}
 	t.Logf("after %v: %v", *durationFlag, after)
@@ -148,7 +146,7 @@ func TestSoak(t *testing.T) {
 	}
 }
 
-// work lets all callers call for a time.
+// work runs all callers for the given duration.
 func (s *soak) work(t *testing.T, origins []string, during time.Duration) {
 	t.Helper()
 	ends := time.Now().Add(during)
@@ -207,15 +205,14 @@ func (s *soak) work(t *testing.T, origins []string, during time.Duration) {
 	t.Logf("%d calls in %v", all.Load(), during)
 }
 
-// size is what a process takes.
+// size is a process's resource usage.
 type size struct{ memory, files, goroutines, descriptors int }
 
 func (s size) String() string {
 	return fmt.Sprintf("%d MiB and %d of files, %d goroutines, %d descriptors", s.memory, s.files, s.goroutines, s.descriptors)
 }
 
-// atRest is the size of the node when nobody calls it any more, and what was
-// kept for the next call has been given up.
+// atRest returns the node's size once traffic has stopped and it has released its idle resources.
 func (s *soak) atRest(t *testing.T) size {
 	t.Helper()
 	s.http.CloseIdleConnections()

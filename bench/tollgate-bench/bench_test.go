@@ -19,13 +19,13 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 )
 
-// outcome is what a run leaves behind.
+// outcome is the result of one run.
 type outcome struct {
 	status   int
 	out, err string
 }
 
-// execute is one run of the program.
+// execute runs the program once.
 func execute(t *testing.T, args []string) outcome {
 	t.Helper()
 	var out, errs bytes.Buffer
@@ -34,12 +34,11 @@ func execute(t *testing.T, args []string) outcome {
 	return outcome{status, out.String(), errs.String()}
 }
 
-// words makes arguments of a line.
+// words splits a line into arguments.
 func words(line string) []string { return strings.Fields(line) }
 
-// TestBench measures real nodes, in slices that are too short to say anything
-// but that all of it works: a quota under load, deploys under load, and the
-// death of a leader.
+// TestBench is a smoke test against real nodes, with slices too short for meaningful figures. It covers a quota
+// under load, deploys under load, and leader failover.
 func TestBench(t *testing.T) {
 	dir := t.TempDir()
 	binary := filepath.Join(dir, "tollgate")
@@ -70,7 +69,7 @@ func TestBench(t *testing.T) {
 			entries += r.Cluster.LogEntries
 		}
 	}
-	if entries < 1 { // a single one may do with what was leased before
+	if entries < 1 { // a single slice may get by on earlier leases
 		t.Errorf("%v log entries in all", entries)
 	}
 	if want := []string{"shared-exact", "deploy", "failover"}; !slices.Equal(names, want) || run.Commit == "" || !strings.HasPrefix(run.Command, "tollgate-bench run --binary=") {
@@ -96,7 +95,7 @@ func TestBench(t *testing.T) {
 	testBenchAgain(t, kept, page)
 }
 
-// testBenchAgain looks at what a run has left.
+// testBenchAgain checks the files that a run left behind.
 func testBenchAgain(t *testing.T, kept, page string) {
 	t.Helper()
 	got := execute(t, []string{"compare", kept, filepath.Join(kept, report.File)})
@@ -121,8 +120,8 @@ func testBenchAgain(t *testing.T, kept, page string) {
 	}
 }
 
-// TestBenchFailsOnWrongCount: a gateway that admits more than the quota ends
-// the program with 1, and one that does not with 0.
+// TestBenchFailsOnWrongCount checks that the program exits with 1 if a gateway exceeds the quota, and with 0
+// otherwise.
 func TestBenchFailsOnWrongCount(t *testing.T) {
 	const limit = 30
 	for admit, want := range map[int64]outcome{
@@ -136,7 +135,7 @@ func TestBenchFailsOnWrongCount(t *testing.T) {
 			}
 		})
 		var got outcome
-		for duration := 100 * time.Millisecond; requests.Load() <= admit && duration < time.Minute; duration *= 4 { // a busy machine takes longer for as many calls
+		for duration := 100 * time.Millisecond; requests.Load() <= admit && duration < time.Minute; duration *= 4 { // a busy machine needs longer for as many requests
 			requests.Store(0)
 			got = execute(t, append(words("load --connections 4 --warmup 0s --limit 30 --window 1h --duration"), duration.String(), url))
 		}
@@ -146,7 +145,7 @@ func TestBenchFailsOnWrongCount(t *testing.T) {
 	}
 }
 
-// doctored is a gateway that is none, and the URL of something behind it.
+// doctored starts a fake gateway and returns a URL behind it.
 func doctored(t *testing.T, handler fasthttp.RequestHandler) string {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -215,8 +214,7 @@ func TestBenchUsage(t *testing.T) {
 	}
 }
 
-// TestBenchCommandLine: what a report tells of its command can be pasted, and
-// has no secret.
+// TestBenchCommandLine checks that the command line in a report can be pasted and contains no secrets.
 func TestBenchCommandLine(t *testing.T) {
 	url := doctored(t, func(*fasthttp.RequestCtx) {})
 	args := append(words("load --json --duration 20ms --warmup 0s --connections 1 --hmac --secret-key s3cret -H X-Token:s3cret --body"), "two words", url+"?a=1&b=2")

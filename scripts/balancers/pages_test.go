@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestShownLines: the lines that the page shows of a configuration are those of the file.
+// TestShownLines checks that the configuration excerpts in the docs match the files.
 func TestShownLines(t *testing.T) {
 	page, err := os.ReadFile("../../docs/operate.md")
 	if err != nil {

@@ -6,9 +6,8 @@ import (
 	"testing"
 )
 
-// TestCall: the check fails wherever more or fewer requests are admitted than the quota
-// allows, or one reaches the backend twice. `make demo` against real nodes is tested where
-// Tollgate is installed.
+// TestCall checks that the demo fails if more or fewer requests are admitted than the quota allows, or if one
+// reaches the backend twice. `make demo` is tested against real nodes where Tollgate is installed.
 func TestCall(t *testing.T) {
 	const refusal = `{"header":{"resultCode":20004,"resultMessage":"","isSuccessful":false}}`
 	for _, c := range []struct {

@@ -8,21 +8,21 @@ import (
 	"testing"
 )
 
-// root is the module's, seen from here.
+// root is the relative path to the module root.
 const root = "../.."
 
 // block is a fenced block of a page.
 type block struct {
 	page string
 	line int // where its text begins
-	// language and note are what stands behind the fence: "sh", "sh by hand".
+	// language and note are the words after the fence, as in "sh" or "sh by hand".
 	language, note string
-	// heading is the last one above it.
+	// heading is the nearest heading above the block.
 	heading string
 	text    string
 }
 
-// readPage is a page of the repository.
+// readPage reads a page from the repository.
 func readPage(t *testing.T, name string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(root, name))
@@ -32,7 +32,7 @@ func readPage(t *testing.T, name string) string {
 	return string(text)
 }
 
-// blocks are the fenced blocks of a page.
+// blocks returns a page's fenced blocks.
 func blocks(t *testing.T, name string) []block {
 	t.Helper()
 	var all []block
@@ -61,10 +61,10 @@ func blocks(t *testing.T, name string) []block {
 	return all
 }
 
-// code is text of a page between backquotes.
+// code matches inline code.
 var code = regexp.MustCompile("`([^`\n]+)`")
 
-// inlineCode is what stands between backquotes in a page, outside of its blocks.
+// inlineCode returns a page's inline code, excluding fenced blocks.
 func inlineCode(t *testing.T, name string) []string {
 	t.Helper()
 	fenced := false

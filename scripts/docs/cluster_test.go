@@ -20,22 +20,22 @@ import (
 // timeout is how long a page may take, builds included.
 const timeout = 10 * time.Minute
 
-// ports are what stands in a test for the ports that the pages name: those that nodes
-// have by default, 700N, 800N and 900N, 810N for backends, and 944N for other regions. Anything may
-// listen at these. They lie as far from each other as those, as tollgate dev has it, and the
-// last digit stays, since a page may count it: 127.0.0.1:800$i.
+// ports maps the ports in the docs to the ones that a test uses, since the originals may be taken. They are the
+// node defaults 700N, 800N and 900N, 810N for backends, and 944N for other regions. The replacements keep the
+// same spacing, which tollgate dev relies on, and the same last digit, which a page may loop over, as in
+// 127.0.0.1:800$i.
 type ports map[string]string
 
 const portAttempts = 500
 
-// taken are the ports that freePorts has given away: the pages run beside each other, and
-// a node may not listen yet.
+// taken holds the ports that freePorts has handed out, because pages run in parallel and a node may not be
+// listening yet.
 var taken struct {
 	mu   sync.Mutex
 	tens map[string]bool
 }
 
-// freePorts finds ports with nobody at them, which no other page has.
+// freePorts finds unused ports that no other page has reserved.
 func freePorts(t *testing.T) ports {
 	t.Helper()
 	taken.mu.Lock()
@@ -45,7 +45,7 @@ func freePorts(t *testing.T) ports {
 	}
 	for range portAttempts {
 		p := ports{}
-		base := 1000 + rand.IntN(1600) // the last digit is the page's
+		base := 1000 + rand.IntN(1600) // the page supplies the last digit
 		for leading, above := range map[string]int{":700": 0, ":800": 100, ":810": 110, ":900": 200, ":944": 210} {
 			p[leading] = fmt.Sprintf(":%d", base+above)
 		}
@@ -60,7 +60,7 @@ func freePorts(t *testing.T) ports {
 	return nil
 }
 
-// free tells whether nobody has, or listens at, any of the ports.
+// free reports whether none of the ports is reserved or in use.
 func (p ports) free() bool {
 	for _, leading := range p {
 		if taken.tens[leading] {
@@ -77,7 +77,7 @@ func (p ports) free() bool {
 	return true
 }
 
-// in puts the ports into a text.
+// in substitutes the ports in a string.
 func (p ports) in(text string) string {
 	for from, to := range p {
 		text = strings.ReplaceAll(text, from, to)
@@ -85,7 +85,7 @@ func (p ports) in(text string) string {
 	return text
 }
 
-// built is the file of the binary that the pages show.
+// built returns the path of the binary that the docs use.
 func built(t *testing.T) string {
 	t.Helper()
 	file, err := filepath.Abs(filepath.Join(binaries, "tollgate"))
@@ -108,7 +108,7 @@ func TestMain(m *testing.M) {
 		defer os.RemoveAll(binaries)
 		build := exec.Command("go", "build", "-trimpath", "-o", binaries, "./cmd/tollgate")
 		build.Dir = root
-		build.Env = append(os.Environ(), "CGO_ENABLED=0") // as `make build` has it
+		build.Env = append(os.Environ(), "CGO_ENABLED=0") // as in `make build`
 		if out, err := build.CombinedOutput(); err != nil {
 			fmt.Fprintf(os.Stderr, "building the binary: %v\n%s", err, out)
 			return 1
@@ -117,9 +117,9 @@ func TestMain(m *testing.M) {
 	}())
 }
 
-// shell runs a script of bash to its end, in a directory that has bin/tollgate, and
-// returns what it printed. What it leaves running is killed. The script is the shell's
-// standard input, as what is pasted is: a command that reads it takes the rest away.
+// shell runs a bash script in a directory that contains bin/tollgate, kills anything it leaves running, and
+// returns its output. The script is fed through standard input, like pasted text, so a command that reads stdin
+// consumes the rest.
 func shell(t *testing.T, dir, script string, env ...string) (string, error) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Join(dir, "bin"), 0o755); err != nil {

@@ -23,15 +23,15 @@ var guides = []string{
 	"docs/plugins.md", "docs/settings.md", "docs/api.md", "bench/README.md",
 }
 
-// byHand is the note of a block of commands that no test can run, such as one
-// that needs three machines. It is looked up all the same.
+// byHand marks a block that no test can run, such as one that needs three machines. Its commands are still
+// checked to exist.
 const byHand = "by hand"
 
-// ownTerminal is the note of a block that goes on running while the next ones do:
-// tollgate dev. The next such block takes its place, as a reader stops it by Ctrl-C.
+// ownTerminal marks a block that keeps running alongside the next ones, such as tollgate dev. The next such
+// block replaces it, as if the reader had pressed Ctrl-C.
 const ownTerminal = "terminal"
 
-// inOwnTerminal runs the command of such a block until it says that it is there.
+// inOwnTerminal starts such a block's command and waits until it reports that it is ready.
 const inOwnTerminal = `[ -z "${terminal-}" ] || { kill $terminal; wait $terminal || true; }
 rm -f terminal.log
 %s >terminal.log 2>&1 &
@@ -39,16 +39,15 @@ terminal=$!
 until grep -qs 'Ctrl-C stops' terminal.log; do kill -0 $terminal || { cat terminal.log; exit 1; }; sleep 0.1; done
 `
 
-// readersPort is where the README has the reader's own API run, readersFile its document.
+// readersPort is the port of the reader's own API in the README, and readersFile is its OpenAPI document.
 const (
 	readersPort     = ":3000"
 	readersFile     = "shop.yaml"
 	readersDocument = `{openapi: 3.0.3, info: {title: Shop, version: "1"}, paths: {"/items/{id}": {get: {}}}}`
 )
 
-// prelude is what a page's commands find: make builds where they run, and the
-// commands of tollgate ask the first node.
-// What they say on standard error is kept apart from what they print.
+// prelude sets up the environment for a page's commands: make builds in their directory, and tollgate commands
+// go to the first node. Standard error is kept separate from their output.
 const prelude = `set -euo pipefail
 exec 2>errors.log
 here=$PWD
@@ -61,9 +60,8 @@ export TMPDIR=$here/tmp
 export TOLLGATE_ADMIN_URL=http://127.0.0.1:9001
 `
 
-// TestCommands runs the commands of each page, in its order, in one shell, as a
-// reader does who pastes them all at once: against a cluster that has just started.
-// A block of text behind the commands is what they print.
+// TestCommands runs each page's commands in order in one shell against a fresh cluster, as if a reader had
+// pasted them all at once. A text block after the commands is their expected output.
 func TestCommands(t *testing.T) {
 	for i, page := range guides {
 		if i >= 2 && testing.Short() {
@@ -85,10 +83,10 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// runnable are the blocks of commands that a test can run, and what they print.
+// runnable returns the command blocks that a test can run, and their expected output.
 func runnable(all []block) []block {
 	var run []block
-	printed := false // the block before is one of commands
+	printed := false // the previous block contains commands
 	for _, b := range all {
 		commands := b.language == "sh" && b.note != byHand
 		if commands || b.language == "text" && printed {
@@ -99,8 +97,8 @@ func runnable(all []block) []block {
 	return run
 }
 
-// threeNodes is the block that starts the nodes and the backend which a page without
-// nodes of its own needs. Such a page tells its reader to run the same command.
+// threeNodes starts the nodes and backend for a page that does not start its own. Such a page tells the reader
+// to run the same command.
 var threeNodes = block{language: "sh", note: ownTerminal, text: "bin/tollgate dev --nodes 3\n"}
 
 // runBlocks runs the commands among the blocks in one shell.
@@ -143,7 +141,7 @@ func runBlocks(t *testing.T, run []block) {
 	}
 }
 
-// atPort has a command of a terminal start its first node at that port.
+// atPort makes a terminal's command start its first node on the given port.
 func atPort(command, port string) string {
 	if command == "make run" {
 		first, _ := strconv.Atoi(port)
@@ -164,18 +162,17 @@ func showLogs(t *testing.T, dir string) {
 	}
 }
 
-// mark stands in the output in front of what block i prints.
+// mark returns the marker that precedes block i's output.
 func mark(i int) string { return fmt.Sprintf("--- block %d ---", i) }
 
-// outputOf is what block i printed.
+// outputOf returns block i's output.
 func outputOf(out string, i int) string {
 	_, out, _ = strings.Cut(out, mark(i)+"\n")
 	out, _, _ = strings.Cut(out, "--- block ")
 	return out
 }
 
-// checkOutput looks for the lines of a block in what was printed, in their order.
-// An ellipsis stands for anything.
+// checkOutput checks that a block's lines appear in the output in order. An ellipsis matches anything.
 func checkOutput(t *testing.T, want block, got string, p ports) {
 	t.Helper()
 	rest := got
@@ -192,8 +189,8 @@ func checkOutput(t *testing.T, want block, got string, p ports) {
 	}
 }
 
-// TestNoComments: some shells take a # that is pasted for a command, and what stands
-// behind it for its arguments.
+// TestNoComments forbids comments in command blocks, because some shells treat a pasted # as a command with
+// arguments.
 func TestNoComments(t *testing.T) {
 	for _, page := range guides {
 		for _, b := range blocks(t, page) {
@@ -206,7 +203,7 @@ func TestNoComments(t *testing.T) {
 	}
 }
 
-// TestREADMEWords: the first page stays one that is read to its end.
+// TestREADMEWords keeps the README short enough to read in full.
 func TestREADMEWords(t *testing.T) {
 	const most = 800
 	if n := len(strings.Fields(readPage(t, "README.md"))); n > most {

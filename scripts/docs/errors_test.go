@@ -16,14 +16,13 @@ import (
 // codeRow is a row of docs/errors.md that explains a code.
 var codeRow = regexp.MustCompile(`(?m)^\| (\d{5}) \| (\d{3}) \| `)
 
-// TestErrors: docs/errors.md has a row for each code that a client can get, in order, and
-// for no other.
+// TestErrors checks that docs/errors.md lists exactly the codes that a client can get, in order.
 func TestErrors(t *testing.T) {
 	var codes []int
 	for _, m := range codeRow.FindAllStringSubmatch(readPage(t, "docs/errors.md"), -1) {
 		code, _ := strconv.Atoi(m[1])
 		codes = append(codes, code)
-		if code >= 40000 && m[1][:3] != m[2] { // the others are those of docs/compatibility.md
+		if code >= 40000 && m[1][:3] != m[2] { // the others come from docs/compatibility.md
 			t.Errorf("docs/errors.md has the status %s for %s", m[2], m[1])
 		}
 	}
@@ -35,7 +34,7 @@ func TestErrors(t *testing.T) {
 // message is a row of docs/errors.md that explains a message of the program.
 var message = regexp.MustCompile("(?m)^\\| `([^`]+)` \\|")
 
-// TestMessages: the program has each message that docs/errors.md explains.
+// TestMessages checks that every message in docs/errors.md exists in the program.
 func TestMessages(t *testing.T) {
 	var source strings.Builder
 	for _, dir := range []string{"node", "cluster", "store"} {

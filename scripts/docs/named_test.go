@@ -13,15 +13,15 @@ import (
 
 var (
 	flagName = regexp.MustCompile(`--[a-z][a-z-]*`)
-	// invoked is a command of tollgate, up to what ends a command of a shell.
+	// invoked matches a tollgate invocation, up to the end of the shell command.
 	invoked = regexp.MustCompile(`(?:^|[ /(])tollgate ([a-z]+)((?:[^|&;>\n]|\\\n)*)`)
-	// listed is a command in the help of tollgate.
+	// listed matches a command in tollgate's help.
 	listed = regexp.MustCompile(`(?m)^  ([a-z]+)  `)
 	target = regexp.MustCompile(`(?m)^make ((?:bin/)?[a-z-]+)`)
 )
 
-// TestNamed: commands and flags of tollgate and targets of make that the pages name are
-// there, also in blocks that no test runs.
+// TestNamed checks that the commands, flags and make targets in the docs exist, even in blocks that no test
+// runs.
 func TestNamed(t *testing.T) {
 	help := helps{}
 	makefile := readPage(t, "Makefile")
@@ -59,7 +59,7 @@ func TestNamed(t *testing.T) {
 // generated is the page that lists all commands.
 const generated = "docs/api.md"
 
-// TestEachCommand: a page tells what each command is for, besides the list of all.
+// TestEachCommand checks that every command is explained on a page other than the generated list.
 func TestEachCommand(t *testing.T) {
 	help, err := exec.Command(built(t), "--help").Output()
 	if err != nil {
@@ -82,15 +82,15 @@ func TestEachCommand(t *testing.T) {
 	}
 }
 
-// hasWord tells whether a text has a word, and not only as the beginning of another.
+// hasWord reports whether text contains word, and not just as a prefix of another word.
 func hasWord(text, word string) bool {
 	return regexp.MustCompile(regexp.QuoteMeta(word) + `(?:[^a-z_-]|$)`).MatchString(text)
 }
 
-// helps is what the commands say of themselves, by their names.
+// helps maps command names to their help text.
 type helps map[string]string
 
-// of is what a command says, and its own commands do; ok is false if there is none.
+// of returns the help of a command and its subcommands. ok is false if there is no such command.
 func (h helps) of(t *testing.T, command string) (said string, ok bool) {
 	t.Helper()
 	if _, asked := h[command]; !asked {
@@ -99,7 +99,7 @@ func (h helps) of(t *testing.T, command string) (said string, ok bool) {
 			out = nil
 		}
 		h[command] = string(out)
-		for _, m := range listed.FindAllStringSubmatch(string(out), -1) { // of its own commands, too
+		for _, m := range listed.FindAllStringSubmatch(string(out), -1) { // include its subcommands
 			if own, err := exec.Command(built(t), command, m[1], "--help").Output(); err == nil {
 				h[command] += string(own)
 			}
@@ -108,7 +108,7 @@ func (h helps) of(t *testing.T, command string) (said string, ok bool) {
 	return h[command], h[command] != ""
 }
 
-// anywhere tells whether a flag is a setting of a node or one of any command.
+// anywhere reports whether a flag is a node setting or belongs to any command.
 func (h helps) anywhere(t *testing.T, flag string) bool {
 	t.Helper()
 	for _, s := range node.Settings {
@@ -128,9 +128,9 @@ func (h helps) anywhere(t *testing.T, flag string) bool {
 	return false
 }
 
-// TestNeeds: a machine without the tools is told which, and how to get them.
+// TestNeeds checks that missing tools are reported with installation instructions.
 func TestNeeds(t *testing.T) {
-	bare := t.TempDir() // with nothing but what the script itself uses
+	bare := t.TempDir() // contains only the tools that the script itself uses
 	for _, name := range []string{"sh", "sed", "tail"} {
 		file, err := exec.LookPath(name)
 		if err != nil {
@@ -164,7 +164,7 @@ func TestNeeds(t *testing.T) {
 	}
 }
 
-// TestTargetsSayWhatTheyNeed: whatever target of make uses Go looks for it first.
+// TestTargetsSayWhatTheyNeed checks that every make target that uses Go checks for it first.
 func TestTargetsSayWhatTheyNeed(t *testing.T) {
 	name, looks := "", false
 	for line := range strings.Lines(readPage(t, "Makefile")) {

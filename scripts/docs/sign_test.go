@@ -12,25 +12,25 @@ import (
 
 const secretKey = "a sécret key"
 
-// signing is a domain that answers 200 to whoever signs, or shows a token.
+// signing returns an API that responds with 200 to requests with a valid signature or token.
 func signing(key, plugin string) string {
 	return `{"swagger":"2.0","info":{"title":"sign","version":"1"},"basePath":"/` + key + `","schemes":["http"],
 "paths":{"/**":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200}}}}}},
 "x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:1"},` + plugin + `}}}`
 }
 
-// awkward are paths and queries that libraries are tempted to change.
+// awkward lists paths and queries that libraries tend to normalize.
 var awkward = []string{
 	"/items?page=2",
 	"/caf%C3%A9/%ed%95%9c%20a%2Bb+c;x=1!(*)'~%7E,@:$&?q=a%20b&r=%2F&s=a+b&t=%7e~&u=%5B1%5D&v='&w=",
 }
 
-// program is how the programs of a language are run, each from a file of its own.
+// program describes how to run a single-file program in one language.
 type program struct {
 	file string
-	// needs are programs of which the first that is there runs or builds it.
+	// needs lists the tools that can run or build it. The first one installed is used.
 	needs []string
-	// lines are the commands of each of them; $file is the program's.
+	// lines holds the command for each tool, with $file for the program's path.
 	lines []string
 }
 
@@ -48,8 +48,8 @@ var programs = map[string]program{
 		`mcs -nologo -r:System.Net.Http.dll -out:sign.exe $file && mono sign.exe "$1"`}},
 }
 
-// TestSign: each program of docs/clients.md signs so that a node lets it in,
-// whatever its library does with the URL, and is kept out with another key.
+// TestSign checks that a node accepts the signatures of each program in docs/clients.md, whatever its library
+// does to the URL, and rejects them with a different key.
 func TestSign(t *testing.T) {
 	c := nodetest.Start(t, 1)
 	c.Deploy(signing("hmac", `"HMAC":{"secretKey":"`+secretKey+`","clockSkew":300,"singleUse":true}`))
@@ -78,7 +78,7 @@ func TestSign(t *testing.T) {
 					t.Errorf("%s: %s", target, got)
 				}
 			}
-			for range 3 { // the same request within a second is another one
+			for range 3 { // identical requests within a second must be distinguishable
 				if got := call(t, dir, line, secretKey, domain+awkward[0]); got != "200" {
 					t.Errorf("once more: %s", got)
 				}
@@ -95,7 +95,7 @@ func TestSign(t *testing.T) {
 	}
 }
 
-// line is the command that runs a program. A test without the language's runtime says so.
+// line returns the command that runs a program, and reports a missing language runtime.
 func (p program) line(t *testing.T, name string) string {
 	t.Helper()
 	if name == "python requests" && exec.Command("python3", "-c", "import requests").Run() != nil {

@@ -80,7 +80,7 @@ func readDashboard(t *testing.T) (d dashboard) {
 	return d
 }
 
-// promtool runs it, or skips the test where it is not installed.
+// promtool runs promtool, or skips the test if it is not installed.
 func promtool(t *testing.T, args ...string) {
 	t.Helper()
 	tool, err := exec.LookPath("promtool")
@@ -93,14 +93,13 @@ func promtool(t *testing.T, args ...string) {
 	}
 }
 
-// TestRules: Prometheus reads the rules, and each alert fires when it should and
-// not before.
+// TestRules checks that Prometheus accepts the rules, and that each alert fires when it should and no earlier.
 func TestRules(t *testing.T) {
 	promtool(t, "check", "rules", rulesFile)
 	promtool(t, "test", "rules", testsFile)
 }
 
-// TestRulesTested: each alert has a case, and says what is wrong and how bad.
+// TestRulesTested checks that each alert has a test case, a description and a severity.
 func TestRulesTested(t *testing.T) {
 	tests, err := os.ReadFile(testsFile)
 	if err != nil {
@@ -118,8 +117,8 @@ func TestRulesTested(t *testing.T) {
 	}
 }
 
-// TestDashboard: Prometheus understands each query of the dashboard, with what
-// Grafana puts in for its variables, and each panel has a place of its own.
+// TestDashboard checks that every dashboard query is valid with Grafana's variables substituted, and that no
+// two panels share a position.
 func TestDashboard(t *testing.T) {
 	d := readDashboard(t)
 	type rule struct {
@@ -160,7 +159,7 @@ func TestDashboard(t *testing.T) {
 		t.Errorf("%q, %q: %d queries", d.UID, d.Title, len(all))
 	}
 	file := filepath.Join(t.TempDir(), "dashboard.yml")
-	// One group a query: promtool takes two rules of one name for duplicates.
+	// Use one group per query, because promtool treats rules with the same name as duplicates.
 	type group struct {
 		Name  string `yaml:"name"`
 		Rules []rule `yaml:"rules"`
@@ -185,8 +184,8 @@ var (
 	labelUsed  = regexp.MustCompile(`by \(([a-z, ]+)\)`)
 )
 
-// TestMetricsThere: what rules and dashboard ask for, a running node tells, with
-// the labels that they group by.
+// TestMetricsThere checks that a running node exports every metric and grouping label that the rules and
+// dashboard use.
 func TestMetricsThere(t *testing.T) {
 	told := metricsOfNode(t) + metricsOfOrders(t)
 	asked := map[string]string{}
@@ -225,13 +224,12 @@ func TestMetricsThere(t *testing.T) {
 	}
 }
 
-// metricsOfNode is what the leader of two tells once it has had a call of each
-// kind.
+// metricsOfNode returns the metrics of a two-node cluster's leader after one request of each kind.
 func metricsOfNode(t *testing.T) string {
 	t.Helper()
 	c := nodetest.Start(t, 2, func(cfg *nodetest.Config) {
 		cfg.AccessLog = filepath.Join(t.TempDir(), "access.log")
-		cfg.OTLPEndpoint, cfg.UsageWebhook = "http://127.0.0.1:1", "http://127.0.0.1:1" // nobody is there
+		cfg.OTLPEndpoint, cfg.UsageWebhook = "http://127.0.0.1:1", "http://127.0.0.1:1" // nothing listens there
 	})
 	c.Deploy(`{"swagger":"2.0","info":{"title":"d"},"basePath":"/d","schemes":["http"],
 		"paths":{"/x":{"get":{}},"/pre":{"get":{"x-toastcloud-apigw":{"plugins":{"PRE_API":{"method":"GET","url":"http://127.0.0.1:1/"}}}}}},
@@ -242,7 +240,7 @@ func metricsOfNode(t *testing.T) string {
 		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"` + provider.URL + `"},"JWT":{"jwksUrl":"` + provider.URL + `"}}}}`)
 	var text string
 	nodetest.Eventually(t, "the leader tells the end of a call", func() bool {
-		leader := c.Leader() // on a busy machine, another than a moment ago
+		leader := c.Leader() // it may have just changed on a busy machine
 		leader.WaitReady()
 		for _, path := range []string{"/d/x", "/d/pre"} {
 			get(t, "http://"+leader.ProxyAddr()+path)
@@ -271,12 +269,12 @@ func pair(t *testing.T) (certificate, key string) {
 	return certificate, key
 }
 
-// metricsOfOrders is what a node tells that has a certificate and cannot reach the CA for another one.
+// metricsOfOrders returns the metrics of a node that has one certificate and cannot reach the CA for another.
 func metricsOfOrders(t *testing.T) (text string) {
 	t.Helper()
 	certificate, key := pair(t)
 	c := nodetest.Start(t, 1, func(cfg *nodetest.Config) {
-		cfg.ClusterKey, cfg.ACME.Email, cfg.ACME.CA = strings.Repeat("k", 32), "ops@shop.test", "https://127.0.0.1:1/" // nobody is there
+		cfg.ClusterKey, cfg.ACME.Email, cfg.ACME.CA = strings.Repeat("k", 32), "ops@shop.test", "https://127.0.0.1:1/" // nothing listens there
 		cfg.TLSCert, cfg.TLSKey = []string{certificate}, []string{key}
 	})
 	c.Deploy(`{"swagger":"2.0","info":{"title":"d"},"basePath":"/d","schemes":["https"],"paths":{"/x":{"get":{}}},
@@ -288,7 +286,7 @@ func metricsOfOrders(t *testing.T) (text string) {
 	return text
 }
 
-// client takes any certificate: it calls nodes of the test.
+// client accepts any certificate, because it only talks to the test's nodes.
 var client = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 
 func get(t *testing.T, url string) string {

@@ -7,8 +7,8 @@ import (
 	"testing/fstest"
 )
 
-// TestReferences: what is cited is found where it is, also over the end of a
-// line, and told of with its line where it is not.
+// TestReferences checks that valid references are resolved, even across line breaks, and that broken ones are
+// reported with their line.
 func TestReferences(t *testing.T) {
 	pages := map[string]string{
 		"store/a.go":      "package store\n\nconst First = 1\n\ntype Store struct{ mu int }\n\nfunc (s *Store) Apply() {}\n",
@@ -48,7 +48,7 @@ func TestReferences(t *testing.T) {
 	}
 }
 
-// TestRepository: nothing that is cited here is missing.
+// TestRepository checks that this repository has no broken references.
 func TestRepository(t *testing.T) {
 	bad, err := run("../..")
 	if err != nil {

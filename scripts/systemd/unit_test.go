@@ -1,4 +1,4 @@
-// Package systemd has the unit of a node, and this check of it.
+// Package systemd contains a node's systemd unit and its test.
 package systemd
 
 import (
@@ -9,8 +9,7 @@ import (
 	"testing"
 )
 
-// TestUnit: systemd finds nothing wrong with the unit, and it is hardened: its exposure
-// is at most 2.0 of 10.
+// TestUnit checks that systemd accepts the unit, and that its exposure score is at most 2.0 out of 10.
 func TestUnit(t *testing.T) {
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
 		t.Skip("there is no systemd-analyze on this machine")
@@ -26,8 +25,8 @@ func TestUnit(t *testing.T) {
 	if !bytes.Contains(raw, []byte("\nStartLimitIntervalSec=0\n")) {
 		t.Error("systemd gives the node up after a few quick failures")
 	}
-	// Ubuntu 22.04 has systemd 249, which knows %S, but not %d. Without /proc/sys, Go lets only
-	// 128 connections wait.
+	// Ubuntu 22.04 has systemd 249, which supports %S but not %d. Without /proc/sys, Go limits the listen
+	// backlog to 128.
 	for _, no := range []string{"%d", "ProcSubset=pid"} {
 		if bytes.Contains(raw, []byte(no)) {
 			t.Errorf("the unit has %s", no)

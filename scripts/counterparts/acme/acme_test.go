@@ -1,4 +1,4 @@
-// Package acme tests that clusters order certificates, of Pebble and of no other CA.
+// Package acme tests automatic certificates against Pebble, and never contacts another CA.
 package acme
 
 import (
@@ -21,7 +21,7 @@ import (
 
 const clusterKey = "key-of-a-test-cluster-0123456789"
 
-// with has nodes order from a CA. ahead is how far their clocks are ahead.
+// with makes nodes order certificates from a CA. ahead is how far their clocks are ahead.
 func with(a *authority.CA, ahead *atomic.Int64) nodetest.Option {
 	return func(cfg *nodetest.Config) {
 		cfg.ClusterKey = clusterKey
@@ -31,7 +31,7 @@ func with(a *authority.CA, ahead *atomic.Int64) nodetest.Option {
 	}
 }
 
-// documentOf is a domain with a public URL.
+// documentOf returns an API with a public URL.
 func documentOf(host string) string {
 	key := strings.ReplaceAll(host, ".", "-")
 	return fmt.Sprintf(`{"swagger":"2.0","info":{"title":"%s","version":"1"},"basePath":"/%s","schemes":["https"],
@@ -39,7 +39,7 @@ func documentOf(host string) string {
 		"x-toastcloud-apigw":{"publicUrls":["https://%s"],"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:1"}}}}`, key, key, host)
 }
 
-// lead has the challenges of a CA go to any node of a cluster.
+// lead routes a CA's challenges to any node of a cluster.
 func lead(a *authority.CA, c *nodetest.Cluster) {
 	var addresses []string
 	for _, n := range c.Nodes {
@@ -48,7 +48,7 @@ func lead(a *authority.CA, c *nodetest.Cluster) {
 	a.TLS.To(addresses...)
 }
 
-// shown is the certificate that an address shows for a host.
+// shown returns the certificate that an address presents for a host.
 func shown(ctx context.Context, address, host string, roots *x509.CertPool) (*x509.Certificate, error) {
 	d := tls.Dialer{Config: &tls.Config{ServerName: host, RootCAs: roots}}
 	conn, err := d.DialContext(ctx, "tcp", address)
@@ -59,8 +59,7 @@ func shown(ctx context.Context, address, host string, roots *x509.CertPool) (*x5
 	return conn.(*tls.Conn).ConnectionState().PeerCertificates[0], nil
 }
 
-// awaitShown waits until all nodes show a certificate for a host, other than before, and
-// returns its serial number.
+// awaitShown waits until all nodes present a new certificate for a host, and returns its serial number.
 func awaitShown(t *testing.T, a *authority.CA, c *nodetest.Cluster, host string, before *big.Int) (serial *big.Int) {
 	t.Helper()
 	for _, n := range c.Nodes {
@@ -75,11 +74,11 @@ func awaitShown(t *testing.T, a *authority.CA, c *nodetest.Cluster, host string,
 	return serial
 }
 
-// late is when each certificate of 24 hours is due: the CA names any time, and nodes believe it up to
-// nine tenths of the certificate's life.
+// late is the age at which any 24-hour certificate is due for renewal. The CA may suggest any time, but nodes
+// cap it at 90% of the certificate's lifetime.
 const late = int64(22 * time.Hour)
 
-// TestRenewal: certificates are renewed in time, and no client notices.
+// TestRenewal checks that certificates are renewed in time, without affecting clients.
 func TestRenewal(t *testing.T) {
 	t.Parallel()
 	var ahead atomic.Int64
@@ -99,7 +98,7 @@ func TestRenewal(t *testing.T) {
 					select {
 					case <-done:
 						return
-					case <-time.After(10 * time.Millisecond): // the nodes need the processor, too
+					case <-time.After(10 * time.Millisecond): // leave some CPU for the nodes
 					}
 					if _, err := shown(context.Background(), n.ProxyAddr(), "a.shop.test", a.Roots); err != nil {
 						t.Errorf("%s: %v", n.ID, err)
@@ -118,8 +117,8 @@ func TestRenewal(t *testing.T) {
 	t.Logf("%d handshakes during %d renewals", handshakes.Load(), a.Issued.Load()-1)
 }
 
-// TestErrors: a CA that answers errors is asked again, later each time. The certificate before
-// stays meanwhile.
+// TestErrors checks that a failing CA is retried with increasing backoff, while the old certificate stays in
+// use.
 func TestErrors(t *testing.T) {
 	t.Parallel()
 	var ahead atomic.Int64
@@ -143,7 +142,7 @@ func TestErrors(t *testing.T) {
 	awaitShown(t, a, c, "a.shop.test", first)
 }
 
-// TestExternalAccount: a CA that knows its customers gives them certificates.
+// TestExternalAccount checks ordering from a CA that requires external account binding.
 func TestExternalAccount(t *testing.T) {
 	t.Parallel()
 	var ahead atomic.Int64
@@ -159,7 +158,7 @@ func TestExternalAccount(t *testing.T) {
 	awaitShown(t, a, c, "a.shop.test", nil)
 }
 
-// metric is the value of the only sample of a metric, or 0 without a sample.
+// metric returns the value of a metric's only sample, or 0 if there is none.
 func metric(t *testing.T, n *nodetest.Node, name string) float64 {
 	t.Helper()
 	families, err := n.Registry().Gather()
@@ -174,7 +173,7 @@ func metric(t *testing.T, n *nodetest.Node, name string) float64 {
 	return 0
 }
 
-// TestHTTPChallenge: where no balancer passes TLS through, the port for HTTP answers.
+// TestHTTPChallenge checks that the HTTP port serves the challenge when no load balancer passes TLS through.
 func TestHTTPChallenge(t *testing.T) {
 	t.Parallel()
 	var ahead atomic.Int64

@@ -19,7 +19,7 @@ import (
 	"github.com/tollgate/tollgate/scripts/counterparts/authority"
 )
 
-// member is a node in a process of its own, which can be killed.
+// member is a node in a separate process, so that it can be killed.
 type member struct {
 	t             *testing.T
 	id            string
@@ -29,7 +29,7 @@ type member struct {
 	running       *process.Process
 }
 
-// members lays out n nodes of a cluster that orders from a CA.
+// members configures a cluster of n nodes that orders certificates from a CA.
 func members(t *testing.T, a *authority.CA, n int) (all []*member) {
 	t.Helper()
 	dir := t.TempDir()
@@ -94,8 +94,8 @@ func (m *member) stop() {
 	m.running = nil
 }
 
-// TestOneCertificate: the CA asks any node, and the leader is killed while it does. The next
-// leader gets the certificate, which all nodes show. Restarts order no other.
+// TestOneCertificate kills the leader while the CA validates through an arbitrary node. The next leader must
+// obtain the certificate, all nodes must present it, and restarts must not order another.
 func TestOneCertificate(t *testing.T) {
 	t.Parallel()
 	a := authority.Start(t, 90*24*time.Hour)
@@ -170,14 +170,14 @@ func TestOneCertificate(t *testing.T) {
 		}
 	}
 	awaitAll("a.shop.test")
-	deploy(t, all[0], "b.shop.test") // who orders this has looked at the other host, too
+	deploy(t, all[0], "b.shop.test") // the node that orders this one has also checked the other host
 	awaitAll("b.shop.test")
 	if got := a.Issued.Load(); got != 2 {
 		t.Errorf("%d certificates were issued for two hosts", got)
 	}
 }
 
-// deploy makes a host live. A change may be refused while the leader moves.
+// deploy makes a host live. A change may be rejected during a leader change.
 func deploy(t *testing.T, m *member, host string) {
 	t.Helper()
 	var err error

@@ -16,11 +16,11 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// places is how many calls CONCURRENCY and the judge allow.
+// places is the number of concurrent requests that both CONCURRENCY and the backend allow.
 const places = 8
 
-// startJudge starts an nginx that answers 503 if more than 8 requests are open at the same time. It streams
-// events: those of /short for a moment, those of /long for minutes.
+// startJudge starts an nginx that returns 503 if more than 8 requests are in flight. It streams events briefly
+// at /short, and for minutes at /long.
 func startJudge(t *testing.T) (addr string) {
 	dir := t.TempDir()
 	for name, events := range map[string]int{"short": 110, "long": 40_000} {
@@ -37,8 +37,8 @@ func startJudge(t *testing.T) (addr string) {
 `, dir, places))
 }
 
-// TestLimitOfBackend: a backend that refuses the ninth call never refuses one, although 200 clients come at
-// once, a node is killed, and another one is cut off.
+// TestLimitOfBackend checks that a backend limited to eight requests never has to reject one, even with 200
+// concurrent clients, one node killed and another partitioned.
 func TestLimitOfBackend(t *testing.T) {
 	judge := startJudge(t)
 	c := nodetest.Start(t, 3, func(cfg *nodetest.Config) { cfg.QuotaWait = 2 * time.Second })

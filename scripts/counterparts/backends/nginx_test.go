@@ -1,4 +1,4 @@
-// Package backends puts the gateway before servers of other makers.
+// Package backends tests the gateway in front of third-party servers.
 package backends
 
 import (
@@ -18,8 +18,8 @@ import (
 	"github.com/tollgate/tollgate/scripts/counterparts/gateway"
 )
 
-// nginx starts an nginx with one worker. shared and server are directives of http and of its only server. It
-// returns its address.
+// nginx starts an nginx with one worker and returns its address. shared and server are directives for the http
+// block and its only server block.
 func nginx(t *testing.T, options, shared, server string) string {
 	t.Helper()
 	path, err := exec.LookPath("nginx")
@@ -40,7 +40,7 @@ func nginx(t *testing.T, options, shared, server string) string {
 	defer file.Close()
 	dir := t.TempDir()
 	user := ""
-	if os.Geteuid() == 0 { // else the worker could not read the files of the test
+	if os.Geteuid() == 0 { // otherwise the worker could not read the test's files
 		user = "user root;"
 	}
 	text := fmt.Sprintf(`
@@ -68,20 +68,20 @@ http {
 		t.Fatal(err)
 	}
 	cmd := exec.Command(path, "-p", dir, "-e", "stderr", "-c", conf)
-	cmd.Env = append(os.Environ(), "NGINX=3;") // it takes the listener over
+	cmd.Env = append(os.Environ(), "NGINX=3;") // nginx inherits the listener
 	cmd.ExtraFiles, cmd.Stderr = []*os.File{file}, t.Output()
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = cmd.Process.Signal(syscall.SIGTERM) // which ends its worker, too
+		_ = cmd.Process.Signal(syscall.SIGTERM) // also stops its worker
 		_ = cmd.Wait()
 	})
 	return ln.Addr().String()
 }
 
-// TestEndedConnections: nginx ends a connection after some requests. None of those that it has not
-// processed is lost, not even a POST.
+// TestEndedConnections checks that when nginx closes a connection after several requests, no unprocessed
+// request is lost, not even a POST.
 func TestEndedConnections(t *testing.T) {
 	g := gateway.Start(t, proxy.Config{}, fmt.Sprintf(
 		`{"swagger":"2.0","info":{"title":"t"},"basePath":"/k","paths":{"/**":{"post":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://%s","protocol":"h2c"}}}}`,

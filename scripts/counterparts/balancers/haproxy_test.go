@@ -1,4 +1,4 @@
-// Package balancers puts load balancers of other makers before the gateway.
+// Package balancers tests the gateway behind third-party load balancers.
 package balancers
 
 import (
@@ -57,8 +57,8 @@ listen all
 	return ln.Addr().String()
 }
 
-// TestHAProxy: requests through HAProxy, which sends host beside :authority or in its place, are
-// served.
+// TestHAProxy checks that requests are served through HAProxy, which sends host in addition to or instead of
+// :authority.
 func TestHAProxy(t *testing.T) {
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = fmt.Fprint(w, r.Header.Get("X-Forwarded-Host"))

@@ -11,7 +11,7 @@ import (
 	"github.com/tollgate/tollgate/cluster/regions/link"
 )
 
-// region opens a node of a region. Its answers are name.
+// region starts a node of a region, which responds with name.
 func region(t *testing.T, own, name string, peers map[string][]string) (l *link.Links, addr string) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -29,8 +29,8 @@ func region(t *testing.T, own, name string, peers map[string][]string) (l *link.
 	return l, ln.Addr().String()
 }
 
-// TestLinkThroughHAProxy: HAProxy passes TCP on between two regions. It ends connections that carry nothing
-// for some seconds, which the link survives. When a node stops, the next message reaches the other one.
+// TestLinkThroughHAProxy links two regions through HAProxy in TCP mode. The link must survive HAProxy's idle
+// timeout, and when one node stops, the next message must reach the other.
 func TestLinkThroughHAProxy(t *testing.T) {
 	eu := map[string][]string{"eu": {"https://127.0.0.1:1"}}
 	first, firstAddr := region(t, "us", "first", eu)
@@ -48,11 +48,11 @@ func TestLinkThroughHAProxy(t *testing.T) {
 		t.Fatal(err)
 	}
 	began := time.Now()
-	for time.Since(began) < 10*time.Second { // longer than HAProxy waits
+	for time.Since(began) < 10*time.Second { // longer than HAProxy's timeout
 		if c := l.Contacts()[0]; c.Err != "" {
 			t.Fatalf("%+v", c)
 		}
-		time.Sleep(100 * time.Millisecond) // between two looks
+		time.Sleep(100 * time.Millisecond) // polling interval
 	}
 	if again, err := send(); err != nil || again != responded {
 		t.Errorf("the connection did not last: %q, %v", again, err)

@@ -23,7 +23,7 @@ import (
 
 var restarts = flag.Int("restarts", 1, "rolling restarts of all nodes")
 
-// shop is an API with a quota that nobody uses up, and without a backend.
+// shop is an API without a backend, and with a quota that is never exhausted.
 const shop = `{"swagger":"2.0","info":{"title":"shop","version":"1"},"basePath":"/shop","schemes":["http"],
 	"paths":{"/items":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"body":"an item"}}}},
 		"post":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"body":"an item"}}}}}},
@@ -33,9 +33,9 @@ const shop = `{"swagger":"2.0","info":{"title":"shop","version":"1"},"basePath":
 // balancer is a program in front of the nodes.
 type balancer struct {
 	program, packages, config string
-	// port is where the configuration has clients come in.
+	// port is the client-facing port in the configuration.
 	port string
-	// node is how the configuration names a node.
+	// node returns a node's name in the configuration.
 	node func(n *nodetest.Node) string
 	args func(config string) []string
 }
@@ -58,8 +58,8 @@ var balancers = []balancer{
 	},
 }
 
-// TestRollingRestart: with a configuration of scripts/balancers, no call is lost while all nodes
-// restart, one after the other.
+// TestRollingRestart checks that no request is lost during a rolling restart with each configuration in
+// scripts/balancers.
 func TestRollingRestart(t *testing.T) {
 	for _, b := range balancers {
 		t.Run(b.program, func(t *testing.T) {
@@ -87,7 +87,7 @@ func TestRollingRestart(t *testing.T) {
 							t.Errorf("%s %d: %v", method, calls.Load(), err)
 						}
 						calls.Add(1)
-						time.Sleep(5 * time.Millisecond) // the pause of a client
+						time.Sleep(5 * time.Millisecond) // client think time
 					}
 				})
 			}
@@ -144,7 +144,7 @@ func (b balancer) start(t *testing.T, c *nodetest.Cluster, key string) string {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = command.Process.Signal(os.Interrupt) // both end at once
+		_ = command.Process.Signal(os.Interrupt) // both exit immediately
 		_ = command.Wait()
 		if t.Failed() {
 			t.Logf("%s:\n%s", b.program, log.String())
@@ -153,7 +153,7 @@ func (b balancer) start(t *testing.T, c *nodetest.Cluster, key string) string {
 	return addr
 }
 
-// call makes a call that must succeed.
+// call sends a request that must succeed.
 func call(client *http.Client, method, url string) error {
 	req, err := http.NewRequest(method, url, nil)
 	if err != nil {

@@ -25,13 +25,13 @@ import (
 
 var pictures = flag.String("pictures", "", "directory that gets pictures of the pages")
 
-// timeout is how long a page may take to show what is waited for.
+// timeout is how long a page may take to show the expected content.
 const timeout = 3 * time.Minute
 
-// pause is a little longer than the page waits after a change of its width.
+// pause is slightly longer than the page's delay after a resize.
 const pause = 400 * time.Millisecond
 
-// browser is a tab, and what went wrong in it.
+// browser is a tab and the errors that occurred in it.
 type browser struct {
 	t   *testing.T
 	ctx context.Context
@@ -39,7 +39,7 @@ type browser struct {
 	mu     sync.Mutex
 	faults []string
 	hosts  map[string]bool
-	// expected are parts of faults that a test brings about.
+	// expected lists substrings of the errors that a test causes on purpose.
 	expected []string
 }
 
@@ -65,7 +65,7 @@ func open(t *testing.T) *browser {
 		chromedp.WSURLReadTimeout(timeout))
 	allocated, stop := chromedp.NewExecAllocator(context.Background(), options...)
 	t.Cleanup(stop)
-	ctx, end := chromedp.NewContext(allocated, chromedp.WithErrorf(func(string, ...any) {})) // events that it does not know
+	ctx, end := chromedp.NewContext(allocated, chromedp.WithErrorf(func(string, ...any) {})) // unknown events
 	t.Cleanup(end)
 	b := &browser{t: t, ctx: ctx, hosts: map[string]bool{}}
 	chromedp.ListenTarget(ctx, b.heard)
@@ -75,7 +75,7 @@ func open(t *testing.T) *browser {
 	return b
 }
 
-// heard notes what the page must not do.
+// heard records forbidden behavior by the page.
 func (b *browser) heard(event any) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -97,7 +97,7 @@ func (b *browser) heard(event any) {
 	}
 }
 
-// sound fails the test if the page did what it must not.
+// sound fails the test if the page did anything forbidden.
 func (b *browser) sound(host string) {
 	b.t.Helper()
 	b.mu.Lock()
@@ -134,13 +134,13 @@ func eval[T any](b *browser, expression string) (value T) {
 	return value
 }
 
-// text is what the page shows.
+// text returns the page's visible text.
 func (b *browser) text() string { return eval[string](b, "document.body.innerText") }
 
-// sees waits until the page shows a text.
+// sees waits until the page shows the given text.
 func (b *browser) sees(text string) {
 	b.t.Helper()
-	for deadline := time.Now().Add(timeout); !strings.Contains(b.text(), text); time.Sleep(50 * time.Millisecond) { // between two looks
+	for deadline := time.Now().Add(timeout); !strings.Contains(b.text(), text); time.Sleep(50 * time.Millisecond) { // polling interval
 		if time.Now().After(deadline) {
 			b.picture("failed")
 			b.t.Fatalf("%s does not show %q, but:\n%s", eval[string](b, "location.href"), text, b.text())
@@ -148,13 +148,12 @@ func (b *browser) sees(text string) {
 	}
 }
 
-// focused is the name of what has the focus: its label, or its text.
+// focused returns the label or text of the focused element.
 func (b *browser) focused() string {
 	return eval[string](b, `(() => { const e = document.activeElement; return e.getAttribute("aria-label") || e.labels?.[0]?.innerText || e.innerText || e.id || e.tagName; })()`)
 }
 
-// tabTo presses Tab until something of a name has the focus, as a person would who cannot
-// use a mouse.
+// tabTo presses Tab until the named element has focus, as a keyboard-only user would.
 func (b *browser) tabTo(name string) {
 	b.t.Helper()
 	for range 200 {
@@ -167,7 +166,7 @@ func (b *browser) tabTo(name string) {
 	b.t.Fatalf("the keyboard does not reach %q on:\n%s", name, b.text())
 }
 
-// press goes to something by the keyboard and presses Enter.
+// press tabs to an element and presses Enter.
 func (b *browser) press(name string) {
 	b.t.Helper()
 	b.tabTo(name)
@@ -181,10 +180,10 @@ func (b *browser) enter(label, text string) {
 	b.run(chromedp.ActionFunc(func(ctx context.Context) error { return input.InsertText(text).Do(ctx) }))
 }
 
-// goes follows the address of a page.
+// goes navigates to a URL.
 func (b *browser) goes(url string) { b.t.Helper(); b.run(chromedp.Navigate(url)) }
 
-// picture leaves a picture of the page, if pictures are wanted.
+// picture saves a screenshot, if screenshots are enabled.
 func (b *browser) picture(name string) {
 	if *pictures == "" {
 		return
@@ -199,14 +198,14 @@ func (b *browser) picture(name string) {
 	}
 }
 
-// shot leaves one of the pictures that the README has, if pictures are wanted.
+// shot saves one of the README's screenshots, if screenshots are enabled.
 func (b *browser) shot(name string) {
 	b.run(emulation.SetDeviceMetricsOverride(1180, 640, 1, false), chromedp.Sleep(pause), chromedp.Evaluate("scrollTo(0, 0)", nil))
 	b.picture(name)
 	b.run(emulation.ClearDeviceMetricsOverride())
 }
 
-// each leaves pictures at both widths, light and dark, and checks the page at each.
+// each checks and captures the page at both widths, in light and dark mode.
 func (b *browser) each(name string) {
 	b.t.Helper()
 	for _, scheme := range []string{"light", "dark"} {
@@ -222,7 +221,7 @@ func (b *browser) each(name string) {
 			for _, fault := range faults {
 				b.t.Errorf("%s, %s, %d pixels: %s", name, scheme, width, fault)
 			}
-			if *pictures != "" { // which show all of a page, up to some screens
+			if *pictures != "" { // screenshots cover the whole page, up to a few screens
 				height := eval[int64](b, "Math.min(3000, Math.max(900, document.documentElement.scrollHeight))")
 				b.run(chromedp.Evaluate("scrollTo(0, 0)", nil), emulation.SetDeviceMetricsOverride(width, height, 1, width == 400))
 				b.settle()
@@ -233,7 +232,7 @@ func (b *browser) each(name string) {
 	b.run(emulation.ClearDeviceMetricsOverride(), emulation.SetEmulatedMedia().WithFeatures(nil))
 }
 
-// settle waits for the charts of a page, which are drawn anew for another width.
+// settle waits for the page's charts to redraw after a resize.
 func (b *browser) settle() {
 	b.t.Helper()
 	if eval[bool](b, `document.querySelector("figure") !== null`) {
@@ -241,7 +240,7 @@ func (b *browser) settle() {
 	}
 }
 
-// drop drops a file on the place for it.
+// drop drops a file on the drop zone.
 func (b *browser) drop(name, content string) {
 	b.t.Helper()
 	b.run(chromedp.Evaluate(fmt.Sprintf(`(() => {
@@ -251,8 +250,8 @@ func (b *browser) drop(name, content string) {
 	})()`, base64.StdEncoding.EncodeToString([]byte(content)), name), nil))
 }
 
-// audit checks a page against WCAG 2.1: 1.3.1 and 4.1.2 (names), 1.4.3 (contrast), 1.4.10
-// (reflow), 2.4.3 (no positive tab index), 3.1.1 (language). It gives what is wrong.
+// audit checks a page against WCAG 2.1 and returns the violations: 1.3.1 and 4.1.2 (names), 1.4.3 (contrast),
+// 1.4.10 (reflow), 2.4.3 (no positive tab index) and 3.1.1 (language).
 const audit = `(() => {
 	const faults = [];
 	const shown = (e) => e.getClientRects().length > 0 && e.checkVisibility({ visibilityProperty: true });

@@ -17,7 +17,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// shop is a domain whose quota admits so many calls.
+// shop returns an API whose quota admits limit requests.
 func shop(body string, limit int) string {
 	return fmt.Sprintf(`{"swagger":"2.0","info":{"title":"Shop","version":"1"},"basePath":"/shop","schemes":["http"],
 		"paths":{"/orders/{id}":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"headers":{},"body":%q}}}}}},
@@ -25,17 +25,18 @@ func shop(body string, limit int) string {
 		"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":%d,"resetTimeSeconds":3600}]}}}}`, body, limit)
 }
 
-// signed is a domain that wants signatures.
+// signed is an API that requires signatures.
 const signed = `{"swagger":"2.0","info":{"title":"Signed","version":"1"},"basePath":"/signed","schemes":["http"],
 	"paths":{"/x":{"get":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:1"},
 	"HMAC":{"secretKey":"0123456789abcdef","clockSkew":300}}}}`
 
 func host(url string) string { return strings.TrimPrefix(url, "http://") }
 
-// steady has leadership stay on a busy machine. Without a leader, /readyz answers 503, which the browser logs.
+// steady keeps leadership stable on a busy machine. Without a leader, /readyz returns 503, which the browser
+// logs.
 func steady(cfg *nodetest.Config) { cfg.ElectionTimeout = 3 * time.Second }
 
-// calls makes n calls of a path, in turn at the nodes, and counts the statuses.
+// calls sends n requests to a path, rotating through the nodes, and counts the statuses.
 func calls(t *testing.T, c *nodetest.Cluster, path string, n int) map[int]int {
 	t.Helper()
 	statuses := map[int]int{}
@@ -50,8 +51,8 @@ func calls(t *testing.T, c *nodetest.Cluster, path string, n int) map[int]int {
 	return statuses
 }
 
-// TestBackendDown is a bad night: the overview names the domain whose backend is down, and since
-// when. From there it is one key to the endpoint that fails and the code that clients get.
+// TestBackendDown checks that the overview shows which API's backend is down and since when, and that one
+// keypress leads to the failing endpoint and the error code that clients get.
 func TestBackendDown(t *testing.T) {
 	b := open(t)
 	c := nodetest.Start(t, 3, steady)
@@ -77,7 +78,7 @@ func TestBackendDown(t *testing.T) {
 	b.sound(host(base))
 }
 
-// TestRaiseQuota: a customer is created, gets a key, uses its quota up, and gets more of it.
+// TestRaiseQuota creates a consumer with an API key, exhausts its quota, and raises it.
 func TestRaiseQuota(t *testing.T) {
 	b := open(t)
 	c := nodetest.Start(t, 3, steady)
@@ -87,7 +88,7 @@ func TestRaiseQuota(t *testing.T) {
 		"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":5,"resetTimeSeconds":86400,"by":"consumer","plans":{"pro":10}}]}}}}`)
 	base := c.Nodes[0].AdminURL()
 	b.goes(base + "/console/#/domains/members/consumers")
-	b.expected = []string{"404 (Not Found)"} // nobody has the ID yet
+	b.expected = []string{"404 (Not Found)"} // the ID does not exist yet
 	b.sees("This domain has no consumers.")
 	b.each("consumers-empty")
 	b.enter("ID", "kim")
@@ -102,7 +103,7 @@ func TestRaiseQuota(t *testing.T) {
 		t.Errorf("the key %q, or a place that keeps it", key)
 	}
 	b.press("Copy")
-	b.sees("Cop") // or how to do it by hand
+	b.sees("Cop") // or instructions for copying by hand
 	b.each("new-key")
 	eval[any](b, "history.back()")
 	nodetest.Eventually(t, "the new key leaves the screen when somebody goes back", func() bool {
@@ -139,7 +140,7 @@ func TestRaiseQuota(t *testing.T) {
 	b.each("consumer")
 	b.press("Raise kim")
 	b.sees("Raise this quota?")
-	b.enter("How many more requests", "5") // in place of the 10 that are proposed
+	b.enter("How many more requests", "5") // instead of the suggested 10
 	b.press("Raise it")
 	b.sees("10 of 15")
 	if got := call(7); got != 5 {
@@ -155,8 +156,8 @@ func TestRaiseQuota(t *testing.T) {
 	b.sound(host(base))
 }
 
-// TestPublish: a changed document goes live after a look at the difference, and is rolled back
-// the same way. Who did it stands in the audit.
+// TestPublish checks that a changed document is deployed and rolled back after reviewing a diff, and that the
+// audit log shows who did it.
 func TestPublish(t *testing.T) {
 	b := open(t)
 	c := nodetest.Start(t, 1)
@@ -212,8 +213,8 @@ func TestPublish(t *testing.T) {
 	b.sound(host(base))
 }
 
-// TestRemovedQuota: before a document without the quota of the live one is saved, and again
-// before it goes live, the page names the quota.
+// TestRemovedQuota checks that the page warns about a quota that a document would remove, both before saving
+// and before deploying.
 func TestRemovedQuota(t *testing.T) {
 	b := open(t)
 	c := nodetest.Start(t, 1)
@@ -232,8 +233,8 @@ func TestRemovedQuota(t *testing.T) {
 	b.sound(host(c.Nodes[0].AdminURL()))
 }
 
-// TestConsole: the other pages, without a mouse: endpoints, a quota that runs out on three nodes
-// and is reset, a pasted request that is explained, and a failover.
+// TestConsole exercises the remaining pages by keyboard: endpoints, exhausting and resetting a quota on three
+// nodes, explaining a pasted request, and a failover.
 func TestConsole(t *testing.T) {
 	b := open(t)
 	c := nodetest.Start(t, 3, steady)
@@ -293,12 +294,12 @@ func TestConsole(t *testing.T) {
 	b.sees("leader")
 	b.sees("healthy")
 	b.each("cluster")
-	for c.Leader() == c.Nodes[0] { // whose console this is; on a busy machine leadership may stay, or come back
+	for c.Leader() == c.Nodes[0] { // the node that serves this console; on a busy machine leadership may stay or come back
 		b.press("Make n2 leader")
-		b.sees("leader") // done, or why not
+		b.sees("leader") // either success or the reason for failure
 	}
 	leader := c.Leader()
-	b.expected = []string{"503 (Service Unavailable)"} // of /readyz, while there is none
+	b.expected = []string{"503 (Service Unavailable)"} // from /readyz, while there is no leader
 	leader.Kill()
 	b.sees(leader.ID + " does not answer.")
 	b.each("failover")
@@ -307,7 +308,7 @@ func TestConsole(t *testing.T) {
 	b.sound(host(base))
 }
 
-// TestCurl: commands as people copy them, and what they ask for.
+// TestCurl checks the parsing of curl commands as users paste them.
 func TestCurl(t *testing.T) {
 	b, url := newFake().open(t)
 	b.goes(url + "/console/#/explain")
@@ -339,7 +340,7 @@ func TestCurl(t *testing.T) {
 	}
 }
 
-// TestExcerpt: the lines of a document that a path means, in YAML and in JSON.
+// TestExcerpt checks which lines of a YAML or JSON document a path refers to.
 func TestExcerpt(t *testing.T) {
 	b, url := newFake().open(t)
 	b.goes(url + "/console/#/explain")
@@ -397,8 +398,8 @@ get: 1`
 	}
 }
 
-// TestImportAsks: a document of another API does not take an API's place, and nothing goes
-// live, before somebody has seen the difference and said yes.
+// TestImportAsks checks that another API's document cannot replace an API, and nothing is deployed, until the
+// user has confirmed the diff.
 func TestImportAsks(t *testing.T) {
 	b := open(t)
 	c := nodetest.Start(t, 1)
@@ -439,8 +440,8 @@ func TestImportAsks(t *testing.T) {
 	b.sound(host(c.Nodes[0].AdminURL()))
 }
 
-// TestSignIn: with tokens the console asks for one, keeps it from the page's address, and
-// offers what its role allows.
+// TestSignIn checks that with tokens enabled, the console asks for one, keeps it out of the URL, and offers
+// only what its role allows.
 func TestSignIn(t *testing.T) {
 	b := open(t)
 	const reads, changes = "read-read-read-read-read-read-read", "admi-admi-admi-admi-admi-admi-admi"
@@ -476,7 +477,7 @@ func TestSignIn(t *testing.T) {
 	if err := os.WriteFile(tokens, []byte("read kim "+reads+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	b.sees("Sign in") // at the next poll: the token has ended
+	b.sees("Sign in") // at the next poll, because the token is no longer valid
 	b.sound(host(base))
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// admin makes a call of the admin API.
+// admin sends a request to the admin API.
 func admin(t *testing.T, c *nodetest.Cluster, method, path, body string, into any) {
 	t.Helper()
 	r, _ := http.NewRequest(method, c.Nodes[0].AdminURL()+path, strings.NewReader(body))
@@ -24,8 +24,8 @@ func admin(t *testing.T, c *nodetest.Cluster, method, path, body string, into an
 	}
 }
 
-// TestProduct: the page of a product has its APIs, the use of its quotas, who is near the end, and
-// its consumers. A consumer is found, and shown with the keys, labels and counters.
+// TestProduct checks that a product's page shows its APIs, quota usage, consumers, and which of them are near
+// their limit. A consumer can be found, and is shown with its keys, labels and counters.
 func TestProduct(t *testing.T) {
 	b := open(t)
 	c := nodetest.Start(t, 3, steady)

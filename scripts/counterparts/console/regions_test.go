@@ -7,7 +7,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
-// TestRegions: the page of the cluster shows the other regions, and the quotas that the regions share.
+// TestRegions checks that the cluster page shows the other regions and the shared quotas.
 func TestRegions(t *testing.T) {
 	f := newFake()
 	last := time.Now().UTC().Format(time.RFC3339)

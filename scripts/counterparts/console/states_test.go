@@ -11,11 +11,11 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
-// unavailable is what the admin API answers without a quorum.
+// unavailable is the admin API's response without a quorum.
 const unavailable = `{"header":{"resultCode":50300,"resultMessage":"50300 the cluster has no leader now","isSuccessful":false}}`
 
-// TestStates: a page without data says what it would show and how data comes there, and a page
-// with an error says what went wrong. Around a part of a domain that fails, the rest stays.
+// TestStates checks that an empty page explains what it would show and how to get data, and that a failed page
+// shows the error. If one part of an API's page fails, the rest stays visible.
 func TestStates(t *testing.T) {
 	f := newFake()
 	var fails atomic.Bool
@@ -68,7 +68,7 @@ func TestStates(t *testing.T) {
 	b, url := f.open(t, "503 (Service Unavailable)")
 	show := func(address, text, picture string) {
 		t.Helper()
-		b.goes("about:blank") // the same address would not load again
+		b.goes("about:blank") // the same URL would not reload
 		b.goes(url + "/console/#/" + address)
 		b.sees(text)
 		b.each(picture)
@@ -102,7 +102,7 @@ func TestStates(t *testing.T) {
 		show(page, "The cluster cannot answer now", page+"-error")
 	}
 	show("explain?url=/x", "The cluster has no leader now", "explain-error")
-	// A browser has six connections to a node. Pages that nobody sees must leave them.
+	// A browser opens at most six connections per node, so hidden pages must release theirs.
 	if most := f.most.Load(); most == 0 || most >= 6 {
 		t.Errorf("%d streams of events at once", most)
 	}

@@ -16,13 +16,13 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// statsOf is the statistics of a shop whose backend fails for a while.
+// statsOf returns the statistics of a shop whose backend fails for a while.
 func statsOf(from, to, step int64, endpoint string) api.Stats {
 	s := api.Stats{Domain: "shop", From: from, To: to, Step: step, Missing: []string{}, Points: []api.StatsPoint{}}
 	s.Sum.Refusals = map[string]uint64{}
 	now := time.Now().Unix()
 	for at := from; at < min(to, now); at += step {
-		part := float64(min(step, now-at)) // the running step has had less
+		part := float64(min(step, now-at)) // the current step is incomplete
 		for i, name := range []string{"GET /orders/{id}", "POST /orders", ""} {
 			if endpoint != "" && endpoint != name {
 				continue
@@ -49,8 +49,8 @@ func statsOf(from, to, step int64, endpoint string) api.Stats {
 	return s
 }
 
-// TestStatistics: errors apart, codes with their meaning, deploys as marks, a range by dragging
-// that the address keeps, and no chart without data.
+// TestStatistics checks that the page shows errors separately, explains codes, marks deploys, keeps a dragged
+// range in the URL, and draws no chart without data.
 func TestStatistics(t *testing.T) {
 	f := newFake()
 	f.say("/v1/domains", 200, `[{"key":"shop","name":"Shop","draftRevision":3,"deployedRevision":3,"endpoints":2,"publicUrls":["https://api.shop.example/v1"]},{"key":"quiet","name":"Quiet","draftRevision":1,"deployedRevision":1,"endpoints":2}]`)
@@ -65,7 +65,7 @@ func TestStatistics(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(s)
 	})
 	b, url := f.open(t)
-	b.goes(url + "/console/#/statistics/shop") // as links of earlier releases have it
+	b.goes(url + "/console/#/statistics/shop") // the URL format of earlier releases
 	b.sees("Requests a second")
 	b.sees("40401: no endpoint matches")
 	b.sees("20004: quota exhausted")
@@ -75,7 +75,7 @@ func TestStatistics(t *testing.T) {
 	mouse := func(kind input.MouseType, part float64) chromedp.Action {
 		return input.DispatchMouseEvent(kind, box[0]+part*box[2], box[1]+50).WithButton(input.Left).WithButtons(1).WithClickCount(1)
 	}
-	// After a change of its width, the page redraws its charts. Until then, it ignores the pointer.
+	// After a resize, the page ignores the pointer until it has redrawn its charts.
 	nodetest.Eventually(t, "the pointer shows values", func() bool {
 		b.run(mouse(input.MouseMoved, 0.3), mouse(input.MouseMoved, 0.4))
 		tip := eval[string](b, `document.querySelector(".tip").textContent`)

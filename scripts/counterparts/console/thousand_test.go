@@ -10,8 +10,8 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// TestThousand: the overview of a real cluster with 1,000 domains, from the opened address to the
-// rows. The time is logged: a busy machine decides on it.
+// TestThousand loads the overview of a real cluster with 1,000 APIs. The load time is only logged, because it
+// depends on how busy the machine is.
 func TestThousand(t *testing.T) {
 	if testing.Short() {
 		t.Skip("1,000 deploys")

@@ -16,10 +16,10 @@ import (
 	"github.com/tollgate/tollgate/store"
 )
 
-// fake is a node whose answers the test decides.
+// fake is a node whose responses the test controls.
 type fake struct {
 	*http.ServeMux
-	// streams are the calls of /v1/events that are open, most the highest number of them.
+	// streams counts the open requests to /v1/events, and most is their peak.
 	streams, most *atomic.Int64
 }
 
@@ -37,7 +37,7 @@ func newFake() fake {
 	return f
 }
 
-// say has a path answered always the same.
+// say sets a fixed response for a path.
 func (f fake) say(path string, status int, body string) {
 	f.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
@@ -46,7 +46,7 @@ func (f fake) say(path string, status int, body string) {
 	})
 }
 
-// tell has a path answered with a value of the API.
+// tell makes a path respond with an admin API value.
 func (f fake) tell(path string, value any) {
 	body, err := json.Marshal(value)
 	if err != nil {
@@ -58,7 +58,7 @@ func (f fake) tell(path string, value any) {
 // open shows the console of the node.
 func (f fake) open(t *testing.T, expected ...string) (*browser, string) {
 	server := httptest.NewServer(f)
-	t.Cleanup(server.Close) // after the browser, which would come back for events
+	t.Cleanup(server.Close) // after the browser, which would reconnect for events
 	b := open(t)
 	b.expected = expected
 	return b, server.URL
@@ -78,7 +78,7 @@ func members(n int, gone ...int) (list []api.MemberStatus) {
 	return list
 }
 
-// busy is an overview of so many domains, of which some have problems.
+// busy returns an overview of n APIs, some of which have problems.
 func busy(n int) api.Overview {
 	now := time.Now().Unix()
 	to := now - now%60 + 60
@@ -95,7 +95,7 @@ func busy(n int) api.Overview {
 		for m := range 60 {
 			d.Requests = append(d.Requests, uint64((d.RequestsPerSecond)*60*(1+0.3*math.Sin(float64(m+i)/9))))
 		}
-		d.Requests[59] = d.Requests[59] * uint64(now-to+61) / 60 // it runs
+		d.Requests[59] = d.Requests[59] * uint64(now-to+61) / 60 // the current interval is incomplete
 		o.Domains = append(o.Domains, d)
 	}
 	if n < 6 {
@@ -128,7 +128,7 @@ func busy(n int) api.Overview {
 	return o
 }
 
-// toOverview goes to the overview, and gives the ms until 100 rows are painted.
+// toOverview navigates to the overview and returns the time in ms until 100 rows are painted.
 const toOverview = `new Promise((done) => {
 	const began = performance.now();
 	location.hash = "#/overview";
@@ -136,7 +136,7 @@ const toOverview = `new Promise((done) => {
 	look();
 })`
 
-// TestOverview: the first page with problems, with 1,000 domains, with none, and with an error.
+// TestOverview checks the overview with problems, with 1,000 APIs, with none, and with an error.
 func TestOverview(t *testing.T) {
 	f := newFake()
 	var overview atomic.Pointer[api.Overview]
@@ -174,7 +174,7 @@ func TestOverview(t *testing.T) {
 	}
 	b.each("overview-1000")
 	b.goes("about:blank")
-	b.goes(url + "/console/#/overview?find=payments-125") // as a colleague
+	b.goes(url + "/console/#/overview?find=payments-125") // as if following a shared link
 	b.sees("1 of 1,000")
 	o.Cluster.Leader, o.Cluster.Members, o.Missing = "", members(3, 2, 3), []string{"n2", "n3"}
 	o.Domains = busy(8).Domains
@@ -199,8 +199,8 @@ func TestOverview(t *testing.T) {
 	b.sound(host(url))
 }
 
-// TestLarge: a cluster of 50 nodes, one of which is gone, without a leader; a domain with
-// 10,000 endpoints; and what cannot be told without a quorum.
+// TestLarge checks a leaderless 50-node cluster with one node down, an API with 10,000 endpoints, and the data
+// that is unavailable without a quorum.
 func TestLarge(t *testing.T) {
 	f := newFake()
 	var paths []string
@@ -230,7 +230,7 @@ func TestLarge(t *testing.T) {
 	b.sees("1 of 10,000")
 	b.goes(url + "/console/#/domains/big")
 	b.sees("That is more than 100000 points")
-	b.sees("Draft and live") // the rest of the page is of use
+	b.sees("Draft and live") // the rest of the page still works
 	b.goes(url + "/console/#/audit")
 	b.sees("The cluster cannot answer now")
 	b.sees("The cluster has no leader now")
@@ -238,8 +238,7 @@ func TestLarge(t *testing.T) {
 	b.sound(host(url))
 }
 
-// TestEvents: what happened to quotas, also while somebody looks; and certificates, of which one
-// ends soon.
+// TestEvents checks quota events, including live ones, and the list of certificates, one of which expires soon.
 func TestEvents(t *testing.T) {
 	f := newFake()
 	day, now := time.Now().UTC().Add(time.Hour).Format(time.RFC3339), time.Now().Unix()

@@ -17,7 +17,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	_ "github.com/pb33f/libopenapi/datamodel/high/nodes" // its module has documents
+	_ "github.com/pb33f/libopenapi/datamodel/high/nodes" // its module contains OpenAPI documents
 	"go.yaml.in/yaml/v3"
 
 	"github.com/tollgate/tollgate/node"
@@ -30,22 +30,21 @@ import (
 
 var directory = flag.String("documents", "", "a folder with documents, in place of those that modules have")
 
-// directories of documents, by module.
+// directories lists the document directories by module.
 var directories = map[string]string{
 	"github.com/pb33f/libopenapi":               "test_specs",
 	"github.com/grpc-ecosystem/grpc-gateway/v2": "examples",
 }
 
-// faulty are documents with mistakes, and operations whose schemas allow no request, or leave it
-// to the reader what a request is.
+// faulty lists invalid documents, and operations whose schemas are unsatisfiable or ambiguous.
 var faulty = []string{
-	// References to other files, or to nothing.
+	// External or dangling references.
 	"badref-burgershop.openapi.yaml", "mixedref-burgershop.openapi.yaml", "petstorev2-badref.json", "vendor-extensions-test.yaml",
-	// Types, places and methods that there are not.
+	// Nonexistent types, locations and methods.
 	"burgershop.openapi-modified.yaml", "circular-tests.yaml", "petstorev2-complete.yaml", "petstorev2-complete-modified.yaml",
-	// A form that must come as multipart/form-data.
+	// A form that requires multipart/form-data.
 	"xsoar.json post /v2/inv-playbook/task/form/submit",
-	// Paths whose variables have slashes; oneOf with schemas that match the same values.
+	// Path variables that contain slashes, and oneOf with overlapping schemas.
 	"a_bit_of_everything.swagger.json", "a_bit_of_everything.openapi.json",
 }
 
@@ -82,7 +81,8 @@ func readAll(t *testing.T) (files []string) {
 	return files
 }
 
-// open reads a document and adds VALIDATE; nil: it is none, or has no paths.
+// open reads a document and adds VALIDATE. It returns nil if the file is not an OpenAPI document or has no
+// paths.
 func open(t *testing.T, file string) schema {
 	t.Helper()
 	text, err := os.ReadFile(file)
@@ -108,7 +108,7 @@ func open(t *testing.T, file string) schema {
 	return root
 }
 
-// plain makes texts of the keys that YAML has as numbers.
+// plain converts numeric YAML keys to strings.
 func plain(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
@@ -145,7 +145,7 @@ func startBackend(t *testing.T) *backend {
 	return b
 }
 
-// run sends the requests of one document after the other.
+// run sends the requests of each document in turn.
 type run struct {
 	*testing.T
 	*backend
@@ -153,8 +153,8 @@ type run struct {
 	documents, operations, wrong int
 }
 
-// TestDocuments: the request that an operation's schemas describe reaches the backend. With one
-// value of a wrong type, it does not, and the answer names the place.
+// TestDocuments checks that a request matching an operation's schemas reaches the backend, and that one with a
+// wrongly typed value is rejected with the value's location.
 func TestDocuments(t *testing.T) {
 	r := run{T: t, backend: startBackend(t)}
 	for _, file := range readAll(t) {
@@ -203,8 +203,8 @@ func (r *run) document(name string, root schema) {
 	}
 }
 
-// unrouted are the codes of requests that the gateway cannot send to the endpoint: of paths that
-// are no text in a URL, and of those that another endpoint matches better.
+// unrouted lists the error codes for requests that cannot be routed to the endpoint, because the path is
+// invalid in a URL or another endpoint matches better.
 var unrouted = []int{40000, 40401}
 
 func (r *run) operation(name string, m *maker, right *request) {
@@ -231,7 +231,7 @@ func (r *run) operation(name string, m *maker, right *request) {
 	}
 }
 
-// refused sends a wrong request.
+// refused sends an invalid request.
 func (r *run) refused(name string, q *request, body any, place string) {
 	r.Helper()
 	r.wrong++
@@ -242,7 +242,7 @@ func (r *run) refused(name string, q *request, body any, place string) {
 	}
 }
 
-// send returns the error of the gateway; 0: there is none.
+// send returns the gateway's error, with code 0 on success.
 func (r *run) send(q *request, body any) (code int, message string) {
 	r.Helper()
 	var content io.Reader

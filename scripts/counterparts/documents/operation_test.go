@@ -16,13 +16,13 @@ type request struct {
 	query        url.Values
 	header       map[string]string
 	contentType  string
-	body         any // nil: none
-	// wrongParameter is a parameter of the query that must be a number; empty: there is none.
+	body         any // optional
+	// wrongParameter names a query parameter that must be a number, if there is one.
 	wrongParameter string
 }
 
-// request makes a request for an operation; nil if it needs something that is not made here, such as
-// a file.
+// request builds a request for an operation. It returns nil if that needs something unsupported, such as a
+// file.
 func (m *maker) request(method, pattern string, item, operation schema) *request {
 	r := &request{method: strings.ToUpper(method), path: pattern, query: url.Values{}, header: map[string]string{}}
 	m.leaves = nil
@@ -128,7 +128,7 @@ func (m *maker) request(method, pattern string, item, operation schema) *request
 	return r
 }
 
-// text is a body as it is sent.
+// text returns a body in its wire form.
 func text(body any) string {
 	if form, ok := body.(url.Values); ok {
 		return form.Encode()
@@ -137,10 +137,10 @@ func text(body any) string {
 	return string(b)
 }
 
-// wrong is a copy of a body with another kind of value at a leaf.
+// wrong returns a copy of a body with a value of the wrong type at a leaf.
 func wrong(body any, l leaf) any {
 	var copied any
-	_ = json.Unmarshal([]byte(text(body)), &copied) // it has just been made
+	_ = json.Unmarshal([]byte(text(body)), &copied) // it was just marshaled
 	value := any("wrong")
 	if l.kind == "string" {
 		value = 7
@@ -167,7 +167,7 @@ func wrong(body any, l leaf) any {
 	return copied
 }
 
-// place is the JSON path of a leaf.
+// place returns a leaf's JSON path.
 func (l *leaf) place() string {
 	b := "$"
 	for _, step := range l.path {

@@ -9,15 +9,15 @@ import (
 	"strings"
 )
 
-// maker makes requests of what a document says about an operation. It reads the document by
-// itself: the gateway's reading is what is tested.
+// maker generates requests from a document's description of an operation. It parses the document independently,
+// because the gateway's parser is under test.
 type maker struct {
 	root map[string]any
 	// swagger is true for Swagger 2.0.
 	swagger bool
-	// leaves are the values of the body that is made whose type the schema names by itself.
+	// leaves lists the generated body's values whose type the schema states unambiguously.
 	leaves []leaf
-	// unsure is above 0 in schemas that leave a choice.
+	// unsure is positive inside schemas that offer a choice.
 	unsure int
 }
 
@@ -29,7 +29,7 @@ type leaf struct {
 
 type schema = map[string]any
 
-// resolve is what an object with a $ref leads to.
+// resolve follows an object's $ref.
 func (m *maker) resolve(v any) schema {
 	for range 20 {
 		o, _ := v.(schema)
@@ -59,7 +59,7 @@ func (m *maker) resolve(v any) schema {
 	return nil
 }
 
-// flat is a schema with those of allOf, and the first of oneOf and anyOf, in it.
+// flat merges a schema with its allOf schemas and the first of its oneOf and anyOf schemas.
 func (m *maker) flat(v any, depth int) (s schema, choice bool) {
 	s = maps.Clone(m.resolve(v))
 	if s == nil || depth > 20 {
@@ -115,7 +115,7 @@ func (m *maker) flat(v any, depth int) (s schema, choice bool) {
 	return s, choice
 }
 
-// discriminate has a schema say its name.
+// discriminate sets a schema's discriminator to its name.
 func (m *maker) discriminate(s, d schema, from any) {
 	property, _ := d["propertyName"].(string)
 	ref, _ := from.(schema)["$ref"].(string)
@@ -143,7 +143,7 @@ func (m *maker) discriminate(s, d schema, from any) {
 	s["required"] = append(slices.Clone(required), property)
 }
 
-// value is one that matches a schema.
+// value returns a value that matches a schema.
 func (m *maker) value(of any, path []any) any {
 	s, choice := m.flat(of, 0)
 	if choice {
@@ -300,7 +300,7 @@ func textOf(s schema) any {
 	return text
 }
 
-// matching is a text that a regular expression matches.
+// matching returns a string that matches a regular expression.
 func matching(r *syntax.Regexp) string {
 	switch r.Op {
 	case syntax.OpLiteral:

@@ -20,7 +20,7 @@ import (
 	"github.com/tollgate/tollgate/scripts/counterparts/gateway"
 )
 
-// serve serves the interoperability tests of gRPC, and returns the address.
+// serve starts gRPC's interop test server and returns its address.
 func serve(t *testing.T) string {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -37,14 +37,14 @@ func serve(t *testing.T) string {
 // host is where clients find the service.
 const service, host = "grpc.testing.TestService", "example.com"
 
-// document publishes the service. note makes each one another.
+// document publishes the service. note makes each document unique.
 func document(backend, note string) string {
 	return fmt.Sprintf(`{"openapi":"3.1.0","info":{"title":%q},"paths":{"/%s/**":{"post":{}}},
 		"x-toastcloud-apigw":{"key":"grpc","publicUrls":["https://%s"],"plugins":{"VALIDATE":{},"HTTP_PROXY":{"url":"http://%s","protocol":"h2c"}}}}`, note, service, host, backend)
 }
 
-// TestInterop: the cases of gRPC's own interoperability client that need no credentials of a
-// cloud, with and without TLS, while deploys happen. A case that fails ends the process.
+// TestInterop runs the gRPC interop cases that need no cloud credentials, with and without TLS, during deploys.
+// A failing case exits the process.
 func TestInterop(t *testing.T) {
 	backend := serve(t)
 	server, client := gateway.Certificate(t)

@@ -19,7 +19,7 @@ import (
 	"github.com/tollgate/tollgate/scripts/counterparts/gateway"
 )
 
-// TestHealth: the health check asks the health service of a server, and believes it.
+// TestHealth checks that health checks query a server's gRPC health service and act on the result.
 func TestHealth(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -23,8 +23,8 @@ var hold = flag.Duration("hold", time.Second, "how long the streams of TestManyS
 // perConn is how many streams a client opens on a connection; the gateway allows 250.
 const streams, perConn = 1000, 100
 
-// TestManyStreams: a thousand quiet streams stay open. When one of two nodes stops, its streams
-// end with UNAVAILABLE, which clients repeat at the other one, and the others go on.
+// TestManyStreams checks that a thousand idle streams stay open. When one of two nodes stops, its streams end
+// with UNAVAILABLE, which clients retry on the other node, and the remaining streams continue.
 func TestManyStreams(t *testing.T) {
 	backend := serve(t)
 	var nodes []*gateway.Gateway
@@ -39,7 +39,7 @@ func TestManyStreams(t *testing.T) {
 		}
 	}
 	t.Logf("%d KB of memory for each stream, with client and backend", (heap()-before)/streams/1024)
-	time.Sleep(*hold) // that nothing comes is what is tested
+	time.Sleep(*hold) // the test is that nothing happens
 	each(open, func(i int) {
 		if err := ping(open[i]); err != nil {
 			t.Errorf("stream %d, after a pause: %v", i, err)
@@ -62,7 +62,7 @@ func TestManyStreams(t *testing.T) {
 	openSome(t, nodes[1].Addr, again)
 }
 
-// openSome opens streams on one connection, each with a first answer.
+// openSome opens streams on one connection and waits for the first response on each.
 func openSome(t *testing.T, addr string, streams []grpc.BidiStreamingClient[testpb.StreamingOutputCallRequest, testpb.StreamingOutputCallResponse]) {
 	t.Helper()
 	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithAuthority(host))
@@ -80,9 +80,9 @@ func openSome(t *testing.T, addr string, streams []grpc.BidiStreamingClient[test
 	}
 }
 
-// ping has the backend answer on a stream.
+// ping makes the backend respond on a stream.
 func ping(s grpc.BidiStreamingClient[testpb.StreamingOutputCallRequest, testpb.StreamingOutputCallResponse]) error {
-	_ = s.Send(&testpb.StreamingOutputCallRequest{ResponseParameters: []*testpb.ResponseParameters{{Size: 1}}}) // Recv tells why it fails
+	_ = s.Send(&testpb.StreamingOutputCallRequest{ResponseParameters: []*testpb.ResponseParameters{{Size: 1}}}) // Recv reports the error
 	_, err := s.Recv()
 	return err
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/tollgate/tollgate/scripts/counterparts/gateway"
 )
 
-// TestBrowser: a page makes 50 requests at a time on one connection.
+// TestBrowser checks that a page can make 50 concurrent requests on one connection.
 func TestBrowser(t *testing.T) {
 	path, err := exec.LookPath("chromium")
 	if err != nil {
@@ -28,7 +28,7 @@ func TestBrowser(t *testing.T) {
 	}
 	const parallel = 50
 	var here atomic.Int32
-	all := make(chan struct{}) // closed when all requests have come
+	all := make(chan struct{}) // closed when all requests have arrived
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasPrefix(r.URL.Path, "/item/") {
 			w.Header().Set("Content-Type", "text/html")
@@ -54,7 +54,7 @@ func TestBrowser(t *testing.T) {
 		chromedp.WSURLReadTimeout(3*time.Minute))
 	allocated, stop := chromedp.NewExecAllocator(t.Context(), options...)
 	defer stop()
-	ctx, end := chromedp.NewContext(allocated, chromedp.WithErrorf(func(string, ...any) {})) // events that it does not know
+	ctx, end := chromedp.NewContext(allocated, chromedp.WithErrorf(func(string, ...any) {})) // unknown events
 	defer end()
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
 	defer cancel()

@@ -19,7 +19,7 @@ import (
 	"github.com/tollgate/tollgate/scripts/counterparts/gateway"
 )
 
-// rude is a client that writes frames as it likes.
+// rude is a client that writes arbitrary frames.
 type rude struct {
 	*http2.Framer
 	conn   net.Conn
@@ -45,7 +45,7 @@ func dial(t *testing.T, addr string, settings ...http2.Setting) *rude {
 	return r
 }
 
-// ask begins a request. It returns false when the gateway has closed the connection.
+// ask starts a request. It returns false if the gateway has closed the connection.
 func (r *rude) ask(stream uint32, path string, ended bool) bool {
 	r.block.Reset()
 	for _, f := range []hpack.HeaderField{{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "http"}, {Name: ":authority", Value: "h"}, {Name: ":path", Value: path}} {
@@ -54,10 +54,10 @@ func (r *rude) ask(stream uint32, path string, ended bool) bool {
 	return r.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: r.block.Bytes(), EndHeaders: true, EndStream: ended}) == nil
 }
 
-// drain reads what the gateway sends, and answers nothing.
+// drain discards everything that the gateway sends.
 func (r *rude) drain() { _, _ = io.Copy(io.Discard, r.conn) }
 
-// scene is a gateway, a backend that counts what it has to do, and a polite client.
+// scene is a gateway, a backend that counts its requests, and a well-behaved client.
 type scene struct {
 	*gateway.Gateway
 	now, most, all atomic.Int64
@@ -110,10 +110,10 @@ func (s *scene) othersGoOn(t *testing.T) {
 	}
 }
 
-// streams is the most that one connection may have the gateway do at a time.
+// streams is the maximum number of concurrent streams per connection.
 const streams = 250
 
-// TestResets: a client that gives up each request at once (CVE-2023-44487) has no more than its
+// TestResets checks that a client that resets each request immediately (CVE-2023-44487) gets no more than its
 // share of the backend.
 func TestResets(t *testing.T) {
 	s := start(t, proxy.Config{})
@@ -121,7 +121,7 @@ func TestResets(t *testing.T) {
 	go r.drain()
 	for i := range uint32(10_000) {
 		if !r.ask(2*i+1, "/k/slow", true) || r.WriteRSTStream(2*i+1, http2.ErrCodeCancel) != nil {
-			break // the gateway has had enough
+			break // the gateway closed the connection
 		}
 	}
 	s.othersGoOn(t)
@@ -131,7 +131,7 @@ func TestResets(t *testing.T) {
 	t.Logf("%d requests reached the backend, %d at a time", s.all.Load(), s.most.Load())
 }
 
-// TestEmptyFrames: frames without content (CVE-2019-9518) keep nobody else waiting.
+// TestEmptyFrames checks that empty frames (CVE-2019-9518) do not delay other clients.
 func TestEmptyFrames(t *testing.T) {
 	s := start(t, proxy.Config{})
 	r := dial(t, s.Addr)
@@ -150,15 +150,15 @@ func TestEmptyFrames(t *testing.T) {
 	<-ended
 }
 
-// TestUnread: a client that asks for large answers and reads nothing holds a bounded part of the
-// gateway's memory, for a bounded time.
+// TestUnread checks that a client that requests large responses and never reads them holds a bounded amount of
+// memory for a bounded time.
 func TestUnread(t *testing.T) {
 	s := start(t, proxy.Config{WriteTimeout: time.Second})
 	r := dial(t, s.Addr, http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0})
 	go r.drain()
 	for i := range uint32(streams) {
 		if !r.ask(2*i+1, "/k/large", true) {
-			break // on a busy machine, the first answers have waited long enough
+			break // on a busy machine, the first responses have already timed out
 		}
 	}
 	s.othersGoOn(t)

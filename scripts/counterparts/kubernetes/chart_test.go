@@ -26,10 +26,10 @@ const directory = "../../kubernetes/"
 
 var update = flag.Bool("update", false, "write the manifests that the chart makes")
 
-// values are those of a chart that differ from values.yaml.
+// values holds overrides of the chart's values.yaml.
 type values = map[string]any
 
-// render is what `helm template` does.
+// render is the equivalent of `helm template`.
 func render(release string, set values) (map[string]string, error) {
 	chart, err := loader.Load(directory + "chart")
 	if err != nil {
@@ -42,7 +42,7 @@ func render(release string, set values) (map[string]string, error) {
 	return engine.Render(chart, all)
 }
 
-// template is what some templates become, in their order.
+// template returns the output of the named templates, in order.
 func template(t *testing.T, release string, set values, names ...string) string {
 	t.Helper()
 	rendered, err := render(release, set)
@@ -58,8 +58,8 @@ func template(t *testing.T, release string, set values, names ...string) string 
 
 var gateway = []string{"services", "budget", "nodes"}
 
-// TestPlain: the manifests for kubectl are what the chart makes without values. The comment at
-// the top of each is written by hand.
+// TestPlain checks that the kubectl manifests match the chart's default output, apart from their handwritten
+// header comments.
 func TestPlain(t *testing.T) {
 	for file, want := range map[string]string{
 		"tollgate.yaml":       template(t, "tollgate", nil, gateway...),
@@ -82,8 +82,8 @@ func TestPlain(t *testing.T) {
 	}
 }
 
-// TestChart: `helm lint` finds nothing, and what the chart makes with all values passes the
-// tests of the manifests.
+// TestChart checks that `helm lint` passes, and that the chart's output with all values set passes the manifest
+// tests.
 func TestChart(t *testing.T) {
 	all := values{
 		"replicas": 5, "image": "registry.example/tollgate:1.2", "secret": "keys", "stopSeconds": 90,
@@ -163,7 +163,7 @@ func portsOf(s *corev1.Service) (ports []int32) {
 	return ports
 }
 
-// TestValues: a value that is unknown, wrong or missing is refused with its name.
+// TestValues checks that an unknown, invalid or missing value is rejected with an error that names it.
 func TestValues(t *testing.T) {
 	chart, err := loader.Load(directory + "chart")
 	if err != nil {

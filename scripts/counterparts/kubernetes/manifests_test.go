@@ -16,8 +16,8 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
-// read gives the nodes and the services of some manifests, which are what Kubernetes' own
-// types read, without a field that these do not know.
+// read decodes the StatefulSet and services from manifests, using Kubernetes' own types and rejecting unknown
+// fields.
 func read(t *testing.T, manifests string) (set *appsv1.StatefulSet, services map[string]*corev1.Service) {
 	t.Helper()
 	services = map[string]*corev1.Service{}
@@ -53,7 +53,7 @@ func read(t *testing.T, manifests string) (set *appsv1.StatefulSet, services map
 	return set, services
 }
 
-// TestManifests: what refers to something else in the manifests finds it.
+// TestManifests checks that all references within the manifests resolve.
 func TestManifests(t *testing.T) {
 	raw, err := os.ReadFile(directory + "tollgate.yaml")
 	if err != nil {
@@ -103,7 +103,7 @@ func checkManifests(t *testing.T, manifests string) {
 			t.Errorf("%s is %s, where nothing is mounted", v.Name, v.Value)
 		}
 	}
-	// A stop takes the preStop, the lame duck, the drain and 5 s.
+	// A shutdown takes the preStop hook, the lame duck period, the drain and 5 s.
 	if grace := *pod.Spec.TerminationGracePeriodSeconds; grace < 3+5+10+5 {
 		t.Errorf("a pod has %d s to end", grace)
 	}
@@ -112,8 +112,8 @@ func checkManifests(t *testing.T, manifests string) {
 	}
 }
 
-// TestServiceMonitor: the nodes' certificates are good for the name that Prometheus asks
-// for, and their series get the job that alert rules and dashboard look for.
+// TestServiceMonitor checks that the nodes' certificates are valid for the name that Prometheus uses, and that
+// their series get the job label that the alerts and dashboard expect.
 func TestServiceMonitor(t *testing.T) {
 	raw, err := os.ReadFile(directory + "servicemonitor.yaml")
 	if err != nil {

@@ -1,5 +1,4 @@
-// Package login logs people in at an OpenID provider with oauth2-proxy, which the gateway
-// asks by FORWARD_AUTH.
+// Package login tests OpenID login through oauth2-proxy, which the gateway calls with FORWARD_AUTH.
 package login
 
 import (
@@ -22,8 +21,8 @@ import (
 	"github.com/tollgate/tollgate/scripts/counterparts/provider"
 )
 
-// startProxy builds oauth2-proxy and runs it until the test ends, with a client of the
-// provider that may send people back to the gateway.
+// startProxy builds oauth2-proxy and runs it until the test ends, with an OpenID client that may redirect users
+// back to the gateway.
 func startProxy(t *testing.T, gateway string) (address string) {
 	t.Helper()
 	program := filepath.Join(t.TempDir(), "oauth2-proxy")
@@ -62,7 +61,7 @@ func startProxy(t *testing.T, gateway string) (address string) {
 	return address
 }
 
-// page is where a request has led.
+// page is where a request ended up.
 type page struct {
 	url    *url.URL
 	status int
@@ -98,8 +97,8 @@ func (p *person) sends(method, to string, form url.Values) page {
 	return page{resp.Request.URL, resp.StatusCode, string(body)}
 }
 
-// TestLogin: a person who opens a page of an API comes to the login of the provider, and
-// then to that page. The backend hears from nobody but oauth2-proxy who the person is.
+// TestLogin checks that a user who opens an API's page is sent to the provider's login and then back to that
+// page. Only oauth2-proxy can tell the backend who the user is.
 func TestLogin(t *testing.T) {
 	t.Parallel()
 	const header = "X-Auth-Request-Email"

@@ -23,15 +23,15 @@ import (
 const (
 	budget  = 1_000_000
 	streams = 50
-	// mostTokens is what each call asks for at most.
+	// mostTokens is each request's token limit.
 	mostTokens = 8000
 )
 
-// errSpent is the end of the budget.
+// errSpent means that the budget is exhausted.
 var errSpent = errors.New("the budget is used up")
 
-// metered is a domain whose calls cost the tokens of request and answer. Each customer has a key
-// and a budget, and the gateway has the key of the provider.
+// metered returns an API whose requests cost their request and response tokens. Each customer has an API key
+// and a budget, and the gateway holds the provider's key.
 func metered(key, backend, settle string) string {
 	return fmt.Sprintf(`{"swagger":"2.0","info":{"title":"Chat","version":"1"},"basePath":"/%s","paths":{"/**":{"post":{"x-toastcloud-apigw":{"plugins":{
 		"HEADER":{"requestHeaders":{"Authorization":"Bearer provider","X-Api-Key":"provider"}},
@@ -41,8 +41,8 @@ func metered(key, backend, settle string) string {
 		key, settle, backend, budget)
 }
 
-// TestBudget: parallel streams at three nodes never get more than the budget covers, and
-// afterwards the quota is the sum of all usage, to the token.
+// TestBudget checks that parallel streams on three nodes never exceed the budget, and that the quota ends up
+// exactly equal to the total token usage.
 func TestBudget(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3)
@@ -117,7 +117,7 @@ func customer(t *testing.T, admin *api.Client, domain string) string {
 	return key.Key
 }
 
-// askOpenAI streams an answer with OpenAI's library, and gets the usage if it asks for it.
+// askOpenAI streams a response with OpenAI's library, optionally requesting the usage.
 func askOpenAI(ctx context.Context, url, key string, forUsage bool) error {
 	client := openai.NewClient(option.WithBaseURL(url), option.WithAPIKey("unused"), option.WithHeader("X-Api-Key", key), option.WithMaxRetries(0))
 	params := openai.ChatCompletionNewParams{
@@ -148,7 +148,7 @@ func askOpenAI(ctx context.Context, url, key string, forUsage bool) error {
 	return nil
 }
 
-// askPlainly reads a stream as any client of HTTP does.
+// askPlainly reads a stream with a plain HTTP client.
 func askPlainly(ctx context.Context, url, key string) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, url+"messages", strings.NewReader(fmt.Sprintf(`{"stream":true,"max_tokens":%d,"messages":[]}`, mostTokens)))
 	if err != nil {

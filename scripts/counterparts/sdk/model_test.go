@@ -10,21 +10,21 @@ import (
 	"testing"
 )
 
-// model is a backend that streams text, and knows what all its answers cost. It fails the test
-// when a call reaches it that the budget does not cover.
+// model is a backend that streams text and tracks the cost of its responses. It fails the test if it receives a
+// request that the budget does not cover.
 type model struct {
 	t      *testing.T
 	budget int
 	format format
 
 	mu sync.Mutex
-	// used is the usage of all answers, open the most that those under way may come to.
+	// used is the total usage of all responses, and open the most that those in flight can add.
 	used, open, calls int
 }
 
-// format is how a provider streams. Each function makes the events of a part of the answer.
+// format is a provider's streaming format. Each function generates the events for one part of the response.
 type format struct {
-	// asked is true if only those who ask get the usage.
+	// asked is true if usage is reported only on request.
 	asked bool
 	begin func(prompt int) string
 	text  func(word string) string
@@ -44,7 +44,7 @@ var openAI = format{
 	},
 }
 
-// anthropic is the format of messages, which tells the running total.
+// anthropic is the format of messages, which reports a running total.
 var anthropic = format{
 	begin: func(prompt int) string {
 		return fmt.Sprintf("event: message_start\ndata: {\"type\":\"message_start\",\"message\":{\"usage\":{\"input_tokens\":%d,\"output_tokens\":1}}}\n\n", prompt)
@@ -77,14 +77,14 @@ func (m *model) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	prompt, completion := 1+rand.IntN(len(body)), 1+rand.IntN(asked.Max)
 	w.Header().Set("Content-Type", "text/event-stream")
 	send := func(events string) {
-		_, _ = io.WriteString(w, events) // a client that has left is not this test's
+		_, _ = io.WriteString(w, events) // client disconnects are irrelevant here
 		_ = http.NewResponseController(w).Flush()
 	}
 	send(m.format.begin(prompt))
 	for range 20 {
 		send(m.format.text("word "))
 	}
-	m.responded(most, prompt+completion) // before anybody can know it
+	m.responded(most, prompt+completion) // before the gateway can see it
 	if m.format.asked && !asked.Options.Usage {
 		send("data: [DONE]\n\n")
 		return

@@ -1,4 +1,4 @@
-// Package sdk calls APIs behind the gateway with client libraries as their users do.
+// Package sdk calls APIs behind the gateway with real client libraries.
 package sdk
 
 import (
@@ -16,19 +16,19 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
-// completion is what a model answers.
+// completion is a model's response.
 const completion = `{"id":"1","object":"chat.completion","created":1,"model":"m","choices":[
 	{"index":0,"finish_reason":"stop","message":{"role":"assistant","content":"Hello"}}]}`
 
-// chat is a domain that admits one call in so many seconds.
+// chat returns an API that admits one request per the given number of seconds.
 func chat(key, backend, plugins string, seconds int) string {
 	return fmt.Sprintf(`{"swagger":"2.0","info":{"title":"Chat","version":"1"},"basePath":"/%s",
 		"paths":{"/v1/chat/completions":{"post":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":%q},
 		"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1,"resetTimeSeconds":%d}]}%s}}}`, key, backend, seconds, plugins)
 }
 
-// TestOpenAI: where an exhausted quota is 429, the library waits for the end of the window
-// and succeeds, with its default options. Where it is 403, the caller gets the error.
+// TestOpenAI checks that with its default options, the library waits out the window and succeeds if an
+// exhausted quota returns 429. With 403, the caller gets the error.
 func TestOpenAI(t *testing.T) {
 	t.Parallel()
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

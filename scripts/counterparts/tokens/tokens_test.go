@@ -19,10 +19,10 @@ import (
 	"github.com/tollgate/tollgate/scripts/counterparts/provider"
 )
 
-// pause is the least time between two fetches of keys that tokens ask for.
+// pause is the minimum interval between key fetches triggered by tokens.
 const pause = 10 * time.Second
 
-// start runs a node whose domain wants the tokens of the provider.
+// start runs a node whose API requires the provider's tokens.
 func start(t *testing.T, p *provider.Provider) *nodetest.Node {
 	t.Helper()
 	n := nodetest.Start(t, 1).Nodes[0]
@@ -43,7 +43,7 @@ func start(t *testing.T, p *provider.Provider) *nodetest.Node {
 
 var client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
 
-// call is the status of a request with a token.
+// call returns the status of a request with a token.
 func call(t *testing.T, n *nodetest.Node, token string) int {
 	t.Helper()
 	req, err := http.NewRequest(http.MethodGet, "http://"+n.ProxyAddr()+"/shop/x", nil)
@@ -61,8 +61,8 @@ func call(t *testing.T, n *nodetest.Node, token string) int {
 	return resp.StatusCode
 }
 
-// TestRotation: the provider changes its keys and their algorithm under load, and no request
-// is refused.
+// TestRotation checks that no request is rejected while the provider rotates its keys and their algorithm under
+// load.
 func TestRotation(t *testing.T) {
 	t.Parallel()
 	p := provider.Start(t)
@@ -93,7 +93,7 @@ func TestRotation(t *testing.T) {
 		before := p.Fetches.Load()
 		p.Rotate(algorithm)
 		nodetest.Eventually(t, "the node has the new key", func() bool { return t.Failed() || p.Fetches.Load() > before })
-		time.Sleep(pause) // the provider's own pace: the node may fetch the next key then
+		time.Sleep(pause) // the provider's pace, which lets the node fetch the next key
 	}
 	nodetest.Eventually(t, "1000 calls are made", func() bool { return t.Failed() || calls.Load() >= 1000 })
 	close(stop)
@@ -101,7 +101,7 @@ func TestRotation(t *testing.T) {
 	t.Logf("%d calls, %d fetches of keys", calls.Load(), p.Fetches.Load())
 }
 
-// TestProviderDown: a node that restarts while the provider is down accepts the tokens of the
+// TestProviderDown checks that a node that restarts while the provider is down still accepts tokens signed with
 // keys that it knew.
 func TestProviderDown(t *testing.T) {
 	t.Parallel()
@@ -122,8 +122,8 @@ func TestProviderDown(t *testing.T) {
 	}
 }
 
-// TestInventedKeys: 10,000 tokens with keys that the provider does not have cause one fetch in
-// 10 s, and a public key is no secret.
+// TestInventedKeys checks that 10,000 tokens with unknown keys cause one fetch per 10 s, and that a public key
+// is not accepted as a secret.
 func TestInventedKeys(t *testing.T) {
 	t.Parallel()
 	p := provider.Start(t)
