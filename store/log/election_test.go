@@ -48,7 +48,7 @@ type namedPeer struct {
 func (g *namedPeer) Read(b []byte) (int, error) { return g.r.Read(b) }
 func (g *namedPeer) Peer() string               { return g.id }
 
-// ends implements Others by reporting each log's last index.
+// ends implements Others by reporting where each log ends.
 type ends struct{ of atomic.Pointer[[3]*replica] }
 
 func (*ends) ClockOffset([]Server) (time.Duration, bool) { return 0, true }
