@@ -390,7 +390,7 @@ type machine struct {
 
 // Send implements BatchSender.
 func (m *machine) Send(_ context.Context, batch []byte) (quota.Result, error) {
-	m.mu.RLock() // the cluster reads the store for each frame
+	m.mu.RLock() // the cluster reads the store for each batch
 	began := m.state.Now()
 	m.mu.RUnlock()
 	f, err := quota.DecodeBatch(slices.Clone(batch), quota.Third)
