@@ -137,7 +137,7 @@ func TestNoRequestIsSentTwice(t *testing.T) {
 	}
 }
 
-func TestResponsesThatAreNone(t *testing.T) {
+func TestMalformedResponses(t *testing.T) {
 	for _, test := range []struct {
 		response string
 		closes   bool
@@ -190,9 +190,9 @@ func TestServerThatIsGone(t *testing.T) {
 	}
 }
 
-// TestServerThatResponsesTooLate checks that requests are abandoned at the timeout, and that the load continues
+// TestServerThatRespondsTooLate checks that requests are abandoned at the timeout, and that the load continues
 // on a new connection.
-func TestServerThatResponsesTooLate(t *testing.T) {
+func TestServerThatRespondsTooLate(t *testing.T) {
 	t.Parallel()
 	release := make(chan struct{})
 	s := serveScript(t, func(n int) (string, bool) {

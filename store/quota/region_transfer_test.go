@@ -269,9 +269,9 @@ func TestRecall(t *testing.T) {
 	}
 }
 
-// TestResponsesToEarlierQuestion checks that responses to an earlier transfer request do not end the wait for
+// TestResponsesToEarlierRequest checks that responses to an earlier transfer request do not end the wait for
 // the latest one.
-func TestResponsesToEarlierQuestion(t *testing.T) {
+func TestResponsesToEarlierRequest(t *testing.T) {
 	a, _ := twoRegions(sharedLimit(1000, 1, 1))
 	var seq uint64
 	takeShared(a, &seq, 375)
