@@ -3,8 +3,8 @@
 package ledger
 
 import (
-	"fmt"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/tollgate/tollgate/store/testutil/mutate"
@@ -16,12 +16,22 @@ func TestRegionsCanFail(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
 	}
-	// Premature rejections show up only in the total over many schedules, whereas other violations show up in a
-	// single one. With all safeguards enabled, the first hundred schedules leave at most one unit in 1000
-	// unused. From feature level 7 on, the safeguards against premature rejection only save time, so they are
-	// checked at level 6.
-	const few, many = "100", "400"
-	for name, change := range map[string]struct{ file, is, becomes, seeds string }{
+	// Most violations show up in a single schedule, and only those count when running many. Premature rejections
+	// show up as the total of unused units over a few schedules, which is zero with all safeguards enabled. From
+	// feature level 7 on, the safeguards against premature rejection only save time, so they are checked at
+	// level 6.
+	few := []string{"-regionseeds", "100", "-regionleft", "0", "-regionold"}
+	many := []string{"-regionseeds", "400", "-regionleft", "1000"}
+	t.Run("with all safeguards, no unit is left", func(t *testing.T) {
+		t.Parallel()
+		if out := mutate.Test(t, nil, "TestRegions$", append(few, "-broken", string(sourceChanged))...); !strings.HasPrefix(out, "ok") {
+			t.Fatal(out)
+		}
+	})
+	for name, change := range map[string]struct {
+		file, is, becomes string
+		flags             []string
+	}{
 		"an answer is taken in twice": {
 			"region_transfer.go", "if a.Epoch != g.epoch || a.Number != p.accepted+1 {", "if a.Epoch != g.epoch {", many,
 		},
@@ -64,8 +74,7 @@ func TestRegionsCanFail(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			failsWithout(t, mutate.Change{File: change.file, Is: change.is, Becomes: change.becomes},
-				"TestRegions$", "-regionseeds", change.seeds, "-regionleft", "1", fmt.Sprint("-regionold=", change.seeds == few))
+			failsWithout(t, mutate.Change{File: change.file, Is: change.is, Becomes: change.becomes}, "TestRegions$", change.flags...)
 		})
 	}
 }
@@ -90,7 +99,7 @@ func TestRegionOutagesCanFail(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			failsWithout(t, change, "TestRegionOutages$", "-regionseeds", "60")
+			failsWithout(t, change, "TestRegionOutages$", "-regionseeds", "300")
 		})
 	}
 }
