@@ -53,7 +53,8 @@ func released(t *testing.T, release string) string {
 // newField returns a spec with the given plugins.
 func newField(p plugins) []byte {
 	return []byte(`{"swagger":"2.0","info":{"title":"New","version":"1"},"basePath":"/new","schemes":["http"],
-	"paths":{"/x":{"post":{"x-toastcloud-apigw":{"plugins":{` + p.endpoint + `}}}}},
+	"paths":{"/x":{"post":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"headers":{},"body":"ok"}}}}},
+		"/y":{"post":{"x-toastcloud-apigw":{"plugins":{` + p.endpoint + `}}}}},
 	"x-toastcloud-apigw":{"plugins":{` + p.api + `}}}`)
 }
 
