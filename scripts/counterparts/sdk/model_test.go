@@ -1,6 +1,7 @@
 package sdk
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -72,9 +73,12 @@ func (m *model) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("Authorization") != "Bearer provider" || r.Header.Get("X-Api-Key") != "provider" {
 		m.t.Errorf("the provider gets the keys %q and %q", r.Header["Authorization"], r.Header["X-Api-Key"])
 	}
-	most := len(body) + asked.Max
+	// The gateway reserves a token for each byte that the client sent. The option that it may add afterwards is
+	// not part of the prompt.
+	size := len(bytes.Replace(body, []byte(`"stream_options":{"include_usage":true},`), nil, 1))
+	most := size + asked.Max
 	m.admitted(most)
-	prompt, completion := 1+rand.IntN(len(body)), 1+rand.IntN(asked.Max)
+	prompt, completion := 1+rand.IntN(size), 1+rand.IntN(asked.Max)
 	w.Header().Set("Content-Type", "text/event-stream")
 	send := func(events string) {
 		_, _ = io.WriteString(w, events) // client disconnects are irrelevant here
