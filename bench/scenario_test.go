@@ -13,7 +13,7 @@ import (
 
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/proxy/route"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/formats"
 )
 
 // defaults is the configuration of a run without flags.
@@ -81,7 +81,7 @@ func TestDocuments(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		parsed, err := toast.Parse(doc, node.ParseOptions())
+		parsed, err := formats.Parse(doc, node.ParseOptions())
 		if err != nil || parsed.Warnings != nil && p.Auth != SingleUse { // which warns about the rate it can sustain
 			t.Errorf("%s: %v, %+v", p.name(), err, parsed)
 			continue

@@ -22,7 +22,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/server/subnet"
 	"github.com/tollgate/tollgate/proxy/telemetry/tracing"
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -353,8 +353,8 @@ func Check(cfg *Config) error {
 
 // ParseOptions returns the options for parsing a new API spec. They include the data plane's own checks, so
 // that any spec that is accepted can also be served.
-func ParseOptions() toast.ParseOptions {
-	return toast.ParseOptions{
+func ParseOptions() reader.Options {
+	return reader.Options{
 		New: true, Advise: true,
 		Pattern: func(pattern string) error {
 			_, err := route.Compile(pattern)

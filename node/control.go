@@ -12,7 +12,7 @@ import (
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
 	"github.com/tollgate/tollgate/store/usage"
@@ -79,14 +79,14 @@ func (c control) Domain(ctx context.Context, key string) (catalog.Entry, error) 
 }
 
 // PutDomain implements admin.Control.
-func (c control) PutDomain(ctx context.Context, doc *toast.Document, opts admin.PutOptions) (admin.Saved, error) {
+func (c control) PutDomain(ctx context.Context, doc *reader.Document, opts admin.PutOptions) (admin.Saved, error) {
 	put := catalog.Put(doc.Draft(), opts.Deploy)
 	put.MustBeNew, put.If, put.By.Note, put.Files = opts.MustBeNew, opts.If, opts.Note, opts.Files
 	return c.change(ctx, put, opts.Deploy)
 }
 
 // Deployable implements admin.Control.
-func (c control) Deployable(doc *toast.Document) error {
+func (c control) Deployable(doc *reader.Document) error {
 	draft := doc.Draft()
 	return c.n.store.Deployable(&draft)
 }

@@ -20,7 +20,8 @@ import (
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 // specimen is a file in testdata/corpus, with "name: value" lines, a realistic spec and the expected result.
@@ -87,14 +88,14 @@ func (s *specimen) transform() string {
 	return text
 }
 
-func (s *specimen) options() toast.ParseOptions {
+func (s *specimen) options() reader.Options {
 	opts := node.ParseOptions()
 	opts.Key, opts.Name, opts.Scheme, opts.Backend = s.head["key"], s.head["name"], s.head["scheme"], s.head["backend"]
 	return opts
 }
 
 // result describes the result of an import.
-func result(doc *toast.Document, err error) string {
+func result(doc *reader.Document, err error) string {
 	var problems config.Problems
 	var b strings.Builder
 	if errors.As(err, &problems) {
@@ -110,7 +111,7 @@ func result(doc *toast.Document, err error) string {
 		servers = append(servers, s.URL)
 	}
 	fmt.Fprintf(&b, "imported %s (%s), %s, to %s", d.Key, d.Name, strings.Join(d.Schemes, " and "), strings.Join(servers, " and "))
-	if toast.CameAsYAML(doc.JSON) {
+	if formats.PrefersYAML(doc.JSON) {
 		b.WriteString(", as YAML")
 	}
 	b.WriteString("\n")
@@ -133,10 +134,10 @@ func TestCorpus(t *testing.T) {
 		t.Errorf("the corpus has %d documents, 60 at least are promised", len(corpus))
 	}
 	for _, s := range corpus {
-		doc, err := toast.Parse(s.input, s.options())
+		doc, err := formats.Parse(s.input, s.options())
 		got := result(doc, err)
 		if err == nil { // nodes reparse the stored spec at each start
-			if stored, err := toast.Parse(doc.JSON, toast.ParseOptions{}); err != nil || !reflect.DeepEqual(stored.Domain, doc.Domain) {
+			if stored, err := formats.Parse(doc.JSON, reader.Options{}); err != nil || !reflect.DeepEqual(stored.Domain, doc.Domain) {
 				t.Errorf("%s: the stored document is another domain: %v\n%s", s.file, err, doc.JSON)
 			}
 		}
@@ -175,7 +176,7 @@ func checkTable(t *testing.T, corpus []specimen) {
 		}
 		r := rows[kind]
 		r.documents++
-		doc, err := toast.Parse(s.input, s.options())
+		doc, err := formats.Parse(s.input, s.options())
 		if err == nil {
 			r.imported++
 			if len(doc.Warnings) > 0 {
@@ -223,7 +224,7 @@ func TestCorpusRoundTrip(t *testing.T) {
 	defer origin.Close()
 	trips := 0
 	for _, s := range readCorpus(t) {
-		doc, err := toast.Parse(s.input, s.options())
+		doc, err := formats.Parse(s.input, s.options())
 		if err != nil {
 			continue
 		}
@@ -255,10 +256,10 @@ func TestCorpusRoundTrip(t *testing.T) {
 		}
 		asJSON, asYAML := exported(t, n, key, "application/json"), exported(t, n, key, "application/yaml")
 		came := exported(t, n, key, "application/json, application/yaml")
-		if want := map[bool]string{true: asYAML, false: asJSON}[toast.CameAsYAML(doc.JSON)]; came != want {
+		if want := map[bool]string{true: asYAML, false: asJSON}[formats.PrefersYAML(doc.JSON)]; came != want {
 			t.Errorf("%s: the export is not in the format that came", s.file)
 		}
-		stored, _ := toast.Parse([]byte(asJSON), toast.ParseOptions{New: true})
+		stored, _ := formats.Parse([]byte(asJSON), reader.Options{New: true})
 		for _, export := range []string{asYAML, asJSON} {
 			put(t, n, s.file+", exported", "/v1/domains?deploy="+deploy, export)
 			if again := exported(t, n, key, "application/json"); again != asJSON {
@@ -290,7 +291,7 @@ func put(t *testing.T, n *nodetest.Node, what, path, document string) {
 }
 
 // callable returns an endpoint without access control, or nil.
-func callable(doc *toast.Document) *config.Endpoint {
+func callable(doc *reader.Document) *config.Endpoint {
 	d := doc.Domain
 	if d.Plugins.HMAC != nil || d.Plugins.JWT != nil || len(doc.Warnings) > 0 {
 		return nil

@@ -17,7 +17,8 @@ import (
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 // domains publishes the deployed APIs to the proxy and the rate limit service.
@@ -112,12 +113,12 @@ func (d *domains) problem() string {
 }
 
 // parseStored parses a stored revision's spec.
-func parseStored(r *catalog.Revision) (*toast.Document, error) {
+func parseStored(r *catalog.Revision) (*reader.Document, error) {
 	stored, err := r.JSON()
 	if err != nil {
 		return nil, err
 	}
-	return toast.Parse(stored, toast.ParseOptions{})
+	return formats.Parse(stored, reader.Options{})
 }
 
 // await waits until the proxy serves every deploy up to index.
@@ -131,7 +132,7 @@ func (d *domains) await(ctx context.Context, index uint64) error {
 
 // importOptions extends ParseOptions with two checks: a backend must not be an admin port or cluster port of
 // any member, and each public host must be able to get a certificate.
-func (n *Node) importOptions() toast.ParseOptions {
+func (n *Node) importOptions() reader.Options {
 	opts := ParseOptions()
 	opts.Target, opts.PublicHost = n.checkTarget, n.checkPublicHost
 	return opts

@@ -389,9 +389,9 @@ func TestRejectedCostsNothing(t *testing.T) {
 	q.settles(t, "the refused call", "take d 0 of 8", "take d 1 of 8", "settle 0: 0")
 }
 
-// formats are the answers of each format in docs/budgets.md, and what they cost by the example
+// formatSamples are the answers of each format in docs/budgets.md, and what they cost by the example
 // there.
-var formats = map[string]formatSample{
+var formatSamples = map[string]formatSample{
 	"OpenAI chat completions": {
 		`{"choices":[{"message":{"content":"Hi"}}],"usage":{"prompt_tokens":21,"completion_tokens":7,"total_tokens":28,"prompt_tokens_details":{"cached_tokens":10,"cache_write_tokens":8}}}`,
 		`data: {"choices":[{"delta":{"content":"Hi"}}],"usage":null}
@@ -470,12 +470,12 @@ func TestBudgetFormats(t *testing.T) {
 		t.Fatal(err)
 	}
 	examples := formatExample.FindAllSubmatch(page, -1)
-	if len(examples) != len(formats) {
-		t.Errorf("the page has %d formats, and the test %d", len(examples), len(formats))
+	if len(examples) != len(formatSamples) {
+		t.Errorf("the page has %d formats, and the test %d", len(examples), len(formatSamples))
 	}
 	for _, e := range examples {
 		name, cost := string(e[1]), string(e[2])
-		for _, f := range append(specialCases[name], formats[name]) {
+		for _, f := range append(specialCases[name], formatSamples[name]) {
 			t.Run(name, func(t *testing.T) {
 				up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					if r.URL.Path == "/whole" {

@@ -17,7 +17,8 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
 )
@@ -99,7 +100,7 @@ func (q *asked) take() string {
 // productOf parses the document of a product.
 func productOf(t testing.TB, text string) *config.Domain {
 	t.Helper()
-	doc, err := toast.Parse([]byte(text), toast.ParseOptions{})
+	doc, err := formats.Parse([]byte(text), reader.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,8 @@ import (
 
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 // TestUnknownLevel checks that the store stops at an entry with an unknown feature level: it applies neither
@@ -107,8 +108,8 @@ func TestCheckpoint(t *testing.T) {
 // feature level.
 func TestNewFields(t *testing.T) {
 	t.Parallel()
-	doc, err := toast.Parse([]byte(`{"swagger":"2.0","info":{"title":"D","version":"1"},"basePath":"/d","schemes":["http"],"paths":{},
-		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9","timeoutMillis":50}}}}`), toast.ParseOptions{})
+	doc, err := formats.Parse([]byte(`{"swagger":"2.0","info":{"title":"D","version":"1"},"basePath":"/d","schemes":["http"],"paths":{},
+		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9","timeoutMillis":50}}}}`), reader.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

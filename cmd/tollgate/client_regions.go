@@ -23,7 +23,7 @@ import (
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // whoTimeout is the timeout for asking a node which cluster it belongs to.
@@ -401,7 +401,7 @@ func (c *client) revisionOf(ctx context.Context, key string, document []byte, nu
 	switch {
 	case same == nil:
 		return 0, fmt.Errorf("no revision has the document of revision %d: roll back each region by a number of its own", number)
-	case len(same) > 1 && bytes.Contains(document, []byte(toast.SecretPlaceholder)):
+	case len(same) > 1 && bytes.Contains(document, []byte(config.SecretPlaceholder)):
 		return 0, fmt.Errorf("the revisions %d and %d may differ in their secrets: roll back each region by a number of its own", same[1], same[0])
 	}
 	return same[0], nil

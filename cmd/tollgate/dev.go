@@ -13,7 +13,7 @@ import (
 
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/dev"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 func (a *app) devCommand() *cobra.Command {
@@ -61,7 +61,7 @@ func (a *app) runDev(ctx context.Context, cfg dev.Config) error {
 	case cfg.File == "" && cfg.Backends != nil:
 		return cli.Usagef("--endpoint-server: goes with a document: the demo API has a server of its own")
 	}
-	var servers toast.ParseOptions
+	var servers reader.Options
 	if err := errors.Join(servers.GiveServers(cfg.Backends), servers.CheckServers()); err != nil {
 		return cli.Usagef("--endpoint-server: %v", err)
 	}

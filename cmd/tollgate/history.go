@@ -14,7 +14,7 @@ import (
 
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/admin/api"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 func (a *app) revisionsCommand() *cobra.Command {
@@ -259,7 +259,7 @@ func writeChange(c api.Change, out *bytes.Buffer) {
 	}
 }
 
-func isMask(value json.RawMessage) bool { return string(value) == `"`+toast.SecretPlaceholder+`"` }
+func isMask(value json.RawMessage) bool { return string(value) == `"`+config.SecretPlaceholder+`"` }
 
 // diffValue formats a value on one line, truncating it if necessary.
 func diffValue(value json.RawMessage) string {

@@ -15,8 +15,9 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/overlay"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 // rateLimitCommand manages the rate limit service's domains, which are stored like APIs.
@@ -142,7 +143,7 @@ func (a *app) rateLimitDeleteCommand() *cobra.Command {
 
 // checkLimits rejects a file that is not a rate limit configuration, such as an API spec.
 func checkLimits(document []byte) error {
-	doc, err := toast.Parse(document, toast.ParseOptions{New: true})
+	doc, err := formats.Parse(document, reader.Options{New: true})
 	if err == nil && doc.Domain.Limits == nil {
 		return errors.New("has no limits of the rate limit service, but an API: `tollgate apply` publishes it")
 	}
@@ -159,7 +160,7 @@ func mergeLimits(files []*plannedChange) (merged []*plannedChange, wrong []error
 	var names []string
 	contents := map[*plannedChange]content{}
 	for _, f := range files {
-		doc, err := toast.Parse(f.document.Text, toast.ParseOptions{New: true})
+		doc, err := formats.Parse(f.document.Text, reader.Options{New: true})
 		var c content
 		if err == nil {
 			err = json.Unmarshal(doc.JSON, &struct {

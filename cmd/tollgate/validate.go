@@ -15,8 +15,9 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/overlay"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 // verdict is the output of `tollgate validate --json`.
@@ -58,7 +59,7 @@ func (a *app) validateCommand() *cobra.Command {
 }
 
 // parse parses a spec the way a node would. It returns an *invalidError if validation fails.
-func (a *app) parse(file string, beside *documentFlags) (*overlay.Document, *toast.Document, error) {
+func (a *app) parse(file string, beside *documentFlags) (*overlay.Document, *reader.Document, error) {
 	document, err := a.readWith(file, beside.with)
 	if err != nil {
 		return nil, nil, err
@@ -66,9 +67,9 @@ func (a *app) parse(file string, beside *documentFlags) (*overlay.Document, *toa
 	opts := node.ParseOptions()
 	opts.Key, opts.Name, opts.Scheme = beside.key, beside.name, beside.scheme
 	opts.PublicURLs, opts.Beside = beside.publicURLs, beside.with != nil
-	var doc *toast.Document
+	var doc *reader.Document
 	if err = opts.GiveServers(beside.backends); err == nil {
-		doc, err = toast.Parse(document.Text, opts)
+		doc, err = formats.Parse(document.Text, opts)
 	}
 	var problems config.Problems
 	if errors.As(err, &problems) {
@@ -77,7 +78,7 @@ func (a *app) parse(file string, beside *documentFlags) (*overlay.Document, *toa
 	return document, doc, err
 }
 
-func (a *app) printVerdict(document *overlay.Document, doc *toast.Document, invalid *invalidError) error {
+func (a *app) printVerdict(document *overlay.Document, doc *reader.Document, invalid *invalidError) error {
 	v := verdict{Valid: doc != nil, Errors: overlay.Problems{}, Warnings: overlay.Problems{}}
 	if invalid != nil {
 		v.Errors = invalid.problems
@@ -94,7 +95,7 @@ func (a *app) printVerdict(document *overlay.Document, doc *toast.Document, inva
 }
 
 // describe summarizes a valid spec.
-func describe(file string, doc *toast.Document) string {
+func describe(file string, doc *reader.Document) string {
 	d := doc.Domain
 	if d.Product != nil {
 		return fmt.Sprintf("%s is valid: product %s (%s) with %s and %s\n", documentName(file), cli.Cell(d.Key), cli.Cell(d.Name),

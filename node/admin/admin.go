@@ -17,7 +17,7 @@ import (
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -57,7 +57,7 @@ type Config struct {
 	// Clock defaults to time.Now.
 	Clock func() time.Time
 	// Parse is the base set of options for parsing specs. Each request adds its own, such as the backend.
-	Parse toast.ParseOptions
+	Parse reader.Options
 }
 
 // server handles admin requests on top of a Control.
@@ -129,10 +129,10 @@ type Control interface {
 	// Domain returns an API's draft and deployed revision.
 	Domain(ctx context.Context, key string) (catalog.Entry, error)
 	// PutDomain saves a validated spec as its API's draft.
-	PutDomain(ctx context.Context, doc *toast.Document, opts PutOptions) (Saved, error)
+	PutDomain(ctx context.Context, doc *reader.Document, opts PutOptions) (Saved, error)
 	// Deployable returns an error if doc cannot be deployed alongside the other APIs. It only consults the
 	// local replica, so call Domain first to bring that up to date.
-	Deployable(doc *toast.Document) error
+	Deployable(doc *reader.Document) error
 	// DeployDomain deploys a revision, or the draft if revision is 0, and returns once this node serves it. The
 	// precondition is checked atomically with the change. It may also return catalog.ErrNoRevision.
 	DeployDomain(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (Saved, error)

@@ -20,6 +20,8 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -349,7 +351,7 @@ func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.
 	if err != nil {
 		return warnings
 	}
-	doc, err := toast.Parse(stored, toast.ParseOptions{})
+	doc, err := formats.Parse(stored, reader.Options{})
 	if err == nil && doc.Domain.Plugins.APIKey == nil {
 		warn("$.keys", "keys have no effect: the domain's document has no plugin %s", config.PluginAPIKey)
 	}
@@ -411,7 +413,7 @@ const maxAPIsRead = 100
 // productWarnings returns product-related warnings for a deploy. When a product is deployed, they name the APIs
 // that won't accept its consumers. When a new API is deployed, they name the products with a pattern that
 // matches the API. Errors are ignored so that they don't block the change.
-func (s *server) productWarnings(r *request, doc *toast.Document, live catalog.Revision) []config.Problem {
+func (s *server) productWarnings(r *request, doc *reader.Document, live catalog.Revision) []config.Problem {
 	if doc.Domain.Limits != nil || doc.Domain.Product == nil && (live.Number != 0 || doc.Domain.Plugins.APIKey == nil) {
 		return nil
 	}

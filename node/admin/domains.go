@@ -11,7 +11,8 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 // newSaved builds the response to a change and sets the draft's ETag. For a dry run, the done argument is zero.
@@ -75,9 +76,9 @@ func (s *server) export(r *request, key string, rev catalog.Revision) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	export, asYAML := toast.Export, wantsYAML(r.Header, stored)
+	export, asYAML := formats.Export, wantsYAML(r.Header, stored)
 	if asYAML {
-		export = toast.ExportYAML
+		export = formats.ExportYAML
 	}
 	r.w.Header().Set("Vary", "Accept")
 	out := export(stored, r.query.is("secrets"))
@@ -181,7 +182,7 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 // deployWarnings returns the warnings for a deploy. It repeats the warnings from saving the revision, and also
 // warns if the deploy removes anything or the draft differs from the revision. Errors are ignored so that they
 // don't block the deploy.
-func (s *server) deployWarnings(r *request, entry catalog.Entry, rev catalog.Revision, doc *toast.Document) (warnings []config.Problem) {
+func (s *server) deployWarnings(r *request, entry catalog.Entry, rev catalog.Revision, doc *reader.Document) (warnings []config.Problem) {
 	if doc == nil {
 		return nil
 	}
@@ -201,14 +202,14 @@ func (s *server) deployWarnings(r *request, entry catalog.Entry, rev catalog.Rev
 }
 
 // reread parses a stored revision to recover its warnings. It returns nil if that fails.
-func (s *server) reread(rev catalog.Revision) *toast.Document {
+func (s *server) reread(rev catalog.Revision) *reader.Document {
 	stored, err := rev.JSON()
 	if err != nil {
 		return nil
 	}
 	opts := s.Parse
 	opts.New, opts.Target = false, nil // these checks only apply on import
-	doc, err := toast.Parse(stored, opts)
+	doc, err := formats.Parse(stored, opts)
 	if err != nil {
 		return nil
 	}
@@ -218,7 +219,7 @@ func (s *server) reread(rev catalog.Revision) *toast.Document {
 // checkDeploy rejects a spec with no endpoints, because a typo in the paths would otherwise take the API down.
 // It makes an exception if the deployed spec has no endpoints either. It also rejects quotas that name unknown
 // regions.
-func (s *server) checkDeploy(doc *toast.Document, live catalog.Revision) error {
+func (s *server) checkDeploy(doc *reader.Document, live catalog.Revision) error {
 	if doc != nil {
 		if problems := s.unknownRegions(doc.Domain); problems != nil {
 			return invalidInput("the deploy", problems)
@@ -264,7 +265,7 @@ func (s *server) cloneDomain(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	renamed, err := toast.Rename(stored, *key, *name)
+	renamed, err := formats.Rename(stored, *key, *name)
 	problems, err = addProblems(problems, err)
 	if err != nil {
 		return nil, err
@@ -274,7 +275,7 @@ func (s *server) cloneDomain(r *request) (any, error) {
 	}
 	opts := s.Parse
 	opts.New = false
-	doc, err := toast.Parse(renamed, opts)
+	doc, err := formats.Parse(renamed, opts)
 	if problems, err = addProblems(nil, err); err != nil {
 		return nil, err
 	}

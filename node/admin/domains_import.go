@@ -16,6 +16,8 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
@@ -82,7 +84,7 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 		return nil, ErrPrecondition
 	}
 	if im.entry.Key != "" && !replace {
-		if had := toast.TitleOf(im.stored); had != doc.Title {
+		if had := formats.TitleOf(im.stored); had != doc.Title {
 			return nil, rejection(http.StatusConflict, "the domain %q has the title %q, but the document has the title %q; to replace the domain, use tollgate import --replace, ?replace=true or PUT /v1/domains/%s; to create another domain, use another key (--key, ?key=)", key, printable(had), printable(doc.Title), key)
 		}
 	}
@@ -139,7 +141,7 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 	return im.respond(doc, done, deploy, warnings), nil
 }
 
-func (im *importAttempt) respond(doc *toast.Document, done Saved, deployed bool, warnings []config.Problem) api.Saved {
+func (im *importAttempt) respond(doc *reader.Document, done Saved, deployed bool, warnings []config.Problem) api.Saved {
 	response := im.r.newSaved(doc.Domain.Key, done, deployed, warnings)
 	response.Example, response.Product = doc.Domain.Example(), doc.Domain.Product != nil
 	response.Notes, response.PublicURLs = toast.PublicNotes(doc.Domain), doc.Draft().PublicURLs
@@ -150,7 +152,7 @@ func (im *importAttempt) respond(doc *toast.Document, done Saved, deployed bool,
 }
 
 // compare adds the import's diff to the response.
-func (im *importAttempt) compare(doc *toast.Document, into *api.Saved) error {
+func (im *importAttempt) compare(doc *reader.Document, into *api.Saved) error {
 	e := im.entry
 	if e.Draft.Serial != 0 {
 		setETag(im.r.w, e.Draft.Serial)
@@ -167,7 +169,7 @@ func (im *importAttempt) compare(doc *toast.Document, into *api.Saved) error {
 }
 
 // parse parses and validates the spec, or reuses the result of a preceding dry run.
-func (im *importAttempt) parse(raw []byte) (*toast.Document, error) {
+func (im *importAttempt) parse(raw []byte) (*reader.Document, error) {
 	sum := im.sumOf(raw)
 	if doc := im.planned(sum); doc != nil {
 		im.plan(sum, raw, doc)
@@ -183,9 +185,9 @@ func (im *importAttempt) parse(raw []byte) (*toast.Document, error) {
 		return im.stored
 	}
 	err := opts.GiveServers(q.all("endpointServer"))
-	var doc *toast.Document
+	var doc *reader.Document
 	if err == nil {
-		doc, err = toast.Parse(raw, opts)
+		doc, err = formats.Parse(raw, opts)
 	}
 	problems, err := addProblems(nil, err)
 	switch {
@@ -251,7 +253,7 @@ func wantsYAML(h http.Header, stored []byte) bool {
 		json = json || mediaType == typeJSON
 		yaml = yaml || isYAML(mediaType)
 	}
-	return yaml && (!json || toast.CameAsYAML(stored))
+	return yaml && (!json || formats.PrefersYAML(stored))
 }
 
 // planTime is how long a dry run's result stays cached.
@@ -269,7 +271,7 @@ type plans struct {
 type plan struct {
 	sum  [sha256.Size]byte
 	size int
-	doc  *toast.Document
+	doc  *reader.Document
 	// bound is set if doc includes secrets from the draft with this serial.
 	bound  bool
 	serial uint64
@@ -319,7 +321,7 @@ func (p *plans) take(sum [sha256.Size]byte) (of *plan) {
 }
 
 // plan caches the spec if this request is a dry run.
-func (im *importAttempt) plan(sum [sha256.Size]byte, raw []byte, doc *toast.Document) {
+func (im *importAttempt) plan(sum [sha256.Size]byte, raw []byte, doc *reader.Document) {
 	if im.r.query.is("dryRun") {
 		im.s.plans.put(&plan{sum: sum, size: len(raw), doc: doc, bound: im.bound, serial: im.entry.Draft.Serial})
 	}
@@ -327,7 +329,7 @@ func (im *importAttempt) plan(sum [sha256.Size]byte, raw []byte, doc *toast.Docu
 
 // planned returns the spec cached by a preceding dry run. It returns nil if there is no such spec, or if the
 // draft that supplied its secrets has changed.
-func (im *importAttempt) planned(sum [sha256.Size]byte) *toast.Document {
+func (im *importAttempt) planned(sum [sha256.Size]byte) *reader.Document {
 	of := im.s.plans.take(sum)
 	if of == nil {
 		return nil

@@ -12,6 +12,8 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -19,7 +21,7 @@ import (
 // TestImportOptions checks that query parameters override the spec and are stored in it.
 func TestImportOptions(t *testing.T) {
 	const query = "key=other&name=Other&scheme=https&endpointServer=http://10.0.0.9"
-	opts := toast.ParseOptions{Key: "other", Name: "Other", Scheme: "https", Backend: "http://10.0.0.9"}
+	opts := reader.Options{Key: "other", Name: "Other", Scheme: "https", Backend: "http://10.0.0.9"}
 	want := mustParse(t, shop, opts)
 	run(t, []call{
 		{name: "all", do: "POST /v1/domains?" + query, body: shop, status: 200,
@@ -46,7 +48,7 @@ func TestImportOfFiles(t *testing.T) {
 		{"openapi.json", ` from ["openapi.json"]`, "http://10.0.0.9"},
 		{"openapi.json, my%20gateway.yaml, %zz", ` from ["openapi.json" "my gateway.yaml"]`, "http://10.0.0.9/orders"},
 	} {
-		want := mustParse(t, document, toast.ParseOptions{New: true, Backend: "http://10.0.0.9", Beside: c.backend != "http://10.0.0.9"})
+		want := mustParse(t, document, reader.Options{New: true, Backend: "http://10.0.0.9", Beside: c.backend != "http://10.0.0.9"})
 		run(t, []call{{name: c.files, do: "POST /v1/domains?endpointServer=http://10.0.0.9", header: http.Header{api.FilesHeader: {c.files}}, body: document, status: 200,
 			want:  `{"key":"orders","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /orders/x → ` + c.backend + `/x"}`,
 			asked: fmt.Sprintf("domain orders; put orders {Deploy:false MustBeNew:false}%s %s", c.from, want.JSON)}}, nil)
@@ -56,7 +58,7 @@ func TestImportOfFiles(t *testing.T) {
 // TestImportOfAnotherTitle checks that two different specs named /shop don't overwrite each other.
 func TestImportOfAnotherTitle(t *testing.T) {
 	other := strings.Replace(shop, `"Shop"`, `"Shoes"`, 1)
-	stored := mustParse(t, other, toast.ParseOptions{}).JSON
+	stored := mustParse(t, other, reader.Options{}).JSON
 	rejection := func() string {
 		return failed(40900, `the domain "shop" has the title "Shop", but the document has the title "Shoes"; to replace the domain, use tollgate import --replace, ?replace=true or PUT /v1/domains/shop; to create another domain, use another key (--key, ?key=)`)
 	}
@@ -76,8 +78,8 @@ func TestImportOfAnotherTitle(t *testing.T) {
 
 // TestImportKeepsSecrets checks that an export with masked secrets can be edited and reimported.
 func TestImportKeepsSecrets(t *testing.T) {
-	masked := string(toast.Export([]byte(secretShop), false))
-	stored := mustParse(t, secretShop, toast.ParseOptions{}).JSON
+	masked := string(formats.Export([]byte(secretShop), false))
+	stored := mustParse(t, secretShop, reader.Options{}).JSON
 	secrets := func(cfg *Config) {
 		cfg.Control.(*fakeControl).domains["shop"] = catalog.Entry{Key: "shop", Name: "Shop", Draft: catalog.Revision{Number: 3, Serial: 17, Document: stored}}
 	}
@@ -89,7 +91,7 @@ func TestImportKeepsSecrets(t *testing.T) {
 			want:  `{"key":"shop","revision":4,"deployed":false,"warnings":[],"pending":[],"example":"GET /shop/y → http://127.0.0.1:8080/y"}`,
 			asked: fmt.Sprintf("domain shop; put shop {Deploy:false MustBeNew:false} %s", stored)},
 	}, secrets)
-	_, err := toast.Parse([]byte(masked), toast.ParseOptions{Key: "new"})
+	_, err := formats.Parse([]byte(masked), reader.Options{Key: "new"})
 	run(t, []call{{name: "none is there", do: "POST /v1/domains?key=new", body: masked, status: 422, asked: "domain new", want: rejectedDocument(err)}}, secrets)
 }
 
@@ -98,11 +100,11 @@ func TestImportKeepsSecrets(t *testing.T) {
 func TestSlipTakesNoAPIDown(t *testing.T) {
 	slip := strings.Replace(strings.Replace(shop, `"swagger":"2.0"`, `"openapi":"3.0.0","servers":[{"url":"/shop"}]`, 1), `"paths"`, `"pahts"`, 1)
 	slip = strings.Replace(slip, `"basePath":"/shop","schemes":["http"],`, "", 1)
-	empty := catalog.Revision{Number: 3, Serial: 17, Document: mustParse(t, slip, toast.ParseOptions{New: true}).JSON}
+	empty := catalog.Revision{Number: 3, Serial: 17, Document: mustParse(t, slip, reader.Options{New: true}).JSON}
 	served := catalog.Revision{Number: 2, Serial: 12, Document: []byte(shop)}
 	asReleased := func(live catalog.Revision) func(*Config) {
 		return func(cfg *Config) {
-			cfg.Parse = toast.ParseOptions{New: true, Advise: true}
+			cfg.Parse = reader.Options{New: true, Advise: true}
 			cfg.Control.(*fakeControl).domains["shop"] = catalog.Entry{Key: "shop", Name: "Shop", Draft: empty, Deployed: live}
 		}
 	}
@@ -119,7 +121,7 @@ func TestSlipTakesNoAPIDown(t *testing.T) {
 	}, asReleased(catalog.Revision{}))
 	run(t, []call{
 		{name: "live without endpoints", do: "POST /v1/domains/shop/deploy", status: 200, asked: "domain shop; deploy shop",
-			want: `{"key":"shop","revision":3,"deployed":true,"warnings":` + problemsJSON(mustParse(t, slip, toast.ParseOptions{Advise: true}).Warnings) + `,"pending":[]}`},
+			want: `{"key":"shop","revision":3,"deployed":true,"warnings":` + problemsJSON(mustParse(t, slip, reader.Options{Advise: true}).Warnings) + `,"pending":[]}`},
 	}, asReleased(empty))
 }
 
@@ -127,9 +129,9 @@ func TestSlipTakesNoAPIDown(t *testing.T) {
 // both are accepted.
 func TestExportAsYAML(t *testing.T) {
 	const text = "swagger: 2.0\ninfo:\n  title: Shop # the shop\nbasePath: /shop\npaths: {}\nx-toastcloud-apigw:\n  plugins:\n    HTTP_PROXY:\n      url: http://h\n"
-	doc := mustParse(t, text, toast.ParseOptions{})
-	asYAML := string(toast.ExportYAML(doc.JSON, false))
-	asJSON := string(toast.Export(doc.JSON, false))
+	doc := mustParse(t, text, reader.Options{})
+	asYAML := string(formats.ExportYAML(doc.JSON, false))
+	asJSON := string(formats.Export(doc.JSON, false))
 	if asYAML != strings.Replace(text, " # the shop", "", 1) {
 		t.Errorf("exported\n%s", asYAML)
 	}
@@ -155,7 +157,7 @@ func TestExportAsYAML(t *testing.T) {
 func TestDeployDropsCounters(t *testing.T) {
 	byIP, monthly := quota.Limit{Max: 9, ResetSeconds: 60, By: quota.ByIP}, quota.Limit{Max: 9, Period: quota.Period{Unit: quota.Month, Zone: "UTC"}}
 	slower := strings.Replace(shop, `"HTTP_PROXY"`, `"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":5,"resetTimeSeconds":3600}]},"HTTP_PROXY"`, 1)
-	doc := mustParse(t, slower, toast.ParseOptions{})
+	doc := mustParse(t, slower, reader.Options{})
 	const unused = "$.paths['/x'].get['x-toastcloud-apigw'].plugins.ENDPOINT_USAGE_QUOTA"
 	dropped := []config.Problem{{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "the condition of 60 seconds that is live has counted 3 calls of at most 9 in its window: this deploy drops its counter; one with the same resetTimeSeconds at the same endpoint goes on counting"},
 		{Path: unused, Message: "revision 3 has a quota of 9 calls in 60 seconds, and this document does not"},
@@ -187,7 +189,7 @@ func TestDeployDropsCounters(t *testing.T) {
 func TestDryRunWithDiff(t *testing.T) {
 	other := strings.Replace(shop, `"Shop"`, `"Shoes"`, 1)
 	live := func(cfg *Config) {
-		stored := mustParse(t, shop, toast.ParseOptions{}).JSON
+		stored := mustParse(t, shop, reader.Options{}).JSON
 		rev := catalog.Revision{Number: 3, Serial: 17, Document: stored}
 		cfg.Control.(*fakeControl).domains["shop"] = catalog.Entry{Key: "shop", Name: "Shop", Draft: rev, Deployed: rev}
 	}
@@ -205,11 +207,11 @@ func TestDryRunWithDiff(t *testing.T) {
 // TestApplyReadsOnce checks that an import reuses the preceding dry run's result, unless the spec or the draft
 // that supplied its secrets has changed.
 func TestApplyReadsOnce(t *testing.T) {
-	masked := string(toast.Export([]byte(secretShop), false))
+	masked := string(formats.Export([]byte(secretShop), false))
 	synctest.Test(t, func(t *testing.T) {
 		read := 0
 		fake := newFake()
-		handler := New(Config{Control: fake, Parse: toast.ParseOptions{Pattern: func(string) error { read++; return nil }}})
+		handler := New(Config{Control: fake, Parse: reader.Options{Pattern: func(string) error { read++; return nil }}})
 		call := func(query, body string, want int) {
 			t.Helper()
 			read = 0

@@ -12,6 +12,8 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/toast"
 )
 
@@ -23,11 +25,11 @@ func TestReadDomains(t *testing.T) {
 		{name: "list", do: "GET /v1/domains", status: 200, asked: "domains",
 			want: `[{"key":"new","name":"New","draftRevision":1,"deployedRevision":null,"endpoints":0},{"key":"shop","name":"Shop","draftRevision":3,"deployedRevision":2,"endpoints":1}]`},
 		{name: "draft without secrets", do: "GET /v1/domains/shop", status: 200, asked: "domain shop",
-			want: string(toast.Export([]byte(secretShop), false))},
+			want: string(formats.Export([]byte(secretShop), false))},
 		{name: "draft with secrets", do: "GET /v1/domains/shop?secrets=true", status: 200, asked: "domain shop",
-			want: string(toast.Export([]byte(secretShop), true)), heads: map[string]string{"Cache-Control": "no-store"}},
+			want: string(formats.Export([]byte(secretShop), true)), heads: map[string]string{"Cache-Control": "no-store"}},
 		{name: "what is live", do: "GET /v1/domains/shop?deployed=true", status: 200, asked: "domain shop",
-			want: string(toast.Export([]byte(shop), false))},
+			want: string(formats.Export([]byte(shop), false))},
 		{name: "nothing is live", do: "GET /v1/domains/new?deployed=true", status: 404, asked: "domain new",
 			want: failed(40400, `the domain "new" is not deployed`)},
 		{name: "unknown", do: "GET /v1/domains/nope", status: 404, asked: "domain nope",
@@ -63,10 +65,10 @@ func TestReadDomains(t *testing.T) {
 
 func TestSaveDomain(t *testing.T) {
 	json := http.Header{"Content-Type": {"application/json; charset=utf-8"}}
-	stored := mustParse(t, shop, toast.ParseOptions{}).JSON
+	stored := mustParse(t, shop, reader.Options{}).JSON
 	plain := strings.Replace(plainSwagger, "/shop", "/plain", 1)
-	proxied := mustParse(t, plain, toast.ParseOptions{Backend: "http://10.0.0.9:80"})
-	_, noProxy := toast.Parse([]byte(plainSwagger), toast.ParseOptions{})
+	proxied := mustParse(t, plain, reader.Options{Backend: "http://10.0.0.9:80"})
+	_, noProxy := formats.Parse([]byte(plainSwagger), reader.Options{})
 	run(t, []call{
 		{name: "draft", do: "POST /v1/domains", header: json, body: shop, status: 200,
 			want:  `{"key":"shop","revision":4,"deployed":false,"warnings":` + noHMAC + `,"pending":[]` + toShop,
@@ -85,8 +87,8 @@ func TestSaveDomain(t *testing.T) {
 			want:  `{"key":"shop","revision":4,"deployed":false,"warnings":` + noHMAC + `,"pending":[]` + toShop,
 			asked: fmt.Sprintf("domain shop; put shop {Deploy:false MustBeNew:false} %s", stored)},
 		{name: "replace another", do: "PUT /v1/domains/store", header: json, body: shop, status: 200,
-			want:  `{"key":"store","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /store/x → http://127.0.0.1:8080/x","notes":` + problemsJSON(toast.Notes(mustParse(t, shop, toast.ParseOptions{}).Domain)) + `}`,
-			asked: fmt.Sprintf("domain store; put store {Deploy:false MustBeNew:false} %s", mustParse(t, shop, toast.ParseOptions{Key: "store"}).JSON)},
+			want:  `{"key":"store","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /store/x → http://127.0.0.1:8080/x","notes":` + problemsJSON(toast.Notes(mustParse(t, shop, reader.Options{}).Domain)) + `}`,
+			asked: fmt.Sprintf("domain store; put store {Deploy:false MustBeNew:false} %s", mustParse(t, shop, reader.Options{Key: "store"}).JSON)},
 		{name: "replace what cannot be", do: "PUT /v1/domains/a%20b", header: json, body: shop, status: 422,
 			want: failed(42200, `no domain can have the key "a b": a key is 1 to 64 of A-Z a-z 0-9 . _ ~ -`)},
 		{name: "misspelt dry run", do: "POST /v1/domains?dryrun=true", body: shop, status: 422,
@@ -105,7 +107,7 @@ func TestSaveDomain(t *testing.T) {
 			want: failed(50300, "the cluster has no leader now"), asked: "domain shop"},
 	}, nil)
 	for name, body := range map[string]string{"yaml": "swagger: \"2.0\n", "empty": "", "cut": shop[:40]} {
-		_, err := toast.Parse([]byte(body), toast.ParseOptions{})
+		_, err := formats.Parse([]byte(body), reader.Options{})
 		run(t, []call{{name: name, do: "POST /v1/domains", body: body, status: 400,
 			want: failed(40000, err.(config.Problems)[0].Message)}}, nil)
 	}
@@ -114,7 +116,7 @@ func TestSaveDomain(t *testing.T) {
 // TestWarnings checks that warnings are reported on save and again on deploy.
 func TestWarnings(t *testing.T) {
 	rewriting := strings.Replace(shop, `"HTTP_PROXY"`, `"URI_REWRITE":{"uriPattern":"/(","rewriteUri":"/x"},"HTTP_PROXY"`, 1)
-	options := toast.ParseOptions{Rewrite: func(pattern, _ string) error { return fmt.Errorf("%s has an open group", pattern) }}
+	options := reader.Options{Rewrite: func(pattern, _ string) error { return fmt.Errorf("%s has an open group", pattern) }}
 	doc := mustParse(t, rewriting, options)
 	if len(doc.Warnings) == 0 {
 		t.Fatal("no warnings to test with")
@@ -136,13 +138,13 @@ func TestWarnings(t *testing.T) {
 
 func TestChangeDomain(t *testing.T) {
 	clone := func(key, name string) string {
-		renamed, err := toast.Rename([]byte(secretShop), key, name)
+		renamed, err := formats.Rename([]byte(secretShop), key, name)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return fmt.Sprintf("domain shop; put %s {Deploy:false MustBeNew:true} %s", key, renamed)
 	}
-	_, badName := toast.Rename([]byte(shop), "b b", "")
+	_, badName := formats.Rename([]byte(shop), "b b", "")
 	run(t, []call{
 		{name: "deploy", do: "POST /v1/domains/shop/deploy", body: "{}", status: 200, asked: "domain shop; deploy shop",
 			want: `{"key":"shop","revision":3,"deployed":true,"warnings":[],"pending":[]}`},
@@ -174,9 +176,9 @@ func TestChangeDomain(t *testing.T) {
 	}, nil)
 }
 
-func mustParse(t *testing.T, raw string, opts toast.ParseOptions) *toast.Document {
+func mustParse(t *testing.T, raw string, opts reader.Options) *reader.Document {
 	t.Helper()
-	doc, err := toast.Parse([]byte(raw), opts)
+	doc, err := formats.Parse([]byte(raw), opts)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -212,7 +214,7 @@ func problemsJSON(problems []config.Problem) string {
 // TestPublicURLMovesPath checks the warning when adding a public URL changes the backend path, and that the
 // suggested URL silences it.
 func TestPublicURLMovesPath(t *testing.T) {
-	parse := toast.ParseOptions{New: true}
+	parse := reader.Options{New: true}
 	live := mustParse(t, shop, parse)
 	public := strings.Replace(shop, `"x-toastcloud-apigw":{`, `"x-toastcloud-apigw":{"publicUrls":["https://api.shop.example/v1"],`, 1)
 	const want = "for clients of /shop/x, the backend gets http://127.0.0.1:8080/shop/x; it was http://127.0.0.1:8080/x; the url http://127.0.0.1:8080/ keeps that path (--endpoint-server, ?endpointServer=)"
@@ -259,8 +261,8 @@ func TestRegeneratedDocument(t *testing.T) {
 	protected = strings.Replace(protected, `"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:8080"}}`, `"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:8080","timeoutMillis":500},`+
 		`"JWT":{"secretKey":"s3cret","clockSkew":0},"CORS":{"allowedOrigins":["*"]},`+
 		`"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":9,"period":{"unit":"month","timeZone":"UTC"}},{"maxUsageQuota":5,"resetTimeSeconds":60,"by":"ip","shadow":true}]}}`, 1)
-	before, after := mustParse(t, protected, toast.ParseOptions{}), mustParse(t, shop, toast.ParseOptions{})
-	revision := func(number uint64, doc *toast.Document) catalog.Revision {
+	before, after := mustParse(t, protected, reader.Options{}), mustParse(t, shop, reader.Options{})
+	revision := func(number uint64, doc *reader.Document) catalog.Revision {
 		return catalog.Revision{Number: number, Serial: number, Document: doc.JSON, Limits: doc.Domain.AllLimits()}
 	}
 	mock := `revision 1 has MOCK at GET /x0, GET /x1, GET /x2, GET /x3, GET /x4, GET /x5, GET /x6, GET /x7, GET /x8, GET /x9 and 2 more, and this document does not`
@@ -272,7 +274,7 @@ func TestRegeneratedDocument(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name, do, body string
-		live, draft    *toast.Document
+		live, draft    *reader.Document
 	}{
 		{"import", "POST /v1/domains", shop, before, before},
 		{"import and deploy", "POST /v1/domains?deploy=true", shop, before, before},
@@ -319,7 +321,7 @@ func TestRegeneratedDocument(t *testing.T) {
 
 // TestSameDocumentRemovesNothing checks that a spec that keeps its plugins gets no warnings.
 func TestSameDocumentRemovesNothing(t *testing.T) {
-	doc := mustParse(t, secretShop, toast.ParseOptions{})
+	doc := mustParse(t, secretShop, reader.Options{})
 	rev := catalog.Revision{Number: 1, Document: doc.JSON}
 	other := strings.Replace(string(doc.JSON), "s3cret", "another", 1)
 	if warnings := removedPlugins([]byte(other), rev); warnings != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
@@ -246,7 +247,7 @@ var publicURLsPath = "$" + step(source.Extension) + ".publicUrls"
 
 // takenURLs warns about public URLs that another deployed API already uses, which would make a deploy fail.
 // Errors are ignored so that they don't block the import.
-func (s *server) takenURLs(r *request, doc *toast.Document) (warnings []config.Problem) {
+func (s *server) takenURLs(r *request, doc *reader.Document) (warnings []config.Problem) {
 	if len(doc.Domain.PublicURLs) == 0 {
 		return nil
 	}

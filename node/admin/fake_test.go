@@ -15,7 +15,7 @@ import (
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
 	"github.com/tollgate/tollgate/store/usage"
@@ -99,7 +99,7 @@ func (f *fakeControl) Domain(ctx context.Context, key string) (catalog.Entry, er
 	return e, nil
 }
 
-func (f *fakeControl) PutDomain(ctx context.Context, doc *toast.Document, opts PutOptions) (Saved, error) {
+func (f *fakeControl) PutDomain(ctx context.Context, doc *reader.Document, opts PutOptions) (Saved, error) {
 	key, from := doc.Domain.Key, ""
 	if opts.Files != nil {
 		from = fmt.Sprintf(" from %q", opts.Files)
@@ -117,7 +117,7 @@ func (f *fakeControl) PutDomain(ctx context.Context, doc *toast.Document, opts P
 	return Saved{Revision: e.Draft.Number + 1, Serial: 100, Pending: f.pending}, nil
 }
 
-func (f *fakeControl) Deployable(*toast.Document) error { return nil }
+func (f *fakeControl) Deployable(*reader.Document) error { return nil }
 
 func (f *fakeControl) DeployDomain(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (Saved, error) {
 	asked := "deploy " + key

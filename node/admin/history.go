@@ -284,7 +284,7 @@ func shown(secret bool, owner string, raw json.RawMessage) json.RawMessage {
 	}
 	v := goValue(raw)
 	if secret {
-		v = toast.SecretPlaceholder
+		v = config.SecretPlaceholder
 	}
 	var buf bytes.Buffer
 	enc := json.NewEncoder(&buf)
@@ -301,7 +301,7 @@ func masked(owner string, v any) any {
 	case map[string]any:
 		for name, value := range v {
 			if toast.IsSecret(owner, name) {
-				v[name] = toast.SecretPlaceholder
+				v[name] = config.SecretPlaceholder
 			} else {
 				v[name] = masked(name, value)
 			}

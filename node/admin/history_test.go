@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/formats"
 )
 
 // TestRevisions checks that revisions can be listed, read, compared and redeployed without revealing secrets.
@@ -24,9 +24,9 @@ func TestRevisions(t *testing.T) {
 		{name: "of an unknown domain", do: "GET /v1/domains/nope/revisions", status: 404, asked: "domain nope",
 			want: failed(40400, `no domain has the key "nope"`)},
 		{name: "one", do: "GET /v1/domains/shop/revisions/2", status: 200, asked: "domain shop",
-			want: string(toast.Export([]byte(shop), false))},
+			want: string(formats.Export([]byte(shop), false))},
 		{name: "one with a secret", do: "GET /v1/domains/shop/revisions/3", status: 200, asked: "domain shop",
-			want: string(toast.Export([]byte(secretShop), false))},
+			want: string(formats.Export([]byte(secretShop), false))},
 		{name: "one that is gone", do: "GET /v1/domains/shop/revisions/1", status: 404, asked: "domain shop",
 			want: failed(40400, `the domain "shop" has no revision 1; those that are kept are 2 to 3`)},
 		{name: "no number", do: "GET /v1/domains/shop/revisions/last", status: 422, asked: "domain shop",

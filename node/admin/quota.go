@@ -17,7 +17,6 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
 )
@@ -101,7 +100,7 @@ func labelled(by quota.By, caller string, consumer *catalog.Consumer) string {
 // shownCaller masks a caller that is a header value, because it may be a credential.
 func shownCaller(by quota.By, caller string) string {
 	if _, header := by.Header(); header {
-		return toast.SecretPlaceholder
+		return config.SecretPlaceholder
 	}
 	return caller
 }

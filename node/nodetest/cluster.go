@@ -17,7 +17,7 @@ import (
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/formats"
 )
 
 // Timeout is how long a test waits for a state before it fails. It only guards against hangs and is not a
@@ -232,7 +232,7 @@ func (c *Cluster) Leader() *Node {
 // Deploy imports and deploys a spec through the first running node, and waits until all running nodes serve it.
 func (c *Cluster) Deploy(document string) {
 	c.t.Helper()
-	doc, err := toast.Parse([]byte(document), node.ParseOptions())
+	doc, err := formats.Parse([]byte(document), node.ParseOptions())
 	if err != nil {
 		c.t.Fatalf("document: %v", err)
 	}

@@ -9,7 +9,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 // TestDeletedLimitsFreeTheirNames checks that deleting a limit or its domain drops its metrics, which makes
@@ -22,7 +23,7 @@ func TestDeletedLimitsFreeTheirNames(t *testing.T) {
 		for _, key := range keys {
 			text += fmt.Sprintf("- {key: %s, rate_limit: {unit: day, requests_per_unit: 5}}\n", key)
 		}
-		doc, err := toast.Parse([]byte(text), toast.ParseOptions{New: true})
+		doc, err := formats.Parse([]byte(text), reader.Options{New: true})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -13,6 +13,8 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/plugin"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 	"github.com/tollgate/tollgate/store/config/toast"
 )
@@ -175,7 +177,7 @@ func TestExamples(t *testing.T) {
 					continue // not a plugin example
 				}
 				document := documentWith(t, d, object)
-				if doc, err := toast.Parse(document, toast.ParseOptions{New: true, Advise: true}); err != nil || len(doc.Warnings) > 0 {
+				if doc, err := formats.Parse(document, reader.Options{New: true, Advise: true}); err != nil || len(doc.Warnings) > 0 {
 					t.Errorf("%s: the example of %s: %v, %v\n%s", page, name, err, doc, document)
 				}
 				if filepath.Base(page) == "plugins.md" {

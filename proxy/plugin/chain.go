@@ -10,7 +10,6 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin/schemacheck"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -430,7 +429,7 @@ func Shown(name, value string) string {
 	lower := strings.ToLower(name)
 	for _, word := range [...]string{"auth", "cookie", "token", "key", "secret", "password", "credential", "signature", "session"} {
 		if strings.Contains(lower, word) {
-			return toast.SecretPlaceholder
+			return config.SecretPlaceholder
 		}
 	}
 	return value

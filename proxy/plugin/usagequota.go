@@ -10,7 +10,6 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -527,7 +526,7 @@ func (w quotaCaller) shown(by quota.By) string {
 	case len(value) == 0:
 		return "none: it shares a counter with others that have none"
 	case header:
-		return toast.SecretPlaceholder
+		return config.SecretPlaceholder
 	case by == quota.ByIP:
 		return w.request.callerAddress()
 	}

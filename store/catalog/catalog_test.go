@@ -15,7 +15,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -439,7 +440,7 @@ func TestDraftOfDocument(t *testing.T) {
 		t.Fatal(err)
 	}
 	input, _, _ := bytes.Cut(golden[bytes.Index(golden, []byte("\n{")):], []byte("\n-- "))
-	doc, err := toast.Parse(input, toast.ParseOptions{})
+	doc, err := formats.Parse(input, reader.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -456,7 +457,7 @@ func TestDraftOfDocument(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := toast.Parse(stored, toast.ParseOptions{})
+	again, err := formats.Parse(stored, reader.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -140,3 +140,8 @@ const (
 	TokenInHeader = "header:"
 	TokenInCookie = "cookie:"
 )
+
+// SecretPlaceholder replaces secrets in a redacted export. On import, a reader replaces it with the secret stored
+// at the same location. If there is no such secret, the reader rejects the placeholder, so that it never becomes an
+// API's actual secret.
+const SecretPlaceholder = "********"

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/url"
 	"strings"
@@ -9,15 +10,26 @@ import (
 
 // Domain is the validated configuration of one API. It is read-only once a reader has returned it.
 type Domain struct {
-	// Key identifies the API, and is the first path segment of its URL on every node.
+	// Key identifies the API. Unless OnlyPublicURLs is set, every node serves the API at /{key}.
 	Key string
 	// Name is used only for display.
 	Name string
 	// Schemes lists the schemes that clients may use: "http", "https" or both, in that order.
 	Schemes []string
+	// HTTPSOnly rejects plain HTTP even on a node that doesn't enforce Schemes.
+	HTTPSOnly bool `json:",omitempty"`
 	// PublicURLs lists where the API is served in addition to /{key}. No two of them have the same host and
 	// path.
 	PublicURLs []PublicURL
+	// OnlyPublicURLs means that the API is not served at /{key}.
+	OnlyPublicURLs bool `json:",omitempty"`
+	// GuardRoutes keeps requests from reaching a wider endpoint by respelling a narrower one. A GET endpoint
+	// also serves HEAD, a trailing slash is ignored, and a path is rejected if it would be routed differently
+	// without regard to letter case, ; parameters and repeated slashes.
+	GuardRoutes bool `json:",omitempty"`
+	// VerbatimPath sends the backend the rest of the path exactly as the client sent it. Otherwise, an empty
+	// rest becomes a slash.
+	VerbatimPath bool `json:",omitempty"`
 	// Plugins apply to every endpoint.
 	Plugins DomainPlugins
 	// Endpoints is sorted by pattern, then method.
@@ -32,12 +44,26 @@ type Domain struct {
 	Schemas []string `json:",omitempty"`
 }
 
-// Endpoint is one HTTP method on one path pattern.
+// AnyMethod is the Method of an endpoint that serves every method except CONNECT and TRACE.
+const AnyMethod = ""
+
+// Endpoint is a path pattern with one HTTP method, or with all of them.
 type Endpoint struct {
-	// Method is one of GET POST PUT DELETE HEAD PATCH OPTIONS.
+	// Method is one of GET POST PUT DELETE HEAD PATCH OPTIONS, or AnyMethod.
 	Method string
 	// Pattern is the Ant-style pattern that the path after /{key} must match.
 	Pattern string
+	// Route names the group of endpoints that share this one's counters. They all have the same limits. If it
+	// is empty, the endpoint is counted under its own ID.
+	Route string `json:",omitempty"`
+	// Closed rejects the endpoint's requests as if it didn't exist, instead of leaving them to a wider endpoint.
+	Closed bool `json:",omitempty"`
+	// Free exempts the endpoint from the quotas of its API and of products, though not from concurrency limits.
+	// A free endpoint has no quota itself.
+	Free bool `json:",omitempty"`
+	// RateLimitHeaders, if set, turns the RateLimit headers on or off for all limits that apply, including
+	// those of products. Otherwise UsageQuota.Headers decides.
+	RateLimitHeaders *bool `json:",omitempty"`
 	// Plugins apply only to this endpoint.
 	Plugins EndpointPlugins
 	// Access lists the required credentials. If it is nil, the API's plugins decide.
@@ -46,8 +72,17 @@ type Endpoint struct {
 	Contract *Contract `json:",omitempty"`
 }
 
-// ID returns the name that identifies the endpoint in limits, reports and metrics, such as "GET /x/**".
-func (e *Endpoint) ID() string { return e.Method + " " + e.Pattern }
+// ID returns the name that identifies the endpoint in reports and metrics, such as "GET /x/**". For AnyMethod,
+// it is just the pattern.
+func (e *Endpoint) ID() string {
+	if e.Method == AnyMethod {
+		return e.Pattern
+	}
+	return e.Method + " " + e.Pattern
+}
+
+// RouteID returns the name that identifies the endpoint in counters and usage records.
+func (e *Endpoint) RouteID() string { return cmp.Or(e.Route, e.ID()) }
 
 // DomainPlugins holds the API-level plugins. A nil plugin is not configured.
 type DomainPlugins struct {
@@ -238,23 +273,33 @@ const (
 
 // PublicURL is a URL prefix under which clients reach an API.
 type PublicURL struct {
-	// Scheme is http or https. It is used only for display.
+	// Scheme is http or https, or empty if Host is. It is used only for display.
 	Scheme string
 	// Host is a lowercase ASCII host name without a port. Its first label may be *, which matches any single
-	// label.
+	// label. If Host is empty, the URL applies to every host.
 	Host string
 	// Path is decoded, and has a slash before each segment. It is empty if the API occupies the entire host.
 	Path string
 }
 
 // String returns the URL in its stored form.
-func (u PublicURL) String() string { return u.Scheme + "://" + u.Location() }
+func (u PublicURL) String() string {
+	if u.Host == "" {
+		return u.Location()
+	}
+	return u.Scheme + "://" + u.Location()
+}
 
-// Location returns the URL without its scheme.
-func (u PublicURL) Location() string { return u.Host + (&url.URL{Path: u.Path}).EscapedPath() }
+// Location returns the URL without its scheme. It starts with a slash if there is no host.
+func (u PublicURL) Location() string {
+	return cmp.Or(u.Host+(&url.URL{Path: u.Path}).EscapedPath(), "/")
+}
 
 // LocationOf strips the scheme from a stored public URL. No two live APIs may share the result.
 func LocationOf(stored string) string {
+	if strings.HasPrefix(stored, "/") {
+		return stored
+	}
 	_, location, _ := strings.Cut(stored, "://")
 	return location
 }

@@ -12,6 +12,7 @@ import (
 
 // UsageQuota configures the USAGE_QUOTA and ENDPOINT_USAGE_QUOTA plugins.
 type UsageQuota struct {
+	// Beans may be empty, in which case the quota only sets OnUnavailable for the other quotas that apply.
 	Beans []UsageQuotaBean `json:"usageQuotaBeans"`
 	// OnUnavailable is "reject" or "admit", and applies to requests that cannot be decided in time. An API
 	// defaults to "reject", and an endpoint inherits the API's setting.
@@ -47,6 +48,12 @@ type UsageQuotaBean struct {
 	// AtEnd is AtEndAsk (the default) or AtEndRefuse. It decides what happens to a request when its region runs
 	// out of units.
 	AtEnd string `json:"atEnd,omitempty"`
+	// BeforeAuth checks this limit before authentication, even if its quota has OrderAfterAuthentication.
+	BeforeAuth bool `json:"beforeAuth,omitempty"`
+	// AdmittedOnly means that a request consumes nothing from this limit if any other limit rejects it.
+	AdmittedOnly bool `json:"admittedOnly,omitempty"`
+	// CountsRequests charges one unit per request, whatever its UsageCost.
+	CountsRequests bool `json:"countsRequests,omitempty"`
 }
 
 // Period is a calendar window.
@@ -58,7 +65,7 @@ type Period struct {
 }
 
 // AllLimits returns the limits that a deploy passes to the quota state machine: first the API-level ones, then
-// each endpoint's in order.
+// each route's in the order of the endpoints.
 func (d *Domain) AllLimits() []quota.Limit {
 	if d.Limits != nil {
 		return d.Limits.Limits()
@@ -81,10 +88,15 @@ func (d *Domain) AllLimits() []quota.Limit {
 		onUnavailable = inFlight.OnUnavailable
 	}
 	list = append(list, inFlight.limits("", "")...)
+	shared := map[string]bool{}
 	for i := range d.Endpoints {
 		e := &d.Endpoints[i]
-		add(e.ID(), e.Plugins.UsageQuota)
-		list = append(list, e.Plugins.Concurrency.limits(e.ID(), onUnavailable)...)
+		if e.Plugins.UsageQuota == nil && e.Plugins.Concurrency == nil || shared[e.RouteID()] {
+			continue
+		}
+		shared[e.RouteID()] = true
+		add(e.RouteID(), e.Plugins.UsageQuota)
+		list = append(list, e.Plugins.Concurrency.limits(e.RouteID(), onUnavailable)...)
 	}
 	return list
 }
@@ -111,7 +123,7 @@ func (b *UsageQuotaBean) Limit(endpoint, order string) quota.Limit {
 	}
 	_, byClaim := c.By.Claim()
 	_, byLabel := c.By.Label()
-	c.AfterAuth = order == OrderAfterAuthentication || byClaim || byLabel || c.By == quota.ByConsumer
+	c.AfterAuth = order == OrderAfterAuthentication && !b.BeforeAuth || byClaim || byLabel || c.By == quota.ByConsumer
 	return c
 }
 
@@ -138,7 +150,8 @@ const (
 
 // Concurrency limits in-flight requests, for the CONCURRENCY plugin or a product.
 type Concurrency struct {
-	// Limits, together with the quota limits at the same level, may have at most MaxQuotaLimits entries.
+	// Limits, together with the quota limits at the same level, may have at most MaxQuotaLimits entries. If it
+	// is empty, the value only sets OnUnavailable.
 	Limits []ConcurrencyLimit `json:"limits"`
 	// OnUnavailable is "reject" or "admit", and applies while the cluster cannot decide. An API defaults to
 	// "reject", and an endpoint inherits the API's setting.

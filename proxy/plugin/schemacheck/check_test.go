@@ -12,7 +12,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tollgate/tollgate/proxy/httpreq"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 // violationOf checks a JSON text against the first of some schemas.
@@ -374,11 +375,11 @@ func BenchmarkBody(b *testing.B) {
 
 // BenchmarkParameters checks a path with two variables and a query with three parameters.
 func BenchmarkParameters(b *testing.B) {
-	doc, err := toast.Parse([]byte(`{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/d"}],
+	doc, err := formats.Parse([]byte(`{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/d"}],
 		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:1"},"VALIDATE":{}}},"paths":{"/users/{user}/items/{item}":{"get":{"parameters":[
 		{"in":"path","name":"user","required":true,"schema":{"type":"string","maxLength":20}},{"in":"path","name":"item","required":true,"schema":{"type":"integer"}},
 		{"in":"query","name":"limit","schema":{"type":"integer","maximum":100}},{"in":"query","name":"sort","schema":{"enum":["name","date"]}},
-		{"in":"query","name":"tag","schema":{"type":"array","items":{"type":"string"}}}]}}}}`), toast.ParseOptions{})
+		{"in":"query","name":"tag","schema":{"type":"array","items":{"type":"string"}}}]}}}}`), reader.Options{})
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
-// Check returns the problems in a list of schemas. It implements ParseOptions.Schemas.
+// Check returns the problems in a list of schemas. It implements reader.Options.Schemas.
 func Check(schemas []string) []config.SchemaFault {
 	c, faults := compileAll(schemas)
 	return append(faults, c.skipped...)

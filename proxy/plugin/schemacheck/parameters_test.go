@@ -8,14 +8,15 @@ import (
 	"github.com/tollgate/tollgate/proxy/httpreq"
 	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 // endpoints compiles a document's endpoints, by ID. head begins the document, paths are its paths.
 func endpoints(t testing.TB, head, paths string) map[string]*Endpoint {
 	t.Helper()
-	doc, err := toast.Parse(fmt.Appendf(nil, `{%s,"info":{"title":"t"},"x-toastcloud-apigw":{"key":"d","plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:1"},"VALIDATE":{}}},"paths":{%s}}`, head, paths),
-		toast.ParseOptions{Schemas: Check})
+	doc, err := formats.Parse(fmt.Appendf(nil, `{%s,"info":{"title":"t"},"x-toastcloud-apigw":{"key":"d","plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:1"},"VALIDATE":{}}},"paths":{%s}}`, head, paths),
+		reader.Options{Schemas: Check})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -163,9 +164,9 @@ func TestRejectedSchemas(t *testing.T) {
 		`{"pattern":"((a{900}){900}){900}"}`:           in + ".a.pattern: is not what a schema can have here: '((a{900}){900}){900}' is not valid regex: error parsing regexp: invalid repeat count: `{900}`",
 		`{"pattern":"^[a-z]{1,2048}\\u00e9$"}`:         "",
 	} {
-		_, err := toast.Parse(fmt.Appendf(nil, `{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/d"}],"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},"VALIDATE":{}}},
+		_, err := formats.Parse(fmt.Appendf(nil, `{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/d"}],"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},"VALIDATE":{}}},
 			"paths":{"/":{"post":{"requestBody":{"content":{"application/json":{"schema":{"$ref":"#/components/schemas/A"}}}}}}},"components":{"schemas":{"A":{"properties":{"a":%s}}}}}`, schema),
-			toast.ParseOptions{Schemas: Check})
+			reader.Options{Schemas: Check})
 		if want != "" {
 			want += " (VALIDATE checks requests by this schema)"
 		}
@@ -192,8 +193,8 @@ func TestSkipped(t *testing.T) {
 		{`{"patternProperties":{"^(?!x-)":{"type":"integer"}},"additionalProperties":false}`, ".patternProperties: the pattern ^(?!x-)", map[string]string{`{"a":"b"}`: ""}},
 		{`{"type":""}`, ".type: is empty, so the value can have any type", map[string]string{`7`: "", `"a"`: ""}},
 	} {
-		doc, err := toast.Parse(fmt.Appendf(nil, `{"openapi":"3.1.0","info":{"title":"t"},"servers":[{"url":"/d"}],"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},"VALIDATE":{}}},
-			"paths":{"/":{"post":{"requestBody":{"content":{"application/json":{"schema":%s}}}}}},"components":{"schemas":{"P":%s}}}`, c.schema, password), toast.ParseOptions{Schemas: Check})
+		doc, err := formats.Parse(fmt.Appendf(nil, `{"openapi":"3.1.0","info":{"title":"t"},"servers":[{"url":"/d"}],"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},"VALIDATE":{}}},
+			"paths":{"/":{"post":{"requestBody":{"content":{"application/json":{"schema":%s}}}}}},"components":{"schemas":{"P":%s}}}`, c.schema, password), reader.Options{Schemas: Check})
 		if err != nil {
 			t.Errorf("%s: %v", c.schema, err)
 			continue

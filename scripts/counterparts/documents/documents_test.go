@@ -24,8 +24,8 @@ import (
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/scripts/counterparts/gateway"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/source"
-	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 var directory = flag.String("documents", "", "a folder with documents, in place of those that modules have")
@@ -176,7 +176,7 @@ func (r *run) document(name string, root schema) {
 	}
 	opts := node.ParseOptions()
 	opts.Key, opts.Backend, opts.Scheme, opts.Advise = "d", r.URL, "http", false
-	doc, err := toast.Parse(text, opts)
+	doc, err := formats.Parse(text, opts)
 	if err != nil {
 		if !isFaulty(name) {
 			r.Errorf("%s is refused: %.1000s", name, err)

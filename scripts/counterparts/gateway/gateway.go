@@ -11,7 +11,8 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/proxy"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -69,7 +70,7 @@ func Start(t *testing.T, cfg proxy.Config, document string) *Gateway {
 // Deploy parses and deploys a document.
 func (g *Gateway) Deploy(document string) {
 	g.t.Helper()
-	doc, err := toast.Parse([]byte(document), toast.ParseOptions{})
+	doc, err := formats.Parse([]byte(document), reader.Options{})
 	if err != nil {
 		g.t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/toast"
 )
 
@@ -256,7 +257,7 @@ func TestStored(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	opts := toast.ParseOptions{New: true}
+	opts := reader.Options{New: true}
 	got, err := toast.Parse(d.Text, opts)
 	if err != nil {
 		t.Fatal(err)

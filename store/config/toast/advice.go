@@ -8,11 +8,12 @@ import (
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 	"github.com/tollgate/tollgate/store/config/spelling"
 )
 
-// This file warns about parts of a document that the gateway does not honor (see ParseOptions.Advise).
+// This file warns about parts of a document that the gateway does not honor (see reader.Options.Advise).
 
 // swaggerFields and openapiFields list the top-level fields of each specification, up to OpenAPI 3.2.
 var (
@@ -218,7 +219,7 @@ func (a *adviser) pathItem(item source.Field) {
 			a.otherServers(m.Value, item.Key, "")
 		case m.Key == anyMethod:
 			a.warn(m.Value, "stands for all methods at AWS and is not served: write get, post and each other method that the path has")
-		case isMethod(strings.ToUpper(m.Key)) && m.Kind() == source.KindObject:
+		case reader.IsMethod(strings.ToUpper(m.Key)) && m.Kind() == source.KindObject:
 			a.operation(item.Key, strings.ToUpper(m.Key), shared, m.Value)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 // The warning about an unenforced security scheme names the actual cause, and never asks for a plugin that the API
@@ -19,7 +20,7 @@ func TestSecurityWarningNamesCause(t *testing.T) {
 		{`"JWT":{"secretKey":"s"}`, `{"type":"apiKey","in":"header","name":"X-Token"}`, `needs the plugin API_KEY`},
 	} {
 		doc, err := Parse([]byte(`{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/k"}],"security":[{"auth":[]}],"paths":{"/x":{"get":{}}},
-			"components":{"securitySchemes":{"auth":`+c.scheme+`}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},`+c.plugins+`}}}`), ParseOptions{Advise: true})
+			"components":{"securitySchemes":{"auth":`+c.scheme+`}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},`+c.plugins+`}}}`), reader.Options{Advise: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -49,7 +50,7 @@ func TestSecurityAdvice(t *testing.T) {
 	} {
 		doc, err := Parse(fmt.Appendf(nil, `{"openapi":"3.1.0","info":{"title":"t"},"servers":[{"url":"/k"}],"paths":{"/a":{"get":{"security":%s}}},
 			"components":{"securitySchemes":{"token":{"type":"http","scheme":"bearer"},"key":{"type":"apiKey","in":"header","name":"X-Key"}}},
-			"x-toastcloud-apigw":{%s"plugins":{"HTTP_PROXY":{"url":"http://a"}%s}}}`, tc.security, tc.extension, tc.plugins), ParseOptions{Advise: true})
+			"x-toastcloud-apigw":{%s"plugins":{"HTTP_PROXY":{"url":"http://a"}%s}}}`, tc.security, tc.extension, tc.plugins), reader.Options{Advise: true})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
@@ -35,7 +36,7 @@ func (p *parser) documentBackend(into source.Value, ext *object, b base, isProxy
 	p.prefix = prefix
 	server = joinURL(server, prefix)
 	if fault := p.targetFault(server, false); fault != "" {
-		p.fail(v, "%s %s", showURL(server), fault)
+		p.fail(v, "%s %s", reader.ShowURL(server), fault)
 	}
 	if !isProxy {
 		d.HTTPProxy = &config.HTTPProxy{}
@@ -60,11 +61,11 @@ func (p *parser) checkGiven(o *object, given, prefix string, b base) {
 		}
 	}
 	if fault != "" {
-		p.problems.Add(o.in.At, httpProxyPath.Field("url"), fmt.Sprintf("%s (%s) %s", showURL(given), whose, fault))
+		p.problems.Add(o.in.At, httpProxyPath.Field("url"), fmt.Sprintf("%s (%s) %s", reader.ShowURL(given), whose, fault))
 	}
 }
 
-// overrideBackend writes ParseOptions.Backend into the document, appending the base path if needed. The full
+// overrideBackend writes reader.Options.Backend into the document, appending the base path if needed. The full
 // URL is stored as both endpointServer and HTTP_PROXY.url, so that all releases agree on it. The proxy argument
 // is the document's HTTP_PROXY, or the zero value.
 func (p *parser) overrideBackend(o, ext *object, b base, proxy source.Value, d *config.DomainPlugins) {
@@ -130,7 +131,7 @@ func (p *parser) isServedWithout(path string) bool {
 	if text == "" {
 		return false
 	}
-	had, err := Parse([]byte(text), ParseOptions{})
+	had, err := Parse([]byte(text), reader.Options{})
 	if err != nil || len(had.Domain.Plugins.HTTPProxy.Targets) > 0 {
 		return false
 	}
@@ -169,66 +170,6 @@ func endsInPath(url, path string) bool {
 	return path != "" && slash >= 0 && strings.HasSuffix(strings.TrimRight(rest[slash:], "/"), path)
 }
 
-// An endpoint can override the backend with an HTTP_PROXY in its operation. An import can supply backends too:
-// one for the API, and one per endpoint.
-
-// GiveServers sets Backend and OwnServers from --endpoint-server values, which are "URL" for the API or "GET
-// /x=URL" for one endpoint. Its error is of type config.Problems.
-func (o *ParseOptions) GiveServers(given []string) error {
-	o.Backend, o.OwnServers = "", nil
-	for _, s := range given {
-		method, rest, _ := strings.Cut(s, " ")
-		pattern, url, isOwn := cutServer(rest)
-		switch endpoint := strings.ToUpper(method) + " " + pattern; {
-		case !isMethod(strings.ToUpper(method)) || !isOwn:
-			if o.Backend != "" {
-				return source.RootProblem("two backends are sent with the document, %s and %s: give one for the domain, and others as in --endpoint-server 'GET /reports=http://10.0.0.9:8080' (?endpointServer=)", showURL(o.Backend), showURL(s))
-			}
-			o.Backend = s
-		case o.OwnServers[endpoint] != "":
-			return source.RootProblem("two backends are sent with the document for %s: give one", source.Shorten(source.Quote(endpoint), source.MaxShown))
-		default:
-			if o.OwnServers == nil {
-				o.OwnServers = map[string]string{}
-			}
-			o.OwnServers[endpoint] = url
-		}
-	}
-	return nil
-}
-
-// GivenServers is the inverse of GiveServers.
-func (o *ParseOptions) GivenServers() (list []string) {
-	if o.Backend != "" {
-		list = append(list, o.Backend)
-	}
-	for _, endpoint := range slices.Sorted(maps.Keys(o.OwnServers)) {
-		list = append(list, endpoint+"="+o.OwnServers[endpoint])
-	}
-	return list
-}
-
-// CheckServers checks the syntax of the backend URLs, independently of any document.
-func (o *ParseOptions) CheckServers() error {
-	for _, url := range append(slices.Collect(maps.Values(o.OwnServers)), o.Backend) {
-		if fault := urlFault(url, false); url != "" && fault != "" {
-			return fmt.Errorf("%s %s", showURL(url), fault)
-		}
-	}
-	return nil
-}
-
-// cutServer splits "/x=URL". The pattern may itself contain an equals sign.
-func cutServer(s string) (pattern, url string, ok bool) {
-	lower := strings.ToLower(s)
-	for _, scheme := range []string{"=http://", "=https://"} {
-		if i := strings.Index(lower, scheme); i > 0 {
-			return s[:i], s[i+1:], true
-		}
-	}
-	return strings.Cut(s, "=")
-}
-
 // readEndpointProxy reads an operation's HTTP_PROXY.
 func readEndpointProxy(o *object) *config.HTTPProxy {
 	p := o.p
@@ -263,7 +204,7 @@ func (p *parser) endpointBackend(endpoint string) (url string, ok bool) {
 		url = joinURL(url, p.prefix)
 	}
 	if fault := p.targetFault(url, false); fault != "" {
-		p.problems.Add(0, nil, fmt.Sprintf("%s (sent with the document for %s) %s", showURL(url), source.Shorten(endpoint, source.MaxShown), fault))
+		p.problems.Add(0, nil, fmt.Sprintf("%s (sent with the document for %s) %s", reader.ShowURL(url), source.Shorten(endpoint, source.MaxShown), fault))
 	}
 	return url, true
 }

@@ -6,11 +6,12 @@ import (
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
 // Export returns a stored document as JSON, indented by two spaces unless that would exceed
-// config.MaxDocumentBytes. Plugin secrets are replaced with SecretPlaceholder unless the secrets argument is
+// config.MaxDocumentBytes. Plugin secrets are replaced with config.SecretPlaceholder unless the secrets argument is
 // true. Export returns nil if the input is not a stored document.
 func Export(stored []byte, secrets bool) []byte {
 	text, ok := exported(stored, secrets)
@@ -171,11 +172,6 @@ func ExportYAML(stored []byte, secrets bool) []byte {
 	return source.ToYAML(text)
 }
 
-// SecretPlaceholder replaces secrets in a redacted export. On import, Parse replaces it with the secret stored
-// at the same location. If there is no such secret, Parse rejects the placeholder, so that it never becomes an
-// API's actual secret.
-const SecretPlaceholder = "********"
-
 // secretFields lists the plugin fields that hold secrets, as "name" or "parent.name". Exports and diffs redact
 // these fields, and the parser panics if it reads any other field as a secret.
 var secretFields = []string{"secretKey", "clientCertificate.key"}
@@ -215,7 +211,7 @@ func (o *object) secretUpTo(name string, most int) string {
 	switch {
 	case ok && s == "":
 		o.p.fail(v, "is empty: must be %s", want)
-	case s == SecretPlaceholder:
+	case s == config.SecretPlaceholder:
 		kept, ok := o.p.keptSecret(v.Path)
 		if !ok {
 			o.p.fail(v, "stands for a secret that was left out on export, and none is stored in this place: export with secrets, or put the secret here")
@@ -271,7 +267,7 @@ func (p *parser) keptSecret(at *source.Path) (raw string, ok bool) {
 func redactions(root source.Value) []source.Edit {
 	var edits []source.Edit
 	for _, v := range secretsOf(root) {
-		edits = append(edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(SecretPlaceholder)})
+		edits = append(edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(config.SecretPlaceholder)})
 	}
 	return edits
 }
@@ -334,7 +330,7 @@ func PluginsOf(stored []byte) (list []PluginUse) {
 	}
 	for _, v := range source.Find([]source.Value{root}, []string{"paths"}, nil, nil, []string{source.Extension}, []string{"plugins"}, nil) {
 		operation := v.Path.Parent.Parent.Parent
-		if method := strings.ToUpper(operation.Key); isMethod(method) {
+		if method := strings.ToUpper(operation.Key); reader.IsMethod(method) {
 			list = append(list, PluginUse{Plugin: strings.Clone(v.Path.Key), Endpoint: method + " " + operation.Parent.Key})
 		}
 	}

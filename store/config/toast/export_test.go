@@ -9,11 +9,12 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 func TestExport(t *testing.T) {
 	stored := `{"swagger":"2.0","info":{"title":"t<>"},"basePath":"/k","paths":{"/a":{"get":{"x-own":[],"x":{},"n":1.50}}},"secretKey":"kept","x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://h"},"HMAC":{"secretKey":"hunter2","clockSkew":0}}}}`
-	mustParse(t, stored, ParseOptions{})
+	mustParse(t, stored, reader.Options{})
 	want := `{
   "swagger": "2.0",
   "info": {
@@ -44,7 +45,7 @@ func TestExport(t *testing.T) {
 }
 `
 	before := strings.Clone(stored)
-	for secret, secrets := range map[string]bool{"hunter2": true, SecretPlaceholder: false} {
+	for secret, secrets := range map[string]bool{"hunter2": true, config.SecretPlaceholder: false} {
 		if got := string(Export([]byte(stored), secrets)); got != strings.Replace(want, "SECRET", secret, 1) {
 			t.Errorf("secrets %t:\n%s", secrets, got)
 		}
@@ -52,7 +53,7 @@ func TestExport(t *testing.T) {
 	if stored != before {
 		t.Error("Export changed its input")
 	}
-	problems := problemsOf(t, string(Export([]byte(stored), false)), ParseOptions{})
+	problems := problemsOf(t, string(Export([]byte(stored), false)), reader.Options{})
 	wantOne(t, problems, "$['x-toastcloud-apigw'].plugins.HMAC.secretKey", "export with secrets")
 }
 
@@ -63,7 +64,7 @@ func TestExportHidesEverySecret(t *testing.T) {
 		`{"paths":{"/a":{"get":{"x-toastcloud-apigw":{"plugins":{"NEW":{"list":[{"SecretKey":"hunter2"}]}}}}}}}`,
 		`{"x-toastcloud-apigw":{"plugins":{"JWT":{"secret\u004bey":"hunter2","secretKey":["hunter2"]}}},"x-toastcloud-apigw":{"plugins":{"HMAC":{"secretKey":{"a":"hunter2"}}}}}`,
 	} {
-		if got := string(Export([]byte(text), false)); !strings.Contains(got, SecretPlaceholder) || strings.Contains(got, "hunter2") {
+		if got := string(Export([]byte(text), false)); !strings.Contains(got, config.SecretPlaceholder) || strings.Contains(got, "hunter2") {
 			t.Errorf("%s became %s", text, got)
 		}
 	}
@@ -85,7 +86,7 @@ func TestRename(t *testing.T) {
 	if string(got) != want || !bytes.Equal(stored, before) {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
-	doc := mustParse(t, string(got), ParseOptions{})
+	doc := mustParse(t, string(got), reader.Options{})
 	if doc.Domain.Key != "New.Key" || doc.Domain.Name != `"Ä" <&>` || doc.Domain.Plugins.JWT.SecretKey != "s" {
 		t.Errorf("%+v", doc.Domain)
 	}
@@ -107,7 +108,7 @@ func TestRename(t *testing.T) {
 
 // TestRenameKeepsTheWay checks that a clone uses the same backend path, wherever the API's key comes from.
 func TestRenameKeepsTheWay(t *testing.T) {
-	for raw, opts := range map[string]ParseOptions{
+	for raw, opts := range map[string]reader.Options{
 		"openapi: 3.0.0\ninfo: {title: t}\nservers: [{url: https://h/a/}]\npaths: {}\n":                                               {Backend: "http://up"},
 		"openapi: 3.0.0\ninfo: {title: t}\nservers: [{url: 'https://h/{v}', variables: {v: {default: a}}}]\npaths: {}\n":              {Backend: "http://up"},
 		"openapi: 3.0.0\ninfo: {title: t}\nservers: [{url: https://h/a}]\npaths: {}\n":                                                {Backend: "http://up", Key: "b"},
@@ -121,12 +122,12 @@ func TestRenameKeepsTheWay(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		clone := mustParse(t, string(renamed), ParseOptions{})
+		clone := mustParse(t, string(renamed), reader.Options{})
 		if d := clone.Domain; d.Key != "other" || d.Name != "Other" || d.Plugins.HTTPProxy.URL != doc.Domain.Plugins.HTTPProxy.URL {
 			t.Errorf("%s\nbecame %s\nof key %s, name %s, at %s", doc.JSON, renamed, d.Key, d.Name, d.Plugins.HTTPProxy.URL)
 		}
 	}
-	doc := mustParse(t, "swagger: 2.0\ninfo: {title: t}\nbasePath: /a\npaths: {}\n", ParseOptions{Backend: "http://up", Key: "b"})
+	doc := mustParse(t, "swagger: 2.0\ninfo: {title: t}\nbasePath: /a\npaths: {}\n", reader.Options{Backend: "http://up", Key: "b"})
 	if _, err := Rename(doc.JSON, "a", "t"); err == nil || !strings.Contains(err.Error(), "choose another") {
 		t.Errorf("a clone whose key is the document's own path: %v", err)
 	}

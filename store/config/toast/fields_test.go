@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
@@ -150,7 +151,7 @@ func complaints(t *testing.T, d *Description, object map[string]any) map[string]
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = Parse(document, ParseOptions{})
+	_, err = Parse(document, reader.Options{})
 	var problems config.Problems
 	if !errors.As(err, &problems) {
 		t.Fatalf("%s: %v", document, err)
@@ -172,7 +173,7 @@ func complaints(t *testing.T, d *Description, object map[string]any) map[string]
 
 // TestProductFields checks that ProductFields lists the fields that the parser reads.
 func TestProductFields(t *testing.T) {
-	_, err := Parse([]byte(`{"product":"p","apis":["a"],"consumerClaim":{"issuer":"i","claim":"c","x":1},"x":1}`), ParseOptions{})
+	_, err := Parse([]byte(`{"product":"p","apis":["a"],"consumerClaim":{"issuer":"i","claim":"c","x":1},"x":1}`), reader.Options{})
 	var problems config.Problems
 	if !errors.As(err, &problems) || len(problems) != 2 {
 		t.Fatal(err)

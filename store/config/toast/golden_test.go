@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 var update = flag.Bool("update", false, "rewrite the results in testdata/*.txt")
@@ -23,7 +24,7 @@ type golden struct {
 	head  string // the lines with #
 	input string
 	want  string // from the first separator line "-- … --" on
-	opts  ParseOptions
+	opts  reader.Options
 }
 
 func readGolden(t testing.TB, file string) golden {
@@ -32,7 +33,7 @@ func readGolden(t testing.TB, file string) golden {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := golden{opts: ParseOptions{Pattern: noTripleStar, Rewrite: balanced}}
+	g := golden{opts: reader.Options{Pattern: noTripleStar, Rewrite: balanced}}
 	rest := string(b)
 	var servers []string
 	for strings.HasPrefix(rest, "#") {

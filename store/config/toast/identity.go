@@ -58,7 +58,7 @@ func (p *parser) store(root, ext *object) {
 	p.edits = append(p.edits, source.Edit{From: end, To: end, With: "," + source.Quote(source.Extension) + ":{" + strings.TrimSuffix(added, ",") + "}"})
 }
 
-// given reports a problem with a value from ParseOptions.
+// given reports a problem with a value from reader.Options.
 func (p *parser) given(o *object, field, what, fault string) {
 	p.problems.Add(o.in.At, extensionPath.Field(field), what+" sent with the document "+fault)
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
@@ -18,7 +19,7 @@ func TestStoredForAllReleases(t *testing.T) {
 		`"/b":{"$ref":"#/components/pathItems/b~1c","summary":"own"}},` +
 		`"components":{"pathItems":{"b/c":{"summary":"shared","get":{"description":"b"},"query":{}}}}` +
 		`,"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://h"}}}}`
-	doc := mustParse(t, document, ParseOptions{New: true})
+	doc := mustParse(t, document, reader.Options{New: true})
 	var endpoints []string
 	for _, e := range doc.Domain.Endpoints {
 		endpoints = append(endpoints, e.ID())
@@ -41,12 +42,12 @@ func TestStoredForAllReleases(t *testing.T) {
 	if export != document {
 		t.Errorf("exported as\n%s\nwant\n%s", export, document)
 	}
-	again := mustParse(t, export, ParseOptions{New: true})
+	again := mustParse(t, export, reader.Options{New: true})
 	if string(again.JSON) != string(doc.JSON) {
 		t.Errorf("imported again it is\n%s\nand was\n%s", again.JSON, doc.JSON)
 	}
 	// The first releases export the stored form unchanged.
-	old := mustParse(t, string(doc.JSON), ParseOptions{New: true})
+	old := mustParse(t, string(doc.JSON), reader.Options{New: true})
 	if !reflect.DeepEqual(old.Domain, doc.Domain) {
 		t.Error("the export of an older release is another domain")
 	}
@@ -60,7 +61,7 @@ func TestReferencesAreBounded(t *testing.T) {
 		paths.WriteString(`"/` + strings.Repeat("x", i) + `":{"$ref":"#/components/pathItems/a"},`)
 	}
 	document := `{"openapi":"3.1.0","info":{"title":"t"},"servers":[{"url":"/k"}],"paths":{` + paths.String() + `"/z":{"get":{}}},"components":{"pathItems":{"a":` + item + `}}}`
-	found := problemsOf(t, document, ParseOptions{New: true, Backend: "http://h"})
+	found := problemsOf(t, document, reader.Options{New: true, Backend: "http://h"})
 	if !strings.Contains(found.Error(), "with the path items written out") {
 		t.Errorf("%.1000s", found.Error())
 	}
@@ -94,7 +95,7 @@ func TestServerBeside(t *testing.T) {
 		"served under another path before": {swagger("/v1", ""), "", "http://new", swagger("/v2", before), "GET /v1/users → http://new/v1/users", ""},
 		"served with the path before":      {swagger("/v1", ""), "", "http://new", swagger("/v1", strings.Replace(before, "backend", "backend/v1", 1)), "GET /v1/users → http://new/v1/users", ""},
 	} {
-		opts := ParseOptions{New: true, Key: c.key, Backend: c.given}
+		opts := reader.Options{New: true, Key: c.key, Backend: c.given}
 		if c.stored != "" {
 			opts.Stored = func(string) []byte { return []byte(c.stored) }
 		}
@@ -110,12 +111,12 @@ func TestServerBeside(t *testing.T) {
 		if !strings.Contains(string(doc.JSON), `"endpointServer":"`+url+`"`) || !strings.Contains(string(doc.JSON), `"HTTP_PROXY":{"url":"`+url+`"}`) {
 			t.Errorf("%s: stored as %s", name, doc.JSON)
 		}
-		stored := mustParse(t, string(doc.JSON), ParseOptions{})
+		stored := mustParse(t, string(doc.JSON), reader.Options{})
 		if !reflect.DeepEqual(stored.Domain, doc.Domain) {
 			t.Errorf("%s: the stored document goes to %s", name, stored.Domain.Example())
 		}
 		// Importing an export with another backend keeps the path.
-		moved := mustParse(t, string(Export(doc.JSON, true)), ParseOptions{New: true, Backend: "http://other"})
+		moved := mustParse(t, string(Export(doc.JSON, true)), reader.Options{New: true, Backend: "http://other"})
 		_, path, _ := strings.Cut(c.want, "http://")
 		_, path, _ = strings.Cut(path, "/")
 		if got := moved.Domain.Example(); !strings.HasSuffix(got, " → http://other/"+strings.TrimPrefix(path, "api/")) {
@@ -143,7 +144,7 @@ func TestLargeDocumentsWait(t *testing.T) {
 		"8 MiB": {long(8 << 20), 0}, "a byte more": {long(8<<20 + 1), 4},
 		"20,000 endpoints": {many(20_000), 0}, "one more": {many(20_001), 4},
 	} {
-		draft := mustParse(t, c.document, ParseOptions{}).Draft()
+		draft := mustParse(t, c.document, reader.Options{}).Draft()
 		if draft.Needs != c.needs {
 			t.Errorf("%s: it needs the rules %d, want %d", name, draft.Needs, c.needs)
 		}
@@ -156,7 +157,7 @@ func TestPlaceholders(t *testing.T) {
 	document := func(server string) string {
 		return "openapi: 3.0.3\ninfo:\n  title: |\n    Shop\n  version: '1'\nservers:\n- " + server + "\npaths:\n  /a: {get: {}}\n"
 	}
-	opts := ParseOptions{New: true, Key: "shop", Backend: "http://127.0.0.1:3000"}
+	opts := reader.Options{New: true, Key: "shop", Backend: "http://127.0.0.1:3000"}
 	for server, want := range map[string]string{
 		`url: "{{baseUrl}}"`:              "http://127.0.0.1:3000",
 		`url: "{{base_url}}/v1/"`:         "http://127.0.0.1:3000/v1",
@@ -179,7 +180,7 @@ func TestPlaceholders(t *testing.T) {
 		}
 	}
 	const missing = `$.servers[0].url: has the variable {tenant}, which has no default: add one, as in variables: {tenant: {default: v1}}`
-	for _, given := range []ParseOptions{opts, {New: true, Backend: opts.Backend}} {
+	for _, given := range []reader.Options{opts, {New: true, Backend: opts.Backend}} {
 		if _, err := Parse([]byte(document(`url: "https://shop.example/{tenant}"`)), given); err == nil || err.Error() != missing {
 			t.Errorf("%v\nwant %s", err, missing)
 		}

@@ -2,7 +2,6 @@ package toast
 
 import (
 	"fmt"
-	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
@@ -10,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 	"github.com/tollgate/tollgate/store/config/spelling"
 )
@@ -17,13 +17,13 @@ import (
 // parser reads one document and collects its problems. After reporting a problem, its methods return zero
 // values, which is safe because an invalid document is never used.
 type parser struct {
-	opts    ParseOptions
+	opts    reader.Options
 	yaml    bool // the input was YAML
 	openapi bool // OpenAPI 3 rather than Swagger 2.0
 	domain  string
 	proxy   *config.HTTPProxy // API-level HTTP_PROXY; nil until it has been read
 	// prefix is the document's base path if that is appended to the backend URL. The named map marks the
-	// entries of ParseOptions.OwnServers that have been used.
+	// entries of reader.Options.OwnServers that have been used.
 	prefix string
 	named  map[string]bool
 	// isMissing is set once missingDefault has reported a variable.
@@ -249,7 +249,6 @@ func (p *parser) decimal(v source.Value, least, most int64) *config.Decimal {
 
 // Size limits for individual fields.
 const (
-	maxURLBytes         = 2048
 	maxHeaders          = 100
 	maxHeaderNameBytes  = 256
 	maxHeaderValueBytes = 8192
@@ -362,7 +361,7 @@ func (o *object) headers(name string, request bool) map[string]string {
 // are reserved for the gateway (RFC 9110, 7.6.1).
 func headerFault(lower string, request bool) string {
 	switch {
-	case !isToken(lower):
+	case !reader.IsToken(lower):
 		return "is no header name: must be letters, digits and !#$%&'*+-.^_`|~ only"
 	case len(lower) > maxHeaderNameBytes:
 		return "is too long: a header name has at most " + strconv.Itoa(maxHeaderNameBytes) + " bytes"
@@ -380,20 +379,6 @@ func headerFault(lower string, request bool) string {
 	return ""
 }
 
-// isToken reports whether s is a token as defined by RFC 9110.
-func isToken(s string) bool {
-	for _, c := range []byte(s) {
-		if !isAlnum(c) && strings.IndexByte("!#$%&'*+-.^_`|~", c) < 0 {
-			return false
-		}
-	}
-	return s != ""
-}
-
-func isAlnum(c byte) bool {
-	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9'
-}
-
 func (o *object) url(name string, query bool) string {
 	const want = `an http or https URL, such as "http://10.0.0.5:8080"`
 	v, ok := o.need(name, want)
@@ -405,14 +390,14 @@ func (o *object) url(name string, query bool) string {
 		return ""
 	}
 	if fault := o.p.targetFault(s, query); fault != "" {
-		o.p.fail(v, "%s %s", showURL(s), fault)
+		o.p.fail(v, "%s %s", reader.ShowURL(s), fault)
 	}
 	return s
 }
 
 // targetFault explains why the gateway cannot send requests to a URL, or returns "".
 func (p *parser) targetFault(s string, query bool) string {
-	fault := urlFault(s, query)
+	fault := reader.URLFault(s, query)
 	if fault != "" || p.opts.Target == nil {
 		return fault
 	}
@@ -424,133 +409,4 @@ func (p *parser) targetFault(s string, query bool) string {
 		return err.Error()
 	}
 	return ""
-}
-
-// showURL formats a URL for an error message, hiding it if it may contain a password.
-func showURL(s string) string {
-	if strings.Contains(s, "@") {
-		return "the URL"
-	}
-	return source.Shorten(source.Quote(s), source.MaxShown)
-}
-
-// urlFault explains why a URL is invalid, or returns "". The query argument says whether a query string is
-// allowed.
-func urlFault(s string, query bool) string {
-	scheme, rest, ok := strings.Cut(s, "://")
-	if !ok || !strings.EqualFold(scheme, "http") && !strings.EqualFold(scheme, "https") {
-		return `must start with "http://" or "https://"`
-	}
-	if len(s) > maxURLBytes {
-		return "has " + strconv.Itoa(len(s)) + " bytes, at most " + strconv.Itoa(maxURLBytes) + " are allowed"
-	}
-	for _, c := range []byte(s) {
-		if c <= ' ' || c >= 0x7f || strings.IndexByte("\"<>\\^`{|}", c) >= 0 {
-			return "has a character that a URL cannot hold: it must be percent-encoded"
-		}
-	}
-	if strings.Contains(s, "#") {
-		return "has a fragment: drop what follows the #"
-	}
-	target, _, isQuery := strings.Cut(rest, "?")
-	if isQuery && !query {
-		return "has a query: drop what follows the ?"
-	}
-	authority, path, _ := strings.Cut(target, "/")
-	if strings.Contains(authority, "@") {
-		return "has a user name before the host: drop everything up to the @"
-	}
-	if fault := authorityFault(authority); fault != "" {
-		return fault
-	}
-	for step := range strings.SplitSeq(path, "/") {
-		step = strings.ReplaceAll(strings.ToLower(step), "%2e", ".")
-		if step == "." || step == ".." {
-			return "has a . or .. step in its path: write the path without it"
-		}
-	}
-	if _, err := url.Parse(s); err != nil {
-		return "has a percent sign that encodes nothing: must be % and two hexadecimal digits"
-	}
-	return ""
-}
-
-// authorityFault explains why host[:port] is invalid, or returns "".
-func authorityFault(authority string) string {
-	host, port := authority, "80"
-	if i := strings.LastIndexByte(authority, ':'); i > strings.LastIndexByte(authority, ']') {
-		host, port = authority[:i], authority[i+1:]
-	}
-	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-		return "has the port " + source.Shorten(source.Quote(port), source.MaxShown) + ": must be 1 to 65535"
-	}
-	if host == "" {
-		return "has no host"
-	}
-	if inner, ok := strings.CutPrefix(host, "["); ok {
-		inner, closed := strings.CutSuffix(inner, "]")
-		if addr, err := netip.ParseAddr(inner); !closed || err != nil || !addr.Is6() || addr.Zone() != "" {
-			return "has a host in brackets that is no IPv6 address"
-		}
-		return ""
-	}
-	return hostFault(host)
-}
-
-func hostFault(host string) string {
-	const fault = "has a host that is neither a name (letters, digits, - and . only) nor an IP address"
-	if len(host) > 253 {
-		return fault
-	}
-	last := ""
-	for label := range strings.SplitSeq(strings.TrimSuffix(host, "."), ".") {
-		for _, c := range []byte(label) {
-			if !isAlnum(c) && c != '-' && c != '_' {
-				return fault
-			}
-		}
-		if label == "" || len(label) > 63 {
-			return fault
-		}
-		last = label
-	}
-	// A name that ends in a number is treated as an IPv4 address (RFC 3986, 3.2.2).
-	if _, err := strconv.ParseUint(last, 0, 64); err == nil {
-		if _, err := netip.ParseAddr(host); err != nil {
-			return fault
-		}
-	}
-	return ""
-}
-
-// originFault explains why an origin is invalid, or returns "". Browsers send the scheme, the host and any
-// non-default port, all in lowercase.
-func originFault(s string) string {
-	if s == "*" {
-		return ""
-	}
-	scheme, authority, ok := strings.Cut(s, "://")
-	if !ok || !isScheme(scheme) {
-		return `must be "*" or an origin, such as "https://example.com"`
-	}
-	switch {
-	case strings.ContainsAny(authority, "/?#@"):
-		return "is more than an origin: must be scheme://host or scheme://host:port, without a slash behind"
-	case s != strings.ToLower(s):
-		return "must be in lower case, as browsers send it"
-	case scheme == "http" && strings.HasSuffix(authority, ":80"), scheme == "https" && strings.HasSuffix(authority, ":443"):
-		return "must go without its port, which is the scheme's own: browsers leave it out"
-	}
-	return authorityFault(authority)
-}
-
-// isScheme reports whether s is a scheme as defined by RFC 3986. Browser apps can use custom schemes.
-func isScheme(s string) bool {
-	for i, c := range []byte(s) {
-		letter := isAlnum(c) && (c < '0' || c > '9')
-		if !letter && (i == 0 || !isAlnum(c) && strings.IndexByte("+-.", c) < 0) {
-			return false
-		}
-	}
-	return s != ""
 }

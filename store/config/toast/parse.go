@@ -2,7 +2,7 @@
 // plugins in the x-toastcloud-apigw extension. It also reads product files and Envoy rate limit configurations.
 //
 // [Parse] validates a document and returns both the [config.Domain] that it describes and the JSON to store.
-// Every node parses the stored JSON again, so a new field or plugin must raise [Document.Needs] to keep it away
+// Every node parses the stored JSON again, so a new field or plugin must raise [reader.Document.Needs] to keep it away
 // from older releases. [Export] turns stored JSON back into a document for users.
 //
 // The package reads no clock and does no I/O.
@@ -11,7 +11,6 @@ package toast
 import (
 	"cmp"
 	"fmt"
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -19,86 +18,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 )
-
-// Document is the result of Parse: the bytes to store and the configuration they describe.
-type Document struct {
-	// JSON is the stored form of the document, even if it was written in YAML. It is compact, keeps the
-	// author's key order and uses the canonical spelling of the gateway extension.
-	JSON []byte
-	// Title is info.title, or the API's name if there is no title.
-	Title string
-	// Domain is the parsed configuration.
-	Domain *config.Domain
-	// Needs is the feature level that the document requires. See config.Draft.
-	Needs uint32
-	// Warnings lists settings that are accepted but probably don't do what the author intended.
-	Warnings []config.Problem
-}
-
-// Draft returns the document in the form that the catalog stores.
-func (d *Document) Draft() config.Draft {
-	return config.Draft{
-		Key:        d.Domain.Key,
-		Name:       d.Domain.Name,
-		Endpoints:  len(d.Domain.Endpoints),
-		Document:   d.JSON,
-		Limits:     d.Domain.AllLimits(),
-		SingleUse:  d.Domain.SingleUseSeconds(),
-		Needs:      d.Needs,
-		PublicURLs: d.Domain.PublicURLStrings(),
-		Offer:      d.Domain.Offer(),
-	}
-}
-
-// ParseOptions configures Parse. Use the zero value to read a stored document. All of the function fields are
-// optional.
-type ParseOptions struct {
-	// New marks a document that is being imported. Parse then applies rules that the first releases lacked, and
-	// writes their outcome into the document so that every release reads it the same way. These rules do not
-	// apply to stored documents, which therefore stay readable.
-	New bool
-	// Advise enables warnings about parts of the document that the gateway does not honor.
-	Advise bool
-	// Key, Name, Scheme ("http", "https" or "http,https") and Backend (a URL) override the document's values.
-	// They are stored in its gateway extension.
-	Key, Name, Scheme, Backend string
-	// Beside indicates that package overlay merged the plugins in from separate files. The document is then
-	// treated as plain OpenAPI, so its base path is appended to Backend.
-	Beside bool
-	// OwnServers overrides Backend for individual endpoints. It maps an endpoint ID such as "GET /x" to a URL.
-	OwnServers map[string]string
-	// PublicURLs, if set, replaces the document's public URLs and is stored in it. The entry OwnPublicURLs
-	// expands to the document's server URLs.
-	PublicURLs []string
-	// Stored returns the stored document for an API, or nil. Parse calls it at most once, for example to
-	// replace SecretPlaceholder with the stored secret.
-	Stored func(key string) []byte
-	// Pattern performs additional validation of an endpoint's path pattern. An error becomes a problem.
-	Pattern func(pattern string) error
-	// Endpoints returns a warning for each endpoint that requests would not reach as intended, and "" for the
-	// others.
-	Endpoints func([]config.Endpoint) []string
-	// Rewrite checks the syntax of a URI_REWRITE. An error becomes a warning.
-	Rewrite func(uriPattern, rewriteURI string) error
-	// RewriteHint returns advice if a URI_REWRITE behaves surprisingly, or "". The wide argument is true if the
-	// rewrite receives paths of more than one form.
-	RewriteHint func(uriPattern, rewriteURI string, wide bool) string
-	// Target checks whether the gateway may send requests to a URL, such as a backend or Pre API. An error
-	// becomes a problem.
-	Target func(*url.URL) error
-	// PublicHost checks whether the gateway is set up to serve a public URL's host. An error becomes a warning.
-	PublicHost func(host string) error
-	// ErrorCode checks whether an error code's HTTP status may be overridden. An error becomes a problem.
-	ErrorCode func(code int) error
-	// Schemas checks that Domain.Schemas can be used. Each fault becomes a problem, or a warning if it is
-	// marked Skipped.
-	Schemas func([]string) []config.SchemaFault
-	// Built reports whether the data plane implements a plugin. Documents that use any other plugin are
-	// rejected.
-	Built func(plugin string) bool
-}
 
 // Size limits of older releases. A larger document requires feature level largerSince.
 const (
@@ -111,7 +33,7 @@ const (
 // Its error is of type config.Problems and lists every problem with its JSON path, in document order.
 //
 // Parsing a Document's JSON, or its Export with secrets, yields an equal Document.
-func Parse(raw []byte, opts ParseOptions) (*Document, error) {
+func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 	text, isYAML, err := source.ReadText(raw)
 	if err != nil {
 		return nil, err
@@ -142,7 +64,7 @@ func Parse(raw []byte, opts ParseOptions) (*Document, error) {
 	if len(stored) > oldDocumentBytes || len(d.Endpoints) > oldEndpoints {
 		p.needs = max(p.needs, largerSince)
 	}
-	return &Document{JSON: stored, Title: title, Domain: d, Needs: p.needs, Warnings: p.warnings.Problems()}, nil
+	return &reader.Document{JSON: stored, Title: title, Domain: d, Needs: p.needs, Warnings: p.warnings.Problems()}, nil
 }
 
 func (p *parser) document(root source.Value, d *config.Domain) (title string) {
@@ -289,15 +211,6 @@ const (
 	methodNames  = "GET, POST, PUT, DELETE, HEAD, PATCH, OPTIONS"
 )
 
-// isMethod reports whether an endpoint can have the given method.
-func isMethod(method string) bool {
-	switch method {
-	case "GET", "POST", "PUT", "DELETE", "HEAD", "PATCH", "OPTIONS":
-		return true
-	}
-	return false
-}
-
 // paths reads the API's endpoints.
 func (p *parser) paths(o *object, d *config.Domain) {
 	const want = "an object of paths"
@@ -388,7 +301,7 @@ func (p *parser) pathItem(root source.Value, path source.Field, d *config.Domain
 	}
 	for _, m := range path.Fields() {
 		method := strings.ToUpper(m.Key)
-		if !isMethod(method) || m.Key != strings.ToLower(method) {
+		if !reader.IsMethod(method) || m.Key != strings.ToLower(method) {
 			p.notEndpoint(m, method)
 			continue
 		}
@@ -425,7 +338,7 @@ func (p *parser) notEndpoint(m source.Field, method string) {
 		p.warn(m.Value, "the method TRACE is not served: a call of it is answered 50100")
 	case method == "TRACE" || method == "CONNECT":
 		p.fail(m.Value, "the method %s is not served: must be one of %s", method, methodFields)
-	case isMethod(method):
+	case reader.IsMethod(method):
 		p.fail(m.Value, "must be spelled %q: methods are in lower case here", strings.ToLower(method))
 	case m.Kind() == source.KindObject:
 		p.fail(m.Value, "is not a method: must be one of %s", methodFields)

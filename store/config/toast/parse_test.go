@@ -14,11 +14,12 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
 // checkRoundTrip checks the invariants of every document that Parse accepts.
-func checkRoundTrip(t testing.TB, raw []byte, opts ParseOptions, doc *Document) {
+func checkRoundTrip(t testing.TB, raw []byte, opts reader.Options, doc *reader.Document) {
 	t.Helper()
 	changesOperations := opts.OwnServers != nil || doc.Domain.PublicURLs != nil && slices.ContainsFunc(doc.Domain.Endpoints, func(e config.Endpoint) bool { return e.Plugins.HTTPProxy != nil })
 	// These options are now stored in the document.
@@ -55,7 +56,7 @@ func checkRoundTrip(t testing.TB, raw []byte, opts ParseOptions, doc *Document) 
 	}
 }
 
-func checkAPI(t testing.TB, raw []byte, doc *Document, changesOperations bool) {
+func checkAPI(t testing.TB, raw []byte, doc *reader.Document, changesOperations bool) {
 	t.Helper()
 	got := *doc.Domain
 	got.Endpoints = slices.Clone(got.Endpoints)
@@ -329,7 +330,7 @@ func nilEmpty(v reflect.Value) {
 
 // checkUnrelated checks that the stored document equals the input, apart from the extension and any added
 // backend.
-func checkUnrelated(t testing.TB, raw []byte, doc *Document, changesOperations bool) {
+func checkUnrelated(t testing.TB, raw []byte, doc *reader.Document, changesOperations bool) {
 	t.Helper()
 	strip := func(b []byte) (tree map[string]any) {
 		d := json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(b, []byte("\ufeff"))))
@@ -350,7 +351,7 @@ func checkUnrelated(t testing.TB, raw []byte, doc *Document, changesOperations b
 				continue
 			}
 			for name, operation := range item.(map[string]any) {
-				if isMethod(strings.ToUpper(name)) {
+				if reader.IsMethod(strings.ToUpper(name)) {
 					canonical(operation.(map[string]any))
 					if changesOperations {
 						delete(operation.(map[string]any), source.Extension)
@@ -385,10 +386,10 @@ func checkUnrelated(t testing.TB, raw []byte, doc *Document, changesOperations b
 
 // checkSecrets checks that a redacted export contains no secrets, and that Parse rejects it if any were
 // removed.
-func checkSecrets(t testing.TB, doc *Document) {
+func checkSecrets(t testing.TB, doc *reader.Document) {
 	t.Helper()
 	export := Export(doc.JSON, false)
-	again, err := Parse(export, ParseOptions{New: true})
+	again, err := Parse(export, reader.Options{New: true})
 	var want []string // path suffixes of the secrets
 	plugins := doc.Domain.Plugins
 	if plugins.HMAC != nil || plugins.JWT != nil {
@@ -422,7 +423,7 @@ func checkSecrets(t testing.TB, doc *Document) {
 	}
 	_ = json.Unmarshal(export, &swagger)
 	for name, plugin := range swagger.Extension.Plugins {
-		if plugin.SecretKey != nil && *plugin.SecretKey != SecretPlaceholder {
+		if plugin.SecretKey != nil && *plugin.SecretKey != config.SecretPlaceholder {
 			t.Fatalf("the secret of %s is in an export without secrets", name)
 		}
 	}
@@ -433,7 +434,7 @@ func minimal(more string) string {
 	return `{"swagger":"2.0","info":{"title":"t"},"basePath":"/k","paths":{},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://h"}}}` + more + `}`
 }
 
-func mustParse(t testing.TB, raw string, opts ParseOptions) *Document {
+func mustParse(t testing.TB, raw string, opts reader.Options) *reader.Document {
 	t.Helper()
 	doc, err := Parse([]byte(raw), opts)
 	if err != nil {
@@ -443,7 +444,7 @@ func mustParse(t testing.TB, raw string, opts ParseOptions) *Document {
 }
 
 // problemsOf returns the problems of a document that Parse must reject.
-func problemsOf(t testing.TB, raw string, opts ParseOptions) config.Problems {
+func problemsOf(t testing.TB, raw string, opts reader.Options) config.Problems {
 	t.Helper()
 	doc, err := Parse([]byte(raw), opts)
 	var problems config.Problems
@@ -461,46 +462,46 @@ func wantOne(t testing.TB, problems config.Problems, path, part string) {
 }
 
 func TestParseRawBytes(t *testing.T) {
-	wantOne(t, problemsOf(t, "", ParseOptions{}), "$", "is empty")
-	wantOne(t, problemsOf(t, " \n\t", ParseOptions{}), "$", "is empty")
-	wantOne(t, problemsOf(t, "{\n  \"a\": \"é\", }", ParseOptions{}), "$", "line 2, column 13: invalid character '}'")
-	wantOne(t, problemsOf(t, `{"a":`, ParseOptions{}), "$", "line 1, column 5: unexpected end")
-	wantOne(t, problemsOf(t, "swagger: '2.0'\n- a\n", ParseOptions{}), "$", "not YAML: line 1")
-	wantOne(t, problemsOf(t, minimal("")+"{}", ParseOptions{}), "$", "after top-level value")
-	wantOne(t, problemsOf(t, "{\n\"é\xff\":1}", ParseOptions{}), "$", "not UTF-8 at line 2, column 3: byte 0xff")
-	wantOne(t, problemsOf(t, "[1,2]", ParseOptions{}), "$", "not an array")
-	wantOne(t, problemsOf(t, "null", ParseOptions{}), "$", "not null")
-	if doc := mustParse(t, "\ufeff"+minimal(""), ParseOptions{}); string(doc.JSON) != minimal("") {
+	wantOne(t, problemsOf(t, "", reader.Options{}), "$", "is empty")
+	wantOne(t, problemsOf(t, " \n\t", reader.Options{}), "$", "is empty")
+	wantOne(t, problemsOf(t, "{\n  \"a\": \"é\", }", reader.Options{}), "$", "line 2, column 13: invalid character '}'")
+	wantOne(t, problemsOf(t, `{"a":`, reader.Options{}), "$", "line 1, column 5: unexpected end")
+	wantOne(t, problemsOf(t, "swagger: '2.0'\n- a\n", reader.Options{}), "$", "not YAML: line 1")
+	wantOne(t, problemsOf(t, minimal("")+"{}", reader.Options{}), "$", "after top-level value")
+	wantOne(t, problemsOf(t, "{\n\"é\xff\":1}", reader.Options{}), "$", "not UTF-8 at line 2, column 3: byte 0xff")
+	wantOne(t, problemsOf(t, "[1,2]", reader.Options{}), "$", "not an array")
+	wantOne(t, problemsOf(t, "null", reader.Options{}), "$", "not null")
+	if doc := mustParse(t, "\ufeff"+minimal(""), reader.Options{}); string(doc.JSON) != minimal("") {
 		t.Errorf("a byte order mark was stored: %q", doc.JSON)
 	}
 }
 
 func TestParseSizeBound(t *testing.T) {
 	fit := config.MaxDocumentBytes - len(minimal(`,"x-fill":""`))
-	doc := mustParse(t, minimal(`,"x-fill":"`+strings.Repeat("a", fit)+`"`), ParseOptions{})
+	doc := mustParse(t, minimal(`,"x-fill":"`+strings.Repeat("a", fit)+`"`), reader.Options{})
 	if len(doc.JSON) != config.MaxDocumentBytes {
 		t.Fatalf("%d bytes", len(doc.JSON))
 	}
 	if export := Export(doc.JSON, true); len(export) > config.MaxDocumentBytes {
 		t.Errorf("the export has %d bytes, which no import takes", len(export))
 	}
-	wantOne(t, problemsOf(t, minimal(`,"x-fill":"`+strings.Repeat("a", fit+1)+`"`), ParseOptions{}), "$", "20971521 bytes, at most 20971520")
+	wantOne(t, problemsOf(t, minimal(`,"x-fill":"`+strings.Repeat("a", fit+1)+`"`), reader.Options{}), "$", "20971521 bytes, at most 20971520")
 	bare := strings.Replace(minimal(""), `,"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://h"}}}`, "", 1)
 	bare = bare[:len(bare)-1] + `,"x-fill":"` + strings.Repeat("a", config.MaxDocumentBytes-len(bare)-12) + `"}`
-	wantOne(t, problemsOf(t, bare, ParseOptions{Backend: "http://h"}), "$", "such as its backend")
+	wantOne(t, problemsOf(t, bare, reader.Options{Backend: "http://h"}), "$", "such as its backend")
 }
 
 func TestParseDepthBound(t *testing.T) {
 	nest := func(n int) string {
 		return minimal(`,"x-n":` + strings.Repeat("[", n) + strings.Repeat("]", n))
 	}
-	mustParse(t, nest(config.MaxDepth-1), ParseOptions{})
-	deep := problemsOf(t, nest(config.MaxDepth), ParseOptions{})
+	mustParse(t, nest(config.MaxDepth-1), reader.Options{})
+	deep := problemsOf(t, nest(config.MaxDepth), reader.Options{})
 	wantOne(t, deep, "$['x-n']"+strings.Repeat("[0]", config.MaxDepth-1), "at most 100 levels")
-	problemsOf(t, strings.Repeat("[", 1<<20), ParseOptions{})
+	problemsOf(t, strings.Repeat("[", 1<<20), reader.Options{})
 	// Indented, this would be hundreds of megabytes.
 	wide := minimal(`,"x-n":` + strings.Repeat("[", 98) + strings.Repeat("0,", 1<<20) + "0" + strings.Repeat("]", 98))
-	doc := mustParse(t, wide, ParseOptions{})
+	doc := mustParse(t, wide, reader.Options{})
 	if export := Export(doc.JSON, true); !bytes.Equal(export, doc.JSON) {
 		t.Error("an export that nobody could import was not left compact")
 	}
@@ -514,18 +515,18 @@ func TestParseEndpointBound(t *testing.T) {
 		}
 		return strings.Replace(minimal(""), `"paths":{}`, `"paths":{`+b.String()[1:]+`}`, 1)
 	}
-	doc := mustParse(t, paths(config.MaxLimits/2), ParseOptions{})
+	doc := mustParse(t, paths(config.MaxLimits/2), reader.Options{})
 	draft := doc.Draft()
 	if err := draft.Check(); err != nil || len(draft.Limits) != config.MaxLimits {
 		t.Errorf("%d conditions: %v", len(draft.Limits), err)
 	}
-	wantOne(t, problemsOf(t, paths(config.MaxLimits/2+1), ParseOptions{})[:1], "$", "40002 quota conditions, at most 40000")
-	wantOne(t, problemsOf(t, strings.ReplaceAll(paths(config.MaxEndpoints+1), "x-toastcloud-apigw\":{\"plugins\":{\"E", "x-a\":{\"plugins\":{\"E"), ParseOptions{}), "$.paths", "more than 50000 endpoints")
+	wantOne(t, problemsOf(t, paths(config.MaxLimits/2+1), reader.Options{})[:1], "$", "40002 quota conditions, at most 40000")
+	wantOne(t, problemsOf(t, strings.ReplaceAll(paths(config.MaxEndpoints+1), "x-toastcloud-apigw\":{\"plugins\":{\"E", "x-a\":{\"plugins\":{\"E"), reader.Options{}), "$.paths", "more than 50000 endpoints")
 }
 
 func TestParseProblemBound(t *testing.T) {
 	long := strings.Repeat("x", 1<<20)
-	problems := problemsOf(t, minimal(`,"x-`+long+`":{"a":[`+strings.Repeat(`{"b":1,"b":1},`, 5000)+`0]}`), ParseOptions{})
+	problems := problemsOf(t, minimal(`,"x-`+long+`":{"a":[`+strings.Repeat(`{"b":1,"b":1},`, 5000)+`0]}`), reader.Options{})
 	if len(problems) != source.MaxProblems+1 || !strings.Contains(problems[source.MaxProblems].Message, "4000 more") {
 		t.Errorf("%d problems, last %v", len(problems), problems[len(problems)-1])
 	}
@@ -584,7 +585,7 @@ func TestParseSpellings(t *testing.T) {
 		{proxy("http://h\\r\\nX: y"), false}, {proxy("http://1.2.3"), false}, {proxy("http://1.2.3.256"), false}, {proxy("http://0x7f.1"), false},
 		{proxy("http://[::1"), false}, {proxy("http://::1"), false}, {proxy("http://[1.2.3.4]"), false}, {proxy("http://[fe80::1%25lo]"), false},
 		{proxy("http://a..b"), false}, {proxy("http://a,b"), false}, {proxy("http://" + strings.Repeat("a.", 127) + "b"), false},
-		{proxy("http://h/" + strings.Repeat("a", maxURLBytes-9)), true}, {proxy("http://h/" + strings.Repeat("a", maxURLBytes-8)), false},
+		{proxy("http://h/" + strings.Repeat("a", reader.MaxURLBytes-9)), true}, {proxy("http://h/" + strings.Repeat("a", reader.MaxURLBytes-8)), false},
 		{key("/AZaz09._~-"), true}, {key("/" + strings.Repeat("a", 64)), true}, {key("/..."), true},
 		{key("/" + strings.Repeat("a", 65)), false}, {key("/"), false}, {key(""), false}, {key("k"), false}, {key("/."), false}, {key("/.."), false},
 		{key("/a/b"), false}, {key("/a/"), true}, {key("//a"), false}, {key("/a%20b"), false}, {key("/a b"), false}, {key("/é"), false}, {key("/a\x00"), false},
@@ -593,7 +594,7 @@ func TestParseSpellings(t *testing.T) {
 		{pattern("/"), true}, {pattern("/a?b/*/**/{x:[0-9]+}"), true}, {pattern("/" + strings.Repeat("a", 1023)), true},
 		{pattern("/" + strings.Repeat("a", 1024)), false}, {pattern(""), false}, {pattern("a"), false}, {pattern("/a\nb"), false}, {pattern("/\x7f"), false},
 	} {
-		if _, err := Parse([]byte(c.doc), ParseOptions{}); (err == nil) != c.ok {
+		if _, err := Parse([]byte(c.doc), reader.Options{}); (err == nil) != c.ok {
 			t.Errorf("want accepted %t, got %v\n%s", c.ok, err, source.Shorten(c.doc, 300))
 		}
 	}
@@ -610,7 +611,7 @@ func TestSecretsAreNotRepeated(t *testing.T) {
 		`"PRE_API":{"method":"GET","url":"u:hunter2@h"}`,
 	} {
 		doc := minimal("")[:len(minimal(""))-3] + "," + more + "}}}"
-		problems := problemsOf(t, doc, ParseOptions{Backend: "http://u:hunter2@h"})
+		problems := problemsOf(t, doc, reader.Options{Backend: "http://u:hunter2@h"})
 		if text := problems.Error(); strings.Contains(text, "hunter2") || strings.Contains(text, "12342") {
 			t.Errorf("a secret is in the problems:\n%s", text)
 		}
@@ -634,7 +635,7 @@ func FuzzParse(f *testing.F) {
 	f.Add([]byte(`{"openapi":"3.0.0","info":{"title":"t\n"},"servers":[{"description":"d","url":"{{u}}/v1"},{"url":"{{u}}"}],"paths":{"/a":{"get":{}}},"x-toastcloud-apigw":{"key":"k"}}`), "http://h")
 	f.Add([]byte("openapi: 3.0.0\ninfo: {title: \"t\\/u\"}\nservers: [{url: '{{u}}'}]\npaths: {/a: {get: {}}}\nx-toastcloud-apigw: {key: k, publicUrls: ['https://a.example']}\n"), "http://h")
 	f.Fuzz(func(t *testing.T, raw []byte, servers string) {
-		opts := ParseOptions{New: true, Advise: true, Pattern: noTripleStar, Rewrite: balanced}
+		opts := reader.Options{New: true, Advise: true, Pattern: noTripleStar, Rewrite: balanced}
 		if opts.GiveServers(strings.Split(servers, "\n")) != nil {
 			return
 		}
@@ -701,8 +702,8 @@ func TestParseFieldBounds(t *testing.T) {
 			"CORS.allowedOrigins[0]", "must be"},
 	} {
 		with := func(plugin string) string { return minimal("")[:len(minimal(""))-3] + "," + plugin + "}}}" }
-		mustParse(t, with(c.fits), ParseOptions{})
-		wantOne(t, problemsOf(t, with(c.tooMuch), ParseOptions{}), "$['x-toastcloud-apigw'].plugins."+c.path, c.part)
+		mustParse(t, with(c.fits), reader.Options{})
+		wantOne(t, problemsOf(t, with(c.tooMuch), reader.Options{}), "$['x-toastcloud-apigw'].plugins."+c.path, c.part)
 	}
 }
 

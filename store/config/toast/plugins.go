@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -292,7 +293,7 @@ func readHMAC(o *object) *config.HMAC {
 
 func readCORS(o *object) *config.CORS {
 	c := &config.CORS{
-		AllowedOrigins:    o.strings("allowedOrigins", true, `a list of at least one origin, such as "https://example.com", or "*"`, originFault),
+		AllowedOrigins:    o.strings("allowedOrigins", true, `a list of at least one origin, such as "https://example.com", or "*"`, reader.OriginFault),
 		AllowedMethods:    o.strings("allowedMethods", false, `a list of methods, such as "GET", or "*"`, methodFault),
 		AllowedHeaders:    o.strings("allowedHeaders", false, `a list of header names, or "*"`, tokenFault),
 		ExposedHeaders:    o.strings("exposedHeaders", false, `a list of header names, or "*"`, tokenFault),
@@ -320,14 +321,14 @@ func readCORS(o *object) *config.CORS {
 }
 
 func methodFault(s string) string {
-	if upper := strings.ToUpper(s); s != upper && isMethod(upper) {
+	if upper := strings.ToUpper(s); s != upper && reader.IsMethod(upper) {
 		return "is not " + source.Quote(upper) + ": methods are in upper case"
 	}
 	return tokenFault(s)
 }
 
 func tokenFault(s string) string {
-	if !isToken(s) {
+	if !reader.IsToken(s) {
 		return "must be letters, digits and !#$%&'*+-.^_`|~ only"
 	}
 	return ""
@@ -342,7 +343,7 @@ func readPreAPI(o *object) *config.PreAPI {
 	const want = "one of " + methodNames
 	p := &config.PreAPI{}
 	if v, ok := o.need("method", want); ok {
-		if p.Method, ok = o.p.text(v, want); ok && !isMethod(p.Method) {
+		if p.Method, ok = o.p.text(v, want); ok && !reader.IsMethod(p.Method) {
 			o.p.invalidValue(v, want)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/jsonpointer"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
@@ -158,7 +159,7 @@ func (o *object) checkKeys(t *config.Provider) {
 			return // already reported
 		}
 		if fault := o.p.targetFault(from, false); fault != "" {
-			o.p.fail(at, "%s %s: the keys are looked for at this URL; for other issuers, write secretKey, jwksUrl or keys as well", showURL(from), fault)
+			o.p.fail(at, "%s %s: the keys are looked for at this URL; for other issuers, write secretKey, jwksUrl or keys as well", reader.ShowURL(from), fault)
 			return
 		}
 	}
@@ -190,7 +191,7 @@ func readTokenLocation(o *object) string {
 	}
 	name, isHeader := strings.CutPrefix(s, config.TokenInHeader)
 	if !isHeader {
-		if name, ok = strings.CutPrefix(s, config.TokenInCookie); !ok || !isToken(name) {
+		if name, ok = strings.CutPrefix(s, config.TokenInCookie); !ok || !reader.IsToken(name) {
 			o.p.invalidValue(v, want)
 		}
 		return s

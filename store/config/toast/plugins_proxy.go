@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
@@ -183,7 +184,7 @@ func readTargets(o *object) (targets []config.Target) {
 		entry.done("an entry of targets")
 		if same := sameServer(t.URL); t.URL != "" && seen[same] {
 			v, _ := entry.take("url")
-			o.p.fail(v, "%s is a target already: give that one more weight instead", showURL(t.URL))
+			o.p.fail(v, "%s is a target already: give that one more weight instead", reader.ShowURL(t.URL))
 		} else {
 			seen[same] = true
 		}
@@ -261,7 +262,7 @@ func readHealthCheck(o *object) *config.HealthCheck {
 		if h.Path, ok = o.p.text(v, wantPath); ok {
 			if !strings.HasPrefix(h.Path, "/") {
 				o.p.invalidValue(v, wantPath)
-			} else if fault := urlFault("http://h"+h.Path, true); fault != "" {
+			} else if fault := reader.URLFault("http://h"+h.Path, true); fault != "" {
 				o.p.fail(v, "%s %s", show(v), fault)
 			}
 		}

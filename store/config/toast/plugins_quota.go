@@ -7,6 +7,7 @@ import (
 	"github.com/tollgate/tollgate/store/calendar"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/jsonpointer"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -141,7 +142,7 @@ func (o *object) by(name string) string {
 	}
 	by := quota.By(s)
 	if header, ok := by.Header(); ok {
-		if !isToken(header) || len(header) > maxHeaderNameBytes/4 {
+		if !reader.IsToken(header) || len(header) > maxHeaderNameBytes/4 {
 			o.p.fail(v, "has no header name behind header: such as header:X-Tenant")
 		}
 		return string(quota.ByHeader(strings.ToLower(header)))
@@ -425,7 +426,7 @@ var usageCostFields = []Field{
 
 func readUsageCost(o *object) *config.UsageCost {
 	c := &config.UsageCost{Units: o.integer("units", 1, quota.MaxUnits), SettleHeader: o.text("settleHeader", false, "a header name")}
-	if v, ok := o.take("settleHeader"); ok && !isToken(c.SettleHeader) {
+	if v, ok := o.take("settleHeader"); ok && !reader.IsToken(c.SettleHeader) {
 		o.p.invalidValue(v, `a header name, such as "X-Usage-Units"`)
 	}
 	if v, ok := o.take("units"); ok && c.Units > 0 {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 // TestNeeds checks that only settings unknown to older releases require a feature level.
@@ -23,7 +24,7 @@ func TestNeeds(t *testing.T) {
 		`"HTTP_PROXY":{"url":"http://a"},"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1,"period":{"unit":"day","timeZone":"UTC"},"regions":{"eu":1}}]}`: 6,
 	} {
 		doc, err := Parse([]byte(`{"swagger":"2.0","info":{"title":"T"},"basePath":"/k","paths":{"/a":{"get":{}}},
-			"x-toastcloud-apigw":{"plugins":{`+plugins+`}}}`), ParseOptions{})
+			"x-toastcloud-apigw":{"plugins":{`+plugins+`}}}`), reader.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -32,7 +33,7 @@ func TestNeeds(t *testing.T) {
 		}
 	}
 	doc, err := Parse([]byte(`{"swagger":"2.0","info":{"title":"T"},"basePath":"/k","paths":{"/a":{"get":{"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{}}}}}},
-		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"}}}}`), ParseOptions{})
+		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"}}}}`), reader.Options{})
 	if err != nil || doc.Needs != 4 {
 		t.Errorf("an endpoint with HTTP_PROXY needs rules %d, want 4; %v", doc.Needs, err)
 	}
@@ -46,7 +47,7 @@ func TestNeedsOfCost(t *testing.T) {
 		`"units":1,"settleFrom":[{"at":["/a"]}]`: 4, `"units":1,"maxUnits":2,"unitsPerByte":1`: 4,
 	} {
 		doc, err := Parse([]byte(`{"swagger":"2.0","info":{"title":"T"},"basePath":"/k","paths":{"/a":{"get":{"x-toastcloud-apigw":{"plugins":
-			{"USAGE_COST":{`+cost+`}}}}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"}}}}`), ParseOptions{})
+			{"USAGE_COST":{`+cost+`}}}}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"}}}}`), reader.Options{})
 		if err != nil || doc.Needs != want {
 			t.Errorf("%s: %v; want the rules %d", cost, err, want)
 		}
@@ -59,7 +60,7 @@ func TestListSumNeedsLevel7(t *testing.T) {
 	for at, want := range map[string]uint32{"/usage/iterations/*/n": 7, "/usage/a*": 4} {
 		doc, err := Parse([]byte(`{"swagger":"2.0","info":{"title":"T"},"basePath":"/k",
 			"paths":{"/a":{"get":{"x-toastcloud-apigw":{"plugins":{"USAGE_COST":{"units":1,"settleFrom":[{"at":["`+at+`"]}]}}}}}},
-			"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":9,"resetTimeSeconds":60}]}}}}`), ParseOptions{})
+			"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":9,"resetTimeSeconds":60}]}}}}`), reader.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -72,7 +73,7 @@ func TestListSumNeedsLevel7(t *testing.T) {
 // TestSingleUseWarns checks that an import explains how clients can keep two requests in the same second
 // distinct.
 func TestSingleUseWarns(t *testing.T) {
-	doc := mustParse(t, strings.Replace(minimal(""), `"plugins":{`, `"plugins":{"HMAC":{"secretKey":"k","clockSkew":60,"singleUse":true},`, 1), ParseOptions{})
+	doc := mustParse(t, strings.Replace(minimal(""), `"plugins":{`, `"plugins":{"HMAC":{"secretKey":"k","clockSkew":60,"singleUse":true},`, 1), reader.Options{})
 	if len(doc.Warnings) != 1 || !strings.Contains(doc.Warnings[0].Message, "a fraction that does not repeat") {
 		t.Errorf("%v", doc.Warnings)
 	}
@@ -85,9 +86,9 @@ const (
 )
 
 // parseJWT parses an API with the given JWT settings and extra operation fields.
-func parseJWT(object, operation string) (*Document, error) {
+func parseJWT(object, operation string) (*reader.Document, error) {
 	return Parse(fmt.Appendf(nil, `{"swagger":"2.0","info":{"title":"x"},"basePath":"/x","paths":{"/x":{"get":{"x-toastcloud-apigw":{"plugins":{%s}}}}},
-		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://h"},"JWT":%s}}}`, operation, object), ParseOptions{Advise: true, Target: func(u *url.URL) error {
+		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://h"},"JWT":%s}}}`, operation, object), reader.Options{Advise: true, Target: func(u *url.URL) error {
 		if u.Host == "admin" {
 			return errors.New("is not for clients")
 		}

@@ -20,7 +20,7 @@ import (
 // fieldPublicURLs is the extension field that lists the public URLs.
 const fieldPublicURLs = "publicUrls"
 
-// OwnPublicURLs is a special entry in ParseOptions.PublicURLs. It expands to the URLs in the document's servers
+// OwnPublicURLs is a special entry in reader.Options.PublicURLs. It expands to the URLs in the document's servers
 // field, or to those formed by its schemes, host and basePath fields.
 const OwnPublicURLs = "document"
 
@@ -87,7 +87,7 @@ func (p *parser) publicList(v source.Value) (list []config.PublicURL) {
 	return list
 }
 
-// givenURLs parses ParseOptions.PublicURLs.
+// givenURLs parses reader.Options.PublicURLs.
 func (p *parser) givenURLs(o *object) (list []config.PublicURL) {
 	for _, s := range p.opts.PublicURLs {
 		if s == OwnPublicURLs {

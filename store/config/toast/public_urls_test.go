@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 func TestParsePublicURL(t *testing.T) {
@@ -104,7 +106,7 @@ func TestPublicKey(t *testing.T) {
 		{"", "", []string{long + "1"}, strings.Repeat("a", 55) + "-093e1c05"},
 		{"", "", []string{long + "2"}, strings.Repeat("a", 55) + "-218880e5"},
 	} {
-		doc := mustParse(t, document+tc.more+"}", ParseOptions{New: true, Key: tc.key, PublicURLs: tc.given, Backend: "http://b"})
+		doc := mustParse(t, document+tc.more+"}", reader.Options{New: true, Key: tc.key, PublicURLs: tc.given, Backend: "http://b"})
 		if doc.Domain.Key != tc.want {
 			t.Errorf("%q, %s, %q: the key is %s, want %s", tc.more, tc.key, tc.given, doc.Domain.Key, tc.want)
 		}
@@ -138,7 +140,7 @@ func TestOwnPublicURLs(t *testing.T) {
 		swagger(`,"basePath":"/v1"`):                                                           "",
 		swagger(`,"basePath":"/v1","x-toastcloud-apigw":{"publicUrls":["https://a.example"]}`): "",
 	} {
-		doc, err := Parse([]byte(document), ParseOptions{New: true, PublicURLs: []string{OwnPublicURLs}, Backend: "http://b"})
+		doc, err := Parse([]byte(document), reader.Options{New: true, PublicURLs: []string{OwnPublicURLs}, Backend: "http://b"})
 		if want == "" {
 			if err == nil || !strings.Contains(err.Error(), "--public-url") {
 				t.Errorf("%s: %v", document, err)
@@ -167,7 +169,7 @@ func TestPublicBackend(t *testing.T) {
 		{"", "http://c/", "http://c/"},
 		{"", "http://c/in", "http://c/in"},
 	} {
-		opts := ParseOptions{New: true, Backend: tc.given}
+		opts := reader.Options{New: true, Backend: tc.given}
 		doc := mustParse(t, document(tc.own), opts)
 		if got := doc.Domain.Plugins.HTTPProxy.URL; got != tc.want {
 			t.Errorf("%s, %s: %s, want %s", tc.own, tc.given, got, tc.want)
@@ -177,7 +179,7 @@ func TestPublicBackend(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		clone := mustParse(t, string(renamed), ParseOptions{})
+		clone := mustParse(t, string(renamed), reader.Options{})
 		if clone.Domain.PublicURLs != nil || !reflect.DeepEqual(clone.Domain.Plugins, doc.Domain.Plugins) {
 			t.Errorf("%s, %s: the clone is %s", tc.own, tc.given, renamed)
 		}
@@ -196,7 +198,7 @@ func TestPublicBackendOfEndpoint(t *testing.T) {
 	} {
 		document := `{"openapi":"3.0.3","info":{"title":"T"},"servers":[{"url":"/v1"}],"paths":{"/a":{"get":{"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"` + tc.own + `"}}}}}},` +
 			`"x-toastcloud-apigw":{"key":"k","publicUrls":["https://a.example"],"plugins":{"HTTP_PROXY":{"url":"http://b/in"}}}}`
-		opts := ParseOptions{New: true}
+		opts := reader.Options{New: true}
 		if tc.given != "" {
 			if err := opts.GiveServers([]string{tc.given}); err != nil {
 				t.Fatal(err)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 // reference is the directory with the reference implementation's configuration files.
@@ -30,7 +31,7 @@ func TestReferenceLimits(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		doc, err := Parse(text, ParseOptions{New: true, Advise: true})
+		doc, err := Parse(text, reader.Options{New: true, Advise: true})
 		want, isBad := bad[name]
 		switch {
 		case isBad && (err == nil || !strings.Contains(err.Error(), want)):
@@ -43,12 +44,12 @@ func TestReferenceLimits(t *testing.T) {
 	}
 }
 
-func checkRoundTripOfLimits(t *testing.T, name string, doc *Document) {
+func checkRoundTripOfLimits(t *testing.T, name string, doc *reader.Document) {
 	t.Helper()
 	if doc.Domain.Limits == nil || doc.Needs != 4 || doc.Domain.Key != config.LimitsKey(doc.Domain.Limits.Domain) {
 		t.Errorf("%s: %+v", name, doc.Domain)
 	}
-	again, err := Parse(doc.JSON, ParseOptions{})
+	again, err := Parse(doc.JSON, reader.Options{})
 	if err != nil || string(again.JSON) != string(doc.JSON) {
 		t.Errorf("%s: read again: %v\n%s", name, err, doc.JSON)
 	}
@@ -75,7 +76,7 @@ descriptors:
   rate_limit: {unit: minute, requests_per_unit: 6}
   descriptors:
   - {key: user, value: x, rate_limit: {unit: minute, requests_per_unit: 7}}
-`), ParseOptions{})
+`), reader.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,7 +118,7 @@ domain: shop
 descriptors:
 - {key: plan, value: free, descriptors: [{key: user, rate_limit: {unit: minute, requests_per_unit: 5}}]}
 - {key: user, rate_limit: {unit: minute, requests_per_unit: 6}}
-`), ParseOptions{})
+`), reader.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

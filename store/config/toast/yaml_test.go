@@ -7,6 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
@@ -136,7 +137,7 @@ x-toastcloud-apigw:
     HTTP_PROXY: {url: 'http://h'}
     USAGE_QUOTA: {usageQuotaBeans: [{maxUsageQuota: 0100, resetTimeSeconds: 060}]}
 `
-	doc := mustParse(t, document, ParseOptions{})
+	doc := mustParse(t, document, reader.Options{})
 	if c := doc.Domain.AllLimits()[0]; c.Max != 100 || c.ResetSeconds != 60 {
 		t.Errorf("the quota is %d calls in %d s, want 100 in 60", c.Max, c.ResetSeconds)
 	}
@@ -160,19 +161,19 @@ func TestYAMLThatIsNoDocument(t *testing.T) {
 		"a: &a {}\nb: *c\n":             "unknown anchor",
 		strings.Repeat("- ", 300) + "a": "nested too deep",
 	} {
-		wantOne(t, problemsOf(t, text, ParseOptions{}), "$", says)
+		wantOne(t, problemsOf(t, text, reader.Options{}), "$", says)
 	}
 	// A huge number of merges that produce nothing.
 	empty := "x: &a {}\n"
 	for c := 'b'; c <= 'l'; c++ {
 		empty += "x" + string(c) + ": &" + string(c) + " {<<: [" + strings.Repeat("*"+string(c-1)+",", 9) + "]}\n"
 	}
-	wantOne(t, problemsOf(t, empty, ParseOptions{}), "$", "with its anchors written out")
+	wantOne(t, problemsOf(t, empty, reader.Options{}), "$", "with its anchors written out")
 	// The same fields, merged over and over.
 	again := "a: &a {"
 	for i := range 1000 {
 		again += "k" + strconv.Itoa(i) + ": 0, "
 	}
 	again += "}\nb: &b {<<: [" + strings.Repeat("*a,", 1000) + "]}\nc: &c {<<: [" + strings.Repeat("*b,", 1000) + "]}\n"
-	wantOne(t, problemsOf(t, again, ParseOptions{}), "$", "with its anchors written out")
+	wantOne(t, problemsOf(t, again, reader.Options{}), "$", "with its anchors written out")
 }

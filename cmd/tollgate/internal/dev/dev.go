@@ -28,7 +28,7 @@ type Config struct {
 	File string
 	// With lists overlay files that add plugins to the spec.
 	With []string
-	// Backends optionally overrides the spec's backends, in the format of toast.ParseOptions.GiveServers.
+	// Backends optionally overrides the spec's backends, in the format of reader.Options.GiveServers.
 	Backends []string
 	// Nodes is the number of nodes, from 1 to MaxNodes.
 	Nodes int

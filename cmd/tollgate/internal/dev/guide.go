@@ -12,14 +12,15 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 // maxTries is the number of endpoints tried in search of a working example request.
 const maxTries = 50
 
 // guide returns the startup message, which explains how to call the API and how to stop.
-func (p *publisher) guide(ctx context.Context, text []byte, opts toast.ParseOptions, saved api.Saved) string {
+func (p *publisher) guide(ctx context.Context, text []byte, opts reader.Options, saved api.Saved) string {
 	var b strings.Builder
 	nodes := p.ports.nodes
 	if p.File == "" {
@@ -61,8 +62,8 @@ func (p *publisher) guide(ctx context.Context, text []byte, opts toast.ParseOpti
 
 // example returns a shell command for a request that the gateway accepts, with the word URL as a placeholder
 // for a node's URL. If it finds no such request, the second result explains the rejection.
-func (p *publisher) example(ctx context.Context, text []byte, opts toast.ParseOptions, key string) (command, why string) {
-	doc, err := toast.Parse(text, opts)
+func (p *publisher) example(ctx context.Context, text []byte, opts reader.Options, key string) (command, why string) {
+	doc, err := formats.Parse(text, opts)
 	if err != nil || len(doc.Domain.Endpoints) == 0 {
 		return "curl URL/" + key, ""
 	}

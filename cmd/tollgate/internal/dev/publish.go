@@ -21,7 +21,9 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/overlay"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/toast"
 )
 
@@ -81,8 +83,8 @@ func (p *publisher) publish(ctx context.Context, document *overlay.Document) err
 // isMoved reports whether a conflict only means that the API was renamed. After a rename, the public URLs still
 // belong to the API with the old name, which must be deleted first. The spec is known to be valid, or it would
 // not have reached the conflict check.
-func (p *publisher) isMoved(ctx context.Context, text []byte, opts toast.ParseOptions) bool {
-	doc, err := toast.Parse(text, opts)
+func (p *publisher) isMoved(ctx context.Context, text []byte, opts reader.Options) bool {
+	doc, err := formats.Parse(text, opts)
 	if err != nil || p.key == "" || doc.Domain.Key == p.key {
 		return false
 	}
@@ -111,12 +113,12 @@ var notKey = regexp.MustCompile(`[^a-z0-9]+`)
 
 // complete fills in what a spec omits. The API name defaults to the file name, and the backend to the built-in
 // echo server.
-func (p *publisher) complete(text []byte) toast.ParseOptions {
+func (p *publisher) complete(text []byte) reader.Options {
 	opts := node.ParseOptions()
 	opts.Beside = p.With != nil
 	err := opts.GiveServers(p.Backends)
 	if err == nil {
-		_, err = toast.Parse(text, opts)
+		_, err = formats.Parse(text, opts)
 	}
 	var problems config.Problems
 	errors.As(err, &problems)
@@ -134,7 +136,7 @@ func (p *publisher) complete(text []byte) toast.ParseOptions {
 
 // save imports and deploys a spec. It retries while the cluster has no leader, which is safe because deploying
 // is idempotent.
-func (p *publisher) save(ctx context.Context, text []byte, opts toast.ParseOptions) (saved api.Saved, err error) {
+func (p *publisher) save(ctx context.Context, text []byte, opts reader.Options) (saved api.Saved, err error) {
 	timeout, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
 	query := url.Values{"deploy": {"true"}, "replace": {"true"}, "endpointServer": opts.GivenServers()}

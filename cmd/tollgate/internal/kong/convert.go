@@ -17,8 +17,8 @@ import (
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/source"
-	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // Options supplies the information that a Kong file lacks.
@@ -249,7 +249,7 @@ func (w *writer) write(key string, fields map[string]any, subject string) bool {
 		w.report.add(rejected, subject, "%v", err)
 		return false
 	}
-	if _, err := toast.Parse(text.Bytes(), node.ParseOptions()); err != nil {
+	if _, err := formats.Parse(text.Bytes(), node.ParseOptions()); err != nil {
 		w.report.add(rejected, subject, "Tollgate does not accept the document: %s", strings.ReplaceAll(err.Error(), "\n", "; "))
 		return false
 	}

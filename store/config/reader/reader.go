@@ -1,0 +1,155 @@
+// Package reader holds what the readers of all configuration formats share: their options and result, the means
+// to read typed values from JSON, and the checks of values such as URLs and headers.
+package reader
+
+import (
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
+)
+
+// Document is what a reader returns: the bytes to store and the configuration they describe.
+type Document struct {
+	// JSON is the stored form of the document, even if it was written in YAML. It is compact and keeps the
+	// author's key order.
+	JSON []byte
+	// Title is info.title, or the API's name if there is no title.
+	Title string
+	// Domain is the parsed configuration.
+	Domain *config.Domain
+	// Needs is the feature level that the document requires. See config.Draft.
+	Needs uint32
+	// Warnings lists settings that are accepted but probably don't do what the author intended.
+	Warnings []config.Problem
+}
+
+// Draft returns the document in the form that the catalog stores.
+func (d *Document) Draft() config.Draft {
+	return config.Draft{
+		Key:        d.Domain.Key,
+		Name:       d.Domain.Name,
+		Endpoints:  len(d.Domain.Endpoints),
+		Document:   d.JSON,
+		Limits:     d.Domain.AllLimits(),
+		SingleUse:  d.Domain.SingleUseSeconds(),
+		Needs:      d.Needs,
+		PublicURLs: d.Domain.PublicURLStrings(),
+		Offer:      d.Domain.Offer(),
+	}
+}
+
+// Options configures a reader. Use the zero value to read a stored document. All of the function fields are
+// optional.
+type Options struct {
+	// New marks a document that is being imported. Parse then applies rules that the first releases lacked, and
+	// writes their outcome into the document so that every release reads it the same way. These rules do not
+	// apply to stored documents, which therefore stay readable.
+	New bool
+	// Advise enables warnings about parts of the document that the gateway does not honor.
+	Advise bool
+	// Key, Name, Scheme ("http", "https" or "http,https") and Backend (a URL) override the document's values.
+	// They are stored in its gateway extension.
+	Key, Name, Scheme, Backend string
+	// Beside indicates that package overlay merged the plugins in from separate files. The document is then
+	// treated as plain OpenAPI, so its base path is appended to Backend.
+	Beside bool
+	// OwnServers overrides Backend for individual endpoints. It maps an endpoint ID such as "GET /x" to a URL.
+	OwnServers map[string]string
+	// PublicURLs, if set, replaces the document's public URLs and is stored in it. The entry OwnPublicURLs
+	// expands to the document's server URLs.
+	PublicURLs []string
+	// Stored returns the stored document for an API, or nil. Parse calls it at most once, for example to
+	// replace SecretPlaceholder with the stored secret.
+	Stored func(key string) []byte
+	// Pattern performs additional validation of an endpoint's path pattern. An error becomes a problem.
+	Pattern func(pattern string) error
+	// Endpoints returns a warning for each endpoint that requests would not reach as intended, and "" for the
+	// others.
+	Endpoints func([]config.Endpoint) []string
+	// Overlaps lists the pairs of endpoints that some request matches both of, under Domain.GuardRoutes.
+	Overlaps func([]config.Endpoint) []Overlap
+	// Rewrite checks the syntax of a URI_REWRITE. An error becomes a warning.
+	Rewrite func(uriPattern, rewriteURI string) error
+	// RewriteHint returns advice if a URI_REWRITE behaves surprisingly, or "". The wide argument is true if the
+	// rewrite receives paths of more than one form.
+	RewriteHint func(uriPattern, rewriteURI string, wide bool) string
+	// Target checks whether the gateway may send requests to a URL, such as a backend or Pre API. An error
+	// becomes a problem.
+	Target func(*url.URL) error
+	// PublicHost checks whether the gateway is set up to serve a public URL's host. An error becomes a warning.
+	PublicHost func(host string) error
+	// ErrorCode checks whether an error code's HTTP status may be overridden. An error becomes a problem.
+	ErrorCode func(code int) error
+	// Schemas checks that Domain.Schemas can be used. Each fault becomes a problem, or a warning if it is
+	// marked Skipped.
+	Schemas func([]string) []config.SchemaFault
+	// Built reports whether the data plane implements a plugin. Documents that use any other plugin are
+	// rejected.
+	Built func(plugin string) bool
+}
+
+// Overlap is a pair of endpoints, given by their indexes, that some request matches both of. The router chooses
+// Winner over Loser.
+type Overlap struct{ Winner, Loser int }
+
+// GiveServers sets Backend and OwnServers from --endpoint-server values, which are "URL" for the API or "GET
+// /x=URL" for one endpoint. Its error is of type config.Problems.
+func (o *Options) GiveServers(given []string) error {
+	o.Backend, o.OwnServers = "", nil
+	for _, s := range given {
+		method, rest, _ := strings.Cut(s, " ")
+		pattern, url, isOwn := cutServer(rest)
+		switch endpoint := strings.ToUpper(method) + " " + pattern; {
+		case !IsMethod(strings.ToUpper(method)) || !isOwn:
+			if o.Backend != "" {
+				return source.RootProblem("two backends are sent with the document, %s and %s: give one for the domain, and others as in --endpoint-server 'GET /reports=http://10.0.0.9:8080' (?endpointServer=)", ShowURL(o.Backend), ShowURL(s))
+			}
+			o.Backend = s
+		case o.OwnServers[endpoint] != "":
+			return source.RootProblem("two backends are sent with the document for %s: give one", source.Shorten(source.Quote(endpoint), source.MaxShown))
+		default:
+			if o.OwnServers == nil {
+				o.OwnServers = map[string]string{}
+			}
+			o.OwnServers[endpoint] = url
+		}
+	}
+	return nil
+}
+
+// GivenServers is the inverse of GiveServers.
+func (o *Options) GivenServers() (list []string) {
+	if o.Backend != "" {
+		list = append(list, o.Backend)
+	}
+	for _, endpoint := range slices.Sorted(maps.Keys(o.OwnServers)) {
+		list = append(list, endpoint+"="+o.OwnServers[endpoint])
+	}
+	return list
+}
+
+// CheckServers checks the syntax of the backend URLs, independently of any document.
+func (o *Options) CheckServers() error {
+	for _, url := range append(slices.Collect(maps.Values(o.OwnServers)), o.Backend) {
+		if fault := URLFault(url, false); url != "" && fault != "" {
+			return fmt.Errorf("%s %s", ShowURL(url), fault)
+		}
+	}
+	return nil
+}
+
+// cutServer splits "/x=URL". The pattern may itself contain an equals sign.
+func cutServer(s string) (pattern, url string, ok bool) {
+	lower := strings.ToLower(s)
+	for _, scheme := range []string{"=http://", "=https://"} {
+		if i := strings.Index(lower, scheme); i > 0 {
+			return s[:i], s[i+1:], true
+		}
+	}
+	return strings.Cut(s, "=")
+}
