@@ -149,6 +149,7 @@ type structureWalk struct {
 	text    string
 	report  *Report
 	tooDeep bool
+	native  *File // set if the text is a native file
 }
 
 // walk checks the value at pos and returns its end.
@@ -204,7 +205,9 @@ func (s *structureWalk) walkObject(pos, depth int, p *Path) int {
 			seen = map[string]int{first: 1}
 			fallthrough
 		default:
-			if seen[key]++; seen[key] == 2 {
+			if seen[key]++; seen[key] == 2 && s.native != nil {
+				s.native.duplicate(s.report, keyAt, at)
+			} else if seen[key] == 2 {
 				s.report.Add(keyAt, at, fmt.Sprintf("the key %s stands more than once in this object: keep one", Shorten(s.text[keyAt:pos], MaxShown)))
 			}
 		}

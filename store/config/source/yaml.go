@@ -7,6 +7,7 @@ import (
 	"io"
 	"math/big"
 	"regexp"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -97,6 +98,8 @@ type yamlReader struct {
 	own int
 	// lines, if not nil, collects the line of each key and value.
 	lines *[]lineMark
+	// place is the position of the current node, if the file is native.
+	place place
 }
 
 // mark records the source line of a key or value.
@@ -110,6 +113,8 @@ func (y *yamlReader) mark(n *yaml.Node) {
 func (y *yamlReader) check(n *yaml.Node, depth int) error {
 	y.steps++
 	switch {
+	case depth > config.MaxDepth+1 && y.place != notNative:
+		return tooDeep(n.Line)
 	case depth > config.MaxDepth+1:
 		return RootProblem("line %d is nested too deep: at most %d levels of objects and arrays are allowed", n.Line, config.MaxDepth)
 	case y.steps > config.MaxDocumentBytes || y.out.Len() > config.MaxDocumentBytes:
@@ -143,6 +148,11 @@ func (y *yamlReader) value(n *yaml.Node, depth int) error {
 		y.out.WriteByte(']')
 		return nil
 	}
+	if y.place != notNative {
+		text, err := y.place.scalar(n)
+		y.out.WriteString(text)
+		return err
+	}
 	y.out.WriteString(scalarJSON(n, y.own > 0))
 	return nil
 }
@@ -153,7 +163,12 @@ func (y *yamlReader) mapping(n *yaml.Node, depth int) error {
 		return err
 	}
 	y.out.WriteByte('{')
+	outer := y.place
 	for i, pair := range pairs {
+		if err := outer.checkSpaces(pair.name); err != nil {
+			return err
+		}
+		y.place = outer.field(pair.key, isNested(pair.value))
 		if i > 0 {
 			y.out.WriteByte(',')
 		}
@@ -171,6 +186,7 @@ func (y *yamlReader) mapping(n *yaml.Node, depth int) error {
 			y.own--
 		}
 	}
+	y.place = outer
 	y.out.WriteByte('}')
 	return nil
 }
@@ -283,11 +299,10 @@ const maxBased = 64
 // exception is inside the gateway extension, where the own argument is true, because its fields expect real
 // numbers.
 func scalarJSON(n *yaml.Node, own bool) string {
-	const quoted = yaml.DoubleQuotedStyle | yaml.SingleQuotedStyle | yaml.LiteralStyle | yaml.FoldedStyle
 	tag := ""
 	if n.Style&yaml.TaggedStyle != 0 {
 		tag = n.ShortTag()
-	} else if n.Style&quoted != 0 {
+	} else if n.Style&quotedStyles != 0 {
 		tag = "!!str"
 	}
 	switch tag {
@@ -380,16 +395,39 @@ func ToYAML(text string) []byte {
 	var b bytes.Buffer
 	encoder := yaml.NewEncoder(&b)
 	encoder.SetIndent(2)
-	err := encoder.Encode(yamlNode(Value{Raw: text}))
+	root, readBack := yamlNode(Value{Raw: text}), YAMLToJSON
+	if IsNative([]byte(text)) {
+		quoteInvisible(root)
+		text, readBack = escapeLikeQuote(text), nativeToJSON
+	}
+	err := encoder.Encode(root)
 	if err == nil {
 		err = encoder.Close()
 	}
 	if err == nil && b.Len() <= config.MaxDocumentBytes {
-		if again, err := YAMLToJSON(b.Bytes()); err == nil && again == text {
+		if again, err := readBack(b.Bytes()); err == nil && again == text {
 			return b.Bytes()
 		}
 	}
 	return Indent(text)
+}
+
+func nativeToJSON(raw []byte) (string, error) {
+	f, err := ReadNative(raw)
+	if err != nil {
+		return "", err
+	}
+	return f.JSON, nil
+}
+
+// quoteInvisible quotes the strings that ReadNative would reject without quotes.
+func quoteInvisible(n *yaml.Node) {
+	if strings.ContainsFunc(n.Value, func(r rune) bool { return isOddSpace(r) || r != '\n' && isControl(r) }) {
+		n.Style = yaml.DoubleQuotedStyle
+	}
+	for _, child := range n.Content {
+		quoteInvisible(child)
+	}
 }
 
 // respell normalizes the escapes in every string of a JSON text to match Quote.
@@ -397,16 +435,34 @@ func respell(text string) string {
 	if !strings.Contains(text, `\`) {
 		return text
 	}
+	return escapeLikeQuote(text)
+}
+
+// unlikeQuote lists what a JSON string must contain for Quote to spell it differently.
+var unlikeQuote = []string{`\u`, `\/`, "\u2028", "\u2029"}
+
+// escapeLikeQuote is like respell, but also escapes the line separators in a text that has no other escapes.
+func escapeLikeQuote(text string) string {
+	differs := func(s string) bool {
+		return slices.ContainsFunc(unlikeQuote, func(part string) bool { return strings.Contains(s, part) })
+	}
+	if !differs(text) {
+		return text
+	}
 	var b strings.Builder
+	b.Grow(len(text))
 	for pos := 0; pos < len(text); {
 		if text[pos] != '"' {
 			b.WriteByte(text[pos])
 			pos++
 			continue
 		}
-		end := skipString(text, pos)
-		b.WriteString(Quote(DecodeString(text[pos:end])))
-		pos = end
+		s := text[pos:skipString(text, pos)]
+		pos += len(s)
+		if differs(s) {
+			s = Quote(DecodeString(s))
+		}
+		b.WriteString(s)
 	}
 	return b.String()
 }
