@@ -361,6 +361,7 @@ func ParseOptions() reader.Options {
 			return err
 		},
 		Endpoints:   proxy.Reach,
+		Overlaps:    proxy.Overlaps,
 		Rewrite:     rewrite.Check,
 		RewriteHint: rewrite.Hint,
 		ErrorCode:   apierror.CheckCode,

@@ -6,27 +6,26 @@ import (
 	"strings"
 )
 
-// Shadowed finds unreachable routes. A route is unreachable if a single better route with the same method
-// matches all of its paths. The result maps the Index of each unreachable route to the Index of the route that
+// Shadowed finds unreachable routes. A route is unreachable if a single better route matches all of its
+// methods and paths. The result maps the Index of each unreachable route to the Index of the route that
 // beats it.
 //
 // There are no false positives, but Shadowed misses routes that are only covered by several others combined. It
 // ignores invalid routes, as well as paths that literally spell out a pattern's wildcards.
 func Shadowed(routes []Route) map[int]int {
-	methods := map[string][]entry{}
+	methods := byMethod{}
 	for _, r := range routes {
 		if p, err := Compile(r.Pattern); err == nil {
-			methods[r.Method] = append(methods[r.Method], entry{p, r.Index})
+			methods[r.Method] = append(methods[r.Method], entry{pattern: p, index: r.Index})
 		}
 	}
 	shadowed := map[int]int{}
-	for _, list := range methods {
-		slices.SortStableFunc(list, func(a, b entry) int { return compareWeight(a.pattern, b.pattern) })
-		list = slices.CompactFunc(list, func(a, b entry) bool { return a.pattern.text == b.pattern.text })
-		r := newRivals(newIndex(list))
+	for method := range methods {
+		list := slices.CompactFunc(methods.serving(method, false), func(a, b entry) bool { return a.pattern.text == b.pattern.text })
+		r := newRivals(newIndex(list, false))
 		for position, e := range list {
 			at := r.find(e.pattern.Sample())
-			if at == none || int(at) == position {
+			if at == none || int(at) == position || e.fit != fitsByName {
 				continue
 			}
 			if winner := list[at]; winner.pattern.covers(e.pattern) && r.alwaysBeats(at, int32(position)) {

@@ -1,12 +1,15 @@
 package route
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 )
+
+// AnyMethod is the Method of a route that takes every method.
+const AnyMethod = ""
 
 // Route is an endpoint's method and path pattern, together with the Index that Find returns when the route
 // matches.
@@ -19,20 +22,25 @@ type Route struct {
 // Table finds the endpoint that matches a request best. It is immutable and
 // safe for concurrent use.
 type Table struct {
-	methods map[string]*index
+	methods map[string]*views
+	// other serves the methods that no route names. It is nil unless there is a route for AnyMethod.
+	other *views
 }
 
 // NewTable compiles the routes, whose order doesn't matter. The error lists every invalid route, one per line.
-func NewTable(routes []Route) (*Table, error) {
+func NewTable(routes []Route) (*Table, error) { return newTable(routes, false) }
+
+// NewGuardedTable is like NewTable, but keeps requests from reaching a wider route by respelling a narrower
+// one. A GET route also takes HEAD, a trailing slash only matters if both forms have a route, and
+// Table.Ambiguous detects the remaining spellings.
+func NewGuardedTable(routes []Route) (*Table, error) { return newTable(routes, true) }
+
+func newTable(routes []Route, guarded bool) (*Table, error) {
 	type key struct{ method, pattern string }
 	seen := make(map[key]int, len(routes))
-	entries := make(map[string][]entry)
+	declared := byMethod{}
 	var problems []error
 	for i, r := range routes {
-		if r.Method == "" {
-			problems = append(problems, fmt.Errorf("route %d (%s): no method: name the one it is for, such as GET", i, r.Pattern))
-			continue
-		}
 		k := key{r.Method, r.Pattern}
 		if before, twice := seen[k]; twice {
 			problems = append(problems, fmt.Errorf("route %d: %s %s is route %d already: merge the two or remove one", i, r.Method, r.Pattern, before))
@@ -44,32 +52,100 @@ func NewTable(routes []Route) (*Table, error) {
 			problems = append(problems, fmt.Errorf("route %d: %s %w", i, r.Method, err))
 			continue
 		}
-		entries[r.Method] = append(entries[r.Method], entry{p, r.Index})
+		declared[r.Method] = append(declared[r.Method], entry{pattern: p, index: r.Index})
 	}
 	if len(problems) > 0 {
 		return nil, errors.Join(problems...)
 	}
-	t := &Table{methods: make(map[string]*index, len(entries))}
-	for method, list := range entries {
-		// From here on, an entry's position represents its weight.
-		slices.SortFunc(list, func(a, b entry) int { return compareWeight(a.pattern, b.pattern) })
-		t.methods[method] = newIndex(list)
+	if guarded && declared["GET"] != nil && declared["HEAD"] == nil {
+		declared["HEAD"] = []entry{}
+	}
+	t := &Table{methods: make(map[string]*views, len(declared))}
+	folded := foldCache{}
+	for method := range declared {
+		v := &views{exact: newIndex(declared.serving(method, guarded), guarded)}
+		if guarded {
+			v.addFolded(folded)
+		}
+		if method == AnyMethod {
+			t.other = v
+		} else {
+			t.methods[method] = v
+		}
 	}
 	return t, nil
+}
+
+// byMethod holds the entries that were declared for each method.
+type byMethod map[string][]entry
+
+// serving returns the entries that compete for a method's requests, sorted by weight. Of two entries with equal
+// patterns, it keeps the one whose method fits better.
+func (m byMethod) serving(method string, guarded bool) []entry {
+	list := slices.Clone(m[method])
+	borrow := func(from string, fit methodFit) {
+		for _, e := range m[from] {
+			e.fit = fit
+			list = append(list, e)
+		}
+	}
+	if guarded && method == "HEAD" {
+		borrow("GET", fitsAsGet)
+	}
+	if method != AnyMethod {
+		borrow(AnyMethod, fitsAsAny)
+	}
+	if len(list) > len(m[method]) {
+		list = withoutWorseFits(list)
+	}
+	// From here on, an entry's position represents its weight.
+	slices.SortStableFunc(list, func(a, b entry) int { return compareWeight(a.pattern, b.pattern) })
+	return list
+}
+
+// methodFit says why an entry competes for a method. Lower is better.
+type methodFit uint8
+
+const (
+	fitsByName methodFit = iota
+	fitsAsGet
+	fitsAsAny
+)
+
+// withoutWorseFits removes each entry for which there is one with an equal pattern and a better fit.
+func withoutWorseFits(list []entry) []entry {
+	best := make(map[shape]methodFit, len(list))
+	for _, e := range list {
+		k := e.pattern.shape()
+		if fit, ok := best[k]; !ok || e.fit < fit {
+			best[k] = e.fit
+		}
+	}
+	return slices.DeleteFunc(list, func(e entry) bool { return e.fit > best[e.pattern.shape()] })
+}
+
+// TakesAnyMethod reports whether the table has a route for AnyMethod.
+func (t *Table) TakesAnyMethod() bool { return t.other != nil }
+
+func (t *Table) views(method string) *views {
+	if v := t.methods[method]; v != nil {
+		return v
+	}
+	return t.other
 }
 
 // Find returns the Index of the best route for the method and path. It only allocates if dozens of partial
 // matches are active at once.
 func (t *Table) Find(method, path string) (index int, ok bool) {
-	ix := t.methods[method]
-	if ix == nil || path == "" || path[0] != '/' {
+	v := t.views(method)
+	if v == nil || path == "" || path[0] != '/' {
 		return 0, false
 	}
-	at := ix.find(path)
+	at := v.exact.find(path)
 	if at == none {
 		return 0, false
 	}
-	return ix.entries[at].index, true
+	return v.exact.entries[at].index, true
 }
 
 // The constant none stands for a missing entry. It ranks after all real entries.
@@ -82,6 +158,7 @@ const unbounded int32 = math.MaxInt32 / 2
 type entry struct {
 	pattern *Pattern
 	index   int
+	fit     methodFit
 }
 
 // index stores one method's patterns in a trie of segments. Equivalent segments share an edge, so /a/{id}/b and
@@ -153,19 +230,35 @@ func (ix *index) best(f found) int32 {
 	return f.other
 }
 
-// newIndex builds an index from entries sorted by weight.
-func newIndex(entries []entry) *index {
+// newIndex builds an index from entries sorted by weight. If guarded is true, a pattern also takes the paths of
+// its twin, which differs in the trailing slash, unless that twin is among the entries.
+func newIndex(entries []entry, guarded bool) *index {
 	ix := &index{entries: entries, byText: make(map[string]int32, len(entries)), catchAll: none}
 	ix.newNode()
 	globs := make(map[globKey]int32)
 	ranks := ix.rankPrefixes()
+	var declared map[outline]bool
+	if guarded {
+		declared = make(map[outline]bool, len(entries))
+		for _, e := range entries {
+			declared[e.pattern.outline()] = true
+		}
+	}
 	for at, e := range entries {
-		ix.byText[e.pattern.text] = int32(at)
-		if e.pattern.weight.catchAll {
+		p := e.pattern
+		twin := guarded && len(p.segments) > 0 && !declared[p.outline().twin()]
+		// In a guarded index, a path that spells out a pattern's wildcards gets no special treatment.
+		if !guarded || p.literal {
+			ix.byText[p.text] = int32(at)
+		}
+		if twin && p.literal {
+			ix.byText[twinText(p.text)] = int32(at)
+		}
+		if p.weight.catchAll {
 			ix.catchAll = int32(at)
 			continue
 		}
-		ix.insert(int32(at), ranks[int32(at)], e.pattern, globs)
+		ix.insert(int32(at), ranks[int32(at)], p, twin, globs)
 	}
 	ix.measure()
 	return ix
@@ -179,7 +272,8 @@ func (ix *index) rankPrefixes() map[int32]int32 {
 		}
 	}
 	slices.SortFunc(ix.prefixes, func(a, b int32) int {
-		return comparePrefix(ix.entries[a].pattern, ix.entries[b].pattern)
+		// This is comparePrefix, given that the entries are sorted by weight.
+		return cmp.Or(cmp.Compare(ix.entries[b].pattern.weight.length, ix.entries[a].pattern.weight.length), cmp.Compare(a, b))
 	})
 	ranks := make(map[int32]int32, len(ix.prefixes))
 	for rank, at := range ix.prefixes {
@@ -200,7 +294,7 @@ type globKey struct {
 	text string
 }
 
-func (ix *index) insert(at, rank int32, p *Pattern, globs map[globKey]int32) {
+func (ix *index) insert(at, rank int32, p *Pattern, twin bool, globs map[globKey]int32) {
 	cur, wasRest := int32(0), false
 	for i := range p.segments {
 		s := &p.segments[i]
@@ -217,10 +311,10 @@ func (ix *index) insert(at, rank int32, p *Pattern, globs map[globKey]int32) {
 		cur, wasRest = ix.child(cur, s, globs), false
 	}
 	accept := &ix.nodes[cur].accept
-	if p.restLast || !endsWithSlash(p.text) {
+	if p.restLast || twin || !endsWithSlash(p.text) {
 		accept[0].add(at, rank, p)
 	}
-	if p.restLast || endsWithSlash(p.text) {
+	if p.restLast || twin || endsWithSlash(p.text) {
 		accept[1].add(at, rank, p)
 	}
 }
@@ -291,79 +385,4 @@ func (ix *index) measure() {
 		}
 		n.max = min(n.max, unbounded)
 	}
-}
-
-// Prefixes finds the longest literal prefix of a path. It compares whole segments, which it splits in the same
-// way as Table. The zero value is empty, and Add must not be called after Find.
-type Prefixes struct {
-	nodes  []prefixNode // nodes[0] is the root
-	nested bool         // one prefix starts with another
-}
-
-// prefixNode is a trie node. As an edge target, 0 means no node.
-type prefixNode struct {
-	next  map[string]int
-	index int // the prefix's Index plus 1, or 0 if none ends here
-}
-
-// Prefix is the result of Find.
-type Prefix struct {
-	// Index is the value that was passed to Add.
-	Index int
-	// Length is the length of the prefix in bytes, 0 for the path "".
-	Length int
-	// Unclear is true if the path has an empty segment or a semicolon that could make other programs choose a
-	// different prefix, where one prefix is nested in another.
-	Unclear bool
-}
-
-// Add adds a prefix, which is empty or starts with a slash. It returns false if the prefix already exists.
-func (p *Prefixes) Add(path string, index int) bool {
-	if p.nodes == nil {
-		p.nodes = []prefixNode{{}}
-	}
-	at, above := 0, false
-	for start, end := nextToken(path, 0); start < end; start, end = nextToken(path, end) {
-		above = above || p.nodes[at].index != 0
-		next := p.nodes[at].next[path[start:end]]
-		if next == 0 {
-			next = len(p.nodes)
-			if p.nodes[at].next == nil {
-				p.nodes[at].next = map[string]int{}
-			}
-			p.nodes[at].next[path[start:end]] = next
-			p.nodes = append(p.nodes, prefixNode{})
-		}
-		at = next
-	}
-	if p.nodes[at].index != 0 {
-		return false
-	}
-	p.nodes[at].index = index + 1
-	p.nested = p.nested || above || p.nodes[at].next != nil
-	return true
-}
-
-// Find returns the longest prefix of path, which must start with a slash. It does not allocate.
-func (p *Prefixes) Find(path string) (found Prefix, ok bool) {
-	for at, end := 0, 0; len(p.nodes) > 0; {
-		n := &p.nodes[at]
-		if n.index != 0 {
-			found.Index, found.Length, ok = n.index-1, end, true
-		}
-		if n.next == nil {
-			break
-		}
-		start, stop := nextToken(path, end)
-		token := path[start:stop]
-		if start > end+1 || strings.IndexByte(token, ';') >= 0 {
-			found.Unclear = p.nested
-			break
-		}
-		if at = n.next[token]; at == 0 {
-			break
-		}
-		end = stop
-	}
-	return found, ok
 }

@@ -109,12 +109,12 @@ func TestNewTableRejects(t *testing.T) {
 		t.Fatal("no error")
 	}
 	lines := strings.Split(err.Error(), "\n")
-	for i, want := range []string{`route 1: GET pattern "/b}"`, "route 3 (/c): no method", "route 4: GET /a is route 0 already"} {
+	for i, want := range []string{`route 1: GET pattern "/b}"`, "route 4: GET /a is route 0 already"} {
 		if i >= len(lines) || !strings.Contains(lines[i], want) {
 			t.Errorf("line %d of %q does not say %s", i, lines, want)
 		}
 	}
-	if len(lines) != 3 {
+	if len(lines) != 2 {
 		t.Errorf("%d problems: %v", len(lines), err)
 	}
 }
