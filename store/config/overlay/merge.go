@@ -37,6 +37,9 @@ type Document struct {
 
 	file File
 	root *node // built lazily
+	// native is set for a native file, and entry if the document is one API or product from that file.
+	native bool
+	entry  *entry
 }
 
 // Plain returns a Document with nothing merged into it.
@@ -115,6 +118,8 @@ type Problem struct {
 	File string `json:"file,omitempty"`
 	// Line starts at 1, and is 0 if unknown.
 	Line int `json:"line,omitempty"`
+
+	native bool
 }
 
 // Location returns FILE:LINE, which editors and terminals turn into a link.
@@ -127,12 +132,12 @@ func (p Problem) Location() string {
 
 func (p Problem) String() string {
 	if p.File == "" {
-		return p.Path + ": " + p.Message
+		return p.ShownPath() + ": " + p.Message
 	}
 	if p.Path == "$" {
 		return p.Location() + ": " + p.Message
 	}
-	return p.Location() + ": " + p.Path + ": " + p.Message
+	return p.Location() + ": " + p.ShownPath() + ": " + p.Message
 }
 
 // Problems lists all problems found in the files.
@@ -157,7 +162,9 @@ var (
 func (d *Document) Locate(problems []config.Problem) Problems {
 	located := make(Problems, len(problems))
 	for i, p := range problems {
-		located[i] = d.locate(p)
+		if located[i] = d.locate(p); d.native {
+			located[i] = asNative(located[i])
+		}
 	}
 	return located
 }
@@ -173,6 +180,9 @@ func (d *Document) locate(p config.Problem) Problem {
 	if !isPath { // the problem concerns the request, not the document
 		return Problem{Problem: p}
 	}
+	if d.entry != nil {
+		return d.entry.locate(p)
+	}
 	found := Problem{File: d.root.from.name, Problem: p}
 	if line := lineInMessage.FindStringSubmatch(p.Message); p.Path == "$" && line != nil {
 		found.Line, _ = strconv.Atoi(line[1]) // the pattern matches only digits
@@ -181,20 +191,24 @@ func (d *Document) locate(p config.Problem) Problem {
 	if d.root.from.File == nil {
 		return found
 	}
-	at := d.root
-	for {
-		name := step.FindStringSubmatch(rest)
-		if name == nil {
-			break
-		}
-		next := at.child(name)
-		if next == nil {
-			break
-		}
-		at, rest = next, rest[len(name[0]):]
-	}
+	at := d.root.descend(rest)
 	found.File, found.Line = at.from.name, at.from.Line(at.at)
 	return found
+}
+
+// descend follows the steps of a JSON path as far as they exist.
+func (n *node) descend(steps string) *node {
+	for {
+		name := step.FindStringSubmatch(steps)
+		if name == nil {
+			return n
+		}
+		next := n.child(name)
+		if next == nil {
+			return n
+		}
+		n, steps = next, steps[len(name[0]):]
+	}
 }
 
 // child returns the field or item named by one step of a JSON path, or nil.

@@ -27,6 +27,12 @@ func decodeText(raw []byte) ([]byte, error) {
 	return text, err
 }
 
+// Text returns the content of a text file in UTF-8, UTF-16 or UTF-32. It returns false for any other file.
+func Text(raw []byte) (text string, ok bool) {
+	decoded, err := toUTF8(raw)
+	return string(decoded), err == nil && utf8.Valid(decoded) && bytes.IndexByte(decoded, 0) < 0
+}
+
 // toUTF8 decodes UTF-16 and UTF-32, and removes byte order marks.
 func toUTF8(raw []byte) (text []byte, err error) {
 	text = raw
