@@ -145,10 +145,11 @@ func (c *Cluster) applyHere(ctx context.Context, cmd store.Command) (Applied, er
 		return Applied{}, err
 	}
 	var taken *catalog.URLTakenError
+	var named *catalog.NameTakenError
 	var limits *catalog.LimitsError
 	var moved *catalog.MovedError
 	switch {
-	case errors.As(res.Err, &taken), errors.As(res.Err, &limits), errors.As(res.Err, &moved), errors.Is(res.Err, catalog.ErrNotOffered), errors.Is(res.Err, catalog.ErrOtherKind):
+	case errors.As(res.Err, &taken), errors.As(res.Err, &named), errors.As(res.Err, &limits), errors.As(res.Err, &moved), errors.Is(res.Err, catalog.ErrNotOffered), errors.Is(res.Err, catalog.ErrOtherKind):
 		return Applied{}, conflict("%v", res.Err)
 	case errors.Is(res.Err, catalog.ErrExists):
 		return Applied{}, conflict("%v: choose another", res.Err)

@@ -113,7 +113,8 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 		return nil, errors.New("no HTTP_PROXY: the backend is missing")
 	}
 	d = &domain{proxy: p, key: from.Key, serial: dep.Serial, products: products, sold: make([]salesSeries, len(products)), from: from, metrics: p.metrics.domain(from.Key, p.log)}
-	d.secure = p.cfg.RequireHTTPS && slices.Contains(from.Schemes, "https") && !slices.Contains(from.Schemes, "http")
+	d.verbatim = from.VerbatimPath
+	d.secure = from.HTTPSOnly || p.cfg.RequireHTTPS && slices.Contains(from.Schemes, "https") && !slices.Contains(from.Schemes, "http")
 	if d.errors, err = apierror.NewForm(from.Plugins.Errors); err != nil {
 		return nil, fmt.Errorf("%s: %w", config.PluginErrors, err)
 	}
@@ -148,13 +149,13 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 	if err != nil {
 		return nil, err
 	}
-	routes := make([]route.Route, len(from.Endpoints))
 	for i := range from.Endpoints {
 		e := &from.Endpoints[i]
-		routes[i] = route.Route{Method: e.Method, Pattern: decoded(e.Pattern), Index: i}
-		chain, err := d.plugins.Chain(e)
-		if err != nil {
-			return nil, err
+		var chain *plugin.Chain
+		if !e.Closed {
+			if chain, err = d.plugins.Chain(e); err != nil {
+				return nil, err
+			}
 		}
 		d.chains = append(d.chains, chain)
 		d.ids = append(d.ids, e.ID())
@@ -163,7 +164,11 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 			d.bases = append(d.bases, baseOf(from.Proxy(e)))
 		}
 	}
-	d.routes, err = route.NewTable(routes)
+	newTable := route.NewTable
+	if from.GuardRoutes {
+		newTable = route.NewGuardedTable
+	}
+	d.routes, err = newTable(routesOf(from.Endpoints))
 	return d, err
 }
 
@@ -232,7 +237,7 @@ type domain struct {
 	sold    []salesSeries
 	routes  *route.Table
 	plugins *plugin.Domain
-	chains  []*plugin.Chain // indexed by route.Route.Index, like the next four fields
+	chains  []*plugin.Chain // indexed by route.Route.Index, like the next four fields; nil if closed
 	ids     []string        // endpoint IDs
 	series  []*telemetry.Series
 	maxBody []int64  // request body limits in bytes
@@ -243,6 +248,8 @@ type domain struct {
 	metrics  *domainMetrics
 	// secure is true if the API requires HTTPS.
 	secure bool
+	// verbatim is config.Domain.VerbatimPath.
+	verbatim bool
 	// errors formats the gateway's error responses.
 	errors *apierror.Form
 	// from is the source document. Explain reads it, but the request path does not.
@@ -293,11 +300,17 @@ func (d *domain) serves(target []byte) bool {
 		path = "/"
 	}
 	for _, method := range [...]string{"GET", "POST", "PUT", "DELETE", "HEAD", "PATCH"} {
-		if _, ok := d.routes.Find(method, path); ok {
+		if d.hasEndpoint(method, path) {
 			return true
 		}
 	}
 	return false
+}
+
+// hasEndpoint reports whether the method and decoded path lead to an endpoint that is not closed.
+func (d *domain) hasEndpoint(method, path string) bool {
+	i, ok := d.routes.Find(method, path)
+	return ok && d.chains[i] != nil
 }
 
 // Name implements server.Owner.
@@ -332,7 +345,12 @@ func mounted(deployed []Deployment, served map[string]*domain) (t vhost.Table[*d
 			if d == nil || older != (d.serial != dep.Serial) {
 				continue
 			}
-			t.SetKey(d.key, d)
+			if !d.from.OnlyPublicURLs {
+				t.SetKey(d.key, d)
+			}
+			if d.from.GuardRoutes {
+				t.Guard(d)
+			}
 			for _, u := range d.from.PublicURLs {
 				if !t.Add(u.Host, u.Path, u.String(), d) {
 					errs = append(errs, fmt.Errorf("domain %s: its older document has the public URL %s, which another domain has now", d.key, u))
@@ -344,19 +362,19 @@ func mounted(deployed []Deployment, served map[string]*domain) (t vhost.Table[*d
 }
 
 // mount returns the API for the request's URL, or nil if there is none, and strips the API's prefix from the
-// path.
+// path. It returns both an API and an error if the path is ambiguous.
 func (c *exchange) mount() (*domain, error) {
 	r := &c.Request
 	if len(r.Path) == 0 { // the head was unreadable
 		return nil, nil
 	}
 	found, ok, err := c.proxy.table.Load().mounts.Find(r.Host, r.Path, r.Route)
-	if !ok || err != nil {
+	if !ok {
 		return nil, err
 	}
 	r.Mount(found.Path, found.Route)
 	c.Upstream.Forwarded.Mounted, c.publicURL = r.Mounted, found.URL
-	return found.API, nil
+	return found.API, err
 }
 
 // keepBase corrects the X-Forwarded-Prefix value for endpoint i. If the public URL ends with the backend's base

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -122,6 +123,7 @@ func (c *exchange) locate() error {
 	case d != nil:
 		c.domain, c.series = d, d.unrouted
 		d.hold()
+		err = cmp.Or(err, unclear)
 	case err == nil && unclear != nil:
 		err = unclear
 	case err == nil:
@@ -133,12 +135,33 @@ func (c *exchange) locate() error {
 // check validates the request head. If err is not nil, the head could not be read and validation is skipped.
 func (c *exchange) check(err error) error {
 	if err == nil {
-		err = c.Request.Check(&c.head, c.proxy.cfg.MaxHeaderFields)
+		if err = c.Request.Check(&c.head, c.proxy.cfg.MaxHeaderFields); err == apierror.UnknownMethod {
+			return c.checkExtension()
+		}
 	}
 	if err != nil {
 		c.Request.Salvage(&c.head)
 	}
 	return err
+}
+
+// checkExtension validates a request with a method such as PROPFIND. Unless the request is for an API that has
+// an endpoint for any method, the unknown method takes precedence over everything else that is wrong with it.
+func (c *exchange) checkExtension() error {
+	r := &c.Request
+	err := r.CheckExtension(&c.head, c.proxy.cfg.MaxHeaderFields)
+	if err != nil {
+		r.Salvage(&c.head)
+	}
+	if len(r.Path) > 0 {
+		if found, ok, _ := c.proxy.table.Load().mounts.Find(r.Host, r.Path, r.Route); ok && found.API.routes.TakesAnyMethod() {
+			return err
+		}
+	}
+	if err == nil {
+		r.Salvage(&c.head)
+	}
+	return apierror.UnknownMethod
 }
 
 // version returns the client's HTTP version.
@@ -176,7 +199,7 @@ func (c *exchange) admit() error {
 	if err := c.route(); err != nil {
 		return err
 	}
-	c.Prepare()
+	c.prepare()
 	c.prepareGRPC()
 	c.Upstream.Interim, c.Upstream.Client = c.downstream, c.downstream
 	c.Upstream.Version, c.Upstream.Announced = c.version(), c.Request.Announced
@@ -194,13 +217,29 @@ func (c *exchange) route() error {
 	// The table does not retain the path, so this conversion is safe.
 	path := unsafe.String(unsafe.SliceData(c.Request.Route), len(c.Request.Route))
 	i, ok := c.domain.routes.Find(c.Request.Method, path)
-	if !ok {
+	switch {
+	case !ok:
 		return apierror.NoEndpoint
+	case c.domain.routes.Ambiguous(c.Request.Method, path, i):
+		return ambiguousRoute
 	}
 	c.chain, c.endpoint, c.series = c.domain.chains[i], c.domain.ids[i], c.domain.series[i]
+	if c.chain == nil {
+		return apierror.NoEndpoint
+	}
 	c.maxBody = c.domain.maxBody[i]
 	c.keepBase(i)
 	return nil
+}
+
+var ambiguousRoute = apierror.Malformed("the path would match another route if letter case, ; parameters and repeated slashes were ignored")
+
+// prepare initializes the backend request.
+func (c *exchange) prepare() {
+	c.Prepare()
+	if c.Request.Bare && c.domain.verbatim {
+		c.Upstream.Path = nil
+	}
 }
 
 // leave runs the API-level response plugins, which see every response, including errors.
@@ -302,7 +341,7 @@ func (c *exchange) countForward() {
 func (c *exchange) methods() (list []byte) {
 	path := unsafe.String(unsafe.SliceData(c.Request.Route), len(c.Request.Route)) // see route
 	for _, method := range bytes.Split(allMethods, []byte(", ")) {
-		if _, ok := c.domain.routes.Find(string(method), path); ok {
+		if c.domain.hasEndpoint(string(method), path) {
 			list = append(append(list, ", "...), method...)
 		}
 	}

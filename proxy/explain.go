@@ -14,6 +14,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/route"
 	"github.com/tollgate/tollgate/proxy/server/http1"
 	"github.com/tollgate/tollgate/proxy/server/subnet"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/slots"
 )
 
@@ -61,6 +62,7 @@ type ExplainedDomain struct {
 
 // ExplainedEndpoint is the endpoint that a request matches.
 type ExplainedEndpoint struct {
+	// Method is empty if the endpoint takes any method.
 	Method  string `json:"method"`
 	Pattern string `json:"pattern"`
 	// Variables holds the decoded values of the pattern's {name} variables.
@@ -102,6 +104,7 @@ func (p *Proxy) explain(c *exchange, r ExplainRequest) Explanation {
 	d, err := c.mount()
 	switch {
 	case err != nil:
+		c.domain = d
 		return e.rejectedWith(err)
 	case d == nil:
 		return e.rejectedWith(apierror.UnknownDomain)
@@ -117,11 +120,14 @@ func (p *Proxy) explain(c *exchange, r ExplainRequest) Explanation {
 	if e.add(d.plugins.Explain(&c.Exchange)); e.Response != nil {
 		return e
 	}
-	if err := c.route(); err != nil {
+	err = c.route()
+	if c.endpoint != "" { // even if it is closed
+		e.Endpoint = c.explainEndpoint()
+	}
+	if err != nil {
 		return e.rejectedWith(err)
 	}
-	e.Endpoint = c.explainEndpoint()
-	c.Prepare()
+	c.prepare()
 	if e.add(c.chain.Explain(&c.Exchange)); e.Response == nil {
 		e.Request = c.explainUpstream()
 	}
@@ -210,11 +216,15 @@ func (e Explanation) rejectedWith(err error) Explanation {
 }
 
 func (c *exchange) explainEndpoint() *ExplainedEndpoint {
-	method, pattern, _ := strings.Cut(c.endpoint, " ")
+	method, pattern := config.SplitEndpointID(c.endpoint)
 	e := &ExplainedEndpoint{Method: method, Pattern: pattern, Variables: map[string]string{}}
 	if p, err := route.Compile(decoded(pattern)); err == nil {
-		if variables, ok := p.Variables(string(c.Request.Route)); ok {
-			e.Variables = variables
+		path := string(c.Request.Route)
+		for _, path := range []string{path, strings.TrimRight(path, "/"), path + "/"} { // see config.Domain.GuardRoutes
+			if variables, ok := p.Variables(path); ok {
+				e.Variables = variables
+				break
+			}
 		}
 	}
 	return e

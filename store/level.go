@@ -47,6 +47,7 @@ const (
 	//   - lets imports suspend consumers
 	//   - gives usage records globally unique IDs
 	//   - allows cost pointers that sum over a list
+	//   - allows native documents, and public URLs without a host
 	Level7 FeatureLevel = 7
 
 	oldestLevel = Level1

@@ -306,7 +306,7 @@ func (s *Store) Domain(key string) (e catalog.Entry, ok bool) {
 	return s.machine.state.catalog.Entry(key)
 }
 
-// Deployable returns a catalog.URLTakenError or catalog.LimitsError if a draft can't be deployed now.
+// Deployable returns the error with which the catalog would reject a deploy of the draft now, if any.
 func (s *Store) Deployable(d *config.Draft) error { return s.machine.catalog().Deployable(d) }
 
 // ObserveQuota sends all current rules to o, and then notifies it of changes.

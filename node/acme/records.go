@@ -144,13 +144,13 @@ func (c *Certificates) seal(key string, value any) (store.Sealed, error) {
 	return sealed[0], nil
 }
 
-// hosts returns the sorted hosts of deployed public URLs that need a certificate. It skips wildcards, which
-// would require DNS challenges.
+// hosts returns the sorted hosts of deployed public URLs that need a certificate. It skips URLs without a
+// host, and wildcards, which would require DNS challenges.
 func (c *Certificates) hosts() (hosts []string) {
 	for _, e := range c.cfg.Store.Deployed() {
 		for _, u := range e.Deployed.PublicURLs {
 			host, _, _ := strings.Cut(config.LocationOf(u), "/")
-			if !strings.HasPrefix(host, "*") && !c.cfg.Covered(host) {
+			if host != "" && !strings.HasPrefix(host, "*") && !c.cfg.Covered(host) {
 				hosts = append(hosts, host)
 			}
 		}

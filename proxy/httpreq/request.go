@@ -14,7 +14,7 @@ import (
 // Request is a validated request head. Its slices point into the Head or its own buffers, and are valid until
 // the next Check.
 type Request struct {
-	// Method is one of GET POST PUT DELETE HEAD PATCH OPTIONS.
+	// Method is one of GET POST PUT DELETE HEAD PATCH OPTIONS, except after CheckExtension.
 	Method string
 	// Target is the path and query exactly as sent. Signatures cover this form.
 	Target []byte
@@ -25,6 +25,8 @@ type Request struct {
 	Route []byte
 	// Mounted is the prefix that Mount stripped from Path.
 	Mounted []byte
+	// Bare is true if nothing followed that prefix, so that Mount made up the path "/".
+	Bare bool
 	// Query is the query with its question mark, or empty.
 	Query []byte
 	// Fields holds the headers, without trailers.
@@ -55,13 +57,33 @@ const Chunked = httpsyntax.Chunked
 // Check validates a request head and fills in r. The error is always an *apierror.Sealed for the client.
 // maxFields limits the number of headers.
 func (r *Request) Check(h *Head, maxFields int) error {
-	r.Announced = r.Announced[:0]
 	switch r.Method = method(h.Method); {
 	case r.Method == "" && !header.IsToken(h.Method):
 		return badMethod
 	case r.Method == "":
 		return apierror.UnknownMethod
 	}
+	return r.check(h, maxFields)
+}
+
+// maxMethod is the length of the longest extension method, in bytes.
+const maxMethod = 32
+
+// CheckExtension is like Check, for a head that Check has rejected with apierror.UnknownMethod. It accepts
+// extension methods such as PROPFIND, which are upper-case tokens. CONNECT and TRACE remain unknown, because
+// one would open a tunnel and the other would reveal the headers that the gateway adds.
+func (r *Request) CheckExtension(h *Head, maxFields int) error {
+	isLower := func(c rune) bool { return 'a' <= c && c <= 'z' }
+	if m := h.Method; len(m) > maxMethod || bytes.ContainsFunc(m, isLower) || string(m) == "CONNECT" || string(m) == "TRACE" {
+		return apierror.UnknownMethod
+	}
+	r.Method = string(h.Method)
+	return r.check(h, maxFields)
+}
+
+// check validates everything but the method.
+func (r *Request) check(h *Head, maxFields int) error {
+	r.Announced = r.Announced[:0]
 	if err := r.readTarget(h.Target); err != nil {
 		return err
 	}
@@ -108,6 +130,9 @@ func (r *Request) HideAll(of, why header.Traits) {
 	r.Announced.MarkAll(of, why)
 }
 
+// IsExtension reports whether a method is not one of the seven that Check accepts.
+func IsExtension(name string) bool { return method([]byte(name)) == "" }
+
 // method returns a supported method as a constant string, which can outlive the request, or "". Methods are
 // case-sensitive.
 func method(b []byte) string {
@@ -127,7 +152,7 @@ var badMethod = malformed("the method is not a token")
 // the path becomes "/".
 func (r *Request) Mount(path, route int) {
 	r.Mounted, r.Path, r.Route = r.Path[:path], r.Path[path:], r.Route[route:]
-	if len(r.Path) == 0 {
+	if r.Bare = len(r.Path) == 0; r.Bare {
 		r.Path, r.Route = root, root
 	}
 }

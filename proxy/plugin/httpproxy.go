@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/httpreq"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/config"
 )
@@ -300,9 +301,9 @@ func newRetry(env *Env, from *config.HTTPProxy) retry {
 }
 
 // allows reports whether a request can be retried, which requires an idempotent method (RFC 9110 9.2.2) and a
-// fully buffered body.
+// fully buffered body. Extension methods such as LOCK are not assumed to be idempotent.
 func (r *retry) allows(u *upstream.Request) bool {
-	return r.times > 0 && u.Coming == nil && u.Method != "POST" && u.Method != "PATCH"
+	return r.times > 0 && u.Coming == nil && u.Method != "POST" && u.Method != "PATCH" && !httpreq.IsExtension(u.Method)
 }
 
 // wants reports whether the result of an attempt warrants a retry.

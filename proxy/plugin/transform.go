@@ -138,7 +138,7 @@ func newURIRewrite(from *config.URIRewrite) (Step, error) {
 var malformedResult = apierror.Malformed("URI_REWRITE makes a path of it that may not be sent on")
 
 func (u *uriRewrite) apply(c *Exchange) (matched bool, err error) {
-	path, matched, err := u.rule.Append(c.path[:0], c.Upstream.Path)
+	path, matched, err := u.rule.Append(c.path[:0], c.Request.Path)
 	if err != nil || !matched {
 		return matched, err
 	}
@@ -174,7 +174,7 @@ func (u *uriRewrite) Serve(c *Exchange) (responded bool, err error) {
 }
 
 func (u *uriRewrite) Explain(c *Exchange) Finding {
-	before := string(c.Upstream.Path)
+	before := string(c.Request.Path)
 	matched, err := u.apply(c)
 	switch {
 	case err != nil:

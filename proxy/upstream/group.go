@@ -112,7 +112,7 @@ func NewGroup(cfg GroupConfig) (*Group, error) {
 		if err != nil {
 			return nil, err
 		}
-		t := &target{server: s, url: s.URL(nil, nil), index: i, weight: int64(tc.Weight), health: &health{}}
+		t := &target{server: s, url: s.scheme() + "://" + s.host + s.base, index: i, weight: int64(tc.Weight), health: &health{}}
 		t.seed = HashOf([]byte(t.url))
 		t.label = net.JoinHostPort(s.resolver.host, strconv.Itoa(s.port))
 		ports[t.label]++

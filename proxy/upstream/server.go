@@ -64,11 +64,13 @@ type Server struct {
 	cfg Config
 	// host is the default Host header. base is the path prefix for all requests, without a trailing slash.
 	host, base string
-	port       int
-	tls        *tls.Config // nil for http
-	resolver   *resolver
-	transport  transport
-	uploads    semaphore
+	// bare is the path for a request without one: the URL's own path, or "/".
+	bare      string
+	port      int
+	tls       *tls.Config // nil for http
+	resolver  *resolver
+	transport transport
+	uploads   semaphore
 }
 
 // New returns a Server for an http or https URL with an optional port and base path. It connects on first use.
@@ -86,7 +88,7 @@ func New(rawURL string, cfg Config) (*Server, error) {
 	if u.RawQuery != "" || u.Fragment != "" {
 		return nil, fmt.Errorf("server %q: only host, port and path are allowed, no query or fragment", rawURL)
 	}
-	s := &Server{cfg: cfg, host: u.Host, base: strings.TrimRight(u.EscapedPath(), "/")}
+	s := &Server{cfg: cfg, host: u.Host, base: strings.TrimRight(u.EscapedPath(), "/"), bare: or(u.EscapedPath(), "/")}
 	port := u.Port()
 	if u.Scheme == "https" {
 		s.tls = cfg.TLS.Clone()
@@ -127,7 +129,15 @@ func (s *Server) CloseIdle() { s.transport.closeIdle() }
 
 // URL returns the full URL of a request on the backend.
 func (s *Server) URL(path, query []byte) string {
-	return s.scheme() + "://" + s.host + s.base + string(path) + string(query)
+	return s.scheme() + "://" + s.host + s.prefix(path) + string(path) + string(query)
+}
+
+// prefix returns the part of the backend's URL that precedes a Request.Path.
+func (s *Server) prefix(path []byte) string {
+	if len(path) == 0 {
+		return s.bare
+	}
+	return s.base
 }
 
 // Host returns the default Host header of the backend.

@@ -123,8 +123,8 @@ type Result struct {
 // 0, as at feature levels 1 and 2, no history is recorded.
 //
 // If Apply fails, the state is unchanged. It checks for ErrNotFound, ErrPrecondition, ErrExists, ErrOtherKind,
-// ErrNoRevision, URLTakenError and LimitsError, in that order. OpConsumers can also fail with the consumer
-// errors, and OpMove with ErrNotOffered or MovedError.
+// ErrNoRevision, URLTakenError or NameTakenError, and LimitsError, in that order. OpConsumers can also fail
+// with the consumer errors, and OpMove with ErrNotOffered or MovedError.
 func (s *State) Apply(c Command, now int64) (Result, error) {
 	if c.Op == OpPut {
 		old, taken := s.Entry(c.Draft.Key)

@@ -3,6 +3,7 @@ package catalog
 import (
 	"cmp"
 	"fmt"
+	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
@@ -45,7 +46,7 @@ func (s *State) Deployable(d *config.Draft) error {
 // deployable returns an error if a revision conflicts with the other live revisions. Revisions saved below
 // feature level 4 always pass.
 func (s *State) deployable(key string, urls []string, limits []quota.Limit, offer *config.Offer) error {
-	if err := s.checkURLsFree(key, urls); err != nil {
+	if err := s.checkURLsFree(key, urls, offer); err != nil {
 		return err
 	}
 	own := perRequest(limits)
@@ -98,16 +99,56 @@ func (e *URLTakenError) Error() string {
 	return fmt.Sprintf("%s is the public URL of the domain %q: deploy that domain without it, or delete the domain, before another one takes it", e.URL, e.Key)
 }
 
-// checkURLsFree returns an error if another live API uses one of the URLs. Public URLs require feature level 4,
-// so this never rejects a command from an older log.
-func (s *State) checkURLsFree(key string, urls []string) error {
+// NameTakenError rejects a deploy because a URL without a host would begin with the name of another live API, and
+// so take requests that are meant for that API, or lose requests to it.
+type NameTakenError struct {
+	// URL belongs to the API Owner, and begins with the API name Name.
+	URL, Owner, Name string
+}
+
+func (e *NameTakenError) Error() string {
+	return fmt.Sprintf("the URL %s of the API %q begins with the name of the API %q, so the two cannot both be live: change the URL, add a host to it, or rename %[3]q", e.URL, e.Owner, e.Name)
+}
+
+// checkURLsFree returns an error if another live API uses one of the URLs, or if a URL without a host would begin
+// with another live API's name. Public URLs require feature level 4, and those without a host level 7, so this
+// never rejects a command from an older log.
+func (s *State) checkURLsFree(key string, urls []string, offer *config.Offer) error {
 	for _, u := range urls {
 		if other, taken := s.public.Get(config.LocationOf(u)); taken && other != key {
 			return &URLTakenError{u, other}
 		}
+		if name := firstSegment(u); name != key {
+			if e, ok := s.domains.Get(name); ok && e.Deployed.Number != 0 && isAPI(name, e.Deployed.Offer) {
+				return &NameTakenError{u, key, name}
+			}
+		}
 	}
-	return nil
+	if !isAPI(key, offer) {
+		return nil
+	}
+	err := error(nil)
+	s.public.Ascend("/"+key, func(u, owner string) bool {
+		if owner != key && firstSegment(u) == key {
+			err = &NameTakenError{u, owner, key}
+		}
+		return err == nil && strings.HasPrefix(u, "/"+key)
+	})
+	return err
 }
+
+// firstSegment returns the first path segment of a URL without a host, or "" for any other URL.
+func firstSegment(url string) string {
+	path, hostless := strings.CutPrefix(url, "/")
+	if !hostless {
+		return ""
+	}
+	segment, _, _ := strings.Cut(path, "/")
+	return segment
+}
+
+// isAPI is false for products and rate limit configurations, which are not served under their names.
+func isAPI(key string, offer *config.Offer) bool { return offer == nil && !config.IsLimitsKey(key) }
 
 // release frees the public URLs of an API's live revision. It is the inverse of the claim method.
 func (s *State) release(e *Entry) {

@@ -404,7 +404,7 @@ func DecodeState(b []byte) (*State, error) {
 		if e.Deployed.Serial != 0 {
 			serials[e.Deployed.Serial] = true
 		}
-		if err := s.checkURLsFree(e.Key, e.Deployed.PublicURLs); err != nil {
+		if err := s.checkURLsFree(e.Key, e.Deployed.PublicURLs, e.Deployed.Offer); err != nil && e.Deployed.Number != 0 {
 			d.Fail("%v", err)
 		}
 		s.domains.Set(e.Key, &e)

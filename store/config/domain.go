@@ -81,6 +81,15 @@ func (e *Endpoint) ID() string {
 	return e.Method + " " + e.Pattern
 }
 
+// SplitEndpointID is the inverse of Endpoint.ID.
+func SplitEndpointID(id string) (method, pattern string) {
+	if strings.HasPrefix(id, "/") {
+		return AnyMethod, id
+	}
+	method, pattern, _ = strings.Cut(id, " ")
+	return method, pattern
+}
+
 // RouteID returns the name that identifies the endpoint in counters and usage records.
 func (e *Endpoint) RouteID() string { return cmp.Or(e.Route, e.ID()) }
 
@@ -232,7 +241,7 @@ func (d *Domain) Example() string {
 	var found *Endpoint
 	for i := range d.Endpoints {
 		e := &d.Endpoints[i]
-		if e.Plugins.Mock == nil && (found == nil || d.rank(e) < d.rank(found)) {
+		if e.Plugins.Mock == nil && !e.Closed && (found == nil || d.rank(e) < d.rank(found)) {
 			found = e
 		}
 	}
@@ -241,9 +250,9 @@ func (d *Domain) Example() string {
 	}
 	here := "/" + d.Key
 	if d.PublicURLs != nil {
-		here = d.PublicURLs[0].String()
+		here = strings.TrimSuffix(d.PublicURLs[0].String(), "/")
 	}
-	example := found.Method + " " + here + found.Pattern + " → " + strings.TrimRight(d.Proxy(found).Servers()[0].URL, "/") + found.Pattern
+	example := cmp.Or(found.Method, "GET") + " " + here + found.Pattern + " → " + strings.TrimRight(d.Proxy(found).Servers()[0].URL, "/") + found.Pattern
 	if d.rewrites(found) {
 		example += ", unless " + PluginURIRewrite + " changes the path"
 	}
@@ -252,7 +261,7 @@ func (d *Domain) Example() string {
 
 // rank scores how good an example the endpoint would make. Lower is better.
 func (d *Domain) rank(e *Endpoint) (rank int) {
-	for i, worse := range []bool{e.Method != "GET", strings.ContainsAny(e.Pattern, "{*?"), d.rewrites(e)} {
+	for i, worse := range []bool{e.Method != "GET" && e.Method != AnyMethod, strings.ContainsAny(e.Pattern, "{*?"), d.rewrites(e)} {
 		if worse {
 			rank |= 1 << i
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -37,6 +38,11 @@ type Draft struct {
 
 // IsPlain reports whether feature level 2 can represent the draft.
 func (d *Draft) IsPlain() bool { return isPlain(d.Limits) && d.SingleUse == 0 }
+
+// HasHostlessURL reports whether one of the public URLs applies to every host, which needs feature level 7.
+func (d *Draft) HasHostlessURL() bool {
+	return slices.ContainsFunc(d.PublicURLs, func(u string) bool { return strings.HasPrefix(u, "/") })
+}
 
 // SingleUseSeconds returns the value for Draft.SingleUse.
 func (d *Domain) SingleUseSeconds() uint32 {

@@ -3,6 +3,8 @@ package vhost
 
 import (
 	"bytes"
+	"slices"
+	"strings"
 	"unsafe"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
@@ -10,28 +12,38 @@ import (
 	"github.com/tollgate/tollgate/proxy/route"
 )
 
-// Table maps URL prefixes to APIs. Every API is available at /{name} on any host, and may also have public
-// URLs, which take precedence. The zero value is empty. A Table must not be modified once it is in use.
-type Table[T any] struct {
+// Table maps URL prefixes to APIs. A URL with a host takes precedence. Among the others, which include an API's
+// /{name}, the longest path wins. The zero value is empty. A Table must not be modified once it is in use.
+type Table[T comparable] struct {
 	keys map[string]T
 	// hosts is keyed by the public URLs' host names. A wildcard such as *.shop.example is stored without its
 	// star.
 	hosts map[string]*host[T]
+	// anyHost holds the URLs without a host. Its folded paths also include the keys.
+	anyHost host[T]
+	// guarded holds the APIs that were passed to Guard.
+	guarded map[T]bool
+	// foldable is true if some path differs from its folded form.
+	foldable bool
 }
 
 // host holds the public URLs of one host name.
-type host[T any] struct {
+type host[T comparable] struct {
 	paths route.Prefixes
 	urls  []public[T] // by route.Prefix.Index
+	// folded holds the paths after route.FoldAll, which several APIs may share. owners lists these APIs by
+	// route.Prefix.Index.
+	folded route.Prefixes
+	owners [][]T
 }
 
-type public[T any] struct {
+type public[T comparable] struct {
 	api T
 	url string
 }
 
 // Found is the result of Find.
-type Found[T any] struct {
+type Found[T comparable] struct {
 	API T
 	// Path and Route are the lengths of the API's prefix in the raw and decoded path.
 	Path, Route int
@@ -45,55 +57,123 @@ func (t *Table[T]) SetKey(key string, api T) {
 		t.keys = map[string]T{}
 	}
 	t.keys[key] = api
+	t.addFolded(&t.anyHost, "/"+key, api)
 }
 
 // Add mounts an API at a host name and decoded path prefix, which is empty for the whole host. The name must be
-// in lower case, and its first label may be the wildcard *. url is the form to show in logs. Add returns false
-// if the URL is already taken.
+// in lower case, and its first label may be the wildcard *. An empty name stands for every host. url is the form
+// to show in logs. Add returns false if the URL is already taken.
 func (t *Table[T]) Add(name, path, url string, api T) bool {
-	if name[0] == '*' {
-		name = name[1:]
-	}
-	h := t.hosts[name]
-	if h == nil {
-		if t.hosts == nil {
-			t.hosts = map[string]*host[T]{}
+	h := &t.anyHost
+	if name = strings.TrimPrefix(name, "*"); name != "" {
+		if h = t.hosts[name]; h == nil {
+			if t.hosts == nil {
+				t.hosts = map[string]*host[T]{}
+			}
+			h = &host[T]{}
+			t.hosts[name] = h
 		}
-		h = &host[T]{}
-		t.hosts[name] = h
 	}
 	if !h.paths.Add(path, len(h.urls)) {
 		return false
 	}
 	h.urls = append(h.urls, public[T]{api, url})
+	t.addFolded(h, path, api)
 	return true
 }
 
-// unclear is the error for a path that could be interpreted as belonging to a different API.
-var unclear = apierror.Malformed("; or an empty segment in the part of the path that names the API")
+func (t *Table[T]) addFolded(h *host[T], path string, api T) {
+	folded := route.FoldAll.Apply(path)
+	t.foldable = t.foldable || folded != path
+	if h.folded.Add(folded, len(h.owners)) {
+		h.owners = append(h.owners, nil)
+	}
+	p, _ := h.folded.Find(folded)
+	h.owners[p.Index] = append(h.owners[p.Index], api)
+}
+
+// Guard makes Find reject a request that is ambiguous between this API and another one, meaning that the two
+// would swap if letter case, ";" parameters, repeated slashes and percent-encoding were ignored.
+func (t *Table[T]) Guard(api T) {
+	if t.guarded == nil {
+		t.guarded = map[T]bool{}
+	}
+	t.guarded[api] = true
+}
+
+// These are the errors for a path that could be interpreted as belonging to a different API.
+var (
+	unclear   = apierror.Malformed("; or an empty segment in the part of the path that names the API")
+	ambiguous = apierror.Malformed("the path would match another API if letter case, ; parameters, repeated slashes and encoding were ignored")
+)
 
 // Find returns the API for a request, given its Host and its raw and decoded path. A percent-encoded API name
-// doesn't match. The error is the response for the client. Find does not allocate.
-func (t *Table[T]) Find(name, path, route []byte) (f Found[T], ok bool, err error) {
-	if h := t.host(name); h != nil {
-		// Prefixes does not retain the path, so this conversion is safe.
-		p, ok := h.paths.Find(unsafe.String(unsafe.SliceData(route), len(route)))
-		if p.Unclear {
-			return f, false, unclear
-		}
-		if ok {
-			u := &h.urls[p.Index]
-			return Found[T]{API: u.api, Path: spelled(path, route, p.Length), Route: p.Length, URL: u.url}, true, nil
+// doesn't match. The error is the response for the client; if ok is also true, it comes from the API that was
+// found. Find does not allocate.
+func (t *Table[T]) Find(name, path, decoded []byte) (f Found[T], ok bool, err error) {
+	h := t.host(name)
+	if h != nil {
+		var isUnclear bool
+		if f, ok, isUnclear = h.find(path, decoded); isUnclear && !(ok && t.guarded[f.API]) {
+			return Found[T]{}, false, unclear
 		}
 	}
+	if !ok {
+		f, ok = t.findOnAnyHost(path, decoded)
+	}
+	// Without public URLs, an API can only be reached by its exact name.
+	if ok && t.guarded != nil && (h != nil || t.anyHost.urls != nil) && t.isAmbiguous(h, f.API, path, decoded) {
+		return f, true, ambiguous
+	}
+	return f, ok, nil
+}
+
+func (h *host[T]) find(path, decoded []byte) (f Found[T], ok, unclear bool) {
+	p, ok := h.paths.Find(asString(decoded))
+	if ok {
+		u := &h.urls[p.Index]
+		f = Found[T]{API: u.api, Path: spelled(path, decoded, p.Length), Route: p.Length, URL: u.url}
+	}
+	return f, ok, p.Unclear
+}
+
+func (t *Table[T]) findOnAnyHost(path, decoded []byte) (f Found[T], ok bool) {
 	length := len(path)
 	if i := bytes.IndexByte(path[1:], '/'); i >= 0 {
 		length = 1 + i
 	}
 	f.API, ok = t.keys[string(path[1:length])]
 	f.Path, f.Route = length, length
-	return f, ok, nil
+	if t.anyHost.urls != nil {
+		if other, found, _ := t.anyHost.find(path, decoded); found && (!ok || other.Path > length) {
+			return other, true
+		}
+	}
+	return f, ok
 }
+
+// isAmbiguous reports whether the folded path belongs to another API, and one of the two is guarded.
+func (t *Table[T]) isAmbiguous(h *host[T], api T, path, decoded []byte) bool {
+	if !t.foldable && len(path) == len(decoded) && route.Foldable(asString(decoded)) == 0 {
+		return false
+	}
+	var owners []T
+	route.FoldAll.With(asString(decoded), func(folded string) {
+		for _, h := range [...]*host[T]{h, &t.anyHost} {
+			if h == nil {
+				continue
+			}
+			if p, ok := h.folded.Find(folded); ok {
+				owners = h.owners[p.Index]
+				return
+			}
+		}
+	})
+	return !slices.Contains(owners, api) && slices.ContainsFunc(owners, func(other T) bool { return t.guarded[api] || t.guarded[other] })
+}
+
+// asString is safe here because package route does not retain paths.
+func asString(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
 // host looks up a host name. An exact match takes precedence over a wildcard.
 func (t *Table[T]) host(name []byte) *host[T] {

@@ -24,9 +24,11 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/tollgate/tollgate/proxy/httpreq"
 	"github.com/tollgate/tollgate/proxy/plugin"
 	"github.com/tollgate/tollgate/proxy/telemetry"
 	"github.com/tollgate/tollgate/proxy/upstream"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 const (
@@ -185,23 +187,15 @@ func (c *requestSpan) Responded(t *telemetry.Outcome) {
 	if !c.span.IsRecording() {
 		return
 	}
-	method := t.Method
-	if method == "" {
-		method = "_OTHER" // the conventional value for unknown methods
-	}
 	path, _, _ := bytes.Cut(t.Path, []byte{'?'}) // spans never include the query
-	_, pattern, _ := strings.Cut(t.Endpoint, " ")
-	attributes := []attribute.KeyValue{
-		semconv.HTTPRequestMethodKey.String(method),
+	_, pattern := config.SplitEndpointID(t.Endpoint)
+	attributes := append(methodAttributes(t.Method),
 		semconv.URLScheme(t.Scheme), semconv.URLPath(string(path)),
 		semconv.HTTPResponseStatusCode(t.Status), semconv.ClientAddress(string(t.ClientAddress)),
 		keyRequestID.String(string(t.RequestID)),
-	}
+	)
 	attributes = append(attributes, serverOf(string(t.Host))...)
-	name := method
-	if t.Method == "" {
-		name = "HTTP"
-	}
+	name := spanName(t.Method)
 	if pattern != "" {
 		route := "/" + t.Domain + pattern
 		name += " " + route
@@ -236,9 +230,28 @@ func (c *requestSpan) Ended(bytesIn, bytesOut int64, cut string) {
 	c.span.End()
 }
 
+// spanName and methodAttributes follow the OpenTelemetry conventions for unknown methods, which keep clients
+// from creating any number of span names and metric labels.
+func spanName(method string) string {
+	if httpreq.IsExtension(method) {
+		return "HTTP"
+	}
+	return method
+}
+
+func methodAttributes(method string) []attribute.KeyValue {
+	switch {
+	case method == "":
+		return []attribute.KeyValue{semconv.HTTPRequestMethodOther}
+	case httpreq.IsExtension(method):
+		return []attribute.KeyValue{semconv.HTTPRequestMethodOther, semconv.HTTPRequestMethodOriginal(method)}
+	}
+	return []attribute.KeyValue{semconv.HTTPRequestMethodKey.String(method)}
+}
+
 // Request implements plugin.Trace.
 func (c *requestSpan) Request(name string, r *upstream.Request) plugin.Span {
-	ctx, span := c.tracer.Start(c.ctx, r.Method, trace.WithSpanKind(trace.SpanKindClient))
+	ctx, span := c.tracer.Start(c.ctx, spanName(r.Method), trace.WithSpanKind(trace.SpanKindClient))
 	var to carrier
 	parentage.Inject(ctx, &to)
 	r.Trace = append(append(append(r.Trace[:0], "traceparent: "...), to.parent...), "\r\n"...)
@@ -260,7 +273,7 @@ func (q request) End(server plugin.URLer, r *upstream.Request, status int, resen
 	if !q.span.IsRecording() {
 		return
 	}
-	attributes := []attribute.KeyValue{semconv.HTTPRequestMethodKey.String(r.Method), keyPlugin.String(q.plugin)}
+	attributes := append(methodAttributes(r.Method), keyPlugin.String(q.plugin))
 	full := server.URL(r.Path, nil) // the query may contain keys
 	if u, err := url.Parse(full); err == nil && full != "" {
 		attributes = append(attributes, semconv.URLFull(full))
