@@ -3,6 +3,7 @@
 package reader
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/url"
@@ -22,6 +23,8 @@ type Document struct {
 	Title string
 	// Domain is the parsed configuration.
 	Domain *config.Domain
+	// Native is true if the document is in the native format. It only determines the words of messages.
+	Native bool
 	// Needs is the feature level that the document requires. See config.Draft.
 	Needs uint32
 	// Warnings lists settings that are accepted but probably don't do what the author intended.
@@ -152,4 +155,11 @@ func cutServer(s string) (pattern, url string, ok bool) {
 		}
 	}
 	return strings.Cut(s, "=")
+}
+
+// SortEndpoints puts endpoints in the order that config.Domain requires.
+func SortEndpoints(list []config.Endpoint) {
+	slices.SortFunc(list, func(a, b config.Endpoint) int {
+		return cmp.Or(cmp.Compare(a.Pattern, b.Pattern), cmp.Compare(a.Method, b.Method))
+	})
 }

@@ -3,14 +3,68 @@ package reader
 import (
 	"net/netip"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
-// MaxURLBytes limits the length of a URL that the gateway sends requests to.
-const MaxURLBytes = 2048
+// WantURL describes what Parser.URL accepts.
+const WantURL = `an http or https URL, such as "http://10.0.0.5:8080"`
+
+// URL reads a URL that the gateway sends requests to. The query argument says whether a query string is allowed.
+func (p *Parser) URL(v source.Value, query bool) string {
+	s, ok := p.Text(v, WantURL)
+	if !ok {
+		return ""
+	}
+	if fault := p.TargetFault(s, query); fault != "" {
+		p.Fail(v, "%s %s", ShowURL(s), fault)
+	}
+	return s
+}
+
+// TargetFault explains why the gateway cannot send requests to a URL, or returns "".
+func (p *Parser) TargetFault(s string, query bool) string {
+	fault := URLFault(s, query)
+	if fault != "" || p.Opts.Target == nil {
+		return fault
+	}
+	u, err := url.Parse(s)
+	if err == nil {
+		err = p.Opts.Target(u)
+	}
+	if err != nil {
+		return err.Error()
+	}
+	return ""
+}
+
+// ProtocolFault explains why a backend's protocol doesn't fit its other settings, or returns "".
+func ProtocolFault(p *config.HTTPProxy) string {
+	if p.HealthCheck != nil && p.HealthCheck.GRPC && p.Protocol != config.H2 && p.Protocol != config.H2C {
+		return "grpc in healthCheck needs the protocol h2 or h2c"
+	}
+	for _, t := range p.Servers() {
+		switch isTLS := isHTTPS(t.URL); {
+		case p.Protocol == config.H2 && !isTLS:
+			return "h2 needs https URLs: for HTTP/2 without TLS, write h2c"
+		case p.Protocol == config.H2C && isTLS:
+			return "h2c needs http URLs: for HTTP/2 over TLS, write h2"
+		}
+	}
+	return ""
+}
+
+// UsesTLS reports whether any of an API's backends uses https.
+func UsesTLS(d *config.Domain) bool {
+	uses := func(p *config.HTTPProxy) bool {
+		return p != nil && slices.ContainsFunc(p.Servers(), func(t config.Target) bool { return isHTTPS(t.URL) })
+	}
+	return uses(d.Plugins.HTTPProxy) || slices.ContainsFunc(d.Endpoints, func(e config.Endpoint) bool { return uses(e.Plugins.HTTPProxy) })
+}
 
 // ShowURL formats a URL for an error message, hiding it if it may contain a password.
 func ShowURL(s string) string {
@@ -46,7 +100,7 @@ func URLFault(s string, query bool) string {
 	if strings.Contains(authority, "@") {
 		return "has a user name before the host: drop everything up to the @"
 	}
-	if fault := AuthorityFault(authority); fault != "" {
+	if fault := authorityFault(authority); fault != "" {
 		return fault
 	}
 	for step := range strings.SplitSeq(path, "/") {
@@ -61,8 +115,8 @@ func URLFault(s string, query bool) string {
 	return ""
 }
 
-// AuthorityFault explains why host[:port] is invalid, or returns "".
-func AuthorityFault(authority string) string {
+// authorityFault explains why host[:port] is invalid, or returns "".
+func authorityFault(authority string) string {
 	host, port := authority, "80"
 	if i := strings.LastIndexByte(authority, ':'); i > strings.LastIndexByte(authority, ']') {
 		host, port = authority[:i], authority[i+1:]
@@ -80,10 +134,10 @@ func AuthorityFault(authority string) string {
 		}
 		return ""
 	}
-	return HostFault(host)
+	return hostFault(host)
 }
 
-func HostFault(host string) string {
+func hostFault(host string) string {
 	const fault = "has a host that is neither a name (letters, digits, - and . only) nor an IP address"
 	if len(host) > 253 {
 		return fault
@@ -91,7 +145,7 @@ func HostFault(host string) string {
 	last := ""
 	for label := range strings.SplitSeq(strings.TrimSuffix(host, "."), ".") {
 		for _, c := range []byte(label) {
-			if !IsAlnum(c) && c != '-' && c != '_' {
+			if !isAlnum(c) && c != '-' && c != '_' {
 				return fault
 			}
 		}
@@ -127,20 +181,38 @@ func OriginFault(s string) string {
 	case scheme == "http" && strings.HasSuffix(authority, ":80"), scheme == "https" && strings.HasSuffix(authority, ":443"):
 		return "must go without its port, which is the scheme's own: browsers leave it out"
 	}
-	return AuthorityFault(authority)
+	return authorityFault(authority)
 }
 
 // isScheme reports whether s is a scheme as defined by RFC 3986. Browser apps can use custom schemes.
 func isScheme(s string) bool {
 	for i, c := range []byte(s) {
-		letter := IsAlnum(c) && (c < '0' || c > '9')
-		if !letter && (i == 0 || !IsAlnum(c) && strings.IndexByte("+-.", c) < 0) {
+		letter := isAlnum(c) && (c < '0' || c > '9')
+		if !letter && (i == 0 || !isAlnum(c) && strings.IndexByte("+-.", c) < 0) {
 			return false
 		}
 	}
 	return s != ""
 }
 
-func IsAlnum(c byte) bool {
+func isAlnum(c byte) bool {
 	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9'
+}
+
+func isHTTPS(url string) bool {
+	return len(url) > len("https:") && strings.EqualFold(url[:len("https:")], "https:")
+}
+
+// SameServer normalizes a backend URL for comparison.
+func SameServer(url string) string {
+	scheme, rest, _ := strings.Cut(url, "://")
+	authority, path, _ := strings.Cut(rest, "/")
+	scheme, authority = strings.ToLower(scheme), strings.ToLower(authority)
+	switch scheme {
+	case "http":
+		authority = strings.TrimSuffix(authority, ":80")
+	case "https":
+		authority = strings.TrimSuffix(authority, ":443")
+	}
+	return scheme + "://" + authority + "/" + strings.TrimRight(path, "/")
 }

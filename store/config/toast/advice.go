@@ -3,11 +3,11 @@ package toast
 import (
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/openapi"
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 	"github.com/tollgate/tollgate/store/config/spelling"
@@ -15,36 +15,22 @@ import (
 
 // This file warns about parts of a document that the gateway does not honor (see reader.Options.Advise).
 
-// swaggerFields and openapiFields list the top-level fields of each specification, up to OpenAPI 3.2.
-var (
-	swaggerFields = []string{"swagger", "info", "host", "basePath", "schemes", "consumes", "produces", "paths", "definitions", "parameters", "responses", "securityDefinitions", "security", "tags", "externalDocs"}
-	openapiFields = []string{"openapi", "info", "jsonSchemaDialect", "servers", "paths", "webhooks", "components", "security", "tags", "externalDocs", "$self"}
-)
-
-// successors maps fields of one version to their equivalents in the other.
-var successors = map[string]string{
-	"host": "servers", "basePath": "servers", "schemes": "servers", "definitions": "components.schemas",
-	"parameters": "components.parameters", "responses": "components.responses", "securityDefinitions": "components.securitySchemes",
-	"servers": "host and basePath", "components": "definitions, parameters and responses",
-}
-
 // adviser collects the warnings for one document.
 type adviser struct {
 	*parser
-	refs    references
 	domain  *config.Domain
 	servers string // top-level servers, as JSON
 	secured bool   // already warned about unenforced security
 	open    bool   // already warned about a public endpoint
-	schemes *accessReader
+	schemes *openapi.Security
 }
 
 // advise warns about anything that will not work as the document describes.
 func (p *parser) advise(root source.Value, d *config.Domain) {
-	a := &adviser{parser: p, refs: references{root: root}, domain: d}
+	a := &adviser{parser: p, domain: d}
 	var paths source.Value
 	for _, m := range root.Fields() {
-		a.topLevel(m)
+		a.extensionSlip(m)
 		switch m.Key {
 		case "paths":
 			paths = m.Value
@@ -56,6 +42,7 @@ func (p *parser) advise(root source.Value, d *config.Domain) {
 		}
 	}
 	a.balance(root)
+	p.spec.Advise(p.operations)
 	if paths.Raw == "" {
 		return
 	}
@@ -66,40 +53,16 @@ func (p *parser) advise(root source.Value, d *config.Domain) {
 	}
 }
 
-// topLevel warns about an unknown top-level field and suggests the nearest one. A typo in "paths", for example,
-// would leave the API without endpoints.
-func (a *adviser) topLevel(m source.Field) {
-	version, fields := "Swagger 2.0", swaggerFields
-	if a.openapi {
-		version, fields = "OpenAPI 3", openapiFields
-	}
-	if slices.Contains(fields, m.Key) || a.extensionSlip(m) {
+// extensionSlip warns about a field that looks like a misspelling of the gateway extension, because plugins
+// under it would be ignored.
+func (a *adviser) extensionSlip(m source.Field) {
+	lower := strings.ToLower(m.Key)
+	if !strings.HasPrefix(lower, "x-") || source.IsExtension(m.Key) || strings.HasPrefix(m.Key, kept) {
 		return
 	}
-	hint := "extensions begin with x-"
-	if strings.Contains(m.Key, "\u00a0") {
-		hint = "a non-breaking space stands in it, write an ordinary one"
-	} else if near := spelling.Nearest(m.Key, fields); near != "" {
-		hint = fmt.Sprintf("did you mean %s?", near)
-	} else if other := successors[m.Key]; other != "" {
-		hint = version + " has " + other
+	if min(spelling.Distance(lower, source.Extension), spelling.Distance(lower, source.ExtensionAlias)) <= 3 {
+		a.Warn(m.Value, "is not an extension of the gateway and has no effect: did you mean %s?", source.Extension)
 	}
-	a.warn(m.Value, "is not a field of %s and has no effect: %s", version, hint)
-}
-
-// extensionSlip reports whether m is an extension. It warns if the name looks like a misspelling of the gateway
-// extension, because plugins under it would be ignored.
-func (a *adviser) extensionSlip(m source.Field) (ok bool) {
-	if len(m.Key) < 2 || !strings.EqualFold(m.Key[:2], "x-") {
-		return false
-	}
-	if m.Key == source.Extension || m.Key == source.ExtensionAlias || strings.HasPrefix(m.Key, kept) {
-		return true
-	}
-	if lower := strings.ToLower(m.Key); min(spelling.Distance(lower, source.Extension), spelling.Distance(lower, source.ExtensionAlias)) <= 3 {
-		a.warn(m.Value, "is not an extension of the gateway and has no effect: did you mean %s?", source.Extension)
-	}
-	return true
 }
 
 // relative warns about a server URL without a scheme or leading slash. Such a URL is either relative to the
@@ -114,7 +77,7 @@ func (a *adviser) relative(servers source.Value) {
 				continue // possible in Swagger 2.0, which does not define servers
 			}
 			if s := v.Text(); s != "" && s[0] != '/' && s[0] != '{' && !strings.Contains(s, "://") {
-				a.warn(v, "is relative to the address of the document, which an import does not know: it is read as the path /%s; write / in front of a path, and https:// in front of a host", strings.TrimLeft(s, "./"))
+				a.Warn(v, "is relative to the address of the document, which an import does not know: it is read as the path /%s; write / in front of a path, and https:// in front of a host", strings.TrimLeft(s, "./"))
 			}
 		}
 	}
@@ -139,20 +102,18 @@ func (a *adviser) security(v source.Value) {
 	}
 	a.secured = true
 	if scoped {
-		a.warn(v, "demands scopes, and the gateway checks only that the token is valid: write \"security\":\"document\" into %s", source.Extension)
+		a.Warn(v, "demands scopes, and the gateway checks only that the token is valid: write \"security\":\"document\" into %s", source.Extension)
 		return
 	}
 	if d.APIKey != nil || d.JWT != nil {
 		for _, m := range v.Items()[0].Fields() {
-			if _, fault := a.schemes.scheme(m.Key); fault != "" {
-				// The advice to remove "security" from the extension only applies to documents that have it there.
-				fault, _, _ = strings.Cut(fault, ", or remove ")
-				a.warn(v, "demands %s, and the gateway checks nothing of it, because this scheme %s", source.Shorten(m.Key, source.MaxShown), fault)
+			if _, fault := a.schemes.Scheme(m.Key); fault != "" {
+				a.Warn(v, "demands %s, and the gateway checks nothing of it, because this scheme %s", source.Shorten(m.Key, source.MaxShown), fault)
 				return
 			}
 		}
 	}
-	a.warn(v, "demands %s, and the gateway checks nothing of it: the backend must, or the domain needs the plugin %s, %s or %s",
+	a.Warn(v, "demands %s, and the gateway checks nothing of it: the backend must, or the domain needs the plugin %s, %s or %s",
 		source.Shorten(v.Items()[0].Fields()[0].Key, source.MaxShown), config.PluginAPIKey, config.PluginJWT, config.PluginHMAC)
 }
 
@@ -164,7 +125,7 @@ func (a *adviser) public(v source.Value) {
 	}
 	if items := v.Items(); len(items) == 0 || slices.ContainsFunc(items, func(item source.Value) bool { return item.Raw == "{}" }) {
 		a.open = true
-		a.warn(v, "makes the endpoint public, and the plugins of the domain demand credentials all the same: write \"security\":\"document\" into %s", source.Extension)
+		a.Warn(v, "makes the endpoint public, and the plugins of the domain demand credentials all the same: write \"security\":\"document\" into %s", source.Extension)
 	}
 }
 
@@ -172,10 +133,10 @@ func (a *adviser) public(v source.Value) {
 // requirement also demands scopes.
 func (a *adviser) checks(requirement source.Value) (checked, scopes bool) {
 	if a.schemes == nil {
-		a.schemes = a.newAccessReader(a.refs.root, &a.domain.Plugins)
+		a.schemes = a.spec.Security(&a.domain.Plugins)
 	}
 	for _, m := range requirement.Fields() {
-		if _, fault := a.schemes.scheme(m.Key); fault != "" {
+		if _, fault := a.schemes.Scheme(m.Key); fault != "" {
 			return false, false
 		}
 		scopes = scopes || m.Kind() == source.KindArray && len(m.Items()) > 0
@@ -199,37 +160,22 @@ func (a *adviser) balance(root source.Value) {
 		return
 	}
 	for _, v := range source.Find([]source.Value{root}, []string{source.Extension, source.ExtensionAlias}, []string{"plugins"}, []string{config.PluginHTTPProxy}, []string{"balance"}) {
-		a.warn(v, "chooses among targets, and there is one: if %s has several addresses, calls of one key go to any of them; list the addresses as targets", host)
+		a.Warn(v, "chooses among targets, and there is one: if %s has several addresses, calls of one key go to any of them; list the addresses as targets", host)
 	}
 }
 
-// anyMethod is the catch-all method in AWS API Gateway exports.
-const anyMethod = "x-amazon-apigateway-any-method"
-
 func (a *adviser) pathItem(item source.Field) {
-	var shared source.Value
-	for _, m := range item.Fields() {
-		if m.Key == "parameters" {
-			shared = m.Value
-		}
-	}
 	for _, m := range item.Fields() {
 		switch {
 		case m.Key == "servers":
 			a.otherServers(m.Value, item.Key, "")
-		case m.Key == anyMethod:
-			a.warn(m.Value, "stands for all methods at AWS and is not served: write get, post and each other method that the path has")
 		case reader.IsMethod(strings.ToUpper(m.Key)) && m.Kind() == source.KindObject:
-			a.operation(item.Key, strings.ToUpper(m.Key), shared, m.Value)
+			a.operation(item.Key, strings.ToUpper(m.Key), m.Value)
 		}
 	}
 }
 
-func (a *adviser) operation(pattern, method string, shared, operation source.Value) {
-	var parameters []source.Value
-	if shared.Raw != "" && shared.Kind() == source.KindArray {
-		parameters = shared.Items()
-	}
+func (a *adviser) operation(pattern, method string, operation source.Value) {
 	for _, m := range operation.Fields() {
 		switch m.Key {
 		case "servers":
@@ -237,19 +183,9 @@ func (a *adviser) operation(pattern, method string, shared, operation source.Val
 		case "security":
 			a.public(m.Value)
 			a.security(m.Value)
-		case "parameters":
-			if m.Kind() == source.KindArray {
-				parameters = append(m.Value.Items(), parameters...)
-			}
 		default:
 			a.extensionSlip(m)
 		}
-	}
-	if !strings.Contains(pattern, "{") {
-		return
-	}
-	for _, v := range parameters {
-		a.slashes(pattern, v)
 	}
 }
 
@@ -263,59 +199,11 @@ func (a *adviser) otherServers(v source.Value, pattern, method string) {
 	i, _ := slices.BinarySearchFunc(all, pattern, func(e config.Endpoint, p string) int { return strings.Compare(e.Pattern, p) })
 	for ; i < len(all) && all[i].Pattern == pattern; i++ {
 		if e := &all[i]; (method == "" || e.Method == method) && e.Plugins.HTTPProxy == nil {
-			a.warn(v, "is not followed: requests go to the backend of the domain, %s; name another one in an %s of the operation, or with --endpoint-server '%s=URL' (?endpointServer=)",
+			a.Warn(v, "is not followed: requests go to the backend of the domain, %s; name another one in an %s of the operation, or with --endpoint-server '%s=URL' (?endpointServer=)",
 				source.Shorten(a.domain.Plugins.HTTPProxy.Servers()[0].URL, source.MaxShown), config.PluginHTTPProxy, source.Shorten(e.ID(), source.MaxShown))
 			return
 		}
 	}
-}
-
-// negated matches negated character classes.
-var negated = regexp.MustCompile(`\[\^[^\]]*\]`)
-
-// slashes warns about a path parameter whose values contain slashes, as grpc-gateway generates them. A path
-// variable matches only within one segment.
-func (a *adviser) slashes(pattern string, v source.Value) {
-	v = a.follow(v)
-	var name, in, expression string
-	for _, m := range v.Fields() {
-		switch {
-		case m.Key == "name" && m.Kind() == source.KindString:
-			name = m.Text()
-		case m.Key == "in" && m.Kind() == source.KindString:
-			in = m.Text()
-		case m.Key == "pattern" && m.Kind() == source.KindString:
-			expression = m.Text()
-		case m.Key == "schema":
-			for _, s := range source.Find([]source.Value{a.follow(m.Value)}, []string{"pattern"}) {
-				if s.Kind() == source.KindString {
-					expression = s.Text()
-				}
-			}
-		}
-	}
-	if in != "path" || !strings.Contains(pattern, "{"+name+"}") || !strings.Contains(negated.ReplaceAllString(expression, ""), "/") {
-		return
-	}
-	segments := strings.ReplaceAll(negated.ReplaceAllString(strings.Trim(expression, "^$"), "*"), "*+", "*")
-	a.warn(v, "{%s} matches one segment of a path here, and values of this pattern have several: write them out, as in %s", name,
-		source.Shorten(strings.Replace(pattern, "{"+name+"}", strings.ReplaceAll(segments, `\/`, "/"), 1), source.MaxPathKey))
-}
-
-// follow resolves v's $ref, if it has one. It returns an empty object if the result is not an object.
-func (a *adviser) follow(v source.Value) source.Value {
-	for _, ref := range source.Find([]source.Value{v}, []string{"$ref"}) {
-		if ref.Kind() == source.KindString {
-			if found, ok := a.refs.find(ref.Text()); ok {
-				found.At, found.Path = v.At, v.Path // report problems at the point of use
-				v = found
-			}
-		}
-	}
-	if v.Kind() != source.KindObject {
-		v.Raw = "{}"
-	}
-	return v
 }
 
 // PublicNotes returns a note for each public URL that occupies an entire host, because other APIs cannot be

@@ -13,10 +13,10 @@ import (
 // already has.
 func TestSecurityWarningNamesCause(t *testing.T) {
 	for _, c := range []struct{ plugins, scheme, want string }{
-		{`"API_KEY":{}`, `{"type":"apiKey","in":"header","name":"X-Token"}`, `"X-Token", and API_KEY reads the header X-Api-Key`},
+		{`"API_KEY":{}`, `{"type":"apiKey","in":"header","name":"X-Token"}`, `"X-Token", and the plugin API_KEY reads the header X-Api-Key`},
 		{`"API_KEY":{}`, `{"type":"apiKey","in":"query","name":"key"}`, `in the query "key"`},
 		{`"API_KEY":{}`, `{"type":"http","scheme":"bearer"}`, `needs the plugin JWT`},
-		{`"API_KEY":{}`, `{"type":"http","scheme":"basic"}`, `"http basic", which no plugin checks`},
+		{`"API_KEY":{}`, `{"type":"http","scheme":"basic"}`, `"http basic", which the gateway cannot check`},
 		{`"JWT":{"secretKey":"s"}`, `{"type":"apiKey","in":"header","name":"X-Token"}`, `needs the plugin API_KEY`},
 	} {
 		doc, err := Parse([]byte(`{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/k"}],"security":[{"auth":[]}],"paths":{"/x":{"get":{}}},

@@ -25,18 +25,18 @@ func (p *parser) documentBackend(into source.Value, ext *object, b base, isProxy
 	}
 	if !present {
 		if !isProxy {
-			p.problems.Add(into.At, httpProxyPath, `is missing: every domain needs a backend, such as {"url":"http://10.0.0.5:8080"}; or send its URL with the document (?endpointServer=, --endpoint-server)`)
+			p.Problems.Add(into.At, httpProxyPath, `is missing: every domain needs a backend, such as {"url":"http://10.0.0.5:8080"}; or send its URL with the document (?endpointServer=, --endpoint-server)`)
 		}
 		return
 	}
-	server, ok := p.text(v, wantServer)
+	server, ok := p.Text(v, wantServer)
 	if !ok {
 		return
 	}
 	p.prefix = prefix
 	server = joinURL(server, prefix)
-	if fault := p.targetFault(server, false); fault != "" {
-		p.fail(v, "%s %s", reader.ShowURL(server), fault)
+	if fault := p.TargetFault(server, false); fault != "" {
+		p.Fail(v, "%s %s", reader.ShowURL(server), fault)
 	}
 	if !isProxy {
 		d.HTTPProxy = &config.HTTPProxy{}
@@ -51,17 +51,17 @@ const wantServer = `an http or https URL, such as "http://10.0.0.5:8080"`
 // checkGiven validates the backend that the import supplied, both alone and with the base path appended.
 func (p *parser) checkGiven(o *object, given, prefix string, b base) {
 	whose := "sent with the document"
-	fault := p.targetFault(given, false)
+	fault := p.TargetFault(given, false)
 	if fault == "" && prefix != "" {
 		given = joinURL(given, prefix)
 		whose = "the backend sent with the document, and the path of the document"
-		fault = p.targetFault(given, false)
+		fault = p.TargetFault(given, false)
 		if fault != "" && p.missingDefault(b) {
 			return
 		}
 	}
 	if fault != "" {
-		p.problems.Add(o.in.At, httpProxyPath.Field("url"), fmt.Sprintf("%s (%s) %s", reader.ShowURL(given), whose, fault))
+		p.Problems.Add(o.in.At, httpProxyPath.Field("url"), fmt.Sprintf("%s (%s) %s", reader.ShowURL(given), whose, fault))
 	}
 }
 
@@ -72,13 +72,13 @@ func (p *parser) overrideBackend(o, ext *object, b base, proxy source.Value, d *
 	declared := ""
 	if ext != nil {
 		if v, ok := ext.take(fieldEndpointServer); ok {
-			declared, _ = p.text(v, wantServer)
+			declared, _ = p.Text(v, wantServer)
 		}
 	}
 	isProxy := proxy.Raw != ""
-	url := p.opts.Backend
+	url := p.Opts.Backend
 	prefix := ""
-	if b.path != "" && p.addsPath(url, declared, b, isProxy, ext == nil || p.opts.Beside, d.HTTPProxy) {
+	if b.path != "" && p.addsPath(url, declared, b, isProxy, ext == nil || p.Opts.Beside, d.HTTPProxy) {
 		prefix = b.path
 	}
 	p.prefix = prefix
@@ -96,7 +96,7 @@ func (p *parser) overrideBackend(o, ext *object, b base, proxy source.Value, d *
 	}
 	if isProxy {
 		for _, v := range source.Find([]source.Value{proxy}, []string{"url"}) {
-			p.edits = append(p.edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(url)})
+			p.Edits = append(p.Edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(url)})
 		}
 	}
 	d.HTTPProxy.URL, d.HTTPProxy.Targets = url, nil
@@ -120,7 +120,7 @@ func (p *parser) addsPath(given, declared string, b base, isProxy, ordinary bool
 	if !p.isServedWithout(b.path) {
 		return true
 	}
-	p.warn(b.Value, "the backend of this domain gets calls without %s, and goes on so: if it wants them with it, give it as %s (?endpointServer=, --endpoint-server)", b.path, source.Shorten(joinURL(given, b.path), source.MaxShown))
+	p.Warn(b.Value, "the backend of this domain gets calls without %s, and goes on so: if it wants them with it, give it as %s (?endpointServer=, --endpoint-server)", b.path, source.Shorten(joinURL(given, b.path), source.MaxShown))
 	return false
 }
 
@@ -148,7 +148,7 @@ func (p *parser) addProxy(ext *object, url string) {
 			if v.Kind() == source.KindObject && v.Raw != "{}" {
 				added += ","
 			}
-			p.edits = append(p.edits, source.Edit{From: v.At + 1, To: v.At + 1, With: added})
+			p.Edits = append(p.Edits, source.Edit{From: v.At + 1, To: v.At + 1, With: added})
 			return
 		}
 	}
@@ -173,7 +173,7 @@ func endsInPath(url, path string) bool {
 // readEndpointProxy reads an operation's HTTP_PROXY.
 func readEndpointProxy(o *object) *config.HTTPProxy {
 	p := o.p
-	p.needs = max(p.needs, 4)
+	p.Needs = max(p.Needs, 4)
 	base := p.proxy
 	if base == nil { // already reported
 		base = &config.HTTPProxy{}
@@ -184,8 +184,8 @@ func readEndpointProxy(o *object) *config.HTTPProxy {
 	case named:
 		p.replaceServers(o, url)
 		own.URL, own.Targets = url, nil
-	case p.opts.Backend != "" && (o.has("url") || o.has("targets")):
-		p.fail(o.in, "has a backend of its own, which the one sent with the document does not replace: send one for this endpoint too, as in --endpoint-server '%s=URL' (?endpointServer=)", p.method)
+	case p.Opts.Backend != "" && (o.has("url") || o.has("targets")):
+		p.Fail(o.in, "has a backend of its own, which the one sent with the document does not replace: send one for this endpoint too, as in --endpoint-server '%s=URL' (?endpointServer=)", p.method)
 	}
 	return own
 }
@@ -193,7 +193,7 @@ func readEndpointProxy(o *object) *config.HTTPProxy {
 // endpointBackend returns the backend that the import supplied for an endpoint, and marks it as used. It
 // appends the base path if the API's backend also gets one.
 func (p *parser) endpointBackend(endpoint string) (url string, ok bool) {
-	if url, ok = p.opts.OwnServers[endpoint]; !ok {
+	if url, ok = p.Opts.OwnServers[endpoint]; !ok {
 		return "", false
 	}
 	if p.named == nil {
@@ -203,8 +203,8 @@ func (p *parser) endpointBackend(endpoint string) (url string, ok bool) {
 	if !endsInPath(url, p.prefix) && (p.public == nil || !hasPath(url)) {
 		url = joinURL(url, p.prefix)
 	}
-	if fault := p.targetFault(url, false); fault != "" {
-		p.problems.Add(0, nil, fmt.Sprintf("%s (sent with the document for %s) %s", reader.ShowURL(url), source.Shorten(endpoint, source.MaxShown), fault))
+	if fault := p.TargetFault(url, false); fault != "" {
+		p.Problems.Add(0, nil, fmt.Sprintf("%s (sent with the document for %s) %s", reader.ShowURL(url), source.Shorten(endpoint, source.MaxShown), fault))
 	}
 	return url, true
 }
@@ -214,7 +214,7 @@ func (p *parser) replaceServers(proxy *object, url string) {
 	field := source.Quote("url") + ":" + source.Quote(url)
 	for _, m := range proxy.list {
 		if m.Key == "url" || m.Key == "targets" {
-			p.edits = append(p.edits, source.Edit{From: m.KeyAt, To: m.At + len(m.Raw), With: field})
+			p.Edits = append(p.Edits, source.Edit{From: m.KeyAt, To: m.At + len(m.Raw), With: field})
 			return
 		}
 	}
@@ -226,7 +226,7 @@ func (p *parser) addField(in source.Value, field string) {
 	if in.Raw != "{}" {
 		field += ","
 	}
-	p.edits = append(p.edits, source.Edit{From: in.At + 1, To: in.At + 1, With: field})
+	p.Edits = append(p.Edits, source.Edit{From: in.At + 1, To: in.At + 1, With: field})
 }
 
 // overrideEndpointBackend adds an HTTP_PROXY to an endpoint that lacks one, if the import supplied a backend
@@ -236,7 +236,7 @@ func (p *parser) overrideEndpointBackend(operation source.Value, ext *object, pl
 	if !named {
 		return
 	}
-	p.needs = max(p.needs, 4)
+	p.Needs = max(p.Needs, 4)
 	own := config.HTTPProxy{}
 	if p.proxy != nil {
 		own = *p.proxy
@@ -256,9 +256,9 @@ func (p *parser) overrideEndpointBackend(operation source.Value, ext *object, pl
 
 // unusedServers reports backends that were supplied for nonexistent endpoints.
 func (p *parser) unusedServers(root *object) {
-	for _, endpoint := range slices.Sorted(maps.Keys(p.opts.OwnServers)) {
+	for _, endpoint := range slices.Sorted(maps.Keys(p.Opts.OwnServers)) {
 		if !p.named[endpoint] {
-			p.problems.Add(root.in.At, root.in.Path.Field("paths"), fmt.Sprintf("has no endpoint %s, for which a backend was sent with the document (?endpointServer=, --endpoint-server): write method and path as the document does", source.Shorten(source.Quote(endpoint), source.MaxShown)))
+			p.Problems.Add(root.in.At, root.in.Path.Field("paths"), fmt.Sprintf("has no endpoint %s, for which a backend was sent with the document (?endpointServer=, --endpoint-server): write method and path as the document does", source.Shorten(source.Quote(endpoint), source.MaxShown)))
 		}
 	}
 }
@@ -282,10 +282,10 @@ func (p *parser) withBase(text string) string {
 	}
 	own := source.Find([]source.Value{root}, []string{source.Extension, source.ExtensionAlias})
 	servers := source.Find(own, []string{fieldEndpointServer})
-	if proxies := source.Find(own, []string{"plugins"}, []string{config.PluginHTTPProxy}); len(proxies) == 0 && p.opts.Backend == "" {
+	if proxies := source.Find(own, []string{"plugins"}, []string{config.PluginHTTPProxy}); len(proxies) == 0 && p.Opts.Backend == "" {
 		for _, v := range servers {
 			if v.Kind() == source.KindString {
-				p.opts.Backend = v.Text() // overrideBackend also adds the plugin
+				p.Opts.Backend = v.Text() // overrideBackend also adds the plugin
 			}
 		}
 		servers = nil

@@ -94,9 +94,9 @@ func TitleOf(stored []byte) string {
 func Rename(stored []byte, key, name string) ([]byte, error) {
 	var problems config.Problems
 	if fault := keyFault(key); fault != "" {
-		problems = append(problems, config.Problem{Path: "$.key", Message: fault + "; must be " + wantKey})
+		problems = append(problems, config.Problem{Path: "$.key", Message: fault + "; must be " + reader.WantKey})
 	}
-	if fault := nameFault(name); fault != "" {
+	if fault := reader.NameFault(name); fault != "" {
 		problems = append(problems, config.Problem{Path: "$.name", Message: fault + ": must be " + wantName})
 	}
 	if problems != nil {
@@ -114,7 +114,7 @@ func Rename(stored []byte, key, name string) ([]byte, error) {
 	}
 	if isProduct(o) {
 		p.nameProduct(o, key, name)
-		return source.Apply(text, p.edits), nil
+		return source.Apply(text, p.Edits), nil
 	}
 	ext, isExt := p.extension(o)
 	if !isExt {
@@ -135,7 +135,7 @@ func Rename(stored []byte, key, name string) ([]byte, error) {
 	case b.path == "/"+old && b.present:
 		// The base path is the API's key, so it must change too. Otherwise it would be prepended to the backend
 		// path.
-		p.edits = append(p.edits, source.Edit{From: b.At, To: b.At + len(b.Raw), With: source.Quote(withKey(b.Text(), old, key))})
+		p.Edits = append(p.Edits, source.Edit{From: b.At, To: b.At + len(b.Raw), With: source.Quote(withKey(b.Text(), old, key))})
 		if present(fieldKey) {
 			p.set(fieldKey, source.Quote(key))
 		}
@@ -147,11 +147,11 @@ func Rename(stored []byte, key, name string) ([]byte, error) {
 		p.set(fieldName, source.Quote(name))
 	} else {
 		for _, v := range titles {
-			p.edits = append(p.edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(name)})
+			p.Edits = append(p.Edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(name)})
 		}
 	}
 	p.store(o, ext)
-	return source.Apply(text, p.edits), nil
+	return source.Apply(text, p.Edits), nil
 }
 
 // withKey replaces the key at the end of a basePath or server URL. If the URL does not literally end in the old
@@ -188,41 +188,19 @@ func IsSecret(owner, field string) bool {
 	})
 }
 
-const maxSecretBytes = 4096
-
 // secret reads one of the secretFields. Error messages never include its value.
-func (o *object) secret(name string) string { return o.secretUpTo(name, maxSecretBytes) }
+func (o *object) secret(name string) string { return o.secretUpTo(name, reader.MaxSecretBytes) }
 
 // secretUpTo is like secret, with a custom size limit in bytes.
 func (o *object) secretUpTo(name string, most int) string {
 	if !IsSecret(ownerOf(o.in.Path), name) {
 		panic(fmt.Sprintf("catalog: the field %s is read as a secret and is none of secretFields: an export would show it", name))
 	}
-	const want = "the secret, a string of at least one character"
-	v, ok := o.need(name, want)
+	v, ok := o.need(name, "the secret, a non-empty string")
 	if !ok {
 		return ""
 	}
-	if v.Kind() != source.KindString {
-		o.p.fail(v, "must be %s, not %s", want, v.Kind())
-		return ""
-	}
-	s, ok := o.p.text(v, want)
-	switch {
-	case ok && s == "":
-		o.p.fail(v, "is empty: must be %s", want)
-	case s == config.SecretPlaceholder:
-		kept, ok := o.p.keptSecret(v.Path)
-		if !ok {
-			o.p.fail(v, "stands for a secret that was left out on export, and none is stored in this place: export with secrets, or put the secret here")
-			return ""
-		}
-		o.p.edits = append(o.p.edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: kept})
-		return strings.Clone(source.DecodeString(kept))
-	case len(s) > most:
-		o.p.fail(v, "has %d bytes, at most %d are allowed", len(s), most)
-	}
-	return s
+	return o.p.Secret(v, most, o.p.keptSecret)
 }
 
 // ownerOf returns the last field name in a path, skipping array indexes.
@@ -239,8 +217,8 @@ func ownerOf(at *source.Path) string {
 func (p *parser) stored() string {
 	if p.before == nil {
 		text := ""
-		if p.opts.Stored != nil {
-			text, _, _ = source.ReadText(p.opts.Stored(p.domain))
+		if p.Opts.Stored != nil {
+			text, _, _ = source.ReadText(p.Opts.Stored(p.domain))
 		}
 		p.before = &text
 	}

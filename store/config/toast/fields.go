@@ -4,6 +4,7 @@ import (
 	"strconv"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -80,7 +81,7 @@ var descriptions = map[string]Description{
 		{Name: "url", Kind: Text, Required: true, Default: "targets", Help: "URL of the backend; the gateway puts its path in front of the path of the request"},
 		{Name: "targets", Kind: List, Low: 1, High: config.MaxTargets, Help: "several different backends, in place of `url`", Fields: []Field{
 			{Name: "url", Kind: Text, Required: true, Help: "URL of this backend"},
-			{Name: "weight", Kind: Number, High: maxWeight, Default: "1", Help: "share of the requests, compared with the other targets; 0: no new requests"},
+			{Name: "weight", Kind: Number, High: reader.MaxWeight, Default: "1", Help: "share of the requests, compared with the other targets; 0: no new requests"},
 		}},
 		{Name: "balance", Kind: Word, Words: []string{config.LeastRequests, config.RoundRobin, config.Hash}, Default: config.LeastRequests, Help: "rule that [selects a target](operate.md#backends) for each request"},
 		{Name: "hashHeader", Kind: Text, Default: "client address", Help: "header whose value selects the target, if `balance` is `hash`"},
@@ -88,13 +89,13 @@ var descriptions = map[string]Description{
 			{Name: "path", Kind: Text, Required: true, Help: "whole path of a GET request; a status from 200 to 399 passes. Leave it out with `grpc`"},
 			{Name: "grpc", Kind: Boolean, Default: "false", Help: "asks the health service of gRPC (`grpc.health.v1.Health`) in place of a path; SERVING passes"},
 			{Name: "service", Kind: Text, Default: "the whole server", Help: "service that the health service of gRPC is asked for"},
-			{Name: "intervalSeconds", Kind: Number, Low: 1, High: maxCheckSeconds, Default: strconv.Itoa(int(config.DefaultCheckInterval.Seconds())), Help: "time between two checks"},
-			{Name: "timeoutMillis", Kind: Number, Low: minCheckMillis, High: maxCheckMillis, Default: strconv.Itoa(int(config.DefaultCheckTimeout.Milliseconds())), Help: "time limit of a check"},
+			{Name: "intervalSeconds", Kind: Number, Low: 1, High: reader.MaxCheckSeconds, Default: strconv.Itoa(int(config.DefaultCheckInterval.Seconds())), Help: "time between two checks"},
+			{Name: "timeoutMillis", Kind: Number, Low: reader.MinCheckMillis, High: reader.MaxCheckMillis, Default: strconv.Itoa(int(config.DefaultCheckTimeout.Milliseconds())), Help: "time limit of a check"},
 		}},
-		{Name: "timeoutMillis", Kind: Number, Low: minTimeoutMillis, High: maxTimeoutMillis, Default: "`--upstream-timeout`", Help: "time until the backend sends response headers, before the client gets 50400. The limit also holds for a pause in the body"},
-		{Name: "retries", Kind: Number, High: maxRetries, Default: "0", Help: "how often the gateway [sends a request again](operate.md#retries) that got no usable response"},
+		{Name: "timeoutMillis", Kind: Number, Low: reader.MinTimeoutMillis, High: reader.MaxTimeoutMillis, Default: "`--upstream-timeout`", Help: "time until the backend sends response headers, before the client gets 50400. The limit also holds for a pause in the body"},
+		{Name: "retries", Kind: Number, High: reader.MaxRetries, Default: "0", Help: "how often the gateway [sends a request again](operate.md#retries) that got no usable response"},
 		{Name: "retryOn", Kind: List, Low: 1, Default: "502, 503, 504", Help: "HTTP statuses after which the gateway sends a request again"},
-		{Name: "maxRequestBody", Kind: Number, Low: 1, High: maxRequestBody, Default: "`--max-request-body`", Help: "size of a request body in bytes; larger requests get 41300. The setting of the node also holds"},
+		{Name: "maxRequestBody", Kind: Number, Low: 1, High: reader.MaxRequestBody, Default: "`--max-request-body`", Help: "size of a request body in bytes; larger requests get 41300. The setting of the node also holds"},
 		{Name: "protocol", Kind: Word, Words: []string{config.HTTP1, config.H2, config.H2C}, Default: config.HTTP1, Help: "what the backend speaks: HTTP/1.1, HTTP/2 over TLS, or HTTP/2 without TLS; [gRPC](operate.md#http2-and-grpc) needs one of the last two"},
 		{Name: "hostHeader", Kind: Word, Words: []string{config.HostOfTarget, config.HostOfClient}, Default: config.HostOfTarget, Help: "host name in the header `Host` for the backend: that of its URL, or that of the client's request. TLS always uses that of the URL"},
 		{Name: "rewriteRedirects", Kind: Boolean, Default: "true", Help: "whether the gateway [corrects the paths of redirects and cookies](publish.md#redirects-and-cookies)"},
@@ -122,10 +123,10 @@ var descriptions = map[string]Description{
 		{Name: "secretKey", Kind: Text, Default: "keys of the provider", Help: "secret that the tokens are signed with (HS256); exports hide it"},
 		{Name: "clockSkew", Kind: Number, High: config.MaxClockSkew, Default: "60, or 0 with `secretKey`", Help: "seconds by which a token may be used too early or too late"},
 	}, providerFields...),
-		Field{Name: "providers", Kind: List, Low: 1, High: maxProviders, Help: "several identity providers, in place of the four fields above. The claim `iss` selects one", Fields: requireFirst(providerFields)},
+		Field{Name: "providers", Kind: List, Low: 1, High: reader.MaxProviders, Help: "several identity providers, in place of the four fields above. The claim `iss` selects one", Fields: requireFirst(providerFields)},
 		Field{Name: "from", Kind: Text, Default: "`header:Authorization`", Help: "place of the token in the request: `header:NAME` or `cookie:NAME`"},
 		Field{Name: "claimHeaders", Kind: Map, Help: "headers for the backend, each with the [claim](clients.md#claims-for-the-backend) that it contains. Clients cannot send these headers"},
-		Field{Name: "scopeClaims", Kind: List, Low: 1, High: maxScopeClaims, Default: "`scope`, `scp`", Help: "claims with the [scopes](clients.md#public-endpoints-and-scopes) of a token, such as `permissions`, `roles` or `/realm_access/roles`"},
+		Field{Name: "scopeClaims", Kind: List, Low: 1, High: reader.MaxScopeClaims, Default: "`scope`, `scp`", Help: "claims with the [scopes](clients.md#public-endpoints-and-scopes) of a token, such as `permissions`, `roles` or `/realm_access/roles`"},
 	)},
 	config.PluginUsageQuota:         {Help: "Limits the requests of the whole domain. Further requests get 20004.", Fields: quotaFields},
 	config.PluginEndpointUsageQuota: {Help: "Limits the requests of one endpoint.", As: config.PluginUsageQuota},
@@ -148,7 +149,7 @@ var descriptions = map[string]Description{
 	config.PluginPreAPI: {Help: "Asks another server before each request. Status 200 lets the request pass; any other response goes to the client. Without a response, the client gets 20008.", Fields: []Field{
 		{Name: "method", Kind: Text, Required: true, Help: "method of the request to that server"},
 		{Name: "url", Kind: Text, Required: true, Help: "URL of the request, also with a query"},
-		{Name: "timeoutMillis", Kind: Number, High: maxPreAPIMillis, Default: strconv.Itoa(int(config.DefaultPreAPITimeout.Milliseconds())), Help: "time limit for the response; 0 is the default"},
+		{Name: "timeoutMillis", Kind: Number, High: reader.MaxPreAPIMillis, Default: strconv.Itoa(int(config.DefaultPreAPITimeout.Milliseconds())), Help: "time limit for the response; 0 is the default"},
 	}},
 	config.PluginURIRewrite: {Help: "Changes the path that the backend gets. An endpoint with this plugin ignores that of the domain.", Fields: []Field{
 		{Name: "uriPattern", Kind: Text, Required: true, Help: "regular expression for the whole path after the key; `{name}` matches a segment"},
@@ -160,7 +161,7 @@ var descriptions = map[string]Description{
 	}},
 	config.PluginForwardAuth: {Help: "Asks another service before each request, for example a login. Any 2xx status lets the request pass; any other response goes to the client. Without a response in 5 seconds, the client gets 20008. An endpoint with this plugin ignores that of the domain.", Fields: []Field{
 		{Name: "url", Kind: Text, Required: true, Help: "URL of the service, also with a query. Only `\"isUse\": false` needs none"},
-		{Name: "passHeaders", Kind: List, High: maxPassHeaders, Help: "headers of a 2xx response that the backend gets. Clients cannot send these headers to any backend of the domain"},
+		{Name: "passHeaders", Kind: List, High: reader.MaxPassHeaders, Help: "headers of a 2xx response that the backend gets. Clients cannot send these headers to any backend of the domain"},
 		{Name: "isUse", Kind: Boolean, Default: "true", Help: "`false`: nobody is asked"},
 	}},
 	config.PluginValidate: {Help: "Checks requests against the document. Requests with a mistake get 40001, and no backend sees them. An endpoint with this plugin ignores that of the domain.", Fields: validateFields},
@@ -175,7 +176,7 @@ var descriptions = map[string]Description{
 // providerFields can be set on JWT itself or on each of its providers.
 var providerFields = []Field{
 	{Name: "issuer", Kind: Text, Default: "any", Help: "required value of the claim `iss`. Without `secretKey`, `jwksUrl` and `keys`, it is also the URL whose `/.well-known/openid-configuration` names the keys"},
-	{Name: "audience", Kind: List, Low: 1, High: maxAudiences, Default: "any", Help: "values of `aud` that are for this API; a token needs one of them. If a token has no `aud`, its `client_id` counts"},
+	{Name: "audience", Kind: List, Low: 1, High: reader.MaxAudiences, Default: "any", Help: "values of `aud` that are for this API; a token needs one of them. If a token has no `aud`, its `client_id` counts"},
 	{Name: "jwksUrl", Kind: Text, Default: "the issuer's", Help: "URL of the JWK set with the provider's keys"},
 	{Name: "keys", Kind: KeySet, Help: "the provider's public keys: a JWK set, or a text in PEM"},
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tollgate/tollgate/store/config/openapi"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
@@ -37,7 +39,7 @@ func (p *parser) store(root, ext *object) {
 		if ext != nil {
 			if v, ok := ext.take(s[0]); ok {
 				if v.Raw != s[1] {
-					p.edits = append(p.edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: s[1]})
+					p.Edits = append(p.Edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: s[1]})
 				}
 				continue
 			}
@@ -51,16 +53,16 @@ func (p *parser) store(root, ext *object) {
 		if ext.in.Raw == "{}" {
 			added = strings.TrimSuffix(added, ",")
 		}
-		p.edits = append(p.edits, source.Edit{From: ext.in.At + 1, To: ext.in.At + 1, With: added})
+		p.Edits = append(p.Edits, source.Edit{From: ext.in.At + 1, To: ext.in.At + 1, With: added})
 		return
 	}
 	end := root.in.At + len(root.in.Raw) - 1
-	p.edits = append(p.edits, source.Edit{From: end, To: end, With: "," + source.Quote(source.Extension) + ":{" + strings.TrimSuffix(added, ",") + "}"})
+	p.Edits = append(p.Edits, source.Edit{From: end, To: end, With: "," + source.Quote(source.Extension) + ":{" + strings.TrimSuffix(added, ",") + "}"})
 }
 
 // given reports a problem with a value from reader.Options.
 func (p *parser) given(o *object, field, what, fault string) {
-	p.problems.Add(o.in.At, extensionPath.Field(field), what+" sent with the document "+fault)
+	p.Problems.Add(o.in.At, extensionPath.Field(field), what+" sent with the document "+fault)
 }
 
 // title returns info.title, or "" if it is missing.
@@ -68,7 +70,7 @@ func (p *parser) title(o *object, needed bool) (title string) {
 	const want = "an object with the domain's name as its title"
 	v, ok := o.take("info")
 	if !ok {
-		if needed && !p.opts.New {
+		if needed && !p.Opts.New {
 			o.missingField("info", want)
 		}
 		return ""
@@ -78,18 +80,18 @@ func (p *parser) title(o *object, needed bool) (title string) {
 		return ""
 	}
 	v, ok = info.take("title")
-	if !ok && needed && !p.opts.New {
+	if !ok && needed && !p.Opts.New {
 		info.missingField("title", wantName)
 	}
 	if !ok {
 		return ""
 	}
-	title, ok = p.text(v, wantName)
-	if p.opts.New && strings.TrimSpace(title) == "" {
+	title, ok = p.Text(v, wantName)
+	if p.Opts.New && strings.TrimSpace(title) == "" {
 		return "" // nameByKey supplies a name
 	}
-	if fault := nameFault(title); ok && fault != "" && needed {
-		p.fail(v, "%s: must be %s; %s (?name=, --name)", fault, wantName, beside)
+	if fault := reader.NameFault(title); ok && fault != "" && needed {
+		p.Fail(v, "%s: must be %s; %s (?name=, --name)", fault, wantName, beside)
 	}
 	return title
 }
@@ -97,7 +99,7 @@ func (p *parser) title(o *object, needed bool) (title string) {
 // nameByKey names an untitled API after its key.
 func (p *parser) nameByKey(o *object, key string) {
 	p.set(fieldName, source.Quote(key))
-	p.warnings.Add(o.in.At, o.in.Path.Field("info").Field("title"), fmt.Sprintf("is empty: the domain takes its key, %s, for its name; --name (?name=) gives it another", key))
+	p.Warnings.Add(o.in.At, o.in.Path.Field("info").Field("title"), fmt.Sprintf("is empty: the domain takes its key, %s, for its name; --name (?name=) gives it another", key))
 }
 
 // names returns the API's name, and the title that a replacement document must have.
@@ -107,19 +109,19 @@ func (p *parser) names(o, ext *object) (name, title string) {
 	if ext != nil {
 		own, present = ext.take(fieldName)
 	}
-	if name = p.title(o, !present && p.opts.Name == ""); name != "" {
+	if name = p.title(o, !present && p.Opts.Name == ""); name != "" {
 		title = name
 	}
 	if present {
-		if s, ok := p.text(own, wantName); ok {
-			if fault := nameFault(s); fault != "" {
-				p.fail(own, "%s: must be %s", fault, wantName)
+		if s, ok := p.Text(own, wantName); ok {
+			if fault := reader.NameFault(s); fault != "" {
+				p.Fail(own, "%s: must be %s", fault, wantName)
 			}
 			name = s
 		}
 	}
-	if given := p.opts.Name; given != "" && given != name {
-		if fault := nameFault(given); fault != "" {
+	if given := p.Opts.Name; given != "" && given != name {
+		if fault := reader.NameFault(given); fault != "" {
 			p.given(o, fieldName, "the name", fault+": must be "+wantName)
 		}
 		p.set(fieldName, source.Quote(given))
@@ -138,18 +140,18 @@ func (p *parser) key(o, ext *object, b base) string {
 	present := false
 	if ext != nil {
 		if own, present = ext.take(fieldKey); present {
-			s, ok := p.text(own, wantKey)
+			s, ok := p.Text(own, reader.WantKey)
 			if fault := keyFault(s); ok && fault != "" {
-				p.fail(own, "%s: must be %s", fault, wantKey)
+				p.Fail(own, "%s: must be %s", fault, reader.WantKey)
 			}
 			key = s
 		}
 	}
-	given := p.opts.Key
+	given := p.Opts.Key
 	switch {
 	case given != "":
 		if fault := keyFault(given); fault != "" {
-			p.given(o, fieldKey, "the key", fault+": must be "+wantKey)
+			p.given(o, fieldKey, "the key", fault+": must be "+reader.WantKey)
 		}
 		if given != key {
 			p.set(fieldKey, source.Quote(given))
@@ -157,18 +159,18 @@ func (p *parser) key(o, ext *object, b base) string {
 		return given
 	case present:
 		return key
-	case p.public != nil && (p.opts.PublicURLs != nil || !b.present || keyFault(key) != ""):
+	case p.public != nil && (p.Opts.PublicURLs != nil || !b.present || keyFault(key) != ""):
 		key = keyOf(p.public[0])
 		p.set(fieldKey, source.Quote(key))
 		return key
 	case !b.present:
-		p.problems.Add(o.in.At, o.in.Path.Field(b.owner), fmt.Sprintf(`is missing: must name the domain's key, such as "/my-api"; %s (?key=, --key)`, beside))
+		p.Problems.Add(o.in.At, o.in.Path.Field(b.owner), fmt.Sprintf(`is missing: must name the domain's key, such as "/my-api"; %s (?key=, --key)`, beside))
 		return ""
 	case b.Kind() != source.KindString || b.path == "" && !p.openapi && strings.Trim(b.Text(), "/") != "":
 		return "" // reported by basePath
 	}
 	if fault := keyFault(key); fault != "" && !p.missingDefault(b) {
-		p.fail(b.Value, `%s; must be "/" and the domain's key, %s; %s (?key=, --key)`, fault, wantKey, beside)
+		p.Fail(b.Value, `%s; must be "/" and the domain's key, %s; %s (?key=, --key)`, fault, reader.WantKey, beside)
 	}
 	return key
 }
@@ -189,12 +191,12 @@ func (p *parser) schemes(o, ext *object) []string {
 	if present {
 		list = p.schemeList(v)
 	}
-	if p.opts.Scheme == "" {
+	if p.Opts.Scheme == "" {
 		return list
 	}
-	given := strings.Split(p.opts.Scheme, ",")
+	given := strings.Split(p.Opts.Scheme, ",")
 	for i, s := range given {
-		if given[i] = schemeOf(strings.TrimSpace(s)); given[i] == "" {
+		if given[i] = openapi.SchemeOf(strings.TrimSpace(s)); given[i] == "" {
 			p.given(o, fieldSchemes, "the scheme", fmt.Sprintf("is %s: must be http, https, or both with a comma between", source.Shorten(source.Quote(s), source.MaxShown)))
 			return list
 		}
@@ -209,17 +211,17 @@ func (p *parser) schemes(o, ext *object) []string {
 func (p *parser) schemeList(v source.Value) []string {
 	const want = `a list of "http", "https", "ws" and "wss"`
 	if v.Kind() != source.KindArray {
-		p.invalidValue(v, want)
+		p.InvalidValue(v, want)
 		return nil
 	}
 	var list []string
 	for _, item := range v.Items() {
 		scheme := ""
 		if item.Kind() == source.KindString {
-			scheme = schemeOf(item.Text())
+			scheme = openapi.SchemeOf(item.Text())
 		}
 		if scheme == "" {
-			p.invalidValue(item, `"http", "https", "ws" or "wss"`)
+			p.InvalidValue(item, `"http", "https", "ws" or "wss"`)
 		}
 		list = append(list, scheme)
 	}
@@ -228,17 +230,6 @@ func (p *parser) schemeList(v source.Value) []string {
 	}
 	slices.Sort(list)
 	return slices.Compact(list)
-}
-
-// schemeOf maps a scheme to http or https, or to "" if it is unknown. A WebSocket starts as an HTTP request.
-func schemeOf(s string) string {
-	switch s {
-	case "http", "ws":
-		return "http"
-	case "https", "wss":
-		return "https"
-	}
-	return ""
 }
 
 // base is the document's base path, taken from basePath or from the first entry of servers.
@@ -258,11 +249,11 @@ func (p *parser) basePath(o *object) base {
 	if b.Value, b.present = o.take("basePath"); !b.present {
 		return b
 	}
-	s, ok := p.text(b.Value, want)
+	s, ok := p.Text(b.Value, want)
 	switch {
 	case !ok:
 	case s != "" && !strings.HasPrefix(s, "/"):
-		p.invalidValue(b.Value, want)
+		p.InvalidValue(b.Value, want)
 	default:
 		b.path = strings.TrimRight(s, "/")
 	}
@@ -277,7 +268,7 @@ func (p *parser) serverPath(o *object) base {
 		return b
 	}
 	if v.Kind() != source.KindArray {
-		p.invalidValue(v, `a list of servers, such as [{"url":"/my-api"}]`)
+		p.InvalidValue(v, `a list of servers, such as [{"url":"/my-api"}]`)
 		return b
 	}
 	items := v.Items()
@@ -291,42 +282,15 @@ func (p *parser) serverPath(o *object) base {
 	if b.Value, b.present = server.take("url"); !b.present {
 		return b
 	}
-	s, ok := p.text(b.Value, "a URL")
+	s, ok := p.Text(b.Value, "a URL")
 	if !ok {
 		return b
 	}
 	if original, ok := server.take(keptURL); ok {
-		p.warn(b.Value, "%s begins with a placeholder, which stands for the backend: only the path behind it counts", show(original))
+		p.Warn(b.Value, "%s begins with a placeholder, which stands for the backend: only the path behind it counts", reader.Show(original))
 	}
-	s = withDefaults(items[0], s, false)
-	if _, rest, absolute := strings.Cut(s, "://"); absolute {
-		_, s, _ = strings.Cut(rest, "/")
-	} else if rest, ok := strings.CutPrefix(s, "//"); ok {
-		_, s, _ = strings.Cut(rest, "/")
-	}
-	s, _, _ = strings.Cut(s, "?")
-	s, _, _ = strings.Cut(s, "#")
-	if s = strings.Trim(strings.TrimPrefix(s, "./"), "/"); s != "" {
-		b.path = "/" + s
-	}
+	b.path = openapi.PathOf(openapi.WithDefaults(items[0], s, false))
 	return b
-}
-
-// withDefaults substitutes default values for the variables in a server URL. Stored documents are read without
-// numeric defaults, so those are used only if the numbers argument is true.
-func withDefaults(server source.Value, url string, numbers bool) string {
-	for _, variable := range source.Find([]source.Value{server}, []string{"variables"}, nil) {
-		for _, d := range source.Find([]source.Value{variable}, []string{"default"}) {
-			text := d.Raw
-			if d.Kind() == source.KindString {
-				text = d.Text()
-			} else if !numbers || d.Kind() != source.KindNumber {
-				continue
-			}
-			url = strings.ReplaceAll(url, "{"+variable.Path.Key+"}", text)
-		}
-	}
-	return url
 }
 
 // missingDefault checks whether the base path contains a variable without a default. If so, it records a
@@ -338,7 +302,7 @@ func (p *parser) missingDefault(b base) (ok bool) {
 		return false
 	}
 	if !p.isMissing {
-		p.fail(b.Value, "has the variable {%s}, which has no default: add one, as in variables: {%s: {default: v1}}", source.Shorten(name, source.MaxShown), source.Shorten(name, source.MaxShown))
+		p.Fail(b.Value, "has the variable {%s}, which has no default: add one, as in variables: {%s: {default: v1}}", source.Shorten(name, source.MaxShown), source.Shorten(name, source.MaxShown))
 	}
 	p.isMissing = true
 	return true

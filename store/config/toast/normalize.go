@@ -2,13 +2,12 @@ package toast
 
 import (
 	"fmt"
-	"net/url"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/openapi"
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
@@ -35,7 +34,7 @@ const (
 // normalizer rewrites one document.
 type normalizer struct {
 	p     *parser
-	refs  references
+	refs  openapi.References
 	edits []source.Edit
 	added int // bytes added by inlining references
 	newer bool
@@ -47,7 +46,7 @@ func (p *parser) normalize(text string) string {
 	if root.Kind() != source.KindObject {
 		return text
 	}
-	a := normalizer{p: p, refs: references{root: root}}
+	a := normalizer{p: p, refs: openapi.References{Root: root}}
 	fields := root.Fields()
 	for _, m := range fields {
 		switch m.Key {
@@ -132,9 +131,6 @@ func (a *normalizer) pathItem(item source.Value) {
 	}
 }
 
-// maxReferences limits the length of a chain of references.
-const maxReferences = 20
-
 // reference inlines a path item's $ref. The item's own fields take precedence. External and dangling references
 // are left alone.
 func (a *normalizer) reference(item source.Value, fields []source.Field) {
@@ -144,12 +140,12 @@ func (a *normalizer) reference(item source.Value, fields []source.Field) {
 	list := []string{source.Quote(keptItem) + ":" + item.Raw}
 	seen := map[string]bool{}
 	own := 0 // number of fields in the item itself
-	for hop := range maxReferences {
+	for hop := range openapi.MaxReferences {
 		next := source.Value{}
 		for _, m := range fields {
 			switch {
 			case m.Key == "$ref" && m.Kind() == source.KindString:
-				next, _ = a.refs.find(m.Text())
+				next, _ = a.refs.Find(m.Text())
 			case m.Key == "$ref" || seen[m.Key]:
 			case a.newer && (m.Key == "query" || m.Key == "additionalOperations"):
 				seen[m.Key] = true
@@ -166,7 +162,7 @@ func (a *normalizer) reference(item source.Value, fields []source.Field) {
 			break
 		}
 		if a.added += len(next.Raw); a.added > config.MaxDocumentBytes {
-			a.p.fail(item, "the document has more than %d bytes with the path items written out that $ref leads to: at most %d are allowed", config.MaxDocumentBytes, config.MaxDocumentBytes)
+			a.p.Fail(item, "the document has more than %d bytes with the path items written out that $ref leads to: at most %d are allowed", config.MaxDocumentBytes, config.MaxDocumentBytes)
 			return
 		}
 		fields = next.Fields()
@@ -174,56 +170,6 @@ func (a *normalizer) reference(item source.Value, fields []source.Field) {
 	if len(list) > own {
 		a.edits = append(a.edits, source.Edit{From: item.At, To: item.At + len(item.Raw), With: "{" + strings.Join(list, ",") + "}"})
 	}
-}
-
-// references resolves $ref values within a document.
-type references struct {
-	root source.Value
-	// objects caches the fields of visited values by JSON Pointer.
-	objects map[string]map[string]source.Value
-}
-
-// find resolves a reference such as "#/components/pathItems/a".
-func (r *references) find(reference string) (source.Value, bool) {
-	pointer, local := strings.CutPrefix(reference, "#")
-	if plain, err := url.PathUnescape(pointer); err == nil {
-		pointer = plain
-	}
-	if !local || pointer != "" && pointer[0] != '/' || strings.Count(pointer, "/") > config.MaxDepth {
-		return source.Value{}, false
-	}
-	return r.at(pointer)
-}
-
-func (r *references) at(pointer string) (source.Value, bool) {
-	i := strings.LastIndexByte(pointer, '/')
-	if i < 0 {
-		return r.root, true
-	}
-	in, known := r.objects[pointer[:i]]
-	if !known {
-		parent, ok := r.at(pointer[:i])
-		if !ok {
-			return source.Value{}, false
-		}
-		in = map[string]source.Value{}
-		switch parent.Kind() {
-		case source.KindObject:
-			for _, m := range parent.Fields() {
-				in[m.Key] = m.Value
-			}
-		case source.KindArray:
-			for i, item := range parent.Items() {
-				in[strconv.Itoa(i)] = item
-			}
-		}
-		if r.objects == nil {
-			r.objects = map[string]map[string]source.Value{}
-		}
-		r.objects[pointer[:i]] = in
-	}
-	v, ok := in[strings.NewReplacer("~1", "/", "~0", "~").Replace(pointer[i+1:])]
-	return v, ok
 }
 
 // denormalize returns the edits that undo normalize for an export.
@@ -286,7 +232,7 @@ func (p *parser) notServed(m source.Field) (ok bool) {
 		return false
 	}
 	if message != "" {
-		p.warnings.Add(m.At, m.Path.Parent.Field(strings.TrimPrefix(m.Key, kept)), message)
+		p.Warnings.Add(m.At, m.Path.Parent.Field(strings.TrimPrefix(m.Key, kept)), message)
 	}
 	return true
 }

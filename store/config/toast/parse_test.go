@@ -521,7 +521,7 @@ func TestParseEndpointBound(t *testing.T) {
 		t.Errorf("%d conditions: %v", len(draft.Limits), err)
 	}
 	wantOne(t, problemsOf(t, paths(config.MaxLimits/2+1), reader.Options{})[:1], "$", "40002 quota conditions, at most 40000")
-	wantOne(t, problemsOf(t, strings.ReplaceAll(paths(config.MaxEndpoints+1), "x-toastcloud-apigw\":{\"plugins\":{\"E", "x-a\":{\"plugins\":{\"E"), reader.Options{}), "$.paths", "more than 50000 endpoints")
+	wantOne(t, problemsOf(t, strings.ReplaceAll(paths(config.MaxEndpoints+1), "x-toastcloud-apigw\":{\"plugins\":{\"E", "x-a\":{\"plugins\":{\"E"), reader.Options{}), "$.paths", "more than 50000 operations")
 }
 
 func TestParseProblemBound(t *testing.T) {
@@ -640,7 +640,7 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		if len(raw)%4 == 1 {
-			opts.PublicURLs = []string{OwnPublicURLs}
+			opts.PublicURLs = []string{reader.OwnPublicURLs}
 		}
 		doc, err := Parse(raw, opts)
 		if err != nil {
@@ -689,7 +689,7 @@ func TestParseFieldBounds(t *testing.T) {
 			"IPACL.ipList[10000]", "at most 10000"},
 		{`"URI_REWRITE":{"uriPattern":"` + a(4096) + `","rewriteUri":""}`, `"URI_REWRITE":{"uriPattern":"` + a(4097) + `","rewriteUri":""}`,
 			"URI_REWRITE", "4097 bytes, at most 4096"},
-		{maintenance + `{` + list(maxHeaders, header) + `}}`, maintenance + `{` + list(maxHeaders+1, header) + `}}`,
+		{maintenance + `{` + list(reader.MaxHeaders, header) + `}}`, maintenance + `{` + list(reader.MaxHeaders+1, header) + `}}`,
 			"MAINTENANCE.headers", "101 headers, at most 100"},
 		{maintenance + `{"x":"` + a(8192) + `"}}`, maintenance + `{"x":"` + a(8193) + `"}}`,
 			"MAINTENANCE.headers.x", "8193 bytes"},

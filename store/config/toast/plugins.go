@@ -3,16 +3,12 @@ package toast
 import (
 	"encoding/json"
 	"fmt"
-	"net/netip"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
-	"github.com/tollgate/tollgate/store/quota"
 )
 
 // plugin holds a plugin's readers for the API and endpoint levels. A nil reader means that the plugin is not
@@ -76,7 +72,7 @@ func (p *parser) extension(o *object) (ext *object, ok bool) {
 		switch {
 		case m.Key != source.Extension && m.Key != source.ExtensionAlias:
 		case found != nil && found.Key != m.Key:
-			p.fail(m.Value, "%s stands here as well, which means the same: keep one, best under %s", found.Key, source.Extension)
+			p.Fail(m.Value, "%s stands here as well, which means the same: keep one, best under %s", found.Key, source.Extension)
 		case found == nil:
 			found = &o.list[i]
 		}
@@ -85,7 +81,7 @@ func (p *parser) extension(o *object) (ext *object, ok bool) {
 		return nil, false
 	}
 	if canonical := source.Quote(source.Extension); found.RawKey != canonical {
-		p.edits = append(p.edits, source.Edit{From: found.KeyAt, To: found.KeyAt + len(found.RawKey), With: canonical})
+		p.Edits = append(p.Edits, source.Edit{From: found.KeyAt, To: found.KeyAt + len(found.RawKey), With: canonical})
 	}
 	return p.object(found.Value, `an object such as {"plugins":{}}`)
 }
@@ -100,7 +96,7 @@ func (p *parser) pluginFields(ext *object) (v source.Value, list []source.Field,
 	}
 	ext.done(source.Extension)
 	if ok && v.Kind() != source.KindObject {
-		p.invalidValue(v, "an object with a member for each plugin")
+		p.InvalidValue(v, "an object with a member for each plugin")
 		return v, nil, true
 	}
 	if ok {
@@ -117,19 +113,19 @@ func (p *parser) plugin(m source.Field, d *config.DomainPlugins, e *config.Endpo
 	}
 	i := slices.IndexFunc(plugins, func(pl plugin) bool { return pl.name == m.Key })
 	if i < 0 && slices.Contains(formerPlugins, m.Key) {
-		p.warn(m.Value, "%s is of the older original: it is kept and has no effect here; leave it out", m.Key)
+		p.Warn(m.Value, "%s is of the older original: it is kept and has no effect here; leave it out", m.Key)
 		return
 	}
 	if i < 0 {
-		p.fail(m.Value, "is not a plugin that can stand here: use one of %s", pluginNames(here))
+		p.Fail(m.Value, "is not a plugin that can stand here: use one of %s", pluginNames(here))
 		return
 	}
 	pl := plugins[i]
 	if !here(pl) {
-		p.fail(m.Value, "%s", wrongLevel(pl))
+		p.Fail(m.Value, "%s", wrongLevel(pl))
 	}
-	if built := p.opts.Built; built != nil && !built(pl.name) {
-		p.fail(m.Value, "plugin %s is not available in this version of Tollgate; available: %s", pl.name,
+	if built := p.Opts.Built; built != nil && !built(pl.name) {
+		p.Fail(m.Value, "plugin %s is not available in this version of Tollgate; available: %s", pl.name,
 			pluginNames(func(pl plugin) bool { return built(pl.name) }))
 	}
 	o, ok := p.object(m.Value, "an object with the fields of "+pl.name)
@@ -205,12 +201,12 @@ func (p *parser) domainPlugins(root, ext *object, d *config.DomainPlugins, b bas
 		if jwt.At > hmac.At {
 			later = jwt
 		}
-		p.fail(later, "%s and %s exclude each other: keep one", config.PluginHMAC, config.PluginJWT)
+		p.Fail(later, "%s and %s exclude each other: keep one", config.PluginHMAC, config.PluginJWT)
 	}
 	p.checkErrors(seen[config.PluginErrors], d)
 	p.checkPassHeaders(seen[config.PluginForwardAuth], d.ForwardAuth)
 	proxy, isProxy := seen[config.PluginHTTPProxy]
-	if p.opts.Backend != "" {
+	if p.Opts.Backend != "" {
 		p.overrideBackend(root, ext, b, proxy, d)
 	} else {
 		p.documentBackend(into, ext, b, isProxy, d)
@@ -226,7 +222,7 @@ func readIPACL(o *object) *config.IPACL {
 	acl := &config.IPACL{IsPermit: o.boolean("isPermit", true, "true (only the listed addresses may call) or false (all but them)")}
 	items := o.array("ipList", true, want)
 	if len(items) > config.MaxIPs {
-		o.p.fail(items[config.MaxIPs], "there are %d entries, at most %d are allowed", len(items), config.MaxIPs)
+		o.p.Fail(items[config.MaxIPs], "there are %d entries, at most %d are allowed", len(items), config.MaxIPs)
 		return acl
 	}
 	for _, item := range items {
@@ -234,39 +230,12 @@ func readIPACL(o *object) *config.IPACL {
 		if !ok {
 			continue
 		}
-		acl.IPList = append(acl.IPList, config.IPIn{IP: entry.ip("ip")})
+		if v, ok := entry.need("ip", reader.WantIP); ok {
+			acl.IPList = append(acl.IPList, config.IPIn{IP: o.p.IP(v)})
+		}
 		entry.done("an entry of ipList")
 	}
 	return acl
-}
-
-// ip reads an address or subnet. It rejects IPv4-mapped IPv6 addresses, because a client could otherwise slip
-// past the list in the other notation.
-func (o *object) ip(name string) string {
-	const want = `an IPv4 or IPv6 address or subnet, such as "192.0.2.1" or "2001:db8::/32"`
-	v, ok := o.need(name, want)
-	if !ok {
-		return ""
-	}
-	s, ok := o.p.text(v, want)
-	if !ok {
-		return ""
-	}
-	addr, err := netip.ParseAddr(s)
-	var subnet netip.Prefix
-	if err != nil {
-		subnet, err = netip.ParsePrefix(s)
-		addr = subnet.Addr()
-	}
-	switch {
-	case err != nil || addr.Zone() != "":
-		o.p.invalidValue(v, want)
-	case addr.Is4In6() && subnet.Bits() >= 96:
-		o.p.fail(v, "%s is IPv4 written as IPv6: write %s/%d", show(v), addr.Unmap(), subnet.Bits()-96)
-	case addr.Is4In6():
-		o.p.fail(v, "%s is IPv4 written as IPv6: write %s", show(v), addr.Unmap())
-	}
-	return s
 }
 
 func readMaintenance(o *object) *config.Maintenance {
@@ -283,10 +252,9 @@ func readHMAC(o *object) *config.HMAC {
 		SingleUse: o.boolean("singleUse", false, "true (a signature is good once) or false"),
 	}
 	if v, _ := o.take("singleUse"); h.SingleUse && h.ClockSkew == 0 {
-		o.p.fail(v, "needs a clockSkew of at least 1: signatures that never grow old would have to be remembered for ever")
+		o.p.Fail(v, "needs a clockSkew of at least 1: signatures that never grow old would have to be remembered for ever")
 	} else if h.SingleUse {
-		rate := quota.MaxSignatures / (2*h.ClockSkew + 10)
-		o.p.warn(v, "two requests for the same method and target have the same signature if their timestamps are the same, and the second is refused: clients must send a timestamp with a fraction that does not repeat, such as 2016-07-23T12:20:02.123456789Z. The cluster remembers %d used signatures, and so takes up to %d calls/s with a clockSkew of %d s; a smaller one takes more", quota.MaxSignatures, rate, h.ClockSkew)
+		o.p.WarnOfSingleUse(v, h.ClockSkew)
 	}
 	return h
 }
@@ -294,9 +262,9 @@ func readHMAC(o *object) *config.HMAC {
 func readCORS(o *object) *config.CORS {
 	c := &config.CORS{
 		AllowedOrigins:    o.strings("allowedOrigins", true, `a list of at least one origin, such as "https://example.com", or "*"`, reader.OriginFault),
-		AllowedMethods:    o.strings("allowedMethods", false, `a list of methods, such as "GET", or "*"`, methodFault),
-		AllowedHeaders:    o.strings("allowedHeaders", false, `a list of header names, or "*"`, tokenFault),
-		ExposedHeaders:    o.strings("exposedHeaders", false, `a list of header names, or "*"`, tokenFault),
+		AllowedMethods:    o.strings("allowedMethods", false, `a list of methods, such as "GET", or "*"`, reader.MethodFault),
+		AllowedHeaders:    o.strings("allowedHeaders", false, `a list of header names, or "*"`, reader.TokenFault),
+		ExposedHeaders:    o.strings("exposedHeaders", false, `a list of header names, or "*"`, reader.TokenFault),
 		MaxCredentialsAge: o.integerOrZero("maxCredentialsAge", config.MaxCORSAge),
 		AllowCredentials:  o.boolean("allowCredentials", false, "true or false"),
 	}
@@ -312,7 +280,7 @@ func readCORS(o *object) *config.CORS {
 			}
 			for _, item := range o.listed(name, false, "") {
 				if item.Kind() == source.KindString && item.Text() == "*" {
-					o.p.fail(item, `"*" does not go with allowCredentials true: list what is allowed, or set allowCredentials to false`)
+					o.p.Fail(item, `"*" does not go with allowCredentials true: list what is allowed, or set allowCredentials to false`)
 				}
 			}
 		}
@@ -320,35 +288,16 @@ func readCORS(o *object) *config.CORS {
 	return c
 }
 
-func methodFault(s string) string {
-	if upper := strings.ToUpper(s); s != upper && reader.IsMethod(upper) {
-		return "is not " + source.Quote(upper) + ": methods are in upper case"
-	}
-	return tokenFault(s)
-}
-
-func tokenFault(s string) string {
-	if !reader.IsToken(s) {
-		return "must be letters, digits and !#$%&'*+-.^_`|~ only"
-	}
-	return ""
-}
-
-const (
-	maxPreAPIMillis = 60_000
-	maxRewriteBytes = 4096
-)
-
 func readPreAPI(o *object) *config.PreAPI {
 	const want = "one of " + methodNames
 	p := &config.PreAPI{}
 	if v, ok := o.need("method", want); ok {
-		if p.Method, ok = o.p.text(v, want); ok && !reader.IsMethod(p.Method) {
-			o.p.invalidValue(v, want)
+		if p.Method, ok = o.p.Text(v, want); ok && !reader.IsMethod(p.Method) {
+			o.p.InvalidValue(v, want)
 		}
 	}
 	p.URL = o.url("url", true)
-	p.TimeoutMillis = o.integerOrZero("timeoutMillis", maxPreAPIMillis)
+	p.TimeoutMillis = o.integerOrZero("timeoutMillis", reader.MaxPreAPIMillis)
 	return p
 }
 
@@ -360,20 +309,20 @@ func readURIRewrite(o *object) *config.URIRewrite {
 		RewriteURI: o.text("rewriteUri", true, "a rewrite form, such as /{path}/{version}"),
 	}
 	for _, s := range []string{r.URIPattern, r.RewriteURI} {
-		if len(s) > maxRewriteBytes {
-			o.p.fail(o.in, "has a pattern of %d bytes, at most %d are allowed", len(s), maxRewriteBytes)
+		if len(s) > reader.MaxRewriteBytes {
+			o.p.Fail(o.in, "has a pattern of %d bytes, at most %d are allowed", len(s), reader.MaxRewriteBytes)
 			return r
 		}
 	}
-	if check := o.p.opts.Rewrite; check != nil {
+	if check := o.p.Opts.Rewrite; check != nil {
 		if err := check(r.URIPattern, r.RewriteURI); err != nil {
-			o.p.warnings.Add(o.in.At, o.in.Path, "is accepted, but calls will be answered by an error: "+err.Error())
+			o.p.Warnings.Add(o.in.At, o.in.Path, "is accepted, but calls will be answered by an error: "+err.Error())
 		}
 	}
-	if hint := o.p.opts.RewriteHint; hint != nil {
+	if hint := o.p.Opts.RewriteHint; hint != nil {
 		wide := o.p.endpoint == "" || strings.ContainsAny(o.p.endpoint, "*?{")
 		if text := hint(r.URIPattern, r.RewriteURI, wide); text != "" {
-			o.p.warn(o.in, "%s", text)
+			o.p.Warn(o.in, "%s", text)
 		}
 	}
 	return r
@@ -396,23 +345,15 @@ func readResponse(o *object) config.Response {
 		Headers:    o.headers("headers", false),
 		Body:       o.text("body", false, want),
 	}
-	switch r.StatusCode {
-	case 204, 205, 304: // RFC 9110 15.3.5, 15.3.6, 15.4.5
-		if r.Body != "" {
-			v, _ := o.take("body")
-			o.p.fail(v, "an answer with status %d has no body: leave it out, or use another statusCode", r.StatusCode)
-		}
+	if reader.ForbidsBody(r.StatusCode) && r.Body != "" {
+		v, _ := o.take("body")
+		o.p.Fail(v, "an answer with status %d has no body: leave it out, or use another statusCode", r.StatusCode)
 	}
 	return r
 }
 
-const (
-	minErrorStatus, maxErrorStatus = 400, 599
-	maxErrorBody                   = 16 << 10 // bytes
-)
-
 func readErrors(o *object) *config.Errors {
-	o.p.needs = max(o.p.needs, 4)
+	o.p.Needs = max(o.p.Needs, 4)
 	return &config.Errors{
 		Statuses: o.errorStatuses("statuses"),
 		Format:   o.oneOf("format", config.ErrorsToast, config.ErrorsProblem),
@@ -430,25 +371,7 @@ func (o *object) errorStatuses(name string) map[int]int {
 	if !ok {
 		return nil
 	}
-	statuses := map[int]int{}
-	for _, m := range list.list {
-		code, err := strconv.Atoi(m.Key)
-		if err != nil || len(m.Key) != len("20004") || code < 10_000 {
-			o.p.fail(m.Value, "belongs to %s, which is no error code: codes have five digits, such as 20004", source.Shorten(source.Quote(m.Key), source.MaxShown))
-			continue
-		}
-		if check := o.p.opts.ErrorCode; check != nil {
-			if err := check(code); err != nil {
-				o.p.fail(m.Value, "%s", err)
-			}
-		}
-		status, ok := wholeNumber(m.Value, minErrorStatus, maxErrorStatus)
-		if !ok {
-			o.p.invalidValue(m.Value, fmt.Sprintf("a whole number from %d to %d", minErrorStatus, maxErrorStatus))
-		}
-		statuses[code] = int(status)
-	}
-	return statuses
+	return o.p.ErrorStatuses(list.list)
 }
 
 // errorBody reads a custom error body.
@@ -458,40 +381,9 @@ func (o *object) errorBody(name string) json.RawMessage {
 		return nil
 	}
 	if _, both := o.take("format"); both {
-		o.p.fail(v, "stands beside format, which it replaces: keep one of the two")
+		o.p.Fail(v, "stands beside format, which it replaces: keep one of the two")
 	}
-	if v.Kind() == source.KindNull {
-		o.p.invalidValue(v, `a JSON value, such as {"error":"{message}"}`)
-	}
-	if len(v.Raw) > maxErrorBody {
-		o.p.fail(v, "has %d bytes, at most %d are allowed", len(v.Raw), maxErrorBody)
-		return nil
-	}
-	o.p.warnOfErrorValues(v)
-	return json.RawMessage(v.Raw)
-}
-
-// inBraces matches anything that looks like a placeholder.
-var inBraces = regexp.MustCompile(`\{([A-Za-z_]+)\}`)
-
-// warnOfErrorValues warns about unknown placeholders.
-func (p *parser) warnOfErrorValues(v source.Value) {
-	switch v.Kind() {
-	case source.KindObject:
-		for _, m := range v.Fields() {
-			p.warnOfErrorValues(m.Value)
-		}
-	case source.KindArray:
-		for _, item := range v.Items() {
-			p.warnOfErrorValues(item)
-		}
-	case source.KindString:
-		for _, m := range inBraces.FindAllStringSubmatch(v.Text(), -1) {
-			if !slices.Contains(config.ErrorValues, m[1]) {
-				p.warn(v, "%s stays as it is: only {%s} are replaced", m[0], strings.Join(config.ErrorValues, "}, {"))
-			}
-		}
-	}
+	return o.p.ErrorBody(v)
 }
 
 // checkErrors rejects status 401 on an API without authentication, because the response could not include a
@@ -502,7 +394,7 @@ func (p *parser) checkErrors(errors source.Value, d *config.DomainPlugins) {
 	}
 	for _, v := range source.Find([]source.Value{errors}, []string{"statuses"}, nil) {
 		if v.Raw == "401" {
-			p.fail(v, "401 asks the client for credentials, but the domain has none of %s, %s and %s: use another status", config.PluginAPIKey, config.PluginHMAC, config.PluginJWT)
+			p.Fail(v, "401 asks the client for credentials, but the domain has none of %s, %s and %s: use another status", config.PluginAPIKey, config.PluginHMAC, config.PluginJWT)
 		}
 	}
 }
@@ -515,7 +407,7 @@ var validateFields = []Field{
 }
 
 func readValidate(o *object) *config.Validate {
-	o.p.needs = max(o.p.needs, 4)
+	o.p.Needs = max(o.p.Needs, 4)
 	v := &config.Validate{
 		Mode:        o.oneOf("mode", config.ValidateRefuse, config.ValidateReport),
 		LargeBodies: o.oneOf("largeBodies", config.LargeRefuse, config.LargePass),

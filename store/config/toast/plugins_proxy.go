@@ -1,8 +1,6 @@
 package toast
 
 import (
-	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,18 +8,6 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
-)
-
-const (
-	maxWeight        = 1000
-	maxCheckSeconds  = 3600
-	minCheckMillis   = 10
-	maxCheckMillis   = 60_000
-	maxPEMBytes      = 256 << 10
-	maxPrivateKeyPEM = 16 << 10
-	maxRequestBody   = 1 << 40
-	minTimeoutMillis = 10
-	maxTimeoutMillis = 3_600_000
 )
 
 // readHTTPProxy reads HTTP_PROXY. For an endpoint, base is the API-level configuration that its fields
@@ -44,7 +30,7 @@ func readHTTPProxy(o *object, base *config.HTTPProxy) *config.HTTPProxy {
 		p.HealthCheck = readHealthCheck(o)
 	}
 	if o.has("caCertificate") {
-		p.CACertificate = readCACertificate(o)
+		p.CACertificate = o.certificates("caCertificate")
 	}
 	if o.has("clientCertificate") {
 		p.ClientCertificate = readClientCertificate(o)
@@ -57,11 +43,11 @@ func readHTTPProxy(o *object, base *config.HTTPProxy) *config.HTTPProxy {
 		p.RewriteRedirects = &on
 	}
 	if o.has("maxRequestBody") {
-		p.MaxRequestBody = o.integer("maxRequestBody", 1, maxRequestBody)
+		p.MaxRequestBody = o.integer("maxRequestBody", 1, reader.MaxRequestBody)
 	}
 	if o.has("timeoutMillis") {
 		o.requireLevel(4, "timeoutMillis")
-		p.TimeoutMillis = o.integer("timeoutMillis", minTimeoutMillis, maxTimeoutMillis)
+		p.TimeoutMillis = o.integer("timeoutMillis", reader.MinTimeoutMillis, reader.MaxTimeoutMillis)
 	}
 	readRetries(o, p)
 	readProtocol(o, p)
@@ -77,31 +63,15 @@ func readProtocol(o *object, p *config.HTTPProxy) {
 	if !ok {
 		v = o.in
 	}
-	if p.HealthCheck != nil && p.HealthCheck.GRPC && p.Protocol != config.H2 && p.Protocol != config.H2C {
-		o.p.fail(v, "grpc in healthCheck needs the protocol h2 or h2c")
-	}
-	for _, t := range p.Servers() {
-		switch isTLS := isHTTPS(t.URL); {
-		case p.Protocol == config.H2 && !isTLS:
-			o.p.fail(v, "h2 needs https URLs: for HTTP/2 without TLS, write h2c")
-			return
-		case p.Protocol == config.H2C && isTLS:
-			o.p.fail(v, "h2c needs http URLs: for HTTP/2 over TLS, write h2")
-			return
-		}
+	if fault := reader.ProtocolFault(p); fault != "" {
+		o.p.Fail(v, "%s", fault)
 	}
 }
-
-func isHTTPS(url string) bool {
-	return len(url) > len("https:") && strings.EqualFold(url[:len("https:")], "https:")
-}
-
-const maxRetries = 5
 
 func readRetries(o *object, p *config.HTTPProxy) {
 	o.requireLevel(4, "retries")
 	if o.has("retries") {
-		p.Retries = o.integer("retries", 0, maxRetries)
+		p.Retries = o.integer("retries", 0, reader.MaxRetries)
 	}
 	o.requireLevel(4, "retryOn")
 	if !o.has("retryOn") {
@@ -110,30 +80,25 @@ func readRetries(o *object, p *config.HTTPProxy) {
 	const want = "a list of at least one HTTP status from 400 to 599, such as [502, 503, 504]"
 	p.RetryOn = nil
 	for _, item := range o.array("retryOn", true, want) {
-		status, ok := wholeNumber(item, 400, 599)
+		status, ok := reader.WholeNumber(item, 400, 599)
 		if !ok {
-			o.p.invalidValue(item, "an HTTP status from 400 to 599")
+			o.p.InvalidValue(item, "an HTTP status from 400 to 599")
 		}
 		p.RetryOn = append(p.RetryOn, int(status))
 	}
 	if v, _ := o.take("retryOn"); p.Retries == 0 {
-		o.p.warn(v, "has no effect without retries: add \"retries\":1")
+		o.p.Warn(v, "has no effect without retries: add \"retries\":1")
 	}
 }
 
 // warnUnusedTLS warns about TLS settings if no backend uses https. The in argument is the API-level HTTP_PROXY,
 // or the zero value.
 func (p *parser) warnUnusedTLS(d *config.Domain, in source.Value) {
-	if in.Raw == "" || in.Kind() != source.KindObject || d.Plugins.HTTPProxy == nil || usesTLS(d.Plugins.HTTPProxy) {
+	if in.Raw == "" || in.Kind() != source.KindObject || d.Plugins.HTTPProxy == nil || reader.UsesTLS(d) {
 		return
 	}
-	for i := range d.Endpoints {
-		if own := d.Endpoints[i].Plugins.HTTPProxy; own != nil && usesTLS(own) {
-			return
-		}
-	}
 	for _, v := range source.Find([]source.Value{in}, []string{"caCertificate", "clientCertificate"}) {
-		p.warn(v, "has no effect: no backend of the domain is called by https")
+		p.Warn(v, "has no effect: no backend of the domain is called by https")
 	}
 }
 
@@ -147,7 +112,7 @@ func readServers(o *object) (url string, targets []config.Target) {
 		if list.At > single.At {
 			later = list
 		}
-		o.p.fail(later, "url and targets exclude each other: url is for one backend, targets for several")
+		o.p.Fail(later, "url and targets exclude each other: url is for one backend, targets for several")
 		return o.url("url", false), readTargets(o)
 	case isList:
 		return "", readTargets(o)
@@ -162,7 +127,7 @@ func readTargets(o *object) (targets []config.Target) {
 	const want = `a list of at least one {"url":"http://10.0.0.5:8080","weight":1}`
 	items := o.array("targets", true, want)
 	if len(items) > config.MaxTargets {
-		o.p.fail(items[config.MaxTargets], "there are %d targets, at most %d are allowed", len(items), config.MaxTargets)
+		o.p.Fail(items[config.MaxTargets], "there are %d targets, at most %d are allowed", len(items), config.MaxTargets)
 		return nil
 	}
 	seen := map[string]bool{}
@@ -173,8 +138,8 @@ func readTargets(o *object) (targets []config.Target) {
 		}
 		t := config.Target{URL: entry.url("url", false)}
 		if v, present := entry.take("weight"); present {
-			weight := entry.integer("weight", 0, maxWeight)
-			if _, valid := wholeNumber(v, 0, 0); valid {
+			weight := entry.integer("weight", 0, reader.MaxWeight)
+			if _, valid := reader.WholeNumber(v, 0, 0); valid {
 				entry.requireLevel(4, "weight") // older releases reject weight 0
 			} else if weight == 0 {
 				weight = 1 // invalid, and already reported
@@ -182,9 +147,9 @@ func readTargets(o *object) (targets []config.Target) {
 			t.Weight = &weight
 		}
 		entry.done("an entry of targets")
-		if same := sameServer(t.URL); t.URL != "" && seen[same] {
+		if same := reader.SameServer(t.URL); t.URL != "" && seen[same] {
 			v, _ := entry.take("url")
-			o.p.fail(v, "%s is a target already: give that one more weight instead", reader.ShowURL(t.URL))
+			o.p.Fail(v, "%s is a target already: give that one more weight instead", reader.ShowURL(t.URL))
 		} else {
 			seen[same] = true
 		}
@@ -192,23 +157,9 @@ func readTargets(o *object) (targets []config.Target) {
 	}
 	if len(targets) > 0 && !slices.ContainsFunc(targets, func(t config.Target) bool { return t.Share() > 0 }) {
 		v, _ := o.take("targets")
-		o.p.fail(v, "have weight 0, all of them: no call would go anywhere")
+		o.p.Fail(v, "have weight 0, all of them: no call would go anywhere")
 	}
 	return targets
-}
-
-// sameServer normalizes a backend URL for comparison.
-func sameServer(url string) string {
-	scheme, rest, _ := strings.Cut(url, "://")
-	authority, path, _ := strings.Cut(rest, "/")
-	scheme, authority = strings.ToLower(scheme), strings.ToLower(authority)
-	switch scheme {
-	case "http":
-		authority = strings.TrimSuffix(authority, ":80")
-	case "https":
-		authority = strings.TrimSuffix(authority, ":443")
-	}
-	return scheme + "://" + authority + "/" + strings.TrimRight(path, "/")
 }
 
 func readHashHeader(o *object, balance string) string {
@@ -217,14 +168,14 @@ func readHashHeader(o *object, balance string) string {
 	if !ok {
 		return ""
 	}
-	name, ok := o.p.text(v, want)
+	name, ok := o.p.Text(v, want)
 	switch {
 	case !ok:
 		return ""
-	case name == "" || len(name) > maxHeaderNameBytes || tokenFault(name) != "":
-		o.p.invalidValue(v, fmt.Sprintf("%s: 1 to %d letters, digits and !#$%%&'*+-.^_`|~", want, maxHeaderNameBytes))
+	case name == "" || len(name) > reader.MaxHeaderNameBytes || reader.TokenFault(name) != "":
+		o.p.InvalidValue(v, fmt.Sprintf("%s: 1 to %d letters, digits and !#$%%&'*+-.^_`|~", want, reader.MaxHeaderNameBytes))
 	case balance != config.Hash:
-		o.p.fail(v, `goes with "balance":"hash" only`)
+		o.p.Fail(v, `goes with "balance":"hash" only`)
 	}
 	return name
 }
@@ -252,23 +203,23 @@ func readHealthCheck(o *object) *config.HealthCheck {
 	}
 	switch {
 	case h.GRPC && hasPath:
-		o.p.fail(path, `does not go with "grpc":true, which has a path of its own`)
+		o.p.Fail(path, `does not go with "grpc":true, which has a path of its own`)
 	case !h.GRPC && hasService:
-		o.p.fail(service, `goes with "grpc":true only`)
+		o.p.Fail(service, `goes with "grpc":true only`)
 	}
 	if h.GRPC {
 		// The gRPC health service has a fixed path.
 	} else if v, ok := in.need("path", wantPath); ok {
-		if h.Path, ok = o.p.text(v, wantPath); ok {
+		if h.Path, ok = o.p.Text(v, wantPath); ok {
 			if !strings.HasPrefix(h.Path, "/") {
-				o.p.invalidValue(v, wantPath)
+				o.p.InvalidValue(v, wantPath)
 			} else if fault := reader.URLFault("http://h"+h.Path, true); fault != "" {
-				o.p.fail(v, "%s %s", show(v), fault)
+				o.p.Fail(v, "%s %s", reader.Show(v), fault)
 			}
 		}
 	}
-	h.IntervalSeconds = in.optional("intervalSeconds", 1, maxCheckSeconds)
-	h.TimeoutMillis = in.optional("timeoutMillis", minCheckMillis, maxCheckMillis)
+	h.IntervalSeconds = in.optional("intervalSeconds", 1, reader.MaxCheckSeconds)
+	h.TimeoutMillis = in.optional("timeoutMillis", reader.MinCheckMillis, reader.MaxCheckMillis)
 	in.done("healthCheck")
 	return h
 }
@@ -282,42 +233,13 @@ func (o *object) optional(name string, least, most int64) int64 {
 }
 
 // certificates reads PEM that may contain only certificates.
-func (o *object) certificates(name string, needed bool) string {
-	const want = "certificates in PEM, each from -----BEGIN CERTIFICATE----- to -----END CERTIFICATE-----"
-	text := o.text(name, needed, want)
-	v, ok := o.take(name)
-	if !ok || v.Kind() != source.KindString {
+func (o *object) certificates(name string) string {
+	v, ok := o.need(name, reader.WantCertificates)
+	if !ok {
 		return ""
 	}
-	if len(text) > maxPEMBytes {
-		o.p.fail(v, "has %d bytes, at most %d are allowed", len(text), maxPEMBytes)
-		return ""
-	}
-	n := 0
-	for rest := []byte(text); ; n++ {
-		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil {
-			break
-		}
-		switch {
-		case block.Type != "CERTIFICATE":
-			o.p.fail(v, "has a block of the type %s: must be %s", source.Shorten(source.Quote(block.Type), source.MaxShown), want)
-			return ""
-		default:
-			if _, err := x509.ParseCertificate(block.Bytes); err != nil {
-				o.p.fail(v, "certificate %d cannot be read (%s): must be %s", n+1, source.Shorten(err.Error(), source.MaxShown), want)
-				return ""
-			}
-		}
-	}
-	if n == 0 {
-		o.p.fail(v, "has no certificate: must be %s", want)
-		return ""
-	}
-	return text
+	return o.p.Certificates(v)
 }
-
-func readCACertificate(o *object) string { return o.certificates("caCertificate", false) }
 
 func readClientCertificate(o *object) *config.ClientCertificate {
 	v, ok := o.take("clientCertificate")
@@ -328,24 +250,14 @@ func readClientCertificate(o *object) *config.ClientCertificate {
 	if !ok {
 		return nil
 	}
-	c := &config.ClientCertificate{Certificate: in.certificates("certificate", true), Key: in.secretUpTo("key", maxPrivateKeyPEM)}
+	c := &config.ClientCertificate{Certificate: in.certificates("certificate"), Key: in.secretUpTo("key", reader.MaxPrivateKeyPEM)}
 	in.done("clientCertificate")
 	if c.Certificate == "" || c.Key == "" {
 		return c // already reported
 	}
 	if _, err := c.Pair(); err != nil {
 		at, _ := in.take("key")
-		o.p.fail(at, "%v", err) // the error does not reveal the key
+		o.p.Fail(at, "%v", err) // the error does not reveal the key
 	}
 	return c
-}
-
-// usesTLS reports whether any backend uses https.
-func usesTLS(p *config.HTTPProxy) bool {
-	for _, t := range p.Servers() {
-		if isHTTPS(t.URL) {
-			return true
-		}
-	}
-	return false
 }

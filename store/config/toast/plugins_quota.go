@@ -6,7 +6,6 @@ import (
 
 	"github.com/tollgate/tollgate/store/calendar"
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/jsonpointer"
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 	"github.com/tollgate/tollgate/store/quota"
@@ -25,7 +24,7 @@ func readUsageQuota(o *object) *config.UsageQuota {
 func (o *object) beans(name string, needed bool, want string) (list []config.UsageQuotaBean) {
 	items := o.array(name, needed, want)
 	if len(items) > config.MaxQuotaLimits {
-		o.p.fail(items[config.MaxQuotaLimits], "there are %d conditions, one quota has at most %d", len(items), config.MaxQuotaLimits)
+		o.p.Fail(items[config.MaxQuotaLimits], "there are %d conditions, one quota has at most %d", len(items), config.MaxQuotaLimits)
 	}
 	seen := map[quota.LimitName]bool{}
 	for _, item := range items {
@@ -36,7 +35,7 @@ func (o *object) beans(name string, needed bool, want string) (list []config.Usa
 		b := readBean(bean)
 		limit := b.Limit("", "")
 		if name := limit.Name(); seen[name] && (b.ResetTimeSeconds != 0 || b.Period != nil) {
-			o.p.fail(windowOf(bean), "another condition has this window already, by the same callers: keep the smaller maxUsageQuota of the two")
+			o.p.Fail(windowOf(bean), "another condition has this window already, by the same callers: keep the smaller maxUsageQuota of the two")
 		} else {
 			seen[name] = true
 		}
@@ -65,7 +64,7 @@ func readBean(o *object) config.UsageQuotaBean {
 	case b.Period == nil:
 		b.ResetTimeSeconds = uint32(o.integer("resetTimeSeconds", 1, config.MaxResetSeconds))
 	case both:
-		o.p.fail(windowOf(o), "does not go with period: keep the one that says when the window ends")
+		o.p.Fail(windowOf(o), "does not go with period: keep the one that says when the window ends")
 	}
 	b.By = o.by("by")
 	b.Plans, b.PlanClaim = o.plans(b.By, config.MaxQuota)
@@ -82,14 +81,14 @@ func readBean(o *object) config.UsageQuotaBean {
 
 // meter rejects settings that make no sense for a meter, which only counts usage.
 func (o *object) meter(b *config.UsageQuotaBean) {
-	o.p.needs = max(o.p.needs, productSince)
+	o.p.Needs = max(o.p.Needs, productSince)
 	for _, name := range []string{"maxUsageQuota", "plans", "shadow", "alertPercent", "regions", "atEnd"} {
 		if v, ok := o.take(name); ok {
-			o.p.fail(v, "does not go with meter, which has no maximum and never refuses a request")
+			o.p.Fail(v, "does not go with meter, which has no maximum and never refuses a request")
 		}
 	}
 	if limit := b.Limit("", ""); !limit.IsRecorded() && limit.Seconds() > 0 {
-		o.p.fail(windowOf(o), "is too short for a meter: it needs an hour at least")
+		o.p.Fail(windowOf(o), "is too short for a meter: it needs an hour at least")
 	}
 }
 
@@ -99,7 +98,7 @@ const wantShadow = "true (count, and never refuse) or false"
 func (o *object) maxCallers(by string) uint32 {
 	n := uint32(o.optional("maxCallers", 1, quota.MaxMaxCallers))
 	if v, ok := o.take("maxCallers"); ok && by == "" {
-		o.p.fail(v, "needs by: without it all callers have one counter")
+		o.p.Fail(v, "needs by: without it all callers have one counter")
 	}
 	return n
 }
@@ -122,7 +121,7 @@ func (o *object) period(name string) *config.Period {
 	p.TimeZone = in.text("timeZone", true, `a time zone such as "Asia/Seoul" or "UTC"`)
 	if v, ok := in.take("timeZone"); ok && p.TimeZone != "" {
 		if _, err := calendar.Load(p.TimeZone); err != nil || len(p.TimeZone) > config.MaxZoneBytes {
-			o.p.invalidValue(v, `a time zone of the IANA database, such as "Asia/Seoul", "America/New_York" or "UTC"`)
+			o.p.InvalidValue(v, `a time zone of the IANA database, such as "Asia/Seoul", "America/New_York" or "UTC"`)
 		}
 	}
 	in.done(name)
@@ -131,44 +130,19 @@ func (o *object) period(name string) *config.Period {
 
 // by reads what a limit is keyed by.
 func (o *object) by(name string) string {
-	const want = `"ip", "consumer", "label:NAME", "header:NAME" or "claim:NAME"`
 	v, ok := o.take(name)
 	if !ok {
 		return ""
 	}
-	s, ok := o.p.text(v, want)
-	if !ok {
-		return ""
-	}
-	by := quota.By(s)
-	if header, ok := by.Header(); ok {
-		if !reader.IsToken(header) || len(header) > maxHeaderNameBytes/4 {
-			o.p.fail(v, "has no header name behind header: such as header:X-Tenant")
-		}
-		return string(quota.ByHeader(strings.ToLower(header)))
-	}
-	if label, ok := by.Label(); ok {
-		label = strings.ToLower(label)
-		if fault := config.LabelFault(label); fault != "" {
-			o.p.fail(v, "names no label: %s", fault)
-		}
-		o.p.needs = max(o.p.needs, productSince)
+	by := o.p.By(v)
+	if _, ok := by.Label(); ok {
 		o.p.require(v, config.PluginAPIKey, "labels are those of a consumer, who is known by a key")
-		return string(quota.ByLabel(label))
-	}
-	claim, ok := by.Claim()
-	switch {
-	case ok && (claim == "" || len(claim) > config.MaxClaimBytes):
-		o.p.fail(v, "must name a claim of 1 to %d bytes behind claim: such as claim:sub", config.MaxClaimBytes)
-	case ok:
-		o.p.pointer(v, claim)
+	} else if _, ok := by.Claim(); ok {
 		o.p.require(v, config.PluginJWT, "a claim is one of the verified token")
-	case by == quota.ByConsumer:
+	} else if by == quota.ByConsumer {
 		o.p.require(v, config.PluginAPIKey, "a consumer is known by its key")
-	case by != quota.ByIP:
-		o.p.invalidValue(v, want)
 	}
-	return s
+	return string(by)
 }
 
 // plans reads the limit value for each plan. The values must be between 1 and the given maximum.
@@ -177,20 +151,20 @@ func (o *object) plans(by string, most int64) (plans map[string]uint64, claim st
 	at, hasClaim := o.take("planClaim")
 	if hasClaim {
 		if len(claim) > config.MaxClaimBytes || claim == "" {
-			o.p.invalidValue(at, "the name of a claim, of 1 to 100 bytes")
+			o.p.InvalidValue(at, "the name of a claim, of 1 to 100 bytes")
 		}
-		o.p.pointer(at, claim)
+		o.p.ClaimPointer(at, claim)
 		o.p.require(at, config.PluginJWT, "a claim is one of the verified token")
 	}
 	v, ok := o.take("plans")
 	if !ok {
 		if hasClaim {
-			o.p.fail(at, "needs plans, of which it chooses one")
+			o.p.Fail(at, "needs plans, of which it chooses one")
 		}
 		return nil, claim
 	}
 	if by != string(quota.ByConsumer) && !strings.HasPrefix(by, string(quota.ByClaim(""))) {
-		o.p.fail(v, `needs by "consumer" or "claim:NAME": nobody else has a plan`)
+		o.p.Fail(v, `needs by "consumer" or "claim:NAME": nobody else has a plan`)
 	}
 	if !hasClaim {
 		o.p.require(v, config.PluginAPIKey, "a consumer has a plan; or name the claim that has it in planClaim")
@@ -200,12 +174,12 @@ func (o *object) plans(by string, most int64) (plans map[string]uint64, claim st
 		return nil, claim
 	}
 	if len(in.list) == 0 || len(in.list) > quota.MaxPlans {
-		o.p.fail(v, "has %d plans, must have 1 to %d", len(in.list), quota.MaxPlans)
+		o.p.Fail(v, "has %d plans, must have 1 to %d", len(in.list), quota.MaxPlans)
 	}
 	plans = map[string]uint64{}
 	for _, m := range in.list {
 		if m.Key == "" || len(m.Key) > config.MaxPlanBytes {
-			o.p.fail(m.Value, "a plan's name has %d bytes, must have 1 to %d", len(m.Key), config.MaxPlanBytes)
+			o.p.Fail(m.Value, "a plan's name has %d bytes, must have 1 to %d", len(m.Key), config.MaxPlanBytes)
 		}
 		plans[strings.Clone(m.Key)] = uint64(in.integer(m.Key, 1, most))
 	}
@@ -216,16 +190,16 @@ func (o *object) plans(by string, most int64) (plans map[string]uint64, claim st
 func (o *object) percents(name string) (list []uint8) {
 	items := o.array(name, false, "a list of percentages, such as [80, 100]")
 	if len(items) > quota.MaxAlerts {
-		o.p.fail(items[quota.MaxAlerts], "there are %d, at most %d are allowed", len(items), quota.MaxAlerts)
+		o.p.Fail(items[quota.MaxAlerts], "there are %d, at most %d are allowed", len(items), quota.MaxAlerts)
 	}
 	for _, item := range items {
-		n, ok := wholeNumber(item, 1, 100)
+		n, ok := reader.WholeNumber(item, 1, 100)
 		if !ok {
-			o.p.invalidValue(item, "a whole number from 1 to 100")
+			o.p.InvalidValue(item, "a whole number from 1 to 100")
 			continue
 		}
 		if slices.Contains(list, uint8(n)) {
-			o.p.fail(item, "stands there twice")
+			o.p.Fail(item, "stands there twice")
 		}
 		list = append(list, uint8(n))
 	}
@@ -236,9 +210,7 @@ func (o *object) percents(name string) (list []uint8) {
 func readAPIKey(o *object) *config.APIKey {
 	k := &config.APIKey{Header: o.text("header", false, "a header name")}
 	if v, ok := o.take("header"); ok {
-		if fault := headerFault(strings.ToLower(k.Header), true); fault != "" || strings.EqualFold(k.Header, "Authorization") {
-			o.p.fail(v, "must be the name of a header that has no other meaning here, such as %s", config.DefaultAPIKeyHeader)
-		}
+		o.p.CheckKeyHeader(v, k.Header)
 	}
 	return k
 }
@@ -266,7 +238,7 @@ type costAt struct {
 func (p *parser) checkQuotas(d *config.Domain) {
 	for _, r := range p.required {
 		if has := r.plugin == config.PluginJWT && d.Plugins.JWT != nil || r.plugin == config.PluginAPIKey && d.Plugins.APIKey != nil; !has {
-			p.fail(r.at, "needs the plugin %s: %s", r.plugin, r.why)
+			p.Fail(r.at, "needs the plugin %s: %s", r.plugin, r.why)
 		}
 	}
 	if len(p.costs) == 0 {
@@ -279,10 +251,10 @@ func (p *parser) checkQuotas(d *config.Domain) {
 				continue
 			}
 			if c.most {
-				p.warn(c.at, "is more than a maxUsageQuota that applies, %d: no request with a long body could ever pass", limit.Most())
+				p.Warn(c.at, "is more than a maxUsageQuota that applies, %d: no request with a long body could ever pass", limit.Most())
 				break
 			}
-			p.fail(c.at, "is more than a maxUsageQuota that applies, %d: no call could ever pass", limit.Most())
+			p.Fail(c.at, "is more than a maxUsageQuota that applies, %d: no call could ever pass", limit.Most())
 			break
 		}
 	}
@@ -298,25 +270,25 @@ func (o *object) regions(b *config.UsageQuotaBean) {
 	v, ok := o.take("regions")
 	if !ok {
 		if at, ok := o.take("atEnd"); ok {
-			o.p.fail(at, "needs regions: without them there is no other region to ask")
+			o.p.Fail(at, "needs regions: without them there is no other region to ask")
 		}
 		return
 	}
-	o.p.needs = max(o.p.needs, regionsSince)
+	o.p.Needs = max(o.p.Needs, regionsSince)
 	if b.Period == nil && !b.Meter {
-		o.p.fail(v, `needs period, such as {"unit":"day","timeZone":"UTC"}: only windows of the calendar end at the same time in all regions`)
+		o.p.Fail(v, `needs period, such as {"unit":"day","timeZone":"UTC"}: only windows of the calendar end at the same time in all regions`)
 	}
 	in, ok := o.p.object(v, want)
 	if !ok {
 		return
 	}
 	if len(in.list) == 0 || len(in.list) > quota.MaxRegions {
-		o.p.fail(v, "has %d regions, must have 1 to %d", len(in.list), quota.MaxRegions)
+		o.p.Fail(v, "has %d regions, must have 1 to %d", len(in.list), quota.MaxRegions)
 	}
 	b.Regions = map[string]uint32{}
 	for _, m := range in.list {
 		if fault := config.RegionFault(m.Key); fault != "" {
-			o.p.fail(m.Value, "%s, as --region has it", fault)
+			o.p.Fail(m.Value, "%s, as --region has it", fault)
 		}
 		b.Regions[strings.Clone(m.Key)] = uint32(in.integer(m.Key, 1, quota.MaxWeight))
 	}
@@ -328,7 +300,7 @@ func (o *object) rejectRegions() {
 		if m.Key != "regions" && m.Key != "atEnd" {
 			return false
 		}
-		o.p.fail(m.Value, "does not go with calls in flight, which each region counts for itself: leave it out, and give max for one region")
+		o.p.Fail(m.Value, "does not go with calls in flight, which each region counts for itself: leave it out, and give max for one region")
 		return true
 	})
 }
@@ -339,7 +311,7 @@ const slotsSince = 6
 const wantLimits = `a list of at least one {"max":8,"by":"consumer"}`
 
 func readConcurrency(o *object) *config.Concurrency {
-	o.p.needs = max(o.p.needs, slotsSince)
+	o.p.Needs = max(o.p.Needs, slotsSince)
 	return &config.Concurrency{
 		Limits:        o.p.concurrencyLimits(o.array("limits", true, wantLimits)),
 		OnUnavailable: o.oneOf("onUnavailable", "reject", "admit"),
@@ -379,7 +351,7 @@ func (p *parser) concurrencyLimits(items []source.Value) (list []config.Concurre
 		o.done("a limit")
 		limit := l.Limit("", "")
 		if seen[limit.Name()] {
-			p.fail(item, "another limit counts the same callers: keep the smaller max of the two")
+			p.Fail(item, "another limit counts the same callers: keep the smaller max of the two")
 		}
 		seen[limit.Name()] = true
 		list = append(list, l)
@@ -391,34 +363,21 @@ func (p *parser) concurrencyLimits(items []source.Value) (list []config.Concurre
 // catalog.MaxRequestLimits. It reports the problem at v.
 func (p *parser) checkLimitCount(v source.Value, quotas int, c *config.Concurrency) {
 	if c != nil && quotas+len(c.Limits) > config.MaxQuotaLimits {
-		p.fail(v, "makes %d conditions together with the quota beside it: at most %d are allowed", quotas+len(c.Limits), config.MaxQuotaLimits)
+		p.Fail(v, "makes %d conditions together with the quota beside it: at most %d are allowed", quotas+len(c.Limits), config.MaxQuotaLimits)
 	}
 }
-
-// Bounds for the USAGE_COST plugin.
-const (
-	maxUnitsFrom    = 8
-	maxSettlements  = 8
-	maxPointers     = 8
-	maxPointerBytes = 200
-	maxPointerSteps = 10
-	maxCostWeight   = 1_000_000
-	maxPerByte      = 1000
-	maxModels       = 100
-	maxModelBytes   = 128
-)
 
 var usageCostFields = []Field{
 	{Name: "units", Kind: Number, Required: true, Low: 1, High: quota.MaxUnits, Help: "units for one request, at most the smallest `maxUsageQuota` that applies"},
 	{Name: "settleHeader", Kind: Text, Help: "response header in which the backend reports [the real cost](quotas.md#cost)"},
-	{Name: "settleFrom", Kind: List, Low: 1, High: maxSettlements, Help: "numbers in the response body that are the real cost, together; in place of `settleHeader`", Fields: []Field{
-		{Name: "at", Kind: List, Required: true, Low: 1, High: maxPointers, Help: "JSON Pointers (RFC 6901); the last number found at any of them counts. A `*` in place of an index [sums over a list](budgets.md#what-a-call-costs)"},
-		{Name: "weight", Kind: Fraction, Low: -maxCostWeight, High: maxCostWeight, Default: "1", Help: "units for each; a negative weight subtracts"},
+	{Name: "settleFrom", Kind: List, Low: 1, High: reader.MaxSettlements, Help: "numbers in the response body that are the real cost, together; in place of `settleHeader`", Fields: []Field{
+		{Name: "at", Kind: List, Required: true, Low: 1, High: reader.MaxPointers, Help: "JSON Pointers (RFC 6901); the last number found at any of them counts. A `*` in place of an index [sums over a list](budgets.md#what-a-call-costs)"},
+		{Name: "weight", Kind: Fraction, Low: -reader.MaxCostWeight, High: reader.MaxCostWeight, Default: "1", Help: "units for each; a negative weight subtracts"},
 	}},
 	{Name: "includeUsage", Kind: Boolean, Default: "false", Help: "whether the gateway [asks for the usage of streams](budgets.md#openai-chat-completions) in OpenAI's format if the client does not; needs `settleFrom`. Requests longer than `--body-buffer` stay as they are"},
-	{Name: "unitsFrom", Kind: List, Low: 1, High: maxUnitsFrom, Help: "JSON Pointers into the request body; the largest whole number found replaces `units`"},
-	{Name: "unitsWeight", Kind: Fraction, Low: 0, High: maxCostWeight, Default: "1", Help: "units for each of the number that `unitsFrom` finds"},
-	{Name: "unitsPerByte", Kind: Fraction, Low: 0, High: maxPerByte, Default: "0", Help: "further units for each byte of the request body"},
+	{Name: "unitsFrom", Kind: List, Low: 1, High: reader.MaxUnitsFrom, Help: "JSON Pointers into the request body; the largest whole number found replaces `units`"},
+	{Name: "unitsWeight", Kind: Fraction, Low: 0, High: reader.MaxCostWeight, Default: "1", Help: "units for each of the number that `unitsFrom` finds"},
+	{Name: "unitsPerByte", Kind: Fraction, Low: 0, High: reader.MaxPerByte, Default: "0", Help: "further units for each byte of the request body"},
 	{Name: "maxUnits", Kind: Number, Low: 1, High: quota.MaxUnits, Help: "most units that a request reserves; also the reserve for a body that the gateway cannot read. `unitsFrom`, `unitsPerByte` and `modelFrom` need it"},
 	{Name: "modelFrom", Kind: Text, Help: "JSON Pointer to the name of the model in the request body"},
 	{Name: "modelWeights", Kind: Map, Help: "factors for models by name, also with `*`; they multiply the reservation and the cost from `settleFrom`, but not from `settleHeader`"},
@@ -427,7 +386,7 @@ var usageCostFields = []Field{
 func readUsageCost(o *object) *config.UsageCost {
 	c := &config.UsageCost{Units: o.integer("units", 1, quota.MaxUnits), SettleHeader: o.text("settleHeader", false, "a header name")}
 	if v, ok := o.take("settleHeader"); ok && !reader.IsToken(c.SettleHeader) {
-		o.p.invalidValue(v, `a header name, such as "X-Usage-Units"`)
+		o.p.InvalidValue(v, `a header name, such as "X-Usage-Units"`)
 	}
 	if v, ok := o.take("units"); ok && c.Units > 0 {
 		o.p.costs = append(o.p.costs, costAt{v, o.p.method, uint64(c.Units), false})
@@ -437,11 +396,11 @@ func readUsageCost(o *object) *config.UsageCost {
 	}
 	c.SettleFrom = o.settlements("settleFrom")
 	if v, ok := o.take("settleFrom"); ok && o.has("settleHeader") {
-		o.p.fail(v, "does not go with settleHeader: keep the one that the backend has")
+		o.p.Fail(v, "does not go with settleHeader: keep the one that the backend has")
 	}
 	c.IncludeUsage = o.boolean("includeUsage", false, "true (the gateway asks for the usage of streams) or false")
 	if v, ok := o.take("includeUsage"); ok && !o.has("settleFrom") {
-		o.p.fail(v, "needs settleFrom, which says where the usage stands")
+		o.p.Fail(v, "needs settleFrom, which says where the usage stands")
 	}
 	readReservation(o, c)
 	return c
@@ -449,18 +408,18 @@ func readUsageCost(o *object) *config.UsageCost {
 
 // readReservation reads the fields that determine how many units are reserved.
 func readReservation(o *object, c *config.UsageCost) {
-	c.UnitsFrom = o.pointers("unitsFrom", false, maxUnitsFrom, map[string]bool{})
-	c.UnitsWeight = o.decimal("unitsWeight", 0, maxCostWeight)
+	c.UnitsFrom = o.pointers("unitsFrom", false, reader.MaxUnitsFrom, map[string]bool{})
+	c.UnitsWeight = o.decimal("unitsWeight", 0, reader.MaxCostWeight)
 	if v, ok := o.take("unitsWeight"); ok && !o.has("unitsFrom") {
-		o.p.fail(v, "needs unitsFrom, whose number it multiplies")
+		o.p.Fail(v, "needs unitsFrom, whose number it multiplies")
 	}
-	c.UnitsPerByte = o.decimal("unitsPerByte", 0, maxPerByte)
+	c.UnitsPerByte = o.decimal("unitsPerByte", 0, reader.MaxPerByte)
 	c.MaxUnits = o.optional("maxUnits", 1, quota.MaxUnits)
 	c.ModelFrom, c.ModelWeights = o.models()
 	v, ok := o.take("maxUnits")
 	switch {
 	case ok && c.MaxUnits > 0 && c.MaxUnits < c.Units:
-		o.p.fail(v, "is less than units, %d", c.Units)
+		o.p.Fail(v, "is less than units, %d", c.Units)
 	case ok && c.MaxUnits > 0:
 		o.p.costs = append(o.p.costs, costAt{v, o.p.method, uint64(c.MaxUnits), true})
 	case !ok && (o.has("unitsFrom") || o.has("unitsPerByte") || o.has("modelFrom")):
@@ -472,13 +431,13 @@ func readReservation(o *object, c *config.UsageCost) {
 func (o *object) models() (from string, weights map[string]config.Decimal) {
 	at, hasFrom := o.take("modelFrom")
 	if hasFrom {
-		from = o.p.pointerInto(at)
+		from = o.p.BodyPointer(at)
 	}
 	const want = `an object of factors, such as {"large*":10,"*":1}`
 	v, ok := o.take("modelWeights")
 	if ok != hasFrom {
 		if ok {
-			o.p.fail(v, "needs modelFrom, which says where the name of the model stands")
+			o.p.Fail(v, "needs modelFrom, which says where the name of the model stands")
 		} else {
 			o.missingField("modelWeights", want)
 		}
@@ -490,26 +449,17 @@ func (o *object) models() (from string, weights map[string]config.Decimal) {
 	if !ok {
 		return from, nil
 	}
-	if len(in.list) == 0 || len(in.list) > maxModels {
-		o.p.fail(v, "has %d models, must have 1 to %d", len(in.list), maxModels)
+	if len(in.list) == 0 || len(in.list) > reader.MaxModels {
+		o.p.Fail(v, "has %d models, must have 1 to %d", len(in.list), reader.MaxModels)
 	}
-	weights = map[string]config.Decimal{}
-	for _, m := range in.list {
-		if m.Key == "" || len(m.Key) > maxModelBytes {
-			o.p.fail(m.Value, "a model's name has %d bytes, must have 1 to %d", len(m.Key), maxModelBytes)
-		}
-		if w := o.p.decimal(m.Value, 0, maxCostWeight); w != nil {
-			weights[strings.Clone(m.Key)] = *w
-		}
-	}
-	return from, weights
+	return from, o.p.ModelWeights(in.list)
 }
 
 func (o *object) settlements(name string) (list []config.Settlement) {
 	const want = `a list such as [{"at":["/usage/total_tokens"]}]`
 	items := o.array(name, false, want)
-	if v, ok := o.take(name); ok && v.Kind() == source.KindArray && (len(items) == 0 || len(items) > maxSettlements) {
-		o.p.fail(v, "has %d entries, must have 1 to %d", len(items), maxSettlements)
+	if v, ok := o.take(name); ok && v.Kind() == source.KindArray && (len(items) == 0 || len(items) > reader.MaxSettlements) {
+		o.p.Fail(v, "has %d entries, must have 1 to %d", len(items), reader.MaxSettlements)
 	}
 	seen := map[string]bool{}
 	for _, item := range items {
@@ -517,7 +467,7 @@ func (o *object) settlements(name string) (list []config.Settlement) {
 		if !ok {
 			continue
 		}
-		list = append(list, config.Settlement{At: in.pointers("at", true, maxPointers, seen), Weight: in.decimal("weight", -maxCostWeight, maxCostWeight)})
+		list = append(list, config.Settlement{At: in.pointers("at", true, reader.MaxPointers, seen), Weight: in.decimal("weight", -reader.MaxCostWeight, reader.MaxCostWeight)})
 		in.done("an entry of " + name)
 	}
 	return list
@@ -527,34 +477,7 @@ func (o *object) settlements(name string) (list []config.Settlement) {
 func (o *object) pointers(name string, needed bool, most int, seen map[string]bool) (list []string) {
 	items := o.array(name, needed, `a list of JSON Pointers, such as ["/usage/total_tokens"]`)
 	if v, ok := o.take(name); ok && v.Kind() == source.KindArray && (len(items) == 0 && !needed || len(items) > most) {
-		o.p.fail(v, "has %d pointers, must have 1 to %d", len(items), most)
+		o.p.Fail(v, "has %d pointers, must have 1 to %d", len(items), most)
 	}
-	for _, item := range items {
-		at := o.p.pointerInto(item)
-		if at != "" && seen[at] {
-			o.p.fail(item, "stands there twice: keep one")
-		}
-		if jsonpointer.Valid(at) && slices.Contains(jsonpointer.Steps(at), "*") { // older releases would not sum the list
-			o.p.needs = max(o.p.needs, 7)
-		}
-		seen[at] = true
-		list = append(list, at)
-	}
-	return list
-}
-
-// pointerInto reads a JSON Pointer into a request or response body.
-func (p *parser) pointerInto(v source.Value) string {
-	const want = `a JSON Pointer such as "/usage/total_tokens"`
-	s, ok := p.text(v, want)
-	switch {
-	case !ok:
-	case s == "" || s[0] != '/':
-		p.invalidValue(v, want)
-	case !jsonpointer.Valid(s):
-		p.fail(v, notPointer)
-	case len(s) > maxPointerBytes || len(jsonpointer.Steps(s)) > maxPointerSteps:
-		p.fail(v, "is too long: a pointer has at most %d names and %d bytes", maxPointerSteps, maxPointerBytes)
-	}
-	return s
+	return o.p.BodyPointers(items, seen)
 }

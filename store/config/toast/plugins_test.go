@@ -141,12 +141,12 @@ func TestJWT(t *testing.T) {
 		{`{"secretKey":"s","claimHeaders":{"X_User":"sub"}}`, "JWT.claimHeaders.X_User: has an underscore"},
 		{`{"secretKey":"s","claimHeaders":{"X-User":"sub","x-user":"sub"}}`, "JWT.claimHeaders.x-user: is the same header"},
 		{`{"secretKey":"s","claimHeaders":{"X-User":""}}`, "JWT.claimHeaders.X-User: must name a claim"},
-		{`{"secretKey":"s","claimHeaders":{"X-User":"/a~2"}}`, "JWT.claimHeaders.X-User: is no JSON Pointer"},
+		{`{"secretKey":"s","claimHeaders":{"X-User":"/a~2"}}`, "JWT.claimHeaders.X-User: is not a valid JSON Pointer"},
 		{`{"secretKey":"s","scopeClaims":["roles"]}`, "warning: $['x-toastcloud-apigw']: has scopeClaims in JWT, which have no effect"},
 		{`{"secretKey":"s","scopeClaims":[]}`, "JWT.scopeClaims: has 0 claims"},
 		{`{"secretKey":"s","scopeClaims":"roles"}`, "JWT.scopeClaims: must be a list of 1 to 8 claims"},
 		{`{"secretKey":"s","scopeClaims":["roles",""]}`, "JWT.scopeClaims[1]: must name a claim"},
-		{`{"secretKey":"s","scopeClaims":["/a~2"]}`, "JWT.scopeClaims[0]: is no JSON Pointer"},
+		{`{"secretKey":"s","scopeClaims":["/a~2"]}`, "JWT.scopeClaims[0]: is not a valid JSON Pointer"},
 	} {
 		doc, err := parseJWT(c.object, "")
 		got := ""

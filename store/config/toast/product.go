@@ -1,10 +1,8 @@
 package toast
 
 import (
-	"slices"
-	"strings"
-
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
@@ -20,21 +18,21 @@ func isProduct(o *object) bool {
 
 // product reads a product file.
 func (p *parser) product(o, ext *object, d *config.Domain) {
-	p.needs = max(p.needs, productSince)
+	p.Needs = max(p.Needs, productSince)
 	f := &config.Product{}
 	d.Product = f
-	d.Key, d.Name = p.nameProduct(o, p.opts.Key, p.opts.Name)
+	d.Key, d.Name = p.nameProduct(o, p.Opts.Key, p.Opts.Name)
 	v, _ := o.take(fieldProduct)
 	if fault := keyFault(d.Key); fault != "" {
-		p.fail(v, "%s; must be the key of the product, %s", fault, wantKey)
+		p.Fail(v, "%s; must be the key of the product, %s", fault, reader.WantKey)
 	} else if config.IsLimitsKey(d.Key) {
-		p.fail(v, "begins with %s, as the limits of the rate limit service do: choose another key", config.LimitsPrefix)
+		p.Fail(v, "begins with %s, as the limits of the rate limit service do: choose another key", config.LimitsPrefix)
 	}
-	if v, ok := o.take("title"); ok && nameFault(d.Name) != "" {
-		p.fail(v, "%s: must be %s", nameFault(d.Name), wantProductName)
+	if v, ok := o.take("title"); ok && reader.NameFault(d.Name) != "" {
+		p.Fail(v, "%s: must be %s", reader.NameFault(d.Name), wantProductName)
 	}
-	if p.opts.Backend != "" || p.opts.Scheme != "" || p.opts.PublicURLs != nil || len(p.opts.OwnServers) > 0 {
-		p.fail(o.in, "is a product, which gets no requests: leave out backends, schemes and public URLs")
+	if p.Opts.Backend != "" || p.Opts.Scheme != "" || p.Opts.PublicURLs != nil || len(p.Opts.OwnServers) > 0 {
+		p.Fail(o.in, "is a product, which gets no requests: leave out backends, schemes and public URLs")
 	}
 	f.APIs = p.productAPIs(o)
 	readProductQuotas(o, f)
@@ -56,7 +54,7 @@ const wantProductName = "the name of the product, 1 to 256 characters"
 // nameProduct returns a product's key and name. A non-empty givenKey or givenName overrides the document.
 func (p *parser) nameProduct(o *object, givenKey, givenName string) (key, name string) {
 	v, _ := o.take(fieldProduct)
-	key = p.renamed(v, givenKey, "the key of the product, "+wantKey)
+	key = p.renamed(v, givenKey, "the key of the product, "+reader.WantKey)
 	title, ok := o.take("title")
 	switch {
 	case ok:
@@ -64,7 +62,7 @@ func (p *parser) nameProduct(o *object, givenKey, givenName string) (key, name s
 	case givenName == "":
 		return key, key
 	}
-	p.edits = append(p.edits, source.Edit{From: o.in.At + 1, To: o.in.At + 1, With: `"title":` + source.Quote(givenName) + ","})
+	p.Edits = append(p.Edits, source.Edit{From: o.in.At + 1, To: o.in.At + 1, With: `"title":` + source.Quote(givenName) + ","})
 	return key, givenName
 }
 
@@ -75,7 +73,7 @@ func (p *parser) renamed(v source.Value, given, want string) string {
 	if given == "" || given == s {
 		return s
 	}
-	p.edits = append(p.edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(given)})
+	p.Edits = append(p.Edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(given)})
 	return given
 }
 
@@ -88,34 +86,18 @@ func (p *parser) productAPIs(o *object) (list []string) {
 	}
 	items := o.array("apis", true, want)
 	if len(items) > config.MaxProductAPIs {
-		p.fail(v, "has %d entries, at most %d are allowed: use patterns such as orders-*", len(items), config.MaxProductAPIs)
+		p.Fail(v, "has %d entries, at most %d are allowed: use patterns such as orders-*", len(items), config.MaxProductAPIs)
 		return nil
 	}
-	patterns := 0
+	var scalars []source.Value
 	for _, item := range items {
 		if k := item.Kind(); k == source.KindObject || k == source.KindArray {
-			p.invalidValue(item, wantAPI)
+			p.InvalidValue(item, wantAPI)
 			continue
 		}
-		api := p.plain(item, wantAPI)
-		fault := keyFault(strings.ReplaceAll(api, "*", "x"))
-		switch {
-		case api == "":
-			p.fail(item, "is empty: must be %s", wantAPI)
-		case fault != "":
-			p.fail(item, "%s; must be %s", fault, wantAPI)
-		case config.IsLimitsKey(api):
-			p.fail(item, "belongs to the rate limit service, whose clients have no keys")
-		case slices.Contains(list, api):
-			p.fail(item, "stands there twice")
-		}
-		if strings.Contains(api, "*") {
-			if patterns++; patterns == config.MaxProductPatterns+1 {
-				p.fail(item, "there are more than %d entries with *", config.MaxProductPatterns)
-			}
-		}
-		list = append(list, api)
+		scalars, list = append(scalars, item), append(list, p.plain(item, wantAPI))
 	}
+	p.ProductAPIs(scalars, list, "key")
 	return list
 }
 
@@ -136,13 +118,13 @@ func readProductClaim(o *object, f *config.Product) {
 	}
 	const wantIssuer = "the value of iss in the tokens"
 	if at, ok := in.need("issuer", wantIssuer); ok {
-		f.Issuer, _ = o.p.text(at, wantIssuer)
+		f.Issuer, _ = o.p.Text(at, wantIssuer)
 		if f.Issuer == "" || len(f.Issuer) > config.MaxIssuerBytes {
-			o.p.fail(at, "has %d bytes: must be %s, of 1 to %d bytes", len(f.Issuer), wantIssuer, config.MaxIssuerBytes)
+			o.p.Fail(at, "has %d bytes: must be %s, of 1 to %d bytes", len(f.Issuer), wantIssuer, config.MaxIssuerBytes)
 		}
 	}
 	if at, ok := in.need("claim", "the name of a claim, such as client_id"); ok {
-		f.Claim, _ = o.p.claim(at)
+		f.Claim, _ = o.p.Claim(at)
 	}
 	in.done("consumerClaim")
 }
@@ -152,16 +134,10 @@ func (p *parser) passLabels(o *object) (names []string) {
 	const want = `a list of the names of labels, such as ["organisation"]`
 	items := o.array("passLabels", false, want)
 	if len(items) > config.MaxLabels {
-		p.fail(items[config.MaxLabels], "there are %d labels, at most %d are allowed", len(items), config.MaxLabels)
+		p.Fail(items[config.MaxLabels], "there are %d labels, at most %d are allowed", len(items), config.MaxLabels)
 	}
 	for _, item := range items {
-		name := strings.ToLower(p.plain(item, "the name of a label"))
-		if fault := config.LabelFault(name); fault != "" {
-			p.fail(item, "%s", fault)
-		} else if slices.Contains(names, name) {
-			p.fail(item, "stands there twice")
-		}
-		names = append(names, name)
+		names = p.AddLabel(names, item, p.plain(item, "the name of a label"))
 	}
 	return names
 }

@@ -39,9 +39,9 @@ func TestParsePublicURL(t *testing.T) {
 		"https://a.*.example":         "!first label",
 		"https://a*.example":          "!first label",
 		"https://*.*.example":         "!first label",
-		"https://a..example":          "!no name of a host",
-		"https://-a.example":          "!no name of a host",
-		"https://a,b.example":         "!no name of a host",
+		"https://a..example":          "!not a valid host name",
+		"https://-a.example":          "!not a valid host name",
+		"https://a,b.example":         "!not a valid host name",
 		"https://a.example/{x}":       "!no variables",
 		"https://a.example/**":        "!no variables",
 		"https://a.example/a;b":       "!semicolon",
@@ -51,11 +51,11 @@ func TestParsePublicURL(t *testing.T) {
 		"https://a.example/%ff":       "!control",
 		"https://a.example/a//b":      "!empty segment",
 		"https://a.example/a/%2e%2e/": "!..",
-		"https://" + strings.Repeat("a", 64) + ".example":  "!no name of a host",
+		"https://" + strings.Repeat("a", 64) + ".example":  "!not a valid host name",
 		"https://" + strings.Repeat("a.", 130) + "example": "!253",
 		"https://a.example/" + strings.Repeat("é", 200):    "!1024",
 	} {
-		u, err := parsePublicURL(in)
+		u, err := reader.ParsePublicURL(in)
 		if fault, bad := strings.CutPrefix(want, "!"); bad {
 			if err == nil || !strings.Contains(err.Error(), fault) {
 				t.Errorf("%s: %v, %v; want %q", in, u, err, fault)
@@ -72,12 +72,12 @@ func FuzzParsePublicURL(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		u, err := parsePublicURL(s)
+		u, err := reader.ParsePublicURL(s)
 		if err != nil {
 			return
 		}
 		text := u.String()
-		again, err := parsePublicURL(text)
+		again, err := reader.ParsePublicURL(text)
 		if err != nil || again != u || strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' }) {
 			t.Errorf("%q is stored as %q, which is %v, %v", s, text, again, err)
 		}
@@ -98,9 +98,9 @@ func TestPublicKey(t *testing.T) {
 		want      string
 	}{
 		{"", "", nil, "v1"},
-		{"", "", []string{OwnPublicURLs}, "api.shop.example-v1"},
-		{"", "shop", []string{OwnPublicURLs}, "shop"},
-		{`,"x-toastcloud-apigw":{"key":"own"}`, "", []string{OwnPublicURLs}, "own"},
+		{"", "", []string{reader.OwnPublicURLs}, "api.shop.example-v1"},
+		{"", "shop", []string{reader.OwnPublicURLs}, "shop"},
+		{`,"x-toastcloud-apigw":{"key":"own"}`, "", []string{reader.OwnPublicURLs}, "own"},
 		{"", "", []string{"https://*.shop.example/a/b%20c", "https://x.example"}, "_.shop.example-a-b-c"},
 		{`,"x-toastcloud-apigw":{"publicUrls":["https://x.example"]}`, "", nil, "v1"},
 		{"", "", []string{long + "1"}, strings.Repeat("a", 55) + "-093e1c05"},
@@ -140,7 +140,7 @@ func TestOwnPublicURLs(t *testing.T) {
 		swagger(`,"basePath":"/v1"`):                                                           "",
 		swagger(`,"basePath":"/v1","x-toastcloud-apigw":{"publicUrls":["https://a.example"]}`): "",
 	} {
-		doc, err := Parse([]byte(document), reader.Options{New: true, PublicURLs: []string{OwnPublicURLs}, Backend: "http://b"})
+		doc, err := Parse([]byte(document), reader.Options{New: true, PublicURLs: []string{reader.OwnPublicURLs}, Backend: "http://b"})
 		if want == "" {
 			if err == nil || !strings.Contains(err.Error(), "--public-url") {
 				t.Errorf("%s: %v", document, err)

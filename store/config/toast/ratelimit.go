@@ -24,7 +24,7 @@ func isLimits(o *object) bool {
 
 // rateLimitConfig reads a rate limit configuration.
 func (p *parser) rateLimitConfig(o, ext *object, d *config.Domain) {
-	p.needs = max(p.needs, 4)
+	p.Needs = max(p.Needs, 4)
 	const want = "the name of the domain that clients of the rate limit service send"
 	v, ok := o.need("domain", want)
 	if !ok {
@@ -33,16 +33,16 @@ func (p *parser) rateLimitConfig(o, ext *object, d *config.Domain) {
 	l := &config.RateLimitConfig{Domain: p.plain(v, want)}
 	d.Limits, d.Key, d.Name, d.Schemes = l, config.LimitsKey(l.Domain), l.Domain, nil
 	if l.Domain == "" {
-		p.fail(v, "is empty: must be %s", want)
+		p.Fail(v, "is empty: must be %s", want)
 	} else if len(d.Key) > config.MaxKeyBytes {
-		p.fail(v, "is too long: must have %d bytes at most, where each byte other than letters, digits, . and - counts as three", config.MaxKeyBytes-len(config.LimitsPrefix))
+		p.Fail(v, "is too long: must have %d bytes at most, where each byte other than letters, digits, . and - counts as three", config.MaxKeyBytes-len(config.LimitsPrefix))
 	}
-	if p.opts.Key != "" && p.opts.Key != d.Key {
-		p.fail(v, "gives the limits the key %s, not %s: leave the key out", source.Quote(d.Key), source.Shorten(source.Quote(p.opts.Key), source.MaxShown))
+	if p.Opts.Key != "" && p.Opts.Key != d.Key {
+		p.Fail(v, "gives the limits the key %s, not %s: leave the key out", source.Quote(d.Key), source.Shorten(source.Quote(p.Opts.Key), source.MaxShown))
 	}
 	l.Descriptors = p.descriptors(o, nil)
 	if n := len(l.Limits()); n > config.MaxLimits {
-		p.fail(v, "has %d limits, at most %d are allowed", n-len(config.LimitSeconds), config.MaxLimits-len(config.LimitSeconds))
+		p.Fail(v, "has %d limits, at most %d are allowed", n-len(config.LimitSeconds), config.MaxLimits-len(config.LimitSeconds))
 	}
 	p.format(ext)
 	p.store(o, ext)
@@ -59,7 +59,7 @@ func (p *parser) plain(v source.Value, want string) string {
 	if k := v.Kind(); k == source.KindNumber || k == source.KindBoolean {
 		return strings.Clone(v.Raw)
 	}
-	s, _ := p.text(v, want)
+	s, _ := p.Text(v, want)
 	return s
 }
 
@@ -71,11 +71,11 @@ func (p *parser) descriptors(o *object, above []string) (list []config.Descripto
 	}
 	const want = `a list of descriptors, such as {"key":"user","rate_limit":{"unit":"minute","requests_per_unit":10}}`
 	if v.Kind() != source.KindArray {
-		p.invalidValue(v, want)
+		p.InvalidValue(v, want)
 		return nil
 	}
 	if len(above) == maxDescriptorDepth {
-		p.fail(v, "is nested too deep: a descriptor has %d entries at most", maxDescriptorDepth)
+		p.Fail(v, "is nested too deep: a descriptor has %d entries at most", maxDescriptorDepth)
 		return nil
 	}
 	seen := map[string]bool{}
@@ -86,7 +86,7 @@ func (p *parser) descriptors(o *object, above []string) (list []config.Descripto
 		}
 		one, name := p.descriptor(in, above)
 		if seen[name] {
-			p.fail(item, "stands here twice: %s", source.Shorten(source.Quote(name), source.MaxShown))
+			p.Fail(item, "stands here twice: %s", source.Shorten(source.Quote(name), source.MaxShown))
 		}
 		seen[name] = true
 		list = append(list, one)
@@ -98,7 +98,7 @@ func (p *parser) descriptor(o *object, above []string) (d config.Descriptor, nam
 	const wantKey = "the key of the entry, a text"
 	if v, ok := o.need("key", wantKey); ok {
 		if d.Key = p.plain(v, wantKey); d.Key == "" {
-			p.fail(v, "is empty: must be %s", wantKey)
+			p.Fail(v, "is empty: must be %s", wantKey)
 		}
 	}
 	if v, ok := o.take("value"); ok && v.Raw != "null" {
@@ -108,7 +108,7 @@ func (p *parser) descriptor(o *object, above []string) (d config.Descriptor, nam
 		name += "_" + d.Value
 	}
 	if len(name) > maxDescriptorBytes {
-		p.fail(o.in, "has a key and value of %d bytes, at most %d are allowed", len(name), maxDescriptorBytes)
+		p.Fail(o.in, "has a key and value of %d bytes, at most %d are allowed", len(name), maxDescriptorBytes)
 	}
 	path := append(slices.Clone(above), name)
 	shadow := o.boolean("shadow_mode", false, "true or false")
@@ -116,7 +116,7 @@ func (p *parser) descriptor(o *object, above []string) (d config.Descriptor, nam
 	d.DetailedMetric, d.ValueToMetric = o.boolean("detailed_metric", false, "true or false"), o.boolean("value_to_metric", false, "true or false")
 	if d.ShareThreshold = o.boolean("share_threshold", false, "true or false"); d.ShareThreshold && !strings.Contains(name, "*") {
 		v, _ := o.take("share_threshold")
-		p.fail(v, "goes only with a value that has a *")
+		p.Fail(v, "goes only with a value that has a *")
 	}
 	o.take("metadata") // informational only
 	if v, ok := o.take("rate_limit"); ok && v.Raw != "null" {
@@ -124,7 +124,7 @@ func (p *parser) descriptor(o *object, above []string) (d config.Descriptor, nam
 		if l := d.Limit; l != nil && !l.Unlimited {
 			l.Rule = strings.Join(path, ".")
 			if len(l.Rule) > config.MaxEndpointBytes {
-				p.fail(o.in, "has %d bytes with the entries above it, at most %d are allowed", len(l.Rule), config.MaxEndpointBytes)
+				p.Fail(o.in, "has %d bytes with the entries above it, at most %d are allowed", len(l.Rule), config.MaxEndpointBytes)
 			}
 		}
 	}
@@ -145,12 +145,12 @@ func (p *parser) limit(v source.Value, shadow bool) *config.DescriptorLimit {
 	}
 	switch known := config.LimitSeconds[l.Unit] != 0; {
 	case l.Unlimited && known:
-		p.fail(unit, "does not go with unlimited")
+		p.Fail(unit, "does not go with unlimited")
 	case l.Unlimited:
 	case !hasUnit:
 		o.missingField("unit", limitUnits)
 	case !known:
-		p.invalidValue(unit, limitUnits)
+		p.InvalidValue(unit, limitUnits)
 	}
 	if o.has("requests_per_unit") {
 		l.Max = uint32(o.integer("requests_per_unit", 0, math.MaxUint32))
@@ -170,9 +170,9 @@ func (p *parser) limit(v source.Value, shadow bool) *config.DescriptorLimit {
 		in.done("an entry of replaces")
 		switch name {
 		case "":
-			p.fail(item, "names no limit")
+			p.Fail(item, "names no limit")
 		case l.Name:
-			p.fail(item, "names the limit that it stands in")
+			p.Fail(item, "names the limit that it stands in")
 		}
 		l.Replaces = append(l.Replaces, name)
 	}

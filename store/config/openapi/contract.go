@@ -1,4 +1,4 @@
-package toast
+package openapi
 
 import (
 	"slices"
@@ -18,23 +18,27 @@ type contractReader struct {
 	consumes []string
 }
 
-func (p *parser) newContractReader(root source.Value) *contractReader {
-	c := &contractReader{schemaReader: newSchemaReader(p, root)}
-	if !p.openapi {
-		c.consumes = c.mediaTypes(root)
+// Contract reads the parts of an operation that the configuration v validates. Call Schemas after the last one.
+func (d *Document) Contract(op *Operation, v *config.Validate) *config.Contract {
+	if d.contracts == nil {
+		d.contracts = &contractReader{schemaReader: newSchemaReader(d)}
+		if !d.V3 {
+			d.contracts.consumes = d.contracts.mediaTypes(d.root)
+		}
 	}
-	return c
+	return d.contracts.contract(op, v)
 }
 
-// schemas stores the schemas that the contracts use in d, and checks them.
-func (p *parser) schemas(d *config.Domain) {
-	if p.contracts == nil {
-		return
+// Schemas checks and returns the schemas that the contracts use, for config.Domain.Schemas.
+func (d *Document) Schemas() []string {
+	if d.contracts == nil {
+		return nil
 	}
-	d.Schemas = p.contracts.schemas()
-	if check := p.opts.Schemas; check != nil && p.problems.Empty() {
-		p.contracts.report(check(d.Schemas))
+	schemas := d.contracts.schemas()
+	if check := d.Opts.Schemas; check != nil && d.Problems.Empty() {
+		d.contracts.report(check(schemas))
 	}
+	return schemas
 }
 
 // mediaType returns a media type in lowercase, without its parameters.
@@ -43,14 +47,14 @@ func mediaType(s string) string {
 	return strings.ToLower(strings.TrimSpace(s))
 }
 
-// contract reads the parts of an operation that the VALIDATE configuration v checks.
-func (c *contractReader) contract(item, operation source.Value, v *config.Validate) *config.Contract {
+func (c *contractReader) contract(op *Operation, v *config.Validate) *config.Contract {
+	operation := op.Value
 	result := &config.Contract{}
 	var form []source.Field // Swagger 2.0 form fields
-	for _, p := range c.parameters(operation, item) {
+	for _, p := range c.parameters(op) {
 		attrs := fieldsOf(p)
 		location := textOf(attrs["in"])
-		switch inBody := !c.openapi && (location == "body" || location == "formData"); {
+		switch inBody := !c.V3 && (location == "body" || location == "formData"); {
 		case !inBody && v.ChecksParameters():
 			c.parameter(result, p, attrs, location)
 		case !inBody || !v.ChecksBody():
@@ -63,7 +67,7 @@ func (c *contractReader) contract(item, operation source.Value, v *config.Valida
 	if form != nil {
 		result.Body = c.swaggerForm(operation, form)
 	}
-	if c.openapi && v.ChecksBody() {
+	if c.V3 && v.ChecksBody() {
 		for _, body := range source.Find([]source.Value{operation}, []string{"requestBody"}) {
 			if body, ok := c.followed(body); ok {
 				result.Body = c.body(body)
@@ -71,23 +75,30 @@ func (c *contractReader) contract(item, operation source.Value, v *config.Valida
 		}
 	}
 	if len(result.Parameters) > maxParameters {
-		c.fail(operation, "has %d parameters, at most %d are allowed with %s", len(result.Parameters), maxParameters, config.PluginValidate)
+		c.Fail(operation, "has %d parameters, at most %d are allowed with %s", len(result.Parameters), maxParameters, c.terms.Validate)
 	}
 	return result
 }
 
-// parameters returns the operation's parameters, followed by the path item's.
-func (c *contractReader) parameters(operation, item source.Value) (all []source.Value) {
-	for _, of := range []source.Value{operation, item} {
-		for _, list := range source.Find([]source.Value{of}, []string{"parameters"}) {
-			if list.Kind() != source.KindArray {
-				c.invalidValue(list, "a list of parameters")
-				continue
-			}
-			for _, v := range list.Items() {
-				if p, ok := c.followed(v); ok {
-					all = append(all, p)
-				}
+// parameterLists returns the operation's list of parameters, followed by the path item's.
+func (op *Operation) parameterLists() []source.Value {
+	lists := source.Find([]source.Value{op.Value}, []string{"parameters"})
+	if op.shared.Raw != "" {
+		lists = append(lists, op.shared)
+	}
+	return lists
+}
+
+// parameters returns an operation's parameters with their references resolved.
+func (c *contractReader) parameters(op *Operation) (all []source.Value) {
+	for _, list := range op.parameterLists() {
+		if list.Kind() != source.KindArray {
+			c.InvalidValue(list, "a list of parameters")
+			continue
+		}
+		for _, v := range list.Items() {
+			if p, ok := c.followed(v); ok {
+				all = append(all, p)
 			}
 		}
 	}
@@ -120,17 +131,17 @@ var ignoredHeaders = []string{"accept", "content-type", "authorization"}
 func (c *contractReader) parameter(to *config.Contract, in source.Value, attrs map[string]source.Value, location string) {
 	p := config.Parameter{Name: textOf(attrs["name"]), In: location, Required: isTrue(attrs["required"]), Empty: isTrue(attrs["allowEmptyValue"]), Schema: config.NoSchema}
 	switch {
-	case c.openapi && location == config.InQuerystring:
-		c.needs = max(c.needs, partialSchemasSince)
+	case c.V3 && location == config.InQuerystring:
+		c.Needs = max(c.Needs, partialSchemasSince)
 		if to.Query == nil {
 			to.Query = c.body(in)
 		}
 		return
 	case p.Name == "":
-		c.fail(in, "has no name: %s needs the name of each parameter", config.PluginValidate)
+		c.Fail(in, "has no name: %s needs the name of each parameter", c.terms.Validate)
 		return
 	case location != config.InPath && location != config.InQuery && location != config.InHeader && location != config.InCookie:
-		c.fail(in, "stands in %s: a parameter must stand in path, query, header or cookie", source.Shorten(source.Quote(location), source.MaxShown))
+		c.Fail(in, "is located in %s: a parameter must be in path, query, header or cookie", source.Shorten(source.Quote(location), source.MaxShown))
 		return
 	case location == config.InHeader && slices.Contains(ignoredHeaders, strings.ToLower(p.Name)):
 		return
@@ -141,7 +152,7 @@ func (c *contractReader) parameter(to *config.Contract, in source.Value, attrs m
 	if location == config.InQuery || location == config.InCookie {
 		p.Form = config.Form{Style: config.StyleForm, Explode: true}
 	}
-	if !c.openapi {
+	if !c.V3 {
 		p.Form = collectionForm(textOf(attrs["collectionFormat"]))
 		p.Schema = c.useInline(in)
 		to.Parameters = append(to.Parameters, p)
@@ -150,10 +161,10 @@ func (c *contractReader) parameter(to *config.Contract, in source.Value, attrs m
 	if style, ok := attrs["style"]; ok {
 		p.Style = textOf(style)
 		if !slices.Contains(stylesOf[location], p.Style) {
-			c.invalidValue(style, `"`+strings.Join(stylesOf[location], `" or "`)+`" for a parameter in `+location)
+			c.InvalidValue(style, `"`+strings.Join(stylesOf[location], `" or "`)+`" for a parameter in `+location)
 		}
 		if p.Explode = p.Style == config.StyleForm || p.Style == config.StyleCookie; p.Style == config.StyleCookie {
-			c.needs = max(c.needs, partialSchemasSince)
+			c.Needs = max(c.Needs, partialSchemasSince)
 		}
 	}
 	if explode, ok := attrs["explode"]; ok {
@@ -242,11 +253,11 @@ func formsOf(encoding source.Value) map[string]config.Form {
 func (c *contractReader) mediaTypes(in source.Value) (types []string) {
 	for _, list := range source.Find([]source.Value{in}, []string{"consumes"}) {
 		if list.Kind() != source.KindArray {
-			c.invalidValue(list, `a list of media types, such as ["application/json"]`)
+			c.InvalidValue(list, `a list of media types, such as ["application/json"]`)
 			continue
 		}
 		for _, item := range list.Items() {
-			if s, ok := c.text(item, `a media type, such as "application/json"`); ok {
+			if s, ok := c.Text(item, `a media type, such as "application/json"`); ok {
 				types = append(types, mediaType(s))
 			}
 		}

@@ -1,4 +1,4 @@
-package toast
+package openapi
 
 import (
 	"encoding/json"
@@ -14,8 +14,7 @@ import (
 
 // schemaReader collects and deduplicates the schemas that contracts use, including those they refer to.
 type schemaReader struct {
-	*parser
-	refs references
+	*Document
 	// locations maps each schema to its index in list.
 	locations map[schemaLocation]int
 	list      []schemaSource
@@ -53,10 +52,10 @@ const (
 	maxSchemaBytes = config.MaxDocumentBytes
 )
 
-func newSchemaReader(p *parser, root source.Value) *schemaReader {
-	s := &schemaReader{parser: p, refs: references{root: root}, locations: map[schemaLocation]int{}}
-	for _, v := range source.Find([]source.Value{root}, []string{"openapi"}) {
-		s.modern = strings.HasPrefix(strings.Trim(v.Raw, `"`), "3.1")
+func newSchemaReader(d *Document) *schemaReader {
+	s := &schemaReader{Document: d, locations: map[schemaLocation]int{}}
+	for _, v := range source.Find([]source.Value{d.root}, []string{"openapi"}) {
+		s.modern = isVersion(v, "3.1") || isVersion(v, "3.2")
 	}
 	return s
 }
@@ -101,7 +100,7 @@ func (s *schemaReader) schemas() []string {
 			text = s.convertIn(from.Value, from.inline, from.set)
 		}
 		if s.bytes += len(text); s.bytes > maxSchemaBytes || len(s.list) > maxSchemas {
-			s.fail(from.Value, "is one schema too many: the requests of a domain can have %d schemas and %d bytes of them", maxSchemas, maxSchemaBytes)
+			s.Fail(from.Value, "is one schema too many: an API can validate against at most %d schemas, with %d bytes in total", maxSchemas, maxSchemaBytes)
 			return nil
 		}
 		s.texts = append(s.texts, text)
@@ -126,19 +125,19 @@ func (s *schemaReader) report(faults []config.SchemaFault) {
 			}
 		}
 		if f.Skipped {
-			s.warn(v, "%s", f.Message)
-			s.needs = max(s.needs, partialSchemasSince)
+			s.Warn(v, "%s", f.Message)
+			s.Needs = max(s.Needs, partialSchemasSince)
 			continue
 		}
-		s.fail(v, "%s (%s checks requests by this schema)", f.Message, config.PluginValidate)
+		s.Fail(v, "%s (%s checks requests by this schema)", f.Message, s.terms.Validate)
 	}
 }
 
 // followed follows a chain of $ref fields and returns the final object.
 func (s *schemaReader) followed(v source.Value) (source.Value, bool) {
-	for range maxReferences {
+	for range MaxReferences {
 		if v.Kind() != source.KindObject {
-			s.invalidValue(v, "an object")
+			s.InvalidValue(v, "an object")
 			return v, false
 		}
 		ref := source.Find([]source.Value{v}, []string{"$ref"})
@@ -151,25 +150,25 @@ func (s *schemaReader) followed(v source.Value) (source.Value, bool) {
 		}
 		v = next
 	}
-	s.fail(v, "has more than %d references behind one another", maxReferences)
+	s.Fail(v, "has more than %d references in a chain", MaxReferences)
 	return v, false
 }
 
 // target resolves a $ref. External and dangling references are reported as problems.
 func (s *schemaReader) target(ref source.Value) (source.Value, bool) {
 	if ref.Kind() != source.KindString {
-		s.invalidValue(ref, `a reference, such as "#/components/schemas/Pet"`)
+		s.InvalidValue(ref, `a reference, such as "#/components/schemas/Pet"`)
 		return ref, false
 	}
 	text := ref.Text()
-	found, ok := s.refs.find(text)
+	found, ok := s.refs.Find(text)
 	switch {
 	case ok:
 		return found, true
 	case !strings.HasPrefix(text, "#"):
-		s.fail(ref, "%s stands in another file, which %s cannot read: bundle the files into one document first", source.Shorten(source.Quote(text), source.MaxShown), config.PluginValidate)
+		s.Fail(ref, "%s is in another file, which %s cannot read: bundle the files into one document first", source.Shorten(source.Quote(text), source.MaxShown), s.terms.Validate)
 	default:
-		s.fail(ref, "%s leads to nothing in the document: correct the reference", source.Shorten(source.Quote(text), source.MaxShown))
+		s.Fail(ref, "%s leads to nothing in the document: correct the reference", source.Shorten(source.Quote(text), source.MaxShown))
 	}
 	return ref, false
 }
@@ -208,7 +207,7 @@ func (s *schemaReader) convertIn(v source.Value, inline bool, set map[string]boo
 		return v.Raw
 	}
 	if v.Kind() != source.KindObject {
-		s.invalidValue(v, `a schema, such as {"type":"string"}`)
+		s.InvalidValue(v, `a schema, such as {"type":"string"}`)
 		return "true"
 	}
 	c := conversion{schemaReader: s, fields: map[string]source.Value{}, set: s.readOnly(v, set)}
@@ -272,7 +271,7 @@ func (c *conversion) keywords(v source.Value, inline bool) {
 	}
 	for _, name := range otherKeywords {
 		if m, ok := c.fields[name]; ok {
-			c.fail(m, "is not supported by %s: write a $ref", config.PluginValidate)
+			c.Fail(m, "is not supported by %s: write a $ref", c.terms.Validate)
 		}
 	}
 	if items, ok := c.fields["items"]; ok {
@@ -291,7 +290,7 @@ func (c *conversion) keywords(v source.Value, inline bool) {
 // listed converts a list of schemas.
 func (c *conversion) listed(v source.Value) (list []string) {
 	if v.Kind() != source.KindArray {
-		c.invalidValue(v, "a list of schemas")
+		c.InvalidValue(v, "a list of schemas")
 		return nil
 	}
 	for _, item := range v.Items() {
@@ -303,7 +302,7 @@ func (c *conversion) listed(v source.Value) (list []string) {
 // mapped converts an object of schemas.
 func (c *conversion) mapped(v source.Value) string {
 	if v.Kind() != source.KindObject {
-		c.invalidValue(v, "an object of schemas")
+		c.InvalidValue(v, "an object of schemas")
 		return "{}"
 	}
 	var list []string
@@ -317,8 +316,8 @@ func (c *conversion) mapped(v source.Value) string {
 func (c *conversion) types() {
 	v, ok := c.fields["type"]
 	if ok && v.Raw == `""` { // Azure API Management exports this
-		c.warn(v, "is empty, so the value can have any type")
-		c.needs, ok = max(c.needs, partialSchemasSince), false
+		c.Warn(v, "is empty, so the value can have any type")
+		c.Needs, ok = max(c.Needs, partialSchemasSince), false
 	}
 	if ok && v.Raw != `"file"` {
 		if c.nulled = v.Kind() == source.KindString && c.isNullable() && !c.hasAny("enum", "const", "allOf", "anyOf", "oneOf", "not"); c.nulled {
@@ -407,7 +406,7 @@ func (c *conversion) alternatives() {
 // discriminator. It returns "" if there is no discriminator.
 func (c *conversion) discriminated(list source.Value) string {
 	d := c.fields["discriminator"]
-	if !c.openapi || d.Raw == "" || d.Kind() != source.KindObject || list.Kind() != source.KindArray {
+	if !c.V3 || d.Raw == "" || d.Kind() != source.KindObject || list.Kind() != source.KindArray {
 		return ""
 	}
 	attrs := fieldsOf(d)
@@ -425,7 +424,7 @@ func (c *conversion) discriminated(list source.Value) string {
 	}
 	for _, item := range list.Items() {
 		for _, ref := range source.Find([]source.Value{item}, []string{"$ref"}) {
-			if target, ok := c.refs.find(textOf(ref)); ok {
+			if target, ok := c.refs.Find(textOf(ref)); ok {
 				choose(target.Path.Key, c.use(target))
 			}
 		}
@@ -433,9 +432,9 @@ func (c *conversion) discriminated(list source.Value) string {
 	if mapping := attrs["mapping"]; mapping.Raw != "" && mapping.Kind() == source.KindObject {
 		for _, m := range mapping.Fields() {
 			to := textOf(m.Value)
-			target, ok := c.refs.find(to)
+			target, ok := c.refs.Find(to)
 			if !ok {
-				target, ok = c.refs.find("#/components/schemas/" + strings.NewReplacer("~", "~0", "/", "~1").Replace(to))
+				target, ok = c.refs.Find("#/components/schemas/" + strings.NewReplacer("~", "~0", "/", "~1").Replace(to))
 			}
 			if ok {
 				choose(m.Key, c.use(target))
@@ -484,7 +483,7 @@ func (s *schemaReader) readOnly(v source.Value, set map[string]bool) map[string]
 // hasReadOnly reports whether the document has any readOnly property. Most have none.
 func (s *schemaReader) hasReadOnly() bool {
 	if s.readOnlyKnown == nil {
-		found := strings.Contains(s.refs.root.Raw, `"readOnly":true`)
+		found := strings.Contains(s.root.Raw, `"readOnly":true`)
 		s.readOnlyKnown = &found
 	}
 	return *s.readOnlyKnown
@@ -503,7 +502,7 @@ func (s *schemaReader) everySchema(v source.Value, each func(attrs map[string]so
 		seen[v.At] = true
 		attrs := fieldsOf(v)
 		if ref, ok := attrs["$ref"]; ok && ref.Kind() == source.KindString {
-			if target, ok := s.refs.find(ref.Text()); ok {
+			if target, ok := s.refs.Find(ref.Text()); ok {
 				next = append(next, target)
 			}
 			if !s.modern {
@@ -558,7 +557,7 @@ func (c *conversion) requiresSet(v source.Value) (found bool) {
 }
 
 func (s *schemaReader) isReadOnly(v source.Value) bool {
-	for range maxReferences {
+	for range MaxReferences {
 		if v.Kind() != source.KindObject {
 			return false
 		}
@@ -570,7 +569,7 @@ func (s *schemaReader) isReadOnly(v source.Value) bool {
 		if !ok || ref.Kind() != source.KindString {
 			return false
 		}
-		if v, ok = s.refs.find(ref.Text()); !ok {
+		if v, ok = s.refs.Find(ref.Text()); !ok {
 			return false
 		}
 	}

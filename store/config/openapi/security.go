@@ -1,0 +1,160 @@
+package openapi
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
+	"github.com/tollgate/tollgate/store/config/source"
+)
+
+// MaxWays limits the alternatives in a security list.
+const MaxWays = 32
+
+const unknownType = "is of the type"
+
+// Security reads a document's security requirements.
+type Security struct {
+	*Document
+	plugins *config.DomainPlugins
+	// schemes holds the security scheme definitions by name.
+	schemes map[string]source.Value
+	// where is the location of the definitions, for error messages.
+	where string
+}
+
+// Security returns a reader of the security requirements, given the API's authentication settings.
+func (d *Document) Security(plugins *config.DomainPlugins) *Security {
+	a := &Security{Document: d, plugins: plugins, schemes: map[string]source.Value{}, where: "securityDefinitions"}
+	if d.V3 {
+		a.where = "components.securitySchemes"
+	}
+	found := []source.Value{d.root}
+	for name := range strings.SplitSeq(a.where, ".") {
+		found = source.Find(found, []string{name})
+	}
+	for _, v := range found {
+		if v.Kind() == source.KindObject {
+			for _, m := range v.Fields() {
+				a.schemes[m.Key] = m.Value
+			}
+		}
+	}
+	return a
+}
+
+// Of reads the security field of the document or an operation. It returns nil if that field is missing.
+func (a *Security) Of(object source.Value) *config.Access {
+	const want = `a list of objects, such as [{"oauth":["read"]}]`
+	v, ok := fieldsOf(object)["security"]
+	if !ok {
+		return nil
+	}
+	access := &config.Access{}
+	if v.Kind() != source.KindArray {
+		a.InvalidValue(v, want)
+		return access
+	}
+	for _, item := range v.Items() {
+		if item.Kind() != source.KindObject {
+			a.InvalidValue(item, `an object, such as {"oauth":["read"]}`)
+			continue
+		}
+		if fields := item.Fields(); len(fields) == 0 {
+			access.Optional = true
+		} else if way, ok := a.way(fields); ok {
+			access.Ways = append(access.Ways, way)
+		}
+	}
+	if len(access.Ways) > MaxWays {
+		a.Fail(v, "has %d alternatives, at most %d are allowed", len(access.Ways), MaxWays)
+	}
+	if access.Optional && len(access.Ways) == 0 { // accept any credential that the API supports
+		if a.plugins.APIKey != nil {
+			access.Ways = append(access.Ways, config.Way{Key: true})
+		}
+		if a.plugins.JWT != nil {
+			access.Ways = append(access.Ways, config.Way{Token: true})
+		}
+	}
+	return access
+}
+
+func (a *Security) way(schemes []source.Field) (way config.Way, ok bool) {
+	ok = true
+	for _, m := range schemes {
+		isKey, fault := a.Scheme(m.Key)
+		if strings.HasPrefix(fault, unknownType) {
+			fault += ", or " + a.terms.StopEnforcing
+		}
+		var scopes []string
+		if m.Kind() != source.KindArray {
+			a.InvalidValue(m.Value, "a list of scopes, which may be empty")
+			continue
+		}
+		for _, item := range m.Items() {
+			if s, isText := a.Text(item, "the name of a scope"); isText && !slices.Contains(scopes, s) {
+				scopes = append(scopes, s)
+			}
+		}
+		switch {
+		case fault != "":
+		case isKey && len(scopes) > 0:
+			fault = "has scopes, which keys do not have: write an empty list"
+		case len(scopes) > reader.MaxScopes:
+			fault = fmt.Sprintf("has %d scopes, at most %d are allowed", len(scopes), reader.MaxScopes)
+		case slices.ContainsFunc(scopes, func(s string) bool { return !reader.IsScope(s) }):
+			fault = "has a scope with a space, a quote or another character that no scope can have"
+		}
+		if fault != "" {
+			a.Fail(m.Value, "%s", fault)
+			ok = false
+		}
+		way.Key, way.Token = way.Key || isKey, way.Token || !isKey
+		way.Scopes = append(way.Scopes, scopes...)
+	}
+	return way, ok
+}
+
+// Scheme classifies a security scheme: isKey is true for API keys and false for JWTs. If the scheme cannot
+// be enforced, fault explains why.
+func (a *Security) Scheme(name string) (isKey bool, fault string) {
+	v, ok := a.schemes[name]
+	if !ok {
+		return false, fmt.Sprintf("is not defined in %s", a.where)
+	}
+	for _, ref := range source.Find([]source.Value{v}, []string{"$ref"}) {
+		if ref.Kind() == source.KindString {
+			if found, ok := a.refs.Find(ref.Text()); ok {
+				v = found
+			}
+		}
+	}
+	attrs := map[string]string{}
+	if v.Kind() == source.KindObject {
+		for _, m := range v.Fields() {
+			if m.Kind() == source.KindString {
+				attrs[m.Key] = m.Text()
+			}
+		}
+	}
+	needs := a.terms.JWT
+	switch {
+	case attrs["type"] == "oauth2" || attrs["type"] == "openIdConnect" || attrs["type"] == "http" && strings.EqualFold(attrs["scheme"], "bearer"):
+	case attrs["type"] != "apiKey":
+		return false, fmt.Sprintf(unknownType+" %s, which the gateway cannot check: use bearer, oauth2, openIdConnect or apiKey",
+			source.Shorten(source.Quote(strings.TrimSpace(attrs["type"]+" "+attrs["scheme"])), source.MaxShown))
+	case a.plugins.JWT != nil && a.plugins.JWT.ReadsTokenFrom(attrs["in"], attrs["name"]): // Swagger 2.0 has no other way to describe a bearer token
+	default:
+		isKey, needs = true, a.terms.APIKey
+		if key := a.plugins.APIKey; key != nil && (attrs["in"] != "header" || !strings.EqualFold(attrs["name"], key.HeaderName())) {
+			return true, fmt.Sprintf("is a key in the %s %s, and %s reads the header %s: write the same in both", attrs["in"], source.Shorten(source.Quote(attrs["name"]), source.MaxShown), a.terms.APIKey, key.HeaderName())
+		}
+	}
+	if !isKey && a.plugins.JWT == nil || isKey && a.plugins.APIKey == nil {
+		return isKey, fmt.Sprintf("needs %s, which the API does not have", needs)
+	}
+	return isKey, ""
+}

@@ -1,0 +1,49 @@
+package reader
+
+// Bounds on individual settings, which apply in every format. Like the limits in package config, they may be
+// raised but never lowered.
+const (
+	MaxURLBytes         = 2048
+	MaxHeaders          = 100
+	MaxHeaderNameBytes  = 256
+	MaxHeaderValueBytes = 8192
+	MaxSecretBytes      = 4096
+	MaxRewriteBytes     = 4096
+	MaxPreAPIMillis     = 60_000
+
+	// Backends.
+	MaxWeight        = 1000
+	MaxCheckSeconds  = 3600
+	MinCheckMillis   = 10
+	MaxCheckMillis   = 60_000
+	MaxPEMBytes      = 256 << 10
+	MaxPrivateKeyPEM = 16 << 10
+	MaxRequestBody   = 1 << 40
+	MinTimeoutMillis = 10
+	MaxTimeoutMillis = 3_600_000
+	MaxRetries       = 5
+
+	// Authentication.
+	MaxProviders    = 8
+	MaxAudiences    = 32
+	MaxClaimHeaders = 32
+	MaxScopeClaims  = 8
+	MaxJWKSBytes    = 1 << 20
+	MaxPassHeaders  = 32
+	MaxScopes       = 64
+
+	// Request costs.
+	MaxUnitsFrom    = 8
+	MaxSettlements  = 8
+	MaxPointers     = 8
+	MaxPointerBytes = 200
+	MaxPointerSteps = 10
+	MaxCostWeight   = 1_000_000
+	MaxPerByte      = 1000
+	MaxModels       = 100
+	MaxModelBytes   = 128
+
+	// Error responses.
+	MinErrorStatus, MaxErrorStatus = 400, 599
+	MaxErrorBody                   = 16 << 10
+)

@@ -1,0 +1,146 @@
+package reader
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"golang.org/x/net/idna"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
+)
+
+const (
+	maxHostBytes  = 253
+	maxLabelBytes = 63
+)
+
+// OwnPublicURLs is a special entry in Options.PublicURLs. It expands to the URLs in the document's servers
+// field, or to those formed by its schemes, host and basePath fields.
+const OwnPublicURLs = "document"
+
+// WantPublicURL describes what ParsePublicURL accepts.
+const WantPublicURL = `a URL such as "https://api.shop.example/v1"`
+
+// ParsePublicURL parses and normalizes a user-supplied public URL.
+func ParsePublicURL(s string) (config.PublicURL, error) {
+	u, err := url.Parse(strings.TrimSpace(s))
+	switch {
+	case err != nil || u.Opaque != "" || u.Host == "":
+		return config.PublicURL{}, errors.New("must be " + WantPublicURL)
+	case u.Scheme != "http" && u.Scheme != "https":
+		return config.PublicURL{}, errors.New("must begin with http:// or https://")
+	case u.User != nil:
+		return config.PublicURL{}, errors.New("must have no user and no password")
+	case u.Port() != "" || strings.HasSuffix(u.Host, ":"):
+		return config.PublicURL{}, errors.New("must have no port: it applies to all ports of the gateway")
+	case u.RawQuery != "" || u.ForceQuery || u.Fragment != "" || strings.HasSuffix(s, "#"):
+		return config.PublicURL{}, errors.New("must end with its path: no query and no fragment")
+	}
+	p := config.PublicURL{Scheme: u.Scheme}
+	if p.Host, err = publicHost(u.Host); err != nil {
+		return config.PublicURL{}, err
+	}
+	return withPath(p, u)
+}
+
+// ParsePublicPath parses a public URL that consists of only a path, and so applies to every host.
+func ParsePublicPath(s string) (config.PublicURL, error) {
+	u, err := url.Parse(s)
+	switch {
+	case err != nil || !strings.HasPrefix(s, "/") || strings.HasPrefix(s, "//"):
+		return config.PublicURL{}, errors.New(`must be a path such as "/v1", or ` + WantPublicURL)
+	case strings.ContainsAny(s, "?#"):
+		return config.PublicURL{}, errors.New("must end with its path: no query and no fragment")
+	}
+	return withPath(config.PublicURL{}, u)
+}
+
+// withPath completes p with the path of u.
+func withPath(p config.PublicURL, u *url.URL) (_ config.PublicURL, err error) {
+	if p.Path, err = publicPath(u); err != nil {
+		return config.PublicURL{}, err
+	}
+	if n := len(p.String()); n > config.MaxPublicURLBytes {
+		return config.PublicURL{}, fmt.Errorf("has %d bytes, at most %d are allowed", n, config.MaxPublicURLBytes)
+	}
+	return p, nil
+}
+
+// names converts internationalized host names to ASCII, as browsers do.
+var names = idna.New(idna.MapForLookup(), idna.BidiRule(), idna.Transitional(false), idna.StrictDomainName(false), idna.CheckHyphens(false))
+
+// publicHost validates and normalizes a public URL's host.
+func publicHost(host string) (string, error) {
+	name, wildcard := strings.CutPrefix(host, "*.")
+	wrong := fmt.Errorf("has the host %s, which is not a valid host name", source.Shorten(source.Quote(host), source.MaxShown))
+	if strings.ContainsFunc(name, func(r rune) bool { return r >= utf8.RuneSelf }) {
+		var err error
+		if name, err = names.ToASCII(name); err != nil {
+			return "", wrong
+		}
+	}
+	name = strings.TrimSuffix(strings.ToLower(name), ".")
+	last := name[strings.LastIndexByte(name, '.')+1:]
+	if strings.Trim(last, "0123456789") == "" || strings.HasPrefix(name, "[") {
+		return "", errors.New("must have a host name: at an IP address, clients reach an API by its path alone")
+	}
+	if wildcard {
+		name = "*." + name
+	}
+	if len(name) > maxHostBytes {
+		return "", fmt.Errorf("has a host of %d bytes, at most %d are allowed", len(name), maxHostBytes)
+	}
+	for i, label := range strings.Split(name, ".") {
+		switch {
+		case i == 0 && wildcard:
+		case strings.Contains(label, "*"):
+			return "", errors.New("can have * only in place of the first label, and not alone: https://*.shop.example")
+		case label == "" || len(label) > maxLabelBytes || strings.Trim(label, "abcdefghijklmnopqrstuvwxyz0123456789-_") != "" || label[0] == '-' || label[len(label)-1] == '-':
+			return "", wrong
+		}
+	}
+	return name, nil
+}
+
+// publicPath returns a public URL's decoded path. It rejects paths that would be invalid or ambiguous in a
+// request.
+func publicPath(u *url.URL) (string, error) {
+	path := strings.TrimRight(u.Path, "/")
+	if path == "" {
+		return "", nil
+	}
+	if strings.ContainsAny(path, `*{}`) {
+		return "", errors.New("must have the path as it is: no variables and no *")
+	}
+	if strings.Count(u.EscapedPath(), "/") != strings.Count(u.Path, "/") || strings.ContainsAny(path, `\;`) || !utf8.ValidString(path) || strings.ContainsFunc(path, unicode.IsControl) {
+		return "", errors.New("must have no slash, backslash, semicolon or control character in a segment of its path")
+	}
+	for _, segment := range strings.Split(path[1:], "/") {
+		if segment == "" || segment == "." || segment == ".." {
+			return "", errors.New("must have no empty segment, . or .. in its path")
+		}
+	}
+	return path, nil
+}
+
+// DistinctURLs keeps the first URL for each location, upgrading it to https if a duplicate uses https.
+func DistinctURLs(list []config.PublicURL) (out []config.PublicURL) {
+	at := map[string]int{}
+	for _, u := range list {
+		i, had := at[u.Location()]
+		if !had {
+			at[u.Location()] = len(out)
+			out = append(out, u)
+			continue
+		}
+		if u.Scheme == "https" {
+			out[i].Scheme = u.Scheme
+		}
+	}
+	return out
+}
