@@ -1,0 +1,283 @@
+package native
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
+)
+
+// The authentication methods, and the rule that leaves the choice to the OpenAPI document.
+const (
+	methodKey   = "apiKey"
+	methodJWT   = "jwt"
+	methodHMAC  = "hmac"
+	ruleOpenAPI = "openapi"
+)
+
+// DefaultHMACSkew is the default of auth.hmac.clockSkew, in seconds.
+const DefaultHMACSkew = 300
+
+// authMethods reads the methods that an API defines.
+func (p *parser) authMethods(n *node) {
+	if n == nil || n.is(none) {
+		return
+	}
+	d := &p.domain.Plugins
+	if v := n.get(methodKey); v != nil {
+		d.APIKey = &config.APIKey{Header: v.get("header").str()}
+		if h := v.get("header"); h != nil {
+			p.CheckKeyHeader(h.Value, h.text)
+		}
+	}
+	if v := n.get(methodJWT); v != nil {
+		d.JWT = p.jwt(v)
+	}
+	if v := n.get(methodHMAC); v != nil {
+		d.HMAC = p.hmac(v)
+	}
+	p.exclusive(n, methodJWT, methodHMAC)
+	switch defined := p.defined(); {
+	case defined == nil:
+		p.Fail(n.Value, "defines no method; add apiKey, jwt or hmac, or write auth: none")
+	case len(defined) == 2 && d.APIKey != nil && n.get("require") == nil:
+		rules := strings.Join(defined, " and ")
+		if d.JWT != nil {
+			rules += ", or require: " + strings.Join(defined, " or ")
+		}
+		p.missing(n, "require", "with two methods, write require: %s", rules)
+	}
+}
+
+// defined returns the API's authentication methods.
+func (p *parser) defined() (methods []string) {
+	d := &p.domain.Plugins
+	if d.APIKey != nil {
+		methods = append(methods, methodKey)
+	}
+	if d.JWT != nil {
+		methods = append(methods, methodJWT)
+	}
+	if d.HMAC != nil {
+		methods = append(methods, methodHMAC)
+	}
+	return methods
+}
+
+// needsMethod reports that the value at n depends on an authentication method that the API doesn't define.
+// Products are exempt, because their APIs do the authenticating.
+func (p *parser) needsMethod(n *node, method, why string) {
+	if p.domain.Product != nil || slices.Contains(p.defined(), method) {
+		return
+	}
+	fix := "define auth." + method + " on the API"
+	if method == methodKey && p.defined() == nil {
+		fix = "add auth: apiKey to the API"
+	}
+	p.conflict(n.Value, "%s; %s", why, fix)
+}
+
+func (p *parser) hmac(n *node) *config.HMAC {
+	h := &config.HMAC{
+		SecretKey: p.secret(n.get("secretKey"), reader.MaxSecretBytes),
+		ClockSkew: n.get("clockSkew").numberOr(DefaultHMACSkew*second) / second,
+		SingleUse: n.get("singleUse").isTrue(),
+	}
+	if h.SingleUse && h.ClockSkew == 0 {
+		p.Fail(n.get("singleUse").Value, "can't be combined with clockSkew: none, because signatures that never expire would have to be remembered forever")
+	} else if h.SingleUse {
+		p.WarnOfSingleUse(n.get("singleUse").Value, h.ClockSkew)
+	}
+	return h
+}
+
+func (p *parser) jwt(n *node) *config.JWT {
+	j := &config.JWT{ClockSkew: config.DefaultTokenSkew}
+	switch providers := n.get("providers"); {
+	case n.get("secretKey") != nil:
+		j.SecretKey, j.ClockSkew, j.Provider = p.secret(n.get("secretKey"), reader.MaxSecretBytes), 0, p.claims(n)
+		p.exclusive(n, "secretKey", "jwksUrl", "keys", "providers")
+	case providers != nil:
+		p.exclusive(n, "providers", "issuer", "audience", "jwksUrl", "keys")
+		for _, item := range providers.all() {
+			if issuer := item.get("issuer"); issuer.str() == "" {
+				p.missing(item, "issuer", "must be the iss claim of this provider's tokens")
+			} else if slices.ContainsFunc(j.Providers, func(other config.Provider) bool { return other.Issuer == issuer.text }) {
+				p.Fail(issuer.Value, "is also the issuer of another provider; each needs a different one")
+			} else {
+				j.Providers = append(j.Providers, p.provider(item))
+			}
+		}
+	case cmp.Or(n.get("jwksUrl"), n.get("keys"), n.get("issuer")) == nil:
+		p.missing(n, "issuer", "must be the URL of your identity provider; for HS256 tokens, set secretKey instead")
+	default:
+		j.Provider = p.provider(n)
+	}
+	j.ClockSkew = n.get("clockSkew").numberOr(j.ClockSkew*second) / second
+	p.exclusive(n, "header", "cookie")
+	if v := n.get("header"); v != nil {
+		if j.From = config.TokenInHeader + v.text; !reader.CarriesTokens(v.text) {
+			p.InvalidValue(v.Value, "a header that clients can send a token in")
+		}
+	} else if v := n.get("cookie"); v != nil {
+		if j.From = config.TokenInCookie + v.text; !reader.IsToken(v.text) {
+			p.InvalidValue(v.Value, "a cookie name")
+		}
+	}
+	if v := n.get("claimHeaders"); v != nil {
+		j.ClaimHeaders = p.ClaimHeaders(v.fields())
+	}
+	for _, v := range n.get("scopeClaims").values() {
+		name, _ := p.Claim(v)
+		j.ScopeClaims = append(j.ScopeClaims, name)
+	}
+	return j
+}
+
+// claims reads the issuer and audience that tokens must have.
+func (p *parser) claims(n *node) config.Provider {
+	return config.Provider{Issuer: n.get("issuer").str(), Audience: p.strings(n.get("audience"), func(s string) string {
+		if s == "" {
+			return "is empty: must be a value of the aud claim"
+		}
+		return ""
+	})}
+}
+
+// provider reads an identity provider.
+func (p *parser) provider(n *node) config.Provider {
+	t := p.claims(n)
+	if n.get("audience") == nil {
+		p.missing(n, "audience", "must be the aud claim of tokens for this API; to also accept tokens that were issued for other services, write audience: any")
+	}
+	p.exclusive(n, "keys", "jwksUrl")
+	if v := n.get("keys"); v != nil {
+		t.Keys = p.KeySet(v.Value)
+	} else if v := n.get("jwksUrl"); v != nil {
+		t.JWKSURL = p.URL(v.Value, true)
+		p.CheckKeySource(v.Value, &t)
+	} else {
+		p.CheckKeySource(n.get("issuer").Value, &t)
+	}
+	return t
+}
+
+// requirement is a parsed rule, together with the scopes that apply.
+type requirement struct {
+	// access is nil if all of the API's methods are needed, or if fromSpec is set.
+	access *config.Access
+	// fromSpec means that the OpenAPI document decides.
+	fromSpec bool
+	scopes   []string
+	// scopesAt is the location of the scopes.
+	scopesAt *node
+}
+
+// isOpen reports whether an Access admits everyone without looking at credentials.
+func isOpen(a *config.Access) bool { return a != nil && len(a.Ways) == 0 }
+
+// rule parses the value of require, or of a route's auth.
+func (p *parser) rule(n *node) (r requirement) {
+	words := strings.Fields(n.text)
+	switch strings.Join(words, " ") {
+	case ruleOpenAPI:
+		if p.spec == nil {
+			p.conflict(n.Value, "needs a document with security requirements; name one with openapi")
+		}
+		return requirement{fromSpec: p.spec != nil}
+	case none:
+		return requirement{access: &config.Access{}}
+	}
+	r.access = &config.Access{}
+	if count := len(words); count > 2 && words[count-2] == "or" && words[count-1] == none {
+		r.access.Optional, words = true, words[:count-2]
+	}
+	methods, either := words, false
+	if len(words) == 3 && (words[1] == "and" || words[1] == "or") && words[0] != words[2] {
+		methods, either = []string{words[0], words[2]}, words[1] == "or"
+	} else if len(words) != 1 {
+		p.reject(n.Value, "must be %s, not %s", rule.Want, show(n.Value))
+		return r
+	}
+	known := []string{methodKey, methodJWT, methodHMAC}
+	for _, method := range methods {
+		if !slices.Contains(known, method) {
+			p.reject(n.Value, "must be %s, not %s%s", rule.Want, show(n.Value), suggestion(method, append(known, none, ruleOpenAPI)))
+			return r
+		}
+		p.needsMethod(n, method, "uses "+method+", which the API doesn't define")
+		if either {
+			r.access.Ways = append(r.access.Ways, config.Way{Key: method == methodKey, Token: method == methodJWT})
+		}
+	}
+	switch all := !either && !r.access.Optional && len(methods) == len(p.defined()); {
+	case all:
+		r.access = nil
+	case p.domain.Plugins.HMAC != nil:
+		p.conflict(n.Value, "must be %s or none, because hmac can't be optional or one of several alternatives", strings.Join(p.defined(), " and "))
+	case !either:
+		r.access.Ways = []config.Way{{Key: slices.Contains(methods, methodKey), Token: slices.Contains(methods, methodJWT)}}
+	}
+	return r
+}
+
+// requirement returns what the requests of an API or route need, given its rule and scopes. For a route, base
+// is the API's requirement.
+func (p *parser) requirement(rule, scopes *node, base requirement) requirement {
+	r := base
+	if rule != nil {
+		r = p.rule(rule)
+		if !isOpen(r.access) {
+			r.scopes, r.scopesAt = base.scopes, base.scopesAt
+		}
+	}
+	if scopes != nil {
+		r.scopesAt = scopes
+		r.scopes = p.strings(scopes, func(s string) string {
+			if !reader.IsScope(s) {
+				return "is not a valid scope; write several scopes as a list"
+			}
+			return ""
+		})
+	}
+	if r.scopes == nil || r.fromSpec || rule == nil && scopes == nil {
+		return r
+	}
+	if _, ok := p.withScopes(r.access, r.scopes); ok {
+		return r
+	}
+	const why = "every alternative of the auth rule must include jwt, or requests without a token could skip the scopes"
+	if scopes != nil {
+		p.conflict(scopes.Value, why)
+	} else {
+		p.conflict(rule.Value, "inherits the API's scopes, so %s; to drop them, add scopes: none", why)
+	}
+	return r
+}
+
+// withScopes adds scopes to every alternative of an Access, where nil means all of the API's methods. It fails
+// if a request could pass without a token.
+func (p *parser) withScopes(a *config.Access, scopes []string) (_ *config.Access, ok bool) {
+	if scopes == nil {
+		return a, true
+	}
+	if d := &p.domain.Plugins; a == nil {
+		a = &config.Access{Ways: []config.Way{{Key: d.APIKey != nil, Token: d.JWT != nil}}}
+	}
+	scoped := &config.Access{}
+	for _, way := range a.Ways {
+		if !way.Token {
+			return a, false
+		}
+		way.Scopes = slices.Clone(way.Scopes)
+		for _, scope := range scopes {
+			if !slices.Contains(way.Scopes, scope) {
+				way.Scopes = append(way.Scopes, scope)
+			}
+		}
+		scoped.Ways = append(scoped.Ways, way)
+	}
+	return scoped, !a.Optional && !isOpen(a)
+}

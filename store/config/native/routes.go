@@ -1,0 +1,261 @@
+package native
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
+	"github.com/tollgate/tollgate/store/config/source"
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// catchAll is the pattern that matches every path.
+const catchAll = "/**"
+
+// settings holds what applies to the requests of one route, or to an API's requests that no route takes.
+type settings struct {
+	// node is the route or the API. The key, method and pattern are empty for an API.
+	*node
+	method, pattern string
+	// template holds everything that the route's endpoints have in common.
+	template    config.Endpoint
+	requirement requirement
+	// cost is the route's or the API's cost key.
+	cost *node
+}
+
+func isRouteKey(key string) bool {
+	method, _, _ := strings.Cut(key, " /")
+	return strings.HasPrefix(key, "/") || reader.IsMethod(method) && method != key
+}
+
+// splitRouteKey returns the method and pattern of a valid route key.
+func splitRouteKey(key string) (method, pattern string) {
+	if strings.HasPrefix(key, "/") {
+		return config.AnyMethod, key
+	}
+	method, pattern, _ = strings.Cut(key, " ")
+	return method, pattern
+}
+
+// checkRouteKey reports whether a key under routes is valid.
+func (p *parser) checkRouteKey(m source.Field) bool {
+	method, pattern := splitRouteKey(m.Key)
+	pattern = strings.TrimSpace(pattern)
+	switch {
+	case strings.TrimSpace(m.Key) != m.Key:
+		p.reject(m.Value, "begins or ends with a space; remove it")
+	case isRouteKey(m.Key):
+		p.Pattern(m.Value, pattern)
+		return true
+	case api.field(m.Key) != nil || route.field(m.Key) != nil:
+		p.reject(m.Value, "is not a route; indent it under the route that it belongs to, or move it up to the API")
+	case !strings.HasPrefix(pattern, "/"):
+		p.reject(m.Value, "must be METHOD /pattern or /pattern, such as GET /items/{id}")
+	case reader.IsMethod(strings.ToUpper(method)):
+		p.reject(m.Value, "must be spelled %s %s", strings.ToUpper(method), source.Shorten(pattern, source.MaxShown))
+	default:
+		p.reject(m.Value, "has the method %s, which must be one of %s; for any method, write only %s",
+			reader.Quoted(method), strings.Join(reader.Methods, ", "), source.Shorten(pattern, source.MaxShown))
+	}
+	return false
+}
+
+// routes reads the keys that routes can inherit, then the routes, and builds the API's endpoints.
+func (p *parser) routes(api *node) {
+	d := p.domain
+	p.openSpec(api.get("openapi"))
+	base := p.apiSettings(api)
+	var routes []*settings
+	for _, n := range api.get("routes").all() {
+		routes = append(routes, p.routeSettings(n, base))
+	}
+	// The model can't switch off an API's rewrite for one endpoint, so in that case it stays on the endpoints.
+	shareRewrite := !slices.ContainsFunc(routes, func(r *settings) bool { return r.get("rewrite").is(none) })
+	if rewrite := base.template.Plugins.URIRewrite; shareRewrite && rewrite != nil {
+		d.Plugins.URIRewrite = rewrite
+		for _, s := range append(routes, base) {
+			if s.template.Plugins.URIRewrite == rewrite {
+				s.template.Plugins.URIRewrite = nil
+			}
+		}
+	}
+	if api.get("openapi") == nil {
+		p.servePatterns(base, routes)
+	} else if p.spec != nil {
+		p.serveOperations(base, routes)
+	}
+	reader.SortEndpoints(d.Endpoints)
+}
+
+// apiSettings reads the API's keys that routes can override or add to.
+func (p *parser) apiSettings(n *node) *settings {
+	d := &p.domain.Plugins
+	d.UsageQuota, d.Concurrency = p.counters(n, false)
+	d.ForwardAuth, d.Validate = p.forwardAuth(n.get("forwardAuth")), p.validate(n.get("validate"))
+	s := &settings{node: n, requirement: p.requirement(n.get("auth").get("require"), n.get("scopes"), requirement{})}
+	s.template.RateLimitHeaders = new(true)
+	p.inheritable(s, true)
+	return s
+}
+
+// inheritable reads the keys that the model keeps only on endpoints, over the values that s already has.
+func (p *parser) inheritable(s *settings, wide bool) {
+	e := &s.template
+	e.RateLimitHeaders = cmp.Or(s.get("rateLimitHeaders").flag(), e.RateLimitHeaders)
+	if n := s.get("preCheck"); n != nil {
+		e.Plugins.PreAPI = p.preCheck(n)
+	}
+	if n := s.get("respond"); n != nil {
+		e.Plugins.Mock = p.respond(n)
+	}
+	if n := s.get("rewrite"); n != nil {
+		e.Plugins.URIRewrite = p.rewrite(n, wide)
+	}
+	if n := s.get("cost"); n != nil {
+		s.cost, e.Plugins.UsageCost, e.Free = n, p.cost(n), isFree(n)
+		p.checkCost(n, e.Plugins.UsageCost, p.domain.Plugins.UsageQuota)
+	}
+	request, response := s.get("requestHeaders").fields(), s.get("responseHeaders").fields()
+	if request != nil || response != nil {
+		inherited := cmp.Or(e.Plugins.Header, &config.Header{})
+		e.Plugins.Header = &config.Header{
+			RequestHeaders:  mergeHeaders(inherited.RequestHeaders, p.Headers(request, true)),
+			ResponseHeaders: mergeHeaders(inherited.ResponseHeaders, p.Headers(response, false)),
+		}
+	}
+}
+
+func (p *parser) routeSettings(n *node, base *settings) *settings {
+	s := &settings{node: n, template: base.template, cost: base.cost}
+	s.method, s.pattern = splitRouteKey(n.key)
+	s.requirement = p.requirement(n.get("auth"), n.get("scopes"), base.requirement)
+	p.inheritable(s, strings.ContainsAny(s.pattern, "*?{"))
+	e := &s.template
+	e.Route, e.Closed = n.key, n.get("serve").isFalse()
+	e.Plugins.ForwardAuth, e.Plugins.Validate = p.forwardAuth(n.get("forwardAuth")), p.validate(n.get("validate"))
+	if v := n.get("backend"); v != nil {
+		e.Plugins.HTTPProxy = p.backend(v, p.domain.Plugins.HTTPProxy)
+	}
+	e.Plugins.UsageQuota, e.Plugins.Concurrency = p.counters(n, true)
+	p.checkCost(s.cost, e.Plugins.UsageCost, e.Plugins.UsageQuota)
+	if e.Free && len(n.get("limits").all()) > 0 {
+		p.conflict(n.get("limits").Value, "can't be combined with cost: 0, which exempts the route from all limits")
+	}
+	p.warnOfAnonymous(s)
+	return s
+}
+
+// warnOfAnonymous warns if a route without authentication counts against a limit that is meant for each customer.
+func (p *parser) warnOfAnonymous(s *settings) {
+	if !isOpen(s.requirement.access) || s.template.Free || s.template.Closed {
+		return
+	}
+	for _, q := range []*config.UsageQuota{p.domain.Plugins.UsageQuota, s.template.Plugins.UsageQuota} {
+		if q == nil {
+			continue
+		}
+		if i := slices.IndexFunc(q.Beans, func(b config.UsageQuotaBean) bool { return isIdentity(quota.By(b.By)) }); i >= 0 {
+			p.Warn(cmp.Or(s.get("auth"), s.node).Value, "has no authentication but counts against a limit by %s, so all anonymous requests share one counter and can exhaust it; to exempt the route, add cost: 0", q.Beans[i].By)
+			return
+		}
+	}
+}
+
+// addEndpoint adds an endpoint with the given settings. The access argument is what the endpoint's rule demands,
+// before scopes are added.
+func (p *parser) addEndpoint(s *settings, method, pattern string, access *config.Access) *config.Endpoint {
+	e := s.template
+	if e.Method, e.Pattern = method, pattern; e.Route == e.ID() {
+		e.Route = ""
+	}
+	if p.defined() != nil {
+		e.Access, _ = p.withScopes(access, s.requirement.scopes)
+	}
+	p.domain.Endpoints = append(p.domain.Endpoints, e)
+	return &p.domain.Endpoints[len(p.domain.Endpoints)-1]
+}
+
+// servePatterns builds the endpoints of an API without an OpenAPI document: one per route, and one for all
+// other requests.
+func (p *parser) servePatterns(base *settings, routes []*settings) {
+	var locations []source.Value
+	for _, s := range routes {
+		p.addEndpoint(s, s.method, s.pattern, s.requirement.access)
+		locations = append(locations, s.Value)
+	}
+	p.checkPatterns(routes, map[comparison]bool{})
+	p.warnOfUnreachable(locations)
+	if !slices.ContainsFunc(routes, func(s *settings) bool { return s.key == catchAll }) {
+		p.addEndpoint(base, config.AnyMethod, catchAll, base.requirement.access)
+	}
+}
+
+// warnOfUnreachable warns about the endpoints that requests would not reach as intended, given their locations.
+func (p *parser) warnOfUnreachable(locations []source.Value) {
+	if p.Opts.Endpoints == nil || !p.Problems.Empty() {
+		return
+	}
+	for i, hint := range p.Opts.Endpoints(p.domain.Endpoints) {
+		if hint != "" {
+			p.Warn(locations[i], "%s", hint)
+		}
+	}
+}
+
+// checkPatterns compares the routes whose patterns overlap.
+func (p *parser) checkPatterns(routes []*settings, compared map[comparison]bool) {
+	if p.Opts.Overlaps == nil || !p.Problems.Empty() || !slices.ContainsFunc(routes, (*settings).restricts) {
+		return
+	}
+	patterns := make([]config.Endpoint, len(routes))
+	for i, s := range routes {
+		patterns[i] = config.Endpoint{Method: s.method, Pattern: s.pattern}
+	}
+	for _, o := range p.Opts.Overlaps(patterns) {
+		p.compare(routes[o.Winner], routes[o.Loser], compared)
+	}
+}
+
+// A route doesn't inherit from a wider one, so a narrower route that lacks one of these keys escapes the wider
+// route's setting. That is an error for the keys that control access, and a warning for those that count.
+var (
+	accessKeys  = []string{"auth", "scopes", "forwardAuth", "preCheck"}
+	countedKeys = []string{"limits", "concurrency"}
+)
+
+func (s *settings) restricts() bool {
+	return slices.ContainsFunc(s.all(), func(n *node) bool { return slices.Contains(accessKeys, n.key) || slices.Contains(countedKeys, n.key) })
+}
+
+// comparison identifies a key that has been reported as missing from a route.
+type comparison struct {
+	winner *settings
+	key    string
+}
+
+// compare checks a route that takes some requests from another.
+func (p *parser) compare(winner, loser *settings, reported map[comparison]bool) {
+	if winner.template.Closed {
+		return
+	}
+	for _, n := range loser.all() {
+		id, name := comparison{winner, n.key}, source.Shorten(loser.key, source.MaxShown)
+		if winner.get(n.key) != nil || reported[id] {
+			continue
+		}
+		switch {
+		case n.key == "scopes" && winner.get("auth") != nil && isOpen(winner.requirement.access): // auth: none says it already
+			continue
+		case slices.Contains(accessKeys, n.key):
+			p.conflict(winner.Value, "takes requests from the route %s, which sets %s, but routes inherit only from the API; set %s here too, or serve: false", name, n.key, n.key)
+		case slices.Contains(countedKeys, n.key) && len(n.all()) > 0 && (n.key != "limits" || !winner.template.Free):
+			p.Warn(winner.Value, "takes requests from the route %s, whose %s won't count them; set %s here too, or move them to the API", name, n.key, n.key)
+		default:
+			continue
+		}
+		reported[id] = true
+	}
+}
