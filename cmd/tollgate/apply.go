@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -15,9 +16,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/rollout"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/assembly"
 	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
@@ -52,20 +55,25 @@ func (a *app) applyCommand() *cobra.Command {
 	var from string
 	var prune, dryRun, recursive, yes, watch bool
 	cmd := &cobra.Command{
-		Use:   "apply -f DIR",
+		Use:   "apply [-f DIR]",
 		Short: "Import and deploy all documents of a folder",
 		Long: "Import and deploy all documents (*.json, *.yaml, *.yml) of a folder, or one file, and show the changes.\n" +
+			"Without -f, apply ./tollgate.yaml. The files that it names, such as OpenAPI documents, are part of it.\n" +
 			"The command changes nothing if a document is wrong, and leaves domains alone that are up to date.\n" +
-			"Each document contains its key and its backend, as `tollgate export` prints them. A secret ******** keeps\n" +
+			"Any other document contains its key and its backend, as `tollgate export` prints them. A secret ******** keeps\n" +
 			"the stored secret. A file such as shop.gateway.yaml adds plugins to shop.json or shop.yaml.\n" +
 			"With --watch, the command goes on until SIGTERM: it applies the folder again after each change of its documents,\n" +
 			"and after a failure until it succeeds.",
-		Example: "  tollgate apply -f domains --prune --dry-run\n" +
+		Example: "  tollgate apply\n" +
+			"  tollgate apply -f domains --prune --dry-run\n" +
 			"  tollgate apply -f domains --watch",
 		Args: cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if from == "" && !cmd.Flags().Changed("file") { // an empty -f is probably an unset variable
+				from = a.defaultFile()
+			}
 			if from == "" {
-				return cli.Usagef("-f is missing: the folder of the documents")
+				return cli.Usagef("-f is missing: give a directory or a file, or create ./%s", assembly.DefaultName)
 			}
 			c, err := a.client(&f)
 			if err != nil {
@@ -73,7 +81,7 @@ func (a *app) applyCommand() *cobra.Command {
 			}
 			if watch {
 				if prune && !yes && !dryRun && a.Terminal {
-					return cli.Usagef("--watch cannot ask before it deletes domains: add --yes to --prune")
+					return cli.Usagef("--watch cannot ask before it deletes APIs: add --yes to --prune")
 				}
 				return a.watchDirectory(cmd, &f, from, recursive, prune, dryRun)
 			}
@@ -91,7 +99,7 @@ func (a *app) applyCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().StringVarP(&from, "file", "f", "", "`DIR` of the documents, or one file")
+	cmd.Flags().StringVarP(&from, "file", "f", "", "`DIR` of the documents, or one file (default ./"+assembly.DefaultName+")")
 	cmd.Flags().BoolVar(&prune, "prune", false, "delete the domains and products without a document, with their quotas and consumers")
 	cmd.Flags().BoolVar(&recursive, "recursive", false, "also read the documents in subfolders")
 	cmd.Flags().BoolVar(&yes, "yes", false, "delete domains without asking")
@@ -156,20 +164,29 @@ func (ap *applyRun) read(from string, recursive, prune bool) (f directory, err e
 	if err != nil {
 		return f, err
 	}
-	if prune && len(below) > 0 {
-		return f, cli.Usagef("--prune would delete the domains of documents in subfolders, such as %s: --recursive reads them", cli.Cell(below[0]))
-	}
 	if len(files) == 1 && files[0] == from && !ap.limits {
 		files = append(files, gatewayFiles(from)...)
 	}
-	f.documents, f.wrong = ap.readDocuments(files)
+	inputs := ap.readInputs(files)
+	named := namedFiles(inputs)
+	inputs = slices.DeleteFunc(inputs, func(in input) bool { return named.has(in.Name) })
+	if f.wrong = unreadable(inputs); f.wrong != nil {
+		return f, nil
+	}
+	if below = slices.DeleteFunc(below, named.has); prune && len(below) > 0 {
+		if slices.ContainsFunc(inputs, func(in input) bool { return in.native != nil }) {
+			return f, cli.Usagef("--prune would delete the APIs of files in subdirectories, such as %s; add --recursive to read them", cli.Cell(below[0]))
+		}
+		return f, cli.Usagef("--prune would delete the domains of documents in subfolders, such as %s: --recursive reads them", cli.Cell(below[0]))
+	}
+	f.documents, f.wrong = ap.documentsOf(inputs)
 	return f, nil
 }
 
 // compare plans the changes by comparing the specs with the cluster.
 func (ap *applyRun) compare(f directory, prune bool) error {
 	byKey := map[string]string{}
-	wrong := f.wrong
+	wrong := slices.Clone(f.wrong)
 	for _, d := range f.documents {
 		file := d.File
 		p, err := ap.look(d)
@@ -179,6 +196,8 @@ func (ap *applyRun) compare(f directory, prune bool) error {
 		}
 		if other := byKey[p.Key]; other != "" && ap.limits {
 			wrong = append(wrong, fmt.Errorf("%s: has limits of the same domain as %s: --merge puts them together", file, other))
+		} else if other != "" && hasNative(f.documents) {
+			wrong = append(wrong, fmt.Errorf("%s: declares %s, and so does %s; remove or rename one of them", file, cli.Cell(p.Key), other))
 		} else if other != "" {
 			wrong = append(wrong, fmt.Errorf("%s: is about the domain %s, as %s is: keep one, or give one of them a key of its own", file, cli.Cell(p.Key), other))
 		}
@@ -187,25 +206,22 @@ func (ap *applyRun) compare(f directory, prune bool) error {
 	}
 	wrong = append(wrong, sharedURLs(ap.plans)...)
 	if wrong != nil {
-		return fmt.Errorf("nothing was changed\n%w", errors.Join(wrong...))
+		return nothingChanged(wrong)
 	}
 	// Apply APIs first, because applying a product warns about any of its APIs that are missing.
 	slices.SortStableFunc(ap.plans, func(a, b *plannedChange) int { return cmp.Compare(order(a.product), order(b.product)) })
-	for _, p := range ap.plans { // the dry runs didn't know about the other files
-		p.Warnings = slices.DeleteFunc(p.Warnings, func(w config.Problem) bool {
-			return p.product && slices.ContainsFunc(ap.plans, func(other *plannedChange) bool { return w.Message == api.MissingAPI(other.Key) })
-		})
+	applied := slices.Collect(maps.Keys(byKey))
+	for _, p := range ap.plans {
+		if p.product { // the dry runs didn't know about the other files
+			p.Warnings = withoutMissing(p.Warnings, applied)
+		}
 	}
 	isPublic := slices.ContainsFunc(ap.plans, func(p *plannedChange) bool { return p.publicURLs != nil })
-	if !prune && !isPublic {
+	if !prune && !isPublic && !hasNative(ap.plans) {
 		return nil
 	}
-	response, err := ap.client.do(ap.ctx, api.Request{Method: http.MethodGet, Path: api.DomainsPath})
+	list, err := ap.client.summaries(ap.ctx)
 	if err != nil {
-		return err
-	}
-	var list []catalog.Summary
-	if err := read(response.Body, &list); err != nil {
 		return err
 	}
 	keys := make([]string, len(list))
@@ -226,8 +242,8 @@ func (ap *applyRun) compare(f directory, prune bool) error {
 			ap.plans = append(ap.plans, &plannedChange{Key: key, Action: actionDelete, Warnings: []config.Problem{}})
 		}
 	}
-	ap.plans = inOrder(ap.plans, list)
-	return nil
+	ap.plans, err = inOrder(ap.plans, list)
+	return err
 }
 
 func order(last bool) int {
@@ -388,7 +404,7 @@ func (all runs) confirmDeletes() error {
 	if keys == nil {
 		return nil
 	}
-	return all[0].Confirm(fmt.Sprintf("Delete %s, with their quotas: %s?", cli.Plural(len(keys), "domain"), strings.Join(keys, ", ")))
+	return all[0].Confirm(fmt.Sprintf("Delete %s, with their quotas: %s?", all[0].count(len(keys)), strings.Join(keys, ", ")))
 }
 
 // finish executes or prints each region's plan in order.
@@ -411,10 +427,14 @@ func (all runs) isUpToDate() bool {
 	})
 }
 
-// sharedURLs returns an error for each spec that duplicates another's public URL.
+// sharedURLs returns an error for each spec that duplicates another's public URL. Native APIs are checked later,
+// by inOrder.
 func sharedURLs(plans []*plannedChange) (wrong []error) {
 	files := map[string]string{}
 	for _, p := range plans {
+		if p.document.IsNative() {
+			continue
+		}
 		for _, u := range p.publicURLs {
 			location := config.LocationOf(u)
 			if other := files[location]; other != "" {
@@ -426,27 +446,23 @@ func sharedURLs(plans []*plannedChange) (wrong []error) {
 	return wrong
 }
 
-// inOrder reorders the plans so that an API that gives up a public URL comes before the API that takes the URL
-// over. The second deploy would otherwise be rejected. All other plans keep their order.
-func inOrder(plans []*plannedChange, live []catalog.Summary) (order []*plannedChange) {
-	owner := map[string]string{} // public URL to deployed API
-	for _, d := range live {
-		if d.DeployedRevision != nil {
-			for _, u := range d.PublicURLs {
-				owner[config.LocationOf(u)] = d.Key
-			}
+// inOrder returns the plans in an order that the cluster accepts, or an error if their URLs conflict.
+func inOrder(plans []*plannedChange, live []catalog.Summary) (order []*plannedChange, err error) {
+	changes := make([]rollout.Change, len(plans))
+	for i, p := range plans {
+		changes[i] = rollout.Change{Key: p.Key, URLs: p.publicURLs, Product: p.product, Native: p.document.IsNative(), Delete: p.Action == actionDelete}
+	}
+	var wrong []error
+	for i, problems := range rollout.Conflicts(changes, live) {
+		if problems != nil {
+			wrong = append(wrong, plans[i].document.Locate(problems))
 		}
 	}
-	waits := func(p *plannedChange) bool {
-		return slices.ContainsFunc(p.publicURLs, func(u string) bool {
-			other := owner[config.LocationOf(u)]
-			return other != p.Key && slices.ContainsFunc(plans, func(q *plannedChange) bool { return q.Key == other })
-		})
+	if wrong != nil {
+		return nil, nothingChanged(wrong)
 	}
-	for len(plans) > 0 {
-		next := max(0, slices.IndexFunc(plans, func(p *plannedChange) bool { return !waits(p) }))
-		order = append(order, plans[next])
-		plans = slices.Concat(plans[:next], plans[next+1:])
+	for _, i := range rollout.Order(changes, live) {
+		order = append(order, plans[i])
 	}
-	return order
+	return order, nil
 }

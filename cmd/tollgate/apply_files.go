@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/overlay"
 	"github.com/tollgate/tollgate/store/config/toast"
 )
@@ -62,31 +63,28 @@ func isDocumentName(name string) bool {
 // .#shop.yaml, macOS metadata or tool settings.
 func isDocument(path string) bool {
 	raw, err := readDocument(path, nil)
-	return err == nil && toast.IsDocument(raw)
+	return err == nil && isConfiguration(raw)
 }
 
-// readDocuments reads the files. With --merge, it combines rate limit files that share a domain.
-func (ap *applyRun) readDocuments(files []string) (list []*plannedChange, wrong []error) {
-	for _, file := range files {
-		document, err := ap.readDocument(file)
-		if err != nil {
-			wrong = append(wrong, fmt.Errorf("%s: %w", file, err))
-			continue
-		}
-		found := []*plannedChange{plan(file, document)}
-		if inside, ok := toast.ConfigMapFiles(document); ok {
-			if found = filesOf(file, inside); found == nil {
-				wrong = append(wrong, fmt.Errorf("%s: is a ConfigMap without a document in its data", file))
+// isConfiguration reports whether a text is meant to be in one of the formats that apply reads.
+func isConfiguration(text []byte) bool { return formats.IsNative(text) || toast.IsDocument(text) }
+
+// documentsOf returns a plan for each document among the inputs. With --merge, it combines rate limit files that
+// share a domain.
+func (ap *applyRun) documentsOf(inputs []input) (list []*plannedChange, wrong []error) {
+	for _, in := range inputs {
+		if in.err == nil && ap.limits {
+			if err := checkLimits(in.Text); err != nil {
+				in.err = fmt.Errorf("%s: %w", in.Name, err)
 			}
 		}
-		for _, p := range found {
-			if ap.limits {
-				if err := checkLimits(p.document.Text); err != nil {
-					wrong = append(wrong, fmt.Errorf("%s: %w", p.File, err))
-					continue
-				}
-			}
-			list = append(list, p)
+		if in.err != nil {
+			wrong = append(wrong, in.err)
+		}
+		if in.native != nil {
+			list = append(list, nativePlans(in)...)
+		} else if in.err == nil {
+			list = append(list, plan(in.Name, in.Text))
 		}
 	}
 	switch {
@@ -104,16 +102,6 @@ func plan(file string, text []byte) *plannedChange {
 	return &plannedChange{File: file, document: overlay.Plain(overlay.File{Name: file, Text: text})}
 }
 
-// filesOf returns the specs in a ConfigMap, ignoring its other entries.
-func filesOf(configMap string, files []toast.ConfigMapFile) (list []*plannedChange) {
-	for _, f := range files {
-		if isDocumentName(f.Name) || toast.IsDocument(f.Text) {
-			list = append(list, plan(configMap+", "+f.Name, f.Text))
-		}
-	}
-	return list
-}
-
 // gatewaySuffix marks an overlay file: shop.gateway.yaml adds plugins to shop.yaml or shop.json.
 const gatewaySuffix = ".gateway"
 
@@ -121,7 +109,7 @@ const gatewaySuffix = ".gateway"
 // if p is not an overlay.
 func gatewayOf(p *plannedChange) (document string, ok bool) {
 	stem := strings.TrimSuffix(p.File, filepath.Ext(p.File))
-	if begin := len(stem) - len(gatewaySuffix); begin > 0 && strings.EqualFold(stem[begin:], gatewaySuffix) && !toast.IsDocument(p.document.Text) {
+	if begin := len(stem) - len(gatewaySuffix); begin > 0 && strings.EqualFold(stem[begin:], gatewaySuffix) && !isConfiguration(p.document.Text) {
 		return stem[:begin], true
 	}
 	return "", false
@@ -146,7 +134,12 @@ func withGateways(files []*plannedChange) (documents []*plannedChange, wrong []e
 				of = append(of, d)
 			}
 		}
-		switch len(of) {
+		own := slices.DeleteFunc(slices.Clone(of), func(d *plannedChange) bool { return d.document.IsNative() })
+		if len(own) == 0 && len(of) > 0 {
+			wrong = append(wrong, fmt.Errorf("%s: cannot be merged into the native file %s; move its settings there", g.File, of[0].File))
+			continue
+		}
+		switch of = own; len(of) {
 		case 0:
 			wrong = append(wrong, fmt.Errorf("%s: adds plugins to %s.json or %s.yaml, and neither is applied", g.File, name, name))
 		case 1:
@@ -157,6 +150,9 @@ func withGateways(files []*plannedChange) (documents []*plannedChange, wrong []e
 		}
 	}
 	documents = slices.DeleteFunc(documents, func(d *plannedChange) bool {
+		if d.document.IsNative() {
+			return false
+		}
 		merged, err := overlay.Merge(overlay.File{Name: d.File, Text: d.document.Text}, beside[d]...)
 		if err != nil {
 			wrong = append(wrong, err)
@@ -292,7 +288,7 @@ func (a *app) watchDirectory(cmd *cobra.Command, f *clientFlags, from string, re
 			return err
 		}
 		if all.isUpToDate() && !f.json {
-			return a.Print(fmt.Appendf(nil, "%s: up to date\n", cli.Plural(len(all[0].plans), "domain")))
+			return a.Print(fmt.Appendf(nil, "%s: up to date\n", all[0].count(len(all[0].plans))))
 		}
 		return all.finish(dryRun)
 	}

@@ -109,6 +109,9 @@ type rejectedError struct {
 
 // Error returns the message and code, followed by one line per problem.
 func (e *rejectedError) Error() string {
+	if e.document.IsNative() && isFromOlderNode(e.response.Problems) {
+		return "the node runs an older release that cannot read native files; upgrade all nodes first"
+	}
 	message := strings.TrimPrefix(e.response.Message, fmt.Sprintf("%d ", e.response.Code))
 	text := fmt.Sprintf("%s (%d)", cli.Cell(message), e.response.Code)
 	if e.response.Code == 40100 {

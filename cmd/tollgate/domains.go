@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config/assembly"
 	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
@@ -26,21 +28,24 @@ func (a *app) importCommand() *cobra.Command {
 	var ifMatch, note string
 	cmd := &cobra.Command{
 		Use:   "import FILE|-",
-		Short: "Save a Swagger or OpenAPI document as the draft of a domain",
-		Long: "Save a Swagger 2.0 or OpenAPI 3 document (JSON or YAML) as the draft of a domain. FILE - is standard input.\n" +
+		Short: "Save a config file or an OpenAPI document as a draft",
+		Long: "Save a draft for each API and product in a native file such as tollgate.yaml. FILE - is standard input. The flags\n" +
+			"that override an API's settings, such as --key, work only if the file has one API.\n\n" +
+			"FILE can also be a Swagger 2.0 or OpenAPI 3 document (JSON or YAML), which becomes the draft of a domain.\n" +
 			"Without --key, the basePath or the path of the first server names the domain; with --public-url, its host and\n" +
 			"path do. A new domain is created. The values of the flags become part of the document. The output shows an\n" +
 			"example: a URL at the gateway, and the URL at the backend.\n" +
 			"For a generated document, write plugins into a file of their own, and name it with --with.",
-		Example: "  tollgate import petstore.yaml --key pets --endpoint-server http://10.0.0.5:8080 --deploy\n" +
+		Example: "  tollgate import tollgate.yaml --dry-run\n" +
+			"  tollgate import petstore.yaml --key pets --endpoint-server http://10.0.0.5:8080 --deploy\n" +
 			"  tollgate import openapi.json --with gateway.yaml --deploy",
 		Args: cli.Takes("FILE|-"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			document, err := a.readWith(args[0], beside.with)
+			file, err := a.readInput(args[0])
 			if err != nil {
 				return err
 			}
-			query := beside.query()
+			query := url.Values{}
 			if note != "" {
 				query.Set("note", note)
 			}
@@ -49,7 +54,21 @@ func (a *app) importCommand() *cobra.Command {
 					query.Set(name, "true")
 				}
 			}
-			err = a.everywhere(cmd, &f, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: document.Text, Files: fileNames(args[0], beside.with), IfMatch: entityTag(ifMatch)}, func(response []byte, out *bytes.Buffer) error {
+			rq := api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Files: fileNames(args[0], beside.with), IfMatch: entityTag(ifMatch)}
+			if assembly.Accepts(file.Name, file.Text) {
+				entries, err := a.assemble(file, &beside)
+				if err != nil {
+					return err
+				}
+				return a.importEntries(cmd.Context(), &f, entries, &beside, rq)
+			}
+			document, err := a.mergeWith(file, beside.with)
+			if err != nil {
+				return err
+			}
+			rq.Body = document.Text
+			maps.Copy(rq.Query, beside.query())
+			err = a.everywhere(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error {
 				return a.showSaved(response, out, dryRun, document)
 			})
 			return located(err, document)
@@ -122,6 +141,11 @@ func (a *app) showSaved(response []byte, out *bytes.Buffer, dryRun bool, documen
 	if err := read(response, &s); err != nil {
 		return err
 	}
+	a.printSaved(&s, out, dryRun, document)
+	return nil
+}
+
+func (a *app) printSaved(s *api.Saved, out *bytes.Buffer, dryRun bool, document *overlay.Document) {
 	a.warn(s.Warnings, document)
 	key := cli.Cell(s.Key)
 	switch {
@@ -134,10 +158,12 @@ func (a *app) showSaved(response []byte, out *bytes.Buffer, dryRun bool, documen
 	}
 	out.WriteString(exampleLine(s.Example))
 	showPlanned(s.Diff, out)
-	for _, n := range s.Notes {
-		fmt.Fprintf(a.Stderr, "note: %s: %s\n", cli.Cell(n.Path), cli.Cell(n.Message))
+	if !document.IsNative() {
+		document = nil // its notes are printed without a file and line
 	}
-	return nil
+	for _, n := range placed(s.Notes, document) {
+		fmt.Fprintf(a.Stderr, "note: %s\n", cli.Cell(n.String()))
+	}
 }
 
 // showPlanned prints what a deploy would change, if the API is already deployed.
@@ -235,11 +261,12 @@ func (a *app) showDeployed(response []byte, out *bytes.Buffer) error {
 	return a.showSaved(response, out, false, nil)
 }
 
-func (a *app) domainsCommand() *cobra.Command {
+// listCommand returns `tollgate apis`, or the same command under its older name.
+func (a *app) listCommand(name, short string) *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
-		Use:   "domains",
-		Short: "List the domains",
+		Use:   name,
+		Short: short,
 		Args:  cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.DomainsPath}, showDomains)

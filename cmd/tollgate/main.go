@@ -86,7 +86,8 @@ func (a *app) rootCommand() *cobra.Command {
 		{"Start here:", []*cobra.Command{a.devCommand(), a.nodeCommand()}},
 		{"Publish APIs:", []*cobra.Command{
 			a.importCommand(), a.applyCommand(), a.validateCommand(), a.convertCommand(), a.exportCommand(), a.diffCommand(), a.deployCommand(),
-			a.revisionsCommand(), a.rollbackCommand(), a.domainsCommand(), a.productsCommand(), a.cloneCommand(), a.deleteCommand(), a.explainCommand()}},
+			a.revisionsCommand(), a.rollbackCommand(), a.listCommand("apis", "List the APIs"), a.listCommand("domains", "The same as apis"),
+			a.productsCommand(), a.cloneCommand(), a.deleteCommand(), a.explainCommand()}},
 		{"Quotas and consumers:", []*cobra.Command{
 			a.quotaCommand(), a.usageCommand(), a.eventsCommand(), a.rateLimitCommand(), a.consumersCommand(), a.keysCommand(), a.signCommand(), a.tokenCommand()}},
 		{"Nodes of a cluster:", []*cobra.Command{

@@ -13,8 +13,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/rollout"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/assembly"
 	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/overlay"
 	"github.com/tollgate/tollgate/store/config/reader"
@@ -23,34 +25,53 @@ import (
 // verdict is the output of `tollgate validate --json`.
 type verdict struct {
 	Valid bool `json:"valid"`
-	// Key and Name are empty if the spec is invalid.
+	// Key and Name are empty if the spec is invalid. For a native file, they describe the first entry.
 	Key      string           `json:"key"`
 	Name     string           `json:"name"`
 	Errors   overlay.Problems `json:"errors"`
 	Warnings overlay.Problems `json:"warnings"`
+	// Entries lists the APIs and products of a valid native file.
+	Entries []verdictEntry `json:"entries,omitempty"`
+}
+
+type verdictEntry struct {
+	Key     string `json:"key"`
+	Name    string `json:"name"`
+	Product bool   `json:"product,omitempty"`
 }
 
 func (a *app) validateCommand() *cobra.Command {
 	var asJSON bool
 	var beside documentFlags
 	cmd := &cobra.Command{
-		Use:   "validate FILE|-",
-		Short: "Check a Swagger or OpenAPI document without a node",
-		Args:  cli.Takes("FILE|-"),
+		Use:   "validate [FILE|-]",
+		Short: "Check a config file or an OpenAPI document without a node",
+		Long: "Check a native file, or a Swagger or OpenAPI document, without a node. Without an argument, check ./tollgate.yaml.\n" +
+			"FILE - is standard input.",
+		Args: cli.Takes("[FILE|-]"),
 		RunE: func(_ *cobra.Command, args []string) error {
-			document, doc, err := a.parse(args[0], &beside)
+			if len(args) == 0 {
+				if args = []string{a.defaultFile()}; args[0] == "" {
+					return cli.Usagef("FILE|- is missing")
+				}
+			}
+			list, err := a.parse(args[0], &beside)
 			var invalid *invalidError
 			if err != nil && !errors.As(err, &invalid) {
 				return err
 			}
 			if asJSON {
-				return errors.Join(err, a.printVerdict(document, doc, invalid))
+				return errors.Join(err, a.printVerdict(list, invalid))
 			}
 			if err != nil {
 				return err
 			}
-			a.warn(doc.Warnings, document)
-			return a.Print([]byte(describe(args[0], doc)))
+			var out strings.Builder
+			for _, p := range list {
+				a.warn(p.Warnings, p.from)
+				out.WriteString(describe(args[0], p))
+			}
+			return a.Print([]byte(out.String()))
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON, for scripts")
@@ -58,34 +79,86 @@ func (a *app) validateCommand() *cobra.Command {
 	return cmd
 }
 
-// parse parses a spec the way a node would. It returns an *invalidError if validation fails.
-func (a *app) parse(file string, beside *documentFlags) (*overlay.Document, *reader.Document, error) {
-	document, err := a.readWith(file, beside.with)
-	if err != nil {
-		return nil, nil, err
-	}
-	opts := node.ParseOptions()
-	opts.Key, opts.Name, opts.Scheme = beside.key, beside.name, beside.scheme
-	opts.PublicURLs, opts.Beside = beside.publicURLs, beside.with != nil
-	var doc *reader.Document
-	if err = opts.GiveServers(beside.backends); err == nil {
-		doc, err = formats.Parse(document.Text, opts)
-	}
-	var problems config.Problems
-	if errors.As(err, &problems) {
-		err = &invalidError{documentName(file), document.Locate(problems)}
-	}
-	return document, doc, err
+// parsed is a valid API or product, and the document that it was read from.
+type parsed struct {
+	*reader.Document
+	from *overlay.Document
 }
 
-func (a *app) printVerdict(document *overlay.Document, doc *reader.Document, invalid *invalidError) error {
-	v := verdict{Valid: doc != nil, Errors: overlay.Problems{}, Warnings: overlay.Problems{}}
+// parse parses a file the way a node would. It returns an *invalidError if validation fails.
+func (a *app) parse(name string, flags *documentFlags) ([]parsed, error) {
+	file, err := a.readInput(name)
+	if err != nil {
+		return nil, err
+	}
+	if assembly.Accepts(file.Name, file.Text) {
+		return a.parseNative(file, flags)
+	}
+	document, err := a.mergeWith(file, flags.with)
+	if err != nil {
+		return nil, err
+	}
+	doc, err := flags.parse(document)
+	var problems config.Problems
+	if errors.As(err, &problems) {
+		return nil, &invalidError{documentName(name), document.Locate(problems)}
+	}
+	return []parsed{{doc, document}}, err
+}
+
+// parseNative parses every entry of a native file, and reports all of their problems together.
+func (a *app) parseNative(file overlay.File, flags *documentFlags) (list []parsed, err error) {
+	entries, err := a.assemble(file, flags)
+	invalid := &invalidError{files: documentName(file.Name)}
+	if err != nil && !errors.As(err, &invalid) {
+		return nil, err
+	}
+	var changes []rollout.Change
+	for _, e := range entries {
+		doc, err := flags.of(e).parse(e.Document)
+		var problems config.Problems
+		if errors.As(err, &problems) {
+			invalid.problems = append(invalid.problems, e.Locate(problems)...)
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+		list = append(list, parsed{doc, e.Document})
+		changes = append(changes, rollout.Change{Key: doc.Domain.Key, URLs: doc.Domain.PublicURLStrings(), Product: e.Product, Native: true})
+	}
+	for i, problems := range rollout.Conflicts(changes, nil) {
+		invalid.problems = append(invalid.problems, list[i].from.Locate(problems)...)
+	}
+	if len(invalid.problems) > 0 {
+		return nil, invalid
+	}
+	return list, nil
+}
+
+// parse parses one document with the flags applied to it.
+func (f *documentFlags) parse(document *overlay.Document) (*reader.Document, error) {
+	opts := node.ParseOptions()
+	opts.Key, opts.Name, opts.Scheme = f.key, f.name, f.scheme
+	opts.PublicURLs, opts.Beside = f.publicURLs, f.with != nil
+	if err := opts.GiveServers(f.backends); err != nil {
+		return nil, err
+	}
+	return formats.Parse(document.Text, opts)
+}
+
+func (a *app) printVerdict(list []parsed, invalid *invalidError) error {
+	v := verdict{Valid: invalid == nil, Errors: overlay.Problems{}, Warnings: overlay.Problems{}}
 	if invalid != nil {
 		v.Errors = invalid.problems
 	}
-	if doc != nil {
-		v.Key, v.Name = doc.Domain.Key, doc.Domain.Name
-		v.Warnings = append(v.Warnings, document.Locate(doc.Warnings)...)
+	for i, p := range list {
+		if i == 0 {
+			v.Key, v.Name = p.Domain.Key, p.Domain.Name
+		}
+		if p.from.IsNative() {
+			v.Entries = append(v.Entries, verdictEntry{p.Domain.Key, p.Domain.Name, p.Domain.Product != nil})
+		}
+		v.Warnings = append(v.Warnings, p.from.Locate(p.Warnings)...)
 	}
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -95,8 +168,11 @@ func (a *app) printVerdict(document *overlay.Document, doc *reader.Document, inv
 }
 
 // describe summarizes a valid spec.
-func describe(file string, doc *reader.Document) string {
-	d := doc.Domain
+func describe(file string, p parsed) string {
+	d := p.Domain
+	if p.from.IsNative() {
+		return fmt.Sprintf("%s is valid: %s\n", documentName(file), describeNative(d)) + exampleLine(d.Example())
+	}
 	if d.Product != nil {
 		return fmt.Sprintf("%s is valid: product %s (%s) with %s and %s\n", documentName(file), cli.Cell(d.Key), cli.Cell(d.Name),
 			cli.Plural(len(d.Product.APIs), "API"), cli.Plural(len(d.AllLimits()), "quota condition"))
@@ -105,8 +181,19 @@ func describe(file string, doc *reader.Document) string {
 		cli.Plural(len(d.Endpoints), "endpoint"), cli.Plural(len(d.AllLimits()), "quota condition")) + exampleLine(d.Example())
 }
 
+func describeNative(d *config.Domain) string {
+	name, limits := cli.Cell(d.Key), cli.Plural(len(d.AllLimits()), "limit")
+	if d.Name != d.Key {
+		name += " (" + cli.Cell(d.Name) + ")"
+	}
+	if d.Product != nil {
+		return fmt.Sprintf("product %s with %s and %s", name, cli.Plural(len(d.Product.APIs), "API"), limits)
+	}
+	return fmt.Sprintf("API %s with %s and %s", name, cli.Plural(len(d.Endpoints), "route"), limits)
+}
+
 func documentName(file string) string {
-	if file == "-" {
+	if file == "-" || file == "" {
 		return "the document"
 	}
 	return file
@@ -146,27 +233,24 @@ func addWith(flags *pflag.FlagSet, into *[]string) {
 	flags.StringArrayVar(into, "with", nil, "`FILE` that adds plugins to the document, or an OpenAPI Overlay; repeat the flag for more")
 }
 
-// readWith reads a spec and merges its overlay files into it.
-func (a *app) readWith(file string, with []string) (*overlay.Document, error) {
-	a.warnOfUnused(file, with)
-	var files []overlay.File
-	for i, name := range append([]string{file}, with...) {
-		if i > 0 && name == "-" {
+// mergeWith merges overlay files into a spec.
+func (a *app) mergeWith(file overlay.File, with []string) (*overlay.Document, error) {
+	a.warnOfUnused(file.Name, with)
+	files := []overlay.File{file}
+	for _, name := range with {
+		if name == "-" {
 			return nil, cli.Usagef("--with -: must be a file; only the document can come from standard input")
 		}
-		text, err := a.readDocument(name)
+		beside, err := a.readInput(name)
 		if err != nil {
 			return nil, err
 		}
-		if name == "-" {
-			name = ""
-		}
-		files = append(files, overlay.File{Name: name, Text: text})
+		files = append(files, beside)
 	}
 	document, err := overlay.Merge(files[0], files[1:]...)
 	var problems overlay.Problems
 	if errors.As(err, &problems) {
-		return nil, &invalidError{documentName(file) + " with " + strings.Join(with, ", "), problems}
+		return nil, &invalidError{documentName(file.Name) + " with " + strings.Join(with, ", "), problems}
 	}
 	return document, err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/tollgate/tollgate/store/config/overlay"
 	"github.com/tollgate/tollgate/store/config/source"
 	"github.com/tollgate/tollgate/store/config/spelling"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 // DefaultName is the file that commands read if they are not given one.
@@ -31,6 +32,29 @@ type File struct {
 	Named []overlay.File
 	// Unreadable is set if the native file could not be parsed, in which case it may name any file.
 	Unreadable bool
+}
+
+// APIs returns the number of entries that are APIs.
+func (f *File) APIs() (n int) {
+	for _, e := range f.Entries {
+		if !e.Product {
+			n++
+		}
+	}
+	return n
+}
+
+// Accepts reports whether a file is meant to be native. A tollgate.yaml that is in no format at all counts too,
+// so that a misspelled "apis" is reported as such.
+func Accepts(name string, text []byte) bool {
+	if source.IsNative(text) {
+		return true
+	}
+	if filepath.Base(name) != DefaultName || toast.IsDocument(text) {
+		return false
+	}
+	_, isConfigMap := toast.ConfigMapFiles(text)
+	return !isConfigMap
 }
 
 // Entry is one API or product.

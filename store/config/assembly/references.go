@@ -6,11 +6,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/native"
 	"github.com/tollgate/tollgate/store/config/source"
 )
-
-// Escape returns the spelling of a literal text in a native file, in which "${" would begin a reference.
-func Escape(text string) string { return strings.ReplaceAll(text, "${", "$${") }
 
 func unescape(text string) string { return strings.ReplaceAll(text, "$${", "${") }
 
@@ -69,11 +67,11 @@ func (a *assembler) expand(v source.Value) (text string, ok bool) {
 			a.fail(v, "inserts a $ directly before ${secret:…}, which would turn that reference into literal text")
 			return "", false
 		default:
-			done.WriteString(Escape(literal.String()) + "${" + reference + "}")
+			done.WriteString(native.Escape(literal.String()) + "${" + reference + "}")
 			literal.Reset()
 		}
 	}
-	return done.String() + Escape(literal.String()), ok
+	return done.String() + native.Escape(literal.String()), ok
 }
 
 // resolve returns the text for a reference, which is given without its braces.

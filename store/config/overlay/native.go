@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/native"
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
@@ -65,9 +66,6 @@ var (
 	repeatedLine = regexp.MustCompile(`^is a duplicate key.* again on line (\d+)`)
 )
 
-// unnamedOpenAPI is how the reader, which never sees file names, says that a route matches no operation.
-const unnamedOpenAPI = "is not in the OpenAPI document"
-
 // locate finds a problem's file and line. It skips the name in the problem's path, which --key may have changed.
 func (e *entry) locate(p config.Problem) Problem {
 	rest := ""
@@ -78,7 +76,7 @@ func (e *entry) locate(p config.Problem) Problem {
 	p.Path = e.path + rest // so that a problem with the whole document names its entry
 	at := e.node.descend(rest)
 	if e.openAPI != nil {
-		p.Message = strings.Replace(p.Message, unnamedOpenAPI, "is not in "+e.openAPI.root.from.name, 1)
+		p.Message = strings.Replace(p.Message, native.NotInDocument, "is not in "+e.openAPI.root.from.name, 1) // the reader never sees file names
 		if inside, ok := strings.CutPrefix(rest, ".openapi"); ok && step.MatchString(inside) {
 			at = e.openAPI.root.descend(inside)
 		}
