@@ -13,19 +13,27 @@ import (
 
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/dev"
+	"github.com/tollgate/tollgate/store/config/assembly"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/overlay"
 	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 func (a *app) devCommand() *cobra.Command {
-	cfg := dev.Config{Out: a.Stdout, Program: os.Args[0], Version: readVersion().Version}
+	cfg := dev.Config{Out: a.Stdout, Env: a.Env, Program: os.Args[0], Version: readVersion().Version}
+	var quick dev.Quick
+	var demo bool
 	cmd := &cobra.Command{
 		Use:   "dev [FILE]",
 		Short: "Try Tollgate, or an API of yours, on this machine",
-		Long: "Run the API of an OpenAPI or Swagger document on this machine. When you save the document, the new version is live\n" +
-			"at once. If the document has mistakes, the command shows them, and the last good version stays live. Each request\n" +
-			"appears as a line, with the reason if it was refused. Without FILE, a demo API runs.\n" +
-			"Other machines cannot call the API. The command ignores TOLLGATE_ variables. Ctrl-C stops it.",
-		Example: "  tollgate dev shop.yaml --endpoint-server http://127.0.0.1:3000\n" +
+		Long: "Run APIs on this machine. FILE is a native config file, or an OpenAPI or Swagger document. Without it, the command\n" +
+			"runs ./tollgate.yaml, or a demo if there is none. With --backend, you don't need a file at all.\n\n" +
+			"Whenever you save the file or a file that it names, the new version goes live. If it has errors, the command\n" +
+			"shows them and keeps the last good version. Each request is printed as a line, with the reason if it was rejected.\n" +
+			"Other machines cannot reach the APIs, and TOLLGATE_ variables are ignored. Press Ctrl-C to stop.",
+		Example: "  tollgate dev --backend http://127.0.0.1:3000 --limit 100/m\n" +
+			"  tollgate dev tollgate.yaml\n" +
+			"  tollgate dev shop.yaml --endpoint-server http://127.0.0.1:3000\n" +
 			"  tollgate dev openapi.json --with gateway.yaml",
 		Args: cli.Takes("[FILE]"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -35,18 +43,82 @@ func (a *app) devCommand() *cobra.Command {
 			if a.Env[envContainer] != "" {
 				inContainer(&cfg)
 			}
-			a.warnOfUnused(cfg.File, cfg.With)
+			var err error
+			switch isQuick := cmd.Flags().Changed("backend"); {
+			case demo && (isQuick || len(args) > 0):
+				err = cli.Usagef("--demo cannot be combined with FILE or --backend")
+			case isQuick:
+				err = a.useQuick(&cfg, quick)
+			case quick.Limits != nil:
+				err = cli.Usagef("--limit needs --backend; in a file, set limits instead")
+			case demo:
+				cfg.File = ""
+			default:
+				err = a.useFile(&cfg)
+			}
+			if err != nil {
+				return err
+			}
 			return a.runDev(cmd.Context(), cfg)
 		},
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
+	flags.StringVar(&quick.Backend, "backend", "", "`URL` of a backend to serve at /, without a config file; FILE is then its OpenAPI document")
+	flags.StringArrayVar(&quick.Limits, "limit", nil, "`LIMIT` for --backend, such as 100/m or '10/s by ip'; repeat the flag for more")
+	flags.BoolVar(&demo, "demo", false, "run the demo, even if there is a ./tollgate.yaml")
 	addWith(flags, &cfg.With)
 	addServers(flags, &cfg.Backends, "in place of the one in the document")
 	flags.IntVar(&cfg.Nodes, "nodes", 1, "number of nodes, 1 to 9; they share the quotas")
 	flags.IntVar(&cfg.Port, "port", 0, "`PORT` of the API (default 8001, or the next free one); further nodes use the next ports")
 	flags.StringVar(&cfg.DataDir, "data-dir", "", "`FOLDER` that keeps APIs and quotas for the next start; without the flag, the command deletes them at its end")
 	return cmd
+}
+
+// useQuick configures dev mode for --backend, which turns FILE into the API's OpenAPI document.
+func (a *app) useQuick(cfg *dev.Config, quick dev.Quick) error {
+	text, _ := a.readDevFile(cfg.File)
+	switch {
+	case cfg.With != nil:
+		return cli.Usagef("--with cannot be combined with --backend; write a tollgate.yaml, and put the settings under routes")
+	case cfg.Backends != nil:
+		return cli.Usagef("--endpoint-server cannot be combined with --backend; use only --backend")
+	case formats.IsNative(text):
+		return cli.Usagef("--backend takes an OpenAPI document as FILE, but %s is a config file; set backend in it instead", cli.Cell(cfg.File))
+	}
+	if err := quick.Check(); err != nil {
+		return &cli.UsageError{Err: err}
+	}
+	quick.OpenAPI = cfg.File
+	cfg.Quick, cfg.File = &quick, ""
+	return nil
+}
+
+// useFile configures dev mode for FILE or its default. Errors in the file are left for dev mode to report, so that
+// they can be corrected while it runs.
+func (a *app) useFile(cfg *dev.Config) error {
+	if cfg.File == "" {
+		cfg.File = a.defaultFile()
+	}
+	text, ok := a.readDevFile(cfg.File)
+	if !ok || !assembly.Accepts(cfg.File, text) {
+		a.warnOfUnused(cfg.File, cfg.With)
+		return nil
+	}
+	_, err := a.assemble(overlay.File{Name: cfg.File, Text: text}, &documentFlags{with: cfg.With, backends: cfg.Backends})
+	if usage := new(cli.UsageError); errors.As(err, &usage) {
+		return err
+	}
+	return nil
+}
+
+// readDevFile reads FILE ahead of dev mode, unless it is something like a pipe, which can be read only once.
+func (a *app) readDevFile(name string) (text []byte, ok bool) {
+	if info, err := os.Stat(name); err != nil || !info.Mode().IsRegular() {
+		return nil, false
+	}
+	text, err := a.readDocument(name)
+	return text, err == nil
 }
 
 // runDev runs dev mode until ctx is canceled or the terminal closes.

@@ -3,19 +3,16 @@
 package dev
 
 import (
-	"bytes"
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 
+	"github.com/tollgate/tollgate/store/config/assembly"
 	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
@@ -24,8 +21,12 @@ const MaxNodes = 9
 
 // Config configures Run.
 type Config struct {
-	// File is the API's OpenAPI or Swagger spec. If it is empty, a demo API runs with a built-in backend.
-	File string
+	// File is a native file, or an API's OpenAPI or Swagger spec. Quick takes its place if there is no config
+	// file. If neither is set, the demo APIs run with a built-in backend.
+	File  string
+	Quick *Quick
+	// Env holds the environment variables that a native file may refer to.
+	Env map[string]string
 	// With lists overlay files that add plugins to the spec.
 	With []string
 	// Backends optionally overrides the spec's backends, in the format of reader.Options.GiveServers.
@@ -58,6 +59,7 @@ type session struct {
 	nodes   []*running
 	backend *backend
 	api     *publisher
+	native  nativeAPIs
 }
 
 // Run serves the API until ctx is canceled, and then returns nil.
@@ -69,7 +71,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	if err != nil {
 		return err
 	}
-	if s.ports, err = reserve(cfg.Port, cfg.Nodes, cfg.Public, cfg.File == ""); err != nil {
+	if s.ports, err = reserve(cfg.Port, cfg.Nodes, cfg.Public, s.isDemo()); err != nil {
 		return err
 	}
 	defer s.ports.release()
@@ -104,13 +106,19 @@ func ended(ctx context.Context, err error) error {
 	return err
 }
 
-// files returns the spec and its overlay files, or nil for the demo API.
+func (s *session) isDemo() bool { return s.File == "" && s.Quick == nil }
+
+// files returns the files that were named on the command line.
 func (s *session) files() (files []*watchedFile, err error) {
-	if s.File == "" {
+	first := s.File
+	if s.Quick != nil {
+		first = s.Quick.OpenAPI
+	}
+	if first == "" {
 		return nil, nil
 	}
-	what := "an OpenAPI or Swagger document"
-	for _, path := range append([]string{s.File}, s.With...) {
+	what := "an OpenAPI or Swagger document, or a config file"
+	for _, path := range append([]string{first}, s.With...) {
 		info, err := os.Stat(path)
 		switch {
 		case errors.Is(err, os.ErrNotExist):
@@ -142,13 +150,16 @@ func (s *session) dataDir() (dir string, temporary bool, err error) {
 // follow deploys the API and redeploys it on every change, until ctx is canceled or a node fails.
 func (s *session) follow(ctx context.Context, files []*watchedFile) error {
 	changes := make(chan change)
-	if files == nil {
-		demo := overlay.Plain(overlay.File{Text: demoDocument(s.ports.backendURL())})
-		if err := s.api.publish(ctx, demo); err != nil {
+	switch {
+	case s.isDemo():
+		if err := s.api.publishDemo(ctx); err != nil {
 			return err
 		}
-	} else {
-		go follow(ctx, files, changes) // exits when ctx is canceled
+	case s.Quick != nil:
+		s.out.printf("These flags stand for the following file, which you can save as %s:\n\n%s\n", assembly.DefaultName, s.Quick.file().Text)
+		fallthrough
+	default:
+		go (&watcher{files: files, assemble: s.assembleIfNative}).follow(ctx, changes) // exits when ctx is canceled
 	}
 	died := make(chan error, len(s.nodes))
 	for _, n := range s.nodes {
@@ -171,6 +182,12 @@ func (s *session) follow(ctx context.Context, files []*watchedFile) error {
 				s.out.printf("%s: %v; %s\n", c.file, c.err, s.api.stays())
 				continue
 			}
+			if c.native != nil {
+				if err := s.api.publishNative(ctx, c.native); err != nil {
+					return err
+				}
+				continue
+			}
 			document, err := overlay.Merge(c.files[0], c.files[1:]...)
 			var problems overlay.Problems
 			if errors.As(err, &problems) {
@@ -185,6 +202,17 @@ func (s *session) follow(ctx context.Context, files []*watchedFile) error {
 			}
 		}
 	}
+}
+
+// assembleIfNative returns the native file that the watched files amount to, or nil if they are in another format.
+func (s *session) assembleIfNative(files []overlay.File) *assembled {
+	switch {
+	case s.Quick != nil:
+		return s.assemble(s.Quick.file())
+	case len(files) == 1 && assembly.Accepts(files[0].Name, files[0].Text):
+		return s.assemble(files[0])
+	}
+	return nil
 }
 
 // stop stops the nodes and the backend.
@@ -209,7 +237,10 @@ func (s *session) stop() error {
 
 // name returns the spec's display name.
 func (s *session) name() string {
-	if s.File == "" {
+	switch {
+	case s.Quick != nil:
+		return "the API"
+	case s.File == "":
 		return "the demo API"
 	}
 	return filepath.Base(s.File)
@@ -236,128 +267,4 @@ func (p *printer) Write(text []byte) (int, error) {
 
 func (p *printer) printf(format string, args ...any) {
 	fmt.Fprintf(p, format, args...) // Write handles errors by ending the run
-}
-
-// requests converts access log entries to human-readable lines.
-type requests struct {
-	out  *printer
-	node string
-	many bool // whether there are several nodes
-	rest []byte
-}
-
-// entry contains the access log fields that are displayed.
-type entry struct {
-	Time       time.Time `json:"time"`
-	Method     string    `json:"method"`
-	Path       string    `json:"path"`
-	Domain     string    `json:"domain"`
-	Status     int       `json:"status"`
-	ResultCode int       `json:"resultCode"`
-	Plugin     string    `json:"plugin"`
-	Upstream   string    `json:"upstreamAddress"`
-	Cut        string    `json:"cut"`
-}
-
-// Write implements io.Writer for a stream of JSON lines.
-func (r *requests) Write(text []byte) (int, error) {
-	r.rest = append(r.rest, text...)
-	var lines strings.Builder
-	for {
-		line, rest, whole := bytes.Cut(r.rest, []byte("\n"))
-		if !whole {
-			break
-		}
-		r.rest = rest
-		var e entry
-		if err := json.Unmarshal(line, &e); err != nil {
-			return len(text), err
-		}
-		lines.WriteString(e.Time.Local().Format("15:04:05  "))
-		if r.many {
-			lines.WriteString(r.node + "  ")
-		}
-		lines.WriteString(e.String() + "\n")
-	}
-	if lines.Len() > 0 {
-		r.out.printf("%s", lines.String())
-	}
-	return len(text), nil
-}
-
-// String formats the request, its status and any explanation.
-func (e entry) String() string {
-	line := fmt.Sprintf("%s %-32s  %d", cmp.Or(printable(e.Method), "?"), cmp.Or(printable(e.Path), "?"), e.Status)
-	if why := e.why(); why != "" {
-		line += "  " + why
-	}
-	return line
-}
-
-// why explains where an error or a gateway-generated response came from. It returns "" for a successful backend
-// response.
-func (e entry) why() string {
-	server := cmp.Or(e.Upstream, "its address")
-	switch {
-	case e.ResultCode != 0:
-		why := reasons[e.ResultCode]
-		if e.ResultCode == 40300 && e.Plugin == "CORS" {
-			why = "CORS does not allow this origin, method or header"
-		}
-		return fmt.Sprintf("%s (%d)", strings.ReplaceAll(cmp.Or(why, "refused"), "SERVER", server), e.ResultCode)
-	case e.Cut == "client":
-		return "the client left before the end of the response"
-	case e.Cut != "":
-		return "the response broke off"
-	case e.Upstream != "" && e.Status >= 400:
-		return "the answer of the backend at " + e.Upstream
-	case e.Plugin != "" && e.Upstream == "":
-		return "answered by " + e.Plugin
-	}
-	return ""
-}
-
-// reasons explains each result code. SERVER is replaced with the backend's address.
-var reasons = map[int]string{
-	20001: "the HMAC signature is missing, wrong or too old",
-	20002: "the token (JWT) is missing, wrong or has expired",
-	20004: "the quota is used up; the header Retry-After has the seconds until the window ends",
-	20005: "the pattern of URI_REWRITE has a mistake",
-	20006: "the new path of URI_REWRITE has a mistake",
-	20008: "the server of PRE_API or FORWARD_AUTH does not answer",
-	40000: "the request is malformed",
-	40001: "the request does not match the document",
-	40100: "the API key is missing or unknown",
-	40300: "IPACL does not allow the address of the client",
-	40301: "the API allows https only",
-	40302: "the token lacks a scope that the endpoint needs",
-	40303: "the key belongs to a product without this API",
-	40304: "the consumer is suspended",
-	40400: "no API has this path",
-	40401: "the document has no such path, or not with this method",
-	40800: "the body of the request came too slowly",
-	41300: "the body of the request is too large",
-	41700: "the header Expect asks for something unknown",
-	42900: "the client has too many connections or requests at once",
-	42901: "too many requests run at the same time (CONCURRENCY)",
-	43100: "the header of the request is too large",
-	50000: "an error inside Tollgate",
-	50100: "the method is unknown",
-	50200: "the backend at SERVER does not answer: is it running?",
-	50201: "no backend is healthy",
-	50300: "the quota cannot be decided now",
-	50301: "the node is not ready, or full",
-	50302: "the node has never reached the identity provider for its keys",
-	50400: "the backend at SERVER took too long",
-	50800: "the URL of the backend leads back to this gateway",
-}
-
-// printable replaces control characters in client input.
-func printable(text string) string {
-	return strings.Map(func(c rune) rune {
-		if c < ' ' || c >= 0x7f && c < 0xa0 {
-			return '?'
-		}
-		return c
-	}, text)
 }

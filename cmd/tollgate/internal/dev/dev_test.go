@@ -106,16 +106,18 @@ func TestDemo(t *testing.T) {
 	s := start(t, Config{Nodes: 3})
 	s.await("Ctrl-C stops")
 	urls := s.urls()
-	if len(urls) != 3 || !strings.HasSuffix(urls[0], "/petstore/pets") {
+	if len(urls) != 6 || !strings.HasSuffix(urls[0], "/demo") || !strings.HasSuffix(urls[3], "/petstore/pets") {
 		t.Fatalf("it names %q", urls)
 	}
-	for i := range 20 {
-		want := http.StatusOK
-		if i >= 10 {
-			want = http.StatusForbidden
-		}
-		if status, body := get(t, urls[i%3]); status != want {
-			t.Errorf("request %d: %d %s, want %d", i+1, status, body, want)
+	for first, rejection := range []int{http.StatusTooManyRequests, http.StatusForbidden} {
+		for i := range 20 {
+			url, want := urls[3*first+i%3], http.StatusOK
+			if i >= 10 {
+				want = rejection
+			}
+			if status, body := get(t, url); status != want {
+				t.Errorf("request %d to %s: %d %s, want %d", i+1, url, status, body, want)
+			}
 		}
 	}
 	s.await("n2  GET /petstore/pets                    403  the quota is used up")

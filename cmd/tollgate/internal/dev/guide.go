@@ -23,38 +23,52 @@ const maxTries = 50
 func (p *publisher) guide(ctx context.Context, text []byte, opts reader.Options, saved api.Saved) string {
 	var b strings.Builder
 	nodes := p.ports.nodes
-	if p.File == "" {
+	if p.isDemo() {
 		b.WriteString("The demo API is live. It allows 10 requests a minute")
 		if len(nodes) > 1 {
 			fmt.Fprintf(&b, ", whichever of the %d nodes they reach", len(nodes))
 		}
-		b.WriteString(". Call it:\n\n")
+		b.WriteString(". Call it:\n\n" + p.atEachNode("curl URL/demo"))
+		fmt.Fprintf(&b, "\nThis is all of its configuration:\n\n%s", demoFile(p.ports.backendURL()).Text)
+		b.WriteString("\nA second API, which is defined by a Swagger document, has the same limit:\n\n")
 	} else if len(p.With) > 0 {
 		fmt.Fprintf(&b, "%s is live with %s, and is published again whenever you save one of them. Call it:\n\n", p.name(), strings.Join(p.With, ", "))
 	} else {
 		fmt.Fprintf(&b, "%s is live, and is published again whenever you save it. Call it:\n\n", p.name())
 	}
 	command, why := p.example(ctx, text, opts, saved.Key)
-	for _, a := range nodes {
-		b.WriteString("  " + strings.ReplaceAll(command, "URL", a.url()) + "\n")
-	}
+	b.WriteString(p.atEachNode(command))
 	if why != "" {
 		fmt.Fprintf(&b, "\nThe gateway refuses this request: %s\n", why)
 	}
 	if p.File != "" && opts.Backend == p.ports.backendURL() {
 		b.WriteString("\nThe document names no backend. Until you add --endpoint-server URL, a stand-in answers with the\nrequest that it gets.\n")
 	}
+	return b.String() + p.closing()
+}
+
+// atEachNode returns a command once for each node, with the placeholder URL replaced.
+func (p *publisher) atEachNode(command string) (text string) {
+	for _, a := range p.ports.nodes {
+		text += "  " + strings.ReplaceAll(command, "URL/", a.url()+"/") + "\n"
+	}
+	return text
+}
+
+// closing returns the end of the startup message.
+func (p *publisher) closing() string {
+	var b strings.Builder
 	if p.Public {
 		fmt.Fprintf(&b, "\nOutside of the container, this works if the container publishes the port: docker run -p %d:%d …\n", p.ports.first, p.ports.first)
 	} else {
-		fmt.Fprintf(&b, "\nThe console is http://%s/console/\n", nodes[0].admin)
+		fmt.Fprintf(&b, "\nThe console is http://%s/console/\n", p.ports.nodes[0].admin)
 	}
 	switch {
-	case p.File != "":
+	case !p.isDemo():
 	case p.Public:
 		b.WriteString("For an API of your own, mount its OpenAPI or Swagger document: -v \"$PWD/shop.yaml:/api.yaml\"\n")
 	default:
-		fmt.Fprintf(&b, "To run your own API: %s dev FILE, with its OpenAPI or Swagger document.\n", p.Program)
+		fmt.Fprintf(&b, "To run your own API: %s dev --backend URL --limit 100/m, or write a tollgate.yaml like the one above.\n", p.Program)
 	}
 	b.WriteString("Ctrl-C stops everything. Requests:\n\n")
 	return b.String()
@@ -148,7 +162,7 @@ func (p *publisher) apiKey(ctx context.Context, domain string) (string, error) {
 
 // effort ranks endpoints by how hard they are to call.
 func effort(e config.Endpoint) (effort int) {
-	if e.Method != http.MethodGet {
+	if e.Method != http.MethodGet && e.Method != config.AnyMethod {
 		effort += 2
 	}
 	if strings.ContainsAny(e.Pattern, "{*?") {
@@ -179,6 +193,9 @@ func (p *publisher) rejection(ctx context.Context, method, path string, header h
 		if f.Ends() {
 			return f.Reason
 		}
+	}
+	if e.Domain != nil && p.native.get(e.Domain.Key) != nil && nativeReasons[e.Response.ResultCode] != "" {
+		return nativeReasons[e.Response.ResultCode]
 	}
 	return reasons[e.Response.ResultCode]
 }

@@ -67,7 +67,7 @@ func (s *session) start(ctx context.Context, dir string) error {
 		cfg.Network = s.ports
 		cfg.Version = s.Version
 		cfg.Logger = slog.New(slog.NewTextHandler(s.out, &slog.HandlerOptions{Level: slog.LevelError}))
-		cfg.AccessLogTo = &requests{out: s.out, node: r.id, many: s.Nodes > 1}
+		cfg.AccessLogTo = &requests{out: s.out, native: &s.native, node: r.id, many: s.Nodes > 1}
 		var err error
 		if r.node, err = node.Open(ctx, cfg); err != nil {
 			return fmt.Errorf("the node %s does not start: %w", r.id, err)

@@ -1,16 +1,13 @@
 package dev
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -37,7 +34,8 @@ const (
 type publisher struct {
 	*session
 	client *api.Client
-	key    string // the deployed API's name, if any
+	key    string // the name of the API that was deployed from a spec, if any
+	guided bool   // whether the guide has been printed
 }
 
 // publish deploys a spec. If the spec is invalid, it prints the errors and changes nothing. It only returns an
@@ -64,19 +62,39 @@ func (p *publisher) publish(ctx context.Context, document *overlay.Document) err
 	if err != nil {
 		return fmt.Errorf("publishing %s: %w", p.name(), err)
 	}
-	former := p.key
+	former := append(p.native.keys(), p.key) // the file may have been native before
 	p.key = saved.Key
-	if former != "" && former != saved.Key {
-		if err := p.remove(ctx, former); err != nil {
+	p.native.set(saved.Key, nil)
+	for _, key := range former {
+		if key == "" || key == saved.Key {
+			continue
+		}
+		if err := p.remove(ctx, key); err != nil {
 			return err
 		}
 	}
 	p.out.printf("%s", lines("warning: ", document.Locate(saved.Warnings)))
-	if former == "" {
+	if !p.guided {
+		p.guided = true
 		p.out.printf("%s", p.guide(ctx, text, opts, saved))
 	} else {
 		p.out.printf("%s is live as saved\n", p.name())
 	}
+	return nil
+}
+
+// publishDemo deploys the two demo APIs, one in each format.
+func (p *publisher) publishDemo(ctx context.Context) error {
+	if err := p.publishNative(ctx, p.assemble(demoFile(p.ports.backendURL()))); err != nil {
+		return err
+	}
+	text := demoDocument(p.ports.backendURL())
+	opts := p.complete(text)
+	saved, err := p.save(ctx, text, opts)
+	if err != nil {
+		return fmt.Errorf("publishing %s: %w", p.name(), err)
+	}
+	p.out.printf("%s%s", lines("warning: ", overlay.Plain(overlay.File{Text: text}).Locate(saved.Warnings)), p.guide(ctx, text, opts, saved))
 	return nil
 }
 
@@ -105,6 +123,7 @@ func (p *publisher) remove(ctx context.Context, key string) error {
 	if err != nil && api.StatusOf(err) != http.StatusNotFound {
 		return fmt.Errorf("taking /%s away, which has another key now: %w", key, err)
 	}
+	p.native.set(key, nil)
 	return nil
 }
 
@@ -134,26 +153,34 @@ func (p *publisher) complete(text []byte) reader.Options {
 	return opts
 }
 
-// save imports and deploys a spec. It retries while the cluster has no leader, which is safe because deploying
-// is idempotent.
+// save imports and deploys a spec. It can be retried safely, because deploying is idempotent.
 func (p *publisher) save(ctx context.Context, text []byte, opts reader.Options) (saved api.Saved, err error) {
-	timeout, cancel := context.WithTimeout(ctx, publishTimeout)
-	defer cancel()
 	query := url.Values{"deploy": {"true"}, "replace": {"true"}, "endpointServer": opts.GivenServers()}
 	if opts.Key != "" {
 		query.Set("key", opts.Key)
 	}
-	for {
-		response, err := p.client.Do(timeout, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: text, Files: append([]string{p.name()}, p.With...)})
-		if err == nil {
-			return saved, json.Unmarshal(response.Body, &saved)
+	err = retry(ctx, func(ctx context.Context) error {
+		response, err := p.client.Do(ctx, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: text, Files: append([]string{p.name()}, p.With...)})
+		if err != nil {
+			return err
 		}
+		return json.Unmarshal(response.Body, &saved)
+	})
+	return saved, err
+}
+
+// retry repeats an admin request while the cluster has no leader.
+func retry(ctx context.Context, request func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
+	defer cancel()
+	for {
+		err := request(ctx)
 		if api.StatusOf(err) != http.StatusServiceUnavailable {
-			return saved, err
+			return err
 		}
 		select {
-		case <-timeout.Done():
-			return saved, err
+		case <-ctx.Done():
+			return err
 		case <-time.After(publishInterval):
 		}
 	}
@@ -161,17 +188,21 @@ func (p *publisher) save(ctx context.Context, text []byte, opts reader.Options) 
 
 // validationErrors formats a spec's errors, followed by what is being served in the meantime.
 func (p *publisher) validationErrors(document *overlay.Document, rejected *api.Error) string {
-	list := rejected.Problems
-	if len(list) == 0 {
-		_, message, _ := strings.Cut(rejected.Message, " ") // strip the code
-		list = []config.Problem{{Path: "$", Message: message}}
+	return lines("", document.Locate(problemsOf(rejected))) + p.stays() + ": correct the document and save it\n"
+}
+
+// problemsOf returns the problems in a node's rejection, or its message as the only problem.
+func problemsOf(rejected *api.Error) []config.Problem {
+	if len(rejected.Problems) > 0 {
+		return rejected.Problems
 	}
-	return lines("", document.Locate(list)) + p.stays() + ": correct the document and save it\n"
+	_, message, _ := strings.Cut(rejected.Message, " ") // strip the code
+	return []config.Problem{{Path: "$", Message: message}}
 }
 
 // stays describes what is served while the spec is invalid.
 func (p *publisher) stays() string {
-	if p.key == "" {
+	if p.key == "" && len(p.native.keys()) == 0 {
 		return "nothing is live yet"
 	}
 	return "the API stays live as it was"
@@ -186,142 +217,9 @@ func lines(kind string, problems overlay.Problems) string {
 		}
 		b.WriteString(kind)
 		if problem.Path != "$" {
-			b.WriteString(printable(problem.Path) + ": ")
+			b.WriteString(printable(problem.ShownPath()) + ": ")
 		}
 		b.WriteString(printable(problem.Message) + "\n")
 	}
 	return b.String()
-}
-
-const (
-	// look is the polling interval. File notifications don't work for network file systems or container mounts.
-	look = 100 * time.Millisecond
-	// settleTime is how long a file must be unchanged before it is read, because editors may truncate it or write it
-	// in pieces.
-	settleTime = 250 * time.Millisecond
-	// missingTime is how long a file must be missing before we report it, because editors may move the old file
-	// away before they write the new one.
-	missingTime = 2 * time.Second
-)
-
-// watchedFile is a file being polled for changes.
-type watchedFile struct {
-	path string
-
-	info  os.FileInfo // the latest stat, or nil if the file is missing
-	since time.Time   // when info last changed
-	told  bool        // whether this state has been read or reported
-	text  []byte      // the latest content
-}
-
-// change is either the files' new contents or an error reading one of them.
-type change struct {
-	files []overlay.File
-	file  string
-	err   error
-}
-
-// follow sends the files' contents initially and after each change, until ctx is canceled. It waits for all
-// files to settle, because programs often write several together.
-func follow(ctx context.Context, files []*watchedFile, changes chan<- change) {
-	tick := time.NewTicker(look)
-	defer tick.Stop()
-	changed := false
-	for first := true; ; first = false {
-		var found []change
-		for _, w := range files {
-			text, ok, err := w.look(time.Now(), first)
-			if err != nil {
-				found = append(found, change{file: w.path, err: err})
-			}
-			changed = changed || ok && text != nil
-		}
-		if changed && !slices.ContainsFunc(files, func(w *watchedFile) bool { return !w.told || w.text == nil }) {
-			changed = false
-			all := change{}
-			for _, w := range files {
-				all.files = append(all.files, overlay.File{Name: w.path, Text: w.text})
-			}
-			found = append(found, all)
-		}
-		for _, c := range found {
-			select {
-			case changes <- c:
-			case <-ctx.Done():
-				return
-			}
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// look returns the file's content if it has changed since the last call, or an error if it is unreadable. The
-// first call does not wait for the file to settle.
-func (w *watchedFile) look(now time.Time, first bool) (changed []byte, ok bool, err error) {
-	info, err := os.Stat(w.path)
-	if err != nil {
-		info = nil
-	}
-	if !same(w.info, info) {
-		w.info, w.since, w.told = info, now, false
-	}
-	wait := settleTime
-	if info == nil {
-		wait = missingTime
-	}
-	if w.told || !first && now.Sub(w.since) < wait {
-		return nil, false, nil
-	}
-	w.told = true
-	if info == nil {
-		w.text = nil
-		return nil, true, errors.New("cannot be read: " + plainError(err))
-	}
-	if replaced(info) {
-		return nil, true, errors.New("cannot be followed: a new file has taken its place outside of the container. Mount the folder, and run `dev FILE`")
-	}
-	text, err := readDocument(w.path)
-	switch {
-	case err != nil:
-		w.text = nil
-		return nil, true, err
-	case w.text != nil && bytes.Equal(text, w.text):
-		return nil, false, nil
-	}
-	w.text = text
-	return text, true, nil
-}
-
-func same(a, b os.FileInfo) bool {
-	if a == nil || b == nil {
-		return a == nil && b == nil
-	}
-	return os.SameFile(a, b) && replaced(a) == replaced(b) && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
-}
-
-// readDocument reads a file, up to the maximum size of a spec.
-func readDocument(path string) ([]byte, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, errors.New("cannot be read: " + plainError(err))
-	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, config.MaxDocumentBytes+1))
-	if err == nil && len(text) > config.MaxDocumentBytes {
-		err = fmt.Errorf("is larger than %d MiB, the most that a document may have", config.MaxDocumentBytes>>20)
-	}
-	return text, err
-}
-
-// plainError returns a file error's message without the path, which the caller adds.
-func plainError(err error) string {
-	var at *os.PathError
-	if errors.As(err, &at) {
-		return at.Err.Error()
-	}
-	return err.Error()
 }

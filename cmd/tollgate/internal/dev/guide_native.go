@@ -1,0 +1,176 @@
+package dev
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// maxExamples is the number of APIs for which the guide shows a request.
+const maxExamples = 10
+
+// nativeGuide returns the startup message for a native file.
+func (p *publisher) nativeGuide(ctx context.Context, entries []checked) string {
+	var b strings.Builder
+	switch {
+	case p.Quick == nil:
+		fmt.Fprintf(&b, "%s is live, and is published again whenever you save it or a file that it names.\n", p.name())
+	case p.Quick.OpenAPI != "":
+		fmt.Fprintf(&b, "The API is live, and is published again whenever you save %s.\n", p.Quick.OpenAPI)
+	default:
+		b.WriteString("The API is live.\n")
+	}
+	b.WriteString(overview(entries))
+	for i, e := range entries[:min(len(entries), maxExamples)] {
+		if e.Product {
+			break
+		}
+		if i == 0 {
+			b.WriteString("\nSend a request:\n")
+		}
+		command, why := p.nativeExample(ctx, e.domain)
+		b.WriteString("\n" + p.atEachNode(command))
+		if why != "" {
+			fmt.Fprintf(&b, "\nThe gateway rejects this request: %s\n", why)
+		}
+	}
+	return b.String() + p.closing()
+}
+
+// overview lists the APIs and products with their limits.
+func overview(entries []checked) string {
+	var b strings.Builder
+	for _, e := range entries {
+		if e.Product {
+			fmt.Fprintf(&b, "  product %s\n", e.Name)
+		} else {
+			fmt.Fprintf(&b, "  API %s at %s\n", e.Name, cmp.Or(strings.Join(e.domain.PublicURLStrings(), ", "), "/"+e.Name))
+		}
+		for _, l := range e.domain.AllLimits() {
+			key := "limits"
+			if l.InFlight {
+				key = "concurrency"
+			}
+			if l.Endpoint != "" {
+				key = "route " + printable(l.Endpoint) + ", " + key
+			}
+			fmt.Fprintf(&b, "    %s: %s\n", key, printable(spell(&l)))
+		}
+	}
+	return b.String()
+}
+
+// spell describes a limit in words, such as "100 a minute, all callers together".
+func spell(l *quota.Limit) string {
+	amount, window := strconv.FormatUint(l.Max, 10), ""
+	if l.Meter {
+		amount = "unlimited"
+	}
+	switch {
+	case l.InFlight:
+		window = "at a time"
+	case l.Period.Unit != quota.NoUnit:
+		window = fmt.Sprintf("a calendar %s (%s)", l.Period.Unit, l.Period.Zone)
+	default:
+		window = spellSeconds(l.ResetSeconds)
+	}
+	callers := "all callers together"
+	if l.By != quota.ByAll {
+		callers = "by " + string(l.By)
+	}
+	if l.Shadow {
+		callers += " (shadow)"
+	}
+	return amount + " " + window + ", " + callers
+}
+
+func spellSeconds(n uint32) string {
+	for _, unit := range []struct {
+		seconds   uint32
+		one, many string
+	}{{86400, "a day", "days"}, {3600, "an hour", "hours"}, {60, "a minute", "minutes"}, {1, "a second", "seconds"}} {
+		if n == unit.seconds {
+			return unit.one
+		} else if n%unit.seconds == 0 {
+			return fmt.Sprintf("every %d %s", n/unit.seconds, unit.many)
+		}
+	}
+	return ""
+}
+
+// sample is an example request for a native API.
+type sample struct {
+	method string
+	host   string // empty if the API is served on every host
+	path   string
+}
+
+// sampleOf returns a request for a route, preferring a URL that needs no Host header.
+func sampleOf(d *config.Domain, e *config.Endpoint) sample {
+	s, base := sample{method: cmp.Or(e.Method, http.MethodGet)}, "/"+d.Key
+	if d.OnlyPublicURLs && len(d.PublicURLs) > 0 {
+		u := d.PublicURLs[max(0, slices.IndexFunc(d.PublicURLs, func(u config.PublicURL) bool { return u.Host == "" }))]
+		s.host, base = strings.Replace(u.Host, "*", "www", 1), config.PublicURL{Path: u.Path}.Location()
+	}
+	s.path = cmp.Or(strings.TrimSuffix(base, "/")+concrete(strings.TrimSuffix(e.Pattern, "/**")), "/")
+	return s
+}
+
+// curl returns the command that sends the request with the given options.
+func (s sample) curl(options string) string {
+	if s.method != http.MethodGet {
+		options += "-X " + s.method + " "
+	}
+	if s.host != "" {
+		options += "-H " + quoted("Host: "+s.host) + " "
+	}
+	return "curl " + options + quoted("URL"+s.path)
+}
+
+func (s sample) url() string {
+	if s.host == "" {
+		return s.path
+	}
+	return "http://" + s.host + s.path
+}
+
+// nativeExample is like example, but for a native API.
+func (p *publisher) nativeExample(ctx context.Context, d *config.Domain) (command, why string) {
+	routes := slices.DeleteFunc(slices.Clone(d.Endpoints), func(e config.Endpoint) bool { return e.Closed })
+	if len(routes) == 0 {
+		return sampleOf(d, &config.Endpoint{}).curl(""), nativeReasons[40401]
+	}
+	slices.SortStableFunc(routes, func(a, b config.Endpoint) int { return effort(a) - effort(b) })
+	header, options := http.Header{}, ""
+	if key := d.Plugins.APIKey; key != nil {
+		if secret, err := p.apiKey(ctx, d.Key); err == nil {
+			header.Set(key.HeaderName(), secret)
+			options = "-H " + quoted(key.HeaderName()+": "+secret) + " "
+		}
+	}
+	for i := range routes[:min(len(routes), maxTries)] {
+		s := sampleOf(d, &routes[i])
+		reason := p.rejection(ctx, s.method, s.url(), header)
+		if reason == "" {
+			return s.curl(options), ""
+		}
+		why = cmp.Or(why, reason)
+	}
+	first := sampleOf(d, &routes[0])
+	switch jwt, hmac := d.Plugins.JWT, d.Plugins.HMAC; {
+	case hmac != nil && first.host == "" && options == "":
+		return p.Program + " sign --secret-key " + quoted(hmac.SecretKey) + " --curl " + first.method + " " + quoted("URL"+first.path) + " | sh", ""
+	case jwt != nil && jwt.SecretKey != "":
+		return first.curl(options + credentials(jwt.From, "$("+p.token(jwt, &routes[0])+")") + " "), ""
+	case jwt != nil:
+		return first.curl(options + credentials(jwt.From, "TOKEN-OF-YOUR-PROVIDER") + " "), ""
+	}
+	return first.curl(options), why
+}

@@ -1,0 +1,218 @@
+package dev
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tollgate/tollgate/store/config"
+)
+
+// requests converts access log entries to human-readable lines.
+type requests struct {
+	out    *printer
+	native *nativeAPIs
+	node   string
+	many   bool // whether there are several nodes
+	rest   []byte
+}
+
+// entry contains the access log fields that are displayed.
+type entry struct {
+	Time       time.Time `json:"time"`
+	Method     string    `json:"method"`
+	Path       string    `json:"path"`
+	Domain     string    `json:"domain"`
+	Status     int       `json:"status"`
+	ResultCode int       `json:"resultCode"`
+	Plugin     string    `json:"plugin"`
+	Upstream   string    `json:"upstreamAddress"`
+	Cut        string    `json:"cut"`
+	Endpoint   string    `json:"endpoint"`
+	Product    string    `json:"product"`
+	QuotaLevel string    `json:"quotaLevel"`
+
+	// api and product are set if they come from a native file.
+	api, product *config.Domain
+}
+
+// Write implements io.Writer for a stream of JSON lines.
+func (r *requests) Write(text []byte) (int, error) {
+	r.rest = append(r.rest, text...)
+	var lines strings.Builder
+	for {
+		line, rest, whole := bytes.Cut(r.rest, []byte("\n"))
+		if !whole {
+			break
+		}
+		r.rest = rest
+		var e entry
+		if err := json.Unmarshal(line, &e); err != nil {
+			return len(text), err
+		}
+		e.api, e.product = r.native.get(e.Domain), r.native.get(e.Product)
+		lines.WriteString(e.Time.Local().Format("15:04:05  "))
+		if r.many {
+			lines.WriteString(r.node + "  ")
+		}
+		lines.WriteString(e.String() + "\n")
+	}
+	if lines.Len() > 0 {
+		r.out.printf("%s", lines.String())
+	}
+	return len(text), nil
+}
+
+// String formats the request, its status and any explanation.
+func (e entry) String() string {
+	line := fmt.Sprintf("%s %-32s  %d", cmp.Or(printable(e.Method), "?"), cmp.Or(printable(e.Path), "?"), e.Status)
+	if why := e.why(); why != "" {
+		line += "  " + why
+	}
+	return line
+}
+
+// why explains where an error or a gateway-generated response came from. It returns "" for a successful backend
+// response.
+func (e entry) why() string {
+	server := cmp.Or(e.Upstream, "its address")
+	switch {
+	case e.ResultCode != 0:
+		why := reasons[e.ResultCode]
+		if e.ResultCode == 40300 && e.Plugin == "CORS" {
+			why = "CORS does not allow this origin, method or header"
+		}
+		if e.api != nil {
+			why = e.nativeReason()
+		}
+		return fmt.Sprintf("%s (%d)", strings.ReplaceAll(cmp.Or(why, "refused"), "SERVER", server), e.ResultCode)
+	case e.Cut == "client":
+		return "the client left before the end of the response"
+	case e.Cut != "":
+		return "the response broke off"
+	case e.Upstream != "" && e.Status >= 400:
+		return "the answer of the backend at " + e.Upstream
+	case e.Plugin != "" && e.Upstream == "" && e.api != nil:
+		return "answered by " + cmp.Or(nativeKeys[e.Plugin], "the gateway")
+	case e.Plugin != "" && e.Upstream == "":
+		return "answered by " + e.Plugin
+	}
+	return ""
+}
+
+// reasons explains each result code. SERVER is replaced with the backend's address.
+var reasons = map[int]string{
+	20001: "the HMAC signature is missing, wrong or too old",
+	20002: "the token (JWT) is missing, wrong or has expired",
+	20004: "the quota is used up; the header Retry-After has the seconds until the window ends",
+	20005: "the pattern of URI_REWRITE has a mistake",
+	20006: "the new path of URI_REWRITE has a mistake",
+	20008: "the server of PRE_API or FORWARD_AUTH does not answer",
+	40000: "the request is malformed",
+	40001: "the request does not match the document",
+	40100: "the API key is missing or unknown",
+	40300: "IPACL does not allow the address of the client",
+	40301: "the API allows https only",
+	40302: "the token lacks a scope that the endpoint needs",
+	40303: "the key belongs to a product without this API",
+	40304: "the consumer is suspended",
+	40400: "no API has this path",
+	40401: "the document has no such path, or not with this method",
+	40800: "the body of the request came too slowly",
+	41300: "the body of the request is too large",
+	41700: "the header Expect asks for something unknown",
+	42900: "the client has too many connections or requests at once",
+	42901: "too many requests run at the same time (CONCURRENCY)",
+	43100: "the header of the request is too large",
+	50000: "an error inside Tollgate",
+	50100: "the method is unknown",
+	50200: "the backend at SERVER does not answer: is it running?",
+	50201: "no backend is healthy",
+	50300: "the quota cannot be decided now",
+	50301: "the node is not ready, or full",
+	50302: "the node has never reached the identity provider for its keys",
+	50400: "the backend at SERVER took too long",
+	50800: "the URL of the backend leads back to this gateway",
+}
+
+// nativeReasons replaces entries of reasons for an API from a native file.
+var nativeReasons = map[int]string{
+	20001: "auth.hmac: the signature is missing, invalid or too old",
+	20002: "auth.jwt: the token is missing, invalid or expired",
+	20005: "rewrite: from is invalid",
+	20006: "rewrite: to is invalid",
+	20008: "the server of preCheck or forwardAuth does not respond",
+	40001: "validate: the request does not match the OpenAPI document",
+	40100: "auth.apiKey: the API key is missing or unknown",
+	40301: "httpsOnly: the API rejects plain HTTP",
+	40302: "scopes: the token lacks a scope that the route requires",
+	40401: "no route of the API serves this method and path",
+	50300: "the cluster cannot decide the limits right now",
+}
+
+// nativeKeys maps the plugins that can respond to a request themselves to their keys in a native file.
+var nativeKeys = map[string]string{
+	config.PluginMock:        "respond",
+	config.PluginMaintenance: "maintenance",
+	config.PluginCORS:        "cors",
+	config.PluginPreAPI:      "preCheck",
+	config.PluginForwardAuth: "forwardAuth",
+}
+
+// nativeReason explains a result code in the terms of a native file.
+func (e entry) nativeReason() string {
+	switch {
+	case e.ResultCode == 20004:
+		return "limits: " + e.exceeded(false) + "; Retry-After says when to try again"
+	case e.ResultCode == 42901:
+		return "concurrency: " + e.exceeded(true)
+	case e.ResultCode == 40300 && e.Plugin == config.PluginCORS:
+		return "cors: this origin, method or header is not allowed"
+	case e.ResultCode == 40300 && e.api.Plugins.IPACL != nil && e.api.Plugins.IPACL.IsPermit:
+		return "allowIps: the client's address is not listed"
+	case e.ResultCode == 40300:
+		return "denyIps: the client's address is listed"
+	}
+	return cmp.Or(nativeReasons[e.ResultCode], reasons[e.ResultCode])
+}
+
+// exceeded describes the limits that can have rejected the request. The access log only has their level.
+func (e entry) exceeded(concurrency bool) string {
+	owner, of, route := "the API", e.api, ""
+	switch e.QuotaLevel {
+	case "product":
+		owner, of = "the product "+printable(e.Product), e.product
+	case "endpoint":
+		route = e.Endpoint
+		if i := slices.IndexFunc(of.Endpoints, func(p config.Endpoint) bool { return p.ID() == e.Endpoint }); i >= 0 {
+			route = of.Endpoints[i].RouteID()
+		}
+		owner = "the route " + printable(route)
+	}
+	var limits []string
+	if of != nil {
+		for _, l := range of.AllLimits() {
+			if l.Endpoint == route && l.InFlight == concurrency && !l.Shadow && !l.Meter {
+				limits = append(limits, spell(&l))
+			}
+		}
+	}
+	if limits == nil {
+		return owner + " has reached a limit"
+	}
+	return owner + " allows " + strings.Join(limits, ", and ")
+}
+
+// printable replaces control characters in client input.
+func printable(text string) string {
+	return strings.Map(func(c rune) rune {
+		if c < ' ' || c >= 0x7f && c < 0xa0 {
+			return '?'
+		}
+		return c
+	}, text)
+}
