@@ -36,8 +36,8 @@ bin/tollgate-bench: FORCE
 	$(NEEDS) go
 	CGO_ENABLED=0 $(GO) -C bench build $(RELEASE) -o ../$@ ./tollgate-bench
 
-run: build ## run three local nodes with a demo API until Ctrl-C: make run [BASE_PORT=7000]
-	@exec $(BIN) dev --nodes 3 $(if $(BASE_PORT),--port $$(($(BASE_PORT) + 1001)))
+run: build ## run three local nodes with the demo APIs until Ctrl-C: make run [BASE_PORT=7000]
+	@exec $(BIN) dev --demo --nodes 3 $(if $(BASE_PORT),--port $$(($(BASE_PORT) + 1001)))
 
 demo: build ## run the demo and check that exactly the quota is admitted
 	$(NEEDS) go
