@@ -28,7 +28,8 @@ func IsNative(raw []byte) bool {
 	}
 	// The scans miss keys that come from merge keys, and can be confused by YAML's flow style.
 	settled := !flow && keys.own && !bytes.Contains(text, []byte("<<"))
-	if !settled && len(text) <= config.MaxDocumentBytes && (bytes.Contains(text, []byte("apis")) || bytes.Contains(text, []byte("products"))) {
+	possible := bytes.Contains(text, []byte("apis")) || bytes.Contains(text, []byte("products"))
+	if !settled && possible && len(text) <= config.MaxDocumentBytes && !isTooDense(text) {
 		if documents, _, err := parseDocuments(text); err == nil && len(documents) > 0 {
 			keys.foreign = false
 			keys.addMapping(documents[0].Content[0], map[*yaml.Node]bool{})

@@ -63,6 +63,9 @@ func (f *File) readNativeYAML() error {
 	if err := checkCharacters(f.raw); err != nil {
 		return err
 	}
+	if isTooDense(f.raw) {
+		return RootProblem("the file is too large to read as YAML, with more than %d lines and values; split it, or write it in JSON", maxValues)
+	}
 	document, err := parseNative(f.raw)
 	if err != nil {
 		return err
@@ -77,6 +80,19 @@ func (f *File) readNativeYAML() error {
 	}
 	f.JSON = y.out.String()
 	return nil
+}
+
+// maxValues limits the values in a YAML file, because the library takes about two seconds to parse a million
+// of them. An OpenAPI document of the maximum size has fewer.
+const maxValues = 2 << 20
+
+// isTooDense estimates the number of values from the characters that separate them.
+func isTooDense(text []byte) bool {
+	values := 0
+	for _, separator := range []string{"\n", ",", "]", "}", "- ", "? "} {
+		values += bytes.Count(text, []byte(separator))
+	}
+	return values > maxValues
 }
 
 // parseNative returns the only YAML document in a file. It ignores empty documents, such as the one that a

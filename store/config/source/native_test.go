@@ -151,7 +151,8 @@ func TestNativeSizeLimits(t *testing.T) {
 		}
 		return text + "<<: *a29\napis: {}\n"
 	}
-	for _, text := range []string{bomb("[%s]"), bomb("{<<: [%s]}"), shop + strings.Repeat("#", config.MaxDocumentBytes)} {
+	for _, text := range []string{bomb("[%s]"), bomb("{<<: [%s]}"), shop + strings.Repeat("#", config.MaxDocumentBytes),
+		"{apis: [" + strings.Repeat("a,", maxValues) + "]}"} {
 		var err error
 		allocations := testing.AllocsPerRun(1, func() { IsNative([]byte(text)); _, err = ReadNative([]byte(text)) })
 		if !strings.Contains(fmt.Sprint(err), "too large") || allocations > 10_000 {
