@@ -356,16 +356,17 @@ func (s *service) Transfer(_ context.Context, r *clusterpb.TransferRequest) (*cl
 
 // Restore replaces the APIs, quotas and consumers with the contents of a backup, and waits until this node has
 // applied it. The backup is sent in pieces, which are resent if the leader changes. Restore returns the same
-// errors as Apply, or store.ErrNoRestore.
+// errors as Apply, or store.ErrNoRestore. Every member must support the backup's feature level, because the others
+// could not read it.
 func (c *Cluster) Restore(ctx context.Context, backup *store.Restorable, by catalog.Origin) (Applied, error) {
 	id := uuid.NewString()
 	err := backup.Pieces(id, func(p store.RestorePiece) error {
-		return c.patiently(ctx, store.Command{Kind: store.KindRestorePiece, Restore: p})
+		return c.patiently(ctx, store.Command{Kind: store.KindRestorePiece, Level: backup.Info.Level, Restore: p})
 	})
 	if err != nil {
 		return Applied{}, err
 	}
-	return c.Apply(ctx, store.Command{Kind: store.KindRestore, Restore: store.RestorePiece{ID: id}, By: by})
+	return c.Apply(ctx, store.Command{Kind: store.KindRestore, Level: backup.Info.Level, Restore: store.RestorePiece{ID: id}, By: by})
 }
 
 // patiently applies an idempotent command, retrying across leader changes.

@@ -12,6 +12,7 @@ import (
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
@@ -183,7 +184,7 @@ func (c control) changeWindow(ctx context.Context, cmd store.Command, value []by
 		return quota.ErrNoLimit
 	}
 	if rule.Meter && cmd.Kind == store.KindAdjust {
-		return &admin.Rejection{Message: "this is a meter, which only counts and has no limit to adjust: choose a quota with maxUsageQuota"}
+		return &admin.Rejection{Message: "this is a meter, which only counts and has no limit to adjust: choose a limit that has a maximum"}
 	}
 	if store.HasNamedCallers(rule.By) && len(value) <= store.MaxCallerBytes {
 		cmd.Caller = string(value)
@@ -366,6 +367,11 @@ func (c control) Explain(ctx context.Context, r proxy.ExplainRequest) (proxy.Exp
 		defer cancel()
 		_, uses, _ := c.InFlight(ctx, key)
 		return uses
+	}
+	r.Native = func(key string) bool {
+		e, _ := c.n.store.Domain(key)
+		stored, err := e.Deployed.JSON()
+		return err == nil && formats.IsNative(stored)
 	}
 	return c.n.proxy.Explain(r), nil
 }

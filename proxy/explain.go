@@ -34,6 +34,8 @@ type ExplainRequest struct {
 	Counters plugin.Counters `json:"-"`
 	// InFlight reads cluster-wide slot usage. If nil, it is reported as unknown.
 	InFlight func(key string) []slots.Use `json:"-"`
+	// Native, if set, reports whether an API should be explained in the native format's terms.
+	Native func(key string) bool `json:"-"`
 }
 
 // Explanation describes how the current deployment would handle a request. It never contains secrets from the
@@ -58,6 +60,8 @@ type ExplainedDomain struct {
 	Name string `json:"name"`
 	// PublicURL is the public URL that matched, or empty if the request used the API name.
 	PublicURL string `json:"publicUrl,omitempty"`
+	// Native is true if the API is written in the native format.
+	Native bool `json:"native,omitempty"`
 }
 
 // ExplainedEndpoint is the endpoint that a request matches.
@@ -67,6 +71,10 @@ type ExplainedEndpoint struct {
 	Pattern string `json:"pattern"`
 	// Variables holds the decoded values of the pattern's {name} variables.
 	Variables map[string]string `json:"variables"`
+	// Route is the key of the native route that configures the endpoint, if that differs from the endpoint.
+	Route string `json:"route,omitempty"`
+	// Closed is true if the route has serve: false.
+	Closed bool `json:"closed,omitempty"`
 }
 
 // ExplainedRequest is the request that a backend would receive. Headers not listed here are forwarded
@@ -113,7 +121,8 @@ func (p *Proxy) explain(c *exchange, r ExplainRequest) Explanation {
 	if c.circles() {
 		return e.rejectedWith(apierror.Loop)
 	}
-	e.Domain = &ExplainedDomain{d.key, d.from.Name, c.publicURL}
+	c.NativeTerms = r.Native != nil && r.Native(d.key)
+	e.Domain = &ExplainedDomain{d.key, d.from.Name, c.publicURL, c.NativeTerms}
 	if d.secure && c.Upstream.Forwarded.Scheme == "http" {
 		return e.rejectedWith(apierror.HTTPSRequired)
 	}
@@ -218,6 +227,10 @@ func (e Explanation) rejectedWith(err error) Explanation {
 func (c *exchange) explainEndpoint() *ExplainedEndpoint {
 	method, pattern := config.SplitEndpointID(c.endpoint)
 	e := &ExplainedEndpoint{Method: method, Pattern: pattern, Variables: map[string]string{}}
+	from := &c.domain.from.Endpoints[slices.Index(c.domain.ids, c.endpoint)]
+	if e.Closed = from.Closed; from.Route != c.endpoint {
+		e.Route = from.Route
+	}
 	if p, err := route.Compile(decoded(pattern)); err == nil {
 		path := string(c.Request.Route)
 		for _, path := range []string{path, strings.TrimRight(path, "/"), path + "/"} { // see config.Domain.GuardRoutes

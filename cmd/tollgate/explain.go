@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -27,7 +28,7 @@ func (a *app) explainCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "explain METHOD URL",
 		Short: "Show what a node would do with a request, without sending it",
-		Long: "Show what a node would do with a request: the domain and endpoint, the decision of each plugin with its\n" +
+		Long: "Show what a node would do with a request: the API and route, the decision of each step with its\n" +
 			"reason, the state of the quotas, and the request that the backend would get. The command sends nothing and\n" +
 			"counts nothing. URL is the URL at the gateway, or only its path and query; its host becomes the header Host.\n" +
 			"The exit status is 0 also if the request would be refused.",
@@ -49,7 +50,7 @@ func (a *app) explainCommand() *cobra.Command {
 	}
 	f.add(cmd)
 	cmd.Flags().StringArrayVarP(&fields, "header", "H", nil, "header of the request, `'NAME: VALUE'`; repeat the flag for more")
-	cmd.Flags().StringVar(&clientIP, "client-ip", "", "`IP` address of the client, which IPACL needs")
+	cmd.Flags().StringVar(&clientIP, "client-ip", "", "`IP` address of the client, which allowIps and denyIps need")
 	return cmd
 }
 
@@ -88,6 +89,14 @@ func newExplainRequest(method, address string, fields []string, clientIP string)
 	return rq, nil
 }
 
+// explainWords holds the labels that depend on the API's format.
+type explainWords struct{ api, route, steps, step string }
+
+var (
+	toastWords  = explainWords{"Domain", "Endpoint", "Plugins, in their order", "PLUGIN"}
+	nativeWords = explainWords{"API", "Route", "Steps, in their order", "KEY"}
+)
+
 // showExplanation prints a request's route, each plugin's decision and the outcome.
 func showExplanation(rq *api.ExplainRequest, response []byte, out *bytes.Buffer) error {
 	var e proxy.Explanation
@@ -95,18 +104,22 @@ func showExplanation(rq *api.ExplainRequest, response []byte, out *bytes.Buffer)
 		return err
 	}
 	fmt.Fprintf(out, "Request   %s %s\n", cli.Cell(rq.Method), cli.Cell(rq.URL))
+	words := toastWords
+	if e.Domain != nil && e.Domain.Native {
+		words = nativeWords
+	}
 	if e.Domain == nil {
 		out.WriteString("Domain    none\n")
 	} else {
-		fmt.Fprintf(out, "Domain    %s (%s)\n", cli.Cell(e.Domain.Key), cli.Cell(e.Domain.Name))
+		fmt.Fprintf(out, "%-9s %s (%s)\n", words.api, cli.Cell(e.Domain.Key), cli.Cell(e.Domain.Name))
 		if e.Domain.PublicURL != "" {
 			fmt.Fprintf(out, "Found by  %s\n", cli.Cell(e.Domain.PublicURL))
 		}
-		fmt.Fprintf(out, "Endpoint  %s\n", endpointLine(e.Endpoint))
+		fmt.Fprintf(out, "%-9s %s\n", words.route, endpointLine(e.Endpoint))
 	}
 	if len(e.Plugins) > 0 {
-		out.WriteString("\nPlugins, in their order\n")
-		if err := showFindings(e.Plugins, out); err != nil {
+		fmt.Fprintf(out, "\n%s\n", words.steps)
+		if err := showFindings(e.Plugins, words, out); err != nil {
 			return err
 		}
 	}
@@ -128,23 +141,29 @@ func endpointLine(e *proxy.ExplainedEndpoint) string {
 	for _, name := range slices.Sorted(maps.Keys(e.Variables)) {
 		variables = append(variables, fmt.Sprintf("{%s} is %s", cli.Cell(name), cli.Cell(e.Variables[name])))
 	}
-	text := cli.Cell(e.Method) + " " + cli.Cell(e.Pattern)
+	text := cli.Cell(strings.TrimSpace(e.Method + " " + e.Pattern))
+	if e.Route != "" {
+		text = cli.Cell(e.Route) + ", operation " + text
+	}
+	if e.Closed {
+		text += ", which has serve: false"
+	}
 	if variables != nil {
 		text += ", " + strings.Join(variables, ", ")
 	}
 	return text
 }
 
-func showFindings(findings []plugin.Finding, out *bytes.Buffer) error {
+func showFindings(findings []plugin.Finding, words explainWords, out *bytes.Buffer) error {
 	rows := make([][]string, len(findings))
 	signed := ""
 	for i, f := range findings {
-		rows[i] = []string{strconv.Itoa(i + 1), strings.Join(f.Plugins, ", "), string(f.Decision), f.Reason}
+		rows[i] = []string{strconv.Itoa(i + 1), cmp.Or(f.Key, strings.Join(f.Plugins, ", ")), string(f.Decision), f.Reason}
 		if f.StringToSign != "" {
 			signed = f.StringToSign
 		}
 	}
-	if err := cli.Table(out, "#|PLUGIN|DECISION|WHY", rows); err != nil {
+	if err := cli.Table(out, "#|"+words.step+"|DECISION|WHY", rows); err != nil {
 		return err
 	}
 	if signed != "" {

@@ -171,7 +171,7 @@ func (a *app) printVerdict(list []parsed, invalid *invalidError) error {
 func describe(file string, p parsed) string {
 	d := p.Domain
 	if p.from.IsNative() {
-		return fmt.Sprintf("%s is valid: %s\n", documentName(file), describeNative(d)) + exampleLine(d.Example())
+		return fmt.Sprintf("%s is valid: %s\n", documentName(file), describeNative(d)) + exampleLine(formats.Example(p.Document))
 	}
 	if d.Product != nil {
 		return fmt.Sprintf("%s is valid: product %s (%s) with %s and %s\n", documentName(file), cli.Cell(d.Key), cli.Cell(d.Name),

@@ -14,6 +14,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -220,9 +221,9 @@ func (s *server) removeRegion(r *request) (any, error) {
 
 // unknownRegions finds quotas that name a region to which there is no link. Such a quota would wait for that
 // region forever.
-func (s *server) unknownRegions(d *config.Domain) (problems []config.Problem) {
+func (s *server) unknownRegions(doc *reader.Document) (problems []config.Problem) {
 	reading := sync.OnceValue(s.Control.Regions)
-	eachShared(d, func(c *quota.Limit, path string) {
+	eachShared(doc, func(c *quota.Limit, path string) {
 		here := reading()
 		for _, r := range c.Regions {
 			known := here.Self == "" || here.Self == r.Name || // a cluster with no region name rejects the quota anyway
@@ -237,16 +238,16 @@ func (s *server) unknownRegions(d *config.Domain) (problems []config.Problem) {
 }
 
 // regionWarnings warns about quotas that give this region no share, or that depend on an unreachable region.
-func (s *server) regionWarnings(d *config.Domain) (warnings []config.Problem) {
+func (s *server) regionWarnings(doc *reader.Document) (warnings []config.Problem) {
 	reading := sync.OnceValue(s.Control.Regions)
-	eachShared(d, func(c *quota.Limit, path string) {
+	eachShared(doc, func(c *quota.Limit, path string) {
 		self := reading().Self
 		if self != "" && !slices.ContainsFunc(c.Regions, func(r quota.RegionShare) bool { return r.Name == self }) {
 			warnings = append(warnings, config.Problem{Path: path, Message: fmt.Sprintf("gives no share to this region, %s: its calls wait until other regions give units", self)})
 		}
 		here := reading()
 		agreed := slices.ContainsFunc(here.Limits, func(live quota.SharedReading) bool {
-			return live.Domain == d.Key && live.Limit.Equal(*c) && len(live.WaitsFor) == 0
+			return live.Domain == doc.Domain.Key && live.Limit.Equal(*c) && len(live.WaitsFor) == 0
 		})
 		for _, name := range here.unreachable() {
 			effect := "the new limit and shares cannot take effect before it responds, and requests that this region has no units for fail with HTTP 503 (error 50300)"
@@ -274,15 +275,16 @@ func (r *RegionsReading) unreachable() (names []string) {
 
 // eachShared calls visit for each limit that is shared between regions, passing the JSON path of the limit's
 // regions field.
-func eachShared(d *config.Domain, visit func(c *quota.Limit, path string)) {
+func eachShared(doc *reader.Document, visit func(c *quota.Limit, path string)) {
+	d := dialectOf(doc)
 	at := map[string]int{} // limits seen so far, by endpoint
-	for _, c := range d.AllLimits() {
+	for _, c := range doc.Domain.AllLimits() {
 		i := at[c.Endpoint]
 		if at[c.Endpoint]++; len(c.Regions) == 0 {
 			continue
 		}
-		list := quotaPath(&c, d.Product != nil)
-		if d.Product == nil {
+		list := d.limitsPath(&c)
+		if !d.product && !d.native {
 			list += ".usageQuotaBeans"
 		}
 		visit(&c, fmt.Sprintf("%s[%d].regions", list, i))

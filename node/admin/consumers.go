@@ -22,7 +22,6 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/reader"
-	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -334,6 +333,10 @@ func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.
 	if e.Draft.Offer != nil {
 		what = "product"
 	}
+	stored, err := e.Draft.JSON()
+	if err == nil && e.Draft.Offer == nil && formats.IsNative(stored) {
+		what = "API"
+	}
 	if put.Plan != "" {
 		if known := plansOf(e.Deployed.Limits, e.Draft.Limits); len(known) == 0 {
 			warn("$.plan", "has no effect: no quota of the %s has plans", what)
@@ -344,16 +347,12 @@ func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.
 	if put.Claim != "" && (e.Draft.Offer == nil || e.Draft.Offer.Claim == "") {
 		warn("$.claimValue", "has no effect: only products with consumerClaim know customers by their tokens")
 	}
-	if e.Draft.Offer != nil {
-		return warnings
-	}
-	stored, err := e.Draft.JSON()
-	if err != nil {
+	if e.Draft.Offer != nil || err != nil {
 		return warnings
 	}
 	doc, err := formats.Parse(stored, reader.Options{})
 	if err == nil && doc.Domain.Plugins.APIKey == nil {
-		warn("$.keys", "keys have no effect: the domain's document has no plugin %s", config.PluginAPIKey)
+		warn("$.keys", "keys have no effect: %s", dialectOf(doc).pick("the domain's document has no plugin "+config.PluginAPIKey, "the API does not have auth: apiKey"))
 	}
 	return warnings
 }
@@ -422,20 +421,20 @@ func (s *server) productWarnings(r *request, doc *reader.Document, live catalog.
 		return nil
 	}
 	if doc.Domain.Product != nil {
-		return s.closedAPIs(r, doc.Domain.Product, all)
+		return s.closedAPIs(r, doc, all)
 	}
 	var warnings []config.Problem
 	for _, d := range all {
 		if d.Offer != nil && d.DeployedRevision != nil && d.Offer.TakesLater(doc.Domain.Key) {
-			warnings = append(warnings, config.Problem{Path: "$", Message: fmt.Sprintf("the product %q has this API by a pattern: once the API is live, the consumers of the product can call it", d.Key)})
+			warnings = append(warnings, config.Problem{Path: dialectOf(doc).whole(), Message: fmt.Sprintf("the product %q has this API by a pattern: once the API is live, the consumers of the product can call it", d.Key)})
 		}
 	}
 	return warnings
 }
 
 // closedAPIs warns about a product's APIs that don't accept its consumers.
-func (s *server) closedAPIs(r *request, p *config.Product, all []catalog.Summary) (warnings []config.Problem) {
-	read := 0
+func (s *server) closedAPIs(r *request, doc *reader.Document, all []catalog.Summary) (warnings []config.Problem) {
+	p, read := doc.Domain.Product, 0
 	for i, key := range p.APIs {
 		if strings.Contains(key, "*") || read == maxAPIsRead {
 			continue
@@ -452,7 +451,7 @@ func (s *server) closedAPIs(r *request, p *config.Product, all []catalog.Summary
 			message = s.closed(r, p, key)
 		}
 		if message != "" {
-			warnings = append(warnings, config.Problem{Path: fmt.Sprintf("$.apis[%d]", i), Message: message})
+			warnings = append(warnings, config.Problem{Path: fmt.Sprintf("%s.apis[%d]", dialectOf(doc).whole(), i), Message: message})
 		}
 	}
 	return warnings
@@ -472,14 +471,17 @@ func (s *server) closed(r *request, p *config.Product, key string) string {
 	if err != nil {
 		return ""
 	}
-	has := func(plugin string) bool {
-		return slices.Contains(toast.PluginsOf(stored), toast.PluginUse{Plugin: plugin})
+	doc, err := formats.Parse(stored, reader.Options{})
+	if err != nil {
+		return ""
 	}
-	if !has(config.PluginAPIKey) {
-		return fmt.Sprintf("the API %q has no plugin %s: it asks nobody for a key, and counts no calls on the product", key, config.PluginAPIKey)
+	// The fix belongs in the API's document, so use its terms rather than the product's.
+	d := dialectOf(doc)
+	if doc.Domain.Plugins.APIKey == nil {
+		return fmt.Sprintf("the API %q has no %s: it asks nobody for a key, and counts no calls on the product", key, d.pick("plugin "+config.PluginAPIKey, "auth.apiKey"))
 	}
-	if p.Claim != "" && !has(config.PluginJWT) {
-		return fmt.Sprintf("the API %q has no plugin %s: there, only keys count, and no tokens", key, config.PluginJWT)
+	if p.Claim != "" && doc.Domain.Plugins.JWT == nil {
+		return fmt.Sprintf("the API %q has no %s: there, only keys count, and no tokens", key, d.pick("plugin "+config.PluginJWT, "auth.jwt"))
 	}
 	return ""
 }

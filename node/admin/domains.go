@@ -173,6 +173,8 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 	switch {
 	case errors.Is(err, catalog.ErrNoRevision): // concurrent saves evicted the revision
 		return nil, noRevision(&entry, revision)
+	case err != nil && doc != nil:
+		return nil, noDomain(key, dialectOf(doc).rejection(err))
 	case err != nil:
 		return nil, noDomain(key, err)
 	}
@@ -186,14 +188,15 @@ func (s *server) deployWarnings(r *request, entry catalog.Entry, rev catalog.Rev
 	if doc == nil {
 		return nil
 	}
-	warnings = append(doc.Warnings, removedPlugins(doc.JSON, entry.Deployed)...)
-	warnings = append(warnings, removedQuotas(rev.Limits, s.countedQuotas(r, entry.Key), entry.Deployed)...)
-	warnings = append(warnings, lostURLs(entry.Deployed.PublicURLs, rev.PublicURLs)...)
-	warnings = append(warnings, s.movedPaths(entry.Deployed, doc.Domain)...)
-	warnings = append(warnings, s.regionWarnings(doc.Domain)...)
+	d, before := dialectOf(doc), parseEarlier(doc, entry.Deployed)
+	warnings = append(doc.Warnings, lostSettings(doc, before)...)
+	warnings = append(warnings, d.removedQuotas(rev.Limits, s.countedQuotas(r, entry.Key, d), entry.Deployed)...)
+	warnings = append(warnings, lostURLs(doc, entry.Deployed, before)...)
+	warnings = append(warnings, s.movedPaths(entry.Deployed, doc)...)
+	warnings = append(warnings, s.regionWarnings(doc)...)
 	warnings = append(warnings, s.productWarnings(r, doc, entry.Deployed)...)
 	if rev.Number != entry.Draft.Number {
-		if d, err := compareRevisions(entry.Key, entry.Draft, rev); err == nil && len(d.changes) > 0 {
+		if c, err := compareRevisions(entry.Key, entry.Draft, rev); err == nil && len(c.changes) > 0 {
 			warnings = append(warnings, config.Problem{Path: "$", Message: fmt.Sprintf(
 				"the draft is still revision %d, which differs from the live revision %d; a deploy without a revision makes the draft live", entry.Draft.Number, rev.Number)})
 		}
@@ -221,7 +224,7 @@ func (s *server) reread(rev catalog.Revision) *reader.Document {
 // regions.
 func (s *server) checkDeploy(doc *reader.Document, live catalog.Revision) error {
 	if doc != nil {
-		if problems := s.unknownRegions(doc.Domain); problems != nil {
+		if problems := s.unknownRegions(doc); problems != nil {
 			return invalidInput("the deploy", problems)
 		}
 	}
@@ -234,6 +237,9 @@ func (s *server) checkDeploy(doc *reader.Document, live catalog.Revision) error 
 		}
 	}
 	problems := []config.Problem{{Path: "$.paths", Message: "has no endpoints, so the document is not deployed: every request would get 40401; to close an API, deploy it with the plugin " + config.PluginMaintenance + ", or delete it"}}
+	if d := dialectOf(doc); d.native {
+		problems[0] = config.Problem{Path: d.root + ".openapi", Message: "has no operations, so every request would fail with HTTP 404 (error 40401); to close the API, set maintenance: true or delete it"}
+	}
 	return invalidInput("the deploy", merge(problems, doc.Warnings))
 }
 
@@ -284,7 +290,7 @@ func (s *server) cloneDomain(r *request) (any, error) {
 	}
 	done, err := s.Control.PutDomain(r.Context(), doc, PutOptions{MustBeNew: true, Note: fmt.Sprintf("a copy of %s, revision %d", entry.Key, entry.Draft.Number)})
 	if err != nil {
-		return nil, err
+		return nil, dialectOf(doc).rejection(err)
 	}
 	return r.newSaved(*key, done, false, doc.Warnings), nil
 }

@@ -19,7 +19,6 @@ import (
 	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
-	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -74,7 +73,7 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 		return nil, err
 	}
 	key := doc.Domain.Key
-	dryRun := r.query.is("dryRun")
+	d, dryRun := dialectOf(doc), r.query.is("dryRun")
 	im.read(key)
 	if im.err != nil {
 		return nil, im.err
@@ -84,7 +83,13 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 		return nil, ErrPrecondition
 	}
 	if im.entry.Key != "" && !replace {
-		if had := formats.TitleOf(im.stored); had != doc.Title {
+		// A TOAST document has both a title and a display name, and a converted one keeps only the latter.
+		switch had := formats.TitleOf(im.stored); {
+		case had == doc.Title:
+		case doc.Native != formats.IsNative(im.stored) && im.entry.Name == doc.Domain.Name:
+		case doc.Native:
+			return nil, rejection(http.StatusConflict, "%q already exists with the title %q, but the file has the title %q; to replace the existing one, use tollgate apply, tollgate import --replace or ?replace=true; to keep both, choose another name", key, printable(had), printable(doc.Title))
+		default:
 			return nil, rejection(http.StatusConflict, "the domain %q has the title %q, but the document has the title %q; to replace the domain, use tollgate import --replace, ?replace=true or PUT /v1/domains/%s; to create another domain, use another key (--key, ?key=)", key, printable(had), printable(doc.Title), key)
 		}
 	}
@@ -102,20 +107,24 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 		if err := im.s.checkDeploy(doc, im.entry.Deployed); err != nil {
 			return nil, err
 		}
-		counted = im.s.countedQuotas(r, key)
+		counted = im.s.countedQuotas(r, key, d)
 	}
-	warnings = append(warnings, removedPlugins(doc.JSON, im.entry.Deployed, im.entry.Draft)...)
-	warnings = append(warnings, removedQuotas(doc.Domain.AllLimits(), counted, im.entry.Deployed, im.entry.Draft)...)
+	before := parseEarlier(doc, im.entry.Deployed, im.entry.Draft)
+	warnings = append(warnings, lostSettings(doc, before)...)
+	warnings = append(warnings, d.removedQuotas(doc.Domain.AllLimits(), counted, im.entry.Deployed, im.entry.Draft)...)
 	if !deploy || dryRun {
 		warnings = append(warnings, im.s.takenURLs(r, doc)...)
 		var full *catalog.LimitsError
+		var named *catalog.NameTakenError
 		if err := im.s.Control.Deployable(doc); errors.As(err, &full) {
-			warnings = append(warnings, config.Problem{Path: "$", Message: full.Error() + "; while that is so, this document cannot be deployed"})
+			warnings = append(warnings, config.Problem{Path: d.whole(), Message: d.reword(full.Error()) + "; while that is so, this document cannot be deployed"})
+		} else if errors.As(err, &named) {
+			warnings = append(warnings, config.Problem{Path: d.whole(), Message: "cannot be deployed yet, because " + named.Error()})
 		}
 	}
-	warnings = append(warnings, lostURLs(im.entry.Deployed.PublicURLs, doc.Draft().PublicURLs)...)
-	warnings = append(warnings, im.s.movedPaths(im.entry.Deployed, doc.Domain)...)
-	warnings = append(warnings, im.s.regionWarnings(doc.Domain)...)
+	warnings = append(warnings, lostURLs(doc, im.entry.Deployed, before)...)
+	warnings = append(warnings, im.s.movedPaths(im.entry.Deployed, doc)...)
+	warnings = append(warnings, im.s.regionWarnings(doc)...)
 	warnings = append(warnings, im.s.productWarnings(r, doc, im.entry.Deployed)...)
 	if dryRun {
 		response := im.respond(doc, Saved{}, false, warnings)
@@ -133,7 +142,7 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 	}
 	done, err := im.s.Control.PutDomain(r.Context(), doc, PutOptions{Deploy: deploy, If: cond, Note: r.query["note"], Files: im.files})
 	if err != nil {
-		return nil, err
+		return nil, d.rejection(err)
 	}
 	if r.query["note"] != "" && im.entry.Draft.Serial == done.Serial && im.entry.Deployed.Serial == done.Serial {
 		warnings = append(warnings, config.Problem{Path: "?note", Message: "is not kept: the document is as it was, so there is no new revision that the note could belong to"})
@@ -143,11 +152,8 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 
 func (im *importAttempt) respond(doc *reader.Document, done Saved, deployed bool, warnings []config.Problem) api.Saved {
 	response := im.r.newSaved(doc.Domain.Key, done, deployed, warnings)
-	response.Example, response.Product = doc.Domain.Example(), doc.Domain.Product != nil
-	response.Notes, response.PublicURLs = toast.PublicNotes(doc.Domain), doc.Draft().PublicURLs
-	if im.known && im.entry.Key == "" {
-		response.Notes = append(response.Notes, toast.Notes(doc.Domain)...)
-	}
+	response.Example, response.Product = formats.Example(doc), doc.Domain.Product != nil
+	response.Notes, response.PublicURLs = dialectOf(doc).notes(doc.Domain, im.known && im.entry.Key == ""), doc.Domain.PublicURLStrings()
 	return response
 }
 

@@ -265,7 +265,7 @@ func TestRegeneratedDocument(t *testing.T) {
 	revision := func(number uint64, doc *reader.Document) catalog.Revision {
 		return catalog.Revision{Number: number, Serial: number, Document: doc.JSON, Limits: doc.Domain.AllLimits()}
 	}
-	mock := `revision 1 has MOCK at GET /x0, GET /x1, GET /x2, GET /x3, GET /x4, GET /x5, GET /x6, GET /x7, GET /x8, GET /x9 and 2 more, and this document does not`
+	mock := `revision 1 has MOCK at GET /x0, GET /x1, GET /x10, GET /x11, GET /x2, GET /x3, GET /x4, GET /x5, GET /x6, GET /x7 and 2 more, and this document does not`
 	want := []string{
 		"revision 1 has HTTP_PROXY.timeoutMillis, and this document does not", "revision 1 has JWT, and this document does not",
 		"revision 1 has CORS, and this document does not", mock,
@@ -323,8 +323,8 @@ func TestRegeneratedDocument(t *testing.T) {
 func TestSameDocumentRemovesNothing(t *testing.T) {
 	doc := mustParse(t, secretShop, reader.Options{})
 	rev := catalog.Revision{Number: 1, Document: doc.JSON}
-	other := strings.Replace(string(doc.JSON), "s3cret", "another", 1)
-	if warnings := removedPlugins([]byte(other), rev); warnings != nil {
+	other := mustParse(t, strings.Replace(secretShop, "s3cret", "another", 1), reader.Options{})
+	if warnings := lostSettings(other, parseEarlier(other, rev)); warnings != nil {
 		t.Errorf("%v", warnings)
 	}
 }

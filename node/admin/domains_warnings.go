@@ -1,63 +1,19 @@
 package admin
 
 import (
-	"bytes"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/reader"
-	"github.com/tollgate/tollgate/store/config/source"
-	"github.com/tollgate/tollgate/store/config/toast"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/usage"
 )
 
 // maxNamed is the maximum number of endpoints or quotas that warnings list by name.
 const maxNamed = 10
-
-// removedPlugins warns about plugins that an earlier revision has and the next spec lacks. A regenerated spec
-// has no plugins, so deploying it would leave the API unprotected. Quota plugins are covered by removedQuotas.
-func removedPlugins(next []byte, before ...catalog.Revision) (warnings []config.Problem) {
-	var kept map[toast.PluginUse]bool // kept or already reported
-	for _, rev := range before {
-		stored, err := rev.JSON()
-		if err != nil || rev.Number == 0 || bytes.Equal(stored, next) {
-			continue
-		}
-		if kept == nil {
-			kept = map[toast.PluginUse]bool{}
-			for _, use := range toast.PluginsOf(next) {
-				kept[use] = true
-			}
-		}
-		endpoints := map[string][]string{} // by plugin
-		var names []string
-		for _, use := range toast.PluginsOf(stored) {
-			if kept[use] || use.Plugin == config.PluginUsageQuota || use.Plugin == config.PluginEndpointUsageQuota || use.Plugin == config.PluginConcurrency {
-				continue
-			}
-			kept[use] = true
-			if use.Endpoint == "" {
-				warnings = append(warnings, config.Problem{Path: "$" + step(source.Extension) + ".plugins." + use.Plugin,
-					Message: fmt.Sprintf("revision %d has %s, and this document does not", rev.Number, use.Plugin)})
-				continue
-			}
-			if endpoints[use.Plugin] == nil {
-				names = append(names, use.Plugin)
-			}
-			endpoints[use.Plugin] = append(endpoints[use.Plugin], use.Endpoint)
-		}
-		for _, name := range names {
-			warnings = append(warnings, config.Problem{Path: "$.paths",
-				Message: fmt.Sprintf("revision %d has %s at %s, and this document does not", rev.Number, name, some(endpoints[name]))})
-		}
-	}
-	return warnings
-}
 
 // some formats the first items of a list, followed by a count of the rest.
 func some(list []string) string {
@@ -72,7 +28,7 @@ func some(list []string) string {
 
 // removedQuotas warns about limits that an earlier revision has and the next spec lacks. The optional counted
 // function describes a deployed limit's current usage, or returns "" if the limit is unused.
-func removedQuotas(next []quota.Limit, counted func(quota.LimitName) string, before ...catalog.Revision) (warnings []config.Problem) {
+func (d dialect) removedQuotas(next []quota.Limit, counted func(quota.LimitName) string, before ...catalog.Revision) (warnings []config.Problem) {
 	kept := map[quota.LimitName]bool{} // kept or already reported
 	for _, c := range next {
 		kept[c.Name()] = true
@@ -95,13 +51,15 @@ func removedQuotas(next []quota.Limit, counted func(quota.LimitName) string, bef
 			case len(warnings) >= maxNamed:
 				more++
 				continue
+			case d.native:
+				message = fmt.Sprintf("revision %d has a limit that this document does not: %s", rev.Number, config.SpellLimit(&c, c.Max))
 			default:
 				message = fmt.Sprintf("revision %d has a %s, and this document does not", rev.Number, limitText(&c))
 			}
-			warnings = append(warnings, config.Problem{Path: quotaPath(&c, rev.Offer != nil), Message: message})
+			warnings = append(warnings, config.Problem{Path: d.limitsPath(&c), Message: message})
 		}
 		if more > 0 {
-			warnings = append(warnings, config.Problem{Path: "$", Message: fmt.Sprintf("revision %d has %d more quotas that this document does not have", rev.Number, more)})
+			warnings = append(warnings, config.Problem{Path: d.whole(), Message: fmt.Sprintf("revision %d has %d more %s that this document does not have", rev.Number, more, d.pick("quotas", "limits"))})
 		}
 	}
 	return warnings
@@ -109,14 +67,14 @@ func removedQuotas(next []quota.Limit, counted func(quota.LimitName) string, bef
 
 // countedQuotas returns a function that describes the current usage of an API's deployed limits. Errors are
 // ignored so that they don't block a deploy.
-func (s *server) countedQuotas(r *request, key string) func(quota.LimitName) string {
+func (s *server) countedQuotas(r *request, key string, d dialect) func(quota.LimitName) string {
 	var texts map[quota.LimitName]string
 	return func(name quota.LimitName) string {
 		if texts == nil {
 			texts = map[quota.LimitName]string{}
 			readings, _ := s.Control.Quota(r.Context(), key)
 			for _, reading := range readings {
-				texts[reading.Name()] = countedText(&reading)
+				texts[reading.Name()] = d.countedText(&reading)
 			}
 		}
 		return texts[name]
@@ -152,8 +110,13 @@ func limitText(c *quota.Limit) string {
 }
 
 // countedText describes the usage that is lost by removing a limit, or returns "" if it is unused.
-func countedText(c *quota.Reading) string {
+func (d dialect) countedText(c *quota.Reading) string {
+	const dropped = "this deploy drops the limit %q, %s; to keep counting, keep its window, by, shadow and route"
 	switch {
+	case d.native && c.By != quota.ByAll && c.Callers > 0:
+		return fmt.Sprintf(dropped, config.SpellLimit(&c.Limit, c.Max), fmt.Sprintf("along with its callers' counters (%d)", c.Callers))
+	case d.native && c.Used > 0:
+		return fmt.Sprintf(dropped, config.SpellLimit(&c.Limit, c.Max), fmt.Sprintf("which has counted %d in its current window", c.Used))
 	case c.By != quota.ByAll && c.Callers > 0:
 		return fmt.Sprintf("the condition by %s that is live has counters of callers (%d), which this deploy drops; one with the same window, by and shadow at the same endpoint goes on counting",
 			c.By, c.Callers)
@@ -165,25 +128,6 @@ func countedText(c *quota.Reading) string {
 	}
 	return fmt.Sprintf("the condition of %d seconds that is live has counted %s of at most %d in its window: this deploy drops its counter; one with the same resetTimeSeconds at the same endpoint goes on counting",
 		c.ResetSeconds, callsText(c.Used), c.Max)
-}
-
-// quotaPath returns a limit's JSON path in an API spec or a product.
-func quotaPath(c *quota.Limit, ofProduct bool) string {
-	switch {
-	case ofProduct && c.InFlight:
-		return "$.concurrency"
-	case ofProduct:
-		return "$.quotas"
-	}
-	method, pattern, ofEndpoint := strings.Cut(c.Endpoint, " ")
-	in, plugin := "$", config.PluginUsageQuota
-	if ofEndpoint {
-		in, plugin = "$.paths"+step(pattern)+step(strings.ToLower(method)), config.PluginEndpointUsageQuota
-	}
-	if c.InFlight {
-		plugin = config.PluginConcurrency
-	}
-	return in + step(source.Extension) + ".plugins." + plugin
 }
 
 // usageWarnings explains why the sums for a query may be misleading.
@@ -243,8 +187,6 @@ func misalignedMessage(name quota.LimitName, ask *usageQuery) string {
 		windows, ask.zone, remedy)
 }
 
-var publicURLsPath = "$" + step(source.Extension) + ".publicUrls"
-
 // takenURLs warns about public URLs that another deployed API already uses, which would make a deploy fail.
 // Errors are ignored so that they don't block the import.
 func (s *server) takenURLs(r *request, doc *reader.Document) (warnings []config.Problem) {
@@ -264,21 +206,11 @@ func (s *server) takenURLs(r *request, doc *reader.Document) (warnings []config.
 			owner[config.LocationOf(u)] = d.Key
 		}
 	}
+	d := dialectOf(doc)
 	for _, u := range doc.Domain.PublicURLs {
 		if key := owner[config.LocationOf(u.String())]; key != "" {
-			warnings = append(warnings, config.Problem{Path: publicURLsPath,
-				Message: fmt.Sprintf("%s is the public URL of the domain %q: while that is so, this document cannot be deployed", u, key)})
-		}
-	}
-	return warnings
-}
-
-// lostURLs warns about deployed public URLs that the next revision drops.
-func lostURLs(live, next []string) (warnings []config.Problem) {
-	for _, u := range live {
-		if !slices.ContainsFunc(next, func(v string) bool { return config.LocationOf(u) == config.LocationOf(v) }) {
-			warnings = append(warnings, config.Problem{Path: publicURLsPath,
-				Message: fmt.Sprintf("does not have %s, which is a public URL of the live domain: its clients get no answer any more once this is live; --public-url (?publicUrl=) keeps it", u)})
+			warnings = append(warnings, config.Problem{Path: d.urlsPath(),
+				Message: d.reword(fmt.Sprintf("%s is the public URL of the domain %q: while that is so, this document cannot be deployed", u, key))})
 		}
 	}
 	return warnings
@@ -286,8 +218,9 @@ func lostURLs(live, next []string) (warnings []config.Problem) {
 
 // movedPaths warns if adding or removing public URLs changes the backend path for clients that address the API
 // by name. This can happen because an API with a public URL uses the base path from its spec.
-func (s *server) movedPaths(live catalog.Revision, next *config.Domain) []config.Problem {
-	if live.Number == 0 || next.Limits != nil || (live.PublicURLs == nil) == (next.PublicURLs == nil) || len(next.Endpoints) == 0 {
+func (s *server) movedPaths(live catalog.Revision, doc *reader.Document) []config.Problem {
+	next := doc.Domain
+	if doc.Native || live.Number == 0 || next.Limits != nil || (live.PublicURLs == nil) == (next.PublicURLs == nil) || len(next.Endpoints) == 0 {
 		return nil
 	}
 	before := s.reread(live)
@@ -300,7 +233,7 @@ func (s *server) movedPaths(live catalog.Revision, next *config.Domain) []config
 		return nil
 	}
 	pattern := next.Endpoints[0].Pattern
-	return []config.Problem{{Path: "$" + step(source.Extension) + ".plugins." + config.PluginHTTPProxy, Message: fmt.Sprintf(
+	return []config.Problem{{Path: pluginPath("$", config.PluginHTTPProxy), Message: fmt.Sprintf(
 		"for clients of /%s%s, the backend gets %s%s; it was %s%s; the url %s/ keeps that path (--endpoint-server, ?endpointServer=)",
 		next.Key, pattern, is+isPath, pattern, was+wasPath, pattern, is+wasPath)}}
 }

@@ -17,6 +17,8 @@ import (
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/toast"
 )
 
@@ -122,7 +124,9 @@ func diffRevisions(r *request, e *catalog.Entry) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	out.Warnings = append(removedPlugins(document, from.Revision), removedQuotas(to.Limits, nil, from.Revision)...)
+	if doc, err := formats.Parse(document, reader.Options{}); err == nil {
+		out.Warnings = append(lostSettings(doc, parseEarlier(doc, from.Revision)), dialectOf(doc).removedQuotas(to.Limits, nil, from.Revision)...)
+	}
 	for _, change := range c.changes {
 		out.Changes = append(out.Changes, api.RevisionChange{Path: change.Path, From: change.Deployed, To: change.Draft})
 	}

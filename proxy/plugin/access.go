@@ -164,7 +164,7 @@ func (a *access) Serve(c *Exchange) (responded bool, err error) {
 func (a *access) Explain(c *Exchange) Finding {
 	if len(a.ways) == 0 {
 		a.check(c, false)
-		return pass("the document says that the endpoint is public")
+		return pass(c.term("the document says that the endpoint is public", "the route needs no credentials"))
 	}
 	key, token := a.check(c, false)
 	var said []string
@@ -178,11 +178,11 @@ func (a *access) Explain(c *Exchange) Finding {
 	o := a.decide(c, &key, &token)
 	switch {
 	case o == nil && !key.sent && !token.sent:
-		return pass("the document lets requests without credentials in")
+		return pass(c.term("the document lets requests without credentials in", "the route admits requests without credentials"))
 	case o == nil:
 		return pass(reason)
 	case o.rejected == apierror.ScopeMissing:
-		return reject(o.rejected, "the token has not all scopes that the document asks for: "+scopesOf(a.ways))
+		return reject(o.rejected, c.term("the token has not all scopes that the document asks for: ", "the token lacks some of the required scopes: ")+scopesOf(a.ways))
 	}
 	return reject(o.rejected, reason)
 }

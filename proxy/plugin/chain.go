@@ -370,7 +370,9 @@ const (
 // Finding describes what one step would do with a request, and why. It never contains secrets.
 type Finding struct {
 	// Plugins holds the plugin's name, or two names for the step that decides API and endpoint quotas together.
-	Plugins  []string `json:"plugins"`
+	Plugins []string `json:"plugins"`
+	// Key is the setting's key in the native format, such as "auth.jwt". It is only set for native APIs.
+	Key      string   `json:"key,omitempty"`
 	Decision Decision `json:"decision"`
 	// Reason is a human-readable explanation.
 	Reason string `json:"reason"`
@@ -447,7 +449,8 @@ func (d *Domain) Explain(c *Exchange) (findings []Finding) {
 func (ch *Chain) Explain(c *Exchange) (findings []Finding) {
 	over := false
 	for i, s := range ch.steps {
-		f := Finding{Plugins: order[ch.slots[i]].plugins, Decision: Unreached, Reason: "an earlier plugin answers the request"}
+		f := Finding{Plugins: order[ch.slots[i]].plugins, Key: c.keyOf(s, ch.slots[i]), Decision: Unreached}
+		f.Reason = c.term("an earlier plugin answers the request", "an earlier step ends the request")
 		if !over {
 			f = explain(s, ch.slots[i], c)
 			over = f.Ends()
@@ -461,6 +464,6 @@ func (ch *Chain) Explain(c *Exchange) (findings []Finding) {
 
 func explain(s Step, slot int, c *Exchange) Finding {
 	f := s.Explain(c)
-	f.Plugins = order[slot].plugins
+	f.Plugins, f.Key = order[slot].plugins, c.keyOf(s, slot)
 	return f
 }

@@ -245,6 +245,9 @@ func runningOf(limit *quota.Limit, uses []slots.Use, caller string) string {
 
 // describeInFlight returns a human-readable description of a concurrency limit.
 func describeInFlight(limit *quota.Limit, who quotaCaller) string {
+	if who.request.NativeTerms {
+		return spellLimit(limit, who, who.limit(limit))
+	}
 	whose := "the domain's"
 	if limit.Endpoint != "" {
 		whose = "the endpoint's"

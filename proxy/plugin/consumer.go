@@ -342,7 +342,7 @@ func (k *apiKey) Explain(c *Exchange) Finding {
 	case !k.isSent(c):
 		return reject(apierror.KeyUnknown, name+" is missing")
 	case err == apierror.KeyUnknown:
-		return reject(apierror.KeyUnknown, name+" holds the key of no consumer of this domain")
+		return reject(apierror.KeyUnknown, name+" holds the key of no consumer of this "+c.term("domain", "API"))
 	default:
 		return rejectConsumer(c, err)
 	}

@@ -252,7 +252,7 @@ func (s *cors) Explain(c *Exchange) Finding {
 		case s.origins.has(origin):
 			return pass("the origin is allowed: the answer says that its scripts may read it")
 		}
-		return pass("the origin is not in allowedOrigins: the request is served, the browser keeps the answer from the script")
+		return pass("the origin is not in " + c.term("allowedOrigins", "cors.origins") + ": the request is served, the browser keeps the answer from the script")
 	}
 	c.preflight = true
 	if rejection := s.decide(c, origin, method); rejection != nil {

@@ -86,6 +86,8 @@ type exchangeState struct {
 
 	// Plan lists the candidate targets, starting with the hashed one if there is one. Only Explain sets it.
 	Plan []upstream.Plan
+	// NativeTerms makes Explain use the native format's terms.
+	NativeTerms bool
 	// Counters, if set, reads quota usage for Explain.
 	Counters Counters
 	// InFlight, if set, reads the slot usage of an API or product for Explain.

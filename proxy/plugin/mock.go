@@ -64,6 +64,6 @@ func buildMaintenance(d *config.Domain) (Step, error) {
 }
 
 // Explain implements Step.
-func (m maintenance) Explain(*Exchange) Finding {
-	return respond(m.mock, "isUse is true: every call of the domain is answered so")
+func (m maintenance) Explain(c *Exchange) Finding {
+	return respond(m.mock, c.term("isUse is true: every call of the domain is answered so", "the API is in maintenance, so every request gets this response"))
 }

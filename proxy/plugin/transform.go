@@ -180,13 +180,13 @@ func (u *uriRewrite) Explain(c *Exchange) Finding {
 	case err != nil:
 		return reject(u.rejection(err), err.Error())
 	case !matched:
-		return pass(fmt.Sprintf("uriPattern %s does not match %s: the path stays", u.from.URIPattern, before))
+		return pass(fmt.Sprintf("%s %s does not match %s: the path stays", c.term("uriPattern", "the pattern"), u.from.URIPattern, before))
 	}
 	becomes := string(c.Upstream.Path)
 	if len(c.path) > len(becomes) {
 		becomes += string(c.Upstream.Query)
 	}
-	return pass(fmt.Sprintf("uriPattern %s matches %s: the path becomes %s", u.from.URIPattern, before, becomes))
+	return pass(fmt.Sprintf("%s %s matches %s: the path becomes %s", c.term("uriPattern", "the pattern"), u.from.URIPattern, before, becomes))
 }
 
 // brokenRewrite is a rule with a syntax error.

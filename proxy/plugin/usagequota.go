@@ -490,6 +490,9 @@ func (q *usageQuota) describe(c *Exchange) string {
 
 // describe returns a human-readable description of one limit, including its value and the caller.
 func describe(cond *quota.Limit, who quotaCaller, limit uint64) string {
+	if who.request.NativeTerms {
+		return spellLimit(cond, who, limit)
+	}
 	whose := "the domain's"
 	switch {
 	case who.product != "":

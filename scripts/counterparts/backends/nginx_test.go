@@ -43,6 +43,9 @@ func nginx(t *testing.T, options, shared, server string) string {
 	if os.Geteuid() == 0 { // otherwise the worker could not read the test's files
 		user = "user root;"
 	}
+	if strings.Contains(server, "dav_ext_methods") {
+		user = "load_module " + davModule + ";\n" + user
+	}
 	text := fmt.Sprintf(`
 %[3]s
 daemon off;

@@ -58,7 +58,7 @@ func TestBackendDown(t *testing.T) {
 	c := nodetest.Start(t, 3, steady)
 	base := c.Nodes[0].AdminURL()
 	b.goes(base + "/console/")
-	b.sees("There is no domain yet.")
+	b.sees("There is no API yet.")
 	c.Deploy(shop("fine", 1000))
 	gone := httptest.NewServer(http.NotFoundHandler())
 	gone.Close()
@@ -68,7 +68,7 @@ func TestBackendDown(t *testing.T) {
 	if got := calls(t, c, "/payments/pay", 30); got[502] != 30 {
 		t.Fatalf("%v, want 502", got)
 	}
-	b.sees("1 of 2 domains has a problem.")
+	b.sees("1 of 2 APIs has a problem.")
 	b.sees("Backend " + host(gone.URL) + " is down")
 	b.sees("100 % of the requests fail with 5xx")
 	b.press("payments")
@@ -89,7 +89,7 @@ func TestRaiseQuota(t *testing.T) {
 	base := c.Nodes[0].AdminURL()
 	b.goes(base + "/console/#/domains/members/consumers")
 	b.expected = []string{"404 (Not Found)"} // the ID does not exist yet
-	b.sees("This domain has no consumers.")
+	b.sees("This API has no consumers.")
 	b.each("consumers-empty")
 	b.enter("ID", "kim")
 	b.enter("Name", "Kim's app")
@@ -241,12 +241,12 @@ func TestConsole(t *testing.T) {
 	base := c.Nodes[0].AdminURL()
 	c.Deploy(shop("x", 20))
 	b.goes(base + "/console/")
-	b.press("Domains")
-	b.sees("1 domain")
+	b.press("APIs")
+	b.sees("1 API")
 	b.each("domains")
 	b.press("shop")
 	b.sees("There was no request in this time.")
-	b.press("Endpoints")
+	b.press("Routes")
 	b.sees("/orders/{id}")
 	b.each("endpoints")
 	b.press("Quotas")
@@ -267,7 +267,7 @@ func TestConsole(t *testing.T) {
 		t.Errorf("after the reset: %v", got)
 	}
 
-	b.press("Domains")
+	b.press("APIs")
 	b.sees("Import an API")
 	b.press("Import an API")
 	b.press("Options of the import")
@@ -415,7 +415,7 @@ func TestImportAsks(t *testing.T) {
 	}
 	b.expected = []string{"409 (Conflict)"}
 	b.goes(c.Nodes[0].AdminURL() + "/console/#/domains")
-	b.sees("Domains")
+	b.sees("APIs")
 	mine := strings.Replace(shop("mine", 20), `"Shop"`, `"Shoes"`, 1)
 	b.press("Import an API")
 	b.tabTo("Deploy it at once")

@@ -73,7 +73,7 @@ func TestStates(t *testing.T) {
 		b.sees(text)
 		b.each(picture)
 	}
-	show("domains", "There is no domain yet. A domain is", "domains-empty")
+	show("domains", "There is no API yet. Import", "domains-empty")
 	show("explain", "Paste a curl command", "explain-empty")
 	show("certificates", "No node shows a certificate", "certificates-empty")
 	show("events", "No quota came to", "events-empty")
@@ -86,7 +86,7 @@ func TestStates(t *testing.T) {
 	show("audit", "Nothing was changed yet", "audit-empty")
 	has(live)
 	show("domains/new/quotas", "has no quota", "quotas-empty")
-	show("domains/new/endpoints", "has no endpoint", "endpoints-empty")
+	show("domains/new/endpoints", "has no route", "endpoints-empty")
 	show("domains/new/changes", "no difference", "diff-empty")
 	has(strings.Replace(live, `"deployedRevision":1`, `"deployedRevision":null`, 1))
 	show("domains/new", "Nothing is live", "statistics-not-live")

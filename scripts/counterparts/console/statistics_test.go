@@ -67,7 +67,7 @@ func TestStatistics(t *testing.T) {
 	b, url := f.open(t)
 	b.goes(url + "/console/#/statistics/shop") // the URL format of earlier releases
 	b.sees("Requests a second")
-	b.sees("40401: no endpoint matches")
+	b.sees("40401: no route matches")
 	b.sees("20004: quota exhausted")
 	b.each("statistics")
 	b.shot("console-statistics")

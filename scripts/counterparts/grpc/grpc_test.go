@@ -110,3 +110,19 @@ func interoperate(t *testing.T, conn *grpc.ClientConn) {
 		})
 	}
 }
+
+// TestFourLineFile runs unary and streaming calls through a native API. It needs urls: / because gRPC clients
+// cannot add a path prefix.
+func TestFourLineFile(t *testing.T) {
+	g := gateway.Start(t, proxy.Config{H2C: true}, "apis:\n  grpc:\n    backend: {url: http://"+serve(t)+", protocol: h2c}\n    urls: /\n")
+	conn, err := grpc.NewClient(g.Addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	client := testpb.NewTestServiceClient(conn)
+	interop.DoLargeUnaryCall(t.Context(), client)
+	interop.DoPingPong(t.Context(), client)
+	interop.DoCustomMetadata(t.Context(), client)
+	interop.DoStatusCodeAndMessage(t.Context(), client)
+}

@@ -3,6 +3,9 @@
 package formats
 
 import (
+	"strings"
+
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/native"
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
@@ -46,6 +49,15 @@ func ExportYAML(stored []byte, secrets bool) []byte {
 
 // PrefersYAML reports whether a stored document is exported as YAML by default.
 func PrefersYAML(stored []byte) bool { return IsNative(stored) || toast.CameAsYAML(stored) }
+
+// Example is config.Domain.Example in the terms of the document's format.
+func Example(doc *reader.Document) string {
+	example := doc.Domain.Example()
+	if doc.Native {
+		return strings.Replace(example, ", unless "+config.PluginURIRewrite, ", unless rewrite", 1)
+	}
+	return example
+}
 
 // TitleOf returns the reader.Document.Title of a stored document.
 func TitleOf(stored []byte) string {

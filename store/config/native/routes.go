@@ -200,10 +200,13 @@ func (p *parser) warnOfUnreachable(locations []source.Value) {
 	}
 	for i, hint := range p.Opts.Endpoints(p.domain.Endpoints) {
 		if hint != "" {
-			p.Warn(locations[i], "%s", hint)
+			p.Warn(locations[i], "%s", routeWords.Replace(hint))
 		}
 	}
 }
+
+// routeWords rewords the router's hints, whose text is also part of the TOAST format's output.
+var routeWords = strings.NewReplacer("no call reaches this endpoint", "no request reaches this route", "reach the endpoint", "reach the route", "calls with", "requests with")
 
 // checkPatterns compares the routes whose patterns overlap.
 func (p *parser) checkPatterns(routes []*settings, compared map[comparison]bool) {

@@ -4,6 +4,7 @@ package chaos
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -58,6 +59,9 @@ func newField(p plugins) []byte {
 	"x-toastcloud-apigw":{"plugins":{` + p.api + `}}}`)
 }
 
+// nativeFile is in the native format, which none of the upgradable releases can read.
+const nativeFile = "apis:\n  native:\n    backend: http://127.0.0.1:1\n    limits: 100/m\n"
+
 // refusesNewField waits until a node rejects a spec because some members don't support one of its fields. It
 // retries because leadership can move on a busy machine.
 func (c *cluster) refusesNewField(n *node, document []byte) error {
@@ -76,7 +80,7 @@ func (c *cluster) refusesNewField(n *node, document []byte) error {
 }
 
 // TestRollingUpgrade upgrades nodes one at a time under load. All guarantees must hold, and only the restarting
-// node may drop requests. Specs with new fields are rejected until all nodes support them.
+// node may drop requests. Specs with new fields and native files are rejected until all nodes support them.
 func TestRollingUpgrade(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
@@ -114,11 +118,13 @@ func rollingUpgrade(t *testing.T, release string, document []byte) {
 			if i == len(c.nodes)-1 {
 				break
 			}
-			if err := c.refusesNewField(n, document); err != nil {
+			if err := errors.Join(c.refusesNewField(n, document), c.refusesNewField(n, []byte(nativeFile))); err != nil {
 				return err
 			}
 		}
-		return c.await("the new field is accepted", healTimeout, func() error { return c.put(c.nodes[0], document) })
+		return c.await("the new field and the native file are accepted", healTimeout, func() error {
+			return errors.Join(c.put(c.nodes[0], document), c.put(c.nodes[0], []byte(nativeFile)))
+		})
 	}
 	f, found, err := rd.run()
 	if err != nil {

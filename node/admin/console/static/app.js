@@ -13,7 +13,7 @@ import { link, sentence } from "./text.js";
 
 const pages = [
   { at: "overview", title: "Overview", show: overview },
-  { at: "domains", title: "Domains", show: domains },
+  { at: "domains", title: "APIs", show: domains },
   { at: "explain", title: "Explain", show: explain },
   { at: "cluster", title: "Cluster", show: cluster },
   { at: "events", title: "Events", show: happened },
@@ -93,7 +93,7 @@ function trouble(error, heading = "h1") {
   const titles = { 0: "The node does not answer", 403: "Your role does not allow this", 404: "Not found", 503: "The cluster cannot answer now" };
   return el("div", { class: "card trouble", role: "alert" },
     el(heading, {}, titles[error.status] ?? "That did not work"), el("p", {}, sentence(error.message)),
-    error.status === 503 && el("p", { class: "soft" }, "Without a majority of the voters nothing can be read consistently or changed. Domains are served all the same. ", el("a", { href: "#/cluster" }, "See which nodes run"), "."),
+    error.status === 503 && el("p", { class: "soft" }, "Without a majority of the voters nothing can be read consistently or changed. APIs are served all the same. ", el("a", { href: "#/cluster" }, "See which nodes run"), "."),
     el("button", { onclick: show }, "Try again"));
 }
 

@@ -37,7 +37,7 @@ export function actions(key, c, { ask, failed }, done) {
   if (c.shadow) body.shadow = true;
   const change = (call, more, text) => post(`${at(key)}/quota/${call}`, { ...body, ...more }).then(() => { say(text); return done(); }).catch(failed);
   const raise = async () => {
-    const more = await ask("Raise this quota?", `${named(c)}. This holds until the running window ends. To change the quota for good, import a document with a higher maxUsageQuota.`, "Raise it", { input: "How many more requests", type: "number", value: c.windowMax ?? c.maxUsageQuota });
+    const more = await ask("Raise this quota?", `${named(c)}. This holds until the running window ends. To change the quota for good, import a document with a higher limit.`, "Raise it", { input: "How many more requests", type: "number", value: c.windowMax ?? c.maxUsageQuota });
     if (more) await change("adjust", { add: Number(more) }, `The quota is raised by ${number(Number(more))} until its window ends.`);
   };
   const reset = async () => {

@@ -4,7 +4,7 @@ import { link, number, when } from "../text.js";
 
 // words maps actions to readable labels.
 const words = {
-  import: "saved a draft", deploy: "made the draft live", rollback: "rolled back", delete: "deleted the domain",
+  import: "saved a draft", deploy: "made the draft live", rollback: "rolled back", delete: "deleted the API",
   "consumer.put": "saved a consumer", "consumer.delete": "removed a consumer", "consumer.import": "imported consumers", "consumer.move": "moved the consumers to a product", "key.create": "created an API key", "key.delete": "deleted an API key",
   "quota.reset": "reset a quota", "quota.adjust": "changed a quota", "member.join": "added a node", "member.leave": "removed a node",
   "member.transfer": "moved the leadership", backup: "made a backup", restore: "restored a backup",

@@ -17,7 +17,7 @@ export async function readTerms(d) {
     if (name === "plans" && value && typeof value === "object") for (const plan of Object.keys(value)) plans.add(plan);
     return value;
   });
-  return { plans: [...plans].sort(), claim: (d.apis && document.consumerClaim?.claim) || "", what: d.apis ? "product" : "domain" };
+  return { plans: [...plans].sort(), claim: (d.apis && (document.products?.[d.key] ?? document).consumerClaim?.claim) || "", what: d.apis ? "product" : "API" };
 }
 
 export const planField = ({ plans, what }, value = "") => {
@@ -100,7 +100,7 @@ export async function consumer(d, context, id) {
   async function usage() {
     const { conditions } = await get(`${at(d.key)}/quota?caller=${encodeURIComponent(id)}`);
     const own = conditions.filter((c) => c.caller && (c.by === "consumer" || c.by?.startsWith("label:")));
-    put(used, own.length === 0 ? el("p", {}, `No quota of this ${d.apis ? "product" : "domain"} counts each consumer by itself (`, el("code", {}, '"by": "consumer"'), ").") : table(`Quotas of ${id}`, [
+    put(used, own.length === 0 ? el("p", {}, `No quota of this ${d.apis ? "product" : "API"} counts each consumer by itself (`, el("code", {}, '"by": "consumer"'), ").") : table(`Quotas of ${id}`, [
       { title: "Counts", cell: (c) => [counts(c), c.by !== "consumer" && el("div", { class: "small" }, `of all with ${c.by.slice(6)}=${c.caller}`)] }, { title: "Time", cell: lasts }, { title: "Used", cell: meter }, { title: "State", cell: state }, { title: "Begins again", cell: (c) => when(c.windowEndsAt) },
       ...(admin ? [{ title: "Change", cell: (c) => actions(d.key, c, context, usage) }] : []),
     ], own));

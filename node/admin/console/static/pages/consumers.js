@@ -24,7 +24,7 @@ export async function consumers(d, context, id) {
   const found = el("div", {});
   const list = await read();
   const draw = (last) => put(found,
-    list.length === 0 ? el("p", {}, Object.keys(wanted()).length ? "No consumer is like that." : `This ${d.apis ? "product" : "domain"} has no consumers. A consumer is a client with an API key, and can have a plan and a quota of its own.`) : table("Consumers", [
+    list.length === 0 ? el("p", {}, Object.keys(wanted()).length ? "No consumer is like that." : `This ${d.apis ? "product" : "API"} has no consumers. A consumer is a client with an API key, and can have a plan and a quota of its own.`) : table("Consumers", [
       { title: "ID", cell: (c) => el("a", { href: link(d.key, "consumers/" + encodeURIComponent(c.id)) }, c.id) },
       { title: "Name", cell: (c) => c.name || "–" },
       { title: "Plan", cell: (c) => c.plan || "–" },

@@ -12,14 +12,14 @@ import { statistics } from "./statistics.js";
 export async function domains(context) {
   const [list, sold] = await Promise.all([get("/v1/domains"), get("/v1/products")]);
   return el("div", {},
-    el("h1", {}, "Domains"),
+    el("h1", {}, "APIs"),
     context.may("deploy") && el("details", { class: "card", open: list.length === 0 }, el("summary", {}, el("strong", {}, "Import an API")), taking(null, context)),
-    el("section", { class: "card" }, list.length === 0 ? el("p", {}, "There is no domain yet. A domain is an API behind the gateway, and comes from its Swagger or OpenAPI document.")
-      : paged("a domain", list, (d) => [d.key, d.name, ...(d.publicUrls ?? [])].join(" "), (rows) => table(`${number(list.length)} ${list.length === 1 ? "domain" : "domains"}`, [
-        { title: "Key", cell: (d) => el("a", { href: link(d.key) }, d.key) },
-        { title: "Name", cell: (d) => named(d) || "–" },
+    el("section", { class: "card" }, list.length === 0 ? el("p", {}, "There is no API yet. Import a tollgate.yaml file or an OpenAPI document to add one.")
+      : paged("an API", list, (d) => [d.key, d.name, ...(d.publicUrls ?? [])].join(" "), (rows) => table(`${number(list.length)} ${list.length === 1 ? "API" : "APIs"}`, [
+        { title: "Name", cell: (d) => el("a", { href: link(d.key) }, d.key) },
+        { title: "Title", cell: (d) => named(d) || "–" },
         { title: "Public URLs", cell: (d) => (d.publicUrls?.length ? urls(d) : "–") },
-        { title: "Endpoints", number: true, cell: (d) => number(d.endpoints) },
+        { title: "Routes", number: true, cell: (d) => number(d.endpoints) },
         { title: "Draft", number: true, cell: (d) => d.draftRevision },
         { title: "Live", number: true, cell: live },
       ], rows))),
@@ -34,7 +34,7 @@ const productTabs = [
 ];
 
 const tabs = [
-  ["", "Statistics", statistics], ["quotas", "Quotas", quotas], ["consumers", "Consumers", consumers], ["endpoints", "Endpoints", endpoints],
+  ["", "Statistics", statistics], ["quotas", "Quotas", quotas], ["consumers", "Consumers", consumers], ["endpoints", "Routes", endpoints],
   ["changes", "Draft and live", difference], ["history", "History", history], ["import", "Import", (d, context) => taking(d.key, context)],
 ];
 
@@ -43,9 +43,9 @@ export async function domain(context, key, part = "", ...rest) {
   const { may, failed, ask, part: partly } = context;
   const has = (one) => one.key === key;
   const d = (await get("/v1/domains")).find(has) ?? (await get("/v1/products")).find(has);
-  if (!d) return el("div", { class: "card", role: "alert" }, el("h1", {}, "Not found"), el("p", {}, `There is no domain ${key}.`), el("a", { href: "#/domains" }, "All domains"));
+  if (!d) return el("div", { class: "card", role: "alert" }, el("h1", {}, "Not found"), el("p", {}, `There is no API ${key}.`), el("a", { href: "#/domains" }, "All APIs"));
   const remove = async () => {
-    const typed = await ask(`Delete ${key}?`, `The ${d.apis ? "product" : "domain"} goes with its quotas, consumers and history, on all nodes.`, "Delete it", { danger: true, input: `Type ${key} to confirm` });
+    const typed = await ask(`Delete ${key}?`, `The ${d.apis ? "product" : "API"} goes with its quotas, consumers and history, on all nodes.`, "Delete it", { danger: true, input: `Type ${key} to confirm` });
     if (typed === null) return;
     if (typed !== key) return say(`Nothing was deleted: that is not ${key}.`, "warn");
     try {
@@ -64,24 +64,36 @@ export async function domain(context, key, part = "", ...rest) {
       d.files && el("span", {}, "From ", d.files.map((name, i) => [i > 0 && " and ", el("code", {}, broken(name))])),
       may("deploy") && d.deployedRevision !== d.draftRevision && el("button", { class: "main", onclick: () => publish(d, d.draftRevision, context) }, "Deploy the draft…"),
       may("admin") && el("button", { class: "danger last", onclick: remove }, "Delete…")),
-    el("nav", { class: "tabs", "aria-label": `Parts of the ${d.apis ? "product" : "domain"}` }, parts.filter(([name]) => name !== "import" || may("deploy"))
+    el("nav", { class: "tabs", "aria-label": `Parts of the ${d.apis ? "product" : "API"}` }, parts.filter(([name]) => name !== "import" || may("deploy"))
       .map(([name, title]) => el("a", { href: link(key, name), "aria-current": name === tab && "page" }, title))),
     await partly(shown(d, context, ...rest)));
 }
 
+// operations lists the operations of an OpenAPI document, each with the names of its TOAST plugins.
+const operations = (document) => Object.entries(document?.paths ?? {}).flatMap(([path, item]) => Object.entries(item ?? {})
+  .filter(([method]) => ["get", "put", "post", "delete", "options", "head", "patch"].includes(method))
+  .map(([method, operation]) => ({ name: `${method.toUpperCase()} ${path}`, own: Object.keys(operation?.["x-toastcloud-apigw"]?.plugins ?? {}), counted: true })));
+
+// routes lists the routes of a native API, followed by whatever else it serves. Statistics are kept per operation
+// if there is an OpenAPI document, and per route otherwise.
+function routes(api) {
+  const served = api.openapi ? operations(api.openapi) : [{ name: "/**", own: [], counted: true }];
+  const names = new Set(served.map((r) => r.name));
+  const declared = Object.entries(api.routes ?? {}).map(([name, route]) => ({
+    name,
+    own: Object.entries(route ?? {}).map(([key, value]) => (typeof value === "object" ? key : `${key}: ${value}`)),
+    counted: !api.openapi || names.has(name) || route?.serve === true,
+  }));
+  return [...declared, ...served.filter((r) => !Object.hasOwn(api.routes ?? {}, r.name))];
+}
+
 async function endpoints(d) {
   const document = await call("GET", at(d.key) + (d.deployedRevision ? "?deployed=true" : ""));
-  const rows = [];
-  for (const [path, item] of Object.entries(document.paths ?? {})) {
-    for (const [method, operation] of Object.entries(item)) {
-      if (["get", "put", "post", "delete", "options", "head", "patch"].includes(method)) {
-        rows.push({ name: `${method.toUpperCase()} ${path}`, plugins: Object.keys(operation?.["x-toastcloud-apigw"]?.plugins ?? {}) });
-      }
-    }
-  }
-  return el("section", { class: "card" }, rows.length === 0 ? el("p", {}, "The document has no endpoint. Import one with paths.")
-    : paged("an endpoint", rows, (r) => r.name, (some) => table(d.deployedRevision ? "Endpoints that are live" : "Endpoints of the draft", [
-      { title: "Endpoint", cell: (r) => el("a", { href: link(d.key, "", { endpoint: r.name }) }, el("code", {}, broken(r.name))) },
-      { title: "Own plugins", cell: (r) => r.plugins.join(", ") || "–" },
+  const native = !document.openapi && !document.swagger && document.apis?.[d.key];
+  const rows = native ? routes(native) : operations(document);
+  return el("section", { class: "card" }, rows.length === 0 ? el("p", {}, "The document has no route. Import one with paths.")
+    : paged("a route", rows, (r) => r.name, (some) => table(d.deployedRevision ? "Routes that are live" : "Routes of the draft", [
+      { title: "Route", cell: (r) => (r.counted ? el("a", { href: link(d.key, "", { endpoint: r.name }) }, el("code", {}, broken(r.name))) : el("code", {}, broken(r.name))) },
+      { title: native ? "Own settings" : "Own plugins", cell: (r) => r.own.join(", ") || "–" },
     ], some)));
 }

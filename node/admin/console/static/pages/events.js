@@ -20,13 +20,13 @@ export async function events({ signal }) {
   async function draw() {
     const [all, near] = await Promise.all([get("/v1/events/recent", { signal }), get("/v1/overview", { signal }).then(full)]);
     put(now, near.length > 0 && el("section", { class: "card" }, table("Quotas that are near their end now", [
-      { title: "Domain", cell: (d) => el("a", { href: link(d.key, "quotas") }, d.key) },
+      { title: "API", cell: (d) => el("a", { href: link(d.key, "quotas") }, d.key) },
       { title: "Used", cell: nearest },
       { title: "Begins again", cell: (d) => when(d.quota.windowEndsAt) },
     ], near)));
     if (list && all.length > 0) return list.update(all);
     list = all.length > 0 && paged("an event", all, (e) => [e.domain, e.endpoint, told(e), when(e.at * 1000)].join(" "), (rows) => table("Events of quotas since the node started, the newest first", [
-      { title: "Domain", cell: (e) => el("a", { href: link(e.domain, "quotas") }, e.domain) },
+      { title: "API", cell: (e) => el("a", { href: link(e.domain, "quotas") }, e.domain) },
       { title: "Time", cell: (e) => when(e.at * 1000) },
       { title: "What happened", cell: (e) => el("span", { class: e.percent >= 100 ? "bad" : "warn" }, told(e), e.shadow && " (only counts, refuses nothing)") },
       { title: "Counts", cell: (e) => e.endpoint ?? "all requests" },

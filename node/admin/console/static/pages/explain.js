@@ -60,13 +60,14 @@ const kinds = { pass: "good", refuse: "bad", answer: "good", call: "good" };
 
 function told(e) {
   const answer = (a) => `${a.status}${a.resultMessage ? ", " + a.resultMessage : ""}`;
+  const endpoint = e.endpoint && `${e.endpoint.method} ${e.endpoint.pattern}`.trim();
   const code = e.answer?.resultCode ?? e.answer?.resultMessage?.match(/^\d{5}/)?.[0];
   return el("section", { class: "card" },
     el("h2", {}, e.answer ? `The gateway answers ${answer(e.answer)}` : e.call ? "The backend gets the request" : "Only a real request shows"),
     code && el("p", {}, el("code", {}, code), ": ", meaning(code)),
-    el("p", {}, e.domain ? ["Domain ", el("a", { href: link(e.domain.key) }, e.domain.key), e.domain.publicUrl && `, found by ${e.domain.publicUrl}`] : "No domain has this path", e.endpoint && [", endpoint ", el("a", { href: link(e.domain.key, "", { endpoint: `${e.endpoint.method} ${e.endpoint.pattern}` }) }, `${e.endpoint.method} ${e.endpoint.pattern}`)]),
+    el("p", {}, e.domain ? ["API ", el("a", { href: link(e.domain.key) }, e.domain.key), e.domain.publicUrl && `, found by ${e.domain.publicUrl}`] : "No API has this path", e.endpoint && [", route ", e.endpoint.route && `${e.endpoint.route}, operation `, el("a", { href: link(e.domain.key, "", { endpoint }) }, endpoint), e.endpoint.closed && ", which has serve: false"]),
     el("ol", {}, e.plugins.map((p) => el("li", {},
-      el("strong", {}, p.plugins.join(", ")), " ", badge(kinds[p.decision] ?? "soft", p.decision), " ", p.reason,
+      el("strong", {}, p.key ?? p.plugins.join(", ")), " ", badge(kinds[p.decision] ?? "soft", p.decision), " ", p.reason,
       p.answer && (!e.answer || answer(p.answer) !== answer(e.answer)) && el("div", {}, answer(p.answer)),
       p.stringToSign && el("div", {}, "The string that is signed:", el("pre", {}, p.stringToSign))))),
     e.call && el("div", {}, el("h3", {}, "What the backend gets"), el("pre", {}, `${e.call.method} ${e.call.url}`),

@@ -9,17 +9,18 @@ export function taking(key, { failed, ask, reload }) {
   const input = (more) => el("input", { type: "text", spellcheck: "false", ...more });
   const file = el("input", { type: "file", accept: ".json,.yaml,.yml,application/json,application/yaml" });
   const fields = {
-    ...(key ? {} : { key: [input({ placeholder: "shop" }), "Key of the domain", "for the URL /shop/…; without it, the document decides"] }),
+    ...(key ? {} : { key: [input({ placeholder: "shop" }), "API name", "for the URL /shop/…; without it, the document decides"] }),
     endpointServer: [el("input", { type: "url", placeholder: "https://backend.example" }), "Backend", "if the document names none"],
     publicUrl: [input({ placeholder: "https://api.shop.example/v1" }), "Public URLs", "that clients use, separated by spaces"],
-    name: [input(), "Name", "without it, the title of the document"],
+    name: [input(), "Title", "without it, the title of the document"],
     scheme: [el("select", {}, [["", "as in the document"], ["http,https", "http and https"], ["https", "https only"], ["http", "http only"]].map(([value, title]) => el("option", { value }, title))), "Clients use"],
     note: [input({ maxlength: "200" }), "Note", "for the history"],
   };
   const deploy = el("input", { type: "checkbox", id: "deploy-at-once" });
   const outcome = el("div", { "aria-live": "polite" });
-  async function take(chosen) {
-    if (!chosen) return;
+  const takeFile = async (chosen) => chosen && take(await chosen.text(), chosen.name);
+  // take imports a document. name is its file name, or undefined if it was pasted.
+  async function take(text, name) {
     const query = new URLSearchParams();
     for (const [name, [control]] of Object.entries(fields)) {
       const values = name === "endpointServer" || name === "publicUrl" ? (control.value.match(/\S+/g) ?? []) : [control.value.trim()];
@@ -27,9 +28,8 @@ export function taking(key, { failed, ask, reload }) {
     }
     if (deploy.checked) query.set("deploy", "true");
     put(outcome);
-    const text = await chosen.text();
     try {
-      const saved = await save(key, query, text, chosen.name, ask);
+      const saved = await save(key, query, text, name, ask);
       if (!saved) return say("Nothing was changed.", "warn");
       say(`${saved.key}: revision ${saved.revision} is ${saved.deployed ? "live" : "the draft"}.${waiting(saved)}`);
       const to = link(saved.key, saved.deployed ? "" : "changes");
@@ -43,22 +43,25 @@ export function taking(key, { failed, ask, reload }) {
       file.value = "";
     }
   }
-  file.addEventListener("change", () => take(file.files[0]));
-  const drop = el("div", { class: "drop" }, field(key ? "A new draft: drop a Swagger or OpenAPI file here, or choose one" : "Drop a Swagger or OpenAPI file here, or choose one", file));
+  file.addEventListener("change", () => takeFile(file.files[0]));
+  const drop = el("div", { class: "drop" }, field(key ? "A new draft: drop a tollgate.yaml, Swagger or OpenAPI file here, or choose one" : "Drop a tollgate.yaml, Swagger or OpenAPI file here, or choose one", file));
   for (const name of ["dragenter", "dragover"]) drop.addEventListener(name, (event) => { event.preventDefault(); drop.classList.add("over"); });
   for (const name of ["dragleave", "drop"]) drop.addEventListener(name, () => drop.classList.remove("over"));
-  drop.addEventListener("drop", (event) => { event.preventDefault(); take(event.dataTransfer.files[0]); });
+  drop.addEventListener("drop", (event) => { event.preventDefault(); takeFile(event.dataTransfer.files[0]); });
+  const pasted = el("textarea", { spellcheck: "false", class: "short", placeholder: `apis:\n  ${key ?? "shop"}:\n    backend: …\n    limits: 100/m` });
+  const paste = el("div", {}, field("Or paste the file", pasted, "One API or product. For references to variables and other files, use tollgate apply."),
+    el("p", {}, el("button", { type: "button", onclick: () => (pasted.value.trim() ? take(pasted.value) : pasted.focus()) }, "Import the text")));
   return el("section", { class: key && "card", "aria-label": "Import" },
     el("details", { open: Boolean(key) }, el("summary", {}, "Options of the import"),
       el("div", { class: "options" }, Object.values(fields).map(([control, title, hint]) => field(title, control, hint)))),
     el("div", { class: "row" }, deploy, el("label", { for: deploy.id }, "Deploy it at once")),
-    drop, outcome);
+    drop, paste, outcome);
 }
 
 // save imports a spec. Before replacing another API or deploying, it shows the warnings and the diff and asks for
 // confirmation. It returns null if the user declines.
 async function save(key, query, body, file, ask) {
-  const type = /\.ya?ml$/i.test(file) ? "application/yaml" : "application/json";
+  const type = (file ? /\.ya?ml$/i.test(file) : !body.trimStart().startsWith("{")) ? "application/yaml" : "application/json";
   const send = (more) => {
     const all = new URLSearchParams([...query, ...Object.entries(more)]);
     return call(key ? "PUT" : "POST", `${key ? at(key) : "/v1/domains"}?${all}`, { body, type, file });
@@ -71,7 +74,7 @@ async function save(key, query, body, file, ask) {
     planned = await send(look);
   } catch (error) {
     if (error.status !== 409 || key) throw error;
-    other = error.message.split("; to replace the domain")[0] + ".";
+    other = error.message.split("; to replace the ")[0] + ".";
     replace = { replace: "true" };
     planned = await send({ ...look, ...replace });
   }

@@ -15,7 +15,7 @@ export async function overview({ every, signal }) {
     put(head, ...health(seen));
     if (seen.domains.length === 0) {
       list = null;
-      put(body, el("p", {}, "There is no domain yet. ", el("a", { href: "#/domains" }, "Import an API"), "."));
+      put(body, el("p", {}, "There is no API yet. ", el("a", { href: "#/domains" }, "Import an API"), "."));
       return;
     }
     // Don't reorder rows under the pointer or the focus.
@@ -26,11 +26,11 @@ export async function overview({ every, signal }) {
     order = new Map(seen.domains.map((d, i) => [d.key, i]));
     latest = seen;
     if (list) return list.update(seen.domains);
-    put(body, (list = paged("a domain", seen.domains, (d) => [d.key, d.name, ...(d.publicUrls ?? []), ...d.problems.map((p) => p.kind)].join(" "), rows)));
+    put(body, (list = paged("an API", seen.domains, (d) => [d.key, d.name, ...(d.publicUrls ?? []), ...d.problems.map((p) => p.kind)].join(" "), rows)));
   }
   let latest;
-  const rows = (some) => table("Domains, those with problems first. The figures are those of the last 5 minutes.", [
-    { title: "Domain", cell: (d) => [el("a", { href: link(d.key) }, el("strong", {}, d.key)), named(d) && el("div", {}, named(d)), el("div", { class: "small" }, urls(d))] },
+  const rows = (some) => table("APIs, those with problems first. The figures are those of the last 5 minutes.", [
+    { title: "API", cell: (d) => [el("a", { href: link(d.key) }, el("strong", {}, d.key)), named(d) && el("div", {}, named(d)), el("div", { class: "small" }, urls(d))] },
     { title: "State", cell: (d) => state(d, latest) },
     { title: "Last hour", cell: (d) => spark(d, latest) },
     { title: "Requests/s", number: true, cell: (d) => rate(d.requestsPerSecond) },
@@ -61,7 +61,7 @@ function health({ cluster, missing, domains, certificates, certificateOrders }) 
     missing.length > 0 && el("p", { class: "card warn" }, `The figures are without the requests of ${[...missing].join(", ")}${silent.length > 0 ? ", which may run an older release" : ""}.`),
     certificates.length > 0 && el("p", { class: "card warn" }, certificates.length === 1 ? "A certificate ends soon: " : `${certificates.length} certificates end soon, first `, certificates[0].names[0], " ", ends(certificates[0]), " ", el("a", { href: "#/certificates" }, "Certificates")),
     failed.length > 0 && el("p", { class: "card warn" }, failed.length === 1 ? "The cluster gets no certificate for " : `The cluster gets no certificates for ${failed.length} hosts, such as `, failed[0].host, ": ", failed[0].error, " ", el("a", { href: "#/certificates" }, "Certificates")),
-    domains.length > 0 && el("p", {}, sick === 0 ? `${number(domains.length)} ${domains.length === 1 ? "domain has" : "domains have"} no problem.` : el("strong", {}, `${number(sick)} of ${number(domains.length)} domains ${sick === 1 ? "has" : "have"} a problem.`)),
+    domains.length > 0 && el("p", {}, sick === 0 ? `${number(domains.length)} ${domains.length === 1 ? "API has" : "APIs have"} no problem.` : el("strong", {}, `${number(sick)} of ${number(domains.length)} APIs ${sick === 1 ? "has" : "have"} a problem.`)),
   ];
 }
 

@@ -22,7 +22,7 @@ export async function quotas({ key, deployedRevision }, context, nearest = false
   async function draw() {
     const { conditions, top, inFlight = [], missing } = await get(at(key) + `/quota?top=20&holders=true${nearest ? "&nearest=true" : ""}`);
     put(view,
-      conditions.length === 0 && inFlight.length ? "" : el("section", { class: "card" }, conditions.length === 0 ? el("p", {}, deployedRevision ? "The live document has no quota. The plugin USAGE_QUOTA in a document sets one." : "Nothing is live, so no quota counts.") : table("Quotas. Nodes hold some of the requests that are left, and may give them back.", [
+      conditions.length === 0 && inFlight.length ? "" : el("section", { class: "card" }, conditions.length === 0 ? el("p", {}, deployedRevision ? "The live document has no quota. To set one, add a line such as limits: 100/m." : "Nothing is live, so no quota counts.") : table("Quotas. Nodes hold some of the requests that are left, and may give them back.", [
         { title: "Counts", cell: counts },
         { title: "For", cell: (c) => (c.by ? `each caller, by ${c.by}` : "all callers together") },
         { title: "Time", cell: lasts },
@@ -51,7 +51,7 @@ export async function quotas({ key, deployedRevision }, context, nearest = false
 // running shows the concurrency limits, with a row for each active caller.
 function running(key, limits, missing) {
   const rows = limits.flatMap((l) => (l.callers?.length ? l.callers.map((c) => ({ ...l, ...c })) : [l]));
-  return [table("Requests that run now (CONCURRENCY)", [
+  return [table("Requests that run now (concurrency limits)", [
     { title: "Counts", cell: counts },
     { title: "For", cell: (l) => (l.caller ? who(key, l) : l.by ? `each caller, by ${l.by}` : "all callers together") },
     { title: "Running", cell: (l) => `${number(l.running)} of ${number(l.max)}` },

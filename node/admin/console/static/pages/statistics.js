@@ -115,7 +115,7 @@ function view(stats, { deploys, choose, pick, endpoint, what, live }) {
       { title: "Requests", number: true, cell: ([, n]) => number(n) }, { title: "Share of all", number: true, cell: ([, n]) => percent(n / s.total) }], refusals)),
     chart({ ...common, title: "Response time", unit: `in ms, ${step}; p50 and p99 of the slowest ${what}`, series: [line("p99", "c2", (p) => p.p99, null), line("p50", "c1", (p) => p.p50, null), line("mean", "c3", (p) => p.millis / Math.max(1, p.total), null)] }),
     el("section", { class: "card" }, paged(`an ${what}`, [...byEndpoint].sort(([, a], [, b]) => b.serverErrors - a.serverErrors || b.total - a.total), ([name]) => name, (rows) => table(`${what[0].toUpperCase() + what.slice(1)}s, those with most 5xx first`, [
-      { title: what[0].toUpperCase() + what.slice(1), cell: ([name]) => (name ? el("button", { class: "link", "aria-label": `Only ${name}`, onclick: () => pick(name) }, el("code", {}, name)) : "no endpoint matches") },
+      { title: what[0].toUpperCase() + what.slice(1), cell: ([name]) => (name ? el("button", { class: "link", "aria-label": `Only ${name}`, onclick: () => pick(name) }, el("code", {}, name)) : "no route matches") },
       { title: "Requests", number: true, cell: ([, p]) => number(p.total) }, { title: "4xx", number: true, cell: ([, p]) => number(p.failures - p.serverErrors) },
       { title: "5xx", number: true, cell: ([, p]) => el("span", { class: p.serverErrors ? "bad" : "" }, number(p.serverErrors)) }, { title: "Mean time", number: true, cell: ([, p]) => millis(p.millis / Math.max(1, p.total)) },
     ], rows))),

@@ -1,0 +1,128 @@
+package admin
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
+	"github.com/tollgate/tollgate/store/config/source"
+	"github.com/tollgate/tollgate/store/config/toast"
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// dialect words messages about a document in the terms and paths of the document's format. The zero value
+// stands for a TOAST API.
+type dialect struct {
+	native, product bool
+	// root is the JSON path of a native document's only entry.
+	root string
+}
+
+func dialectOf(doc *reader.Document) dialect {
+	d := dialect{native: doc.Native, product: doc.Domain.Product != nil, root: "$.apis"}
+	if d.product {
+		d.root = "$.products"
+	}
+	d.root += step(doc.Domain.Key)
+	return d
+}
+
+// pick returns the wording for this dialect.
+func (d dialect) pick(toast, native string) string {
+	if d.native {
+		return native
+	}
+	return toast
+}
+
+// whole returns the path for a problem with the API or product as a whole.
+func (d dialect) whole() string { return d.pick("$", d.root) }
+
+func (d dialect) urlsPath() string {
+	return d.pick("$"+step(source.Extension)+".publicUrls", d.root+".urls")
+}
+
+func pluginPath(in, plugin string) string { return in + step(source.Extension) + ".plugins." + plugin }
+
+// limitsPath returns the path of the setting that a limit belongs to.
+func (d dialect) limitsPath(c *quota.Limit) string {
+	if d.native {
+		in := d.root
+		if c.Endpoint != "" {
+			in += ".routes" + step(c.Endpoint)
+		}
+		if c.InFlight {
+			return in + ".concurrency"
+		}
+		return in + ".limits"
+	}
+	switch {
+	case d.product && c.InFlight:
+		return "$.concurrency"
+	case d.product:
+		return "$.quotas"
+	}
+	in, plugin := "$", config.PluginUsageQuota
+	if method, pattern := config.SplitEndpointID(c.Endpoint); pattern != "" {
+		in, plugin = "$.paths"+step(pattern), config.PluginEndpointUsageQuota
+		if method != config.AnyMethod {
+			in += step(strings.ToLower(method))
+		}
+	}
+	if c.InFlight {
+		plugin = config.PluginConcurrency
+	}
+	return pluginPath(in, plugin)
+}
+
+// notes returns remarks about an imported API that don't indicate a problem. Some only apply if the API is new.
+func (d dialect) notes(api *config.Domain, isNew bool) (notes []config.Problem) {
+	if !d.native {
+		if notes = toast.PublicNotes(api); isNew {
+			notes = append(notes, toast.Notes(api)...)
+		}
+		return notes
+	}
+	for _, u := range api.PublicURLs {
+		if u.Host != "" && u.Path == "" {
+			notes = append(notes, config.Problem{Path: d.urlsPath(),
+				Message: fmt.Sprintf("%s has no path, so other APIs can only be reached on that host through URLs that name it", u)})
+		}
+	}
+	takesPreflights := func(e config.Endpoint) bool {
+		return !e.Closed && (e.Method == "OPTIONS" || e.Method == config.AnyMethod)
+	}
+	if isNew && !d.product && api.Plugins.CORS == nil && !slices.ContainsFunc(api.Endpoints, takesPreflights) {
+		notes = append(notes, config.Problem{Path: d.root + ".cors", Message: "is not set, so web pages on other sites cannot call this API; other clients can"})
+	}
+	return notes
+}
+
+// nativeRejections rewords the cluster's rejections, which don't know about formats.
+var nativeRejections = strings.NewReplacer(
+	store.ErrUpgrading.Error(), "the native format needs feature level 7 on every node, but "+store.ErrUpgrading.Error(),
+	"the public URL of the domain", "a URL of the API",
+	"deploy that domain without it, or delete the domain,", "deploy that API without it, or delete that API,",
+	"there is a domain of that key already", "there already is an API or product of that name",
+	"quota conditions", "limits",
+)
+
+// reword returns a message from the cluster in this dialect's terms.
+func (d dialect) reword(message string) string {
+	return d.pick(message, nativeRejections.Replace(message))
+}
+
+// rejection applies reword to an error from Control.
+func (d dialect) rejection(err error) error {
+	var rejected *Rejection
+	if !d.native || !errors.As(err, &rejected) {
+		return err
+	}
+	reworded := *rejected
+	reworded.Message = d.reword(rejected.Message)
+	return &reworded
+}
