@@ -110,7 +110,7 @@ func (f *documentFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.key, "key", "", "`KEY` of the domain, in place of the basePath of the document")
 	flags.StringVar(&f.name, "name", "", "`NAME` of the domain, in place of the title of the document")
 	flags.StringVar(&f.scheme, "scheme", "", "`SCHEME` of the clients: http, https or \"http,https\", in place of the schemes of the document")
-	addServers(flags, &f.backends, "in place of the one in HTTP_PROXY; the path of the document follows it")
+	addServers(flags, &f.backends, "in place of the one in the file; the base path of a Swagger or OpenAPI FILE is appended")
 	flags.StringArrayVar(&f.publicURLs, "public-url", nil, "`URL` of the API for clients, such as https://api.shop.example/v1; repeat the flag for more; \"document\" takes the URLs that the document names")
 }
 

@@ -32,8 +32,8 @@ func (a *app) signCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "sign METHOD URL|TARGET",
 		Short: "Print the headers that sign a request for HMAC",
-		Long: "Print the headers that sign a request for a domain with the plugin HMAC. URL is the URL of the request, or\n" +
-			"only its path and query with the key of the domain: /shop/items?page=2. The client must send path and query\n" +
+		Long: "Print the headers that sign a request for an API with HMAC authentication. URL is the URL of the request, or\n" +
+			"only its path and query, as in /shop/items?page=2. The client must send path and query\n" +
 			"exactly as they are given here.",
 		Example: "  tollgate sign --secret-key-file key --curl GET 'http://127.0.0.1:8001/shop/items?page=2' | sh",
 		Args:    cli.Takes("METHOD", "URL|TARGET"),
@@ -135,8 +135,8 @@ func (a *app) tokenCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "token",
-		Short: "Create a JWT to test a domain with JWT",
-		Long: "Create a JWT to test a domain with the plugin JWT. The token has an HS256 signature and the claims iat and\n" +
+		Short: "Create a JWT for testing an API",
+		Long: "Create a JWT for testing an API with JWT authentication. The token has an HS256 signature and the claims iat and\n" +
 			"exp. In production, the service that logs the clients in creates the tokens.",
 		Example: "  curl -H \"Authorization: $(tollgate token --secret-key-file key --issuer me --claim sub=7)\" http://127.0.0.1:8001/shop/items",
 		Args:    cli.Takes(),
@@ -169,7 +169,7 @@ func (a *app) tokenCommand() *cobra.Command {
 	}
 	secret.Add(cmd)
 	flags := cmd.Flags()
-	flags.StringVar(&issuer, "issuer", "", "claim iss; must be the issuer of the domain, if it has one")
+	flags.StringVar(&issuer, "issuer", "", "claim iss; must be the API's issuer, if it has one")
 	flags.DurationVar(&ttl, "ttl", defaultTokenTTL, "how long the token is valid; -1s creates an expired token")
 	flags.StringArrayVar(&claims, "claim", nil, "claim with a text, `NAME=TEXT`, or with another value, NAME:=JSON; repeat the flag for more")
 	flags.BoolVar(&asJSON, "json", false, "print JSON, for scripts")

@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/quota"
 )
 
 // maxExamples is the number of APIs for which the guide shows a request.
@@ -61,48 +59,10 @@ func overview(entries []checked) string {
 			if l.Endpoint != "" {
 				key = "route " + printable(l.Endpoint) + ", " + key
 			}
-			fmt.Fprintf(&b, "    %s: %s\n", key, printable(spell(&l)))
+			fmt.Fprintf(&b, "    %s: %s\n", key, printable(config.SpellLimit(&l, l.Max)))
 		}
 	}
 	return b.String()
-}
-
-// spell describes a limit in words, such as "100 a minute, all callers together".
-func spell(l *quota.Limit) string {
-	amount, window := strconv.FormatUint(l.Max, 10), ""
-	if l.Meter {
-		amount = "unlimited"
-	}
-	switch {
-	case l.InFlight:
-		window = "at a time"
-	case l.Period.Unit != quota.NoUnit:
-		window = fmt.Sprintf("a calendar %s (%s)", l.Period.Unit, l.Period.Zone)
-	default:
-		window = spellSeconds(l.ResetSeconds)
-	}
-	callers := "all callers together"
-	if l.By != quota.ByAll {
-		callers = "by " + string(l.By)
-	}
-	if l.Shadow {
-		callers += " (shadow)"
-	}
-	return amount + " " + window + ", " + callers
-}
-
-func spellSeconds(n uint32) string {
-	for _, unit := range []struct {
-		seconds   uint32
-		one, many string
-	}{{86400, "a day", "days"}, {3600, "an hour", "hours"}, {60, "a minute", "minutes"}, {1, "a second", "seconds"}} {
-		if n == unit.seconds {
-			return unit.one
-		} else if n%unit.seconds == 0 {
-			return fmt.Sprintf("every %d %s", n/unit.seconds, unit.many)
-		}
-	}
-	return ""
 }
 
 // sample is an example request for a native API.

@@ -197,7 +197,7 @@ func (e entry) exceeded(concurrency bool) string {
 	if of != nil {
 		for _, l := range of.AllLimits() {
 			if l.Endpoint == route && l.InFlight == concurrency && !l.Shadow && !l.Meter {
-				limits = append(limits, spell(&l))
+				limits = append(limits, config.SpellLimit(&l, l.Max))
 			}
 		}
 	}
