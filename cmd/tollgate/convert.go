@@ -13,6 +13,8 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/kong"
 	"github.com/tollgate/tollgate/node"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/toast"
 )
 
 const (
@@ -25,15 +27,18 @@ const (
 func (a *app) convertCommand() *cobra.Command {
 	var opts kong.Options
 	var output string
-	var force bool
+	var force, requireHTTPS bool
+	var overrides documentFlags
 	cmd := &cobra.Command{
-		Use:   "convert FILE",
-		Short: "Convert a file of Kong into documents",
-		Long: "Convert Kong's declarative file, as decK writes it, into a folder for `tollgate apply`: a document for each service,\n" +
-			"a product with the quotas of the consumers, and a CSV file with the consumers and the SHA-256 of their keys. The\n" +
-			"report says what is different, and what is not converted. No node is needed.",
-		Example: "  tollgate convert kong.yaml --host api.shop.example --output apis/ && tollgate apply -f apis",
-		Args:    cli.Takes("FILE"),
+		Use:   "convert FILE...",
+		Short: "Convert TOAST documents or a Kong file",
+		Long: "Convert configuration into a directory for `tollgate apply`, with a report of what behaves differently. No node is needed.\n\n" +
+			"TOAST documents and products become one tollgate.yaml, next to their OpenAPI documents without the gateway extension.\n\n" +
+			"Kong's declarative file, as decK writes it, becomes a document per service, a product with the consumers' quotas,\n" +
+			"and a CSV file with the consumers and the SHA-256 of their keys.",
+		Example: "  tollgate convert shop.json partners.yaml --output apis/ && tollgate apply -f apis\n" +
+			"  tollgate convert kong.yaml --host api.shop.example --output apis/ && tollgate apply -f apis",
+		Args: func(cmd *cobra.Command, args []string) error { return cli.Takes("FILE")(cmd, args[:min(1, len(args))]) },
 		RunE: func(_ *cobra.Command, args []string) error {
 			if output == "" {
 				return cli.Usagef("--output is missing: the folder for the documents")
@@ -47,11 +52,14 @@ func (a *app) convertCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if len(args) > 1 || toast.IsDocument(text) || formats.IsNative(text) {
+				return a.convertDocuments(args, &overrides, requireHTTPS, output, force)
+			}
 			result, err := kong.Convert(text, opts)
 			if err != nil {
 				return fmt.Errorf("%s %w", args[0], err)
 			}
-			if err := writeConverted(output, result, force); err != nil {
+			if err := writeConverted(output, result.Files, result.Report, force); err != nil {
 				return err
 			}
 			var out strings.Builder
@@ -73,13 +81,15 @@ func (a *app) convertCommand() *cobra.Command {
 	flags.StringVar(&opts.Product, "product", "customers", "`KEY` of the product with the consumers")
 	flags.StringArrayVar(&opts.Without, "without", nil, "leave out this `PLUGIN` of Kong; repeat the flag for more")
 	flags.BoolVar(&force, "force", false, "replace files of the folder")
+	flags.BoolVar(&requireHTTPS, "require-https", false, "the nodes run with --require-https, so write httpsOnly for documents that list only https")
+	overrides.add(cmd)
 	return cmd
 }
 
 // writeConverted writes the converted files, overwriting existing ones only if force is set. The files are
 // private to the owner because specs can contain secrets.
-func writeConverted(directory string, result *kong.Result, force bool) error {
-	files := append(result.Files, kong.File{Name: reportFile, Text: []byte(result.Report)})
+func writeConverted(directory string, files []kong.File, report string, force bool) error {
+	files = append(files, kong.File{Name: reportFile, Text: []byte(report)})
 	if !force {
 		for _, f := range files {
 			if _, err := os.Lstat(filepath.Join(directory, f.Name)); !errors.Is(err, fs.ErrNotExist) {

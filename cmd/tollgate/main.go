@@ -85,7 +85,7 @@ func (a *app) rootCommand() *cobra.Command {
 	}{
 		{"Start here:", []*cobra.Command{a.devCommand(), a.nodeCommand()}},
 		{"Publish APIs:", []*cobra.Command{
-			a.importCommand(), a.applyCommand(), a.validateCommand(), a.convertCommand(), a.exportCommand(), a.diffCommand(), a.deployCommand(),
+			a.importCommand(), a.applyCommand(), a.validateCommand(), a.convertCommand(), a.schemaCommand(), a.exportCommand(), a.diffCommand(), a.deployCommand(),
 			a.revisionsCommand(), a.rollbackCommand(), a.listCommand("apis", "List the APIs"), a.listCommand("domains", "The same as apis"),
 			a.productsCommand(), a.cloneCommand(), a.deleteCommand(), a.explainCommand()}},
 		{"Quotas and consumers:", []*cobra.Command{

@@ -71,7 +71,7 @@ func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 	}
 	key := p.key(e)
 	text := document(e.section, e.RawKey, p.override(e, key))
-	e, _ = p.findEntry(text)
+	e.Field = source.Value{Raw: text}.Fields()[0].Fields()[0]
 	p.domain.Key = key
 	if e.section == keyProducts {
 		p.product(p.bind(e.Value, product))

@@ -192,6 +192,12 @@ func shape(pattern string) string {
 	return variable.ReplaceAllString(pattern, "{$1")
 }
 
+// Names reports whether a route's pattern names the operations with the given path.
+func Names(pattern, path string) bool {
+	prefix, wide := strings.CutSuffix(pattern, catchAll)
+	return pattern == path || wide && strings.HasPrefix(shape(path)+"/", shape(prefix)+"/")
+}
+
 func newRouteIndex(routes []*settings) routeIndex {
 	x := routeIndex{exact: map[string][]*settings{}, below: map[string][]*settings{}}
 	// Routes with a method come first.

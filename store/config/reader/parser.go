@@ -98,7 +98,7 @@ func (p *Parser) Secret(v source.Value, most int, stored func(*source.Path) (raw
 	switch {
 	case ok && s == "":
 		p.Fail(v, "is empty: must be the secret")
-	case s == config.SecretPlaceholder:
+	case s == config.SecretPlaceholder && !p.Opts.KeepPlaceholders:
 		kept, ok := stored(v.Path)
 		if !ok {
 			p.Fail(v, "is the placeholder for a secret that was left out on export, and no secret is stored for this field: export with secrets, or put the secret here")

@@ -69,6 +69,8 @@ type Options struct {
 	// Stored returns the stored document for an API, or nil. Parse calls it at most once, for example to
 	// replace SecretPlaceholder with the stored secret.
 	Stored func(key string) []byte
+	// KeepPlaceholders accepts config.SecretPlaceholder as a secret. The result must not be deployed.
+	KeepPlaceholders bool
 	// Pattern performs additional validation of an endpoint's path pattern. An error becomes a problem.
 	Pattern func(pattern string) error
 	// Endpoints returns a warning for each endpoint that requests would not reach as intended, and "" for the

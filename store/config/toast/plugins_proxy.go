@@ -252,8 +252,8 @@ func readClientCertificate(o *object) *config.ClientCertificate {
 	}
 	c := &config.ClientCertificate{Certificate: in.certificates("certificate"), Key: in.secretUpTo("key", reader.MaxPrivateKeyPEM)}
 	in.done("clientCertificate")
-	if c.Certificate == "" || c.Key == "" {
-		return c // already reported
+	if c.Certificate == "" || c.Key == "" || c.Key == config.SecretPlaceholder {
+		return c // already reported, or masked
 	}
 	if _, err := c.Pair(); err != nil {
 		at, _ := in.take("key")
