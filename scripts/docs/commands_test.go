@@ -20,7 +20,7 @@ import (
 var guides = []string{
 	"README.md", "docs/start.md", "docs/existing.md", "docs/publish.md", "docs/quotas.md", "docs/budgets.md", "docs/validate.md", "docs/ratelimit.md", "docs/regions.md", "docs/clients.md", "docs/products.md", "docs/usage.md", "docs/moving.md", "docs/errors.md",
 	"docs/operate.md", "docs/monitor.md", "docs/capacity.md", "docs/security.md", "docs/compatibility.md",
-	"docs/plugins.md", "docs/settings.md", "docs/api.md", "bench/README.md",
+	"docs/config.md", "docs/plugins.md", "docs/settings.md", "docs/api.md", "bench/README.md",
 }
 
 // byHand marks a block that no test can run, such as one that needs three machines. Its commands are still

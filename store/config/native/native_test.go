@@ -1,0 +1,282 @@
+package native
+
+import (
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
+	"github.com/tollgate/tollgate/store/config/source"
+)
+
+// shop returns a file with one API that has a backend and the given lines.
+func shop(lines ...string) string {
+	return "apis:\n  shop:\n    backend: http://b\n    " + strings.Join(lines, "\n    ") + "\n"
+}
+
+// prefixOverlaps stands in for the router: a pattern that ends in /** loses to the patterns below it.
+func prefixOverlaps(list []config.Endpoint) (pairs []reader.Overlap) {
+	for i, winner := range list {
+		for j, loser := range list {
+			if winner.Pattern != loser.Pattern && Names(loser.Pattern, winner.Pattern) {
+				pairs = append(pairs, reader.Overlap{Winner: i, Loser: j})
+			}
+		}
+	}
+	return pairs
+}
+
+var importing = reader.Options{New: true, Advise: true, Overlaps: prefixOverlaps}
+
+func mustParse(t *testing.T, text string) *reader.Document {
+	t.Helper()
+	doc, err := Parse([]byte(text), importing)
+	if err != nil {
+		t.Fatalf("%v\n%s", err, text)
+	}
+	return doc
+}
+
+func endpoint(t *testing.T, d *config.Domain, id string) *config.Endpoint {
+	t.Helper()
+	i := slices.IndexFunc(d.Endpoints, func(e config.Endpoint) bool { return e.ID() == id })
+	if i < 0 {
+		t.Fatalf("there is no endpoint %s", id)
+	}
+	return &d.Endpoints[i]
+}
+
+const (
+	spec = `openapi: {openapi: 3.2.0, paths: {/orders: {get: {}, post: {}}, "/orders/{id}": {$ref: "#/x-item"}, /health: {get: {security: []}}}, x-item: {get: {}}}`
+	both = `auth: {apiKey: {}, jwt: {secretKey: s}, require: apiKey or jwt}`
+)
+
+// TestDefaults pins the defaults, which must never change.
+func TestDefaults(t *testing.T) {
+	doc := mustParse(t, shop("limits: 100/m"))
+	want := &config.Domain{
+		Key: "shop", Name: "shop", Schemes: []string{"http", "https"}, GuardRoutes: true, VerbatimPath: true,
+		Plugins: config.DomainPlugins{
+			HTTPProxy:  &config.HTTPProxy{URL: "http://b"},
+			UsageQuota: &config.UsageQuota{Order: config.OrderAfterAuthentication, Beans: []config.UsageQuotaBean{{MaxUsageQuota: 100, ResetTimeSeconds: 60, AdmittedOnly: true}}},
+			Errors:     &config.Errors{Format: config.ErrorsProblem, Statuses: map[int]int{20004: 429}},
+		},
+		Endpoints: []config.Endpoint{{Method: config.AnyMethod, Pattern: "/**", RateLimitHeaders: new(true)}},
+	}
+	if !reflect.DeepEqual(doc.Domain, want) || doc.Needs != Level || string(doc.JSON) != `{"apis":{"shop":{"backend":"http://b","limits":"100/m"}}}` {
+		got, _ := json.Marshal(doc.Domain)
+		t.Errorf("got %s from %s at level %d", got, doc.JSON, doc.Needs)
+	}
+}
+
+// settingCases lists valid files, and parts of the JSON of their model. With an ID, that is an endpoint's model.
+var settingCases = []struct{ file, id, want string }{
+	{shop("urls: [/v1, https://A.example/x/, /shop]"), "", `"PublicURLs":[{"Scheme":"","Host":"","Path":"/v1"},{"Scheme":"https","Host":"a.example","Path":"/x"}],"GuardRoutes"`},
+	{shop("urls: /"), "", `"OnlyPublicURLs":true`},
+	{shop("maintenance: true"), "", `"Maintenance":{"isUse":true,"statusCode":503`},
+	{shop("errors: toast"), "", `"Errors":null`},
+	{shop("errors: {body: {e: '{code}'}, statuses: {20004: 403}}"), "", `"Errors":{"statuses":{"20004":403},"body":{"e":"{code}"}}`},
+	{shop("cors: https://app.example"), "", `"allowedMethods":["*"],"allowedHeaders":["*"],"exposedHeaders":["RateLimit","RateLimit-Policy"]`},
+	{shop("auth: {hmac: {secretKey: 007}}"), "", `"HMAC":{"secretKey":"007","clockSkew":300}`},
+	{shop("auth: {hmac: {secretKey: s, clockSkew: none}}"), "", `"clockSkew":0`},
+	{shop("auth: {jwt: {issuer: https://login.example, audience: any, cookie: c}}"), "", `"clockSkew":60,"issuer":"https://login.example","from":"cookie:c"`},
+	{shop("auth: apiKey", "limits: [3/day by consumer, unlimited/hour by consumer]", "concurrency: 8 by consumer", "plans: {team: {limits: 50_000/day, concurrency: '32'}}"), "",
+		`"period":{"unit":"day","timeZone":"UTC"},"by":"consumer","plans":{"team":50000}`},
+	{shop("auth: apiKey", "limits: [1/60s by consumer, {max: 1, per: m, by: consumer, shadow: true}]", "plans: {a: {limits: {max: 2, per: min, shadow: true}}}"), "", `"plans":{"a":2},"shadow":true`},
+	{shop("limits: {max: 5, per: 30d, beforeAuth: true, countRejected: true, counts: requests, alertAt: [100%, 80]}"), "", `"resetTimeSeconds":2592000,"alertPercent":"UGQ=","beforeAuth":true,"countsRequests":true}`},
+	{shop("failOpen: concurrency", "concurrency: {max: 1, wait: 2s}"), "", `"limits":[{"max":1,"waitMillis":2000}],"onUnavailable":"admit"`},
+	{shop("respond: {body: {a: [0x1F, '$${b}']}}"), "/**", `"statusCode":200,"headers":{"Content-Type":"application/json"},"body":"{\"a\":[31,\"${b}\"]}"`},
+	{shop("requestHeaders: {X-A: 1.10, X-B: b}", "routes: {/x: {requestHeaders: {x-b: 0x1F}}}"), "/x", `"requestHeaders":{"X-A":"1.10","x-b":"0x1F"}`},
+	{shop("preCheck: http://c", "routes: {/x: {preCheck: none}, /y: }"), "/x", `"PreAPI":null`},
+	{shop("preCheck: http://c", "routes: {/x: {preCheck: none}, /y: }"), "/y", `"PreAPI":{"method":"GET","url":"http://c"}`},
+	{shop("rewrite: {from: /a, to: /b}", "routes: {/x: {rewrite: none}}"), "/**", `"rewriteUri":"/b"`},
+	{shop("rewrite: {from: /a, to: /b}", "routes: {/x: {rewrite: none}}"), "/x", `"URIRewrite":null`},
+	{shop("routes: {/x: {backend: {timeout: 1m, maxRequestBody: 2MiB}}}"), "/x", `"url":"http://b","maxRequestBody":2097152,"timeoutMillis":60000`},
+	{shop("routes: {/x: {backend: [http://c, {url: http://d, weight: 0}]}}"), "/x", `{"targets":[{"url":"http://c"},{"url":"http://d","weight":0}]}`},
+	{shop("routes: {GET /x: {cost: 0, rateLimitHeaders: false}}"), "GET /x", `"Free":true,"RateLimitHeaders":false`},
+	{shop("cost: {reserve: {from: /n, max: 90}, charge: 'header:X-Units'}"), "/**", `"units":90,"settleHeader":"X-Units","unitsFrom":["/n"],"maxUnits":90`},
+	{shop(both), "/**", `"Ways":[{"Key":true,"Token":false,"Scopes":null},{"Key":false,"Token":true,"Scopes":null}],"Optional":false`},
+	{shop(both, "routes: {/x: {auth: jwt, scopes: a}}"), "/x", `"Ways":[{"Key":false,"Token":true,"Scopes":["a"]}]`},
+	{shop("auth: {jwt: {secretKey: s}}", "scopes: a", "routes: {/x: {auth: none}}"), "/x", `"Access":{"Ways":null`},
+	{shop("auth: apiKey", "routes: {/x: {auth: apiKey or none}}"), "/x", `"Optional":true`},
+	{shop(spec, "routes: {/orders/**: {limits: 1/m}}"), "GET /orders/{id}", `"Route":"/orders/**"`},
+	{shop(spec, "routes: {/orders: {serve: false}}"), "POST /orders", `"Closed":true`},
+	{shop(spec, "auth: {apiKey: {}, require: openapi}"), "GET /health", `"Access":{"Ways":null`},
+	// A catch-all that serves undocumented paths doesn't open those below a protected route.
+	{shop(spec, "auth: {apiKey: {}, require: none}", "routes: {/**: {serve: true}, /orders/**: {auth: apiKey}}"), "/orders/**", `"Concurrency":null}}`},
+	{"products: {p: {apis: a-*, limits: 1/day by label:org, concurrency: 1, failOpen: concurrency}}", "", `"onUnavailable":"admit"`},
+}
+
+func TestSettings(t *testing.T) {
+	for _, c := range settingCases {
+		d := mustParse(t, c.file).Domain
+		got, _ := json.Marshal(d)
+		if c.id != "" {
+			got, _ = json.Marshal(endpoint(t, d, c.id))
+		}
+		if !strings.Contains(string(got), c.want) {
+			t.Errorf("%s\nhas %s\nwant %s", c.file, got, c.want)
+		}
+	}
+}
+
+// problemCases lists invalid files and their first problem. If shape is set, the schema rejects the file too.
+var problemCases = []struct {
+	file, want string
+	shape      bool
+}{
+	{shop("limts: 1/m"), "$.apis.shop.limts: is unknown; did you mean limits?", true},
+	{shop("rateLimit: 1/m"), "did you mean limits?", true},
+	{shop("auth:"), "auth: has no value", true},
+	{"apis: {shop: {limits: 1/m}}", "backend: is missing", true},
+	{"apis: {a/b: {backend: http://b}}", "has a slash", true},
+	{"apis: {a: {backend: b.example}}", `must start with "http://"`, true},
+	{"version: 1\n" + shop("cost: 1"), "$.version: is unknown", true},
+	{shop("httpsOnly: on"), "write true or false", true},
+	{shop("limits: [1,000/day]"), "write 1000 or 1_000", true},
+	{shop("limits: 1,000/day"), "write 1000 or 1_000", true},
+	{shop("limits: {max: 1,000, per: m}"), "write 1000 or 1_000", true},
+	{shop("limits: 0/m"), "from 1 to", false},
+	{shop("limits: 100/d"), "write day", true},
+	{shop("limits: 100/mounth"), "did you mean month?", true},
+	{shop("limits: 100/m by user"), `must be "ip"`, true},
+	{shop("allowIps:", "- 2001:db8::"), "quote the value", true},
+	{shop("allowIps: []"), "is empty", true},
+	{shop("rewrite: {from: /a, to: {name}}"), "quote the value", true},
+	{shop("routes: {/x: {limits:100/m}}"), "put a space after the colon", true},
+	{shop("routes: {ANY /x: {}}"), "for any method, write only /x", true},
+	{shop("routes: {get /x: {}}"), "must be spelled GET /x", true},
+	{shop("routes:", "  /x:", "  limits: 1/m"), "indent it under the route", true},
+	{shop("routes: {/x: {cors: https://a.example}}"), "only be set on the API", true},
+	{shop("routes: {/x: {backend: {timeout: 30}}}"), "followed by ms, s, m, h or d", true},
+	{shop("limits: {max: 1, per: m, burst: 2}"), "not in this release", true},
+	{shop("routes: {/x: {backend: {balance: inOrder}}}"), "not in this release", true},
+	{shop("requestHeaders: {A: '${secret:a}'}"), "not in this release", false},
+	{shop("title: ${env:A}"), "nodes read neither", false},
+	{shop("respond: {body: ['${a}']}"), "write $${", false},
+	{shop("openapi: a.json"), "nodes don't read files", false},
+	{"apis: {a: {backend: http://b}, c: {backend: http://b}}", "one at a time", false},
+	{shop("limits: 1/m by consumer"), "add auth: apiKey", false},
+	{shop("limits: [1/m, 2/60s]"), "same window", false},
+	{shop("limits: unlimited/m"), "too short", false},
+	{shop("limits: {max: 1, per: h, timeZone: UTC}"), "calendar word", false},
+	{shop("limits: {max: 1, per: h, by: ip, countRejected: true}"), "can't be combined with by", false},
+	{shop("auth: apiKey", "limits: {max: 1, per: h, by: consumer, beforeAuth: true}"), "only after authentication", false},
+	{shop("auth: apiKey", "limits: 1/h by consumer", "plans: {a: {limits: 2/hour}}"), "fits no limit", false},
+	{shop(both, "limits: [1/h by consumer, 1/h by claim:sub]", "plans: {a: {limits: 2/h}}"), "fits 2 limits", false},
+	{shop("limits: 4/m", "cost: 5"), "no request could pass", false},
+	{shop("routes: {/x: {cost: 0, limits: 1/m}}"), "cost: 0", false},
+	{shop("auth: {}"), "defines no method", false},
+	{shop("auth: {apiKey: {}, jwt: {secretKey: s}}"), "require: is missing", false},
+	{shop("auth: {jwt: {issuer: https://login.example}}"), "audience: any", false},
+	{shop("auth: {hmac: {secretKey: s}, require: hmac or none}"), "must be hmac or none", false},
+	{shop("routes: {/x: {auth: apiKey}}"), "doesn't define", false},
+	{shop(both, "scopes: a"), "must include jwt", false},
+	{shop("auth: {jwt: {secretKey: s}}", "scopes: a", "routes: {/x: {auth: jwt or none}}"), "must include jwt", false},
+	{shop("cors: {origins: https://a.example, credentials: true}"), "methods: is missing", false},
+	{shop("validate: true"), "name one with openapi", false},
+	{shop(both, "routes: {/a/**: {auth: jwt}, /a/b: {cost: 2}}"), "routes['/a/b']: takes requests from the route /a/**, which sets auth", false},
+	{shop(spec, "routes: {/**: {preCheck: http://c}, GET /health: {}}"), "which sets preCheck", false},
+	{shop(spec, "routes: {POST /order: {}}"), "the nearest operation is POST /orders", false},
+	{shop("openapi: {swagger: '2.0', paths: {/x: {get: {x-toastcloud-apigw: {}}}}}"), "tollgate convert", false},
+}
+
+// toastNames matches the names that only the TOAST format has.
+var toastNames = regexp.MustCompile(`(?i:toastcloud|\bdomain|plugin|bean|maxUsage|resetTime|uriPattern|rewriteUri)|[A-Z]+_[A-Z]{3,}|VALIDATE`)
+
+func TestProblems(t *testing.T) {
+	for _, c := range problemCases {
+		_, err := Parse([]byte(c.file), importing)
+		if first, _, _ := strings.Cut(fmt.Sprint(err), "\n"); !strings.Contains(first, c.want) || toastNames.MatchString(fmt.Sprint(err)) {
+			t.Errorf("%s\ngot:  %v\nwant: %s", c.file, err, c.want)
+		}
+	}
+}
+
+func TestIndependentProblemsAreAllListed(t *testing.T) {
+	_, err := Parse([]byte(shop("atuh: apiKey", "limits: 1/m by consumer", spec, "routes: {POST /order: {}}")), importing)
+	if got := fmt.Sprint(err); strings.Count(got, "\n") != 1 || !strings.Contains(got, "did you mean auth?") || !strings.Contains(got, "nearest operation") {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestWarnings(t *testing.T) {
+	for file, want := range map[string]string{
+		shop("routes: {/a/**: {limits: 1/m}, /a/b: {}}"):                              "whose limits won't count them",
+		shop("auth: apiKey", "limits: 1/m by consumer", "routes: {/a: {auth: none}}"): "add cost: 0",
+		shop("openapi: {swagger: '2.0', basePath: /v1, paths: {}}"):                   "write backend: http://b/v1",
+		shop("openapi: {swagger: '2.0', x-tollgate: {}, paths: {}}"):                  "put the gateway's settings in tollgate.yaml",
+	} {
+		if got := config.Problems(mustParse(t, file).Warnings).Error(); !strings.Contains(got, want) {
+			t.Errorf("%s\ngot:  %s\nwant: %s", file, got, want)
+		}
+	}
+}
+
+func TestOverrides(t *testing.T) {
+	file := "apis: {old: {urls: [https://a.example, /old], backend: {targets: http://b, retries: 1}, routes: {GET /x: {backend: http://c}}}}"
+	opts := reader.Options{Key: "new", Name: "New", Scheme: "https", Backend: "http://d", PublicURLs: []string{"https://e.example"}}
+	if _, err := Parse([]byte(file), opts); !strings.Contains(fmt.Sprint(err), "has its own backend") {
+		t.Errorf("a route kept its backend: %v", err)
+	}
+	opts.OwnServers = map[string]string{"GET /x": "http://f"}
+	doc, err := Parse([]byte(file), opts)
+	const want = `{"apis":{"new":{"urls":["https://e.example","/new"],"backend":{"retries":1,"url":"http://d"},"routes":{"GET /x":{"backend":"http://f"}},"title":"New","httpsOnly":true}}}`
+	if err != nil || string(doc.JSON) != want {
+		t.Fatalf("got %+v, %v", doc, err)
+	}
+	if clone, err := Rename(doc.JSON, "copy", "copy"); err != nil || strings.Contains(string(clone), "urls") || TitleOf(clone) != "copy" {
+		t.Errorf("the clone is %s, %v", clone, err)
+	}
+}
+
+func TestMaskedExportKeepsSecrets(t *testing.T) {
+	doc := mustParse(t, shop("auth: {jwt: {secretKey: 'hidden$${'}}"))
+	masked, _ := Export(doc.JSON, false)
+	if strings.Contains(masked, "hidden") {
+		t.Fatalf("the export is %s", masked)
+	}
+	again, err := Parse([]byte(masked), reader.Options{Stored: func(string) []byte { return doc.JSON }})
+	if err != nil || string(again.JSON) != string(doc.JSON) || again.Domain.Plugins.JWT.SecretKey != "hidden${" {
+		t.Errorf("got %+v, %v", again, err)
+	}
+	if _, err := Parse([]byte(masked), reader.Options{}); err == nil {
+		t.Error("the placeholder became the secret")
+	}
+}
+
+// FuzzParse checks that whatever the reader accepts can be stored, reads the same on every node and after an
+// export, and is valid according to the schema.
+func FuzzParse(f *testing.F) {
+	for _, c := range settingCases {
+		f.Add(c.file)
+	}
+	for _, c := range problemCases {
+		f.Add(c.file)
+	}
+	schema := compileSchema(f)
+	f.Fuzz(func(t *testing.T, file string) {
+		doc, err := Parse([]byte(file), importing)
+		if err != nil {
+			return
+		}
+		if draft := doc.Draft(); draft.Check() != nil {
+			t.Errorf("the catalog would reject it: %v", draft.Check())
+		}
+		export, _ := Export(doc.JSON, true)
+		for _, text := range [][]byte{doc.JSON, source.ToYAML(export)} {
+			again, err := Parse(text, reader.Options{})
+			if err != nil || string(again.JSON) != string(doc.JSON) || !reflect.DeepEqual(again.Domain, doc.Domain) {
+				t.Errorf("%s reads differently: %v", text, err)
+			}
+		}
+		if err := validateJSON(schema, string(doc.JSON)); err != nil {
+			t.Errorf("the schema rejects %s: %v", doc.JSON, err)
+		}
+	})
+}

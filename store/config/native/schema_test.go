@@ -1,0 +1,58 @@
+package native
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
+
+	"github.com/tollgate/tollgate/store/config/source"
+)
+
+func compileSchema(t testing.TB) *jsonschema.Schema {
+	t.Helper()
+	document, err := jsonschema.UnmarshalJSON(bytes.NewReader(Schema()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := jsonschema.NewCompiler()
+	if err := c.AddResource("urn:tollgate", document); err != nil {
+		t.Fatal(err)
+	}
+	return c.MustCompile("urn:tollgate")
+}
+
+func validateJSON(schema *jsonschema.Schema, text string) error {
+	instance, err := jsonschema.UnmarshalJSON(strings.NewReader(text))
+	if err != nil {
+		return err
+	}
+	return schema.Validate(instance)
+}
+
+// validateYAML validates a file as an editor would, with YAML's usual conversions.
+func validateYAML(t *testing.T, schema *jsonschema.Schema, file string) error {
+	t.Helper()
+	text, _, err := source.ReadText([]byte(file))
+	if err != nil {
+		t.Fatalf("%v\n%s", err, file)
+	}
+	return validateJSON(schema, text)
+}
+
+func TestSchemaRejectsWrongFiles(t *testing.T) {
+	schema := compileSchema(t)
+	for _, c := range problemCases {
+		if c.shape && validateYAML(t, schema, c.file) == nil {
+			t.Errorf("the schema accepts:\n%s", c.file)
+		}
+	}
+}
+
+// These are for the external test package, which can import package assembly.
+var (
+	CompileSchema = compileSchema
+	ValidateYAML  = validateYAML
+	MustParse     = mustParse
+)
