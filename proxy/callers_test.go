@@ -86,8 +86,9 @@ type noted struct {
 	stage quota.Stage
 }
 
-func (n *noted) Settle(units uint64)  { n.c.note("settle %d: %d", n.stage, units) }
-func (n *noted) Refund(byCaller bool) { n.c.note("refund %d: %v", n.stage, byCaller) }
+func (n *noted) Settle(units uint64)      { n.c.note("settle %d: %d", n.stage, units) }
+func (n *noted) Refund(byCaller bool)     { n.c.note("refund %d: %v", n.stage, byCaller) }
+func (n *noted) Split() quota.Reservation { return nil }
 
 // consumers is a Keys with one consumer.
 type consumers struct{ noKeys }

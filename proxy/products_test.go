@@ -473,8 +473,9 @@ type invoiceReservation struct {
 	stage quota.Stage
 }
 
-func (r invoiceReservation) Settle(units uint64) { r.add(r.stage, int64(units), -1) }
-func (r invoiceReservation) Refund(bool)         { r.add(r.stage, 0, -1) }
+func (r invoiceReservation) Settle(units uint64)      { r.add(r.stage, int64(units), -1) }
+func (r invoiceReservation) Refund(bool)              { r.add(r.stage, 0, -1) }
+func (r invoiceReservation) Split() quota.Reservation { return nil }
 
 // TestOnlyServedRequestsAreBilled checks that a request stays in the usage records only if it was sent to a
 // backend or answered by a mock.

@@ -276,7 +276,7 @@ type entry struct {
 }
 
 func (d *Limiter) entry(request *slots.Request, rules []*rule) *entry {
-	p := &pass{limiter: d, end: request.End, uncounted: true}
+	p := &pass{limiter: d, end: request.End, uncounted: !request.FailClosed}
 	p.seats = p.few[:0]
 	return &entry{request: request, pass: p, rules: rules}
 }
@@ -298,7 +298,7 @@ func (e *entry) goOn() (waiting bool) {
 		case o == seated:
 			e.pass.seats = append(e.pass.seats, s)
 			e.pass.uncounted = e.pass.uncounted && r.Uncounted
-		case o == free, o == undecided && r.Uncounted:
+		case o == free, o == undecided && r.Uncounted && !e.request.FailClosed:
 		case r.Shadow:
 			e.verdict.Shadowed = e.verdict.Shadowed || o == rejected
 		case o == undecided:

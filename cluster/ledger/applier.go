@@ -149,7 +149,7 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*reque
 			a.ledger.fillReceipt(c.receipt, c.class, c.targets, c.paid, c.missing, d.Taken)
 			v := quota.Verdict{Admitted: true}
 			if c.reserve {
-				v.Reservation = a.ledger.reserved(c.targets, c.paid, c.missing, c.units, d.Taken)
+				v.Reservation = a.ledger.reserved(c.class, c.targets, c.paid, c.missing, c.price, d.Taken)
 			}
 			c.response <- response{verdict: v}
 		default:
@@ -161,7 +161,7 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*reque
 		}
 	}
 	if left > 0 {
-		a.giveUp(t, d, uint64(left)*uint64(t.Units))
+		a.giveUp(t, d, uint64(left))
 	}
 	return again
 }
@@ -176,7 +176,8 @@ func (c *request) rejectedBy(d quota.Decision) quota.Level {
 			continue
 		}
 		asked = asked.Widest(r.level)
-		if taken := d.Taken[t]; taken.Max > 0 && taken.Left < uint64(c.units) {
+		units, _ := c.cost(i)
+		if taken := d.Taken[t]; taken.Max > 0 && taken.Left < uint64(units) {
 			by = by.Widest(r.level)
 		}
 		t++
@@ -188,17 +189,12 @@ func (c *request) rejectedBy(d quota.Decision) quota.Level {
 // the request, it counts against no other limit, so all the units go back. Otherwise only the per-caller units
 // go back, because rejected requests still count against limit-wide counters.
 func (a *applier) reject(c *request, byCaller bool) {
-	paid := 0
-	for i, one := range c.targets {
-		if c.missing&(1<<i) != 0 {
-			continue
-		}
-		le := c.paid[paid]
-		paid++
-		back := byCaller || one.id.Caller != (quota.Digest{})
+	for i, le := range c.payments() {
+		units, reserve := c.cost(i)
+		back := !c.class.rules[i].countsRejected(byCaller)
 		switch {
-		case c.reserve:
-			s := quota.Settle{Counter: le.counter, Window: le.window, Reserved: uint64(c.units)}
+		case reserve:
+			s := quota.Settle{Counter: le.counter, Window: le.window, Reserved: uint64(units)}
 			if back {
 				s.Back = s.Reserved
 			} else {
@@ -206,18 +202,19 @@ func (a *applier) reject(c *request, byCaller bool) {
 			}
 			a.settleLocked(le, s)
 		case back:
-			a.unspend(le, uint64(c.units))
+			a.unspend(le, uint64(units))
 		default:
-			a.unserve(le, uint64(c.units))
+			a.unserve(le, uint64(units))
 		}
 	}
 }
 
-// giveUp returns units that the log granted to requests that have since timed out.
-func (a *applier) giveUp(t *quota.Take, d quota.Decision, units uint64) {
+// giveUp returns units that the log granted to n requests that have since timed out.
+func (a *applier) giveUp(t *quota.Take, d quota.Decision, n uint64) {
 	for i, item := range t.Items {
-		window := d.Taken[i].Window
-		if t.Reserve {
+		each, reserve := t.Cost(i)
+		window, units := d.Taken[i].Window, n*uint64(each)
+		if reserve {
 			a.settles = append(a.settles, quota.Settle{Counter: item.ID, Window: window, Reserved: units, Back: units})
 		} else {
 			a.returns = append(a.returns, quota.Return{Counter: item.ID, Window: window, N: units})
@@ -229,7 +226,7 @@ func (a *applier) giveUp(t *quota.Take, d quota.Decision, units uint64) {
 // with a single counter, since only then is it clear which counter rejected them. Per-caller counters are
 // skipped, because their rejection may come from the overflow counter, which nodes do not track.
 func (a *applier) learnRejectedCost(t *quota.Take, group []*request, d quota.Decision, now int64) {
-	if t.Units < 2 || d.Superseded || d.Decided == d.Admitted || d.RetryAfter <= rejectedForNowMillis || len(d.Taken) != 1 || d.Taken[0].Window == 0 {
+	if t.Units < 2 || t.Singles != 0 || d.Superseded || d.Decided == d.Admitted || d.RetryAfter <= rejectedForNowMillis || len(d.Taken) != 1 || d.Taken[0].Window == 0 {
 		return
 	}
 	targets := group[0].targets

@@ -24,13 +24,67 @@ type class struct {
 	common uint64
 	// recorded has bit i set if rules[i] produces usage records.
 	recorded uint64
+	// singles has bit i set if rules[i] counts requests rather than their cost.
+	singles uint64
+	// together is set if a request must pay all of the rules or none; see together.go.
+	together bool
 	// askAgain is scratch space for putBehind, which sets it on classes that have undecided requests. It is
 	// protected by the ledger's lock.
 	askAgain bool
 }
 
-// classes holds an endpoint's classes, indexed by stage.
-type classes [quota.AfterAuth + 1]class
+// classes holds an endpoint's classes, indexed by classIndex.
+type classes [2 * stages]class
+
+const stages = int(quota.AfterAuth) + 1
+
+// classIndex returns the position of a stage's class. The second half is for quota.Request.OnlyStage.
+func classIndex(stage quota.Stage, only bool) int {
+	if only {
+		return stages + int(stage)
+	}
+	return int(stage)
+}
+
+// add adds a rule to the class of its stage, and to the classes of requests that skip that stage.
+func (cls *classes) add(r *rule) {
+	stage := quota.BeforeAuth
+	if r.AfterAuth {
+		stage = quota.AfterAuth
+	}
+	cls[classIndex(stage, false)].add(r)
+	cls[classIndex(quota.AfterAuth, true)].add(r)
+	if !r.By.NeedsAuth() {
+		cls[classIndex(quota.BeforeAuth, true)].add(r)
+	}
+}
+
+func (cl *class) add(r *rule) {
+	if r.Shadow {
+		cl.shadows = append(cl.shadows, r)
+	} else {
+		cl.rules = append(cl.rules, r)
+	}
+}
+
+// price is what a request pays to the counters of its class.
+type price struct {
+	units                uint32
+	reserve, provisional bool
+	singles              uint64
+}
+
+func (cl *class) price(c *quota.Request) price {
+	return price{c.Cost(), c.Reserve, c.Reserve && c.Provisional, cl.singles}
+}
+
+// cost returns the units that the class's ith counter charges, and whether they are reserved.
+func (p price) cost(i int) (units uint32, reserve bool) {
+	if p.singles&(1<<(i&63)) != 0 {
+		return 1, p.provisional
+	}
+	return p.units, p.reserve
+}
 
 // rule is a deployed limit.
 type rule struct {
@@ -39,6 +93,12 @@ type rule struct {
 	level quota.Level
 	// isCommon is set if only the leader leases the rule's units.
 	isCommon bool
+}
+
+// countsRejected reports whether the rule counts a request that another limit has rejected. The argument says
+// whether that other limit is per caller.
+func (r *rule) countsRejected(byCaller bool) bool {
+	return !byCaller && r.total != nil && !r.AdmittedOnly
 }
 
 // target is a counter that a request takes units from.
@@ -90,16 +150,7 @@ func (l *Ledger) classify(rules []quota.Rule, gone map[*localCounter]bool) map[s
 			}
 			all[one.Endpoint] = cls
 		}
-		stage := quota.BeforeAuth
-		if one.AfterAuth {
-			stage = quota.AfterAuth
-		}
-		cl := &cls[stage]
-		if r := l.rule(one, gone); one.Shadow {
-			cl.shadows = append(cl.shadows, r)
-		} else {
-			cl.rules = append(cl.rules, r)
-		}
+		cls.add(l.rule(one, gone))
 	}
 	for _, cls := range all {
 		for i := range cls {
@@ -120,6 +171,10 @@ func (cl *class) finish() {
 		if r.IsRecorded() {
 			cl.recorded |= 1 << i
 		}
+		if r.CountsRequests {
+			cl.singles |= 1 << i
+		}
+		cl.together = cl.together || r.AdmittedOnly && len(cl.rules) > 1
 	}
 	if slices.ContainsFunc(cl.rules, func(r *rule) bool { return r.total == nil }) {
 		return
@@ -178,7 +233,7 @@ func (l *Ledger) class(c *quota.Request) *class {
 		if cls == nil {
 			return nil
 		}
-		own = &cls[c.Stage]
+		own = &cls[classIndex(c.Stage, c.OnlyStage)]
 	}
 	if c.Product == "" {
 		return own

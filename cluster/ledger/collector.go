@@ -27,6 +27,8 @@ type collector struct {
 
 // collect fills a batch with as much pending work as fits. It returns false if there is nothing to send.
 func (c *collector) collect(fl *inFlight) bool {
+	c.gates.lock()
+	defer c.gates.unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	fl.reset()
@@ -60,6 +62,7 @@ func (c *collector) collectRequests(fl *inFlight) (size int) {
 			taken++
 			continue
 		}
+		c.release(one)
 		key := fl.key(one)
 		if c.parked.has(key) {
 			c.parked.requests = append(c.parked.requests, one)
@@ -101,7 +104,7 @@ func (c *collector) askFor(fl *inFlight) {
 	for i := range fl.batch.Takes {
 		t, first := &fl.batch.Takes[i], fl.groups[i][0]
 		for n, a := range first.targets {
-			if first.missing&(1<<n) == 0 {
+			if first.missing&^first.released&(1<<n) == 0 {
 				continue
 			}
 			if c.version >= quota.Fourth && first.class.rules[n].isCommon {
@@ -120,7 +123,8 @@ func (c *collector) askFor(fl *inFlight) {
 					continue
 				}
 			}
-			c.markLocked(a.localCounter, max(c.leases.MinLease, uint32(min(4*uint64(t.N)*uint64(t.Units), math.MaxUint32))))
+			units, _ := first.cost(n)
+			c.markLocked(a.localCounter, max(c.leases.MinLease, uint32(min(4*uint64(t.N)*uint64(units), math.MaxUint32))))
 		}
 	}
 }
@@ -292,7 +296,7 @@ func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok b
 	case le.closed:
 		rep.Window, rep.Back, le.returned = le.window, le.returned, 0
 		rep.Spent = le.out - le.promised - rep.Back
-		if over := at.mono >= le.windowEnds.Load(); over || le.promised == 0 {
+		if over := at.mono >= le.windowEnds.Load(); !le.awaitsPromises(over) {
 			lc.lease.Store(nil)
 			if over && c.mayLease(lc, at) && !c.closing {
 				rep.Want = lc.want
@@ -301,14 +305,14 @@ func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok b
 	case lc.returnLease || lc.phase != quota.Leasing && lc.phaseWindow.window == le.window:
 		// Close the lease before reporting, so that a returned unit cannot also be spent. Units promised to
 		// other nodes stay leased.
-		if le.closed = le.promised > 0 && at.mono < le.windowEnds.Load(); !le.closed {
+		if le.closed = le.awaitsPromises(at.mono >= le.windowEnds.Load()); !le.closed {
 			lc.lease.Store(nil)
 		}
 		left := le.close()
 		rep.Window, rep.Back, rep.Spent = le.window, left, le.out-left-le.promised
 		rep.Reserved, le.reserved = le.reserved, 0
 		c.metrics.givenBack.Add(float64(rep.Back))
-		if at.mono >= le.windowEnds.Load() && c.mayLease(lc, at) && !c.closing { // ask for units from the next window
+		if at.mono >= le.windowEnds.Load() && !le.closed && c.mayLease(lc, at) && !c.closing { // ask for units from the next window
 			rep.Want = lc.want
 		}
 	default:
@@ -425,15 +429,14 @@ type inFlight struct {
 type groupKey struct {
 	class   *class
 	missing uint64
-	units   uint32
-	reserve bool
+	price
 	// callers encodes the callers' digests and plan limits. It is empty if the class has no per-caller rules.
 	callers string
 }
 
 // key returns the key of the Take that a request belongs in.
 func (fl *inFlight) key(c *request) groupKey {
-	key := groupKey{class: c.class, missing: c.missing, units: c.units, reserve: c.reserve}
+	key := groupKey{class: c.class, missing: c.missing, price: c.price}
 	if c.class.fixed == nil {
 		fl.scratch = fl.scratch[:0]
 		for _, a := range c.targets {
@@ -450,7 +453,7 @@ const (
 	maxReports = 512
 	maxOthers  = 512
 	// The remaining constants are upper bounds on encoded sizes, in bytes.
-	takeBytes      = 16
+	takeBytes      = 26
 	targetBytes    = 10 // a limit-wide counter
 	callerBytes    = targetBytes + 16 + 6
 	itemBytes      = 64
@@ -482,9 +485,13 @@ func (fl *inFlight) addTake(key groupKey, c *request) int {
 	fl.index[key] = i
 	t := quota.Take{Units: key.units, Reserve: key.reserve}
 	for n, a := range c.targets {
-		if key.missing&(1<<n) != 0 {
-			t.Items = append(t.Items, quota.Item{ID: a.id, LimitValue: a.limitValue})
+		if key.missing&(1<<n) == 0 {
+			continue
 		}
+		if key.singles&(1<<n) != 0 {
+			t.Singles, t.Provisional = t.Singles|1<<len(t.Items), key.provisional
+		}
+		t.Items = append(t.Items, quota.Item{ID: a.id, LimitValue: a.limitValue})
 	}
 	fl.batch.Takes = append(fl.batch.Takes, t)
 	if i == len(fl.groups) {

@@ -64,18 +64,24 @@ func (p *pending) unserve(le *lease, units uint64) {
 
 // waits records that a request has paid from leases but is still undecided. The caller holds the lock.
 func (p *pending) waits(c *request) {
-	for _, le := range c.paid {
-		if le.recorded && !c.reserve { // reserved units are settled later anyway
-			le.waits += int64(c.units)
+	if c.class.together { // held units are not reported at all
+		return
+	}
+	for i, le := range c.payments() {
+		if units, reserve := c.cost(i); le.recorded && !reserve { // reserved units are settled later anyway
+			le.waits += int64(units)
 		}
 	}
 }
 
 // decides reverses pending.waits once the request is decided. The caller holds the lock.
 func (p *pending) decides(c *request) {
-	for _, le := range c.paid {
-		if le.recorded && !c.reserve {
-			if le.waits -= int64(c.units); le.waits < le.toldWaits {
+	if c.class.together {
+		return
+	}
+	for i, le := range c.payments() {
+		if units, reserve := c.cost(i); le.recorded && !reserve {
+			if le.waits -= int64(units); le.waits < le.toldWaits {
 				p.tellWaits(le)
 			}
 		}
@@ -164,20 +170,20 @@ func (l *Ledger) fillReceipt(r *quota.Receipt, cl *class, targets []target, paid
 			window, taken = taken[0].Window, taken[1:]
 		}
 		if cl.recorded&(1<<i) != 0 {
-			r.Items = append(r.Items, quota.ReceiptItem{Counter: a.id, Window: window})
+			r.Items = append(r.Items, quota.ReceiptItem{Counter: a.id, Window: window, Single: cl.rules[i].CountsRequests})
 		}
 	}
 }
 
 // fillFromLeases is fillReceipt for the fast path, where leases have paid for every target. It visits only the
 // recorded targets, and writes each item in place because building it on the stack first is measurably slower.
-func (l *Ledger) fillFromLeases(r *quota.Receipt, recorded uint64, targets []target, paid []*lease) {
+func (l *Ledger) fillFromLeases(r *quota.Receipt, cl *class, targets []target, paid []*lease) {
 	items := r.Items
-	for ; recorded != 0; recorded &= recorded - 1 {
+	for recorded := cl.recorded; recorded != 0; recorded &= recorded - 1 {
 		i := bits.TrailingZeros64(recorded)
 		items = append(items, quota.ReceiptItem{})
 		item := &items[len(items)-1]
-		item.Counter, item.Window = targets[i].id, paid[i].window
+		item.Counter, item.Window, item.Single = targets[i].id, paid[i].window, cl.singles&(1<<i) != 0
 	}
 	r.Issuer, r.Items = l, items
 }
@@ -186,19 +192,25 @@ func (l *Ledger) fillFromLeases(r *quota.Receipt, recorded uint64, targets []tar
 func (l *Ledger) fillShadows(r *quota.Receipt, rules []*rule, targets []target) {
 	for i, a := range targets {
 		if r != nil && rules[i].IsRecorded() {
-			r.Issuer, r.Items = l, append(r.Items, quota.ReceiptItem{Counter: a.id})
+			r.Issuer, r.Items = l, append(r.Items, quota.ReceiptItem{Counter: a.id, Single: rules[i].CountsRequests})
 		}
 	}
 }
 
 // Void implements quota.Voider.
-func (l *Ledger) Void(items []quota.ReceiptItem, units uint64) {
+func (l *Ledger) Void(items []quota.ReceiptItem, cost uint64) {
 	now := l.clock().mono
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, item := range items {
 		lc, delay := l.counter(item.Counter), voidDelay
+		units := cost
+		if item.Single {
+			units = 1
+		}
 		switch {
+		case units == 0:
+			continue
 		case item.Window == 0 && lc != nil && lc.owed.Load() > 0: // the charge that opens the window must come first
 			lc.owedUnserved.Add(int64(units))
 			continue

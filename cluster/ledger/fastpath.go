@@ -24,46 +24,56 @@ func (l *Ledger) begin(cl *class, c *quota.Request, core int) (quota.Verdict, *r
 	if len(cl.rules) == 0 {
 		return quota.Verdict{Admitted: true}, nil
 	}
-	targets, units := cl.fixed, c.Cost()
+	targets, price := cl.fixed, cl.price(c)
 	if targets == nil {
 		var few [8]target // declared here so that other requests do not pay to zero it
 		targets = l.targets(cl.rules, nil, c, few[:0])
 	}
-	if v, ok := l.reject(cl.rules, targets, units, core); ok {
+	if v, ok := l.reject(cl.rules, targets, price, core); ok {
 		l.metrics.replica.add(core)
 		return v, nil
 	}
 	var few [8]*lease
-	paid, missing := l.spend(targets, units, c.Reserve, core, few[:0])
+	if cl.together {
+		defer l.gates.enter(core).Unlock()
+	}
+	paid, missing := l.spend(targets, price, core, few[:0])
 	if missing == 0 {
 		l.metrics.local.add(core)
 		if cl.recorded != 0 && c.Receipt != nil {
-			l.fillFromLeases(c.Receipt, cl.recorded, targets, paid)
+			l.fillFromLeases(c.Receipt, cl, targets, paid)
 		}
 		v := quota.Verdict{Admitted: true}
 		if c.Reserve {
-			v.Reservation = l.reserved(targets, paid, 0, units, nil)
+			v.Reservation = l.reserved(cl, targets, paid, 0, price, nil)
 		}
 		return v, nil
 	}
 	w := requests.Get().(*request)
-	w.class, w.missing, w.units, w.reserve, w.relayed, w.relays = cl, missing, units, c.Reserve, 0, 0
+	w.class, w.missing, w.price, w.relayed, w.relays, w.released = cl, missing, price, 0, 0, 0
 	w.receipt = c.Receipt
 	w.targets = append(w.targets[:0], targets...)
 	w.paid = append(w.paid[:0], paid...)
 	w.state.Store(requestWaiting)
+	if cl.together && len(paid) > 0 {
+		l.mu.Lock()
+		l.hold(w)
+		l.mu.Unlock()
+	}
 	return quota.Verdict{}, w
 }
 
 // spend takes units from every counter that the node has leased. It returns the leases that supplied units, and
 // a bit mask of the counters that could not.
-func (l *Ledger) spend(targets []target, units uint32, reserve bool, core int, paid []*lease) ([]*lease, uint64) {
-	if reserve { // a report must see spent and reserved units change together
+func (l *Ledger) spend(targets []target, price price, core int, paid []*lease) ([]*lease, uint64) {
+	locked := price.reserve
+	if locked { // a report must see spent and reserved units change together
 		l.mu.Lock()
 		defer l.mu.Unlock()
 	}
 	missing := uint64(0)
 	for i, a := range targets {
+		units, reserve := price.cost(i)
 		le := a.lease.Load()
 		if le == nil || a.limitValue != 0 && a.limitValue > le.max.Load() || !le.take(core, int64(units)) {
 			missing |= 1 << i
@@ -73,11 +83,11 @@ func (l *Ledger) spend(targets []target, units uint32, reserve bool, core int, p
 			le.reserved += uint64(units)
 		}
 		if le.units.Load() <= le.low.Load() && !le.asked.Load() && le.asked.CompareAndSwap(false, true) {
-			if !reserve {
+			if !locked {
 				l.mu.Lock()
 			}
 			l.runsLow(a.localCounter, le)
-			if !reserve {
+			if !locked {
 				l.mu.Unlock()
 			}
 		}
@@ -101,11 +111,11 @@ func (l *Ledger) spend(targets []target, units uint32, reserve bool, core int, p
 			alive = append(alive, le)
 		} else {
 			missing |= 1 << i
-			if reserve {
-				l.unreserve(le, units)
-			} else {
+			if !locked {
 				l.mu.Lock()
-				l.unspend(le, uint64(units))
+			}
+			l.unpay(le, price, i)
+			if !locked {
 				l.mu.Unlock()
 			}
 		}
@@ -143,11 +153,12 @@ func (l *Ledger) runsLow(lc *localCounter, le *lease) {
 
 // reject rejects a request locally if the replica shows that a counter is exhausted and its window is certainly
 // still open. The other limit-wide counters are then charged asynchronously, unless the exhausted counter is
-// per caller.
-func (l *Ledger) reject(rules []*rule, targets []target, units uint32, core int) (quota.Verdict, bool) {
+// per caller or they are AdmittedOnly.
+func (l *Ledger) reject(rules []*rule, targets []target, price price, core int) (quota.Verdict, bool) {
 	retry, byCaller, level := int64(0), false, quota.NoLevel
 	at := instant{}
 	for i, a := range targets {
+		units, _ := price.cost(i)
 		if !a.mayReject(units) {
 			continue
 		}
@@ -162,8 +173,9 @@ func (l *Ledger) reject(rules []*rule, targets []target, units uint32, core int)
 	if retry == 0 {
 		return quota.Verdict{}, false
 	}
-	for _, a := range targets {
-		if byCaller || a.id.Caller != (quota.Digest{}) || a.mayReject(units) {
+	for i, a := range targets {
+		units, _ := price.cost(i)
+		if !rules[i].countsRejected(byCaller) || a.mayReject(units) {
 			continue
 		}
 		if le := a.lease.Load(); le == nil || le.recorded || !le.take(core, int64(units)) {

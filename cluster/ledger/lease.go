@@ -119,6 +119,8 @@ type lease struct {
 	// promised counts the units given to other nodes' requests, which stay leased until those nodes confirm
 	// them. The returned field counts promised units that came back unused after the lease was closed.
 	promised, returned uint64
+	// held is the part of promised that this node's own undecided requests hold; see together.go.
+	held uint64
 	// common is set if the lease serves requests from all nodes.
 	common bool
 	// recorded is set if the window produces a usage record, so the node must account for every unit. It never
@@ -300,6 +302,10 @@ func (l *lease) extend(g quota.Grant, sent instant) {
 
 // isWhole reports whether the lease covers the entire window, in both units and time.
 func (l *lease) isWhole() bool { return l.common && l.deadline.Load() == l.windowEnds.Load() }
+
+// awaitsPromises reports whether the node must keep a returned lease in order to report on its promised units. Once
+// the window is over, it stops waiting for other nodes, which may have failed.
+func (l *lease) awaitsPromises(over bool) bool { return l.held > 0 || l.promised > 0 && !over }
 
 // remains returns the time at which 1/n of the lease's duration is left, in monotonic ns, or the window's end
 // if that is earlier.

@@ -17,6 +17,8 @@ type pending struct {
 	// The store calls the ledger while holding its own lock, so that lock comes before mu. Never call anything
 	// that might take the store's lock while holding mu.
 	mu sync.Mutex
+	// gates come before mu too.
+	gates gates
 
 	node string
 	// version is the latest batch encoding that the cluster accepts.
@@ -62,7 +64,7 @@ type pending struct {
 
 func newPending() pending {
 	return pending{
-		version: quota.First, counters: map[quota.ID]*localCounter{}, callers: newCallers(), relay: newRelay(), served: map[string]*served{},
+		gates: newGates(), version: quota.First, counters: map[quota.ID]*localCounter{}, callers: newCallers(), relay: newRelay(), served: map[string]*served{},
 		commonRules: map[uint64]*rule{}, recorded: map[uint64]bool{}, batchResponded: make(chan struct{}), wake: make(chan struct{}, 1),
 	}
 }
@@ -102,14 +104,23 @@ func (p *pending) markLocked(lc *localCounter, want uint32) {
 // refund returns the units that a request has paid without being admitted. The caller holds the lock.
 func (p *pending) refund(c *request) {
 	p.decides(c)
-	for _, le := range c.paid {
-		if c.reserve {
-			p.unreserve(le, c.units)
-		} else {
-			p.unspend(le, uint64(c.units))
+	if c.held {
+		p.endHold(c, false)
+	} else {
+		for i, le := range c.payments() {
+			p.unpay(le, c.price, i)
 		}
 	}
 	c.paid = c.paid[:0]
+}
+
+// unpay returns what a request has taken from the lease of its ith counter. The caller holds the lock.
+func (p *pending) unpay(le *lease, price price, i int) {
+	if units, reserve := price.cost(i); reserve {
+		p.unreserve(le, units)
+	} else {
+		p.unspend(le, uint64(units))
+	}
 }
 
 // unspend returns units that a request took from a lease but did not use. Unreported units go back into the
@@ -271,9 +282,10 @@ func (lc *localCounter) askLogAgain() {
 // awaitsRegions reports whether the request's outcome has depended on other regions at any time while it waited,
 // and whether one of those is unreachable.
 func (l *Ledger) awaitsRegions(c *request, waited time.Duration) (awaits, unreachable bool) {
-	for _, one := range c.targets {
+	for i, one := range c.targets {
+		units, _ := c.cost(i)
 		w := one.regionWait.Load()
-		if w == nil || uint64(c.units) <= w.left || one.limitValue > w.max || l.clock().mono-int64(waited) >= w.until {
+		if w == nil || uint64(units) <= w.left || one.limitValue > w.max || l.clock().mono-int64(waited) >= w.until {
 			continue
 		}
 		awaits = true

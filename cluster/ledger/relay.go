@@ -107,6 +107,9 @@ func (l *Ledger) relayed(c *request) (counters uint64) {
 			counters |= bit
 		}
 	}
+	if c.class.together && counters != c.missing { // the leader's units would be spent before the log decides
+		return 0
+	}
 	return counters
 }
 
@@ -132,11 +135,15 @@ func (l *Ledger) askHolder(kind groupKey, undecided []*request) {
 	for _, c := range undecided {
 		c.relays++
 		switch {
+		case c.class.together && !l.holdAgain(c): // only the log can decide, so it must recall the common lease
+			c.relays = mostRelays
+			l.waiting = append(l.waiting, c)
 		case !l.leads():
 			l.route(c)
 		case l.payCommon(c):
 			l.decided(c)
 		default: // other nodes have unconfirmed units, or the next window has not started
+			l.release(c)
 			again = append(again, c)
 		}
 	}
@@ -150,6 +157,9 @@ func (l *Ledger) askHolder(kind groupKey, undecided []*request) {
 func (l *Ledger) payCommon(c *request) bool {
 	var few [8]promise
 	parts, common := few[:0], c.missing&c.class.common
+	if c.class.together && common != c.missing {
+		return false
+	}
 	for i, a := range c.targets {
 		if common&(1<<i) == 0 {
 			continue
@@ -159,13 +169,14 @@ func (l *Ledger) payCommon(c *request) bool {
 		if le == nil || a.limitValue > le.max.Load() {
 			return false
 		}
-		parts = append(parts, promise{lease: le, units: uint64(c.units)})
+		units, _ := c.cost(i)
+		parts = append(parts, promise{lease: le, units: uint64(units)})
 	}
 	if len(parts) == 0 || !l.spendAll(parts) {
 		return false
 	}
 	c.relayed = common
-	c.pay(func(n int) *lease { return parts[n].lease })
+	l.pay(c, func(n int) *lease { return parts[n].lease })
 	return true
 }
 
@@ -370,14 +381,17 @@ func (l *Ledger) applyRelayed(group []*request, t *quota.Take, d quota.Decision,
 			l.waiting = append(l.waiting, c)
 			continue
 		}
-		c.pay(func(n int) *lease { return &lease{counter: t.Items[n].ID, window: d.Taken[n].Window, theirs: true} })
+		l.pay(c, func(n int) *lease { return &lease{counter: t.Items[n].ID, window: d.Taken[n].Window, theirs: true} })
 		l.decided(c)
 	}
 }
 
 // pay records that common leases have paid the counters in c.relayed. The by function returns the lease that
-// paid the nth of those counters.
-func (c *request) pay(by func(n int) *lease) {
+// paid the nth of those counters. The caller holds the lock.
+func (p *pending) pay(c *request, by func(n int) *lease) {
+	if c.held { // nothing else is missing
+		p.endHold(c, true)
+	}
 	paid := make([]*lease, 0, len(c.targets))
 	own, common := 0, 0
 	for i := range c.targets {

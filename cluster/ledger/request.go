@@ -2,7 +2,7 @@ package ledger
 
 import (
 	"errors"
-	"slices"
+	"iter"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,9 +17,12 @@ type request struct {
 	// missing has bit i set if the request has no units from targets[i] yet.
 	missing uint64
 	// paid lists the leases that the request has taken units from.
-	paid    []*lease
-	units   uint32
-	reserve bool
+	paid []*lease
+	price
+	// held is set while the units in paid stay leased, and released has a bit set for each counter whose units
+	// have gone back since. Both apply only if the class pays together.
+	held     bool
+	released uint64
 	// receipt belongs to the caller, so the ledger may fill it only after setting the state to requestDecided.
 	receipt *quota.Receipt
 	// relayed holds the bits of the missing field that the leader is asked to pay. The relays field counts how
@@ -34,6 +37,21 @@ type request struct {
 	// change.
 	begun time.Time
 	rules <-chan struct{}
+}
+
+// payments iterates over the leases that the request has taken units from, along with their index in targets.
+func (c *request) payments() iter.Seq2[int, *lease] {
+	return func(yield func(int, *lease) bool) {
+		for i, paid := 0, c.paid; len(paid) > 0; i++ {
+			if c.missing&(1<<i) != 0 {
+				continue
+			}
+			if !yield(i, paid[0]) {
+				return
+			}
+			paid = paid[1:]
+		}
+	}
 }
 
 type response struct {
@@ -212,164 +230,6 @@ func (l *Ledger) waitForRules(moved <-chan struct{}, begin time.Time) bool {
 	case <-t.C:
 	}
 	return true
-}
-
-// shadow counts a request against its shadow limits, unless a per-caller limit rejected it.
-func (l *Ledger) shadow(cl *class, c *quota.Request, v *quota.Verdict) {
-	if len(cl.shadows) == 0 || v.ByCaller {
-		return
-	}
-	var few [8]target
-	at := l.clock()
-	targets := l.targets(cl.shadows, nil, c, few[:0])
-	for _, a := range targets {
-		if ends := a.usedUpFor(l, at, a.limitValue); ends > 0 {
-			v.Shadowed = true
-		}
-	}
-	if v.Admitted {
-		l.fillShadows(c.Receipt, cl.shadows, targets)
-	}
-	if v.Admitted && c.Reserve {
-		l.shadowLater(targets, c, v)
-		return
-	}
-	for _, a := range targets {
-		l.oweShadow(a, uint64(c.Cost()), v.Admitted)
-	}
-}
-
-// oweShadow charges a shadow limit and records whether the request was served.
-func (l *Ledger) oweShadow(a target, units uint64, served bool) {
-	if !served {
-		a.owedUnserved.Add(int64(units)) // before calling l.owe, so that both counts go into the same batch
-	}
-	l.owe(a, units)
-}
-
-// shadowLater defers an admitted request's shadow charges until its final cost is known.
-func (l *Ledger) shadowLater(targets []target, c *quota.Request, v *quota.Verdict) {
-	r, ok := v.Reservation.(*reservation)
-	if !ok { // only shadow limits apply
-		r = &reservation{l: l, units: uint64(c.Cost())}
-		v.Reservation = r
-	}
-	r.shadows = slices.Clone(targets)
-}
-
-// owe queues a charge for a request that is already decided.
-func (l *Ledger) owe(a target, units uint64) {
-	if a.limitValue > a.owedLimit.Load() {
-		a.owedLimit.Store(a.limitValue)
-	}
-	if before := a.owed.Add(int64(units)) - int64(units); before == 0 {
-		l.mu.Lock()
-		l.owing = append(l.owing, a.localCounter)
-		l.mu.Unlock()
-	}
-}
-
-// reservation implements quota.Reservation.
-type reservation struct {
-	l     *Ledger
-	units uint64
-	parts []reservedPart
-	// shadows are charged once the final cost is known.
-	shadows []target
-}
-
-// reservedPart is a reservation on one counter.
-type reservedPart struct {
-	id     quota.ID
-	window int64
-	// lease is the lease that paid the units, or nil if the log granted them.
-	lease *lease
-}
-
-// reserved builds an admitted request's reservation. The paid argument lists the leases that supplied units.
-// For the other counters, which have a bit set in missing, taken says what the log supplied.
-func (l *Ledger) reserved(targets []target, paid []*lease, missing uint64, units uint32, taken []quota.Taken) *reservation {
-	r := &reservation{l: l, units: uint64(units), parts: make([]reservedPart, 0, len(targets))}
-	p, t := 0, 0
-	for i, a := range targets {
-		part := reservedPart{id: a.id}
-		if missing&(1<<i) == 0 {
-			part.lease, part.window = paid[p], paid[p].window
-			p++
-		} else {
-			part.window = taken[t].Window
-			t++
-		}
-		r.parts = append(r.parts, part)
-	}
-	return r
-}
-
-// Settle implements quota.Reservation.
-func (r *reservation) Settle(units uint64) {
-	r.each(true, func(quota.ID) uint64 { return units })
-}
-
-// Refund implements quota.Reservation.
-func (r *reservation) Refund(byCaller bool) {
-	r.each(false, func(id quota.ID) uint64 {
-		if byCaller || id.Caller != (quota.Digest{}) {
-			return 0
-		}
-		return r.units
-	})
-}
-
-// each settles every counter, calling the worth function to get its final cost. The served argument is false if
-// those units are charged for a rejected request.
-func (r *reservation) each(served bool, worth func(quota.ID) uint64) {
-	l := r.l
-	for _, a := range r.shadows {
-		if units := worth(a.id); units > 0 {
-			l.oweShadow(a, units, served)
-		}
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, p := range r.parts {
-		units := worth(p.id)
-		s := quota.Settle{Counter: p.id, Window: p.window, Reserved: r.units}
-		if units < r.units {
-			s.Back = r.units - units
-		} else {
-			s.Over = min(units-r.units, quota.MaxUnits*quota.MaxRequests)
-		}
-		l.settleLocked(p.lease, s)
-		if !served && l.recorded[p.id.Rule] {
-			l.corrected.add(p.id, p.window, -int64(units), 0)
-		}
-	}
-	r.parts, r.shadows = nil, nil
-}
-
-// settleLocked settles reserved units, within the lease if they have not been reported yet and through the log
-// otherwise. Units are interchangeable, so it does not matter which request reserved which. The caller holds
-// the lock.
-func (p *pending) settleLocked(le *lease, s quota.Settle) {
-	if le != nil && le.reserved >= s.Reserved {
-		le.reserved -= s.Reserved
-		back := s.Back
-		s.Reserved, s.Back = 0, 0
-		if back > 0 && !le.putBack(int64(back)) {
-			p.giveBack(le, back)
-		}
-	}
-	if s.Reserved == 0 && s.Over == 0 {
-		return
-	}
-	p.settles = append(p.settles, s)
-	p.due()
-}
-
-// unreserve cancels a reservation. The caller holds the lock.
-func (p *pending) unreserve(le *lease, units uint32) {
-	n := uint64(units)
-	p.settleLocked(le, quota.Settle{Counter: le.counter, Window: le.window, Reserved: n, Back: n})
 }
 
 // signatureUse is a signature check that is waiting for the log.

@@ -511,12 +511,12 @@ func (n *scaleNode) group() {
 func (n *scaleNode) request(id uint64) {
 	l, f := n.ledger, n.f
 	cl := n.class(id)
-	if _, ok := l.reject(cl.rules, cl.fixed, 1, 0); ok {
+	if _, ok := l.reject(cl.rules, cl.fixed, price{units: 1}, 0); ok {
 		f.decided(scaleRequest{id, f.now}, false, true)
 		return
 	}
 	var few [8]*lease
-	paid, missing := l.spend(cl.fixed, 1, false, 0, few[:0])
+	paid, missing := l.spend(cl.fixed, price{units: 1}, 0, few[:0])
 	if missing == 0 {
 		f.decided(scaleRequest{id, f.now}, true, true)
 		return

@@ -14,7 +14,7 @@ type served struct {
 	promised []promise
 }
 
-// promise is a number of leased units given to another node's requests.
+// promise is a number of leased units set aside for requests that may yet go without them.
 type promise struct {
 	lease *lease
 	lc    *localCounter
@@ -53,18 +53,23 @@ func (l *Ledger) Serve(f *quota.Batch, responded uint64) quota.Result {
 // keepPromises settles the units in the latest response to a node. The caller holds the lock.
 func (l *Ledger) keepPromises(to *served, arrived bool) {
 	for _, p := range to.promised {
-		le := p.lease
-		le.promised -= p.units
-		if !arrived && !le.putBack(int64(p.units)) {
-			le.returned += p.units
-		}
-		if (le.closed || le.short) && p.lc.lease.Load() == le { // the log is waiting for this report
-			l.markLocked(p.lc, 0)
-			l.due()
-		}
+		l.endPromise(p, arrived)
 	}
 	clear(to.promised)
 	to.promised = to.promised[:0]
+}
+
+// endPromise spends promised units, or returns them to their lease. The caller holds the lock.
+func (p *pending) endPromise(of promise, spent bool) {
+	le := of.lease
+	le.promised -= of.units
+	if !spent && !le.putBack(int64(of.units)) {
+		le.returned += of.units
+	}
+	if (le.closed || le.short) && of.lc.lease.Load() == le { // the log is waiting for this report
+		p.markLocked(of.lc, 0)
+		p.due()
+	}
 }
 
 // takeBack accepts units that another node did not use. The caller holds the lock.
@@ -83,7 +88,7 @@ func (l *Ledger) takeBack(r quota.Return) {
 func (l *Ledger) serveTake(t *quota.Take, to *served) (d quota.Decision) {
 	var few [8]promise
 	parts, at := few[:0], l.clock()
-	for _, item := range t.Items {
+	for i, item := range t.Items {
 		lc := l.counter(item.ID)
 		if lc == nil || !lc.common {
 			return d
@@ -96,14 +101,15 @@ func (l *Ledger) serveTake(t *quota.Take, to *served) (d quota.Decision) {
 		if now := l.callers.tick.Load(); lc.seen.Load() != now {
 			lc.seen.Store(now)
 		}
-		parts = append(parts, promise{lc: lc, lease: le, units: uint64(t.Units)})
+		units, _ := t.Cost(i)
+		parts = append(parts, promise{lc: lc, lease: le, units: uint64(units)})
 	}
 	for d.Admitted < t.N && l.spendAll(parts) {
 		d.Admitted++
 	}
 	if d.Admitted < t.N {
 		for _, p := range parts {
-			l.runsShort(p.lc, p.lease, t.Units)
+			l.runsShort(p.lc, p.lease, uint32(p.units))
 		}
 	}
 	if d.Decided = d.Admitted; d.Admitted == 0 {

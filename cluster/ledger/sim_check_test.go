@@ -27,8 +27,10 @@ type checker struct {
 	// closes holds each window's latest possible end according to the log, in real ns.
 	closes map[counterWindow]int64
 	// given counts the refunded units that have not reached the log yet.
-	given  map[gift]int
-	failed []string
+	given map[gift]int
+	// unsettled holds each process's settlements that have not reached the log yet.
+	unsettled map[string][]settlement
+	failed    []string
 	// crashes counts the crashed processes. mayRaise is set if a window may continue under another ID.
 	crashes  int
 	mayRaise bool
@@ -67,6 +69,9 @@ type windowLog struct {
 	rejectedCost uint64
 	// former is the window, if any, that this one continues under a higher limit.
 	former *windowLog
+	// consumed is the highest usage that the log has shown, without lost and reserved units. It is kept only for
+	// AdmittedOnly limits.
+	consumed uint64
 }
 
 // all sums the history of a window and the windows it continues. The sum's limit is the highest among them.
@@ -110,7 +115,7 @@ func (r *simRequest) take(targets []target, paid []*lease, missing uint64) {
 
 func newChecker(w *world) checker {
 	return checker{
-		w: w, waiting: map[*request]*simRequest{}, windows: map[counterWindow]*windowLog{}, rejections: map[string][][]counterWindow{},
+		w: w, unsettled: map[string][]settlement{}, waiting: map[*request]*simRequest{}, windows: map[counterWindow]*windowLog{}, rejections: map[string][][]counterWindow{},
 		asked: map[string]uint64{}, decided: map[string]uint64{}, lost: map[counterWindow]uint64{}, opened: map[counterWindow]moment{}, closes: map[counterWindow]int64{}, given: map[gift]int{}, ends: map[counterWindow]int64{}, own: map[quota.ID]callerWindow{},
 	}
 }
@@ -147,7 +152,7 @@ func (c *checker) admitted(r *simRequest) {
 	for _, k := range r.units {
 		c.runsFor(r, k)
 		wl := c.log(k)
-		wl.admitted += r.cost
+		wl.admitted += c.w.costOn(k, r.cost)
 		if sum := wl.all(); wl.limit > 0 && c.w.region == nil && sum.admitted > sum.limit+sum.returned {
 			c.fail("promise 1: %d calls admitted by counter %d in window %d and %d given back, its limit is %d", sum.admitted, k.counter, k.window, sum.returned, sum.limit)
 		}
@@ -375,6 +380,7 @@ func (c *checker) applied(s *quota.State, f *quota.Batch, res quota.Result) {
 			}
 		}
 	}
+	c.consumes(s, f, res)
 	c.rejections[string(f.Append(nil))] = lists
 	if decided, asked := c.decided[process], c.asked[process]; decided > asked {
 		c.fail("exactly once: %s has asked for %d calls, and the log has decided %d", process, asked, decided)
@@ -425,8 +431,9 @@ func (c *checker) explained(t quota.Take, d quota.Decision) {
 	if d.Decided == d.Admitted || d.RetryAfter <= 1000 {
 		return
 	}
-	why, units := false, uint64(t.Units)
+	why := false
 	for j, item := range t.Items {
+		units := c.w.costOn(counterWindow{counter: item.ID.Rule}, uint64(t.Units))
 		if d.Taken[j].Window == 0 {
 			why = true // the decision did not open a window
 			continue
@@ -439,7 +446,7 @@ func (c *checker) explained(t quota.Take, d quota.Decision) {
 		}
 	}
 	if !why {
-		c.fail("promise 2: calls of %d units were refused where they fit: %+v", units, d)
+		c.fail("promise 2: calls of %d units were refused where they fit: %+v", t.Units, d)
 	}
 }
 
@@ -525,6 +532,7 @@ func (c *checker) end() {
 		c.fail("%v", err)
 	}
 	c.closeAccounts()
+	c.onlyAdmittedCount()
 	if c.w.faults || !c.w.kinds.plain() {
 		return
 	}

@@ -30,10 +30,16 @@ type simKinds struct {
 	halfPaid bool
 	// products makes a product's consumers call the API; see sell.
 	products bool
+	// admittedOnly gives requests several limits, most of which ignore rejected requests; see admitOnly.
+	admittedOnly bool
 }
 
 // drawKinds chooses a schedule's requests, windows and version. Version First has only plain requests.
 func (w *world) drawKinds() {
+	if w.seed >= admittedOnlySeeds {
+		w.admitOnly()
+		return
+	}
 	w.version = w.recentVersion()
 	if w.chance(8) {
 		w.version = quota.Third
@@ -175,6 +181,7 @@ func (w *world) draw(endpoint string) *quota.Request {
 		c.Units = uint32(1+w.rng.IntN(3)) + w.kinds.extraCost
 	}
 	c.Reserve = w.kinds.settles && w.chance(3)
+	c.Provisional = c.Reserve && w.kinds.admittedOnly && w.chance(2)
 	if w.kinds.products {
 		w.sold(c)
 	}
@@ -189,9 +196,13 @@ func (w *world) settle(n *simNode, r quota.Reservation, rec *simRequest) {
 		return
 	}
 	w.on(n, w.between(0.1, 60), func() {
+		if rec.request.Provisional && w.chance(2) {
+			w.rejectLater(n, r, rec)
+			return
+		}
 		units := uint64(w.rng.IntN(int(rec.cost) + 1))
 		for _, k := range rec.units {
-			w.check.log(k).admitted -= rec.cost - units
+			w.check.settlesBack(n, k, w.costOn(k, rec.cost)-w.costOn(k, units))
 		}
 		r.Settle(units)
 		w.mayReject(n, rec, units)

@@ -48,6 +48,7 @@ func (w *world) mayReject(n *simNode, rec *simRequest, units uint64) {
 		r.count++
 		process := processOf(n.id, n.incarnation)
 		for _, k := range rec.units {
+			units := w.costOn(k, units)
 			w.check.log(k).rejected += units
 			r.unlogged[process] = append(r.unlogged[process], simRejection{counterWindow: k, units: units})
 		}

@@ -86,6 +86,8 @@ type world struct {
 	check      checker
 	moves      simMoves
 	rejections simRejections
+	// singles caches which rules count requests rather than their cost.
+	singles map[uint64]bool
 	// region is set if the world is one of several regions.
 	region *simRegion
 }
@@ -168,7 +170,7 @@ func newWorld(seed uint64, broken mutation) *world {
 	}
 	w.drawKinds()
 	w.drawRejections()
-	if w.relays = w.version >= quota.Fourth && !w.chance(4); w.relays && !w.moves.on && w.chance(2) {
+	if w.relays = w.version >= quota.Fourth && !w.chance(4); w.relays && !w.moves.on && !w.hasRate() && w.chance(2) {
 		w.leaseForAll()
 	}
 	w.start()

@@ -17,11 +17,25 @@ const simLength = 1500 * ms
 // TestSimulation runs seeded schedules and checks every guarantee of docs/quotas.md in each.
 func TestSimulation(t *testing.T) {
 	t.Parallel()
+	simulate(t, *simFrom, simCount())
+}
+
+// TestAdmittedOnlySimulation runs the schedules whose limits ignore rejected requests.
+func TestAdmittedOnlySimulation(t *testing.T) {
+	t.Parallel()
+	simulate(t, admittedOnlySeeds+*simFrom, max(simCount()/10, 1))
+}
+
+func simCount() uint64 {
 	if testing.Short() {
-		*simSeeds = min(*simSeeds, 200)
+		return min(*simSeeds, 200)
 	}
+	return *simSeeds
+}
+
+func simulate(t *testing.T, from, count uint64) {
 	var admitted, refused, raised, relays, recorded, rejected int
-	for seed := *simFrom; seed < *simFrom+*simSeeds; seed++ {
+	for seed := from; seed < from+count; seed++ {
 		w := newWorld(seed, mutation(*simBroken))
 		w.run(w.length())
 		admitted += w.check.admittedRequests
@@ -35,5 +49,5 @@ func TestSimulation(t *testing.T) {
 				seed, w.check.failed[0], len(w.check.failed)-1, seed)
 		}
 	}
-	t.Logf("%d schedules, %d calls admitted, %d of them by the leader's leases, %d refused, %d rejected later, %d windows raised, %d units recorded", *simSeeds, admitted, relays, refused, rejected, raised, recorded)
+	t.Logf("%d schedules, %d calls admitted, %d of them by the leader's leases, %d refused, %d rejected later, %d windows raised, %d units recorded", count, admitted, relays, refused, rejected, raised, recorded)
 }

@@ -45,10 +45,15 @@ type concurrency struct {
 	limits           []quota.Limit
 	// waits is true if any of the API's limits lets requests queue.
 	waits bool
+	// failsClosed is true if the endpoint has no limits, but overrides the others' OnUnavailable with "reject".
+	failsClosed bool
 }
 
 func buildConcurrency(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
 	p := &concurrency{slots: env.Slots, observer: env.Running, shadowed: env.Shadowed}
+	if own := e.Plugins.Concurrency; own != nil && len(own.Limits) == 0 {
+		p.failsClosed = own.OnUnavailable == "reject"
+	}
 	mine := config.Domain{Plugins: d.Plugins, Endpoints: []config.Endpoint{*e}}
 	for _, c := range mine.AllLimits() {
 		if !c.InFlight {
@@ -64,7 +69,7 @@ func buildConcurrency(env *Env, d *config.Domain, e *config.Endpoint) (Step, err
 		return nil, nil
 	}
 	if p.slots == nil {
-		return nil, errors.New("this node cannot count the calls that run at the same time")
+		return nil, errors.New("this node cannot enforce concurrency limits")
 	}
 	return p, nil
 }
@@ -93,7 +98,7 @@ func (p *concurrency) Serve(c *Exchange) (responded bool, err error) {
 		return false, nil
 	}
 	mine := &slotHolder{observer: p.observer}
-	mine.request = slots.Request{Domain: p.domain, Endpoint: p.endpoint, Caller: c, End: mine.Cut}
+	mine.request = slots.Request{Domain: p.domain, Endpoint: p.endpoint, Caller: c, End: mine.Cut, FailClosed: p.failsClosed}
 	if byProduct {
 		mine.request.Product, mine.request.ProductCaller = c.product.Key, (*productCaller)(c)
 	}

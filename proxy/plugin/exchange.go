@@ -114,6 +114,7 @@ func (c *Exchange) Prepare() {
 // Reset prepares the Exchange for the next request.
 func (c *Exchange) Reset() {
 	c.SettleUnits(c.Units) // in case no response reported the actual cost
+	c.accounts.settleCounted()
 	c.accounts.release()
 	c.Request.Reset()
 	c.Upstream.Reset()
@@ -146,6 +147,8 @@ type accounting struct {
 	// reserved holds the unsettled reservations, and standings holds the values for the RateLimit headers.
 	reserved  []quota.Reservation
 	standings []quota.Standing
+	// counted reserves the units of limits that count requests, if the other reservations must wait for the cost.
+	counted quota.Reservation
 	// receipt lists the usage records that count the request, and billed is the number of units charged to each
 	// of them.
 	receipt quota.Receipt

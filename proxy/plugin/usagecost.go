@@ -276,6 +276,7 @@ func (c *Exchange) Conclude() {
 		c.Units = 0
 	}
 	c.SettleUnits(c.Units)
+	n.settleCounted()
 	if !n.bill.reached {
 		n.receipt.Void(uint64(n.billed))
 	}

@@ -58,6 +58,9 @@ type usageQuota struct {
 // buildUsageQuota returns the builder for one stage. It builds no step if no limit can apply at that stage.
 func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpoint) (Step, error) {
 	return func(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
+		if e.Free {
+			return nil, nil
+		}
 		mine := config.Domain{Plugins: d.Plugins, Endpoints: []config.Endpoint{*e}}
 		q := &usageQuota{
 			quota: env.Quota, request: quota.Request{Stage: stage},
@@ -68,16 +71,17 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpo
 			q.consumers = env.consumers
 		}
 		later := rejects && stage == quota.BeforeAuth // a later stage may reject a request that this one has counted
+		q.request.OnlyStage = stage == quota.AfterAuth || !counts
 		for _, c := range mine.AllLimits() {
 			if c.InFlight { // handled by CONCURRENCY
 				continue
 			}
 			q.request.Domain = d.Key
-			switch {
-			case c.AfterAuth == (stage == quota.AfterAuth):
+			if c.AfterAuth == (stage == quota.AfterAuth) {
 				q.limits = append(q.limits, c)
-			case c.AfterAuth && !c.Shadow:
-				later = true
+			} else {
+				q.request.OnlyStage = false
+				later = later || c.AfterAuth && !c.Shadow
 			}
 		}
 		if len(q.limits) == 0 && (stage == quota.BeforeAuth || !counts) {
@@ -86,9 +90,12 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpo
 		for _, of := range []*config.UsageQuota{d.Plugins.UsageQuota, e.Plugins.UsageQuota} {
 			q.headers = q.headers || of != nil && of.Headers
 		}
+		if e.RateLimitHeaders != nil {
+			q.headers = *e.RateLimitHeaders
+		}
 		q.ofDomain = d.Plugins.UsageQuota != nil && len(d.Plugins.UsageQuota.Beans) > 0
 		if of := e.Plugins.UsageQuota; of != nil && len(of.Beans) > 0 {
-			q.request.Endpoint = e.ID()
+			q.request.Endpoint = e.RouteID()
 		} else {
 			q.ofDomain = true
 		}
@@ -97,7 +104,7 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpo
 			q.settles = cost.SettleHeader != "" || cost.SettleFrom != nil
 			q.byBody = cost.ReadsBody()
 		}
-		q.request.Reserve = q.settles || later
+		q.request.Reserve, q.request.Provisional = q.settles || later, later
 		return q, nil
 	}
 }
@@ -172,6 +179,9 @@ func (q *usageQuota) take(c *Exchange, withAPI bool) (admitted bool, err error) 
 		return false, apierror.QuotaExceeded
 	}
 	if v.Reservation != nil {
+		if q.settles && q.request.Provisional {
+			n.counted = v.Reservation.Split()
+		}
 		n.reserved = append(n.reserved, v.Reservation)
 	}
 	return true, nil
@@ -180,8 +190,20 @@ func (q *usageQuota) take(c *Exchange, withAPI bool) (admitted bool, err error) 
 // settle charges the earlier stage's reservations now that no quota can reject the request, unless the response
 // will report the cost.
 func (q *usageQuota) settle(c *Exchange) {
-	if q.request.Stage == quota.AfterAuth && !q.settles {
+	if q.request.Stage != quota.AfterAuth {
+		return
+	}
+	c.accounts.settleCounted()
+	if !q.settles {
 		c.SettleUnits(c.Units)
+	}
+}
+
+// settleCounted charges the limits that count requests. The receiver may be nil.
+func (n *accounting) settleCounted() {
+	if n != nil && n.counted != nil {
+		n.counted.Settle(1)
+		n.counted = nil
 	}
 }
 
@@ -189,6 +211,11 @@ func (q *usageQuota) settle(c *Exchange) {
 // response was supposed to report the cost, the request is free.
 func (c *Exchange) refund(byCaller bool) {
 	n := c.accounting()
+	if n.counted != nil {
+		n.counted.Refund(byCaller)
+		n.counted = nil
+		n.receipt.Clear()
+	}
 	if n.bill.metered {
 		c.SettleUnits(0)
 		return
@@ -409,7 +436,11 @@ func (f *forecast) add(now int64, cond *quota.Limit, r *quota.Reading, who quota
 		f.open = append(f.open, text)
 		return
 	}
-	prediction := predict(r, limit, f.units)
+	units := f.units
+	if cond.CountsRequests {
+		units = 1
+	}
+	prediction := predict(r, limit, units)
 	if r.Window != 0 && (len(r.Plans) == 0 || r.WindowMax > limit) { // an adjusted limit applies until the window ends
 		text = describe(cond, who, r.WindowMax)
 	}

@@ -104,6 +104,9 @@ const (
 	flagInFlight  = 1 << 3
 	flagMeter     = 1 << 4
 	flagRegions   = 1 << 5
+	// These two flags were added at feature level 7.
+	flagAdmittedOnly   = 1 << 6
+	flagCountsRequests = 1 << 7
 )
 
 func flagsOf(c *quota.Limit) (flags uint64) {
@@ -124,6 +127,12 @@ func flagsOf(c *quota.Limit) (flags uint64) {
 	}
 	if len(c.Regions) > 0 {
 		flags |= flagRegions
+	}
+	if c.AdmittedOnly {
+		flags |= flagAdmittedOnly
+	}
+	if c.CountsRequests {
+		flags |= flagCountsRequests
 	}
 	return flags
 }
@@ -183,7 +192,8 @@ func (d *decoder) limit() quota.Limit {
 	c.Period.Unit = quota.Unit(d.Uint("unit", 0, uint64(quota.Month)))
 	c.Period.Zone = d.String("zone", 0, config.MaxZoneBytes)
 	c.By = quota.By(d.String("by", 0, maxByBytes))
-	flags := d.Uint("flags", 0, flagShadow|flagAfterAuth|flagFixed|flagInFlight|flagMeter|flagRegions)
+	flags := d.Uint("flags", 0, flagShadow|flagAfterAuth|flagFixed|flagInFlight|flagMeter|flagRegions|flagAdmittedOnly|flagCountsRequests)
+	c.AdmittedOnly, c.CountsRequests = flags&flagAdmittedOnly != 0, flags&flagCountsRequests != 0
 	c.Shadow, c.AfterAuth, c.Fixed, c.InFlight = flags&flagShadow != 0, flags&flagAfterAuth != 0, flags&flagFixed != 0, flags&flagInFlight != 0
 	if c.Meter = flags&flagMeter != 0; c.Meter {
 		if c.Max != 1 {

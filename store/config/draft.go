@@ -165,6 +165,8 @@ func checkLimit(c *quota.Limit) error {
 		return fmt.Errorf("%d calls in flight, which wait %d ms: at most %d and %d are allowed", c.Most(), c.Wait, MaxInFlight, MaxWaitMillis)
 	case c.InFlight && (c.ResetSeconds != 0 || c.Period != quota.Period{} || c.Fixed || !c.AfterAuth || len(c.Alerts) > 0):
 		return errors.New("calls in flight with a window, alerts or a place before authentication")
+	case (c.InFlight || c.Fixed) && (c.AdmittedOnly || c.CountsRequests):
+		return errors.New("only a quota can ignore rejected requests or costs")
 	case !c.InFlight && (c.Wait != 0 || c.Uncounted):
 		return errors.New("a quota whose calls wait for places")
 	case !c.InFlight && c.Period.Unit == quota.NoUnit && (c.ResetSeconds < 1 || c.ResetSeconds > MaxResetSeconds || c.Period.Zone != ""):

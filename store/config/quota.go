@@ -106,7 +106,7 @@ func (b *UsageQuotaBean) Limit(endpoint, order string) quota.Limit {
 	c := quota.Limit{
 		Endpoint: endpoint, Max: b.MaxUsageQuota, ResetSeconds: b.ResetTimeSeconds,
 		By: quota.By(b.By), Shadow: b.Shadow, PlanClaim: b.PlanClaim, Alerts: b.AlertPercent, Meter: b.Meter,
-		Regions: b.shares(), RejectAtEnd: b.AtEnd == AtEndRefuse,
+		Regions: b.shares(), RejectAtEnd: b.AtEnd == AtEndRefuse, AdmittedOnly: b.AdmittedOnly, CountsRequests: b.CountsRequests,
 	}
 	if b.Meter {
 		c.Max = quota.MeterMax
@@ -121,23 +121,22 @@ func (b *UsageQuotaBean) Limit(endpoint, order string) quota.Limit {
 	if c.By != quota.ByAll {
 		c.MaxCallers = cmp.Or(b.MaxCallers, quota.DefaultMaxCallers)
 	}
-	_, byClaim := c.By.Claim()
-	_, byLabel := c.By.Label()
-	c.AfterAuth = order == OrderAfterAuthentication && !b.BeforeAuth || byClaim || byLabel || c.By == quota.ByConsumer
+	c.AfterAuth = order == OrderAfterAuthentication && !b.BeforeAuth || c.By.NeedsAuth()
 	return c
 }
 
 // AdmitsUndecided reports whether a request to the endpoint is admitted when its quotas cannot be decided in
 // time. Every quota that applies must allow this, and an endpoint quota without a setting inherits the API's.
+// An API quota without limits only provides that default.
 func (d *Domain) AdmitsUndecided(e *Endpoint) bool {
 	domain, endpoint := d.Plugins.UsageQuota, e.Plugins.UsageQuota
 	switch {
-	case domain != nil && domain.OnUnavailable != "admit":
+	case domain != nil && len(domain.Beans) > 0 && domain.OnUnavailable != "admit":
 		return false
 	case endpoint != nil && endpoint.OnUnavailable != "":
 		return endpoint.OnUnavailable == "admit"
 	}
-	return domain != nil
+	return domain != nil && domain.OnUnavailable == "admit"
 }
 
 // Bounds for the CONCURRENCY plugin.
@@ -271,7 +270,9 @@ func MatchesAPI(api, domain string) bool {
 // limits returns the product's quota and concurrency limits.
 func (f *Product) limits() (all []quota.Limit) {
 	for i := range f.Quotas {
-		all = append(all, f.Quotas[i].Limit("", OrderAfterAuthentication))
+		limit := f.Quotas[i].Limit("", OrderAfterAuthentication)
+		limit.AfterAuth = true // only authentication reveals the product
+		all = append(all, limit)
 	}
 	return append(all, f.Concurrency.limits("", "")...)
 }

@@ -8,7 +8,8 @@ import (
 )
 
 func TestAdmitsUndecided(t *testing.T) {
-	quota := func(on string) *UsageQuota { return &UsageQuota{OnUnavailable: on} }
+	quota := func(on string) *UsageQuota { return &UsageQuota{Beans: make([]UsageQuotaBean, 1), OnUnavailable: on} }
+	empty := func(on string) *UsageQuota { return &UsageQuota{OnUnavailable: on} }
 	for _, c := range []struct {
 		domain, endpoint *UsageQuota
 		want             bool
@@ -16,6 +17,8 @@ func TestAdmitsUndecided(t *testing.T) {
 		{nil, nil, false}, {quota(""), nil, false}, {quota("reject"), nil, false}, {quota("admit"), nil, true},
 		{quota("admit"), quota(""), true}, {quota("admit"), quota("reject"), false},
 		{nil, quota("admit"), true}, {quota("reject"), quota("admit"), false}, {quota(""), quota("admit"), false}, {quota("admit"), quota("admit"), true}, {quota(""), quota(""), false},
+		{empty("admit"), quota(""), true}, {empty("admit"), quota("reject"), false}, {empty("reject"), quota("admit"), true}, {empty("reject"), quota(""), false},
+		{quota("admit"), empty("reject"), false}, {quota("reject"), empty("admit"), false},
 	} {
 		d := &Domain{Plugins: DomainPlugins{UsageQuota: c.domain}}
 		e := &Endpoint{Plugins: EndpointPlugins{UsageQuota: c.endpoint}}

@@ -56,6 +56,19 @@ type Take struct {
 	// Recall asks the log to recall a common lease if that lease holds the units that the requests need.
 	// Without Recall, such requests stay undecided and Decision.Held is set.
 	Recall bool
+	// Singles has bit i set if Items[i] counts requests, so that each request needs one unit from it. Those units
+	// are reserved only if Provisional is set too. The node supplies the bits, rather than the deployed limit,
+	// because it must later settle exactly what was taken, even if a deploy has changed the limit in between.
+	Singles     uint64
+	Provisional bool
+}
+
+// Cost returns the units that each request needs from Items[i], and whether they are reserved.
+func (t *Take) Cost(i int) (units uint32, reserve bool) {
+	if t.Singles&(1<<i) != 0 {
+		return 1, t.Provisional
+	}
+	return t.Units, t.Reserve
 }
 
 // Report tells the log what a holder has done with its lease, and may ask for more units.
@@ -87,7 +100,7 @@ type Return struct {
 }
 
 // Charge counts N units for requests that the node has already decided. It is used for shadow limits, and for
-// requests that another limit rejected, since those still count. Units charged to a shadow limit count as
+// requests that another limit rejected, unless the limit is AdmittedOnly. Units charged to a shadow limit count as
 // served unless a Correction says otherwise.
 type Charge struct {
 	Counter ID

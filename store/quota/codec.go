@@ -218,7 +218,8 @@ func sorted[V any](m map[string]V) []string {
 //	        returns:u { id window:u n:u }
 //	        settles:u { id window:u reserved:u back:u over:u }
 //	        reports:u { id window:u spent:u back:u reserved:u want:u flags:u(1 renew, 2 common, 4 next) }
-//	        takes:u   { items:u { id, its rule as the distance from the one before; limit:u } n:u units:u flags:u(1 reserve, 2 recall) }
+//	        takes:u   { items:u { id, its rule as the distance from the one before; limit:u } n:u units:u flags:u(1 reserve, 2 recall, 4 singles, 8 provisional)
+//	                    [ singles:u ] }
 //	        charges:u { id n:u limit:u }
 //	        signatures:u  { domain:s 16 bytes at:u }
 //	        [ corrections:u { id window:u served:u(zigzag) waits:u(zigzag) } ]        not written if empty
@@ -228,7 +229,8 @@ func sorted[V any](m map[string]V) []string {
 //	        grants:u    { units:u leaseMillis:u window:u endsIn:u max:u phase:u }
 //	        signatures:u    { result:u }
 //
-// Feature level 6 added the corrections and the common, next, recall and held flags.
+// Feature level 6 added the corrections and the common, next, recall and held flags. Feature level 7 added
+// singles and provisional.
 //
 // The first byte identifies the version. In feature level 1, a batch begins with the length of a name, which is
 // never 0, and a result begins with 0 or 1.
@@ -301,7 +303,10 @@ func (f *Batch) appendThird(b []byte) []byte {
 			b = wire.AppendUints(appendID(b, item.ID, last), item.LimitValue)
 			last = item.ID.Rule
 		}
-		b = wire.AppendUints(b, uint64(t.N), uint64(t.Units), bit(t.Reserve)|bit(t.Recall)<<1)
+		b = wire.AppendUints(b, uint64(t.N), uint64(t.Units), bit(t.Reserve)|bit(t.Recall)<<1|bit(t.Singles != 0)<<2|bit(t.Provisional)<<3)
+		if t.Singles != 0 {
+			b = wire.AppendUints(b, t.Singles)
+		}
 	}
 	b = wire.AppendUints(b, uint64(len(f.Charges)))
 	for _, c := range f.Charges {
@@ -390,8 +395,15 @@ func (r reader) takeThird(items *slab[Item], latest Version) Take {
 	}
 	t.N = uint32(r.Uint("calls", 1, MaxRequests))
 	t.Units = uint32(r.Uint("units", 1, MaxUnits))
-	flags := r.flags("flags", 2, latest)
-	t.Reserve, t.Recall = flags&1 != 0, flags&2 != 0
+	known := 2
+	if latest >= Fifth {
+		known = 4
+	}
+	flags := r.flags("flags", known, latest)
+	t.Reserve, t.Recall, t.Provisional = flags&1 != 0, flags&2 != 0, flags&8 != 0
+	if flags&4 != 0 {
+		t.Singles = r.Uint("singles", 1, 1<<n-1)
+	}
 	return t
 }
 

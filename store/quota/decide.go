@@ -9,6 +9,9 @@ type part struct {
 	// window.
 	opened bool
 	before window
+	// units is what each request costs on this counter, and reserve is set if those units are reserved.
+	units   uint32
+	reserve bool
 	// fits is the number of requests that the counter has units for.
 	fits uint64
 	// counted is set once the counter has been charged.
@@ -26,7 +29,7 @@ type part struct {
 // remaining requests:
 //   - If a per-caller counter rejects them, no other counter is charged.
 //   - If a limit-wide counter rejects them, the other limit-wide counters are charged, but per-caller counters
-//     are not.
+//     and AdmittedOnly limits are not.
 //   - Otherwise they stay undecided, and the leases are recalled.
 //
 // No window is opened unless a request is decided. Each counter's resulting state is stored in the taken slice,
@@ -40,7 +43,7 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 		d.Superseded = true
 		return d
 	}
-	n, units := uint64(t.N), uint64(t.Units)
+	n := uint64(t.N)
 	admitted := n
 	for i := range parts {
 		if parts[i].c == nil { // its window's end is not known yet
@@ -72,11 +75,12 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 	for i := range parts {
 		p := &parts[i]
 		if p.counted = admitted > 0; p.counted {
-			p.c.window.used += admitted * units
-			if t.Reserve {
-				p.c.window.reserve(s, h, admitted*units)
+			units := admitted * uint64(p.units)
+			p.c.window.used += units
+			if p.reserve {
+				p.c.window.reserve(s, h, units)
 			}
-			p.c.window.take(h, admitted*units, t.Reserve)
+			p.c.window.take(h, units, p.reserve)
 		}
 		if by != nil {
 			d.RetryAfter = max(d.RetryAfter, p.reject(s, by, admitted, n, t))
@@ -116,8 +120,9 @@ func (s *State) parts(parts []part, t *Take) ([]part, bool) {
 			return nil, false
 		}
 	}
-	for _, item := range t.Items {
+	for i, item := range t.Items {
 		p := part{c: s.counter(item.ID)}
+		p.units, p.reserve = t.Cost(i)
 		p.before = p.c.window
 		p.opened = !p.c.running(s.now)
 		if !p.c.openFor(s, item.LimitValue) {
@@ -167,8 +172,8 @@ func (c *counter) openFor(s *State, shown uint64) bool {
 
 // judge works out how many of the requests fit, and what happens to the rest.
 func (p *part) judge(s *State, t *Take) {
-	w, n, units := &p.c.window, uint64(t.N), uint64(t.Units)
-	if w.rejects(t.Units) {
+	w, n, units := &p.c.window, uint64(t.N), uint64(p.units)
+	if w.rejects(p.units) {
 		p.final, p.known = true, true
 		return
 	}
@@ -179,7 +184,11 @@ func (p *part) judge(s *State, t *Take) {
 	if w.awaitsHolders(s) {
 		out = w.leased()
 	}
-	p.final = rest+out+w.reserved(s) < units
+	reserved := w.reserved(s)
+	if p.reserve && p.c.rule.limit.AdmittedOnly { // the requests that fit may be refunded too
+		reserved += p.fits * units
+	}
+	p.final = rest+out+reserved < units
 	if p.c.rule.limit.Fixed { // once a request is rejected, no node may admit another
 		p.final = out == 0 && rest < units
 	}
@@ -237,10 +246,13 @@ func (p *part) reject(s *State, by *part, admitted, n uint64, t *Take) int64 {
 	callers := by.c.rule.callers != nil
 	switch {
 	case (p.c.rule.callers != nil) != callers:
+		if p.c.rule.limit.AdmittedOnly && p.fits == admitted && p.final { // an earlier retry would fail here
+			return p.c.window.ends - s.now
+		}
 		return 0
 	case p.fits == admitted && p.final:
 		p.counted = true
-		cost := t.Units
+		cost := p.units
 		if p.c.rule.limit.Fixed && !t.Reserve {
 			cost = 1
 		}
@@ -248,9 +260,9 @@ func (p *part) reject(s *State, by *part, admitted, n uint64, t *Take) int64 {
 		return p.c.window.ends - s.now
 	case p == by:
 		return min(rejectedForNowMillis, p.c.window.ends-s.now)
-	case !callers:
+	case !callers && !p.c.rule.limit.AdmittedOnly:
 		p.counted = true
-		p.c.chargeRejected(s, n-admitted, t.Units)
+		p.c.chargeRejected(s, n-admitted, p.units)
 	}
 	return 0
 }

@@ -44,6 +44,11 @@ type Limit struct {
 	// RejectAtEnd rejects requests without first asking other regions for units.
 	RejectAtEnd bool
 
+	// AdmittedOnly exempts the limit from counting requests that another limit rejects. It needs feature level 7.
+	AdmittedOnly bool
+	// CountsRequests charges one unit per request, whatever the request costs. It needs feature level 7.
+	CountsRequests bool
+
 	// AfterAuth applies the limit after authentication.
 	AfterAuth bool
 	// Plans override Max for some callers, and are sorted by name. Only limits by consumer or by claim can have
@@ -144,13 +149,14 @@ func (c *Limit) Seconds() int64 {
 // IsPlain reports whether the limit is supported at feature level 1. Such a limit counts all requests before
 // authentication, in windows of ResetSeconds, and has no other option.
 func (c *Limit) IsPlain() bool {
-	return c.Period == Period{} && c.By == ByAll && !c.Shadow && !c.Fixed && !c.InFlight && !c.Meter && len(c.Regions) == 0 && !c.RejectAtEnd && !c.AfterAuth && len(c.Plans) == 0 && c.PlanClaim == "" && c.MaxCallers == 0 && len(c.Alerts) == 0
+	return c.Period == Period{} && c.By == ByAll && !c.Shadow && !c.Fixed && !c.InFlight && !c.Meter && len(c.Regions) == 0 && !c.RejectAtEnd &&
+		!c.AdmittedOnly && !c.CountsRequests && !c.AfterAuth && len(c.Plans) == 0 && c.PlanClaim == "" && c.MaxCallers == 0 && len(c.Alerts) == 0
 }
 
 // Equal reports whether two limits are identical.
 func (c Limit) Equal(o Limit) bool {
 	return c.Name() == o.Name() && c.Max == o.Max && c.Fixed == o.Fixed && c.Wait == o.Wait && c.Uncounted == o.Uncounted && c.Meter == o.Meter && slices.Equal(c.Regions, o.Regions) && c.RejectAtEnd == o.RejectAtEnd && c.AfterAuth == o.AfterAuth && c.PlanClaim == o.PlanClaim &&
-		c.MaxCallers == o.MaxCallers && slices.Equal(c.Plans, o.Plans) && slices.Equal(c.Alerts, o.Alerts)
+		c.AdmittedOnly == o.AdmittedOnly && c.CountsRequests == o.CountsRequests && c.MaxCallers == o.MaxCallers && slices.Equal(c.Plans, o.Plans) && slices.Equal(c.Alerts, o.Alerts)
 }
 
 // LimitName identifies a limit within its API.
@@ -225,6 +231,13 @@ func ByClaim(name string) By { return By(byClaim + name) }
 
 // ByLabel identifies callers by a consumer label. The name must be in lower case. It needs feature level 6.
 func ByLabel(name string) By { return By(byLabel + name) }
+
+// NeedsAuth reports whether callers are known only after authentication.
+func (b By) NeedsAuth() bool {
+	_, isClaim := b.Claim()
+	_, isLabel := b.Label()
+	return isClaim || isLabel || b == ByConsumer
+}
 
 // Stored returns the canonical form of b, in which header and label names are in lower case.
 func (b By) Stored() By {

@@ -32,16 +32,19 @@ type Verdict struct {
 	Reservation Reservation
 }
 
-// Reservation holds a request's units until its final cost is known. Its owner must call exactly one of the
-// methods, once. Neither blocks.
+// Reservation holds a request's units until its final cost is known. Its owner must call either Settle or
+// Refund, once. No method blocks.
 type Reservation interface {
 	// Settle sets the final cost. Surplus units return to the window unless it is exhausted, and any shortfall
-	// is charged.
+	// is charged. Limits that count requests keep their one unit.
 	Settle(units uint64)
 	// Refund reports that a later limit rejected the request, which then no longer counts against per-caller
 	// limits. If that later limit was itself per caller, the request does not count against the other limits
-	// either.
+	// either. It never counts against AdmittedOnly limits.
 	Refund(byCaller bool)
+	// Split moves the limits that count requests to a separate Reservation, which can then be settled before the
+	// cost is known. It returns nil if there are none.
+	Split() Reservation
 }
 
 // Phase is the state of a window. It only moves forward.
@@ -184,10 +187,16 @@ type Request struct {
 	Product string
 	// Stage selects the limits to apply.
 	Stage Stage
-	// Units is the request's cost under each limit, up to MaxUnits. Zero means 1.
+	// OnlyStage is set if the request is not decided at the other stage too. A deploy reaches the ledger before it
+	// reaches the proxy, so a limit that has just moved to the other stage is applied here, if that is possible.
+	OnlyStage bool
+	// Units is the request's cost under each limit that doesn't count requests, up to MaxUnits. Zero means 1.
 	Units uint32
 	// Reserve keeps an admitted request's units reserved until they are settled.
 	Reserve bool
+	// Provisional, together with Reserve, means that a later stage may still reject the request. Only then do
+	// limits that count requests reserve their unit.
+	Provisional bool
 	// Receipt may be nil. Otherwise, if the request is admitted, Receipt is filled with the recorded windows in
 	// which it was counted.
 	Receipt *Receipt
@@ -267,6 +276,8 @@ type ReceiptItem struct {
 	// Window is the window's ID. It is 0 for a shadow limit, because nodes charge those without learning the
 	// window.
 	Window int64
+	// Single is set if the counter was charged one unit instead of the request's cost.
+	Single bool
 }
 
 // Voider corrects usage records. Void may be called concurrently, does not block, and does not keep items.
@@ -277,7 +288,7 @@ type Voider interface {
 // Void removes the request's units from the usage records and empties the receipt. The units still count
 // against the limits. If the request has a Reservation, settle it first and pass the settled units.
 func (r *Receipt) Void(units uint64) {
-	if len(r.Items) > 0 && units > 0 {
+	if len(r.Items) > 0 {
 		r.Issuer.Void(r.Items, units)
 	}
 	r.Clear()

@@ -240,7 +240,8 @@ func (r reader) rule(s *State) *rule {
 //	state    now:u … lastID:u serial:u forgets:u [ recorded:u regions ] domains:u { key:s rules:u rule* }
 //	         sessions:u { node:s incarnation:u forgets:u seq:u result }
 //	         signatures:u { domain:s on:u skew:u forgotten:u signatures:u { at:u 16 bytes } }
-//	rule     id:u endpoint:s reset:u unit:u zone:s by:s shadow:u flags:u(1 afterAuth, 2 fixed, 4 meter, 8 shared) max:u
+//	rule     id:u endpoint:s reset:u unit:u zone:s by:s shadow:u flags:u(1 afterAuth, 2 fixed, 4 meter, 8 shared,
+//	         16 admittedOnly, 32 countsRequests) max:u
 //	         plans:u { name:s max:u } planClaim:s maxCallers:u alerts:s ends:u seed:16 bytes
 //	         counter                                            without by
 //	         callers:u { 16 bytes kind:u(0 resting|1 busy) … } shared:u(0|1) [ counter ]   with it
@@ -259,7 +260,8 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 	b := wire.AppendString(wire.AppendUints(c.b, r.id), limit.Endpoint)
 	b = wire.AppendUints(b, uint64(limit.ResetSeconds), uint64(limit.Period.Unit))
 	b = wire.AppendString(wire.AppendString(b, limit.Period.Zone), string(limit.By))
-	b = wire.AppendUints(b, bit(limit.Shadow), bit(limit.AfterAuth)|bit(limit.Fixed)<<1|bit(limit.Meter)<<2|bit(r.sharing != nil)<<3, limit.Max, uint64(len(limit.Plans)))
+	flags := bit(limit.AfterAuth) | bit(limit.Fixed)<<1 | bit(limit.Meter)<<2 | bit(r.sharing != nil)<<3 | bit(limit.AdmittedOnly)<<4 | bit(limit.CountsRequests)<<5
+	b = wire.AppendUints(b, bit(limit.Shadow), flags, limit.Max, uint64(len(limit.Plans)))
 	for _, p := range limit.Plans {
 		b = wire.AppendUints(wire.AppendString(b, p.Name), p.Max)
 	}
@@ -381,8 +383,9 @@ func (r reader) ruleThird(s *State) *rule {
 	limit.Period.Zone = r.String("zone", 0, maxNameBytes)
 	limit.By = By(r.String("by", 0, maxByBytes))
 	limit.Shadow = r.flag("shadow")
-	flags := r.Uint("flags", 0, 3|bit(s.version >= Fourth)*(4|8))
+	flags := r.Uint("flags", 0, 3|bit(s.version >= Fourth)*(4|8)|bit(s.version >= Fifth)*(16|32))
 	limit.AfterAuth, limit.Fixed, limit.Meter = flags&1 != 0, flags&2 != 0, flags&4 != 0
+	limit.AdmittedOnly, limit.CountsRequests = flags&16 != 0, flags&32 != 0
 	limit.Max = r.number("max")
 	limit.Plans = r.plans()
 	limit.PlanClaim = r.String("plan claim", 0, maxByBytes)

@@ -417,6 +417,8 @@ type Request struct {
 	// after Enter returns.
 	Domain, Endpoint, Product string
 	Caller, ProductCaller     quota.Caller
+	// FailClosed makes the request ignore Limit.Uncounted, so it never runs without its slots.
+	FailClosed bool
 	// Gone, if set, is closed when the client disconnects, which stops the wait.
 	Gone <-chan struct{}
 	// End closes the backend connection. It is called if the request loses its slot because this node is

@@ -1,0 +1,108 @@
+package ledger
+
+import (
+	"runtime"
+	"sync"
+)
+
+// A request that one limit rejects must consume nothing from AdmittedOnly limits. Returning its units after the
+// rejection would be too late: if a report had counted them as spent, the log could already have exhausted the
+// window. So a request whose class has such a limit pays all of its counters together, in one of three ways:
+//   - This node's leases pay for everything.
+//   - The leader pays the common counters. Until it responds, the request holds its other units, which stay leased.
+//   - The log pays for everything. The request first releases what it holds, because two requests could otherwise
+//     each wait for the other's units.
+
+// gates keeps reports from seeing units that a request has taken from some leases, but has neither spent nor
+// marked as held. A request locks one gate for that time, and the collector locks them all. There is one gate per
+// core, so that requests do not contend.
+type gates []gate
+
+// gate fills a whole cache line.
+type gate struct {
+	sync.Mutex
+	_ [56]byte
+}
+
+func newGates() gates { return make(gates, runtime.GOMAXPROCS(0)) }
+
+// enter locks a core's gate and returns it.
+func (gs gates) enter(core int) *gate {
+	g := &gs[core%len(gs)]
+	g.Lock()
+	return g
+}
+
+func (gs gates) lock() {
+	for i := range gs {
+		gs[i].Lock()
+	}
+}
+
+func (gs gates) unlock() {
+	for i := range gs {
+		gs[i].Unlock()
+	}
+}
+
+// hold keeps the units that a request has taken from being reported as spent. A request that reserves its units
+// releases them instead, because it always goes to the log. The caller holds the lock.
+func (p *pending) hold(c *request) {
+	if c.reserve {
+		p.release(c)
+		return
+	}
+	c.held = true
+	for i, le := range c.payments() {
+		units, _ := c.cost(i)
+		le.promised += uint64(units)
+		le.held += uint64(units)
+	}
+}
+
+// endHold spends the units that a request holds, or returns them to their leases. The caller holds the lock.
+func (p *pending) endHold(c *request, spent bool) {
+	c.held = false
+	for i, le := range c.payments() {
+		units, _ := c.cost(i)
+		le.held -= uint64(units)
+		p.endPromise(promise{le, c.targets[i].localCounter, uint64(units)}, spent)
+	}
+}
+
+// release leaves all of a request's counters to the log, if they must be paid together. The caller holds the lock.
+func (p *pending) release(c *request) {
+	if !c.class.together || len(c.paid) == 0 {
+		return
+	}
+	p.refund(c)
+	all := uint64(1)<<len(c.targets) - 1
+	c.missing, c.released = all, all&^c.missing
+}
+
+// holdAgain prepares a released request for the leader, by holding units for every counter that is not common. It
+// holds nothing and returns false if a lease cannot supply them. The caller holds the lock.
+func (l *Ledger) holdAgain(c *request) bool {
+	var few [8]promise
+	parts := few[:0]
+	for i, a := range c.targets {
+		if c.class.common&(1<<i) != 0 {
+			continue
+		}
+		le := a.lease.Load()
+		if le == nil || a.limitValue > le.max.Load() {
+			return false
+		}
+		units, _ := c.cost(i)
+		parts = append(parts, promise{lease: le, units: uint64(units)})
+	}
+	if c.class.common == 0 || !l.spendAll(parts) {
+		return false
+	}
+	for _, p := range parts {
+		c.paid = append(c.paid, p.lease)
+	}
+	c.missing = c.class.common
+	l.hold(c)
+	return true
+}
