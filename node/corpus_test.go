@@ -20,6 +20,7 @@ import (
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/convert"
 	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/reader"
 )
@@ -341,4 +342,19 @@ func exported(t *testing.T, n *nodetest.Node, key, accept string) string {
 		t.Fatalf("export of %s: %d %v %.300s", key, resp.StatusCode, err, body)
 	}
 	return string(body)
+}
+
+// TestCorpusConverts converts each valid spec to the native format.
+func TestCorpusConverts(t *testing.T) {
+	t.Parallel()
+	if raced {
+		t.Skip("one goroutine reads documents for minutes; make test does it")
+	}
+	for _, s := range readCorpus(t) {
+		if doc, err := formats.Parse(s.input, s.options()); err == nil {
+			if _, err := convert.Document(doc); err != nil {
+				t.Errorf("%s: %v", s.file, err)
+			}
+		}
+	}
 }

@@ -14,7 +14,6 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/hmacsign"
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -507,7 +506,7 @@ func parsed(t testing.TB, key, url, plugins string, endpoints ...string) *config
 	for _, pattern := range order {
 		list = append(list, fmt.Sprintf(`%q:{%s}`, pattern, strings.Join(paths[pattern], ",")))
 	}
-	doc, err := formats.Parse(fmt.Appendf(nil,
+	doc, err := parseTOAST(t, fmt.Appendf(nil,
 		`{"swagger":"2.0","info":{"title":"The %s API"},"basePath":"/%s","x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":%q}%s}},"paths":{%s}}`,
 		key, key, url, plugins, strings.Join(list, ",")), reader.Options{})
 	if err != nil {

@@ -17,7 +17,6 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
@@ -100,7 +99,7 @@ func (q *asked) take() string {
 // productOf parses the document of a product.
 func productOf(t testing.TB, text string) *config.Domain {
 	t.Helper()
-	doc, err := formats.Parse([]byte(text), reader.Options{})
+	doc, err := parseTOAST(t, []byte(text), reader.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -343,7 +342,7 @@ func selfSecured(t *testing.T, url string, endpoints map[string]string) *config.
 	for path, security := range endpoints {
 		paths = append(paths, fmt.Sprintf(`%q:{"get":{"security":%s}}`, path, security))
 	}
-	doc, err := formats.Parse(fmt.Appendf(nil, `{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/k"}],
+	doc, err := parseTOAST(t, fmt.Appendf(nil, `{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/k"}],
 		"x-toastcloud-apigw":{"security":"document","plugins":{"HTTP_PROXY":{"url":%q},
 			"JWT":{"secretKey":"s","claimHeaders":{"X-User":"sub"},"scopeClaims":["scope","scp","permissions"]},"API_KEY":{}}},
 		"components":{"securitySchemes":{"token":{"type":"http","scheme":"bearer"},"key":{"type":"apiKey","in":"header","name":"X-Api-Key"}}},

@@ -14,14 +14,13 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin"
 	"github.com/tollgate/tollgate/proxy/plugin/schemacheck"
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 // described makes a domain of an OpenAPI document whose paths say what requests must be.
 func described(t testing.TB, key, url, plugins, paths string) *config.Domain {
 	t.Helper()
-	doc, err := formats.Parse(fmt.Appendf(nil, `{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/%s"}],
+	doc, err := parseTOAST(t, fmt.Appendf(nil, `{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/%s"}],
 		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":%q},%s}},"paths":{%s}}`, key, url, plugins, paths), reader.Options{Schemas: schemacheck.Check})
 	if err != nil {
 		t.Fatal(err)

@@ -223,3 +223,18 @@ func TestWatchNamedFiles(t *testing.T) {
 		t.Errorf("three versions have %d digests", len(seen))
 	}
 }
+
+func TestConvertTOAST(t *testing.T) {
+	t.Parallel()
+	p := newProject(t, "")
+	p.write("orders.json", ordersOpenAPI)
+	p.write("gateway.yaml", "x-toastcloud-apigw: {plugins: {API_KEY: {}}}\n")
+	p.write("partners.yaml", "product: partners\napis: [orders]\nquotas: [{maxUsageQuota: 3, resetTimeSeconds: 60, by: consumer}]\n")
+	const convert = "convert @/orders.json --with @/gateway.yaml --key orders --endpoint-server http://127.0.0.1:8100 --output @/out"
+	p.output(convert, 0, "also serves HEAD", "errors: toast", "wrote tollgate.yaml and 1 OpenAPI document")
+	p.run("validate @/out/tollgate.yaml", 0, "orders")
+	p.output(convert, 1, "--force")
+	p.output("convert @/partners.yaml --output @/product", 0, "a limit with by no longer counts")
+	p.output("convert @/out/tollgate.yaml --output @/again", 1, "already in the native format")
+	p.output("schema", 0, `"$schema"`, `"apis"`)
+}

@@ -258,7 +258,9 @@ func cors(c *config.CORS) value {
 }
 
 func errorFormat(e *config.Errors) value {
-	e = cmp.Or(e, &config.Errors{})
+	if e == nil {
+		return text(config.ErrorsToast)
+	}
 	var o object
 	o.putIf(e.Body == nil, "format", text(cmp.Or(e.Format, config.ErrorsToast)))
 	o.put("body", value(native.Escape(string(e.Body))))
@@ -272,6 +274,8 @@ func errorFormat(e *config.Errors) value {
 		}
 	}
 	o.put("statuses", sorted(statuses, number))
+	// Customized errors make CORS expose Retry-After, even if they look like the default ones.
+	o.putIf(o.short("format") == text(config.ErrorsToast), "statuses", "{}")
 	return o.short("format")
 }
 

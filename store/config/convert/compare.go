@@ -76,7 +76,10 @@ func effectOfAPI(d *config.Domain) apiEffect {
 		e.Plugins.CORS = new(*p.CORS)
 		e.Plugins.CORS.AllowedMethods = corsMethods(p.CORS)
 	}
-	errors := *cmp.Or(p.Errors, &config.Errors{})
+	if p.Errors == nil {
+		return e
+	}
+	errors := *p.Errors
 	statuses := map[int]int{native.QuotaExceeded: http.StatusForbidden}
 	maps.Copy(statuses, errors.Statuses)
 	errors.Format, errors.Statuses = cmp.Or(errors.Format, config.ErrorsToast), statuses

@@ -158,7 +158,7 @@ const QuotaExceeded = 20004
 func (p *parser) errors(n *node) *config.Errors {
 	e := &config.Errors{Format: config.ErrorsProblem, Statuses: map[int]int{QuotaExceeded: http.StatusTooManyRequests}}
 	if n.get("format").is(config.ErrorsToast) {
-		if len(n.get("statuses").all()) == 0 && n.get("body") == nil {
+		if n.get("statuses") == nil && n.get("body") == nil {
 			return nil
 		}
 		e.Format, e.Statuses = config.ErrorsToast, map[int]int{}

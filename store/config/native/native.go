@@ -103,6 +103,10 @@ func (p *parser) findEntry(text string) (entry, bool) {
 		p.Fail(root, "must be a map with apis or products, not %s", show(root))
 		return entry{}, false
 	}
+	if v, ok := child(root, "swaggerVersion"); ok { // such a document has a list named apis
+		p.Fail(v, "marks a Swagger 1.2 document, which Tollgate can't read; upgrade it to Swagger 2.0 or OpenAPI 3")
+		return entry{}, false
+	}
 	var entries []entry
 	for _, m := range root.Fields() {
 		switch f := File.field(m.Key); {
