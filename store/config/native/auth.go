@@ -138,6 +138,9 @@ func (p *parser) jwt(n *node) *config.JWT {
 
 // claims reads the issuer and audience that tokens must have.
 func (p *parser) claims(n *node) config.Provider {
+	if issuer := n.get("issuer"); issuer != nil && issuer.text == "" { // as from an empty environment variable
+		p.Fail(issuer.Value, "is empty, which would accept any issuer; set it to the iss claim of your tokens, or remove it")
+	}
 	return config.Provider{Issuer: n.get("issuer").str(), Audience: p.strings(n.get("audience"), func(s string) string {
 		if s == "" {
 			return "is empty: must be a value of the aud claim"

@@ -179,6 +179,9 @@ var problemCases = []struct {
 	{shop(both, "scopes: a"), "must include jwt", false},
 	{shop("auth: {jwt: {secretKey: s}}", "scopes: a", "routes: {/x: {auth: jwt or none}}"), "must include jwt", false},
 	{shop("cors: {origins: https://a.example, credentials: true}"), "methods: is missing", false},
+	{shop("auth: {jwt: {secretKey: s, issuer: ''}}"), "would accept any issuer", false},
+	{shop("routes: {'/a/{rest...}': {}}"), "write ** for the rest", false},
+	{shop("routes: {'/a/{$}': {}}"), "write ** for the rest", false},
 	{shop("validate: true"), "name one with openapi", false},
 	{shop(both, "routes: {/a/**: {auth: jwt}, /a/b: {cost: 2}}"), "routes['/a/b']: takes requests from the route /a/**, which sets auth", false},
 	{shop(spec, "routes: {/**: {preCheck: http://c}, GET /health: {}}"), "which sets preCheck", false},
@@ -207,10 +210,15 @@ func TestIndependentProblemsAreAllListed(t *testing.T) {
 
 func TestWarnings(t *testing.T) {
 	for file, want := range map[string]string{
-		shop("routes: {/a/**: {limits: 1/m}, /a/b: {}}"):                              "whose limits won't count them",
-		shop("auth: apiKey", "limits: 1/m by consumer", "routes: {/a: {auth: none}}"): "add cost: 0",
-		shop("openapi: {swagger: '2.0', basePath: /v1, paths: {}}"):                   "write backend: http://b/v1",
-		shop("openapi: {swagger: '2.0', x-tollgate: {}, paths: {}}"):                  "put the gateway's settings in tollgate.yaml",
+		shop("cost: 0", "limits: 1/m"):                                                                                 "count no request",
+		shop("routes: {/a/**: {cost: 10}, /a/b: {}}"):                                                                  "whose cost won't apply",
+		shop("routes: {GET /a: {preCheck: http://c}, HEAD /a: {}}"):                                                    "doesn't set preCheck as the route GET /a does",
+		shop("routes: {/a: {preCheck: http://c}, GET /a/: {}}"):                                                        "doesn't set preCheck as the route /a does",
+		shop("openapi: {swagger: '2.0', paths: {/a/b: {get: {}}, /**: {get: {}}}}", "routes: {/a/**: {serve: false}}"): "doesn't apply to the operation GET /**",
+		shop("routes: {/a/**: {limits: 1/m}, /a/b: {}}"):                                                               "whose limits won't count them",
+		shop("auth: apiKey", "limits: 1/m by consumer", "routes: {/a: {auth: none}}"):                                  "add cost: 0",
+		shop("openapi: {swagger: '2.0', basePath: /v1, paths: {}}"):                                                    "write backend: http://b/v1",
+		shop("openapi: {swagger: '2.0', x-tollgate: {}, paths: {}}"):                                                   "put the gateway's settings in tollgate.yaml",
 	} {
 		if got := config.Problems(mustParse(t, file).Warnings).Error(); !strings.Contains(got, want) {
 			t.Errorf("%s\ngot:  %s\nwant: %s", file, got, want)

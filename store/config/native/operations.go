@@ -58,6 +58,7 @@ func (p *parser) serveOperations(base *settings, routes []*settings) {
 		s.add(op.Method, op.Path, op, op.Value)
 	}
 	s.addPatterns(routes)
+	p.checkVariables(routes, operations)
 	for _, r := range routes {
 		if !s.used[r] {
 			p.Fail(r.Value, "%s%s", NotInDocument, s.nearest(r, operations))

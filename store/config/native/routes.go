@@ -82,6 +82,9 @@ func (p *parser) routes(api *node) {
 			}
 		}
 	}
+	if limits := api.get("limits"); base.template.Free && len(limits.all()) > 0 && !slices.ContainsFunc(routes, func(r *settings) bool { return !r.template.Free }) {
+		p.Warn(limits.Value, "count no request, because the API has cost: 0 and no route has another cost")
+	}
 	if api.get("openapi") == nil {
 		p.servePatterns(base, routes)
 	} else if p.spec != nil {
@@ -207,58 +210,3 @@ func (p *parser) warnOfUnreachable(locations []source.Value) {
 
 // routeWords rewords the router's hints, whose text is also part of the TOAST format's output.
 var routeWords = strings.NewReplacer("no call reaches this endpoint", "no request reaches this route", "reach the endpoint", "reach the route", "calls with", "requests with")
-
-// checkPatterns compares the routes whose patterns overlap.
-func (p *parser) checkPatterns(routes []*settings, compared map[comparison]bool) {
-	if p.Opts.Overlaps == nil || !p.Problems.Empty() || !slices.ContainsFunc(routes, (*settings).restricts) {
-		return
-	}
-	patterns := make([]config.Endpoint, len(routes))
-	for i, s := range routes {
-		patterns[i] = config.Endpoint{Method: s.method, Pattern: s.pattern}
-	}
-	for _, o := range p.Opts.Overlaps(patterns) {
-		p.compare(routes[o.Winner], routes[o.Loser], compared)
-	}
-}
-
-// A route doesn't inherit from a wider one, so a narrower route that lacks one of these keys escapes the wider
-// route's setting. That is an error for the keys that control access, and a warning for those that count.
-var (
-	accessKeys  = []string{"auth", "scopes", "forwardAuth", "preCheck"}
-	countedKeys = []string{"limits", "concurrency"}
-)
-
-func (s *settings) restricts() bool {
-	return slices.ContainsFunc(s.all(), func(n *node) bool { return slices.Contains(accessKeys, n.key) || slices.Contains(countedKeys, n.key) })
-}
-
-// comparison identifies a key that has been reported as missing from a route.
-type comparison struct {
-	winner *settings
-	key    string
-}
-
-// compare checks a route that takes some requests from another.
-func (p *parser) compare(winner, loser *settings, reported map[comparison]bool) {
-	if winner.template.Closed {
-		return
-	}
-	for _, n := range loser.all() {
-		id, name := comparison{winner, n.key}, source.Shorten(loser.key, source.MaxShown)
-		if winner.get(n.key) != nil || reported[id] {
-			continue
-		}
-		switch {
-		case n.key == "scopes" && winner.get("auth") != nil && isOpen(winner.requirement.access): // auth: none says it already
-			continue
-		case slices.Contains(accessKeys, n.key):
-			p.conflict(winner.Value, "takes requests from the route %s, which sets %s, but routes inherit only from the API; set %s here too, or serve: false", name, n.key, n.key)
-		case slices.Contains(countedKeys, n.key) && len(n.all()) > 0 && (n.key != "limits" || !winner.template.Free):
-			p.Warn(winner.Value, "takes requests from the route %s, whose %s won't count them; set %s here too, or move them to the API", name, n.key, n.key)
-		default:
-			continue
-		}
-		reported[id] = true
-	}
-}
