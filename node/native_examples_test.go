@@ -150,7 +150,9 @@ func TestNativeExamples(t *testing.T) {
 		for range 100 {
 			e.want(t, "GET /orders/orders/7", 200, "GET /orders/7")
 		}
-		e.want(t, "GET /orders/orders/8", 429, "20004")
+		if r := e.want(t, "GET /orders/orders/8", 429, "20004"); r.header.Get("RateLimit") == "" {
+			t.Errorf("the RateLimit header is missing: %v", r.header)
+		}
 		e.want(t, "GET /orders/orders", 200, "GET /orders")
 		e.want(t, "GET /orders/chat", 200, "GET /chat")
 		e.want(t, "GET /orders/other", 404, "40401")

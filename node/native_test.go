@@ -88,6 +88,15 @@ func TestNativeAdmin(t *testing.T) {
 		}
 	})
 
+	t.Run("across formats", func(t *testing.T) {
+		deploy(t, swagger("old", "old", "ok", `"HMAC":{"secretKey":"hidden-0123456789","clockSkew":300}`)).is(t, 200)
+		r := api(t, n, "POST", "/v1/domains?deploy=true&dryRun=true&diff=true", nativeAPI("old", ""))
+		r.saysNatively(t, 200, `"path":"$.apis.old.auth"`, `"path":"$.apis.old.errors`, "revision 1 has auth.hmac")
+		if strings.Contains(r.body, "hidden") {
+			t.Errorf("a secret is shown in %v", r)
+		}
+	})
+
 	t.Run("explain", func(t *testing.T) {
 		deploy(t, nativeAPI("docs", `,"allowIps":"192.0.2.7","auth":"apiKey","limits":"100/m","concurrency":2,"cors":"https://app.example",
 			"rewrite":{"from":"/a","to":"/b"},"routes":{"/open/{id}":{"auth":"none","respond":"none"},"/old":{"serve":false}}`)).is(t, 200)

@@ -17,6 +17,8 @@ const (
 	explainedRejection = `{"domain":{"key":"shop","name":"Shop"},"endpoint":null,"plugins":[` +
 		`{"plugins":["IPACL"],"decision":"refuse","reason":"10.0.0.1 is listed","answer":{"status":403,"resultCode":40300,"resultMessage":"40300 Forbidden"}}],` +
 		`"call":null,"answer":{"status":403,"resultCode":40300,"resultMessage":"40300 Forbidden"}}`
+	explainedNative = `{"domain":{"key":"shop","name":"Shop","native":true},"endpoint":{"method":"GET","pattern":"/a/b","route":"/a/**"},"plugins":[` +
+		`{"plugins":["JWT"],"key":"auth.jwt","decision":"refuse","reason":"no token"}],"call":null,"answer":{"status":401}}`
 	explainedMock    = `{"domain":{"key":"m","name":"M"},"endpoint":{"method":"GET","pattern":"/a","variables":{}},"plugins":[],"call":null,"answer":{"status":418,"headers":{"X-B":"2"},"bodyBytes":1}}`
 	explainedNowhere = `{"domain":null,"endpoint":null,"plugins":[],"call":null,"answer":{"status":404,"resultCode":40400,"resultMessage":"40400 Not Found"}}`
 )
@@ -29,6 +31,17 @@ func TestExplain(t *testing.T) {
 		status          int // the node's response status
 		want            outcome
 	}{
+		{words("explain GET /shop/a/b"), explainedNative, `POST /v1/explain {"method":"GET","url":"/shop/a/b","headers":{}}`, 200,
+			outcome{0, "" +
+				"Request   GET /shop/a/b\n" +
+				"API       shop (Shop)\n" +
+				"Route     /a/**, operation GET /a/b\n" +
+				"\n" +
+				"Steps, in their order\n" +
+				"#  KEY       DECISION  WHY\n" +
+				"1  auth.jwt  refuse    no token\n" +
+				"\n" +
+				"Answers   401\n", ""}},
 		{words("explain GET /shop/v1/a -H X-A:1 --header x-a:2 -H X-B: --client-ip ::1"), explainedCall,
 			`POST /v1/explain {"method":"GET","url":"/shop/v1/a","headers":{"X-A":["1","2"],"X-B":[""]},"clientIp":"::1"}`, 200,
 			outcome{0, "" +

@@ -17,6 +17,7 @@ import (
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/convert"
 	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/toast"
@@ -195,8 +196,27 @@ func compareRevisions(key string, draft, deployed catalog.Revision) (comparison,
 			return c, fmt.Errorf("domain %q: the stored document (%s) is not readable", key, name)
 		}
 	}
+	if formats.IsNative(a) != formats.IsNative(b) {
+		a, b = asNative(a), asNative(b)
+	}
 	c.compare("$", false, "", a, b)
 	return c, nil
+}
+
+// asNative converts a stored TOAST document, so that a diff across formats shows settings rather than two whole
+// documents. It returns its input if that is native already, or cannot be converted.
+func asNative(stored []byte) []byte {
+	if formats.IsNative(stored) {
+		return stored
+	}
+	doc, err := formats.Parse(stored, reader.Options{})
+	if err == nil {
+		doc, err = convert.Document(doc)
+	}
+	if err != nil {
+		return stored
+	}
+	return doc.JSON
 }
 
 // comparison collects up to maxChanges changes.
