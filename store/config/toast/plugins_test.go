@@ -74,7 +74,7 @@ func TestListSumNeedsLevel7(t *testing.T) {
 // distinct.
 func TestSingleUseWarns(t *testing.T) {
 	doc := mustParse(t, strings.Replace(minimal(""), `"plugins":{`, `"plugins":{"HMAC":{"secretKey":"k","clockSkew":60,"singleUse":true},`, 1), reader.Options{})
-	if len(doc.Warnings) != 1 || !strings.Contains(doc.Warnings[0].Message, "a fraction that does not repeat") {
+	if len(doc.Warnings) != 1 || !strings.Contains(doc.Warnings[0].Message, "unique fractional timestamps") {
 		t.Errorf("%v", doc.Warnings)
 	}
 }
@@ -195,7 +195,7 @@ func TestJWTNeeds(t *testing.T) {
 			t.Errorf("%s: %v, %v, want a clockSkew of %d", object, doc, err, want)
 		}
 	}
-	if _, err := parseJWT(`{"secretKey":"s","claimHeaders":{"X-User":"sub"}}`, `"HEADER":{"requestHeaders":{"x-user":"me"}}`); err == nil || !strings.Contains(err.Error(), "is a header in claimHeaders") {
+	if _, err := parseJWT(`{"secretKey":"s","claimHeaders":{"X-User":"sub"}}`, `"HEADER":{"requestHeaders":{"x-user":"me"}}`); err == nil || !strings.Contains(err.Error(), "is also in claimHeaders") {
 		t.Errorf("HEADER sets a header of claims: %v", err)
 	}
 }

@@ -107,9 +107,30 @@ func Conflicts(changes []Change, live []catalog.Summary) [][]config.Problem {
 	return problems
 }
 
+// encloses reports whether the API would get some of the other's requests if the other were not deployed.
+func (c Change) encloses(other Change) bool {
+	if other.Product || other.Delete {
+		return false
+	}
+	for _, outer := range c.URLs {
+		host, path, _ := strings.Cut(config.LocationOf(outer), "/")
+		for _, u := range append([]string{"/" + other.Key}, other.URLs...) {
+			otherHost, otherPath, _ := strings.Cut(config.LocationOf(u), "/")
+			suffix, wildcard := strings.CutPrefix(host, "*")
+			sameHost := host == "" || host == otherHost || wildcard && strings.HasSuffix(otherHost, suffix)
+			if sameHost && (path == "" || strings.HasPrefix(otherPath+"/", path+"/")) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // Order returns the indexes of the changes in the order in which to make them. An API that gives up a URL or its
 // name comes before the API that takes it over, and a native product comes after the APIs, since it would
-// otherwise warn that they are missing. All other changes keep their order.
+// otherwise warn that they are missing. A native API comes after the APIs whose URLs lie below its own, because it
+// would serve their requests, without their authentication, until they are deployed. All other changes keep their
+// order.
 func Order(changes []Change, live []catalog.Summary) (order []int) {
 	before := newOccupants()
 	for _, d := range live {
@@ -121,6 +142,15 @@ func Order(changes []Change, live []catalog.Summary) (order []int) {
 	for i, c := range changes {
 		left[i], pending[c.Key] = i, true
 	}
+	inner := make([]int, len(changes))
+	for i, c := range changes {
+		for _, other := range changes {
+			if c.Native && other.Key != c.Key && c.encloses(other) {
+				inner[i]++
+			}
+		}
+	}
+	slices.SortStableFunc(left, func(i, j int) int { return inner[i] - inner[j] }) // an outer API encloses more than those within it
 	isAPI := func(i int) bool { return !changes[i].Product && !changes[i].Delete }
 	ready := func(i int) bool {
 		if c := changes[i]; c.Product && c.Native {

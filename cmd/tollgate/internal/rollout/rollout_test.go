@@ -26,6 +26,7 @@ func TestOrder(t *testing.T) {
 		{[]Change{api("a", "http://h.example"), api("old")}, []int{1, 0}},
 		{[]Change{api("v1"), api("old")}, []int{1, 0}},
 		{[]Change{api("a", "/old/x"), product, remove}, []int{2, 0, 1}},
+		{[]Change{api("all", "/"), api("x", "/in"), api("admin", "/in/admin"), api("plain")}, []int{2, 3, 1, 0}},
 	} {
 		if got := Order(c.changes, live); !slices.Equal(got, c.want) {
 			t.Errorf("%+v: got %v, want %v", c.changes, got, c.want)
