@@ -196,18 +196,17 @@ func (p *parser) applyPlan(plan string, item *node, targets []planTarget) {
 		want.By = p.By(v.Value)
 	}
 	fits := slices.DeleteFunc(slices.Clone(targets), func(t planTarget) bool {
-		l, shadow, counts := &t.limit, item.get("shadow"), item.get("counts")
+		l, shadow := &t.limit, item.get("shadow")
 		return !hasPlans(l.By) || l.Meter || l.ResetSeconds != want.ResetSeconds || l.Period.Unit != want.Period.Unit ||
 			want.By != quota.ByAll && l.By != want.By ||
 			item.get("timeZone") != nil && l.Period.Zone != want.Period.Zone ||
-			shadow != nil && l.Shadow != shadow.isTrue() ||
-			counts != nil && t.at.get("counts").is(countRequests) != counts.is(countRequests)
+			shadow != nil && l.Shadow != shadow.isTrue()
 	})
 	switch {
 	case len(fits) == 0:
 		p.conflict(item.Value, "fits no limit: a plan only replaces a maximum, so there must be a %s by consumer or claim next to plans, with a number as its max", subject)
 	case len(fits) > 1:
-		p.conflict(item.Value, "fits %d limits; add by, timeZone, shadow or counts to select one", len(fits))
+		p.conflict(item.Value, "fits %d limits; add by, timeZone or shadow to select one", len(fits))
 	case (*fits[0].plans)[plan] != 0:
 		p.Fail(item.Value, "replaces the same limit as an earlier item of this plan; remove one")
 	default:
@@ -221,13 +220,16 @@ func (p *parser) applyPlan(plan string, item *node, targets []planTarget) {
 
 // checkTargets checks the limits of one API, route or product after their plans have been applied.
 func (p *parser) checkTargets(targets []planTarget) {
-	seen := map[quota.LimitName]bool{}
+	seen := map[quota.LimitName]*quota.Limit{}
 	for _, t := range targets {
-		if name := t.limit.Name(); !seen[name] {
-			seen[name] = true
-		} else if t.limit.InFlight {
+		switch earlier := seen[t.limit.Name()]; {
+		case earlier == nil:
+			seen[t.limit.Name()] = &t.limit
+		case t.limit.InFlight:
 			p.conflict(t.at.Value, "counts the same callers as an earlier limit; keep the one with the smaller max")
-		} else {
+		case t.limit.CountsRequests != earlier.CountsRequests:
+			p.conflict(t.at.Value, "has the same window and callers as an earlier limit, and those identify its counter; to limit both requests and cost, use a duration for one and a calendar word for the other, such as m and minute")
+		default:
 			p.conflict(t.at.Value, "has the same window and callers as an earlier limit; keep the one with the smaller max")
 		}
 		switch claim, count := t.at.get("planClaim"), len(*t.plans); {

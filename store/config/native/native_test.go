@@ -163,6 +163,7 @@ var problemCases = []struct {
 	{"apis: {a: {backend: http://b}, c: {backend: http://b}}", "one at a time", false},
 	{shop("limits: 1/m by consumer"), "add auth: apiKey", false},
 	{shop("limits: [1/m, 2/60s]"), "same window", false},
+	{shop("limits: [100/m, {max: 2, per: m, counts: requests}]"), "such as m and minute", false},
 	{shop("limits: unlimited/m"), "too short", false},
 	{shop("limits: {max: 1, per: h, timeZone: UTC}"), "calendar word", false},
 	{shop("limits: {max: 1, per: h, by: ip, countRejected: true}"), "can't be combined with by", false},

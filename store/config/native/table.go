@@ -292,7 +292,6 @@ var (
 	caller  = &Type{Want: "ip, consumer, label:NAME, header:NAME or claim:NAME", Pattern: callerPattern}
 	window  = &Type{Want: "a duration such as s, m, h, 10s or 24h, or one of the calendar words minute, hour, day, week and month", Pattern: windowPattern}
 	zone    = &Type{Want: "a time zone such as Asia/Seoul"}
-	counts  = oneOf("cost", countRequests)
 	slots   = integer(1, config.MaxInFlight)
 
 	rateForm  = []*Type{{Pattern: `(unlimited|` + digitsPattern + `) */ *` + windowPattern + `( +by +` + callerPattern + `)?`}}
@@ -321,7 +320,7 @@ var limits = list(&Type{Kind: Object, Name: "limit", Want: wantRate, Short: rate
 }, callerFields, []Field{
 	{Name: "beforeAuth", Type: boolean, Default: "`false`", Help: "Also count requests with wrong credentials. Not for limits by consumer, label or claim."},
 	{Name: "countRejected", Type: boolean, Default: "`false`", Help: "Also count requests that another limit without `by` rejects. Not with `by`."},
-	{Name: "counts", Type: counts, Default: "`cost`", Help: "`requests` counts one unit per request, whatever its `cost`."},
+	{Name: "counts", Type: oneOf("cost", countRequests), Default: "`cost`", Help: "`requests` counts one unit per request, whatever its `cost`."},
 	{Name: "alertAt", Type: list(&Type{Want: "a percentage such as 80%", Pattern: `([1-9][0-9]?|100)%?`}, 0, quota.MaxAlerts), Help: "Send an event when this much of the limit is used."},
 	{Name: "regions", Type: &Type{Kind: Map, Elem: integer(1, quota.MaxWeight), Min: 1, Max: quota.MaxRegions, Want: "a map from region names to weights"}, Help: "Share the limit between regions. Needs a calendar window."},
 	{Name: "atEnd", Type: oneOf(config.AtEndAsk, reject, config.AtEndRefuse), Default: "`ask`", Help: "Whether a region that has used its share waits for units from the others, or rejects at once. `refuse` is the same as `reject`."},
@@ -341,7 +340,6 @@ var plans = &Type{Kind: Map, Want: "a map from plan names to plans", Elem: &Type
 		{Name: "by", Type: caller, Help: selects},
 		{Name: "timeZone", Type: zone, Help: selects},
 		{Name: "shadow", Type: boolean, Help: selects},
-		{Name: "counts", Type: counts, Help: selects},
 	}}, 0, config.MaxQuotaLimits), Help: "Each item replaces the `max` of the limit with the same window, which must count by consumer or claim."},
 	{Name: "concurrency", Type: list(&Type{Kind: Object, Name: "planConcurrency", Want: wantSlots, Short: slotsForm, expand: expandSlots, Fields: []Field{
 		{Name: "max", Type: slots, Required: true, Help: "The plan's number of in-flight requests."},
