@@ -175,6 +175,9 @@ func TestSilence(t *testing.T) {
 					t.Error("the call goes on without a place")
 				}
 			}
+			if _, err := r.Enter(&slots.Request{Domain: "d", FailClosed: true}); !errors.Is(err, ErrUndecided) {
+				t.Errorf("a request that fails closed got %v", err)
+			}
 			if v, err := r.Enter(&slots.Request{Domain: "d"}); uncounted != v.Admitted || uncounted == errors.Is(err, ErrUndecided) {
 				t.Errorf("a call while nobody decides: %+v, %v", v, err)
 			}

@@ -31,8 +31,10 @@ var showsAt = map[mutation]uint64{
 	"a call counts as served before its decision":               1044,
 	windowByNodesClock: 1243,
 	recallInFlight:     159,
-	"a rejected request is corrected in the running window": 268,
-	"a correction is sent before the report of its units":   1282,
+	"admitted only: a rejection ignores the reservations of its own batch": 101,
+	"native: the leader pays before the log decides":                       38,
+	"a rejected request is corrected in the running window":                268,
+	"a correction is sent before the report of its units":                  1282,
 	reportedUnits: 1436,
 	"a window is recorded before its holders have reported": 2115,
 }
@@ -70,14 +72,43 @@ func TestSimulationCanFail(t *testing.T) {
 			case recallReturns, recallPauses, recallInFlight:
 				with = sourceChangedMoved
 			}
-			out := simulateChanged(t, changes, with, max(showsAt[mutation(name)], 1))
-			broke := regexp.MustCompile(`seed \d+: .*`).FindString(out)
-			if broke == "" {
-				t.Fatalf("no schedule broke a promise: the simulation would not notice that this rule is missing\n%s", out)
-			}
-			t.Log(broke)
+			wantBroken(t, simulateChanged(t, changes, with, max(showsAt[mutation(name)], 1)))
 		})
 	}
+	for name, change := range admittedOnlyChanges {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			wantBroken(t, simulateChanged(t, []sourceChange{change}, intact, admittedOnlySeeds+showsAt[mutation(name)]))
+		})
+	}
+}
+
+// wantBroken fails the test unless the simulation's output names a failing schedule.
+func wantBroken(t *testing.T, out string) {
+	t.Helper()
+	broke := regexp.MustCompile(`seed \d+: .*`).FindString(out)
+	if broke == "" {
+		t.Fatalf("no schedule broke a promise: the simulation would not notice that this rule is missing\n%s", out)
+	}
+	t.Log(broke)
+}
+
+// admittedOnlyChanges remove the safeguards that matter only in the schedules of admitOnly.
+var admittedOnlyChanges = map[string]sourceChange{
+	"admitted only: the log charges rejected requests": {
+		"../../store/quota/decide.go", "case !callers && !p.c.rule.limit.AdmittedOnly:", "case !callers:"},
+	"admitted only: a node charges rejected requests": {
+		"class.go", "r.total != nil && !r.AdmittedOnly", "r.total != nil"},
+	"admitted only: a rejection ignores the reservations of its own batch": {
+		"../../store/quota/decide.go", "reserved += p.fits * units", ""},
+	"admitted only: held units are reported as spent": {
+		"fastpath.go", "if cl.together && len(paid) > 0 {", "if false {"},
+	"admitted only: a request keeps its units while the log decides": {
+		"collector.go", "c.release(one)", ""},
+	"admitted only: the leader pays before the log decides": {
+		"relay.go", "if c.class.together && counters != c.missing {", "if false {"},
+	"admitted only: a limit that counts requests is charged the cost": {
+		"../../store/quota/batch.go", "return 1, t.Provisional", "return t.Units, t.Provisional"},
 }
 
 // sourceChange removes a safeguard from the source; see package mutate.
@@ -111,12 +142,12 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"the leader takes units back whose answer has arrived": {{
 		file:    "serve.go",
-		is:      "if !arrived && !le.putBack(",
+		is:      "if !spent && !le.putBack(",
 		becomes: "if !le.putBack(",
 	}},
 	"the leader keeps units whose answer was lost": {{
 		file:    "serve.go",
-		is:      "if !arrived && !le.putBack(",
+		is:      "if !spent && !le.putBack(",
 		becomes: "if false && !le.putBack(",
 	}},
 	"the leader serves a request twice": {{

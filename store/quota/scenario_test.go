@@ -12,6 +12,7 @@ import (
 // are its expected result. To update them, pass -rewrite.
 //
 //	deploy limit=N members=N [regions]   start over with a quota of N per hour, optionally shared by eu and us
+//	deploy ... rate=N [admittedOnly]     add a second limit of N per second, and optionally ignore rejected requests
 //	take NODE n=N                        decide N requests through the log
 //	report NODE [spent=N] [back=N] [want=N]
 //	resend NODE                          apply the node's previous batch again
@@ -58,9 +59,17 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 	}
 	switch d.Cmd {
 	case "deploy":
-		return s.deploy(number("limit"), int(number("members")), d.HasArg("regions"))
+		limits := []Limit{{Max: number("limit"), Period: Period{Hour, "UTC"}, AdmittedOnly: d.HasArg("admittedOnly")}}
+		if d.HasArg("rate") {
+			limits = append(limits, Limit{Max: number("rate"), ResetSeconds: 1, AdmittedOnly: d.HasArg("admittedOnly")})
+		}
+		return s.deploy(limits, int(number("members")), d.HasArg("regions"))
 	case "take":
-		return s.send(name(0), Batch{Takes: []Take{{Items: []Item{{ID: s.counter(name(0))}}, N: uint32(number("n")), Units: 1}}})
+		take := Take{N: uint32(number("n")), Units: 1}
+		for _, r := range s.stateOf(name(0)).Rules("api") {
+			take.Items = append(take.Items, Item{ID: ID{Rule: r.ID}})
+		}
+		return s.send(name(0), Batch{Takes: []Take{take}})
 	case "report":
 		return s.send(name(0), Batch{Reports: []Report{{
 			Counter: s.counter(name(0)), Window: s.windows[name(0)],
@@ -87,11 +96,11 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 	return ""
 }
 
-func (s *scenario) deploy(units uint64, members int, shared bool) string {
+func (s *scenario) deploy(limits []Limit, members int, shared bool) string {
 	*s = scenario{map[string]*State{}, map[string]*Batch{}, map[string]int64{}, map[string]Want{}, map[string]TransferResponse{}}
-	limit, peers := Limit{Max: units, Period: Period{Hour, "UTC"}}, map[string]string{"": ""}
+	peers := map[string]string{"": ""}
 	if shared {
-		limit.Regions, peers = []RegionShare{{"eu", 1}, {"us", 1}}, map[string]string{"eu": "us", "us": "eu"}
+		limits[0].Regions, peers = []RegionShare{{"eu", 1}, {"us", 1}}, map[string]string{"eu": "us", "us": "eu"}
 	}
 	for name, peer := range peers {
 		state := NewState()
@@ -102,7 +111,7 @@ func (s *scenario) deploy(units uint64, members int, shared bool) string {
 			state.ApplyRegions(&RegionEntry{Self: name, Linked: []string{peer}})
 			state.ApplyRegions(&RegionEntry{Reachable: &Reachability{[]string{peer}}})
 		}
-		state.SetLimits("api", []Limit{limit}, "")
+		state.SetLimits("api", limits, "")
 		s.states[name] = state
 	}
 	for range 6 { // enough rounds for the regions to agree on their shares

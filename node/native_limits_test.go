@@ -1,0 +1,151 @@
+package node_test
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/config/convert"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
+)
+
+// burst sends n concurrent requests across all nodes, and returns how many were admitted.
+func burst(t *testing.T, c *nodetest.Cluster, path string, n int) int {
+	var admitted atomic.Int64
+	var wg sync.WaitGroup
+	for i := range n {
+		wg.Go(func() {
+			if r, err := tryWith(c.Nodes[i%len(c.Nodes)], path); err == nil && r.status == 200 {
+				admitted.Add(1)
+			} else if err != nil || r.status != 429 || r.code != 0 && r.code != 20004 {
+				t.Errorf("%s: %v, %v", path, r, err)
+			}
+		})
+	}
+	wg.Wait()
+	return int(admitted.Load())
+}
+
+func TestNativeLimits(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	n := c.Nodes[0]
+	deploy := func(t *testing.T, name, keys string) {
+		api(t, n, "POST", "/v1/domains?deploy=true", nativeAPI(name, ","+keys)).is(t, 200)
+	}
+	admits := func(t *testing.T, path string, sent, want int) {
+		t.Helper()
+		if got := burst(t, c, path, sent); got != want {
+			t.Errorf("%s admitted %d of %d requests, want %d", path, got, sent, want)
+		}
+	}
+
+	t.Run("burst", func(t *testing.T) { // resetting a longer window stands in for waiting a second
+		deploy(t, "burst", `"limits":["2/10m","10/h"]`)
+		for range 5 {
+			admits(t, "/burst", 10, 2)
+			api(t, n, "POST", "/v1/domains/burst/quota/reset", `{"window":600}`).is(t, 200)
+		}
+		r := with(t, n, "/burst")
+		if wait, _ := strconv.Atoi(r.header.Get("Retry-After")); r.status != 429 || wait <= 600 || wait > 3600 {
+			t.Errorf("got %v with %v, want to wait for the end of the hour", r, r.header)
+		}
+	})
+
+	t.Run("routes", func(t *testing.T) {
+		deploy(t, "routes", `"limits":"200/h","routes":{"/login":{"limits":"3/h"},"/health":{"cost":0},"/quiet":{"rateLimitHeaders":false}}`)
+		admits(t, "/routes/login", 30, 3)
+		api(t, n, "POST", "/v1/domains/routes/quota/adjust", `{"endpoint":"/login","window":3600,"add":2}`).is(t, 200)
+		admits(t, "/routes/login/", 30, 2)
+		for path, want := range map[string]bool{"/a": true, "/quiet": false, "/health": false} {
+			if r := with(t, n, "/routes"+path); (r.header.Get("RateLimit-Policy") != "") != want {
+				t.Errorf("%s has the headers %v", path, r.header)
+			}
+		}
+		admits(t, "/routes/a", 210, 193)
+		admits(t, "/routes/health", 3, 3)
+	})
+
+	t.Run("operations share their route's counter", func(t *testing.T) {
+		deploy(t, "spec", `"openapi":{"openapi":"3.0.0","info":{"title":"T","version":"1"},"paths":{"/v/a":{"get":{}},"/v/b":{"get":{}}}},
+			"routes":{"/v/**":{"limits":"3/h"}}`)
+		admits(t, "/spec/v/a", 2, 2)
+		admits(t, "/spec/v/b", 2, 1)
+	})
+
+	t.Run("before authentication", func(t *testing.T) {
+		deploy(t, "early", `"auth":"apiKey","limits":{"max":5,"per":"h","beforeAuth":true},"routes":{"/open":{"auth":"none","limits":"1/h"}}`)
+		for _, want := range []int{200, 429, 429, 429, 429, 429} {
+			with(t, n, "/early/open").is(t, want)
+		}
+		for _, want := range []int{401, 401, 401, 401, 429} {
+			with(t, n, "/early/a").is(t, want)
+		}
+	})
+
+	t.Run("requests and costs", func(t *testing.T) {
+		deploy(t, "cost", `"limits":[{"max":4,"per":"h","counts":"requests"},"25/day"],"routes":{"/big":{"cost":10}}`)
+		admits(t, "/cost/big", 5, 2)
+		admits(t, "/cost/small", 5, 2)
+	})
+}
+
+// TestConvertedQuota switches between a TOAST document and native files under load. The quota must admit exactly
+// its limit in total, even though the last file moves it behind authentication.
+func TestConvertedQuota(t *testing.T) {
+	t.Parallel()
+	const limit = 3000
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	toast := fmt.Sprintf(`{"swagger":"2.0","info":{"title":"q","version":"1"},"basePath":"/q",
+		"paths":{"/x":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200,"body":"q"}}}}}},
+		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9"},
+		"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":%d,"resetTimeSeconds":3600}]}}}}`, limit)
+	doc, err := formats.Parse([]byte(toast), reader.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	converted, err := convert.Document(doc)
+	if err != nil {
+		t.Fatal(err)
+	}
+	deploy := func(document string) {
+		api(t, c.Nodes[0], "PUT", "/v1/domains/q?deploy=true", document).is(t, 200)
+	}
+	rollBack := func() { api(t, c.Nodes[1], "POST", "/v1/domains/q/deploy", `{"revision":1}`).is(t, 200) }
+	api(t, c.Nodes[0], "POST", "/v1/domains?deploy=true", toast).is(t, 200)
+
+	// Each change comes with a sixth of the requests, so that the quota outlasts them all.
+	var admitted atomic.Int64
+	load := func(each int, during func()) {
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		for i := range 6 {
+			wg.Go(func() {
+				for range each {
+					if r, err := tryWith(c.Nodes[i%3], "/q/x"); err == nil && r.status == 200 {
+						admitted.Add(1)
+					} else if err != nil || !strings.Contains(r.body, "20004") {
+						t.Errorf("%v, %v", r, err)
+					}
+				}
+			})
+		}
+		during()
+	}
+	load(limit/36, func() {})
+	load(limit/36, func() { deploy(string(converted.JSON)) })
+	load(limit/36, rollBack)
+	load(limit/36, func() { deploy(nativeAPI("q", fmt.Sprintf(`,"limits":"%d/h"`, limit))) })
+	load(limit/36, rollBack)
+	load(limit/18, func() { deploy(string(converted.JSON)) })
+	if got := admitted.Load(); got != limit {
+		t.Errorf("admitted %d requests, want %d", got, limit)
+	}
+}
