@@ -63,6 +63,9 @@ func TestNativeLimits(t *testing.T) {
 		admits(t, "/routes/login", 30, 3)
 		api(t, n, "POST", "/v1/domains/routes/quota/adjust", `{"endpoint":"/login","window":3600,"add":2}`).is(t, 200)
 		admits(t, "/routes/login/", 30, 2)
+		if r := api(t, n, "GET", "/v1/domains/routes/quota", ""); !strings.Contains(r.body, `"native":true`) {
+			t.Errorf("the quota does not name its format: %v", r)
+		}
 		for path, want := range map[string]bool{"/a": true, "/quiet": false, "/health": false} {
 			if r := with(t, n, "/routes"+path); (r.header.Get("RateLimit-Policy") != "") != want {
 				t.Errorf("%s has the headers %v", path, r.header)

@@ -277,7 +277,7 @@ func showShared(q *api.Quota, out *bytes.Buffer) error {
 		if c.AtEnd != "" {
 			end = "refuses"
 		}
-		rows = append(rows, []string{endpointOf(c.Endpoint), whose(&c), per(&c), weights(c.Regions), here, weights(c.CameFrom), weights(c.WentTo), end})
+		rows = append(rows, []string{scopeOf(q, c.Endpoint), whose(&c), per(&c), weights(c.Regions), here, weights(c.CameFrom), weights(c.WentTo), end})
 	}
 	if rows == nil {
 		return nil

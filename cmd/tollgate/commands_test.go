@@ -253,6 +253,10 @@ func TestCommands(t *testing.T) {
 				"ENDPOINT        USED  LEASED  LOST  MAX            PER    PHASE    WINDOW ENDS\n" +
 				"(whole domain)  12    3       1     1000000000000  3600s  leasing  2019-03-20T03:00:00.005Z\n" +
 				"GET /x/**       0     0       0     5              1s     -        -\n", ""}},
+		{args: "quota shop", response: `{"native":true,"conditions":[{"maxUsageQuota":100,"resetTimeSeconds":60,"used":7}]}`, asked: "GET /v1/domains/shop/quota",
+			want: outcome{0, "" +
+				"ROUTE         USED  LEASED  LOST  MAX  PER  PHASE  WINDOW ENDS  LIMIT\n" +
+				"(all routes)  7     0       0     100  60s  -      -            100 a minute, all callers together\n", ""}},
 		{args: "quota shop", response: `{"conditions":[]}`, asked: "GET /v1/domains/shop/quota",
 			want: outcome{0, "shop: no quota is in force\n", ""}},
 		{args: "quota shop", response: `{"conditions":[],"missing":["n2"],"inFlight":[{"endpoint":"GET /x","shadow":true,"max":2,"waitMillis":0,"running":0,"waiting":0,"waitedSeconds":0},` +

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 func (a *app) quotaCommand() *cobra.Command {
@@ -100,10 +101,15 @@ func showQuota(key string, response []byte, out *bytes.Buffer) (err error) {
 	}
 	// Only show the BY column if a quota needs it.
 	callers := slices.ContainsFunc(quota.Conditions, func(c api.Condition) bool { return whose(&c) != "" })
-	head := "ENDPOINT|USED|LEASED|LOST|MAX|PER|PHASE|WINDOW ENDS"
+	scope, by := "ENDPOINT", ""
 	if callers {
-		head = "ENDPOINT|BY|USED|LEASED|LOST|MAX|PER|PHASE|WINDOW ENDS"
+		by = "|BY"
 	}
+	spelled := ""
+	if quota.Native {
+		scope, spelled = "ROUTE", "|LIMIT"
+	}
+	head := scope + by + "|USED|LEASED|LOST|MAX|PER|PHASE|WINDOW ENDS" + spelled
 	hasEach := false // whether any limit has per-caller counters
 	rows := make([][]string, len(quota.Conditions))
 	for i, c := range quota.Conditions {
@@ -118,7 +124,7 @@ func showQuota(key string, response []byte, out *bytes.Buffer) (err error) {
 		if c.WindowMax != nil {
 			most = *c.WindowMax
 		}
-		rows[i] = []string{endpointOf(c.Endpoint)}
+		rows[i] = []string{scopeOf(&quota, c.Endpoint)}
 		if callers {
 			rows[i] = append(rows[i], whose(&c))
 		}
@@ -127,6 +133,9 @@ func showQuota(key string, response []byte, out *bytes.Buffer) (err error) {
 			numbers, hasEach = []string{"", "", ""}, true
 		}
 		rows[i] = append(append(rows[i], numbers...), maximum(most), per(&c), phase, ends)
+		if quota.Native {
+			rows[i] = append(rows[i], spell(&c, most))
+		}
 	}
 	if err := cli.Table(out, head, rows); err != nil {
 		return err
@@ -147,9 +156,9 @@ func showQuota(key string, response []byte, out *bytes.Buffer) (err error) {
 		if name == "" {
 			name = c.Digest
 		}
-		rows[i] = []string{endpointOf(c.Endpoint), c.By, windowText(c.Window), name, strconv.FormatUint(c.Used, 10), maximum(c.WindowMax), c.WindowEndsAt}
+		rows[i] = []string{scopeOf(&quota, c.Endpoint), c.By, windowText(c.Window), name, strconv.FormatUint(c.Used, 10), maximum(c.WindowMax), c.WindowEndsAt}
 	}
-	return cli.Table(out, "ENDPOINT|BY|WINDOW|CALLER OR DIGEST|USED|MAX|WINDOW ENDS", rows)
+	return cli.Table(out, scope+"|BY|WINDOW|CALLER OR DIGEST|USED|MAX|WINDOW ENDS", rows)
 }
 
 // maximum formats a window's limit, or "-" for a meter.
@@ -165,6 +174,24 @@ func endpointOf(endpoint *string) string {
 		return "(whole domain)"
 	}
 	return *endpoint
+}
+
+// scopeOf is like endpointOf, but uses the terms of the API's format.
+func scopeOf(q *api.Quota, endpoint *string) string {
+	if q.Native && endpoint == nil {
+		return "(all routes)"
+	}
+	return endpointOf(endpoint)
+}
+
+// spell describes a limit in words. most is its value in the current window.
+func spell(c *api.Condition, most uint64) string {
+	b := config.UsageQuotaBean{ResetTimeSeconds: c.ResetTimeSeconds, By: c.By, Meter: c.Meter}
+	if c.Period != nil {
+		b.Period = &config.Period{Unit: c.Period.Unit, TimeZone: c.Period.TimeZone}
+	}
+	limit := b.Limit("", "")
+	return config.SpellLimit(&limit, most)
 }
 
 // whose formats what a limit is keyed by, followed by the caller or the number of callers.
@@ -301,7 +328,7 @@ func showInFlight(q *api.Quota, out *bytes.Buffer) error {
 		if used.Waiting > 0 {
 			waited = fmt.Sprintf("%.1fs", used.WaitedSeconds)
 		}
-		rows = append(rows, []string{endpointOf(l.Endpoint), whose, strconv.Itoa(used.Running), strconv.FormatUint(most, 10), strconv.Itoa(used.Waiting), waited})
+		rows = append(rows, []string{scopeOf(q, l.Endpoint), whose, strconv.Itoa(used.Running), strconv.FormatUint(most, 10), strconv.Itoa(used.Waiting), waited})
 	}
 	for i := range q.InFlight {
 		l := &q.InFlight[i]

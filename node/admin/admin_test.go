@@ -191,16 +191,16 @@ func TestCluster(t *testing.T) {
 
 func TestQuota(t *testing.T) {
 	run(t, []call{
-		{name: "read", do: "GET /v1/domains/shop/quota", status: 200, asked: "quota shop",
+		{name: "read", do: "GET /v1/domains/shop/quota", status: 200, asked: "quota shop; domain shop",
 			want: `{"conditions":[{"endpoint":null,"maxUsageQuota":1000,"resetTimeSeconds":60,"used":12,"windowEndsAt":"2019-03-20T03:00:00.005Z","leased":3,"pool":985,"phase":"leasing","lost":1,"windowId":17},` +
 				`{"endpoint":"GET /x/**","maxUsageQuota":5,"resetTimeSeconds":1,"used":0,"windowEndsAt":null,"leased":0,"pool":5,"phase":null,"lost":0,"windowId":null}]}`},
-		{name: "by holder", do: "GET /v1/domains/shop/quota?holders=true", status: 200, asked: "quota shop",
+		{name: "by holder", do: "GET /v1/domains/shop/quota?holders=true", status: 200, asked: "quota shop; domain shop",
 			want: `{"conditions":[{"endpoint":null,"maxUsageQuota":1000,"resetTimeSeconds":60,"used":12,"windowEndsAt":"2019-03-20T03:00:00.005Z","leased":3,"pool":985,"phase":"leasing","lost":1,"holders":{"n1":1,"n2":2},"windowId":17},` +
 				`{"endpoint":"GET /x/**","maxUsageQuota":5,"resetTimeSeconds":1,"used":0,"windowEndsAt":null,"leased":0,"pool":5,"phase":null,"lost":0,"windowId":null}]}`},
-		{name: "for a caller", do: "GET /v1/domains/shop/quota?caller=::1", status: 200, asked: "quota shop; callers shop",
+		{name: "for a caller", do: "GET /v1/domains/shop/quota?caller=::1", status: 200, asked: "quota shop; domain shop; callers shop",
 			want: `{"conditions":[{"endpoint":null,"maxUsageQuota":1000,"resetTimeSeconds":60,"used":12,"windowEndsAt":"2019-03-20T03:00:00.005Z","leased":3,"pool":985,"phase":"leasing","lost":1,"windowId":17},` +
 				`{"endpoint":"GET /x/**","maxUsageQuota":5,"resetTimeSeconds":1,"used":0,"windowEndsAt":null,"leased":0,"pool":5,"phase":null,"lost":0,"windowId":null}]}`},
-		{name: "too many callers", do: "GET /v1/domains/shop/quota?top=1001", status: 422, asked: "quota shop",
+		{name: "too many callers", do: "GET /v1/domains/shop/quota?top=1001", status: 422, asked: "quota shop; domain shop",
 			want: failed(42200, "the query is refused: 1 problem", "?top", "must be a whole number from 1 to 1000")},
 		{name: "unknown domain", do: "GET /v1/domains/nope/quota", status: 404, asked: "quota nope",
 			want: failed(40400, `no domain has the key "nope"`)},

@@ -17,6 +17,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
 )
@@ -34,6 +35,7 @@ func (s *server) getQuota(r *request) (any, error) {
 		return nil, noDomain(key, err)
 	}
 	out := api.Quota{Region: s.Control.Self().Region, Conditions: make([]api.Condition, 0, len(readings))}
+	out.Native = s.isNative(r, key)
 	caller, asked := r.query["caller"]
 	for _, q := range readings {
 		if q.IsForOwn() && q.Callers == 0 {
@@ -83,6 +85,16 @@ func (s *server) getQuota(r *request) (any, error) {
 		}
 	}
 	return out, nil
+}
+
+// isNative reports whether the live revision of an API or product is in the native format.
+func (s *server) isNative(r *request, key string) bool {
+	e, err := s.Control.Domain(r.Context(), key)
+	if err != nil {
+		return false
+	}
+	stored, err := e.Deployed.JSON()
+	return err == nil && formats.IsNative(stored)
 }
 
 // maxTop is the maximum number of callers listed per limit.
@@ -302,6 +314,9 @@ func noLimit(key string, err error) error {
 // windowError explains why a reset or an adjustment failed. The state machine only knows digests of callers, so it
 // cannot distinguish a mistyped consumer from one that has not sent a request yet.
 func (s *server) windowError(r *request, t quota.Target, caller []byte, err error) error {
+	if errors.Is(err, quota.ErrNoLimit) && s.isNative(r, t.Domain) {
+		return notFound("%q has no limit with this route, window, by and shadow: run tollgate quota %s to list them", t.Domain, t.Domain)
+	}
 	// The error may come from the leader, in which case only its text is left.
 	var rejected *Rejection
 	if !errors.As(err, &rejected) || !strings.HasPrefix(rejected.Message, quota.ErrWindow.Error()) {

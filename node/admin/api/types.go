@@ -194,6 +194,8 @@ type Quota struct {
 	// InFlight lists the concurrency limits. Missing lists the members that did not report their usage.
 	InFlight []InFlight `json:"inFlight,omitempty"`
 	Missing  []string   `json:"missing,omitempty"`
+	// Native is set if the live revision is in the native format.
+	Native bool `json:"native,omitempty"`
 }
 
 // Caller is one caller's usage of a limit.
