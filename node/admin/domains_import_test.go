@@ -29,7 +29,7 @@ func TestImportOptions(t *testing.T) {
 			asked: fmt.Sprintf("domain other; put other {Deploy:false MustBeNew:false} %s", want.JSON)},
 		{name: "bad ones", do: "POST /v1/domains?key=a/b&scheme=ftp", body: shop, status: 422,
 			want: failed(42200, "the document is refused: 2 problems",
-				"$['x-toastcloud-apigw'].key", `the key sent with the document "a/b" has a slash: a key has no path: must be 1 to 64 of A-Z a-z 0-9 . _ ~ -`,
+				"$['x-toastcloud-apigw'].key", `the key sent with the document "a/b" has a slash, which a key cannot contain: must be 1 to 64 of A-Z a-z 0-9 . _ ~ -`,
 				"$['x-toastcloud-apigw'].schemes", `the scheme sent with the document is "ftp": must be http, https, or both with a comma between`)},
 		{name: "key of a PUT", do: "PUT /v1/domains/shop?key=b", body: shop, status: 422,
 			want: failed(42200, "the query is refused: 1 problem", "?key", "unknown parameter; this call takes deploy, diff, dryRun, endpointServer, name, note, publicUrl, scheme")},

@@ -75,6 +75,7 @@ func (w *writer) routes() value {
 				continue
 			}
 			needed = true
+			route.putIf(routes[j].has("cost") && !route.has("cost"), "cost", number(1))
 			route.putIf(routes[j].has("preCheck") && !route.has("preCheck"), "preCheck", text("none"))
 			route.putIf(routes[j].has("forwardAuth") && !route.has("forwardAuth"), "forwardAuth", cmp.Or(forwardAuth(w.domain.Plugins.ForwardAuth), text("none")))
 		}

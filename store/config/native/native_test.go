@@ -183,6 +183,7 @@ var problemCases = []struct {
 	{shop("auth: {jwt: {secretKey: s, issuer: ''}}"), "would accept any issuer", false},
 	{shop("routes: {'/a/{rest...}': {}}"), "write ** for the rest", false},
 	{shop("routes: {'/a/{$}': {}}"), "write ** for the rest", false},
+	{shop("routes: {/a/:id: {}}"), "write {id}", false},
 	{shop("validate: true"), "name one with openapi", false},
 	{shop(both, "routes: {/a/**: {auth: jwt}, /a/b: {cost: 2}}"), "routes['/a/b']: takes requests from the route /a/**, which sets auth", false},
 	{shop(spec, "routes: {/**: {preCheck: http://c}, GET /health: {}}"), "which sets preCheck", false},
@@ -223,6 +224,16 @@ func TestWarnings(t *testing.T) {
 	} {
 		if got := config.Problems(mustParse(t, file).Warnings).Error(); !strings.Contains(got, want) {
 			t.Errorf("%s\ngot:  %s\nwant: %s", file, got, want)
+		}
+	}
+}
+
+func TestVariableBelowClosedRoute(t *testing.T) {
+	opts := reader.Options{Overlaps: func([]config.Endpoint) []reader.Overlap { return []reader.Overlap{{Winner: 1, Loser: 0}} }}
+	for route, warnings := range map[string]int{"/{x}/status": 1, "/internal/status": 0} {
+		doc, err := Parse([]byte(shop("routes: {/internal/**: {serve: false}, '"+route+"': {}}")), opts)
+		if err != nil || len(doc.Warnings) != warnings {
+			t.Errorf("%s: got %+v, %v", route, doc, err)
 		}
 	}
 }

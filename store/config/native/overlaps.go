@@ -16,11 +16,16 @@ import (
 // foreignWildcard matches the wildcards of Go's ServeMux and of AWS, which here would be ordinary variables.
 var foreignWildcard = regexp.MustCompile(`\{(\$|[^{}:]*(\.\.\.|\+))\}`)
 
+// foreignVariable matches a variable as Express and Rails spell it.
+var foreignVariable = regexp.MustCompile(`/:([A-Za-z_]\w*)`)
+
 // checkPatterns checks the routes that are served as patterns, and compares those that overlap.
 func (p *parser) checkPatterns(routes []*settings, compared map[comparison]bool) {
 	for _, s := range routes {
 		if found := foreignWildcard.FindString(s.pattern); found != "" {
 			p.Fail(s.Value, "%s would match exactly one segment; write ** for the rest of the path, or nothing to end it", source.Shorten(found, source.MaxShown))
+		} else if found := foreignVariable.FindStringSubmatch(s.pattern); found != nil {
+			p.Fail(s.Value, ":%s would match only itself; for a variable, write {%[1]s}", source.Shorten(found[1], source.MaxShown))
 		}
 	}
 	p.checkTwins(routes)
@@ -93,7 +98,7 @@ var (
 )
 
 func (s *settings) restricts() bool {
-	return slices.ContainsFunc(s.all(), func(n *node) bool { return slices.Contains(accessKeys, n.key) || slices.Contains(countedKeys, n.key) })
+	return s.template.Closed || slices.ContainsFunc(s.all(), func(n *node) bool { return slices.Contains(accessKeys, n.key) || slices.Contains(countedKeys, n.key) })
 }
 
 // comparison identifies a key that has been reported as missing from a route.
@@ -106,6 +111,11 @@ type comparison struct {
 func (p *parser) compare(winner, loser *settings, reported map[comparison]bool) {
 	if winner.template.Closed {
 		return
+	}
+	// A literal exception to a closed route is intended, but one through a variable may not be.
+	if id := (comparison{winner, "serve"}); loser.template.Closed && !reported[id] && strings.HasSuffix(loser.pattern, catchAll) && !Names(loser.pattern, winner.pattern) {
+		reported[id] = true
+		p.Warn(winner.Value, "also serves some paths below the closed route %s", source.Shorten(loser.key, source.MaxShown))
 	}
 	for _, n := range loser.all() {
 		id, name := comparison{winner, n.key}, source.Shorten(loser.key, source.MaxShown)
