@@ -133,7 +133,7 @@ func (j *jwtAuth) Explain(c *Exchange) Finding {
 		return j.explainConsumer(c)
 	}
 	if j.lacksKey(c, jwtRejections[rejection.Reason]) {
-		return reject(apierror.KeyUnknown, "there is neither an API key nor a token")
+		return reject(apierror.KeyUnknown, "the request has none of the credentials that this route accepts")
 	}
 	why := rejection.Error()
 	switch rejection.Reason {

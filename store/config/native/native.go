@@ -202,7 +202,7 @@ func (p *parser) product(n *node) {
 	}
 	switch open := n.get("failOpen"); {
 	case open.isTrue():
-		p.Fail(open.Value, "must be %s or false on a product, because its limits follow the failOpen of each API", failConcurrency)
+		p.Fail(open.Value, "must be %s or false on a product, whose limits never fail open", failConcurrency)
 	case open.is(failConcurrency) && inFlight != nil:
 		f.Concurrency.OnUnavailable = admit
 	}

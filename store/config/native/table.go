@@ -78,7 +78,7 @@ var product = &Type{Kind: Object, Name: "product", Want: "a map with at least ap
 	}}, Help: "Identify consumers by a verified JWT as well as by API key."},
 	{Name: "passLabels", Type: list(&Type{Want: "a label name"}, 0, config.MaxLabels), Help: "Consumer labels to send to backends as headers."},
 	{Name: "failOpen", Type: &Type{Kind: Boolean, Want: "false", Words: []string{failConcurrency}}, Default: "`false`",
-		Help: "Ignore the product's concurrency limits while the cluster can't decide. Its `limits` follow each API's `failOpen`."},
+		Help: "Ignore the product's concurrency limits while the cluster can't decide. Its `limits` never fail open."},
 }}
 
 // Keywords.
