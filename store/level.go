@@ -48,6 +48,7 @@ const (
 	//   - gives usage records globally unique IDs
 	//   - allows cost pointers that sum over a list
 	//   - allows native documents, and public URLs without a host
+	//   - allows limits that count only admitted requests, or ignore their cost
 	Level7 FeatureLevel = 7
 
 	oldestLevel = Level1
