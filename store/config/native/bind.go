@@ -393,7 +393,10 @@ func (p *parser) rejectShorthand(v source.Value, t *Type) *node {
 		}
 		hint = suggestion(text, t.Words)
 		if t.field("per") != nil && integerForm.MatchString(text) {
-			hint = "; a number alone is not a limit. For thousands, " + thousandsHint
+			hint = "; add a window, as in " + source.Shorten(text, source.MaxShown) + "/m"
+			if v.Path.Index >= 0 { // YAML splits [1,000/day] into two items
+				hint = "; for thousands, " + thousandsHint
+			}
 		} else if slices.ContainsFunc(t.Short, func(s *Type) bool { return s.Kind == Boolean }) {
 			hint, _ = bindScalar(&node{}, boolean, text)
 		}

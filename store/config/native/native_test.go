@@ -141,6 +141,7 @@ var problemCases = []struct {
 	{shop("limits: [1,000/day]"), "write 1000 or 1_000", true},
 	{shop("limits: 1,000/day"), "write 1000 or 1_000", true},
 	{shop("limits: {max: 1,000, per: m}"), "write 1000 or 1_000", true},
+	{shop("limits: 100"), "add a window, as in 100/m", true},
 	{shop("limits: 0/m"), "from 1 to", false},
 	{shop("limits: 100/d"), "write day", true},
 	{shop("limits: 100/mounth"), "did you mean month?", true},
