@@ -150,9 +150,9 @@ func TestVerbatimPath(t *testing.T) {
 	h2 := guardedDomain("h2", url+"/v1", "/**")
 	h2.Plugins.HTTPProxy.Protocol = config.H2C
 	g := startGateway(t, nil, h2, domainOf("old", url+"/v1", everything...),
-		guardedDomain("root", url, "/**"), guardedDomain("base", url+"/v1", "/**"), guardedDomain("slash", url+"/v1/", "/**"))
+		guardedDomain("top", url, "/**"), guardedDomain("base", url+"/v1", "/**"), guardedDomain("slash", url+"/v1/", "/**"))
 	g.wantOutcomes(t, map[string]string{
-		"GET /root": "GET /", "GET /root?a": "GET /?a", "GET /root//a/": "GET //a/",
+		"GET /top": "GET /", "GET /top?a": "GET /?a", "GET /top//a/": "GET //a/",
 		"GET /base": "GET /v1", "GET /base?a": "GET /v1?a", "GET /base/": "GET /v1/", "GET /base/a%20b/": "GET /v1/a%20b/",
 		"GET /slash": "GET /v1/", "GET /slash/a": "GET /v1/a",
 		"GET /h2": "GET /v1", "GET /h2/": "GET /v1/",

@@ -7,7 +7,7 @@ import (
 
 // A request that one limit rejects must consume nothing from AdmittedOnly limits. Returning its units after the
 // rejection would be too late: if a report had counted them as spent, the log could already have exhausted the
-// window. So a request whose class has such a limit pays all of its counters together, in one of three ways:
+// window. A request with such a limit therefore pays all of its counters together, in one of three ways:
 //   - This node's leases pay for everything.
 //   - The leader pays the common counters. Until it responds, the request holds its other units, which stay leased.
 //   - The log pays for everything. The request first releases what it holds, because two requests could otherwise

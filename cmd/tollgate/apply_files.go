@@ -66,7 +66,7 @@ func isDocument(path string) bool {
 	return err == nil && isConfiguration(raw)
 }
 
-// isConfiguration reports whether a text is meant to be in one of the formats that apply reads.
+// isConfiguration reports whether a file is meant to be in one of the formats that apply reads.
 func isConfiguration(text []byte) bool { return formats.IsNative(text) || toast.IsDocument(text) }
 
 // documentsOf returns a plan for each document among the inputs. With --merge, it combines rate limit files that

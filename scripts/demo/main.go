@@ -36,7 +36,7 @@ type demoAPI struct {
 	path string
 	// rejection is the HTTP status for a request over the quota.
 	rejection int
-	// earlier is the number of requests that the shared backend has received before this API's first.
+	// earlier is the shared backend's request count when this API's turn begins.
 	earlier int
 }
 

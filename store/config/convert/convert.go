@@ -128,7 +128,7 @@ func withoutExtension(v source.Value) string {
 
 var notInVariable = regexp.MustCompile(`[^A-Z0-9]+`)
 
-// secret writes a secret, or a reference in place of a masked one. The what argument names it within the API.
+// secret writes a secret, or a reference if it is masked. The what argument names it within the API.
 func (w *writer) secret(secret, what string) value {
 	if secret != config.SecretPlaceholder || w.variables == nil {
 		return text(secret)

@@ -17,7 +17,7 @@ func open(stored []byte) (text string, e entry, ok bool) {
 	return file.JSON, e, ok && e.Kind() == source.KindObject
 }
 
-// Export returns a stored document as compact JSON, with config.SecretPlaceholder in place of its secrets
+// Export returns a stored document as compact JSON, replacing its secrets with config.SecretPlaceholder
 // unless the secrets argument is true. It returns false if the input is not a stored document.
 func Export(stored []byte, secrets bool) (string, bool) {
 	text, e, ok := open(stored)

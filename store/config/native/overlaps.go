@@ -42,7 +42,7 @@ func (p *parser) checkPatterns(routes []*settings, compared map[comparison]bool)
 }
 
 // checkTwins warns if a route lacks an access key of the route that would have taken its requests had it not been
-// declared: the same pattern with or without a trailing slash, or GET in place of HEAD.
+// declared: the same pattern with or without a trailing slash, or GET instead of HEAD.
 func (p *parser) checkTwins(routes []*settings) {
 	byPattern := map[string][]*settings{}
 	for _, s := range routes {

@@ -24,7 +24,7 @@ func named(t *Type) *Type {
 }
 
 var api = &Type{Kind: Object, Name: "API", Want: "a map with at least a backend", Fields: slices.Concat([]Field{
-	{Name: "title", Type: text, Default: "the name", Help: "A name for people to read."},
+	{Name: "title", Type: text, Default: "the name", Help: "The display name."},
 	{Name: "urls", Type: list(&Type{Want: "a URL such as https://api.shop.example/v1 or a path such as /v1", Pattern: `\s*(/|[Hh][Tt][Tt][Pp][Ss]?://)[\s\S]*`}, 1, config.MaxPublicURLs+1), Default: "`/NAME`",
 		Help: "Where clients reach the API. A path applies to every host. Setting this removes `/NAME`."},
 	{Name: "backend", Type: backend, Required: true, Help: "Where requests are forwarded."},
@@ -68,7 +68,7 @@ var shared = []Field{
 
 var product = &Type{Kind: Object, Name: "product", Want: "a map with at least apis", Fields: []Field{
 	{Name: "apis", Type: list(&Type{Want: "an API name or a pattern such as orders-*"}, 1, config.MaxProductAPIs), Required: true, Help: "The APIs that the product's consumers may use."},
-	{Name: "title", Type: text, Default: "the name", Help: "A name for people to read."},
+	{Name: "title", Type: text, Default: "the name", Help: "The display name."},
 	{Name: "limits", Type: limits, Help: "Rate limits and quotas across all of the product's APIs."},
 	{Name: "concurrency", Type: concurrency, Help: "Limits on in-flight requests across all of the product's APIs."},
 	{Name: "plans", Type: plans, Help: "Other values for `limits` and `concurrency`, by plan."},

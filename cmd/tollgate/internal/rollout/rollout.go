@@ -53,7 +53,7 @@ func firstSegment(url string) string {
 	return segment
 }
 
-// obstacle is another API that is in the way of a change.
+// obstacle is another API that blocks a change.
 type obstacle struct {
 	key, reason string
 	// byName is set if the other API's hostless URL begins with the name of the one that is changed.
@@ -79,7 +79,7 @@ func (o *occupants) obstacles(c Change) (list []obstacle) {
 }
 
 // Conflicts returns, for each change, the conflicts that would remain after all changes. It checks only native
-// APIs, because the paths and messages are those of the native format.
+// APIs, because its paths and messages use that format's keys.
 func Conflicts(changes []Change, live []catalog.Summary) [][]config.Problem {
 	after, changed := newOccupants(), map[string]bool{}
 	for _, c := range changes {
