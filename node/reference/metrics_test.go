@@ -3,7 +3,6 @@ package reference
 import (
 	"maps"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -121,10 +120,7 @@ var metricName = regexp.MustCompile(`\b` + metricPrefix + `[a-z_]+\b`)
 
 // TestNamedMetrics checks that every metric mentioned in the docs exists.
 func TestNamedMetrics(t *testing.T) {
-	pages, err := filepath.Glob("../../docs/*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	pages := manual(t)
 	for _, page := range append(pages, "../../README.md", "../../bench/README.md") {
 		text, err := os.ReadFile(page)
 		if err != nil {

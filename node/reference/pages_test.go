@@ -22,12 +22,20 @@ var tables = map[string]func(t *testing.T, args []string) string{
 	"keys": configKeys,
 }
 
+// manual returns the paths of the manual's pages.
+func manual(t *testing.T) []string {
+	t.Helper()
+	top, _ := filepath.Glob("../../docs/*.md")
+	sections, _ := filepath.Glob("../../docs/*/*.md")
+	if len(top) == 0 {
+		t.Fatal("found no pages in docs")
+	}
+	return append(top, sections...)
+}
+
 // TestPages checks that all generated tables are up to date.
 func TestPages(t *testing.T) {
-	pages, err := filepath.Glob("../../docs/*.md")
-	if err != nil || len(pages) == 0 {
-		t.Fatalf("%d pages, %v", len(pages), err)
-	}
+	pages := manual(t)
 	missing := map[string]bool{}
 	for name := range tables {
 		missing[name] = true

@@ -152,10 +152,7 @@ var jsonBlock = regexp.MustCompile("(?s)```json\n(.*?)```")
 // TestExamples checks that docs/plugins.md has an example of each plugin, and that all examples in the docs
 // import without warnings.
 func TestExamples(t *testing.T) {
-	pages, err := filepath.Glob("../../docs/*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	pages := manual(t)
 	missing := map[string]bool{}
 	for _, d := range toast.Descriptions() {
 		missing[d.Name] = true

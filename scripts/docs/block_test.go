@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -20,6 +21,38 @@ type block struct {
 	// heading is the nearest heading above the block.
 	heading string
 	text    string
+}
+
+// file returns the name under which the reader is told to save the block, as in "yaml file=shop.yaml".
+func (b block) file() string {
+	name, ok := strings.CutPrefix(b.note, "file=")
+	if !ok {
+		return ""
+	}
+	return name
+}
+
+// manual returns the manual's pages, relative to the repository.
+func manual(t *testing.T) []string {
+	t.Helper()
+	var pages []string
+	for _, pattern := range []string{"docs/*.md", "docs/*/*.md"} {
+		found, err := fs.Glob(os.DirFS(root), pattern)
+		if err != nil {
+			t.Fatal(err)
+		}
+		pages = append(pages, found...)
+	}
+	if len(pages) == 0 {
+		t.Fatal("found no pages in docs")
+	}
+	return pages
+}
+
+// userPages returns all pages that are written for users.
+func userPages(t *testing.T) []string {
+	t.Helper()
+	return append(manual(t), "README.md", "bench/README.md")
 }
 
 // readPage reads a page from the repository.

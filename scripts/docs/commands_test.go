@@ -16,13 +16,6 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest/process"
 )
 
-// guides are the pages for users.
-var guides = []string{
-	"README.md", "docs/start.md", "docs/existing.md", "docs/publish.md", "docs/quotas.md", "docs/budgets.md", "docs/validate.md", "docs/ratelimit.md", "docs/regions.md", "docs/clients.md", "docs/products.md", "docs/usage.md", "docs/moving.md", "docs/errors.md",
-	"docs/operate.md", "docs/monitor.md", "docs/capacity.md", "docs/security.md", "docs/compatibility.md",
-	"docs/config.md", "docs/plugins.md", "docs/settings.md", "docs/api.md", "bench/README.md",
-}
-
 // byHand marks a block that no test can run, such as one that needs three machines. Its commands are still
 // checked to exist.
 const byHand = "by hand"
@@ -56,6 +49,8 @@ make() {
 	ln -sf "$ROOT/bin/tollgate-bench" bin/
 }
 mkdir tmp
+cp -r "$ROOT/docs" .
+export PATH=$here/bin:$PATH
 export TMPDIR=$here/tmp
 export TOLLGATE_ADMIN_URL=http://127.0.0.1:9001
 `
@@ -63,15 +58,15 @@ export TOLLGATE_ADMIN_URL=http://127.0.0.1:9001
 // TestCommands runs each page's commands in order in one shell against a fresh cluster, as if a reader had
 // pasted them all at once. A text block after the commands is their expected output.
 func TestCommands(t *testing.T) {
-	for i, page := range guides {
-		if i >= 2 && testing.Short() {
-			break // make check runs the commands of all pages
+	for _, page := range userPages(t) {
+		if testing.Short() && page != "README.md" && !strings.HasPrefix(page, "docs/start/") {
+			continue // make check runs the commands of all pages
 		}
 		run := runnable(blocks(t, page))
-		if len(run) == 0 {
+		if !slices.ContainsFunc(run, func(b block) bool { return b.language == "sh" }) {
 			continue
 		}
-		t.Run(filepath.Base(page), func(t *testing.T) {
+		t.Run(strings.ReplaceAll(strings.TrimPrefix(page, "docs/"), "/", "-"), func(t *testing.T) {
 			starts := slices.ContainsFunc(run, func(b block) bool {
 				return b.note == ownTerminal || strings.Contains(b.text, "tollgate node")
 			})
@@ -83,13 +78,13 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// runnable returns the command blocks that a test can run, and their expected output.
+// runnable returns the command blocks that a test can run, their expected output, and the files they need.
 func runnable(all []block) []block {
 	var run []block
 	printed := false // the previous block contains commands
 	for _, b := range all {
 		commands := b.language == "sh" && b.note != byHand
-		if commands || b.language == "text" && printed {
+		if commands || b.file() != "" || b.language == "text" && printed {
 			run = append(run, b)
 		}
 		printed = commands
@@ -113,6 +108,8 @@ func runBlocks(t *testing.T, run []block) {
 	script.WriteString(p.in(prelude))
 	for i, b := range run {
 		switch {
+		case b.file() != "":
+			fmt.Fprintf(&script, "mkdir -p %s\ncat >%s <<'END OF FILE'\n%sEND OF FILE\n", filepath.Dir(b.file()), b.file(), p.in(b.text))
 		case b.note == ownTerminal:
 			fmt.Fprintf(&script, inOwnTerminal, p.in(atPort(strings.TrimSpace(b.text), p[":800"][1:]+"1")))
 		case b.language == "sh":
@@ -132,7 +129,7 @@ func runBlocks(t *testing.T, run []block) {
 		t.Errorf("%v; it printed\n%s", err, out)
 	}
 	for i, b := range run {
-		if b.language == "text" {
+		if b.language == "text" && b.file() == "" {
 			checkOutput(t, b, outputOf(out, i-1), p)
 		}
 	}
@@ -192,7 +189,7 @@ func checkOutput(t *testing.T, want block, got string, p ports) {
 // TestNoComments forbids comments in command blocks, because some shells treat a pasted # as a command with
 // arguments.
 func TestNoComments(t *testing.T) {
-	for _, page := range guides {
+	for _, page := range userPages(t) {
 		for _, b := range blocks(t, page) {
 			for line := range strings.Lines(b.text) {
 				if b.language == "sh" && strings.HasPrefix(strings.TrimSpace(line), "#") {

@@ -25,7 +25,7 @@ var (
 func TestNamed(t *testing.T) {
 	help := helps{}
 	makefile := readPage(t, "Makefile")
-	for _, page := range append([]string{"ARCHITECTURE.md", "CONTRIBUTING.md"}, guides...) {
+	for _, page := range append([]string{"ARCHITECTURE.md", "CONTRIBUTING.md"}, userPages(t)...) {
 		texts := inlineCode(t, page)
 		for _, b := range blocks(t, page) {
 			if b.language == "sh" {
@@ -66,7 +66,7 @@ func TestEachCommand(t *testing.T) {
 		t.Fatal(err)
 	}
 	var text strings.Builder
-	for _, page := range guides {
+	for _, page := range userPages(t) {
 		if page != generated {
 			text.WriteString(strings.Join(strings.Fields(readPage(t, page)), " "))
 		}
