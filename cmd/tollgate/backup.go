@@ -126,12 +126,12 @@ func (a *app) restoreCommand() *cobra.Command {
 	var confirm bool
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
-		Short: "Replace the domains, quotas and consumers of a cluster by a backup",
-		Long: "Replace the domains, quotas and consumers of a cluster by those of a backup. Without --confirm, a cluster\n" +
-			"with domains stays as it is, and the command lists the API keys that would become valid again, such as deleted\n" +
-			"ones, and those that would end. The members, the ID of the\n" +
-			"cluster and its audit log stay. Quota units that nodes had leased at the time of the backup count as used.\n" +
-			"A damaged file is refused and changes nothing.",
+		Short: "Restore a cluster from a backup",
+		Long: "Replace a cluster's APIs, quotas, consumers and usage records with those in a backup. The cluster keeps its\n" +
+			"members, ID and audit log. Quota units that nodes had leased when the backup was taken count as used. A\n" +
+			"corrupt file is rejected and changes nothing.\n\n" +
+			"An empty cluster is restored immediately. If the cluster already has APIs, you must add --confirm; without it,\n" +
+			"the command changes nothing and lists the API keys that would stop working or become valid again.",
 		Args: cli.Takes("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			raw, err := os.ReadFile(args[0])
@@ -166,7 +166,7 @@ func (a *app) restoreCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().BoolVar(&confirm, "confirm", false, "replace the domains of the cluster")
+	cmd.Flags().BoolVar(&confirm, "confirm", false, "restore even if the cluster already has APIs")
 	return cmd
 }
 

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node"
@@ -148,7 +149,8 @@ func (f *nodeFlags) add(cmd *cobra.Command, timeout time.Duration) {
 	flags.StringVar(&f.adminURL, "admin-url", "", "admin `URL` of a node; the command tries several URLs, with commas between them, in turn; it changes each region to which they belong (env "+envAdminURL+", default "+defaultAdminURL+")")
 	flags.StringVar(&f.adminCA, node.AdminCA, "", "PEM `FILE` with the CA certificates to trust; tollgate ca prints that of a cluster (env "+envAdminCA+")")
 	addKeyFile(cmd, &f.keyFile)
-	flags.DurationVar(&f.timeout, "timeout", timeout, "how long to wait for the response of a node")
+	flags.DurationVar(&f.timeout, "timeout", timeout, "how long to wait for a node to respond")
+	cli.MarkGlobal(flags, "admin-url", node.AdminCA, node.ClusterKeyFile, "timeout")
 }
 
 func addKeyFile(cmd *cobra.Command, into *string) {
@@ -167,7 +169,16 @@ func (f *clientFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.token, "token", "", "`TOKEN` for the admin API; other users of this machine can see it, so prefer --token-file (env "+envToken+")")
 	flags.StringVar(&f.tokenFile, "token-file", "", "`FILE` with the token for the admin API (env "+envTokenFile+")")
-	flags.BoolVar(&f.json, cli.FlagJSON, false, "print the JSON response of the node, for scripts")
+	flags.BoolVar(&f.json, cli.FlagJSON, false, "print the result as JSON")
+	cli.MarkGlobal(flags, "token", "token-file")
+}
+
+// connectionFlags returns the flags that select and authenticate with a node, for the root command's help.
+func connectionFlags() *pflag.FlagSet {
+	var cmd cobra.Command
+	new(clientFlags).add(&cmd)
+	_, global := cli.SplitFlags(cmd.Flags())
+	return global
 }
 
 // client builds a client from the flags and environment.

@@ -23,7 +23,7 @@ func (a *app) convertDocuments(files []string, flags *documentFlags, requireHTTP
 	opts.Key, opts.Name, opts.Scheme = flags.key, flags.name, flags.scheme
 	opts.PublicURLs, opts.Beside, opts.KeepPlaceholders = flags.publicURLs, flags.with != nil, true
 	if len(files) > 1 && (opts.Key != "" || opts.Name != "" || opts.Beside || opts.PublicURLs != nil || flags.backends != nil) {
-		return cli.Usagef("--with, --key, --name, --public-url and --endpoint-server apply to one document; convert the files one at a time")
+		return cli.Usagef("--with, --key, --title, --public-url and --backend apply to one document; convert the files one at a time")
 	}
 	if err := opts.GiveServers(flags.backends); err != nil {
 		return cli.Usagef("%v", err)

@@ -68,9 +68,10 @@ func (a *app) devCommand() *cobra.Command {
 	flags.StringArrayVar(&quick.Limits, "limit", nil, "`LIMIT` for --backend, such as 100/m or '10/s by ip'; repeat the flag for more")
 	flags.BoolVar(&demo, "demo", false, "run the demo, even if there is a ./tollgate.yaml")
 	addWith(flags, &cfg.With)
-	addServers(flags, &cfg.Backends, "in place of the one in the document")
+	flags.StringArrayVar(&cfg.Backends, "endpoint-server", nil, "override the backend `URL` in a TOAST document"+routeBackendHelp)
 	flags.IntVar(&cfg.Nodes, "nodes", 1, "number of nodes, 1 to 9; they share the quotas")
-	flags.IntVar(&cfg.Port, "port", 0, "`PORT` of the API (default 8001, or the next free one); further nodes use the next ports")
+	flags.IntVar(&cfg.Port, "port", 0, "`PORT` for clients (default 8001, or the next free range); also takes PORT+1000 for the admin API, "+
+		"PORT-1000 for cluster traffic and PORT+99 for the demo's backend; each additional node takes the next port in the first three ranges")
 	flags.StringVar(&cfg.DataDir, "data-dir", "", "`FOLDER` that keeps APIs and quotas for the next start; without the flag, the command deletes them at its end")
 	return cmd
 }
@@ -105,7 +106,7 @@ func (a *app) useFile(cfg *dev.Config) error {
 		a.warnOfUnused(cfg.File, cfg.With)
 		return nil
 	}
-	_, err := a.assemble(overlay.File{Name: cfg.File, Text: text}, &documentFlags{with: cfg.With, backends: cfg.Backends})
+	_, err := a.assemble(overlay.File{Name: cfg.File, Text: text}, &documentFlags{with: cfg.With, backends: cfg.Backends, backendFlag: "--endpoint-server"})
 	if usage := new(cli.UsageError); errors.As(err, &usage) {
 		return err
 	}

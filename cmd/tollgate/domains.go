@@ -12,7 +12,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/admin/api"
@@ -37,7 +36,7 @@ func (a *app) importCommand() *cobra.Command {
 			"example: a URL at the gateway, and the URL at the backend.\n" +
 			"For a generated document, write plugins into a file of their own, and name it with --with.",
 		Example: "  tollgate import tollgate.yaml --dry-run\n" +
-			"  tollgate import petstore.yaml --key pets --endpoint-server http://10.0.0.5:8080 --deploy\n" +
+			"  tollgate import petstore.yaml --key pets --backend http://10.0.0.5:8080 --deploy\n" +
 			"  tollgate import openapi.json --with gateway.yaml --deploy",
 		Args: cli.Takes("FILE|-"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -102,22 +101,23 @@ type documentFlags struct {
 	backends          []string
 	publicURLs        []string
 	with              []string
+	// backendFlag is the flag's name in messages, if it is not --backend.
+	backendFlag string
 }
 
 func (f *documentFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	addWith(flags, &f.with)
 	flags.StringVar(&f.key, "key", "", "`KEY` of the domain, in place of the basePath of the document")
-	flags.StringVar(&f.name, "name", "", "`NAME` of the domain, in place of the title of the document")
+	flags.StringVar(&f.name, "title", "", "override the API's `TITLE`")
+	cli.Alias(cmd, "title", "name")
 	flags.StringVar(&f.scheme, "scheme", "", "`SCHEME` of the clients: http, https or \"http,https\", in place of the schemes of the document")
-	addServers(flags, &f.backends, "in place of the one in the file; the base path of a Swagger or OpenAPI FILE is appended")
+	flags.StringArrayVar(&f.backends, "backend", nil, "override the backend `URL`; an OpenAPI document's base path is appended to it"+routeBackendHelp)
+	cli.Alias(cmd, "backend", "endpoint-server")
 	flags.StringArrayVar(&f.publicURLs, "public-url", nil, "`URL` of the API for clients, such as https://api.shop.example/v1; repeat the flag for more; \"document\" takes the URLs that the document names")
 }
 
-// addServers adds --endpoint-server.
-func addServers(flags *pflag.FlagSet, into *[]string, help string) {
-	flags.StringArrayVar(into, "endpoint-server", nil, "`URL` of the backend, "+help+"; for an endpoint with a backend of its own, repeat the flag: 'GET /x=URL'")
-}
+const routeBackendHelp = "; to set one route's backend, repeat the flag with 'GET /x=URL'"
 
 // query returns the flags as import query parameters.
 func (f *documentFlags) query() url.Values {
@@ -261,13 +261,13 @@ func (a *app) showDeployed(response []byte, out *bytes.Buffer) error {
 	return a.showSaved(response, out, false, nil)
 }
 
-// listCommand returns `tollgate apis`, or the same command under its older name.
-func (a *app) listCommand(name, short string) *cobra.Command {
+func (a *app) apisCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
-		Use:   name,
-		Short: short,
-		Args:  cli.Takes(),
+		Use:     "apis",
+		Aliases: []string{"domains"},
+		Short:   "List the APIs",
+		Args:    cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.DomainsPath}, showDomains)
 		},
@@ -312,7 +312,7 @@ func (a *app) cloneCommand() *cobra.Command {
 		Args:  cli.Takes("KEY", "NEWKEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			copied := api.NewDomain{Key: args[1]}
-			if cmd.Flags().Changed("name") {
+			if cmd.Flags().Changed("title") {
 				copied.Name = &name
 			}
 			body, err := json.Marshal(copied)
@@ -323,7 +323,8 @@ func (a *app) cloneCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().StringVar(&name, "name", "", "`NAME` of the new domain (default: that of the old one)")
+	cmd.Flags().StringVar(&name, "title", "", "`TITLE` of the new API (default: the original's title)")
+	cli.Alias(cmd, "title", "name")
 	return cmd
 }
 

@@ -86,7 +86,7 @@ func (a *app) rootCommand() *cobra.Command {
 		{"Start here:", []*cobra.Command{a.devCommand(), a.nodeCommand()}},
 		{"Publish APIs:", []*cobra.Command{
 			a.importCommand(), a.applyCommand(), a.validateCommand(), a.convertCommand(), a.schemaCommand(), a.exportCommand(), a.diffCommand(), a.deployCommand(),
-			a.revisionsCommand(), a.rollbackCommand(), a.listCommand("apis", "List the APIs"), a.listCommand("domains", "The same as apis"),
+			a.revisionsCommand(), a.rollbackCommand(), a.apisCommand(),
 			a.productsCommand(), a.cloneCommand(), a.deleteCommand(), a.explainCommand()}},
 		{"Quotas and consumers:", []*cobra.Command{
 			a.quotaCommand(), a.usageCommand(), a.eventsCommand(), a.rateLimitCommand(), a.consumersCommand(), a.keysCommand(), a.signCommand(), a.tokenCommand()}},
@@ -101,7 +101,9 @@ func (a *app) rootCommand() *cobra.Command {
 			root.AddCommand(c)
 		}
 	}
-	root.Long = root.Short + ". Begin with `tollgate dev`.\nDocumentation: " + documentation
+	root.Long = root.Short + ". To get started, run `tollgate dev`.\n" +
+		"The global flags apply to every command that connects to a node's admin API.\n\nDocumentation: " + documentation
+	cli.SetGlobalFlags(root, connectionFlags())
 	root.AddCommand(a.manCommand(), a.formerBenchCommand(), a.VersionCommand(v))
 	return root
 }

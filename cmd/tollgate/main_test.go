@@ -68,26 +68,26 @@ func TestWrongUsage(t *testing.T) {
 		{"--json keygen", "tollgate keygen: unknown flag: --json\nSee: tollgate keygen --help\n", nil},
 		{"ca", "tollgate ca: the cluster's key is missing: --cluster-key-file or TOLLGATE_CLUSTER_KEY gives it\nSee: tollgate ca --help\n", nil},
 		{"ca", "tollgate ca: --cluster-key-file: the key has 5 characters, must have at least 32; `tollgate keygen` makes one\nSee: tollgate ca --help\n", []string{"TOLLGATE_CLUSTER_KEY=short"}},
-		{"domains --admin-ca /nowhere --admin-url n1:9001", "tollgate domains: --admin-ca /nowhere: no such file or directory\nSee: tollgate domains --help\n", nil},
-		{"domains --admin-ca " + empty + " --admin-url n1:9001", "tollgate domains: --admin-ca " + empty + ": holds no certificate (PEM)\nSee: tollgate domains --help\n", nil},
+		{"domains --admin-ca /nowhere --admin-url n1:9001", "tollgate apis: --admin-ca /nowhere: no such file or directory\nSee: tollgate apis --help\n", nil},
+		{"domains --admin-ca " + empty + " --admin-url n1:9001", "tollgate apis: --admin-ca " + empty + ": holds no certificate (PEM)\nSee: tollgate apis --help\n", nil},
 		{"--verbose", "tollgate: unknown flag: --verbose\nSee: tollgate --help\n", nil},
 		{"import", "tollgate import: FILE|- is missing\nSee: tollgate import --help\n", nil},
 		{"deploy a b", "tollgate deploy: unexpected argument \"b\"; it takes KEY\nSee: tollgate deploy --help\n", nil},
-		{"domains x", "tollgate domains: unexpected argument \"x\"; it takes no arguments\nSee: tollgate domains --help\n", nil},
+		{"domains x", "tollgate apis: unexpected argument \"x\"; it takes no arguments\nSee: tollgate apis --help\n", nil},
 		{"clone a", "tollgate clone: NEWKEY is missing\nSee: tollgate clone --help\n", nil},
 		{"delete shop", "tollgate delete: deleting a domain cannot be undone: repeat its key with --confirm shop\nSee: tollgate delete --help\n", nil},
 		{"delete shop --confirm sohp", "tollgate delete: deleting a domain cannot be undone: repeat its key with --confirm shop\nSee: tollgate delete --help\n", nil},
 		{"join n4 --admin-address 10.0.0.4:9001", "tollgate join: --cluster-address, --proxy-address must be given: the addresses where the other nodes and clients reach n4\nSee: tollgate join --help\n", nil},
 		{"quota adjust shop --add ten", "tollgate quota adjust: --add ten: must be a whole number\nSee: tollgate quota adjust --help\n", nil},
-		{"domains --timeout soon", "tollgate domains: invalid argument \"soon\" for \"--timeout\" flag: time: invalid duration \"soon\"\nSee: tollgate domains --help\n", nil},
-		{"domains --timeout 0s", "tollgate domains: --timeout 0s: must be more than 0\nSee: tollgate domains --help\n", nil},
-		{"domains --admin-url ftp://127.0.0.1:9001", "tollgate domains: --admin-url: \"ftp://127.0.0.1:9001\" must be HOST:PORT, or an http or https URL such as https://127.0.0.1:9001\nSee: tollgate domains --help\n", nil},
-		{"domains", "tollgate domains: TOLLGATE_ADMIN_URL: \"\" must be HOST:PORT, or an http or https URL such as https://127.0.0.1:9001\nSee: tollgate domains --help\n", []string{"TOLLGATE_ADMIN_URL=http://a:1,"}},
-		{"domains --token x --token-file y", "tollgate domains: --token and --token-file: give only one of them\nSee: tollgate domains --help\n", nil},
-		{"domains", "tollgate domains: TOLLGATE_TOKEN and TOLLGATE_TOKEN_FILE: set only one of them\nSee: tollgate domains --help\n", []string{"TOLLGATE_TOKEN=x", "TOLLGATE_TOKEN_FILE=y"}},
-		{"domains --token-file /nowhere", "tollgate domains: --token-file /nowhere: no such file or directory\nSee: tollgate domains --help\n", nil},
-		{"domains --token-file " + empty, "tollgate domains: --token-file " + empty + ": is empty\nSee: tollgate domains --help\n", nil},
-		{"domains --token-file " + spaced, "tollgate domains: --token-file " + spaced + ": must be one line of ASCII letters, digits and signs, without spaces\nSee: tollgate domains --help\n", nil},
+		{"domains --timeout soon", "tollgate apis: invalid argument \"soon\" for \"--timeout\" flag: time: invalid duration \"soon\"\nSee: tollgate apis --help\n", nil},
+		{"domains --timeout 0s", "tollgate apis: --timeout 0s: must be more than 0\nSee: tollgate apis --help\n", nil},
+		{"domains --admin-url ftp://127.0.0.1:9001", "tollgate apis: --admin-url: \"ftp://127.0.0.1:9001\" must be HOST:PORT, or an http or https URL such as https://127.0.0.1:9001\nSee: tollgate apis --help\n", nil},
+		{"domains", "tollgate apis: TOLLGATE_ADMIN_URL: \"\" must be HOST:PORT, or an http or https URL such as https://127.0.0.1:9001\nSee: tollgate apis --help\n", []string{"TOLLGATE_ADMIN_URL=http://a:1,"}},
+		{"domains --token x --token-file y", "tollgate apis: --token and --token-file: give only one of them\nSee: tollgate apis --help\n", nil},
+		{"domains", "tollgate apis: TOLLGATE_TOKEN and TOLLGATE_TOKEN_FILE: set only one of them\nSee: tollgate apis --help\n", []string{"TOLLGATE_TOKEN=x", "TOLLGATE_TOKEN_FILE=y"}},
+		{"domains --token-file /nowhere", "tollgate apis: --token-file /nowhere: no such file or directory\nSee: tollgate apis --help\n", nil},
+		{"domains --token-file " + empty, "tollgate apis: --token-file " + empty + ": is empty\nSee: tollgate apis --help\n", nil},
+		{"domains --token-file " + spaced, "tollgate apis: --token-file " + spaced + ": must be one line of ASCII letters, digits and signs, without spaces\nSee: tollgate apis --help\n", nil},
 	} {
 		got := command{args: words(c.args), env: c.env}.run(t.Context())
 		if want := (outcome{cli.Usage, "", c.want}); got != want {
@@ -135,7 +135,7 @@ func TestHelp(t *testing.T) {
 	if got.status != cli.Done || got.err != "" {
 		t.Errorf("%+v", got)
 	}
-	for _, name := range words("node import validate export deploy domains clone delete quota members join leave transfer explain diff version ready keygen ca help") {
+	for _, name := range words("node import validate export deploy apis clone delete quota members join leave transfer explain diff version ready keygen ca help") {
 		if !strings.Contains(got.out, "\n  "+name+" ") {
 			t.Errorf("help does not list %s:\n%s", name, got.out)
 		}

@@ -69,9 +69,9 @@ func (f *documentFlags) checkOverrides(file *assembly.File) error {
 		flag, cure string
 	}{
 		{f.key != "", "--key", "change the name under apis or products"},
-		{f.name != "", "--name", "set title"},
+		{f.name != "", "--title", "set title"},
 		{f.scheme != "", "--scheme", "set httpsOnly"},
-		{f.backends != nil, "--endpoint-server", "set backend"},
+		{f.backends != nil, cmp.Or(f.backendFlag, "--backend"), "set backend"},
 		{f.publicURLs != nil, "--public-url", "set urls"},
 	} {
 		if o.given && apis != 1 {

@@ -235,7 +235,8 @@ type windowFlags struct {
 func (f *windowFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.window, "window", "", "`WINDOW` of the condition: its resetTimeSeconds, or the unit of its period")
-	flags.StringVar(&f.endpoint, "endpoint", "", "`ENDPOINT` of the condition, such as \"GET /items/{id}\" (default: the whole domain)")
+	flags.StringVar(&f.endpoint, "route", "", "`ROUTE` that the limit is set on, such as \"GET /items/{id}\" (default: the API itself)")
+	cli.Alias(cmd, "route", "endpoint")
 	flags.StringVar(&f.by, "by", "", "value of `BY` in the condition")
 	flags.StringVar(&f.caller, "caller", "", "caller whose window changes, with --by; `VALUE` is that of tollgate quota --caller")
 	flags.BoolVar(&f.shadow, "shadow", false, "select the shadow condition")

@@ -78,6 +78,7 @@ func hidden(line string) bool {
 	if err != nil || cmd == root {
 		return false
 	}
+	cmd.InitDefaultHelpFlag()
 	last := words[len(words)-1]
 	return cmd.DisableFlagParsing || len(rest) == 0 && (!strings.HasPrefix(last, "--") || cmd.Flags().Lookup(last[2:]) != nil)
 }
@@ -138,7 +139,8 @@ func surfaceOf(t *testing.T, binary string) []string {
 }
 
 var (
-	commandLine = regexp.MustCompile(`(?m)^  ([a-z]+) {2,}\S`)
+	commandLine = regexp.MustCompile(`(?m)^  ([a-z]+) +\S`)
+	notCommands = regexp.MustCompile(`(?m)^(Usage|Aliases|Examples):\n(  .*\n)*`)
 	flagLine    = regexp.MustCompile(`(?m)^ +(?:-[a-z], )?--([a-z0-9-]+)`)
 )
 
@@ -154,6 +156,7 @@ func commandsOf(t *testing.T, binary string, path []string, add func(string, ...
 	for _, found := range flagLine.FindAllStringSubmatch(flags, -1) {
 		add("%s --%s", name, found[1])
 	}
+	list = notCommands.ReplaceAllString(list[strings.Index(list, "Usage:\n"):], "")
 	for _, found := range commandLine.FindAllStringSubmatch(list, -1) {
 		if found[1] != "help" {
 			add("%s %s", name, found[1])

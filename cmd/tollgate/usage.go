@@ -42,10 +42,17 @@ func (a *app) usageCommand() *cobra.Command {
 					query.Set(name, *text)
 				}
 			}
+			byRoute := query.Get("by") == "route"
+			if byRoute {
+				query.Set("by", "endpoint") // the admin API's name for it
+			}
 			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.UsagePath, Query: query}, func(response []byte, out *bytes.Buffer) error {
 				var u api.Usage
 				if err := read(response, &u); err != nil {
 					return err
+				}
+				if byRoute {
+					u.By = "route"
 				}
 				if u.Incomplete {
 					fmt.Fprintln(a.Stderr, "warning: this node still copies records from other nodes, so some usage is missing: ask again later")
@@ -69,7 +76,7 @@ func (a *app) usageCommand() *cobra.Command {
 		{"from", "from", "first `DAY`, such as 2026-12-24, or a time such as 2026-12-24T09:00:00Z"},
 		{"to", "to", "`DAY` or time at which the usage ends; the day itself does not count (default now)"},
 		{"time-zone", "timeZone", "`ZONE` in which days and months begin, such as Asia/Seoul (default that of the quotas, or UTC if they have several)"},
-		{"by", "by", "add up by `GROUP`: consumer, endpoint, plan, day, month or label:NAME"},
+		{"by", "by", "add up by `GROUP`: consumer, route, plan, day, month or label:NAME"},
 		{"caller", "caller", "count only this `CONSUMER`"},
 		{"window", "window", "add up the quota with this `WINDOW`: its resetTimeSeconds, or the unit of its period (default: the one that has counted most)"},
 	} {
@@ -157,7 +164,7 @@ func (a *app) statsCommand() *cobra.Command {
 			"For a product, it shows the requests of its consumers, and its domains are the endpoints.\n" +
 			"A time is in Unix seconds or has the form 2026-01-31T09:00:00Z.",
 		Example: "  tollgate stats shop --from 2026-01-31T00:00:00Z --step 600\n" +
-			"  tollgate stats shop --endpoint \"GET /items/{id}\" --json",
+			"  tollgate stats shop --route \"GET /items/{id}\" --json",
 		Args: cli.Takes("KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query := url.Values{}
@@ -185,7 +192,8 @@ func (a *app) statsCommand() *cobra.Command {
 	flags.StringVar(&from, "from", "", "first `TIME` to show (default an hour before --to)")
 	flags.StringVar(&to, "to", "", "`TIME` at which the statistics end (default now)")
 	flags.IntVar(&step, "step", 0, "`SECONDS` for each line: 60, 600 or 86400 (default the shortest that is still stored since --from)")
-	flags.StringVar(&endpoint, "endpoint", "", "show only this `ENDPOINT`, such as \"GET /items/{id}\"")
+	flags.StringVar(&endpoint, "route", "", "show only this `ROUTE`, such as \"GET /items/{id}\"")
+	cli.Alias(cmd, "route", "endpoint")
 	return cmd
 }
 

@@ -146,7 +146,7 @@ func (p *publisher) complete(text []byte) reader.Options {
 			name := strings.ToLower(strings.TrimSuffix(p.name(), filepath.Ext(p.name())))
 			opts.Key = cmp.Or(strings.Trim(notKey.ReplaceAllString(name, "-"), "-"), "api")
 		}
-		if opts.Backend == "" && strings.Contains(problem.Message, "--endpoint-server") {
+		if opts.Backend == "" && (strings.Contains(problem.Message, "--backend") || strings.Contains(problem.Message, "--endpoint-server")) {
 			opts.Backend = p.ports.backendURL()
 		}
 	}
