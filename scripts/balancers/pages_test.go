@@ -9,7 +9,7 @@ import (
 
 // TestShownLines checks that the configuration excerpts in the docs match the files.
 func TestShownLines(t *testing.T) {
-	page, err := os.ReadFile("../../docs/operate.md")
+	page, err := os.ReadFile("../../docs/operations/load-balancer.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -152,7 +152,7 @@ func (f *failures) majorityGone() {
 	f.await(left.id+" is ready", left.ready)
 	f.serving(left, gone[0])
 
-	// Permanent loss of the majority, as described in docs/operate.md.
+	// Permanent loss of the majority, as described in docs/operations/backup.md.
 	gone[0].process().Kill()
 	if err := terminate(left.process()); err != nil {
 		f.Fatal(err)

@@ -19,43 +19,43 @@ import (
 // root is the relative path to the module root.
 const root = "../../../.."
 
-// operating is the page whose failure table TestFailures verifies.
-const operating = root + "/docs/operate.md"
+// failurePage is the page whose failure table TestFailures verifies.
+const failurePage = root + "/docs/operations/troubleshooting.md"
 
 // rows maps each table row's first cell to its test.
 var rows = map[string]func(*failures){
-	"a node dies or is cut off":                  (*failures).nodeLost,
-	"the leader dies":                            (*failures).leaderDies,
-	"the majority is gone":                       (*failures).majorityGone,
-	"a follower's disk is full or fails":         (*failures).followerFull,
-	"the leader's disk is full or fails":         (*failures).leaderFull,
-	"a follower's disk hangs":                    (*failures).followerHangs,
-	"the leader's disk hangs":                    (*failures).leaderHangs,
-	"a link is slow":                             (*failures).linkSlow,
-	"a certificate has ended":                    (*failures).certificateEnded,
-	"another cluster key on one node":            (*failures).anotherKey,
-	"a node of an older release":                 (*failures).olderNode,
-	"the CA refuses an order":                    elsewhere("scripts/counterparts/acme/acme_test.go", "TestErrors"),
-	"a clock is far off":                         elsewhere("node/clock_test.go", "TestLeaderAhead", "TestLeaderBehind"),
-	"clocks were far ahead, and are right again": elsewhere("node/clock_test.go", "TestTimeStandsStill"),
-	"replicas differ":                            elsewhere("node/diverged_test.go", "TestDiverged"),
+	"Node down or partitioned":            (*failures).nodeLost,
+	"Leader down":                         (*failures).leaderDies,
+	"Majority down":                       (*failures).majorityGone,
+	"Follower's disk full or failed":      (*failures).followerFull,
+	"Leader's disk full or failed":        (*failures).leaderFull,
+	"Follower's disk hangs":               (*failures).followerHangs,
+	"Leader's disk hangs":                 (*failures).leaderHangs,
+	"Slow network":                        (*failures).linkSlow,
+	"Expired certificate":                 (*failures).certificateEnded,
+	"Wrong cluster key":                   (*failures).anotherKey,
+	"Outdated node":                       (*failures).olderNode,
+	"Failed ACME order":                   elsewhere("scripts/counterparts/acme/acme_test.go", "TestErrors"),
+	"Clock skew":                          elsewhere("node/clock_test.go", "TestLeaderAhead", "TestLeaderBehind"),
+	"Clocks set back after running ahead": elsewhere("node/clock_test.go", "TestTimeStandsStill"),
+	"Diverged replica":                    elsewhere("node/diverged_test.go", "TestDiverged"),
 }
 
 // TestFailures injects each failure in the table into a three-node cluster under load. It checks what clients
 // and operators see, and that the documented remedy works.
 func TestFailures(t *testing.T) {
-	text, err := os.ReadFile(operating)
+	text, err := os.ReadFile(failurePage)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, table, _ := strings.Cut(string(text), "\n## When something fails\n")
+	_, table, _ := strings.Cut(string(text), "\n## Failure modes\n")
 	table, _, _ = strings.Cut(table, "\n## ")
 	f := newFailures(t)
 	found := 0
 	for line := range strings.Lines(table) {
 		cells := strings.Split(line, " | ")
 		name := strings.TrimPrefix(cells[0], "| ")
-		if len(cells) != 4 || name == "what" {
+		if len(cells) != 4 || name == "Failure" {
 			continue
 		}
 		if found++; found > len(rows)/4 && testing.Short() {
@@ -63,7 +63,7 @@ func TestFailures(t *testing.T) {
 		}
 		test := rows[name]
 		if test == nil {
-			t.Errorf("%s: no test is of the row %q", operating, name)
+			t.Errorf("%s: the row %q has no test", failurePage, name)
 			continue
 		}
 		if !t.Run(name, func(t *testing.T) {
@@ -74,7 +74,7 @@ func TestFailures(t *testing.T) {
 		}
 	}
 	if found != len(rows) {
-		t.Errorf("%s: the table has %d rows, and there are tests of %d", operating, found, len(rows))
+		t.Errorf("%s: the table has %d rows, but %d have tests", failurePage, found, len(rows))
 	}
 }
 
