@@ -81,7 +81,7 @@ func (p *Process) Root(name, short string, v Version) *cobra.Command {
 		Args:          cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return Usagef("a command is missing; `%s help` lists them", name)
+				return Usagef("no command given; run `%s help` for a list", name)
 			}
 			return noCommand(cmd, args[0])
 		},
@@ -139,7 +139,7 @@ func (p *Process) Complain(command *cobra.Command, err error) {
 // Print writes to standard output and reports failures such as a full disk.
 func (p *Process) Print(b []byte) error {
 	if _, err := p.Stdout.Write(b); err != nil {
-		return fmt.Errorf("write the answer: %w", err)
+		return fmt.Errorf("cannot write the output: %w", err)
 	}
 	return nil
 }
@@ -164,7 +164,7 @@ func SplitAddress(address string) (target string, host bool, err error) {
 		return "", false, Usagef("%q must be a URL such as http://127.0.0.1:8001/shop/items, or only its path and query", address)
 	}
 	if u.User != nil {
-		return "", false, Usagef("%q has a user before the host, which would take the place of the signature", address)
+		return "", false, Usagef("%q contains a username, which would overwrite the signature in the Authorization header; remove it", address)
 	}
 	_, rest, _ := strings.Cut(address, "://")
 	at := strings.IndexAny(rest, "/?#")
@@ -182,7 +182,7 @@ func CheckCall(method, target string) error {
 	var r httpreq.Request
 	err := r.Check(&httpreq.Head{Method: []byte(method), Target: []byte(target), Old: true}, 0)
 	if err != nil {
-		return Usagef("%s %s: the gateway would answer: %w", Cell(method), Cell(target), err)
+		return Usagef("%s %s: the gateway would reject this request: %w", Cell(method), Cell(target), err)
 	}
 	return nil
 }
@@ -205,27 +205,27 @@ type SecretKeyFlags struct{ Key, File string }
 // Add registers the flags with cmd.
 func (f *SecretKeyFlags) Add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.Key, "secret-key", "", "secret `KEY` of the domain; other users and the history of the shell can see it, so prefer --secret-key-file (env "+EnvSecretKey+")")
-	flags.StringVar(&f.File, "secret-key-file", "", "`FILE` with the secret key of the domain; a line end after the key is ignored (env "+EnvSecretKeyFile+")")
+	flags.StringVar(&f.Key, "secret-key", "", "the API's `SECRET` key; visible to other users and in your shell history, so prefer --secret-key-file (env "+EnvSecretKey+")")
+	flags.StringVar(&f.File, "secret-key-file", "", "`FILE` containing the API's secret key; trailing newlines are ignored (env "+EnvSecretKeyFile+")")
 }
 
 // SecretKey returns the secret key from the flags, or else from the environment.
 func (p *Process) SecretKey(f *SecretKeyFlags) (string, error) {
 	switch {
 	case f.Key != "" && f.File != "":
-		return "", Usagef("--secret-key and --secret-key-file: give only one of them")
+		return "", Usagef("--secret-key cannot be combined with --secret-key-file")
 	case f.Key != "":
 		return checkSecretKey("--secret-key", f.Key)
 	case f.File != "":
 		return readSecretKey("--secret-key-file", f.File)
 	case p.Env[EnvSecretKey] != "" && p.Env[EnvSecretKeyFile] != "":
-		return "", Usagef("%s and %s: set only one of them", EnvSecretKey, EnvSecretKeyFile)
+		return "", Usagef("%s and %s are both set; unset one of them", EnvSecretKey, EnvSecretKeyFile)
 	case p.Env[EnvSecretKey] != "":
 		return checkSecretKey(EnvSecretKey, p.Env[EnvSecretKey])
 	case p.Env[EnvSecretKeyFile] != "":
 		return readSecretKey(EnvSecretKeyFile, p.Env[EnvSecretKeyFile])
 	}
-	return "", Usagef("the domain's secret key is missing: --secret-key-file or %s gives it", EnvSecretKey)
+	return "", Usagef("the API's secret key is required; set it with --secret-key-file or %s", EnvSecretKey)
 }
 
 // readSecretKey reads a secret key file. It strips trailing newlines but keeps spaces, which can be part of the
@@ -237,10 +237,10 @@ func readSecretKey(setting, file string) (string, error) {
 	}
 	key := strings.TrimRight(string(raw), "\r\n")
 	if strings.ContainsAny(key, "\r\n") {
-		return "", Usagef("%s %s: has more than one line, must be the key alone; --secret-key takes a key that has line ends", setting, file)
+		return "", Usagef("%s %s: must contain only the key, on one line; if the key contains newlines, use --secret-key", setting, file)
 	}
 	if !utf8.ValidString(key) {
-		return "", Usagef("%s %s: is not UTF-8, as the secretKey of every domain is", setting, file)
+		return "", Usagef("%s %s: is not valid UTF-8, so it cannot be an API's secret key", setting, file)
 	}
 	return checkSecretKey(setting+" "+file, key)
 }
@@ -252,7 +252,7 @@ func checkSecretKey(setting, key string) (string, error) {
 	case key == "":
 		problem = "is empty"
 	case len(key) > maxSecretKeyBytes:
-		problem = fmt.Sprintf("is longer than %d bytes: is it the right one?", maxSecretKeyBytes)
+		problem = fmt.Sprintf("is longer than %d bytes; check that it is the right key", maxSecretKeyBytes)
 	default:
 		return key, nil
 	}

@@ -40,7 +40,7 @@ func Usagef(format string, args ...any) error {
 func Takes(names ...string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		if len(args) > len(names) {
-			return Usagef("unexpected argument %q; it takes %s", args[len(names)], argumentList(names))
+			return Usagef("unexpected argument %q; expected %s", args[len(names)], argumentList(names))
 		}
 		for i, name := range names {
 			switch {
@@ -62,7 +62,7 @@ func argumentList(names []string) string {
 }
 
 func noCommand(root *cobra.Command, name string) error {
-	message := fmt.Sprintf("there is no command %q", name)
+	message := fmt.Sprintf("unknown command %q", name)
 	if near := root.SuggestionsFor(name); len(near) > 0 {
 		message += "; did you mean " + strings.Join(near, " or ") + "?"
 	}
@@ -73,7 +73,7 @@ func noCommand(root *cobra.Command, name string) error {
 func helpCommand(root *cobra.Command) *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [COMMAND]",
-		Short: "Help about a command",
+		Short: "Show help for a command",
 		RunE: func(_ *cobra.Command, args []string) error {
 			cmd, rest, err := root.Find(args)
 			if err != nil || len(rest) > 0 {
@@ -92,9 +92,9 @@ func flagError(cmd *cobra.Command, err error) error {
 	if errors.As(err, &invalid) && errors.As(err, &number) {
 		want := "a number"
 		if strings.HasPrefix(invalid.GetFlag().Value.Type(), "int") {
-			want = "a whole number"
+			want = "an integer"
 		}
-		return Usagef("--%s %s: must be %s", invalid.GetFlag().Name, invalid.GetValue(), want)
+		return Usagef("invalid --%s %s: must be %s", invalid.GetFlag().Name, invalid.GetValue(), want)
 	}
 	var unknown *pflag.NotExistError
 	if !errors.As(err, &unknown) || len(unknown.GetSpecifiedName()) < 2 {

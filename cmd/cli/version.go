@@ -95,7 +95,7 @@ func (p *Process) VersionCommand(v Version) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "version",
-		Short: "Print the version of this program",
+		Short: "Print the version",
 		Args:  Takes(),
 		RunE: func(*cobra.Command, []string) error {
 			if !asJSON {
@@ -104,6 +104,6 @@ func (p *Process) VersionCommand(v Version) *cobra.Command {
 			return p.PrintJSON(v)
 		},
 	}
-	cmd.Flags().BoolVar(&asJSON, FlagJSON, false, "print JSON, for scripts")
+	cmd.Flags().BoolVar(&asJSON, FlagJSON, false, "print the result as JSON")
 	return cmd
 }

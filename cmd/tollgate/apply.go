@@ -55,25 +55,26 @@ func (a *app) applyCommand() *cobra.Command {
 	var from string
 	var prune, dryRun, recursive, yes, watch bool
 	cmd := &cobra.Command{
-		Use:   "apply [-f DIR]",
-		Short: "Import and deploy all documents of a folder",
-		Long: "Import and deploy all documents (*.json, *.yaml, *.yml) of a folder, or one file, and show the changes.\n" +
-			"Without -f, apply ./tollgate.yaml. The files that it names, such as OpenAPI documents, are part of it.\n" +
-			"The command changes nothing if a document is wrong, and leaves domains alone that are up to date.\n" +
-			"Any other document contains its key and its backend, as `tollgate export` prints them. A secret ******** keeps\n" +
-			"the stored secret. A file such as shop.gateway.yaml adds plugins to shop.json or shop.yaml.\n" +
-			"With --watch, the command goes on until SIGTERM: it applies the folder again after each change of its documents,\n" +
-			"and after a failure until it succeeds.",
+		Use:   "apply [-f PATH]",
+		Short: "Deploy a config file, or a directory of them",
+		Long: "Deploy a config file, or all config files (*.json, *.yaml, *.yml) in a directory, and show what changed.\n" +
+			"Without -f, the command applies ./tollgate.yaml, along with any files that it refers to. If any file is\n" +
+			"invalid, nothing is deployed. APIs that are already up to date are left alone, and a secret written as\n" +
+			"******** keeps its stored value.\n\n" +
+			"A TOAST document must contain its own name and backend, as the output of `tollgate export` does. A file named\n" +
+			"shop.gateway.yaml adds plugins to shop.json or shop.yaml.\n\n" +
+			"With --watch, the command keeps running until it is stopped. It reapplies the files whenever they change, and\n" +
+			"retries after a failure.",
 		Example: "  tollgate apply\n" +
-			"  tollgate apply -f domains --prune --dry-run\n" +
-			"  tollgate apply -f domains --watch",
+			"  tollgate apply -f apis/ --prune --dry-run\n" +
+			"  tollgate apply -f apis/ --watch",
 		Args: cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if from == "" && !cmd.Flags().Changed("file") { // an empty -f is probably an unset variable
 				from = a.defaultFile()
 			}
 			if from == "" {
-				return cli.Usagef("-f is missing: give a directory or a file, or create ./%s", assembly.DefaultName)
+				return cli.Usagef("nothing to apply; pass a file or directory with -f, or create ./%s", assembly.DefaultName)
 			}
 			c, err := a.client(&f)
 			if err != nil {
@@ -81,7 +82,7 @@ func (a *app) applyCommand() *cobra.Command {
 			}
 			if watch {
 				if prune && !yes && !dryRun && a.Terminal {
-					return cli.Usagef("--watch cannot ask before it deletes APIs: add --yes to --prune")
+					return cli.Usagef("--watch cannot ask for confirmation before --prune deletes an API; add --yes")
 				}
 				return a.watchDirectory(cmd, &f, from, recursive, prune, dryRun)
 			}
@@ -99,12 +100,12 @@ func (a *app) applyCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().StringVarP(&from, "file", "f", "", "`DIR` of the documents, or one file (default ./"+assembly.DefaultName+")")
-	cmd.Flags().BoolVar(&prune, "prune", false, "delete the domains and products without a document, with their quotas and consumers")
-	cmd.Flags().BoolVar(&recursive, "recursive", false, "also read the documents in subfolders")
-	cmd.Flags().BoolVar(&yes, "yes", false, "delete domains without asking")
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes, but change nothing")
-	cmd.Flags().BoolVar(&watch, "watch", false, "apply the folder again whenever its documents change")
+	cmd.Flags().StringVarP(&from, "file", "f", "", "`PATH` to a config file or a directory of them (default ./"+assembly.DefaultName+")")
+	cmd.Flags().BoolVar(&prune, "prune", false, "delete APIs and products that are not in the files, including their quotas and consumers")
+	cmd.Flags().BoolVar(&recursive, "recursive", false, "include files in subdirectories")
+	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask for confirmation before deleting")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes without making them")
+	cmd.Flags().BoolVar(&watch, "watch", false, "keep running, and reapply the files whenever they change")
 	return cmd
 }
 
@@ -174,10 +175,7 @@ func (ap *applyRun) read(from string, recursive, prune bool) (f directory, err e
 		return f, nil
 	}
 	if below = slices.DeleteFunc(below, named.has); prune && len(below) > 0 {
-		if slices.ContainsFunc(inputs, func(in input) bool { return in.native != nil }) {
-			return f, cli.Usagef("--prune would delete the APIs of files in subdirectories, such as %s; add --recursive to read them", cli.Cell(below[0]))
-		}
-		return f, cli.Usagef("--prune would delete the domains of documents in subfolders, such as %s: --recursive reads them", cli.Cell(below[0]))
+		return f, cli.Usagef("--prune would delete the APIs of files in subdirectories, such as %s; add --recursive to read them", cli.Cell(below[0]))
 	}
 	f.documents, f.wrong = ap.documentsOf(inputs)
 	return f, nil
@@ -195,11 +193,9 @@ func (ap *applyRun) compare(f directory, prune bool) error {
 			continue
 		}
 		if other := byKey[p.Key]; other != "" && ap.limits {
-			wrong = append(wrong, fmt.Errorf("%s: has limits of the same domain as %s: --merge puts them together", file, other))
-		} else if other != "" && hasNative(f.documents) {
-			wrong = append(wrong, fmt.Errorf("%s: declares %s, and so does %s; remove or rename one of them", file, cli.Cell(p.Key), other))
+			wrong = append(wrong, fmt.Errorf("%s: configures the same domain as %s; add --merge to combine them", file, other))
 		} else if other != "" {
-			wrong = append(wrong, fmt.Errorf("%s: is about the domain %s, as %s is: keep one, or give one of them a key of its own", file, cli.Cell(p.Key), other))
+			wrong = append(wrong, fmt.Errorf("%s: declares %s, and so does %s; remove or rename one of them", file, cli.Cell(p.Key), other))
 		}
 		byKey[p.Key] = file
 		ap.plans = append(ap.plans, p)
@@ -350,15 +346,15 @@ func (ap *applyRun) describe(p *plannedChange, dryRun bool) {
 		fmt.Fprintf(out, "%s: unchanged\n", key)
 		return
 	case p.Action == actionDelete && dryRun:
-		fmt.Fprintf(out, "%s: would be deleted, with its quota; no document is about it\n", key)
+		fmt.Fprintf(out, "%s: would be deleted, along with its quotas, because no file declares it\n", key)
 		return
 	case p.Action == actionDelete:
 		fmt.Fprintf(out, "%s: deleted\n", key)
 		return
 	case dryRun && p.Action == actionCreate:
-		fmt.Fprintf(out, "%s: would be new, from %s\n", key, from)
+		fmt.Fprintf(out, "%s: would be created from %s\n", key, from)
 	case dryRun:
-		fmt.Fprintf(out, "%s: would be live as %s says\n", key, from)
+		fmt.Fprintf(out, "%s: would be updated from %s\n", key, from)
 	default:
 		fmt.Fprintf(out, "%s: revision %d is live%s, from %s\n", key, p.Revision, except(p.pending), from)
 	}
@@ -404,7 +400,7 @@ func (all runs) confirmDeletes() error {
 	if keys == nil {
 		return nil
 	}
-	return all[0].Confirm(fmt.Sprintf("Delete %s, with their quotas: %s?", all[0].count(len(keys)), strings.Join(keys, ", ")))
+	return all[0].Confirm(fmt.Sprintf("Delete %s (%s), including quotas and consumers?", all[0].count(len(keys)), strings.Join(keys, ", ")))
 }
 
 // finish executes or prints each region's plan in order.
@@ -438,7 +434,7 @@ func sharedURLs(plans []*plannedChange) (wrong []error) {
 		for _, u := range p.publicURLs {
 			location := config.LocationOf(u)
 			if other := files[location]; other != "" {
-				wrong = append(wrong, fmt.Errorf("%s: has the public URL %s, as %s has: keep one", p.File, cli.Cell(u), other))
+				wrong = append(wrong, fmt.Errorf("%s: the public URL %s is also used by %s; remove it from one of them", p.File, cli.Cell(u), other))
 			}
 			files[location] = p.File
 		}

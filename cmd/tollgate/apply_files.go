@@ -48,9 +48,9 @@ func documentFiles(from string, recursive bool) (files, below []string, err erro
 	case err != nil:
 		return nil, nil, err
 	case files == nil && below != nil:
-		return nil, nil, cli.Usagef("-f %s: the documents are in subfolders: --recursive reads them", from)
+		return nil, nil, cli.Usagef("-f %s: all config files are in subdirectories; add --recursive to read them", from)
 	case files == nil:
-		return nil, nil, cli.Usagef("-f %s: there is no document in it (*.json, *.yaml, *.yml)", from)
+		return nil, nil, cli.Usagef("-f %s: the directory contains no config files (*.json, *.yaml, *.yml)", from)
 	}
 	return files, below, nil
 }
@@ -141,12 +141,12 @@ func withGateways(files []*plannedChange) (documents []*plannedChange, wrong []e
 		}
 		switch of = own; len(of) {
 		case 0:
-			wrong = append(wrong, fmt.Errorf("%s: adds plugins to %s.json or %s.yaml, and neither is applied", g.File, name, name))
+			wrong = append(wrong, fmt.Errorf("%s: adds plugins to %s.json or %s.yaml, but neither file is being applied", g.File, name, name))
 		case 1:
 			beside[of[0]] = append(beside[of[0]], overlay.File{Name: g.File, Text: g.document.Text})
 			of[0].With = append(of[0].With, g.File)
 		default:
-			wrong = append(wrong, fmt.Errorf("%s: belongs to %s and to %s: rename one of them", g.File, of[0].File, of[1].File))
+			wrong = append(wrong, fmt.Errorf("%s: matches both %s and %s; rename one of them", g.File, of[0].File, of[1].File))
 		}
 	}
 	documents = slices.DeleteFunc(documents, func(d *plannedChange) bool {
@@ -195,7 +195,7 @@ const (
 var (
 	// errStopped means that a run was canceled between two APIs.
 	errStopped       = errors.New("stopped")
-	errStillChanging = errors.New("the documents have been changing for a minute, or git has left its index.lock behind: they wait until that ends")
+	errStillChanging = errors.New("waiting for the files to settle: they have been changing for a minute, or git has left a stale index.lock")
 )
 
 // watcher reapplies a directory whenever its specs change. It polls the contents because file notifications
@@ -266,7 +266,7 @@ func (a *app) watchDirectory(cmd *cobra.Command, f *clientFlags, from string, re
 	var readErr error
 	w := watcher{
 		busy:   func() bool { return gitWrites(from) },
-		report: func(err error) { a.Complain(cmd, fmt.Errorf("%w\ntrying again until it succeeds", err)) },
+		report: func(err error) { a.Complain(cmd, fmt.Errorf("%w\nretrying until it succeeds", err)) },
 	}
 	w.look = func() [sha256.Size]byte {
 		read, readErr = (&applyRun{app: a}).read(from, recursive, prune)

@@ -54,7 +54,7 @@ func (ap *applyRun) readInputs(files []string) (inputs []input) {
 			}
 		}
 		if len(inputs) == had {
-			inputs = append(inputs, input{File: overlay.File{Name: name}, err: fmt.Errorf("%s: is a ConfigMap without a document in its data", name)})
+			inputs = append(inputs, input{File: overlay.File{Name: name}, err: fmt.Errorf("%s: the ConfigMap's data contains no config files", name)})
 		}
 	}
 	return inputs
@@ -114,11 +114,9 @@ func hasNative(plans []*plannedChange) bool {
 	return slices.ContainsFunc(plans, func(p *plannedChange) bool { return p.document.IsNative() })
 }
 
-// count formats a number of APIs and products in the terms of the files that are being applied.
+// count formats a number of APIs and products.
 func (ap *applyRun) count(n int) string {
 	switch {
-	case !hasNative(ap.plans):
-		return cli.Plural(n, "domain")
 	case !slices.ContainsFunc(ap.plans, func(p *plannedChange) bool { return p.product }):
 		return cli.Plural(n, "API")
 	case n == 1:

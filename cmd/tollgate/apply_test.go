@@ -48,20 +48,20 @@ func TestApply(t *testing.T) {
 	}
 	const pets = "openapi: 3.0.0\ninfo: {title: Pets}\npaths: {/pets: {get: {}}}\nx-toastcloud-apigw:\n  key: pets\n  endpointServer: http://10.0.0.9\n" +
 		"  plugins:\n    HMAC: {secretKey: hunter2, clockSkew: 60}\n"
-	expect("apply -f "+dir, cli.Usage, "tollgate apply: -f "+dir+": there is no document in it (*.json, *.yaml, *.yml)\nSee: tollgate apply --help\n")
+	expect("apply -f "+dir, cli.Usage, "tollgate apply: -f "+dir+": the directory contains no config files (*.json, *.yaml, *.yml)\nSee: tollgate apply --help\n")
 	write("shop.json", document)
 	write("pets.yaml", pets)
 	write("notes.txt", "not a document")
 	const toPets, toShop = "  GET /pets/pets → http://10.0.0.9/pets\n", "  GET /shop/x → http://127.0.0.1:8080/x\n"
 
-	expect("apply --dry-run -f "+dir, cli.Done, "pets: would be new, from pets.yaml\n"+toPets+"shop: would be new, from shop.json\n"+toShop)
+	expect("apply --dry-run -f "+dir, cli.Done, "pets: would be created from pets.yaml\n"+toPets+"shop: would be created from shop.json\n"+toShop)
 	expect("domains --json", cli.Done, "[]\n")
 	expect("apply -f "+dir, cli.Done, "pets: revision 1 is live, from pets.yaml\n"+toPets+"shop: revision 1 is live, from shop.json\n"+toShop)
 	expect("apply -f "+dir, cli.Done, "pets: unchanged\nshop: unchanged\n")
 
 	// Applying an export with masked secrets keeps the stored ones.
 	write("pets.yaml", strings.Replace(strings.Replace(pets, "hunter2", "'********'", 1), "clockSkew: 60", "clockSkew: 90", 1))
-	expect("apply -f "+dir+" --dry-run", cli.Done, "pets: would be live as pets.yaml says\n~ $['x-toastcloud-apigw'].plugins.HMAC.clockSkew: 60 -> 90\nshop: unchanged\n")
+	expect("apply -f "+dir+" --dry-run", cli.Done, "pets: would be updated from pets.yaml\n~ $['x-toastcloud-apigw'].plugins.HMAC.clockSkew: 60 -> 90\nshop: unchanged\n")
 	expect("apply -f "+dir, cli.Done, "pets: revision 2 is live, from pets.yaml\n~ $['x-toastcloud-apigw'].plugins.HMAC.clockSkew: 60 -> 90\nshop: unchanged\n")
 	if export := run("export pets --secrets", cli.Done); !strings.Contains(export, "secretKey: hunter2") || !strings.HasPrefix(export, "openapi: 3.0.0\n") {
 		t.Errorf("exported\n%s", export)
@@ -74,7 +74,7 @@ func TestApply(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 	write("bad.yml", pets)
-	if got := run("apply -f "+dir, cli.Failed); !strings.Contains(got, "pets.yaml: is about the domain pets, as bad.yml is: keep one") {
+	if got := run("apply -f "+dir, cli.Failed); !strings.Contains(got, "pets.yaml: declares pets, and so does bad.yml") {
 		t.Errorf("got %s", got)
 	}
 	if err := os.Remove(filepath.Join(dir, "bad.yml")); err != nil {
@@ -84,7 +84,7 @@ func TestApply(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect("apply -f "+dir, cli.Done, "shop: revision 2 is live, from shop.json\n~ $.info.title: \"Shop\" -> \"Store\"\n")
-	expect("apply -f "+dir+" --prune --dry-run", cli.Done, "shop: unchanged\npets: would be deleted, with its quota; no document is about it\n")
+	expect("apply -f "+dir+" --prune --dry-run", cli.Done, "shop: unchanged\npets: would be deleted, along with its quotas, because no file declares it\n")
 	expect("apply -f "+dir+" --prune --json", cli.Done, `[{"file":"shop.json","key":"shop","action":"unchanged","warnings":[]},{"key":"pets","action":"delete","warnings":[]}]`+"\n")
 	expect("apply -f "+dir+" --prune", cli.Done, "shop: unchanged\n")
 }
@@ -115,7 +115,7 @@ func TestApplyDirectories(t *testing.T) {
 		t.Fatalf("%+v", got)
 	}
 	got := run("apply --prune -f "+dir, "", false)
-	if got.status != cli.Usage || !strings.Contains(got.err, "--prune would delete the domains of documents in subfolders, such as "+dir+"/team/pets.json: --recursive reads them") || !strings.Contains(live(), "pets") {
+	if got.status != cli.Usage || !strings.Contains(got.err, "--prune would delete the APIs of files in subdirectories, such as "+dir+"/team/pets.json; add --recursive to read them") || !strings.Contains(live(), "pets") {
 		t.Errorf("%+v, live %s", got, live())
 	}
 	if got := run("apply -f "+dir, "", false); got.status != cli.Done || !strings.Contains(live(), "pets") {
@@ -124,7 +124,7 @@ func TestApplyDirectories(t *testing.T) {
 	if err := os.RemoveAll(filepath.Join(dir, "team")); err != nil {
 		t.Fatal(err)
 	}
-	const question = "Delete 1 domain, with their quotas: pets? [y/N] "
+	const question = "Delete 1 API (pets), including quotas and consumers? [y/N] "
 	if got := run("apply --prune -f "+dir, "\n", true); got.status != cli.Failed || !strings.HasPrefix(got.err, question) || !strings.Contains(live(), "pets") {
 		t.Errorf("refused: %+v", got)
 	}
@@ -153,7 +153,7 @@ func TestApplySkipsHiddenFiles(t *testing.T) {
 	run := func(args string) outcome {
 		return command{args: words(args + " -f " + dir), env: []string{"TOLLGATE_ADMIN_URL=http://" + n.AdminAddr()}}.run(t.Context())
 	}
-	if got := run("apply"); got.status != cli.Usage || !strings.Contains(got.err, "there is no document in it") {
+	if got := run("apply"); got.status != cli.Usage || !strings.Contains(got.err, "the directory contains no config files") {
 		t.Errorf("only hidden files: %+v", got)
 	}
 	write("shop.json", document)
@@ -205,7 +205,7 @@ func TestApplyMovesURLs(t *testing.T) {
 	write("c", "https://x.example/3")
 	apply(cli.Done, "b: revision 1 is live", "c: revision 1 is live")
 	write("a", "http://x.example/3")
-	apply(cli.Failed, "c.yaml: has the public URL https://x.example/3, as "+dir+"/a.yaml has")
+	apply(cli.Failed, "c.yaml: the public URL https://x.example/3 is also used by "+dir+"/a.yaml")
 	write("b", "https://x.example/1, https://x.example/3")
 	write("c", "https://x.example/2") // the two swap URLs
 	if err := os.Remove(filepath.Join(dir, "a.yaml")); err != nil {
@@ -274,7 +274,7 @@ func TestWatcher(t *testing.T) {
 		if len(reports) != 1 || !errors.Is(reports[0], errStillChanging) {
 			t.Errorf("reported %v", reports)
 		}
-		set(func() { busy, fault = false, errors.New("no node answered") })
+		set(func() { busy, fault = false, errors.New("no node responded") })
 		expect(3*time.Minute, "abbbbb", 1*time.Second, 3*time.Second, 7*time.Second, 15*time.Second, 31*time.Second, 63*time.Second, 123*time.Second)
 		if len(reports) != 2 || reports[1] != fault {
 			t.Errorf("reported %v, want the fault once", reports)
@@ -348,10 +348,10 @@ func TestApplyWatch(t *testing.T) {
 	said(&out, "shop: revision 1 is live, from "+link+"/shop.json\n")
 	publish("..2", "shop.json", "swagger: [")
 	said(&errs, "tollgate apply: nothing was changed\n  "+link+"/shop.json: not YAML")
-	said(&errs, "  trying again until it succeeds\n")
+	said(&errs, "  retrying until it succeeds\n")
 	n.Stop()
 	publish("..3", "shop.json", strings.Replace(document, `"Shop"`, `"Store"`, 1))
-	said(&errs, "no node answered")
+	said(&errs, "no node responded")
 	n.Start()
 	said(&out, "shop: revision 2 is live")
 	// Overlay files are watched too.

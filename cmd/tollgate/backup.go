@@ -29,15 +29,15 @@ func (a *app) backupCommand() *cobra.Command {
 	var output string
 	cmd := &cobra.Command{
 		Use:   "backup -o FILE",
-		Short: "Save the domains, quotas and consumers of a cluster to a file",
-		Long: "Save the domains with their history and secrets, the used quotas, the consumers and the audit log to a file.\n" +
-			"The cluster serves requests meanwhile. Only the owner can read the file. A complete backup replaces an older\n" +
-			"file of the same name.",
+		Short: "Back up the cluster to a file",
+		Long: "Back up the cluster's APIs (including their revisions and secrets), quota counters, consumers, usage records\n" +
+			"and audit log. The cluster keeps serving requests during the backup. The file is readable only by its owner,\n" +
+			"and an existing file is replaced only once the new backup is complete.",
 		Example: "  tollgate backup -o tollgate-$(date +%F).backup",
 		Args:    cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if output == "" {
-				return cli.Usagef("-o is missing: the file to write")
+				return cli.Usagef("-o is required; set it to the file to write")
 			}
 			c, err := a.client(&f)
 			if err != nil {
@@ -51,7 +51,7 @@ func (a *app) backupCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().StringVarP(&output, "output", "o", "", "`FILE` to write")
+	cmd.Flags().StringVarP(&output, "output", "o", "", "write the backup to `FILE`")
 	return cmd
 }
 
@@ -150,13 +150,13 @@ func (a *app) restoreCommand() *cobra.Command {
 				if err := read(response, &r); err != nil {
 					return err
 				}
-				fmt.Fprintf(out, "Restored the backup of %s, cluster %s: %s%s\n", cli.Cell(r.CreatedAt), cli.Cell(r.ClusterID), cli.Plural(r.Domains, "domain"), except(r.Pending))
+				fmt.Fprintf(out, "Restored the backup taken at %s from cluster %s: %s%s\n", cli.Cell(r.CreatedAt), cli.Cell(r.ClusterID), cli.Plural(r.Domains, "API"), except(r.Pending))
 				for _, k := range r.Keys {
-					effect := "is not valid any more"
+					effect := "is no longer valid"
 					if k.Valid {
 						effect = "is valid again"
 					}
-					fmt.Fprintf(out, "%s/%s: the key %s… %s\n", cli.Cell(k.Domain), cli.Cell(k.Consumer), cli.Cell(k.Prefix), effect)
+					fmt.Fprintf(out, "%s/%s: API key %s… %s\n", cli.Cell(k.Domain), cli.Cell(k.Consumer), cli.Cell(k.Prefix), effect)
 				}
 				if more := r.KeysRestored + r.KeysEnded - len(r.Keys); more > 0 {
 					fmt.Fprintf(out, "and %d more\n", more)
@@ -175,20 +175,20 @@ func (a *app) recoverCommand() *cobra.Command {
 	var members []string
 	cmd := &cobra.Command{
 		Use:   "recover --data-dir DIR --yes",
-		Short: "Continue with one node after the majority is lost for good",
-		Long: "Let one node continue alone, after the majority of its cluster is lost for good. The node must be stopped.\n" +
-			"Choose the node with the newest log entry: changes that only the other nodes had are lost. Entries of this\n" +
-			"node that a majority never confirmed become valid.\n" +
-			"The command first asks the other members, and refuses if a majority of them answers. The cluster keeps its\n" +
-			"ID. Other nodes must join again with empty data directories. With --members, the named nodes stay members,\n" +
-			"without a vote until they join again, and only the node with the newest data recovers.\n" +
+		Short: "Recover a cluster that has permanently lost its quorum",
+		Long: "Recover a cluster from one surviving node after a majority of its nodes has been permanently lost. Stop the\n" +
+			"node first. Choose the survivor with the latest log entry, because changes that reached only the other nodes\n" +
+			"are lost, and this node's uncommitted entries become committed.\n\n" +
+			"The command first contacts the other members, and fails if a majority responds. The cluster keeps its ID, but\n" +
+			"the other nodes must rejoin with empty data directories. Nodes listed in --members remain as nonvoting members\n" +
+			"until they rejoin, and the command fails if one of them has more recent data.\n\n" +
 			"Without --yes, the command only shows what it would do.",
 		Example: "  tollgate recover --data-dir /var/lib/tollgate --yes\n" +
 			"  tollgate recover --data-dir /var/lib/tollgate --members n2=10.0.0.2:7001,n3=10.0.0.3:7001 --yes",
 		Args: cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if r.dataDir == "" {
-				return cli.Usagef("--data-dir is missing: the data directory of the node that is left")
+				return cli.Usagef("--data-dir is required; set it to the surviving node's data directory")
 			}
 			var err error
 			if r.survivors, err = parseMembers(members); err != nil {
@@ -197,10 +197,10 @@ func (a *app) recoverCommand() *cobra.Command {
 			return a.recover(cmd.Context(), &r)
 		},
 	}
-	cmd.Flags().StringVar(&r.dataDir, "data-dir", "", "`DIR` with the data of the node")
-	cmd.Flags().StringVar(&r.id, "id", "", "`ID` of the node, if its data does not contain it (release 2b1396f)")
-	cmd.Flags().StringSliceVar(&members, "members", nil, "remaining members, `ID=ADDRESS,…`, with the addresses of their cluster ports")
-	cmd.Flags().BoolVar(&r.yes, "yes", false, "recover the node")
+	cmd.Flags().StringVar(&r.dataDir, "data-dir", "", "`DIR` containing the surviving node's data")
+	cmd.Flags().StringVar(&r.id, "id", "", "the node's `ID`, needed only if its data directory is too old to record it")
+	cmd.Flags().StringSliceVar(&members, "members", nil, "the other surviving members and their cluster addresses, as `ID=ADDRESS,…`")
+	cmd.Flags().BoolVar(&r.yes, "yes", false, "perform the recovery instead of only describing it")
 	addKeyFile(cmd, &r.keyFile)
 	return cmd
 }
@@ -226,7 +226,7 @@ func parseMembers(list []string) (members []store.Server, err error) {
 			return nil, cli.Usagef("--members %s: the address %w", cli.Cell(item), err)
 		}
 		if slices.ContainsFunc(members, func(m store.Server) bool { return m.ID == id }) {
-			return nil, cli.Usagef("--members: %s is there twice", id)
+			return nil, cli.Usagef("--members: %s is listed twice", id)
 		}
 		members = append(members, store.Server{ID: id, Address: addr})
 	}
@@ -262,17 +262,17 @@ func (a *app) recover(ctx context.Context, r *recovery) error {
 		return r.survivors, nil
 	})
 	if errors.Is(err, errNotConfirmed) {
-		return cli.Usagef("nothing was changed; --yes does it")
+		return cli.Usagef("nothing was changed; add --yes to recover")
 	}
 	if err != nil {
 		return err
 	}
-	who := "is " + cli.Cell(done.ID) + " alone now"
+	who := "now has " + cli.Cell(done.ID) + " as its only member"
 	if len(r.survivors) > 0 {
-		who = "has " + cli.Plural(1+len(r.survivors), "member") + " now, of which " + cli.Cell(done.ID) + " votes"
+		who = "now has " + cli.Plural(1+len(r.survivors), "member") + ", with " + cli.Cell(done.ID) + " as the only voter"
 	}
-	return a.Print(fmt.Appendf(nil, "Cluster %s %s, generation %d, with %s. Start it as before; start the others with --join and empty\ndata directories.\n",
-		cli.Cell(done.ClusterID), who, done.Generation, cli.Plural(done.Domains, "domain")))
+	return a.Print(fmt.Appendf(nil, "Cluster %s %s (generation %d, %s).\nStart this node as usual, then start the others with --join and empty data directories.\n",
+		cli.Cell(done.ClusterID), who, done.Generation, cli.Plural(done.Domains, "API")))
 }
 
 // others returns the other members, preferring the addresses in --members. It also removes this node from
@@ -292,7 +292,7 @@ func (r *recovery) others(found store.Recoverable) (others []store.Server, err e
 	}
 	for _, s := range r.survivors {
 		if !slices.ContainsFunc(others, func(m store.Server) bool { return m.ID == s.ID }) {
-			return nil, cli.Usagef("--members: %s is no member of this cluster: the others are %s", s.ID, ids(others))
+			return nil, cli.Usagef("--members: %s is not a member of this cluster; the other members are %s", s.ID, ids(others))
 		}
 	}
 	return others, nil
@@ -308,19 +308,19 @@ func ids(members []store.Server) string {
 
 // tell prints each node's log position and warns about possible data loss.
 func (a *app) tell(found store.Recoverable, asked []cluster.Survivor) {
-	fmt.Fprintf(a.Stderr, "Node %s has the log up to entry %d of term %d. Its cluster has had %s.\n",
+	fmt.Fprintf(a.Stderr, "The log of node %s ends at entry %d (term %d). Its cluster had %s.\n",
 		cli.Cell(found.ID), found.Index, found.Term, cli.Plural(len(found.Before), "member"))
 	var others []store.Server
 	for _, s := range asked {
 		others = append(others, s.Server)
 		if s.Err != nil {
-			fmt.Fprintf(a.Stderr, "%s does not answer: %s\n", cli.Cell(s.ID), cli.Cell(s.Err.Error()))
+			fmt.Fprintf(a.Stderr, "%s is unreachable: %s\n", cli.Cell(s.ID), cli.Cell(s.Err.Error()))
 		} else {
-			fmt.Fprintf(a.Stderr, "%s answers, and has the log up to entry %d of term %d.\n", cli.Cell(s.ID), s.Index, s.Term)
+			fmt.Fprintf(a.Stderr, "%s is reachable, and its log ends at entry %d (term %d).\n", cli.Cell(s.ID), s.Index, s.Term)
 		}
 	}
 	if len(others) > 0 {
-		fmt.Fprintf(a.Stderr, "Without %s, what only they had is lost: changes that were answered, and what is used of quotas. What this\nnode has counts from now on, whether or not it was committed. None of them may run, or come back with its data.\n", ids(others))
+		fmt.Fprintf(a.Stderr, "Recovery discards anything that reached only %s, including acknowledged changes and quota usage.\nEverything in this node's log takes effect, even if it was never committed.\nThe other nodes must be stopped, and must never restart with their old data.\n", ids(others))
 	}
 }
 
@@ -339,11 +339,11 @@ func (r *recovery) reject(found store.Recoverable, asked []cluster.Survivor) err
 		}
 	}
 	if len(reachable) > voters/2 {
-		return fmt.Errorf("a majority of the cluster is there: %s answer, of %s. Start this node as before, and nothing is lost", ids(reachable), cli.Plural(voters, "voter"))
+		return fmt.Errorf("the cluster still has a quorum: %s responded, out of %s; start this node as usual, and nothing will be lost", ids(reachable), cli.Plural(voters, "voter"))
 	}
 	for _, s := range asked {
 		if len(r.survivors) > 0 && s.Ahead(found.Index, found.Term) {
-			return fmt.Errorf("%s has more, up to entry %d of term %d: recover that node", cli.Cell(s.ID), s.Index, s.Term)
+			return fmt.Errorf("%s has a more recent log, which ends at entry %d (term %d); recover that node instead", cli.Cell(s.ID), s.Index, s.Term)
 		}
 	}
 	return nil

@@ -33,20 +33,20 @@ func TestRecoverAmongSurvivors(t *testing.T) {
 			}
 		}
 	}
-	expect(recover(behind, "--yes"), 1, "a majority of the cluster is there: ", "of 5 voters", "Start this node as before")
+	expect(recover(behind, "--yes"), 1, "the cluster still has a quorum: ", "of 5 voters", "start this node as usual")
 
 	for _, n := range c.Nodes[:3] {
 		n.Stop()
 	}
-	expect(recover(behind, "--yes", "--members", at), 1, ahead.ID+" has more, up to entry ", "recover that node", "n1 does not answer: ")
-	expect(recover(behind, "--members", "n9=127.0.0.1:7"), 2, "--members: n9 is no member of this cluster: the others are n1, n2, n3, n5")
+	expect(recover(behind, "--yes", "--members", at), 1, ahead.ID+" has a more recent log, which ends at entry ", "recover that node", "n1 is unreachable: ")
+	expect(recover(behind, "--members", "n9=127.0.0.1:7"), 2, "--members: n9 is not a member of this cluster; the other members are n1, n2, n3, n5")
 	expect(recover(behind, "--members", "n5"), 2, "--members n5: must be ID=ADDRESS, such as n2=10.0.0.2:7001")
-	expect(recover(behind), 2, "nothing was changed; --yes does it", ahead.ID+" answers, and has the log up to entry ")
+	expect(recover(behind), 2, "nothing was changed; add --yes to recover", ahead.ID+" is reachable, and its log ends at entry ")
 
 	behind.Start()
 	was := address(behind)
 	ahead.Stop()
-	expect(recover(ahead, "--yes", "--members", was), 0, "has 2 members now, of which "+ahead.ID+" votes, generation 2, with 1 domain")
+	expect(recover(ahead, "--yes", "--members", was), 0, "now has 2 members, with "+ahead.ID+" as the only voter (generation 2, 1 API)")
 	behind.Stop()
 	ahead.Start()
 	ahead.WaitReady()
@@ -84,8 +84,8 @@ func TestRecoverFirstRelease(t *testing.T) {
 	}{
 		{"/n1 --yes", cli.Failed, "give the node's ID by --id; the members are n1, n3, n2"},
 		{"/n1 --id n4 --yes", cli.Failed, "node n4 is no member"},
-		{"/n1 --id n1 --yes", cli.Done, "is n1 alone now, generation 2, with 1 domain"},
-		{"/n2 --id n2 --yes", cli.Done, "is n2 alone now, generation 2, with 1 domain"},
+		{"/n1 --id n1 --yes", cli.Done, "now has n1 as its only member (generation 2, 1 API)"},
+		{"/n2 --id n2 --yes", cli.Done, "now has n2 as its only member (generation 2, 1 API)"},
 	} {
 		got := command{args: words("recover --data-dir " + dir + c.args)}.run(t.Context())
 		if got.status != c.status || !strings.Contains(got.out+got.err, c.want) {

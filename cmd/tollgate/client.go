@@ -54,14 +54,14 @@ func (c *client) each(ctx context.Context, urls []string, reads bool, call func(
 		}
 		text := fmt.Errorf("%s: %w", base, plainError(lost.Err))
 		if lost.Sent && !reads {
-			return fmt.Errorf("%w; the call may or may not have taken effect: look, then repeat it if it has not", text)
+			return fmt.Errorf("%w; the change may or may not have taken effect, so check before you retry", text)
 		}
 		if ctx.Err() != nil {
-			return errors.New("interrupted before an answer came")
+			return errors.New("interrupted while waiting for a response")
 		}
 		unreachable = append(unreachable, text.Error())
 	}
-	return fmt.Errorf("no node answered; is one running there? --admin-url or %s names others\n%s",
+	return fmt.Errorf("no node responded; check that one is running, or set its address with --admin-url or %s\n%s",
 		envAdminURL, strings.Join(unreachable, "\n"))
 }
 
@@ -71,11 +71,11 @@ func plainError(err error) error {
 	var name x509.HostnameError
 	switch {
 	case errors.As(err, &name):
-		return fmt.Errorf("%w; --%s FILE knows all nodes of the cluster, whatever they are called", err, node.ClusterKeyFile)
+		return fmt.Errorf("%w; use --%s FILE to trust the cluster's nodes under any hostname", err, node.ClusterKeyFile)
 	case errors.As(err, &unknown):
-		return fmt.Errorf("%w; --%s FILE trusts what `tollgate ca` prints, --%s FILE all nodes of the cluster", err, node.AdminCA, node.ClusterKeyFile)
+		return fmt.Errorf("%w; to trust the node, use --%s FILE with the output of `tollgate ca`, or --%s FILE", err, node.AdminCA, node.ClusterKeyFile)
 	case strings.Contains(err.Error(), "server gave HTTP response to HTTPS client"):
-		return fmt.Errorf("%w: the node has no cluster key; say http://", err)
+		return fmt.Errorf("%w: the node does not use TLS; use http://", err)
 	}
 	return err
 }
@@ -89,9 +89,9 @@ func explained(base string, err error) error {
 	case e.Code != 0:
 		return &rejectedError{response: e}
 	case speaksTLS(err):
-		return fmt.Errorf("%s speaks TLS: say https://, or leave the scheme out and give --%s FILE or --%s FILE", base, node.AdminCA, node.ClusterKeyFile)
+		return fmt.Errorf("%s requires TLS; use https://, or omit the scheme and add --%s FILE or --%s FILE", base, node.AdminCA, node.ClusterKeyFile)
 	}
-	return fmt.Errorf("%s answered %d %s (%s), which no Tollgate admin API does; is that the right --admin-url?",
+	return fmt.Errorf("%s returned %d %s (%s), so it does not look like a Tollgate admin API; check --admin-url",
 		base, e.Status, http.StatusText(e.Status), cli.Cell(e.ContentType))
 }
 
@@ -116,7 +116,7 @@ func (e *rejectedError) Error() string {
 	message := strings.TrimPrefix(e.response.Message, fmt.Sprintf("%d ", e.response.Code))
 	text := fmt.Sprintf("%s (%d)", cli.Cell(message), e.response.Code)
 	if e.response.Code == 40100 {
-		text += "; --token-file or " + envToken + " gives it"
+		text += "; set a token with --token-file or " + envToken
 	}
 	return text + placedLines(placed(e.response.Problems, e.document))
 }
@@ -146,15 +146,15 @@ type nodeFlags struct {
 
 func (f *nodeFlags) add(cmd *cobra.Command, timeout time.Duration) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.adminURL, "admin-url", "", "admin `URL` of a node; the command tries several URLs, with commas between them, in turn; it changes each region to which they belong (env "+envAdminURL+", default "+defaultAdminURL+")")
-	flags.StringVar(&f.adminCA, node.AdminCA, "", "PEM `FILE` with the CA certificates to trust; tollgate ca prints that of a cluster (env "+envAdminCA+")")
+	flags.StringVar(&f.adminURL, "admin-url", "", "a node's admin API `URL`, or a comma-separated list to try in order; changes go to every region in the list (env "+envAdminURL+", default "+defaultAdminURL+")")
+	flags.StringVar(&f.adminCA, node.AdminCA, "", "PEM `FILE` of CA certificates to trust, such as the output of tollgate ca (env "+envAdminCA+")")
 	addKeyFile(cmd, &f.keyFile)
 	flags.DurationVar(&f.timeout, "timeout", timeout, "how long to wait for a node to respond")
 	cli.MarkGlobal(flags, "admin-url", node.AdminCA, node.ClusterKeyFile, "timeout")
 }
 
 func addKeyFile(cmd *cobra.Command, into *string) {
-	cmd.Flags().StringVar(into, node.ClusterKeyFile, "", "`FILE` with the key of the cluster, in place of --admin-ca (env "+envClusterKeyFile+" or "+envClusterKey+")")
+	cmd.Flags().StringVar(into, node.ClusterKeyFile, "", "`FILE` containing the cluster key, from which the cluster's CA is derived (env "+envClusterKeyFile+" or "+envClusterKey+")")
 }
 
 // clientFlags are common to all commands that make authenticated admin requests.
@@ -167,8 +167,8 @@ type clientFlags struct {
 func (f *clientFlags) add(cmd *cobra.Command) {
 	f.nodeFlags.add(cmd, defaultCallTimeout)
 	flags := cmd.Flags()
-	flags.StringVar(&f.token, "token", "", "`TOKEN` for the admin API; other users of this machine can see it, so prefer --token-file (env "+envToken+")")
-	flags.StringVar(&f.tokenFile, "token-file", "", "`FILE` with the token for the admin API (env "+envTokenFile+")")
+	flags.StringVar(&f.token, "token", "", "admin API `TOKEN`; visible to other users of this machine, so prefer --token-file (env "+envToken+")")
+	flags.StringVar(&f.tokenFile, "token-file", "", "`FILE` containing the admin API token (env "+envTokenFile+")")
 	flags.BoolVar(&f.json, cli.FlagJSON, false, "print the result as JSON")
 	cli.MarkGlobal(flags, "token", "token-file")
 }
@@ -192,7 +192,7 @@ func (a *app) client(f *clientFlags) (*client, error) {
 	}
 	for _, base := range c.urls {
 		if address, plain := strings.CutPrefix(base, "http://"); c.token != "" && plain && !loopbackURL(base) {
-			fmt.Fprintf(a.Stderr, "warning: --admin-url %s: everybody on the way to that machine can read the token; https://%s is safe, if the node has a cluster key\n", base, address)
+			fmt.Fprintf(a.Stderr, "warning: --admin-url %s: the token is sent unencrypted; use https://%s if the node has a cluster key\n", base, address)
 		}
 	}
 	return c, nil
@@ -211,7 +211,7 @@ func (a *app) connection(f *nodeFlags, lax bool) (*client, error) {
 		return nil, err
 	}
 	if f.timeout <= 0 {
-		return nil, cli.Usagef("--timeout %v: must be more than 0", f.timeout)
+		return nil, cli.Usagef("invalid --timeout %v: must be greater than 0", f.timeout)
 	}
 	trust := &tls.Config{InsecureSkipVerify: true}
 	if slices.ContainsFunc(urls, func(u string) bool { return strings.HasPrefix(u, "https:") && !(lax && loopbackURL(u)) }) {
@@ -337,7 +337,7 @@ func (a *app) callForTag(cmd *cobra.Command, f *clientFlags, rq api.Request, sho
 			return err
 		}
 		if len(regions) > 1 {
-			return cli.Usagef("--admin-url names nodes of %d regions, %s: this command changes one region", len(regions), regionNames(regions))
+			return cli.Usagef("--admin-url lists nodes in %d regions (%s), but this command works on one region at a time", len(regions), regionNames(regions))
 		}
 	}
 	return a.ask(cmd.Context(), region{client: c}, f, rq, show)
@@ -369,7 +369,7 @@ func (a *app) ask(ctx context.Context, r region, f *clientFlags, rq api.Request,
 // read decodes a JSON response.
 func read(response []byte, into any) error {
 	if err := json.Unmarshal(response, into); err != nil {
-		return fmt.Errorf("the node's answer is not what this version of tollgate expects: %w", err)
+		return fmt.Errorf("this version of tollgate cannot read the node's response: %w", err)
 	}
 	return nil
 }

@@ -61,7 +61,7 @@ func (a *app) regions(ctx context.Context, c *client) ([]region, error) {
 		var rejected *rejectedError
 		switch at := slices.IndexFunc(list, func(r region) bool { return r.id == who.ClusterID }); {
 		case errors.As(who.err, &rejected):
-			return nil, fmt.Errorf("nothing was changed: %s does not say which cluster it belongs to: %w", c.urls[i], who.err)
+			return nil, fmt.Errorf("nothing was changed: cannot determine which cluster %s belongs to: %w", c.urls[i], who.err)
 		case who.ClusterID == "":
 			silent = append(silent, fmt.Sprintf("%s: %v", c.urls[i], cmp.Or(who.lost, errNoCluster)))
 			silentURLs = append(silentURLs, c.urls[i])
@@ -77,10 +77,10 @@ func (a *app) regions(ctx context.Context, c *client) ([]region, error) {
 	}
 	switch {
 	case len(list) > 1 && silent != nil:
-		return nil, fmt.Errorf("nothing was changed: the addresses belong to %d regions, and some do not say to which: repeat the command when they answer, or leave them out\n%s",
+		return nil, fmt.Errorf("nothing was changed: the addresses span %d regions, and the region of the following ones is unknown; retry when they respond, or leave them out\n%s",
 			len(list), strings.Join(silent, "\n"))
 	case named && strange:
-		return nil, fmt.Errorf("nothing was changed: an address may belong to another region than %s, whose certificates are unknown: --%s takes a file with those that `tollgate ca` prints in each region\n%s",
+		return nil, fmt.Errorf("nothing was changed: an address with an untrusted certificate may belong to a region other than %s; pass --%s a file with the output of `tollgate ca` from every region\n%s",
 			list[0].name, node.AdminCA, strings.Join(silent, "\n"))
 	case len(list) > 1:
 		return list, nil
@@ -101,7 +101,7 @@ func (c *client) hasMembersAt(ctx context.Context, urls []string) bool {
 	})
 }
 
-const retryHint = "It is safe to repeat the command when the cause is gone."
+const retryHint = "It is safe to rerun the command once the problem is fixed."
 
 // missedError reports a command that succeeded in one region while other addresses did not respond.
 type missedError struct {
@@ -122,7 +122,7 @@ type nodeIdentity struct {
 	err, lost error
 }
 
-var errNoCluster = errors.New("belongs to no cluster")
+var errNoCluster = errors.New("not a member of any cluster")
 
 // isUntrusted reports whether a connection failed certificate verification.
 func isUntrusted(err error) bool {
@@ -187,7 +187,7 @@ func (a *app) everywhere(cmd *cobra.Command, f *clientFlags, rq api.Request, sho
 // checkIfMatch rejects an ETag when there are several regions, because ETags are per region.
 func checkIfMatch(regions []region, etag string) error {
 	if len(regions) > 1 && etag != "" && etag != "*" {
-		return cli.Usagef("--if-match: the ETag is that of one region, and --admin-url names %d: change one after the other", len(regions))
+		return cli.Usagef("--if-match applies to one region, but --admin-url lists %d; change them one at a time", len(regions))
 	}
 	return nil
 }
@@ -225,7 +225,7 @@ func (e *partialError) Error() string {
 		text += "\nchanged: " + regionNames(e.regions[:e.at])
 	}
 	if rest := e.regions[e.at+1:]; len(rest) > 0 {
-		text += "\nnot asked: " + regionNames(rest)
+		text += "\nnot attempted: " + regionNames(rest)
 	}
 	return text + "\n" + e.cure
 }
@@ -293,7 +293,7 @@ func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []re
 	created := key.SHA256 == ""
 	err := inTurn(regions, func(r region) error {
 		if has[r.id] {
-			fmt.Fprintf(a.Stderr, "Region %s has the key already.\n", r.name)
+			fmt.Fprintf(a.Stderr, "Region %s already has the key.\n", r.name)
 			return nil
 		}
 		body, err := json.Marshal(key)
@@ -315,12 +315,12 @@ func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []re
 			return a.printJSON(r, response.Body)
 		}
 		if k.Key != "" {
-			fmt.Fprintf(a.Stderr, "This is the only time that the key is shown:\n")
+			fmt.Fprintf(a.Stderr, "Save this key now, because it cannot be shown again:\n")
 			if err := a.Print([]byte(k.Key + "\n")); err != nil {
 				return err
 			}
 		}
-		fmt.Fprintf(a.Stderr, "Region %s: the key is valid on all nodes; its name is %s\n", r.name, cli.Cell(k.Prefix))
+		fmt.Fprintf(a.Stderr, "Region %s: the key is valid on all nodes; its prefix is %s\n", r.name, cli.Cell(k.Prefix))
 		return nil
 	})
 	var partly *partialError
@@ -330,7 +330,7 @@ func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []re
 	return err
 }
 
-const keyFileHint = "Write the key to a file and repeat the command with --key-file FILE, so that all regions have the same key."
+const keyFileHint = "Write the key to a file and rerun the command with --key-file FILE, so that all regions have the same key."
 
 // rollBack redeploys a revision in every region. Revision numbers are per region, so it looks up the spec in
 // the first region and finds the matching revision in the others.
@@ -400,9 +400,9 @@ func (c *client) revisionOf(ctx context.Context, key string, document []byte, nu
 	}
 	switch {
 	case same == nil:
-		return 0, fmt.Errorf("no revision has the document of revision %d: roll back each region by a number of its own", number)
+		return 0, fmt.Errorf("no revision matches revision %d of the first region; roll back each region separately", number)
 	case len(same) > 1 && bytes.Contains(document, []byte(config.SecretPlaceholder)):
-		return 0, fmt.Errorf("the revisions %d and %d may differ in their secrets: roll back each region by a number of its own", same[1], same[0])
+		return 0, fmt.Errorf("revisions %d and %d both match, but their secrets may differ; roll back each region separately", same[1], same[0])
 	}
 	return same[0], nil
 }

@@ -51,7 +51,7 @@ func TestSeveralRegions(t *testing.T) {
 	changed := writeFile(t, "shop.json", strings.Replace(keyedAPI, `"Shop"`, `"Store"`, 1))
 
 	const example = "  GET /shop/x → http://127.0.0.1:8080/x\n"
-	expect("apply --dry-run -f "+changed, "Region ONE:\nshop: would be new, from "+changed+"\n"+example+"Region TWO:\nshop: would be live as "+changed+" says\n")
+	expect("apply --dry-run -f "+changed, "Region ONE:\nshop: would be created from "+changed+"\n"+example+"Region TWO:\nshop: would be updated from "+changed+"\n")
 	expect("apply -f "+changed, "Region ONE:\nshop: revision 1 is live, from "+changed+"\n"+example+"Region TWO:\nshop: revision 2 is live, from "+changed+"\n")
 	expect("import "+file+" --deploy --replace", "Region ONE:\nshop: revision 2 is live\n"+example+"Region TWO:\nshop: revision 3 is live\n"+example)
 	// Revision 1 in the first region is revision 2 in the second.
@@ -71,7 +71,7 @@ func TestSeveralRegions(t *testing.T) {
 		}
 	}
 	again := run(both, "keys add shop kim --key-file "+writeFile(t, "kim.key", key), cli.Done)
-	if want := "Region ONE has the key already.\nRegion TWO has the key already.\n"; again.err != want {
+	if want := "Region ONE already has the key.\nRegion TWO already has the key.\n"; again.err != want {
 		t.Errorf("the key again: %+v", again)
 	}
 	expect("keys delete shop kim "+prefix, "Region ONE:\n"+prefix+"…: deleted\nRegion TWO:\n"+prefix+"…: deleted\n")
@@ -82,7 +82,7 @@ func TestSeveralRegions(t *testing.T) {
 	if got := run(both, "delete shop --confirm shop", cli.Failed); !strings.Contains(got.err, "tollgate delete: ") || !strings.Contains(got.err, "(40400)") {
 		t.Errorf("nothing to delete: %+v", got)
 	}
-	if got := run(both, "transfer", cli.Usage); !strings.Contains(got.err, "--admin-url names nodes of 2 regions, ONE, TWO: this command changes one region") {
+	if got := run(both, "transfer", cli.Usage); !strings.Contains(got.err, "--admin-url lists nodes in 2 regions (ONE, TWO), but this command works on one region at a time") {
 		t.Errorf("a change of one region: %+v", got)
 	}
 }
@@ -127,7 +127,7 @@ func TestRegionRejects(t *testing.T) {
 	us, _ := regionNode(t, "us", 503, rejectedResponse)
 	ap, asked := regionNode(t, "ap", 200, liveResponse)
 	got := command{args: words("deploy shop --admin-url " + eu + "," + us + "," + ap)}.run(t.Context())
-	want := "tollgate deploy: region us: the cluster has no leader now (50300)\n  changed: eu\n  not asked: ap\n  It is safe to repeat the command when the cause is gone.\n"
+	want := "tollgate deploy: region us: the cluster has no leader now (50300)\n  changed: eu\n  not attempted: ap\n  It is safe to rerun the command once the problem is fixed.\n"
 	if got != (outcome{cli.Failed, "Region eu:\nshop: revision 4 is live\n", want}) || len(*asked) > 0 {
 		t.Errorf("%+v, the third region was asked %v", got, *asked)
 	}
@@ -136,7 +136,7 @@ func TestRegionRejects(t *testing.T) {
 		t.Errorf("JSON: %+v", got)
 	}
 	got = command{args: words("deploy shop --if-match 17 --admin-url " + eu + "," + ap)}.run(t.Context())
-	if got.status != cli.Usage || !strings.Contains(got.err, "--if-match: the ETag is that of one region, and --admin-url names 2") {
+	if got.status != cli.Usage || !strings.Contains(got.err, "--if-match applies to one region, but --admin-url lists 2") {
 		t.Errorf("an ETag: %+v", got)
 	}
 }
@@ -149,7 +149,7 @@ func TestSilentRegion(t *testing.T) {
 	down := "http://" + nodetest.FreeAddr(t)
 	got := command{args: words("deploy shop --admin-url " + eu + "," + us + "," + down)}.run(t.Context())
 	rejected := down + ": dial tcp " + strings.TrimPrefix(down, "http://") + ": connect: connection refused"
-	want := "tollgate deploy: nothing was changed: the addresses belong to 2 regions, and some do not say to which: repeat the command when they answer, or leave them out\n  " + rejected + "\n"
+	want := "tollgate deploy: nothing was changed: the addresses span 2 regions, and the region of the following ones is unknown; retry when they respond, or leave them out\n  " + rejected + "\n"
 	if got != (outcome{cli.Failed, "", want}) || len(*asked) > 0 {
 		t.Errorf("%+v, asked %v", got, *asked)
 	}
@@ -172,7 +172,7 @@ func TestSilentRegion(t *testing.T) {
 	defer strange.Close()
 	*asked = nil
 	got = command{args: words("deploy shop --admin-url " + eu + "," + strange.URL)}.run(t.Context())
-	if got.status != cli.Failed || !strings.Contains(got.err, "whose certificates are unknown: --admin-ca takes a file") || len(*asked) > 0 {
+	if got.status != cli.Failed || !strings.Contains(got.err, "may belong to a region other than eu; pass --admin-ca a file") || len(*asked) > 0 {
 		t.Errorf("an unknown certificate: %+v, asked %v", got, *asked)
 	}
 }
@@ -202,7 +202,7 @@ func TestKeyOfPartOfTheRegions(t *testing.T) {
 	}))
 	defer rejects.Close()
 	got = command{args: words("keys add shop kim --admin-url " + eu + "," + rejects.URL)}.run(t.Context())
-	if got.status != cli.Failed || got.out != key+"\n" || !strings.Contains(got.err, "changed: eu\n  Write the key to a file and repeat the command with --key-file FILE") {
+	if got.status != cli.Failed || got.out != key+"\n" || !strings.Contains(got.err, "changed: eu\n  Write the key to a file and rerun the command with --key-file FILE") {
 		t.Errorf("a region refuses the key: %+v", got)
 	}
 }

@@ -72,7 +72,7 @@ func TestSeveralNodes(t *testing.T) {
 
 	got = command{args: []string{"deploy", "shop", "--admin-url", down + "," + down}}.run(t.Context())
 	wantLine := "  " + down + ": dial tcp " + strings.TrimPrefix(down, "http://") + ": connect: connection refused\n"
-	want := "tollgate deploy: no node answered; is one running there? --admin-url or TOLLGATE_ADMIN_URL names others\n" + wantLine + wantLine
+	want := "tollgate deploy: no node responded; check that one is running, or set its address with --admin-url or TOLLGATE_ADMIN_URL\n" + wantLine + wantLine
 	if got != (outcome{cli.Failed, "", want}) {
 		t.Errorf("none up:\n got %+v\nwant %s", got, want)
 	}
@@ -90,7 +90,7 @@ func TestLostResponse(t *testing.T) {
 	urls := first.URL + "," + second.URL
 
 	got := command{args: []string{"deploy", "shop", "--admin-url", urls}}.run(t.Context())
-	want := "tollgate deploy: " + first.URL + ": EOF; the call may or may not have taken effect: look, then repeat it if it has not\n"
+	want := "tollgate deploy: " + first.URL + ": EOF; the change may or may not have taken effect, so check before you retry\n"
 	if got != (outcome{cli.Failed, "", want}) || asked.Load() != 1 || rec.asked != "" {
 		t.Errorf("change: %+v, asked %d times, second %q", got, asked.Load(), rec.asked)
 	}
@@ -148,7 +148,7 @@ func TestNoTollgate(t *testing.T) {
 	} {
 		server := httptest.NewServer(c.response)
 		got := command{args: []string{"domains", "--token", "x", "--admin-url", server.URL}}.run(t.Context())
-		want := "tollgate domains: " + server.URL + " answered " + c.want + ", which no Tollgate admin API does; is that the right --admin-url?\n"
+		want := "tollgate apis: " + server.URL + " returned " + c.want + ", so it does not look like a Tollgate admin API; check --admin-url\n"
 		if got != (outcome{cli.Failed, "", want}) {
 			t.Errorf("%s:\n got %+v\nwant %s", name, got, want)
 		}
@@ -165,7 +165,7 @@ func TestInterrupted(t *testing.T) {
 	}))
 	defer server.Close()
 	got := command{args: []string{"domains", "--admin-url", server.URL}}.run(ctx)
-	if want := (outcome{cli.Failed, "", "tollgate domains: interrupted before an answer came\n"}); got != want {
+	if want := (outcome{cli.Failed, "", "tollgate apis: interrupted while waiting for a response\n"}); got != want {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -203,7 +203,7 @@ func TestTrust(t *testing.T) {
 		t.Fatalf("ca: %+v", printed)
 	}
 	ca := writeFile(t, "ca.pem", printed.out)
-	const listed = "There are no domains yet; `tollgate import FILE` makes one.\n"
+	const listed = "There are no APIs yet. To create one, write a tollgate.yaml and run `tollgate apply`.\n"
 	for name, c := range map[string]struct {
 		args string
 		env  []string
@@ -213,10 +213,10 @@ func TestTrust(t *testing.T) {
 		"key by variable":      {"--admin-url " + server.URL, []string{"TOLLGATE_CLUSTER_KEY=" + secret32}, ""},
 		"certificate, name":    {"--admin-ca " + ca + " --admin-url localhost:" + port, nil, ""},
 		"certificate by env":   {"--admin-url localhost:" + port, []string{"TOLLGATE_ADMIN_CA=" + ca}, ""},
-		"certificate, no name": {"--admin-ca " + ca + " --admin-url " + address, nil, "; --cluster-key-file FILE knows all nodes of the cluster, whatever they are called"},
+		"certificate, no name": {"--admin-ca " + ca + " --admin-url " + address, nil, "; use --cluster-key-file FILE to trust the cluster's nodes under any hostname"},
 		"another key":          {"--cluster-key-file " + otherKey + " --admin-url " + address, nil, "the other end has another cluster key"},
-		"nothing":              {"--admin-url https://localhost:" + port, nil, "certificate signed by unknown authority; --admin-ca FILE trusts what `tollgate ca` prints, --cluster-key-file FILE all nodes of the cluster"},
-		"plain HTTP":           {"--admin-url " + address, nil, "speaks TLS: say https://, or leave the scheme out and give --admin-ca FILE or --cluster-key-file FILE"},
+		"nothing":              {"--admin-url https://localhost:" + port, nil, "certificate signed by unknown authority; to trust the node, use --admin-ca FILE with the output of `tollgate ca`, or --cluster-key-file FILE"},
+		"plain HTTP":           {"--admin-url " + address, nil, "requires TLS; use https://, or omit the scheme and add --admin-ca FILE or --cluster-key-file FILE"},
 	} {
 		rec.asked = ""
 		got := command{args: append(words("domains --token x"), words(c.args)...), env: c.env}.run(t.Context())
@@ -230,7 +230,7 @@ func TestTrust(t *testing.T) {
 	plain := httptest.NewServer(rec)
 	defer plain.Close()
 	got := command{args: words("domains --cluster-key-file " + keyFile + " --admin-url " + strings.TrimPrefix(plain.URL, "http://"))}.run(t.Context())
-	if got.status != cli.Failed || !strings.Contains(got.err, "the node has no cluster key; say http://") {
+	if got.status != cli.Failed || !strings.Contains(got.err, "the node does not use TLS; use http://") {
 		t.Errorf("a node without a key: %+v", got)
 	}
 }
@@ -261,11 +261,11 @@ func TestReady(t *testing.T) {
 		t.Errorf("not ready: %+v", got)
 	}
 	status = 404
-	if got := ready.run(t.Context()); got.status != cli.Failed || !strings.Contains(got.err, "which no Tollgate admin API does") {
+	if got := ready.run(t.Context()); got.status != cli.Failed || !strings.Contains(got.err, "does not look like a Tollgate admin API") {
 		t.Errorf("something else: %+v", got)
 	}
 	server.Close()
-	if got := ready.run(t.Context()); got.status != cli.Failed || !strings.Contains(got.err, "no node answered") {
+	if got := ready.run(t.Context()); got.status != cli.Failed || !strings.Contains(got.err, "no node responded") {
 		t.Errorf("nobody: %+v", got)
 	}
 }

@@ -22,7 +22,7 @@ func (a *app) membersCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
 		Use:   "members",
-		Short: "List the nodes of the cluster",
+		Short: "List the cluster's nodes",
 		Args:  cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.ClusterPath}, func(response []byte, out *bytes.Buffer) error {
@@ -44,7 +44,7 @@ func readStatus(response []byte) (api.ClusterStatus, error) {
 }
 
 func showMembers(status api.ClusterStatus, out *bytes.Buffer) error {
-	leader := "no leader is known"
+	leader := "no known leader"
 	if status.Leader != "" {
 		leader = "leader " + cli.Cell(status.Leader)
 	}
@@ -85,9 +85,9 @@ func upgrade(members []api.MemberStatus) string {
 	for i, v := range versions {
 		parts[i] = fmt.Sprintf("%s on %s", cli.Cell(v), strings.Join(nodes[v], ", "))
 	}
-	text := "An upgrade is under way: " + strings.Join(parts, "; ") + ".\n"
+	text := "An upgrade is in progress: " + strings.Join(parts, "; ") + ".\n"
 	if oldest < latest {
-		text += "Until all nodes run the newest of these versions, what only it can do gets 409.\n"
+		text += "Until every node runs the latest of these versions, changes that need its new features fail with HTTP 409.\n"
 	}
 	return text
 }
@@ -99,8 +99,9 @@ func (a *app) joinCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "join ID --cluster-address HOST:PORT --admin-address HOST:PORT --proxy-address HOST:PORT",
 		Short: "Add a running node to the cluster",
-		Long:  "Add a running node to the cluster. A node with --join does this itself; use the command for a node without it.",
-		Args:  cli.Takes("ID"),
+		Long: "Add a running node to the cluster. You only need this command for a node that was started without --join,\n" +
+			"because a node with that flag adds itself.",
+		Args: cli.Takes("ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			m.ID, m.Voter = args[0], !nonvoter
 			var missing []string
@@ -110,7 +111,7 @@ func (a *app) joinCommand() *cobra.Command {
 				}
 			}
 			if missing != nil {
-				return cli.Usagef("%s must be given: the addresses where the other nodes and clients reach %s", strings.Join(missing, ", "), cli.Cell(m.ID))
+				return cli.Usagef("missing %s: set the addresses at which other nodes and clients can reach %s", strings.Join(missing, ", "), cli.Cell(m.ID))
 			}
 			return a.change(cmd, &f, api.JoinPath, m, func(api.ClusterStatus) string {
 				return cli.Cell(m.ID) + " is a member of the cluster"
@@ -119,10 +120,10 @@ func (a *app) joinCommand() *cobra.Command {
 	}
 	f.add(cmd)
 	flags := cmd.Flags()
-	flags.StringVar(&m.ClusterAddress, "cluster-address", "", "`HOST:PORT` of the node for other nodes")
-	flags.StringVar(&m.AdminAddress, "admin-address", "", "`HOST:PORT` of the admin API of the node")
-	flags.StringVar(&m.ProxyAddress, "proxy-address", "", "`HOST:PORT` of the node for clients")
-	flags.BoolVar(&nonvoter, "nonvoter", false, "add the node without a vote")
+	flags.StringVar(&m.ClusterAddress, "cluster-address", "", "the `HOST:PORT` at which other nodes reach the node")
+	flags.StringVar(&m.AdminAddress, "admin-address", "", "the `HOST:PORT` of the node's admin API")
+	flags.StringVar(&m.ProxyAddress, "proxy-address", "", "the `HOST:PORT` at which clients reach the node")
+	flags.BoolVar(&nonvoter, "nonvoter", false, "add the node as a nonvoting member")
 	return cmd
 }
 
@@ -146,7 +147,7 @@ func (a *app) transferCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
 		Use:   "transfer [ID]",
-		Short: "Make another node the leader",
+		Short: "Transfer leadership to another node",
 		Args:  cli.Takes("[ID]"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var body api.MemberID
@@ -155,7 +156,7 @@ func (a *app) transferCommand() *cobra.Command {
 			}
 			return a.change(cmd, &f, api.TransferPath, body, func(status api.ClusterStatus) string {
 				if status.Leader == "" {
-					return "leadership was handed over; the new leader is not known yet"
+					return "leadership was transferred; the new leader is not known yet"
 				}
 				return "the leader is " + cli.Cell(status.Leader)
 			})
@@ -185,9 +186,9 @@ func (a *app) regionsCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
 		Use:   "regions",
-		Short: "Show the regions that share quotas, and what belongs to each",
-		Long: "Show the other regions with the last contact, and the quotas that the regions share: the share of this region,\n" +
-			"the units that came from others or went there, and the regions that have not confirmed a change yet.",
+		Short: "Show the other regions and the quotas shared with them",
+		Long: "Show the other regions and when each was last reached. For every shared quota, the command also shows this\n" +
+			"region's share, and any regions that have yet to confirm a change.",
 		Args: cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.RegionsPath}, showRegions)
@@ -204,7 +205,7 @@ func showRegions(response []byte, out *bytes.Buffer) error {
 		return err
 	}
 	if all.Region == "" {
-		out.WriteString("This cluster shares no quotas with other regions; --region and --link of its nodes change that.\n")
+		out.WriteString("This cluster shares no quotas with other regions. To enable sharing, start its nodes with --region and --link.\n")
 		return nil
 	}
 	fmt.Fprintf(out, "Region %s\n", cli.Cell(all.Region))
@@ -215,9 +216,9 @@ func showRegions(response []byte, out *bytes.Buffer) error {
 		case o.Removed:
 			state = "removed"
 		case o.Error != "":
-			state = "NO ANSWER: " + o.Error
+			state = "NO RESPONSE: " + o.Error
 		case o.Addresses == nil:
-			state = "NO --link LEADS THERE"
+			state = "NO --link TO THIS REGION"
 		}
 		if o.LastContactAt != nil {
 			last = *o.LastContactAt
@@ -231,16 +232,16 @@ func showRegions(response []byte, out *bytes.Buffer) error {
 		return err
 	}
 	if len(all.Conditions) == 0 {
-		out.WriteString("\nNo quota that is live names regions.\n")
+		out.WriteString("\nNo live quota is shared between regions.\n")
 		return nil
 	}
 	out.WriteString("\n")
 	rows = make([][]string, len(all.Conditions))
 	for i, c := range all.Conditions {
-		rows[i] = []string{c.Domain, endpointOf(c.Endpoint), whose(&c.Condition), per(&c.Condition), strconv.FormatUint(c.MaxUsageQuota, 10), weights(c.Regions),
+		rows[i] = []string{c.Domain, routeOf(c.Endpoint), whose(&c.Condition), per(&c.Condition), strconv.FormatUint(c.MaxUsageQuota, 10), weights(c.Regions),
 			strconv.FormatUint(c.Share, 10), strconv.FormatUint(c.NextShare, 10), strings.Join(c.WaitsFor, ", ")}
 	}
-	if err := cli.Table(out, "DOMAIN|ENDPOINT|BY|PER|MAX|REGIONS|SHARE HERE|NEXT WINDOW|WAITS FOR", rows); err != nil {
+	if err := cli.Table(out, "API|ROUTE|BY|PER|MAX|REGIONS|SHARE HERE|NEXT WINDOW|WAITS FOR", rows); err != nil {
 		return err
 	}
 	var said []string
@@ -275,9 +276,9 @@ func showShared(q *api.Quota, out *bytes.Buffer) error {
 		}
 		end := "asks the others"
 		if c.AtEnd != "" {
-			end = "refuses"
+			end = "rejects"
 		}
-		rows = append(rows, []string{scopeOf(q, c.Endpoint), whose(&c), per(&c), weights(c.Regions), here, weights(c.CameFrom), weights(c.WentTo), end})
+		rows = append(rows, []string{routeOf(c.Endpoint), whose(&c), per(&c), weights(c.Regions), here, weights(c.CameFrom), weights(c.WentTo), end})
 	}
 	if rows == nil {
 		return nil
@@ -291,11 +292,12 @@ func (a *app) removeRegionCommand() *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "remove NAME",
-		Short: "Go on without a region that is lost",
-		Long: "Go on without a region that is lost: changes of quotas no longer wait for it. All its nodes must be stopped, or\n" +
-			"else the regions together can admit more than the maximum. Run the command in each other region, or name all of\n" +
-			"them in --admin-url. Then deploy the quotas without the region, so that the others get its share. A region that\n" +
-			"answers cannot be removed.",
+		Short: "Remove a region that is permanently lost",
+		Long: "Remove a region that is permanently lost, so that quota changes no longer wait for it. All of its nodes must\n" +
+			"be stopped, or the regions together may admit more than the limit. A region that still responds cannot be\n" +
+			"removed.\n\n" +
+			"Run the command in every remaining region, or list them all in --admin-url. Then redeploy the quotas without\n" +
+			"the lost region, so that its share goes to the others.",
 		Example: "  tollgate regions remove ap",
 		Args:    cli.Takes("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -306,12 +308,12 @@ func (a *app) removeRegionCommand() *cobra.Command {
 				}
 			}
 			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.RegionPath(args[0])}, func(_ []byte, out *bytes.Buffer) error {
-				fmt.Fprintf(out, "%s: removed; no change waits for it any more\n", name)
+				fmt.Fprintf(out, "%s: removed; quota changes no longer wait for it\n", name)
 				return nil
 			})
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().BoolVar(&yes, "yes", false, "remove the region without asking")
+	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask for confirmation")
 	return cmd
 }

@@ -26,11 +26,11 @@ func (a *app) consumersCommand() *cobra.Command {
 	asked := map[string]*string{}
 	var suspended bool
 	cmd := &cobra.Command{
-		Use:   "consumers KEY",
-		Short: "List, create and delete consumers (clients with API keys)",
+		Use:   "consumers API",
+		Short: "List and manage the consumers of an API or product",
 		Example: "  tollgate consumers shop\n" +
 			"  tollgate consumers partners --search acme --plan team",
-		Args: cli.Takes("KEY"),
+		Args: cli.Takes("API"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query := url.Values{}
 			for name, value := range asked {
@@ -49,14 +49,14 @@ func (a *app) consumersCommand() *cobra.Command {
 	}
 	f.add(cmd)
 	for name, help := range map[string]string{
-		"after":  "list the consumers after this `ID`; a list has up to 1,000",
-		"search": "list the consumers with this `TEXT` in the ID, the name, a label or the prefix of a key",
-		"plan":   "list the consumers with this `PLAN`",
-		"label":  "list the consumers with this label: `NAME[=VALUE]`",
+		"after":  "start after this `ID`, to fetch the next page of up to 1,000 consumers",
+		"search": "only list consumers whose ID, name, labels or key prefixes contain `TEXT`",
+		"plan":   "only list consumers on this `PLAN`",
+		"label":  "only list consumers with this label, given as `NAME[=VALUE]`",
 	} {
 		asked[name] = cmd.Flags().String(name, "", help)
 	}
-	cmd.Flags().BoolVar(&suspended, "suspended", false, "list the consumers that are suspended")
+	cmd.Flags().BoolVar(&suspended, "suspended", false, "only list suspended consumers")
 	cmd.AddCommand(a.putConsumerCommand(), a.deleteConsumerCommand(), a.moveConsumersCommand(), a.importConsumersCommand(), a.exportConsumersCommand())
 	return cmd
 }
@@ -69,11 +69,11 @@ func showConsumers(response []byte, out *bytes.Buffer, selected bool) error {
 		return err
 	}
 	if len(list) == 0 && selected {
-		out.WriteString("No consumer is like that.\n")
+		out.WriteString("No consumers match.\n")
 		return nil
 	}
 	if len(list) == 0 {
-		out.WriteString("There are no consumers; `tollgate consumers put KEY ID` makes one.\n")
+		out.WriteString("There are no consumers yet. To create one, run `tollgate consumers put API ID`.\n")
 		return nil
 	}
 	hasLabels := slices.ContainsFunc(list, func(c api.Consumer) bool { return len(c.Labels) > 0 })
@@ -121,13 +121,13 @@ func (a *app) putConsumerCommand() *cobra.Command {
 	var labels []string
 	var suspended bool
 	cmd := &cobra.Command{
-		Use:   "put KEY ID",
-		Short: "Create a consumer, or change what the flags name",
-		Long: "Create a consumer of a domain or product, or change what the flags name; all else stays. The ID can be an e-mail\n" +
-			"address.",
+		Use:   "put API ID",
+		Short: "Create or update a consumer",
+		Long: "Create or update a consumer of an API or product. Only the fields that you set with flags are changed. The ID\n" +
+			"can be an email address.",
 		Example: "  tollgate consumers put shop kim --plan pro && tollgate keys add shop kim\n" +
 			"  tollgate consumers put partners acme --label organisation=acme-inc --suspended=false",
-		Args: cli.Takes("KEY", "ID"),
+		Args: cli.Takes("API", "ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			fields := map[string]any{}
 			for flag, field := range map[string]struct {
@@ -143,7 +143,7 @@ func (a *app) putConsumerCommand() *cobra.Command {
 				for _, l := range labels {
 					name, value, ok := strings.Cut(l, "=")
 					if !ok {
-						return cli.Usagef("--label %s: must be NAME=VALUE; NAME= takes the label away", cli.Cell(l))
+						return cli.Usagef("--label %s: must be NAME=VALUE, or NAME= to remove the label", cli.Cell(l))
 					}
 					byName[name] = value
 				}
@@ -161,7 +161,7 @@ func (a *app) putConsumerCommand() *cobra.Command {
 				a.warn(c.Warnings, nil)
 				state := ""
 				if c.Suspended {
-					state = "; suspended, so all its calls are refused"
+					state = "; suspended, so all its requests are rejected"
 				}
 				fmt.Fprintf(out, "%s: saved, with %s%s\n", cli.Cell(c.ID), cli.Plural(len(c.Keys), "key"), state)
 				return nil
@@ -169,11 +169,11 @@ func (a *app) putConsumerCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().StringVar(&name, "name", "", "`NAME` for people")
-	cmd.Flags().StringVar(&plan, "plan", "", "`PLAN` that selects the maximum in quotas with plans")
-	cmd.Flags().StringArrayVar(&labels, "label", nil, "label such as organisation=acme-inc, for quotas by label; `NAME=` takes it away; repeat the flag for more")
-	cmd.Flags().StringVar(&claim, "claim-value", "", "`VALUE` of the product's consumerClaim in the tokens of the consumer")
-	cmd.Flags().BoolVar(&suspended, "suspended", false, "refuse the calls of the consumer, and keep everything; --suspended=false ends that")
+	cmd.Flags().StringVar(&name, "name", "", "the consumer's display `NAME`")
+	cmd.Flags().StringVar(&plan, "plan", "", "the consumer's `PLAN`, which determines its limits")
+	cmd.Flags().StringArrayVar(&labels, "label", nil, "set a label as `NAME=VALUE`, for limits keyed by label, or remove it with NAME=; can be repeated")
+	cmd.Flags().StringVar(&claim, "claim-value", "", "the `VALUE` of the JWT claim that identifies this consumer (the product's consumerClaim)")
+	cmd.Flags().BoolVar(&suspended, "suspended", false, "reject the consumer's requests but keep its keys and usage; undo with --suspended=false")
 	return cmd
 }
 
@@ -181,23 +181,23 @@ func (a *app) deleteConsumerCommand() *cobra.Command {
 	var f clientFlags
 	var yes bool
 	cmd := &cobra.Command{
-		Use:   "delete KEY ID",
-		Short: "Delete a consumer with its keys",
-		Args:  cli.Takes("KEY", "ID"),
+		Use:   "delete API ID",
+		Short: "Delete a consumer and its API keys",
+		Args:  cli.Takes("API", "ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !yes {
-				if err := a.Confirm(fmt.Sprintf("Delete the consumer %s of %s? Its keys stop working at once.", cli.Cell(args[1]), cli.Cell(args[0]))); err != nil {
+				if err := a.Confirm(fmt.Sprintf("Delete the consumer %s of %s? Its API keys will stop working immediately.", cli.Cell(args[1]), cli.Cell(args[0]))); err != nil {
 					return err
 				}
 			}
 			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.ConsumerPath(args[0], args[1])}, func(_ []byte, out *bytes.Buffer) error {
-				fmt.Fprintf(out, "%s: deleted; no key of it is let in any more\n", cli.Cell(args[1]))
+				fmt.Fprintf(out, "%s: deleted; its API keys no longer work\n", cli.Cell(args[1]))
 				return nil
 			})
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().BoolVar(&yes, "yes", false, "delete without asking")
+	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask for confirmation")
 	return cmd
 }
 
@@ -213,16 +213,17 @@ func (a *app) importConsumersCommand() *cobra.Command {
 	var dryRun, weak bool
 	var columnFlags []string
 	cmd := &cobra.Command{
-		Use:   "import KEY FILE",
-		Short: "Create and change many consumers from a CSV file",
-		Long: "Create and change the consumers of a domain or product that a CSV file has, with the keys that the customers use\n" +
-			"already. The columns are id, name, plan, key or sha256, suspended, and label:NAME for each label. Common headers\n" +
-			"such as Customer ID or Status are recognized, and --column assigns any other. A cell can hold a list of keys.\n" +
-			"Either all rows are saved or none. An empty cell empties the field. Fields without a column, other consumers, and\n" +
-			"keys that are not in the file stay. FILE can be - for standard input.",
+		Use:   "import API FILE",
+		Short: "Create or update consumers from a CSV file",
+		Long: "Create or update the consumers of an API or product from a CSV file, including the API keys that they already\n" +
+			"use. Use - to read from standard input. The import is atomic: either all rows are saved or none.\n\n" +
+			"The columns are id, name, plan, key or sha256, suspended, and label:NAME for each label. Common headers such\n" +
+			"as Customer ID or Status are recognized, and you can map any other with --column. A cell can contain a list of\n" +
+			"keys. An empty cell clears its field, while consumers, keys and fields that are not in the file are left\n" +
+			"unchanged.",
 		Example: "  tollgate consumers import partners customers.csv --dry-run\n" +
 			"  tollgate consumers import partners crm.csv --column id=Email --column plan=Tier",
-		Args: cli.Takes("KEY", "FILE"),
+		Args: cli.Takes("API", "FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			columns := make([]consumercsv.Column, len(columnFlags))
 			for i, value := range columnFlags {
@@ -238,9 +239,9 @@ func (a *app) importConsumersCommand() *cobra.Command {
 			list, err := consumercsv.Read(text, weak, columns...)
 			var faults *consumercsv.Faults
 			if errors.As(err, &faults) {
-				return fmt.Errorf("%s: nothing is saved: correct these cells\n%w", args[1], faults)
+				return fmt.Errorf("%s: nothing was saved; correct these cells\n%w", args[1], faults)
 			} else if errors.Is(err, consumercsv.ErrNoHeader) {
-				return fmt.Errorf("%s %w\nIf the IDs are in a column with another header, name it with --column id=NAME", args[1], err)
+				return fmt.Errorf("%s %w\nIf the IDs are in a column with a different header, select it with --column id=NAME", args[1], err)
 			} else if err != nil {
 				return fmt.Errorf("%s %w", args[1], err)
 			}
@@ -255,7 +256,7 @@ func (a *app) importConsumersCommand() *cobra.Command {
 				return err
 			}
 			if len(body) > api.MaxImportBytes {
-				return fmt.Errorf("%s takes %d MiB as JSON, but one import can have at most %d MiB: split the file", args[1], len(body)>>20+1, api.MaxImportBytes>>20)
+				return fmt.Errorf("%s is %d MiB when encoded as JSON, but an import is limited to %d MiB; split the file", args[1], len(body)>>20+1, api.MaxImportBytes>>20)
 			}
 			query := url.Values{}
 			if dryRun {
@@ -270,7 +271,7 @@ func (a *app) importConsumersCommand() *cobra.Command {
 			var rejected *rejectedError
 			if errors.As(err, &rejected) {
 				if rejected.response.Code == 41300 {
-					return fmt.Errorf("%s has %s, which is too much for one import: split the file", args[1], cli.Plural(len(list.Rows), "customer"))
+					return fmt.Errorf("%s has %s, which is too many for one import; split the file", args[1], cli.Plural(len(list.Rows), "customer"))
 				}
 				for i := range rejected.response.Problems {
 					p := &rejected.response.Problems[i]
@@ -281,9 +282,9 @@ func (a *app) importConsumersCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes, and save nothing")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes without saving them")
 	cmd.Flags().StringArrayVar(&columnFlags, "column", nil, "read a field from the column with this header, as `FIELD=NAME` such as id=Email; ignore=NAME skips a column; can be repeated")
-	cmd.Flags().BoolVar(&weak, "weak", false, fmt.Sprintf("accept keys of less than %d characters, which others can guess", consumercsv.MinKeyChars))
+	cmd.Flags().BoolVar(&weak, "weak", false, fmt.Sprintf("accept keys shorter than %d characters, even though they may be guessable", consumercsv.MinKeyChars))
 	return cmd
 }
 
@@ -324,7 +325,7 @@ func (a *app) showImported(response []byte, out *bytes.Buffer, key string, dryRu
 		}
 	}
 	if t.Created+t.Changed == 0 {
-		fmt.Fprintf(out, "%s: all is as in the file; nothing is changed\n", cli.Cell(key))
+		fmt.Fprintf(out, "%s: already up to date; nothing was changed\n", cli.Cell(key))
 		return nil
 	}
 	state := "saved"
@@ -342,15 +343,16 @@ const exportPage = 10_000
 func (a *app) exportConsumersCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
-		Use:   "export KEY",
-		Short: "Print the consumers as a CSV file, without keys",
-		Long: "Print the consumers of a domain or product as a CSV file that `consumers import` reads. The file has no keys.\n" +
-			"Spreadsheets show all cells as text: cells that would become numbers, dates or formulas begin with an apostrophe.",
+		Use:   "export API",
+		Short: "Export consumers as CSV, without their keys",
+		Long: "Print the consumers of an API or product as a CSV file that `tollgate consumers import` can read. API keys are\n" +
+			"not included. Cells that a spreadsheet would interpret as numbers, dates or formulas are prefixed with an\n" +
+			"apostrophe, so that they remain text.",
 		Example: "  tollgate consumers export partners > customers.csv",
-		Args:    cli.Takes("KEY"),
+		Args:    cli.Takes("API"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if f.json {
-				return cli.Usagef("--json: the export is a CSV file; `tollgate consumers %s --json` prints JSON", args[0])
+				return cli.Usagef("this command prints only CSV; for JSON, run `tollgate consumers %s --json`", args[0])
 			}
 			c, err := a.client(&f)
 			if err != nil {
@@ -397,12 +399,13 @@ func (a *app) exportConsumersCommand() *cobra.Command {
 func (a *app) moveConsumersCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
-		Use:   "move KEY PRODUCT",
-		Short: "Move all consumers of a domain to a product",
-		Long: "Move all consumers of a domain to a live product that includes the domain. Their keys work all the time. What\n" +
-			"they have used of a quota by consumer also counts on the quota of the product that has the same window.",
+		Use:   "move API PRODUCT",
+		Short: "Move all of an API's consumers to a product",
+		Long: "Move all of an API's consumers to a deployed product that includes the API. Their keys keep working\n" +
+			"throughout. Usage that was counted against a per-consumer quota carries over to the product's quota with the\n" +
+			"same window.",
 		Example: "  tollgate consumers move shop partners",
-		Args:    cli.Takes("KEY", "PRODUCT"),
+		Args:    cli.Takes("API", "PRODUCT"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			body, err := json.Marshal(map[string]string{"to": args[1]})
 			if err != nil {
@@ -415,7 +418,7 @@ func (a *app) moveConsumersCommand() *cobra.Command {
 				}
 				fmt.Fprintf(out, "%s: %s moved to %s\n", cli.Cell(args[0]), cli.Plural(m.Moved, "consumer"), cli.Cell(args[1]))
 				if len(m.Pending) > 0 {
-					fmt.Fprintf(a.Stderr, "warning: %s does not know that yet, so that what the consumers have used does not count on the quotas of the product: repeat the command\n", cli.Cell(strings.Join(m.Pending, ", ")))
+					fmt.Fprintf(a.Stderr, "warning: the move has not reached %s yet, so the consumers' earlier usage does not count against the product's quotas; run the command again\n", cli.Cell(strings.Join(m.Pending, ", ")))
 				}
 				return nil
 			})
@@ -429,9 +432,9 @@ func (a *app) productsCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
 		Use:   "products",
-		Short: "List the products (APIs with common consumers and quotas)",
-		Long: "List the products: sets of APIs with consumers, keys and quotas of their own. The commands for domains take the\n" +
-			"key of a product, too, such as import, deploy, revisions, consumers, quota and delete.",
+		Short: "List the products",
+		Long: "List the products. A product is a group of APIs that share consumers, API keys and quotas. Commands that take\n" +
+			"an API name, such as deploy, revisions, consumers, quota and delete, also accept a product name.",
 		Args: cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.ProductsPath}, showProducts)
@@ -447,7 +450,7 @@ func showProducts(response []byte, out *bytes.Buffer) error {
 		return err
 	}
 	if len(list) == 0 {
-		out.WriteString("There are no products yet; `tollgate import FILE` makes one of a document with `product: KEY`.\n")
+		out.WriteString("There are no products yet. To create one, add it under `products` in tollgate.yaml and run `tollgate apply`.\n")
 		return nil
 	}
 	rows := make([][]string, len(list))
@@ -458,14 +461,14 @@ func showProducts(response []byte, out *bytes.Buffer) error {
 		}
 		rows[i] = []string{p.Key, p.Name, strconv.FormatUint(p.DraftRevision, 10), deployed, strings.Join(p.APIs, " ")}
 	}
-	if err := cli.Table(out, "KEY|NAME|DRAFT|DEPLOYED|APIS", rows); err != nil {
+	if err := cli.Table(out, "PRODUCT|TITLE|DRAFT|DEPLOYED|APIS", rows); err != nil {
 		return err
 	}
 	between := "\n"
 	for _, p := range list {
 		missing := slices.DeleteFunc(slices.Clone(p.APIs), func(key string) bool { return strings.Contains(key, "*") || slices.Contains(p.Domains, key) })
 		if len(missing) > 0 {
-			fmt.Fprintf(out, "%s%s names APIs that do not exist: %s\n", between, cli.Cell(p.Key), strings.Join(missing, ", "))
+			fmt.Fprintf(out, "%s%s refers to APIs that do not exist: %s\n", between, cli.Cell(p.Key), strings.Join(missing, ", "))
 			between = ""
 		}
 	}

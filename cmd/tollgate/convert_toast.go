@@ -68,7 +68,7 @@ func (a *app) schemaCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "schema",
 		Short:   "Print the JSON Schema of tollgate.yaml",
-		Long:    "Print the JSON Schema of tollgate.yaml, which gives editors completion and checks as you type. No node is needed.",
+		Long:    "Print the JSON Schema of tollgate.yaml, which editors use for completion and validation. No running node is needed.",
 		Example: "  tollgate schema > tollgate.schema.json",
 		Args:    cli.Takes(),
 		RunE:    func(*cobra.Command, []string) error { return a.Print(native.Schema()) },

@@ -25,16 +25,16 @@ func (a *app) devCommand() *cobra.Command {
 	var demo bool
 	cmd := &cobra.Command{
 		Use:   "dev [FILE]",
-		Short: "Try Tollgate, or an API of yours, on this machine",
-		Long: "Run APIs on this machine. FILE is a native config file, or an OpenAPI or Swagger document. Without it, the command\n" +
-			"runs ./tollgate.yaml, or a demo if there is none. With --backend, you don't need a file at all.\n\n" +
-			"Whenever you save the file or a file that it names, the new version goes live. If it has errors, the command\n" +
-			"shows them and keeps the last good version. Each request is printed as a line, with the reason if it was rejected.\n" +
-			"Other machines cannot reach the APIs, and TOLLGATE_ variables are ignored. Press Ctrl-C to stop.",
+		Short: "Run a local gateway for development",
+		Long: "Run a local gateway for development. FILE is a config file, or an OpenAPI or Swagger document. Without it, the\n" +
+			"command runs ./tollgate.yaml, or a demo if there is none. With --backend, you don't need a file at all.\n\n" +
+			"Whenever you save the file, or one that it refers to, the new version goes live. If it has errors, the command\n" +
+			"shows them and keeps serving the last good version. Each request is logged on one line, with the reason if it\n" +
+			"was rejected. Other machines cannot reach the gateway, and TOLLGATE_ variables are ignored. Press Ctrl-C to\n" +
+			"stop.",
 		Example: "  tollgate dev --backend http://127.0.0.1:3000 --limit 100/m\n" +
 			"  tollgate dev tollgate.yaml\n" +
-			"  tollgate dev shop.yaml --endpoint-server http://127.0.0.1:3000\n" +
-			"  tollgate dev openapi.json --with gateway.yaml",
+			"  tollgate dev openapi.json --backend http://127.0.0.1:3000",
 		Args: cli.Takes("[FILE]"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
@@ -65,14 +65,14 @@ func (a *app) devCommand() *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.StringVar(&quick.Backend, "backend", "", "`URL` of a backend to serve at /, without a config file; FILE is then its OpenAPI document")
-	flags.StringArrayVar(&quick.Limits, "limit", nil, "`LIMIT` for --backend, such as 100/m or '10/s by ip'; repeat the flag for more")
+	flags.StringArrayVar(&quick.Limits, "limit", nil, "`LIMIT` for --backend, such as 100/m or '10/s by ip'; can be repeated")
 	flags.BoolVar(&demo, "demo", false, "run the demo, even if there is a ./tollgate.yaml")
 	addWith(flags, &cfg.With)
 	flags.StringArrayVar(&cfg.Backends, "endpoint-server", nil, "override the backend `URL` in a TOAST document"+routeBackendHelp)
 	flags.IntVar(&cfg.Nodes, "nodes", 1, "number of nodes, 1 to 9; they share the quotas")
 	flags.IntVar(&cfg.Port, "port", 0, "`PORT` for clients (default 8001, or the next free range); also takes PORT+1000 for the admin API, "+
 		"PORT-1000 for cluster traffic and PORT+99 for the demo's backend; each additional node takes the next port in the first three ranges")
-	flags.StringVar(&cfg.DataDir, "data-dir", "", "`FOLDER` that keeps APIs and quotas for the next start; without the flag, the command deletes them at its end")
+	flags.StringVar(&cfg.DataDir, "data-dir", "", "keep APIs and quota usage in `DIR` between runs (default: discard them on exit)")
 	return cmd
 }
 
@@ -126,13 +126,13 @@ func (a *app) readDevFile(name string) (text []byte, ok bool) {
 func (a *app) runDev(ctx context.Context, cfg dev.Config) error {
 	switch {
 	case cfg.Nodes < 1 || cfg.Nodes > dev.MaxNodes:
-		return cli.Usagef("--nodes %d: must be 1 to %d", cfg.Nodes, dev.MaxNodes)
+		return cli.Usagef("invalid --nodes %d: must be between 1 and %d", cfg.Nodes, dev.MaxNodes)
 	case cfg.Port < 0 || cfg.Port > 65535-cfg.Nodes:
-		return cli.Usagef("--port %d: must be a port such as 8001", cfg.Port)
+		return cli.Usagef("invalid --port %d: must be a port number such as 8001", cfg.Port)
 	case cfg.File == "" && cfg.With != nil:
-		return cli.Usagef("--with: goes with a document: the demo API has its plugins inside")
+		return cli.Usagef("--with requires a FILE to add the plugins to")
 	case cfg.File == "" && cfg.Backends != nil:
-		return cli.Usagef("--endpoint-server: goes with a document: the demo API has a server of its own")
+		return cli.Usagef("--endpoint-server requires a FILE; to proxy to a backend without one, use --backend")
 	}
 	var servers reader.Options
 	if err := errors.Join(servers.GiveServers(cfg.Backends), servers.CheckServers()); err != nil {

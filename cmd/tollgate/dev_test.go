@@ -133,7 +133,7 @@ func TestDevExample(t *testing.T) {
 				t.Fatal(err)
 			}
 			c := startDev(t, file)
-			_, example, _ := strings.Cut(c.text, "Call it:\n\n")
+			_, example, _ := strings.Cut(c.text, "Try it:\n\n")
 			example, _, _ = strings.Cut(example, "\n\n")
 			cmd := exec.Command("sh", "-c", example)
 			cmd.Env = append(os.Environ(), envChild+"=real")
@@ -152,9 +152,9 @@ func TestDevExample(t *testing.T) {
 func TestDevUsage(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
-		"dev --nodes 0":                  "--nodes 0: must be 1 to 9",
-		"dev --port 70000":               "--port 70000: must be a port such as 8001",
-		"dev --endpoint-server http://x": "--endpoint-server: goes with a document",
+		"dev --nodes 0":                  "invalid --nodes 0: must be between 1 and 9",
+		"dev --port 70000":               "invalid --port 70000: must be a port number such as 8001",
+		"dev --endpoint-server http://x": "--endpoint-server requires a FILE",
 		"dev a b":                        "unexpected argument",
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

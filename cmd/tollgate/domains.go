@@ -28,13 +28,14 @@ func (a *app) importCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "import FILE|-",
 		Short: "Save a config file or an OpenAPI document as a draft",
-		Long: "Save a draft for each API and product in a native file such as tollgate.yaml. FILE - is standard input. The flags\n" +
-			"that override an API's settings, such as --key, work only if the file has one API.\n\n" +
-			"FILE can also be a Swagger 2.0 or OpenAPI 3 document (JSON or YAML), which becomes the draft of a domain.\n" +
-			"Without --key, the basePath or the path of the first server names the domain; with --public-url, its host and\n" +
-			"path do. A new domain is created. The values of the flags become part of the document. The output shows an\n" +
-			"example: a URL at the gateway, and the URL at the backend.\n" +
-			"For a generated document, write plugins into a file of their own, and name it with --with.",
+		Long: "Save a draft of each API and product in a config file such as tollgate.yaml. Drafts don't affect traffic until\n" +
+			"you deploy them, with --deploy or `tollgate deploy`. Use - to read from standard input. Flags that override an\n" +
+			"API's settings, such as --backend, work only if the file has one API.\n\n" +
+			"FILE can also be a Swagger 2.0 or OpenAPI 3 document, in JSON or YAML. Unless you set --key, the API is named\n" +
+			"after the host and path of --public-url, or else after the document's basePath or the path of its first\n" +
+			"server. Flag values are stored as part of the document. If the document is generated, keep its gateway\n" +
+			"settings in a separate file and add that file with --with.\n\n" +
+			"The output includes a sample request and the backend URL that it maps to, so that you can check the paths.",
 		Example: "  tollgate import tollgate.yaml --dry-run\n" +
 			"  tollgate import petstore.yaml --key pets --backend http://10.0.0.5:8080 --deploy\n" +
 			"  tollgate import openapi.json --with gateway.yaml --deploy",
@@ -74,17 +75,17 @@ func (a *app) importCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().BoolVar(&deploy, "deploy", false, "also make the draft live")
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what the document changes, and save nothing")
-	cmd.Flags().BoolVar(&replace, "replace", false, "replace a draft with another title")
-	cmd.Flags().StringVar(&note, "note", "", "`TEXT` for the list of revisions, up to 1,000 characters")
+	cmd.Flags().BoolVar(&deploy, "deploy", false, "deploy the draft after saving it")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes without saving them")
+	cmd.Flags().BoolVar(&replace, "replace", false, "overwrite an existing draft even if it has a different title")
+	cmd.Flags().StringVar(&note, "note", "", "`TEXT` to record with the revision, up to 1,000 characters")
 	beside.add(cmd)
 	addIfMatch(cmd, &ifMatch)
 	return cmd
 }
 
 func addIfMatch(cmd *cobra.Command, into *string) {
-	cmd.Flags().StringVar(into, "if-match", "", "change the domain only if its draft still has this `ETAG` (tollgate export --etag prints it)")
+	cmd.Flags().StringVar(into, "if-match", "", "fail unless the draft still has this `ETAG` (see tollgate export --etag)")
 }
 
 // entityTag adds the quotes around an ETag if the shell has removed them.
@@ -108,13 +109,13 @@ type documentFlags struct {
 func (f *documentFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	addWith(flags, &f.with)
-	flags.StringVar(&f.key, "key", "", "`KEY` of the domain, in place of the basePath of the document")
+	flags.StringVar(&f.key, "key", "", "override the API's `NAME`")
 	flags.StringVar(&f.name, "title", "", "override the API's `TITLE`")
 	cli.Alias(cmd, "title", "name")
-	flags.StringVar(&f.scheme, "scheme", "", "`SCHEME` of the clients: http, https or \"http,https\", in place of the schemes of the document")
+	flags.StringVar(&f.scheme, "scheme", "", "override the `SCHEME` that clients may use: http, https or \"http,https\"")
 	flags.StringArrayVar(&f.backends, "backend", nil, "override the backend `URL`; an OpenAPI document's base path is appended to it"+routeBackendHelp)
 	cli.Alias(cmd, "backend", "endpoint-server")
-	flags.StringArrayVar(&f.publicURLs, "public-url", nil, "`URL` of the API for clients, such as https://api.shop.example/v1; repeat the flag for more; \"document\" takes the URLs that the document names")
+	flags.StringArrayVar(&f.publicURLs, "public-url", nil, "the API's public `URL`, such as https://api.shop.example/v1, or \"document\" for the URLs in the OpenAPI document; can be repeated")
 }
 
 const routeBackendHelp = "; to set one route's backend, repeat the flag with 'GET /x=URL'"
@@ -154,7 +155,7 @@ func (a *app) printSaved(s *api.Saved, out *bytes.Buffer, dryRun bool, document 
 	case s.Deployed:
 		fmt.Fprintf(out, "%s: revision %d is live%s\n", key, s.Revision, except(s.Pending))
 	default:
-		fmt.Fprintf(out, "%s: saved as revision %d, not live yet; `tollgate deploy %s` makes it live\n", key, s.Revision, key)
+		fmt.Fprintf(out, "%s: saved as revision %d, not live yet; run `tollgate deploy %s` to deploy it\n", key, s.Revision, key)
 	}
 	out.WriteString(exampleLine(s.Example))
 	showPlanned(s.Diff, out)
@@ -171,9 +172,9 @@ func showPlanned(d *api.Diff, out *bytes.Buffer) {
 	switch {
 	case d == nil || d.DeployedRevision == nil:
 	case d.Equal:
-		fmt.Fprintf(out, "Revision %d, which is live, is the same.\n", *d.DeployedRevision)
+		fmt.Fprintf(out, "No changes from live revision %d.\n", *d.DeployedRevision)
 	default:
-		fmt.Fprintf(out, "%s from revision %d, which is live:\n", changeCount(len(d.Changes), d.Truncated), *d.DeployedRevision)
+		fmt.Fprintf(out, "%s from live revision %d:\n", changeCount(len(d.Changes), d.Truncated), *d.DeployedRevision)
 		writeChanges(d, out)
 	}
 }
@@ -196,18 +197,18 @@ func except(pending []string) string {
 	for i, id := range pending {
 		names[i] = cli.Cell(id)
 	}
-	return ", but not yet at " + strings.Join(names, ", ")
+	return ", but not yet on " + strings.Join(names, ", ")
 }
 
 func (a *app) exportCommand() *cobra.Command {
 	var f clientFlags
 	var deployed, secrets, etag bool
 	cmd := &cobra.Command{
-		Use:   "export KEY",
-		Short: "Print the document of a domain",
-		Long: "Print the document of a domain, in JSON or YAML as it was imported; with --json, in JSON. `tollgate import`\n" +
-			"creates the same domain from it.",
-		Args: cli.Takes("KEY"),
+		Use:   "export API",
+		Short: "Print an API's configuration",
+		Long: "Print an API's configuration in the format in which it was imported, or as JSON with --json. You can pass the\n" +
+			"output to `tollgate import` to recreate the API.",
+		Args: cli.Takes("API"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query := url.Values{}
 			if deployed {
@@ -230,9 +231,9 @@ func (a *app) exportCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().BoolVar(&deployed, "deployed", false, "print the live document, not the draft")
-	cmd.Flags().BoolVar(&etag, "etag", false, "also print the ETag of the draft, on standard error, for --if-match of import and deploy")
-	cmd.Flags().BoolVar(&secrets, "secrets", false, "include secrets in place of ********")
+	cmd.Flags().BoolVar(&deployed, "deployed", false, "print the live revision instead of the draft")
+	cmd.Flags().BoolVar(&etag, "etag", false, "also print the draft's ETag to standard error, for use with --if-match")
+	cmd.Flags().BoolVar(&secrets, "secrets", false, "show secrets instead of ********")
 	return cmd
 }
 
@@ -240,9 +241,9 @@ func (a *app) deployCommand() *cobra.Command {
 	var f clientFlags
 	var ifMatch string
 	cmd := &cobra.Command{
-		Use:   "deploy KEY",
-		Short: "Make the draft of a domain live on all nodes",
-		Args:  cli.Takes("KEY"),
+		Use:   "deploy API",
+		Short: "Deploy an API's draft to all nodes",
+		Args:  cli.Takes("API"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.everywhere(cmd, &f, deployRequest(args[0], ifMatch, nil), a.showDeployed)
 		},
@@ -282,10 +283,10 @@ func showDomains(response []byte, out *bytes.Buffer) error {
 		return err
 	}
 	if len(list) == 0 {
-		out.WriteString("There are no domains yet; `tollgate import FILE` makes one.\n")
+		out.WriteString("There are no APIs yet. To create one, write a tollgate.yaml and run `tollgate apply`.\n")
 		return nil
 	}
-	rows, titles := make([][]string, len(list)), "KEY|NAME|DRAFT|DEPLOYED|ENDPOINTS"
+	rows, titles := make([][]string, len(list)), "API|TITLE|DRAFT|DEPLOYED|ROUTES"
 	isPublic := slices.ContainsFunc(list, func(d catalog.Summary) bool { return d.PublicURLs != nil })
 	if isPublic {
 		titles += "|PUBLIC URLS"
@@ -307,9 +308,9 @@ func (a *app) cloneCommand() *cobra.Command {
 	var f clientFlags
 	var name string
 	cmd := &cobra.Command{
-		Use:   "clone KEY NEWKEY",
-		Short: "Copy the draft of a domain to a new domain",
-		Args:  cli.Takes("KEY", "NEWKEY"),
+		Use:   "clone API NEW_API",
+		Short: "Copy an API's draft to a new API",
+		Args:  cli.Takes("API", "NEW_API"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			copied := api.NewDomain{Key: args[1]}
 			if cmd.Flags().Changed("title") {
@@ -332,13 +333,13 @@ func (a *app) deleteCommand() *cobra.Command {
 	var f clientFlags
 	var confirm string
 	cmd := &cobra.Command{
-		Use:   "delete KEY --confirm KEY",
-		Short: "Delete a domain with its quotas and consumers",
-		Args:  cli.Takes("KEY"),
+		Use:   "delete API --confirm API",
+		Short: "Delete an API, including its quotas and consumers",
+		Args:  cli.Takes("API"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			key := args[0]
 			if confirm != key {
-				return cli.Usagef("deleting a domain cannot be undone: repeat its key with --confirm %s", cli.Cell(key))
+				return cli.Usagef("deleting an API cannot be undone; to proceed, add --confirm %s", cli.Cell(key))
 			}
 			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.DomainPath(key), Query: url.Values{"confirm": {key}}}, func(response []byte, out *bytes.Buffer) error {
 				var d api.Deleted
@@ -347,13 +348,13 @@ func (a *app) deleteCommand() *cobra.Command {
 				}
 				fmt.Fprintf(out, "%s: deleted\n", cli.Cell(key))
 				if len(d.Products) > 0 {
-					fmt.Fprintf(out, "These products still name the API: %s\n", strings.Join(d.Products, ", "))
+					fmt.Fprintf(out, "These products still refer to the API: %s\n", strings.Join(d.Products, ", "))
 				}
 				return nil
 			})
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().StringVar(&confirm, "confirm", "", "`KEY` of the domain again")
+	cmd.Flags().StringVar(&confirm, "confirm", "", "repeat the name of the `API` to confirm the deletion")
 	return cmd
 }

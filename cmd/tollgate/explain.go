@@ -27,11 +27,12 @@ func (a *app) explainCommand() *cobra.Command {
 	var clientIP string
 	cmd := &cobra.Command{
 		Use:   "explain METHOD URL",
-		Short: "Show what a node would do with a request, without sending it",
-		Long: "Show what a node would do with a request: the API and route, the decision of each step with its\n" +
-			"reason, the state of the quotas, and the request that the backend would get. The command sends nothing and\n" +
-			"counts nothing. URL is the URL at the gateway, or only its path and query; its host becomes the header Host.\n" +
-			"The exit status is 0 also if the request would be refused.",
+		Short: "Show how a request would be handled, without sending it",
+		Long: "Show how a node would handle a request: the matching API and route, each step's decision and the reason for\n" +
+			"it, the state of the quotas, and the request that the backend would receive. Nothing is sent to the backend or\n" +
+			"counted against a limit.\n\n" +
+			"Pass either the full gateway URL, whose host becomes the Host header, or just its path and query. The exit\n" +
+			"status is 0 even if the request would be rejected.",
 		Example: "  tollgate explain GET /shop/items?page=2 -H 'Origin: https://app.example' --client-ip 203.0.113.7",
 		Args:    cli.Takes("METHOD", "URL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -49,8 +50,8 @@ func (a *app) explainCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().StringArrayVarP(&fields, "header", "H", nil, "header of the request, `'NAME: VALUE'`; repeat the flag for more")
-	cmd.Flags().StringVar(&clientIP, "client-ip", "", "`IP` address of the client, which allowIps and denyIps need")
+	cmd.Flags().StringArrayVarP(&fields, "header", "H", nil, "add a request header, as `'NAME: VALUE'`; can be repeated")
+	cmd.Flags().StringVar(&clientIP, "client-ip", "", "the client's `IP` address, for checking allowIps and denyIps")
 	return cmd
 }
 
@@ -90,11 +91,11 @@ func newExplainRequest(method, address string, fields []string, clientIP string)
 }
 
 // explainWords holds the labels that depend on the API's format.
-type explainWords struct{ api, route, steps, step string }
+type explainWords struct{ steps, step string }
 
 var (
-	toastWords  = explainWords{"Domain", "Endpoint", "Plugins, in their order", "PLUGIN"}
-	nativeWords = explainWords{"API", "Route", "Steps, in their order", "KEY"}
+	toastWords  = explainWords{"Plugins, in order", "PLUGIN"}
+	nativeWords = explainWords{"Steps, in order", "KEY"}
 )
 
 // showExplanation prints a request's route, each plugin's decision and the outcome.
@@ -109,13 +110,13 @@ func showExplanation(rq *api.ExplainRequest, response []byte, out *bytes.Buffer)
 		words = nativeWords
 	}
 	if e.Domain == nil {
-		out.WriteString("Domain    none\n")
+		out.WriteString("API       none\n")
 	} else {
-		fmt.Fprintf(out, "%-9s %s (%s)\n", words.api, cli.Cell(e.Domain.Key), cli.Cell(e.Domain.Name))
+		fmt.Fprintf(out, "API       %s (%s)\n", cli.Cell(e.Domain.Key), cli.Cell(e.Domain.Name))
 		if e.Domain.PublicURL != "" {
 			fmt.Fprintf(out, "Found by  %s\n", cli.Cell(e.Domain.PublicURL))
 		}
-		fmt.Fprintf(out, "%-9s %s\n", words.route, endpointLine(e.Endpoint))
+		fmt.Fprintf(out, "Route     %s\n", endpointLine(e.Endpoint))
 	}
 	if len(e.Plugins) > 0 {
 		fmt.Fprintf(out, "\n%s\n", words.steps)
@@ -174,7 +175,7 @@ func showFindings(findings []plugin.Finding, words explainWords, out *bytes.Buff
 }
 
 func showRequest(c *proxy.ExplainedRequest, out *bytes.Buffer) {
-	fmt.Fprintf(out, "Calls     %s %s\n", cli.Cell(c.Method), cli.Cell(c.URL))
+	fmt.Fprintf(out, "Forwards  %s %s\n", cli.Cell(c.Method), cli.Cell(c.URL))
 	showFields("sets", c.SetHeaders, out)
 	for _, name := range c.DroppedHeaders {
 		fmt.Fprintf(out, "  drops   %s\n", cli.Cell(name))
@@ -182,7 +183,7 @@ func showRequest(c *proxy.ExplainedRequest, out *bytes.Buffer) {
 }
 
 func showResponse(a *plugin.Response, out *bytes.Buffer) {
-	fmt.Fprintf(out, "Answers   %d", a.Status)
+	fmt.Fprintf(out, "Responds  %d", a.Status)
 	if a.ResultMessage != "" {
 		fmt.Fprintf(out, ", %s", cli.Cell(a.ResultMessage)) // the message starts with the code
 	}

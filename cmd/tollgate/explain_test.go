@@ -37,19 +37,19 @@ func TestExplain(t *testing.T) {
 				"API       shop (Shop)\n" +
 				"Route     /a/**, operation GET /a/b\n" +
 				"\n" +
-				"Steps, in their order\n" +
+				"Steps, in order\n" +
 				"#  KEY       DECISION  WHY\n" +
 				"1  auth.jwt  refuse    no token\n" +
 				"\n" +
-				"Answers   401\n", ""}},
+				"Responds  401\n", ""}},
 		{words("explain GET /shop/v1/a -H X-A:1 --header x-a:2 -H X-B: --client-ip ::1"), explainedCall,
 			`POST /v1/explain {"method":"GET","url":"/shop/v1/a","headers":{"X-A":["1","2"],"X-B":[""]},"clientIp":"::1"}`, 200,
 			outcome{0, "" +
 				"Request   GET /shop/v1/a\n" +
-				"Domain    shop (Shop)\n" +
-				"Endpoint  GET /{v}/{n}, {n} is a\\x1b[2J, {v} is v1\n" +
+				"API       shop (Shop)\n" +
+				"Route     GET /{v}/{n}, {n} is a\\x1b[2J, {v} is v1\n" +
 				"\n" +
-				"Plugins, in their order\n" +
+				"Plugins, in order\n" +
 				"#  PLUGIN                             DECISION  WHY\n" +
 				"1  USAGE_QUOTA, ENDPOINT_USAGE_QUOTA  unknown   a real call counts\n" +
 				"2  HMAC                               pass      Authorization is the signature\n" +
@@ -57,7 +57,7 @@ func TestExplain(t *testing.T) {
 				"\n" +
 				"Signed    GET\\n/shop/v1/a\\nNOW\n" +
 				"\n" +
-				"Calls     GET http://up:8080/v1/a\n" +
+				"Forwards  GET http://up:8080/v1/a\n" +
 				"  sets    Authorization: ********\n" +
 				"  sets    Host: up:8080\n" +
 				"  sets    X-Empty:\n" +
@@ -67,19 +67,19 @@ func TestExplain(t *testing.T) {
 			`POST /v1/explain {"method":"GET","url":"/shop/a?b=c","headers":{"Authorization":["Bearer a:b"],"Host":["api.example:8443"]}}`, 200,
 			outcome{0, "" +
 				"Request   GET /shop/a?b=c\n" +
-				"Domain    shop (Shop)\n" +
-				"Endpoint  none\n" +
+				"API       shop (Shop)\n" +
+				"Route     none\n" +
 				"\n" +
-				"Plugins, in their order\n" +
+				"Plugins, in order\n" +
 				"#  PLUGIN  DECISION  WHY\n" +
 				"1  IPACL   refuse    10.0.0.1 is listed\n" +
 				"\n" +
-				"Answers   403, 40300 Forbidden\n", ""}},
+				"Responds  403, 40300 Forbidden\n", ""}},
 		{words("explain GET http://api.example/m/a -H host:other"), explainedMock,
 			`POST /v1/explain {"method":"GET","url":"/m/a","headers":{"host":["other"]}}`, 200,
-			outcome{0, "Request   GET /m/a\nDomain    m (M)\nEndpoint  GET /a\n\nAnswers   418, with a body of 1 byte\n  sets    X-B: 2\n", ""}},
+			outcome{0, "Request   GET /m/a\nAPI       m (M)\nRoute     GET /a\n\nResponds  418, with a body of 1 byte\n  sets    X-B: 2\n", ""}},
 		{words("explain GET /nope"), explainedNowhere, `POST /v1/explain {"method":"GET","url":"/nope","headers":{}}`, 200,
-			outcome{0, "Request   GET /nope\nDomain    none\n\nAnswers   404, 40400 Not Found\n", ""}},
+			outcome{0, "Request   GET /nope\nAPI       none\n\nResponds  404, 40400 Not Found\n", ""}},
 		{words("explain GET /nope --json"), explainedNowhere, `POST /v1/explain {"method":"GET","url":"/nope","headers":{}}`, 200,
 			outcome{0, explainedNowhere + "\n", ""}},
 		{words("explain GET /a"), `{"header":{"resultCode":50300,"resultMessage":"50300 this node serves nothing yet","isSuccessful":false}}`,

@@ -20,11 +20,12 @@ import (
 func (a *app) revisionsCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
-		Use:   "revisions KEY [REVISION]",
-		Short: "List the saved revisions of a domain, or print one",
-		Long: "List the saved revisions of a domain, newest first, with author, time and note. With a REVISION, print its\n" +
-			"document. `tollgate diff KEY --from N` compares revisions, `tollgate rollback KEY N` makes one live.",
-		Args: cli.Takes("KEY", "[REVISION]"),
+		Use:   "revisions API [REVISION]",
+		Short: "List an API's revisions, or print one",
+		Long: "List an API's saved revisions, latest first, with the author, time and note of each. With REVISION, print that\n" +
+			"revision's configuration. To compare revisions, use `tollgate diff API --from N`; to redeploy one, use\n" +
+			"`tollgate rollback API N`.",
+		Args: cli.Takes("API", "[REVISION]"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			rq := api.Request{Method: http.MethodGet, Path: api.RevisionsPath(args[0])}
 			if len(args) == 1 {
@@ -71,17 +72,17 @@ func (a *app) rollbackCommand() *cobra.Command {
 	var f clientFlags
 	var ifMatch string
 	cmd := &cobra.Command{
-		Use:   "rollback KEY REVISION",
-		Short: "Make an older revision of a domain live again",
-		Long: "Make an older revision of a domain live again, on all nodes. The draft stays as it is: the next `tollgate\n" +
-			"deploy` makes the draft live. With several regions, REVISION is that of the first; the others go back to the\n" +
-			"revision with the same document.",
+		Use:   "rollback API REVISION",
+		Short: "Redeploy an earlier revision of an API",
+		Long: "Redeploy an earlier revision of an API to all nodes. The draft is left unchanged, so the next `tollgate\n" +
+			"deploy` undoes the rollback. If --admin-url lists several regions, REVISION refers to the first, and the\n" +
+			"others roll back to their revision with the same configuration.",
 		Example: "  tollgate rollback shop 7",
-		Args:    cli.Takes("KEY", "REVISION"),
+		Args:    cli.Takes("API", "REVISION"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			revision, err := strconv.ParseUint(args[1], 10, 64)
 			if err != nil || revision == 0 {
-				return cli.Usagef("%s is no revision: revisions are numbered from 1; `tollgate revisions %s` lists them", cli.Cell(args[1]), cli.Cell(args[0]))
+				return cli.Usagef("invalid revision %s: must be a positive integer; run `tollgate revisions %s` for a list", cli.Cell(args[1]), cli.Cell(args[0]))
 			}
 			return a.rollBack(cmd, &f, args[0], revision, ifMatch)
 		},
@@ -96,7 +97,7 @@ func (a *app) auditCommand() *cobra.Command {
 	var limit int
 	cmd := &cobra.Command{
 		Use:   "audit",
-		Short: "Show who changed what, newest change first",
+		Short: "Show the audit log, latest change first",
 		Args:  cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			query := url.Values{"limit": {strconv.Itoa(limit)}}
@@ -104,7 +105,7 @@ func (a *app) auditCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().IntVar(&limit, "limit", 50, "number of changes, up to 10000")
+	cmd.Flags().IntVar(&limit, "limit", 50, "show the latest `N` changes, up to 10000")
 	return cmd
 }
 
@@ -114,7 +115,7 @@ func showAudit(response []byte, out *bytes.Buffer) error {
 		return err
 	}
 	if len(list) == 0 {
-		out.WriteString("Nobody has changed anything yet.\n")
+		out.WriteString("The audit log is empty.\n")
 		return nil
 	}
 	rows, hasConsumers := make([][]string, len(list)), slices.ContainsFunc(list, func(c api.Audit) bool { return c.Consumer != "" })
@@ -167,7 +168,7 @@ func showRevisionDiff(key string, response []byte, out *bytes.Buffer) error {
 		writeChange(api.Change{Path: c.Path, Draft: c.To, Deployed: c.From}, out)
 	}
 	if d.Truncated {
-		out.WriteString("The node lists no more changes than these; `tollgate revisions KEY REVISION` prints a document.\n")
+		out.WriteString("The list is truncated. To see a full revision, run `tollgate revisions API REVISION`.\n")
 	}
 	return nil
 }
@@ -179,13 +180,13 @@ func (a *app) diffCommand() *cobra.Command {
 	var f clientFlags
 	var from, to uint64
 	cmd := &cobra.Command{
-		Use:   "diff KEY",
+		Use:   "diff API",
 		Short: "Show what a deploy would change, or compare two revisions",
-		Long: "Compare the draft of a domain with its live document, or two revisions with --from and --to. A line with +\n" +
-			"is only in the draft, with - only in the live document. A line with ~ is in both, the live value first.\n" +
-			"Secret keys are hidden, and long values are shortened; --json prints them in full. The exit status is 0 also if there\n" +
-			"are differences.",
-		Args: cli.Takes("KEY"),
+		Long: "Compare an API's draft with its live revision, or compare two revisions with --from and --to. Lines start with\n" +
+			"+ for an added value, - for a removed one, and ~ for a changed one, with the old value first. Secrets are\n" +
+			"masked, and long values are truncated unless you use --json. The exit status is 0 even if there are\n" +
+			"differences.",
+		Args: cli.Takes("API"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query := url.Values{}
 			show := showDiff
@@ -201,8 +202,8 @@ func (a *app) diffCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().Uint64Var(&from, "from", 0, "`REVISION` to compare with (default: the live document)")
-	cmd.Flags().Uint64Var(&to, "to", 0, "`REVISION` to compare (default: the draft)")
+	cmd.Flags().Uint64Var(&from, "from", 0, "the old `REVISION` (default: the live one)")
+	cmd.Flags().Uint64Var(&to, "to", 0, "the new `REVISION` (default: the draft)")
 	return cmd
 }
 
@@ -214,17 +215,17 @@ func showDiff(key string, response []byte, out *bytes.Buffer) error {
 	key = cli.Cell(key)
 	switch {
 	case d.DeployedRevision == nil:
-		fmt.Fprintf(out, "%s: nothing is live yet; `tollgate deploy %s` makes the draft, revision %d, live\n", key, key, d.DraftRevision)
+		fmt.Fprintf(out, "%s: nothing is live yet; run `tollgate deploy %s` to deploy the draft (revision %d)\n", key, key, d.DraftRevision)
 		return nil
 	case d.Equal:
-		fmt.Fprintf(out, "%s: the draft, revision %d, is the same as what is live, revision %d\n", key, d.DraftRevision, *d.DeployedRevision)
+		fmt.Fprintf(out, "%s: the draft (revision %d) is the same as live revision %d\n", key, d.DraftRevision, *d.DeployedRevision)
 		return nil
 	}
 	count := changeCount(len(d.Changes), d.Truncated)
-	fmt.Fprintf(out, "%s: from revision %d, which is live, to the draft, revision %d: %s\n", key, *d.DeployedRevision, d.DraftRevision, count)
+	fmt.Fprintf(out, "%s: from live revision %d to the draft (revision %d): %s\n", key, *d.DeployedRevision, d.DraftRevision, count)
 	writeChanges(&d, out)
 	if d.Truncated {
-		out.WriteString("The node lists no more changes than these; `tollgate export` prints both documents.\n")
+		out.WriteString("The list is truncated. To see both versions in full, run `tollgate export` with and without --deployed.\n")
 	}
 	return nil
 }
@@ -253,7 +254,7 @@ func writeChange(c api.Change, out *bytes.Buffer) {
 	case c.Draft == nil:
 		fmt.Fprintf(out, "- %s: %s\n", path, live)
 	case isMask(c.Draft) && isMask(c.Deployed):
-		fmt.Fprintf(out, "~ %s: another secret\n", path)
+		fmt.Fprintf(out, "~ %s: secret changed\n", path)
 	default:
 		fmt.Fprintf(out, "~ %s: %s -> %s\n", path, live, draft)
 	}

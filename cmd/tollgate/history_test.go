@@ -17,19 +17,19 @@ func TestDiff(t *testing.T) {
 	}{
 		{"diff shop", head + `"equal":false,"changes":[{"path":"$.a","draft":1,"deployed":null},{"path":"$['\u001b[2J']","draft":{"b":"********"}},` +
 			`{"path":"$.c","deployed":[1]},{"path":"$.s","draft":"********","deployed":"********"},{"path":"$.t","draft":` + long + `,"deployed":"********"}],"truncated":false}`,
-			"shop: from revision 2, which is live, to the draft, revision 3: 5 changes\n" +
+			"shop: from live revision 2 to the draft (revision 3): 5 changes\n" +
 				"~ $.a: null -> 1\n" +
 				"+ $['\\x1b[2J']: {\"b\":\"********\"}\n" +
 				"- $.c: [1]\n" +
-				"~ $.s: another secret\n" +
+				"~ $.s: secret changed\n" +
 				"~ $.t: \"********\" -> \"" + strings.Repeat("가", 199) + "…\n"},
 		{"diff shop", head + `"equal":false,"changes":[{"path":"$.a","draft":1}],"truncated":true}`,
-			"shop: from revision 2, which is live, to the draft, revision 3: more than 1 change\n+ $.a: 1\n" +
-				"The node lists no more changes than these; `tollgate export` prints both documents.\n"},
+			"shop: from live revision 2 to the draft (revision 3): more than 1 change\n+ $.a: 1\n" +
+				"The list is truncated. To see both versions in full, run `tollgate export` with and without --deployed.\n"},
 		{"diff shop", head + `"equal":true,"changes":[],"truncated":false}`,
-			"shop: the draft, revision 3, is the same as what is live, revision 2\n"},
+			"shop: the draft (revision 3) is the same as live revision 2\n"},
 		{"diff shop", `{"key":"shop","draftRevision":1,"deployedRevision":null,"equal":false,"changes":[],"truncated":false}`,
-			"shop: nothing is live yet; `tollgate deploy shop` makes the draft, revision 1, live\n"},
+			"shop: nothing is live yet; run `tollgate deploy shop` to deploy the draft (revision 1)\n"},
 		{"diff shop --json", head + `"equal":true,"changes":[],"truncated":false}`, head + `"equal":true,"changes":[],"truncated":false}` + "\n"},
 	} {
 		rec := &recorder{status: 200, response: c.response}

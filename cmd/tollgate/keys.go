@@ -17,9 +17,9 @@ import (
 func (a *app) keysCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
-		Use:   "keys KEY CONSUMER",
-		Short: "List, create and delete the API keys of a consumer",
-		Args:  cli.Takes("KEY", "CONSUMER"),
+		Use:   "keys API CONSUMER",
+		Short: "List, create or delete a consumer's API keys",
+		Args:  cli.Takes("API", "CONSUMER"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.ConsumerPath(args[0], args[1])}, showKeys)
 		},
@@ -49,13 +49,13 @@ func (a *app) addKeyCommand() *cobra.Command {
 	var f clientFlags
 	var had existingKey
 	cmd := &cobra.Command{
-		Use:   "add KEY CONSUMER",
-		Short: "Create an API key, or add one that the client has already",
-		Long: "Create an API key; only this command shows it. With --key-file or --sha256, add the key that the client uses\n" +
-			"already, for example at another gateway. The node only gets its SHA-256.",
+		Use:   "add API CONSUMER",
+		Short: "Create an API key, or add an existing one",
+		Long: "Create an API key and print it. The key cannot be shown again. To add a key that the client already uses, for\n" +
+			"example with another gateway, use --key-file or --sha256; only its SHA-256 hash is sent to the node.",
 		Example: "  tollgate keys add shop kim\n" +
 			"  tollgate keys add partners acme --key-file acme.key",
-		Args: cli.Takes("KEY", "CONSUMER"),
+		Args: cli.Takes("API", "CONSUMER"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			key, err := had.given()
 			if err != nil {
@@ -80,10 +80,10 @@ func (a *app) addKeyCommand() *cobra.Command {
 					return err
 				}
 				if k.Key == "" {
-					fmt.Fprintf(out, "%s: the key is valid on all nodes; its name is %s\n", cli.Cell(args[1]), cli.Cell(k.Prefix))
+					fmt.Fprintf(out, "%s: the key is valid on all nodes; its prefix is %s\n", cli.Cell(args[1]), cli.Cell(k.Prefix))
 					return nil
 				}
-				fmt.Fprintf(a.Stderr, "This is the only time that the key is shown:\n")
+				fmt.Fprintf(a.Stderr, "Save this key now, because it cannot be shown again:\n")
 				fmt.Fprintln(out, k.Key)
 				return nil
 			})
@@ -97,9 +97,9 @@ func (a *app) addKeyCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().StringVar(&had.file, "key-file", "", "`FILE` with the key that the client has already, alone on a line")
-	cmd.Flags().StringVar(&had.sha256, "sha256", "", "SHA-256 of the key that the client has already, as 64 `HEX` digits")
-	cmd.Flags().BoolVar(&had.weak, "weak", false, fmt.Sprintf("accept a key of less than %d characters, which others can guess", consumercsv.MinKeyChars))
+	cmd.Flags().StringVar(&had.file, "key-file", "", "`FILE` containing an existing API key on a single line")
+	cmd.Flags().StringVar(&had.sha256, "sha256", "", "SHA-256 hash of an existing API key, as 64 `HEX` digits")
+	cmd.Flags().BoolVar(&had.weak, "weak", false, fmt.Sprintf("accept a key shorter than %d characters, even though it may be guessable", consumercsv.MinKeyChars))
 	return cmd
 }
 
@@ -113,9 +113,9 @@ type existingKey struct {
 func (k *existingKey) given() (given givenKey, err error) {
 	switch {
 	case k.file != "" && k.sha256 != "":
-		return given, cli.Usagef("--key-file and --sha256: give only one of them")
+		return given, cli.Usagef("--key-file cannot be combined with --sha256")
 	case k.weak && k.file == "":
-		return given, cli.Usagef("--weak: belongs to --key-file")
+		return given, cli.Usagef("--weak requires --key-file")
 	case k.file != "":
 		key, err := readSecret("--key-file", k.file)
 		if err != nil {
@@ -132,9 +132,9 @@ func (k *existingKey) given() (given givenKey, err error) {
 func (a *app) deleteKeyCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
-		Use:   "delete KEY CONSUMER PREFIX",
-		Short: "Delete an API key on all nodes",
-		Args:  cli.Takes("KEY", "CONSUMER", "PREFIX"),
+		Use:   "delete API CONSUMER PREFIX",
+		Short: "Revoke an API key on all nodes",
+		Args:  cli.Takes("API", "CONSUMER", "PREFIX"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.KeysPath(args[0], args[1]) + "/" + url.PathEscape(args[2])}, func(_ []byte, out *bytes.Buffer) error {
 				fmt.Fprintf(out, "%s…: deleted\n", cli.Cell(args[2]))

@@ -84,13 +84,13 @@ func (a *app) rootCommand() *cobra.Command {
 		commands []*cobra.Command
 	}{
 		{"Start here:", []*cobra.Command{a.devCommand(), a.nodeCommand()}},
-		{"Publish APIs:", []*cobra.Command{
+		{"Manage APIs:", []*cobra.Command{
 			a.importCommand(), a.applyCommand(), a.validateCommand(), a.convertCommand(), a.schemaCommand(), a.exportCommand(), a.diffCommand(), a.deployCommand(),
 			a.revisionsCommand(), a.rollbackCommand(), a.apisCommand(),
 			a.productsCommand(), a.cloneCommand(), a.deleteCommand(), a.explainCommand()}},
 		{"Quotas and consumers:", []*cobra.Command{
 			a.quotaCommand(), a.usageCommand(), a.eventsCommand(), a.rateLimitCommand(), a.consumersCommand(), a.keysCommand(), a.signCommand(), a.tokenCommand()}},
-		{"Nodes of a cluster:", []*cobra.Command{
+		{"Manage the cluster:", []*cobra.Command{
 			a.membersCommand(), a.joinCommand(), a.leaveCommand(), a.transferCommand(), a.regionsCommand(), a.keygenCommand(), a.caCommand(), a.certificatesCommand()}},
 		{"Operate:", []*cobra.Command{
 			a.statusCommand(), a.readyCommand(), a.statsCommand(), a.auditCommand(), a.backupCommand(), a.restoreCommand(), a.recoverCommand()}},
@@ -148,7 +148,7 @@ func findBench() (string, error) {
 	}
 	found, err := exec.LookPath(benchName)
 	if err != nil {
-		return "", cli.Usagef("there is no %s beside this program, nor in PATH; `make bin/%s` makes it", benchName, benchName)
+		return "", cli.Usagef("%s was not found next to this program or in PATH; build it with `make bin/%s`", benchName, benchName)
 	}
 	return found, nil
 }

@@ -59,35 +59,35 @@ func TestWrongUsage(t *testing.T) {
 		want string // in stderr
 		env  []string
 	}{
-		{"", "tollgate: a command is missing; `tollgate help` lists them\nSee: tollgate --help\n", nil},
-		{"exprot shop", "tollgate: there is no command \"exprot\"; did you mean export?\nSee: tollgate --help\n", nil},
-		{"help nonsense", "tollgate help: there is no command \"nonsense\"\nSee: tollgate help --help\n", nil},
-		{"help exprot", "tollgate help: there is no command \"exprot\"; did you mean export?\nSee: tollgate help --help\n", nil},
-		{"help export x", "tollgate help: there is no command \"export x\"; did you mean export?\nSee: tollgate help --help\n", nil},
-		{"--json", "tollgate: a command is missing; `tollgate help` lists them\nSee: tollgate --help\n", nil},
+		{"", "tollgate: no command given; run `tollgate help` for a list\nSee: tollgate --help\n", nil},
+		{"exprot shop", "tollgate: unknown command \"exprot\"; did you mean export?\nSee: tollgate --help\n", nil},
+		{"help nonsense", "tollgate help: unknown command \"nonsense\"\nSee: tollgate help --help\n", nil},
+		{"help exprot", "tollgate help: unknown command \"exprot\"; did you mean export?\nSee: tollgate help --help\n", nil},
+		{"help export x", "tollgate help: unknown command \"export x\"; did you mean export?\nSee: tollgate help --help\n", nil},
+		{"--json", "tollgate: no command given; run `tollgate help` for a list\nSee: tollgate --help\n", nil},
 		{"--json keygen", "tollgate keygen: unknown flag: --json\nSee: tollgate keygen --help\n", nil},
-		{"ca", "tollgate ca: the cluster's key is missing: --cluster-key-file or TOLLGATE_CLUSTER_KEY gives it\nSee: tollgate ca --help\n", nil},
+		{"ca", "tollgate ca: the cluster key is required; set it with --cluster-key-file or TOLLGATE_CLUSTER_KEY\nSee: tollgate ca --help\n", nil},
 		{"ca", "tollgate ca: --cluster-key-file: the key has 5 characters, must have at least 32; `tollgate keygen` makes one\nSee: tollgate ca --help\n", []string{"TOLLGATE_CLUSTER_KEY=short"}},
 		{"domains --admin-ca /nowhere --admin-url n1:9001", "tollgate apis: --admin-ca /nowhere: no such file or directory\nSee: tollgate apis --help\n", nil},
 		{"domains --admin-ca " + empty + " --admin-url n1:9001", "tollgate apis: --admin-ca " + empty + ": holds no certificate (PEM)\nSee: tollgate apis --help\n", nil},
 		{"--verbose", "tollgate: unknown flag: --verbose\nSee: tollgate --help\n", nil},
 		{"import", "tollgate import: FILE|- is missing\nSee: tollgate import --help\n", nil},
-		{"deploy a b", "tollgate deploy: unexpected argument \"b\"; it takes KEY\nSee: tollgate deploy --help\n", nil},
-		{"domains x", "tollgate apis: unexpected argument \"x\"; it takes no arguments\nSee: tollgate apis --help\n", nil},
-		{"clone a", "tollgate clone: NEWKEY is missing\nSee: tollgate clone --help\n", nil},
-		{"delete shop", "tollgate delete: deleting a domain cannot be undone: repeat its key with --confirm shop\nSee: tollgate delete --help\n", nil},
-		{"delete shop --confirm sohp", "tollgate delete: deleting a domain cannot be undone: repeat its key with --confirm shop\nSee: tollgate delete --help\n", nil},
-		{"join n4 --admin-address 10.0.0.4:9001", "tollgate join: --cluster-address, --proxy-address must be given: the addresses where the other nodes and clients reach n4\nSee: tollgate join --help\n", nil},
-		{"quota adjust shop --add ten", "tollgate quota adjust: --add ten: must be a whole number\nSee: tollgate quota adjust --help\n", nil},
+		{"deploy a b", "tollgate deploy: unexpected argument \"b\"; expected API\nSee: tollgate deploy --help\n", nil},
+		{"domains x", "tollgate apis: unexpected argument \"x\"; expected no arguments\nSee: tollgate apis --help\n", nil},
+		{"clone a", "tollgate clone: NEW_API is missing\nSee: tollgate clone --help\n", nil},
+		{"delete shop", "tollgate delete: deleting an API cannot be undone; to proceed, add --confirm shop\nSee: tollgate delete --help\n", nil},
+		{"delete shop --confirm sohp", "tollgate delete: deleting an API cannot be undone; to proceed, add --confirm shop\nSee: tollgate delete --help\n", nil},
+		{"join n4 --admin-address 10.0.0.4:9001", "tollgate join: missing --cluster-address, --proxy-address: set the addresses at which other nodes and clients can reach n4\nSee: tollgate join --help\n", nil},
+		{"quota adjust shop --add ten", "tollgate quota adjust: invalid --add ten: must be an integer\nSee: tollgate quota adjust --help\n", nil},
 		{"domains --timeout soon", "tollgate apis: invalid argument \"soon\" for \"--timeout\" flag: time: invalid duration \"soon\"\nSee: tollgate apis --help\n", nil},
-		{"domains --timeout 0s", "tollgate apis: --timeout 0s: must be more than 0\nSee: tollgate apis --help\n", nil},
+		{"domains --timeout 0s", "tollgate apis: invalid --timeout 0s: must be greater than 0\nSee: tollgate apis --help\n", nil},
 		{"domains --admin-url ftp://127.0.0.1:9001", "tollgate apis: --admin-url: \"ftp://127.0.0.1:9001\" must be HOST:PORT, or an http or https URL such as https://127.0.0.1:9001\nSee: tollgate apis --help\n", nil},
 		{"domains", "tollgate apis: TOLLGATE_ADMIN_URL: \"\" must be HOST:PORT, or an http or https URL such as https://127.0.0.1:9001\nSee: tollgate apis --help\n", []string{"TOLLGATE_ADMIN_URL=http://a:1,"}},
-		{"domains --token x --token-file y", "tollgate apis: --token and --token-file: give only one of them\nSee: tollgate apis --help\n", nil},
-		{"domains", "tollgate apis: TOLLGATE_TOKEN and TOLLGATE_TOKEN_FILE: set only one of them\nSee: tollgate apis --help\n", []string{"TOLLGATE_TOKEN=x", "TOLLGATE_TOKEN_FILE=y"}},
+		{"domains --token x --token-file y", "tollgate apis: --token cannot be combined with --token-file\nSee: tollgate apis --help\n", nil},
+		{"domains", "tollgate apis: TOLLGATE_TOKEN and TOLLGATE_TOKEN_FILE are both set; unset one of them\nSee: tollgate apis --help\n", []string{"TOLLGATE_TOKEN=x", "TOLLGATE_TOKEN_FILE=y"}},
 		{"domains --token-file /nowhere", "tollgate apis: --token-file /nowhere: no such file or directory\nSee: tollgate apis --help\n", nil},
 		{"domains --token-file " + empty, "tollgate apis: --token-file " + empty + ": is empty\nSee: tollgate apis --help\n", nil},
-		{"domains --token-file " + spaced, "tollgate apis: --token-file " + spaced + ": must be one line of ASCII letters, digits and signs, without spaces\nSee: tollgate apis --help\n", nil},
+		{"domains --token-file " + spaced, "tollgate apis: --token-file " + spaced + ": must be one line of printable ASCII characters, without spaces\nSee: tollgate apis --help\n", nil},
 	} {
 		got := command{args: words(c.args), env: c.env}.run(t.Context())
 		if want := (outcome{cli.Usage, "", c.want}); got != want {
@@ -124,7 +124,7 @@ func TestFormerBench(t *testing.T) {
 func TestEmptyArgument(t *testing.T) {
 	t.Parallel()
 	got := command{args: []string{"export", ""}}.run(t.Context())
-	if want := (outcome{cli.Usage, "", "tollgate export: KEY is empty\nSee: tollgate export --help\n"}); got != want {
+	if want := (outcome{cli.Usage, "", "tollgate export: API is empty\nSee: tollgate export --help\n"}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
@@ -187,7 +187,7 @@ func TestValidate(t *testing.T) {
 	t.Parallel()
 	good := writeFile(t, "good.json", document)
 	bad := writeFile(t, "bad.json", strings.Replace(document, `"/shop"`, `"shop"`, 1))
-	if got, want := (command{args: []string{"validate", good}}).run(t.Context()), (outcome{cli.Done, good + " is valid: domain shop (Shop) with 1 endpoint and 1 quota condition\n  GET /shop/x → http://127.0.0.1:8080/x\n", ""}); got != want {
+	if got, want := (command{args: []string{"validate", good}}).run(t.Context()), (outcome{cli.Done, good + " is valid: API shop (Shop) with 1 route and 1 limit\n  GET /shop/x → http://127.0.0.1:8080/x\n", ""}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	if got, want := (command{args: words("validate - --json"), stdin: document}).run(t.Context()), (outcome{cli.Done, `{"valid":true,"key":"shop","name":"Shop","errors":[],"warnings":[]}` + "\n", ""}); got != want {
@@ -207,7 +207,7 @@ func TestValidate(t *testing.T) {
 	}
 	const openapi = "openapi: 3.1.0\ninfo: {title: Pets}\npaths: {/pets: {get: {}}}\n"
 	got = command{args: append(words("validate - --key pets --scheme https --endpoint-server http://h --name"), "My pets"), stdin: openapi}.run(t.Context())
-	if want := (outcome{cli.Done, "the document is valid: domain pets (My pets) with 1 endpoint and 0 quota conditions\n  GET /pets/pets → http://h/pets\n", ""}); got != want {
+	if want := (outcome{cli.Done, "the document is valid: API pets (My pets) with 1 route and 0 limits\n  GET /pets/pets → http://h/pets\n", ""}); got != want {
 		t.Errorf("OpenAPI in YAML: %+v", got)
 	}
 	got = command{args: words("validate /nowhere.json")}.run(t.Context())
@@ -216,7 +216,7 @@ func TestValidate(t *testing.T) {
 	}
 	plain := `{"swagger":"2.0","info":{"title":"Shop"},"basePath":"/shop","schemes":["http"],"paths":{"/x":{"get":{}}}}`
 	got = command{args: words("validate - --endpoint-server http://127.0.0.1:8080"), stdin: plain}.run(t.Context())
-	if want := (outcome{cli.Done, "the document is valid: domain shop (Shop) with 1 endpoint and 0 quota conditions\n  GET /shop/x → http://127.0.0.1:8080/shop/x\n", ""}); got != want {
+	if want := (outcome{cli.Done, "the document is valid: API shop (Shop) with 1 route and 0 limits\n  GET /shop/x → http://127.0.0.1:8080/shop/x\n", ""}); got != want {
 		t.Errorf("plain: %+v", got)
 	}
 }
@@ -230,7 +230,7 @@ func TestOutputThatFails(t *testing.T) {
 	t.Parallel()
 	var errs bytes.Buffer
 	status := run(t.Context(), []string{"version"}, strings.NewReader(""), brokenWriter{}, &errs, nil)
-	if want := "tollgate version: write the answer: invalid argument\n"; status != cli.Failed || errs.String() != want {
+	if want := "tollgate version: cannot write the output: invalid argument\n"; status != cli.Failed || errs.String() != want {
 		t.Errorf("%d %q", status, errs.String())
 	}
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/tollgate/tollgate/store/config/overlay"
 )
 
-// This file has what the commands need for a native file, which can hold several APIs and products.
+// This file implements the commands' support for native files, each of which can declare several APIs and products.
 
 // defaultFile returns ./tollgate.yaml if it is native, or "". A file that cannot be read counts as native, so that
 // the command reports the cause.
@@ -51,7 +51,7 @@ func (a *app) readInput(name string) (overlay.File, error) {
 // still returns the entries that could be assembled.
 func (a *app) assemble(file overlay.File, flags *documentFlags) ([]assembly.Entry, error) {
 	if flags.with != nil {
-		return nil, cli.Usagef("--with cannot be used with a native file; set openapi on the API, and write the settings beside it or under routes")
+		return nil, cli.Usagef("--with cannot be used with a native file; set openapi on the API, and write the settings next to it or under routes")
 	}
 	assembled, err := assembly.Assemble(file, a.Env, assembly.Directory(filepath.Dir(file.Name)))
 	var problems overlay.Problems

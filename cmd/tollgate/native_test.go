@@ -109,7 +109,7 @@ func TestNativeLifecycle(t *testing.T) {
 			"tollgate.yaml:15: apis.orders.routes['POST /order']: is not in specs/openapi.json; the nearest operation is POST /orders",
 			"tollgate.yaml:2: products.partners.titel: is unknown; did you mean title?")
 	}
-	p.run("diff shop", cli.Done, "is the same as what is live")
+	p.run("diff shop", cli.Done, "is the same as live revision")
 	p.write("tollgate.yaml", twoAPIs)
 	p.write("specs/openapi.json", strings.Replace(ordersOpenAPI, `"paths": {`, `"paths": {"x": {"get": {}}, `, 1))
 	p.run("apply -f @", cli.Failed, "specs/openapi.json:2: apis.orders.openapi.paths.x: ")
@@ -182,14 +182,14 @@ func TestNativeFlags(t *testing.T) {
 func TestDefaultFile(t *testing.T) {
 	p := newProject(t, "http://"+nodetest.Start(t, 1).Nodes[0].AdminAddr())
 	t.Chdir(p.dir)
-	p.run("validate", cli.Usage, "FILE|- is missing")
-	p.run("apply", cli.Usage, "-f is missing")
+	p.run("validate", cli.Usage, "nothing to validate")
+	p.run("apply", cli.Usage, "nothing to apply")
 	p.write("tollgate.yaml", "api: {a: {backend: 'http://127.0.0.1:8100'}}")
 	p.run("apply", cli.Usage, "ignoring ./tollgate.yaml")
 	p.run("validate tollgate.yaml", cli.Failed, "tollgate.yaml:1: api: is unknown; did you mean apis?")
 	p.write("tollgate.yaml", "apis: {a: {backend: 'http://127.0.0.1:8100'}}")
 	p.run("validate", cli.Done, "tollgate.yaml is valid")
-	p.run("apply --file=", cli.Usage, "-f is missing")
+	p.run("apply --file=", cli.Usage, "nothing to apply")
 	p.run("apply", cli.Done, "a: revision 1 is live, from tollgate.yaml")
 }
 

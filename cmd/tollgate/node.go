@@ -50,11 +50,11 @@ func (a *app) nodeCommand() *cobra.Command {
 	var check bool
 	cmd := &cobra.Command{
 		Use:   "node",
-		Short: "Run a node",
-		Long: "Run a node of a cluster. Use the same command line for the first start and for every later one:\n" +
-			"a node with state ignores --bootstrap, and needs --join only to find a cluster that has moved.\n\n" +
-			"Each flag is also an environment variable (--data-dir is TOLLGATE_DATA_DIR) and a key of the YAML file\n" +
-			"that --config names (data-dir: /var/lib/tollgate). A flag comes before the variable, the variable before the file.",
+		Short: "Run a cluster node",
+		Long: "Run a cluster node. You can use the same command line for every start, because a node that already has state\n" +
+			"ignores --bootstrap, and uses --join only to find a cluster whose addresses have changed.\n\n" +
+			"Every flag can also be set with an environment variable (TOLLGATE_DATA_DIR for --data-dir) or in the YAML file\n" +
+			"given with --config (data-dir: /var/lib/tollgate). Flags override variables, and variables override the file.",
 		Example: "  tollgate node --id n1 --data-dir /var/lib/tollgate --bootstrap",
 		Args:    cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -96,8 +96,8 @@ func (a *app) nodeCommand() *cobra.Command {
 			f.NoOptDefVal = "true"
 		}
 	}
-	flags.String(flagConfig, "", "YAML `FILE` of settings")
-	flags.BoolVar(&check, flagCheck, false, "check the settings and the files that they name, print what the node would run with, and start nothing")
+	flags.String(flagConfig, "", "read settings from this YAML `FILE`")
+	flags.BoolVar(&check, flagCheck, false, "validate the settings and the files they refer to, print the effective values, and exit")
 	for _, s := range node.Former {
 		flags.Var(&flagValue{Setting: s}, s.Name, s.Help)
 		_ = flags.MarkHidden(s.Name) // cannot fail: the flag exists
@@ -116,11 +116,11 @@ func (a *app) runNode(ctx context.Context, cfg node.Config, hangUps <-chan os.Si
 		if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 			return nil // canceled during startup
 		}
-		return fmt.Errorf("the node does not start: %w", err)
+		return fmt.Errorf("the node failed to start: %w", err)
 	}
 	watch.running.Store(&n)
 	notify(cfg.Logger, daemon.SdNotifyReady)
-	cfg.Logger.Info("node runs", "id", cfg.ID, "listen", n.ProxyAddr(), "admin", n.AdminAddr(), "cluster", n.ClusterAddr())
+	cfg.Logger.Info("node started", "id", cfg.ID, "listen", n.ProxyAddr(), "admin", n.AdminAddr(), "cluster", n.ClusterAddr())
 
 	fatal := a.waitForEnd(ctx, cfg, n, hangUps)
 	if errors.Is(fatal, store.ErrDiskHung) {
@@ -133,7 +133,7 @@ func (a *app) runNode(ctx context.Context, cfg node.Config, hangUps <-chan os.Si
 	defer cancel()
 	began := time.Now()
 	if err := n.Close(stop); err != nil {
-		return errors.Join(fatal, fmt.Errorf("the node did not stop in good order: %w", err))
+		return errors.Join(fatal, fmt.Errorf("the node did not shut down cleanly: %w", err))
 	}
 	cfg.Logger.Info("node stopped", "id", cfg.ID, "tookSeconds", time.Since(began).Round(time.Millisecond).Seconds())
 	return fatal
@@ -142,7 +142,7 @@ func (a *app) runNode(ctx context.Context, cfg node.Config, hangUps <-chan os.Si
 // notify reports the node's state to systemd, if systemd started it (see sd_notify(3)).
 func notify(logger *slog.Logger, state string) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
-		logger.Warn("systemd could not be told how the node stands", "state", state, "error", err)
+		logger.Warn("failed to notify systemd", "state", state, "error", err)
 	}
 }
 
@@ -155,14 +155,14 @@ func (a *app) waitForEnd(ctx context.Context, cfg node.Config, n runningNode, ha
 			cfg.Logger.Info("reloading certificates and token files, reopening the access log", "id", cfg.ID)
 			_ = n.Reload() // Reload logs its own errors
 		case <-ctx.Done():
-			cfg.Logger.Info("node stops", "id", cfg.ID, "lameDuckSeconds", cfg.LameDuck.Seconds(), "drainTimeoutSeconds", cfg.DrainTimeout.Seconds())
+			cfg.Logger.Info("node stopping", "id", cfg.ID, "lameDuckSeconds", cfg.LameDuck.Seconds(), "drainTimeoutSeconds", cfg.DrainTimeout.Seconds())
 			return nil
 		case <-n.Done():
 			fatal := n.Err()
 			if fatal == nil {
-				fatal = errors.New("for no reason that it gives")
+				fatal = errors.New("no reason given")
 			}
-			return fmt.Errorf("the node ended by itself: %w", fatal)
+			return fmt.Errorf("the node stopped unexpectedly: %w", fatal)
 		}
 	}
 }
@@ -238,7 +238,7 @@ func (a *app) checkNode(all *settings, cfg node.Config) error {
 		at, ok := all.given[s.Name]
 		switch {
 		case !ok: // the key came from the environment
-			rows = append(rows, [2]string{"# the cluster's key: " + maskedSecret, envClusterKey})
+			rows = append(rows, [2]string{"# cluster key: " + maskedSecret, envClusterKey})
 			continue
 		case s.Value(&cfg) != nil:
 			at.value = s.Value(&cfg) // includes derived defaults
@@ -254,7 +254,7 @@ func (a *app) checkNode(all *settings, cfg node.Config) error {
 		rows = append(rows, [2]string{text, at.from})
 	}
 	if all.token.from != "" {
-		rows = append(rows, [2]string{"# a former secret: " + maskedSecret, all.token.from})
+		rows = append(rows, [2]string{"# deprecated secret: " + maskedSecret, all.token.from})
 	}
 	var out bytes.Buffer
 	for _, row := range rows {
@@ -346,7 +346,7 @@ const memoryShare = 0.9
 func limitMemory(logger *slog.Logger, limit memlimit.Provider) {
 	_, err := memlimit.Set(memlimit.WithRatio(memoryShare), memlimit.WithProvider(limit))
 	if err != nil && !errors.Is(err, memlimit.ErrNoCgroup) && !errors.Is(err, memlimit.ErrCgroupsNotSupported) {
-		logger.Warn("the memory limit of this container cannot be read; GOMEMLIMIT sets one", "error", err)
+		logger.Warn("cannot read the container's memory limit; set GOMEMLIMIT instead", "error", err)
 	}
 }
 
@@ -378,14 +378,14 @@ func (w *watchdog) begin() {
 }
 
 func (w *watchdog) forceExit() {
-	step := "the start"
+	step := "startup"
 	if n := w.running.Load(); n != nil {
 		step = (*n).Stopping()
 	}
 	said := make(chan struct{})
 	go func() {
 		defer close(said)
-		fmt.Fprintf(w.app.Stderr, "tollgate node: the stop hangs at: %s; the process ends without it\n", step)
+		fmt.Fprintf(w.app.Stderr, "tollgate node: shutdown is stuck at: %s; exiting anyway\n", step)
 	}()
 	select {
 	case <-said:

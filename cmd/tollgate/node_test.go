@@ -80,7 +80,7 @@ func TestNodeStops(t *testing.T) {
 	}{
 		"in good order": {&fakeNode{}, outcome{cli.Done, "", ""}},
 		"too late": {&fakeNode{closeErr: context.DeadlineExceeded},
-			outcome{cli.Failed, "", "tollgate node: the node did not stop in good order: context deadline exceeded\n"}},
+			outcome{cli.Failed, "", "tollgate node: the node did not shut down cleanly: context deadline exceeded\n"}},
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -101,7 +101,7 @@ func TestNodeEndsByItself(t *testing.T) {
 	n := &fakeNode{done: make(chan struct{}), err: errors.New("the disk hangs")}
 	close(n.done)
 	got := command{args: nodeArgs, open: opens(n)}.run(t.Context())
-	if want := (outcome{cli.Failed, "", "tollgate node: the node ended by itself: the disk hangs\n"}); got != want || n.closed != 1 {
+	if want := (outcome{cli.Failed, "", "tollgate node: the node stopped unexpectedly: the disk hangs\n"}); got != want || n.closed != 1 {
 		t.Errorf("%+v, closed %d times", got, n.closed)
 	}
 }
@@ -212,14 +212,14 @@ func TestSignals(t *testing.T) {
 	t.Parallel()
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT} {
 		c := startChild(t, "stops")
-		c.signalAfter(t, "node runs", sig)
+		c.signalAfter(t, "node started", sig)
 		if got, _ := c.exit(t); got != cli.Done {
 			t.Errorf("%v: exit status %d", sig, got)
 		}
 	}
 	c := startChild(t, "hangs")
-	c.signalAfter(t, "node runs", syscall.SIGTERM)
-	c.signalAfter(t, "node stops", syscall.SIGTERM)
+	c.signalAfter(t, "node started", syscall.SIGTERM)
+	c.signalAfter(t, "node stopping", syscall.SIGTERM)
 	if got, _ := c.exit(t); got != cli.Failed {
 		t.Errorf("second signal: exit status %d", got)
 	}
@@ -243,7 +243,7 @@ func TestHangUps(t *testing.T) {
 	if err := c.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	if got, rest := c.exit(t); got != cli.Failed || !strings.Contains(rest, "the stop hangs at: the start") {
+	if got, rest := c.exit(t); got != cli.Failed || !strings.Contains(rest, "shutdown is stuck at: startup") {
 		t.Errorf("SIGHUP while it starts: exit status %d: %s", got, rest)
 	}
 }
@@ -253,9 +253,9 @@ func TestHangingStop(t *testing.T) {
 	t.Parallel()
 	began := time.Now()
 	c := startChild(t, "hangs", "--lame-duck", "100ms", "--drain-timeout", "200ms")
-	c.signalAfter(t, "node runs", syscall.SIGTERM)
+	c.signalAfter(t, "node started", syscall.SIGTERM)
 	got, rest := c.exit(t)
-	if got != cli.Failed || !strings.Contains(rest, "tollgate node: the stop hangs at: the disk; the process ends without it\n") {
+	if got != cli.Failed || !strings.Contains(rest, "tollgate node: shutdown is stuck at: the disk; exiting anyway\n") {
 		t.Errorf("exit status %d: %s", got, rest)
 	}
 	if took := time.Since(began); took < 5*time.Second {
@@ -321,7 +321,7 @@ func TestNodeCheck(t *testing.T) {
 		"id: n1": "TOLLGATE_ID", "data-dir: " + dir: "--data-dir", "quota-wait: 3s": "quota-wait in " + config,
 		"max-conns: 500": "max-conns in " + config, "max-conns-per-client: 250": "default", "body-memory: 64MiB": "--body-memory",
 		`join: ['https://a:1', 'https://b:2']`: "join in " + config, "bootstrap: false": "default", "log-level: info": "default",
-		"# the cluster's key: ********": "TOLLGATE_CLUSTER_KEY",
+		"# cluster key: ********": "TOLLGATE_CLUSTER_KEY",
 	} {
 		if lines[text] != from {
 			t.Errorf("%q comes from %q, want %q", text, lines[text], from)

@@ -26,11 +26,11 @@ func (a *app) quotaCommand() *cobra.Command {
 	var nearest bool
 	var watch time.Duration
 	cmd := &cobra.Command{
-		Use:   "quota KEY",
-		Short: "Show, reset and adjust the quotas of a domain",
+		Use:   "quota API",
+		Short: "Show, reset or adjust an API's quota usage",
 		Example: "  tollgate quota shop --caller kim\n" +
 			"  tollgate quota shop --top 10 --watch 2s",
-		Args: cli.Takes("KEY"),
+		Args: cli.Takes("API"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query := url.Values{}
 			if cmd.Flags().Changed("caller") {
@@ -54,10 +54,10 @@ func (a *app) quotaCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().StringVar(&caller, "caller", "", "show the quotas of one caller; `VALUE` is an address, a consumer, or the value of a header, label or claim")
-	cmd.Flags().IntVar(&top, "top", 0, "also show the `N` callers that have used most, for each condition")
-	cmd.Flags().BoolVar(&nearest, "nearest", false, "with --top, show the callers with the smallest part of their maximum left")
-	cmd.Flags().DurationVar(&watch, "watch", 0, "repeat after each `DURATION`, such as 2s, until Ctrl-C")
+	cmd.Flags().StringVar(&caller, "caller", "", "show usage for one `CALLER`: an IP address, a consumer ID, or the value of a header, label or claim")
+	cmd.Flags().IntVar(&top, "top", 0, "also show the `N` callers with the highest usage of each limit")
+	cmd.Flags().BoolVar(&nearest, "nearest", false, "with --top, rank callers by how close they are to their limit")
+	cmd.Flags().DurationVar(&watch, "watch", 0, "refresh at this `INTERVAL`, such as 2s, until you press Ctrl-C")
 	cmd.AddCommand(a.resetQuotaCommand(), a.adjustQuotaCommand())
 	return cmd
 }
@@ -95,21 +95,21 @@ func showQuota(key string, response []byte, out *bytes.Buffer) (err error) {
 	}
 	if len(quota.Conditions) == 0 {
 		if len(quota.InFlight) == 0 {
-			fmt.Fprintf(out, "%s: no quota is in force\n", cli.Cell(key))
+			fmt.Fprintf(out, "%s: no limits are in effect\n", cli.Cell(key))
 		}
 		return nil
 	}
 	// Only show the BY column if a quota needs it.
 	callers := slices.ContainsFunc(quota.Conditions, func(c api.Condition) bool { return whose(&c) != "" })
-	scope, by := "ENDPOINT", ""
+	by := ""
 	if callers {
 		by = "|BY"
 	}
 	spelled := ""
 	if quota.Native {
-		scope, spelled = "ROUTE", "|LIMIT"
+		spelled = "|LIMIT"
 	}
-	head := scope + by + "|USED|LEASED|LOST|MAX|PER|PHASE|WINDOW ENDS" + spelled
+	head := "ROUTE" + by + "|USED|LEASED|LOST|MAX|PER|PHASE|WINDOW ENDS" + spelled
 	hasEach := false // whether any limit has per-caller counters
 	rows := make([][]string, len(quota.Conditions))
 	for i, c := range quota.Conditions {
@@ -124,7 +124,7 @@ func showQuota(key string, response []byte, out *bytes.Buffer) (err error) {
 		if c.WindowMax != nil {
 			most = *c.WindowMax
 		}
-		rows[i] = []string{scopeOf(&quota, c.Endpoint)}
+		rows[i] = []string{routeOf(c.Endpoint)}
 		if callers {
 			rows[i] = append(rows[i], whose(&c))
 		}
@@ -145,7 +145,7 @@ func showQuota(key string, response []byte, out *bytes.Buffer) (err error) {
 	}
 	if len(quota.Top) == 0 {
 		if hasEach {
-			fmt.Fprintf(out, "\nEach caller has a counter of its own: `tollgate quota %s --top 10` shows those who have used most.\n", cli.Cell(key))
+			fmt.Fprintf(out, "\nUsage is counted per caller. To see the heaviest users, run `tollgate quota %s --top 10`.\n", cli.Cell(key))
 		}
 		return nil
 	}
@@ -156,9 +156,9 @@ func showQuota(key string, response []byte, out *bytes.Buffer) (err error) {
 		if name == "" {
 			name = c.Digest
 		}
-		rows[i] = []string{scopeOf(&quota, c.Endpoint), c.By, windowText(c.Window), name, strconv.FormatUint(c.Used, 10), maximum(c.WindowMax), c.WindowEndsAt}
+		rows[i] = []string{routeOf(c.Endpoint), c.By, windowText(c.Window), name, strconv.FormatUint(c.Used, 10), maximum(c.WindowMax), c.WindowEndsAt}
 	}
-	return cli.Table(out, scope+"|BY|WINDOW|CALLER OR DIGEST|USED|MAX|WINDOW ENDS", rows)
+	return cli.Table(out, "ROUTE|BY|WINDOW|CALLER OR DIGEST|USED|MAX|WINDOW ENDS", rows)
 }
 
 // maximum formats a window's limit, or "-" for a meter.
@@ -169,19 +169,12 @@ func maximum(n uint64) string {
 	return strconv.FormatUint(n, 10)
 }
 
-func endpointOf(endpoint *string) string {
+// routeOf formats the route that a limit is set on.
+func routeOf(endpoint *string) string {
 	if endpoint == nil {
-		return "(whole domain)"
-	}
-	return *endpoint
-}
-
-// scopeOf is like endpointOf, but uses the terms of the API's format.
-func scopeOf(q *api.Quota, endpoint *string) string {
-	if q.Native && endpoint == nil {
 		return "(all routes)"
 	}
-	return endpointOf(endpoint)
+	return *endpoint
 }
 
 // spell describes a limit in words. most is its value in the current window.
@@ -234,13 +227,13 @@ type windowFlags struct {
 
 func (f *windowFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.window, "window", "", "`WINDOW` of the condition: its resetTimeSeconds, or the unit of its period")
+	flags.StringVar(&f.window, "window", "", "the limit's `WINDOW`: its length in seconds, or a calendar unit such as month")
 	flags.StringVar(&f.endpoint, "route", "", "`ROUTE` that the limit is set on, such as \"GET /items/{id}\" (default: the API itself)")
 	cli.Alias(cmd, "route", "endpoint")
-	flags.StringVar(&f.by, "by", "", "value of `BY` in the condition")
-	flags.StringVar(&f.caller, "caller", "", "caller whose window changes, with --by; `VALUE` is that of tollgate quota --caller")
-	flags.BoolVar(&f.shadow, "shadow", false, "select the shadow condition")
-	flags.Int64Var(&f.windowID, "window-id", 0, "change the window only if it still has this `ID` (tollgate quota --json prints it)")
+	flags.StringVar(&f.by, "by", "", "what the limit is keyed `BY`, such as consumer or ip")
+	flags.StringVar(&f.caller, "caller", "", "with --by, the `CALLER` whose window to change, as in tollgate quota --caller")
+	flags.BoolVar(&f.shadow, "shadow", false, "select the limit that is in shadow mode")
+	flags.Int64Var(&f.windowID, "window-id", 0, "change the window only if it still has this `ID`, which makes retries safe (see tollgate quota --json)")
 	_ = cmd.MarkFlagRequired("window")
 }
 
@@ -271,17 +264,17 @@ func (a *app) resetQuotaCommand() *cobra.Command {
 	var f clientFlags
 	var w windowFlags
 	cmd := &cobra.Command{
-		Use:     "reset KEY",
-		Short:   "End the running window; the next request opens a new one",
+		Use:     "reset API",
+		Short:   "Reset a limit by ending its current window",
 		Example: "  tollgate quota reset shop --window month --by consumer --caller kim",
-		Args:    cli.Takes("KEY"),
+		Args:    cli.Takes("API"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			body, err := w.body(nil)
 			if err != nil {
 				return err
 			}
 			return a.call(cmd, &f, api.Request{Method: http.MethodPost, Path: api.QuotaPath(args[0]) + "/reset", Body: body}, func(_ []byte, out *bytes.Buffer) error {
-				fmt.Fprintf(out, "%s: the window has ended; the next call opens another\n", cli.Cell(args[0]))
+				fmt.Fprintf(out, "%s: the window was reset; the next request starts a new one\n", cli.Cell(args[0]))
 				return nil
 			})
 		},
@@ -296,24 +289,24 @@ func (a *app) adjustQuotaCommand() *cobra.Command {
 	var w windowFlags
 	var add int64
 	cmd := &cobra.Command{
-		Use:     "adjust KEY",
-		Short:   "Raise or lower the maximum of the running window",
+		Use:     "adjust API",
+		Short:   "Raise or lower a limit for the current window only",
 		Example: "  tollgate quota adjust shop --window 86400 --add 1000",
-		Args:    cli.Takes("KEY"),
+		Args:    cli.Takes("API"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			body, err := w.body(map[string]any{"add": add})
 			if err != nil {
 				return err
 			}
 			return a.call(cmd, &f, api.Request{Method: http.MethodPost, Path: api.QuotaPath(args[0]) + "/adjust", Body: body}, func(_ []byte, out *bytes.Buffer) error {
-				fmt.Fprintf(out, "%s: %+d for the window that runs\n", cli.Cell(args[0]), add)
+				fmt.Fprintf(out, "%s: %+d for the current window\n", cli.Cell(args[0]), add)
 				return nil
 			})
 		},
 	}
 	f.add(cmd)
 	w.add(cmd)
-	cmd.Flags().Int64Var(&add, "add", 0, "add `N` requests to the maximum; a negative number lowers it")
+	cmd.Flags().Int64Var(&add, "add", 0, "raise the limit by `N` units, or lower it if N is negative")
 	_ = cmd.MarkFlagRequired("add")
 	return cmd
 }
@@ -329,7 +322,7 @@ func showInFlight(q *api.Quota, out *bytes.Buffer) error {
 		if used.Waiting > 0 {
 			waited = fmt.Sprintf("%.1fs", used.WaitedSeconds)
 		}
-		rows = append(rows, []string{scopeOf(q, l.Endpoint), whose, strconv.Itoa(used.Running), strconv.FormatUint(most, 10), strconv.Itoa(used.Waiting), waited})
+		rows = append(rows, []string{routeOf(l.Endpoint), whose, strconv.Itoa(used.Running), strconv.FormatUint(most, 10), strconv.Itoa(used.Waiting), waited})
 	}
 	for i := range q.InFlight {
 		l := &q.InFlight[i]
@@ -344,11 +337,11 @@ func showInFlight(q *api.Quota, out *bytes.Buffer) error {
 			row(l, by+" "+c.Caller, c.Max, c.InUse)
 		}
 	}
-	if err := cli.Table(out, "CALLS IN FLIGHT|BY|RUNNING|MAX|WAITING|FOR", rows); err != nil {
+	if err := cli.Table(out, "CONCURRENCY LIMIT ON|BY|RUNNING|MAX|WAITING|FOR", rows); err != nil {
 		return err
 	}
 	if len(q.Missing) > 0 {
-		fmt.Fprintf(out, "\nWithout the calls of %s, which did not answer.\n", strings.Join(q.Missing, ", "))
+		fmt.Fprintf(out, "\nRequests on %s are not included, because there was no response.\n", strings.Join(q.Missing, ", "))
 	}
 	return nil
 }

@@ -24,10 +24,10 @@ import (
 func (a *app) rateLimitCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ratelimit",
-		Short: "Manage the limits of Envoy's rate limit service",
-		Long: "Manage the limits that the nodes count for other gateways, over Envoy's rate limit service. The files have the\n" +
-			"format of envoyproxy/ratelimit. Each domain also has revisions under the key ratelimit~DOMAIN, for the commands\n" +
-			"revisions, rollback, diff and quota.",
+		Short: "Manage limits for the Envoy rate limit service",
+		Long: "Manage the limits that Tollgate enforces for other proxies through Envoy's rate limit service protocol. The\n" +
+			"files use the envoyproxy/ratelimit format. To use the revisions, rollback, diff and quota commands on a\n" +
+			"domain, pass ratelimit~DOMAIN as the API name.",
 		Args: cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -40,14 +40,15 @@ func (a *app) rateLimitApplyCommand() *cobra.Command {
 	var from string
 	var dryRun, recursive, merge bool
 	cmd := &cobra.Command{
-		Use:     "apply -f DIR",
-		Short:   "Make the limits of all files of a folder hold",
-		Long:    "Make the limits of all files (*.yaml, *.yml, *.json) of a folder, or of one file, hold on all nodes, and show the\nchanges. The command changes nothing if a file is wrong. Domains without a file keep their limits.",
+		Use:   "apply -f PATH",
+		Short: "Deploy rate limit files",
+		Long: "Deploy a rate limit file, or all such files (*.yaml, *.yml, *.json) in a directory, and show what changed. If\n" +
+			"any file is invalid, nothing is deployed. Domains that are not in the files keep their limits.",
 		Example: "  tollgate ratelimit apply -f limits --dry-run",
 		Args:    cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if from == "" {
-				return cli.Usagef("-f is missing: the folder of the files")
+				return cli.Usagef("-f is required; set it to a rate limit file or a directory of them")
 			}
 			c, err := a.client(&f)
 			if err != nil {
@@ -62,10 +63,10 @@ func (a *app) rateLimitApplyCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().StringVarP(&from, "file", "f", "", "`DIR` of the files, or one file")
-	cmd.Flags().BoolVar(&recursive, "recursive", false, "also read the files in subfolders")
-	cmd.Flags().BoolVar(&merge, "merge", false, "put the limits of files with the same domain together")
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes, but change nothing")
+	cmd.Flags().StringVarP(&from, "file", "f", "", "`PATH` to a rate limit file or a directory of them")
+	cmd.Flags().BoolVar(&recursive, "recursive", false, "include files in subdirectories")
+	cmd.Flags().BoolVar(&merge, "merge", false, "combine files that configure the same domain")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes without making them")
 	return cmd
 }
 
@@ -73,7 +74,7 @@ func (a *app) rateLimitListCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List the domains that have limits",
+		Short: "List the rate limit domains",
 		Args:  cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.DomainsPath, Query: url.Values{"ratelimit": {"true"}}}, func(response []byte, out *bytes.Buffer) error {
@@ -82,7 +83,7 @@ func (a *app) rateLimitListCommand() *cobra.Command {
 					return err
 				}
 				if len(list) == 0 {
-					out.WriteString("There are no limits yet; `tollgate ratelimit apply -f DIR` makes some.\n")
+					out.WriteString("There are no limits yet. To add some, run `tollgate ratelimit apply -f PATH`.\n")
 					return nil
 				}
 				rows := make([][]string, len(list))
@@ -93,7 +94,7 @@ func (a *app) rateLimitListCommand() *cobra.Command {
 					}
 					rows[i] = []string{d.Name, live, d.Key}
 				}
-				return cli.Table(out, "DOMAIN|REVISION|KEY", rows)
+				return cli.Table(out, "DOMAIN|REVISION|API", rows)
 			})
 		},
 	}
@@ -105,7 +106,7 @@ func (a *app) rateLimitShowCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
 		Use:   "show DOMAIN",
-		Short: "Print the limits of a domain",
+		Short: "Print a domain's limits",
 		Args:  cli.Takes("DOMAIN"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			accept := api.AcceptAsItCame
@@ -127,7 +128,7 @@ func (a *app) rateLimitDeleteCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
 		Use:   "delete DOMAIN",
-		Short: "Delete the limits of a domain, with what they have counted",
+		Short: "Delete a domain's limits and their counters",
 		Args:  cli.Takes("DOMAIN"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			key := config.LimitsKey(args[0])
@@ -145,7 +146,7 @@ func (a *app) rateLimitDeleteCommand() *cobra.Command {
 func checkLimits(document []byte) error {
 	doc, err := formats.Parse(document, reader.Options{New: true})
 	if err == nil && doc.Domain.Limits == nil {
-		return errors.New("has no limits of the rate limit service, but an API: `tollgate apply` publishes it")
+		return errors.New("describes an API, not limits for the rate limit service; deploy it with `tollgate apply`")
 	}
 	return err
 }

@@ -31,8 +31,8 @@ func TestApplyLimits(t *testing.T) {
 	}
 	write("a.yaml", "domain: shop\ndescriptors:\n- {key: user, rate_limit: {unit: day, requests_per_unit: 5}}\n")
 	write("b.yaml", "domain: shop\ndescriptors:\n- {key: team, rate_limit: {unit: day, requests_per_unit: 9}}\n")
-	expect("ratelimit apply -f "+dir, cli.Failed, "tollgate ratelimit apply: nothing was changed\n  b.yaml: has limits of the same domain as a.yaml: --merge puts them together\n")
-	expect("ratelimit apply --merge --dry-run -f "+dir, cli.Done, "ratelimit~shop: would be new, from a.yaml, b.yaml\n")
+	expect("ratelimit apply -f "+dir, cli.Failed, "tollgate ratelimit apply: nothing was changed\n  b.yaml: configures the same domain as a.yaml; add --merge to combine them\n")
+	expect("ratelimit apply --merge --dry-run -f "+dir, cli.Done, "ratelimit~shop: would be created from a.yaml, b.yaml\n")
 	expect("ratelimit apply --merge -f "+dir, cli.Done, "ratelimit~shop: revision 1 is live, from a.yaml, b.yaml\n")
 	expect("ratelimit apply --merge -f "+dir, cli.Done, "ratelimit~shop: unchanged\n")
 	expect("ratelimit show shop --json", cli.Done, `{
@@ -56,14 +56,14 @@ func TestApplyLimits(t *testing.T) {
 }
 `)
 	write("b.yaml", document)
-	expect("ratelimit apply -f "+dir, cli.Failed, "tollgate ratelimit apply: nothing was changed\n  b.yaml: has no limits of the rate limit service, but an API: `tollgate apply` publishes it\n")
+	expect("ratelimit apply -f "+dir, cli.Failed, "tollgate ratelimit apply: nothing was changed\n  b.yaml: describes an API, not limits for the rate limit service; deploy it with `tollgate apply`\n")
 	if err := os.Remove(filepath.Join(dir, "a.yaml")); err != nil {
 		t.Fatal(err)
 	}
 	expect("apply --prune -f "+dir, cli.Done, "shop: revision 1 is live, from b.yaml\n  GET /shop/x → http://127.0.0.1:8080/x\n")
-	expect("ratelimit list", cli.Done, "DOMAIN  REVISION  KEY\nshop    1         ratelimit~shop\n")
+	expect("ratelimit list", cli.Done, "DOMAIN  REVISION  API\nshop    1         ratelimit~shop\n")
 	expect("ratelimit delete shop", cli.Done, "shop: deleted\n")
-	expect("ratelimit list", cli.Done, "There are no limits yet; `tollgate ratelimit apply -f DIR` makes some.\n")
+	expect("ratelimit list", cli.Done, "There are no limits yet. To add some, run `tollgate ratelimit apply -f PATH`.\n")
 }
 
 // TestApplyConfigMap checks that limits can be read from a ConfigMap with one or more files.
@@ -88,7 +88,7 @@ func TestApplyConfigMap(t *testing.T) {
 	if want := "ratelimit~shop: revision 1 is live, from cm.yaml, config.yaml\nratelimit~pets: revision 1 is live, from cm.yaml, second\n"; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
-	if got := run(head, cli.Failed); !strings.Contains(got, "cm.yaml: is a ConfigMap without a document in its data") {
+	if got := run(head, cli.Failed); !strings.Contains(got, "cm.yaml: the ConfigMap's data contains no config files") {
 		t.Error(got)
 	}
 	if got := run(head+"  config.yaml: |\n    domain: 5\n    descriptors: 5\n", cli.Failed); !strings.Contains(got, "cm.yaml, config.yaml: $.descriptors: must be a list") {

@@ -18,13 +18,13 @@ const maxSecretBytes = 4 << 10
 func (a *app) secretOf(flag, value, fileFlag, file, env, envFile string) (string, error) {
 	switch {
 	case value != "" && file != "":
-		return "", cli.Usagef("%s and %s: give only one of them", flag, fileFlag)
+		return "", cli.Usagef("%s cannot be combined with %s", flag, fileFlag)
 	case value != "":
 		return checkSecret(flag, value)
 	case file != "":
 		return readSecret(fileFlag, file)
 	case a.Env[env] != "" && a.Env[envFile] != "":
-		return "", cli.Usagef("%s and %s: set only one of them", env, envFile)
+		return "", cli.Usagef("%s and %s are both set; unset one of them", env, envFile)
 	case a.Env[env] != "":
 		return checkSecret(env, a.Env[env])
 	case a.Env[envFile] != "":
@@ -39,7 +39,7 @@ func (a *app) clusterKeyOf(file string) (string, error) {
 	case file != "":
 		return readClusterKey("--"+node.ClusterKeyFile, file)
 	case env != "" && envFile != "":
-		return "", cli.Usagef("%s and %s: set only one of them", envClusterKey, envClusterKeyFile)
+		return "", cli.Usagef("%s and %s are both set; unset one of them", envClusterKey, envClusterKeyFile)
 	case env != "":
 		return checkClusterKey(envClusterKey, env)
 	case envFile != "":
@@ -110,7 +110,7 @@ func oneSecret(where string, raw []byte) (string, error) {
 func checkSecret(setting, secret string) (string, error) {
 	for _, c := range []byte(secret) {
 		if c <= ' ' || c > '~' {
-			return "", cli.Usagef("%s: must be one line of ASCII letters, digits and signs, without spaces", setting)
+			return "", cli.Usagef("%s: must be one line of printable ASCII characters, without spaces", setting)
 		}
 	}
 	return secret, nil
@@ -119,9 +119,9 @@ func checkSecret(setting, secret string) (string, error) {
 func (a *app) keygenCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "keygen",
-		Short: "Create the secret key of a cluster",
-		Long: "Create the secret key of a cluster. Give it to all nodes and to nobody else: everybody with the key can join\n" +
-			"the cluster. `tollgate node` reads it from --" + node.ClusterKeyFile + " or " + envClusterKey + ".",
+		Short: "Generate a cluster key",
+		Long: "Generate a cluster key. Give the same key to every node, with --cluster-key-file or TOLLGATE_CLUSTER_KEY, and\n" +
+			"keep it secret, because anyone who has it can join the cluster.",
 		Example: "  (umask 077; tollgate keygen > cluster.key)",
 		Args:    cli.Takes(),
 		RunE: func(*cobra.Command, []string) error {
@@ -134,9 +134,10 @@ func (a *app) caCommand() *cobra.Command {
 	var keyFile string
 	cmd := &cobra.Command{
 		Use:   "ca",
-		Short: "Print the CA certificate of the admin ports",
-		Long: "Print the CA certificate (PEM) that belongs to the cluster key. It is not secret. Programs without the key use\n" +
-			"it to trust the admin ports: --" + node.AdminCA + " of tollgate, --cacert of curl. While the key changes, there are two.",
+		Short: "Print the cluster's CA certificate",
+		Long: "Print the CA certificate that is derived from the cluster key, in PEM format. It is not secret, so clients can\n" +
+			"use it to verify the admin API without having the key: pass it to tollgate with --admin-ca, or to curl with\n" +
+			"--cacert. During a key rotation, the output contains two certificates.",
 		Example: "  tollgate ca --cluster-key-file cluster.key > ca.pem",
 		Args:    cli.Takes(),
 		RunE: func(*cobra.Command, []string) error {
@@ -145,7 +146,7 @@ func (a *app) caCommand() *cobra.Command {
 				return err
 			}
 			if key == "" {
-				return cli.Usagef("the cluster's key is missing: --%s or %s gives it", node.ClusterKeyFile, envClusterKey)
+				return cli.Usagef("the cluster key is required; set it with --%s or %s", node.ClusterKeyFile, envClusterKey)
 			}
 			if err := pki.CheckKeys(key); err != nil {
 				return cli.Usagef("--%s: %w", node.ClusterKeyFile, err)

@@ -145,7 +145,7 @@ func (all *settings) settleToken(weakestFirst []source) error {
 		switch environ := i == 1; {
 		case environ && all.text(node.AdminTokenFile) != "":
 		case isToken && isFile:
-			return cli.Usagef("%s and %s: give only one of them", src.name(token), src.name(tokenFile))
+			return cli.Usagef("%s cannot be combined with %s", src.name(token), src.name(tokenFile))
 		case isToken:
 			all.token, all.tokenIsFile = given{value, src.name(token)}, false
 		case isFile:
@@ -160,8 +160,8 @@ func (all *settings) warnOfFormer(cfg node.Config) {
 	if all.token.from == "" {
 		return
 	}
-	cfg.Logger.Warn("this setting is of an earlier release: give the nodes' secret by --"+node.ClusterKeyFile+" (`tollgate keygen` makes one), and the tokens of the admin API by --"+
-		node.AdminTokenFile+" (lines of ROLE NAME TOKEN). Until then its value is what they lack", "setting", all.token.from)
+	cfg.Logger.Warn("this setting is deprecated: set the cluster key with --"+node.ClusterKeyFile+" (generate one with `tollgate keygen`) and the admin tokens with --"+
+		node.AdminTokenFile+" (one ROLE NAME TOKEN per line); its value is used for whichever of the two is not set", "setting", all.token.from)
 }
 
 // settleKey decides where the cluster key comes from. The flag overrides the environment, which overrides the
@@ -177,7 +177,7 @@ func (all *settings) settleKey(env map[string]string, weakestFirst []source) err
 		return nil
 	}
 	if _, ok := environ.values[file.Name]; ok {
-		return cli.Usagef("%s and %s: set only one of them", envClusterKey, environ.name(file))
+		return cli.Usagef("%s and %s are both set; unset one of them", envClusterKey, environ.name(file))
 	}
 	all.key = key
 	delete(all.given, file.Name)
@@ -300,7 +300,7 @@ func readYAML(path string) (*yaml.Node, error) {
 		return nil, err
 	}
 	if !utf8.Valid(raw) {
-		return nil, fmt.Errorf("%s: is not UTF-8: save it as UTF-8", path)
+		return nil, fmt.Errorf("%s: is not valid UTF-8; save it as UTF-8", path)
 	}
 	dec := yaml.NewDecoder(bytes.NewReader(raw))
 	var doc, second yaml.Node
@@ -308,19 +308,19 @@ func readYAML(path string) (*yaml.Node, error) {
 		return nil, nil
 	} else if err != nil {
 		if before, _, found := bytes.Cut(raw, []byte("\u00a0")); found {
-			return nil, fmt.Errorf("%s:%d: has a no-break space, as web pages and word processors write it: put an ordinary space there", path, 1+bytes.Count(before, []byte("\n")))
+			return nil, fmt.Errorf("%s:%d: contains a no-break space, probably pasted from a web page or word processor; replace it with an ordinary space", path, 1+bytes.Count(before, []byte("\n")))
 		}
-		return nil, fmt.Errorf("%s: is not YAML: %s", path, strings.TrimPrefix(err.Error(), "yaml: "))
+		return nil, fmt.Errorf("%s: is not valid YAML: %s", path, strings.TrimPrefix(err.Error(), "yaml: "))
 	}
 	if err := dec.Decode(&second); !errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("%s: must be one YAML document", path)
+		return nil, fmt.Errorf("%s: must contain only one YAML document", path)
 	}
 	root := doc.Content[0]
 	if root.Kind == yaml.ScalarNode && root.Tag == "!!null" {
 		return nil, nil
 	}
 	if root.Kind != yaml.MappingNode {
-		return nil, fmt.Errorf("%s: must be lines of \"setting: value\", such as \"id: n1\"", path)
+		return nil, fmt.Errorf("%s: must consist of \"setting: value\" lines, such as \"id: n1\"", path)
 	}
 	return root, nil
 }
@@ -334,18 +334,18 @@ func fromYAML(s node.Setting, at *yaml.Node) (any, error) {
 		return listFromYAML(at)
 	}
 	if at.Kind != yaml.ScalarNode {
-		return nil, fmt.Errorf("must be %s, is %s", nounFor(s), nounOf(at))
+		return nil, fmt.Errorf("must be %s, got %s", nounFor(s), nounOf(at))
 	}
 	switch at.Tag {
 	case "!!null":
-		return nil, errors.New("has no value; leave the line out, or give one")
+		return nil, errors.New("has no value; add one, or remove the line")
 	case "!!bool":
 		if s.Kind != node.Toggle {
-			return nil, fmt.Errorf("must be %s, is true or false; put it in quotes if it is meant", nounFor(s))
+			return nil, fmt.Errorf("must be %s, got a boolean; put it in quotes if you mean the word", nounFor(s))
 		}
 	default:
 		if s.Kind == node.Toggle {
-			return nil, fmt.Errorf("must be true or false, is %q", at.Value)
+			return nil, fmt.Errorf("must be true or false, got %q", at.Value)
 		}
 	}
 	return s.Parse(at.Value)
@@ -355,7 +355,7 @@ func listFromYAML(at *yaml.Node) (any, error) {
 	list := make([]string, len(at.Content))
 	for i, item := range at.Content {
 		if item.Kind != yaml.ScalarNode || item.Tag != "!!str" || item.Value == "" {
-			return nil, fmt.Errorf("must be a list of texts; item %d is none", i+1)
+			return nil, fmt.Errorf("item %d must be a non-empty string", i+1)
 		}
 		list[i] = item.Value
 	}
@@ -370,7 +370,7 @@ func nounFor(s node.Setting) string {
 	case node.Duration:
 		return "a duration such as 2s"
 	case node.Number:
-		return "a whole number"
+		return "an integer"
 	case node.Ratio:
 		return "a number from 0 to 1"
 	case node.Bytes:
@@ -379,14 +379,14 @@ func nounFor(s node.Setting) string {
 	if s.Kind.IsList() {
 		return "a list"
 	}
-	return "a text"
+	return "a string"
 }
 
 func nounOf(node *yaml.Node) string {
 	if node.Kind == yaml.SequenceNode {
 		return "a list"
 	}
-	return "a group of settings"
+	return "a mapping"
 }
 
 // didYouMean suggests the closest setting name, or lists all of them.
@@ -394,7 +394,7 @@ func didYouMean(key string) string {
 	if near := spelling.Nearest(key, node.SettingNames()); near != "" {
 		return fmt.Sprintf("; did you mean %q?", near)
 	}
-	return "; known are " + strings.Join(node.SettingNames(), ", ")
+	return "; the valid settings are " + strings.Join(node.SettingNames(), ", ")
 }
 
 // clientVariables lists the known environment variables that are not node settings.
@@ -429,6 +429,6 @@ func unknownVariables(env map[string]string) []string {
 // default.
 func (a *app) warnOfEnvironment(cfg node.Config) {
 	for _, name := range unknownVariables(a.Env) {
-		cfg.Logger.Warn("nothing reads this environment variable", "variable", name, "didYouMean", cli.Closest(name, append(nodeVariables(), clientVariables...)))
+		cfg.Logger.Warn("ignoring unknown environment variable", "variable", name, "didYouMean", cli.Closest(name, append(nodeVariables(), clientVariables...)))
 	}
 }

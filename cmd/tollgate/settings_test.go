@@ -42,7 +42,7 @@ func TestDefaults(t *testing.T) {
 	if got == nil {
 		t.Fatalf("%+v", o)
 	}
-	if want := (outcome{cli.Failed, "", "tollgate node: the node does not start: not opened here\n"}); o != want {
+	if want := (outcome{cli.Failed, "", "tollgate node: the node failed to start: not opened here\n"}); o != want {
 		t.Errorf("%+v", o)
 	}
 	var want node.Config
@@ -300,38 +300,38 @@ func TestWrongSettings(t *testing.T) {
 		want []string // lines in stderr
 	}{
 		{args: []string{"--config", wrong}, want: []string{
-			"tollgate node: " + wrong + ":1: id must be a text, is a list",
+			"tollgate node: " + wrong + ":1: id must be a string, got a list",
 			"  " + wrong + ":2: unknown setting \"Idd\"; did you mean \"id\"?",
 			"  " + wrong + ":3: unknown setting \"data_dir\"; did you mean \"data-dir\"?",
-			"  " + wrong + ":4: bootstrap must be true or false, is \"yes please\"",
-			"  " + wrong + ":5: nonvoter has no value; leave the line out, or give one",
+			"  " + wrong + ":4: bootstrap must be true or false, got \"yes please\"",
+			"  " + wrong + ":5: nonvoter has no value; add one, or remove the line",
 			"  " + wrong + ":6: quota-wait must be a duration above 0, such as 500ms or 2s, is \"5\"",
-			"  " + wrong + ":7: join must be a list of texts; item 2 is none",
-			"  " + wrong + ":9: admin must be a text, is a group of settings",
-			"  " + wrong + ":10: listen must be a text, is true or false; put it in quotes if it is meant",
+			"  " + wrong + ":7: join item 2 must be a non-empty string",
+			"  " + wrong + ":9: admin must be a string, got a mapping",
+			"  " + wrong + ":10: listen must be a string, got a boolean; put it in quotes if you mean the word",
 			"  " + wrong + ":11: log-level must be one of debug, info, warn, error, is \"loud\"",
 		}},
 		{args: []string{"--config", "/nowhere.yaml"}, want: []string{"tollgate node: --config /nowhere.yaml: no such file or directory"}},
-		{args: []string{"--config", list}, want: []string{"tollgate node: --config " + list + ": must be lines of \"setting: value\", such as \"id: n1\""}},
-		{args: []string{"--config", broken}, want: []string{"tollgate node: --config " + broken + ": is not YAML: line 2: found unexpected end of stream"}},
-		{args: []string{"--config", latin}, want: []string{"tollgate node: --config " + latin + ": is not UTF-8: save it as UTF-8"}},
-		{args: []string{"--config", spaced}, want: []string{"tollgate node: --config " + spaced + ":2: has a no-break space, as web pages and word processors write it: put an ordinary space there"}},
-		{args: []string{"--config", two}, want: []string{"tollgate node: --config " + two + ": must be one YAML document"}},
+		{args: []string{"--config", list}, want: []string{"tollgate node: --config " + list + ": must consist of \"setting: value\" lines, such as \"id: n1\""}},
+		{args: []string{"--config", broken}, want: []string{"tollgate node: --config " + broken + ": is not valid YAML: line 2: found unexpected end of stream"}},
+		{args: []string{"--config", latin}, want: []string{"tollgate node: --config " + latin + ": is not valid UTF-8; save it as UTF-8"}},
+		{args: []string{"--config", spaced}, want: []string{"tollgate node: --config " + spaced + ":2: contains a no-break space, probably pasted from a web page or word processor; replace it with an ordinary space"}},
+		{args: []string{"--config", two}, want: []string{"tollgate node: --config " + two + ": must contain only one YAML document"}},
 		{env: []string{"TOLLGATE_BOOTSTRAP=maybe", "TOLLGATE_DRAIN_TIMEOUT=-1s", "TOLLGATE_JOIN=a,,b"}, want: []string{
 			"tollgate node: TOLLGATE_BOOTSTRAP: must be true or false, is \"maybe\"",
 			"  TOLLGATE_JOIN: has an empty item; put one comma between items",
 			"  TOLLGATE_DRAIN_TIMEOUT: must be a duration above 0, such as 500ms or 2s, is \"-1s\"",
 		}},
-		{args: []string{"--config", strange}, want: []string{"tollgate node: " + strange + ":1: unknown setting \"something-else\"; known are " + known}},
+		{args: []string{"--config", strange}, want: []string{"tollgate node: " + strange + ":1: unknown setting \"something-else\"; the valid settings are " + known}},
 		{args: words("--drain-timeuot 1s"), want: []string{"tollgate node: unknown flag: --drain-timeuot; did you mean --drain-timeout?"}},
 		{args: words("--maxconns 1"), want: []string{"tollgate node: unknown flag: --maxconns; did you mean --max-conns?"}},
 		{args: words("--something-else"), want: []string{"tollgate node: unknown flag: --something-else"}},
 		{args: words("--log-format xml"), want: []string{`tollgate node: invalid argument "xml" for "--log-format" flag: must be one of text, json, is "xml"`}},
 		{args: words("--id n1 --data-dir /d --token s3cret"), want: []string{"tollgate node: --token-file: the token has 6 characters, must have at least 32; `openssl rand -hex 32` makes one"}},
 		{args: words("--id n1 --data-dir /d --token-file /t"), want: []string{"tollgate node: --token-file /t: no such file or directory"}},
-		{args: words("--id n1 --data-dir /d --token-file /t --token " + secret32), want: []string{"tollgate node: --token and --token-file: give only one of them"}},
-		{env: []string{"TOLLGATE_CLUSTER_KEY=x", "TOLLGATE_CLUSTER_KEY_FILE=y"}, args: words("--id n1 --data-dir /d"), want: []string{"tollgate node: TOLLGATE_CLUSTER_KEY and TOLLGATE_CLUSTER_KEY_FILE: set only one of them"}},
-		{env: []string{"TOLLGATE_CLUSTER_KEY=two words"}, args: words("--id n1 --data-dir /d"), want: []string{"tollgate node: TOLLGATE_CLUSTER_KEY: must be one line of ASCII letters, digits and signs, without spaces"}},
+		{args: words("--id n1 --data-dir /d --token-file /t --token " + secret32), want: []string{"tollgate node: --token cannot be combined with --token-file"}},
+		{env: []string{"TOLLGATE_CLUSTER_KEY=x", "TOLLGATE_CLUSTER_KEY_FILE=y"}, args: words("--id n1 --data-dir /d"), want: []string{"tollgate node: TOLLGATE_CLUSTER_KEY and TOLLGATE_CLUSTER_KEY_FILE are both set; unset one of them"}},
+		{env: []string{"TOLLGATE_CLUSTER_KEY=two words"}, args: words("--id n1 --data-dir /d"), want: []string{"tollgate node: TOLLGATE_CLUSTER_KEY: must be one line of printable ASCII characters, without spaces"}},
 		{args: words("--id n1 --data-dir /d --cluster-key-file /nowhere"), want: []string{"tollgate node: --cluster-key-file /nowhere: no such file or directory"}},
 		{args: words("--id n1 --data-dir /d --lame-duck -1s"), want: []string{`tollgate node: invalid argument "-1s" for "--lame-duck" flag: must be a duration above 0, such as 500ms or 2s, is "-1s"`}},
 		{args: words("--body-memory 1.5GiB"), want: []string{`tollgate node: invalid argument "1.5GiB" for "--body-memory" flag: must be bytes, or a size such as 64KiB or 10MiB, is "1.5GiB"`}},
@@ -342,7 +342,7 @@ func TestWrongSettings(t *testing.T) {
 			"  --data-dir: must name a directory for this node's state",
 			"  --listen 0.0.0.0:1 names no address that others could reach: give --advertise-listen HOST:PORT too",
 		}},
-		{args: words("n1"), want: []string{`tollgate node: unexpected argument "n1"; it takes no arguments`}},
+		{args: words("n1"), want: []string{`tollgate node: unexpected argument "n1"; expected no arguments`}},
 	} {
 		got, o := configOf(t, c.env, c.args...)
 		want := strings.Join(c.want, "\n") + "\nSee: tollgate node --help\n"

@@ -31,15 +31,15 @@ func (a *app) signCommand() *cobra.Command {
 	var curl, asJSON bool
 	cmd := &cobra.Command{
 		Use:   "sign METHOD URL|TARGET",
-		Short: "Print the headers that sign a request for HMAC",
-		Long: "Print the headers that sign a request for an API with HMAC authentication. URL is the URL of the request, or\n" +
-			"only its path and query, as in /shop/items?page=2. The client must send path and query\n" +
-			"exactly as they are given here.",
+		Short: "Sign a request for an API that uses HMAC",
+		Long: "Print the signature headers for a request to an API that uses HMAC authentication. Pass either the full URL,\n" +
+			"or just its path and query, such as /shop/items?page=2. The client must send the path and query exactly as you\n" +
+			"give them here.",
 		Example: "  tollgate sign --secret-key-file key --curl GET 'http://127.0.0.1:8001/shop/items?page=2' | sh",
 		Args:    cli.Takes("METHOD", "URL|TARGET"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			if curl && asJSON {
-				return cli.Usagef("--curl and --json: give only one of them; the JSON has the curl command in it")
+				return cli.Usagef("--curl cannot be combined with --json, whose output already includes the curl command")
 			}
 			call, err := a.sign(&secret, args[0], args[1], timestamp)
 			if err != nil {
@@ -53,7 +53,7 @@ func (a *app) signCommand() *cobra.Command {
 				}
 				return a.Print(cli.Line(b))
 			case curl && call.Curl == "":
-				return cli.Usagef("--curl needs the whole URL, with http:// or https:// and the host")
+				return cli.Usagef("--curl requires a full URL, including the scheme and host")
 			case curl:
 				return a.Print([]byte(call.Curl + "\n"))
 			}
@@ -63,9 +63,9 @@ func (a *app) signCommand() *cobra.Command {
 	}
 	secret.Add(cmd)
 	flags := cmd.Flags()
-	flags.StringVar(&timestamp, "timestamp", "", "`TIME` of the request, such as 2016-07-23T12:20:02+09:00 (default now)")
+	flags.StringVar(&timestamp, "timestamp", "", "the request's `TIME`, such as 2016-07-23T12:20:02+09:00 (default now)")
 	flags.BoolVar(&curl, "curl", false, "print a curl command that sends the request")
-	flags.BoolVar(&asJSON, "json", false, "print JSON, for scripts")
+	flags.BoolVar(&asJSON, "json", false, "print the result as JSON")
 	return cmd
 }
 
@@ -83,7 +83,7 @@ func (a *app) sign(secret *cli.SecretKeyFlags, method, address, timestamp string
 		timestamp = time.Now().UTC().Format("2006-01-02T15:04:05.000000000Z")
 	}
 	if _, ok := hmacsign.ParseTimestamp([]byte(timestamp)); !ok {
-		return nil, cli.Usagef("--timestamp %q: must be of the form 2016-07-23T12:20:02+09:00, +0900 or Z", timestamp)
+		return nil, cli.Usagef("invalid --timestamp %q: must look like 2016-07-23T12:20:02+09:00; the offset can also be +0900 or Z", timestamp)
 	}
 	key, err := a.SecretKey(secret)
 	if err != nil {
@@ -136,8 +136,8 @@ func (a *app) tokenCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "token",
 		Short: "Create a JWT for testing an API",
-		Long: "Create a JWT for testing an API with JWT authentication. The token has an HS256 signature and the claims iat and\n" +
-			"exp. In production, the service that logs the clients in creates the tokens.",
+		Long: "Create a JWT for testing an API that uses JWT authentication. The token is signed with HS256 and includes the\n" +
+			"iat and exp claims. In production, your identity provider issues the tokens.",
 		Example: "  curl -H \"Authorization: $(tollgate token --secret-key-file key --issuer me --claim sub=7)\" http://127.0.0.1:8001/shop/items",
 		Args:    cli.Takes(),
 		RunE: func(*cobra.Command, []string) error {
@@ -146,7 +146,7 @@ func (a *app) tokenCommand() *cobra.Command {
 				return err
 			}
 			if ttl > -time.Second && ttl < time.Second { // JWT times have a resolution of one second
-				return cli.Usagef("--ttl %v: must be at least 1s, or at most -1s for a token that has expired", ttl)
+				return cli.Usagef("invalid --ttl %v: must be at least 1s, or at most -1s for an expired token", ttl)
 			}
 			key, err := a.SecretKey(&secret)
 			if err != nil {
@@ -169,18 +169,18 @@ func (a *app) tokenCommand() *cobra.Command {
 	}
 	secret.Add(cmd)
 	flags := cmd.Flags()
-	flags.StringVar(&issuer, "issuer", "", "claim iss; must be the API's issuer, if it has one")
+	flags.StringVar(&issuer, "issuer", "", "the `ISSUER` for the iss claim, which must match the API's issuer if it has one")
 	flags.DurationVar(&ttl, "ttl", defaultTokenTTL, "how long the token is valid; -1s creates an expired token")
-	flags.StringArrayVar(&claims, "claim", nil, "claim with a text, `NAME=TEXT`, or with another value, NAME:=JSON; repeat the flag for more")
-	flags.BoolVar(&asJSON, "json", false, "print JSON, for scripts")
+	flags.StringArrayVar(&claims, "claim", nil, "add a string claim as `NAME=TEXT`, or any other value as NAME:=JSON; can be repeated")
+	flags.BoolVar(&asJSON, "json", false, "print the result as JSON")
 	return cmd
 }
 
 // setByFlags lists the claims that --claim cannot set, with the reason for each.
 var setByFlags = map[string]string{
-	"exp": "--ttl sets it",
-	"iat": "it is the present",
-	"iss": "--issuer sets it",
+	"exp": "use --ttl instead",
+	"iat": "this claim is always set to the current time",
+	"iss": "use --issuer instead",
 }
 
 // readClaims parses NAME=TEXT and NAME:=JSON arguments.
@@ -201,7 +201,7 @@ func readClaims(args []string) (map[string]any, error) {
 		claims[name] = text
 		if isJSON {
 			if !json.Valid([]byte(text)) {
-				return nil, cli.Usagef("--claim %s: %s is not JSON; %s=%s would be text", cli.Cell(name), cli.Cell(text), cli.Cell(name), cli.Cell(text))
+				return nil, cli.Usagef("--claim %s: %s is not valid JSON; for a string, use %s=%s", cli.Cell(name), cli.Cell(text), cli.Cell(name), cli.Cell(text))
 			}
 			claims[name] = json.RawMessage(text)
 		}

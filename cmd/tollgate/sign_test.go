@@ -105,27 +105,27 @@ func TestSignRejects(t *testing.T) {
 	t.Parallel()
 	long := writeFile(t, "long", strings.Repeat("k", 4097))
 	empty := writeFile(t, "empty", "\r\n")
-	const malformed = ": the gateway would answer: 40000 Malformed request ("
+	const malformed = ": the gateway would reject this request: 40000 Malformed request ("
 	for _, c := range []struct {
 		args []string
 		env  string
 		want string // in the first line of stderr
 	}{
-		{words("sign GET /a"), "", "the domain's secret key is missing: --secret-key-file or TOLLGATE_SECRET_KEY gives it"},
+		{words("sign GET /a"), "", "the API's secret key is required; set it with --secret-key-file or TOLLGATE_SECRET_KEY"},
 		{words("sign GET"), "", "URL|TARGET is missing"},
-		{words("sign GET /a --secret-key a --secret-key-file b"), "", "--secret-key and --secret-key-file: give only one of them"},
-		{words("sign GET /a"), "TOLLGATE_SECRET_KEY=a TOLLGATE_SECRET_KEY_FILE=b", "TOLLGATE_SECRET_KEY and TOLLGATE_SECRET_KEY_FILE: set only one of them"},
+		{words("sign GET /a --secret-key a --secret-key-file b"), "", "--secret-key cannot be combined with --secret-key-file"},
+		{words("sign GET /a"), "TOLLGATE_SECRET_KEY=a TOLLGATE_SECRET_KEY_FILE=b", "TOLLGATE_SECRET_KEY and TOLLGATE_SECRET_KEY_FILE are both set; unset one of them"},
 		{words("sign GET /a --secret-key-file /nowhere"), "", "--secret-key-file /nowhere: no such file or directory"},
 		{words("sign GET /a --secret-key-file " + empty), "", "--secret-key-file " + empty + ": is empty"},
-		{words("sign GET /a --secret-key-file " + long), "", "--secret-key-file " + long + ": is longer than 4096 bytes: is it the right one?"},
-		{words("sign GET /a --secret-key k --timestamp now"), "", `--timestamp "now": must be of the form 2016-07-23T12:20:02+09:00, +0900 or Z`},
-		{words("sign GET /a --secret-key k --curl"), "", "--curl needs the whole URL, with http:// or https:// and the host"},
-		{words("sign GET http://h/ --secret-key k --curl --json"), "", "--curl and --json: give only one of them; the JSON has the curl command in it"},
+		{words("sign GET /a --secret-key-file " + long), "", "--secret-key-file " + long + ": is longer than 4096 bytes; check that it is the right key"},
+		{words("sign GET /a --secret-key k --timestamp now"), "", `invalid --timestamp "now": must look like 2016-07-23T12:20:02+09:00; the offset can also be +0900 or Z`},
+		{words("sign GET /a --secret-key k --curl"), "", "--curl requires a full URL, including the scheme and host"},
+		{words("sign GET http://h/ --secret-key k --curl --json"), "", "--curl cannot be combined with --json, whose output already includes the curl command"},
 		{words("sign GET shop/a --secret-key k"), "", `"shop/a" must be a URL such as http://127.0.0.1:8001/shop/items, or only its path and query`},
 		{words("sign GET ftp://h/a --secret-key k"), "", `"ftp://h/a" must be a URL such as http://127.0.0.1:8001/shop/items, or only its path and query`},
 		{words("sign GET http:///a --secret-key k"), "", `"http:///a" must be a URL such as http://127.0.0.1:8001/shop/items, or only its path and query`},
-		{words("sign GET http://u:p@h/a --secret-key k"), "", `"http://u:p@h/a" has a user before the host, which would take the place of the signature`},
-		{words("sign get /a --secret-key k"), "", "get /a: the gateway would answer: 50100 Unknown method (known are GET POST PUT DELETE HEAD PATCH OPTIONS)"},
+		{words("sign GET http://u:p@h/a --secret-key k"), "", `"http://u:p@h/a" contains a username, which would overwrite the signature in the Authorization header; remove it`},
+		{words("sign get /a --secret-key k"), "", "get /a: the gateway would reject this request: 50100 Unknown method (known are GET POST PUT DELETE HEAD PATCH OPTIONS)"},
 		{words("sign GET /a/../b --secret-key k"), "", "GET /a/../b" + malformed + "dot segment in the path)"},
 		{words("sign GET http://h/a#b --secret-key k"), "", "GET /a#b" + malformed + "# in the request target)"},
 		{words("sign GET http://h#b --secret-key k"), "", "GET /#b" + malformed + "# in the request target)"},
@@ -244,19 +244,19 @@ func TestTokenRejects(t *testing.T) {
 		status int
 		want   string // in the first line of stderr
 	}{
-		{"token x --secret-key k", cli.Usage, `unexpected argument "x"; it takes no arguments`},
-		{"token", cli.Usage, "the domain's secret key is missing: --secret-key-file or TOLLGATE_SECRET_KEY gives it"},
-		{"token --secret-key k --ttl 0s", cli.Usage, "--ttl 0s: must be at least 1s, or at most -1s for a token that has expired"},
-		{"token --secret-key k --ttl 999ms", cli.Usage, "--ttl 999ms: must be at least 1s, or at most -1s for a token that has expired"},
-		{"token --secret-key k --ttl -999ms", cli.Usage, "--ttl -999ms: must be at least 1s, or at most -1s for a token that has expired"},
+		{"token x --secret-key k", cli.Usage, `unexpected argument "x"; expected no arguments`},
+		{"token", cli.Usage, "the API's secret key is required; set it with --secret-key-file or TOLLGATE_SECRET_KEY"},
+		{"token --secret-key k --ttl 0s", cli.Usage, "invalid --ttl 0s: must be at least 1s, or at most -1s for an expired token"},
+		{"token --secret-key k --ttl 999ms", cli.Usage, "invalid --ttl 999ms: must be at least 1s, or at most -1s for an expired token"},
+		{"token --secret-key k --ttl -999ms", cli.Usage, "invalid --ttl -999ms: must be at least 1s, or at most -1s for an expired token"},
 		{"token --secret-key k --claim sub", cli.Usage, `--claim "sub": must be NAME=TEXT or NAME:=JSON`},
 		{"token --secret-key k --claim =x", cli.Usage, `--claim "=x": must be NAME=TEXT or NAME:=JSON`},
 		{"token --secret-key k --claim :=1", cli.Usage, `--claim ":=1": must be NAME=TEXT or NAME:=JSON`},
 		{"token --secret-key k --claim a=1 --claim a:=1", cli.Usage, "--claim a is given twice"},
-		{"token --secret-key k --claim a:=x", cli.Usage, "--claim a: x is not JSON; a=x would be text"},
-		{"token --secret-key k --claim exp:=1", cli.Usage, "--claim exp: --ttl sets it"},
-		{"token --secret-key k --claim iss=me", cli.Usage, "--claim iss: --issuer sets it"},
-		{"token --secret-key k --claim iat:=1", cli.Usage, "--claim iat: it is the present"},
+		{"token --secret-key k --claim a:=x", cli.Usage, "--claim a: x is not valid JSON; for a string, use a=x"},
+		{"token --secret-key k --claim exp:=1", cli.Usage, "--claim exp: use --ttl instead"},
+		{"token --secret-key k --claim iss=me", cli.Usage, "--claim iss: use --issuer instead"},
+		{"token --secret-key k --claim iat:=1", cli.Usage, "--claim iat: this claim is always set to the current time"},
 	} {
 		got := command{args: words(c.args)}.run(t.Context())
 		if want := (outcome{c.status, "", "tollgate token: " + c.want + "\nSee: tollgate token --help\n"}); got != want {

@@ -67,10 +67,10 @@ func (a *app) statusCommand() *cobra.Command {
 	var watch time.Duration
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show the state of the cluster on one screen",
-		Long: "Show the state of the cluster on one screen: the members with their versions and delays, the domains, the\n" +
-			"backends that do not answer, the certificates that have expired or expire soon,\n" +
-			"and the quotas that are used to 80 % or more.",
+		Short: "Show the cluster's health at a glance",
+		Long: "Show the cluster's health at a glance: its members with their versions and replication lag, the number of\n" +
+			"APIs, unreachable backends, certificates that have expired or will soon, and quotas that are at least 80%\n" +
+			"used.",
 		Example: "  tollgate status --watch 2s",
 		Args:    cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -106,7 +106,7 @@ func (a *app) statusCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().DurationVar(&watch, "watch", 0, "repeat after each `DURATION`, such as 2s, until Ctrl-C")
+	cmd.Flags().DurationVar(&watch, "watch", 0, "refresh at this `INTERVAL`, such as 2s, until you press Ctrl-C")
 	return cmd
 }
 
@@ -246,7 +246,7 @@ func phaseText(phase *string) string {
 }
 
 func (o *overview) show(out *bytes.Buffer) error {
-	leader := "NO LEADER IS KNOWN"
+	leader := "NO KNOWN LEADER"
 	if o.Cluster.Leader != "" {
 		leader = "leader " + cli.Cell(o.Cluster.Leader)
 	}
@@ -278,9 +278,9 @@ func (o *overview) show(out *bytes.Buffer) error {
 			}
 		}
 	}
-	fmt.Fprintf(out, "\n%s, %d live, %d of them with another draft\n", cli.Plural(len(o.Domains), "domain"), live, waiting)
+	fmt.Fprintf(out, "\n%s, %d live, %d with undeployed changes\n", cli.Plural(len(o.Domains), "API"), live, waiting)
 	if o.NotAsked > 0 {
-		fmt.Fprintf(out, "The quotas of %d more live domains were not looked at.\n", o.NotAsked)
+		fmt.Fprintf(out, "The quotas of %d more live APIs were not checked.\n", o.NotAsked)
 	}
 	if err := o.showCertificates(out); err != nil {
 		return err
@@ -297,7 +297,7 @@ func (o *overview) show(out *bytes.Buffer) error {
 		out.WriteString("\n")
 	}
 	if len(o.NearEnd) == 0 {
-		fmt.Fprintf(out, "No quota is %d %% used.\n", nearEnd)
+		fmt.Fprintf(out, "No quota has reached %d%% of its limit.\n", nearEnd)
 		return nil
 	}
 	if len(o.Down) == 0 {
@@ -305,9 +305,9 @@ func (o *overview) show(out *bytes.Buffer) error {
 	}
 	rows = nil
 	for _, q := range o.NearEnd[:min(len(o.NearEnd), mostNear)] {
-		rows = append(rows, []string{q.Domain, endpointOf(q.Endpoint), strconv.FormatUint(q.Used*100/q.most(), 10) + " %", fmt.Sprintf("%d of %d", q.Used, q.most()), phaseText(q.Phase), whose(&q.Condition)})
+		rows = append(rows, []string{q.Domain, routeOf(q.Endpoint), strconv.FormatUint(q.Used*100/q.most(), 10) + " %", fmt.Sprintf("%d of %d", q.Used, q.most()), phaseText(q.Phase), whose(&q.Condition)})
 	}
-	if err := cli.Table(out, "QUOTA NEAR ITS END|ENDPOINT|USED|UNITS|PHASE|BY", rows); err != nil {
+	if err := cli.Table(out, "QUOTA NEAR ITS LIMIT|ROUTE|USED|UNITS|PHASE|BY", rows); err != nil {
 		return err
 	}
 	if more := len(o.NearEnd) - mostNear; more > 0 {
@@ -320,9 +320,10 @@ func (a *app) certificatesCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
 		Use:   "certificates",
-		Short: "List the certificates of the nodes, and orders that have failed",
-		Long: "List the certificates that the nodes show, those that end first at the top, with the next renewal of those that\n" +
-			"the cluster orders itself. Hosts without a certificate, and those whose last order has failed, come first.",
+		Short: "List TLS certificates and failed ACME orders",
+		Long: "List the TLS certificates that the nodes serve, sorted by expiry, with the next renewal time for those\n" +
+			"obtained through ACME. Hosts that have no certificate yet are listed first, and a failed order is shown with\n" +
+			"its error.",
 		Args: cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.CertificatesPath}, func(response []byte, out *bytes.Buffer) error {
@@ -340,7 +341,7 @@ func (a *app) certificatesCommand() *cobra.Command {
 
 func showCertificates(all api.Certificates, out *bytes.Buffer) error {
 	if len(all.Missing) > 0 {
-		fmt.Fprintf(out, "The list is without the certificates of %s.\n", strings.Join(all.Missing, ", "))
+		fmt.Fprintf(out, "Certificates on %s are not included, because there was no response.\n", strings.Join(all.Missing, ", "))
 	}
 	moment := func(at int64) string {
 		if at == 0 {
@@ -365,10 +366,10 @@ func showCertificates(all api.Certificates, out *bytes.Buffer) error {
 	var none [][]string
 	for _, o := range all.Orders {
 		if _, without := failed[o.Host]; without {
-			none = append(none, []string{o.Host, "-", "-", moment(o.NextAt), "clients", "-", cmp.Or(o.Error, "none: it is being ordered")})
+			none = append(none, []string{o.Host, "-", "-", moment(o.NextAt), "clients", "-", cmp.Or(o.Error, "none: the order is in progress")})
 		}
 	}
-	return cli.Table(out, "NAMES|ISSUER|ENDS|RENEWS|USE|NODES|ERROR", append(none, rows...))
+	return cli.Table(out, "NAMES|ISSUER|EXPIRES|RENEWS|USE|NODES|ERROR", append(none, rows...))
 }
 
 // defaultReadyTimeout is short enough for a health check.
@@ -378,10 +379,10 @@ func (a *app) readyCommand() *cobra.Command {
 	var f nodeFlags
 	cmd := &cobra.Command{
 		Use:   "ready",
-		Short: "Show whether a node is ready, for health checks",
-		Long: "Ask a node whether it is ready, and print its response, a line for each check. The command needs no token, and\n" +
-			"accepts any certificate of a node on this machine, because it exchanges no secrets.\n" +
-			"The exit status is 0 if the node is ready, and 1 if it is not or does not answer.",
+		Short: "Check whether a node is ready to serve requests",
+		Long: "Check whether a node is ready, and print one line per check. The command exits with status 0 if the node is\n" +
+			"ready, and 1 if it is not ready or does not respond, so you can use it as a health check. It needs no token,\n" +
+			"and because it sends no secrets, it accepts any certificate from a node on this machine.",
 		Args: cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.connection(&f, true)

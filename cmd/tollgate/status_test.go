@@ -39,18 +39,18 @@ func TestStatus(t *testing.T) {
 	defer s.Close()
 	const down = "BACKEND DOWN  TARGET         SINCE                 FOR NODES\n" +
 		"shop          10.0.0.9:8080  2026-01-02T03:04:05Z  n1, n2\n\n"
-	const product = "partners            (whole domain)  90 %   9 of 10   -          label:organisation acme\n"
+	const product = "partners              (all routes)  90 %   9 of 10   -          label:organisation acme\n"
 	got := command{args: []string{"status", "--admin-url", s.URL}}.run(t.Context())
 	want := outcome{0, "" +
 		"Cluster c-1, leader n1, term 7, 1 of 2 members reachable\n" +
 		"MEMBER    ROLE         LAG  VERSION  RULES  PROXY\n" +
 		"n1        leader       0    1.2      3      10.0.0.1:8001\n" +
 		"node-two  UNREACHABLE  ?    -        0      10.0.0.2:8001\n" +
-		"\n2 domains, 1 live, 1 of them with another draft\n\n" + down +
-		"QUOTA NEAR ITS END  ENDPOINT        USED   UNITS     PHASE      BY\n" +
-		"shop                GET /x          100 %  10 of 10  exhausted  -\n" +
-		"shop                (whole domain)  100 %  30 of 30  -          consumer kim\n" + product +
-		"shop                (whole domain)  80 %   8 of 10   strict     -\n", ""}
+		"\n2 APIs, 1 live, 1 with undeployed changes\n\n" + down +
+		"QUOTA NEAR ITS LIMIT  ROUTE         USED   UNITS     PHASE      BY\n" +
+		"shop                  GET /x        100 %  10 of 10  exhausted  -\n" +
+		"shop                  (all routes)  100 %  30 of 30  -          consumer kim\n" + product +
+		"shop                  (all routes)  80 %   8 of 10   strict     -\n", ""}
 	if got != want {
 		t.Errorf("got %+v\nwant %+v", got, want)
 	}

@@ -25,16 +25,16 @@ func (a *app) usageCommand() *cobra.Command {
 	var csv bool
 	asked := map[string]*string{}
 	cmd := &cobra.Command{
-		Use:   "usage KEY",
-		Short: "Add up what the callers of a domain or product have used",
-		Long: "Add up what the callers of a domain or product have used: the count for invoices. Without a time, the command shows\n" +
-			"this month. It counts windows that have ended, and each window in the month in which it began.",
+		Use:   "usage API",
+		Short: "Report the usage of an API or product, for billing",
+		Long: "Report the usage of an API or product, for billing. By default, the report covers the current month. It\n" +
+			"includes only windows that have ended, and assigns each window to the month in which it began.",
 		Example: "  tollgate usage partners --month 2026-12 --by consumer --csv > december.csv\n" +
 			"  tollgate usage partners --caller acme --by day",
-		Args: cli.Takes("KEY"),
+		Args: cli.Takes("API"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if csv && f.json {
-				return cli.Usagef("--csv and --json: give one of them")
+				return cli.Usagef("--csv cannot be combined with --json")
 			}
 			query := url.Values{"domain": {args[0]}}
 			for name, text := range asked {
@@ -55,10 +55,10 @@ func (a *app) usageCommand() *cobra.Command {
 					u.By = "route"
 				}
 				if u.Incomplete {
-					fmt.Fprintln(a.Stderr, "warning: this node still copies records from other nodes, so some usage is missing: ask again later")
+					fmt.Fprintln(a.Stderr, "warning: this node is still copying records from other nodes, so some usage is missing; try again later")
 				}
 				if len(u.Others) > 0 {
-					fmt.Fprintf(a.Stderr, "warning: a deploy has changed what counts. Calls may be missing here that only these have counted: %s. Add them up with --window\n", limitsText(u.Others))
+					fmt.Fprintf(a.Stderr, "warning: a deploy changed the limits, so this report may omit requests that were counted only by: %s. Use --window to report on those\n", limitsText(u.Others))
 				}
 				for _, w := range u.Warnings {
 					fmt.Fprintln(a.Stderr, "warning:", cli.Cell(w.Message))
@@ -72,17 +72,17 @@ func (a *app) usageCommand() *cobra.Command {
 	}
 	f.add(cmd)
 	for _, flag := range []struct{ name, query, help string }{
-		{"month", "month", "`MONTH` to add up, such as 2026-12 (default this month)"},
-		{"from", "from", "first `DAY`, such as 2026-12-24, or a time such as 2026-12-24T09:00:00Z"},
-		{"to", "to", "`DAY` or time at which the usage ends; the day itself does not count (default now)"},
-		{"time-zone", "timeZone", "`ZONE` in which days and months begin, such as Asia/Seoul (default that of the quotas, or UTC if they have several)"},
-		{"by", "by", "add up by `GROUP`: consumer, route, plan, day, month or label:NAME"},
-		{"caller", "caller", "count only this `CONSUMER`"},
-		{"window", "window", "add up the quota with this `WINDOW`: its resetTimeSeconds, or the unit of its period (default: the one that has counted most)"},
+		{"month", "month", "`MONTH` to report on, such as 2026-12 (default: the current month)"},
+		{"from", "from", "start `DATE`, such as 2026-12-24, or a time such as 2026-12-24T09:00:00Z"},
+		{"to", "to", "end `DATE` or time, exclusive (default: now)"},
+		{"time-zone", "timeZone", "time `ZONE` for days and months, such as Asia/Seoul (default: the quotas' time zone, or UTC if they differ)"},
+		{"by", "by", "break usage down by `GROUP`: consumer, route, plan, day, month or label:NAME"},
+		{"caller", "caller", "only include this `CONSUMER`"},
+		{"window", "window", "report on the limit with this `WINDOW`: its length in seconds, or a calendar unit such as month (default: the limit with the most usage)"},
 	} {
 		asked[flag.query] = cmd.Flags().String(flag.name, "", flag.help)
 	}
-	cmd.Flags().BoolVar(&csv, "csv", false, "print a CSV file for billing programs and spreadsheets")
+	cmd.Flags().BoolVar(&csv, "csv", false, "print CSV for billing systems and spreadsheets")
 	return cmd
 }
 
@@ -90,7 +90,7 @@ func showUsage(u *api.Usage, out *bytes.Buffer) error {
 	zone := u.From.Location()
 	period := fmt.Sprintf("%s to %s", u.From.In(zone).Format(time.RFC3339), u.To.In(zone).Format(time.RFC3339))
 	if len(u.Groups) == 0 {
-		fmt.Fprintf(out, "%s: nothing is recorded from %s. The usage of an hour or more is recorded when its window ends.\n", cli.Cell(u.Domain), period)
+		fmt.Fprintf(out, "%s: no usage recorded from %s. Usage is recorded when a window ends, and only for windows of an hour or more.\n", cli.Cell(u.Domain), period)
 		return nil
 	}
 	head := "UNITS|LOST"
@@ -144,9 +144,9 @@ func limitsText(list []api.UsageCondition) string {
 			name += " by " + cli.Cell(c.By)
 		}
 		if c.Period != nil {
-			name += fmt.Sprintf(" for each %s (%s)", c.Period.Unit, c.Period.TimeZone)
+			name += fmt.Sprintf(" per %s (%s)", c.Period.Unit, c.Period.TimeZone)
 		} else {
-			name += fmt.Sprintf(" for %d s", c.ResetTimeSeconds)
+			name += fmt.Sprintf(" per %d s", c.ResetTimeSeconds)
 		}
 		names[i] = name
 	}
@@ -158,14 +158,14 @@ func (a *app) statsCommand() *cobra.Command {
 	var from, to, endpoint string
 	var step int
 	cmd := &cobra.Command{
-		Use:   "stats KEY",
-		Short: "Show the statistics of a domain or product",
-		Long: "Show the requests to a domain at all nodes, until now. Without flags, the command shows the last hour by minute.\n" +
-			"For a product, it shows the requests of its consumers, and its domains are the endpoints.\n" +
-			"A time is in Unix seconds or has the form 2026-01-31T09:00:00Z.",
+		Use:   "stats API",
+		Short: "Show request statistics for an API or product",
+		Long: "Show an API's request statistics across all nodes. By default, the command shows the last hour, minute by\n" +
+			"minute. For a product, it shows its consumers' requests, broken down by API instead of by route. Give times as\n" +
+			"Unix seconds or in the form 2026-01-31T09:00:00Z.",
 		Example: "  tollgate stats shop --from 2026-01-31T00:00:00Z --step 600\n" +
 			"  tollgate stats shop --route \"GET /items/{id}\" --json",
-		Args: cli.Takes("KEY"),
+		Args: cli.Takes("API"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query := url.Values{}
 			for flag, text := range map[string]string{"from": from, "to": to} {
@@ -189,9 +189,9 @@ func (a *app) statsCommand() *cobra.Command {
 	}
 	f.add(cmd)
 	flags := cmd.Flags()
-	flags.StringVar(&from, "from", "", "first `TIME` to show (default an hour before --to)")
-	flags.StringVar(&to, "to", "", "`TIME` at which the statistics end (default now)")
-	flags.IntVar(&step, "step", 0, "`SECONDS` for each line: 60, 600 or 86400 (default the shortest that is still stored since --from)")
+	flags.StringVar(&from, "from", "", "start `TIME` (default: an hour before --to)")
+	flags.StringVar(&to, "to", "", "end `TIME` (default: now)")
+	flags.IntVar(&step, "step", 0, "`SECONDS` per row: 60, 600 or 86400 (default: the finest resolution still stored for --from)")
 	flags.StringVar(&endpoint, "route", "", "show only this `ROUTE`, such as \"GET /items/{id}\"")
 	cli.Alias(cmd, "route", "endpoint")
 	return cmd
@@ -212,7 +212,7 @@ func showStats(response []byte, out *bytes.Buffer) error {
 		return err
 	}
 	if len(s.Points) == 0 {
-		fmt.Fprintf(out, "%s: no calls from %s to %s\n", cli.Cell(s.Domain), utc(s.From), utc(s.To))
+		fmt.Fprintf(out, "%s: no requests from %s to %s\n", cli.Cell(s.Domain), utc(s.From), utc(s.To))
 	} else {
 		rows := make([][]string, 0, len(s.Points)+1)
 		for i := range s.Points {
@@ -224,12 +224,12 @@ func showStats(response []byte, out *bytes.Buffer) error {
 			rows = append(rows, statsRow(utc(p.At), endpoint, &p.CallStats))
 		}
 		rows = append(rows, statsRow("(sum)", "", &s.Sum))
-		if err := cli.Table(out, "AT|ENDPOINT|TOTAL|SUCCESSES|FAILURES|BY GATEWAY|MEAN MS|P50 MS|P99 MS|BYTES OUT|REFUSALS", rows); err != nil {
+		if err := cli.Table(out, "AT|ROUTE|TOTAL|SUCCESSES|FAILURES|BY GATEWAY|MEAN MS|P50 MS|P99 MS|BYTES OUT|REJECTIONS", rows); err != nil {
 			return err
 		}
 	}
 	if len(s.Missing) > 0 {
-		fmt.Fprintf(out, "\n%s did not answer: their calls are missing.\n", cli.Cell(strings.Join(s.Missing, ", ")))
+		fmt.Fprintf(out, "\nRequests on %s are not included, because there was no response.\n", cli.Cell(strings.Join(s.Missing, ", ")))
 	}
 	return nil
 }
@@ -256,9 +256,9 @@ func (a *app) eventsCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
 		Use:   "events",
-		Short: "Print quota events as they happen",
-		Long: "Print quota events as they happen, until Ctrl-C: a window that reaches a percentage of its alertPercent.\n" +
-			"With --json, each event is a line of JSON.",
+		Short: "Stream quota events as they happen",
+		Long: "Stream quota events until you press Ctrl-C. An event is sent when a window's usage reaches one of the limit's\n" +
+			"alert thresholds. With --json, each event is printed as one line of JSON.",
 		Args: cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.client(&f)
@@ -285,9 +285,9 @@ func (a *app) eventsCommand() *cobra.Command {
 
 // eventLine formats an event for the terminal.
 func eventLine(e *api.Event) string {
-	of := endpointOf(e.Endpoint)
+	of := routeOf(e.Endpoint)
 	if e.Percent == 0 {
-		return fmt.Sprintf("%s %s: more callers by %s than maxCallers; new ones share a counter until %s\n", cli.Cell(e.Domain), cli.Cell(of), cli.Cell(e.By), cli.Cell(e.WindowEndsAt))
+		return fmt.Sprintf("%s %s: the number of callers by %s exceeds maxCallers; new ones share a counter until %s\n", cli.Cell(e.Domain), cli.Cell(of), cli.Cell(e.By), cli.Cell(e.WindowEndsAt))
 	}
 	if e.By != "" {
 		of += " by " + e.By + " " + cmp.Or(e.Caller, e.CallerDigest)

@@ -45,14 +45,14 @@ func (a *app) validateCommand() *cobra.Command {
 	var beside documentFlags
 	cmd := &cobra.Command{
 		Use:   "validate [FILE|-]",
-		Short: "Check a config file or an OpenAPI document without a node",
-		Long: "Check a native file, or a Swagger or OpenAPI document, without a node. Without an argument, check ./tollgate.yaml.\n" +
-			"FILE - is standard input.",
+		Short: "Validate a config file or an OpenAPI document",
+		Long: "Validate a config file, or a Swagger or OpenAPI document, without connecting to a node. Without an argument,\n" +
+			"the command checks ./tollgate.yaml. Use - to read from standard input.",
 		Args: cli.Takes("[FILE|-]"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				if args = []string{a.defaultFile()}; args[0] == "" {
-					return cli.Usagef("FILE|- is missing")
+					return cli.Usagef("nothing to validate; pass a FILE or -, or create ./%s", assembly.DefaultName)
 				}
 			}
 			list, err := a.parse(args[0], &beside)
@@ -74,7 +74,7 @@ func (a *app) validateCommand() *cobra.Command {
 			return a.Print([]byte(out.String()))
 		},
 	}
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON, for scripts")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as JSON")
 	beside.add(cmd)
 	return cmd
 }
@@ -175,10 +175,10 @@ func describe(file string, p parsed) string {
 	}
 	if d.Product != nil {
 		return fmt.Sprintf("%s is valid: product %s (%s) with %s and %s\n", documentName(file), cli.Cell(d.Key), cli.Cell(d.Name),
-			cli.Plural(len(d.Product.APIs), "API"), cli.Plural(len(d.AllLimits()), "quota condition"))
+			cli.Plural(len(d.Product.APIs), "API"), cli.Plural(len(d.AllLimits()), "limit"))
 	}
-	return fmt.Sprintf("%s is valid: domain %s (%s) with %s and %s\n", documentName(file), cli.Cell(d.Key), cli.Cell(d.Name),
-		cli.Plural(len(d.Endpoints), "endpoint"), cli.Plural(len(d.AllLimits()), "quota condition")) + exampleLine(d.Example())
+	return fmt.Sprintf("%s is valid: API %s (%s) with %s and %s\n", documentName(file), cli.Cell(d.Key), cli.Cell(d.Name),
+		cli.Plural(len(d.Endpoints), "route"), cli.Plural(len(d.AllLimits()), "limit")) + exampleLine(d.Example())
 }
 
 func describeNative(d *config.Domain) string {
@@ -220,17 +220,17 @@ func readDocument(file string, in io.Reader) ([]byte, error) {
 	case err != nil && file != "-":
 		return nil, err // already includes the file name
 	case err != nil:
-		return nil, fmt.Errorf("read the document: %w", err)
+		return nil, fmt.Errorf("cannot read standard input: %w", err)
 	}
 	if size := int64(len(raw)) + more; size > config.MaxDocumentBytes {
-		return nil, fmt.Errorf("%s has %d bytes, at most %d (%d MiB) are allowed", documentName(file), size, config.MaxDocumentBytes, config.MaxDocumentBytes>>20)
+		return nil, fmt.Errorf("%s is %d bytes, which exceeds the limit of %d (%d MiB)", documentName(file), size, config.MaxDocumentBytes, config.MaxDocumentBytes>>20)
 	}
 	return raw, nil
 }
 
 // addWith adds --with.
 func addWith(flags *pflag.FlagSet, into *[]string) {
-	flags.StringArrayVar(into, "with", nil, "`FILE` that adds plugins to the document, or an OpenAPI Overlay; repeat the flag for more")
+	flags.StringArrayVar(into, "with", nil, "merge a gateway `FILE` or an OpenAPI Overlay into the OpenAPI document; can be repeated")
 }
 
 // mergeWith merges overlay files into a spec.
@@ -262,7 +262,7 @@ func (a *app) warnOfUnused(file string, with []string) {
 		return
 	}
 	for _, gateway := range gatewayFiles(file) {
-		fmt.Fprintf(a.Stderr, "warning: %s stands beside the document and is not used: add --with %s\n", cli.Cell(gateway), cli.Cell(gateway))
+		fmt.Fprintf(a.Stderr, "warning: ignoring %s, which is next to the document; to use it, add --with %s\n", cli.Cell(gateway), cli.Cell(gateway))
 	}
 }
 

@@ -126,11 +126,11 @@ func TestApplyGateways(t *testing.T) {
 		"shop: revision 1 is live, from shop.json with Shop.Gateway.YAML\n")
 	expect("apply -f "+dir+"/shop.json", cli.Done, "shop: unchanged\n")
 	changed := writeFile(t, "changed.yaml", strings.Replace(gateway, "200", "201", 1))
-	expect("validate "+dir+"/shop.json --with "+changed, cli.Done, "shop.json is valid: domain shop (Shop) with 1 endpoint and 0 quota conditions\n")
-	expect("import --dry-run "+dir+"/shop.json --with "+changed, cli.Done, "shop: the document is valid; nothing was saved\n1 change from revision 1, which is live:\n"+
+	expect("validate "+dir+"/shop.json --with "+changed, cli.Done, "shop.json is valid: API shop (Shop) with 1 route and 0 limits\n")
+	expect("import --dry-run "+dir+"/shop.json --with "+changed, cli.Done, "shop: the document is valid; nothing was saved\n1 change from live revision 1:\n"+
 		"~ $.paths['/items'].get['x-toastcloud-apigw'].plugins.MOCK.statusCode: 200 -> 201\n")
-	expect("validate --key s --endpoint-server http://a "+dir+"/shop.json", cli.Done, "shop.json is valid: domain s (Shop) with 1 endpoint and 0 quota conditions\n  GET /s/items → http://a/items\n"+
-		"warning: Shop.Gateway.YAML stands beside the document and is not used: add --with Shop.Gateway.YAML\n")
+	expect("validate --key s --endpoint-server http://a "+dir+"/shop.json", cli.Done, "shop.json is valid: API s (Shop) with 1 route and 0 limits\n  GET /s/items → http://a/items\n"+
+		"warning: ignoring Shop.Gateway.YAML, which is next to the document; to use it, add --with Shop.Gateway.YAML\n")
 	revisions := command{args: words("revisions shop --json"), env: []string{"TOLLGATE_ADMIN_URL=http://" + n.AdminAddr()}}.run(t.Context())
 	if !strings.Contains(revisions.out, `"files":["shop.json","Shop.Gateway.YAML"]`) {
 		t.Errorf("the revisions are %s", revisions.out)
@@ -141,5 +141,5 @@ func TestApplyGateways(t *testing.T) {
 		"  Shop.Gateway.YAML:5: $.paths['/items']: is not in shop.json; the nearest endpoint is GET /articles. If the document leaves an endpoint out, write it under add\n")
 	write("shop.json", openapi)
 	write("lost.gateway.yaml", gateway)
-	expect("apply -f "+dir, cli.Failed, "tollgate apply: nothing was changed\n  lost.gateway.yaml: adds plugins to lost.json or lost.yaml, and neither is applied\n")
+	expect("apply -f "+dir, cli.Failed, "tollgate apply: nothing was changed\n  lost.gateway.yaml: adds plugins to lost.json or lost.yaml, but neither file is being applied\n")
 }

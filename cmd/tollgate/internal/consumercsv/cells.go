@@ -105,18 +105,18 @@ var (
 )
 
 // hintText explains how to keep a spreadsheet from altering digits.
-const hintText = "the spreadsheet has turned it into a number. Give the column the format Text, enter the values again, and save the file"
+const hintText = "the spreadsheet converted it to a number. Format the column as Text, enter the values again, and save the file"
 
 // corruption describes how another program has corrupted a cell, or returns "". If the exact argument is true,
 // it also checks for numeric conversions.
 func corruption(cell string, exact bool) string {
 	switch {
 	case failed.MatchString(cell):
-		return "is " + quoted(cell) + ", an error of the spreadsheet: correct the cell and save the file again"
+		return "is " + quoted(cell) + ", which is a spreadsheet error: correct the cell and save the file again"
 	case exact && rounded.MatchString(cell):
 		return "is " + quoted(cell) + ": " + hintText
 	case exact && decimal.MatchString(cell):
-		return "is " + quoted(cell) + ": a program has turned it into a fraction. Save the column as text"
+		return "is " + quoted(cell) + ": a program converted it to a decimal number. Save the column as text"
 	}
 	return ""
 }
@@ -230,11 +230,11 @@ func KeyFault(key string, weak bool) string {
 	case key == "":
 		return "is empty"
 	case strings.ContainsFunc(key, func(r rune) bool { return r <= ' ' || r > '~' }):
-		return "has a space, or a character that is not ASCII: no header can carry it"
+		return "contains a space or a non-ASCII character, so it cannot be sent in a header"
 	case len(key) > maxKeyChars:
-		return fmt.Sprintf("has %d characters, must have at most %d", len(key), maxKeyChars)
+		return fmt.Sprintf("has %d characters, but at most %d are allowed", len(key), maxKeyChars)
 	case len(key) < MinKeyChars && !weak:
-		return fmt.Sprintf("has %s, and others can guess it: must have at least %d; --weak accepts it", cli.Plural(len(key), "character"), MinKeyChars)
+		return fmt.Sprintf("has only %s, so it may be guessable; use at least %d, or add --weak to accept it", cli.Plural(len(key), "character"), MinKeyChars)
 	}
 	return ""
 }
@@ -325,19 +325,19 @@ func (rd *reader) keyCell(field, value string, at position) (sums []string, faul
 func (rd *reader) key(field, value string, at position) (sum, fault string) {
 	if field == columnSHA256 {
 		if sum = strings.ToLower(value); len(sum) != 64 || strings.Trim(sum, "0123456789abcdef") != "" {
-			return "", "must be the SHA-256 of the key: 64 hexadecimal digits"
+			return "", "must be the key's SHA-256 hash, as 64 hexadecimal digits"
 		}
 		return sum, ""
 	}
 	switch {
 	case masked.MatchString(value):
-		return "", "is hidden in part: the other gateway shows the whole key in its database or its export"
+		return "", "is partly masked; get the full key from the other gateway's database or export"
 	case value[0] == '\'':
-		return "", "begins with an apostrophe, which another program may have added: remove it. If the key is right, give the column sha256"
+		return "", "begins with an apostrophe, which another program may have added: remove it. If the key is correct, put its hash in a sha256 column instead"
 	case grouped.MatchString(value):
 		return "", fmt.Sprintf("is %s: %s", quoted(value), hintText)
 	case !rd.numbers && cutOff(value):
-		return "", fmt.Sprintf("ends with zeros after %d digits, as if a spreadsheet had replaced the others: if the key is right, give the column sha256", spreadsheetDigits)
+		return "", fmt.Sprintf("ends with zeros after %d digits, which suggests that a spreadsheet rounded it; if the key is correct, put its hash in a sha256 column instead", spreadsheetDigits)
 	}
 	numeric := strings.Trim(value, "0123456789") == ""
 	if fault = KeyFault(value, rd.weak); fault != "" {

@@ -202,7 +202,7 @@ func (rd *reader) readHeader(columns []Column) error {
 				rd.headerCell(i), quoted(cell)))
 		}
 		if skipped++; skipped <= maxSkippedNotes {
-			rd.note(i, "the column %s is not imported; as label:%s it would be", quoted(cell), labelOf(name))
+			rd.note(i, "the column %s is not imported; to import it, rename it to label:%s", quoted(cell), labelOf(name))
 		}
 	}
 	if skipped > maxSkippedNotes {
@@ -210,7 +210,7 @@ func (rd *reader) readHeader(columns []Column) error {
 	}
 	_, key := rd.list.columns[columnKey]
 	if at, sum := rd.list.columns[columnSHA256]; key && sum {
-		rd.faults.add(rd.headerCell(at), "there are a column key and a column sha256: one of them is enough")
+		rd.faults.add(rd.headerCell(at), "the file has both a key column and a sha256 column; remove one of them")
 	}
 	return nil
 }
@@ -239,7 +239,7 @@ func (rd *reader) addColumn(i int, m match) {
 	case twice && m == inferred:
 		rd.faults.add(at, "both %s and %s could be the column %s: choose one with --column %[3]s=NAME", quoted(rd.header.cells[first]), quoted(cell), field)
 	case twice && !(m == chosen && holdsKeys(field)):
-		rd.faults.add(at, "the column %s stands there twice", quoted(field))
+		rd.faults.add(at, "the column %s appears twice", quoted(field))
 	case isLabel && config.LabelFault(label) != "":
 		rd.faults.add(at, "%s", config.LabelFault(label))
 	case m == inferred:
@@ -292,7 +292,7 @@ var ErrNoHeader = errors.New("has no header with the column id, such as id,name,
 func table(text string, columns []Column) (header row, below scanner, err error) {
 	if !utf8.ValidString(text) {
 		valid, _, _ := strings.Cut(strings.ToValidUTF8(text, "\x00"), "\x00")
-		return row{}, below, fmt.Errorf("is not UTF-8 in line %d: save it as “CSV UTF-8”", 1+strings.Count(valid, "\n"))
+		return row{}, below, fmt.Errorf("is not valid UTF-8 on line %d: save it as “CSV UTF-8”", 1+strings.Count(valid, "\n"))
 	}
 	// The first line break shows the file's convention. Other line breaks are data.
 	if first := strings.IndexByte(text, '\n'); first < 0 {

@@ -157,7 +157,7 @@ func (rd *reader) row(r row) {
 	// Check for extra cells first, because they suggest that the earlier ones are in the wrong columns.
 	for i := len(rd.fields); i < len(r.cells); i++ {
 		if r.cells[i] != "" {
-			rd.faults.add(cellName(i, r.number), "is %s, beyond the last column of the header: does a cell before it have a comma, and no quotation marks?", quoted(r.cells[i]))
+			rd.faults.add(cellName(i, r.number), "is %s, beyond the header's last column; check the preceding cells for an unquoted comma", quoted(r.cells[i]))
 			return
 		}
 	}
@@ -247,11 +247,11 @@ func (rd *reader) add(c api.ConsumerRow, at location) {
 	idAt := cellName(rd.list.columns[columnID], at.row)
 	switch {
 	case c.SHA256 == nil:
-		rd.faults.add(idAt, "row %d has the ID %s, too", first.row, quoted(c.ID))
+		rd.faults.add(idAt, "row %d also has the ID %s", first.row, quoted(c.ID))
 	case !same(old.Name, c.Name) || !same(old.Plan, c.Plan) || !maps.Equal(old.Labels, c.Labels):
-		rd.faults.add(idAt, "row %d has the ID %s, too, with another name, plan or label: only the keys may differ", first.row, quoted(c.ID))
+		rd.faults.add(idAt, "row %d also has the ID %s, but with a different name, plan or label: only the keys may differ", first.row, quoted(c.ID))
 	case !same(old.Suspended, c.Suspended):
-		rd.faults.add(idAt, "row %d has the ID %s, too, with another status: a suspension applies to all keys of a consumer, so remove the rows of revoked keys", first.row, quoted(c.ID))
+		rd.faults.add(idAt, "row %d also has the ID %s, but with a different status: a suspension applies to all keys of a consumer, so remove the rows of revoked keys", first.row, quoted(c.ID))
 	default:
 		old.SHA256, first.keys = append(old.SHA256, c.SHA256...), append(first.keys, at.keys...)
 	}

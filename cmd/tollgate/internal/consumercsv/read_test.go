@@ -55,7 +55,7 @@ func TestAsSpreadsheetsSave(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err = Read(string(raw), false); err == nil || !strings.HasPrefix(err.Error(), `D5: is "1.23456789012346E+018": the spreadsheet has turned it into a number.`) {
+	if _, err = Read(string(raw), false); err == nil || !strings.HasPrefix(err.Error(), `D5: is "1.23456789012346E+018": the spreadsheet converted it to a number.`) {
 		t.Errorf("a key that has become a number: %v", err)
 	}
 }
@@ -78,27 +78,27 @@ func TestReadNamesCells(t *testing.T) {
 		"":                                     "has no header with the column id, such as id,name,plan,key; it is empty",
 		"name,key\nkim," + key:                 `has no header with the column id, such as id,name,plan,key; the first row is "name,key"`,
 		"id,name\n\n":                          "has no customers below the header in row 1",
-		"id,key\nkim,short":                    "B2: the key has 5 characters, and others can guess it: must have at least 16; --weak accepts it",
+		"id,key\nkim,short":                    "B2: the key has only 5 characters, so it may be guessable; use at least 16, or add --weak to accept it",
 		"id,key\nkim," + key + "\nlee," + key:  "B3: B2 has the same key",
-		"id,key\nkim,****************1234":     "B2: is hidden in part: the other gateway shows the whole key in its database or its export",
-		"id,key\nkim,1234567890123450000":      "B2: ends with zeros after 15 digits, as if a spreadsheet had replaced the others: if the key is right, give the column sha256",
-		"id,sha256\nkim,12ab":                  "B2: must be the SHA-256 of the key: 64 hexadecimal digits",
+		"id,key\nkim,****************1234":     "B2: is partly masked; get the full key from the other gateway's database or export",
+		"id,key\nkim,1234567890123450000":      "B2: ends with zeros after 15 digits, which suggests that a spreadsheet rounded it; if the key is correct, put its hash in a sha256 column instead",
+		"id,sha256\nkim,12ab":                  "B2: must be the key's SHA-256 hash, as 64 hexadecimal digits",
 		"id,plam\nkim,pro":                     `B1: the column "plam" is unknown: rename it to plan, or remove it`,
 		"id,,plan\nkim,x,pro":                  `B1: has no name, and B2 is "x": name the column, or remove it`,
-		"id,name\nkim,Kim, Lee":                `C2: is "Lee", beyond the last column of the header: does a cell before it have a comma, and no quotation marks?`,
+		"id,name\nkim,Kim, Lee":                `C2: is "Lee", beyond the header's last column; check the preceding cells for an unquoted comma`,
 		"id,name\n\"kim\",\"a\nb\"\nlee m,Lee": `A3: is "lee m"; an ID must be 1 to 254 of A-Z a-z 0-9 . _ ~ - @ + ! $ & ' * =`,
-		"id,name\nkim,#NAME?":                  `B2: is "#NAME?", an error of the spreadsheet: correct the cell and save the file again`,
+		"id,name\nkim,#NAME?":                  `B2: is "#NAME?", which is a spreadsheet error: correct the cell and save the file again`,
 		"id,name\n,Kim":                        "A2: is \"\"; an ID must be 1 to 254 of A-Z a-z 0-9 . _ ~ - @ + ! $ & ' * =",
-		"id,name\n17.0,Kim":                    `A2: is "17.0": a program has turned it into a fraction. Save the column as text`,
-		"id,plan\nkim,pro\nkim,pro":            `A3: row 2 has the ID "kim", too`,
-		"id,plan,key\nkim,pro,\nkim,," + key:   `A3: row 2 has the ID "kim", too, with another name, plan or label: only the keys may differ`,
-		"id,ID\nkim,kim":                       `B1: the column "id" stands there twice`,
+		"id,name\n17.0,Kim":                    `A2: is "17.0": a program converted it to a decimal number. Save the column as text`,
+		"id,plan\nkim,pro\nkim,pro":            `A3: row 2 also has the ID "kim"`,
+		"id,plan,key\nkim,pro,\nkim,," + key:   `A3: row 2 also has the ID "kim", but with a different name, plan or label: only the keys may differ`,
+		"id,ID\nkim,kim":                       `B1: the column "id" appears twice`,
 		"id,label:a b\nkim,x":                  "B1: a label has a name of 1 to 64 of a-z 0-9 -",
-		"id,name\nkim,K\xfcller":               "is not UTF-8 in line 2: save it as “CSV UTF-8”",
+		"id,name\nkim,K\xfcller":               "is not valid UTF-8 on line 2: save it as “CSV UTF-8”",
 		`[{"id":"kim"}]`:                       `has no header with the column id, such as id,name,plan,key; line 1: a cell has a quotation mark inside: write the cell as "a ""b"" c"`,
-		"id,name,key\nkim,Kim, Ltd," + key:     `D2: is "an-invented-key-17", beyond the last column of the header: does a cell before it have a comma, and no quotation marks?`,
+		"id,name,key\nkim,Kim, Ltd," + key:     `D2: is "an-invented-key-17", beyond the header's last column; check the preceding cells for an unquoted comma`,
 		"id,gateway key\nkim," + key:           `B1: the column "gateway key" is unknown: rename it to key, or remove it`,
-		"id,key\nkim,'" + key + "'":            "B2: begins with an apostrophe, which another program may have added: remove it. If the key is right, give the column sha256",
+		"id,key\nkim,'" + key + "'":            "B2: begins with an apostrophe, which another program may have added: remove it. If the key is correct, put its hash in a sha256 column instead",
 		"id;key\nkim;123.456.789.012.346.000":  `B2: is "123.456.789.012.346.000": ` + hintText,
 		"id,name\nkim,\"Kim":                   "line 2: a quotation mark is not closed, or text follows the closing one",
 	} {
@@ -110,7 +110,7 @@ func TestReadNamesCells(t *testing.T) {
 		t.Errorf("a column that has no keys: %v", err)
 	}
 	l, err := Read("ID ; Remarks\rkim;new", false)
-	if err != nil || len(l.Notes) != 1 || l.Notes[0] != `B1: the column "Remarks" is not imported; as label:remarks it would be` {
+	if err != nil || len(l.Notes) != 1 || l.Notes[0] != `B1: the column "Remarks" is not imported; to import it, rename it to label:remarks` {
 		t.Errorf("%+v, %v", l, err)
 	}
 	if l, err = Read("id,key\nkim,1234567890123450000\nlee,1234567890123456789", false); err != nil {
@@ -310,11 +310,11 @@ func TestRejectedTables(t *testing.T) {
 		"id,active\nkim,":               "B2: is \"\", which does not say whether",
 		"id,suspendd\nkim,true":         "rename it to suspended",
 		"id,expires_at\nkim,2001-01-01": "has passed",
-		"id,key,status\nkim," + key1 + ",active\nkim," + key2 + ",revoked": "with another status",
+		"id,key,status\nkim," + key1 + ",active\nkim," + key2 + ",revoked": "with a different status",
 		"id,key,name\nkim,{" + key1 + "," + key2 + "}":                     "B2: is not a readable list",
 		"id,key\nkim," + quoteCell(`[{"key":"`+key1+`"}]`):                 "B2: is not a readable list",
-		"id,key\nkim,Bearer " + key1:                                       "has a space",
-		"id,key\nkim,\"123,456\"":                                          "turned it into a number",
+		"id,key\nkim,Bearer " + key1:                                       "contains a space",
+		"id,key\nkim,\"123,456\"":                                          "converted it to a number",
 		"id,name\nkim,\"Kim\nlee,Lee\nmax,Max\n":                           "line 2: a quotation mark is not closed",
 		"id,name,plan\nkim,\"a\nb\",\"pro\nlee,Lee,\nmax,\"Max\",\n":       "line 3: a quotation mark is not closed",
 		"id\n" + strings.Repeat("x", 5000):                                 `xx…"; an ID must be`,

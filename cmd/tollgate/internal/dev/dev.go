@@ -21,7 +21,7 @@ const MaxNodes = 9
 
 // Config configures Run.
 type Config struct {
-	// File is a native file, or an API's OpenAPI or Swagger spec. Quick takes its place if there is no config
+	// File is a native file, or an API's OpenAPI or Swagger spec. Quick replaces it if there is no config
 	// file. If neither is set, the demo APIs run with a built-in backend.
 	File  string
 	Quick *Quick
@@ -86,7 +86,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	}()
 	s.backend = serveBackend(s.ports.backend)
 	if s.ports.moved != "" {
-		s.out.printf("%s is taken: the API is at port %d.\n", s.ports.moved, s.ports.first)
+		s.out.printf("%s is in use, so the gateway is listening on port %d.\n", s.ports.moved, s.ports.first)
 	}
 	if err := s.start(ctx, dir); err != nil {
 		return ended(ctx, err)
@@ -122,14 +122,14 @@ func (s *session) files() (files []*watchedFile, err error) {
 		info, err := os.Stat(path)
 		switch {
 		case errors.Is(err, os.ErrNotExist):
-			return nil, fmt.Errorf("%s: there is no such file", path)
+			return nil, fmt.Errorf("%s: no such file", path)
 		case err != nil:
 			return nil, err
 		case info.IsDir():
-			return nil, fmt.Errorf("%s is a folder, must be %s; of a mounted file, it means that the file is not there", path, what)
+			return nil, fmt.Errorf("%s is a directory, but must be %s; if you mounted it into a container, check that the file exists on the host", path, what)
 		}
 		files = append(files, &watchedFile{path: path})
-		what = "a file with plugins"
+		what = "a gateway file or an OpenAPI Overlay"
 	}
 	return files, nil
 }
@@ -142,7 +142,7 @@ func (s *session) dataDir() (dir string, temporary bool, err error) {
 	}
 	had, err := filepath.Glob(filepath.Join(s.DataDir, "n[1-9]"))
 	if err == nil && len(had) > s.Nodes {
-		err = fmt.Errorf("--nodes %d: --data-dir %s is that of %d nodes: say --nodes %d, or name another folder", s.Nodes, s.DataDir, len(had), len(had))
+		err = fmt.Errorf("invalid --nodes %d: --data-dir %s contains %d nodes; use --nodes %d, or a different directory", s.Nodes, s.DataDir, len(had), len(had))
 	}
 	return s.DataDir, false, err
 }
@@ -156,7 +156,7 @@ func (s *session) follow(ctx context.Context, files []*watchedFile) error {
 			return err
 		}
 	case s.Quick != nil:
-		s.out.printf("These flags stand for the following file, which you can save as %s:\n\n%s\n", assembly.DefaultName, s.Quick.file().Text)
+		s.out.printf("These flags are equivalent to the following file, which you can save as %s:\n\n%s\n", assembly.DefaultName, s.Quick.file().Text)
 		fallthrough
 	default:
 		go (&watcher{files: files, assemble: s.assembleIfNative}).follow(ctx, changes) // exits when ctx is canceled
@@ -166,7 +166,7 @@ func (s *session) follow(ctx context.Context, files []*watchedFile) error {
 		go func() {
 			select {
 			case <-n.node.Done():
-				died <- fmt.Errorf("the node %s has ended: %w", n.id, n.node.Err())
+				died <- fmt.Errorf("node %s stopped unexpectedly: %w", n.id, n.node.Err())
 			case <-ctx.Done():
 			}
 		}()
@@ -191,7 +191,7 @@ func (s *session) follow(ctx context.Context, files []*watchedFile) error {
 			document, err := overlay.Merge(c.files[0], c.files[1:]...)
 			var problems overlay.Problems
 			if errors.As(err, &problems) {
-				s.out.printf("%s", lines("", problems)+s.api.stays()+": correct the files and save them\n")
+				s.out.printf("%s", lines("", problems)+s.api.stays()+"; fix the errors and save again\n")
 				continue
 			}
 			if err != nil {
@@ -231,7 +231,7 @@ func (s *session) stop() error {
 	case err := <-stopped:
 		return err
 	case <-time.After(stopTimeout + time.Second):
-		return errors.New("the nodes do not stop; the program ends without them")
+		return errors.New("timed out waiting for the nodes to stop; exiting anyway")
 	}
 }
 
@@ -260,7 +260,7 @@ func (p *printer) Write(text []byte) (int, error) {
 	defer p.mu.Unlock()
 	n, err := p.w.Write(text)
 	if err != nil {
-		p.failed(fmt.Errorf("nobody reads the output: %w", err))
+		p.failed(fmt.Errorf("cannot write the output: %w", err))
 	}
 	return n, err
 }

@@ -191,18 +191,18 @@ func TestSaved(t *testing.T) {
 	} {
 		save(shop("shop", name))
 		responses(name)
-		s.await("shop.yaml is live as saved")
+		s.await("shop.yaml was reloaded")
 	}
 
 	save := func(text string) { write(file, text) }
 	save(strings.Replace(shop("shop", "wrong"), "/items", "items", 1))
 	s.await(file + ":5: $.paths.items: must start with")
-	s.await("the API stays live as it was")
+	s.await("the last good version is still live")
 	if _, body := get(t, url); body == "wrong" || body == "" {
 		t.Errorf("beside a wrong document, the API answers %q", body)
 	}
 	save(shop("store", "moved"))
-	s.await("live as saved")
+	s.await("was reloaded")
 	if status, _ := get(t, url); status != http.StatusNotFound {
 		t.Errorf("the API is still where it was: %d", status)
 	}
@@ -229,7 +229,7 @@ func TestBeginsWrong(t *testing.T) {
 	}
 	s := start(t, Config{File: file})
 	s.await(file + ":3: $.paths: ")
-	s.await("nothing is live yet: correct the document and save it")
+	s.await("nothing is live yet; fix the errors and save again")
 	if err := os.WriteFile(file, []byte(shop("shop", "right")), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -247,7 +247,7 @@ func TestBackend(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := start(t, Config{File: file})
-	s.await("The document names no backend.")
+	s.await("The document has no backend")
 	s.await("Ctrl-C stops")
 	if status, body := get(t, s.urls()[0]); status != http.StatusOK || !strings.HasSuffix(s.urls()[0], "/my-shop/items/1") || !strings.Contains(body, `"path":"/items/1"`) {
 		t.Errorf("%s answers %d %s", s.urls()[0], status, body)
@@ -264,7 +264,7 @@ func TestBackend(t *testing.T) {
 	if status, _ := get(t, s.urls()[0]); status != http.StatusBadGateway {
 		t.Errorf("without its backend the API answers %d", status)
 	}
-	s.await("the backend at " + down + " does not answer: is it running?")
+	s.await("the backend at " + down + " did not respond; is it running?")
 	ln, err := net.Listen("tcp", down)
 	if err != nil {
 		t.Fatal(err)
@@ -273,7 +273,7 @@ func TestBackend(t *testing.T) {
 	defer server.Close()
 	go func() { _ = server.Serve(ln) }() // ends with Close
 	nodetest.Eventually(t, "the backend is called", func() bool { status, _ := get(t, s.urls()[0]); return status == http.StatusNotFound })
-	s.await("the answer of the backend at " + down)
+	s.await("returned by the backend at " + down)
 }
 
 // TestDataDir checks that APIs and quotas persist, even if the ports change.
@@ -304,7 +304,7 @@ func TestDataDir(t *testing.T) {
 		})
 	}
 	s = start(t, Config{File: file, DataDir: data, Nodes: 2})
-	s.await(" is taken: the API is at port ") // or the default port, which another process may be using
+	s.await(" is in use, so the gateway is listening on port ") // or the default port, which another process may be using
 	s.await("Ctrl-C stops")
 	for _, url := range s.urls() {
 		if status, body := get(t, url); status != http.StatusForbidden {
@@ -318,7 +318,7 @@ func TestDataDir(t *testing.T) {
 		t.Fatal(err)
 	}
 	err := Run(t.Context(), Config{File: file, DataDir: data, Nodes: 1, Out: io.Discard})
-	if err == nil || !strings.Contains(err.Error(), "say --nodes 2") {
+	if err == nil || !strings.Contains(err.Error(), "use --nodes 2") {
 		t.Errorf("with fewer nodes: %v", err)
 	}
 }
@@ -332,9 +332,9 @@ func TestRejected(t *testing.T) {
 	defer taken.Close()
 	dir := t.TempDir()
 	for want, cfg := range map[string]Config{
-		"is taken by another program: --port names another port": {Port: taken.Addr().(*net.TCPAddr).Port},
-		"there is no such file":                                  {File: filepath.Join(dir, "none.yaml")},
-		"is a folder, must be an OpenAPI or Swagger document":    {File: dir},
+		"is already in use; choose a different port with --port": {Port: taken.Addr().(*net.TCPAddr).Port},
+		"no such file": {File: filepath.Join(dir, "none.yaml")},
+		"is a directory, but must be an OpenAPI or Swagger document": {File: dir},
 	} {
 		cfg.Nodes, cfg.Out = 1, io.Discard
 		if err := Run(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), want) {
@@ -395,7 +395,7 @@ func TestReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, _, _ = w.look(now, false)
-	if _, _, err := w.look(now.Add(time.Minute), false); err == nil || !strings.Contains(err.Error(), "Mount the folder") {
+	if _, _, err := w.look(now.Add(time.Minute), false); err == nil || !strings.Contains(err.Error(), "mount its directory") {
 		t.Errorf("it says %v", err)
 	}
 }
@@ -429,7 +429,7 @@ func TestWith(t *testing.T) {
 
 	save(document, strings.Replace(generated, "/items", "/articles", 1))
 	s.await(gateway + ":3: $.paths['/items']: is not in " + document + "; the nearest endpoint is GET /articles")
-	s.await("the API stays live as it was")
+	s.await("the last good version is still live")
 	responses("second")
 	save(gateway, strings.NewReplacer("/items", "/articles", "first", "third").Replace(plugins))
 	url = strings.Replace(url, "/items", "/articles", 1)

@@ -24,25 +24,25 @@ func (p *publisher) guide(ctx context.Context, text []byte, opts reader.Options,
 	var b strings.Builder
 	nodes := p.ports.nodes
 	if p.isDemo() {
-		b.WriteString("The demo API is live. It allows 10 requests a minute")
+		b.WriteString("The demo API is live. It allows 10 requests per minute")
 		if len(nodes) > 1 {
-			fmt.Fprintf(&b, ", whichever of the %d nodes they reach", len(nodes))
+			fmt.Fprintf(&b, " across all %d nodes", len(nodes))
 		}
-		b.WriteString(". Call it:\n\n" + p.atEachNode("curl URL/demo"))
-		fmt.Fprintf(&b, "\nThis is all of its configuration:\n\n%s", demoFile(p.ports.backendURL()).Text)
+		b.WriteString(". Try it:\n\n" + p.atEachNode("curl URL/demo"))
+		fmt.Fprintf(&b, "\nThis is its entire configuration:\n\n%s", demoFile(p.ports.backendURL()).Text)
 		b.WriteString("\nA second API, which is defined by a Swagger document, has the same limit:\n\n")
 	} else if len(p.With) > 0 {
-		fmt.Fprintf(&b, "%s is live with %s, and is published again whenever you save one of them. Call it:\n\n", p.name(), strings.Join(p.With, ", "))
+		fmt.Fprintf(&b, "%s is live with %s, and is reloaded whenever you save one of them. Try it:\n\n", p.name(), strings.Join(p.With, ", "))
 	} else {
-		fmt.Fprintf(&b, "%s is live, and is published again whenever you save it. Call it:\n\n", p.name())
+		fmt.Fprintf(&b, "%s is live, and is reloaded whenever you save it. Try it:\n\n", p.name())
 	}
 	command, why := p.example(ctx, text, opts, saved.Key)
 	b.WriteString(p.atEachNode(command))
 	if why != "" {
-		fmt.Fprintf(&b, "\nThe gateway refuses this request: %s\n", why)
+		fmt.Fprintf(&b, "\nThe gateway rejects this request: %s\n", why)
 	}
 	if p.File != "" && opts.Backend == p.ports.backendURL() {
-		b.WriteString("\nThe document names no backend. Until you add --endpoint-server URL, a stand-in answers with the\nrequest that it gets.\n")
+		b.WriteString("\nThe document has no backend, so a built-in one echoes each request. To use your own, add\n--endpoint-server URL.\n")
 	}
 	return b.String() + p.closing()
 }
@@ -59,14 +59,14 @@ func (p *publisher) atEachNode(command string) (text string) {
 func (p *publisher) closing() string {
 	var b strings.Builder
 	if p.Public {
-		fmt.Fprintf(&b, "\nOutside of the container, this works if the container publishes the port: docker run -p %d:%d …\n", p.ports.first, p.ports.first)
+		fmt.Fprintf(&b, "\nTo reach the API from outside the container, publish its port: docker run -p %d:%d …\n", p.ports.first, p.ports.first)
 	} else {
-		fmt.Fprintf(&b, "\nThe console is http://%s/console/\n", p.ports.nodes[0].admin)
+		fmt.Fprintf(&b, "\nThe console is at http://%s/console/\n", p.ports.nodes[0].admin)
 	}
 	switch {
 	case !p.isDemo():
 	case p.Public:
-		b.WriteString("For an API of your own, mount its OpenAPI or Swagger document: -v \"$PWD/shop.yaml:/api.yaml\"\n")
+		b.WriteString("To run your own API, mount its OpenAPI or Swagger document: -v \"$PWD/shop.yaml:/api.yaml\"\n")
 	default:
 		fmt.Fprintf(&b, "To run your own API: %s dev --backend URL --limit 100/m, or write a tollgate.yaml like the one above.\n", p.Program)
 	}
@@ -90,7 +90,7 @@ func (p *publisher) example(ctx context.Context, text []byte, opts reader.Option
 			endpoints[0].Method + " " + quoted("URL/"+key+concrete(endpoints[0].Pattern)) + " | sh", ""
 	}
 	if plugin := doc.Domain.Plugins.JWT; plugin != nil {
-		token := "TOKEN-OF-YOUR-PROVIDER"
+		token := "YOUR-TOKEN"
 		if plugin.SecretKey != "" {
 			token = "$(" + p.token(plugin, &endpoints[0]) + ")"
 		}
@@ -152,7 +152,7 @@ func credentials(from, token string) string {
 func (p *publisher) apiKey(ctx context.Context, domain string) (string, error) {
 	const consumer = "example"
 	_ = p.client.Call(ctx, http.MethodDelete, api.ConsumerPath(domain, consumer), nil, nil) // may exist from an earlier run
-	if err := p.client.Call(ctx, http.MethodPut, api.ConsumerPath(domain, consumer), map[string]string{"name": "The example of tollgate dev"}, nil); err != nil {
+	if err := p.client.Call(ctx, http.MethodPut, api.ConsumerPath(domain, consumer), map[string]string{"name": "Example consumer from tollgate dev"}, nil); err != nil {
 		return "", err
 	}
 	var made api.NewKey

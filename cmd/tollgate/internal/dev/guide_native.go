@@ -19,9 +19,9 @@ func (p *publisher) nativeGuide(ctx context.Context, entries []checked) string {
 	var b strings.Builder
 	switch {
 	case p.Quick == nil:
-		fmt.Fprintf(&b, "%s is live, and is published again whenever you save it or a file that it names.\n", p.name())
+		fmt.Fprintf(&b, "%s is live, and is reloaded whenever you save it or a file that it refers to.\n", p.name())
 	case p.Quick.OpenAPI != "":
-		fmt.Fprintf(&b, "The API is live, and is published again whenever you save %s.\n", p.Quick.OpenAPI)
+		fmt.Fprintf(&b, "The API is live, and is reloaded whenever you save %s.\n", p.Quick.OpenAPI)
 	default:
 		b.WriteString("The API is live.\n")
 	}
@@ -130,7 +130,7 @@ func (p *publisher) nativeExample(ctx context.Context, d *config.Domain) (comman
 	case jwt != nil && jwt.SecretKey != "":
 		return first.curl(options + credentials(jwt.From, "$("+p.token(jwt, &routes[0])+")") + " "), ""
 	case jwt != nil:
-		return first.curl(options + credentials(jwt.From, "TOKEN-OF-YOUR-PROVIDER") + " "), ""
+		return first.curl(options + credentials(jwt.From, "YOUR-TOKEN") + " "), ""
 	}
 	return first.curl(options), why
 }

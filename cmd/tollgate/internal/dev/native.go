@@ -128,7 +128,7 @@ func (p *publisher) publishNative(ctx context.Context, file *assembled) error {
 		return p.client.Call(ctx, http.MethodGet, api.DomainsPath, nil, &live)
 	})
 	if err != nil {
-		return fmt.Errorf("publishing %s: %w", p.name(), err)
+		return fmt.Errorf("deploying %s: %w", p.name(), err)
 	}
 	changes := p.changes(entries)
 	if problems == nil {
@@ -137,7 +137,7 @@ func (p *publisher) publishNative(ctx context.Context, file *assembled) error {
 		}
 	}
 	if len(problems) > 0 {
-		p.out.printf("%s%s: correct the file and save it\n", lines("", problems), p.stays())
+		p.out.printf("%s%s; fix the errors and save again\n", lines("", problems), p.stays())
 		return nil
 	}
 	for _, i := range rollout.Order(changes, live) {
@@ -148,15 +148,15 @@ func (p *publisher) publishNative(ctx context.Context, file *assembled) error {
 		}
 		var rejected *api.Error
 		if errors.As(err, &rejected) && rejected.Status < http.StatusInternalServerError && !changes[i].Delete {
-			p.out.printf("%s%s was not deployed: correct the file and save it\n", lines("", entries[i].Locate(problemsOf(rejected))), printable(changes[i].Key))
+			p.out.printf("%s%s was not deployed; fix the errors and save again\n", lines("", entries[i].Locate(problemsOf(rejected))), printable(changes[i].Key))
 			return nil
 		} else if err != nil {
-			return fmt.Errorf("publishing %s: %w", p.name(), err)
+			return fmt.Errorf("deploying %s: %w", p.name(), err)
 		}
 	}
 	p.key = ""
 	if p.guided {
-		p.out.printf("%s is live as saved\n%s", p.name(), overview(entries))
+		p.out.printf("%s was reloaded\n%s", p.name(), overview(entries))
 	} else if p.guided = !p.isDemo(); p.guided {
 		p.out.printf("%s", p.nativeGuide(ctx, entries))
 	}

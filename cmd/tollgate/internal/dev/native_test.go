@@ -50,12 +50,12 @@ func TestNativeFile(t *testing.T) {
 	s.await("Ctrl-C stops")
 	base := strings.TrimSuffix(s.urls()[0], "/v1")
 	expect(t, base+"/v1", http.StatusOK, "first")
-	s.await("answered by respond")
+	s.await("served by respond")
 	expect(t, base+"/chat", http.StatusUnauthorized, "")
 	s.await("auth.apiKey: the API key is missing")
 
 	writeFile(t, body, "second\n")
-	s.await("is live as saved")
+	s.await("was reloaded")
 	expect(t, base+"/v1", http.StatusOK, "second")
 
 	writeFile(t, file, strings.Replace(shop, "/v1", "/v2", 1)+chat+"    limts: 1/s\n")
@@ -63,7 +63,7 @@ func TestNativeFile(t *testing.T) {
 	expect(t, base+"/v1", http.StatusOK, "second")
 
 	writeFile(t, file, strings.Replace(shop, "shop", "store", 1)) // takes over the URL
-	s.await("is live as saved")
+	s.await("was reloaded")
 	expect(t, base+"/v1", http.StatusOK, "second")
 	expect(t, base+"/chat", http.StatusNotFound, "")
 }

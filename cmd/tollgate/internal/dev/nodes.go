@@ -70,7 +70,7 @@ func (s *session) start(ctx context.Context, dir string) error {
 		cfg.AccessLogTo = &requests{out: s.out, native: &s.native, node: r.id, many: s.Nodes > 1}
 		var err error
 		if r.node, err = node.Open(ctx, cfg); err != nil {
-			return fmt.Errorf("the node %s does not start: %w", r.id, err)
+			return fmt.Errorf("node %s failed to start: %w", r.id, err)
 		}
 		s.nodes = append(s.nodes, r)
 	}
@@ -101,9 +101,9 @@ func (r *running) awaitReady(ctx context.Context) error {
 	for !r.node.Ready() {
 		select {
 		case <-r.node.Done():
-			return fmt.Errorf("the node %s has ended: %w", r.id, r.node.Err())
+			return fmt.Errorf("node %s stopped unexpectedly: %w", r.id, r.node.Err())
 		case <-ctx.Done():
-			return errors.Join(fmt.Errorf("the node %s is not ready after %v", r.id, startTimeout), r.client().CheckReady(context.WithoutCancel(ctx)))
+			return errors.Join(fmt.Errorf("node %s is not ready after %v", r.id, startTimeout), r.client().CheckReady(context.WithoutCancel(ctx)))
 		case <-look.C:
 		}
 	}
@@ -117,7 +117,7 @@ func stopNodes(ctx context.Context, nodes []*running) error {
 	for i, r := range nodes {
 		wg.Go(func() {
 			if err := r.node.Close(ctx); err != nil && !errors.Is(err, net.ErrClosed) {
-				errs[i] = fmt.Errorf("the node %s did not stop in good order: %w", r.id, err)
+				errs[i] = fmt.Errorf("node %s did not shut down cleanly: %w", r.id, err)
 			}
 		})
 	}
@@ -172,14 +172,14 @@ func reserve(port, nodes int, public, demo bool) (*ports, error) {
 			moved = taken.address
 		}
 	}
-	return nil, fmt.Errorf("the ports from %d to %d are taken: --port names another one", defaultPort, defaultPort+attempts*nextPorts)
+	return nil, fmt.Errorf("ports %d to %d are in use; choose a different one with --port", defaultPort, defaultPort+attempts*nextPorts)
 }
 
 // takenError means that an address is already in use.
 type takenError struct{ address string }
 
 func (e *takenError) Error() string {
-	return e.address + " is taken by another program: --port names another port"
+	return e.address + " is already in use; choose a different port with --port"
 }
 
 // openAll opens all the ports or none of them. If anyOther is set, only the client ports must have the expected
@@ -231,7 +231,7 @@ func (p *ports) listen(host string, port int, orAny bool) (string, error) {
 		return "", &takenError{address}
 	}
 	if err != nil {
-		return "", fmt.Errorf("--port: cannot listen at %s: %w", address, err)
+		return "", fmt.Errorf("--port: cannot listen on %s: %w", address, err)
 	}
 	_, number, _ := net.SplitHostPort(ln.Addr().String()) // a listener's address always parses
 	address = net.JoinHostPort(host, number)

@@ -43,7 +43,7 @@ type publisher struct {
 func (p *publisher) publish(ctx context.Context, document *overlay.Document) error {
 	text := document.Text
 	if toast.IsProduct(text) {
-		p.out.printf("%s is a product, which gets no requests itself: run dev with an API, and publish the product there with `tollgate import --deploy`\n", p.name())
+		p.out.printf("%s is a product, which cannot serve requests by itself; run dev with an API, then add the product with `tollgate import --deploy`\n", p.name())
 		return nil
 	}
 	opts := p.complete(text)
@@ -60,7 +60,7 @@ func (p *publisher) publish(ctx context.Context, document *overlay.Document) err
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("publishing %s: %w", p.name(), err)
+		return fmt.Errorf("deploying %s: %w", p.name(), err)
 	}
 	former := append(p.native.keys(), p.key) // the file may have been native before
 	p.key = saved.Key
@@ -78,7 +78,7 @@ func (p *publisher) publish(ctx context.Context, document *overlay.Document) err
 		p.guided = true
 		p.out.printf("%s", p.guide(ctx, text, opts, saved))
 	} else {
-		p.out.printf("%s is live as saved\n", p.name())
+		p.out.printf("%s was reloaded\n", p.name())
 	}
 	return nil
 }
@@ -92,7 +92,7 @@ func (p *publisher) publishDemo(ctx context.Context) error {
 	opts := p.complete(text)
 	saved, err := p.save(ctx, text, opts)
 	if err != nil {
-		return fmt.Errorf("publishing %s: %w", p.name(), err)
+		return fmt.Errorf("deploying %s: %w", p.name(), err)
 	}
 	p.out.printf("%s%s", lines("warning: ", overlay.Plain(overlay.File{Text: text}).Locate(saved.Warnings)), p.guide(ctx, text, opts, saved))
 	return nil
@@ -121,7 +121,7 @@ func (p *publisher) isMoved(ctx context.Context, text []byte, opts reader.Option
 func (p *publisher) remove(ctx context.Context, key string) error {
 	_, err := p.client.Do(ctx, api.Request{Method: http.MethodDelete, Path: api.DomainPath(key), Query: url.Values{"confirm": {key}}})
 	if err != nil && api.StatusOf(err) != http.StatusNotFound {
-		return fmt.Errorf("taking /%s away, which has another key now: %w", key, err)
+		return fmt.Errorf("removing the API under its old name %s: %w", key, err)
 	}
 	p.native.set(key, nil)
 	return nil
@@ -169,7 +169,7 @@ func (p *publisher) save(ctx context.Context, text []byte, opts reader.Options) 
 	return saved, err
 }
 
-// retry repeats an admin request while the cluster has no leader.
+// retry retries an admin request while the cluster has no leader.
 func retry(ctx context.Context, request func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
@@ -188,7 +188,7 @@ func retry(ctx context.Context, request func(context.Context) error) error {
 
 // validationErrors formats a spec's errors, followed by what is being served in the meantime.
 func (p *publisher) validationErrors(document *overlay.Document, rejected *api.Error) string {
-	return lines("", document.Locate(problemsOf(rejected))) + p.stays() + ": correct the document and save it\n"
+	return lines("", document.Locate(problemsOf(rejected))) + p.stays() + "; fix the errors and save again\n"
 }
 
 // problemsOf returns the problems in a node's rejection, or its message as the only problem.
@@ -205,7 +205,7 @@ func (p *publisher) stays() string {
 	if p.key == "" && len(p.native.keys()) == 0 {
 		return "nothing is live yet"
 	}
-	return "the API stays live as it was"
+	return "the last good version is still live"
 }
 
 // lines formats problems as FILE:LINE: PATH: MESSAGE, which editors and terminals turn into links.

@@ -89,54 +89,54 @@ func (e entry) why() string {
 		if e.api != nil {
 			why = e.nativeReason()
 		}
-		return fmt.Sprintf("%s (%d)", strings.ReplaceAll(cmp.Or(why, "refused"), "SERVER", server), e.ResultCode)
+		return fmt.Sprintf("%s (%d)", strings.ReplaceAll(cmp.Or(why, "rejected"), "SERVER", server), e.ResultCode)
 	case e.Cut == "client":
-		return "the client left before the end of the response"
+		return "the client disconnected before the response was complete"
 	case e.Cut != "":
-		return "the response broke off"
+		return "the response was interrupted"
 	case e.Upstream != "" && e.Status >= 400:
-		return "the answer of the backend at " + e.Upstream
+		return "returned by the backend at " + e.Upstream
 	case e.Plugin != "" && e.Upstream == "" && e.api != nil:
-		return "answered by " + cmp.Or(nativeKeys[e.Plugin], "the gateway")
+		return "served by " + cmp.Or(nativeKeys[e.Plugin], "the gateway")
 	case e.Plugin != "" && e.Upstream == "":
-		return "answered by " + e.Plugin
+		return "served by " + e.Plugin
 	}
 	return ""
 }
 
 // reasons explains each result code. SERVER is replaced with the backend's address.
 var reasons = map[int]string{
-	20001: "the HMAC signature is missing, wrong or too old",
-	20002: "the token (JWT) is missing, wrong or has expired",
-	20004: "the quota is used up; the header Retry-After has the seconds until the window ends",
-	20005: "the pattern of URI_REWRITE has a mistake",
-	20006: "the new path of URI_REWRITE has a mistake",
-	20008: "the server of PRE_API or FORWARD_AUTH does not answer",
+	20001: "the HMAC signature is missing, invalid or too old",
+	20002: "the JWT is missing, invalid or expired",
+	20004: "the quota is used up; Retry-After says when to try again",
+	20005: "the URI_REWRITE pattern is invalid",
+	20006: "the URI_REWRITE replacement path is invalid",
+	20008: "the PRE_API or FORWARD_AUTH server did not respond",
 	40000: "the request is malformed",
-	40001: "the request does not match the document",
+	40001: "the request does not match the OpenAPI document",
 	40100: "the API key is missing or unknown",
-	40300: "IPACL does not allow the address of the client",
-	40301: "the API allows https only",
-	40302: "the token lacks a scope that the endpoint needs",
-	40303: "the key belongs to a product without this API",
+	40300: "IPACL does not allow the client's IP address",
+	40301: "the API requires HTTPS",
+	40302: "the token lacks a scope that the route requires",
+	40303: "the API key's product does not include this API",
 	40304: "the consumer is suspended",
-	40400: "no API has this path",
-	40401: "the document has no such path, or not with this method",
-	40800: "the body of the request came too slowly",
-	41300: "the body of the request is too large",
-	41700: "the header Expect asks for something unknown",
-	42900: "the client has too many connections or requests at once",
-	42901: "too many requests run at the same time (CONCURRENCY)",
-	43100: "the header of the request is too large",
-	50000: "an error inside Tollgate",
-	50100: "the method is unknown",
-	50200: "the backend at SERVER does not answer: is it running?",
+	40400: "no API serves this path",
+	40401: "no route matches this method and path",
+	40800: "timed out reading the request body",
+	41300: "the request body is too large",
+	41700: "the Expect header has an unsupported value",
+	42900: "the client has too many connections or concurrent requests",
+	42901: "the CONCURRENCY limit was reached",
+	43100: "the request headers are too large",
+	50000: "internal error in Tollgate",
+	50100: "the method is not supported",
+	50200: "the backend at SERVER did not respond; is it running?",
 	50201: "no backend is healthy",
-	50300: "the quota cannot be decided now",
-	50301: "the node is not ready, or full",
-	50302: "the node has never reached the identity provider for its keys",
-	50400: "the backend at SERVER took too long",
-	50800: "the URL of the backend leads back to this gateway",
+	50300: "the cluster cannot check the quota right now",
+	50301: "the node is not ready, or is overloaded",
+	50302: "the node has not been able to fetch the identity provider's signing keys",
+	50400: "the backend at SERVER timed out",
+	50800: "the backend URL points back to this gateway",
 }
 
 // nativeReasons replaces entries of reasons for an API from a native file.
@@ -145,13 +145,13 @@ var nativeReasons = map[int]string{
 	20002: "auth.jwt: the token is missing, invalid or expired",
 	20005: "rewrite: from is invalid",
 	20006: "rewrite: to is invalid",
-	20008: "the server of preCheck or forwardAuth does not respond",
+	20008: "the preCheck or forwardAuth server did not respond",
 	40001: "validate: the request does not match the OpenAPI document",
 	40100: "auth.apiKey: the API key is missing or unknown",
 	40301: "httpsOnly: the API rejects plain HTTP",
 	40302: "scopes: the token lacks a scope that the route requires",
 	40401: "no route of the API serves this method and path",
-	50300: "the cluster cannot decide the limits right now",
+	50300: "the cluster cannot check the limits right now",
 }
 
 // nativeKeys maps the plugins that can respond to a request themselves to their keys in a native file.

@@ -134,7 +134,7 @@ func (w *watchedFile) look(now time.Time, first bool) (changed []byte, ok bool, 
 		return nil, true, errors.New("cannot be read: " + plainError(err))
 	}
 	if replaced(info) {
-		return nil, true, errors.New("cannot be followed: a new file has taken its place outside of the container. Mount the folder, and run `dev FILE`")
+		return nil, true, errors.New("can no longer be watched, because it was replaced outside the container; mount its directory instead, and run `dev FILE`")
 	}
 	text, err := readDocument(w.path)
 	switch {
@@ -164,7 +164,7 @@ func readDocument(path string) ([]byte, error) {
 	defer f.Close()
 	text, err := io.ReadAll(io.LimitReader(f, config.MaxDocumentBytes+1))
 	if err == nil && len(text) > config.MaxDocumentBytes {
-		err = fmt.Errorf("is larger than %d MiB, the most that a document may have", config.MaxDocumentBytes>>20)
+		err = fmt.Errorf("exceeds the size limit of %d MiB", config.MaxDocumentBytes>>20)
 	}
 	return text, err
 }
