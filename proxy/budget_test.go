@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -17,6 +18,9 @@ import (
 	"time"
 	"unicode/utf16"
 
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -389,10 +393,9 @@ func TestRejectedCostsNothing(t *testing.T) {
 	q.settles(t, "the refused call", "take d 0 of 8", "take d 1 of 8", "settle 0: 0")
 }
 
-// formatSamples are the answers of each format in docs/budgets.md, and what they cost by the example
-// there.
+// formatSamples maps each provider's example file to a response in that provider's format, and its cost.
 var formatSamples = map[string]formatSample{
-	"OpenAI chat completions": {
+	"llm-openai-chat.yaml": {
 		`{"choices":[{"message":{"content":"Hi"}}],"usage":{"prompt_tokens":21,"completion_tokens":7,"total_tokens":28,"prompt_tokens_details":{"cached_tokens":10,"cache_write_tokens":8}}}`,
 		`data: {"choices":[{"delta":{"content":"Hi"}}],"usage":null}
 
@@ -401,7 +404,7 @@ data: {"choices":[],"usage":{"prompt_tokens":21,"completion_tokens":7,"total_tok
 data: [DONE]
 
 `, 21 - 5 + 2 + 28},
-	"OpenAI responses": {
+	"llm-openai-responses.yaml": {
 		`{"object":"response","output":[],"usage":{"input_tokens":21,"input_tokens_details":{"cached_tokens":0,"cache_write_tokens":8},"output_tokens":7,"total_tokens":28}}`,
 		`event: response.created
 data: {"type":"response.created","response":{"usage":null}}
@@ -410,7 +413,7 @@ event: response.completed
 data: {"type":"response.completed","response":{"usage":{"input_tokens":21,"input_tokens_details":{"cached_tokens":0,"cache_write_tokens":8},"output_tokens":7,"total_tokens":28}}}
 
 `, 21 + 2 + 28},
-	"Anthropic messages": {
+	"llm-anthropic.yaml": {
 		`{"type":"message","usage":{"input_tokens":21,"cache_read_input_tokens":10,"cache_creation_input_tokens":4,"output_tokens":7}}`,
 		`event: message_start
 data: {"type":"message_start","message":{"usage":{"input_tokens":21,"cache_read_input_tokens":10,"cache_creation_input_tokens":4,"output_tokens":1}}}
@@ -428,7 +431,7 @@ event: message_stop
 data: {"type":"message_stop"}
 
 `, 21 + 1 + 5 + 35},
-	"Gemini": {
+	"llm-gemini.yaml": {
 		`{"candidates":[],"usageMetadata":{"promptTokenCount":21,"toolUsePromptTokenCount":5,"candidatesTokenCount":7,"thoughtsTokenCount":2,"totalTokenCount":35}}`,
 		`[{"candidates":[],"usageMetadata":{"promptTokenCount":21,"candidatesTokenCount":3,"totalTokenCount":24}}
 ,
@@ -448,7 +451,7 @@ const (
 
 // specialCases are further responses for a format.
 var specialCases = map[string][]formatSample{
-	"Anthropic messages": {{
+	"llm-anthropic.yaml": {{
 		`{"usage":{"input_tokens":2000,` + iterations + `,"output_tokens":100}}`,
 		`data: {"message":{"usage":{"input_tokens":2000,"iterations":null,"output_tokens":1}}}` + "\n\n" +
 			strings.Repeat(`data: {"usage":{"input_tokens":2000,`+iterations+`,"output_tokens":100}}`+"\n\n", 2),
@@ -460,21 +463,30 @@ var specialCases = map[string][]formatSample{
 	}},
 }
 
-var formatExample = regexp.MustCompile("(?s)\n### ([^\n]+)\n.*?```json\n\\{(.*?)\\}\n```")
-
-// TestBudgetFormats runs the examples of docs/budgets.md against answers in their formats.
-func TestBudgetFormats(t *testing.T) {
-	t.Parallel()
-	page, err := os.ReadFile("../docs/budgets.md")
+// exampleCost returns an API that prices every request like the metered route in an example file.
+func exampleCost(t *testing.T, file, backend string) *config.Domain {
+	t.Helper()
+	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	examples := formatExample.FindAllSubmatch(page, -1)
-	if len(examples) != len(formatSamples) {
-		t.Errorf("the page has %d formats, and the test %d", len(examples), len(formatSamples))
+	cost := regexp.MustCompile(`(?m)^ {8}cost:\n( {10}.*\n)+`).Find(text)
+	doc, err := formats.Parse(fmt.Appendf(nil, "apis:\n  d:\n    backend: %s\n    limits: 1_000_000/m\n    routes:\n      /**:\n%s", backend, cost), reader.Options{})
+	if err != nil {
+		t.Fatal(err)
 	}
-	for _, e := range examples {
-		name, cost := string(e[1]), string(e[2])
+	return doc.Domain
+}
+
+// TestBudgetFormats runs the LLM files in docs/examples against responses in their providers' formats.
+func TestBudgetFormats(t *testing.T) {
+	t.Parallel()
+	files, err := filepath.Glob("../docs/examples/llm-*.yaml")
+	if err != nil || len(files) != len(formatSamples) {
+		t.Errorf("found %d example files, want %d (%v)", len(files), len(formatSamples), err)
+	}
+	for _, file := range files {
+		name := filepath.Base(file)
 		for _, f := range append(specialCases[name], formatSamples[name]) {
 			t.Run(name, func(t *testing.T) {
 				up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -495,10 +507,10 @@ func TestBudgetFormats(t *testing.T) {
 				}))
 				defer up.Close()
 				q := &noting{plan: "-"}
-				g := startGateway(t, func(c *Config) { c.Quota = q; c.UpstreamHold = 1 }, parsed(t, "d", up.URL, strings.Replace(quota90, "90", "1000000", 1), "GET /** "+cost))
+				g := startGateway(t, func(c *Config) { c.Quota = q; c.UpstreamHold = 1 }, exampleCost(t, file, up.URL))
 				for _, path := range []string{"/d/whole", "/d/stream"} {
 					g.get(t, path)
-					q.settles(t, path, "take d 0 of 4000", fmt.Sprintf("settle 0: %d", f.cost))
+					q.settles(t, path, "take d 1 of 4000", fmt.Sprintf("settle 1: %d", f.cost))
 				}
 			})
 		}

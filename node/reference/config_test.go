@@ -43,7 +43,7 @@ func configKeys(*testing.T, []string) string {
 			}
 			rows = append(rows, []string{"`" + f.Name + "`", value, f.Default, f.Help})
 		}
-		sections = append(sections, "### "+object.Name+" keys\n\n"+table([]string{"key", "value", "default", "meaning"}, rows))
+		sections = append(sections, "### "+object.Name+" keys\n\n"+table([]string{"Key", "Value", "Default", "Meaning"}, rows))
 	}
 	return strings.Join(sections, "\n")
 }

@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -32,12 +31,8 @@ terminal=$!
 until grep -qs 'Ctrl-C stops' terminal.log; do kill -0 $terminal || { cat terminal.log; exit 1; }; sleep 0.1; done
 `
 
-// readersPort is the port of the reader's own API in the README, and readersFile is its OpenAPI document.
-const (
-	readersPort     = ":3000"
-	readersFile     = "shop.yaml"
-	readersDocument = `{openapi: 3.0.3, info: {title: Shop, version: "1"}, paths: {"/items/{id}": {get: {}}}}`
-)
+// readersPort is the port of the reader's own API in the tutorials.
+const readersPort = ":3000"
 
 // prelude sets up the environment for a page's commands: make builds in their directory, and tollgate commands
 // go to the first node. Standard error is kept separate from their output.
@@ -94,7 +89,7 @@ func runnable(all []block) []block {
 
 // threeNodes starts the nodes and backend for a page that does not start its own. Such a page tells the reader
 // to run the same command.
-var threeNodes = block{language: "sh", note: ownTerminal, text: "bin/tollgate dev --nodes 3\n"}
+var threeNodes = block{language: "sh", note: ownTerminal, text: "tollgate dev --demo --nodes 3\n"}
 
 // runBlocks runs the commands among the blocks in one shell.
 func runBlocks(t *testing.T, run []block) {
@@ -121,9 +116,6 @@ func runBlocks(t *testing.T, run []block) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, readersFile), []byte(readersDocument), 0o600); err != nil {
-		t.Fatal(err)
-	}
 	out, err := shell(t, dir, script.String(), "ROOT="+absolute)
 	if err != nil {
 		t.Errorf("%v; it printed\n%s", err, out)
@@ -197,13 +189,5 @@ func TestNoComments(t *testing.T) {
 				}
 			}
 		}
-	}
-}
-
-// TestREADMEWords keeps the README short enough to read in full.
-func TestREADMEWords(t *testing.T) {
-	const most = 800
-	if n := len(strings.Fields(readPage(t, "README.md"))); n > most {
-		t.Errorf("README.md has %d words, at most %d", n, most)
 	}
 }

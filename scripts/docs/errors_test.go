@@ -13,28 +13,28 @@ import (
 	"github.com/tollgate/tollgate/proxy/apierror"
 )
 
-// codeRow is a row of docs/errors.md that explains a code.
+// codeRow is a row of docs/reference/errors.md that explains a code.
 var codeRow = regexp.MustCompile(`(?m)^\| (\d{5}) \| (\d{3}) \| `)
 
-// TestErrors checks that docs/errors.md lists exactly the codes that a client can get, in order.
+// TestErrors checks that docs/reference/errors.md lists exactly the codes that a client can get, in order.
 func TestErrors(t *testing.T) {
 	var codes []int
-	for _, m := range codeRow.FindAllStringSubmatch(readPage(t, "docs/errors.md"), -1) {
+	for _, m := range codeRow.FindAllStringSubmatch(readPage(t, "docs/reference/errors.md"), -1) {
 		code, _ := strconv.Atoi(m[1])
 		codes = append(codes, code)
-		if code >= 40000 && m[1][:3] != m[2] { // the others come from docs/compatibility.md
-			t.Errorf("docs/errors.md has the status %s for %s", m[2], m[1])
+		if code >= 40000 && m[1][:3] != m[2] { // the others are TOAST's
+			t.Errorf("docs/reference/errors.md has the status %s for %s", m[2], m[1])
 		}
 	}
 	if !slices.Equal(codes, apierror.Codes) {
-		t.Errorf("docs/errors.md has the codes\n%v, and clients can get\n%v", codes, apierror.Codes)
+		t.Errorf("docs/reference/errors.md has the codes\n%v, and clients can get\n%v", codes, apierror.Codes)
 	}
 }
 
-// message is a row of docs/errors.md that explains a message of the program.
+// message is a row of docs/operations/troubleshooting.md that explains a message of the program.
 var message = regexp.MustCompile("(?m)^\\| `([^`]+)` \\|")
 
-// TestMessages checks that every message in docs/errors.md exists in the program.
+// TestMessages checks that every message in docs/operations/troubleshooting.md exists in the program.
 func TestMessages(t *testing.T) {
 	var source strings.Builder
 	for _, dir := range []string{"node", "cluster", "store"} {
@@ -50,9 +50,9 @@ func TestMessages(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	found := message.FindAllStringSubmatch(readPage(t, "docs/errors.md"), -1)
+	found := message.FindAllStringSubmatch(readPage(t, "docs/operations/troubleshooting.md"), -1)
 	if len(found) == 0 {
-		t.Fatal("docs/errors.md explains no message")
+		t.Fatal("docs/operations/troubleshooting.md explains no message")
 	}
 	for _, m := range found {
 		if !strings.Contains(source.String(), m[1]) {

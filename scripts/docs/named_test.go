@@ -16,7 +16,7 @@ var (
 	// invoked matches a tollgate invocation, up to the end of the shell command.
 	invoked = regexp.MustCompile(`(?:^|[ /(])tollgate ([a-z]+)((?:[^|&;>\n]|\\\n)*)`)
 	// listed matches a command in tollgate's help.
-	listed = regexp.MustCompile(`(?m)^  ([a-z]+)  `)
+	listed = regexp.MustCompile(`(?m)^  ([a-z]+) +[A-Za-z]`)
 	target = regexp.MustCompile(`(?m)^make ((?:bin/)?[a-z-]+)`)
 )
 
@@ -57,7 +57,7 @@ func TestNamed(t *testing.T) {
 }
 
 // generated is the page that lists all commands.
-const generated = "docs/api.md"
+const generated = "docs/reference/cli.md"
 
 // TestEachCommand checks that every command is explained on a page other than the generated list.
 func TestEachCommand(t *testing.T) {

@@ -1,9 +1,13 @@
 package docs
 
 import (
+	"io/fs"
+	"maps"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -13,10 +17,8 @@ import (
 const secretKey = "a sécret key"
 
 // signing returns an API that responds with 200 to requests with a valid signature or token.
-func signing(key, plugin string) string {
-	return `{"swagger":"2.0","info":{"title":"sign","version":"1"},"basePath":"/` + key + `","schemes":["http"],
-"paths":{"/**":{"get":{"x-toastcloud-apigw":{"plugins":{"MOCK":{"statusCode":200}}}}}},
-"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:1"},` + plugin + `}}}`
+func signing(name, auth string) string {
+	return `{"apis":{"` + name + `":{"backend":"http://127.0.0.1:1","respond":{"status":200},"auth":{"` + name + `":` + auth + `}}}}`
 }
 
 // awkward lists paths and queries that libraries tend to normalize.
@@ -27,50 +29,44 @@ var awkward = []string{
 
 // program describes how to run a single-file program in one language.
 type program struct {
-	file string
 	// needs lists the tools that can run or build it. The first one installed is used.
 	needs []string
 	// lines holds the command for each tool, with $file for the program's path.
 	lines []string
 }
 
+// programs maps the files in docs/examples to their runtimes. Each directory is named after the API that its
+// programs call.
 var programs = map[string]program{
-	"bash":            {"sign.sh", []string{"openssl"}, []string{`bash $file "$1"`}},
-	"python":          {"sign.py", []string{"python3"}, []string{`python3 $file "$1"`}},
-	"python requests": {"sign.py", []string{"python3"}, []string{`python3 $file "$1"`}},
-	"python jwt":      {"token.py", []string{"python3"}, []string{`python3 $file "$1"`}},
-	"javascript":      {"sign.js", []string{"node"}, []string{`node $file "$1"`}},
-	"java":            {"Sign.java", []string{"javac"}, []string{`[ -e Sign.class ] || javac $file; java Sign "$1"`}},
-	"go":              {"sign.go", []string{"go"}, []string{`go run $file "$1"`}},
-	"csharp": {"Sign.cs", []string{"dotnet", "mcs"}, []string{
+	"hmac/sign.sh":          {[]string{"openssl"}, []string{`bash $file "$1"`}},
+	"hmac/sign.py":          {[]string{"python3"}, []string{`python3 $file "$1"`}},
+	"hmac/sign_requests.py": {[]string{"python3"}, []string{`python3 $file "$1"`}},
+	"jwt/hs256.py":          {[]string{"python3"}, []string{`python3 $file "$1"`}},
+	"hmac/sign.js":          {[]string{"node"}, []string{`node $file "$1"`}},
+	"hmac/Sign.java":        {[]string{"javac"}, []string{`[ -e Sign.class ] || javac $file; java Sign "$1"`}},
+	"hmac/sign.go":          {[]string{"go"}, []string{`go run $file "$1"`}},
+	"hmac/Sign.cs": {[]string{"dotnet", "mcs"}, []string{
 		`mkdir -p app && cp $file app/ && cd app && { [ -e app.csproj ] || dotnet new console && rm -f Program.cs; } >/dev/null &&
 			dotnet build -o out >/dev/null && dotnet out/app.dll "$1"`,
 		`mcs -nologo -r:System.Net.Http.dll -out:sign.exe $file && mono sign.exe "$1"`}},
 }
 
-// TestSign checks that a node accepts the signatures of each program in docs/clients.md, whatever its library
+// TestSign checks that a node accepts the signatures of each program in docs/examples, whatever its library
 // does to the URL, and rejects them with a different key.
 func TestSign(t *testing.T) {
 	c := nodetest.Start(t, 1)
-	c.Deploy(signing("hmac", `"HMAC":{"secretKey":"`+secretKey+`","clockSkew":300,"singleUse":true}`))
-	c.Deploy(signing("jwt", `"JWT":{"secretKey":"`+secretKey+`","issuer":"me"}`))
-	gateway := "http://" + c.Nodes[0].ProxyAddr()
-	found := map[string]bool{}
-	for _, b := range blocks(t, "docs/clients.md") {
-		name := strings.TrimSpace(b.language + " " + b.note)
-		p, ok := programs[name]
-		if !ok {
-			continue
-		}
-		found[name] = true
-		t.Run(b.heading, func(t *testing.T) {
-			line := p.line(t, name)
-			domain := gateway + "/hmac"
-			if b.note == "jwt" {
-				domain = gateway + "/jwt"
-			}
+	c.Deploy(signing("hmac", `{"secretKey":"`+secretKey+`","singleUse":true}`))
+	c.Deploy(signing("jwt", `{"secretKey":"`+secretKey+`","issuer":"me"}`))
+	files, err := fs.Glob(os.DirFS(filepath.Join(root, "docs/examples")), "*/*")
+	if want := slices.Sorted(maps.Keys(programs)); err != nil || !slices.Equal(files, want) {
+		t.Fatalf("docs/examples has the programs %v, want %v (%v)", files, want, err)
+	}
+	for _, name := range files {
+		t.Run(path.Base(name), func(t *testing.T) {
+			line := programs[name].line(t, path.Base(name))
+			domain := "http://" + c.Nodes[0].ProxyAddr() + "/" + path.Dir(name)
 			dir := t.TempDir()
-			if err := os.WriteFile(filepath.Join(dir, p.file), []byte(b.text), 0o600); err != nil {
+			if err := os.WriteFile(filepath.Join(dir, path.Base(name)), []byte(readPage(t, "docs/examples/"+name)), 0o600); err != nil {
 				t.Fatal(err)
 			}
 			for _, target := range awkward {
@@ -88,22 +84,17 @@ func TestSign(t *testing.T) {
 			}
 		})
 	}
-	for name := range programs {
-		if !found[name] {
-			t.Errorf("docs/clients.md has no program in %s", name)
-		}
-	}
 }
 
 // line returns the command that runs a program, and reports a missing language runtime.
 func (p program) line(t *testing.T, name string) string {
 	t.Helper()
-	if name == "python requests" && exec.Command("python3", "-c", "import requests").Run() != nil {
+	if name == "sign_requests.py" && exec.Command("python3", "-c", "import requests").Run() != nil {
 		t.Skip("not run: python3 with the package requests is not installed")
 	}
 	for i, need := range p.needs {
 		if _, err := exec.LookPath(need); err == nil {
-			return strings.ReplaceAll(p.lines[i], "$file", p.file)
+			return strings.ReplaceAll(p.lines[i], "$file", name)
 		}
 	}
 	t.Skipf("not run: %s is not installed", strings.Join(p.needs, " or "))

@@ -1,0 +1,69 @@
+package docs
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// generatedTable matches a table that package reference writes.
+var generatedTable = regexp.MustCompile(`(?s)<!-- generated:.*?<!-- end -->`)
+
+// TestWords keeps the README and the manual short enough to read in full.
+func TestWords(t *testing.T) {
+	const readmeWords, manualWords = 600, 28_000
+	if n := len(strings.Fields(readPage(t, "README.md"))); n > readmeWords {
+		t.Errorf("README.md has %d words, want at most %d", n, readmeWords)
+	}
+	n := 0
+	for _, page := range manual(t) {
+		n += len(strings.Fields(generatedTable.ReplaceAllString(readPage(t, page), "")))
+	}
+	t.Logf("the manual has %d words", n)
+	if n > manualWords {
+		t.Errorf("the manual has %d words without its generated tables, want at most %d", n, manualWords)
+	}
+}
+
+// TestIndex checks that the index links to every page.
+func TestIndex(t *testing.T) {
+	const index = "docs/README.md"
+	links := readPage(t, index)
+	for _, page := range manual(t) {
+		if page != index && !strings.Contains(links, "]("+strings.TrimPrefix(page, "docs/")+")") {
+			t.Errorf("%s has no link to %s", index, page)
+		}
+	}
+}
+
+// TestSearchTerms checks that common searches match a heading on the right page, and on no other.
+func TestSearchTerms(t *testing.T) {
+	for term, want := range map[string]string{
+		"rate limit":    "docs/guides/rate-limits.md",
+		"429":           "docs/guides/rate-limits.md",
+		"LLM":           "docs/guides/llm-budgets.md",
+		"Let's Encrypt": "docs/operations/tls.md",
+		"trusted proxy": "docs/operations/load-balancer.md",
+		"quorum":        "docs/operations/backup.md",
+		"backup":        "docs/operations/backup.md",
+	} {
+		heading := regexp.MustCompile(`(?im)^#+ .*\b` + term)
+		for _, page := range manual(t) {
+			if strings.HasPrefix(page, "docs/reference/") {
+				continue // these pages list every command and setting
+			}
+			if found := heading.MatchString(readPage(t, page)); found != (page == want) {
+				t.Errorf("%s: has a heading with %q = %v, want %v", page, term, found, !found)
+			}
+		}
+	}
+}
+
+// TestOneTOASTPage checks that the guides show the native format.
+func TestOneTOASTPage(t *testing.T) {
+	for _, page := range append(manual(t), "README.md") {
+		if page != "docs/reference/toast.md" && strings.Contains(readPage(t, page), "x-toastcloud-apigw") {
+			t.Errorf("%s shows x-toastcloud-apigw, which belongs on the TOAST page", page)
+		}
+	}
+}
