@@ -106,16 +106,16 @@ func check(packages []goPackage) (bad []string) {
 			few, isNarrow := narrow[from]
 			switch {
 			case isNarrow && ours && !slices.Contains(few, to):
-				bad = append(bad, fmt.Sprintf("%s imports %s: of ours it may import %v only", from, imp, few))
+				bad = append(bad, fmt.Sprintf("%s imports %s: within this module, it may import only %v", from, imp, few))
 			case from != raftPackage && strings.Contains(imp, "hashicorp/raft"):
-				bad = append(bad, fmt.Sprintf("%s imports %s: %s alone knows Raft", from, imp, raftPackage))
+				bad = append(bad, fmt.Sprintf("%s imports %s: only %s may import Raft", from, imp, raftPackage))
 			case ours && !mayImport(from, to):
-				bad = append(bad, fmt.Sprintf("%s imports %s: allowed for %s are %v", from, to, layer(from), allowed[layer(from)]))
+				bad = append(bad, fmt.Sprintf("%s imports %s: %s may import only %v", from, to, layer(from), allowed[layer(from)]))
 			}
 		}
 		for _, imp := range append(p.TestImports, p.XTestImports...) {
 			if to, ours := strings.CutPrefix(imp, module); ours && layer(from) != "node" && layer(to) != "node" && !mayImport(from, to) {
-				bad = append(bad, fmt.Sprintf("a test of %s imports %s: allowed for %s are %v and node", from, to, layer(from), allowed[layer(from)]))
+				bad = append(bad, fmt.Sprintf("a test of %s imports %s: %s may import only %v and node", from, to, layer(from), allowed[layer(from)]))
 			}
 		}
 	}

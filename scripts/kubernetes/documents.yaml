@@ -1,12 +1,12 @@
-# Keeps the domains as the ConfigMap apis has them: one entry for each document. A change of the
-# ConfigMap is live within two minutes: Kubernetes takes up to a minute to pass it on.
+# Deploys the config files in the ConfigMap "apis", and redeploys when they change. A change goes live
+# within two minutes, because Kubernetes takes up to a minute to update the mounted files.
 #
 #   kubectl create configmap apis --from-file=apis/
 #   kubectl create secret generic tollgate-documents \
 #     --from-literal=token=TOKEN --from-literal=ca.pem="$(tollgate ca --cluster-key-file cluster.key)"
 #   kubectl apply -f documents.yaml
 #
-# TOKEN is one of admin.tokens, with the role deploy.
+# TOKEN is a token from admin.tokens with the deploy role.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -21,13 +21,13 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: tollgate-documents}
     spec:
-      enableServiceLinks: false # their variables begin with TOLLGATE_, too
+      enableServiceLinks: false # service link variables would be mistaken for TOLLGATE_ settings
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
-        fsGroup: 65532 # reads the secrets, owns the volume
+        fsGroup: 65532 # grants access to the secrets and the volume
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: apply

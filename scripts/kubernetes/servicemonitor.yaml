@@ -1,5 +1,5 @@
-# For the Prometheus operator: it scrapes /metrics of each node, with a token of the role
-# metrics (a line of admin.tokens) in the secret tollgate-metrics, and trusts what
+# Lets the Prometheus operator scrape each node's /metrics. The tollgate-metrics secret must
+# contain a token from admin.tokens with the metrics role, and the CA certificate that
 # `tollgate ca` prints.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
@@ -14,10 +14,10 @@ spec:
       path: /metrics
       scheme: https
       relabelings:
-        - {targetLabel: job, replacement: tollgate} # as the alert rules and the dashboard have it
+        - {targetLabel: job, replacement: tollgate} # the job name that the alert rules and dashboard expect
       authorization:
         credentials: {name: tollgate-metrics, key: token}
       tlsConfig:
-        serverName: localhost # pods are reached by their addresses, which no certificate names
+        serverName: localhost # pods are scraped by IP address, which their certificates don't list
         ca:
           secret: {name: tollgate-metrics, key: ca.pem}

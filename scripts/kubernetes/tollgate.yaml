@@ -1,20 +1,20 @@
-# Three nodes of Tollgate, as the Helm chart beside this file makes them. All pods have the same
-# command line and create one cluster at the first start. A pod that has lost its volume joins
-# again by itself.
+# A three-node Tollgate cluster, equivalent to the Helm chart's defaults. All pods share one
+# command line and form a cluster on first start. A pod that loses its volume rejoins
+# automatically.
 #
 #   kubectl create secret generic tollgate \
 #     --from-literal=cluster.key="$(tollgate keygen)" \
 #     --from-literal=admin.tokens="admin $(id -un) $(openssl rand -hex 32)"
 #   kubectl apply -f tollgate.yaml
 #
-# Push the image that `make image` builds to a place from which your nodes can pull it. To
-# add nodes, raise replicas: new pods find the cluster through the three of --join.
+# Push the image that `make image` builds to a registry that your cluster can pull from. To
+# add nodes, raise replicas: new pods find the cluster through the three listed in --join.
 apiVersion: v1
 kind: Service
 metadata:
   name: tollgate-nodes
   labels: {app.kubernetes.io/name: tollgate, app.kubernetes.io/component: nodes}
-spec: # how nodes find each other, ready or not
+spec: # lets nodes find each other before they are ready
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: tollgate}
@@ -27,7 +27,7 @@ kind: Service
 metadata:
   name: tollgate
   labels: {app.kubernetes.io/name: tollgate}
-spec: # where clients call
+spec: # for client traffic
   selector: {app.kubernetes.io/name: tollgate}
   ports:
     - {name: http, port: 80, targetPort: http}
@@ -46,7 +46,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: tollgate
-spec: # a majority stays
+spec: # preserves quorum
   maxUnavailable: 1
   selector:
     matchLabels: {app.kubernetes.io/name: tollgate}
@@ -59,20 +59,20 @@ metadata:
 spec:
   serviceName: tollgate-nodes
   replicas: 3
-  podManagementPolicy: Parallel # two of three must be there before one is ready
+  podManagementPolicy: Parallel # no pod becomes ready until a quorum is running
   selector:
     matchLabels: {app.kubernetes.io/name: tollgate}
   template:
     metadata:
       labels: {app.kubernetes.io/name: tollgate}
     spec:
-      enableServiceLinks: false # their variables begin with TOLLGATE_, too
+      enableServiceLinks: false # service link variables would be mistaken for TOLLGATE_ settings
       terminationGracePeriodSeconds: 45
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
-        fsGroup: 65532 # reads the secrets, owns the volume
+        fsGroup: 65532 # grants access to the secrets and the volume
         seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
@@ -116,7 +116,7 @@ spec:
             timeoutSeconds: 2
             failureThreshold: 2
           lifecycle:
-            preStop: # the pod is taken out of the services meanwhile; then comes the lame duck
+            preStop: # lets Kubernetes remove the pod from its services before shutdown begins
               sleep: {seconds: 3}
           resources:
             limits:

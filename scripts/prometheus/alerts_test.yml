@@ -1,4 +1,4 @@
-# When each alert of alerts.yml fires, and when it does not yet: promtool test rules.
+# Shows when each alert in alerts.yml fires and when it does not. Run with: promtool test rules alerts_test.yml
 rule_files: [alerts.yml]
 evaluation_interval: 15s
 tests:
@@ -240,12 +240,12 @@ tests:
         exp_alerts:
           - exp_labels: {domain: shop, endpoint: GET /a, severity: info, window: "60"}
             exp_annotations:
-              summary: "95% of a quota of shop GET /a per 60 s are used"
-              description: "Calls beyond it are answered 20004 until the window ends."
+              summary: "The quota for shop GET /a per 60 s is 95% used"
+              description: "Once it is exhausted, requests are rejected with error 20004 until the window ends."
           - exp_labels: {domain: shop, endpoint: GET /a, severity: info, window: month Europe/Berlin}
             exp_annotations:
-              summary: "95% of a quota of shop GET /a per month Europe/Berlin are used"
-              description: "Calls beyond it are answered 20004 until the window ends."
+              summary: "The quota for shop GET /a per month Europe/Berlin is 95% used"
+              description: "Once it is exhausted, requests are rejected with error 20004 until the window ends."
   - name: TollgateConnectionsFull
     interval: 30s
     input_series:

@@ -1,55 +1,55 @@
 # Three nodes survive the loss of one, five the loss of two.
 replicas: 3
 
-# Image that `make image` builds, where your cluster can pull it.
+# Build the image with `make image`, and push it to a registry that your cluster can pull from.
 image: tollgate
 
-# Secret with the entries cluster.key (`tollgate keygen`) and admin.tokens (lines of ROLE NAME TOKEN).
-# Empty, it has the name of the release.
+# The secret that contains cluster.key (`tollgate keygen`) and admin.tokens (lines of ROLE NAME TOKEN).
+# Defaults to the release name.
 secret: ""
 
-# Volume of each node.
+# Each node's volume.
 storage:
   size: 10Gi
-  className: "" # empty, the default of your cluster
+  className: "" # defaults to your cluster's default storage class
 
 resources:
   requests: {cpu: 500m, memory: 256Mi}
   limits: {memory: 1Gi}
 
-# Settings of the nodes by their names, as in docs/settings.md. A list is one text with commas. Ports follow
-# the settings: with acme-email, clients call port 443, and with http-listen: ":8080" port 80 leads them there.
-# With ratelimit-listen: ":8081", the service RELEASE-ratelimit is for Envoy.
+# Node settings by flag name; see docs/reference/settings.md. Write a list as a comma-separated string.
+# The services follow these settings: acme-email moves clients to port 443, http-listen: ":8080" adds a redirect
+# on port 80, and ratelimit-listen: ":8081" creates the RELEASE-ratelimit service for Envoy.
 settings:
   lame-duck: 5s
 
-# Time that a node has to stop: 3 s, then lame-duck, drain-timeout and 5 s.
+# The termination grace period. It must cover lame-duck and drain-timeout, plus 8 seconds.
 stopSeconds: 45
 
 # TLS for clients.
 tls:
-  secret: "" # of the type kubernetes.io/tls; empty, clients use http
+  secret: "" # a kubernetes.io/tls secret; if empty, clients use plain HTTP
 
-# Service that clients call.
+# The service for client traffic.
 service:
   type: ClusterIP
   annotations: {}
-  # Local keeps the addresses of clients, which quotas by address need. Empty, the default of your cluster.
+  # Set to Local to preserve client addresses, which limits by IP need.
   externalTrafficPolicy: ""
 
-# Service that other regions reach, with settings.link-listen: ":9443". The secret then has the entry link.key, too.
+# The service for other regions, created if you set settings.link-listen: ":9443". The secret must then contain link.key.
 links:
   type: LoadBalancer
   annotations: {}
 
-# An Ingress or an HTTPRoute leads clients to the service. Both end TLS themselves, so leave tls.secret empty,
-# and name the addresses of the proxy in settings.trusted-proxies.
+# Expose the service through an Ingress or HTTPRoute. Both terminate TLS, so leave tls.secret empty,
+# and list the proxy's addresses in settings.trusted-proxies.
 ingress:
   enabled: false
   className: ""
   annotations: {}
   hosts: [] # such as api.shop.example
-  tlsSecret: "" # empty, without TLS
+  tlsSecret: "" # if empty, TLS is disabled
 httpRoute:
   enabled: false
   parentRefs: [] # such as {name: my-gateway}
@@ -58,17 +58,17 @@ httpRoute:
 # For the Prometheus operator.
 serviceMonitor:
   enabled: false
-  secret: "" # with the entries token and ca.pem; empty, RELEASE-metrics
+  secret: "" # must contain token and ca.pem; defaults to RELEASE-metrics
   labels: {} # kube-prometheus-stack looks for release: NAME-OF-ITS-RELEASE
 
-# Keep the domains as a ConfigMap has them, with `tollgate apply --watch`.
+# Deploy APIs from a ConfigMap, using `tollgate apply --watch`.
 documents:
-  configMap: "" # one entry for each document; empty, you publish your APIs in another way
-  secret: "" # with the entries token and ca.pem; empty, RELEASE-documents
-  prune: false # also delete domains without a document; the token then needs the role admin
+  configMap: "" # one entry per config file; if empty, this is disabled
+  secret: "" # must contain token and ca.pem; defaults to RELEASE-documents
+  prune: false # also delete APIs that aren't in the ConfigMap, which needs an admin token
 
-# More fields of the pods, such as nodeSelector, tolerations and imagePullSecrets. securityContext replaces
-# that of the chart: {} has OpenShift choose the user.
+# Extra pod spec fields, such as nodeSelector, tolerations and imagePullSecrets. securityContext replaces
+# the chart's default; set it to {} to let OpenShift choose the user.
 pod: {}
 podLabels: {}
 podAnnotations: {}

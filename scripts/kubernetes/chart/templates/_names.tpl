@@ -1,4 +1,4 @@
-{{/* tollgate.nodes is the admin URLs of the first nodes, of which the others learn the rest. */}}
+{{/* tollgate.nodes lists the first nodes' admin URLs, through which the others discover the cluster. */}}
 {{- define "tollgate.nodes" -}}
 {{- range $i := until (min 3 .Values.replicas | int) -}}
 {{- if $i }},{{ end }}https://{{ $.Release.Name }}-{{ $i }}.{{ $.Release.Name }}-nodes:9001
@@ -10,12 +10,12 @@
 {{- if or .Values.tls.secret (index .Values.settings "acme-email") }}true{{ end -}}
 {{- end -}}
 
-{{/* tollgate.port is the port of an address, such as 8080 of ":8080". */}}
+{{/* tollgate.port extracts an address's port, such as 8080 from ":8080". */}}
 {{- define "tollgate.port" -}}
 {{- regexReplaceAll "^.*:" . "" -}}
 {{- end -}}
 
-{{/* tollgate.securityContext is that of all pods. */}}
+{{/* tollgate.securityContext is the security context for all pods. */}}
 {{- define "tollgate.securityContext" -}}
 {{- if hasKey .Values.pod "securityContext" -}}
 securityContext: {{ toJson .Values.pod.securityContext }}
@@ -24,7 +24,7 @@ securityContext:
   runAsNonRoot: true
   runAsUser: 65532
   runAsGroup: 65532
-  fsGroup: 65532 # reads the secrets, owns the volume
+  fsGroup: 65532 # grants access to the secrets and the volume
   seccompProfile: {type: RuntimeDefault}
 {{- end -}}
 {{- end -}}

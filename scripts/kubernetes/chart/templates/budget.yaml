@@ -2,7 +2,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ .Release.Name }}
-spec: # a majority stays
+spec: # preserves quorum
   maxUnavailable: 1
   selector:
     matchLabels: {app.kubernetes.io/name: {{ .Release.Name }}}

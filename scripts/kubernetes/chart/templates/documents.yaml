@@ -16,7 +16,7 @@ spec:
       {{- with omit .Values.pod "securityContext" "affinity" "enableServiceLinks" "terminationGracePeriodSeconds" "automountServiceAccountToken" }}
       {{- toYaml . | nindent 6 }}
       {{- end }}
-      enableServiceLinks: false # their variables begin with TOLLGATE_, too
+      enableServiceLinks: false # service link variables would be mistaken for TOLLGATE_ settings
       automountServiceAccountToken: false
       {{- include "tollgate.securityContext" . | nindent 6 }}
       containers:

@@ -1,5 +1,5 @@
 {{- if .Values.ingress.enabled -}}
-{{- if not .Values.ingress.hosts }}{{ fail "ingress.hosts is empty: name the hosts that clients call, such as api.shop.example" }}{{ end -}}
+{{- if not .Values.ingress.hosts }}{{ fail "ingress.hosts is empty: list your public host names, such as api.shop.example" }}{{ end -}}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:

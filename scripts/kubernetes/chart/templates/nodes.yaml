@@ -6,7 +6,7 @@ metadata:
 spec:
   serviceName: {{ .Release.Name }}-nodes
   replicas: {{ .Values.replicas }}
-  podManagementPolicy: Parallel # two of three must be there before one is ready
+  podManagementPolicy: Parallel # no pod becomes ready until a quorum is running
   selector:
     matchLabels: {app.kubernetes.io/name: {{ .Release.Name }}}
   template:
@@ -20,7 +20,7 @@ spec:
       {{- toYaml . | nindent 6 }}
       {{- end }}
       {{- if not (hasKey .Values.pod "enableServiceLinks") }}
-      enableServiceLinks: false # their variables begin with TOLLGATE_, too
+      enableServiceLinks: false # service link variables would be mistaken for TOLLGATE_ settings
       {{- end }}
       {{- if not (hasKey .Values.pod "terminationGracePeriodSeconds") }}
       terminationGracePeriodSeconds: {{ .Values.stopSeconds }}
@@ -91,7 +91,7 @@ spec:
             timeoutSeconds: 2
             failureThreshold: 2
           lifecycle:
-            preStop: # the pod is taken out of the services meanwhile; then comes the lame duck
+            preStop: # lets Kubernetes remove the pod from its services before shutdown begins
               sleep: {seconds: 3}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}

@@ -12,11 +12,11 @@ spec:
       path: /metrics
       scheme: https
       relabelings:
-        - {targetLabel: job, replacement: tollgate} # as the alert rules and the dashboard have it
+        - {targetLabel: job, replacement: tollgate} # the job name that the alert rules and dashboard expect
       authorization:
         credentials: {name: {{ .Values.serviceMonitor.secret | default (printf "%s-metrics" .Release.Name) }}, key: token}
       tlsConfig:
-        serverName: localhost # pods are reached by their addresses, which no certificate names
+        serverName: localhost # pods are scraped by IP address, which their certificates don't list
         ca:
           secret: {name: {{ .Values.serviceMonitor.secret | default (printf "%s-metrics" .Release.Name) }}, key: ca.pem}
 {{- end }}

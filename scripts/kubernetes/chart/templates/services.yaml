@@ -3,7 +3,7 @@ kind: Service
 metadata:
   name: {{ .Release.Name }}-nodes
   labels: {app.kubernetes.io/name: {{ .Release.Name }}, app.kubernetes.io/component: nodes}
-spec: # how nodes find each other, ready or not
+spec: # lets nodes find each other before they are ready
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: {{ .Release.Name }}}
@@ -19,7 +19,7 @@ metadata:
   {{- with .Values.service.annotations }}
   annotations: {{ toJson . }}
   {{- end }}
-spec: # where clients call
+spec: # for client traffic
   {{- if ne .Values.service.type "ClusterIP" }}
   type: {{ .Values.service.type }}
   {{- end }}
@@ -51,7 +51,7 @@ kind: Service
 metadata:
   name: {{ .Release.Name }}-ratelimit
   labels: {app.kubernetes.io/name: {{ .Release.Name }}}
-spec: # where other gateways of the cluster ask
+spec: # the rate limit service, for Envoy and other gateways
   selector: {app.kubernetes.io/name: {{ .Release.Name }}}
   ports:
     {{- with $grpc }}
@@ -71,7 +71,7 @@ metadata:
   {{- with $.Values.links.annotations }}
   annotations: {{ toJson . }}
   {{- end }}
-spec: # where other regions ask for units
+spec: # for links from other regions
   type: {{ $.Values.links.type }}
   selector: {app.kubernetes.io/name: {{ $.Release.Name }}}
   ports:
