@@ -57,7 +57,7 @@ func (c *Config) Validate() error {
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	for i, name := range c.Scenarios {
 		if _, ok := scenarioNamed(name); !ok {
-			bad("there is no scenario %q; there are %s", name, strings.Join(scenarioNames(), ", "))
+			bad("unknown scenario %q: must be one of %s", name, strings.Join(scenarioNames(), ", "))
 		}
 		if slices.Contains(c.Scenarios[:i], name) {
 			bad("scenario %q is given twice", name)
@@ -74,7 +74,7 @@ func (c *Config) Validate() error {
 		bad("--connections %d: must be 1 to %d", c.Connections, MostConnections)
 	}
 	if !(c.Rate >= 0 && c.Rate <= MostRate) {
-		bad("--rate %v: must be above 0 and at most %v calls a second", c.Rate, MostRate)
+		bad("--rate %v: must be above 0 and at most %v requests per second", c.Rate, MostRate)
 	}
 	if c.Warmup < 0 || c.Warmup > MostWarmup {
 		bad("--warmup %v: must be 0 to %v", c.Warmup, MostWarmup)

@@ -15,10 +15,10 @@ func TestConsole(t *testing.T) {
 	at := load.Progress{Elapsed: 2 * time.Second, Whole: 6 * time.Second, Requests: 500, Seconds: 0.5, P99: 1500 * time.Microsecond, Failed: 3}
 	result := report.Result{Scenario: "s", System: "tollgate", Slices: []report.Slice{{Seconds: 2, Requests: 100}, {Seconds: 2, Requests: 300}},
 		Latency: report.Latency{P99: 2.5}, Failed: []string{"wrong\nin two lines"}}
-	const stays = "[1/2]  s                                  100 calls/s  p99 2.50 ms\n    FAILED: wrong\n    in two lines\n"
+	const stays = "[1/2]  s                                  100 req/s  p99 2.50 ms\n    FAILED: wrong\n    in two lines\n"
 	for terminal, want := range map[bool]string{
 		false: stays,
-		true:  clearLine + "s  2 s of 6 s  1000 calls/s  p99 1.50 ms  3 FAILED" + clearLine + stays,
+		true:  clearLine + "s  2 s of 6 s  1000 req/s  p99 1.50 ms  3 FAILED" + clearLine + stays,
 	} {
 		var out strings.Builder
 		c := console{&out, terminal}

@@ -49,7 +49,7 @@ func killLeader(ctx context.Context, c *rig.Cluster, whole time.Duration) incide
 	}
 	leader, err := c.Leader(ctx)
 	if err != nil {
-		in.err = fmt.Errorf("looking for the leader to be killed: %w", err)
+		in.err = fmt.Errorf("finding the leader to kill: %w", err)
 		return in
 	}
 	if in.err = c.Kill(ctx, leader); in.err != nil {
@@ -67,7 +67,7 @@ func killLeader(ctx context.Context, c *rig.Cluster, whole time.Duration) incide
 	if in.err = c.AwaitReady(ctx, leader); in.err != nil {
 		return in
 	}
-	in.notes = append(in.notes, fmt.Sprintf("the leader was killed %.1f s after the load began, and started again %.1f s later; it was ready %.2f s after that",
+	in.notes = append(in.notes, fmt.Sprintf("the leader was killed %.1f s into the run and restarted %.1f s later; it was ready %.2f s after that",
 		killed.Seconds(), started.Sub(began).Seconds()-killed.Seconds(), time.Since(started).Seconds()))
 	return in
 }
@@ -196,7 +196,7 @@ func (w *watch) failed(err error) {
 // fill adds the nodes' resource usage to r, whose slices must already be set.
 func (w *watch) fill(r *report.Result) {
 	if w.untold {
-		r.Notes = append(r.Notes, "CPU time, memory and disk bytes are not known: they are read from /proc, which is Linux's")
+		r.Notes = append(r.Notes, "CPU time, memory and disk bytes are unknown: they are read from /proc, which requires Linux")
 	} else {
 		for i := range r.Slices {
 			r.Slices[i].CPUSeconds = max(0, w.cpu[i+1]-w.cpu[i]) // rounding can make the difference negative
@@ -256,7 +256,7 @@ func (c console) state(text string) {
 // progress returns a callback that shows a running load in the status line.
 func (c console) progress(name string) func(load.Progress) {
 	return func(p load.Progress) {
-		text := fmt.Sprintf("%s  %s of %s  %.0f calls/s  p99 %.2f ms", name, seconds(p.Elapsed), seconds(p.Whole), float64(p.Requests)/p.Seconds, millis(p.P99))
+		text := fmt.Sprintf("%s  %s of %s  %.0f req/s  p99 %.2f ms", name, seconds(p.Elapsed), seconds(p.Whole), float64(p.Requests)/p.Seconds, millis(p.P99))
 		if p.Warming {
 			text += "  warming up"
 		}
@@ -276,7 +276,7 @@ func (c console) result(number string, r *report.Result) {
 	}
 	text := fmt.Sprintf("%s  %-28s", number, r.Name())
 	if span > 0 {
-		text += fmt.Sprintf("  %8.0f calls/s  p99 %.2f ms", float64(requests)/span, r.Latency.P99)
+		text += fmt.Sprintf("  %8.0f req/s  p99 %.2f ms", float64(requests)/span, r.Latency.P99)
 	}
 	for _, why := range r.Failed {
 		text += "\n    FAILED: " + strings.ReplaceAll(why, "\n", "\n    ")

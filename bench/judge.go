@@ -24,14 +24,14 @@ func (p *point) judge(r *report.Result, requests []load.Request) {
 	judgeDecided(r)
 	c, faulty := r.Counts, p.During.faulty()
 	if c.Failed > 0 && !faulty {
-		bad("%d calls were answered with an error", c.Failed)
+		bad("%d requests failed with an error", c.Failed)
 	}
 	if c.Unknown > 0 && !faulty {
-		bad("%d calls got no answer", c.Unknown)
+		bad("%d requests got no response", c.Unknown)
 	}
 	if len(p.Quotas) == 0 {
 		if c.Rejected > 0 {
-			bad("%d calls were refused where no quota is", c.Rejected)
+			bad("%d requests were rejected although there is no quota", c.Rejected)
 		}
 		return
 	}
@@ -41,7 +41,7 @@ func (p *point) judge(r *report.Result, requests []load.Request) {
 // judgeDecided fails r if no request was admitted or rejected.
 func judgeDecided(r *report.Result) {
 	if c := r.Counts; c.Admitted+c.Rejected == 0 {
-		r.Failed = append(r.Failed, fmt.Sprintf("no call was decided: of %d offered, %d undecided, %d failed, %d without an answer",
+		r.Failed = append(r.Failed, fmt.Sprintf("no request was decided: of %d offered, %d undecided, %d failed, %d without a response",
 			c.Offered, c.Undecided, c.Failed, c.Unknown))
 	}
 }
@@ -54,10 +54,10 @@ func judgeExactness(r *report.Result, requests []load.Request, window time.Durat
 	e := r.Exactness
 	bad := func(format string, args ...any) { r.Failed = append(r.Failed, fmt.Sprintf(format, args...)) }
 	if e.Over > 0 {
-		bad("not exact: %d calls were admitted past the limit of %d", e.Over, e.Limit)
+		bad("not exact: %d requests were admitted over the limit of %d", e.Over, e.Limit)
 	}
 	if e.Late > 0 {
-		bad("not consistent: %d calls were admitted that began after a refusal of the same window had been returned", e.Late)
+		bad("not consistent: %d requests were admitted although they started after a rejection in the same window", e.Late)
 	}
 	units := float64(e.Limit) * float64(max(e.Windows, 1))
 	if faulty || float64(e.Early) <= mostEarly*units {
@@ -65,11 +65,11 @@ func judgeExactness(r *report.Result, requests []load.Request, window time.Durat
 	}
 	longest, lease := longestRequest(requests), leaseOf(window)
 	if longest > lease {
-		r.Notes = append(r.Notes, fmt.Sprintf("%d of %.0f units were left over: calls took up to %.0f ms, so that nodes stood still for longer than the %.0f ms that they hold units for",
+		r.Notes = append(r.Notes, fmt.Sprintf("%d of %.0f units were left over: requests took up to %.0f ms, so nodes stalled for longer than their %.0f ms leases",
 			e.Early, units, millis(longest), millis(lease)))
 		return
 	}
-	bad("refused early: %d of %.0f units were left over in windows that refused calls", e.Early, units)
+	bad("rejected early: %d of %.0f units were left over in windows that rejected requests", e.Early, units)
 }
 
 // leaseOf returns the lease duration for a window of the given length.
@@ -168,7 +168,7 @@ func (p *point) checkUsed(ctx context.Context, c *rig.Cluster, requests []load.R
 				break
 			}
 			if time.Now().After(deadline) {
-				wrong = append(wrong, fmt.Sprintf("the quota of %s reads otherwise than the calls show at %d of %d conditions; %s",
+				wrong = append(wrong, fmt.Sprintf("the quota of %s disagrees with the observed requests for %d of %d limits; %s",
 					key, differing, len(readings), first))
 				break
 			}
@@ -187,7 +187,7 @@ func compare(want map[limit]uint64, domain int, readings []api.Condition) (diffe
 			continue
 		}
 		at := limit{domain: domain, seconds: r.ResetTimeSeconds}
-		name := "the whole domain"
+		name := "the whole API"
 		if r.Endpoint != nil {
 			at.endpoint, name = *r.Endpoint, *r.Endpoint
 		}
@@ -196,7 +196,7 @@ func compare(want map[limit]uint64, domain int, readings []api.Condition) (diffe
 			continue
 		}
 		if differing++; differing == 1 {
-			first = fmt.Sprintf("%s: %d used of %d, %d calls counted", name, r.Used, r.MaxUsageQuota, n)
+			first = fmt.Sprintf("%s: %d used of %d, %d requests counted", name, r.Used, r.MaxUsageQuota, n)
 		}
 	}
 	return differing, first

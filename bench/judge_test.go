@@ -34,16 +34,16 @@ func TestJudge(t *testing.T) {
 		notes    string
 	}{
 		"exact":             {setup: Setup{Quotas: one}, requests: history(load.Admitted, load.Admitted, load.Rejected)},
-		"over":              {setup: Setup{Quotas: one}, requests: history(load.Admitted, load.Admitted, load.Admitted), failed: "not exact: 1 calls were admitted past the limit of 2"},
-		"late":              {setup: Setup{Quotas: many}, requests: history(load.Rejected, load.Unknown, load.Admitted), failed: "not consistent: 1 calls were admitted that began after a refusal of the same window had been returned\nrefused early: 999 of 1000 units were left over in windows that refused calls"},
-		"early":             {setup: Setup{Quotas: many}, requests: history(load.Admitted, load.Rejected), failed: "refused early: 999 of 1000 units were left over in windows that refused calls"},
-		"early, stalled":    {setup: Setup{Quotas: many}, requests: slow, notes: "999 of 1000 units were left over: calls took up to 1001 ms, so that nodes stood still for longer than the 200 ms that they hold units for"},
+		"over":              {setup: Setup{Quotas: one}, requests: history(load.Admitted, load.Admitted, load.Admitted), failed: "not exact: 1 requests were admitted over the limit of 2"},
+		"late":              {setup: Setup{Quotas: many}, requests: history(load.Rejected, load.Unknown, load.Admitted), failed: "not consistent: 1 requests were admitted although they started after a rejection in the same window\nrejected early: 999 of 1000 units were left over in windows that rejected requests"},
+		"early":             {setup: Setup{Quotas: many}, requests: history(load.Admitted, load.Rejected), failed: "rejected early: 999 of 1000 units were left over in windows that rejected requests"},
+		"early, stalled":    {setup: Setup{Quotas: many}, requests: slow, notes: "999 of 1000 units were left over: requests took up to 1001 ms, so nodes stalled for longer than their 200 ms leases"},
 		"early, faults":     {setup: Setup{Quotas: many, During: KillLeader}, requests: history(load.Admitted, load.Rejected)},
-		"over, faults":      {setup: Setup{Quotas: one, During: KillLeader}, requests: history(load.Admitted, load.Admitted, load.Admitted), failed: "not exact: 1 calls were admitted past the limit of 2"},
-		"nothing decided":   {setup: Setup{Quotas: one}, counts: report.Counts{Offered: 9, Undecided: 9}, failed: "no call was decided: of 9 offered, 9 undecided, 0 failed, 0 without an answer"},
-		"errors":            {setup: Setup{}, counts: report.Counts{Admitted: 7, Failed: 2, Unknown: 1}, failed: "2 calls were answered with an error\n1 calls got no answer"},
+		"over, faults":      {setup: Setup{Quotas: one, During: KillLeader}, requests: history(load.Admitted, load.Admitted, load.Admitted), failed: "not exact: 1 requests were admitted over the limit of 2"},
+		"nothing decided":   {setup: Setup{Quotas: one}, counts: report.Counts{Offered: 9, Undecided: 9}, failed: "no request was decided: of 9 offered, 9 undecided, 0 failed, 0 without a response"},
+		"errors":            {setup: Setup{}, counts: report.Counts{Admitted: 7, Failed: 2, Unknown: 1}, failed: "2 requests failed with an error\n1 requests got no response"},
 		"errors, faults":    {setup: Setup{Quotas: one, During: KillLeader}, counts: report.Counts{Admitted: 7, Failed: 2, Unknown: 1}},
-		"refused, no quota": {setup: Setup{}, counts: report.Counts{Admitted: 7, Rejected: 2}, failed: "2 calls were refused where no quota is"},
+		"refused, no quota": {setup: Setup{}, counts: report.Counts{Admitted: 7, Rejected: 2}, failed: "2 requests were rejected although there is no quota"},
 	} {
 		p := point{Setup: c.setup.withDefaults()}
 		p.Nodes = 1
@@ -103,7 +103,7 @@ func TestUsed(t *testing.T) {
 		t.Errorf("of the other domain, %d conditions differ, want 3", n)
 	}
 	right[2].Used, right[2].MaxUsageQuota = 5, 100
-	if n, first := compare(want, 0, right); n != 1 || first != "the whole domain: 5 used of 100, 4 calls counted" {
+	if n, first := compare(want, 0, right); n != 1 || first != "the whole API: 5 used of 100, 4 requests counted" {
 		t.Errorf("%d conditions differ, first %s", n, first)
 	}
 	for name, no := range map[string]bool{

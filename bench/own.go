@@ -69,13 +69,13 @@ func (o *Own) Validate() error {
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if len(o.Nodes) == 0 {
-		bad("URL is missing: there is nothing to load")
+		bad("missing URL: name at least one URL to send requests to")
 	}
 	if o.Connections < max(1, len(o.Nodes)) || o.Connections > MostConnections {
-		bad("--connections %d: must be %d to %d, one for each URL at least", o.Connections, max(1, len(o.Nodes)), MostConnections)
+		bad("--connections %d: must be %d to %d, with at least one per URL", o.Connections, max(1, len(o.Nodes)), MostConnections)
 	}
 	if !(o.Rate >= 0 && o.Rate <= MostRate) {
-		bad("--rate %v: must be 0, for a closed loop, to %v calls a second", o.Rate, MostRate)
+		bad("--rate %v: must be between 0 (a closed loop) and %v requests per second", o.Rate, MostRate)
 	}
 	if len(o.Body) > MostBody {
 		bad("the body has %d bytes: must be at most %d", len(o.Body), MostBody)
@@ -95,9 +95,9 @@ func (o *Own) Validate() error {
 	}
 	switch {
 	case o.Limit == 0 && o.Window != 0:
-		bad("--window %v: says nothing without --limit", o.Window)
+		bad("--window %v: requires --limit", o.Window)
 	case o.Limit > 0 && o.Window < time.Second:
-		bad("--window %v: must be the length of the window in which --limit calls are allowed, 1s or more", o.Window)
+		bad("--window %v: must be the length of the window that --limit applies to, at least 1s", o.Window)
 	}
 	return errors.Join(errs...)
 }

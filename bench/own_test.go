@@ -65,8 +65,8 @@ func own(g *gateway) Own {
 func TestOwnLoad(t *testing.T) {
 	for admit, failed := range map[int64]string{
 		20: "",
-		23: "load: not exact: 3 calls were admitted past the limit of 20",
-		0:  "load: refused early: 20 of 20 units were left over in windows that refused calls",
+		23: "load: not exact: 3 requests were admitted over the limit of 20",
+		0:  "load: rejected early: 20 of 20 units were left over in windows that rejected requests",
 	} {
 		var g *gateway
 		var o Own
@@ -89,7 +89,7 @@ func TestOwnLoad(t *testing.T) {
 			t.Errorf("the gateway had %d calls and admitted %d: %+v, %s, %d slices", g.requests.Load(), admit, r.Counts, r.Load, len(r.Slices))
 		}
 		wrong := strings.Join(Failed(run), "; ")
-		if strings.HasPrefix(strings.Join(r.Notes, ""), "20 of 20 units were left over: calls took up to ") {
+		if strings.HasPrefix(strings.Join(r.Notes, ""), "20 of 20 units were left over: requests took up to ") {
 			wrong = failed // this machine stalled for longer than a lease
 		}
 		if wrong != failed {
@@ -136,21 +136,21 @@ func TestOwnValidate(t *testing.T) {
 	o := Own{Connections: 0, Rate: -1, Warmup: -1, Window: time.Second, Body: make([]byte, MostBody+1)}
 	err := o.Validate()
 	for _, want := range []string{
-		"URL is missing: there is nothing to load",
-		"--connections 0: must be 1 to 10000, one for each URL at least",
-		"--rate -1: must be 0, for a closed loop, to 1e+06 calls a second",
+		"missing URL: name at least one URL to send requests to",
+		"--connections 0: must be 1 to 10000, with at least one per URL",
+		"--rate -1: must be between 0 (a closed loop) and 1e+06 requests per second",
 		"the body has 67108865 bytes: must be at most 67108864",
 		"--warmup -1ns: must be 0s to 1h0m0s",
 		"--duration 0s: must be 10ms to 24h0m0s",
 		"--timeout 0s: must be 1ms to 1m0s",
-		"--window 1s: says nothing without --limit",
+		"--window 1s: requires --limit",
 	} {
 		if err == nil || !strings.Contains(err.Error()+"\n", want+"\n") {
 			t.Errorf("%v\ndoes not say: %s", err, want)
 		}
 	}
 	o = Own{Nodes: make([]OwnNode, 3), Connections: 2, Duration: time.Second, Timeout: time.Second, Limit: 5}
-	want := "--connections 2: must be 3 to 10000, one for each URL at least\n--window 0s: must be the length of the window in which --limit calls are allowed, 1s or more"
+	want := "--connections 2: must be 3 to 10000, with at least one per URL\n--window 0s: must be the length of the window that --limit applies to, at least 1s"
 	if err := o.Validate(); err == nil || err.Error() != want {
 		t.Errorf("got %v", err)
 	}

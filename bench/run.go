@@ -151,7 +151,7 @@ func (r *run) measure(ctx context.Context, p *point) (report.Result, error) {
 		return result, ctx.Err()
 	}
 	if err != nil {
-		result.Failed = append(result.Failed, "it could not be measured: "+err.Error())
+		result.Failed = append(result.Failed, "measurement failed: "+err.Error())
 		return result, nil
 	}
 	return result, nil
@@ -265,9 +265,9 @@ func (p *point) tell(result *report.Result, out *load.Outcome, in incident) {
 	note := func(format string, args ...any) { result.Notes = append(result.Notes, fmt.Sprintf(format, args...)) }
 	if in.victim >= 0 {
 		silence, lost := p.longestSilence(out.Requests, in.victim)
-		note("the other nodes had no decision for at most %.0f ms; %d of their requests failed or got no answer", millis(silence), lost)
+		note("the other nodes went without a decision for at most %.0f ms; %d of their requests failed or got no response", millis(silence), lost)
 		if lost > 0 {
-			result.Failed = append(result.Failed, fmt.Sprintf("%d calls of nodes that nothing had happened to failed or got no answer", lost))
+			result.Failed = append(result.Failed, fmt.Sprintf("%d requests to healthy nodes failed or got no response", lost))
 		}
 	}
 	if cl := result.Cluster; p.at != nil && p.at.Axis == string(VaryRate) {
@@ -275,7 +275,7 @@ func (p *point) tell(result *report.Result, out *load.Outcome, in incident) {
 		for _, s := range result.Slices {
 			span += s.Seconds
 		}
-		note("%.0f log entries and %.0f KB written a second", cl.LogEntries/span, cl.DiskBytes/span/1e3)
+		note("%.0f log entries and %.0f KB written per second", cl.LogEntries/span, cl.DiskBytes/span/1e3)
 	}
 }
 

@@ -276,11 +276,11 @@ func TestConfig(t *testing.T) {
 	cfg = Config{Scenarios: []string{"proxy", "nothing", "proxy"}, Dir: "/nowhere", Connections: -1, Rate: -1, Warmup: -1, Slice: time.Millisecond}
 	err = cfg.Validate()
 	for _, want := range []string{
-		`there is no scenario "nothing"; there are proxy, pipeline, `,
+		`unknown scenario "nothing": must be one of proxy, pipeline, `,
 		`scenario "proxy" is given twice`,
 		"--dir: stat /nowhere: no such file or directory",
 		"--connections -1: must be 1 to 10000",
-		"--rate -1: must be above 0 and at most 1e+06 calls a second",
+		"--rate -1: must be above 0 and at most 1e+06 requests per second",
 		"--warmup -1ns: must be 0 to 1h0m0s",
 		"--slice 1ms: must be 10ms to 1h0m0s",
 		"--slices 0: must be 1 to 1000",

@@ -73,7 +73,7 @@ func (c *caller) prepare() (counter int, err error) {
 	p := c.load.plan
 	counter = p.Prepare(&c.req, c.number, int(c.made))
 	if counter >= p.Counters || counter < -1 {
-		return 0, fmt.Errorf("load plan: Prepare has call %d of connection %d on counter %d: must be -1 or below Counters, %d",
+		return 0, fmt.Errorf("load plan: Prepare assigned request %d of connection %d to counter %d: must be -1 or below Counters, %d",
 			c.made, c.number, counter, p.Counters)
 	}
 	if len(c.req.Header.Host()) == 0 {
@@ -94,7 +94,7 @@ func (c *caller) request(ctx context.Context, counter int, begin, due, lateness 
 	verdict := Unknown
 	responded, err := c.wire.exchange(&c.req, &c.resp, l.began.Add(begin))
 	if err != nil {
-		return 0, fmt.Errorf("load plan: Prepare made call %d of connection %d, which cannot be written: %w", c.made, c.number, err)
+		return 0, fmt.Errorf("load plan: Prepare built request %d of connection %d, which cannot be written: %w", c.made, c.number, err)
 	}
 	end = l.clock()
 	if responded {
@@ -297,7 +297,7 @@ func sign(secretKey string, t *Target, second int64) *signature {
 // must be at least 1 s and outlast the load. An empty issuer is omitted.
 func JWT(secretKey, issuer string, ttl time.Duration, targets ...Target) (func(req *fasthttp.Request, conn, n int) (counter int), error) {
 	if ttl < time.Second {
-		return nil, fmt.Errorf("a token that is good for %v: must be 1s or more", ttl)
+		return nil, fmt.Errorf("token lifetime %v: must be 1s or more", ttl)
 	}
 	token, err := jwtauth.Issue(secretKey, issuer, ttl, time.Now(), nil)
 	if err != nil {

@@ -84,7 +84,7 @@ func TestExactnessByHand(t *testing.T) {
 		{"too many in less than two windows", join(times(1, at{Admitted, 0, 3}), times(4, at{Admitted, 5000, 5001}), times(2, at{Admitted, 6050, 6051}), times(4, at{Admitted, 6900, 6901})), second, report.Exactness{Over: 1}},
 
 		// These must not be reported as violations.
-		{"opened by a call without an answer", join(window(0), []at{{Unknown, 1001, 1005}}, times(2, at{Admitted, 1500, 1503}), []at{{Rejected, 1510, 1512}}, window(2002)), second, report.Exactness{Windows: 3, Used: 8. / 9}},
+		{"opened by a call without a response", join(window(0), []at{{Unknown, 1001, 1005}}, times(2, at{Admitted, 1500, 1503}), []at{{Rejected, 1510, 1512}}, window(2002)), second, report.Exactness{Windows: 3, Used: 8. / 9}},
 		{"a slow refusal of the window before", join(times(3, at{Admitted, 0, 3}), []at{{Rejected, 10, 12}, {Rejected, 1003, 1200}}, times(2, at{Admitted, 1002, 1005}), []at{{Admitted, 1980, 1990}, {Rejected, 1992, 1995}}), second, report.Exactness{Windows: 1, Used: 1}},
 		{"a slow refusal, decided after the last admission", join(times(2, at{Admitted, 0, 3}), []at{{Rejected, 100, 1600}, {Admitted, 990, 995}, {Rejected, 996, 999}}), second, report.Exactness{}},
 		{"refused in a window that nobody is known to be admitted in", join(times(1, at{Admitted, 0, 3}), times(3, at{Unknown, 1100, 1101}), []at{{Rejected, 1105, 1107}}), second, report.Exactness{}},

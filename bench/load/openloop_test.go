@@ -90,7 +90,7 @@ func TestNoResponseAtTheEnd(t *testing.T) {
 	defer close(open)
 	p.Connections, p.Timeout = 1, p.whole()+20*time.Millisecond
 	if o := mustRun(t, p); o.Counts.Offered != 1 || o.Counts.Unknown != 1 {
-		t.Errorf("got %+v, want one call without an answer", o.Counts)
+		t.Errorf("got %+v, want one call without a response", o.Counts)
 	}
 }
 

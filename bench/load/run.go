@@ -334,7 +334,7 @@ func (p *Plan) check() error {
 	}
 	// A rate below one request per hour is assumed to be an error.
 	if p.Rate != 0 && !(p.Rate >= 1.0/3600 && p.Rate <= MostRate) {
-		return fmt.Errorf("load plan: Rate is %v: must be 1 an hour to %v a second, or 0 for a closed loop", p.Rate, MostRate)
+		return fmt.Errorf("load plan: Rate is %v: must be 1 per hour to %v per second, or 0 for a closed loop", p.Rate, MostRate)
 	}
 	if p.Slices < 1 || p.Slices > MostSlices {
 		return fmt.Errorf("load plan: Slices is %d: must be 1 to %d", p.Slices, MostSlices)
@@ -353,7 +353,7 @@ func (p *Plan) check() error {
 		}
 	}
 	if p.Prepare == nil {
-		return errors.New("load plan: Prepare is nil: must make the calls ready")
+		return errors.New("load plan: Prepare is nil: it must build the requests")
 	}
 	if p.Counters < 0 || p.Counters > math.MaxInt32 {
 		return fmt.Errorf("load plan: Counters is %d: must be 0 to %d", p.Counters, math.MaxInt32)

@@ -256,13 +256,13 @@ func TestPlansThatAreNone(t *testing.T) {
 		{func(p *Plan) { p.Addresses = []string{"nowhere"} }, `Addresses has "nowhere": must be host:port`},
 		{func(p *Plan) { p.Connections = 0 }, "Connections is 0: must be 1 to 20000"},
 		{func(p *Plan) { p.Connections = 20_001 }, "Connections is 20001: must be 1 to 20000"},
-		{func(p *Plan) { p.Rate = -1 }, "Rate is -1: must be 1 an hour to 1e+06 a second, or 0 for a closed loop"},
-		{func(p *Plan) { p.Rate = 2e6 }, "Rate is 2e+06: must be 1 an hour to 1e+06 a second, or 0 for a closed loop"},
+		{func(p *Plan) { p.Rate = -1 }, "Rate is -1: must be 1 per hour to 1e+06 per second, or 0 for a closed loop"},
+		{func(p *Plan) { p.Rate = 2e6 }, "Rate is 2e+06: must be 1 per hour to 1e+06 per second, or 0 for a closed loop"},
 		{func(p *Plan) { p.Slices = 0 }, "Slices is 0: must be 1 to 1000"},
 		{func(p *Plan) { p.Warmup = -1 }, "Warmup is -1ns: must be 0s to 24h0m0s"},
 		{func(p *Plan) { p.Slice = 0 }, "Slice is 0s: must be 1ms to 24h0m0s"},
 		{func(p *Plan) { p.Timeout = 61 * time.Second }, "Timeout is 1m1s: must be 1ms to 1m0s"},
-		{func(p *Plan) { p.Prepare = nil }, "Prepare is nil: must make the calls ready"},
+		{func(p *Plan) { p.Prepare = nil }, "Prepare is nil: it must build the requests"},
 		{func(p *Plan) { p.Counters = -1 }, "Counters is -1: must be 0 to 2147483647"},
 	} {
 		p := good
@@ -276,7 +276,7 @@ func TestPlansThatAreNone(t *testing.T) {
 func TestPrepareThatIsWrong(t *testing.T) {
 	addr := serve(t, func(*fasthttp.RequestCtx) {})
 	p := short(addr, Target{URI: "/", Counter: 1})
-	if _, err := Run(t.Context(), p); err == nil || !strings.Contains(err.Error(), "on counter 1: must be -1 or below Counters, 1") {
+	if _, err := Run(t.Context(), p); err == nil || !strings.Contains(err.Error(), "to counter 1: must be -1 or below Counters, 1") {
 		t.Errorf("a counter that is none: %v", err)
 	}
 	p.Prepare = func(req *fasthttp.Request, _, _ int) int {

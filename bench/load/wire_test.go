@@ -133,7 +133,7 @@ func TestNoRequestIsSentTwice(t *testing.T) {
 		}
 	}
 	if unknown == 0 || lost == 0 {
-		t.Errorf("%d calls got no answer, %d met a closed connection: want both", unknown, lost)
+		t.Errorf("%d requests got no response, %d met a closed connection: want both", unknown, lost)
 	}
 }
 
@@ -186,7 +186,7 @@ func TestServerThatIsGone(t *testing.T) {
 		t.Errorf("%d calls kept, the server saw %d of them", len(o.Requests), sent)
 	}
 	if o.Counts.Unknown == 0 || o.Counts.Unknown > uint64(p.Connections)*uint64(1+p.whole()/redialInterval) {
-		t.Errorf("%d calls without an answer, from a server that was gone for less than %v", o.Counts.Unknown, p.whole())
+		t.Errorf("%d calls without a response, from a server that was gone for less than %v", o.Counts.Unknown, p.whole())
 	}
 }
 
@@ -213,7 +213,7 @@ func TestServerThatRespondsTooLate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(only(o.Requests, Unknown)) < 4 || len(only(o.Requests, Admitted)) == 0 {
-		t.Errorf("%d calls without an answer, %d with one", len(only(o.Requests, Unknown)), len(only(o.Requests, Admitted)))
+		t.Errorf("%d calls without a response, %d with one", len(only(o.Requests, Unknown)), len(only(o.Requests, Admitted)))
 	}
 }
 

@@ -48,7 +48,7 @@ type Config struct {
 func (c *Config) check() error {
 	switch {
 	case c.Dir == "":
-		return errors.New("peers: Dir is empty: must be a folder")
+		return errors.New("peers: Dir is empty: must be a directory")
 	case c.Origin == "":
 		return errors.New("peers: Origin is empty: must be the host:port of the backend")
 	case c.Connections < 1:
@@ -154,9 +154,9 @@ func (c *Config) measure(ctx context.Context, peer *Peer, trials []trial) ([]rep
 		if errors.As(err, &absent) {
 			return nil, err
 		}
-		c.log(peer.Name + " does not start: " + err.Error())
+		c.log(peer.Name + " failed to start: " + err.Error())
 		for i := range results {
-			results[i].Failed = []string{"it does not start: " + err.Error()}
+			results[i].Failed = []string{"it failed to start: " + err.Error()}
 		}
 		return results, nil
 	}
@@ -240,13 +240,13 @@ func (c *Config) try(ctx context.Context, duty Duty, t trial, running *Running, 
 		exactness := load.Exactness(out.Requests, c.Limit, time.Hour, 1)
 		r.Exactness = &exactness
 		if r.Counts.Rejected == 0 {
-			r.Failed = append(r.Failed, fmt.Sprintf("the load did not go past the limit of %d an hour: %d were admitted", c.Limit, r.Counts.Admitted))
+			r.Failed = append(r.Failed, fmt.Sprintf("the load did not exceed the limit of %d per hour: %d were admitted", c.Limit, r.Counts.Admitted))
 		}
 	} else if r.Counts.Rejected > 0 {
-		r.Failed = append(r.Failed, fmt.Sprintf("%d of %d calls were refused, far from a limit", r.Counts.Rejected, r.Counts.Offered))
+		r.Failed = append(r.Failed, fmt.Sprintf("%d of %d requests were rejected well below the limit", r.Counts.Rejected, r.Counts.Offered))
 	}
 	if bad := r.Counts.Failed + r.Counts.Unknown; bad > 0 {
-		r.Failed = append(r.Failed, fmt.Sprintf("%d of %d calls failed, %d got no answer", r.Counts.Failed, r.Counts.Offered, r.Counts.Unknown))
+		r.Failed = append(r.Failed, fmt.Sprintf("%d of %d requests failed, %d got no response", r.Counts.Failed, r.Counts.Offered, r.Counts.Unknown))
 	}
 	return cpu.fill(r)
 }
@@ -302,7 +302,7 @@ func (c *Config) loadRatelimit(ctx context.Context, t trial, warmup time.Duratio
 	}
 	out, err := loop.run(ctx)
 	if err == nil && first.Load() != nil {
-		c.log("the first call that failed: " + (*first.Load()).Error())
+		c.log("first failure: " + (*first.Load()).Error())
 	}
 	return out, err
 }
@@ -316,7 +316,7 @@ func (c *Config) awaitHour(ctx context.Context) error {
 	if left > need {
 		return nil
 	}
-	c.log("waiting " + strconv.FormatFloat(left.Seconds(), 'f', 0, 64) + " s for the next hour, since a quota an hour is to outlast the load")
+	c.log("waiting " + strconv.FormatFloat(left.Seconds(), 'f', 0, 64) + " s for the next hour, so that the hourly quota does not reset during the run")
 	timer := time.NewTimer(left + time.Second)
 	defer timer.Stop()
 	select {

@@ -129,7 +129,7 @@ func TestPeersFail(t *testing.T) {
 	for setting, want := range map[string]string{
 		failsToStart:   "no licence",
 		diesLater:      "out of luck",
-		responsesWrong: "calls failed",
+		responsesWrong: "requests failed",
 	} {
 		t.Run(setting, func(t *testing.T) {
 			cfg := config(t, "nginx", "caddy")
@@ -154,7 +154,7 @@ func TestNotExhausted(t *testing.T) {
 	cfg := config(t, "redis-server", "ratelimit")
 	cfg.Scenarios, cfg.Limit = []string{ScenarioSharedExact}, mostLimit
 	results, _, err := Measure(t.Context(), cfg)
-	if err != nil || len(results) != 1 || len(results[0].Failed) != 1 || !strings.Contains(results[0].Failed[0], "did not go past the limit of 1000000000") {
+	if err != nil || len(results) != 1 || len(results[0].Failed) != 1 || !strings.Contains(results[0].Failed[0], "did not exceed the limit of 1000000000") {
 		t.Errorf("results are %+v, error %v", results, err)
 	}
 }

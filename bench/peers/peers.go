@@ -71,13 +71,13 @@ var Peers = []Peer{
 	{
 		Name: "ratelimit+redis", Duty: RatelimitQuota, Programs: []Program{ratelimit, redisServer}, start: startRatelimit,
 		Notes: []string{
-			"answers gRPC, not HTTP; the gRPC load takes more of the shared cores than the HTTP load",
+			"serves gRPC rather than HTTP, and the gRPC load generator uses more of the shared cores",
 			"one Redis without a replica: a crash loses the counts since the last snapshot",
 		},
 	},
 	{
 		Name: "haproxy", Duty: HTTPQuota, Programs: []Program{haproxy}, start: startHAProxyQuota,
-		Notes: []string{"a stick table that the instances send to each other: no exact quota by design"},
+		Notes: []string{"instances replicate a stick table asynchronously, so the quota is inexact by design"},
 	},
 }
 
@@ -424,7 +424,7 @@ func (p Program) find(directories []string) (path string, err error) {
 			return path, nil
 		}
 	}
-	return "", fmt.Errorf("%s is not installed: it is not in %s, nor on the PATH; make bench-peers installs what can be had", p.Name, directories[0])
+	return "", fmt.Errorf("%s is not installed: it is not in %s, nor on the PATH; run make bench-peers", p.Name, directories[0])
 }
 
 // number matches a version anywhere in a line.
@@ -443,7 +443,7 @@ func printed(flag string) func(context.Context, string) (string, error) {
 		if version := number.FindString(line); version != "" {
 			return version, nil
 		}
-		return "", fmt.Errorf("%s %s tells no version: %q", path, flag, line)
+		return "", fmt.Errorf("%s %s printed no version: %q", path, flag, line)
 	}
 }
 

@@ -173,13 +173,13 @@ func (c *ratelimitCaller) decide(ctx context.Context, caller int, request []byte
 	}
 	switch {
 	case uint64(response.perUnit) != perHour || response.unit != unitHour:
-		return load.Failed, fmt.Errorf("%w, %d an hour: it says %+v", errNoLimit, perHour, response)
+		return load.Failed, fmt.Errorf("%w, %d per hour: it returned %+v", errNoLimit, perHour, response)
 	case response.code == codeOK:
 		return load.Admitted, nil
 	case response.code == codeOverLimit:
 		return load.Rejected, nil
 	}
-	return load.Failed, fmt.Errorf("the rate limit service answers the code %d, which is neither %d nor %d", response.code, codeOK, codeOverLimit)
+	return load.Failed, fmt.Errorf("the rate limit service returned code %d, which is neither %d nor %d", response.code, codeOK, codeOverLimit)
 }
 
 // shouldRateLimit is the method that Envoy calls on a rate limit service. We encode its messages by hand

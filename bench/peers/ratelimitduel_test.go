@@ -67,7 +67,7 @@ func BenchmarkRateLimit(b *testing.B) {
 		name string
 		of   func(limitFigures) float64
 	}{
-		{"calls/s", func(f limitFigures) float64 { return f.rate }}, {"µs-CPU/call", func(f limitFigures) float64 { return f.cpu * 1e6 }},
+		{"req/s", func(f limitFigures) float64 { return f.rate }}, {"µs-CPU/req", func(f limitFigures) float64 { return f.cpu * 1e6 }},
 		{"ms-p50", func(f limitFigures) float64 { return f.p50 }}, {"ms-p99", func(f limitFigures) float64 { return f.p99 }},
 	} {
 		for _, s := range services {

@@ -43,7 +43,7 @@ type tally struct {
 }
 
 func (t *tally) String() string {
-	return fmt.Sprintf("%d admitted, %d refused, %d undecided, %d failed, %d without an answer, %d slow; p50 %.2f ms, p99 %.2f ms, at most %.0f ms",
+	return fmt.Sprintf("%d admitted, %d refused, %d undecided, %d failed, %d without a response, %d slow; p50 %.2f ms, p99 %.2f ms, at most %.0f ms",
 		t.admitted, t.rejected, t.undecided, t.failed, t.lost, t.slow, millis(t.latency, 50), millis(t.latency, 99), t.longest.Seconds()*1000)
 }
 

@@ -48,9 +48,9 @@ func (g group) systems() (names []string) {
 
 // axisUnits holds titles for axes whose names don't convey the unit.
 var axisUnits = map[string]string{
-	"rate":    "calls offered a second",
-	"payload": "payload, there and back",
-	"limit":   "limit, calls a window",
+	"rate":    "offered requests per second",
+	"payload": "request and response payload",
+	"limit":   "limit, requests per window",
 }
 
 // drawGrowth plots each group's throughput, CPU time and latency, as well as log and disk writes if available.
@@ -61,16 +61,16 @@ func (r *Run) drawGrowth() (drawings []drawing) {
 		}
 		x := newGrowthAxis(g)
 		rows := [][]*plot.Plot{{
-			x.panel(g, "Throughput", "calls/s", func(res *Result) spread { return requestsPerSecond.over(res.Slices) }),
-			x.panel(g, "CPU time of the gateway", "µs a call", func(res *Result) spread { return cpuPerRequest.over(res.Slices) }),
+			x.panel(g, "Throughput", "req/s", func(res *Result) spread { return requestsPerSecond.over(res.Slices) }),
+			x.panel(g, "Gateway CPU time", "µs per request", func(res *Result) spread { return cpuPerRequest.over(res.Slices) }),
 		}, {
-			x.panel(g, "Latency at the median", "ms", func(res *Result) spread { return medianLatency.over(res.Slices) }),
-			x.panel(g, "Latency at p99", "ms", func(res *Result) spread { return tailLatency.over(res.Slices) }),
+			x.panel(g, "Median latency", "ms", func(res *Result) spread { return medianLatency.over(res.Slices) }),
+			x.panel(g, "p99 latency", "ms", func(res *Result) spread { return tailLatency.over(res.Slices) }),
 		}}
 		if slices.ContainsFunc(g.results, func(res *Result) bool { return res.Cluster != nil }) {
 			rows = append(rows, []*plot.Plot{
 				x.panel(g, "Log entries", "entries/s", func(res *Result) spread { return res.logRate() }),
-				x.panel(g, "Written to disk, all nodes", "bytes a call", func(res *Result) spread { return res.diskPerRequest() }),
+				x.panel(g, "Written to disk, all nodes", "bytes per request", func(res *Result) spread { return res.diskPerRequest() }),
 			})
 		}
 		var names *legend
@@ -81,7 +81,7 @@ func (r *Run) drawGrowth() (drawings []drawing) {
 			}
 		}
 		drawings = append(drawings, drawing{
-			name: "growth-" + g.scenario, title: "Scenario " + g.scenario + ": medians of slices, bars from the lowest to the highest",
+			name: "growth-" + g.scenario, title: "Scenario " + g.scenario + ": medians of slices, bars show the range",
 			width: 720, height: 200*lengthOf(rows) + 44,
 			draw: func(c draw.Canvas) {
 				if names != nil {
@@ -245,7 +245,7 @@ const (
 // drawLatency plots latency by percentile in HdrHistogram's style. The axis is 1/(1-p) on a log scale, which
 // makes the tail visible.
 func (r *Run) drawLatency() []drawing {
-	p := newPlot("", "share of the calls that were as fast or faster", "latency, ms")
+	p := newPlot("", "percentile", "latency, ms")
 	p.Add(newGrid())
 	p.Y.Scale = plot.LogScale{}
 	p.X.Tick.Marker, p.Y.Tick.Marker = percentTicks(), logTicks{}
@@ -354,9 +354,9 @@ func (r *Run) drawPeers() (drawings []drawing) {
 		}
 		ours := slices.Index(names, tollgate)
 		panels := []*plot.Plot{
-			bars(names, ours, "Throughput", "calls/s", g.each(func(res *Result) float64 { return requestsPerSecond.over(res.Slices).median })),
-			bars(nil, ours, "CPU time", "µs a call", g.each(func(res *Result) float64 { return cpuPerRequest.over(res.Slices).median })),
-			bars(nil, ours, "Latency at p99", "ms", g.each(func(res *Result) float64 { return tailLatency.over(res.Slices).median })),
+			bars(names, ours, "Throughput", "req/s", g.each(func(res *Result) float64 { return requestsPerSecond.over(res.Slices).median })),
+			bars(nil, ours, "CPU time", "µs per request", g.each(func(res *Result) float64 { return cpuPerRequest.over(res.Slices).median })),
+			bars(nil, ours, "p99 latency", "ms", g.each(func(res *Result) float64 { return tailLatency.over(res.Slices).median })),
 		}
 		if slices.ContainsFunc(g.results, func(res *Result) bool { return res.Exactness != nil }) {
 			panels = append(panels, bars(nil, ours, "Over the limit", "units", g.each(func(res *Result) float64 {
@@ -367,7 +367,7 @@ func (r *Run) drawPeers() (drawings []drawing) {
 			})))
 		}
 		drawings = append(drawings, drawing{
-			name: "peers-" + g.scenario, title: "Scenario " + g.scenario + " by several, in the same run on the same machine: medians of slices",
+			name: "peers-" + g.scenario, title: "Scenario " + g.scenario + ": systems compared in one run on one machine, medians of slices",
 			width: 240 + 150*lengthOf(panels), height: 110 + 30*lengthOf(names),
 			draw: func(c draw.Canvas) { drawPanels(c, [][]*plot.Plot{panels}) },
 		})
@@ -439,16 +439,16 @@ func (r *Run) drawTime() (drawings []drawing) {
 			continue
 		}
 		panels := []*plot.Plot{
-			res.timeline("Throughput", "calls/s", requestsPerSecond),
-			res.timeline("Latency at the median", "ms", medianLatency),
-			res.timeline("Latency at p99", "ms", tailLatency),
+			res.timeline("Throughput", "req/s", requestsPerSecond),
+			res.timeline("Median latency", "ms", medianLatency),
+			res.timeline("p99 latency", "ms", tailLatency),
 		}
 		panels = slices.DeleteFunc(panels, func(p *plot.Plot) bool { return p == nil })
 		if len(panels) == 0 {
 			continue
 		}
 		drawings = append(drawings, drawing{
-			name: "time-" + res.Scenario, title: fmt.Sprintf("Scenario %s over time (%s), a point each slice of %.3g s", res.Scenario, res.Load, res.Slices[0].Seconds),
+			name: "time-" + res.Scenario, title: fmt.Sprintf("Scenario %s over time (%s), one point per slice of %.3g s", res.Scenario, res.Load, res.Slices[0].Seconds),
 			width: 780, height: 250,
 			draw: func(c draw.Canvas) { drawPanels(c, [][]*plot.Plot{panels}) },
 		})
@@ -458,7 +458,7 @@ func (r *Run) drawTime() (drawings []drawing) {
 
 // timeline plots a metric at the midpoint of each slice. It returns nil if no slice has the metric.
 func (r *Result) timeline(title, unit string, f figure) *plot.Plot {
-	p := newPlot(title, "seconds since the figures began", unit)
+	p := newPlot(title, "seconds since measurement started", unit)
 	p.Add(newGrid())
 	var pts points
 	at := 0.0

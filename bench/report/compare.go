@@ -73,7 +73,7 @@ func Compare(a, b *Run) *Comparison {
 		case len(now.Failed) > 0:
 			c.broken = append(c.broken, reason{old.Name(), "failed in the new run: " + now.Failed[0]})
 		case old.Load != now.Load:
-			c.apart = append(c.apart, reason{old.Name(), "loaded in another way: " + old.Load + ", then " + now.Load})
+			c.apart = append(c.apart, reason{old.Name(), "different load: " + old.Load + ", then " + now.Load})
 		default:
 			paired = append(paired, both{old, now, b.speedAround(at)/a.speedAround(i) - 1})
 		}
@@ -220,18 +220,18 @@ func (c *Comparison) writeHead(out *bytes.Buffer) {
 		fmt.Fprintf(out, "%s: %s, %s, %s\n     %s\n", run.name, shortCommit(run.Commit), run.Began.UTC().Format(timeLayout), run.Machine, run.Command)
 	}
 	if median, low, high, ok := c.drift(); ok {
-		fmt.Fprintf(out, "machine's speed, new to old: %s in the median, %s to %s around single results\n", change(median), change(low), change(high))
+		fmt.Fprintf(out, "machine speed, new relative to old: median %s, from %s to %s for individual results\n", change(median), change(low), change(high))
 	} else {
-		fmt.Fprintln(out, "machine's speed: not measured in both runs, so that no drift of it is allowed for")
+		fmt.Fprintln(out, "machine speed: not measured in both runs, so drift is not accounted for")
 	}
 	if c.a.Machine != c.b.Machine {
-		fmt.Fprintln(out, "WARNING: the machines differ; what the code does cannot be told from what they do")
+		fmt.Fprintln(out, "WARNING: the machines differ; a difference may come from the hardware rather than the code")
 	}
 	if c.a.Command != c.b.Command {
-		fmt.Fprintln(out, "WARNING: the commands differ; results of one name may have been measured in different ways")
+		fmt.Fprintln(out, "WARNING: the commands differ; results with the same name may have been measured differently")
 	}
 	if c.same() && strings.HasSuffix(c.a.Commit, dirtySuffix) {
-		fmt.Fprintln(out, "WARNING: both were built with changes that are in no commit; the code may differ")
+		fmt.Fprintln(out, "WARNING: both were built with uncommitted changes; the code may differ")
 	}
 }
 
@@ -330,13 +330,13 @@ func (c *Comparison) writeLegend(out *bytes.Buffer) {
 		floors = append(floors, fmt.Sprintf("%s %.0f %%", f.name, 100*f.floor))
 	}
 	fmt.Fprintf(out, `
-Figures are medians of a result's slices, ± half of what lies between its lowest and its highest.
-Noise is what may differ between two runs of the same code: what lies between the lowest and the highest
-slice, in the run where that is more, or %s, where that is
-more; and how much the machine's speed differed around the two, since what slows a run slows all its slices.
-A delta is shown where a median changed by more than that and the slices are apart by the test of Mann and
-Whitney (p < %.2f): with so many figures, some are below that p by chance alone. Otherwise it is ~, or ? where that
-says nothing: of less than %d slices on a side, or with a noise of more than %.0f %%.
+Each figure is the median of a result's slices, ± half their range.
+Noise estimates how much two runs of the same code can differ. It is the wider of the two runs' ranges, but at
+least %s. It also includes the drift in
+machine speed, because a slow machine affects all slices alike.
+A delta is shown only if the median changed by more than the noise and a Mann-Whitney test agrees (p < %.2f),
+since with this many figures, some pass that test by chance. Otherwise the delta is ~, or ? if the comparison is
+inconclusive because a run has fewer than %d slices or the noise exceeds %.0f %%.
 `, strings.Join(floors, ", "), alpha, leastSlices, 100*mostNoise)
 }
 
@@ -360,12 +360,12 @@ func (c *Comparison) verdict() string {
 	case len(told) <= blind:
 		words = fmt.Sprintf("the runs cannot be compared: %d of %s have too few slices or too much noise", blind, plural(uint64(len(c.pairs)), "figure"))
 		if len(told) > 0 {
-			words += "; " + within("of the others none", told)
+			words += "; " + within("none of the others", told)
 		}
 	case c.same():
 		words = "the runs agree: " + within("none of "+plural(uint64(len(told)), "figure"), told) + c.leftOut(blind)
 	default:
-		words = "no difference is to be told: " + within("none of "+plural(uint64(len(told)), "figure"), told) + c.leftOut(blind)
+		words = "no significant difference: " + within("none of "+plural(uint64(len(told)), "figure"), told) + c.leftOut(blind)
 	}
 	if n := len(c.apart); n > 0 {
 		words += "\nnot compared: " + plural(uint64(n), "result")
@@ -378,7 +378,7 @@ func (c *Comparison) leftOut(blind int) string {
 	if blind == 0 {
 		return ""
 	}
-	return fmt.Sprintf("\nleft out, of too few slices or too much noise: %s of %d", plural(uint64(blind), "figure"), len(c.pairs))
+	return fmt.Sprintf("\nexcluded for too few slices or too much noise: %s of %d", plural(uint64(blind), "figure"), len(c.pairs))
 }
 
 // within describes the noise range of the unchanged metrics.
@@ -388,7 +388,7 @@ func within(none string, told []pair) string {
 		noises[i] = p.noise
 	}
 	slices.Sort(noises)
-	return fmt.Sprintf("%s differs by more than its noise, which is %s to %s, %s in the middle", none,
+	return fmt.Sprintf("%s differs by more than its noise, which is %s to %s with a median of %s", none,
 		plusMinus(noises[0]), plusMinus(noises[len(noises)-1]), plusMinus(noises[len(noises)/2]))
 }
 

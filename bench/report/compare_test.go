@@ -42,10 +42,10 @@ func TestCompareDoesNotAgree(t *testing.T) {
 	a, b := twoRuns(t)
 	scale(find(t, b, "pipeline/auth=hmac"), 1.4)
 	end := find(t, b, "quota-end")
-	end.Failed = []string{"3 calls were admitted past the limit of 10000"}
+	end.Failed = []string{"3 requests were admitted over the limit of 10000"}
 	c := Compare(a, b)
 	text := golden(t, "compare-differs.txt", c.Write)
-	if !strings.Contains(text, "\nthe runs do NOT agree: 1 result failed in one of them only; ") || !strings.Contains(text, "pipeline/auth=hmac calls/s -") {
+	if !strings.Contains(text, "\nthe runs do NOT agree: 1 result failed in one of them only; ") || !strings.Contains(text, "pipeline/auth=hmac req/s -") {
 		t.Error("a slowdown of 1.4 and a failed result are not in the verdict")
 	}
 }
@@ -73,7 +73,7 @@ func TestCompareUnknownCommits(t *testing.T) {
 		if err := Compare(a, b).Write(&out); err != nil {
 			t.Fatal(err)
 		}
-		if !strings.Contains(out.String(), "\nno difference is to be told: none of ") || strings.Contains(out.String(), "the runs agree") {
+		if !strings.Contains(out.String(), "\nno significant difference: none of ") || strings.Contains(out.String(), "the runs agree") {
 			t.Errorf("%q: the verdict is not that of different commits:\n%s", commits, out.String())
 		}
 	}

@@ -271,11 +271,11 @@ func (r *Run) drawLog() []drawing {
 	}
 	panels := []*plot.Plot{
 		bars(names, -1, "Log entries", "entries/s", g.each(func(res *Result) float64 { return res.logRate().median })),
-		bars(nil, -1, "Log entries by calls", "entries a 1,000 calls", g.each(func(res *Result) float64 { return 1000 * res.perRequest(res.Cluster.LogEntries) })),
-		bars(nil, -1, "Written to disk, all nodes", "bytes a call", g.each(func(res *Result) float64 { return res.diskPerRequest().median })),
+		bars(nil, -1, "Log entries relative to requests", "entries per 1,000 requests", g.each(func(res *Result) float64 { return 1000 * res.perRequest(res.Cluster.LogEntries) })),
+		bars(nil, -1, "Written to disk, all nodes", "bytes per request", g.each(func(res *Result) float64 { return res.diskPerRequest().median })),
 	}
 	return []drawing{{
-		name: "log", title: "What the main scenarios wrote",
+		name: "log", title: "Writes in the main scenarios",
 		width: 720, height: 110 + 24*lengthOf(names),
 		draw: func(c draw.Canvas) { drawPanels(c, [][]*plot.Plot{panels}) },
 	}}

@@ -53,7 +53,7 @@ func failingRun(t *testing.T) *Run {
 	r.Commit = "cc558a7a8723bf00327a3abee6e5b71fd3d3f013+dirty"
 	end := find(t, r, "quota-end")
 	end.Exactness.Over = 3
-	end.Failed = []string{"3 calls were admitted past the limit of 10000"}
+	end.Failed = []string{"3 requests were admitted over the limit of 10000"}
 	r.Results = append(r.Results, Result{
 		Scenario: "shared-quota", System: "ratelimit", Load: "closed loop, 64 callers | 4 connections",
 		Failed: []string{"ratelimit ended by itself: exit status 1", "its log says: bind: address already in use"},

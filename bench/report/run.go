@@ -139,7 +139,7 @@ type Counts struct {
 	Unsent uint64 `json:"unsent,omitempty"`
 }
 
-// Exactness reports how well the quota guarantees in docs/quotas.md were met.
+// Exactness reports how well the quota guarantees in docs/concepts/guarantees.md were met.
 type Exactness struct {
 	// Limit is the number of units per window. Windows is the number of complete windows observed, and Counters
 	// is the number of counters observed.
@@ -198,10 +198,10 @@ type figure struct {
 // node leads, where the kernel puts threads and memory, and when the garbage collector runs. Tail latency
 // varies most.
 var (
-	requestsPerSecond = figure{"calls/s", Slice.Throughput, true, 0.05}
+	requestsPerSecond = figure{"req/s", Slice.Throughput, true, 0.05}
 	medianLatency     = figure{"p50 ms", latencyOf(func(s Slice) float64 { return s.P50 }), false, 0.05}
 	tailLatency       = figure{"p99 ms", latencyOf(func(s Slice) float64 { return s.P99 }), false, 0.10}
-	cpuPerRequest     = figure{"CPU µs/call", cpuOf, false, 0.05}
+	cpuPerRequest     = figure{"CPU µs/req", cpuOf, false, 0.05}
 
 	figures = []figure{requestsPerSecond, medianLatency, tailLatency, cpuPerRequest}
 )
@@ -337,11 +337,11 @@ func Load(path string) (*Run, error) {
 		Format int `json:"format"`
 	}
 	if err := json.Unmarshal(text, &head); err != nil {
-		return nil, fmt.Errorf("%s is no report of a benchmark: %w", path, err)
+		return nil, fmt.Errorf("%s is not a benchmark report: %w", path, err)
 	}
 	switch {
 	case head.Format == 0:
-		return nil, fmt.Errorf("%s is no report of a benchmark: it has no format", path)
+		return nil, fmt.Errorf("%s is not a benchmark report: it has no format", path)
 	case head.Format > Format:
 		return nil, fmt.Errorf("%s has format %d, which is newer than format %d that this version of tollgate reads", path, head.Format, Format)
 	case head.Format < Format:

@@ -96,10 +96,10 @@ func TestLoadErrors(t *testing.T) {
 	for _, c := range []struct{ text, want string }{
 		{`{"format":2,"results":"something else by then"}`, "has format 2, which is newer than format 1 that this version of tollgate reads"},
 		{`{"format":-1}`, "has format -1, which is older than format 1 that this version of tollgate reads"},
-		{`{"results":[]}`, "is no report of a benchmark: it has no format"},
-		{`benchmark`, "is no report of a benchmark: invalid character"},
+		{`{"results":[]}`, "is not a benchmark report: it has no format"},
+		{`benchmark`, "is not a benchmark report: invalid character"},
 		{`{"format":1,"results":[{"scenario":7}]}`, "cannot be read: json: cannot unmarshal number"},
-		{`{"format":1`, "is no report of a benchmark: unexpected end"},
+		{`{"format":1`, "is not a benchmark report: unexpected end"},
 	} {
 		path := filepath.Join(t.TempDir(), "r.json")
 		if err := os.WriteFile(path, []byte(c.text), 0o644); err != nil {

@@ -18,11 +18,11 @@ import (
 var shorter = strings.NewReplacer("closed loop, ", "", "open loop, ", "", " connections", " conns", " connection", " conn", " calls/s", "/s")
 
 const tableLegend = `
-load: connections of a closed loop; calls offered a second and connections of an open one, in which latency counts from
-the time that a call was due. calls/s: answered, median of the slices ± half of what lies between the lowest and the
-highest. p50 to max: latency in ms, of all slices together. µs CPU: the gateway's CPU time a call, all its processes
-together. refused: share of the calls made. quota: exact, if calls were refused, and none was admitted or refused that
-should not have been; not reached, where none was refused; not over, where no window could be told from the next.
+load: the number of connections, preceded in an open loop by the offered rate. An open loop measures latency from each
+request's scheduled time. req/s: completed requests, as the median of the slices ± half their range. p50 to max: latency
+in ms, over all slices. µs CPU: CPU time per request, summed over the gateway's processes. rejected: the share of all
+requests. quota: "exact" if requests were rejected and every decision was correct; "not reached" if none was rejected;
+"not over" if the windows could not be told apart.
 `
 
 // WriteTable writes the run as a text table about 140 columns wide, with one line per result, followed by notes
@@ -42,7 +42,7 @@ func (r *Run) WriteTable(w io.Writer) error {
 	}
 	pad(names)
 	pad(loads)
-	fmt.Fprintf(tw, "%s\t%s\tcalls/s\tp50\tp99\tp99.9\tp99.99\tmax ms\tµs CPU\trefused\tquota\t\n", names[0], loads[0])
+	fmt.Fprintf(tw, "%s\t%s\treq/s\tp50\tp99\tp99.9\tp99.99\tmax ms\tµs CPU\trejected\tquota\t\n", names[0], loads[0])
 	for i := range r.Results {
 		res := &r.Results[i]
 		l := res.Latency
@@ -81,7 +81,7 @@ func (r *Run) writeEnd(out *bytes.Buffer) {
 	took := time.Duration(r.Seconds * float64(time.Second)).Round(time.Second)
 	failed := r.failed()
 	if len(failed) == 0 {
-		fmt.Fprintf(out, "\n%s in %v; none has failed\n", plural(uint64(len(r.Results)), "result"), took)
+		fmt.Fprintf(out, "\n%s in %v; none failed\n", plural(uint64(len(r.Results)), "result"), took)
 		return
 	}
 	fmt.Fprintf(out, "\n%s in %v; %d FAILED:\n", plural(uint64(len(r.Results)), "result"), took, len(failed))
@@ -111,9 +111,9 @@ func (r *Result) notes() []string {
 	for _, c := range []struct {
 		n    uint64
 		what string
-	}{{r.Counts.Undecided, "not decided in time (50300)"}, {r.Counts.Failed, "answered with an error"}, {r.Counts.Unknown, "without an answer"}, {r.Counts.Unsent, "not sent in time: all connections were busy"}} {
+	}{{r.Counts.Undecided, "not decided in time (50300)"}, {r.Counts.Failed, "failed with an error"}, {r.Counts.Unknown, "without a response"}, {r.Counts.Unsent, "not sent in time: all connections were busy"}} {
 		if c.n > 0 {
-			notes = append(notes, plural(c.n, "call")+" "+c.what)
+			notes = append(notes, plural(c.n, "request")+" "+c.what)
 		}
 	}
 	return notes

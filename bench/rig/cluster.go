@@ -58,7 +58,7 @@ type Cluster struct {
 // node is left running.
 func Open(ctx context.Context, cfg Config) (*Cluster, error) {
 	if cfg.Nodes < 1 || cfg.Nonvoters < 0 || cfg.Nonvoters >= cfg.Nodes {
-		return nil, fmt.Errorf("a cluster of %d nodes, %d of them without a vote: must be 1 node or more, and fewer without a vote", cfg.Nodes, cfg.Nonvoters)
+		return nil, fmt.Errorf("a cluster of %d nodes, %d of them nonvoters: must have at least one voter", cfg.Nodes, cfg.Nonvoters)
 	}
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, err
@@ -269,7 +269,7 @@ func (c *Cluster) Leader(ctx context.Context) (*Node, error) {
 	if best.Leader == "" {
 		return nil, errors.New("no node knows a leader")
 	}
-	return nil, fmt.Errorf("the nodes say that %q leads, which is none of them", best.Leader)
+	return nil, fmt.Errorf("the nodes report an unknown leader, %q", best.Leader)
 }
 
 // Limits for admin API requests.
@@ -304,7 +304,7 @@ func Commit(ctx context.Context, binary string) (string, error) {
 	}
 	var v struct{ Version, Commit string }
 	if err := json.Unmarshal(out, &v); err != nil || v.Version == "" {
-		return "", fmt.Errorf("%s version --json answers %q, which no tollgate does", binary, out)
+		return "", fmt.Errorf("%s version --json printed unexpected output %q", binary, out)
 	}
 	return Revision(v.Version, v.Commit), nil
 }
@@ -392,7 +392,7 @@ func (o *Origin) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), originTimeout)
 	defer cancel()
 	if err := o.server.ShutdownWithContext(ctx); err != nil {
-		return fmt.Errorf("the backend does not stop within %v: %w", originTimeout, err)
+		return fmt.Errorf("the backend did not stop within %v: %w", originTimeout, err)
 	}
 	return <-o.served
 }

@@ -117,7 +117,7 @@ func (c *Cluster) serves(ctx context.Context, n *Node, key string) error {
 		return err
 	}
 	if code := api.ResultCode(body); code != codeNoEndpoint {
-		return fmt.Errorf("it answers %s, code %d", resp.Status, code)
+		return fmt.Errorf("it returned %s, code %d", resp.Status, code)
 	}
 	return nil
 }

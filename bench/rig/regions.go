@@ -119,7 +119,7 @@ func (r *Regions) AwaitShares(ctx context.Context, domain string) error {
 				}
 			}
 			if !found {
-				return errors.New("it knows no such condition")
+				return errors.New("it has no such limit")
 			}
 			return nil
 		})

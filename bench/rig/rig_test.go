@@ -188,7 +188,7 @@ func TestNodeDoesNotStart(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "n1 has ended: exit status 3") || !strings.Contains(err.Error(), "no such luck") {
 		t.Errorf("got %v", err)
 	}
-	if _, err := Open(t.Context(), Config{Binary: script, Dir: t.TempDir(), Nodes: 2, Nonvoters: 2}); err == nil || !strings.Contains(err.Error(), "a cluster of 2 nodes, 2 of them without a vote") {
+	if _, err := Open(t.Context(), Config{Binary: script, Dir: t.TempDir(), Nodes: 2, Nonvoters: 2}); err == nil || !strings.Contains(err.Error(), "a cluster of 2 nodes, 2 of them nonvoters") {
 		t.Errorf("got %v", err)
 	}
 	if _, err := Commit(t.Context(), script); err == nil || !strings.Contains(err.Error(), "exit status 3") {

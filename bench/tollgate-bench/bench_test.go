@@ -126,7 +126,7 @@ func TestBenchFailsOnWrongCount(t *testing.T) {
 	const limit = 30
 	for admit, want := range map[int64]outcome{
 		limit:     {status: cli.Done},
-		limit + 2: {cli.Failed, "OVER 2", "tollgate-bench load: the run has failed\n  load: not exact: 2 calls were admitted past the limit of 30\n"},
+		limit + 2: {cli.Failed, "OVER 2", "tollgate-bench load: the run failed\n  load: not exact: 2 requests were admitted over the limit of 30\n"},
 	} {
 		var requests atomic.Int64
 		url := doctored(t, func(ctx *fasthttp.RequestCtx) {
@@ -172,7 +172,7 @@ func TestBenchList(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	got = execute(t, words("run --list --json nodes"))
-	const want = `[{"name":"nodes","summary":"more nodes, and nodes without a vote","points":["nodes/nodes=1","nodes/nodes=3","nodes/nodes=5","nodes/nodes=3+2"]}]` + "\n"
+	const want = `[{"name":"nodes","summary":"nodes (voters + nonvoters)","points":["nodes/nodes=1","nodes/nodes=3","nodes/nodes=5","nodes/nodes=3+2"]}]` + "\n"
 	if got != (outcome{cli.Done, want, ""}) {
 		t.Errorf("%+v", got)
 	}
@@ -182,20 +182,20 @@ func TestBenchUsage(t *testing.T) {
 	const see, seeLoad = "\nSee: tollgate-bench run --help\n", "\nSee: tollgate-bench load --help\n"
 	for args, want := range map[string]string{
 		"run --peers all":                           `tollgate-bench run: --peers "all": must be auto or none` + see,
-		"run --slices 0 --rate -1":                  "tollgate-bench run: --rate -1: must be above 0 and at most 1e+06 calls a second\n  --slices 0: must be 1 to 1000" + see,
+		"run --slices 0 --rate -1":                  "tollgate-bench run: --rate -1: must be above 0 and at most 1e+06 requests per second\n  --slices 0: must be 1 to 1000" + see,
 		"compare a":                                 "tollgate-bench compare: NEW is missing\nSee: tollgate-bench compare --help\n",
 		"page":                                      "tollgate-bench page: RESULT is missing\nSee: tollgate-bench page --help\n",
-		"load":                                      "tollgate-bench load: URL is missing: there is nothing to load" + seeLoad,
+		"load":                                      "tollgate-bench load: missing URL: name at least one URL to send requests to" + seeLoad,
 		"load /shop":                                `tollgate-bench load: "/shop" must be an http URL with a host, such as http://127.0.0.1:8001/shop/items` + seeLoad,
 		"load https://a/":                           `tollgate-bench load: "https://a/" must be an http URL with a host, such as http://127.0.0.1:8001/shop/items` + seeLoad,
 		"load http://a/ --hmac --jwt":               "tollgate-bench load: --hmac and --jwt: give only one of them" + seeLoad,
-		"load http://a/ --secret-key x":             "tollgate-bench load: a secret key says nothing without --hmac or --jwt" + seeLoad,
+		"load http://a/ --secret-key x":             "tollgate-bench load: a secret key requires --hmac or --jwt" + seeLoad,
 		"load http://a/ --hmac":                     "tollgate-bench load: the domain's secret key is missing: --secret-key-file or TOLLGATE_SECRET_KEY gives it" + seeLoad,
 		"load http://a/ -H x":                       `tollgate-bench load: --header "x": must be 'NAME: VALUE', on one line` + seeLoad,
 		"load http://a/ --body x --body-size 3":     "tollgate-bench load: --body, --body-file and --body-size: give only one of them" + seeLoad,
 		"load http://a/ --body-size -3":             "tollgate-bench load: --body-size -3: must be 0 to 67108864" + seeLoad,
-		"load http://a/ --limit 5 --duration 0s":    "tollgate-bench load: --duration 0s: must be 10ms to 24h0m0s\n  --window 0s: must be the length of the window in which --limit calls are allowed, 1s or more" + seeLoad,
-		"load http://a/ http://b/ --connections=1":  "tollgate-bench load: --connections 1: must be 2 to 10000, one for each URL at least" + seeLoad,
+		"load http://a/ --limit 5 --duration 0s":    "tollgate-bench load: --duration 0s: must be 10ms to 24h0m0s\n  --window 0s: must be the length of the window that --limit applies to, at least 1s" + seeLoad,
+		"load http://a/ http://b/ --connections=1":  "tollgate-bench load: --connections 1: must be 2 to 10000, with at least one per URL" + seeLoad,
 		"load http://a/x/%2e%2e/y --connections=10": "tollgate-bench load: GET /x/%2e%2e/y: the gateway would answer: ",
 	} {
 		got := execute(t, words(args))
@@ -204,7 +204,7 @@ func TestBenchUsage(t *testing.T) {
 		}
 	}
 	got := execute(t, words("run nothing"))
-	if got.status != cli.Usage || !strings.HasPrefix(got.err, `tollgate-bench run: there is no scenario "nothing"; there are proxy, pipeline, `) {
+	if got.status != cli.Usage || !strings.HasPrefix(got.err, `tollgate-bench run: unknown scenario "nothing": must be one of proxy, pipeline, `) {
 		t.Errorf("%+v", got)
 	}
 	for _, args := range []string{"compare /nowhere /nowhere", "page /nowhere"} {

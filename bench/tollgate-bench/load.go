@@ -35,12 +35,12 @@ func (a *app) loadCommand() *cobra.Command {
 	var f loadFlags
 	cmd := &cobra.Command{
 		Use:   "load URL [URL...]",
-		Short: "Load a gateway of your own",
-		Long: "Load a gateway that runs already, over plain HTTP: URL is what to call, one for each node. With --rate calls\n" +
-			"are made at that rate, and latency counts from the time that a call was due, so that a stall does not hide\n" +
-			"the calls that it held up; without, each connection calls again once it is answered.\n\n" +
-			"With --limit and --window the answers are judged as those of one quota, which must be unused before:\n" +
-			"whether more calls were admitted than it allows, and whether any after a refusal.",
+		Short: "Load-test a running gateway",
+		Long: "Load-test a running gateway over plain HTTP. Give one URL per node. With --rate, requests are sent on a fixed\n" +
+			"schedule and latency is measured from the scheduled time, which avoids coordinated omission. Without it, each\n" +
+			"connection sends its next request as soon as it gets a response.\n\n" +
+			"With --limit and --window, the command also checks the responses against one quota, which must start unused.\n" +
+			"It reports requests that were admitted over the limit or after a rejection.",
 		Example: "  tollgate-bench load --rate 2000 http://127.0.0.1:8001/shop/items/1 http://127.0.0.1:8002/shop/items/1\n" +
 			"  tollgate-bench load --hmac --secret-key-file key --limit 1000 --window 1h http://127.0.0.1:8001/shop/items/1",
 		Args: cobra.ArbitraryArgs,
@@ -62,22 +62,22 @@ func (a *app) loadCommand() *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.Float64Var(&f.own.Rate, "rate", 0, "calls a second of an open loop; 0 is a closed one")
-	flags.IntVar(&f.own.Connections, "connections", bench.DefaultConnections, "how many calls may be under way at once, over as many connections")
-	flags.DurationVar(&f.own.Duration, "duration", defaultLoadDuration, "how long is measured")
-	flags.DurationVar(&f.own.Warmup, "warmup", bench.DefaultWarmup, "how long the load lasts before it is measured")
-	flags.DurationVar(&f.own.Timeout, "timeout", defaultLoadTimeout, "how long to wait for an answer")
-	flags.StringVar(&f.own.Method, "method", "GET", "method of the calls")
-	flags.StringArrayVarP(&f.headers, "header", "H", nil, "another header field, `'NAME: VALUE'`; may be given many times")
+	flags.Float64Var(&f.own.Rate, "rate", 0, "requests per second for an open loop; 0 runs a closed loop")
+	flags.IntVar(&f.own.Connections, "connections", bench.DefaultConnections, "number of connections, each with at most one request in flight")
+	flags.DurationVar(&f.own.Duration, "duration", defaultLoadDuration, "how long to measure")
+	flags.DurationVar(&f.own.Warmup, "warmup", bench.DefaultWarmup, "how long to send load before measuring")
+	flags.DurationVar(&f.own.Timeout, "timeout", defaultLoadTimeout, "how long to wait for a response")
+	flags.StringVar(&f.own.Method, "method", "GET", "HTTP method")
+	flags.StringArrayVarP(&f.headers, "header", "H", nil, "extra request header, as `'NAME: VALUE'`; can be repeated")
 	flags.StringVar(&f.body, "body", "", "`TEXT` to send as the body")
 	flags.StringVar(&f.bodyFile, "body-file", "", "`FILE` to send as the body")
-	flags.IntVar(&f.bodySize, "body-size", 0, "send so many `BYTES` of anything as the body")
-	flags.BoolVar(&f.hmac, "hmac", false, "sign the calls for a domain with HMAC, by the domain's secret key")
-	flags.BoolVar(&f.jwt, "jwt", false, "send a token for a domain with JWT, made by the domain's secret key")
+	flags.IntVar(&f.bodySize, "body-size", 0, "send a body of this many `BYTES`")
+	flags.BoolVar(&f.hmac, "hmac", false, "sign requests with the API's HMAC secret key")
+	flags.BoolVar(&f.jwt, "jwt", false, "send a JWT signed with the API's secret key")
 	f.secret.Add(cmd)
-	flags.StringVar(&f.own.Issuer, "issuer", "", "the token's claim iss; the domain's issuer, where it has one")
-	flags.Uint64Var(&f.own.Limit, "limit", 0, "judge by a quota of so many `CALLS`")
-	flags.DurationVar(&f.own.Window, "window", 0, "the time in which they are allowed, the quota's resetTimeSeconds")
+	flags.StringVar(&f.own.Issuer, "issuer", "", "the token's iss claim, if the API requires an issuer")
+	flags.Uint64Var(&f.own.Limit, "limit", 0, "check the responses against a quota of this many `REQUESTS`")
+	flags.DurationVar(&f.own.Window, "window", 0, "length of the quota's window")
 	flags.BoolVar(&f.json, "json", false, "print JSON, for scripts")
 	return cmd
 }
@@ -106,7 +106,7 @@ func (a *app) ownLoad(f *loadFlags, args []string) (err error) {
 	case f.jwt:
 		f.own.Auth = bench.JWT
 	case f.secret.Key != "" || f.secret.File != "":
-		return cli.Usagef("a secret key says nothing without --hmac or --jwt")
+		return cli.Usagef("a secret key requires --hmac or --jwt")
 	}
 	if f.own.Auth != bench.Plain {
 		if f.own.Secret, err = a.SecretKey(&f.secret); err != nil {

@@ -46,7 +46,7 @@ func readVersion() cli.Version { return cli.ReadVersion("tollgate-bench", versio
 
 func (a *app) rootCommand() *cobra.Command {
 	v := readVersion()
-	root := a.Root("tollgate-bench", "Measure Tollgate under load, or load any gateway", v)
+	root := a.Root("tollgate-bench", "Benchmark Tollgate, or load-test any gateway", v)
 	root.AddCommand(a.runCommand(), a.loadCommand(), a.compareCommand(), a.pageCommand(), a.VersionCommand(v))
 	return root
 }
@@ -71,13 +71,13 @@ func (a *app) runCommand() *cobra.Command {
 	var f runFlags
 	cmd := &cobra.Command{
 		Use:   "run [SCENARIO...]",
-		Short: "Measure speed, latency and exactness, beside peers",
-		Long: "Measure clusters of Tollgate, which are started on loopback for it, under load: how fast, how late, and\n" +
-			"whether quotas stay exact meanwhile. A wrong count fails the run. Peers such as nginx and Envoy's ratelimit\n" +
-			"are measured in the same run, where they are installed (`make bench-peers`). Without SCENARIO everything is\n" +
-			"measured, which takes less than ten minutes on two cores; --list names the scenarios.\n\n" +
-			"The result is printed, and kept in a folder named by date and commit: report.json, table.txt and plots.\n" +
-			"`tollgate-bench compare` sets two of them beside each other. `tollgate-bench load` loads a gateway of your own.",
+		Short: "Measure throughput, latency and exactness, and compare with other gateways",
+		Long: "Start Tollgate clusters on loopback, measure their throughput and latency under load, and check that\n" +
+			"quotas stay exact. A wrong count fails the run. Peers such as nginx and Envoy's ratelimit\n" +
+			"are measured in the same run, if they are installed (`make bench-peers`). Without SCENARIO, all scenarios\n" +
+			"run, which takes less than ten minutes on two cores. Use --list to see them.\n\n" +
+			"The result is printed, and saved as report.json, table.txt and plots in a directory named after the date and commit.\n" +
+			"Use `tollgate-bench compare` to compare two results, and `tollgate-bench load` to test your own gateway.",
 		Example: "  tollgate-bench run\n  tollgate-bench run quota-end failover --slices 10",
 		Args:    cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -86,17 +86,17 @@ func (a *app) runCommand() *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.BoolVar(&f.list, "list", false, "list the scenarios, and measure nothing")
-	flags.StringVar(&f.out, "out", defaultResults, "`DIR` in which the result gets a folder of its own")
+	flags.BoolVar(&f.list, "list", false, "list the scenarios and exit")
+	flags.StringVar(&f.out, "out", defaultResults, "`DIR` in which to create the result's directory")
 	flags.StringVar(&f.peers, "peers", peersAuto, "whether to measure the peers that are installed, `auto|none`")
-	flags.IntVar(&f.cfg.Connections, "connections", 0, "how many connections, where a scenario does not vary them (default as the scenario says)")
-	flags.Float64Var(&f.cfg.Rate, "rate", 0, "calls a second of open loops, where a scenario does not vary them (default as the scenario says)")
-	flags.IntVar(&f.cfg.Slices, "slices", bench.DefaultSlices, "how many stretches of time are measured")
-	flags.DurationVar(&f.cfg.Slice, "slice", bench.DefaultSlice, "how long each of them is")
-	flags.DurationVar(&f.cfg.Warmup, "warmup", bench.DefaultWarmup, "how long the load lasts before it is measured")
-	flags.StringVar(&f.cfg.Binary, "binary", "", "the tollgate `FILE` whose nodes to measure (default the one beside this program, else that of PATH)")
-	flags.StringVar(&f.cfg.Dir, "dir", "", "`DIR` for the nodes' data while the run lasts (default the system's for temporary files)")
-	flags.StringVar(&f.page, "page", "", "`FILE` to write the result to as a page in Markdown, too")
+	flags.IntVar(&f.cfg.Connections, "connections", 0, "number of connections, unless the scenario varies it (default: set by the scenario)")
+	flags.Float64Var(&f.cfg.Rate, "rate", 0, "requests per second for open loops, unless the scenario varies it (default: set by the scenario)")
+	flags.IntVar(&f.cfg.Slices, "slices", bench.DefaultSlices, "number of time slices to measure")
+	flags.DurationVar(&f.cfg.Slice, "slice", bench.DefaultSlice, "length of each slice")
+	flags.DurationVar(&f.cfg.Warmup, "warmup", bench.DefaultWarmup, "how long to send load before measuring")
+	flags.StringVar(&f.cfg.Binary, "binary", "", "tollgate binary to measure, as a `FILE` (default: next to this program, or in PATH)")
+	flags.StringVar(&f.cfg.Dir, "dir", "", "`DIR` for the nodes' data during the run (default: the system's temporary directory)")
+	flags.StringVar(&f.page, "page", "", "also write the result to this Markdown `FILE`")
 	flags.BoolVar(&f.json, "json", false, "print JSON, for scripts")
 	return cmd
 }
@@ -131,7 +131,7 @@ func (a *app) runBench(cmd *cobra.Command, f *runFlags) error {
 	dir := filepath.Join(f.out, report.DirectoryName(run.Began, run.Commit))
 	kept, printed := keep(run, dir, f.page), a.printRun(run, f.json)
 	if kept == nil {
-		fmt.Fprintf(a.Stderr, "kept in %s\n", dir)
+		fmt.Fprintf(a.Stderr, "saved in %s\n", dir)
 	}
 	return errors.Join(failure(run), kept, printed)
 }
@@ -146,7 +146,7 @@ func findTollgate() (string, error) {
 	}
 	found, err := exec.LookPath("tollgate")
 	if err != nil {
-		return "", cli.Usagef("there is no tollgate beside this program nor in PATH: --binary names the one to measure")
+		return "", cli.Usagef("tollgate not found next to this program or in PATH: set --binary")
 	}
 	return found, nil
 }
@@ -190,7 +190,7 @@ func failure(run *report.Run) error {
 	if len(wrong) == 0 {
 		return nil
 	}
-	return fmt.Errorf("the run has failed\n%s", strings.Join(wrong, "\n"))
+	return fmt.Errorf("the run failed\n%s", strings.Join(wrong, "\n"))
 }
 
 // listScenarios prints the selected scenarios.
@@ -253,7 +253,7 @@ func shellWord(s string) string {
 // interrupted replaces a context cancellation error with a clearer message.
 func interrupted(ctx context.Context, err error) error {
 	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
-		return errors.New("interrupted before all was measured: nothing is kept")
+		return errors.New("interrupted: no results were saved")
 	}
 	return err
 }

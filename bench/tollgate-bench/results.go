@@ -15,9 +15,9 @@ import (
 func (a *app) compareCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "compare OLD NEW",
-		Short: "Compare two results of the benchmark",
-		Long: "Compare two results of `tollgate-bench run`, each its folder or the report.json in it: every figure of both,\n" +
-			"whether it differs by more than its noise, and, of two runs of one commit, whether they agree.",
+		Short: "Compare two benchmark results",
+		Long: "Compare two results of `tollgate-bench run`, each given as its directory or report.json. The output shows\n" +
+			"which figures differ by more than their noise and, for two runs of the same commit, whether the runs agree.",
 		Args: cli.Takes("OLD", "NEW"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			before, err := report.Load(args[0])
@@ -41,9 +41,9 @@ func (a *app) pageCommand() *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
 		Use:   "page RESULT",
-		Short: "Write a result of the benchmark as a page in Markdown",
-		Long: "Write a result of `tollgate-bench run`, its folder or the report.json in it, as a page in Markdown: tables, and\n" +
-			"links to the plots in its folder.",
+		Short: "Render a benchmark result as Markdown",
+		Long: "Render a result of `tollgate-bench run`, given as its directory or report.json, as a Markdown page with\n" +
+			"tables and links to its plots.",
 		Args: cli.Takes("RESULT"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			run, err := report.Load(args[0])
