@@ -197,10 +197,11 @@ func (h *history) length() int {
 	return n
 }
 
-// Result codes in Tollgate's error responses. All codes have five digits, so none is a prefix of another.
+// Error codes in Tollgate's responses. These match both "code" in problem details and "resultCode" in the
+// TOAST envelope. All codes have five digits, so none is a prefix of another.
 var (
-	quotaExceeded = []byte(`"resultCode":20004`)
-	undecidable   = []byte(`"resultCode":50300`)
+	quotaExceeded = []byte(`ode":20004`)
+	undecidable   = []byte(`ode":50300`)
 )
 
 // judge classifies a response from Tollgate.
@@ -208,7 +209,7 @@ func judge(resp *fasthttp.Response) Verdict {
 	switch status := resp.StatusCode(); {
 	case status >= 200 && status < 300:
 		return Admitted
-	case status == fasthttp.StatusForbidden && bytes.Contains(resp.Body(), quotaExceeded):
+	case (status == fasthttp.StatusForbidden || status == fasthttp.StatusTooManyRequests) && bytes.Contains(resp.Body(), quotaExceeded):
 		return Rejected
 	case status == fasthttp.StatusServiceUnavailable && bytes.Contains(resp.Body(), undecidable):
 		return Undecided
