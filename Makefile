@@ -36,15 +36,15 @@ bin/tollgate-bench: FORCE
 	$(NEEDS) go
 	CGO_ENABLED=0 $(GO) -C bench build $(RELEASE) -o ../$@ ./tollgate-bench
 
-run: build ## run three local nodes with the demo APIs until Ctrl-C: make run [BASE_PORT=7000]
+run: build ## run the demo APIs on three local nodes until you press Ctrl-C: make run [BASE_PORT=7000]
 	@exec $(BIN) dev --demo --nodes 3 $(if $(BASE_PORT),--port $$(($(BASE_PORT) + 1001)))
 
-demo: build ## run the demo and check that exactly the quota is admitted
+demo: build ## kill the leader of three nodes under load, and show that the limit still holds
 	$(NEEDS) go
 	@$(GO) run ./scripts/demo $(BIN)
 
 # Most tests spend their time waiting, so run more of them at once than there are cores.
-test: ## run the short tests, which takes a few minutes
+test: ## run the short tests (a few minutes)
 	$(NEEDS) go git bash curl openssl
 	$(GO) test -vet=off -short -parallel 8 -timeout 10m ./...
 	$(GO) -C bench test -vet=off -short -parallel 8 -timeout 10m ./...
@@ -61,7 +61,7 @@ race: ## run all tests with the race detector, plus the long tests
 	$(GO) test -vet=off -timeout 20m ./cmd/tollgate/internal/chaos
 	$(GO) -C $(OTHERS) test -vet=off -timeout 20m ./...
 
-simulate: ## run more simulation schedules: make simulate SEEDS=100000 [FROM=1]
+simulate: ## run the simulations with more seeds: make simulate SEEDS=100000 [FROM=1]
 	$(NEEDS) go
 	$(GO) test -timeout 0 -v -run 'TestSimulation$$|TestRegions$$' ./cluster/ledger ./cluster/concurrency -seed $(FROM) -seeds $(SEEDS)
 
@@ -97,7 +97,7 @@ staticcheck: ## run the staticcheck version pinned in go.mod
 	$(GO) tool staticcheck ./...
 	@check=$$($(GO) tool -n staticcheck); for module in $(MODULES); do echo staticcheck: $$module; (cd $$module && $$check ./...) || exit 1; done
 
-arrows: ## check that imports respect the layers
+arrows: ## check that imports follow the package layering
 	$(NEEDS) go
 	$(GO) run ./scripts/arrows
 
@@ -110,10 +110,10 @@ tidy: ## check that go.mod is tidy
 	$(GO) mod tidy -diff
 	@for module in $(MODULES); do $(GO) -C $$module mod tidy -diff || exit 1; done
 
-bench: build bin/tollgate-bench ## benchmark Tollgate against the installed peers, in under ten minutes
+bench: build bin/tollgate-bench ## benchmark Tollgate against the other installed gateways (under ten minutes)
 	bin/tollgate-bench run --out bench/results --page bench/RESULTS.md
 
-bench-peers: ## install the available peers for make bench
+bench-peers: ## install the other gateways that make bench compares against
 	@scripts/bench-peers
 
 micro: ## run the microbenchmarks
@@ -132,7 +132,7 @@ image: build ## build the container image tollgate:VERSION from bin/tollgate
 	$(NEEDS) docker
 	@scripts/image $(BIN) tollgate:$(subst +,-,$(VERSION)) $(VERSION) $(COMMIT)
 
-test-docker: ## check exact counts while three containers are killed, partitioned and recovered
+test-docker: ## check that limits stay exact while three containers are killed, partitioned and recovered
 	@docker info >/dev/null 2>&1 && $(MAKE) --no-print-directory image || true
 	@scripts/test-docker $(BIN) tollgate:$(subst +,-,$(VERSION))
 
@@ -150,7 +150,7 @@ release: build ## check the version numbers, run make dist, and save the compati
 	$(MAKE) dist VERSION=$(VERSION)
 	$(GO) test -vet=off ./cmd/tollgate -run 'NothingGoes|ReleasedData' -released.binary '$(abspath $(BIN))' -released.name $(VERSION)
 
-docs: references ## regenerate the docs' tables, and check their links, commands and examples
+docs: references ## regenerate the reference tables, and check the docs' links, commands and examples
 	$(NEEDS) go
 	$(GO) test ./node/reference -update
 	$(GO) test ./scripts/docs -run 'Command|Comments|Errors|Messages|Sign|Named|Words'

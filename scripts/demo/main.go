@@ -1,5 +1,6 @@
-// Command demo starts three nodes with two demo APIs, and verifies that together they admit exactly as many
-// requests as each API's quota allows.
+// Command demo shows that a cluster enforces its limits exactly. It first checks that three nodes together admit
+// exactly as many requests as each demo API allows. It then kills the leader of a three-process cluster under
+// load, and checks that the limit still holds. It exits with status 1 if either check fails.
 //
 //	demo bin/tollgate
 package main
@@ -47,10 +48,14 @@ func main() {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
 	if len(os.Args) != 2 {
-		fmt.Fprintln(os.Stderr, "demo: the program to show is missing: demo bin/tollgate")
+		fmt.Fprintln(os.Stderr, "usage: demo bin/tollgate")
 		os.Exit(2)
 	}
-	if err := run(ctx, os.Args[1], os.Stdout); err != nil {
+	err := run(ctx, os.Args[1], os.Stdout)
+	if err == nil {
+		err = runFailover(ctx, os.Args[1], os.Stdout)
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "demo:", err)
 		os.Exit(1)
 	}
@@ -87,48 +92,46 @@ func run(ctx context.Context, program string, out io.Writer) (err error) {
 		return err
 	}
 	client := &http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true}} // Go may retry a request on a reused connection
+	fmt.Fprintf(out, "Sending %d requests, round-robin across %d nodes, to each demo API (limit: %d per minute).\n", 2*quota, nodes, quota)
 	for _, a := range apis {
 		for i := range 2 * quota {
 			url := urls[a][i%nodes]
-			said, err := a.call(ctx, client, url, i+1)
-			fmt.Fprintf(out, "%4d  %s  %s\n", i+1, url, said)
-			if err != nil {
-				return err
+			if err := a.call(ctx, client, url, i+1); err != nil {
+				return fmt.Errorf("%s: %w", url, err)
 			}
 		}
-		fmt.Fprintf(out, "OK: %d nodes admitted exactly %d of %d requests.\n", nodes, quota, 2*quota)
+		fmt.Fprintf(out, "OK: %s admitted exactly %d, and rejected the rest with HTTP %d (error %d).\n", a.path, quota, a.rejection, quotaExceeded)
 	}
 	return nil
 }
 
-// call sends the request with the given sequence number and describes the outcome. It returns an error if the
-// outcome violates the quota.
-func (a demoAPI) call(ctx context.Context, client *http.Client, url string, number int) (said string, err error) {
+// call sends the request with the given sequence number. It returns an error if the outcome violates the quota.
+func (a demoAPI) call(ctx context.Context, client *http.Client, url string, number int) error {
 	rq, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
-		return "", err
+		return err
 	}
 	resp, err := client.Do(rq)
 	if err != nil {
-		return "no answer", err
+		return err
 	}
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
-		return "half an answer", err
+		return err
 	}
 	var backend struct {
 		Request int `json:"request"` // requests that the backend has received
 	}
 	switch admitted := number <= quota; {
 	case admitted && resp.StatusCode == http.StatusOK && json.Unmarshal(body, &backend) == nil && backend.Request == a.earlier+number:
-		return "200 admitted", nil
+		return nil
 	case !admitted && resp.StatusCode == a.rejection && errorCode(body) == quotaExceeded:
-		return fmt.Sprintf("%d refused: the quota is used up", a.rejection), nil
+		return nil
 	case admitted:
-		return resp.Status, fmt.Errorf("request %d is within the quota and must reach the backend once; the answer is %s", number, body)
+		return fmt.Errorf("request %d is within the quota and must reach the backend once, but got %s: %s", number, resp.Status, body)
 	}
-	return resp.Status, fmt.Errorf("request %d is beyond the quota of %d and must be refused with %d; the answer is %s", number, quota, quotaExceeded, body)
+	return fmt.Errorf("request %d is beyond the quota of %d and must be rejected with error %d, but got %s: %s", number, quota, quotaExceeded, resp.Status, body)
 }
 
 // errorCode returns the code in an error response, which has either an RFC 9457 body or a TOAST one.

@@ -3,13 +3,14 @@ package main
 import (
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 )
 
 // TestCall checks that the demo fails if more or fewer requests are admitted than the quota allows, or if one
 // reaches the backend twice. `make demo` is tested against real nodes where Tollgate is installed.
 func TestCall(t *testing.T) {
-	const refusal = `{"header":{"resultCode":20004,"resultMessage":"","isSuccessful":false}}`
+	const rejection = `{"header":{"resultCode":20004,"resultMessage":"","isSuccessful":false}}`
 	native, toast := apis[0], apis[1]
 	for _, c := range []struct {
 		api            demoAPI
@@ -21,22 +22,37 @@ func TestCall(t *testing.T) {
 		{native, 10, 200, `{"request":11}`, false},
 		{native, 11, 429, `{"status":429,"code":20004}`, true},
 		{native, 11, 429, `{"status":429,"code":42900}`, false},
-		{native, 11, 403, refusal, false},
+		{native, 11, 403, rejection, false},
 		{toast, 10, 200, `{"request":20}`, true},
-		{toast, 10, 403, refusal, false},
-		{toast, 11, 403, refusal, true},
+		{toast, 10, 403, rejection, false},
+		{toast, 11, 403, rejection, true},
 		{toast, 11, 200, `{"request":21}`, false},
 		{toast, 11, 403, `{"header":{"resultCode":40300}}`, false},
-		{toast, 11, 503, refusal, false},
+		{toast, 11, 503, rejection, false},
 	} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(c.status)
 			_, _ = w.Write([]byte(c.body))
 		}))
-		said, err := c.api.call(t.Context(), http.DefaultClient, server.URL, c.number)
+		err := c.api.call(t.Context(), http.DefaultClient, server.URL, c.number)
 		server.Close()
 		if (err == nil) != c.ok {
-			t.Errorf("request %d, answered %d %s: %q, %v", c.number, c.status, c.body, said, err)
+			t.Errorf("request %d, response %d %s: %v", c.number, c.status, c.body, err)
+		}
+	}
+}
+
+// TestReport checks that the failover demo fails if the limit is exceeded, or if units go missing without a cause.
+func TestReport(t *testing.T) {
+	for r, ok := range map[result]bool{
+		{admitted: limit}:                                   true,
+		{admitted: limit + 1, writtenOff: 500}:              false,
+		{admitted: limit - 502, writtenOff: 500, failed: 2}: true,
+		{admitted: limit - 503, writtenOff: 500, failed: 2}: false,
+	} {
+		var out strings.Builder
+		if err := r.report(&out); (err == nil) != ok || strings.Contains(out.String(), "OK") != ok {
+			t.Errorf("%+v: %v\n%s", r, err, &out)
 		}
 	}
 }
