@@ -190,13 +190,13 @@ func TestBenchUsage(t *testing.T) {
 		"load https://a/":                           `tollgate-bench load: "https://a/" must be an http URL with a host, such as http://127.0.0.1:8001/shop/items` + seeLoad,
 		"load http://a/ --hmac --jwt":               "tollgate-bench load: --hmac and --jwt: give only one of them" + seeLoad,
 		"load http://a/ --secret-key x":             "tollgate-bench load: a secret key requires --hmac or --jwt" + seeLoad,
-		"load http://a/ --hmac":                     "tollgate-bench load: the domain's secret key is missing: --secret-key-file or TOLLGATE_SECRET_KEY gives it" + seeLoad,
+		"load http://a/ --hmac":                     "tollgate-bench load: the API's secret key is required; set it with --secret-key-file or TOLLGATE_SECRET_KEY" + seeLoad,
 		"load http://a/ -H x":                       `tollgate-bench load: --header "x": must be 'NAME: VALUE', on one line` + seeLoad,
 		"load http://a/ --body x --body-size 3":     "tollgate-bench load: --body, --body-file and --body-size: give only one of them" + seeLoad,
 		"load http://a/ --body-size -3":             "tollgate-bench load: --body-size -3: must be 0 to 67108864" + seeLoad,
 		"load http://a/ --limit 5 --duration 0s":    "tollgate-bench load: --duration 0s: must be 10ms to 24h0m0s\n  --window 0s: must be the length of the window that --limit applies to, at least 1s" + seeLoad,
 		"load http://a/ http://b/ --connections=1":  "tollgate-bench load: --connections 1: must be 2 to 10000, with at least one per URL" + seeLoad,
-		"load http://a/x/%2e%2e/y --connections=10": "tollgate-bench load: GET /x/%2e%2e/y: the gateway would answer: ",
+		"load http://a/x/%2e%2e/y --connections=10": "tollgate-bench load: GET /x/%2e%2e/y: the gateway would reject this request: ",
 	} {
 		got := execute(t, words(args))
 		if got.status != cli.Usage || got.out != "" || !strings.HasPrefix(got.err, want) {

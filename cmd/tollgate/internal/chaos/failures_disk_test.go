@@ -170,7 +170,7 @@ func (f *failures) full(n *node) {
 			"paths":{"/x":{"get":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:1"}}}}`, hex.EncodeToString(text))) // may fail when the node exits
 	}
 	f.ended(n)
-	f.logged(n, from, `the node ended by itself: a write to .* has failed`)
+	f.logged(n, from, `the node stopped unexpectedly: a write to .* has failed`)
 	f.logged(n, from, `no space left on device`) // with wal, an earlier line reports that a new segment could not be created
 	f.serving(others...)
 	f.anotherLeads(n)
@@ -275,7 +275,7 @@ func (f *failures) leaderHangs() {
 	f.serving(others...)
 	f.anotherLeads(n)
 	f.Logf("another leads and decides after %v", time.Since(begin))
-	f.logged(n, from, "the node ended by itself: the disk does not answer: a write to .* while this node leads")
+	f.logged(n, from, "the node stopped unexpectedly: the disk does not answer: a write to .* while this node leads")
 	f.member(others[0], n.id, "unreachable", unreachable)
 	for _, at := range []string{n.at.listen, n.at.admin} {
 		f.await("nobody answers at "+at, func() error {

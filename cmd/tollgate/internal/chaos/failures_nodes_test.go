@@ -165,7 +165,7 @@ func (f *failures) majorityGone() {
 		}
 		return string(out), cmd.ProcessState.ExitCode()
 	}
-	if out, status := recoverIt(); status != 2 || !strings.Contains(out, "nothing was changed; --yes does it") {
+	if out, status := recoverIt(); status != 2 || !strings.Contains(out, "nothing was changed; add --yes to recover") {
 		f.Errorf("without --yes it ends with %d: %s", status, out)
 	}
 	if out, status := recoverIt("--yes"); status != 0 || !strings.Contains(out, "generation 2") {
