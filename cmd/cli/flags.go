@@ -15,6 +15,9 @@ func Alias(cmd *cobra.Command, name, alias string) {
 	flag := flags.Lookup(name)
 	shown := &recorded{Value: flag.Value}
 	flag.Value = &recordingValue{shown}
+	if flag.DefValue == "[]" { // pflag hides an empty list's default only for its own types
+		flag.DefValue = ""
+	}
 	hidden := &recorded{Value: shown.Value}
 	flags.VarPF(hidden, alias, "", "same as --"+name).Hidden = true
 

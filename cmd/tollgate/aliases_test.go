@@ -70,6 +70,9 @@ func TestGlobalFlags(t *testing.T) {
 		if found != want || strings.Contains(own, "--admin-url") || strings.Contains(global, "--admin-url") != want {
 			t.Errorf("tollgate %s --help:\n%s", args, help)
 		}
+		if strings.Contains(help, "(default [])") {
+			t.Errorf("tollgate %s --help shows an empty default:\n%s", args, help)
+		}
 		if args != "dev" && strings.Contains(help, "--endpoint") {
 			t.Errorf("tollgate %s --help shows an alias:\n%s", args, help)
 		}
