@@ -58,7 +58,7 @@ func TestBackendDown(t *testing.T) {
 	c := nodetest.Start(t, 3, steady)
 	base := c.Nodes[0].AdminURL()
 	b.goes(base + "/console/")
-	b.sees("There is no API yet.")
+	b.sees("There are no APIs yet.")
 	c.Deploy(shop("fine", 1000))
 	gone := httptest.NewServer(http.NotFoundHandler())
 	gone.Close()
@@ -70,9 +70,9 @@ func TestBackendDown(t *testing.T) {
 	}
 	b.sees("1 of 2 APIs has a problem.")
 	b.sees("Backend " + host(gone.URL) + " is down")
-	b.sees("100 % of the requests fail with 5xx")
+	b.sees("100% of requests fail with 5xx")
 	b.press("payments")
-	b.sees("50200: backend cannot be reached")
+	b.sees("50200: backend unreachable")
 	b.sees("GET /pay")
 	b.each("backend-down")
 	b.sound(host(base))
@@ -95,9 +95,9 @@ func TestRaiseQuota(t *testing.T) {
 	b.enter("Name", "Kim's app")
 	b.enter("Plan", "pro")
 	b.press("Create")
-	b.sees("kim is created. It needs a key now.")
+	b.sees("kim was created. Next, create an API key for it.")
 	b.press("Create a key")
-	b.sees("The new key")
+	b.sees("New API key")
 	key := eval[string](b, `document.querySelector("dialog textarea").value`)
 	if !strings.HasPrefix(key, "tg_") || strings.Contains(eval[string](b, "location.href + JSON.stringify(sessionStorage)"), key) {
 		t.Errorf("the key %q, or a place that keeps it", key)
@@ -130,26 +130,26 @@ func TestRaiseQuota(t *testing.T) {
 		t.Errorf("%d of 12 admitted, want the 10 of the plan", got)
 	}
 	b.press("Overview")
-	b.sees("The quota of a consumer is exhausted until")
-	b.press("100 % of 10 in 1 day")
-	b.sees("Callers who have used most")
+	b.sees("The quota for a consumer is exhausted until")
+	b.press("100% of 10 in 1 day")
+	b.sees("Top callers")
 	b.each("quota-callers")
 	b.press("kim")
-	b.sees("Quotas of kim")
+	b.sees("Quotas for kim")
 	b.sees("exhausted")
 	b.each("consumer")
 	b.press("Raise kim")
 	b.sees("Raise this quota?")
-	b.enter("How many more requests", "5") // instead of the suggested 10
+	b.enter("Additional requests", "5") // instead of the suggested 10
 	b.press("Raise it")
 	b.sees("10 of 15")
 	if got := call(7); got != 5 {
 		t.Errorf("%d more admitted, want 5", got)
 	}
-	b.press("Remove the consumer")
-	b.sees("Its keys stop working at once.")
-	b.press("Remove it")
-	b.sees("kim is removed.")
+	b.press("Delete the consumer")
+	b.sees("Its API keys will stop working immediately.")
+	b.press("Delete it")
+	b.sees("kim was deleted.")
 	if got := call(1); got != 0 {
 		t.Error("the key of a removed consumer works")
 	}
@@ -175,7 +175,7 @@ func TestPublish(t *testing.T) {
 	}
 	base := c.Nodes[0].AdminURL()
 	b.goes(base + "/console/#/domains/shop/import")
-	b.sees("Options of the import")
+	b.sees("Import options")
 	b.each("import")
 	b.expected = []string{"422 (Unprocessable Content)", "422 (Unprocessable Entity)"}
 	b.drop("shop.yaml", "swagger: '2.0'\ninfo: {title: Shop, version: 1}\nbasePath: /shop\npaths:\n  /orders/{id:\n    get: {}\nx-toastcloud-apigw:\n  plugins:\n    HTTP_PROXY:\n      url: nowhere\n")
@@ -202,7 +202,7 @@ func TestPublish(t *testing.T) {
 	b.sees("Live revision 2 and revision 1")
 	b.each("history")
 	b.press("Make revision 1 live")
-	b.sees("Live now: revision 2.")
+	b.sees("It will replace revision 2")
 	b.sees("+ old")
 	b.press("Roll back")
 	b.sees("Revision 1 is live again.")
@@ -220,7 +220,7 @@ func TestRemovedQuota(t *testing.T) {
 	c := nodetest.Start(t, 1)
 	c.Deploy(shop("old", 20))
 	b.goes(c.Nodes[0].AdminURL() + "/console/#/domains/shop/import")
-	b.sees("Options of the import")
+	b.sees("Import options")
 	const named = "revision 1 has a quota of 20 calls"
 	b.drop("shop.yaml", "swagger: '2.0'\ninfo: {title: Shop, version: 1}\nbasePath: /shop\npaths:\n  /orders/{id}: {get: {}}\n"+
 		"x-toastcloud-apigw: {plugins: {HTTP_PROXY: {url: 'http://127.0.0.1:9'}}}\n")
@@ -245,7 +245,7 @@ func TestConsole(t *testing.T) {
 	b.sees("1 API")
 	b.each("domains")
 	b.press("shop")
-	b.sees("There was no request in this time.")
+	b.sees("There were no requests in this period.")
 	b.press("Routes")
 	b.sees("/orders/{id}")
 	b.each("endpoints")
@@ -261,7 +261,7 @@ func TestConsole(t *testing.T) {
 	b.press("Reset all requests")
 	b.sees("Reset this quota?")
 	b.press("Reset it")
-	b.sees("The quota is reset.")
+	b.sees("The quota was reset.")
 	b.sees("0 of 20")
 	if got := calls(t, c, "/shop/orders/7", 3); got[200] != 3 {
 		t.Errorf("after the reset: %v", got)
@@ -270,7 +270,7 @@ func TestConsole(t *testing.T) {
 	b.press("APIs")
 	b.sees("Import an API")
 	b.press("Import an API")
-	b.press("Options of the import")
+	b.press("Import options")
 	b.enter("Public URLs", "https://signed.example/v1")
 	b.drop("signed.json", signed)
 	b.sees("signed.example-v1: revision 1 is the draft.")
@@ -282,9 +282,9 @@ func TestConsole(t *testing.T) {
 	b.enter("Paste a curl command", `curl -sS 'https://signed.example/v1/x?a=b' \
 		-H "Authorization: hmac nonsense" -H 'X-TC-Timestamp: 2016-07-23T12:20:02+09:00'`)
 	b.press("Explain")
-	b.sees("The gateway answers 401, 20001")
-	b.sees("found by https://signed.example/v1")
-	b.sees("HMAC signature missing or wrong")
+	b.sees("The gateway responds with 401, 20001")
+	b.sees("matched by https://signed.example/v1")
+	b.sees("HMAC signature missing or invalid")
 	b.each("explain")
 	if address := eval[string](b, "location.hash"); !strings.Contains(address, "signed") || strings.Contains(address, "nonsense") {
 		t.Errorf("the address %s must have the URL, and no header", address)
@@ -301,7 +301,7 @@ func TestConsole(t *testing.T) {
 	leader := c.Leader()
 	b.expected = []string{"503 (Service Unavailable)"} // from /readyz, while there is no leader
 	leader.Kill()
-	b.sees(leader.ID + " does not answer.")
+	b.sees(leader.ID + " is unreachable.")
 	b.each("failover")
 	leader.Start()
 	leader.WaitReady()
@@ -325,7 +325,7 @@ func TestCurl(t *testing.T) {
 		{`curl --data-raw $'it\'s \u0041' -H 'Empty;' -H 'Gone:' http://a/`, `POST http://a/ Content-Type=application/x-www-form-urlencoded`},
 		{`curl -b a=1 -A me http://a/`, `GET http://a/ Cookie=a=1 User-Agent=me`},
 		{`wget http://a/`, `The command does not begin with curl.`},
-		{`curl 'http://a/`, `The command has no second '.`},
+		{`curl 'http://a/`, `The command is missing a closing '.`},
 		{`curl -s`, `The command has no URL.`},
 		{`curl http://a/ -H`, `-H has no value.`},
 		{``, `The command does not begin with curl.`},
@@ -418,7 +418,7 @@ func TestImportAsks(t *testing.T) {
 	b.sees("APIs")
 	mine := strings.Replace(shop("mine", 20), `"Shop"`, `"Shoes"`, 1)
 	b.press("Import an API")
-	b.tabTo("Deploy it at once")
+	b.tabTo("Deploy immediately")
 	b.run(chromedp.KeyEvent(" "))
 	for _, response := range []string{"Cancel", "Make it live"} {
 		b.drop("shoes.json", mine)
@@ -466,7 +466,7 @@ func TestSignIn(t *testing.T) {
 		t.Errorf("a reader is offered what an administrator may:\n%s", text)
 	}
 	b.press("Sign out")
-	b.sees("One of the node's")
+	b.sees("Enter a token from")
 	b.enter("Token", changes)
 	b.run(pressEnter)
 	b.sees("lee, admin")

@@ -66,9 +66,9 @@ func TestProduct(t *testing.T) {
 	b.sees("1 product")
 	b.each("products")
 	b.press("partners")
-	b.sees("There is no API yet for: later")
+	b.sees("These APIs do not exist yet: later")
 	b.sees("49 of 2,000,000")
-	b.sees("Callers nearest to the end of their quotas")
+	b.sees("Callers closest to their limits")
 	b.sees("9 of 10")
 	b.sees("acme-inc")
 	b.each("product")
@@ -76,7 +76,7 @@ func TestProduct(t *testing.T) {
 	b.sees("orders-eu")
 	b.each("product-statistics")
 	b.press("Product")
-	b.sees("Callers nearest to the end of their quotas")
+	b.sees("Callers closest to their limits")
 	b.enter("Find a consumer", "KIM4@")
 	nodetest.Eventually(t, "only the one is found", func() bool {
 		text := b.text()
@@ -88,7 +88,7 @@ func TestProduct(t *testing.T) {
 	b.press("kim4@acme.example")
 	b.sees(keys["kim4@acme.example"][:11])
 	b.sees("9 of 10")
-	b.sees("of all with organisation=acme-inc")
+	b.sees("shared by all consumers with organisation=acme-inc")
 	b.sees("49 of 5,000")
 	b.each("product-consumer")
 	b.press("Suspend")
@@ -96,7 +96,7 @@ func TestProduct(t *testing.T) {
 	b.sees("kim4@acme.example is suspended.")
 	b.enter("Labels", "region=eu\n") // in front of the other
 	b.press("Save")
-	b.sees("kim4@acme.example is saved.")
+	b.sees("kim4@acme.example was saved.")
 	var after struct {
 		Suspended bool
 		Labels    map[string]string

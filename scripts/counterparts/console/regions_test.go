@@ -30,7 +30,7 @@ func TestRegions(t *testing.T) {
 	})
 	b, url := f.open(t)
 	b.goes(url + "/console/#/cluster")
-	for _, text := range []string{"Region eu", "connection refused", "150.4 ms", "shared by ap 1, eu 2, us 2", "400,000 of 1,000,000", "500,000 from the next window on", "us 50,000", "ap 20,000", "waits for ap", "all regions agree"} {
+	for _, text := range []string{"Region eu", "connection refused", "150.4 ms", "shared by ap 1, eu 2, us 2", "400,000 of 1,000,000", "500,000 starting with the next window", "us 50,000", "ap 20,000", "waiting for ap", "all regions agree"} {
 		b.sees(text)
 	}
 	b.each("regions")

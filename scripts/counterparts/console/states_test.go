@@ -73,19 +73,19 @@ func TestStates(t *testing.T) {
 		b.sees(text)
 		b.each(picture)
 	}
-	show("domains", "There is no API yet. Import", "domains-empty")
+	show("domains", "There are no APIs yet. Import", "domains-empty")
 	show("explain", "Paste a curl command", "explain-empty")
-	show("certificates", "No node shows a certificate", "certificates-empty")
-	show("events", "No quota came to", "events-empty")
+	show("certificates", "No node has a certificate", "certificates-empty")
+	show("events", "No quota has reached", "events-empty")
 	nearEnd(api.DomainOverview{
 		Key: "new", Live: true, Problems: []api.DomainProblem{{Kind: api.ProblemQuotaExhausted}}, Down: []api.DownBackend{},
 		Quota: &api.NearestQuota{Window: 60, Used: 10, WindowMax: 10, WindowEndsAt: "2030-01-01T00:00:00Z"},
 	})
-	show("events", "100 % of 10 in 1 minute", "events-restarted") // the node has just started
+	show("events", "100% of 10 in 1 minute", "events-restarted") // the node has just started
 	nearEnd([]api.DomainOverview{}...)
-	show("audit", "Nothing was changed yet", "audit-empty")
+	show("audit", "The audit log is empty", "audit-empty")
 	has(live)
-	show("domains/new/quotas", "has no quota", "quotas-empty")
+	show("domains/new/quotas", "has no limits", "quotas-empty")
 	show("domains/new/endpoints", "has no route", "endpoints-empty")
 	show("domains/new/changes", "no difference", "diff-empty")
 	has(strings.Replace(live, `"deployedRevision":1`, `"deployedRevision":null`, 1))
@@ -93,13 +93,13 @@ func TestStates(t *testing.T) {
 	has(live)
 	fails.Store(true)
 	for _, part := range strings.Fields("quotas consumers endpoints changes history") {
-		show("domains/new/"+part, "The cluster cannot answer now", part+"-error")
+		show("domains/new/"+part, "The cluster is unavailable", part+"-error")
 		b.sees("Revision 1 is live")
 	}
-	show("domains/new", "The cluster cannot answer now", "statistics-error")
+	show("domains/new", "The cluster is unavailable", "statistics-error")
 	has("[]")
 	for _, page := range strings.Fields("domains cluster certificates events audit") {
-		show(page, "The cluster cannot answer now", page+"-error")
+		show(page, "The cluster is unavailable", page+"-error")
 	}
 	show("explain?url=/x", "The cluster has no leader now", "explain-error")
 	// A browser opens at most six connections per node, so hidden pages must release theirs.

@@ -66,7 +66,7 @@ func TestStatistics(t *testing.T) {
 	})
 	b, url := f.open(t)
 	b.goes(url + "/console/#/statistics/shop") // the URL format of earlier releases
-	b.sees("Requests a second")
+	b.sees("Requests per second")
 	b.sees("40401: no route matches")
 	b.sees("20004: quota exhausted")
 	b.each("statistics")
@@ -90,10 +90,10 @@ func TestStatistics(t *testing.T) {
 	b.press("Only GET /orders/{id}")
 	b.goes("about:blank")
 	b.goes(url + "/console/" + eval[string](b, "'"+address+"'"))
-	b.sees("Requests a second")
+	b.sees("Requests per second")
 	b.each("statistics-range")
 	b.goes(url + "/console/#/domains/quiet")
-	b.sees("There was no request in this time.")
+	b.sees("There were no requests in this period.")
 	if n := eval[int](b, `document.querySelectorAll("figure").length`); n != 0 {
 		t.Errorf("%d charts without data", n)
 	}

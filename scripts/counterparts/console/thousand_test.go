@@ -36,7 +36,7 @@ func TestThousand(t *testing.T) {
 	b.sees("Paste a curl command")
 	took := eval[float64](b, toOverview)
 	t.Logf("the overview took %.0f ms", took)
-	b.sees("1,000 APIs have no problem.")
+	b.sees("1,000 APIs are healthy.")
 	b.sees("page 1 of 10")
 	b.sound(host(c.Nodes[0].AdminURL()))
 }

@@ -33,7 +33,7 @@ async function send(method, path, { body, type, file, signal } = {}) {
     answer = await fetch(path, { method, headers, body, signal, cache: "no-store", credentials: "omit" });
   } catch (error) {
     if (error.name === "AbortError") throw error;
-    throw new Refused(0, "The node does not answer.");
+    throw new Refused(0, "The node is not responding.");
   }
   const told = Date.parse(answer.headers.get("Date")) + 500; // Date has a resolution of one second
   if (Math.abs(told - Date.now() - ahead) > 1500) ahead = told - Date.now();

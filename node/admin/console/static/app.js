@@ -43,7 +43,7 @@ async function signIn(message) {
     el("h1", {}, "Sign in"),
     message && el("p", { class: "bad", role: "alert" }, message),
     field("Token", input),
-    el("p", { class: "soft" }, "One of the node's --admin-token-file. It is kept in this tab only, until it is closed."),
+    el("p", { class: "soft" }, "Enter a token from the node's --admin-token-file. It is stored only in this tab, until you close it."),
     el("button", { class: "main" }, "Sign in"));
   form.addEventListener("submit", (event) => {
     event.preventDefault();
@@ -90,10 +90,10 @@ function heard(event) {
 
 // trouble renders a load error under a heading of the given level.
 function trouble(error, heading = "h1") {
-  const titles = { 0: "The node does not answer", 403: "Your role does not allow this", 404: "Not found", 503: "The cluster cannot answer now" };
+  const titles = { 0: "The node is not responding", 403: "Your role does not allow this", 404: "Not found", 503: "The cluster is unavailable" };
   return el("div", { class: "card trouble", role: "alert" },
-    el(heading, {}, titles[error.status] ?? "That did not work"), el("p", {}, sentence(error.message)),
-    error.status === 503 && el("p", { class: "soft" }, "Without a majority of the voters nothing can be read consistently or changed. APIs are served all the same. ", el("a", { href: "#/cluster" }, "See which nodes run"), "."),
+    el(heading, {}, titles[error.status] ?? "Something went wrong"), el("p", {}, sentence(error.message)),
+    error.status === 503 && el("p", { class: "soft" }, "Without a quorum, the cluster cannot make changes or serve consistent reads, but the nodes keep serving your APIs. ", el("a", { href: "#/cluster" }, "See which nodes are up"), "."),
     el("button", { onclick: show }, "Try again"));
 }
 

@@ -14,7 +14,7 @@ export function chart({ title, unit, times, series, marks = [], choose, shown = 
   const first = times[0], last = times.at(-1);
   const x = (t) => left + ((width - left - right) * (t - first)) / Math.max(1, last - first);
   const y = (v) => height - bottom - ((height - top - bottom) * v) / most;
-  const picture = svg("svg", { class: "chart" + (choose ? " dragged" : ""), viewBox: `0 0 ${width} ${height}`, role: "img", tabindex: 0, "aria-label": `${title}, ${unit}. Arrow keys read the values; the table below has all.` });
+  const picture = svg("svg", { class: "chart" + (choose ? " dragged" : ""), viewBox: `0 0 ${width} ${height}`, role: "img", tabindex: 0, "aria-label": `${title}, ${unit}. Use the arrow keys to read the values, or see the table below.` });
   for (let i = 0; i <= 4; i++) {
     const at = (most * i) / 4;
     picture.append(svg("line", { class: "axis", x1: left, x2: width - right, y1: y(at), y2: y(at) }),
@@ -46,7 +46,7 @@ export function chart({ title, unit, times, series, marks = [], choose, shown = 
   const cursor = svg("line", { class: "cursor", y1: top, y2: height - bottom, visibility: "hidden" });
   picture.append(chosen, cursor);
   const tip = el("p", { class: "tip", "aria-live": "polite" });
-  const rest = matchMedia("(pointer: coarse)").matches ? "Touch the chart to read values." : `Point at the chart to read values.${choose ? " Drag to choose a range." : ""}`;
+  const rest = matchMedia("(pointer: coarse)").matches ? "Touch the chart to read values." : `Hover over the chart to read values.${choose ? " Drag to select a range." : ""}`;
   tip.textContent = rest;
   follow(picture, { width, times, first, last, x, chosen, choose }, (i) => {
     if (i === null) {
@@ -65,7 +65,7 @@ export function chart({ title, unit, times, series, marks = [], choose, shown = 
     el("ul", { class: "key" }, series.map((s) => el("li", {}, svg("svg", { viewBox: "0 0 24 8", class: "chart", "aria-hidden": "true" }, svg("path", { class: `line ${s.kind}`, d: "M0 4h24" })), s.name)),
       marks.length > 0 && el("li", {}, svg("svg", { viewBox: "0 0 24 8", class: "chart", "aria-hidden": "true" }, svg("g", { class: "mark" }, svg("path", { d: "M7 0h10l-5 8z" }))), "deploy")),
     picture, tip,
-    el("details", {}, el("summary", {}, "As a table"), table(`${title}, ${unit}`, [
+    el("details", {}, el("summary", {}, "Show as a table"), table(`${title}, ${unit}`, [
       { title: "Time", cell: (r) => new Date(r.t * 1000).toLocaleString("en") },
       ...series.map((s) => ({ title: s.name, number: true, cell: (r) => (s.values[r.i] === null ? "–" : shown(s.values[r.i])) })),
     ], rows.slice(-500))));

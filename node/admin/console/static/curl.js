@@ -18,7 +18,7 @@ function words(text) {
       const end = ansi ? "'" : c;
       word ??= "";
       for (i += ansi ? 2 : 1; text[i] !== end; i++) {
-        if (i >= text.length) throw new Error(`The command has no second ${end}.`);
+        if (i >= text.length) throw new Error(`The command is missing a closing ${end}.`);
         if (text[i] !== "\\" || end === "'" && !ansi) word += text[i];
         else if (!ansi) word += '"\\$`'.includes(text[i + 1]) ? text[++i] : text[i + 1] === "\n" ? (i++, "") : "\\";
         else if (text[++i] === "u") word += String.fromCharCode(parseInt(text.slice(i + 1, (i += 4) + 1), 16));

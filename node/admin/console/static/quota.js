@@ -12,13 +12,13 @@ export function meter(c) {
   const part = (n) => (max > 0 ? Math.min(100, (100 * n) / max) : 100);
   const used = part(c.used);
   const held = Math.min(100 - used, part(c.leased ?? 0));
-  const text = `${number(c.used)} of ${number(max)}${c.leased ? `, ${number(c.leased)} held` : ""}${c.lost ? `, ${number(c.lost)} lost` : ""}${c.regionMax === undefined ? "" : ` here; ${number(whole)} in all regions`}`;
+  const text = `${number(c.used)} of ${number(max)}${c.leased ? `, ${number(c.leased)} leased` : ""}${c.lost ? `, ${number(c.lost)} lost` : ""}${c.regionMax === undefined ? "" : ` here; ${number(whole)} across all regions`}`;
   return el("div", {}, svg("svg", { class: "meter", viewBox: "0 0 100 10", preserveAspectRatio: "none", "aria-hidden": "true" },
     svg("rect", { class: "track", width: 100, height: 10 }), svg("rect", { class: "used" + (used >= 100 ? " full" : ""), width: used, height: 10 }),
     svg("rect", { class: "held", x: used, width: held, height: 10 })), el("span", {}, text));
 }
 
-export const counts = (c) => [c.endpoint ?? "all requests", c.shadow && el("div", { class: "small" }, "only counts, refuses nothing"),
+export const counts = (c) => [c.endpoint ?? "all requests", c.shadow && el("div", { class: "small" }, "shadow mode: never rejects"),
   c.regions && el("div", { class: "small" }, `shared by ${perRegion(c.regions)}`)];
 
 // perRegion lists regions with a number for each, such as "eu 2, us 1".
@@ -37,11 +37,11 @@ export function actions(key, c, { ask, failed }, done) {
   if (c.shadow) body.shadow = true;
   const change = (call, more, text) => post(`${at(key)}/quota/${call}`, { ...body, ...more }).then(() => { say(text); return done(); }).catch(failed);
   const raise = async () => {
-    const more = await ask("Raise this quota?", `${named(c)}. This holds until the running window ends. To change the quota for good, import a document with a higher limit.`, "Raise it", { input: "How many more requests", type: "number", value: c.windowMax ?? c.maxUsageQuota });
-    if (more) await change("adjust", { add: Number(more) }, `The quota is raised by ${number(Number(more))} until its window ends.`);
+    const more = await ask("Raise this quota?", `${named(c)}. The increase applies until the current window ends. To change the quota permanently, deploy a higher limit.`, "Raise it", { input: "Additional requests", type: "number", value: c.windowMax ?? c.maxUsageQuota });
+    if (more) await change("adjust", { add: Number(more) }, `The quota was raised by ${number(Number(more))} for the current window.`);
   };
   const reset = async () => {
-    if (await ask("Reset this quota?", `${named(c)}. The count begins again at 0 on all nodes, with a new window.`, "Reset it", { danger: true })) await change("reset", {}, "The quota is reset.");
+    if (await ask("Reset this quota?", `${named(c)}. All nodes will start a new window with a count of 0.`, "Reset it", { danger: true })) await change("reset", {}, "The quota was reset.");
   };
   return el("div", { class: "row" },
     el("button", { onclick: raise, "aria-label": `Raise ${named(c)}` }, "Raise…"),

@@ -24,6 +24,6 @@ export function spark(d, { to, now }) {
       y = top;
     }
   }
-  return svg("svg", { class: "spark", viewBox: `0 0 ${2 * count} ${height}`, preserveAspectRatio: "none", role: "img", "aria-label": `Last hour: up to ${rate(most / 60)} requests a second` },
+  return svg("svg", { class: "spark", viewBox: `0 0 ${2 * count} ${height}`, preserveAspectRatio: "none", role: "img", "aria-label": `Last hour: up to ${rate(most / 60)} requests per second` },
     ...Object.entries(paths).filter(([, d]) => d).map(([name, d]) => svg("path", { class: name, d })));
 }

@@ -41,9 +41,9 @@ export function since(at, now) {
 }
 
 export function percent(share) {
-  if (!share) return "0 %";
+  if (!share) return "0%";
   const n = 100 * share;
-  return n < 0.1 ? "< 0.1 %" : `${n.toLocaleString("en", { maximumFractionDigits: n < 10 ? 1 : 0 })} %`;
+  return n < 0.1 ? "< 0.1%" : `${n.toLocaleString("en", { maximumFractionDigits: n < 10 ? 1 : 0 })}%`;
 }
 
 export const rate = (n) => (n > 0 && n < 0.01 ? "< 0.01" : n.toLocaleString("en", { maximumFractionDigits: n < 1 ? 2 : n < 100 ? 1 : 0 }));
@@ -56,19 +56,19 @@ export function bytes(n) {
   }
 }
 
-// meanings summarizes the result codes. See docs/errors.md for remedies.
+// meanings summarizes the result codes. See docs/reference/errors.md for remedies.
 const meanings = {
-  20001: "HMAC signature missing or wrong", 20002: "JWT missing, expired or wrong", 20004: "quota exhausted",
-  20005: "wrong uriPattern of URI_REWRITE", 20006: "wrong rewriteUri of URI_REWRITE", 20008: "no answer from PRE_API or FORWARD_AUTH",
-  40000: "malformed request", 40001: "not allowed by the document", 40100: "API key missing or unknown", 40300: "client refused by IPACL or CORS",
-  40301: "https needed", 40302: "token without the needed scopes", 40303: "key of a product without this API", 40304: "consumer suspended", 40400: "no live API at this URL",
-  40401: "no route matches", 40800: "client sent its body too slowly", 41300: "body too large",
-  41700: "unknown header Expect", 42900: "client has too many connections or requests", 42901: "too many requests at the same time (concurrency limit)", 43100: "header too large",
-  50000: "fault of the gateway", 50100: "unknown method", 50200: "backend cannot be reached, or its response is broken",
-  50201: "all backends are down", 50300: "the cluster cannot decide a quota", 50301: "the node starts, stops or is full",
-  50302: "no keys of the identity provider", 50400: "backend too slow", 50800: "the request goes round in circles",
+  20001: "HMAC signature missing or invalid", 20002: "JWT missing, expired or invalid", 20004: "quota exhausted",
+  20005: "invalid rewrite pattern", 20006: "invalid rewrite target", 20008: "no response from the pre-check or forward auth server",
+  40000: "malformed request", 40001: "request failed validation", 40100: "API key missing or unknown", 40300: "IP address or CORS origin not allowed",
+  40301: "HTTPS required", 40302: "token lacks a required scope", 40303: "the API key's product does not include this API", 40304: "consumer suspended (undo with tollgate consumers put API ID --suspended=false)", 40400: "no live API at this URL",
+  40401: "no route matches", 40800: "timed out reading the request body", 41300: "request body too large",
+  41700: "unsupported Expect header", 42900: "client has too many connections or requests", 42901: "concurrency limit reached", 43100: "request headers too large",
+  50000: "internal gateway error", 50100: "unsupported method", 50200: "backend unreachable, or its response is invalid",
+  50201: "all backends are down", 50300: "the cluster cannot check the quota", 50301: "the node is starting, stopping or overloaded",
+  50302: "identity provider's signing keys unavailable", 50400: "backend timed out", 50800: "request loop detected",
 };
-export const meaning = (code) => meanings[code] ?? "unknown to this console";
+export const meaning = (code) => meanings[code] ?? "unknown error code";
 
 // sentence formats a gateway message as a sentence.
 export const sentence = (text) => text && `${text[0].toUpperCase()}${text.slice(1).replace(/\.$/, "")}.`;

@@ -4,22 +4,22 @@ import { link, number, when } from "../text.js";
 
 // words maps actions to readable labels.
 const words = {
-  import: "saved a draft", deploy: "made the draft live", rollback: "rolled back", delete: "deleted the API",
-  "consumer.put": "saved a consumer", "consumer.delete": "removed a consumer", "consumer.import": "imported consumers", "consumer.move": "moved the consumers to a product", "key.create": "created an API key", "key.delete": "deleted an API key",
-  "quota.reset": "reset a quota", "quota.adjust": "changed a quota", "member.join": "added a node", "member.leave": "removed a node",
-  "member.transfer": "moved the leadership", backup: "made a backup", restore: "restored a backup",
+  import: "saved a draft", deploy: "deployed the draft", rollback: "rolled back", delete: "deleted the API",
+  "consumer.put": "saved a consumer", "consumer.delete": "deleted a consumer", "consumer.import": "imported consumers", "consumer.move": "moved the consumers to a product", "key.create": "created an API key", "key.delete": "deleted an API key",
+  "quota.reset": "reset a quota", "quota.adjust": "adjusted a quota", "member.join": "added a node", "member.leave": "removed a node",
+  "member.transfer": "transferred leadership", backup: "made a backup", restore: "restored a backup",
 };
 
 // audit lists who changed what.
 export async function audit() {
   const list = await get("/v1/audit?limit=1000");
   const about = (a) => (!a.domain ? "–" : a.action.startsWith("member.") ? el("a", { href: "#/cluster" }, a.domain) : el("a", { href: link(a.domain, a.revision ? "history" : "") }, a.domain));
-  return el("div", {}, el("h1", {}, "Audit"), el("section", { class: "card" }, list.length === 0 ? el("p", {}, "Nothing was changed yet.")
-    : paged("a change", list, (a) => [when(a.at), a.name, a.action, words[a.action], a.domain, a.consumer, a.label, a.key, a.address].join(" "), (rows) => table("Changes, the newest first", [
+  return el("div", {}, el("h1", {}, "Audit"), el("section", { class: "card" }, list.length === 0 ? el("p", {}, "The audit log is empty.")
+    : paged("a change", list, (a) => [when(a.at), a.name, a.action, words[a.action], a.domain, a.consumer, a.label, a.key, a.address].join(" "), (rows) => table("Changes, latest first", [
       { title: "Time", cell: (a) => when(a.at) },
       { title: "Who", cell: (a) => (a.name ? [a.name, " ", el("span", { class: "small" }, a.role)] : a.role || "–") },
-      { title: "Did what", cell: (a) => (words[a.action] ?? a.action) + (a.amount ? ` by ${a.amount > 0 ? "+" : ""}${number(a.amount)}` : "") },
-      { title: "Of", cell: (a) => (a.consumer || a.label ? [about(a), ` ${a.consumer ?? a.label} `, a.key && el("code", {}, `${a.key}…`)] : about(a)) },
+      { title: "Action", cell: (a) => (words[a.action] ?? a.action) + (a.amount ? ` by ${a.amount > 0 ? "+" : ""}${number(a.amount)}` : "") },
+      { title: "Target", cell: (a) => (a.consumer || a.label ? [about(a), ` ${a.consumer ?? a.label} `, a.key && el("code", {}, `${a.key}…`)] : about(a)) },
       { title: "Revision", number: true, cell: (a) => a.revision || "–" },
       { title: "From", cell: (a) => el("span", { class: "mono" }, a.address || "–") },
     ], rows))));

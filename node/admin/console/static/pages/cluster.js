@@ -15,28 +15,28 @@ export async function cluster({ every, may, failed, ask }) {
       failed(error);
     }
   };
-  const transfer = (member) => act(`${member.id} is the leader now.`, () => post("/v1/cluster/transfer", { id: member.id }));
+  const transfer = (member) => act(`${member.id} is now the leader.`, () => post("/v1/cluster/transfer", { id: member.id }));
   const leave = (member) => async () => {
-    const sure = await ask(`Remove ${member.id} from the cluster?`, "It serves nothing any more, and can come back only with an empty data directory.", "Remove it", { danger: true });
-    if (sure) act(`${member.id} is removed.`, () => post("/v1/cluster/leave", { id: member.id }))();
+    const sure = await ask(`Remove ${member.id} from the cluster?`, "It will stop serving requests, and can rejoin only with an empty data directory.", "Remove it", { danger: true });
+    if (sure) act(`${member.id} was removed.`, () => post("/v1/cluster/leave", { id: member.id }))();
   };
 
   async function draw() {
     const [status, ready, others] = await Promise.all([get("/v1/cluster?clocks=true"), readiness(), regions()]);
     const members = status.members ?? [];
     members.sort((a, b) => a.reachable - b.reachable); // unreachable members first
-    const newest = Math.max(0, ...members.map((m) => m.appliedIndex));
+    const latest = Math.max(0, ...members.map((m) => m.appliedIndex));
     const gone = members.filter((m) => !m.reachable);
     const voters = members.filter((m) => m.voter);
     const elects = 2 * voters.filter((m) => m.reachable).length > voters.length;
     const columns = [
       { title: "Node", cell: (m) => el("strong", {}, m.id) },
-      { title: "Health", cell: (m) => (m.reachable ? badge("good", "healthy") : badge("bad", "does not answer")) },
-      { title: "Role", cell: (m) => (m.id === status.leader ? badge("good", "leader") : m.voter ? "voter" : "no vote") },
-      { title: "Behind", cell: (m) => (!m.reachable ? "–" : newest === m.appliedIndex ? "up to date" : `${number(newest - m.appliedIndex)} log entries`) },
+      { title: "Health", cell: (m) => (m.reachable ? badge("good", "healthy") : badge("bad", "unreachable")) },
+      { title: "Role", cell: (m) => (m.id === status.leader ? badge("good", "leader") : m.voter ? "voter" : "nonvoter") },
+      { title: "Lag", cell: (m) => (!m.reachable ? "–" : latest === m.appliedIndex ? "up to date" : `${number(latest - m.appliedIndex)} log entries`) },
       { title: "Clock", cell: clock },
-      { title: "Release", cell: (m) => m.version || "–" },
-      { title: "Client port", cell: (m) => el("span", { class: "mono" }, m.proxyAddress) },
+      { title: "Version", cell: (m) => m.version || "–" },
+      { title: "Client address", cell: (m) => el("span", { class: "mono" }, m.proxyAddress) },
     ];
     if (may("admin")) {
       columns.push({
@@ -51,16 +51,16 @@ export async function cluster({ every, may, failed, ask }) {
     if (old?.value || (old && old === document.activeElement)) return; // don't disturb a search
     put(view,
       el("h1", {}, "Cluster"),
-      !status.leader && el("p", { class: "card bad", role: "alert" }, `No leader is known: ${elects ? "the nodes are electing one. Until then," : "without a majority of the voters,"} quotas cannot be decided and nothing can be changed.`),
-      gone.length > 0 && el("p", { class: "card bad", role: "alert" }, `${gone.map((m) => m.id).join(", ")} ${gone.length === 1 ? "does not answer. Start it again; if it will not come back, remove it." : "do not answer. Start them again; if one will not come back, remove it."}`),
+      !status.leader && el("p", { class: "card bad", role: "alert" }, `There is no leader: ${elects ? "the nodes are electing one. Until then," : "without a quorum,"} quotas cannot be checked and nothing can be changed.`),
+      gone.length > 0 && el("p", { class: "card bad", role: "alert" }, `${gone.map((m) => m.id).join(", ")} ${gone.length === 1 ? "is unreachable. Restart it, or remove it if it is permanently lost." : "are unreachable. Restart them, and remove any that are permanently lost."}`),
       el("dl", { class: "figures" }, ...[
         ["Leader", status.leader || "none"], ["Healthy nodes", `${number(members.length - gone.length)} of ${number(members.length)}`],
       ].map(([name, value]) => el("div", {}, el("dt", {}, name), el("dd", {}, value)))),
       el("section", { class: "card" }, members.length > 20 ? paged("a node", members, (m) => m.id + m.proxyAddress, show) : show(members)),
       others,
-      el("section", { class: "card" }, el("h2", {}, "The node behind this page"),
-        problems.length === 0 ? el("p", {}, badge("good", "healthy"), " It is ready for requests.") : el("ul", {}, problems.map((line) => el("li", { class: "bad" }, line))),
-        el("p", { class: "soft" }, "ID of the cluster: ", el("code", {}, status.clusterId || "none"), `, election ${number(status.term)}`)));
+      el("section", { class: "card" }, el("h2", {}, "This node"),
+        problems.length === 0 ? el("p", {}, badge("good", "healthy"), " Ready to serve requests.") : el("ul", {}, problems.map((line) => el("li", { class: "bad" }, line))),
+        el("p", { class: "soft" }, "Cluster ID: ", el("code", {}, status.clusterId || "none"), `, Raft term ${number(status.term)}`)));
   }
   await draw();
   every(2, async () => { if (!document.querySelector("dialog[open]")) await draw(); });
@@ -71,7 +71,7 @@ export async function cluster({ every, may, failed, ask }) {
 function clock(m) {
   if (m.clockAheadSeconds === undefined || !m.reachable) return "–";
   const ahead = m.clockAheadSeconds;
-  if (Math.abs(ahead) <= 1) return "right";
+  if (Math.abs(ahead) <= 1) return "in sync";
   return el("span", { class: "bad" }, `${Math.abs(ahead).toFixed(1)} s ${ahead > 0 ? "fast" : "slow"}`);
 }
 

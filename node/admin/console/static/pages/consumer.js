@@ -22,7 +22,7 @@ export async function readTerms(d) {
 
 export const planField = ({ plans, what }, value = "") => {
   const input = el("input", { type: "text", list: "plans", value, maxlength: "64", spellcheck: "false" });
-  return [field("Plan", input, plans.length ? `known to the quotas: ${plans.join(", ")}` : `no quota of this ${what} has plans`), el("datalist", { id: "plans" }, plans.map((p) => el("option", { value: p }))), input];
+  return [field("Plan", input, plans.length ? `available plans: ${plans.join(", ")}` : `this ${what} has no plans`), el("datalist", { id: "plans" }, plans.map((p) => el("option", { value: p }))), input];
 };
 
 // written formats labels for editing, and changed computes the update, with an empty value for each removed label.
@@ -54,21 +54,21 @@ export async function consumer(d, context, id) {
     await reveal(made.key, ask);
   });
   const drop = (prefix) => act(async () => {
-    if (!await ask(`Delete the key ${prefix}…?`, "Requests with this key get 401 from now on.", "Delete it", { danger: true })) return;
+    if (!await ask(`Delete the key ${prefix}…?`, "Requests with this key will be rejected with HTTP 401.", "Delete it", { danger: true })) return;
     await call("DELETE", `${pathOf(d.key, id)}/keys/${encodeURIComponent(prefix)}`);
-    say(`The key ${prefix}… is deleted.`);
+    say(`The key ${prefix}… was deleted.`);
     await draw();
   });
   const remove = act(async () => {
-    if (!await ask(`Remove ${id}?`, "Its keys stop working at once.", "Remove it", { danger: true })) return;
+    if (!await ask(`Delete ${id}?`, "Its API keys will stop working immediately.", "Delete it", { danger: true })) return;
     await call("DELETE", pathOf(d.key, id));
-    say(`${id} is removed.`);
+    say(`${id} was deleted.`);
     location.hash = link(d.key, "consumers");
   });
   const suspend = (suspended) => act(async () => {
-    if (suspended && !await ask(`Suspend ${id}?`, "All its calls get 403 from now on. Its keys, labels and quotas stay.", "Suspend it", { danger: true })) return;
+    if (suspended && !await ask(`Suspend ${id}?`, "Its requests will be rejected with HTTP 403 until you lift the suspension. Its keys, labels and quota usage are kept.", "Suspend it", { danger: true })) return;
     await call("PUT", pathOf(d.key, id), { body: JSON.stringify({ suspended }) });
-    say(suspended ? `${id} is suspended.` : `${id} can call again.`);
+    say(suspended ? `${id} is suspended.` : `${id} is no longer suspended.`);
     await draw();
   });
   async function draw() {
@@ -77,32 +77,32 @@ export async function consumer(d, context, id) {
     const labels = el("textarea", { class: "short", spellcheck: "false", placeholder: "organisation=acme-inc" }, written(c.labels));
     const claim = el("input", { type: "text", value: c.claimValue ?? "", maxlength: "256", spellcheck: "false" });
     const [planned, known, plan] = planField(terms, c.plan);
-    const form = el("form", {}, el("div", { class: "row top" }, field("Name", name), planned, known, terms.claim && field(`Value of ${terms.claim}`, claim, "in the tokens that replace the key")),
-      field("Labels", labels, "one in a line, for quotas by label"),
+    const form = el("form", {}, el("div", { class: "row top" }, field("Name", name), planned, known, terms.claim && field(`Value of ${terms.claim}`, claim, "identifies this consumer in a JWT")),
+      field("Labels", labels, "one per line, for limits keyed by label"),
       el("div", { class: "row" }, el("button", { class: "main" }, "Save"),
-        c.suspended ? el("button", { type: "button", onclick: suspend(false) }, "End the suspension") : el("button", { type: "button", onclick: suspend(true) }, "Suspend…"),
-        el("button", { type: "button", class: "danger last", onclick: remove }, "Remove the consumer…")));
+        c.suspended ? el("button", { type: "button", onclick: suspend(false) }, "Lift the suspension") : el("button", { type: "button", onclick: suspend(true) }, "Suspend…"),
+        el("button", { type: "button", class: "danger last", onclick: remove }, "Delete the consumer…")));
     form.addEventListener("submit", (event) => {
       event.preventDefault();
       act(async () => {
         const body = { name: name.value, plan: plan.value, labels: changed(c.labels, labels.value), ...(terms.claim ? { claimValue: claim.value.trim() } : {}) };
         const saved = await call("PUT", pathOf(d.key, id), { body: JSON.stringify(body) });
-        say(`${id} is saved.${warned(saved)}`, saved.warnings ? "warn" : "good");
+        say(`${id} was saved.${warned(saved)}`, saved.warnings ? "warn" : "good");
         await draw();
       })();
     });
     put(view, el("section", { class: "card" }, el("h2", {}, "Consumer ", id, " ", c.suspended && badge("bad", "suspended")), admin ? form : el("p", {}, `Name: ${c.name || "–"}, plan: ${c.plan || "–"}, labels: ${written(c.labels).replaceAll("\n", ", ") || "–"}`)),
-      el("section", { class: "card" }, c.keys.length === 0 ? el("p", {}, "This consumer has no key, and so cannot call.") : table("API keys", [
-        { title: "Begins with", cell: (k) => el("code", {}, k.prefix) }, { title: "Created", cell: (k) => when(k.createdAt) },
+      el("section", { class: "card" }, c.keys.length === 0 ? el("p", {}, "This consumer has no API keys yet.") : table("API keys", [
+        { title: "Prefix", cell: (k) => el("code", {}, k.prefix) }, { title: "Created", cell: (k) => when(k.createdAt) },
         ...(admin ? [{ title: "Actions", cell: (k) => el("div", { class: "row" }, el("button", { class: "danger", onclick: drop(k.prefix), "aria-label": `Delete the key ${k.prefix}` }, "Delete…")) }] : []),
       ], c.keys), admin && el("p", {}, el("button", { onclick: create }, "Create a key"))), used);
   }
   async function usage() {
     const { conditions } = await get(`${at(d.key)}/quota?caller=${encodeURIComponent(id)}`);
     const own = conditions.filter((c) => c.caller && (c.by === "consumer" || c.by?.startsWith("label:")));
-    put(used, own.length === 0 ? el("p", {}, `No quota of this ${d.apis ? "product" : "API"} counts each consumer by itself (`, el("code", {}, '"by": "consumer"'), ").") : table(`Quotas of ${id}`, [
-      { title: "Counts", cell: (c) => [counts(c), c.by !== "consumer" && el("div", { class: "small" }, `of all with ${c.by.slice(6)}=${c.caller}`)] }, { title: "Time", cell: lasts }, { title: "Used", cell: meter }, { title: "State", cell: state }, { title: "Begins again", cell: (c) => when(c.windowEndsAt) },
-      ...(admin ? [{ title: "Change", cell: (c) => actions(d.key, c, context, usage) }] : []),
+    put(used, own.length === 0 ? el("p", {}, `This ${d.apis ? "product" : "API"} has no per-consumer limits (such as `, el("code", {}, "100/m by consumer"), ").") : table(`Quotas for ${id}`, [
+      { title: "Applies to", cell: (c) => [counts(c), c.by !== "consumer" && el("div", { class: "small" }, `shared by all consumers with ${c.by.slice(6)}=${c.caller}`)] }, { title: "Window", cell: lasts }, { title: "Used", cell: meter }, { title: "State", cell: state }, { title: "Resets", cell: (c) => when(c.windowEndsAt) },
+      ...(admin ? [{ title: "Actions", cell: (c) => actions(d.key, c, context, usage) }] : []),
     ], own));
   }
   await Promise.all([draw(), usage()]);
@@ -120,7 +120,7 @@ async function reveal(key, ask) {
     const done = await (navigator.clipboard?.writeText(key) ?? Promise.reject()).then(() => true, () => document.execCommand("copy"));
     copied.textContent = done ? "Copied." : "Press Ctrl+C to copy it.";
   };
-  await ask("The new key", "Copy it now. It is shown only this once: the cluster keeps no copy that anybody could read.", "", {
+  await ask("New API key", "Copy it now. It cannot be shown again, because the cluster stores only its hash.", "", {
     cancel: "Close", more: el("div", {}, field("API key", shown), el("div", { class: "row" }, el("button", { type: "button", class: "main", onclick: copy }, "Copy"), copied)),
   });
 }

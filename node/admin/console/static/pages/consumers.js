@@ -24,7 +24,7 @@ export async function consumers(d, context, id) {
   const found = el("div", {});
   const list = await read();
   const draw = (last) => put(found,
-    list.length === 0 ? el("p", {}, Object.keys(wanted()).length ? "No consumer is like that." : `This ${d.apis ? "product" : "API"} has no consumers. A consumer is a client with an API key, and can have a plan and a quota of its own.`) : table("Consumers", [
+    list.length === 0 ? el("p", {}, Object.keys(wanted()).length ? "No consumers match." : `This ${d.apis ? "product" : "API"} has no consumers. A consumer is a client with an API key, and can have its own plan and quota.`) : table("Consumers", [
       { title: "ID", cell: (c) => el("a", { href: link(d.key, "consumers/" + encodeURIComponent(c.id)) }, c.id) },
       { title: "Name", cell: (c) => c.name || "–" },
       { title: "Plan", cell: (c) => c.plan || "–" },
@@ -73,9 +73,9 @@ function creating(d, { failed }, terms) {
     const wanted = id.value.trim();
     try {
       const taken = await get(pathOf(d.key, wanted)).then(() => true, (error) => { if (error.status !== 404) throw error; });
-      if (taken) return say(`There is a consumer ${wanted} already.`, "bad");
+      if (taken) return say(`The consumer ${wanted} already exists.`, "bad");
       const saved = await call("PUT", pathOf(d.key, wanted), { body: JSON.stringify({ name: name.value, plan: plan.value }) });
-      say(`${wanted} is created. It needs a key now.${warned(saved)}`, saved.warnings ? "warn" : "good");
+      say(`${wanted} was created. Next, create an API key for it.${warned(saved)}`, saved.warnings ? "warn" : "good");
       location.hash = link(d.key, "consumers/" + encodeURIComponent(wanted));
     } catch (error) {
       failed(error);

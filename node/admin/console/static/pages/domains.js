@@ -14,7 +14,7 @@ export async function domains(context) {
   return el("div", {},
     el("h1", {}, "APIs"),
     context.may("deploy") && el("details", { class: "card", open: list.length === 0 }, el("summary", {}, el("strong", {}, "Import an API")), taking(null, context)),
-    el("section", { class: "card" }, list.length === 0 ? el("p", {}, "There is no API yet. Import a tollgate.yaml file or an OpenAPI document to add one.")
+    el("section", { class: "card" }, list.length === 0 ? el("p", {}, "There are no APIs yet. Import a tollgate.yaml file or an OpenAPI document to add one.")
       : paged("an API", list, (d) => [d.key, d.name, ...(d.publicUrls ?? [])].join(" "), (rows) => table(`${number(list.length)} ${list.length === 1 ? "API" : "APIs"}`, [
         { title: "Name", cell: (d) => el("a", { href: link(d.key) }, d.key) },
         { title: "Title", cell: (d) => named(d) || "–" },
@@ -26,7 +26,7 @@ export async function domains(context) {
     products(sold, live));
 }
 
-const live = (d) => (d.deployedRevision ? (d.deployedRevision === d.draftRevision ? d.deployedRevision : el("span", { class: "warn" }, `${d.deployedRevision}, not the draft`)) : el("span", { class: "warn" }, "not live"));
+const live = (d) => (d.deployedRevision ? (d.deployedRevision === d.draftRevision ? d.deployedRevision : el("span", { class: "warn" }, `${d.deployedRevision}, draft pending`)) : el("span", { class: "warn" }, "not live"));
 
 const productTabs = [
   ["", "Product", product], ["statistics", "Statistics", statistics], ["quotas", "Quotas", quotas], ["consumers", "Consumers", consumers],
@@ -43,14 +43,14 @@ export async function domain(context, key, part = "", ...rest) {
   const { may, failed, ask, part: partly } = context;
   const has = (one) => one.key === key;
   const d = (await get("/v1/domains")).find(has) ?? (await get("/v1/products")).find(has);
-  if (!d) return el("div", { class: "card", role: "alert" }, el("h1", {}, "Not found"), el("p", {}, `There is no API ${key}.`), el("a", { href: "#/domains" }, "All APIs"));
+  if (!d) return el("div", { class: "card", role: "alert" }, el("h1", {}, "Not found"), el("p", {}, `There is no API named ${key}.`), el("a", { href: "#/domains" }, "All APIs"));
   const remove = async () => {
-    const typed = await ask(`Delete ${key}?`, `The ${d.apis ? "product" : "API"} goes with its quotas, consumers and history, on all nodes.`, "Delete it", { danger: true, input: `Type ${key} to confirm` });
+    const typed = await ask(`Delete ${key}?`, `The ${d.apis ? "product" : "API"} will be deleted from all nodes, along with its quotas, consumers and history.`, "Delete it", { danger: true, input: `Type ${key} to confirm` });
     if (typed === null) return;
-    if (typed !== key) return say(`Nothing was deleted: that is not ${key}.`, "warn");
+    if (typed !== key) return say(`Nothing was deleted, because the name did not match ${key}.`, "warn");
     try {
       await call("DELETE", `${at(key)}?confirm=${encodeURIComponent(typed)}`);
-      say(`${key} is deleted.`);
+      say(`${key} was deleted.`);
       location.hash = "#/domains";
     } catch (error) {
       failed(error);
@@ -64,7 +64,7 @@ export async function domain(context, key, part = "", ...rest) {
       d.files && el("span", {}, "From ", d.files.map((name, i) => [i > 0 && " and ", el("code", {}, broken(name))])),
       may("deploy") && d.deployedRevision !== d.draftRevision && el("button", { class: "main", onclick: () => publish(d, d.draftRevision, context) }, "Deploy the draft…"),
       may("admin") && el("button", { class: "danger last", onclick: remove }, "Delete…")),
-    el("nav", { class: "tabs", "aria-label": `Parts of the ${d.apis ? "product" : "API"}` }, parts.filter(([name]) => name !== "import" || may("deploy"))
+    el("nav", { class: "tabs", "aria-label": `${d.apis ? "Product" : "API"} sections` }, parts.filter(([name]) => name !== "import" || may("deploy"))
       .map(([name, title]) => el("a", { href: link(key, name), "aria-current": name === tab && "page" }, title))),
     await partly(shown(d, context, ...rest)));
 }
@@ -91,9 +91,9 @@ async function endpoints(d) {
   const document = await call("GET", at(d.key) + (d.deployedRevision ? "?deployed=true" : ""));
   const native = !document.openapi && !document.swagger && document.apis?.[d.key];
   const rows = native ? routes(native) : operations(document);
-  return el("section", { class: "card" }, rows.length === 0 ? el("p", {}, "The document has no route. Import one with paths.")
-    : paged("a route", rows, (r) => r.name, (some) => table(d.deployedRevision ? "Routes that are live" : "Routes of the draft", [
+  return el("section", { class: "card" }, rows.length === 0 ? el("p", {}, "This API has no routes. Import a document that defines some paths.")
+    : paged("a route", rows, (r) => r.name, (some) => table(d.deployedRevision ? "Live routes" : "Draft routes", [
       { title: "Route", cell: (r) => (r.counted ? el("a", { href: link(d.key, "", { endpoint: r.name }) }, el("code", {}, broken(r.name))) : el("code", {}, broken(r.name))) },
-      { title: native ? "Own settings" : "Own plugins", cell: (r) => r.own.join(", ") || "–" },
+      { title: native ? "Route settings" : "Route plugins", cell: (r) => r.own.join(", ") || "–" },
     ], some)));
 }

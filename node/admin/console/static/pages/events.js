@@ -5,9 +5,9 @@ import { nearest } from "./overview.js";
 
 // told describes an event.
 export function told(e) {
-  if (e.type !== "quotaAlert") return `A quota by ${e.by} has more callers than maxCallers: new ones share a counter`;
+  if (e.type !== "quotaAlert") return `A quota by ${e.by} has more callers than maxCallers, so new ones share a counter`;
   const whose = e.consumer ? `the consumer ${e.caller}` : e.caller ? `${e.caller} (${e.by})` : e.by ? callerOf(e.by) : "all callers";
-  return e.percent >= 100 ? `The quota of ${whose} is exhausted` : `${e.percent} % of the quota of ${whose} are used`;
+  return e.percent >= 100 ? `The quota for ${whose} is exhausted` : `The quota for ${whose} is ${e.percent}% used`;
 }
 
 // full lists the APIs with a nearly exhausted quota, whose alert may predate the node's start.
@@ -19,21 +19,21 @@ export async function events({ signal }) {
   let list;
   async function draw() {
     const [all, near] = await Promise.all([get("/v1/events/recent", { signal }), get("/v1/overview", { signal }).then(full)]);
-    put(now, near.length > 0 && el("section", { class: "card" }, table("Quotas that are near their end now", [
+    put(now, near.length > 0 && el("section", { class: "card" }, table("Quotas that are nearly exhausted", [
       { title: "API", cell: (d) => el("a", { href: link(d.key, "quotas") }, d.key) },
       { title: "Used", cell: nearest },
-      { title: "Begins again", cell: (d) => when(d.quota.windowEndsAt) },
+      { title: "Resets", cell: (d) => when(d.quota.windowEndsAt) },
     ], near)));
     if (list && all.length > 0) return list.update(all);
-    list = all.length > 0 && paged("an event", all, (e) => [e.domain, e.endpoint, told(e), when(e.at * 1000)].join(" "), (rows) => table("Events of quotas since the node started, the newest first", [
+    list = all.length > 0 && paged("an event", all, (e) => [e.domain, e.endpoint, told(e), when(e.at * 1000)].join(" "), (rows) => table("Quota events since this node started, latest first", [
       { title: "API", cell: (e) => el("a", { href: link(e.domain, "quotas") }, e.domain) },
       { title: "Time", cell: (e) => when(e.at * 1000) },
-      { title: "What happened", cell: (e) => el("span", { class: e.percent >= 100 ? "bad" : "warn" }, told(e), e.shadow && " (only counts, refuses nothing)") },
-      { title: "Counts", cell: (e) => e.endpoint ?? "all requests" },
+      { title: "What happened", cell: (e) => el("span", { class: e.percent >= 100 ? "bad" : "warn" }, told(e), e.shadow && " (shadow mode: never rejects)") },
+      { title: "Applies to", cell: (e) => e.endpoint ?? "all requests" },
       { title: "Used", cell: (e) => `${number(e.used)} of ${number(e.maxUsageQuota)} in ${windowOf(e.window)}` },
-      { title: "Begins again", cell: (e) => when(e.windowEndsAt) },
+      { title: "Resets", cell: (e) => when(e.windowEndsAt) },
     ], rows));
-    put(view, list || el("p", {}, "No quota came to an ", el("code", {}, "alertPercent"), " since the node started."));
+    put(view, list || el("p", {}, "No quota has reached an alert threshold since this node started."));
   }
   await draw();
   window.addEventListener("tollgate", () => draw().catch(() => {}), { signal });

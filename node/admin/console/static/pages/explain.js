@@ -13,9 +13,9 @@ export async function explain({ failed, query, address }) {
   const headers = el("textarea", { spellcheck: "false", class: "short", placeholder: "Authorization: hmac …\nX-TC-Timestamp: …" });
   const result = el("div", { "aria-live": "polite" });
   const form = el("form", { class: "card" },
-    field("Paste a curl command", pasted, "It fills the fields below. Nothing is sent to the API."),
-    el("div", { class: "row top" }, field("Method", method), field("URL, or path and query", url), field("Client's address, if it matters", client)),
-    field("Headers, one a line", headers),
+    field("Paste a curl command", pasted, "It fills in the fields below. Nothing is sent to the API."),
+    el("div", { class: "row top" }, field("Method", method), field("URL, or path and query", url), field("Client IP address (optional)", client)),
+    field("Headers, one per line", headers),
     el("p", {}, el("button", { class: "main" }, "Explain")));
   pasted.addEventListener("input", () => {
     if (!pasted.value.trim()) return;
@@ -53,23 +53,25 @@ export async function explain({ failed, query, address }) {
     url.value = query.get("url");
     await ask().catch(failed);
   }
-  return el("div", {}, el("h1", {}, "Explain"), el("p", { class: "soft" }, "What this node would do with a request, and why. Nothing is called, and nothing is counted."), form, result);
+  return el("div", {}, el("h1", {}, "Explain"), el("p", { class: "soft" }, "See how this node would handle a request, and why. Nothing is sent to the backend or counted against a limit."), form, result);
 }
 
 const kinds = { pass: "good", refuse: "bad", answer: "good", call: "good" };
+// decisions relabels the admin API's values with the terms that the docs use.
+const decisions = { refuse: "reject", answer: "respond" };
 
 function told(e) {
   const answer = (a) => `${a.status}${a.resultMessage ? ", " + a.resultMessage : ""}`;
   const endpoint = e.endpoint && `${e.endpoint.method} ${e.endpoint.pattern}`.trim();
   const code = e.answer?.resultCode ?? e.answer?.resultMessage?.match(/^\d{5}/)?.[0];
   return el("section", { class: "card" },
-    el("h2", {}, e.answer ? `The gateway answers ${answer(e.answer)}` : e.call ? "The backend gets the request" : "Only a real request shows"),
+    el("h2", {}, e.answer ? `The gateway responds with ${answer(e.answer)}` : e.call ? "The request is forwarded to the backend" : "The outcome can only be determined by a real request"),
     code && el("p", {}, el("code", {}, code), ": ", meaning(code)),
-    el("p", {}, e.domain ? ["API ", el("a", { href: link(e.domain.key) }, e.domain.key), e.domain.publicUrl && `, found by ${e.domain.publicUrl}`] : "No API has this path", e.endpoint && [", route ", e.endpoint.route && `${e.endpoint.route}, operation `, el("a", { href: link(e.domain.key, "", { endpoint }) }, endpoint), e.endpoint.closed && ", which has serve: false"]),
+    el("p", {}, e.domain ? ["API ", el("a", { href: link(e.domain.key) }, e.domain.key), e.domain.publicUrl && `, matched by ${e.domain.publicUrl}`] : "No API serves this path", e.endpoint && [", route ", e.endpoint.route && `${e.endpoint.route}, operation `, el("a", { href: link(e.domain.key, "", { endpoint }) }, endpoint), e.endpoint.closed && ", which has serve: false"]),
     el("ol", {}, e.plugins.map((p) => el("li", {},
-      el("strong", {}, p.key ?? p.plugins.join(", ")), " ", badge(kinds[p.decision] ?? "soft", p.decision), " ", p.reason,
+      el("strong", {}, p.key ?? p.plugins.join(", ")), " ", badge(kinds[p.decision] ?? "soft", decisions[p.decision] ?? p.decision), " ", p.reason,
       p.answer && (!e.answer || answer(p.answer) !== answer(e.answer)) && el("div", {}, answer(p.answer)),
-      p.stringToSign && el("div", {}, "The string that is signed:", el("pre", {}, p.stringToSign))))),
-    e.call && el("div", {}, el("h3", {}, "What the backend gets"), el("pre", {}, `${e.call.method} ${e.call.url}`),
+      p.stringToSign && el("div", {}, "String to sign:", el("pre", {}, p.stringToSign))))),
+    e.call && el("div", {}, el("h3", {}, "Request to the backend"), el("pre", {}, `${e.call.method} ${e.call.url}`),
       el("dl", {}, Object.entries(e.call.setHeaders ?? {}).map(([name, value]) => [el("dt", {}, el("code", {}, name)), el("dd", { class: "mono" }, value)]))));
 }

@@ -5,7 +5,7 @@ import { badge, sentence, when } from "../text.js";
 
 // difference shows what a deploy of the draft would change.
 export async function difference(d) {
-  if (!d.deployedRevision) return el("p", { class: "card" }, "The draft is not live yet, and nothing else is: there is nothing to compare it with.");
+  if (!d.deployedRevision) return el("p", { class: "card" }, "Nothing has been deployed yet, so there is no live revision to compare the draft with.");
   const diff = await get(at(d.key) + "/diff");
   return el("section", { class: "card" }, el("h2", {}, `Live revision ${diff.deployedRevision} and draft revision ${diff.draftRevision}`),
     changes(diff.changes, "deployed", "draft", diff.truncated));
@@ -14,13 +14,13 @@ export async function difference(d) {
 // publish shows the diff, asks for confirmation and deploys a revision.
 export async function publish(d, revision, { ask, failed, reload }) {
   try {
-    let more = el("p", {}, "Nothing is live under this key yet.");
+    let more = el("p", {}, "Nothing has been deployed under this name yet.");
     if (d.deployedRevision) {
       const diff = await get(`${at(d.key)}/diff?from=${d.deployedRevision}&to=${revision}`);
       more = el("div", {}, diff.warnings && [el("h3", { class: "warn" }, "Warnings"), told(diff.warnings, "")], changes(diff.changes, "from", "to", diff.truncated));
     }
     const back = d.deployedRevision > revision;
-    if (!await ask(`Make revision ${revision} live?`, d.deployedRevision ? `This changes what clients get. Live now: revision ${d.deployedRevision}.` : "", back ? "Roll back" : "Make it live", { more })) return;
+    if (!await ask(`Make revision ${revision} live?`, d.deployedRevision ? `It will replace revision ${d.deployedRevision}, which is serving clients now.` : "", back ? "Roll back" : "Make it live", { more })) return;
     const saved = await post(at(d.key) + "/deploy", revision === d.draftRevision ? {} : { revision });
     say(`Revision ${saved.revision} is live${back ? " again" : ""}.${waiting(saved)}${(saved.warnings ?? []).map((w) => ` ${sentence(w.message)}`).join("")}`);
     reload();
@@ -44,8 +44,8 @@ export async function history(d, context) {
       failed(error);
     }
   };
-  return el("div", {}, el("section", { class: "card" }, table("Revisions, the newest first", [
-    { title: "Which", cell: (r) => [`Revision ${r.revision} `, r.deployed && badge("good", "live"), r.revision === d.draftRevision && badge("soft", "draft")] },
+  return el("div", {}, el("section", { class: "card" }, table("Revisions, latest first", [
+    { title: "Revision", cell: (r) => [`Revision ${r.revision} `, r.deployed && badge("good", "live"), r.revision === d.draftRevision && badge("soft", "draft")] },
     { title: "Saved", cell: (r) => when(r.at) },
     { title: "By", cell: (r) => r.name || "–" },
     { title: "Files", cell: (r) => r.files?.join(", ") || "–" },

@@ -9,12 +9,12 @@ export function taking(key, { failed, ask, reload }) {
   const input = (more) => el("input", { type: "text", spellcheck: "false", ...more });
   const file = el("input", { type: "file", accept: ".json,.yaml,.yml,application/json,application/yaml" });
   const fields = {
-    ...(key ? {} : { key: [input({ placeholder: "shop" }), "API name", "for the URL /shop/…; without it, the document decides"] }),
-    endpointServer: [el("input", { type: "url", placeholder: "https://backend.example" }), "Backend", "if the document names none"],
-    publicUrl: [input({ placeholder: "https://api.shop.example/v1" }), "Public URLs", "that clients use, separated by spaces"],
-    name: [input(), "Title", "without it, the title of the document"],
-    scheme: [el("select", {}, [["", "as in the document"], ["http,https", "http and https"], ["https", "https only"], ["http", "http only"]].map(([value, title]) => el("option", { value }, title))), "Clients use"],
-    note: [input({ maxlength: "200" }), "Note", "for the history"],
+    ...(key ? {} : { key: [input({ placeholder: "shop" }), "API name", "as in /shop/…; defaults to the name in the file"] }),
+    endpointServer: [el("input", { type: "url", placeholder: "https://backend.example" }), "Backend", "required if the file has none"],
+    publicUrl: [input({ placeholder: "https://api.shop.example/v1" }), "Public URLs", "separated by spaces"],
+    name: [input(), "Title", "defaults to the title in the file"],
+    scheme: [el("select", {}, [["", "as in the file"], ["http,https", "HTTP and HTTPS"], ["https", "HTTPS only"], ["http", "HTTP only"]].map(([value, title]) => el("option", { value }, title))), "Allowed schemes"],
+    note: [input({ maxlength: "200" }), "Note", "shown in the history"],
   };
   const deploy = el("input", { type: "checkbox", id: "deploy-at-once" });
   const outcome = el("div", { "aria-live": "polite" });
@@ -44,17 +44,17 @@ export function taking(key, { failed, ask, reload }) {
     }
   }
   file.addEventListener("change", () => takeFile(file.files[0]));
-  const drop = el("div", { class: "drop" }, field(key ? "A new draft: drop a tollgate.yaml, Swagger or OpenAPI file here, or choose one" : "Drop a tollgate.yaml, Swagger or OpenAPI file here, or choose one", file));
+  const drop = el("div", { class: "drop" }, field(key ? "To create a new draft, drop a tollgate.yaml, Swagger or OpenAPI file here, or choose one" : "Drop a tollgate.yaml, Swagger or OpenAPI file here, or choose one", file));
   for (const name of ["dragenter", "dragover"]) drop.addEventListener(name, (event) => { event.preventDefault(); drop.classList.add("over"); });
   for (const name of ["dragleave", "drop"]) drop.addEventListener(name, () => drop.classList.remove("over"));
   drop.addEventListener("drop", (event) => { event.preventDefault(); takeFile(event.dataTransfer.files[0]); });
   const pasted = el("textarea", { spellcheck: "false", class: "short", placeholder: `apis:\n  ${key ?? "shop"}:\n    backend: …\n    limits: 100/m` });
-  const paste = el("div", {}, field("Or paste the file", pasted, "One API or product. For references to variables and other files, use tollgate apply."),
+  const paste = el("div", {}, field("Or paste the file", pasted, "It must contain one API or product. If it refers to variables or other files, use tollgate apply instead."),
     el("p", {}, el("button", { type: "button", onclick: () => (pasted.value.trim() ? take(pasted.value) : pasted.focus()) }, "Import the text")));
   return el("section", { class: key && "card", "aria-label": "Import" },
-    el("details", { open: Boolean(key) }, el("summary", {}, "Options of the import"),
+    el("details", { open: Boolean(key) }, el("summary", {}, "Import options"),
       el("div", { class: "options" }, Object.values(fields).map(([control, title, hint]) => field(title, control, hint)))),
-    el("div", { class: "row" }, deploy, el("label", { for: deploy.id }, "Deploy it at once")),
+    el("div", { class: "row" }, deploy, el("label", { for: deploy.id }, "Deploy immediately")),
     drop, paste, outcome);
 }
 
@@ -85,7 +85,7 @@ async function save(key, query, body, file, ask) {
     const act = live ? "Make it live" : other ? "Replace its draft" : "Save the draft";
     const title = other ? `Replace the API ${planned.key}?` : live ? `Make ${planned.key} live?` : `Save the draft of ${planned.key}?`;
     const more = el("div", {}, warned && [el("h3", { class: "warn" }, "Warnings"), told(planned.warnings, body)],
-      el("h3", {}, "What it changes"), diff.deployedRevision ? changes(diff.changes, "deployed", "draft", diff.truncated) : el("p", {}, "Nothing is live under this key yet."));
+      el("h3", {}, "Changes"), diff.deployedRevision ? changes(diff.changes, "deployed", "draft", diff.truncated) : el("p", {}, "Nothing has been deployed under this name yet."));
     if (!await ask(title, other, act, { danger: other !== "", more })) return null;
   }
   const saved = await send(replace);

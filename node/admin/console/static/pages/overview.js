@@ -15,7 +15,7 @@ export async function overview({ every, signal }) {
     put(head, ...health(seen));
     if (seen.domains.length === 0) {
       list = null;
-      put(body, el("p", {}, "There is no API yet. ", el("a", { href: "#/domains" }, "Import an API"), "."));
+      put(body, el("p", {}, "There are no APIs yet. ", el("a", { href: "#/domains" }, "Import an API"), "."));
       return;
     }
     // Don't reorder rows under the pointer or the focus.
@@ -29,7 +29,7 @@ export async function overview({ every, signal }) {
     put(body, (list = paged("an API", seen.domains, (d) => [d.key, d.name, ...(d.publicUrls ?? []), ...d.problems.map((p) => p.kind)].join(" "), rows)));
   }
   let latest;
-  const rows = (some) => table("APIs, those with problems first. The figures are those of the last 5 minutes.", [
+  const rows = (some) => table("APIs with problems are listed first. Figures cover the last 5 minutes.", [
     { title: "API", cell: (d) => [el("a", { href: link(d.key) }, el("strong", {}, d.key)), named(d) && el("div", {}, named(d)), el("div", { class: "small" }, urls(d))] },
     { title: "State", cell: (d) => state(d, latest) },
     { title: "Last hour", cell: (d) => spark(d, latest) },
@@ -37,7 +37,7 @@ export async function overview({ every, signal }) {
     { title: "4xx", number: true, cell: (d) => errors(d, d.clientErrorShare, 0.2, "warn") },
     { title: "5xx", number: true, cell: (d) => errors(d, d.serverErrorShare, 0.01, "bad") },
     { title: "p99", number: true, cell: (d) => (d.p99Millis === null ? "–" : millis(d.p99Millis)) },
-    { title: "Nearest quota", cell: (d) => nearest(d) },
+    { title: "Most used quota", cell: (d) => nearest(d) },
   ], some);
   await draw();
   every(5, draw);
@@ -55,13 +55,13 @@ function health({ cluster, missing, domains, certificates, certificateOrders }) 
   return [
     el("p", { class: "card health " + (bad ? "bad" : "good"), role: bad ? "alert" : null },
       el("strong", {}, bad ? "The cluster has a problem: " : "The cluster is healthy: "),
-      !cluster.leader && "no leader is known, so quotas cannot be decided and nothing can be changed. ",
-      gone.length > 0 ? `${gone.join(", ")} ${gone.length === 1 ? "does" : "do"} not answer, ${members} nodes should run. ` : `${members} ${members === "1" ? "node runs" : "nodes run"}${cluster.leader ? `, ${cluster.leader} leads. ` : ". "}`,
+      !cluster.leader && "there is no leader, so quotas cannot be checked and nothing can be changed. ",
+      gone.length > 0 ? `${gone.join(", ")} ${gone.length === 1 ? "is" : "are"} unreachable, out of ${members} nodes. ` : `${members} ${members === "1" ? "node is" : "nodes are"} up${cluster.leader ? `, and ${cluster.leader} is the leader. ` : ". "}`,
       el("a", { href: "#/cluster" }, "Cluster")),
-    missing.length > 0 && el("p", { class: "card warn" }, `The figures are without the requests of ${[...missing].join(", ")}${silent.length > 0 ? ", which may run an older release" : ""}.`),
-    certificates.length > 0 && el("p", { class: "card warn" }, certificates.length === 1 ? "A certificate ends soon: " : `${certificates.length} certificates end soon, first `, certificates[0].names[0], " ", ends(certificates[0]), " ", el("a", { href: "#/certificates" }, "Certificates")),
-    failed.length > 0 && el("p", { class: "card warn" }, failed.length === 1 ? "The cluster gets no certificate for " : `The cluster gets no certificates for ${failed.length} hosts, such as `, failed[0].host, ": ", failed[0].error, " ", el("a", { href: "#/certificates" }, "Certificates")),
-    domains.length > 0 && el("p", {}, sick === 0 ? `${number(domains.length)} ${domains.length === 1 ? "API has" : "APIs have"} no problem.` : el("strong", {}, `${number(sick)} of ${number(domains.length)} APIs ${sick === 1 ? "has" : "have"} a problem.`)),
+    missing.length > 0 && el("p", { class: "card warn" }, `The figures do not include requests on ${[...missing].join(", ")}${silent.length > 0 ? ", which may be running an older release" : ""}.`),
+    certificates.length > 0 && el("p", { class: "card warn" }, certificates.length === 1 ? "A certificate expires soon: " : `${certificates.length} certificates expire soon, starting with `, certificates[0].names[0], " ", ends(certificates[0]), " ", el("a", { href: "#/certificates" }, "Certificates")),
+    failed.length > 0 && el("p", { class: "card warn" }, failed.length === 1 ? "The cluster cannot obtain a certificate for " : `The cluster cannot obtain certificates for ${failed.length} hosts, such as `, failed[0].host, ": ", failed[0].error, " ", el("a", { href: "#/certificates" }, "Certificates")),
+    domains.length > 0 && el("p", {}, sick === 0 ? `${number(domains.length)} ${domains.length === 1 ? "API is" : "APIs are"} healthy.` : el("strong", {}, `${number(sick)} of ${number(domains.length)} APIs ${sick === 1 ? "has" : "have"} a problem.`)),
   ];
 }
 
@@ -82,10 +82,10 @@ function say(p, d, { from, now, cluster }) {
       const by = nodes.size < (cluster.members?.length ?? 0) ? ` for ${[...nodes].join(", ")}` : "";
       return `Backend ${d.down.map((b) => b.target).join(", ")} is down${by}${began}`;
     }
-    case "serverErrors": return `${percent(d.serverErrorShare)} of the requests fail with 5xx${began}`;
-    case "clientErrors": return `${percent(d.clientErrorShare)} of the requests are refused with 4xx${began}`;
-    case "quotaExhausted": return `${d.quota.by ? `The quota of ${callerOf(d.quota.by)}` : "A quota"} is exhausted until ${clock(d.quota.windowEndsAt)}`;
-    case "quotaNearEnd": return `${d.quota.by ? `The quota of ${callerOf(d.quota.by)}` : "A quota"} is almost exhausted`;
+    case "serverErrors": return `${percent(d.serverErrorShare)} of requests fail with 5xx${began}`;
+    case "clientErrors": return `${percent(d.clientErrorShare)} of requests are rejected with 4xx${began}`;
+    case "quotaExhausted": return `${d.quota.by ? `The quota for ${callerOf(d.quota.by)}` : "A quota"} is exhausted until ${clock(d.quota.windowEndsAt)}`;
+    case "quotaNearEnd": return `${d.quota.by ? `The quota for ${callerOf(d.quota.by)}` : "A quota"} is nearly exhausted`;
     default: return p.kind;
   }
 }

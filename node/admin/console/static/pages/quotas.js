@@ -18,28 +18,28 @@ export async function quotas({ key, deployedRevision }, context, nearest = false
   const { every, may } = context;
   const view = el("div", {});
   const seen = new Map(); // earlier usage per limit, for projecting exhaustion
-  const change = may("admin") ? [{ title: "Change", cell: (c) => (c.callers === undefined && (!c.by || c.caller) ? actions(key, c, context, draw) : "–") }] : [];
+  const change = may("admin") ? [{ title: "Actions", cell: (c) => (c.callers === undefined && (!c.by || c.caller) ? actions(key, c, context, draw) : "–") }] : [];
   async function draw() {
     const { conditions, top, inFlight = [], missing } = await get(at(key) + `/quota?top=20&holders=true${nearest ? "&nearest=true" : ""}`);
     put(view,
-      conditions.length === 0 && inFlight.length ? "" : el("section", { class: "card" }, conditions.length === 0 ? el("p", {}, deployedRevision ? "The live document has no quota. To set one, add a line such as limits: 100/m." : "Nothing is live, so no quota counts.") : table("Quotas. Nodes hold some of the requests that are left, and may give them back.", [
-        { title: "Counts", cell: counts },
-        { title: "For", cell: (c) => (c.by ? `each caller, by ${c.by}` : "all callers together") },
-        { title: "Time", cell: lasts },
+      conditions.length === 0 && inFlight.length ? "" : el("section", { class: "card" }, conditions.length === 0 ? el("p", {}, deployedRevision ? "The live revision has no limits. To set one, add a line such as limits: 100/m." : "Nothing has been deployed, so no limits are in effect.") : table("Quotas. Nodes lease some of the remaining units, and return those they don't use.", [
+        { title: "Applies to", cell: counts },
+        { title: "Counted for", cell: (c) => (c.by ? `each caller, by ${c.by}` : "all callers together") },
+        { title: "Window", cell: lasts },
         { title: "Used", cell: (c) => (c.callers === undefined ? meter(c) : `${number(c.callers)} ${c.callers === 1 ? "caller" : "callers"}${c.meter ? "" : `, up to ${number(c.maxUsageQuota)} each`}`) },
-        { title: "Held by", cell: (c) => Object.entries(c.holders ?? {}).sort().map(([node, n]) => `${node} ${number(n)}`).join(", ") || "–" },
+        { title: "Leased to", cell: (c) => Object.entries(c.holders ?? {}).sort().map(([node, n]) => `${node} ${number(n)}`).join(", ") || "–" },
         { title: "State", cell: (c) => (c.callers === undefined ? [state(c), projected(seen, c)] : "–") },
-        { title: "Begins again", cell: (c) => when(c.windowEndsAt) },
+        { title: "Resets", cell: (c) => when(c.windowEndsAt) },
         ...change,
       ], conditions)),
       inFlight.length ? el("section", { class: "card" }, running(key, inFlight, missing)) : "",
-      top?.length ? el("section", { class: "card" }, table(nearest ? "Callers nearest to the end of their quotas" : "Callers who have used most", [
+      top?.length ? el("section", { class: "card" }, table(nearest ? "Callers closest to their limits" : "Top callers", [
         { title: "Caller", cell: (c) => who(key, c) },
-        { title: "Known by", cell: (c) => c.by },
-        { title: "Counts", cell: counts },
-        { title: "Time", cell: lasts },
+        { title: "Identified by", cell: (c) => c.by },
+        { title: "Applies to", cell: counts },
+        { title: "Window", cell: lasts },
         { title: "Used", cell: meter },
-        { title: "Begins again", cell: (c) => when(c.windowEndsAt) },
+        { title: "Resets", cell: (c) => when(c.windowEndsAt) },
         ...change,
       ], top)) : "");
   }
@@ -51,12 +51,12 @@ export async function quotas({ key, deployedRevision }, context, nearest = false
 // running shows the concurrency limits, with a row for each active caller.
 function running(key, limits, missing) {
   const rows = limits.flatMap((l) => (l.callers?.length ? l.callers.map((c) => ({ ...l, ...c })) : [l]));
-  return [table("Requests that run now (concurrency limits)", [
-    { title: "Counts", cell: counts },
-    { title: "For", cell: (l) => (l.caller ? who(key, l) : l.by ? `each caller, by ${l.by}` : "all callers together") },
-    { title: "Running", cell: (l) => `${number(l.running)} of ${number(l.max)}` },
+  return [table("Concurrency limits", [
+    { title: "Applies to", cell: counts },
+    { title: "Counted for", cell: (l) => (l.caller ? who(key, l) : l.by ? `each caller, by ${l.by}` : "all callers together") },
+    { title: "In flight", cell: (l) => `${number(l.running)} of ${number(l.max)}` },
     { title: "Waiting", cell: (l) => (l.waiting ? `${number(l.waiting)}, for up to ${l.waitedSeconds.toFixed(1)} s` : "–") },
-  ], rows), missing?.length ? el("p", { class: "warn" }, `Without the requests of ${missing.join(", ")}, which did not answer.`) : ""];
+  ], rows), missing?.length ? el("p", { class: "warn" }, `Requests on ${missing.join(", ")} are not included, because there was no response.`) : ""];
 }
 
 // projected estimates when the quota will be exhausted, based on the last 30 seconds.
@@ -71,5 +71,5 @@ function projected(seen, c) {
   const rate = seconds > 0 ? (c.used - past[0].used) / seconds : 0;
   const end = Date.now() + (1000 * left) / rate;
   if (rate <= 0 || end >= Date.parse(c.windowEndsAt)) return null;
-  return el("div", { class: "warn" }, `exhausted at ${new Date(end).toLocaleTimeString("en", { hour: "2-digit", minute: "2-digit", hourCycle: "h23" })} at this rate`);
+  return el("div", { class: "warn" }, `runs out at ${new Date(end).toLocaleTimeString("en", { hour: "2-digit", minute: "2-digit", hourCycle: "h23" })} at this rate`);
 }

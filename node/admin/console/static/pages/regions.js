@@ -7,31 +7,31 @@ import { badge, link, number, when } from "../text.js";
 export async function regions() {
   const all = await get("/v1/regions");
   if (!all.region) return null;
-  const others = table("Other regions, as the node behind this page sees them", [
+  const others = table("Other regions, as seen from this node", [
     { title: "Region", cell: (r) => el("strong", {}, r.name) },
     { title: "State", cell: state },
     { title: "Last contact", cell: (r) => when(r.lastContactAt) },
-    { title: "Units on the way", cell: (r) => number(r.onTheWay ?? 0) },
+    { title: "Units in transit", cell: (r) => number(r.onTheWay ?? 0) },
     { title: "Round trip", cell: (r) => (r.roundTripMillis ? `${r.roundTripMillis.toFixed(1)} ms` : "–") },
   ], all.others);
-  const quotas = table("Quotas that the regions share", [
-    { title: "Of", cell: (c) => el("a", { href: link(c.domain, "quotas") }, c.domain) },
-    { title: "Counts", cell: counts },
-    { title: "For", cell: (c) => (c.by ? `each caller, by ${c.by}` : "all callers together") },
-    { title: "Time", cell: lasts },
-    { title: "Share here", cell: (c) => [`${number(c.share)} of ${number(c.maxUsageQuota)}`, c.nextShare !== c.share && el("div", { class: "small" }, `${number(c.nextShare)} from the next window on`)] },
-    { title: "Came from", cell: (c) => perRegion(c.cameFrom) || "–" },
-    { title: "Went to", cell: (c) => perRegion(c.wentTo) || "–" },
-    { title: "Change", cell: (c) => [c.waitsFor.length === 0 ? badge("good", "all regions agree") : badge("warn", `waits for ${c.waitsFor.join(", ")}`), c.hint && el("div", { class: "small" }, c.hint)] },
+  const quotas = table("Quotas shared between regions", [
+    { title: "API or product", cell: (c) => el("a", { href: link(c.domain, "quotas") }, c.domain) },
+    { title: "Applies to", cell: counts },
+    { title: "Counted for", cell: (c) => (c.by ? `each caller, by ${c.by}` : "all callers together") },
+    { title: "Window", cell: lasts },
+    { title: "Local share", cell: (c) => [`${number(c.share)} of ${number(c.maxUsageQuota)}`, c.nextShare !== c.share && el("div", { class: "small" }, `${number(c.nextShare)} starting with the next window`)] },
+    { title: "Received from", cell: (c) => perRegion(c.cameFrom) || "–" },
+    { title: "Sent to", cell: (c) => perRegion(c.wentTo) || "–" },
+    { title: "State", cell: (c) => [c.waitsFor.length === 0 ? badge("good", "all regions agree") : badge("warn", `waiting for ${c.waitsFor.join(", ")}`), c.hint && el("div", { class: "small" }, c.hint)] },
   ], all.conditions);
   return [
     el("section", { class: "card" }, el("h2", {}, `Region ${all.region}`), others),
-    el("section", { class: "card" }, all.conditions.length > 0 ? quotas : el("p", {}, "No live quota names regions.")),
+    el("section", { class: "card" }, all.conditions.length > 0 ? quotas : el("p", {}, "No live quota is shared between regions.")),
   ];
 }
 
 function state(r) {
   if (r.removed) return badge("soft", "removed");
-  if (r.error) return [badge("bad", "does not answer"), el("div", { class: "small" }, r.error)];
-  return r.addresses ? badge("good", "linked") : badge("bad", "no --link leads there");
+  if (r.error) return [badge("bad", "unreachable"), el("div", { class: "small" }, r.error)];
+  return r.addresses ? badge("good", "linked") : badge("bad", "no --link to this region");
 }

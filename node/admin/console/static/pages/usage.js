@@ -15,8 +15,8 @@ export async function usage(key, caller) {
   const messages = warnings.map((w) => w.message);
   if (incomplete) messages.push("this node is still copying usage records from other nodes, so some usage may be missing");
   if (groups.length === 0) return "";
-  const lost = groups.some((g) => g.lost) ? [{ title: "Perhaps more, at lost nodes", number: true, cell: (g) => number(g.lost) }] : [];
-  return el("section", { class: "card" }, table(caller ? `Usage of ${caller} by day` : "Usage by month", [
+  const lost = groups.some((g) => g.lost) ? [{ title: "Possibly used on failed nodes", number: true, cell: (g) => number(g.lost) }] : [];
+  return el("section", { class: "card" }, table(caller ? `Daily usage for ${caller}` : "Usage by month", [
     { title: caller ? "Day" : "Month", cell: (g) => g.key },
     { title: "Units", number: true, cell: (g) => number(g.units) },
     ...lost,
