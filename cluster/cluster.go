@@ -137,7 +137,7 @@ func Open(cfg Config) *Cluster {
 	clusterpb.RegisterClusterServer(c.server, &service{c: c})
 	c.wg.Go(func() {
 		if err := c.server.Serve(cfg.Transport.rpc); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
-			cfg.Logger.Debug("cluster port: rpc server ended", "error", err)
+			cfg.Logger.Debug("cluster port: the RPC server stopped", "error", err)
 		}
 	})
 	c.wg.Go(func() { c.watchLeader(ctx) })
@@ -255,7 +255,7 @@ func (c *Cluster) nameCluster(ctx context.Context) {
 	}
 	c.store.RaiseLevel(store.KnownLevels().Latest) // this node is the only member
 	if _, err := c.store.Apply(ctx, store.Command{Kind: store.KindInit, ClusterID: id}); err != nil {
-		c.cfg.Logger.Warn("could not name the cluster yet", "error", err)
+		c.cfg.Logger.Warn("cannot assign the cluster ID yet", "error", err)
 	}
 }
 
@@ -265,7 +265,7 @@ func (c *Cluster) changing(ctx context.Context) (done func(), err error) {
 	select {
 	case c.changes <- struct{}{}:
 	case <-ctx.Done():
-		return nil, conflict("another change of the membership is under way: try again when it is done")
+		return nil, conflict("another membership change is in progress: try again when it has finished")
 	}
 	if _, _, err := c.store.ReadIndex(ctx); err != nil {
 		<-c.changes
@@ -282,7 +282,7 @@ var (
 	// ErrStarting means that the node is still starting up.
 	ErrStarting = errors.New("the node is still starting")
 	// errUnreachable means that the peer did not respond, so the operation may or may not have taken effect.
-	errUnreachable = errors.New("the node did not answer")
+	errUnreachable = errors.New("the node did not respond")
 )
 
 // Rejection is the error for a change that the cluster has rejected. Nothing was modified.
@@ -305,7 +305,8 @@ func conflict(format string, args ...any) error {
 }
 
 // wireCodes maps errors to and from gRPC status codes. It avoids the codes that gRPC generates itself, such as
-// Unavailable and DeadlineExceeded.
+// Unavailable and DeadlineExceeded. The texts of these errors are compared between nodes, which may run different
+// releases, so they must not change.
 var wireCodes = []struct {
 	err  error
 	code codes.Code
@@ -393,25 +394,25 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
 		batchRetries: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tollgate_quota_frame_retries_total",
-			Help: "Frames that the node sent again, for example because there was no leader.",
+			Help: "Quota batches that the node resent, for example because there was no leader.",
 		}),
 		entries: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tollgate_quota_log_entries_total",
-			Help: "On the leader: log entries with frames.",
+			Help: "Log entries that contain quota batches (leader only).",
 		}),
 		entryBatches: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "tollgate_quota_log_entry_frames",
-			Help:    "On the leader: frames in one log entry.",
+			Help:    "Quota batches per log entry (leader only).",
 			Buckets: prometheus.ExponentialBuckets(1, 2, 8),
 		}),
 	}
 	m.diverged = prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "tollgate_state_diverged",
-		Help: "1 if the replicated state of the node differs from that of the others. The node then decides no quotas. Report this as a bug.",
+		Help: "1 if this node's replicated state has diverged from the other nodes', in which case it stops deciding quotas. Please report this as a bug.",
 	})
 	m.slotsLost = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "tollgate_in_flight_ended_total",
-		Help: "Calls that the node has ended because the cluster did not hear the node, so that their places could go to others.",
+		Help: "In-flight requests that the node aborted while it was partitioned, so that their slots could be reassigned.",
 	})
 	reg.MustRegister(m.batchRetries, m.entries, m.slotsLost, m.entryBatches, m.diverged)
 	return m
@@ -422,15 +423,15 @@ func registerMembership(reg prometheus.Registerer, t *Transport, s *store.Store)
 	reg.MustRegister(
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "tollgate_cluster_claims_total",
-			Help: "Connections from nodes of another cluster that take this node for one of their own.",
+			Help: "Connections from nodes of another cluster that mistake this node for one of their members.",
 		}, t.conflicts.total),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "tollgate_raft_stalled_followers",
-			Help: "On the leader: members that answer, but store no new log entries.",
+			Help: "Members that respond but are not storing new log entries (leader only).",
 		}, func() float64 { return float64(s.Stalled()) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "tollgate_cluster_time_behind_seconds",
-			Help: "On the leader: time until its clock reaches the time of the cluster. Until then, no quota window ends, because a clock was far ahead.",
+			Help: "How far the leader's clock is behind cluster time, after an earlier leader's clock ran ahead. No quota window ends until it catches up (leader only).",
 		}, func() float64 { return s.TimeBehind().Seconds() }),
 	)
 }

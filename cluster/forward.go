@@ -112,7 +112,7 @@ func (c *Cluster) Apply(ctx context.Context, cmd store.Command) (Applied, error)
 	}
 	encoded := cmd.Append(nil)
 	if len(encoded) > store.MaxCommandBytes {
-		return Applied{}, reject("the change takes %d bytes in the log, must be at most %d", len(encoded), store.MaxCommandBytes)
+		return Applied{}, reject("the change needs %d bytes in the log, but the limit is %d", len(encoded), store.MaxCommandBytes)
 	}
 	done, err := onLeader(ctx, c,
 		func() (Applied, error) { return c.applyHere(ctx, cmd) },
@@ -124,7 +124,7 @@ func (c *Cluster) Apply(ctx context.Context, cmd store.Command) (Applied, error)
 		return Applied{}, err
 	}
 	if err := c.store.WaitApplied(ctx, done.Index); err != nil {
-		return done, fmt.Errorf("the change is made, but this node has not applied it yet: %w", err)
+		return done, fmt.Errorf("the change is committed, but this node has not applied it yet: %w", err)
 	}
 	return done, nil
 }
@@ -154,11 +154,11 @@ func (c *Cluster) applyHere(ctx context.Context, cmd store.Command) (Applied, er
 	case errors.Is(res.Err, catalog.ErrExists):
 		return Applied{}, conflict("%v: choose another", res.Err)
 	case errors.Is(res.Err, quota.ErrWindow):
-		return Applied{}, conflict("%v: read the quota out again", res.Err)
+		return Applied{}, conflict("%v: fetch the quota status again", res.Err)
 	case errors.Is(res.Err, quota.ErrShared):
 		return Applied{}, conflict("%v", res.Err)
 	case errors.Is(res.Err, quota.ErrNoLimit):
-		return Applied{}, reject("%v: see the quota's read-out", res.Err)
+		return Applied{}, reject("%v: check the quota status", res.Err)
 	case errors.Is(res.Err, store.ErrNoRestore), errors.Is(res.Err, store.ErrDamaged):
 		return Applied{}, conflict("%v", res.Err)
 	case errors.Is(res.Err, catalog.ErrKeyTaken), errors.Is(res.Err, catalog.ErrManyKeys), errors.Is(res.Err, catalog.ErrClaimTaken), errors.Is(res.Err, catalog.ErrManyLabels):

@@ -60,13 +60,13 @@ var (
 	// errUninvited means that the peer is not taking part in Raft yet.
 	errUninvited = errors.New("it has no state and was not asked to join")
 	// errStranger means that the peer is not a Tollgate node, or has a different cluster key.
-	errStranger = errors.New("no Tollgate node answers there, or one with another cluster key")
+	errStranger = errors.New("the address is not a Tollgate node, or the node has a different cluster key")
 )
 
 // otherError means that a different node is listening at the address.
 type otherError struct{ id string }
 
-func (e *otherError) Error() string { return "another node answers there, " + e.id }
+func (e *otherError) Error() string { return "a different node is at this address, " + e.id }
 
 // err returns the reason the handshake was rejected, or nil if it was accepted.
 func (a handshakeResponse) err() error {
@@ -144,7 +144,7 @@ func readStrings(r io.Reader, list ...*string) error {
 // code below recognizes its nodes only to tell operators why a rolling upgrade doesn't work.
 
 // errFirstRelease means that the peer runs release 2b1396f.
-var errFirstRelease = errors.New("a node of release 2b1396f answers there, which cannot run beside this release: stop all nodes, then start all with this release")
+var errFirstRelease = errors.New("the node at this address runs release 2b1396f, which cannot run alongside this release: stop all nodes, then start them all with this release")
 
 // firstHandshake is a handshake in the format of release 2b1396f, from a cluster named "?". A node of that
 // release rejects it with a one-byte response, while later releases just close the connection.

@@ -64,7 +64,7 @@ func TestFirstRelease(t *testing.T) {
 	for _, key := range []string{"", tokenA} {
 		p := port(t, "red", key)
 		_, err := p.dial(t.Context(), "n2", firstNode(t, key != ""), forRaft)
-		if !errors.Is(err, errFirstRelease) || !strings.Contains(p.Stranger(), "stop all nodes, then start all with this release") {
+		if !errors.Is(err, errFirstRelease) || !strings.Contains(p.Stranger(), "stop all nodes, then start them all with this release") {
 			t.Errorf("key %.1q: %v; readiness says %q", key, err, p.Stranger())
 		}
 	}

@@ -155,9 +155,9 @@ func TestJoinThatFails(t *testing.T) {
 		is   *clusterpb.IdentifyResponse
 		says string
 	}{
-		"an older version":     {&clusterpb.IdentifyResponse{Id: "n2", Fresh: true}, "n2 speaks version 0 of the cluster protocol, this cluster version 1"},
-		"a newer version":      {&clusterpb.IdentifyResponse{Id: "n2", Fresh: true, Protocol: 2}, "n2 speaks version 2 of the cluster protocol, this cluster version 1"},
-		"an older release":     {&clusterpb.IdentifyResponse{Id: "n2", Fresh: true, Protocol: protocol}, "n2 knows rules 1 of the log, this cluster has come to rules 7"},
+		"an older version":     {&clusterpb.IdentifyResponse{Id: "n2", Fresh: true}, "n2 uses version 0 of the cluster protocol, but this cluster uses version 1"},
+		"a newer version":      {&clusterpb.IdentifyResponse{Id: "n2", Fresh: true, Protocol: 2}, "n2 uses version 2 of the cluster protocol, but this cluster uses version 1"},
+		"an older release":     {&clusterpb.IdentifyResponse{Id: "n2", Fresh: true, Protocol: protocol}, "n2 supports feature level 1, but this cluster is at feature level 7"},
 		"another name":         {&clusterpb.IdentifyResponse{Id: "n3", Fresh: true, Protocol: protocol}, "is n3, not n2"},
 		"no name":              {&clusterpb.IdentifyResponse{}, "is , not n2"},
 		"never catches up":     {&clusterpb.IdentifyResponse{Id: "n2", Fresh: true, Protocol: protocol, RulesOldest: 1, RulesNewest: uint32(latest)}, "n2 did not catch up with the log in time"},
@@ -199,7 +199,7 @@ func TestApplyOversized(t *testing.T) {
 	}
 	put := catalog.Put(d, true)
 	var refused *Rejection
-	if _, err := c.Apply(t.Context(), store.Command{Kind: store.KindCatalog, Catalog: &put}); !errors.As(err, &refused) || refused.Conflict || !strings.Contains(err.Error(), "must be at most 25165824") {
+	if _, err := c.Apply(t.Context(), store.Command{Kind: store.KindCatalog, Catalog: &put}); !errors.As(err, &refused) || refused.Conflict || !strings.Contains(err.Error(), "the limit is 25165824") {
 		t.Errorf("oversized: %v", err)
 	}
 	// The leader may have appended its own entries meanwhile.
@@ -224,7 +224,7 @@ func TestChangesOneAtATime(t *testing.T) {
 		"leave": c.Leave(ctx, "n9"),
 	} {
 		var refused *Rejection
-		if !errors.As(err, &refused) || !refused.Conflict || !strings.Contains(err.Error(), "another change of the membership is under way") {
+		if !errors.As(err, &refused) || !refused.Conflict || !strings.Contains(err.Error(), "another membership change is in progress") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -302,7 +302,7 @@ func TestBusyMemberHasNotMoved(t *testing.T) {
 		Id: "n2", ClusterId: c.store.ClusterID(), Protocol: protocol, RulesOldest: 1, RulesNewest: uint32(store.KnownLevels().Latest),
 	})
 	var refused *Rejection
-	if err := c.Announce(t.Context(), moved); !errors.As(err, &refused) || !strings.Contains(err.Error(), "n2 still answers at "+busy.Addr().String()) {
+	if err := c.Announce(t.Context(), moved); !errors.As(err, &refused) || !strings.Contains(err.Error(), "n2 is still running at "+busy.Addr().String()) {
 		t.Errorf("the copy is told: %v", err)
 	}
 }
@@ -317,7 +317,7 @@ func TestLeaderWithoutRegions(t *testing.T) {
 		return forwardRegionMessage(t.Context(), p, "us", []byte("m"))
 	})
 	var refused *Rejection
-	if !errors.As(err, &refused) || !refused.Conflict || !strings.Contains(err.Error(), "older release") || !strings.Contains(err.Error(), "update all nodes") {
+	if !errors.As(err, &refused) || !refused.Conflict || !strings.Contains(err.Error(), "older release") || !strings.Contains(err.Error(), "upgrade all nodes") {
 		t.Errorf("%v", err)
 	}
 }

@@ -47,7 +47,7 @@ func TestLeave(t *testing.T) {
 	for _, id := range []string{followers[0].ID, leader.ID} {
 		for _, via := range []*nodetest.Node{leader, followers[0]} {
 			err := under(t, c, leader, func() error { return via.Cluster().Leave(ctx, id) })
-			refusal(t, "breaking the majority", err, true, "without "+id, "only 1 of the 2 voters left can be reached", "no majority")
+			refusal(t, "breaking the majority", err, true, "without "+id, "only 1 of the 2 remaining voters are reachable", "not a quorum")
 		}
 	}
 	if after := pictureOf(leader); !reflect.DeepEqual(after, before) {
@@ -71,7 +71,7 @@ func TestLeave(t *testing.T) {
 	last := followers[0]
 	nodetest.Eventually(t, "the last one leads", func() bool { return last.Store().IsLeader() })
 	before = pictureOf(last)
-	refusal(t, "the last voter", last.Cluster().Leave(ctx, last.ID), true, last.ID+" is the last member with a vote", "stop the node instead")
+	refusal(t, "the last voter", last.Cluster().Leave(ctx, last.ID), true, last.ID+" is the last voter and cannot leave", "stop the node instead")
 	if after := pictureOf(last); !reflect.DeepEqual(after, before) {
 		t.Errorf("the refused leave changed the cluster:\nbefore %+v\nafter  %+v", before, after)
 	}

@@ -82,7 +82,7 @@ func (c *Cluster) joinHere(ctx context.Context, m store.Member, announce bool) (
 		// The node has forgotten its vote and the entries it acknowledged, so it must not count as the same
 		// voter. Removing it is safe, because the other voters have just confirmed this leader and therefore
 		// form a quorum.
-		c.cfg.Logger.Warn("a member has lost its state: it leaves, and joins as a new node", "id", m.ID)
+		c.cfg.Logger.Warn("a member has lost its state; removing it and adding it as a new node", "id", m.ID)
 		if err := c.dismiss(ctx, m.ID, servers.Index); err != nil {
 			return 0, err
 		}
@@ -95,7 +95,7 @@ func (c *Cluster) joinHere(ctx context.Context, m store.Member, announce bool) (
 			return 0, err
 		}
 	case have.Voter && !m.Voter:
-		return 0, conflict("%s is a member with a vote: to make it one without, let it leave first", m.ID)
+		return 0, conflict("%s is a voter: to make it a non-voter, remove it first", m.ID)
 	case *have != want:
 		// The node has a new address or is being promoted.
 		if err := c.store.Add(want, servers.Index); err != nil {
@@ -121,7 +121,7 @@ func (c *Cluster) record(ctx context.Context, m store.Member) (index uint64, err
 func (c *Cluster) checkJoiner(ctx context.Context, m store.Member, servers store.Servers) (fresh bool, err error) {
 	for _, s := range servers.List {
 		if s.Address == m.ClusterAddress && s.ID != m.ID {
-			return false, conflict("cluster address %s is %s's: give the address of %s, or let %s leave first", s.Address, s.ID, m.ID, s.ID)
+			return false, conflict("cluster address %s belongs to %s: use the address of %s, or remove %s first", s.Address, s.ID, m.ID, s.ID)
 		}
 	}
 	have := servers.Find(m.ID)
@@ -132,24 +132,24 @@ func (c *Cluster) checkJoiner(ctx context.Context, m store.Member, servers store
 	who, err := c.identify(ctx, m.ID, m.ClusterAddress, purpose)
 	var other *otherError
 	if errors.As(err, &other) {
-		return false, reject("the node at %s is %s, not %s: give its own ID", m.ClusterAddress, other.id, m.ID)
+		return false, reject("the node at %s is %s, not %s: use its own ID", m.ClusterAddress, other.id, m.ID)
 	}
 	if errors.Is(err, errForeign) {
-		return false, conflict("the node at %s belongs to another cluster: clusters do not merge; start it with an empty data directory to join it to this one", m.ClusterAddress)
+		return false, conflict("the node at %s belongs to another cluster, and clusters cannot be merged; to add it to this one, start it with an empty data directory", m.ClusterAddress)
 	}
 	if err != nil {
 		return false, reject("cluster address %s of %s cannot be reached from the leader %s: %v", m.ClusterAddress, m.ID, c.cfg.ID, err)
 	}
 	switch {
 	case who.GetProtocol() != protocol:
-		return false, reject("%s speaks version %d of the cluster protocol, this cluster version %d", m.ID, who.GetProtocol(), protocol)
+		return false, reject("%s uses version %d of the cluster protocol, but this cluster uses version %d", m.ID, who.GetProtocol(), protocol)
 	case !levelsOf(who).Has(c.store.Level()):
-		return false, reject("%s knows %v of the log, this cluster has come to rules %d: start it with the release that the others run", m.ID, levelsOf(who), c.store.Level())
+		return false, reject("%s supports %v, but this cluster is at feature level %d: start it with the same release as the other nodes", m.ID, levelsOf(who), c.store.Level())
 	case have != nil && have.Voter && who.GetFresh() && have.Address != m.ClusterAddress:
-		return false, conflict("%s is a member already, at %s: give the new node another ID, or let the old one leave first", m.ID, have.Address)
+		return false, conflict("%s is already a member, at %s: give the new node a different ID, or remove the old one first", m.ID, have.Address)
 	case have != nil && have.Address != m.ClusterAddress && m.ID != c.cfg.ID && c.responds(ctx, *have):
 		// Two nodes have the same ID and history, so the data directory was copied.
-		return false, conflict("%s still answers at %s: stop it there before it moves to %s", m.ID, have.Address, m.ClusterAddress)
+		return false, conflict("%s is still running at %s: stop it there before moving it to %s", m.ID, have.Address, m.ClusterAddress)
 	}
 	return who.GetFresh(), nil
 }
@@ -170,7 +170,7 @@ func (c *Cluster) admit(ctx context.Context, want store.Server, prev uint64) err
 		return err
 	}
 	if undo := c.store.Remove(want.ID, c.store.Servers().Index); undo != nil {
-		return fmt.Errorf("%w; and it could not be taken back, so %s stays a member without a vote: %v", err, want.ID, undo)
+		return fmt.Errorf("%w; the join could not be undone, so %s remains a non-voter: %v", err, want.ID, undo)
 	}
 	return err
 }
@@ -289,10 +289,10 @@ func (c *Cluster) checkQuorumWithout(ctx context.Context, id string, servers sto
 		}
 	}
 	if voters == 0 {
-		return conflict("%s is the last member with a vote: a cluster cannot be left by its last voter; stop the node instead", id)
+		return conflict("%s is the last voter and cannot leave the cluster; stop the node instead", id)
 	}
 	if alive <= voters/2 {
-		return conflict("without %s only %d of the %d voters left can be reached, which is no majority: bring the others back first", id, alive, voters)
+		return conflict("without %s, only %d of the %d remaining voters are reachable, which is not a quorum: bring the others back first", id, alive, voters)
 	}
 	return nil
 }
@@ -316,7 +316,7 @@ func (c *Cluster) transferHere(id string) error {
 	servers := c.store.Servers()
 	if id == "" {
 		if len(servers.List) == 1 {
-			return conflict("%s is the only member: there is nobody to hand leadership to", c.cfg.ID)
+			return conflict("%s is the only member, so leadership cannot be transferred", c.cfg.ID)
 		}
 		return c.handOver(nil)
 	}
@@ -325,7 +325,7 @@ func (c *Cluster) transferHere(id string) error {
 	case to == nil:
 		return fmt.Errorf("%w: %q; members are %s", ErrNoMember, id, names(servers))
 	case !to.Voter:
-		return conflict("%s has no vote and cannot lead", id)
+		return conflict("%s is a non-voter and cannot become the leader", id)
 	case id == c.cfg.ID:
 		return nil
 	}
@@ -343,7 +343,7 @@ func (c *Cluster) handOver(to *store.Server) error {
 	if to != nil {
 		whom = to.ID
 	}
-	return conflict("%s still leads, leadership could not be handed to %s: %v", c.cfg.ID, whom, err)
+	return conflict("%s is still the leader: cannot transfer leadership to %s: %v", c.cfg.ID, whom, err)
 }
 
 // stepDown makes a best-effort attempt to transfer leadership, so that stopping this node doesn't interrupt the
@@ -362,7 +362,7 @@ func (c *Cluster) stepDown() {
 		return
 	}
 	if err := c.store.Transfer(nil); err != nil {
-		c.cfg.Logger.Warn("could not hand leadership over; the others elect a leader", "error", err)
+		c.cfg.Logger.Warn("cannot transfer leadership; the other nodes will hold an election", "error", err)
 	}
 }
 
@@ -399,7 +399,7 @@ func Survey(ctx context.Context, self, identity string, authority *pki.Authority
 			case err != nil:
 				responses[i].Err = err
 			case who.GetId() != m.ID || who.GetFresh():
-				responses[i].Err = errors.New("it has no data of the cluster")
+				responses[i].Err = errors.New("it has none of the cluster's data")
 			default:
 				responses[i].Index, responses[i].Term = max(who.GetLastIndex(), who.GetAppliedIndex()), who.GetLastTerm()
 			}

@@ -182,22 +182,22 @@ func TestRefusedJoins(t *testing.T) {
 		says     []string
 	}{
 		"nobody there":                 {at(fresh, "n9", dead), false, []string{dead, "cannot be reached from the leader " + leader.ID, "connection refused"}},
-		"a web server there":           {at(fresh, "n9", web.Addr().String()), false, []string{web.Addr().String(), "no Tollgate node answers there"}},
+		"a web server there":           {at(fresh, "n9", web.Addr().String()), false, []string{web.Addr().String(), "the address is not a Tollgate node"}},
 		"another node there":           {at(fresh, "n10", fresh.Self().ClusterAddress), false, []string{"is n9, not n10"}},
-		"a member's ID, fresh":         {twin.Self(), true, []string{followers[0].ID + " is a member already, at " + followers[0].Self().ClusterAddress, "another ID", "leave"}},
-		"a member's address":           {at(fresh, "n9", followers[1].Self().ClusterAddress), true, []string{followers[1].Self().ClusterAddress + " is " + followers[1].ID + "'s"}},
-		"the leader's address":         {at(fresh, "n9", leader.Self().ClusterAddress), true, []string{leader.Self().ClusterAddress + " is " + leader.ID + "'s"}},
+		"a member's ID, fresh":         {twin.Self(), true, []string{followers[0].ID + " is already a member, at " + followers[0].Self().ClusterAddress, "a different ID", "remove the old one"}},
+		"a member's address":           {at(fresh, "n9", followers[1].Self().ClusterAddress), true, []string{followers[1].Self().ClusterAddress + " belongs to " + followers[1].ID}},
+		"the leader's address":         {at(fresh, "n9", leader.Self().ClusterAddress), true, []string{leader.Self().ClusterAddress + " belongs to " + leader.ID}},
 		"a member, nobody there":       {at(followers[0], followers[0].ID, dead), false, []string{dead}},
 		"a member, another there":      {at(followers[0], followers[0].ID, fresh.Self().ClusterAddress), false, []string{"is n9, not " + followers[0].ID}},
-		"a member, another's address":  {at(followers[0], followers[0].ID, followers[1].Self().ClusterAddress), true, []string{followers[1].ID + "'s"}},
+		"a member, another's address":  {at(followers[0], followers[0].ID, followers[1].Self().ClusterAddress), true, []string{"belongs to " + followers[1].ID}},
 		"the leader, nobody there":     {at(leader, leader.ID, dead), false, []string{dead}},
 		"the leader, another there":    {at(leader, leader.ID, fresh.Self().ClusterAddress), false, []string{"is n9, not " + leader.ID}},
-		"the leader, a member there":   {at(leader, leader.ID, followers[0].Self().ClusterAddress), true, []string{followers[0].ID + "'s"}},
+		"the leader, a member there":   {at(leader, leader.ID, followers[0].Self().ClusterAddress), true, []string{"belongs to " + followers[0].ID}},
 		"of another cluster":           {foreign.Self(), true, []string{foreign.Self().ClusterAddress, "another cluster", "empty data directory"}},
 		"its own founder":              {founder.Self(), true, []string{founder.Self().ClusterAddress, "another cluster"}},
 		"of another cluster, as ours":  {at(foreign, followers[0].ID, foreign.Self().ClusterAddress), true, []string{"another cluster"}},
 		"behind a token":               {tokened.Self(), false, []string{tokened.Self().ClusterAddress, "cluster key"}},
-		"a member with a vote, demote": {func() store.Member { m := followers[0].Self(); m.Voter = false; return m }(), true, []string{"leave first"}},
+		"a member with a vote, demote": {func() store.Member { m := followers[0].Self(); m.Voter = false; return m }(), true, []string{"remove it first"}},
 	} {
 		for _, via := range []*nodetest.Node{leader, followers[0]} {
 			err := under(t, c, leader, func() error { return via.Cluster().Join(ctx, j.member) })
@@ -354,10 +354,10 @@ func TestNonvoter(t *testing.T) {
 		}
 	}
 	for _, via := range []*nodetest.Node{leader, nd} {
-		refusal(t, "transfer to it", via.Cluster().Transfer(ctx, nd.ID), true, nd.ID+" has no vote")
+		refusal(t, "transfer to it", via.Cluster().Transfer(ctx, nd.ID), true, nd.ID+" is a non-voter")
 	}
 	// The nonvoter does not let the last voter leave.
-	refusal(t, "leave of the last voter", leader.Cluster().Leave(ctx, leader.ID), true, leader.ID+" is the last member with a vote")
+	refusal(t, "leave of the last voter", leader.Cluster().Leave(ctx, leader.ID), true, leader.ID+" is the last voter and cannot leave")
 	// A restart does not change whether a member votes, but a join can promote it.
 	nd.Stop()
 	nd.Start()

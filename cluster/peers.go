@@ -216,10 +216,10 @@ func (c *Cluster) found(ctx context.Context, id, addr string) error {
 	}
 	conn.Close()
 	if c.responds(ctx, *s) {
-		return conflict("%s still answers at %s", id, s.Address)
+		return conflict("%s is still running at %s", id, s.Address)
 	}
 	c.cfg.Transport.moved.set(id, addr)
-	c.cfg.Logger.Info("a member has moved", "id", id, "from", s.Address, "to", addr)
+	c.cfg.Logger.Info("a member's address has changed", "id", id, "from", s.Address, "to", addr)
 	c.leaderMoved.notify() // wake callers that are waiting for a leader
 	return nil
 }
@@ -247,7 +247,7 @@ var (
 // CheckID returns an error if id is not a valid node ID.
 func CheckID(id string) error {
 	if !idPattern.MatchString(id) {
-		return errors.New("must be 1 to 64 of A-Z a-z 0-9 . _ -")
+		return errors.New("must be 1 to 64 characters from A-Z a-z 0-9 . _ -")
 	}
 	return nil
 }
@@ -288,7 +288,7 @@ func CheckListen(addr string) error {
 // splitAddress returns the host from HOST:PORT, and checks that the port is at least leastPort.
 func splitAddress(addr string, leastPort int) (host string, err error) {
 	if strings.Contains(addr, "://") {
-		return "", errors.New(addressForm + " (without http:// or the like)")
+		return "", errors.New(addressForm + " (without a scheme such as http://)")
 	}
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {

@@ -55,7 +55,7 @@ func (c *Cluster) checkRegions(cmd *store.Command) error {
 	}
 	for i := range cmd.Catalog.Draft.Limits {
 		if len(cmd.Catalog.Draft.Limits[i].Regions) > 0 {
-			return reject("a quota names regions, but this cluster has no name among them: start its nodes with --region and --link")
+			return reject("a quota lists regions, but this cluster is not one of them: start its nodes with --region and --link")
 		}
 	}
 	return nil
@@ -81,7 +81,7 @@ func (c *Cluster) RespondToRegion(ctx context.Context, from string, message []by
 func forwardRegionMessage(ctx context.Context, leader clusterpb.ClusterClient, from string, message []byte) ([]byte, error) {
 	r, err := leader.AnswerRegion(ctx, &clusterpb.AnswerRegionRequest{Region: from, Message: message})
 	if status.Code(err) == codes.Unimplemented {
-		err = toWire(conflict("the leader of this region runs an older release, which shares no quotas with other regions: update all nodes"))
+		err = toWire(conflict("this region's leader runs an older release that cannot share quotas with other regions: upgrade all nodes"))
 	}
 	return r.GetAnswer(), err
 }
@@ -92,7 +92,7 @@ func (c *Cluster) handleRegionMessage(ctx context.Context, from string, message 
 	case !c.store.IsLeader():
 		return nil, store.ErrNotLeader
 	case c.respond == nil:
-		return nil, conflict("the leader of this region, node %s, shares no quotas with other regions: start all nodes with the same --region and --link", c.cfg.ID)
+		return nil, conflict("this region's leader, node %s, is not configured to share quotas: start all nodes with the same --region and --link", c.cfg.ID)
 	}
 	return c.respond(ctx, from, message)
 }

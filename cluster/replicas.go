@@ -52,7 +52,7 @@ func (c *Cluster) checkpoint(ctx context.Context) {
 		return
 	}
 	if behind := c.store.TimeBehind(); behind > clockSpread {
-		c.cfg.Logger.Warn("cluster time stands still, and no quota window ends: a leader before this one had a clock far ahead of its own",
+		c.cfg.Logger.Warn("cluster time is paused and no quota window can end, because a previous leader's clock was far ahead of this one's",
 			"untilSeconds", behind.Seconds())
 	}
 	ctx, cancel := context.WithTimeout(ctx, digestTimeout)
@@ -67,7 +67,7 @@ func (c *Cluster) checkpoint(ctx context.Context) {
 	right := rightDigest(servers, digests, c.cfg.ID)
 	for i, s := range servers {
 		if digests[i] != nil && right != nil && !bytes.Equal(digests[i], right) {
-			c.cfg.Logger.Error("a member's state differs from the others': it decides no quotas any more", "member", s.ID, "index", res.Index)
+			c.cfg.Logger.Error("a member's state has diverged; it no longer decides quotas", "member", s.ID, "index", res.Index)
 			c.digestOf(ctx, s, res.Index, right)
 		}
 	}
@@ -129,7 +129,7 @@ func (c *Cluster) diverge(index uint64) {
 	c.mu.Lock()
 	first := c.diverged == ""
 	if first {
-		c.diverged = fmt.Sprintf("this node's state differs from the others' at index %d of the log: start it again with --join and an empty data directory", index)
+		c.diverged = fmt.Sprintf("this node's state diverged from the cluster's at log index %d: restart it with --join and an empty data directory", index)
 	}
 	why := c.diverged
 	c.mu.Unlock()
@@ -191,7 +191,7 @@ func (c *Cluster) raiseLevel(ctx context.Context) {
 		c.store.RaiseLevel(common)
 		// The new level takes effect with the next log entry, so write one now.
 		if _, err := c.store.Apply(ctx, store.Command{Kind: store.KindCheckpoint}); err == nil {
-			c.cfg.Logger.Info("all members know newer rules: entries are applied by them from now on", "rules", uint32(common))
+			c.cfg.Logger.Info("all members support a newer feature level; enabling it", "rules", uint32(common))
 		}
 	}
 }
@@ -241,7 +241,7 @@ func (o *Others) ClockOffset(members []store.Server) (offset time.Duration, know
 	}
 	offset = medianOffset(ahead)
 	if offset != 0 {
-		o.transport.logger.Warn("this node's clock is far off those of the other voters; while it leads, time is counted on from theirs",
+		o.transport.logger.Warn("this node's clock is far from the other voters'; using their time while it is the leader",
 			"aheadSeconds", (-offset).Seconds(), "allowedSeconds", clockSpread.Seconds())
 	}
 	return offset, true

@@ -75,7 +75,7 @@ func (c *Cluster) watchHolders(ctx context.Context) {
 		for _, lost := range failureDetector.Lost(time.Since(begin), holders, func(node string) concurrency.Reach { return reach[node] }) {
 			done, err := c.store.Propose(store.Command{Kind: store.KindFreeSlots, Process: lost}).Wait(ctx)
 			if err == nil && done.Freed {
-				c.cfg.Logger.Warn("a node is lost: the places of its calls are free", "id", lost.Node)
+				c.cfg.Logger.Warn("a node is lost; releasing its concurrency slots", "id", lost.Node)
 			}
 		}
 	}

@@ -166,7 +166,7 @@ func (c *Cluster) setRemoved(removed bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if removed && !c.removed {
-		c.cfg.Logger.Warn("this node was removed from the cluster; it serves no clients until it joins again")
+		c.cfg.Logger.Warn("this node was removed from the cluster and serves no clients until it rejoins")
 	}
 	c.removed = removed
 }

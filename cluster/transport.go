@@ -437,7 +437,7 @@ func (s *certificates) config(cluster string) (*tls.Config, error) {
 func (s *certificates) check(c net.Conn, cluster, id string) error {
 	haveCluster, haveID, err := s.authority.Verify(c.(*tls.Conn).ConnectionState().PeerCertificates)
 	if err == nil && (haveCluster != cluster || haveID != id) {
-		err = fmt.Errorf("it says that it is %q of cluster %q, its certificate %q of %q", id, cluster, haveID, haveCluster)
+		err = fmt.Errorf("it identifies itself as %q of cluster %q, but its certificate says %q of %q", id, cluster, haveID, haveCluster)
 	}
 	return err
 }

@@ -42,11 +42,11 @@ func (c *Cluster) watchUsage(ctx context.Context) {
 		case <-pause.C:
 		}
 		if err := c.copyUsage(ctx); err != nil && ctx.Err() == nil {
-			c.cfg.Logger.Warn("could not copy usage records from all members; the node tries again", "error", err)
+			c.cfg.Logger.Warn("cannot copy usage records from all members; retrying", "error", err)
 		}
 		if days := c.cfg.UsageDays; days > 0 {
 			if err := c.store.Usage().Expire(c.cfg.Clock().AddDate(0, 0, -days)); err != nil {
-				c.cfg.Logger.Warn("could not delete old usage records", "error", err)
+				c.cfg.Logger.Warn("cannot delete old usage records", "error", err)
 			}
 		}
 		pause.Reset(usageEvery)

@@ -164,7 +164,7 @@ func TestBadInput(t *testing.T) {
 		{"leave, a list", "POST", "/v1/cluster/leave", `["n1"]`, 422, "object"},
 		{"transfer to nobody", "POST", "/v1/cluster/transfer", `{"id":"n99"}`, 404, "n99"},
 		{"transfer to no name", "POST", "/v1/cluster/transfer", `{"id":""}`, 422, "$.id: "},
-		{"no such call", "POST", "/v1/cluster/recover", "", 404, "/v1/cluster/recover"},
+		{"no such route", "POST", "/v1/cluster/recover", "", 404, "/v1/cluster/recover"},
 	}
 	c.Raised()
 	before, digest := picture(t, leader), c.Digest()

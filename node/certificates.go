@@ -48,25 +48,25 @@ func (c *Config) acmeProblems() (errs []error) {
 			bad("--%s %q: must be an email address, such as ops@shop.example", flagACMEEmail, c.ACME.Email)
 		}
 		if c.ClusterKey == "" {
-			bad("--%s: give --%s too: the keys of certificates are encrypted with a key that comes from it", flagACMEEmail, ClusterKeyFile)
+			bad("--%s: requires --%s, because certificate keys are encrypted with the cluster key", flagACMEEmail, ClusterKeyFile)
 		}
 		if u, err := url.Parse(c.ACME.CA); err != nil || u.Scheme != "https" || u.Host == "" || u.User != nil {
 			bad("--%s %q: must be the https URL of a CA's ACME directory, such as %s", flagACMECA, c.ACME.CA, acme.LetsEncrypt)
 		}
 	} else if c.ACME.Root != "" {
-		bad("--%s: give --%s too: without it, no certificate is ordered", flagACMERoot, flagACMEEmail)
+		bad("--%s: requires --%s, which enables automatic certificates", flagACMERoot, flagACMEEmail)
 	}
 	if (c.ACME.ExternalKeyID == "") != (c.ACME.ExternalKeyFile == "") {
-		bad("--%s and --%s: give both, or neither", flagEABKeyID, flagEABKeyFile)
+		bad("--%s and --%s: must be set together", flagEABKeyID, flagEABKeyFile)
 	} else if c.ACME.ExternalKeyID != "" && c.ACME.Email == "" {
-		bad("--%s: give --%s too: without it, no certificate is ordered", flagEABKeyID, flagACMEEmail)
+		bad("--%s: requires --%s, which enables automatic certificates", flagEABKeyID, flagACMEEmail)
 	}
 	if c.HTTPListen != "" {
 		if err := cluster.CheckListen(c.HTTPListen); err != nil {
 			bad("--%s %q: %w", flagHTTPListen, c.HTTPListen, err)
 		}
 		if !c.clientsUseTLS() {
-			bad("--%s: give --%s or --%s too: it redirects to https, which the client port does not speak without a certificate", flagHTTPListen, flagClientCert, flagACMEEmail)
+			bad("--%s: requires --%s or --%s, because it redirects to https and the client port has no certificate", flagHTTPListen, flagClientCert, flagACMEEmail)
 		}
 	}
 	return errs
@@ -146,7 +146,7 @@ func (n *Node) chooseCertificate(c *tls.Config) {
 	}
 }
 
-var errWildcard = errors.New("the cluster can order no certificate for a wildcard: give the nodes one with --" + flagClientCert)
+var errWildcard = errors.New("ACME cannot be used for a wildcard host: provide its certificate with --" + flagClientCert)
 
 // checkPublicHost returns an error if a public URL's host cannot get a certificate.
 func (n *Node) checkPublicHost(host string) error {
@@ -206,7 +206,7 @@ func namesOf(leaf *x509.Certificate) []string {
 }
 
 var certificateEnds = prometheus.NewDesc("tollgate_certificate_ends_seconds",
-	"Unix time at which a certificate of a file ends, or of a document: use is clients, admin or backend.", []string{"use", "domain", "file"}, nil)
+	"Unix time at which a certificate from a file or an API's config expires. The use label is clients, admin or backend.", []string{"use", "domain", "file"}, nil)
 
 // certificateMetrics exports the expiry times of certificates that must be renewed manually.
 type certificateMetrics struct{ *Node }

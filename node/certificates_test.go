@@ -111,7 +111,7 @@ func TestOrderedCertificates(t *testing.T) {
 	cert, key := ca.pair("ordered", "a.test")
 	order(t, n, cert, key, "a.test")
 	r := securely(t, client, n, "", "POST", "/v1/domains?deploy=true", document)
-	if want := `https://*.c.test: the cluster can order no certificate for a wildcard: give the nodes one with --tls-cert`; r.status/100 != 2 || !strings.Contains(r.body, want) || strings.Contains(r.body, "https://a.test:") {
+	if want := `https://*.c.test: ACME cannot be used for a wildcard host: provide its certificate with --tls-cert`; r.status/100 != 2 || !strings.Contains(r.body, want) || strings.Contains(r.body, "https://a.test:") {
 		t.Errorf("the import answers %v", r)
 	}
 	nodetest.Eventually(t, "a failed order is listed", func() bool {
@@ -309,14 +309,14 @@ func TestClientTLSReload(t *testing.T) {
 		{cert, "no PEM", "--tls-cert " + cert + ", --tls-key " + key + ": "},
 		{key, string(mustRead(t, other)), "--tls-cert " + cert + ", --tls-key " + key + ": "},
 		{key, "", "--tls-cert " + cert + ", --tls-key " + key + ": "},
-		{clients.file, "no PEM", "--client-ca " + clients.file + ": holds no certificate (PEM)"},
+		{clients.file, "no PEM", "--client-ca " + clients.file + ": contains no PEM certificate"},
 	} {
 		good := mustRead(t, broken.path)
 		replaceFile(t, broken.path, broken.content)
 		if err := c.Nodes[0].Reload(); err == nil || !strings.Contains(err.Error(), broken.want) {
 			t.Errorf("reloaded: %v, want %s", err, broken.want)
 		}
-		if !strings.Contains(log.String(), "cannot reload; what was loaded before stays in use") || shown() != "n9.example" {
+		if !strings.Contains(log.String(), "cannot reload a file; keeping the previous contents") || shown() != "n9.example" {
 			t.Errorf("shown %s; log\n%s", shown(), log.String())
 		}
 		replaceFile(t, broken.path, string(good))
@@ -391,9 +391,9 @@ func TestClientTLSFiles(t *testing.T) {
 		"key of another":       {[]string{cert}, []string{otherKey}, "", "--tls-cert " + cert + ", --tls-key " + otherKey + ": tls: private key does not match public key"},
 		"second is mismatched": {[]string{cert, cert}, []string{key, otherKey}, "", "--tls-cert " + cert + ", --tls-key " + otherKey + ": "},
 		"swapped":              {[]string{key}, []string{cert}, "", "--tls-cert " + key + ", --tls-key " + cert + ": "},
-		"key for everybody":    {[]string{cert}, []string{open}, "", "--tls-key " + open + ": everybody on this machine can read or change it (mode 0644): chmod o-rw " + open},
+		"key for everybody":    {[]string{cert}, []string{open}, "", "--tls-key " + open + ": is readable or writable by every user on this machine (mode 0644): run chmod o-rw " + open},
 		"no CA":                {[]string{cert}, []string{key}, "/nowhere", "--client-ca /nowhere: no such file or directory"},
-		"CA that is none":      {[]string{cert}, []string{key}, key, "--client-ca " + key + ": holds no certificate (PEM)"},
+		"CA that is none":      {[]string{cert}, []string{key}, key, "--client-ca " + key + ": contains no PEM certificate"},
 	} {
 		cfg := valid()
 		cfg.TLSCert, cfg.TLSKey, cfg.ClientCA = c.certs, c.keys, c.ca

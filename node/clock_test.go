@@ -48,7 +48,7 @@ func TestLeaderAhead(t *testing.T) {
 		t.Errorf("the window ends at %d, by the leader with the wrong clock at %d", ends, after)
 	}
 	nodetest.Eventually(t, "it warns", func() bool {
-		return strings.Contains(log.String(), "this node's clock is far off those of the other voters")
+		return strings.Contains(log.String(), "this node's clock is far from the other voters'")
 	})
 	c.Digest()
 }

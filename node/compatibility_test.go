@@ -10,7 +10,7 @@ import (
 const firstGoRelease = "cb79f47e852871c0b325c7f75b7aa20e8c56c37f"
 
 // TestOutsideProgram checks that a program using the public Go packages compiles and behaves the same against
-// release 1.0.0 and against this checkout; see docs/compatibility.md.
+// release 1.0.0 and against this checkout; see docs/reference/compatibility.md.
 func TestOutsideProgram(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")

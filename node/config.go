@@ -181,32 +181,32 @@ func (c *Config) Validate() error {
 		bad("--log-store %q: must be %s or %s", c.LogStore, store.BoltDB, store.WAL)
 	}
 	if c.Bootstrap && c.Nonvoter {
-		bad("--bootstrap and --nonvoter: the founder of a cluster must vote")
+		bad("--bootstrap and --nonvoter: the node that creates a cluster must be a voter")
 	}
 	for _, u := range c.Join {
 		p, err := url.Parse(u)
 		switch {
 		case err != nil || (p.Scheme != "http" && p.Scheme != "https") || p.Host == "":
-			bad("--join %q: must be an admin URL of a member, such as %s://127.0.0.1:9001", u, c.adminScheme())
+			bad("--join %q: must be a member's admin URL, such as %s://127.0.0.1:9001", u, c.adminScheme())
 		case c.ClusterKey != "" && p.Scheme == "http":
-			bad("--join %q: with a cluster key every member's admin API is TLS: must begin with https://", u)
+			bad("--join %q: must begin with https://, because the admin API uses TLS when there is a cluster key", u)
 		}
 	}
 	if err := pki.CheckKeys(c.ClusterKey); err != nil {
 		bad("--%s: %w", ClusterKeyFile, err)
 	}
 	if c.Token != "" && len(c.Token) < pki.MinKeyLength {
-		bad("--token-file: the token has %d characters, must have at least %d; `openssl rand -hex 32` makes one", len(c.Token), pki.MinKeyLength)
+		bad("--token-file: the token has %d characters, but needs at least %d; generate one with `openssl rand -hex 32`", len(c.Token), pki.MinKeyLength)
 	}
 	if c.UsageWebhookTokenFile != "" && c.UsageWebhook == "" {
 		bad("--usage-webhook-token-file: requires --usage-webhook, which is where the token is sent")
 	}
 	for _, hook := range []struct{ name, url, keyFile string }{{"event-webhook", c.EventWebhook, c.EventWebhookKeyFile}, {"usage-webhook", c.UsageWebhook, c.UsageWebhookKeyFile}} {
 		if u, err := url.Parse(hook.url); hook.url != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil) {
-			bad("--%s: must be the URL of a server, such as https://alerts.example/tollgate, without a user or a password", hook.name)
+			bad("--%s: must be a URL without credentials, such as https://alerts.example/tollgate", hook.name)
 		}
 		if hook.keyFile != "" && hook.url == "" {
-			bad("--%s-key-file: give --%[1]s too: it signs what is sent there", hook.name)
+			bad("--%s-key-file: requires --%[1]s, whose requests it signs", hook.name)
 		}
 	}
 	if c.OTLPEndpoint != "" {
@@ -215,7 +215,7 @@ func (c *Config) Validate() error {
 		}
 	}
 	if (c.AdminTLSCert == "") != (c.AdminTLSKey == "") {
-		bad("--%s and --%s: give both, or neither", flagTLSCert, flagTLSKey)
+		bad("--%s and --%s: must be set together", flagTLSCert, flagTLSKey)
 	}
 	errs = append(errs, c.clientProblems()...)
 	errs = append(errs, c.acmeProblems()...)
@@ -229,10 +229,10 @@ func (c *Config) Validate() error {
 func (c *Config) clientProblems() (errs []error) {
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if certs, keys := len(c.TLSCert), len(c.TLSKey); certs != keys {
-		bad("--%s and --%s: give a key for each certificate, in the same order: %d and %d are given", flagClientCert, flagClientKey, certs, keys)
+		bad("--%s and --%s: each certificate needs a key, in the same order; got %d and %d", flagClientCert, flagClientKey, certs, keys)
 	}
 	if c.ClientCA != "" && !c.clientsUseTLS() {
-		bad("--%s: clients show certificates over TLS only: give --%s and --%s too", flagClientCA, flagClientCert, flagClientKey)
+		bad("--%s: client certificates need TLS, so also set --%s and --%s", flagClientCA, flagClientCert, flagClientKey)
 	}
 	c.DataPlane.TrustedProxies = nil
 	for _, text := range c.TrustedProxies {
@@ -244,7 +244,7 @@ func (c *Config) clientProblems() (errs []error) {
 		c.DataPlane.TrustedProxies = append(c.DataPlane.TrustedProxies, p)
 	}
 	if c.DataPlane.ProxyProtocol && len(c.TrustedProxies) == 0 {
-		bad("--proxy-protocol: only trusted proxies are asked for a PROXY header: give --%s too", flagTrustedProxies)
+		bad("--proxy-protocol: requires --%s, because only trusted proxies may send a PROXY header", flagTrustedProxies)
 	}
 	return errs
 }
@@ -266,14 +266,14 @@ func (c *Config) addressProblems() (errs []error) {
 			continue
 		}
 		if a.missing != "" && !loopback(a.listen) {
-			bad("--%s %s can be reached by others: give %s, or listen on 127.0.0.1", a.flag, a.listen, a.missing)
+			bad("--%s %s is reachable from other machines: set %s, or listen on 127.0.0.1", a.flag, a.listen, a.missing)
 		}
 		if a.advertise != "" {
 			if err := cluster.CheckAddress(a.advertise); err != nil {
 				bad("--advertise-%s %q: %w", a.flag, a.advertise, err)
 			}
 		} else if !reachable(a.listen) {
-			bad("--%s %s names no address that others could reach: give --advertise-%s HOST:PORT too", a.flag, a.listen, a.flag)
+			bad("--%s %s is not an address that other nodes can connect to: also set --advertise-%s HOST:PORT", a.flag, a.listen, a.flag)
 		}
 	}
 	return errs

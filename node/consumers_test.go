@@ -417,7 +417,7 @@ func TestTakeInConsumers(t *testing.T) {
 	api(t, c.Nodes[0], "PUT", path+"/kim", "{}").is(t, 200)
 	api(t, c.Nodes[0], "POST", path+"/kim/keys", `{"sha256":"`+digest(key(many-1))+`"}`).is(t, 200)
 	r := api(t, c.Nodes[0], "POST", path, body(rows...))
-	if r.is(t, 409); !strings.Contains(r.body, `{"path":"$.consumers[4999].sha256[0]","message":"the consumer \"kim\" of \"shop\" has this key"}`) {
+	if r.is(t, 409); !strings.Contains(r.body, `{"path":"$.consumers[4999].sha256[0]","message":"this key already belongs to consumer \"kim\" of \"shop\""}`) {
 		t.Errorf("the answer is %.300s", r.body)
 	}
 	if got := keyStatus(t, c.Nodes[0], "shop", key(0)); got != 401 {

@@ -184,7 +184,7 @@ func (c control) changeWindow(ctx context.Context, cmd store.Command, value []by
 		return quota.ErrNoLimit
 	}
 	if rule.Meter && cmd.Kind == store.KindAdjust {
-		return &admin.Rejection{Message: "this is a meter, which only counts and has no limit to adjust: choose a limit that has a maximum"}
+		return &admin.Rejection{Message: "this is a meter, which only counts and has no limit to adjust"}
 	}
 	if store.HasNamedCallers(rule.By) && len(value) <= store.MaxCallerBytes {
 		cmd.Caller = string(value)
@@ -235,7 +235,7 @@ func (c control) Restore(ctx context.Context, b *store.Restorable) (uint64, []st
 		return 0, nil, err
 	}
 	if err := c.n.store.RestoreUsage(b); err != nil {
-		return 0, nil, fmt.Errorf("domains, quotas and consumers are restored, usage records are not: %w", err)
+		return 0, nil, fmt.Errorf("APIs, quotas and consumers were restored, but usage records were not: %w", err)
 	}
 	if err := c.n.domains.await(ctx, done.Index); err != nil {
 		return 0, nil, err
@@ -251,7 +251,7 @@ func (c control) audit(ctx context.Context, action, of string) {
 	}
 	act := store.Command{Kind: store.KindAudit, By: admin.Origin(ctx), Action: action, Of: of}
 	if _, err := c.n.cluster.Apply(ctx, act); err != nil {
-		c.n.cfg.Logger.Warn("the audit lacks what an administrator did", "action", action, "of", of, "name", act.By.Name, "error", err)
+		c.n.cfg.Logger.Warn("cannot record an admin action in the audit log", "action", action, "of", of, "name", act.By.Name, "error", err)
 	}
 }
 
@@ -401,20 +401,20 @@ func (c control) Ready() ([]admin.Check, bool) {
 	n := c.n
 	checks := []admin.Check{{Name: "member"}, {Name: "leader"}, {Name: "serving"}}
 	if member, removed := n.cluster.Membership(); removed {
-		checks[0].Problem = "this node was removed from the cluster; restart it with --join to return"
+		checks[0].Problem = "this node was removed from the cluster; restart it with --join to rejoin"
 	} else if why := n.whyNotJoined(); !member && why != "" {
-		checks[0].Problem = "this node belongs to no cluster yet and goes on trying to join: " + why
+		checks[0].Problem = "this node is not in a cluster yet and is still trying to join: " + why
 	} else if !member {
-		checks[0].Problem = "this node belongs to no cluster yet: join it at a member with POST /v1/cluster/join"
+		checks[0].Problem = "this node is not in a cluster yet: add it with POST /v1/cluster/join on a member"
 	} else if refused := n.rejectionReason(); refused != "" {
-		checks[0].Problem = "the cluster does not accept this node: " + refused
+		checks[0].Problem = "the cluster rejected this node: " + refused
 	} else if claimed := n.membershipConflict(); claimed != "" {
 		checks[0].Problem = claimed
 	} else if diverged := n.cluster.Diverged(); diverged != "" {
 		checks[0].Problem = diverged
 	}
 	if leader, _ := n.store.Leader(); leader == "" {
-		checks[1].Problem = "no leader is known now"
+		checks[1].Problem = "no known leader"
 		if why := n.transport.Stranger(); why != "" {
 			checks[1].Problem += "; " + why
 		}

@@ -28,7 +28,7 @@ func TestDiverged(t *testing.T) {
 	victim.Start()
 	nodetest.Eventually(t, "it is found", func() bool {
 		r := readyz(t, victim)
-		return r.status == 503 && strings.Contains(r.body, "differs from the others'")
+		return r.status == 503 && strings.Contains(r.body, "diverged from the cluster's")
 	})
 	nodetest.Eventually(t, "it refuses clients", func() bool { return refusesClients(victim.ProxyAddr()) })
 	if v, err := victim.Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err == nil {

@@ -79,9 +79,9 @@ func (d *domains) publish() {
 			case err == nil:
 				dep = proxy.Deployment{Domain: doc.Domain, Serial: e.Deployed.Serial}
 			case had:
-				d.logger.Error("this release cannot read what was deployed; the revision before it goes on", "domain", e.Key, "revision", e.Deployed.Number, "error", err)
+				d.logger.Error("this release cannot read the deployed revision; still serving the previous one", "domain", e.Key, "revision", e.Deployed.Number, "error", err)
 			default:
-				d.logger.Error("this release cannot read what is deployed; the domain is not served", "domain", e.Key, "revision", e.Deployed.Number, "error", err)
+				d.logger.Error("this release cannot read the deployed revision; the API is not being served", "domain", e.Key, "revision", e.Deployed.Number, "error", err)
 				unreadable = append(unreadable, e.Key)
 				continue
 			}
@@ -94,7 +94,7 @@ func (d *domains) publish() {
 		}
 	}
 	if err := d.proxy.Publish(set); err != nil {
-		d.logger.Error("a deployed domain cannot be served; its last revision goes on", "error", err)
+		d.logger.Error("cannot serve the deployed revision; still serving the previous one", "error", err)
 	}
 	d.limits.Publish(limits)
 	d.served = served
@@ -107,7 +107,7 @@ func (d *domains) publish() {
 // respond with HTTP 404 (error 40400) while other nodes serve it normally.
 func (d *domains) problem() string {
 	if names := d.unreadable.Load(); names != nil && *names != "" {
-		return "this release cannot read the live documents of " + *names + ": the log says why; run the release that the other nodes run"
+		return "this release cannot read the live documents of " + *names + ": see the log for details, and run the same release as the other nodes"
 	}
 	return ""
 }
@@ -153,17 +153,17 @@ func (n *Node) checkTarget(u *url.URL) error {
 		{"cluster", n.ClusterAddr()}, {"cluster", self.ClusterAddress},
 	} {
 		if sameAddress(target, own.addr) || listensAt(own.addr, target) {
-			return fmt.Errorf("is the %s address of this node, which is not for clients: name the backend", own.what)
+			return fmt.Errorf("is this node's %s address, which clients must not reach: use the backend's URL", own.what)
 		}
 	}
 	for id, m := range n.store.Members() {
 		if sameAddress(target, m.AdminAddress) {
-			return fmt.Errorf("is the admin address of the member %s, which is not for clients: name the backend", id)
+			return fmt.Errorf("is the admin address of member %s, which clients must not reach: use the backend's URL", id)
 		}
 	}
 	for _, s := range n.store.Servers().List {
 		if sameAddress(target, s.Address) {
-			return fmt.Errorf("is the cluster address of the member %s, which is not for clients: name the backend", s.ID)
+			return fmt.Errorf("is the cluster address of member %s, which clients must not reach: use the backend's URL", s.ID)
 		}
 	}
 	return nil

@@ -255,8 +255,8 @@ func TestPublicURLIsRefused(t *testing.T) {
 		says           string
 	}{
 		{"one", "&deploy=true", "https://api.example/v1", http.StatusOK, ""},
-		{"two", "&deploy=true", "http://API.example/v1/", http.StatusConflict, `of the domain \"one\"`},
-		{"two", "", "http://API.example/v1/", http.StatusOK, `of the domain \"one\"`}, // only a warning
+		{"two", "&deploy=true", "http://API.example/v1/", http.StatusConflict, `of the API \"one\"`},
+		{"two", "", "http://API.example/v1/", http.StatusOK, `of the API \"one\"`}, // only a warning
 		{"one", "&deploy=true", "https://api.example/v2", http.StatusOK, "does not have https://api.example/v1"},
 		{"two", "&deploy=true", "http://api.example/v1", http.StatusOK, ""},
 	} {
@@ -264,7 +264,7 @@ func TestPublicURLIsRefused(t *testing.T) {
 			t.Errorf("%+v: %s", tc, body)
 		}
 	}
-	if r := api(t, c.Nodes[0], http.MethodPost, "/v1/domains/one/deploy", `{"revision":1}`); r.status != http.StatusConflict || !r.says(`of the domain "two"`) {
+	if r := api(t, c.Nodes[0], http.MethodPost, "/v1/domains/one/deploy", `{"revision":1}`); r.status != http.StatusConflict || !r.says(`of the API "two"`) {
 		t.Errorf("the roll back: %v", r)
 	}
 	if r := api(t, c.Nodes[1], http.MethodGet, "/v1/domains", ""); !strings.Contains(r.body, `"publicUrls":["https://api.example/v2"]`) || !strings.Contains(r.body, `"publicUrls":["http://api.example/v1"]`) {
@@ -299,18 +299,18 @@ func TestOwnAddressAsTarget(t *testing.T) {
 	}
 	const plain = `{"swagger":"2.0","info":{"title":"t"},"basePath":"/k","schemes":["http"],"paths":{}}`
 	for name, what := range map[string]struct{ url, says string }{
-		"own admin":         {"http://" + first.AdminAddr() + "/v1/domains", "is the admin address of this node"},
-		"own, unspecified":  {"http://" + at("0.0.0.0", first.AdminAddr()), "is the admin address of this node"},
-		"own, as IPv6 too":  {"http://" + at("::", first.ClusterAddr()), "is the cluster address of this node"},
-		"own, by https":     {"https://" + first.AdminAddr(), "is the admin address of this node"},
-		"own, advertised":   {"http://" + strings.ToUpper(advertised), "is the admin address of this node"},
-		"own, dot at end":   {"http://" + strings.Replace(advertised, ":", ".:", 1), "is the admin address of this node"},
-		"own cluster":       {"http://" + first.ClusterAddr(), "is the cluster address of this node"},
-		"a member's admin":  {"http://" + second.AdminAddr(), "is the admin address of the member n2"},
-		"a member's port 7": {"http://" + second.ClusterAddr(), "is the cluster address of the member n2"},
+		"own admin":         {"http://" + first.AdminAddr() + "/v1/domains", "is this node's admin address"},
+		"own, unspecified":  {"http://" + at("0.0.0.0", first.AdminAddr()), "is this node's admin address"},
+		"own, as IPv6 too":  {"http://" + at("::", first.ClusterAddr()), "is this node's cluster address"},
+		"own, by https":     {"https://" + first.AdminAddr(), "is this node's admin address"},
+		"own, advertised":   {"http://" + strings.ToUpper(advertised), "is this node's admin address"},
+		"own, dot at end":   {"http://" + strings.Replace(advertised, ":", ".:", 1), "is this node's admin address"},
+		"own cluster":       {"http://" + first.ClusterAddr(), "is this node's cluster address"},
+		"a member's admin":  {"http://" + second.AdminAddr(), "is the admin address of member n2"},
+		"a member's port 7": {"http://" + second.ClusterAddr(), "is the cluster address of member n2"},
 	} {
 		for where, doc := range map[string]string{"backend": proxy(what.url), "second target": targets(what.url), "Pre API": preAPI(what.url)} {
-			if r := api(t, first, "POST", "/v1/domains?dryRun=true", doc); r.status != 422 || !r.says(what.says) || !r.says("name the backend") {
+			if r := api(t, first, "POST", "/v1/domains?dryRun=true", doc); r.status != 422 || !r.says(what.says) || !r.says("use the backend's URL") {
 				t.Errorf("%s as %s: %v", name, where, r)
 			}
 		}
@@ -346,7 +346,7 @@ func TestTargetOnAllAddresses(t *testing.T) {
 		}
 		doc := strings.Replace(swagger("shop", "Shop", "", ""), "http://127.0.0.1:1", u, 1)
 		r := securely(t, client, n, tokenOf("admin"), "POST", "/v1/domains?dryRun=true", doc)
-		if r.status != 422 || !r.says("is the admin address of this node") {
+		if r.status != 422 || !r.says("is this node's admin address") {
 			t.Errorf("%s: %v", u, r)
 		}
 	}
@@ -365,7 +365,7 @@ func TestWhatHasNoEffect(t *testing.T) {
 		}
 	}
 	r := api(t, n, "PUT", "/v1/domains/d/consumers/kim", `{}`)
-	if r.status != 200 || !strings.Contains(r.body, "no plugin API_KEY") {
+	if r.status != 200 || !strings.Contains(r.body, "does not have the plugin API_KEY") {
 		t.Errorf("without API_KEY: %v", r)
 	}
 	api(t, n, "PUT", "/v1/domains/d", strings.Replace(doc, `"plugins":{"HTTP_PROXY"`, `"plugins":{"API_KEY":{},"HTTP_PROXY"`, 1)).is(t, 200)

@@ -56,10 +56,10 @@ func newEvents(leads func() bool, name func(*quota.Event) string, logger *slog.L
 	e := &events{
 		leads: leads, name: name, logger: logger, hook: hook, queue: make(chan quota.Event, eventQueue), listeners: map[chan api.Event]bool{},
 		alerts: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "tollgate_quota_alerts_total", Help: "On the leader: windows that reached a percentage of alertPercent. The log and /v1/events name them.",
+			Name: "tollgate_quota_alerts_total", Help: "Quota windows that reached an alert threshold (leader only). The log and /v1/events identify them.",
 		}),
 		dropped: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "tollgate_events_dropped_total", Help: "Events that a listener or the webhook missed, because it or the node was too slow.",
+			Name: "tollgate_events_dropped_total", Help: "Events that a subscriber or the webhook missed because it or the node was too slow.",
 		}),
 	}
 	reg.MustRegister(e.alerts, e.dropped)
@@ -123,7 +123,7 @@ func (e *events) publish(one quota.Event) {
 	event := newEvent(one, e.name(&one))
 	e.mu.Lock()
 	if one.Percent == 0 {
-		e.sharedBy, e.sharedUntil = fmt.Sprintf("the domain %s has more callers by %s than maxCallers", one.Domain, one.Name.By), time.UnixMilli(one.Ends)
+		e.sharedBy, e.sharedUntil = fmt.Sprintf("API %s has more callers by %s than maxCallers allows", one.Domain, one.Name.By), time.UnixMilli(one.Ends)
 	}
 	if len(e.recent) == maxRecentEvents {
 		e.recent = append(e.recent[:0], e.recent[maxRecentEvents/10:]...)
@@ -141,7 +141,7 @@ func (e *events) publish(one quota.Event) {
 		return
 	}
 	if one.Percent == 0 {
-		e.logger.Warn("a quota has more callers than maxCallers: new ones share a counter, and may be refused early", "domain", event.Domain, "endpoint", one.Name.Endpoint,
+		e.logger.Warn("a quota has exceeded maxCallers; new callers share a counter and may be rejected early", "domain", event.Domain, "endpoint", one.Name.Endpoint,
 			"window", event.Window, "by", event.By, "maxUsageQuota", one.Max, "windowEndsAt", event.WindowEndsAt)
 		return
 	}
@@ -153,7 +153,7 @@ func (e *events) publish(one quota.Event) {
 				attrs = append(attrs, a)
 			}
 		}
-		e.logger.Warn("a quota has come to a threshold", append(attrs,
+		e.logger.Warn("a quota reached an alert threshold", append(attrs,
 			"callerDigest", event.CallerDigest, "percent", one.Percent, "used", one.Used, "maxUsageQuota", one.Max, "windowEndsAt", event.WindowEndsAt)...)
 	}
 	if e.hook != nil && !e.hook.Enqueue(event) {
@@ -184,7 +184,7 @@ func (e *events) sharedCounters() string {
 	if !time.Now().Before(e.sharedUntil) {
 		return ""
 	}
-	return fmt.Sprintf("%s: new ones share a counter until %s", e.sharedBy, e.sharedUntil.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("%s: new callers share a counter until %s", e.sharedBy, e.sharedUntil.UTC().Format(time.RFC3339))
 }
 
 // mayLog reports whether another event may be logged in the current second.

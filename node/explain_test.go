@@ -130,12 +130,12 @@ func TestExplainQuota(t *testing.T) {
 	}
 	agree(0, "kim", "/few", 0, "")
 	agree(1, "kim", "/few", 0, "")
-	agree(2, "kim", "/few", 20004, "the endpoint's quota of 2 per 3600 s is used up until 20")
-	agree(0, "lee", "/few", 20004, "the endpoint's quota of 2 per 3600 s is used up until 20")
+	agree(2, "kim", "/few", 20004, "the route's quota of 2 per 3600 s is exhausted until 20")
+	agree(0, "lee", "/few", 20004, "the route's quota of 2 per 3600 s is exhausted until 20")
 	api(t, c.Nodes[0], "POST", "/v1/domains/q/quota/adjust", `{"endpoint":"GET /few","window":3600,"add":-1}`).is(t, 200)
-	agree(0, "lee", "/few", 20004, "the endpoint's quota of 1 per 3600 s is used up until 20") // the adjusted limit, not the spec's
+	agree(0, "lee", "/few", 20004, "the route's quota of 1 per 3600 s is exhausted until 20") // the adjusted limit, not the spec's
 	agree(1, "kim", "/x", 0, "")
-	agree(2, "kim", "/x", 20004, "the domain's quota of 3 per 3600 s by consumer (kim) is used up until 20")
+	agree(2, "kim", "/x", 20004, "the API's quota of 3 per 3600 s by consumer (kim) is exhausted until 20")
 	agree(0, "lee", "/x", 0, "")
-	agree(1, "lee", "/dear", 20004, "the domain's quota of 3 per 3600 s by consumer (lee) has 2 left until 20")
+	agree(1, "lee", "/dear", 20004, "the API's quota of 3 per 3600 s by consumer (lee) has 2 left until 20")
 }

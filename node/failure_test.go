@@ -14,7 +14,7 @@ import (
 )
 
 // TestLeaderKilled kills the leader under load. The cluster must never exceed the limit or admit after a 20004.
-// It may only lose the dead node's in-flight requests and leases (guarantee 2 in docs/quotas.md), which are at
+// It may only lose the dead node's in-flight requests and leases (guarantee 2 in docs/concepts/guarantees.md), which are at
 // most half of its share in a round.
 func TestLeaderKilled(t *testing.T) {
 	t.Parallel()

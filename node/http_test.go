@@ -134,7 +134,7 @@ func apiAtOnce(t *testing.T, n *nodetest.Node, method, path, body string) reply 
 func withLeader(send func() (reply, error)) (r reply, err error) {
 	for deadline := time.Now().Add(nodetest.Timeout); ; {
 		r, err = send()
-		if err != nil || !r.says("the cluster has no leader now") || time.Now().After(deadline) {
+		if err != nil || !r.says("the cluster currently has no leader") || time.Now().After(deadline) {
 			return r, err
 		}
 		time.Sleep(2 * time.Millisecond) // retry interval

@@ -35,13 +35,13 @@ func (n *Node) findCluster(ctx context.Context) {
 	case len(n.cfg.Join) > 0:
 		n.join(ctx)
 	case !n.store.Fresh():
-		n.cfg.Logger.Warn("this node has left its cluster; start it with --join to return")
+		n.cfg.Logger.Warn("this node has left its cluster; start it with --join to rejoin")
 	case n.cfg.Bootstrap:
 		if err := n.createCluster(ctx); err != nil && ctx.Err() == nil {
 			n.fail(err)
 		}
 	default:
-		n.cfg.Logger.Info("waiting to be joined to a cluster", "hint", "POST /v1/cluster/join at a member, or restart with --bootstrap or --join")
+		n.cfg.Logger.Info("waiting to join a cluster", "hint", "send POST /v1/cluster/join to a member, or restart with --bootstrap or --join")
 	}
 }
 
@@ -73,14 +73,14 @@ func (n *Node) membershipConflict() string {
 }
 
 func conflictMessage(id string, c cluster.Conflict) string {
-	return "cluster " + c.Cluster + " has " + id + " as a member: its member " + c.By + " calls this node; " +
-		"to return to it, start this node with --join and an empty data directory"
+	return "cluster " + c.Cluster + " has " + id + " as a member: its member " + c.By + " is contacting this node; " +
+		"to rejoin it, start this node with --join and an empty data directory"
 }
 
 // rejectionReason returns the reason the cluster rejects this node, or "".
 func (n *Node) rejectionReason() string {
 	if later := n.transport.Superseded(); later != "" {
-		return "the cluster was recovered without this node, and goes on as " + later + ": empty this node's data directory and start it with --join"
+		return "the cluster was recovered without this node and now runs as " + later + ": empty this node's data directory and start it with --join"
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -135,7 +135,7 @@ func (n *Node) createCluster(ctx context.Context) error {
 		return ctx.Err()
 	}
 	if claim, standing := n.transport.Claimed(); standing {
-		return errors.New("--bootstrap: no second cluster is founded: " + conflictMessage(n.cfg.ID, claim))
+		return errors.New("--bootstrap: not creating a second cluster: " + conflictMessage(n.cfg.ID, claim))
 	}
 	if !n.store.Fresh() { // the node was added to a cluster while it waited
 		return nil
@@ -148,12 +148,12 @@ func (n *Node) createCluster(ctx context.Context) error {
 	if err := n.store.Bootstrap(); err != nil {
 		return fmt.Errorf("--bootstrap: %w", err)
 	}
-	n.cfg.Logger.Info("founded a cluster", "id", n.cfg.ID, "cluster", n.store.ClusterID())
+	n.cfg.Logger.Info("created a cluster", "id", n.cfg.ID, "cluster", n.store.ClusterID())
 	n.announce(ctx) // records this node's addresses in the log
 	return nil
 }
 
-var errNotFounder = errors.New("another node of --join creates the cluster")
+var errNotFounder = errors.New("another node in --join will create the cluster")
 
 // isFounder reports whether this node should bootstrap the cluster for the nodes in --join. It returns false if
 // any of them already belongs to a cluster, because this node should join that cluster instead. Otherwise it
@@ -166,7 +166,7 @@ func (n *Node) isFounder(ctx context.Context) (bool, error) {
 		}
 	}
 	if err != nil {
-		return false, fmt.Errorf("--bootstrap with --join: waiting for all nodes of --join, before the first of them creates the cluster: %w", err)
+		return false, fmt.Errorf("--bootstrap with --join: waiting for every node in --join to respond before creating the cluster: %w", err)
 	}
 	self := n.Self()
 	for _, o := range others {
@@ -210,7 +210,7 @@ func (n *Node) join(ctx context.Context) {
 		}
 		if err.Error() != last { // log each reason once
 			last = err.Error()
-			n.cfg.Logger.Warn("could not join; trying again", "error", err)
+			n.cfg.Logger.Warn("cannot join the cluster; retrying", "error", err)
 		}
 		if !pause(ctx, joinInterval) {
 			return
@@ -307,7 +307,7 @@ func (n *Node) announce(ctx context.Context) bool {
 			return false
 		case errors.As(err, &refusal):
 			if n.rejectionReason() != refusal.Message {
-				n.cfg.Logger.Error("the cluster does not accept this node", "error", err)
+				n.cfg.Logger.Error("the cluster rejected this node", "error", err)
 			}
 			n.setRejection(refusal.Message)
 			pause(ctx, rejectedBackoff)

@@ -220,7 +220,7 @@ func TestCopiedDirectory(t *testing.T) {
 	})
 	nodetest.Eventually(t, "the copy says why it is not let in", func() bool {
 		r := readyz(t, twin)
-		return r.status == 503 && strings.Contains(r.body, original.ID+" still answers at "+original.ClusterAddr())
+		return r.status == 503 && strings.Contains(r.body, original.ID+" is still running at "+original.ClusterAddr())
 	})
 	if s := c.Nodes[0].Store().Servers().Find(original.ID); s.Address != original.ClusterAddr() {
 		t.Errorf("the membership has %s at %s", original.ID, s.Address)
@@ -295,7 +295,7 @@ func TestNoQuorum(t *testing.T) {
 	if took := time.Since(begin); took > 30*time.Second {
 		t.Errorf("the answers took %v", took)
 	}
-	if r := api(t, left, "GET", "/readyz", ""); r.status != 503 || !strings.Contains(r.body, "leader: no leader is known now\n") {
+	if r := api(t, left, "GET", "/readyz", ""); r.status != 503 || !strings.Contains(r.body, "leader: no known leader\n") {
 		t.Errorf("/readyz: %v", r)
 	}
 	if r := api(t, left, "GET", "/healthz", ""); r.status != 200 {
@@ -427,7 +427,7 @@ func TestMembersByHTTP(t *testing.T) {
 	willing("/v1/cluster/leave", itself) // a node can remove itself
 	nodetest.Eventually(t, "it is not ready, and says why", func() bool {
 		r := api(t, nd, "GET", "/readyz", "")
-		return r.status == http.StatusServiceUnavailable && strings.Contains(r.body, "member: this node was removed from the cluster; restart it with --join to return\n")
+		return r.status == http.StatusServiceUnavailable && strings.Contains(r.body, "member: this node was removed from the cluster; restart it with --join to rejoin\n")
 	})
 	nodetest.Eventually(t, "it refuses clients", func() bool { return refusesClients(nd.ProxyAddr()) })
 	if r := api(t, followers[0], "POST", "/v1/cluster/leave", fmt.Sprintf(`{"id":%q}`, nd.ID)); r.status != 404 || r.code != 40400 {

@@ -44,7 +44,7 @@ func TestNativeAdmin(t *testing.T) {
 		api(t, n, "POST", "/v1/domains", nativeAPI("web", `,"urls":"/shop/admin"`)).saysNatively(t, 200, "cannot be deployed yet")
 		deploy(t, nativeAPI("web", `,"urls":["/","/v1/a"]`)).saysNatively(t, 200, `"publicUrls":["/","/v1/a"]`)
 		deploy(t, keyed("v1")).is(t, 409)
-		deploy(t, nativeAPI("other", `,"urls":"/"`)).saysNatively(t, 409, `/ is a URL of the API \"web\"`)
+		deploy(t, nativeAPI("other", `,"urls":"/"`)).saysNatively(t, 409, `/ is already a URL of the API \"web\"`)
 		deploy(t, nativeAPI("shop", `,"urls":"/store"`)).saysNatively(t, 200, "does not have /shop,")
 		file := backup(t, n)
 		api(t, n, "DELETE", "/v1/domains/web?confirm=web", "").is(t, 200)
@@ -66,7 +66,7 @@ func TestNativeAdmin(t *testing.T) {
 		api(t, n, "POST", "/v1/domains", nativeAPI("bank", `,"title":"Other"`)).saysNatively(t, 409, "--replace")
 		r := deploy(t, nativeAPI("bank", `,"requestHeaders":{"A":"b"}`))
 		r.saysNatively(t, 200, `"$.apis.bank.auth.apiKey"`, "revision 1 has denyIps", "does not serve /admin/**",
-			"100 a minute, all callers together", `$.apis.bank.routes['GET /a'].limits`)
+			"100 per minute, shared by all callers", `$.apis.bank.routes['GET /a'].limits`)
 		if strings.Contains(r.body, "requestHeaders") {
 			t.Errorf("a setting that the API still has is reported: %v", r)
 		}
@@ -104,7 +104,7 @@ func TestNativeAdmin(t *testing.T) {
 			return api(t, n, "POST", "/v1/explain", `{"method":"PROPFIND","clientIp":"192.0.2.7","headers":{"Origin":"https://a.example","X-Api-Key":"k"},"url":"`+url+`"}`)
 		}
 		explain("/docs/open/7/").saysNatively(t, 200, `"native":true`, `"pattern":"/open/{id}"`, `"id":"7"`, `"key":"allowIps"`, `"key":"limits"`,
-			`"key":"backend"`, "100 a minute, all callers together", "2 at a time")
+			`"key":"backend"`, "100 per minute, shared by all callers", "2 at a time")
 		explain("/docs/a").saysNatively(t, 200, `"plugins":["API_KEY"],"key":"auth.apiKey"`)
 		if r := explain("/docs/old"); !strings.Contains(r.body, `"closed":true`) || !strings.Contains(r.body, "40401") {
 			t.Errorf("a closed route: %v", r)

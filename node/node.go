@@ -320,7 +320,7 @@ func (n *Node) closeListeners(context.Context) error {
 }
 
 func listenError(flag, addr string, err error) error {
-	return fmt.Errorf("--%s %s: cannot listen there: %w", flag, addr, err)
+	return fmt.Errorf("--%s %s: cannot listen: %w", flag, addr, err)
 }
 
 func (n *Node) openStore() (func(context.Context) error, error) {
@@ -337,7 +337,7 @@ func (n *Node) openStore() (func(context.Context) error, error) {
 	if former, err := n.store.TakeOver(n.cfg.Version); err != nil {
 		return nil, errors.Join(fmt.Errorf("--data-dir %s: %w", n.cfg.DataDir, err), n.store.Close())
 	} else if former != "" {
-		n.cfg.Logger.Info("the data of this node come from another release", "release", former, "now", n.cfg.Version)
+		n.cfg.Logger.Info("this node's data was written by a different release", "release", former, "now", n.cfg.Version)
 	}
 	n.registry.MustRegister(&quotas{n.store, func() int64 { return n.cfg.Clock().UnixMilli() }, n.cfg.DataPlane.MetricsEndpoints})
 	n.transport.Serve(n.store)
@@ -439,7 +439,7 @@ func (n *Node) stop(ctx context.Context, s startedStep, drainDeadline, lastDeadl
 	case err := <-done:
 		return err
 	case <-hung.C:
-		return fmt.Errorf("%s: hangs; it was left behind", s.name)
+		return fmt.Errorf("%s: timed out while stopping and was abandoned", s.name)
 	}
 }
 

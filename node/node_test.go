@@ -76,7 +76,7 @@ func TestPortTaken(t *testing.T) {
 				n.Close(t.Context())
 				t.Fatal("it starts on a port that is taken")
 			}
-			want := "--" + flag + " " + taken.Addr().String() + ": cannot listen there: "
+			want := "--" + flag + " " + taken.Addr().String() + ": cannot listen: "
 			if !strings.HasPrefix(err.Error(), want) || !strings.Contains(err.Error(), "address already in use") || strings.Contains(err.Error(), "\n") {
 				t.Errorf("%q, want %q and why", err, want)
 			}
@@ -313,10 +313,10 @@ func TestNotReady(t *testing.T) {
 		t.Error("the client port is open")
 	}
 	nodetest.Eventually(t, "the log says why the client port is closed", func() bool {
-		return strings.Contains(log.String(), `msg="the client port is still closed" reason="member: this node belongs to no cluster yet`)
+		return strings.Contains(log.String(), `msg="the client port is still closed" reason="member: this node is not in a cluster yet`)
 	})
 	r := api(t, n, "GET", "/readyz", "")
-	for _, line := range []string{"member: this node belongs to no cluster yet: join it at a member with POST /v1/cluster/join\n", "leader: no leader is known now\n", "serving: catching up with the cluster\n"} {
+	for _, line := range []string{"member: this node is not in a cluster yet: add it with POST /v1/cluster/join on a member\n", "leader: no known leader\n", "serving: catching up with the cluster\n"} {
 		if r.status != 503 || !strings.Contains(r.body, line) {
 			t.Errorf("/readyz: %v, want 503 and %q", r, line)
 		}
@@ -426,7 +426,7 @@ func TestHangingStep(t *testing.T) {
 			began := time.Now()
 			err = n.Close(t.Context())
 			took := time.Since(began)
-			if want := name + ": hangs; it was left behind"; err == nil || !strings.Contains(err.Error(), want) {
+			if want := name + ": timed out while stopping and was abandoned"; err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("the error is %v, want %q", err, want)
 			}
 			// StopGrace bounds the timers, but a busy machine can take longer.

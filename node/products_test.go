@@ -175,7 +175,7 @@ func TestProducts(t *testing.T) {
 	product := func(apis string, n int) string {
 		return `{"product":"partners","title":"Partners","apis":[` + apis + `],"quotas":[{"maxUsageQuota":7,"resetTimeSeconds":60,"by":"label:organisation"},` + limits(n) + `]}`
 	}
-	if r := api(t, c.Nodes[1], "POST", "/v1/domains?dryRun=true", product(`"shop","f*"`, 30)); !strings.Contains(r.body, "would count on 65 quota conditions") {
+	if r := api(t, c.Nodes[1], "POST", "/v1/domains?dryRun=true", product(`"shop","f*"`, 30)); !strings.Contains(r.body, "would count against 65 limits") {
 		t.Errorf("a dry run says %v", r)
 	}
 	api(t, c.Nodes[1], "POST", "/v1/domains?deploy=true", product(`"shop","f*"`, 30)).is(t, 409)

@@ -44,10 +44,10 @@ func (c *RateLimitConfig) problems() (errs []error) {
 		}
 	}
 	if (c.TLSCert == "") != (c.TLSKey == "") {
-		errs = append(errs, fmt.Errorf("--%s and --%s: give both, or neither", flagRateLimitCert, flagRateLimitKey))
+		errs = append(errs, fmt.Errorf("--%s and --%s: must be set together", flagRateLimitCert, flagRateLimitKey))
 	}
 	if c.ClientCA != "" && c.TLSCert == "" {
-		errs = append(errs, fmt.Errorf("--%s: clients show certificates over TLS only: give --%s and --%s too", flagRateLimitCA, flagRateLimitCert, flagRateLimitKey))
+		errs = append(errs, fmt.Errorf("--%s: client certificates need TLS, so also set --%s and --%s", flagRateLimitCA, flagRateLimitCert, flagRateLimitKey))
 	}
 	return errs
 }

@@ -52,11 +52,11 @@ func (c *LinkConfig) peers() (map[string][]string, error) {
 		name, url, named := strings.Cut(item, "=")
 		switch {
 		case !named && last == "":
-			return nil, fmt.Errorf("%q: begin with the name of the region, such as us=https://gw1.us.example:9443", item)
+			return nil, fmt.Errorf("%q: must start with the region's name, as in us=https://gw1.us.example:9443", item)
 		case !named:
 			name, url = last, item
 		case peers[name] != nil:
-			return nil, fmt.Errorf("region %s is there twice: give all its URLs in one --%s %s=URL,URL", name, flagLink, name)
+			return nil, fmt.Errorf("region %s appears twice: list all its URLs in one --%s %s=URL,URL", name, flagLink, name)
 		}
 		if fault := config.RegionFault(name); fault != "" {
 			return nil, fmt.Errorf("%q: %s", item, fault)
@@ -81,13 +81,13 @@ func (c *LinkConfig) problems() (errs []error) {
 	case c.Region != "" && fault != "":
 		bad("--%s %q: %s", flagRegion, c.Region, fault)
 	case c.Region == "" && (len(c.Others) > 0 || c.Listen != "" || c.KeyFile != ""):
-		bad("--%s: give the name of this region too, such as eu; all its nodes need the same", flagRegion)
+		bad("--%s: this region also needs a name, such as eu, which must be the same on all its nodes", flagRegion)
 	case c.Region != "" && len(c.Others) == 0:
-		bad("--%s %s: give --%s NAME=URL too, for each other region", flagRegion, c.Region, flagLink)
+		bad("--%s %s: also set --%s NAME=URL for each other region", flagRegion, c.Region, flagLink)
 	case c.Region != "" && peers[c.Region] != nil:
-		bad("--%s %s: is this region itself: name the other regions only", flagLink, c.Region)
+		bad("--%s %s: is this node's own region; list only the other regions", flagLink, c.Region)
 	case len(peers) >= quota.MaxRegions:
-		bad("--%s: names %d regions, can name at most %d", flagLink, len(peers), quota.MaxRegions-1)
+		bad("--%s: lists %d regions, but the limit is %d", flagLink, len(peers), quota.MaxRegions-1)
 	}
 	if c.Listen != "" {
 		if err := cluster.CheckListen(c.Listen); err != nil {
@@ -95,7 +95,7 @@ func (c *LinkConfig) problems() (errs []error) {
 		}
 	}
 	if c.KeyFile == "" && (len(c.Others) > 0 || c.Listen != "") {
-		bad("--%s: give the file with the key of all regions too; `tollgate keygen` makes a key", flagLinkKeyFile)
+		bad("--%s: a key file shared by all regions is required; generate a key with `tollgate keygen`", flagLinkKeyFile)
 	}
 	return errs
 }
@@ -114,13 +114,13 @@ func (n *Node) readLinkKey() error {
 	n.secrets.link = strings.Join(keys, "\n")
 	switch err := pki.CheckKeys(n.secrets.link); {
 	case len(keys) == 0:
-		return fmt.Errorf("--%s %s: is empty; `tollgate keygen` makes a key", flagLinkKeyFile, file)
+		return fmt.Errorf("--%s %s: is empty; generate a key with `tollgate keygen`", flagLinkKeyFile, file)
 	case err != nil:
 		return fmt.Errorf("--%s %s: %w", flagLinkKeyFile, file, err)
 	}
 	for _, key := range pki.SplitKeys(n.cfg.nodesSecret()) {
 		if slices.Contains(keys, key) {
-			return fmt.Errorf("--%s %s: is the cluster key, which other regions must not have; `tollgate keygen` makes another key", flagLinkKeyFile, file)
+			return fmt.Errorf("--%s %s: is the cluster key, which must not be shared with other regions; generate a separate key with `tollgate keygen`", flagLinkKeyFile, file)
 		}
 	}
 	return nil
@@ -170,7 +170,7 @@ func (n *Node) compareRegion(ctx context.Context) {
 			return
 		}
 		if name := n.store.Region(nil); name != "" && name != own {
-			n.cfg.Logger.Warn("this node has another --region than its cluster: give all nodes the same one, or the region loses its units when the leader changes",
+			n.cfg.Logger.Warn("this node's --region differs from its cluster's; use the same value on all nodes, or the region will lose its units when the leader changes",
 				"node", own, "cluster", name)
 			return
 		}
@@ -235,7 +235,7 @@ func (c control) RemoveRegion(ctx context.Context, name string) error {
 		return admin.ErrNoRegion
 	}
 	if linked >= 0 && time.Since(contacts[linked].Last) < lostAfter {
-		return &cluster.Rejection{Conflict: true, Message: fmt.Sprintf("region %s runs: it was in contact in the last %v. Only a lost region can be removed. To end its share, deploy the quotas without it in all regions", name, lostAfter)}
+		return &cluster.Rejection{Conflict: true, Message: fmt.Sprintf("region %s is still running: it was in contact within the last %v, and only a lost region can be removed. To withdraw its share, deploy the quotas without it in every region", name, lostAfter)}
 	}
 	done, err := c.n.cluster.Apply(ctx, store.Command{Kind: store.KindRegions, Region: quota.RegionEntry{Remove: name}, By: admin.Origin(ctx)})
 	if err == nil {

@@ -97,7 +97,7 @@ func TestSharedCallers(t *testing.T) {
 	if got := status(us, "lee"); got != http.StatusOK {
 		t.Errorf("another caller gets %d", got)
 	}
-	if r := api(t, eu, "POST", "/v1/domains/s/quota/reset", `{"window":"month","by":"header:X-Tenant","caller":"kim"}`); r.status != http.StatusConflict || !strings.Contains(r.body, "the others keep what they have") {
+	if r := api(t, eu, "POST", "/v1/domains/s/quota/reset", `{"window":"month","by":"header:X-Tenant","caller":"kim"}`); r.status != http.StatusConflict || !strings.Contains(r.body, "the other regions keep their counts") {
 		t.Errorf("a reset gets %d %s", r.status, r.body)
 	}
 }
@@ -177,20 +177,20 @@ func TestLinkSettings(t *testing.T) {
 		"right":                  {node.LinkConfig{Region: "eu", KeyFile: good, Others: us}, ""},
 		"a list in a file":       {node.LinkConfig{Region: "eu", KeyFile: good, Others: []string{"us=https://us1:9443,https://us2:9443", "ap=https://ap"}}, ""},
 		"two keys":               {node.LinkConfig{Region: "eu", KeyFile: keyFile(t, "new-"+linkKey+"\n"+linkKey+"\n"), Others: us}, ""},
-		"no region":              {node.LinkConfig{KeyFile: good, Others: us}, "--region: give the name of this region too"},
-		"no links":               {node.LinkConfig{Region: "eu"}, "--region eu: give --link NAME=URL too"},
-		"a bad region":           {node.LinkConfig{Region: "e u", KeyFile: good, Others: us}, `--region "e u": a region has a name of`},
-		"itself":                 {node.LinkConfig{Region: "us", KeyFile: good, Others: us}, "--link us: is this region itself"},
-		"a region twice":         {node.LinkConfig{Region: "eu", KeyFile: good, Others: []string{"us=https://a:1", "us=https://b:1"}}, "--link: region us is there twice: give all its URLs in one --link us=URL,URL"},
+		"no region":              {node.LinkConfig{KeyFile: good, Others: us}, "--region: this region also needs a name"},
+		"no links":               {node.LinkConfig{Region: "eu"}, "--region eu: also set --link NAME=URL"},
+		"a bad region":           {node.LinkConfig{Region: "e u", KeyFile: good, Others: us}, `--region "e u": a region name must be`},
+		"itself":                 {node.LinkConfig{Region: "us", KeyFile: good, Others: us}, "--link us: is this node's own region"},
+		"a region twice":         {node.LinkConfig{Region: "eu", KeyFile: good, Others: []string{"us=https://a:1", "us=https://b:1"}}, "--link: region us appears twice: list all its URLs in one --link us=URL,URL"},
 		"http":                   {node.LinkConfig{Region: "eu", KeyFile: good, Others: []string{"us=http://us1:9443"}}, `--link: region us: "http://us1:9443" must be https://`},
-		"no name":                {node.LinkConfig{Region: "eu", KeyFile: good, Others: []string{"https://us1:9443"}}, `--link: "https://us1:9443": begin with the name of the region, such as us=https://`},
+		"no name":                {node.LinkConfig{Region: "eu", KeyFile: good, Others: []string{"https://us1:9443"}}, `--link: "https://us1:9443": must start with the region's name, as in us=https://`},
 		"a bad address":          {node.LinkConfig{Region: "eu", KeyFile: good, Others: us, Listen: "9443"}, `--link-listen "9443": must be HOST:PORT`},
-		"no key":                 {node.LinkConfig{Region: "eu", Others: us}, "--link-key-file: give the file with the key of all regions too"},
+		"no key":                 {node.LinkConfig{Region: "eu", Others: us}, "--link-key-file: a key file shared by all regions is required"},
 		"a missing key":          {node.LinkConfig{Region: "eu", KeyFile: "/nowhere", Others: us}, "--link-key-file /nowhere: no such file"},
-		"an empty key":           {node.LinkConfig{Region: "eu", KeyFile: keyFile(t, "\n"), Others: us}, "is empty; `tollgate keygen` makes a key"},
-		"a short key":            {node.LinkConfig{Region: "eu", KeyFile: keyFile(t, "short"), Others: us}, "the key has 5 characters, must have at least 32"},
-		"a key for everybody":    {node.LinkConfig{Region: "eu", KeyFile: open, Others: us}, "everybody on this machine can read or change it"},
-		"the key of the cluster": {node.LinkConfig{Region: "eu", KeyFile: keyFile(t, secret), Others: us}, "is the cluster key, which other regions must not have"},
+		"an empty key":           {node.LinkConfig{Region: "eu", KeyFile: keyFile(t, "\n"), Others: us}, "is empty; generate a key with `tollgate keygen`"},
+		"a short key":            {node.LinkConfig{Region: "eu", KeyFile: keyFile(t, "short"), Others: us}, "the key has 5 characters, but needs at least 32"},
+		"a key for everybody":    {node.LinkConfig{Region: "eu", KeyFile: open, Others: us}, "is readable or writable by every user on this machine"},
+		"the key of the cluster": {node.LinkConfig{Region: "eu", KeyFile: keyFile(t, secret), Others: us}, "is the cluster key, which must not be shared with other regions"},
 	} {
 		cfg := alone(t)
 		cfg.ClusterKey, cfg.Links = secret, c.links
@@ -237,7 +237,7 @@ func TestTwoNamesOfOneRegion(t *testing.T) {
 		next++
 	})
 	nodetest.Eventually(t, "one of the nodes warns", func() bool {
-		return strings.Contains(logs[0].String()+logs[1].String(), "this node has another --region than its cluster")
+		return strings.Contains(logs[0].String()+logs[1].String(), "this node's --region differs from its cluster's; use the same value on")
 	})
 }
 

@@ -23,7 +23,7 @@ func ReadSecretFile(path string, limit int64) ([]byte, error) {
 	return readText(path, limit, func(info fs.FileInfo) error {
 		// Only check regular files, since shells also pass pipes.
 		if perm := info.Mode().Perm(); info.Mode().IsRegular() && perm&0o006 != 0 {
-			return fmt.Errorf("%s: everybody on this machine can read or change it (mode %04o): chmod o-rw %s", path, perm, path)
+			return fmt.Errorf("%s: is readable or writable by every user on this machine (mode %04o): run chmod o-rw %s", path, perm, path)
 		}
 		return nil
 	})
@@ -58,11 +58,11 @@ func ReadText(path string, from io.Reader, limit int64) ([]byte, error) {
 	case err != nil:
 		return nil, pathOnce(path, err)
 	case int64(len(raw)) > limit:
-		return nil, fmt.Errorf("%s: is larger than %d bytes: is it the right file?", path, limit)
+		return nil, fmt.Errorf("%s: is larger than %d bytes; check that it is the right file", path, limit)
 	}
 	for _, start := range []string{"PK\x03\x04", "\xd0\xcf\x11\xe0"} { // current and legacy Office formats
 		if bytes.HasPrefix(raw, []byte(start)) {
-			return nil, fmt.Errorf("%s: is a spreadsheet or an archive, and no text: save a spreadsheet as “CSV UTF-8”", path)
+			return nil, fmt.Errorf("%s: is a spreadsheet or an archive, not a text file: save spreadsheets as “CSV UTF-8”", path)
 		}
 	}
 	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), raw)
@@ -70,7 +70,7 @@ func ReadText(path string, from io.Reader, limit int64) ([]byte, error) {
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", path, err)
 	case bytes.IndexByte(text, 0) >= 0:
-		return nil, fmt.Errorf("%s: is no text: it has zero bytes. Is it UTF-16 without a byte-order mark? Save it as UTF-8", path)
+		return nil, fmt.Errorf("%s: contains NUL bytes, so it may be UTF-16 without a byte order mark: save it as UTF-8", path)
 	}
 	return text, nil
 }
@@ -151,7 +151,7 @@ func (n *Node) reload(w *watchedFiles, always bool) error {
 			w.brokenSince = n.cfg.Clock()
 		}
 		w.broken = err
-		n.cfg.Logger.Error("cannot reload; what was loaded before stays in use", "what", w.what, "error", err)
+		n.cfg.Logger.Error("cannot reload a file; keeping the previous contents", "what", w.what, "error", err)
 		return fmt.Errorf("%s: %w", w.what, err)
 	}
 	w.broken = nil
@@ -173,7 +173,7 @@ func (n *Node) brokenFiles() string {
 }
 
 var fileBroken = prometheus.NewDesc("tollgate_file_broken_since_seconds",
-	"Unix time since when a file of tokens or certificates is unusable, by its setting; 0 if it is in order.", []string{"setting"}, nil)
+	"Unix time at which a token or certificate file became unusable, by setting, or 0 if the file is valid.", []string{"setting"}, nil)
 
 // fileMetrics exports which files failed to reload.
 type fileMetrics struct{ *Node }

@@ -120,7 +120,7 @@ func (n *Node) loadTokens() error {
 		if info, err := os.Stat(file); err == nil {
 			attrs = append(attrs, "modified", info.ModTime().UTC())
 		}
-		n.cfg.Logger.Info("admin tokens read", attrs...)
+		n.cfg.Logger.Info("loaded admin tokens", attrs...)
 	}
 	switch {
 	case err == nil:
@@ -128,7 +128,7 @@ func (n *Node) loadTokens() error {
 	case had == nil:
 		return fmt.Errorf("--%s %s: %w", AdminTokenFile, file, err)
 	}
-	return fmt.Errorf("--%s %s: %w\nTokens that the file still lists stay valid, all others have ended", AdminTokenFile, file, err)
+	return fmt.Errorf("--%s %s: %w\nTokens that the file still lists remain valid; all others are revoked", AdminTokenFile, file, err)
 }
 
 func (n *Node) loadCertificate() error {
@@ -184,7 +184,7 @@ func (n *Node) loadClientTLS() error {
 			return err
 		}
 		if end := pair.Leaf.NotAfter; n.cfg.Clock().After(end) {
-			n.cfg.Logger.Warn("a certificate of the client port has expired", "file", cert, "expired", end)
+			n.cfg.Logger.Warn("a client port certificate has expired", "file", cert, "expired", end)
 		}
 		c.Certificates = append(c.Certificates, pair)
 	}
@@ -210,7 +210,7 @@ func (n *Node) issueCertificates() error {
 	}
 	cert, err := n.secrets.authority.Member("", n.cfg.ID, n.adminNames()...)
 	if err != nil {
-		return fmt.Errorf("certificate of the admin port: %w", err)
+		return fmt.Errorf("admin port certificate: %w", err)
 	}
 	n.secrets.member = &cert
 	if n.secrets.certificate.Load() == nil && n.cfg.ClusterKey != "" {
@@ -293,7 +293,7 @@ func AdminTrust(caFile, clusterKey string) (*tls.Config, error) {
 		c.InsecureSkipVerify = true
 		c.VerifyConnection = func(cs tls.ConnectionState) error {
 			if _, _, err := authority.Verify(cs.PeerCertificates); err != nil {
-				return fmt.Errorf("%w; a certificate from elsewhere needs --admin-ca", err)
+				return fmt.Errorf("%w; set --admin-ca if the certificate comes from another CA", err)
 			}
 			return nil
 		}
@@ -309,7 +309,7 @@ func readRoots(file string) (*x509.CertPool, error) {
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(raw) {
-		return nil, fmt.Errorf("%s: holds no certificate (PEM)", file)
+		return nil, fmt.Errorf("%s: contains no PEM certificate", file)
 	}
 	return roots, nil
 }

@@ -117,7 +117,7 @@ func TestSecrets(t *testing.T) {
 		if r := securely(t, client, n, tokenOf("metrics"), "GET", "/metrics", ""); r.status != 200 || !strings.Contains(r.body, "go_goroutines") {
 			t.Errorf("%s, metrics: %d", n.ID, r.status)
 		}
-		if r := securely(t, client, n, tokenOf("metrics"), "GET", "/v1/domains", ""); r.status != 403 || !r.says("this needs the role read; the token of metrics has the role metrics") {
+		if r := securely(t, client, n, tokenOf("metrics"), "GET", "/v1/domains", ""); r.status != 403 || !r.says("this requires the read role, but metrics's token has the metrics role") {
 			t.Errorf("%s, metrics token: %v", n.ID, r)
 		}
 	}
@@ -128,7 +128,7 @@ func TestSecrets(t *testing.T) {
 		t.Error(r)
 	}
 	// A client with the wrong cluster key gets an error that says so.
-	if _, err := secure(t, secret+"x").Get(c.Nodes[0].AdminURL() + "/readyz"); err == nil || !strings.Contains(err.Error(), "another cluster key") {
+	if _, err := secure(t, secret+"x").Get(c.Nodes[0].AdminURL() + "/readyz"); err == nil || !strings.Contains(err.Error(), "a different cluster key") {
 		t.Errorf("a client with another key: %v", err)
 	}
 }
@@ -159,9 +159,9 @@ func TestJoinByCertificate(t *testing.T) {
 	}{
 		// The certificate is accepted, but the cluster cannot reach the node.
 		"its own":      {member(secret, "n7"), "POST", "/v1/cluster/join", 422, "n7"},
-		"another's":    {member(secret, "n8"), "POST", "/v1/cluster/join", 403, "the certificate is that of node n8: it cannot join n7"},
-		"foreign key":  {member(secret+"x", "n7"), "POST", "/v1/cluster/join", 401, "the other end has another cluster key"},
-		"of no node":   {selfSigned(t, "n7"), "POST", "/v1/cluster/join", 401, "the other end has another cluster key"},
+		"another's":    {member(secret, "n8"), "POST", "/v1/cluster/join", 403, "the certificate belongs to node n8, so it cannot be used to join as n7"},
+		"foreign key":  {member(secret+"x", "n7"), "POST", "/v1/cluster/join", 401, "the peer has a different cluster key"},
+		"of no node":   {selfSigned(t, "n7"), "POST", "/v1/cluster/join", 401, "the peer has a different cluster key"},
 		"another call": {member(secret, "n7"), "GET", "/v1/cluster", 401, "the certificate of node n7 is not enough"},
 		"leaving":      {member(secret, "n7"), "POST", "/v1/cluster/leave", 401, "the certificate of node n7 is not enough"},
 	} {
@@ -232,7 +232,7 @@ func TestTokenFileChanges(t *testing.T) {
 	nodetest.Eventually(t, "more tokens", func() bool { return status("admin") == 200 })
 	replaceFile(t, tokens, "deploy one short\n"+"adnim two "+tokenOf("admin")+"\nread three "+tokenOf("read")+"\nmetrics metrics "+tokenOf("metrics")+"\n")
 	nodetest.Eventually(t, "the log says what is wrong", func() bool {
-		return strings.Contains(log.String(), "line 1: the token of one has 5 characters, must have at least 32") && strings.Contains(log.String(), "line 2: there is no role")
+		return strings.Contains(log.String(), "line 1: one's token has 5 characters, but needs at least 32") && strings.Contains(log.String(), "line 2: unknown role")
 	})
 	if status("deploy") != 401 || status("admin") != 200 || status("read") != 200 {
 		t.Errorf("after a mistake: %d for a token that was taken out, %d for one in the wrong line, %d for one in a right line", status("deploy"), status("admin"), status("read"))
@@ -346,10 +346,10 @@ func TestSecretsThatAreNone(t *testing.T) {
 		change func(*node.Config)
 		want   string
 	}{
-		"open tokens": {func(c *node.Config) { c.AdminTokenFile = open }, "--admin-token-file " + open + ": everybody on this machine can read or change it (mode 0644): chmod o-rw " + open},
+		"open tokens": {func(c *node.Config) { c.AdminTokenFile = open }, "--admin-token-file " + open + ": is readable or writable by every user on this machine (mode 0644): run chmod o-rw " + open},
 		"no tokens":   {func(c *node.Config) { c.AdminTokenFile = "/nowhere" }, "--admin-token-file /nowhere: no such file or directory"},
-		"bad tokens":  {func(c *node.Config) { c.AdminTokenFile = bad }, "--admin-token-file " + bad + ": line 1: must be ROLE NAME TOKEN, three words, has 2"},
-		"open key":    {func(c *node.Config) { c.AdminTLSCert, c.AdminTLSKey = cert, openKey }, "--admin-tls-key " + openKey + ": everybody on this machine can read or change it (mode 0604): chmod o-rw " + openKey},
+		"bad tokens":  {func(c *node.Config) { c.AdminTokenFile = bad }, "--admin-token-file " + bad + ": line 1: must have three words (ROLE NAME TOKEN), got 2"},
+		"open key":    {func(c *node.Config) { c.AdminTLSCert, c.AdminTLSKey = cert, openKey }, "--admin-tls-key " + openKey + ": is readable or writable by every user on this machine (mode 0604): run chmod o-rw " + openKey},
 		"no pair":     {func(c *node.Config) { c.AdminTLSCert, c.AdminTLSKey = key, key }, "--admin-tls-cert " + key + ", --admin-tls-key " + key + ": "},
 		"no CA":       {func(c *node.Config) { c.AdminCA = "/nowhere" }, "--admin-ca /nowhere: no such file or directory"},
 	} {

@@ -101,7 +101,7 @@ func (n *Node) openClients() (func(context.Context) error, error) {
 		err := n.proxy.Shutdown(ctx)
 		wg.Wait()
 		if err != nil && ctx.Err() != nil {
-			n.cfg.Logger.Warn("calls in flight were cut off at the drain timeout", "drainTimeoutSeconds", n.cfg.DrainTimeout.Seconds())
+			n.cfg.Logger.Warn("aborted in-flight requests at the drain timeout", "drainTimeoutSeconds", n.cfg.DrainTimeout.Seconds())
 			return nil
 		}
 		return err
@@ -262,7 +262,7 @@ func redirect(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if host == "" {
-		http.Error(w, "the request names no host", http.StatusBadRequest)
+		http.Error(w, "the request has no host", http.StatusBadRequest)
 		return
 	}
 	status := http.StatusPermanentRedirect // preserves the method and body

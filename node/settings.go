@@ -39,7 +39,7 @@ const (
 func (k Kind) IsList() bool { return k == List || k == Files || k == Subnets || k == Regions }
 
 // Setting declares a setting that can be given as a flag, an environment variable or a config file key. The
-// flags, help, validation and docs/settings.md are all generated from Settings.
+// flags, help, validation and docs/reference/settings.md are all generated from Settings.
 type Setting struct {
 	Name string
 	Kind Kind
@@ -90,7 +90,7 @@ func (s Setting) Parse(text string) (any, error) {
 	case Toggle:
 		b, err := strconv.ParseBool(text)
 		if err != nil {
-			return nil, fmt.Errorf("must be true or false, is %q", text)
+			return nil, fmt.Errorf("must be true or false, got %q", text)
 		}
 		return b, nil
 	case Duration:
@@ -99,13 +99,13 @@ func (s Setting) Parse(text string) (any, error) {
 			return d, nil
 		}
 		if err != nil || d <= 0 {
-			return nil, fmt.Errorf("must be a duration above 0, such as 500ms or 2s, is %q", text)
+			return nil, fmt.Errorf("must be a positive duration, such as 500ms or 2s, got %q", text)
 		}
 		return d, nil
 	case Number:
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 {
-			return nil, fmt.Errorf("must be a whole number above 0, is %q", text)
+			return nil, fmt.Errorf("must be a positive integer, got %q", text)
 		}
 		return n, nil
 	case Bytes:
@@ -118,12 +118,12 @@ func (s Setting) Parse(text string) (any, error) {
 	case Ratio:
 		r, err := strconv.ParseFloat(text, 64)
 		if err != nil || !(r >= 0 && r <= 1) {
-			return nil, fmt.Errorf("must be a number from 0 to 1, such as 0.01, is %q", text)
+			return nil, fmt.Errorf("must be a number from 0 to 1, such as 0.01, got %q", text)
 		}
 		return r, nil
 	}
 	if s.OneOf != nil && !slices.Contains(s.OneOf, text) {
-		return nil, fmt.Errorf("must be one of %s, is %q", strings.Join(s.OneOf, ", "), text)
+		return nil, fmt.Errorf("must be one of %s, got %q", strings.Join(s.OneOf, ", "), text)
 	}
 	return text, nil
 }
@@ -133,7 +133,7 @@ func splitList(text string) ([]string, error) {
 	for item := range strings.SplitSeq(text, ",") {
 		item = strings.TrimSpace(item)
 		if item == "" {
-			return nil, errors.New("has an empty item; put one comma between items")
+			return nil, errors.New("has an empty item; separate items with a single comma")
 		}
 		list = append(list, item)
 	}
@@ -284,7 +284,7 @@ func parseSize(text string) (Size, error) {
 	}
 	n, err := strconv.ParseInt(digits, 10, 64)
 	if err != nil || n < 1 || n > math.MaxInt64/int64(unit) {
-		return 0, fmt.Errorf("must be bytes, or a size such as 64KiB or 10MiB, is %q", text)
+		return 0, fmt.Errorf("must be a number of bytes or a size such as 64KiB or 10MiB, got %q", text)
 	}
 	return Size(n) * unit, nil
 }

@@ -28,7 +28,7 @@ func (n *Node) registerProcess() {
 		version = "unknown"
 	}
 	build := prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "tollgate_build_info", Help: "1, with the versions of Tollgate and Go.",
+		Name: "tollgate_build_info", Help: "Always 1. The labels hold the Tollgate and Go versions.",
 		ConstLabels: prometheus.Labels{"version": version, "goversion": runtime.Version()},
 	})
 	build.Set(1)
@@ -48,11 +48,11 @@ var (
 	quotaLabels  = []string{"domain", "endpoint", "window"}
 	callerLabels = append(quotaLabels[:3:3], "by", "shadow")
 	quotaUsed    = prometheus.NewDesc("tollgate_quota_used",
-		"Used units of the running window, as far as nodes have reported them; 0 without a window. The endpoint is empty for the whole domain; the window is in seconds, or a calendar unit with its time zone.", quotaLabels, nil)
-	quotaMaximum = prometheus.NewDesc("tollgate_quota_maximum", "Maximum of a quota window in units.", quotaLabels, nil)
-	shadowUsed   = prometheus.NewDesc("tollgate_quota_shadow_used", "Units that a shadow condition has counted in the running window, also above its maximum.", quotaLabels, nil)
-	quotaCallers = prometheus.NewDesc("tollgate_quota_callers", "Callers with a counter of their own, for each condition with by.", callerLabels, nil)
-	quotaShared  = prometheus.NewDesc("tollgate_quota_callers_shared", "1 while callers beyond maxCallers share a counter; they may be refused early.", callerLabels, nil)
+		"Units used in the current window, as last reported by the nodes, or 0 if no window is open. The endpoint label is empty for an API-wide limit, and window is in seconds or a calendar unit with its time zone.", quotaLabels, nil)
+	quotaMaximum = prometheus.NewDesc("tollgate_quota_maximum", "A quota's limit per window, in units.", quotaLabels, nil)
+	shadowUsed   = prometheus.NewDesc("tollgate_quota_shadow_used", "Units that a shadow limit has counted in the current window, including any above the limit.", quotaLabels, nil)
+	quotaCallers = prometheus.NewDesc("tollgate_quota_callers", "Callers that have their own counter, for each per-caller limit.", callerLabels, nil)
+	quotaShared  = prometheus.NewDesc("tollgate_quota_callers_shared", "1 while callers beyond maxCallers share a counter, which means they may be rejected early.", callerLabels, nil)
 )
 
 // Describe implements prometheus.Collector.
@@ -107,7 +107,7 @@ func windowOf(c *quota.Limit) string {
 	return strconv.Itoa(int(c.ResetSeconds))
 }
 
-// Registry returns the node's metrics registry. The tables in docs/monitor.md are generated from it.
+// Registry returns the node's metrics registry. The tables in docs/reference/metrics.md are generated from it.
 func (n *Node) Registry() *prometheus.Registry { return n.registry }
 
 // accessLogOff is the --access-log value that disables the log.
@@ -137,7 +137,7 @@ func (n *Node) reopenAccessLog() error {
 		return nil
 	}
 	if err := n.accessLog.Reopen(); err != nil {
-		n.cfg.Logger.Error("cannot reopen the access log; the file that was open stays in use", "error", err)
+		n.cfg.Logger.Error("cannot reopen the access log; still writing to the old file", "error", err)
 		return fmt.Errorf("--access-log: %w", err)
 	}
 	return nil
@@ -167,7 +167,7 @@ func (n *Node) closeTraces(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTime)
 	defer cancel()
 	if err := n.tracer.Close(ctx); err != nil {
-		n.cfg.Logger.Warn("spans are lost", "error", err)
+		n.cfg.Logger.Warn("trace spans were dropped", "error", err)
 	}
 	return nil
 }
@@ -197,7 +197,7 @@ func (l local) Stats(_ context.Context, q cluster.StatsQuery) ([]byte, error) {
 		return nil, &cluster.Rejection{Message: err.Error()}
 	}
 	if err != nil {
-		n.cfg.Logger.Debug("no statistics for a member that asks", "error", err) // already logged elsewhere
+		n.cfg.Logger.Debug("cannot return statistics to another member", "error", err) // already logged elsewhere
 		return nil, err
 	}
 	return stats.EncodePoints(points), nil

@@ -131,7 +131,7 @@ func TestTracesFlushed(t *testing.T) {
 func TestOTLPEndpoint(t *testing.T) {
 	t.Parallel()
 	cfg := node.Config{ID: "n1", DataDir: "/d", Listen: "127.0.0.1:0", Admin: "127.0.0.1:0", Cluster: "127.0.0.1:0", OTLPEndpoint: "http://u:secret@h"}
-	if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), "--otlp-endpoint: must have no user") || strings.Contains(err.Error(), "secret") {
+	if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), "--otlp-endpoint: must not have a user") || strings.Contains(err.Error(), "secret") {
 		t.Error(err)
 	}
 }

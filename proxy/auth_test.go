@@ -26,7 +26,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestPublishedVector checks the example signature in docs/clients.md end to end, without a time check.
+// TestPublishedVector checks the example signature in docs/guides/hmac.md end to end, without a time check.
 func TestPublishedVector(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
@@ -337,7 +337,7 @@ func TestForwardAuthResponse(t *testing.T) {
 	for target, want := range map[string]string{"/test/a": "unknown", "/test/open": "pass", "/partly/a": "pass"} {
 		e := g.Explain(ExplainRequest{Method: "GET", URL: target, Headers: map[string]string{"X-Other": "eve"}})
 		if len(e.Plugins) == 0 || string(e.Plugins[0].Decision) != want || e.Plugins[0].Plugins[0] != "FORWARD_AUTH" || !slices.Contains(e.Request.DroppedHeaders, "X-Other") ||
-			want == "unknown" && !strings.Contains(e.Plugins[0].Reason, "none within 5s is 20008") {
+			want == "unknown" && !strings.Contains(e.Plugins[0].Reason, "no response within 5s is error 20008") {
 			t.Errorf("%s: explained as %+v", target, e)
 		}
 	}

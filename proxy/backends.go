@@ -278,9 +278,9 @@ type targetMetrics struct {
 
 func newTargetMetrics() *targetMetrics {
 	return &targetMetrics{
-		requests:  counter("target_calls_total", "Requests to a target of HTTP_PROXY, with any result.", labelDomain, labelTarget),
-		failures:  counter("target_failures_total", "Requests to a target without a usable response, by reason. Another target may have answered.", labelDomain, labelTarget, labelReason),
-		ejections: counter("target_ejections_total", "How often a target lost its requests after failures in a row.", labelDomain, labelTarget),
+		requests:  counter("target_calls_total", "Requests sent to a backend target, whatever the result.", labelDomain, labelTarget),
+		failures:  counter("target_failures_total", "Requests to a target that got no usable response, by reason. Another target may have served them.", labelDomain, labelTarget, labelReason),
+		ejections: counter("target_ejections_total", "Times that a target was ejected after consecutive failures.", labelDomain, labelTarget),
 	}
 }
 
@@ -303,7 +303,7 @@ func (m *targetMetrics) forget(domain string, had, kept []string) {
 func (m *targetMetrics) observer(domain, target string, log *slog.Logger) *targetObserver {
 	o := &targetObserver{
 		domain: domain, target: target, log: log,
-		failures: failureLog{log: log, msg: "a backend failed, another one is called", domain: domain},
+		failures: failureLog{log: log, msg: "a backend failed; trying another target", domain: domain},
 		requests: m.requests.WithLabelValues(domain, target), ejections: m.ejections.WithLabelValues(domain, target),
 	}
 	for r := range upstream.Reasons {
@@ -339,10 +339,10 @@ func (o *targetObserver) Called(err error, goesOn bool) {
 
 // eventLines holds the log message for each health event.
 var eventLines = [upstream.Events]string{
-	upstream.Ejected:  "a target is ejected after failures in a row",
-	upstream.Returned: "a target is back after its ejection",
-	upstream.Failing:  "a target fails its health check",
-	upstream.Passing:  "a target passes its health check again",
+	upstream.Ejected:  "ejected a target after consecutive failures",
+	upstream.Returned: "an ejected target is back in rotation",
+	upstream.Failing:  "a target failed its health check",
+	upstream.Passing:  "a target passed its health check again",
 }
 
 // Changed implements upstream.TargetObserver.
@@ -373,7 +373,7 @@ func (o *targetObserver) Changed(c upstream.Change) {
 type healthyTargets struct{ proxy *Proxy }
 
 var healthyDesc = prometheus.NewDesc("tollgate_proxy_target_healthy",
-	"1 if a target gets requests, 0 after failures in a row or a failed health check.", []string{labelDomain, labelTarget}, nil)
+	"1 if a target is in rotation, or 0 after consecutive failures or a failed health check.", []string{labelDomain, labelTarget}, nil)
 
 // Describe implements prometheus.Collector.
 func (healthyTargets) Describe(to chan<- *prometheus.Desc) { to <- healthyDesc }

@@ -100,7 +100,7 @@ func (consumers) Caller(domain string, key [sha256.Size]byte) (*catalog.Consumer
 	return nil, catalog.KeyUnknown
 }
 
-// TestCallerValues checks that callers are identified as docs/quotas.md describes, and that clients can only
+// TestCallerValues checks that callers are identified as docs/guides/rate-limits.md describes, and that clients can only
 // influence header keys.
 func TestCallerValues(t *testing.T) {
 	t.Parallel()

@@ -164,10 +164,10 @@ func (noKeys) CallerByClaim(_, _, _, _ string) (*catalog.Consumer, catalog.KeyAc
 func (c *Config) settle() error {
 	var errs []error
 	if c.Quota == nil {
-		errs = append(errs, errors.New("Quota is nil: there is nobody to decide calls"))
+		errs = append(errs, errors.New("Quota must not be nil"))
 	}
 	if c.ProxyProtocol && len(c.TrustedProxies) == 0 {
-		errs = append(errs, errors.New("ProxyProtocol is set and TrustedProxies is empty: nobody could send a PROXY header"))
+		errs = append(errs, errors.New("ProxyProtocol requires TrustedProxies, because only they may send a PROXY header"))
 	}
 	if c.Keys == nil {
 		c.Keys = noKeys{}

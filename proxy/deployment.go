@@ -49,12 +49,12 @@ func (p *Proxy) Publish(all []Deployment) error {
 	var errs []error
 	for _, dep := range domains {
 		if dep.Domain == nil {
-			errs = append(errs, errors.New("a deployment without a domain"))
+			errs = append(errs, errors.New("a deployment has no API"))
 			continue
 		}
 		key := dep.Domain.Key
 		if next[key] != nil {
-			errs = append(errs, fmt.Errorf("domain %s: deployed twice: the first is served", key))
+			errs = append(errs, fmt.Errorf("API %s is deployed twice; serving the first", key))
 			continue
 		}
 		had, of := old[key], products.of(key)
@@ -66,7 +66,7 @@ func (p *Proxy) Publish(all []Deployment) error {
 		if err == nil {
 			fresh = append(fresh, d)
 		} else {
-			errs = append(errs, fmt.Errorf("domain %s: %w", key, err))
+			errs = append(errs, fmt.Errorf("API %s: %w", key, err))
 			if d = had; d == nil {
 				p.metrics.forget(key)
 				continue
@@ -353,7 +353,7 @@ func mounted(deployed []Deployment, served map[string]*domain) (t vhost.Table[*d
 			}
 			for _, u := range d.from.PublicURLs {
 				if !t.Add(u.Host, u.Path, u.String(), d) {
-					errs = append(errs, fmt.Errorf("domain %s: its older document has the public URL %s, which another domain has now", d.key, u))
+					errs = append(errs, fmt.Errorf("API %s: its previous revision has the public URL %s, which now belongs to another API", d.key, u))
 				}
 			}
 		}

@@ -200,9 +200,9 @@ func (c *exchange) pretendFrom(peer netip.Addr) {
 }
 
 // anyID is a placeholder for the ID that a real request would be given.
-var anyID = []byte("(made anew for each call)")
+var anyID = []byte("(generated for each request)")
 
-var malformedField = apierror.Malformed("line end in a header field")
+var malformedField = apierror.Malformed("line break in a header")
 
 // add appends plugin findings. If a finding ends the request, its response becomes the explanation's response.
 func (e *Explanation) add(findings []plugin.Finding) {

@@ -128,14 +128,14 @@ func TestExplainWhole(t *testing.T) {
     "CORS"
    ],
    "decision": "pass",
-   "reason": "the origin is allowed: the answer says that its scripts may read it"
+   "reason": "the origin is allowed, so its scripts may read the response"
   },
   {
    "plugins": [
     "IPACL"
    ],
    "decision": "pass",
-   "reason": "10.1.2.3 is in 10.0.0.0/8, and only what is listed may call"
+   "reason": "10.1.2.3 is in 10.0.0.0/8, and only listed addresses are allowed"
   },
   {
    "plugins": [
@@ -143,7 +143,7 @@ func TestExplainWhole(t *testing.T) {
     "ENDPOINT_USAGE_QUOTA"
    ],
    "decision": "unknown",
-   "reason": "a real call counts on the domain's quota of 100 per 60 s, the endpoint's quota of 10 per 1 s, and gets 20004 if one of them is used up"
+   "reason": "a real request counts against the API's quota of 100 per 60 s, the route's quota of 10 per 1 s, and fails with error 20004 if any of them is exhausted"
   },
   {
    "plugins": [
@@ -158,7 +158,7 @@ func TestExplainWhole(t *testing.T) {
     "PRE_API"
    ],
    "decision": "unknown",
-   "reason": "POST http://pre.example/check?… is asked, with the client's header: 200 lets the call go on, any other status is the answer, none within 5s is 20008"
+   "reason": "POST http://pre.example/check?… is called with the client's headers: 200 admits the request, any other status is returned to the client, and no response within 5s is error 20008"
   },
   {
    "plugins": [
@@ -172,7 +172,7 @@ func TestExplainWhole(t *testing.T) {
     "HEADER"
    ],
    "decision": "pass",
-   "reason": "sets Authorization, X-A, x-api-key of the request; sets X-Out of the answer"
+   "reason": "sets Authorization, X-A, x-api-key on the request; sets X-Out on the response"
   },
   {
    "plugins": [
@@ -194,7 +194,7 @@ func TestExplainWhole(t *testing.T) {
    "X-Forwarded-Host": "api.example",
    "X-Forwarded-Prefix": "/test",
    "X-Forwarded-Proto": "http",
-   "X-Request-Id": "(made anew for each call)",
+   "X-Request-Id": "(generated for each request)",
    "x-api-key": "********"
   },
   "droppedHeaders": [
@@ -280,10 +280,10 @@ func TestExplainSaysWhatWasSigned(t *testing.T) {
 	g := startGateway(t, nil, parsed(t, "shop", "http://up.example", `"HMAC":{"secretKey":"hunter2","clockSkew":60}`, "GET /**"))
 	now := stamp(time.Now())
 	for signed, says := range map[string]string{
-		"/a%20b?c=1":               "with the target without /shop; sign what is sent",
-		"/shop/a b?c=1":            "with the target decoded; sign what is sent",
-		"https://h/shop/a%20b?c=1": "with the host in front of the target; sign what is sent",
-		"/other":                   "the secretKey may be another one",
+		"/a%20b?c=1":               "with the target without /shop; sign exactly what you send",
+		"/shop/a b?c=1":            "with the target decoded; sign exactly what you send",
+		"https://h/shop/a%20b?c=1": "with the host before the target; sign exactly what you send",
+		"/other":                   "the signing key may be wrong",
 	} {
 		e := g.Explain(ExplainRequest{Method: "GET", URL: "/shop/a%20b?c=1", Headers: map[string]string{
 			"Host": "h", "X-TC-Timestamp": now, "Authorization": hmacsign.Sign("hunter2", "GET", signed, now)}})
@@ -297,7 +297,7 @@ func TestExplainSaysWhatWasSigned(t *testing.T) {
 func TestReach(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ patterns, says string }{
-		{"/users/{id} /users/{name}", "GET /users/{id} matches every path"},
+		{"/users/{id} /users/{name}", "GET /users/{id} matches all the same paths"},
 		{"/v1/** /v1/{tenant}/admin/**", ""},
 		{"/a#b", "what follows a #"},
 		{"/a/../b", "40000 (dot segment in the path)"},
@@ -306,7 +306,7 @@ func TestReach(t *testing.T) {
 		{"/a%2Fb", "40000 (backslash or encoded slash in the path)"},
 		{"/a%zz", "40000 (invalid percent-encoding in the path)"},
 		{"/a%", "40000 (invalid percent-encoding in the path)"},
-		{"/items?x=1", "write /items, which calls with any query reach"},
+		{"/items?x=1", "write /items, which matches requests with any query"},
 		{"/files/{proxy+}", "write ** for the rest of the path, as in /files/**"},
 		{"/users/:id", "write /{id}"},
 		{"/users/{[a-z]+}", "{name:[a-z]+}"},

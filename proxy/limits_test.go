@@ -189,7 +189,7 @@ func TestConfig(t *testing.T) {
 	if err == nil {
 		t.Fatal("accepted")
 	}
-	for _, want := range []string{"Quota is nil", "MaxConns is -1: it must be between 1 and 1000000", "MaxHeader is 1:", "UpstreamTimeout is 1ms: it must be between 10ms and 1h0m0s", "IdleTimeout is 2h0m0s"} {
+	for _, want := range []string{"Quota must not be nil", "MaxConns is -1: it must be between 1 and 1000000", "MaxHeader is 1:", "UpstreamTimeout is 1ms: it must be between 10ms and 1h0m0s", "IdleTimeout is 2h0m0s"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("the error lacks %q:\n%v", want, err)
 		}
@@ -324,7 +324,7 @@ func TestAcceptSurvives(t *testing.T) {
 	if n := g.metric(t, "tollgate_proxy_accept_pauses_total"); n != 3 {
 		t.Errorf("%v pauses counted, want 3", n)
 	}
-	if s := logs.String(); strings.Count(s, "accepting no clients") != 1 || !strings.Contains(s, "maxConns=10000") {
+	if s := logs.String(); strings.Count(s, "pausing new connections") != 1 || !strings.Contains(s, "maxConns=10000") {
 		t.Errorf("want one warning that names the setting:\n%s", s)
 	}
 	if err := g.Shutdown(context.Background()); err != nil {

@@ -67,34 +67,34 @@ func histogram(name, help string, labels ...string) *prometheus.HistogramVec {
 func newMetrics(reg prometheus.Registerer, endpoints int, stats *reqstats.Recorder, bodies, responses func() int64) (*metrics, error) {
 	m := &metrics{
 		requests:    telemetry.NewMetrics(endpoints, stats),
-		seconds:     histogram("upstream_seconds", "Time until the response of a backend has arrived, without the part that is streamed.", labelDomain),
-		failures:    counter("upstream_failures_total", "Requests to backends without a usable response, by reason.", labelDomain, labelReason),
-		retries:     counter("upstream_retries_total", "Requests that the node sent again: the field retries asked for it, or a reused connection was closed.", labelDomain),
-		notRetried:  counter("upstream_retries_refused_total", "Requests that the node did not send again, because a fifth of the domain's requests in flight were retries.", labelDomain),
-		preSeconds:  histogram("pre_api_seconds", "Time until the whole response of a Pre API, or of the service of FORWARD_AUTH, has arrived.", labelDomain),
-		preFailures: counter("pre_api_failures_total", "Requests without a response from the Pre API, or from the service of FORWARD_AUTH, by reason.", labelDomain, labelReason),
-		preEnded:    counter("pre_api_answers_total", "Requests that a Pre API, or the service of FORWARD_AUTH, ended with its response.", labelDomain),
-		admitted:    counter("quota_unavailable_admitted_total", "Requests that onUnavailable admitted without a decision about their quota.", labelDomain),
-		shadowed:    counter("quota_shadow_refused_total", "Requests that a shadow condition would have refused.", labelDomain),
-		overQuota:   counter("quota_refused_total", "Requests over their quota, by the level of that quota (product, domain or endpoint) and by the product of the consumer.", labelDomain, labelLevel, labelProduct),
-		unsettled:   counter("quota_unsettled_total", "Responses that did not say their cost in settleHeader or settleFrom; all reserved units are charged.", labelDomain),
-		overReserve: counter("quota_over_reserve_units_total", "Units that responses cost above the reserved ones; they are charged.", labelDomain),
-		invalid:     counter("invalid_requests_total", "Requests that do not match the document (VALIDATE), refused or only reported.", labelDomain),
+		seconds:     histogram("upstream_seconds", "Time to receive a backend's response, excluding any part that is streamed.", labelDomain),
+		failures:    counter("upstream_failures_total", "Backend requests that got no usable response, by reason.", labelDomain, labelReason),
+		retries:     counter("upstream_retries_total", "Requests that the node retried, either because of the retries setting or because a reused connection was closed.", labelDomain),
+		notRetried:  counter("upstream_retries_refused_total", "Retries that were skipped because a fifth of the API's in-flight requests were already retries.", labelDomain),
+		preSeconds:  histogram("pre_api_seconds", "Time to receive the complete response from a pre-check or forward auth service.", labelDomain),
+		preFailures: counter("pre_api_failures_total", "Pre-check and forward auth requests that got no response, by reason.", labelDomain, labelReason),
+		preEnded:    counter("pre_api_answers_total", "Requests that a pre-check or forward auth service rejected with its own response.", labelDomain),
+		admitted:    counter("quota_unavailable_admitted_total", "Requests admitted without a quota decision because the limit fails open.", labelDomain),
+		shadowed:    counter("quota_shadow_refused_total", "Requests that a shadow limit would have rejected.", labelDomain),
+		overQuota:   counter("quota_refused_total", "Requests rejected by a quota, by the quota's level (product, domain or endpoint) and the consumer's product.", labelDomain, labelLevel, labelProduct),
+		unsettled:   counter("quota_unsettled_total", "Responses that did not report their cost, so the whole reservation was charged.", labelDomain),
+		overReserve: counter("quota_over_reserve_units_total", "Units charged in excess of the reservation.", labelDomain),
+		invalid:     counter("invalid_requests_total", "Requests that failed validation, whether they were rejected or only reported.", labelDomain),
 		running:     newRunningMetrics(),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "panics_total",
-			Help: "Faults of the gateway. Each costs one request, which gets 50000 or is cut off."}),
+			Help: "Internal errors. Each affects one request, which is aborted or gets HTTP 500 (error 50000)."}),
 		connections: prometheus.NewGauge(prometheus.GaugeOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "connections",
 			Help: "Open client connections (limit: --max-conns)."}),
-		turnedAway: counter("connections_refused_total", "Refused client connections, by reason: full (--max-conns), client (--max-conns-per-client) or stopping.", labelReason),
-		unbegun:    counter("connections_unbegun_total", "Client connections that ended before a request, by reason: tls (the handshake failed or took too long) or proxyProtocol (the PROXY header is missing, wrong or late).", labelReason),
+		turnedAway: counter("connections_refused_total", "Rejected client connections, by reason: full (--max-conns), client (--max-conns-per-client) or stopping.", labelReason),
+		unbegun:    counter("connections_unbegun_total", "Client connections that closed before their first request, by reason: tls (the handshake failed or timed out) or proxyProtocol (the PROXY header was missing, invalid or late).", labelReason),
 		bodyBytes: prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "request_body_bytes",
-			Help: "Memory for request bodies (limit: --body-memory)."}, func() float64 { return float64(bodies()) }),
+			Help: "Memory used by request bodies (limit: --body-memory)."}, func() float64 { return float64(bodies()) }),
 		responseBytes: prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "answer_bytes",
-			Help: "Memory for responses above 4 KiB (limit: a quarter of --body-memory)."}, func() float64 { return float64(responses()) }),
+			Help: "Memory used by responses larger than 4 KiB (limit: a quarter of --body-memory)."}, func() float64 { return float64(responses()) }),
 		acceptPause: prometheus.NewCounter(prometheus.CounterOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "accept_pauses_total",
-			Help: "Pauses in accepting connections, because file descriptors or memory ran out."}),
+			Help: "Times that the node paused accepting connections because it ran out of file descriptors or memory."}),
 		tunnels: prometheus.NewGaugeVec(prometheus.GaugeOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "upgraded_connections",
-			Help: "Open client connections that use another protocol now, such as WebSocket."}, []string{labelDomain}),
+			Help: "Open client connections that were upgraded to another protocol, such as WebSocket."}, []string{labelDomain}),
 	}
 	for _, step := range []string{http1.FailedTLS, http1.FailedProxy} {
 		m.unbegun.WithLabelValues(step) // export the series from the start
@@ -135,7 +135,7 @@ func (m *metrics) domain(key string, log *slog.Logger) *domainMetrics {
 		},
 		preAPI: serverMetrics{
 			seconds: m.preSeconds.WithLabelValues(key),
-			log:     failureLog{log: log, msg: "a Pre API failed", domain: key},
+			log:     failureLog{log: log, msg: "a pre-check or forward auth request failed", domain: key},
 		},
 		preEnded: m.preEnded.WithLabelValues(key),
 		admitted: m.admitted.WithLabelValues(key), shadowed: m.shadowed.WithLabelValues(key), unsettled: m.unsettled.WithLabelValues(key),
@@ -208,10 +208,10 @@ func newRunningMetrics() *runningMetrics {
 		return prometheus.NewGaugeVec(prometheus.GaugeOpts{Namespace: "tollgate", Subsystem: "proxy", Name: name, Help: help}, []string{labelDomain})
 	}
 	return &runningMetrics{
-		running:  gauge("concurrency_running", "Requests of this node that hold a place (CONCURRENCY)."),
-		waiting:  gauge("concurrency_waiting", "Requests of this node that wait for a place."),
-		waited:   histogram("concurrency_wait_seconds", "Time that requests have waited for a place; requests that found one at once are not counted.", labelDomain),
-		rejected: counter("concurrency_refused_total", "Requests without a place, by the level of the limit (product, domain or endpoint) and by the product of the consumer.", labelDomain, labelLevel, labelProduct),
+		running:  gauge("concurrency_running", "Requests on this node that hold a concurrency slot."),
+		waiting:  gauge("concurrency_waiting", "Requests on this node that are waiting for a concurrency slot."),
+		waited:   histogram("concurrency_wait_seconds", "Time spent waiting for a concurrency slot, excluding requests that got one immediately.", labelDomain),
+		rejected: counter("concurrency_refused_total", "Requests rejected by a concurrency limit, by the limit's level (product, domain or endpoint) and the consumer's product.", labelDomain, labelLevel, labelProduct),
 	}
 }
 

@@ -272,7 +272,7 @@ func TestHeaderUnchecked(t *testing.T) {
 	}
 }
 
-// TestOrderOfPlugins checks the plugin order given in docs/compatibility.md.
+// TestOrderOfPlugins checks the plugin order given in docs/reference/toast.md.
 func TestOrderOfPlugins(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))

@@ -164,7 +164,7 @@ func TestConsumersOfProducts(t *testing.T) {
 	}{
 		{"/shop", key + "acme\r\n", 0, "shop units=1 partners/acme/ partners acme/team Acme, Inc.", acme, ""},
 		{"/chat", key + "acme\r\n", 0, " units=3 partners/acme/ partners acme/team Acme, Inc.", acme, ""},
-		{"/solo", key + "acme\r\n", 40303, "", "", "the consumer acme belongs to the product partners, which does not include this domain"},
+		{"/solo", key + "acme\r\n", 40303, "", "", "the consumer acme belongs to the product partners, which does not include this API"},
 		{"/shop", key + "kim\r\n", 0, "shop units=1 kim/pro", "X-Consumer-Id: kim\r\n", ""},
 		{"/chat", key + "kim\r\n", 40100, "", "", ""},
 		{"/shop", key + "late\r\n", 40304, "", "", "the consumer late of the product partners is suspended"},
@@ -228,7 +228,7 @@ func TestLevelThatRejects(t *testing.T) {
 		return 1000, []quota.Reading{r}, nil
 	}
 	e := g.Explain(ExplainRequest{Method: "GET", URL: "/shop/x", Headers: map[string]string{"X-Api-Key": "tg_acme"}, Counters: counters})
-	if e.Response == nil || e.Response.ResultCode != 20004 || e.Response.Headers["Retry-After"] != "59" || !strings.Contains(e.Plugins[1].Reason, "the product's (partners) quota of 9 per 60 s by consumer (acme) is used up") {
+	if e.Response == nil || e.Response.ResultCode != 20004 || e.Response.Headers["Retry-After"] != "59" || !strings.Contains(e.Plugins[1].Reason, "the product's (partners) quota of 9 per 60 s by consumer (acme) is exhausted") {
 		t.Errorf("explained as %+v %+v", e.Response, e.Plugins)
 	}
 }

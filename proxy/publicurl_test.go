@@ -176,7 +176,7 @@ func TestPublicURLMoves(t *testing.T) {
 	broken := domainOf("old", up.url(), everything...)
 	broken.Plugins.HTTPProxy = nil
 	err := g.Publish([]Deployment{{broken, 2}, {withPublic(t, domainOf("new", up.url()+"/new", everything...), "http://api.example/v1"), 2}})
-	if err == nil || !strings.Contains(err.Error(), "older document has the public URL https://api.example/v1") {
+	if err == nil || !strings.Contains(err.Error(), "previous revision has the public URL https://api.example/v1") {
 		t.Error(err)
 	}
 	ask(t, g.addr, "GET /v1/a HTTP/1.1\r\nHost: api.example\r\n\r\n")

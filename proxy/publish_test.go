@@ -184,9 +184,9 @@ func TestPublishBad(t *testing.T) {
 	if err == nil {
 		t.Fatal("no error")
 	}
-	for _, want := range []string{"domain old:", "no-slash", "domain new: deployed twice", "without a domain",
-		"domain acl: IPACL: \"192.0.2.256\"", "domain preapi: endpoint GET /**: PRE_API:",
-		"domain setter: endpoint GET /**: HEADER:", "domain noserver:", "domain ftp:", "domain nohost:", "domain user:", "domain query:", "domain twice:"} {
+	for _, want := range []string{"API old:", "no-slash", "API new is deployed twice", "has no API",
+		"API acl: IPACL: \"192.0.2.256\"", "API preapi: route GET /**: PRE_API:",
+		"API setter: route GET /**: HEADER:", "API noserver:", "API ftp:", "API nohost:", "API user:", "API query:", "API twice:"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("the error lacks %q:\n%v", want, err)
 		}

@@ -36,7 +36,7 @@ func Reach(endpoints []config.Endpoint) []string {
 		hints[i] = pathHint(endpoints[i].Pattern)
 	}
 	for i, winner := range route.Shadowed(routesOf(endpoints)) {
-		hints[i] = fmt.Sprintf("no call reaches this endpoint: %s matches every path that it matches, and wins each time; remove one of the two, or make this path more exact", endpoints[winner].ID())
+		hints[i] = fmt.Sprintf("no request reaches this route: %s matches all the same paths and takes precedence; remove one of the two, or make this path more specific", endpoints[winner].ID())
 	}
 	return hints
 }
@@ -58,16 +58,16 @@ func pathHint(pattern string) string {
 	plain, names := withoutVariables(pattern)
 	switch {
 	case strings.Contains(plain, "#"):
-		return "no call reaches this endpoint as it is meant: a client keeps what follows a # to itself; leave it out, or write %23 for the character"
+		return "no request reaches this route as intended, because clients never send what follows a #; remove it, or write %23 for the literal character"
 	case query.MatchString(plain):
 		before, _, _ := strings.Cut(pattern, "?")
-		return fmt.Sprintf("a query is no part of a path: here ? stands for one character; write %s, which calls with any query reach", before)
+		return fmt.Sprintf("a query is not part of the path, and ? matches one character here; write %s, which matches requests with any query", before)
 	}
 	if m := encodedWild.FindString(plain); m != "" {
-		return fmt.Sprintf("no call reaches this endpoint as it is meant: a request's path is matched decoded, so that %s matches only those three characters, encoded as %%25%s; write {name} for a variable, ? for the character", m, m[1:])
+		return fmt.Sprintf("no request reaches this route as intended: paths are decoded before matching, so %s matches only those three characters, encoded as %%25%s; write {name} for a variable or ? for any character", m, m[1:])
 	}
 	if fault := gateFault(plain); fault != "" {
-		return "no call reaches this endpoint: the gateway answers 40000 (" + fault + "); write the path without it"
+		return "no request reaches this route: the gateway rejects it with error 40000 (" + fault + "); remove that from the path"
 	}
 	for _, name := range names {
 		switch before, greedy := strings.CutSuffix(name, "+"); {
@@ -79,17 +79,17 @@ func pathHint(pattern string) string {
 	}
 	if m := typed.FindStringSubmatch(pattern); m != nil {
 		if m[2] == "path" {
-			return fmt.Sprintf("%s matches the text %s alone, for a regular expression follows the colon here; write ** for the rest of the path, as in %s", m[0], m[2], strings.Replace(pattern, m[0], "**", 1))
+			return fmt.Sprintf("%s matches only the literal %s, because what follows the colon is a regular expression; write ** for the rest of the path, as in %s", m[0], m[2], strings.Replace(pattern, m[0], "**", 1))
 		}
-		return fmt.Sprintf("%s matches the text %s alone, for a regular expression follows the colon here; write {%s}, or an expression such as {%s:[0-9]+}", m[0], m[2], m[1], m[1])
+		return fmt.Sprintf("%s matches only the literal %s, because what follows the colon is a regular expression; write {%s}, or an expression such as {%s:[0-9]+}", m[0], m[2], m[1], m[1])
 	}
 	for segment := range strings.SplitSeq(plain, "/") {
 		if trimmed := strings.TrimSpace(segment); trimmed != segment {
-			return fmt.Sprintf("has a space at the end or at the beginning of %q, and only calls with it, as %%20, reach the endpoint; write the path without", segment)
+			return fmt.Sprintf("has a leading or trailing space in %q, so only requests that include it as %%20 reach the route; remove the space", segment)
 		}
 	}
 	if m := colonName.FindStringSubmatch(plain); m != nil {
-		return fmt.Sprintf("/:%s is this text and no variable; write /{%s}", m[1], m[1])
+		return fmt.Sprintf("/:%s is matched literally, not as a variable; write /{%s}", m[1], m[1])
 	}
 	return ""
 }

@@ -241,6 +241,6 @@ func (i *invalidRequests) Rejected() { i.total.Inc() }
 func (i *invalidRequests) Reported(endpoint, clientError string) {
 	i.total.Inc()
 	if omitted, due := i.lines.line(time.Now()); due {
-		i.log.Warn("a request does not match the document, and passes", keyDomain, i.domain, keyEndpoint, endpoint, keyViolation, clientError, keyOmitted, omitted)
+		i.log.Warn("admitted a request that failed validation", keyDomain, i.domain, keyEndpoint, endpoint, keyViolation, clientError, keyOmitted, omitted)
 	}
 }

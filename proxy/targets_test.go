@@ -107,7 +107,7 @@ func TestHealthChecks(t *testing.T) {
 	if !strings.Contains(request, "\r\nHost: "+up.Addr().String()+"\r\n") || strings.Contains(request, "/base") {
 		t.Errorf("the check was %q", request)
 	}
-	for _, line := range []string{"a target fails its health check", "a target passes its health check again"} {
+	for _, line := range []string{"a target failed its health check", "a target passed its health check again"} {
 		eventually(t, "the log has: "+line, func() bool { return strings.Contains(log.String(), line) })
 	}
 }
@@ -250,7 +250,7 @@ func TestExplainTargets(t *testing.T) {
 	}
 	e := g.Explain(ExplainRequest{Method: "GET", URL: "/test/x"})
 	last := e.Plugins[len(e.Plugins)-1]
-	for _, part := range []string{"to one of these, by roundRobin: ", up.url() + "/a/x, " + up.url() + "/b/x", "not tried now: " + up.url() + "/c/x is ejected for 10s more"} {
+	for _, part := range []string{"to one of these, by roundRobin: ", up.url() + "/a/x, " + up.url() + "/b/x", "currently skipped: " + up.url() + "/c/x is ejected for another 10s"} {
 		if !strings.Contains(last.Reason, part) {
 			t.Errorf("the reason lacks %q: %s", part, last.Reason)
 		}

@@ -252,8 +252,8 @@ func TestFailureLog(t *testing.T) {
 	c.send("GET /cut/a HTTP/1.1\r\nHost: h\r\n\r\n")
 	for _, want := range []string{
 		`level=WARN msg="a backend failed" domain=secure server=` + up.Listener.Addr().String() + ` reason=connect error="tls: failed to verify certificate: x509: certificate signed by unknown authority" omitted=0`,
-		`level=WARN msg="a backend failed" domain=broken server=` + broken.Addr().String() + ` reason=broken error="the answer's status is 000: it must be 100 to 599" omitted=0`,
-		`level=WARN msg="a Pre API failed" domain=pre server=` + broken.Addr().String() + ` reason=broken`,
+		`level=WARN msg="a backend failed" domain=broken server=` + broken.Addr().String() + ` reason=broken error="the response's status is 000: it must be 100 to 599" omitted=0`,
+		`level=WARN msg="a pre-check or forward auth request failed" domain=pre server=` + broken.Addr().String() + ` reason=broken`,
 		`level=WARN msg="a backend failed" domain=cut server=` + cut.Addr().String() + ` reason=broken error="unexpected EOF" omitted=0`,
 	} {
 		eventually(t, "the log has "+want, func() bool { return strings.Contains(logs.String(), want) })

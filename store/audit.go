@@ -177,7 +177,7 @@ func decodeAudit(b []byte, level FeatureLevel) ([]Audit, error) {
 		return a
 	})
 	if err := r.Done(); err != nil {
-		return nil, fmt.Errorf("the audit: %w", err)
+		return nil, fmt.Errorf("audit log: %w", err)
 	}
 	return list, nil
 }

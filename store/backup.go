@@ -97,7 +97,7 @@ func (s *Store) Backup(w io.Writer, version string, now time.Time) (BackupInfo, 
 }
 
 // ErrDamaged means that a backup is corrupt or truncated. Nothing from it has been restored.
-var ErrDamaged = errors.New("the backup is damaged or cut off, and none of it is used")
+var ErrDamaged = errors.New("the backup is damaged or truncated, so nothing was restored")
 
 // Restorable is a backup that has been read and verified.
 type Restorable struct {
@@ -112,7 +112,7 @@ type Restorable struct {
 func ReadBackup(raw []byte) (*Restorable, error) {
 	rest, ok := bytes.CutPrefix(raw, []byte(backupMagic))
 	if !ok {
-		return nil, errors.New("this is no backup of Tollgate")
+		return nil, errors.New("not a Tollgate backup")
 	}
 	line, rest, ok := bytes.Cut(rest, []byte("\n"))
 	if !ok || len(line) > maxBackupInfo {
@@ -124,10 +124,10 @@ func ReadBackup(raw []byte) (*Restorable, error) {
 		return nil, ErrDamaged
 	}
 	if r.Info.Format != backupFormat {
-		return nil, fmt.Errorf("the backup has the format %d, written by Tollgate %s: this release reads format %d", r.Info.Format, r.Info.Version, backupFormat)
+		return nil, fmt.Errorf("the backup has format %d, written by Tollgate %s, but this release reads format %d", r.Info.Format, r.Info.Version, backupFormat)
 	}
 	if !KnownLevels().Has(r.Info.Level) {
-		return nil, fmt.Errorf("the backup was written by Tollgate %s and has rules %d: this release knows %v; restore it with that release", r.Info.Version, r.Info.Level, KnownLevels())
+		return nil, fmt.Errorf("the backup was written by Tollgate %s at feature level %d, but this release supports %v; restore it with that release", r.Info.Version, r.Info.Level, KnownLevels())
 	}
 	if len(rest) < sha256.Size {
 		return nil, ErrDamaged
@@ -189,7 +189,7 @@ func (r *Restorable) Pieces(id string, each func(RestorePiece) error) error {
 }
 
 // ErrNoRestore means that a restore timed out or was superseded by another one.
-var ErrNoRestore = errors.New("the restore was given up: another one has begun, or it took too long")
+var ErrNoRestore = errors.New("the restore was abandoned because it timed out or another one started")
 
 // restoreTime is how long an abandoned restore is kept, in milliseconds of cluster time.
 const restoreTime = 10 * 60 * 1000
@@ -274,7 +274,7 @@ func decodeRestoring(b []byte) (*restoring, error) {
 	got := &restoring{id: r.String("restore", 0, maxAddressBytes), total: r.Uint("total", 1, MaxBackupBytes), at: int64(r.Uint("at", 0, math.MaxInt64))}
 	got.bytes = bytes.Clone(r.Bytes("bytes", 0, int(got.total)))
 	if err := r.Done(); err != nil {
-		return nil, fmt.Errorf("a restore: %w", err)
+		return nil, fmt.Errorf("restore: %w", err)
 	}
 	return got, nil
 }

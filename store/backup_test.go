@@ -311,7 +311,7 @@ func TestDamagedBackup(t *testing.T) {
 			t.Errorf("with %s: %v", is, err)
 		}
 	}
-	if _, err := ReadBackup([]byte("{}")); err == nil || !strings.Contains(err.Error(), "no backup of Tollgate") {
+	if _, err := ReadBackup([]byte("{}")); err == nil || !strings.Contains(err.Error(), "not a Tollgate backup") {
 		t.Errorf("of something else: %v", err)
 	}
 }

@@ -23,7 +23,7 @@ func (s *Store) Apply(ctx context.Context, c Command) (Result, error) {
 	switch c.Kind {
 	case KindCatalog:
 	case KindPiece: // pieces from another node would bypass validation
-		return Result{}, errors.New("a change is cut into pieces by the leader alone")
+		return Result{}, errors.New("only the leader may split a change into pieces")
 	default:
 		if s.proposing() < c.LeastLevel() {
 			return Result{}, ErrUpgrading
@@ -154,7 +154,7 @@ func decodeAssembly(r *wire.Reader) *assembly {
 }
 
 // errPiece means that a piece doesn't belong to the change being assembled.
-var errPiece = errors.New("a piece of a change whose beginning was dropped")
+var errPiece = errors.New("received a piece of a change whose start was dropped")
 
 // addPiece appends a piece, and returns the whole change once it is complete.
 func (s *state) addPiece(index, term uint64, p Piece) (whole []byte, err error) {
@@ -189,7 +189,7 @@ func (s *state) dropPieces(term uint64) {
 func assembled(whole []byte) catalog.Command {
 	c, err := catalog.DecodeCommand(whole)
 	if err != nil { // as for any committed entry that can't be decoded
-		panic(fmt.Sprintf("a change of %d bytes that came in pieces: %v", len(whole), err))
+		panic(fmt.Sprintf("reassembled change of %d bytes: %v", len(whole), err))
 	}
 	return c
 }
@@ -231,7 +231,7 @@ func (s *Store) end(p quota.Period, at, last int64) int64 {
 	if err == nil {
 		return calendar.Next(p.Unit, zone, time.UnixMilli(at)).UnixMilli()
 	}
-	s.cfg.Logger.Warn("windows of the calendar end by their nominal length", "error", err, "unit", p.Unit.String())
+	s.cfg.Logger.Warn("calendar windows will end after their nominal length", "error", err, "unit", p.Unit.String())
 	length := int64(p.Unit.Seconds()) * 1000
 	if last == 0 {
 		last = at

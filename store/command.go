@@ -307,7 +307,7 @@ func decode(b []byte) (decoded, error) {
 	case len(b) < 2:
 		return decoded{}, errors.New("command: truncated")
 	case b[0] != commandFirst && b[0] != commandLevel:
-		return decoded{}, fmt.Errorf("command version %d: this node knows versions %d and %d", b[0], commandFirst, commandLevel)
+		return decoded{}, fmt.Errorf("command version %d: this node supports versions %d and %d", b[0], commandFirst, commandLevel)
 	}
 	d := decoded{Command: Command{Kind: Kind(b[1]), Level: Level1}, r: wire.NewOldReader(b[2:])}
 	if b[0] == commandLevel {
@@ -320,7 +320,7 @@ func decode(b []byte) (decoded, error) {
 	d.Time = int64(d.r.Uint("time", 0, math.MaxInt64))
 	d.Term = d.r.Uint("term", 0, math.MaxUint64)
 	if d.r.Err() == nil && d.Level < d.Kind.since() {
-		d.r.Fail("there is none by rules %d", d.Level)
+		d.r.Fail("not supported at feature level %d", d.Level)
 	}
 	d.payload()
 	if err := d.r.Done(); err != nil {
@@ -347,7 +347,7 @@ func (d *decoded) payload() {
 		d.decodePiece()
 	case KindConsumer:
 		if d.Consumer = catalog.ReadConsumerCommand(d.r); d.Level < Level6 && !d.Consumer.IsPlain() {
-			d.r.Fail("a consumer with labels, or with such an ID: there are none by rules %d", d.Level)
+			d.r.Fail("consumer labels and this form of ID are not supported at feature level %d", d.Level)
 		}
 		d.By = catalog.ReadOrigin(d.r)
 	case KindReset:
@@ -394,19 +394,19 @@ func (d *decoded) decodeCatalog() {
 	}
 	cmd, err := catalog.DecodeCommand(d.r.Rest())
 	if err == nil && cmd.Draft.Size > 0 && d.Level < Level2 {
-		err = fmt.Errorf("a compressed document: there is none by rules %d", d.Level)
+		err = fmt.Errorf("compressed documents are not supported at feature level %d", d.Level)
 	}
 	if err == nil && !(cmd.IsPlain() && cmd.By.IsZero()) && d.Level < Level3 {
-		err = fmt.Errorf("conditions with callers, a roll back or an origin: there are none by rules %d", d.Level)
+		err = fmt.Errorf("per-caller limits, rollbacks and origins are not supported at feature level %d", d.Level)
 	}
 	if err == nil && cmd.Draft.PublicURLs != nil && d.Level < Level4 {
-		err = fmt.Errorf("public URLs: there are none by rules %d", d.Level)
+		err = fmt.Errorf("public URLs are not supported at feature level %d", d.Level)
 	}
 	if err == nil && cmd.Draft.Offer != nil && d.Level < Level6 {
-		err = fmt.Errorf("a product: there are none by rules %d", d.Level)
+		err = fmt.Errorf("products are not supported at feature level %d", d.Level)
 	}
 	if err == nil && cmd.Op >= catalog.OpConsumers && d.Level < Level6 {
-		err = fmt.Errorf("a change of many consumers: there is none by rules %d", d.Level)
+		err = fmt.Errorf("consumer imports are not supported at feature level %d", d.Level)
 	}
 	if err == nil && cmd.ChangesSuspension() && d.Level < Level7 {
 		err = fmt.Errorf("an import cannot suspend consumers at feature level %d", d.Level)
@@ -461,7 +461,7 @@ func (d *decoded) decodeBatches() {
 	if d.Level >= Level3 {
 		d.decodeEnds()
 	}
-	for range d.r.Uint("number of frames", 0, math.MaxUint64) {
+	for range d.r.Uint("number of batches", 0, math.MaxUint64) {
 		raw := d.r.Bytes("frame", 0, MaxCommandBytes)
 		if d.r.Err() != nil {
 			return
@@ -476,7 +476,7 @@ func (d *decoded) decodeBatches() {
 	if d.Level < Level6 {
 		return
 	}
-	for range d.r.Uint("number of frames about calls in flight", 0, math.MaxUint64) {
+	for range d.r.Uint("number of concurrency batches", 0, math.MaxUint64) {
 		raw := d.r.Bytes("frame", 0, MaxCommandBytes)
 		if d.r.Err() != nil {
 			return

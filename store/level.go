@@ -80,9 +80,9 @@ func (k LevelRange) Has(r FeatureLevel) bool { return k.Oldest <= r && r <= k.La
 // String formats the range for error messages.
 func (k LevelRange) String() string {
 	if k.Oldest == k.Latest {
-		return fmt.Sprint("rules ", k.Oldest)
+		return fmt.Sprint("feature level ", k.Oldest)
 	}
-	return fmt.Sprintf("rules %d to %d", k.Oldest, k.Latest)
+	return fmt.Sprintf("feature levels %d to %d", k.Oldest, k.Latest)
 }
 
 // unknownLevel is the error for an entry or snapshot at a feature level that this release doesn't support. None
@@ -93,11 +93,11 @@ type unknownLevel struct {
 }
 
 func (e *unknownLevel) Error() string {
-	what := "a newer release of Tollgate wrote it: start this node with that release, and upgrade all nodes before any is upgraded further"
+	what := "it was written by a newer release of Tollgate: start this node with that release, and finish upgrading all nodes before starting another upgrade"
 	if e.level < oldestLevel {
-		what = "an older release of Tollgate wrote it: start this node once with a release in between, until it has made a snapshot"
+		what = "it was written by an older release of Tollgate: run this node with an intermediate release until it has taken a snapshot"
 	}
-	return fmt.Sprintf("%s has rules %d, this release knows %v; nothing of it is applied. %s", e.where, e.level, KnownLevels(), what)
+	return fmt.Sprintf("%s has feature level %d, but this release supports %v, so it was not applied. %s", e.where, e.level, KnownLevels(), what)
 }
 
 // Level returns the cluster's current feature level.
@@ -118,7 +118,7 @@ func (s *Store) RaiseLevel(r FeatureLevel) {
 
 // ErrUpgrading means that a command needs a feature level that some member doesn't support yet. Nothing was
 // proposed.
-var ErrUpgrading = errors.New("a member runs an older release that does not know this yet, or does not answer: upgrade all nodes first")
+var ErrUpgrading = errors.New("a member is unreachable or runs an older release without this feature: upgrade all nodes first")
 
 // BatchVersion returns the latest batch version that this node may propose as the leader.
 func (s *Store) BatchVersion() quota.Version { return s.proposing().quotas() }

@@ -40,7 +40,7 @@ func TestUnknownLevel(t *testing.T) {
 	if len(fatal) != 1 {
 		t.Fatalf("it was told %d times", len(fatal))
 	}
-	for _, want := range []string{"index 8", fmt.Sprint("rules ", latestLevel+1), fmt.Sprint("rules 1 to ", latestLevel), "upgrade"} {
+	for _, want := range []string{"log entry 8", fmt.Sprint("feature level ", latestLevel+1), fmt.Sprint("feature levels 1 to ", latestLevel), "upgrade"} {
 		if !strings.Contains(fatal[0].Error(), want) {
 			t.Errorf("%q does not say %q", fatal[0], want)
 		}
@@ -67,7 +67,7 @@ func TestLevelOfSnapshots(t *testing.T) {
 		t.Errorf("rules %d, %v", back.level, err)
 	}
 	later[1] = byte(latestLevel + 1)
-	if _, err := decodeState(later); err == nil || !strings.Contains(err.Error(), fmt.Sprint("the snapshot has rules ", latestLevel+1)) {
+	if _, err := decodeState(later); err == nil || !strings.Contains(err.Error(), fmt.Sprint("the snapshot has feature level ", latestLevel+1)) {
 		t.Errorf("unknown rules: %v", err)
 	}
 }

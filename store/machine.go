@@ -146,7 +146,7 @@ func (m *machine) Apply(index, term uint64, payload []byte) any {
 	cmd, err := decode(payload)
 	var unknown *unknownLevel
 	if errors.As(err, &unknown) {
-		unknown.where = fmt.Sprintf("the entry at index %d of the log", index)
+		unknown.where = fmt.Sprintf("log entry %d", index)
 		m.stop(unknown)
 	} else if err != nil {
 		panic(fmt.Sprintf("raft log index %d, term %d: %v", index, term, err))

@@ -23,7 +23,7 @@ const (
 )
 
 // ErrManySealed means that the store has no room for another sealed value.
-var ErrManySealed = errors.New("the cluster has as many certificates as it can keep")
+var ErrManySealed = errors.New("the cluster has reached its limit on stored certificates")
 
 // Sealed is an opaque value that was encrypted before it entered the log. An empty Value deletes the key.
 type Sealed struct {

@@ -132,7 +132,7 @@ func Open(cfg Config) (*Store, error) {
 	if err == nil && cfg.Registerer != nil {
 		err = cfg.Registerer.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "tollgate_raft_deployed_index",
-			Help: "Log entry with the last change of the live domains. It is the same on all nodes that are up to date, unless a node started from a snapshot.",
+			Help: "Index of the log entry that last changed the live APIs. It is the same on all up-to-date nodes, unless one started from a snapshot.",
 		}, func() float64 { return float64(s.DeployedIndex()) }))
 	}
 	if err != nil {
@@ -155,7 +155,7 @@ func (s *Store) rememberClusterID(id string, generation uint64) {
 	defer s.mu.Unlock()
 	if generation > s.generation {
 		if err := s.SetStable(keyGeneration, wire.AppendUints(nil, generation)); err != nil {
-			s.cfg.Logger.Error("could not store the cluster's generation; it is read from the log again", "error", err)
+			s.cfg.Logger.Error("cannot store the cluster's generation; it will be read from the log again", "error", err)
 		}
 		s.generation = generation
 	}
@@ -163,7 +163,7 @@ func (s *Store) rememberClusterID(id string, generation uint64) {
 		return
 	}
 	if err := s.SetStable(keyClusterID, []byte(id)); err != nil {
-		s.cfg.Logger.Error("could not store the cluster's ID; it is read from the log again", "error", err)
+		s.cfg.Logger.Error("cannot store the cluster's ID; it will be read from the log again", "error", err)
 	}
 	s.clusterID = id
 }

@@ -201,7 +201,7 @@ func TestBootstrapOnce(t *testing.T) {
 	dir := t.TempDir()
 	s := found(t, dir)
 	clusterID := s.ClusterID()
-	const want = "this node has state already: a cluster is founded once, from an empty data directory"
+	const want = "this node already has state: a cluster can only be created from an empty data directory"
 	if err := s.Bootstrap(); err == nil || err.Error() != want {
 		t.Errorf("again: %v", err)
 	}

@@ -225,7 +225,7 @@ func (d *Limiter) leave(c *localSlots) {
 }
 
 // ErrUndecided means that the cluster did not respond in time.
-var ErrUndecided = errors.New("the cluster does not answer, so nobody knows how many calls run")
+var ErrUndecided = errors.New("the cluster is unreachable, so the number of in-flight requests is unknown")
 
 // retryAfter is the Retry-After value for rejected requests. It is fixed, because there is no way to predict
 // when a slot will be free.

@@ -10,8 +10,8 @@ import (
 )
 
 var (
-	errStale  = fmt.Errorf("%w: a newer process runs with this node's ID", ErrUndecided)
-	errMisfit = errors.New("the leader's answer does not fit the frame")
+	errStale  = fmt.Errorf("%w: a newer process is running with this node's ID", ErrUndecided)
+	errMisfit = errors.New("the leader's response does not match the batch")
 )
 
 // applier applies a batch's result to the pending state and delivers the verdicts.

@@ -479,7 +479,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	decisions := func(way string) prometheus.CounterOpts {
 		return prometheus.CounterOpts{
 			Name:        "tollgate_quota_decisions_total",
-			Help:        "Requests by the way their quota was decided: local (leased units), relayed (units that the leader has leased for all nodes), strict (the log), replica (known to be exhausted) or unavailable (no decision within --quota-wait).",
+			Help:        "Requests by how their quota was decided: local (from leased units), relayed (from units that the leader leased for all nodes), strict (through the log), replica (already known to be exhausted) or unavailable (no decision within --quota-wait).",
 			ConstLabels: prometheus.Labels{"way": way},
 		}
 	}
@@ -491,10 +491,10 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		unavailable:    prometheus.NewCounter(decisions("unavailable")),
 		leased:         counter("tollgate_quota_units_leased_total", "Units that the node has leased."),
 		givenBack:      counter("tollgate_quota_units_given_back_total", "Leased units that the node returned unused."),
-		lost:           counter("tollgate_quota_units_lost_total", "Leased units that count as used, because the node hung or was cut off and did not report them in time."),
-		drains:         counter("tollgate_quota_drains_total", "Leases that the leader called back, because a quota came near its end."),
-		signaturesFull: counter("tollgate_quota_claims_full_total", "Requests refused because the cluster cannot remember more signatures for singleUse."),
-		batches:        counter("tollgate_quota_frames_total", "Frames (batches of quota changes) that the leader has decided for the node."),
+		lost:           counter("tollgate_quota_units_lost_total", "Leased units that count as used because the node stalled or was partitioned and did not report them in time."),
+		drains:         counter("tollgate_quota_drains_total", "Leases that the leader recalled because a quota was nearly exhausted."),
+		signaturesFull: counter("tollgate_quota_claims_full_total", "Requests rejected because the cluster cannot remember any more signatures for singleUse."),
+		batches:        counter("tollgate_quota_frames_total", "Quota batches from this node that the leader has decided."),
 		waiting: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "tollgate_quota_wait_seconds",
 			Help:    "Time that requests waited for the leader to decide their quota.",

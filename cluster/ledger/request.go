@@ -67,7 +67,7 @@ const (
 )
 
 // errSuperseded means that one of the request's rules no longer exists.
-var errSuperseded = errors.New("the conditions have changed")
+var errSuperseded = errors.New("the limits have changed")
 
 var requests = sync.Pool{New: func() any {
 	c := &request{response: make(chan response, 1), budget: time.NewTimer(time.Hour)}

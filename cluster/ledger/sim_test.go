@@ -16,7 +16,7 @@ import (
 // virtual time. Everything between them is modeled, including Raft, which is reduced to one log and one leader
 // at a time. Messages are dropped, duplicated, delayed and reordered. Nodes crash, pause or become partitioned,
 // and their clocks are skewed and drift. Because the simulation sees everything, it can check every guarantee
-// of docs/quotas.md in every schedule.
+// of docs/concepts/guarantees.md in every schedule.
 
 const ms = int64(time.Millisecond)
 

@@ -14,7 +14,7 @@ var (
 
 const simLength = 1500 * ms
 
-// TestSimulation runs seeded schedules and checks every guarantee of docs/quotas.md in each.
+// TestSimulation runs seeded schedules and checks every guarantee of docs/concepts/guarantees.md in each.
 func TestSimulation(t *testing.T) {
 	t.Parallel()
 	simulate(t, *simFrom, simCount())

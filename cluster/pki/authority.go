@@ -55,14 +55,14 @@ func SplitKeys(text string) []string {
 func CheckKeys(text string) error {
 	keys := SplitKeys(text)
 	if len(keys) > MaxKeys {
-		return fmt.Errorf("has %d keys, can have at most %d: the new one and the one before", len(keys), MaxKeys)
+		return fmt.Errorf("has %d keys, but can have at most %d: the new one and the previous one", len(keys), MaxKeys)
 	}
 	if len(keys) == 2 && keys[0] == keys[1] {
 		return errors.New("has the same key twice")
 	}
 	for _, key := range keys {
 		if len(key) < MinKeyLength {
-			return fmt.Errorf("the key has %d characters, must have at least %d; `tollgate keygen` makes one", len(key), MinKeyLength)
+			return fmt.Errorf("the key has %d characters, but needs at least %d; generate one with `tollgate keygen`", len(key), MinKeyLength)
 		}
 	}
 	return nil
@@ -120,7 +120,7 @@ func (k kind) derive(text string) (*Authority, error) {
 	}
 	keys := SplitKeys(text)
 	if len(keys) == 0 {
-		return nil, fmt.Errorf("the %s is empty; make one with `tollgate keygen`", k.name)
+		return nil, fmt.Errorf("the %s is empty; generate one with `tollgate keygen`", k.name)
 	}
 	a, err := k.deriveOne(keys[0])
 	if err != nil || len(keys) == 1 {
@@ -152,7 +152,7 @@ func (k kind) authority(seed []byte) (*Authority, error) {
 	template := k.template()
 	der, err := x509.CreateCertificate(zeros{}, template, template, key.Public(), deterministic{key})
 	if err != nil {
-		return nil, fmt.Errorf("certificate of the authority of the %s: %w", k.name, err)
+		return nil, fmt.Errorf("CA certificate for the %s: %w", k.name, err)
 	}
 	cert, err := x509.ParseCertificate(der)
 	return &Authority{kind: k, key: key, cert: cert}, err
@@ -176,7 +176,7 @@ func (k kind) template() *x509.Certificate {
 func (a *Authority) after(former *Authority) (*Authority, error) {
 	voucher, err := x509.CreateCertificate(zeros{}, a.kind.template(), former.cert, a.key.Public(), deterministic{former.key})
 	if err != nil {
-		return nil, fmt.Errorf("voucher of the %s before: %w", a.kind.name, err)
+		return nil, fmt.Errorf("voucher from the previous %s: %w", a.kind.name, err)
 	}
 	return &Authority{kind: a.kind, key: a.key, cert: a.cert, former: former, voucher: voucher}, nil
 }
@@ -278,7 +278,7 @@ func (a *Authority) Member(clusterID, nodeID string, names ...string) (tls.Certi
 // node that it names. It doesn't check host names, because only possession of the key matters.
 func (a *Authority) Verify(chain []*x509.Certificate) (clusterID, nodeID string, err error) {
 	if len(chain) == 0 {
-		return "", "", fmt.Errorf("the other end shows no certificate")
+		return "", "", fmt.Errorf("the peer presented no certificate")
 	}
 	roots := a.Pool()
 	if len(chain) > 1 && a.vouchesFor(chain[1]) {
@@ -286,11 +286,11 @@ func (a *Authority) Verify(chain []*x509.Certificate) (clusterID, nodeID string,
 	}
 	_, err = chain[0].Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
 	if err != nil {
-		return "", "", fmt.Errorf("the other end has another %s: %w", a.kind.name, err)
+		return "", "", fmt.Errorf("the peer has a different %s: %w", a.kind.name, err)
 	}
 	clusterID, nodeID, ok := PeerOf(chain[0])
 	if !ok {
-		return "", "", fmt.Errorf("the other end's certificate names no node")
+		return "", "", fmt.Errorf("the peer's certificate has no node ID")
 	}
 	return clusterID, nodeID, nil
 }

@@ -93,7 +93,7 @@ func TestCheckKeys(t *testing.T) {
 		newKey[1:]:             "31 characters",
 		newKey + "\nshort":     "5 characters",
 		newKey + "\n" + newKey: "same key twice",
-		strings.Join([]string{newKey, oldKey, key}, "\n"): "has 3 keys, can have at most 2",
+		strings.Join([]string{newKey, oldKey, key}, "\n"): "has 3 keys, but can have at most 2",
 	} {
 		if err := CheckKeys(text); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)

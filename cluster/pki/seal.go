@@ -24,7 +24,7 @@ const (
 )
 
 // ErrSealed means that a value was sealed with a different cluster key or name, or is corrupt.
-var ErrSealed = errors.New("the value was encrypted with another cluster key, or is damaged")
+var ErrSealed = errors.New("the value is damaged or was encrypted with a different cluster key")
 
 // Seal encrypts a value that will be stored under name, so that both the current and the previous key can
 // decrypt it.

@@ -194,7 +194,7 @@ func (d *Coordinator) Responded(q *Outgoing, reply []byte, err error, now time.T
 		m, err = d.read(q.To, reply)
 	}
 	if err == nil && len(q.wants) > 0 && m.Response == nil {
-		err = fmt.Errorf("region %s has answered without an answer", q.To)
+		err = fmt.Errorf("region %s sent an empty response", q.To)
 	}
 	e := &quota.RegionEntry{}
 	if err == nil {
@@ -360,7 +360,7 @@ func (d *Coordinator) Reply(to string, ask *quota.TransferRequest, a quota.Trans
 	return m.Append(nil)
 }
 
-var errSender = errors.New("the message names another sender")
+var errSender = errors.New("the message names a different sender")
 
 // read decodes a region's message and checks that every part of it names that region as the sender.
 func (d *Coordinator) read(from string, message []byte) (*quota.RegionEntry, error) {

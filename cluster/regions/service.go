@@ -128,7 +128,7 @@ func (s *Service) apply(e *quota.RegionEntry) {
 	ctx, cancel := context.WithTimeout(s.ctx, responseTimeout)
 	defer cancel()
 	if _, err := s.log.Apply(ctx, *e); err != nil && s.ctx.Err() == nil {
-		s.logger.Warn("an entry about other regions did not come into the log; it is repeated", "error", err)
+		s.logger.Warn("cannot commit a log entry about other regions; retrying", "error", err)
 	}
 }
 
@@ -144,9 +144,9 @@ func (s *Service) talk(to string) {
 				if failed := err != nil; failed != failing && s.ctx.Err() == nil {
 					failing = failed
 					if failed {
-						s.logger.Warn("another region does not answer: its units stay there", "region", to, "error", err)
+						s.logger.Warn("another region is unreachable; its units stay there", "region", to, "error", err)
 					} else {
-						s.logger.Info("another region answers again", "region", to)
+						s.logger.Info("another region is reachable again", "region", to)
 					}
 				}
 				continue

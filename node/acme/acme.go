@@ -118,7 +118,7 @@ func (c *Certificates) GetCertificate(hello *tls.ClientHelloInfo) (*tls.Certific
 // applyTimeout keeps a write from waiting indefinitely for a quorum.
 const applyTimeout = 10 * time.Second
 
-var errNoLeader = errors.New("this node does not lead")
+var errNoLeader = errors.New("this node is not the leader")
 
 // apply writes values in a single log entry. It fails unless this node is the leader.
 func (c *Certificates) apply(ctx context.Context, list ...store.Sealed) (index uint64, err error) {
@@ -154,7 +154,7 @@ func (c *Certificates) open(key string) ([]byte, error) {
 	value, _, err := c.cfg.Keys.Open(key, raw)
 	if err != nil {
 		c.warned.get(key, raw, func() (none struct{}, _ error) {
-			c.cfg.Logger.Warn("a value of an account at the CA, or of a challenge, cannot be read; it is made again", "key", key, "error", err)
+			c.cfg.Logger.Warn("cannot read a stored ACME account or challenge; recreating it", "key", key, "error", err)
 			return none, nil
 		})
 		return nil, fs.ErrNotExist
@@ -170,7 +170,7 @@ func (c *Certificates) sealAll(values map[string][]byte) (list []store.Sealed, e
 			return nil, err
 		}
 		if len(sealed) > store.MaxSealedBytes {
-			return nil, fmt.Errorf("%s has %d bytes, at most %d fit", location, len(sealed), store.MaxSealedBytes)
+			return nil, fmt.Errorf("%s has %d bytes, but the limit is %d", location, len(sealed), store.MaxSealedBytes)
 		}
 		list = append(list, store.Sealed{Key: location, Value: sealed})
 	}
@@ -179,15 +179,15 @@ func (c *Certificates) sealAll(values map[string][]byte) (list []store.Sealed, e
 
 var (
 	endsDesc = prometheus.NewDesc("tollgate_acme_certificate_ends_seconds",
-		"Unix time at which the certificate ends that the cluster has ordered for a host; 0 while there is none.", []string{"host"}, nil)
+		"Unix time at which a host's ACME certificate expires, or 0 if none has been issued yet.", []string{"host"}, nil)
 	failuresDesc = prometheus.NewDesc("tollgate_acme_order_failures",
-		"How many orders of the certificate of a host have failed since the last success.", []string{"host"}, nil)
+		"Failed certificate orders for a host since the last successful one.", []string{"host"}, nil)
 )
 
 func (c *Certificates) register() {
 	c.orders = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "tollgate_acme_orders_total",
-		Help: "Orders of certificates that this node has ended, by result: ok or failed.",
+		Help: "Certificate orders that this node completed, by result: ok or failed.",
 	}, []string{"result"})
 	c.orders.WithLabelValues("ok")
 	c.orders.WithLabelValues("failed")

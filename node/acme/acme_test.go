@@ -293,7 +293,7 @@ func TestFailures(t *testing.T) {
 	}
 	b.fail(nil)
 	b.ahead.Add(int64(time.Hour))
-	eventually(t, "there is a new certificate", func() bool { return serial(t, c, "a.test").Cmp(first) != 0 })
+	eventually(t, "obtained a new certificate", func() bool { return serial(t, c, "a.test").Cmp(first) != 0 })
 	if f := c.failure("a.test"); f.Count != 0 {
 		t.Errorf("it remembers %+v", f)
 	}
@@ -334,7 +334,7 @@ func TestOtherKey(t *testing.T) {
 	c.Close()
 	c = b.open(b.config(keyOne)) // the old key can no longer read it
 	eventually(t, "there is another certificate", func() bool { got := serial(t, c, "a.test"); return got != nil && got.Cmp(first) != 0 })
-	if log := b.logged(); !strings.Contains(log, "level=WARN") || !strings.Contains(log, "another cluster key") {
+	if log := b.logged(); !strings.Contains(log, "level=WARN") || !strings.Contains(log, "a different cluster key") {
 		t.Errorf("the log says\n%s", log)
 	}
 }
@@ -455,7 +455,7 @@ func TestRevocation(t *testing.T) {
 	b.wants = window(b.now().Add(-time.Hour), b.now().Add(-time.Minute))
 	b.mu.Unlock()
 	b.ahead.Add(int64(13 * time.Hour))
-	eventually(t, "there is a new certificate", func() bool { return serial(t, c, "a.test").Cmp(first) != 0 })
+	eventually(t, "obtained a new certificate", func() bool { return serial(t, c, "a.test").Cmp(first) != 0 })
 	if want := []string{"a.test replaces nothing", "a.test replaces " + first.String()}; !slices.Equal(b.orders(), want) {
 		t.Errorf("ordered were %v, want %v", b.orders(), want)
 	}

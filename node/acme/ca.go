@@ -90,12 +90,12 @@ func (a *ca) order(ctx context.Context, host string, before *x509.Certificate) (
 		return r, later.add(err)
 	}
 	if len(chains) == 0 {
-		return r, errors.New("the CA has sent no certificate")
+		return r, errors.New("the CA returned no certificate")
 	}
 	r = record{Chain: string(chains[0].ChainPEM), CA: a.c.cfg.CA, Key: string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}))}
 	leaf, err := r.leaf()
 	if err != nil {
-		return r, fmt.Errorf("the CA has sent a certificate that cannot be read: %w", err)
+		return r, fmt.Errorf("cannot parse the certificate from the CA: %w", err)
 	}
 	r.Renew = firstRenewal(leaf, chains[0].RenewalInfo).Unix()
 	return r, nil
@@ -154,7 +154,7 @@ type ExternalAccount struct{ eab acmeca.EAB }
 func NewExternalAccount(id, key string) (ExternalAccount, error) {
 	key = strings.TrimRight(strings.NewReplacer("+", "-", "/", "_").Replace(strings.TrimSpace(key)), "=")
 	if raw, err := base64.RawURLEncoding.DecodeString(key); err != nil || len(raw) == 0 {
-		return ExternalAccount{}, errors.New("must have the key that the CA shows, in base64")
+		return ExternalAccount{}, errors.New("must contain the base64-encoded key provided by the CA")
 	}
 	return ExternalAccount{acmeca.EAB{KeyID: id, MACKey: key}}, nil
 }
@@ -176,11 +176,11 @@ func (a *ca) accountOf(ctx context.Context, client *acmeca.Client, forgotten boo
 	account = acmeca.Account{Contact: []string{"mailto:" + a.c.cfg.Email}, TermsOfServiceAgreed: true, PrivateKey: key}
 	if eab := a.c.cfg.External.eab; eab.KeyID != "" {
 		if err := account.SetExternalAccountBinding(ctx, client, eab); err != nil {
-			return account, fmt.Errorf("the external account: %w", err)
+			return account, fmt.Errorf("external account binding: %w", err)
 		}
 	}
 	if account, err = client.NewAccount(ctx, account); err != nil {
-		return account, fmt.Errorf("making an account: %w", err)
+		return account, fmt.Errorf("creating the ACME account: %w", err)
 	}
 	registration, err := json.Marshal(account)
 	if err != nil {
@@ -220,7 +220,7 @@ func (a *ca) stored(location string) (account acmeca.Account, err error) {
 func readKey(text []byte) (crypto.Signer, error) {
 	block, _ := pem.Decode(text)
 	if block == nil {
-		return nil, errors.New("the key of the account is no PEM text")
+		return nil, errors.New("the ACME account key is not valid PEM")
 	}
 	return x509.ParseECPrivateKey(block.Bytes)
 }

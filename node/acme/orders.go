@@ -189,7 +189,7 @@ func (c *Certificates) renew(ctx context.Context, host string) {
 	}
 	if err == nil {
 		c.orders.WithLabelValues("ok").Inc()
-		c.cfg.Logger.Info("there is a new certificate", "host", host, "renews", time.Unix(got.Renew, 0).UTC())
+		c.cfg.Logger.Info("obtained a new certificate", "host", host, "renews", time.Unix(got.Renew, 0).UTC())
 		return
 	}
 	c.orders.WithLabelValues("failed").Inc()
@@ -200,13 +200,13 @@ func (c *Certificates) renew(ctx context.Context, host string) {
 		next = later.at
 	}
 	f := failure{CA: c.cfg.CA, Count: before.Count + 1, At: now.UnixMilli(), Next: next.UnixMilli(), Error: shorten(err.Error())}
-	c.cfg.Logger.Warn("a certificate could not be had; the one before stays in use", "host", host, "failures", f.Count, "next", time.UnixMilli(f.Next).UTC(), "error", err)
+	c.cfg.Logger.Warn("cannot obtain a certificate; keeping the previous one", "host", host, "failures", f.Count, "next", time.UnixMilli(f.Next).UTC(), "error", err)
 	sealed, err := c.seal(keyFailures+host, f)
 	if err == nil {
 		_, err = c.apply(ctx, sealed)
 	}
 	if err != nil && ctx.Err() == nil {
-		c.cfg.Logger.Warn("a failed order could not be recorded", "host", host, "error", err)
+		c.cfg.Logger.Warn("cannot record a failed certificate order", "host", host, "error", err)
 		wait := time.NewTimer(c.pause(before.Count)) // back off here, since the log has no record of the failure
 		defer wait.Stop()
 		select {
@@ -375,12 +375,12 @@ func (c *Certificates) ask(ctx context.Context, host string) (next time.Time) {
 	case errors.Is(err, acmeca.ErrUnsupported):
 		return now.Add(askInterval)
 	case err != nil:
-		c.cfg.Logger.Debug("the CA does not say when a certificate is to be renewed", "host", host, "error", err)
+		c.cfg.Logger.Debug("the CA provided no renewal information", "host", host, "error", err)
 		return now.Add(askAgain)
 	}
 	planned := time.Unix(had.Renew, 0)
 	if at := newRenewal(had.shown.Leaf, planned, &said); !at.Equal(planned) {
-		c.cfg.Logger.Info("the CA wants a certificate to be renewed at another time", "host", host, "renews", at.UTC(), "planned", planned.UTC(), "explanation", said.ExplanationURL)
+		c.cfg.Logger.Info("the CA suggested a different renewal time", "host", host, "renews", at.UTC(), "planned", planned.UTC(), "explanation", said.ExplanationURL)
 		plan := had.record
 		plan.Renew = at.Unix()
 		sealed, err := c.seal(keyCertificates+host, plan)

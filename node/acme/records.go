@@ -38,7 +38,7 @@ type record struct {
 func (r *record) leaf() (*x509.Certificate, error) {
 	block, _ := pem.Decode([]byte(r.Chain))
 	if block == nil {
-		return nil, errors.New("is no PEM text")
+		return nil, errors.New("is not valid PEM")
 	}
 	return x509.ParseCertificate(block.Bytes)
 }
@@ -101,7 +101,7 @@ func (c *Certificates) read(key string, raw []byte, into any) error {
 		err = json.Unmarshal(value, into)
 	}
 	if err != nil {
-		c.cfg.Logger.Warn("a certificate, or what belongs to its order, cannot be read; the certificate is ordered again", "key", key, "error", err)
+		c.cfg.Logger.Warn("cannot read a stored certificate or its order; ordering a new one", "key", key, "error", err)
 	}
 	return err
 }
@@ -210,7 +210,7 @@ func (c *Certificates) tidy(ctx context.Context) {
 		case err == nil && !lasting:
 			again, err := c.cfg.Keys.Seal(v.Key, value)
 			if err != nil {
-				c.cfg.Logger.Warn("a value cannot be encrypted with the new cluster key", "key", v.Key, "error", err)
+				c.cfg.Logger.Warn("cannot re-encrypt a stored value with the new cluster key", "key", v.Key, "error", err)
 				continue
 			}
 			changed = append(changed, store.Sealed{Key: v.Key, Value: again})
@@ -220,7 +220,7 @@ func (c *Certificates) tidy(ctx context.Context) {
 		return
 	}
 	if err := c.change(ctx, changed); err != nil && ctx.Err() == nil {
-		c.cfg.Logger.Warn("what is stored of certificates could not be tidied up", "error", err)
+		c.cfg.Logger.Warn("cannot clean up stored certificate data", "error", err)
 	}
 }
 

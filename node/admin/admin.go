@@ -101,7 +101,7 @@ var (
 	// ErrUnknownOutcome means that the change may or may not have been applied (HTTP 503).
 	ErrUnknownOutcome = store.ErrUnknownOutcome
 	// ErrNotServing means that the node is still catching up and serves no APIs yet (HTTP 503).
-	ErrNotServing = errors.New("this node serves nothing yet: it is still catching up with the cluster")
+	ErrNotServing = errors.New("this node is not ready: it is still catching up with the cluster")
 )
 
 // Rejection is the error for a well-formed request that was rejected without changing anything. It maps to HTTP

@@ -31,7 +31,7 @@ const toShop = `,"example":"GET /shop/x → http://127.0.0.1:8080/x"}`
 const secretShop = `{"swagger":"2.0","info":{"title":"Shop"},"basePath":"/shop","paths":{"/y":{"get":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:8080"},"HMAC":{"secretKey":"s3cret","clockSkew":0}}}}`
 
 // noHMAC is the warning for importing shop over the secretShop draft.
-const noHMAC = `[{"path":"$['x-toastcloud-apigw'].plugins.HMAC","message":"revision 3 has HMAC, and this document does not"}]`
+const noHMAC = `[{"path":"$['x-toastcloud-apigw'].plugins.HMAC","message":"revision 3 has HMAC, but this document does not"}]`
 
 func newFake() *fakeControl {
 	return &fakeControl{
@@ -135,7 +135,7 @@ func run(t *testing.T, calls []call, configure func(*Config)) {
 }
 
 func TestCluster(t *testing.T) {
-	const idRule = "must be 1 to 64 of A-Z a-z 0-9 . _ -"
+	const idRule = "must be 1 to 64 characters from A-Z a-z 0-9 . _ -"
 	const form = "must be HOST:PORT, such as 10.0.0.5:7001"
 	run(t, []call{
 		{name: "status", do: "GET /v1/cluster", status: 200, want: statusJSON},
@@ -145,18 +145,18 @@ func TestCluster(t *testing.T) {
 		{name: "join as nonvoter", do: "POST /v1/cluster/join", body: strings.Replace(joinBody, "{", `{"voter":false,`, 1), status: 200, want: statusJSON,
 			asked: "join {ID:n4 ClusterAddress:10.0.0.4:7001 AdminAddress:10.0.0.4:9001 ProxyAddress:node-4.example:8001 Voter:false}"},
 		{name: "join with nothing", do: "POST /v1/cluster/join", status: 422,
-			want: failed(42200, "the join is refused: 4 problems",
+			want: failed(42200, "the join request was rejected: 4 problems",
 				"$.id", "is missing: "+idRule, "$.clusterAddress", "is missing: "+form,
 				"$.adminAddress", "is missing: "+form, "$.proxyAddress", "is missing: "+form)},
 		{name: "join with everything wrong", do: "POST /v1/cluster/join",
 			body:   `{"id":"../x","clusterAddress":"0.0.0.0:7001","adminAddress":"http://h:1","proxyAddress":"h:0","voter":"yes","force":true,"id":"n"}`,
 			status: 422,
-			want: failed(42200, "the join is refused: 6 problems",
-				"$.voter", "must be true or false, is a string",
-				"$.force", "unknown field; known: id, clusterAddress, adminAddress, proxyAddress, voter",
+			want: failed(42200, "the join request was rejected: 6 problems",
+				"$.voter", "must be true or false, got a string",
+				"$.force", "unknown field; valid fields: id, clusterAddress, adminAddress, proxyAddress, voter",
 				"$.id", "is given more than once",
 				"$.clusterAddress", form+` with an address that other nodes can connect to; is "0.0.0.0:7001"`,
-				"$.adminAddress", form+` (without http:// or the like); is "http://h:1"`,
+				"$.adminAddress", form+` (without a scheme such as http://); is "http://h:1"`,
 				"$.proxyAddress", form+` with a port from 1 to 65535; is "h:0"`)},
 		{name: "join refused", do: "POST /v1/cluster/join", body: joinBody, fail: &Rejection{Conflict: true, Message: "n4 belongs to another cluster"},
 			status: 409, want: failed(40900, "n4 belongs to another cluster"),
@@ -164,17 +164,17 @@ func TestCluster(t *testing.T) {
 		{name: "join is not JSON", do: "POST /v1/cluster/join", body: "{\n\"id\":n4}", status: 400,
 			want: failed(40000, "the body is not JSON: line 2: invalid character '4' in literal null (expecting 'u')")},
 		{name: "join is no object", do: "POST /v1/cluster/join", body: ` ["n4"]`, status: 422,
-			want: failed(42200, "the join is refused: 5 problems",
-				"$", "must be an object, is an array",
+			want: failed(42200, "the join request was rejected: 5 problems",
+				"$", "must be an object, got an array",
 				"$.id", "is missing: "+idRule, "$.clusterAddress", "is missing: "+form,
 				"$.adminAddress", "is missing: "+form, "$.proxyAddress", "is missing: "+form)},
 		{name: "join too large", do: "POST /v1/cluster/join", body: `{"id":"` + strings.Repeat("x", 4096) + `"}`, status: 413,
-			want: failed(41300, "the body has 4105 bytes, and this call takes at most 4096")},
+			want: failed(41300, "the body has 4105 bytes, but this route accepts at most 4096")},
 		{name: "join by GET", do: "GET /v1/cluster/join", status: 405, heads: map[string]string{"Allow": "POST"},
-			want: failed(40500, "GET is not a method of /v1/cluster/join; allowed: POST")},
+			want: failed(40500, "method GET is not allowed for /v1/cluster/join; allowed: POST")},
 		{name: "leave", do: "POST /v1/cluster/leave", body: `{"id":"n3"}`, status: 200, want: statusJSON, asked: "leave n3"},
 		{name: "leave nobody", do: "POST /v1/cluster/leave", body: `{"id":null}`, status: 422,
-			want: failed(42200, "the leave is refused: 1 problem", "$.id", "is missing: "+idRule)},
+			want: failed(42200, "the leave request was rejected: 1 problem", "$.id", "is missing: "+idRule)},
 		{name: "leave a stranger", do: "POST /v1/cluster/leave", body: `{"id":"n9"}`, fail: fmt.Errorf("remove: %w", ErrNoMember), status: 404,
 			want: failed(40400, `no member has the id "n9"`), asked: "leave n9"},
 		{name: "leave the last", do: "POST /v1/cluster/leave", body: `{"id":"n1"}`, fail: &Rejection{Conflict: true, Message: "n1 is the last voter"}, status: 409,
@@ -182,10 +182,10 @@ func TestCluster(t *testing.T) {
 		{name: "transfer to any", do: "POST /v1/cluster/transfer", status: 200, want: statusJSON, asked: `transfer ""`},
 		{name: "transfer to one", do: "POST /v1/cluster/transfer", body: `{"id":"n2"}`, status: 200, want: statusJSON, asked: `transfer "n2"`},
 		{name: "transfer to nonsense", do: "POST /v1/cluster/transfer", body: `{"id":""}`, status: 422,
-			want: failed(42200, "the transfer is refused: 1 problem", "$.id", "is missing: "+idRule)},
+			want: failed(42200, "the transfer request was rejected: 1 problem", "$.id", "is missing: "+idRule)},
 		{name: "transfer without leader", do: "POST /v1/cluster/transfer", fail: fmt.Errorf("apply: %w", ErrNoLeader), status: 503,
 			heads: map[string]string{"Retry-After": "1"},
-			want:  failed(50300, "the cluster has no leader now"), asked: `transfer ""`},
+			want:  failed(50300, "the cluster currently has no leader"), asked: `transfer ""`},
 	}, nil)
 }
 
@@ -201,9 +201,9 @@ func TestQuota(t *testing.T) {
 			want: `{"conditions":[{"endpoint":null,"maxUsageQuota":1000,"resetTimeSeconds":60,"used":12,"windowEndsAt":"2019-03-20T03:00:00.005Z","leased":3,"pool":985,"phase":"leasing","lost":1,"windowId":17},` +
 				`{"endpoint":"GET /x/**","maxUsageQuota":5,"resetTimeSeconds":1,"used":0,"windowEndsAt":null,"leased":0,"pool":5,"phase":null,"lost":0,"windowId":null}]}`},
 		{name: "too many callers", do: "GET /v1/domains/shop/quota?top=1001", status: 422, asked: "quota shop; domain shop",
-			want: failed(42200, "the query is refused: 1 problem", "?top", "must be a whole number from 1 to 1000")},
+			want: failed(42200, "the query was rejected: 1 problem", "?top", "must be an integer from 1 to 1000")},
 		{name: "unknown domain", do: "GET /v1/domains/nope/quota", status: 404, asked: "quota nope",
-			want: failed(40400, `no domain has the key "nope"`)},
+			want: failed(40400, `no API is named "nope"`)},
 	}, nil)
 	fake := newFake()
 	fake.readings = nil
@@ -277,13 +277,13 @@ func TestProbes(t *testing.T) {
 
 // TestDeadline tests the default timeouts in virtual time.
 func TestDeadline(t *testing.T) {
-	const unknown = "the outcome is unknown: the cluster did not answer in time; look, then repeat it if it is missing"
+	const unknown = "the outcome is unknown: the cluster did not respond in time; check whether the change was applied before you retry"
 	for _, c := range []struct {
 		do, body string
 		after    time.Duration
 		want     string
 	}{
-		{"GET /v1/domains", "", 10 * time.Second, failed(50300, "the cluster did not answer in time")},
+		{"GET /v1/domains", "", 10 * time.Second, failed(50300, "the cluster did not respond in time")},
 		{"POST /v1/domains/shop/deploy", "", 10 * time.Second, failed(50300, unknown)},
 		{"POST /v1/cluster/join", joinBody, 30 * time.Second, failed(50300, unknown)},
 	} {
@@ -312,12 +312,12 @@ func TestControlErrors(t *testing.T) {
 		err  error
 		want string
 	}{
-		{fmt.Errorf("x: %w", ErrUnknownOutcome), failed(50300, "the outcome is unknown: leadership was lost with the change under way; look, then repeat it if it is missing")},
-		{store.ErrNotLeader, failed(50300, "the cluster has no leader now")},
+		{fmt.Errorf("x: %w", ErrUnknownOutcome), failed(50300, "the outcome is unknown: leadership was lost while the change was in flight; check whether the change was applied before you retry")},
+		{store.ErrNotLeader, failed(50300, "the cluster currently has no leader")},
 		{store.ErrClosed, failed(50300, "the node is stopping")},
 		{&Rejection{Message: "too big"}, failed(42200, "too big")},
 		{fmt.Errorf("x: %w", &Rejection{Conflict: true, Message: "no"}), failed(40900, "no")},
-		{errors.New("disk /secret/path broke"), failed(50000, "internal error; the node's log says more")},
+		{errors.New("disk /secret/path broke"), failed(50000, "internal error; see the node's log for details")},
 	} {
 		fake := newFake()
 		fake.err = c.err
@@ -432,9 +432,9 @@ func TestETags(t *testing.T) {
 // over 409, and that other routes reject those headers.
 func TestLimits(t *testing.T) {
 	gone := func(tags string) string {
-		return failed(41200, "the draft is not the one that If-Match names, "+tags+": it was changed or deleted since; get it again, and repeat the change on it")
+		return failed(41200, "the draft does not match If-Match: "+tags+", because it has been changed or deleted; fetch it again and reapply your change")
 	}
-	taken := failed(41200, "there is such a domain already, and If-None-Match: * asks that there is none")
+	taken := failed(41200, "the API already exists, but If-None-Match: * requires that it does not")
 	for _, c := range []struct {
 		do, body, field, value string
 		status                 int
@@ -447,10 +447,10 @@ func TestLimits(t *testing.T) {
 		{"PUT /v1/domains/shop", shop, "If-Match", `W/"17"`, 412, ""},
 		{"PUT /v1/domains/shop", shop, "If-Match", `"017"`, 412, ""},
 		{"PUT /v1/domains/shop", shop, "If-Match", `"abc"`, 412, gone(`"abc"`)},
-		{"PUT /v1/domains/shop", shop, "If-Match", `17`, 400, failed(40000, `If-Match must be * or a list of at most 64 entity tags as an ETag gives them, such as "123", is 17`)},
+		{"PUT /v1/domains/shop", shop, "If-Match", `17`, 400, failed(40000, `If-Match must be * or a list of at most 64 entity tags from an ETag header, such as "123", got 17`)},
 		{"PUT /v1/domains/shop", shop, "If-Match", ``, 400, failed(40000, `If-Match is empty: must be * or an entity tag such as "123"`)},
 		{"PUT /v1/domains/shop", shop, "If-None-Match", `*`, 412, taken},
-		{"PUT /v1/domains/shop", shop, "If-None-Match", `"17"`, 400, failed(40000, `If-None-Match must be *, which asks that there is no such domain, is "17"`)},
+		{"PUT /v1/domains/shop", shop, "If-None-Match", `"17"`, 400, failed(40000, `If-None-Match must be *, which requires that the API does not exist, got "17"`)},
 		{"POST /v1/domains", shop, "If-Match", `"16"`, 412, ""},
 		{"POST /v1/domains", shop, "If-Match", `"17"`, 200, ""},
 		{"POST /v1/domains", shop, "If-None-Match", `*`, 412, taken},
@@ -465,8 +465,8 @@ func TestLimits(t *testing.T) {
 		{"POST /v1/domains/shop/deploy", "", "If-Match", `"12"`, 412, ""},
 		{"POST /v1/domains/shop/deploy", "", "If-Match", `"17"`, 200, ""},
 		{"POST /v1/domains/shop/deploy", "", "If-None-Match", `*`, 412, taken},
-		{"POST /v1/domains/shop/clone", `{"key":"shop2"}`, "If-Match", `"17"`, 400, failed(40000, "If-Match is not looked at by this call: leave it out")},
-		{"POST /v1/cluster/transfer", "", "If-None-Match", `*`, 400, failed(40000, "If-None-Match is not looked at by this call: leave it out")},
+		{"POST /v1/domains/shop/clone", `{"key":"shop2"}`, "If-Match", `"17"`, 400, failed(40000, "this route does not support If-Match: remove the header")},
+		{"POST /v1/cluster/transfer", "", "If-None-Match", `*`, 400, failed(40000, "this route does not support If-None-Match: remove the header")},
 		{"GET /v1/domains/shop", "", "If-Match", `"1"`, 200, ""},
 		{"POST /v1/explain", `{"method":"GET","url":"/shop/x"}`, "If-None-Match", `*`, 200, ""},
 	} {

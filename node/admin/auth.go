@@ -36,9 +36,9 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if p == http.ErrAbortHandler {
 			panic(p)
 		}
-		s.Logger.Error("panic in an admin call", keyMethod, r.Method, keyPath, r.URL.Path,
+		s.Logger.Error("panic in an admin request", keyMethod, r.Method, keyPath, loggedPath(r),
 			slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
-		s.reject(w, r, rejection(http.StatusInternalServerError, "internal error; the node's log says more"))
+		s.reject(w, r, rejection(http.StatusInternalServerError, "internal error; see the node's log for details"))
 	}()
 
 	caller, err := s.guard(r)
@@ -83,25 +83,25 @@ func (s *server) identify(r *http.Request) (Caller, error) {
 	}
 	scheme, token, _ := strings.Cut(values[0], " ")
 	if len(values) > 1 || !strings.EqualFold(scheme, "Bearer") {
-		return Caller{}, unauthorized("the Authorization header must be one, and read: Bearer TOKEN")
+		return Caller{}, unauthorized("send exactly one Authorization header, in the form: Bearer TOKEN")
 	}
 	caller, known := s.Tokens().find(strings.TrimSpace(token))
 	if !known {
-		return Caller{}, unauthorized("the token is unknown here: the node's --admin-token-file does not have it")
+		return Caller{}, unauthorized("unknown token: it is not in this node's --admin-token-file")
 	}
 	return caller, nil
 }
 
 // identifyNode authenticates a caller that sent no token.
 func (s *server) identifyNode(r *http.Request) (Caller, error) {
-	missing := unauthorized("this needs a token: send the header Authorization: Bearer TOKEN")
+	missing := unauthorized("a token is required: send it as Authorization: Bearer TOKEN")
 	if s.Peer == nil || r.TLS == nil {
 		return Caller{}, missing
 	}
 	id, err := s.Peer(r.TLS)
 	switch {
 	case err != nil:
-		return Caller{}, unauthorized("the certificate that was shown is not a node's of this cluster: " + err.Error())
+		return Caller{}, unauthorized("the client certificate does not belong to a node of this cluster: " + err.Error())
 	case id == "":
 		return Caller{}, missing
 	}
@@ -116,9 +116,9 @@ func (s *server) permit(r *http.Request, needed Role, nodes bool) error {
 	case caller.Role.allows(needed), caller.Role == roleNode && nodes:
 		return nil
 	case caller.Role == roleNode:
-		return unauthorized("this needs a token: the certificate of node " + caller.Name + " is not enough")
+		return unauthorized("a token is required: the certificate of node " + caller.Name + " is not enough")
 	}
-	return rejection(http.StatusForbidden, "this needs the role %s; the token of %s has the role %s", needed, caller.Name, caller.Role)
+	return rejection(http.StatusForbidden, "this requires the %s role, but %s's token has the %s role", needed, caller.Name, caller.Role)
 }
 
 // crossSite detects requests that the browser marks as cross-site.
@@ -130,14 +130,14 @@ var crossSite = http.NewCrossOriginProtection()
 func (s *server) checkBrowser(r *http.Request) error {
 	if origin := r.Header.Get("Origin"); origin != "" {
 		if u, err := url.Parse(origin); err != nil || !strings.EqualFold(u.Host, r.Host) {
-			return rejection(http.StatusForbidden, "requests of web pages from %s are not allowed", printable(origin))
+			return rejection(http.StatusForbidden, "cross-origin requests from %s are not allowed", printable(origin))
 		}
 	}
 	if crossSite.Check(r) != nil {
-		return rejection(http.StatusForbidden, "requests that another web site causes are not allowed")
+		return rejection(http.StatusForbidden, "cross-site requests are not allowed")
 	}
 	if s.Tokens == nil && !localName(r.Host) {
-		return rejection(http.StatusForbidden, "the host name %s is not allowed: without a token this API answers at its IP address and localhost only", printable(r.Host))
+		return rejection(http.StatusForbidden, "host name %s is not allowed: without tokens, the admin API is only available at its IP address and localhost", printable(r.Host))
 	}
 	return nil
 }
@@ -251,7 +251,7 @@ func (t *Tokens) Reread(text string) (*Tokens, error) {
 		}
 		one, err := readToken(words)
 		if first := lineOf[one.sum]; err == nil && first != 0 {
-			err = fmt.Errorf("the token of %s is the same as in line %d: each needs one of its own", one.caller.Name, first)
+			err = fmt.Errorf("%s's token is the same as the one on line %d: tokens must be unique", one.caller.Name, first)
 		}
 		if err == nil && len(next.list) == maxTokens {
 			errs = append(errs, fmt.Errorf("line %d: more than %d tokens", i+1, maxTokens))
@@ -272,7 +272,7 @@ func (t *Tokens) Reread(text string) (*Tokens, error) {
 		}
 	}
 	if errs == nil && len(next.list) == 0 {
-		errs = append(errs, errors.New("has no token: nobody could call"))
+		errs = append(errs, errors.New("contains no tokens, so every request would be rejected"))
 	}
 	return next, errors.Join(errs...)
 }
@@ -280,19 +280,19 @@ func (t *Tokens) Reread(text string) (*Tokens, error) {
 // readToken parses the fields of one line.
 func readToken(words []string) (tokenEntry, error) {
 	if len(words) != 3 {
-		return tokenEntry{}, fmt.Errorf("must be ROLE NAME TOKEN, three words, has %d", len(words))
+		return tokenEntry{}, fmt.Errorf("must have three words (ROLE NAME TOKEN), got %d", len(words))
 	}
 	role, name, token := Role(words[0]), words[1], words[2]
 	one := tokenEntry{sha256.Sum256([]byte(token)), Caller{role, name}}
 	switch {
 	case role.rank() < 0:
-		return one, fmt.Errorf("there is no role %q: must be read, deploy, admin or metrics", printable(words[0]))
+		return one, fmt.Errorf("unknown role %q: must be read, deploy, admin or metrics", printable(words[0]))
 	case !namePattern.MatchString(name):
-		return one, fmt.Errorf("the name %q must be 1 to 64 of A-Z a-z 0-9 . _ @ -", printable(name))
+		return one, fmt.Errorf("the name %q must be 1 to 64 characters from A-Z a-z 0-9 . _ @ -", printable(name))
 	case len(token) < MinTokenLength:
-		return one, fmt.Errorf("the token of %s has %d characters, must have at least %d; `openssl rand -hex 32` makes one", name, len(token), MinTokenLength)
+		return one, fmt.Errorf("%s's token has %d characters, but needs at least %d; generate one with `openssl rand -hex 32`", name, len(token), MinTokenLength)
 	case !printableASCII(token):
-		return one, fmt.Errorf("the token of %s must be of ASCII letters, digits and signs", name)
+		return one, fmt.Errorf("%s's token must contain only ASCII letters, digits and punctuation", name)
 	}
 	return one, nil
 }
@@ -387,7 +387,7 @@ func (r *rejections) log(s *failedSource, at netip.Prefix, now time.Time, err er
 	case !at.IsSingleIP():
 		address = at.String()
 	}
-	r.logger.Warn("admin calls refused: no token that is known here", "address", address, "count", s.unlogged, keyError, err)
+	r.logger.Warn("rejected admin requests without a valid token", "address", address, "count", s.unlogged, keyError, err)
 	s.logged, s.unlogged = now, 0
 }
 

@@ -42,9 +42,9 @@ func withTokens(cfg *Config) {
 func TestToken(t *testing.T) {
 	auth := func(values ...string) http.Header { return http.Header{"Authorization": values} }
 	admin := tokenFor(RoleAdmin)
-	missing := failed(40100, "this needs a token: send the header Authorization: Bearer TOKEN")
-	odd := failed(40100, "the Authorization header must be one, and read: Bearer TOKEN")
-	unknown := failed(40100, "the token is unknown here: the node's --admin-token-file does not have it")
+	missing := failed(40100, "a token is required: send it as Authorization: Bearer TOKEN")
+	odd := failed(40100, "send exactly one Authorization header, in the form: Bearer TOKEN")
+	unknown := failed(40100, "unknown token: it is not in this node's --admin-token-file")
 	challenge := map[string]string{"WWW-Authenticate": `Bearer realm="tollgate admin"`}
 	run(t, []call{
 		{name: "right", do: "GET /v1/cluster", header: auth("Bearer " + admin), status: 200, want: statusJSON},
@@ -68,16 +68,16 @@ func TestBrowsers(t *testing.T) {
 	const join = "POST /v1/cluster/transfer"
 	run(t, []call{
 		{name: "page elsewhere", do: "GET /v1/cluster", header: http.Header{"Origin": {"https://evil.example"}}, status: 403,
-			want: failed(40300, "requests of web pages from https://evil.example are not allowed")},
+			want: failed(40300, "cross-origin requests from https://evil.example are not allowed")},
 		{name: "page of no origin", do: "GET /v1/cluster", header: http.Header{"Origin": {"null"}}, status: 403,
-			want: failed(40300, "requests of web pages from null are not allowed")},
+			want: failed(40300, "cross-origin requests from null are not allowed")},
 		{name: "own page", do: "GET /v1/cluster", header: http.Header{"Origin": {"http://127.0.0.1:9001"}}, status: 200, want: statusJSON},
 		{name: "other port", do: "GET /v1/cluster", header: http.Header{"Origin": {"http://127.0.0.1:3000"}}, status: 403,
-			want: failed(40300, "requests of web pages from http://127.0.0.1:3000 are not allowed")},
+			want: failed(40300, "cross-origin requests from http://127.0.0.1:3000 are not allowed")},
 		{name: "marked cross-site", do: join, header: http.Header{"Sec-Fetch-Site": {"cross-site"}}, status: 403,
-			want: failed(40300, "requests that another web site causes are not allowed")},
+			want: failed(40300, "cross-site requests are not allowed")},
 		{name: "rebound name", do: "GET /v1/cluster", header: http.Header{"Host": {"evil.example:9001"}}, status: 403,
-			want: failed(40300, "the host name evil.example:9001 is not allowed: without a token this API answers at its IP address and localhost only")},
+			want: failed(40300, "host name evil.example:9001 is not allowed: without tokens, the admin API is only available at its IP address and localhost")},
 		{name: "localhost", do: "GET /v1/cluster", header: http.Header{"Host": {"localhost:9001"}}, status: 200, want: statusJSON},
 		{name: "IPv6", do: "GET /v1/cluster", header: http.Header{"Host": {"[::1]"}}, status: 200, want: statusJSON},
 	}, nil)
@@ -92,7 +92,7 @@ func TestPanic(t *testing.T) {
 	var log bytes.Buffer
 	h := New(Config{Control: panicking{newFake()}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	w := get(h, "/v1/cluster")
-	if want := failed(50000, "internal error; the node's log says more"); w.Code != 500 || w.Body.String() != want {
+	if want := failed(50000, "internal error; see the node's log for details"); w.Code != 500 || w.Body.String() != want {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
 	if !strings.Contains(log.String(), "boom") {
@@ -140,7 +140,7 @@ func TestSlowBody(t *testing.T) {
 	}
 	defer resp.Body.Close()
 	got, _ := io.ReadAll(resp.Body)
-	if resp.StatusCode != 400 || !strings.Contains(string(got), "40000 the body did not arrive whole") {
+	if resp.StatusCode != 400 || !strings.Contains(string(got), "40000 the request body is incomplete") {
 		t.Errorf("%d %s", resp.StatusCode, got)
 	}
 	again, err := server.Client().Get(server.URL + "/v1/cluster")
@@ -264,10 +264,10 @@ func TestRoles(t *testing.T) {
 				}
 				continue
 			}
-			want := failed(40300, fmt.Sprintf("this needs the role %s; the token of %s has the role %s", right.least, strings.ToUpper(string(role)), role))
+			want := failed(40300, fmt.Sprintf("this requires the %s role, but %s's token has the %s role", right.least, strings.ToUpper(string(role)), role))
 			got := w.Body.String()
 			// An import is first checked against the dry run's role, so the error may name the lesser one.
-			lesser := failed(40300, fmt.Sprintf("this needs the role %s; the token of %s has the role %s", RoleRead, strings.ToUpper(string(role)), role))
+			lesser := failed(40300, fmt.Sprintf("this requires the %s role, but %s's token has the %s role", RoleRead, strings.ToUpper(string(role)), role))
 			if w.Code != http.StatusForbidden || got != want && (role.allows(RoleRead) || got != lesser) || len(fake.calls) > 0 {
 				t.Errorf("%s by %s: %d %s, asked %v", right.do, role, w.Code, got, fake.calls)
 			}
@@ -303,7 +303,7 @@ func TestNodeCertificate(t *testing.T) {
 			cfg.Peer = func(*tls.ConnectionState) (string, error) { return id, err }
 		}
 	}
-	missing := failed(40100, "this needs a token: send the header Authorization: Bearer TOKEN")
+	missing := failed(40100, "a token is required: send it as Authorization: Bearer TOKEN")
 	for _, c := range []struct {
 		name, do, body string
 		peer           func(*Config)
@@ -313,13 +313,13 @@ func TestNodeCertificate(t *testing.T) {
 		{"joins", "POST /v1/cluster/join", joinBody, shows("n4", nil), 200, statusJSON},
 		{"asks who", "GET /v1/cluster/self", "", shows("n4", nil), 200,
 			`{"id":"n1","clusterAddress":"127.0.0.1:7001","adminAddress":"127.0.0.1:9001","proxyAddress":"127.0.0.1:8001","voter":false,"clusterId":"c","fresh":false}`},
-		{"joins another", "POST /v1/cluster/join", joinBody, shows("n5", nil), 403, failed(40300, "the certificate is that of node n5: it cannot join n4")},
+		{"joins another", "POST /v1/cluster/join", joinBody, shows("n5", nil), 403, failed(40300, "the certificate belongs to node n5, so it cannot be used to join as n4")},
 		{"none", "POST /v1/cluster/join", joinBody, shows("", nil), 401, missing},
 		{"foreign", "POST /v1/cluster/join", joinBody, shows("", errors.New("signed by nobody")), 401,
-			failed(40100, "the certificate that was shown is not a node's of this cluster: signed by nobody")},
-		{"reads", "GET /v1/cluster", "", shows("n4", nil), 401, failed(40100, "this needs a token: the certificate of node n4 is not enough")},
-		{"leaves", "POST /v1/cluster/leave", `{"id":"n4"}`, shows("n4", nil), 401, failed(40100, "this needs a token: the certificate of node n4 is not enough")},
-		{"metrics", "GET /metrics", "", shows("n4", nil), 401, failed(40100, "this needs a token: the certificate of node n4 is not enough")},
+			failed(40100, "the client certificate does not belong to a node of this cluster: signed by nobody")},
+		{"reads", "GET /v1/cluster", "", shows("n4", nil), 401, failed(40100, "a token is required: the certificate of node n4 is not enough")},
+		{"leaves", "POST /v1/cluster/leave", `{"id":"n4"}`, shows("n4", nil), 401, failed(40100, "a token is required: the certificate of node n4 is not enough")},
+		{"metrics", "GET /metrics", "", shows("n4", nil), 401, failed(40100, "a token is required: the certificate of node n4 is not enough")},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			fake := newFake()
@@ -349,17 +349,17 @@ func TestParseTokens(t *testing.T) {
 		}
 	}
 	_, err = ParseTokens("root kim " + a + "\nread\nread k,m " + a + "1\nread kim short\n\nread kim " + b + "\nadmin lee " + b + "\nread kim " + b + "\x7f\nread a b c")
-	want := `line 1: there is no role "root": must be read, deploy, admin or metrics
-line 2: must be ROLE NAME TOKEN, three words, has 1
-line 3: the name "k,m" must be 1 to 64 of A-Z a-z 0-9 . _ @ -
-line 4: the token of kim has 5 characters, must have at least 32; ` + "`openssl rand -hex 32`" + ` makes one
-line 7: the token of lee is the same as in line 6: each needs one of its own
-line 8: the token of kim must be of ASCII letters, digits and signs
-line 9: must be ROLE NAME TOKEN, three words, has 4`
+	want := `line 1: unknown role "root": must be read, deploy, admin or metrics
+line 2: must have three words (ROLE NAME TOKEN), got 1
+line 3: the name "k,m" must be 1 to 64 characters from A-Z a-z 0-9 . _ @ -
+line 4: kim's token has 5 characters, but needs at least 32; ` + "`openssl rand -hex 32`" + ` makes one
+line 7: lee's token is the same as the one on line 6: tokens must be unique
+line 8: kim's token must contain only ASCII letters, digits and punctuation
+line 9: must have three words (ROLE NAME TOKEN), got 4`
 	if err == nil || err.Error() != want {
 		t.Errorf("got\n%v\nwant\n%s", err, want)
 	}
-	if _, err := ParseTokens("# nobody\n"); err == nil || err.Error() != "has no token: nobody could call" {
+	if _, err := ParseTokens("# nobody\n"); err == nil || err.Error() != "contains no tokens, so every request would be rejected" {
 		t.Errorf("empty: %v", err)
 	}
 	var many strings.Builder
@@ -403,7 +403,7 @@ func TestWrongTokens(t *testing.T) {
 		logged := 0
 		var last time.Time
 		for line := range strings.Lines(log.String()) {
-			if !strings.Contains(line, "admin calls refused") {
+			if !strings.Contains(line, "rejected admin requests without a valid") {
 				t.Errorf("odd line: %s", line)
 			}
 			if !strings.Contains(line, "address=192.0.2.1 ") {

@@ -61,7 +61,7 @@ func (s *server) mountBackup() {
 			s.reject(w, r, err)
 		case err != nil:
 			// The stream ends before its checksum, so it cannot be mistaken for a complete backup.
-			s.Logger.Error("a backup broke off", "error", err)
+			s.Logger.Error("a backup was interrupted", "error", err)
 			panic(http.ErrAbortHandler)
 		}
 	}))
@@ -82,7 +82,7 @@ func (p *deadlineWriter) Write(b []byte) (int, error) {
 func (s *server) restore(r *request) (any, error) {
 	if given := r.Header.Get("Content-Type"); given != "" {
 		if media, _, err := mime.ParseMediaType(given); err != nil || media != "application/octet-stream" {
-			return nil, rejection(http.StatusUnsupportedMediaType, "Content-Type %s is not understood: send the backup as application/octet-stream", printable(given))
+			return nil, rejection(http.StatusUnsupportedMediaType, "unsupported Content-Type %s: send the backup as application/octet-stream", printable(given))
 		}
 	} else if r.Header.Get("Authorization") == "" { // a web page could send such a request
 		return nil, rejection(http.StatusUnsupportedMediaType, "Content-Type is missing: send the backup as application/octet-stream")
@@ -101,7 +101,7 @@ func (s *server) restore(r *request) (any, error) {
 	case errors.As(err, &tooLarge):
 		return nil, rejection(http.StatusRequestEntityTooLarge, "the backup is larger than %d bytes", store.MaxBackupBytes)
 	case err != nil:
-		return nil, rejection(http.StatusBadRequest, "the backup did not arrive whole: %v", err)
+		return nil, rejection(http.StatusBadRequest, "the backup upload is incomplete: %v", err)
 	}
 	backup, err := store.ReadBackup(raw)
 	if err != nil {
@@ -119,7 +119,7 @@ func (s *server) restore(r *request) (any, error) {
 	}
 	index, pending, err := s.Control.Restore(r.Context(), backup)
 	if err != nil {
-		return nil, fmt.Errorf("the restore: %w", err)
+		return nil, fmt.Errorf("restore: %w", err)
 	}
 	if pending == nil {
 		pending = []string{}
@@ -138,16 +138,16 @@ func (s *server) restore(r *request) (any, error) {
 
 // unconfirmed rejects an unconfirmed restore over existing APIs, listing the API keys that it would affect.
 func unconfirmed(domains int, keys []store.KeyChange, restored, ended int) error {
-	what := fmt.Sprintf("%d domains, which a restore replaces with all their quotas and consumers", domains)
+	what := fmt.Sprintf("%d APIs, which a restore would replace along with their quotas and consumers", domains)
 	if domains == 1 {
-		what = "a domain, which a restore replaces with all its quotas and consumers"
+		what = "an API, which a restore would replace along with its quotas and consumers"
 	}
-	e := rejection(http.StatusConflict, "the cluster has %s: confirm=true (--confirm) does so", what)
+	e := rejection(http.StatusConflict, "the cluster has %s: pass --confirm (confirm=true) to proceed", what)
 	if restored+ended > 0 {
-		e.Message += fmt.Sprintf(". API keys that become valid again: %d, that end: %d", restored, ended)
+		e.Message += fmt.Sprintf(". API keys that become valid again: %d; API keys that are revoked: %d", restored, ended)
 	}
 	for _, k := range keys {
-		effect := "ends"
+		effect := "is revoked"
 		if k.Valid {
 			effect = "becomes valid again"
 		}

@@ -31,19 +31,19 @@ func TestRestore(t *testing.T) {
 			want: `{"index":77,"domains":1,"pending":[],"createdAt":"2023-11-14T22:13:20.000Z","clusterId":"c1","backupIndex":6,"digest":"` + whole.Info.Digest +
 				`","keysRestored":1,"keysEnded":1,"keys":[{"domain":"shop","consumer":"kim","prefix":"tg_abcd","valid":true},{"domain":"shop","consumer":"lee","prefix":"tg_efgh","valid":false}]}`},
 		{name: "not confirmed", do: "POST /v1/restore", header: octets, body: backupFile, status: 409, asked: "domains; keys of c1",
-			want: failed(40900, "the cluster has 2 domains, which a restore replaces with all their quotas and consumers: confirm=true (--confirm) does so."+
-				" API keys that become valid again: 1, that end: 1", "shop/kim", "the key tg_abcd… becomes valid again", "shop/lee", "the key tg_efgh… ends")},
+			want: failed(40900, "the cluster has 2 APIs, which a restore would replace along with their quotas and consumers: pass --confirm (confirm=true) to proceed."+
+				" API keys that become valid again: 1; API keys that are revoked: 1", "shop/kim", "the key tg_abcd… becomes valid again", "shop/lee", "the key tg_efgh… is revoked")},
 		{name: "cut off", do: "POST /v1/restore?confirm=true", header: octets, body: damaged, status: 422, asked: "domains",
-			want: failed(42200, "the backup is damaged or cut off, and none of it is used")},
+			want: failed(42200, "the backup is damaged or truncated, so nothing was restored")},
 		{name: "something else", do: "POST /v1/restore?confirm=true", header: octets, body: "{}", status: 422, asked: "domains",
-			want: failed(42200, "this is no backup of Tollgate")},
+			want: failed(42200, "not a Tollgate backup")},
 		{name: "as JSON", do: "POST /v1/restore?confirm=true", header: http.Header{"Content-Type": {"application/json"}}, body: backupFile, status: 415,
-			want: failed(41500, "Content-Type application/json is not understood: send the backup as application/octet-stream")},
+			want: failed(41500, "unsupported Content-Type application/json: send the backup as application/octet-stream")},
 		{name: "a backup", do: "GET /v1/backup", status: 200, asked: "backup", want: "a backup", heads: map[string]string{"Content-Type": "application/octet-stream"}},
 		{name: "the head of a backup", do: "HEAD /v1/backup", status: 200, heads: map[string]string{"Content-Type": "application/octet-stream"}},
 		{name: "a backup without a leader", do: "GET /v1/backup", fail: ErrNoLeader, status: 503, asked: "backup",
-			want: failed(50300, "the cluster has no leader now")},
+			want: failed(50300, "the cluster currently has no leader")},
 		{name: "a backup with wishes", do: "GET /v1/backup?full=true", status: 422,
-			want: failed(42200, "the query is refused: 1 problem", "?full", "unknown parameter; this call takes none")},
+			want: failed(42200, "the query was rejected: 1 problem", "?full", "unknown parameter; this route has no parameters")},
 	}, nil)
 }

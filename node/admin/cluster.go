@@ -51,10 +51,10 @@ func (s *server) join(r *request) (any, error) {
 	}
 	m.Voter = voter == nil || *voter
 	if problems = merge(problems, problemsOf(m)); problems != nil {
-		return nil, invalidInput("the join", problems)
+		return nil, invalidInput("the join request", problems)
 	}
 	if caller := callerOf(r.Request); caller.Role == roleNode && caller.Name != m.ID {
-		return nil, rejection(http.StatusForbidden, "the certificate is that of node %s: it cannot join %s", caller.Name, m.ID)
+		return nil, rejection(http.StatusForbidden, "the certificate belongs to node %s, so it cannot be used to join as %s", caller.Name, m.ID)
 	}
 	if err := s.Control.Join(r.Context(), m); err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func (s *server) join(r *request) (any, error) {
 }
 
 func (s *server) leave(r *request) (any, error) {
-	id, err := memberID(r, "the leave", true)
+	id, err := memberID(r, "the leave request", true)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func (s *server) leave(r *request) (any, error) {
 }
 
 func (s *server) transfer(r *request) (any, error) {
-	id, err := memberID(r, "the transfer", false)
+	id, err := memberID(r, "the transfer request", false)
 	if err != nil {
 		return nil, err
 	}
@@ -178,7 +178,7 @@ func shareHint(self string, c *quota.SharedReading, others []api.Region) string 
 	waitsFor := c.WaitsFor
 	if len(waitsFor) == 0 {
 		if c.Share == 0 && c.Next == 0 && hasUnits(self, &c.Limit) {
-			return fmt.Sprintf("%s: the region has lost its state, or got another name. It has no units of its own until the running window ends, and gets them from other regions", self)
+			return fmt.Sprintf("%s: the region has lost its state or was renamed. Until the current window ends it has no share, and gets its units from other regions", self)
 		}
 		return ""
 	}
@@ -189,10 +189,10 @@ func shareHint(self string, c *quota.SharedReading, others []api.Region) string 
 		}
 	}
 	if silent == nil {
-		return fmt.Sprintf("%s: the link works, but the change is not confirmed. If this lasts longer than some seconds, deploy the same document in all regions, and see what `tollgate regions` says there",
+		return fmt.Sprintf("%s: the link is up, but the change is not confirmed. If this lasts more than a few seconds, deploy the same config in every region and check `tollgate regions` there",
 			strings.Join(waitsFor, ", "))
 	}
-	return fmt.Sprintf("%s: no answer. The change waits until the region is back. If it is lost for good, stop all its nodes, and run `tollgate regions remove %s` in each other region",
+	return fmt.Sprintf("%s: unreachable, so the change is waiting for the region to return. If it is permanently lost, stop all its nodes and run `tollgate regions remove %s` in every other region",
 		strings.Join(silent, ", "), silent[0])
 }
 
@@ -212,7 +212,7 @@ func (s *server) removeRegion(r *request) (any, error) {
 	name := r.PathValue("name")
 	err := s.Control.RemoveRegion(r.Context(), name)
 	if errors.Is(err, ErrNoRegion) {
-		return nil, notFound("there is no other region %q", printable(name))
+		return nil, notFound("unknown remote region %q", printable(name))
 	} else if err != nil {
 		return nil, err
 	}
@@ -230,7 +230,7 @@ func (s *server) unknownRegions(doc *reader.Document) (problems []config.Problem
 				slices.ContainsFunc(here.Others, func(o quota.RegionReading) bool { return o.Name == r.Name }) ||
 				slices.ContainsFunc(here.Contacts, func(o link.Contact) bool { return o.Region == r.Name })
 			if !known {
-				problems = append(problems, config.Problem{Path: path + step(r.Name), Message: "is a region to which no --link leads: the quota would wait for it and fail every request. Correct the name, or connect the region first"})
+				problems = append(problems, config.Problem{Path: path + step(r.Name), Message: "is a region without a --link, so the quota would wait for it and fail every request. Correct the name, or connect the region first"})
 			}
 		}
 	})
@@ -243,7 +243,7 @@ func (s *server) regionWarnings(doc *reader.Document) (warnings []config.Problem
 	eachShared(doc, func(c *quota.Limit, path string) {
 		self := reading().Self
 		if self != "" && !slices.ContainsFunc(c.Regions, func(r quota.RegionShare) bool { return r.Name == self }) {
-			warnings = append(warnings, config.Problem{Path: path, Message: fmt.Sprintf("gives no share to this region, %s: its calls wait until other regions give units", self)})
+			warnings = append(warnings, config.Problem{Path: path, Message: fmt.Sprintf("gives no share to this region, %s, so its requests must wait for units from other regions", self)})
 		}
 		here := reading()
 		agreed := slices.ContainsFunc(here.Limits, func(live quota.SharedReading) bool {

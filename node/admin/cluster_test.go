@@ -44,11 +44,11 @@ func TestRegions(t *testing.T) {
 		"GET /v1/regions": `{"region":"eu","others":[{"name":"ap","removed":true,"addresses":null,"lastContactAt":null},` +
 			`{"name":"sa","addresses":["https://sa:1"],"lastContactAt":null,"error":"no route"},` +
 			`{"name":"us","addresses":["https://us:1"],"lastContactAt":"2017-07-14T02:40:00.000Z","roundTripMillis":150.5}],` +
-			`"conditions":[{"domain":"shop","share":400,"nextShare":500,"waitsFor":["us"],"hint":"us: the link works, but the change is not confirmed. If this lasts longer than some seconds, ` + "deploy the same document in all regions, and see what `tollgate regions` says there" + `","endpoint":null,"maxUsageQuota":1000,"resetTimeSeconds":0,"used":300,"windowEndsAt":"2020-09-13T12:26:40.000Z",` +
+			`"conditions":[{"domain":"shop","share":400,"nextShare":500,"waitsFor":["us"],"hint":"us: the link is up, but the change is not confirmed. If this lasts more than a few seconds, ` + "deploy the same config in every region and check `tollgate regions` there" + `","endpoint":null,"maxUsageQuota":1000,"resetTimeSeconds":0,"used":300,"windowEndsAt":"2020-09-13T12:26:40.000Z",` +
 			`"leased":0,"pool":130,"phase":"leasing","lost":0,"period":{"unit":"day","timeZone":"UTC"},"windowId":7,` +
 			`"regions":{"ap":1,"eu":2,"us":2},"atEnd":"refuse","regionMax":430,"cameFrom":{"us":50},"wentTo":{"ap":20}}]}`,
 		"DELETE /v1/regions/ap": `{"name":"ap","removed":true}`,
-		"DELETE /v1/regions/xx": failed(40400, `there is no other region "xx"`),
+		"DELETE /v1/regions/xx": failed(40400, `unknown remote region "xx"`),
 	} {
 		method, path, _ := strings.Cut(target, " ")
 		r := httptest.NewRequest(method, path, nil)
@@ -72,10 +72,10 @@ func TestShareHint(t *testing.T) {
 	}{
 		{"", 400, 1000, ""},
 		{"", 0, 2, ""},
-		{"", 0, 1000, "eu: the region has lost its state, or got another name"},
-		{"us", 0, 1000, "us: the link works"},
-		{"ap us", 400, 1000, "ap: no answer. The change waits until the region is back. If it is lost for good, stop all its nodes, and run `tollgate regions remove ap`"},
-		{"sa us", 400, 1000, "sa: no answer"},
+		{"", 0, 1000, "eu: the region has lost its state or was renamed"},
+		{"us", 0, 1000, "us: the link is up"},
+		{"ap us", 400, 1000, "ap: unreachable, so the change is waiting for the region to return. If it is permanently lost, stop all its nodes and run `tollgate regions remove ap`"},
+		{"sa us", 400, 1000, "sa: unreachable"},
 	} {
 		limit := shared().Limit
 		limit.Max = c.most
@@ -92,7 +92,7 @@ func TestNamesOfRegions(t *testing.T) {
 	for regions, want := range map[string]string{
 		`{"eu":1,"us":1}`:  `"warnings":[]`,
 		`{"us":1}`:         "gives no share to this region, eu",
-		`{"eu":1,"uss":1}`: `.usageQuotaBeans[0].regions.uss","message":"is a region to which no --link leads`,
+		`{"eu":1,"uss":1}`: `.usageQuotaBeans[0].regions.uss","message":"is a region without a --link`,
 	} {
 		body := `{"swagger":"2.0","info":{"title":"New"},"basePath":"/world","paths":{"/x":{"get":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://10.0.0.1"},` +
 			`"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":9,"period":{"unit":"day","timeZone":"UTC"},"regions":` + regions + `}]}}}}`

@@ -57,7 +57,7 @@ func (s *server) listConsumers(r *request) (any, error) {
 	n := defaultConsumers
 	if limit := r.query["limit"]; limit != "" {
 		if n, err = strconv.Atoi(limit); err != nil || n < 1 || n > maxConsumers {
-			return nil, invalidInput("the query", []config.Problem{{Path: "?limit", Message: "must be a whole number from 1 to 10000"}})
+			return nil, invalidInput("the query", []config.Problem{{Path: "?limit", Message: "must be an integer from 1 to 10000"}})
 		}
 	}
 	by := catalog.ConsumerSearch{After: r.query["after"], Text: r.query["search"], Plan: r.query["plan"], Suspended: r.query.is("suspended")}
@@ -95,7 +95,7 @@ func (r *request) consumer() (key, id string, err error) {
 	}
 	id = r.PathValue("id")
 	if fault := catalog.ConsumerFault(id); fault != "" {
-		return "", "", rejection(http.StatusUnprocessableEntity, "no consumer can have the ID %q: it %s", printable(id), fault)
+		return "", "", rejection(http.StatusUnprocessableEntity, "invalid consumer ID %q: it %s", printable(id), fault)
 	}
 	return key, id, nil
 }
@@ -159,9 +159,9 @@ func (s *server) postKey(r *request) (any, error) {
 	switch {
 	case prefix == nil:
 	case given == nil:
-		problems = append(problems, config.Problem{Path: "$.prefix", Message: "belongs to sha256: a new key gets its own"})
+		problems = append(problems, config.Problem{Path: "$.prefix", Message: "requires sha256, because a generated key gets its own prefix"})
 	case !api.IsCreatedKeyPrefix(*prefix):
-		problems = append(problems, config.Problem{Path: "$.prefix", Message: "must be the prefix of a key that another region has created, such as tg_4fGh81Kz"})
+		problems = append(problems, config.Problem{Path: "$.prefix", Message: "must be the prefix of a key created in another region, such as tg_4fGh81Kz"})
 	default:
 		add.Prefix = *prefix
 	}
@@ -180,7 +180,7 @@ func (s *server) postKey(r *request) (any, error) {
 			return api.NewKey{Key: made, Prefix: k.Prefix, CreatedAt: k.CreatedAt}, nil
 		}
 	}
-	return nil, notFound("the key was taken away again")
+	return nil, notFound("the key was deleted right after it was created")
 }
 
 // readDigest parses the SHA-256 digest of an existing API key.
@@ -190,7 +190,7 @@ func readDigest(text string) (digest [sha256.Size]byte, fault string) {
 		return digest, "must be the SHA-256 of the key: 64 hexadecimal digits"
 	}
 	if digest = [sha256.Size]byte(raw); digest == sha256.Sum256(nil) {
-		return digest, "is the SHA-256 of an empty text: no client can send that key"
+		return digest, "is the SHA-256 of an empty string, which no client can send as a key"
 	}
 	return digest, ""
 }
@@ -203,7 +203,7 @@ func (s *server) deleteKey(r *request) (any, error) {
 	prefix := r.PathValue("prefix")
 	remove := catalog.ConsumerCommand{Op: catalog.DeleteKey, Domain: key, ID: id, Prefix: prefix}
 	if err := remove.Check(); err != nil {
-		return nil, notFound("the consumer %q has no key %q", id, printable(prefix))
+		return nil, notFound("consumer %q has no key %q", id, printable(prefix))
 	}
 	if err := s.Control.ChangeConsumer(r.Context(), remove); err != nil {
 		return nil, noConsumer(key, id, err)
@@ -215,9 +215,9 @@ func (s *server) deleteKey(r *request) (any, error) {
 func noConsumer(key, id string, err error) error {
 	switch {
 	case errors.Is(err, catalog.ErrNoConsumer):
-		return notFound("the domain %q has no consumer %q", key, id)
+		return notFound("API %q has no consumer %q", key, id)
 	case errors.Is(err, catalog.ErrNoKey):
-		return notFound("the consumer %q has no such key", id)
+		return notFound("consumer %q has no such key", id)
 	}
 	return noDomain(key, err)
 }
@@ -263,7 +263,7 @@ func (r *request) consumerChange(key, id string) (put catalog.ConsumerCommand, p
 	}
 	bad := func(path, message string) { problems = append(problems, config.Problem{Path: path, Message: message}) }
 	if given != nil && *given != id {
-		bad("$.id", "must be the ID of the path, or be left out")
+		bad("$.id", "must match the ID in the path, or be omitted")
 	}
 	text := func(into *string, from *string, keep catalog.ConsumerFields) bool {
 		if from == nil {
@@ -280,7 +280,7 @@ func (r *request) consumerChange(key, id string) (put catalog.ConsumerCommand, p
 		bad("$.plan", catalog.PlanFault(put.Plan))
 	}
 	if text(&put.Claim, claim, catalog.KeepClaim) && len(put.Claim) > catalog.MaxClaimValueBytes {
-		bad("$.claimValue", fmt.Sprintf("must be up to %d bytes", catalog.MaxClaimValueBytes))
+		bad("$.claimValue", fmt.Sprintf("must be at most %d bytes", catalog.MaxClaimValueBytes))
 	}
 	if suspended == nil {
 		put.Keep |= catalog.KeepSuspended
@@ -305,7 +305,7 @@ func readLabels(raw json.RawMessage, problems []config.Problem) (list []catalog.
 			fault = config.LabelValueFault(l.Value)
 		}
 		if fault == "" && slices.ContainsFunc(list, func(other catalog.Label) bool { return other.Name == l.Name }) {
-			fault = "stands there twice, in another letter case"
+			fault = "appears twice, differing only in case"
 		}
 		if fault != "" {
 			problems = append(problems, config.Problem{Path: "$.labels" + step(printable(name)), Message: fault})
@@ -313,7 +313,7 @@ func readLabels(raw json.RawMessage, problems []config.Problem) (list []catalog.
 		list = append(list, l)
 	}
 	if len(list) > config.MaxLabels {
-		problems = append(problems, config.Problem{Path: "$.labels", Message: fmt.Sprintf("has %d labels, a consumer has at most %d", len(list), config.MaxLabels)})
+		problems = append(problems, config.Problem{Path: "$.labels", Message: fmt.Sprintf("has %d labels, but the limit is %d per consumer", len(list), config.MaxLabels)})
 	}
 	catalog.SortLabels(list)
 	return list, problems
@@ -329,7 +329,7 @@ func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.
 	warn := func(path, format string, args ...any) {
 		warnings = append(warnings, config.Problem{Path: path, Message: fmt.Sprintf(format, args...)})
 	}
-	what := "domain"
+	what := "API"
 	if e.Draft.Offer != nil {
 		what = "product"
 	}
@@ -339,20 +339,20 @@ func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.
 	}
 	if put.Plan != "" {
 		if known := plansOf(e.Deployed.Limits, e.Draft.Limits); len(known) == 0 {
-			warn("$.plan", "has no effect: no quota of the %s has plans", what)
+			warn("$.plan", "has no effect: the %s has no limits with plans", what)
 		} else if !slices.Contains(known, put.Plan) {
-			warn("$.plan", "no quota of the %s knows the plan %q; there are %s", what, printable(put.Plan), some(known))
+			warn("$.plan", "the %s has no limit with plan %q; its plans are %s", what, printable(put.Plan), some(known))
 		}
 	}
 	if put.Claim != "" && (e.Draft.Offer == nil || e.Draft.Offer.Claim == "") {
-		warn("$.claimValue", "has no effect: only products with consumerClaim know customers by their tokens")
+		warn("$.claimValue", "has no effect: only products with consumerClaim identify consumers by token")
 	}
 	if e.Draft.Offer != nil || err != nil {
 		return warnings
 	}
 	doc, err := formats.Parse(stored, reader.Options{})
 	if err == nil && doc.Domain.Plugins.APIKey == nil {
-		warn("$.keys", "keys have no effect: %s", dialectOf(doc).pick("the domain's document has no plugin "+config.PluginAPIKey, "the API does not have auth: apiKey"))
+		warn("$.keys", "keys have no effect: %s", dialectOf(doc).pick("the API's document does not have the plugin "+config.PluginAPIKey, "the API does not have auth: apiKey"))
 	}
 	return warnings
 }
@@ -426,7 +426,7 @@ func (s *server) productWarnings(r *request, doc *reader.Document, live catalog.
 	var warnings []config.Problem
 	for _, d := range all {
 		if d.Offer != nil && d.DeployedRevision != nil && d.Offer.TakesLater(doc.Domain.Key) {
-			warnings = append(warnings, config.Problem{Path: dialectOf(doc).whole(), Message: fmt.Sprintf("the product %q has this API by a pattern: once the API is live, the consumers of the product can call it", d.Key)})
+			warnings = append(warnings, config.Problem{Path: dialectOf(doc).whole(), Message: fmt.Sprintf("product %q includes this API through a pattern, so its consumers can call the API once it is live", d.Key)})
 		}
 	}
 	return warnings
@@ -445,7 +445,7 @@ func (s *server) closedAPIs(r *request, doc *reader.Document, all []catalog.Summ
 		case !known:
 			message = api.MissingAPI(key)
 		case !isAPI(&all[at]):
-			message = fmt.Sprintf("%q is a product, no API", key)
+			message = fmt.Sprintf("%q is a product, not an API", key)
 		default:
 			read++
 			message = s.closed(r, p, key)
@@ -478,10 +478,10 @@ func (s *server) closed(r *request, p *config.Product, key string) string {
 	// The fix belongs in the API's document, so use its terms rather than the product's.
 	d := dialectOf(doc)
 	if doc.Domain.Plugins.APIKey == nil {
-		return fmt.Sprintf("the API %q has no %s: it asks nobody for a key, and counts no calls on the product", key, d.pick("plugin "+config.PluginAPIKey, "auth.apiKey"))
+		return fmt.Sprintf("API %q has no %s, so it requires no key and its requests don't count against the product's limits", key, d.pick("plugin "+config.PluginAPIKey, "auth.apiKey"))
 	}
 	if p.Claim != "" && doc.Domain.Plugins.JWT == nil {
-		return fmt.Sprintf("the API %q has no %s: there, only keys count, and no tokens", key, d.pick("plugin "+config.PluginJWT, "auth.jwt"))
+		return fmt.Sprintf("API %q has no %s, so it identifies consumers by API key only, not by token", key, d.pick("plugin "+config.PluginJWT, "auth.jwt"))
 	}
 	return ""
 }

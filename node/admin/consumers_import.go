@@ -37,7 +37,7 @@ func (s *server) importConsumers(r *request) (any, error) {
 	order, duplicates := sortConsumerImports(list)
 	problems = append(problems, duplicates...)
 	if problems != nil {
-		return nil, invalidInput("the list of consumers", truncateProblems(problems))
+		return nil, invalidInput("the consumer list", truncateProblems(problems))
 	}
 	changes, faults, err := s.Control.TakeIn(r.Context(), key, list, r.query.is("dryRun"))
 	if err != nil {
@@ -51,7 +51,7 @@ func (s *server) importConsumers(r *request) (any, error) {
 			}
 			problems = append(problems, config.Problem{Path: path, Message: f.Err.Error()})
 		}
-		e := rejection(http.StatusConflict, "nothing is changed: %d consumers cannot be as they are in the list", len(faults))
+		e := rejection(http.StatusConflict, "nothing was changed: %d consumers in the list cannot be imported", len(faults))
 		e.Details = truncateProblems(problems)
 		return nil, e
 	}
@@ -84,7 +84,7 @@ func sortConsumerImports(list []catalog.ConsumerImport) (order []int, problems [
 	sort.Sort(consumerImportsByID{list, order})
 	for i := 1; i < len(list) && len(problems) < maxListed; i++ {
 		if list[i].ID == list[i-1].ID {
-			problems = append(problems, config.Problem{Path: fmt.Sprintf("$.consumers[%d].id", order[i]), Message: fmt.Sprintf("$.consumers[%d] has this ID, too", order[i-1])})
+			problems = append(problems, config.Problem{Path: fmt.Sprintf("$.consumers[%d].id", order[i]), Message: fmt.Sprintf("is also the ID of $.consumers[%d]", order[i-1])})
 		}
 	}
 	return order, problems
@@ -141,7 +141,7 @@ func consumerImport(row *api.ConsumerRow, bad func(field, message string)) catal
 			fault = config.LabelValueFault(l.Value)
 		}
 		if fault == "" && slices.ContainsFunc(in.Labels, func(other catalog.Label) bool { return other.Name == l.Name }) {
-			fault = "stands there twice, in another letter case"
+			fault = "appears twice, differing only in case"
 		}
 		if fault != "" {
 			bad("labels"+step(printable(name)), fault)
@@ -156,7 +156,7 @@ func consumerImport(row *api.ConsumerRow, bad func(field, message string)) catal
 	for i, text := range row.SHA256 {
 		digest, fault := readDigest(text)
 		if fault == "" && slices.Contains(in.Keys, digest) {
-			fault = "stands there twice"
+			fault = "appears twice"
 		}
 		if fault != "" {
 			bad(fmt.Sprintf("sha256[%d]", i), fault)
@@ -239,12 +239,12 @@ func readImport(raw []byte) ([]catalog.ConsumerImport, []config.Problem, error) 
 	ir.dec.DisallowUnknownFields()
 	switch err := ir.body(); {
 	case err != nil && ir.source.N == 0:
-		return nil, nil, rejection(http.StatusRequestEntityTooLarge, "a consumer can take at most %d bytes of JSON, and $.consumers[%d] is larger", maxImportValueBytes, len(ir.list))
+		return nil, nil, rejection(http.StatusRequestEntityTooLarge, "a consumer can have at most %d bytes of JSON, and $.consumers[%d] is larger", maxImportValueBytes, len(ir.list))
 	case err != nil:
 		if err := checkJSON(raw); err != nil {
 			return nil, nil, err
 		}
-		return nil, nil, invalidInput("the list of consumers", []config.Problem{{Path: "$", Message: strings.TrimPrefix(err.Error(), "json: ")}})
+		return nil, nil, invalidInput("the consumer list", []config.Problem{{Path: "$", Message: strings.TrimPrefix(err.Error(), "json: ")}})
 	case len(ir.list) == 0:
 		return nil, []config.Problem{{Path: "$.consumers", Message: "must be a list of at least one consumer"}}, nil
 	}
@@ -256,7 +256,7 @@ func readImport(raw []byte) ([]catalog.ConsumerImport, []config.Problem, error) 
 
 func (ir *importReader) body() error {
 	if token, err := ir.dec.Token(); err != nil || token != json.Delim('{') {
-		return errors.New("must be an object with the field consumers")
+		return errors.New("must be an object with a consumers field")
 	}
 	for ir.dec.More() {
 		token, err := ir.dec.Token()
@@ -333,14 +333,14 @@ func (s *server) moveConsumers(r *request) (any, error) {
 		return nil, err
 	}
 	if problems == nil && (to == nil || *to == "") {
-		problems = []config.Problem{{Path: "$.to", Message: "is missing: must be the key of a product"}}
+		problems = []config.Problem{{Path: "$.to", Message: "is missing: must be the name of a product"}}
 	}
 	if problems != nil {
-		return nil, invalidInput("the move", problems)
+		return nil, invalidInput("the move request", problems)
 	}
 	moved, late, err := s.Control.MoveConsumers(r.Context(), key, *to)
 	if errors.Is(err, ErrNotFound) {
-		return nil, notFound("there is no domain %q, or no product %q", key, printable(*to))
+		return nil, notFound("API %q or product %q does not exist", key, printable(*to))
 	} else if err != nil {
 		return nil, err
 	}

@@ -23,10 +23,10 @@ func TestMistypedPlan(t *testing.T) {
 		plan, want string
 		limits     []quota.Limit
 	}{
-		{"pron", `no quota of the domain knows the plan "pron"; there are free, pro`, quotas},
-		{"gold", `no quota of the domain knows the plan "gold"; there are free, pro`, quotas},
+		{"pron", `the API has no limit with plan "pron"; its plans are free, pro`, quotas},
+		{"gold", `the API has no limit with plan "gold"; its plans are free, pro`, quotas},
 		{"pro", "", quotas}, {"", "", quotas},
-		{"pro", "has no effect: no quota of the domain has plans", nil},
+		{"pro", "has no effect: the API has no limits with plans", nil},
 	} {
 		fake := newFake()
 		entry := fake.domains["shop"]
@@ -161,7 +161,7 @@ func TestProductWarnings(t *testing.T) {
 	}
 	fake := newFake()
 	got := warned(fake, `{"product":"staff","apis":["shop","later","n*"],"quotas":[]}`)
-	for _, want := range []string{`$.apis[0]: the API "shop" has no plugin API_KEY`, `$.apis[1]: there is no API "later" yet`} {
+	for _, want := range []string{`$.apis[0]: API "shop" has no plugin API_KEY`, `$.apis[1]: there is no API "later" yet`} {
 		if !strings.Contains(got, want) {
 			t.Errorf("%q lacks %q", got, want)
 		}
@@ -170,7 +170,7 @@ func TestProductWarnings(t *testing.T) {
 	withKeys := func(key string) string {
 		return `{"swagger":"2.0","info":{"title":"N","version":"1"},"basePath":"/` + key + `","paths":{"/x":{"get":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9"},"API_KEY":{}}}}`
 	}
-	const taken = `the product "partners" has this API by a pattern`
+	const taken = `product "partners" includes this API through a pattern`
 	for key, want := range map[string]bool{"new": true, "news": true, "shop": false, "other": false} {
 		if got := warned(fake, withKeys(key)); strings.Contains(got, taken) != want {
 			t.Errorf("%s: %q", key, got)
@@ -182,13 +182,13 @@ func TestProductWarnings(t *testing.T) {
 func TestProductMistakes(t *testing.T) {
 	const api, product = `{"swagger":"2.0","info":{"title":"Partners","version":"1"},"basePath":"/partners","paths":{"/x":{"get":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9"}}}}`, `{"product":"%s","apis":["x"]}`
 	for do, c := range map[string]struct{ body, want string }{
-		"POST /v1/domains?replace=true":             {fmt.Sprintf(product, "shop"), `"shop" is an API, and the document has a product with the same key: choose another key, or delete "shop" first`},
-		"PUT /v1/domains/partners":                  {api, `"partners" is a product, and the document has an API with the same key`},
-		"PUT /v1/domains/partners?dryRun=true":      {fmt.Sprintf(product, "partners"), `message:revision 1 has a quota of 9 calls a day, and this document does not path:$.quotas]`},
-		"PUT /v1/domains/partners?deploy=true":      {fmt.Sprintf(product, "partners"), `message:revision 1 has a limit of 4 calls at the same time, and this document does not path:$.concurrency]`},
+		"POST /v1/domains?replace=true":             {fmt.Sprintf(product, "shop"), `"shop" is an API, but the document declares a product with the same name: choose another name, or delete "shop" first`},
+		"PUT /v1/domains/partners":                  {api, `"partners" is a product, but the document declares an API with the same name`},
+		"PUT /v1/domains/partners?dryRun=true":      {fmt.Sprintf(product, "partners"), `message:revision 1 has a quota of 9 requests per day, but this document does not path:$.quotas]`},
+		"PUT /v1/domains/partners?deploy=true":      {fmt.Sprintf(product, "partners"), `message:revision 1 has a concurrency limit of 4 requests, but this document does not path:$.concurrency]`},
 		"DELETE /v1/domains/shop?confirm=shop":      {"", `products:[partners]`},
-		"GET /v1/usage?domain=shop&from=2999-01-01": {"", `must be later than from: they are 20`},
-		"GET /v1/usage?domain=shop&to=2001-02-03":   {"", `must be later than from: they are 2001-02-03T00:00:00Z and 20`},
+		"GET /v1/usage?domain=shop&from=2999-01-01": {"", `must be later than from, got 20`},
+		"GET /v1/usage?domain=shop&to=2001-02-03":   {"", `must be later than from, got 2001-02-03T00:00:00Z and 20`},
 	} {
 		fake := newFake()
 		withProduct(fake, "shop", "chat*")

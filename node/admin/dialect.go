@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
@@ -102,12 +103,17 @@ func (d dialect) notes(api *config.Domain, isNew bool) (notes []config.Problem) 
 	return notes
 }
 
-// nativeRejections rewords the cluster's rejections, which don't know about formats.
+// oldUpgrading is store.ErrUpgrading as a 1.0 leader words it.
+const oldUpgrading = "a member runs an older release that does not know this yet, or does not answer: upgrade all nodes first"
+
+// nativeRejections rewords the cluster's rejections, which don't know about formats. All but the first entry
+// translate the wording of a leader that still runs 1.0.
 var nativeRejections = strings.NewReplacer(
 	store.ErrUpgrading.Error(), "the native format needs feature level 7 on every node, but "+store.ErrUpgrading.Error(),
+	oldUpgrading, "the native format needs feature level 7 on every node, but "+store.ErrUpgrading.Error(),
 	"the public URL of the domain", "a URL of the API",
 	"deploy that domain without it, or delete the domain,", "deploy that API without it, or delete that API,",
-	"there is a domain of that key already", "there already is an API or product of that name",
+	"there is a domain of that key already", catalog.ErrExists.Error(),
 	"quota conditions", "limits",
 )
 

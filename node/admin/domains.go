@@ -61,7 +61,7 @@ func (s *server) getDomain(r *request) (any, error) {
 	rev := entry.Draft
 	if r.query.is("deployed") {
 		if rev = entry.Deployed; rev.Number == 0 {
-			return nil, notFound("the domain %q is not deployed", entry.Key)
+			return nil, notFound("API %q is not deployed", entry.Key)
 		}
 	}
 	if !r.query.is("deployed") {
@@ -83,7 +83,7 @@ func (s *server) export(r *request, key string, rev catalog.Revision) (any, erro
 	r.w.Header().Set("Vary", "Accept")
 	out := export(stored, r.query.is("secrets"))
 	if out == nil {
-		return nil, fmt.Errorf("domain %q, revision %d: the stored document is not readable", key, rev.Number)
+		return nil, fmt.Errorf("API %q, revision %d: cannot read the stored document", key, rev.Number)
 	}
 	return document{body: out, yaml: asYAML}, nil
 }
@@ -92,7 +92,7 @@ func (s *server) export(r *request, key string, rev catalog.Revision) (any, erro
 func storedDocument(key string, rev catalog.Revision) ([]byte, error) {
 	doc, err := rev.JSON()
 	if err != nil {
-		return nil, fmt.Errorf("domain %q, revision %d: the stored document is not readable: %w", key, rev.Number, err)
+		return nil, fmt.Errorf("API %q, revision %d: cannot read the stored document: %w", key, rev.Number, err)
 	}
 	return doc, nil
 }
@@ -104,11 +104,11 @@ func (s *server) deleteDomain(r *request) (any, error) {
 		return nil, err
 	}
 	if got := r.query["confirm"]; got != key {
-		message := "must repeat the key: ?confirm=" + key
+		message := "must repeat the API's name: ?confirm=" + key
 		if got != "" {
-			message += ", is " + strconv.Quote(printable(got))
+			message += ", got " + strconv.Quote(printable(got))
 		}
-		return nil, invalidInput("the deletion", []config.Problem{{Path: "?confirm", Message: message}})
+		return nil, invalidInput("the delete request", []config.Problem{{Path: "?confirm", Message: message}})
 	}
 	if err := s.Control.DeleteDomain(r.Context(), key, r.cond); err != nil {
 		return nil, noDomain(key, err)
@@ -129,11 +129,11 @@ func (s *server) deployDomain(r *request) (any, error) {
 	revision := uint64(0)
 	if given != nil && string(given) != "null" {
 		if revision, err = strconv.ParseUint(string(given), 10, 64); err != nil || revision == 0 {
-			problems = append(problems, config.Problem{Path: "$.revision", Message: "must be the number of a revision, 1 or more"})
+			problems = append(problems, config.Problem{Path: "$.revision", Message: "must be a revision number, 1 or higher"})
 		}
 	}
 	if problems != nil {
-		return nil, invalidInput("the deploy", problems)
+		return nil, invalidInput("the deploy request", problems)
 	}
 	for range maxSaveTries {
 		response, err := s.deploy(r, key, revision)
@@ -142,7 +142,7 @@ func (s *server) deployDomain(r *request) (any, error) {
 			return response, err
 		}
 	}
-	return nil, rejection(http.StatusConflict, "others change this domain all the time; nothing was deployed, try again")
+	return nil, rejection(http.StatusConflict, "the API is being changed concurrently, so nothing was deployed; try again")
 }
 
 // deploy makes one attempt to deploy a revision, or the draft if revision is 0.
@@ -225,7 +225,7 @@ func (s *server) reread(rev catalog.Revision) *reader.Document {
 func (s *server) checkDeploy(doc *reader.Document, live catalog.Revision) error {
 	if doc != nil {
 		if problems := s.unknownRegions(doc); problems != nil {
-			return invalidInput("the deploy", problems)
+			return invalidInput("the deploy request", problems)
 		}
 	}
 	if doc == nil || len(doc.Domain.Endpoints) > 0 || doc.Domain.Limits != nil || doc.Domain.Product != nil {
@@ -236,11 +236,11 @@ func (s *server) checkDeploy(doc *reader.Document, live catalog.Revision) error 
 			return nil
 		}
 	}
-	problems := []config.Problem{{Path: "$.paths", Message: "has no endpoints, so the document is not deployed: every request would get 40401; to close an API, deploy it with the plugin " + config.PluginMaintenance + ", or delete it"}}
+	problems := []config.Problem{{Path: "$.paths", Message: "has no routes, so it was not deployed: every request would fail with HTTP 404 (error 40401); to close an API, deploy it with the plugin " + config.PluginMaintenance + ", or delete it"}}
 	if d := dialectOf(doc); d.native {
 		problems[0] = config.Problem{Path: d.root + ".openapi", Message: "has no operations, so every request would fail with HTTP 404 (error 40401); to close the API, set maintenance: true or delete it"}
 	}
-	return invalidInput("the deploy", merge(problems, doc.Warnings))
+	return invalidInput("the deploy request", merge(problems, doc.Warnings))
 }
 
 // cloneDomain copies an API's draft, including its secrets, to a new name.
@@ -259,13 +259,13 @@ func (s *server) cloneDomain(r *request) (any, error) {
 	}
 	if key == nil {
 		key = new(string)
-		problems = merge(problems, []config.Problem{{Path: "$.key", Message: "is missing: must be the new domain's key, " + keyForm}})
+		problems = merge(problems, []config.Problem{{Path: "$.key", Message: "is missing: must be the new API's name, " + keyForm}})
 	}
 	if name == nil {
 		name = &entry.Name
 	}
 	if config.IsLimitsKey(entry.Key) {
-		return nil, rejection(http.StatusUnprocessableEntity, "the limits of the rate limit service are not cloned: their document names the domain; change the name in it, and import it")
+		return nil, rejection(http.StatusUnprocessableEntity, "a rate limit service config cannot be cloned, because it contains its domain: change the domain in the file and import it")
 	}
 	stored, err := storedDocument(entry.Key, entry.Draft)
 	if err != nil {
@@ -277,7 +277,7 @@ func (s *server) cloneDomain(r *request) (any, error) {
 		return nil, err
 	}
 	if problems != nil {
-		return nil, invalidInput("the clone", problems)
+		return nil, invalidInput("the clone request", problems)
 	}
 	opts := s.Parse
 	opts.New = false
@@ -286,7 +286,7 @@ func (s *server) cloneDomain(r *request) (any, error) {
 		return nil, err
 	}
 	if problems != nil {
-		return nil, invalidInput("the document to be cloned", problems)
+		return nil, invalidInput("the document to clone", problems)
 	}
 	done, err := s.Control.PutDomain(r.Context(), doc, PutOptions{MustBeNew: true, Note: fmt.Sprintf("a copy of %s, revision %d", entry.Key, entry.Draft.Number)})
 	if err != nil {
@@ -317,20 +317,20 @@ func (s *server) entry(r *request) (catalog.Entry, error) {
 // keyPattern matches a valid API name, and keyForm describes it in errors.
 var keyPattern = regexp.MustCompile(`^[A-Za-z0-9._~-]{1,64}$`)
 
-const keyForm = "1 to 64 of A-Z a-z 0-9 . _ ~ -"
+const keyForm = "1 to 64 characters from A-Z a-z 0-9 . _ ~ -"
 
 // domainKey validates and returns the API name in the path.
 func (r *request) domainKey() (string, error) {
 	key := r.PathValue("key")
 	if !keyPattern.MatchString(key) || key == "." || key == ".." {
-		return "", rejection(http.StatusUnprocessableEntity, "no domain can have the key %q: a key is %s", printable(key), keyForm)
+		return "", rejection(http.StatusUnprocessableEntity, "invalid API name %q: must be %s", printable(key), keyForm)
 	}
 	return key, nil
 }
 
 func noDomain(key string, err error) error {
 	if errors.Is(err, ErrNotFound) {
-		return notFound("no domain has the key %q", key)
+		return notFound("no API is named %q", key)
 	}
 	return err
 }

@@ -29,7 +29,7 @@ const maxSaveTries = 20
 // replace is set, it won't overwrite a draft that has a different title.
 func (s *server) save(r *request, key string, replace bool) (any, error) {
 	if r.query.is("diff") && !r.query.is("dryRun") {
-		return nil, invalidInput("the query", []config.Problem{{Path: "?diff", Message: "goes with dryRun=true: an import that saves has GET …/diff behind it"}})
+		return nil, invalidInput("the query", []config.Problem{{Path: "?diff", Message: "requires dryRun=true; after a real import, use GET …/diff instead"}})
 	}
 	if _, err := r.query.note(); err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func (s *server) save(r *request, key string, replace bool) (any, error) {
 			return response, err
 		}
 	}
-	return nil, rejection(http.StatusConflict, "others change this domain all the time; nothing was saved, try again")
+	return nil, rejection(http.StatusConflict, "the API is being changed concurrently, so nothing was saved; try again")
 }
 
 // importAttempt is the state of one import attempt.
@@ -90,7 +90,7 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 		case doc.Native:
 			return nil, rejection(http.StatusConflict, "%q already exists with the title %q, but the file has the title %q; to replace the existing one, use tollgate apply, tollgate import --replace or ?replace=true; to keep both, choose another name", key, printable(had), printable(doc.Title))
 		default:
-			return nil, rejection(http.StatusConflict, "the domain %q has the title %q, but the document has the title %q; to replace the domain, use tollgate import --replace, ?replace=true or PUT /v1/domains/%s; to create another domain, use another key (--key, ?key=)", key, printable(had), printable(doc.Title), key)
+			return nil, rejection(http.StatusConflict, "API %q has the title %q, but the document has the title %q; to replace the API, use tollgate import --replace, ?replace=true or PUT /v1/apis/%s; to create a separate API, choose another name (--key, ?key=)", key, printable(had), printable(doc.Title), key)
 		}
 	}
 	if had := im.entry; had.Key != "" && (had.Draft.Offer == nil) != (doc.Domain.Product == nil) {
@@ -98,7 +98,7 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 		if had.Draft.Offer != nil {
 			is, other = other, is
 		}
-		return nil, rejection(http.StatusConflict, "%q is %s, and the document has %s with the same key: choose another key, or delete %[1]q first", key, is, other)
+		return nil, rejection(http.StatusConflict, "%q is %s, but the document declares %s with the same name: choose another name, or delete %[1]q first", key, is, other)
 	}
 	warnings := doc.Warnings
 	deploy := r.query.is("deploy")
@@ -117,7 +117,7 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 		var full *catalog.LimitsError
 		var named *catalog.NameTakenError
 		if err := im.s.Control.Deployable(doc); errors.As(err, &full) {
-			warnings = append(warnings, config.Problem{Path: d.whole(), Message: d.reword(full.Error()) + "; while that is so, this document cannot be deployed"})
+			warnings = append(warnings, config.Problem{Path: d.whole(), Message: d.reword(full.Error()) + "; until then, this document cannot be deployed"})
 		} else if errors.As(err, &named) {
 			warnings = append(warnings, config.Problem{Path: d.whole(), Message: "cannot be deployed yet, because " + named.Error()})
 		}
@@ -145,7 +145,7 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 		return nil, d.rejection(err)
 	}
 	if r.query["note"] != "" && im.entry.Draft.Serial == done.Serial && im.entry.Deployed.Serial == done.Serial {
-		warnings = append(warnings, config.Problem{Path: "?note", Message: "is not kept: the document is as it was, so there is no new revision that the note could belong to"})
+		warnings = append(warnings, config.Problem{Path: "?note", Message: "was not saved: the document is unchanged, so there is no new revision to attach the note to"})
 	}
 	return im.respond(doc, done, deploy, warnings), nil
 }

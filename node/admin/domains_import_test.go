@@ -28,11 +28,11 @@ func TestImportOptions(t *testing.T) {
 			want:  `{"key":"other","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /other/x → http://10.0.0.9/x","notes":` + problemsJSON(toast.Notes(want.Domain)) + `}`,
 			asked: fmt.Sprintf("domain other; put other {Deploy:false MustBeNew:false} %s", want.JSON)},
 		{name: "bad ones", do: "POST /v1/domains?key=a/b&scheme=ftp", body: shop, status: 422,
-			want: failed(42200, "the document is refused: 2 problems",
-				"$['x-toastcloud-apigw'].key", `the key sent with the document "a/b" has a slash, which a key cannot contain: must be 1 to 64 of A-Z a-z 0-9 . _ ~ -`,
-				"$['x-toastcloud-apigw'].schemes", `the scheme sent with the document is "ftp": must be http, https, or both with a comma between`)},
+			want: failed(42200, "the document was rejected: 2 problems",
+				"$['x-toastcloud-apigw'].key", `the name passed with the document "a/b" has a slash, which a name cannot contain: must be 1 to 64 characters from A-Z a-z 0-9 . _ ~ -`,
+				"$['x-toastcloud-apigw'].schemes", `the scheme passed with the document is "ftp": must be http, https, or both separated by a comma`)},
 		{name: "key of a PUT", do: "PUT /v1/domains/shop?key=b", body: shop, status: 422,
-			want: failed(42200, "the query is refused: 1 problem", "?key", "unknown parameter; this call takes deploy, diff, dryRun, endpointServer, name, note, publicUrl, scheme")},
+			want: failed(42200, "the query was rejected: 1 problem", "?key", "unknown parameter; this route accepts deploy, diff, dryRun, endpointServer, name, note, publicUrl, scheme")},
 	}, nil)
 	if d := want.Domain; d.Key != "other" || d.Name != "Other" || d.Schemes[0] != "https" || d.Plugins.HTTPProxy.URL != "http://10.0.0.9" {
 		t.Errorf("%+v", d)
@@ -60,13 +60,13 @@ func TestImportOfAnotherTitle(t *testing.T) {
 	other := strings.Replace(shop, `"Shop"`, `"Shoes"`, 1)
 	stored := mustParse(t, other, reader.Options{}).JSON
 	rejection := func() string {
-		return failed(40900, `the domain "shop" has the title "Shop", but the document has the title "Shoes"; to replace the domain, use tollgate import --replace, ?replace=true or PUT /v1/domains/shop; to create another domain, use another key (--key, ?key=)`)
+		return failed(40900, `API "shop" has the title "Shop", but the document has the title "Shoes"; to replace the API, use tollgate import --replace, ?replace=true or PUT /v1/apis/shop; to create a separate API, choose another name (--key, ?key=)`)
 	}
 	run(t, []call{
 		{name: "refused", do: "POST /v1/domains", body: other, status: 409, want: rejection(), asked: "domain shop"},
 		{name: "refused in a dry run", do: "POST /v1/domains?dryRun=true", body: other, status: 409, want: rejection(), asked: "domain shop"},
 		{name: "412 goes first", do: "POST /v1/domains", header: http.Header{"If-None-Match": {"*"}}, body: other, status: 412,
-			want: failed(41200, "there is such a domain already, and If-None-Match: * asks that there is none"), asked: "domain shop"},
+			want: failed(41200, "the API already exists, but If-None-Match: * requires that it does not"), asked: "domain shop"},
 		{name: "with leave", do: "POST /v1/domains?replace=true", body: other, status: 200,
 			want:  `{"key":"shop","revision":4,"deployed":false,"warnings":` + noHMAC + `,"pending":[]` + toShop,
 			asked: fmt.Sprintf("domain shop; put shop {Deploy:false MustBeNew:false} %s", stored)},
@@ -108,8 +108,8 @@ func TestSlipTakesNoAPIDown(t *testing.T) {
 			cfg.Control.(*fakeControl).domains["shop"] = catalog.Entry{Key: "shop", Name: "Shop", Draft: empty, Deployed: live}
 		}
 	}
-	rejected := failed(42200, "the deploy is refused: 2 problems",
-		"$.paths", "has no endpoints, so the document is not deployed: every request would get 40401; to close an API, deploy it with the plugin MAINTENANCE, or delete it",
+	rejected := failed(42200, "the deploy request was rejected: 2 problems",
+		"$.paths", "has no routes, so it was not deployed: every request would fail with HTTP 404 (error 40401); to close an API, deploy it with the plugin MAINTENANCE, or delete it",
 		"$.pahts", "is not a field of OpenAPI 3 and has no effect: did you mean paths?")
 	run(t, []call{
 		{name: "import", do: "POST /v1/domains?deploy=true", body: slip, status: 422, want: rejected, asked: "domain shop"},
@@ -159,10 +159,10 @@ func TestDeployDropsCounters(t *testing.T) {
 	slower := strings.Replace(shop, `"HTTP_PROXY"`, `"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":5,"resetTimeSeconds":3600}]},"HTTP_PROXY"`, 1)
 	doc := mustParse(t, slower, reader.Options{})
 	const unused = "$.paths['/x'].get['x-toastcloud-apigw'].plugins.ENDPOINT_USAGE_QUOTA"
-	dropped := []config.Problem{{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "the condition of 60 seconds that is live has counted 3 calls of at most 9 in its window: this deploy drops its counter; one with the same resetTimeSeconds at the same endpoint goes on counting"},
-		{Path: unused, Message: "revision 3 has a quota of 9 calls in 60 seconds, and this document does not"},
-		{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "the condition by ip that is live has counters of callers (7), which this deploy drops; one with the same window, by and shadow at the same endpoint goes on counting"},
-		{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "the condition by the month that is live has counted 2 calls of at most 9 in its window: this deploy drops its counter; one with the same period at the same endpoint goes on counting"}}
+	dropped := []config.Problem{{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "this deploy drops the live 60-second limit, which has counted 3 requests out of 9 in its current window; to keep counting, keep its resetTimeSeconds and route"},
+		{Path: unused, Message: "revision 3 has a quota of 9 requests per 60 seconds, but this document does not"},
+		{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "this deploy drops the live limit by ip, along with its callers' counters (7); to keep counting, keep its window, by, shadow and route"},
+		{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "this deploy drops the live per-month limit, which has counted 2 requests out of 9 in its current window; to keep counting, keep its period and route"}}
 	live := func(cfg *Config) {
 		fake := cfg.Control.(*fakeControl)
 		fake.domains["shop"] = catalog.Entry{Key: "shop", Name: "Shop",
@@ -178,10 +178,10 @@ func TestDeployDropsCounters(t *testing.T) {
 			want: `{"key":"shop","revision":4,"deployed":true,"warnings":` + problemsJSON(dropped) + `,"pending":[]}`},
 		{name: "import alone", do: "POST /v1/domains?dryRun=true", body: slower, status: 200, asked: "domain shop",
 			want: `{"key":"shop","revision":0,"deployed":false,"warnings":` + problemsJSON([]config.Problem{
-				{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "revision 3 has a quota of 9 calls in 60 seconds, and this document does not"},
-				{Path: unused, Message: "revision 3 has a quota of 9 calls in 60 seconds, and this document does not"},
-				{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "revision 3 has a quota of 9 calls in 60 seconds by ip, and this document does not"},
-				{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "revision 3 has a quota of 9 calls a month, and this document does not"}}) + `,"pending":[]` + toShop},
+				{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "revision 3 has a quota of 9 requests per 60 seconds, but this document does not"},
+				{Path: unused, Message: "revision 3 has a quota of 9 requests per 60 seconds, but this document does not"},
+				{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "revision 3 has a quota of 9 requests per 60 seconds by ip, but this document does not"},
+				{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "revision 3 has a quota of 9 requests per month, but this document does not"}}) + `,"pending":[]` + toShop},
 	}, live)
 }
 
@@ -200,7 +200,7 @@ func TestDryRunWithDiff(t *testing.T) {
 		{name: "changed", do: "POST /v1/domains?dryRun=true&diff=true&replace=true", body: other, status: 200, asked: "domain shop",
 			want: start + `"unchanged":false,"diff":{"key":"shop","draftRevision":3,"deployedRevision":3,"equal":false,"changes":[{"path":"$.info.title","draft":"Shoes","deployed":"Shop"}],"truncated":false}` + toShop},
 		{name: "without a dry run", do: "POST /v1/domains?diff=true", body: shop, status: 422,
-			want: failed(42200, "the query is refused: 1 problem", "?diff", "goes with dryRun=true: an import that saves has GET …/diff behind it")},
+			want: failed(42200, "the query was rejected: 1 problem", "?diff", "requires dryRun=true; after a real import, use GET …/diff instead")},
 	}, live)
 }
 

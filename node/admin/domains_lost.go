@@ -160,7 +160,7 @@ func (l *losses) compare(s *setting, rev earlier) {
 		} else if name == "" {
 			name, path = s.native, "$"
 		}
-		l.warn(path, "revision %d has %s, and this document does not", rev.number, name)
+		l.warn(path, "revision %d has %s, but this document does not", rev.number, name)
 	}
 	var name string
 	var ids []string
@@ -180,7 +180,7 @@ func (l *losses) compare(s *setting, rev earlier) {
 		}
 	}
 	if ids != nil {
-		l.warn(l.pick("$.paths", l.root+".routes"), "revision %d has %s at %s, and this document does not", rev.number, name, some(ids))
+		l.warn(l.pick("$.paths", l.root+".routes"), "revision %d has %s at %s, but this document does not", rev.number, name, some(ids))
 	}
 }
 
@@ -248,7 +248,7 @@ func lostURLs(next *reader.Document, live catalog.Revision, before []earlier) (w
 	for _, u := range had {
 		if !slices.ContainsFunc(kept, func(v string) bool { return config.LocationOf(u) == config.LocationOf(v) }) {
 			warnings = append(warnings, config.Problem{Path: d.urlsPath(), Message: fmt.Sprintf(d.pick(
-				"does not have %s, which is a public URL of the live domain: its clients get no answer any more once this is live; --public-url (?publicUrl=) keeps it",
+				"does not have %s, a public URL of the live API, so clients that use it will fail after the deploy; keep it with --public-url (?publicUrl=)",
 				"does not have %s, where the API is served now; add it to urls if clients still use it"), u)})
 		}
 	}

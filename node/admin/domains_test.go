@@ -31,30 +31,30 @@ func TestReadDomains(t *testing.T) {
 		{name: "what is live", do: "GET /v1/domains/shop?deployed=true", status: 200, asked: "domain shop",
 			want: string(formats.Export([]byte(shop), false))},
 		{name: "nothing is live", do: "GET /v1/domains/new?deployed=true", status: 404, asked: "domain new",
-			want: failed(40400, `the domain "new" is not deployed`)},
+			want: failed(40400, `API "new" is not deployed`)},
 		{name: "unknown", do: "GET /v1/domains/nope", status: 404, asked: "domain nope",
-			want: failed(40400, `no domain has the key "nope"`)},
+			want: failed(40400, `no API is named "nope"`)},
 		{name: "key with a slash", do: "GET /v1/domains/a%2Fb", status: 422,
-			want: failed(42200, `no domain can have the key "a/b": a key is 1 to 64 of A-Z a-z 0-9 . _ ~ -`)},
+			want: failed(42200, `invalid API name "a/b": must be 1 to 64 characters from A-Z a-z 0-9 . _ ~ -`)},
 		{name: "key that climbs", do: "GET /v1/domains/%2e%2e", status: 422,
-			want: failed(42200, `no domain can have the key "..": a key is 1 to 64 of A-Z a-z 0-9 . _ ~ -`)},
+			want: failed(42200, `invalid API name "..": must be 1 to 64 characters from A-Z a-z 0-9 . _ ~ -`)},
 		{name: "key with a path", do: "GET /v1/domains/a/b", status: 404,
-			want: failed(40400, "no such call: GET /v1/domains/a/b; the calls are those of /v1/cluster, /v1/domains and /v1/explain, and /healthz, /readyz, /metrics")},
+			want: failed(40400, "no such route: GET /v1/domains/a/b; the admin API includes /v1/cluster, /v1/apis, /v1/explain, /healthz, /readyz and /metrics")},
 		{name: "no redirect", do: "GET /v1//domains", status: 404,
-			want: failed(40400, "no such call: GET /v1//domains; the calls are those of /v1/cluster, /v1/domains and /v1/explain, and /healthz, /readyz, /metrics")},
+			want: failed(40400, "no such route: GET /v1//domains; the admin API includes /v1/cluster, /v1/apis, /v1/explain, /healthz, /readyz and /metrics")},
 		{name: "no key", do: "GET /v1/domains/", status: 404,
-			want: failed(40400, "no such call: GET /v1/domains/; the calls are those of /v1/cluster, /v1/domains and /v1/explain, and /healthz, /readyz, /metrics")},
+			want: failed(40400, "no such route: GET /v1/domains/; the admin API includes /v1/cluster, /v1/apis, /v1/explain, /healthz, /readyz and /metrics")},
 		{name: "every query problem", do: "GET /v1/domains/shop?secret=true&deployed=yes&secrets=true&secrets=true", status: 422,
-			want: failed(42200, "the query is refused: 3 problems",
-				"?deployed", `must be true or false, is "yes"`,
-				"?secret", "unknown parameter; this call takes deployed, secrets",
+			want: failed(42200, "the query was rejected: 3 problems",
+				"?deployed", `must be true or false, got "yes"`,
+				"?secret", "unknown parameter; this route accepts deployed, secrets",
 				"?secrets", "is given 2 times; give it once")},
 		{name: "no parameters", do: "GET /v1/domains?page=2", status: 422,
-			want: failed(42200, "the query is refused: 1 problem", "?page", "unknown parameter; this call takes ratelimit")},
+			want: failed(42200, "the query was rejected: 1 problem", "?page", "unknown parameter; this route accepts ratelimit")},
 		{name: "query not readable", do: "GET /v1/domains/shop?a=%zz", status: 400,
-			want: failed(40000, `the query is not readable: invalid URL escape "%zz"`)},
+			want: failed(40000, `cannot parse the query: invalid URL escape "%zz"`)},
 		{name: "wrong method", do: "PATCH /v1/domains/shop", status: 405, heads: map[string]string{"Allow": "DELETE, GET, HEAD, PUT"},
-			want: failed(40500, "PATCH is not a method of /v1/domains/shop; allowed: DELETE, GET, HEAD, PUT")},
+			want: failed(40500, "method PATCH is not allowed for /v1/domains/shop; allowed: DELETE, GET, HEAD, PUT")},
 	}, nil)
 	empty := newFake()
 	empty.domains = nil
@@ -90,21 +90,21 @@ func TestSaveDomain(t *testing.T) {
 			want:  `{"key":"store","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /store/x → http://127.0.0.1:8080/x","notes":` + problemsJSON(toast.Notes(mustParse(t, shop, reader.Options{}).Domain)) + `}`,
 			asked: fmt.Sprintf("domain store; put store {Deploy:false MustBeNew:false} %s", mustParse(t, shop, reader.Options{Key: "store"}).JSON)},
 		{name: "replace what cannot be", do: "PUT /v1/domains/a%20b", header: json, body: shop, status: 422,
-			want: failed(42200, `no domain can have the key "a b": a key is 1 to 64 of A-Z a-z 0-9 . _ ~ -`)},
+			want: failed(42200, `invalid API name "a b": must be 1 to 64 characters from A-Z a-z 0-9 . _ ~ -`)},
 		{name: "misspelt dry run", do: "POST /v1/domains?dryrun=true", body: shop, status: 422,
-			want: failed(42200, "the query is refused: 1 problem", "?dryrun", "unknown parameter; this call takes deploy, diff, dryRun, endpointServer, key, name, note, publicUrl, replace, scheme")},
+			want: failed(42200, "the query was rejected: 1 problem", "?dryrun", "unknown parameter; this route accepts deploy, diff, dryRun, endpointServer, key, name, note, publicUrl, replace, scheme")},
 		{name: "form", do: "POST /v1/domains", header: http.Header{"Content-Type": {"text/plain"}}, body: shop, status: 415,
-			want: failed(41500, "Content-Type text/plain is not understood: send application/json, or a document as application/yaml")},
+			want: failed(41500, "unsupported Content-Type text/plain: send application/json, or application/yaml for a document")},
 		{name: "other JSON type", do: "POST /v1/domains?dryRun=true", header: http.Header{"Content-Type": {"application/swagger+json"}}, body: shop, status: 200,
 			want: `{"key":"shop","revision":0,"deployed":false,"warnings":` + noHMAC + `,"pending":[]` + toShop, asked: "domain shop"},
 		{name: "other charset", do: "POST /v1/domains", header: http.Header{"Content-Type": {"application/json;charset=euc-kr"}}, body: shop, status: 415,
-			want: failed(41500, "charset euc-kr is not understood: send UTF-8")},
+			want: failed(41500, "unsupported charset euc-kr: send UTF-8")},
 		{name: "compressed", do: "POST /v1/domains", header: http.Header{"Content-Encoding": {"gzip"}}, body: shop, status: 415,
-			want: failed(41500, "Content-Encoding gzip is not understood: send the body as it is")},
+			want: failed(41500, "unsupported Content-Encoding gzip: send the body uncompressed")},
 		{name: "too large", do: "POST /v1/domains", body: strings.Repeat(" ", config.MaxDocumentBytes+1), status: 413,
-			want: failed(41300, "the body has 20971521 bytes, and this call takes at most 20971520")},
+			want: failed(41300, "the body has 20971521 bytes, but this route accepts at most 20971520")},
 		{name: "no leader", do: "POST /v1/domains", body: shop, fail: ErrNoLeader, status: 503, heads: map[string]string{"Retry-After": "1"},
-			want: failed(50300, "the cluster has no leader now"), asked: "domain shop"},
+			want: failed(50300, "the cluster currently has no leader"), asked: "domain shop"},
 	}, nil)
 	for name, body := range map[string]string{"yaml": "swagger: \"2.0\n", "empty": "", "cut": shop[:40]} {
 		_, err := formats.Parse([]byte(body), reader.Options{})
@@ -149,9 +149,9 @@ func TestChangeDomain(t *testing.T) {
 		{name: "deploy", do: "POST /v1/domains/shop/deploy", body: "{}", status: 200, asked: "domain shop; deploy shop",
 			want: `{"key":"shop","revision":3,"deployed":true,"warnings":[],"pending":[]}`},
 		{name: "deploy nothing", do: "POST /v1/domains/nope/deploy", status: 404, asked: "domain nope",
-			want: failed(40400, `no domain has the key "nope"`)},
+			want: failed(40400, `no API is named "nope"`)},
 		{name: "deploy with wishes", do: "POST /v1/domains/shop/deploy", body: `{"version":2}`, status: 422,
-			want: failed(42200, "the deploy is refused: 1 problem", "$.version", "unknown field; known: revision")},
+			want: failed(42200, "the deploy request was rejected: 1 problem", "$.version", "unknown field; valid fields: revision")},
 		{name: "clone", do: "POST /v1/domains/shop/clone", body: `{"key":"shop2","name":"Second"}`, status: 200, asked: clone("shop2", "Second"),
 			want: `{"key":"shop2","revision":1,"deployed":false,"warnings":[],"pending":[]}`},
 		{name: "clone by its name", do: "POST /v1/domains/shop/clone", body: `{"key":"shop2"}`, status: 200, asked: clone("shop2", "Shop"),
@@ -159,20 +159,20 @@ func TestChangeDomain(t *testing.T) {
 		{name: "clone to what is", do: "POST /v1/domains/shop/clone", body: `{"key":"new"}`, status: 409, asked: clone("new", "Shop"),
 			want: failed(40900, `there is a domain "new" already`)},
 		{name: "clone badly", do: "POST /v1/domains/shop/clone", body: `{"key":"b b","name":""}`, status: 422, asked: "domain shop",
-			want: failed(42200, "the clone is refused: 2 problems", flat(badName)...)},
+			want: failed(42200, "the clone request was rejected: 2 problems", flat(badName)...)},
 		{name: "clone to nowhere", do: "POST /v1/domains/shop/clone", body: `{"name":7}`, status: 422, asked: "domain shop",
-			want: failed(42200, "the clone is refused: 2 problems", "$.name", "must be a string, is a number",
-				"$.key", "is missing: must be the new domain's key, 1 to 64 of A-Z a-z 0-9 . _ ~ -")},
+			want: failed(42200, "the clone request was rejected: 2 problems", "$.name", "must be a string, got a number",
+				"$.key", "is missing: must be the new API's name, 1 to 64 characters from A-Z a-z 0-9 . _ ~ -")},
 		{name: "clone nothing", do: "POST /v1/domains/nope/clone", body: `{"key":"shop2"}`, status: 404, asked: "domain nope",
-			want: failed(40400, `no domain has the key "nope"`)},
+			want: failed(40400, `no API is named "nope"`)},
 		{name: "delete", do: "DELETE /v1/domains/shop?confirm=shop", status: 200, asked: "delete shop; domains",
 			want: `{"key":"shop","deleted":true}`},
 		{name: "delete unconfirmed", do: "DELETE /v1/domains/shop", status: 422,
-			want: failed(42200, "the deletion is refused: 1 problem", "?confirm", "must repeat the key: ?confirm=shop")},
+			want: failed(42200, "the delete request was rejected: 1 problem", "?confirm", "must repeat the API's name: ?confirm=shop")},
 		{name: "delete the other", do: "DELETE /v1/domains/shop?confirm=store", status: 422,
-			want: failed(42200, "the deletion is refused: 1 problem", "?confirm", `must repeat the key: ?confirm=shop, is "store"`)},
+			want: failed(42200, "the delete request was rejected: 1 problem", "?confirm", `must repeat the API's name: ?confirm=shop, got "store"`)},
 		{name: "delete nothing", do: "DELETE /v1/domains/nope?confirm=nope", status: 404, asked: "delete nope",
-			want: failed(40400, `no domain has the key "nope"`)},
+			want: failed(40400, `no API is named "nope"`)},
 	}, nil)
 }
 
@@ -200,7 +200,7 @@ func rejectedDocument(err error) string {
 	if len(details) == 2 {
 		count = "1 problem"
 	}
-	return failed(42200, "the document is refused: "+count, details...)
+	return failed(42200, "the document was rejected: "+count, details...)
 }
 
 func problemsJSON(problems []config.Problem) string {
@@ -217,7 +217,7 @@ func TestPublicURLMovesPath(t *testing.T) {
 	parse := reader.Options{New: true}
 	live := mustParse(t, shop, parse)
 	public := strings.Replace(shop, `"x-toastcloud-apigw":{`, `"x-toastcloud-apigw":{"publicUrls":["https://api.shop.example/v1"],`, 1)
-	const want = "for clients of /shop/x, the backend gets http://127.0.0.1:8080/shop/x; it was http://127.0.0.1:8080/x; the url http://127.0.0.1:8080/ keeps that path (--endpoint-server, ?endpointServer=)"
+	const want = "for requests to /shop/x, the backend now gets http://127.0.0.1:8080/shop/x instead of http://127.0.0.1:8080/x; to keep the old path, use the backend URL http://127.0.0.1:8080/ (--backend, ?endpointServer=)"
 	fake := newFake()
 	fake.domains["shop"] = catalog.Entry{Key: "shop", Name: "Shop", Draft: catalog.Revision{Number: 1, Serial: 1, Document: live.JSON}, Deployed: catalog.Revision{Number: 1, Serial: 1, Document: live.JSON}}
 	handler := New(Config{Control: fake, Parse: parse})
@@ -237,7 +237,7 @@ func TestPublicURLMovesPath(t *testing.T) {
 		"/v1/domains?key=shop&publicUrl=https://api.shop.example/v1&endpointServer=http://127.0.0.1:8080/": false,
 		"/v1/domains": false,
 	} {
-		if got := call(target, shop); strings.Contains(got, want) != moves || !moves && strings.Contains(got, "keeps that path") {
+		if got := call(target, shop); strings.Contains(got, want) != moves || !moves && strings.Contains(got, "/ (--backend, ?endpointServer=)") {
 			t.Errorf("%s says\n%s\nwant %s: %t", target, got, want, moves)
 		}
 	}
@@ -265,12 +265,12 @@ func TestRegeneratedDocument(t *testing.T) {
 	revision := func(number uint64, doc *reader.Document) catalog.Revision {
 		return catalog.Revision{Number: number, Serial: number, Document: doc.JSON, Limits: doc.Domain.AllLimits()}
 	}
-	mock := `revision 1 has MOCK at GET /x0, GET /x1, GET /x10, GET /x11, GET /x2, GET /x3, GET /x4, GET /x5, GET /x6, GET /x7 and 2 more, and this document does not`
+	mock := `revision 1 has MOCK at GET /x0, GET /x1, GET /x10, GET /x11, GET /x2, GET /x3, GET /x4, GET /x5, GET /x6, GET /x7 and 2 more, but this document does not`
 	want := []string{
-		"revision 1 has HTTP_PROXY.timeoutMillis, and this document does not", "revision 1 has JWT, and this document does not",
-		"revision 1 has CORS, and this document does not", mock,
-		"revision 1 has a quota of 9 calls a month, and this document does not", "revision 1 has a quota of 5 calls in 60 seconds by ip (shadow), and this document does not",
-		"revision 1 has a quota of 1 call in 60 seconds, and this document does not", "revision 1 has 4 more quotas that this document does not have",
+		"revision 1 has HTTP_PROXY.timeoutMillis, but this document does not", "revision 1 has JWT, but this document does not",
+		"revision 1 has CORS, but this document does not", mock,
+		"revision 1 has a quota of 9 requests per month, but this document does not", "revision 1 has a quota of 5 requests per 60 seconds by ip (shadow), but this document does not",
+		"revision 1 has a quota of 1 request per 60 seconds, but this document does not", "revision 1 has 4 more quotas that this document does not have",
 	}
 	for _, c := range []struct {
 		name, do, body string

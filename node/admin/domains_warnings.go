@@ -54,7 +54,7 @@ func (d dialect) removedQuotas(next []quota.Limit, counted func(quota.LimitName)
 			case d.native:
 				message = fmt.Sprintf("revision %d has a limit that this document does not: %s", rev.Number, config.SpellLimit(&c, c.Max))
 			default:
-				message = fmt.Sprintf("revision %d has a %s, and this document does not", rev.Number, limitText(&c))
+				message = fmt.Sprintf("revision %d has a %s, but this document does not", rev.Number, limitText(&c))
 			}
 			warnings = append(warnings, config.Problem{Path: d.limitsPath(&c), Message: message})
 		}
@@ -83,25 +83,25 @@ func (s *server) countedQuotas(r *request, key string, d dialect) func(quota.Lim
 
 func callsText(n uint64) string {
 	if n == 1 {
-		return "1 call"
+		return "1 request"
 	}
-	return fmt.Sprintf("%d calls", n)
+	return fmt.Sprintf("%d requests", n)
 }
 
 // limitText describes a limit for a message.
 func limitText(c *quota.Limit) string {
-	text := fmt.Sprintf("quota of %s in %d seconds", callsText(c.Max), c.ResetSeconds)
+	text := fmt.Sprintf("quota of %s per %d seconds", callsText(c.Max), c.ResetSeconds)
 	switch {
 	case c.InFlight:
-		text = fmt.Sprintf("limit of %s at the same time", callsText(c.Max))
+		text = fmt.Sprintf("concurrency limit of %s", callsText(c.Max))
 	case c.Period.Unit != quota.NoUnit:
-		text = fmt.Sprintf("quota of %s a %s", callsText(c.Max), c.Period.Unit)
+		text = fmt.Sprintf("quota of %s per %s", callsText(c.Max), c.Period.Unit)
 	}
 	if c.By != quota.ByAll {
 		text += " by " + string(c.By)
 	}
 	if len(c.Regions) > 0 {
-		text += fmt.Sprintf(" of %d regions", len(c.Regions))
+		text += fmt.Sprintf(" across %d regions", len(c.Regions))
 	}
 	if c.Shadow {
 		text += " (shadow)"
@@ -118,15 +118,15 @@ func (d dialect) countedText(c *quota.Reading) string {
 	case d.native && c.Used > 0:
 		return fmt.Sprintf(dropped, config.SpellLimit(&c.Limit, c.Max), fmt.Sprintf("which has counted %d in its current window", c.Used))
 	case c.By != quota.ByAll && c.Callers > 0:
-		return fmt.Sprintf("the condition by %s that is live has counters of callers (%d), which this deploy drops; one with the same window, by and shadow at the same endpoint goes on counting",
+		return fmt.Sprintf("this deploy drops the live limit by %s, along with its callers' counters (%d); to keep counting, keep its window, by, shadow and route",
 			c.By, c.Callers)
 	case c.Used == 0:
 		return ""
 	case c.Period.Unit != quota.NoUnit:
-		return fmt.Sprintf("the condition by the %s that is live has counted %s of at most %d in its window: this deploy drops its counter; one with the same period at the same endpoint goes on counting",
+		return fmt.Sprintf("this deploy drops the live per-%s limit, which has counted %s out of %d in its current window; to keep counting, keep its period and route",
 			c.Period.Unit, callsText(c.Used), c.Max)
 	}
-	return fmt.Sprintf("the condition of %d seconds that is live has counted %s of at most %d in its window: this deploy drops its counter; one with the same resetTimeSeconds at the same endpoint goes on counting",
+	return fmt.Sprintf("this deploy drops the live %d-second limit, which has counted %s out of %d in its current window; to keep counting, keep its resetTimeSeconds and route",
 		c.ResetSeconds, callsText(c.Used), c.Max)
 }
 
@@ -210,7 +210,7 @@ func (s *server) takenURLs(r *request, doc *reader.Document) (warnings []config.
 	for _, u := range doc.Domain.PublicURLs {
 		if key := owner[config.LocationOf(u.String())]; key != "" {
 			warnings = append(warnings, config.Problem{Path: d.urlsPath(),
-				Message: d.reword(fmt.Sprintf("%s is the public URL of the domain %q: while that is so, this document cannot be deployed", u, key))})
+				Message: fmt.Sprintf("%s is a URL of the API %q; until that changes, this document cannot be deployed", u, key)})
 		}
 	}
 	return warnings
@@ -234,7 +234,7 @@ func (s *server) movedPaths(live catalog.Revision, doc *reader.Document) []confi
 	}
 	pattern := next.Endpoints[0].Pattern
 	return []config.Problem{{Path: pluginPath("$", config.PluginHTTPProxy), Message: fmt.Sprintf(
-		"for clients of /%s%s, the backend gets %s%s; it was %s%s; the url %s/ keeps that path (--endpoint-server, ?endpointServer=)",
+		"for requests to /%s%s, the backend now gets %s%s instead of %s%s; to keep the old path, use the backend URL %s/ (--backend, ?endpointServer=)",
 		next.Key, pattern, is+isPath, pattern, was+wasPath, pattern, is+wasPath)}}
 }
 

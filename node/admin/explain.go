@@ -37,20 +37,20 @@ func (s *server) explain(r *request) (any, error) {
 		problems = merge(problems, []config.Problem{{Path: path, Message: message}})
 	}
 	if asked.Method = valueOf(method); asked.Method == "" {
-		bad("$.method", "is missing: must be the method of the request, such as GET")
+		bad("$.method", "is missing: must be the request method, such as GET")
 	}
 	if asked.URL = valueOf(target); asked.URL == "" {
 		bad("$.url", "is missing: must be a URL of the API, or its path and query, such as /shop/items?page=2")
 	}
 	if text := valueOf(clientIP); clientIP != nil {
 		if asked.ClientIP, err = netip.ParseAddr(text); err != nil {
-			bad("$.clientIp", fmt.Sprintf("must be an IP address, such as 203.0.113.7, is %q", printable(text)))
+			bad("$.clientIp", fmt.Sprintf("must be an IP address, such as 203.0.113.7, got %q", printable(text)))
 		}
 	}
 	var more []config.Problem
 	asked.Headers, more = headers(fields)
 	if problems = merge(problems, more); problems != nil {
-		return nil, invalidInput("the explain", problems)
+		return nil, invalidInput("the explain request", problems)
 	}
 	return s.Control.Explain(r.Context(), asked)
 }
@@ -81,13 +81,13 @@ func headers(raw json.RawMessage) (map[string]string, []config.Problem) {
 			problems = append(problems, config.Problem{Path: "$.headers" + pathOf(name)[len("$"):], Message: message})
 		}
 		if first, twice := seen[strings.ToLower(name)]; twice {
-			bad("is given before, as " + printable(first) + "; give all its values in one list")
+			bad("was already given as " + printable(first) + "; give all its values in one list")
 			continue
 		}
 		seen[strings.ToLower(name)] = name
 		values, ok := texts(value)
 		if !ok {
-			bad("must be a string or a list of strings, at least one")
+			bad("must be a string or a non-empty list of strings")
 			continue
 		}
 		addField(fields, name, values)

@@ -13,7 +13,7 @@ import (
 
 func TestExplain(t *testing.T) {
 	const nothing = `{"domain":null,"endpoint":null,"plugins":null,"call":null,"answer":null}`
-	const valueRule = "must be a string or a list of strings, at least one"
+	const valueRule = "must be a string or a non-empty list of strings"
 	run(t, []call{
 		{name: "least", do: "POST /v1/explain", body: `{"method":"GET","url":"/shop/x"}`, status: 200, want: nothing,
 			asked: "explain {Method:GET URL:/shop/x Headers:map[] ClientIP:invalid IP}", heads: map[string]string{"Cache-Control": "no-store"}},
@@ -24,27 +24,27 @@ func TestExplain(t *testing.T) {
 		{name: "twice what comes once", do: "POST /v1/explain", body: `{"method":"GET","url":"/","headers":{"Authorization":["a","b"]}}`, status: 200, want: nothing,
 			asked: "explain {Method:GET URL:/ Headers:map[AUTHORIZATION:b authorization:a] ClientIP:invalid IP}"},
 		{name: "every problem", do: "POST /v1/explain", body: `{"method":7,"headers":{"A":1,"B":[],"C":["x",null],"D":"x","d":"y","E e":{}},"clientIp":"localhost","body":"x"}`, status: 422,
-			want: failed(42200, "the explain is refused: 9 problems",
-				"$.method", "must be a string, is a number",
-				"$.body", "unknown field; known: method, url, headers, clientIp",
+			want: failed(42200, "the explain request was rejected: 9 problems",
+				"$.method", "must be a string, got a number",
+				"$.body", "unknown field; valid fields: method, url, headers, clientIp",
 				"$.url", "is missing: must be a URL of the API, or its path and query, such as /shop/items?page=2",
-				"$.clientIp", `must be an IP address, such as 203.0.113.7, is "localhost"`,
+				"$.clientIp", `must be an IP address, such as 203.0.113.7, got "localhost"`,
 				"$.headers.A", valueRule, "$.headers.B", valueRule, "$.headers.C", valueRule,
-				"$.headers.d", "is given before, as D; give all its values in one list",
+				"$.headers.d", "was already given as D; give all its values in one list",
 				"$.headers['E e']", valueRule)},
 		{name: "headers of another kind", do: "POST /v1/explain", body: `{"method":"GET","url":"/","headers":["A: 1"]}`, status: 422,
-			want: failed(42200, "the explain is refused: 1 problem", "$.headers", "must be an object, is an array")},
+			want: failed(42200, "the explain request was rejected: 1 problem", "$.headers", "must be an object, got an array")},
 		{name: "nothing", do: "POST /v1/explain", status: 422,
-			want: failed(42200, "the explain is refused: 2 problems",
-				"$.method", "is missing: must be the method of the request, such as GET",
+			want: failed(42200, "the explain request was rejected: 2 problems",
+				"$.method", "is missing: must be the request method, such as GET",
 				"$.url", "is missing: must be a URL of the API, or its path and query, such as /shop/items?page=2")},
 		{name: "no JSON", do: "POST /v1/explain", body: `{`, status: 400, want: failed(40000, "the body is not JSON: line 1: unexpected end of JSON input")},
 		{name: "too large", do: "POST /v1/explain", body: strings.Repeat(" ", maxExplainBytes+1), status: 413,
-			want: failed(41300, "the body has 131073 bytes, and this call takes at most 131072")},
+			want: failed(41300, "the body has 131073 bytes, but this route accepts at most 131072")},
 		{name: "to read it", do: "GET /v1/explain", status: 405, heads: map[string]string{"Allow": "POST"},
-			want: failed(40500, "GET is not a method of /v1/explain; allowed: POST")},
+			want: failed(40500, "method GET is not allowed for /v1/explain; allowed: POST")},
 		{name: "catching up", do: "POST /v1/explain", body: `{"method":"GET","url":"/"}`, fail: ErrNotServing, status: 503, heads: map[string]string{"Retry-After": "1"},
-			want:  failed(50300, "this node serves nothing yet: it is still catching up with the cluster"),
+			want:  failed(50300, "this node is not ready: it is still catching up with the cluster"),
 			asked: "explain {Method:GET URL:/ Headers:map[] ClientIP:invalid IP}"},
 	}, nil)
 }

@@ -34,7 +34,7 @@ func (s *server) getAudit(r *request) (any, error) {
 	if limit := r.query["limit"]; limit != "" {
 		var err error
 		if n, err = strconv.Atoi(limit); err != nil || n < 1 || n > store.MaxAudit {
-			return nil, invalidInput("the query", []config.Problem{{Path: "?limit", Message: fmt.Sprintf("must be a whole number from 1 to %d", store.MaxAudit)}})
+			return nil, invalidInput("the query", []config.Problem{{Path: "?limit", Message: fmt.Sprintf("must be an integer from 1 to %d", store.MaxAudit)}})
 		}
 	}
 	list, err := s.Control.Audit(r.Context(), n)
@@ -85,7 +85,7 @@ func (s *server) getRevision(r *request) (any, error) {
 func kept(e *catalog.Entry, number string) (catalog.Past, error) {
 	n, err := strconv.ParseUint(number, 10, 64)
 	if err != nil || n == 0 {
-		return catalog.Past{}, rejection(http.StatusUnprocessableEntity, "%q is no revision: revisions are numbered from 1", printable(number))
+		return catalog.Past{}, rejection(http.StatusUnprocessableEntity, "invalid revision %q: revisions are numbered from 1", printable(number))
 	}
 	past, ok := e.Past(n)
 	if !ok {
@@ -96,7 +96,7 @@ func kept(e *catalog.Entry, number string) (catalog.Past, error) {
 
 func noRevision(e *catalog.Entry, n uint64) error {
 	numbers := e.Revisions()
-	return notFound("the domain %q has no revision %d; those that are kept are %d to %d", e.Key, n, numbers[0].Number, numbers[len(numbers)-1].Number)
+	return notFound("API %q has no revision %d; revisions %d to %d are available", e.Key, n, numbers[0].Number, numbers[len(numbers)-1].Number)
 }
 
 // diffRevisions compares two revisions. The "from" parameter defaults to the deployed revision, and "to"
@@ -114,7 +114,7 @@ func diffRevisions(r *request, e *catalog.Entry) (any, error) {
 		}
 	}
 	if from.Number == 0 {
-		return nil, notFound("the domain %q is not deployed: name the revision to compare with, ?from=", e.Key)
+		return nil, notFound("API %q is not deployed: use ?from= to choose the revision to compare with", e.Key)
 	}
 	c, err := compareRevisions(e.Key, to.Revision, from.Revision)
 	if err != nil {
@@ -138,7 +138,7 @@ func diffRevisions(r *request, e *catalog.Entry) (any, error) {
 func (q query) note() (string, error) {
 	note := q["note"]
 	if !utf8.ValidString(note) || utf8.RuneCountInString(note) > catalog.MaxNoteRunes {
-		return "", invalidInput("the query", []config.Problem{{Path: "?note", Message: fmt.Sprintf("must be up to %d characters of UTF-8", catalog.MaxNoteRunes)}})
+		return "", invalidInput("the query", []config.Problem{{Path: "?note", Message: fmt.Sprintf("must be at most %d characters of UTF-8", catalog.MaxNoteRunes)}})
 	}
 	return note, nil
 }
@@ -193,7 +193,7 @@ func compareRevisions(key string, draft, deployed catalog.Revision) (comparison,
 	}
 	for name, doc := range map[string][]byte{"draft": a, "deployed": b} {
 		if !json.Valid(doc) {
-			return c, fmt.Errorf("domain %q: the stored document (%s) is not readable", key, name)
+			return c, fmt.Errorf("API %q: cannot read the stored document (%s)", key, name)
 		}
 	}
 	if formats.IsNative(a) != formats.IsNative(b) {

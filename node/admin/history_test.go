@@ -22,15 +22,15 @@ func TestRevisions(t *testing.T) {
 		{name: "before there were histories", do: "GET /v1/domains/new/revisions", status: 200, asked: "domain new",
 			want: `[{"revision":1,"at":"","name":"","note":"","deployed":false}]`},
 		{name: "of an unknown domain", do: "GET /v1/domains/nope/revisions", status: 404, asked: "domain nope",
-			want: failed(40400, `no domain has the key "nope"`)},
+			want: failed(40400, `no API is named "nope"`)},
 		{name: "one", do: "GET /v1/domains/shop/revisions/2", status: 200, asked: "domain shop",
 			want: string(formats.Export([]byte(shop), false))},
 		{name: "one with a secret", do: "GET /v1/domains/shop/revisions/3", status: 200, asked: "domain shop",
 			want: string(formats.Export([]byte(secretShop), false))},
 		{name: "one that is gone", do: "GET /v1/domains/shop/revisions/1", status: 404, asked: "domain shop",
-			want: failed(40400, `the domain "shop" has no revision 1; those that are kept are 2 to 3`)},
+			want: failed(40400, `API "shop" has no revision 1; revisions 2 to 3 are available`)},
 		{name: "no number", do: "GET /v1/domains/shop/revisions/last", status: 422, asked: "domain shop",
-			want: failed(42200, `"last" is no revision: revisions are numbered from 1`)},
+			want: failed(42200, `invalid revision "last": revisions are numbered from 1`)},
 		{name: "difference", do: "GET /v1/domains/shop/diff?from=2&to=3", status: 200, asked: "domain shop",
 			want: `{"key":"shop","from":2,"to":3,"equal":false,"changes":[{"path":"$.paths['/x']","from":{"get":{}}},{"path":"$.paths['/y']","to":{"get":{}}},` +
 				`{"path":"$.schemes","from":["http"]},` +
@@ -38,15 +38,15 @@ func TestRevisions(t *testing.T) {
 		{name: "difference of equals", do: "GET /v1/domains/shop/diff?to=2", status: 200, asked: "domain shop",
 			want: `{"key":"shop","from":2,"to":2,"equal":true,"changes":[],"truncated":false}`},
 		{name: "difference with nothing live", do: "GET /v1/domains/new/diff?to=1", status: 404, asked: "domain new",
-			want: failed(40400, `the domain "new" is not deployed: name the revision to compare with, ?from=`)},
+			want: failed(40400, `API "new" is not deployed: use ?from= to choose the revision to compare with`)},
 		{name: "roll back", do: "POST /v1/domains/shop/deploy", body: `{"revision":2}`, status: 200, asked: "domain shop; deploy shop, revision 2",
 			want: `{"key":"shop","revision":2,"deployed":true,"warnings":[{"path":"$","message":"the draft is still revision 3, which differs from the live revision 2; a deploy without a revision makes the draft live"}],"pending":[]}`},
 		{name: "roll back to what is gone", do: "POST /v1/domains/shop/deploy", body: `{"revision":1}`, status: 404, asked: "domain shop",
-			want: failed(40400, `the domain "shop" has no revision 1; those that are kept are 2 to 3`)},
+			want: failed(40400, `API "shop" has no revision 1; revisions 2 to 3 are available`)},
 		{name: "roll back to no number", do: "POST /v1/domains/shop/deploy", body: `{"revision":"2"}`, status: 422,
-			want: failed(42200, "the deploy is refused: 1 problem", "$.revision", "must be the number of a revision, 1 or more")},
+			want: failed(42200, "the deploy request was rejected: 1 problem", "$.revision", "must be a revision number, 1 or higher")},
 		{name: "a note that is too long", do: "PUT /v1/domains/shop?note=" + strings.Repeat("x", catalog.MaxNoteRunes+1), body: shop, status: 422,
-			want: failed(42200, "the query is refused: 1 problem", "?note", "must be up to 1000 characters of UTF-8")},
+			want: failed(42200, "the query was rejected: 1 problem", "?note", "must be at most 1000 characters of UTF-8")},
 	}, nil)
 }
 
@@ -60,7 +60,7 @@ func TestAuditTrail(t *testing.T) {
 		"/v1/audit": `[{"at":"2023-11-14T22:13:20.000Z","name":"READ","role":"read","address":"192.0.2.1","action":"deploy","domain":"shop","revision":3},` +
 			`{"at":"2020-09-13T12:26:40.000Z","name":"kim","role":"admin","address":"192.0.2.1","action":"member.leave","domain":"n3","revision":0}]`,
 		"/v1/audit?limit=1":     `[{"at":"2023-11-14T22:13:20.000Z","name":"READ","role":"read","address":"192.0.2.1","action":"deploy","domain":"shop","revision":3}]`,
-		"/v1/audit?limit=10001": strings.TrimSpace(failed(42200, "the query is refused: 1 problem", "?limit", "must be a whole number from 1 to 10000")),
+		"/v1/audit?limit=10001": strings.TrimSpace(failed(42200, "the query was rejected: 1 problem", "?limit", "must be an integer from 1 to 10000")),
 	} {
 		r := httptest.NewRequest("GET", target, nil)
 		r.Header.Set("Authorization", "Bearer "+tokenFor(RoleRead))
@@ -83,13 +83,13 @@ func TestDiff(t *testing.T) {
 		{name: "not live", do: "GET /v1/domains/new/diff", status: 200, asked: "domain new",
 			want: `{"key":"new","draftRevision":1,"deployedRevision":null,"equal":false,"changes":[],"truncated":false}`},
 		{name: "unknown", do: "GET /v1/domains/nope/diff", status: 404, asked: "domain nope",
-			want: failed(40400, `no domain has the key "nope"`)},
+			want: failed(40400, `no API is named "nope"`)},
 		{name: "no such key", do: "GET /v1/domains/a%20b/diff", status: 422,
-			want: failed(42200, `no domain can have the key "a b": a key is 1 to 64 of A-Z a-z 0-9 . _ ~ -`)},
+			want: failed(42200, `invalid API name "a b": must be 1 to 64 characters from A-Z a-z 0-9 . _ ~ -`)},
 		{name: "no parameters", do: "GET /v1/domains/shop/diff?secrets=true", status: 422,
-			want: failed(42200, "the query is refused: 1 problem", "?secrets", "unknown parameter; this call takes from, to")},
+			want: failed(42200, "the query was rejected: 1 problem", "?secrets", "unknown parameter; this route accepts from, to")},
 		{name: "no leader", do: "GET /v1/domains/shop/diff", fail: ErrNoLeader, status: 503, asked: "domain shop",
-			want: failed(50300, "the cluster has no leader now")},
+			want: failed(50300, "the cluster currently has no leader")},
 	}, nil)
 }
 

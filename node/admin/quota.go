@@ -74,7 +74,7 @@ func (s *server) getQuota(r *request) (any, error) {
 	if text, asked := r.query["top"]; asked {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 || n > maxTop {
-			return nil, invalidInput("the query", []config.Problem{{Path: "?top", Message: "must be a whole number from 1 to 1000"}})
+			return nil, invalidInput("the query", []config.Problem{{Path: "?top", Message: "must be an integer from 1 to 1000"}})
 		}
 		top, err := s.Control.Top(r.Context(), key, n, r.query.is("nearest"))
 		if err != nil {
@@ -232,14 +232,14 @@ func (r *request) target(more ...field) (t quota.Target, value []byte, problems 
 	}
 	if len(windowID) > 0 && string(windowID) != "null" {
 		if t.Window, err = strconv.ParseInt(string(windowID), 10, 64); err != nil || t.Window < 1 {
-			bad("$.windowId", "must be the windowId of the read-out, a whole number")
+			bad("$.windowId", "must be an integer: the windowId from the quota status")
 		}
 	}
 	switch {
 	case t.Name.By == quota.ByAll && caller != nil:
-		bad("$.caller", "needs by: a condition without it counts all callers together")
+		bad("$.caller", "requires by: a limit without it is shared by all callers")
 	case t.Name.By != quota.ByAll && caller == nil:
-		bad("$.caller", "is missing: must be the caller whose window it is")
+		bad("$.caller", "is missing: must be the caller whose window to change")
 	case caller != nil:
 		var ok bool
 		if value, ok = callerValue(t.Name.By, *caller); !ok {
@@ -251,7 +251,7 @@ func (r *request) target(more ...field) (t quota.Target, value []byte, problems 
 
 // readWindow parses a window, given as either resetTimeSeconds or a period unit.
 func readWindow(raw json.RawMessage, name *quota.LimitName) (fault string) {
-	const want = "must be a condition's resetTimeSeconds, or its period's unit"
+	const want = "must be the limit's window in seconds, or its calendar unit"
 	if len(raw) == 0 || string(raw) == "null" {
 		return "is missing: " + want
 	}
@@ -277,7 +277,7 @@ func (s *server) resetQuota(r *request) (any, error) {
 		return nil, err
 	}
 	if problems != nil {
-		return nil, invalidInput("the reset", problems)
+		return nil, invalidInput("the reset request", problems)
 	}
 	if err := s.Control.ResetQuota(r.Context(), t, value); err != nil {
 		return nil, s.windowError(r, t, value, err)
@@ -293,10 +293,10 @@ func (s *server) adjustQuota(r *request) (any, error) {
 	}
 	n, err := strconv.ParseInt(string(add), 10, 64)
 	if err != nil || n == 0 || n > config.MaxQuota || n < -config.MaxQuota {
-		problems = append(problems, config.Problem{Path: "$.add", Message: "must be a whole number from -1000000000000 to 1000000000000 other than 0: what is added to the maximum"})
+		problems = append(problems, config.Problem{Path: "$.add", Message: "must be the amount to add to the limit: a non-zero integer from -1000000000000 to 1000000000000"})
 	}
 	if problems != nil {
-		return nil, invalidInput("the adjustment", problems)
+		return nil, invalidInput("the adjust request", problems)
 	}
 	if err := s.Control.AdjustQuota(r.Context(), t, value, n); err != nil {
 		return nil, s.windowError(r, t, value, err)
@@ -306,7 +306,7 @@ func (s *server) adjustQuota(r *request) (any, error) {
 
 func noLimit(key string, err error) error {
 	if errors.Is(err, quota.ErrNoLimit) {
-		return notFound("the domain %q has no quota with this endpoint, window, by and shadow", key)
+		return notFound("API %q has no quota with this route, window, by and shadow", key)
 	}
 	return noDomain(key, err)
 }

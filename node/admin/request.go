@@ -41,11 +41,11 @@ func (r *request) read(limit int64) ([]byte, error) {
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge) && r.ContentLength > limit:
-		return nil, rejection(http.StatusRequestEntityTooLarge, "the body has %d bytes, and this call takes at most %d", r.ContentLength, limit)
+		return nil, rejection(http.StatusRequestEntityTooLarge, "the body has %d bytes, but this route accepts at most %d", r.ContentLength, limit)
 	case errors.As(err, &tooLarge):
-		return nil, rejection(http.StatusRequestEntityTooLarge, "the body is larger than the %d bytes that this call takes", limit)
+		return nil, rejection(http.StatusRequestEntityTooLarge, "the body exceeds this route's limit of %d bytes", limit)
 	case err != nil:
-		return nil, rejection(http.StatusBadRequest, "the body did not arrive whole: %v", err)
+		return nil, rejection(http.StatusBadRequest, "the request body is incomplete: %v", err)
 	}
 	return raw, nil
 }
@@ -54,7 +54,7 @@ func (r *request) read(limit int64) ([]byte, error) {
 // since any web page could submit such a form here.
 func checkContentType(h http.Header) error {
 	if enc := h.Get("Content-Encoding"); enc != "" && !strings.EqualFold(enc, "identity") {
-		return rejection(http.StatusUnsupportedMediaType, "Content-Encoding %s is not understood: send the body as it is", printable(enc))
+		return rejection(http.StatusUnsupportedMediaType, "unsupported Content-Encoding %s: send the body uncompressed", printable(enc))
 	}
 	value := h.Get("Content-Type")
 	if value == "" {
@@ -62,10 +62,10 @@ func checkContentType(h http.Header) error {
 	}
 	mediaType, args, err := mime.ParseMediaType(value)
 	if err != nil || mediaType != typeJSON && !(strings.HasPrefix(mediaType, "application/") && strings.HasSuffix(mediaType, "+json")) && !isYAML(mediaType) {
-		return rejection(http.StatusUnsupportedMediaType, "Content-Type %s is not understood: send application/json, or a document as application/yaml", printable(value))
+		return rejection(http.StatusUnsupportedMediaType, "unsupported Content-Type %s: send application/json, or application/yaml for a document", printable(value))
 	}
 	if charset := args["charset"]; charset != "" && !strings.EqualFold(charset, "utf-8") {
-		return rejection(http.StatusUnsupportedMediaType, "charset %s is not understood: send UTF-8", printable(charset))
+		return rejection(http.StatusUnsupportedMediaType, "unsupported charset %s: send UTF-8", printable(charset))
 	}
 	return nil
 }
@@ -114,7 +114,7 @@ func (r *request) object(limit int64, fields ...field) (problems []config.Proble
 // be valid JSON.
 func decode(raw []byte, fields []field) []config.Problem {
 	if got := kindOf(raw); got != "an object" {
-		return []config.Problem{{Path: "$", Message: "must be an object, is " + got}}
+		return []config.Problem{{Path: "$", Message: "must be an object, got " + got}}
 	}
 	var problems []config.Problem
 	bad := func(name, format string, args ...any) {
@@ -135,12 +135,12 @@ func decode(raw []byte, fields []field) []config.Problem {
 		seen[name] = true
 		f, known := find(fields, name)
 		if !known {
-			bad(name, "unknown field; known: %s", names(fields))
+			bad(name, "unknown field; valid fields: %s", names(fields))
 			continue
 		}
 		got := kindOf(value)
 		if want := f.kind(); want != "" && got != want && got != "null" {
-			bad(name, "must be %s, is %s", want, got)
+			bad(name, "must be %s, got %s", want, got)
 			continue
 		}
 		_ = json.Unmarshal(value, f.into) // cannot fail: the type was checked
@@ -250,7 +250,7 @@ func (q query) all(name string) []string {
 func (p params) read(raw string) (query, error) {
 	values, err := url.ParseQuery(raw)
 	if err != nil {
-		return nil, rejection(http.StatusBadRequest, "the query is not readable: %v", err)
+		return nil, rejection(http.StatusBadRequest, "cannot parse the query: %v", err)
 	}
 	var problems []config.Problem
 	bad := func(name, format string, args ...any) {
@@ -264,13 +264,13 @@ func (p params) read(raw string) (query, error) {
 		case !known:
 			bad(printable(name), "unknown parameter; %s", p.names())
 		case kind == repeatedText && strings.Contains(strings.Join(value, ""), between):
-			bad(name, "has a line break")
+			bad(name, "contains a line break")
 		case kind == repeatedText:
 			q[name] = strings.Join(value, between)
 		case len(value) > 1:
 			bad(name, "is given %d times; give it once", len(value))
 		case kind == boolean && value[0] != "true" && value[0] != "false":
-			bad(name, "must be true or false, is %q", printable(value[0]))
+			bad(name, "must be true or false, got %q", printable(value[0]))
 		default:
 			q[name] = value[0]
 		}
@@ -283,9 +283,9 @@ func (p params) read(raw string) (query, error) {
 
 func (p params) names() string {
 	if len(p) == 0 {
-		return "this call takes none"
+		return "this route has no parameters"
 	}
-	return "this call takes " + strings.Join(slices.Sorted(maps.Keys(p)), ", ")
+	return "this route accepts " + strings.Join(slices.Sorted(maps.Keys(p)), ", ")
 }
 
 // problemsOf validates a member's ID and addresses without consulting the cluster.
@@ -308,7 +308,7 @@ func problemsOf(m store.Member) []config.Problem {
 			continue
 		}
 		if other, taken := seen[a.addr]; taken {
-			bad(a.path, "is the same as "+other+": each needs a port of its own")
+			bad(a.path, "is the same as "+other+": each needs its own port")
 		}
 		seen[a.addr] = a.path
 	}
@@ -353,7 +353,7 @@ func precondition(h http.Header) (catalog.Precondition, error) {
 	case hasMatch && hasNone:
 		return catalog.Precondition{}, rejection(http.StatusBadRequest, "%s and %s: send only one of them", ifMatch, ifNoneMatch)
 	case hasNone && strings.TrimSpace(none) != "*":
-		return catalog.Precondition{}, rejection(http.StatusBadRequest, "%s must be *, which asks that there is no such domain, is %s", ifNoneMatch, printable(none))
+		return catalog.Precondition{}, rejection(http.StatusBadRequest, "%s must be *, which requires that the API does not exist, got %s", ifNoneMatch, printable(none))
 	case hasNone:
 		return catalog.Precondition{Absent: true}, nil
 	case !hasMatch:
@@ -378,7 +378,7 @@ func serialsOf(list string) ([]uint64, error) {
 	for rest := strings.Trim(list, " \t,"); rest != ""; rest = strings.TrimLeft(rest, " \t,") {
 		tag, after, ok := cutTag(rest)
 		if tags++; !ok || tags > catalog.MaxPreconditionSerials {
-			return nil, rejection(http.StatusBadRequest, `%s must be * or a list of at most %d entity tags as an ETag gives them, such as "123", is %s`,
+			return nil, rejection(http.StatusBadRequest, `%s must be * or a list of at most %d entity tags from an ETag header, such as "123", got %s`,
 				ifMatch, catalog.MaxPreconditionSerials, printable(list))
 		}
 		rest = after
@@ -416,16 +416,16 @@ func cutTag(list string) (tag, after string, ok bool) {
 // preconditionText returns the message for an HTTP 412 response.
 func preconditionText(r *http.Request) string {
 	if value := strings.Join(r.Header.Values(ifMatch), ","); value != "" {
-		return fmt.Sprintf("the draft is not the one that %s names, %s: it was changed or deleted since; get it again, and repeat the change on it", ifMatch, printable(value))
+		return fmt.Sprintf("the draft does not match %s: %s, because it has been changed or deleted; fetch it again and reapply your change", ifMatch, printable(value))
 	}
-	return fmt.Sprintf("there is such a domain already, and %s: * asks that there is none", ifNoneMatch)
+	return fmt.Sprintf("the API already exists, but %s: * requires that it does not", ifNoneMatch)
 }
 
 // rejectPrecondition rejects conditional headers on a route that would ignore them.
 func rejectPrecondition(h http.Header) error {
 	for _, name := range []string{ifMatch, ifNoneMatch} {
 		if _, ok := h[name]; ok {
-			return rejection(http.StatusBadRequest, "%s is not looked at by this call: leave it out", name)
+			return rejection(http.StatusBadRequest, "this route does not support %s: remove the header", name)
 		}
 	}
 	return nil

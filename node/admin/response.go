@@ -47,7 +47,7 @@ func (s *server) respond(w http.ResponseWriter, r *http.Request, resource any) {
 		enc := json.NewEncoder(&buf)
 		enc.SetEscapeHTML(false)
 		if err := enc.Encode(resource); err != nil {
-			s.reject(w, r, fmt.Errorf("encode the answer: %w", err))
+			s.reject(w, r, fmt.Errorf("encoding the response: %w", err))
 			return
 		}
 		body = bytes.TrimSuffix(buf.Bytes(), []byte("\n"))
@@ -63,7 +63,7 @@ func (s *server) respond(w http.ResponseWriter, r *http.Request, resource any) {
 func (s *server) reject(w http.ResponseWriter, r *http.Request, err error) {
 	e := rejectionOf(r, err)
 	if e.Status == http.StatusInternalServerError {
-		s.Logger.Error("admin call failed", keyMethod, r.Method, keyPath, r.URL.Path, keyError, err)
+		s.Logger.Error("admin request failed", keyMethod, r.Method, keyPath, loggedPath(r), keyError, err)
 	}
 	switch e.Status {
 	case http.StatusUnauthorized:
@@ -81,7 +81,7 @@ func (s *server) audit(r *http.Request, status int, err error, resource any) {
 	if status == http.StatusUnauthorized || reads(r) && status != http.StatusForbidden {
 		return
 	}
-	attrs := []any{keyMethod, r.Method, keyPath, r.URL.Path, keyRemote, r.RemoteAddr}
+	attrs := []any{keyMethod, r.Method, keyPath, loggedPath(r), keyRemote, r.RemoteAddr}
 	if caller := callerOf(r); caller.Name != "" {
 		attrs = append(attrs, keyName, caller.Name, keyRole, string(caller.Role))
 	}
@@ -92,7 +92,7 @@ func (s *server) audit(r *http.Request, status int, err error, resource any) {
 	if err != nil {
 		attrs = append(attrs, keyError, err)
 	}
-	s.Logger.Info("admin call", attrs...)
+	s.Logger.Info("admin request", attrs...)
 }
 
 func write(w http.ResponseWriter, status int, body []byte) {
@@ -128,22 +128,22 @@ func rejectionOf(r *http.Request, err error) *apierror.Error {
 	case errors.Is(err, ErrNotServing):
 		return rejection(http.StatusServiceUnavailable, "%s", ErrNotServing.Error())
 	case errors.Is(err, ErrUnknownOutcome):
-		return unknownOutcome("leadership was lost with the change under way")
+		return unknownOutcome("leadership was lost while the change was in flight")
 	case errors.Is(err, store.ErrClosed) && reads(r):
 		return rejection(http.StatusServiceUnavailable, "the node is stopping")
 	case errors.Is(err, store.ErrClosed):
 		return unknownOutcome("the node is stopping")
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		if reads(r) {
-			return rejection(http.StatusServiceUnavailable, "the cluster did not answer in time")
+			return rejection(http.StatusServiceUnavailable, "the cluster did not respond in time")
 		}
-		return unknownOutcome("the cluster did not answer in time")
+		return unknownOutcome("the cluster did not respond in time")
 	}
-	return rejection(http.StatusInternalServerError, "internal error; the node's log says more")
+	return rejection(http.StatusInternalServerError, "internal error; see the node's log for details")
 }
 
 func unknownOutcome(why string) *apierror.Error {
-	return rejection(http.StatusServiceUnavailable, "the outcome is unknown: %s; look, then repeat it if it is missing", why)
+	return rejection(http.StatusServiceUnavailable, "the outcome is unknown: %s; check whether the change was applied before you retry", why)
 }
 
 // rejection returns an error response whose code is the HTTP status times 100.
@@ -166,7 +166,7 @@ func invalidInput(what string, problems []config.Problem) *apierror.Error {
 	if len(problems) == 1 {
 		count = "1 problem"
 	}
-	e := rejection(http.StatusUnprocessableEntity, "%s is refused: %s", what, count)
+	e := rejection(http.StatusUnprocessableEntity, "%s was rejected: %s", what, count)
 	e.Details = problems
 	return e
 }

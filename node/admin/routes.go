@@ -29,7 +29,7 @@ type route struct {
 	conditional bool
 	params      params
 	timeout     time.Duration
-	// help is a sentence for docs/api.md.
+	// help is a sentence for docs/reference/admin-api.md.
 	help string
 	// do handles the request and returns the response body.
 	do func(*request) (any, error)
@@ -56,80 +56,80 @@ func (s *server) routes() []route {
 		{method: http.MethodGet, path: api.ClusterPath, role: RoleRead, params: params{"clocks": boolean}, do: s.getCluster,
 			help: "Lists the nodes with their roles, addresses and versions."},
 		{method: http.MethodGet, path: api.SelfPath, role: RoleRead, nodes: true, do: s.getSelf,
-			help: "Shows the node that answers."},
+			help: "Describes the node that handles the request."},
 		{method: http.MethodGet, path: api.WhoamiPath, role: RoleMetrics, do: s.whoami,
-			help: "Shows the name and the role of the token."},
+			help: "Returns the token's name and role."},
 		{method: http.MethodPost, path: api.JoinPath, role: RoleAdmin, nodes: true, timeout: s.JoinTimeout, do: s.join,
-			help: "Adds a node. A node with `--join` sends this request itself."},
+			help: "Adds a node. A node started with `--join` sends this request itself."},
 		{method: http.MethodPost, path: api.LeavePath, role: RoleAdmin, do: s.leave,
 			help: "Removes a node: `{\"id\": \"n3\"}`."},
 		{method: http.MethodPost, path: api.TransferPath, role: RoleAdmin, do: s.transfer,
-			help: "Makes another node the leader: `{\"id\": \"n2\"}`, or `{}` for any."},
+			help: "Transfers leadership to `{\"id\": \"n2\"}`, or to any other voter with `{}`."},
 		{method: http.MethodGet, path: api.OverviewPath, role: RoleRead, do: s.getOverview,
-			help: "Shows [how all domains do](monitor.md#overview), those in trouble first."},
+			help: "Summarizes the [health of every API](../operations/monitoring.md), with problems first."},
 		{method: http.MethodGet, path: api.CertificatesPath, role: RoleRead, do: s.getCertificates,
-			help: "Lists the certificates that nodes show, those that end first at the top."},
+			help: "Lists the certificates that the nodes serve, in order of expiry."},
 		{method: http.MethodGet, path: api.RecentEventsPath, role: RoleRead, do: s.recentEvents,
-			help: "Lists the last 1,000 [events](quotas.md#tell-clients-and-yourself) since the node started."},
+			help: "Lists the last 1,000 [events](../operations/monitoring.md) since the node started."},
 		{method: http.MethodGet, path: api.DomainsPath, role: RoleRead, params: params{"ratelimit": boolean}, do: s.listDomains,
-			help: "Lists all domains, or with `ratelimit=true` those of the [rate limit service](ratelimit.md)."},
+			help: "Lists all APIs or, with `ratelimit=true`, the domains of the [rate limit service](../migration/envoy-ratelimit.md)."},
 		{method: http.MethodGet, path: api.ProductsPath, role: RoleRead, do: s.listProducts,
-			help: "Lists all [products](products.md) with their APIs. The calls below treat a product as a domain."},
+			help: "Lists all [products](../guides/products.md) with their APIs. To manage a product, use its name in the `/v1/apis` routes."},
 		{method: http.MethodPost, path: api.DomainsPath, role: RoleRead, raise: saving, conditional: true, params: save, do: s.postDomain,
-			help: "Saves the document in the body as a draft. The document, or `key`, names the domain. The header `Tollgate-Files` may name the files that the document comes from."},
+			help: "Saves the request body as a draft, under the name from the document or from `key`. The optional `Tollgate-Files` header records its source files."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}", role: RoleRead, raise: showing, params: show, do: s.getDomain,
-			help: "Returns the draft of a domain, in YAML for `Accept: application/yaml`."},
+			help: "Returns an API's draft. Send `Accept: application/yaml` to get YAML."},
 		{method: http.MethodPut, path: api.DomainsPath + "/{key}", role: RoleRead, raise: saving, conditional: true, params: put, do: s.putDomain,
-			help: "Saves the document in the body as the draft of this domain."},
+			help: "Saves the request body as this API's draft."},
 		{method: http.MethodDelete, path: api.DomainsPath + "/{key}", role: RoleAdmin, conditional: true, params: params{"confirm": text}, do: s.deleteDomain,
-			help: "Deletes a domain with its quotas and consumers."},
+			help: "Deletes an API along with its quotas and consumers."},
 		{method: http.MethodPost, path: api.DomainsPath + "/{key}/deploy", role: RoleDeploy, conditional: true, do: s.deployDomain,
-			help: "Makes the draft live, or an older revision: `{\"revision\": 7}`."},
+			help: "Deploys the draft, or rolls back to an earlier revision: `{\"revision\": 7}`."},
 		{method: http.MethodPost, path: api.DomainsPath + "/{key}/clone", role: RoleDeploy, do: s.cloneDomain,
-			help: "Copies the draft to a new domain: `{\"key\": \"copy\"}`."},
+			help: "Copies the draft to a new API: `{\"key\": \"copy\"}`."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/quota", role: RoleRead, params: params{"caller": text, "top": text, "nearest": boolean, "holders": boolean}, do: s.getQuota,
-			help: "Shows the use of each quota."},
+			help: "Returns the current usage of each limit."},
 		{method: http.MethodPost, path: api.DomainsPath + "/{key}/quota/reset", role: RoleAdmin, do: s.resetQuota,
-			help: "Ends the running window of a quota: `{\"window\": 86400}`, and `endpoint`, `by`, `shadow`, `caller`, `windowId` where they apply."},
+			help: "Ends a quota's current window: `{\"window\": 86400}`. Add `endpoint`, `by`, `shadow`, `caller` and `windowId` as needed."},
 		{method: http.MethodPost, path: api.DomainsPath + "/{key}/quota/adjust", role: RoleAdmin, do: s.adjustQuota,
-			help: "Changes the maximum of the running window: the same fields and `\"add\": 1000`."},
+			help: "Raises or lowers the limit for the current window. Takes the same fields as a reset, plus `\"add\": 1000`."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/consumers", role: RoleRead, params: params{"after": text, "limit": text, "search": text, "plan": text, "label": text, "suspended": boolean}, do: s.listConsumers,
-			help: "Lists the consumers of a domain or product."},
+			help: "Lists the consumers of an API or product."},
 		{method: http.MethodPost, path: api.DomainsPath + "/{key}/consumers", role: RoleAdmin, params: params{"dryRun": boolean}, do: s.importConsumers,
-			help: "Creates and changes many consumers, all or none: `{\"consumers\": [{\"id\": \"kim\", \"plan\": \"pro\", \"sha256\": [\"…\"]}]}`. A consumer can also have `name`, `labels` and `suspended`. `clearLabels`, beside `consumers`, lists labels to remove from those that don't set them."},
+			help: "Creates or updates many consumers atomically: `{\"consumers\": [{\"id\": \"kim\", \"plan\": \"pro\", \"sha256\": [\"…\"]}]}`. Each can also have `name`, `labels` and `suspended`. A top-level `clearLabels` lists labels to remove from consumers that don't set them."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleRead, do: s.getConsumer,
-			help: "Shows a consumer and the prefixes of its keys."},
+			help: "Returns a consumer and the prefixes of its API keys."},
 		{method: http.MethodPut, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleAdmin, do: s.putConsumer,
-			help: "Creates or changes a consumer: `{\"name\": \"Kim\", \"plan\": \"pro\"}`, also `labels`, `claimValue` and `suspended`. Fields that are left out stay."},
+			help: "Creates or updates a consumer: `{\"name\": \"Kim\", \"plan\": \"pro\"}`. Also accepts `labels`, `claimValue` and `suspended`. Omitted fields keep their values."},
 		{method: http.MethodDelete, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleAdmin, do: s.deleteConsumer,
-			help: "Deletes a consumer with its keys."},
+			help: "Deletes a consumer along with its API keys."},
 		{method: http.MethodPost, path: api.DomainsPath + "/{key}/consumers/{id}/keys", role: RoleAdmin, do: s.postKey,
-			help: "Creates an API key. Only this response contains the `key`. `{\"sha256\": \"…\"}` adds one that the client has already; `prefix` is the name of a key that another region has created."},
+			help: "Creates an API key, which appears only in this response, as `key`. To register an existing key, send `{\"sha256\": \"…\"}`, and add its `prefix` if it was created in another region."},
 		{method: http.MethodDelete, path: api.DomainsPath + "/{key}/consumers/{id}/keys/{prefix}", role: RoleAdmin, do: s.deleteKey,
 			help: "Deletes an API key."},
 		{method: http.MethodPost, path: api.DomainsPath + "/{key}/move", role: RoleAdmin, do: s.moveConsumers,
-			help: "Moves the consumers of a domain to a product, with their keys: `{\"to\": \"partners\"}`."},
+			help: "Moves an API's consumers and their keys to a product: `{\"to\": \"partners\"}`."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/diff", role: RoleRead, params: params{"from": text, "to": text}, do: s.diffDomain,
-			help: "Compares the draft with the live document, or two revisions."},
+			help: "Compares the draft with the live revision, or any two revisions."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/revisions", role: RoleRead, do: s.listRevisions,
-			help: "Lists the saved revisions of a domain."},
+			help: "Lists an API's saved revisions."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/revisions/{n}", role: RoleRead, raise: showing, params: params{"secrets": boolean}, do: s.getRevision,
-			help: "Returns the document of a revision."},
+			help: "Returns a revision's document."},
 		{method: http.MethodGet, path: api.UsagePath, role: RoleRead, do: s.getUsage,
 			params: params{"domain": text, "month": text, "from": text, "to": text, "timeZone": text, "by": text, "caller": text, "window": text},
-			help:   "Adds up what callers of a `domain` or product [have used](usage.md): in a `month` such as `2026-12`, or between `from` and `to`."},
+			help:   "Reports the [usage](../guides/billing.md) of the API or product named by `domain`, for a `month` or between `from` and `to`."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/stats", role: RoleRead, params: params{"from": text, "to": text, "step": text, "endpoint": text}, do: s.getStats,
-			help: "Shows [statistics](monitor.md#statistics) of all nodes."},
+			help: "Returns [request statistics](#statistics) across all nodes."},
 		{method: http.MethodGet, path: api.RegionsPath, role: RoleRead, do: s.getRegions,
-			help: "Lists the [regions](regions.md) that share quotas with this one, and the units of each quota."},
+			help: "Lists the [regions](../operations/regions.md) that share quotas with this one, and each quota's units."},
 		{method: http.MethodDelete, path: api.RegionsPath + "/{name}", role: RoleAdmin, do: s.removeRegion,
-			help: "Has this region no longer wait for one [that is lost](regions.md#a-lost-region)."},
+			help: "Stops waiting for a [permanently lost region](../operations/regions.md)."},
 		{method: http.MethodGet, path: api.AuditPath, role: RoleRead, params: params{"limit": text}, do: s.getAudit,
-			help: "Lists who changed what, the newest change first."},
+			help: "Returns the audit log, latest change first."},
 		{method: http.MethodPost, path: api.RestorePath, role: RoleAdmin, params: params{"confirm": boolean}, timeout: restoreTimeout, do: s.restore,
-			help: "Replaces all domains, quotas and consumers by those of the backup in the body."},
+			help: "Replaces all APIs, quotas and consumers with the backup in the request body."},
 		{method: http.MethodPost, path: api.ExplainPath, role: RoleRead, do: s.explain,
-			help: "Shows what the node would do with a request: `{\"method\": \"GET\", \"url\": \"/shop/items/7\"}`."},
+			help: "Explains how the node would handle a request: `{\"method\": \"GET\", \"url\": \"/shop/items/7\"}`."},
 	}
 }
 
@@ -149,6 +149,19 @@ func showing(q query) Role {
 	return RoleRead
 }
 
+// apisPath is an alias of api.DomainsPath, and the spelling that the docs show. Our own clients keep sending
+// api.DomainsPath, because nodes of earlier releases don't know the alias.
+const apisPath = "/v1/apis"
+
+// loggedPath returns the request's path with the alias resolved, so that one search of the log finds every
+// request to a route.
+func loggedPath(r *http.Request) string {
+	if rest, ok := strings.CutPrefix(r.URL.Path, apisPath); ok && (rest == "" || rest[0] == '/') {
+		return api.DomainsPath + rest
+	}
+	return r.URL.Path
+}
+
 // mount registers all routes. The patterns omit the method, because the mux's own 404 and 405 responses don't
 // use our error format.
 func (s *server) mount() {
@@ -161,6 +174,9 @@ func (s *server) mount() {
 	}
 	for path, methods := range byPath {
 		s.mux.Handle(path, s.dispatch(methods))
+		if rest, ok := strings.CutPrefix(path, api.DomainsPath); ok {
+			s.mux.Handle(apisPath+rest, s.dispatch(methods))
+		}
 	}
 	s.mountProbes()
 	s.mountEvents()
@@ -255,16 +271,16 @@ func (s *server) only(h http.HandlerFunc, methods ...string) http.Handler {
 }
 
 func (s *server) noSuchCall(w http.ResponseWriter, r *http.Request) {
-	s.reject(w, r, notFound("no such call: %s %s; the calls are those of /v1/cluster, /v1/domains and /v1/explain, and /healthz, /readyz, /metrics", r.Method, printable(r.URL.Path)))
+	s.reject(w, r, notFound("no such route: %s %s; the admin API includes /v1/cluster, /v1/apis, /v1/explain, /healthz, /readyz and /metrics", r.Method, printable(r.URL.Path)))
 }
 
 func methodNotAllowed(w http.ResponseWriter, r *http.Request, allowed []string) error {
 	list := strings.Join(allowed, ", ")
 	w.Header().Set("Allow", list)
-	return rejection(http.StatusMethodNotAllowed, "%s is not a method of %s; allowed: %s", printable(r.Method), printable(r.URL.Path), list)
+	return rejection(http.StatusMethodNotAllowed, "method %s is not allowed for %s; allowed: %s", printable(r.Method), printable(r.URL.Path), list)
 }
 
-// Call describes an admin API endpoint for docs/api.md.
+// Call describes an admin API endpoint for docs/reference/admin-api.md.
 type Call struct {
 	Method, Path string
 	// Role is the required role, or empty if no token is needed.
@@ -274,7 +290,7 @@ type Call struct {
 	With map[string]Role
 	// Params lists the query parameter names.
 	Params []string
-	// Help is a Markdown sentence, with links relative to the docs directory.
+	// Help is a Markdown sentence, with links relative to docs/reference.
 	Help string
 }
 
@@ -294,51 +310,51 @@ func Calls() []Call {
 		all = append(all, c)
 	}
 	return append(all,
-		Call{Method: http.MethodGet, Path: api.EventsPath, Role: RoleRead, Help: "Sends [events](quotas.md#tell-clients-and-yourself) as they happen (server-sent events)."},
+		Call{Method: http.MethodGet, Path: api.EventsPath, Role: RoleRead, Help: "Streams [events](../operations/monitoring.md) as server-sent events."},
 		Call{Method: http.MethodGet, Path: api.BackupPath, Role: RoleAdmin, Help: "Returns a backup of the cluster."},
-		Call{Method: http.MethodGet, Path: api.MetricsPath, Role: RoleMetrics, Help: "Returns the [metrics](monitor.md) of the node for Prometheus."},
-		Call{Method: http.MethodGet, Path: api.ReadyPath, Help: "Returns 200 if the node serves requests, else 503; a line for each check."},
-		Call{Method: http.MethodGet, Path: api.HealthPath, Help: "Returns 200 while the process runs."},
-		Call{Method: http.MethodGet, Path: console.Path, Help: "Shows the [console](monitor.md#console)."},
+		Call{Method: http.MethodGet, Path: api.MetricsPath, Role: RoleMetrics, Help: "Returns the node's [Prometheus metrics](metrics.md)."},
+		Call{Method: http.MethodGet, Path: api.ReadyPath, Help: "Returns HTTP 200 if the node is ready to serve requests and HTTP 503 if not, with one line per check."},
+		Call{Method: http.MethodGet, Path: api.HealthPath, Help: "Returns HTTP 200 as long as the process is running."},
+		Call{Method: http.MethodGet, Path: console.Path, Help: "Serves the [web console](../operations/monitoring.md)."},
 	)
 }
 
 // ParamHelp documents each query parameter.
 var ParamHelp = map[string]string{
-	"after":          "ID of the last consumer of the previous page",
-	"by":             "adds usage up by `consumer`, `endpoint`, `plan`, `day`, `month` or `label:NAME`",
-	"caller":         "shows the counters or the usage of this caller",
+	"after":          "the last consumer ID on the previous page",
+	"by":             "groups usage by `consumer`, `endpoint`, `plan`, `day`, `month` or `label:NAME`",
+	"caller":         "returns only this caller's counters or usage",
 	"clocks":         "`true` adds `clockAheadSeconds` to each node",
-	"confirm":        "the key of the domain to delete; for a restore, `true` replaces the domains of the cluster",
-	"deploy":         "`true` also makes the draft live",
-	"deployed":       "`true` returns the live document in place of the draft",
-	"diff":           "`true` adds the changes to the response of a dry run",
-	"domain":         "key of the domain or product",
-	"dryRun":         "`true` checks the document and saves nothing",
-	"endpoint":       "statistics of one endpoint, such as `GET /items/{id}`",
-	"endpointServer": "URL of the backend; for an endpoint of its own, `GET /x=URL`. It may be repeated",
-	"from":           "first revision to compare; for statistics, the first second in Unix time (default: an hour before `to`); for usage, a day such as `2026-12-24`, or a time",
+	"confirm":        "for a delete, the API's name; for a restore, `true` allows existing APIs to be replaced",
+	"deploy":         "`true` also deploys the draft",
+	"deployed":       "`true` returns the live revision instead of the draft",
+	"diff":           "`true` includes the changes in a dry run's response",
+	"domain":         "the name of the API or product",
+	"dryRun":         "`true` validates the request without saving anything",
+	"endpoint":       "returns statistics for one route, such as `GET /items/{id}`",
+	"endpointServer": "the backend URL, or `GET /x=URL` for a single route's backend. Can be repeated",
+	"from":           "for a diff, the first revision; for statistics, the start in Unix seconds (default: an hour before `to`); for usage, a date such as `2026-12-24` or a timestamp",
 	"holders":        "`true` adds the units that each node holds",
-	"key":            "key of the domain",
-	"label":          "consumers with this label: `NAME` or `NAME=VALUE`",
-	"limit":          "number of entries, up to 10,000 (default for consumers: 1,000)",
-	"month":          "month of the usage, such as `2026-12`",
-	"name":           "name of the domain",
-	"nearest":        "`true` makes `top` list the callers with the smallest part of their maximum left",
-	"note":           "text for the list of revisions",
-	"plan":           "consumers with this plan",
-	"ratelimit":      "`true` lists the domains of the rate limit service instead",
-	"publicUrl":      "[public URL](publish.md#public-urls) of the domain, may be given several times; `document` stands for the URLs that the document itself names",
-	"replace":        "`true` replaces a draft with another title",
+	"key":            "the API's name",
+	"label":          "filters consumers by label: `NAME` or `NAME=VALUE`",
+	"limit":          "the maximum number of entries, up to 10,000 (default for consumers: 1,000)",
+	"month":          "the month to report, such as `2026-12`",
+	"name":           "the API's title",
+	"nearest":        "`true` makes `top` list the callers that are closest to their limit",
+	"note":           "a note to show in the revision history",
+	"plan":           "filters consumers by plan",
+	"ratelimit":      "`true` lists the rate limit service's domains instead of APIs",
+	"publicUrl":      "a public URL for the API, or `document` to use the URLs in the OpenAPI document. Can be repeated",
+	"replace":        "`true` replaces an existing draft even if its title differs",
 	"scheme":         "`http`, `https` or `http,https`",
-	"search":         "consumers with this text in the ID, the name, a label or the prefix of a key",
-	"secrets":        "`true` returns secrets in place of `********`",
-	"step":           "seconds in a step of the statistics: 60, 600 or 86400 (default: the shortest that is still stored since `from`)",
-	"suspended":      "`true` lists only the consumers that are suspended",
-	"to":             "second revision to compare; for statistics, the end in Unix time (default: now); for usage as `from`",
-	"timeZone":       "time zone in which days and months begin, such as `Asia/Seoul`; default: that of the quotas, or `UTC` if they have several",
-	"top":            "number of callers with the most calls to list, up to 1,000",
-	"window":         "adds up only conditions with this window: the unit of their period, or their `resetTimeSeconds`",
+	"search":         "filters consumers by a substring of their ID, name, labels or key prefixes",
+	"secrets":        "`true` returns secrets instead of `********`",
+	"step":           "the resolution of statistics in seconds: 60, 600 or 86400 (default: the finest that is still stored for `from`)",
+	"suspended":      "`true` lists only suspended consumers",
+	"to":             "for a diff, the second revision; for statistics, the end in Unix seconds (default: now); for usage, a date or timestamp",
+	"timeZone":       "the time zone for day and month boundaries, such as `Asia/Seoul` (default: the quotas' time zone, or `UTC` if they differ)",
+	"top":            "how many of the busiest callers to list, up to 1,000",
+	"window":         "reports only limits with this window, given as a calendar unit or in seconds",
 }
 
 // mountProbes registers the health, readiness and metrics endpoints. They ignore the query string, since probes

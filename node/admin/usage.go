@@ -124,7 +124,7 @@ func (q query) usage(now time.Time, zone func() *time.Location) (ask usageQuery,
 		problems = append(problems, config.Problem{Path: "?" + name, Message: fmt.Sprintf(format, args...)})
 	}
 	if ask.Domain, ask.Caller = q["domain"], q["caller"]; ask.Domain == "" {
-		bad("domain", "is missing: name a domain or a product")
+		bad("domain", "is missing: must be the name of an API or product")
 	}
 	if ask.by, err = usage.ParseGroup(q["by"]); err != nil {
 		bad("by", "%v", err)
@@ -132,7 +132,7 @@ func (q query) usage(now time.Time, zone func() *time.Location) (ask usageQuery,
 	if name := q["timeZone"]; name == "" {
 		ask.zone = zone()
 	} else if ask.zone, err = calendar.Load(name); err != nil {
-		bad("timeZone", "%q is no time zone: use a name such as Asia/Seoul", name)
+		bad("timeZone", "unknown time zone %q: use a name such as Asia/Seoul", name)
 		ask.zone = time.UTC
 	}
 	if text := q["window"]; text != "" {
@@ -150,12 +150,12 @@ func (q query) usage(now time.Time, zone func() *time.Location) (ask usageQuery,
 	if q["month"] != "" {
 		month = q["month"]
 		if q["from"] != "" || q["to"] != "" {
-			bad("month", "give either month, or from and to")
+			bad("month", "use either month, or from and to")
 		}
 	}
 	first, err := time.ParseInLocation(monthForm, month, ask.zone)
 	if err != nil {
-		bad("month", "%q is no month: use the form 2026-12", month)
+		bad("month", "invalid month %q: use the form 2026-12", month)
 	}
 	ask.From, ask.To = first, first.AddDate(0, 1, 0)
 	if q["from"] != "" || q["to"] != "" {
@@ -166,11 +166,11 @@ func (q query) usage(now time.Time, zone func() *time.Location) (ask usageQuery,
 			continue
 		}
 		if *to, err = day(q[name], ask.zone); err != nil {
-			bad(name, "%q is no time: use a day such as 2026-12-24, or a time such as 2026-12-24T09:00:00Z", q[name])
+			bad(name, "invalid time %q: use a date such as 2026-12-24 or a timestamp such as 2026-12-24T09:00:00Z", q[name])
 		}
 	}
 	if problems == nil && !ask.From.Before(ask.To) {
-		bad("to", "must be later than from: they are %s and %s", ask.To.Format(time.RFC3339), ask.From.Format(time.RFC3339))
+		bad("to", "must be later than from, got %s and %s", ask.To.Format(time.RFC3339), ask.From.Format(time.RFC3339))
 	}
 	if problems != nil {
 		return ask, invalidInput("the query", problems)
@@ -233,7 +233,7 @@ func (q query) stats(now time.Time) (stats.Query, error) {
 		}
 		at, err := strconv.ParseInt(q[name], 10, 64)
 		if err != nil || at < 0 || at > stats.MaxTime {
-			problems = append(problems, config.Problem{Path: "?" + name, Message: fmt.Sprintf("must be a time in Unix seconds, a whole number from 0 to %d", stats.MaxTime)})
+			problems = append(problems, config.Problem{Path: "?" + name, Message: fmt.Sprintf("must be a Unix time in seconds, from 0 to %d", stats.MaxTime)})
 			continue
 		}
 		*to = at
@@ -247,7 +247,7 @@ func (q query) stats(now time.Time) (stats.Query, error) {
 	}
 	if problems == nil {
 		if ask.Complete(now); ask.From >= ask.To {
-			problems = []config.Problem{{Path: "?to", Message: fmt.Sprintf("must be later than from: they are %d and %d", ask.To, ask.From)}}
+			problems = []config.Problem{{Path: "?to", Message: fmt.Sprintf("must be later than from, got %d and %d", ask.To, ask.From)}}
 		}
 	}
 	if problems != nil {

@@ -84,7 +84,7 @@ func (q *quotaService) StreamRateLimitQuotas(stream pb.RateLimitQuotaService_Str
 			}
 			return err
 		case <-q.s.left:
-			return status.Error(codes.Unavailable, "this node stops")
+			return status.Error(codes.Unavailable, "this node is stopping")
 		case r := <-reports:
 			actions, err = a.report(r)
 		case <-renewal.C:
@@ -119,9 +119,9 @@ func (a *quotaStream) report(r *pb.RateLimitQuotaUsageReports) (actions []*pb.Ra
 	}
 	switch {
 	case a.domain == "":
-		return nil, status.Error(codes.InvalidArgument, "the first report names no domain")
+		return nil, status.Error(codes.InvalidArgument, "the first report has no domain")
 	case r.GetDomain() != "" && r.GetDomain() != a.domain:
-		return nil, status.Error(codes.InvalidArgument, "a stream is for one domain")
+		return nil, status.Error(codes.InvalidArgument, "a stream cannot change its domain")
 	case !a.s.open.Load():
 		return nil, status.Error(codes.Unavailable, "this node is not ready")
 	}
@@ -134,12 +134,12 @@ func (a *quotaStream) report(r *pb.RateLimitQuotaUsageReports) (actions []*pb.Ra
 		}
 		name = config.AppendEntries(name, entries)
 		if len(entries) == 0 || len(entries) > maxEntries || len(name) > maxEntryBytes {
-			return nil, status.Errorf(codes.InvalidArgument, "a bucket has %d entries, 1 to %d are allowed, with %d bytes together", len(entries), maxEntries, maxEntryBytes)
+			return nil, status.Errorf(codes.InvalidArgument, "a bucket has %d entries, but must have 1 to %d, totaling at most %d bytes", len(entries), maxEntries, maxEntryBytes)
 		}
 		b := a.buckets[string(name)]
 		if b == nil {
 			if len(a.buckets) == maxBuckets {
-				return nil, status.Errorf(codes.ResourceExhausted, "a stream has %d buckets at most", maxBuckets)
+				return nil, status.Errorf(codes.ResourceExhausted, "a stream can have at most %d buckets", maxBuckets)
 			}
 			b = &bucket{id: usage.GetBucketId(), entries: entries}
 			a.buckets[string(name)] = b

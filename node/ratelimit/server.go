@@ -52,7 +52,7 @@ const watchInterval = time.Second
 
 func (h *health) Check(_ context.Context, r *grpc_health_v1.HealthCheckRequest) (*grpc_health_v1.HealthCheckResponse, error) {
 	if name := r.GetService(); name != "" && name != "ratelimit" {
-		return nil, status.Errorf(codes.NotFound, "no service has the name %q", name)
+		return nil, status.Errorf(codes.NotFound, "unknown service %q", name)
 	}
 	state := grpc_health_v1.HealthCheckResponse_NOT_SERVING
 	if h.s.Ready() {
@@ -81,7 +81,7 @@ func (h *health) Watch(r *grpc_health_v1.HealthCheckRequest, to grpc_health_v1.H
 			if told != grpc_health_v1.HealthCheckResponse_NOT_SERVING {
 				continue
 			}
-			return status.Error(codes.Unavailable, "this node stops")
+			return status.Error(codes.Unavailable, "this node is stopping")
 		case <-to.Context().Done():
 			return status.FromContextError(to.Context().Err()).Err()
 		case <-tick.C:
@@ -163,10 +163,10 @@ const otherLimits = "other"
 
 func newMetrics(r prometheus.Registerer, most int) metrics {
 	calls := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "tollgate_ratelimit_calls_total", Help: "Calls of the rate limit service, by answer: ok, over_limit or error.",
+		Name: "tollgate_ratelimit_calls_total", Help: "Calls to the rate limit service, by answer: ok, over_limit or error.",
 	}, []string{"answer"})
 	hits := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "tollgate_ratelimit_hits_total", Help: "Hits on a limit of the rate limit service, by verdict: ok, over_limit or shadow.",
+		Name: "tollgate_ratelimit_hits_total", Help: "Hits counted against the rate limit service's limits, by verdict: ok, over_limit or shadow.",
 	}, []string{"domain", "limit", "verdict"})
 	r.MustRegister(calls, hits)
 	return metrics{

@@ -169,15 +169,15 @@ func check(r *pb.RateLimitRequest) error {
 	case n == 0:
 		return reject("there are no descriptors")
 	case n > maxDescriptors:
-		return reject("there are %d descriptors, at most %d are allowed", n, maxDescriptors)
+		return reject("there are %d descriptors, but the limit is %d", n, maxDescriptors)
 	}
 	for i, d := range r.GetDescriptors() {
 		if n := len(d.GetEntries()); n > maxEntries {
-			return reject("descriptor %d has %d entries, at most %d are allowed", i+1, n, maxEntries)
+			return reject("descriptor %d has %d entries, but the limit is %d", i+1, n, maxEntries)
 		}
 		for _, e := range d.GetEntries() {
 			if n := len(e.GetKey()) + len(e.GetValue()); n > maxEntryBytes {
-				return reject("descriptor %d has an entry with %d bytes, at most %d are allowed", i+1, n, maxEntryBytes)
+				return reject("descriptor %d has an entry with %d bytes, but the limit is %d", i+1, n, maxEntryBytes)
 			}
 		}
 	}
@@ -210,10 +210,10 @@ func (h *hit) applyOverride(own *common.RateLimitDescriptor_RateLimitOverride) e
 	unit := own.GetUnit().String()
 	unit, known := unitNames[unit]
 	if !known {
-		return status.Errorf(codes.InvalidArgument, "the limit of a descriptor has no unit that is known: %s", own.GetUnit())
+		return status.Errorf(codes.InvalidArgument, "a descriptor's limit has an unknown unit: %s", own.GetUnit())
 	}
 	if m := own.GetUnitMultiplier(); m != nil && m.GetValue() != 1 {
-		return status.Errorf(codes.Unimplemented, "the limit of a descriptor has the unit_multiplier %d; only 1 is supported", m.GetValue())
+		return status.Errorf(codes.Unimplemented, "a descriptor's limit has unit_multiplier %d; only 1 is supported", m.GetValue())
 	}
 	h.own = strconv.FormatUint(uint64(own.GetRequestsPerUnit()), 10)
 	h.caller = config.AppendEntries(append(append([]byte{}, h.own...), ' '), h.entries)
@@ -236,7 +236,7 @@ func (h *hit) take(rule, unit string, limit uint32) error {
 		cost = max(uint64(limit), 1) + 1
 	}
 	if cost > quota.MaxUnits {
-		return status.Errorf(codes.InvalidArgument, "hits_addend is %d, at most %d are allowed", h.hits, quota.MaxUnits)
+		return status.Errorf(codes.InvalidArgument, "hits_addend is %d, but the limit is %d", h.hits, quota.MaxUnits)
 	}
 	h.call.Units = uint32(cost)
 	return nil

@@ -104,7 +104,7 @@ func openFile(path string, maxBytes int64) (f *file, err error) {
 func openDB(path string, maxBytes int64) (*bbolt.DB, error) {
 	if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
 		if size := info.Size(); 0 < size && size < minFile {
-			return nil, fmt.Errorf("%w: it has %d bytes, and at least %d from its first moment", errDamaged, size, minFile)
+			return nil, fmt.Errorf("%w: it has %d bytes, but even a new file has at least %d", errDamaged, size, minFile)
 		} else if size > maxBytes {
 			maxBytes = 0 // unlimited until it has been shrunk
 		}
@@ -167,7 +167,7 @@ func (f *file) settle() error {
 	made := false
 	err := f.db.View(func(tx *bbolt.Tx) error {
 		if size := f.size(); tx.Size() > size {
-			return fmt.Errorf("%w: it has %d bytes of %d", errDamaged, size, tx.Size())
+			return fmt.Errorf("%w: it has %d of %d bytes", errDamaged, size, tx.Size())
 		}
 		meta := tx.Bucket(metaBucket)
 		if made = meta != nil; !made {
@@ -175,7 +175,7 @@ func (f *file) settle() error {
 		}
 		if v := meta.Get(formatKey); !bytes.Equal(v, []byte{format}) {
 			// Set it aside like a corrupt file. Another release may still be able to read it.
-			return fmt.Errorf("%w: it is of format %x, and this version reads %d", errDamaged, v, format)
+			return fmt.Errorf("%w: it has format %x, but this version reads format %d", errDamaged, v, format)
 		}
 		if v := meta.Get(lastKey); len(v) == 8 {
 			f.opened = binary.BigEndian.Uint64(v)

@@ -209,7 +209,7 @@ func EncodeHours(list []Hour) []byte {
 // DecodeHours decodes the output of EncodeHours.
 func DecodeHours(b []byte) ([]Hour, error) {
 	if len(b) == 0 || b[0] != format {
-		return nil, fmt.Errorf("%w: it is not of format %d", errEncoding, format)
+		return nil, fmt.Errorf("%w: expected format %d", errEncoding, format)
 	}
 	var list []Hour
 	for r := (reader{b: b[1:]}); len(r.b) > 0; {
@@ -241,7 +241,7 @@ const format = 1
 // with this code, so that releases without that field can read the same format.
 const serverErrors = 5
 
-var errEncoding = errors.New("the encoding of statistics is broken")
+var errEncoding = errors.New("invalid statistics encoding")
 
 func appendCounts(b []byte, c *reqstats.Counts) []byte {
 	for _, n := range [...]uint64{c.Successes, c.Failures, c.ByGateway, c.Micros, c.BytesOut} {
@@ -367,7 +367,7 @@ func EncodePoints(points []Point) []byte {
 // DecodePoints decodes the output of EncodePoints.
 func DecodePoints(b []byte) ([]Point, error) {
 	if len(b) == 0 || b[0] != format {
-		return nil, fmt.Errorf("%w: it is not of format %d", errEncoding, format)
+		return nil, fmt.Errorf("%w: expected format %d", errEncoding, format)
 	}
 	var points []Point
 	for r := (reader{b: b[1:]}); len(r.b) > 0; {

@@ -28,7 +28,7 @@ const minute = 60
 const MaxPoints = 100_000
 
 // ErrTooMany means that a result would exceed MaxPoints.
-var ErrTooMany = errors.New("that is more than 100000 points: ask for one endpoint, a longer step or a shorter time")
+var ErrTooMany = errors.New("the result would exceed 100000 points: choose one route, a longer step or a shorter time range")
 
 // Query selects points for an API. Times are in Unix seconds.
 type Query struct {

@@ -85,7 +85,7 @@ func Open(cfg Config) (*Stats, error) {
 	if err := s.open(); err != nil {
 		s.fails(err)
 	} else if s.file.left > 0 {
-		cfg.Logger.Warn("this node did not stop in good order: its statistics lack what it had counted since", "since", time.Unix(s.file.left, 0).UTC())
+		cfg.Logger.Warn("this node did not shut down cleanly, so its most recent statistics are missing", "since", time.Unix(s.file.left, 0).UTC())
 	}
 	s.wg.Go(func() { s.run(ctx) })
 	return s, nil
@@ -130,7 +130,7 @@ func (s *Stats) openRecalled() (*file, error) {
 // setAside renames a corrupt file, overwriting any earlier one.
 func (s *Stats) setAside(damage error) error {
 	to := s.path() + damagedSuffix
-	s.cfg.Logger.Error("the statistics of this node are damaged: their file is set aside, and a new one begun", "file", s.path(), "setAside", to, "error", damage)
+	s.cfg.Logger.Error("the statistics file is damaged; moved it aside and started a new one", "file", s.path(), "setAside", to, "error", damage)
 	if err := os.Rename(s.path(), to); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -173,7 +173,7 @@ func (s *Stats) Flush(all bool) {
 		s.fails(err)
 	} else if s.failing {
 		s.failing = false
-		s.cfg.Logger.Info("the statistics of this node are written again", "file", s.path())
+		s.cfg.Logger.Info("writing statistics succeeded again", "file", s.path())
 	}
 }
 
@@ -245,20 +245,20 @@ func (s *Stats) note(err error) {
 func (s *Stats) fails(err error) {
 	if !s.failing {
 		s.failing = true
-		s.cfg.Logger.Error("the statistics of this node cannot be written; it is tried again each minute, and calls are served as before", "file", s.path(), "keptMinutes", maxPending, "error", err)
+		s.cfg.Logger.Error("cannot write statistics; retrying every minute, requests are unaffected", "file", s.path(), "keptMinutes", maxPending, "error", err)
 	}
 }
 
 // Query returns this node's points, including counts that have not been written yet. It may return ErrTooMany.
 func (s *Stats) Query(q Query) ([]Point, error) {
 	if !q.whole() {
-		return nil, fmt.Errorf("no question for statistics: %+v", q)
+		return nil, fmt.Errorf("invalid statistics query: %+v", q)
 	}
 	g := newAccumulator(q)
 	s.mu.Lock()
 	if s.file == nil || s.damage != nil {
 		s.mu.Unlock()
-		return nil, errors.New("this node's statistics cannot be read now")
+		return nil, errors.New("this node's statistics are temporarily unavailable")
 	}
 	tx, err := s.file.begin()
 	if err != nil {
@@ -345,10 +345,10 @@ type metrics struct{ failures, lost prometheus.Counter }
 
 func (m *metrics) register(reg prometheus.Registerer, size func() float64) error {
 	m.failures = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "tollgate_stats_write_failures_total", Help: "Failed writes of statistics; the node tries again a minute later.",
+		Name: "tollgate_stats_write_failures_total", Help: "Failed writes to the statistics file. The node retries a minute later.",
 	})
 	m.lost = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "tollgate_stats_lost_minutes_total", Help: "Minutes of statistics that are lost, because writes failed for too long.",
+		Name: "tollgate_stats_lost_minutes_total", Help: "Minutes of statistics lost because writes kept failing.",
 	})
 	bytes := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tollgate_stats_file_bytes", Help: "Size of the statistics file (limit: --stats-max-bytes).",

@@ -192,7 +192,7 @@ func TestGap(t *testing.T) {
 	b.calls("shop", "GET /a", 5, 0) // these are lost
 	b.kill()
 	b.start()
-	if text := b.logged(); !strings.Contains(text, "did not stop in good order") || !strings.Contains(text, "since=2023-11-15T12:02:00.000Z") {
+	if text := b.logged(); !strings.Contains(text, "did not shut down cleanly, so") || !strings.Contains(text, "since=2023-11-15T12:02:00.000Z") {
 		t.Errorf("after a kill: %s", text)
 	}
 }
@@ -355,7 +355,7 @@ func TestDamagedFile(t *testing.T) {
 			b.calls("shop", "GET /a", 3, 0)
 			b.at(noon + 60)
 			b.check(60, "", "0 GET /a: 3/0")
-			if _, err := os.Stat(path + damagedSuffix); err != nil || !strings.Contains(b.logged(), "set aside") {
+			if _, err := os.Stat(path + damagedSuffix); err != nil || !strings.Contains(b.logged(), "moved it aside") {
 				t.Errorf("%v, the log: %s", err, b.logged())
 			}
 		})

@@ -71,7 +71,7 @@ func NewUsageSender(cfg UsageConfig) *UsageSender {
 			Name: "tollgate_usage_webhook_failures_total", Help: "Failed attempts to send usage records to --usage-webhook.",
 		}),
 		failingSince: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "tollgate_usage_webhook_failing_since_seconds", Help: "Unix time since when --usage-webhook has confirmed no usage records, although there are some; 0 if all is well, and on nodes that do not lead.",
+			Name: "tollgate_usage_webhook_failing_since_seconds", Help: "Unix time since which usage records have been waiting for --usage-webhook to accept them. It is 0 when delivery works, and on followers.",
 		}),
 	}
 	cfg.Registry.MustRegister(h.failures, h.failingSince)
@@ -95,7 +95,7 @@ func (h *UsageSender) Run(ctx context.Context) {
 		switch {
 		case err != nil:
 			if pause = min(max(2*pause, h.pollInterval), usageMaxBackoff); ctx.Err() == nil {
-				h.logger.Warn("usage records were not brought to --usage-webhook; the node tries again", "error", err, "pause", max(pause, requested).String())
+				h.logger.Warn("cannot deliver usage records to --usage-webhook; retrying", "error", err, "pause", max(pause, requested).String())
 			}
 		case n == usageAhead: // there are more
 			pause = 0
@@ -147,7 +147,7 @@ func (h *UsageSender) send(ctx context.Context, list []usage.Record) error {
 		return err
 	}
 	if err := h.log.ConfirmUsage(ctx, &list[len(list)-1]); err != nil {
-		return fmt.Errorf("the receiver has them, and gets them once more: %w", err)
+		return fmt.Errorf("the receiver accepted them, but will get them again: %w", err)
 	}
 	return nil
 }

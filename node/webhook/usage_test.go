@@ -234,7 +234,7 @@ func TestUsageRedirect(t *testing.T) {
 	hook := httptest.NewServer(http.RedirectHandler("/new", http.StatusMovedPermanently))
 	defer hook.Close()
 	_, err := senderFor(newUsageList(1), hook.URL, time.Hour).sendAll(t.Context())
-	if want := "it answers 301, and the node follows no redirect: set the URL"; !strings.Contains(fmt.Sprint(err), want) {
+	if want := "the receiver returned HTTP 301, and redirects are not followed: configure the final URL"; !strings.Contains(fmt.Sprint(err), want) {
 		t.Errorf("%v, want %q", err, want)
 	}
 }

@@ -41,7 +41,7 @@ type statusError struct {
 	retryAfter time.Duration
 }
 
-func (e *statusError) Error() string { return fmt.Sprintf("it answers %d", e.status) }
+func (e *statusError) Error() string { return fmt.Sprintf("the receiver returned HTTP %d", e.status) }
 
 // retryAfter returns the Retry-After delay in err, capped at limit.
 func retryAfter(err error, limit time.Duration) time.Duration {
@@ -102,7 +102,7 @@ func (r receiver) post(ctx context.Context, contentType string, body []byte) err
 	case 2:
 		return nil
 	case 3:
-		return fmt.Errorf("it answers %d, and the node follows no redirect: set the URL to which this one leads", resp.StatusCode)
+		return fmt.Errorf("the receiver returned HTTP %d, and redirects are not followed: configure the final URL", resp.StatusCode)
 	}
 	return &statusError{resp.StatusCode, parseRetryAfter(resp.Header.Get("Retry-After"))}
 }
@@ -168,7 +168,7 @@ func (h *EventSender) deliver(ctx context.Context, e api.Event) {
 			return
 		}
 		if attempt == eventAttempts {
-			h.logger.Error("an event was not brought to the webhook", "error", err, "attempts", attempt, "domain", e.Domain, "percent", e.Percent)
+			h.logger.Error("cannot deliver an event to the webhook", "error", err, "attempts", attempt, "domain", e.Domain, "percent", e.Percent)
 			return
 		}
 		t := time.NewTimer(max(pause, retryAfter(err, eventRetryAfter)))

@@ -1,5 +1,5 @@
 // Package apierror defines the error responses that a node generates on both the client and admin ports. They
-// are documented in docs/errors.md.
+// are documented in docs/reference/errors.md.
 package apierror
 
 import (
@@ -32,7 +32,7 @@ func New(status, code int, message string) *Error {
 // Error returns the code and message.
 func (e *Error) Error() string { return fmt.Sprintf("%d %s", e.Code, e.Message) }
 
-// JSON encodes the error, with its fields in the order given in docs/compatibility.md.
+// JSON encodes the error, with its fields in the order given in docs/reference/toast.md.
 func (e *Error) JSON() []byte {
 	type header struct {
 		ResultCode    int    `json:"resultCode"`
@@ -80,7 +80,7 @@ func (e *Error) SealClosing() *Sealed {
 }
 
 // The client port's errors. Codes that start with the HTTP status are our own, and the rest match the TOAST
-// gateway byte for byte (see docs/compatibility.md). Error 40000 has several messages; see Malformed. Error
+// gateway byte for byte (see docs/reference/toast.md). Error 40000 has several messages; see Malformed. Error
 // 40300 covers both denied addresses and rejected preflights.
 var (
 	QuotaExceeded = New(403, 20004, "Usage quota exceeded").Seal()
@@ -208,7 +208,7 @@ func Position(code int) (position int, ok bool) {
 // CheckCode returns an error if an API cannot override the status for this code.
 func CheckCode(code int) error {
 	if _, ok := Position(code); !ok {
-		return fmt.Errorf("belongs to %d, which no error of the gateway has: docs/errors.md lists the codes", code)
+		return fmt.Errorf("refers to %d, which is not one of the gateway's error codes: see docs/reference/errors.md", code)
 	}
 	if code == UnknownDomain.Code {
 		return fmt.Errorf("belongs to %d, which only requests without a domain get: remove it", code)

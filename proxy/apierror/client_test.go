@@ -7,7 +7,7 @@ import (
 )
 
 // TestSealed: the bytes of every refusal, and that Codes knows it. The messages of
-// docs/compatibility.md are compared to the byte where they are provoked, in the
+// docs/reference/toast.md are compared to the byte where they are provoked, in the
 // package above.
 func TestSealed(t *testing.T) {
 	all := []*Sealed{

@@ -146,7 +146,7 @@ type piece struct {
 func cut(value []byte, names []string) (pieces []piece, err error) {
 	var compact bytes.Buffer
 	if err := json.Compact(&compact, value); err != nil {
-		return nil, errors.New("the body is no JSON")
+		return nil, errors.New("the body is not valid JSON")
 	}
 	c := cutter{names: names}
 	for rest := compact.Bytes(); len(rest) > 0; {

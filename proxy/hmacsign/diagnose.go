@@ -17,7 +17,7 @@ func (v *Verifier) Mistake(method, target, key, host, timestamp, authorization s
 	tries := []string{authorization}
 	words := []string{""}
 	if _, behind, ok := strings.Cut(authorization, " "); ok { // HMAC …, Basic …
-		tries, words = append(tries, strings.TrimSpace(behind)), append(words, "a word before the signature")
+		tries, words = append(tries, strings.TrimSpace(behind)), append(words, "a prefix before the signature")
 	}
 	for i, sent := range tries {
 		for _, r := range readings(target, key, host) {
@@ -62,12 +62,12 @@ func timestamps(stamp string) []reading {
 			list = append(list, reading{text, what})
 		}
 	}
-	add(zeroSeconds.ReplaceAllString(stamp, "$1$3"), "the timestamp without its seconds, as Java's OffsetDateTime.toString() writes :00")
-	add(strings.Replace(stamp, "+00:00", "Z", 1), "the timestamp with Z for +00:00")
+	add(zeroSeconds.ReplaceAllString(stamp, "$1$3"), "the timestamp without its seconds, which Java's OffsetDateTime.toString() omits when they are :00")
+	add(strings.Replace(stamp, "+00:00", "Z", 1), "the timestamp with Z instead of +00:00")
 	if before, ok := strings.CutSuffix(stamp, "Z"); ok {
-		add(before+"+00:00", "the timestamp with +00:00 for Z")
+		add(before+"+00:00", "the timestamp with +00:00 instead of Z")
 	}
-	add(stamp+"\n", "a line end behind the timestamp")
+	add(stamp+"\n", "a newline after the timestamp")
 	add("", "no timestamp")
 	return list
 }
@@ -95,15 +95,15 @@ func readings(target, key, host string) []reading {
 		return s
 	})
 	step("the target decoded", decode)
-	step("the target encoded anew", encodeAnew)
-	step("the query encoded anew", encodeQueryAnew)
-	step("the target with %2F for %2f", func(s string) string { return hexCase(s, strings.ToUpper) })
-	step("the target with %2f for %2F", func(s string) string { return hexCase(s, strings.ToLower) })
+	step("the target re-encoded", encodeAnew)
+	step("the query re-encoded", encodeQueryAnew)
+	step("the target with %2F instead of %2f", func(s string) string { return hexCase(s, strings.ToUpper) })
+	step("the target with %2f instead of %2F", func(s string) string { return hexCase(s, strings.ToLower) })
 	step("the target without its query", func(s string) string {
 		path, _, _ := strings.Cut(s, "?")
 		return path
 	})
-	step("a slash at the end of the path that was not sent", func(s string) string {
+	step("a trailing slash that was not sent", func(s string) string {
 		path, query, isQuery := strings.Cut(s, "?")
 		if strings.HasSuffix(path, "/") {
 			return s
@@ -117,7 +117,7 @@ func readings(target, key, host string) []reading {
 		for _, prefix := range []string{"https://" + host, "http://" + host, host} {
 			for _, r := range slices.Clone(list) {
 				if strings.HasPrefix(r.text, "/") {
-					list = append(list, reading{prefix + r.text, listed("the host in front of the target", r.what)})
+					list = append(list, reading{prefix + r.text, listed("the host before the target", r.what)})
 				}
 			}
 		}

@@ -24,7 +24,7 @@ const (
 type Reason uint8
 
 // The possible outcomes, in the order of the checks. Clients see them in the error message (see
-// docs/compatibility.md).
+// docs/reference/toast.md).
 const (
 	// OK means that the signature is valid.
 	OK Reason = iota

@@ -164,7 +164,7 @@ func (a *access) Serve(c *Exchange) (responded bool, err error) {
 func (a *access) Explain(c *Exchange) Finding {
 	if len(a.ways) == 0 {
 		a.check(c, false)
-		return pass(c.term("the document says that the endpoint is public", "the route needs no credentials"))
+		return pass(c.term("the document marks this route as public", "the route needs no credentials"))
 	}
 	key, token := a.check(c, false)
 	var said []string
@@ -178,11 +178,11 @@ func (a *access) Explain(c *Exchange) Finding {
 	o := a.decide(c, &key, &token)
 	switch {
 	case o == nil && !key.sent && !token.sent:
-		return pass(c.term("the document lets requests without credentials in", "the route admits requests without credentials"))
+		return pass(c.term("the document allows requests without credentials", "the route admits requests without credentials"))
 	case o == nil:
 		return pass(reason)
 	case o.rejected == apierror.ScopeMissing:
-		return reject(o.rejected, c.term("the token has not all scopes that the document asks for: ", "the token lacks some of the required scopes: ")+scopesOf(a.ways))
+		return reject(o.rejected, c.term("the token lacks some of the scopes that the document requires: ", "the token lacks some of the required scopes: ")+scopesOf(a.ways))
 	}
 	return reject(o.rejected, reason)
 }
@@ -303,7 +303,7 @@ func (a *ipacl) Serve(c *Exchange) (responded bool, err error) {
 
 func (a *ipacl) Explain(c *Exchange) Finding {
 	if !c.Client.IsValid() {
-		return unknown("no client address was given; it decides")
+		return unknown("the result depends on the client address, which was not given")
 	}
 	where := fmt.Sprintf("%v is not in the list", c.Client)
 	within, listed := a.list.Find(c.Client)
@@ -311,9 +311,9 @@ func (a *ipacl) Explain(c *Exchange) Finding {
 		where = fmt.Sprintf("%v is in %v", c.Client, within)
 	}
 	if a.permit {
-		where += ", and only what is listed may call"
+		where += ", and only listed addresses are allowed"
 	} else {
-		where += ", and all but what is listed may call"
+		where += ", and listed addresses are denied"
 	}
 	if listed != a.permit {
 		return reject(apierror.AddressNotAllowed, where)

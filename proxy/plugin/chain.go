@@ -94,7 +94,7 @@ func (d *Domain) Chain(e *config.Endpoint) (*Chain, error) {
 		if p.endpoint != nil {
 			own, err := p.endpoint(d.env, d.from, e)
 			if err != nil {
-				return nil, fmt.Errorf("endpoint %s: %s: %w", e.ID(), p.plugins[0], err)
+				return nil, fmt.Errorf("route %s: %s: %w", e.ID(), p.plugins[0], err)
 			}
 			if own != nil {
 				s = own
@@ -198,7 +198,7 @@ func (ch *Chain) runReturners(c *Exchange, i int) {
 	}
 }
 
-// order lists the plugins in the order in which they see a request (see docs/plugins.md). Responses pass
+// order lists the plugins in the order in which they see a request (see docs/reference/toast.md). Responses pass
 // through the Returners in reverse, so HEADER modifies mock and backend responses, and CORS modifies every
 // response last.
 var order = [...]stage{
@@ -450,7 +450,7 @@ func (ch *Chain) Explain(c *Exchange) (findings []Finding) {
 	over := false
 	for i, s := range ch.steps {
 		f := Finding{Plugins: order[ch.slots[i]].plugins, Key: c.keyOf(s, ch.slots[i]), Decision: Unreached}
-		f.Reason = c.term("an earlier plugin answers the request", "an earlier step ends the request")
+		f.Reason = c.term("an earlier plugin responds to the request", "an earlier step ends the request")
 		if !over {
 			f = explain(s, ch.slots[i], c)
 			over = f.Ends()

@@ -209,7 +209,7 @@ func (l *disconnectWatcher) stop(again bool) (left bool) {
 func (p *concurrency) Explain(c *Exchange) Finding {
 	byProduct := c.product != nil && c.product.LimitsRequests
 	if len(p.limits) == 0 && !byProduct {
-		return pass("no limit counts the running calls of this caller; those of products count their consumers")
+		return pass("no concurrency limit applies to this caller; a product's limits apply only to its consumers")
 	}
 	var say []string
 	who := quotaCaller{Caller: c, request: c}
@@ -228,7 +228,7 @@ func (p *concurrency) Explain(c *Exchange) Finding {
 	if byProduct {
 		say = append(say, "the limits of the product "+c.product.Key)
 	}
-	return unknown("a real call needs a place in " + strings.Join(say, ", ") + fmt.Sprintf("; without one, it gets %d", apierror.TooManyOfDomain.Code))
+	return unknown("a real request needs a slot in " + strings.Join(say, ", ") + fmt.Sprintf("; without one, it fails with HTTP 429 (error %d)", apierror.TooManyOfDomain.Code))
 }
 
 // runningOf describes how many requests are running and waiting. It returns "" if the limit is keyed by
@@ -243,9 +243,9 @@ func runningOf(limit *quota.Limit, uses []slots.Use, caller string) string {
 	}
 	i := slices.IndexFunc(uses, func(u slots.Use) bool { return u.Limit == limit.Name() && u.Caller == caller })
 	if i < 0 {
-		return ", of which none runs now"
+		return ", with none in flight now"
 	}
-	return fmt.Sprintf(", of which %d run and %d wait now", uses[i].Running, uses[i].Waiting)
+	return fmt.Sprintf(", with %d in flight and %d waiting now", uses[i].Running, uses[i].Waiting)
 }
 
 // describeInFlight returns a human-readable description of a concurrency limit.
@@ -253,19 +253,19 @@ func describeInFlight(limit *quota.Limit, who quotaCaller) string {
 	if who.request.NativeTerms {
 		return spellLimit(limit, who, who.limit(limit))
 	}
-	whose := "the domain's"
+	whose := "the API's"
 	if limit.Endpoint != "" {
-		whose = "the endpoint's"
+		whose = "the route's"
 	}
-	said := fmt.Sprintf("%s limit of %d calls at the same time", whose, who.limit(limit))
+	said := fmt.Sprintf("%s concurrency limit of %d", whose, who.limit(limit))
 	if limit.By != quota.ByAll {
 		said += fmt.Sprintf(" by %s (%s)", limit.By, who.shown(limit.By))
 	}
 	if limit.Wait > 0 {
-		said += fmt.Sprintf(", for which it waits up to %v", time.Duration(limit.Wait)*time.Millisecond)
+		said += fmt.Sprintf(", waiting up to %v", time.Duration(limit.Wait)*time.Millisecond)
 	}
 	if limit.Shadow {
-		said += " (shadow: it refuses nobody)"
+		said += " (shadow mode: never rejects)"
 	}
 	return said
 }

@@ -184,7 +184,7 @@ func (s *consumers) admit(c *Exchange, who *catalog.Consumer, access catalog.Key
 	of := s.products[who.Domain]
 	switch {
 	case access != catalog.KeyAllowed, of == nil && who.Domain != s.domain:
-		c.Cause = errors.New("the consumer " + who.ID + " belongs to the product " + who.Domain + ", which does not include this domain")
+		c.Cause = errors.New("the consumer " + who.ID + " belongs to the product " + who.Domain + ", which does not include this API")
 		return apierror.OutsideProduct
 	case who.Suspended:
 		c.Cause = errors.New(s.describe(who) + " is suspended")
@@ -336,13 +336,13 @@ func (k *apiKey) Explain(c *Exchange) Finding {
 	name := string(k.header)
 	switch err := k.check(c); {
 	case err == nil:
-		return pass("the key is that of " + k.describe(c.Consumer))
+		return pass("the key belongs to " + k.describe(c.Consumer))
 	case !k.isSent(c) && len(k.claims) > 0:
 		return pass(name + " is missing; a token may replace the key")
 	case !k.isSent(c):
 		return reject(apierror.KeyUnknown, name+" is missing")
 	case err == apierror.KeyUnknown:
-		return reject(apierror.KeyUnknown, name+" holds the key of no consumer of this "+c.term("domain", "API"))
+		return reject(apierror.KeyUnknown, name+" does not match any consumer of this API")
 	default:
 		return rejectConsumer(c, err)
 	}

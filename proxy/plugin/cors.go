@@ -248,18 +248,18 @@ func (s *cors) Explain(c *Exchange) Finding {
 		origin, _ = c.Request.Fields.First(header.Origin)
 		switch {
 		case len(origin) == 0:
-			return pass("no Origin: nothing to do with CORS")
+			return pass("no Origin header, so CORS does not apply")
 		case s.origins.has(origin):
-			return pass("the origin is allowed: the answer says that its scripts may read it")
+			return pass("the origin is allowed, so its scripts may read the response")
 		}
-		return pass("the origin is not in " + c.term("allowedOrigins", "cors.origins") + ": the request is served, the browser keeps the answer from the script")
+		return pass("the origin is not in " + c.term("allowedOrigins", "cors.origins") + ": the request is served, but the browser hides the response from the script")
 	}
 	c.preflight = true
 	if rejection := s.decide(c, origin, method); rejection != nil {
-		return reject(rejection, "a preflight that asks for what is not allowed")
+		return reject(rejection, "the preflight asks for something that is not allowed")
 	}
 	return Finding{
-		Decision: Responded, Reason: "a preflight that asks for what is allowed; it counts on no quota",
+		Decision: Responded, Reason: "the preflight is allowed, and does not count against any quota",
 		Response: &Response{Status: fasthttp.StatusOK},
 	}
 }

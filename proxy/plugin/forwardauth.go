@@ -154,7 +154,7 @@ var setCookieName = []byte("Set-Cookie")
 func (f *forwardAuth) Explain(c *Exchange) Finding {
 	f.hide(c)
 	if f.decisionServer == nil {
-		return pass("nobody is asked; the backend does not get what the client says in " + string(bytes.Join(f.trusted, []byte(", "))))
+		return pass("the check is skipped; the backend does not get the client's values for " + string(bytes.Join(f.trusted, []byte(", "))))
 	}
 	return f.explain("any 2xx")
 }
@@ -224,11 +224,11 @@ func newDecisionServer(env *Env, plugin, method, rawURL string, timeout time.Dur
 // question mark.
 func splitURL(s string) (origin, path, query string, err error) {
 	if _, err := url.Parse(s); err != nil { // the error would include the URL, which may contain a key
-		return "", "", "", errors.New("the url cannot be read")
+		return "", "", "", errors.New("the url is invalid")
 	}
 	scheme, rest, ok := strings.Cut(s, "://")
 	if !ok {
-		return "", "", "", errors.New("the url has no scheme: write http:// or https:// before it")
+		return "", "", "", errors.New("the url has no scheme: start it with http:// or https://")
 	}
 	rest, _, _ = strings.Cut(rest, "#")
 	if i := strings.IndexByte(rest, '?'); i >= 0 {
@@ -266,7 +266,7 @@ func (s *decisionServer) ask(c *Exchange) error {
 		s.observer.Responded(time.Since(start))
 		return nil
 	}
-	c.Cause = fmt.Errorf("calling the server of %s: %w", s.plugin, err)
+	c.Cause = fmt.Errorf("calling the %s server: %w", s.plugin, err)
 	var failed *upstream.Error
 	if !errors.As(err, &failed) {
 		return err
@@ -293,6 +293,6 @@ func (s *decisionServer) explain(passes string) Finding {
 	if len(s.query) > 0 {
 		where += "?…" // the query may contain a key
 	}
-	return unknown(fmt.Sprintf("%s %s is asked, with the client's header: %s lets the call go on, any other status is the answer, none within %v is 20008",
+	return unknown(fmt.Sprintf("%s %s is called with the client's headers: %s admits the request, any other status is returned to the client, and no response within %v is error 20008",
 		s.method, where, passes, s.timeout))
 }

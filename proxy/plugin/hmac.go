@@ -80,14 +80,14 @@ func (h *hmacAuth) Explain(c *Exchange) (f Finding) {
 	case hmacsign.OK:
 		f = pass("Authorization is the signature of stringToSign")
 		if h.singleUse != nil {
-			f.Decision, f.Reason = Unknown, f.Reason+"; a real call uses it, and another one with it is refused"
+			f.Decision, f.Reason = Unknown, f.Reason+"; a real request would use it up, and a replay would be rejected"
 		}
 	case hmacsign.TimestampEmpty:
 		f = reject(hmacRejections[reason], "X-TC-Timestamp is missing or empty")
 	case hmacsign.TimestampFormat:
-		f = reject(hmacRejections[reason], "X-TC-Timestamp is not like 2016-07-23T12:20:02+09:00")
+		f = reject(hmacRejections[reason], "X-TC-Timestamp is not in the form 2016-07-23T12:20:02+09:00")
 	case hmacsign.Expired:
-		f = reject(hmacRejections[reason], fmt.Sprintf("X-TC-Timestamp is further than clockSkew, %d s, from this node's clock, which says %s",
+		f = reject(hmacRejections[reason], fmt.Sprintf("X-TC-Timestamp is more than clockSkew (%d s) away from this node's clock, which reads %s",
 			int(h.skew.Seconds()), now.Format(time.RFC3339)))
 	case hmacsign.AuthorizationEmpty:
 		f = reject(hmacRejections[reason], "Authorization is missing or empty")
@@ -110,7 +110,7 @@ func (h *hmacAuth) clientError(c *Exchange, timestamp []byte) string {
 	authorization, _ := r.Fields.First(header.Authorization)
 	what := h.verifier.Mistake(r.Method, string(r.Target), strings.TrimPrefix(string(r.Mounted), "/"), string(r.Host), string(timestamp), string(authorization))
 	if what == "" {
-		return "; nor is it that of the target decoded, encoded anew, without its key or query, or with its host: the secretKey may be another one"
+		return "; it also doesn't match with the target decoded, re-encoded, without its API name or query, or with its host, so the signing key may be wrong"
 	}
-	return ": it is the signature of another text, with " + what + "; sign what is sent, byte for byte"
+	return ": it is the signature of a different string, with " + what + "; sign exactly what you send, byte for byte"
 }

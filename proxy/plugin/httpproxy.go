@@ -237,21 +237,21 @@ func (p *httpProxy) Explain(c *Exchange) Finding {
 		open = append(open, said)
 	}
 	if len(open) == 0 {
-		return reject(apierror.NoTarget, "no target would be tried now: "+strings.Join(out, "; "))
+		return reject(apierror.NoTarget, "no target is available: "+strings.Join(out, "; "))
 	}
 	reason := c.Upstream.Method + " " + c.Plan[0].URL
 	switch {
 	case len(all) == 1:
 	case c.Plan[0].Due:
-		reason += fmt.Sprintf(", by %s of the targets %s", p.rule, strings.Join(open, ", "))
+		reason += fmt.Sprintf(", chosen by %s from the targets %s", p.rule, strings.Join(open, ", "))
 	default:
 		reason = fmt.Sprintf("%s to one of these, by %s: %s", c.Upstream.Method, p.rule, strings.Join(open, ", "))
 	}
 	if p.retry.allows(&c.Upstream) {
-		reason += fmt.Sprintf("; sent again up to %d times without a usable answer", p.retry.times)
+		reason += fmt.Sprintf("; retried up to %d times if there is no usable response", p.retry.times)
 	}
 	if len(out) > 0 {
-		reason += "; not tried now: " + strings.Join(out, "; ")
+		reason += "; currently skipped: " + strings.Join(out, "; ")
 	}
 	return Finding{Decision: Called, Reason: reason}
 }

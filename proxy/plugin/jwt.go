@@ -142,14 +142,14 @@ func (j *jwtAuth) Explain(c *Exchange) Finding {
 	case jwtauth.NoKeys:
 		why += j.problems()
 	case jwtauth.Expired:
-		why = fmt.Sprintf("the token's exp and clockSkew, %v, are over by this node's clock, which says %s", j.skew, now.Format(time.RFC3339))
+		why = fmt.Sprintf("the token has expired, even allowing for a clockSkew of %v; this node's clock reads %s", j.skew, now.Format(time.RFC3339))
 	}
 	return reject(jwtRejections[rejection.Reason], why)
 }
 
 // explainConsumer describes which consumer a valid token belongs to.
 func (j *jwtAuth) explainConsumer(c *Exchange) Finding {
-	good := j.from.String() + " holds a token that is good now"
+	good := j.from.String() + " holds a valid token"
 	if c.Consumer != nil { // API_KEY has found the consumer
 		return pass(good)
 	}
@@ -157,7 +157,7 @@ func (j *jwtAuth) explainConsumer(c *Exchange) Finding {
 	case err != nil:
 		return rejectConsumer(c, err)
 	case c.Consumer != nil:
-		return pass(good + ", of " + j.consumers.describe(c.Consumer))
+		return pass(good + ", for " + j.consumers.describe(c.Consumer))
 	case j.lacksKey(c, nil):
 		return reject(apierror.KeyUnknown, good+", but no API key, and the token belongs to no consumer")
 	}

@@ -49,7 +49,7 @@ func (m *mock) Serve(c *Exchange) (responded bool, err error) {
 }
 
 func (m *mock) Explain(*Exchange) Finding {
-	return respond(m, "the gateway answers in place of the backend")
+	return respond(m, "the gateway responds instead of the backend")
 }
 
 // maintenance implements the MAINTENANCE plugin, which returns the same response to all of an API's requests.
@@ -65,5 +65,5 @@ func buildMaintenance(d *config.Domain) (Step, error) {
 
 // Explain implements Step.
 func (m maintenance) Explain(c *Exchange) Finding {
-	return respond(m.mock, c.term("isUse is true: every call of the domain is answered so", "the API is in maintenance, so every request gets this response"))
+	return respond(m.mock, c.term("isUse is true, so every request to the API gets this response", "the API is in maintenance, so every request gets this response"))
 }

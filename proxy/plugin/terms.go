@@ -65,7 +65,7 @@ func (c *Exchange) keyOf(s Step, slot int) string {
 	return nativeKeys[order[slot].plugins[0]]
 }
 
-// spellLimit describes a limit in full, such as "the API's limit (100 a minute, all callers together)". most is
+// spellLimit describes a limit in full, such as "the API's limit (100 per minute, shared by all callers)". most is
 // its value for this caller.
 func spellLimit(limit *quota.Limit, who quotaCaller, most uint64) string {
 	whose := "the API's limit"

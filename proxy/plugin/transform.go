@@ -15,7 +15,7 @@ import (
 )
 
 // headers implements the HEADER plugin, which sets headers on backend requests and on backend and mock
-// responses. It leaves gateway errors alone, because docs/errors.md specifies them.
+// responses. It leaves gateway errors alone, because docs/reference/errors.md specifies them.
 type headers struct {
 	// names lists the request headers to set, and lines holds them in HTTP/1.1 wire format.
 	names [][]byte
@@ -87,14 +87,14 @@ func (h *headers) Return(c *Exchange) {
 func (h *headers) Explain(c *Exchange) Finding {
 	var say []string
 	if len(h.names) > 0 {
-		say = append(say, "sets "+string(bytes.Join(h.names, []byte(", ")))+" of the request")
+		say = append(say, "sets "+string(bytes.Join(h.names, []byte(", ")))+" on the request")
 	}
 	if len(h.response) > 0 {
 		var names [][]byte
 		for _, f := range h.response {
 			names = append(names, f[0])
 		}
-		say = append(say, "sets "+string(bytes.Join(names, []byte(", ")))+" of the answer")
+		say = append(say, "sets "+string(bytes.Join(names, []byte(", ")))+" on the response")
 	}
 	_, _ = h.Serve(c)
 	if len(say) == 0 {
@@ -135,7 +135,7 @@ func newURIRewrite(from *config.URIRewrite) (Step, error) {
 }
 
 // malformedResult is the error for a rewritten path that would fail request validation.
-var malformedResult = apierror.Malformed("URI_REWRITE makes a path of it that may not be sent on")
+var malformedResult = apierror.Malformed("the rewritten path is not valid, so it cannot be forwarded")
 
 func (u *uriRewrite) apply(c *Exchange) (matched bool, err error) {
 	path, matched, err := u.rule.Append(c.path[:0], c.Request.Path)
@@ -180,7 +180,7 @@ func (u *uriRewrite) Explain(c *Exchange) Finding {
 	case err != nil:
 		return reject(u.rejection(err), err.Error())
 	case !matched:
-		return pass(fmt.Sprintf("%s %s does not match %s: the path stays", c.term("uriPattern", "the pattern"), u.from.URIPattern, before))
+		return pass(fmt.Sprintf("%s %s does not match %s, so the path is unchanged", c.term("uriPattern", "the pattern"), u.from.URIPattern, before))
 	}
 	becomes := string(c.Upstream.Path)
 	if len(c.path) > len(becomes) {

@@ -343,17 +343,17 @@ type Counters func(domain string, caller func(quota.By) []byte) (now int64, read
 func (q *usageQuota) Explain(c *Exchange) Finding {
 	units := ""
 	if n := q.request.Cost(); n > 1 {
-		units = fmt.Sprintf(" for %d units", n)
+		units = fmt.Sprintf(" as %d units", n)
 	}
 	if q.byBody {
-		units += ", or for as many as its body says,"
+		units += ", or as many units as its body asks for,"
 	}
 	byProduct := q.countsProduct(c)
 	if len(q.limits) == 0 && !byProduct {
-		return pass("no quota counts this caller; those of products count their consumers")
+		return pass("no quota applies to this caller; a product's quotas apply only to its consumers")
 	}
 	if c.Counters == nil {
-		return unknown("a real call counts" + units + " on " + q.describe(c) + ", and gets 20004 if one of them is used up")
+		return unknown("a real request counts" + units + " against " + q.describe(c) + ", and fails with error 20004 if any of them is exhausted")
 	}
 	f := forecast{units: uint64(q.request.Cost())}
 	err := error(nil)
@@ -365,7 +365,7 @@ func (q *usageQuota) Explain(c *Exchange) Finding {
 	}
 	switch {
 	case err != nil:
-		return unknown("a real call counts" + units + " on " + q.describe(c) + "; where they stand cannot be read now: " + err.Error())
+		return unknown("a real request counts" + units + " against " + q.describe(c) + "; their current usage is unavailable: " + err.Error())
 	case len(f.rejected) > 0:
 		found := reject(apierror.QuotaExceeded, strings.Join(f.rejected, "; "))
 		if f.retry > 0 {
@@ -373,11 +373,11 @@ func (q *usageQuota) Explain(c *Exchange) Finding {
 		}
 		return found
 	case len(f.open) > 0:
-		return unknown("only a real call shows whether it is admitted" + units + " by " + strings.Join(f.open, ", "))
+		return unknown("only a real request can show whether it is admitted" + units + " by " + strings.Join(f.open, ", "))
 	case len(f.said) == 0: // the product's quotas were just removed
-		return pass("no quota counts this caller")
+		return pass("no quota applies to this caller")
 	}
-	return pass("a real call counts" + units + " on " + strings.Join(f.said, "; "))
+	return pass("a real request counts" + units + " against " + strings.Join(f.said, "; "))
 }
 
 // quotaCaller identifies a caller for either the API's quotas or a product's quotas.
@@ -450,17 +450,17 @@ func (f *forecast) add(now int64, cond *quota.Limit, r *quota.Reading, who quota
 	case prediction == undecided:
 		f.open = append(f.open, text)
 	case prediction == rejectsAlways:
-		f.rejected = append(f.rejected, text+" is less than the call takes")
+		f.rejected = append(f.rejected, text+" is less than the request's cost")
 	case prediction == rejectsNow:
-		f.rejected = append(f.rejected, text+" is reserved by calls under way")
+		f.rejected = append(f.rejected, text+" is reserved by in-flight requests")
 		f.retry = max(f.retry, time.Second)
 	default:
 		ends := time.UnixMilli(r.WindowEnds)
-		state := " is used up until "
+		state := " is exhausted until "
 		if left := r.Pool + r.Leased; left > 0 && r.Phase != quota.Exhausted {
 			state = fmt.Sprintf(" has %d left until ", left)
 		} else if len(r.Regions) > 0 {
-			state = fmt.Sprintf(" has %d units in this region, which are used up until ", r.Here)
+			state = fmt.Sprintf(" has %d units in this region, which are exhausted until ", r.Here)
 		}
 		f.rejected = append(f.rejected, text+state+ends.UTC().Format(time.RFC3339))
 		f.retry = max(f.retry, ends.Sub(time.UnixMilli(now)))
@@ -524,23 +524,23 @@ func describe(cond *quota.Limit, who quotaCaller, limit uint64) string {
 	if who.request.NativeTerms {
 		return spellLimit(cond, who, limit)
 	}
-	whose := "the domain's"
+	whose := "the API's"
 	switch {
 	case who.product != "":
 		whose = "the product's (" + who.product + ")"
 	case cond.Endpoint != "":
-		whose = "the endpoint's"
+		whose = "the route's"
 	}
 	window := fmt.Sprintf("%d s", cond.ResetSeconds)
 	if p := cond.Period; p.Unit != quota.NoUnit {
-		window = p.Unit.String() + " of " + p.Zone
+		window = p.Unit.String() + " in " + p.Zone
 	}
 	said := fmt.Sprintf("%s quota of %d per %s", whose, limit, window)
 	if cond.By != quota.ByAll {
 		said += fmt.Sprintf(" by %s (%s)", cond.By, who.shown(cond.By))
 	}
 	if cond.Shadow {
-		said += " (shadow: it refuses nobody)"
+		said += " (shadow mode: never rejects)"
 	}
 	if len(cond.Regions) > 0 {
 		names := make([]string, len(cond.Regions))
@@ -558,7 +558,7 @@ func (w quotaCaller) shown(by quota.By) string {
 	_, header := by.Header()
 	switch {
 	case len(value) == 0:
-		return "none: it shares a counter with others that have none"
+		return "none, so it shares a counter with other unidentified callers"
 	case header:
 		return config.SecretPlaceholder
 	case by == quota.ByIP:

@@ -33,7 +33,7 @@ func TestExplainRegions(t *testing.T) {
 	r.ResetSeconds, r.Max, r.Regions = 3600, 200, []quota.RegionShare{{Name: "eu", Weight: 1}, {Name: "us", Weight: 1}}
 	f := forecast{units: 1}
 	f.add(0, &r.Limit, &r, quotaCaller{request: &Exchange{}})
-	want := []string{"the domain's quota of 200 per 3600 s for the regions eu, us has 100 units in this region, which are used up until 1970-01-01T01:00:00Z"}
+	want := []string{"the API's quota of 200 per 3600 s for the regions eu, us has 100 units in this region, which are exhausted until 1970-01-01T01:00:00Z"}
 	if !slices.Equal(f.rejected, want) {
 		t.Errorf("%q, want %q", f.rejected, want)
 	}

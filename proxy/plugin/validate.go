@@ -90,11 +90,11 @@ func (v *validate) Explain(c *Exchange) Finding {
 	}
 	switch {
 	case v.body && !v.report:
-		return unknown("the body decides: it must match the document")
+		return unknown("the result depends on the body, which must match the document")
 	case v.parameters:
 		return pass("the parameters match the document")
 	}
-	return pass("mistakes in the body are only reported")
+	return pass("errors in the body are only reported")
 }
 
 const tooLarge = "the body is longer than --body-buffer, or compressed other than with gzip, so that nothing can check it"

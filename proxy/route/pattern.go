@@ -35,7 +35,7 @@ type Pattern struct {
 // Compile parses a pattern. Its errors give the position of the problem and suggest a fix.
 func Compile(pattern string) (*Pattern, error) {
 	if len(pattern) > MaxPatternBytes {
-		return nil, fmt.Errorf("pattern %.40q…: %d bytes long, at most %d are allowed", pattern, len(pattern), MaxPatternBytes)
+		return nil, fmt.Errorf("pattern %.40q…: %d bytes long, but the limit is %d", pattern, len(pattern), MaxPatternBytes)
 	}
 	p, err := compile(pattern)
 	if err != nil {
@@ -57,7 +57,7 @@ func compile(pattern string) (*Pattern, error) {
 		}
 		for _, v := range s.variables {
 			if names[v.name] {
-				return nil, fmt.Errorf("the variable {%s} stands twice: give each variable its own name", v.name)
+				return nil, fmt.Errorf("the variable {%s} appears twice: give each variable its own name", v.name)
 			}
 			names[v.name] = true
 		}
@@ -80,11 +80,11 @@ func checkText(pattern string) error {
 	for i, r := range pattern {
 		if r == utf8.RuneError {
 			if _, width := utf8.DecodeRuneInString(pattern[i:]); width == 1 {
-				return fmt.Errorf("byte %d is not UTF-8: write the character as the client spells it, such as %%%02X", i, pattern[i])
+				return fmt.Errorf("byte %d is not UTF-8: percent-encode the character as clients do, such as %%%02X", i, pattern[i])
 			}
 		}
 		if isControl(r) {
-			return fmt.Errorf("control character %U at byte %d: a request path never has one, leave it out", r, i)
+			return fmt.Errorf("control character %U at byte %d cannot occur in a request path: remove it", r, i)
 		}
 	}
 	return nil
@@ -163,7 +163,7 @@ func splitParts(token string, at int) ([]part, error) {
 		case '*':
 			next = part{kind: partStar}
 		case '}':
-			return nil, fmt.Errorf(`"}" at byte %d closes nothing: variables are {name} or {name:regex}, and a brace inside a regex is \x7B or \x7D`, at+i)
+			return nil, fmt.Errorf(`unmatched "}" at byte %d: variables are {name} or {name:regex}, and a brace inside a regex is \x7B or \x7D`, at+i)
 		case '{':
 			if ends == nil {
 				ends = variableEnds(token)
@@ -189,7 +189,7 @@ func unclosed(rest string, at int) error {
 	if strings.HasPrefix(rest, "{}") {
 		return fmt.Errorf("the variable at byte %d has no name: write {name}", at)
 	}
-	return fmt.Errorf(`"{" at byte %d is not closed in its own segment: write {name} or {name:regex}; no variable reaches past a "/", so that its regex needs none, not even as [^/]`, at)
+	return fmt.Errorf(`"{" at byte %d is not closed within its segment: write {name} or {name:regex}; a variable never spans a "/", so its regex must not contain one, even as [^/]`, at)
 }
 
 // parseVariable parses the text between a variable's braces.
@@ -201,7 +201,7 @@ func parseVariable(body string) (part, error) {
 	case strings.ContainsAny(name, `*?{}\`):
 		// Spring accepts any name, but these are probably typos. {*name} is syntax from its newer PathPattern,
 		// where it spans segments.
-		return part{}, fmt.Errorf(`the variable name %q has one of * ? { } \ in it: for any number of segments write "**", for a regex {name:regex}`, name)
+		return part{}, fmt.Errorf(`the variable name %q contains one of * ? { } \: write "**" for any number of segments, or {name:regex} for a regex`, name)
 	case !hasRegex, expr == ".*":
 		return part{kind: partVariable, name: name}, nil
 	}
@@ -249,7 +249,7 @@ func bodyEnd(token string, p int, ends []int) int {
 	return -1
 }
 
-var errNoRepeat = errors.New(`"{" is no repetition there: write x{2}, x{2,} or x{2,3}, or \x7B for the brace itself`)
+var errNoRepeat = errors.New(`"{" does not start a valid repetition: write x{2}, x{2,} or x{2,3}, or \x7B for a literal brace`)
 
 // weight holds the counts that Spring uses to rank a pattern. Like Spring, it also counts braces and stars
 // inside a regex, so {year:\d{4}} counts as two variables.

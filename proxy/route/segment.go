@@ -206,7 +206,7 @@ const (
 // matters because the patterns were written for Java's regex engine.
 func checkRegex(expr string) error {
 	if len(expr) > maxRegexBytes {
-		return fmt.Errorf("%d bytes long, at most %d are allowed", len(expr), maxRegexBytes)
+		return fmt.Errorf("%d bytes long, but the limit is %d", len(expr), maxRegexBytes)
 	}
 	if err := checkJavaism(expr); err != nil {
 		return err
@@ -222,7 +222,7 @@ func regexError(err error) error {
 		return err
 	}
 	if bad.Code == syntax.ErrTrailingBackslash {
-		return fmt.Errorf(`%s: the variable ends at the first "}" that can be its end, write \x7B and \x7D for braces in the regex`, bad.Code)
+		return fmt.Errorf(`%s: the variable ends at the first possible "}", so write \x7B and \x7D for braces in the regex`, bad.Code)
 	}
 	return fmt.Errorf("%s: `%s` (RE2 syntax: no look-around, back-references or possessive quantifiers)", bad.Code, bad.Expr)
 }
@@ -249,7 +249,7 @@ func checkJavaism(expr string) error {
 				i, first = i+1, i+2
 			}
 		case strings.HasPrefix(rest, "(?") && strings.Contains(flags(rest[2:]), "U"):
-			return errors.New(`the flag "U" means Unicode classes in Java and lazy matching in RE2: leave it out`)
+			return errors.New(`the "U" flag means Unicode classes in Java and lazy matching in RE2: remove it`)
 		case rest[0] == '{':
 			n := RepeatLen(rest)
 			if n == 0 {
@@ -370,7 +370,7 @@ func compileBounded(expr string) (*regexp.Regexp, error) {
 		return nil, err
 	}
 	if n := len(program.Inst); n > maxRegexSize {
-		return nil, fmt.Errorf("a segment's regexes compile to %d instructions, at most %d are allowed: use smaller repetitions", n, maxRegexSize)
+		return nil, fmt.Errorf("a segment's regexes compile to %d instructions, but the limit is %d: use smaller repetitions", n, maxRegexSize)
 	}
 	return regexp.Compile(expr)
 }

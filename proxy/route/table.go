@@ -43,7 +43,7 @@ func newTable(routes []Route, guarded bool) (*Table, error) {
 	for i, r := range routes {
 		k := key{r.Method, r.Pattern}
 		if before, twice := seen[k]; twice {
-			problems = append(problems, fmt.Errorf("route %d: %s %s is route %d already: merge the two or remove one", i, r.Method, r.Pattern, before))
+			problems = append(problems, fmt.Errorf("route %d: %s %s duplicates route %d: merge the two or remove one", i, r.Method, r.Pattern, before))
 			continue
 		}
 		seen[k] = i

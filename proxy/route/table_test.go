@@ -109,7 +109,7 @@ func TestNewTableRejects(t *testing.T) {
 		t.Fatal("no error")
 	}
 	lines := strings.Split(err.Error(), "\n")
-	for i, want := range []string{`route 1: GET pattern "/b}"`, "route 4: GET /a is route 0 already"} {
+	for i, want := range []string{`route 1: GET pattern "/b}"`, "route 4: GET /a duplicates route 0"} {
 		if i >= len(lines) || !strings.Contains(lines[i], want) {
 			t.Errorf("line %d of %q does not say %s", i, lines, want)
 		}

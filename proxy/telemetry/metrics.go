@@ -120,12 +120,12 @@ func requestDesc(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	requestsDesc   = requestDesc("requests_total", "Requests by HTTP status. The endpoint is METHOD /pattern, empty without a match, and other beyond --metrics-endpoints.", labelClass, labelCode)
-	rejectionsDesc = requestDesc("refusals_total", "Requests that the gateway refused, by error code.", labelCode)
-	secondsDesc    = requestDesc("request_seconds", "Time from the header of a request to the end of the response; for a WebSocket or an event stream, to its beginning.")
-	inDesc         = requestDesc("received_bytes_total", "Bytes of request bodies that the node has read.")
-	outDesc        = requestDesc("sent_bytes_total", "Bytes of response bodies.")
-	targetDesc     = requestDesc("upstream_requests_total", "Requests to backends by HTTP status, or by error code if there was no usable response; 499: the client left first.", labelCode, labelTarget)
+	requestsDesc   = requestDesc("requests_total", "Requests by HTTP status. The endpoint label is METHOD /pattern, empty if no route matched, or other beyond --metrics-endpoints.", labelClass, labelCode)
+	rejectionsDesc = requestDesc("refusals_total", "Requests that the gateway rejected, by error code.", labelCode)
+	secondsDesc    = requestDesc("request_seconds", "Time from receiving the request headers to the end of the response, or to its start for a WebSocket or event stream.")
+	inDesc         = requestDesc("received_bytes_total", "Request body bytes read.")
+	outDesc        = requestDesc("sent_bytes_total", "Response body bytes sent.")
+	targetDesc     = requestDesc("upstream_requests_total", "Backend requests by HTTP status, or by error code if there was no usable response. 499 means that the client disconnected first.", labelCode, labelTarget)
 )
 
 // Describe implements prometheus.Collector.

@@ -154,7 +154,7 @@ type noObserver struct{}
 func (noObserver) Called(error, bool) {}
 func (noObserver) Changed(Change)     {}
 
-var errNoTarget = errors.New("no target was tried: each fails its health check, or has just refused a connection of an earlier call")
+var errNoTarget = errors.New("no target is available: each is failing its health check or has just refused a connection")
 
 // Do calls Server.Do on one of the targets. key is the hash for HashBy.
 //

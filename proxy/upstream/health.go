@@ -254,11 +254,11 @@ func (g *Group) out(t *target, now monoTime) string {
 	case t.weight == 0:
 		return "has weight 0"
 	case g.fails(t):
-		return "fails its health check"
+		return "is failing its health check"
 	case t.refuses(now):
 		return "has just refused a connection"
 	case left > 0:
-		return fmt.Sprintf("is ejected for %v more, after %d failures in a row", time.Duration(left).Round(time.Second), rowOfFailures)
+		return fmt.Sprintf("is ejected for another %v, after %d consecutive failures", time.Duration(left).Round(time.Second), rowOfFailures)
 	}
 	return ""
 }
@@ -476,17 +476,17 @@ func readHealth(resp *http.Response) error {
 		status, message = resp.Header.Get("Grpc-Status"), resp.Header.Get("Grpc-Message")
 	}
 	if resp.StatusCode != http.StatusOK || status != "0" {
-		return fmt.Errorf("the health service answered %d, grpc-status %q %s", resp.StatusCode, status, message)
+		return fmt.Errorf("the health service returned HTTP %d, grpc-status %q %s", resp.StatusCode, status, message)
 	}
 	var health grpc_health_v1.HealthCheckResponse
 	if len(body) < messageHead || body[0] != 0 {
-		return errors.New("the health service answered without a message")
+		return errors.New("the health service returned no message")
 	}
 	if err := proto.Unmarshal(body[messageHead:], &health); err != nil {
 		return err
 	}
 	if health.Status != grpc_health_v1.HealthCheckResponse_SERVING {
-		return fmt.Errorf("the health service says %s", health.Status)
+		return fmt.Errorf("the health service reports %s", health.Status)
 	}
 	return nil
 }

@@ -200,14 +200,14 @@ func receiveHead(r *bufio.Reader, req *Request, a *Response) error {
 		_, _ = r.Discard(len(text)) // cannot fail: the bytes are in the buffer
 		switch {
 		case a.Status == 101 && len(req.Upgrade) == 0:
-			return errors.New("the answer's status is 101, which nobody asked for")
+			return errors.New("the response has status 101, but no upgrade was requested")
 		case a.Status >= 200 || a.Status == 101:
 			return nil
 		case a.Status == 103 && req.Interim != nil:
 			req.Interim.EarlyHints(a.head.endToEnd(false, len(req.ID) > 0))
 		}
 	}
-	return fmt.Errorf("more than %d interim answers", maxInterim)
+	return fmt.Errorf("more than %d interim responses", maxInterim)
 }
 
 // start sets the initial deadline on a connection that was just acquired.

@@ -27,16 +27,16 @@ type head struct {
 }
 
 var (
-	errStatus    = errors.New("the answer does not begin with a status line of HTTP/1.0 or 1.1")
-	errPhrase    = errors.New("a control character in the answer's status line")
-	errLength    = errors.New("the answer's Content-Length is not one number, or stands twice")
-	errTransfer  = errors.New("the answer's Transfer-Encoding is not chunked, or stands twice")
-	errTwoFrames = errors.New("the answer has Content-Length and Transfer-Encoding")
-	errOldChunks = errors.New("the answer is HTTP/1.0 and has Transfer-Encoding")
+	errStatus    = errors.New("the response does not begin with a status line of HTTP/1.0 or 1.1")
+	errPhrase    = errors.New("a control character in the response's status line")
+	errLength    = errors.New("the response's Content-Length is not one number, or appears twice")
+	errTransfer  = errors.New("the response's Transfer-Encoding is not chunked, or appears twice")
+	errTwoFrames = errors.New("the response has Content-Length and Transfer-Encoding")
+	errOldChunks = errors.New("the response is HTTP/1.0 and has Transfer-Encoding")
 )
 
 // malformed wraps an httpsyntax error.
-func malformed(err error) error { return fmt.Errorf("the answer is malformed: %w", err) }
+func malformed(err error) error { return fmt.Errorf("the response is malformed: %w", err) }
 
 // readHead waits for a response head and returns it, including the final empty line, without consuming it from
 // r. It fails as soon as it sees a line that doesn't end in CRLF.
@@ -67,7 +67,7 @@ func readHead(r *bufio.Reader) ([]byte, error) {
 func headError(r *bufio.Reader, err error) error {
 	switch {
 	case errors.Is(err, bufio.ErrBufferFull):
-		return fmt.Errorf("the answer's header is larger than %d bytes (--max-header)", r.Size())
+		return fmt.Errorf("the response headers are larger than %d bytes (--max-header)", r.Size())
 	case errors.Is(err, io.EOF) && r.Buffered() > 0:
 		return io.ErrUnexpectedEOF
 	}
@@ -122,7 +122,7 @@ func (h *head) readStatus(line []byte) error {
 		h.status = h.status*10 + int(c-'0')
 	}
 	if h.status < 100 || h.status > 599 {
-		return fmt.Errorf("the answer's status is %03d: it must be 100 to 599", h.status)
+		return fmt.Errorf("the response's status is %03d: it must be 100 to 599", h.status)
 	}
 	if rest := line[before+3:]; len(rest) > 0 {
 		if rest[0] != ' ' {

@@ -28,7 +28,7 @@ type Source interface {
 // SourceError reports that a request's Source failed, so the backend received an incomplete request.
 type SourceError struct{ Err error }
 
-func (e *SourceError) Error() string { return "reading the request's body: " + e.Err.Error() }
+func (e *SourceError) Error() string { return "reading the request body: " + e.Err.Error() }
 func (e *SourceError) Unwrap() error { return e.Err }
 
 // upload sends a request with a streaming body. It runs in a separate goroutine, because the backend may

@@ -54,7 +54,7 @@ type http2Conn struct {
 	conn *meteredConn
 }
 
-var errNotHTTP2 = errors.New("the server does not speak HTTP/2, which protocol in HTTP_PROXY says")
+var errNotHTTP2 = errors.New("the server does not support HTTP/2, which the backend's protocol setting requires")
 
 func newHTTP2Transport(s *Server) *http2Transport {
 	var protocols http.Protocols
@@ -305,7 +305,7 @@ func (w *watchdog) interim(req *Request) func(int, textproto.MIMEHeader) error {
 	told := 0
 	return func(code int, from textproto.MIMEHeader) error {
 		if told++; told > maxInterim {
-			return fmt.Errorf("more than %d interim answers", maxInterim)
+			return fmt.Errorf("more than %d interim responses", maxInterim)
 		}
 		if code == http.StatusEarlyHints {
 			var own Response

@@ -114,7 +114,7 @@ func hasKey(h http.Header, name string) bool {
 // take copies the head of a response into a.
 func (h *http2Transport) take(a *Response, from *http.Response) error {
 	if from.StatusCode > 599 {
-		return fmt.Errorf("the answer's status is %d: it must be 100 to 599", from.StatusCode)
+		return fmt.Errorf("the response's status is %d: it must be 100 to 599", from.StatusCode)
 	}
 	a.text = a.text[:0]
 	a.head = head{status: from.StatusCode, fields: a.appendFields(a.head.fields[:0], from.Header), length: from.ContentLength}

@@ -109,7 +109,7 @@ type uploadReader struct {
 	closed   bool
 }
 
-var errClosedBody = errors.New("nobody sends the body any more")
+var errClosedBody = errors.New("the request body is no longer being sent")
 
 // Read implements io.Reader.
 func (s *uploadReader) Read(p []byte) (n int, err error) {

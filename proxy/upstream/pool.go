@@ -248,7 +248,7 @@ func newConn(plain net.Conn, addr netip.Addr) *backendConn {
 }
 
 // errSpoiled means that an idle connection was closed or had unexpected data, and nothing was sent on it.
-var errSpoiled = errors.New("the server has closed the connection, or sent what nobody asked for, before the request")
+var errSpoiled = errors.New("the server closed the connection or sent unsolicited data before the request")
 
 // silent reports whether an idle connection is still open and has no pending data.
 //

@@ -196,7 +196,7 @@ func (s *Server) stream(r bodyReader, t *readLimits, a *Response, h *Held) error
 }
 
 func (s *Server) tooLarge() error {
-	return &Error{Reason: TooLarge, Err: fmt.Errorf("the answer's body is larger than %d bytes", s.cfg.MaxBody)}
+	return &Error{Reason: TooLarge, Err: fmt.Errorf("the response's body is larger than %d bytes", s.cfg.MaxBody)}
 }
 
 // broken wraps a response failure in an *Error, unless the client or the request body caused it.
@@ -397,7 +397,7 @@ type exchange interface {
 }
 
 // ErrCut is returned for a request that BackendSession.Cut aborted. The backend is not at fault.
-var ErrCut = errors.New("the gateway has ended the call")
+var ErrCut = errors.New("the gateway aborted the request")
 
 // Begin starts the session. The ended callback is called once, when the session is over.
 func (s *BackendSession) Begin(ended func()) { s.ended, s.uses = ended, 1 }

@@ -77,7 +77,7 @@ type Server struct {
 func New(rawURL string, cfg Config) (*Server, error) {
 	u, err := url.Parse(rawURL)
 	if err != nil {
-		return nil, errors.New("the server's URL cannot be read")
+		return nil, errors.New("the server's URL is invalid")
 	}
 	if u.User != nil { // omit the URL, which may contain a password
 		return nil, errors.New("the server's URL has a user, which is not allowed")
@@ -255,9 +255,9 @@ type Error struct {
 func (e *Error) Error() string { return e.Reason.String() + ": " + e.Err.Error() }
 func (e *Error) Unwrap() error { return e.Err }
 
-var errManyUploads = errors.New("too many bodies are still coming")
+var errManyUploads = errors.New("too many uploads are in progress")
 
-var errFull = errors.New("the memory for answers is used up (a quarter of --body-memory)")
+var errFull = errors.New("the memory for responses is exhausted (a quarter of --body-memory)")
 
 // unsent is like fail, for a request that was never sent.
 func (s *Server) unsent(err error, otherwise Reason) *Error {
@@ -281,7 +281,7 @@ func (s *Server) fail(err error, otherwise Reason) *Error {
 	case isTimeout(err):
 		return &Error{Reason: Timeout, Err: err}
 	case errors.Is(err, errManyUploads):
-		return &Error{Reason: Busy, Err: fmt.Errorf("%d bodies that are still coming are being sent, half of all connections (--upstream-max-conns)", cap(s.uploads))}
+		return &Error{Reason: Busy, Err: fmt.Errorf("%d uploads are in progress, using half of all connections (--upstream-max-conns)", cap(s.uploads))}
 	case errors.Is(err, errBusy):
 		return &Error{Reason: Busy, Err: fmt.Errorf("all %d connections (--upstream-max-conns) were in use for %v (--upstream-conn-wait)", s.cfg.MaxConns, s.cfg.ConnWait)}
 	}
@@ -298,7 +298,7 @@ type Client interface {
 }
 
 // ErrLeft is returned when the client has disconnected. The backend is not at fault.
-var ErrLeft = errors.New("the client has left")
+var ErrLeft = errors.New("the client disconnected")
 
 // minPollInterval is how long a backend must be silent before the first disconnect check, so that most requests never
 // need one. The interval then doubles up to maxPollInterval, because there may be thousands of mostly idle

@@ -53,7 +53,7 @@ func (w *http1Transport) closeOwn(c *backendConn) {
 func (w *http1Transport) switchOver(r *http1Body, req *Request, a *Response) error {
 	chosen, ok := a.head.fields.First(header.Upgrade)
 	if !ok || !a.head.listed || !offers(req.Upgrade, chosen) {
-		return fmt.Errorf("the answer switches to %q, which nobody asked for", chosen)
+		return fmt.Errorf("the response switches to %q, which was not requested", chosen)
 	}
 	if err := r.conn.SetDeadline(time.Time{}); err != nil {
 		return err
@@ -131,7 +131,7 @@ func (t *Tunnel) Close() error {
 	return nil
 }
 
-var errNoHalf = errors.New("the connection cannot be closed in one direction")
+var errNoHalf = errors.New("the connection does not support half-close")
 
 func closeWrite(c net.Conn) error {
 	half, ok := c.(interface{ CloseWrite() error })

@@ -43,7 +43,7 @@ func Load(name string) (*time.Location, error) {
 	}
 	f := archive()[name]
 	if f == nil || f.FileInfo().IsDir() {
-		return nil, fmt.Errorf("there is no time zone %q", name)
+		return nil, fmt.Errorf("unknown time zone %q", name)
 	}
 	r, err := f.Open()
 	if err != nil {

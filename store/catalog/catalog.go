@@ -73,10 +73,10 @@ var (
 	// ErrNotFound is returned for a command on an API that does not exist.
 	ErrNotFound = errors.New("no such domain")
 	// ErrExists is returned for a Put with MustBeNew if the API already exists.
-	ErrExists = errors.New("there is a domain of that key already")
+	ErrExists = errors.New("an API or product with that name already exists")
 	// ErrOtherKind is returned for a Put that would replace an API with a product or vice versa, which would
 	// change the meaning of its consumers.
-	ErrOtherKind = errors.New("an API has this key, or a product: the two cannot replace each other; choose another key, or delete what has it")
+	ErrOtherKind = errors.New("an API and a product cannot share a name or replace each other; choose another name, or delete the existing one")
 )
 
 // State holds every API with its draft, deployed revision and consumers. Applying the same commands in the same

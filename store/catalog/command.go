@@ -193,7 +193,7 @@ func DecodeCommand(b []byte) (Command, error) {
 	c := Command{Op: Op(d.Byte())}
 	if c.Op == opBy {
 		if c.By = ReadOrigin(d.Reader); c.By.IsZero() {
-			d.Fail("an origin that says nothing")
+			d.Fail("empty origin")
 		}
 		c.Op = Op(d.Byte())
 	}
@@ -203,7 +203,7 @@ func DecodeCommand(b []byte) (Command, error) {
 	}
 	if c.Op == opFrom {
 		if c.Files = d.files(); len(c.Files) == 0 {
-			d.Fail("a document from no files")
+			d.Fail("empty list of source files")
 		}
 		if c.Op = Op(d.Byte()); c.Op != OpPut {
 			d.Fail("files belong to operation %d, must be %d", c.Op, OpPut)
@@ -329,14 +329,14 @@ func (p *Precondition) check() error {
 	}
 	switch {
 	case kinds > 1:
-		return errors.New("the precondition asks for more than one thing")
+		return errors.New("the precondition combines several kinds")
 	case len(p.Serials) > MaxPreconditionSerials:
-		return fmt.Errorf("%d serials, at most %d are allowed", len(p.Serials), MaxPreconditionSerials)
+		return fmt.Errorf("%d serials, but the limit is %d", len(p.Serials), MaxPreconditionSerials)
 	}
 	least := uint64(1)
 	for _, serial := range p.Serials {
 		if serial < least || serial == math.MaxUint64 {
-			return errors.New("the serials of the precondition must rise from 1")
+			return errors.New("the precondition's serials must be positive and ascending")
 		}
 		least = serial + 1
 	}

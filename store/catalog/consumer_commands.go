@@ -67,7 +67,7 @@ type ConsumerCommand struct {
 // unless they contain characters that must be escaped in a URL.
 func ConsumerFault(id string) string {
 	if len(id) < 1 || len(id) > MaxConsumerBytes || strings.ContainsFunc(id, func(r rune) bool { return !isKeyRune(r) && !strings.ContainsRune("@+!$&'*=", r) }) || id == "." || id == ".." {
-		return fmt.Sprintf("must be 1 to %d of A-Z a-z 0-9 . _ ~ - @ + ! $ & ' * =", MaxConsumerBytes)
+		return fmt.Sprintf("must be 1 to %d characters from A-Z a-z 0-9 . _ ~ - @ + ! $ & ' * =", MaxConsumerBytes)
 	}
 	return ""
 }
@@ -172,7 +172,7 @@ func ReadConsumerCommand(of *wire.Reader) ConsumerCommand {
 		if c.Op == putMore {
 			c.Op = PutConsumer
 			if c.Labels, c.Claim, c.Suspended, c.Keep = r.more(); !c.hasMore() {
-				of.Fail("a consumer in the form of others")
+				of.Fail("non-canonical consumer encoding")
 			}
 		}
 	case AddKey:
@@ -322,7 +322,7 @@ func (s *State) DecodeConsumers(b []byte, more bool) error {
 			c.Domain = last.Domain // share one string
 		}
 		if !beforeConsumer(last, c) {
-			d.Fail("the consumer %q of %q does not come after the one before", c.ID, c.Domain)
+			d.Fail("consumer %q of %q is out of order", c.ID, c.Domain)
 		}
 		last = c
 		s.replace(nil, c)

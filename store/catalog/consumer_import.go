@@ -49,7 +49,7 @@ type KeyOwnerError struct {
 
 // Error implements error.
 func (e *KeyOwnerError) Error() string {
-	return fmt.Sprintf("the consumer %q of %q has this key", e.ID, e.Domain)
+	return fmt.Sprintf("this key already belongs to consumer %q of %q", e.ID, e.Domain)
 }
 
 // Is makes the error match ErrKeyTaken.
@@ -242,14 +242,14 @@ func (s *Callers) owner(key [sha256.Size]byte) *Consumer {
 
 func checkConsumerImports(list []ConsumerImport) error {
 	if len(list) == 0 {
-		return errors.New("a change of no consumer")
+		return errors.New("the import has no consumers")
 	}
 	for i := range list {
 		if err := list[i].check(); err != nil {
 			return err
 		}
 		if i > 0 && list[i].ID <= list[i-1].ID {
-			return errors.New("consumers are not in the order of their IDs")
+			return errors.New("consumers are not sorted by ID")
 		}
 	}
 	return nil
@@ -285,7 +285,7 @@ func (d *decoder) consumerImports() []ConsumerImport {
 		in := ConsumerImport{ID: d.String("consumer", 1, MaxConsumerBytes), Name: d.String("name", 0, config.MaxNameBytes), Plan: d.common("plan", 0, config.MaxPlanBytes)}
 		claim, suspended := "", false
 		if in.Labels, claim, suspended, in.Keep = d.more(); claim != "" {
-			d.Fail("a change of many consumers with a claim")
+			d.Fail("an import cannot set a claim value")
 		}
 		if suspended {
 			in.Suspension = Suspension(d.Uint("suspension", uint64(SuspensionSet), uint64(SuspensionLifted)))

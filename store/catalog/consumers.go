@@ -34,13 +34,13 @@ var (
 	ErrNoKey = errors.New("no such key")
 	// ErrKeyTaken means that the key already has an owner (in any API, as of feature level 6), or that the
 	// consumer already has a key with the same prefix.
-	ErrKeyTaken = errors.New("the key is taken")
+	ErrKeyTaken = errors.New("the key is already in use")
 	// ErrManyKeys means that the consumer would exceed MaxConsumerKeys.
-	ErrManyKeys = errors.New("a consumer has at most 100 keys")
+	ErrManyKeys = errors.New("a consumer can have at most 100 keys")
 	// ErrClaimTaken means that another consumer of the product has the same Consumer.Claim.
-	ErrClaimTaken = errors.New("another consumer of the product has this value of the claim")
+	ErrClaimTaken = errors.New("another consumer of the product already has this claim value")
 	// ErrManyLabels means that the consumer would exceed config.MaxLabels.
-	ErrManyLabels = errors.New("a consumer has at most 16 labels")
+	ErrManyLabels = errors.New("a consumer can have at most 16 labels")
 )
 
 // Consumer is a client that uses API keys to access an API or a product. It is read-only.
@@ -78,7 +78,7 @@ type Key struct {
 // NameOfConsumerFault explains why a consumer name is invalid, or returns "" if it is valid.
 func NameOfConsumerFault(name string) string {
 	if utf8.RuneCountInString(name) > config.MaxNameRunes || !utf8.ValidString(name) {
-		return fmt.Sprintf("must be up to %d characters", config.MaxNameRunes)
+		return fmt.Sprintf("must be at most %d characters", config.MaxNameRunes)
 	}
 	return ""
 }
@@ -86,7 +86,7 @@ func NameOfConsumerFault(name string) string {
 // PlanFault explains why a plan name is invalid, or returns "" if it is valid.
 func PlanFault(plan string) string {
 	if len(plan) > config.MaxPlanBytes || !utf8.ValidString(plan) {
-		return fmt.Sprintf("must be up to %d bytes", config.MaxPlanBytes)
+		return fmt.Sprintf("must be at most %d bytes", config.MaxPlanBytes)
 	}
 	return ""
 }
@@ -242,7 +242,7 @@ func (c *Consumer) Label(name string) string {
 // values, which delete a label.
 func checkLabels(list []Label, removes bool) error {
 	if len(list) > config.MaxLabels {
-		return fmt.Errorf("%d labels, at most %d are allowed", len(list), config.MaxLabels)
+		return fmt.Errorf("%d labels, but the limit is %d", len(list), config.MaxLabels)
 	}
 	for i, l := range list {
 		fault := config.LabelFault(l.Name)
@@ -253,7 +253,7 @@ func checkLabels(list []Label, removes bool) error {
 			return errors.New(fault)
 		}
 		if i > 0 && l.Name <= list[i-1].Name {
-			return errors.New("labels are not in the order of their names")
+			return errors.New("labels are not sorted by name")
 		}
 	}
 	return nil
@@ -365,7 +365,7 @@ type MovedError struct{ ID string }
 
 // Error implements error.
 func (e *MovedError) Error() string {
-	return fmt.Sprintf("the product has a consumer %q already, or one with the same claimValue: rename or delete one of them", e.ID)
+	return fmt.Sprintf("the product already has a consumer %q, or one with the same claimValue: rename or delete one of them", e.ID)
 }
 
 // Move returns a command that moves an API's consumers to a product without interrupting their keys. It must be

@@ -24,7 +24,7 @@ type LimitsError struct {
 }
 
 func (e *LimitsError) Error() string {
-	return fmt.Sprintf("a call of %q with a key of the product %q would count on %d quota conditions, %d of the API and %d of the product: at most %d are allowed",
+	return fmt.Sprintf("a request to %q with a key from product %q would count against %d limits (%d from the API and %d from the product), but at most %d are allowed",
 		e.API, e.Product, e.APILimits+e.ProductLimits, e.APILimits, e.ProductLimits, MaxRequestLimits)
 }
 
@@ -96,7 +96,7 @@ type URLTakenError struct {
 }
 
 func (e *URLTakenError) Error() string {
-	return fmt.Sprintf("%s is the public URL of the domain %q: deploy that domain without it, or delete the domain, before another one takes it", e.URL, e.Key)
+	return fmt.Sprintf("%s is already a URL of the API %q: deploy that API without it, or delete that API, before reusing the URL", e.URL, e.Key)
 }
 
 // NameTakenError rejects a deploy because a URL without a host would begin with the name of another live API, and

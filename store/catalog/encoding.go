@@ -163,7 +163,7 @@ func (d *decoder) limits() (_ []quota.Limit, singleUse uint32, public []string, 
 		offer = d.offer()
 	}
 	if n > config.MaxLimits {
-		d.Fail("%d conditions, at most %d are allowed", n, config.MaxLimits)
+		d.Fail("%d limits, but the limit is %d", n, config.MaxLimits)
 	}
 	if n == 0 || d.Err() != nil {
 		return nil, singleUse, public, offer
@@ -197,7 +197,7 @@ func (d *decoder) limit() quota.Limit {
 	c.Shadow, c.AfterAuth, c.Fixed, c.InFlight = flags&flagShadow != 0, flags&flagAfterAuth != 0, flags&flagFixed != 0, flags&flagInFlight != 0
 	if c.Meter = flags&flagMeter != 0; c.Meter {
 		if c.Max != 1 {
-			d.Fail("a meter with the maximum %d", c.Max)
+			d.Fail("a meter cannot have a limit, got %d", c.Max)
 		}
 		c.Max = quota.MeterMax
 	}
@@ -216,12 +216,12 @@ func (d *decoder) limit() quota.Limit {
 		d.regions(&c)
 	}
 	if d.Err() == nil && c.IsPlain() {
-		d.Fail("a plain condition in the form of others")
+		d.Fail("non-canonical limit encoding")
 	}
 	return c
 }
 
-var errUnused = errors.New("a field is set that this command does not have")
+var errUnused = errors.New("a field is set that does not apply to this command")
 
 // appendRegions appends the fields that flagRegions indicates, if any.
 func appendRegions(b []byte, c *quota.Limit) []byte {
@@ -244,7 +244,7 @@ func (d *decoder) regions(c *quota.Limit) {
 		return quota.RegionShare{Name: d.String("region", 1, config.MaxRegionBytes), Weight: uint32(d.Uint("region's weight", 1, quota.MaxWeight))}
 	})
 	if d.Err() == nil && len(c.Regions) == 0 {
-		d.Fail("a list of no regions")
+		d.Fail("empty list of regions")
 	}
 	c.RejectAtEnd = d.Uint("refuse at the end", 0, 1) == 1
 }
@@ -314,7 +314,7 @@ func unpack(b []byte, size int) ([]byte, error) {
 	defer dec.Close()
 	doc, err := dec.DecodeAll(b, make([]byte, 0, size))
 	if err == nil && len(doc) != size {
-		err = fmt.Errorf("it has %d bytes, must have %d", len(doc), size)
+		err = fmt.Errorf("it has %d bytes, but must have %d", len(doc), size)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("a compressed document: %w", err)
@@ -408,7 +408,7 @@ func DecodeState(b []byte) (*State, error) {
 			d.Fail("the key %q does not come after %q", e.Key, previous)
 		}
 		if serials[e.Draft.Serial] || e.Deployed.Serial != e.Draft.Serial && serials[e.Deployed.Serial] {
-			d.Fail("a serial of %q is another revision's", e.Key)
+			d.Fail("%q reuses another revision's serial", e.Key)
 		}
 		serials[e.Draft.Serial] = true
 		if e.Deployed.Serial != 0 {

@@ -142,7 +142,7 @@ func (s *State) DecodeHistories(b []byte, files bool) error {
 		key := d.String("key", 1, config.MaxKeyBytes)
 		e, ok := s.Entry(key)
 		if d.Err() == nil && (!ok || key <= previous) {
-			d.Fail("the history of %q, which is no domain or does not come after %q", key, previous)
+			d.Fail("the history of %q belongs to no API or does not come after %q", key, previous)
 		}
 		if d.Err() != nil {
 			break
@@ -151,7 +151,7 @@ func (s *State) DecodeHistories(b []byte, files bool) error {
 		e.History = wire.List(d.Reader, "revisions", MaxHistory, func() Past { return d.past(&e, files) })
 		rising := slices.IsSortedFunc(e.History, func(a, b Past) int { return cmpSerial(a, b) })
 		if d.Err() == nil && (len(e.History) == 0 || !rising || e.History[len(e.History)-1].Serial != e.Draft.Serial) {
-			d.Fail("the history of %q does not rise to its draft", key)
+			d.Fail("the history of %q does not ascend to its draft", key)
 		}
 		s.domains.Set(key, &e)
 	}
@@ -175,12 +175,12 @@ func (d *decoder) past(e *Entry, files bool) (p Past) {
 		p.Revision = e.Draft
 	case pastLive:
 		if p.Revision = e.Deployed; e.Deployed.Serial == e.Draft.Serial || e.Deployed.Serial == 0 {
-			d.Fail("a revision is what is deployed, which is the draft or nothing")
+			d.Fail("a revision refers to a deployed revision that is missing or is the draft")
 		}
 	case pastOwn:
 		p.Revision = d.revision(e.Draft.Serial, e.Draft.Number)
 		if p.Serial == e.Draft.Serial || p.Serial == e.Deployed.Serial {
-			d.Fail("a revision stands twice")
+			d.Fail("duplicate revision")
 		}
 	default:
 		d.Fail("a revision is of kind %d, must be 0 to 2", kind)

@@ -130,7 +130,7 @@ func (t *Provider) KeySet() (*jwks.Set, error) {
 	}
 	var text string
 	if err := json.Unmarshal(t.Keys, &text); err != nil {
-		return nil, errors.New("is no string")
+		return nil, errors.New("is not a string")
 	}
 	return jwks.ParsePEM([]byte(text))
 }

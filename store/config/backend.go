@@ -118,7 +118,7 @@ var DefaultRetryOn = []int{502, 503, 504}
 func (c *ClientCertificate) Pair() (tls.Certificate, error) {
 	pair, err := tls.X509KeyPair([]byte(c.Certificate), []byte(c.Key))
 	if err != nil {
-		return pair, errors.New("is not the private key of the certificate: must be its key in PEM, without a passphrase")
+		return pair, errors.New("does not match the certificate: must be its private key in PEM, without a passphrase")
 	}
 	return pair, nil
 }
@@ -130,7 +130,7 @@ func (p *HTTPProxy) Roots() (*x509.CertPool, error) {
 	}
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM([]byte(p.CACertificate)) {
-		return nil, errors.New("caCertificate has no certificate in PEM")
+		return nil, errors.New("caCertificate contains no PEM certificate")
 	}
 	return pool, nil
 }

@@ -52,7 +52,7 @@ const (
 // because they become part of case-insensitive header names.
 func LabelFault(name string) string {
 	if len(name) < 1 || len(name) > MaxLabelNameBytes || strings.ContainsFunc(name, func(r rune) bool { return r != '-' && (r < '0' || r > '9') && (r < 'a' || r > 'z') }) {
-		return fmt.Sprintf("a label has a name of 1 to %d of a-z 0-9 -", MaxLabelNameBytes)
+		return fmt.Sprintf("a label name must be 1 to %d characters from a-z 0-9 -", MaxLabelNameBytes)
 	}
 	return ""
 }
@@ -61,7 +61,7 @@ func LabelFault(name string) string {
 // send in a header.
 func LabelValueFault(value string) string {
 	if len(value) < 1 || len(value) > MaxLabelValueBytes || !utf8.ValidString(value) || strings.TrimSpace(value) != value || strings.ContainsFunc(value, unicode.IsControl) {
-		return fmt.Sprintf("the value of a label is a text of 1 to %d bytes, without spaces around it and control characters", MaxLabelValueBytes)
+		return fmt.Sprintf("a label value must be 1 to %d bytes, without control characters or surrounding spaces", MaxLabelValueBytes)
 	}
 	return ""
 }

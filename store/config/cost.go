@@ -135,7 +135,7 @@ func (d Decimal) MarshalJSON() ([]byte, error) { return []byte(d.String()), nil 
 func (d *Decimal) UnmarshalJSON(text []byte) error {
 	n, ok := ParseDecimal(string(text))
 	if !ok {
-		return fmt.Errorf("%s is no number with at most %d digits behind the point", text, DecimalDigits)
+		return fmt.Errorf("%s is not a number with at most %d decimal places", text, DecimalDigits)
 	}
 	*d = n
 	return nil

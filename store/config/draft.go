@@ -55,13 +55,13 @@ func (d *Domain) SingleUseSeconds() uint32 {
 func checkRegions(c *quota.Limit) error {
 	switch {
 	case len(c.Regions) == 0 && c.RejectAtEnd:
-		return errors.New("a condition of one region that does not ask the others")
+		return errors.New("a limit without regions cannot set what happens when its share runs out")
 	case len(c.Regions) == 0:
 		return nil
 	case len(c.Regions) > quota.MaxRegions:
-		return fmt.Errorf("%d regions, at most %d are allowed", len(c.Regions), quota.MaxRegions)
+		return fmt.Errorf("%d regions, but the limit is %d", len(c.Regions), quota.MaxRegions)
 	case c.Period.Unit == quota.NoUnit || c.Meter || c.InFlight || c.Fixed:
-		return errors.New("regions of a condition without a calendar window or without a maximum")
+		return errors.New("a limit with regions needs a calendar window and a limit value")
 	}
 	for i, r := range c.Regions {
 		fault := RegionFault(r.Name)
@@ -69,9 +69,9 @@ func checkRegions(c *quota.Limit) error {
 		case fault != "":
 			return fmt.Errorf("the region %q: %s", r.Name, fault)
 		case r.Weight < 1 || r.Weight > quota.MaxWeight:
-			return fmt.Errorf("the region %q has the weight %d, must be 1 to %d", r.Name, r.Weight, quota.MaxWeight)
+			return fmt.Errorf("region %q has weight %d, but it must be 1 to %d", r.Name, r.Weight, quota.MaxWeight)
 		case i > 0 && cmp.Compare(c.Regions[i-1].Name, r.Name) >= 0:
-			return errors.New("regions are not in the order of their names")
+			return errors.New("regions are not sorted by name")
 		}
 	}
 	return nil
@@ -91,9 +91,9 @@ func (f *Offer) Check() error {
 	case f == nil:
 		return nil
 	case len(f.APIs) > MaxProductAPIs:
-		return fmt.Errorf("%d APIs, at most %d are allowed", len(f.APIs), MaxProductAPIs)
+		return fmt.Errorf("%d APIs, but the limit is %d", len(f.APIs), MaxProductAPIs)
 	case (f.Issuer == "") != (f.Claim == ""):
-		return fmt.Errorf("the issuer %q with the claim %q", f.Issuer, f.Claim)
+		return fmt.Errorf("invalid issuer %q or claim %q", f.Issuer, f.Claim)
 	}
 	for _, api := range f.APIs {
 		if err := CheckLength("API", len(api), 1, MaxKeyBytes); err != nil {
@@ -109,13 +109,13 @@ func (f *Offer) Check() error {
 // CheckPublicURLs returns an error if the list exceeds its size limits or contains a duplicate.
 func CheckPublicURLs(list []string) error {
 	if len(list) > MaxPublicURLs {
-		return fmt.Errorf("%d public URLs, at most %d are allowed", len(list), MaxPublicURLs)
+		return fmt.Errorf("%d public URLs, but the limit is %d", len(list), MaxPublicURLs)
 	}
 	seen := map[string]bool{}
 	for _, u := range list {
 		location := LocationOf(u)
 		if location == "" || seen[location] {
-			return errors.New("a public URL is empty, or stands there twice")
+			return errors.New("a public URL is empty or duplicated")
 		}
 		seen[location] = true
 		if err := CheckLength("public URL", len(u), 1, MaxPublicURLBytes); err != nil {
@@ -136,7 +136,7 @@ func (d *Domain) PublicURLStrings() (list []string) {
 // CheckLimits returns an error if a limit is out of range, or if two limits would share a counter.
 func CheckLimits(list []quota.Limit) error {
 	if len(list) > MaxLimits {
-		return fmt.Errorf("%d conditions, at most %d are allowed", len(list), MaxLimits)
+		return fmt.Errorf("%d limits, but the limit is %d", len(list), MaxLimits)
 	}
 	seen := make(map[quota.LimitName]bool, len(list))
 	for i := range list {
@@ -146,7 +146,7 @@ func CheckLimits(list []quota.Limit) error {
 			return err
 		}
 		if seen[name] {
-			return fmt.Errorf("two conditions of %q have the resetTimeSeconds %d, the period %v, by %q, shadow %v and inFlight %v", c.Endpoint, c.ResetSeconds, c.Period, c.By, c.Shadow, c.InFlight)
+			return fmt.Errorf("two limits of %q have the same resetTimeSeconds %d, period %v, by %q, shadow %v and inFlight %v", c.Endpoint, c.ResetSeconds, c.Period, c.By, c.Shadow, c.InFlight)
 		}
 		seen[name] = true
 	}
@@ -156,37 +156,37 @@ func CheckLimits(list []quota.Limit) error {
 func checkLimit(c *quota.Limit) error {
 	switch {
 	case len(c.Endpoint) > MaxEndpointBytes:
-		return fmt.Errorf("an endpoint of %d bytes, at most %d are allowed", len(c.Endpoint), MaxEndpointBytes)
+		return fmt.Errorf("a route has %d bytes, but at most %d are allowed", len(c.Endpoint), MaxEndpointBytes)
 	case c.Meter && (c.Max != quota.MeterMax || !c.IsRecorded() || c.Shadow || len(c.Plans) > 0 || len(c.Alerts) > 0):
-		return errors.New("a meter with a maximum, a short window, plans or alerts")
+		return errors.New("a meter cannot have a limit, a short window, plans or alerts")
 	case !c.Meter && (c.Max < 1 || c.Max > MaxQuota):
 		return fmt.Errorf("maxUsageQuota is %d, must be 1 to %d", c.Max, uint64(MaxQuota))
 	case c.InFlight && (c.Most() > MaxInFlight || c.Wait > MaxWaitMillis):
-		return fmt.Errorf("%d calls in flight, which wait %d ms: at most %d and %d are allowed", c.Most(), c.Wait, MaxInFlight, MaxWaitMillis)
+		return fmt.Errorf("a concurrency limit of %d with a wait of %d ms: at most %d and %d are allowed", c.Most(), c.Wait, MaxInFlight, MaxWaitMillis)
 	case c.InFlight && (c.ResetSeconds != 0 || c.Period != quota.Period{} || c.Fixed || !c.AfterAuth || len(c.Alerts) > 0):
-		return errors.New("calls in flight with a window, alerts or a place before authentication")
+		return errors.New("a concurrency limit cannot have a window or alerts, or run before authentication")
 	case (c.InFlight || c.Fixed) && (c.AdmittedOnly || c.CountsRequests):
 		return errors.New("only a quota can ignore rejected requests or costs")
 	case !c.InFlight && (c.Wait != 0 || c.Uncounted):
-		return errors.New("a quota whose calls wait for places")
+		return errors.New("only a concurrency limit can make requests wait")
 	case !c.InFlight && c.Period.Unit == quota.NoUnit && (c.ResetSeconds < 1 || c.ResetSeconds > MaxResetSeconds || c.Period.Zone != ""):
 		return fmt.Errorf("resetTimeSeconds is %d, must be 1 to %d", c.ResetSeconds, MaxResetSeconds)
 	case c.Period.Unit != quota.NoUnit && (c.ResetSeconds != 0 || c.Period.Zone == ""):
-		return fmt.Errorf("a period of the zone %q, with resetTimeSeconds %d", c.Period.Zone, c.ResetSeconds)
+		return fmt.Errorf("invalid period in time zone %q with resetTimeSeconds %d", c.Period.Zone, c.ResetSeconds)
 	case c.Fixed && c.ResetSeconds == 0:
-		return errors.New("a fixed window without a length")
+		return errors.New("a fixed window needs a length")
 	case (c.By == quota.ByAll) != (c.MaxCallers == 0):
 		return fmt.Errorf("by %q with maxCallers %d", c.By, c.MaxCallers)
 	case c.By == quota.ByAll && (len(c.Plans) > 0 || c.PlanClaim != ""):
-		return fmt.Errorf("%d plans of no callers", len(c.Plans))
+		return fmt.Errorf("%d plans on a limit that is not per caller", len(c.Plans))
 	}
 	byName := func(a, b quota.Plan) int { return cmp.Compare(a.Name, b.Name) }
 	if !slices.IsSortedFunc(c.Plans, byName) || len(slices.CompactFunc(slices.Clone(c.Plans), func(a, b quota.Plan) bool { return a.Name == b.Name })) != len(c.Plans) {
-		return errors.New("plans are not in the order of their names")
+		return errors.New("plans are not sorted by name")
 	}
 	for i, percent := range c.Alerts {
 		if percent < 1 || percent > 100 || i > 0 && percent <= c.Alerts[i-1] {
-			return fmt.Errorf("alerts %v: must be 1 to 100 and rise", c.Alerts)
+			return fmt.Errorf("alerts %v: must be ascending, from 1 to 100", c.Alerts)
 		}
 	}
 	return checkRegions(c)
@@ -201,7 +201,7 @@ func isPlain(list []quota.Limit) bool {
 // value in the error message.
 func CheckLength(what string, n, least, most int) error {
 	if n < least || n > most {
-		return fmt.Errorf("%s has %d bytes, must have %d to %d", what, n, least, most)
+		return fmt.Errorf("%s has %d bytes, but must have %d to %d", what, n, least, most)
 	}
 	return nil
 }
@@ -210,14 +210,14 @@ func CheckLength(what string, n, least, most int) error {
 func (d *Draft) Check() error {
 	endpoints := error(nil)
 	if d.Endpoints < 0 || d.Endpoints > MaxEndpoints {
-		endpoints = fmt.Errorf("%d endpoints, must be 0 to %d", d.Endpoints, MaxEndpoints)
+		endpoints = fmt.Errorf("%d routes, must be 0 to %d", d.Endpoints, MaxEndpoints)
 	}
 	return cmp.Or(
 		CheckLength("key", len(d.Key), 1, MaxKeyBytes),
 		CheckLength("name", len(d.Name), 0, MaxNameBytes),
 		endpoints,
 		CheckLength("document", len(d.Document), 1, MaxDocumentBytes),
-		CheckLength("document before it was compressed", d.Size, 0, MaxDocumentBytes),
+		CheckLength("uncompressed document", d.Size, 0, MaxDocumentBytes),
 		CheckLimits(d.Limits),
 		CheckPublicURLs(d.PublicURLs),
 		d.Offer.Check(),

@@ -208,7 +208,7 @@ func RegionFault(name string) string {
 		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '-' && r != '_' && r != '.'
 	}
 	if len(name) < 1 || len(name) > MaxRegionBytes || strings.ContainsFunc(name, isOther) {
-		return fmt.Sprintf("a region has a name of 1 to %d letters, digits, -, _ and .", MaxRegionBytes)
+		return fmt.Sprintf("a region name must be 1 to %d letters, digits, -, _ or .", MaxRegionBytes)
 	}
 	return ""
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// SpellLimit describes a limit in words, such as "100 a minute, all callers together". most is the value to
+// SpellLimit describes a limit in words, such as "100 per minute, shared by all callers". most is the value to
 // show, which may be that of a plan.
 func SpellLimit(l *quota.Limit, most uint64) string {
 	text := strconv.FormatUint(most, 10)
@@ -18,13 +18,13 @@ func SpellLimit(l *quota.Limit, most uint64) string {
 	case l.InFlight:
 		text += " at a time"
 	case p.Unit != quota.NoUnit:
-		text += fmt.Sprintf(" a calendar %s in %s", p.Unit, p.Zone)
+		text += fmt.Sprintf(" per calendar %s in %s", p.Unit, p.Zone)
 	default:
 		text += " " + spellWindow(l.ResetSeconds)
 	}
 	switch l.By {
 	case quota.ByAll:
-		text += ", all callers together"
+		text += ", shared by all callers"
 	case quota.ByIP:
 		text += ", per IP address"
 	default:
@@ -46,17 +46,17 @@ func spellWindow(seconds uint32) string {
 	const minute, hour, day = 60, 3600, 86_400
 	switch {
 	case seconds == 1:
-		return "a second"
+		return "per second"
 	case seconds == minute:
-		return "a minute"
+		return "per minute"
 	case seconds == hour:
-		return "an hour"
+		return "per hour"
 	case seconds > day && seconds%day == 0:
-		return fmt.Sprintf("in %d days", seconds/day)
+		return fmt.Sprintf("per %d days", seconds/day)
 	case seconds%hour == 0:
-		return fmt.Sprintf("in %d hours", seconds/hour)
+		return fmt.Sprintf("per %d hours", seconds/hour)
 	case seconds%minute == 0:
-		return fmt.Sprintf("in %d minutes", seconds/minute)
+		return fmt.Sprintf("per %d minutes", seconds/minute)
 	}
-	return fmt.Sprintf("in %d seconds", seconds)
+	return fmt.Sprintf("per %d seconds", seconds)
 }

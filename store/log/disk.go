@@ -16,7 +16,7 @@ const diskPoll = 100 * time.Millisecond
 
 // ErrDiskHung means that a write on the leader took longer than Config.DiskTimeout. A leader cannot commit
 // without its disk, yet raft does not step down (hashicorp/raft#503, #666), so the process must exit.
-var ErrDiskHung = errors.New("the disk does not answer")
+var ErrDiskHung = errors.New("the disk is unresponsive")
 
 // Failed delivers an error when this node cannot continue: ErrDiskHung, a write error, or the error passed to
 // Fail. Close closes the channel.
@@ -122,14 +122,14 @@ func (l *Log) watchDisk() {
 		}
 		why := l.DiskSlow()
 		if why != "" && l.IsLeader() && l.otherVoters() {
-			l.Fail(fmt.Errorf("%w: %s, while this node leads", ErrDiskHung, why))
+			l.Fail(fmt.Errorf("%w: %s, while this node is the leader", ErrDiskHung, why))
 			return
 		}
 		switch {
 		case why != "" && !reported:
-			l.cfg.Logger.Warn("the disk does not answer: this node applies nothing until it does", "dataDir", l.cfg.Dir, "diskTimeoutSeconds", l.cfg.DiskTimeout.Seconds())
+			l.cfg.Logger.Warn("the disk is unresponsive; this node cannot apply log entries until it recovers", "dataDir", l.cfg.Dir, "diskTimeoutSeconds", l.cfg.DiskTimeout.Seconds())
 		case why == "" && reported:
-			l.cfg.Logger.Info("the disk answers again", "dataDir", l.cfg.Dir)
+			l.cfg.Logger.Info("the disk has recovered", "dataDir", l.cfg.Dir)
 		}
 		reported = why != ""
 	}

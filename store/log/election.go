@@ -234,7 +234,7 @@ func (l *Log) electEarly(b endedConn) {
 	if leader, _ := l.Leader(); leader != b.from || l.raft.State() != raft.Follower || l.raft.LastContact().After(b.at) {
 		return
 	}
-	l.cfg.Logger.Info("the leader's connection has ended and nothing comes of it: an election begins", "leader", b.from)
+	l.cfg.Logger.Info("lost the connection to the leader; starting an election", "leader", b.from)
 	l.earlyElections.Inc()
 	l.setElectionTimeout(usual / 2)
 	l.sleep(2 * usual) // long enough to elect a leader
@@ -265,7 +265,7 @@ func (l *Log) reload(r *raft.Raft, change func(*raft.ReloadableConfig)) {
 	conf := r.ReloadableConfig()
 	change(&conf)
 	if err := r.ReloadConfig(conf); err != nil { // unreachable, since all values are within raft's limits
-		l.cfg.Logger.Error("could not change how raft runs", "error", err)
+		l.cfg.Logger.Error("cannot reload the Raft configuration", "error", err)
 	}
 }
 
@@ -390,7 +390,7 @@ func (l *Log) watchFollowers() {
 		newlyStalled, stalled := seen.update(time.Now(), l.Term(), l.raft.LastIndex(), others, l.replication.progress)
 		l.stalled.Store(int64(stalled))
 		for _, id := range newlyStalled {
-			l.cfg.Logger.Warn("a member answers but takes no entries: it gets a new connection", "member", string(id),
+			l.cfg.Logger.Warn("a member responds but accepts no log entries; reconnecting", "member", string(id),
 				"matchIndex", l.replication.progress(id, l.Term()).matched, "lastIndex", l.raft.LastIndex(), "stalledSeconds", stallTime.Seconds())
 			l.network.reset(string(id))
 		}

@@ -130,7 +130,7 @@ func Open(cfg Config) (*Log, error) {
 	}
 	l := &Log{
 		cfg: cfg, timings: newTimings(),
-		earlyElections: prometheus.NewCounter(prometheus.CounterOpts{Name: "tollgate_raft_early_elections_total", Help: "Elections that the node started before --election-timeout, because its connection to the leader ended."}),
+		earlyElections: prometheus.NewCounter(prometheus.CounterOpts{Name: "tollgate_raft_early_elections_total", Help: "Elections that this node started before --election-timeout because its connection to the leader closed."}),
 		observed:       make(chan raft.Observation, 64),
 		leaderMoved:    make(chan struct{}, 1),
 		closed:         make(chan struct{}),
@@ -239,9 +239,9 @@ func (l *Log) Bootstrap() error {
 		ID: raft.ServerID(l.cfg.ID), Address: raft.ServerAddress(l.cfg.Address),
 	}}}).Error()
 	if errors.Is(err, raft.ErrCantBootstrap) {
-		return errors.New("this node has state already: a cluster is founded once, from an empty data directory")
+		return errors.New("this node already has state: a cluster can only be created from an empty data directory")
 	} else if err != nil {
-		return fmt.Errorf("founding the cluster: %w", err)
+		return fmt.Errorf("creating the cluster: %w", err)
 	}
 	l.electAlone()
 	return nil
@@ -432,7 +432,7 @@ var (
 	// ErrNotLeader means that this node is not the leader, so nothing was proposed.
 	ErrNotLeader = errors.New("this node is not the leader")
 	// ErrNoLeader means that no leader is known, so nothing was proposed.
-	ErrNoLeader = errors.New("the cluster has no leader now")
+	ErrNoLeader = errors.New("the cluster currently has no leader")
 	// ErrUnknownOutcome means that a command may or may not be applied, because this node lost leadership or
 	// timed out.
 	ErrUnknownOutcome = errors.New("the outcome is unknown: leadership was lost or time ran out with the command under way")

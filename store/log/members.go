@@ -105,7 +105,7 @@ func (l *Log) Transfer(to *Server) error {
 		time.Sleep(commitTimeout) // a new leader may not have heard from anyone yet
 	}
 	if next == nil {
-		return errors.New("leadership transfer: no such voter has answered lately")
+		return errors.New("leadership transfer: no suitable voter has responded recently")
 	}
 	err := l.raft.LeadershipTransferToServer(next.ID, next.Address).Error()
 	switch {
@@ -170,7 +170,7 @@ func (r recovering) Snapshot() io.WriterTo {
 // The node's id may be empty, except for data from release 2b1396f, which does not store it.
 func Recover(dir, id string, m Machine, logger *slog.Logger, prepare func(Recovered) ([]Server, error), finish func()) (found Recovered, err error) {
 	if bolt, walled := enginesIn(dir); !bolt && !walled {
-		return found, fmt.Errorf("there is no node's data in %s", dir)
+		return found, fmt.Errorf("%s contains no node data", dir)
 	}
 	db, err := openEngine(dir, "", nil, logger)
 	if err != nil {
@@ -190,7 +190,7 @@ func Recover(dir, id string, m Machine, logger *slog.Logger, prepare func(Recove
 	}
 	owner, err := get(db, keyNodeID)
 	if err != nil {
-		return found, fmt.Errorf("reading whose data it is: %w", err)
+		return found, fmt.Errorf("reading the node ID: %w", err)
 	}
 	if found.ID, found.stable = string(owner), db; found.ID == "" {
 		found.ID = id
@@ -262,10 +262,10 @@ func (r *Recovered) read(db engine, snaps raft.SnapshotStore) error {
 		for _, m := range r.Before {
 			ids = append(ids, m.ID)
 		}
-		return fmt.Errorf("the data does not tell which node it belongs to, as an early release wrote it: give the node's ID by --id; the members are %s", strings.Join(ids, ", "))
+		return fmt.Errorf("the data was written by an early release and has no node ID: pass it with --id; the members are %s", strings.Join(ids, ", "))
 	}
 	if r.Address == "" {
-		return fmt.Errorf("node %s is no member of its cluster any more: another node is to recover it", r.ID)
+		return fmt.Errorf("node %s is no longer a member of its cluster: recover from another node", r.ID)
 	}
 	return nil
 }

@@ -187,7 +187,7 @@ type peerProgress struct {
 // retryInterval is the delay between attempts to reach a member.
 const retryInterval = 50 * time.Millisecond
 
-var errOtherTerm = errors.New("a heartbeat does not begin a term: an entry must come first")
+var errOtherTerm = errors.New("a heartbeat cannot begin a term: an entry must come first")
 
 // SetHeartbeatHandler implements raft.Transport. Raft handles heartbeats outside its main goroutine. When a
 // suspended leader resumes, a heartbeat from its successor can therefore change the term while the old leader

@@ -196,7 +196,7 @@ func (l *Log) watchBounds() {
 		}
 		if err := l.Snapshot(); err != nil {
 			if l.raft.State() != raft.Shutdown {
-				l.cfg.Logger.Warn("the log has grown by its bound, but no snapshot could be taken; this is tried again", "error", err)
+				l.cfg.Logger.Warn("the log has reached its size threshold, but the snapshot failed; retrying", "error", err)
 			}
 			continue
 		}

@@ -190,7 +190,7 @@ func copyLog(dst, src engine, keys [][]byte, to Engine, logger *slog.Logger) err
 			return fmt.Errorf("%s: %w", key, err)
 		}
 	}
-	logger.Info("the log is moved", "to", to, "firstIndex", first, "lastIndex", last)
+	logger.Info("migrated the Raft log", "to", to, "firstIndex", first, "lastIndex", last)
 	return nil
 }
 
@@ -276,7 +276,7 @@ func checkNotTruncated(path string) error {
 	return db.View(func(tx *bbolt.Tx) error {
 		info, err := os.Stat(path)
 		if err == nil && info.Size() < tx.Size() {
-			err = fmt.Errorf("the file is cut off: it has %d bytes, must have %d or more", info.Size(), tx.Size())
+			err = fmt.Errorf("the file is truncated: it has %d bytes, but needs at least %d", info.Size(), tx.Size())
 		}
 		return err
 	})
@@ -315,7 +315,7 @@ func (g *guarded) write(op func() error) error {
 	if err == nil {
 		return nil
 	}
-	err = fmt.Errorf("a write to %s has failed: %w", g.dir, err)
+	err = fmt.Errorf("a write to %s failed: %w", g.dir, err)
 	if g.failed.CompareAndSwap(nil, &err) {
 		g.fail(err)
 	}
@@ -378,7 +378,7 @@ func (l *Log) readStable() error {
 	if n == 0 && !l.fresh {
 		// The log is missing but the snapshots are not, so this node has forgotten its vote. Its incarnation
 		// would also restart at 1, and the cluster would discard its quota batches as stale.
-		return fmt.Errorf("%s is lost, but there are snapshots beside it: put it back, or let this node leave and start from an empty directory", filepath.Join(l.cfg.Dir, boltFile))
+		return fmt.Errorf("%s is missing, but its snapshots exist: restore it, or remove this node from the cluster and start it with an empty directory", filepath.Join(l.cfg.Dir, boltFile))
 	}
 	return l.setIncarnation(n + 1)
 }
@@ -391,7 +391,7 @@ func (l *Log) readOwner() error {
 		return err
 	}
 	if len(owner) > 0 && string(owner) != l.cfg.ID {
-		return fmt.Errorf("it belongs to node %s: start it with --id %s, or give %s a directory of its own", owner, owner, l.cfg.ID)
+		return fmt.Errorf("it belongs to node %s: start it with --id %s, or give %s its own directory", owner, owner, l.cfg.ID)
 	}
 	return l.db.Set(keyNodeID, []byte(l.cfg.ID))
 }
@@ -433,7 +433,7 @@ func (l *Log) HadOthers() bool {
 		err = l.SetStable(keyHadOthers, stored)
 	}
 	if err != nil {
-		l.cfg.Logger.Error("could not remember that the cluster has other members", "error", err)
+		l.cfg.Logger.Error("cannot record that the cluster has other members", "error", err)
 	}
 	l.hadOthers.Store(stored != nil)
 	return stored != nil

@@ -24,37 +24,37 @@ var gauges = []struct {
 }{
 	{"tollgate_raft_leader", "1 on the leader, 0 on the other nodes.",
 		func(l *Log) float64 { return boolean(l.IsLeader()) }},
-	{"tollgate_raft_leader_known", "1 while the node knows a leader. Without a leader, the cluster decides no quotas.",
+	{"tollgate_raft_leader_known", "1 while the node knows the leader. Without a leader, the cluster cannot decide quotas.",
 		func(l *Log) float64 { id, _ := l.Leader(); return boolean(id != "") }},
-	{"tollgate_raft_term", "Current term; it rises with each election.",
+	{"tollgate_raft_term", "Current Raft term, which increases with each election.",
 		func(l *Log) float64 { return float64(l.Term()) }},
-	{"tollgate_raft_last_contact_seconds", "Time since the node heard from the leader; 0 on the leader, NaN before the first time.",
+	{"tollgate_raft_last_contact_seconds", "Time since the node last heard from the leader: 0 on the leader, and NaN before first contact.",
 		(*Log).lastContact},
-	{"tollgate_raft_last_index", "Newest entry in the log of the node.",
+	{"tollgate_raft_last_index", "Index of the latest entry in the node's Raft log.",
 		func(l *Log) float64 { return float64(l.raft.LastIndex()) }},
-	{"tollgate_raft_commit_index", "Newest log entry that the node knows to be committed.",
+	{"tollgate_raft_commit_index", "Index of the latest log entry that the node knows is committed.",
 		func(l *Log) float64 { return float64(l.raft.CommitIndex()) }},
-	{"tollgate_raft_applied_index", "Newest log entry that the node has taken to apply it.",
+	{"tollgate_raft_applied_index", "Index of the latest log entry passed to the state machine.",
 		func(l *Log) float64 { return float64(l.raft.AppliedIndex()) }},
 	{"tollgate_raft_apply_lag_entries", "Committed log entries that the node has not applied yet.",
 		func(l *Log) float64 { return lag(l.raft.CommitIndex(), l.raft.AppliedIndex()) }},
-	{"tollgate_raft_disk_busy_seconds", "How long the running write to the log has taken; 0 without one. A rising value is a disk that hangs.",
+	{"tollgate_raft_disk_busy_seconds", "Duration so far of the log write in progress, or 0 if there is none. A rising value means that the disk is stalled.",
 		func(l *Log) float64 { return l.disk.busy().Seconds() }},
-	{"tollgate_raft_log_bytes", "Size of the log files. Those of boltdb do not shrink; free space in them is used again.",
+	{"tollgate_raft_log_bytes", "Size of the Raft log files. With boltdb they never shrink, but free space is reused.",
 		func(l *Log) float64 { return float64(logBytes(l.cfg.Dir)) }},
-	{"tollgate_raft_log_since_snapshot_bytes", "Growth of the log since the newest snapshot. A restart reads this part.",
+	{"tollgate_raft_log_since_snapshot_bytes", "Growth of the log since the latest snapshot, which is how much a restart has to replay.",
 		func(l *Log) float64 { index, _ := l.snapshots.latest(); return float64(l.recent.bytesSince(index)) }},
-	{"tollgate_raft_snapshot_index", "Newest log entry in the newest snapshot; 0 without one.",
+	{"tollgate_raft_snapshot_index", "Index of the last log entry in the latest snapshot, or 0 if there is none.",
 		func(l *Log) float64 { index, _ := l.snapshots.latest(); return float64(index) }},
-	{"tollgate_raft_snapshot_bytes", "Size of the newest snapshot.",
+	{"tollgate_raft_snapshot_bytes", "Size of the latest snapshot.",
 		func(l *Log) float64 { _, size := l.snapshots.latest(); return float64(size) }},
-	{"tollgate_raft_snapshot_duration_seconds", "Time to write the newest snapshot; 0 if this process has written none.",
+	{"tollgate_raft_snapshot_duration_seconds", "Time taken to write the latest snapshot, or 0 if this process has not written one.",
 		func(l *Log) float64 { return l.snapshots.duration().Seconds() }},
 }
 
 // followerLag is exported by the leader for each other member.
 var followerLag = prometheus.NewDesc("tollgate_raft_follower_lag_entries",
-	"On the leader: log entries that a member has not confirmed.", []string{"member"}, nil)
+	"Log entries that a member has not acknowledged (leader only).", []string{"member"}, nil)
 
 type timings struct{ commit, fsync prometheus.Histogram }
 
@@ -63,8 +63,8 @@ func newTimings() timings {
 		return prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: prometheus.ExponentialBuckets(0.0005, 2, 14)})
 	}
 	return timings{
-		commit: histogram("tollgate_raft_commit_duration_seconds", "On the leader: time until a new log entry is committed and applied."),
-		fsync:  histogram("tollgate_raft_fsync_duration_seconds", "Time to write log entries to the disk."),
+		commit: histogram("tollgate_raft_commit_duration_seconds", "Time to commit and apply a new log entry (leader only)."),
+		fsync:  histogram("tollgate_raft_fsync_duration_seconds", "Time to write log entries to disk."),
 	}
 }
 

@@ -12,11 +12,11 @@ import (
 
 var (
 	// ErrNoLimit means that the API has no such limit.
-	ErrNoLimit = errors.New("no such condition")
+	ErrNoLimit = errors.New("no such limit")
 	// ErrWindow means that the given window is not the current one, or that no window is open.
 	ErrWindow = errors.New("that window does not run")
 	// ErrShared means that the window cannot be reset because other regions hold some of its units.
-	ErrShared = errors.New("a quota of several regions cannot be reset, because the others keep what they have; add to the maximum instead")
+	ErrShared = errors.New("a multi-region quota cannot be reset, because the other regions keep their counts; adjust the limit instead")
 )
 
 // Target identifies a window, either for an administrative change or in a message to another region.

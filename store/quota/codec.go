@@ -76,7 +76,7 @@ func BatchNode(b []byte) string {
 
 func decodeBatch(b []byte, of *wire.Reader, latest Version) (*Batch, error) {
 	if len(b) > MaxBatchBytes {
-		return nil, fmt.Errorf("quota frame of %d bytes: must be at most %d", len(b), MaxBatchBytes)
+		return nil, fmt.Errorf("quota batch of %d bytes: must be at most %d", len(b), MaxBatchBytes)
 	}
 	r := reader{of}
 	var f *Batch
@@ -89,7 +89,7 @@ func decodeBatch(b []byte, of *wire.Reader, latest Version) (*Batch, error) {
 		f = r.batchFirst()
 	}
 	if err := r.Done(); err != nil {
-		return nil, fmt.Errorf("quota frame: %w", err)
+		return nil, fmt.Errorf("quota batch: %w", err)
 	}
 	return f, nil
 }
@@ -459,7 +459,7 @@ func (r reader) resultThird(stale bool) Result {
 }
 
 // errVersion returns the error for a batch that is too new for its log entry.
-func errVersion(v Version) error { return fmt.Errorf("quota frame of version %d", v) }
+func errVersion(v Version) error { return fmt.Errorf("quota batch of version %d", v) }
 
 // slab allocates many short slices from one larger allocation.
 type slab[T any] struct {

@@ -278,7 +278,7 @@ func (c *counter) hasWindowID(windowID int64) bool {
 }
 
 // giveBack returns n units to the given window. An exhausted window ignores them, because it would otherwise
-// admit a request after rejecting one (guarantee 3 in docs/quotas.md).
+// admit a request after rejecting one (guarantee 3 in docs/concepts/guarantees.md).
 func (c *counter) giveBack(s *State, windowID int64, n uint64) {
 	w := &c.window
 	if !c.running(s.now) || !c.hasWindowID(windowID) || w.phase == Exhausted {

@@ -227,7 +227,7 @@ func (r reader) shares(least uint64) []RegionShare {
 		return RegionShare{r.region("region", 1), uint32(r.Uint("weight", 1, MaxWeight))}
 	})
 	if uint64(len(list)) < least {
-		r.Fail("a shared condition without regions")
+		r.Fail("a shared limit without regions")
 	}
 	return list
 }

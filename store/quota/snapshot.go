@@ -182,7 +182,7 @@ func DecodeState(b []byte, v Version) (*State, error) {
 			break
 		}
 		if s.add(key, d); i > 0 && key <= previous || len(s.rules) != known+len(d.rules) {
-			r.Fail("domain %q does not come after %q, or has a counter that is there already", key, previous)
+			r.Fail("API %q does not come after %q, or has a duplicate counter", key, previous)
 		}
 		previous = key
 	}
@@ -423,7 +423,7 @@ func (r reader) readCallers(of *rule, s *State) {
 			return
 		}
 		if i > 0 && d.compare(last) <= 0 {
-			r.Fail("a caller does not come after the one before")
+			r.Fail("callers are out of order")
 			return
 		}
 		last = d
@@ -432,7 +432,7 @@ func (r reader) readCallers(of *rule, s *State) {
 			c.caller, c.indexed, c.kept = d, c.lastEnd(), amongBusy
 			cs.busy.Load(busyCaller{d, c})
 			if cs.ends.Set(callerEnd{c.indexed, d}); c.rests() {
-				r.Fail("a caller at rest is encoded as a busy one")
+				r.Fail("an idle caller is encoded as a busy one")
 			}
 			continue
 		}
@@ -482,7 +482,7 @@ func (r reader) signatures(s *State) {
 				return
 			}
 			if one.at < before.at || one.at == before.at && one.digest.compare(before.digest) <= 0 {
-				r.Fail("a claim does not come after the one before")
+				r.Fail("used signatures are out of order")
 				return
 			}
 			before = one
@@ -553,7 +553,7 @@ func (r reader) ended(s *State) {
 			return
 		}
 		if s.rules[one.id] != nil || i > 0 && one.id <= last {
-			r.Fail("the retired rule %d is there already, or does not come after the one before", one.id)
+			r.Fail("retired rule %d is duplicated or out of order", one.id)
 			return
 		}
 		last = one.id
@@ -567,7 +567,7 @@ func (r reader) ended(s *State) {
 			return
 		}
 		if s.ruleOf(e.rule) == nil || before != nil && !before.before(e) {
-			r.Fail("an ended window has no rule, or does not come after the one before")
+			r.Fail("an ended window has no rule, or is out of order")
 			return
 		}
 		before = e

@@ -43,7 +43,7 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // errDamaged means that a frame is corrupt or truncated.
-var errDamaged = errors.New("damaged or cut off")
+var errDamaged = errors.New("damaged or truncated")
 
 // encoder encodes frames, and remembers which sources the file has already defined.
 type encoder struct{ sources map[quota.Source]uint64 }

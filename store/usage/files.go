@@ -219,8 +219,8 @@ func (f *Files) Add(b Batch) {
 	}
 	f.pending, f.unwritten = f.enc.batch(f.pending, &b), cmp.Or(f.unwritten, b.Index)
 	if err := f.write(); err != nil && len(f.pending) > mostPending {
-		f.lost = fmt.Errorf("the disk has refused too many of them, and the log gives them again after a restart: %w", err)
-		f.logger.Error("usage records are not written any more; free space and restart the node", "directory", f.dir, "error", err)
+		f.lost = fmt.Errorf("too many writes failed; the records will be replayed from the log after a restart: %w", err)
+		f.logger.Error("stopped writing usage records; free up disk space and restart the node", "directory", f.dir, "error", err)
 		f.pending = nil
 	}
 }
@@ -231,7 +231,7 @@ func (f *Files) write() error {
 		return f.lost
 	}
 	if _, err := f.out.WriteAt(f.pending, f.size); err != nil {
-		f.logger.Error("could not write usage records; the node tries again", "directory", f.dir, "error", err)
+		f.logger.Error("cannot write usage records; retrying", "directory", f.dir, "error", err)
 		return err
 	}
 	f.size += int64(len(f.pending))
@@ -438,7 +438,7 @@ func read(from io.Reader, first location, span Span, onlyFormer bool, visit func
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("%w: stop the node, delete the file, and start the node, which then copies it from another", err)
+			return fmt.Errorf("%w: stop the node, delete the file and start the node again, which copies it from another member", err)
 		}
 		if isBatch && span.From < b.Index && b.Index <= span.To {
 			b.location = location{b.Index, at, sources}

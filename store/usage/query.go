@@ -66,7 +66,7 @@ func ParseGroup(s string) (Group, error) {
 	if name, ok := strings.CutPrefix(s, groupLabel); ok && name != "" {
 		return Group(s), nil
 	}
-	return "", fmt.Errorf("%q is no group: use consumer, endpoint, plan, day, month or label:NAME", s)
+	return "", fmt.Errorf("cannot group by %q: use consumer, endpoint, plan, day, month or label:NAME", s)
 }
 
 // byConsumer reports whether the grouping requires per-consumer records.
@@ -89,7 +89,7 @@ type Sum struct {
 const MaxSums = 1 << 20
 
 // ErrManySums means that there are more than MaxSums groups.
-var ErrManySums = errors.New("more than a million groups: choose a shorter time, or another group")
+var ErrManySums = errors.New("more than a million groups: choose a shorter time range or a different grouping")
 
 // Sums is the result of Files.Sum.
 type Sums struct {

@@ -133,9 +133,9 @@ func plain(err error) error {
 	var at *net.OpError
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return fmt.Errorf("no answer within %v", silence)
+		return fmt.Errorf("no response within %v", silence)
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE): // which one we get depends on timing
-		return errors.New("the other end closed the connection")
+		return errors.New("the peer closed the connection")
 	case errors.As(err, &at):
 		return at.Err
 	}
@@ -178,7 +178,7 @@ func (c *regionConn) watch(ctx context.Context, onHeartbeat func(time.Duration))
 			c.leave(plain(err))
 			return
 		case time.Since(begin)-time.Duration(c.heard.Load()) > silence:
-			c.leave(fmt.Errorf("no sign of life for %v", silence))
+			c.leave(fmt.Errorf("no heartbeat for %v", silence))
 			return
 		}
 		select {
@@ -240,7 +240,7 @@ func (c *regionConn) request(ctx context.Context, method string, message []byte)
 		c.cluster.Store(resp.Header.Get(clusterHeader))
 		response, err := io.ReadAll(io.LimitReader(resp.Body, MaxMessageBytes+1))
 		if err == nil && len(response) > MaxMessageBytes {
-			err = &rejection{fmt.Sprintf("the answer has more than %d bytes", MaxMessageBytes)}
+			err = &rejection{fmt.Sprintf("the response is larger than %d bytes", MaxMessageBytes)}
 		}
 		return response, err
 	}

@@ -52,7 +52,7 @@ type Config struct {
 }
 
 // ErrAskAnother means that this node can't respond right now, but another node in its region might.
-var ErrAskAnother = errors.New("another node of the region may be able to answer")
+var ErrAskAnother = errors.New("another node in the region may be able to respond")
 
 // Links connects a node to the other regions. It is safe for concurrent use.
 type Links struct {
@@ -111,7 +111,7 @@ func Open(cfg Config) (*Links, error) {
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			_, _, err := authority.Verify(cs.PeerCertificates)
 			if errors.As(err, new(x509.UnknownAuthorityError)) { // the standard message doesn't say how to fix this
-				return errors.New("the other end has another link key: all regions need the same --link-key-file")
+				return errors.New("the peer has a different link key: all regions need the same --link-key-file")
 			}
 			return err
 		},
@@ -153,14 +153,14 @@ func (l *Links) Send(ctx context.Context, region string, message []byte) ([]byte
 		return nil, fmt.Errorf("region %s is unknown here: start the nodes of region %s with --link %s=URL", region, l.cfg.Region, region)
 	}
 	if len(message) > MaxMessageBytes {
-		return nil, fmt.Errorf("region %s: the message has %d bytes, can have at most %d", region, len(message), MaxMessageBytes)
+		return nil, fmt.Errorf("region %s: the message has %d bytes, but the limit is %d", region, len(message), MaxMessageBytes)
 	}
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	defer context.AfterFunc(l.ctx, cancel)()
 	response, err := p.send(ctx, message)
 	if l.ctx.Err() != nil {
-		err = errors.New("this node stops")
+		err = errors.New("this node is stopping")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("region %s: %w", region, err)
@@ -226,7 +226,7 @@ func (l *Links) serve(secure *tls.Config) {
 	l.server.Protocols.SetHTTP2(true)
 	l.wg.Go(func() {
 		if err := l.server.ServeTLS(l.cfg.Listener, "", ""); !errors.Is(err, http.ErrServerClosed) {
-			l.cfg.Logger.Error("the port for other regions has failed", "address", l.cfg.Listener.Addr(), "error", err)
+			l.cfg.Logger.Error("the region link listener failed", "address", l.cfg.Listener.Addr(), "error", err)
 		}
 	})
 }
@@ -244,7 +244,7 @@ func (l *Links) from(w http.ResponseWriter, r *http.Request) *remoteRegion {
 	w.Header().Set(clusterHeader, l.cfg.Cluster())
 	switch {
 	case from == own:
-		fail(w, http.StatusMisdirectedRequest, "both ends belong to region %s: give each region a --region of its own, and correct --link %s", own, to)
+		fail(w, http.StatusMisdirectedRequest, "both ends belong to region %s: give each region its own --region, and correct --link %s", own, to)
 	case to != own:
 		fail(w, http.StatusMisdirectedRequest, "the node belongs to region %s, not to %s: correct --link %s", own, to, to)
 	case p == nil:
@@ -253,7 +253,7 @@ func (l *Links) from(w http.ResponseWriter, r *http.Request) *remoteRegion {
 		// Two regions with the same name would send contradictory statements, and this region would end up
 		// revoking the shares of both.
 		p.meet(asking, linked)
-		fail(w, http.StatusForbidden, "two clusters are called region %s: %s, which asks, and %s, to which region %s has a link: give each a --region of its own, or stop the one that is replaced",
+		fail(w, http.StatusForbidden, "two clusters are named region %s: %s, which sent this request, and %s, to which region %s is linked: give each its own --region, or stop the one that was replaced",
 			from, asking, linked, own)
 	default:
 		p.asked()
@@ -293,7 +293,7 @@ func (l *Links) respond(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		fail(w, statusRejected, "%v", err)
 	case len(response) > MaxMessageBytes:
-		fail(w, statusRejected, "the answer has %d bytes, can have at most %d", len(response), MaxMessageBytes)
+		fail(w, statusRejected, "the response has %d bytes, but the limit is %d", len(response), MaxMessageBytes)
 	default:
 		_, _ = w.Write(response) // on failure, the sender retries
 	}
@@ -316,7 +316,7 @@ func (a *responding) wrap(h http.HandlerFunc) http.HandlerFunc {
 		a.mu.Lock()
 		if a.closed {
 			a.mu.Unlock()
-			fail(w, http.StatusServiceUnavailable, "the node stops")
+			fail(w, http.StatusServiceUnavailable, "the node is stopping")
 			return
 		}
 		a.wg.Add(1)
@@ -358,11 +358,11 @@ var (
 	messagesDesc = prometheus.NewDesc("tollgate_link_messages_total",
 		"Messages that the node has sent to another region.", []string{"region"}, nil)
 	failuresDesc = prometheus.NewDesc("tollgate_link_failures_total",
-		"Messages to another region that got no answer.", []string{"region"}, nil)
+		"Messages to another region that got no response.", []string{"region"}, nil)
 	roundTripDesc = prometheus.NewDesc("tollgate_link_round_trip_seconds",
-		"Time that the newest greeting of another region took; 0 if there was none.", []string{"region"}, nil)
+		"Round-trip time of the latest heartbeat to another region, or 0 if there has been none.", []string{"region"}, nil)
 	contactDesc = prometheus.NewDesc("tollgate_link_last_contact_seconds",
-		"Unix time of the newest message or answer from another region; 0 if there was none.", []string{"region"}, nil)
+		"Unix time of the latest message or response from another region, or 0 if there has been none.", []string{"region"}, nil)
 )
 
 // Describe implements prometheus.Collector.

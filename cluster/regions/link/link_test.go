@@ -196,9 +196,9 @@ func TestWrongLinks(t *testing.T) {
 		want []string
 	}{
 		"another region":              {urlOf(ap), []string{"belongs to region ap, not to us", "correct --link us"}},
-		"the same name":               {urlOf(same), []string{"both ends belong to region eu", "--region of its own"}},
+		"the same name":               {urlOf(same), []string{"both ends belong to region eu", "its own --region"}},
 		"a region without this one":   {urlOf(us), []string{"region us does not know region eu", "--link eu=URL"}},
-		"a region with another key":   {urlOf(other), []string{"the other end has another link key: all regions need the same --link-key-file"}},
+		"a region with another key":   {urlOf(other), []string{"the peer has a different link key: all regions need the same --link-key-file"}},
 		"a port where nobody listens": {urlOf(closed), []string{"refused"}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -241,11 +241,11 @@ func TestTwoClustersOfOneName(t *testing.T) {
 
 	second := open(t, Config{Region: "eu", Cluster: id("c-new"), Peers: map[string][]string{"us": {urlOf(us)}}})
 	for range 2 {
-		if _, err := send(t, second, "us", "m"); err == nil || !strings.Contains(err.Error(), "two clusters are called region eu: c-new, which asks, and c-old, to which region us has a link") {
+		if _, err := send(t, second, "us", "m"); err == nil || !strings.Contains(err.Error(), "two clusters are named region eu: c-new, which sent this request, and c-old, to which region us is linked") {
 			t.Errorf("the second cluster: %v", err)
 		}
 	}
-	if got := log.String(); strings.Count(got, "two clusters have the name of one region") != 1 || !strings.Contains(got, "refused=c-new linked=c-old") {
+	if got := log.String(); strings.Count(got, "two clusters have the same region name; rejecting the one that") != 1 || !strings.Contains(got, "refused=c-new linked=c-old") {
 		t.Errorf("the log is\n%s", got)
 	}
 	if _, err := send(t, first, "us", "m"); err != nil {
@@ -278,10 +278,10 @@ func TestLargeMessages(t *testing.T) {
 	if n := slow.conns.Load(); n != 1 {
 		t.Errorf("it took %d connections", n)
 	}
-	if _, err := l.Send(t.Context(), "us", append(message, 'm')); err == nil || !strings.Contains(err.Error(), "at most 4194304") {
+	if _, err := l.Send(t.Context(), "us", append(message, 'm')); err == nil || !strings.Contains(err.Error(), "the limit is 4194304") {
 		t.Errorf("a larger message: %v", err)
 	}
-	if _, err := send(t, l, "us", "more"); err == nil || !strings.Contains(err.Error(), "the answer has 4194305 bytes") {
+	if _, err := send(t, l, "us", "more"); err == nil || !strings.Contains(err.Error(), "the response has 4194305 bytes") {
 		t.Errorf("a larger answer: %v", err)
 	}
 }

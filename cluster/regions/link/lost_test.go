@@ -152,7 +152,7 @@ func TestClose(t *testing.T) {
 	for _, c := range []struct {
 		closes *Links
 		want   string
-	}{{us, urlOf(ln)}, {eu, "this node stops"}} {
+	}{{us, urlOf(ln)}, {eu, "this node is stopping"}} {
 		go func() {
 			_, err := send(t, eu, "us", "m")
 			errs <- err
@@ -192,7 +192,7 @@ func TestLogOfLoss(t *testing.T) {
 	eventually(t, "the address was tried some times", func() bool { return way.conns.Load() > 2 })
 	way.closed.Store(false)
 	eventually(t, "the region answers", func() bool { return l.Contacts()[0].RoundTrip > 0 })
-	if got := log.String(); strings.Count(got, "\n") != 2 || !strings.Contains(got, "does not answer") || !strings.Contains(got, "connected to another region") {
+	if got := log.String(); strings.Count(got, "\n") != 2 || !strings.Contains(got, "is unreachable") || !strings.Contains(got, "connected to another region") {
 		t.Errorf("the log is\n%s", got)
 	}
 }

@@ -95,7 +95,7 @@ func (p *remoteRegion) run(ctx context.Context) {
 		moved = c != nil && errors.As(err, new(*elsewhere))
 		if why := err.Error(); !moved && len(logged[at]) < maxReasons && !slices.Contains(logged[at], why) {
 			logged[at] = append(logged[at], why)
-			p.logger.Warn("a node of another region does not answer", "region", p.region, "url", url, "error", err)
+			p.logger.Warn("a node in another region is unreachable", "region", p.region, "url", url, "error", err)
 		}
 		problems[at] = err
 		if failed++; failed < len(p.urls) {
@@ -182,7 +182,7 @@ func (p *remoteRegion) send(ctx context.Context, message []byte) (response []byt
 	case p.sending <- struct{}{}:
 		defer func() { <-p.sending }()
 	case <-ctx.Done():
-		return nil, fmt.Errorf("%d other messages are under way: %w", maxMessages, ctx.Err())
+		return nil, fmt.Errorf("%d other messages are in flight: %w", maxMessages, ctx.Err())
 	}
 	defer func() { p.sentOne(err) }()
 	for attempt := 1; ; attempt++ {
@@ -199,9 +199,9 @@ func (p *remoteRegion) send(ctx context.Context, message []byte) (response []byt
 		case ctx.Err() != nil:
 			// The node responds to heartbeats, but may be unable to reach its leader.
 			if time.Since(began) > late && len(p.urls) > 1 {
-				p.leave(c, &elsewhere{"no answer in time"})
+				p.leave(c, &elsewhere{"timed out"})
 			}
-			return nil, fmt.Errorf("%s: no answer in time: %w", c.url, ctx.Err())
+			return nil, fmt.Errorf("%s: timed out: %w", c.url, ctx.Err())
 		case errors.As(err, &final):
 			return nil, fmt.Errorf("%s: %w", c.url, err)
 		}
@@ -253,7 +253,7 @@ func (p *remoteRegion) meet(other, linked string) {
 	p.double = other
 	p.mu.Unlock()
 	if former != other {
-		p.logger.Warn("two clusters have the name of one region: the one without a link is refused; give each a --region of its own",
+		p.logger.Warn("two clusters have the same region name; rejecting the one that is not linked, so give each its own --region",
 			"region", p.region, "refused", other, "linked", linked)
 	}
 }

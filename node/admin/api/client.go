@@ -103,7 +103,7 @@ func (c *Client) Call(ctx context.Context, method, path string, body, response a
 		return err
 	}
 	if err := json.Unmarshal(got.Body, response); err != nil {
-		return fmt.Errorf("the answer of %s %s: %w", method, path, err)
+		return fmt.Errorf("reading the response to %s %s: %w", method, path, err)
 	}
 	return nil
 }
@@ -152,7 +152,7 @@ func (c *Client) roundTrip(ctx context.Context, rq Request) (*response, error) {
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, limit))
 	if err != nil {
-		return nil, &LostError{true, fmt.Errorf("the answer broke off: %w", err)}
+		return nil, &LostError{true, fmt.Errorf("the response was interrupted: %w", err)}
 	}
 	return &response{resp.StatusCode, body, resp.Header}, nil
 }
@@ -260,7 +260,7 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) (int64, error) {
 	}
 	size, err := io.Copy(w, resp.Body)
 	if err != nil {
-		return size, &LostError{true, fmt.Errorf("the backup broke off: %w", err)}
+		return size, &LostError{true, fmt.Errorf("the backup was interrupted: %w", err)}
 	}
 	return size, nil
 }
@@ -299,7 +299,7 @@ func (c *Client) Events(ctx context.Context, tell func(Event) error) error {
 		}
 		var e Event
 		if err := json.Unmarshal([]byte(data), &e); err != nil {
-			return fmt.Errorf("an event: %w", err)
+			return fmt.Errorf("decoding an event: %w", err)
 		}
 		if err := tell(e); err != nil {
 			return err
@@ -308,5 +308,5 @@ func (c *Client) Events(ctx context.Context, tell func(Event) error) error {
 	if ctx.Err() != nil {
 		return nil
 	}
-	return &LostError{true, fmt.Errorf("the stream of events broke off: %w", lines.Err())}
+	return &LostError{true, fmt.Errorf("the event stream was interrupted: %w", lines.Err())}
 }

@@ -45,7 +45,7 @@ func newError(r *response) *Error {
 	return e
 }
 
-// envelope is the error body described in docs/errors.md.
+// envelope is the error body described in docs/reference/errors.md.
 type envelope struct {
 	Header *struct {
 		ResultCode    int    `json:"resultCode"`

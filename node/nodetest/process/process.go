@@ -194,7 +194,7 @@ func (p *Process) Stop(ctx context.Context) error {
 	if exitedCleanly(p.cmd.ProcessState) {
 		return nil
 	}
-	return fmt.Errorf("%s did not stop in good order: %w", p.name, p.Err())
+	return fmt.Errorf("%s did not stop cleanly: %w", p.name, p.Err())
 }
 
 // pollInterval is the delay between Await's attempts, and tryTimeout is the timeout for each.

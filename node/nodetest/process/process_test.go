@@ -39,7 +39,7 @@ func TestStopAtOnce(t *testing.T) {
 func TestStopWrongly(t *testing.T) {
 	p := child(t, "untidy", true)
 	err := p.Stop(t.Context())
-	for _, want := range []string{"the child did not stop in good order", "exit status 3", "lost my files"} {
+	for _, want := range []string{"the child did not stop cleanly", "exit status 3", "lost my files"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("expected an error with %q, got %v", want, err)
 		}

@@ -97,7 +97,7 @@ func peakMemory(pid int) (uint64, error) {
 		return 0, err
 	}
 	if status.VmHWM == 0 {
-		return 0, errors.New("it has no memory any more")
+		return 0, errors.New("the process has released its memory")
 	}
 	return status.VmHWM, nil
 }

@@ -235,7 +235,7 @@ func (p *Pace) Note(n int, waited time.Duration) {
 }
 
 // ErrStopped means that the rest of the body is no longer needed.
-var ErrStopped = errors.New("nobody wants the rest of the body")
+var ErrStopped = errors.New("the rest of the body is no longer needed")
 
 // Upload implements upstream.Source for a body that streams to the backend. It belongs to the client's
 // connection or stream, because the response may be sent before the body ends.

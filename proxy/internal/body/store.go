@@ -7,7 +7,7 @@ import (
 )
 
 // ErrNoMemory means that the memory budget is exhausted.
-var ErrNoMemory = errors.New("the budget for bodies is used up")
+var ErrNoMemory = errors.New("the memory for bodies is exhausted")
 
 // A body starts with small pieces, so that a stalled body uses little memory. It continues with large pieces,
 // so that a long body needs few system calls.

@@ -88,7 +88,7 @@ func (c *Conn) ReadLate(b Buffer) (int, error) {
 
 // ErrSpoken is returned by Ask if the peer had already sent data or closed the connection. In that case,
 // nothing was sent.
-var ErrSpoken = errors.New("the other end has spoken or left before it was asked")
+var ErrSpoken = errors.New("the peer sent data or closed the connection while it was idle")
 
 // Ask sends a request and reads the start of the response into p. It saves a system call, because its first
 // read both verifies that the peer is silent and prepares the wait for the response.

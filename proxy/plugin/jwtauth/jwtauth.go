@@ -191,7 +191,7 @@ func bare(authorization []byte) []byte {
 type Reason uint8
 
 // The possible outcomes, in the order of the checks. Clients see them in the error message (see
-// docs/compatibility.md).
+// docs/reference/toast.md).
 const (
 	// OK means that the token is valid.
 	OK Reason = iota
@@ -406,7 +406,7 @@ func Issue(secretKey, issuer string, ttl time.Duration, now time.Time, extra map
 	for name, value := range extra {
 		switch name {
 		case "exp", "iat", "iss":
-			return "", fmt.Errorf("the claim %s follows from ttl, now and issuer: leave it out", name)
+			return "", fmt.Errorf("the %s claim is derived from ttl, now and issuer: remove it", name)
 		}
 		all[name] = value
 	}
@@ -417,10 +417,10 @@ func Issue(secretKey, issuer string, ttl time.Duration, now time.Time, extra map
 	}
 	token, err := jwt.NewWithClaims(jwt.SigningMethodHS256, all).SignedString([]byte(secretKey))
 	if err != nil {
-		return "", fmt.Errorf("sign the token: %w", err)
+		return "", fmt.Errorf("signing the token: %w", err)
 	}
 	if len(token) > MaxTokenBytes {
-		return "", fmt.Errorf("the token has %d bytes, a gateway takes at most %d: leave claims out", len(token), MaxTokenBytes)
+		return "", fmt.Errorf("the token has %d bytes, but the gateway accepts at most %d: remove some claims", len(token), MaxTokenBytes)
 	}
 	return token, nil
 }

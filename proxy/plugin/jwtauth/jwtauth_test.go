@@ -461,11 +461,11 @@ func TestIssueRejects(t *testing.T) {
 		want   string
 	}{
 		{"", nil, "the secret key is empty"},
-		{secret, map[string]any{"exp": 1}, "the claim exp follows from ttl, now and issuer: leave it out"},
-		{secret, map[string]any{"iat": 1}, "the claim iat follows from ttl, now and issuer: leave it out"},
-		{secret, map[string]any{"iss": "eve"}, "the claim iss follows from ttl, now and issuer: leave it out"},
-		{secret, map[string]any{"x": math.NaN()}, "sign the token: json: unsupported value: NaN"},
-		{secret, map[string]any{"x": strings.Repeat("x", 8000)}, "the token has 10820 bytes, a gateway takes at most 8192: leave claims out"},
+		{secret, map[string]any{"exp": 1}, "the exp claim is derived from ttl, now and issuer: remove it"},
+		{secret, map[string]any{"iat": 1}, "the iat claim is derived from ttl, now and issuer: remove it"},
+		{secret, map[string]any{"iss": "eve"}, "the iss claim is derived from ttl, now and issuer: remove it"},
+		{secret, map[string]any{"x": math.NaN()}, "signing the token: json: unsupported value: NaN"},
+		{secret, map[string]any{"x": strings.Repeat("x", 8000)}, "the token has 10820 bytes, but the gateway accepts at most 8192: remove some claims"},
 	} {
 		token, err := Issue(c.secret, "joe", time.Hour, at, c.extra)
 		if err == nil || err.Error() != c.want || token != "" {

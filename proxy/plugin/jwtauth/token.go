@@ -234,7 +234,7 @@ const lastSecond = 253402300799
 
 var (
 	errNotUTF8 = errors.New("the payload is not UTF-8")
-	errNoDate  = errors.New("a date is no number of seconds since 1970, or is behind the year 9999")
+	errNoDate  = errors.New("a date is not a Unix time, or is after the year 9999")
 )
 
 // numericDate parses an optional NumericDate (RFC 7519 2), including fractions. It rejects dates before 1970.

@@ -70,7 +70,7 @@ func (s *Set) discover(ctx context.Context) (string, error) {
 	}
 	from, err := url.Parse(document.KeysURL)
 	if err != nil || strings.HasPrefix(strings.ToLower(s.source.Issuer), "https:") && from.Scheme != "https" {
-		return "", errors.New("its jwks_uri is no https URL")
+		return "", errors.New("its jwks_uri is not an https URL")
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -91,7 +91,7 @@ func (s *Sets) fetch(ctx context.Context, from string) (*got, error) {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s answers %d", from, resp.StatusCode)
+		return nil, fmt.Errorf("%s returned HTTP %d", from, resp.StatusCode)
 	}
 	text, err := io.ReadAll(resp.Body)
 	if err != nil {
@@ -150,7 +150,7 @@ type boundedBody struct {
 func (b *boundedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if b.left -= n; b.left < 0 {
-		return 0, fmt.Errorf("the answer has more than %d bytes", maxResponse)
+		return 0, fmt.Errorf("the response is larger than %d bytes", maxResponse)
 	}
 	return n, err
 }
@@ -193,7 +193,7 @@ func (s *Set) load() (*jwks.Set, time.Time, error) {
 		err = json.Unmarshal(text, &in)
 	}
 	if err == nil && in.Source != s.source {
-		err = fmt.Errorf("%s is of another provider", s.path())
+		err = fmt.Errorf("%s belongs to another provider", s.path())
 	}
 	if err != nil {
 		return nil, time.Time{}, err

@@ -62,7 +62,7 @@ func New(cfg Config) *Sets {
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	s.failures = prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: "tollgate", Subsystem: "proxy", Name: "key_set_failures_total",
-		Help: "Failed attempts to fetch the keys of an identity provider."}, []string{labelProvider})
+		Help: "Failed attempts to fetch an identity provider's keys."}, []string{labelProvider})
 	if cfg.Dir != "" {
 		removeOld(cfg.Dir)
 	}
@@ -165,7 +165,7 @@ func (s *Set) begin() {
 	}
 	keys, at, err := s.load()
 	if err != nil {
-		s.log.Warn("the stored keys of an identity provider cannot be read", "error", err)
+		s.log.Warn("cannot read an identity provider's stored keys", "error", err)
 	} else if keys != nil {
 		s.keys.Store(keys)
 		s.fresh = at
@@ -268,14 +268,14 @@ func (s *Set) fetch(ctx context.Context) time.Duration {
 	had := s.keys.Load()
 	if had == nil || !had.Equal(got.keys) {
 		s.keys.Store(got.keys)
-		s.log.Info("the keys of an identity provider are new", "keys", got.keys.Len())
+		s.log.Info("an identity provider's keys have changed", "keys", got.keys.Len())
 	}
 	s.mu.Lock()
 	s.fresh, s.failed, s.problem = time.Now(), 0, nil
 	s.mu.Unlock()
 	if s.sets.cfg.Dir != "" {
 		if err := s.save(got.text); err != nil {
-			s.log.Error("the keys of an identity provider cannot be stored", "error", err)
+			s.log.Error("cannot store an identity provider's keys", "error", err)
 		}
 	}
 	return got.lives
@@ -297,7 +297,7 @@ func (s *Set) miss(ctx context.Context, err error) time.Duration {
 	}
 	s.mu.Unlock()
 	if failed&(failed-1) == 0 { // 1, 2, 4, 8, …
-		s.log.Warn("the keys of an identity provider cannot be fetched", "error", err, "attempts", failed, "hasKeys", hasKeys)
+		s.log.Warn("cannot fetch an identity provider's keys", "error", err, "attempts", failed, "hasKeys", hasKeys)
 	}
 	if hasKeys {
 		return minRefresh
@@ -321,7 +321,7 @@ func (s *Set) Problem() error {
 const labelProvider = "provider" // the issuer, or the URL of the keys
 
 var ageDesc = prometheus.NewDesc("tollgate_proxy_key_set_age_seconds",
-	"Time since the node last fetched the keys of an identity provider. Without any keys, time since a domain needs them.", []string{labelProvider}, nil)
+	"Time since the node last fetched an identity provider's keys or, if it has none, since an API first needed them.", []string{labelProvider}, nil)
 
 // Describe implements prometheus.Collector.
 func (s *Sets) Describe(to chan<- *prometheus.Desc) {

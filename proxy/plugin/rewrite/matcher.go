@@ -50,7 +50,7 @@ func newMatcher(expr string) (*matcher, error) {
 		return nil, err
 	}
 	if n := len(program.Inst); n > maxProgram {
-		return nil, fmt.Errorf("compiles to %d instructions, at most %d are allowed: use smaller repetitions", n, maxProgram)
+		return nil, fmt.Errorf("compiles to %d instructions, but the limit is %d: use smaller repetitions", n, maxProgram)
 	}
 	slow, err := regexp.Compile(`\A(?:` + expr + `)\z`)
 	if err != nil {
@@ -186,9 +186,9 @@ func (m *matcher) matchSlowly(s *scratch) bool {
 func (t *translator) escape(rest string) error {
 	switch {
 	case len(rest) < 2:
-		return t.here(`a backslash ends the pattern`)
+		return t.here("the pattern ends with a backslash")
 	case rest[1] >= '1' && rest[1] <= '9':
-		return t.here(`the back-reference \%c: RE2 has none`, rest[1])
+		return t.here(`RE2 does not support the back-reference \%c`, rest[1])
 	case rest[1] == 'Q':
 		// Expand the quoted text so that its percent-escapes are decoded.
 		quoted, _, _ := strings.Cut(rest[2:], `\E`)
@@ -228,7 +228,7 @@ func (t *translator) class(rest string) error {
 			return t.here(`"&&" inside a character class: Java intersects there, RE2 does not; spell the class out`)
 		case rest[i] == '\\':
 			if i++; i < len(rest) && rest[i] >= '1' && rest[i] <= '9' {
-				return t.here(`\%c inside a character class means nothing to Java`, rest[i])
+				return t.here(`\%c is not valid inside a character class in Java`, rest[i])
 			}
 		}
 	}
@@ -269,7 +269,7 @@ func decodeText(s string) (string, error) {
 		case !ok:
 			c = s[i]
 		case c == '/' || c == '\\':
-			return "", errors.New("an encoded slash or backslash matches nothing: the gateway refuses such paths")
+			return "", errors.New("an encoded slash or backslash never matches, because the gateway rejects such paths")
 		default:
 			i += 2
 		}

@@ -63,7 +63,7 @@ func (t *translator) regex(variable bool) error {
 			if variable {
 				return nil
 			}
-			err = t.here(`"}" closes nothing: write \} for the character`)
+			err = t.here(`unmatched "}": write \} for a literal brace`)
 		case '%':
 			err = t.percent(rest)
 		default:
@@ -99,9 +99,9 @@ func (t *translator) open(rest string, variable bool) error {
 		name, _, closed := strings.Cut(name[1:], ">")
 		switch {
 		case !closed:
-			return t.here(`the name of the group is not closed: write (?<name>…)`)
+			return t.here("the group name is not closed: write (?<name>…)")
 		case variable:
-			return t.here(`the group %q has a name inside a variable: names do not nest`, name)
+			return t.here("named group %q is inside a variable, but names cannot be nested", name)
 		}
 		if err := t.name(name); err != nil {
 			return err
@@ -111,7 +111,7 @@ func (t *translator) open(rest string, variable bool) error {
 		return nil
 	}
 	if flags := rest[2:][:flagsLen(rest[2:])]; strings.Contains(flags, "U") {
-		return t.here(`the flag "U" means Unicode classes in Java and lazy matching in RE2: leave it out`)
+		return t.here(`the "U" flag means Unicode classes in Java and lazy matching in RE2: remove it`)
 	}
 	t.copy(2)
 	return nil
@@ -124,7 +124,7 @@ func (t *translator) brace(rest string, variable bool) error {
 		return nil
 	}
 	if variable {
-		return t.here(`"{" inside a variable is no repetition: variables do not nest, and the character is \{`)
+		return t.here(`"{" inside a variable is not a repetition: variables cannot be nested, and a literal brace is \{`)
 	}
 	end := strings.IndexAny(rest, ":}")
 	if end < 0 {
@@ -166,10 +166,10 @@ func (t *translator) variable(name string) error {
 // name records a named group.
 func (t *translator) name(name string) error {
 	if !isName(name) {
-		return t.here(`%q is no name for a group or variable: a letter or "_", then letters, digits and any of "_-.", and braces are \{ and \} where they are characters`, name)
+		return t.here(`invalid group or variable name %q: must be a letter or "_" followed by letters, digits or "_-."; write literal braces as \{ and \}`, name)
 	}
 	if slices.Contains(t.groups, name) {
-		return t.here("the name %q stands twice: give each group its own", name)
+		return t.here("the name %q appears twice: group names must be unique", name)
 	}
 	t.groups = append(t.groups, name)
 	return nil
@@ -202,13 +202,13 @@ func parseForm(form string, groups []string) (path, query []piece, err error) {
 		return nil, nil, err
 	}
 	if !strings.HasPrefix(before, "/") && (len(path) == 0 || path[0].text != "" || path[0].group == 0) {
-		return nil, nil, errors.New(`does not begin with "/" or a group: it is a path; scheme and host come from HTTP_PROXY alone`)
+		return nil, nil, errors.New(`does not begin with "/" or a group: it must be a path, because the scheme and host come from the backend's URL`)
 	}
 	if err := checkPieces(path); err != nil || !hasQuery {
 		return path, nil, err
 	}
 	if after == "" {
-		return nil, nil, errors.New("has an empty query: leave the ? out; the client's query is kept without it")
+		return nil, nil, errors.New("has an empty query: remove the ?, since the client's query is kept anyway")
 	}
 	if query, err = parsePieces(after, len(before)+1, groups); err != nil {
 		return nil, nil, err
@@ -226,11 +226,11 @@ func parsePieces(form string, from int, groups []string) ([]piece, error) {
 		var err error
 		switch {
 		case r == '\\':
-			return nil, fmt.Errorf("has a backslash at byte %d: servers take it for a slash or refuse it", from+i)
+			return nil, fmt.Errorf("has a backslash at byte %d, which servers treat as a slash or reject", from+i)
 		case r == ' ' || r == '#':
-			return nil, fmt.Errorf("has %q at byte %d: it is a path, with a query where it has one; write %%%%%02X for the character itself", r, from+i, r)
+			return nil, fmt.Errorf("has %q at byte %d, which is not valid in a path or query; write %%%%%02X for the literal character", r, from+i, r)
 		case r == '}':
-			return nil, fmt.Errorf(`"}" at byte %d closes nothing: write {name}`, from+i)
+			return nil, fmt.Errorf(`unmatched "}" at byte %d: write {name}`, from+i)
 		case r == '{':
 			group, n, err = namedReference(form[i:], groups)
 		case r == '%':
@@ -276,7 +276,7 @@ func numberedReference(s string, groups []string) (group, length int, err error)
 	case len(s) > 1 && s[1] == '%':
 		return 0, 2, nil
 	case len(s) < 2 || s[1] < '1' || s[1] > '9':
-		return 0, 0, errors.New("the % is followed by no group's number, 1 to 9, and by no second %: write %% for a percent sign, %%20 for a space")
+		return 0, 0, errors.New("% must be followed by a group number from 1 to 9, or by another %: write %% for a percent sign and %%20 for a space")
 	}
 	if group = int(s[1] - '0'); group > len(groups) {
 		err = fmt.Errorf("there is no group %d: the pattern has %d", group, len(groups))
@@ -329,7 +329,7 @@ func checkQuery(pieces []piece) error {
 		}
 		for i := 0; i < len(p.text); i++ {
 			if _, ok := httpsyntax.Unhex(p.text[i:]); p.text[i] == '%' && !ok {
-				return errors.New("has a percent sign that encodes nothing")
+				return errors.New("has invalid percent-encoding")
 			}
 		}
 	}

@@ -147,7 +147,7 @@ func faultOf(path []byte) string {
 		case c == '%':
 			var ok bool
 			if c, ok = httpsyntax.Unhex(path[i:]); !ok {
-				return "has a percent sign that encodes nothing"
+				return "has invalid percent-encoding"
 			}
 			i += 2
 		}
@@ -252,13 +252,13 @@ func checkText(s string) error {
 	case s == "":
 		return errors.New("is empty")
 	case len(s) > MaxBytes:
-		return fmt.Errorf("is %d bytes long, at most %d are allowed", len(s), MaxBytes)
+		return fmt.Errorf("is %d bytes long, but the limit is %d", len(s), MaxBytes)
 	case !utf8.ValidString(s):
 		return errors.New("is not UTF-8")
 	}
 	for i, r := range s {
 		if isControl(r) {
-			return fmt.Errorf("has the control character %U at byte %d: a request path never has one", r, i)
+			return fmt.Errorf("has the control character %U at byte %d, which cannot occur in a request path", r, i)
 		}
 	}
 	return nil
@@ -276,12 +276,12 @@ var antSegment = regexp.MustCompile(`/\*{1,2}(/|$)`)
 // applies to more than one path.
 func Hint(uriPattern, rewriteURI string, wide bool) string {
 	if antSegment.MatchString(uriPattern) {
-		return "uriPattern looks like an Ant pattern and is a regular expression, in which * repeats what stands before it: write (.*) for **, {name} for one segment"
+		return "uriPattern looks like an Ant pattern, but it is a regular expression, in which * repeats the preceding item: write (.*) for ** and {name} for one segment"
 	}
 	expr, _, err := translate(uriPattern)
 	if err != nil {
 		if strings.Contains(uriPattern, "(?=") || strings.Contains(uriPattern, "(?!") || strings.Contains(uriPattern, "(?<=") || strings.Contains(uriPattern, "(?<!") {
-			return "uriPattern has a look-ahead or look-behind, which regular expressions have not here: give the paths that are meant endpoints of their own, each with its rewrite"
+			return "uriPattern has a look-ahead or look-behind, which is not supported: give the paths separate routes, each with its own rewrite"
 		}
 		return ""
 	}
@@ -296,9 +296,9 @@ func Hint(uriPattern, rewriteURI string, wide bool) string {
 	prefix, whole := re.LiteralPrefix()
 	switch {
 	case prefix != "" && prefix[0] != '/':
-		return fmt.Sprintf("uriPattern must match the whole path, which begins with a slash, and this one begins with %.40q: it matches no path; write /%.40s, or .* before it", prefix, prefix)
+		return fmt.Sprintf("uriPattern must match the whole path, including the leading slash, but it begins with %.40q and never matches; write /%.40s, or start it with .*", prefix, prefix)
 	case whole && wide && prefix != "":
-		return fmt.Sprintf("uriPattern must match the whole path: it matches %.80s alone and nothing below it; write %.80s(.*) and %%1 in rewriteUri for all that begins so", prefix, prefix)
+		return fmt.Sprintf("uriPattern must match the whole path, so it matches only %.80s and nothing below it; to match a prefix, write %.80s(.*) and use %%1 in rewriteUri", prefix, prefix)
 	}
 	return ""
 }

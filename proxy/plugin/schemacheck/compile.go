@@ -418,7 +418,7 @@ func (c *compiler) skip(location, keyword, expression string) {
 		pointer = append(pointer, strings.NewReplacer("~1", "/", "~0", "~").Replace(step))
 	}
 	c.skipped = append(c.skipped, config.SchemaFault{Pointer: append(pointer, keyword), Skipped: true,
-		Message: "the pattern " + expression + " is not checked: it has a look-ahead, or something else that RE2 does not have"})
+		Message: "the pattern " + expression + " is not checked: it uses a look-ahead or another feature that RE2 does not support"})
 }
 
 // settle relaxes the keywords that depend on a skipped pattern. A skipped pattern matches everything, so

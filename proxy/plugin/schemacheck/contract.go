@@ -328,7 +328,7 @@ func faultsOf(err error) (faults []config.SchemaFault) {
 			return
 		}
 		faults = slices.DeleteFunc(faults, func(f config.SchemaFault) bool { return isWithin(at, f.Pointer) }) // keep the more specific error
-		faults = append(faults, config.SchemaFault{Pointer: at, Message: "is not what a schema can have here: " + reasonOf(e)})
+		faults = append(faults, config.SchemaFault{Pointer: at, Message: "is not valid here in a schema: " + reasonOf(e)})
 	}
 	add(wrong)
 	return faults
@@ -349,9 +349,9 @@ func reasonOf(e *jsonschema.ValidationError) string {
 				at = at[:len(at)-2]
 			}
 			if n := len(at); n > 1 && at[n-2] == "properties" {
-				return "true belongs into the object around the property, as required: [" + at[n-1] + "]"
+				return "true belongs in the enclosing object, as required: [" + at[n-1] + "]"
 			}
-			return "true belongs beside the schema of a parameter, or into the object around a property, as a list of names"
+			return "true belongs next to a parameter's schema; for a property, list its name in the enclosing object"
 		}
 	}
 	return reason

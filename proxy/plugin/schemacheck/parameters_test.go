@@ -154,21 +154,21 @@ func TestRejectedSchemas(t *testing.T) {
 	t.Parallel()
 	const in = "$.components.schemas.A.properties"
 	for schema, want := range map[string]string{
-		`{"type":"strin"}`:                             in + ".a.type: is not what a schema can have here: value must be one of 'array', 'boolean', 'integer', 'null', 'number', 'object', 'string', not 'strin'",
-		`{"minLength":"1"}`:                            in + ".a.minLength: is not what a schema can have here: got string, want integer",
-		`{"nullable":true,"enum":[1],"required":true}`: in + ".a.required: is not what a schema can have here: true belongs into the object around the property, as required: [a]",
-		`{"oneOf":[{"required":true}]}`:                in + ".a.oneOf[0].required: is not what a schema can have here: true belongs beside the schema of a parameter, or into the object around a property, as a list of names",
-		`{"type":["string","int"]}`:                    in + ".a.type[1]: is not what a schema can have here: value must be one of 'array', 'boolean', 'integer', 'null', 'number', 'object', 'string', not 'int'",
-		`{"pattern":"(a"}`:                             in + ".a.pattern: is not what a schema can have here: '(a' is not valid regex: error parsing regexp: missing closing ): `(a`",
+		`{"type":"strin"}`:                             in + ".a.type: is not valid here in a schema: value must be one of 'array', 'boolean', 'integer', 'null', 'number', 'object', 'string', not 'strin'",
+		`{"minLength":"1"}`:                            in + ".a.minLength: is not valid here in a schema: got string, want integer",
+		`{"nullable":true,"enum":[1],"required":true}`: in + ".a.required: is not valid here in a schema: true belongs in the enclosing object, as required: [a]",
+		`{"oneOf":[{"required":true}]}`:                in + ".a.oneOf[0].required: is not valid here in a schema: true belongs next to a parameter's schema; for a property, list its name in the enclosing object",
+		`{"type":["string","int"]}`:                    in + ".a.type[1]: is not valid here in a schema: value must be one of 'array', 'boolean', 'integer', 'null', 'number', 'object', 'string', not 'int'",
+		`{"pattern":"(a"}`:                             in + ".a.pattern: is not valid here in a schema: '(a' is not valid regex: error parsing regexp: missing closing ): `(a`",
 		`{"pattern":"^(?!a)"}`:                         "",
-		`{"pattern":"((a{900}){900}){900}"}`:           in + ".a.pattern: is not what a schema can have here: '((a{900}){900}){900}' is not valid regex: error parsing regexp: invalid repeat count: `{900}`",
+		`{"pattern":"((a{900}){900}){900}"}`:           in + ".a.pattern: is not valid here in a schema: '((a{900}){900}){900}' is not valid regex: error parsing regexp: invalid repeat count: `{900}`",
 		`{"pattern":"^[a-z]{1,2048}\\u00e9$"}`:         "",
 	} {
 		_, err := formats.Parse(fmt.Appendf(nil, `{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/d"}],"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},"VALIDATE":{}}},
 			"paths":{"/":{"post":{"requestBody":{"content":{"application/json":{"schema":{"$ref":"#/components/schemas/A"}}}}}}},"components":{"schemas":{"A":{"properties":{"a":%s}}}}}`, schema),
 			reader.Options{Schemas: Check})
 		if want != "" {
-			want += " (VALIDATE checks requests by this schema)"
+			want += " (VALIDATE validates requests against this schema)"
 		}
 		if got := fmt.Sprint(err); got != want && (err != nil || want != "") {
 			t.Errorf("%s: %s\nwant %s", schema, got, want)

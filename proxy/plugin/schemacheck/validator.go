@@ -171,7 +171,7 @@ func newPattern(expression string) (*pattern, error) {
 		return nil, err
 	}
 	if len(program.Inst) > maxPatternSize {
-		return nil, errors.New("is too large: write smaller numbers of repetitions, and maxLength")
+		return nil, errors.New("is too large: use smaller repetition counts, and maxLength")
 	}
 	compiled, err := regexp.Compile(text)
 	if err != nil {

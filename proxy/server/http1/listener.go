@@ -97,7 +97,7 @@ func (l *listener) run() {
 			return
 		}
 		l.pauses.Inc()
-		l.warn("accepting no clients for a moment; raise the limit of open files or lower --max-conns", keyError, err, keyMaxConns, l.server.cfg.MaxConns)
+		l.warn("pausing new connections; raise the open file limit or lower --max-conns", keyError, err, keyMaxConns, l.server.cfg.MaxConns)
 		select {
 		case <-l.ending:
 			l.err = net.ErrClosed
@@ -191,7 +191,7 @@ func (l *listener) turnAway(c *clientConn, reason string) {
 		say = apierror.TooManyConns
 		l.warnOfClient(c)
 	default:
-		l.warn("turning clients away: as many connections are open as --max-conns allows", keyMaxConns, l.server.cfg.MaxConns)
+		l.warn("rejecting connections: --max-conns reached", keyMaxConns, l.server.cfg.MaxConns)
 	}
 	select {
 	case l.leaving <- struct{}{}:
@@ -245,7 +245,7 @@ func (l *listener) rename(c *clientConn, ip netip.Addr) bool {
 }
 
 func (l *listener) warnOfClient(c *clientConn) {
-	l.warn("turning a client away: it has as many connections as --max-conns-per-client allows", keyAddress, string(c.peer.Text), keyMaxEach, l.server.cfg.MaxConnsPerClient)
+	l.warn("rejecting a client's connections: --max-conns-per-client reached", keyAddress, string(c.peer.Text), keyMaxEach, l.server.cfg.MaxConnsPerClient)
 }
 
 // failed counts and logs a connection that failed before its first request. A missing PROXY header is logged as
@@ -253,7 +253,7 @@ func (l *listener) warnOfClient(c *clientConn) {
 func (l *listener) failed(c *clientConn, step string, err error) {
 	l.server.cfg.Metrics.Unbegun.WithLabelValues(step).Inc()
 	if errors.Is(err, errNoHeader) {
-		l.warn("closing a connection of a trusted proxy", keyAddress, string(c.peer.Text), keyError, err)
+		l.warn("closing a connection from a trusted proxy", keyAddress, string(c.peer.Text), keyError, err)
 		return
 	}
 	l.log.Debug("a connection failed before its first request", keyAddress, string(c.peer.Text), keyReason, step, keyError, err)

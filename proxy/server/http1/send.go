@@ -113,7 +113,7 @@ func setFields(h *fasthttp.ResponseHeader, fields header.List, lines []byte) []b
 	panic(errFields) // the placeholder's line feeds would end the header early
 }
 
-var errFields = errors.New("this version of fasthttp does not keep header fields as it is given them: answers would lose theirs")
+var errFields = errors.New("this version of fasthttp does not preserve header fields, so responses would lose them")
 
 // checkFields verifies that the given function works with the linked version of fasthttp. Outside tests, that
 // function is setFields.

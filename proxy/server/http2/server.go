@@ -205,7 +205,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	st.write()
 }
 
-var errAborted = errors.New("the answer was cut off")
+var errAborted = errors.New("the response was truncated")
 
 const (
 	// readAhead is the read buffer size in bytes, which batches short frames.

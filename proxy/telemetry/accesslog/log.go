@@ -100,9 +100,9 @@ func (l *Log) Register(reg prometheus.Registerer) error {
 		return reg.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help, ConstLabels: labels},
 			func() float64 { return float64(n.Load()) }))
 	}
-	const dropped = "Requests missing in the access log, by reason: full (the disk is too slow) or failed (a write failed)."
+	const dropped = "Requests missing from the access log, by reason: full (the disk is too slow) or failed (a write failed)."
 	return errors.Join(
-		counter("tollgate_access_log_lines_total", "Lines in the access log.", nil, &l.written),
+		counter("tollgate_access_log_lines_total", "Lines written to the access log.", nil, &l.written),
 		counter("tollgate_access_log_dropped_total", dropped, prometheus.Labels{"reason": "full"}, &l.full),
 		counter("tollgate_access_log_dropped_total", dropped, prometheus.Labels{"reason": "failed"}, &l.failed))
 }
@@ -264,5 +264,5 @@ func (l *Log) countLost(n int, err error) {
 		return
 	}
 	l.warned = time.Now()
-	l.slog.Error("the access log cannot be written; its lines are lost", "path", l.path, "error", err)
+	l.slog.Error("cannot write the access log; dropping lines", "path", l.path, "error", err)
 }

@@ -70,7 +70,7 @@ func CheckEndpoint(endpoint string) error {
 	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "":
 		return fmt.Errorf("must be an http:// or https:// URL of an OTLP collector, such as http://127.0.0.1:4318")
 	case u.User != nil || u.RawQuery != "" || u.Fragment != "":
-		return fmt.Errorf("must have no user, query or fragment; OTEL_EXPORTER_OTLP_HEADERS may hold credentials")
+		return fmt.Errorf("must not have a user, query or fragment; put credentials in OTEL_EXPORTER_OTLP_HEADERS")
 	}
 	return nil
 }
@@ -224,7 +224,7 @@ func (c *requestSpan) Ended(bytesIn, bytesOut int64, cut string) {
 		c.span.SetAttributes(semconv.HTTPRequestBodySize(int(bytesIn)), semconv.HTTPResponseBodySize(int(bytesOut)))
 		if cut != "" {
 			c.span.SetAttributes(keyCut.String(cut))
-			c.span.SetStatus(codes.Error, "the answer was cut off")
+			c.span.SetStatus(codes.Error, "the response was truncated")
 		}
 	}
 	c.span.End()
@@ -337,7 +337,7 @@ func (t *Tracer) Register(reg prometheus.Registerer) error {
 	counter := func(state string, n *atomic.Uint64) error {
 		return reg.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name:        "tollgate_trace_spans_total",
-			Help:        "Spans of traces, by state: ended (recorded), sent (the collector accepted them) or failed (it did not). The others wait or were dropped, because the queue was full.",
+			Help:        "Trace spans by state: ended (recorded), sent (accepted by the collector) or failed. The remainder are queued, or were dropped because the queue was full.",
 			ConstLabels: prometheus.Labels{"state": state},
 		}, func() float64 { return float64(n.Load()) }))
 	}
@@ -378,7 +378,7 @@ func (e *exporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpa
 	e.counts.failed.Add(uint64(len(spans)))
 	if time.Since(e.warned) >= time.Minute {
 		e.warned = time.Now()
-		e.log.Warn("spans of traces cannot be sent, and are lost", "spans", len(spans), "error", err)
+		e.log.Warn("cannot send trace spans; dropping them", "spans", len(spans), "error", err)
 	}
 	return nil
 }

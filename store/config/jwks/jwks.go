@@ -60,10 +60,10 @@ func Parse(text []byte) (*Set, error) {
 		Keys []json.RawMessage `json:"keys"`
 	}
 	if err := json.Unmarshal(text, &in); err != nil {
-		return nil, errors.New(`is no JWK set: must be an object such as {"keys":[{"kty":"RSA",…}]}`)
+		return nil, errors.New(`is not a JWK set: must be an object such as {"keys":[{"kty":"RSA",…}]}`)
 	}
 	if len(in.Keys) > MaxKeys {
-		return nil, fmt.Errorf("has %d keys, at most %d are allowed", len(in.Keys), MaxKeys)
+		return nil, fmt.Errorf("has %d keys, but the limit is %d", len(in.Keys), MaxKeys)
 	}
 	var keys []key
 	var why error
@@ -102,7 +102,7 @@ var keyFields = []string{"kty", "use", "alg", "kid", "crv", "n", "e", "x", "y", 
 func readKey(raw json.RawMessage) (k jose.JSONWebKey, err error) {
 	var all map[string]json.RawMessage
 	if err := json.Unmarshal(raw, &all); err != nil {
-		return k, errors.New("a key is no object")
+		return k, errors.New("a key is not an object")
 	}
 	maps.DeleteFunc(all, func(name string, _ json.RawMessage) bool { return !slices.Contains(keyFields, name) })
 	text, err := json.Marshal(all)
@@ -131,7 +131,7 @@ func ParsePEM(text []byte) (*Set, error) {
 		}
 		for _, other := range keys {
 			if other.algorithms[0] == own.algorithms[0] {
-				return nil, errors.New("has two keys of one type, and nothing tells which of them a token needs: write a JWK set, in which each key has a kid")
+				return nil, errors.New("has two keys of the same type, so a token cannot select one: use a JWK set in which each key has a kid")
 			}
 		}
 		keys = append(keys, own)
@@ -174,7 +174,7 @@ func certified(der []byte) (any, error) {
 	return x509.ParsePKIXPublicKey(certificate.Signed.Key.FullBytes)
 }
 
-var errPrivate = errors.New("has a private key, which must stay at the identity provider: write only public keys, and replace this one")
+var errPrivate = errors.New("contains a private key, which must never leave the identity provider: list only public keys, and rotate this one")
 
 func isPrivate(k any) bool {
 	_, signs := k.(crypto.Signer)
@@ -186,7 +186,7 @@ func newKey(k *jose.JSONWebKey) (own key, err error) {
 	switch public := k.Key.(type) {
 	case *rsa.PublicKey:
 		if bits := public.N.BitLen(); bits < minRSABits || bits > maxRSABits {
-			return own, fmt.Errorf("an RSA key has %d bits, must have %d to %d", bits, minRSABits, maxRSABits)
+			return own, fmt.Errorf("an RSA key has %d bits, but must have %d to %d", bits, minRSABits, maxRSABits)
 		}
 		own.public, own.algorithms = public, Algorithms[:6]
 	case *ecdsa.PublicKey:
@@ -198,11 +198,11 @@ func newKey(k *jose.JSONWebKey) (own key, err error) {
 	case ed25519.PublicKey:
 		own.public, own.algorithms = public, Algorithms[9:]
 	default:
-		return own, errors.New("a key cannot check signatures")
+		return own, errors.New("a key cannot verify signatures")
 	}
 	if only := k.Algorithm; only != "" {
 		if !slices.Contains(own.algorithms, only) {
-			return own, errors.New("the alg of a key does not go with its type, or is none for signatures")
+			return own, errors.New("a key's alg does not match its type, or is not a signature algorithm")
 		}
 		if _, ed := own.public.(ed25519.PublicKey); !ed {
 			own.algorithms = []string{only}
@@ -225,9 +225,9 @@ func newSet(keys []key, why error) (*Set, error) {
 	case len(keys) > 0:
 		return &Set{keys: keys}, nil
 	case why != nil:
-		return nil, fmt.Errorf("has no key that checks signatures: %w", why)
+		return nil, fmt.Errorf("has no key that can verify signatures: %w", why)
 	}
-	return nil, errors.New("has no key that checks signatures")
+	return nil, errors.New("has no key that can verify signatures")
 }
 
 // Len returns the number of keys.
@@ -241,11 +241,11 @@ func (s *Set) Equal(other *Set) bool {
 // Errors returned by Find.
 var (
 	// ErrUnknown means that the key is not in the set, although a newer set may have it.
-	ErrUnknown = errors.New("no key of the issuer fits")
+	ErrUnknown = errors.New("none of the issuer's keys match")
 	// ErrAlgorithm means that the key with this ID does not support the algorithm.
 	ErrAlgorithm = errors.New("the key is for another algorithm")
 	// ErrSeveral means that more than MaxTried keys match.
-	ErrSeveral = errors.New("too many keys of the issuer fit, and the token does not name one")
+	ErrSeveral = errors.New("too many of the issuer's keys match, and the token has no kid")
 )
 
 // Find returns the candidate keys for a token with the given algorithm and key ID, which may be empty. A key

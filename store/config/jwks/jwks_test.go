@@ -46,7 +46,7 @@ func TestParse(t *testing.T) {
 	for i := range many {
 		many[i] = jose.JSONWebKey{Key: edwards.Public(), KeyID: fmt.Sprint(i)}
 	}
-	const fault = "has no key that checks signatures"
+	const fault = "has no key that can verify signatures"
 	for _, c := range []struct {
 		name, text string
 		keys       int
@@ -57,14 +57,14 @@ func TestParse(t *testing.T) {
 			jose.JSONWebKey{Key: []byte("secret")}), `"keys":[`, `"keys":[{"kty":"new"},{"kty":"RSA"},1,`, 1), 1, ""},
 		{"twice", jsonOf(t, public, public), 1, ""},
 		{"the most", jsonOf(t, many[:MaxKeys]...), MaxKeys, ""},
-		{"too many", jsonOf(t, many...), 0, "has 101 keys, at most 100 are allowed"},
-		{"private", jsonOf(t, public, jose.JSONWebKey{Key: curve}), 0, "has a private key"},
+		{"too many", jsonOf(t, many...), 0, "has 101 keys, but the limit is 100"},
+		{"private", jsonOf(t, public, jose.JSONWebKey{Key: curve}), 0, "contains a private key"},
 		{"symmetric", jsonOf(t, jose.JSONWebKey{Key: []byte("secret")}), 0, fault},
-		{"small", jsonOf(t, jose.JSONWebKey{Key: small.Public()}), 0, "an RSA key has 1024 bits, must have 2048 to 16384"},
-		{"another curve", jsonOf(t, jose.JSONWebKey{Key: curve.Public(), Algorithm: "ES384"}), 0, "the alg of a key does not go with its type"},
+		{"small", jsonOf(t, jose.JSONWebKey{Key: small.Public()}), 0, "an RSA key has 1024 bits, but must have 2048 to 16384"},
+		{"another curve", jsonOf(t, jose.JSONWebKey{Key: curve.Public(), Algorithm: "ES384"}), 0, "a key's alg does not match its type"},
 		{"none", `{"keys":[]}`, 0, fault},
-		{"no set", `[]`, 0, "is no JWK set"},
-		{"no JSON", `<html>`, 0, "is no JWK set"},
+		{"no set", `[]`, 0, "is not a JWK set"},
+		{"no JSON", `<html>`, 0, "is not a JWK set"},
 	} {
 		set, err := Parse([]byte(c.text))
 		if err != nil {
@@ -157,8 +157,8 @@ func TestParsePEM(t *testing.T) {
 		{"two types", public(one.Public()) + public(curve.Public()), 2, ""},
 		{"PKCS 1", block("RSA PUBLIC KEY", x509.MarshalPKCS1PublicKey(&one.PublicKey), nil), 1, ""},
 		{"certificate", "behind a text\n" + block("CERTIFICATE", certificate, err), 1, ""},
-		{"one type", public(one.Public()) + public(two.Public()), 0, "has two keys of one type"},
-		{"private", block("PRIVATE KEY", private, privateErr), 0, "has a private key"},
+		{"one type", public(one.Public()) + public(two.Public()), 0, "has two keys of the same type"},
+		{"private", block("PRIVATE KEY", private, privateErr), 0, "contains a private key"},
 		{"a request", block("CERTIFICATE REQUEST", nil, nil), 0, "neither a public key nor a certificate"},
 		{"damaged", block("PUBLIC KEY", []byte{1}, nil), 0, "has a key that cannot be read"},
 		{"nothing", "x", 0, "has no key"},

@@ -263,7 +263,7 @@ func (p *parser) rewrite(n *node, wide bool) *config.URIRewrite {
 }
 
 // rewriteKeys translates the model's field names in the messages of the rewrite checks.
-var rewriteKeys = strings.NewReplacer("uriPattern", "from", "rewriteUri", "to", "meant endpoints", "meant routes")
+var rewriteKeys = strings.NewReplacer("uriPattern", "from", "rewriteUri", "to")
 
 func (p *parser) validate(n *node) *config.Validate {
 	if n == nil {

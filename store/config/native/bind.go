@@ -218,7 +218,7 @@ func bindScalar(n *node, t *Type, text string) (hint string, ok bool) {
 			return "; write a whole number followed by ms, s, m, h or d", false
 		}
 		if t.WholeSeconds && n.number%second != 0 {
-			return "; it must be a whole number of seconds", false
+			return "; it must be in whole seconds", false
 		}
 	case Size:
 		if n.number, ok = parseQuantity(text, sizeUnits); !ok {

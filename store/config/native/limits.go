@@ -145,7 +145,7 @@ func (p *parser) window(n *node) (seconds uint32, period *config.Period) {
 	case !ok:
 		p.reject(per.Value, "the window must be %s, not %s%s", window.Want, show(per.Value), suggestion(per.text, []string{"second", "minute", "hour", "day", "week", "month"}))
 	case millis < second || millis > config.MaxResetSeconds*second || millis%second != 0:
-		p.reject(per.Value, "the window must be a whole number of seconds from 1s to %s, not %s", FormatDuration(config.MaxResetSeconds*second), show(per.Value))
+		p.reject(per.Value, "the window must be in whole seconds, from 1s to %s, not %s", FormatDuration(config.MaxResetSeconds*second), show(per.Value))
 	case zone != nil:
 		p.Fail(zone.Value, "has no effect on a duration, which begins with the first request; use a calendar word such as day")
 		fallthrough

@@ -203,10 +203,7 @@ func (p *parser) warnOfUnreachable(locations []source.Value) {
 	}
 	for i, hint := range p.Opts.Endpoints(p.domain.Endpoints) {
 		if hint != "" {
-			p.Warn(locations[i], "%s", routeWords.Replace(hint))
+			p.Warn(locations[i], "%s", hint)
 		}
 	}
 }
-
-// routeWords rewords the router's hints, whose text is also part of the TOAST format's output.
-var routeWords = strings.NewReplacer("no call reaches this endpoint", "no request reaches this route", "reach the endpoint", "reach the route", "calls with", "requests with")

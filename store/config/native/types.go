@@ -19,7 +19,7 @@ const (
 	// Decimal is a number with up to config.DecimalDigits decimal places.
 	Decimal
 	Boolean
-	// Duration is a whole number with a unit of time, and Size is one with a unit of bytes.
+	// Duration is an integer with a unit of time, and Size is one with a unit of bytes.
 	Duration
 	Size
 	// Word is one of Type.Words and nothing else.

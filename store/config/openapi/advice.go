@@ -30,7 +30,7 @@ func (d *Document) Advise(operations []Operation) {
 	}
 	d.warnOfInlineSettings()
 	for _, v := range source.Find([]source.Value{d.root}, []string{"paths"}, nil, []string{awsAnyMethod}) {
-		d.Warn(v, "means all methods at AWS, and is not served: write get, post and each other method that the path has")
+		d.Warn(v, "is AWS's shorthand for all methods, and is not served: list get, post and the path's other methods")
 	}
 	for i := range operations {
 		op := &operations[i]
@@ -78,7 +78,7 @@ func (d *Document) topLevel(m source.Field) {
 	}
 	hint := "extensions begin with x-"
 	if strings.Contains(m.Key, "\u00a0") {
-		hint = "it contains a non-breaking space, write an ordinary one"
+		hint = "it contains a non-breaking space; replace it with an ordinary one"
 	} else if near := spelling.Nearest(m.Key, fields); near != "" {
 		hint = fmt.Sprintf("did you mean %s?", near)
 	} else if other := successors[m.Key]; other != "" {
@@ -115,7 +115,7 @@ func (d *Document) slashes(pattern string, v source.Value) {
 		return
 	}
 	segments := strings.ReplaceAll(negated.ReplaceAllString(strings.Trim(expression, "^$"), "*"), "*+", "*")
-	d.Warn(v, "{%s} matches one segment of a path here, and values of this pattern have several: write them out, as in %s", name,
+	d.Warn(v, "{%s} matches a single path segment, but values of this pattern span several: spell them out, as in %s", name,
 		source.Shorten(strings.Replace(pattern, "{"+name+"}", strings.ReplaceAll(segments, `\/`, "/"), 1), source.MaxPathKey))
 }
 

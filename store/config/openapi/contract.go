@@ -75,7 +75,7 @@ func (c *contractReader) contract(op *Operation, v *config.Validate) *config.Con
 		}
 	}
 	if len(result.Parameters) > maxParameters {
-		c.Fail(operation, "has %d parameters, at most %d are allowed with %s", len(result.Parameters), maxParameters, c.terms.Validate)
+		c.Fail(operation, "has %d parameters, but the limit is %d with %s", len(result.Parameters), maxParameters, c.terms.Validate)
 	}
 	return result
 }

@@ -129,7 +129,7 @@ func (s *schemaReader) report(faults []config.SchemaFault) {
 			s.Needs = max(s.Needs, partialSchemasSince)
 			continue
 		}
-		s.Fail(v, "%s (%s checks requests by this schema)", f.Message, s.terms.Validate)
+		s.Fail(v, "%s (%s validates requests against this schema)", f.Message, s.terms.Validate)
 	}
 }
 
@@ -168,7 +168,7 @@ func (s *schemaReader) target(ref source.Value) (source.Value, bool) {
 	case !strings.HasPrefix(text, "#"):
 		s.Fail(ref, "%s is in another file, which %s cannot read: bundle the files into one document first", source.Shorten(source.Quote(text), source.MaxShown), s.terms.Validate)
 	default:
-		s.Fail(ref, "%s leads to nothing in the document: correct the reference", source.Shorten(source.Quote(text), source.MaxShown))
+		s.Fail(ref, "%s does not resolve to anything in the document: correct the reference", source.Shorten(source.Quote(text), source.MaxShown))
 	}
 	return ref, false
 }

@@ -13,7 +13,7 @@ import (
 // MaxWays limits the alternatives in a security list.
 const MaxWays = 32
 
-const unknownType = "is of the type"
+const unknownType = "has type"
 
 // Security reads a document's security requirements.
 type Security struct {
@@ -69,7 +69,7 @@ func (a *Security) Of(object source.Value) *config.Access {
 		}
 	}
 	if len(access.Ways) > MaxWays {
-		a.Fail(v, "has %d alternatives, at most %d are allowed", len(access.Ways), MaxWays)
+		a.Fail(v, "has %d alternatives, but the limit is %d", len(access.Ways), MaxWays)
 	}
 	if access.Optional && len(access.Ways) == 0 { // accept any credential that the API supports
 		if a.plugins.APIKey != nil {
@@ -102,11 +102,11 @@ func (a *Security) way(schemes []source.Field) (way config.Way, ok bool) {
 		switch {
 		case fault != "":
 		case isKey && len(scopes) > 0:
-			fault = "has scopes, which keys do not have: write an empty list"
+			fault = "has scopes, which API keys don't support: use an empty list"
 		case len(scopes) > reader.MaxScopes:
-			fault = fmt.Sprintf("has %d scopes, at most %d are allowed", len(scopes), reader.MaxScopes)
+			fault = fmt.Sprintf("has %d scopes, but the limit is %d", len(scopes), reader.MaxScopes)
 		case slices.ContainsFunc(scopes, func(s string) bool { return !reader.IsScope(s) }):
-			fault = "has a scope with a space, a quote or another character that no scope can have"
+			fault = "has a scope with a space, a quote or another invalid character"
 		}
 		if fault != "" {
 			a.Fail(m.Value, "%s", fault)
@@ -150,7 +150,7 @@ func (a *Security) Scheme(name string) (isKey bool, fault string) {
 	default:
 		isKey, needs = true, a.terms.APIKey
 		if key := a.plugins.APIKey; key != nil && (attrs["in"] != "header" || !strings.EqualFold(attrs["name"], key.HeaderName())) {
-			return true, fmt.Sprintf("is a key in the %s %s, and %s reads the header %s: write the same in both", attrs["in"], source.Shorten(source.Quote(attrs["name"]), source.MaxShown), a.terms.APIKey, key.HeaderName())
+			return true, fmt.Sprintf("expects the key in the %s %s, but %s reads the header %s: make them match", attrs["in"], source.Shorten(source.Quote(attrs["name"]), source.MaxShown), a.terms.APIKey, key.HeaderName())
 		}
 	}
 	if !isKey && a.plugins.JWT == nil || isKey && a.plugins.APIKey == nil {

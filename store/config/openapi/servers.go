@@ -32,7 +32,7 @@ func (d *Document) PublicURLs() (list []config.PublicURL) {
 		if d.V3 {
 			owner = "servers"
 		}
-		d.Problems.Add(d.root.At, d.root.Path.Field(owner), "names no URL with a host that could be the public URL: give the URL itself (?publicUrl=, --public-url)")
+		d.Problems.Add(d.root.At, d.root.Path.Field(owner), "has no URL with a host to use as the public URL: pass the URL explicitly (--public-url, ?publicUrl=)")
 	}
 	return list
 }

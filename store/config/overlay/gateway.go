@@ -111,7 +111,7 @@ func add(to *node, document string, from *sourceFile) Problems {
 	}
 	for _, r := range a.removals {
 		if !r.done {
-			a.fail(r.of, r.path, "null removes a value, and there is none%s", publicHint(r.of.key))
+			a.fail(r.of, r.path, "null removes a value, but there is nothing to remove%s", publicHint(r.of.key))
 		}
 	}
 	slices.SortStableFunc(a.problems, func(one, other Problem) int { return one.Line - other.Line })
@@ -121,7 +121,7 @@ func add(to *node, document string, from *sourceFile) Problems {
 // publicHint suggests how to make an endpoint public when the user tried to remove its security.
 func publicHint(key string) string {
 	if key == "security" {
-		return "; [] makes the endpoint public"
+		return "; use [] to make the route public"
 	}
 	return ""
 }
@@ -133,7 +133,7 @@ func (a *merger) file(f *node) {
 	case f.field("overlay") != nil:
 		a.overlay(f)
 	case f.field("openapi") != nil || f.field("swagger") != nil:
-		a.fail(f, nil, "has openapi or swagger, so it is a document of its own: the file beside a document has only what the gateway adds")
+		a.fail(f, nil, "has openapi or swagger, so it is a complete document: a gateway file contains only the gateway's additions")
 	default:
 		a.gateway(f)
 	}
@@ -185,9 +185,9 @@ func (a *merger) unknown(m *node, path []string, owner string, known []string) {
 	if near := spelling.Nearest(m.key, known); near != "" {
 		hint = fmt.Sprintf("; did you mean %s?", near)
 	} else if m.key == "plugins" || isPlugin(m.key) {
-		hint = fmt.Sprintf("; plugins stand in %s, as in %s: {plugins: {CORS: …}}", source.Extension, source.Extension)
+		hint = fmt.Sprintf("; plugins belong in %s, as in %s: {plugins: {CORS: …}}", source.Extension, source.Extension)
 	}
-	a.fail(m, path, "is unknown here: %s has only what the gateway adds, which is %s%s", owner, list(known), hint)
+	a.fail(m, path, "is unknown here: %s can only contain the gateway's additions, which are %s%s", owner, list(known), hint)
 }
 
 func isPlugin(name string) bool {
@@ -298,7 +298,7 @@ func (a *merger) endpoints(added *node) (again func()) {
 			}
 			switch {
 			case item.field(m.key) != nil:
-				a.fail(m, at, "stands in %s as well: move this entry from add to paths", a.document)
+				a.fail(m, at, "is already in %s: move this entry from add to paths", a.document)
 			case !isMethod || a.object(m, at):
 				a.merge(item, m, at)
 				all = append(all, merged{item, m, at})
@@ -442,7 +442,7 @@ func (a *merger) unknownEndpoint(entry *node, at []string, method, path string) 
 func (a *merger) missingText(entry *node, method, path string) string {
 	message := "is not in " + a.document
 	if path == all || method == all {
-		message = "matches no endpoint of " + a.document
+		message = "matches no route in " + a.document
 	}
 	if path == all {
 		return message
@@ -454,18 +454,18 @@ func (a *merger) missingText(entry *node, method, path string) string {
 		}
 	}
 	if other, ok := a.spellings[loosePath(path)]; ok && method == "" && other != path {
-		return message + ", which has " + other + ": letter case and a slash at the end count"
+		return message + ", which has " + other + ": letter case and trailing slashes matter"
 	}
 	if method == "" && entry.isObject() && len(entry.parts()) > 0 { // use the first operation to choose between similar paths
 		method = strings.ToLower(entry.parts()[0].key)
 	}
 	if near := a.nearest(method, path); near != "" {
-		message += "; the nearest endpoint is " + near
+		message += "; the closest route is " + near
 	}
 	if strings.Contains(path, all) {
-		return message + `. Only "*" alone stands for all paths`
+		return message + `. Only "*" by itself matches all paths`
 	}
-	return message + ". If the document leaves an endpoint out, write it under add"
+	return message + ". To serve a route that the document omits, list it under add"
 }
 
 func loosePath(path string) string { return strings.ToLower(strings.TrimRight(path, "/")) }

@@ -58,7 +58,7 @@ func Merge(document File, beside ...File) (*Document, error) {
 	}
 	d.root = root(into)
 	if !d.root.isObject() || d.root.field("openapi") == nil && d.root.field("swagger") == nil {
-		return nil, d.Locate([]config.Problem{{Path: "$", Message: "has neither openapi nor swagger, so it is no document: name the document first, and this file with --with"}})
+		return nil, d.Locate([]config.Problem{{Path: "$", Message: "has neither openapi nor swagger, so it is not an OpenAPI document: pass the document first, and this file with --with"}})
 	}
 	for _, f := range beside {
 		from, err := read(f)

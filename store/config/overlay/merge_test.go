@@ -109,20 +109,20 @@ func TestSeveralFiles(t *testing.T) {
 
 // TestMistakes checks that input that would be silently ignored is rejected with its line number.
 func TestMistakes(t *testing.T) {
-	const add = ". If the document leaves an endpoint out, write it under add"
+	const add = ". To serve a route that the document omits, list it under add"
 	for _, c := range []struct{ gateway, want string }{
 		{"paths:\n  /products/{id}:\n    get: {security: []}",
-			"gateway.yaml:2: $.paths['/products/{id}']: is not in shop.json; the nearest endpoint is GET /items/{id}" + add},
+			"gateway.yaml:2: $.paths['/products/{id}']: is not in shop.json; the closest route is GET /items/{id}" + add},
 		{"paths:\n  /Items: {get: {security: []}}",
-			"gateway.yaml:2: $.paths['/Items']: is not in shop.json, which has /items: letter case and a slash at the end count"},
+			"gateway.yaml:2: $.paths['/Items']: is not in shop.json, which has /items: letter case and trailing slashes matter"},
 		{"paths:\n  /items/: {get: {security: []}}",
-			"gateway.yaml:2: $.paths['/items/']: is not in shop.json, which has /items: letter case and a slash at the end count"},
+			"gateway.yaml:2: $.paths['/items/']: is not in shop.json, which has /items: letter case and trailing slashes matter"},
 		{"paths:\n  /items:\n    put: {security: []}",
-			"gateway.yaml:3: $.paths['/items'].put: is not in shop.json; the nearest endpoint is GET /items" + add},
+			"gateway.yaml:3: $.paths['/items'].put: is not in shop.json; the closest route is GET /items" + add},
 		{"paths:\n  /items/**:\n    get: {security: []}",
-			"gateway.yaml:2: $.paths['/items/**']: is not in shop.json; the nearest endpoint is GET /items. Only \"*\" alone stands for all paths"},
+			"gateway.yaml:2: $.paths['/items/**']: is not in shop.json; the closest route is GET /items. Only \"*\" by itself matches all paths"},
 		{"paths:\n  '*':\n    patch: {security: []}",
-			"gateway.yaml:3: $.paths['*'].patch: matches no endpoint of shop.json"},
+			"gateway.yaml:3: $.paths['*'].patch: matches no route in shop.json"},
 		{"paths:\n  /items: # its quota is a comment\n    get:",
 			"gateway.yaml:3: $.paths['/items'].get: is empty: write null to remove the operation from the document, or remove the line"},
 		{"paths:\n  /items:\n", "gateway.yaml:2: $.paths['/items']: is empty: write null to remove the path from the document, or remove the line"},
@@ -130,17 +130,17 @@ func TestMistakes(t *testing.T) {
 		{"paths:\n  '*': null", "gateway.yaml:2: $.paths['*']: must be an object with operations such as get, or \"*\" for all of them"},
 		{"servers:", "gateway.yaml:1: $.servers: is empty: write null to remove it from the document, or remove the line"},
 		{"paths:\n  /items:\n    get:\n      security: null",
-			"gateway.yaml:4: $.paths['/items'].get.security: null removes a value, and there is none; [] makes the endpoint public"},
+			"gateway.yaml:4: $.paths['/items'].get.security: null removes a value, but there is nothing to remove; use [] to make the route public"},
 		{"paths:\n  /items: {get: {x-toastcloud-apigv: {}}}",
-			"gateway.yaml:2: $.paths['/items'].get['x-toastcloud-apigv']: is unknown here: an operation has only what the gateway adds, which is x-toastcloud-apigw, servers, security; did you mean x-toastcloud-apigw?"},
-		{"Paths: {}", "gateway.yaml:1: $.Paths: is unknown here: the file has only what the gateway adds, which is x-toastcloud-apigw, servers, security, paths, add, components, securityDefinitions, host, basePath, schemes; did you mean paths?"},
-		{"add:\n  /items: {get: {}}", "gateway.yaml:2: $.add['/items'].get: stands in shop.json as well: move this entry from add to paths"},
+			"gateway.yaml:2: $.paths['/items'].get['x-toastcloud-apigv']: is unknown here: an operation can only contain the gateway's additions, which are x-toastcloud-apigw, servers, security; did you mean x-toastcloud-apigw?"},
+		{"Paths: {}", "gateway.yaml:1: $.Paths: is unknown here: the file can only contain the gateway's additions, which are x-toastcloud-apigw, servers, security, paths, add, components, securityDefinitions, host, basePath, schemes; did you mean paths?"},
+		{"add:\n  /items: {get: {}}", "gateway.yaml:2: $.add['/items'].get: is already in shop.json: move this entry from add to paths"},
 		{"paths:\n  /items: {get: {security: []}}\n  /items: {post: {security: []}}",
-			"gateway.yaml:2: $.paths['/items']: the key \"/items\" stands more than once in this object: keep one"},
+			"gateway.yaml:2: $.paths['/items']: the key \"/items\" appears more than once in this object: keep one"},
 		{"# nothing yet\n{}", "gateway.yaml:2: is empty: must have x-toastcloud-apigw, servers, security, paths, add, components, securityDefinitions, host, basePath, schemes"},
-		{"openapi: 3.0.3", "gateway.yaml:1: has openapi or swagger, so it is a document of its own: the file beside a document has only what the gateway adds"},
+		{"openapi: 3.0.3", "gateway.yaml:1: has openapi or swagger, so it is a complete document: a gateway file contains only the gateway's additions"},
 		{"paths:\n\t/items: {}", "gateway.yaml:2: not YAML: line 2: found character that cannot start any token (line 2 is indented with a tab: use spaces); must be a file with plugins in JSON or YAML"},
-		{"plugins: {}", "gateway.yaml:1: $.plugins: is unknown here: the file has only what the gateway adds, which is x-toastcloud-apigw, servers, security, paths, add, components, securityDefinitions, host, basePath, schemes; plugins stand in x-toastcloud-apigw, as in x-toastcloud-apigw: {plugins: {CORS: …}}"},
+		{"plugins: {}", "gateway.yaml:1: $.plugins: is unknown here: the file can only contain the gateway's additions, which are x-toastcloud-apigw, servers, security, paths, add, components, securityDefinitions, host, basePath, schemes; plugins belong in x-toastcloud-apigw, as in x-toastcloud-apigw: {plugins: {CORS: …}}"},
 		{"paths:\n  *:\n    get: {}", "gateway.yaml:2: not YAML: line 2: did not find expected alphabetic or numeric character (line 2: write \"*\" with its quotes); must be a file with plugins in JSON or YAML"},
 		{"# nothing yet", "gateway.yaml: the document is empty: must be a file with plugins in JSON or YAML"},
 	} {
@@ -154,7 +154,7 @@ func TestMistakes(t *testing.T) {
 func TestRenamed(t *testing.T) {
 	renamed := strings.ReplaceAll(shop, "/items", "/articles")
 	got := merged(t, renamed, "paths:\n  /items/{id}: {get: {security: []}}\n  /users/{id}: {get: {security: []}}")
-	if !strings.Contains(got, "the nearest endpoint is GET /articles/{id}.") {
+	if !strings.Contains(got, "the closest route is GET /articles/{id}.") {
 		t.Errorf("got %s", got)
 	}
 }
@@ -163,7 +163,7 @@ func TestRenamed(t *testing.T) {
 // added.
 func TestNearestOfDocument(t *testing.T) {
 	got := merged(t, shop, "add: {/item: {get: {}}}", "paths: {/items: {get: {security: []}, post: {security: []}, put: {security: []}}}")
-	if !strings.Contains(got, "the nearest endpoint is GET /items.") {
+	if !strings.Contains(got, "the closest route is GET /items.") {
 		t.Errorf("got %s", got)
 	}
 }

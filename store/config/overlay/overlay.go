@@ -89,10 +89,10 @@ func (o *overlayMerger) action(action *node) {
 	switch {
 	case remove:
 	case update != nil && fields["copy"] != nil:
-		o.invalidField(action, "", "has update and copy: keep one")
+		o.invalidField(action, "", "has both update and copy: keep one")
 		return
 	case update == nil && fields["copy"] == nil:
-		o.invalidField(action, "", "has neither update nor copy, nor remove: true")
+		o.invalidField(action, "", "needs update, copy or remove: true")
 		return
 	case update == nil:
 		if update = o.source(fields["copy"]); update == nil {
@@ -138,7 +138,7 @@ func (o *overlayMerger) fields(action *node) (map[string]*node, bool) {
 			shared = o.shared.pointer("#/" + name)
 		}
 		if shared == nil {
-			o.invalidField(ref, "$ref", "must lead to an action of this file, such as #/components/actions/limit")
+			o.invalidField(ref, "$ref", "must refer to an action in this file, such as #/components/actions/limit")
 			return nil, false
 		}
 		if shared = shared.field("fields"); shared != nil && shared.isObject() {
@@ -174,7 +174,7 @@ func (o *overlayMerger) find(target *node) (*spec.PathQuery, []*node) {
 		if name := hyphened.FindString(target.text()); name != "" {
 			hint = fmt.Sprintf("; write %s as ['%s']", name, name[1:])
 		}
-		o.invalidField(target, target.key, "is no JSONPath (RFC 9535): %v%s", strings.TrimPrefix(err.Error(), "jsonpath: "), hint)
+		o.invalidField(target, target.key, "is not a valid JSONPath (RFC 9535): %v%s", strings.TrimPrefix(err.Error(), "jsonpath: "), hint)
 		return nil, nil
 	}
 	return q.PathQuery, found
@@ -187,7 +187,7 @@ func (o *overlayMerger) source(path *node) *node {
 		return nil
 	}
 	if len(found) != 1 {
-		o.invalidField(path, "copy", "must select one value, and selects %d", len(found))
+		o.invalidField(path, "copy", "must select exactly one value, but selects %d", len(found))
 		return nil
 	}
 	return o.clone(found[0])
@@ -226,7 +226,7 @@ func (o *overlayMerger) update(into, from *node, isTarget bool) {
 		if from.isNull() && from.from.Empty(from.valueAt) { // a key without a value changes nothing
 			return
 		}
-		o.invalidField(from, "update", "is %s, and %s has %s here", kind(from), o.document, kind(into))
+		o.invalidField(from, "update", "is %s, but %s has %s here", kind(from), o.document, kind(into))
 	default:
 		into.assign(from)
 	}
@@ -274,7 +274,7 @@ func (o *overlayMerger) unmatched(target *node, query *spec.PathQuery, isNeeded 
 			method = names[2]
 		}
 		if near := o.nearest(method, names[1]); near != "" {
-			hint = "; the nearest endpoint is " + near
+			hint = "; the closest route is " + near
 		}
 	}
 	o.invalidField(target, "target", "%s selects nothing in %s%s", shorten(target.text()), o.document, hint)

@@ -21,7 +21,7 @@ func (p *Parser) Claim(v source.Value) (name string, ok bool) {
 		return "", false
 	}
 	if name == "" || len(name) > config.MaxClaimBytes {
-		p.Fail(v, "must name a claim, of 1 to %d bytes", config.MaxClaimBytes)
+		p.Fail(v, "must be a claim name of 1 to %d bytes", config.MaxClaimBytes)
 		return "", false
 	}
 	p.ClaimPointer(v, name)
@@ -52,7 +52,7 @@ func (p *Parser) KeySet(v source.Value) json.RawMessage {
 		return nil
 	}
 	if len(v.Raw) > MaxJWKSBytes {
-		p.Fail(v, "has %d bytes, at most %d are allowed", len(v.Raw), MaxJWKSBytes)
+		p.Fail(v, "has %d bytes, but the limit is %d", len(v.Raw), MaxJWKSBytes)
 		return nil
 	}
 	raw := json.RawMessage(v.Raw)
@@ -104,14 +104,14 @@ func (p *Parser) Certificates(v source.Value) string {
 		return ""
 	}
 	if len(text) > MaxPEMBytes {
-		p.Fail(v, "has %d bytes, at most %d are allowed", len(text), MaxPEMBytes)
+		p.Fail(v, "has %d bytes, but the limit is %d", len(text), MaxPEMBytes)
 		return ""
 	}
 	n := 0
 	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
 		n++
 		if block.Type != "CERTIFICATE" {
-			p.Fail(v, "has a block of the type %s: must be %s", Quoted(block.Type), WantCertificates)
+			p.Fail(v, "contains a %s block: must be %s", Quoted(block.Type), WantCertificates)
 			return ""
 		}
 		if _, err := x509.ParseCertificate(block.Bytes); err != nil {

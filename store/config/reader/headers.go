@@ -38,7 +38,7 @@ func MethodFault(s string) string {
 // HeaderFault explains why a header cannot be set on a request or response, or returns "". Framing and
 // hop-by-hop headers are reserved for the gateway (RFC 9110, 7.6.1).
 func HeaderFault(name string, request bool) string {
-	const hopByHop = "is a hop-by-hop or framing header, which the gateway sets: leave it out"
+	const hopByHop = "is a hop-by-hop or framing header, which the gateway sets: remove it"
 	lower := strings.ToLower(name)
 	switch {
 	case !IsToken(lower):
@@ -53,7 +53,7 @@ func HeaderFault(name string, request bool) string {
 		return hopByHop
 	case "host", "expect":
 		if request {
-			return "is set by the gateway: leave it out"
+			return "is set by the gateway: remove it"
 		}
 	}
 	return ""
@@ -79,7 +79,7 @@ func (p *Parser) Headers(fields []source.Field, request bool) map[string]string 
 		switch {
 		case !ok:
 		case len(s) > MaxHeaderValueBytes:
-			p.Fail(m.Value, "has %d bytes, a header value has at most %d", len(s), MaxHeaderValueBytes)
+			p.Fail(m.Value, "has %d bytes, but a header value can have at most %d", len(s), MaxHeaderValueBytes)
 		case strings.ContainsFunc(s, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }):
 			p.Fail(m.Value, "contains a control character: must be one line of text")
 		default:
@@ -98,7 +98,7 @@ func (p *Parser) ClaimHeaders(fields []source.Field) map[string]string {
 			p.Fail(m.Value, "%s", fault)
 		}
 		if slices.Contains(p.claimHeaders, lower) {
-			p.Fail(m.Value, "is the same header as another one: keep one")
+			p.Fail(m.Value, "duplicates another header: keep one")
 		}
 		p.claimHeaders = append(p.claimHeaders, lower)
 		if claim, ok := p.Claim(m.Value); ok {
@@ -117,10 +117,10 @@ func identityHeaderFault(lower string) string {
 	switch lower {
 	case "authorization", "cookie", "content-type", "via", "forwarded", "x-forwarded-for", "x-forwarded-proto", "x-forwarded-host",
 		"x-forwarded-prefix", "x-real-ip", "x-request-id", "traceparent", "tracestate", "x-consumer-id":
-		return "has another meaning for backends: choose a name such as X-User"
+		return "has a special meaning for backends: choose a name such as X-User"
 	}
 	if strings.Contains(lower, "_") {
-		return "has an underscore, which many programs take for a hyphen: write a hyphen"
+		return "has an underscore, which many servers treat as a hyphen: use a hyphen"
 	}
 	return ""
 }
@@ -146,7 +146,7 @@ func (p *Parser) CheckPassHeaders(v source.Value, names []string) {
 // CheckKeyHeader reports, at v, a header that cannot carry API keys.
 func (p *Parser) CheckKeyHeader(v source.Value, name string) {
 	if HeaderFault(name, true) != "" || strings.EqualFold(name, "Authorization") {
-		p.Fail(v, "must be the name of a header that has no other meaning, such as %s", config.DefaultAPIKeyHeader)
+		p.Fail(v, "must be a header name with no special meaning, such as %s", config.DefaultAPIKeyHeader)
 	}
 }
 

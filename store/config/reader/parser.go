@@ -60,7 +60,7 @@ func (p *Parser) Text(v source.Value, want string) (string, bool) {
 	}
 	s := v.Text()
 	if strings.ContainsRune(s, utf8.RuneError) {
-		p.Fail(v, "contains U+FFFD, which is a sign of a wrong encoding: must be %s", want)
+		p.Fail(v, "contains U+FFFD, which suggests the wrong encoding: must be %s", want)
 		return "", false
 	}
 	return strings.Clone(s), true // don't pin the whole document in memory
@@ -101,13 +101,13 @@ func (p *Parser) Secret(v source.Value, most int, stored func(*source.Path) (raw
 	case s == config.SecretPlaceholder && !p.Opts.KeepPlaceholders:
 		kept, ok := stored(v.Path)
 		if !ok {
-			p.Fail(v, "is the placeholder for a secret that was left out on export, and no secret is stored for this field: export with secrets, or put the secret here")
+			p.Fail(v, "is the placeholder for a secret that an export masked, but no secret is stored for this field: export with secrets, or enter the secret here")
 			return ""
 		}
 		p.Edits = append(p.Edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: kept})
 		return strings.Clone(source.DecodeString(kept))
 	case len(s) > most:
-		p.Fail(v, "has %d bytes, at most %d are allowed", len(s), most)
+		p.Fail(v, "has %d bytes, but the limit is %d", len(s), most)
 	}
 	return s
 }

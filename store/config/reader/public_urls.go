@@ -35,11 +35,11 @@ func ParsePublicURL(s string) (config.PublicURL, error) {
 	case u.Scheme != "http" && u.Scheme != "https":
 		return config.PublicURL{}, errors.New("must begin with http:// or https://")
 	case u.User != nil:
-		return config.PublicURL{}, errors.New("must have no user and no password")
+		return config.PublicURL{}, errors.New("must not contain a user name or password")
 	case u.Port() != "" || strings.HasSuffix(u.Host, ":"):
-		return config.PublicURL{}, errors.New("must have no port: it applies to all ports of the gateway")
+		return config.PublicURL{}, errors.New("must not have a port, because it applies to all of the gateway's ports")
 	case u.RawQuery != "" || u.ForceQuery || u.Fragment != "" || strings.HasSuffix(s, "#"):
-		return config.PublicURL{}, errors.New("must end with its path: no query and no fragment")
+		return config.PublicURL{}, errors.New("must not have a query or fragment")
 	}
 	p := config.PublicURL{Scheme: u.Scheme}
 	if p.Host, err = publicHost(u.Host); err != nil {
@@ -55,7 +55,7 @@ func ParsePublicPath(s string) (config.PublicURL, error) {
 	case err != nil || !strings.HasPrefix(s, "/") || strings.HasPrefix(s, "//"):
 		return config.PublicURL{}, errors.New(`must be a path such as "/v1", or ` + WantPublicURL)
 	case strings.ContainsAny(s, "?#"):
-		return config.PublicURL{}, errors.New("must end with its path: no query and no fragment")
+		return config.PublicURL{}, errors.New("must not have a query or fragment")
 	}
 	return withPath(config.PublicURL{}, u)
 }
@@ -66,7 +66,7 @@ func withPath(p config.PublicURL, u *url.URL) (_ config.PublicURL, err error) {
 		return config.PublicURL{}, err
 	}
 	if n := len(p.String()); n > config.MaxPublicURLBytes {
-		return config.PublicURL{}, fmt.Errorf("has %d bytes, at most %d are allowed", n, config.MaxPublicURLBytes)
+		return config.PublicURL{}, fmt.Errorf("has %d bytes, but the limit is %d", n, config.MaxPublicURLBytes)
 	}
 	return p, nil
 }
@@ -87,19 +87,19 @@ func publicHost(host string) (string, error) {
 	name = strings.TrimSuffix(strings.ToLower(name), ".")
 	last := name[strings.LastIndexByte(name, '.')+1:]
 	if strings.Trim(last, "0123456789") == "" || strings.HasPrefix(name, "[") {
-		return "", errors.New("must have a host name: at an IP address, clients reach an API by its path alone")
+		return "", errors.New("must have a host name: clients that use an IP address reach an API by its path alone")
 	}
 	if wildcard {
 		name = "*." + name
 	}
 	if len(name) > maxHostBytes {
-		return "", fmt.Errorf("has a host of %d bytes, at most %d are allowed", len(name), maxHostBytes)
+		return "", fmt.Errorf("has a host of %d bytes, but the limit is %d", len(name), maxHostBytes)
 	}
 	for i, label := range strings.Split(name, ".") {
 		switch {
 		case i == 0 && wildcard:
 		case strings.Contains(label, "*"):
-			return "", errors.New("can have * only in place of the first label, and not alone: https://*.shop.example")
+			return "", errors.New("can use * only as the first label of a longer host, as in https://*.shop.example")
 		case label == "" || len(label) > maxLabelBytes || strings.Trim(label, "abcdefghijklmnopqrstuvwxyz0123456789-_") != "" || label[0] == '-' || label[len(label)-1] == '-':
 			return "", wrong
 		}
@@ -115,14 +115,14 @@ func publicPath(u *url.URL) (string, error) {
 		return "", nil
 	}
 	if strings.ContainsAny(path, `*{}`) {
-		return "", errors.New("must have the path as it is: no variables and no *")
+		return "", errors.New("must have a literal path, without variables or *")
 	}
 	if strings.Count(u.EscapedPath(), "/") != strings.Count(u.Path, "/") || strings.ContainsAny(path, `\;`) || !utf8.ValidString(path) || strings.ContainsFunc(path, unicode.IsControl) {
-		return "", errors.New("must have no slash, backslash, semicolon or control character in a segment of its path")
+		return "", errors.New("must not have a slash, backslash, semicolon or control character within a path segment")
 	}
 	for _, segment := range strings.Split(path[1:], "/") {
 		if segment == "" || segment == "." || segment == ".." {
-			return "", errors.New("must have no empty segment, . or .. in its path")
+			return "", errors.New("must not have an empty, . or .. segment in its path")
 		}
 	}
 	return path, nil

@@ -112,11 +112,11 @@ func (o *Options) GiveServers(given []string) error {
 		switch endpoint := strings.ToUpper(method) + " " + pattern; {
 		case !IsMethod(strings.ToUpper(method)) || !isOwn:
 			if o.Backend != "" {
-				return source.RootProblem("two backends are sent with the document, %s and %s: give one for the domain, and others as in --endpoint-server 'GET /reports=http://10.0.0.9:8080' (?endpointServer=)", ShowURL(o.Backend), ShowURL(s))
+				return source.RootProblem("two backends were passed with the document, %s and %s: pass one for the API, and the others per route, as in --backend 'GET /reports=http://10.0.0.9:8080' (?endpointServer=)", ShowURL(o.Backend), ShowURL(s))
 			}
 			o.Backend = s
 		case o.OwnServers[endpoint] != "":
-			return source.RootProblem("two backends are sent with the document for %s: give one", source.Shorten(source.Quote(endpoint), source.MaxShown))
+			return source.RootProblem("two backends were passed with the document for %s: pass only one", source.Shorten(source.Quote(endpoint), source.MaxShown))
 		default:
 			if o.OwnServers == nil {
 				o.OwnServers = map[string]string{}

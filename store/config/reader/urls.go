@@ -82,23 +82,23 @@ func URLFault(s string, query bool) string {
 		return `must start with "http://" or "https://"`
 	}
 	if len(s) > MaxURLBytes {
-		return "has " + strconv.Itoa(len(s)) + " bytes, at most " + strconv.Itoa(MaxURLBytes) + " are allowed"
+		return "has " + strconv.Itoa(len(s)) + " bytes, but at most " + strconv.Itoa(MaxURLBytes) + " are allowed"
 	}
 	for _, c := range []byte(s) {
 		if c <= ' ' || c >= 0x7f || strings.IndexByte("\"<>\\^`{|}", c) >= 0 {
-			return "has a character that a URL cannot hold: it must be percent-encoded"
+			return "has a character that must be percent-encoded in a URL"
 		}
 	}
 	if strings.Contains(s, "#") {
-		return "has a fragment: drop what follows the #"
+		return "has a fragment: remove the # and everything after it"
 	}
 	target, _, isQuery := strings.Cut(rest, "?")
 	if isQuery && !query {
-		return "has a query: drop what follows the ?"
+		return "has a query: remove the ? and everything after it"
 	}
 	authority, path, _ := strings.Cut(target, "/")
 	if strings.Contains(authority, "@") {
-		return "has a user name before the host: drop everything up to the @"
+		return "has a user name before the host: remove everything up to the @"
 	}
 	if fault := authorityFault(authority); fault != "" {
 		return fault
@@ -106,11 +106,11 @@ func URLFault(s string, query bool) string {
 	for step := range strings.SplitSeq(path, "/") {
 		step = strings.ReplaceAll(strings.ToLower(step), "%2e", ".")
 		if step == "." || step == ".." {
-			return "has a . or .. step in its path: write the path without it"
+			return "has a . or .. segment in its path: remove it"
 		}
 	}
 	if _, err := url.Parse(s); err != nil {
-		return "has a percent sign that encodes nothing: must be % and two hexadecimal digits"
+		return "has invalid percent-encoding: % must be followed by two hexadecimal digits"
 	}
 	return ""
 }
@@ -130,7 +130,7 @@ func authorityFault(authority string) string {
 	if inner, ok := strings.CutPrefix(host, "["); ok {
 		inner, closed := strings.CutSuffix(inner, "]")
 		if addr, err := netip.ParseAddr(inner); !closed || err != nil || !addr.Is6() || addr.Zone() != "" {
-			return "has a host in brackets that is no IPv6 address"
+			return "has a host in brackets that is not an IPv6 address"
 		}
 		return ""
 	}
@@ -175,11 +175,11 @@ func OriginFault(s string) string {
 	}
 	switch {
 	case strings.ContainsAny(authority, "/?#@"):
-		return "is more than an origin: must be scheme://host or scheme://host:port, without a slash behind"
+		return "is not just an origin: must be scheme://host or scheme://host:port, without a trailing slash"
 	case s != strings.ToLower(s):
 		return "must be in lower case, as browsers send it"
 	case scheme == "http" && strings.HasSuffix(authority, ":80"), scheme == "https" && strings.HasSuffix(authority, ":443"):
-		return "must go without its port, which is the scheme's own: browsers leave it out"
+		return "must omit the scheme's default port, as browsers do"
 	}
 	return authorityFault(authority)
 }

@@ -27,13 +27,13 @@ func NameFault(name string) string {
 	case strings.ContainsFunc(name, unicode.IsControl):
 		return "contains a control character"
 	case strings.ContainsRune(name, utf8.RuneError):
-		return "contains U+FFFD, which is a sign of a wrong encoding"
+		return "contains U+FFFD, which suggests the wrong encoding"
 	}
 	return ""
 }
 
 // WantKey describes a valid config.Domain.Key.
-const WantKey = "1 to 64 of A-Z a-z 0-9 . _ ~ -"
+const WantKey = "1 to 64 characters from A-Z a-z 0-9 . _ ~ -"
 
 // KeyFault explains why a config.Domain.Key is invalid, or returns "". The noun is what the format calls it.
 func KeyFault(key, noun string) string {
@@ -73,7 +73,7 @@ func (p *Parser) Pattern(v source.Value, pattern string) {
 	case !strings.HasPrefix(pattern, "/"):
 		p.Fail(v, `must start with "/", such as "/v1/**"`)
 	case len(pattern) > config.MaxPatternBytes:
-		p.Fail(v, "has %d bytes, a path pattern has at most %d", len(pattern), config.MaxPatternBytes)
+		p.Fail(v, "has %d bytes, but a path pattern can have at most %d", len(pattern), config.MaxPatternBytes)
 	case strings.ContainsFunc(pattern, unicode.IsControl) || strings.ContainsRune(pattern, utf8.RuneError):
 		p.Fail(v, "contains a control character or U+FFFD: must be a path pattern of printable characters")
 	case p.Opts.Pattern != nil:
@@ -186,7 +186,7 @@ func (p *Parser) ModelWeights(fields []source.Field) map[string]config.Decimal {
 	weights := map[string]config.Decimal{}
 	for _, m := range fields {
 		if m.Key == "" || len(m.Key) > MaxModelBytes {
-			p.Fail(m.Value, "a model's name has %d bytes, must have 1 to %d", len(m.Key), MaxModelBytes)
+			p.Fail(m.Value, "a model name has %d bytes, but must have 1 to %d", len(m.Key), MaxModelBytes)
 		}
 		if w := p.Decimal(m.Value, 0, MaxCostWeight); w != nil {
 			weights[strings.Clone(m.Key)] = *w
@@ -211,7 +211,7 @@ func (p *Parser) ErrorStatuses(fields []source.Field) map[int]int {
 		}
 		status, ok := WholeNumber(m.Value, MinErrorStatus, MaxErrorStatus)
 		if !ok {
-			p.InvalidValue(m.Value, fmt.Sprintf("a whole number from %d to %d", MinErrorStatus, MaxErrorStatus))
+			p.InvalidValue(m.Value, fmt.Sprintf("an integer from %d to %d", MinErrorStatus, MaxErrorStatus))
 		}
 		statuses[code] = int(status)
 	}
@@ -224,7 +224,7 @@ func (p *Parser) ErrorBody(v source.Value) json.RawMessage {
 		p.InvalidValue(v, `a JSON value, such as {"error":"{message}"}`)
 	}
 	if len(v.Raw) > MaxErrorBody {
-		p.Fail(v, "has %d bytes, at most %d are allowed", len(v.Raw), MaxErrorBody)
+		p.Fail(v, "has %d bytes, but the limit is %d", len(v.Raw), MaxErrorBody)
 		return nil
 	}
 	p.warnOfPlaceholders(v)
@@ -248,7 +248,7 @@ func (p *Parser) warnOfPlaceholders(v source.Value) {
 	case source.KindString:
 		for _, m := range inBraces.FindAllStringSubmatch(v.Text(), -1) {
 			if !slices.Contains(config.ErrorValues, m[1]) {
-				p.Warn(v, "%s stays as it is: only {%s} are replaced", m[0], strings.Join(config.ErrorValues, "}, {"))
+				p.Warn(v, "%s is left unchanged: only {%s} are replaced", m[0], strings.Join(config.ErrorValues, "}, {"))
 			}
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
-// IsNative reports whether a text is a native file, which means that its top level has "apis" or "products", and
+// IsNative reports whether the input is a native file, which means that its top level has "apis" or "products", and
 // none of "openapi", "swagger", "descriptors" and "product". It tolerates syntax errors and other encodings, so
 // that they are reported in the terms of the right format. For JSON it takes at most one pass, without parsing.
 func IsNative(raw []byte) bool {
@@ -52,7 +52,7 @@ func (k *topKeys) add(key []byte) {
 	}
 }
 
-// skipPreamble skips the blank lines, comments and document markers at the start of a text.
+// skipPreamble skips the blank lines, comments and document markers at the start of a file.
 func skipPreamble(text []byte) []byte {
 	for {
 		text = bytes.TrimLeftFunc(text, isAnySpace)

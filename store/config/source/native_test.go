@@ -44,7 +44,7 @@ func TestNativeAnchorsFollowTheirUse(t *testing.T) {
 }
 
 func TestNativeSyntaxErrors(t *testing.T) {
-	const inBrackets = "quote the value, or give it a line of its own"
+	const inBrackets = "quote the value, or put it on its own line"
 	for _, c := range []struct {
 		yaml string // begins on line 4
 		line int

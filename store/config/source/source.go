@@ -160,7 +160,7 @@ func (s *structureWalk) walk(pos, depth int, p *Path) int {
 	}
 	if depth > config.MaxDepth {
 		if !s.tooDeep {
-			s.report.Add(pos, p, fmt.Sprintf("is nested too deep: at most %d levels of objects and arrays are allowed", config.MaxDepth))
+			s.report.Add(pos, p, fmt.Sprintf("is nested too deeply: at most %d levels of objects and arrays are allowed", config.MaxDepth))
 		}
 		s.tooDeep = true
 		return skip(s.text, pos)
@@ -208,7 +208,7 @@ func (s *structureWalk) walkObject(pos, depth int, p *Path) int {
 			if seen[key]++; seen[key] == 2 && s.native != nil {
 				s.native.duplicate(s.report, keyAt, at)
 			} else if seen[key] == 2 {
-				s.report.Add(keyAt, at, fmt.Sprintf("the key %s stands more than once in this object: keep one", Shorten(s.text[keyAt:pos], MaxShown)))
+				s.report.Add(keyAt, at, fmt.Sprintf("the key %s appears more than once in this object: keep one", Shorten(s.text[keyAt:pos], MaxShown)))
 			}
 		}
 		pos = s.walk(pos+1, depth+1, at)

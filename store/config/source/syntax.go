@@ -127,11 +127,11 @@ func (f *failure) explain() (line int, hint string) {
 	case has("could not find expected ':'"):
 		return f.context.line, "write key: value, with a space after the colon"
 	case inBrackets && after != "" && strings.ContainsAny(after[:1], "{[?"):
-		return f.at.line, fmt.Sprintf("YAML doesn't allow an unquoted %c inside brackets, so quote the value, or give it a line of its own", after[0])
+		return f.at.line, fmt.Sprintf("YAML doesn't allow an unquoted %c inside brackets, so quote the value, or put it on its own line", after[0])
 	case inBrackets && f.at.line > f.context.line:
 		return f.context.line, fmt.Sprintf("close the bracket that opens on this line, or add the missing comma before line %d", f.at.line+1)
 	case inBrackets:
-		return f.at.line, "quote the value, or give it a line of its own"
+		return f.at.line, "quote the value, or put it on its own line"
 	case has("node content") && after == "":
 		return f.lastContent(f.at.line), "a bracket is never closed"
 	case has("node content"):

@@ -20,7 +20,7 @@ import (
 // ReadText validates a JSON or YAML document and returns it as compact JSON.
 func ReadText(raw []byte) (text string, isYAML bool, err error) {
 	if len(raw) > config.MaxDocumentBytes {
-		return "", false, RootProblem("the document has %d bytes, at most %d (%d MiB) are allowed", len(raw), config.MaxDocumentBytes, config.MaxDocumentBytes>>20)
+		return "", false, RootProblem("the document has %d bytes, but the limit is %d (%d MiB)", len(raw), config.MaxDocumentBytes, config.MaxDocumentBytes>>20)
 	}
 	raw = bytes.TrimPrefix(fromUTF16(raw), []byte("\ufeff"))
 	if len(bytes.TrimSpace(raw)) == 0 {
@@ -114,7 +114,7 @@ func isComment(raw []byte, at int) bool {
 
 func commentProblem(raw []byte, at int) error {
 	line, column := position(raw, at)
-	return RootProblem("a comment begins at line %d, column %d, and JSON has no comments: remove it, or write the document in YAML, whose comments begin with #", line, column)
+	return RootProblem("a comment begins at line %d, column %d, but JSON does not allow comments: remove it, or use YAML, where comments begin with #", line, column)
 }
 
 // firstInvalid returns the offset of the first invalid UTF-8 byte, or -1.

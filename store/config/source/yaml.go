@@ -46,7 +46,7 @@ func (y *yamlReader) text(raw []byte, slash ...rune) (string, error) {
 	}
 	switch err := decoder.Decode(&more); {
 	case err == nil:
-		return "", RootProblem("the text holds more than one document: line %d begins a second one; keep one", more.Line)
+		return "", RootProblem("the file contains more than one document: a second one begins at line %d; keep one", more.Line)
 	case !errors.Is(err, io.EOF):
 		return "", notYAML(raw, err)
 	}
@@ -63,7 +63,7 @@ func notYAML(raw []byte, err error) error {
 // invisible returns a hint about easily overlooked characters, such as tabs, near the line of a YAML error.
 func invisible(raw []byte, err error) string {
 	if bytes.HasPrefix(bytes.TrimSpace(raw), []byte("```")) {
-		return " (leave out the lines with ```)"
+		return " (remove the lines with ```)"
 	}
 	at := 0
 	_, _ = fmt.Sscanf(err.Error(), "yaml: line %d:", &at)
@@ -82,7 +82,7 @@ func invisible(raw []byte, err error) string {
 		case bytes.HasPrefix(bytes.TrimLeft(line, " "), []byte("*:")):
 			return fmt.Sprintf(" (line %d: write \"*\" with its quotes)", n)
 		case bytes.Contains(line, []byte("\u00a0")):
-			return fmt.Sprintf(" (line %d has a non-breaking space: write an ordinary one)", n)
+			return fmt.Sprintf(" (line %d has a non-breaking space: replace it with an ordinary one)", n)
 		}
 	}
 	return ""
@@ -116,9 +116,9 @@ func (y *yamlReader) check(n *yaml.Node, depth int) error {
 	case depth > config.MaxDepth+1 && y.place != notNative:
 		return tooDeep(n.Line)
 	case depth > config.MaxDepth+1:
-		return RootProblem("line %d is nested too deep: at most %d levels of objects and arrays are allowed", n.Line, config.MaxDepth)
+		return RootProblem("line %d is nested too deeply: at most %d levels of objects and arrays are allowed", n.Line, config.MaxDepth)
 	case y.steps > config.MaxDocumentBytes || y.out.Len() > config.MaxDocumentBytes:
-		return RootProblem("the document has more than %d bytes as JSON with its anchors written out, at most %d are allowed", config.MaxDocumentBytes, config.MaxDocumentBytes)
+		return RootProblem("the document exceeds %d bytes of JSON once its anchors are expanded; the limit is %d", config.MaxDocumentBytes, config.MaxDocumentBytes)
 	}
 	return nil
 }
@@ -273,7 +273,7 @@ func yamlKey(n *yaml.Node) (string, error) {
 		n = n.Alias
 	}
 	if n.Kind != yaml.ScalarNode {
-		return "", RootProblem("not YAML that JSON can hold: line %d: a key must be a text, not a list or a mapping", n.Line)
+		return "", RootProblem("cannot convert the YAML to JSON: line %d: a key must be a string, not a list or a mapping", n.Line)
 	}
 	return n.Value, nil
 }
@@ -441,7 +441,7 @@ func respell(text string) string {
 // unlikeQuote lists what a JSON string must contain for Quote to spell it differently.
 var unlikeQuote = []string{`\u`, `\/`, "\u2028", "\u2029"}
 
-// escapeLikeQuote is like respell, but also escapes the line separators in a text that has no other escapes.
+// escapeLikeQuote is like respell, but also escapes the line separators in a string that has no other escapes.
 func escapeLikeQuote(text string) string {
 	differs := func(s string) bool {
 		return slices.ContainsFunc(unlikeQuote, func(part string) bool { return strings.Contains(s, part) })

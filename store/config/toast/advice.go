@@ -61,7 +61,7 @@ func (a *adviser) extensionSlip(m source.Field) {
 		return
 	}
 	if min(spelling.Distance(lower, source.Extension), spelling.Distance(lower, source.ExtensionAlias)) <= 3 {
-		a.Warn(m.Value, "is not an extension of the gateway and has no effect: did you mean %s?", source.Extension)
+		a.Warn(m.Value, "is not a gateway extension and has no effect: did you mean %s?", source.Extension)
 	}
 }
 
@@ -77,7 +77,7 @@ func (a *adviser) relative(servers source.Value) {
 				continue // possible in Swagger 2.0, which does not define servers
 			}
 			if s := v.Text(); s != "" && s[0] != '/' && s[0] != '{' && !strings.Contains(s, "://") {
-				a.Warn(v, "is relative to the address of the document, which an import does not know: it is read as the path /%s; write / in front of a path, and https:// in front of a host", strings.TrimLeft(s, "./"))
+				a.Warn(v, "is relative to the document's own URL, which the import doesn't know, so it is read as the path /%s; start a path with / and a host with https://", strings.TrimLeft(s, "./"))
 			}
 		}
 	}
@@ -102,18 +102,18 @@ func (a *adviser) security(v source.Value) {
 	}
 	a.secured = true
 	if scoped {
-		a.Warn(v, "demands scopes, and the gateway checks only that the token is valid: write \"security\":\"document\" into %s", source.Extension)
+		a.Warn(v, `requires scopes, but the gateway only checks that the token is valid: add "security":"document" to %s`, source.Extension)
 		return
 	}
 	if d.APIKey != nil || d.JWT != nil {
 		for _, m := range v.Items()[0].Fields() {
 			if _, fault := a.schemes.Scheme(m.Key); fault != "" {
-				a.Warn(v, "demands %s, and the gateway checks nothing of it, because this scheme %s", source.Shorten(m.Key, source.MaxShown), fault)
+				a.Warn(v, "requires %s, which the gateway does not enforce, because this scheme %s", source.Shorten(m.Key, source.MaxShown), fault)
 				return
 			}
 		}
 	}
-	a.Warn(v, "demands %s, and the gateway checks nothing of it: the backend must, or the domain needs the plugin %s, %s or %s",
+	a.Warn(v, "requires %s, which the gateway does not enforce: check it in the backend, or add the %s, %s or %s plugin to the API",
 		source.Shorten(v.Items()[0].Fields()[0].Key, source.MaxShown), config.PluginAPIKey, config.PluginJWT, config.PluginHMAC)
 }
 
@@ -125,7 +125,7 @@ func (a *adviser) public(v source.Value) {
 	}
 	if items := v.Items(); len(items) == 0 || slices.ContainsFunc(items, func(item source.Value) bool { return item.Raw == "{}" }) {
 		a.open = true
-		a.Warn(v, "makes the endpoint public, and the plugins of the domain demand credentials all the same: write \"security\":\"document\" into %s", source.Extension)
+		a.Warn(v, `makes the route public, but the API's plugins still require credentials: add "security":"document" to %s`, source.Extension)
 	}
 }
 
@@ -160,7 +160,7 @@ func (a *adviser) balance(root source.Value) {
 		return
 	}
 	for _, v := range source.Find([]source.Value{root}, []string{source.Extension, source.ExtensionAlias}, []string{"plugins"}, []string{config.PluginHTTPProxy}, []string{"balance"}) {
-		a.Warn(v, "chooses among targets, and there is one: if %s has several addresses, calls of one key go to any of them; list the addresses as targets", host)
+		a.Warn(v, "has only one target to choose from: if %s resolves to several addresses, requests with the same key can go to any of them; list the addresses as targets", host)
 	}
 }
 
@@ -199,7 +199,7 @@ func (a *adviser) otherServers(v source.Value, pattern, method string) {
 	i, _ := slices.BinarySearchFunc(all, pattern, func(e config.Endpoint, p string) int { return strings.Compare(e.Pattern, p) })
 	for ; i < len(all) && all[i].Pattern == pattern; i++ {
 		if e := &all[i]; (method == "" || e.Method == method) && e.Plugins.HTTPProxy == nil {
-			a.Warn(v, "is not followed: requests go to the backend of the domain, %s; name another one in an %s of the operation, or with --endpoint-server '%s=URL' (?endpointServer=)",
+			a.Warn(v, "is ignored: requests go to the API's backend, %s; to use a different one, add an %s plugin to the operation, or pass --backend '%s=URL' (?endpointServer=)",
 				source.Shorten(a.domain.Plugins.HTTPProxy.Servers()[0].URL, source.MaxShown), config.PluginHTTPProxy, source.Shorten(e.ID(), source.MaxShown))
 			return
 		}
@@ -212,7 +212,7 @@ func PublicNotes(d *config.Domain) (notes []config.Problem) {
 	for _, u := range d.PublicURLs {
 		if u.Path == "" {
 			notes = append(notes, config.Problem{Path: extensionPath.Field(fieldPublicURLs).String(),
-				Message: fmt.Sprintf("%s has no path, so all requests to that host are for this API, but for those of public URLs with a path; /{key} of other domains does not work there", u)})
+				Message: fmt.Sprintf("%s has no path, so this API gets every request to that host unless a public URL with a path matches; other APIs cannot be reached at /NAME there", u)})
 		}
 	}
 	return notes
@@ -226,5 +226,5 @@ func Notes(d *config.Domain) []config.Problem {
 		return nil
 	}
 	return []config.Problem{{Path: extensionPath.Field("plugins").Field(config.PluginCORS).String(),
-		Message: "is not set, so web pages of other sites cannot call this API; other clients can"}}
+		Message: "is not set, so web pages on other sites cannot call this API; other clients can"}}
 }

@@ -13,7 +13,7 @@ import (
 // already has.
 func TestSecurityWarningNamesCause(t *testing.T) {
 	for _, c := range []struct{ plugins, scheme, want string }{
-		{`"API_KEY":{}`, `{"type":"apiKey","in":"header","name":"X-Token"}`, `"X-Token", and the plugin API_KEY reads the header X-Api-Key`},
+		{`"API_KEY":{}`, `{"type":"apiKey","in":"header","name":"X-Token"}`, `"X-Token", but the plugin API_KEY reads the header X-Api-Key`},
 		{`"API_KEY":{}`, `{"type":"apiKey","in":"query","name":"key"}`, `in the query "key"`},
 		{`"API_KEY":{}`, `{"type":"http","scheme":"bearer"}`, `needs the plugin JWT`},
 		{`"API_KEY":{}`, `{"type":"http","scheme":"basic"}`, `"http basic", which the gateway cannot check`},
@@ -36,14 +36,14 @@ func TestSecurityAdvice(t *testing.T) {
 	t.Parallel()
 	const jwt = `,"JWT":{"secretKey":"s"}`
 	for _, tc := range []struct{ extension, plugins, security, want string }{
-		{"", "", `[{"token":[]}]`, "checks nothing of it"},
+		{"", "", `[{"token":[]}]`, "does not enforce"},
 		{"", "", `[]`, ""},
 		{"", "", `[{},{"token":[]}]`, ""},
 		{"", jwt, `[{"token":[]}]`, ""},
-		{"", jwt, `[{"token":["read"]}]`, `write "security":"document"`},
-		{"", jwt, `[{"key":[]}]`, "checks nothing of it"},
-		{"", jwt, `[]`, "demand credentials all the same"},
-		{"", jwt, `[{},{"token":[]}]`, "demand credentials all the same"},
+		{"", jwt, `[{"token":["read"]}]`, `add "security":"document"`},
+		{"", jwt, `[{"key":[]}]`, "does not enforce"},
+		{"", jwt, `[]`, "still require credentials"},
+		{"", jwt, `[{},{"token":[]}]`, "still require credentials"},
 		{`"security":"document",`, jwt, `[]`, ""},
 		{"", `,"HMAC":{"secretKey":"s","clockSkew":1}`, `[{"key":[]}]`, ""}, // OpenAPI has no security scheme type for it
 		{`"security":"document",`, jwt, `[{"token":["read"]}]`, ""},

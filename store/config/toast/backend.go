@@ -25,7 +25,7 @@ func (p *parser) documentBackend(into source.Value, ext *object, b base, isProxy
 	}
 	if !present {
 		if !isProxy {
-			p.Problems.Add(into.At, httpProxyPath, `is missing: every domain needs a backend, such as {"url":"http://10.0.0.5:8080"}; or send its URL with the document (?endpointServer=, --endpoint-server)`)
+			p.Problems.Add(into.At, httpProxyPath, `is missing: every API needs a backend, such as {"url":"http://10.0.0.5:8080"}; or pass its URL with the document (--backend, ?endpointServer=)`)
 		}
 		return
 	}
@@ -50,11 +50,11 @@ const wantServer = `an http or https URL, such as "http://10.0.0.5:8080"`
 
 // checkGiven validates the backend that the import supplied, both alone and with the base path appended.
 func (p *parser) checkGiven(o *object, given, prefix string, b base) {
-	whose := "sent with the document"
+	whose := "passed with the document"
 	fault := p.TargetFault(given, false)
 	if fault == "" && prefix != "" {
 		given = joinURL(given, prefix)
-		whose = "the backend sent with the document, and the path of the document"
+		whose = "the backend passed with the document, plus the document's path"
 		fault = p.TargetFault(given, false)
 		if fault != "" && p.missingDefault(b) {
 			return
@@ -120,7 +120,7 @@ func (p *parser) addsPath(given, declared string, b base, isProxy, ordinary bool
 	if !p.isServedWithout(b.path) {
 		return true
 	}
-	p.Warn(b.Value, "the backend of this domain gets calls without %s, and goes on so: if it wants them with it, give it as %s (?endpointServer=, --endpoint-server)", b.path, source.Shorten(joinURL(given, b.path), source.MaxShown))
+	p.Warn(b.Value, "this API's backend receives requests without %s, and will continue to; to include it, set the backend to %s (--backend, ?endpointServer=)", b.path, source.Shorten(joinURL(given, b.path), source.MaxShown))
 	return false
 }
 
@@ -185,7 +185,7 @@ func readEndpointProxy(o *object) *config.HTTPProxy {
 		p.replaceServers(o, url)
 		own.URL, own.Targets = url, nil
 	case p.Opts.Backend != "" && (o.has("url") || o.has("targets")):
-		p.Fail(o.in, "has a backend of its own, which the one sent with the document does not replace: send one for this endpoint too, as in --endpoint-server '%s=URL' (?endpointServer=)", p.method)
+		p.Fail(o.in, "has its own backend, which the one passed with the document does not replace: pass one for this route too, as in --backend '%s=URL' (?endpointServer=)", p.method)
 	}
 	return own
 }
@@ -204,7 +204,7 @@ func (p *parser) endpointBackend(endpoint string) (url string, ok bool) {
 		url = joinURL(url, p.prefix)
 	}
 	if fault := p.TargetFault(url, false); fault != "" {
-		p.Problems.Add(0, nil, fmt.Sprintf("%s (sent with the document for %s) %s", reader.ShowURL(url), source.Shorten(endpoint, source.MaxShown), fault))
+		p.Problems.Add(0, nil, fmt.Sprintf("%s (passed with the document for %s) %s", reader.ShowURL(url), source.Shorten(endpoint, source.MaxShown), fault))
 	}
 	return url, true
 }
@@ -258,7 +258,7 @@ func (p *parser) overrideEndpointBackend(operation source.Value, ext *object, pl
 func (p *parser) unusedServers(root *object) {
 	for _, endpoint := range slices.Sorted(maps.Keys(p.Opts.OwnServers)) {
 		if !p.named[endpoint] {
-			p.Problems.Add(root.in.At, root.in.Path.Field("paths"), fmt.Sprintf("has no endpoint %s, for which a backend was sent with the document (?endpointServer=, --endpoint-server): write method and path as the document does", source.Shorten(source.Quote(endpoint), source.MaxShown)))
+			p.Problems.Add(root.in.At, root.in.Path.Field("paths"), fmt.Sprintf("has no route %s, for which a backend was passed (--backend, ?endpointServer=): spell the method and path as the document does", source.Shorten(source.Quote(endpoint), source.MaxShown)))
 		}
 	}
 }

@@ -110,7 +110,7 @@ func Rename(stored []byte, key, name string) ([]byte, error) {
 	p := &parser{}
 	o, ok := p.object(source.Value{Raw: text}, source.WantDocument)
 	if !ok {
-		return nil, source.RootProblem("the stored document is no object")
+		return nil, source.RootProblem("the stored document is not an object")
 	}
 	if isProduct(o) {
 		p.nameProduct(o, key, name)
@@ -131,7 +131,7 @@ func Rename(stored []byte, key, name string) ([]byte, error) {
 	b := p.basePath(o)
 	switch old := p.key(o, ext, b); {
 	case b.path == "/"+key && old != key:
-		return nil, config.Problems{{Path: "$.key", Message: fmt.Sprintf("is the path of the document itself, %s, which goes before the path at the backend and would not with this key: choose another", b.path)}}
+		return nil, config.Problems{{Path: "$.key", Message: fmt.Sprintf("is the document's own path, %s, which is prepended to backend paths but would be dropped with this name: choose another name", b.path)}}
 	case b.path == "/"+old && b.present:
 		// The base path is the API's key, so it must change too. Otherwise it would be prepended to the backend
 		// path.
@@ -194,7 +194,7 @@ func (o *object) secret(name string) string { return o.secretUpTo(name, reader.M
 // secretUpTo is like secret, with a custom size limit in bytes.
 func (o *object) secretUpTo(name string, most int) string {
 	if !IsSecret(ownerOf(o.in.Path), name) {
-		panic(fmt.Sprintf("catalog: the field %s is read as a secret and is none of secretFields: an export would show it", name))
+		panic(fmt.Sprintf("catalog: field %s is read as a secret but is missing from secretFields, so an export would reveal it", name))
 	}
 	v, ok := o.need(name, "the secret, a non-empty string")
 	if !ok {

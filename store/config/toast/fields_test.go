@@ -83,7 +83,7 @@ func compareKind(t *testing.T, d *Description, path string, f *Field) {
 	t.Helper()
 	wrong := probe(d.Fields, f, []any{[]any{}}, nil) // invalid for every kind
 	want := map[FieldKind]string{
-		Text: "must be ", Number: fmt.Sprintf("a whole number from %d to %d", f.Low, f.High), Boolean: "true", Word: `"` + strings.Join(f.Words, `" or "`) + `"`,
+		Text: "must be ", Number: fmt.Sprintf("an integer from %d to %d", f.Low, f.High), Boolean: "true", Word: `"` + strings.Join(f.Words, `" or "`) + `"`,
 		Fraction: fmt.Sprintf("a number from %d to %d", f.Low, f.High),
 		List:     "must be ", Object: "must be an object", Map: "must be an object",
 	}[f.Kind]

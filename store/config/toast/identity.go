@@ -24,7 +24,7 @@ const (
 const formatYAML = "yaml"
 
 // beside is the part of an error message that suggests passing the value with the import.
-const beside = "or send it with the document"
+const beside = "or pass it with the document"
 
 var extensionPath = (*source.Path)(nil).Field(source.Extension)
 
@@ -62,12 +62,12 @@ func (p *parser) store(root, ext *object) {
 
 // given reports a problem with a value from reader.Options.
 func (p *parser) given(o *object, field, what, fault string) {
-	p.Problems.Add(o.in.At, extensionPath.Field(field), what+" sent with the document "+fault)
+	p.Problems.Add(o.in.At, extensionPath.Field(field), what+" passed with the document "+fault)
 }
 
 // title returns info.title, or "" if it is missing.
 func (p *parser) title(o *object, needed bool) (title string) {
-	const want = "an object with the domain's name as its title"
+	const want = "an object with the API's title"
 	v, ok := o.take("info")
 	if !ok {
 		if needed && !p.Opts.New {
@@ -91,7 +91,7 @@ func (p *parser) title(o *object, needed bool) (title string) {
 		return "" // nameByKey supplies a name
 	}
 	if fault := reader.NameFault(title); ok && fault != "" && needed {
-		p.Fail(v, "%s: must be %s; %s (?name=, --name)", fault, wantName, beside)
+		p.Fail(v, "%s: must be %s; %s (--title, ?name=)", fault, wantName, beside)
 	}
 	return title
 }
@@ -99,7 +99,7 @@ func (p *parser) title(o *object, needed bool) (title string) {
 // nameByKey names an untitled API after its key.
 func (p *parser) nameByKey(o *object, key string) {
 	p.set(fieldName, source.Quote(key))
-	p.Warnings.Add(o.in.At, o.in.Path.Field("info").Field("title"), fmt.Sprintf("is empty: the domain takes its key, %s, for its name; --name (?name=) gives it another", key))
+	p.Warnings.Add(o.in.At, o.in.Path.Field("info").Field("title"), fmt.Sprintf("is empty, so the API's name, %s, is used as its title; set a different one with --title (?name=)", key))
 }
 
 // names returns the API's name, and the title that a replacement document must have.
@@ -122,7 +122,7 @@ func (p *parser) names(o, ext *object) (name, title string) {
 	}
 	if given := p.Opts.Name; given != "" && given != name {
 		if fault := reader.NameFault(given); fault != "" {
-			p.given(o, fieldName, "the name", fault+": must be "+wantName)
+			p.given(o, fieldName, "the title", fault+": must be "+wantName)
 		}
 		p.set(fieldName, source.Quote(given))
 		name = given
@@ -151,7 +151,7 @@ func (p *parser) key(o, ext *object, b base) string {
 	switch {
 	case given != "":
 		if fault := keyFault(given); fault != "" {
-			p.given(o, fieldKey, "the key", fault+": must be "+reader.WantKey)
+			p.given(o, fieldKey, "the name", fault+": must be "+reader.WantKey)
 		}
 		if given != key {
 			p.set(fieldKey, source.Quote(given))
@@ -164,13 +164,13 @@ func (p *parser) key(o, ext *object, b base) string {
 		p.set(fieldKey, source.Quote(key))
 		return key
 	case !b.present:
-		p.Problems.Add(o.in.At, o.in.Path.Field(b.owner), fmt.Sprintf(`is missing: must name the domain's key, such as "/my-api"; %s (?key=, --key)`, beside))
+		p.Problems.Add(o.in.At, o.in.Path.Field(b.owner), fmt.Sprintf(`is missing: must be the API's name, such as "/my-api"; %s (--key, ?key=)`, beside))
 		return ""
 	case b.Kind() != source.KindString || b.path == "" && !p.openapi && strings.Trim(b.Text(), "/") != "":
 		return "" // reported by basePath
 	}
 	if fault := keyFault(key); fault != "" && !p.missingDefault(b) {
-		p.Fail(b.Value, `%s; must be "/" and the domain's key, %s; %s (?key=, --key)`, fault, reader.WantKey, beside)
+		p.Fail(b.Value, `%s; must be "/" followed by the API's name, %s; %s (--key, ?key=)`, fault, reader.WantKey, beside)
 	}
 	return key
 }
@@ -197,7 +197,7 @@ func (p *parser) schemes(o, ext *object) []string {
 	given := strings.Split(p.Opts.Scheme, ",")
 	for i, s := range given {
 		if given[i] = openapi.SchemeOf(strings.TrimSpace(s)); given[i] == "" {
-			p.given(o, fieldSchemes, "the scheme", fmt.Sprintf("is %s: must be http, https, or both with a comma between", source.Shorten(source.Quote(s), source.MaxShown)))
+			p.given(o, fieldSchemes, "the scheme", fmt.Sprintf("is %s: must be http, https, or both separated by a comma", source.Shorten(source.Quote(s), source.MaxShown)))
 			return list
 		}
 	}
@@ -244,7 +244,7 @@ func (p *parser) basePath(o *object) base {
 	if p.openapi {
 		return p.serverPath(o)
 	}
-	const want = `"/" and the domain's key, such as "/my-api"`
+	const want = `"/" followed by the API's name, such as "/my-api"`
 	b := base{owner: "basePath"}
 	if b.Value, b.present = o.take("basePath"); !b.present {
 		return b
@@ -287,7 +287,7 @@ func (p *parser) serverPath(o *object) base {
 		return b
 	}
 	if original, ok := server.take(keptURL); ok {
-		p.Warn(b.Value, "%s begins with a placeholder, which stands for the backend: only the path behind it counts", reader.Show(original))
+		p.Warn(b.Value, "%s begins with a placeholder for the backend, so only the path after it is used", reader.Show(original))
 	}
 	b.path = openapi.PathOf(openapi.WithDefaults(items[0], s, false))
 	return b

@@ -162,7 +162,7 @@ func (a *normalizer) reference(item source.Value, fields []source.Field) {
 			break
 		}
 		if a.added += len(next.Raw); a.added > config.MaxDocumentBytes {
-			a.p.Fail(item, "the document has more than %d bytes with the path items written out that $ref leads to: at most %d are allowed", config.MaxDocumentBytes, config.MaxDocumentBytes)
+			a.p.Fail(item, "the document exceeds %d bytes once its $ref path items are expanded; the limit is %d", config.MaxDocumentBytes, config.MaxDocumentBytes)
 			return
 		}
 		fields = next.Fields()
@@ -224,9 +224,9 @@ func (p *parser) notServed(m source.Field) (ok bool) {
 	message := ""
 	switch m.Key {
 	case keptQuery:
-		message = "the method QUERY is not served: a call of it is answered 50100"
+		message = "the QUERY method is not served: such requests fail with HTTP 501 (error 50100)"
 	case keptMethods:
-		message = fmt.Sprintf("these methods are not served: a call of one is answered 50100; the gateway has %s", methodNames)
+		message = fmt.Sprintf("these methods are not served: such requests fail with HTTP 501 (error 50100); the gateway supports %s", methodNames)
 	case keptItem:
 	default:
 		return false

@@ -62,7 +62,7 @@ func TestReferencesAreBounded(t *testing.T) {
 	}
 	document := `{"openapi":"3.1.0","info":{"title":"t"},"servers":[{"url":"/k"}],"paths":{` + paths.String() + `"/z":{"get":{}}},"components":{"pathItems":{"a":` + item + `}}}`
 	found := problemsOf(t, document, reader.Options{New: true, Backend: "http://h"})
-	if !strings.Contains(found.Error(), "with the path items written out") {
+	if !strings.Contains(found.Error(), "once its") {
 		t.Errorf("%.1000s", found.Error())
 	}
 }

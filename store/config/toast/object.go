@@ -118,7 +118,7 @@ func (o *object) done(owner string) {
 
 // integer reads a required integer within the given bounds.
 func (o *object) integer(name string, least, most int64) int64 {
-	want := fmt.Sprintf("a whole number from %d to %d", least, most)
+	want := fmt.Sprintf("an integer from %d to %d", least, most)
 	v, ok := o.need(name, want)
 	if !ok {
 		return 0
@@ -252,7 +252,7 @@ func (o *object) headers(name string, request bool) map[string]string {
 	}
 	fields := v.Fields()
 	if len(fields) > reader.MaxHeaders {
-		o.p.Fail(v, "has %d headers, at most %d are allowed", len(fields), reader.MaxHeaders)
+		o.p.Fail(v, "has %d headers, but the limit is %d", len(fields), reader.MaxHeaders)
 		return nil
 	}
 	return o.p.Headers(fields, request)

@@ -55,7 +55,7 @@ func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 	}
 	stored := source.Apply(text, p.Edits)
 	if len(stored) > config.MaxDocumentBytes {
-		return nil, source.RootProblem("the document has %d bytes with what was given beside it, such as its backend, at most %d are allowed", len(stored), config.MaxDocumentBytes)
+		return nil, source.RootProblem("the document has %d bytes including the values passed with it, such as its backend; the limit is %d", len(stored), config.MaxDocumentBytes)
 	}
 	if len(stored) > oldDocumentBytes || len(d.Endpoints) > oldEndpoints {
 		p.Needs = max(p.Needs, largerSince)
@@ -86,7 +86,7 @@ func (p *parser) document(root source.Value, d *config.Domain) (title string) {
 	d.PublicURLs = p.public
 	d.Key = p.key(o, ext, b)
 	if p.Opts.New && config.IsLimitsKey(d.Key) {
-		p.Fail(root, "has the key %s: keys that begin with %s belong to the rate limit service", source.Quote(d.Key), config.LimitsPrefix)
+		p.Fail(root, "has the name %s, but names that begin with %s are reserved for the rate limit service", source.Quote(d.Key), config.LimitsPrefix)
 	}
 	if d.Name == "" && p.Opts.New && p.Problems.Empty() {
 		p.nameByKey(o, d.Key)
@@ -107,7 +107,7 @@ func (p *parser) document(root source.Value, d *config.Domain) (title string) {
 	p.warnUnusedTLS(d, proxy)
 	p.checkQuotas(d)
 	if n := len(d.AllLimits()); n > config.MaxLimits {
-		p.Fail(root, "has %d quota conditions, at most %d are allowed", n, config.MaxLimits)
+		p.Fail(root, "has %d limits, but the limit is %d", n, config.MaxLimits)
 	}
 	return title
 }
@@ -128,7 +128,7 @@ func (p *parser) version(o *object) bool {
 }
 
 // keyFault explains why an API's key is invalid, or returns "".
-func keyFault(key string) string { return reader.KeyFault(key, "key") }
+func keyFault(key string) string { return reader.KeyFault(key, "name") }
 
 // format validates the format field and records whether the document was written in YAML.
 func (p *parser) format(ext *object) {
@@ -142,7 +142,7 @@ func (p *parser) format(ext *object) {
 	}
 }
 
-const wantName = "the domain's name, 1 to 256 characters"
+const wantName = "the API's title, 1 to 256 characters"
 
 const methodNames = "GET, POST, PUT, DELETE, HEAD, PATCH, OPTIONS"
 
@@ -179,7 +179,7 @@ func (p *parser) paths(d *config.Domain) {
 
 // misplaced reports plugins in a location where they would have no effect.
 func (p *parser) misplaced(v source.Value) {
-	p.Fail(v, "does nothing here: put an endpoint's plugins into its operation (get, post, …), the domain's at the top of the document")
+	p.Fail(v, "has no effect here: put a route's plugins in its operation (get, post, …), and the API's at the top of the document")
 }
 
 // documentMarker recognizes a document by its top-level fields when the text cannot be parsed.

@@ -485,7 +485,7 @@ func TestParseSizeBound(t *testing.T) {
 	if export := Export(doc.JSON, true); len(export) > config.MaxDocumentBytes {
 		t.Errorf("the export has %d bytes, which no import takes", len(export))
 	}
-	wantOne(t, problemsOf(t, minimal(`,"x-fill":"`+strings.Repeat("a", fit+1)+`"`), reader.Options{}), "$", "20971521 bytes, at most 20971520")
+	wantOne(t, problemsOf(t, minimal(`,"x-fill":"`+strings.Repeat("a", fit+1)+`"`), reader.Options{}), "$", "20971521 bytes, but the limit is 20971520")
 	bare := strings.Replace(minimal(""), `,"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://h"}}}`, "", 1)
 	bare = bare[:len(bare)-1] + `,"x-fill":"` + strings.Repeat("a", config.MaxDocumentBytes-len(bare)-12) + `"}`
 	wantOne(t, problemsOf(t, bare, reader.Options{Backend: "http://h"}), "$", "such as its backend")
@@ -520,7 +520,7 @@ func TestParseEndpointBound(t *testing.T) {
 	if err := draft.Check(); err != nil || len(draft.Limits) != config.MaxLimits {
 		t.Errorf("%d conditions: %v", len(draft.Limits), err)
 	}
-	wantOne(t, problemsOf(t, paths(config.MaxLimits/2+1), reader.Options{})[:1], "$", "40002 quota conditions, at most 40000")
+	wantOne(t, problemsOf(t, paths(config.MaxLimits/2+1), reader.Options{})[:1], "$", "40002 limits, but the limit is 40000")
 	wantOne(t, problemsOf(t, strings.ReplaceAll(paths(config.MaxEndpoints+1), "x-toastcloud-apigw\":{\"plugins\":{\"E", "x-a\":{\"plugins\":{\"E"), reader.Options{}), "$.paths", "more than 50000 operations")
 }
 
@@ -659,7 +659,7 @@ func FuzzParse(f *testing.F) {
 		opts.Backend, opts.OwnServers = "", nil
 		clone, err := Parse(renamed, opts)
 		if err != nil {
-			t.Fatalf("the clone is refused: %v", err)
+			t.Fatalf("the clone request was rejected: %v", err)
 		}
 		if clone.Domain.PublicURLs != nil {
 			t.Fatal("the clone has public URLs")
@@ -686,11 +686,11 @@ func TestParseFieldBounds(t *testing.T) {
 	const maintenance = `"MAINTENANCE":{"isUse":true,"statusCode":200,"headers":`
 	for _, c := range []struct{ fits, tooMuch, path, part string }{
 		{`"IPACL":{"isPermit":true,"ipList":[` + list(config.MaxIPs, ip) + `]}`, `"IPACL":{"isPermit":true,"ipList":[` + list(config.MaxIPs+1, ip) + `]}`,
-			"IPACL.ipList[10000]", "at most 10000"},
+			"IPACL.ipList[10000]", "the limit is 10000"},
 		{`"URI_REWRITE":{"uriPattern":"` + a(4096) + `","rewriteUri":""}`, `"URI_REWRITE":{"uriPattern":"` + a(4097) + `","rewriteUri":""}`,
-			"URI_REWRITE", "4097 bytes, at most 4096"},
+			"URI_REWRITE", "4097 bytes, but the limit is 4096"},
 		{maintenance + `{` + list(reader.MaxHeaders, header) + `}}`, maintenance + `{` + list(reader.MaxHeaders+1, header) + `}}`,
-			"MAINTENANCE.headers", "101 headers, at most 100"},
+			"MAINTENANCE.headers", "101 headers, but the limit is 100"},
 		{maintenance + `{"x":"` + a(8192) + `"}}`, maintenance + `{"x":"` + a(8193) + `"}}`,
 			"MAINTENANCE.headers.x", "8193 bytes"},
 		{maintenance + `{"` + a(256) + `":""}}`, maintenance + `{"` + a(257) + `":""}}`,

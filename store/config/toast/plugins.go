@@ -72,7 +72,7 @@ func (p *parser) extension(o *object) (ext *object, ok bool) {
 		switch {
 		case m.Key != source.Extension && m.Key != source.ExtensionAlias:
 		case found != nil && found.Key != m.Key:
-			p.Fail(m.Value, "%s stands here as well, which means the same: keep one, best under %s", found.Key, source.Extension)
+			p.Fail(m.Value, "%s is also set here and means the same: keep one, preferably %s", found.Key, source.Extension)
 		case found == nil:
 			found = &o.list[i]
 		}
@@ -96,7 +96,7 @@ func (p *parser) pluginFields(ext *object) (v source.Value, list []source.Field,
 	}
 	ext.done(source.Extension)
 	if ok && v.Kind() != source.KindObject {
-		p.InvalidValue(v, "an object with a member for each plugin")
+		p.InvalidValue(v, "an object with a field for each plugin")
 		return v, nil, true
 	}
 	if ok {
@@ -113,11 +113,11 @@ func (p *parser) plugin(m source.Field, d *config.DomainPlugins, e *config.Endpo
 	}
 	i := slices.IndexFunc(plugins, func(pl plugin) bool { return pl.name == m.Key })
 	if i < 0 && slices.Contains(formerPlugins, m.Key) {
-		p.Warn(m.Value, "%s is of the older original: it is kept and has no effect here; leave it out", m.Key)
+		p.Warn(m.Value, "%s is a legacy TOAST plugin, which is kept but has no effect; you can remove it", m.Key)
 		return
 	}
 	if i < 0 {
-		p.Fail(m.Value, "is not a plugin that can stand here: use one of %s", pluginNames(here))
+		p.Fail(m.Value, "is not a plugin that can be set here: use one of %s", pluginNames(here))
 		return
 	}
 	pl := plugins[i]
@@ -148,13 +148,13 @@ func (p *parser) plugin(m source.Field, d *config.DomainPlugins, e *config.Endpo
 func wrongLevel(pl plugin) string {
 	switch {
 	case pl.name == config.PluginUsageQuota:
-		return "acts on a whole domain: an endpoint's quota is " + config.PluginEndpointUsageQuota
+		return "applies to a whole API: for a route, use " + config.PluginEndpointUsageQuota
 	case pl.name == config.PluginEndpointUsageQuota:
-		return "acts on one endpoint: a domain's quota is " + config.PluginUsageQuota
+		return "applies to one route: for the whole API, use " + config.PluginUsageQuota
 	case pl.endpoint == nil:
-		return fmt.Sprintf("acts on a whole domain: move it to $['%s'].plugins", source.Extension)
+		return fmt.Sprintf("applies to a whole API: move it to $['%s'].plugins", source.Extension)
 	}
-	return fmt.Sprintf("acts on one endpoint: move it into an operation's %s", source.Extension)
+	return fmt.Sprintf("applies to one route: move it into an operation's %s", source.Extension)
 }
 
 // endpointPlugins reads an operation's plugins.
@@ -201,7 +201,7 @@ func (p *parser) domainPlugins(root, ext *object, d *config.DomainPlugins, b bas
 		if jwt.At > hmac.At {
 			later = jwt
 		}
-		p.Fail(later, "%s and %s exclude each other: keep one", config.PluginHMAC, config.PluginJWT)
+		p.Fail(later, "%s and %s are mutually exclusive: keep one", config.PluginHMAC, config.PluginJWT)
 	}
 	p.checkErrors(seen[config.PluginErrors], d)
 	p.checkPassHeaders(seen[config.PluginForwardAuth], d.ForwardAuth)
@@ -219,10 +219,10 @@ var httpProxyPath = extensionPath.Field("plugins").Field(config.PluginHTTPProxy)
 
 func readIPACL(o *object) *config.IPACL {
 	const want = `a list of at least one {"ip":"192.0.2.0/24"}`
-	acl := &config.IPACL{IsPermit: o.boolean("isPermit", true, "true (only the listed addresses may call) or false (all but them)")}
+	acl := &config.IPACL{IsPermit: o.boolean("isPermit", true, "true (allow only the listed addresses) or false (deny them)")}
 	items := o.array("ipList", true, want)
 	if len(items) > config.MaxIPs {
-		o.p.Fail(items[config.MaxIPs], "there are %d entries, at most %d are allowed", len(items), config.MaxIPs)
+		o.p.Fail(items[config.MaxIPs], "there are %d entries, but the limit is %d", len(items), config.MaxIPs)
 		return acl
 	}
 	for _, item := range items {
@@ -240,7 +240,7 @@ func readIPACL(o *object) *config.IPACL {
 
 func readMaintenance(o *object) *config.Maintenance {
 	return &config.Maintenance{
-		IsUse:    o.boolean("isUse", true, "true (answer every call so) or false (keep the setting without acting on it)"),
+		IsUse:    o.boolean("isUse", true, "true (return this response to every request) or false (disable the plugin)"),
 		Response: readResponse(o),
 	}
 }
@@ -249,10 +249,10 @@ func readHMAC(o *object) *config.HMAC {
 	// clockSkew has no default, so that omitting it cannot disable the timestamp check by accident.
 	h := &config.HMAC{
 		SecretKey: o.secret("secretKey"), ClockSkew: o.integer("clockSkew", 0, config.MaxClockSkew),
-		SingleUse: o.boolean("singleUse", false, "true (a signature is good once) or false"),
+		SingleUse: o.boolean("singleUse", false, "true (accept each signature only once) or false"),
 	}
 	if v, _ := o.take("singleUse"); h.SingleUse && h.ClockSkew == 0 {
-		o.p.Fail(v, "needs a clockSkew of at least 1: signatures that never grow old would have to be remembered for ever")
+		o.p.Fail(v, "requires a clockSkew of at least 1, because signatures that never expire would have to be remembered forever")
 	} else if h.SingleUse {
 		o.p.WarnOfSingleUse(v, h.ClockSkew)
 	}
@@ -280,7 +280,7 @@ func readCORS(o *object) *config.CORS {
 			}
 			for _, item := range o.listed(name, false, "") {
 				if item.Kind() == source.KindString && item.Text() == "*" {
-					o.p.Fail(item, `"*" does not go with allowCredentials true: list what is allowed, or set allowCredentials to false`)
+					o.p.Fail(item, `"*" cannot be combined with allowCredentials true: list the allowed values, or set allowCredentials to false`)
 				}
 			}
 		}
@@ -306,17 +306,17 @@ func readPreAPI(o *object) *config.PreAPI {
 func readURIRewrite(o *object) *config.URIRewrite {
 	r := &config.URIRewrite{
 		URIPattern: o.text("uriPattern", true, "a path pattern, such as /{version}/{path}"),
-		RewriteURI: o.text("rewriteUri", true, "a rewrite form, such as /{path}/{version}"),
+		RewriteURI: o.text("rewriteUri", true, "a rewrite template, such as /{path}/{version}"),
 	}
 	for _, s := range []string{r.URIPattern, r.RewriteURI} {
 		if len(s) > reader.MaxRewriteBytes {
-			o.p.Fail(o.in, "has a pattern of %d bytes, at most %d are allowed", len(s), reader.MaxRewriteBytes)
+			o.p.Fail(o.in, "has a pattern of %d bytes, but the limit is %d", len(s), reader.MaxRewriteBytes)
 			return r
 		}
 	}
 	if check := o.p.Opts.Rewrite; check != nil {
 		if err := check(r.URIPattern, r.RewriteURI); err != nil {
-			o.p.Warnings.Add(o.in.At, o.in.Path, "is accepted, but calls will be answered by an error: "+err.Error())
+			o.p.Warnings.Add(o.in.At, o.in.Path, "is accepted, but requests will fail with an error: "+err.Error())
 		}
 	}
 	if hint := o.p.Opts.RewriteHint; hint != nil {
@@ -339,7 +339,7 @@ func readMock(o *object) *config.Mock { return &config.Mock{Response: readRespon
 
 // readResponse reads the fields that MAINTENANCE and MOCK share.
 func readResponse(o *object) config.Response {
-	const want = "a string (JSON goes in as text)"
+	const want = "a string (encode JSON as a string)"
 	r := config.Response{
 		StatusCode: int(o.integer("statusCode", 200, 599)),
 		Headers:    o.headers("headers", false),
@@ -347,7 +347,7 @@ func readResponse(o *object) config.Response {
 	}
 	if reader.ForbidsBody(r.StatusCode) && r.Body != "" {
 		v, _ := o.take("body")
-		o.p.Fail(v, "an answer with status %d has no body: leave it out, or use another statusCode", r.StatusCode)
+		o.p.Fail(v, "a response with status %d cannot have a body: remove it, or use another statusCode", r.StatusCode)
 	}
 	return r
 }
@@ -381,7 +381,7 @@ func (o *object) errorBody(name string) json.RawMessage {
 		return nil
 	}
 	if _, both := o.take("format"); both {
-		o.p.Fail(v, "stands beside format, which it replaces: keep one of the two")
+		o.p.Fail(v, "cannot be combined with format, which it replaces: keep one of the two")
 	}
 	return o.p.ErrorBody(v)
 }
@@ -394,16 +394,16 @@ func (p *parser) checkErrors(errors source.Value, d *config.DomainPlugins) {
 	}
 	for _, v := range source.Find([]source.Value{errors}, []string{"statuses"}, nil) {
 		if v.Raw == "401" {
-			p.Fail(v, "401 asks the client for credentials, but the domain has none of %s, %s and %s: use another status", config.PluginAPIKey, config.PluginHMAC, config.PluginJWT)
+			p.Fail(v, "401 asks the client for credentials, but the API has none of %s, %s and %s: use another status", config.PluginAPIKey, config.PluginHMAC, config.PluginJWT)
 		}
 	}
 }
 
 var validateFields = []Field{
-	{Name: "body", Kind: Boolean, Default: "true", Help: "whether bodies are checked"},
-	{Name: "parameters", Kind: Boolean, Default: "true", Help: "whether parameters in path, query, headers and cookies are checked"},
-	{Name: "mode", Kind: Word, Words: []string{config.ValidateRefuse, config.ValidateReport}, Default: config.ValidateRefuse, Help: "`report`: requests with a mistake pass; [a metric and the access log](validate.md#an-api-that-has-clients-already) tell of them"},
-	{Name: "largeBodies", Kind: Word, Words: []string{config.LargeRefuse, config.LargePass}, Default: config.LargeRefuse, Help: "what happens to JSON and forms that are longer than `--body-buffer`, or compressed other than with gzip: nothing can check them"},
+	{Name: "body", Kind: Boolean, Default: "true", Help: "whether to validate request bodies"},
+	{Name: "parameters", Kind: Boolean, Default: "true", Help: "whether to validate path, query, header and cookie parameters"},
+	{Name: "mode", Kind: Word, Words: []string{config.ValidateRefuse, config.ValidateReport}, Default: config.ValidateRefuse, Help: "`report` admits invalid requests, and records them in a metric and the access log"},
+	{Name: "largeBodies", Kind: Word, Words: []string{config.LargeRefuse, config.LargePass}, Default: config.LargeRefuse, Help: "what to do with JSON and form bodies that cannot be validated, because they exceed `--body-buffer` or use a compression other than gzip"},
 }
 
 func readValidate(o *object) *config.Validate {

@@ -26,16 +26,16 @@ func readJWT(o *object) *config.JWT {
 	own := []string{"issuer", "audience", "jwksUrl", "keys"}
 	if isSecret {
 		j.SecretKey = o.secret("secretKey")
-		o.exclude("secretKey", "the tokens are signed with it", "jwksUrl", "keys", "providers")
+		o.exclude("secretKey", "the key that signs the tokens", "jwksUrl", "keys", "providers")
 		return j
 	}
 	o.p.Needs = max(o.p.Needs, 4)
 	if _, ok := o.take("providers"); ok {
-		o.exclude("providers", "each provider has this field", own...)
+		o.exclude("providers", "set this field on each provider", own...)
 		return j
 	}
 	if !slices.ContainsFunc(own, func(name string) bool { _, ok := o.take(name); return ok }) {
-		o.missingField("secretKey", "the secret of HS256 tokens; for tokens of an identity provider, write its issuer instead")
+		o.missingField("secretKey", "the HS256 signing key; for tokens from an identity provider, set issuer instead")
 		return j
 	}
 	o.checkKeys(&j.Provider)
@@ -46,7 +46,7 @@ func readJWT(o *object) *config.JWT {
 func (o *object) exclude(name, why string, others ...string) {
 	for _, other := range others {
 		if v, ok := o.take(other); ok {
-			o.p.Fail(v, "does not go with %s: %s", name, why)
+			o.p.Fail(v, "cannot be combined with %s: %s", name, why)
 		}
 	}
 }
@@ -64,12 +64,12 @@ func readProviders(o *object) (list []config.Provider) {
 			continue
 		}
 		t := readProvider(in)
-		if v, ok := in.need("issuer", "the value of iss in the tokens of this provider"); ok {
+		if v, ok := in.need("issuer", "the iss claim of this provider's tokens"); ok {
 			switch {
 			case t.Issuer == "" && v.Kind() == source.KindString:
-				o.p.Fail(v, "is empty: must be the value of iss in the tokens of this provider")
+				o.p.Fail(v, "is empty: must be the iss claim of this provider's tokens")
 			case slices.ContainsFunc(list, func(other config.Provider) bool { return other.Issuer == t.Issuer }):
-				o.p.Fail(v, "is the issuer of another provider: each needs one of its own")
+				o.p.Fail(v, "is already another provider's issuer: issuers must be unique")
 			}
 			in.checkKeys(&t)
 		}
@@ -125,7 +125,7 @@ func (o *object) checkKeys(t *config.Provider) {
 		return // already reported
 	}
 	if len(t.Audience) == 0 {
-		o.p.Warn(o.in, "has no audience: tokens that the issuer made for other services are accepted, too; write the value of aud that is for this API")
+		o.p.Warn(o.in, "has no audience, so tokens issued for other services are also accepted; set audience to this API's aud value")
 	}
 }
 
@@ -147,7 +147,7 @@ func readTokenLocation(o *object) string {
 		return s
 	}
 	if !reader.CarriesTokens(name) {
-		o.p.Fail(v, "has no header behind header: that clients can send a token in; must be %s", want)
+		o.p.Fail(v, "does not name a header that clients can send a token in; must be %s", want)
 	}
 	return s
 }
@@ -163,7 +163,7 @@ func readClaimHeaders(o *object) map[string]string {
 		return nil
 	}
 	if len(in.list) > reader.MaxClaimHeaders {
-		o.p.Fail(v, "has %d headers, at most %d are allowed", len(in.list), reader.MaxClaimHeaders)
+		o.p.Fail(v, "has %d headers, but the limit is %d", len(in.list), reader.MaxClaimHeaders)
 		return nil
 	}
 	return o.p.ClaimHeaders(in.list)
@@ -187,7 +187,7 @@ func readForwardAuth(o *object) *config.ForwardAuth {
 	o.p.Needs = max(o.p.Needs, 4)
 	f := &config.ForwardAuth{}
 	if o.has("isUse") {
-		on := o.boolean("isUse", false, "true (the service is asked) or false (nobody is asked)")
+		on := o.boolean("isUse", false, "true (call the service) or false (skip the check)")
 		f.IsUse = &on
 	}
 	if o.has("url") || f.Asks() {
@@ -195,7 +195,7 @@ func readForwardAuth(o *object) *config.ForwardAuth {
 	}
 	f.PassHeaders = o.strings("passHeaders", false, `a list of header names, such as "X-Auth-Request-Email"`, reader.PassHeaderFault)
 	if v, _ := o.take("passHeaders"); len(f.PassHeaders) > reader.MaxPassHeaders {
-		o.p.Fail(v, "has %d headers, at most %d are allowed", len(f.PassHeaders), reader.MaxPassHeaders)
+		o.p.Fail(v, "has %d headers, but the limit is %d", len(f.PassHeaders), reader.MaxPassHeaders)
 	}
 	if o.p.endpoint != "" { // at the API level, JWT may not have been read yet
 		o.p.checkPassHeaders(o.in, f)
@@ -227,7 +227,7 @@ func (p *parser) readSecurity(root, ext *object, plugins *config.DomainPlugins) 
 		}
 		return
 	} else if v.Kind() != source.KindString || v.Text() != securityOfDocument {
-		p.InvalidValue(v, source.Quote(securityOfDocument)+", which has the security of the document decide who needs which credentials")
+		p.InvalidValue(v, source.Quote(securityOfDocument)+", which lets the document's security requirements decide which credentials each route needs")
 		return
 	}
 	p.access = p.spec.Security(plugins)

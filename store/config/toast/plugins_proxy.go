@@ -39,7 +39,7 @@ func readHTTPProxy(o *object, base *config.HTTPProxy) *config.HTTPProxy {
 		p.HostHeader = o.oneOf("hostHeader", config.HostOfTarget, config.HostOfClient)
 	}
 	if o.has("rewriteRedirects") {
-		on := o.boolean("rewriteRedirects", false, "true (Location under the backend's address is made the gateway's) or false (it stays)")
+		on := o.boolean("rewriteRedirects", false, "true (rewrite a Location that points at the backend) or false (leave it unchanged)")
 		p.RewriteRedirects = &on
 	}
 	if o.has("maxRequestBody") {
@@ -98,7 +98,7 @@ func (p *parser) warnUnusedTLS(d *config.Domain, in source.Value) {
 		return
 	}
 	for _, v := range source.Find([]source.Value{in}, []string{"caCertificate", "clientCertificate"}) {
-		p.Warn(v, "has no effect: no backend of the domain is called by https")
+		p.Warn(v, "has no effect: none of the API's backends use https")
 	}
 }
 
@@ -112,7 +112,7 @@ func readServers(o *object) (url string, targets []config.Target) {
 		if list.At > single.At {
 			later = list
 		}
-		o.p.Fail(later, "url and targets exclude each other: url is for one backend, targets for several")
+		o.p.Fail(later, "url and targets are mutually exclusive: use url for one backend and targets for several")
 		return o.url("url", false), readTargets(o)
 	case isList:
 		return "", readTargets(o)
@@ -127,7 +127,7 @@ func readTargets(o *object) (targets []config.Target) {
 	const want = `a list of at least one {"url":"http://10.0.0.5:8080","weight":1}`
 	items := o.array("targets", true, want)
 	if len(items) > config.MaxTargets {
-		o.p.Fail(items[config.MaxTargets], "there are %d targets, at most %d are allowed", len(items), config.MaxTargets)
+		o.p.Fail(items[config.MaxTargets], "there are %d targets, but the limit is %d", len(items), config.MaxTargets)
 		return nil
 	}
 	seen := map[string]bool{}
@@ -149,7 +149,7 @@ func readTargets(o *object) (targets []config.Target) {
 		entry.done("an entry of targets")
 		if same := reader.SameServer(t.URL); t.URL != "" && seen[same] {
 			v, _ := entry.take("url")
-			o.p.Fail(v, "%s is a target already: give that one more weight instead", reader.ShowURL(t.URL))
+			o.p.Fail(v, "%s is already a target: increase its weight instead", reader.ShowURL(t.URL))
 		} else {
 			seen[same] = true
 		}
@@ -157,7 +157,7 @@ func readTargets(o *object) (targets []config.Target) {
 	}
 	if len(targets) > 0 && !slices.ContainsFunc(targets, func(t config.Target) bool { return t.Share() > 0 }) {
 		v, _ := o.take("targets")
-		o.p.Fail(v, "have weight 0, all of them: no call would go anywhere")
+		o.p.Fail(v, "all have weight 0, so no request could be forwarded")
 	}
 	return targets
 }
@@ -175,7 +175,7 @@ func readHashHeader(o *object, balance string) string {
 	case name == "" || len(name) > reader.MaxHeaderNameBytes || reader.TokenFault(name) != "":
 		o.p.InvalidValue(v, fmt.Sprintf("%s: 1 to %d letters, digits and !#$%%&'*+-.^_`|~", want, reader.MaxHeaderNameBytes))
 	case balance != config.Hash:
-		o.p.Fail(v, `goes with "balance":"hash" only`)
+		o.p.Fail(v, `requires "balance":"hash"`)
 	}
 	return name
 }
@@ -191,11 +191,11 @@ func readHealthCheck(o *object) *config.HealthCheck {
 		return nil
 	}
 	h := &config.HealthCheck{}
-	const wantPath = `a path, such as "/healthz"; it stands for itself, without the path of the target's URL before it`
+	const wantPath = `a full path, such as "/healthz"; the path of the target's URL is not prepended`
 	path, hasPath := in.take("path")
 	in.requireLevel(6, "grpc")
 	if in.has("grpc") {
-		h.GRPC = in.boolean("grpc", false, "true (the health service of gRPC is asked) or false (a path is)")
+		h.GRPC = in.boolean("grpc", false, "true (use the gRPC health service) or false (use a path)")
 	}
 	service, hasService := in.take("service")
 	if hasService {
@@ -203,9 +203,9 @@ func readHealthCheck(o *object) *config.HealthCheck {
 	}
 	switch {
 	case h.GRPC && hasPath:
-		o.p.Fail(path, `does not go with "grpc":true, which has a path of its own`)
+		o.p.Fail(path, `cannot be combined with "grpc":true, which uses a fixed path`)
 	case !h.GRPC && hasService:
-		o.p.Fail(service, `goes with "grpc":true only`)
+		o.p.Fail(service, `requires "grpc":true`)
 	}
 	if h.GRPC {
 		// The gRPC health service has a fixed path.

@@ -16,7 +16,7 @@ func readUsageQuota(o *object) *config.UsageQuota {
 	q := &config.UsageQuota{Beans: o.beans("usageQuotaBeans", true, want)}
 	q.OnUnavailable = o.oneOf("onUnavailable", "reject", "admit")
 	q.Order = o.oneOf("order", config.OrderAfterAuthentication)
-	q.Headers = o.boolean("headers", false, "true (every answer tells what is left) or false")
+	q.Headers = o.boolean("headers", false, "true (send the RateLimit headers) or false")
 	return q
 }
 
@@ -24,7 +24,7 @@ func readUsageQuota(o *object) *config.UsageQuota {
 func (o *object) beans(name string, needed bool, want string) (list []config.UsageQuotaBean) {
 	items := o.array(name, needed, want)
 	if len(items) > config.MaxQuotaLimits {
-		o.p.Fail(items[config.MaxQuotaLimits], "there are %d conditions, one quota has at most %d", len(items), config.MaxQuotaLimits)
+		o.p.Fail(items[config.MaxQuotaLimits], "has %d limits, but a quota can have at most %d", len(items), config.MaxQuotaLimits)
 	}
 	seen := map[quota.LimitName]bool{}
 	for _, item := range items {
@@ -35,7 +35,7 @@ func (o *object) beans(name string, needed bool, want string) (list []config.Usa
 		b := readBean(bean)
 		limit := b.Limit("", "")
 		if name := limit.Name(); seen[name] && (b.ResetTimeSeconds != 0 || b.Period != nil) {
-			o.p.Fail(windowOf(bean), "another condition has this window already, by the same callers: keep the smaller maxUsageQuota of the two")
+			o.p.Fail(windowOf(bean), "another limit has the same window and callers: keep the one with the smaller maxUsageQuota")
 		} else {
 			seen[name] = true
 		}
@@ -54,7 +54,7 @@ func windowOf(bean *object) source.Value {
 }
 
 func readBean(o *object) config.UsageQuotaBean {
-	b := config.UsageQuotaBean{Meter: o.boolean("meter", false, "true (count without a maximum) or false")}
+	b := config.UsageQuotaBean{Meter: o.boolean("meter", false, "true (count without a limit) or false")}
 	if !b.Meter {
 		b.MaxUsageQuota = uint64(o.integer("maxUsageQuota", 1, config.MaxQuota))
 	}
@@ -64,7 +64,7 @@ func readBean(o *object) config.UsageQuotaBean {
 	case b.Period == nil:
 		b.ResetTimeSeconds = uint32(o.integer("resetTimeSeconds", 1, config.MaxResetSeconds))
 	case both:
-		o.p.Fail(windowOf(o), "does not go with period: keep the one that says when the window ends")
+		o.p.Fail(windowOf(o), "cannot be combined with period: keep one of the two")
 	}
 	b.By = o.by("by")
 	b.Plans, b.PlanClaim = o.plans(b.By, config.MaxQuota)
@@ -75,7 +75,7 @@ func readBean(o *object) config.UsageQuotaBean {
 	if b.Meter {
 		o.meter(&b)
 	}
-	o.done("a condition")
+	o.done("a limit")
 	return b
 }
 
@@ -84,21 +84,21 @@ func (o *object) meter(b *config.UsageQuotaBean) {
 	o.p.Needs = max(o.p.Needs, productSince)
 	for _, name := range []string{"maxUsageQuota", "plans", "shadow", "alertPercent", "regions", "atEnd"} {
 		if v, ok := o.take(name); ok {
-			o.p.Fail(v, "does not go with meter, which has no maximum and never refuses a request")
+			o.p.Fail(v, "cannot be combined with meter, which has no limit and never rejects a request")
 		}
 	}
 	if limit := b.Limit("", ""); !limit.IsRecorded() && limit.Seconds() > 0 {
-		o.p.Fail(windowOf(o), "is too short for a meter: it needs an hour at least")
+		o.p.Fail(windowOf(o), "is too short for a meter, which needs at least an hour")
 	}
 }
 
-const wantShadow = "true (count, and never refuse) or false"
+const wantShadow = "true (count, but never reject) or false"
 
 // maxCallers reads how many callers get a separate counter. It returns 0 if the field is missing.
 func (o *object) maxCallers(by string) uint32 {
 	n := uint32(o.optional("maxCallers", 1, quota.MaxMaxCallers))
 	if v, ok := o.take("maxCallers"); ok && by == "" {
-		o.p.Fail(v, "needs by: without it all callers have one counter")
+		o.p.Fail(v, "needs by: without it, all callers share one counter")
 	}
 	return n
 }
@@ -121,7 +121,7 @@ func (o *object) period(name string) *config.Period {
 	p.TimeZone = in.text("timeZone", true, `a time zone such as "Asia/Seoul" or "UTC"`)
 	if v, ok := in.take("timeZone"); ok && p.TimeZone != "" {
 		if _, err := calendar.Load(p.TimeZone); err != nil || len(p.TimeZone) > config.MaxZoneBytes {
-			o.p.InvalidValue(v, `a time zone of the IANA database, such as "Asia/Seoul", "America/New_York" or "UTC"`)
+			o.p.InvalidValue(v, `an IANA time zone, such as "Asia/Seoul", "America/New_York" or "UTC"`)
 		}
 	}
 	in.done(name)
@@ -136,11 +136,11 @@ func (o *object) by(name string) string {
 	}
 	by := o.p.By(v)
 	if _, ok := by.Label(); ok {
-		o.p.require(v, config.PluginAPIKey, "labels are those of a consumer, who is known by a key")
+		o.p.require(v, config.PluginAPIKey, "labels belong to consumers, which are identified by API key")
 	} else if _, ok := by.Claim(); ok {
-		o.p.require(v, config.PluginJWT, "a claim is one of the verified token")
+		o.p.require(v, config.PluginJWT, "claims come from a verified token")
 	} else if by == quota.ByConsumer {
-		o.p.require(v, config.PluginAPIKey, "a consumer is known by its key")
+		o.p.require(v, config.PluginAPIKey, "consumers are identified by API key")
 	}
 	return string(by)
 }
@@ -151,35 +151,35 @@ func (o *object) plans(by string, most int64) (plans map[string]uint64, claim st
 	at, hasClaim := o.take("planClaim")
 	if hasClaim {
 		if len(claim) > config.MaxClaimBytes || claim == "" {
-			o.p.InvalidValue(at, "the name of a claim, of 1 to 100 bytes")
+			o.p.InvalidValue(at, "a claim name of 1 to 100 bytes")
 		}
 		o.p.ClaimPointer(at, claim)
-		o.p.require(at, config.PluginJWT, "a claim is one of the verified token")
+		o.p.require(at, config.PluginJWT, "claims come from a verified token")
 	}
 	v, ok := o.take("plans")
 	if !ok {
 		if hasClaim {
-			o.p.Fail(at, "needs plans, of which it chooses one")
+			o.p.Fail(at, "needs plans to choose from")
 		}
 		return nil, claim
 	}
 	if by != string(quota.ByConsumer) && !strings.HasPrefix(by, string(quota.ByClaim(""))) {
-		o.p.Fail(v, `needs by "consumer" or "claim:NAME": nobody else has a plan`)
+		o.p.Fail(v, `needs by "consumer" or "claim:NAME", because other callers have no plan`)
 	}
 	if !hasClaim {
-		o.p.require(v, config.PluginAPIKey, "a consumer has a plan; or name the claim that has it in planClaim")
+		o.p.require(v, config.PluginAPIKey, "plans belong to consumers; alternatively, set planClaim to the claim that names the plan")
 	}
-	in, ok := o.p.object(v, `an object of maxima, such as {"free":1000,"pro":100000}`)
+	in, ok := o.p.object(v, `an object of limits by plan, such as {"free":1000,"pro":100000}`)
 	if !ok {
 		return nil, claim
 	}
 	if len(in.list) == 0 || len(in.list) > quota.MaxPlans {
-		o.p.Fail(v, "has %d plans, must have 1 to %d", len(in.list), quota.MaxPlans)
+		o.p.Fail(v, "has %d plans, but must have 1 to %d", len(in.list), quota.MaxPlans)
 	}
 	plans = map[string]uint64{}
 	for _, m := range in.list {
 		if m.Key == "" || len(m.Key) > config.MaxPlanBytes {
-			o.p.Fail(m.Value, "a plan's name has %d bytes, must have 1 to %d", len(m.Key), config.MaxPlanBytes)
+			o.p.Fail(m.Value, "a plan name has %d bytes, but must have 1 to %d", len(m.Key), config.MaxPlanBytes)
 		}
 		plans[strings.Clone(m.Key)] = uint64(in.integer(m.Key, 1, most))
 	}
@@ -190,16 +190,16 @@ func (o *object) plans(by string, most int64) (plans map[string]uint64, claim st
 func (o *object) percents(name string) (list []uint8) {
 	items := o.array(name, false, "a list of percentages, such as [80, 100]")
 	if len(items) > quota.MaxAlerts {
-		o.p.Fail(items[quota.MaxAlerts], "there are %d, at most %d are allowed", len(items), quota.MaxAlerts)
+		o.p.Fail(items[quota.MaxAlerts], "has %d entries, but the limit is %d", len(items), quota.MaxAlerts)
 	}
 	for _, item := range items {
 		n, ok := reader.WholeNumber(item, 1, 100)
 		if !ok {
-			o.p.InvalidValue(item, "a whole number from 1 to 100")
+			o.p.InvalidValue(item, "an integer from 1 to 100")
 			continue
 		}
 		if slices.Contains(list, uint8(n)) {
-			o.p.Fail(item, "stands there twice")
+			o.p.Fail(item, "appears twice")
 		}
 		list = append(list, uint8(n))
 	}
@@ -238,7 +238,7 @@ type costAt struct {
 func (p *parser) checkQuotas(d *config.Domain) {
 	for _, r := range p.required {
 		if has := r.plugin == config.PluginJWT && d.Plugins.JWT != nil || r.plugin == config.PluginAPIKey && d.Plugins.APIKey != nil; !has {
-			p.Fail(r.at, "needs the plugin %s: %s", r.plugin, r.why)
+			p.Fail(r.at, "needs the %s plugin: %s", r.plugin, r.why)
 		}
 	}
 	if len(p.costs) == 0 {
@@ -251,10 +251,10 @@ func (p *parser) checkQuotas(d *config.Domain) {
 				continue
 			}
 			if c.most {
-				p.Warn(c.at, "is more than a maxUsageQuota that applies, %d: no request with a long body could ever pass", limit.Most())
+				p.Warn(c.at, "exceeds an applicable maxUsageQuota of %d, so no request with a large body could ever be admitted", limit.Most())
 				break
 			}
-			p.Fail(c.at, "is more than a maxUsageQuota that applies, %d: no call could ever pass", limit.Most())
+			p.Fail(c.at, "exceeds an applicable maxUsageQuota of %d, so no request could ever be admitted", limit.Most())
 			break
 		}
 	}
@@ -276,19 +276,19 @@ func (o *object) regions(b *config.UsageQuotaBean) {
 	}
 	o.p.Needs = max(o.p.Needs, regionsSince)
 	if b.Period == nil && !b.Meter {
-		o.p.Fail(v, `needs period, such as {"unit":"day","timeZone":"UTC"}: only windows of the calendar end at the same time in all regions`)
+		o.p.Fail(v, `needs period, such as {"unit":"day","timeZone":"UTC"}, because only calendar windows end at the same time in every region`)
 	}
 	in, ok := o.p.object(v, want)
 	if !ok {
 		return
 	}
 	if len(in.list) == 0 || len(in.list) > quota.MaxRegions {
-		o.p.Fail(v, "has %d regions, must have 1 to %d", len(in.list), quota.MaxRegions)
+		o.p.Fail(v, "has %d regions, but must have 1 to %d", len(in.list), quota.MaxRegions)
 	}
 	b.Regions = map[string]uint32{}
 	for _, m := range in.list {
 		if fault := config.RegionFault(m.Key); fault != "" {
-			o.p.Fail(m.Value, "%s, as --region has it", fault)
+			o.p.Fail(m.Value, "%s, as in --region", fault)
 		}
 		b.Regions[strings.Clone(m.Key)] = uint32(in.integer(m.Key, 1, quota.MaxWeight))
 	}
@@ -300,7 +300,7 @@ func (o *object) rejectRegions() {
 		if m.Key != "regions" && m.Key != "atEnd" {
 			return false
 		}
-		o.p.Fail(m.Value, "does not go with calls in flight, which each region counts for itself: leave it out, and give max for one region")
+		o.p.Fail(m.Value, "is not supported for concurrency limits, which each region enforces separately: remove it, and set max per region")
 		return true
 	})
 }
@@ -351,7 +351,7 @@ func (p *parser) concurrencyLimits(items []source.Value) (list []config.Concurre
 		o.done("a limit")
 		limit := l.Limit("", "")
 		if seen[limit.Name()] {
-			p.Fail(item, "another limit counts the same callers: keep the smaller max of the two")
+			p.Fail(item, "another limit counts the same callers: keep the one with the smaller max")
 		}
 		seen[limit.Name()] = true
 		list = append(list, l)
@@ -363,24 +363,24 @@ func (p *parser) concurrencyLimits(items []source.Value) (list []config.Concurre
 // catalog.MaxRequestLimits. It reports the problem at v.
 func (p *parser) checkLimitCount(v source.Value, quotas int, c *config.Concurrency) {
 	if c != nil && quotas+len(c.Limits) > config.MaxQuotaLimits {
-		p.Fail(v, "makes %d conditions together with the quota beside it: at most %d are allowed", quotas+len(c.Limits), config.MaxQuotaLimits)
+		p.Fail(v, "makes %d limits together with the quota at the same level, but at most %d are allowed", quotas+len(c.Limits), config.MaxQuotaLimits)
 	}
 }
 
 var usageCostFields = []Field{
-	{Name: "units", Kind: Number, Required: true, Low: 1, High: quota.MaxUnits, Help: "units for one request, at most the smallest `maxUsageQuota` that applies"},
-	{Name: "settleHeader", Kind: Text, Help: "response header in which the backend reports [the real cost](quotas.md#cost)"},
-	{Name: "settleFrom", Kind: List, Low: 1, High: reader.MaxSettlements, Help: "numbers in the response body that are the real cost, together; in place of `settleHeader`", Fields: []Field{
-		{Name: "at", Kind: List, Required: true, Low: 1, High: reader.MaxPointers, Help: "JSON Pointers (RFC 6901); the last number found at any of them counts. A `*` in place of an index [sums over a list](budgets.md#what-a-call-costs)"},
-		{Name: "weight", Kind: Fraction, Low: -reader.MaxCostWeight, High: reader.MaxCostWeight, Default: "1", Help: "units for each; a negative weight subtracts"},
+	{Name: "units", Kind: Number, Required: true, Low: 1, High: quota.MaxUnits, Help: "units per request, up to the smallest applicable `maxUsageQuota`"},
+	{Name: "settleHeader", Kind: Text, Help: "the response header in which the backend reports the actual cost"},
+	{Name: "settleFrom", Kind: List, Low: 1, High: reader.MaxSettlements, Help: "numbers in the response body that add up to the actual cost, instead of `settleHeader`", Fields: []Field{
+		{Name: "at", Kind: List, Required: true, Low: 1, High: reader.MaxPointers, Help: "JSON Pointers (RFC 6901); the last number found at any of them is used. A `*` instead of an index sums over a list"},
+		{Name: "weight", Kind: Fraction, Low: -reader.MaxCostWeight, High: reader.MaxCostWeight, Default: "1", Help: "the multiplier for this number; a negative weight subtracts"},
 	}},
-	{Name: "includeUsage", Kind: Boolean, Default: "false", Help: "whether the gateway [asks for the usage of streams](budgets.md#openai-chat-completions) in OpenAI's format if the client does not; needs `settleFrom`. Requests longer than `--body-buffer` stay as they are"},
-	{Name: "unitsFrom", Kind: List, Low: 1, High: reader.MaxUnitsFrom, Help: "JSON Pointers into the request body; the largest whole number found replaces `units`"},
-	{Name: "unitsWeight", Kind: Fraction, Low: 0, High: reader.MaxCostWeight, Default: "1", Help: "units for each of the number that `unitsFrom` finds"},
-	{Name: "unitsPerByte", Kind: Fraction, Low: 0, High: reader.MaxPerByte, Default: "0", Help: "further units for each byte of the request body"},
-	{Name: "maxUnits", Kind: Number, Low: 1, High: quota.MaxUnits, Help: "most units that a request reserves; also the reserve for a body that the gateway cannot read. `unitsFrom`, `unitsPerByte` and `modelFrom` need it"},
-	{Name: "modelFrom", Kind: Text, Help: "JSON Pointer to the name of the model in the request body"},
-	{Name: "modelWeights", Kind: Map, Help: "factors for models by name, also with `*`; they multiply the reservation and the cost from `settleFrom`, but not from `settleHeader`"},
+	{Name: "includeUsage", Kind: Boolean, Default: "false", Help: "ask for usage in OpenAI-style streams even if the client doesn't; requires `settleFrom`. Requests larger than `--body-buffer` are not modified"},
+	{Name: "unitsFrom", Kind: List, Low: 1, High: reader.MaxUnitsFrom, Help: "JSON Pointers into the request body; the largest integer found replaces `units`"},
+	{Name: "unitsWeight", Kind: Fraction, Low: 0, High: reader.MaxCostWeight, Default: "1", Help: "the multiplier for the number that `unitsFrom` finds"},
+	{Name: "unitsPerByte", Kind: Fraction, Low: 0, High: reader.MaxPerByte, Default: "0", Help: "additional units per byte of request body"},
+	{Name: "maxUnits", Kind: Number, Low: 1, High: quota.MaxUnits, Help: "the largest reservation per request, which also applies when the gateway cannot read the body. Required by `unitsFrom`, `unitsPerByte` and `modelFrom`"},
+	{Name: "modelFrom", Kind: Text, Help: "a JSON Pointer to the model name in the request body"},
+	{Name: "modelWeights", Kind: Map, Help: "multipliers by model name, which may contain `*`. They apply to the reservation and to `settleFrom`, but not to `settleHeader`"},
 }
 
 func readUsageCost(o *object) *config.UsageCost {
@@ -396,11 +396,11 @@ func readUsageCost(o *object) *config.UsageCost {
 	}
 	c.SettleFrom = o.settlements("settleFrom")
 	if v, ok := o.take("settleFrom"); ok && o.has("settleHeader") {
-		o.p.Fail(v, "does not go with settleHeader: keep the one that the backend has")
+		o.p.Fail(v, "cannot be combined with settleHeader: keep the one that the backend provides")
 	}
-	c.IncludeUsage = o.boolean("includeUsage", false, "true (the gateway asks for the usage of streams) or false")
+	c.IncludeUsage = o.boolean("includeUsage", false, "true (ask the backend for usage in streams) or false")
 	if v, ok := o.take("includeUsage"); ok && !o.has("settleFrom") {
-		o.p.Fail(v, "needs settleFrom, which says where the usage stands")
+		o.p.Fail(v, "needs settleFrom, which says where to find the usage")
 	}
 	readReservation(o, c)
 	return c
@@ -423,7 +423,7 @@ func readReservation(o *object, c *config.UsageCost) {
 	case ok && c.MaxUnits > 0:
 		o.p.costs = append(o.p.costs, costAt{v, o.p.method, uint64(c.MaxUnits), true})
 	case !ok && (o.has("unitsFrom") || o.has("unitsPerByte") || o.has("modelFrom")):
-		o.missingField("maxUnits", "a whole number, which is reserved if the request body is too long to be held")
+		o.missingField("maxUnits", "an integer, which is reserved when the request body is too large to buffer")
 	}
 }
 
@@ -437,7 +437,7 @@ func (o *object) models() (from string, weights map[string]config.Decimal) {
 	v, ok := o.take("modelWeights")
 	if ok != hasFrom {
 		if ok {
-			o.p.Fail(v, "needs modelFrom, which says where the name of the model stands")
+			o.p.Fail(v, "needs modelFrom, which says where to find the model name")
 		} else {
 			o.missingField("modelWeights", want)
 		}
@@ -450,7 +450,7 @@ func (o *object) models() (from string, weights map[string]config.Decimal) {
 		return from, nil
 	}
 	if len(in.list) == 0 || len(in.list) > reader.MaxModels {
-		o.p.Fail(v, "has %d models, must have 1 to %d", len(in.list), reader.MaxModels)
+		o.p.Fail(v, "has %d models, but must have 1 to %d", len(in.list), reader.MaxModels)
 	}
 	return from, o.p.ModelWeights(in.list)
 }
@@ -459,7 +459,7 @@ func (o *object) settlements(name string) (list []config.Settlement) {
 	const want = `a list such as [{"at":["/usage/total_tokens"]}]`
 	items := o.array(name, false, want)
 	if v, ok := o.take(name); ok && v.Kind() == source.KindArray && (len(items) == 0 || len(items) > reader.MaxSettlements) {
-		o.p.Fail(v, "has %d entries, must have 1 to %d", len(items), reader.MaxSettlements)
+		o.p.Fail(v, "has %d entries, but must have 1 to %d", len(items), reader.MaxSettlements)
 	}
 	seen := map[string]bool{}
 	for _, item := range items {
@@ -477,7 +477,7 @@ func (o *object) settlements(name string) (list []config.Settlement) {
 func (o *object) pointers(name string, needed bool, most int, seen map[string]bool) (list []string) {
 	items := o.array(name, needed, `a list of JSON Pointers, such as ["/usage/total_tokens"]`)
 	if v, ok := o.take(name); ok && v.Kind() == source.KindArray && (len(items) == 0 && !needed || len(items) > most) {
-		o.p.Fail(v, "has %d pointers, must have 1 to %d", len(items), most)
+		o.p.Fail(v, "has %d pointers, but must have 1 to %d", len(items), most)
 	}
 	return o.p.BodyPointers(items, seen)
 }

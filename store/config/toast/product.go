@@ -24,15 +24,15 @@ func (p *parser) product(o, ext *object, d *config.Domain) {
 	d.Key, d.Name = p.nameProduct(o, p.Opts.Key, p.Opts.Name)
 	v, _ := o.take(fieldProduct)
 	if fault := keyFault(d.Key); fault != "" {
-		p.Fail(v, "%s; must be the key of the product, %s", fault, reader.WantKey)
+		p.Fail(v, "%s; must be the product's name, %s", fault, reader.WantKey)
 	} else if config.IsLimitsKey(d.Key) {
-		p.Fail(v, "begins with %s, as the limits of the rate limit service do: choose another key", config.LimitsPrefix)
+		p.Fail(v, "begins with %s, which is reserved for the rate limit service: choose another name", config.LimitsPrefix)
 	}
 	if v, ok := o.take("title"); ok && reader.NameFault(d.Name) != "" {
 		p.Fail(v, "%s: must be %s", reader.NameFault(d.Name), wantProductName)
 	}
 	if p.Opts.Backend != "" || p.Opts.Scheme != "" || p.Opts.PublicURLs != nil || len(p.Opts.OwnServers) > 0 {
-		p.Fail(o.in, "is a product, which gets no requests: leave out backends, schemes and public URLs")
+		p.Fail(o.in, "is a product, which receives no requests: remove backends, schemes and public URLs")
 	}
 	f.APIs = p.productAPIs(o)
 	readProductQuotas(o, f)
@@ -49,12 +49,12 @@ func (p *parser) product(o, ext *object, d *config.Domain) {
 	o.done("a product")
 }
 
-const wantProductName = "the name of the product, 1 to 256 characters"
+const wantProductName = "the product's title, 1 to 256 characters"
 
 // nameProduct returns a product's key and name. A non-empty givenKey or givenName overrides the document.
 func (p *parser) nameProduct(o *object, givenKey, givenName string) (key, name string) {
 	v, _ := o.take(fieldProduct)
-	key = p.renamed(v, givenKey, "the key of the product, "+reader.WantKey)
+	key = p.renamed(v, givenKey, "the product's name, "+reader.WantKey)
 	title, ok := o.take("title")
 	switch {
 	case ok:
@@ -79,14 +79,14 @@ func (p *parser) renamed(v source.Value, given, want string) string {
 
 // productAPIs reads the apis field.
 func (p *parser) productAPIs(o *object) (list []string) {
-	const want, wantAPI = `a list of the keys of APIs, such as ["shop","orders-*"]`, "the key of an API, or a pattern such as orders-*"
+	const want, wantAPI = `a list of API names, such as ["shop","orders-*"]`, "an API name, or a pattern such as orders-*"
 	v, ok := o.need("apis", want)
 	if !ok {
 		return nil
 	}
 	items := o.array("apis", true, want)
 	if len(items) > config.MaxProductAPIs {
-		p.Fail(v, "has %d entries, at most %d are allowed: use patterns such as orders-*", len(items), config.MaxProductAPIs)
+		p.Fail(v, "has %d entries, but the limit is %d: use patterns such as orders-*", len(items), config.MaxProductAPIs)
 		return nil
 	}
 	var scalars []source.Value
@@ -97,7 +97,7 @@ func (p *parser) productAPIs(o *object) (list []string) {
 		}
 		scalars, list = append(scalars, item), append(list, p.plain(item, wantAPI))
 	}
-	p.ProductAPIs(scalars, list, "key")
+	p.ProductAPIs(scalars, list, "name")
 	return list
 }
 
@@ -116,7 +116,7 @@ func readProductClaim(o *object, f *config.Product) {
 	if !ok {
 		return
 	}
-	const wantIssuer = "the value of iss in the tokens"
+	const wantIssuer = "the tokens' iss claim"
 	if at, ok := in.need("issuer", wantIssuer); ok {
 		f.Issuer, _ = o.p.Text(at, wantIssuer)
 		if f.Issuer == "" || len(f.Issuer) > config.MaxIssuerBytes {
@@ -131,10 +131,10 @@ func readProductClaim(o *object, f *config.Product) {
 
 // passLabels reads the names of the labels to forward to backends.
 func (p *parser) passLabels(o *object) (names []string) {
-	const want = `a list of the names of labels, such as ["organisation"]`
+	const want = `a list of label names, such as ["organisation"]`
 	items := o.array("passLabels", false, want)
 	if len(items) > config.MaxLabels {
-		p.Fail(items[config.MaxLabels], "there are %d labels, at most %d are allowed", len(items), config.MaxLabels)
+		p.Fail(items[config.MaxLabels], "there are %d labels, but the limit is %d", len(items), config.MaxLabels)
 	}
 	for _, item := range items {
 		names = p.AddLabel(names, item, p.plain(item, "the name of a label"))

@@ -33,7 +33,7 @@ func (p *parser) publicURLs(o, ext *object) []config.PublicURL {
 		return nil
 	}
 	if list = reader.DistinctURLs(list); len(list) > config.MaxPublicURLs {
-		p.Problems.Add(o.in.At, extensionPath.Field(fieldPublicURLs), fmt.Sprintf("has %d URLs, at most %d are allowed", len(list), config.MaxPublicURLs))
+		p.Problems.Add(o.in.At, extensionPath.Field(fieldPublicURLs), fmt.Sprintf("has %d URLs, but the limit is %d", len(list), config.MaxPublicURLs))
 	}
 	if len(list) == 0 {
 		return nil // already reported

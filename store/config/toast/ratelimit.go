@@ -25,7 +25,7 @@ func isLimits(o *object) bool {
 // rateLimitConfig reads a rate limit configuration.
 func (p *parser) rateLimitConfig(o, ext *object, d *config.Domain) {
 	p.Needs = max(p.Needs, 4)
-	const want = "the name of the domain that clients of the rate limit service send"
+	const want = "the domain that clients of the rate limit service send"
 	v, ok := o.need("domain", want)
 	if !ok {
 		return
@@ -35,14 +35,14 @@ func (p *parser) rateLimitConfig(o, ext *object, d *config.Domain) {
 	if l.Domain == "" {
 		p.Fail(v, "is empty: must be %s", want)
 	} else if len(d.Key) > config.MaxKeyBytes {
-		p.Fail(v, "is too long: must have %d bytes at most, where each byte other than letters, digits, . and - counts as three", config.MaxKeyBytes-len(config.LimitsPrefix))
+		p.Fail(v, "is too long: must have at most %d bytes, where each byte other than a letter, digit, . or - counts as three", config.MaxKeyBytes-len(config.LimitsPrefix))
 	}
 	if p.Opts.Key != "" && p.Opts.Key != d.Key {
-		p.Fail(v, "gives the limits the key %s, not %s: leave the key out", source.Quote(d.Key), source.Shorten(source.Quote(p.Opts.Key), source.MaxShown))
+		p.Fail(v, "determines the name %s, not %s: don't pass a name", source.Quote(d.Key), source.Shorten(source.Quote(p.Opts.Key), source.MaxShown))
 	}
 	l.Descriptors = p.descriptors(o, nil)
 	if n := len(l.Limits()); n > config.MaxLimits {
-		p.Fail(v, "has %d limits, at most %d are allowed", n-len(config.LimitSeconds), config.MaxLimits-len(config.LimitSeconds))
+		p.Fail(v, "has %d limits, but the limit is %d", n-len(config.LimitSeconds), config.MaxLimits-len(config.LimitSeconds))
 	}
 	p.format(ext)
 	p.store(o, ext)
@@ -51,7 +51,7 @@ func (p *parser) rateLimitConfig(o, ext *object, d *config.Domain) {
 		ext.done(source.Extension)
 		o.take(source.Extension)
 	}
-	o.done("a configuration of the rate limit service")
+	o.done("a rate limit service config")
 }
 
 // plain reads a string that YAML may have parsed as a number or boolean.
@@ -75,7 +75,7 @@ func (p *parser) descriptors(o *object, above []string) (list []config.Descripto
 		return nil
 	}
 	if len(above) == maxDescriptorDepth {
-		p.Fail(v, "is nested too deep: a descriptor has %d entries at most", maxDescriptorDepth)
+		p.Fail(v, "is nested too deeply: a descriptor can have at most %d entries", maxDescriptorDepth)
 		return nil
 	}
 	seen := map[string]bool{}
@@ -86,7 +86,7 @@ func (p *parser) descriptors(o *object, above []string) (list []config.Descripto
 		}
 		one, name := p.descriptor(in, above)
 		if seen[name] {
-			p.Fail(item, "stands here twice: %s", source.Shorten(source.Quote(name), source.MaxShown))
+			p.Fail(item, "appears twice: %s", source.Shorten(source.Quote(name), source.MaxShown))
 		}
 		seen[name] = true
 		list = append(list, one)
@@ -95,20 +95,20 @@ func (p *parser) descriptors(o *object, above []string) (list []config.Descripto
 }
 
 func (p *parser) descriptor(o *object, above []string) (d config.Descriptor, name string) {
-	const wantKey = "the key of the entry, a text"
+	const wantKey = "the entry's key, a string"
 	if v, ok := o.need("key", wantKey); ok {
 		if d.Key = p.plain(v, wantKey); d.Key == "" {
 			p.Fail(v, "is empty: must be %s", wantKey)
 		}
 	}
 	if v, ok := o.take("value"); ok && v.Raw != "null" {
-		d.Value = p.plain(v, "the value of the entry, a text")
+		d.Value = p.plain(v, "the entry's value, a string")
 	}
 	if name = d.Key; d.Value != "" {
 		name += "_" + d.Value
 	}
 	if len(name) > maxDescriptorBytes {
-		p.Fail(o.in, "has a key and value of %d bytes, at most %d are allowed", len(name), maxDescriptorBytes)
+		p.Fail(o.in, "has a key and value of %d bytes, but the limit is %d", len(name), maxDescriptorBytes)
 	}
 	path := append(slices.Clone(above), name)
 	shadow := o.boolean("shadow_mode", false, "true or false")
@@ -116,7 +116,7 @@ func (p *parser) descriptor(o *object, above []string) (d config.Descriptor, nam
 	d.DetailedMetric, d.ValueToMetric = o.boolean("detailed_metric", false, "true or false"), o.boolean("value_to_metric", false, "true or false")
 	if d.ShareThreshold = o.boolean("share_threshold", false, "true or false"); d.ShareThreshold && !strings.Contains(name, "*") {
 		v, _ := o.take("share_threshold")
-		p.Fail(v, "goes only with a value that has a *")
+		p.Fail(v, "requires a value that contains *")
 	}
 	o.take("metadata") // informational only
 	if v, ok := o.take("rate_limit"); ok && v.Raw != "null" {
@@ -124,7 +124,7 @@ func (p *parser) descriptor(o *object, above []string) (d config.Descriptor, nam
 		if l := d.Limit; l != nil && !l.Unlimited {
 			l.Rule = strings.Join(path, ".")
 			if len(l.Rule) > config.MaxEndpointBytes {
-				p.Fail(o.in, "has %d bytes with the entries above it, at most %d are allowed", len(l.Rule), config.MaxEndpointBytes)
+				p.Fail(o.in, "has %d bytes with the entries above it, but the limit is %d", len(l.Rule), config.MaxEndpointBytes)
 			}
 		}
 	}
@@ -145,7 +145,7 @@ func (p *parser) limit(v source.Value, shadow bool) *config.DescriptorLimit {
 	}
 	switch known := config.LimitSeconds[l.Unit] != 0; {
 	case l.Unlimited && known:
-		p.Fail(unit, "does not go with unlimited")
+		p.Fail(unit, "cannot be combined with unlimited")
 	case l.Unlimited:
 	case !hasUnit:
 		o.missingField("unit", limitUnits)
@@ -156,7 +156,7 @@ func (p *parser) limit(v source.Value, shadow bool) *config.DescriptorLimit {
 		l.Max = uint32(o.integer("requests_per_unit", 0, math.MaxUint32))
 	}
 	if v, ok := o.take("name"); ok && v.Raw != "null" {
-		l.Name = p.plain(v, "a text")
+		l.Name = p.plain(v, "a string")
 	}
 	for _, item := range o.array("replaces", false, `a list such as [{"name":"other"}]`) {
 		in, ok := p.object(item, `an object such as {"name":"other"}`)
@@ -170,9 +170,9 @@ func (p *parser) limit(v source.Value, shadow bool) *config.DescriptorLimit {
 		in.done("an entry of replaces")
 		switch name {
 		case "":
-			p.Fail(item, "names no limit")
+			p.Fail(item, "does not match any limit's name")
 		case l.Name:
-			p.Fail(item, "names the limit that it stands in")
+			p.Fail(item, "refers to its own limit")
 		}
 		l.Replaces = append(l.Replaces, name)
 	}

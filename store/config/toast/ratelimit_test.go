@@ -21,9 +21,9 @@ func TestReferenceLimits(t *testing.T) {
 		t.Skip("the reference's configuration files are not in " + reference)
 	}
 	bad := map[string]string{
-		"bad_limit_unit": "unit", "bad_yaml": "not YAML", "duplicate_key": "stands here twice", "empty_domain": "domain", "empty_key": "key",
+		"bad_limit_unit": "unit", "bad_yaml": "not YAML", "duplicate_key": "appears twice", "empty_domain": "domain", "empty_key": "key",
 		"misspelled_key": "is unknown", "misspelled_key2": "is unknown", "non_map_list": "must be a descriptor",
-		"non_string_key": "domain", "replaces_empty": "names no limit", "replaces_self": "names the limit that it stands in", "unlimited_with_unit": "does not go with unlimited",
+		"non_string_key": "domain", "replaces_empty": "does not match any limit's name", "replaces_self": "refers to its own limit", "unlimited_with_unit": "cannot be combined with unlimited",
 	}
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".yaml")

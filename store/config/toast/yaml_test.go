@@ -151,11 +151,11 @@ x-toastcloud-apigw:
 // TestYAMLThatIsNoDocument checks that YAML without a JSON equivalent is rejected with its line number.
 func TestYAMLThatIsNoDocument(t *testing.T) {
 	for text, says := range map[string]string{
-		"a: b\n? [c, d]\n: e\n":         "line 2: a key must be a text",
+		"a: b\n? [c, d]\n: e\n":         "line 2: a key must be a string",
 		"a: b\n<<: c\n":                 "line 2: a merge key << takes a mapping",
 		"a: &a\n  b: *a\n":              "nested too deep",
 		"a: &a {<<: *a}\n":              "nested too deep",
-		"a: b\n---\nc: d\n":             "line 2 begins a second one",
+		"a: b\n---\nc: d\n":             "a second one begins at line 2",
 		"a: [\n":                        "not YAML: line 1",
 		"\x00":                          "not YAML: control characters are not allowed",
 		"a: &a {}\nb: *c\n":             "unknown anchor",
@@ -168,12 +168,12 @@ func TestYAMLThatIsNoDocument(t *testing.T) {
 	for c := 'b'; c <= 'l'; c++ {
 		empty += "x" + string(c) + ": &" + string(c) + " {<<: [" + strings.Repeat("*"+string(c-1)+",", 9) + "]}\n"
 	}
-	wantOne(t, problemsOf(t, empty, reader.Options{}), "$", "with its anchors written out")
+	wantOne(t, problemsOf(t, empty, reader.Options{}), "$", "once its anchors are expanded; the limit is ")
 	// The same fields, merged over and over.
 	again := "a: &a {"
 	for i := range 1000 {
 		again += "k" + strconv.Itoa(i) + ": 0, "
 	}
 	again += "}\nb: &b {<<: [" + strings.Repeat("*a,", 1000) + "]}\nc: &c {<<: [" + strings.Repeat("*b,", 1000) + "]}\n"
-	wantOne(t, problemsOf(t, again, reader.Options{}), "$", "with its anchors written out")
+	wantOne(t, problemsOf(t, again, reader.Options{}), "$", "once its anchors are expanded; the limit is ")
 }
