@@ -11,28 +11,29 @@ import (
 	"github.com/tollgate/tollgate/node/admin"
 )
 
-// calls generates the admin API table. The argument "domain" selects the per-API routes, and "other" the rest.
+// calls generates the admin API table. The argument "apis" selects the per-API routes, and "others" the rest.
 func calls(t *testing.T, args []string) string {
-	ofDomains := slices.Equal(args, []string{"domains"})
-	if !ofDomains && !slices.Equal(args, []string{"others"}) {
-		t.Errorf("calls of %v: must be domains or others", args)
+	perAPI := slices.Equal(args, []string{"apis"})
+	if !perAPI && !slices.Equal(args, []string{"others"}) {
+		t.Errorf("calls of %v: must be apis or others", args)
 	}
 	var rows [][]string
 	for _, c := range admin.Calls() {
-		if strings.HasPrefix(c.Path, "/v1/domains") != ofDomains {
+		path := strings.Replace(c.Path, "/v1/domains", "/v1/apis", 1)
+		if strings.HasPrefix(path, "/v1/apis") != perAPI {
 			continue
 		}
 		role := cmp.Or(string(c.Role), "none")
 		for _, name := range slices.Sorted(maps.Keys(c.With)) {
-			role += fmt.Sprintf("; `%s`: %s", name, c.With[name])
+			role += fmt.Sprintf(" (%s with `%s=true`)", c.With[name], name)
 		}
 		params := strings.Join(c.Params, "`, `")
 		if params != "" {
 			params = "`" + params + "`"
 		}
-		rows = append(rows, []string{"`" + c.Method + " " + c.Path + "`", role, c.Help, params})
+		rows = append(rows, []string{"`" + c.Method + " " + path + "`", role, c.Help, params})
 	}
-	return table([]string{"call", "role", "effect", "parameters"}, rows)
+	return table([]string{"Route", "Role", "Description", "Parameters"}, rows)
 }
 
 // callParams generates the query parameter table.
@@ -41,5 +42,5 @@ func callParams(*testing.T, []string) string {
 	for _, name := range slices.Sorted(maps.Keys(admin.ParamHelp)) {
 		rows = append(rows, []string{"`" + name + "`", sentence(admin.ParamHelp[name])})
 	}
-	return table([]string{"parameter", "meaning"}, rows)
+	return table([]string{"Parameter", "Description"}, rows)
 }

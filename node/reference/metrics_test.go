@@ -3,6 +3,7 @@ package reference
 import (
 	"maps"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -88,12 +89,12 @@ func metrics(t *testing.T, prefixes []string) string {
 			}
 		}
 	}
-	return table([]string{"metric", "labels", "meaning"}, rows)
+	return table([]string{"Metric", "Labels", "Description"}, rows)
 }
 
-// TestMetrics checks that docs/monitor.md lists each metric once.
+// TestMetrics checks that docs/reference/metrics.md lists each metric once.
 func TestMetrics(t *testing.T) {
-	page, err := os.ReadFile("../../docs/monitor.md")
+	page, err := os.ReadFile("../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +112,7 @@ func TestMetrics(t *testing.T) {
 			}
 		}
 		if in != 1 {
-			t.Errorf("%s is in %d tables of docs/monitor.md", name, in)
+			t.Errorf("%s is in %d tables of docs/reference/metrics.md", name, in)
 		}
 	}
 }

@@ -34,7 +34,7 @@ func pluginOrder(t *testing.T, _ []string) string {
 	var rows [][]string
 	seen := map[string]bool{}
 	for i, names := range plugin.Order() {
-		var links, places []string
+		var links, levels []string
 		again := false
 		for _, name := range names {
 			again = seen[name]
@@ -42,25 +42,25 @@ func pluginOrder(t *testing.T, _ []string) string {
 			links = append(links, fmt.Sprintf("[%s](#%s)", name, strings.ToLower(name)))
 			d, _ := describe(name)
 			if d.Domain {
-				places = append(places, "domain")
+				levels = append(levels, "API")
 			}
 			if d.Endpoint {
-				places = append(places, "endpoint")
+				levels = append(levels, "route")
 			}
 		}
 		step := strings.Join(links, ", ")
 		if again {
-			step += ": conditions after authentication"
+			step += " (limits checked after authentication)"
 		}
-		rows = append(rows, []string{strconv.Itoa(i + 1), step, strings.Join(places, ", ")})
+		rows = append(rows, []string{strconv.Itoa(i + 1), step, strings.Join(levels, ", ")})
 	}
 	for _, d := range toast.Descriptions() {
 		// Cost is part of the quota step, and ERRORS applies to all steps.
 		if !seen[d.Name] && d.Name != config.PluginUsageCost && d.Name != config.PluginErrors {
-			t.Errorf("%s is no step", d.Name)
+			t.Errorf("%s is not in the plugin order", d.Name)
 		}
 	}
-	return table([]string{"step", "plugin", "place"}, rows)
+	return table([]string{"Step", "Plugin", "Can be set on"}, rows)
 }
 
 // pluginFields generates a plugin's summary and field table.
@@ -71,47 +71,50 @@ func pluginFields(t *testing.T, names []string) string {
 		return ""
 	}
 	if d.As != "" {
-		return fmt.Sprintf("%s The fields are those of [%s](#%s).\n", d.Help, d.As, strings.ToLower(d.As))
+		return fmt.Sprintf("%s It has the same fields as [%s](#%s).\n", d.Help, d.As, strings.ToLower(d.As))
 	}
-	text := d.Help + "\n\n" + fieldTable(d.Fields)
+	text := d.Help + "\n\n" + fieldTable(t, d.Name, d.Fields)
 	for _, f := range d.Fields {
 		if isLong(f) {
-			text += "\nEach item of `" + f.Name + "` has these fields:\n\n" + fieldTable(f.Fields)
+			text += "\nEach item of `" + f.Name + "` has these fields:\n\n" + fieldTable(t, d.Name+"."+f.Name, f.Fields)
 		}
 	}
 	return text
 }
 
 // productFields generates the table of product fields.
-func productFields(*testing.T, []string) string { return fieldTable(toast.ProductFields) }
+func productFields(t *testing.T, _ []string) string {
+	return fieldTable(t, productFile, toast.ProductFields)
+}
 
 // isLong reports whether a list's objects get a separate table.
 func isLong(f toast.Field) bool { return f.Kind == toast.List && len(f.Fields) > 3 }
 
-func fieldTable(fields []toast.Field) string {
-	return table([]string{"field", "value", "default", "meaning"}, fieldRows(fields, ""))
+// fieldTable formats the fields of owner, which is a plugin, a list inside one, or productFile.
+func fieldTable(t *testing.T, owner string, fields []toast.Field) string {
+	return table([]string{"Field", "Value", "Default", "Description", "In tollgate.yaml"}, fieldRows(t, owner, fields, ""))
 }
 
 // fieldRows returns a row for each field, including nested ones.
-func fieldRows(fields []toast.Field, in string) [][]string {
+func fieldRows(t *testing.T, owner string, fields []toast.Field, in string) [][]string {
 	var rows [][]string
 	for _, f := range fields {
 		byDefault := f.Default
 		switch {
 		case f.Required && f.Default != "":
-			byDefault = "required, or `" + f.Default + "`"
+			byDefault = "required unless you set `" + f.Default + "`"
 		case f.Required:
 			byDefault = "required"
 		case f.Kind == toast.Word && f.Default != "":
 			byDefault = "`" + f.Default + "`"
 		}
 		path := in + f.Name
-		rows = append(rows, []string{"`" + path + "`", valueOf(f), thousands(byDefault), sentence(f.Help)})
+		rows = append(rows, []string{"`" + path + "`", valueOf(f), thousands(byDefault), sentence(f.Help), equivalentCell(t, owner, path)})
 		if f.Kind == toast.List {
 			path += "[]"
 		}
 		if !isLong(f) {
-			rows = append(rows, fieldRows(f.Fields, path+".")...)
+			rows = append(rows, fieldRows(t, owner, f.Fields, path+".")...)
 		}
 	}
 	return rows
@@ -124,7 +127,7 @@ func valueOf(f toast.Field) string {
 	case f.Kind == toast.Number:
 		return bounds
 	case f.Kind == toast.Fraction:
-		return bounds + ", also decimal"
+		return bounds + ", decimals allowed"
 	case f.Kind == toast.Word:
 		return "`" + strings.Join(f.Words, "`, `") + "`"
 	case f.Kind == toast.List && f.High > 0:
@@ -149,7 +152,7 @@ func thousands(s string) string {
 
 var jsonBlock = regexp.MustCompile("(?s)```json\n(.*?)```")
 
-// TestExamples checks that docs/plugins.md has an example of each plugin, and that all examples in the docs
+// TestExamples checks that docs/reference/toast.md has an example of each plugin, and that all examples in the docs
 // import without warnings.
 func TestExamples(t *testing.T) {
 	pages := manual(t)
@@ -163,6 +166,9 @@ func TestExamples(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, m := range jsonBlock.FindAllStringSubmatch(string(text), -1) {
+			if strings.HasPrefix(m[1], "[") && json.Valid([]byte(m[1])) {
+				continue // not a plugin example
+			}
 			var example map[string]json.RawMessage
 			if err := json.Unmarshal([]byte(m[1]), &example); err != nil {
 				t.Errorf("%s: %v\n%s", page, err, m[1])
@@ -177,14 +183,14 @@ func TestExamples(t *testing.T) {
 				if doc, err := formats.Parse(document, reader.Options{New: true, Advise: true}); err != nil || len(doc.Warnings) > 0 {
 					t.Errorf("%s: the example of %s: %v, %v\n%s", page, name, err, doc, document)
 				}
-				if filepath.Base(page) == "plugins.md" {
+				if filepath.Base(page) == "toast.md" {
 					delete(missing, name)
 				}
 			}
 		}
 	}
 	for name := range missing {
-		t.Errorf("docs/plugins.md has no example of %s", name)
+		t.Errorf("docs/reference/toast.md has no example of %s", name)
 	}
 }
 

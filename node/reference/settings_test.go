@@ -41,12 +41,12 @@ func settings(t *testing.T, names []string) string {
 		}
 		rows = append(rows, []string{"`" + flag + "`", shortened.Replace(byDefault), shortened.Replace(s.Bounds()), meaning})
 	}
-	return table([]string{"setting", "default", "allowed", "meaning"}, rows)
+	return table([]string{"Setting", "Default", "Allowed values", "Description"}, rows)
 }
 
-// TestSettingGroups checks that the help and docs/settings.md use the same groups.
+// TestSettingGroups checks that the help and docs/reference/settings.md use the same groups.
 func TestSettingGroups(t *testing.T) {
-	page, err := os.ReadFile("../../docs/settings.md")
+	page, err := os.ReadFile("../../docs/reference/settings.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,9 +62,9 @@ func TestSettingGroups(t *testing.T) {
 	}
 }
 
-// TestSettings checks that docs/settings.md lists each setting once.
+// TestSettings checks that docs/reference/settings.md lists each setting once.
 func TestSettings(t *testing.T) {
-	page, err := os.ReadFile("../../docs/settings.md")
+	page, err := os.ReadFile("../../docs/reference/settings.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,6 +78,6 @@ func TestSettings(t *testing.T) {
 	slices.Sort(named)
 	slices.Sort(all)
 	if !slices.Equal(named, all) {
-		t.Errorf("docs/settings.md has\n%s\nand the settings are\n%s", named, all)
+		t.Errorf("docs/reference/settings.md has\n%s\nand the settings are\n%s", named, all)
 	}
 }
