@@ -78,7 +78,7 @@ func (a *app) loadCommand() *cobra.Command {
 	flags.StringVar(&f.own.Issuer, "issuer", "", "the token's iss claim, if the API requires an issuer")
 	flags.Uint64Var(&f.own.Limit, "limit", 0, "check the responses against a quota of this many `REQUESTS`")
 	flags.DurationVar(&f.own.Window, "window", 0, "length of the quota's window")
-	flags.BoolVar(&f.json, "json", false, "print JSON, for scripts")
+	flags.BoolVar(&f.json, "json", false, "print JSON")
 	return cmd
 }
 
@@ -100,7 +100,7 @@ func (a *app) ownLoad(f *loadFlags, args []string) (err error) {
 	}
 	switch {
 	case f.hmac && f.jwt:
-		return cli.Usagef("--hmac and --jwt: give only one of them")
+		return cli.Usagef("--hmac and --jwt: use only one of them")
 	case f.hmac:
 		f.own.Auth = bench.HMAC
 	case f.jwt:
@@ -161,7 +161,7 @@ func (f *loadFlags) readBody() ([]byte, error) {
 	}
 	switch {
 	case given > 1:
-		return nil, cli.Usagef("--body, --body-file and --body-size: give only one of them")
+		return nil, cli.Usagef("--body, --body-file and --body-size: use only one of them")
 	case f.bodySize < 0 || f.bodySize > bench.MostBody:
 		return nil, cli.Usagef("--body-size %d: must be 0 to %d", f.bodySize, bench.MostBody)
 	case f.bodySize > 0:

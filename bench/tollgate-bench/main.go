@@ -97,7 +97,7 @@ func (a *app) runCommand() *cobra.Command {
 	flags.StringVar(&f.cfg.Binary, "binary", "", "tollgate binary to measure, as a `FILE` (default: next to this program, or in PATH)")
 	flags.StringVar(&f.cfg.Dir, "dir", "", "`DIR` for the nodes' data during the run (default: the system's temporary directory)")
 	flags.StringVar(&f.page, "page", "", "also write the result to this Markdown `FILE`")
-	flags.BoolVar(&f.json, "json", false, "print JSON, for scripts")
+	flags.BoolVar(&f.json, "json", false, "print JSON")
 	return cmd
 }
 

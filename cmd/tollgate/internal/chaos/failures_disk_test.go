@@ -170,7 +170,7 @@ func (f *failures) full(n *node) {
 			"paths":{"/x":{"get":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:1"}}}}`, hex.EncodeToString(text))) // may fail when the node exits
 	}
 	f.ended(n)
-	f.logged(n, from, `the node stopped unexpectedly: a write to .* has failed`)
+	f.logged(n, from, `the node stopped unexpectedly: a write to .* failed`)
 	f.logged(n, from, `no space left on device`) // with wal, an earlier line reports that a new segment could not be created
 	f.serving(others...)
 	f.anotherLeads(n)
@@ -251,7 +251,7 @@ func (f *failures) followerHangs() {
 	f.notReady(n, "disk: a write to "+n.data+" has taken")
 	f.metric([]*node{n}, "tollgate_raft_disk_busy_seconds ", above(0))
 	f.metric(others, `tollgate_raft_follower_lag_entries{member="`+n.id+`"}`, above(0))
-	f.logged(n, from, "the disk does not answer")
+	f.logged(n, from, "the disk is unresponsive")
 	if v := f.call(n, f.free); v != admitted {
 		f.Errorf("a call without a quota is %v", v)
 	}
@@ -259,7 +259,7 @@ func (f *failures) followerHangs() {
 	f.serving(others...)
 	disk.thaw()
 	f.healed()
-	f.logged(n, from, "the disk answers again")
+	f.logged(n, from, "the disk has recovered")
 	f.restart(n, was)
 }
 
@@ -275,7 +275,7 @@ func (f *failures) leaderHangs() {
 	f.serving(others...)
 	f.anotherLeads(n)
 	f.Logf("another leads and decides after %v", time.Since(begin))
-	f.logged(n, from, "the node stopped unexpectedly: the disk does not answer: a write to .* while this node leads")
+	f.logged(n, from, "the node stopped unexpectedly: the disk is unresponsive: a write to .* while this node is the leader")
 	f.member(others[0], n.id, "unreachable", unreachable)
 	for _, at := range []string{n.at.listen, n.at.admin} {
 		f.await("nobody answers at "+at, func() error {

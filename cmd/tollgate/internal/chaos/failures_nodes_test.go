@@ -79,7 +79,7 @@ func (f *failures) nodeLost() {
 	}
 	f.member(others[0], lost.id, "unreachable", unreachable)
 	f.serving(others...)
-	f.notReady(lost, "leader: no leader is known now")
+	f.notReady(lost, "leader: no known leader")
 	f.undecided(lost)
 	for i := range 2 {
 		f.c.net.set(2, i, weather{})
@@ -137,7 +137,7 @@ func (f *failures) majorityGone() {
 	for _, n := range gone {
 		n.process().Kill()
 	}
-	f.notReady(left, "leader: no leader is known now")
+	f.notReady(left, "leader: no known leader")
 	f.metric([]*node{left}, "tollgate_raft_leader_known ", equals(0))
 	f.undecided(left)
 	for range 6 { // more than the quota allows

@@ -74,7 +74,7 @@ func (f *failures) certificateEnded() {
 	of, n := &failures{T: f.T, c: c}, c.nodes[0]
 	n.args = append(n.args, "--tls-cert", cert.file, "--tls-key", cert.keyFile)
 	c.startAll()
-	of.logged(n, 0, `level=WARN msg="a certificate of the client port has expired" file=`+cert.file)
+	of.logged(n, 0, `level=WARN msg="a client port certificate has expired" file=`+cert.file)
 	get := func(trust *x509.CertPool) (status int, err error) {
 		client := &http.Client{Timeout: patient, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: trust}}}
 		response, err := client.Get("https://" + n.at.listen + "/nobody/x")
@@ -132,8 +132,8 @@ func (f *failures) anotherKey() {
 	}
 	from := of.logEnd(n)
 	of.start(n)
-	of.notReadyBy(admin, n, "no Tollgate node answers there, or one with another cluster key")
-	of.logged(n, from, "another cluster key")
+	of.notReadyBy(admin, n, "the address is not a Tollgate node, or the node has a different cluster key")
+	of.logged(n, from, "different cluster key")
 	if v := of.call(n, of.somebody()); v != notReady {
 		f.Errorf("it serves: %v", v)
 	}
