@@ -211,7 +211,7 @@ func TestApplyMovesURLs(t *testing.T) {
 	if err := os.Remove(filepath.Join(dir, "a.yaml")); err != nil {
 		t.Fatal(err)
 	}
-	apply(cli.Failed, `is the public URL of the domain "c"`)
+	apply(cli.Failed, `is already a URL of the API "c"`)
 	write("c", "https://x.example/4")
 	apply(cli.Done, "c: revision 2 is live", "b: revision 2 is live")
 	write("a", "https://x.example/4")

@@ -82,8 +82,8 @@ func TestRecoverFirstRelease(t *testing.T) {
 		status int
 		want   string
 	}{
-		{"/n1 --yes", cli.Failed, "give the node's ID by --id; the members are n1, n3, n2"},
-		{"/n1 --id n4 --yes", cli.Failed, "node n4 is no member"},
+		{"/n1 --yes", cli.Failed, "pass it with --id; the members are n1, n3, n2"},
+		{"/n1 --id n4 --yes", cli.Failed, "node n4 is no longer a member"},
 		{"/n1 --id n1 --yes", cli.Done, "now has n1 as its only member (generation 2, 1 API)"},
 		{"/n2 --id n2 --yes", cli.Done, "now has n2 as its only member (generation 2, 1 API)"},
 	} {

@@ -214,7 +214,7 @@ func TestTrust(t *testing.T) {
 		"certificate, name":    {"--admin-ca " + ca + " --admin-url localhost:" + port, nil, ""},
 		"certificate by env":   {"--admin-url localhost:" + port, []string{"TOLLGATE_ADMIN_CA=" + ca}, ""},
 		"certificate, no name": {"--admin-ca " + ca + " --admin-url " + address, nil, "; use --cluster-key-file FILE to trust the cluster's nodes under any hostname"},
-		"another key":          {"--cluster-key-file " + otherKey + " --admin-url " + address, nil, "the other end has another cluster key"},
+		"another key":          {"--cluster-key-file " + otherKey + " --admin-url " + address, nil, "the peer has a different cluster key"},
 		"nothing":              {"--admin-url https://localhost:" + port, nil, "certificate signed by unknown authority; to trust the node, use --admin-ca FILE with the output of `tollgate ca`, or --cluster-key-file FILE"},
 		"plain HTTP":           {"--admin-url " + address, nil, "requires TLS; use https://, or omit the scheme and add --admin-ca FILE or --cluster-key-file FILE"},
 	} {

@@ -256,7 +256,7 @@ func TestCommands(t *testing.T) {
 		{args: "quota shop", response: `{"native":true,"conditions":[{"maxUsageQuota":100,"resetTimeSeconds":60,"used":7}]}`, asked: "GET /v1/domains/shop/quota",
 			want: outcome{0, "" +
 				"ROUTE         USED  LEASED  LOST  MAX  PER  PHASE  WINDOW ENDS  LIMIT\n" +
-				"(all routes)  7     0       0     100  60s  -      -            100 a minute, all callers together\n", ""}},
+				"(all routes)  7     0       0     100  60s  -      -            100 per minute, shared by all callers\n", ""}},
 		{args: "quota shop", response: `{"conditions":[]}`, asked: "GET /v1/domains/shop/quota",
 			want: outcome{0, "shop: no limits are in effect\n", ""}},
 		{args: "quota shop", response: `{"conditions":[],"missing":["n2"],"inFlight":[{"endpoint":"GET /x","shadow":true,"max":2,"waitMillis":0,"running":0,"waiting":0,"waitedSeconds":0},` +

@@ -219,7 +219,7 @@ func TestKeySources(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, o := configOf(t, nil, "--id", "n1", "--data-dir", "/d", "--cluster-key-file", open)
-		want := fmt.Sprintf("tollgate node: --cluster-key-file %s: everybody on this machine can read or change it (mode %04o): chmod o-rw %s\nSee: tollgate node --help\n", open, mode, open)
+		want := fmt.Sprintf("tollgate node: --cluster-key-file %s: is readable or writable by every user on this machine (mode %04o): run chmod o-rw %s\nSee: tollgate node --help\n", open, mode, open)
 		if (got != nil) != wants || !wants && o != (outcome{cli.Usage, "", want}) {
 			t.Errorf("mode %04o: %+v", mode, o)
 		}
@@ -305,11 +305,11 @@ func TestWrongSettings(t *testing.T) {
 			"  " + wrong + ":3: unknown setting \"data_dir\"; did you mean \"data-dir\"?",
 			"  " + wrong + ":4: bootstrap must be true or false, got \"yes please\"",
 			"  " + wrong + ":5: nonvoter has no value; add one, or remove the line",
-			"  " + wrong + ":6: quota-wait must be a duration above 0, such as 500ms or 2s, is \"5\"",
+			"  " + wrong + ":6: quota-wait must be a positive duration, such as 500ms or 2s, got \"5\"",
 			"  " + wrong + ":7: join item 2 must be a non-empty string",
 			"  " + wrong + ":9: admin must be a string, got a mapping",
 			"  " + wrong + ":10: listen must be a string, got a boolean; put it in quotes if you mean the word",
-			"  " + wrong + ":11: log-level must be one of debug, info, warn, error, is \"loud\"",
+			"  " + wrong + ":11: log-level must be one of debug, info, warn, error, got \"loud\"",
 		}},
 		{args: []string{"--config", "/nowhere.yaml"}, want: []string{"tollgate node: --config /nowhere.yaml: no such file or directory"}},
 		{args: []string{"--config", list}, want: []string{"tollgate node: --config " + list + ": must consist of \"setting: value\" lines, such as \"id: n1\""}},
@@ -318,29 +318,29 @@ func TestWrongSettings(t *testing.T) {
 		{args: []string{"--config", spaced}, want: []string{"tollgate node: --config " + spaced + ":2: contains a no-break space, probably pasted from a web page or word processor; replace it with an ordinary space"}},
 		{args: []string{"--config", two}, want: []string{"tollgate node: --config " + two + ": must contain only one YAML document"}},
 		{env: []string{"TOLLGATE_BOOTSTRAP=maybe", "TOLLGATE_DRAIN_TIMEOUT=-1s", "TOLLGATE_JOIN=a,,b"}, want: []string{
-			"tollgate node: TOLLGATE_BOOTSTRAP: must be true or false, is \"maybe\"",
-			"  TOLLGATE_JOIN: has an empty item; put one comma between items",
-			"  TOLLGATE_DRAIN_TIMEOUT: must be a duration above 0, such as 500ms or 2s, is \"-1s\"",
+			"tollgate node: TOLLGATE_BOOTSTRAP: must be true or false, got \"maybe\"",
+			"  TOLLGATE_JOIN: has an empty item; separate items with a single comma",
+			"  TOLLGATE_DRAIN_TIMEOUT: must be a positive duration, such as 500ms or 2s, got \"-1s\"",
 		}},
 		{args: []string{"--config", strange}, want: []string{"tollgate node: " + strange + ":1: unknown setting \"something-else\"; the valid settings are " + known}},
 		{args: words("--drain-timeuot 1s"), want: []string{"tollgate node: unknown flag: --drain-timeuot; did you mean --drain-timeout?"}},
 		{args: words("--maxconns 1"), want: []string{"tollgate node: unknown flag: --maxconns; did you mean --max-conns?"}},
 		{args: words("--something-else"), want: []string{"tollgate node: unknown flag: --something-else"}},
-		{args: words("--log-format xml"), want: []string{`tollgate node: invalid argument "xml" for "--log-format" flag: must be one of text, json, is "xml"`}},
-		{args: words("--id n1 --data-dir /d --token s3cret"), want: []string{"tollgate node: --token-file: the token has 6 characters, must have at least 32; `openssl rand -hex 32` makes one"}},
+		{args: words("--log-format xml"), want: []string{`tollgate node: invalid argument "xml" for "--log-format" flag: must be one of text, json, got "xml"`}},
+		{args: words("--id n1 --data-dir /d --token s3cret"), want: []string{"tollgate node: --token-file: the token has 6 characters, but needs at least 32; generate one with `openssl rand -hex 32`"}},
 		{args: words("--id n1 --data-dir /d --token-file /t"), want: []string{"tollgate node: --token-file /t: no such file or directory"}},
 		{args: words("--id n1 --data-dir /d --token-file /t --token " + secret32), want: []string{"tollgate node: --token cannot be combined with --token-file"}},
 		{env: []string{"TOLLGATE_CLUSTER_KEY=x", "TOLLGATE_CLUSTER_KEY_FILE=y"}, args: words("--id n1 --data-dir /d"), want: []string{"tollgate node: TOLLGATE_CLUSTER_KEY and TOLLGATE_CLUSTER_KEY_FILE are both set; unset one of them"}},
 		{env: []string{"TOLLGATE_CLUSTER_KEY=two words"}, args: words("--id n1 --data-dir /d"), want: []string{"tollgate node: TOLLGATE_CLUSTER_KEY: must be one line of printable ASCII characters, without spaces"}},
 		{args: words("--id n1 --data-dir /d --cluster-key-file /nowhere"), want: []string{"tollgate node: --cluster-key-file /nowhere: no such file or directory"}},
-		{args: words("--id n1 --data-dir /d --lame-duck -1s"), want: []string{`tollgate node: invalid argument "-1s" for "--lame-duck" flag: must be a duration above 0, such as 500ms or 2s, is "-1s"`}},
-		{args: words("--body-memory 1.5GiB"), want: []string{`tollgate node: invalid argument "1.5GiB" for "--body-memory" flag: must be bytes, or a size such as 64KiB or 10MiB, is "1.5GiB"`}},
-		{args: words("--id n1 --data-dir /d --max-request-body 9000000TiB"), want: []string{`tollgate node: invalid argument "9000000TiB" for "--max-request-body" flag: must be bytes, or a size such as 64KiB or 10MiB, is "9000000TiB"`}},
+		{args: words("--id n1 --data-dir /d --lame-duck -1s"), want: []string{`tollgate node: invalid argument "-1s" for "--lame-duck" flag: must be a positive duration, such as 500ms or 2s, got "-1s"`}},
+		{args: words("--body-memory 1.5GiB"), want: []string{`tollgate node: invalid argument "1.5GiB" for "--body-memory" flag: must be a number of bytes or a size such as 64KiB or 10MiB, got "1.5GiB"`}},
+		{args: words("--id n1 --data-dir /d --max-request-body 9000000TiB"), want: []string{`tollgate node: invalid argument "9000000TiB" for "--max-request-body" flag: must be a number of bytes or a size such as 64KiB or 10MiB, got "9000000TiB"`}},
 		{args: words("--id ../n1 --listen 0.0.0.0:1"), want: []string{
 			"tollgate node: the node's settings have 3 problems",
-			`  --id "../n1": must be 1 to 64 of A-Z a-z 0-9 . _ -`,
+			`  --id "../n1": must be 1 to 64 characters from A-Z a-z 0-9 . _ -`,
 			"  --data-dir: must name a directory for this node's state",
-			"  --listen 0.0.0.0:1 names no address that others could reach: give --advertise-listen HOST:PORT too",
+			"  --listen 0.0.0.0:1 is not an address that other nodes can connect to: also set --advertise-listen HOST:PORT",
 		}},
 		{args: words("n1"), want: []string{`tollgate node: unexpected argument "n1"; expected no arguments`}},
 	} {

@@ -14,10 +14,10 @@ import (
 // generated lists specs in the style of common generators, each with an overlay in testdata/generated. The next
 // build renames an endpoint that has a quota.
 var generated = []struct{ generator, endpoint, renamed, hint string }{
-	{"fastapi", "/items/{item_id}", "/articles/{item_id}", "; the nearest endpoint is GET /articles/{item_id}"},
-	{"springdoc", "/items/{id}", "/products/{id}", "; the nearest endpoint is GET /products/{id}"},
+	{"fastapi", "/items/{item_id}", "/articles/{item_id}", "; the closest route is GET /articles/{item_id}"},
+	{"springdoc", "/items/{id}", "/products/{id}", "; the closest route is GET /products/{id}"},
 	{"swashbuckle", "/api/Items/{id}", "/api/items/{id}", ", which has /api/items/{id}"},
-	{"nestjs", "/api/items/{id}", "/api/v2/items/{id}", "; the nearest endpoint is GET /api/v2/items/{id}"},
+	{"nestjs", "/api/items/{id}", "/api/v2/items/{id}", "; the closest route is GET /api/v2/items/{id}"},
 }
 
 // TestRenamedEndpoint checks that a spec with a renamed endpoint is not deployed until its overlay is fixed, so
@@ -138,7 +138,7 @@ func TestApplyGateways(t *testing.T) {
 
 	write("shop.json", strings.Replace(openapi, "/items", "/articles", 1))
 	expect("apply -f "+dir, cli.Failed, "tollgate apply: nothing was changed\n"+
-		"  Shop.Gateway.YAML:5: $.paths['/items']: is not in shop.json; the nearest endpoint is GET /articles. If the document leaves an endpoint out, write it under add\n")
+		"  Shop.Gateway.YAML:5: $.paths['/items']: is not in shop.json; the closest route is GET /articles. To serve a route that the document omits, list it under add\n")
 	write("shop.json", openapi)
 	write("lost.gateway.yaml", gateway)
 	expect("apply -f "+dir, cli.Failed, "tollgate apply: nothing was changed\n  lost.gateway.yaml: adds plugins to lost.json or lost.yaml, but neither file is being applied\n")

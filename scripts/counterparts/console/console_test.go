@@ -221,7 +221,7 @@ func TestRemovedQuota(t *testing.T) {
 	c.Deploy(shop("old", 20))
 	b.goes(c.Nodes[0].AdminURL() + "/console/#/domains/shop/import")
 	b.sees("Import options")
-	const named = "revision 1 has a quota of 20 calls"
+	const named = "revision 1 has a quota of 20 requests"
 	b.drop("shop.yaml", "swagger: '2.0'\ninfo: {title: Shop, version: 1}\nbasePath: /shop\npaths:\n  /orders/{id}: {get: {}}\n"+
 		"x-toastcloud-apigw: {plugins: {HTTP_PROXY: {url: 'http://127.0.0.1:9'}}}\n")
 	b.sees(named)
@@ -423,7 +423,7 @@ func TestImportAsks(t *testing.T) {
 	for _, response := range []string{"Cancel", "Make it live"} {
 		b.drop("shoes.json", mine)
 		b.sees("Replace the API shop?")
-		b.sees(`the domain "shop" has the title "Shop", but the document has the title "Shoes".`)
+		b.sees(`API "shop" has the title "Shop", but the document has the title "Shoes".`)
 		b.sees("+ mine")
 		if got := serves(); got != "theirs" {
 			t.Fatalf("before the answer, %q is served", got)
@@ -457,7 +457,7 @@ func TestSignIn(t *testing.T) {
 	b.each("signin")
 	b.enter("Token", "wrong")
 	b.run(pressEnter)
-	b.sees("the token is unknown here")
+	b.sees("unknown token")
 	b.enter("Token", reads)
 	b.run(pressEnter)
 	b.sees("kim, read")

@@ -28,6 +28,6 @@ func TestNativeFile(t *testing.T) {
 	b.sees("serve: false")
 	b.goes(base + "/console/#/explain?method=GET&url=/shop/items")
 	b.sees("API shop, route /**")
-	b.sees("100 a minute, all callers together")
+	b.sees("100 per minute, shared by all callers")
 	b.sound(host(base))
 }

@@ -66,7 +66,7 @@ func TestSpreadsheetItself(t *testing.T) {
 	if err := os.WriteFile(file, []byte("PK\x03\x04\x14\x00\x06"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := node.ReadTextFile(file, 1<<20); err == nil || !strings.Contains(err.Error(), "save a spreadsheet as “CSV UTF-8”") {
+	if _, err := node.ReadTextFile(file, 1<<20); err == nil || !strings.Contains(err.Error(), "save spreadsheets as “CSV UTF-8”") {
 		t.Error(err)
 	}
 }
@@ -86,14 +86,14 @@ func TestReadNamesCells(t *testing.T) {
 		"id,plam\nkim,pro":                     `B1: the column "plam" is unknown: rename it to plan, or remove it`,
 		"id,,plan\nkim,x,pro":                  `B1: has no name, and B2 is "x": name the column, or remove it`,
 		"id,name\nkim,Kim, Lee":                `C2: is "Lee", beyond the header's last column; check the preceding cells for an unquoted comma`,
-		"id,name\n\"kim\",\"a\nb\"\nlee m,Lee": `A3: is "lee m"; an ID must be 1 to 254 of A-Z a-z 0-9 . _ ~ - @ + ! $ & ' * =`,
+		"id,name\n\"kim\",\"a\nb\"\nlee m,Lee": `A3: is "lee m"; an ID must be 1 to 254 characters from A-Z a-z 0-9 . _ ~ - @ + ! $ & ' * =`,
 		"id,name\nkim,#NAME?":                  `B2: is "#NAME?", which is a spreadsheet error: correct the cell and save the file again`,
-		"id,name\n,Kim":                        "A2: is \"\"; an ID must be 1 to 254 of A-Z a-z 0-9 . _ ~ - @ + ! $ & ' * =",
+		"id,name\n,Kim":                        "A2: is \"\"; an ID must be 1 to 254 characters from A-Z a-z 0-9 . _ ~ - @ + ! $ & ' * =",
 		"id,name\n17.0,Kim":                    `A2: is "17.0": a program converted it to a decimal number. Save the column as text`,
 		"id,plan\nkim,pro\nkim,pro":            `A3: row 2 also has the ID "kim"`,
 		"id,plan,key\nkim,pro,\nkim,," + key:   `A3: row 2 also has the ID "kim", but with a different name, plan or label: only the keys may differ`,
 		"id,ID\nkim,kim":                       `B1: the column "id" appears twice`,
-		"id,label:a b\nkim,x":                  "B1: a label has a name of 1 to 64 of a-z 0-9 -",
+		"id,label:a b\nkim,x":                  "B1: a label name must be 1 to 64 characters from a-z 0-9 -",
 		"id,name\nkim,K\xfcller":               "is not valid UTF-8 on line 2: save it as “CSV UTF-8”",
 		`[{"id":"kim"}]`:                       `has no header with the column id, such as id,name,plan,key; line 1: a cell has a quotation mark inside: write the cell as "a ""b"" c"`,
 		"id,name,key\nkim,Kim, Ltd," + key:     `D2: is "an-invented-key-17", beyond the header's last column; check the preceding cells for an unquoted comma`,
@@ -320,7 +320,7 @@ func TestRejectedTables(t *testing.T) {
 		"id\n" + strings.Repeat("x", 5000):                                 `xx…"; an ID must be`,
 		strings.Repeat("x", 5000):                                          `xx…"`,
 		"id" + labels(api.MaxImportLabels+1) + "\nkim":                     "at most 1000 are allowed",
-		"id" + labels(17) + "\nkim" + strings.Repeat(",x", 17):             "R2: a consumer has at most 16 labels",
+		"id" + labels(17) + "\nkim" + strings.Repeat(",x", 17):             "R2: a consumer can have at most 16 labels",
 		"id" + strings.Repeat(",x", maxColumns):                            "at most 16384",
 	}
 	if !testing.Short() {

@@ -209,7 +209,7 @@ func TestSaved(t *testing.T) {
 	url = strings.Replace(url, "/shop/", "/store/", 1)
 	responses("moved")
 	save(strings.Split(shop("store", ""), "      x-toastcloud-apigw")[0] + "      summary: generated anew\n")
-	s.await("revision 1 has MOCK at GET /items, and this document does not")
+	s.await("revision 1 has MOCK at GET /items, but this document does not")
 
 	public := func(key, text string) string {
 		return shop(key, text) + "x-toastcloud-apigw:\n  publicUrls: [https://api.shop.example/v1]\n  key: " + key + "\n"
@@ -428,7 +428,7 @@ func TestWith(t *testing.T) {
 	responses("second")
 
 	save(document, strings.Replace(generated, "/items", "/articles", 1))
-	s.await(gateway + ":3: $.paths['/items']: is not in " + document + "; the nearest endpoint is GET /articles")
+	s.await(gateway + ":3: $.paths['/items']: is not in " + document + "; the closest route is GET /articles")
 	s.await("the last good version is still live")
 	responses("second")
 	save(gateway, strings.NewReplacer("/items", "/articles", "first", "third").Replace(plugins))

@@ -29,11 +29,11 @@ func TestQuick(t *testing.T) {
 	defer backend.Close()
 	s := start(t, Config{Quick: &Quick{Backend: backend.URL, Limits: []string{"1/h", "5/s by ip"}}})
 	s.await("apis:\n  api:\n    urls: /\n    backend: " + backend.URL + "\n    limits:\n      - 1/h\n      - 5/s by ip\n")
-	s.await("1 an hour, all callers together")
+	s.await("1 per hour, shared by all callers")
 	s.await("Ctrl-C stops")
 	expect(t, s.urls()[0]+"any/path", http.StatusOK, "/any/path")
 	expect(t, s.urls()[0], http.StatusTooManyRequests, "20004")
-	s.await("429  limits: the API allows 1 an hour, all callers together")
+	s.await("429  limits: the API allows 1 per hour, shared by all callers")
 }
 
 // TestNativeFile checks that dev mode follows a native file and the files that it names, and that it deploys either

@@ -24,7 +24,7 @@ export async function quotas({ key, deployedRevision }, context, nearest = false
     put(view,
       conditions.length === 0 && inFlight.length ? "" : el("section", { class: "card" }, conditions.length === 0 ? el("p", {}, deployedRevision ? "The live revision has no limits. To set one, add a line such as limits: 100/m." : "Nothing has been deployed, so no limits are in effect.") : table("Quotas. Nodes lease some of the remaining units, and return those they don't use.", [
         { title: "Applies to", cell: counts },
-        { title: "Counted for", cell: (c) => (c.by ? `each caller, by ${c.by}` : "all callers together") },
+        { title: "Counter", cell: (c) => (c.by ? `per caller, by ${c.by}` : "shared by all callers") },
         { title: "Window", cell: lasts },
         { title: "Used", cell: (c) => (c.callers === undefined ? meter(c) : `${number(c.callers)} ${c.callers === 1 ? "caller" : "callers"}${c.meter ? "" : `, up to ${number(c.maxUsageQuota)} each`}`) },
         { title: "Leased to", cell: (c) => Object.entries(c.holders ?? {}).sort().map(([node, n]) => `${node} ${number(n)}`).join(", ") || "–" },
@@ -53,7 +53,7 @@ function running(key, limits, missing) {
   const rows = limits.flatMap((l) => (l.callers?.length ? l.callers.map((c) => ({ ...l, ...c })) : [l]));
   return [table("Concurrency limits", [
     { title: "Applies to", cell: counts },
-    { title: "Counted for", cell: (l) => (l.caller ? who(key, l) : l.by ? `each caller, by ${l.by}` : "all callers together") },
+    { title: "Counter", cell: (l) => (l.caller ? who(key, l) : l.by ? `per caller, by ${l.by}` : "shared by all callers") },
     { title: "In flight", cell: (l) => `${number(l.running)} of ${number(l.max)}` },
     { title: "Waiting", cell: (l) => (l.waiting ? `${number(l.waiting)}, for up to ${l.waitedSeconds.toFixed(1)} s` : "–") },
   ], rows), missing?.length ? el("p", { class: "warn" }, `Requests on ${missing.join(", ")} are not included, because there was no response.`) : ""];

@@ -17,7 +17,7 @@ export async function regions() {
   const quotas = table("Quotas shared between regions", [
     { title: "API or product", cell: (c) => el("a", { href: link(c.domain, "quotas") }, c.domain) },
     { title: "Applies to", cell: counts },
-    { title: "Counted for", cell: (c) => (c.by ? `each caller, by ${c.by}` : "all callers together") },
+    { title: "Counter", cell: (c) => (c.by ? `per caller, by ${c.by}` : "shared by all callers") },
     { title: "Window", cell: lasts },
     { title: "Local share", cell: (c) => [`${number(c.share)} of ${number(c.maxUsageQuota)}`, c.nextShare !== c.share && el("div", { class: "small" }, `${number(c.nextShare)} starting with the next window`)] },
     { title: "Received from", cell: (c) => perRegion(c.cameFrom) || "–" },
