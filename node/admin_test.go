@@ -148,7 +148,7 @@ func TestBadInput(t *testing.T) {
 		{"clone, half an object", "POST", "/v1/domains/live/clone", `{"key":`, 400, "JSON"},
 		{"clone, unknown field", "POST", "/v1/domains/live/clone", `{"key":"new","deploy":true}`, 422, "$.deploy: "},
 		// Members.
-		{"join of a member's ID", "POST", "/v1/cluster/join", join(twin, twin.Self().ID, twin.ClusterAddr()), 409, "member already"},
+		{"join of a member's ID", "POST", "/v1/cluster/join", join(twin, twin.Self().ID, twin.ClusterAddr()), 409, "already a member"},
 		{"join at a member's address", "POST", "/v1/cluster/join", join(fresh, "n9", followers[1].ClusterAddr()), 409, followers[1].ID},
 		{"join under another's name", "POST", "/v1/cluster/join", join(fresh, "n8", fresh.ClusterAddr()), 422, "n9, not n8"},
 		{"join of nobody", "POST", "/v1/cluster/join", join(fresh, "n9", dead), 422, dead},

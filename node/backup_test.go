@@ -204,7 +204,7 @@ func TestRestoreNamesKeys(t *testing.T) {
 	newer := add()
 
 	r := restore(t, n, file, "")
-	if r.status != 409 || !strings.Contains(r.body, "the key "+stolen+"… becomes valid again") || !strings.Contains(r.body, "the key "+newer+"… ends") || strings.Contains(r.body, kept) {
+	if r.status != 409 || !strings.Contains(r.body, "the key "+stolen+"… becomes valid again") || !strings.Contains(r.body, "the key "+newer+"… is revoked") || strings.Contains(r.body, kept) {
 		t.Errorf("not confirmed: %v", r)
 	}
 	if list := api(t, n, "GET", "/v1/domains/d/consumers/kim", ""); strings.Contains(list.body, stolen) {

@@ -352,7 +352,7 @@ func TestParseTokens(t *testing.T) {
 	want := `line 1: unknown role "root": must be read, deploy, admin or metrics
 line 2: must have three words (ROLE NAME TOKEN), got 1
 line 3: the name "k,m" must be 1 to 64 characters from A-Z a-z 0-9 . _ @ -
-line 4: kim's token has 5 characters, but needs at least 32; ` + "`openssl rand -hex 32`" + ` makes one
+line 4: kim's token has 5 characters, but needs at least 32; generate one with ` + "`openssl rand -hex 32`" + `
 line 7: lee's token is the same as the one on line 6: tokens must be unique
 line 8: kim's token must contain only ASCII letters, digits and punctuation
 line 9: must have three words (ROLE NAME TOKEN), got 4`

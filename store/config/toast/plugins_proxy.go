@@ -191,7 +191,7 @@ func readHealthCheck(o *object) *config.HealthCheck {
 		return nil
 	}
 	h := &config.HealthCheck{}
-	const wantPath = `a full path, such as "/healthz"; the path of the target's URL is not prepended`
+	const wantPath = `a full path from the server's root, such as "/healthz"`
 	path, hasPath := in.take("path")
 	in.requireLevel(6, "grpc")
 	if in.has("grpc") {
