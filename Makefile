@@ -77,7 +77,7 @@ failover: ## measure the impact of leader failover under load: make failover [KI
 	$(NEEDS) go
 	$(GO) test -timeout 0 -run - -bench Failover -benchtime $(KILLS)x ./cmd/tollgate/internal/chaos
 
-console: ## test the console in Chromium, optionally saving screenshots: make console [PICTURES=docs/images]
+console: ## test the console in Chromium, optionally saving screenshots: make console [PICTURES=DIR]
 	$(NEEDS) go
 	$(GO) -C $(OTHERS) test -timeout 10m -v ./console -pictures '$(abspath $(PICTURES))'
 

@@ -41,7 +41,7 @@ func (a *app) convertCommand() *cobra.Command {
 		Args: func(cmd *cobra.Command, args []string) error { return cli.Takes("FILE")(cmd, args[:min(1, len(args))]) },
 		RunE: func(_ *cobra.Command, args []string) error {
 			if output == "" {
-				return cli.Usagef("--output is missing: the folder for the documents")
+				return cli.Usagef("--output is required; set it to the directory for the converted files")
 			}
 			for _, h := range opts.Hosts {
 				if strings.ContainsAny(h, "/: *") || h == "" {
@@ -75,12 +75,12 @@ func (a *app) convertCommand() *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVarP(&output, "output", "o", "", "`FOLDER` for the documents and the report; it is created")
-	flags.StringArrayVar(&opts.Hosts, "host", nil, "`HOST` at which clients call routes without hosts; repeat the flag for more")
-	flags.StringArrayVar(&opts.Origins, "origin", nil, "`ORIGIN` of a website, such as https://app.example, in place of * in cors; repeat the flag for more")
-	flags.StringVar(&opts.Product, "product", "customers", "`KEY` of the product with the consumers")
-	flags.StringArrayVar(&opts.Without, "without", nil, "leave out this `PLUGIN` of Kong; repeat the flag for more")
-	flags.BoolVar(&force, "force", false, "replace files of the folder")
+	flags.StringVarP(&output, "output", "o", "", "`DIR` for the converted files and the report; created if necessary")
+	flags.StringArrayVar(&opts.Hosts, "host", nil, "`HOST` for Kong routes that have no hosts; can be repeated")
+	flags.StringArrayVar(&opts.Origins, "origin", nil, "`ORIGIN` to allow instead of * in Kong's cors plugin, such as https://app.example; can be repeated")
+	flags.StringVar(&opts.Product, "product", "customers", "`NAME` of the product for Kong's consumers")
+	flags.StringArrayVar(&opts.Without, "without", nil, "Kong `PLUGIN` to ignore; can be repeated")
+	flags.BoolVar(&force, "force", false, "overwrite files in the output directory")
 	flags.BoolVar(&requireHTTPS, "require-https", false, "the nodes run with --require-https, so write httpsOnly for documents that list only https")
 	overrides.add(cmd)
 	return cmd
@@ -93,7 +93,7 @@ func writeConverted(directory string, files []kong.File, report string, force bo
 	if !force {
 		for _, f := range files {
 			if _, err := os.Lstat(filepath.Join(directory, f.Name)); !errors.Is(err, fs.ErrNotExist) {
-				return fmt.Errorf("%s exists: choose another folder, or replace its files with --force", filepath.Join(directory, f.Name))
+				return fmt.Errorf("%s already exists; choose another directory, or overwrite it with --force", filepath.Join(directory, f.Name))
 			}
 		}
 	}

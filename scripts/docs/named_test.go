@@ -146,10 +146,10 @@ func TestNeeds(t *testing.T) {
 		t.Fatal(err)
 	}
 	for args, want := range map[string]string{
-		"test go":             "make test needs Go 1.26.0, and there is no go: https://go.dev/dl has it",
-		"check go git":        "make check needs git: the system's packages have it",
-		"GO=" + old + " go":   "go is older or broken: https://go.dev/dl has it (go: go.mod requires go >= 1.99)",
-		"GO=" + old + " race": "a C compiler for the race detector, and there is no cc-that-is-not-there: apt install gcc libc6-dev",
+		"test go":             "make test needs Go 1.26.0, but go was not found: install it from https://go.dev/dl",
+		"check go git":        "make check needs git: install it with your package manager",
+		"GO=" + old + " go":   "go is older or broken: install it from https://go.dev/dl (go: go.mod requires go >= 1.99)",
+		"GO=" + old + " race": "a C compiler for the race detector, but cc-that-is-not-there was not found: apt install gcc libc6-dev",
 	} {
 		cmd := exec.Command(filepath.Join(bare, "sh"), append([]string{"scripts/needs"}, strings.Fields(args)...)...)
 		cmd.Dir = root
