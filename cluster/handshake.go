@@ -61,6 +61,9 @@ var (
 	errUninvited = errors.New("it has no state and was not asked to join")
 	// errStranger means that the peer is not a Tollgate node, or has a different cluster key.
 	errStranger = errors.New("the address is not a Tollgate node, or the node has a different cluster key")
+	// errSilent means that the peer accepted the connection but did not complete the handshake in time, which
+	// says nothing about its identity or its key.
+	errSilent = errors.New("the handshake timed out; the node may be paused or overloaded, or another program may be using its port")
 )
 
 // otherError means that a different node is listening at the address.

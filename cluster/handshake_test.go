@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/tls"
@@ -86,5 +87,24 @@ func TestFirstRelease(t *testing.T) {
 	}()
 	if _, err := p.dial(t.Context(), "n2", ln.Addr().String(), forRaft); errors.Is(err, errFirstRelease) || !errors.Is(err, errStranger) {
 		t.Errorf("a port that hangs up: %v", err)
+	}
+}
+
+// A paused node accepts connections but never responds. That must not send operators looking for a wrong key.
+func TestHandshakeTimeout(t *testing.T) {
+	t.Parallel()
+	paused, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer paused.Close()
+	for _, key := range []string{"", tokenA} {
+		p := port(t, "red", key)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		_, err := p.dial(ctx, "n2", paused.Addr().String(), forRaft)
+		cancel()
+		if why := p.Stranger(); errors.Is(err, errStranger) || !strings.Contains(why, "the handshake timed out") || strings.Contains(why, "cluster key") {
+			t.Errorf("key %.1q: %v; readiness says %q", key, err, why)
+		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net"
 	"net/netip"
-	"os"
 	"regexp"
 	"strconv"
 	"strings"
@@ -232,7 +231,7 @@ func (c *Cluster) responds(ctx context.Context, s store.Server) bool {
 	if err == nil {
 		conn.Close()
 	}
-	return err == nil || errors.Is(err, errStranger) && errors.Is(err, os.ErrDeadlineExceeded)
+	return err == nil || errors.Is(err, errSilent)
 }
 
 // maxHostLength is the maximum length of a DNS name (RFC 1035).

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -264,6 +265,9 @@ func (t *Transport) dial(ctx context.Context, id, addr string, purpose byte) (ne
 		t.stranger.Store(nil)
 		return conn, nil
 	}
+	if errors.Is(err, errSilent) {
+		t.stranger.Store(new(fmt.Sprintf("%s at %s does not respond: %v", id, at, errSilent)))
+	}
 	for _, known := range []error{errFirstRelease, errStranger} {
 		if errors.Is(err, known) {
 			why := fmt.Sprintf("%s is not at %s: %v", id, at, known)
@@ -274,8 +278,8 @@ func (t *Transport) dial(ctx context.Context, id, addr string, purpose byte) (ne
 	return conn, err
 }
 
-// Stranger describes an unexpected peer at a member's address, such as a node with a different cluster key. It
-// returns "" once any member has responded.
+// Stranger describes an unexpected or silent peer at a member's address, such as a node with a different cluster
+// key. It returns "" once any member has responded.
 func (t *Transport) Stranger() string {
 	if why := t.stranger.Load(); why != nil {
 		return *why
@@ -321,7 +325,9 @@ func (t *Transport) sendHandshake(ctx context.Context, c net.Conn, id string, pu
 	if err == nil {
 		a, err = readResponse(c)
 	}
-	if err != nil {
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return nil, fmt.Errorf("%w: %w", errSilent, os.ErrDeadlineExceeded)
+	} else if err != nil {
 		return nil, fmt.Errorf("%w: %w", errStranger, err)
 	}
 	if t.certificates != nil {
