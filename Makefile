@@ -23,7 +23,7 @@ export CGO_ENABLED ?= 0
 export GOFLAGS := -trimpath $(filter-out -trimpath,$(GOFLAGS))
 GOFILES = $(shell git ls-files --cached --others --exclude-standard '*.go' | grep -v '\.pb\.go$$')
 
-.PHONY: help build run demo test race simulate soak chaos failover console check format vet staticcheck arrows references tidy bench bench-peers micro bench-diff scale image test-docker test-install dist release docs generate clean FORCE
+.PHONY: help build run demo test race simulate soak chaos failover console check format vet staticcheck layers arrows references tidy bench bench-peers micro bench-diff scale image test-docker test-install dist release docs generate clean FORCE
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -81,7 +81,7 @@ console: ## test the console in Chromium, optionally saving screenshots: make co
 	$(NEEDS) go
 	$(GO) -C $(OTHERS) test -timeout 10m -v ./console -pictures '$(abspath $(PICTURES))'
 
-check: format vet staticcheck arrows references tidy test race ## run everything that CI runs
+check: format vet staticcheck layers references tidy test race ## run everything that CI runs
 
 format: ## check formatting with gofmt
 	$(NEEDS) go git
@@ -97,7 +97,8 @@ staticcheck: ## run the staticcheck version pinned in go.mod
 	$(GO) tool staticcheck ./...
 	@check=$$($(GO) tool -n staticcheck); for module in $(MODULES); do echo staticcheck: $$module; (cd $$module && $$check ./...) || exit 1; done
 
-arrows: ## check that imports follow the package layering
+arrows: layers
+layers: ## check that imports follow the package layering
 	$(NEEDS) go
 	$(GO) run ./scripts/arrows
 

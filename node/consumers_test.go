@@ -631,3 +631,32 @@ func TestMoveConsumersUnderLoad(t *testing.T) {
 	api(t, c.Nodes[0], "POST", "/v1/domains/partners/move", `{"to":"shop"}`).is(t, 409)
 	api(t, c.Nodes[0], "POST", "/v1/domains/shop/move", `{"to":"nobody"}`).is(t, 404)
 }
+
+// A partitioned node keeps accepting a revoked key, so every change to a consumer must name that node.
+func TestConsumerChangesNamePendingNodes(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	c.Deploy(callersDomain(`"API_KEY":{}`))
+	leader := c.Leader()
+	const kim = "/v1/domains/c/consumers/kim"
+	api(t, leader, "PUT", kim, `{}`).is(t, 200)
+	var made struct{ Prefix string }
+	api(t, leader, "POST", kim+"/keys", "").into(t, &made)
+
+	away := c.Nodes[(slices.Index(c.Nodes, leader)+1)%3]
+	away.Isolate()
+	for _, change := range []struct{ method, path, body string }{
+		{"DELETE", kim + "/keys/" + made.Prefix, ""},
+		{"POST", kim + "/keys", ""},
+		{"PUT", kim, `{"suspended":true}`},
+		{"POST", "/v1/domains/c/consumers", `{"consumers":[{"id":"lee","suspended":true}]}`},
+		{"DELETE", kim, ""},
+	} {
+		var done struct{ Pending []string }
+		api(t, leader, change.method, change.path, change.body).into(t, &done)
+		if !slices.Contains(done.Pending, away.ID) || slices.Contains(done.Pending, leader.ID) {
+			t.Errorf("%s %s: pending is %q, want %s", change.method, change.path, done.Pending, away.ID)
+		}
+	}
+}

@@ -281,44 +281,44 @@ func (c control) Consumer(ctx context.Context, domain, id string) (*catalog.Cons
 }
 
 // ChangeConsumer implements admin.Consumers.
-func (c control) ChangeConsumer(ctx context.Context, change catalog.ConsumerCommand) error {
+func (c control) ChangeConsumer(ctx context.Context, change catalog.ConsumerCommand) (pending []string, err error) {
 	if _, err := c.Domain(ctx, change.Domain); err != nil {
-		return err
+		return nil, err
 	}
 	if c.n.store.Level() < store.Level6 { // older members cannot decode a partial update
 		change = change.Whole(c.n.store.ConsumerOf(change.Domain, change.ID))
 	}
 	done, err := c.n.cluster.Apply(ctx, store.Command{Kind: store.KindConsumer, Consumer: change, By: admin.Origin(ctx)})
-	if err == nil {
-		c.n.cluster.AwaitServed(ctx, done.Index)
+	if err != nil {
+		return nil, err
 	}
-	return err
+	return c.n.cluster.AwaitServed(ctx, done.Index), nil
 }
 
 // TakeIn implements admin.Consumers.
-func (c control) TakeIn(ctx context.Context, domain string, list []catalog.ConsumerImport, dryRun bool) ([]catalog.ConsumerImportChange, []catalog.ConsumerImportFault, error) {
+func (c control) TakeIn(ctx context.Context, domain string, list []catalog.ConsumerImport, dryRun bool) (admin.Imported, error) {
 	if _, err := c.Domain(ctx, domain); err != nil {
-		return nil, nil, err
+		return admin.Imported{}, err
 	}
 	rest, changes, faults := c.n.store.PlanConsumerImport(domain, list)
 	if faults != nil || rest == nil {
-		return changes, faults, nil
+		return admin.Imported{Changes: changes, Faults: faults}, nil
 	}
 	change := catalog.TakeIn(domain, rest)
 	change.By = admin.Origin(ctx)
 	cmd := store.Command{Kind: store.KindCatalog, Catalog: &change}
 	if size := len(cmd.Append(nil)); size > store.MaxCommandBytes {
 		parts := size/store.MaxCommandBytes + 1
-		return nil, nil, &admin.Rejection{Message: fmt.Sprintf("%d consumers are too many for one change: split the list into %d parts", len(rest), parts)}
+		return admin.Imported{}, &admin.Rejection{Message: fmt.Sprintf("%d consumers are too many for one change: split the list into %d parts", len(rest), parts)}
 	}
 	if dryRun {
-		return changes, nil, nil
+		return admin.Imported{Changes: changes}, nil
 	}
 	done, err := c.n.cluster.Apply(ctx, cmd)
-	if err == nil {
-		c.n.cluster.AwaitServed(ctx, done.Index)
+	if err != nil {
+		return admin.Imported{}, err
 	}
-	return changes, nil, err
+	return admin.Imported{Changes: changes, Pending: c.n.cluster.AwaitServed(ctx, done.Index)}, nil
 }
 
 // MoveConsumers implements admin.Consumers.

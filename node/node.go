@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -319,8 +320,22 @@ func (n *Node) closeListeners(context.Context) error {
 	return nil
 }
 
+// listenError explains why the address in a flag could not be opened.
 func listenError(flag, addr string, err error) error {
-	return fmt.Errorf("--%s %s: cannot listen: %w", flag, addr, err)
+	remedy := ""
+	errno, ok := errors.AsType[syscall.Errno](err)
+	if ok {
+		err = errno // the wrappers only repeat the address
+	}
+	switch errno {
+	case syscall.EADDRINUSE:
+		remedy = "; stop the process that is using the port, or choose another port"
+	case syscall.EACCES:
+		remedy = "; ports below 1024 require the CAP_NET_BIND_SERVICE capability"
+	case syscall.EADDRNOTAVAIL:
+		remedy = "; use one of this machine's addresses, or 0.0.0.0"
+	}
+	return fmt.Errorf("--%s %s: cannot listen: %w%s", flag, addr, err, remedy)
 }
 
 func (n *Node) openStore() (func(context.Context) error, error) {

@@ -76,9 +76,9 @@ func TestPortTaken(t *testing.T) {
 				n.Close(t.Context())
 				t.Fatal("it starts on a port that is taken")
 			}
-			want := "--" + flag + " " + taken.Addr().String() + ": cannot listen: "
-			if !strings.HasPrefix(err.Error(), want) || !strings.Contains(err.Error(), "address already in use") || strings.Contains(err.Error(), "\n") {
-				t.Errorf("%q, want %q and why", err, want)
+			want := "--" + flag + " " + taken.Addr().String() + ": cannot listen: address already in use; stop the process that is using the port, or choose another port"
+			if err.Error() != want {
+				t.Errorf("%q, want %q", err, want)
 			}
 			nodetest.Eventually(t, "no goroutine of the node is left", func() bool { return runtime.NumGoroutine() <= before })
 			taken.Close()

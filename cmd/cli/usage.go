@@ -38,7 +38,10 @@ func Usagef(format string, args ...any) error {
 
 // Takes requires the named positional arguments to be present and non-empty. A name in brackets is optional.
 func Takes(names ...string) cobra.PositionalArgs {
-	return func(_ *cobra.Command, args []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) > len(names) && cmd.HasAvailableSubCommands() {
+			return noSubcommand(cmd, args[0], names)
+		}
 		if len(args) > len(names) {
 			return Usagef("unexpected argument %q; expected %s", args[len(names)], argumentList(names))
 		}
@@ -59,6 +62,31 @@ func argumentList(names []string) string {
 		return "no arguments"
 	}
 	return strings.Join(names, " ")
+}
+
+// noSubcommand reports too many arguments for a command that also has subcommands. The usual cause is a wrong
+// guess at a subcommand's name.
+func noSubcommand(cmd *cobra.Command, name string, arguments []string) error {
+	var names []string
+	for _, sub := range cmd.Commands() {
+		if sub.IsAvailableCommand() {
+			names = append(names, sub.Name())
+		}
+	}
+	otherwise := argumentList(arguments)
+	if len(arguments) > 0 {
+		otherwise = "only " + otherwise
+	}
+	return Usagef("%q is not a subcommand; expected %s, or %s", name, alternatives(names), otherwise)
+}
+
+// alternatives formats a non-empty list as "a, b or c".
+func alternatives(names []string) string {
+	last := len(names) - 1
+	if last == 0 {
+		return names[0]
+	}
+	return strings.Join(names[:last], ", ") + " or " + names[last]
 }
 
 func noCommand(root *cobra.Command, name string) error {
@@ -100,12 +128,19 @@ func flagError(cmd *cobra.Command, err error) error {
 	if !errors.As(err, &unknown) || len(unknown.GetSpecifiedName()) < 2 {
 		return &UsageError{err}
 	}
-	var names []string
+	var names, longer []string
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		if !f.Hidden {
-			names = append(names, f.Name)
+		if f.Hidden {
+			return
+		}
+		names = append(names, f.Name)
+		if strings.HasPrefix(f.Name, unknown.GetSpecifiedName()+"-") {
+			longer = append(longer, "--"+f.Name)
 		}
 	})
+	if len(longer) > 0 { // edit distance would just pick the shortest of these
+		return Usagef("%w; did you mean %s?", err, alternatives(longer))
+	}
 	if near := spelling.Nearest(unknown.GetSpecifiedName(), names); near != "" {
 		return Usagef("%w; did you mean --%s?", err, near)
 	}

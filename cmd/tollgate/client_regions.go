@@ -315,12 +315,12 @@ func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []re
 			return a.printJSON(r, response.Body)
 		}
 		if k.Key != "" {
-			fmt.Fprintf(a.Stderr, "Save this key now, because it cannot be shown again:\n")
+			a.announceKey()
 			if err := a.Print([]byte(k.Key + "\n")); err != nil {
 				return err
 			}
 		}
-		fmt.Fprintf(a.Stderr, "Region %s: the key is valid on all nodes; its prefix is %s\n", r.name, cli.Cell(k.Prefix))
+		fmt.Fprintf(a.Stderr, "Region %s: %s\n", r.name, keyState(&k))
 		return nil
 	})
 	var partly *partialError

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/consumercsv"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store/config"
 )
 
 func (a *app) consumersCommand() *cobra.Command {
@@ -124,7 +126,8 @@ func (a *app) putConsumerCommand() *cobra.Command {
 		Use:   "put API ID",
 		Short: "Create or update a consumer",
 		Long: "Create or update a consumer of an API or product. Only the fields that you set with flags are changed. The ID\n" +
-			"can be an email address.",
+			"can be an email address. The output names any node that has not confirmed the change, because that node may\n" +
+			"keep admitting a suspended consumer until it catches up.",
 		Example: "  tollgate consumers put shop kim --plan pro && tollgate keys add shop kim\n" +
 			"  tollgate consumers put partners acme --label organisation=acme-inc --suspended=false",
 		Args: cli.Takes("API", "ID"),
@@ -153,19 +156,26 @@ func (a *app) putConsumerCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.everywhere(cmd, &f, api.Request{Method: http.MethodPut, Path: api.ConsumerPath(args[0], args[1]), Body: body}, func(response []byte, out *bytes.Buffer) error {
+			err = a.everywhere(cmd, &f, api.Request{Method: http.MethodPut, Path: api.ConsumerPath(args[0], args[1]), Body: body}, func(response []byte, out *bytes.Buffer) error {
 				var c api.Consumer
 				if err := read(response, &c); err != nil {
 					return err
 				}
-				a.warn(c.Warnings, nil)
-				state := ""
+				a.warnOfConsumers(c.Warnings)
+				state := except(c.Pending)
 				if c.Suspended {
-					state = "; suspended, so all its requests are rejected"
+					state = "; suspended" + cmp.Or(stillAccepted(c.Pending, "its requests"), ", so all its requests are rejected")
 				}
 				fmt.Fprintf(out, "%s: saved, with %s%s\n", cli.Cell(c.ID), cli.Plural(len(c.Keys), "key"), state)
 				return nil
 			})
+			if rejected, ok := errors.AsType[*rejectedError](err); ok {
+				for i := range rejected.response.Problems {
+					p := &rejected.response.Problems[i]
+					p.Path = cmp.Or(consumerFlag(p.Path), p.Path)
+				}
+			}
+			return err
 		},
 	}
 	f.add(cmd)
@@ -177,21 +187,47 @@ func (a *app) putConsumerCommand() *cobra.Command {
 	return cmd
 }
 
+// consumerFlag returns the flag of `consumers put` that sets the field at a JSON path, or "" if there is none.
+func consumerFlag(path string) string {
+	if label, ok := strings.CutPrefix(path, "$.labels"); ok {
+		return strings.TrimSpace("--label " + strings.Trim(label, ".[]'"))
+	}
+	return map[string]string{"$.name": "--name", "$.plan": "--plan", "$.claimValue": "--claim-value"}[path]
+}
+
+// warnOfConsumers prints warnings without their JSON paths, which refer to a request that the user never saw.
+func (a *app) warnOfConsumers(warnings []config.Problem) {
+	for _, w := range warnings {
+		if flag := consumerFlag(w.Path); flag != "" {
+			w.Message = flag + ": " + w.Message
+		} else if strings.HasPrefix(w.Message, "has no effect") { // an import's plan column
+			w.Message = "the plan " + w.Message
+		}
+		fmt.Fprintf(a.Stderr, "warning: %s\n", cli.Cell(w.Message))
+	}
+}
+
 func (a *app) deleteConsumerCommand() *cobra.Command {
 	var f clientFlags
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "delete API ID",
 		Short: "Delete a consumer and its API keys",
-		Args:  cli.Takes("API", "ID"),
+		Long: "Delete a consumer and its API keys. The output names any node that has not confirmed the change, such as a\n" +
+			"partitioned one. That node may keep accepting the keys until it catches up.",
+		Args: cli.Takes("API", "ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !yes {
-				if err := a.Confirm(fmt.Sprintf("Delete the consumer %s of %s? Its API keys will stop working immediately.", cli.Cell(args[1]), cli.Cell(args[0]))); err != nil {
+				if err := a.Confirm(fmt.Sprintf("Delete the consumer %s of %s? Its API keys will stop working.", cli.Cell(args[1]), cli.Cell(args[0]))); err != nil {
 					return err
 				}
 			}
-			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.ConsumerPath(args[0], args[1])}, func(_ []byte, out *bytes.Buffer) error {
-				fmt.Fprintf(out, "%s: deleted; its API keys no longer work\n", cli.Cell(args[1]))
+			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.ConsumerPath(args[0], args[1])}, func(response []byte, out *bytes.Buffer) error {
+				var d api.DeletedConsumer
+				if err := read(response, &d); err != nil {
+					return err
+				}
+				fmt.Fprintf(out, "%s: deleted%s\n", cli.Cell(args[1]), cmp.Or(stillAccepted(d.Pending, "its API keys"), "; its API keys no longer work"))
 				return nil
 			})
 		},
@@ -304,7 +340,7 @@ func (a *app) showImported(response []byte, out *bytes.Buffer, key string, dryRu
 	if err := read(response, &t); err != nil {
 		return err
 	}
-	a.warn(t.Warnings, nil)
+	a.warnOfConsumers(t.Warnings)
 	if dryRun && len(t.Changes) > 0 {
 		rows := make([][]string, len(t.Changes))
 		for i, c := range t.Changes {
@@ -332,8 +368,8 @@ func (a *app) showImported(response []byte, out *bytes.Buffer, key string, dryRu
 	if dryRun {
 		state = "not saved"
 	}
-	fmt.Fprintf(out, "%s: %s: %s, %d changed, %d unchanged; %s\n", cli.Cell(key), state,
-		cli.Plural(t.Created, "new consumer"), t.Changed, t.Unchanged, cli.Plural(t.Keys, "new key"))
+	fmt.Fprintf(out, "%s: %s: %s, %d changed, %d unchanged; %s%s\n", cli.Cell(key), state,
+		cli.Plural(t.Created, "new consumer"), t.Changed, t.Unchanged, cli.Plural(t.Keys, "new key"), except(t.Pending))
 	return nil
 }
 

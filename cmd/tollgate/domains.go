@@ -188,7 +188,7 @@ func exampleLine(example string) string {
 	return "  " + cli.Cell(example) + "\n"
 }
 
-// except formats the list of nodes that don't serve a deploy yet.
+// except formats the list of nodes that have not confirmed a change.
 func except(pending []string) string {
 	if len(pending) == 0 {
 		return ""

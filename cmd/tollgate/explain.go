@@ -95,7 +95,7 @@ type explainWords struct{ steps, step string }
 
 var (
 	toastWords  = explainWords{"Plugins, in order", "PLUGIN"}
-	nativeWords = explainWords{"Steps, in order", "KEY"}
+	nativeWords = explainWords{"Steps, in order", "SETTING"}
 )
 
 // showExplanation prints a request's route, each plugin's decision and the outcome.
@@ -155,11 +155,14 @@ func endpointLine(e *proxy.ExplainedEndpoint) string {
 	return text
 }
 
+// decisionWords replaces the older terms that the JSON output has to keep.
+var decisionWords = map[plugin.Decision]string{plugin.Rejected: "reject", plugin.Responded: "respond", plugin.Called: "forward"}
+
 func showFindings(findings []plugin.Finding, words explainWords, out *bytes.Buffer) error {
 	rows := make([][]string, len(findings))
 	signed := ""
 	for i, f := range findings {
-		rows[i] = []string{strconv.Itoa(i + 1), cmp.Or(f.Key, strings.Join(f.Plugins, ", ")), string(f.Decision), f.Reason}
+		rows[i] = []string{strconv.Itoa(i + 1), cmp.Or(f.Key, strings.Join(f.Plugins, ", ")), cmp.Or(decisionWords[f.Decision], string(f.Decision)), f.Reason}
 		if f.StringToSign != "" {
 			signed = f.StringToSign
 		}

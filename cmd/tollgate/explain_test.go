@@ -38,8 +38,8 @@ func TestExplain(t *testing.T) {
 				"Route     /a/**, operation GET /a/b\n" +
 				"\n" +
 				"Steps, in order\n" +
-				"#  KEY       DECISION  WHY\n" +
-				"1  auth.jwt  refuse    no token\n" +
+				"#  SETTING   DECISION  WHY\n" +
+				"1  auth.jwt  reject    no token\n" +
 				"\n" +
 				"Responds  401\n", ""}},
 		{words("explain GET /shop/v1/a -H X-A:1 --header x-a:2 -H X-B: --client-ip ::1"), explainedCall,
@@ -53,7 +53,7 @@ func TestExplain(t *testing.T) {
 				"#  PLUGIN                             DECISION  WHY\n" +
 				"1  USAGE_QUOTA, ENDPOINT_USAGE_QUOTA  unknown   a real call counts\n" +
 				"2  HMAC                               pass      Authorization is the signature\n" +
-				"3  HTTP_PROXY                         call      GET http://up:8080/v1/a\n" +
+				"3  HTTP_PROXY                         forward   GET http://up:8080/v1/a\n" +
 				"\n" +
 				"Signed    GET\\n/shop/v1/a\\nNOW\n" +
 				"\n" +
@@ -72,7 +72,7 @@ func TestExplain(t *testing.T) {
 				"\n" +
 				"Plugins, in order\n" +
 				"#  PLUGIN  DECISION  WHY\n" +
-				"1  IPACL   refuse    10.0.0.1 is listed\n" +
+				"1  IPACL   reject    10.0.0.1 is listed\n" +
 				"\n" +
 				"Responds  403, 40300 Forbidden\n", ""}},
 		{words("explain GET http://api.example/m/a -H host:other"), explainedMock,

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -80,10 +81,13 @@ func (a *app) addKeyCommand() *cobra.Command {
 					return err
 				}
 				if k.Key == "" {
-					fmt.Fprintf(out, "%s: the key is valid on all nodes; its prefix is %s\n", cli.Cell(args[1]), cli.Cell(k.Prefix))
+					fmt.Fprintf(out, "%s: %s\n", cli.Cell(args[1]), keyState(&k))
 					return nil
 				}
-				fmt.Fprintf(a.Stderr, "Save this key now, because it cannot be shown again:\n")
+				if len(k.Pending) > 0 {
+					fmt.Fprintf(a.Stderr, "warning: %s\n", keyState(&k))
+				}
+				a.announceKey()
 				fmt.Fprintln(out, k.Key)
 				return nil
 			})
@@ -101,6 +105,18 @@ func (a *app) addKeyCommand() *cobra.Command {
 	cmd.Flags().StringVar(&had.sha256, "sha256", "", "SHA-256 hash of an existing API key, as 64 `HEX` digits")
 	cmd.Flags().BoolVar(&had.weak, "weak", false, fmt.Sprintf("accept a key shorter than %d characters, even though it may be guessable", consumercsv.MinKeyChars))
 	return cmd
+}
+
+// keyState says where a new key works.
+func keyState(k *api.NewKey) string {
+	return fmt.Sprintf("the key is valid%s; its prefix is %s", cmp.Or(except(k.Pending), " on all nodes"), cli.Cell(k.Prefix))
+}
+
+// announceKey introduces a generated key, unless the key goes to a file or a variable and won't follow on screen.
+func (a *app) announceKey() {
+	if cli.IsTerminal(a.Stdout) {
+		fmt.Fprintln(a.Stderr, "Save this key now, because it cannot be shown again:")
+	}
 }
 
 // existingKey contains the flags for adding a key that the client already has.
@@ -133,15 +149,29 @@ func (a *app) deleteKeyCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
 		Use:   "delete API CONSUMER PREFIX",
-		Short: "Revoke an API key on all nodes",
-		Args:  cli.Takes("API", "CONSUMER", "PREFIX"),
+		Short: "Revoke an API key",
+		Long: "Revoke an API key. The output names any node that has not confirmed the change, such as a partitioned one.\n" +
+			"That node may keep accepting the key until it catches up.",
+		Args: cli.Takes("API", "CONSUMER", "PREFIX"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.KeysPath(args[0], args[1]) + "/" + url.PathEscape(args[2])}, func(_ []byte, out *bytes.Buffer) error {
-				fmt.Fprintf(out, "%s…: deleted\n", cli.Cell(args[2]))
+			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.KeysPath(args[0], args[1]) + "/" + url.PathEscape(args[2])}, func(response []byte, out *bytes.Buffer) error {
+				var d api.DeletedKey
+				if err := read(response, &d); err != nil {
+					return err
+				}
+				fmt.Fprintf(out, "%s…: deleted%s\n", cli.Cell(args[2]), stillAccepted(d.Pending, "the key"))
 				return nil
 			})
 		},
 	}
 	f.add(cmd)
 	return cmd
+}
+
+// stillAccepted names the nodes that have not confirmed a revocation, and what they may still accept.
+func stillAccepted(pending []string, what string) string {
+	if len(pending) == 0 {
+		return ""
+	}
+	return except(pending) + ", which may still accept " + what
 }

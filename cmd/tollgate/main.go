@@ -78,7 +78,7 @@ const documentation = "https://github.com/tollgate/tollgate/tree/main/docs"
 
 func (a *app) rootCommand() *cobra.Command {
 	v := readVersion()
-	root := a.Root("tollgate", "A clustered API gateway with exact quotas", v)
+	root := a.Root("tollgate", "A clustered API gateway with exact rate limits", v)
 	for _, g := range []struct {
 		title    string
 		commands []*cobra.Command

@@ -32,15 +32,34 @@ type Consumers interface {
 	Consumers(ctx context.Context, domain string, by catalog.ConsumerSearch, n int) ([]*catalog.Consumer, error)
 	// Consumer returns one consumer, or catalog.ErrNoConsumer.
 	Consumer(ctx context.Context, domain, id string) (*catalog.Consumer, error)
-	// ChangeConsumer applies a change. It returns errors from catalog.State as well as the usual write errors.
-	ChangeConsumer(ctx context.Context, c catalog.ConsumerCommand) error
+	// ChangeConsumer applies a change, and returns the members that have not confirmed it. It returns errors from
+	// catalog.State as well as the usual write errors.
+	ChangeConsumer(ctx context.Context, c catalog.ConsumerCommand) (pending []string, err error)
 	// TakeIn atomically creates or updates many consumers. The list must be sorted by ID. Nothing changes if
 	// there are faults or if dryRun is set.
-	TakeIn(ctx context.Context, domain string, list []catalog.ConsumerImport, dryRun bool) ([]catalog.ConsumerImportChange, []catalog.ConsumerImportFault, error)
+	TakeIn(ctx context.Context, domain string, list []catalog.ConsumerImport, dryRun bool) (Imported, error)
 	// MoveConsumers moves an API's consumers to a product and returns how many it moved. The late result lists
 	// the members that have not applied the move. The consumers' existing usage does not count toward the
 	// product's quotas until a call returns no such members.
 	MoveConsumers(ctx context.Context, domain, product string) (moved int, late []string, err error)
+}
+
+// Imported is the result of a bulk import of consumers.
+type Imported struct {
+	Changes []catalog.ConsumerImportChange
+	Faults  []catalog.ConsumerImportFault
+	// Pending lists the members that have not confirmed the changes.
+	Pending []string
+}
+
+// changeConsumer applies a change and returns the members that have not confirmed it. The list is never nil, so
+// that responses always include it.
+func (s *server) changeConsumer(r *request, c catalog.ConsumerCommand) ([]string, error) {
+	pending, err := s.Control.ChangeConsumer(r.Context(), c)
+	if err != nil {
+		return nil, noConsumer(c.Domain, c.ID, err)
+	}
+	return append([]string{}, pending...), nil
 }
 
 // Page sizes for listing consumers.
@@ -121,10 +140,11 @@ func (s *server) deleteConsumer(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.Control.ChangeConsumer(r.Context(), catalog.ConsumerCommand{Op: catalog.DeleteConsumer, Domain: key, ID: id}); err != nil {
-		return nil, noConsumer(key, id, err)
+	pending, err := s.changeConsumer(r, catalog.ConsumerCommand{Op: catalog.DeleteConsumer, Domain: key, ID: id})
+	if err != nil {
+		return nil, err
 	}
-	return api.DeletedConsumer{ID: id, Deleted: true}, nil
+	return api.DeletedConsumer{ID: id, Deleted: true, Pending: pending}, nil
 }
 
 // newKey generates an API key from 32 random bytes, encoded in base62.
@@ -168,8 +188,9 @@ func (s *server) postKey(r *request) (any, error) {
 	if problems != nil {
 		return nil, invalidInput("the new key", problems)
 	}
-	if err := s.Control.ChangeConsumer(r.Context(), add); err != nil {
-		return nil, noConsumer(key, id, err)
+	pending, err := s.changeConsumer(r, add)
+	if err != nil {
+		return nil, err
 	}
 	c, err := s.Control.Consumer(r.Context(), key, id)
 	if err != nil {
@@ -177,7 +198,7 @@ func (s *server) postKey(r *request) (any, error) {
 	}
 	for _, k := range newConsumer(c).Keys {
 		if k.Prefix == add.Prefix {
-			return api.NewKey{Key: made, Prefix: k.Prefix, CreatedAt: k.CreatedAt}, nil
+			return api.NewKey{Key: made, Prefix: k.Prefix, CreatedAt: k.CreatedAt, Pending: pending}, nil
 		}
 	}
 	return nil, notFound("the key was deleted right after it was created")
@@ -205,10 +226,11 @@ func (s *server) deleteKey(r *request) (any, error) {
 	if err := remove.Check(); err != nil {
 		return nil, notFound("consumer %q has no key %q", id, printable(prefix))
 	}
-	if err := s.Control.ChangeConsumer(r.Context(), remove); err != nil {
-		return nil, noConsumer(key, id, err)
+	pending, err := s.changeConsumer(r, remove)
+	if err != nil {
+		return nil, err
 	}
-	return api.DeletedKey{Prefix: prefix, Deleted: true}, nil
+	return api.DeletedKey{Prefix: prefix, Deleted: true, Pending: pending}, nil
 }
 
 // noConsumer converts consumer lookup errors to HTTP 404 responses.
@@ -238,15 +260,16 @@ func (s *server) putConsumer(r *request) (any, error) {
 	if problems != nil {
 		return nil, invalidInput("the consumer", problems)
 	}
-	if err := s.Control.ChangeConsumer(r.Context(), put); err != nil {
-		return nil, noConsumer(key, id, err)
+	pending, err := s.changeConsumer(r, put)
+	if err != nil {
+		return nil, err
 	}
 	c, err := s.Control.Consumer(r.Context(), key, id)
 	if err != nil {
 		return nil, noConsumer(key, id, err)
 	}
 	out := newConsumer(c)
-	out.Warnings = s.consumerWarnings(r, c, &put)
+	out.Warnings, out.Pending = s.consumerWarnings(r, c, &put), pending
 	return out, nil
 }
 

@@ -39,24 +39,25 @@ func (s *server) importConsumers(r *request) (any, error) {
 	if problems != nil {
 		return nil, invalidInput("the consumer list", truncateProblems(problems))
 	}
-	changes, faults, err := s.Control.TakeIn(r.Context(), key, list, r.query.is("dryRun"))
+	done, err := s.Control.TakeIn(r.Context(), key, list, r.query.is("dryRun"))
 	if err != nil {
 		return nil, noDomain(key, err)
 	}
-	if faults != nil {
-		for _, f := range faults {
+	if done.Faults != nil {
+		for _, f := range done.Faults {
 			path := fmt.Sprintf("$.consumers[%d]", order[f.Index])
 			if f.Key >= 0 {
 				path += fmt.Sprintf(".sha256[%d]", f.Key)
 			}
 			problems = append(problems, config.Problem{Path: path, Message: f.Err.Error()})
 		}
-		e := rejection(http.StatusConflict, "nothing was changed: %d consumers in the list cannot be imported", len(faults))
+		e := rejection(http.StatusConflict, "nothing was changed: %d consumers in the list cannot be imported", len(done.Faults))
 		e.Details = truncateProblems(problems)
 		return nil, e
 	}
-	out := api.TakenIn{Unchanged: len(list) - len(changes), Changes: []api.ConsumerChange{}, Warnings: s.importWarnings(r, key, list)}
-	for _, c := range changes {
+	out := api.TakenIn{Unchanged: len(list) - len(done.Changes), Changes: []api.ConsumerChange{}, Warnings: s.importWarnings(r, key, list)}
+	out.Pending = append([]string{}, done.Pending...)
+	for _, c := range done.Changes {
 		if c.Created {
 			out.Created++
 		} else {

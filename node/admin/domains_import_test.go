@@ -161,8 +161,8 @@ func TestDeployDropsCounters(t *testing.T) {
 	const unused = "$.paths['/x'].get['x-toastcloud-apigw'].plugins.ENDPOINT_USAGE_QUOTA"
 	dropped := []config.Problem{{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "this deploy drops the live 60-second limit, which has counted 3 requests out of 9 in its current window; to keep counting, keep its resetTimeSeconds and route"},
 		{Path: unused, Message: "revision 3 has a quota of 9 requests per 60 seconds, but this document does not"},
-		{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "this deploy drops the live limit by ip, along with its callers' counters (7); to keep counting, keep its window, by, shadow and route"},
-		{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "this deploy drops the live per-month limit, which has counted 2 requests out of 9 in its current window; to keep counting, keep its period and route"}}
+		{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "this deploy drops the live limit by ip, along with its callers' counters (7); to keep counting, keep its window, timeZone, by, shadow and route"},
+		{Path: "$['x-toastcloud-apigw'].plugins.USAGE_QUOTA", Message: "this deploy drops the live per-month limit, which has counted 2 requests out of 9 in its current window; to keep counting, keep its period, timeZone and route"}}
 	live := func(cfg *Config) {
 		fake := cfg.Control.(*fakeControl)
 		fake.domains["shop"] = catalog.Entry{Key: "shop", Name: "Shop",

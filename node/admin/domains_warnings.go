@@ -111,19 +111,19 @@ func limitText(c *quota.Limit) string {
 
 // countedText describes the usage that is lost by removing a limit, or returns "" if it is unused.
 func (d dialect) countedText(c *quota.Reading) string {
-	const dropped = "this deploy drops the limit %q, %s; to keep counting, keep its window, by, shadow and route"
+	const dropped = "this deploy drops the limit %q, %s; to keep counting, keep its window, timeZone, by, shadow and route"
 	switch {
 	case d.native && c.By != quota.ByAll && c.Callers > 0:
 		return fmt.Sprintf(dropped, config.SpellLimit(&c.Limit, c.Max), fmt.Sprintf("along with its callers' counters (%d)", c.Callers))
 	case d.native && c.Used > 0:
 		return fmt.Sprintf(dropped, config.SpellLimit(&c.Limit, c.Max), fmt.Sprintf("which has counted %d in its current window", c.Used))
 	case c.By != quota.ByAll && c.Callers > 0:
-		return fmt.Sprintf("this deploy drops the live limit by %s, along with its callers' counters (%d); to keep counting, keep its window, by, shadow and route",
+		return fmt.Sprintf("this deploy drops the live limit by %s, along with its callers' counters (%d); to keep counting, keep its window, timeZone, by, shadow and route",
 			c.By, c.Callers)
 	case c.Used == 0:
 		return ""
 	case c.Period.Unit != quota.NoUnit:
-		return fmt.Sprintf("this deploy drops the live per-%s limit, which has counted %s out of %d in its current window; to keep counting, keep its period and route",
+		return fmt.Sprintf("this deploy drops the live per-%s limit, which has counted %s out of %d in its current window; to keep counting, keep its period, timeZone and route",
 			c.Period.Unit, callsText(c.Used), c.Max)
 	}
 	return fmt.Sprintf("this deploy drops the live %d-second limit, which has counted %s out of %d in its current window; to keep counting, keep its resetTimeSeconds and route",

@@ -247,17 +247,17 @@ func (f *fakeControl) Consumer(ctx context.Context, domain, id string) (*catalog
 	return kim, f.note(ctx, "consumer %s", domain)
 }
 
-func (f *fakeControl) ChangeConsumer(ctx context.Context, c catalog.ConsumerCommand) error {
+func (f *fakeControl) ChangeConsumer(ctx context.Context, c catalog.ConsumerCommand) ([]string, error) {
 	if c.Op == catalog.AddKey && f.err == nil { // store the key for the response
 		own := *kim
 		own.Keys = append(own.Keys[:1:1], catalog.Key{Prefix: c.Prefix, Digest: c.Digest, Created: 1_600_000_000_000})
 		kim = &own
 	}
-	return f.note(ctx, "change %d of %s in %s", c.Op, c.ID, c.Domain)
+	return f.pending, f.note(ctx, "change %d of %s in %s", c.Op, c.ID, c.Domain)
 }
 
-func (f *fakeControl) TakeIn(ctx context.Context, domain string, list []catalog.ConsumerImport, dryRun bool) ([]catalog.ConsumerImportChange, []catalog.ConsumerImportFault, error) {
-	return nil, nil, f.note(ctx, "take %d consumers into %s, dry run %t", len(list), domain, dryRun)
+func (f *fakeControl) TakeIn(ctx context.Context, domain string, list []catalog.ConsumerImport, dryRun bool) (Imported, error) {
+	return Imported{Pending: f.pending}, f.note(ctx, "take %d consumers into %s, dry run %t", len(list), domain, dryRun)
 }
 
 func (f *fakeControl) MoveConsumers(ctx context.Context, domain, product string) (int, []string, error) {

@@ -98,7 +98,7 @@ type Saved struct {
 	// Deployed is true if this revision is now deployed.
 	Deployed bool             `json:"deployed"`
 	Warnings []config.Problem `json:"warnings"`
-	// Pending lists the reachable members that were not yet serving the deploy.
+	// Pending lists the members that have not confirmed the deploy, including unreachable ones.
 	Pending []string `json:"pending"`
 	// Unchanged and Diff are set for a dry run with diff=true. Unchanged is true if the draft and the deployed
 	// revision already match this spec, and Diff shows what deploying it would change.
@@ -330,6 +330,9 @@ type Consumer struct {
 	Suspended bool `json:"suspended,omitempty"`
 	// Warnings is set in the response to a change.
 	Warnings []config.Problem `json:"warnings,omitempty"`
+	// Pending is set in the response to a change. It lists the members that have not confirmed the change, and
+	// may still treat the consumer as before.
+	Pending []string `json:"pending,omitzero"`
 }
 
 // Key is an API key without its secret.
@@ -344,6 +347,8 @@ type NewKey struct {
 	Key       string `json:"key,omitempty"`
 	Prefix    string `json:"prefix"`
 	CreatedAt string `json:"createdAt"`
+	// Pending lists the members that have not confirmed the key, and may still reject it.
+	Pending []string `json:"pending"`
 }
 
 // ConsumerRow is one consumer in a bulk import. Nil fields are left unchanged.
@@ -385,6 +390,8 @@ type TakenIn struct {
 	// Changes lists the first 1,000 consumers that changed.
 	Changes  []ConsumerChange `json:"changes"`
 	Warnings []config.Problem `json:"warnings"`
+	// Pending lists the members that have not confirmed the changes.
+	Pending []string `json:"pending"`
 }
 
 // ConsumerChange describes how an import changes one consumer.
@@ -404,15 +411,18 @@ type MovedConsumers struct {
 	Pending []string `json:"pending"`
 }
 
-// DeletedConsumer and DeletedKey are the responses to deletions.
+// DeletedConsumer and DeletedKey are the responses to deletions. Pending lists the members that have not
+// confirmed the deletion, and may still accept the deleted keys.
 type (
 	DeletedConsumer struct {
-		ID      string `json:"id"`
-		Deleted bool   `json:"deleted"`
+		ID      string   `json:"id"`
+		Deleted bool     `json:"deleted"`
+		Pending []string `json:"pending"`
 	}
 	DeletedKey struct {
-		Prefix  string `json:"prefix"`
-		Deleted bool   `json:"deleted"`
+		Prefix  string   `json:"prefix"`
+		Deleted bool     `json:"deleted"`
+		Pending []string `json:"pending"`
 	}
 )
 

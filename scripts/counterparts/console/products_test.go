@@ -107,3 +107,25 @@ func TestProduct(t *testing.T) {
 	}
 	b.sound(host(base))
 }
+
+// TestRevocationPending checks that the console names a node that has not confirmed a revocation.
+func TestRevocationPending(t *testing.T) {
+	b := open(t)
+	c := nodetest.Start(t, 3, steady)
+	c.Raised()
+	c.Deploy(`{"apis":{"shop":{"backend":"http://127.0.0.1:1","auth":"apiKey"}}}`)
+	admin(t, c, "PUT", "/v1/domains/shop/consumers/kim", "{}", new(any))
+	leader, away := c.Leader(), c.Nodes[0]
+	if away == leader {
+		away = c.Nodes[1]
+	}
+	away.Isolate()
+	b.goes(leader.AdminURL() + "/console/#/domains/shop/consumers/kim")
+	b.sees("Consumer kim")
+	b.press("Suspend")
+	b.press("Suspend it")
+	b.sees("kim is suspended. It has not been confirmed by " + away.ID + " yet. Until then, its requests may still be accepted there.")
+	b.press("Delete the consumer")
+	b.press("Delete it")
+	b.sees("kim was deleted. It has not been confirmed by " + away.ID)
+}

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: tollgate
-description: A clustered API gateway with exact quotas
+description: A clustered API gateway with exact rate limits
 type: application
 version: 1.1.0-dev
 appVersion: 1.1.0-dev

@@ -162,6 +162,8 @@ func isNull(value string) bool {
 	return len(value) <= 4 && slices.Contains([]string{"", "null", `\n`, "none", "nil", "n/a", "-"}, strings.ToLower(value))
 }
 
+const ignoreStatusHint = "Skipping the column with --column ignore=NAME would import its suspended customers as active"
+
 // readStatus parses a cell in a status column. The known result is false if the cell is blank. An unrecognized
 // value is an error, because ignoring it could admit a consumer who was locked out.
 func readStatus(field, value string) (suspended, known bool, fault string) {
@@ -175,13 +177,13 @@ func readStatus(field, value string) (suspended, known bool, fault string) {
 	case field == columnStatus && isNull(value):
 		return false, false, ""
 	case field == columnStatus:
-		return false, false, fmt.Sprintf("the status %s is unknown: write active or suspended, or skip the column with --column ignore=NAME", quoted(value))
+		return false, false, fmt.Sprintf("the status %s is unknown: write active or suspended. %s", quoted(value), ignoreStatusHint)
 	case isTrue || isFalse:
 		return isTrue == (field == columnSuspended), true, ""
 	case field == columnSuspended && (isNull(value) || date.MatchString(value)):
 		return !isNull(value), true, ""
 	}
-	return false, false, fmt.Sprintf("is %s, which does not say whether the consumer is suspended: write true or false, or skip the column with --column ignore=NAME", quoted(value))
+	return false, false, fmt.Sprintf("is %s, which does not say whether the consumer is suspended: write true or false. %s", quoted(value), ignoreStatusHint)
 }
 
 // suspension reads a row's status columns. A consumer is suspended if any of them says so, and the result is

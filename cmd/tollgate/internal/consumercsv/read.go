@@ -207,7 +207,7 @@ func (rd *reader) cell(c *api.ConsumerRow, of *location, at position, cell strin
 		c.Plan, fault = new(value), catalog.PlanFault(value)
 	case columnExpiry:
 		if hasExpired(value) && (c.Suspended == nil || !*c.Suspended) {
-			return fmt.Sprintf("%s has passed, but imported keys do not expire: remove the row, mark it as suspended, or skip the column with --column ignore=NAME", quoted(value))
+			return fmt.Sprintf("%s has passed, but imported keys do not expire: remove the row or mark it as suspended. Skipping the column with --column ignore=NAME would make its expired keys valid", quoted(value))
 		}
 	case columnKey, columnSHA256:
 		var sums []string

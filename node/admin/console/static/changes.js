@@ -11,7 +11,7 @@ export function changes(list, was, is, truncated) {
     truncated && el("p", { class: "warn" }, "The list of differences is truncated."));
 }
 
-// waiting lists the nodes that don't serve a deploy yet.
+// waiting lists the nodes that have not confirmed a change.
 export const waiting = (saved) => (saved.pending?.length ? ` It has not been confirmed by ${saved.pending.join(", ")} yet.` : "");
 
 // told renders warnings or errors, each with an excerpt from the spec.

@@ -1,4 +1,5 @@
 import { call, domain as at, get, post } from "../api.js";
+import { waiting } from "../changes.js";
 import { el, field, put, say, table } from "../dom.js";
 import { actions, counts, lasts, meter, state } from "../quota.js";
 import { badge, link, sentence, when } from "../text.js";
@@ -7,7 +8,14 @@ import { usage as recorded } from "./usage.js";
 export const pathOf = (key, id) => `${at(key)}/consumers/${encodeURIComponent(id)}`;
 
 // warned appends a response's warnings to a message.
-export const warned = (saved) => (saved.warnings ?? []).map((w) => ` ${sentence(w.message)}`).join("");
+const warned = (saved) => (saved.warnings ?? []).map((w) => ` ${sentence(w.message)}`).join("");
+
+// announce reports a change to a consumer, as a warning if it has warnings or some nodes have not confirmed it.
+// The risk argument says what those nodes may still do.
+export function announce(text, saved, risk = "") {
+  const late = waiting(saved);
+  say(text + late + (late && risk && ` Until then, ${risk}.`) + warned(saved), late || saved.warnings ? "warn" : "good");
+}
 
 // readTerms reads the deployed spec's plans, and the claim that can replace an API key.
 export async function readTerms(d) {
@@ -50,25 +58,27 @@ export async function consumer(d, context, id) {
   };
   const create = act(async () => {
     const made = await post(pathOf(d.key, id) + "/keys");
+    if (made.pending?.length) announce("The key was created.", made);
     await draw();
     await reveal(made.key, ask);
   });
   const drop = (prefix) => act(async () => {
     if (!await ask(`Delete the key ${prefix}…?`, "Requests with this key will be rejected with HTTP 401.", "Delete it", { danger: true })) return;
-    await call("DELETE", `${pathOf(d.key, id)}/keys/${encodeURIComponent(prefix)}`);
-    say(`The key ${prefix}… was deleted.`);
+    const deleted = await call("DELETE", `${pathOf(d.key, id)}/keys/${encodeURIComponent(prefix)}`);
+    announce(`The key ${prefix}… was deleted.`, deleted, "the key may still be accepted there");
     await draw();
   });
   const remove = act(async () => {
-    if (!await ask(`Delete ${id}?`, "Its API keys will stop working immediately.", "Delete it", { danger: true })) return;
-    await call("DELETE", pathOf(d.key, id));
-    say(`${id} was deleted.`);
+    if (!await ask(`Delete ${id}?`, "Its API keys will stop working.", "Delete it", { danger: true })) return;
+    const deleted = await call("DELETE", pathOf(d.key, id));
+    announce(`${id} was deleted.`, deleted, "its API keys may still be accepted there");
     location.hash = link(d.key, "consumers");
   });
   const suspend = (suspended) => act(async () => {
     if (suspended && !await ask(`Suspend ${id}?`, "Its requests will be rejected with HTTP 403 until you lift the suspension. Its keys, labels and quota usage are kept.", "Suspend it", { danger: true })) return;
-    await call("PUT", pathOf(d.key, id), { body: JSON.stringify({ suspended }) });
-    say(suspended ? `${id} is suspended.` : `${id} is no longer suspended.`);
+    const saved = await call("PUT", pathOf(d.key, id), { body: JSON.stringify({ suspended }) });
+    if (suspended) announce(`${id} is suspended.`, saved, "its requests may still be accepted there");
+    else announce(`${id} is no longer suspended.`, saved);
     await draw();
   });
   async function draw() {
@@ -87,7 +97,7 @@ export async function consumer(d, context, id) {
       act(async () => {
         const body = { name: name.value, plan: plan.value, labels: changed(c.labels, labels.value), ...(terms.claim ? { claimValue: claim.value.trim() } : {}) };
         const saved = await call("PUT", pathOf(d.key, id), { body: JSON.stringify(body) });
-        say(`${id} was saved.${warned(saved)}`, saved.warnings ? "warn" : "good");
+        announce(`${id} was saved.`, saved);
         await draw();
       })();
     });

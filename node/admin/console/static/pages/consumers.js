@@ -1,7 +1,7 @@
 import { call, domain as at, get } from "../api.js";
 import { el, field, put, say, table } from "../dom.js";
 import { badge, link, number } from "../text.js";
-import { consumer, pathOf, planField, readTerms, warned } from "./consumer.js";
+import { announce, consumer, pathOf, planField, readTerms } from "./consumer.js";
 
 const most = 100; // page size
 const few = 10; // shorter lists need no search box
@@ -75,7 +75,7 @@ function creating(d, { failed }, terms) {
       const taken = await get(pathOf(d.key, wanted)).then(() => true, (error) => { if (error.status !== 404) throw error; });
       if (taken) return say(`The consumer ${wanted} already exists.`, "bad");
       const saved = await call("PUT", pathOf(d.key, wanted), { body: JSON.stringify({ name: name.value, plan: plan.value }) });
-      say(`${wanted} was created. Next, create an API key for it.${warned(saved)}`, saved.warnings ? "warn" : "good");
+      announce(`${wanted} was created. Next, create an API key for it.`, saved);
       location.hash = link(d.key, "consumers/" + encodeURIComponent(wanted));
     } catch (error) {
       failed(error);
