@@ -654,7 +654,7 @@ func TestConsumerChangesNamePendingNodes(t *testing.T) {
 		{"DELETE", kim, ""},
 	} {
 		var done struct{ Pending []string }
-		api(t, leader, change.method, change.path, change.body).into(t, &done)
+		apiAtOnce(t, leader, change.method, change.path, change.body).into(t, &done)
 		if !slices.Contains(done.Pending, away.ID) || slices.Contains(done.Pending, leader.ID) {
 			t.Errorf("%s %s: pending is %q, want %s", change.method, change.path, done.Pending, away.ID)
 		}
