@@ -212,7 +212,7 @@ func (n *Node) openRedirects() (func(context.Context) error, error) {
 	if n.httpListener == nil {
 		return nil, nil
 	}
-	handler := http.Handler(http.HandlerFunc(redirect))
+	handler := http.Handler(http.HandlerFunc(n.redirect))
 	if ordered := n.ordered.Load(); ordered != nil {
 		handler = ordered.Challenges(handler)
 	}
@@ -252,8 +252,9 @@ func (n *Node) proxyHeader(o proxyproto.ConnPolicyOptions) (proxyproto.Policy, e
 	return proxyproto.SKIP, nil
 }
 
-// redirect sends the client to the same URL over HTTPS on the default port.
-func redirect(w http.ResponseWriter, r *http.Request) {
+// redirect sends the client to the same URL over HTTPS on the default port. It drops an API key from the query,
+// because that has just been sent in the clear, and a client shouldn't keep working that way.
+func (n *Node) redirect(w http.ResponseWriter, r *http.Request) {
 	host := r.Host
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
@@ -269,7 +270,7 @@ func redirect(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
 		status = http.StatusMovedPermanently
 	}
-	w.Header().Set("Location", "https://"+host+r.URL.RequestURI())
+	w.Header().Set("Location", "https://"+host+n.proxy.WithoutKeys(r.Host, r.URL))
 	w.WriteHeader(status)
 }
 

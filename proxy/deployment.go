@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/httpreq"
 	"github.com/tollgate/tollgate/proxy/plugin"
 	"github.com/tollgate/tollgate/proxy/route"
 	"github.com/tollgate/tollgate/proxy/route/vhost"
@@ -33,6 +34,8 @@ type Deployment struct {
 type table struct {
 	domains map[string]*domain // by API name
 	mounts  vhost.Table[*domain]
+	// keyParameters holds the query parameters in which any of the APIs accepts API keys.
+	keyParameters plugin.KeyParameters
 }
 
 // Publish atomically replaces the set of APIs being served. In-flight requests finish on the deployment that
@@ -80,14 +83,16 @@ func (p *Proxy) Publish(all []Deployment) error {
 		}
 		return nil, false, true
 	})
+	var keyParameters plugin.KeyParameters
 	for key, d := range next {
+		keyParameters.Add(d.from.Plugins.APIKey)
 		if old[key] != d {
 			d.unrouted, d.series = p.metrics.requests.Of(key, d.ids)
 		}
 	}
 	mounts, err := mounted(domains, next)
 	errs = append(errs, err)
-	p.table.Store(&table{next, mounts})
+	p.table.Store(&table{next, mounts, keyParameters})
 	for key, had := range old {
 		if next[key] != had {
 			had.retire()
@@ -351,6 +356,9 @@ func mounted(deployed []Deployment, served map[string]*domain) (t vhost.Table[*d
 			if d.from.GuardRoutes {
 				t.Guard(d)
 			}
+			if d.from.RequireSlash {
+				t.RequireSlash(d)
+			}
 			for _, u := range d.from.PublicURLs {
 				if !t.Add(u.Host, u.Path, u.String(), d) {
 					errs = append(errs, fmt.Errorf("API %s: its previous revision has the public URL %s, which now belongs to another API", d.key, u))
@@ -362,7 +370,7 @@ func mounted(deployed []Deployment, served map[string]*domain) (t vhost.Table[*d
 }
 
 // mount returns the API for the request's URL, or nil if there is none, and strips the API's prefix from the
-// path. It returns both an API and an error if the path is ambiguous.
+// path and its API key from the query. It returns both an API and an error if the path is ambiguous.
 func (c *exchange) mount() (*domain, error) {
 	r := &c.Request
 	if len(r.Path) == 0 { // the head was unreadable
@@ -373,8 +381,30 @@ func (c *exchange) mount() (*domain, error) {
 		return nil, err
 	}
 	r.Mount(found.Path, found.Route)
+	found.API.plugins.TakeKey(&c.Exchange)
 	c.Upstream.Forwarded.Mounted, c.publicURL = r.Mounted, found.URL
 	return found.API, err
+}
+
+// keyParameters returns the query parameters that may hold an API key. A request that matches no route may have
+// been meant for any API.
+func (c *exchange) keyParameters() plugin.KeyParameters {
+	if c.chain == nil {
+		return c.proxy.table.Load().keyParameters
+	}
+	return c.domain.plugins.KeyParameters()
+}
+
+// WithoutKeys returns the path and query of a URL on the given host, without any API key in the query.
+func (p *Proxy) WithoutKeys(host string, u *url.URL) string {
+	t := p.table.Load()
+	keys := t.keyParameters
+	if path := u.EscapedPath(); keys != nil && httpreq.IsPath([]byte(path)) {
+		if found, ok, err := t.mounts.Find([]byte(host), []byte(path), []byte(u.Path)); ok && err == nil {
+			keys = found.API.plugins.KeyParameters()
+		}
+	}
+	return string(keys.Strip([]byte(u.RequestURI())))
 }
 
 // keepBase corrects the X-Forwarded-Prefix value for endpoint i. If the public URL ends with the backend's base

@@ -41,6 +41,8 @@ type ExplainRequest struct {
 // Explanation describes how the current deployment would handle a request. It never contains secrets from the
 // configuration.
 type Explanation struct {
+	// MaskedURL is the URL to display instead of the requested one. It is only set if that contains an API key.
+	MaskedURL string `json:"maskedUrl,omitempty"`
 	// Domain is the API that the URL matches, or nil.
 	Domain *ExplainedDomain `json:"domain"`
 	// Endpoint is the best match, or nil if there is none or routing was not reached.
@@ -96,7 +98,11 @@ type ExplainedRequest struct {
 func (p *Proxy) Explain(r ExplainRequest) Explanation {
 	c := &exchange{progress: progress{proxy: p}}
 	c.name()
-	return c.explained(p.explain(c, r))
+	e := c.explained(p.explain(c, r))
+	if masked := c.keyParameters().Mask([]byte(r.URL)); masked != r.URL {
+		e.MaskedURL = masked
+	}
+	return e
 }
 
 func (p *Proxy) explain(c *exchange, r ExplainRequest) Explanation {

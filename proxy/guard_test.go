@@ -35,13 +35,18 @@ func servedAt(d *config.Domain, urls ...string) *config.Domain {
 
 // requestLineBackend reports each request's method and target in the header X-Got.
 func requestLineBackend(t *testing.T) string {
-	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return startBackend(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Got", r.Method+" "+r.RequestURI)
 		if to := r.URL.Query().Get("to"); to != "" {
 			w.Header().Set("Location", to)
 			w.WriteHeader(http.StatusFound)
 		}
-	}))
+	})
+}
+
+// startBackend returns the URL of a backend that speaks HTTP/1.1 and h2c.
+func startBackend(t *testing.T, h http.HandlerFunc) string {
+	s := httptest.NewUnstartedServer(h)
 	s.Config.Protocols = new(http.Protocols)
 	s.Config.Protocols.SetHTTP1(true)
 	s.Config.Protocols.SetUnencryptedHTTP2(true)

@@ -144,6 +144,8 @@ func (c *exchange) record(code int, length int64) {
 	}
 	if !c.proxy.cfg.LogQueries {
 		t.Path = withoutQuery(t.Path)
+	} else if c.chain == nil {
+		t.Path = c.keyParameters().Strip(t.Path)
 	}
 	c.downstream.Record(t)
 }

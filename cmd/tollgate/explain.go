@@ -104,7 +104,7 @@ func showExplanation(rq *api.ExplainRequest, response []byte, out *bytes.Buffer)
 	if err := read(response, &e); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "Request   %s %s\n", cli.Cell(rq.Method), cli.Cell(rq.URL))
+	fmt.Fprintf(out, "Request   %s %s\n", cli.Cell(rq.Method), cli.Cell(cmp.Or(e.MaskedURL, rq.URL)))
 	words := toastWords
 	if e.Domain != nil && e.Domain.Native {
 		words = nativeWords

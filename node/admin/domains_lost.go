@@ -30,6 +30,7 @@ var settings = []setting{
 	{config.PluginIPACL, "allowIps", func(d *config.Domain) bool { return d.Plugins.IPACL != nil }, nil},
 	{config.PluginMaintenance, "maintenance", func(d *config.Domain) bool { return d.Plugins.Maintenance != nil }, nil},
 	{config.PluginAPIKey, "auth.apiKey", func(d *config.Domain) bool { return d.Plugins.APIKey != nil }, nil},
+	{"", "auth.apiKey.query", func(d *config.Domain) bool { return d.Plugins.APIKey != nil && d.Plugins.APIKey.Query != "" }, nil},
 	{config.PluginHMAC, "auth.hmac", func(d *config.Domain) bool { return d.Plugins.HMAC != nil }, nil},
 	{config.PluginJWT, "auth.jwt", func(d *config.Domain) bool { return d.Plugins.JWT != nil }, nil},
 	{config.PluginCORS, "cors", func(d *config.Domain) bool { return d.Plugins.CORS != nil }, nil},
@@ -74,7 +75,7 @@ func (s *setting) nativeKey(d *config.Domain, e *config.Endpoint) string {
 	switch {
 	case s.toast == config.PluginIPACL && !d.Plugins.IPACL.IsPermit:
 		return "denyIps"
-	case s.toast == config.PluginHeader && len(e.Plugins.Header.RequestHeaders) == 0:
+	case s.toast == config.PluginHeader && len(e.Plugins.Header.RequestHeaders)+len(e.Plugins.Header.RequestEdits) == 0:
 		return "responseHeaders"
 	}
 	return s.native

@@ -16,7 +16,7 @@ import (
 type Request struct {
 	// Method is one of GET POST PUT DELETE HEAD PATCH OPTIONS, except after CheckExtension.
 	Method string
-	// Target is the path and query exactly as sent. Signatures cover this form.
+	// Target is the path and query exactly as sent, until a plugin removes an API key from it and from Query.
 	Target []byte
 	// Path is the path as sent. After Mount, it is the part that the backend receives.
 	Path []byte
@@ -190,7 +190,7 @@ func (r *Request) Salvage(h *Head) {
 	r.Method = method(h.Method)
 	target := h.Target
 	if _, after, absolute := bytes.Cut(target, []byte("://")); absolute && target[0] != '/' {
-		target = after[max(0, bytes.IndexByte(after, '/')):]
+		target = after[max(0, bytes.IndexAny(after, "/?")):]
 	}
 	if len(target) == 0 || target[0] != '/' {
 		return

@@ -95,9 +95,8 @@ func takeOutcome(c *Exchange, plugin string, sent bool, err error) outcome {
 func (a *access) check(c *Exchange, wait bool) (key, token outcome) {
 	switch {
 	case a.asksKey:
-		value, _ := c.Request.Fields.Value(a.keys.header)
 		err := a.keys.check(c)
-		key = takeOutcome(c, config.PluginAPIKey, len(value) > 0, err)
+		key = takeOutcome(c, config.PluginAPIKey, a.keys.isSent(c), err)
 	case a.keys != nil:
 		a.keys.hide(c)
 	}

@@ -28,6 +28,7 @@ type Domain struct {
 // NewDomain builds the steps that an API's endpoints share.
 func NewDomain(env *Env, from *config.Domain) (*Domain, error) {
 	env.consumers = newConsumers(env, from)
+	env.keyParameter.Add(from.Plugins.APIKey)
 	d := &Domain{env: env, from: from}
 	for i, p := range order {
 		if p.domain == nil {
@@ -335,6 +336,8 @@ type Env struct {
 
 	// consumers is shared by API_KEY and JWT.
 	consumers *consumers
+	// keyParameter is the query parameter that carries API keys, or nil.
+	keyParameter KeyParameters
 	// schemas holds the compiled schemas for VALIDATE. It is created on first use.
 	schemas *schemacheck.Set
 	// trusted lists the headers that FORWARD_AUTH passes to backends. See forwardAuth.
@@ -454,8 +457,8 @@ func (ch *Chain) Explain(c *Exchange) (findings []Finding) {
 		if !over {
 			f = explain(s, ch.slots[i], c)
 			over = f.Ends()
-		} else if _, signed := s.(*hmacAuth); signed { // useful even if the step isn't reached
-			f.StringToSign = stringToSign(c)
+		} else if h, signed := s.(*hmacAuth); signed { // useful even if the step isn't reached
+			f.StringToSign = h.stringToSign(c)
 		}
 		findings = append(findings, f)
 	}

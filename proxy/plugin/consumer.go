@@ -263,7 +263,10 @@ func (p *productCaller) CallerPlan(claim string) string {
 // the API or to a product that includes the API.
 type apiKey struct {
 	*consumers
-	header []byte
+	from *config.APIKey
+	// header is empty if keys are only read from the query, and parameter is nil if they never are.
+	header    []byte
+	parameter KeyParameters
 }
 
 func buildAPIKey(env *Env, d *config.Domain) (Step, error) {
@@ -271,17 +274,36 @@ func buildAPIKey(env *Env, d *config.Domain) (Step, error) {
 	if from == nil {
 		return nil, nil
 	}
-	k := &apiKey{consumers: env.consumers, header: []byte(config.DefaultAPIKeyHeader)}
-	if from.Header != "" {
-		k.header = []byte(from.Header)
+	k := &apiKey{consumers: env.consumers, from: from, header: []byte(from.HeaderName()), parameter: env.keyParameter}
+	where := ""
+	if !from.QueryOnly {
+		where = `, header="` + from.HeaderName() + `"`
 	}
-	k.authenticate = newChallenge("ApiKey", d.Key, `, header="`+string(k.header)+`"`)
+	if from.Query != "" {
+		where += `, query="` + from.Query + `"`
+	}
+	k.authenticate = newChallenge("ApiKey", d.Key, where)
 	return k, nil
+}
+
+// key returns the request's API key, if any. A request that repeats the query parameter has sent a key, but
+// not a usable one.
+func (k *apiKey) key(c *Exchange) (value []byte, sent bool) {
+	value, _ = c.Request.Fields.Value(k.header)
+	if k.parameter != nil && c.accounts != nil {
+		switch taken := &c.accounts.queryKey; {
+		case taken.count > 1:
+			return nil, true
+		case len(value) == 0:
+			value = taken.value
+		}
+	}
+	return value, len(value) > 0
 }
 
 // check finds the consumer by the key.
 func (k *apiKey) check(c *Exchange) error {
-	value, _ := c.Request.Fields.Value(k.header)
+	value, _ := k.key(c)
 	k.hide(c)
 	c.Challenge = k.authenticate
 	if len(value) == 0 {
@@ -301,8 +323,8 @@ func (k *apiKey) Serve(c *Exchange) (responded bool, err error) {
 }
 
 func (k *apiKey) isSent(c *Exchange) bool {
-	value, _ := c.Request.Fields.Value(k.header)
-	return len(value) > 0
+	_, sent := k.key(c)
+	return sent
 }
 
 // hide strips the API key and client-supplied consumer headers from outgoing requests.
@@ -317,7 +339,7 @@ func (d *Domain) Sender(c *Exchange) *catalog.Consumer {
 	if c.Consumer != nil || d.keys == nil {
 		return c.Consumer
 	}
-	value, _ := c.Request.Fields.Value(d.keys.header)
+	value, _ := d.keys.key(c)
 	if len(value) == 0 {
 		return nil
 	}
@@ -334,6 +356,10 @@ func rejectConsumer(c *Exchange, err error) Finding {
 // Explain implements Step.
 func (k *apiKey) Explain(c *Exchange) Finding {
 	name := string(k.header)
+	if k.parameter != nil {
+		name = "the key in " + k.from.Sources()
+	}
+	value, _ := k.key(c)
 	switch err := k.check(c); {
 	case err == nil:
 		return pass("the key belongs to " + k.describe(c.Consumer))
@@ -341,6 +367,8 @@ func (k *apiKey) Explain(c *Exchange) Finding {
 		return pass(name + " is missing; a token may replace the key")
 	case !k.isSent(c):
 		return reject(apierror.KeyUnknown, name+" is missing")
+	case len(value) == 0:
+		return reject(apierror.KeyUnknown, "the query parameter "+k.from.Query+" is repeated")
 	case err == apierror.KeyUnknown:
 		return reject(apierror.KeyUnknown, name+" does not match any consumer of this API")
 	default:

@@ -157,6 +157,9 @@ type accounting struct {
 	caller, consumer, policies, limits []byte
 	// keyDigest is the SHA-256 digest of the request's API key.
 	keyDigest [sha256.Size]byte
+	queryKey  queryKey
+	// edited holds the headers that HEADER sets, if they depend on the request.
+	edited []byte
 	// forwarded holds the headers that FORWARD_AUTH adds to its request to the auth service. cookies holds the
 	// cookies from the service's response, and copied is the buffer for values taken from that response.
 	forwarded, copied []byte
@@ -183,6 +186,7 @@ func (n *accounting) release() {
 		reserved: n.reserved[:0], standings: n.standings[:0], receipt: quota.Receipt{Items: n.receipt.Items[:0]},
 		caller: n.caller[:0], consumer: n.consumer[:0], policies: n.policies[:0], limits: n.limits[:0],
 		forwarded: n.forwarded[:0], copied: n.copied[:0], cookies: n.cookies[:0],
+		queryKey: queryKey{value: n.queryKey.value[:0], stripped: n.queryKey.stripped[:0]}, edited: n.edited[:0],
 	}
 	accountings.Put(n)
 }

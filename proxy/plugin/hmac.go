@@ -20,6 +20,7 @@ type hmacAuth struct {
 	singleUse    Quota
 	domain       string
 	authenticate []byte // value of WWW-Authenticate
+	keyParameter KeyParameters
 }
 
 // hmacRejections maps each hmacsign result to an error.
@@ -38,6 +39,7 @@ func buildHMAC(env *Env, d *config.Domain) (Step, error) {
 	}
 	skew := time.Duration(h.ClockSkew) * time.Second
 	a := &hmacAuth{verifier: hmacsign.New(h.SecretKey, skew), skew: skew, domain: d.Key, authenticate: newChallenge("HMAC-SHA1", d.Key, "")}
+	a.keyParameter = env.keyParameter
 	if h.SingleUse {
 		a.singleUse = env.Quota
 	}
@@ -47,7 +49,7 @@ func buildHMAC(env *Env, d *config.Domain) (Step, error) {
 func (h *hmacAuth) verify(c *Exchange, now time.Time) (reason hmacsign.Reason, timestamp []byte) {
 	timestamp, _ = c.Request.Fields.First(header.Timestamp)
 	authorization, _ := c.Request.Fields.First(header.Authorization)
-	return h.verifier.Verify(c.Request.Method, c.Request.Target, timestamp, authorization, now), timestamp
+	return h.verifier.Verify(c.Request.Method, c.signedTarget(), timestamp, authorization, now), timestamp
 }
 
 func (h *hmacAuth) Serve(c *Exchange) (responded bool, err error) {
@@ -94,21 +96,21 @@ func (h *hmacAuth) Explain(c *Exchange) (f Finding) {
 	default:
 		f = reject(hmacRejections[reason], "Authorization is not base64(HMAC-SHA1(secretKey, stringToSign))"+h.clientError(c, timestamp))
 	}
-	f.StringToSign = stringToSign(c)
+	f.StringToSign = h.stringToSign(c)
 	return f
 }
 
-// stringToSign returns the string that the client must sign.
-func stringToSign(c *Exchange) string {
+// stringToSign returns the string that the client must sign, with any API key masked.
+func (h *hmacAuth) stringToSign(c *Exchange) string {
 	timestamp, _ := c.Request.Fields.First(header.Timestamp)
-	return hmacsign.StringToSign(c.Request.Method, string(c.Request.Target), string(timestamp))
+	return hmacsign.StringToSign(c.Request.Method, h.keyParameter.Mask(c.signedTarget()), string(timestamp))
 }
 
 // clientError tries to work out which incorrect string the client signed.
 func (h *hmacAuth) clientError(c *Exchange, timestamp []byte) string {
 	r := &c.Request
 	authorization, _ := r.Fields.First(header.Authorization)
-	what := h.verifier.Mistake(r.Method, string(r.Target), strings.TrimPrefix(string(r.Mounted), "/"), string(r.Host), string(timestamp), string(authorization))
+	what := h.verifier.Mistake(r.Method, string(c.signedTarget()), strings.TrimPrefix(string(r.Mounted), "/"), string(r.Host), string(timestamp), string(authorization))
 	if what == "" {
 		return "; it also doesn't match with the target decoded, re-encoded, without its API name or query, or with its host, so the signing key may be wrong"
 	}

@@ -50,7 +50,7 @@ func (c *Exchange) keyOf(s Step, slot int) string {
 			return "allowIps"
 		}
 	case *headers:
-		if len(s.names) == 0 {
+		if len(s.names)+len(s.requestEdits) == 0 {
 			return "responseHeaders"
 		}
 	case *access:

@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
@@ -13,95 +11,6 @@ import (
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/config"
 )
-
-// headers implements the HEADER plugin, which sets headers on backend requests and on backend and mock
-// responses. It leaves gateway errors alone, because docs/reference/errors.md specifies them.
-type headers struct {
-	// names lists the request headers to set, and lines holds them in HTTP/1.1 wire format.
-	names [][]byte
-	lines []byte
-	// own records which of the gateway's generated headers are overridden by the configuration: X-Forwarded-*,
-	// Forwarded and X-Request-Id.
-	own header.Traits
-	// traced is true if names includes traceparent or tracestate.
-	traced bool
-	// response lists the headers to set in responses.
-	response [][2][]byte
-}
-
-func buildHeader(_ *Env, _ *config.Domain, e *config.Endpoint) (Step, error) {
-	from := e.Plugins.Header
-	if from == nil {
-		return nil, nil
-	}
-	h := &headers{}
-	for _, name := range sortedNames(from.RequestHeaders) {
-		value := from.RequestHeaders[name]
-		if !header.IsToken([]byte(name)) || strings.ContainsAny(value, "\r\n\x00") {
-			return nil, fmt.Errorf("requestHeaders: %q is not a header", name)
-		}
-		h.names = append(h.names, []byte(name))
-		h.lines = header.AppendLine(h.lines, []byte(name), []byte(value))
-		h.traced = h.traced || header.Lookup([]byte(name))&header.Trace != 0
-		h.own |= header.Lookup([]byte(name)) & (header.Provenance | header.RequestID)
-	}
-	for _, name := range sortedNames(from.ResponseHeaders) {
-		if !header.IsToken([]byte(name)) {
-			return nil, fmt.Errorf("responseHeaders: %q is not a header", name)
-		}
-		h.response = append(h.response, [2][]byte{[]byte(name), header.Line(from.ResponseHeaders[name])})
-	}
-	return h, nil
-}
-
-// sortedNames returns the configured header names in a stable order. It omits framing and hop-by-hop headers,
-// which the gateway computes, and Via, which is needed for loop detection.
-func sortedNames(fields map[string]string) (names []string) {
-	for name := range fields {
-		if header.Lookup([]byte(name))&(header.Hop|header.ContentLength|header.Host|header.Via) == 0 {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
-func (h *headers) Serve(c *Exchange) (responded bool, err error) {
-	u := &c.Upstream
-	for _, name := range h.names {
-		u.Hide(name, header.Replaced)
-	}
-	u.Set = h.lines
-	u.Without |= h.own
-	u.Traced = h.traced
-	return false, nil
-}
-
-// Return implements Returner.
-func (h *headers) Return(c *Exchange) {
-	for _, f := range h.response {
-		c.Response.Set(f[0], f[1])
-	}
-}
-
-func (h *headers) Explain(c *Exchange) Finding {
-	var say []string
-	if len(h.names) > 0 {
-		say = append(say, "sets "+string(bytes.Join(h.names, []byte(", ")))+" on the request")
-	}
-	if len(h.response) > 0 {
-		var names [][]byte
-		for _, f := range h.response {
-			names = append(names, f[0])
-		}
-		say = append(say, "sets "+string(bytes.Join(names, []byte(", ")))+" on the response")
-	}
-	_, _ = h.Serve(c)
-	if len(say) == 0 {
-		return pass("sets nothing")
-	}
-	return pass(strings.Join(say, "; "))
-}
 
 // uriRewrite implements the URI_REWRITE plugin, which rewrites the path sent to the backend.
 type uriRewrite struct {

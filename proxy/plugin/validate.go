@@ -3,6 +3,7 @@ package plugin
 import (
 	"bytes"
 	"io"
+	"slices"
 	"sync"
 
 	"github.com/klauspost/compress/gzip"
@@ -44,6 +45,13 @@ func buildValidate(env *Env, d *config.Domain, e *config.Endpoint) (Step, error)
 			return nil, err
 		}
 		env.schemas = set
+	}
+	if keys := env.keyParameter; keys != nil { // the request no longer has that parameter
+		endpoint, contract := *e, *e.Contract
+		contract.Parameters = slices.DeleteFunc(slices.Clone(contract.Parameters), func(p config.Parameter) bool {
+			return p.In == config.InQuery && keys.has([]byte(p.Name))
+		})
+		endpoint.Contract, e = &contract, &endpoint
 	}
 	checked, err := env.schemas.Endpoint(e, env.Spelled(e.Pattern))
 	if err != nil {

@@ -34,9 +34,25 @@ func (j *JWT) ReadsTokenFrom(in, name string) bool {
 	return location == in && (name == of || in == "header" && strings.EqualFold(name, of))
 }
 
-// HeaderName returns Header or its default.
+// ReadsKeyFrom reports whether API keys are read from the given header or query parameter.
+func (k *APIKey) ReadsKeyFrom(in, name string) bool {
+	return name != "" && (in == InHeader && strings.EqualFold(name, k.HeaderName()) || in == InQuery && name == k.Query)
+}
+
+// Sources describes where API keys are read from, such as "the header X-Api-Key".
+func (k *APIKey) Sources() string {
+	switch {
+	case k.Query == "":
+		return "the header " + k.HeaderName()
+	case k.QueryOnly:
+		return "the query parameter " + k.Query
+	}
+	return "the header " + k.HeaderName() + " or the query parameter " + k.Query
+}
+
+// HeaderName returns Header or its default, or "" if keys are only read from the query.
 func (k *APIKey) HeaderName() string {
-	if k.Header == "" {
+	if k.Header == "" && !k.QueryOnly {
 		return DefaultAPIKeyHeader
 	}
 	return k.Header
@@ -55,6 +71,10 @@ type HMAC struct {
 type APIKey struct {
 	// Header names the header that carries the key, and defaults to DefaultAPIKeyHeader.
 	Header string `json:"header,omitempty"`
+	// Query names the query parameter that carries the key if the header doesn't. With QueryOnly, no header is
+	// read, and Header is empty.
+	Query     string `json:"query,omitempty"`
+	QueryOnly bool   `json:"queryOnly,omitempty"`
 }
 
 // DefaultAPIKeyHeader is the default for APIKey.Header.

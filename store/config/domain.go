@@ -23,6 +23,8 @@ type Domain struct {
 	PublicURLs []PublicURL
 	// OnlyPublicURLs means that the API is not served at /{key}.
 	OnlyPublicURLs bool `json:",omitempty"`
+	// RequireSlash makes the API's URLs, including /{key}, match only if a slash follows their path.
+	RequireSlash bool `json:",omitempty"`
 	// GuardRoutes keeps requests from reaching a wider endpoint by respelling a narrower one. A GET endpoint
 	// also serves HEAD, a trailing slash is ignored, and a path is rejected if it would be routed differently
 	// without regard to letter case, ; parameters and repeated slashes.
@@ -182,6 +184,18 @@ type URIRewrite struct {
 type Header struct {
 	RequestHeaders  map[string]string `json:"requestHeaders"`
 	ResponseHeaders map[string]string `json:"responseHeaders"`
+	// RequestEdits and ResponseEdits cover the headers that are not simply set. A name never has both a value
+	// and an edit.
+	RequestEdits  map[string]HeaderEdit `json:"requestEdits,omitempty"`
+	ResponseEdits map[string]HeaderEdit `json:"responseEdits,omitempty"`
+}
+
+// HeaderEdit removes a header, or sets it depending on whether the message has it. The zero value does nothing.
+type HeaderEdit struct {
+	// Remove excludes the other fields. In a request, it only affects the header that the client sent.
+	Remove    bool    `json:"remove,omitempty"`
+	IfAbsent  *string `json:"ifAbsent,omitempty"`
+	IfPresent *string `json:"ifPresent,omitempty"`
 }
 
 // Mock configures the MOCK plugin, which returns a fixed response for an endpoint.

@@ -23,6 +23,8 @@ type Table[T comparable] struct {
 	anyHost host[T]
 	// guarded holds the APIs that were passed to Guard.
 	guarded map[T]bool
+	// slashed holds the APIs that were passed to RequireSlash.
+	slashed map[T]bool
 	// foldable is true if some path differs from its folded form.
 	foldable bool
 }
@@ -101,6 +103,18 @@ func (t *Table[T]) Guard(api T) {
 	t.guarded[api] = true
 }
 
+// RequireSlash makes the API's URLs match only if a slash follows their path. It has no effect on a URL without
+// a path.
+func (t *Table[T]) RequireSlash(api T) {
+	if t.slashed == nil {
+		t.slashed = map[T]bool{}
+	}
+	t.slashed[api] = true
+}
+
+// parent returns a path up to its last slash, which only the shorter prefixes of the path match.
+func parent(path string) string { return path[:strings.LastIndexByte(path, '/')+1] }
+
 // These are the errors for a path that could be interpreted as belonging to a different API.
 var (
 	unclear   = apierror.Malformed("; or an empty segment in the part of the path that names the API")
@@ -114,7 +128,7 @@ func (t *Table[T]) Find(name, path, decoded []byte) (f Found[T], ok bool, err er
 	h := t.host(name)
 	if h != nil {
 		var isUnclear bool
-		if f, ok, isUnclear = h.find(path, decoded); isUnclear && !(ok && t.guarded[f.API]) {
+		if f, ok, isUnclear = t.findOn(h, path, decoded); isUnclear && !(ok && t.guarded[f.API]) {
 			return Found[T]{}, false, unclear
 		}
 	}
@@ -128,8 +142,11 @@ func (t *Table[T]) Find(name, path, decoded []byte) (f Found[T], ok bool, err er
 	return f, ok, nil
 }
 
-func (h *host[T]) find(path, decoded []byte) (f Found[T], ok, unclear bool) {
+func (t *Table[T]) findOn(h *host[T], path, decoded []byte) (f Found[T], ok, unclear bool) {
 	p, ok := h.paths.Find(asString(decoded))
+	if ok && p.Length == len(decoded) && t.slashed[h.urls[p.Index].api] {
+		p, ok = h.paths.Find(parent(asString(decoded)))
+	}
 	if ok {
 		u := &h.urls[p.Index]
 		f = Found[T]{API: u.api, Path: spelled(path, decoded, p.Length), Route: p.Length, URL: u.url}
@@ -143,9 +160,12 @@ func (t *Table[T]) findOnAnyHost(path, decoded []byte) (f Found[T], ok bool) {
 		length = 1 + i
 	}
 	f.API, ok = t.keys[string(path[1:length])]
+	if ok && length == len(path) && t.slashed[f.API] {
+		f, ok = Found[T]{}, false
+	}
 	f.Path, f.Route = length, length
 	if t.anyHost.urls != nil {
-		if other, found, _ := t.anyHost.find(path, decoded); found && (!ok || other.Path > length) {
+		if other, found, _ := t.findOn(&t.anyHost, path, decoded); found && (!ok || other.Path > length) {
 			return other, true
 		}
 	}
@@ -158,18 +178,25 @@ func (t *Table[T]) isAmbiguous(h *host[T], api T, path, decoded []byte) bool {
 		return false
 	}
 	var owners []T
+	bare := false // nothing follows the owners' path
+	matches := func(owner T) bool { return !bare || !t.slashed[owner] }
 	route.FoldAll.With(asString(decoded), func(folded string) {
 		for _, h := range [...]*host[T]{h, &t.anyHost} {
 			if h == nil {
 				continue
 			}
-			if p, ok := h.folded.Find(folded); ok {
+			p, ok := h.folded.Find(folded)
+			if bare = p.Length == len(folded); ok && !slices.ContainsFunc(h.owners[p.Index], matches) {
+				p, ok = h.folded.Find(parent(folded))
+				bare = false
+			}
+			if ok {
 				owners = h.owners[p.Index]
 				return
 			}
 		}
 	})
-	return !slices.Contains(owners, api) && slices.ContainsFunc(owners, func(other T) bool { return t.guarded[api] || t.guarded[other] })
+	return !slices.Contains(owners, api) && slices.ContainsFunc(owners, func(other T) bool { return matches(other) && (t.guarded[api] || t.guarded[other]) })
 }
 
 // asString is safe here because package route does not retain paths.

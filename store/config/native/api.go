@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"net/http"
-	"slices"
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
@@ -24,6 +23,7 @@ func (p *parser) api(n *node) {
 		d.Schemes = []string{"https"}
 	}
 	p.urls(n.get("urls"))
+	d.RequireSlash = n.get("requireSlash").isTrue()
 	p.authMethods(n.get("auth")) // first, because other keys must not set the headers that carry claims
 	d.Plugins.HTTPProxy = p.backend(n.get("backend"), nil)
 	d.Plugins.IPACL = p.addresses(n)
@@ -185,29 +185,12 @@ func (p *parser) response(n *node, defaultStatus int64) config.Response {
 	}
 	if r.Body = body.text; !isScalar(body.Value) {
 		r.Body = strings.Clone(body.Raw)
-		r.Headers = mergeHeaders(map[string]string{"Content-Type": "application/json"}, r.Headers)
+		r.Headers = mergeHeaders(map[string]string{"Content-Type": "application/json"}, r.Headers, n.get("headers"))
 	}
 	if reader.ForbidsBody(r.StatusCode) && r.Body != "" {
 		p.Fail(body.Value, "a response with status %d has no body; remove it, or use another status", r.StatusCode)
 	}
 	return r
-}
-
-// mergeHeaders returns the headers of both maps. Where a name is in both, in any letter case, the second wins.
-func mergeHeaders(base, own map[string]string) map[string]string {
-	if len(base) == 0 {
-		return own
-	}
-	if len(own) == 0 {
-		return base
-	}
-	merged, names := maps.Clone(own), slices.Collect(maps.Keys(own))
-	for name, value := range base {
-		if !slices.ContainsFunc(names, func(other string) bool { return strings.EqualFold(name, other) }) {
-			merged[name] = value
-		}
-	}
-	return merged
 }
 
 func (p *parser) forwardAuth(n *node) *config.ForwardAuth {

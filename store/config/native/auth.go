@@ -2,6 +2,7 @@ package native
 
 import (
 	"cmp"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -27,10 +28,7 @@ func (p *parser) authMethods(n *node) {
 	}
 	d := &p.domain.Plugins
 	if v := n.get(methodKey); v != nil {
-		d.APIKey = &config.APIKey{Header: v.get("header").str()}
-		if h := v.get("header"); h != nil {
-			p.CheckKeyHeader(h.Value, h.text)
-		}
+		d.APIKey = p.apiKey(v)
 	}
 	if v := n.get(methodJWT); v != nil {
 		d.JWT = p.jwt(v)
@@ -77,6 +75,27 @@ func (p *parser) needsMethod(n *node, method, why string) {
 		fix = "add auth: apiKey to the API"
 	}
 	p.conflict(n.Value, "%s; %s", why, fix)
+}
+
+var keyParameterForm = regexp.MustCompile(`^` + keyParameter.Pattern + `$`)
+
+func (p *parser) apiKey(n *node) *config.APIKey {
+	k := &config.APIKey{}
+	if v := n.get("query"); v != nil && !v.is(none) {
+		if k.Query = v.text; !keyParameterForm.MatchString(v.text) {
+			p.Fail(v.Value, "must be a name of 1 to 64 letters, digits and ._~-, not %s", show(v.Value))
+		}
+	}
+	switch v := n.get("header"); {
+	case v.is(none):
+		if k.QueryOnly = true; k.Query == "" {
+			p.Fail(v.Value, "leaves clients no way to send a key; set query too, or name a header")
+		}
+	case v != nil:
+		k.Header = v.text
+		p.CheckKeyHeader(v.Value, v.text)
+	}
+	return k
 }
 
 func (p *parser) hmac(n *node) *config.HMAC {

@@ -117,7 +117,7 @@ func (p *parser) bind(v source.Value, t *Type) *node {
 	if !isScalar(v) {
 		hint := ""
 		if t.Kind == Text && v.Kind() == source.KindObject {
-			hint = "; quote the value if it contains braces or ends with a colon"
+			hint = quoteHint
 		}
 		return p.reject(v, "must be %s, not %s%s", t.Describe(), show(v), hint)
 	}
@@ -139,7 +139,10 @@ func (p *parser) bind(v source.Value, t *Type) *node {
 	return n
 }
 
-const notInRelease = "not in this release"
+const (
+	notInRelease = "not in this release"
+	quoteHint    = "; quote the value if it contains braces or ends with a colon"
+)
 
 // reject reports a value that doesn't fit its type.
 func (p *parser) reject(v source.Value, format string, args ...any) *node {
@@ -346,6 +349,8 @@ func (p *parser) bindObject(n *node, t *Type) *node {
 	var fields []source.Field
 	if n.Kind() == source.KindObject {
 		fields = n.Fields()
+	} else if t.expand == nil && t.Short != nil && isScalar(n.Value) {
+		return p.bind(n.Value, t.Short[0])
 	} else if t.expand == nil {
 		return p.reject(n.Value, "must be %s, not %s", t.Describe(), show(n.Value))
 	} else if fields = t.expand(n.Value); fields == nil {
@@ -431,7 +436,10 @@ func unknownKey(m source.Field, t *Type) (message, meant string) {
 	if t.field(meant) != nil {
 		return "is unknown; did you mean " + meant + "?", meant
 	}
-	return "is unknown; the keys here are " + strings.Join(names, ", "), ""
+	if message = "is unknown; the keys here are " + strings.Join(names, ", "); t == headerEdit {
+		message += quoteHint
+	}
+	return message, ""
 }
 
 // keyHint explains why YAML may have found a key without a value.

@@ -52,8 +52,9 @@ func endpoint(t *testing.T, d *config.Domain, id string) *config.Endpoint {
 }
 
 const (
-	spec = `openapi: {openapi: 3.2.0, paths: {/orders: {get: {}, post: {}}, "/orders/{id}": {$ref: "#/x-item"}, /health: {get: {security: []}}}, x-item: {get: {}}}`
-	both = `auth: {apiKey: {}, jwt: {secretKey: s}, require: apiKey or jwt}`
+	spec       = `openapi: {openapi: 3.2.0, paths: {/orders: {get: {}, post: {}}, "/orders/{id}": {$ref: "#/x-item"}, /health: {get: {security: []}}}, x-item: {get: {}}}`
+	keyInQuery = `openapi: {openapi: 3.1.0, paths: {/x: {get: {security: [{k: []}]}}}, components: {securitySchemes: {k: {type: apiKey, in: query, name: key}}}}`
+	both       = `auth: {apiKey: {}, jwt: {secretKey: s}, require: apiKey or jwt}`
 )
 
 // TestDefaults pins the defaults, which must never change.
@@ -77,6 +78,14 @@ func TestDefaults(t *testing.T) {
 // settingCases lists valid files, and parts of the JSON of their model. With an ID, that is an endpoint's model.
 var settingCases = []struct{ file, id, want string }{
 	{shop("urls: [/v1, https://A.example/x/, /shop]"), "", `"PublicURLs":[{"Scheme":"","Host":"","Path":"/v1"},{"Scheme":"https","Host":"a.example","Path":"/x"}],"GuardRoutes"`},
+	{shop("requireSlash: true"), "", `"RequireSlash":true`},
+	{shop("auth: {apiKey: {query: key}}"), "", `"APIKey":{"query":"key"}`},
+	{shop("auth: {apiKey: {header: none, query: key}}"), "", `"APIKey":{"query":"key","queryOnly":true}`},
+	{shop("auth: {apiKey: {query: key}, require: openapi}", keyInQuery), "GET /x", `"Ways":[{"Key":true`},
+	{shop("requestHeaders: {A: a, B: {remove: true}, C: {ifAbsent: 1.10}}", "routes: {/x: {requestHeaders: {a: {ifPresent: ''}, b: b}}}"), "/x",
+		`"requestHeaders":{"b":"b"},"responseHeaders":{},"requestEdits":{"C":{"ifAbsent":"1.10"},"a":{"ifPresent":""}}}`},
+	{shop("responseHeaders: {A: {remove: true}}", "routes: {/x: {responseHeaders: {A: {remove: false}}}}"), "/x", `"responseEdits":{"A":{}}`},
+	{shop("auth: {jwt: {secretKey: s, claimHeaders: {X-User: sub}}}", "requestHeaders: {X-User: {remove: true}}"), "/**", `"X-User":{"remove":true}`},
 	{shop("urls: /"), "", `"OnlyPublicURLs":true`},
 	{shop("maintenance: true"), "", `"Maintenance":{"isUse":true,"statusCode":503`},
 	{shop("errors: toast"), "", `"Errors":null`},
@@ -132,6 +141,19 @@ var problemCases = []struct {
 }{
 	{shop("limts: 1/m"), "$.apis.shop.limts: is unknown; did you mean limits?", true},
 	{shop("rateLimit: 1/m"), "did you mean limits?", true},
+	{shop("requestHeaders: {A: {name}}"), "quote the value", true},
+	{shop("requestHeaders: {A: {ifabsent: a}}"), "did you mean ifAbsent?", true},
+	{shop("requestHeaders: {A: [a]}"), "must be a string, or a map with remove", true},
+	{shop("requestHeaders: {A: {}}"), "is empty", false},
+	{shop("requestHeaders: {A: {remove: true, ifAbsent: a}}"), "can't be combined with remove", false},
+	{shop("requestHeaders: {A: a, a: {remove: true}}"), "is the same header as A", false},
+	{shop("requestHeaders: {Host: {remove: true}}"), "is set by the gateway", false},
+	{shop(`responseHeaders: {A: {ifPresent: "a\nb"}}`), "control character", false},
+	{shop("respond: {headers: {A: {remove: true}}}"), "must be a string", true},
+	{shop("auth: {jwt: {secretKey: s, claimHeaders: {A: sub}}}", "requestHeaders: {A: {ifAbsent: a}}"), "also in claimHeaders", false},
+	{shop("auth: {apiKey: {header: none}}"), "set query too", false},
+	{shop("auth: {apiKey: {query: 'a=b'}}"), "1 to 64 letters", true},
+	{shop("auth: {apiKey: {query: k}, require: openapi}", keyInQuery), "reads the header X-Api-Key or the query parameter k", false},
 	{shop("auth:"), "auth: has no value", true},
 	{"apis: {shop: {limits: 1/m}}", "backend: is missing", true},
 	{"apis: {a/b: {backend: http://b}}", "has a slash", true},

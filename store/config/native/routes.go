@@ -121,14 +121,7 @@ func (p *parser) inheritable(s *settings, wide bool) {
 		s.cost, e.Plugins.UsageCost, e.Free = n, p.cost(n), isFree(n)
 		p.checkCost(n, e.Plugins.UsageCost, p.domain.Plugins.UsageQuota)
 	}
-	request, response := s.get("requestHeaders").fields(), s.get("responseHeaders").fields()
-	if request != nil || response != nil {
-		inherited := cmp.Or(e.Plugins.Header, &config.Header{})
-		e.Plugins.Header = &config.Header{
-			RequestHeaders:  mergeHeaders(inherited.RequestHeaders, p.Headers(request, true)),
-			ResponseHeaders: mergeHeaders(inherited.ResponseHeaders, p.Headers(response, false)),
-		}
-	}
+	e.Plugins.Header = p.headers(s.node, e.Plugins.Header)
 }
 
 func (p *parser) routeSettings(n *node, base *settings) *settings {

@@ -27,6 +27,7 @@ var api = &Type{Kind: Object, Name: "API", Want: "a map with at least a backend"
 	{Name: "title", Type: text, Default: "the name", Help: "The display name."},
 	{Name: "urls", Type: list(&Type{Want: "a URL such as https://api.shop.example/v1 or a path such as /v1", Pattern: `\s*(/|[Hh][Tt][Tt][Pp][Ss]?://)[\s\S]*`}, 1, config.MaxPublicURLs+1), Default: "`/NAME`",
 		Help: "Where clients reach the API. A path applies to every host. Setting this removes `/NAME`."},
+	{Name: "requireSlash", Type: boolean, Default: "`false`", Help: "Match a URL only if a slash follows its path. A request for the bare path goes to the API with the next shorter URL."},
 	{Name: "backend", Type: backend, Required: true, Help: "Where requests are forwarded."},
 	{Name: "openapi", Type: &Type{Kind: Spec, Want: "a file name or an OpenAPI document"},
 		Help: "Serve only the operations of this OpenAPI document. A file name is relative to this file. Without a document, every path and method passes."},
@@ -61,8 +62,8 @@ var shared = []Field{
 	{Name: "preCheck", Type: preCheck.or(none), Help: "Call another server first, and forward the request only if it responds with HTTP 200."},
 	{Name: "validate", Type: validate, Default: "`false`", Help: "Check requests against the `openapi` document."},
 	{Name: "rewrite", Type: rewrite.or(none), Help: "Change the path that the backend gets."},
-	{Name: "requestHeaders", Type: headers, Help: "Headers to set on requests to the backend. A route's are merged with the API's by name."},
-	{Name: "responseHeaders", Type: headers, Help: "Headers to set on responses from the backend or from `respond`. A route's are merged with the API's by name."},
+	{Name: "requestHeaders", Type: headerEdits, Help: "Headers to set or remove on requests to the backend. A route's are merged with the API's by name."},
+	{Name: "responseHeaders", Type: headerEdits, Help: "Headers to set or remove on responses from the backend or from `respond`. A route's are merged with the API's by name."},
 	{Name: "respond", Type: respond.or(none), Help: "Return a fixed response instead of calling the backend."},
 }
 
@@ -173,6 +174,8 @@ const rulePattern = `\s*(openapi|(apiKey|jwt|hmac|none)(\s+(and|or)\s+(apiKey|jw
 
 var rule = &Type{Want: "a rule such as apiKey, jwt, apiKey or jwt, or none", Pattern: rulePattern}
 
+var keyParameter = &Type{Want: "a parameter name such as apikey", Pattern: `[A-Za-z0-9._~-]{1,64}`}
+
 var auth = &Type{Kind: Object, Name: "auth", Want: "apiKey, or a map that defines apiKey, jwt or hmac", Words: []string{none}, Short: []*Type{oneOf(methodKey)},
 	expand: func(v source.Value) []source.Field {
 		if v.Raw != source.Quote(methodKey) {
@@ -183,7 +186,8 @@ var auth = &Type{Kind: Object, Name: "auth", Want: "apiKey, or a map that define
 	},
 	Fields: []Field{
 		{Name: methodKey, Type: &Type{Kind: Object, Name: "apiKey", Want: "a map, which may be {}", Fields: []Field{
-			{Name: "header", Type: header, Default: "`" + config.DefaultAPIKeyHeader + "`", Help: "The header that carries the API key."},
+			{Name: "header", Type: header.or(none), Default: "`" + config.DefaultAPIKeyHeader + "`", Help: "The header that carries the API key. With `none`, only `query` is read."},
+			{Name: "query", Type: keyParameter.or(none), Default: "`none`", Help: "The query parameter that carries the API key if the header doesn't. It is removed from every request."},
 		}}, Help: "Accept the API keys of consumers."},
 		{Name: methodJWT, Type: jwt, Help: "Accept JSON Web Tokens."},
 		{Name: methodHMAC, Type: &Type{Kind: Object, Name: "hmac", Want: "a map with secretKey", Fields: []Field{
@@ -223,6 +227,14 @@ var preCheck = &Type{Kind: Object, Name: "preCheck", Want: "a URL or a map", Sho
 }}
 
 // Requests and responses.
+
+var headerEdits = &Type{Kind: Map, Elem: headerEdit, Max: reader.MaxHeaders, Want: headers.Want}
+
+var headerEdit = &Type{Kind: Object, Name: "header", Want: "a string, or a map with remove, ifAbsent or ifPresent", Short: []*Type{text}, Fields: []Field{
+	{Name: "remove", Type: boolean, Default: "`false`", Help: "Remove the header that the client or backend sent. Can't be combined with the other keys."},
+	{Name: "ifAbsent", Type: text, Help: "The value to set if the message lacks the header."},
+	{Name: "ifPresent", Type: text, Help: "The value that replaces the header if the message has it."},
+}}
 
 var origins = list(&Type{Want: `an origin such as https://app.example or "*"`}, 1, 0)
 
@@ -392,7 +404,7 @@ var reservedKeys = map[string][]string{
 	"limit":   {"burst", "then"}, "planLimit": {"burst"},
 	"target": {"name", "models", "limits", "requestHeaders"},
 	"jwt":    {"resource"},
-	"apiKey": {"bearer", "query"},
+	"apiKey": {"bearer"},
 }
 
 // synonyms maps the lowercase words of other gateways to our keys, for suggestions.

@@ -62,7 +62,8 @@ type Type struct {
 	Elem   *Type
 	Fields []Field
 	// Short lists an Object's shorthands, and expand converts one to the fields that it stands for. It returns
-	// nil if the value is not a shorthand.
+	// nil if the value is not a shorthand. Without expand, the only shorthand stands for no field, and is bound
+	// to its own type.
 	Short  []*Type
 	expand func(source.Value) []source.Field
 }

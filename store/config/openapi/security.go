@@ -149,8 +149,8 @@ func (a *Security) Scheme(name string) (isKey bool, fault string) {
 	case a.plugins.JWT != nil && a.plugins.JWT.ReadsTokenFrom(attrs["in"], attrs["name"]): // Swagger 2.0 has no other way to describe a bearer token
 	default:
 		isKey, needs = true, a.terms.APIKey
-		if key := a.plugins.APIKey; key != nil && (attrs["in"] != "header" || !strings.EqualFold(attrs["name"], key.HeaderName())) {
-			return true, fmt.Sprintf("expects the key in the %s %s, but %s reads the header %s: make them match", attrs["in"], source.Shorten(source.Quote(attrs["name"]), source.MaxShown), a.terms.APIKey, key.HeaderName())
+		if key := a.plugins.APIKey; key != nil && !key.ReadsKeyFrom(attrs["in"], attrs["name"]) {
+			return true, fmt.Sprintf("expects the key in the %s %s, but %s reads %s: make them match", attrs["in"], source.Shorten(source.Quote(attrs["name"]), source.MaxShown), a.terms.APIKey, key.Sources())
 		}
 	}
 	if !isKey && a.plugins.JWT == nil || isKey && a.plugins.APIKey == nil {

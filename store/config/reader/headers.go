@@ -59,34 +59,54 @@ func HeaderFault(name string, request bool) string {
 	return ""
 }
 
-// Headers reads the headers to set on a request or response. It rejects names that differ only in case, because
-// the order of setting them would be undefined. Call ClaimHeaders first, so that conflicts are found.
+// Headers reads the headers to set on a request or response. Call ClaimHeaders first, so that conflicts are found.
 func (p *Parser) Headers(fields []source.Field, request bool) map[string]string {
 	headers, spelled := map[string]string{}, map[string]string{}
 	for _, m := range fields {
-		lower := strings.ToLower(m.Key)
-		if fault := HeaderFault(lower, request); fault != "" {
-			p.Fail(m.Value, "%s", fault)
+		p.HeaderName(m, request, spelled)
+		if request {
+			p.CheckNotClaimHeader(m.Value, m.Key)
 		}
-		if other, twice := spelled[lower]; twice && other != m.Key {
-			p.Fail(m.Value, "is the same header as %s: keep one", source.Shorten(other, source.MaxShown))
-		}
-		if request && slices.Contains(p.claimHeaders, lower) {
-			p.Fail(m.Value, "is also in claimHeaders: keep one of the two")
-		}
-		spelled[lower] = m.Key
-		s, ok := p.Text(m.Value, "a string")
-		switch {
-		case !ok:
-		case len(s) > MaxHeaderValueBytes:
-			p.Fail(m.Value, "has %d bytes, but a header value can have at most %d", len(s), MaxHeaderValueBytes)
-		case strings.ContainsFunc(s, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }):
-			p.Fail(m.Value, "contains a control character: must be one line of text")
-		default:
+		if s, ok := p.HeaderValue(m.Value); ok {
 			headers[strings.Clone(m.Key)] = s
 		}
 	}
 	return headers
+}
+
+// HeaderName checks a header's name, and adds it to spelled, which holds the earlier names of the same map. It
+// rejects names that differ only in case, because the order of setting them would be undefined.
+func (p *Parser) HeaderName(m source.Field, request bool, spelled map[string]string) {
+	lower := strings.ToLower(m.Key)
+	if fault := HeaderFault(lower, request); fault != "" {
+		p.Fail(m.Value, "%s", fault)
+	}
+	if other, twice := spelled[lower]; twice && other != m.Key {
+		p.Fail(m.Value, "is the same header as %s: keep one", source.Shorten(other, source.MaxShown))
+	}
+	spelled[lower] = m.Key
+}
+
+// CheckNotClaimHeader reports, at v, a request header that is also set from a claim.
+func (p *Parser) CheckNotClaimHeader(v source.Value, name string) {
+	if slices.Contains(p.claimHeaders, strings.ToLower(name)) {
+		p.Fail(v, "is also in claimHeaders: keep one of the two")
+	}
+}
+
+// HeaderValue reads the value of a header.
+func (p *Parser) HeaderValue(v source.Value) (string, bool) {
+	s, ok := p.Text(v, "a string")
+	switch {
+	case !ok:
+	case len(s) > MaxHeaderValueBytes:
+		p.Fail(v, "has %d bytes, but a header value can have at most %d", len(s), MaxHeaderValueBytes)
+	case strings.ContainsFunc(s, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }):
+		p.Fail(v, "contains a control character: must be one line of text")
+	default:
+		return s, true
+	}
+	return "", false
 }
 
 // ClaimHeaders reads a map from request headers to the token claims that they carry.

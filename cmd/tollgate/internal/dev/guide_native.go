@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -79,7 +80,10 @@ func sampleOf(d *config.Domain, e *config.Endpoint) sample {
 		u := d.PublicURLs[max(0, slices.IndexFunc(d.PublicURLs, func(u config.PublicURL) bool { return u.Host == "" }))]
 		s.host, base = strings.Replace(u.Host, "*", "www", 1), config.PublicURL{Path: u.Path}.Location()
 	}
-	s.path = cmp.Or(strings.TrimSuffix(base, "/")+concrete(strings.TrimSuffix(e.Pattern, "/**")), "/")
+	base = strings.TrimSuffix(base, "/")
+	if s.path = base + concrete(strings.TrimSuffix(e.Pattern, "/**")); s.path == base && (base == "" || d.RequireSlash) {
+		s.path += "/"
+	}
 	return s
 }
 
@@ -108,15 +112,18 @@ func (p *publisher) nativeExample(ctx context.Context, d *config.Domain) (comman
 		return sampleOf(d, &config.Endpoint{}).curl(""), nativeReasons[40401]
 	}
 	slices.SortStableFunc(routes, func(a, b config.Endpoint) int { return effort(a) - effort(b) })
-	header, options := http.Header{}, ""
+	header, options, query := http.Header{}, "", ""
 	if key := d.Plugins.APIKey; key != nil {
-		if secret, err := p.apiKey(ctx, d.Key); err == nil {
+		if secret, err := p.apiKey(ctx, d.Key); err == nil && key.QueryOnly {
+			query = "?" + key.Query + "=" + url.QueryEscape(secret)
+		} else if err == nil {
 			header.Set(key.HeaderName(), secret)
 			options = "-H " + quoted(key.HeaderName()+": "+secret) + " "
 		}
 	}
 	for i := range routes[:min(len(routes), maxTries)] {
 		s := sampleOf(d, &routes[i])
+		s.path += query
 		reason := p.rejection(ctx, s.method, s.url(), header)
 		if reason == "" {
 			return s.curl(options), ""
@@ -124,6 +131,7 @@ func (p *publisher) nativeExample(ctx context.Context, d *config.Domain) (comman
 		why = cmp.Or(why, reason)
 	}
 	first := sampleOf(d, &routes[0])
+	first.path += query
 	switch jwt, hmac := d.Plugins.JWT, d.Plugins.HMAC; {
 	case hmac != nil && first.host == "" && options == "":
 		return p.Program + " sign --secret-key " + quoted(hmac.SecretKey) + " --curl " + first.method + " " + quoted("URL"+first.path) + " | sh", ""

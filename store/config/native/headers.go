@@ -1,0 +1,84 @@
+package native
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
+)
+
+// headers reads requestHeaders and responseHeaders over the inherited ones, which may be nil.
+func (p *parser) headers(n *node, inherited *config.Header) *config.Header {
+	request, response := n.get("requestHeaders"), n.get("responseHeaders")
+	if request.all() == nil && response.all() == nil {
+		return inherited
+	}
+	h := *cmp.Or(inherited, &config.Header{})
+	values, edits := p.headerEntries(request, true)
+	h.RequestHeaders, h.RequestEdits = mergeHeaders(h.RequestHeaders, values, request), mergeHeaders(h.RequestEdits, edits, request)
+	values, edits = p.headerEntries(response, false)
+	h.ResponseHeaders, h.ResponseEdits = mergeHeaders(h.ResponseHeaders, values, response), mergeHeaders(h.ResponseEdits, edits, response)
+	return &h
+}
+
+// headerEntries separates the headers that are simply set from those that have a map as their value.
+func (p *parser) headerEntries(n *node, request bool) (values map[string]string, edits map[string]config.HeaderEdit) {
+	values = map[string]string{}
+	spelled := map[string]string{}
+	for _, v := range n.all() {
+		p.HeaderName(source.Field{Key: v.key, Value: v.Value}, request, spelled)
+		if request && v.get("remove") == nil { // removing the client's header doesn't affect the claim's
+			p.CheckNotClaimHeader(v.Value, v.key)
+		}
+		if isScalar(v.Value) {
+			values[v.key], _ = p.HeaderValue(v.Value)
+			continue
+		}
+		if edits == nil {
+			edits = map[string]config.HeaderEdit{}
+		}
+		edits[v.key] = p.headerEdit(v)
+		if request && edits[v.key].Remove && slices.Contains(generatedHeaders, strings.ToLower(v.key)) {
+			p.Warn(v.Value, "has no effect, because the gateway sets this header itself")
+		}
+	}
+	return values, edits
+}
+
+// generatedHeaders lists the request headers that the gateway always replaces with its own.
+var generatedHeaders = []string{"via", "forwarded", "x-forwarded-for", "x-forwarded-proto", "x-forwarded-host", "x-forwarded-prefix", "x-request-id"}
+
+func (p *parser) headerEdit(n *node) config.HeaderEdit {
+	if n.all() == nil {
+		p.Fail(n.Value, "is empty: must be %s", headerEdit.Want)
+	}
+	p.exclusive(n, "remove", "ifAbsent", "ifPresent")
+	value := func(key string) *string {
+		v := n.get(key)
+		if v == nil {
+			return nil
+		}
+		s, _ := p.HeaderValue(v.Value)
+		return &s
+	}
+	return config.HeaderEdit{Remove: n.get("remove").isTrue(), IfAbsent: value("ifAbsent"), IfPresent: value("ifPresent")}
+}
+
+// mergeHeaders adds the entries of base to own, except for the names that n has in any letter case.
+func mergeHeaders[V any](base, own map[string]V, n *node) map[string]V {
+	if n.all() == nil && len(base) > 0 {
+		return base
+	}
+	for name, value := range base {
+		if slices.ContainsFunc(n.all(), func(other *node) bool { return strings.EqualFold(name, other.key) }) {
+			continue
+		}
+		if own == nil {
+			own = map[string]V{}
+		}
+		own[name] = value
+	}
+	return own
+}
