@@ -55,7 +55,7 @@ var shared = []Field{
 	{Name: "plans", Type: plans, Help: "Other values for the `limits` and `concurrency` next to this key, by plan."},
 	{Name: "cost", Type: cost, Default: "`1`", Help: "How many units a request consumes. `0` exempts it from the `limits` of the API and of products."},
 	{Name: "failOpen", Type: boolean.or(failLimits, failConcurrency), Default: "`false`",
-		Help: "Admit requests while the cluster can't decide, for both kinds of limit or only one. A route can't open the API's limits."},
+		Help: "Admit requests while the cluster can't decide, for both kinds of limit or only one. On a route, it doesn't affect the API's limits."},
 	{Name: "rateLimitHeaders", Type: boolean, Default: "`true`", Help: "Send the `RateLimit` and `RateLimit-Policy` headers, also for the limits of products."},
 	{Name: "scopes", Type: list(&Type{Want: "a scope"}, 1, reader.MaxScopes).or(none), Help: "Scopes that the JWT must have."},
 	{Name: "forwardAuth", Type: forwardAuth.or(none), Help: "Ask another service to authorize each request."},
