@@ -304,7 +304,7 @@ func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []re
 		if err != nil {
 			return err
 		}
-		var k api.NewKey
+		var k api.KeyAddition
 		if err := read(response.Body, &k); err != nil {
 			return err
 		}

@@ -223,7 +223,7 @@ func (a *app) deleteConsumerCommand() *cobra.Command {
 				}
 			}
 			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.ConsumerPath(args[0], args[1])}, func(response []byte, out *bytes.Buffer) error {
-				var d api.DeletedConsumer
+				var d api.ConsumerDeletion
 				if err := read(response, &d); err != nil {
 					return err
 				}

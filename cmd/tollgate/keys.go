@@ -76,7 +76,7 @@ func (a *app) addKeyCommand() *cobra.Command {
 				}
 			}
 			err = a.ask(cmd.Context(), regions[0], &f, api.Request{Method: http.MethodPost, Path: api.KeysPath(args[0], args[1]), Body: body}, func(response *api.Answer, out *bytes.Buffer) error {
-				var k api.NewKey
+				var k api.KeyAddition
 				if err := read(response.Body, &k); err != nil {
 					return err
 				}
@@ -108,7 +108,7 @@ func (a *app) addKeyCommand() *cobra.Command {
 }
 
 // keyState says where a new key works.
-func keyState(k *api.NewKey) string {
+func keyState(k *api.KeyAddition) string {
 	return fmt.Sprintf("the key is valid%s; its prefix is %s", cmp.Or(except(k.Pending), " on all nodes"), cli.Cell(k.Prefix))
 }
 
@@ -155,7 +155,7 @@ func (a *app) deleteKeyCommand() *cobra.Command {
 		Args: cli.Takes("API", "CONSUMER", "PREFIX"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.KeysPath(args[0], args[1]) + "/" + url.PathEscape(args[2])}, func(response []byte, out *bytes.Buffer) error {
-				var d api.DeletedKey
+				var d api.KeyDeletion
 				if err := read(response, &d); err != nil {
 					return err
 				}

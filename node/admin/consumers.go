@@ -144,7 +144,7 @@ func (s *server) deleteConsumer(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return api.DeletedConsumer{ID: id, Deleted: true, Pending: pending}, nil
+	return api.ConsumerDeletion{DeletedConsumer: api.DeletedConsumer{ID: id, Deleted: true}, Pending: pending}, nil
 }
 
 // newKey generates an API key from 32 random bytes, encoded in base62.
@@ -198,7 +198,7 @@ func (s *server) postKey(r *request) (any, error) {
 	}
 	for _, k := range newConsumer(c).Keys {
 		if k.Prefix == add.Prefix {
-			return api.NewKey{Key: made, Prefix: k.Prefix, CreatedAt: k.CreatedAt, Pending: pending}, nil
+			return api.KeyAddition{NewKey: api.NewKey{Key: made, Prefix: k.Prefix, CreatedAt: k.CreatedAt}, Pending: pending}, nil
 		}
 	}
 	return nil, notFound("the key was deleted right after it was created")
@@ -230,7 +230,7 @@ func (s *server) deleteKey(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return api.DeletedKey{Prefix: prefix, Deleted: true, Pending: pending}, nil
+	return api.KeyDeletion{DeletedKey: api.DeletedKey{Prefix: prefix, Deleted: true}, Pending: pending}, nil
 }
 
 // noConsumer converts consumer lookup errors to HTTP 404 responses.

@@ -347,8 +347,6 @@ type NewKey struct {
 	Key       string `json:"key,omitempty"`
 	Prefix    string `json:"prefix"`
 	CreatedAt string `json:"createdAt"`
-	// Pending lists the members that have not confirmed the key, and may still reject it.
-	Pending []string `json:"pending"`
 }
 
 // ConsumerRow is one consumer in a bulk import. Nil fields are left unchanged.
@@ -411,17 +409,31 @@ type MovedConsumers struct {
 	Pending []string `json:"pending"`
 }
 
-// DeletedConsumer and DeletedKey are the responses to deletions. Pending lists the members that have not
-// confirmed the deletion, and may still accept the deleted keys.
+// DeletedConsumer and DeletedKey are the responses to deletions.
 type (
 	DeletedConsumer struct {
-		ID      string   `json:"id"`
-		Deleted bool     `json:"deleted"`
-		Pending []string `json:"pending"`
+		ID      string `json:"id"`
+		Deleted bool   `json:"deleted"`
 	}
 	DeletedKey struct {
-		Prefix  string   `json:"prefix"`
-		Deleted bool     `json:"deleted"`
+		Prefix  string `json:"prefix"`
+		Deleted bool   `json:"deleted"`
+	}
+)
+
+// These types add Pending to a response. It lists the members that have not confirmed the change, which may
+// still reject a new key or accept a deleted one. The embedded types lack it so that they remain comparable.
+type (
+	KeyAddition struct {
+		NewKey
+		Pending []string `json:"pending"`
+	}
+	KeyDeletion struct {
+		DeletedKey
+		Pending []string `json:"pending"`
+	}
+	ConsumerDeletion struct {
+		DeletedConsumer
 		Pending []string `json:"pending"`
 	}
 )
