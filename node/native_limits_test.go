@@ -2,11 +2,15 @@ package node_test
 
 import (
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/coder/websocket"
 
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/config/convert"
@@ -97,6 +101,87 @@ func TestNativeLimits(t *testing.T) {
 		admits(t, "/cost/big", 5, 2)
 		admits(t, "/cost/small", 5, 2)
 	})
+}
+
+// newKey creates a consumer and returns its API key.
+func newKey(t *testing.T, n *nodetest.Node, of, consumer string) string {
+	t.Helper()
+	var made struct{ Key string }
+	path := "/v1/domains/" + of + "/consumers/" + consumer
+	api(t, n, "PUT", path, "{}").is(t, 200)
+	api(t, n, "POST", path+"/keys", "").into(t, &made)
+	return made.Key
+}
+
+func TestLimitThatExceptsAPIs(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	n := c.Nodes[0]
+	deploy := func(document string) { api(t, n, "POST", "/v1/domains?deploy=true", document).is(t, 200) }
+	product := func(except string) {
+		deploy(`{"products":{"p":{"apis":"*","limits":[{"max":3,"per":"h","by":"consumer","except":` + except + `},"100/24h"]}}}`)
+	}
+	key := ""
+	wants := func(path string, statuses ...int) (last reply) {
+		t.Helper()
+		for i, status := range statuses {
+			last = with(t, c.Nodes[i%3], path, "X-Api-Key", key)
+			last.is(t, status)
+		}
+		return last
+	}
+	deploy(nativeAPI("paid", `,"auth":"apiKey"`))
+	deploy(nativeAPI("free", `,"auth":"apiKey"`))
+	deploy(nativeAPI("own-1", `,"auth":"apiKey","limits":"50/h by consumer"`))
+	product(`["free","own-*"]`)
+	key = newKey(t, n, "p", "acme")
+	wants("/own-1", 200, 200, 200, 200)
+	if policy := wants("/free", 200, 200, 200, 200).header.Get("RateLimit-Policy"); strings.Contains(policy, "q=3;") || !strings.Contains(policy, "q=100;") {
+		t.Errorf("an excepted API has the policy %s", policy)
+	}
+	wants("/paid", 200, 200, 200, 429)
+	wants("/free", 200)
+	for path, want := range map[string]bool{"/paid": true, "/free": false} {
+		if r := api(t, n, "POST", "/v1/explain", `{"method":"GET","url":"`+path+`","headers":{"X-Api-Key":"`+key+`"}}`); strings.Contains(r.body, "3 per") != want {
+			t.Errorf("%s is explained as %s", path, r.body)
+		}
+	}
+
+	product(`["paid","own-*"]`) // keeps the count
+	wants("/paid", 200)
+	wants("/free", 429)
+
+	// A consumer that moves from an excepted API brings no usage to the limit.
+	key = newKey(t, n, "own-1", "kim")
+	wants("/own-1", 200, 200, 200)
+	api(t, n, "POST", "/v1/domains/own-1/move", `{"to":"p"}`).is(t, 200)
+	wants("/free", 200, 200, 200, 429)
+}
+
+func TestWebSocketWithKeyInQuery(t *testing.T) {
+	t.Parallel()
+	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if c, err := websocket.Accept(w, r, nil); err == nil {
+			_ = c.Write(r.Context(), websocket.MessageText, []byte(r.RequestURI+" "+r.Header.Get("X-Consumer-Id")+" "+r.Header.Get("X-Room")))
+			_ = c.Close(websocket.StatusNormalClosure, "")
+		}
+	}))
+	defer backend.Close()
+	c := nodetest.Start(t, 1)
+	c.Raised()
+	n := c.Nodes[0]
+	api(t, n, "POST", "/v1/domains?deploy=true", `{"apis":{"chat":{"backend":"`+backend.URL+`","auth":{"apiKey":{"query":"key"}},
+		"requestHeaders":{"X-Room":{"ifAbsent":"lobby"}},"responseHeaders":{"X-Chat":{"ifAbsent":"1"}}}}}`).is(t, 200)
+	with(t, n, "/chat/ws?key=wrong").is(t, 401)
+	socket, response, err := websocket.Dial(t.Context(), "ws://"+n.ProxyAddr()+"/chat/ws?key="+newKey(t, n, "chat", "kim")+"&v=1", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer socket.CloseNow()
+	if _, got, err := socket.Read(t.Context()); err != nil || string(got) != "/ws?v=1 kim lobby" || response.Header.Get("X-Chat") != "1" {
+		t.Errorf("the backend saw %q, %v, and the response has %v", got, err, response.Header)
+	}
 }
 
 // TestConvertedQuota switches between a TOAST document and native files under load. The quota must admit exactly

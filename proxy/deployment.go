@@ -19,6 +19,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/quota"
 )
 
 // Deployment is a deployed API or product. A product receives no requests itself; its consumers call the APIs
@@ -431,30 +432,31 @@ func baseOf(from *config.HTTPProxy) []byte {
 // products lists the deployed products, sorted by name.
 type products []offer
 
-// offer pairs a product's definition with the representation that plugins use.
+// offer is a product's definition, prepared for comparing it with every API.
 type offer struct {
-	from *config.Product
-	own  plugin.Product
+	from   *config.Domain
+	limits []quota.Limit
+	takes  func(domain string) bool
 }
 
 // split separates APIs from products.
 func split(all []Deployment) (domains []Deployment, offers products) {
 	for _, dep := range all {
 		if dep.Domain != nil && dep.Domain.Product != nil {
-			offers = append(offers, offer{dep.Domain.Product, plugin.ProductOf(dep.Domain)})
+			offers = append(offers, offer{dep.Domain, dep.Domain.AllLimits(), dep.Domain.Product.Index()})
 		} else {
 			domains = append(domains, dep)
 		}
 	}
-	slices.SortFunc(offers, func(a, b offer) int { return strings.Compare(a.own.Key, b.own.Key) })
+	slices.SortFunc(offers, func(a, b offer) int { return strings.Compare(a.from.Key, b.from.Key) })
 	return domains, offers
 }
 
 // of returns the products that include an API.
 func (p products) of(domain string) (list []plugin.Product) {
 	for i := range p {
-		if p[i].from.Takes(domain) {
-			list = append(list, p[i].own)
+		if p[i].takes(domain) {
+			list = append(list, plugin.ProductOf(p[i].from, p[i].limits, domain))
 		}
 	}
 	return list

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -206,5 +207,15 @@ func TestSignatureCoversKeyInQuery(t *testing.T) {
 	}
 	if text := fmt.Sprint(g.Explain(ExplainRequest{Method: "GET", URL: target}).Plugins); !strings.Contains(text, "/shop/x?key=********&a") {
 		t.Errorf("explained as %s", text)
+	}
+}
+
+func TestWithoutKeys(t *testing.T) {
+	t.Parallel()
+	g := startGateway(t, nil, nativeAPI(t, "shop", "http://127.0.0.1:9", "auth: {apiKey: {query: key}}"), nativeAPI(t, "other", "http://127.0.0.1:9"))
+	for target, want := range map[string]string{"/shop/x?key=1&a": "/shop/x?a", "/shpo?key=1": "/shpo", "/other?key=1": "/other?key=1"} {
+		if got := g.WithoutKeys("h", httptest.NewRequest("GET", target, nil).URL); got != want {
+			t.Errorf("%s: got %s, want %s", target, got, want)
+		}
 	}
 }

@@ -82,7 +82,7 @@ func (s *Store) unchanged(ctx context.Context, c *catalog.Command) (res Result, 
 
 // saves reports whether d is identical to the API's current draft.
 func saves(e *catalog.Entry, d *config.Draft) bool {
-	if d.Size != 0 || e.Name != d.Name || e.Endpoints != d.Endpoints || e.Draft.SingleUse != d.SingleUse || !e.Draft.Offer.Equal(d.Offer) || !slices.Equal(e.Draft.PublicURLs, d.PublicURLs) || !slices.EqualFunc(e.Draft.Limits, d.Limits, quota.Limit.Equal) {
+	if d.Size != 0 || e.Name != d.Name || e.Endpoints != d.Endpoints || e.Draft.SingleUse != d.SingleUse || !e.Draft.Offer.Equal(d.Offer) || !slices.Equal(e.Draft.PublicURLs, d.PublicURLs) || e.Draft.OnlyPublicURLs != d.OnlyPublicURLs || !slices.EqualFunc(e.Draft.Limits, d.Limits, quota.Limit.Equal) {
 		return false
 	}
 	if size := e.Draft.Size; size != 0 && size != len(d.Document) {

@@ -93,7 +93,7 @@ func (c *Command) LeastLevel() FeatureLevel {
 	if c.Kind != KindCatalog {
 		return least
 	}
-	if c.Catalog.ChangesSuspension() || c.Catalog.Draft.HasHostlessURL() {
+	if c.Catalog.ChangesSuspension() || c.Catalog.Draft.NeedsLevel7() {
 		least = max(least, Level7)
 	}
 	if !(c.Catalog.IsPlain() && c.Catalog.By.IsZero()) {
@@ -411,8 +411,8 @@ func (d *decoded) decodeCatalog() {
 	if err == nil && cmd.ChangesSuspension() && d.Level < Level7 {
 		err = fmt.Errorf("an import cannot suspend consumers at feature level %d", d.Level)
 	}
-	if err == nil && cmd.Draft.HasHostlessURL() && d.Level < Level7 {
-		err = fmt.Errorf("a public URL must have a host at feature level %d", d.Level)
+	if err == nil && cmd.Draft.NeedsLevel7() && d.Level < Level7 {
+		err = fmt.Errorf("the URLs, limits or product of a native file are not supported at feature level %d", d.Level)
 	}
 	if d.Catalog = &cmd; err != nil {
 		d.r.Fail("%w", err)

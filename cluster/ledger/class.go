@@ -19,7 +19,7 @@ type class struct {
 	// caller.
 	fixed []target
 	// joined caches, by product, the classes that combine this one with a product's limits.
-	joined atomic.Pointer[map[string]joint]
+	joined atomic.Pointer[map[jointKey]joint]
 	// common has bit i set if rules[i] uses a common lease.
 	common uint64
 	// recorded has bit i set if rules[i] produces usage records.
@@ -28,6 +28,8 @@ type class struct {
 	singles uint64
 	// together is set if a request must pay all of the rules or none; see together.go.
 	together bool
+	// excepts is set if any rule or shadow ignores some APIs.
+	excepts bool
 	// askAgain is scratch space for putBehind, which sets it on classes that have undecided requests. It is
 	// protected by the ledger's lock.
 	askAgain bool
@@ -164,6 +166,8 @@ func (cl *class) finish() {
 	byID := func(a, b *rule) int { return cmp.Compare(a.ID, b.ID) }
 	slices.SortFunc(cl.rules, byID)
 	slices.SortFunc(cl.shadows, byID)
+	hasExcept := func(r *rule) bool { return len(r.Except) > 0 }
+	cl.excepts = slices.ContainsFunc(cl.rules, hasExcept) || slices.ContainsFunc(cl.shadows, hasExcept)
 	for i, r := range cl.rules {
 		if r.isCommon {
 			cl.common |= 1 << i
@@ -210,6 +214,22 @@ func (l *Ledger) rule(one quota.Rule, gone map[*localCounter]bool) *rule {
 	return r
 }
 
+// jointKey identifies the part of a product's limits that applies to an API.
+type jointKey struct {
+	product string
+	// rules and shadows have bit i set if the product's ith rule or shadow ignores the API.
+	rules, shadows uint64
+}
+
+func excepting(rules []*rule, api string) (bits uint64) {
+	for i, r := range rules {
+		if r.Excepts(api) {
+			bits |= 1 << i
+		}
+	}
+	return bits
+}
+
 // joint is the class for requests that count against both an API's and a product's limits.
 type joint struct {
 	// product is the product's class from which the combined class was built.
@@ -242,51 +262,57 @@ func (l *Ledger) class(c *quota.Request) *class {
 	if product == nil { // the product has no limits; the store would have announced them before its keys
 		return own
 	}
-	return own.with(c.Product, &product[c.Stage])
+	of, key := &product[c.Stage], jointKey{product: c.Product}
+	if of.excepts {
+		key.rules, key.shadows = excepting(of.rules, c.API), excepting(of.shadows, c.API)
+	}
+	return own.with(key, of)
 }
 
 // with returns the class that combines cl with a product's limits. It is built on first use and rebuilt when
 // the product's limits change. Concurrent requests may each build one, which is harmless because the counters
 // are the same.
-func (cl *class) with(product string, of *class) *class {
+func (cl *class) with(key jointKey, of *class) *class {
 	known := cl.joined.Load()
 	if known != nil {
-		if j := (*known)[product]; j.product == of {
+		if j := (*known)[key]; j.product == of {
 			return j.both
 		}
 	}
-	more := map[string]joint{}
+	more := map[jointKey]joint{}
 	if known != nil {
 		more = maps.Clone(*known)
 	}
-	both := cl.join(of)
-	more[product] = joint{of, both}
+	both := cl.join(of, key)
+	more[key] = joint{of, both}
 	cl.joined.CompareAndSwap(known, &more)
 	return both
 }
 
-// join returns a class with the rules of both classes, or nil if that is too many for one request. Validation
-// prevents such a combination from being deployed.
-func (cl *class) join(product *class) *class {
-	if len(cl.rules)+len(product.rules) > quota.MaxCounters {
-		return nil
-	}
+// join returns a class with the rules of both classes, apart from those that the key excepts. It returns nil if
+// that is too many for one request, but validation prevents such a combination from being deployed.
+func (cl *class) join(product *class, key jointKey) *class {
 	both := &class{rules: slices.Clone(cl.rules), shadows: slices.Clone(cl.shadows)}
-	for _, r := range product.rules {
-		both.rules = append(both.rules, r.ofProduct())
-	}
-	for _, r := range product.shadows {
-		both.shadows = append(both.shadows, r.ofProduct())
+	both.rules = appendOfProduct(both.rules, product.rules, key.rules)
+	both.shadows = appendOfProduct(both.shadows, product.shadows, key.shadows)
+	if len(both.rules) > quota.MaxCounters {
+		return nil
 	}
 	both.finish()
 	return both
 }
 
-// ofProduct returns a copy of the rule that identifies callers as the product's consumers.
-func (r *rule) ofProduct() *rule {
-	own := *r
-	own.level = quota.OfProduct
-	return &own
+// appendOfProduct appends copies of the rules that identify callers as the product's consumers. It skips the ith
+// rule if bit i of excepted is set.
+func appendOfProduct(dst, rules []*rule, excepted uint64) []*rule {
+	for i, r := range rules {
+		if excepted&(1<<i) == 0 {
+			own := *r
+			own.level = quota.OfProduct
+			dst = append(dst, &own)
+		}
+	}
+	return dst
 }
 
 // maxCallers is the maximum number of callers that a node tracks. Requests from any others are decided

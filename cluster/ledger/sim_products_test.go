@@ -30,12 +30,13 @@ func (w *world) sell() {
 		{Max: w.limit(), ResetSeconds: productSeconds, AfterAuth: true},
 		{Max: uint64(3 + w.rng.IntN(200)), ResetSeconds: productSeconds, AfterAuth: true, By: quota.ByConsumer, MaxCallers: uint32(1 + w.rng.IntN(12))},
 	}
+	w.limits[1+w.seed/3%2].Except = [][]string{{"c*", "dd"}, {"c", "d"}, {"d*"}}[w.seed%3]
 }
 
 // sold assigns a request to a consumer, who may belong to the product.
 func (w *world) sold(c *quota.Request) {
 	if c.Stage = quota.AfterAuth; w.chance(2) {
-		c.Product, c.ProductCaller = "p", c.Caller
+		c.Product, c.API, c.ProductCaller = "p", "d", c.Caller
 	}
 }
 
@@ -58,14 +59,17 @@ func readingsOf(s *quota.State) []quota.Reading {
 	return slices.Concat(s.Readings("d", 0), s.Readings("p", 0))
 }
 
-// byOwners checks that an admitted request counts against every limit of its API and its product.
+// byOwners checks that an admitted request counts against every limit of its API and its product, and against
+// none that excepts the API.
 func (c *checker) byOwners(r *simRequest) {
 	if !c.w.kinds.products {
 		return
 	}
 	want := c.w.truth.Rules("d")
 	if r.request.Product != "" {
-		want = rulesOf(c.w.truth)
+		want = slices.DeleteFunc(rulesOf(c.w.truth), func(r quota.Rule) bool {
+			return slices.Contains(r.Except, "d") || slices.Contains(r.Except, "d*")
+		})
 	}
 	for _, rule := range want {
 		if !slices.ContainsFunc(r.units, func(k counterWindow) bool { return k.counter == rule.ID }) {

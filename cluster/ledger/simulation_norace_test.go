@@ -67,7 +67,7 @@ func TestSimulationCanFail(t *testing.T) {
 			switch name {
 			case reportedUnits:
 				with = sourceChangedHalfPaid
-			case bothOwners:
+			case bothOwners, exceptedAPIs:
 				with = sourceChangedSold
 			case recallReturns, recallPauses, recallInFlight:
 				with = sourceChangedMoved
@@ -117,8 +117,11 @@ type sourceChange struct{ file, is, becomes string }
 // reportedUnits is a safeguard that matters only to partly paid requests.
 const reportedUnits = "a unit that was reported as spent returns to its lease"
 
-// bothOwners is a safeguard that matters only to a product's consumers.
-const bothOwners = "a call counts on the conditions of its product"
+// These safeguards matter only to a product's consumers.
+const (
+	bothOwners   = "a call counts on the conditions of its product"
+	exceptedAPIs = "a limit ignores the APIs that it excepts"
+)
 
 // These safeguards matter only when consumers move to a product.
 const (
@@ -165,9 +168,10 @@ var sourceChanges = map[string][]sourceChange{
 		is:      "next == nil || at.mono < next.starts {",
 		becomes: "next == nil {",
 	}},
+	exceptedAPIs: {{file: "class.go", is: "if of.excepts {", becomes: "if false {"}},
 	bothOwners: {{
 		file:    "class.go",
-		is:      "\tfor _, r := range product.rules {\n\t\tboth.rules = append(both.rules, r.ofProduct())\n\t}\n",
+		is:      "\tboth.rules = appendOfProduct(both.rules, product.rules, key.rules)\n",
 		becomes: "",
 	}},
 	"a refused call of a request refuses those after it": {{

@@ -36,6 +36,7 @@ type plannedChange struct {
 	Example  string           `json:"example,omitempty"` // for a new API, as in api.Saved
 
 	publicURLs []string // from the spec
+	onlyURLs   bool     // the API is not served at its name
 	product    bool     // the file defines a product
 	document   *overlay.Document
 	etag       string // the draft's ETag at planning time, or "" for a new API
@@ -274,6 +275,7 @@ func (ap *applyRun) look(p *plannedChange) (*plannedChange, error) {
 		return nil, err
 	}
 	p.Key, p.Warnings, p.Diff, p.etag, p.publicURLs = found.Key, found.Warnings, found.Diff, response.ETag, found.PublicURLs
+	p.onlyURLs = found.OnlyPublicURLs
 	p.product = found.Product
 	switch {
 	case found.Unchanged != nil && *found.Unchanged:
@@ -446,7 +448,7 @@ func sharedURLs(plans []*plannedChange) (wrong []error) {
 func inOrder(plans []*plannedChange, live []catalog.Summary) (order []*plannedChange, err error) {
 	changes := make([]rollout.Change, len(plans))
 	for i, p := range plans {
-		changes[i] = rollout.Change{Key: p.Key, URLs: p.publicURLs, Product: p.product, Native: p.document.IsNative(), Delete: p.Action == actionDelete}
+		changes[i] = rollout.Change{Key: p.Key, URLs: p.publicURLs, OnlyURLs: p.onlyURLs, Product: p.product, Native: p.document.IsNative(), Delete: p.Action == actionDelete}
 	}
 	var wrong []error
 	for i, problems := range rollout.Conflicts(changes, live) {

@@ -502,7 +502,10 @@ func showProducts(response []byte, out *bytes.Buffer) error {
 	}
 	between := "\n"
 	for _, p := range list {
-		missing := slices.DeleteFunc(slices.Clone(p.APIs), func(key string) bool { return strings.Contains(key, "*") || slices.Contains(p.Domains, key) })
+		missing := slices.DeleteFunc(slices.Clone(p.APIs), func(key string) bool {
+			_, exists := slices.BinarySearch(p.Domains, key)
+			return exists || strings.Contains(key, "*")
+		})
 		if len(missing) > 0 {
 			fmt.Fprintf(out, "%s%s refers to APIs that do not exist: %s\n", between, cli.Cell(p.Key), strings.Join(missing, ", "))
 			between = ""

@@ -169,7 +169,7 @@ func (a *app) checkEntries(ctx context.Context, r region, f *clientFlags, entrie
 		case err != nil:
 			return nil, err
 		}
-		changes[i] = rollout.Change{Key: cmp.Or(saved.Key, entries[i].Name), URLs: saved.PublicURLs, Product: entries[i].Product, Native: true}
+		changes[i] = rollout.Change{Key: cmp.Or(saved.Key, entries[i].Name), URLs: saved.PublicURLs, OnlyURLs: saved.OnlyPublicURLs, Product: entries[i].Product, Native: true}
 	}
 	var live []catalog.Summary
 	if wrong == nil && requests[0].Query.Has("deploy") {

@@ -154,6 +154,28 @@ func TestNativeBesideOtherFiles(t *testing.T) {
 	p.run("apply --prune -f @/dir", cli.Failed, "tollgate.yaml:6: ", "tab")
 }
 
+// TestURLsThatBeginWithNames checks that a name is only reserved while an API is served at it.
+func TestURLsThatBeginWithNames(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 1)
+	c.Raised()
+	p := newProject(t, c.Nodes[0].AdminURL())
+	p.write("tollgate.yaml", `products: {customers: {apis: shop}}
+apis:
+  orders: {backend: "http://b", urls: /api}
+  api: {backend: "http://b", urls: /x}
+  shop: {backend: "http://b", urls: /customers, auth: apiKey}`)
+	p.write("first.yaml", `apis: {api: {backend: "http://b"}}`)
+	p.run("apply -f @/first.yaml", 0)
+	for _, command := range []string{"validate", "apply -f", "apply -f", "import --deploy"} {
+		p.run(command+" @/tollgate.yaml", 0)
+	}
+	p.write("more.yaml", `apis: {more: {backend: "http://b", urls: /shop}}`)
+	p.run("apply -f @/more.yaml", 0)
+	p.write("first.yaml", `apis: {shop: {backend: "http://b"}}`)
+	p.run("apply -f @/first.yaml", 1, "the API more has a URL that begins with /shop")
+}
+
 func TestNativeFlags(t *testing.T) {
 	t.Parallel()
 	p := newProject(t, "http://"+nodetest.Start(t, 1).Nodes[0].AdminAddr())

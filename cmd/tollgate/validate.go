@@ -124,7 +124,7 @@ func (a *app) parseNative(file overlay.File, flags *documentFlags) (list []parse
 			return nil, err
 		}
 		list = append(list, parsed{doc, e.Document})
-		changes = append(changes, rollout.Change{Key: doc.Domain.Key, URLs: doc.Domain.PublicURLStrings(), Product: e.Product, Native: true})
+		changes = append(changes, rollout.Change{Key: doc.Domain.Key, URLs: doc.Domain.PublicURLStrings(), OnlyURLs: doc.Domain.OnlyPublicURLs, Product: e.Product, Native: true})
 	}
 	for i, problems := range rollout.Conflicts(changes, nil) {
 		invalid.problems = append(invalid.problems, list[i].from.Locate(problems)...)

@@ -405,8 +405,9 @@ func (s *server) listProducts(r *request) (any, error) {
 			continue
 		}
 		p := api.Product{Key: d.Key, Name: d.Name, DraftRevision: d.DraftRevision, DeployedRevision: d.DeployedRevision, APIs: d.Offer.APIs, Domains: []string{}}
+		takes := d.Offer.Index()
 		for i := range all {
-			if isAPI(&all[i]) && d.Offer.Takes(all[i].Key) {
+			if isAPI(&all[i]) && takes(all[i].Key) {
 				p.Domains = append(p.Domains, all[i].Key)
 			}
 		}

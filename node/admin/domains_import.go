@@ -154,6 +154,7 @@ func (im *importAttempt) respond(doc *reader.Document, done Saved, deployed bool
 	response := im.r.newSaved(doc.Domain.Key, done, deployed, warnings)
 	response.Example, response.Product = formats.Example(doc), doc.Domain.Product != nil
 	response.Notes, response.PublicURLs = dialectOf(doc).notes(doc.Domain, im.known && im.entry.Key == ""), doc.Domain.PublicURLStrings()
+	response.OnlyPublicURLs = doc.Domain.OnlyPublicURLs
 	return response
 }
 

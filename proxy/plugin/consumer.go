@@ -32,7 +32,7 @@ type Product struct {
 	Issuer, Claim string
 	// PassLabels lists the consumer labels that are forwarded to backends.
 	PassLabels []string
-	// Counts is true if the product has quotas, and Rejects if any of them is enforced.
+	// Counts is true if the product has quotas for the API, and Rejects if any of them is enforced.
 	Counts, Rejects bool
 	// LimitsRequests is true if the product has concurrency limits, and RequestsWait if requests may queue for
 	// a slot.
@@ -41,15 +41,14 @@ type Product struct {
 	QuotaClaims []string
 }
 
-// ProductOf extracts a Product from its definition.
-func ProductOf(d *config.Domain) Product {
+// ProductOf extracts a Product from its definition and the result of its AllLimits, as it applies to one API.
+func ProductOf(d *config.Domain, limits []quota.Limit, api string) Product {
 	of := d.Product
-	limits := d.AllLimits()
 	p := Product{Key: d.Key, Issuer: of.Issuer, Claim: of.Claim, PassLabels: of.PassLabels, QuotaClaims: quotaClaims(limits)}
 	for _, c := range limits {
 		if c.InFlight {
 			p.LimitsRequests, p.RequestsWait = true, p.RequestsWait || c.Wait > 0
-		} else {
+		} else if !c.Excepts(api) {
 			p.Counts, p.Rejects = true, p.Rejects || !c.Shadow
 		}
 	}

@@ -63,7 +63,7 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpo
 		}
 		mine := config.Domain{Plugins: d.Plugins, Endpoints: []config.Endpoint{*e}}
 		q := &usageQuota{
-			quota: env.Quota, request: quota.Request{Stage: stage},
+			quota: env.Quota, request: quota.Request{API: d.Key, Stage: stage},
 			admit: d.AdmitsUndecided(e), admitted: env.Admitted, shadowed: env.Shadowed, rejected: env.OverQuota,
 		}
 		counts, rejects := env.consumers.quotas()
@@ -355,7 +355,7 @@ func (q *usageQuota) Explain(c *Exchange) Finding {
 	if c.Counters == nil {
 		return unknown("a real request counts" + units + " against " + q.describe(c) + ", and fails with error 20004 if any of them is exhausted")
 	}
-	f := forecast{units: uint64(q.request.Cost())}
+	f := forecast{api: q.request.API, units: uint64(q.request.Cost())}
 	err := error(nil)
 	if len(q.limits) > 0 {
 		err = f.read(c, q.request.Domain, quotaCaller{Caller: c, request: c}, q.limits)
@@ -398,6 +398,7 @@ func (w quotaCaller) limit(limit *quota.Limit) uint64 {
 
 // forecast predicts the quota decision for a request.
 type forecast struct {
+	api   string
 	units uint64 // the request's cost
 	// These lists describe the limits that would reject the request (rejected), the limits that might (open),
 	// and all limits with known counters (said).
@@ -406,7 +407,7 @@ type forecast struct {
 }
 
 // read adds an API's or product's limits to the forecast. If the list of limits is nil, it adds every limit
-// that has a counter.
+// that has a counter and doesn't except the API.
 func (f *forecast) read(c *Exchange, key string, who quotaCaller, only []quota.Limit) error {
 	now, readings, err := c.Counters(key, who.CallerBy)
 	if err != nil {
@@ -414,7 +415,9 @@ func (f *forecast) read(c *Exchange, key string, who quotaCaller, only []quota.L
 	}
 	if only == nil {
 		for i := range readings {
-			f.add(now, &readings[i].Limit, &readings[i], who)
+			if !readings[i].Excepts(f.api) {
+				f.add(now, &readings[i].Limit, &readings[i], who)
+			}
 		}
 	}
 	for i := range only {

@@ -3,7 +3,6 @@ package catalog
 import (
 	"crypto/sha256"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/tollgate/tollgate/store/config"
@@ -34,8 +33,7 @@ type Callers struct {
 // indexedOffer is an Offer with its APIs indexed for fast lookup.
 type indexedOffer struct {
 	*config.Offer
-	names    map[string]struct{}
-	patterns []string
+	takes func(domain string) bool
 }
 
 func newCallers() *Callers {
@@ -118,14 +116,7 @@ func (s *Callers) replace(old, made *Consumer) {
 
 // offer sets a product's APIs.
 func (s *Callers) offer(product string, f *config.Offer) {
-	o := &indexedOffer{Offer: f, names: map[string]struct{}{}}
-	for _, api := range f.APIs {
-		if strings.Contains(api, "*") {
-			o.patterns = append(o.patterns, api)
-		} else {
-			o.names[api] = struct{}{}
-		}
-	}
+	o := &indexedOffer{f, f.Index()}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.offers[product] = o
@@ -136,13 +127,6 @@ func (s *Callers) withdraw(product string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.offers, product)
-}
-
-func (o *indexedOffer) takes(domain string) bool {
-	if _, ok := o.names[domain]; ok {
-		return true
-	}
-	return slices.ContainsFunc(o.patterns, func(p string) bool { return config.MatchesAPI(p, domain) })
 }
 
 // hasKey reports whether a consumer of the API owns the key. If domain is empty, it searches all APIs.

@@ -32,10 +32,11 @@ type Revision struct {
 	// Size is the uncompressed size in bytes if Document is compressed, and 0 otherwise.
 	Size int
 	// The remaining fields are copied from the config.Draft.
-	Limits     []quota.Limit
-	SingleUse  uint32
-	PublicURLs []string
-	Offer      *config.Offer
+	Limits         []quota.Limit
+	SingleUse      uint32
+	PublicURLs     []string
+	OnlyPublicURLs bool
+	Offer          *config.Offer
 }
 
 // Entry is the catalog's record of one API, product or rate limit configuration.
@@ -63,6 +64,8 @@ type Summary struct {
 	Endpoints        int     `json:"endpoints"`
 	// PublicURLs, Offer and Files describe the live revision, or the draft if nothing is deployed.
 	PublicURLs []string `json:"publicUrls,omitempty"`
+	// OnlyPublicURLs is set if that revision is not served at /{key}.
+	OnlyPublicURLs bool `json:"onlyPublicUrls,omitempty"`
 	// Offer is set only for products.
 	Offer *config.Offer `json:"-"`
 	// Files names the files that the document was built from.
@@ -138,7 +141,7 @@ func (s *State) Apply(c Command, now int64) (Result, error) {
 			return Result{}, ErrOtherKind
 		}
 		if c.Deploy {
-			if err := s.deployable(c.Draft.Key, c.Draft.PublicURLs, c.Draft.Limits, c.Draft.Offer); err != nil {
+			if err := s.Deployable(&c.Draft); err != nil {
 				return Result{}, err
 			}
 		}
@@ -161,7 +164,7 @@ func (s *State) Apply(c Command, now int64) (Result, error) {
 			}
 			rev = past.Revision
 		}
-		if err := s.deployable(c.Key, rev.PublicURLs, rev.Limits, rev.Offer); err != nil {
+		if err := s.deployable(c.Key, rev.PublicURLs, rev.OnlyPublicURLs, rev.Limits, rev.Offer); err != nil {
 			return Result{}, err
 		}
 		return s.deploy(e, rev), nil
@@ -190,14 +193,15 @@ func (s *State) put(c *Command, now int64) Result {
 	before := e.Draft
 	e.Key, e.Name, e.Endpoints = d.Key, d.Name, d.Endpoints
 	e.Draft = Revision{
-		Number:     e.Draft.Number + 1,
-		Serial:     s.serial,
-		Document:   d.Document,
-		Size:       d.Size,
-		Limits:     d.Limits,
-		SingleUse:  d.SingleUse,
-		PublicURLs: d.PublicURLs,
-		Offer:      d.Offer,
+		Number:         e.Draft.Number + 1,
+		Serial:         s.serial,
+		Document:       d.Document,
+		Size:           d.Size,
+		Limits:         d.Limits,
+		SingleUse:      d.SingleUse,
+		PublicURLs:     d.PublicURLs,
+		OnlyPublicURLs: d.OnlyPublicURLs,
+		Offer:          d.Offer,
 	}
 	if now > 0 {
 		e.addToHistory(c, now, before)
@@ -239,10 +243,10 @@ func (s *State) Summaries() []Summary {
 	list := make([]Summary, 0, s.domains.Len())
 	s.domains.Scan(func(_ string, e *Entry) bool {
 		past := e.Revisions()
-		sum := Summary{Key: e.Key, Name: e.Name, DraftRevision: e.Draft.Number, Endpoints: e.Endpoints, PublicURLs: e.Draft.PublicURLs, Offer: e.Draft.Offer, Files: past[len(past)-1].Files}
+		sum := Summary{Key: e.Key, Name: e.Name, DraftRevision: e.Draft.Number, Endpoints: e.Endpoints, PublicURLs: e.Draft.PublicURLs, OnlyPublicURLs: e.Draft.OnlyPublicURLs, Offer: e.Draft.Offer, Files: past[len(past)-1].Files}
 		if e.Deployed.Number != 0 {
 			live, _ := e.Past(e.Deployed.Number)
-			sum.PublicURLs, sum.Offer, sum.Files = e.Deployed.PublicURLs, e.Deployed.Offer, live.Files
+			sum.PublicURLs, sum.OnlyPublicURLs, sum.Offer, sum.Files = e.Deployed.PublicURLs, e.Deployed.OnlyPublicURLs, e.Deployed.Offer, live.Files
 			number := e.Deployed.Number // a pointer into e would keep its documents in memory
 			sum.DeployedRevision = &number
 		}

@@ -100,7 +100,7 @@ func TakeIn(key string, list []ConsumerImport) Command {
 func (c *Command) Check() error {
 	unused := func() error {
 		d := &c.Draft
-		if c.Deploy || c.MustBeNew || d.Key != "" || d.Name != "" || d.Endpoints != 0 || d.Document != nil || d.Size != 0 || d.Limits != nil || d.SingleUse != 0 || d.PublicURLs != nil || d.Offer != nil {
+		if c.Deploy || c.MustBeNew || d.Key != "" || d.Name != "" || d.Endpoints != 0 || d.Document != nil || d.Size != 0 || d.Limits != nil || d.SingleUse != 0 || d.PublicURLs != nil || d.OnlyPublicURLs || d.Offer != nil {
 			return errUnused
 		}
 		return nil
@@ -184,7 +184,7 @@ func (c *Command) Append(b []byte) []byte {
 	b = wire.AppendString(b, c.Draft.Name)
 	b = wire.AppendUints(b, uint64(c.Draft.Endpoints))
 	b = appendDocument(b, c.Draft.Document, c.Draft.Size)
-	return appendLimits(b, c.Draft.Limits, c.Draft.SingleUse, c.Draft.PublicURLs, c.Draft.Offer)
+	return appendLimits(b, c.Draft.Limits, c.Draft.SingleUse, c.Draft.PublicURLs, c.Draft.OnlyPublicURLs, c.Draft.Offer)
 }
 
 // DecodeCommand decodes the output of Append and rejects any other input. It does not retain b.
@@ -220,7 +220,7 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.Draft.Name = d.String("name", 0, config.MaxNameBytes)
 		c.Draft.Endpoints = int(d.Uint("endpoints", 0, config.MaxEndpoints))
 		c.Draft.Document, c.Draft.Size = d.document()
-		c.Draft.Limits, c.Draft.SingleUse, c.Draft.PublicURLs, c.Draft.Offer = d.limits()
+		c.Draft.Limits, c.Draft.SingleUse, c.Draft.PublicURLs, c.Draft.OnlyPublicURLs, c.Draft.Offer = d.limits()
 	case OpDeploy, OpDelete:
 		c.Key = d.String("key", 1, config.MaxKeyBytes)
 	case OpMove, OpCarry:

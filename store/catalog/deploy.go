@@ -19,7 +19,7 @@ type LimitsError struct {
 	// API and Product are the keys of the conflicting entries.
 	API, Product string
 	// APILimits is the number of limits on the endpoint that has the most, including API-level limits.
-	// ProductLimits is the number of limits on the product.
+	// ProductLimits is the number of the product's limits that apply to the API.
 	APILimits, ProductLimits int
 }
 
@@ -40,13 +40,13 @@ func (s *State) offer(e *Entry) {
 
 // Deployable returns an error if the draft cannot be deployed in the current state.
 func (s *State) Deployable(d *config.Draft) error {
-	return s.deployable(d.Key, d.PublicURLs, d.Limits, d.Offer)
+	return s.deployable(d.Key, d.PublicURLs, d.OnlyPublicURLs, d.Limits, d.Offer)
 }
 
 // deployable returns an error if a revision conflicts with the other live revisions. Revisions saved below
 // feature level 4 always pass.
-func (s *State) deployable(key string, urls []string, limits []quota.Limit, offer *config.Offer) error {
-	if err := s.checkURLsFree(key, urls, offer); err != nil {
+func (s *State) deployable(key string, urls []string, only bool, limits []quota.Limit, offer *config.Offer) error {
+	if err := s.checkURLsFree(key, urls, only, offer); err != nil {
 		return err
 	}
 	own := perRequest(limits)
@@ -64,9 +64,9 @@ func (s *State) deployable(key string, urls []string, limits []quota.Limit, offe
 		}
 		var both LimitsError
 		if offer != nil {
-			both = LimitsError{API: e.Key, Product: key, APILimits: perRequest(e.Deployed.Limits), ProductLimits: own}
+			both = LimitsError{API: e.Key, Product: key, APILimits: perRequest(e.Deployed.Limits), ProductLimits: applying(limits, e.Key)}
 		} else {
-			both = LimitsError{API: key, Product: e.Key, APILimits: own, ProductLimits: len(e.Deployed.Limits)}
+			both = LimitsError{API: key, Product: e.Key, APILimits: own, ProductLimits: applying(e.Deployed.Limits, key)}
 		}
 		if both.APILimits+both.ProductLimits > MaxRequestLimits && cmp.Or(offer, other).Takes(both.API) {
 			err = &both
@@ -74,6 +74,16 @@ func (s *State) deployable(key string, urls []string, limits []quota.Limit, offe
 		return err == nil
 	})
 	return err
+}
+
+// applying returns the number of a product's limits that apply to an API.
+func applying(limits []quota.Limit, api string) (n int) {
+	for i := range limits {
+		if !limits[i].Excepts(api) {
+			n++
+		}
+	}
+	return n
 }
 
 // perRequest returns the largest number of limits that apply to any one endpoint.
@@ -111,20 +121,20 @@ func (e *NameTakenError) Error() string {
 }
 
 // checkURLsFree returns an error if another live API uses one of the URLs, or if a URL without a host would begin
-// with another live API's name. Public URLs require feature level 4, and those without a host level 7, so this
+// with a name at which another live API is served. Public URLs require feature level 4, and those without a host level 7, so this
 // never rejects a command from an older log.
-func (s *State) checkURLsFree(key string, urls []string, offer *config.Offer) error {
+func (s *State) checkURLsFree(key string, urls []string, only bool, offer *config.Offer) error {
 	for _, u := range urls {
 		if other, taken := s.public.Get(config.LocationOf(u)); taken && other != key {
 			return &URLTakenError{u, other}
 		}
 		if name := firstSegment(u); name != key {
-			if e, ok := s.domains.Get(name); ok && e.Deployed.Number != 0 && isAPI(name, e.Deployed.Offer) {
+			if e, ok := s.domains.Get(name); ok && e.Deployed.Number != 0 && usesName(name, e.Deployed.OnlyPublicURLs, e.Deployed.Offer) {
 				return &NameTakenError{u, key, name}
 			}
 		}
 	}
-	if !isAPI(key, offer) {
+	if !usesName(key, only, offer) {
 		return nil
 	}
 	err := error(nil)
@@ -147,8 +157,10 @@ func firstSegment(url string) string {
 	return segment
 }
 
-// isAPI is false for products and rate limit configurations, which are not served under their names.
-func isAPI(key string, offer *config.Offer) bool { return offer == nil && !config.IsLimitsKey(key) }
+// usesName reports whether a revision is served at /{key}. Products and rate limit configurations never are.
+func usesName(key string, onlyPublicURLs bool, offer *config.Offer) bool {
+	return !onlyPublicURLs && offer == nil && !config.IsLimitsKey(key)
+}
 
 // release frees the public URLs of an API's live revision. It is the inverse of the claim method.
 func (s *State) release(e *Entry) {

@@ -13,6 +13,8 @@ func TestHostlessURLsAndNames(t *testing.T) {
 	}
 	product := put("gold", true)
 	product.Draft.Offer = &config.Offer{APIs: []string{"shop"}}
+	elsewhere := put("draft", true, "/x")
+	elsewhere.Draft.OnlyPublicURLs = true
 	s := NewState()
 	for i, step := range []struct {
 		command Command
@@ -31,6 +33,9 @@ func TestHostlessURLsAndNames(t *testing.T) {
 		{RollBack("web", 1), &NameTakenError{"/draft", "web", "draft"}},
 		{Delete("draft"), nil},
 		{RollBack("web", 1), nil},
+		{elsewhere, nil},
+		{put("web", true, "/draft/v2"), nil},
+		{put("draft", true, "/x"), &NameTakenError{"/draft/v2", "web", "draft"}},
 	} {
 		_, err := s.Apply(step.command, 1)
 		var taken *NameTakenError

@@ -34,19 +34,23 @@ import (
 //	          planClaim string | maxCallers uint | alerts string (one byte each, ascending) |
 //	          with flag 8: waitMillis uint | uncounted uint (0 or 1) |
 //	          with flag 32: k uint | k × ( region string | weight uint ), sorted by name |
-//	                        rejectAtEnd uint (0 or 1)
+//	                        rejectAtEnd uint (0 or 1) |
+//	          with flag 256: k uint | k × ( excepted API string )
 //
 // The long form of a limit requires feature level 3 and is used only if the short form cannot represent the
 // limit. To add a field, assign it a flag and append it when the flag is set, so that the encoding of other
 // limits stays the same. Public URLs require feature level 4, and products, inFlight and regions require level
-// 6.
+// 6. Level 7 adds excepted APIs, and the flag 2^23 for an API that is not served at its name.
 //
 // Every value has exactly one encoding, so equal states have equal bytes.
 
 const maxByBytes = 128
 
-func appendLimits(b []byte, list []quota.Limit, singleUse uint32, public []string, offer *config.Offer) []byte {
+func appendLimits(b []byte, list []quota.Limit, singleUse uint32, public []string, only bool, offer *config.Offer) []byte {
 	n := uint64(len(list))
+	if only {
+		n |= flagOnlyPublicURLs
+	}
 	if len(public) > 0 {
 		n |= flagPublicURLs
 	}
@@ -86,6 +90,9 @@ func appendLimits(b []byte, list []quota.Limit, singleUse uint32, public []strin
 			b = wire.AppendUints(b, uint64(c.Wait), uncounted)
 		}
 		b = appendRegions(b, c)
+		if len(c.Except) > 0 {
+			b = appendAPIs(b, c.Except)
+		}
 	}
 	return b
 }
@@ -95,6 +102,8 @@ const (
 	flagSingleUse  = 1 << 20
 	flagPublicURLs = 1 << 21
 	flagOffer      = 1 << 22
+	// flagOnlyPublicURLs was added at feature level 7.
+	flagOnlyPublicURLs = 1 << 23
 )
 
 const (
@@ -104,9 +113,10 @@ const (
 	flagInFlight  = 1 << 3
 	flagMeter     = 1 << 4
 	flagRegions   = 1 << 5
-	// These two flags were added at feature level 7.
+	// These flags were added at feature level 7.
 	flagAdmittedOnly   = 1 << 6
 	flagCountsRequests = 1 << 7
+	flagExcept         = 1 << 8
 )
 
 func flagsOf(c *quota.Limit) (flags uint64) {
@@ -134,6 +144,9 @@ func flagsOf(c *quota.Limit) (flags uint64) {
 	if c.CountsRequests {
 		flags |= flagCountsRequests
 	}
+	if len(c.Except) > 0 {
+		flags |= flagExcept
+	}
 	return flags
 }
 
@@ -148,8 +161,9 @@ func (d *decoder) document() (doc []byte, size int) {
 	return append([]byte(nil), d.Bytes("document", 1, config.MaxDocumentBytes)...), size
 }
 
-func (d *decoder) limits() (_ []quota.Limit, singleUse uint32, public []string, offer *config.Offer) {
-	n := d.Uint("number of conditions", 0, flagOffer|flagPublicURLs|flagSingleUse|config.MaxLimits)
+func (d *decoder) limits() (_ []quota.Limit, singleUse uint32, public []string, only bool, offer *config.Offer) {
+	n := d.Uint("number of conditions", 0, flagOnlyPublicURLs|flagOffer|flagPublicURLs|flagSingleUse|config.MaxLimits)
+	only, n = n&flagOnlyPublicURLs != 0, n&^flagOnlyPublicURLs
 	if n&flagSingleUse != 0 {
 		n &^= flagSingleUse
 		singleUse = uint32(d.Uint("single use", 1, config.MaxClockSkew))
@@ -166,7 +180,7 @@ func (d *decoder) limits() (_ []quota.Limit, singleUse uint32, public []string, 
 		d.Fail("%d limits, but the limit is %d", n, config.MaxLimits)
 	}
 	if n == 0 || d.Err() != nil {
-		return nil, singleUse, public, offer
+		return nil, singleUse, public, only, offer
 	}
 	list := make([]quota.Limit, n)
 	for i := range list {
@@ -177,7 +191,7 @@ func (d *decoder) limits() (_ []quota.Limit, singleUse uint32, public []string, 
 			d.Fail("%v", err)
 		}
 	}
-	return list, singleUse, public, offer
+	return list, singleUse, public, only, offer
 }
 
 func (d *decoder) limit() quota.Limit {
@@ -192,7 +206,7 @@ func (d *decoder) limit() quota.Limit {
 	c.Period.Unit = quota.Unit(d.Uint("unit", 0, uint64(quota.Month)))
 	c.Period.Zone = d.String("zone", 0, config.MaxZoneBytes)
 	c.By = quota.By(d.String("by", 0, maxByBytes))
-	flags := d.Uint("flags", 0, flagShadow|flagAfterAuth|flagFixed|flagInFlight|flagMeter|flagRegions|flagAdmittedOnly|flagCountsRequests)
+	flags := d.Uint("flags", 0, flagShadow|flagAfterAuth|flagFixed|flagInFlight|flagMeter|flagRegions|flagAdmittedOnly|flagCountsRequests|flagExcept)
 	c.AdmittedOnly, c.CountsRequests = flags&flagAdmittedOnly != 0, flags&flagCountsRequests != 0
 	c.Shadow, c.AfterAuth, c.Fixed, c.InFlight = flags&flagShadow != 0, flags&flagAfterAuth != 0, flags&flagFixed != 0, flags&flagInFlight != 0
 	if c.Meter = flags&flagMeter != 0; c.Meter {
@@ -214,6 +228,11 @@ func (d *decoder) limit() quota.Limit {
 	}
 	if flags&flagRegions != 0 {
 		d.regions(&c)
+	}
+	if flags&flagExcept != 0 {
+		if c.Except = d.apis(); d.Err() == nil && len(c.Except) == 0 {
+			d.Fail("empty list of excepted APIs")
+		}
 	}
 	if d.Err() == nil && c.IsPlain() {
 		d.Fail("non-canonical limit encoding")
@@ -254,15 +273,23 @@ func appendOffer(b []byte, f *config.Offer) []byte {
 	if f == nil {
 		return b
 	}
-	b = wire.AppendUints(b, uint64(len(f.APIs)))
-	for _, api := range f.APIs {
+	return wire.AppendString(wire.AppendString(appendAPIs(b, f.APIs), f.Issuer), f.Claim)
+}
+
+func appendAPIs(b []byte, apis []string) []byte {
+	b = wire.AppendUints(b, uint64(len(apis)))
+	for _, api := range apis {
 		b = wire.AppendString(b, api)
 	}
-	return wire.AppendString(wire.AppendString(b, f.Issuer), f.Claim)
+	return b
+}
+
+func (d *decoder) apis() []string {
+	return wire.List(d.Reader, "APIs", config.MaxProductAPIs, func() string { return d.String("API", 1, config.MaxKeyBytes) })
 }
 
 func (d *decoder) offer() *config.Offer {
-	f := &config.Offer{APIs: wire.List(d.Reader, "APIs", config.MaxProductAPIs, func() string { return d.String("API", 1, config.MaxKeyBytes) })}
+	f := &config.Offer{APIs: d.apis()}
 	f.Issuer, f.Claim = d.String("issuer", 0, config.MaxIssuerBytes), d.String("claim", 0, config.MaxClaimBytes)
 	if err := f.Check(); err != nil && d.Err() == nil {
 		d.Fail("%v", err)
@@ -389,7 +416,7 @@ func appendRevision(b []byte, r Revision) []byte {
 	b = wire.AppendUints(b, r.Number)
 	b = wire.AppendUints(b, r.Serial)
 	b = appendDocument(b, r.Document, r.Size)
-	return appendLimits(b, r.Limits, r.SingleUse, r.PublicURLs, r.Offer)
+	return appendLimits(b, r.Limits, r.SingleUse, r.PublicURLs, r.OnlyPublicURLs, r.Offer)
 }
 
 // DecodeState decodes the output of State.Append and rejects any other input. It does not retain b.
@@ -414,7 +441,7 @@ func DecodeState(b []byte) (*State, error) {
 		if e.Deployed.Serial != 0 {
 			serials[e.Deployed.Serial] = true
 		}
-		if err := s.checkURLsFree(e.Key, e.Deployed.PublicURLs, e.Deployed.Offer); err != nil && e.Deployed.Number != 0 {
+		if err := s.checkURLsFree(e.Key, e.Deployed.PublicURLs, e.Deployed.OnlyPublicURLs, e.Deployed.Offer); err != nil && e.Deployed.Number != 0 {
 			d.Fail("%v", err)
 		}
 		s.domains.Set(e.Key, &e)
@@ -453,6 +480,6 @@ func (d *decoder) revision(serial, number uint64) Revision {
 	r := Revision{Number: d.Uint("revision number", 1, number)}
 	r.Serial = d.Uint("revision serial", r.Number, serial)
 	r.Document, r.Size = d.document()
-	r.Limits, r.SingleUse, r.PublicURLs, r.Offer = d.limits()
+	r.Limits, r.SingleUse, r.PublicURLs, r.OnlyPublicURLs, r.Offer = d.limits()
 	return r
 }

@@ -28,6 +28,8 @@ type Draft struct {
 	// PublicURLs holds Domain.PublicURLs in their stored form. The draft cannot be deployed while another live
 	// API uses one of them.
 	PublicURLs []string
+	// OnlyPublicURLs means that the API is not served at its name, so other APIs' URLs may begin with it.
+	OnlyPublicURLs bool
 	// Offer is set only for products.
 	Offer *Offer
 	// Needs is the feature level that every cluster member must support before the draft is saved, because
@@ -39,9 +41,12 @@ type Draft struct {
 // IsPlain reports whether feature level 2 can represent the draft.
 func (d *Draft) IsPlain() bool { return isPlain(d.Limits) && d.SingleUse == 0 }
 
-// HasHostlessURL reports whether one of the public URLs applies to every host, which needs feature level 7.
-func (d *Draft) HasHostlessURL() bool {
-	return slices.ContainsFunc(d.PublicURLs, func(u string) bool { return strings.HasPrefix(u, "/") })
+// NeedsLevel7 reports whether the draft has a URL without a host, lacks the URL of its name, has a limit that
+// excepts APIs, or includes more APIs than earlier feature levels allow.
+func (d *Draft) NeedsLevel7() bool {
+	return d.OnlyPublicURLs || slices.ContainsFunc(d.PublicURLs, func(u string) bool { return strings.HasPrefix(u, "/") }) ||
+		slices.ContainsFunc(d.Limits, func(c quota.Limit) bool { return len(c.Except) > 0 }) ||
+		d.Offer != nil && len(d.Offer.APIs) > MaxTOASTProductAPIs
 }
 
 // SingleUseSeconds returns the value for Draft.SingleUse.
@@ -189,7 +194,22 @@ func checkLimit(c *quota.Limit) error {
 			return fmt.Errorf("alerts %v: must be ascending, from 1 to 100", c.Alerts)
 		}
 	}
-	return checkRegions(c)
+	return cmp.Or(checkExcept(c), checkRegions(c))
+}
+
+func checkExcept(c *quota.Limit) error {
+	if len(c.Except) > quota.MaxExcept || len(c.Except) > 0 && (c.InFlight || c.Fixed || c.Endpoint != "") {
+		return fmt.Errorf("only a product's quota can except APIs, and at most %d", quota.MaxExcept)
+	}
+	for i, api := range c.Except {
+		if i > 0 && quota.CompareAPIs(c.Except[i-1], api) >= 0 {
+			return errors.New("the excepted APIs are not sorted")
+		}
+		if err := CheckLength("API", len(api), 1, MaxKeyBytes); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // isPlain reports whether feature levels 1 and 2 can represent all of the limits.

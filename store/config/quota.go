@@ -54,6 +54,8 @@ type UsageQuotaBean struct {
 	AdmittedOnly bool `json:"admittedOnly,omitempty"`
 	// CountsRequests charges one unit per request, whatever its UsageCost.
 	CountsRequests bool `json:"countsRequests,omitempty"`
+	// Except lists the APIs that a product's limit ignores, like quota.Limit.Except.
+	Except []string `json:"except,omitempty"`
 }
 
 // Period is a calendar window.
@@ -107,6 +109,7 @@ func (b *UsageQuotaBean) Limit(endpoint, order string) quota.Limit {
 		Endpoint: endpoint, Max: b.MaxUsageQuota, ResetSeconds: b.ResetTimeSeconds,
 		By: quota.By(b.By), Shadow: b.Shadow, PlanClaim: b.PlanClaim, Alerts: b.AlertPercent, Meter: b.Meter,
 		Regions: b.shares(), RejectAtEnd: b.AtEnd == AtEndRefuse, AdmittedOnly: b.AdmittedOnly, CountsRequests: b.CountsRequests,
+		Except: b.Except,
 	}
 	if b.Meter {
 		c.Max = quota.MeterMax
@@ -244,8 +247,10 @@ type Offer struct {
 
 // Size limits for products.
 const (
-	// MaxProductAPIs limits the length of Offer.APIs.
-	MaxProductAPIs = 1000
+	// MaxProductAPIs limits the length of Offer.APIs. Below feature level 7, and in TOAST product files, the limit
+	// is MaxTOASTProductAPIs.
+	MaxProductAPIs      = quota.MaxExcept
+	MaxTOASTProductAPIs = 1000
 	// MaxProductPatterns limits the wildcard entries, since each request may be compared with all of them.
 	MaxProductPatterns = 32
 	MaxIssuerBytes     = 1024
@@ -254,6 +259,19 @@ const (
 // Takes reports whether the product includes an API.
 func (f *Offer) Takes(domain string) bool {
 	return slices.ContainsFunc(f.APIs, func(api string) bool { return MatchesAPI(api, domain) })
+}
+
+// Index returns a function that is equivalent to Takes, but whose time doesn't grow with the number of names.
+func (f *Offer) Index() func(domain string) bool {
+	names, patterns := make(map[string]bool, len(f.APIs)), &Offer{}
+	for _, api := range f.APIs {
+		if strings.Contains(api, "*") {
+			patterns.APIs = append(patterns.APIs, api)
+		} else {
+			names[api] = true
+		}
+	}
+	return func(domain string) bool { return names[domain] || patterns.Takes(domain) }
 }
 
 // TakesLater reports whether the product includes an API only through a wildcard.

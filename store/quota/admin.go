@@ -140,7 +140,7 @@ type Carried struct {
 // never exceeded, as long as no request is decided against the old limit alone after the carry.
 func (s *State) Carry(domain string, name LimitName, other string, otherName LimitName, list []Carried) {
 	from, to := s.find(domain, name), s.find(other, otherName)
-	if from == nil || to == nil || from.callers == nil || to.callers == nil {
+	if from == nil || to == nil || from.callers == nil || to.callers == nil || to.limit.Excepts(domain) {
 		return
 	}
 	for _, one := range list {

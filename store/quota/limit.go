@@ -1,6 +1,8 @@
 package quota
 
 import (
+	"cmp"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -49,6 +51,10 @@ type Limit struct {
 	// CountsRequests charges one unit per request, whatever the request costs. It needs feature level 7.
 	CountsRequests bool
 
+	// Except lists the APIs whose requests a product's limit ignores, in the order of CompareAPIs. A * matches zero
+	// or more characters. It needs feature level 7.
+	Except []string
+
 	// AfterAuth applies the limit after authentication.
 	AfterAuth bool
 	// Plans override Max for some callers, and are sorted by name. Only limits by consumer or by claim can have
@@ -71,6 +77,7 @@ const (
 	MaxPlans                         = 64
 	MaxRegions                       = 16
 	MaxWeight                        = 1000
+	MaxExcept                        = 50_000
 	// MaxUnits is the highest cost of one request.
 	MaxUnits = 1_000_000_000
 	// MeterMax is a meter's limit, which is too high to be reached.
@@ -88,6 +95,25 @@ type RegionShare struct {
 type Plan struct {
 	Name string // 1 to 64 bytes
 	Max  uint64 // same range as Limit.Max
+}
+
+// CompareAPIs sorts patterns before names, so that Excepts can try the former and search the latter.
+func CompareAPIs(a, b string) int {
+	return cmp.Or(cmp.Compare(bit(!isPattern(a)), bit(!isPattern(b))), strings.Compare(a, b))
+}
+
+func isPattern(api string) bool { return strings.Contains(api, "*") }
+
+// Excepts reports whether the limit ignores requests to an API.
+func (c *Limit) Excepts(api string) bool {
+	names := c.Except
+	for ; len(names) > 0 && isPattern(names[0]); names = names[1:] {
+		if ok, _ := path.Match(names[0], api); ok { // no other character of a name is special to Match
+			return true
+		}
+	}
+	_, ok := slices.BinarySearch(names, api)
+	return ok
 }
 
 // PlanLimit returns the limit for a caller on that plan, or Max if the plan is unknown.
@@ -150,13 +176,13 @@ func (c *Limit) Seconds() int64 {
 // authentication, in windows of ResetSeconds, and has no other option.
 func (c *Limit) IsPlain() bool {
 	return c.Period == Period{} && c.By == ByAll && !c.Shadow && !c.Fixed && !c.InFlight && !c.Meter && len(c.Regions) == 0 && !c.RejectAtEnd &&
-		!c.AdmittedOnly && !c.CountsRequests && !c.AfterAuth && len(c.Plans) == 0 && c.PlanClaim == "" && c.MaxCallers == 0 && len(c.Alerts) == 0
+		!c.AdmittedOnly && !c.CountsRequests && len(c.Except) == 0 && !c.AfterAuth && len(c.Plans) == 0 && c.PlanClaim == "" && c.MaxCallers == 0 && len(c.Alerts) == 0
 }
 
 // Equal reports whether two limits are identical.
 func (c Limit) Equal(o Limit) bool {
 	return c.Name() == o.Name() && c.Max == o.Max && c.Fixed == o.Fixed && c.Wait == o.Wait && c.Uncounted == o.Uncounted && c.Meter == o.Meter && slices.Equal(c.Regions, o.Regions) && c.RejectAtEnd == o.RejectAtEnd && c.AfterAuth == o.AfterAuth && c.PlanClaim == o.PlanClaim &&
-		c.AdmittedOnly == o.AdmittedOnly && c.CountsRequests == o.CountsRequests && c.MaxCallers == o.MaxCallers && slices.Equal(c.Plans, o.Plans) && slices.Equal(c.Alerts, o.Alerts)
+		c.AdmittedOnly == o.AdmittedOnly && c.CountsRequests == o.CountsRequests && slices.Equal(c.Except, o.Except) && c.MaxCallers == o.MaxCallers && slices.Equal(c.Plans, o.Plans) && slices.Equal(c.Alerts, o.Alerts)
 }
 
 // LimitName identifies a limit within its API.

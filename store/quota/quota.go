@@ -185,6 +185,8 @@ type Request struct {
 	// Product is the name of the consumer's product, if any. The API's and the product's limits are decided
 	// together.
 	Product string
+	// API is the API's name, even if Domain is empty. The product's limits compare it with Limit.Except.
+	API string
 	// Stage selects the limits to apply.
 	Stage Stage
 	// OnlyStage is set if the request is not decided at the other stage too. A deploy reaches the ledger before it

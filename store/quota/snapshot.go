@@ -253,20 +253,28 @@ func (r reader) rule(s *State) *rule {
 //	         leases:u { node:s incarnation:u forgets:u units:u reserved:u length:u expires:u }
 //
 // Callers are sorted by digest. Feature level 6 added recorded, meter, shared, served, next and tally. See
-// tally.append for tallies and what follows the signatures, and region_codec.go for regions.
+// tally.append for tallies and what follows the signatures, and region_codec.go for regions. If a rule's flags
+// include 64, from level 7, its seed is preceded by except:u { api:s }.
 
 func (r *rule) append(c *chunks, t *terms, v Version) {
 	limit := &r.limit
 	b := wire.AppendString(wire.AppendUints(c.b, r.id), limit.Endpoint)
 	b = wire.AppendUints(b, uint64(limit.ResetSeconds), uint64(limit.Period.Unit))
 	b = wire.AppendString(wire.AppendString(b, limit.Period.Zone), string(limit.By))
-	flags := bit(limit.AfterAuth) | bit(limit.Fixed)<<1 | bit(limit.Meter)<<2 | bit(r.sharing != nil)<<3 | bit(limit.AdmittedOnly)<<4 | bit(limit.CountsRequests)<<5
+	flags := bit(limit.AfterAuth) | bit(limit.Fixed)<<1 | bit(limit.Meter)<<2 | bit(r.sharing != nil)<<3 | bit(limit.AdmittedOnly)<<4 | bit(limit.CountsRequests)<<5 |
+		bit(len(limit.Except) > 0)<<6
 	b = wire.AppendUints(b, bit(limit.Shadow), flags, limit.Max, uint64(len(limit.Plans)))
 	for _, p := range limit.Plans {
 		b = wire.AppendUints(wire.AppendString(b, p.Name), p.Max)
 	}
 	b = wire.AppendUints(wire.AppendString(b, limit.PlanClaim), uint64(limit.MaxCallers))
 	b = wire.AppendUints(wire.AppendString(b, limit.Alerts), uint64(r.ends))
+	if len(limit.Except) > 0 {
+		b = wire.AppendUints(b, uint64(len(limit.Except)))
+		for _, api := range limit.Except {
+			b = wire.AppendString(b, api)
+		}
+	}
 	c.b = append(b, r.seed[:]...)
 	if r.sharing != nil {
 		c.b = r.sharing.append(c.b, limit)
@@ -383,7 +391,7 @@ func (r reader) ruleThird(s *State) *rule {
 	limit.Period.Zone = r.String("zone", 0, maxNameBytes)
 	limit.By = By(r.String("by", 0, maxByBytes))
 	limit.Shadow = r.flag("shadow")
-	flags := r.Uint("flags", 0, 3|bit(s.version >= Fourth)*(4|8)|bit(s.version >= Fifth)*(16|32))
+	flags := r.Uint("flags", 0, 3|bit(s.version >= Fourth)*(4|8)|bit(s.version >= Fifth)*(16|32|64))
 	limit.AfterAuth, limit.Fixed, limit.Meter = flags&1 != 0, flags&2 != 0, flags&4 != 0
 	limit.AdmittedOnly, limit.CountsRequests = flags&16 != 0, flags&32 != 0
 	limit.Max = r.number("max")
@@ -394,6 +402,9 @@ func (r reader) ruleThird(s *State) *rule {
 		limit.Alerts = []uint8(alerts)
 	}
 	one.ends = r.time("ends")
+	if flags&64 != 0 {
+		limit.Except = wire.List(r.Reader, "excepted APIs", MaxExcept, func() string { return r.String("API", 1, maxNameBytes) })
+	}
 	one.seed = Seed(r.digest())
 	one.since = s.recordsSince(limit)
 	if flags&8 != 0 {

@@ -19,7 +19,7 @@ const (
 	// deploy raises its limit. It uses Third's encodings with more flags.
 	Fourth Version = 4
 	// Fifth is the version for feature level 7. Under a shared quota, it rejects requests only once every
-	// region has reported having no units left. It also adds Limit.AdmittedOnly and Take.Singles.
+	// region has reported having no units left. It also adds Limit.AdmittedOnly, Limit.Except and Take.Singles.
 	Fifth Version = 5
 )
 

@@ -108,6 +108,8 @@ type Saved struct {
 	Example string `json:"example,omitempty"`
 	// PublicURLs lists the imported spec's public URLs.
 	PublicURLs []string `json:"publicUrls,omitempty"`
+	// OnlyPublicURLs is true if the imported API is not served at its name.
+	OnlyPublicURLs bool `json:"onlyPublicUrls,omitempty"`
 	// Product is true if the import was a product.
 	Product bool `json:"product,omitempty"`
 	// Notes are informational remarks about a new API.

@@ -87,7 +87,7 @@ func (p *parser) limit(n *node) config.UsageQuotaBean {
 	b := p.callers(n)
 	b.Meter, b.MaxUsageQuota = n.get("max").is(unlimited), uint64(n.get("max").number)
 	b.ResetTimeSeconds, b.Period = p.window(n)
-	b.CountsRequests = n.get("counts").is(countRequests)
+	b.CountsRequests, b.Except = n.get("counts").is(countRequests), p.except(n.get("except"))
 	if b.BeforeAuth = n.get("beforeAuth").isTrue(); b.BeforeAuth && isIdentity(quota.By(b.By)) {
 		p.Fail(n.get("beforeAuth").Value, "can't be combined with by: %s, which is known only after authentication", b.By)
 	}

@@ -9,12 +9,14 @@
 package native
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/openapi"
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
+	"github.com/tollgate/tollgate/store/quota"
 )
 
 // Level is the feature level that introduced the format.
@@ -171,16 +173,40 @@ func (p *parser) title(n *node) string {
 	return title.text
 }
 
+// apiNames reads a list of API names and patterns.
+func (p *parser) apiNames(n *node) (names []string) {
+	for _, name := range n.all() {
+		names = append(names, name.text)
+	}
+	p.ProductAPIs(n.values(), names, "name")
+	return names
+}
+
+// except reads the APIs that a product's limit ignores.
+func (p *parser) except(n *node) []string {
+	if n == nil {
+		return nil
+	}
+	if p.domain.Product == nil {
+		p.Fail(n.Value, "can only be set on a product's limit; to exempt a route from all limits, give it cost: 0")
+		return nil
+	}
+	takes := p.domain.Product.Index()
+	for _, name := range n.all() {
+		if !strings.Contains(name.text, "*") && !takes(name.text) {
+			p.Warn(name.Value, "has no effect, because it is not one of the product's APIs")
+		}
+	}
+	return slices.SortedFunc(slices.Values(p.apiNames(n)), quota.CompareAPIs)
+}
+
 func (p *parser) product(n *node) {
 	if n == nil {
 		return
 	}
 	f := &config.Product{}
 	p.domain.Name, p.domain.Product = p.title(n), f
-	for _, name := range n.get("apis").all() {
-		f.APIs = append(f.APIs, name.text)
-	}
-	p.ProductAPIs(n.get("apis").values(), f.APIs, "name")
+	f.APIs = p.apiNames(n.get("apis"))
 	if c := n.get("consumerClaim"); c != nil {
 		issuer := c.get("issuer")
 		if f.Issuer = issuer.text; f.Issuer == "" || len(f.Issuer) > config.MaxIssuerBytes {

@@ -68,7 +68,7 @@ var shared = []Field{
 }
 
 var product = &Type{Kind: Object, Name: "product", Want: "a map with at least apis", Fields: []Field{
-	{Name: "apis", Type: list(&Type{Want: "an API name or a pattern such as orders-*"}, 1, config.MaxProductAPIs), Required: true, Help: "The APIs that the product's consumers may use."},
+	{Name: "apis", Type: apiNames, Required: true, Help: "The APIs that the product's consumers may use."},
 	{Name: "title", Type: text, Default: "the name", Help: "The display name."},
 	{Name: "limits", Type: limits, Help: "Rate limits and quotas across all of the product's APIs."},
 	{Name: "concurrency", Type: concurrency, Help: "Limits on in-flight requests across all of the product's APIs."},
@@ -104,6 +104,7 @@ var (
 	webURL    = &Type{Want: "a URL such as http://10.0.0.5:8080", Pattern: `[Hh][Tt][Tt][Pp][Ss]?://.*`}
 	pemText   = &Type{Want: "certificates in PEM"}
 	headers   = &Type{Kind: Map, Elem: text, Max: reader.MaxHeaders, Want: "a map from header names to values"}
+	apiNames  = list(&Type{Want: "an API name or a pattern such as orders-*"}, 1, config.MaxProductAPIs)
 	addresses = list(&Type{Want: "an IP address or subnet"}, 1, config.MaxIPs)
 	body      = &Type{Kind: Data, Want: "a string, map or list"}
 	status    = integer(200, 599)
@@ -333,6 +334,7 @@ var limits = list(&Type{Kind: Object, Name: "limit", Want: wantRate, Short: rate
 	{Name: "beforeAuth", Type: boolean, Default: "`false`", Help: "Also count requests with wrong credentials. Not for limits by consumer, label or claim."},
 	{Name: "countRejected", Type: boolean, Default: "`false`", Help: "Also count requests that another limit without `by` rejects. Not with `by`."},
 	{Name: "counts", Type: oneOf("cost", countRequests), Default: "`cost`", Help: "`requests` counts one unit per request, whatever its `cost`."},
+	{Name: "except", Type: apiNames, Help: "Only in a product: the APIs whose requests this limit neither counts nor rejects."},
 	{Name: "alertAt", Type: list(&Type{Want: "a percentage such as 80%", Pattern: `([1-9][0-9]?|100)%?`}, 0, quota.MaxAlerts), Help: "Send an event when this much of the limit is used."},
 	{Name: "regions", Type: &Type{Kind: Map, Elem: integer(1, quota.MaxWeight), Min: 1, Max: quota.MaxRegions, Want: "a map from region names to weights"}, Help: "Share the limit between regions. Needs a calendar window."},
 	{Name: "atEnd", Type: oneOf(config.AtEndAsk, reject, config.AtEndRefuse), Default: "`ask`", Help: "Whether a region that has used its share waits for units from the others, or rejects at once. `refuse` is the same as `reject`."},

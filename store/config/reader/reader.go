@@ -43,6 +43,8 @@ func (d *Document) Draft() config.Draft {
 		Needs:      d.Needs,
 		PublicURLs: d.Domain.PublicURLStrings(),
 		Offer:      d.Domain.Offer(),
+
+		OnlyPublicURLs: d.Domain.OnlyPublicURLs,
 	}
 }
 

@@ -262,7 +262,7 @@ func ForbidsBody(status int) bool { return status == 204 || status == 205 || sta
 // format calls an API's key.
 func (p *Parser) ProductAPIs(items []source.Value, apis []string, noun string) {
 	want := "the " + noun + " of an API, or a pattern such as orders-*"
-	patterns := 0
+	patterns, seen := 0, make(map[string]bool, len(apis))
 	for i, api := range apis {
 		fault := KeyFault(strings.ReplaceAll(api, "*", "x"), noun)
 		switch {
@@ -272,9 +272,10 @@ func (p *Parser) ProductAPIs(items []source.Value, apis []string, noun string) {
 			p.Fail(items[i], "%s; must be %s", fault, want)
 		case config.IsLimitsKey(api):
 			p.Fail(items[i], "belongs to the rate limit service, whose clients have no API keys")
-		case slices.Contains(apis[:i], api):
+		case seen[api]:
 			p.Fail(items[i], ListedTwice)
 		}
+		seen[api] = true
 		if strings.Contains(api, "*") {
 			if patterns++; patterns == config.MaxProductPatterns+1 {
 				p.Fail(items[i], "there are more than %d entries with *", config.MaxProductPatterns)

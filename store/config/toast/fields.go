@@ -236,7 +236,7 @@ var quotaFields = []Field{
 var ProductFields = []Field{
 	{Name: fieldProduct, Kind: Text, Required: true, Help: "the product's name, which must differ from every API's"},
 	{Name: "title", Kind: Text, Default: "the name", Help: "the display name"},
-	{Name: "apis", Kind: List, Required: true, Low: 1, High: config.MaxProductAPIs, Help: "API names, in which `*` is a wildcard that also matches APIs added later"},
+	{Name: "apis", Kind: List, Required: true, Low: 1, High: config.MaxTOASTProductAPIs, Help: "API names, in which `*` is a wildcard that also matches APIs added later"},
 	{Name: "quotas", Kind: List, High: config.MaxQuotaLimits, Help: "limits across all of the product's APIs, with the fields of [`usageQuotaBeans`](#usage_quota)"},
 	{Name: "concurrency", Kind: List, Low: 1, High: config.MaxQuotaLimits, Help: "concurrency limits across all of the product's APIs, with the fields of [`limits`](#concurrency); can also be an object with `limits` and `onUnavailable`"},
 	{Name: "consumerClaim", Kind: Object, Help: "identifies consumers by a JWT claim as well as by API key", Fields: []Field{

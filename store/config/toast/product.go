@@ -85,8 +85,8 @@ func (p *parser) productAPIs(o *object) (list []string) {
 		return nil
 	}
 	items := o.array("apis", true, want)
-	if len(items) > config.MaxProductAPIs {
-		p.Fail(v, "has %d entries, but the limit is %d: use patterns such as orders-*", len(items), config.MaxProductAPIs)
+	if len(items) > config.MaxTOASTProductAPIs {
+		p.Fail(v, "has %d entries, but the limit is %d: use patterns such as orders-*", len(items), config.MaxTOASTProductAPIs)
 		return nil
 	}
 	var scalars []source.Value

@@ -170,7 +170,7 @@ func (p *publisher) changes(entries []checked) (changes []rollout.Change) {
 		gone = append(gone, p.key)
 	}
 	for _, e := range entries {
-		changes = append(changes, rollout.Change{Key: e.Name, URLs: e.domain.PublicURLStrings(), Product: e.Product, Native: true})
+		changes = append(changes, rollout.Change{Key: e.Name, URLs: e.domain.PublicURLStrings(), OnlyURLs: e.domain.OnlyPublicURLs, Product: e.Product, Native: true})
 		gone = slices.DeleteFunc(gone, func(key string) bool { return key == e.Name })
 	}
 	for _, key := range gone {

@@ -19,7 +19,12 @@ type Change struct {
 	// URLs lists the API's public URLs after the change, as in catalog.Summary.
 	URLs                    []string
 	Product, Native, Delete bool
+	// OnlyURLs is set if the API is not served at its name after the change.
+	OnlyURLs bool
 }
+
+// usesName reports whether a live entry is served at its name.
+func usesName(d *catalog.Summary) bool { return !d.OnlyPublicURLs && d.Offer == nil }
 
 // occupants records who has each API name and URL.
 type occupants struct {
@@ -32,8 +37,8 @@ func newOccupants() *occupants {
 	return &occupants{map[string]bool{}, map[string][]string{}, map[string][]string{}}
 }
 
-func (o *occupants) add(key string, urls []string) {
-	o.names[key] = true
+func (o *occupants) add(key string, urls []string, usesName bool) {
+	o.names[key] = usesName
 	for _, u := range urls {
 		location := config.LocationOf(u)
 		o.urls[location] = append(o.urls[location], key)
@@ -73,7 +78,9 @@ func (o *occupants) obstacles(c Change) (list []obstacle) {
 		}
 	}
 	for _, other := range o.prefixes[c.Key] {
-		list = append(list, obstacle{other, fmt.Sprintf("the API %s has a URL that begins with /%s; change that URL, or choose another name", other, c.Key), true})
+		if !c.OnlyURLs {
+			list = append(list, obstacle{other, fmt.Sprintf("the API %s has a URL that begins with /%s; change that URL, or choose another name", other, c.Key), true})
+		}
 	}
 	return slices.DeleteFunc(list, func(b obstacle) bool { return b.key == c.Key })
 }
@@ -84,12 +91,12 @@ func Conflicts(changes []Change, live []catalog.Summary) [][]config.Problem {
 	after, changed := newOccupants(), map[string]bool{}
 	for _, c := range changes {
 		if changed[c.Key] = true; !c.Product && !c.Delete {
-			after.add(c.Key, c.URLs)
+			after.add(c.Key, c.URLs, !c.OnlyURLs)
 		}
 	}
 	for _, d := range live {
 		if d.DeployedRevision != nil && !changed[d.Key] {
-			after.add(d.Key, d.PublicURLs)
+			after.add(d.Key, d.PublicURLs, usesName(&d))
 		}
 	}
 	problems := make([][]config.Problem, len(changes))
@@ -107,23 +114,56 @@ func Conflicts(changes []Change, live []catalog.Summary) [][]config.Problem {
 	return problems
 }
 
-// encloses reports whether the API would get some of the other's requests if the other were not deployed.
-func (c Change) encloses(other Change) bool {
-	if other.Product || other.Delete {
-		return false
-	}
-	for _, outer := range c.URLs {
-		host, path, _ := strings.Cut(config.LocationOf(outer), "/")
-		for _, u := range append([]string{"/" + other.Key}, other.URLs...) {
-			otherHost, otherPath, _ := strings.Cut(config.LocationOf(u), "/")
-			suffix, wildcard := strings.CutPrefix(host, "*")
-			sameHost := host == "" || host == otherHost || wildcard && strings.HasSuffix(otherHost, suffix)
-			if sameHost && (path == "" || strings.HasPrefix(otherPath+"/", path+"/")) {
-				return true
+// enclosed counts, for each native API, the other APIs whose requests it would get if they were not deployed.
+func enclosed(changes []Change) []int {
+	within := map[string][]string{} // the APIs at or below each location
+	for _, c := range changes {
+		if c.Product || c.Delete {
+			continue
+		}
+		urls := c.URLs
+		if !c.OnlyURLs {
+			urls = append([]string{"/" + c.Key}, urls...)
+		}
+		for _, u := range urls {
+			for _, outer := range enclosing(u) {
+				within[outer] = append(within[outer], c.Key)
 			}
 		}
 	}
-	return false
+	counts := make([]int, len(changes))
+	for i, c := range changes {
+		others := map[string]bool{}
+		for _, u := range c.URLs {
+			for _, other := range within[strings.TrimSuffix(config.LocationOf(u), "/")] {
+				others[other] = true
+			}
+		}
+		if delete(others, c.Key); c.Native {
+			counts[i] = len(others)
+		}
+	}
+	return counts
+}
+
+// enclosing returns the locations, without a final slash, that match all requests for a URL.
+func enclosing(url string) (locations []string) {
+	location := strings.TrimSuffix(config.LocationOf(url), "/") + "/"
+	host, _, _ := strings.Cut(location, "/")
+	hosts := []string{"", host}
+	for i, c := range host {
+		if c == '.' {
+			hosts = append(hosts, "*"+host[i:])
+		}
+	}
+	for _, h := range slices.Compact(hosts) {
+		for end := len(host); end < len(location); end++ {
+			if location[end] == '/' {
+				locations = append(locations, h+location[len(host):end])
+			}
+		}
+	}
+	return locations
 }
 
 // Order returns the indexes of the changes in the order in which to make them. An API that gives up a URL or its
@@ -135,21 +175,14 @@ func Order(changes []Change, live []catalog.Summary) (order []int) {
 	before := newOccupants()
 	for _, d := range live {
 		if d.DeployedRevision != nil {
-			before.add(d.Key, d.PublicURLs)
+			before.add(d.Key, d.PublicURLs, usesName(&d))
 		}
 	}
 	left, pending := make([]int, len(changes)), map[string]bool{}
 	for i, c := range changes {
 		left[i], pending[c.Key] = i, true
 	}
-	inner := make([]int, len(changes))
-	for i, c := range changes {
-		for _, other := range changes {
-			if c.Native && other.Key != c.Key && c.encloses(other) {
-				inner[i]++
-			}
-		}
-	}
+	inner := enclosed(changes)
 	slices.SortStableFunc(left, func(i, j int) int { return inner[i] - inner[j] }) // an outer API encloses more than those within it
 	isAPI := func(i int) bool { return !changes[i].Product && !changes[i].Delete }
 	ready := func(i int) bool {
