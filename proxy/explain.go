@@ -11,7 +11,6 @@ import (
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/plugin"
-	"github.com/tollgate/tollgate/proxy/route"
 	"github.com/tollgate/tollgate/proxy/server/http1"
 	"github.com/tollgate/tollgate/proxy/server/subnet"
 	"github.com/tollgate/tollgate/store/config"
@@ -233,11 +232,12 @@ func (e Explanation) rejectedWith(err error) Explanation {
 func (c *exchange) explainEndpoint() *ExplainedEndpoint {
 	method, pattern := config.SplitEndpointID(c.endpoint)
 	e := &ExplainedEndpoint{Method: method, Pattern: pattern, Variables: map[string]string{}}
-	from := &c.domain.from.Endpoints[slices.Index(c.domain.ids, c.endpoint)]
+	i := slices.Index(c.domain.ids, c.endpoint)
+	from := &c.domain.from.Endpoints[i]
 	if e.Closed = from.Closed; from.Route != c.endpoint {
 		e.Route = from.Route
 	}
-	if p, err := route.Compile(decoded(pattern)); err == nil {
+	if p := c.domain.routes.Pattern(i); p != nil {
 		path := string(c.Request.Route)
 		for _, path := range []string{path, strings.TrimRight(path, "/"), path + "/"} { // see config.Domain.GuardRoutes
 			if variables, ok := p.Variables(path); ok {

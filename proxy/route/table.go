@@ -25,6 +25,8 @@ type Table struct {
 	methods map[string]*views
 	// other serves the methods that no route names. It is nil unless there is a route for AnyMethod.
 	other *views
+	// patterns holds the compiled patterns by Index.
+	patterns map[int]*Pattern
 }
 
 // NewTable compiles the routes, whose order doesn't matter. The error lists every invalid route, one per line.
@@ -38,7 +40,7 @@ func NewGuardedTable(routes []Route) (*Table, error) { return newTable(routes, t
 func newTable(routes []Route, guarded bool) (*Table, error) {
 	type key struct{ method, pattern string }
 	seen := make(map[key]int, len(routes))
-	declared := byMethod{}
+	declared, patterns := byMethod{}, make(map[int]*Pattern, len(routes))
 	var problems []error
 	for i, r := range routes {
 		k := key{r.Method, r.Pattern}
@@ -53,6 +55,7 @@ func newTable(routes []Route, guarded bool) (*Table, error) {
 			continue
 		}
 		declared[r.Method] = append(declared[r.Method], entry{pattern: p, index: r.Index})
+		patterns[r.Index] = p
 	}
 	if len(problems) > 0 {
 		return nil, errors.Join(problems...)
@@ -60,7 +63,7 @@ func newTable(routes []Route, guarded bool) (*Table, error) {
 	if guarded && declared["GET"] != nil && declared["HEAD"] == nil {
 		declared["HEAD"] = []entry{}
 	}
-	t := &Table{methods: make(map[string]*views, len(declared))}
+	t := &Table{methods: make(map[string]*views, len(declared)), patterns: patterns}
 	folded := foldCache{}
 	for method := range declared {
 		v := &views{exact: newIndex(declared.serving(method, guarded), guarded)}
@@ -123,6 +126,9 @@ func withoutWorseFits(list []entry) []entry {
 	}
 	return slices.DeleteFunc(list, func(e entry) bool { return e.fit > best[e.pattern.shape()] })
 }
+
+// Pattern returns the pattern of the route with the given Index, or nil if there is none.
+func (t *Table) Pattern(index int) *Pattern { return t.patterns[index] }
 
 // TakesAnyMethod reports whether the table has a route for AnyMethod.
 func (t *Table) TakesAnyMethod() bool { return t.other != nil }
