@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -14,6 +15,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/kong"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/toast"
 )
 
@@ -27,15 +29,16 @@ const (
 func (a *app) convertCommand() *cobra.Command {
 	var opts kong.Options
 	var output string
-	var force, requireHTTPS bool
+	var force, strict, requireHTTPS bool
 	var overrides documentFlags
 	cmd := &cobra.Command{
 		Use:   "convert FILE...",
 		Short: "Convert TOAST documents or a Kong file",
 		Long: "Convert configuration into a directory for `tollgate apply`, with a report of what behaves differently. No node is needed.\n\n" +
 			"TOAST documents and products become one tollgate.yaml, next to their OpenAPI documents without the gateway extension.\n\n" +
-			"Kong's declarative file, as decK writes it, becomes a document per service, a product with the consumers' quotas,\n" +
-			"and a CSV file with the consumers and the SHA-256 of their keys.",
+			"Kong's declarative file becomes a native file per API, a product, and a CSV file with the consumers and the SHA-256\n" +
+			"of their keys. A URL that can't be served as Kong serves it responds with HTTP 503, and the report says how to fix it.\n" +
+			"The exit status is 1 if no route could be converted.",
 		Example: "  tollgate convert shop.json partners.yaml --output apis/ && tollgate apply -f apis\n" +
 			"  tollgate convert kong.yaml --host api.shop.example --output apis/ && tollgate apply -f apis",
 		Args: func(cmd *cobra.Command, args []string) error { return cli.Takes("FILE")(cmd, args[:min(1, len(args))]) },
@@ -55,35 +58,73 @@ func (a *app) convertCommand() *cobra.Command {
 			if len(args) > 1 || toast.IsDocument(text) || formats.IsNative(text) {
 				return a.convertDocuments(args, &overrides, requireHTTPS, output, force)
 			}
-			result, err := kong.Convert(text, opts)
-			if err != nil {
-				return fmt.Errorf("%s %w", args[0], err)
-			}
-			if err := writeConverted(output, result.Files, result.Report, force); err != nil {
-				return err
-			}
-			var out strings.Builder
-			out.WriteString(result.Report)
-			fmt.Fprintf(&out, "\n%s: %s, %s. The report is in %s.\n", cli.Cell(output), cli.Plural(result.Documents, "document"), cli.Plural(result.Consumers, "consumer"), reportFile)
-			if result.Documents > 0 {
-				fmt.Fprintf(&out, "Next: tollgate apply -f %s\n", output)
-			}
-			if result.Consumers > 0 {
-				fmt.Fprintf(&out, "Then: tollgate consumers import %s %s\n", opts.Product, filepath.Join(output, kong.CustomersFile))
-			}
-			return a.Print([]byte(out.String()))
+			return a.convertKong(args[0], text, opts, output, force, strict)
 		},
 	}
 	flags := cmd.Flags()
 	flags.StringVarP(&output, "output", "o", "", "`DIR` for the converted files and the report; created if necessary")
-	flags.StringArrayVar(&opts.Hosts, "host", nil, "`HOST` for Kong routes that have no hosts; can be repeated")
+	flags.StringArrayVar(&opts.Hosts, "host", nil, "`HOST` for Kong routes that have no hosts (default every host); can be repeated")
 	flags.StringArrayVar(&opts.Origins, "origin", nil, "`ORIGIN` to allow instead of * in Kong's cors plugin, such as https://app.example; can be repeated")
 	flags.StringVar(&opts.Product, "product", "customers", "`NAME` of the product for Kong's consumers")
 	flags.StringArrayVar(&opts.Without, "without", nil, "Kong `PLUGIN` to ignore; can be repeated")
+	flags.BoolVar(&strict, "strict", false, "exit with status 1 if a Kong route is closed or a consumer loses access")
 	flags.BoolVar(&force, "force", false, "overwrite files in the output directory")
 	flags.BoolVar(&requireHTTPS, "require-https", false, "the nodes run with --require-https, so write httpsOnly for documents that list only https")
 	overrides.add(cmd)
 	return cmd
+}
+
+func (a *app) convertKong(name string, text []byte, opts kong.Options, output string, force, strict bool) error {
+	if fault := reader.KeyFault(opts.Product, "name"); fault != "" {
+		return cli.Usagef("invalid --product %s: %s", cli.Cell(opts.Product), fault)
+	}
+	result, err := kong.Convert(text, opts)
+	if err != nil {
+		return fmt.Errorf("%s %w", name, err)
+	}
+	if force {
+		if err := removeConverted(output); err != nil {
+			return err
+		}
+	}
+	if err := writeConverted(output, result.Files, result.Report, force); err != nil {
+		return err
+	}
+	var out strings.Builder
+	fmt.Fprintf(&out, "%s\n%s: %s, %s. The report is in %s.\n", result.Report, cli.Cell(output), cli.Plural(result.APIs, "API"), cli.Plural(result.Consumers, "consumer"), reportFile)
+	if result.APIs > 0 {
+		fmt.Fprintf(&out, "Next: tollgate apply -f %s\n", output)
+	}
+	if result.Consumers > 0 {
+		fmt.Fprintf(&out, "Then: tollgate consumers import %s %s\n", opts.Product, filepath.Join(output, kong.CustomersFile))
+	}
+	switch err := a.Print([]byte(out.String())); {
+	case err != nil:
+		return err
+	case result.APIs == 0:
+		return fmt.Errorf("%s has no route that could be converted", name)
+	case strict && result.Closed:
+		return errors.New("--strict: some routes are closed, or some consumers lose access; see the report")
+	}
+	return nil
+}
+
+// removeConverted removes the APIs that an earlier conversion wrote, since they might serve a route that is now
+// closed.
+func removeConverted(directory string) error {
+	entries, _ := os.ReadDir(directory) // it may not exist yet
+	for _, e := range entries {
+		if name := filepath.Join(directory, e.Name()); e.Type().IsRegular() && filepath.Ext(name) == ".yaml" {
+			text, err := os.ReadFile(name)
+			if err == nil && bytes.Contains(text, []byte(kong.Marker)) {
+				err = os.Remove(name)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // writeConverted writes the converted files, overwriting existing ones only if force is set. The files are

@@ -1,412 +1,367 @@
 package kong
 
 import (
-	"bytes"
-	"errors"
+	"cmp"
 	"fmt"
-	"io"
 	"net"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-
-	"go.yaml.in/yaml/v3"
 )
+
+// file is a parsed Kong file.
+type file struct {
+	opts *Options
+	root *object
+	// legacy is true for formats before 3.0, which are routed as Kong 2 routes them.
+	legacy bool
+	// defaults holds decK's default values by kind of entity.
+	defaults map[string]any
+
+	routes    []*route
+	consumers []*consumer
+	groups    []*group
+	// global holds the plugins that apply everywhere.
+	global []*plugin
+	plans  []*plan
+
+	serviceIndex  index[*service]
+	routeIndex    index[*route]
+	consumerIndex index[*consumer]
+	groupIndex    index[*group]
+
+	report *report
+	// errors lists the values that Kong would reject too.
+	errors []string
+}
 
 // service is a Kong service, which corresponds to a backend.
 type service struct {
 	*object
 	name string
-	// These are the parts of the service's URL. The path is stored without a trailing slash, and the slash
-	// field records whether it had one.
-	protocol, host, path string
-	slash                bool
-	port                 int64
-	plugins              []*plugin
-	// rejection, if set, is why none of the service's routes can be converted.
-	rejection string
+	// path is the backend's base path, which is at least "/".
+	path string
+	// backend holds the native settings, with URLs that lack the path.
+	backend backend
+	plugins []*plugin
+	// problem, if set, is why the service's routes must be closed.
+	problem string
 }
 
 // route is a Kong route.
 type route struct {
 	*object
-	name    string
-	service *service
-	hosts   []string
-	// locations lists the hosts that serve the route after conversion.
-	locations     []string
-	paths         []path
-	methods       []string
-	strip         bool
-	preserveHost  bool
-	httpsOnly     bool
-	regexPriority int64
-	created       int64
-	plugins       []*plugin
-	// rejection, if set, is why the route cannot be converted.
-	rejection string
-	// published is true if the route is reachable at one or more of its locations.
-	published bool
+	service *service // nil if it has none
+	plugins []*plugin
+	strip   bool
+	// policy is what the route does with a request. It is nil if the route is closed.
+	policy *policy
+	closed *closure
 }
 
-// path is one of a route's paths.
-type path struct {
-	text  string
-	regex *regexp.Regexp
+// close closes the route, unless there is a reason for that already.
+func (r *route) close(format string, args ...any) {
+	if r.closed == nil {
+		r.policy, r.closed = nil, &closure{subject: r.subject, reason: fmt.Sprintf(format, args...)}
+	}
 }
 
-// plugin is a global plugin or one attached to an entity.
+// plugin is an enabled plugin.
 type plugin struct {
 	*object
 	name   string
 	config *object
-}
-
-// upstream lists the targets behind a service's host.
-type upstream struct {
-	*object
-	name    string
-	targets []*object
-}
-
-// file is a parsed Kong file.
-type file struct {
-	root *object
-	// old is true for formats before 3.0, which don't mark regular expressions with ~.
-	old       bool
-	services  []*service
-	routes    []*route
-	upstreams map[string]*upstream
-	plugins   []*plugin // global plugins
-	consumers []*consumer
-	groups    []*group
-	configs   map[string]any // from _plugin_configs
-	report    *report
-	// allKeyed is true if every route requires an API key. In that case, the shared field contains the global
-	// limits.
-	allKeyed bool
-	shared   []limit
-	// plans contains the consumer and group limits, and planOf maps each consumer to its plan.
-	plans  []plan
-	planOf map[*consumer]string
+	// services and routes, if not empty, restrict a plugin of a route, consumer or group further.
+	services []*service
+	routes   []*route
+	// effect caches the translation.
+	effect *effect
 }
 
 // read parses a Kong file.
-func read(text []byte, opts *Options, rep *report) (*file, error) {
+func read(text string, opts *Options) (*file, error) {
+	node, err := locate(text)
+	if err != nil {
+		return nil, err
+	}
 	var root map[string]any
-	var document yaml.Node
-	dec := yaml.NewDecoder(bytes.NewReader(text))
-	err := dec.Decode(&document)
-	if err == nil {
-		err = document.Decode(&root)
+	if err := node.Decode(&root); err != nil {
+		return nil, fmt.Errorf("is not valid YAML: %w", err)
 	}
-	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("is neither YAML nor JSON: %w", err)
-	}
-	var more any
-	if dec.Decode(&more); more != nil {
-		return nil, errors.New("has several YAML documents, and Kong reads one: join them with `deck file merge`")
-	}
-	validationErrors := changedTexts(&document)
-	validationErrors = validationErrors[:min(len(validationErrors), maxValidationErrors)]
-	f := &file{root: (&object{validationErrors: &validationErrors}).child("", root, nil), upstreams: map[string]*upstream{}, report: rep}
-	version := f.root.text("_format_version")
-	if version == "" {
-		return nil, errors.New("has no _format_version: it is not a file of Kong or decK. `deck gateway dump` writes one")
-	}
+	f := &file{opts: opts, report: newReport(), errors: respelled(node),
+		serviceIndex: index[*service]{}, routeIndex: index[*route]{}, consumerIndex: index[*consumer]{}, groupIndex: index[*group]{}}
+	f.errors = f.errors[:min(len(f.errors), maxErrors)]
+	f.root = f.object("the file", root, fileSchema, nil)
+	version := f.root.text(versionKey)
 	major, _, _ := strings.Cut(version, ".")
 	if !slices.Contains([]string{"1", "2", "3"}, major) {
-		return nil, fmt.Errorf("has the _format_version %s: 1.1 to 3.0 are known", version)
+		return nil, fmt.Errorf("has the _format_version %q, but only 1.1 to 3.0 are supported", version)
 	}
-	f.old = major != "3"
-	f.root.get("_transform")
-	defaults := f.root.inner("_info").inner("defaults")
-	of := func(entity string) map[string]any { m, _ := defaults.get(entity).(map[string]any); return m }
-	f.configs, _ = f.root.get("_plugin_configs").(map[string]any)
-
-	for _, o := range f.root.objects("upstreams", "upstream", of("upstream")) {
-		f.upstreams[o.text("name")] = &upstream{o, o.text("name"), o.objects("targets", "target", of("target"))}
-	}
-	for _, o := range f.root.objects("targets", "target", of("target")) {
-		if u := f.upstreams[o.reference("upstream")]; u != nil {
-			u.targets = append(u.targets, o)
-		}
-	}
-	for _, o := range f.root.objects("services", "service", of("service")) {
-		s := f.service(o)
-		f.services = append(f.services, s)
-		for _, r := range o.objects("routes", "route", of("route")) {
-			if r.text("name") == "" {
-				r.subject += " of " + o.subject
-			}
-			f.route(r, s, opts)
-		}
-	}
-	for _, o := range f.root.objects("routes", "route", of("route")) {
-		f.route(o, f.serviceOf(o.reference("service")), opts)
-	}
-	f.spread()
+	f.legacy = major != "3"
+	f.defaults, _ = mappingOf(f.root.get("_info.defaults"))
+	services := f.readRoutes()
 	f.readConsumers()
-	f.scoped(f.root.objects("plugins", "plugin", nil))
-	f.scoped(f.root.objects("consumer_group_plugins", "plugin", nil))
+	f.readPlugins(services)
+	if fields := f.root.review(); fields != "" {
+		for _, r := range f.routes {
+			r.close("the file's top level has %s, which is not converted and may restrict access. %s", fields, removeIt)
+		}
+	}
 	return f, nil
 }
 
-func (f *file) serviceOf(reference string) *service {
-	i := slices.IndexFunc(f.services, func(s *service) bool {
-		return reference != "" && (s.name == reference || textOf(s.members["id"]) == reference)
-	})
-	if i < 0 {
-		return nil
+// removeIt is the remedy for a field that can't be converted.
+const removeIt = "If you can do without it, remove it from the Kong file"
+
+func (f *file) readRoutes() (services []*service) {
+	upstreams, targets := index[*object]{}, map[*object][]*object{}
+	for _, u := range f.root.objects("upstreams", "upstream", upstreamSchema) {
+		upstreams.add(u, u)
+		targets[u] = u.objects("targets", "target", targetSchema)
 	}
-	return f.services[i]
+	for _, t := range f.root.objects("targets", "target", targetSchema) {
+		for _, u := range upstreams.find(t.get("upstream")) {
+			targets[u] = append(targets[u], t)
+		}
+	}
+	for _, o := range f.root.objects("services", "service", serviceSchema) {
+		s := newService(o, upstreams, targets)
+		services = append(services, s)
+		f.serviceIndex.add(o, s)
+		for _, r := range o.objects("routes", "route", routeSchema) {
+			f.addRoute(r, s)
+		}
+	}
+	for _, o := range f.root.objects("routes", "route", routeSchema) {
+		if owners := f.serviceIndex.find(o.get("service")); len(owners) == 1 {
+			f.addRoute(o, owners[0])
+		} else if r := f.addRoute(o, nil); o.has("service") {
+			r.close("the file has %d services named %s. Make it exactly one", len(owners), referenceOf(o.get("service")))
+		}
+	}
+	return services
 }
 
-// service reads a service. Its url field is shorthand for protocol, host, port and path.
-func (f *file) service(o *object) *service {
-	s := &service{object: o, name: o.text("name"), protocol: "http", host: o.text("host"), path: o.text("path"), port: 80}
-	if p := o.text("protocol"); p != "" {
-		s.protocol = p
+func (f *file) addRoute(o *object, s *service) *route {
+	r := &route{object: o, service: s, strip: o.flag("strip_path")}
+	f.routeIndex.add(o, r)
+	switch {
+	case s != nil && !s.flag("enabled"):
+		o.note(notes, "left out, because its service is disabled")
+	case o.has("protocols") && !speaks(o, httpProtocols...):
+		o.note(different, "left out, because Tollgate doesn't proxy %s", strings.Join(o.texts("protocols"), " or "))
+	default:
+		f.routes = append(f.routes, r)
 	}
-	if s.protocol == "https" || s.protocol == "grpcs" {
-		s.port = 443
+	if r.grpcOnly() && o.values["strip_path"] == nil {
+		r.strip = false // gRPC routes have another default
 	}
-	s.port = o.number("port", s.port)
+	if fields := o.review(); fields != "" {
+		r.close("%s is not converted and may restrict access. %s", fields, removeIt)
+	}
+	return r
+}
+
+var httpProtocols = []string{"http", "https", "grpc", "grpcs", "ws", "wss"}
+
+// speaks reports whether a route or plugin lists one of the protocols.
+func speaks(o *object, protocols ...string) bool {
+	return slices.ContainsFunc(o.texts("protocols"), func(p string) bool { return slices.Contains(protocols, p) })
+}
+
+func (r *route) grpcOnly() bool {
+	return speaks(r.object, "grpc", "grpcs") && !speaks(r.object, "http", "https")
+}
+
+func (r *route) httpsOnly() bool {
+	return r.has("protocols") && !speaks(r.object, "http", "grpc", "ws")
+}
+
+// schemes maps a service's protocol to a URL scheme and a native protocol.
+var schemes = map[string][2]string{
+	"http": {"http", ""}, "https": {"https", ""}, "ws": {"http", ""}, "wss": {"https", ""}, "grpc": {"http", "h2c"}, "grpcs": {"https", "h2"},
+}
+
+func newService(o *object, upstreams index[*object], targets map[*object][]*object) *service {
+	protocol, host, port, path := o.text("protocol"), o.text("host"), o.text("port"), o.text("path")
+	s := &service{object: o}
 	if text := o.text("url"); text != "" {
 		u, err := url.Parse(text)
 		if err != nil || u.Hostname() == "" {
-			s.rejection = fmt.Sprintf("the url of its service is %q, must be the URL of a backend", text)
-		} else {
-			s.protocol, s.host, s.path, s.port = u.Scheme, u.Hostname(), u.Path, 80
-			if u.Scheme == "https" || u.Scheme == "grpcs" {
-				s.port = 443
-			}
-			if port, err := strconv.Atoi(u.Port()); err == nil {
-				s.port = int64(port)
-			}
+			s.problem, u = fmt.Sprintf("the url of %s is not valid. Correct it", o.subject), &url.URL{}
 		}
+		protocol, host, path = u.Scheme, u.Hostname(), u.EscapedPath()
+		port = cmp.Or(u.Port(), map[string]string{"https": "443"}[protocol], "80")
 	}
-	if s.name == "" {
-		s.name = s.host
+	s.name, s.path = cmp.Or(o.text("name"), host), cmp.Or(path, "/")
+	scheme, known := schemes[protocol]
+	s.backend = backend{Protocol: scheme[1], Timeout: fmt.Sprintf("%dms", min(max(o.number("read_timeout"), 10), 3_600_000)), RewriteRedirects: new(false)}
+	addresses := o.texts("url", "host", "port", "path")
+	if list := upstreams[host]; len(list) > 0 {
+		s.balance(list[0], targets[list[0]], scheme[0])
+		for _, t := range targets[list[0]] {
+			addresses = append(addresses, t.text("target"))
+		}
+	} else {
+		s.backend.URL = origin(scheme[0], host, port)
 	}
-	s.slash = strings.HasSuffix(s.path, "/")
-	s.path = strings.TrimRight(s.path, "/")
-	o.known("enabled", "retries", "connect_timeout", "write_timeout", "read_timeout") // handled by reportService
-	switch {
-	case isReference(s.host) || isReference(o.text("url")):
-		s.rejection = "the address of its service is a reference to a value elsewhere: write the address into the file, or run `deck file render` with the variables"
-	case s.rejection != "":
-	case s.host == "":
-		s.rejection = "its service has no host"
-	case !slices.Contains([]string{"http", "https", "grpc", "grpcs"}, s.protocol):
-		s.rejection = fmt.Sprintf("it speaks %s: Tollgate forwards HTTP and gRPC", s.protocol)
+	switch i, fields := slices.IndexFunc(addresses, isPlaceholder), o.review(); {
+	case i >= 0:
+		s.problem = fmt.Sprintf("the backend's address %s is a placeholder: %s", addresses[i], fillIn)
+	case s.problem != "":
+	case host == "":
+		s.problem = o.subject + " has no host. Add one"
+	case !known:
+		s.problem = fmt.Sprintf("%s speaks %s, but Tollgate only proxies HTTP and gRPC", o.subject, protocol)
+	case fields != "":
+		s.problem = fmt.Sprintf("%s has %s, which is not converted and may restrict access. %s", o.subject, fields, removeIt)
+	case scheme[0] == "https" && o.text("tls_verify") != "true":
+		o.note(different, "the backend's certificate is verified; if you have your own CA, set --upstream-ca")
 	}
-	s.plugins = f.pluginsOf(o)
 	return s
 }
 
-// pathChars matches a literal path in formats before 3.0. Anything else is a regular expression.
-var pathChars = regexp.MustCompile(`^[a-zA-Z0-9.\-_~/%]*$`)
-
-// plainPath matches a path that can occur in a request. It excludes *, which suggests another gateway's pattern
-// syntax.
-var plainPath = regexp.MustCompile(`^([a-zA-Z0-9.\-_~/!$&'()+,;=:@]|%[0-9a-fA-F]{2})*$`)
-
-// emptyOrDots matches segments that Kong also rejects.
-var emptyOrDots = regexp.MustCompile(`//|/\.\.?(/|$)`)
-
-// route reads a route.
-func (f *file) route(o *object, s *service, opts *Options) {
-	r := &route{object: o, service: s, name: o.text("name"), hosts: o.texts("hosts"), strip: o.flag("strip_path", true), preserveHost: o.flag("preserve_host", false),
-		regexPriority: o.number("regex_priority", 0), created: o.number("created_at", 0), plugins: f.pluginsOf(o)}
-	f.routes = append(f.routes, r)
-	for _, m := range o.texts("methods") {
-		if m = strings.ToUpper(m); !slices.Contains(methods, m) {
-			f.report.add(missing, o.subject, "the method %s: endpoints have %s", m, strings.Join(methods, ", "))
-		}
-		r.methods = append(r.methods, m)
-	}
-	reject := func(format string, args ...any) {
-		if r.rejection == "" {
-			r.rejection = fmt.Sprintf(format, args...)
-		}
-	}
-	if s == nil {
-		reject("it has no service: Kong answers only with plugins there")
-	}
-	for _, text := range o.texts("paths") {
-		expression, isRegex := strings.CutPrefix(text, "~")
-		if f.old && !isRegex {
-			isRegex = !pathChars.MatchString(text)
-		}
-		p := path{text: text}
-		if isRegex {
-			var err error
-			if p.regex, err = regexp.Compile(expression); err != nil {
-				reject("the regular expression %s has parts that Go does not know: write the route with other paths", text)
-				expression, p.regex = widened(expression)
-			}
-			p.text = expression
-		}
-		switch {
-		case isReference(text):
-			reject("the path %s is a reference to a value elsewhere", text)
-		case !strings.HasPrefix(strings.TrimPrefix(p.text, "^"), "/"):
-			o.validationError("paths", text, "a path that begins with /, or with ~/ for a regular expression")
-		case !isRegex && emptyOrDots.MatchString(text):
-			o.validationError("paths", text, "a path without empty segments, . and ..")
-		case !isRegex && !plainPath.MatchString(text):
-			reject("no request has the path %s: a regular expression begins with ~", text)
-		}
-		r.paths = append(r.paths, p)
-	}
-	for _, field := range []string{"headers", "snis", "sources", "destinations", "expression"} {
-		if o.has(field) {
-			others := "" // other routes' paths stay open
-			if len(r.paths) == 0 {
-				others = ". Until then, other routes may take its requests"
-			}
-			reject("it selects requests by %s: Tollgate selects them by host, path and method. Give the route a host or a path of its own%s", field, others)
-		}
-	}
-	protocols := o.texts("protocols")
-	for _, p := range protocols {
-		if !slices.Contains([]string{"http", "https", "grpc", "grpcs", "ws", "wss"}, p) {
-			reject("it is for %s: Tollgate forwards HTTP and gRPC", p)
-		}
-	}
-	r.httpsOnly = len(protocols) > 0 && !slices.Contains(protocols, "http") && !slices.Contains(protocols, "grpc") && !slices.Contains(protocols, "ws")
-	if o.text("path_handling") == "v1" {
-		f.report.add(differs, o.subject, "path_handling is v1, which joins slashes in another way: the backend gets the path as with v0")
-	}
-	o.known("https_redirect_status_code", "request_buffering", "response_buffering")
-	f.locations(r, opts, reject)
+func origin(scheme, host, port string) string {
+	return scheme + "://" + strings.TrimSuffix(net.JoinHostPort(host, port), map[string]string{"http": ":80", "https": ":443"}[scheme])
 }
 
-// locations determines the hosts that serve a route.
-func (f *file) locations(r *route, opts *Options, reject func(string, ...any)) {
-	if len(r.hosts) == 0 {
-		if r.locations = opts.Hosts; len(r.locations) == 0 {
-			reject("it has no hosts, so Kong takes requests for any host: --host says where clients call")
-		} else {
-			f.report.add(differs, r.subject, "Kong takes requests for any host, Tollgate those for %s", strings.Join(opts.Hosts, ", "))
-		}
-		return
+// balance configures the backend from an upstream.
+func (s *service) balance(u *object, targets []*object, scheme string) {
+	const maxWeight = 1000
+	b, heaviest, fields := &s.backend, int64(maxWeight), u.review()
+	for _, t := range targets {
+		heaviest, fields = max(heaviest, t.number("weight")), cmp.Or(fields, t.review())
 	}
-	for _, h := range r.hosts {
-		host, port, err := net.SplitHostPort(h)
+	for _, t := range targets {
+		host, port, err := net.SplitHostPort(t.text("target"))
 		if err != nil {
-			host = h
-		} else {
-			f.report.add(differs, r.subject, "the host is compared without the port %s", port)
+			host, port = strings.Trim(t.text("target"), "[]"), "8000"
 		}
-		switch {
-		case isReference(h):
-			reject("the host %s is a reference to a value elsewhere", h)
-		case strings.Contains(strings.TrimPrefix(host, "*."), "*"):
-			reject("the host %s has its * at the end: name the hosts", h)
-		case strings.HasPrefix(host, "*."):
-			f.report.add(differs, r.subject, "%s matches one label, so not a.b%s", h, strings.TrimPrefix(host, "*"))
+		b.Targets = append(b.Targets, target{origin(scheme, host, port), (t.number("weight")*maxWeight + heaviest - 1) / heaviest})
+	}
+	switch on := u.text("hash_on"); {
+	case on == "header":
+		b.Balance, b.HashHeader = "hash", u.text("hash_on_header")
+	case on != "none":
+		if b.Balance = "hash"; on != "ip" {
+			u.note(different, "the target is chosen by the client's address rather than by %s", on)
 		}
-		r.locations = append(r.locations, strings.ToLower(host))
+	case u.text("algorithm") == "least-connections" || u.text("algorithm") == "latency":
+		b.Balance = "leastRequests"
+	default:
+		b.Balance = "roundRobin"
+	}
+	const active = "healthchecks.active."
+	if interval := u.number(active + "healthy.interval"); interval > 0 && u.text(active+"type") != "tcp" {
+		b.HealthCheck = &healthCheck{Path: cmp.Or(u.text(active+"http_path"), "/"),
+			Interval: seconds(min(interval, 3600)), Timeout: seconds(min(max(u.number(active+"timeout"), 1), 60))}
+		if b.Protocol != "" {
+			b.HealthCheck.Path, b.HealthCheck.GRPC = "", true
+		}
+	}
+	u.note(different, "Tollgate's own rules decide when a target is unhealthy, and Host is the target's address rather than the upstream's name")
+	if len(targets) == 0 {
+		s.problem = u.subject + " has no targets. Add one"
+	} else if fields != "" {
+		s.problem = fmt.Sprintf("%s has %s, which is not converted. %s", u.subject, fields, removeIt)
 	}
 }
 
-// spread extends each wildcard route to the matching hosts that other routes name explicitly.
-func (f *file) spread() {
-	var named []string
+func seconds(n int64) string { return strconv.FormatInt(n, 10) + "s" }
+
+// scope lists the entities that a plugin is attached to.
+type scope struct {
+	services  []*service
+	routes    []*route
+	consumers []*consumer
+	groups    []*group
+}
+
+// readPlugins attaches every plugin to its entities, whether it is nested in one or refers to it.
+func (f *file) readPlugins(services []*service) {
+	for _, s := range services {
+		f.attach(s.object, "plugins", scope{services: []*service{s}})
+	}
 	for _, r := range f.routes {
-		named = append(named, r.locations...)
+		f.attach(r.object, "plugins", scope{routes: []*route{r}})
 	}
-	for _, r := range f.routes {
-		for _, location := range slices.Clone(r.locations) {
-			below, wild := strings.CutPrefix(location, "*")
-			for _, host := range named {
-				if wild && !strings.HasPrefix(host, "*") && strings.HasSuffix(host, below) && !r.isAt(host) {
-					r.locations = append(r.locations, host)
-				}
+	for _, c := range f.consumers {
+		f.attach(c.object, "plugins", scope{consumers: []*consumer{c}})
+	}
+	for _, g := range f.groups {
+		f.attach(g.object, "plugins", scope{groups: []*group{g}})
+	}
+	f.attach(f.root, "plugins", scope{})
+	f.attach(f.root, "consumer_group_plugins", scope{})
+}
+
+func (f *file) attach(parent *object, list string, outer scope) {
+	shared, _ := mappingOf(f.root.get("_plugin_configs"))
+	for _, o := range parent.objects(list, "plugin", pluginSchema) {
+		in, owner, dangling := outer, parent.subject, false
+		refer := func(kind string, found int) {
+			if o.has(kind) {
+				owner, dangling = kind+" "+referenceOf(o.get(kind)), dangling || found == 0
 			}
 		}
-	}
-}
-
-// pluginsOf reads the plugins nested in an entity.
-func (f *file) pluginsOf(o *object) (list []*plugin) {
-	for _, p := range o.objects("plugins", "plugin", nil) {
-		if made := f.plugin(p, o.subject); made != nil {
-			list = append(list, made)
+		refer("service", resolve(&in.services, f.serviceIndex, o.get("service")))
+		refer("route", resolve(&in.routes, f.routeIndex, o.get("route")))
+		refer("consumer_group", resolve(&in.groups, f.groupIndex, o.get("consumer_group")))
+		refer("consumer", resolve(&in.consumers, f.consumerIndex, o.get("consumer")))
+		p := &plugin{object: o, name: o.text("name"), services: in.services, routes: in.routes}
+		if o.subject = "global plugin " + p.name; owner != f.root.subject {
+			o.subject = p.name + " on " + owner
 		}
-	}
-	return list
-}
-
-// plugin reads a plugin, or returns nil if it is disabled.
-func (f *file) plugin(o *object, owner string) *plugin {
-	p := &plugin{object: o, name: o.text("name")}
-	o.subject = strings.TrimSpace(owner + " " + p.name)
-	o.known("protocols", "run_on", "ordering")
-	if !o.flag("enabled", true) {
-		f.report.add(missing, o.subject, "the plugin is disabled")
-		return nil
-	}
-	defaults, _ := f.configs[o.text("_config")].(map[string]any)
-	p.config = o.child(o.subject, o.get("config"), defaults)
-	return p
-}
-
-// scoped attaches top-level plugins to the entities that they reference.
-func (f *file) scoped(list []*object) {
-	for _, o := range list {
-		routeName, serviceName, consumerName, groupName := o.reference("route"), o.reference("service"), o.reference("consumer"), o.reference("consumer_group")
-		owner := "global plugin"
+		defaults, ok := mappingOf(shared[o.text("_config")])
+		if o.has("_config") && (!ok || defaults == nil) {
+			o.invalid("_config", o.get("_config"), "a name in _plugin_configs")
+		}
+		p.config = f.object(o.subject, o.get("config"), configSchemas[p.name], defaults)
 		switch {
-		case consumerName != "":
-			owner = "consumer " + consumerName
-		case groupName != "":
-			owner = "consumer group " + groupName
-		case routeName != "":
-			owner = "route " + routeName
-		case serviceName != "":
-			owner = "service " + serviceName
-		}
-		p := f.plugin(o, owner)
-		if p == nil {
-			continue
-		}
-		if only := or(routeName, serviceName); only != "" && consumerName+groupName != "" {
-			f.report.add(differs, p.subject, "the plugin is for all requests of these consumers, not only for those to %s", only)
-		}
-		found := false
-		switch {
-		case consumerName != "":
-			for _, c := range f.consumers {
-				if c.is(consumerName) {
-					c.plugins, found = append(c.plugins, p), true
-				}
-			}
-		case groupName != "":
-			for _, g := range f.groups {
-				if g.is(groupName) {
-					g.plugins, found = append(g.plugins, p), true
-				}
-			}
-		case routeName != "":
-			for _, r := range f.routes {
-				if r.name == routeName || textOf(r.members["id"]) == routeName {
-					r.plugins, found = append(r.plugins, p), true
-				}
-			}
-		case serviceName != "":
-			if s := f.serviceOf(serviceName); s != nil {
-				s.plugins, found = append(s.plugins, p), true
-			}
+		case dangling:
+			o.note(different, "left out, because the file doesn't contain the entity that it is attached to")
+		case !o.flag("enabled") || o.has("protocols") && !speaks(o, httpProtocols...):
+			o.note(notes, "left out, because it is disabled or is for other protocols")
+		case slices.Contains(f.opts.Without, p.name):
+			o.note(different, "left out because of --without")
 		default:
-			f.plugins, found = append(f.plugins, p), true
+			f.place(p, in)
 		}
-		if !found {
-			f.report.add(missing, p.subject, "the file does not have the entity that the plugin is for")
+	}
+}
+
+// resolve narrows a scope to the entities that a reference names, and returns how many there are.
+func resolve[T comparable](list *[]T, ix index[T], reference any) int {
+	found := ix.find(reference)
+	if len(found) > 0 {
+		*list = found
+	}
+	return len(found)
+}
+
+// place adds a plugin to the most specific entities in its scope.
+func (f *file) place(p *plugin, in scope) {
+	switch {
+	case in.consumers != nil:
+		for _, c := range in.consumers {
+			c.plugins = append(c.plugins, p)
 		}
+	case in.groups != nil:
+		for _, g := range in.groups {
+			g.plugins = append(g.plugins, p)
+		}
+	case in.routes != nil:
+		for _, r := range in.routes {
+			if in.services == nil || slices.Contains(in.services, r.service) {
+				r.plugins = append(r.plugins, p)
+			}
+		}
+	case in.services != nil:
+		for _, s := range in.services {
+			s.plugins = append(s.plugins, p)
+		}
+	default:
+		f.global = append(f.global, p)
 	}
 }

@@ -8,243 +8,214 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"go.yaml.in/yaml/v3"
 )
 
-// object is a mapping in a Kong file. It tracks which fields were read, so that the report can list the rest.
+// object is a mapping in a Kong file, together with its schema.
 type object struct {
-	members map[string]any
-	// defaults supplies missing fields, as in decK.
-	defaults map[string]any
-	read     map[string]bool
+	file   *file
+	values map[string]any
+	schema schema
 	// subject names the object in the report.
 	subject string
-	// validationErrors is shared by the whole file, and lists values that Kong would also reject.
-	validationErrors *[]string
 }
 
-// child returns a nested object.
-func (o *object) child(subject string, v any, defaults map[string]any) *object {
-	made := &object{defaults: defaults, read: map[string]bool{}, subject: subject, validationErrors: o.validationErrors}
-	switch v := v.(type) {
-	case nil:
-	case map[string]any:
-		made.members = v
-	case map[any]any: // some keys are numbers
-		made.members = map[string]any{}
-		for name, member := range v {
-			made.members[textOf(name)] = member
+// object wraps a decoded value. The defaults are decK's, and take precedence over the schema's.
+func (f *file) object(subject string, v any, s schema, defaults map[string]any) *object {
+	o := &object{file: f, schema: s, subject: subject, values: map[string]any{}}
+	maps.Copy(o.values, defaults)
+	values, ok := mappingOf(v)
+	if !ok {
+		o.invalid("", v, "a mapping")
+	}
+	for name, value := range values {
+		if value != nil {
+			o.values[name] = value
 		}
-	default:
-		made.validationError("", v, "an object with fields")
 	}
-	return made
+	return o
 }
 
-// maxValidationErrors is the maximum number of errors reported.
-const maxValidationErrors = 20
-
-// validationError records a value that Kong would also reject. Substituting a default could leave a route
-// unprotected.
-func (o *object) validationError(member string, v any, want string) {
-	text := strings.Join(strings.Fields(fmt.Sprintf("%s %s", o.subject, member)), " ") + fmt.Sprintf(": is %.60q, must be %s", textOf(v), want)
-	if isReference(textOf(v)) {
-		text += ". Write the value into the file, or run `deck file render` with the variables"
+func mappingOf(v any) (values map[string]any, ok bool) {
+	switch v := v.(type) {
+	case map[string]any:
+		return v, true
+	case map[any]any: // some keys are numbers
+		values = map[string]any{}
+		for name, value := range v {
+			values[textOf(name)] = value
+		}
+		return values, true
 	}
-	if len(*o.validationErrors) < maxValidationErrors && !slices.Contains(*o.validationErrors, text) {
-		*o.validationErrors = append(*o.validationErrors, text)
+	return nil, v == nil
+}
+
+// maxErrors is the number of invalid values that are reported.
+const maxErrors = 20
+
+// invalid records a value that Kong would reject too. Substituting a default could leave a route unprotected.
+func (o *object) invalid(name string, v any, want string) {
+	text := fmt.Sprintf("%s: must be %s, got %.60q", strings.TrimSpace(o.subject+" "+name), want, textOf(v))
+	if isPlaceholder(textOf(v)) {
+		text += "; " + fillIn
+	}
+	if list := &o.file.errors; len(*list) < maxErrors && !slices.Contains(*list, text) {
+		*list = append(*list, text)
 	}
 }
 
-// get returns a field or its default, or nil.
+// review checks every field against the schema. It reports the values that are lost, and returns the names of
+// those that might restrict access, or "" if there are none.
+func (o *object) review() string {
+	return strings.Join(o.reviewFields("", o.values), ", ")
+}
+
+func (o *object) reviewFields(prefix string, values map[string]any) (restricting []string) {
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		v := values[name]
+		f, known := o.schema[prefix+name]
+		record, isRecord := mappingOf(v)
+		switch {
+		case isEmpty(v), known && textOf(v) == f.initial:
+		case !known && isRecord:
+			restricting = append(restricting, o.reviewFields(prefix+name+".", record)...)
+		case f.treatment == restricts:
+			restricting = append(restricting, prefix+name)
+		case f.treatment == differs:
+			o.note(different, "%s%s is not converted: %s", prefix, name, f.note)
+		}
+	}
+	return restricting
+}
+
+func (o *object) note(s section, format string, args ...any) {
+	o.file.report.add(s, o.subject, format, args...)
+}
+
+// get returns a field, Kong's default for it, or nil. A dotted name reaches into a record.
 func (o *object) get(name string) any {
-	o.read[name] = true
-	if v, ok := o.members[name]; ok && v != nil {
-		return v
+	var v any = o.values
+	for part := range strings.SplitSeq(name, ".") {
+		record, ok := mappingOf(v)
+		if !ok {
+			o.invalid(name, v, "inside a mapping")
+		}
+		v = record[part]
 	}
-	return o.defaults[name]
+	if initial := o.schema[name].initial; v == nil && initial != "" {
+		return initial
+	}
+	return v
 }
 
-// has reports whether a field is set to something other than an empty or false value.
 func (o *object) has(name string) bool { return !isEmpty(o.get(name)) }
 
 func isEmpty(v any) bool {
-	switch v := v.(type) {
-	case nil:
-		return true
-	case string:
-		return v == ""
-	case bool:
-		return !v
-	case []any:
-		return len(v) == 0
-	case map[string]any:
-		for _, member := range v {
-			if !isEmpty(member) {
-				return false
-			}
-		}
-		return true
-	}
-	return false
+	list, isList := v.([]any)
+	record, isRecord := mappingOf(v)
+	return v == "" || isList && len(list) == 0 || isRecord && len(record) == 0
 }
 
 func (o *object) text(name string) string { return textOf(o.get(name)) }
 
 func textOf(v any) string {
-	if v == nil {
+	switch v := v.(type) {
+	case nil:
 		return ""
-	}
-	if f, ok := v.(float64); ok && f == float64(int64(f)) {
-		return fmt.Sprint(int64(f))
+	case float64:
+		return strconv.FormatFloat(v, 'f', -1, 64)
 	}
 	return fmt.Sprint(v)
 }
 
-// number returns an integer field, or the given default if the field is missing.
-func (o *object) number(name string, otherwise int64) int64 {
-	v := o.get(name)
-	if v == nil {
-		return otherwise
+// number returns a field's integer part, or 0 if the field is missing.
+func (o *object) number(name string) int64 { return o.numberIn(name, o.get(name)) }
+
+// numberIn also accepts a string, which is what variables expand to.
+func (o *object) numberIn(name string, v any) int64 {
+	n, err := strconv.ParseFloat(textOf(v), 64)
+	if v != nil && (err != nil || math.IsNaN(n)) {
+		o.invalid(name, v, "a number")
+		return 0
 	}
-	n, ok := numberOf(v)
-	if !ok {
-		o.validationError(name, v, "a number")
-		return otherwise
-	}
-	return n
+	return int64(max(-1<<53, min(n, 1<<53)))
 }
 
-// numberOf parses a number. It also accepts strings, which is what variables expand to.
-func numberOf(v any) (n int64, ok bool) {
-	switch v := v.(type) {
-	case int:
-		return int64(v), true
-	case int64:
-		return v, true
-	case uint64:
-		return math.MaxInt64, true
-	case float64:
-		return int64(v), true
-	case string:
-		n, err := strconv.ParseInt(v, 10, 64)
-		return n, err == nil
+func (o *object) flag(name string) bool {
+	text := o.text(name)
+	if text != "true" && text != "false" {
+		o.invalid(name, text, "true or false")
 	}
-	return 0, false
+	return text == "true"
 }
 
-// flag returns a boolean field, or the given default if the field is missing.
-func (o *object) flag(name string, otherwise bool) bool {
-	switch v := o.get(name); v {
-	case nil:
-		return otherwise
-	case true, "true":
-		return true
-	case false, "false":
-		return false
-	default:
-		o.validationError(name, v, "true or false")
-		return otherwise
-	}
-}
-
-// list returns a field as a list, wrapping a single value.
+// list returns a field as a list, wrapping a single value. Lua writes an empty list as {}.
 func (o *object) list(name string) []any {
-	switch v := o.get(name).(type) {
-	case nil:
-		return nil
-	case []any:
-		return v
-	default:
-		return []any{v}
+	v := o.get(name)
+	if list, ok := v.([]any); ok || isEmpty(v) {
+		return list
 	}
+	return []any{v}
 }
 
-func (o *object) texts(name string) (list []string) {
-	for _, v := range o.list(name) {
-		list = append(list, textOf(v))
-	}
-	return list
-}
-
-// inner returns a nested object, which tracks its own unread fields.
-func (o *object) inner(name string) *object {
-	return o.child(o.subject+"."+name, o.get(name), nil)
-}
-
-// objects returns a field that is a list of objects.
-func (o *object) objects(name, what string, defaults map[string]any) (list []*object) {
-	for i, v := range o.list(name) {
-		list = append(list, o.child(nameOf(what, i, v), v, defaults))
-	}
-	return list
-}
-
-// nameOf returns an entity's name for the report.
-func nameOf(what string, i int, v any) string {
-	members, _ := v.(map[string]any)
-	for _, field := range []string{"name", "username", "custom_id", "id"} {
-		if name := textOf(members[field]); name != "" {
-			return what + " " + name
-		}
-	}
-	return fmt.Sprintf("%s %d", what, i+1)
-}
-
-// known marks fields as read, which keeps them out of the report.
-func (o *object) known(names ...string) {
+func (o *object) texts(names ...string) (list []string) {
 	for _, name := range names {
-		o.get(name)
+		for _, v := range o.list(name) {
+			list = append(list, textOf(v))
+		}
 	}
+	return list
 }
 
-// reference returns the name or ID of a referenced entity, written as {name: x}, {id: x} or just x.
-func (o *object) reference(name string) string { return referenceOf(o.get(name)) }
+// objects returns a field that is a list of entities of the given kind.
+func (o *object) objects(name, kind string, s schema) (list []*object) {
+	defaults, _ := mappingOf(o.file.defaults[kind])
+	for i, v := range o.list(name) {
+		subject := fmt.Sprintf("%s %d", kind, i+1)
+		if _, ok := mappingOf(v); ok && referenceOf(v) != "" {
+			subject = kind + " " + referenceOf(v)
+		} else if o != o.file.root {
+			subject += " of " + o.subject
+		}
+		list = append(list, o.file.object(subject, v, s, defaults))
+	}
+	return list
+}
 
+// identifiers lists the fields by which other entities can refer to an entity.
+var identifiers = []string{"name", "username", "custom_id", "id"}
+
+// referenceOf returns the name or ID of an entity, which is written as {name: x}, {id: x} or just x.
 func referenceOf(v any) string {
-	if members, ok := v.(map[string]any); ok {
-		for _, field := range []string{"name", "username", "custom_id", "id"} {
-			if text := textOf(members[field]); text != "" {
-				return text
-			}
-		}
-		return ""
+	values, ok := mappingOf(v)
+	if !ok {
+		return textOf(v)
 	}
-	return textOf(v)
-}
-
-// bookkeeping lists the fields that don't affect requests.
-var bookkeeping = []string{"id", "name", "tags", "created_at", "updated_at", "ws_id", "instance_name"}
-
-// unread returns the non-empty fields that were never read.
-func (o *object) unread() (list []string) {
-	for _, name := range slices.Sorted(maps.Keys(o.members)) {
-		if !o.read[name] && !slices.Contains(bookkeeping, name) && !strings.HasPrefix(name, "_") && !isEmpty(o.members[name]) {
-			list = append(list, name)
+	for _, name := range identifiers {
+		if text := textOf(values[name]); text != "" {
+			return text
 		}
 	}
-	return list
+	return ""
 }
 
-var references = regexp.MustCompile(`\$\{\{.*\}\}|\{vault://|^\$[A-Z_][A-Z0-9_]*$|[ /@]\$[A-Z_][A-Z0-9_]+\b|\$\{[A-Za-z_][A-Za-z0-9_]*\}`)
+// index finds entities by any of their identifiers. A name that is ambiguous finds all that have it.
+type index[T comparable] map[string][]T
 
-// isReference reports whether text refers to an external value, such as a variable.
-func isReference(text string) bool { return references.MatchString(strings.TrimSpace(text)) }
-
-// credentials lists the consumer fields that must be preserved exactly.
-var credentials = []string{"key", "secret", "username", "custom_id", "group"}
-
-// changedTexts finds credentials such as 0123 or 0x1F, which change their spelling when YAML parses them as
-// numbers. Parsers disagree on these values, so we cannot know which key Kong accepts.
-func changedTexts(n *yaml.Node) (list []string) {
-	for i, member := range n.Content {
-		if n.Kind == yaml.MappingNode && i%2 == 1 && slices.Contains(credentials, n.Content[i-1].Value) && (member.Tag == "!!int" || member.Tag == "!!float") {
-			if whole, err := strconv.ParseInt(member.Value, 10, 64); err != nil || strconv.FormatInt(whole, 10) != member.Value {
-				list = append(list, fmt.Sprintf("line %d: %s is a number for YAML, which changes its text: write the value that Kong has in quotation marks", member.Line, n.Content[i-1].Value))
-			}
+func (ix index[T]) add(o *object, entity T) {
+	for _, name := range identifiers {
+		if id := textOf(o.values[name]); id != "" && !slices.Contains(ix[id], entity) {
+			ix[id] = append(ix[id], entity)
 		}
-		list = append(list, changedTexts(member)...)
 	}
-	return list
 }
+
+func (ix index[T]) find(reference any) []T { return ix[referenceOf(reference)] }
+
+// placeholders matches variables, vault references, templates and text such as <HOST>.
+var placeholders = regexp.MustCompile(`\{\{.*\}\}|\{vault://|^\$[A-Z_][A-Z0-9_]*$|[ /@]\$[A-Z_][A-Z0-9_]+\b|\$\{[A-Za-z_][^}]*\}|(^|[^?P])<[A-Za-z_][\w .-]*>`)
+
+// isPlaceholder reports whether text stands in for a value that is not in the file.
+func isPlaceholder(text string) bool { return placeholders.MatchString(strings.TrimSpace(text)) }
+
+// fillIn is the remedy for a placeholder.
+const fillIn = "write the real value into the file, or expand its variables with `deck file render`"

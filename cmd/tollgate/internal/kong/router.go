@@ -1,347 +1,353 @@
 package kong
 
 import (
+	"cmp"
 	"fmt"
-	"math/bits"
+	"net"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
-
-	endpoints "github.com/tollgate/tollgate/proxy/route"
 )
 
-// routePath is a Kong route with one of its paths. Kong matches each path separately.
-type routePath struct {
+// This file is the model of Kong's router. It follows kong/router/transform.lua for Kong 3, and
+// kong/router/traditional.lua for Kong 2. It only sees a request's host, method and path, so where Kong looks at
+// more, or its choice is unspecified, the model names every route that might win.
+
+// methods lists the methods that a native route can name.
+var methods = []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}
+
+// matcher is one way to reach a route: one of its paths, or one branch of its expression.
+type matcher struct {
 	route *route
-	// path is the prefix to match, and an empty one matches everything. If regex is set, it is used instead.
-	path  string
-	regex *regexp.Regexp
+	// hosts and methods are empty if they match everything. A host may begin or end with *.
+	hosts, methods []string
+	path           *pathMatcher
+	// condition, if set, names something else that the request must satisfy.
+	condition string
+	// rank is Kong's priority. The highest wins.
+	rank [6]int64
 }
 
-// attribute is a request property that a route matches on. Larger values take precedence.
-type attribute uint
+// certainty says whether a matcher accepts a request.
+type certainty uint8
 
 const (
-	byMethod attribute = 1 << iota
-	byPath
-	byHost
+	no certainty = iota
+	maybe
+	// onPort means that the request must name a port in its Host header, which any client can do.
+	onPort
+	yes
 )
 
-// router reproduces Kong's route selection, in which the route that matches on the most attributes wins. See
-// https://developer.konghq.com/gateway/traffic-control/routing.
-type router []*routePath
+// anyHost stands for the hosts that no route names.
+const anyHost = ""
 
-func newRouter(routes []*route) router {
-	var list router
-	for _, r := range routes {
-		if len(r.paths) == 0 {
-			list = append(list, &routePath{route: r})
+// onHost matches a host, a wildcard that stands for one label, or anyHost.
+func (m *matcher) onHost(host string) (c certainty) {
+	if len(m.hosts) == 0 {
+		return yes
+	}
+	for _, h := range m.hosts {
+		name, matched := withoutPort(h), yes
+		if name != h {
+			matched = onPort
 		}
-		for _, p := range r.paths {
-			if p.regex != nil || plainPath.MatchString(p.text) {
-				list = append(list, &routePath{r, p.text, p.regex})
-			}
+		suffix, leading := strings.CutPrefix(name, "*")
+		prefix, trailing := strings.CutSuffix(name, "*")
+		switch {
+		case name == host, leading && strings.HasSuffix(host, suffix), trailing && strings.HasPrefix(host, prefix):
+			c = max(c, matched)
+		case host == anyHost && (leading || trailing), trailing && strings.HasPrefix(host, "*"), isPlaceholder(h):
+			c = max(c, maybe)
 		}
 	}
-	slices.SortStableFunc(list, compareRules)
+	return c
+}
+
+func withoutPort(host string) string {
+	if name, _, err := net.SplitHostPort(host); err == nil {
+		return name
+	}
+	return host
+}
+
+// mountable reports whether a native URL can have this host.
+func mountable(host string) bool {
+	return host != "" && !strings.Contains(strings.TrimPrefix(host, "*."), "*") && !isPlaceholder(host)
+}
+
+// legacyLiteral matches the paths that formats before 3.0 don't treat as regular expressions.
+var legacyLiteral = regexp.MustCompile(`^[a-zA-Z0-9.\-_~/%]*$`)
+
+func (f *file) matchersOf(r *route) (list []*matcher) {
+	if r.has("expression") {
+		return parseExpression(expressionToken.FindAllString(r.text("expression"), -1), matcher{route: r, rank: [6]int64{1, r.number("priority")}})
+	}
+	common := matcher{route: r}
+	for _, h := range r.texts("hosts") {
+		if common.hosts = append(common.hosts, strings.ToLower(h)); isPlaceholder(h) {
+			r.close("its host %s is a placeholder: %s", h, fillIn)
+			common.hosts[len(common.hosts)-1] = h
+		}
+	}
+	for _, m := range r.texts("methods") {
+		if common.methods = append(common.methods, strings.ToUpper(m)); isPlaceholder(m) {
+			r.invalid("methods", m, "an HTTP method")
+		}
+	}
+	for _, name := range []string{"headers", "snis", "sources", "destinations"} {
+		if r.has(name) {
+			common.condition = name
+		}
+	}
+	paths := r.texts("paths")
+	if len(paths) == 0 {
+		paths = []string{""}
+	}
+	for _, text := range paths {
+		m := common
+		expr, isRegex := strings.CutPrefix(text, "~")
+		isRegex = isRegex || f.legacy && !legacyLiteral.MatchString(text)
+		switch {
+		case isPlaceholder(text):
+			r.close("its path %s is a placeholder: %s", text, fillIn)
+			m.path = unknownPath(text[:placeholders.FindStringIndex(strings.TrimSpace(text))[0]])
+		case text != "" && !isRegex && text[0] != '/':
+			r.invalid("paths", text, "a path that begins with /, or with ~ for a regular expression")
+			continue
+		case !isRegex && emptyOrDots.MatchString(text):
+			r.invalid("paths", text, "a path without empty, . or .. segments")
+			continue
+		case isRegex:
+			m.path = regexPath(expr, !f.legacy)
+		default:
+			if m.path = prefixPath(text); strings.ContainsAny(text, "*{") {
+				r.note(notes, "the path %s matches only itself, as in Kong, because it doesn't begin with ~", text)
+			}
+		}
+		m.rank = f.rank(r, text, isRegex)
+		list = append(list, &m)
+	}
 	return list
 }
 
-func (r *routePath) asks() (a attribute) {
-	if len(r.route.hosts) > 0 {
-		a |= byHost
+var emptyOrDots = regexp.MustCompile(`//|/\.\.?(/|$)`)
+
+func (f *file) rank(r *route, path string, isRegex bool) [6]int64 {
+	bit := func(b bool) int64 { return map[bool]int64{true: 1}[b] }
+	var weight, category int64
+	for _, name := range []string{"hosts", "headers", "paths", "methods", "snis", "sources", "destinations"} {
+		weight, category = weight+bit(r.has(name)), category<<1|bit(r.has(name))
 	}
-	if r.path != "" {
-		a |= byPath
+	wildcards := slices.DeleteFunc(r.texts("hosts"), func(h string) bool { return !strings.Contains(h, "*") })
+	plainHosts := bit(r.get("hosts") != nil && len(wildcards) == 0)
+	headers, _ := mappingOf(r.get("headers"))
+	specificity := int64(len(path))
+	if isRegex {
+		specificity = r.number("regex_priority")
 	}
-	if len(r.route.methods) > 0 {
-		a |= byMethod
+	if !f.legacy {
+		return [6]int64{0, weight, plainHosts, int64(len(headers)), bit(isRegex), specificity}
 	}
-	return a
+	wildcardPort := bit(slices.ContainsFunc(wildcards, func(h string) bool { return withoutPort(h) != h }))
+	return [6]int64{0, weight<<8 | category, wildcardPort<<2 | plainHosts<<1 | bit(isRegex), int64(len(headers)), specificity, -r.number("created_at")}
 }
 
-// compareRules returns a negative number if a takes precedence over b.
-func compareRules(a, b *routePath) int {
-	prefer := func(first, second bool) int {
-		switch {
-		case first == second:
-			return 0
-		case first:
-			return -1
-		}
-		return 1
-	}
-	x, y := a.asks(), b.asks()
-	if n := bits.OnesCount(uint(y)) - bits.OnesCount(uint(x)); n != 0 {
-		return n
-	}
-	if x != y {
-		return int(y) - int(x)
-	}
-	if n := prefer(!a.route.wildcard(), !b.route.wildcard()); n != 0 {
-		return n
-	}
-	if n := prefer(a.regex != nil, b.regex != nil); n != 0 {
-		return n
-	}
-	if n := b.route.regexPriority - a.route.regexPriority; a.regex != nil && n != 0 {
-		return int(n)
-	}
-	if n := len(b.path) - len(a.path); n != 0 {
-		return n
-	}
-	if a.route.created != 0 && b.route.created != 0 {
-		return int(a.route.created - b.route.created)
-	}
-	return 0
+// router finds matchers by host and by the literal text with which their paths begin.
+type router struct {
+	all    []*matcher
+	legacy bool
+	index  map[[2]string][]*matcher
 }
 
-// find returns the route path that matches a request, or nil. host must be one of the converted hosts.
-func (list router) find(host, path, method string) *routePath {
-	for _, r := range list {
-		if r.route.isAt(host) && r.matches(path) && r.route.takes(method) {
-			return r
-		}
-	}
-	return nil
-}
+// These keys of the index find all matchers with a leading wildcard, and those with any text.
+const someWildcard, someText = "*", "\x00"
 
-// preferred returns the route path that Kong would choose for requests to an endpoint that was converted from a
-// regular expression.
-func (list router) preferred(r *routePath, at location, pattern, method string) *routePath {
-	compiled, err := endpoints.Compile(pattern)
-	if err != nil {
-		return r // the spec will fail validation anyway
-	}
-	path := at.prefix + compiled.Sample()
-	for _, other := range list {
-		// A longer path gets its own location.
-		if other.route.isAt(at.host) && other.route.takes(method) && other.matches(path) && (other.regex != nil || strings.HasPrefix(at.prefix+"/", other.path)) {
-			return other
-		}
-		if other == r {
-			break
+func (f *file) newRouter() *router {
+	r := &router{legacy: f.legacy, index: map[[2]string][]*matcher{}}
+	for _, route := range f.routes {
+		for _, m := range f.matchersOf(route) {
+			r.all = append(r.all, m)
+			var keys set
+			for _, h := range m.hosts {
+				if h = withoutPort(h); mountable(h) && h[0] == '*' {
+					keys.add(someWildcard)
+				}
+				keys.add(h)
+			}
+			if len(m.hosts) == 0 || slices.ContainsFunc(keys.items, func(h string) bool { return h != someWildcard && !mountable(h) }) {
+				keys.items = []string{anyHost}
+			}
+			for _, k := range keys.items {
+				for _, key := range [][2]string{{k, m.path.literal}, {k, someText}} {
+					r.index[key] = append(r.index[key], m)
+				}
+			}
 		}
 	}
 	return r
 }
 
-// withoutExpressions returns the route paths that are not regular expressions.
-func (list router) withoutExpressions() router {
-	return slices.DeleteFunc(slices.Clone(list), func(r *routePath) bool { return r.regex != nil })
-}
-
-func (r *routePath) matches(path string) bool {
-	if r.regex != nil {
-		at := r.regex.FindStringIndex(path)
-		return at != nil && at[0] == 0
-	}
-	return strings.HasPrefix(path, r.path)
-}
-
-// methods is what a route without a method list accepts after conversion.
-var methods = []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}
-
-func (r *route) takes(method string) bool {
-	return len(r.methods) == 0 || slices.Contains(r.methods, method)
-}
-
-// isAt reports whether the route is served at host.
-func (r *route) isAt(host string) bool { return slices.Contains(r.locations, host) }
-
-func (r *route) wildcard() bool {
-	return slices.ContainsFunc(r.hosts, func(h string) bool { return strings.Contains(h, "*") })
-}
-
-// Kong matches a regular expression against the start of the whole path, whereas Tollgate matches segment by
-// segment. Only expressions that can be split into segments have an equivalent.
-
-// pattern is a regular expression converted to an endpoint. The prefix field contains the leading literal
-// segments, and is either empty or starts with a slash. The rest field is the endpoint pattern below the
-// prefix, and the behind field is the expression without the prefix.
-type pattern struct {
-	prefix, rest, behind string
-	// whole is true if the prefix itself also matches.
-	whole bool
-}
-
-var (
-	escaped = regexp.MustCompile(`\\([^a-zA-Z0-9])`)
-	classes = regexp.MustCompile(`\[(?:[^\]\\]|\\.)+\]`)
-	// crossing matches constructs outside character classes that can match a slash.
-	crossing = regexp.MustCompile(`\\[SWDpP]|\.|/`)
-	// anything matches a final segment that accepts the rest of the path.
-	anything = regexp.MustCompile(`^\(?(\?:|\?P?<\w+>)?\.[*+]\)?$`)
-	special  = regexp.MustCompile(`[\\()\[\]{}*+?.|^$]`)
-)
-
-// patternOf converts a regular expression. If there is no exact equivalent, it returns a broader pattern and
-// false.
-func patternOf(expression string) (p pattern, ok bool) {
-	text := strings.TrimPrefix(expression, "^")
-	text, exact := strings.CutSuffix(text, "$")
-	text = strings.NewReplacer(`\\`, `\\`, `\/`, "/").Replace(text) // a slash needs no escaping
-	if !strings.HasPrefix(text, "/") {
-		return pattern{rest: "/**"}, false
-	}
-	segments := split(text[1:])
-	literal := true
-	for i, segment := range segments {
-		last := i == len(segments)-1
-		plain := escaped.ReplaceAllString(segment, "$1")
-		isPlain := !special.MatchString(escaped.ReplaceAllString(segment, ""))
-		switch {
-		case isPlain && literal && !last:
-			p.prefix += "/" + plain
-			continue
-		case last && anything.MatchString(segment):
-			p.rest += "/**"
-		case isPlain && (!last || exact):
-			p.rest += "/" + plain
-		case isPlain && segment == "":
-			p.rest += "/**"
-		case isPlain:
-			p.rest += "/" + plain + "*/**"
-		case crossesSlash(segment):
-			p.rest += "/**"
-			return p, false
-		default:
-			tail := ""
-			if last && !exact {
-				tail = ".*"
-			}
-			p.rest += fmt.Sprintf("/{p%d:%s%s}", i+1, ofSegment(segment), tail)
-			if last && !exact {
-				p.rest += "/**"
-			}
+// collect returns the matchers in the given lists that might accept a host, by descending rank.
+func collect(host string, lists ...[]*matcher) (found []*matcher) {
+	seen := map[*matcher]bool{}
+	for _, m := range slices.Concat(lists...) {
+		if !seen[m] && m.onHost(host) != no {
+			seen[m], found = true, append(found, m)
 		}
-		if literal {
-			p.behind = "/" + strings.Join(segments[i:], "/")
-		}
-		literal = false
 	}
-	return p, true
+	slices.SortStableFunc(found, func(a, b *matcher) int { return slices.Compare(b.rank[:], a.rank[:]) })
+	return found
 }
 
-var groups = regexp.MustCompile(`\([^()]*\)`)
-
-// widened truncates an unsupported expression until Go can compile it. The result matches everything that the
-// full expression does.
-func widened(expression string) (string, *regexp.Regexp) {
-	outside := expression
-	for groups.MatchString(outside) {
-		outside = groups.ReplaceAllString(outside, "")
+// lookup returns the matchers that might accept a host, and whose literal text is one of the given strings.
+func (r *router) lookup(host string, texts ...string) []*matcher {
+	keys := []string{anyHost, cmp.Or(host, someWildcard)}
+	for i, c := range host {
+		if c == '.' {
+			keys = append(keys, "*"+host[i:])
+		}
 	}
-	for i := len(expression) - 1; i > 0 && !strings.Contains(outside, "|"); i-- {
-		if expression[i] == '/' || expression[i] == '(' {
-			if made, err := regexp.Compile(expression[:i]); err == nil {
-				return expression[:i], made
+	var lists [][]*matcher
+	for _, k := range keys {
+		for _, text := range texts {
+			if list := r.index[[2]string{k, text}]; list != nil {
+				lists = append(lists, list)
 			}
 		}
 	}
-	return "/", regexp.MustCompile("/")
+	return collect(host, lists...)
 }
 
-// below returns the part of the pattern that applies under the given prefix. For example, /{p1:\w+}/admin also
-// applies under /orders. It returns false if the pattern cannot match there.
-func (p pattern) below(prefix string) (part pattern, ok bool) {
-	more, ok := strings.CutPrefix(prefix+"/", p.prefix+"/")
-	if !ok {
-		return p, false
+// along returns the matchers for a host whose literal text is a prefix of path.
+func (r *router) along(host, path string) []*matcher {
+	prefixes := make([]string, len(path)+1)
+	for n := range prefixes {
+		prefixes[n] = path[:n]
 	}
-	rest, behind := split(p.rest), split(p.behind)
-	for _, segment := range strings.Split(strings.TrimSuffix(more, "/"), "/") {
-		if segment == "" {
-			continue
+	return r.lookup(host, prefixes...)
+}
+
+// hit is a matcher that might accept a host and path.
+type hit struct {
+	*matcher
+	certainty certainty
+	// matched is the length of the path's matching part, and upstream is the path that the backend would get.
+	matched  int
+	upstream string
+}
+
+// hits returns the matchers that might accept a host and a normalized path, by descending rank.
+func (r *router) hits(host, path string) (list []hit) {
+	for _, m := range r.along(host, path) {
+		c := m.onHost(host)
+		if m.condition != "" || m.path.unsupported != "" {
+			c = maybe
 		}
-		if len(rest) < 2 {
-			return p, false
+		if matched, ok := m.path.match(path); ok {
+			list = append(list, hit{m, c, matched, r.upstreamPath(m.route, path, matched)})
+			if m.path.unsupported != "" && m.route.strip {
+				list[len(list)-1].upstream = "unknown " + m.path.unsupported
+			}
 		}
-		if rest[1] == "**" {
-			part.whole = true
+	}
+	return list
+}
+
+// upstreamPath follows get_upstream_uri_v0 in kong/router/utils.lua.
+func (r *router) upstreamPath(route *route, path string, matched int) string {
+	if route.service == nil {
+		return ""
+	}
+	base, rest := normalize(route.service.path), path[1:]
+	if route.strip {
+		rest = path[max(matched, 1):]
+	}
+	trimmed := strings.TrimSuffix(base, "/")
+	switch {
+	case r.legacy && route.text("path_handling") == "v1" && trimmed == base:
+		return base + rest
+	case rest != "":
+		return trimmed + "/" + strings.TrimPrefix(rest, "/")
+	case path == "/":
+		return base
+	case strings.HasSuffix(path, "/"):
+		return trimmed + "/"
+	}
+	return cmp.Or(trimmed, "/")
+}
+
+// outcome is what happens to a request. The zero value means that no route matches.
+type outcome struct {
+	hit
+	closed *closure
+}
+
+func (o outcome) served() bool { return o.matcher != nil && o.closed == nil }
+
+// sameAs reports whether it makes no difference which of two working routes serves a request.
+func (h hit) sameAs(other hit) bool {
+	return h.route.policy.id == other.route.policy.id && (h.upstream == other.upstream || h.route.policy.Respond != nil)
+}
+
+// choose picks among the hits for a method. The result is closed unless every possible winner behaves alike.
+func choose(hits []hit, method string) outcome {
+	var possible []hit
+	best := no
+	for _, h := range hits {
+		if best == yes && h.rank != possible[len(possible)-1].rank {
 			break
 		}
-		compiled, err := endpoints.Compile("/" + rest[1])
-		if err != nil || !compiled.Match("/"+segment) {
-			return p, false
+		if len(h.methods) == 0 || slices.Contains(h.methods, method) {
+			possible, best = append(possible, h), max(best, h.certainty)
 		}
-		rest, behind = rest[1:], behind[min(1, len(behind)-1):]
 	}
-	part.prefix, part.whole = prefix, part.whole || len(behind) == 1
-	for _, segment := range rest[1:] {
-		part.rest += "/" + segment
+	if best == no {
+		return outcome{}
 	}
-	for _, segment := range behind[1:] {
-		part.behind += "/" + segment
+	alike := !slices.ContainsFunc(possible, func(h hit) bool { return h.route.closed != nil || !h.sameAs(possible[0]) })
+	if best >= onPort && alike {
+		return outcome{hit: possible[0]}
 	}
-	return part, true
+	// Blame the route that is the obstacle, and remember one that might have worked.
+	at := max(0, slices.IndexFunc(possible, func(h hit) bool { return h.route.closed != nil || h.certainty != yes }))
+	last := possible[len(possible)-1]
+	return outcome{last, possible[at].obstacle(last.route)}
 }
 
-// ending returns the pattern for requests whose path ends where the expression ends. It returns false if p is
-// already that pattern. These requests need a separate endpoint, because Tollgate prefers a pattern with a
-// fixed ending to one that ends in /**.
-func (p pattern) ending() (end pattern, ok bool) {
-	if rest, ok := strings.CutSuffix(p.rest, ".*}/**"); ok {
-		p.rest = rest + "}"
-		return p, true
+// obstacle explains why the model can't tell whether this hit or another route serves a request.
+func (h hit) obstacle(other *route) *closure {
+	c := &closure{subject: h.route.subject}
+	switch {
+	case h.route.closed != nil:
+		return h.route.closed
+	case h.condition != "":
+		c.reason = "it selects requests by " + h.condition + ", but Tollgate only routes by host, path and method. Give the route its own host or path"
+	case h.path.unsupported != "":
+		c.reason = "its path " + h.path.unsupported + " can't be translated. Write it without look-around, word boundaries, percent-encoding or a | outside of parentheses"
+	case h.certainty == onPort:
+		c.reason = "it differs from " + other.subject + " in the port, which Tollgate ignores. Give the route its own host"
+	case h.certainty == maybe:
+		c.reason = "its wildcard matches hosts that a native URL can't. List the hosts in the route, or name them with --host"
+	default:
+		c.reason = fmt.Sprintf("it has the same priority as %s, so Kong's choice is unspecified. Set regex_priority, or remove one of them", other.subject)
 	}
-	p.rest, ok = strings.CutSuffix(p.rest, "*/**")
-	return p, ok
+	return c
 }
 
-// crossesSlash reports whether part of an expression can match across segments.
-func crossesSlash(part string) bool {
-	part = classes.ReplaceAllStringFunc(part, func(class string) string {
-		if re, err := regexp.Compile(class); err == nil && !re.MatchString("/") {
-			return ""
+var percentEscape = regexp.MustCompile(`%[0-9a-fA-F]{2}`)
+
+// normalize decodes a path as kong/tools/uri.lua does, leaving reserved characters encoded.
+func normalize(path string) string {
+	if !strings.Contains(path, "%") {
+		return path
+	}
+	return percentEscape.ReplaceAllStringFunc(path, func(escape string) string {
+		n, _ := strconv.ParseUint(escape[1:], 16, 8)
+		if strings.IndexByte("!*'();:@&=+$,/?%#[]", byte(n)) >= 0 {
+			return strings.ToUpper(escape)
 		}
-		return "/"
+		return string([]byte{byte(n)})
 	})
-	return crossing.MatchString(strings.ReplaceAll(part, `\.`, ""))
-}
-
-// ofSegment removes the slash from classes such as [^/?], since a segment cannot contain one.
-func ofSegment(part string) string {
-	return classes.ReplaceAllStringFunc(part, func(class string) string {
-		if strings.HasPrefix(class, "[^") {
-			class = strings.ReplaceAll(class, "/", "")
-		}
-		if class == "[^]" {
-			return "."
-		}
-		return class
-	})
-}
-
-// split splits an expression at slashes outside groups and classes.
-func split(text string) (list []string) {
-	depth, from := 0, 0
-	class := false
-	for i := 0; i < len(text); i++ {
-		switch c := text[i]; {
-		case c == '\\':
-			i++
-		case class:
-			class = c != ']'
-		case c == '[':
-			class = true
-		case c == '(':
-			depth++
-		case c == ')':
-			depth--
-		case c == '/' && depth == 0:
-			list, from = append(list, text[from:i]), i+1
-		}
-	}
-	return append(list, text[from:])
-}
-
-// rewrite returns a URI_REWRITE that strips the matched part of the path, or false if that is not possible.
-func (p *pattern) rewrite() (plugin map[string]any, ok bool) {
-	behind := strings.TrimSuffix(p.behind, "/")
-	re, err := regexp.Compile(behind)
-	if err != nil || re.NumSubexp() > 8 || strings.ContainsAny(behind, "{}") {
-		return nil, false
-	}
-	return map[string]any{"uriPattern": behind + "/?(.*)", "rewriteUri": fmt.Sprintf("/%%%d", re.NumSubexp()+1)}, true
 }

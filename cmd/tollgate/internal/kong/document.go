@@ -1,0 +1,398 @@
+package kong
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/native"
+)
+
+// document is a native API, and the sites that it serves.
+type document struct {
+	name string
+	// subject names its service in the report. It is empty if the API serves no route.
+	subject string
+	api     *nativeAPI
+	sites   []*site
+	// routes lists the routes that it serves.
+	routes []*route
+	// inProduct lists the limiters that the product counts for it. The counted field lists the others, once for
+	// each set of counters.
+	inProduct, counted []*limiter
+}
+
+// The names of the APIs that serve no route.
+const (
+	closedName = "not-converted"
+	fringeName = "partial-paths"
+)
+
+// conflict names a setting that keeps two routes from sharing an API, or returns "".
+func conflict(a, b *policy) string {
+	differ := func(x, y any) bool { return !reflect.DeepEqual(x, y) }
+	switch {
+	case differ(a.AllowIPs, b.AllowIPs) || differ(a.DenyIPs, b.DenyIPs):
+		return "ip-restriction"
+	case a.HTTPSOnly != b.HTTPSOnly:
+		return "protocols"
+	case a.APIKey != nil && b.APIKey != nil && differ(a.APIKey, b.APIKey):
+		return "key-auth"
+	case a.JWT != nil && b.JWT != nil && differ(a.JWT, b.JWT):
+		return "jwt"
+	case a.CORS != nil && a.CORS.Credentials && differ(a.CORS, b.CORS):
+		return "cors"
+	}
+	return ""
+}
+
+// rule returns the native rule for a policy's credentials.
+func (p *policy) rule() string {
+	switch {
+	case p.APIKey != nil && p.JWT != nil:
+		return "apiKey and jwt"
+	case p.APIKey != nil:
+		return "apiKey"
+	case p.JWT != nil:
+		return "jwt"
+	}
+	return "none"
+}
+
+// settle closes the actions that can't be part of the site's API. It returns the API's main action, whose route
+// is nil if the site serves nothing, and the settings that apply to the whole API.
+func (s *site) settle(rep *report) (main action, shared policy) {
+	for _, c := range s.cells {
+		for _, a := range slices.Backward(c.actions) {
+			if a.route != nil && !c.tail && (main.route == nil || main.route != s.owner && a.route == s.owner) {
+				main, shared = a, *a.route.policy
+			}
+		}
+	}
+	for _, c := range s.cells {
+		for i, a := range c.actions {
+			if a.route == nil {
+				continue
+			}
+			pol, inherited := a.route.policy, a.key() == s.cells[0].actions[i].key()
+			if c.tail && !inherited && (main.route == nil || pol.id != main.route.policy.id) {
+				c.actions[i] = action{closed: tailClosure(a.route)}
+			} else if setting := conflict(&shared, pol); setting != "" {
+				c.actions[i] = action{closed: &closure{subject: a.route.subject, reason: fmt.Sprintf(
+					"it shares an API with %s, but differs in %s, which applies to a whole API. Give one of them its own host or path prefix", main.route.subject, setting)}}
+			} else {
+				shared.APIKey, shared.JWT = cmp.Or(shared.APIKey, pol.APIKey), cmp.Or(shared.JWT, pol.JWT)
+				if !reflect.DeepEqual(shared.CORS, pol.CORS) {
+					rep.add(different, a.route.subject, "has the CORS settings of %s at %s, because they share an API", main.route.subject, s.location)
+				}
+			}
+		}
+	}
+	for _, c := range s.cells {
+		// If nothing is served here, don't let the other methods suggest that the URL doesn't exist.
+		at := slices.IndexFunc(c.actions, func(a action) bool { return a.closed != nil })
+		for i := range c.actions {
+			if at >= 0 && c.actions[i].closed == nil && !slices.ContainsFunc(c.actions, func(a action) bool { return a.route != nil }) {
+				c.actions[i] = c.actions[at]
+			}
+		}
+	}
+	return main, shared
+}
+
+// redundant reports whether the cell's requests would be treated the same without its routes.
+func (c *cell) redundant(catchAll *cell) bool {
+	like := func(other *cell) bool {
+		return other.actions == nil || slices.EqualFunc(c.actions, other.actions, func(x, y action) bool { return x.key() == y.key() })
+	}
+	// A path goes to its twin, or to its version with **, rather than to the catch-all.
+	covered := like(catchAll)
+	for rival := range c.rivals {
+		if rival != catchAll && !like(rival) {
+			return false
+		}
+		wider := c.slash && rival.text == c.twin().String() || rival.open() && slices.Equal(rival.exact().segments, c.segments)
+		covered = covered || wider && rival.actions != nil && rival != c && like(rival)
+	}
+	return covered
+}
+
+// routes returns the actions by route key, leaving out what the catch-all does anyway. It reports what is closed.
+func (s *site) routes(rep *report) (keys []string, actions map[string]action) {
+	actions = map[string]action{}
+	for _, c := range s.cells {
+		if c != s.cells[0] && c.redundant(s.cells[0]) {
+			continue
+		}
+		// Only the standard methods can have routes, so all others must agree.
+		other := c.actions[len(c.actions)-1]
+		for i, m := range s.methods {
+			if a := c.actions[i]; !slices.Contains(methods, m) && a.key() != other.key() {
+				r := cmp.Or(a.route, other.route)
+				if other = (action{closed: cmp.Or(a.closed, other.closed)}); other.closed == nil {
+					other.closed = &closure{subject: r.subject, reason: "a native route can't name the method " + m + ". Remove methods from the route"}
+				}
+			}
+		}
+		put := func(key string, a action) {
+			keys, actions[key] = append(keys, key), a
+			if method, _, _ := strings.Cut(key, "/"); a.closed != nil {
+				rep.close(a.closed, method+strings.TrimSuffix(s.location.String(), "/")+c.text, a.excess)
+			}
+		}
+		put(c.text, other)
+		for i, m := range s.methods {
+			fallback := other
+			if get, ok := actions["GET "+c.text]; ok && m == "HEAD" {
+				fallback = get
+			}
+			if a := c.actions[i]; slices.Contains(methods, m) && a.key() != fallback.key() {
+				put(m+" "+c.text, a)
+			}
+		}
+	}
+	return keys, actions
+}
+
+var closedResponse = &response{503, map[string]string{"Content-Type": "text/plain"}, "This route was not converted.\n"}
+
+// noBackend is for APIs that never forward a request.
+var noBackend = &backend{URL: "http://127.0.0.1:9"}
+
+// settings returns the native settings for a served action, except for its limits.
+func (a action) settings() settings {
+	pol := a.route.policy
+	made := settings{Respond: pol.Respond, RequestHeaders: pol.Request, ResponseHeaders: pol.Response}
+	if pol.Respond != nil {
+		return made
+	}
+	b := a.route.service.backend
+	if b.Targets = slices.Clone(b.Targets); b.URL != "" {
+		b.URL += escapePath(a.base)
+	}
+	for i := range b.Targets {
+		b.Targets[i].URL += escapePath(a.base)
+	}
+	if b.PreserveHost = pol.PreserveHost; pol.MaxBody > 0 {
+		b.MaxRequestBody = fmt.Sprintf("%dB", pol.MaxBody)
+	}
+	if made.Backend = &b; a.from != "" {
+		made.Rewrite = &rewrite{a.from, a.to}
+	}
+	return made
+}
+
+// document returns the API for a site.
+func (s *site) document(rep *report) *document {
+	main, shared := s.settle(rep)
+	keys, actions := s.routes(rep)
+	api := &nativeAPI{RequireSlash: s.requireSlash, Routes: map[string]*nativeRoute{}}
+	d := &document{api: api, sites: []*site{s}}
+	served, uniform := []action(nil), true
+	for _, key := range keys {
+		switch a := actions[key]; {
+		case a.route != nil:
+			served, uniform = append(served, a), uniform && a.key() == main.key()
+			if !slices.Contains(d.routes, a.route) {
+				d.routes = append(d.routes, a.route)
+			}
+		case a.closed != nil && !a.closed.fringe:
+			d.name = closedName
+		case a.closed != nil:
+			d.name = cmp.Or(d.name, fringeName)
+		}
+	}
+	if served != nil {
+		d.name, d.subject = cmp.Or(main.route.text("name"), "api"), main.route.subject
+		if service := main.route.service; service != nil {
+			d.name, d.subject = service.name, service.subject
+		}
+		api.HTTPSOnly, api.AllowIPs, api.DenyIPs, api.CORS = shared.HTTPSOnly, shared.AllowIPs, shared.DenyIPs, shared.CORS
+		if shared.rule() != "none" {
+			api.Auth = &auth{shared.APIKey, shared.JWT, shared.rule()}
+		}
+		if own := main.settings(); uniform {
+			api.settings = own
+		} else if own.Backend != nil { // routes merge their backend with this one, so it must have no other keys
+			api.Backend = &backend{URL: cmp.Or(own.Backend.URL, append(own.Backend.Targets, target{})[0].URL)}
+		}
+	}
+	if served != nil && !slices.ContainsFunc(served, func(a action) bool { return !maps.Equal(a.route.policy.Request, shared.Request) }) {
+		api.RequestHeaders = shared.Request
+	}
+	api.Backend = cmp.Or(api.Backend, noBackend)
+	common := d.placeLimits(served)
+	for _, key := range keys {
+		r := &nativeRoute{}
+		switch a := actions[key]; {
+		case a.closed != nil:
+			if r.Auth, r.Respond = "none", closedResponse; api.Limits != nil {
+				r.Cost = new(0)
+			}
+		case a.route == nil:
+			r.Serve = new(false)
+		default:
+			if r.Auth = a.route.policy.rule(); !uniform {
+				if r.settings = a.settings(); api.RequestHeaders != nil {
+					r.RequestHeaders = nil
+				}
+			}
+			for _, l := range a.route.policy.limiters {
+				if !l.inProduct(a.route.policy) && !slices.Contains(common, l) {
+					r.Limits, d.counted = tighten(r.Limits, l.limitsFor(a.route.policy)...), append(d.counted, l)
+				}
+			}
+		}
+		if api.Auth == nil || len(keys) == 1 {
+			r.Auth = ""
+		}
+		if len(keys) > 1 || !reflect.ValueOf(*r).IsZero() {
+			api.Routes[key] = r
+		}
+	}
+	if d.inProduct != nil {
+		for _, r := range d.routes {
+			if r.policy.APIKey != nil && !slices.Contains(r.policy.limiters, d.inProduct[0]) {
+				rep.add(different, r.subject, "the global limit applies in addition to the route's own, because the route shares an API with others")
+			}
+		}
+	}
+	return d
+}
+
+// placeLimits gives the API the limiters that all its routes share, and returns them. It also applies the
+// limiters' options.
+func (d *document) placeLimits(served []action) (common []*limiter) {
+	api, tolerant, limited := d.api, true, false
+	for _, a := range served {
+		pol := a.route.policy
+		for _, l := range pol.limiters {
+			everywhere := !slices.ContainsFunc(served, func(b action) bool {
+				return !slices.Contains(b.route.policy.limiters, l) || b.route.policy.rule() != pol.rule()
+			})
+			switch {
+			case l.inProduct(pol) && !slices.Contains(d.inProduct, l):
+				d.inProduct = append(d.inProduct, l)
+			case !l.inProduct(pol) && everywhere && !slices.Contains(common, l):
+				api.Limits, common = tighten(api.Limits, l.limitsFor(pol)...), append(common, l)
+			}
+			if tolerant, limited = tolerant && l.config.flag("fault_tolerant"), limited || !l.inProduct(pol); l.config.flag("hide_client_headers") {
+				api.RateLimitHeaders = new(false)
+			}
+			if status := l.config.number("error_code"); status != 429 && status >= 400 && status <= 599 {
+				api.Errors = &errorSettings{map[int]int64{20004: status}}
+			}
+		}
+	}
+	if d.counted = slices.Clone(common); tolerant && limited {
+		api.FailOpen = "limits"
+	}
+	return common
+}
+
+// documents returns the APIs for all sites. Sites that behave alike and share their counters share an API.
+func (l *layout) documents(product string, rep *report) (list []*document) {
+	joinable := map[string]*document{}
+	for _, s := range l.ordered {
+		d := s.document(rep)
+		if d.name == "" && l.parent(s) == nil {
+			continue // it would respond to everything with HTTP 404
+		}
+		d.name = cmp.Or(d.name, fringeName)
+		text, _ := json.Marshal(d.api) // it has only plain values
+		key := d.name + " " + string(text)
+		for _, limiter := range slices.Concat(d.counted, d.inProduct) {
+			key += fmt.Sprintf(" %p", limiter)
+		}
+		if same := joinable[key]; same != nil && len(same.sites) < config.MaxPublicURLs {
+			same.sites, same.routes = append(same.sites, s), append(same.routes, d.routes...)
+		} else {
+			joinable[key], list = d, append(list, d)
+		}
+	}
+	// Services get the first pick of names.
+	slices.SortStableFunc(list, func(a, b *document) int { return min(len(b.subject), 1) - min(len(a.subject), 1) })
+	names, counters := map[string]int{strings.ToLower(product): 1}, map[*limiter]int{}
+	for _, d := range list {
+		d.name = uniqueName(names, d)
+		for _, s := range d.sites {
+			d.api.URLs = append(d.api.URLs, escapeURL(s.location))
+		}
+		for _, limiter := range d.counted {
+			if counters[limiter]++; counters[limiter] == 2 && (len(limiter.limits) == 0 || limiter.limits[0].By != "" || !limiter.global) {
+				rep.add(different, limiter.subject, "each API or route that has this limit counts separately, whereas Kong counts them together")
+			}
+		}
+	}
+	return list
+}
+
+func escapeURL(l location) string {
+	l.prefix = escapePath(l.prefix)
+	return l.String()
+}
+
+var notInName = regexp.MustCompile(`[^A-Za-z0-9._~-]+`)
+
+// uniqueName returns a valid name for an API. The used argument counts the uses of each name in lower case,
+// because some file systems ignore case.
+func uniqueName(used map[string]int, d *document) string {
+	clean := func(text string, most int) string {
+		text = strings.Trim(notInName.ReplaceAllString(withoutAccents(text), "-"), "-.")
+		return text[:min(len(text), most)]
+	}
+	base := cmp.Or(clean(d.name, 40), "api")
+	if suffix := clean(d.sites[0].prefix, 16); used[strings.ToLower(base)] > 0 && suffix != "" && d.subject != "" {
+		base += "-" + suffix
+	}
+	name := base
+	for used[strings.ToLower(name)] > 0 || strings.HasSuffix(name, ".gateway") {
+		used[strings.ToLower(base)]++
+		name = fmt.Sprintf("%s-%d", base, used[strings.ToLower(base)])
+	}
+	used[strings.ToLower(name)]++
+	return name
+}
+
+// MarshalYAML implements yaml.Marshaler, and prefers the short form.
+func (l limit) MarshalYAML() (any, error) {
+	if l.Except != nil {
+		type long limit
+		return long(l), nil
+	}
+	return strings.TrimSuffix(fmt.Sprintf("%d/%s by %s", l.Max, l.Per, l.By), " by "), nil
+}
+
+// Marker is a line in every generated YAML file, which identifies the files that a later conversion may remove.
+const Marker = "# From Kong's file, by tollgate convert.\n"
+
+func (f nativeFile) text() []byte {
+	text := bytes.NewBufferString(native.SchemaComment + Marker)
+	encoder := yaml.NewEncoder(text)
+	encoder.SetIndent(2)
+	_ = encoder.Encode(f) // these types always encode
+	// Nothing in a Kong file may become a reference to the environment or to a file.
+	return bytes.ReplaceAll(text.Bytes(), []byte("${"), []byte("$${"))
+}
+
+// escapePath percent-encodes what Kong's normalization has decoded.
+func escapePath(path string) string {
+	var b strings.Builder
+	for _, c := range []byte(path) {
+		if isAlphanumeric(rune(c)) || strings.IndexByte("-._~!$&'()*+,/:;=@%[]", c) >= 0 {
+			b.WriteByte(c)
+		} else {
+			fmt.Fprintf(&b, "%%%02X", c)
+		}
+	}
+	return b.String()
+}

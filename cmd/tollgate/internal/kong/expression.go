@@ -1,0 +1,70 @@
+package kong
+
+import (
+	"cmp"
+	"regexp"
+	"strings"
+)
+
+var (
+	// expressionToken matches a string, an operator or a word of Kong's expression language.
+	expressionToken = regexp.MustCompile(`r#"(?s:.*?)"#|"(?:[^"\\]|\\.)*"|&&|\|\||[=!^<>]=|=\^|[\w.:/-]+|\S`)
+	comparison      = regexp.MustCompile(`^(http\.\w+ \S+) (?:r#"(.+)"#|"([^"\\]+)")$`)
+)
+
+// parseExpression returns one matcher for each alternative of an expression. Whatever it doesn't understand
+// becomes a condition, so the matchers accept at least the requests that the expression does.
+func parseExpression(tokens []string, m matcher) (list []*matcher) {
+	all, either := operands(tokens, "&&"), operands(tokens, "||")
+	switch {
+	case len(all) > 1 && len(either) > 1: // Kong's precedence is the opposite of what people expect
+		all = [][]string{nil}
+	case len(either) > 1:
+		for _, operand := range either {
+			list = append(list, parseExpression(operand, m)...)
+		}
+		return list
+	}
+	for _, operand := range all {
+		parts := append(comparison.FindStringSubmatch(strings.Join(operand, " ")), "", "", "", "")
+		switch test, value := parts[1], parts[2]+parts[3]; {
+		case isPlaceholder(value):
+			m.condition = "an expression with a placeholder"
+		case test == "http.method ==" && m.methods == nil:
+			m.methods = []string{value}
+		case test == "http.host ==" && m.hosts == nil && !strings.ContainsAny(value, "*:"):
+			m.hosts = []string{strings.ToLower(value)}
+		case test == "http.path ==" && m.path == nil:
+			m.path = regexPath(regexp.QuoteMeta(value)+"$", false)
+		case test == "http.path ^=" && m.path == nil:
+			m.path = prefixPath(value)
+		case test == "http.path ~" && m.path == nil && value[0] == '^':
+			m.path = regexPath(value[1:], true)
+		default:
+			m.condition = "an expression that can't be translated"
+		}
+	}
+	m.path = cmp.Or(m.path, prefixPath(""))
+	return []*matcher{&m}
+}
+
+// operands splits tokens at an operator outside of parentheses, and removes the parentheses around each part.
+func operands(tokens []string, operator string) (list [][]string) {
+	depth, from, grouped := 0, 0, true
+	for i, token := range append(tokens[:len(tokens):len(tokens)], operator) {
+		switch {
+		case token == operator && depth == 0 || i == len(tokens):
+			if list = append(list, tokens[from:i]); grouped && i-from > 2 {
+				list[len(list)-1] = tokens[from+1 : i-1]
+			}
+			from, grouped = i+1, true
+		case token == "(":
+			grouped, depth = grouped && (depth > 0 || i == from), depth+1
+		case token == ")":
+			depth--
+		case depth == 0:
+			grouped = false
+		}
+	}
+	return list
+}

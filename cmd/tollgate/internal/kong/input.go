@@ -1,0 +1,122 @@
+package kong
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// versionKey is the field that identifies a Kong file.
+const versionKey = "_format_version"
+
+var (
+	markdownFence = regexp.MustCompile("(?ms)^```[^\n]*\n(.*?)^```")
+	templateLine  = regexp.MustCompile(`(?m)^\s*(\{\{|\{%)`)
+)
+
+// locate finds the Kong configuration in a file. That is usually the whole file, but it may also be inside a
+// ConfigMap, Helm values or a Markdown code block.
+func locate(text string) (*yaml.Node, error) {
+	var found []*yaml.Node
+	blocks := markdownFence.FindAllStringSubmatch(text, -1)
+	if blocks == nil {
+		blocks = [][]string{{text, text}}
+	}
+	for _, block := range blocks {
+		if block[1] != text && !strings.Contains(block[1], versionKey) {
+			continue
+		}
+		more, err := configsInText(block[1], 0)
+		if err != nil {
+			return nil, err
+		}
+		found = append(found, more...)
+	}
+	switch {
+	case len(found) > 1:
+		return nil, fmt.Errorf("contains %d Kong configurations: save each in a separate file, and join them with `deck file merge`", len(found))
+	case len(found) == 1:
+		return found[0], nil
+	case strings.Contains(text, "apiVersion:") && strings.Contains(text, "kind:"):
+		return nil, errors.New("is a Kubernetes manifest without a declarative Kong file in it: export the running configuration with `deck gateway dump`")
+	}
+	return nil, errors.New("has no _format_version, so it is not a Kong file: `deck gateway dump` writes one")
+}
+
+// maxEmbedding is how deeply YAML may be nested in the strings of other YAML.
+const maxEmbedding = 2
+
+func configsInText(text string, depth int) (found []*yaml.Node, err error) {
+	decoder := yaml.NewDecoder(strings.NewReader(text))
+	for fragments := 0; ; {
+		var document yaml.Node
+		switch err := decoder.Decode(&document); {
+		case errors.Is(err, io.EOF) && fragments > 0 && len(found) > 0:
+			return nil, errors.New("has several YAML documents, but Kong reads only one: join them with `deck file merge`")
+		case errors.Is(err, io.EOF):
+			return found, nil
+		case err != nil && templateLine.MatchString(text):
+			return nil, fmt.Errorf("is a template, so render it first: %w", err)
+		case err != nil:
+			return nil, fmt.Errorf("is neither YAML nor JSON: %w", err)
+		}
+		more, err := configsIn(&document, depth)
+		if err != nil {
+			return nil, err
+		}
+		// Skipping a document that isn't a Kubernetes object might lose plugins.
+		if root := document.Content[0]; more == nil && root.Kind != yaml.ScalarNode && !hasKey(root, "apiVersion") {
+			fragments++
+		}
+		found = append(found, more...)
+	}
+}
+
+func configsIn(n *yaml.Node, depth int) (found []*yaml.Node, err error) {
+	if hasKey(n, versionKey) {
+		return []*yaml.Node{n}, nil
+	}
+	if n.Kind == yaml.ScalarNode && depth < maxEmbedding && strings.Contains(n.Value, versionKey) && strings.Contains(n.Value, "services") {
+		return configsInText(n.Value, depth+1)
+	}
+	for _, child := range n.Content {
+		more, err := configsIn(child, depth)
+		if err != nil {
+			return nil, err
+		}
+		found = append(found, more...)
+	}
+	return found, nil
+}
+
+func hasKey(n *yaml.Node, key string) bool {
+	for i := 0; n.Kind == yaml.MappingNode && i < len(n.Content); i += 2 {
+		if n.Content[i].Value == key {
+			return true
+		}
+	}
+	return false
+}
+
+// exactFields lists the fields whose spelling must be preserved.
+var exactFields = []string{"key", "secret", "username", "custom_id", "group"}
+
+// respelled finds credentials such as 0123 or 0x1F, which change their spelling when YAML parses them as numbers.
+// Parsers disagree on these values, so we can't know which one Kong accepts.
+func respelled(n *yaml.Node) (list []string) {
+	for i, child := range n.Content {
+		if n.Kind == yaml.MappingNode && i%2 == 1 && slices.Contains(exactFields, n.Content[i-1].Value) && (child.Tag == "!!int" || child.Tag == "!!float") {
+			if v, err := strconv.ParseInt(child.Value, 10, 64); err != nil || strconv.FormatInt(v, 10) != child.Value {
+				list = append(list, fmt.Sprintf("line %d: YAML reads this %s as a number, which changes its spelling; put it in quotes", child.Line, n.Content[i-1].Value))
+			}
+		}
+		list = append(list, respelled(child)...)
+	}
+	return list
+}
