@@ -197,6 +197,11 @@ func (l *Ledger) run(ctx context.Context) {
 			res, err := l.sender.Send(ctx, fl.buf)
 			l.applier.apply(&fl, res, err)
 			Gather() // let the clients that just got a verdict send their next request
+			select {
+			case <-ticker.C: // under steady traffic to the log, this loop never ends
+				l.checkLeases()
+			default:
+			}
 		}
 		retry.Reset(l.collector.untilDue(l.clock()))
 	}

@@ -447,3 +447,31 @@ func TestLockOrder(t *testing.T) {
 		t.Fatal("the ledger stands still: it waits for the state machine, under its own lock")
 	}
 }
+
+// TestTicksUnderSteadyTraffic checks that the ledger keeps checking its leases and forgetting idle callers
+// while every batch is followed by another.
+func TestTicksUnderSteadyTraffic(t *testing.T) {
+	t.Parallel()
+	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 3600})
+	g.params = strictly
+	const batches = 20
+	sent, first, ticks := 0, int64(0), make(chan int64, 1)
+	g.delay = func() {
+		switch sent++; {
+		case sent == batches:
+			ticks <- g.callers.tick.Load() - first
+		case sent == 1:
+			first = g.callers.tick.Load()
+			fallthrough
+		case sent < batches:
+			g.request("")
+			time.Sleep(2 * tick) // a slow log
+		}
+	}
+	g.request("")
+	g.start()
+	defer g.Close(t.Context())
+	if n := <-ticks; n < batches/4 {
+		t.Errorf("the leases were checked %d times during %d slow batches", n, batches)
+	}
+}
