@@ -303,6 +303,9 @@ func (s *Setup) authenticated(targets []load.Target, whole time.Duration) (func(
 	case JWT:
 		return load.JWT(secret, issuer, whole+time.Hour, targets...)
 	}
+	if s.Zipf {
+		return load.Zipf(targets...), nil
+	}
 	return load.Plain(targets...), nil
 }
 

@@ -214,14 +214,16 @@ func (p *point) deploy(ctx context.Context, c *rig.Cluster, origin string) error
 // consumers creates a consumer for every caller and returns their API keys, ordered by API and then by caller.
 // The keys are valid on every node.
 func (p *point) consumers(ctx context.Context, c *rig.Cluster) (keys []string, err error) {
+	ids := make([]string, p.Callers)
+	for i := range ids {
+		ids[i] = caller(i)
+	}
 	for _, domain := range p.keys() {
-		for i := range p.Callers {
-			key, err := c.Consumer(ctx, domain, caller(i))
-			if err != nil {
-				return nil, err
-			}
-			keys = append(keys, key)
+		more, err := c.Consumers(ctx, domain, ids)
+		if err != nil {
+			return nil, err
 		}
+		keys = append(keys, more...)
 	}
 	return keys, nil
 }

@@ -19,6 +19,8 @@ type Scenario struct {
 	Setup
 	// Vary produces one point per value. Without values, the scenario is a single point.
 	Vary Axis
+	// OnRequest keeps the scenario out of the default run, which has a time budget.
+	OnRequest bool
 }
 
 // Setup describes the cluster, APIs and load for one point. A field is required unless its comment explains the
@@ -34,6 +36,8 @@ type Setup struct {
 	// Callers is the number of callers per API. They take turns, and identify themselves with a header or an
 	// API key. If it is 0, requests are anonymous and per-caller quotas are dropped.
 	Callers int
+	// Zipf draws the callers at random instead, the nth in proportion to 1/n. Auth must be Plain or APIKey.
+	Zipf bool
 	// Strangers makes every second request come from a new caller.
 	Strangers bool
 	// Units is the cost of a request. It defaults to 1.
@@ -70,7 +74,7 @@ const (
 	DefaultConnections = 64
 	MostConnections    = 10_000
 	MostNodes          = 9
-	MostConsumers      = 1000
+	MostConsumers      = 100_000
 	MostPayload        = 1 << 20 // bytes
 	MostRate           = 1e6     // requests per second
 	// mostCells limits APIs × endpoints × callers, because a request is prepared in advance for each
@@ -269,6 +273,9 @@ func (p *point) check() error {
 	if p.Auth == APIKey && (p.Callers < 1 || p.Domains*p.Callers > MostConsumers) {
 		return fmt.Errorf("scenario %s: %d consumers have keys: must be 1 to %d", p.scenario, p.Domains*p.Callers, MostConsumers)
 	}
+	if p.Zipf && p.Auth != Plain && p.Auth != APIKey {
+		return fmt.Errorf("scenario %s: Zipf-distributed callers can't use %s", p.scenario, p.Auth)
+	}
 	if p.During == KillLeader && p.Nodes-p.Nonvoters < 3 {
 		return fmt.Errorf("scenario %s: it kills the leader of %d voters: must be 3 or more", p.scenario, p.Nodes-p.Nonvoters)
 	}
@@ -277,6 +284,18 @@ func (p *point) check() error {
 
 // far is an API-level quota that is too large for any load to exhaust.
 var far = Quota{OnDomain, 1_000_000_000_000, time.Hour}
+
+// longTail is 100,000 Zipf-distributed consumers with API keys, in front of a real backend.
+func longTail(rate float64, quotas ...Quota) Setup {
+	s := Setup{Nodes: 3, Callers: 100_000, Zipf: true, Auth: APIKey, Quotas: quotas, Rate: rate}
+	if rate > 0 {
+		s.Connections = 256
+	}
+	return s
+}
+
+// monthly is a per-caller quota that only the busiest callers of a long tail come near.
+var monthly = Quota{OnCaller, 100_000, 30 * 24 * time.Hour}
 
 // Summaries maps each scenario's name to its summary.
 func Summaries() map[string]string {
@@ -361,6 +380,11 @@ var Scenarios = []Scenario{
 		Name: "callers-flood", Summary: "100 callers close to their limits, and a new caller on every other request",
 		Setup: Setup{Nodes: 3, Callers: 100, Strangers: true, Quotas: []Quota{{OnCaller, 500, time.Hour}}, Mock: true, Cold: true},
 	},
+	{Name: "tail", Summary: "100,000 Zipf-distributed API keys without a limit", Setup: longTail(0), OnRequest: true},
+	{Name: "tail-month", Summary: "100,000 Zipf-distributed API keys with a monthly limit", Setup: longTail(0, monthly), OnRequest: true},
+	{Name: "tail-minute", Summary: "100,000 Zipf-distributed API keys, each limited to 600 per minute", Setup: longTail(0, Quota{OnCaller, 600, time.Minute}), OnRequest: true},
+	{Name: "tail-rate", Summary: "the same keys at a fixed rate without a limit", Setup: longTail(10_000), OnRequest: true},
+	{Name: "tail-rate-month", Summary: "the same keys at a fixed rate with a monthly limit", Setup: longTail(10_000, monthly), OnRequest: true},
 	{
 		Name: "consumers", Summary: "200 API keys with a quota each",
 		Setup: Setup{Nodes: 3, Callers: 200, Auth: APIKey, Quotas: []Quota{{OnCaller, 100, time.Second}}, Mock: true},

@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -278,6 +280,21 @@ type Target struct {
 func Plain(targets ...Target) func(req *fasthttp.Request, conn, n int) (counter int) {
 	next := inTurn(targets)
 	return func(req *fasthttp.Request, _, n int) int { return targets[next(req, n)].Counter }
+}
+
+// Zipf is like Plain, but draws each request's target at random, the nth in proportion to 1/n. The standard
+// library's generator can't do this, because it needs an exponent above 1.
+func Zipf(targets ...Target) func(req *fasthttp.Request, conn, n int) (counter int) {
+	cumulative, total := make([]float64, len(targets)), 0.0
+	for i := range cumulative {
+		total += 1 / float64(i+1)
+		cumulative[i] = total
+	}
+	return func(req *fasthttp.Request, _, _ int) int {
+		i, _ := slices.BinarySearch(cumulative, rand.Float64()*total)
+		targets[i].write(req)
+		return targets[i].Counter
+	}
 }
 
 // inTurn returns a function that writes the next target into req and returns its index; n is the connection's

@@ -3,6 +3,7 @@ package load
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"strconv"
@@ -341,5 +342,23 @@ func TestProgress(t *testing.T) {
 			t.Errorf("after %+v: %+v", before, at)
 		}
 		before = at
+	}
+}
+
+// TestZipf checks that the nth target gets about 1/n of the first one's requests.
+func TestZipf(t *testing.T) {
+	next := Zipf(Target{URI: "/0", Counter: 0}, Target{URI: "/1", Counter: 1}, Target{URI: "/2", Counter: 2})
+	var req fasthttp.Request
+	var counts [3]int
+	for n := range 110_000 {
+		i := next(&req, 0, n)
+		if counts[i]++; string(req.RequestURI()) != fmt.Sprint("/", i) {
+			t.Fatalf("the request for target %d is %s", i, req.RequestURI())
+		}
+	}
+	for i, want := range []int{60_000, 30_000, 20_000} {
+		if counts[i] < want-2000 || counts[i] > want+2000 { // more than ten standard deviations
+			t.Errorf("target %d got %d requests, want about %d", i, counts[i], want)
+		}
 	}
 }

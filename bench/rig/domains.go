@@ -3,6 +3,9 @@ package rig
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -135,20 +138,22 @@ func (c *Cluster) Quota(ctx context.Context, domain string) ([]api.Condition, er
 	return read, nil
 }
 
-// Consumer creates a consumer for an API and returns a new API key for it.
-func (c *Cluster) Consumer(ctx context.Context, domain, id string) (key string, err error) {
+// Consumers imports consumers into an API, and returns a new API key for each.
+func (c *Cluster) Consumers(ctx context.Context, domain string, ids []string) (keys []string, err error) {
 	n, err := c.running()
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	if err := c.api(n).Call(ctx, http.MethodPut, api.ConsumerPath(domain, id), struct{}{}, nil); err != nil {
-		return "", fmt.Errorf("consumer %s of %s: %w", id, domain, err)
+	var rows api.ConsumerRows
+	for _, id := range ids {
+		key := rand.Text()
+		sum := sha256.Sum256([]byte(key))
+		keys, rows.Consumers = append(keys, key), append(rows.Consumers, api.ConsumerRow{ID: id, SHA256: []string{hex.EncodeToString(sum[:])}})
 	}
-	var made api.NewKey
-	if err := c.api(n).Call(ctx, http.MethodPost, api.KeysPath(domain, id), nil, &made); err != nil {
-		return "", fmt.Errorf("a key of consumer %s of %s: %w", id, domain, err)
+	if err := c.api(n).Call(ctx, http.MethodPost, api.ConsumersPath(domain), rows, nil); err != nil {
+		return nil, fmt.Errorf("importing the consumers of %s: %w", domain, err)
 	}
-	return made.Key, nil
+	return keys, nil
 }
 
 // The metrics scraped from nodes.
