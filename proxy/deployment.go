@@ -95,9 +95,10 @@ func (p *Proxy) Publish(all []Deployment) error {
 	errs = append(errs, err)
 	p.table.Store(&table{next, mounts, keyParameters})
 	for key, had := range old {
-		if next[key] != had {
-			had.retire()
+		if next[key] == had {
+			continue
 		}
+		had.retire()
 		if next[key] == nil {
 			p.downstream.Cut(key)
 			p.metrics.forget(key)
