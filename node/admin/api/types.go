@@ -424,19 +424,20 @@ type (
 )
 
 // These types add Pending to a response. It lists the members that have not confirmed the change, which may
-// still reject a new key or accept a deleted one. The embedded types lack it so that they remain comparable.
+// still reject a new key or accept a deleted one. It is omitted if empty, for clients that decode a new key into
+// a map of strings. The embedded types lack it so that they remain comparable.
 type (
 	KeyAddition struct {
 		NewKey
-		Pending []string `json:"pending"`
+		Pending []string `json:"pending,omitempty"`
 	}
 	KeyDeletion struct {
 		DeletedKey
-		Pending []string `json:"pending"`
+		Pending []string `json:"pending,omitempty"`
 	}
 	ConsumerDeletion struct {
 		DeletedConsumer
-		Pending []string `json:"pending"`
+		Pending []string `json:"pending,omitempty"`
 	}
 )
 
