@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -47,7 +48,7 @@ func (a *app) convertCommand() *cobra.Command {
 				return cli.Usagef("--output is required; set it to the directory for the converted files")
 			}
 			for _, h := range opts.Hosts {
-				if strings.ContainsAny(h, "/: *") || h == "" {
+				if strings.ContainsAny(h, "/: *") || h == "" || net.ParseIP(h) != nil {
 					return cli.Usagef("--host %s: must be a host name, such as api.shop.example", cli.Cell(h))
 				}
 			}
@@ -82,8 +83,9 @@ func (a *app) convertKong(name string, text []byte, opts kong.Options, output st
 	if err != nil {
 		return fmt.Errorf("%s %w", name, err)
 	}
+	var gone []string
 	if force {
-		if err := removeConverted(output); err != nil {
+		if gone, err = removeStale(output, result.Files); err != nil {
 			return err
 		}
 	}
@@ -92,6 +94,9 @@ func (a *app) convertKong(name string, text []byte, opts kong.Options, output st
 	}
 	var out strings.Builder
 	fmt.Fprintf(&out, "%s\n%s: %s, %s. The report is in %s.\n", result.Report, cli.Cell(output), cli.Plural(result.APIs, "API"), cli.Plural(result.Consumers, "consumer"), reportFile)
+	for _, name := range gone {
+		fmt.Fprintf(&out, "If you applied the earlier conversion, first run: tollgate delete %s\n", cli.Cell(name))
+	}
 	if result.APIs > 0 {
 		fmt.Fprintf(&out, "Next: tollgate apply -f %s\n", output)
 	}
@@ -109,22 +114,28 @@ func (a *app) convertKong(name string, text []byte, opts kong.Options, output st
 	return nil
 }
 
-// removeConverted removes the APIs that an earlier conversion wrote, since they might serve a route that is now
-// closed.
-func removeConverted(directory string) error {
+// removeStale removes the files that only an earlier conversion wrote, since they might serve a route that is now
+// closed. It returns the names of their APIs and products.
+func removeStale(directory string, current []kong.File) (names []string, err error) {
 	entries, _ := os.ReadDir(directory) // it may not exist yet
+	written := map[string]bool{}
+	for _, f := range current {
+		written[f.Name] = true
+	}
 	for _, e := range entries {
-		if name := filepath.Join(directory, e.Name()); e.Type().IsRegular() && filepath.Ext(name) == ".yaml" {
-			text, err := os.ReadFile(name)
-			if err == nil && bytes.Contains(text, []byte(kong.Marker)) {
-				err = os.Remove(name)
-			}
-			if err != nil {
-				return err
-			}
+		name, isYAML := strings.CutSuffix(e.Name(), ".yaml")
+		if !isYAML || written[e.Name()] || !e.Type().IsRegular() {
+			continue
+		}
+		text, err := os.ReadFile(filepath.Join(directory, e.Name()))
+		if err == nil && bytes.Contains(text, []byte(kong.Marker)) {
+			names, err = append(names, name), os.Remove(filepath.Join(directory, e.Name()))
+		}
+		if err != nil {
+			return nil, err
 		}
 	}
-	return nil
+	return names, nil
 }
 
 // writeConverted writes the converted files, overwriting existing ones only if force is set. The files are

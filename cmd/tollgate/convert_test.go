@@ -33,7 +33,8 @@ services:
 
 	// The earlier conversion's admin.yaml would serve the route that is now closed.
 	p.write("out/mine.yaml", "apis: {}\n")
-	p.output(convert+" --force", 0, "These URLs now respond with HTTP 503:\n- https://api.example/admin/**\n    route admin: the basic-auth plugin")
+	p.output(convert+" --force", 0, "These URLs now respond with HTTP 503:\n- https://api.example/admin/**\n    route admin: the basic-auth plugin",
+		"first run: tollgate delete admin\n")
 	wrote("customers.csv", "customers.yaml", "mine.yaml", "not-converted.yaml", "report.txt", "shop.yaml")
 	p.output(convert+" --force --strict", 1, "--strict: some routes are closed")
 

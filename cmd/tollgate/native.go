@@ -209,9 +209,11 @@ func nothingChanged(wrong []error) error {
 
 // withoutMissing drops a product's warnings that an API is missing, if that API is being imported too.
 func withoutMissing(warnings []config.Problem, keys []string) []config.Problem {
-	return slices.DeleteFunc(warnings, func(w config.Problem) bool {
-		return slices.ContainsFunc(keys, func(key string) bool { return w.Message == api.MissingAPI(key) })
-	})
+	obsolete := make(map[string]bool, len(keys))
+	for _, key := range keys {
+		obsolete[api.MissingAPI(key)] = true
+	}
+	return slices.DeleteFunc(warnings, func(w config.Problem) bool { return obsolete[w.Message] })
 }
 
 // isFromOlderNode reports whether a node rejected a native document because it predates the format.

@@ -2,6 +2,7 @@ package kong
 
 import (
 	"cmp"
+	"net/url"
 	"regexp/syntax"
 	"slices"
 	"strings"
@@ -62,7 +63,11 @@ func (l *layout) divide(s *site) {
 	candidates := []pattern{{segments: []segment{anySegments}}, {}}
 	contested := slices.ContainsFunc(matchers, func(m *matcher) bool { return m.path.regex != nil })
 	var programs []*syntax.Prog
+	letters := slices.Clone(alphabet)
 	for _, m := range matchers {
+		if m.path.selective {
+			letters = slices.Concat(alphabet, encodedReserved)
+		}
 		programs = append(programs, m.path.program)
 		candidates = append(candidates, s.project(contested, m.path.patterns...)...)
 	}
@@ -73,7 +78,7 @@ func (l *layout) divide(s *site) {
 		}
 	}
 	closed := l.failed[s.location]
-	if closed == nil && l.sample(s, candidates, programs) {
+	if closed == nil && l.sample(s, letters, candidates, programs) {
 		s.cells = slices.DeleteFunc(s.cells, func(c *cell) bool { return c.probes == nil && c.text != "/**" })
 		for _, c := range s.cells {
 			for _, method := range s.methods {
@@ -82,7 +87,11 @@ func (l *layout) divide(s *site) {
 		}
 		return
 	}
-	closed = cmp.Or(closed, &closure{reason: "the regular expressions here are too complex to check. Simplify them"})
+	if closed == nil {
+		var subjects set
+		subjects.add(mapped(matchers, func(m *matcher) string { return m.route.subject })...)
+		closed = &closure{subject: subjects.String(), reason: "these routes overlap in too many ways to check. Use .* only at the end of a regular expression"}
+	}
 	s.methods, s.requireSlash = []string{otherMethod}, false
 	s.cells = []*cell{{pattern: candidates[0], text: candidates[0].String(), actions: []action{{closed: closed}}}}
 }
@@ -128,7 +137,7 @@ func (s *site) project(contested bool, patterns ...pattern) (list []pattern) {
 }
 
 // sample creates a cell for each valid pattern, and hands it the probes that Tollgate's router sends there.
-func (l *layout) sample(s *site, candidates []pattern, kong []*syntax.Prog) bool {
+func (l *layout) sample(s *site, letters []letter, candidates []pattern, kong []*syntax.Prog) bool {
 	var routes []native.Route
 	var programs []*syntax.Prog
 	known := map[string]*cell{}
@@ -145,7 +154,7 @@ func (l *layout) sample(s *site, candidates []pattern, kong []*syntax.Prog) bool
 	}
 	elsewhere := func(path string) bool { return l.serving(s.host, path) != s }
 	table, err := native.NewTable(routes)
-	probes, ok := explore(s.prefix, kong, programs, elsewhere)
+	probes, ok := explore(s.prefix, letters, kong, programs, elsewhere)
 	if err != nil || !ok {
 		return false
 	}
@@ -153,7 +162,8 @@ func (l *layout) sample(s *site, candidates []pattern, kong []*syntax.Prog) bool
 		if elsewhere(p.path) {
 			return nil
 		}
-		i, _ := table.Find("GET", cmp.Or(decode(p.path[len(s.prefix):]), "/")) // the catch-all always matches
+		decoded, _ := url.PathUnescape(p.path[len(s.prefix):])
+		i, _ := table.Find("GET", cmp.Or(decoded, "/")) // the catch-all always matches
 		c := s.cells[i]
 		c.probes = append(c.probes, sample{p.path, l.router.hits(s.host, p.path)})
 		for _, other := range p.patterns {
@@ -207,13 +217,13 @@ func (s *site) merge(c *cell, outcomes []outcome) action {
 		closed = &closure{first.subject, "no native pattern matches exactly the paths that it wins in Kong. Simplify the regular expressions here", false}
 	}
 	if c.tail {
-		return action{closed: tailClosure(first)}
+		return action{closed: tailClosure(first.subject)}
 	}
 	return action{closed: closed, excess: working.items[1:]}
 }
 
-func tailClosure(r *route) *closure {
-	return &closure{r.subject, "Kong also matches a path mid-segment, as /orders matches /orders-old; such requests get HTTP 503 rather than reaching another route", true}
+func tailClosure(subject string) *closure {
+	return &closure{subject, "Kong also matches a path mid-segment, as /orders matches /orders-old; such requests get HTTP 503 rather than reaching another route", true}
 }
 
 // forwarding finds a way to give every probe the backend path that Kong would.

@@ -67,14 +67,17 @@ func plainID(name string) string {
 
 // readConsumers reads consumers, their credentials and their groups.
 func (f *file) readConsumers() {
-	ids := map[string]bool{}
-	for i, o := range f.root.objects("consumers", "consumer", consumerSchema) {
+	list, ids := f.root.objects("consumers", "consumer", consumerSchema), map[string]*object{}
+	for _, o := range slices.Backward(list) { // a backend must never mistake another consumer for one of these
+		ids[o.text("username")] = o
+	}
+	for i, o := range list {
 		name := cmp.Or(o.text("username"), o.text("custom_id"))
 		c := &consumer{object: o, id: plainID(name)}
-		for n := i + 1; catalog.ConsumerFault(c.id) != "" || ids[c.id]; n++ {
+		for n := i + 1; catalog.ConsumerFault(c.id) != "" || cmp.Or(ids[c.id], o) != o; n++ {
 			c.id = fmt.Sprintf("%.200s-%d", cmp.Or(strings.Trim(plainID(name), "."), "customer"), n)
 		}
-		if ids[c.id] = true; c.id != name {
+		if ids[c.id] = o; c.id != name {
 			o.note(notes, "has the ID %s", c.id)
 		}
 		if fields := o.review(); fields != "" {
@@ -111,10 +114,7 @@ func (f *file) readCredentials(list string, s schema, add func(*consumer, *objec
 		if owners := f.consumerIndex.find(o.get("consumer")); len(owners) == 1 {
 			read(owners[0], o)
 		} else {
-			f.root.note(different, "an entry of %s is left out, because it doesn't name exactly one of the file's consumers", list)
-			for _, c := range owners {
-				c.suspend("another consumer has the same name or ID, and %s refers to it. Make the names unique", list)
-			}
+			o.invalid("consumer", referenceOf(o.get("consumer")), "the name or ID of exactly one consumer in the file")
 		}
 	}
 }
@@ -134,16 +134,16 @@ func (f *file) readGroups() {
 		f.groups = append(f.groups, g)
 		f.groupIndex.add(o, g)
 		for _, member := range o.list("consumers") {
-			join(f.consumerIndex.find(member), []*group{g})
+			join(f.consumerIndex.require(o, "consumers", member), []*group{g})
 		}
 	}
 	for _, c := range f.consumers {
 		for _, name := range c.list("groups") {
-			join([]*consumer{c}, f.groupIndex.find(name))
+			join([]*consumer{c}, f.groupIndex.require(c.object, "groups", name))
 		}
 	}
 	for _, o := range f.root.objects("consumer_group_consumers", "membership", nil) {
-		join(f.consumerIndex.find(o.get("consumer")), f.groupIndex.find(o.get("consumer_group")))
+		join(refer(o, "consumer", f.consumerIndex, nil), refer(o, "consumer_group", f.groupIndex, nil))
 	}
 }
 
@@ -152,11 +152,11 @@ func (c *consumer) addKey(key string, seen map[string]bool) {
 	c.keyed = true
 	switch sum := consumercsv.SHA256(key); {
 	case key == "" || isPlaceholder(key):
-		c.note(different, "an API key is not in the file; add it with `tollgate keys add --key-file`")
+		c.note(lockedOut, "an API key is not in the file; add it with `tollgate keys add --key-file`")
 	case consumercsv.KeyFault(key, true) != "":
-		c.note(different, "an API key is left out, because it %s", consumercsv.KeyFault(key, true))
+		c.note(lockedOut, "an API key is left out, because it %s", consumercsv.KeyFault(key, true))
 	case seen[sum]:
-		c.note(different, "an API key is left out, because it appears earlier in the file")
+		c.note(lockedOut, "an API key is left out, because it appears earlier in the file")
 	default:
 		if consumercsv.KeyFault(key, false) != "" {
 			c.note(notes, "an API key has fewer than %d characters and is easy to guess", consumercsv.MinKeyChars)
@@ -169,7 +169,7 @@ func (c *consumer) addKey(key string, seen map[string]bool) {
 func (f *file) customers() []byte {
 	var rows []api.ConsumerRow
 	for _, c := range f.consumers {
-		row := api.ConsumerRow{ID: c.id, Name: new(c.text("username")), Plan: &c.plan, Labels: map[string]string{}, SHA256: c.keys, Suspended: &c.suspended}
+		row := api.ConsumerRow{ID: c.id, Name: new(fmt.Sprintf("%.*s", config.MaxNameRunes, printable(c.text("username")))), Plan: &c.plan, Labels: map[string]string{}, SHA256: c.keys, Suspended: &c.suspended}
 		for name, value := range map[string]string{"custom-id": c.text("custom_id"), "groups": strings.Join(c.acls, " ")} {
 			if value != "" && config.LabelValueFault(value) == "" {
 				row.Labels[name] = value

@@ -26,7 +26,6 @@ plugins:
 - {name: rate-limiting, consumer: kim, service: shop, config: {minute: 1000}}
 - {name: rate-limiting, consumer: anna, config: {minute: 1000}}
 - {name: rate-limiting-advanced, consumer_group: gold, config: {limit: [50], window_size: [60]}}
-- {name: cors, route: nowhere}
 upstreams:
 - {name: shop-up, algorithm: least-connections, healthchecks: {active: {healthy: {interval: 5}, http_path: /health}}}
 targets:
@@ -43,7 +42,6 @@ keyauth_credentials:
 - {consumer: kim, key: an-invented-key-17}
 - {consumer: {username: lee}, key: an-invented-key-18}
 - {consumer: "4711", key: an-invented-key-19}
-- {consumer: nobody, key: an-invented-key-20}
 `
 
 func convert(t *testing.T, text string, opts kong.Options) *kong.Result {
@@ -79,17 +77,39 @@ func TestOutput(t *testing.T) {
 			want: []string{"!an invented secret", "!--- s.yaml", "These consumers lose access:\n- consumer kim"}},
 		"keys that expire or are elsewhere": {text: oneRoute + "plugins: [{name: key-auth}]\n" +
 			"consumers: [{username: kim, keyauth_credentials: [{key: '{vault://env/kim}'}, {key: an-invented-key-17, ttl: 60}]}]",
-			want: []string{"an API key is not in the file", "because its ttl is not converted", "kim,kim,,\n"}},
+			want: []string{"lose access:\n- consumer kim: an API key is not in the file", "because its ttl is not converted", "kim,kim,,\n"}},
 		"flat": {text: flat, want: []string{"balance: leastRequests", "path: /health", "url: http://10.0.0.1:8080/base", "url: http://10.0.0.3:8000/base\n          weight: 100",
 			"- 10/minute by consumer", "own-anna:\n        limits: [1000/minute]", "gold:\n        limits: [50/60s]", "!own-kim:\n", "!an-invented-key",
-			"can lower its other limits but not raise them", "has the ID Zoe-GmbH", "doesn't name exactly one of the file's consumers", "the entity that it is attached to"}},
+			"can lower its other limits but not raise them", "has the ID Zoe-GmbH"}},
 		"a placeholder is reported once": {text: version + "services: [{name: s, host: up, routes: [{paths: [/a, /b]}]}]\nupstreams: [{name: up, targets: [{target: '<HOST>:8080'}]}]",
-			want: []string{"- /a/**\n- /b/**\n", "the backend's address <HOST>:8080 is a placeholder", "!$."}},
+			want: []string{"- /a/**\n- /b/**\n", "the backend's address has the placeholder <HOST>:", "!$."}},
 		"a setting beyond our bounds closes only its route": {text: version + "services: [{name: s, url: 'http://h', routes: [{name: wide, paths: [/]},\n" +
 			"  {name: odd, paths: ['~/odd$'], plugins: [{name: request-termination, config: {status_code: 101}}]}]}]",
 			want: []string{"503:\n- /odd\n    route odd: Tollgate rejects its settings", "1 of 2 routes converted"}},
 		"control characters": {text: version + "services: [{name: s, url: 'http://h', routes: [{name: \"r\\e[2J\\nNotes:\", paths: [/a], plugins: [{name: oauth2}]}]}]",
 			want: []string{`route r\x1b[2J\nNotes:`, "!\x1b"}},
+		"--without isn't offered if it would drop working plugins": {text: oneRoute + withKim + "plugins: [{name: key-auth, config: {anonymous: kim}}, {name: ip-restriction, consumer: kim, config: {allow: [10.0.0.1]}}]",
+			want: []string{"remove the plugin from the Kong file", "!--without"}},
+		"a name stays with its consumer": {text: oneRoute + "plugins: [{name: key-auth}]\nconsumers: [{username: ädmin}, {custom_id: admin}, {username: admin}, {username: " + strings.Repeat("x", 300) + "}]",
+			want: []string{"admin-1,ädmin", "\nadmin-2,", "\nadmin,admin", "!," + strings.Repeat("x", 257)}},
+		"a split counter": {text: version + "plugins: [{name: rate-limiting, config: {hour: 1, limit_by: service}}]\nservices: [{name: s, url: 'http://h', routes: [{paths: [/a, /b], strip_path: false}]}]",
+			want: []string{"counts separately"}},
+		"a password next to a placeholder": {text: version + "services: [{name: s, url: 'http://kim:hunter2@<HOST>/', routes: [{paths: [/a]}]}]", want: []string{"<HOST>", "!hunter2"}},
+		"the parent closes a closed child too": {text: version + "services: [{name: s, url: 'http://h', routes: [{paths: [/]}, {paths: [/admin], plugins: [{name: oauth2}]}]}]",
+			want: []string{"      /admin/**:\n        respond: {status: 503"}},
+		"an API doesn't reserve its child's URL": {text: version + "services: [{name: s, url: 'http://h', routes: [{paths: [/s]}]}, {name: t, url: 'http://i', routes: [{paths: [/s/t]}]}]",
+			want: []string{"--- s-api.yaml", "--- t.yaml"}},
+		"an IP address as a host": {text: version + "services: [{name: s, url: 'http://h', routes: [{hosts: [a.example, '10.0.0.5:8000']}]}]",
+			want: []string{"- https://a.example\n", "is not served at 10.0.0.5"}},
+		"the defaults of an Enterprise dump": {text: oneRoute + "plugins: [{name: key-auth, config: {identity_realms: [{id: null, region: null, scope: cp}], principals: {directory: default, enabled: false}}}]",
+			want: []string{"--- s.yaml", "!These URLs"}},
+		"a shared config": {text: oneRoute + "_plugin_configs: {c: {remove: {headers: [X-Admin]}}}\nplugins: [{name: request-transformer, _config: c, config: {remove: {querystring: []}}}]",
+			want: []string{"X-Admin: {remove: true}"}},
+		"a group can't take another's plan": {text: oneRoute + "plugins: [{name: key-auth}]\nconsumer_groups: [{name: own-w}]\n" +
+			"consumers: [{username: v, groups: [own-w]}, {username: w, plugins: [{name: rate-limiting, config: {hour: 200}}]}]", want: []string{"plan-1:\n", "!own-w:\n"}},
+		"no exception that lifts a consumer's lower limit": {text: version + "plugins: [{name: key-auth}, {name: rate-limiting, config: {hour: 100}}]\n" +
+			"consumers: [{username: u, plugins: [{name: rate-limiting, config: {hour: 2}}]}]\nservices: [{name: a, url: 'http://h', routes: [{paths: [/a]}]},\n" +
+			"  {name: b, url: 'http://h', routes: [{paths: [/b]}], plugins: [{name: rate-limiting, config: {hour: 2, limit_by: ip}}]}]", want: []string{"!except", "applies in addition"}},
 		"grpc": {text: version + "services: [{name: s, url: 'grpc://h:9', routes: [{paths: [/shop.Orders/], protocols: [grpcs]}]}]",
 			want: []string{"url: http://h:9/shop.Orders\n", "protocol: h2c", "httpsOnly: true", "requireSlash: true"}},
 		"markdown": {text: "# Setup\n\n```sh\nkong start\n```\n\n```yaml\n" + oneRoute + "```\n", want: []string{"--- s.yaml"}},
@@ -150,6 +170,21 @@ func TestFailsClosed(t *testing.T) {
 	}
 }
 
+// TestEncodedCharacters checks that a spelling that only Kong's regular expression matches can't bypass its route.
+func TestEncodedCharacters(t *testing.T) {
+	t.Parallel()
+	tollgate := explainer(t, convert(t, version+`services: [{name: s, url: 'http://h', routes: [{paths: [/]},
+  {paths: ['~/users/[\w%.]+$', '~/orders/[^#?/]+$', '~/teams/\d+$'], strip_path: false, plugins: [{name: key-auth}]}]}]`, kong.Options{}))
+	for path, want := range map[string]string{
+		"/users/bob": "401", "/users/bob%40x.com": "503", "/users/j%C3%B3zef": "401", "/users/a-b": "h/users/a-b",
+		"/orders/a%3Fb": "401", "/orders/a%40b": "401", "/teams/%D9%A3": "401", "/teams/red": "h/teams/red",
+	} {
+		if got := tollgate(request{method: "GET", host: "a.example", path: path}); got != want {
+			t.Errorf("%s gets %s, want %s", path, got, want)
+		}
+	}
+}
+
 // TestManyPaths checks a route with more paths than an API can have URLs.
 func TestManyPaths(t *testing.T) {
 	t.Parallel()
@@ -199,16 +234,21 @@ func BenchmarkConvert(b *testing.B) {
 func TestErrors(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
-		"services: []":                                "has no _format_version",
-		"_format_version: '4'":                        "only 1.1 to 3.0 are supported",
-		"_format_version: [":                          "is neither YAML nor JSON",
-		"{{- if .Values.x }}\n" + oneRoute:            "is a template",
-		"apiVersion: v1\nkind: Service":               "is a Kubernetes manifest without",
-		version + "---\n" + version:                   "contains 2 Kong configurations",
-		oneRoute + "---\nplugins: [{name: key-auth}]": "has several YAML documents",
+		"services: []":                     "has no _format_version",
+		"_format_version: '4'":             "only 1.1 to 3.0 are supported",
+		"_format_version: [":               "is neither YAML nor JSON",
+		"{{- if .Values.x }}\n" + oneRoute: "is a template",
+		"apiVersion: v1\nkind: Service":    "is a Kubernetes manifest without",
+		"apiVersion: v1\ndata: {a: \"_format_version: '3.0'\", b: \"_format_version: '3.0'\\nplugins: []\"}": "contains 2 Kong configurations",
+		"```\n" + oneRoute + "```\n```\nplugins: [{name: key-auth}]\n```\n":                                  "only part of a Kong configuration",
+		version + "---\n" + version:                                                               "contains 2 Kong configurations",
+		oneRoute + "---\nplugins: [{name: key-auth}]":                                             "has several YAML documents",
 		oneRoute + "plugins: [{name: rate-limiting, config: {minute: five}}]":                     `global plugin rate-limiting minute: must be a number, got "five"`,
 		oneRoute + "plugins: [{name: key-auth, config: {key_in_query: 1}}]":                       "key_in_query: must be true or false",
-		oneRoute + "plugins: [key-auth]":                                                          `plugin 1: must be a mapping, got "key-auth"`,
+		oneRoute + "plugins: [key-auth]":                                                          `plugin 1: must be a mapping`,
+		oneRoute + "plugins: [{name: key-auth, service: typo}]":                                   `service: must be the name or ID of an entity in the file, got "typo"`,
+		oneRoute + "acls: [{group: banned, consumer: typo}]":                                      "consumer: must be the name or ID of exactly one consumer",
+		oneRoute + "consumers: [{username: kim, groups: [typo]}]":                                 "consumer kim groups: must be the name or ID",
 		oneRoute + "plugins: [{name: rate-limiting, config: {minute: '${{ env \"DECK_X\" }}'}}]":  "`deck file render`",
 		oneRoute + "consumers: [{username: kim, keyauth_credentials: [{key: 0123456789012345}]}]": "line 4: YAML reads this key as a number",
 		version + "routes: [{name: r, paths: [orders]}]":                                          "route r paths: must be a path that begins with /",

@@ -85,7 +85,7 @@ func (s *site) settle(rep *report) (main action, shared policy) {
 			}
 			pol, inherited := a.route.policy, a.key() == s.cells[0].actions[i].key()
 			if c.tail && !inherited && (main.route == nil || pol.id != main.route.policy.id) {
-				c.actions[i] = action{closed: tailClosure(a.route)}
+				c.actions[i] = action{closed: tailClosure(a.route.subject)}
 			} else if setting := conflict(&shared, pol); setting != "" {
 				c.actions[i] = action{closed: &closure{subject: a.route.subject, reason: fmt.Sprintf(
 					"it shares an API with %s, but differs in %s, which applies to a whole API. Give one of them its own host or path prefix", main.route.subject, setting)}}
@@ -146,6 +146,9 @@ func (s *site) routes(rep *report) (keys []string, actions map[string]action) {
 		put := func(key string, a action) {
 			keys, actions[key] = append(keys, key), a
 			if method, _, _ := strings.Cut(key, "/"); a.closed != nil {
+				if c.tail {
+					a.closed, a.excess = tailClosure(a.closed.subject), nil
+				}
 				rep.close(a.closed, method+strings.TrimSuffix(s.location.String(), "/")+c.text, a.excess)
 			}
 		}
@@ -159,6 +162,10 @@ func (s *site) routes(rep *report) (keys []string, actions map[string]action) {
 				put(m+" "+c.text, a)
 			}
 		}
+	}
+	// These matter if the child's API is deleted, or is replaced by that of another conversion.
+	for _, p := range s.closedBelow {
+		keys, actions[p.String()] = append(keys, p.String()), action{closed: tailClosure("")}
 	}
 	return keys, actions
 }
@@ -302,8 +309,19 @@ func (d *document) placeLimits(served []action) (common []*limiter) {
 // documents returns the APIs for all sites. Sites that behave alike and share their counters share an API.
 func (l *layout) documents(product string, rep *report) (list []*document) {
 	joinable := map[string]*document{}
-	for _, s := range l.ordered {
-		d := s.document(rep)
+	made := make([]*document, len(l.ordered))
+	for i, s := range slices.Backward(l.ordered) {
+		made[i] = s.document(rep)
+		if parent := l.parent(s); parent != nil && made[i].subject == "" && made[i].name == closedName {
+			p, _ := prefixPath(s.prefix + "/").patterns[0].below(parent.prefix)
+			if s.requireSlash {
+				p.segments = slices.Insert(slices.Clone(p.segments), len(p.segments)-1, anySegment)
+			}
+			parent.closedBelow = append(parent.closedBelow, p)
+		}
+	}
+	for i, s := range l.ordered {
+		d := made[i]
 		if d.name == "" && l.parent(s) == nil {
 			continue // it would respond to everything with HTTP 404
 		}
@@ -321,14 +339,19 @@ func (l *layout) documents(product string, rep *report) (list []*document) {
 	}
 	// Services get the first pick of names.
 	slices.SortStableFunc(list, func(a, b *document) int { return min(len(b.subject), 1) - min(len(a.subject), 1) })
-	names, counters := map[string]int{strings.ToLower(product): 1}, map[*limiter]int{}
+	names, counters := map[string]int{strings.ToLower(product): 1}, map[string]int{}
+	nested := firstSegments(l.ordered)
 	for _, d := range list {
-		d.name = uniqueName(names, d)
+		d.name = uniqueName(names, nested, d)
 		for _, s := range d.sites {
 			d.api.URLs = append(d.api.URLs, escapeURL(s.location))
 		}
 		for _, limiter := range d.counted {
-			if counters[limiter]++; counters[limiter] == 2 && (len(limiter.limits) == 0 || limiter.limits[0].By != "" || !limiter.global) {
+			counter := fmt.Sprintf("%p", limiter)
+			if len(limiter.limits) > 0 && limiter.limits[0].By == "" { // Kong counts per service
+				counter += d.subject
+			}
+			if counters[counter]++; counters[counter] == 2 {
 				rep.add(different, limiter.subject, "each API or route that has this limit counts separately, whereas Kong counts them together")
 			}
 		}
@@ -343,9 +366,21 @@ func escapeURL(l location) string {
 
 var notInName = regexp.MustCompile(`[^A-Za-z0-9._~-]+`)
 
+// firstSegments returns the first segments of the hostless URLs that have several.
+func firstSegments(sites []*site) map[string]bool {
+	found := map[string]bool{}
+	for _, s := range sites {
+		if first, _, more := strings.Cut(strings.TrimPrefix(s.prefix, "/"), "/"); more && s.host == anyHost {
+			found[first] = true
+		}
+	}
+	return found
+}
+
 // uniqueName returns a valid name for an API. The used argument counts the uses of each name in lower case,
-// because some file systems ignore case.
-func uniqueName(used map[string]int, d *document) string {
+// because some file systems ignore case. An API at /NAME reserves all hostless URLs below it, so it can't have
+// a name in nested.
+func uniqueName(used map[string]int, nested map[string]bool, d *document) string {
 	clean := func(text string, most int) string {
 		text = strings.Trim(notInName.ReplaceAllString(withoutAccents(text), "-"), "-.")
 		return text[:min(len(text), most)]
@@ -354,8 +389,14 @@ func uniqueName(used map[string]int, d *document) string {
 	if suffix := clean(d.sites[0].prefix, 16); used[strings.ToLower(base)] > 0 && suffix != "" && d.subject != "" {
 		base += "-" + suffix
 	}
+	reserves := func(name string) bool {
+		return nested[name] && slices.ContainsFunc(d.sites, func(s *site) bool { return s.location == location{anyHost, "/" + name} })
+	}
+	if reserves(base) {
+		base += "-api"
+	}
 	name := base
-	for used[strings.ToLower(name)] > 0 || strings.HasSuffix(name, ".gateway") {
+	for used[strings.ToLower(name)] > 0 || strings.HasSuffix(name, ".gateway") || reserves(name) {
 		used[strings.ToLower(base)]++
 		name = fmt.Sprintf("%s-%d", base, used[strings.ToLower(base)])
 	}

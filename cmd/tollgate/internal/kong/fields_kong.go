@@ -53,7 +53,7 @@ var (
 	fileSchema = schema{}.
 			translated("_format_version _info _plugin_configs services routes upstreams targets plugins consumers keyauth_credentials acls jwt_secrets").
 			translated("consumer_groups consumer_group_consumers consumer_group_plugins").
-			inert("_transform _comment _ignore _workspace _konnect workspaces parameters tags licenses vaults keys key_sets rbac_roles").
+			inert("_transform _comment _ignore _workspace _konnect workspaces parameters tags licenses vaults keys key_sets rbac_roles partials").
 			inert(otherCredentials).
 			differs("certificates snis", "configure the nodes' certificates with --tls-cert or --acme-email").
 			differs("ca_certificates", "set --upstream-ca on the nodes, or caCertificate on a backend")
@@ -73,7 +73,7 @@ var (
 
 	pluginSchema = entity().
 			translated("name config _config enabled=true protocols route service consumer consumer_group").
-			inert("instance_name run_on")
+			inert("instance_name run_on partials")
 
 	upstreamSchema = entity().
 			translated("name targets algorithm=round-robin hash_on=none hash_on_header healthchecks").
@@ -128,8 +128,8 @@ func responseTransformerSchema() schema {
 var configSchemas = map[string]schema{
 	"key-auth": schema{}.
 		translated("key_names=apikey key_in_header=true key_in_query=true hide_credentials=false").
-		inert("realm").
-		restricts("anonymous").
+		inert("realm principals.directory principals.error_on_miss").
+		restricts("anonymous identity_realms=[map[scope:cp]] principals.enabled=false").
 		differs("key_in_body=false", "API keys are not read from the body").
 		differs("run_on_preflight=true", "OPTIONS requests need an API key too, unless they are CORS preflights that Tollgate responds to"),
 	"jwt": schema{}.
@@ -156,6 +156,8 @@ var configSchemas = map[string]schema{
 		translated("limit window_size identifier=consumer").
 		inert("strategy path namespace dictionary_name lock_dictionary_name retry_after_jitter_max disable_penalty").
 		restricts("enforce_consumer_groups=false").
+		inert("throttling.interval throttling.queue_limit throttling.retry_times").
+		differs("throttling.enabled=false", "requests over the limit are rejected rather than delayed").
 		differs("window_type=fixed", "windows are fixed"),
 	"request-size-limiting": schema{}.
 		translated("allowed_payload_size=128 size_unit=megabytes").

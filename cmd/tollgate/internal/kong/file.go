@@ -99,6 +99,9 @@ func read(text string, opts *Options) (*file, error) {
 		return nil, fmt.Errorf("has the _format_version %q, but only 1.1 to 3.0 are supported", version)
 	}
 	f.legacy = major != "3"
+	if f.legacy {
+		f.report.add(notes, "", "routes are prioritized as in Kong 2, because the format is %s; if you run this file on Kong 3, first upgrade it with `deck file convert`", version)
+	}
 	f.defaults, _ = mappingOf(f.root.get("_info.defaults"))
 	services := f.readRoutes()
 	f.readConsumers()
@@ -208,7 +211,7 @@ func newService(o *object, upstreams index[*object], targets map[*object][]*obje
 	}
 	switch i, fields := slices.IndexFunc(addresses, isPlaceholder), o.review(); {
 	case i >= 0:
-		s.problem = fmt.Sprintf("the backend's address %s is a placeholder: %s", addresses[i], fillIn)
+		s.problem = fmt.Sprintf("the backend's address has the placeholder %s: %s", placeholderIn(addresses[i]), fillIn)
 	case s.problem != "":
 	case host == "":
 		s.problem = o.subject + " has no host. Add one"
@@ -299,16 +302,15 @@ func (f *file) readPlugins(services []*service) {
 func (f *file) attach(parent *object, list string, outer scope) {
 	shared, _ := mappingOf(f.root.get("_plugin_configs"))
 	for _, o := range parent.objects(list, "plugin", pluginSchema) {
-		in, owner, dangling := outer, parent.subject, false
-		refer := func(kind string, found int) {
+		in, owner := scope{
+			refer(o, "service", f.serviceIndex, outer.services), refer(o, "route", f.routeIndex, outer.routes),
+			refer(o, "consumer", f.consumerIndex, outer.consumers), refer(o, "consumer_group", f.groupIndex, outer.groups),
+		}, parent.subject
+		for _, kind := range []string{"service", "route", "consumer_group", "consumer"} {
 			if o.has(kind) {
-				owner, dangling = kind+" "+referenceOf(o.get(kind)), dangling || found == 0
+				owner = kind + " " + referenceOf(o.get(kind))
 			}
 		}
-		refer("service", resolve(&in.services, f.serviceIndex, o.get("service")))
-		refer("route", resolve(&in.routes, f.routeIndex, o.get("route")))
-		refer("consumer_group", resolve(&in.groups, f.groupIndex, o.get("consumer_group")))
-		refer("consumer", resolve(&in.consumers, f.consumerIndex, o.get("consumer")))
 		p := &plugin{object: o, name: o.text("name"), services: in.services, routes: in.routes}
 		if o.subject = "global plugin " + p.name; owner != f.root.subject {
 			o.subject = p.name + " on " + owner
@@ -319,8 +321,6 @@ func (f *file) attach(parent *object, list string, outer scope) {
 		}
 		p.config = f.object(o.subject, o.get("config"), configSchemas[p.name], defaults)
 		switch {
-		case dangling:
-			o.note(different, "left out, because the file doesn't contain the entity that it is attached to")
 		case !o.flag("enabled") || o.has("protocols") && !speaks(o, httpProtocols...):
 			o.note(notes, "left out, because it is disabled or is for other protocols")
 		case slices.Contains(f.opts.Without, p.name):
@@ -331,13 +331,12 @@ func (f *file) attach(parent *object, list string, outer scope) {
 	}
 }
 
-// resolve narrows a scope to the entities that a reference names, and returns how many there are.
-func resolve[T comparable](list *[]T, ix index[T], reference any) int {
-	found := ix.find(reference)
-	if len(found) > 0 {
-		*list = found
+// refer returns the entities that a field names, or otherwise if the field is missing.
+func refer[T comparable](o *object, name string, ix index[T], otherwise []T) []T {
+	if !o.has(name) {
+		return otherwise
 	}
-	return len(found)
+	return ix.require(o, name, o.get(name))
 }
 
 // place adds a plugin to the most specific entities in its scope.

@@ -61,7 +61,10 @@ func transformer(p *plugin) effect {
 	var steps []step
 	for _, action := range []string{"remove", "rename", "replace", "add", "append"} {
 		for _, text := range p.config.texts(action + ".headers") {
-			name, value, _ := strings.Cut(text, ":")
+			name, value, hasValue := strings.Cut(text, ":")
+			if !hasValue && action != "remove" {
+				p.config.invalid(action+".headers", nil, "a list of NAME:VALUE")
+			}
 			s := step{action, strings.TrimSpace(name), strings.TrimSpace(value)}
 			switch computed := strings.Contains(value, "$(") || isPlaceholder(value); {
 			case strings.EqualFold(s.name, "Host"):

@@ -17,6 +17,8 @@ const versionKey = "_format_version"
 
 var (
 	markdownFence = regexp.MustCompile("(?ms)^```[^\n]*\n(.*?)^```")
+	versionField  = regexp.MustCompile(versionKey + `["']?\s*:`)
+	fragment      = regexp.MustCompile(`(?m)^(plugins|routes|consumers|acls):`)
 	templateLine  = regexp.MustCompile(`(?m)^\s*(\{\{|\{%)`)
 )
 
@@ -30,6 +32,9 @@ func locate(text string) (*yaml.Node, error) {
 	}
 	for _, block := range blocks {
 		if block[1] != text && !strings.Contains(block[1], versionKey) {
+			if fragment.MatchString(block[1]) {
+				return nil, errors.New("has a code block with only part of a Kong configuration: save the complete configuration as a YAML file")
+			}
 			continue
 		}
 		more, err := configsInText(block[1], 0)
@@ -82,7 +87,7 @@ func configsIn(n *yaml.Node, depth int) (found []*yaml.Node, err error) {
 	if hasKey(n, versionKey) {
 		return []*yaml.Node{n}, nil
 	}
-	if n.Kind == yaml.ScalarNode && depth < maxEmbedding && strings.Contains(n.Value, versionKey) && strings.Contains(n.Value, "services") {
+	if n.Kind == yaml.ScalarNode && depth < maxEmbedding && versionField.MatchString(n.Value) {
 		return configsInText(n.Value, depth+1)
 	}
 	for _, child := range n.Content {
@@ -111,9 +116,9 @@ var exactFields = []string{"key", "secret", "username", "custom_id", "group"}
 // Parsers disagree on these values, so we can't know which one Kong accepts.
 func respelled(n *yaml.Node) (list []string) {
 	for i, child := range n.Content {
-		if n.Kind == yaml.MappingNode && i%2 == 1 && slices.Contains(exactFields, n.Content[i-1].Value) && (child.Tag == "!!int" || child.Tag == "!!float") {
+		if n.Kind == yaml.MappingNode && i%2 == 1 && slices.Contains(exactFields, n.Content[i-1].Value) && (child.Tag == "!!int" || child.Tag == "!!float" || child.Tag == "!!timestamp") {
 			if v, err := strconv.ParseInt(child.Value, 10, 64); err != nil || strconv.FormatInt(v, 10) != child.Value {
-				list = append(list, fmt.Sprintf("line %d: YAML reads this %s as a number, which changes its spelling; put it in quotes", child.Line, n.Content[i-1].Value))
+				list = append(list, fmt.Sprintf("line %d: YAML reads this %s as a number or date, which changes its spelling; put it in quotes", child.Line, n.Content[i-1].Value))
 			}
 		}
 		list = append(list, respelled(child)...)

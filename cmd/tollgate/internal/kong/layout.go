@@ -29,6 +29,8 @@ type site struct {
 
 	// requireSlash is true if the parent takes the prefix itself.
 	requireSlash bool
+	// closedBelow holds patterns for the children that are closed entirely.
+	closedBelow []pattern
 	// methods has one method of each kind that the site's routes tell apart, ending with otherMethod.
 	methods []string
 	// cells begins with the catch-all.
@@ -60,6 +62,8 @@ func (f *file) hosts(r *router) []string {
 			}
 			if mountable(name) {
 				hosts.add(name)
+			} else {
+				m.route.note(different, "is not served at %s, because a native URL can't have that host", name)
 			}
 			if strings.HasPrefix(name, "*.") {
 				m.route.note(different, "a wildcard matches only one label, so hosts such as a.b%s are not served", name[1:])

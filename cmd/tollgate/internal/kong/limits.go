@@ -108,6 +108,9 @@ type plan struct {
 // reject or change a request suspends the consumer.
 func (f *file) readPlans() {
 	known, names := map[string]*plan{}, map[string]bool{}
+	for _, g := range f.groups { // these names become plans without limits
+		names[g.text("name")] = !slices.ContainsFunc(g.plugins, isLimiter)
+	}
 	for _, c := range f.consumers {
 		own := f.planOf(c)
 		if own.limits == nil {
@@ -146,6 +149,9 @@ func (f *file) planOf(c *consumer) *plan {
 				own.name = cmp.Or(own.name, name)
 				for _, l := range e.limiter.limits {
 					own.limits = tighten(own.limits, limit{Max: l.Max, Per: l.Per, By: "consumer"})
+					if l.By != "consumer" {
+						p.note(different, "counts per consumer")
+					}
 				}
 				if p.routes == nil && p.services == nil {
 					own.replaces = append(own.replaces, p.name)
@@ -154,7 +160,7 @@ func (f *file) planOf(c *consumer) *plan {
 				}
 			case e.problem == "" && (e.apply == nil || p.name == "cors"):
 			default:
-				c.suspend("%s can't be applied to a single consumer, so the consumer is suspended. To admit it anyway, convert with --without %s", p.name, p.name)
+				c.suspend("%s can't be applied to a single consumer, so the consumer is suspended. To admit it anyway, remove that plugin from the Kong file", p.name)
 			}
 		}
 	}
@@ -215,10 +221,12 @@ func (f *file) product(apis []*document, rep *report) *product {
 		for _, d := range apis {
 			switch {
 			case l.Max == config.MaxQuota || slices.ContainsFunc(d.inProduct, func(g *limiter) bool { return maxIn(g.limits, l.Per) < config.MaxQuota }):
-			case lowest < maxIn(d.api.Limits, l.Per):
+			case lowest < config.MaxQuota && lowest < max(l.Max, maxIn(d.api.Limits, l.Per)):
 				rep.add(different, d.subject, "the product's limit per %s applies in addition to this service's, because exempting the service would also lift the lower limits of some consumers", l.Per)
 			default:
-				l.Except = append(l.Except, d.name)
+				if l.Except = append(l.Except, d.name); f.plans != nil {
+					rep.add(different, d.subject, "its own limit also applies to consumers with a plan, whereas Kong uses theirs instead")
+				}
 			}
 		}
 	}

@@ -21,18 +21,27 @@ type object struct {
 
 // object wraps a decoded value. The defaults are decK's, and take precedence over the schema's.
 func (f *file) object(subject string, v any, s schema, defaults map[string]any) *object {
-	o := &object{file: f, schema: s, subject: subject, values: map[string]any{}}
-	maps.Copy(o.values, defaults)
 	values, ok := mappingOf(v)
+	o := &object{file: f, schema: s, subject: subject, values: merged(defaults, values)}
 	if !ok {
-		o.invalid("", v, "a mapping")
-	}
-	for name, value := range values {
-		if value != nil {
-			o.values[name] = value
-		}
+		o.invalid("", nil, "a mapping") // the value might be a credential
 	}
 	return o
+}
+
+// merged returns base with the non-null values of own laid over it, record by record.
+func merged(base, own map[string]any) map[string]any {
+	all := map[string]any{}
+	maps.Copy(all, base)
+	for name, value := range own {
+		inherited, _ := mappingOf(base[name])
+		if record, ok := mappingOf(value); ok && inherited != nil {
+			all[name] = merged(inherited, record)
+		} else if value != nil {
+			all[name] = value
+		}
+	}
+	return all
 }
 
 func mappingOf(v any) (values map[string]any, ok bool) {
@@ -54,7 +63,10 @@ const maxErrors = 20
 
 // invalid records a value that Kong would reject too. Substituting a default could leave a route unprotected.
 func (o *object) invalid(name string, v any, want string) {
-	text := fmt.Sprintf("%s: must be %s, got %.60q", strings.TrimSpace(o.subject+" "+name), want, textOf(v))
+	text := strings.TrimSpace(o.subject+" "+name) + ": must be " + want
+	if v != nil {
+		text += fmt.Sprintf(", got %.60q", textOf(v))
+	}
 	if isPlaceholder(textOf(v)) {
 		text += "; " + fillIn
 	}
@@ -69,13 +81,16 @@ func (o *object) review() string {
 	return strings.Join(o.reviewFields("", o.values), ", ")
 }
 
+// nulls matches the null fields in the printed form of a record.
+var nulls = regexp.MustCompile(`\w+:<nil> ?`)
+
 func (o *object) reviewFields(prefix string, values map[string]any) (restricting []string) {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		v := values[name]
 		f, known := o.schema[prefix+name]
 		record, isRecord := mappingOf(v)
 		switch {
-		case isEmpty(v), known && textOf(v) == f.initial:
+		case isEmpty(v), known && nulls.ReplaceAllString(textOf(v), "") == f.initial:
 		case !known && isRecord:
 			restricting = append(restricting, o.reviewFields(prefix+name+".", record)...)
 		case f.treatment == restricts:
@@ -211,11 +226,25 @@ func (ix index[T]) add(o *object, entity T) {
 
 func (ix index[T]) find(reference any) []T { return ix[referenceOf(reference)] }
 
+// require is like find, but a reference to nothing is invalid, because dropping it could lift a restriction.
+func (ix index[T]) require(o *object, name string, reference any) []T {
+	if len(ix.find(reference)) == 0 {
+		o.invalid(name, referenceOf(reference), "the name or ID of an entity in the file")
+	}
+	return ix.find(reference)
+}
+
 // placeholders matches variables, vault references, templates and text such as <HOST>.
 var placeholders = regexp.MustCompile(`\{\{.*\}\}|\{vault://|^\$[A-Z_][A-Z0-9_]*$|[ /@]\$[A-Z_][A-Z0-9_]+\b|\$\{[A-Za-z_][^}]*\}|(^|[^?P])<[A-Za-z_][\w .-]*>`)
 
 // isPlaceholder reports whether text stands in for a value that is not in the file.
 func isPlaceholder(text string) bool { return placeholders.MatchString(strings.TrimSpace(text)) }
+
+// placeholderIn returns only the placeholder, since the text around it may contain a password.
+func placeholderIn(text string) string {
+	found := placeholders.FindString(strings.TrimSpace(text))
+	return found[strings.IndexAny(found, "{$<"):]
+}
 
 // fillIn is the remedy for a placeholder.
 const fillIn = "write the real value into the file, or expand its variables with `deck file render`"

@@ -14,6 +14,8 @@ type pathMatcher struct {
 	regex *regexp.Regexp
 	// unsupported holds the original if the matcher is only a wider approximation of it.
 	unsupported string
+	// selective is true if a class accepts a reserved character only in its encoded form, as [\w%] accepts %40.
+	selective bool
 	// patterns holds native patterns that together match at least about the same paths. Nothing relies on their
 	// accuracy, because probes decide what each pattern does.
 	patterns []pattern
@@ -52,7 +54,7 @@ var (
 	// untranslatable matches what Go would read differently from Kong, or what the probes don't cover.
 	untranslatable = regexp.MustCompile(`%[0-9a-fA-F]{2}|\\[bB]|&&|--|\[[^\]\\]*\[[^:]|\(\?[a-zA-Z]*m`)
 	parentheses    = regexp.MustCompile(`\([^()]*\)`)
-	escapeOrClass  = regexp.MustCompile(`\\.|\[\^?\]?(?:\[:\w+:\]|\\.|[^\]\\])*\]`)
+	escapeOrClass  = regexp.MustCompile(`\\.|\[\^?\]?(?:\[:\^?\w+:\]|\\.|[^\]\\])*\]`)
 )
 
 // regexPath compiles a regular expression, or the longest part of it that can be translated.
@@ -93,10 +95,27 @@ func compilePath(expr string, unicodeClasses bool) *pathMatcher {
 		return nil
 	}
 	p := &pathMatcher{regex: re, patterns: patternsOf(tree), program: prefixProgram(tree)}
+	if wide, err := syntax.Parse(escapeOrClass.ReplaceAllStringFunc(expr, withReserved), syntax.Perl); err == nil && !wide.Equal(tree) {
+		// Tollgate can't tell the two forms apart, so these paths get patterns of a lower rank, to be closed.
+		for _, q := range patternsOf(wide) {
+			p.selective, p.patterns = true, append(p.patterns, q.demoted())
+		}
+	}
 	if unanchored, err := regexp.Compile(strings.TrimPrefix(expr, "^")); err == nil {
 		p.literal, _ = unanchored.LiteralPrefix()
 	}
 	return p
+}
+
+// reserved lists the characters that a client may send either encoded or not, and that Kong doesn't decode.
+const reserved = "!$&'()*+,:;=@[]"
+
+// withReserved adds the reserved characters to a class that accepts a percent sign.
+func withReserved(class string) string {
+	if re, err := regexp.Compile("^" + class + "$"); err != nil || !re.MatchString("%") {
+		return class
+	}
+	return "(?:" + class + "|[" + regexp.QuoteMeta(reserved) + "])"
 }
 
 // widenClasses makes \d match the digits of all scripts, and \w any non-ASCII character, much as in Kong 3.

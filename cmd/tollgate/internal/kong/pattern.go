@@ -124,6 +124,17 @@ func (p pattern) twin() pattern { return pattern{p.segments, !p.slash, p.tail} }
 // exact returns the pattern without its final **.
 func (p pattern) exact() pattern { return pattern{p.segments[:len(p.segments)-1], false, p.tail} }
 
+// demoted returns an equivalent pattern that ranks lower, because it has more stars.
+func (p pattern) demoted() pattern {
+	p.segments = mapped(p.segments, func(s segment) segment {
+		if s.text == "" {
+			s.regex += `\x00*\x00*`
+		}
+		return s
+	})
+	return p
+}
+
 // maxBranches limits the alternatives into which a regular expression is expanded.
 const maxBranches = 64
 

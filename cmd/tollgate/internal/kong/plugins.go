@@ -43,7 +43,11 @@ type effect struct {
 
 // unconverted returns the effect of a plugin that does something Tollgate can't.
 func unconverted(p *plugin, what string) effect {
-	return effect{problem: fmt.Sprintf("the %s plugin %s. Protect the backend in another way, and then convert with --without %[1]s", p.name, what)}
+	remedy := "remove the plugin from the Kong file"
+	if configSchemas[p.name] == nil { // otherwise the flag would also drop the instances that work
+		remedy = "convert with --without " + p.name
+	}
+	return effect{problem: fmt.Sprintf("the %s plugin %s. Protect the backend in another way, and then %s", p.name, what, remedy)}
 }
 
 // effectOf translates a plugin once, however many routes it applies to.
@@ -133,7 +137,7 @@ func (f *file) decide(r *route) {
 		r.close("%s", unconverted(acl, "relies on an authentication plugin that isn't converted").problem)
 	case pol.APIKey != nil && acl.effect.deniedKey != "", pol.JWT != nil && acl.effect.deniedToken != "":
 		r.close("the acl plugin rejects some consumers, such as %s, but a product admits all its consumers to all its APIs. "+
-			"Convert with --without acl, and move this API to a product that has only the allowed consumers", cmp.Or(acl.effect.deniedKey, acl.effect.deniedToken))
+			"Remove this acl from the Kong file, and before you apply the result, move the API to a product that has only the allowed consumers", cmp.Or(acl.effect.deniedKey, acl.effect.deniedToken))
 	default:
 		acl.note(different, "left out, because it admits every consumer in the file; consumers that you add later are admitted too")
 	}
@@ -261,7 +265,7 @@ func (f *file) acl(p *plugin) (e effect) {
 func ipRestriction(p *plugin) effect {
 	allow, deny := p.config.texts("allow", "whitelist"), p.config.texts("deny", "blacklist")
 	if (len(allow) > 0) == (len(deny) > 0) {
-		return effect{problem: "the ip-restriction plugin must have either allow or deny. Write the addresses as one list"}
+		return effect{problem: "the ip-restriction plugin has both allow and deny, or neither, but an API takes exactly one list. Write the addresses as one of the two"}
 	}
 	p.note(notes, "if the nodes run behind a load balancer, set --trusted-proxies")
 	return effect{apply: func(pol *policy) { pol.AllowIPs, pol.DenyIPs = allow, deny }}

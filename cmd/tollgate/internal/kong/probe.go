@@ -2,6 +2,7 @@ package kong
 
 import (
 	"encoding/binary"
+	"fmt"
 	"regexp/syntax"
 	"slices"
 	"strings"
@@ -19,7 +20,7 @@ type letter struct {
 }
 
 // alphabet has a letter for each kind of character that a regular expression is likely to tell apart, with the
-// most ordinary ones first. Reserved characters that a client may also send unencoded appear only in that form.
+// most ordinary ones first.
 var alphabet = func() (list []letter) {
 	for _, r := range "qabcdefghijklmnoprstuvwxyz7012345689-_./~QABCDEFGHIJKLMNOPRSTUVWXYZ!$&'()*+,=:@[]{}|^\"<> é٣€;" {
 		list = append(list, letter{string(r), r})
@@ -27,8 +28,9 @@ var alphabet = func() (list []letter) {
 	return append(list, letter{"%3F", '?'}, letter{"%23", '#'}, letter{"%25", '%'})
 }()
 
-// decode turns a probe into the path that Tollgate's router sees.
-var decode = strings.NewReplacer("%3F", "?", "%23", "#", "%25", "%").Replace
+// encodedReserved extends the alphabet where a selective path applies. Elsewhere, an encoded reserved character
+// can only fail to match, and is rightly treated like the plain one that the client could have sent instead.
+var encodedReserved = mapped([]rune(reserved), func(r rune) letter { return letter{fmt.Sprintf("%%%02X", r), r} })
 
 // explorer is a set of automata that run in lockstep.
 type explorer struct {
@@ -122,9 +124,9 @@ type probe struct {
 
 // explore returns the probes below a prefix, except for paths that skip rejects, and everything below those. It
 // returns false if the automata are too complex to explore in time proportional to their size.
-func explore(prefix string, kong, native []*syntax.Prog, skip func(path string) bool) (probes []probe, ok bool) {
+func explore(prefix string, letters []letter, kong, native []*syntax.Prog, skip func(path string) bool) (probes []probe, ok bool) {
 	e := &explorer{programs: slices.Concat(kong, native), kong: len(kong), round: 1}
-	letters, budget := slices.Clone(alphabet), 5_000
+	budget := 5_000
 	var threads []thread
 	for i, p := range e.programs {
 		e.seen, budget = append(e.seen, make([]int, len(p.Inst))), budget+10*len(p.Inst)

@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/kong"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/rollout"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/store/catalog"
@@ -61,8 +62,8 @@ type randomPlugin struct {
 var (
 	randomPaths = []string{"/", "/a", "/a/", "/ab", "/a/b", "/a/b/", "/b", "/b/a", "/v1.0", "/a/7", "/A",
 		`~/a$`, `~/a/$`, `~/a/?$`, `~/a(/.*)?$`, `~/a(/|$)(.*)`, `~/a/\d+`, `~/a/\d+$`, `~/a/(?<id>[^#?/]+)$`, `~/[ab]/b`, `~/(a|b)/a$`,
-		`~/v1.0$`, `~/a/.*`, `~/b/.+`, `~/.*\.json$`, `~/\w+/b$`, `~/a/[^/]+/b`, `~/a/[a-z/]+$`, `~/(?i)a/b`, `~/b/.{2}$`, `~/a|/b$`}
-	randomSegments = []string{"a", "a", "a", "b", "b", "ab", "7", "77x", "v1.0", "v1x0", "v1", "0", "A", "B", "x.json", "%3F", "a%3Fb", "%C3%A9", "%D9%A3", "a;b", "%61", ""}
+		`~/v1.0$`, `~/a/.*`, `~/b/.+`, `~/.*\.json$`, `~/\w+/b$`, `~/a/[^/]+/b`, `~/a/[a-z/]+$`, `~/(?i)a/b`, `~/b/.{2}$`, `~/a|/b$`, `~/a/[a-z0-9%]+$`}
+	randomSegments = []string{"a", "a", "a", "b", "b", "ab", "7", "77x", "v1.0", "v1x0", "v1", "0", "A", "B", "x.json", "%3F", "a%3Fb", "%C3%A9", "%D9%A3", "a;b", "a@b", "a%40b", "%61", ""}
 	randomHosts    = [][]string{nil, nil, nil, {"a.example"}, {"a.example"}, {"b.example", "a.example"}, {"*.example"}, {"a.*"}}
 	randomMethods  = [][]string{nil, nil, nil, nil, {"GET"}, {"POST"}, {"GET", "HEAD", "PURGE"}}
 	randomPlugins  = []randomPlugin{{Name: "key-auth"}, {Name: "key-auth"}, {Name: "key-auth"}, {Name: "basic-auth"},
@@ -82,7 +83,7 @@ func newRandomFile(r *rand.Rand) *randomFile {
 	f := &randomFile{Version: pick(r, []string{"3.0", "3.0", "2.1"}), Plugins: plugins(8),
 		Consumers: []byte(`[{"username":"kim","keyauth_credentials":[{"key":"` + kimsKey + `"}]}]`)}
 	for i := range 1 + r.IntN(3) {
-		s := &randomService{Name: fmt.Sprint("s", i), Host: fmt.Sprint("backend", i), Path: pick(r, []string{"", "", "/", "/base", "/base/"}), Plugins: plugins(5)}
+		s := &randomService{Name: string(rune('a' + i)), Host: fmt.Sprint("backend", i), Path: pick(r, []string{"", "", "/", "/base", "/base/"}), Plugins: plugins(5)}
 		for j := range 1 + r.IntN(3) {
 			route := &randomRoute{Name: fmt.Sprintf("r%d%d", i, j), Hosts: pick(r, randomHosts), Methods: pick(r, randomMethods), Priority: r.IntN(5), Strip: r.IntN(2) == 0, Plugins: plugins(3)}
 			for range pick(r, []int{1, 1, 1, 1, 1, 1, 2, 2, 0}) {
@@ -121,7 +122,7 @@ func compiled(expr string) *regexp.Regexp {
 
 // kongPath decodes everything but reserved characters, and merges slashes.
 func kongPath(path string) string {
-	path, _ = url.PathUnescape(strings.ReplaceAll(path, "%3F", "%253F"))
+	path, _ = url.PathUnescape(strings.NewReplacer("%3F", "%253F", "%40", "%2540").Replace(path))
 	return compiled(`/+`).ReplaceAllString(path, "/")
 }
 
@@ -233,10 +234,11 @@ func (onlyKim) CallerByClaim(_, _, _, _ string) (*catalog.Consumer, catalog.KeyA
 	return nil, catalog.KeyUnknown
 }
 
-// parsed reads a conversion's files as a node would.
+// parsed reads a conversion's files as a node would, and checks that they can be deployed together.
 func parsed(t *testing.T, result *kong.Result) []proxy.Deployment {
 	t.Helper()
 	var deployments []proxy.Deployment
+	var changes []rollout.Change
 	for _, f := range result.Files {
 		if f.Name != kong.CustomersFile {
 			doc, err := formats.Parse(f.Text, node.ParseOptions())
@@ -244,7 +246,11 @@ func parsed(t *testing.T, result *kong.Result) []proxy.Deployment {
 				t.Fatalf("%v\n%s", err, f.Text)
 			}
 			deployments = append(deployments, proxy.Deployment{Domain: doc.Domain})
+			changes = append(changes, rollout.Change{Key: doc.Domain.Key, URLs: doc.Domain.PublicURLStrings(), OnlyURLs: doc.Domain.OnlyPublicURLs, Native: true})
 		}
+	}
+	if conflicts := slices.Concat(rollout.Conflicts(changes, nil)...); len(conflicts) > 0 {
+		t.Fatalf("%v\n%s", conflicts, shown(result))
 	}
 	return deployments
 }

@@ -2,9 +2,10 @@ package kong
 
 import (
 	"fmt"
-	"strconv"
+	"slices"
 	"strings"
-	"unicode"
+
+	"github.com/tollgate/tollgate/cmd/cli"
 )
 
 // section is a part of the report.
@@ -111,7 +112,7 @@ func (r *report) String() string {
 				text = e.subjects.String() + ": " + text
 			}
 			if section(s) == closedURLs { // list every URL, since this is the section to act on
-				for _, url := range e.urls.items {
+				for _, url := range slices.Sorted(slices.Values(e.urls.items)) {
 					lines = append(lines, "- "+url)
 				}
 				lines = append(lines, "    "+text)
@@ -126,23 +127,15 @@ func (r *report) String() string {
 			lines = append(lines, "")
 		}
 	}
-	for i, line := range lines {
-		lines[i] = printable(line)
-	}
-	return strings.Join(lines, "\n")
+	return strings.Join(mapped(lines, printable), "\n")
 }
 
 // printable escapes control characters, so that a name in the Kong file can't forge lines or drive the terminal.
 func printable(text string) string {
-	var b strings.Builder
-	for _, r := range text {
-		if unicode.IsPrint(r) {
-			b.WriteRune(r)
-		} else {
-			b.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
-		}
+	if text == "" {
+		return ""
 	}
-	return b.String()
+	return cli.Cell(text)
 }
 
 // merge appends another report's entries.

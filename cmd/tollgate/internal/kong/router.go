@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/tollgate/tollgate/store/config/reader"
 )
 
 // This file is the model of Kong's router. It follows kong/router/transform.lua for Kong 3, and
@@ -58,7 +60,7 @@ func (m *matcher) onHost(host string) (c certainty) {
 		switch {
 		case name == host, leading && strings.HasSuffix(host, suffix), trailing && strings.HasPrefix(host, prefix):
 			c = max(c, matched)
-		case host == anyHost && (leading || trailing), trailing && strings.HasPrefix(host, "*"), isPlaceholder(h):
+		case host == anyHost && (leading || !mountable(name)), trailing && strings.HasPrefix(host, "*"), isPlaceholder(h):
 			c = max(c, maybe)
 		}
 	}
@@ -74,7 +76,8 @@ func withoutPort(host string) string {
 
 // mountable reports whether a native URL can have this host.
 func mountable(host string) bool {
-	return host != "" && !strings.Contains(strings.TrimPrefix(host, "*."), "*") && !isPlaceholder(host)
+	u, err := reader.ParsePublicURL("https://" + host)
+	return err == nil && u.Host == host
 }
 
 // legacyLiteral matches the paths that formats before 3.0 don't treat as regular expressions.
@@ -116,7 +119,7 @@ func (f *file) matchersOf(r *route) (list []*matcher) {
 		case text != "" && !isRegex && text[0] != '/':
 			r.invalid("paths", text, "a path that begins with /, or with ~ for a regular expression")
 			continue
-		case !isRegex && emptyOrDots.MatchString(text):
+		case !isRegex && emptyOrDots.MatchString(normalize(text)):
 			r.invalid("paths", text, "a path without empty, . or .. segments")
 			continue
 		case isRegex:
@@ -127,7 +130,11 @@ func (f *file) matchersOf(r *route) (list []*matcher) {
 			}
 		}
 		m.rank = f.rank(r, text, isRegex)
-		list = append(list, &m)
+		if list = append(list, &m); isRegex && !f.legacy && r.number("regex_priority") < 0 {
+			overflowed := m // Kong 3 may turn it into the highest priority
+			overflowed.rank, overflowed.condition = [6]int64{2}, "a negative regex_priority"
+			list = append(list, &overflowed)
+		}
 	}
 	return list
 }
@@ -329,7 +336,7 @@ func (h hit) obstacle(other *route) *closure {
 	case h.certainty == onPort:
 		c.reason = "it differs from " + other.subject + " in the port, which Tollgate ignores. Give the route its own host"
 	case h.certainty == maybe:
-		c.reason = "its wildcard matches hosts that a native URL can't. List the hosts in the route, or name them with --host"
+		c.reason = "a native URL can't match an IP address or every host that a wildcard does. List host names in the route, or name them with --host"
 	default:
 		c.reason = fmt.Sprintf("it has the same priority as %s, so Kong's choice is unspecified. Set regex_priority, or remove one of them", other.subject)
 	}
