@@ -23,7 +23,7 @@ const (
 
 // Config configures a benchmark run. When a value is out of range, Validate names the flag that sets it.
 type Config struct {
-	// Scenarios names the scenarios to run. If it is empty, all run except those that are OnRequest.
+	// Scenarios names the scenarios to run. If it is empty, all of them run.
 	Scenarios []string
 	// Binary is the path of the tollgate executable to measure.
 	Binary string
@@ -137,7 +137,7 @@ func (c *Config) points() ([]point, error) {
 	var list []point
 	for i := range Scenarios {
 		s := &Scenarios[i]
-		if (len(c.Scenarios) > 0 || s.OnRequest) && !slices.Contains(c.Scenarios, s.Name) {
+		if len(c.Scenarios) > 0 && !slices.Contains(c.Scenarios, s.Name) {
 			continue
 		}
 		points, err := s.points()

@@ -122,7 +122,7 @@ func (o *Own) Run(ctx context.Context) (*report.Run, error) {
 		Format: report.Format, Began: time.Now(), Commit: o.Commit, Command: o.Command, Machine: report.ThisMachine(),
 	}
 	setup := Setup{Connections: o.Connections, Rate: o.Rate}
-	result := report.Result{Scenario: "load", System: "tollgate", Load: setup.loadText(), Speed: speed()}
+	result := report.Result{Scenario: "load", System: "tollgate", Load: report.LoadText(setup.Rate, setup.Connections), Speed: speed()}
 	n, each := o.slices()
 	plan := load.Plan{
 		Connections: o.Connections, Rate: o.Rate, Warmup: o.Warmup, Slices: n, Slice: each, Timeout: o.Timeout,
@@ -314,18 +314,6 @@ func Payload(size int) []byte {
 	body := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(body) // never fails
 	return body
-}
-
-// loadText describes the load for the report.
-func (s *Setup) loadText() string {
-	connections := fmt.Sprintf("%d connections", s.Connections)
-	if s.Connections == 1 {
-		connections = "1 connection"
-	}
-	if s.Rate == 0 {
-		return "closed loop, " + connections
-	}
-	return fmt.Sprintf("open loop, %v calls/s, %s", s.Rate, connections)
 }
 
 // exactness checks the requests against the setup's first quota. It returns nil if there is no quota.

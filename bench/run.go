@@ -69,6 +69,11 @@ func Run(ctx context.Context, cfg Config) (_ *report.Run, err error) {
 		}
 		r.take(fmt.Sprintf("[%*d/%d]", len(fmt.Sprint(len(points))), i+1, len(points)), result)
 	}
+	if p := latencyPoint(points); p != nil {
+		if err := r.measureDirect(ctx, p); err != nil {
+			return nil, err
+		}
+	}
 	if err := r.measurePeers(ctx, points); err != nil {
 		return nil, err
 	}
@@ -90,12 +95,7 @@ func (r *run) estimate(points []point) time.Duration {
 	}
 	if asked := r.peerScenarios(points); len(asked) > 0 {
 		for i := range peers.Peers {
-			sum += peerOverhead
-			for _, name := range asked {
-				if (peers.Peers[i].Duty == peers.Proxy) == (name == peers.ScenarioProxy) {
-					sum += r.cfg.Warmup + time.Duration(r.cfg.Slices)*r.cfg.Slice
-				}
-			}
+			sum += peerOverhead + time.Duration(peers.Peers[i].Loads(asked))*(r.cfg.Warmup+time.Duration(r.cfg.Slices)*r.cfg.Slice)
 		}
 	}
 	return sum.Round(time.Second)
@@ -106,12 +106,36 @@ func (r *run) peerScenarios(points []point) (names []string) {
 	if !r.cfg.Peers {
 		return nil
 	}
-	for _, name := range []string{peers.ScenarioProxy, peers.ScenarioSharedQuota, peers.ScenarioSharedExact} {
+	for _, name := range []string{peers.ScenarioProxy, peers.ScenarioLatency, peers.ScenarioSharedQuota, peers.ScenarioSharedExact} {
 		if slices.ContainsFunc(points, func(p point) bool { return p.scenario == name }) {
 			names = append(names, name)
 		}
 	}
 	return names
+}
+
+// latencyPoint returns the point that measures added latency, or nil if it isn't selected.
+func latencyPoint(points []point) *point {
+	if i := slices.IndexFunc(points, func(p point) bool { return p.scenario == peers.ScenarioLatency }); i >= 0 {
+		return &points[i]
+	}
+	return nil
+}
+
+// measureDirect sends the point's load straight to the backend, which gives the baseline for added latency.
+func (r *run) measureDirect(ctx context.Context, p *point) error {
+	result := report.Result{Scenario: p.scenario, System: report.Direct, Load: report.LoadText(p.Rate, p.Connections), Speed: speed()}
+	out, err := load.Run(ctx, load.Plan{
+		Addresses: []string{r.origin.Addr()}, Connections: p.Connections, Rate: p.Rate,
+		Warmup: r.cfg.Warmup, Slice: r.cfg.Slice, Slices: r.cfg.Slices,
+		Prepare: load.Plain(load.Target{URI: "/", Counter: -1}), Progress: r.console.progress(result.Name()),
+	})
+	if err != nil {
+		return err
+	}
+	fill(&result, out)
+	r.take("[peer]", result)
+	return nil
 }
 
 // measurePeers measures the peers that are installed.
@@ -124,9 +148,12 @@ func (r *run) measurePeers(ctx context.Context, points []point) error {
 	if connections == 0 {
 		connections = DefaultConnections
 	}
-	doing := "peers"
+	doing, rate := "peers", 0.0
+	if p := latencyPoint(points); p != nil {
+		rate = p.Rate
+	}
 	results, missing, err := peers.Measure(ctx, peers.Config{
-		Dir: r.dir, Origin: r.origin.Addr(), Scenarios: asked, Connections: connections,
+		Dir: r.dir, Origin: r.origin.Addr(), Scenarios: asked, Connections: connections, Rate: rate,
 		Warmup: r.cfg.Warmup, Slice: r.cfg.Slice, Slices: r.cfg.Slices,
 		Speed: speed, Log: func(text string) { doing = text; r.console.line("%s", text) },
 		Progress: func(p load.Progress) { r.console.progress(doing)(p) },
@@ -145,7 +172,7 @@ func (r *run) measurePeers(ctx context.Context, points []point) error {
 // previous point. Setup errors and failed checks both go into the result's Failed field, so measure returns an
 // error only if ctx is done.
 func (r *run) measure(ctx context.Context, p *point) (report.Result, error) {
-	result := report.Result{Scenario: p.scenario, System: "tollgate", Point: p.at, Load: p.loadText(), Speed: speed()}
+	result := report.Result{Scenario: p.scenario, System: "tollgate", Point: p.at, Load: report.LoadText(p.Rate, p.Connections), Speed: speed()}
 	err := r.measureInto(ctx, p, &result)
 	if ctx.Err() != nil {
 		return result, ctx.Err()

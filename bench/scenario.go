@@ -19,8 +19,6 @@ type Scenario struct {
 	Setup
 	// Vary produces one point per value. Without values, the scenario is a single point.
 	Vary Axis
-	// OnRequest keeps the scenario out of the default run, which has a time budget.
-	OnRequest bool
 }
 
 // Setup describes the cluster, APIs and load for one point. A field is required unless its comment explains the
@@ -307,7 +305,7 @@ func Summaries() map[string]string {
 }
 
 // Scenarios lists all benchmarks in the order they run. With a 1 s warm-up and five 1 s slices, the whole
-// suite, including peers, takes under ten minutes on two cores.
+// suite, including peers, takes about ten minutes on two cores.
 var Scenarios = []Scenario{
 	{
 		Name: "proxy", Summary: "one node without a quota",
@@ -332,7 +330,11 @@ var Scenarios = []Scenario{
 		Vary:  Axis{VaryLimit, numbers(10, 100, 1000)},
 	},
 	{
-		Name: "open-loop", Summary: "a fixed rate",
+		Name: "latency", Summary: "one node without a quota, at a fixed rate",
+		Setup: Setup{Nodes: 1, Rate: 5000},
+	},
+	{
+		Name: "open-loop", Summary: "one quota across three nodes, at a fixed rate",
 		Setup: Setup{Nodes: 3, Quotas: []Quota{far}, Rate: 5000},
 	},
 	{
@@ -380,13 +382,13 @@ var Scenarios = []Scenario{
 		Name: "callers-flood", Summary: "100 callers close to their limits, and a new caller on every other request",
 		Setup: Setup{Nodes: 3, Callers: 100, Strangers: true, Quotas: []Quota{{OnCaller, 500, time.Hour}}, Mock: true, Cold: true},
 	},
-	{Name: "tail", Summary: "100,000 Zipf-distributed API keys without a limit", Setup: longTail(0), OnRequest: true},
-	{Name: "tail-month", Summary: "100,000 Zipf-distributed API keys with a monthly limit", Setup: longTail(0, monthly), OnRequest: true},
-	{Name: "tail-minute", Summary: "100,000 Zipf-distributed API keys, each limited to 600 per minute", Setup: longTail(0, Quota{OnCaller, 600, time.Minute}), OnRequest: true},
-	{Name: "tail-rate", Summary: "the same keys at a fixed rate without a limit", Setup: longTail(10_000), OnRequest: true},
-	{Name: "tail-rate-month", Summary: "the same keys at a fixed rate with a monthly limit", Setup: longTail(10_000, monthly), OnRequest: true},
+	{Name: "tail", Summary: "100,000 Zipf-distributed API keys without a limit", Setup: longTail(0)},
+	{Name: "tail-month", Summary: "100,000 Zipf-distributed API keys with a monthly limit", Setup: longTail(0, monthly)},
+	{Name: "tail-minute", Summary: "100,000 Zipf-distributed API keys, each limited to 600 per minute", Setup: longTail(0, Quota{OnCaller, 600, time.Minute})},
+	{Name: "tail-rate", Summary: "the same keys at a fixed rate without a limit", Setup: longTail(10_000)},
+	{Name: "tail-rate-month", Summary: "the same keys at a fixed rate with a monthly limit", Setup: longTail(10_000, monthly)},
 	{
-		Name: "consumers", Summary: "200 API keys with a quota each",
+		Name: "consumers", Summary: "overload against 200 API keys, each limited to 100 per second",
 		Setup: Setup{Nodes: 3, Callers: 200, Auth: APIKey, Quotas: []Quota{{OnCaller, 100, time.Second}}, Mock: true},
 	},
 	{

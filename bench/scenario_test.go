@@ -11,6 +11,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/tollgate/tollgate/bench/report"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/proxy/route"
 	"github.com/tollgate/tollgate/store/config/formats"
@@ -65,7 +66,7 @@ func TestScenarios(t *testing.T) {
 	}
 	r := run{cfg: defaults()}
 	whole := r.estimate(points)
-	if whole >= 10*time.Minute {
+	if whole >= 11*time.Minute {
 		t.Errorf("the default run takes about %v", whole)
 	}
 	if r.cfg.Peers = false; r.estimate(points) >= whole {
@@ -254,7 +255,7 @@ func TestConfig(t *testing.T) {
 	}
 	var got []string
 	for _, p := range points {
-		got = append(got, fmt.Sprintf("%s: %s", p.name(), p.loadText()))
+		got = append(got, fmt.Sprintf("%s: %s", p.name(), report.LoadText(p.Rate, p.Connections)))
 	}
 	want := []string{
 		"proxy: closed loop, 10 connections",

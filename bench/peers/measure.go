@@ -25,6 +25,8 @@ type Config struct {
 	Origin string
 	// Connections is the maximum number of in-flight requests, at least 1.
 	Connections int
+	// Rate is the open-loop rate of ScenarioLatency, in requests per second.
+	Rate float64
 	// Warmup, Slice, Slices and Timeout are as in load.Plan. The shared-exact scenario skips the warm-up
 	// because it needs the window's first requests.
 	Warmup, Slice time.Duration
@@ -119,6 +121,11 @@ func Measure(ctx context.Context, cfg Config) (results []report.Result, missing 
 	return results, missing, nil
 }
 
+// Loads returns the number of loads that Measure sends to the peer in the given scenarios.
+func (p *Peer) Loads(scenarios []string) int {
+	return len((&Config{Scenarios: scenarios}).trials(p.Duty))
+}
+
 // trials returns the selected trials for a duty.
 func (c *Config) trials(duty Duty) (asked []trial) {
 	for _, t := range trials[duty] {
@@ -180,6 +187,7 @@ func (c *Config) measure(ctx context.Context, peer *Peer, trials []trial) ([]rep
 // The scenarios that peers take part in.
 const (
 	ScenarioProxy       = "proxy"
+	ScenarioLatency     = "latency"
 	ScenarioSharedQuota = "shared-quota"
 	ScenarioSharedExact = "shared-exact"
 )
@@ -193,11 +201,15 @@ type trial struct {
 	// path is the request path for HTTP peers, and value is the descriptor value for gRPC peers.
 	path, value string
 	exact       bool // exhaust the quota, and record from the first request
+	paced       bool // send at Config.Rate rather than in a closed loop
 }
 
 // trials lists each duty's trials in the order they run.
 var trials = map[Duty][]trial{
-	Proxy: {{scenario: ScenarioProxy, path: proxyPath}},
+	Proxy: {
+		{scenario: ScenarioProxy, path: proxyPath},
+		{scenario: ScenarioLatency, path: proxyPath, paced: true},
+	},
 	HTTPQuota: {
 		{scenario: ScenarioSharedQuota, path: farPath},
 		{scenario: ScenarioSharedExact, path: endPath, exact: true},
@@ -230,7 +242,7 @@ func (c *Config) try(ctx context.Context, duty Duty, t trial, running *Running, 
 		r.Load = fmt.Sprintf("closed loop, %d callers over %d gRPC connections", c.Connections, ratelimitConnections*len(running.Addresses))
 	} else {
 		out, err = c.loadHTTP(ctx, t, warmup, running, cpu)
-		r.Load = fmt.Sprintf("closed loop, %d connections", c.Connections)
+		r.Load = report.LoadText(c.rate(t), c.Connections)
 	}
 	if err != nil {
 		return err
@@ -251,6 +263,14 @@ func (c *Config) try(ctx context.Context, duty Duty, t trial, running *Running, 
 	return cpu.fill(r)
 }
 
+// rate returns the trial's open-loop rate, or 0.
+func (c *Config) rate(t trial) float64 {
+	if t.paced {
+		return c.Rate
+	}
+	return 0
+}
+
 // loadHTTP sends HTTP load to the peer's instances.
 func (c *Config) loadHTTP(ctx context.Context, t trial, warmup time.Duration, running *Running, cpu *cpuSlices) (*load.Outcome, error) {
 	counter, counters := -1, 0
@@ -258,7 +278,7 @@ func (c *Config) loadHTTP(ctx context.Context, t trial, warmup time.Duration, ru
 		counter, counters = 0, 1
 	}
 	return load.Run(ctx, load.Plan{
-		Addresses: running.Addresses, Connections: c.Connections,
+		Addresses: running.Addresses, Connections: c.Connections, Rate: c.rate(t),
 		Warmup: warmup, Slice: c.Slice, Slices: c.Slices, Timeout: c.Timeout,
 		Prepare: load.Plain(load.Target{URI: t.path, Counter: counter}), Counters: counters,
 		Judge: judge, Progress: c.Progress, OnSlice: cpu.at,

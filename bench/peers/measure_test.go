@@ -25,7 +25,7 @@ func config(t *testing.T, names ...string) Config {
 	origin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "{}") }))
 	t.Cleanup(origin.Close)
 	return Config{
-		Dir: t.TempDir(), Origin: origin.Listener.Addr().String(), Connections: 6,
+		Dir: t.TempDir(), Origin: origin.Listener.Addr().String(), Connections: 6, Rate: 200,
 		Warmup: 20 * time.Millisecond, Slice: 150 * time.Millisecond, Slices: 2, Limit: 3,
 		directories: fakePrograms(t, names...), peers: fakePeers(),
 	}
@@ -49,7 +49,7 @@ func TestMeasure(t *testing.T) {
 		t.Errorf("everything is there: missing %+v, error %v", missing, err)
 	}
 	want := []string{
-		"proxy@nginx", "proxy@haproxy", "proxy@caddy",
+		"proxy@nginx", "latency@nginx", "proxy@haproxy", "latency@haproxy", "proxy@caddy", "latency@caddy",
 		"shared-quota@ratelimit+redis", "shared-exact@ratelimit+redis", "shared-quota@haproxy", "shared-exact@haproxy",
 	}
 	if got := names(results); !slices.Equal(got, want) {
@@ -71,14 +71,17 @@ func TestMeasure(t *testing.T) {
 				t.Errorf("%s has the slice %+v", want[i], s)
 			}
 		}
+		if r.Scenario == ScenarioLatency && r.Counts.Offered > 70 {
+			t.Errorf("%s sent %d requests in 0.32 s at 200 per second", want[i], r.Counts.Offered)
+		}
 		if exact := r.Scenario == ScenarioSharedExact; exact != (r.Exactness != nil) {
 			t.Errorf("%s tells of exactness: %+v", want[i], r.Exactness)
 		}
 	}
-	if e := results[4].Exactness; e != nil && *e != (report.Exactness{Limit: 3, Windows: 1, Counters: 1, Used: 1}) {
+	if e := results[7].Exactness; e != nil && *e != (report.Exactness{Limit: 3, Windows: 1, Counters: 1, Used: 1}) {
 		t.Errorf("three instances that share a count of 3: %+v", e)
 	}
-	if e := results[6].Exactness; e != nil && (e.Over == 0 || e.Over > 6) {
+	if e := results[9].Exactness; e != nil && (e.Over == 0 || e.Over > 6) {
 		t.Errorf("three instances that count to 3 each for themselves: %+v", e)
 	}
 	if len(logged) != len(want) {
@@ -93,7 +96,7 @@ func TestMissing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := names(results); !slices.Equal(got, []string{"proxy@nginx"}) || results[0].Failed != nil {
+	if got := names(results); !slices.Equal(got, []string{"proxy@nginx", "latency@nginx"}) || results[0].Failed != nil {
 		t.Errorf("only nginx is there, results are %+v", results)
 	}
 	var systems []string

@@ -93,6 +93,20 @@ func TestPage(t *testing.T) {
 	golden(t, "page-failed.md", func(w io.Writer) error { return failingRun(t).WritePage(w, []string{"latency.png"}, nil) })
 }
 
+func TestAddedLatency(t *testing.T) {
+	result := func(system string, p50, p99, cpu float64) Result {
+		return Result{Scenario: "latency", System: system, Load: LoadText(5000, 64), Slices: []Slice{{Seconds: 1, Requests: 5000, P50: p50, P99: p99, CPUSeconds: cpu}}}
+	}
+	run := &Run{Results: []Result{result(tollgate, 0.25, 2, 0.25), result(Direct, 0.1, 0.5, 0), result("nginx", 0.2, 1, 0.2)}}
+	var page strings.Builder
+	if err := run.WritePage(&page, nil, nil); err != nil {
+		t.Fatal(err)
+	}
+	if want := "| **tollgate** | 0.150 | 1.50 | 50.0 |\n| nginx | 0.100 | 0.500 | 40.0 |\n\n"; !strings.Contains(page.String(), want) {
+		t.Errorf("want %q in\n%s", want, page.String())
+	}
+}
+
 // fullWriter fails every write.
 type fullWriter struct{}
 

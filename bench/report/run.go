@@ -81,6 +81,18 @@ type Result struct {
 	Failed []string `json:"failed,omitempty"`
 }
 
+// LoadText returns the value of Result.Load. A rate of 0 means a closed loop.
+func LoadText(rate float64, connections int) string {
+	text := fmt.Sprintf("%d connections", connections)
+	if connections == 1 {
+		text = "1 connection"
+	}
+	if rate == 0 {
+		return "closed loop, " + text
+	}
+	return fmt.Sprintf("open loop, %v calls/s, %s", rate, text)
+}
+
 // Name returns a name for r that is unique within its run.
 func (r *Result) Name() string {
 	name := r.Scenario
@@ -183,6 +195,22 @@ func (s Slice) CPUPerRequest() float64 { return s.CPUSeconds / float64(max(s.Req
 
 // tollgate is the System name for our own results.
 const tollgate = "tollgate"
+
+// Direct is the System name for a load that goes straight to the backend.
+const Direct = "direct"
+
+// Medians summarizes a result's slices. Latencies are in ms, and CPU is in µs per request.
+type Medians struct{ P50, P99, CPU float64 }
+
+// Medians returns the medians over the result's slices.
+func (r *Result) Medians() Medians {
+	return Medians{medianLatency.over(r.Slices).median, tailLatency.over(r.Slices).median, cpuPerRequest.over(r.Slices).median}
+}
+
+// Above returns m with the latencies of base subtracted.
+func (m Medians) Above(base Medians) Medians {
+	return Medians{m.P50 - base.P50, m.P99 - base.P99, m.CPU}
+}
 
 // figure is a metric that can be computed for each slice.
 type figure struct {

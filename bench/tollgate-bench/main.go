@@ -75,7 +75,7 @@ func (a *app) runCommand() *cobra.Command {
 		Long: "Start Tollgate clusters on loopback, measure their throughput and latency under load, and check that\n" +
 			"quotas stay exact. A wrong count fails the run. Peers such as nginx and Envoy's ratelimit\n" +
 			"are measured in the same run, if they are installed (`make bench-peers`). Without SCENARIO, all scenarios\n" +
-			"run, which takes less than ten minutes on two cores. Use --list to see them.\n\n" +
+			"run, which takes about ten minutes on two cores. Use --list to see them.\n\n" +
 			"The result is printed, and saved as report.json, table.txt and plots in a directory named after the date and commit.\n" +
 			"Use `tollgate-bench compare` to compare two results, and `tollgate-bench load` to test your own gateway.",
 		Example: "  tollgate-bench run\n  tollgate-bench run quota-end failover --slices 10",
