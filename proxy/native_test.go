@@ -136,7 +136,8 @@ func TestKeyInQuery(t *testing.T) {
 	g := startGateway(t, func(c *Config) { withKim(c); lines, c.LogQueries = logTo(t, c), true },
 		nativeAPI(t, "shop", url, "auth: {apiKey: {query: api_key}}", "routes:", "  /open: {auth: none}", "  /optional: {auth: apiKey or none}",
 			"  /closed: {serve: false}", "  /auth: {forwardAuth: "+auth.url()+"}", "  /old: {rewrite: {from: /old, to: '/new?v=2'}}"),
-		nativeAPI(t, "other", url))
+		nativeAPI(t, "other", url, "routes:", "  /moved: {respond: {status: 503}}"))
+	g.get(t, "/other/moved?api_key=tg_kim")
 	g.wantOutcomes(t, map[string]string{
 		"GET /shop/x?api_key=tg_kim":                "GET /x",
 		"GET /shop/x?api%5Fkey=tg%5fkim&a=%zz+&&b":  "GET /x?a=%zz+&&b",

@@ -144,8 +144,8 @@ func (c *exchange) record(code int, length int64) {
 	}
 	if !c.proxy.cfg.LogQueries {
 		t.Path = withoutQuery(t.Path)
-	} else if c.chain == nil {
-		t.Path = c.keyParameters().Strip(t.Path)
+	} else if c.Server == "" { // no backend took the request, so it may have been meant for any API
+		t.Path = c.proxy.table.Load().keyParameters.Strip(t.Path)
 	}
 	c.downstream.Record(t)
 }
