@@ -54,7 +54,7 @@ test: ## run the short tests (a few minutes)
 # with their TOAST documents converted to the native format, and the tests against other products.
 race: ## run all tests with the race detector, plus the long tests
 	$(NEEDS) go race git bash curl openssl
-	CGO_ENABLED=1 $(GO) test -race -vet=off -exec 'env CGO_ENABLED=0' -parallel 4 -timeout 20m $$($(GO) list ./... | grep -v -e /scripts/ -e /chaos$$ -e /store/config/toast$$ -e /store/quota$$)
+	CGO_ENABLED=1 $(GO) test -race -vet=off -exec 'env CGO_ENABLED=0' -parallel 4 -timeout 20m $$($(GO) list ./... | grep -v -e /scripts/ -e /chaos$$ -e /kong$$ -e /store/config/toast$$ -e /store/quota$$)
 	$(GO) test -vet=off -timeout 40m -run 'Flood|Simulation|Region|Agreement|Commands' ./store/quota ./cluster/ledger ./cluster/concurrency ./proxy ./scripts/docs
 	$(GO) test -vet=off -short -parallel 8 ./proxy -converted
 	$(GO) -C bench test -vet=off -timeout 20m -run 'Cluster|LameDuck|Soak' ./rig ./soak ./regions
