@@ -147,7 +147,7 @@ func TestRaiseQuota(t *testing.T) {
 		t.Errorf("%d more admitted, want 5", got)
 	}
 	b.press("Delete the consumer")
-	b.sees("Its API keys will stop working immediately.")
+	b.sees("Its API keys will stop working.")
 	b.press("Delete it")
 	b.sees("kim was deleted.")
 	if got := call(1); got != 0 {
