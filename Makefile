@@ -151,9 +151,10 @@ release: build ## check the version numbers, run make dist, and save the compati
 	$(MAKE) dist VERSION=$(VERSION)
 	$(GO) test -vet=off ./cmd/tollgate -run 'NothingGoes|ReleasedData' -released.binary '$(abspath $(BIN))' -released.name $(VERSION)
 
-docs: references ## regenerate the reference tables, and check the docs' links, commands and examples
+docs: references ## regenerate the reference tables and benchmark figures, and check the docs' links, commands and examples
 	$(NEEDS) go
 	$(GO) test ./node/reference -update
+	$(GO) -C bench test . -run Published -update
 	$(GO) test ./scripts/docs -run 'Command|Comments|Errors|Messages|Sign|Named|Words'
 
 generate: ## regenerate the code for .proto files (requires protoc)
