@@ -191,8 +191,8 @@ func (f *file) finish(result *Result, documents []*document, rep *report) error 
 			rep.add(notes, r.subject, "serves no request, because other routes take precedence, are identical or are closed")
 		}
 	}
+	rep.add(different, "", "paths are forwarded without being normalized, so one with .. or //, or a route's path in another letter case, may get HTTP 400 or 404")
 	if result.APIs > 0 {
-		rep.add(different, "", "paths are forwarded without being normalized, so one with .. or //, or a route's path in another letter case, may get HTTP 400 or 404")
 		rep.add(different, "", "Tollgate's own errors are RFC 9457 problem documents rather than {\"message\": …}, and TRACE and CONNECT are not supported")
 		rep.add(notes, "", "%d of %s converted, in %s", len(served), cli.Plural(len(f.routes), "route"), written.String())
 	}

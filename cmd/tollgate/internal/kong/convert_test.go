@@ -99,6 +99,7 @@ func TestOutput(t *testing.T) {
 			want: []string{"      /admin/**:\n        respond: {status: 503"}},
 		"an API doesn't reserve its child's URL": {text: version + "services: [{name: s, url: 'http://h', routes: [{paths: [/s]}]}, {name: t, url: 'http://i', routes: [{paths: [/s/t]}]}]",
 			want: []string{"--- s-api.yaml", "--- t.yaml"}},
+		"closed URLs may get HTTP 400 too": {text: oneRoute + "plugins: [{name: oauth2}]", want: []string{"may get HTTP 400"}},
 		"an IP address as a host": {text: version + "services: [{name: s, url: 'http://h', routes: [{hosts: [a.example, '10.0.0.5:8000']}]}]",
 			want: []string{"- https://a.example\n", "is not served at 10.0.0.5"}},
 		"the defaults of an Enterprise dump": {text: oneRoute + "plugins: [{name: key-auth, config: {identity_realms: [{id: null, region: null, scope: cp}], principals: {directory: default, enabled: false}}}]",
