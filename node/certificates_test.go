@@ -393,7 +393,7 @@ func TestClientTLSFiles(t *testing.T) {
 		"swapped":              {[]string{key}, []string{cert}, "", "--tls-cert " + key + ", --tls-key " + cert + ": "},
 		"key for everybody":    {[]string{cert}, []string{open}, "", "--tls-key " + open + ": is readable or writable by every user on this machine (mode 0644): run chmod o-rw " + open},
 		"no CA":                {[]string{cert}, []string{key}, "/nowhere", "--client-ca /nowhere: no such file or directory"},
-		"CA that is none":      {[]string{cert}, []string{key}, key, "--client-ca " + key + ": contains no PEM certificate"},
+		"CA is not a PEM file": {[]string{cert}, []string{key}, key, "--client-ca " + key + ": contains no PEM certificate"},
 	} {
 		cfg := valid()
 		cfg.TLSCert, cfg.TLSKey, cfg.ClientCA = c.certs, c.keys, c.ca

@@ -188,7 +188,7 @@ func (r *Result) basics() []string {
 
 var basicColumns = []string{"requests/s", "p50 ms", "p99 ms", "CPU µs"}
 
-// added compares each system's latency with that of the backend alone.
+// added compares each system's latency with the backend's own latency.
 func (p *page) added() {
 	at := slices.IndexFunc(p.run.Results, func(r Result) bool { return r.System == Direct })
 	if at < 0 {

@@ -119,7 +119,7 @@ const reportedUnits = "a unit that was reported as spent returns to its lease"
 
 // These safeguards matter only to a product's consumers.
 const (
-	bothOwners   = "a call counts on the conditions of its product"
+	bothOwners   = "a request counts against its product's limits"
 	exceptedAPIs = "a limit ignores the APIs that it excepts"
 )
 

@@ -55,7 +55,7 @@ export TOLLGATE_ADMIN_URL=http://127.0.0.1:9001
 func TestCommands(t *testing.T) {
 	for _, page := range userPages(t) {
 		if testing.Short() && page != "README.md" && !strings.HasPrefix(page, "docs/start/") {
-			continue // make check runs the commands of all pages
+			continue // make check runs every command in the docs
 		}
 		run := runnable(blocks(t, page))
 		if !slices.ContainsFunc(run, func(b block) bool { return b.language == "sh" }) {

@@ -163,7 +163,7 @@ func (s *site) routes(rep *report) (keys []string, actions map[string]action) {
 			}
 		}
 	}
-	// These matter if the child's API is deleted, or is replaced by that of another conversion.
+	// These matter if the child's API is deleted, or if another conversion replaces it.
 	for _, p := range s.closedBelow {
 		keys, actions[p.String()] = append(keys, p.String()), action{closed: tailClosure("")}
 	}
