@@ -25,6 +25,8 @@ const (
 type Config struct {
 	// Scenarios names the scenarios to run. If it is empty, all of them run.
 	Scenarios []string
+	// Short leaves out the extra scenarios, unless Scenarios names them.
+	Short bool
 	// Binary is the path of the tollgate executable to measure.
 	Binary string
 	// Dir is an existing directory for data and logs, which are removed after the run. It defaults to the
@@ -96,7 +98,7 @@ type Listed struct {
 	Points []string `json:"points"`
 }
 
-// List returns the selected scenarios in the order they run.
+// List returns the selected scenarios in the order of their results.
 func (c *Config) List() ([]Listed, error) {
 	points, err := c.points()
 	if err != nil {
@@ -137,7 +139,7 @@ func (c *Config) points() ([]point, error) {
 	var list []point
 	for i := range Scenarios {
 		s := &Scenarios[i]
-		if len(c.Scenarios) > 0 && !slices.Contains(c.Scenarios, s.Name) {
+		if len(c.Scenarios) > 0 && !slices.Contains(c.Scenarios, s.Name) || len(c.Scenarios) == 0 && c.Short && s.Extra {
 			continue
 		}
 		points, err := s.points()

@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,8 +23,8 @@ const deployInterval = 100 * time.Millisecond
 type incident struct {
 	notes []string
 	err   error
-	// victim is the index of the killed node, or -1.
-	victim int
+	// deaths lists the killed leaders in order.
+	deaths []rig.Death
 }
 
 // happen triggers the setup's event while a load of the given duration runs. The "over" channel is closed when
@@ -34,47 +33,17 @@ func (p *point) happen(ctx context.Context, c *rig.Cluster, origin string, whole
 	switch p.During {
 	case KillLeader:
 		return killLeader(ctx, c, whole)
+	case KillLeaders:
+		return killLeaders(ctx, c, whole)
 	case Deploy:
 		return p.redeploy(ctx, c, origin, over)
 	}
-	return incident{victim: -1}
-}
-
-// killLeader kills the leader a quarter of the way through the load and restarts it at the halfway point.
-func killLeader(ctx context.Context, c *rig.Cluster, whole time.Duration) incident {
-	in := incident{victim: -1}
-	began := time.Now()
-	if in.err = pause(ctx, whole/4); in.err != nil {
-		return in
-	}
-	leader, err := c.Leader(ctx)
-	if err != nil {
-		in.err = fmt.Errorf("finding the leader to kill: %w", err)
-		return in
-	}
-	if in.err = c.Kill(ctx, leader); in.err != nil {
-		return in
-	}
-	in.victim = slices.Index(c.Nodes, leader)
-	killed := time.Since(began)
-	if in.err = pause(ctx, whole/2-killed); in.err != nil {
-		return in
-	}
-	started := time.Now()
-	if in.err = c.Start(leader); in.err != nil {
-		return in
-	}
-	if in.err = c.AwaitReady(ctx, leader); in.err != nil {
-		return in
-	}
-	in.notes = append(in.notes, fmt.Sprintf("the leader was killed %.1f s into the run and restarted %.1f s later; it was ready %.2f s after that",
-		killed.Seconds(), started.Sub(began).Seconds()-killed.Seconds(), time.Since(started).Seconds()))
-	return in
+	return incident{}
 }
 
 // redeploy keeps deploying new revisions of the first API.
 func (p *point) redeploy(ctx context.Context, c *rig.Cluster, origin string, over <-chan struct{}) incident {
-	in := incident{victim: -1}
+	var in incident
 	key := p.keys()[0]
 	var took []time.Duration
 	next := time.NewTicker(deployInterval)
@@ -104,28 +73,6 @@ func (p *point) redeploy(ctx context.Context, c *rig.Cluster, origin string, ove
 		}
 		took = append(took, time.Since(began))
 	}
-}
-
-// longestSilence returns the longest gap between quota decisions on the surviving nodes. It also returns the
-// number of requests to those nodes that failed or got no response.
-func (p *point) longestSilence(requests []load.Request, victim int) (silence time.Duration, lost int) {
-	var decided []time.Duration
-	for _, request := range requests {
-		if p.node(request.Counter) == victim {
-			continue
-		}
-		switch request.Verdict {
-		case load.Admitted, load.Rejected:
-			decided = append(decided, request.End)
-		case load.Failed, load.Unknown:
-			lost++
-		}
-	}
-	slices.SortFunc(decided, cmp.Compare)
-	for i := range len(decided) - 1 {
-		silence = max(silence, decided[i+1]-decided[i])
-	}
-	return silence, lost
 }
 
 // pause waits for d, or until ctx is done.

@@ -242,6 +242,11 @@ func (s *Setup) most(q Quota) uint64 { return q.Limit / uint64(s.Units) }
 // connection c to node c modulo the node count. Its arguments are the duration of the load and any API keys,
 // ordered by API and then by caller.
 func (s *Setup) prepare(whole time.Duration, keys []string) (func(req *fasthttp.Request, conn, n int) int, error) {
+	return s.prepareFrom(s.templates(keys), whole)
+}
+
+// templates returns the setup's distinct requests, indexed by target.
+func (s *Setup) templates(keys []string) []load.Target {
 	var body []byte
 	if s.Payload > 0 {
 		body = Payload(s.Payload)
@@ -261,6 +266,11 @@ func (s *Setup) prepare(whole time.Duration, keys []string) (func(req *fasthttp.
 			}
 		}
 	}
+	return targets
+}
+
+// prepareFrom is like prepare, but uses only the given templates.
+func (s *Setup) prepareFrom(targets []load.Target, whole time.Duration) (func(req *fasthttp.Request, conn, n int) int, error) {
 	next, err := s.authenticated(targets, whole)
 	if err != nil {
 		return nil, err

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tollgate/tollgate/bench/peers"
 	"github.com/tollgate/tollgate/bench/report"
 )
 
@@ -21,14 +22,16 @@ var (
 	measured = regexp.MustCompile(`(?s)(<!-- measured: (\S+) -->\n).*?(<!-- end measured -->)`)
 )
 
-// excerpts holds the tables that quote the run. In them, {cpu NAME} is a result's CPU time per request, {p50
-// NAME} is its median latency, and {added NAME} is its p50 and p99 minus the backend's own.
+// excerpts holds the passages that quote the run. In them, {KIND NAME} stands for a figure from the result NAME.
+// The kinds are listed in figure.
 var excerpts = map[string]string{
-	"comparison": `| Per request | Tollgate | Compared with |
+	"comparison": `| Measurement | Tollgate | Compared with |
 |---|--:|---|
-| Added latency at 5,000 per second, p50/p99 | {added latency} | nginx: {added latency@nginx}, HAProxy: {added latency@haproxy} |
-| CPU time for proxying | {cpu proxy} | nginx: {cpu proxy@nginx}, HAProxy: {cpu proxy@haproxy}, Caddy: {cpu proxy@caddy} |
-| CPU time for a limit shared by three nodes, without a backend | {cpu shared-quota} | envoyproxy/ratelimit with Redis (gRPC): {cpu shared-quota@ratelimit+redis} |
+| Added latency at 5,000 requests per second, p50/p99 | {added latency} | nginx: {added latency@nginx}, HAProxy: {added latency@haproxy} |
+| The same with a limit shared by three nodes | {added open-loop} | envoyproxy/ratelimit with Redis: {latency open-loop@ratelimit+redis} on top of the proxy's |
+| CPU time per proxied request, at full load | {cpu proxy} | nginx: {cpu proxy@nginx}, HAProxy: {cpu proxy@haproxy}, Caddy: {cpu proxy@caddy} |
+| CPU time per request for a shared limit, without a backend | {cpu shared-quota} | envoyproxy/ratelimit with Redis (gRPC): {cpu shared-quota@ratelimit+redis} |
+| Leader failover, p50/p99 of {kills elections} kills | {failover elections} | |
 `,
 	"cpu": `| Request | CPU time |
 |---|--:|
@@ -39,38 +42,113 @@ var excerpts = map[string]string{
 | 1,000 consumers, each sending 5 requests per second under a limit of 10, without a backend | {cpu consumers-slow} |
 | 100,000 callers with individual limits, each sending a request every ten seconds, without a backend | {cpu callers-rare} |
 `,
-	"tail": `| Limit per key | CPU time | Median latency |
-|---|--:|--:|
-| None | {cpu tail} | {p50 tail} |
-| 100,000 per month | {cpu tail-month} | {p50 tail-month} |
-| 600 per minute | {cpu tail-minute} | {p50 tail-minute} |
+	"tail": `| API keys | Limit per key | CPU time | Median latency |
+|---|---|--:|--:|
+| 100,000, Zipf-distributed | None | {cpu tail} | {p50 tail} |
+| 100,000, Zipf-distributed | 100,000 per month | {cpu tail-month} | {p50 tail-month} |
+| 100,000, Zipf-distributed | 600 per minute | {cpu tail-minute} | {p50 tail-minute} |
+| 10,000, evenly loaded | None | {cpu even} | {p50 even} |
+| 10,000, evenly loaded | 100,000 per month | {cpu even-month} | {p50 even-month} |
+`,
+	"nginx": `| Load | Tollgate | nginx | Ratio |
+|---|--:|--:|--:|
+| Full load on 64 connections | {cpu proxy} | {cpu proxy@nginx} | {ratio proxy@nginx} |
+| 5,000 requests per second | {cpu latency} | {cpu latency@nginx} | {ratio latency@nginx} |
+`,
+	"failover": `With the leader's process killed {kills elections} times, that wait was {failover elections} at p50/p99.
+`,
+	"memory": `| State | Peak memory |
+|---|--:|
+| One API with a limit | {memory domains/domains=1} |
+| 1,000 APIs, each with a limit | {memory domains/domains=1000} |
+| 100,000 consumers with API keys and a monthly limit | {memory tail-month} |
+`,
+	"log": `With 10,000 requests per second that all need the log, the cluster commits {entries callers-rare} entries per second, and each node writes {disk callers-rare} per second.
+`,
+	"ratelimit": `With one shared limit at full load, three Tollgate nodes use {cpu shared-quota} of CPU time per decision, and three instances of envoyproxy/ratelimit with Redis use {cpu shared-quota@ratelimit+redis}.
 `,
 }
 
-var placeholder = regexp.MustCompile(`\{(cpu|p50|added) (\S+)\}`)
+// quoting lists the pages that contain excerpts.
+var quoting = []string{"../README.md", "../docs/concepts/performance.md", "../docs/migration/envoy-ratelimit.md"}
 
-// fillIn replaces an excerpt's placeholders with the run's figures.
+var placeholder = regexp.MustCompile(`\{([a-z0-9]+) (\S+)\}`)
+
+// figure formats one kind of figure from a result.
+func figure(t *testing.T, kind string, r *report.Result, run *report.Run) string {
+	t.Helper()
+	m, seconds := r.Medians(), float64(len(r.Slices))*r.Slices[0].Seconds
+	switch kind {
+	case "cpu":
+		return fmt.Sprintf("%.0f µs", m.CPU)
+	case "ratio": // Tollgate's CPU time relative to this peer's
+		return fmt.Sprintf("%.2f×", run.Find(r.Scenario).Medians().CPU/m.CPU)
+	case "p50":
+		return fmt.Sprintf("%.1f ms", m.P50)
+	case "added": // on top of the backend's own latency
+		m = m.Above(run.Find("latency@" + report.Direct).Medians())
+		fallthrough
+	case "latency":
+		return fmt.Sprintf("%.2f/%.2f ms", m.P50, m.P99)
+	case "kills":
+		return fmt.Sprint(len(r.Failovers))
+	case "failover":
+		return fmt.Sprintf("%.0f/%.0f ms", r.FailoverTime(50), r.FailoverTime(99))
+	case "memory": // of the largest node
+		return fmt.Sprintf("%.0f MB", r.Cluster.PeakMemory/1e6)
+	case "entries":
+		return fmt.Sprintf("%.0f", r.Cluster.LogEntries/seconds)
+	case "disk":
+		return fmt.Sprintf("%.1f MB", r.Cluster.DiskBytes/float64(r.Cluster.Nodes)/seconds/1e6)
+	}
+	t.Fatalf("unknown kind of figure %q", kind)
+	return ""
+}
+
+// fillIn replaces an excerpt's placeholders with the run's figures. It drops a line if the run is older than one
+// of the line's results, so that a scenario can be added before the next run is published.
 func fillIn(t *testing.T, excerpt string, run *report.Run) string {
 	t.Helper()
-	medians := func(name string) report.Medians {
-		at := slices.IndexFunc(run.Results, func(r report.Result) bool { return r.Name() == name })
-		if at < 0 {
-			t.Fatalf("the published run has no result %s: run make bench-peers bench", name)
+	var filled strings.Builder
+	for line := range strings.Lines(excerpt) {
+		if slices.ContainsFunc(placeholder.FindAllStringSubmatch(line, -1), func(m []string) bool { return run.Find(m[2]) == nil }) {
+			continue
 		}
-		return run.Results[at].Medians()
+		filled.WriteString(placeholder.ReplaceAllStringFunc(line, func(text string) string {
+			m := placeholder.FindStringSubmatch(text)
+			return figure(t, m[1], run.Find(m[2]), run)
+		}))
 	}
-	return placeholder.ReplaceAllStringFunc(excerpt, func(text string) string {
-		m := placeholder.FindStringSubmatch(text)
-		switch result := medians(m[2]); m[1] {
-		case "cpu":
-			return fmt.Sprintf("%.0f µs", result.CPU)
-		case "p50":
-			return fmt.Sprintf("%.1f ms", result.P50)
-		default:
-			added := result.Above(medians("latency@" + report.Direct))
-			return fmt.Sprintf("%.2f/%.2f ms", added.P50, added.P99)
+	return filled.String()
+}
+
+// TestExcerpts checks that make bench measures every result that an excerpt quotes, so that fillIn drops nothing
+// from a new run.
+func TestExcerpts(t *testing.T) {
+	cfg := defaults()
+	cfg.Short = true
+	points, err := cfg.points()
+	if err != nil {
+		t.Fatal(err)
+	}
+	names := map[string]bool{}
+	for i := range points {
+		names[points[i].name()] = true
+	}
+	for _, scenario := range (&run{cfg: cfg}).peerScenarios(points) {
+		for i := range peers.Peers {
+			if p := &peers.Peers[i]; p.Loads([]string{scenario}) > 0 {
+				names[scenario+"@"+p.Name] = true
+			}
 		}
-	})
+	}
+	for name, excerpt := range excerpts {
+		for _, m := range placeholder.FindAllStringSubmatch(excerpt, -1) {
+			if !names[m[2]] {
+				t.Errorf("the excerpt %s quotes %s, which a short run does not measure", name, m[2])
+			}
+		}
+	}
 }
 
 func readText(t *testing.T, file string) string {
@@ -95,8 +173,11 @@ func TestPublished(t *testing.T) {
 	if failures := Failed(run); len(failures) > 0 || strings.HasSuffix(run.Commit, "+dirty") {
 		t.Errorf("only a successful run of a clean commit can be published, but this one is of %s, with the failures %q", run.Commit, failures)
 	}
+	if len(run.Missing) > 0 || strings.TrimSuffix(run.Command, " --short=true") != "tollgate-bench run" {
+		t.Fatalf("only a complete run can be published, but this one is of %q, without the peers %v: run make bench-peers bench", run.Command, run.Missing)
+	}
 	quoted := map[string]bool{}
-	for _, page := range []string{"../README.md", "../docs/concepts/performance.md"} {
+	for _, page := range quoting {
 		had := readText(t, page)
 		want := measured.ReplaceAllStringFunc(had, func(block string) string {
 			m := measured.FindStringSubmatch(block)

@@ -62,12 +62,12 @@ func Run(ctx context.Context, cfg Config) (_ *report.Run, err error) {
 	defer func() { err = errors.Join(err, r.origin.Close()) }()
 
 	r.console.line("%d points to measure, which takes about %v", len(points), r.estimate(points))
-	for i := range points {
-		result, err := r.measure(ctx, &points[i])
-		if err != nil {
+	r.report.Results = make([]report.Result, len(points))
+	for done, i := range r.order(points) {
+		if r.report.Results[i], err = r.measure(ctx, &points[i]); err != nil {
 			return nil, err
 		}
-		r.take(fmt.Sprintf("[%*d/%d]", len(fmt.Sprint(len(points))), i+1, len(points)), result)
+		r.console.result(fmt.Sprintf("[%*d/%d]", len(fmt.Sprint(len(points))), done+1, len(points)), &r.report.Results[i])
 	}
 	if p := latencyPoint(points); p != nil {
 		if err := r.measureDirect(ctx, p); err != nil {
@@ -79,6 +79,20 @@ func Run(ctx context.Context, cfg Config) (_ *report.Run, err error) {
 	}
 	r.report.Seconds = time.Since(began).Seconds()
 	return r.report, nil
+}
+
+// order returns the points' indexes in the order to measure them. Those that are compared with peers come last,
+// right before the peers, because a machine's speed drifts over minutes.
+func (r *run) order(points []point) []int {
+	var first, last []int
+	for i := range points {
+		if r.cfg.Peers && slices.Contains(compared, points[i].scenario) {
+			last = append(last, i)
+		} else {
+			first = append(first, i)
+		}
+	}
+	return append(first, last...)
 }
 
 // take records a result and prints it.
@@ -101,12 +115,15 @@ func (r *run) estimate(points []point) time.Duration {
 	return sum.Round(time.Second)
 }
 
+// compared lists the scenarios that also apply to peers.
+var compared = []string{peers.ScenarioProxy, peers.ScenarioLatency, peers.ScenarioOpenLoop, peers.ScenarioSharedQuota, peers.ScenarioSharedExact}
+
 // peerScenarios returns the selected scenarios that also apply to peers.
 func (r *run) peerScenarios(points []point) (names []string) {
 	if !r.cfg.Peers {
 		return nil
 	}
-	for _, name := range []string{peers.ScenarioProxy, peers.ScenarioLatency, peers.ScenarioSharedQuota, peers.ScenarioSharedExact} {
+	for _, name := range compared {
 		if slices.ContainsFunc(points, func(p point) bool { return p.scenario == name }) {
 			names = append(names, name)
 		}
@@ -114,9 +131,10 @@ func (r *run) peerScenarios(points []point) (names []string) {
 	return names
 }
 
-// latencyPoint returns the point that measures added latency, or nil if it isn't selected.
+// latencyPoint returns the first point that measures added latency, or nil if none is selected. All such points
+// have the same rate.
 func latencyPoint(points []point) *point {
-	if i := slices.IndexFunc(points, func(p point) bool { return p.scenario == peers.ScenarioLatency }); i >= 0 {
+	if i := slices.IndexFunc(points, func(p point) bool { return p.scenario == peers.ScenarioLatency || p.scenario == peers.ScenarioOpenLoop }); i >= 0 {
 		return &points[i]
 	}
 	return nil
@@ -211,10 +229,15 @@ func (r *run) measureInto(ctx context.Context, p *point, result *report.Result) 
 	}
 	fill(result, out)
 	w.fill(result)
-	result.Exactness = p.exactness(out.Requests)
 	result.Notes = append(result.Notes, in.notes...)
-	p.judge(result, out.Requests)
 	p.tell(result, out, in)
+	if p.checksLoss() {
+		if err := p.measureLoss(ctx, c, keys, in.deaths[0], out, result); err != nil {
+			return errors.Join(c.Err(), err)
+		}
+	}
+	result.Exactness = p.exactness(out.Requests)
+	p.judge(result, out.Requests)
 	if p.readable(out.Requests, time.Since(began)) {
 		wrong, err := p.checkUsed(ctx, c, out.Requests)
 		if err != nil {
@@ -289,11 +312,14 @@ func (p *point) name() string {
 	return r.Name()
 }
 
-// tell adds notes on failover gaps and log write rates to the result.
+// tell adds failover times, and notes on failover gaps and log write rates, to the result.
 func (p *point) tell(result *report.Result, out *load.Outcome, in incident) {
 	note := func(format string, args ...any) { result.Notes = append(result.Notes, fmt.Sprintf(format, args...)) }
-	if in.victim >= 0 {
-		silence, lost := p.longestSilence(out.Requests, in.victim)
+	if p.During == KillLeaders {
+		p.timeFailovers(result, out, in.deaths)
+	}
+	if p.During == KillLeader {
+		silence, lost := p.longestSilence(out.Requests, in.deaths[0].Node)
 		note("the other nodes went without a decision for at most %.0f ms; %d of their requests failed or got no response", millis(silence), lost)
 		if lost > 0 {
 			result.Failed = append(result.Failed, fmt.Sprintf("%d requests to healthy nodes failed or got no response", lost))

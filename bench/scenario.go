@@ -16,6 +16,8 @@ type Scenario struct {
 	Name string
 	// Summary is a one-line description.
 	Summary string
+	// Extra leaves the scenario out of a short run, because no published figure needs it.
+	Extra bool
 	Setup
 	// Vary produces one point per value. Without values, the scenario is a single point.
 	Vary Axis
@@ -120,14 +122,17 @@ type Event uint8
 const (
 	Nothing Event = iota
 	// KillLeader sends SIGKILL to the leader a quarter of the way through the load, and restarts it at the
-	// halfway point.
+	// halfway point. If the first quota is per caller, the run then checks how many units callers have lost.
 	KillLeader
+	// KillLeaders kills and restarts one leader after another, and times each failover. Every request must need
+	// the log.
+	KillLeaders
 	// Deploy repeatedly imports and deploys new revisions of the first API.
 	Deploy
 )
 
 // faulty reports whether the event may lose requests and quota units.
-func (e Event) faulty() bool { return e == KillLeader }
+func (e Event) faulty() bool { return e == KillLeader || e == KillLeaders }
 
 // Axis is the parameter that a scenario varies, with its values.
 type Axis struct {
@@ -274,7 +279,10 @@ func (p *point) check() error {
 	if p.Zipf && p.Auth != Plain && p.Auth != APIKey {
 		return fmt.Errorf("scenario %s: Zipf-distributed callers can't use %s", p.scenario, p.Auth)
 	}
-	if p.During == KillLeader && p.Nodes-p.Nonvoters < 3 {
+	if p.checksLoss() && p.Domains*p.Endpoints > 1 {
+		return fmt.Errorf("scenario %s: it checks the callers' losses on %d routes: must be 1", p.scenario, p.Domains*p.Endpoints)
+	}
+	if p.During.faulty() && p.Nodes-p.Nonvoters < 3 {
 		return fmt.Errorf("scenario %s: it kills the leader of %d voters: must be 3 or more", p.scenario, p.Nodes-p.Nonvoters)
 	}
 	return nil
@@ -292,8 +300,16 @@ func longTail(rate float64, quotas ...Quota) Setup {
 	return s
 }
 
+// evenLoad is 10,000 consumers with API keys that take turns, in front of a real backend.
+func evenLoad(quotas ...Quota) Setup {
+	return Setup{Nodes: 3, Callers: 10_000, Auth: APIKey, Quotas: quotas}
+}
+
+// month is the longest window that the scenarios use.
+const month = 30 * 24 * time.Hour
+
 // monthly is a per-caller quota that only the busiest callers of a long tail come near.
-var monthly = Quota{OnCaller, 100_000, 30 * 24 * time.Hour}
+var monthly = Quota{OnCaller, 100_000, month}
 
 // Summaries maps each scenario's name to its summary.
 func Summaries() map[string]string {
@@ -304,8 +320,8 @@ func Summaries() map[string]string {
 	return all
 }
 
-// Scenarios lists all benchmarks in the order they run. With a 1 s warm-up and five 1 s slices, the whole
-// suite, including peers, takes about ten minutes on two cores.
+// Scenarios lists all benchmarks in the order of their results. With a 1 s warm-up and five 1 s slices, a short run,
+// including peers, takes about seven minutes on two cores, and the extra scenarios take another five.
 var Scenarios = []Scenario{
 	{
 		Name: "proxy", Summary: "one node without a quota",
@@ -338,12 +354,12 @@ var Scenarios = []Scenario{
 		Setup: Setup{Nodes: 3, Quotas: []Quota{far}, Rate: 5000},
 	},
 	{
-		Name: "connections", Summary: "connections",
+		Name: "connections", Summary: "connections", Extra: true,
 		Setup: Setup{Nodes: 3, Quotas: []Quota{far}},
 		Vary:  Axis{VaryConnections, numbers(1, 4, 16, 64, 256)},
 	},
 	{
-		Name: "payload", Summary: "request and response body size",
+		Name: "payload", Summary: "request and response body size", Extra: true,
 		Setup: Setup{Nodes: 3, Quotas: []Quota{far}, Echo: true, Connections: 16},
 		Vary: Axis{VaryPayload, []Value{
 			{Label: "0"}, {Number: 1 << 10, Label: "1KiB"}, {Number: 64 << 10, Label: "64KiB"}, {Number: 1 << 20, Label: "1MiB"},
@@ -355,22 +371,22 @@ var Scenarios = []Scenario{
 		Vary:  Axis{VaryDomains, numbers(1, 10, 100, 1000)},
 	},
 	{
-		Name: "quotas", Summary: "APIs, each with a quota and a mock response",
+		Name: "quotas", Summary: "APIs, each with a quota and a mock response", Extra: true,
 		Setup: Setup{Nodes: 3, Quotas: []Quota{far}, Mock: true},
 		Vary:  Axis{VaryDomains, numbers(1, 10, 100, 1000)},
 	},
 	{
-		Name: "endpoints", Summary: "routes in one API",
+		Name: "endpoints", Summary: "routes in one API", Extra: true,
 		Setup: Setup{Nodes: 3, Quotas: []Quota{far}},
 		Vary:  Axis{VaryEndpoints, numbers(10, 100, 1000, 10_000)},
 	},
 	{
-		Name: "counters", Summary: "routes, each with a quota",
+		Name: "counters", Summary: "routes, each with a quota", Extra: true,
 		Setup: Setup{Nodes: 3, Quotas: []Quota{{OnEndpoint, 1_000_000, time.Hour}}},
 		Vary:  Axis{VaryCounters, numbers(1, 10, 100, 1000)},
 	},
 	{
-		Name: "callers", Summary: "callers, with or without individual quotas",
+		Name: "callers", Summary: "callers, with or without individual quotas", Extra: true,
 		Setup: Setup{Nodes: 3, Quotas: []Quota{{OnCaller, 1_000_000_000_000, time.Hour}}, Mock: true},
 		Vary:  Axis{VaryCallers, []Value{{Number: 1000, Label: "none", Free: true}, {Number: 1}, {Number: 100}, {Number: 1000}, {Number: 10_000}}},
 	},
@@ -379,7 +395,7 @@ var Scenarios = []Scenario{
 		Setup: Setup{Nodes: 3, Callers: 100_000, Quotas: []Quota{{OnCaller, 2, time.Hour}}, Mock: true, Rate: 10_000, Connections: 256},
 	},
 	{
-		Name: "callers-flood", Summary: "100 callers close to their limits, and a new caller on every other request",
+		Name: "callers-flood", Summary: "100 callers close to their limits, and a new caller on every other request", Extra: true,
 		Setup: Setup{Nodes: 3, Callers: 100, Strangers: true, Quotas: []Quota{{OnCaller, 500, time.Hour}}, Mock: true, Cold: true},
 	},
 	{Name: "tail", Summary: "100,000 Zipf-distributed API keys without a limit", Setup: longTail(0)},
@@ -387,6 +403,8 @@ var Scenarios = []Scenario{
 	{Name: "tail-minute", Summary: "100,000 Zipf-distributed API keys, each limited to 600 per minute", Setup: longTail(0, Quota{OnCaller, 600, time.Minute})},
 	{Name: "tail-rate", Summary: "the same keys at a fixed rate without a limit", Setup: longTail(10_000)},
 	{Name: "tail-rate-month", Summary: "the same keys at a fixed rate with a monthly limit", Setup: longTail(10_000, monthly)},
+	{Name: "even", Summary: "10,000 evenly loaded API keys without a limit", Setup: evenLoad()},
+	{Name: "even-month", Summary: "10,000 evenly loaded API keys with a monthly limit", Setup: evenLoad(monthly)},
 	{
 		Name: "consumers", Summary: "overload against 200 API keys, each limited to 100 per second",
 		Setup: Setup{Nodes: 3, Callers: 200, Auth: APIKey, Quotas: []Quota{{OnCaller, 100, time.Second}}, Mock: true},
@@ -400,16 +418,16 @@ var Scenarios = []Scenario{
 		Setup: Setup{Nodes: 3, Units: 5, Quotas: []Quota{{OnDomain, 50_000, time.Hour}}, Mock: true, Cold: true},
 	},
 	{
-		Name: "single-use", Summary: "single-use signatures",
+		Name: "single-use", Summary: "single-use signatures", Extra: true,
 		Setup: Setup{Nodes: 3, Auth: SingleUse, Mock: true, Rate: 20_000, Connections: 256},
 	},
 	{
-		Name: "nodes", Summary: "nodes (voters + nonvoters)",
+		Name: "nodes", Summary: "nodes (voters + nonvoters)", Extra: true,
 		Setup: Setup{Quotas: []Quota{far}},
 		Vary:  Axis{VaryNodes, []Value{{Number: 1}, {Number: 3}, {Number: 5}, {Number: 5, Label: "3+2", Nonvoters: 2}}},
 	},
 	{
-		Name: "log", Summary: "requests per second",
+		Name: "log", Summary: "requests per second", Extra: true,
 		Setup: Setup{Nodes: 3, Quotas: []Quota{far}, Mock: true},
 		Vary:  Axis{VaryRate, numbers(1000, 2000, 5000, 10_000, 20_000)},
 	},
@@ -422,11 +440,24 @@ var Scenarios = []Scenario{
 		Setup: Setup{Nodes: 3, Quotas: []Quota{{OnDomain, 10_000, time.Hour}}, Mock: true, Cold: true},
 	},
 	{
-		Name: "deploy", Summary: "ten deploys per second",
+		Name: "deploy", Summary: "ten deploys per second", Extra: true,
 		Setup: Setup{Nodes: 3, Quotas: []Quota{far}, During: Deploy},
 	},
 	{
 		Name: "failover", Summary: "leader failover and restart",
 		Setup: Setup{Nodes: 3, Quotas: []Quota{{OnDomain, 12_000, time.Hour}}, Rate: 2000, Slices: 10, Cold: true, During: KillLeader},
+	},
+	{
+		// 1,200 is the smallest limit at which each of three nodes gets a bulk lease of the full bulkLoss.
+		Name: "tail-failover", Summary: "leader failover under 100,000 Zipf-distributed API keys, each limited to 1,200 per month",
+		Setup: Setup{
+			Nodes: 3, Callers: 100_000, Zipf: true, Auth: APIKey, Quotas: []Quota{{OnCaller, 1200, month}},
+			Rate: 10_000, Connections: 256, Slices: 14, Cold: true, During: KillLeader,
+		},
+	},
+	{
+		// No lease can cover a limit this small. Each kill and restart takes about a second.
+		Name: "elections", Summary: "one leader failover after another, while every request needs the log",
+		Setup: Setup{Nodes: 3, Callers: 100_000, Quotas: []Quota{{OnCaller, 10, month}}, Mock: true, Rate: 500, Slices: 100, Cold: true, During: KillLeaders},
 	},
 }

@@ -66,8 +66,13 @@ func TestScenarios(t *testing.T) {
 	}
 	r := run{cfg: defaults()}
 	whole := r.estimate(points)
-	if whole >= 11*time.Minute {
-		t.Errorf("the default run takes about %v", whole)
+	if whole >= 14*time.Minute {
+		t.Errorf("the whole run takes about %v", whole)
+	}
+	short := defaults()
+	short.Short = true
+	if some, err := short.points(); err != nil || r.estimate(some) >= 8*time.Minute {
+		t.Errorf("a short run takes about %v, %v", r.estimate(some), err)
 	}
 	if r.cfg.Peers = false; r.estimate(points) >= whole {
 		t.Error("peers take no time")
@@ -248,7 +253,7 @@ func TestPoints(t *testing.T) {
 func TestConfig(t *testing.T) {
 	cfg := defaults()
 	cfg.Scenarios = []string{"log", "open-loop", "proxy", "connections"}
-	cfg.Connections, cfg.Rate = 10, 123
+	cfg.Connections, cfg.Rate, cfg.Short = 10, 123, true // named scenarios run even if they are extra
 	points, err := cfg.points()
 	if err != nil {
 		t.Fatal(err)

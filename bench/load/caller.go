@@ -23,8 +23,8 @@ const redialInterval = 10 * time.Millisecond
 // caller sends the requests for one connection.
 type caller struct {
 	load     *load
-	number   int // connection index
-	wire     *wire
+	number   int   // connection index
+	wire     *wire // nil if the plan has a Call
 	recorder *recorder
 	req      fasthttp.Request
 	resp     fasthttp.Response
@@ -71,6 +71,9 @@ func (c *caller) run(ctx context.Context) error {
 // prepare builds the next request.
 func (c *caller) prepare() (counter int, err error) {
 	p := c.load.plan
+	if p.Call != nil {
+		return min(p.Counters, 1) - 1, nil
+	}
 	counter = p.Prepare(&c.req, c.number, int(c.made))
 	if counter >= p.Counters || counter < -1 {
 		return 0, fmt.Errorf("load plan: Prepare assigned request %d of connection %d to counter %d: must be -1 or below Counters, %d",
@@ -85,6 +88,9 @@ func (c *caller) prepare() (counter int, err error) {
 // request sends one request, records it, and returns its completion time.
 func (c *caller) request(ctx context.Context, counter int, begin, due, lateness time.Duration) (end time.Duration, err error) {
 	l := c.load
+	if l.plan.Call != nil {
+		return c.call(ctx, counter, begin, due, lateness), nil
+	}
 	if err := c.wire.dial(ctx); err != nil {
 		// Nothing was sent, so no quota can have counted the request.
 		c.record(Unknown, l.clock(), due, lateness)
@@ -105,6 +111,24 @@ func (c *caller) request(ctx context.Context, counter int, begin, due, lateness 
 	}
 	c.record(verdict, end, due, lateness)
 	return end, nil
+}
+
+// call is like request, but uses the plan's Call.
+func (c *caller) call(ctx context.Context, counter int, begin, due, lateness time.Duration) (end time.Duration) {
+	l := c.load
+	bounded, cancel := context.WithTimeout(ctx, l.plan.timeout())
+	defer cancel()
+	verdict := min(l.plan.Call(bounded, c.number), Unknown)
+	end = l.clock()
+	if counter >= 0 {
+		c.history.add(Request{Counter: int32(counter), Verdict: verdict, Begin: begin, End: end})
+	}
+	c.record(verdict, end, due, lateness)
+	if verdict == Unknown {
+		pause(ctx, redialInterval)
+		return l.clock()
+	}
+	return end
 }
 
 // record counts a request in the slice in which it completed.

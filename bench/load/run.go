@@ -26,7 +26,8 @@ type load struct {
 	whole   time.Duration
 	judge   func(*fasthttp.Response) Verdict
 	callers []*caller
-	pacer   *pacer // nil for a closed loop
+	wires   []*wire // the callers' HTTP connections
+	pacer   *pacer  // nil for a closed loop
 	// began is the start time. All other times are offsets from it.
 	began time.Time
 	// stopped is set to end the load early.
@@ -52,7 +53,7 @@ func Run(ctx context.Context, p Plan) (*Outcome, error) {
 		return nil, err
 	}
 	o := outcome(&p, l.recorders)
-	o.Requests = requests(l.callers)
+	o.Began, o.Requests = l.began, requests(l.callers)
 	if l.pacer != nil {
 		for _, c := range l.callers {
 			o.Counts.Unsent += c.unsent()
@@ -71,10 +72,12 @@ func newLoad(p *Plan) *load {
 		l.pacer = newPacer(p, &l.stopped)
 	}
 	for i := range p.Connections {
-		l.callers = append(l.callers, &caller{
-			load: l, number: i, recorder: l.recorders[i%len(l.recorders)],
-			wire: newWire(p.Addresses[i%len(p.Addresses)], p.timeout(), &l.stopped),
-		})
+		c := &caller{load: l, number: i, recorder: l.recorders[i%len(l.recorders)]}
+		if p.Call == nil {
+			c.wire = newWire(p.Addresses[i%len(p.Addresses)], p.timeout(), &l.stopped)
+			l.wires = append(l.wires, c.wire)
+		}
+		l.callers = append(l.callers, c)
 	}
 	return l
 }
@@ -87,10 +90,10 @@ func (l *load) connect(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var wg sync.WaitGroup
-	for first := range min(dialAtOnce, len(l.callers)) {
+	for first := range min(dialAtOnce, len(l.wires)) {
 		wg.Go(func() {
-			for i := first; i < len(l.callers) && ctx.Err() == nil; i += dialAtOnce {
-				if err := l.callers[i].wire.dial(ctx); err != nil {
+			for i := first; i < len(l.wires) && ctx.Err() == nil; i += dialAtOnce {
+				if err := l.wires[i].dial(ctx); err != nil {
 					cancel(fmt.Errorf("connection %d of the load: %w", i, err))
 				}
 			}
@@ -151,14 +154,14 @@ func (l *load) pace() error {
 // stop ends the load early.
 func (l *load) stop() {
 	l.stopped.Store(true)
-	for _, c := range l.callers {
-		c.wire.interrupt()
+	for _, w := range l.wires {
+		w.interrupt()
 	}
 }
 
 func (l *load) close() {
-	for _, c := range l.callers {
-		c.wire.close()
+	for _, w := range l.wires {
+		w.close()
 	}
 }
 
@@ -190,6 +193,9 @@ type Plan struct {
 	// previous request for reuse. The URI must be a path and query, and Host defaults to the connection's
 	// address. Plain, HMAC and JWT return suitable functions.
 	Prepare func(req *fasthttp.Request, conn, n int) (counter int)
+	// Call, if not nil, sends each request in a protocol other than HTTP, and replaces Addresses, Prepare and
+	// Judge. It must return when ctx is done. Unless Counters is 0, its requests use counter 0.
+	Call func(ctx context.Context, conn int) Verdict
 	// Counters is the number of quota counters that the requests use.
 	Counters int
 	// Judge classifies a response. The default understands Tollgate's result codes.
@@ -238,6 +244,8 @@ type Progress struct {
 
 // Outcome is the result of a load.
 type Outcome struct {
+	// Began is the start of the load, including warm-up.
+	Began time.Time
 	// Slices has one entry per measured slice. The caller fills in CPUSeconds.
 	Slices []report.Slice
 	// Latency covers the responses within the slices. Lateness measures how long the generator took to send a
@@ -338,7 +346,7 @@ func (t *Target) method() string {
 
 // check returns an error for the first invalid field.
 func (p *Plan) check() error {
-	if len(p.Addresses) == 0 {
+	if len(p.Addresses) == 0 && p.Call == nil {
 		return errors.New("load plan: Addresses is empty: must have one host:port or more")
 	}
 	for _, a := range p.Addresses {
@@ -369,7 +377,7 @@ func (p *Plan) check() error {
 			return fmt.Errorf("load plan: %s is %v: must be %v to %v", d.name, d.value, d.least, d.top)
 		}
 	}
-	if p.Prepare == nil {
+	if p.Prepare == nil && p.Call == nil {
 		return errors.New("load plan: Prepare is nil: it must build the requests")
 	}
 	if p.Counters < 0 || p.Counters > math.MaxInt32 {

@@ -25,7 +25,7 @@ type Config struct {
 	Origin string
 	// Connections is the maximum number of in-flight requests, at least 1.
 	Connections int
-	// Rate is the open-loop rate of ScenarioLatency, in requests per second.
+	// Rate is the open-loop rate of ScenarioLatency and ScenarioOpenLoop, in requests per second.
 	Rate float64
 	// Warmup, Slice, Slices and Timeout are as in load.Plan. The shared-exact scenario skips the warm-up
 	// because it needs the window's first requests.
@@ -188,6 +188,7 @@ func (c *Config) measure(ctx context.Context, peer *Peer, trials []trial) ([]rep
 const (
 	ScenarioProxy       = "proxy"
 	ScenarioLatency     = "latency"
+	ScenarioOpenLoop    = "open-loop"
 	ScenarioSharedQuota = "shared-quota"
 	ScenarioSharedExact = "shared-exact"
 )
@@ -215,6 +216,7 @@ var trials = map[Duty][]trial{
 		{scenario: ScenarioSharedExact, path: endPath, exact: true},
 	},
 	RatelimitQuota: {
+		{scenario: ScenarioOpenLoop, value: farValue, paced: true},
 		{scenario: ScenarioSharedQuota, value: farValue},
 		{scenario: ScenarioSharedExact, value: endValue, exact: true},
 	},
@@ -234,15 +236,15 @@ func (c *Config) try(ctx context.Context, duty Duty, t trial, running *Running, 
 	if t.exact {
 		warmup = 0
 	}
+	r.Load = report.LoadText(c.rate(t), c.Connections)
 	cpu := &cpuSlices{running: running}
 	var out *load.Outcome
 	var err error
 	if duty == RatelimitQuota {
 		out, err = c.loadRatelimit(ctx, t, warmup, running, cpu)
-		r.Load = fmt.Sprintf("closed loop, %d callers over %d gRPC connections", c.Connections, ratelimitConnections*len(running.Addresses))
+		r.Load = fmt.Sprintf("%s, multiplexed over %d for gRPC", r.Load, ratelimitConnections*len(running.Addresses))
 	} else {
 		out, err = c.loadHTTP(ctx, t, warmup, running, cpu)
-		r.Load = report.LoadText(c.rate(t), c.Connections)
 	}
 	if err != nil {
 		return err
@@ -304,23 +306,23 @@ func (c *Config) loadRatelimit(ctx context.Context, t trial, warmup time.Duratio
 	}
 	defer caller.close()
 	request := rateLimitRequest(ratelimitDomain, ratelimitKey, t.value)
-	counter, limit := -1, uint64(farLimit)
+	counters, limit := 0, uint64(farLimit)
 	if t.exact {
-		counter, limit = 0, c.Limit
+		counters, limit = 1, c.Limit
 	}
 	var first atomic.Pointer[error]
-	loop := closedLoop{
-		callers: c.Connections, warmup: warmup, slice: c.Slice, slices: c.Slices, timeout: c.Timeout, counter: counter,
-		request: func(ctx context.Context, i int) load.Verdict {
+	out, err := load.Run(ctx, load.Plan{
+		Connections: c.Connections, Rate: c.rate(t), Counters: counters,
+		Warmup: warmup, Slice: c.Slice, Slices: c.Slices, Timeout: c.Timeout,
+		Call: func(ctx context.Context, i int) load.Verdict {
 			verdict, err := caller.decide(ctx, i, request, limit)
 			if err != nil {
 				first.CompareAndSwap(nil, &err)
 			}
 			return verdict
 		},
-		onSlice: cpu.at, progress: c.Progress,
-	}
-	out, err := loop.run(ctx)
+		OnSlice: cpu.at, Progress: c.Progress,
+	})
 	if err == nil && first.Load() != nil {
 		c.log("first failure: " + (*first.Load()).Error())
 	}

@@ -50,7 +50,7 @@ func TestMeasure(t *testing.T) {
 	}
 	want := []string{
 		"proxy@nginx", "latency@nginx", "proxy@haproxy", "latency@haproxy", "proxy@caddy", "latency@caddy",
-		"shared-quota@ratelimit+redis", "shared-exact@ratelimit+redis", "shared-quota@haproxy", "shared-exact@haproxy",
+		"open-loop@ratelimit+redis", "shared-quota@ratelimit+redis", "shared-exact@ratelimit+redis", "shared-quota@haproxy", "shared-exact@haproxy",
 	}
 	if got := names(results); !slices.Equal(got, want) {
 		t.Fatalf("results are %q, expected %q", got, want)
@@ -71,17 +71,17 @@ func TestMeasure(t *testing.T) {
 				t.Errorf("%s has the slice %+v", want[i], s)
 			}
 		}
-		if r.Scenario == ScenarioLatency && r.Counts.Offered > 70 {
+		if (r.Scenario == ScenarioLatency || r.Scenario == ScenarioOpenLoop) && r.Counts.Offered > 70 {
 			t.Errorf("%s sent %d requests in 0.32 s at 200 per second", want[i], r.Counts.Offered)
 		}
 		if exact := r.Scenario == ScenarioSharedExact; exact != (r.Exactness != nil) {
 			t.Errorf("%s tells of exactness: %+v", want[i], r.Exactness)
 		}
 	}
-	if e := results[7].Exactness; e != nil && *e != (report.Exactness{Limit: 3, Windows: 1, Counters: 1, Used: 1}) {
+	if e := results[8].Exactness; e != nil && *e != (report.Exactness{Limit: 3, Windows: 1, Counters: 1, Used: 1}) {
 		t.Errorf("three instances that share a count of 3: %+v", e)
 	}
-	if e := results[9].Exactness; e != nil && (e.Over == 0 || e.Over > 6) {
+	if e := results[10].Exactness; e != nil && (e.Over == 0 || e.Over > 6) {
 		t.Errorf("three instances that count to 3 each for themselves: %+v", e)
 	}
 	if len(logged) != len(want) {

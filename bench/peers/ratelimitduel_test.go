@@ -87,13 +87,13 @@ func (s *limitService) round(b *testing.B) {
 	b.Helper()
 	request := rateLimitRequest(ratelimitDomain, ratelimitKey, farValue)
 	var before, after float64
-	loop := &closedLoop{
-		callers: limitCallers, warmup: limitWarmup, slice: limitRound, slices: 1, timeout: 5 * time.Second, counter: -1,
-		request: func(ctx context.Context, caller int) load.Verdict {
+	out, err := load.Run(b.Context(), load.Plan{
+		Connections: limitCallers, Warmup: limitWarmup, Slice: limitRound, Slices: 1, Timeout: 5 * time.Second,
+		Call: func(ctx context.Context, caller int) load.Verdict {
 			v, _ := s.caller.decide(ctx, caller, request, farLimit)
 			return v
 		},
-		onSlice: func(i int) {
+		OnSlice: func(i int) {
 			at := &before
 			if i == 1 {
 				at = &after
@@ -103,10 +103,12 @@ func (s *limitService) round(b *testing.B) {
 				b.Error(err)
 			}
 		},
+	})
+	if err != nil {
+		b.Fatal(err)
 	}
-	out, err := loop.run(context.Background())
-	if err != nil || loop.failed > 0 || out.Slices[0].Requests == 0 {
-		b.Fatalf("%s: %d calls failed, %v", s.name, loop.failed, err)
+	if c := out.Counts; c.Failed+c.Unknown > 0 || out.Slices[0].Requests == 0 {
+		b.Fatalf("%s: %+v", s.name, c)
 	}
 	one := out.Slices[0]
 	s.rounds = append(s.rounds, limitFigures{float64(one.Requests) / one.Seconds, (after - before) / float64(one.Requests), one.P50, one.P99})

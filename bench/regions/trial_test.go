@@ -156,5 +156,6 @@ func (t *trial) request(ctx context.Context, region int, prepare func(*fasthttp.
 // kill stops a region permanently.
 func (t *trial) kill(ctx context.Context, region int) error {
 	t.dead[region].Store(true)
-	return t.Clusters[region].Kill(ctx, t.Clusters[region].Nodes[0])
+	_, err := t.Clusters[region].Kill(ctx, t.Clusters[region].Nodes[0])
+	return err
 }

@@ -430,7 +430,7 @@ func bars(names []string, ours int, title, unit string, values []float64) *plot.
 }
 
 // eventful lists the scenarios that trigger an event during the load.
-var eventful = []string{"failover", "deploy"}
+var eventful = []string{"failover", "tail-failover", "deploy"}
 
 // drawTime plots a time series for each scenario that has an event.
 func (r *Run) drawTime() (drawings []drawing) {

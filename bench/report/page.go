@@ -19,8 +19,11 @@ func (r *Run) WritePage(w io.Writer, plots []string, summaries map[string]string
 	p := &page{run: r, plots: plots, summaries: summaries}
 	p.head()
 	p.added()
-	p.peers()
+	p.limitCost()
 	p.exactness()
+	p.loss()
+	p.failover()
+	p.peers()
 	p.mains()
 	p.growth()
 	p.noise()
@@ -187,26 +190,6 @@ func (r *Result) basics() []string {
 }
 
 var basicColumns = []string{"requests/s", "p50 ms", "p99 ms", "CPU µs"}
-
-// added compares each system's latency with the backend's own latency.
-func (p *page) added() {
-	at := slices.IndexFunc(p.run.Results, func(r Result) bool { return r.System == Direct })
-	if at < 0 {
-		return
-	}
-	direct := &p.run.Results[at]
-	var rows [][]string
-	for _, res := range p.run.drawable() {
-		if res.Scenario == direct.Scenario && res != direct {
-			m := res.Medians().Above(direct.Medians())
-			rows = append(rows, []string{res.system(), digits(m.P50), digits(m.P99), digits(m.CPU)})
-		}
-	}
-	p.sayf("## Added latency")
-	p.sayf("Each proxy's latency, minus that of the same load (%s) sent straight to the backend. CPU time per request\n"+
-		"is higher than at full load, because fewer requests share each wake-up.", shorter.Replace(direct.Load))
-	p.table(1, []string{"system", "added p50 ms", "added p99 ms", "CPU µs"}, rows)
-}
 
 // peers adds the peer comparison and lists the peers that are missing.
 func (p *page) peers() {

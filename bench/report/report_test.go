@@ -64,13 +64,11 @@ func failingRun(t *testing.T) *Run {
 
 func find(t *testing.T, r *Run, name string) *Result {
 	t.Helper()
-	for i := range r.Results {
-		if r.Results[i].Name() == name {
-			return &r.Results[i]
-		}
+	res := r.Find(name)
+	if res == nil {
+		t.Fatalf("the sample has no result %s", name)
 	}
-	t.Fatalf("the sample has no result %s", name)
-	return nil
+	return res
 }
 
 func TestTable(t *testing.T) {
@@ -98,12 +96,50 @@ func TestAddedLatency(t *testing.T) {
 		return Result{Scenario: "latency", System: system, Load: LoadText(5000, 64), Slices: []Slice{{Seconds: 1, Requests: 5000, P50: p50, P99: p99, CPUSeconds: cpu}}}
 	}
 	run := &Run{Results: []Result{result(tollgate, 0.25, 2, 0.25), result(Direct, 0.1, 0.5, 0), result("nginx", 0.2, 1, 0.2)}}
+	for _, limited := range []Result{result(tollgate, 0.3, 2.5, 0.5), result("ratelimit+redis", 0.4, 3, 1)} {
+		limited.Scenario = "open-loop"
+		run.Results = append(run.Results, limited)
+	}
 	var page strings.Builder
 	if err := run.WritePage(&page, nil, nil); err != nil {
 		t.Fatal(err)
 	}
-	if want := "| **tollgate** | 0.150 | 1.50 | 50.0 |\n| nginx | 0.100 | 0.500 | 40.0 |\n\n"; !strings.Contains(page.String(), want) {
+	const want = `| **tollgate** | proxying | 0.150 | 1.50 | 50.0 |
+| nginx | proxying | 0.100 | 0.500 | 40.0 |
+| **tollgate** | proxying, and a limit shared by three nodes | 0.200 | 2.00 | 100 |
+| ratelimit+redis | only a limit shared by three instances | 0.400 | 3.00 | 200 |
+
+`
+	if !strings.Contains(page.String(), want) {
 		t.Errorf("want %q in\n%s", want, page.String())
+	}
+}
+
+// TestHeadline checks the figures and the order of the page's first sections.
+func TestHeadline(t *testing.T) {
+	result := func(scenario string, p50, cpu float64) Result {
+		return Result{Scenario: scenario, System: tollgate, Load: LoadText(0, 64), Slices: []Slice{{Seconds: 1, Requests: 10_000, P50: p50, CPUSeconds: cpu}}}
+	}
+	crash, elections := result("tail-failover", 1, 1), result("elections", 1, 1)
+	crash.Exactness = &Exactness{Limit: 1200, Early: 150, Used: 0.99}
+	crash.Loss = &Loss{BulkLeases: new(1.0), Groups: []LossGroup{{Kind: "idle", Callers: 50, Units: 150, Most: 4}}}
+	for ms := 200; ms > 0; ms-- {
+		elections.Failovers = append(elections.Failovers, float64(ms))
+	}
+	run := &Run{Results: []Result{elections, crash, result("even", 1, 0.3), result("even-month", 1.25, 0.45), result("tail-month", 1, 1)}}
+	var page strings.Builder
+	if err := run.WritePage(&page, nil, nil); err != nil {
+		t.Fatal(err)
+	}
+	rest, found := page.String(), false
+	for _, want := range []string{
+		"--: |\n| 10,000 evenly loaded keys, monthly limit | 64 conns | 30.0 | 45.0 | 1.50 | 0.250 | ratio ≤ 1.6 |\n\n",
+		"## Exactness", "The killed node held 1 bulk lease.", "| idle | 50 | 3.00 | 4 |",
+		"## Failover", "| 64 conns | 200 | 100 | 198 | 200 |", "## Scenarios",
+	} {
+		if _, rest, found = strings.Cut(rest, want); !found {
+			t.Fatalf("%q is missing or out of order in\n%s", want, page.String())
+		}
 	}
 }
 

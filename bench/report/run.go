@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -73,6 +74,11 @@ type Result struct {
 	Counts Counts `json:"counts"`
 	// Exactness is nil if the scenario has no quota.
 	Exactness *Exactness `json:"exactness,omitempty"`
+	// Loss is set if the scenario measures what a killed node costs each caller.
+	Loss *Loss `json:"loss,omitempty"`
+	// Failovers holds one time per killed leader, in ms: how long it took until every other node again admitted
+	// requests that need the log.
+	Failovers []float64 `json:"failovers,omitempty"`
 	// Cluster describes the nodes' activity. It is nil for a peer.
 	Cluster *Cluster `json:"cluster,omitempty"`
 	// Notes are caveats to show with the result.
@@ -165,6 +171,41 @@ type Exactness struct {
 	Late  uint64 `json:"late"`
 	// Used is the fraction of the quota that was admitted, in windows that rejected requests.
 	Used float64 `json:"used"`
+}
+
+// Loss reports the units that callers could not use because a node was killed.
+type Loss struct {
+	// BulkLeases is the number of bulk leases that the node held, or nil if it has no such metric.
+	BulkLeases *float64    `json:"bulkLeases,omitempty"`
+	Groups     []LossGroup `json:"groups"`
+}
+
+// LossGroup covers the callers of one kind (idle, rare or busy) that reached their limit.
+type LossGroup struct {
+	Kind    string `json:"kind"`
+	Callers uint64 `json:"callers"`
+	// Units is their total loss, and Most is the largest loss of one caller.
+	Units uint64 `json:"units"`
+	Most  uint64 `json:"most"`
+}
+
+// FailoverTime returns a percentile of r.Failovers by the nearest-rank method, in ms, or NaN if there are none.
+func (r *Result) FailoverTime(percentile int) float64 {
+	if len(r.Failovers) == 0 {
+		return math.NaN()
+	}
+	sorted := slices.Sorted(slices.Values(r.Failovers))
+	return sorted[max((percentile*len(sorted)+99)/100, 1)-1]
+}
+
+// Find returns the result with the given name, or nil.
+func (r *Run) Find(name string) *Result {
+	for i := range r.Results {
+		if r.Results[i].Name() == name {
+			return &r.Results[i]
+		}
+	}
+	return nil
 }
 
 // Cluster describes the nodes' activity during a load.

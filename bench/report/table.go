@@ -105,6 +105,16 @@ func (r *Run) failed() (failed []*Result) {
 // notes returns r.Notes plus warnings derived from the measurements.
 func (r *Result) notes() []string {
 	notes := slices.Clone(r.Notes)
+	if n := uint64(len(r.Failovers)); n > 0 {
+		notes = append(notes, fmt.Sprintf("failover took %s ms at p50 and %s ms at p99, over %s", digits(r.FailoverTime(50)), digits(r.FailoverTime(99)), plural(n, "kill")))
+	}
+	if r.Loss != nil {
+		var most []string
+		for _, g := range r.Loss.Groups {
+			most = append(most, thousands(g.Most)+" if "+g.Kind)
+		}
+		notes = append(notes, fmt.Sprintf("the killed node %s; the most units that a caller lost: %s", r.Loss.held(), strings.Join(most, ", ")))
+	}
 	if r.Lateness != nil && r.Lateness.P99 > r.Latency.P99/10 {
 		notes = append(notes, fmt.Sprintf("the load generator was late by %s ms at p99", digits(r.Lateness.P99)))
 	}
@@ -117,6 +127,17 @@ func (r *Result) notes() []string {
 		}
 	}
 	return notes
+}
+
+// held says whether the killed node held a bulk lease.
+func (l *Loss) held() string {
+	switch {
+	case l.BulkLeases == nil:
+		return "had no metric for bulk leases"
+	case *l.BulkLeases == 0:
+		return "held no bulk lease"
+	}
+	return "held " + plural(uint64(*l.BulkLeases), "bulk lease")
 }
 
 // footnotes numbers the results' notes, merging duplicates.

@@ -92,6 +92,11 @@ func (c *Cluster) start(ctx context.Context) error {
 			}
 		}
 	}
+	return c.AwaitFormed(ctx)
+}
+
+// AwaitFormed waits until every node sees the other nodes and a leader. All nodes must be running.
+func (c *Cluster) AwaitFormed(ctx context.Context) error {
 	for _, n := range c.Nodes {
 		err := n.process().Await(ctx, startTimeout, n.ID+" sees all nodes and a leader", func(ctx context.Context) error { return c.formed(ctx, n) })
 		if err != nil {
@@ -126,17 +131,44 @@ func (c *Cluster) Start(n *Node) error {
 	return nil
 }
 
+// Death describes the killing of a node.
+type Death struct {
+	// Node is the node's index in Cluster.Nodes.
+	Node int
+	// The signal was sent just after Signaled, and the process had exited by Gone.
+	Signaled, Gone time.Time
+	// BulkLeases is the number of bulk leases that the node held just before, or nil if it has no such metric.
+	BulkLeases *float64
+}
+
 // Kill saves a node's metrics and then sends it SIGKILL.
-func (c *Cluster) Kill(ctx context.Context, n *Node) error {
+func (c *Cluster) Kill(ctx context.Context, n *Node) (Death, error) {
 	last, err := c.nodeFigures(ctx, n)
 	if err != nil {
-		return err
+		return Death{}, err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.past.add(last)
+	d := Death{Node: slices.Index(c.Nodes, n), BulkLeases: last.bulkLeases, Signaled: time.Now()}
 	n.live.Swap(nil).Kill()
-	return nil
+	d.Gone = time.Now()
+	return d, nil
+}
+
+// AwaitSuccessor waits until a node other than the killed one leads.
+func (c *Cluster) AwaitSuccessor(ctx context.Context, killed *Node) error {
+	n, err := c.running()
+	if err != nil {
+		return err
+	}
+	return n.process().Await(ctx, startTimeout, n.ID+" sees a new leader", func(ctx context.Context) error {
+		s, err := c.api(n).Cluster(ctx)
+		if err == nil && (s.Leader == "" || s.Leader == killed.ID) {
+			err = fmt.Errorf("its leader is %q", s.Leader)
+		}
+		return err
+	})
 }
 
 // AwaitReady waits until the node's /readyz check passes.

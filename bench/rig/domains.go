@@ -11,6 +11,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"net/url"
 	"sync"
 
 	dto "github.com/prometheus/client_model/go"
@@ -138,6 +139,23 @@ func (c *Cluster) Quota(ctx context.Context, domain string) ([]api.Condition, er
 	return read, nil
 }
 
+// Lost returns the units that the cluster has written off in a caller's windows, because it had leased them to
+// nodes that failed.
+func (c *Cluster) Lost(ctx context.Context, domain, caller string) (units uint64, err error) {
+	n, err := c.running()
+	if err != nil {
+		return 0, err
+	}
+	var q api.Quota
+	if err := c.api(n).Call(ctx, http.MethodGet, api.QuotaPath(domain)+"?caller="+url.QueryEscape(caller), nil, &q); err != nil {
+		return 0, fmt.Errorf("reading the quota of %s in %s: %w", caller, domain, err)
+	}
+	for _, limit := range q.Conditions {
+		units += limit.Lost
+	}
+	return units, nil
+}
+
 // Consumers imports consumers into an API, and returns a new API key for each.
 func (c *Cluster) Consumers(ctx context.Context, domain string, ids []string) (keys []string, err error) {
 	n, err := c.running()
@@ -158,9 +176,10 @@ func (c *Cluster) Consumers(ctx context.Context, domain string, ids []string) (k
 
 // The metrics scraped from nodes.
 const (
-	metricEntries   = "tollgate_quota_log_entries_total"
-	metricDecisions = "tollgate_quota_decisions_total"
-	labelWay        = "way"
+	metricEntries    = "tollgate_quota_log_entries_total"
+	metricDecisions  = "tollgate_quota_decisions_total"
+	metricBulkLeases = "tollgate_quota_bulk_leases"
+	labelWay         = "way"
 )
 
 // Figures holds a cluster's cumulative metrics. DiskBytes and PeakMemory are 0 if the OS does not report them.
@@ -173,6 +192,8 @@ type Figures struct {
 	DiskBytes float64
 	// PeakMemory is the highest peak of any node, in bytes.
 	PeakMemory float64
+
+	bulkLeases *float64 // of a single node, or nil if it has no such metric
 }
 
 // Figures sums the metrics of all nodes. A killed node contributes the values read just before it was killed.
@@ -240,7 +261,7 @@ func (c *Cluster) nodeFigures(ctx context.Context, n *Node) (f Figures, err erro
 	if err != nil && !errors.Is(err, process.ErrNoProc) {
 		return f, err
 	}
-	raw, err := c.api(n).Metrics(ctx, metricEntries, metricDecisions)
+	raw, err := c.api(n).Metrics(ctx, metricEntries, metricDecisions, metricBulkLeases)
 	if err != nil {
 		return f, err
 	}
@@ -266,6 +287,12 @@ func readMetrics(text []byte) (f Figures, err error) {
 	f.Decisions = map[string]float64{}
 	for _, m := range decisions.GetMetric() {
 		f.Decisions[label(m, labelWay)] += m.GetCounter().GetValue()
+	}
+	if bulk := families[metricBulkLeases]; bulk != nil {
+		f.bulkLeases = new(float64)
+		for _, m := range bulk.GetMetric() {
+			*f.bulkLeases += m.GetGauge().GetValue()
+		}
 	}
 	return f, nil
 }

@@ -142,7 +142,7 @@ func testLostLeader(t *testing.T, c *Cluster, leader *Node, requests int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := c.Kill(ctx, leader); err != nil {
+	if _, err := c.Kill(ctx, leader); err != nil {
 		t.Fatal(err)
 	}
 	if err := c.Err(); err != nil {
@@ -219,8 +219,12 @@ func TestMetrics(t *testing.T) {
 	}
 	text.WriteString(metricDecisions + `{way="local"} 3` + "\n" + metricDecisions + `{way="strict"} 2` + "\n")
 	f, err := readMetrics(text.Bytes())
-	if err != nil || f.LogEntries != 7 || len(f.Decisions) != 2 || f.Decisions["local"] != 3 || f.Decisions["strict"] != 2 {
+	if err != nil || f.LogEntries != 7 || len(f.Decisions) != 2 || f.Decisions["local"] != 3 || f.Decisions["strict"] != 2 || f.bulkLeases != nil {
 		t.Errorf("%+v, %v", f, err)
+	}
+	text.WriteString("# TYPE " + metricBulkLeases + " gauge\n" + metricBulkLeases + " 2\n")
+	if f, err := readMetrics(text.Bytes()); err != nil || f.bulkLeases == nil || *f.bulkLeases != 2 {
+		t.Errorf("with two bulk leases: %+v, %v", f, err)
 	}
 }
 

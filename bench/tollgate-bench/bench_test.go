@@ -93,6 +93,10 @@ func TestBench(t *testing.T) {
 		t.Errorf("left in --dir: %v, %v", left, err)
 	}
 	testBenchAgain(t, kept, page)
+	got = execute(t, append(words("run --peers none --slice 40ms elections"), "--binary", binary, "--out", results))
+	if got.status != cli.Done || !strings.Contains(got.out, "failover took ") {
+		t.Errorf("elections: %+v", got)
+	}
 }
 
 // testBenchAgain checks the files that a run left behind.

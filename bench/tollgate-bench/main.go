@@ -75,7 +75,7 @@ func (a *app) runCommand() *cobra.Command {
 		Long: "Start Tollgate clusters on loopback, measure their throughput and latency under load, and check that\n" +
 			"quotas stay exact. A wrong count fails the run. Peers such as nginx and Envoy's ratelimit\n" +
 			"are measured in the same run, if they are installed (`make bench-peers`). Without SCENARIO, all scenarios\n" +
-			"run, which takes about ten minutes on two cores. Use --list to see them.\n\n" +
+			"run, which takes about twelve minutes on two cores. Use --list to see them.\n\n" +
 			"The result is printed, and saved as report.json, table.txt and plots in a directory named after the date and commit.\n" +
 			"Use `tollgate-bench compare` to compare two results, and `tollgate-bench load` to test your own gateway.",
 		Example: "  tollgate-bench run\n  tollgate-bench run quota-end failover --slices 10",
@@ -87,6 +87,7 @@ func (a *app) runCommand() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.BoolVar(&f.list, "list", false, "list the scenarios and exit")
+	flags.BoolVar(&f.cfg.Short, "short", false, "without SCENARIO, run only the scenarios that the published figures need")
 	flags.StringVar(&f.out, "out", defaultResults, "`DIR` in which to create the result's directory")
 	flags.StringVar(&f.peers, "peers", peersAuto, "whether to measure the peers that are installed, `auto|none`")
 	flags.IntVar(&f.cfg.Connections, "connections", 0, "number of connections, unless the scenario varies it (default: set by the scenario)")
