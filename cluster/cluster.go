@@ -129,10 +129,7 @@ func Open(cfg Config) *Cluster {
 	registerMembership(cfg.Registerer, cfg.Transport, cfg.Store)
 	cfg.Store.ObserveQuota(c.ledger)
 	cfg.Store.ObserveSlots(c.limiter)
-	c.server = grpc.NewServer(
-		grpc.MaxRecvMsgSize(maxMessageBytes), grpc.MaxSendMsgSize(maxMessageBytes),
-		grpc.ConnectionTimeout(handshakeTimeout), grpc.WaitForHandlers(true),
-	)
+	c.server = newRPCServer()
 	c.shareQuotas()
 	clusterpb.RegisterClusterServer(c.server, &service{c: c})
 	c.wg.Go(func() {

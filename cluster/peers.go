@@ -23,6 +23,25 @@ import (
 // maxMessageBytes limits the size of an RPC message. The largest ones carry OpenAPI documents.
 const maxMessageBytes = 32 << 20
 
+// The flow control windows are fixed, because gRPC otherwise estimates the bandwidth by responding to almost every
+// small message with a ping, which triples the writes per call.
+const (
+	// streamWindow limits how much of a long stream, such as usage records, can queue ahead of a batch's result.
+	// A single larger message is not held back, because gRPC extends the window to fit it.
+	streamWindow = 1 << 20
+	// connectionWindow allows 100 MB per second with a round trip of 40 ms.
+	connectionWindow = 4 << 20
+)
+
+// newRPCServer returns the server that other nodes' peers connect to.
+func newRPCServer() *grpc.Server {
+	return grpc.NewServer(
+		grpc.MaxRecvMsgSize(maxMessageBytes), grpc.MaxSendMsgSize(maxMessageBytes),
+		grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connectionWindow),
+		grpc.ConnectionTimeout(handshakeTimeout), grpc.WaitForHandlers(true),
+	)
+}
+
 // peers caches one RPC connection per node and address.
 type peers struct {
 	transport *Transport
@@ -70,6 +89,7 @@ func (p *peers) conn(id, addr string) (*grpc.ClientConn, error) {
 			}),
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes), grpc.MaxCallSendMsgSize(maxMessageBytes)),
+			grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connectionWindow),
 			grpc.WithDisableServiceConfig(),
 			grpc.WithDisableRetry(), // gRPC must not silently resend operations that are counted
 		)
