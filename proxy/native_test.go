@@ -49,6 +49,23 @@ func TestRequireSlash(t *testing.T) {
 	})
 }
 
+// TestEncodedName checks that a native API's /NAME matches a percent-encoded path, as its other URLs do, while a
+// TOAST API's name doesn't.
+func TestEncodedName(t *testing.T) {
+	t.Parallel()
+	url := requestLineBackend(t)
+	api := func(name string, keys ...string) *config.Domain { return nativeAPI(t, name, url+"/"+name, keys...) }
+	apis := []*config.Domain{api("shop"), api("files", "urls: /files", "requireSlash: true"), domainOf("old", url+"/old", everything...)}
+	want := map[string]string{
+		"GET /%73hop": "GET /shop", "GET /sho%70/%61?b": "GET /shop/%61?b", "PURGE /%73hop/a": "PURGE /shop/a",
+		"GET /%66iles/": "GET /files/", "GET /%66iles": "40400", "GET /%2573hop": "40400", "GET /%6fld/a": "40400",
+	}
+	startGateway(t, nil, apis...).wantOutcomes(t, want)
+
+	want["GET /%66iles"], want["GET /%2573hop"], want["GET /%6fld/a"] = "GET /web/%66iles", "GET /web/%2573hop", "40000"
+	startGateway(t, nil, append(apis, api("web", "urls: /"))...).wantOutcomes(t, want)
+}
+
 // headerBackend responds with the request's headers and trailers that begin with X-, except X-Request-Id and the
 // X-Forwarded family. It fails every other request first, to cause a retry.
 func headerBackend(t *testing.T) string {

@@ -27,7 +27,7 @@ type Domain struct {
 	RequireSlash bool `json:",omitempty"`
 	// GuardRoutes keeps requests from reaching a wider endpoint by respelling a narrower one. A GET endpoint
 	// also serves HEAD, a trailing slash is ignored, and a path is rejected if it would be routed differently
-	// without regard to letter case, ; parameters and repeated slashes.
+	// without regard to letter case, ; parameters and repeated slashes. /{key} also matches if it is percent-encoded.
 	GuardRoutes bool `json:",omitempty"`
 	// VerbatimPath sends the backend the rest of the path exactly as the client sent it. Otherwise, an empty
 	// rest becomes a slash.

@@ -95,7 +95,8 @@ func (t *Table[T]) addFolded(h *host[T], path string, api T) {
 }
 
 // Guard makes Find reject a request that is ambiguous between this API and another one, meaning that the two
-// would swap if letter case, ";" parameters, repeated slashes and percent-encoding were ignored.
+// would swap if letter case, ";" parameters, repeated slashes and percent-encoding were ignored. It also makes
+// the API's name match when it is percent-encoded, as public URLs do.
 func (t *Table[T]) Guard(api T) {
 	if t.guarded == nil {
 		t.guarded = map[T]bool{}
@@ -122,8 +123,8 @@ var (
 )
 
 // Find returns the API for a request, given its Host and its raw and decoded path. A percent-encoded API name
-// doesn't match. The error is the response for the client; if ok is also true, it comes from the API that was
-// found. Find does not allocate.
+// matches only if the API is guarded. The error is the response for the client; if ok is also true, it comes from
+// the API that was found. Find does not allocate.
 func (t *Table[T]) Find(name, path, decoded []byte) (f Found[T], ok bool, err error) {
 	h := t.host(name)
 	if h != nil {
@@ -135,7 +136,7 @@ func (t *Table[T]) Find(name, path, decoded []byte) (f Found[T], ok bool, err er
 	if !ok {
 		f, ok = t.findOnAnyHost(path, decoded)
 	}
-	// Without public URLs, an API can only be reached by its exact name.
+	// Without public URLs, an API can only be reached by its name.
 	if ok && t.guarded != nil && (h != nil || t.anyHost.urls != nil) && t.isAmbiguous(h, f.API, path, decoded) {
 		return f, true, ambiguous
 	}
@@ -155,21 +156,31 @@ func (t *Table[T]) findOn(h *host[T], path, decoded []byte) (f Found[T], ok, unc
 }
 
 func (t *Table[T]) findOnAnyHost(path, decoded []byte) (f Found[T], ok bool) {
-	length := len(path)
-	if i := bytes.IndexByte(path[1:], '/'); i >= 0 {
-		length = 1 + i
-	}
-	f.API, ok = t.keys[string(path[1:length])]
-	if ok && length == len(path) && t.slashed[f.API] {
-		f, ok = Found[T]{}, false
-	}
+	length := firstSegmentEnd(path)
 	f.Path, f.Route = length, length
+	if f.API, ok = t.keys[string(path[1:length])]; !ok && len(decoded) < len(path) {
+		end := firstSegmentEnd(decoded)
+		if api := t.keys[string(decoded[1:end])]; t.guarded[api] {
+			f.API, f.Route, ok = api, end, true
+		}
+	}
+	if ok && length == len(path) && t.slashed[f.API] {
+		f, ok = Found[T]{Path: length, Route: length}, false
+	}
 	if t.anyHost.urls != nil {
 		if other, found, _ := t.findOn(&t.anyHost, path, decoded); found && (!ok || other.Path > length) {
 			return other, true
 		}
 	}
 	return f, ok
+}
+
+// firstSegmentEnd returns the length of a path's first segment, including the slash before it.
+func firstSegmentEnd(path []byte) int {
+	if i := bytes.IndexByte(path[1:], '/'); i >= 0 {
+		return 1 + i
+	}
+	return len(path)
 }
 
 // isAmbiguous reports whether the folded path belongs to another API, and one of the two is guarded.

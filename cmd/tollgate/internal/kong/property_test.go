@@ -23,7 +23,10 @@ import (
 	"github.com/tollgate/tollgate/store/config/formats"
 )
 
-var files = flag.Int("files", 60, "number of random Kong files")
+var (
+	files     = flag.Int("files", 60, "number of random Kong files")
+	firstSeed = flag.Uint64("seed", 0, "seed of the first random file")
+)
 
 // The model in this file is deliberately separate from the converter's. It tries every route for every request,
 // and unlike the converter's it sees the whole request.
@@ -287,7 +290,7 @@ func explainer(t *testing.T, result *kong.Result) func(request) string {
 func TestRandomFiles(t *testing.T) {
 	t.Parallel()
 	admitted, working := 0, 0
-	for seed := range uint64(*files) {
+	for seed := *firstSeed; seed < *firstSeed+uint64(*files); seed++ {
 		r := rand.New(rand.NewPCG(seed, 54))
 		f := newRandomFile(r)
 		text, _ := json.Marshal(f)
