@@ -365,7 +365,7 @@ func TestWhatHasNoEffect(t *testing.T) {
 		}
 	}
 	r := api(t, n, "PUT", "/v1/domains/d/consumers/kim", `{}`)
-	if r.status != 200 || !strings.Contains(r.body, "does not have the plugin API_KEY") {
+	if r.status != 200 || !strings.Contains(r.body, "does not have the API_KEY plugin") {
 		t.Errorf("without API_KEY: %v", r)
 	}
 	api(t, n, "PUT", "/v1/domains/d", strings.Replace(doc, `"plugins":{"HTTP_PROXY"`, `"plugins":{"API_KEY":{},"HTTP_PROXY"`, 1)).is(t, 200)

@@ -375,7 +375,7 @@ func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.
 	}
 	doc, err := formats.Parse(stored, reader.Options{})
 	if err == nil && doc.Domain.Plugins.APIKey == nil {
-		warn("$.keys", "keys have no effect: %s", dialectOf(doc).pick("the API's document does not have the plugin "+config.PluginAPIKey, "the API does not have auth: apiKey"))
+		warn("$.keys", "keys have no effect: %s", dialectOf(doc).pick("the API's document does not have the "+config.PluginAPIKey+" plugin", "the API does not have auth: apiKey"))
 	}
 	return warnings
 }
@@ -502,10 +502,10 @@ func (s *server) closed(r *request, p *config.Product, key string) string {
 	// The fix belongs in the API's document, so use its terms rather than the product's.
 	d := dialectOf(doc)
 	if doc.Domain.Plugins.APIKey == nil {
-		return fmt.Sprintf("API %q has no %s, so it requires no key and its requests don't count against the product's limits", key, d.pick("plugin "+config.PluginAPIKey, "auth.apiKey"))
+		return fmt.Sprintf("API %q has no %s, so it requires no key and its requests don't count against the product's limits", key, d.pick(config.PluginAPIKey+" plugin", "auth.apiKey"))
 	}
 	if p.Claim != "" && doc.Domain.Plugins.JWT == nil {
-		return fmt.Sprintf("API %q has no %s, so it identifies consumers by API key only, not by token", key, d.pick("plugin "+config.PluginJWT, "auth.jwt"))
+		return fmt.Sprintf("API %q has no %s, so it identifies consumers by API key only, not by token", key, d.pick(config.PluginJWT+" plugin", "auth.jwt"))
 	}
 	return ""
 }

@@ -161,7 +161,7 @@ func TestProductWarnings(t *testing.T) {
 	}
 	fake := newFake()
 	got := warned(fake, `{"product":"staff","apis":["shop","later","n*"],"quotas":[]}`)
-	for _, want := range []string{`$.apis[0]: API "shop" has no plugin API_KEY`, `$.apis[1]: there is no API "later" yet`} {
+	for _, want := range []string{`$.apis[0]: API "shop" has no API_KEY plugin`, `$.apis[1]: there is no API "later" yet`} {
 		if !strings.Contains(got, want) {
 			t.Errorf("%q lacks %q", got, want)
 		}

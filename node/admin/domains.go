@@ -236,7 +236,7 @@ func (s *server) checkDeploy(doc *reader.Document, live catalog.Revision) error 
 			return nil
 		}
 	}
-	problems := []config.Problem{{Path: "$.paths", Message: "has no routes, so it was not deployed: every request would fail with HTTP 404 (error 40401); to close an API, deploy it with the plugin " + config.PluginMaintenance + ", or delete it"}}
+	problems := []config.Problem{{Path: "$.paths", Message: "has no routes, so it was not deployed: every request would fail with HTTP 404 (error 40401); to close an API, deploy it with the " + config.PluginMaintenance + " plugin, or delete it"}}
 	if d := dialectOf(doc); d.native {
 		problems[0] = config.Problem{Path: d.root + ".openapi", Message: "has no operations, so every request would fail with HTTP 404 (error 40401); to close the API, set maintenance: true or delete it"}
 	}

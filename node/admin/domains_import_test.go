@@ -109,7 +109,7 @@ func TestSlipTakesNoAPIDown(t *testing.T) {
 		}
 	}
 	rejected := failed(42200, "the deploy request was rejected: 2 problems",
-		"$.paths", "has no routes, so it was not deployed: every request would fail with HTTP 404 (error 40401); to close an API, deploy it with the plugin MAINTENANCE, or delete it",
+		"$.paths", "has no routes, so it was not deployed: every request would fail with HTTP 404 (error 40401); to close an API, deploy it with the MAINTENANCE plugin, or delete it",
 		"$.pahts", "is not a field of OpenAPI 3 and has no effect: did you mean paths?")
 	run(t, []call{
 		{name: "import", do: "POST /v1/domains?deploy=true", body: slip, status: 422, want: rejected, asked: "domain shop"},

@@ -39,15 +39,15 @@ func (k *APIKey) ReadsKeyFrom(in, name string) bool {
 	return name != "" && (in == InHeader && strings.EqualFold(name, k.HeaderName()) || in == InQuery && name == k.Query)
 }
 
-// Sources describes where API keys are read from, such as "the header X-Api-Key".
+// Sources describes where API keys are read from, such as "the X-Api-Key header".
 func (k *APIKey) Sources() string {
 	switch {
 	case k.Query == "":
-		return "the header " + k.HeaderName()
+		return "the " + k.HeaderName() + " header"
 	case k.QueryOnly:
-		return "the query parameter " + k.Query
+		return "the " + k.Query + " query parameter"
 	}
-	return "the header " + k.HeaderName() + " or the query parameter " + k.Query
+	return "the " + k.HeaderName() + " header or the " + k.Query + " query parameter"
 }
 
 // HeaderName returns Header or its default, or "" if keys are only read from the query.

@@ -314,7 +314,8 @@ type Product struct {
 	Domains []string `json:"domains"`
 }
 
-// MissingAPI is the warning for a product that names an API which does not exist.
+// MissingAPI is the warning for a product that names an API which does not exist. Its text must not change, because
+// the CLI, including that of 1.0.0, recognizes the warning by comparing it with this string.
 func MissingAPI(key string) string { return fmt.Sprintf("there is no API %q yet", key) }
 
 // Consumer is a client of an API or product, identified by its API keys.

@@ -154,7 +154,7 @@ var problemCases = []struct {
 	{shop("auth: {jwt: {secretKey: s, claimHeaders: {A: sub}}}", "requestHeaders: {A: {ifAbsent: a}}"), "also in claimHeaders", false},
 	{shop("auth: {apiKey: {header: none}}"), "set query too", false},
 	{shop("auth: {apiKey: {query: 'a=b'}}"), "1 to 64 letters", true},
-	{shop("auth: {apiKey: {query: k}, require: openapi}", keyInQuery), "reads the header X-Api-Key or the query parameter k", false},
+	{shop("auth: {apiKey: {query: k}, require: openapi}", keyInQuery), "reads the X-Api-Key header or the k query parameter", false},
 	{shop("limits: {max: 1, per: h, except: a}"), "only be set on a product's limit", false},
 	{"products: {p: {apis: a, concurrency: {max: 1, except: a}}}", "except: is unknown", true},
 	{"products: {p: {apis: a, limits: {max: 1, per: h, except: [a, a]}}}", "twice", false},

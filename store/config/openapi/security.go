@@ -150,7 +150,11 @@ func (a *Security) Scheme(name string) (isKey bool, fault string) {
 	default:
 		isKey, needs = true, a.terms.APIKey
 		if key := a.plugins.APIKey; key != nil && !key.ReadsKeyFrom(attrs["in"], attrs["name"]) {
-			return true, fmt.Sprintf("expects the key in the %s %s, but %s reads %s: make them match", attrs["in"], source.Shorten(source.Quote(attrs["name"]), source.MaxShown), a.terms.APIKey, key.Sources())
+			in := attrs["in"]
+			if in == config.InQuery {
+				in = "query parameter"
+			}
+			return true, fmt.Sprintf("expects the key in the %s %s, but %s reads %s: make them match", source.Shorten(source.Quote(attrs["name"]), source.MaxShown), in, a.terms.APIKey, key.Sources())
 		}
 	}
 	if !isKey && a.plugins.JWT == nil || isKey && a.plugins.APIKey == nil {

@@ -13,11 +13,11 @@ import (
 // already has.
 func TestSecurityWarningNamesCause(t *testing.T) {
 	for _, c := range []struct{ plugins, scheme, want string }{
-		{`"API_KEY":{}`, `{"type":"apiKey","in":"header","name":"X-Token"}`, `"X-Token", but the plugin API_KEY reads the header X-Api-Key`},
-		{`"API_KEY":{}`, `{"type":"apiKey","in":"query","name":"key"}`, `in the query "key"`},
-		{`"API_KEY":{}`, `{"type":"http","scheme":"bearer"}`, `needs the plugin JWT`},
+		{`"API_KEY":{}`, `{"type":"apiKey","in":"header","name":"X-Token"}`, `"X-Token" header, but the API_KEY plugin reads the X-Api-Key header`},
+		{`"API_KEY":{}`, `{"type":"apiKey","in":"query","name":"key"}`, `in the "key" query parameter`},
+		{`"API_KEY":{}`, `{"type":"http","scheme":"bearer"}`, `needs the JWT plugin`},
 		{`"API_KEY":{}`, `{"type":"http","scheme":"basic"}`, `"http basic", which the gateway cannot check`},
-		{`"JWT":{"secretKey":"s"}`, `{"type":"apiKey","in":"header","name":"X-Token"}`, `needs the plugin API_KEY`},
+		{`"JWT":{"secretKey":"s"}`, `{"type":"apiKey","in":"header","name":"X-Token"}`, `needs the API_KEY plugin`},
 	} {
 		doc, err := Parse([]byte(`{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/k"}],"security":[{"auth":[]}],"paths":{"/x":{"get":{}}},
 			"components":{"securitySchemes":{"auth":`+c.scheme+`}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://a"},`+c.plugins+`}}}`), reader.Options{Advise: true})

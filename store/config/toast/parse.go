@@ -114,7 +114,7 @@ func (p *parser) document(root source.Value, d *config.Domain) (title string) {
 
 // terms names the TOAST settings for package openapi.
 var terms = openapi.Terms{
-	Validate: config.PluginValidate, APIKey: "the plugin " + config.PluginAPIKey, JWT: "the plugin " + config.PluginJWT,
+	Validate: config.PluginValidate, APIKey: "the " + config.PluginAPIKey + " plugin", JWT: "the " + config.PluginJWT + " plugin",
 	StopEnforcing: `remove "security" from ` + source.Extension,
 }
 
