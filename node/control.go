@@ -92,6 +92,9 @@ func (c control) Deployable(doc *reader.Document) error {
 	return c.n.store.Deployable(&draft)
 }
 
+// URLOwner implements admin.Control.
+func (c control) URLOwner(url string) string { return c.n.store.URLOwner(url) }
+
 // DeployDomain implements admin.Control.
 func (c control) DeployDomain(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (admin.Saved, error) {
 	deploy := catalog.RollBack(key, revision)

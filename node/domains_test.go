@@ -507,3 +507,41 @@ func TestLargeImportOverASlowLink(t *testing.T) {
 	c.Throttle(0)
 	c.Digest()
 }
+
+// TestTakenURLs checks that a dry run warns about another API's URL, and that it doesn't list all APIs to find out,
+// because `tollgate apply` makes one dry run per API. It counts allocations, so it doesn't run in parallel.
+func TestTakenURLs(t *testing.T) {
+	n := nodetest.Start(t, 1).Nodes[0]
+	post := func(query, name, url string) reply {
+		r := api(t, n, "POST", "/v1/apis?"+query, fmt.Sprintf("apis: {%s: {urls: %q, backend: 'http://127.0.0.1:1'}}", name, url))
+		r.is(t, 200)
+		return r
+	}
+	post("deploy=true", "live", "http://shop.example/live")
+	post("", "draft", "http://shop.example/draft")
+	for _, c := range []struct {
+		name, url string
+		taken     bool
+	}{
+		{"other", "http://shop.example/live", true},
+		{"other", "https://shop.example/live", true},
+		{"other", "http://shop.example/draft", false},
+		{"live", "http://shop.example/live", false},
+	} {
+		if r := post("dryRun=true", c.name, c.url); strings.Contains(r.body, "is a URL of the API") != c.taken {
+			t.Errorf("%+v: %v", c, r)
+		}
+	}
+
+	allocations := func() float64 {
+		return testing.AllocsPerRun(50, func() { post("dryRun=true&deploy=true", "other", "http://shop.example/other") })
+	}
+	const more = 200
+	few := allocations()
+	for i := range more {
+		post("deploy=true", fmt.Sprint("api", i), fmt.Sprint("http://shop.example/", i))
+	}
+	if many := allocations(); many > few+more/2 {
+		t.Errorf("a dry run makes %.0f allocations, and %.0f with %d more APIs", few, many, more)
+	}
+}

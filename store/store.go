@@ -309,6 +309,11 @@ func (s *Store) Domain(key string) (e catalog.Entry, ok bool) {
 // Deployable returns the error with which the catalog would reject a deploy of the draft now, if any.
 func (s *Store) Deployable(d *config.Draft) error { return s.machine.catalog().Deployable(d) }
 
+// URLOwner returns the name of the live API that has a public URL, or "" if the URL is free.
+func (s *Store) URLOwner(url string) string {
+	return read(s, func(st *state) string { return st.catalog.URLOwner(url) })
+}
+
 // ObserveQuota sends all current rules to o, and then notifies it of changes.
 func (s *Store) ObserveQuota(o QuotaObserver) { s.machine.watch(o) }
 

@@ -133,6 +133,9 @@ type Control interface {
 	// Deployable returns an error if doc cannot be deployed alongside the other APIs. It only consults the
 	// local replica, so call Domain first to bring that up to date.
 	Deployable(doc *reader.Document) error
+	// URLOwner returns the name of the live API that has a public URL, or "" if the URL is free. Like Deployable,
+	// it only consults the local replica.
+	URLOwner(url string) string
 	// DeployDomain deploys a revision, or the draft if revision is 0, and returns once this node serves it. The
 	// precondition is checked atomically with the change. It may also return catalog.ErrNoRevision.
 	DeployDomain(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (Saved, error)

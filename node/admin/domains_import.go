@@ -113,7 +113,7 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 	warnings = append(warnings, lostSettings(doc, before)...)
 	warnings = append(warnings, d.removedQuotas(doc.Domain.AllLimits(), counted, im.entry.Deployed, im.entry.Draft)...)
 	if !deploy || dryRun {
-		warnings = append(warnings, im.s.takenURLs(r, doc)...)
+		warnings = append(warnings, im.s.takenURLs(doc)...)
 		var full *catalog.LimitsError
 		var named *catalog.NameTakenError
 		if err := im.s.Control.Deployable(doc); errors.As(err, &full) {

@@ -189,26 +189,10 @@ func misalignedMessage(name quota.LimitName, ask *usageQuery) string {
 
 // takenURLs warns about public URLs that another deployed API already uses, which would make a deploy fail.
 // Errors are ignored so that they don't block the import.
-func (s *server) takenURLs(r *request, doc *reader.Document) (warnings []config.Problem) {
-	if len(doc.Domain.PublicURLs) == 0 {
-		return nil
-	}
-	list, err := s.Control.Domains(r.Context())
-	if err != nil {
-		return nil
-	}
-	owner := map[string]string{} // by the URL without its scheme
-	for _, d := range list {
-		if d.DeployedRevision == nil || d.Key == doc.Domain.Key {
-			continue
-		}
-		for _, u := range d.PublicURLs {
-			owner[config.LocationOf(u)] = d.Key
-		}
-	}
+func (s *server) takenURLs(doc *reader.Document) (warnings []config.Problem) {
 	d := dialectOf(doc)
 	for _, u := range doc.Domain.PublicURLs {
-		if key := owner[config.LocationOf(u.String())]; key != "" {
+		if key := s.Control.URLOwner(u.String()); key != "" && key != doc.Domain.Key {
 			warnings = append(warnings, config.Problem{Path: d.urlsPath(),
 				Message: fmt.Sprintf("%s is a URL of the API %q; until that changes, this document cannot be deployed", u, key)})
 		}

@@ -119,6 +119,8 @@ func (f *fakeControl) PutDomain(ctx context.Context, doc *reader.Document, opts 
 
 func (f *fakeControl) Deployable(*reader.Document) error { return nil }
 
+func (f *fakeControl) URLOwner(string) string { return "" }
+
 func (f *fakeControl) DeployDomain(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (Saved, error) {
 	asked := "deploy " + key
 	if revision != 0 {

@@ -258,7 +258,7 @@ func (s *State) Summaries() []Summary {
 
 // Deployed lists the APIs that have a live revision, sorted by key.
 func (s *State) Deployed() []Entry {
-	var list []Entry
+	list := make([]Entry, 0, s.domains.Len())
 	s.domains.Scan(func(_ string, e *Entry) bool {
 		if e.Deployed.Number != 0 {
 			list = append(list, *e)

@@ -99,6 +99,12 @@ func perRequest(limits []quota.Limit) int {
 	return common + most
 }
 
+// URLOwner returns the key of the live API that has a public URL under either scheme, or "" if the URL is free.
+func (s *State) URLOwner(url string) string {
+	key, _ := s.public.Get(config.LocationOf(url))
+	return key
+}
+
 // URLTakenError rejects a deploy because another live API already uses one of its public URLs.
 type URLTakenError struct {
 	// URL is the public URL, and Key is the API that uses it.
