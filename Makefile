@@ -63,7 +63,7 @@ race: ## run all tests with the race detector, plus the long tests
 
 simulate: ## run the simulations with more seeds: make simulate SEEDS=100000 [FROM=1]
 	$(NEEDS) go
-	$(GO) test -timeout 0 -v -run 'TestSimulation$$|TestRegions$$' ./cluster/ledger ./cluster/concurrency -seed $(FROM) -seeds $(SEEDS)
+	$(GO) test -timeout 0 -v -run 'Simulation$$|TestRegions$$' ./cluster/ledger ./cluster/concurrency -seed $(FROM) -seeds $(SEEDS)
 
 soak: ## send mixed traffic and check for resource leaks: make soak [DURATION=3m]
 	$(NEEDS) go

@@ -384,16 +384,31 @@ const recallTimeout = 1500 * time.Millisecond
 // runs release 1.0, which only reports what it has spent. RecallLeases returns the members that did not
 // respond.
 func (c *Cluster) RecallLeases(ctx context.Context, domain, product string) (silent []string) {
-	ctx, cancel := context.WithTimeout(ctx, recallTimeout)
+	return c.recall(ctx, recallTimeout, &clusterpb.ReportRequest{Domain: domain, Recall: []string{domain, product}})
+}
+
+// bulkRecallTimeout is how long RecallBulkLeases waits for a member. It must fit into a shutdown.
+const bulkRecallTimeout = 400 * time.Millisecond
+
+// RecallBulkLeases makes every reachable member return its bulk leases, and take no new ones for a moment. A backup or
+// the loss of quorum would otherwise turn them into lost ones, which cost every caller.
+func (c *Cluster) RecallBulkLeases(ctx context.Context) {
+	if c.store.HasBulkHolders() {
+		c.recall(ctx, bulkRecallTimeout, &clusterpb.ReportRequest{Recall: []string{ledger.AllBulk}})
+	}
+}
+
+// recall sends the request to all members, and returns those that did not respond.
+func (c *Cluster) recall(ctx context.Context, timeout time.Duration, request *clusterpb.ReportRequest) (silent []string) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	request := &clusterpb.ReportRequest{Domain: domain, Recall: []string{domain, product}}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, s := range c.store.Servers().List {
 		wg.Go(func() {
 			if s.ID == c.cfg.ID {
 				c.ledger.Recall(ctx, request.GetRecall()...)
-				c.ledger.ReportSpent(ctx, domain)
+				c.ledger.ReportSpent(ctx, request.GetDomain())
 				return
 			}
 			peer, err := c.peers.at(s.ID, s.Address)

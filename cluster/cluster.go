@@ -56,6 +56,8 @@ type Config struct {
 	QuotaWait time.Duration
 	// Leases holds the lease parameters that this node uses while it is the leader.
 	Leases quota.Params
+	// NoBulkLeases keeps this node from taking bulk leases.
+	NoBulkLeases bool
 	// Clock is the node's clock, the same one that Store uses.
 	Clock func() time.Time
 	// Registerer receives the cluster's metrics.
@@ -117,9 +119,13 @@ func Open(cfg Config) *Cluster {
 		merger: newMerger(cfg.Store, cfg.Leases, m), metrics: m,
 		leaderMoved: newSignal(), changes: make(chan struct{}, 1), stop: stop,
 	}
+	var replica ledger.Replica
+	if !cfg.NoBulkLeases {
+		replica = cfg.Store
+	}
 	c.ledger = ledger.Open(ledger.Config{
 		Node: cfg.ID, Incarnation: cfg.Store.Incarnation(), Wait: cfg.QuotaWait, Leases: cfg.Leases,
-		Sender: batchSender{c}, Relay: &relay{c: c}, Registerer: cfg.Registerer,
+		Replica: replica, Sender: batchSender{c}, Relay: &relay{c: c}, Registerer: cfg.Registerer,
 	})
 	begin := time.Now()
 	c.limiter = concurrency.Open(concurrency.Config{
@@ -155,6 +161,7 @@ func (c *Cluster) Close(ctx context.Context) error {
 			c.regions.Close()
 		}
 		c.limiter.Close(ctx)
+		c.RecallBulkLeases(ctx) // the others may lose their quorum with this node
 		c.ledger.Close(ctx)
 		c.stepDown()
 		c.stop()

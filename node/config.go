@@ -96,6 +96,9 @@ type Config struct {
 	// MinLease is the smallest lease, in units. When a node's share is smaller, each request is decided through
 	// the Raft log.
 	MinLease int
+	// NoBulkLeases sends every request of a rare caller through the log, so that a crash of this node costs idle
+	// callers nothing.
+	NoBulkLeases bool
 	// LameDuck is how long a stopping node keeps serving while /readyz fails, which gives load balancers time
 	// to notice. It must not exceed MaxLameDuck.
 	LameDuck time.Duration

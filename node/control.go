@@ -195,6 +195,7 @@ func (c control) changeWindow(ctx context.Context, cmd store.Command, value []by
 	cmd.Target.Name = rule.Limit.Name()
 	if rule.By != quota.ByAll {
 		cmd.Target.Caller = quota.DigestOf(rule.Seed, value)
+		c.n.cluster.Settle(ctx, cmd.Target.Domain) // the window may exist only in an unreported bulk lease
 	}
 	cmd.By = admin.Origin(ctx)
 	done, err := c.n.cluster.Apply(ctx, cmd)
@@ -214,6 +215,7 @@ func (c control) Audit(ctx context.Context, n int) ([]store.Audit, error) {
 
 // Backup implements admin.Backups.
 func (c control) Backup(ctx context.Context, w io.Writer, begin func()) error {
+	c.n.cluster.RecallBulkLeases(ctx)
 	if _, err := c.n.cluster.Refresh(ctx); err != nil {
 		return err
 	}

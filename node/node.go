@@ -368,7 +368,8 @@ func (n *Node) openStore() (func(context.Context) error, error) {
 func (n *Node) openCluster() (func(context.Context) error, error) {
 	cfg := cluster.Config{
 		ID: n.cfg.ID, Address: n.Self().ClusterAddress, Store: n.store, Transport: n.transport, Others: n.others, Local: local{n},
-		Version: n.cfg.Version, CheckpointEvery: n.cfg.CheckpointEvery, UsageDays: n.cfg.UsageDays, QuotaWait: n.cfg.QuotaWait, Leases: n.cfg.leases(), Clock: n.cfg.Clock, Registerer: n.registry, Logger: n.cfg.Logger,
+		Version: n.cfg.Version, CheckpointEvery: n.cfg.CheckpointEvery, UsageDays: n.cfg.UsageDays, QuotaWait: n.cfg.QuotaWait, Leases: n.cfg.leases(),
+		NoBulkLeases: n.cfg.NoBulkLeases, Clock: n.cfg.Clock, Registerer: n.registry, Logger: n.cfg.Logger,
 	}
 	if n.links != nil {
 		cfg.Region, cfg.Links = n.cfg.Links.Region, n.links

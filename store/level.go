@@ -49,6 +49,7 @@ const (
 	//   - allows cost pointers that sum over a list
 	//   - allows native documents, and public URLs without a host
 	//   - allows limits that count only admitted requests, or ignore their cost
+	//   - adds bulk leases
 	Level7 FeatureLevel = 7
 
 	oldestLevel = Level1

@@ -44,6 +44,9 @@ type machine struct {
 	// mu must be acquired before the observer's lock (see cluster/ledger).
 	mu    sync.RWMutex
 	state state
+	// counting is also held, after mu, while state.quota changes. Requests that use bulk leases read under this lock
+	// alone, so they never wait for an observer or for a write to the usage files.
+	counting sync.RWMutex
 
 	// observer is notified of quota changes, in order and with mu held.
 	observer QuotaObserver
@@ -161,7 +164,9 @@ func (m *machine) Apply(index, term uint64, payload []byte) any {
 	if cmd.Kind == KindRestore {
 		gone, inFlight = m.state.quota.Domains(), m.state.slots.Domains()
 	}
+	m.counting.Lock()
 	res := m.state.apply(index, term, &cmd)
+	m.counting.Unlock()
 	if res.Restored {
 		m.observer.Restored()
 		m.tellRules(append(gone, m.state.quota.Domains()...)...)
@@ -233,6 +238,8 @@ func (m *machine) copied() io.WriterTo {
 func (m *machine) snapshot() (*snapshot, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.counting.Lock()
+	defer m.counting.Unlock()
 	return m.state.snapshot(), m.stopped
 }
 
@@ -260,7 +267,9 @@ func (m *machine) Restore(r io.Reader) (applied uint64, err error) {
 	}
 	m.mu.Lock()
 	gone, inFlight := m.state.quota.Domains(), m.state.slots.Domains()
+	m.counting.Lock()
 	m.state = s
+	m.counting.Unlock()
 	m.observer.Restored()
 	m.tellRules(append(gone, s.quota.Domains()...)...)
 	m.replaceSlots(inFlight)

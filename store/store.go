@@ -321,6 +321,25 @@ func (s *Store) ObserveQuota(o QuotaObserver) { s.machine.watch(o) }
 // not block. Events are delivered again when a replica replays the log.
 func (s *Store) OnQuotaEvents(tell func([]quota.Event)) { s.machine.events.Store(&tell) }
 
+// Progress returns how far this replica has applied the log; see quota.State.Progress.
+func (s *Store) Progress(node string, incarnation uint64) (entries, seq uint64) {
+	s.machine.counting.RLock()
+	defer s.machine.counting.RUnlock()
+	return s.machine.state.quota.Progress(node, incarnation)
+}
+
+// ViewBulk returns a caller's state for the holder of a bulk lease; see quota.State.ViewBulk.
+func (s *Store) ViewBulk(node string, incarnation uint64, item quota.Item) quota.BulkView {
+	s.machine.counting.RLock()
+	defer s.machine.counting.RUnlock()
+	return s.machine.state.quota.ViewBulk(node, incarnation, item)
+}
+
+// HasBulkHolders reports whether any node holds a bulk lease.
+func (s *Store) HasBulkHolders() bool {
+	return read(s, func(st *state) bool { return st.quota.HasBulkHolders() })
+}
+
 // QuotaDomains returns the names of the live APIs that have quotas, sorted.
 func (s *Store) QuotaDomains() []string {
 	return read(s, func(st *state) []string { return st.quota.Domains() })

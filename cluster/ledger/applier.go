@@ -45,6 +45,9 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 		for _, lc := range fl.reported {
 			lc.asking = false
 		}
+		for _, b := range fl.bulks { // the log may not have the report, so the lease must be left to expire
+			a.dropBulk(b, fl.sent.mono+a.bulkPolicy.interval)
+		}
 		return
 	}
 	for i, c := range fl.signatures {
@@ -58,6 +61,9 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 			continue
 		}
 		a.granted(fl.reported[i], g, res.Now, fl.sent)
+	}
+	for i, g := range res.Bulks {
+		a.grantedBulk(fl, i, g)
 	}
 	var again []*request
 	for i, d := range res.Decisions {
@@ -108,7 +114,7 @@ func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent insta
 	default:
 		fresh := newLease(lc.id, g.Window, a.stripes)
 		fresh.reported, fresh.common = sent.mono, lc.common
-		fresh.recorded = a.version >= quota.Fourth && a.recorded[lc.id.Rule]
+		fresh.recorded = a.version >= quota.Fourth && lc.recorded
 		fresh.extend(g, sent)
 		lc.lease.Store(fresh)
 		a.leased.add(lc, fresh.remains(2))
@@ -271,5 +277,6 @@ func fits(f *quota.Batch, res *quota.Result) bool {
 			return false
 		}
 	}
-	return len(res.Decisions) == len(f.Takes) && len(res.Grants) == len(f.Reports) && len(res.Signatures) == len(f.Signatures)
+	return len(res.Decisions) == len(f.Takes) && len(res.Grants) == len(f.Reports) && len(res.Signatures) == len(f.Signatures) &&
+		len(res.Bulks) == len(f.Bulks)
 }

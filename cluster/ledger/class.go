@@ -26,6 +26,8 @@ type class struct {
 	recorded uint64
 	// singles has bit i set if rules[i] counts requests rather than their cost.
 	singles uint64
+	// bulk has bit i set if rules[i] can have a bulk lease.
+	bulk uint64
 	// together is set if a request must pay all of the rules or none; see together.go.
 	together bool
 	// excepts is set if any rule or shadow ignores some APIs.
@@ -88,6 +90,11 @@ func (p price) cost(i int) (units uint32, reserve bool) {
 	return p.units, p.reserve
 }
 
+// suitsBulk reports whether bulk leases could pay for a request's missing counters.
+func (cl *class) suitsBulk(missing uint64, p price) bool {
+	return missing&^cl.bulk == 0 && !p.reserve && (p.units <= quota.MaxBulkUnits || missing&^cl.singles == 0)
+}
+
 // rule is a deployed limit.
 type rule struct {
 	quota.Rule
@@ -95,6 +102,8 @@ type rule struct {
 	level quota.Level
 	// isCommon is set if only the leader leases the rule's units.
 	isCommon bool
+	// bulk is nil unless the rule can have a bulk lease.
+	bulk *bulk
 }
 
 // countsRejected reports whether the rule counts a request that another limit has rejected. The argument says
@@ -175,6 +184,9 @@ func (cl *class) finish() {
 		if r.IsRecorded() {
 			cl.recorded |= 1 << i
 		}
+		if r.bulk != nil {
+			cl.bulk |= 1 << i
+		}
 		if r.CountsRequests {
 			cl.singles |= 1 << i
 		}
@@ -191,7 +203,7 @@ func (cl *class) finish() {
 
 // rule builds a rule, reusing its local counter if there is one. The caller holds the ledger's lock.
 func (l *Ledger) rule(one quota.Rule, gone map[*localCounter]bool) *rule {
-	r := &rule{Rule: one, level: quota.OfDomain, isCommon: !one.Shadow && one.IsCommon(l.collector.leases)}
+	r := &rule{Rule: one, level: quota.OfDomain, isCommon: !one.Shadow && one.IsCommon(l.collector.leases), bulk: l.bulkFor(&one)}
 	if one.Endpoint != "" {
 		r.level = quota.OfEndpoint
 	}
@@ -397,21 +409,22 @@ func (cs *callers) make(id quota.ID) *localCounter {
 	if lc == nil {
 		lc = &localCounter{id: id}
 		if len(s.counters) < cs.shardLimit {
-			s.counters[id] = lc
+			s.counters[id], lc.share.tracked = lc, true
 		}
 	}
 	return lc
 }
 
 // forget removes one shard's idle callers, provided that the node has nothing outstanding for them. The ledger
-// calls it on every tick, under its lock.
-func (cs *callers) forget() {
+// calls it on every tick, under its lock, with pending.applied.
+func (cs *callers) forget(applied uint64) {
 	tick := cs.tick.Add(1)
 	s := &cs.shards[tick%callerShards]
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, lc := range s.counters {
-		if tick-lc.seen.Load() > cs.maxIdleTicks && lc.lease.Load() == nil && lc.next == nil && lc.owed.Load() == 0 && !lc.marked && !lc.deferred && !lc.asking {
+		if tick-lc.seen.Load() > cs.maxIdleTicks && lc.lease.Load() == nil && lc.next == nil && lc.owed.Load() == 0 && !lc.marked && !lc.deferred && !lc.asking &&
+			lc.share.untrack(applied) {
 			delete(s.counters, id)
 			cs.slot(id).CompareAndSwap(lc, nil)
 		}

@@ -27,19 +27,22 @@ type collector struct {
 
 // collect fills a batch with as much pending work as fits. It returns false if there is nothing to send.
 func (c *collector) collect(fl *inFlight) bool {
+	seen, applied := c.progress() // requests that enter a gate after this batch see at least as much
 	c.gates.lock()
 	defer c.gates.unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	fl.reset()
+	c.applied = applied
 	fl.sent = c.clock.steady() // read the clock before counting the reported units and before sending
 	size := c.collectRequests(fl)
 	size = c.collectSignatures(fl, size)
+	size = c.collectBulks(fl, size, seen)
 	size = c.collectReports(fl, size)
 	size = c.collectReturns(fl, size)
 	size = c.collectCharges(fl, size)
 	f := &fl.batch
-	others := len(f.Takes) + len(f.Signatures) + len(f.Reports) + len(f.Returns) + len(f.Settles) + len(f.Charges)
+	others := len(f.Takes) + len(f.Signatures) + len(f.Reports) + len(f.Returns) + len(f.Settles) + len(f.Charges) + len(f.Bulks)
 	if c.collectCorrections(fl, size, others > 0); others+len(f.Reports)+len(f.Corrections) == 0 {
 		return false
 	}
@@ -115,15 +118,19 @@ func (c *collector) askFor(fl *inFlight) {
 			}
 			since := fl.sent.mono - a.asked
 			a.asked = fl.sent.mono
+			units, _ := first.cost(n)
 			if a.id.Caller != (quota.Digest{}) {
-				seldom := t.N == 1 && since >= c.callerPause(&first.class.rules[n].Limit, a.localCounter, fl.sent)
+				r := first.class.rules[n]
+				seldom := t.N == 1 && since >= c.callerPause(&r.Limit, a.localCounter, fl.sent)
+				if first.class.suitsBulk(first.missing&^first.released, first.price) {
+					c.countBulk(r.bulk, fl.sent.mono, seldom, int(units))
+				}
 				// An untracked counter gets no lease, because the caller may already have a new local counter
 				// and both would spend the same units.
 				if seldom || c.callers.find(a.id) != a.localCounter {
 					continue
 				}
 			}
-			units, _ := first.cost(n)
 			c.markLocked(a.localCounter, max(c.leases.MinLease, uint32(min(4*uint64(t.N)*uint64(units), math.MaxUint32))))
 		}
 	}
@@ -213,7 +220,7 @@ func (c *collector) untilRenewalTick(at instant, every int64) int64 {
 	return next - now
 }
 
-// untilDue returns the time until parked requests or deferred reports are due, or an hour if there are none.
+// untilDue returns the time until parked requests or reports are due, or an hour if there are none.
 func (c *collector) untilDue(at instant) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -223,6 +230,11 @@ func (c *collector) untilDue(at instant) time.Duration {
 	}
 	if len(c.deferred) > 0 {
 		due = min(due, c.deferredUntil-at.mono)
+	}
+	for _, b := range c.activeBulks {
+		if b.lease != 0 {
+			due = min(due, b.due-at.mono)
+		}
 	}
 	return time.Duration(max(due, 0))
 }
@@ -234,7 +246,7 @@ func (c *collector) markDeferred(fl *inFlight) {
 		return
 	}
 	f := &fl.batch
-	others := len(f.Takes) + len(f.Signatures) + len(c.marked) + len(c.returns) + len(c.settles)
+	others := len(f.Takes) + len(f.Signatures) + len(c.marked) + len(c.returns) + len(c.settles) + len(f.Bulks)
 	if others == 0 && !c.closing {
 		if fl.sent.mono < c.deferredUntil {
 			return
@@ -267,7 +279,7 @@ func (c *collector) collectReports(fl *inFlight, size int) int {
 		if rep, ok := c.report(lc, fl.sent); ok {
 			fl.batch.Reports = append(fl.batch.Reports, rep)
 			fl.reported = append(fl.reported, lc)
-			lc.asking = true
+			lc.asking, lc.recorded = true, c.recorded[lc.id.Rule]
 			size += itemBytes
 		}
 		lc.want, lc.returnLease = 0, false
@@ -417,10 +429,12 @@ type inFlight struct {
 	// sent is the clock reading from just before the batch was first sent. Granted leases start at this time.
 	sent instant
 	// groups holds the requests for each element of batch.Takes. Likewise, reported holds the counter for each
-	// element of batch.Reports.
+	// element of batch.Reports, and bulks the state for each element of batch.Bulks, whose lists are parts of uses.
 	groups     [][]*request
 	index      map[groupKey]int
 	reported   []*localCounter
+	bulks      []*bulk
+	uses       []quota.BulkUse
 	signatures []*signatureUse
 	scratch    []byte
 }
@@ -459,6 +473,10 @@ const (
 	itemBytes      = 64
 	signatureBytes = 96
 	batchBudget    = quota.MaxBatchBytes - 1024
+
+	bulkReportBytes = 48
+	bulkUseBytes    = 16 + 7 + 2 + 8
+	bulkBudget      = batchBudget * 7 / 8 // leaves room for other reports
 )
 
 func (fl *inFlight) reset() {
@@ -469,6 +487,8 @@ func (fl *inFlight) reset() {
 	f := &fl.batch
 	f.Takes, f.Reports, f.Returns, f.Charges = f.Takes[:0], f.Reports[:0], f.Returns[:0], f.Charges[:0]
 	f.Settles, f.Signatures, f.Corrections = f.Settles[:0], f.Signatures[:0], f.Corrections[:0]
+	clear(fl.bulks)
+	f.Bulks, fl.bulks, fl.uses = f.Bulks[:0], fl.bulks[:0], fl.uses[:0]
 	clear(fl.signatures)
 	fl.signatures = fl.signatures[:0]
 	for i := range fl.groups {

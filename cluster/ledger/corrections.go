@@ -211,6 +211,9 @@ func (l *Ledger) Void(items []quota.ReceiptItem, cost uint64) {
 		switch {
 		case units == 0:
 			continue
+		case item.Bulk:
+			l.voidBulk(item, units)
+			continue
 		case item.Window == 0 && lc != nil && lc.owed.Load() > 0: // the charge that opens the window must come first
 			lc.owedUnserved.Add(int64(units))
 			continue

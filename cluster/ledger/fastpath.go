@@ -34,8 +34,10 @@ func (l *Ledger) begin(cl *class, c *quota.Request, core int) (quota.Verdict, *r
 		return v, nil
 	}
 	var few [8]*lease
+	var gate *gate
 	if cl.together {
-		defer l.gates.enter(core).Unlock()
+		gate = l.gates.enter(core)
+		defer gate.Unlock()
 	}
 	paid, missing := l.spend(targets, price, core, few[:0])
 	if missing == 0 {
@@ -48,6 +50,10 @@ func (l *Ledger) begin(cl *class, c *quota.Request, core int) (quota.Verdict, *r
 			v.Reservation = l.reserved(cl, targets, paid, 0, price, nil)
 		}
 		return v, nil
+	}
+	if cl.suitsBulk(missing, price) && l.admitInBulk(gate, core, cl, targets, paid, missing, c) {
+		l.metrics.local.add(core)
+		return quota.Verdict{Admitted: true}, nil
 	}
 	w := requests.Get().(*request)
 	w.class, w.missing, w.price, w.relayed, w.relays, w.released = cl, missing, price, 0, 0, 0

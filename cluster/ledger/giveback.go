@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/tollgate/tollgate/store/quota"
@@ -80,6 +81,9 @@ func (l *Ledger) await(ctx context.Context, seq uint64) bool {
 // the meantime. The pause ends on its own, so a move that is never finished has no lasting effect.
 const recallInterval = int64(2 * time.Second)
 
+// AllBulk stands for all bulk leases in a call to Recall. No API or product can have this name.
+const AllBulk = "*"
+
 // Recall gives back this node's leases on the per-consumer limits of the given APIs or products, so that the
 // log has exact counts for those limits. It blocks until the log has applied the change or ctx ends.
 func (l *Ledger) Recall(ctx context.Context, keys ...string) {
@@ -94,8 +98,9 @@ func (l *Ledger) Recall(ctx context.Context, keys ...string) {
 func (l *Ledger) recallLocked(keys []string) {
 	now := l.clock().mono
 	if l.recalled.rules == nil || now >= l.recalled.until {
-		l.recalled.rules = map[uint64]bool{}
+		l.recalled.rules, l.recalled.allBulk = map[uint64]bool{}, false
 	}
+	l.recalled.allBulk = l.recalled.allBulk || slices.Contains(keys, AllBulk)
 	l.recalled.until, l.recalled.batch = now+recallInterval, l.collector.seq
 	for _, key := range keys {
 		for _, cls := range (*l.classes.Load())[key] {
@@ -125,12 +130,18 @@ func (l *Ledger) returnsLeases() bool {
 			return true
 		}
 	}
+	for _, b := range l.activeBulks {
+		if b.lease != 0 && l.recalled.hasBulk(b, now) {
+			return true
+		}
+	}
 	return l.responded < l.recalled.batch
 }
 
 // recall is the state of the latest Recall. It is protected by pending.mu.
 type recall struct {
-	rules map[uint64]bool
+	rules   map[uint64]bool
+	allBulk bool
 	// until is the end of the pause, in monotonic ns.
 	until int64
 	// batch is the latest batch that affects the recall. It either returns recalled leases, or was built before
@@ -140,3 +151,8 @@ type recall struct {
 
 // has reports whether the counter must not be leased at time now, in monotonic ns.
 func (r *recall) has(id quota.ID, now int64) bool { return now < r.until && r.rules[id.Rule] }
+
+// hasBulk is like has for a bulk lease.
+func (r *recall) hasBulk(b *bulk, now int64) bool {
+	return now < r.until && (r.allBulk || r.rules[b.rule])
+}

@@ -33,6 +33,8 @@ type localCounter struct {
 	lastDecision atomic.Pointer[decision]
 	// regionWait is set once requests have waited for other regions.
 	regionWait atomic.Pointer[regionWait]
+	// share has its own lock.
+	share bulkShare
 
 	// phase is the latest known phase, and phaseWindow is the window that it belongs to.
 	phase       quota.Phase
@@ -42,9 +44,12 @@ type localCounter struct {
 	// These flags track the counter's report: marked means that it goes into the next batch, deferred that it
 	// is waiting for a renewal tick, and asking that it is in flight.
 	marked, deferred, asking bool
+	// recorded says whether the rule produced usage records when the report was sent. The rule may be gone by the
+	// time its grant arrives.
+	recorded bool
 	// voided is set while the counter is in corrections.voided.
 	voided bool
-	// asked is when this counter's requests were last sent to the log, in monotonic ns.
+	// asked is when this counter's requests were last sent or reported to the log, in monotonic ns.
 	asked int64
 	// want is the minimum number of units that the next report asks for.
 	want uint32
@@ -241,9 +246,13 @@ func (l *lease) fill(stripe *atomic.Int64) bool {
 
 // alive reports whether the lease was still valid at the given clock reading. The caller must take its units
 // before reading the clocks.
-func (l *lease) alive(at instant) bool {
-	drift := at.drift - l.drift.Load()
-	return at.mono < l.deadline.Load() && drift < maxDrift && drift > -maxDrift
+func (l *lease) alive(at instant) bool { return isBefore(at, l.deadline.Load(), l.drift.Load()) }
+
+// isBefore reports whether a clock reading is before a deadline, and the clocks have kept in step since the deadline was
+// set at the given drift.
+func isBefore(at instant, deadline, drift int64) bool {
+	drift = at.drift - drift
+	return at.mono < deadline && drift < maxDrift && drift > -maxDrift
 }
 
 // putBack returns units that were taken but neither used nor reported. It returns false if the lease has been

@@ -39,7 +39,7 @@ type BatchSender interface {
 	Send(ctx context.Context, batch []byte) (quota.Result, error)
 }
 
-// Config configures a Ledger. All fields are required.
+// Config configures a Ledger. All fields except Replica are required.
 type Config struct {
 	// Node is this node's ID, and Incarnation counts its starts. Once the log has a batch from this
 	// incarnation, it rejects those from earlier ones.
@@ -49,7 +49,9 @@ type Config struct {
 	Wait time.Duration
 	// Leases are this node's lease settings. It asks for at least MinLease units, and uses the other fields to
 	// estimate how long a lease will last.
-	Leases     quota.Params
+	Leases quota.Params
+	// Replica enables bulk leases.
+	Replica    Replica
 	Sender     BatchSender
 	Relay      Relay
 	Registerer prometheus.Registerer
@@ -95,7 +97,7 @@ func newLedger(cfg Config, m *metrics, c clock) *Ledger {
 		budget: cfg.Wait, sender: cfg.Sender, by: cfg.Relay, metrics: m, clock: c,
 		pending: newPending(), stop: func() {},
 	}
-	l.node, l.leastCommon = cfg.Node, max(cfg.Leases.MinLease, 1)
+	l.node, l.leastCommon, l.replica = cfg.Node, max(cfg.Leases.MinLease, 1), cfg.Replica
 	l.collector = collector{
 		pending: &l.pending, incarnation: cfg.Incarnation, leases: cfg.Leases,
 		clock: c, cluster: &l.cluster, metrics: m,
@@ -128,6 +130,11 @@ func (l *Ledger) Resume(incarnation uint64) {
 func (l *Ledger) ReportSpent(ctx context.Context, domain string) {
 	l.mu.Lock()
 	owing := len(l.owing) > 0
+	for _, b := range l.activeBulks {
+		if b.lease != 0 {
+			b.urgent, owing = true, true
+		}
+	}
 	rules := map[uint64]bool{}
 	for _, cls := range (*l.classes.Load())[domain] {
 		for i := range cls {
@@ -157,7 +164,20 @@ func (l *Ledger) ReportSpent(ctx context.Context, domain string) {
 
 // Close fails the waiting requests and returns the leased units, unless ctx ends first. It is idempotent.
 func (l *Ledger) Close(ctx context.Context) {
+	l.beginClose()
+	ctx, cancel := context.WithTimeout(ctx, giveBackWait)
+	defer cancel()
+	for l.busy() && ctx.Err() == nil {
+		sleep(ctx, time.Millisecond)
+	}
+	l.stop()
+	l.wg.Wait()
+}
+
+// beginClose stops taking leases, and makes the next batches return all that the node has.
+func (l *Ledger) beginClose() {
 	l.mu.Lock()
+	defer l.mu.Unlock()
 	l.closing = true
 	for _, h := range l.leased {
 		if h.lease.Load() != nil {
@@ -166,14 +186,6 @@ func (l *Ledger) Close(ctx context.Context) {
 		}
 	}
 	l.due()
-	l.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, giveBackWait)
-	defer cancel()
-	for l.busy() && ctx.Err() == nil {
-		sleep(ctx, time.Millisecond)
-	}
-	l.stop()
-	l.wg.Wait()
 }
 
 // run sends batches, one at a time.
@@ -235,7 +247,7 @@ func (l *Ledger) abandon() {
 func (l *Ledger) checkLeases() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.callers.forget()
+	l.callers.forget(l.applied)
 	at := l.clock()
 	l.relay.tell(at.mono)
 	for lc := l.leased.next(at.mono); lc != nil; lc = l.leased.next(at.mono) {
@@ -312,6 +324,10 @@ func (l *Ledger) RulesChanged(changed map[string][]quota.Rule, v quota.Version) 
 				for _, r := range append(cls[i].rules, cls[i].shadows...) {
 					delete(l.commonRules, r.ID)
 					delete(l.recorded, r.ID)
+					if r.bulk != nil {
+						r.bulk.mostBudget = 0
+						delete(l.bulks, r.ID)
+					}
 					if r.total != nil {
 						gone[r.total] = true
 					}
@@ -355,6 +371,7 @@ func (l *Ledger) PhasesChanged(changed []quota.Info) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, info := range changed {
+		l.hurryBulk(info.ID.Rule, info.BulkRecalled)
 		lc := l.counter(info.ID)
 		if lc == nil {
 			continue
@@ -472,6 +489,7 @@ type metrics struct {
 	strict, relayed, unavailable    prometheus.Counter
 	leased, givenBack, lost, drains prometheus.Counter
 	batches, signaturesFull         prometheus.Counter
+	bulkLeases                      prometheus.Gauge
 	waiting                         prometheus.Histogram
 }
 
@@ -500,6 +518,10 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		drains:         counter("tollgate_quota_drains_total", "Leases that the leader recalled because a quota was nearly exhausted."),
 		signaturesFull: counter("tollgate_quota_claims_full_total", "Requests rejected because the cluster cannot remember any more signatures for singleUse."),
 		batches:        counter("tollgate_quota_frames_total", "Quota batches from this node that the leader has decided."),
+		bulkLeases: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "tollgate_quota_bulk_leases",
+			Help: "Limits on which the node holds a bulk lease, because many rare callers are using them.",
+		}),
 		waiting: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "tollgate_quota_wait_seconds",
 			Help:    "Time that requests waited for the leader to decide their quota.",
@@ -509,7 +531,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	reg.MustRegister(
 		prometheus.NewCounterFunc(decisions("local"), m.local.sum),
 		prometheus.NewCounterFunc(decisions("replica"), m.replica.sum),
-		m.strict, m.relayed, m.unavailable, m.waiting,
+		m.strict, m.relayed, m.unavailable, m.waiting, m.bulkLeases,
 	)
 	return m
 }

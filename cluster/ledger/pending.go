@@ -49,6 +49,13 @@ type pending struct {
 	leastCommon uint32
 	// recorded is the set of rules that produce usage records.
 	recorded map[uint64]bool
+	// bulks holds the rules that may get bulk leases, and activeBulks those with a lease or something to report. The
+	// replica is nil if bulk leases are disabled. It is known to have applied this node's batches up to applied.
+	bulks       map[uint64]*bulk
+	activeBulks []*bulk
+	bulkPolicy  bulkPolicy
+	replica     Replica
+	applied     uint64
 
 	sending bool // a batch is in flight
 	closing bool
@@ -65,7 +72,8 @@ type pending struct {
 func newPending() pending {
 	return pending{
 		gates: newGates(), version: quota.First, counters: map[quota.ID]*localCounter{}, callers: newCallers(), relay: newRelay(), served: map[string]*served{},
-		commonRules: map[uint64]*rule{}, recorded: map[uint64]bool{}, batchResponded: make(chan struct{}), wake: make(chan struct{}, 1),
+		commonRules: map[uint64]*rule{}, recorded: map[uint64]bool{}, bulks: map[uint64]*bulk{}, bulkPolicy: defaultBulkPolicy,
+		batchResponded: make(chan struct{}), wake: make(chan struct{}, 1),
 	}
 }
 
@@ -173,7 +181,7 @@ func (p *pending) busy() bool {
 		}
 	}
 	return p.sending || p.relay.running ||
-		len(p.waiting)+len(p.parked.requests)+len(p.relay.requests)+len(p.marked)+len(p.returns)+len(p.settles)+len(p.signatures)+len(p.owing)+len(p.corrected.list) > 0
+		len(p.waiting)+len(p.parked.requests)+len(p.relay.requests)+len(p.marked)+len(p.returns)+len(p.settles)+len(p.signatures)+len(p.owing)+len(p.corrected.list)+len(p.activeBulks) > 0
 }
 
 // The backoff before undecided requests are retried doubles from minBackoff to maxBackoff.

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/tollgate/tollgate/store/quota"
@@ -48,7 +49,7 @@ func (w *world) costOn(k counterWindow, cost uint64) uint64 {
 	}
 	if w.singles == nil {
 		w.singles = map[uint64]bool{}
-		for _, r := range rulesOf(w.truth) {
+		for _, r := range slices.AppendSeq(rulesOf(w.truth), maps.Values(w.bulk.rules)) {
 			w.singles[r.ID] = r.CountsRequests
 		}
 	}
@@ -64,6 +65,7 @@ func (w *world) rejectLater(n *simNode, r quota.Reservation, rec *simRequest) {
 		w.check.settlesBack(n, k, w.costOn(k, rec.cost))
 	}
 	r.Refund(w.chance(2))
+	rec.voided = true
 	w.on(n, 0, n.step)
 }
 
@@ -93,7 +95,7 @@ func (c *checker) consumes(s *quota.State, f *quota.Batch, res quota.Result) {
 		}
 		wl := c.log(counterWindow{id.Rule, r.Window})
 		wl.consumed = max(wl.consumed, r.Used-min(r.Used, r.Lost+r.Reserved))
-		if r.Lost > 0 && !c.w.faults {
+		if r.Lost > 0 && !c.w.faults && wl.former == nil { // raising a window writes off its leases
 			c.fail("never early: counter %d has lost %d units without a fault", id.Rule, r.Lost)
 		}
 	}
@@ -118,7 +120,7 @@ func (c *checker) onlyAdmittedCount() {
 	if !c.w.kinds.admittedOnly {
 		return
 	}
-	undecided := map[uint64]uint64{}
+	undecided := maps.Clone(c.straddles)
 	for request, rec := range c.waiting {
 		if !c.w.faults && request.state.Load() == requestGone {
 			c.fail("bounded: a request timed out without a fault")

@@ -30,6 +30,9 @@ type checker struct {
 	given map[gift]int
 	// unsettled holds each process's settlements that have not reached the log yet.
 	unsettled map[string][]settlement
+	// straddles counts, per rule, the units that a window may count without having admitted them: those admitted in
+	// bulk just before it began, and those from a backup.
+	straddles map[uint64]uint64
 	failed    []string
 	// crashes counts the crashed processes. mayRaise is set if a window may continue under another ID.
 	crashes  int
@@ -93,6 +96,11 @@ type simRequest struct {
 	request *quota.Request
 	// process is the process that asked the log to decide the request.
 	process string
+	// served is the request's final cost, and voided is set if it was rejected after all. bulkEnds has the end of
+	// the window for each rule that a bulk lease paid. They matter only in schedules with bulk leases.
+	voided   bool
+	served   uint64
+	bulkEnds map[uint64]int64
 }
 
 // gift identifies a client's refund at a node.
@@ -115,7 +123,7 @@ func (r *simRequest) take(targets []target, paid []*lease, missing uint64) {
 
 func newChecker(w *world) checker {
 	return checker{
-		w: w, unsettled: map[string][]settlement{}, waiting: map[*request]*simRequest{}, windows: map[counterWindow]*windowLog{}, rejections: map[string][][]counterWindow{},
+		w: w, straddles: map[uint64]uint64{}, unsettled: map[string][]settlement{}, waiting: map[*request]*simRequest{}, windows: map[counterWindow]*windowLog{}, rejections: map[string][][]counterWindow{},
 		asked: map[string]uint64{}, decided: map[string]uint64{}, lost: map[counterWindow]uint64{}, opened: map[counterWindow]moment{}, closes: map[counterWindow]int64{}, given: map[gift]int{}, ends: map[counterWindow]int64{}, own: map[quota.ID]callerWindow{},
 	}
 }
@@ -147,12 +155,15 @@ func (c *checker) admitted(r *simRequest) {
 	c.admittedRequests++
 	c.byOwnLimit(r, r.units)
 	c.byOwners(r)
+	c.byCaller(r)
 	c.w.moves.admitted(c, r)
 	c.w.region.admitted(r)
 	for _, k := range r.units {
-		c.runsFor(r, k)
 		wl := c.log(k)
-		wl.admitted += c.w.costOn(k, r.cost)
+		if wl.admitted += c.w.costOn(k, r.cost); k.window == 0 && c.w.bulk.on { // see admittedInBulk
+			continue
+		}
+		c.runsFor(r, k)
 		if sum := wl.all(); wl.limit > 0 && c.w.region == nil && sum.admitted > sum.limit+sum.returned {
 			c.fail("promise 1: %d calls admitted by counter %d in window %d and %d given back, its limit is %d", sum.admitted, k.counter, k.window, sum.returned, sum.limit)
 		}
@@ -315,6 +326,7 @@ func (c *checker) applied(s *quota.State, f *quota.Batch, res quota.Result) {
 		return
 	}
 	c.w.rejections.applied(f)
+	c.leasesInBulk(s, f, res)
 	for _, r := range readingsOf(s) {
 		if r.Fixed && r.WindowEnds%(r.Seconds()*1000) != 0 {
 			c.fail("a fixed window ends at %d", r.WindowEnds)

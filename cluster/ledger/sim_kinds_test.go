@@ -36,6 +36,10 @@ type simKinds struct {
 
 // drawKinds chooses a schedule's requests, windows and version. Version First has only plain requests.
 func (w *world) drawKinds() {
+	if w.seed >= bulkSeeds {
+		w.leaseInBulk()
+		return
+	}
 	if w.seed >= admittedOnlySeeds {
 		w.admitOnly()
 		return
@@ -180,6 +184,9 @@ func (w *world) draw(endpoint string) *quota.Request {
 	if w.kinds.costs {
 		c.Units = uint32(1+w.rng.IntN(3)) + w.kinds.extraCost
 	}
+	if w.bulk.on {
+		w.drawBulk(c)
+	}
 	c.Reserve = w.kinds.settles && w.chance(3)
 	c.Provisional = c.Reserve && w.kinds.admittedOnly && w.chance(2)
 	if w.kinds.products {
@@ -205,6 +212,7 @@ func (w *world) settle(n *simNode, r quota.Reservation, rec *simRequest) {
 			w.check.settlesBack(n, k, w.costOn(k, rec.cost)-w.costOn(k, units))
 		}
 		r.Settle(units)
+		rec.served = units
 		w.mayReject(n, rec, units)
 		w.on(n, 0, n.step)
 	})
@@ -323,6 +331,6 @@ func (w *world) forget(n *simNode) {
 	n.ledger.mu.Lock()
 	defer n.ledger.mu.Unlock()
 	for range callerShards {
-		n.ledger.callers.forget()
+		n.ledger.callers.forget(n.ledger.applied)
 	}
 }

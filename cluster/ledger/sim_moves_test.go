@@ -66,6 +66,9 @@ func (w *world) move() {
 			for _, r := range w.truth.Callers("p", 0, func(quota.By) []byte { return []byte(name) }) {
 				m.carried[name] = r.Used
 			}
+			if w.bulk.on && !w.calm && m.carried[name] < m.requests[name] {
+				w.check.fail("move: consumer %s has made %d requests, but only %d are carried over", name, m.requests[name], m.carried[name])
+			}
 		}
 		return
 	}

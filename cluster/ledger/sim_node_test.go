@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tollgate/tollgate/store/quota"
@@ -12,6 +13,9 @@ func (n *simNode) wall() int64 {
 	begin := 1_000_000 * ms
 	if n.w.region != nil {
 		begin *= 10 // simulate hours of uptime
+	}
+	if n.w.bulk.on {
+		begin *= 10_000 // a month must fit between the epoch and now
 	}
 	return begin + n.offset + n.mono() + n.suspended
 }
@@ -26,6 +30,9 @@ func (n *simNode) boot() {
 	n.incarnation++
 	n.ledger = newLedger(Config{Node: n.id, Incarnation: n.incarnation, Wait: time.Hour, Leases: n.w.params}, simMetrics, n.clock)
 	n.ledger.applier.stripes = 2 // fixed, so that a seed gives the same schedule with any number of cores
+	if n.w.bulk.on {
+		n.ledger.replica, n.ledger.bulkPolicy = n, n.w.bulk.policy
+	}
 	if n.w.kinds.forgetful {
 		n.ledger.callers.maxIdleTicks = callerShards // one tick here, because forget checks all shards in each tick
 	}
@@ -134,12 +141,12 @@ func (n *simNode) send(batch []byte, seq uint64) {
 	})
 }
 
-// responded applies a result, once.
-func (n *simNode) responded(f simBatch, res quota.Result) {
+// responded applies a result from the given term, once.
+func (n *simNode) responded(f simBatch, res quota.Result, term uint64) {
 	if !n.sending || f.inc != n.incarnation || string(f.batch) != string(n.inFlight.batch.Append(nil)) {
 		return
 	}
-	n.sending = false
+	n.sending, n.stampedIn = false, term
 	w := n.w
 	switch w.broken {
 	case stopAfterReport:
@@ -206,7 +213,7 @@ func (w *world) ask(n *simNode, all []*quota.Request) bool {
 	for i, one := range all {
 		recs[i] = &simRequest{begun: w.now, cost: uint64(one.Units), request: one}
 	}
-	rejected := 0
+	rejected, spent := 0, len(n.ledger.gates[0].spent)
 	sent := n.ledger.askEach(all, 0, func(i int, v quota.Verdict, err error) {
 		decided[i]++
 		if err != nil {
@@ -214,7 +221,7 @@ func (w *world) ask(n *simNode, all []*quota.Request) bool {
 			return
 		}
 		if v.Admitted {
-			w.admitted(n, recs[i], v.Reservation)
+			w.admitted(n, recs[i], v.Reservation, n.bulkPaid(spent))
 			return
 		}
 		rejected++
@@ -236,10 +243,14 @@ func (w *world) ask(n *simNode, all []*quota.Request) bool {
 	return rejected == len(all)
 }
 
-// admitted records a request that leases paid for.
-func (w *world) admitted(n *simNode, rec *simRequest, r quota.Reservation) {
+// admitted records a request that leases paid for. For the counters in bulk, those were bulk leases.
+func (w *world) admitted(n *simNode, rec *simRequest, r quota.Reservation, bulk []*localCounter) {
 	cl := n.ledger.class(rec.request)
 	for _, a := range n.ledger.targets(cl.rules, cl.fixed, rec.request, nil) {
+		if slices.Contains(bulk, a.localCounter) {
+			w.check.admittedInBulk(n, rec, a.localCounter)
+			continue
+		}
 		rec.units = append(rec.units, counterWindow{a.id.Rule, a.lease.Load().window})
 	}
 	w.check.admitted(rec)
@@ -259,6 +270,9 @@ func (w *world) fault() {
 	}
 	if w.kinds.halfPaid && w.chance(2) {
 		kind = 9 + w.rng.IntN(2) // a node learns of a rejection long after another node's clients
+	}
+	if w.bulk.on && w.chance(3) {
+		kind = []int{2, 5, 10}[w.rng.IntN(3)] // leases are lost, and replicas lag
 	}
 	switch w.broken {
 	case timerFromReceipt: // detectable only if the holder gets all messages too late
@@ -291,7 +305,9 @@ func (w *world) fault() {
 		}
 		w.limits = append([]quota.Limit(nil), w.limits...)
 		i := w.rng.IntN(len(w.limits))
-		w.limits[i].Max = w.limit()
+		if w.limits[i].Max = w.limit(); w.bulk.on && !w.chance(4) {
+			w.limits[i].Max = w.bulkLimit()
+		}
 		w.check.mayRaise = true
 		w.commit(simEntry{term: w.term, stamp: w.stamp(), limits: w.limits})
 	case 7:

@@ -46,6 +46,7 @@ func (w *world) mayReject(n *simNode, rec *simRequest, units uint64) {
 	}
 	w.on(n, r.rng.Int64N(2)*r.rng.Int64N(60*ms), func() {
 		r.count++
+		rec.voided = true
 		process := processOf(n.id, n.incarnation)
 		for _, k := range rec.units {
 			units := w.costOn(k, units)

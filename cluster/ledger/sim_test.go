@@ -86,6 +86,7 @@ type world struct {
 	check      checker
 	moves      simMoves
 	rejections simRejections
+	bulk       simBulk
 	// singles caches which rules count requests rather than their cost.
 	singles map[uint64]bool
 	// region is set if the world is one of several regions.
@@ -106,6 +107,7 @@ type simEntry struct {
 	batches []simBatch
 	limits  []quota.Limit // an optional deployment
 	reset   *quota.Target // an optional reset
+	adjust  *quota.Target // an optional adjustment
 	carry   bool          // carries consumers' usage over to the product; see sim_moves_test.go
 	ends    []quota.CalendarEnd
 	region  *quota.RegionEntry // an optional message from other regions
@@ -137,6 +139,8 @@ type simNode struct {
 	relayRequest inFlight
 	// loops is when the loop next gets a CPU and builds a batch.
 	loops int64
+	// stampedIn is the term of the latest result.
+	stampedIn uint64
 	// retry is when the parked requests are retried, in monotonic ns.
 	retry int64
 	// owes is what the node owed to its counters when the checker last looked.
@@ -170,7 +174,7 @@ func newWorld(seed uint64, broken mutation) *world {
 	}
 	w.drawKinds()
 	w.drawRejections()
-	if w.relays = w.version >= quota.Fourth && !w.chance(4); w.relays && !w.moves.on && !w.hasRate() && w.chance(2) {
+	if w.relays = w.version >= quota.Fourth && !w.chance(4); w.relays && !w.moves.on && !w.hasRate() && !w.bulk.on && w.chance(2) {
 		w.leaseForAll()
 	}
 	w.start()
@@ -204,6 +208,9 @@ func (w *world) start() {
 		}
 		if w.region != nil {
 			rate /= w.region.idle
+		}
+		if w.bulk.on && !w.chance(3) {
+			rate /= []float64{8, 8, 50}[w.rng.IntN(3)] // callers are too rare for ordinary leases
 		}
 		w.requests(n, rate, rate)
 		w.tick(n)
@@ -368,7 +375,11 @@ func (w *world) commit(e simEntry) {
 	w.records = append(w.records, w.truth.TakeRecords())
 	for i, f := range e.batches {
 		if n := f.from; w.leader.up {
-			w.deliver(w.leader, n, func() { n.responded(f, results[i]) })
+			term := e.term
+			if results[i].Now < e.stamp { // a retried batch gets its original timestamp
+				term = 0
+			}
+			w.deliver(w.leader, n, func() { n.responded(f, results[i], term) })
 		}
 	}
 	w.leader.catchUp(at)
@@ -406,6 +417,9 @@ func (w *world) apply(s *quota.State, e simEntry, truth bool) (results []quota.R
 		if truth {
 			w.check.deploys(before, rulesOf(s))
 		}
+	}
+	if w.bulk.on {
+		w.administer(s, e, truth)
 	}
 	for _, sf := range e.batches {
 		f, err := quota.DecodeBatch(sf.batch, w.version)

@@ -2,6 +2,8 @@ package ledger
 
 import (
 	"fmt"
+	"maps"
+	"math"
 	"slices"
 
 	"github.com/tollgate/tollgate/store/quota"
@@ -54,6 +56,7 @@ func (w *world) returnAll() {
 			w.on(n, 0, func() {
 				l := n.ledger
 				l.mu.Lock()
+				l.bulkPolicy.requests = math.MaxInt
 				for _, h := range l.leased {
 					if h.lease.Load() != nil {
 						h.returnLease = true
@@ -81,6 +84,9 @@ func (w *world) moveTime(seconds ...int64) {
 	for _, wait := range seconds {
 		at += wait*1000 + 20_000
 		w.commit(simEntry{term: w.term, stamp: at})
+		for w.bulk.on && w.truth.HasUnrecorded(at) { // as the leader does in an idle cluster
+			w.commit(simEntry{term: w.term, stamp: at})
+		}
 	}
 }
 
@@ -125,7 +131,7 @@ func (c *checker) bills() {
 		}
 	}
 	recorded := map[uint64]bool{}
-	for _, r := range rulesOf(c.w.truth) {
+	for _, r := range slices.AppendSeq(rulesOf(c.w.truth), maps.Values(c.w.bulk.rules)) {
 		recorded[r.ID] = r.IsRecorded()
 		c.mayRaise = c.mayRaise || len(r.Plans) > 0
 	}
@@ -152,6 +158,10 @@ func (c *checker) bills() {
 	}
 	for rule, b := range rules {
 		c.agrees(fmt.Sprint("counter ", rule), b, unacknowledged)
+	}
+	if c.w.bulk.on {
+		c.billsCallers(unacknowledged)
+		return
 	}
 	if c.mayRaise {
 		return

@@ -26,6 +26,12 @@ func TestAdmittedOnlySimulation(t *testing.T) {
 	simulate(t, admittedOnlySeeds+*simFrom, max(simCount()/10, 1))
 }
 
+// TestBulkSimulation runs the schedules with bulk leases.
+func TestBulkSimulation(t *testing.T) {
+	t.Parallel()
+	simulate(t, bulkSeeds+*simFrom, max(simCount()/5, 1))
+}
+
 func simCount() uint64 {
 	if testing.Short() {
 		return min(*simSeeds, 200)
@@ -34,7 +40,7 @@ func simCount() uint64 {
 }
 
 func simulate(t *testing.T, from, count uint64) {
-	var admitted, refused, raised, relays, recorded, rejected int
+	var admitted, refused, raised, relays, recorded, rejected, inBulk, lost int
 	for seed := from; seed < from+count; seed++ {
 		w := newWorld(seed, mutation(*simBroken))
 		w.run(w.length())
@@ -42,6 +48,7 @@ func simulate(t *testing.T, from, count uint64) {
 		refused += w.check.rejectedRequests
 		raised += w.check.raised
 		relays += w.check.relays
+		inBulk, lost = inBulk+w.bulk.admitted, lost+int(w.bulk.lost)
 		rejected += w.rejections.count
 		recorded += w.check.recorded
 		if len(w.check.failed) > 0 {
@@ -50,4 +57,9 @@ func simulate(t *testing.T, from, count uint64) {
 		}
 	}
 	t.Logf("%d schedules, %d calls admitted, %d of them by the leader's leases, %d refused, %d rejected later, %d windows raised, %d units recorded", count, admitted, relays, refused, rejected, raised, recorded)
+	if from >= bulkSeeds {
+		if t.Logf("%d requests admitted in bulk, %d losses", inBulk, lost); count >= 20 && (inBulk < admitted/20 || lost == 0) {
+			t.Error("the schedules hardly use or never lose bulk leases")
+		}
+	}
 }

@@ -14,14 +14,16 @@ import (
 //     each wait for the other's units.
 
 // gates keeps reports from seeing units that a request has taken from some leases, but has neither spent nor
-// marked as held. A request locks one gate for that time, and the collector locks them all. There is one gate per
+// marked as held. They do the same for bulk leases. A request locks one gate for that time, and the collector locks them all. There is one gate per
 // core, so that requests do not contend.
 type gates []gate
 
 // gate fills a whole cache line.
 type gate struct {
 	sync.Mutex
-	_ [56]byte
+	// spent lists the callers for which requests in this gate have spent bulk leases since the last batch.
+	spent []bulkSpender
+	_     [32]byte
 }
 
 func newGates() gates { return make(gates, runtime.GOMAXPROCS(0)) }

@@ -144,17 +144,20 @@ func (s *State) Carry(domain string, name LimitName, other string, otherName Lim
 		return
 	}
 	for _, one := range list {
-		c := from.peek(DigestOf(from.seed, []byte(one.From)))
+		source := DigestOf(from.seed, []byte(one.From))
+		c := from.peek(source)
 		if c == nil || !c.running(s.now) {
-			continue
+			if c = from.unopened(source, s.now); c.mayHaveUsed() == 0 {
+				continue
+			}
 		}
 		s.spares.free()
 		caller := DigestOf(to.seed, []byte(one.To))
-		w := window{start: c.window.start, ends: c.window.ends, limitValue: to.limit.PlanLimit(one.Plan), used: c.window.used + c.window.leased(), moves: c.window.moves}
+		w := window{start: c.window.start, ends: c.window.ends, limitValue: to.limit.PlanLimit(one.Plan), used: c.mayHaveUsed(), moves: c.window.moves}
 		if before := s.get(to, caller); before != nil {
 			// As with Reset, nodes may still spend their leases on the replaced window.
 			if before.running(s.now) {
-				w.used += before.window.used + before.window.leased()
+				w.used += before.mayHaveUsed()
 				for _, m := range before.window.moves {
 					w.addMove(m.region, m.units)
 				}
@@ -174,6 +177,12 @@ func (s *State) Carry(domain string, name LimitName, other string, otherName Lim
 		s.announce(made)
 		s.keep(made)
 	}
+}
+
+// mayHaveUsed returns the window's usage if all leased units were spent.
+func (c *counter) mayHaveUsed() uint64 {
+	aside, _ := c.aside()
+	return c.window.used + c.window.leased() + aside
 }
 
 // AddressValue returns the value that identifies a client for ByIP: an IPv4 address, or the /64 network of an
@@ -209,8 +218,12 @@ func (s *State) Callers(key string, now int64, value func(By) []byte) (list []Re
 			continue
 		}
 		one := Reading{Limit: r.limit, Pool: r.limit.Max, WindowMax: r.limit.Max}
-		if c := r.peek(DigestOf(r.seed, value(r.limit.By))); c != nil {
+		caller := DigestOf(r.seed, value(r.limit.By))
+		if c := r.peek(caller); c != nil {
 			one = c.read(s, now)
+		}
+		if one.Window == 0 {
+			one.addLostBulk(r.unopened(caller, now))
 		}
 		list = append(list, one)
 	}

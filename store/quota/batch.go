@@ -26,8 +26,8 @@ type Batch struct {
 	Incarnation uint64
 	// Seq numbers an incarnation's batches, starting at 1.
 	Seq uint64
-	// The lists are applied in this order: Returns, Settles, the units returned by Reports, Takes, Charges, the
-	// units requested by Reports, Signatures, Corrections.
+	// The lists are applied in this order: the uses in Bulks, Returns, Settles, the units returned by Reports, Takes,
+	// Charges, the leases requested by Reports and Bulks, Signatures, Corrections.
 	Returns     []Return
 	Settles     []Settle
 	Reports     []Report
@@ -35,6 +35,7 @@ type Batch struct {
 	Charges     []Charge
 	Signatures  []SignatureUse
 	Corrections []Correction
+	Bulks       []BulkReport
 	// Version selects the encoding. The encoding of feature level 1 (First) cannot identify callers.
 	Version Version
 }
@@ -126,10 +127,11 @@ type Result struct {
 	Stale bool
 	// Now is the cluster time at which the batch was applied, in ms.
 	Now int64
-	// These lists correspond, element by element, to the batch's Takes, Reports and Signatures.
+	// These lists correspond, element by element, to the batch's Takes, Reports, Signatures and Bulks.
 	Decisions  []Decision
 	Grants     []Grant
 	Signatures []SignatureResult
+	Bulks      []BulkGrant
 	// Version selects the encoding.
 	Version Version
 }
@@ -162,8 +164,8 @@ type Decision struct {
 type Taken struct {
 	// Window is the ID of the window that supplied the units, or 0 if none were taken.
 	Window int64
-	// EndsIn is the time left in the window, in ms. Max is the window's limit, and Left is the size of its
-	// pool.
+	// EndsIn is the time left in the window, in ms. Max is the window's limit, and Left is the part of its
+	// pool that is not set aside for bulk leases.
 	EndsIn    int64
 	Max, Left uint64
 }
@@ -201,6 +203,9 @@ func (s *State) Apply(f *Batch) Result {
 
 // once applies a batch that has not been seen before.
 func (s *State) once(h holder, f *Batch) Result {
+	for i := range f.Bulks {
+		s.applyBulk(h, &f.Bulks[i])
+	}
 	for _, r := range f.Returns {
 		s.with(r.Counter, r.Window, by{h, entry{served: -int64(r.N)}}, func(c *counter) { c.giveBack(s, r.Window, r.N) })
 	}
@@ -229,6 +234,9 @@ func (s *State) once(h holder, f *Batch) Result {
 	for i, r := range f.Reports {
 		res.Grants[i] = Grant{Phase: Strict}
 		s.with(r.Counter, 0, by{}, func(c *counter) { res.Grants[i] = c.respondToReport(s, h, r) })
+	}
+	for i := range f.Bulks {
+		res.Bulks = append(res.Bulks, s.grantBulk(h, &f.Bulks[i]))
 	}
 	for _, c := range f.Signatures {
 		res.Signatures = append(res.Signatures, s.useSignature(c))

@@ -306,15 +306,17 @@ func FuzzDecodeBatch(f *testing.F) {
 		batch.Version = v
 		f.Add(batch.Append(nil))
 	}
+	f.Add((&Batch{Node: "n1", Incarnation: 1, Seq: 1, Version: Fifth, Bulks: []BulkReport{{Rule: 3, Want: 9, Uses: []BulkUse{{Caller: Digest{1}, Units: 2}}}}}).Append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		batch, err := DecodeBatch(b, Third)
+		batch, err := DecodeBatch(b, Fifth)
 		if err != nil {
 			return
 		}
-		s := machine(condition("", 300, 60), condition("GET /x", 500, 1), byIP(5))
+		s := machine(condition("", 300, 60), condition("GET /x", 500, 1), byIP(500))
+		s.Upgrade(Fifth)
 		s.BeginBatches(Params{LeaseMillis: 100, MinLease: 1})
 		s.Apply(batch) // must not panic
-		again, err := DecodeBatch(batch.Append(nil), Third)
+		again, err := DecodeBatch(batch.Append(nil), Fifth)
 		if err != nil || !reflect.DeepEqual(batch, again) {
 			t.Fatalf("%+v\nbecame %+v, %v", batch, again, err)
 		}

@@ -93,7 +93,9 @@ func (s *State) get(r *rule, d Digest) *counter {
 // peek returns a read-only counter for the caller, or nil if there is none.
 func (r *rule) peek(d Digest) *counter {
 	if b, ok := r.callers.busy.Get(busyCaller{caller: d}); ok {
-		return b.counter
+		c := *b.counter
+		c.rule = r // the stored counter may still point to a snapshot's copy
+		return &c
 	}
 	if rec, ok := r.callers.resting.Get(record{caller: d}); ok {
 		c := rec.counter(r)
@@ -137,7 +139,7 @@ func (sp *spares) free() {
 // rests reports whether the counter fits in a record.
 func (c *counter) rests() bool {
 	w := &c.window
-	return c.next == nil && len(w.leases) == 0 && len(w.holdings) == 0 && w.lost == 0 && w.debt == 0 && w.adjust == 0 && w.formerWindowID == 0 && w.phase != Draining &&
+	return c.next == nil && len(w.leases) == 0 && len(w.holdings) == 0 && w.lost == 0 && w.debt == 0 && w.adjust == 0 && w.formerWindowID == 0 && w.phase != Draining && w.bulkRecalled == 0 &&
 		len(w.moves) == 0 && len(w.empty) == 0 && w.had == 0 && w.asked == 0 && w.elsewhere == c.rule.elsewhere(w.limitValue, w.ends)
 }
 
@@ -198,6 +200,7 @@ func (s *State) remove(r *rule, e callerEnd) {
 			s.close(r, c, &former)
 		}
 	}
+	s.spare(r, e)
 	s.sweeping(r, func() { r.callers.ends.Delete(e) })
 	if _, ok := r.callers.resting.Delete(record{caller: e.caller}); !ok {
 		r.callers.busy.Delete(busyCaller{caller: e.caller})
@@ -248,7 +251,8 @@ func (s *State) removeEnded(n int) {
 
 // caller returns the mutable counter for a request from d. While the caller's window is open, that is the
 // caller's own counter. Otherwise the caller gets a new counter, unless the overflow counter is already in use
-// or MaxCallers has been reached, in which case it gets the overflow counter.
+// or MaxCallers has been reached, in which case it gets the overflow counter. The result is nil while that has to
+// wait for the holders of bulk leases, who may have admitted d.
 func (s *State) caller(r *rule, d Digest) *counter {
 	c := s.get(r, d)
 	if c != nil && c.running(s.now) {
@@ -264,6 +268,8 @@ func (s *State) caller(r *rule, d Digest) *counter {
 	if r.callers.count() >= int(r.limit.MaxCallers) {
 		if e, ok := r.callers.ends.Min(); ok && e.at <= s.now {
 			s.remove(r, e)
+		} else if r.hasBulkHolders() {
+			return nil
 		} else {
 			return &counter{epoch: r.epoch, rule: r, shared: true}
 		}

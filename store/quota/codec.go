@@ -168,9 +168,15 @@ func DecodeResult(b []byte) (Result, error) {
 }
 
 func (r reader) result() Result {
-	kind := r.Uint("version and stale", 0, resultThird|1)
+	kind := r.Uint("version and stale", 0, resultThird|resultBulks|1)
 	if kind >= resultThird {
-		return r.resultThird(kind&1 == 1)
+		res := r.resultThird(kind&1 == 1)
+		if kind&resultThird == 0 {
+			r.Fail("an unknown kind of result")
+		} else if kind&resultBulks != 0 {
+			res.Bulks = r.bulkGrants()
+		}
+		return res
 	}
 	return Result{
 		Version: First,
@@ -222,15 +228,17 @@ func sorted[V any](m map[string]V) []string {
 //	                    [ singles:u ] }
 //	        charges:u { id n:u limit:u }
 //	        signatures:u  { domain:s 16 bytes at:u }
-//	        [ corrections:u { id window:u served:u(zigzag) waits:u(zigzag) } ]        not written if empty
-//	result  2|stale:u now:u
+//	        [ corrections:u { id window:u served:u(zigzag) waits:u(zigzag) }          not written if both are empty
+//	          [ bulk reports ] ]                                                      not written if empty
+//	result  kind:u(2, 1 stale, 4 bulk grants) now:u
 //	        decisions:u { decided:u admitted:u flags:u(1 superseded, 2 byCaller, 4 held, 8 awaitsRegions, 16 unreachable) retryAfter:u
 //	                      taken:u { window:u endsIn:u max:u left:u } }
 //	        grants:u    { units:u leaseMillis:u window:u endsIn:u max:u phase:u }
 //	        signatures:u    { result:u }
+//	        [ bulk grants ]
 //
 // Feature level 6 added the corrections and the common, next, recall and held flags. Feature level 7 added
-// singles and provisional.
+// singles, provisional and the bulk lists (see bulk_codec.go).
 //
 // The first byte identifies the version. In feature level 1, a batch begins with the length of a name, which is
 // never 0, and a result begins with 0 or 1.
@@ -238,6 +246,7 @@ func sorted[V any](m map[string]V) []string {
 const (
 	batchThird  = 0
 	resultThird = 2
+	resultBulks = 4
 
 	flagSuperseded = 1
 	flagByCaller   = 2
@@ -317,14 +326,17 @@ func (f *Batch) appendThird(b []byte) []byte {
 		b = append(wire.AppendString(b, c.Domain), c.Digest[:]...)
 		b = wire.AppendUints(b, uint64(c.At))
 	}
-	if len(f.Corrections) == 0 {
+	if len(f.Corrections)+len(f.Bulks) == 0 {
 		return b
 	}
 	b = wire.AppendUints(b, uint64(len(f.Corrections)))
 	for _, r := range f.Corrections {
 		b = wire.AppendUints(appendID(b, r.Counter, 0), uint64(r.Window), wire.Zigzag(r.Served), wire.Zigzag(r.Waits))
 	}
-	return b
+	if len(f.Bulks) == 0 {
+		return b
+	}
+	return appendBulkReports(b, f.Bulks)
 }
 
 // units decodes one item's number of units.
@@ -374,7 +386,11 @@ func (r reader) batchThird(latest Version) *Batch {
 		f.Corrections = wire.List(r.Reader, "corrections", MaxBatchItems, func() Correction {
 			return Correction{r.id(0, 0), r.time("window"), wire.Unzigzag(r.units("served", 0)), wire.Unzigzag(r.units("waits", 0))}
 		})
-		if len(f.Corrections) == 0 {
+		if latest >= Fifth && r.Left() {
+			if f.Bulks = r.bulkReports(); len(f.Bulks) == 0 {
+				r.Fail("an empty list of bulk reports")
+			}
+		} else if len(f.Corrections) == 0 {
 			r.Fail("an empty list of corrections")
 		}
 	}
@@ -408,7 +424,7 @@ func (r reader) takeThird(items *slab[Item], latest Version) Take {
 }
 
 func (res Result) appendThird(b []byte) []byte {
-	b = wire.AppendUints(b, resultThird|bit(res.Stale), uint64(res.Now), uint64(len(res.Decisions)))
+	b = wire.AppendUints(b, resultThird|bit(res.Stale)|resultBulks*bit(len(res.Bulks) > 0), uint64(res.Now), uint64(len(res.Decisions)))
 	for _, d := range res.Decisions {
 		flags := flagSuperseded*bit(d.Superseded) | flagByCaller*bit(d.ByCaller) | flagHeld*bit(d.Held) |
 			flagAwaitsRegions*bit(d.AwaitsRegions) | flagUnreachable*bit(d.Unreachable)
@@ -425,7 +441,10 @@ func (res Result) appendThird(b []byte) []byte {
 	for _, c := range res.Signatures {
 		b = wire.AppendUints(b, uint64(c))
 	}
-	return b
+	if len(res.Bulks) == 0 {
+		return b
+	}
+	return appendBulkGrants(b, res.Bulks)
 }
 
 func (r reader) resultThird(stale bool) Result {

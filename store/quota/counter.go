@@ -91,6 +91,10 @@ type window struct {
 	alerted      uint8   // bit i is set once Limit.Alerts[i] has fired
 	drained      uint64  // State.entries when draining began, or 0 in other phases
 	leases       []lease // sorted by holder
+	// bulkRecalled is State.entries when the units set aside for bulk leases were recalled, or 0. bulkClosed is set
+	// once they have been released or written off.
+	bulkRecalled uint64
+	bulkClosed   bool
 	tally
 }
 
@@ -346,7 +350,7 @@ func (c *counter) rename(s *State) {
 }
 
 func (c *counter) info() Info {
-	return Info{ID: c.id(), Phase: c.window.phase, Window: c.window.windowID, Ends: c.window.ends, Max: c.window.whole()}
+	return Info{ID: c.id(), Phase: c.window.phase, Window: c.window.windowID, Ends: c.window.ends, Max: c.window.whole(), BulkRecalled: c.window.bulkRecalled}
 }
 
 // read returns the counter's state at cluster time now.
@@ -356,6 +360,7 @@ func (c *counter) read(s *State, now int64) Reading {
 	if c.running(now) {
 		w := &c.window
 		r.Used, r.Lost, r.Leased, r.Pool, r.Phase = w.used, w.lost, w.leased(), w.pool(), w.phase
+		r.addLostBulk(c)
 		for _, l := range w.leases {
 			if l.units > 0 {
 				r.Holders = append(r.Holders, Holding{l.holder.node, l.units})

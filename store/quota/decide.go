@@ -46,7 +46,7 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 	n := uint64(t.N)
 	admitted := n
 	for i := range parts {
-		if parts[i].c == nil { // its window's end is not known yet
+		if parts[i].c == nil {
 			undo(parts)
 			return d
 		}
@@ -87,7 +87,7 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 		}
 		p.done(s)
 		if w := &p.c.window; decided > 0 && p.c.running(s.now) {
-			d.Taken[i] = Taken{Window: w.windowID, EndsIn: w.ends - s.now, Max: w.whole(), Left: w.pool()}
+			d.Taken[i] = Taken{Window: w.windowID, EndsIn: w.ends - s.now, Max: w.whole(), Left: p.c.free()}
 		}
 	}
 	d.Decided, d.Admitted, d.ByCaller = uint32(decided), uint32(admitted), by != nil && by.c.rule.callers != nil
@@ -113,7 +113,7 @@ func (d *Decision) awaitRegions(s *State, parts []part) {
 }
 
 // parts looks up the counters of a Take, and returns false if a rule no longer exists. A part's counter is nil
-// if the end of its new window is unknown.
+// if its window cannot be opened yet.
 func (s *State) parts(parts []part, t *Take) ([]part, bool) {
 	for _, item := range t.Items {
 		if r := s.rules[item.ID.Rule]; r == nil || (r.total == nil) == (item.ID.Caller == Digest{}) {
@@ -123,17 +123,19 @@ func (s *State) parts(parts []part, t *Take) ([]part, bool) {
 	for i, item := range t.Items {
 		p := part{c: s.counter(item.ID)}
 		p.units, p.reserve = t.Cost(i)
-		p.before = p.c.window
-		p.opened = !p.c.running(s.now)
-		if !p.c.openFor(s, item.LimitValue) {
-			p.c = nil
+		if p.c != nil {
+			p.before = p.c.window
+			p.opened = !p.c.running(s.now)
+			if !p.c.openFor(s, item.LimitValue) {
+				p.c = nil
+			}
 		}
 		parts = append(parts, p)
 	}
 	return parts, true
 }
 
-// counter returns a mutable counter for id. The rule must exist.
+// counter returns a mutable counter for id, or nil; see State.caller. The rule must exist.
 func (s *State) counter(id ID) *counter {
 	r := s.rule(id.Rule)
 	if r.total != nil {
@@ -177,12 +179,11 @@ func (p *part) judge(s *State, t *Take) {
 		p.final, p.known = true, true
 		return
 	}
-	pool := w.pool()
-	p.fits = min(n, pool/units)
-	rest := pool - p.fits*units
-	out := uint64(0)
+	out := p.outInBulk(s, n*units)
+	p.fits = min(n, p.c.free()/units)
+	rest := w.pool() - p.fits*units
 	if w.awaitsHolders(s) {
-		out = w.leased()
+		out += w.leased()
 	}
 	reserved := w.reserved(s)
 	if p.reserve && p.c.rule.limit.AdmittedOnly { // the requests that fit may be refunded too
@@ -201,7 +202,29 @@ func (p *part) judge(s *State, t *Take) {
 	if p.shortage = s.requestUnits(p.c); p.shortage != rejectShort {
 		p.final, p.known = false, false
 	}
-	if p.shortage == askForUnits && p.opened { // the window must remember the transfer request
+	if p.shortage == askForUnits { // the window must remember the transfer request
+		p.stayOpen(s)
+	}
+}
+
+// outInBulk returns the units that are set aside for bulk leases, after recalling them if the need exceeds the rest.
+func (p *part) outInBulk(s *State, need uint64) uint64 {
+	aside, _ := p.c.aside()
+	if aside == 0 || p.c.free() >= need && !p.c.shared { // late reports never count against the overflow counter
+		return aside
+	}
+	if p.c.recallBulk(s) {
+		return 0
+	}
+	p.stayOpen(s) // the window must remember the recall
+	s.announce(p.c)
+	aside, _ = p.c.aside()
+	return aside
+}
+
+// stayOpen keeps a window that was opened for these requests, even if none of them is decided.
+func (p *part) stayOpen(s *State) {
+	if p.opened {
 		s.close(p.c.rule, p.c, &p.before)
 		p.opened = false
 	}
@@ -351,6 +374,9 @@ func (s *State) charge(ch Charge) {
 	}
 	s.spares.free()
 	c := s.counter(ch.Counter)
+	if c == nil {
+		return
+	}
 	before, opened := c.window, !c.running(s.now)
 	if !c.openFor(s, ch.LimitValue) {
 		return

@@ -197,7 +197,7 @@ func (c *counter) grant(s *State, h holder, r Report) {
 		c.drain(s)
 		return
 	}
-	c.lend(s, h, min(want, share))
+	c.lend(s, h, min(want, share, c.free()))
 }
 
 // lend moves units from the pool into the holder's lease.

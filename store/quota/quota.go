@@ -132,6 +132,8 @@ type Info struct {
 	Ends   int64 // cluster time, ms
 	// Max is the window's limit.
 	Max uint64
+	// BulkRecalled is the entry that recalled the window's units from bulk leases, or 0; see BulkReport.Seen.
+	BulkRecalled uint64
 }
 
 // Reading is a limit's state, for display.
@@ -280,6 +282,8 @@ type ReceiptItem struct {
 	Window int64
 	// Single is set if the counter was charged one unit instead of the request's cost.
 	Single bool
+	// Bulk is set if a bulk lease paid. Window then holds BulkUse.Ends instead of an ID.
+	Bulk bool
 }
 
 // Voider corrects usage records. Void may be called concurrently, does not block, and does not keep items.

@@ -28,6 +28,8 @@ type rule struct {
 	// Exactly one of these is set: total for a limit-wide counter, or callers for per-caller counters.
 	total   *counter
 	callers *callers
+	// bulk holds the bulk leases, oldest first.
+	bulk []bulkLease
 }
 
 // compareRules defines the order of an API's rules.
@@ -181,7 +183,7 @@ func (r *rule) clone(epoch uint64) *rule {
 	if r.total != nil {
 		own.total = r.total.clone(epoch, &own)
 	} else {
-		own.callers = r.callers.clone()
+		own.callers, own.bulk = r.callers.clone(), cloneBulk(r.bulk)
 	}
 	return &own
 }
@@ -208,6 +210,7 @@ func (s *State) index(r *rule) {
 		s.sweepNext(r)
 	}
 	s.indexTally(r)
+	s.indexBulk(r)
 }
 
 // forgetRule removes a rule from all maps and indexes.

@@ -13,7 +13,9 @@ import (
 //
 //	deploy limit=N members=N [regions]   start over with a quota of N per hour, optionally shared by eu and us
 //	deploy ... rate=N [admittedOnly]     add a second limit of N per second, and optionally ignore rejected requests
+//	deploy ... byCaller                  give each caller the quota; take, status and bulk then accept caller=NAME
 //	take NODE n=N                        decide N requests through the log
+//	bulk NODE [spent=N] [lagging|return] ask for a bulk lease or report on it, optionally with an outdated replica
 //	report NODE [spent=N] [back=N] [want=N]
 //	resend NODE                          apply the node's previous batch again
 //	wait ms=N entries=N                  let time pass while the log applies empty entries
@@ -37,6 +39,8 @@ type scenario struct {
 	// batches holds each node's latest batch, and windows the window that it last heard of.
 	batches map[string]*Batch
 	windows map[string]int64
+	// bulk holds each node's bulk lease.
+	bulk map[string]BulkGrant
 	// wants holds each region's latest demand, and inTransit the response to it.
 	wants     map[string]Want
 	inTransit map[string]TransferResponse
@@ -57,9 +61,18 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 		}
 		return d.CmdArgs[i].Key
 	}
+	var caller []byte
+	if d.HasArg("caller") {
+		var name string
+		d.ScanArgs(t, "caller", &name)
+		caller = []byte(name)
+	}
 	switch d.Cmd {
 	case "deploy":
 		limits := []Limit{{Max: number("limit"), Period: Period{Hour, "UTC"}, AdmittedOnly: d.HasArg("admittedOnly")}}
+		if d.HasArg("byCaller") {
+			limits[0].By, limits[0].MaxCallers = ByIP, DefaultMaxCallers
+		}
 		if d.HasArg("rate") {
 			limits = append(limits, Limit{Max: number("rate"), ResetSeconds: 1, AdmittedOnly: d.HasArg("admittedOnly")})
 		}
@@ -67,7 +80,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 	case "take":
 		take := Take{N: uint32(number("n")), Units: 1}
 		for _, r := range s.stateOf(name(0)).Rules("api") {
-			take.Items = append(take.Items, Item{ID: ID{Rule: r.ID}})
+			take.Items = append(take.Items, Item{ID: counterOf(r, caller)})
 		}
 		return s.send(name(0), Batch{Takes: []Take{take}})
 	case "report":
@@ -75,18 +88,28 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 			Counter: s.counter(name(0)), Window: s.windows[name(0)],
 			Spent: number("spent"), Back: number("back"), Want: uint32(number("want")),
 		}}})
+	case "bulk":
+		state, lease := s.stateOf(name(0)), s.bulk[name(0)]
+		rep := BulkReport{Rule: s.counter(name(0)).Rule, Lease: lease.Lease, Seen: state.entries * bit(!d.HasArg("lagging")), Want: 100 * uint32(bit(!d.HasArg("return")))}
+		if caller != nil {
+			rep.Uses = []BulkUse{{Caller: counterOf(state.Rules("api")[0], caller).Caller, Ends: lease.Ends, Units: uint32(number("spent"))}}
+		}
+		return s.send(name(0), Batch{Bulks: []BulkReport{rep}})
 	case "resend":
 		return s.apply(s.batches[name(0)])
 	case "wait":
 		for _, state := range s.states {
 			state.Advance(state.Now() + int64(number("ms")))
+			for _, end := range ends(state) {
+				state.SetEnd(end)
+			}
 			for range number("entries") {
 				state.BeginBatches(scenarioLeases)
 			}
 		}
 		return "ok"
 	case "status":
-		return s.status(name(0))
+		return s.status(name(0), caller)
 	case "request":
 		return s.request(name(0), name(1))
 	case "deliver":
@@ -97,7 +120,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 }
 
 func (s *scenario) deploy(limits []Limit, members int, shared bool) string {
-	*s = scenario{map[string]*State{}, map[string]*Batch{}, map[string]int64{}, map[string]Want{}, map[string]TransferResponse{}}
+	*s = scenario{map[string]*State{}, map[string]*Batch{}, map[string]int64{}, map[string]BulkGrant{}, map[string]Want{}, map[string]TransferResponse{}}
 	peers := map[string]string{"": ""}
 	if shared {
 		limits[0].Regions, peers = []RegionShare{{"eu", 1}, {"us", 1}}, map[string]string{"eu": "us", "us": "eu"}
@@ -137,6 +160,14 @@ func (s *scenario) stateOf(node string) *State {
 
 func (s *scenario) counter(node string) ID { return ID{Rule: s.stateOf(node).Rules("api")[0].ID} }
 
+// counterOf returns a caller's counter, or the limit-wide one if the caller is nil.
+func counterOf(r Rule, caller []byte) ID {
+	if caller == nil {
+		return ID{Rule: r.ID}
+	}
+	return ID{r.ID, DigestOf(r.Seed, caller)}
+}
+
 // send applies a node's next batch.
 func (s *scenario) send(node string, b Batch) string {
 	b.Node, b.Incarnation, b.Seq, b.Version = node, 1, 1, Fifth
@@ -159,6 +190,10 @@ func (s *scenario) apply(b *Batch) string {
 		s.windows[b.Node] = g.Window
 		return fmt.Sprintf("lease=%d phase=%v", g.Units, g.Phase)
 	}
+	if len(res.Bulks) > 0 {
+		s.bulk[b.Node] = res.Bulks[0]
+		return fmt.Sprint("each=", res.Bulks[0].Each)
+	}
 	d := res.Decisions[0]
 	out := fmt.Sprintf("admitted=%d rejected=%d undecided=%d", d.Admitted, d.Decided-d.Admitted, b.Takes[0].N-d.Decided)
 	if d.AwaitsRegions {
@@ -167,10 +202,12 @@ func (s *scenario) apply(b *Batch) string {
 	return out
 }
 
-func (s *scenario) status(region string) string {
-	state := s.states[region]
+func (s *scenario) status(region string, caller []byte) string {
+	state := s.stateOf(region)
 	r := state.Readings("api", state.Now())[0]
-	if region != "" {
+	if caller != nil {
+		r = state.Callers("api", state.Now(), func(By) []byte { return caller })[0]
+	} else if region != "" {
 		return fmt.Sprintf("share=%d used=%d in-transit=%d", r.Here, r.Used, state.ReadRegions().Others[0].OnTheWay)
 	}
 	var out strings.Builder

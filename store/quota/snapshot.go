@@ -247,14 +247,15 @@ func (r reader) rule(s *State) *rule {
 //	         callers:u { 16 bytes kind:u(0 resting|1 busy) … } shared:u(0|1) [ counter ]   with it
 //	resting  serial:u ends:u limit:u used:u refusedFrom:u phase:u alerted:u [ served:u(zigzag) ]
 //	busy     counter
-//	counter  window, and from feature level 6 on next:u(0|1) [ window ] tally
+//	counter  window, and from feature level 6 on flags:u(1 next, 2 bulkRecalled, 4 bulkClosed) [ window ] [ bulkRecalled:u ] tally
 //	window   serial:u was:u start:u ends:u limit:u adjust:u(zigzag) used:u lost:u debt:u refusedFrom:u
 //	         phase:u alerted:u drained:u
 //	         leases:u { node:s incarnation:u forgets:u units:u reserved:u length:u expires:u }
 //
 // Callers are sorted by digest. Feature level 6 added recorded, meter, shared, served, next and tally. See
 // tally.append for tallies and what follows the signatures, and region_codec.go for regions. If a rule's flags
-// include 64, from level 7, its seed is preceded by except:u { api:s }.
+// include 64, from level 7, its seed is preceded by except:u { api:s }. If they include 128, the seed is followed
+// by the bulk leases (see bulk_codec.go).
 
 func (r *rule) append(c *chunks, t *terms, v Version) {
 	limit := &r.limit
@@ -262,7 +263,7 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 	b = wire.AppendUints(b, uint64(limit.ResetSeconds), uint64(limit.Period.Unit))
 	b = wire.AppendString(wire.AppendString(b, limit.Period.Zone), string(limit.By))
 	flags := bit(limit.AfterAuth) | bit(limit.Fixed)<<1 | bit(limit.Meter)<<2 | bit(r.sharing != nil)<<3 | bit(limit.AdmittedOnly)<<4 | bit(limit.CountsRequests)<<5 |
-		bit(len(limit.Except) > 0)<<6
+		bit(len(limit.Except) > 0)<<6 | bit(len(r.bulk) > 0)<<7
 	b = wire.AppendUints(b, bit(limit.Shadow), flags, limit.Max, uint64(len(limit.Plans)))
 	for _, p := range limit.Plans {
 		b = wire.AppendUints(wire.AppendString(b, p.Name), p.Max)
@@ -276,6 +277,9 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 		}
 	}
 	c.b = append(b, r.seed[:]...)
+	if len(r.bulk) > 0 {
+		c.b = appendBulkLeases(c.b, r.bulk, t)
+	}
 	if r.sharing != nil {
 		c.b = r.sharing.append(c.b, limit)
 	}
@@ -330,9 +334,13 @@ func (c *counter) append(b []byte, t *terms, v Version) []byte {
 	if v < Fourth {
 		return b
 	}
-	b = wire.AppendUints(b, bit(c.next != nil))
+	recalled := c.window.bulkRecalled
+	b = wire.AppendUints(b, bit(c.next != nil)|bit(recalled != 0)<<1|bit(c.window.bulkClosed)<<2)
 	if c.next != nil {
 		b = c.next.append(b, t)
+	}
+	if recalled != 0 {
+		b = wire.AppendUints(b, recalled)
 	}
 	if c.rule.sharing != nil {
 		b = c.window.appendShares(b)
@@ -352,9 +360,16 @@ func (w *window) append(b []byte, t *terms) []byte {
 
 func (r reader) counter(of *rule, s *State) *counter {
 	c := &counter{rule: of, window: r.window(s.terms.latest)}
-	if s.version >= Fourth && r.flag("next") {
+	flags := uint64(0)
+	if s.version >= Fourth {
+		flags = r.Uint("flags", 0, 1|bit(s.version >= Fifth)*(2|4))
+	}
+	if flags&1 != 0 {
 		next := r.window(s.terms.latest)
 		c.next = &next
+	}
+	if flags&2 != 0 {
+		c.window.bulkRecalled, c.window.bulkClosed = r.Uint("bulk recall", 1, math.MaxUint64), flags&4 != 0
 	}
 	if of.sharing != nil {
 		r.windowShares(&c.window)
@@ -391,7 +406,7 @@ func (r reader) ruleThird(s *State) *rule {
 	limit.Period.Zone = r.String("zone", 0, maxNameBytes)
 	limit.By = By(r.String("by", 0, maxByBytes))
 	limit.Shadow = r.flag("shadow")
-	flags := r.Uint("flags", 0, 3|bit(s.version >= Fourth)*(4|8)|bit(s.version >= Fifth)*(16|32|64))
+	flags := r.Uint("flags", 0, 3|bit(s.version >= Fourth)*(4|8)|bit(s.version >= Fifth)*(16|32|64|128))
 	limit.AfterAuth, limit.Fixed, limit.Meter = flags&1 != 0, flags&2 != 0, flags&4 != 0
 	limit.AdmittedOnly, limit.CountsRequests = flags&16 != 0, flags&32 != 0
 	limit.Max = r.number("max")
@@ -406,6 +421,9 @@ func (r reader) ruleThird(s *State) *rule {
 		limit.Except = wire.List(r.Reader, "excepted APIs", MaxExcept, func() string { return r.String("API", 1, maxNameBytes) })
 	}
 	one.seed = Seed(r.digest())
+	if flags&128 != 0 {
+		one.bulk = r.bulkLeases(s.terms.latest)
+	}
 	one.since = s.recordsSince(limit)
 	if flags&8 != 0 {
 		one.sharing = r.sharing(limit)
@@ -570,6 +588,7 @@ func (r reader) ended(s *State) {
 		last = one.id
 		one.domain, one.retired = domain, true
 		s.retired[one.id] = one
+		s.indexBulk(one)
 	}
 	var before *ended
 	for range r.Uint("number of ended windows", 0, maxCount) {

@@ -1,6 +1,7 @@
 package quota
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/tidwall/btree"
@@ -19,7 +20,8 @@ const (
 	// deploy raises its limit. It uses Third's encodings with more flags.
 	Fourth Version = 4
 	// Fifth is the version for feature level 7. Under a shared quota, it rejects requests only once every
-	// region has reported having no units left. It also adds Limit.AdmittedOnly, Limit.Except and Take.Singles.
+	// region has reported having no units left. It also adds Limit.AdmittedOnly, Limit.Except, Take.Singles and
+	// bulk leases.
 	Fifth Version = 5
 )
 
@@ -58,6 +60,9 @@ type State struct {
 	looks    *btree.BTreeG[endedLook]
 	closings *btree.BTreeG[ruleEnd]
 	retired  map[uint64]*rule
+	// bulk lists the IDs of the rules that may have bulk leases, in ascending order. It is derived from rules and
+	// retired.
+	bulk []uint64
 	// epoch counts snapshots. Data from an earlier epoch may be shared with a snapshot, so it is copied before
 	// it is changed.
 	epoch uint64
@@ -128,6 +133,7 @@ const (
 func (s *State) BeginBatches(p Params) {
 	s.params = p
 	s.entries++
+	s.expireBulk()
 	s.dropLeft()
 	s.removeEnded(sweptPerEntry)
 	s.closeEnded(sweptPerEntry)
@@ -254,6 +260,7 @@ func (s *State) Replace(from *State, own bool) {
 				continue
 			}
 			r.callers = s.restartAll(r, own)
+			s.restoreBulk(r, &from.terms, own)
 		}
 		s.add(key, d)
 		return true
@@ -294,6 +301,7 @@ func (s *State) restart(r *rule, c *counter, own bool) {
 	}
 	w.writeOff()
 	w.leases, w.formerWindowID, w.drained = nil, 0, 0
+	w.bulkRecalled = min(w.bulkRecalled, 1) // the backup's entry numbers mean nothing here
 	w.windowID = s.nextWindowID()
 	if own {
 		w.tally = tally{}
@@ -341,10 +349,13 @@ func (s *State) adopt(from *State, offset uint64) {
 	if from.version < Fourth || s.version < Fourth {
 		return
 	}
-	for id, r := range from.retired { // the order does not matter
+	for _, id := range slices.Sorted(maps.Keys(from.retired)) {
+		r := from.retired[id]
 		r.epoch, r.id = s.epoch, id+offset
 		r.since = s.recordsSince(&r.limit)
 		s.retired[r.id] = r
+		s.restoreBulk(r, &from.terms, false)
+		s.indexBulk(r)
 	}
 	from.ended.Scan(func(e *ended) bool {
 		own := *e

@@ -465,7 +465,7 @@ func (s *State) retiredRule(id uint64) *rule {
 // dropRetired forgets a retired rule once all its windows are recorded.
 func (s *State) dropRetired(id uint64) {
 	r := s.retired[id]
-	if r == nil || r.callers != nil && r.callers.count() > 0 {
+	if r == nil || r.callers != nil && r.callers.count() > 0 || r.hasBulkHolders() {
 		return
 	}
 	left := false
@@ -500,8 +500,8 @@ func (s *State) closeCaller(r *rule, d Digest) {
 	}
 }
 
-// HasUnrecorded reports whether a log entry at the given cluster time would record windows, or remove callers
-// whose windows have ended.
+// HasUnrecorded reports whether a log entry at the given cluster time would record windows, remove callers
+// whose windows have ended, or help to give up on a bulk lease.
 func (s *State) HasUnrecorded(at int64) bool {
 	if s.version < Fourth {
 		return false
@@ -514,7 +514,7 @@ func (s *State) HasUnrecorded(at int64) bool {
 			return true
 		}
 	}
-	return sweeps && swept.at <= at || closes && closing.at <= at || looks && look.at <= at
+	return sweeps && swept.at <= at || closes && closing.at <= at || looks && look.at <= at || s.hasExpiredBulk(at)
 }
 
 // Unrecorded reports whether an API or product has usage that is still waiting for its Record, in a window that

@@ -163,8 +163,8 @@ func begin(name quota.LimitName, ends int64) time.Time {
 	}
 }
 
-// Who returns a display name for the caller: Value if it is set, and otherwise "others", "all" or a prefix of
-// the digest.
+// Who returns a display name for the caller: Value if it is set, and otherwise "others", "all", "unknown" or a
+// prefix of the digest.
 func (r *Record) Who() string {
 	switch {
 	case r.Value != "":
@@ -173,6 +173,8 @@ func (r *Record) Who() string {
 		return "others"
 	case r.Caller == quota.Digest{}:
 		return "all"
+	case r.Caller == quota.UnknownCaller:
+		return "unknown"
 	}
 	return hex.EncodeToString(r.Caller[:8])
 }

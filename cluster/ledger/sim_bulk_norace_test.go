@@ -1,0 +1,74 @@
+//go:build !race
+
+package ledger
+
+// bulkMutation removes a safeguard of bulk leases. The search for a failing schedule starts at the seed showsAt.
+type bulkMutation struct {
+	showsAt uint64
+	sourceChange
+}
+
+const quotaBulk = "../../store/quota/bulk.go"
+
+var bulkMutations = map[string]bulkMutation{
+	"the log hands out what is set aside": {0, sourceChange{
+		quotaBulk, "return pool - min(pool, aside)", "return pool - min(0, aside)"}},
+	"an ordinary lease takes what is set aside": {1262, sourceChange{
+		"../../store/quota/lease.go", "min(want, share, c.free())", "min(want, share)"}},
+	"a recall needs no confirmation": {0, sourceChange{
+		quotaBulk, "if all > lost {", "if all > lost && false {"}},
+	"any report confirms a recall": {0, sourceChange{
+		quotaBulk, "l.seen = max(l.seen, rep.Seen)", "l.seen = s.entries"}},
+	"a lost lease is not written off": {38, sourceChange{
+		quotaBulk, "\tw.used += lost\n\tw.lost += lost\n", ""}},
+	"a lost lease is renewed": {243, sourceChange{
+		quotaBulk, " || r.bulk[at].lost || ", " || "}},
+	"a lease outlives its calendar window": {0, sourceChange{
+		quotaBulk, " || r.bulk[at].ends != r.ends {", " {"}},
+	"a lost lease costs later calendar windows": {2, sourceChange{
+		quotaBulk, "l.lost, l.spared, l.expires = true,", "l.ends, l.lost, l.spared, l.expires = 0, true,"}},
+	"a lost lease ignores windows that begin after it": {436, sourceChange{
+		quotaBulk, "l.expires + 2*r.limit.Seconds()*1000", "l.expires + r.limit.Seconds()*1000"}},
+	"a lost lease costs a caller twice": {436, sourceChange{
+		quotaBulk, "l.spared.Set(e.caller)", ""}},
+	"lost leases may exceed a hundredth of the limit": {0, sourceChange{
+		quotaBulk, "r.limit.Least()/bulkParts, uint64(0)", "r.limit.Least()/10, uint64(0)"}},
+	"a lost lease leaves no usage record": {3, sourceChange{
+		quotaBulk, "if r.since == math.MaxInt64 || l.id == 0 {", "if true {"}},
+	"a lease that is returned late stays lost in the records": {3, sourceChange{
+		quotaBulk, "if l == nil || l.lost {", "if false {"}},
+	"a late report counts in the next window": {156, sourceChange{
+		quotaBulk, "if use.Ends != 0 && use.Ends != c.window.ends {", "if false {"}},
+	"a report on an ended window is not billed": {16, sourceChange{
+		quotaBulk, "s.billEnded(r, use.Caller, use.Ends, served)", ""}},
+	"a restore forgets the leases in the backup": {350, sourceChange{
+		"../../store/quota/state.go", "s.restoreBulk(r, &from.terms, own)", "r.bulk = nil"}},
+	"the overflow counter opens while holders may admit": {801, sourceChange{
+		"../../store/quota/callers.go", "} else if r.hasBulkHolders() {", "} else if false {"}},
+	"a node ignores a recall": {0, sourceChange{
+		quotaBulk, " && w.bulkRecalled == 0 && w.rejectedCost", " && w.rejectedCost"}},
+	"a node ignores a rejection": {555, sourceChange{
+		quotaBulk, " && w.rejectedCost == 0 && ", " && "}},
+	"a node ignores the size of the pool": {269, sourceChange{
+		quotaBulk, "aside > 0 && w.pool() >= aside", "aside > 0"}},
+	"a share is free once its report is sent": {0, sourceChange{
+		"bulk.go", "if v.Applied >= s.sentIn {", "if true {"}},
+	"a node forgets a caller that its replica doesn't show yet": {615, sourceChange{
+		"bulk.go", "s.open > 0 || s.sent > 0 && applied < s.sentIn", "s.open > 0"}},
+	"a grant applies before the replica has it": {96, sourceChange{
+		"bulk.go", "if (*grants)[i].seq <= v.Applied {", "if true {"}},
+	"a node spends an expired lease": {413, sourceChange{
+		"bulk.go", "if !isBefore(at, g.deadline, g.drift) || rest == 0 {", "if rest == 0 {"}},
+	"a node spends after the window has ended": {115, sourceChange{
+		"bulk.go", "g.drift) || rest == 0 {", "g.drift) {"}},
+	"a node exceeds its budget": {16, sourceChange{
+		"bulk.go", " || !takeFrom(&r.bulk.left, int64(units)) {", " {"}},
+	"a node spends a lease that it has returned": {3, sourceChange{
+		"bulk.go", "\t\tb.grants.Store(nil)\n\t\tb.refused", "\t\tdefer b.left.Store(64)\n\t\tb.refused"}},
+	"a graceful stop keeps the lease": {7, sourceChange{
+		"bulk.go", "if c.closing || b.refused", "if b.refused"}},
+	"a rejected request stays in the usage record": {0, sourceChange{
+		"corrections.go", "l.voidBulk(item, units)", ""}},
+	"a move ignores what is set aside": {116, sourceChange{
+		"../../store/quota/admin.go", "c.window.leased() + aside", "c.window.leased() + 0*aside"}},
+}

@@ -1,0 +1,509 @@
+package quota
+
+import (
+	"math"
+	"slices"
+
+	"github.com/tidwall/btree"
+)
+
+// A bulk lease lets a node admit a few units for any caller of a rule, and report them afterward. Nothing is stored
+// per caller until then. Three rules keep the count exact:
+//   - The log sets aside the units of all bulk leases in every window, and hands out only the rest.
+//   - A node admits a caller only while its replica shows that the caller's pool covers all that is set aside. The
+//     units count against the lease until the replica has applied their report.
+//   - When the log needs the units that are set aside, it recalls them from that one window. A holder confirms by
+//     reporting everything with a replica that has seen the recall. A lost lease's units are written off.
+//
+// Bulk leases need Fifth.
+
+const (
+	// MaxBulkUnits is the most that a bulk lease covers per caller, and therefore the most that a caller can lose
+	// with it.
+	MaxBulkUnits = 4
+	// All bulk leases on a window together, lost ones included, cover at most one part in bulkParts of the smallest
+	// plan's limit.
+	bulkParts = 100
+	// maxBulkLeases bounds a rule's list of bulk leases, which every decision scans.
+	maxBulkLeases = 256
+	// bulkMillis is the usual duration of a bulk lease. It outlasts several reports, but requests near a limit can
+	// still wait for it after an election.
+	bulkMillis = 500
+)
+
+// UnknownCaller is the caller in the usage record of a lost bulk lease, which could have served anyone.
+var UnknownCaller = Digest{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
+
+// AllowsBulk reports whether the limit's kind and size allow bulk leases.
+func (c *Limit) AllowsBulk(p Params) bool {
+	return c.By != ByAll && !c.Shadow && !c.Fixed && len(c.Regions) == 0 && c.Least() >= bulkParts && !c.IsCommon(p)
+}
+
+// BulkReport reports what a node has admitted under a bulk lease. It can also ask for a lease, or renew or return one.
+type BulkReport struct {
+	Rule uint64
+	// Lease is the lease's ID, or 0 if the node has none. Budget is the lease's budget as of the latest grant.
+	Lease  int64
+	Budget uint32
+	Uses   []BulkUse
+	// Partial is set if more uses follow in the next batch. The fields below it are then ignored.
+	Partial bool
+	// Seen is State.Progress's count of entries for the node's replica, from before the uses were collected.
+	Seen uint64
+	// Want is the budget that the node asks for: the most units, across all callers, that it may admit between two
+	// reports. Zero returns the lease.
+	Want uint32
+}
+
+// BulkUse is what a node has admitted for one caller.
+type BulkUse struct {
+	Caller Digest
+	// Ends identifies the window by its end, as in BulkView.
+	Ends int64
+	// Units counts the admitted units. Unserved counts units of this report or an earlier one whose requests the
+	// gateway has rejected after all.
+	Units, Unserved uint32
+	// LimitValue has the same meaning as in Item.
+	LimitValue uint64
+}
+
+// BulkGrant is the response to a BulkReport. It is zero if no lease was granted or renewed. A node that still has a
+// lease must then return it.
+type BulkGrant struct {
+	Lease int64
+	// Each is the number of units per caller.
+	Each uint32
+	// LeaseMillis has the same meaning as in Grant.
+	LeaseMillis int64
+	// Ends is the end of the calendar window that the lease is for, or 0 if the limit has no calendar.
+	Ends int64
+}
+
+// bulkLease is a lease whose units apply to each caller of a rule.
+type bulkLease struct {
+	lease
+	id     int64
+	budget uint32 // see BulkReport.Want
+	ends   int64  // see BulkGrant.Ends
+	// seen is the latest entry that the holder's replica had applied before a complete report.
+	seen uint64
+	// expired is the entry at which the lease was found to have expired, or 0.
+	expired uint64
+	// lost is set once the log has stopped waiting for the holder. A lost lease is never renewed.
+	lost bool
+	// spared lists the callers whose later windows a lost lease doesn't cover, because an earlier one already has.
+	spared *btree.BTreeG[Digest]
+}
+
+func newSpared() *btree.BTreeG[Digest] {
+	return btree.NewBTreeGOptions(func(a, b Digest) bool { return a.compare(b) < 0 }, btree.Options{NoLocks: true})
+}
+
+func cloneBulk(leases []bulkLease) []bulkLease {
+	leases = slices.Clone(leases)
+	for i := range leases {
+		if l := &leases[i]; l.lost {
+			l.spared = l.spared.Copy()
+		}
+	}
+	return leases
+}
+
+// covers reports whether the holder may have admitted requests that belong to a caller's window with that end.
+//
+// Without a calendar, an unreported request may have been the first of a window. A lost lease therefore also covers
+// the caller's first window that starts within one window length of its expiry.
+func (l *bulkLease) covers(r *rule, caller Digest, ends int64) bool {
+	switch {
+	case l.ends != 0 && l.ends != ends:
+		return false
+	case !l.lost:
+		return true
+	}
+	_, spared := l.spared.Get(caller)
+	return !spared && ends <= l.coversUntil(r)
+}
+
+// coversUntil returns the latest end of a window that a lost lease can cover.
+func (l *bulkLease) coversUntil(r *rule) int64 {
+	if l.ends != 0 {
+		return l.ends
+	}
+	return l.expires + 2*r.limit.Seconds()*1000
+}
+
+// spare notes that a caller's window is over, so that no lost lease costs the caller twice.
+func (s *State) spare(r *rule, e callerEnd) {
+	for i := range r.bulk {
+		if l := &r.bulk[i]; l.lost && e.at >= l.expires && (l.ends == 0 || e.at > s.now) && l.covers(r, e.caller, e.at) {
+			l.spared.Set(e.caller)
+		}
+	}
+}
+
+// aside returns the units of the window that holders of bulk leases may have spent without reporting them, and how
+// many of those belong to lost leases.
+func (c *counter) aside() (all, lost uint64) {
+	w := &c.window
+	if w.bulkClosed {
+		return 0, 0
+	}
+	for i := range c.rule.bulk {
+		if l := &c.rule.bulk[i]; (w.bulkRecalled == 0 || l.seen < w.bulkRecalled) && l.covers(c.rule, c.caller, w.ends) {
+			all += l.units
+			lost += l.units * bit(l.lost)
+		}
+	}
+	return all, lost
+}
+
+// free returns the part of the pool that the log may hand out.
+func (c *counter) free() uint64 {
+	pool := c.window.pool()
+	if len(c.rule.bulk) == 0 {
+		return pool
+	}
+	aside, _ := c.aside()
+	return pool - min(pool, aside)
+}
+
+// unopened returns a counter with the window that a request would open now, which bulk leases already cover.
+func (r *rule) unopened(caller Digest, now int64) *counter {
+	ends := r.nextEnd(now)
+	return &counter{rule: r, caller: caller, window: window{start: ends - r.limit.Seconds()*1000, ends: ends}}
+}
+
+// addLostBulk shows the units that the counter's window will write off when it needs them.
+func (r *Reading) addLostBulk(c *counter) {
+	_, lost := c.aside()
+	lost = min(lost, r.Pool)
+	r.Used, r.Lost, r.Pool = r.Used+lost, r.Lost+lost, r.Pool-lost
+}
+
+// recallBulk stops the holders of bulk leases from spending the window's units. Once all of them have confirmed or
+// are lost, it releases what was set aside and returns true.
+func (c *counter) recallBulk(s *State) bool {
+	w := &c.window
+	if w.bulkRecalled == 0 {
+		w.bulkRecalled = s.entries
+	}
+	all, lost := c.aside()
+	if all > lost {
+		return false
+	}
+	lost = min(lost, w.pool()+w.leased())
+	w.used += lost
+	w.lost += lost
+	w.bulkClosed = true
+	return true
+}
+
+// isCrowded reports whether a rule is too close to Limit.MaxCallers for bulk leases, whose callers all need their own
+// counters.
+func (r *rule) isCrowded(now int64) bool {
+	most := int(r.limit.MaxCallers)
+	return r.callers.count() >= most-most/10 || r.callers.shared != nil && r.callers.shared.running(now)
+}
+
+// hasBulkHolders reports whether the log is still waiting for reports on any of the rule's bulk leases.
+func (r *rule) hasBulkHolders() bool {
+	return slices.ContainsFunc(r.bulk, func(l bulkLease) bool { return !l.lost })
+}
+
+// HasBulkHolders reports whether any node holds a bulk lease.
+func (s *State) HasBulkHolders() bool {
+	return slices.ContainsFunc(s.bulk, func(id uint64) bool {
+		r := s.ruleOf(id)
+		return r != nil && r.hasBulkHolders()
+	})
+}
+
+// BulkView is what the holder of a bulk lease needs to know about a caller.
+type BulkView struct {
+	// Applied is the sequence number of the holder's latest batch that the state includes.
+	Applied uint64
+	// Open is set if holders may admit the caller's requests. The other fields are valid only then.
+	Open bool
+	// Ends is the end of the caller's window in cluster time. It is 0 if the limit has no calendar and the caller has
+	// no window, in which case the report opens one.
+	Ends int64
+	// Max is the window's limit, and Left is the part of the pool that no other holder can spend.
+	Max, Left uint64
+}
+
+// Progress returns the number of entries with batches that the state includes, and the sequence number of the latest
+// batch from one incarnation of a node.
+func (s *State) Progress(node string, incarnation uint64) (entries, seq uint64) {
+	if ses := s.sessions[node]; ses != nil && ses.incarnation == incarnation {
+		seq = ses.seq
+	}
+	return s.entries, seq
+}
+
+// ViewBulk returns a caller's state for the holder of a bulk lease. It doesn't change the state, so calls may run
+// concurrently with each other.
+func (s *State) ViewBulk(node string, incarnation uint64, item Item) (v BulkView) {
+	_, v.Applied = s.Progress(node, incarnation)
+	r := s.rules[item.ID.Rule]
+	if r == nil || r.callers == nil {
+		return v
+	}
+	var c counter
+	if b, ok := r.callers.busy.Get(busyCaller{caller: item.ID.Caller}); ok {
+		c = *b.counter
+	} else if rec, ok := r.callers.resting.Get(record{caller: item.ID.Caller}); ok {
+		c = rec.counter(r)
+	}
+	c.rule, c.caller = r, item.ID.Caller
+	w := &c.window
+	if c.running(s.now) {
+		v.Ends = w.ends
+	} else {
+		v.Ends, *w = r.ends, window{ends: r.nextEnd(s.now), limitValue: item.LimitValue}
+	}
+	if len(r.limit.Plans) == 0 { // the window adopts a deployed value only when it is next used
+		w.limitValue = r.limit.Max
+	}
+	aside, _ := c.aside()
+	v.Open = c.next == nil && w.ends != 0 && w.bulkRecalled == 0 && w.rejectedCost == 0 && aside > 0 && w.pool() >= aside
+	v.Max, v.Left = w.whole(), c.free()
+	return v
+}
+
+// applyBulk counts a report's uses, and takes note of what the holder has confirmed or returned.
+func (s *State) applyBulk(h holder, rep *BulkReport) {
+	r := s.mutableRule(rep.Rule)
+	if r == nil || r.callers == nil {
+		return
+	}
+	at := r.findBulk(rep.Lease)
+	var l *bulkLease
+	if at >= 0 {
+		l = &r.bulk[at]
+	}
+	for _, use := range rep.Uses {
+		s.countUse(r, l, use)
+	}
+	switch {
+	case rep.Partial || rep.Lease == 0:
+	case rep.Want == 0:
+		if l == nil || l.lost {
+			s.settleEnded(r, UnknownCaller, rep.Lease, by{h, entry{units: uint64(rep.Budget)}})
+		}
+		if l != nil {
+			r.bulk = slices.Delete(r.bulk, at, at+1)
+		}
+	case l != nil:
+		l.seen = max(l.seen, rep.Seen)
+	}
+}
+
+// mutableRule returns the rule with that ID, even if it is retired, or nil.
+func (s *State) mutableRule(id uint64) *rule {
+	if r := s.rule(id); r != nil {
+		return r
+	}
+	return s.retiredRule(id)
+}
+
+// findBulk returns the position of a bulk lease, or -1.
+func (r *rule) findBulk(id int64) int {
+	return slices.IndexFunc(r.bulk, func(l bulkLease) bool { return id != 0 && l.id == id })
+}
+
+// countUse adds a use to the window in which it was admitted. The lease l is nil if the rule no longer has it.
+func (s *State) countUse(r *rule, l *bulkLease, use BulkUse) {
+	served := int64(use.Units) - int64(use.Unserved)
+	s.spares.free()
+	c := s.windowOf(r, l, use)
+	if c == nil {
+		s.billEnded(r, use.Caller, use.Ends, served)
+		return
+	}
+	w := &c.window
+	if l != nil && l.covers(r, use.Caller, w.ends) { // otherwise an earlier window has paid for the units
+		w.used += uint64(use.Units)
+	}
+	if w.first != 0 {
+		w.served += served
+	}
+	if aside, _ := c.aside(); w.pool() < aside { // holders stop here anyway, so collect their confirmations early
+		c.recallBulk(s)
+	}
+	s.alert(c)
+	s.keep(c)
+}
+
+// windowOf returns the counter whose open window a use belongs to, after opening that window if necessary. It returns
+// nil if the window is over.
+func (s *State) windowOf(r *rule, l *bulkLease, use BulkUse) *counter {
+	if r.retired {
+		return nil
+	}
+	c := s.get(r, use.Caller)
+	if c != nil && c.running(s.now) {
+		if use.Ends != 0 && use.Ends != c.window.ends {
+			return nil
+		}
+		c.openFor(s, max(use.LimitValue, 1)) // a use without a plan must not raise the window to the default
+		return c
+	}
+	ends, overflow := r.nextEnd(s.now), r.callers.shared
+	if l == nil || use.Units == 0 || use.Ends != r.ends || ends == 0 || !l.covers(r, use.Caller, ends) || overflow != nil && overflow.running(s.now) {
+		return nil
+	}
+	if c != nil {
+		s.remove(r, callerEnd{c.indexed, use.Caller})
+	}
+	s.removeEnded(sweptPerCaller)
+	c = s.spares.next()
+	*c = counter{epoch: r.epoch, rule: r, caller: use.Caller}
+	c.openFor(s, use.LimitValue)
+	return c
+}
+
+// billEnded adds served units to the usage of a caller's window that is over. The window may never have been opened,
+// and its end is 0 if that is unknown too.
+func (s *State) billEnded(r *rule, caller Digest, ends, served int64) {
+	if r.since == math.MaxInt64 || served == 0 {
+		return
+	}
+	if r.retired {
+		s.closeCaller(r, caller)
+	}
+	if c := s.get(r, caller); c != nil && c.window.ends == ends && c.window.first != 0 {
+		c.window.served += served
+		s.keep(c)
+		return
+	}
+	window := int64(0)
+	s.ended.Ascend(&ended{rule: r.id, caller: caller}, func(e *ended) bool {
+		own := e.rule == r.id && e.caller == caller
+		if own && e.ends == ends {
+			window = e.windowID
+		}
+		return own
+	})
+	if ends == 0 {
+		ends = s.now
+	}
+	switch {
+	case window != 0:
+		s.settleEnded(r, caller, window, by{entry: entry{served: served}})
+	case served < 0 || s.now >= ends+recordWithin:
+		s.addRecord(r, Record{Caller: caller, Window: s.nextWindowID(), Ends: s.now, Units: served, Late: true})
+	default:
+		s.closeTally(r, caller, s.nextWindowID(), ends, tally{served: served})
+	}
+}
+
+// closeTally queues a record for units that belong to no window in the state.
+func (s *State) closeTally(r *rule, caller Digest, id, ends int64, t tally) {
+	t.first = id
+	s.close(r, &counter{caller: caller}, &window{windowID: id, ends: ends, tally: t})
+}
+
+// grantBulk grants or renews the bulk lease that a report asks for.
+func (s *State) grantBulk(h holder, rep *BulkReport) BulkGrant {
+	r := s.rule(rep.Rule)
+	if r == nil || rep.Partial || rep.Want == 0 || !r.limit.AllowsBulk(s.params) || r.isCrowded(s.now) || r.nextEnd(s.now) == 0 {
+		return BulkGrant{}
+	}
+	members := uint64(max(s.members, 1))
+	if r.limit.Least()/(2*members) < uint64(s.params.MinLease) { // the limit is too small for any lease
+		return BulkGrant{}
+	}
+	most, taken, lost := r.limit.Least()/bulkParts, uint64(0), uint64(0)
+	for i := range r.bulk {
+		if l := &r.bulk[i]; l.ends == r.ends {
+			taken += l.units
+			lost += l.units * bit(l.lost)
+		}
+	}
+	at := r.findBulk(rep.Lease)
+	if rep.Lease == 0 && taken < most && len(r.bulk) < maxBulkLeases {
+		units := min(max((most-lost)/members, 1), most-taken, MaxBulkUnits)
+		at, taken = len(r.bulk), taken+units
+		r.bulk = append(r.bulk, bulkLease{
+			lease: lease{holder: h, units: units, term: s.terms.latest}, id: s.nextWindowID(), ends: r.ends, seen: s.entries,
+		})
+		s.indexBulk(r)
+	}
+	if at < 0 || taken > most || r.bulk[at].lost || r.bulk[at].ends != r.ends {
+		return BulkGrant{}
+	}
+	short := int64(s.params.LeaseMillis)
+	l, length := &r.bulk[at], min(max(min(short*5/2, bulkMillis), short), r.limit.Seconds()*1000/10)
+	l.renew(s, length)
+	l.budget, l.expired = rep.Want, 0
+	return BulkGrant{Lease: l.id, Each: uint32(l.units), LeaseMillis: length, Ends: l.ends}
+}
+
+// indexBulk adds a rule to State.bulk if it has bulk leases.
+func (s *State) indexBulk(r *rule) {
+	if i, ok := slices.BinarySearch(s.bulk, r.id); !ok && len(r.bulk) > 0 {
+		s.bulk = slices.Insert(s.bulk, i, r.id)
+	}
+}
+
+// expireBulk stops waiting for silent holders, and drops the lost leases that no longer cover any window. As with
+// draining, time alone is not enough, because no holder can report while the log is stalled.
+func (s *State) expireBulk() {
+	s.bulk = slices.DeleteFunc(s.bulk, func(id uint64) bool {
+		r := s.mutableRule(id)
+		if r == nil {
+			return true
+		}
+		for i := range r.bulk {
+			switch l := &r.bulk[i]; {
+			case l.lost:
+			case s.now < l.waitedUntil(&s.terms):
+				l.expired = 0
+			case l.expired == 0:
+				l.expired = s.entries
+			case s.entries >= l.expired+drainEntries:
+				s.loseBulk(r, l)
+			}
+		}
+		r.bulk = slices.DeleteFunc(r.bulk, func(l bulkLease) bool { return l.lost && s.now >= l.coversUntil(r) })
+		return len(r.bulk) == 0
+	})
+}
+
+// loseBulk marks a lease as lost. Unless the holder comes back to return it, its budget is recorded as lost units.
+func (s *State) loseBulk(r *rule, l *bulkLease) {
+	l.lost, l.spared, l.expires = true, newSpared(), l.waitedUntil(&s.terms)
+	if r.since == math.MaxInt64 || l.id == 0 {
+		return
+	}
+	ends := l.ends
+	if ends == 0 {
+		ends = l.expires + r.limit.Seconds()*1000
+	}
+	s.closeTally(r, UnknownCaller, l.id, ends, tally{holdings: []holding{{holder: l.holder, units: uint64(l.budget)}}})
+}
+
+// hasExpiredBulk reports whether more entries would let the log give up on the holder of a bulk lease.
+func (s *State) hasExpiredBulk(at int64) bool {
+	return slices.ContainsFunc(s.bulk, func(id uint64) bool {
+		r := s.ruleOf(id)
+		return r != nil && slices.ContainsFunc(r.bulk, func(l bulkLease) bool { return !l.lost && l.waitedUntil(&s.terms) <= at })
+	})
+}
+
+// restoreBulk turns the bulk leases in a backup into lost ones, because their holders may have spent them. The terms
+// are the backup's, and own has the same meaning as in Replace.
+func (s *State) restoreBulk(r *rule, of *terms, own bool) {
+	for i := range r.bulk {
+		l := &r.bulk[i]
+		if !l.lost {
+			if l.expires, l.term = l.waitedUntil(of), s.terms.latest; own { // the holder has accounted for its units
+				l.id = 0
+			} else {
+				l.id = s.nextWindowID()
+			}
+			s.loseBulk(r, l)
+		}
+		l.id, l.seen = 0, 0
+	}
+}
