@@ -77,7 +77,7 @@ func (n *Node) makeProxy() (func(context.Context) error, error) {
 		cfg.ClientTLS = n.secrets.clients.Load
 	}
 	cfg.KeysDir, cfg.KeysAllowed = filepath.Join(n.cfg.DataDir, "keys"), n.checkTarget
-	cfg.AccessLog, cfg.Stats = n.accessLog, n.calls
+	cfg.AccessLog, cfg.Stats, cfg.Usage = n.accessLog, n.calls, &customerUsage{n: n}
 	if n.tracer != nil { // avoid storing a typed nil in the interface
 		cfg.Tracer = n.tracer
 	}

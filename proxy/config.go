@@ -29,6 +29,8 @@ type Quota = plugin.Quota
 type Config struct {
 	// Quota decides whether requests are within their quotas.
 	Quota Quota
+	// Usage reads a customer's own usage. If nil, the usagePath setting is ignored.
+	Usage plugin.Usage
 	// Places allocates concurrency slots. If nil, APIs with concurrency limits are not served.
 	Places plugin.Slots
 	// Keys looks up consumers by API key. If nil, every key is unknown.

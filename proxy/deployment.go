@@ -116,6 +116,9 @@ func (p *Proxy) Publish(all []Deployment) error {
 // the API's previous deployment, if any.
 func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) (d *domain, err error) {
 	from := dep.Domain
+	if p.cfg.Usage != nil {
+		from = plugin.WithUsagePaths(from, products)
+	}
 	if from.Plugins.HTTPProxy == nil {
 		return nil, errors.New("no HTTP_PROXY: the backend is missing")
 	}
@@ -140,7 +143,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 		}
 	}()
 	d.plugins, err = plugin.NewDomain(&plugin.Env{
-		Quota: p.cfg.Quota, Tokens: p.tokens, Admitted: d.metrics.admitted,
+		Quota: p.cfg.Quota, Usage: p.cfg.Usage, Tokens: p.tokens, Admitted: d.metrics.admitted,
 		Shadowed: d.metrics.shadowed, Unsettled: d.metrics.unsettled, OverReserve: d.metrics.overReserve, OverQuota: d.metrics.overQuota,
 		Slots: p.cfg.Places, Running: &d.metrics.running, Keys: p.cfg.Keys, Products: products,
 		Servers: func(from *config.HTTPProxy) (*upstream.Group, error) { return called.group(from, before) }, Upstream: &d.metrics.upstream,

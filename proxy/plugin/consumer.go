@@ -39,12 +39,14 @@ type Product struct {
 	LimitsRequests, RequestsWait bool
 	// QuotaClaims lists the token claims that the quotas use.
 	QuotaClaims []string
+	// UsagePath is where the consumers can read their usage, if anywhere.
+	UsagePath string
 }
 
 // ProductOf extracts a Product from its definition and the result of its AllLimits, as it applies to one API.
 func ProductOf(d *config.Domain, limits []quota.Limit, api string) Product {
 	of := d.Product
-	p := Product{Key: d.Key, Issuer: of.Issuer, Claim: of.Claim, PassLabels: of.PassLabels, QuotaClaims: quotaClaims(limits)}
+	p := Product{Key: d.Key, Issuer: of.Issuer, Claim: of.Claim, PassLabels: of.PassLabels, QuotaClaims: quotaClaims(limits), UsagePath: d.UsagePath}
 	for _, c := range limits {
 		if c.InFlight {
 			p.LimitsRequests, p.RequestsWait = true, p.RequestsWait || c.Wait > 0
@@ -58,7 +60,7 @@ func ProductOf(d *config.Domain, limits []quota.Limit, api string) Product {
 // Equal reports whether all fields of two products are equal.
 func (p Product) Equal(o Product) bool {
 	return p.Key == o.Key && p.Issuer == o.Issuer && p.Claim == o.Claim && p.Counts == o.Counts && p.Rejects == o.Rejects &&
-		p.LimitsRequests == o.LimitsRequests && p.RequestsWait == o.RequestsWait &&
+		p.LimitsRequests == o.LimitsRequests && p.RequestsWait == o.RequestsWait && p.UsagePath == o.UsagePath &&
 		slices.Equal(p.PassLabels, o.PassLabels) && slices.Equal(p.QuotaClaims, o.QuotaClaims)
 }
 

@@ -15,7 +15,10 @@ type mock struct {
 	body    []byte
 }
 
-func buildMock(_ *Env, _ *config.Domain, e *config.Endpoint) (Step, error) {
+func buildMock(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
+	if e.ShowsUsage {
+		return newUsagePath(env, d, e), nil
+	}
 	m := e.Plugins.Mock
 	if m == nil {
 		return nil, nil

@@ -49,6 +49,8 @@ func (c *Exchange) keyOf(s Step, slot int) string {
 		if s.permit {
 			return "allowIps"
 		}
+	case *usagePath:
+		return "usagePath"
 	case *headers:
 		if len(s.names)+len(s.requestEdits) == 0 {
 			return "responseHeaders"

@@ -58,7 +58,7 @@ type usageQuota struct {
 // buildUsageQuota returns the builder for one stage. It builds no step if no limit can apply at that stage.
 func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpoint) (Step, error) {
 	return func(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
-		if e.Free {
+		if e.Free || e.ShowsUsage && stage == quota.AfterAuth {
 			return nil, nil
 		}
 		mine := config.Domain{Plugins: d.Plugins, Endpoints: []config.Endpoint{*e}}
@@ -103,6 +103,9 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpo
 			q.request.Units = uint32(cost.Units)
 			q.settles = cost.SettleHeader != "" || cost.SettleFrom != nil
 			q.byBody = cost.ReadsBody()
+		}
+		if e.ShowsUsage { // the request skips the later stage without being counted for it
+			q.request.OnlyStage, later = false, false
 		}
 		q.request.Reserve, q.request.Provisional = q.settles || later, later
 		return q, nil

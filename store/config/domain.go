@@ -32,6 +32,8 @@ type Domain struct {
 	// VerbatimPath sends the backend the rest of the path exactly as the client sent it. Otherwise, an empty
 	// rest becomes a slash.
 	VerbatimPath bool `json:",omitempty"`
+	// UsagePath, if set, is the path at which customers can read their own usage.
+	UsagePath string `json:",omitempty"`
 	// Plugins apply to every endpoint.
 	Plugins DomainPlugins
 	// Endpoints is sorted by pattern, then method.
@@ -63,6 +65,8 @@ type Endpoint struct {
 	// Free exempts the endpoint from the quotas of its API and of products, though not from concurrency limits.
 	// A free endpoint has no quota itself.
 	Free bool `json:",omitempty"`
+	// ShowsUsage marks the endpoint that the proxy adds for a UsagePath. Readers never set it.
+	ShowsUsage bool `json:",omitempty"`
 	// RateLimitHeaders, if set, turns the RateLimit headers on or off for all limits that apply, including
 	// those of products. Otherwise UsageQuota.Headers decides.
 	RateLimitHeaders *bool `json:",omitempty"`

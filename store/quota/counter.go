@@ -367,7 +367,7 @@ func (c *counter) read(s *State, now int64) Reading {
 			}
 		}
 		r.Reserved, r.Window, r.WindowEnds, r.WindowMax = w.reserved(s), w.windowID, w.ends, w.whole()
-		r.Here = w.max()
+		r.Here, r.Adjusted = w.max(), w.adjust
 		for _, m := range w.moves {
 			r.Moves = append(r.Moves, RegionMove{m.region, -m.units})
 		}

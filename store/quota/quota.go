@@ -157,6 +157,8 @@ type Reading struct {
 	WindowMax uint64
 	Here      uint64
 	Moves     []RegionMove
+	// Adjusted is the part of WindowMax that administrators have added.
+	Adjusted int64
 	// Phase is meaningless unless a window is open.
 	Phase Phase
 	// Window is the current window's ID, or zero.

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"maps"
 	"net/http"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
@@ -33,6 +35,7 @@ func (p *parser) api(n *node) {
 		d.Plugins.Maintenance = &config.Maintenance{IsUse: !m.get("enabled").isFalse(), Response: p.response(m, http.StatusServiceUnavailable)}
 	}
 	p.routes(n)
+	p.usagePath(n)
 	if !reader.UsesTLS(d) {
 		for _, key := range []string{"caCertificate", "clientCertificate"} {
 			if v := n.get("backend").get(key); v != nil {
@@ -74,6 +77,29 @@ func (p *parser) urls(n *node) {
 	}
 	if d.PublicURLs = reader.DistinctURLs(d.PublicURLs); len(d.PublicURLs) > config.MaxPublicURLs {
 		p.Fail(n.Value, "has %d URLs besides /%s, but at most %d are allowed", len(d.PublicURLs), d.Key, config.MaxPublicURLs)
+	}
+}
+
+// usagePathPattern matches a path without wildcards, escapes or dot segments.
+const usagePathPattern = `(/\.?[A-Za-z0-9_~-][A-Za-z0-9._~-]*)+`
+
+var usagePathSyntax = regexp.MustCompile(`^` + usagePathPattern + `$`)
+
+// usagePath reads the key of that name for an API or product.
+func (p *parser) usagePath(of *node) {
+	n, d := of.get("usagePath"), p.domain
+	if n == nil {
+		return
+	}
+	switch d.UsagePath = n.text; {
+	case !usagePathSyntax.MatchString(n.text) || len(n.text) > config.MaxPatternBytes:
+		p.Fail(n.Value, "must be a path such as /usage, without wildcards or a trailing slash")
+	case d.Product == nil && d.Plugins.APIKey == nil && d.Plugins.JWT == nil:
+		p.conflict(n.Value, "needs to know who is asking; define auth.apiKey or auth.jwt")
+	case slices.ContainsFunc(d.Endpoints, func(e config.Endpoint) bool {
+		return e.Pattern == n.text && (e.Method == http.MethodGet || e.Method == config.AnyMethod)
+	}):
+		p.Warn(n.Value, "takes the GET requests of the route or operation with the same path")
 	}
 }
 

@@ -32,6 +32,7 @@ var api = &Type{Kind: Object, Name: "API", Want: "a map with at least a backend"
 	{Name: "openapi", Type: &Type{Kind: Spec, Want: "a file name or an OpenAPI document"},
 		Help: "Serve only the operations of this OpenAPI document. A file name is relative to this file. Without a document, every path and method passes."},
 	{Name: "auth", Type: auth, Default: "`none`", Help: "How clients authenticate."},
+	{Name: "usagePath", Type: usagePath, Help: "Where customers can `GET` their own limits and usage. Needs `auth.apiKey` or `auth.jwt`."},
 	{Name: "httpsOnly", Type: boolean, Default: "`false`", Help: "Reject plain HTTP with error 40301, whatever `--require-https` says."},
 	{Name: "allowIps", Type: addresses, Help: "Admit only these clients."},
 	{Name: "denyIps", Type: addresses, Help: "Reject these clients. Can't be combined with `allowIps`."},
@@ -77,6 +78,7 @@ var product = &Type{Kind: Object, Name: "product", Want: "a map with at least ap
 		{Name: "issuer", Type: text, Required: true, Help: "The `iss` claim of the tokens."},
 		{Name: "claim", Type: claim, Required: true, Help: "The claim that identifies the consumer, such as `client_id`."},
 	}}, Help: "Identify consumers by a verified JWT as well as by API key."},
+	{Name: "usagePath", Type: usagePath, Help: "Where the product's consumers can `GET` their own limits and usage, at each of its APIs."},
 	{Name: "passLabels", Type: list(&Type{Want: "a label name"}, 0, config.MaxLabels), Help: "Consumer labels to send to backends as headers."},
 	{Name: "failOpen", Type: &Type{Kind: Boolean, Want: "false", Words: []string{failConcurrency}}, Default: "`false`",
 		Help: "Ignore the product's concurrency limits while the cluster can't decide. Its `limits` never fail open."},
@@ -104,6 +106,7 @@ var (
 	webURL    = &Type{Want: "a URL such as http://10.0.0.5:8080", Pattern: `[Hh][Tt][Tt][Pp][Ss]?://.*`}
 	pemText   = &Type{Want: "certificates in PEM"}
 	headers   = &Type{Kind: Map, Elem: text, Max: reader.MaxHeaders, Want: "a map from header names to values"}
+	usagePath = &Type{Want: "a path such as /usage", Pattern: usagePathPattern}
 	apiNames  = list(&Type{Want: "an API name or a pattern such as orders-*"}, 1, config.MaxProductAPIs)
 	addresses = list(&Type{Want: "an IP address or subnet"}, 1, config.MaxIPs)
 	body      = &Type{Kind: Data, Want: "a string, map or list"}
@@ -399,8 +402,8 @@ const chargeHeader = "header:"
 
 // reservedKeys lists the keys that later releases will add, by Type.Name.
 var reservedKeys = map[string][]string{
-	"API":     {"keyLifetime", "usagePath", "prepaid"},
-	"product": {"keyLifetime", "usagePath", "prepaid"},
+	"API":     {"keyLifetime", "prepaid"},
+	"product": {"keyLifetime", "prepaid"},
 	"plan":    {"keyLifetime"},
 	"route":   {"mcp"},
 	"limit":   {"burst", "then"}, "planLimit": {"burst"},

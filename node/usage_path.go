@@ -1,0 +1,134 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/usage"
+)
+
+const (
+	// usageMaxAge is how old the counts at a usagePath may be. However many customers poll, a node asks the cluster
+	// only once in that time for each API or product.
+	usageMaxAge = 900 * time.Millisecond
+	// historyShare is the inverse of the share of its time that a node may spend on rereading one limit's records.
+	historyShare = 20
+	// usageKept is how long a node keeps what no customer has asked for.
+	usageKept = 10 * time.Minute
+)
+
+var errUsageSlow = errors.New("the usage could not be read in time")
+
+// customerUsage implements plugin.Usage.
+type customerUsage struct {
+	n *Node
+	// synced holds, per API or product, the cluster time at which this replica had all nodes' reports.
+	synced    shared[string, int64]
+	histories shared[historyKey, versionedHistory]
+}
+
+type historyKey struct {
+	owner string
+	limit quota.LimitName
+}
+
+type versionedHistory struct {
+	*usage.History
+	version int64
+}
+
+// Current implements plugin.Usage.
+func (u *customerUsage) Current(owner string, caller func(quota.By) []byte) (int64, []quota.Reading, error) {
+	now, err := u.synced.get(owner, u.n.cfg.QuotaWait, func(last *result[int64]) bool { return time.Since(last.began) < usageMaxAge }, func() (int64, error) {
+		ctx, cancel := context.WithTimeout(context.Background(), refreshTimeout)
+		defer cancel()
+		u.n.cluster.Settle(ctx, owner)
+		return u.n.cluster.Refresh(ctx)
+	})
+	if err != nil {
+		return 0, nil, err
+	}
+	return now, u.n.store.CallerReadings(owner, now, caller), nil
+}
+
+// History implements plugin.Usage.
+func (u *customerUsage) History(owner string, limit quota.LimitName, caller []byte) ([]usage.Total, error) {
+	files := u.n.store.Usage()
+	version := files.Version()
+	isFresh := func(last *result[versionedHistory]) bool {
+		return last.err == nil && last.value.version == version || time.Since(last.began) < max(usageMaxAge, historyShare*last.took)
+	}
+	h, err := u.histories.get(historyKey{owner, limit}, u.n.cfg.QuotaWait, isFresh, func() (versionedHistory, error) {
+		h, err := files.History(owner, limit, u.n.cfg.Clock())
+		return versionedHistory{h, version}, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return h.Of(caller), nil
+}
+
+// shared lets concurrent requests share one result per key.
+type shared[K comparable, V any] struct {
+	mu      sync.Mutex
+	results map[K]*result[V]
+	swept   time.Time
+}
+
+// result is the outcome of one load. Apart from asked, which shared.mu protects, it may be read once done is closed.
+type result[V any] struct {
+	done         chan struct{}
+	value        V
+	err          error
+	began, asked time.Time
+	took         time.Duration
+}
+
+// get returns the key's latest result if that is fresh, even if it is an error. Otherwise it calls load, unless another
+// request is already doing so, for which it waits up to the timeout.
+func (s *shared[K, V]) get(key K, timeout time.Duration, isFresh func(*result[V]) bool, load func() (V, error)) (V, error) {
+	r, mine := s.claim(key, isFresh)
+	if mine {
+		defer close(r.done)
+		r.value, r.err = load()
+		r.took = time.Since(r.began)
+		return r.value, r.err
+	}
+	select {
+	case <-r.done:
+		return r.value, r.err
+	case <-time.After(timeout):
+		return *new(V), errUsageSlow
+	}
+}
+
+// claim returns the result to use, and whether the caller has to load it.
+func (s *shared[K, V]) claim(key K, isFresh func(*result[V]) bool) (r *result[V], mine bool) {
+	now := time.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.results == nil {
+		s.results = map[K]*result[V]{}
+	}
+	if now.Sub(s.swept) > usageKept {
+		s.swept = now
+		maps.DeleteFunc(s.results, func(_ K, r *result[V]) bool { return now.Sub(r.asked) > usageKept })
+	}
+	if r = s.results[key]; r != nil {
+		select {
+		case <-r.done:
+			mine = !isFresh(r)
+		default:
+		}
+	}
+	if mine = mine || r == nil; mine {
+		r = &result[V]{done: make(chan struct{}), began: now}
+		s.results[key] = r
+	}
+	r.asked = now
+	return r, mine
+}

@@ -1,0 +1,131 @@
+package node_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/tollgate/tollgate/node/nodetest"
+)
+
+type ownUsage struct {
+	Consumer, Plan string
+	Limits         []struct {
+		API, Route, Per      string
+		Max, Used, Remaining int
+		ResetsAt             time.Time
+	}
+	History []struct {
+		From, To time.Time
+		Units    int
+	}
+}
+
+func TestUsagePath(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	n := c.Nodes[0]
+	deploy := func(t *testing.T, file string) { api(t, n, "POST", "/v1/domains?deploy=true", file).is(t, 200) }
+	read := func(t *testing.T, n *nodetest.Node, path, key string) (u ownUsage) {
+		t.Helper()
+		r := with(t, n, path, "X-Api-Key", key)
+		if err := json.Unmarshal([]byte(r.body), &u); err != nil || r.status != 200 || r.header.Get("Cache-Control") != "no-store" {
+			t.Fatalf("got %v with %v", r, r.header)
+		}
+		return u
+	}
+	send := func(t *testing.T, path, key string, requests int) {
+		var wg sync.WaitGroup
+		for client := range 12 {
+			wg.Go(func() {
+				for i := client; i < requests; i += 12 {
+					if r, err := tryWith(c.Nodes[i%3], path, "X-Api-Key", key); err != nil || r.status != 200 {
+						t.Errorf("got %v, %v", r, err)
+					}
+				}
+			})
+		}
+		wg.Wait()
+	}
+
+	t.Run("leased units", func(t *testing.T) {
+		deploy(t, nativeAPI("a", `,"auth":"apiKey","usagePath":"/usage","cors":"https://app.example",
+			"limits":["50000/month by consumer","90000/day","80000/h by ip",{"max":1,"per":"h","by":"consumer","shadow":true}],
+			"plans":{"team":{"limits":"60000/month"}}`))
+		key, other := newKey(t, n, "a", "acme"), newKey(t, n, "a", "other")
+		send(t, "/a/x", key, 1234)
+		for _, n := range c.Nodes { // the first read of each node collects all reports
+			u := read(t, n, "/a/usage", key)
+			if l := u.Limits; u.Consumer != "acme" || len(l) != 1 || l[0].Max != 50000 || l[0].Per != "month" || l[0].Used != 1234 || l[0].Remaining != 48766 {
+				t.Errorf("%s says %+v", n.ID, u)
+			}
+		}
+		api(t, n, "PUT", "/v1/domains/a/consumers/other", `{"plan":"team"}`).is(t, 200)
+		if u := read(t, n, "/a/usage", other); u.Plan != "team" || u.Limits[0].Used != 0 || u.Limits[0].Max != 60000 || u.Limits[0].ResetsAt.Day() != 1 {
+			t.Errorf("a customer without requests sees %+v", u)
+		}
+		if r := with(t, n, "/a/usage", "Origin", "https://app.example"); r.status != 401 || r.header.Get("Access-Control-Allow-Origin") == "" {
+			t.Errorf("without a key: %v with %v", r, r.header)
+		}
+	})
+
+	t.Run("exhausted, free and with a history", func(t *testing.T) {
+		deploy(t, nativeAPI("b", `,"auth":"apiKey","usagePath":"/me","limits":"3/day by consumer"`))
+		key := newKey(t, n, "b", "acme")
+		read(t, n, "/b/me", key)
+		send(t, "/b/x", key, 3)
+		with(t, n, "/b/x", "X-Api-Key", key).is(t, 429)
+		nodetest.Eventually(t, "an exhausted limit", func() bool {
+			l := read(t, n, "/b/me", key).Limits[0]
+			return l.Used == 3 && l.Remaining == 0
+		})
+		api(t, n, "POST", "/v1/domains/b/quota/reset", `{"window":"day","by":"consumer","caller":"acme"}`).is(t, 200)
+		nodetest.Eventually(t, "the window in the history", func() bool {
+			h := read(t, n, "/b/me", key).History
+			return len(h) == 1 && h[0].Units == 3 && h[0].To.Sub(h[0].From) == 24*time.Hour
+		})
+	})
+
+	t.Run("limits before authentication", func(t *testing.T) {
+		deploy(t, nativeAPI("c", `,"auth":"apiKey","usagePath":"/usage","limits":{"max":2,"per":"h","beforeAuth":true}`))
+		for _, want := range []int{401, 401, 429} {
+			with(t, n, "/c/usage", "X-Api-Key", "guess").is(t, want)
+		}
+	})
+
+	t.Run("product", func(t *testing.T) {
+		deploy(t, nativeAPI("d", `,"auth":"apiKey","routes":{"/export":{"auth":"apiKey","limits":"5/h by consumer"},"/**":{"auth":"none"}}`))
+		deploy(t, `{"products":{"p":{"apis":"d","usagePath":"/usage","limits":"100/month by consumer"}}}`)
+		key, direct := newKey(t, n, "p", "acme"), newKey(t, n, "d", "acme")
+		send(t, "/d/export", key, 2)
+		if got := fmt.Sprintf("%+v", read(t, n, "/d/usage", key).Limits); !strings.Contains(got, "API: Route: Per:month Max:100 Used:2") || !strings.Contains(got, "API:d Route:/export Per:1h Max:5 Used:2") {
+			t.Errorf("got %s", got)
+		}
+		with(t, n, "/d/usage").is(t, 401)
+		with(t, n, "/d/usage", "X-Api-Key", direct).is(t, 404)
+	})
+
+	t.Run("polling", func(t *testing.T) {
+		deploy(t, nativeAPI("e", `,"auth":"apiKey","usagePath":"/usage","limits":"1000000/month by consumer"`))
+		key := newKey(t, n, "e", "acme")
+		batches := func() int {
+			found := regexp.MustCompile(`\ntollgate_quota_frames_total (\d+)`).FindStringSubmatch(api(t, n, "GET", "/metrics", "").body)
+			count, _ := strconv.Atoi(found[1])
+			return count
+		}
+		begin, before := time.Now(), batches()
+		for range 500 { // each request leaves something to report
+			with(t, n, "/e/x", "X-Api-Key", key).is(t, 200)
+			read(t, n, "/e/usage", key)
+		}
+		if sent, most := batches()-before, 30+int(time.Since(begin)/(50*time.Millisecond)); sent > most {
+			t.Errorf("500 polls took %d batches, want at most %d", sent, most)
+		}
+	})
+}

@@ -1,0 +1,226 @@
+package plugin
+
+import (
+	"cmp"
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/store/calendar"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/usage"
+)
+
+// Usage reads one caller's usage for the usagePath setting. Customers may poll it, so it must bound the load that it
+// puts on the cluster. Its methods may block briefly, and are called concurrently.
+type Usage interface {
+	// Current returns the cluster time in ms, and the caller's state under the per-caller limits of an API or product.
+	Current(owner string, caller func(quota.By) []byte) (now int64, readings []quota.Reading, err error)
+	// History returns the caller's latest recorded windows under one limit, oldest first.
+	History(owner string, limit quota.LimitName, caller []byte) ([]usage.Total, error)
+}
+
+// WithUsagePaths returns the API with an endpoint for its own usagePath and for that of each product. Such an endpoint
+// replaces any other for the same requests. The argument is not modified.
+func WithUsagePaths(from *config.Domain, products []Product) *config.Domain {
+	paths := []string{from.UsagePath}
+	for _, p := range products {
+		paths = append(paths, p.UsagePath)
+	}
+	slices.Sort(paths)
+	paths = slices.DeleteFunc(slices.Compact(paths), func(path string) bool { return path == "" })
+	if len(paths) == 0 || from.Plugins.APIKey == nil && from.Plugins.JWT == nil {
+		return from
+	}
+	d, access := *from, anyAccess(from)
+	d.Endpoints = slices.DeleteFunc(slices.Clone(d.Endpoints), func(e config.Endpoint) bool {
+		return e.Method == http.MethodGet && slices.Contains(paths, e.Pattern)
+	})
+	for _, path := range paths {
+		d.Endpoints = append(d.Endpoints, config.Endpoint{Method: http.MethodGet, Pattern: path, Access: access, ShowsUsage: true})
+	}
+	return &d
+}
+
+// anyAccess accepts the credentials of any endpoint that requires some. It returns nil if the API's plugins decide.
+func anyAccess(d *config.Domain) *config.Access {
+	all := &config.Access{}
+	for i := range d.Endpoints {
+		e := &d.Endpoints[i]
+		if e.Closed {
+			continue
+		}
+		if e.Access == nil {
+			return nil
+		}
+		for _, way := range e.Access.Ways {
+			if !slices.ContainsFunc(all.Ways, func(w config.Way) bool {
+				return w.Key == way.Key && w.Token == way.Token && slices.Equal(w.Scopes, way.Scopes)
+			}) {
+				all.Ways = append(all.Ways, way)
+			}
+		}
+	}
+	if len(all.Ways) == 0 {
+		return nil
+	}
+	return all
+}
+
+// usagePath responds with the caller's own limits and usage. It takes the place of MOCK.
+type usagePath struct {
+	source Usage
+	api    *config.Domain
+	path   string
+	// hasLimits is set if the API itself has limits per customer.
+	hasLimits bool
+}
+
+func newUsagePath(env *Env, d *config.Domain, e *config.Endpoint) *usagePath {
+	return &usagePath{source: env.Usage, api: d, path: e.Pattern, hasLimits: slices.ContainsFunc(d.AllLimits(), func(l quota.Limit) bool { return isOwn(&l) })}
+}
+
+// isOwn reports whether a limit counts each customer separately. Shadow limits are none of the customer's business.
+func isOwn(l *quota.Limit) bool {
+	_, byClaim := l.By.Claim()
+	return (byClaim || l.By == quota.ByConsumer) && !l.Shadow && !l.InFlight
+}
+
+// usageReport is the body of the response. docs/guides/billing.md describes it.
+type usageReport struct {
+	Consumer string          `json:"consumer,omitempty"`
+	Plan     string          `json:"plan,omitempty"`
+	Limits   []reportedLimit `json:"limits"`
+	History  []reportedTotal `json:"history"`
+}
+
+type reportedLimit struct {
+	// API is set if a product's consumer has this limit at one API only.
+	API       string    `json:"api,omitempty"`
+	Route     string    `json:"route,omitempty"`
+	Max       *uint64   `json:"max,omitempty"`
+	Per       string    `json:"per"`
+	Used      uint64    `json:"used"`
+	Remaining *uint64   `json:"remaining,omitempty"`
+	ResetsAt  time.Time `json:"resetsAt,omitzero"`
+}
+
+type reportedTotal struct {
+	From  time.Time `json:"from"`
+	To    time.Time `json:"to"`
+	Units int64     `json:"units"`
+}
+
+// isFor reports whether the caller's API or product has this path.
+func (u *usagePath) isFor(c *Exchange) bool {
+	return u.api.UsagePath == u.path || c.product != nil && c.product.UsagePath == u.path
+}
+
+func (u *usagePath) Serve(c *Exchange) (responded bool, err error) {
+	if !u.isFor(c) {
+		return false, apierror.NoEndpoint
+	}
+	report := usageReport{Limits: []reportedLimit{}, History: []reportedTotal{}}
+	if c.Consumer != nil {
+		report.Consumer, report.Plan = c.Consumer.ID, c.Consumer.Plan
+	}
+	if c.product != nil {
+		err = u.add(&report, c.product.Key, "", (*productCaller)(c))
+	}
+	if err == nil && u.hasLimits {
+		api := ""
+		if c.product != nil {
+			api = u.api.Key
+		}
+		err = u.add(&report, u.api.Key, api, c)
+	}
+	if err != nil {
+		c.Cause, c.RetryAfter = err, 1
+		return false, apierror.QuotaUndecided
+	}
+	body, err := json.Marshal(report)
+	if err != nil {
+		return false, err
+	}
+	c.Response.Make(http.StatusOK, append(body, '\n'))
+	c.Response.Add([]byte("Content-Type"), []byte("application/json"))
+	c.Response.Add([]byte("Cache-Control"), []byte("no-store"))
+	return true, nil
+}
+
+// add adds the caller's limits at an API or product. The first owner with a recorded limit also supplies the history.
+func (u *usagePath) add(report *usageReport, owner, api string, who quota.Caller) error {
+	now, readings, err := u.source.Current(owner, who.CallerBy)
+	if err != nil {
+		return err
+	}
+	var billed *quota.Limit
+	for i := range readings {
+		r := &readings[i]
+		if !isOwn(&r.Limit) || len(who.CallerBy(r.By)) == 0 { // unidentified callers share a counter
+			continue
+		}
+		one := reportLimit(r, who.CallerPlan(r.PlanClaim), now)
+		one.API = api
+		report.Limits = append(report.Limits, one)
+		if r.PlanClaim != "" {
+			report.Plan = cmp.Or(report.Plan, who.CallerPlan(r.PlanClaim))
+		}
+		if r.IsRecorded() && (billed == nil || r.Endpoint == billed.Endpoint && r.Seconds() > billed.Seconds()) { // API-wide limits come first
+			billed = &r.Limit
+		}
+	}
+	if billed == nil || len(report.History) > 0 {
+		return nil
+	}
+	totals, err := u.source.History(owner, billed.Name(), who.CallerBy(billed.By))
+	for _, t := range totals {
+		report.History = append(report.History, reportedTotal{t.From, t.To, t.Units})
+	}
+	return err
+}
+
+// reportLimit describes one limit. Units that are lost or still reserved are neither used nor remaining.
+func reportLimit(r *quota.Reading, plan string, now int64) reportedLimit {
+	one := reportedLimit{Route: r.Endpoint, Per: spellWindow(&r.Limit), Used: r.Used - min(r.Used, r.Lost+r.Reserved)}
+	if r.Window != 0 {
+		one.ResetsAt = time.UnixMilli(r.WindowEnds).UTC()
+	} else if zone, err := calendar.Load(r.Period.Zone); r.Period.Unit != quota.NoUnit && err == nil {
+		one.ResetsAt = calendar.Next(r.Period.Unit, zone, time.UnixMilli(now)).UTC()
+	}
+	if r.Meter {
+		return one
+	}
+	most := uint64(max(int64(r.PlanLimit(plan))+r.Adjusted, 0)) // a window adopts a new limit with its next request
+	if r.Window != 0 && len(r.Plans) > 0 {
+		most = max(most, r.WindowMax) // a downgrade waits for the next window
+	}
+	one.Max, one.Remaining = &most, new(most-min(most, r.Used))
+	return one
+}
+
+// spellWindow returns a limit's window as the per key spells it.
+func spellWindow(l *quota.Limit) string {
+	switch s := int(l.ResetSeconds); {
+	case l.Period.Unit != quota.NoUnit:
+		return l.Period.Unit.String()
+	case s%3600 == 0:
+		return strconv.Itoa(s/3600) + "h"
+	case s%60 == 0:
+		return strconv.Itoa(s/60) + "m"
+	default:
+		return strconv.Itoa(s) + "s"
+	}
+}
+
+// Explain implements Step.
+func (u *usagePath) Explain(c *Exchange) Finding {
+	if !u.isFor(c) {
+		return reject(apierror.NoEndpoint, "this path is the usagePath of a product that the caller doesn't belong to")
+	}
+	return Finding{Decision: Responded, Reason: "the gateway responds with the caller's own limits and usage", Response: &Response{Status: http.StatusOK}}
+}
