@@ -112,7 +112,7 @@ var Settings = withLimits([]Setting{
 		Help: "file with the key shared by all regions, which grants access only to --link-listen (generate it with tollgate keygen)",
 		Note: "During key rotation, the file has two lines: the new key and the old one."},
 	{Name: AdminTokenFile, Kind: File, field: func(c *Config) any { return &c.AdminTokenFile },
-		Help: "file with admin API tokens, one ROLE NAME TOKEN per line; the roles are read, deploy, admin and metrics",
+		Help: "file with admin API tokens, one ROLE NAME TOKEN per line; the roles are read, support, deploy, admin and metrics, and a role such as deploy:shop-* is limited to those APIs and products",
 		Note: "Without tokens, every request has the admin role and the admin port must stay on loopback. The node reloads the file when it changes, but the systemd unit passes it a copy, so a change there needs a restart."},
 	{Name: "admin-tls-cert", Kind: File, field: func(c *Config) any { return &c.AdminTLSCert },
 		Help: "PEM certificate file for the admin port, instead of a certificate derived from the cluster key"},

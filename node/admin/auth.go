@@ -14,6 +14,7 @@ import (
 	"path"
 	"regexp"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -108,13 +109,13 @@ func (s *server) identifyNode(r *http.Request) (Caller, error) {
 	return Caller{Role: roleNode, Name: id}, nil
 }
 
-// permit returns an error unless the caller has the needed role. If the nodes argument is true, a node
-// certificate is also sufficient.
-func (s *server) permit(r *http.Request, needed Role, nodes bool) error {
+// permit returns an error unless the caller has the needed role, and a scope that the route's scoping admits. If
+// the nodes argument is true, a node certificate is also sufficient.
+func (s *server) permit(r *http.Request, needed Role, sc scoping, nodes bool) error {
 	caller := callerOf(r)
 	switch {
 	case caller.Role.allows(needed), caller.Role == roleNode && nodes:
-		return nil
+		return sc.check(r)
 	case caller.Role == roleNode:
 		return unauthorized("a token is required: the certificate of node " + caller.Name + " is not enough")
 	}
@@ -164,33 +165,35 @@ const (
 // Role determines what a token may do.
 type Role string
 
-// Each role includes the permissions of those listed before it.
+// The roles that a token file can grant.
 const (
 	RoleMetrics Role = "metrics" // GET /metrics
-	RoleRead    Role = "read"    // read-only access, without secrets
-	RoleDeploy  Role = "deploy"  // import, deploy, clone
+	RoleRead    Role = "read"    // also read-only access, without secrets
+	RoleSupport Role = "support" // read, and manage consumers, keys and quota windows
+	RoleDeploy  Role = "deploy"  // read, and import, deploy and clone
 	RoleAdmin   Role = "admin"   // everything
 )
 
-// roles is ordered from least to most privileged.
-var roles = []Role{RoleMetrics, RoleRead, RoleDeploy, RoleAdmin}
+var roles = []Role{RoleMetrics, RoleRead, RoleSupport, RoleDeploy, RoleAdmin}
 
-// allows reports whether r includes the needed role.
-func (r Role) allows(needed Role) bool { return r.rank() >= needed.rank() }
-
-func (r Role) rank() int {
-	for i, known := range roles {
-		if r == known {
-			return i
-		}
+// allows reports whether r includes the needed role. Neither of support and deploy includes the other.
+func (r Role) allows(needed Role) bool {
+	switch r {
+	case RoleAdmin:
+		return true
+	case RoleSupport, RoleDeploy:
+		return needed == r || RoleRead.allows(needed)
+	case RoleRead, RoleMetrics:
+		return needed == r || needed == RoleMetrics
 	}
-	return -1
+	return false
 }
 
 // Caller identifies a token's owner.
 type Caller struct {
-	Role Role
-	Name string
+	Role  Role
+	Name  string
+	Scope Scope
 }
 
 // Tokens is an immutable set of valid tokens.
@@ -203,7 +206,7 @@ type tokenEntry struct {
 
 // OneToken returns a set with a single admin token, whose owner is named "token".
 func OneToken(token string) *Tokens {
-	return &Tokens{[]tokenEntry{{sha256.Sum256([]byte(token)), Caller{RoleAdmin, "token"}}}}
+	return &Tokens{[]tokenEntry{{sha256.Sum256([]byte(token)), Caller{Role: RoleAdmin, Name: "token"}}}}
 }
 
 // Len returns the number of tokens.
@@ -226,8 +229,8 @@ func (t *Tokens) find(token string) (Caller, bool) {
 
 var namePattern = regexp.MustCompile(`^[A-Za-z0-9._@-]{1,64}$`)
 
-// ParseTokens parses a token file, which has one "ROLE NAME TOKEN" entry per line. Blank lines and lines
-// starting with # are ignored. The error lists every invalid line and never includes a token.
+// ParseTokens parses a token file, which has one "ROLE NAME TOKEN" or "ROLE:SCOPE NAME TOKEN" entry per line.
+// Blank lines and lines starting with # are ignored. The error lists every invalid line and never includes a token.
 func ParseTokens(text string) (*Tokens, error) {
 	t, err := (&Tokens{}).Reread(text)
 	if err != nil {
@@ -237,8 +240,8 @@ func ParseTokens(text string) (*Tokens, error) {
 }
 
 // Reread parses a new version of the file that t came from. Even if it returns an error, the result contains
-// the tokens on all valid lines. A token from t that appears on an invalid line keeps its previous role. All
-// other tokens in t are revoked, since their removal was deliberate.
+// the tokens on all valid lines. A token from t that appears on an invalid line keeps its previous role and
+// scope. All other tokens in t are revoked, since their removal was deliberate.
 func (t *Tokens) Reread(text string) (*Tokens, error) {
 	next := &Tokens{}
 	var errs []error
@@ -282,11 +285,18 @@ func readToken(words []string) (tokenEntry, error) {
 	if len(words) != 3 {
 		return tokenEntry{}, fmt.Errorf("must have three words (ROLE NAME TOKEN), got %d", len(words))
 	}
-	role, name, token := Role(words[0]), words[1], words[2]
-	one := tokenEntry{sha256.Sum256([]byte(token)), Caller{role, name}}
+	role, scope, scoped := strings.Cut(words[0], ":")
+	name, token := words[1], words[2]
+	one := tokenEntry{sha256.Sum256([]byte(token)), Caller{Role: Role(role), Name: name}}
+	var err error
+	if scoped {
+		one.caller.Scope, err = parseScope(scope)
+	}
 	switch {
-	case role.rank() < 0:
-		return one, fmt.Errorf("unknown role %q: must be read, deploy, admin or metrics", printable(words[0]))
+	case !slices.Contains(roles, one.caller.Role):
+		return one, fmt.Errorf("unknown role %q: must be read, support, deploy, admin or metrics", printable(role))
+	case err != nil:
+		return one, err
 	case !namePattern.MatchString(name):
 		return one, fmt.Errorf("the name %q must be 1 to 64 characters from A-Z a-z 0-9 . _ @ -", printable(name))
 	case len(token) < MinTokenLength:

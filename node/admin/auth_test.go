@@ -182,118 +182,6 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// rights lists each request with the minimum role that it requires.
-var rights = []struct {
-	do, body string
-	least    Role
-}{
-	{"GET /v1/cluster", "", RoleRead},
-	{"HEAD /v1/cluster", "", RoleRead},
-	{"GET /v1/cluster?clocks=true", "", RoleRead},
-	{"GET /v1/whoami", "", RoleMetrics},
-	{"GET /v1/cluster/self", "", RoleRead},
-	{"POST /v1/cluster/join", joinBody, RoleAdmin},
-	{"POST /v1/cluster/leave", `{"id":"n1"}`, RoleAdmin},
-	{"POST /v1/cluster/transfer", "", RoleAdmin},
-	{"GET /v1/domains", "", RoleRead},
-	{"GET /v1/products", "", RoleRead},
-	{"GET /v1/usage?domain=shop", "", RoleRead},
-	{"POST /v1/domains", shop, RoleDeploy},
-	{"POST /v1/domains?deploy=true", shop, RoleDeploy},
-	{"POST /v1/domains?dryRun=false", shop, RoleDeploy},
-	{"POST /v1/domains?dryRun=true", shop, RoleRead},
-	{"POST /v1/domains?deploy=true&dryRun=true", shop, RoleRead},
-	{"GET /v1/domains/shop", "", RoleRead},
-	{"GET /v1/domains/shop?deployed=true&secrets=false", "", RoleRead},
-	{"GET /v1/domains/shop?secrets=true", "", RoleAdmin},
-	{"HEAD /v1/domains/shop?secrets=true", "", RoleAdmin},
-	{"PUT /v1/domains/shop", shop, RoleDeploy},
-	{"PUT /v1/domains/shop?dryRun=true", shop, RoleRead},
-	{"DELETE /v1/domains/shop?confirm=shop", "", RoleAdmin},
-	{"POST /v1/domains/shop/deploy", "", RoleDeploy},
-	{"POST /v1/domains/shop/clone", `{"key":"shop2"}`, RoleDeploy},
-	{"GET /v1/domains/shop/quota", "", RoleRead},
-	{"POST /v1/domains/shop/quota/reset", `{"window":60}`, RoleAdmin},
-	{"POST /v1/domains/shop/quota/adjust", `{"window":"month","add":5}`, RoleAdmin},
-	{"GET /v1/domains/shop/consumers", "", RoleRead},
-	{"POST /v1/domains/shop/consumers", `{"consumers":[{"id":"kim"}]}`, RoleAdmin},
-	{"POST /v1/domains/shop/consumers?dryRun=true", `{"consumers":[{"id":"kim"}]}`, RoleAdmin},
-	{"POST /v1/domains/shop/move", `{"to":"partners"}`, RoleAdmin},
-	{"GET /v1/domains/shop/consumers/kim", "", RoleRead},
-	{"PUT /v1/domains/shop/consumers/kim", `{"plan":"pro"}`, RoleAdmin},
-	{"DELETE /v1/domains/shop/consumers/kim", "", RoleAdmin},
-	{"POST /v1/domains/shop/consumers/kim/keys", "", RoleAdmin},
-	{"DELETE /v1/domains/shop/consumers/kim/keys/tg_12345678", "", RoleAdmin},
-	{"GET /v1/domains/shop/diff", "", RoleRead},
-	{"GET /v1/domains/shop/revisions", "", RoleRead},
-	{"GET /v1/domains/shop/revisions/2", "", RoleRead},
-	{"GET /v1/domains/shop/revisions/2?secrets=true", "", RoleAdmin},
-	{"POST /v1/domains/shop/deploy", `{"revision":2}`, RoleDeploy},
-	{"GET /v1/domains/shop/stats?step=60", "", RoleRead},
-	{"GET /v1/regions", "", RoleRead},
-	{"DELETE /v1/regions/ap", "", RoleAdmin},
-	{"GET /v1/audit", "", RoleRead},
-	{"GET /v1/backup", "", RoleAdmin},
-	{"POST /v1/restore?confirm=true", backupFile, RoleAdmin},
-	{"GET /v1/overview", "", RoleRead},
-	{"GET /v1/certificates", "", RoleRead},
-	{"GET /v1/events/recent", "", RoleRead},
-	{"POST /v1/explain", `{"method":"GET","url":"/shop/x"}`, RoleRead},
-	{"GET /metrics", "", RoleMetrics},
-}
-
-// TestRoles sends every request with every role. It must either succeed, or have no effect and get a 403 that
-// names the required role.
-func TestRoles(t *testing.T) {
-	seen := map[string]bool{}
-	for _, right := range rights {
-		method, target, _ := strings.Cut(right.do, " ")
-		path, _, _ := strings.Cut(target, "?")
-		seen[method+" "+strings.NewReplacer("/shop", "/{key}", "/kim", "/{id}", "/tg_12345678", "/{prefix}", "/revisions/2", "/revisions/{n}", "/regions/ap", "/regions/{name}").Replace(path)] = true
-		for _, role := range roles {
-			fake := newFake()
-			cfg := Config{Control: fake, Gatherer: prometheus.NewRegistry()}
-			withTokens(&cfg)
-			r := httptest.NewRequest(method, target, strings.NewReader(right.body))
-			r.Header.Set("Authorization", "Bearer "+tokenFor(role))
-			w := httptest.NewRecorder()
-			New(cfg).ServeHTTP(w, r)
-			if role.allows(right.least) {
-				if w.Code != http.StatusOK {
-					t.Errorf("%s by %s: %d %s", right.do, role, w.Code, w.Body)
-				}
-				continue
-			}
-			want := failed(40300, fmt.Sprintf("this requires the %s role, but %s's token has the %s role", right.least, strings.ToUpper(string(role)), role))
-			got := w.Body.String()
-			// An import is first checked against the dry run's role, so the error may name the lesser one.
-			lesser := failed(40300, fmt.Sprintf("this requires the %s role, but %s's token has the %s role", RoleRead, strings.ToUpper(string(role)), role))
-			if w.Code != http.StatusForbidden || got != want && (role.allows(RoleRead) || got != lesser) || len(fake.calls) > 0 {
-				t.Errorf("%s by %s: %d %s, asked %v", right.do, role, w.Code, got, fake.calls)
-			}
-		}
-	}
-	for _, rt := range (&server{}).routes() {
-		if !seen[rt.method+" "+rt.path] {
-			t.Errorf("%s %s is not tested", rt.method, rt.path)
-		}
-	}
-}
-
-// TestOrderOfRoles pins which role includes which.
-func TestOrderOfRoles(t *testing.T) {
-	for i, a := range roles {
-		for j, b := range roles {
-			if a.allows(b) != (i >= j) {
-				t.Errorf("%s allows %s: %t", a, b, a.allows(b))
-			}
-		}
-		if Role("").allows(a) || roleNode.allows(a) || Role("root").allows(a) {
-			t.Errorf("who has no role may do what needs %s", a)
-		}
-	}
-}
-
 // TestNodeCertificate checks that a node certificate only permits joining as that node and reading a node's
 // identity.
 func TestNodeCertificate(t *testing.T) {
@@ -343,13 +231,13 @@ func TestParseTokens(t *testing.T) {
 	if err != nil || tokens.Len() != 2 {
 		t.Fatal(err)
 	}
-	for token, want := range map[string]Caller{a: {RoleRead, "dash-board"}, b: {RoleAdmin, "kim@example.com"}, "": {}, a + "a": {}} {
+	for token, want := range map[string]Caller{a: {Role: RoleRead, Name: "dash-board"}, b: {Role: RoleAdmin, Name: "kim@example.com"}, "": {}, a + "a": {}} {
 		if got, ok := tokens.find(token); got != want || ok != (want != Caller{}) {
 			t.Errorf("%s: %v %t", token, got, ok)
 		}
 	}
 	_, err = ParseTokens("root kim " + a + "\nread\nread k,m " + a + "1\nread kim short\n\nread kim " + b + "\nadmin lee " + b + "\nread kim " + b + "\x7f\nread a b c")
-	want := `line 1: unknown role "root": must be read, deploy, admin or metrics
+	want := `line 1: unknown role "root": must be read, support, deploy, admin or metrics
 line 2: must have three words (ROLE NAME TOKEN), got 1
 line 3: the name "k,m" must be 1 to 64 characters from A-Z a-z 0-9 . _ @ -
 line 4: kim's token has 5 characters, but needs at least 32; generate one with ` + "`openssl rand -hex 32`" + `

@@ -35,7 +35,7 @@ const restoreTimeout = time.Minute
 // mountBackup registers the backup route. The response is streamed and has no overall deadline.
 func (s *server) mountBackup() {
 	s.mux.Handle(api.BackupPath, s.getOnly(func(w http.ResponseWriter, r *http.Request) {
-		if err := s.permit(r, RoleAdmin, false); err != nil {
+		if err := s.permit(r, RoleAdmin, unscopedOnly, false); err != nil {
 			s.reject(w, r, err)
 			return
 		}

@@ -25,6 +25,8 @@ type route struct {
 	role  Role
 	raise func(query) Role
 	nodes bool
+	// scope declares how the route treats scoped tokens. Without it, the route rejects them.
+	scope scoping
 	// conditional enables If-Match and If-None-Match.
 	conditional bool
 	params      params
@@ -55,10 +57,10 @@ func (s *server) routes() []route {
 	return []route{
 		{method: http.MethodGet, path: api.ClusterPath, role: RoleRead, params: params{"clocks": boolean}, do: s.getCluster,
 			help: "Lists the nodes with their roles, addresses and versions."},
-		{method: http.MethodGet, path: api.SelfPath, role: RoleRead, nodes: true, do: s.getSelf,
+		{method: http.MethodGet, path: api.SelfPath, role: RoleRead, scope: anyScope, nodes: true, do: s.getSelf,
 			help: "Describes the node that handles the request."},
-		{method: http.MethodGet, path: api.WhoamiPath, role: RoleMetrics, do: s.whoami,
-			help: "Returns the token's name and role."},
+		{method: http.MethodGet, path: api.WhoamiPath, role: RoleMetrics, scope: anyScope, do: s.whoami,
+			help: "Returns the token's name, role and scope."},
 		{method: http.MethodPost, path: api.JoinPath, role: RoleAdmin, nodes: true, timeout: s.JoinTimeout, do: s.join,
 			help: "Adds a node. A node started with `--join` sends this request itself."},
 		{method: http.MethodPost, path: api.LeavePath, role: RoleAdmin, do: s.leave,
@@ -77,48 +79,48 @@ func (s *server) routes() []route {
 			help: "Lists all [products](../guides/products.md) with their APIs. To manage a product, use its name in the `/v1/apis` routes."},
 		{method: http.MethodPost, path: api.DomainsPath, role: RoleRead, raise: saving, conditional: true, params: save, do: s.postDomain,
 			help: "Saves the request body as a draft, under the name from the document or from `key`. The optional `Tollgate-Files` header records its source files."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}", role: RoleRead, raise: showing, params: show, do: s.getDomain,
+		{method: http.MethodGet, path: api.DomainsPath + "/{key}", role: RoleRead, scope: byPath, raise: showing, params: show, do: s.getDomain,
 			help: "Returns an API's draft. Send `Accept: application/yaml` to get YAML."},
 		{method: http.MethodPut, path: api.DomainsPath + "/{key}", role: RoleRead, raise: saving, conditional: true, params: put, do: s.putDomain,
 			help: "Saves the request body as this API's draft."},
-		{method: http.MethodDelete, path: api.DomainsPath + "/{key}", role: RoleAdmin, conditional: true, params: params{"confirm": text}, do: s.deleteDomain,
+		{method: http.MethodDelete, path: api.DomainsPath + "/{key}", role: RoleAdmin, scope: byPath, conditional: true, params: params{"confirm": text}, do: s.deleteDomain,
 			help: "Deletes an API along with its quotas and consumers."},
 		{method: http.MethodPost, path: api.DomainsPath + "/{key}/deploy", role: RoleDeploy, conditional: true, do: s.deployDomain,
 			help: "Deploys the draft, or rolls back to an earlier revision: `{\"revision\": 7}`."},
 		{method: http.MethodPost, path: api.DomainsPath + "/{key}/clone", role: RoleDeploy, do: s.cloneDomain,
 			help: "Copies the draft to a new API: `{\"key\": \"copy\"}`."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/quota", role: RoleRead, params: params{"caller": text, "top": text, "nearest": boolean, "holders": boolean}, do: s.getQuota,
+		{method: http.MethodGet, path: api.DomainsPath + "/{key}/quota", role: RoleRead, scope: byPath, params: params{"caller": text, "top": text, "nearest": boolean, "holders": boolean}, do: s.getQuota,
 			help: "Returns the current usage of each limit."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/quota/reset", role: RoleAdmin, do: s.resetQuota,
+		{method: http.MethodPost, path: api.DomainsPath + "/{key}/quota/reset", role: RoleSupport, scope: byPath, do: s.resetQuota,
 			help: "Ends a quota's current window: `{\"window\": 86400}`. Add `endpoint`, `by`, `shadow`, `caller` and `windowId` as needed."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/quota/adjust", role: RoleAdmin, do: s.adjustQuota,
+		{method: http.MethodPost, path: api.DomainsPath + "/{key}/quota/adjust", role: RoleSupport, scope: byPath, do: s.adjustQuota,
 			help: "Raises or lowers the limit for the current window. Takes the same fields as a reset, plus `\"add\": 1000`."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/consumers", role: RoleRead, params: params{"after": text, "limit": text, "search": text, "plan": text, "label": text, "suspended": boolean}, do: s.listConsumers,
+		{method: http.MethodGet, path: api.DomainsPath + "/{key}/consumers", role: RoleRead, scope: byPath, params: params{"after": text, "limit": text, "search": text, "plan": text, "label": text, "suspended": boolean}, do: s.listConsumers,
 			help: "Lists the consumers of an API or product."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/consumers", role: RoleAdmin, params: params{"dryRun": boolean}, do: s.importConsumers,
+		{method: http.MethodPost, path: api.DomainsPath + "/{key}/consumers", role: RoleSupport, scope: byPath, params: params{"dryRun": boolean}, do: s.importConsumers,
 			help: "Creates or updates many consumers atomically: `{\"consumers\": [{\"id\": \"kim\", \"plan\": \"pro\", \"sha256\": [\"…\"]}]}`. Each can also have `name`, `labels` and `suspended`. A top-level `clearLabels` lists labels to remove from consumers that don't set them."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleRead, do: s.getConsumer,
+		{method: http.MethodGet, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleRead, scope: byPath, do: s.getConsumer,
 			help: "Returns a consumer and the prefixes of its API keys."},
-		{method: http.MethodPut, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleAdmin, do: s.putConsumer,
+		{method: http.MethodPut, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleSupport, scope: byPath, do: s.putConsumer,
 			help: "Creates or updates a consumer: `{\"name\": \"Kim\", \"plan\": \"pro\"}`. Also accepts `labels`, `claimValue` and `suspended`. Omitted fields keep their values."},
-		{method: http.MethodDelete, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleAdmin, do: s.deleteConsumer,
+		{method: http.MethodDelete, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleSupport, scope: byPath, do: s.deleteConsumer,
 			help: "Deletes a consumer along with its API keys."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/consumers/{id}/keys", role: RoleAdmin, do: s.postKey,
+		{method: http.MethodPost, path: api.DomainsPath + "/{key}/consumers/{id}/keys", role: RoleSupport, scope: byPath, do: s.postKey,
 			help: "Creates an API key, which appears only in this response, as `key`. To register an existing key, send `{\"sha256\": \"…\"}`, and add its `prefix` if it was created in another region."},
-		{method: http.MethodDelete, path: api.DomainsPath + "/{key}/consumers/{id}/keys/{prefix}", role: RoleAdmin, do: s.deleteKey,
+		{method: http.MethodDelete, path: api.DomainsPath + "/{key}/consumers/{id}/keys/{prefix}", role: RoleSupport, scope: byPath, do: s.deleteKey,
 			help: "Deletes an API key."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/move", role: RoleAdmin, do: s.moveConsumers,
+		{method: http.MethodPost, path: api.DomainsPath + "/{key}/move", role: RoleSupport, do: s.moveConsumers,
 			help: "Moves an API's consumers and their keys to a product: `{\"to\": \"partners\"}`."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/diff", role: RoleRead, params: params{"from": text, "to": text}, do: s.diffDomain,
+		{method: http.MethodGet, path: api.DomainsPath + "/{key}/diff", role: RoleRead, scope: byPath, params: params{"from": text, "to": text}, do: s.diffDomain,
 			help: "Compares the draft with the live revision, or any two revisions."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/revisions", role: RoleRead, do: s.listRevisions,
+		{method: http.MethodGet, path: api.DomainsPath + "/{key}/revisions", role: RoleRead, scope: byPath, do: s.listRevisions,
 			help: "Lists an API's saved revisions."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/revisions/{n}", role: RoleRead, raise: showing, params: params{"secrets": boolean}, do: s.getRevision,
+		{method: http.MethodGet, path: api.DomainsPath + "/{key}/revisions/{n}", role: RoleRead, scope: byPath, raise: showing, params: params{"secrets": boolean}, do: s.getRevision,
 			help: "Returns a revision's document."},
 		{method: http.MethodGet, path: api.UsagePath, role: RoleRead, do: s.getUsage,
 			params: params{"domain": text, "month": text, "from": text, "to": text, "timeZone": text, "by": text, "caller": text, "window": text},
 			help:   "Reports the [usage](../guides/billing.md) of the API or product named by `domain`, for a `month` or between `from` and `to`."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/stats", role: RoleRead, params: params{"from": text, "to": text, "step": text, "endpoint": text}, do: s.getStats,
+		{method: http.MethodGet, path: api.DomainsPath + "/{key}/stats", role: RoleRead, scope: byPath, params: params{"from": text, "to": text, "step": text, "endpoint": text}, do: s.getStats,
 			help: "Returns [request statistics](#statistics) across all nodes."},
 		{method: http.MethodGet, path: api.RegionsPath, role: RoleRead, do: s.getRegions,
 			help: "Lists the [regions](../operations/regions.md) that share quotas with this one, and each quota's units."},
@@ -230,14 +232,14 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request, rt route) {
 
 // do authorizes a request, parses its query and preconditions, and calls the handler.
 func (s *server) do(r *request, rt route) (_ any, err error) {
-	if err := s.permit(r.Request, rt.role, rt.nodes); err != nil {
+	if err := s.permit(r.Request, rt.role, rt.scope, rt.nodes); err != nil {
 		return nil, err
 	}
 	if r.query, err = rt.params.read(r.URL.RawQuery); err != nil {
 		return nil, err
 	}
 	if rt.raise != nil {
-		if err := s.permit(r.Request, rt.raise(r.query), false); err != nil {
+		if err := s.permit(r.Request, rt.raise(r.query), rt.scope, false); err != nil {
 			return nil, err
 		}
 	}
@@ -367,7 +369,7 @@ func (s *server) mountProbes() {
 	if s.Gatherer != nil {
 		metrics := promhttp.HandlerFor(s.Gatherer, promhttp.HandlerOpts{})
 		s.mux.Handle(api.MetricsPath, s.getOnly(func(w http.ResponseWriter, r *http.Request) {
-			if err := s.permit(r, RoleMetrics, false); err != nil {
+			if err := s.permit(r, RoleMetrics, unscopedOnly, false); err != nil {
 				s.reject(w, r, err)
 				return
 			}
@@ -417,8 +419,8 @@ func (s *server) mountConsole() {
 	s.mux.Handle(strings.TrimSuffix(console.Path, "/"), serve)
 }
 
-// whoami returns the name and role of the request's token.
+// whoami returns the name, role and scope of the request's token.
 func (s *server) whoami(r *request) (any, error) {
 	caller := callerOf(r.Request)
-	return api.Whoami{Name: caller.Name, Role: string(caller.Role)}, nil
+	return api.Whoami{Name: caller.Name, Role: string(caller.Role), Scope: string(caller.Scope)}, nil
 }

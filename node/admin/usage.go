@@ -290,7 +290,7 @@ const (
 // mountEvents registers the server-sent events stream (WHATWG HTML, 9.2), which has no overall deadline.
 func (s *server) mountEvents() {
 	s.mux.Handle(api.EventsPath, s.getOnly(func(w http.ResponseWriter, r *http.Request) {
-		if err := s.permit(r, RoleRead, false); err != nil {
+		if err := s.permit(r, RoleRead, unscopedOnly, false); err != nil {
 			s.reject(w, r, err)
 			return
 		}

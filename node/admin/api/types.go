@@ -88,6 +88,9 @@ type Self struct {
 type Whoami struct {
 	Name string `json:"name"`
 	Role string `json:"role"`
+	// Scope lists the APIs and products that the token is limited to, such as "shop-*,cart". It is empty for an
+	// unscoped token.
+	Scope string `json:"scope,omitempty"`
 }
 
 // Saved is the response to changing an API.
