@@ -318,6 +318,8 @@ func (c *collector) reportBulk(fl *inFlight, b *bulk, want uint32, size int, see
 		b.refused = b.lease != 0
 	}
 	now, first := fl.sent.mono, len(fl.uses)
+	// Callers that barely qualify for ordinary leases count as rare too, or the node would keep switching between both.
+	rareAfter := int64(c.leases.LongLeaseMillis) * int64(time.Millisecond) / 4
 	room := first + (bulkBudget-size)/bulkUseBytes
 	done := 0
 	for ; done < len(b.unreported) && len(fl.uses) < room; done++ {
@@ -326,7 +328,7 @@ func (c *collector) reportBulk(fl *inFlight, b *bulk, want uint32, size int, see
 		s.mu.Lock()
 		if s.open > 0 {
 			fl.uses = append(fl.uses, quota.BulkUse{Caller: lc.id.Caller, Ends: s.ends, Units: s.open, LimitValue: s.limitValue})
-			c.countBulk(b, now, lc.asked == 0 || now-lc.asked >= int64(c.leases.LongLeaseMillis)*int64(time.Millisecond), int(s.open))
+			c.countBulk(b, now, lc.asked == 0 || now-lc.asked >= rareAfter, int(s.open))
 			s.sent, s.sentIn, s.open, s.limitValue, lc.asked = s.sent+s.open, c.seq+1, 0, 0, now
 		}
 		s.mu.Unlock()
