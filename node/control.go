@@ -378,7 +378,17 @@ func (c control) Explain(ctx context.Context, r proxy.ExplainRequest) (proxy.Exp
 		stored, err := e.Deployed.JSON()
 		return err == nil && formats.IsNative(stored)
 	}
-	return c.n.proxy.Explain(r), nil
+	var err error
+	if scope := admin.ScopeOf(ctx); r.Consumer != "" {
+		r.FindConsumer = func(domain string) (who *catalog.Consumer) {
+			if scope.Includes(domain) { // otherwise, the error would name an API that the caller may not know about
+				who, err = c.explainedConsumer(domain, r.Consumer, scope.Includes)
+			}
+			return who
+		}
+	}
+	e := c.n.proxy.Explain(r)
+	return e, err
 }
 
 // counters implements plugin.Counters. It uses a short timeout so that a missing leader does not delay the rest

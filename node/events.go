@@ -15,6 +15,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/webhook"
+	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -28,7 +29,7 @@ const (
 	maxEventLogsPerSecond = 10
 )
 
-// events distributes quota events to the leader's log, a metric, admin API subscribers and the webhook.
+// events distributes quota events and warnings about expiring keys to the leader's log, a metric, admin API subscribers and the webhook.
 type events struct {
 	leads func() bool
 	// name returns the consumer ID or label value that an event is about, or "".
@@ -37,6 +38,7 @@ type events struct {
 	alerts  prometheus.Counter
 	dropped prometheus.Counter
 	queue   chan quota.Event
+	keys    chan catalog.ExpiringKey
 	hook    *webhook.EventSender // nil if no webhook is configured
 
 	mu        sync.Mutex
@@ -54,7 +56,7 @@ type events struct {
 
 func newEvents(leads func() bool, name func(*quota.Event) string, logger *slog.Logger, reg prometheus.Registerer, hook *webhook.EventSender) *events {
 	e := &events{
-		leads: leads, name: name, logger: logger, hook: hook, queue: make(chan quota.Event, eventQueue), listeners: map[chan api.Event]bool{},
+		leads: leads, name: name, logger: logger, hook: hook, queue: make(chan quota.Event, eventQueue), keys: make(chan catalog.ExpiringKey, eventQueue), listeners: map[chan api.Event]bool{},
 		alerts: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tollgate_quota_alerts_total", Help: "Quota windows that reached an alert threshold (leader only). The log and /v1/events identify them.",
 		}),
@@ -81,9 +83,21 @@ func (n *Node) openEvents() (func(context.Context) error, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { n.events.run(ctx) })
+	wg.Go(func() { n.publishKeyWarnings(ctx) })
 	if hook != nil {
 		wg.Go(func() { hook.Run(ctx) })
+		wg.Go(func() { n.deliverKeyWarnings(ctx, hook) })
 	}
+	n.store.OnKeyExpiring(func(k catalog.ExpiringKey) {
+		if n.currentPhase() != serving { // as below
+			return
+		}
+		select {
+		case n.events.keys <- k:
+		default:
+			n.events.dropped.Inc()
+		}
+	})
 	n.store.OnQuotaEvents(func(list []quota.Event) {
 		if n.currentPhase() == serving { // skip old events that are replayed while catching up
 			n.events.enqueue(list)
@@ -115,16 +129,16 @@ func (e *events) run(ctx context.Context) {
 			return
 		case one := <-e.queue:
 			e.publish(one)
+		case k := <-e.keys:
+			e.publishKey(k)
 		}
 	}
 }
 
-func (e *events) publish(one quota.Event) {
-	event := newEvent(one, e.name(&one))
+// broadcast adds an event to the recent ones, and passes it to the subscribers.
+func (e *events) broadcast(event api.Event) {
 	e.mu.Lock()
-	if one.Percent == 0 {
-		e.sharedBy, e.sharedUntil = fmt.Sprintf("API %s has more callers by %s than maxCallers allows", one.Domain, one.Name.By), time.UnixMilli(one.Ends)
-	}
+	defer e.mu.Unlock()
 	if len(e.recent) == maxRecentEvents {
 		e.recent = append(e.recent[:0], e.recent[maxRecentEvents/10:]...)
 	}
@@ -136,7 +150,16 @@ func (e *events) publish(one quota.Event) {
 			e.dropped.Inc()
 		}
 	}
-	e.mu.Unlock()
+}
+
+func (e *events) publish(one quota.Event) {
+	event := newEvent(one, e.name(&one))
+	if one.Percent == 0 {
+		e.mu.Lock()
+		e.sharedBy, e.sharedUntil = fmt.Sprintf("API %s has more callers by %s than maxCallers allows", one.Domain, one.Name.By), time.UnixMilli(one.Ends)
+		e.mu.Unlock()
+	}
+	e.broadcast(event)
 	if !e.leads() { // every node sees the event, but only the leader logs it and calls the webhook
 		return
 	}

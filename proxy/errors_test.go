@@ -213,6 +213,8 @@ func TestErrorCodes(t *testing.T) {
 	sold := startPartners(t, admitAll{}, up.url())
 	check(t, sold.addr, rejection{withFields("/solo/a", "X-Api-Key: tg_acme\r\n"), 403, "40303 The product of this API key does not include this API"})
 	check(t, sold.addr, rejection{withFields("/shop/a", "X-Api-Key: tg_late\r\n"), 403, "40304 Consumer suspended"})
+	lapsed := startGateway(t, func(c *Config) { c.Keys = expiredKeys{} }, selfSecured(t, up.url(), map[string]string{"/a": `[{"key":[]}]`}))
+	check(t, lapsed.addr, rejection{withFields("/k/a", "X-Api-Key: tg_old\r\n"), 401, "40101 API key expired"})
 
 	full := startGateway(t, func(c *Config) {
 		c.Places = placesFunc(func(*slots.Request) (slots.Verdict, error) { return slots.Verdict{Level: quota.OfDomain}, nil })

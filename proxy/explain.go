@@ -13,6 +13,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin"
 	"github.com/tollgate/tollgate/proxy/server/http1"
 	"github.com/tollgate/tollgate/proxy/server/subnet"
+	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/slots"
 )
@@ -29,6 +30,10 @@ type ExplainRequest struct {
 	// ClientIP is the address of the connection's peer. Without it, IPACL is left undecided. If it is a trusted
 	// proxy, the X-Forwarded-* headers are honored.
 	ClientIP netip.Addr `json:"clientIp"`
+	// Consumer names a consumer whose API key the request is assumed to carry. FindConsumer, if set, looks it up once the
+	// API is known, and may return nil.
+	Consumer     string                             `json:"consumer,omitempty"`
+	FindConsumer func(api string) *catalog.Consumer `json:"-"`
 	// Counters reads quota usage. If nil, quota decisions are reported as unknown.
 	Counters plugin.Counters `json:"-"`
 	// InFlight reads cluster-wide slot usage. If nil, it is reported as unknown.
@@ -125,6 +130,9 @@ func (p *Proxy) explain(c *exchange, r ExplainRequest) Explanation {
 	c.domain, c.Counters, c.InFlight = d, r.Counters, r.InFlight
 	if c.circles() {
 		return e.rejectedWith(apierror.Loop)
+	}
+	if r.FindConsumer != nil {
+		c.Assume(r.FindConsumer(d.key))
 	}
 	c.NativeTerms = r.Native != nil && r.Native(d.key)
 	e.Domain = &ExplainedDomain{d.key, d.from.Name, c.publicURL, c.NativeTerms}

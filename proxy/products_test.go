@@ -48,6 +48,13 @@ func (m members) Caller(domain string, key [sha256.Size]byte) (*catalog.Consumer
 	return nil, catalog.KeyUnknown
 }
 
+// expiredKeys is a Keys in which every key has expired.
+type expiredKeys struct{ noKeys }
+
+func (expiredKeys) Caller(domain string, _ [sha256.Size]byte) (*catalog.Consumer, catalog.KeyAccess) {
+	return &catalog.Consumer{Domain: domain, ID: "kim"}, catalog.KeyExpired
+}
+
 func (m members) CallerByClaim(domain, issuer, claim, value string) (*catalog.Consumer, catalog.KeyAccess) {
 	for _, c := range m.list {
 		if c.Claim == value && issuer == "idp" && claim == "client_id" {

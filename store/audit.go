@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"math"
@@ -43,6 +44,7 @@ const (
 	ActionTakeIn         = "consumer.import"
 	ActionMove           = "consumer.move"
 	ActionAddKey         = "key.create"
+	ActionRotateKeys     = "key.rotate"
 	ActionDeleteKey      = "key.delete"
 	ActionReset          = "quota.reset"
 	ActionAdjust         = "quota.adjust"
@@ -69,7 +71,11 @@ func (s *state) record(by *catalog.Origin, action, domain string, revision uint6
 
 // recordConsumer adds a consumer change to the audit log.
 func (s *state) recordConsumer(by *catalog.Origin, c *catalog.ConsumerCommand, level FeatureLevel) {
-	s.record(by, consumerActions[c.Op], c.Domain, 0)
+	action := consumerActions[c.Op]
+	if c.OthersExpire != catalog.Never {
+		action = ActionRotateKeys
+	}
+	s.record(by, action, c.Domain, 0)
 	if level >= Level6 && !by.IsZero() {
 		last := &s.audit[len(s.audit)-1]
 		last.Consumer, last.Key = c.ID, c.Prefix
@@ -185,8 +191,10 @@ func decodeAudit(b []byte, level FeatureLevel) ([]Audit, error) {
 // KeyChange is an API key that a restore would reinstate or revoke.
 type KeyChange struct {
 	Domain, Consumer, Prefix string
-	// Valid is true if the key is in the backup but not in the cluster.
+	// Valid is true if the key works for longer according to the backup than according to the cluster.
 	Valid bool
+	// Expires is set if the key works both before and after the restore. It is the new expiry, or "never".
+	Expires string
 }
 
 // MaxKeyChanges limits how many reinstated keys, and how many revoked keys, KeyChanges lists.
@@ -199,14 +207,22 @@ func (s *Store) KeyChanges(b *Restorable) (list []KeyChange, restored, ended int
 	if err != nil {
 		return nil, 0, 0, err
 	}
-	add := func(valid bool, count *int) func(*catalog.Consumer, catalog.Key) {
-		return func(c *catalog.Consumer, k catalog.Key) {
-			if *count++; *count <= MaxKeyChanges {
-				list = append(list, KeyChange{Domain: c.Domain, Consumer: c.ID, Prefix: k.Prefix, Valid: valid})
+	add := func(valid bool, count *int) func(c *catalog.Consumer, k, there *catalog.Key) {
+		return func(c *catalog.Consumer, k, there *catalog.Key) {
+			if *count++; *count > MaxKeyChanges {
+				return
 			}
+			change := KeyChange{Domain: c.Domain, Consumer: c.ID, Prefix: k.Prefix, Valid: valid}
+			if there != nil && valid {
+				change.Expires = cmp.Or(k.Expires().String(), "never")
+			} else if there != nil {
+				change.Expires = there.Expires().String()
+			}
+			list = append(list, change)
 		}
 	}
-	b.catalog.KeysMissingIn(now.catalog, add(true, &restored))
-	now.catalog.KeysMissingIn(b.catalog, add(false, &ended))
+	at := s.now()
+	b.catalog.KeysOutliving(now.catalog, at, add(true, &restored))
+	now.catalog.KeysOutliving(b.catalog, at, add(false, &ended))
 	return list, restored, ended, nil
 }

@@ -81,6 +81,9 @@ func (k Kind) since() FeatureLevel {
 // its Level field.
 func (c *Command) LeastLevel() FeatureLevel {
 	least := max(c.Level, c.Kind.since())
+	if c.Kind == KindConsumer && c.Consumer.NeedsLevel7() {
+		return max(least, Level7)
+	}
 	if c.Kind == KindConsumer && !c.Consumer.IsPlain() {
 		return max(least, Level6)
 	}
@@ -93,7 +96,7 @@ func (c *Command) LeastLevel() FeatureLevel {
 	if c.Kind != KindCatalog {
 		return least
 	}
-	if c.Catalog.ChangesSuspension() || c.Catalog.Draft.NeedsLevel7() {
+	if c.Catalog.ChangesSuspension() || c.Catalog.SetsExpiry() || c.Catalog.Draft.NeedsLevel7() {
 		least = max(least, Level7)
 	}
 	if !(c.Catalog.IsPlain() && c.Catalog.By.IsZero()) {
@@ -349,6 +352,9 @@ func (d *decoded) payload() {
 		if d.Consumer = catalog.ReadConsumerCommand(d.r); d.Level < Level6 && !d.Consumer.IsPlain() {
 			d.r.Fail("consumer labels and this form of ID are not supported at feature level %d", d.Level)
 		}
+		if d.Level < Level7 && d.Consumer.NeedsLevel7() {
+			d.r.Fail("API keys cannot expire at feature level %d", d.Level)
+		}
 		d.By = catalog.ReadOrigin(d.r)
 	case KindReset:
 		d.Target = quota.ReadTarget(d.r)
@@ -410,6 +416,9 @@ func (d *decoded) decodeCatalog() {
 	}
 	if err == nil && cmd.ChangesSuspension() && d.Level < Level7 {
 		err = fmt.Errorf("an import cannot suspend consumers at feature level %d", d.Level)
+	}
+	if err == nil && cmd.SetsExpiry() && d.Level < Level7 {
+		err = fmt.Errorf("API keys cannot expire at feature level %d", d.Level)
 	}
 	if err == nil && cmd.Draft.NeedsLevel7() && d.Level < Level7 {
 		err = fmt.Errorf("the URLs, limits or product of a native file are not supported at feature level %d", d.Level)

@@ -50,6 +50,7 @@ const (
 	//   - allows native documents, and public URLs without a host
 	//   - allows limits that count only admitted requests, or ignore their cost
 	//   - adds bulk leases
+	//   - lets API keys expire
 	Level7 FeatureLevel = 7
 
 	oldestLevel = Level1

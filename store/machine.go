@@ -68,6 +68,8 @@ type machine struct {
 	callers atomic.Pointer[catalog.Callers]
 	// events, if set, receives quota events.
 	events atomic.Pointer[func([]quota.Event)]
+	// expiring, if set, receives the warnings about expiring API keys.
+	expiring atomic.Pointer[func(catalog.ExpiringKey)]
 	// wants, if set, receives the counters that need units from other regions.
 	wants atomic.Pointer[func([]quota.Want)]
 	// usage, if set, stores the usage records. It is set before the first entry is applied.
@@ -178,6 +180,9 @@ func (m *machine) Apply(index, term uint64, payload []byte) any {
 		m.tellRules()
 	}
 	m.observeSlots(res)
+	if res.Consumer {
+		m.observeKeys(&cmd.Consumer)
+	}
 	m.record(index)
 	m.mu.Unlock()
 	if cmd.Kind == KindCheckpoint {

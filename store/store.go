@@ -418,9 +418,15 @@ func (s *Store) Members() map[string]Member {
 }
 
 // Caller finds the consumer of an API, or of a product that includes it, by API key digest. It takes no lock;
-// see catalog.Callers.ByKey.
+// see catalog.Callers.ByKey. Expiry goes by this node's clock, so that it also works during a partition.
 func (s *Store) Caller(domain string, key [sha256.Size]byte) (*catalog.Consumer, catalog.KeyAccess) {
-	return s.machine.callers.Load().ByKey(domain, key)
+	who, access := s.machine.callers.Load().ByKey(domain, key)
+	if access == catalog.KeyAllowed {
+		if e := who.KeyExpiry(key); e != catalog.Never && e.Passed(s.now()) {
+			return who, catalog.KeyExpired
+		}
+	}
+	return who, access
 }
 
 // CallerByClaim finds a product's consumer by a claim in a verified token. It takes no lock; see

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -156,7 +157,7 @@ func (a *app) restoreCommand() *cobra.Command {
 					if k.Valid {
 						effect = "is valid again"
 					}
-					fmt.Fprintf(out, "%s/%s: API key %s… %s\n", cli.Cell(k.Domain), cli.Cell(k.Consumer), cli.Cell(k.Prefix), effect)
+					fmt.Fprintf(out, "%s/%s: API key %s… %s\n", cli.Cell(k.Domain), cli.Cell(k.Consumer), cli.Cell(k.Prefix), cli.Cell(cmp.Or(k.ExpiryChange(), effect)))
 				}
 				if more := r.KeysRestored + r.KeysEnded - len(r.Keys); more > 0 {
 					fmt.Fprintf(out, "and %d more\n", more)

@@ -259,15 +259,8 @@ func (r region) title() string {
 	return "Region " + r.name + ":\n"
 }
 
-// givenKey is the request body for adding an API key. The zero value asks the region to generate one.
-type givenKey struct {
-	SHA256 string `json:"sha256,omitempty"`
-	// Prefix is only set for a key that a region generated.
-	Prefix string `json:"prefix,omitempty"`
-}
-
-// name returns the prefix under which regions list the key.
-func (k givenKey) name() string {
+// listedPrefix returns the prefix under which regions list the key.
+func listedPrefix(k api.KeyRequest) string {
 	digest, err := hex.DecodeString(k.SHA256)
 	if k.Prefix != "" || err != nil || len(digest) != sha256.Size {
 		return k.Prefix
@@ -275,9 +268,9 @@ func (k givenKey) name() string {
 	return catalog.DigestPrefix([sha256.Size]byte(digest))
 }
 
-// addKeyEverywhere gives a consumer the same API key in several regions. If key is zero, the first region
-// generates it.
-func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []region, domain, consumer string, key givenKey) error {
+// addKeyEverywhere gives a consumer the same API key in several regions. Without key.SHA256, the first region
+// generates it. The first region that has the key also decides its expiry.
+func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []region, path, domain, consumer string, key api.KeyRequest) error {
 	has := map[string]bool{} // regions that already have the key, by cluster ID
 	for _, r := range regions {
 		var c api.Consumer
@@ -288,7 +281,9 @@ func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []re
 		if err != nil {
 			return fmt.Errorf("nothing was changed: region %s: %w", r.name, err)
 		}
-		has[r.id] = key.SHA256 != "" && slices.ContainsFunc(c.Keys, func(k api.Key) bool { return k.Prefix == key.name() })
+		if i := slices.IndexFunc(c.Keys, func(k api.Key) bool { return k.Prefix == listedPrefix(key) }); key.SHA256 != "" && i >= 0 {
+			has[r.id], key.Expires = true, cmp.Or(c.Keys[i].ExpiresAt, key.Expires)
+		}
 	}
 	created := key.SHA256 == ""
 	err := inTurn(regions, func(r region) error {
@@ -300,17 +295,18 @@ func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []re
 		if err != nil {
 			return err
 		}
-		response, err := r.do(ctx, api.Request{Method: http.MethodPost, Path: api.KeysPath(domain, consumer), Body: body})
+		response, err := r.do(ctx, api.Request{Method: http.MethodPost, Path: path, Body: body})
 		if err != nil {
 			return err
 		}
-		var k api.KeyAddition
+		var k api.KeyRotation
 		if err := read(response.Body, &k); err != nil {
 			return err
 		}
 		if k.Key != "" {
-			key = givenKey{consumercsv.SHA256(k.Key), k.Prefix}
+			key.SHA256, key.Prefix = consumercsv.SHA256(k.Key), k.Prefix
 		}
+		key.Expires = k.ExpiresAt
 		if f.json {
 			return a.printJSON(r, response.Body)
 		}
@@ -320,7 +316,8 @@ func (a *app) addKeyEverywhere(ctx context.Context, f *clientFlags, regions []re
 				return err
 			}
 		}
-		fmt.Fprintf(a.Stderr, "Region %s: %s\n", r.name, keyState(&k))
+		fmt.Fprintf(a.Stderr, "Region %s: %s\n", r.name, keyState(&k.KeyAddition))
+		a.noteOldKeys(k.OldKeys)
 		return nil
 	})
 	var partly *partialError

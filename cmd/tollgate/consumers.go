@@ -253,10 +253,10 @@ func (a *app) importConsumersCommand() *cobra.Command {
 		Short: "Create or update consumers from a CSV file",
 		Long: "Create or update the consumers of an API or product from a CSV file, including the API keys that they already\n" +
 			"use. Use - to read from standard input. The import is atomic: either all rows are saved or none.\n\n" +
-			"The columns are id, name, plan, key or sha256, suspended, and label:NAME for each label. Common headers such\n" +
-			"as Customer ID or Status are recognized, and you can map any other with --column. A cell can contain a list of\n" +
-			"keys. An empty cell clears its field, while consumers, keys and fields that are not in the file are left\n" +
-			"unchanged.",
+			"The columns are id, name, plan, key or sha256, expires, suspended, and label:NAME for each label. Common headers\n" +
+			"such as Customer ID or Status are recognized, and you can map any other with --column. A cell can contain a list\n" +
+			"of keys. An empty cell clears its field, while consumers, keys and fields that are not in the file are left\n" +
+			"unchanged. An expiry applies to the row's keys, or without any to the consumer's, and is never extended.",
 		Example: "  tollgate consumers import partners customers.csv --dry-run\n" +
 			"  tollgate consumers import partners crm.csv --column id=Email --column plan=Tier",
 		Args: cli.Takes("API", "FILE"),
@@ -383,7 +383,7 @@ func (a *app) exportConsumersCommand() *cobra.Command {
 		Short: "Export consumers as CSV, without their keys",
 		Long: "Print the consumers of an API or product as a CSV file that `tollgate consumers import` can read. API keys are\n" +
 			"not included. Cells that a spreadsheet would interpret as numbers, dates or formulas are prefixed with an\n" +
-			"apostrophe, so that they remain text.",
+			"apostrophe, so that they remain text. The expires column says when a consumer's last key expires.",
 		Example: "  tollgate consumers export partners > customers.csv",
 		Args:    cli.Takes("API"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -407,7 +407,7 @@ func (a *app) exportConsumersCommand() *cobra.Command {
 					return err
 				}
 				for _, c := range page {
-					rows = append(rows, api.ConsumerRow{ID: c.ID, Name: &c.Name, Plan: &c.Plan, Labels: c.Labels, Suspended: &c.Suspended})
+					rows = append(rows, api.ConsumerRow{ID: c.ID, Name: &c.Name, Plan: &c.Plan, Labels: c.Labels, Suspended: &c.Suspended, Expires: lastExpiry(c.Keys)})
 					for name := range c.Labels {
 						labels[name] = true
 					}

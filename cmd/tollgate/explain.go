@@ -24,7 +24,7 @@ import (
 func (a *app) explainCommand() *cobra.Command {
 	var f clientFlags
 	var fields []string
-	var clientIP string
+	var clientIP, consumer string
 	cmd := &cobra.Command{
 		Use:   "explain METHOD URL",
 		Short: "Show how a request would be handled, without sending it",
@@ -33,13 +33,15 @@ func (a *app) explainCommand() *cobra.Command {
 			"counted against a limit.\n\n" +
 			"Pass either the full gateway URL, whose host becomes the Host header, or just its path and query. The exit\n" +
 			"status is 0 even if the request would be rejected.",
-		Example: "  tollgate explain GET /shop/items?page=2 -H 'Origin: https://app.example' --client-ip 203.0.113.7",
-		Args:    cli.Takes("METHOD", "URL"),
+		Example: "  tollgate explain GET /shop/items?page=2 -H 'Origin: https://app.example' --client-ip 203.0.113.7\n" +
+			"  tollgate explain GET /shop/items --consumer kim",
+		Args: cli.Takes("METHOD", "URL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			rq, err := newExplainRequest(args[0], args[1], fields, clientIP)
 			if err != nil {
 				return err
 			}
+			rq.Consumer = consumer
 			body, err := json.Marshal(rq)
 			if err != nil {
 				return err
@@ -52,6 +54,7 @@ func (a *app) explainCommand() *cobra.Command {
 	f.add(cmd)
 	cmd.Flags().StringArrayVarP(&fields, "header", "H", nil, "add a request header, as `'NAME: VALUE'`; can be repeated")
 	cmd.Flags().StringVar(&clientIP, "client-ip", "", "the client's `IP` address, for checking allowIps and denyIps")
+	cmd.Flags().StringVar(&consumer, "consumer", "", "assume that the request has an API key of the consumer with this `ID`, or PRODUCT/ID")
 	return cmd
 }
 

@@ -3,10 +3,14 @@ package main
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -19,14 +23,14 @@ func (a *app) keysCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
 		Use:   "keys API CONSUMER",
-		Short: "List, create or delete a consumer's API keys",
+		Short: "List, create, rotate or delete a consumer's API keys",
 		Args:  cli.Takes("API", "CONSUMER"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.ConsumerPath(args[0], args[1])}, showKeys)
 		},
 	}
 	f.add(cmd)
-	cmd.AddCommand(a.addKeyCommand(), a.deleteKeyCommand())
+	cmd.AddCommand(a.addKeyCommand(), a.rotateKeysCommand(), a.deleteKeyCommand())
 	return cmd
 }
 
@@ -40,76 +44,154 @@ func showKeys(response []byte, out *bytes.Buffer) error {
 		return nil
 	}
 	rows := make([][]string, len(c.Keys))
-	for i, k := range c.Keys {
-		rows[i] = []string{k.Prefix, k.CreatedAt}
+	head, expiring := "PREFIX|CREATED", slices.ContainsFunc(c.Keys, func(k api.Key) bool { return k.ExpiresAt != "" })
+	if expiring {
+		head += "|EXPIRES"
 	}
-	return cli.Table(out, "PREFIX|CREATED", rows)
+	for i, k := range c.Keys {
+		if rows[i] = []string{k.Prefix, k.CreatedAt}; hasExpired(k) {
+			rows[i] = append(rows[i], k.ExpiresAt+" (expired)")
+		} else if expiring {
+			rows[i] = append(rows[i], cmp.Or(k.ExpiresAt, "never"))
+		}
+	}
+	return cli.Table(out, head, rows)
 }
 
 func (a *app) addKeyCommand() *cobra.Command {
-	var f clientFlags
-	var had existingKey
-	cmd := &cobra.Command{
+	return a.issuesKey(&api.KeyRequest{}, api.KeysPath, &cobra.Command{
 		Use:   "add API CONSUMER",
 		Short: "Create an API key, or add an existing one",
 		Long: "Create an API key and print it. The key cannot be shown again. To add a key that the client already uses, for\n" +
 			"example with another gateway, use --key-file or --sha256; only its SHA-256 hash is sent to the node.",
-		Example: "  tollgate keys add shop kim\n" +
+		Example: "  tollgate keys add shop kim --expires 90d\n" +
 			"  tollgate keys add partners acme --key-file acme.key",
-		Args: cli.Takes("API", "CONSUMER"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			key, err := had.given()
-			if err != nil {
-				return err
+	})
+}
+
+func (a *app) rotateKeysCommand() *cobra.Command {
+	var rq api.KeyRequest
+	cmd := a.issuesKey(&rq, api.RotateKeysPath, &cobra.Command{
+		Use:   "rotate API CONSUMER",
+		Short: "Create an API key and let the old ones expire",
+		Long: "Create an API key and print it. The consumer's other keys expire at the end of the overlap, unless they already\n" +
+			"expire earlier.",
+		Example: "  tollgate keys rotate shop kim --overlap 7d",
+	})
+	cmd.Flags().StringVar(&rq.Overlap, "overlap", api.DefaultOverlap, "how long the old keys keep working, as a `DURATION` such as 12h; 0s ends them at once")
+	return cmd
+}
+
+// issuesKey completes a command that posts rq to the given path.
+func (a *app) issuesKey(rq *api.KeyRequest, path func(domain, consumer string) string, cmd *cobra.Command) *cobra.Command {
+	var f clientFlags
+	var had existingKey
+	cmd.Args = cli.Takes("API", "CONSUMER")
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		for _, name := range []string{"expires", "overlap"} { // an unset shell variable must not mean the default
+			if flag := cmd.Flags().Lookup(name); flag != nil && flag.Changed && flag.Value.String() == "" {
+				return cli.Usagef("--%s is empty: must be a duration such as 7d", name)
 			}
-			regions, err := a.regionsOf(cmd.Context(), &f)
-			if err != nil {
-				return err
-			}
-			if len(regions) > 1 {
-				return a.addKeyEverywhere(cmd.Context(), &f, regions, args[0], args[1], key)
-			}
-			var body []byte
-			if key.SHA256 != "" {
-				if body, err = json.Marshal(givenKey{SHA256: key.SHA256}); err != nil { // omit the prefix, which older nodes reject
-					return err
-				}
-			}
-			err = a.ask(cmd.Context(), regions[0], &f, api.Request{Method: http.MethodPost, Path: api.KeysPath(args[0], args[1]), Body: body}, func(response *api.Answer, out *bytes.Buffer) error {
-				var k api.KeyAddition
-				if err := read(response.Body, &k); err != nil {
-					return err
-				}
-				if k.Key == "" {
-					fmt.Fprintf(out, "%s: %s\n", cli.Cell(args[1]), keyState(&k))
-					return nil
-				}
-				if len(k.Pending) > 0 {
-					fmt.Fprintf(a.Stderr, "warning: %s\n", keyState(&k))
-				}
-				a.announceKey()
-				fmt.Fprintln(out, k.Key)
-				return nil
-			})
-			if missed := regions[0].missed; err == nil && missed != nil {
-				if key.SHA256 == "" {
-					missed.cure = keyFileHint
-				}
-				return missed
-			}
+		}
+		if rq.SHA256, rq.Prefix, err = had.given(); err != nil {
 			return err
-		},
+		}
+		regions, err := a.regionsOf(cmd.Context(), &f)
+		if err != nil {
+			return err
+		}
+		if len(regions) > 1 {
+			err = a.addKeyEverywhere(cmd.Context(), &f, regions, path(args[0], args[1]), args[0], args[1], *rq)
+		} else {
+			err = a.addKey(cmd.Context(), &f, regions[0], path(args[0], args[1]), args[1], *rq)
+		}
+		if rejected, ok := errors.AsType[*rejectedError](err); ok {
+			for i := range rejected.response.Problems {
+				if p := &rejected.response.Problems[i]; p.Path == "$.expires" || p.Path == "$.overlap" {
+					p.Path = "--" + p.Path[len("$."):]
+				}
+			}
+		}
+		return err
 	}
 	f.add(cmd)
+	cmd.Flags().StringVar(&rq.Expires, "expires", "", "`WHEN` the new key expires: a duration such as 90d, a date (at 00:00 UTC) or an RFC 3339 time; defaults to keyLifetime")
 	cmd.Flags().StringVar(&had.file, "key-file", "", "`FILE` containing an existing API key on a single line")
 	cmd.Flags().StringVar(&had.sha256, "sha256", "", "SHA-256 hash of an existing API key, as 64 `HEX` digits")
 	cmd.Flags().BoolVar(&had.weak, "weak", false, fmt.Sprintf("accept a key shorter than %d characters, even though it may be guessable", consumercsv.MinKeyChars))
 	return cmd
 }
 
+// addKey adds a key in the only region. Nothing but a generated key goes to standard output with it.
+func (a *app) addKey(ctx context.Context, f *clientFlags, r region, path, consumer string, key api.KeyRequest) (err error) {
+	var body []byte
+	if key.Prefix = ""; key != (api.KeyRequest{}) { // older nodes reject the prefix
+		if body, err = json.Marshal(key); err != nil {
+			return err
+		}
+	}
+	err = a.ask(ctx, r, f, api.Request{Method: http.MethodPost, Path: path, Body: body}, func(response *api.Answer, out *bytes.Buffer) error {
+		var k api.KeyRotation
+		if err := read(response.Body, &k); err != nil {
+			return err
+		}
+		a.noteOldKeys(k.OldKeys)
+		switch {
+		case k.Key == "":
+			fmt.Fprintf(out, "%s: %s\n", cli.Cell(consumer), keyState(&k.KeyAddition))
+			return nil
+		case len(k.Pending) > 0:
+			fmt.Fprintf(a.Stderr, "warning: %s\n", keyState(&k.KeyAddition))
+		case k.ExpiresAt != "":
+			fmt.Fprintf(a.Stderr, "note: the new key expires at %s\n", cli.Cell(k.ExpiresAt))
+		}
+		a.announceKey()
+		fmt.Fprintln(out, k.Key)
+		return nil
+	})
+	if err == nil && r.missed != nil {
+		if key.SHA256 == "" {
+			r.missed.cure = keyFileHint
+		}
+		return r.missed
+	}
+	return err
+}
+
+// noteOldKeys says when the keys that a rotation has replaced stop working.
+func (a *app) noteOldKeys(keys []api.Key) {
+	for _, k := range keys {
+		verb := "expires"
+		if hasExpired(k) {
+			verb = "expired"
+		}
+		fmt.Fprintf(a.Stderr, "note: the old key %s… %s at %s\n", cli.Cell(k.Prefix), verb, cli.Cell(k.ExpiresAt))
+	}
+}
+
+func hasExpired(k api.Key) bool {
+	at, err := time.Parse(time.RFC3339, k.ExpiresAt)
+	return err == nil && !at.After(time.Now())
+}
+
+// lastExpiry returns when the last of the keys expires, or "" if that never happens.
+func lastExpiry(keys []api.Key) (last string) {
+	for _, k := range keys {
+		if k.ExpiresAt == "" {
+			return ""
+		}
+		last = max(last, k.ExpiresAt) // times in UTC sort as strings
+	}
+	return last
+}
+
 // keyState says where a new key works.
 func keyState(k *api.KeyAddition) string {
-	return fmt.Sprintf("the key is valid%s; its prefix is %s", cmp.Or(except(k.Pending), " on all nodes"), cli.Cell(k.Prefix))
+	state := fmt.Sprintf("the key is valid%s; its prefix is %s", cmp.Or(except(k.Pending), " on all nodes"), cli.Cell(k.Prefix))
+	if k.ExpiresAt != "" {
+		state += "; it expires at " + cli.Cell(k.ExpiresAt)
+	}
+	return state
 }
 
 // announceKey introduces a generated key, unless the key goes to a file or a variable and won't follow on screen.
@@ -125,24 +207,24 @@ type existingKey struct {
 	weak         bool
 }
 
-// given returns the key to add, or the zero value if the node should generate one.
-func (k *existingKey) given() (given givenKey, err error) {
+// given returns the digest and prefix of the key to add, or nothing if the node should generate one.
+func (k *existingKey) given() (sha256, prefix string, err error) {
 	switch {
 	case k.file != "" && k.sha256 != "":
-		return given, cli.Usagef("--key-file cannot be combined with --sha256")
+		return "", "", cli.Usagef("--key-file cannot be combined with --sha256")
 	case k.weak && k.file == "":
-		return given, cli.Usagef("--weak requires --key-file")
+		return "", "", cli.Usagef("--weak requires --key-file")
 	case k.file != "":
 		key, err := readSecret("--key-file", k.file)
 		if err != nil {
-			return given, err
+			return "", "", err
 		}
 		if fault := consumercsv.KeyFault(key, k.weak); fault != "" {
-			return given, cli.Usagef("--key-file %s: the key %s", k.file, fault)
+			return "", "", cli.Usagef("--key-file %s: the key %s", k.file, fault)
 		}
-		return givenKey{consumercsv.SHA256(key), api.CreatedKeyPrefix(key)}, nil
+		return consumercsv.SHA256(key), api.CreatedKeyPrefix(key), nil
 	}
-	return givenKey{SHA256: k.sha256}, nil
+	return k.sha256, "", nil
 }
 
 func (a *app) deleteKeyCommand() *cobra.Command {

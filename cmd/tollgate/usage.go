@@ -256,9 +256,9 @@ func (a *app) eventsCommand() *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{
 		Use:   "events",
-		Short: "Stream quota events as they happen",
-		Long: "Stream quota events until you press Ctrl-C. An event is sent when a window's usage reaches one of the limit's\n" +
-			"alert thresholds. With --json, each event is printed as one line of JSON.",
+		Short: "Stream quota and key events as they happen",
+		Long: "Stream events until you press Ctrl-C. An event is sent when a window's usage reaches one of the limit's\n" +
+			"alert thresholds, and 14 days before an API key expires. With --json, each event is one line of JSON.",
 		Args: cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.client(&f)
@@ -285,6 +285,9 @@ func (a *app) eventsCommand() *cobra.Command {
 
 // eventLine formats an event for the terminal.
 func eventLine(e *api.Event) string {
+	if e.Type == api.EventKeyExpiring {
+		return fmt.Sprintf("%s: the API key %s… of %s expires at %s\n", cli.Cell(e.Domain), cli.Cell(e.KeyPrefix), cli.Cell(e.Consumer), cli.Cell(e.ExpiresAt))
+	}
 	of := routeOf(e.Endpoint)
 	if e.Percent == 0 {
 		return fmt.Sprintf("%s %s: the number of callers by %s exceeds maxCallers; new ones share a counter until %s\n", cli.Cell(e.Domain), cli.Cell(of), cli.Cell(e.By), cli.Cell(e.WindowEndsAt))

@@ -1,12 +1,14 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"mime"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
@@ -146,11 +148,15 @@ func unconfirmed(domains int, keys []store.KeyChange, restored, ended int) error
 	if restored+ended > 0 {
 		e.Message += fmt.Sprintf(". API keys that become valid again: %d; API keys that are revoked: %d", restored, ended)
 	}
+	if slices.ContainsFunc(keys, func(k store.KeyChange) bool { return k.Expires != "" }) {
+		e.Message += " (including keys whose expiry changes)"
+	}
 	for _, k := range keys {
 		effect := "is revoked"
 		if k.Valid {
 			effect = "becomes valid again"
 		}
+		effect = cmp.Or(api.RestoredKey(k).ExpiryChange(), effect)
 		e.Details = append(e.Details, config.Problem{Path: k.Domain + "/" + k.Consumer, Message: fmt.Sprintf("the key %s… %s", k.Prefix, effect)})
 	}
 	return e

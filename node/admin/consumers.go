@@ -3,14 +3,10 @@ package admin
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
-	"math/big"
 	"net/http"
 	"slices"
 	"strconv"
@@ -102,7 +98,7 @@ func newConsumer(c *catalog.Consumer) api.Consumer {
 		out.Labels[l.Name] = l.Value
 	}
 	for i, k := range c.Keys {
-		out.Keys[i] = api.Key{Prefix: k.Prefix, CreatedAt: time.UnixMilli(k.Created).UTC().Format(timeForm)}
+		out.Keys[i] = api.Key{Prefix: k.Prefix, CreatedAt: time.UnixMilli(k.Created).UTC().Format(timeForm), ExpiresAt: k.Expires().String()}
 	}
 	return out
 }
@@ -145,92 +141,6 @@ func (s *server) deleteConsumer(r *request) (any, error) {
 		return nil, err
 	}
 	return api.ConsumerDeletion{DeletedConsumer: api.DeletedConsumer{ID: id, Deleted: true}, Pending: pending}, nil
-}
-
-// newKey generates an API key from 32 random bytes, encoded in base62.
-func newKey() string {
-	var raw [32]byte
-	_, _ = rand.Read(raw[:]) // never fails (Go 1.24)
-	text := new(big.Int).SetBytes(raw[:]).Text(62)
-	return api.CreatedKeyStart + strings.Repeat("0", api.CreatedKeyDigits-len(text)) + text
-}
-
-// postKey generates an API key, or registers one that the client already has.
-func (s *server) postKey(r *request) (any, error) {
-	key, id, err := r.consumer()
-	if err != nil {
-		return nil, err
-	}
-	var given, prefix *string
-	problems, err := r.command(field{"sha256", &given}, field{"prefix", &prefix})
-	if err != nil {
-		return nil, err
-	}
-	add := catalog.ConsumerCommand{Op: catalog.AddKey, Domain: key, ID: id}
-	made := ""
-	if given == nil {
-		made = newKey()
-		add.Prefix, add.Digest = api.CreatedKeyPrefix(made), sha256.Sum256([]byte(made))
-	} else if digest, fault := readDigest(*given); fault != "" {
-		problems = append(problems, config.Problem{Path: "$.sha256", Message: fault})
-	} else {
-		add.Prefix, add.Digest = catalog.DigestPrefix(digest), digest
-	}
-	switch {
-	case prefix == nil:
-	case given == nil:
-		problems = append(problems, config.Problem{Path: "$.prefix", Message: "requires sha256, because a generated key gets its own prefix"})
-	case !api.IsCreatedKeyPrefix(*prefix):
-		problems = append(problems, config.Problem{Path: "$.prefix", Message: "must be the prefix of a key created in another region, such as tg_4fGh81Kz"})
-	default:
-		add.Prefix = *prefix
-	}
-	if problems != nil {
-		return nil, invalidInput("the new key", problems)
-	}
-	pending, err := s.changeConsumer(r, add)
-	if err != nil {
-		return nil, err
-	}
-	c, err := s.Control.Consumer(r.Context(), key, id)
-	if err != nil {
-		return nil, noConsumer(key, id, err)
-	}
-	for _, k := range newConsumer(c).Keys {
-		if k.Prefix == add.Prefix {
-			return api.KeyAddition{NewKey: api.NewKey{Key: made, Prefix: k.Prefix, CreatedAt: k.CreatedAt}, Pending: pending}, nil
-		}
-	}
-	return nil, notFound("the key was deleted right after it was created")
-}
-
-// readDigest parses the SHA-256 digest of an existing API key.
-func readDigest(text string) (digest [sha256.Size]byte, fault string) {
-	raw, err := hex.DecodeString(text)
-	if err != nil || len(raw) != sha256.Size {
-		return digest, "must be the SHA-256 of the key: 64 hexadecimal digits"
-	}
-	if digest = [sha256.Size]byte(raw); digest == sha256.Sum256(nil) {
-		return digest, "is the SHA-256 of an empty string, which no client can send as a key"
-	}
-	return digest, ""
-}
-
-func (s *server) deleteKey(r *request) (any, error) {
-	key, id, err := r.consumer()
-	if err != nil {
-		return nil, err
-	}
-	prefix := r.PathValue("prefix")
-	remove := catalog.ConsumerCommand{Op: catalog.DeleteKey, Domain: key, ID: id, Prefix: prefix}
-	if err := remove.Check(); err != nil {
-		return nil, notFound("consumer %q has no key %q", id, printable(prefix))
-	}
-	pending, err := s.changeConsumer(r, remove)
-	if err != nil {
-		return nil, err
-	}
-	return api.KeyDeletion{DeletedKey: api.DeletedKey{Prefix: prefix, Deleted: true}, Pending: pending}, nil
 }
 
 // noConsumer converts consumer lookup errors to HTTP 404 responses.
@@ -361,7 +271,12 @@ func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.
 		what = "API"
 	}
 	if put.Plan != "" {
-		if known := plansOf(e.Deployed.Limits, e.Draft.Limits); len(known) == 0 {
+		known := plansOf(e.Deployed.Limits, e.Draft.Limits)
+		if !slices.Contains(known, put.Plan) { // a plan may consist of a keyLifetime alone
+			lifetime, _ := keyLifetime(&e)
+			known = slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(known, maps.Keys(lifetime.Plans)))))
+		}
+		if len(known) == 0 {
 			warn("$.plan", "has no effect: the %s has no limits with plans", what)
 		} else if !slices.Contains(known, put.Plan) {
 			warn("$.plan", "the %s has no limit with plan %q; its plans are %s", what, printable(put.Plan), some(known))

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"sort"
 	"strings"
+	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
@@ -30,7 +31,8 @@ func (s *server) importConsumers(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	list, problems, err := readImport(raw)
+	policy := &catalog.KeyPolicy{Now: s.Clock()}
+	list, problems, err := readImport(raw, policy.Now)
 	if err != nil {
 		return nil, err
 	}
@@ -38,6 +40,12 @@ func (s *server) importConsumers(r *request) (any, error) {
 	problems = append(problems, duplicates...)
 	if problems != nil {
 		return nil, invalidInput("the consumer list", truncateProblems(problems))
+	}
+	if policy.Lifetime, err = s.keyLifetime(r, key); err != nil {
+		return nil, err
+	}
+	for i := range list {
+		list[i].Policy = policy
 	}
 	done, err := s.Control.TakeIn(r.Context(), key, list, r.query.is("dryRun"))
 	if err != nil {
@@ -110,7 +118,7 @@ func (s consumerImportsByID) Swap(i, j int) {
 }
 
 // consumerImport validates and converts one row.
-func consumerImport(row *api.ConsumerRow, bad func(field, message string)) catalog.ConsumerImport {
+func consumerImport(row *api.ConsumerRow, now time.Time, bad func(field, message string)) catalog.ConsumerImport {
 	in := catalog.ConsumerImport{ID: row.ID}
 	if fault := catalog.ConsumerFault(row.ID); fault != "" {
 		bad("id", fault)
@@ -164,6 +172,7 @@ func consumerImport(row *api.ConsumerRow, bad func(field, message string)) catal
 		}
 		in.Keys = append(in.Keys, digest)
 	}
+	in.Expiries = importExpiries(row, in.Keys, now, bad)
 	return in
 }
 
@@ -201,6 +210,7 @@ type importReader struct {
 	list     []catalog.ConsumerImport
 	problems []config.Problem
 	cleared  map[string]bool
+	now      time.Time
 }
 
 // longestList returns the length of the longest list among the fields of a JSON object, without decoding or
@@ -230,12 +240,12 @@ func longestList(raw []byte) (longest int) {
 
 // readImport reads the body of an import. It returns problems with individual consumers, or an error if the body as
 // a whole is unusable.
-func readImport(raw []byte) ([]catalog.ConsumerImport, []config.Problem, error) {
+func readImport(raw []byte, now time.Time) ([]catalog.ConsumerImport, []config.Problem, error) {
 	longest := longestList(raw)
 	if longest > api.MaxImportConsumers {
 		return nil, nil, rejection(http.StatusRequestEntityTooLarge, "an import can have at most %d consumers: split the list", api.MaxImportConsumers)
 	}
-	ir := importReader{list: make([]catalog.ConsumerImport, 0, longest), source: &io.LimitedReader{R: bytes.NewReader(raw), N: maxImportValueBytes}}
+	ir := importReader{now: now, list: make([]catalog.ConsumerImport, 0, longest), source: &io.LimitedReader{R: bytes.NewReader(raw), N: maxImportValueBytes}}
 	ir.dec = json.NewDecoder(ir.source)
 	ir.dec.DisallowUnknownFields()
 	switch err := ir.body(); {
@@ -294,7 +304,7 @@ func (ir *importReader) consumers() error {
 		}
 		in := catalog.ConsumerImport{ID: row.ID}
 		if len(ir.problems) < maxListed { // beyond that, the import fails and further problems are not reported
-			in = consumerImport(&row, bad)
+			in = consumerImport(&row, ir.now, bad)
 		}
 		ir.list = append(ir.list, in)
 	}

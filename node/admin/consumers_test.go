@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/proxy/apierror"
@@ -60,7 +61,7 @@ func TestImportLimits(t *testing.T) {
 		"at most 1000000 consumers": `{"consumers":[{"id":"\"]"},` + strings.Repeat(`{},`, api.MaxImportConsumers),
 	}
 	for want, body := range bodies {
-		_, _, err := readImport([]byte(body + "!"))
+		_, _, err := readImport([]byte(body+"!"), time.Time{})
 		if e, ok := errors.AsType[*apierror.Error](err); !ok || e.Status != 413 || !strings.Contains(e.Error(), want) {
 			t.Errorf("got %v, want 413 with %q", err, want)
 		}
@@ -89,7 +90,7 @@ func TestImportClearsLabels(t *testing.T) {
 		{names("new", `:"x"`), names("old", "") + "," + names("new", ""), "new0", 16},
 		{"", `"new0"`, "new1", 15},
 	} {
-		list, problems, err := readImport([]byte(`{"consumers":[{"id":"kim","labels":{` + c.labels + `}}],"clearLabels":[` + c.cleared + `]}`))
+		list, problems, err := readImport([]byte(`{"consumers":[{"id":"kim","labels":{`+c.labels+`}}],"clearLabels":[`+c.cleared+`]}`), time.Time{})
 		if err != nil || problems != nil {
 			t.Fatal(err, problems)
 		}

@@ -30,6 +30,8 @@ var settings = []setting{
 	{config.PluginIPACL, "allowIps", func(d *config.Domain) bool { return d.Plugins.IPACL != nil }, nil},
 	{config.PluginMaintenance, "maintenance", func(d *config.Domain) bool { return d.Plugins.Maintenance != nil }, nil},
 	{config.PluginAPIKey, "auth.apiKey", func(d *config.Domain) bool { return d.Plugins.APIKey != nil }, nil},
+	{"", "auth.apiKey.bearer", func(d *config.Domain) bool { return d.Plugins.APIKey != nil && d.Plugins.APIKey.Bearer }, nil},
+	{"", "keyLifetime", func(d *config.Domain) bool { return d.KeyLifetime.Seconds != 0 || d.KeyLifetime.Plans != nil }, nil},
 	{"", "auth.apiKey.query", func(d *config.Domain) bool { return d.Plugins.APIKey != nil && d.Plugins.APIKey.Query != "" }, nil},
 	{config.PluginHMAC, "auth.hmac", func(d *config.Domain) bool { return d.Plugins.HMAC != nil }, nil},
 	{config.PluginJWT, "auth.jwt", func(d *config.Domain) bool { return d.Plugins.JWT != nil }, nil},

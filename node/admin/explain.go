@@ -21,18 +21,19 @@ const maxExplainBytes = 128 << 10
 // explain describes how this node would handle a hypothetical request. If the gateway would reject that
 // request, explain still succeeds and describes the rejection.
 func (s *server) explain(r *request) (any, error) {
-	var method, target, clientIP *string
+	var method, target, clientIP, consumer *string
 	var fields json.RawMessage
 	problems, err := r.object(maxExplainBytes,
 		field{"method", &method},
 		field{"url", &target},
 		field{"headers", &fields},
 		field{"clientIp", &clientIP},
+		field{"consumer", &consumer},
 	)
 	if err != nil {
 		return nil, err
 	}
-	var asked proxy.ExplainRequest
+	asked := proxy.ExplainRequest{Consumer: valueOf(consumer)}
 	bad := func(path, message string) {
 		problems = merge(problems, []config.Problem{{Path: path, Message: message}})
 	}

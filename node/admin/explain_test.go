@@ -26,7 +26,7 @@ func TestExplain(t *testing.T) {
 		{name: "every problem", do: "POST /v1/explain", body: `{"method":7,"headers":{"A":1,"B":[],"C":["x",null],"D":"x","d":"y","E e":{}},"clientIp":"localhost","body":"x"}`, status: 422,
 			want: failed(42200, "the explain request was rejected: 9 problems",
 				"$.method", "must be a string, got a number",
-				"$.body", "unknown field; valid fields: method, url, headers, clientIp",
+				"$.body", "unknown field; valid fields: method, url, headers, clientIp, consumer",
 				"$.url", "is missing: must be a URL of the API, or its path and query, such as /shop/items?page=2",
 				"$.clientIp", `must be an IP address, such as 203.0.113.7, got "localhost"`,
 				"$.headers.A", valueRule, "$.headers.B", valueRule, "$.headers.C", valueRule,

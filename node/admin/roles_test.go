@@ -67,6 +67,7 @@ var rights = []struct {
 	{"PUT /v1/domains/shop/consumers/kim", `{"plan":"pro"}`, RoleSupport, ownScope},
 	{"DELETE /v1/domains/shop/consumers/kim", "", RoleSupport, ownScope},
 	{"POST /v1/domains/shop/consumers/kim/keys", "", RoleSupport, ownScope},
+	{"POST /v1/domains/shop/consumers/kim/keys/rotate", "", RoleSupport, ownScope},
 	{"DELETE /v1/domains/shop/consumers/kim/keys/tg_12345678", "", RoleSupport, ownScope},
 	{"GET /v1/domains/shop/diff", "", RoleRead, ownScope},
 	{"GET /v1/domains/shop/revisions", "", RoleRead, ownScope},

@@ -106,7 +106,9 @@ func (s *server) routes() []route {
 		{method: http.MethodDelete, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleSupport, scope: byPath, do: s.deleteConsumer,
 			help: "Deletes a consumer along with its API keys."},
 		{method: http.MethodPost, path: api.DomainsPath + "/{key}/consumers/{id}/keys", role: RoleSupport, scope: byPath, do: s.postKey,
-			help: "Creates an API key, which appears only in this response, as `key`. To register an existing key, send `{\"sha256\": \"…\"}`, and add its `prefix` if it was created in another region."},
+			help: "Creates an API key, which appears only in this response, as `key`. To register an existing key, send `{\"sha256\": \"…\"}`, and add its `prefix` if it was created in another region. `expires` takes `90d`, a date or a time."},
+		{method: http.MethodPost, path: api.DomainsPath + "/{key}/consumers/{id}/keys/rotate", role: RoleSupport, scope: byPath, do: s.rotateKeys,
+			help: "Creates an API key in the same way, and makes the others expire: `{\"overlap\": \"7d\"}`."},
 		{method: http.MethodDelete, path: api.DomainsPath + "/{key}/consumers/{id}/keys/{prefix}", role: RoleSupport, scope: byPath, do: s.deleteKey,
 			help: "Deletes an API key."},
 		{method: http.MethodPost, path: api.DomainsPath + "/{key}/move", role: RoleSupport, do: s.moveConsumers,
@@ -131,7 +133,7 @@ func (s *server) routes() []route {
 		{method: http.MethodPost, path: api.RestorePath, role: RoleAdmin, params: params{"confirm": boolean}, timeout: restoreTimeout, do: s.restore,
 			help: "Replaces all APIs, quotas and consumers with the backup in the request body."},
 		{method: http.MethodPost, path: api.ExplainPath, role: RoleRead, do: s.explain,
-			help: "Explains how the node would handle a request: `{\"method\": \"GET\", \"url\": \"/shop/items/7\"}`."},
+			help: "Explains how the node would handle a request: `{\"method\": \"GET\", \"url\": \"/shop/items/7\"}`. Add `consumer` to assume its API key."},
 	}
 }
 

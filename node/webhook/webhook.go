@@ -156,6 +156,25 @@ func (h *EventSender) Run(ctx context.Context) {
 	}
 }
 
+// ErrUnwanted means that the receiver has rejected an event for its content, so that a retry would fail too.
+var ErrUnwanted = errors.New("the event is unwanted")
+
+// Send makes one attempt to deliver an event, for callers that keep track of retries themselves.
+func (h *EventSender) Send(ctx context.Context, e api.Event) error {
+	body, err := json.Marshal(e)
+	if err != nil {
+		return err
+	}
+	err = h.post(ctx, "application/json", body)
+	if failed, ok := errors.AsType[*statusError](err); ok {
+		switch failed.status {
+		case http.StatusBadRequest, http.StatusConflict, http.StatusUnprocessableEntity:
+			return fmt.Errorf("%w: %w", ErrUnwanted, err)
+		}
+	}
+	return err
+}
+
 // deliver tries to deliver an event up to eventAttempts times.
 func (h *EventSender) deliver(ctx context.Context, e api.Event) {
 	body, err := json.Marshal(e)

@@ -119,6 +119,8 @@ var (
 
 	// KeyUnknown rejects a missing or unknown API key.
 	KeyUnknown = New(401, 40100, "API key missing or unknown").Seal()
+	// KeyExpired rejects an API key that is past its expiry.
+	KeyExpired = New(401, 40101, "API key expired").Seal()
 
 	UnknownDomain = New(404, 40400, "No domain has this key").Seal()
 	NoEndpoint    = New(404, 40401, "No endpoint matches").Seal()
@@ -185,7 +187,7 @@ func NotInDocument(what string) *Sealed {
 // Codes lists all the client port's error codes in ascending order.
 var Codes = []int{
 	20001, 20002, 20004, 20005, 20006, 20008,
-	40000, 40001, 40100, 40300, 40301, 40302, 40303, 40304, 40400, 40401, 40800, 41300, 41700, 42900, 42901, 43100, 50000, 50100, 50200, 50201, 50300, 50301, 50302, 50400, 50800,
+	40000, 40001, 40100, 40101, 40300, 40301, 40302, 40303, 40304, 40400, 40401, 40800, 41300, 41700, 42900, 42901, 43100, 50000, 50100, 50200, 50201, 50300, 50301, 50302, 50400, 50800,
 }
 
 // MaxCodes is an upper bound on len(Codes).

@@ -16,7 +16,7 @@ func TestSealed(t *testing.T) {
 		JWTAuthorizationEmpty, JWTExpired, JWTInvalid, JWTNoKeys,
 		PreAPIFailed, RewritePattern, RewriteForm,
 		AddressNotAllowed, HTTPSRequired, ScopeMissing, OutsideProduct, Suspended, PreflightOrigin, PreflightMethod, PreflightHeaders,
-		KeyUnknown, UnknownDomain, NoEndpoint, BodyLate, BodyTooLarge, UnknownExpectation, TooManyConns, TooManyCalls, TooManyOfProduct, TooManyOfDomain, TooManyOfEndpoint,
+		KeyUnknown, KeyExpired, UnknownDomain, NoEndpoint, BodyLate, BodyTooLarge, UnknownExpectation, TooManyConns, TooManyCalls, TooManyOfProduct, TooManyOfDomain, TooManyOfEndpoint,
 		HeaderTooLarge, Internal, UnknownMethod, NoMemory,
 		Unreachable, NoTarget, QuotaUndecided, NotReady, Full, ResponsesFull, Loop, TimedOut, Malformed("a <b> & \"c\""), NotInDocument("the body is missing"),
 	}

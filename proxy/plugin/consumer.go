@@ -1,6 +1,7 @@
 package plugin
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"errors"
 	"net/textproto"
@@ -146,6 +147,9 @@ func (s *consumers) claimNames() (names []string) {
 func (s *consumers) byKey(c *Exchange, key []byte) error {
 	n := c.accounting()
 	n.keyDigest = sha256.Sum256(key)
+	if n.assumed != nil {
+		return s.byAssumption(c)
+	}
 	who, access := s.keys.Caller(s.domain, n.keyDigest)
 	return s.admit(c, who, access)
 }
@@ -157,7 +161,8 @@ func (s *consumers) followMove(c *Exchange) bool {
 		return false
 	}
 	who, access := s.keys.Caller(s.domain, c.accounting().keyDigest)
-	return access == catalog.KeyAllowed && who.Former == s.domain && s.admit(c, who, access) == nil
+	allowed := access == catalog.KeyAllowed || access == catalog.KeyExpired // it was valid when the request arrived
+	return allowed && who.Former == s.domain && s.admit(c, who, catalog.KeyAllowed) == nil
 }
 
 // byToken finds the consumer that owns the request's verified token. A token without a consumer is not an
@@ -184,6 +189,9 @@ func (s *consumers) admit(c *Exchange, who *catalog.Consumer, access catalog.Key
 	}
 	of := s.products[who.Domain]
 	switch {
+	case access == catalog.KeyExpired:
+		c.Cause = errors.New("the key of " + s.describe(who) + " expired at " + who.KeyExpiry(c.accounting().keyDigest).String())
+		return apierror.KeyExpired
 	case access != catalog.KeyAllowed, of == nil && who.Domain != s.domain:
 		c.Cause = errors.New("the consumer " + who.ID + " belongs to the product " + who.Domain + ", which does not include this API")
 		return apierror.OutsideProduct
@@ -265,7 +273,7 @@ func (p *productCaller) CallerPlan(claim string) string {
 type apiKey struct {
 	*consumers
 	from *config.APIKey
-	// header is empty if keys are only read from the query, and parameter is nil if they never are.
+	// header is empty if keys have no header of their own, and parameter is nil if they are never read from the query.
 	header    []byte
 	parameter KeyParameters
 }
@@ -283,7 +291,12 @@ func buildAPIKey(env *Env, d *config.Domain) (Step, error) {
 	if from.Query != "" {
 		where += `, query="` + from.Query + `"`
 	}
-	k.authenticate = newChallenge("ApiKey", d.Key, where)
+	switch k.authenticate = newChallenge("ApiKey", d.Key, where); {
+	case from.Bearer && where == "":
+		k.authenticate = newChallenge("Bearer", d.Key, "")
+	case from.Bearer:
+		k.authenticate = slices.Concat(newChallenge("Bearer", d.Key, ", "), k.authenticate)
+	}
 	return k, nil
 }
 
@@ -291,6 +304,9 @@ func buildAPIKey(env *Env, d *config.Domain) (Step, error) {
 // not a usable one.
 func (k *apiKey) key(c *Exchange) (value []byte, sent bool) {
 	value, _ = c.Request.Fields.Value(k.header)
+	if len(value) == 0 && k.from.Bearer {
+		value = bearerKey(c.Request.Fields)
+	}
 	if k.parameter != nil && c.accounts != nil {
 		switch taken := &c.accounts.queryKey; {
 		case taken.count > 1:
@@ -299,7 +315,23 @@ func (k *apiKey) key(c *Exchange) (value []byte, sent bool) {
 			value = taken.value
 		}
 	}
+	if len(value) == 0 && c.accounts != nil && c.accounts.assumed != nil {
+		return assumedKey, true
+	}
 	return value, len(value) > 0
+}
+
+var authorization = []byte("Authorization")
+
+// bearerKey returns the credentials in an Authorization header with the Bearer scheme (RFC 6750 2.1), or nil. Request
+// validation has already rejected duplicate headers.
+func bearerKey(fields header.List) []byte {
+	value, _ := fields.First(header.Authorization)
+	scheme, key, _ := bytes.Cut(value, []byte{' '})
+	if !bytes.EqualFold(scheme, []byte("Bearer")) {
+		return nil
+	}
+	return bytes.TrimLeft(key, " ")
 }
 
 // check finds the consumer by the key.
@@ -331,6 +363,9 @@ func (k *apiKey) isSent(c *Exchange) bool {
 // hide strips the API key and client-supplied consumer headers from outgoing requests.
 func (k *apiKey) hide(c *Exchange) {
 	c.Request.Hide(k.header, header.Replaced)
+	if k.from.Bearer {
+		c.Request.Hide(authorization, header.Replaced)
+	}
 	c.hideConsumer()
 }
 
@@ -357,13 +392,15 @@ func rejectConsumer(c *Exchange, err error) Finding {
 // Explain implements Step.
 func (k *apiKey) Explain(c *Exchange) Finding {
 	name := string(k.header)
-	if k.parameter != nil {
+	if k.parameter != nil || k.from.Bearer {
 		name = "the key in " + k.from.Sources()
 	}
 	value, _ := k.key(c)
 	switch err := k.check(c); {
 	case err == nil:
-		return pass("the key belongs to " + k.describe(c.Consumer))
+		return pass(k.explainKey(c))
+	case c.accounting().assumed != nil:
+		return rejectConsumer(c, err)
 	case !k.isSent(c) && len(k.claims) > 0:
 		return pass(name + " is missing; a token may replace the key")
 	case !k.isSent(c):

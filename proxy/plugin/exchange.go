@@ -158,6 +158,8 @@ type accounting struct {
 	// keyDigest is the SHA-256 digest of the request's API key.
 	keyDigest [sha256.Size]byte
 	queryKey  queryKey
+	// assumed is the consumer whose key Explain assumes, if any.
+	assumed *catalog.Consumer
 	// edited holds the headers that HEADER sets, if they depend on the request.
 	edited []byte
 	// forwarded holds the headers that FORWARD_AUTH adds to its request to the auth service. cookies holds the

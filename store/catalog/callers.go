@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/tollgate/tollgate/store/config"
 )
@@ -18,6 +19,8 @@ const (
 	KeyAllowed
 	// KeyElsewhere means that the key belongs to a product that is not live or does not include the API.
 	KeyElsewhere
+	// KeyExpired means that the key would be allowed, but has expired. Callers has no clock, and never returns it.
+	KeyExpired
 )
 
 // Callers indexes consumers by API key and token claim. It is safe for concurrent use, because the data plane
@@ -28,6 +31,8 @@ type Callers struct {
 	keys   owners[[sha256.Size]byte]
 	claims owners[string]
 	offers map[string]*indexedOffer // by product key
+	// expiryChanges counts the changes to consumers with expiring keys.
+	expiryChanges atomic.Uint64
 }
 
 // indexedOffer is an Offer with its APIs indexed for fast lookup.
@@ -105,6 +110,9 @@ func (s *Callers) replace(old, made *Consumer) {
 		}
 	}
 	if made != nil {
+		if made.expiring = slices.ContainsFunc(made.Keys, expires); made.expiring {
+			s.expiryChanges.Add(1)
+		}
 		for i := range made.Keys {
 			s.keys.add(made.Keys[i].Digest, made)
 		}
@@ -206,7 +214,7 @@ func (s *Callers) rank(c *Consumer, domain string) keyRank {
 
 // ownsKey reports whether c, which may be nil, owns the key with this digest.
 func (c *Consumer) ownsKey(digest [sha256.Size]byte) bool {
-	return c != nil && slices.ContainsFunc(c.Keys, func(k Key) bool { return k.Digest == digest })
+	return c.key(digest) != nil
 }
 
 // ByClaim returns the consumer that a verified token identifies, given the token's issuer and the name and

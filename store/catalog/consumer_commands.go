@@ -30,6 +30,10 @@ const (
 	DeleteKey ConsumerOp = 4
 	// putMore encodes a PutConsumer that sets more than a name and a plan.
 	putMore ConsumerOp = 5
+	// addExpiring encodes an AddKey that sets an expiry.
+	addExpiring ConsumerOp = 6
+	// NoteKey advances the warning about a key's expiry to the next stage.
+	NoteKey ConsumerOp = 7
 )
 
 // ConsumerFields is a bit set of consumer fields.
@@ -58,9 +62,14 @@ type ConsumerCommand struct {
 	// Keep lists the fields that an existing consumer retains. With KeepLabels, Labels is merged into the
 	// existing labels, and an empty value deletes a label.
 	Keep ConsumerFields
-	// Prefix is used by AddKey and DeleteKey, and Digest only by AddKey.
+	// Prefix is used by AddKey, DeleteKey and NoteKey, and Digest only by AddKey.
 	Prefix string
 	Digest [sha256.Size]byte
+	// Expires is the expiry of the key that AddKey adds. OthersExpire makes it a rotation: the consumer's other keys
+	// expire by then at the latest.
+	Expires, OthersExpire Expiry
+	// Notice is the stage that NoteKey records.
+	Notice Notice
 }
 
 // ConsumerFault explains why a consumer ID is invalid, or returns "" if it is valid. Email addresses are valid
@@ -119,8 +128,11 @@ func (c *ConsumerCommand) Check() error {
 	if fault := ConsumerFault(c.ID); fault != "" {
 		id = errors.New("a consumer's ID " + fault)
 	}
-	key := c.Op == AddKey || c.Op == DeleteKey
-	if c.Op < PutConsumer || c.Op > DeleteKey || (c.Prefix != "") != key || c.Op != AddKey && c.Digest != [sha256.Size]byte{} || c.Op != PutConsumer && (c.Name+c.Plan != "" || c.hasMore()) {
+	key := c.Op == AddKey || c.Op == DeleteKey || c.Op == NoteKey
+	if (c.Notice != NoticeNone) != (c.Op == NoteKey) || c.Notice > NoticeDelivered || c.Op != AddKey && (c.Expires != Never || c.OthersExpire != Never) {
+		return errUnused
+	}
+	if c.Op != PutConsumer && c.Op != DeleteConsumer && !key || (c.Prefix != "") != key || c.Op != AddKey && c.Digest != [sha256.Size]byte{} || c.Op != PutConsumer && (c.Name+c.Plan != "" || c.hasMore()) {
 		return errUnused
 	}
 	return cmp.Or(
@@ -130,6 +142,7 @@ func (c *ConsumerCommand) Check() error {
 		config.CheckLength("prefix", len(c.Prefix), 0, maxKeyPrefixBytes),
 		config.CheckLength("claim", len(c.Claim), 0, MaxClaimValueBytes),
 		checkLabels(c.Labels, c.Keep&KeepLabels != 0),
+		c.Expires.check(), c.OthersExpire.check(),
 	)
 }
 
@@ -140,22 +153,31 @@ func (c *ConsumerCommand) Check() error {
 //	03 domain string | id string | prefix string | 32 bytes
 //	04 domain string | id string | prefix string
 //	05 domain string | id string | name string | plan string | more
+//	06 domain string | id string | prefix string | 32 bytes | expires uint | others expire uint
+//	07 domain string | id string | prefix string | notice byte
 //
 // more is described at appendMore.
 func (c *ConsumerCommand) Append(b []byte) []byte {
 	op := c.Op
 	if c.hasMore() {
 		op = putMore
+	} else if op == AddKey && c.NeedsLevel7() {
+		op = addExpiring
 	}
 	b = wire.AppendString(wire.AppendString(append(b, byte(op)), c.Domain), c.ID)
 	switch c.Op {
 	case PutConsumer:
 		b = wire.AppendString(wire.AppendString(b, c.Name), c.Plan)
 		if c.hasMore() {
-			b = appendMore(b, c.Labels, c.Claim, c.Suspended, c.Keep)
+			b = appendMore(b, c.Labels, c.Claim, c.Suspended, c.Keep, false)
 		}
 	case AddKey:
 		b = append(wire.AppendString(b, c.Prefix), c.Digest[:]...)
+		if op == addExpiring {
+			b = wire.AppendUints(b, uint64(c.Expires), uint64(c.OthersExpire))
+		}
+	case NoteKey:
+		b = append(wire.AppendString(b, c.Prefix), byte(c.Notice))
 	case DeleteKey:
 		b = wire.AppendString(b, c.Prefix)
 	}
@@ -171,12 +193,20 @@ func ReadConsumerCommand(of *wire.Reader) ConsumerCommand {
 		c.Name, c.Plan = r.String("name", 0, config.MaxNameBytes), r.common("plan", 0, config.MaxPlanBytes)
 		if c.Op == putMore {
 			c.Op = PutConsumer
-			if c.Labels, c.Claim, c.Suspended, c.Keep = r.more(); !c.hasMore() {
+			var expiries bool
+			if c.Labels, c.Claim, c.Suspended, c.Keep, expiries = r.more(); expiries || !c.hasMore() {
 				of.Fail("non-canonical consumer encoding")
 			}
 		}
-	case AddKey:
+	case AddKey, addExpiring:
 		c.Prefix, c.Digest = r.String("prefix", 1, maxKeyPrefixBytes), r.digest()
+		if c.Op == addExpiring {
+			if c.Op, c.Expires, c.OthersExpire = AddKey, r.expiry(Never), r.expiry(Never); !c.NeedsLevel7() {
+				of.Fail("non-canonical key encoding")
+			}
+		}
+	case NoteKey:
+		c.Prefix, c.Notice = r.String("prefix", 1, maxKeyPrefixBytes), Notice(r.Byte())
 	case DeleteKey:
 		c.Prefix = r.String("prefix", 1, maxKeyPrefixBytes)
 	}
@@ -195,11 +225,15 @@ const (
 	moreClaim     = 1 << 1 // claim string
 	moreLabels    = 1 << 2 // n uint | n × ( name string | value string ), sorted by name
 	moreKeeps     = 1 << 3 // Keep uint, only in commands
+	moreExpiries  = 1 << 4 // nothing follows, but the consumer ends with its keys' expiries; as of feature level 7
 )
 
 // appendMore appends the bits as a uint, followed by the fields that are present.
-func appendMore(b []byte, labels []Label, claim string, suspended bool, keep ConsumerFields) []byte {
+func appendMore(b []byte, labels []Label, claim string, suspended bool, keep ConsumerFields, expiries bool) []byte {
 	bits := uint64(0)
+	if expiries {
+		bits |= moreExpiries
+	}
 	if suspended {
 		bits |= moreSuspended
 	}
@@ -225,8 +259,8 @@ func appendMore(b []byte, labels []Label, claim string, suspended bool, keep Con
 	return b
 }
 
-func (d *decoder) more() (labels []Label, claim string, suspended bool, keep ConsumerFields) {
-	bits := d.Uint("what a consumer has", 0, moreSuspended|moreClaim|moreLabels|moreKeeps)
+func (d *decoder) more() (labels []Label, claim string, suspended bool, keep ConsumerFields, expiries bool) {
+	bits := d.Uint("what a consumer has", 0, moreSuspended|moreClaim|moreLabels|moreKeeps|moreExpiries)
 	if bits&moreClaim != 0 {
 		claim = d.String("claim", 1, MaxClaimValueBytes)
 	}
@@ -238,7 +272,7 @@ func (d *decoder) more() (labels []Label, claim string, suspended bool, keep Con
 	if bits&moreKeeps != 0 {
 		keep = ConsumerFields(d.Uint("kept fields", 1, keepAll))
 	}
-	return labels, claim, bits&moreSuspended != 0, keep
+	return labels, claim, bits&moreSuspended != 0, keep, bits&moreExpiries != 0
 }
 
 // common reads a string that many consumers are likely to share, and interns it.
@@ -267,7 +301,7 @@ func (s *State) ConsumersPart(more bool) Consumers { return Consumers{&s.consume
 //
 //	n uint | n × ( domain string | id string | name string | plan string |
 //	               k uint | k × ( prefix string | 32 bytes | created uint ) |
-//	               more | former, both as of feature level 6 )
+//	               more | former, both as of feature level 6 | [ k × ( expiry uint | notice uint ) ] )
 func (cs Consumers) WriteTo(w io.Writer) (written int64, err error) {
 	b := wire.AppendUints(nil, uint64(cs.of.byID.Len()))
 	flush := func(least int) bool {
@@ -287,7 +321,10 @@ func (cs Consumers) WriteTo(w io.Writer) (written int64, err error) {
 			b = wire.AppendUints(b, uint64(k.Created))
 		}
 		if cs.more {
-			b = appendFormer(appendMore(b, c.Labels, c.Claim, c.Suspended, 0), c)
+			b = appendFormer(appendMore(b, c.Labels, c.Claim, c.Suspended, 0, c.expiring), c)
+		}
+		if c.expiring {
+			b = appendTerms(b, c.Keys)
 		}
 		return flush(32 << 10)
 	})
@@ -305,15 +342,17 @@ func (s *State) DecodeConsumers(b []byte, more bool) error {
 			Domain: d.String("domain", 1, config.MaxKeyBytes), ID: d.String("consumer", 1, MaxConsumerBytes),
 			Name: d.String("name", 0, config.MaxNameBytes), Plan: d.common("plan", 0, config.MaxPlanBytes),
 			Keys: wire.List(d.Reader, "keys", MaxConsumerKeys, func() Key {
-				return Key{d.String("prefix", 1, maxKeyPrefixBytes), d.digest(), int64(d.Uint("created", 0, math.MaxInt64))}
+				return Key{Prefix: d.String("prefix", 1, maxKeyPrefixBytes), Digest: d.digest(), Created: int64(d.Uint("created", 0, math.MaxInt64))}
 			}),
 		}
 		if more {
 			keep := ConsumerFields(0)
-			if c.Labels, c.Claim, c.Suspended, keep = d.more(); keep != 0 || checkLabels(c.Labels, false) != nil {
+			if c.Labels, c.Claim, c.Suspended, keep, c.expiring = d.more(); keep != 0 || checkLabels(c.Labels, false) != nil {
 				d.Fail("a consumer with the labels %v that keeps %d", c.Labels, keep)
 			}
-			d.former(c)
+			if d.former(c); c.expiring {
+				d.terms(c.Keys)
+			}
 		}
 		if d.Err() != nil {
 			break

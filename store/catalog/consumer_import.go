@@ -24,6 +24,10 @@ type ConsumerImport struct {
 	ClearLabels map[string]bool
 	// Keys holds the digests of the keys to add. The consumer must not have them already.
 	Keys [][sha256.Size]byte
+	// Expiries applies to new and existing keys, and requires feature level 7.
+	Expiries []ImportExpiry
+	// Policy, if set, applies to the new keys. It is not encoded, because PlanConsumerImport folds it into Expiries.
+	Policy *KeyPolicy
 }
 
 // Suspension describes how an import changes a consumer's suspension. Its values are stored in the Raft log.
@@ -65,8 +69,13 @@ func (in *ConsumerImport) check() error {
 	if err := put.Check(); err != nil {
 		return err
 	}
-	if len(in.Keys) > MaxConsumerKeys {
+	if max(len(in.Keys), len(in.Expiries)) > MaxConsumerKeys {
 		return ErrManyKeys
+	}
+	for _, e := range in.Expiries {
+		if e.Expires == Never || e.Expires.check() != nil {
+			return errors.New("a key's expiry is missing or out of range")
+		}
 	}
 	return nil
 }
@@ -94,7 +103,15 @@ func (s *State) taken(old *Consumer, domain string, in *ConsumerImport, now int6
 		if slices.ContainsFunc(made.Keys, func(k Key) bool { return k.Prefix == prefix }) {
 			return nil, ErrKeyTaken
 		}
-		made.Keys = append(made.Keys, Key{prefix, digest, now})
+		made.Keys = append(made.Keys, Key{Prefix: prefix, Digest: digest, Created: now})
+	}
+	if len(in.Expiries) > 0 && len(in.Keys) == 0 { // the keys are still shared with the old consumer
+		made.Keys = slices.Clone(made.Keys)
+	}
+	for _, e := range in.Expiries {
+		if k := made.key(e.Digest); k != nil {
+			k.shorten(e.Expires)
+		}
 	}
 	if len(made.Keys) > MaxConsumerKeys {
 		return nil, ErrManyKeys
@@ -129,8 +146,8 @@ type ConsumerImportChange struct {
 	ID string
 	// Created reports whether the consumer is new.
 	Created bool
-	// Fields lists what changes. The possible entries are "name", "plan", "suspended", "unsuspended" and
-	// "label:NAME". Keys is the number of new keys.
+	// Fields lists what changes. The possible entries are "name", "plan", "suspended", "unsuspended",
+	// "expires" (for an existing key) and "label:NAME". Keys is the number of new keys.
 	Fields []string
 	Keys   int
 }
@@ -167,6 +184,10 @@ func (s *State) PlanConsumerImport(domain string, list []ConsumerImport) (rest [
 		}
 		in.Keys = missing
 		in.resolve(old)
+		if key, err := in.resolveExpiries(old); err != nil {
+			faults = append(faults, ConsumerImportFault{i, slices.Index(list[i].Keys, key), err})
+			continue
+		}
 		made, err := s.taken(old, domain, &in, 0)
 		if err != nil {
 			faults = append(faults, ConsumerImportFault{i, -1, err})
@@ -220,6 +241,9 @@ func changedFields(old, made *Consumer) (fields []string) {
 	} else if old.Suspended && !made.Suspended {
 		fields = append(fields, "unsuspended")
 	}
+	if !slices.Equal(old.Keys, made.Keys[:len(old.Keys)]) {
+		fields = append(fields, "expires")
+	}
 	for _, l := range made.Labels {
 		if old.Label(l.Name) != l.Value {
 			fields = append(fields, "label:"+l.Name)
@@ -257,7 +281,7 @@ func checkConsumerImports(list []ConsumerImport) error {
 
 // appendConsumerImports appends the payload of OpConsumers:
 //
-//	n uint | n × ( id string | name string | plan string | more | [ suspension uint ] | k uint | k × 32 bytes )
+//	n uint | n × ( id string | name string | plan string | more | [ suspension uint ] | k uint | k × 32 bytes | [ expiries ] )
 //
 // See appendMore for more. Here, the moreSuspended bit means that suspension is present.
 func appendConsumerImports(b []byte, list []ConsumerImport) []byte {
@@ -265,13 +289,16 @@ func appendConsumerImports(b []byte, list []ConsumerImport) []byte {
 	for i := range list {
 		in := &list[i]
 		b = wire.AppendString(wire.AppendString(wire.AppendString(b, in.ID), in.Name), in.Plan)
-		b = appendMore(b, in.Labels, "", in.Suspension != SuspensionKept, in.Keep)
+		b = appendMore(b, in.Labels, "", in.Suspension != SuspensionKept, in.Keep, len(in.Expiries) > 0)
 		if in.Suspension != SuspensionKept {
 			b = wire.AppendUints(b, uint64(in.Suspension))
 		}
 		b = wire.AppendUints(b, uint64(len(in.Keys)))
 		for _, k := range in.Keys {
 			b = append(b, k[:]...)
+		}
+		if len(in.Expiries) > 0 {
+			b = in.appendExpiries(b)
 		}
 	}
 	return b
@@ -283,14 +310,17 @@ const maxConsumerImports = 6 << 20
 func (d *decoder) consumerImports() []ConsumerImport {
 	list := wire.List(d.Reader, "consumers", maxConsumerImports, func() ConsumerImport {
 		in := ConsumerImport{ID: d.String("consumer", 1, MaxConsumerBytes), Name: d.String("name", 0, config.MaxNameBytes), Plan: d.common("plan", 0, config.MaxPlanBytes)}
-		claim, suspended := "", false
-		if in.Labels, claim, suspended, in.Keep = d.more(); claim != "" {
+		claim, suspended, expiries := "", false, false
+		if in.Labels, claim, suspended, in.Keep, expiries = d.more(); claim != "" {
 			d.Fail("an import cannot set a claim value")
 		}
 		if suspended {
 			in.Suspension = Suspension(d.Uint("suspension", uint64(SuspensionSet), uint64(SuspensionLifted)))
 		}
 		in.Keys = wire.List(d.Reader, "keys", MaxConsumerKeys, d.digest)
+		if expiries {
+			in.Expiries = d.importExpiries(in.Keys)
+		}
 		return in
 	})
 	if d.Err() == nil {

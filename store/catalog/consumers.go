@@ -58,6 +58,8 @@ type Consumer struct {
 	Claim string
 	// Suspended causes the consumer's requests to be rejected.
 	Suspended bool
+	// expiring is true if any of the keys expires. Callers.replace sets it.
+	expiring bool
 	// Former is the API that the consumer was moved from, if any. That API's quotas still identify the consumer
 	// by ID alone, and apply its plan. Moving stays true until Carry has transferred the consumer's usage to
 	// the product.
@@ -73,6 +75,8 @@ type Key struct {
 	Digest [sha256.Size]byte
 	// Created is the cluster time of creation, in milliseconds.
 	Created int64
+	// term packs the Expiry and the Notice, so that a Key still fits in a 64-byte allocation.
+	term uint64
 }
 
 // NameOfConsumerFault explains why a consumer name is invalid, or returns "" if it is valid.
@@ -141,6 +145,7 @@ func (s *State) ApplyConsumer(c ConsumerCommand, now int64, unique bool) error {
 	if old == nil {
 		return ErrNoConsumer
 	}
+	var err error
 	made := *old
 	i := slices.IndexFunc(old.Keys, func(k Key) bool { return k.Prefix == c.Prefix })
 	switch c.Op {
@@ -155,18 +160,19 @@ func (s *State) ApplyConsumer(c ConsumerCommand, now int64, unique bool) error {
 		if i >= 0 || s.callers.hasKey(among, c.Digest) {
 			return ErrKeyTaken
 		}
-		if len(old.Keys) >= MaxConsumerKeys {
-			return ErrManyKeys
-		}
-		made.Keys = append(slices.Clone(old.Keys), Key{c.Prefix, c.Digest, now})
+		made.Keys, err = withKey(old.Keys, &c, now)
+	case NoteKey:
+		made.Keys, err = withNotice(old.Keys, i, c.Notice)
 	case DeleteKey:
 		if i < 0 {
 			return ErrNoKey
 		}
 		made.Keys = slices.Delete(slices.Clone(old.Keys), i, i+1)
 	}
-	s.replace(old, &made)
-	return nil
+	if err == nil {
+		s.replace(old, &made)
+	}
+	return err
 }
 
 // replace swaps a consumer for another with the same API and ID. Either may be nil.
@@ -210,16 +216,19 @@ func (s *State) Consumer(domain, id string) *Consumer {
 	return c
 }
 
-// KeysMissingIn visits each key that s has and the other state lacks for the same API.
-func (s *State) KeysMissingIn(other *State, visit func(*Consumer, Key)) {
-	s.byID.Scan(func(c *Consumer) bool {
-		for _, k := range c.Keys {
-			if !other.callers.hasKey(c.Domain, k.Digest) {
-				visit(c, k)
-			}
+// ConsumersFor returns the consumers with this ID that may call an API: the API's own, and those of the live products
+// that include it.
+func (s *State) ConsumersFor(domain, id string) (list []*Consumer) {
+	if c := s.Consumer(domain, id); c != nil {
+		list = append(list, c)
+	}
+	s.domains.Scan(func(key string, e *Entry) bool {
+		if f := e.Deployed.Offer; f != nil && f.Takes(domain) && s.Consumer(key, id) != nil {
+			list = append(list, s.Consumer(key, id))
 		}
 		return true
 	})
+	return list
 }
 
 // EachConsumerOf visits an API's consumers in ID order until visit returns false.

@@ -36,21 +36,28 @@ func (j *JWT) ReadsTokenFrom(in, name string) bool {
 
 // ReadsKeyFrom reports whether API keys are read from the given header or query parameter.
 func (k *APIKey) ReadsKeyFrom(in, name string) bool {
+	if k.Bearer && in == InHeader && strings.EqualFold(name, "Authorization") {
+		return true
+	}
 	return name != "" && (in == InHeader && strings.EqualFold(name, k.HeaderName()) || in == InQuery && name == k.Query)
 }
 
 // Sources describes where API keys are read from, such as "the X-Api-Key header".
 func (k *APIKey) Sources() string {
-	switch {
-	case k.Query == "":
-		return "the " + k.HeaderName() + " header"
-	case k.QueryOnly:
-		return "the " + k.Query + " query parameter"
+	var all []string
+	if !k.QueryOnly {
+		all = append(all, "the "+k.HeaderName()+" header")
 	}
-	return "the " + k.HeaderName() + " header or the " + k.Query + " query parameter"
+	if k.Bearer {
+		all = append(all, "the Authorization: Bearer header")
+	}
+	if k.Query != "" {
+		all = append(all, "the "+k.Query+" query parameter")
+	}
+	return strings.Join(all, " or ")
 }
 
-// HeaderName returns Header or its default, or "" if keys are only read from the query.
+// HeaderName returns Header or its default, or "" if keys have no header of their own.
 func (k *APIKey) HeaderName() string {
 	if k.Header == "" && !k.QueryOnly {
 		return DefaultAPIKeyHeader
@@ -71,10 +78,12 @@ type HMAC struct {
 type APIKey struct {
 	// Header names the header that carries the key, and defaults to DefaultAPIKeyHeader.
 	Header string `json:"header,omitempty"`
-	// Query names the query parameter that carries the key if the header doesn't. With QueryOnly, no header is
-	// read, and Header is empty.
+	// Query names the query parameter that carries the key if the header doesn't. With QueryOnly, keys have no
+	// header of their own, and Header is empty.
 	Query     string `json:"query,omitempty"`
 	QueryOnly bool   `json:"queryOnly,omitempty"`
+	// Bearer also reads keys from the Authorization header, after Header and before Query.
+	Bearer bool `json:"bearer,omitempty"`
 }
 
 // DefaultAPIKeyHeader is the default for APIKey.Header.

@@ -34,6 +34,8 @@ type Domain struct {
 	VerbatimPath bool `json:",omitempty"`
 	// UsagePath, if set, is the path at which customers can read their own usage.
 	UsagePath string `json:",omitempty"`
+	// KeyLifetime applies to the new keys of the API's or product's own consumers.
+	KeyLifetime KeyLifetime `json:",omitzero"`
 	// Plugins apply to every endpoint.
 	Plugins DomainPlugins
 	// Endpoints is sorted by pattern, then method.

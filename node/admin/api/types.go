@@ -252,6 +252,9 @@ type RestoredKey struct {
 	// Prefix is the start of the key.
 	Prefix string `json:"prefix"`
 	Valid  bool   `json:"valid"`
+	// Expires is set if the key works both before and after the restore. It is the new expiry, or "never", and Valid is
+	// true if that is later than the old one.
+	Expires string `json:"expires,omitempty"`
 }
 
 // AuditPath is the path of the audit log.
@@ -271,6 +274,7 @@ type RecentEvent struct {
 
 // Event is a quota event. Its Type is quotaAlert when a window's usage reaches an alert percentage. It is
 // quotaCallers when a limit has more than maxCallers callers, so that new ones start sharing a counter.
+// An EventKeyExpiring has only Domain, Consumer, KeyPrefix and ExpiresAt.
 type Event struct {
 	Type     string  `json:"type"`
 	Domain   string  `json:"domain"`
@@ -292,6 +296,9 @@ type Event struct {
 	MaxUsageQuota uint64 `json:"maxUsageQuota"`
 	WindowID      int64  `json:"windowId"`
 	WindowEndsAt  string `json:"windowEndsAt"`
+	// KeyPrefix identifies the API key that expires at ExpiresAt.
+	KeyPrefix string `json:"keyPrefix,omitempty"`
+	ExpiresAt string `json:"expiresAt,omitempty"`
 }
 
 // QuotaChanged is the response to a reset or an adjustment.
@@ -345,6 +352,8 @@ type Consumer struct {
 type Key struct {
 	Prefix    string `json:"prefix"`
 	CreatedAt string `json:"createdAt"`
+	// ExpiresAt is empty if the key never expires.
+	ExpiresAt string `json:"expiresAt,omitempty"`
 }
 
 // NewKey is the response to creating an API key, and the only time that the key is shown. Key is omitted if the
@@ -353,6 +362,7 @@ type NewKey struct {
 	Key       string `json:"key,omitempty"`
 	Prefix    string `json:"prefix"`
 	CreatedAt string `json:"createdAt"`
+	ExpiresAt string `json:"expiresAt,omitempty"`
 }
 
 // ConsumerRow is one consumer in a bulk import. Nil fields are left unchanged.
@@ -366,6 +376,11 @@ type ConsumerRow struct {
 	Suspended *bool `json:"suspended,omitempty"`
 	// SHA256 lists the hex-encoded digests of the consumer's existing API keys.
 	SHA256 []string `json:"sha256,omitempty"`
+	// Expires is the expiry of the keys in SHA256 or, if there are none, of the keys that the consumer got before that
+	// time. It has the format of KeyRequest.Expires, may be in the past, and never extends an expiry.
+	Expires string `json:"expires,omitempty"`
+	// ExpiresByKey replaces Expires if the keys in SHA256 expire at different times.
+	ExpiresByKey map[string]string `json:"expiresByKey,omitempty"`
 }
 
 // ConsumerRows is the body of a bulk import.
@@ -518,6 +533,8 @@ type ExplainRequest struct {
 	URL      string              `json:"url"`
 	Headers  map[string][]string `json:"headers"`
 	ClientIP string              `json:"clientIp,omitempty"`
+	// Consumer explains the request as if it had a key of this consumer, given as ID or PRODUCT/ID.
+	Consumer string `json:"consumer,omitempty"`
 }
 
 // FilesHeader lists a spec's source files: the spec itself, followed by any `--with` files. The names are

@@ -34,6 +34,7 @@ func (p *parser) api(n *node) {
 	if m := n.get("maintenance"); m != nil {
 		d.Plugins.Maintenance = &config.Maintenance{IsUse: !m.get("enabled").isFalse(), Response: p.response(m, http.StatusServiceUnavailable)}
 	}
+	d.KeyLifetime = p.keyLifetime(n)
 	p.routes(n)
 	p.usagePath(n)
 	if !reader.UsesTLS(d) {

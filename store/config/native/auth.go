@@ -37,6 +37,7 @@ func (p *parser) authMethods(n *node) {
 		d.HMAC = p.hmac(v)
 	}
 	p.exclusive(n, methodJWT, methodHMAC)
+	p.checkBearer(n.get(methodKey).get("bearer"))
 	switch defined := p.defined(); {
 	case defined == nil:
 		p.Fail(n.Value, "defines no method; add apiKey, jwt or hmac, or write auth: none")
@@ -80,7 +81,7 @@ func (p *parser) needsMethod(n *node, method, why string) {
 var keyParameterForm = regexp.MustCompile(`^` + keyParameter.Pattern + `$`)
 
 func (p *parser) apiKey(n *node) *config.APIKey {
-	k := &config.APIKey{}
+	k := &config.APIKey{Bearer: n.get("bearer").isTrue()}
 	if v := n.get("query"); v != nil && !v.is(none) {
 		if k.Query = v.text; !keyParameterForm.MatchString(v.text) {
 			p.Fail(v.Value, "must be a name of 1 to 64 letters, digits and ._~-, not %s", show(v.Value))
@@ -88,8 +89,8 @@ func (p *parser) apiKey(n *node) *config.APIKey {
 	}
 	switch v := n.get("header"); {
 	case v.is(none):
-		if k.QueryOnly = true; k.Query == "" {
-			p.Fail(v.Value, "leaves clients no way to send a key; set query too, or name a header")
+		if k.QueryOnly = true; k.Query == "" && !k.Bearer {
+			p.Fail(v.Value, "leaves clients no way to send a key; set query too, enable bearer, or name a header")
 		}
 	case v != nil:
 		k.Header = v.text

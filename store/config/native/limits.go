@@ -38,7 +38,7 @@ func (p *parser) limits(owner *node) (rates []config.UsageQuotaBean, inFlight []
 			p.Fail(plan.Value, "has a name of %d bytes, but it must have 1 to %d", len(plan.key), config.MaxPlanBytes)
 		}
 		if len(plan.all()) == 0 {
-			p.Fail(plan.Value, "is empty: must have limits, concurrency or both")
+			p.Fail(plan.Value, "is empty: must have limits, concurrency or keyLifetime")
 		}
 		for _, item := range plan.get("limits").all() {
 			p.applyPlan(plan.key, item, rateTargets)

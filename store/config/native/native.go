@@ -207,6 +207,7 @@ func (p *parser) product(n *node) {
 	f := &config.Product{}
 	p.domain.Name, p.domain.Product = p.title(n), f
 	f.APIs = p.apiNames(n.get("apis"))
+	p.domain.KeyLifetime = p.keyLifetime(n)
 	p.usagePath(n)
 	if c := n.get("consumerClaim"); c != nil {
 		issuer := c.get("issuer")

@@ -33,6 +33,7 @@ var api = &Type{Kind: Object, Name: "API", Want: "a map with at least a backend"
 		Help: "Serve only the operations of this OpenAPI document. A file name is relative to this file. Without a document, every path and method passes."},
 	{Name: "auth", Type: auth, Default: "`none`", Help: "How clients authenticate."},
 	{Name: "usagePath", Type: usagePath, Help: "Where customers can `GET` their own limits and usage. Needs `auth.apiKey` or `auth.jwt`."},
+	keyLifetime,
 	{Name: "httpsOnly", Type: boolean, Default: "`false`", Help: "Reject plain HTTP with error 40301, whatever `--require-https` says."},
 	{Name: "allowIps", Type: addresses, Help: "Admit only these clients."},
 	{Name: "denyIps", Type: addresses, Help: "Reject these clients. Can't be combined with `allowIps`."},
@@ -74,6 +75,7 @@ var product = &Type{Kind: Object, Name: "product", Want: "a map with at least ap
 	{Name: "limits", Type: limits, Help: "Rate limits and quotas across all of the product's APIs."},
 	{Name: "concurrency", Type: concurrency, Help: "Limits on in-flight requests across all of the product's APIs."},
 	{Name: "plans", Type: plans, Help: "Other values for `limits` and `concurrency`, by plan."},
+	keyLifetime,
 	{Name: "consumerClaim", Type: &Type{Kind: Object, Name: "consumerClaim", Want: "a map with issuer and claim", Fields: []Field{
 		{Name: "issuer", Type: text, Required: true, Help: "The `iss` claim of the tokens."},
 		{Name: "claim", Type: claim, Required: true, Help: "The claim that identifies the consumer, such as `client_id`."},
@@ -83,6 +85,8 @@ var product = &Type{Kind: Object, Name: "product", Want: "a map with at least ap
 	{Name: "failOpen", Type: &Type{Kind: Boolean, Want: "false", Words: []string{failConcurrency}}, Default: "`false`",
 		Help: "Ignore the product's concurrency limits while the cluster can't decide. Its `limits` never fail open."},
 }}
+
+var keyLifetime = Field{Name: "keyLifetime", Type: seconds(1, config.MaxKeyLifetime), Help: "The default and maximum lifetime of its consumers' new API keys."}
 
 // Keywords.
 const (
@@ -190,7 +194,8 @@ var auth = &Type{Kind: Object, Name: "auth", Want: "apiKey, or a map that define
 	},
 	Fields: []Field{
 		{Name: methodKey, Type: &Type{Kind: Object, Name: "apiKey", Want: "a map, which may be {}", Fields: []Field{
-			{Name: "header", Type: header.or(none), Default: "`" + config.DefaultAPIKeyHeader + "`", Help: "The header that carries the API key. With `none`, only `query` is read."},
+			{Name: "header", Type: header.or(none), Default: "`" + config.DefaultAPIKeyHeader + "`", Help: "The header that carries the API key. With `none`, only `bearer` and `query` apply."},
+			{Name: "bearer", Type: boolean, Default: "`false`", Help: "Also read the key from `Authorization: Bearer KEY`, and remove that header from every request."},
 			{Name: "query", Type: keyParameter.or(none), Default: "`none`", Help: "The query parameter that carries the API key if the header doesn't. It is removed from every request."},
 		}}, Help: "Accept the API keys of consumers."},
 		{Name: methodJWT, Type: jwt, Help: "Accept JSON Web Tokens."},
@@ -350,7 +355,7 @@ var concurrency = list(&Type{Kind: Object, Name: "concurrencyLimit", Want: wantS
 
 const selects = "Selects the limit if several fit."
 
-var plans = &Type{Kind: Map, Want: "a map from plan names to plans", Elem: &Type{Kind: Object, Name: "plan", Want: "a map with limits, concurrency or both", Fields: []Field{
+var plans = &Type{Kind: Map, Want: "a map from plan names to plans", Elem: &Type{Kind: Object, Name: "plan", Want: "a map with limits, concurrency or keyLifetime", Fields: []Field{
 	{Name: "limits", Type: list(&Type{Kind: Object, Name: "planLimit", Want: wantRate, Short: rateForm, expand: expandRate, Fields: []Field{
 		{Name: "max", Type: maximum, Required: true, Help: "The plan's units per window."},
 		{Name: "per", Type: window, Required: true, Help: "The window of the limit whose `max` this replaces."},
@@ -363,6 +368,7 @@ var plans = &Type{Kind: Map, Want: "a map from plan names to plans", Elem: &Type
 		{Name: "by", Type: caller, Help: selects},
 		{Name: "shadow", Type: boolean, Help: selects},
 	}}, 0, config.MaxQuotaLimits), Help: "Each item replaces the `max` of a concurrency limit by consumer or claim."},
+	{Name: "keyLifetime", Type: keyLifetime.Type, Help: "Replaces the `keyLifetime` of the API or product. Not on a route."},
 }}}
 
 var units = integer(1, quota.MaxUnits)
@@ -402,14 +408,12 @@ const chargeHeader = "header:"
 
 // reservedKeys lists the keys that later releases will add, by Type.Name.
 var reservedKeys = map[string][]string{
-	"API":     {"keyLifetime", "prepaid"},
-	"product": {"keyLifetime", "prepaid"},
-	"plan":    {"keyLifetime"},
+	"API":     {"prepaid"},
+	"product": {"prepaid"},
 	"route":   {"mcp"},
 	"limit":   {"burst", "then"}, "planLimit": {"burst"},
 	"target": {"name", "models", "limits", "requestHeaders"},
 	"jwt":    {"resource"},
-	"apiKey": {"bearer"},
 }
 
 // synonyms maps the lowercase words of other gateways to our keys, for suggestions.

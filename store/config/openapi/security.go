@@ -141,7 +141,9 @@ func (a *Security) Scheme(name string) (isKey bool, fault string) {
 		}
 	}
 	needs := a.terms.JWT
-	switch {
+	switch key := a.plugins.APIKey; {
+	case key != nil && key.Bearer && attrs["type"] == "http" && strings.EqualFold(attrs["scheme"], "bearer"):
+		isKey = true
 	case attrs["type"] == "oauth2" || attrs["type"] == "openIdConnect" || attrs["type"] == "http" && strings.EqualFold(attrs["scheme"], "bearer"):
 	case attrs["type"] != "apiKey":
 		return false, fmt.Sprintf(unknownType+" %s, which the gateway cannot check: use bearer, oauth2, openIdConnect or apiKey",
@@ -149,7 +151,7 @@ func (a *Security) Scheme(name string) (isKey bool, fault string) {
 	case a.plugins.JWT != nil && a.plugins.JWT.ReadsTokenFrom(attrs["in"], attrs["name"]): // Swagger 2.0 has no other way to describe a bearer token
 	default:
 		isKey, needs = true, a.terms.APIKey
-		if key := a.plugins.APIKey; key != nil && !key.ReadsKeyFrom(attrs["in"], attrs["name"]) {
+		if key != nil && !key.ReadsKeyFrom(attrs["in"], attrs["name"]) {
 			in := attrs["in"]
 			if in == config.InQuery {
 				in = "query parameter"

@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 	"unicode"
 
 	"github.com/tollgate/tollgate/cmd/cli"
@@ -211,12 +210,6 @@ func (rd *reader) hasStatusWord(column int) bool {
 		}
 		return nil
 	})
-}
-
-// hasExpired reports whether a cell starts with an ISO 8601 date that has passed.
-func hasExpired(value string) bool {
-	day, err := time.Parse(time.DateOnly, value[:min(len(value), len(time.DateOnly))])
-	return err == nil && time.Since(day) > 24*time.Hour
 }
 
 const (

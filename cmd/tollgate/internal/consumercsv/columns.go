@@ -20,6 +20,7 @@ const (
 	columnPlan   = "plan"
 	columnKey    = "key"
 	columnSHA256 = "sha256"
+	columnExpiry = "expires"
 	columnLabel  = "label:"
 	// Three ways to say whether a consumer is suspended; see cells.go.
 	columnSuspended = "suspended"
@@ -27,8 +28,6 @@ const (
 	columnStatus    = "status"
 	// columnIgnore marks a column that the user wants to skip.
 	columnIgnore = "ignore"
-	// columnExpiry is never imported, because keys don't expire, but it must not go unnoticed.
-	columnExpiry = "expiry"
 )
 
 // plainColumns are the fields other than labels and the status.
@@ -41,7 +40,7 @@ type Column struct{ Field, Header string }
 func ParseColumn(value string) (Column, error) {
 	field, header, _ := strings.Cut(value, "=")
 	c := Column{columnName(field), trim(header)}
-	fields := append(slices.Clone(plainColumns), columnSuspended, columnActive, columnStatus, columnIgnore)
+	fields := append(slices.Clone(plainColumns), columnExpiry, columnSuspended, columnActive, columnStatus, columnIgnore)
 	if label, ok := strings.CutPrefix(c.Field, columnLabel); c.Header != "" && (ok && config.LabelFault(label) == "" || slices.Contains(fields, c.Field)) {
 		return c, nil
 	}
@@ -80,7 +79,7 @@ var (
 		{columnSuspended, regexp.MustCompile(`^` + statusSubject + `(is ?)?(` + strings.Join(suspendedWords, "|") + `|suspension)( (at|on|since|date))?$`)},
 		{columnActive, regexp.MustCompile(`^` + statusSubject + `(is ?)?(` + strings.Join(activeWords, "|") + `)$`)},
 		{columnStatus, regexp.MustCompile(`^` + statusSubject + `(status|state)$`)},
-		{columnExpiry, regexp.MustCompile(`^` + statusSubject + `((expires|expiry|expiration|expire)( (at|on|date))?|valid (until|to))$`)},
+		{columnExpiry, regexp.MustCompile(`^` + statusSubject + `((expires|expiry|expiration|expire)( (at|on|date|time))?|valid (until|to|through|thru)|not after)( utc)?$`)},
 	}
 )
 
@@ -96,7 +95,7 @@ func recognize(cell string, columns []Column) (string, match) {
 			return c.Field, chosen
 		}
 	}
-	if name := columnName(cell); name == columnSuspended || slices.Contains(plainColumns, name) || strings.HasPrefix(name, columnLabel) {
+	if name := columnName(cell); name == columnSuspended || name == columnExpiry || slices.Contains(plainColumns, name) || strings.HasPrefix(name, columnLabel) {
 		return name, exact
 	}
 	name := booleanSuffix.ReplaceAllString(words(cell), "")
@@ -234,8 +233,10 @@ func (rd *reader) addColumn(i int, m match) {
 		if m == inferred {
 			rd.note(i, "the column %s decides which consumers are suspended", quoted(cell))
 		}
-	case field == columnExpiry:
-		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: the column %s is not imported, because keys do not expire: suspend each consumer when its access ends", at, quoted(cell)))
+	case field == columnExpiry && m == inferred && !slices.ContainsFunc(rd.fields, holdsKeys): // too final for a guess
+		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: the column %s is not imported, because the file has no keys: to make the consumers' existing keys expire, add --column expires=NAME", at, quoted(cell)))
+		rd.fields[i] = ""
+		return
 	case twice && m == inferred:
 		rd.faults.add(at, "both %s and %s could be the column %s: choose one with --column %[3]s=NAME", quoted(rd.header.cells[first]), quoted(cell), field)
 	case twice && !(m == chosen && holdsKeys(field)):
@@ -261,7 +262,7 @@ var secret = regexp.MustCompile(`\b(key|secret|token)s?$`)
 
 // nearestField returns the field that an unknown header was probably meant to name, or "".
 func nearestField(name string, hasKeys bool) string {
-	if near := spelling.Nearest(name, append([]string{columnSuspended}, plainColumns...)); near != "" {
+	if near := spelling.Nearest(name, append([]string{columnSuspended, columnExpiry}, plainColumns...)); near != "" {
 		return near
 	}
 	if !hasKeys && secret.MatchString(name) {

@@ -103,6 +103,7 @@ func Read(text string, weak bool, columns ...Column) (*List, error) {
 	}
 	rd.addEmptyLabels()
 	rd.reviewKeys()
+	rd.reviewExpiries()
 	return &rd.list, nil
 }
 
@@ -127,15 +128,22 @@ type reader struct {
 	// These are for reviewKeys: cells with lists, keys with a bar, and all keys by length.
 	lists, bars tally
 	lengths     map[int]keysOfLength
+	// order holds the orders of day and month that the expires column shows, and expired counts its past dates.
+	order   dateOrder
+	expired tally
 }
 
 // survey scans the table without keeping anything, so that an oversized or malformed one is rejected cheaply.
 func (rd *reader) survey() error {
 	rows := 0
 	keyColumn, hasKeys := rd.list.columns[columnKey]
+	expiryColumn, hasExpiries := rd.list.columns[columnExpiry]
 	return rd.below.each(func(r row) error {
 		if rows++; rows > api.MaxImportConsumers {
 			return fmt.Errorf("has too many rows: one import can have at most %d, so split the file", api.MaxImportConsumers)
+		}
+		if hasExpiries {
+			rd.order |= orderOf(unprotect(r.cell(expiryColumn)))
 		}
 		if hasKeys && !rd.numbers {
 			key := unprotect(r.cell(keyColumn))
@@ -206,9 +214,7 @@ func (rd *reader) cell(c *api.ConsumerRow, of *location, at position, cell strin
 	case columnPlan:
 		c.Plan, fault = new(value), catalog.PlanFault(value)
 	case columnExpiry:
-		if hasExpired(value) && (c.Suspended == nil || !*c.Suspended) {
-			return fmt.Sprintf("%s has passed, but imported keys do not expire: remove the row or mark it as suspended. Skipping the column with --column ignore=NAME would make its expired keys valid", quoted(value))
-		}
+		c.Expires, fault = rd.expiryCell(value, at)
 	case columnKey, columnSHA256:
 		var sums []string
 		sums, fault = rd.keyCell(field, value, at)
@@ -253,6 +259,7 @@ func (rd *reader) add(c api.ConsumerRow, at location) {
 	case !same(old.Suspended, c.Suspended):
 		rd.faults.add(idAt, "row %d also has the ID %s, but with a different status: a suspension applies to all keys of a consumer, so remove the rows of revoked keys", first.row, quoted(c.ID))
 	default:
+		mergeExpiries(old, &c)
 		old.SHA256, first.keys = append(old.SHA256, c.SHA256...), append(first.keys, at.keys...)
 	}
 }
@@ -300,7 +307,7 @@ func (l *List) Cell(path string) string {
 		return at.keys[k].String()
 	}
 	column := columnID
-	if slices.Contains([]string{columnTitle, columnPlan}, m[2]) {
+	if slices.Contains([]string{columnTitle, columnPlan, columnExpiry}, m[2]) {
 		column = m[2]
 	}
 	return cellName(l.columns[column], at.row)

@@ -304,14 +304,12 @@ func TestRejectedTables(t *testing.T) {
 		return b.String()
 	}
 	tables := map[string]string{
-		"Customer ID,username\n1,kim":   "choose one with --column id=NAME",
-		"id,token,secret\nkim,a,b":      "choose one with --column key=NAME",
-		"id,status\nkim,pending":        `B2: the status "pending" is unknown`,
-		"id,active\nkim,":               "B2: is \"\", which does not say whether",
-		"id,suspendd\nkim,true":         "rename it to suspended",
-		"id,expires_at\nkim,2001-01-01": "has passed",
-		"id,expires_at\nlee,2001-01-01": "ignore=NAME would make its expired keys valid",
-		"id,status\nlee,on hold?":       "ignore=NAME would import its suspended customers as active",
+		"Customer ID,username\n1,kim": "choose one with --column id=NAME",
+		"id,token,secret\nkim,a,b":    "choose one with --column key=NAME",
+		"id,status\nkim,pending":      `B2: the status "pending" is unknown`,
+		"id,active\nkim,":             "B2: is \"\", which does not say whether",
+		"id,suspendd\nkim,true":       "rename it to suspended",
+		"id,status\nlee,on hold?":     "ignore=NAME would import its suspended customers as active",
 		"id,key,status\nkim," + key1 + ",active\nkim," + key2 + ",revoked": "with a different status",
 		"id,key,name\nkim,{" + key1 + "," + key2 + "}":                     "B2: is not a readable list",
 		"id,key\nkim," + quoteCell(`[{"key":"`+key1+`"}]`):                 "B2: is not a readable list",

@@ -1,6 +1,7 @@
 package consumercsv
 
 import (
+	"cmp"
 	"encoding/csv"
 	"io"
 	"maps"
@@ -14,7 +15,7 @@ import (
 
 // Write writes consumers in a format that Read accepts and spreadsheets display unchanged: UTF-8 with a
 // byte-order mark and escaped text. If the sums argument is true, it adds a column of key digests. The
-// "suspended" column is only present if a consumer is suspended.
+// "suspended" column is only present if a consumer is suspended, and "expires" if a key expires.
 func Write(w io.Writer, list []api.ConsumerRow, sums bool) error {
 	labels := map[string]bool{}
 	for _, c := range list {
@@ -30,6 +31,10 @@ func Write(w io.Writer, list []api.ConsumerRow, sums bool) error {
 	hasSuspended := slices.ContainsFunc(list, isSuspended)
 	if hasSuspended {
 		header = append(header, columnSuspended)
+	}
+	hasExpiries := slices.ContainsFunc(list, func(c api.ConsumerRow) bool { return c.Expires != "" || len(c.ExpiresByKey) > 0 })
+	if hasExpiries {
+		header = append(header, columnExpiry)
 	}
 	if sums {
 		header = append(header, columnSHA256)
@@ -47,12 +52,19 @@ func Write(w io.Writer, list []api.ConsumerRow, sums bool) error {
 		if hasSuspended {
 			cells = append(cells, strconv.FormatBool(isSuspended(c)))
 		}
+		if hasExpiries {
+			cells = append(cells, c.Expires)
+		}
 		if !sums {
 			_ = out.Write(cells)
 			continue
 		}
 		for i := range max(1, len(c.SHA256)) {
-			_ = out.Write(append(slices.Clip(cells), strings.Join(c.SHA256[min(i, len(c.SHA256)):min(i+1, len(c.SHA256))], "")))
+			sum := strings.Join(c.SHA256[min(i, len(c.SHA256)):min(i+1, len(c.SHA256))], "")
+			if hasExpiries {
+				cells[len(cells)-1] = cmp.Or(c.ExpiresByKey[sum], c.Expires)
+			}
+			_ = out.Write(append(slices.Clip(cells), sum))
 		}
 	}
 	out.Flush()

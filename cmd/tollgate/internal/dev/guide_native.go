@@ -114,7 +114,10 @@ func (p *publisher) nativeExample(ctx context.Context, d *config.Domain) (comman
 	slices.SortStableFunc(routes, func(a, b config.Endpoint) int { return effort(a) - effort(b) })
 	header, options, query := http.Header{}, "", ""
 	if key := d.Plugins.APIKey; key != nil {
-		if secret, err := p.apiKey(ctx, d.Key); err == nil && key.QueryOnly {
+		if secret, err := p.apiKey(ctx, d.Key); err == nil && key.Bearer {
+			header.Set("Authorization", "Bearer "+secret)
+			options = "-H " + quoted("Authorization: Bearer "+secret) + " "
+		} else if err == nil && key.QueryOnly {
 			query = "?" + key.Query + "=" + url.QueryEscape(secret)
 		} else if err == nil {
 			header.Set(key.HeaderName(), secret)

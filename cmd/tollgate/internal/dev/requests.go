@@ -115,6 +115,7 @@ var reasons = map[int]string{
 	40000: "the request is malformed",
 	40001: "the request does not match the OpenAPI document",
 	40100: "the API key is missing or unknown",
+	40101: "the API key has expired",
 	40300: "IPACL does not allow the client's IP address",
 	40301: "the API requires HTTPS",
 	40302: "the token lacks a scope that the route requires",

@@ -6,7 +6,7 @@ import { audit } from "./pages/audit.js";
 import { certificates } from "./pages/certificates.js";
 import { cluster } from "./pages/cluster.js";
 import { domain, domains } from "./pages/domains.js";
-import { events as happened, told } from "./pages/events.js";
+import { events as happened, pageOf, told } from "./pages/events.js";
 import { explain } from "./pages/explain.js";
 import { overview } from "./pages/overview.js";
 import { link, sentence } from "./text.js";
@@ -84,7 +84,7 @@ function attend() {
 
 // heard announces a cluster event.
 function heard(event) {
-  say([el("a", { href: link(event.domain, "quotas") }, event.domain), `: ${told(event)}.`], "warn");
+  say([el("a", { href: pageOf(event) }, event.domain), `: ${told(event)}.`], "warn");
   window.dispatchEvent(new CustomEvent("tollgate", { detail: event }));
 }
 

@@ -5,7 +5,7 @@ import { link, number, when } from "../text.js";
 // words maps actions to readable labels.
 const words = {
   import: "saved a draft", deploy: "deployed the draft", rollback: "rolled back", delete: "deleted the API",
-  "consumer.put": "saved a consumer", "consumer.delete": "deleted a consumer", "consumer.import": "imported consumers", "consumer.move": "moved the consumers to a product", "key.create": "created an API key", "key.delete": "deleted an API key",
+  "consumer.put": "saved a consumer", "consumer.delete": "deleted a consumer", "consumer.import": "imported consumers", "consumer.move": "moved the consumers to a product", "key.create": "created an API key", "key.rotate": "rotated the API keys", "key.delete": "deleted an API key",
   "quota.reset": "reset a quota", "quota.adjust": "adjusted a quota", "member.join": "added a node", "member.leave": "removed a node",
   "member.transfer": "transferred leadership", backup: "made a backup", restore: "restored a backup",
 };

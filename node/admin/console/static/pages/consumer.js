@@ -1,6 +1,7 @@
 import { call, domain as at, get, post } from "../api.js";
 import { waiting } from "../changes.js";
 import { el, field, put, say, table } from "../dom.js";
+import { expiresField, expiry } from "../keys.js";
 import { actions, counts, lasts, meter, state } from "../quota.js";
 import { badge, link, sentence, when } from "../text.js";
 import { usage as recorded } from "./usage.js";
@@ -56,11 +57,17 @@ export async function consumer(d, context, id) {
       failed(error);
     }
   };
-  const create = act(async () => {
-    const made = await post(pathOf(d.key, id) + "/keys");
+  const [expires, asked] = expiresField();
+  async function issue(path, more) {
+    const made = await post(pathOf(d.key, id) + path, { ...asked(), ...more });
     if (made.pending?.length) announce("The key was created.", made);
     await draw();
     await reveal(made.key, ask);
+  }
+  const create = act(() => issue("/keys"));
+  const rotate = act(async () => {
+    const overlap = await ask(`Rotate the keys of ${id}?`, "This creates a key. The old ones expire after the overlap, unless they already expire earlier.", "Rotate them", { input: "Overlap", value: "7d" });
+    if (overlap !== null) await issue("/keys/rotate", { overlap: overlap.trim() });
   });
   const drop = (prefix) => act(async () => {
     if (!await ask(`Delete the key ${prefix}…?`, "Requests with this key will be rejected with HTTP 401.", "Delete it", { danger: true })) return;
@@ -103,9 +110,10 @@ export async function consumer(d, context, id) {
     });
     put(view, el("section", { class: "card" }, el("h2", {}, "Consumer ", id, " ", c.suspended && badge("bad", "suspended")), admin ? form : el("p", {}, `Name: ${c.name || "–"}, plan: ${c.plan || "–"}, labels: ${written(c.labels).replaceAll("\n", ", ") || "–"}`)),
       el("section", { class: "card" }, c.keys.length === 0 ? el("p", {}, "This consumer has no API keys yet.") : table("API keys", [
-        { title: "Prefix", cell: (k) => el("code", {}, k.prefix) }, { title: "Created", cell: (k) => when(k.createdAt) },
+        { title: "Prefix", cell: (k) => el("code", {}, k.prefix) }, { title: "Created", cell: (k) => when(k.createdAt) }, { title: "Expires", cell: expiry },
         ...(admin ? [{ title: "Actions", cell: (k) => el("div", { class: "row" }, el("button", { class: "danger", onclick: drop(k.prefix), "aria-label": `Delete the key ${k.prefix}` }, "Delete…")) }] : []),
-      ], c.keys), admin && el("p", {}, el("button", { onclick: create }, "Create a key"))), used);
+      ], c.keys), admin && [expires, el("div", { class: "row" }, el("button", { onclick: create }, "Create a key"), c.keys.length > 0 && el("button", { onclick: rotate }, "Rotate the keys…"))],
+      el("p", {}, el("a", { href: `#/explain?${new URLSearchParams({ consumer: d.apis ? `${d.key}/${id}` : id })}` }, "Explain a request of this consumer"))), used);
   }
   async function usage() {
     const { conditions } = await get(`${at(d.key)}/quota?caller=${encodeURIComponent(id)}`);

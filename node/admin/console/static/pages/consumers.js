@@ -1,5 +1,6 @@
 import { call, domain as at, get } from "../api.js";
 import { el, field, put, say, table } from "../dom.js";
+import { lastExpiry } from "../keys.js";
 import { badge, link, number } from "../text.js";
 import { announce, consumer, pathOf, planField, readTerms } from "./consumer.js";
 
@@ -30,6 +31,7 @@ export async function consumers(d, context, id) {
       { title: "Plan", cell: (c) => c.plan || "–" },
       { title: "Labels", cell: (c) => (c.labels ? labels(c) : "–") },
       { title: "Keys", number: true, cell: (c) => (c.suspended ? badge("bad", "suspended") : number(c.keys.length)) },
+      ...(list.some((c) => c.keys.some((k) => k.expiresAt)) ? [{ title: "Last key expires", cell: lastExpiry }] : []),
     ], list),
     last.length === most && el("button", { onclick: async () => {
       try {

@@ -5,15 +5,19 @@ import { nearest } from "./overview.js";
 
 // told describes an event.
 export function told(e) {
+  if (e.type === "keyExpiring") return `The API key ${e.keyPrefix}… of ${e.consumer} expires on ${when(e.expiresAt)}`;
   if (e.type !== "quotaAlert") return `A quota by ${e.by} has more callers than maxCallers, so new ones share a counter`;
   const whose = e.consumer ? `the consumer ${e.caller}` : e.caller ? `${e.caller} (${e.by})` : e.by ? callerOf(e.by) : "all callers";
   return e.percent >= 100 ? `The quota for ${whose} is exhausted` : `The quota for ${whose} is ${e.percent}% used`;
 }
 
+// pageOf returns the address of the page on which to act on an event.
+export const pageOf = (e) => link(e.domain, e.type === "keyExpiring" ? `consumers/${encodeURIComponent(e.consumer)}` : "quotas");
+
 // full lists the APIs with a nearly exhausted quota, whose alert may predate the node's start.
 const full = ({ domains }) => domains.filter((d) => d.problems.some((p) => ["quotaExhausted", "quotaNearEnd"].includes(p.kind)));
 
-// events lists recent and live quota events.
+// events lists recent and live events.
 export async function events({ signal }) {
   const view = el("section", { class: "card" }), now = el("div");
   let list;
@@ -25,12 +29,12 @@ export async function events({ signal }) {
       { title: "Resets", cell: (d) => when(d.quota.windowEndsAt) },
     ], near)));
     if (list && all.length > 0) return list.update(all);
-    list = all.length > 0 && paged("an event", all, (e) => [e.domain, e.endpoint, told(e), when(e.at * 1000)].join(" "), (rows) => table("Quota events since this node started, latest first", [
-      { title: "API", cell: (e) => el("a", { href: link(e.domain, "quotas") }, e.domain) },
+    list = all.length > 0 && paged("an event", all, (e) => [e.domain, e.endpoint, told(e), when(e.at * 1000)].join(" "), (rows) => table("Events since this node started, latest first", [
+      { title: "API", cell: (e) => el("a", { href: pageOf(e) }, e.domain) },
       { title: "Time", cell: (e) => when(e.at * 1000) },
       { title: "What happened", cell: (e) => el("span", { class: e.percent >= 100 ? "bad" : "warn" }, told(e), e.shadow && " (shadow mode: never rejects)") },
-      { title: "Applies to", cell: (e) => e.endpoint ?? "all requests" },
-      { title: "Used", cell: (e) => `${number(e.used)} of ${number(e.maxUsageQuota)} in ${windowOf(e.window)}` },
+      { title: "Applies to", cell: (e) => (e.keyPrefix ? "one key" : e.endpoint ?? "all requests") },
+      { title: "Used", cell: (e) => (e.keyPrefix ? "–" : `${number(e.used)} of ${number(e.maxUsageQuota)} in ${windowOf(e.window)}`) },
       { title: "Resets", cell: (e) => when(e.windowEndsAt) },
     ], rows));
     put(view, list || el("p", {}, "No quota has reached an alert threshold since this node started."));

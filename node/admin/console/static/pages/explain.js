@@ -10,12 +10,14 @@ export async function explain({ failed, query, address }) {
   const method = el("select", {}, ["GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"].map((m) => el("option", {}, m)));
   const url = el("input", { type: "text", required: true, placeholder: "/shop/orders/7?full=true", spellcheck: "false" });
   const client = el("input", { type: "text", placeholder: "192.0.2.7" });
+  const consumer = el("input", { type: "text", spellcheck: "false", value: query.get("consumer") ?? "" });
   const headers = el("textarea", { spellcheck: "false", class: "short", placeholder: "Authorization: hmac …\nX-TC-Timestamp: …" });
   const result = el("div", { "aria-live": "polite" });
   const form = el("form", { class: "card" },
     field("Paste a curl command", pasted, "It fills in the fields below. Nothing is sent to the API."),
     el("div", { class: "row top" }, field("Method", method), field("URL, or path and query", url), field("Client IP address (optional)", client)),
     field("Headers, one per line", headers),
+    field("Consumer (optional)", consumer, "assumes that the request has an API key of the consumer with this ID"),
     el("p", {}, el("button", { class: "main" }, "Explain")));
   pasted.addEventListener("input", () => {
     if (!pasted.value.trim()) return;
@@ -41,11 +43,12 @@ export async function explain({ failed, query, address }) {
     }
     const asked = { method: method.value, url: url.value.trim(), headers: fields };
     if (client.value) asked.clientIp = client.value.trim();
+    if (consumer.value.trim()) asked.consumer = consumer.value.trim();
     put(result, told(await post("/v1/explain", asked)));
   }
   form.addEventListener("submit", (event) => {
     event.preventDefault();
-    address({ method: method.value, url: url.value.trim() });
+    address({ method: method.value, url: url.value.trim(), consumer: consumer.value.trim() });
     ask().catch(failed);
   });
   if (query.get("url")) {

@@ -1,0 +1,239 @@
+package admin
+
+import (
+	"cmp"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"math/big"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
+)
+
+// newKey generates an API key from 32 random bytes, encoded in base62.
+func newKey() string {
+	var raw [32]byte
+	_, _ = rand.Read(raw[:]) // never fails (Go 1.24)
+	text := new(big.Int).SetBytes(raw[:]).Text(62)
+	return api.CreatedKeyStart + strings.Repeat("0", api.CreatedKeyDigits-len(text)) + text
+}
+
+// postKey generates an API key, or registers one that the client already has.
+func (s *server) postKey(r *request) (any, error) {
+	done, err := s.addKey(r, false)
+	return done.KeyAddition, err
+}
+
+// rotateKeys is like postKey, but also makes the consumer's other keys expire.
+func (s *server) rotateKeys(r *request) (any, error) { return s.addKey(r, true) }
+
+func (s *server) addKey(r *request, rotate bool) (done api.KeyRotation, err error) {
+	policy := catalog.KeyPolicy{Now: s.Clock()}
+	add, made, err := r.keyAddition(rotate, policy.Now)
+	if err != nil {
+		return done, err
+	}
+	if policy.Lifetime, err = s.keyLifetime(r, add.Domain); err != nil {
+		return done, err
+	}
+	c, err := s.Control.Consumer(r.Context(), add.Domain, add.ID)
+	if err != nil {
+		return done, noConsumer(add.Domain, add.ID, err)
+	}
+	if add.Expires, err = policy.Expiry(c.Plan, add.Expires); err != nil {
+		return done, invalidInput("the new key", []config.Problem{{Path: "$.expires", Message: err.Error()}})
+	}
+	if done.Pending, err = s.changeConsumer(r, add); err != nil {
+		return done, err
+	}
+	if c, err = s.Control.Consumer(r.Context(), add.Domain, add.ID); err != nil {
+		return done, noConsumer(add.Domain, add.ID, err)
+	}
+	keys := newConsumer(c).Keys
+	i := slices.IndexFunc(keys, func(k api.Key) bool { return k.Prefix == add.Prefix })
+	if i < 0 {
+		return done, notFound("the key was deleted right after it was created")
+	}
+	done.NewKey, done.OldKeys = api.NewKey{Key: made, Prefix: add.Prefix, CreatedAt: keys[i].CreatedAt, ExpiresAt: keys[i].ExpiresAt}, keys[:i]
+	return done, nil
+}
+
+// keyAddition parses an api.KeyRequest. It also returns the key if it had to generate one.
+func (r *request) keyAddition(rotate bool, now time.Time) (add catalog.ConsumerCommand, made string, err error) {
+	add.Op = catalog.AddKey
+	if add.Domain, add.ID, err = r.consumer(); err != nil {
+		return add, "", err
+	}
+	var given, prefix, expires, overlap *string
+	fields := []field{{"sha256", &given}, {"prefix", &prefix}, {"expires", &expires}}
+	if rotate {
+		fields = append(fields, field{"overlap", &overlap})
+	}
+	problems, err := r.command(fields...)
+	if err != nil {
+		return add, "", err
+	}
+	bad := func(path, message string) { problems = append(problems, config.Problem{Path: path, Message: message}) }
+	if given == nil {
+		made = newKey()
+		add.Prefix, add.Digest = api.CreatedKeyPrefix(made), sha256.Sum256([]byte(made))
+	} else if digest, fault := readDigest(*given); fault != "" {
+		bad("$.sha256", fault)
+	} else {
+		add.Prefix, add.Digest = catalog.DigestPrefix(digest), digest
+	}
+	switch {
+	case prefix == nil:
+	case given == nil:
+		bad("$.prefix", "requires sha256, because a generated key gets its own prefix")
+	case !api.IsCreatedKeyPrefix(*prefix):
+		bad("$.prefix", "must be the prefix of a key created in another region, such as tg_4fGh81Kz")
+	default:
+		add.Prefix = *prefix
+	}
+	if expires != nil {
+		var fault string
+		if add.Expires, fault = readExpiry(*expires, now); fault != "" {
+			bad("$.expires", fault)
+		} else if add.Expires.Passed(now) {
+			bad("$.expires", fmt.Sprintf("must be in the future, but %v has passed", add.Expires))
+		}
+	}
+	if rotate {
+		text, ok := *cmp.Or(overlap, new(api.DefaultOverlap)), false
+		if add.OthersExpire, ok = expiryAfter(text, now); !ok {
+			bad("$.overlap", fmt.Sprintf("must be a duration such as 7d, 12h or 0s, got %q", printable(text)))
+		}
+	}
+	if problems != nil {
+		return add, "", invalidInput("the new key", problems)
+	}
+	return add, made, nil
+}
+
+var (
+	durationForm = regexp.MustCompile(`^(\d{1,9})([smhd])$`)
+	unitSeconds  = map[string]int64{"s": 1, "m": 60, "h": 3600, "d": 24 * 3600}
+)
+
+// expiryAfter parses a duration such as 90d, and returns its end.
+func expiryAfter(text string, now time.Time) (_ catalog.Expiry, ok bool) {
+	m := durationForm.FindStringSubmatch(text)
+	if m == nil {
+		return catalog.ExpiryAt(now), text == "0"
+	}
+	n, _ := strconv.ParseInt(m[1], 10, 64) // cannot fail: at most 9 digits
+	return catalog.ExpiryAt(time.Unix(now.Unix()+n*unitSeconds[m[2]], 0)), true
+}
+
+// readExpiry parses a duration, a date or a time.
+func readExpiry(text string, now time.Time) (_ catalog.Expiry, fault string) {
+	for _, layout := range []string{time.RFC3339, time.DateOnly} {
+		if t, err := time.Parse(layout, text); err == nil {
+			return catalog.ExpiryAt(t), ""
+		}
+	}
+	if e, ok := expiryAfter(text, now); ok {
+		return e, ""
+	}
+	return catalog.Never, fmt.Sprintf("must be a duration such as 90d or 12h, a date such as 2030-06-30, or a time such as 2030-06-30T12:00:00Z, got %q", printable(text))
+}
+
+// keyLifetime returns the keyLifetime of an API or product.
+func (s *server) keyLifetime(r *request, key string) (config.KeyLifetime, error) {
+	e, err := s.Control.Domain(r.Context(), key)
+	if err != nil {
+		return config.KeyLifetime{}, noDomain(key, err)
+	}
+	return keyLifetime(&e)
+}
+
+// keyLifetime reads the live revision, or the draft if there is none yet.
+func keyLifetime(e *catalog.Entry) (none config.KeyLifetime, _ error) {
+	rev := e.Deployed
+	if rev.Number == 0 {
+		rev = e.Draft
+	}
+	stored, err := rev.JSON()
+	if err != nil || !formats.IsNative(stored) {
+		return none, err
+	}
+	doc, err := formats.Parse(stored, reader.Options{})
+	if err != nil {
+		return none, fmt.Errorf("cannot read the keyLifetime of %s: %v", e.Key, err)
+	}
+	return doc.Domain.KeyLifetime, nil
+}
+
+// importExpiries validates and converts the expiries in an import row, given its keys.
+func importExpiries(row *api.ConsumerRow, keys [][sha256.Size]byte, now time.Time, bad func(field, message string)) (list []catalog.ImportExpiry) {
+	add := func(field string, digest [sha256.Size]byte, text string) {
+		e, fault := readExpiry(text, now)
+		if fault != "" {
+			bad(field, fault)
+		}
+		list = append(list, catalog.ImportExpiry{Digest: digest, Expires: e})
+	}
+	if row.Expires != "" && len(row.ExpiresByKey) > 0 {
+		bad("expiresByKey", "cannot be combined with expires")
+		return nil
+	}
+	if row.Expires != "" {
+		add("expires", [sha256.Size]byte{}, row.Expires)
+		for i, digest := range keys { // replaces the entry for all keys
+			list = append(list[:i], catalog.ImportExpiry{Digest: digest, Expires: list[0].Expires})
+		}
+	}
+	if len(row.ExpiresByKey) == 0 {
+		return list
+	}
+	for _, sum := range slices.Sorted(maps.Keys(row.ExpiresByKey)) {
+		i := slices.Index(row.SHA256, sum)
+		if i < 0 {
+			bad("expiresByKey", fmt.Sprintf("has the key %q, which is not in sha256", printable(sum)))
+			break
+		}
+		add("expiresByKey", keys[i], row.ExpiresByKey[sum])
+	}
+	return list
+}
+
+// readDigest parses the SHA-256 digest of an existing API key.
+func readDigest(text string) (digest [sha256.Size]byte, fault string) {
+	raw, err := hex.DecodeString(text)
+	if err != nil || len(raw) != sha256.Size {
+		return digest, "must be the SHA-256 of the key: 64 hexadecimal digits"
+	}
+	if digest = [sha256.Size]byte(raw); digest == sha256.Sum256(nil) {
+		return digest, "is the SHA-256 of an empty string, which no client can send as a key"
+	}
+	return digest, ""
+}
+
+func (s *server) deleteKey(r *request) (any, error) {
+	key, id, err := r.consumer()
+	if err != nil {
+		return nil, err
+	}
+	prefix := r.PathValue("prefix")
+	remove := catalog.ConsumerCommand{Op: catalog.DeleteKey, Domain: key, ID: id, Prefix: prefix}
+	if err := remove.Check(); err != nil {
+		return nil, notFound("consumer %q has no key %q", id, printable(prefix))
+	}
+	pending, err := s.changeConsumer(r, remove)
+	if err != nil {
+		return nil, err
+	}
+	return api.KeyDeletion{DeletedKey: api.DeletedKey{Prefix: prefix, Deleted: true}, Pending: pending}, nil
+}

@@ -1,0 +1,42 @@
+package plugin
+
+import (
+	"errors"
+
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/store/catalog"
+)
+
+// assumedKey stands in for the key of an assumed consumer, of which the cluster only knows the digest.
+var assumedKey = []byte("assumed")
+
+// Assume makes Explain treat the request as if it carried the consumer's longest-lived API key. It must never be called
+// for a real request.
+func (c *Exchange) Assume(who *catalog.Consumer) { c.accounting().assumed = who }
+
+// byAssumption is like byKey, for an assumed consumer.
+func (s *consumers) byAssumption(c *Exchange) error {
+	n := c.accounting()
+	key := n.assumed.LastKey()
+	if key != nil {
+		n.keyDigest = key.Digest
+		if who, access := s.keys.Caller(s.domain, key.Digest); access != catalog.KeyUnknown {
+			return s.admit(c, who, access)
+		}
+	}
+	c.Cause = errors.New(s.describe(n.assumed) + " has no API key")
+	return apierror.KeyUnknown
+}
+
+// explainKey describes the valid key that has identified the request's consumer.
+func (s *consumers) explainKey(c *Exchange) string {
+	n := c.accounting()
+	said := "the key belongs to " + s.describe(c.Consumer)
+	if n.assumed != nil {
+		said = "assuming the key " + n.assumed.LastKey().Prefix + "… of " + s.describe(c.Consumer)
+	}
+	if e := c.Consumer.KeyExpiry(n.keyDigest); e != catalog.Never {
+		said += "; it expires at " + e.String()
+	}
+	return said
+}

@@ -1,0 +1,47 @@
+package store
+
+import (
+	"time"
+
+	"github.com/tollgate/tollgate/store/catalog"
+)
+
+// now reads the node's clock.
+func (s *Store) now() time.Time {
+	if s.cfg.Clock == nil {
+		return time.Now()
+	}
+	return s.cfg.Clock()
+}
+
+// ConsumersFor returns the consumers with this ID that may call an API; see catalog.State.ConsumersFor.
+func (s *Store) ConsumersFor(domain, id string) []*catalog.Consumer {
+	return read(s, func(st *state) []*catalog.Consumer { return st.catalog.ConsumersFor(domain, id) })
+}
+
+// ExpiringKeys finds the keys whose warning is due, without blocking updates; see catalog.State.ExpiringKeys.
+func (s *Store) ExpiringKeys(stage catalog.Notice, now time.Time, n int) (due []catalog.ExpiringKey, next catalog.Expiry) {
+	return s.machine.catalog().ExpiringKeys(stage, now, n)
+}
+
+// ExpiryVersion tells a caller of ExpiringKeys whether it needs to look again. Read it before the call.
+func (s *Store) ExpiryVersion() catalog.ExpiryVersion {
+	return s.machine.callers.Load().ExpiryVersion()
+}
+
+// OnKeyExpiring sets the function that is called, once per key, when the log records the warning about its expiry. It
+// must not block.
+func (s *Store) OnKeyExpiring(tell func(catalog.ExpiringKey)) { s.machine.expiring.Store(&tell) }
+
+// observeKeys reports the key that a successful consumer command has published a warning about, if any.
+func (m *machine) observeKeys(c *catalog.ConsumerCommand) {
+	tell := m.expiring.Load()
+	if tell == nil || c.Notice != catalog.NoticePublished {
+		return
+	}
+	for _, k := range m.state.catalog.Consumer(c.Domain, c.ID).Keys {
+		if k.Prefix == c.Prefix {
+			(*tell)(catalog.ExpiringKey{Domain: c.Domain, Consumer: c.ID, Prefix: k.Prefix, Expires: k.Expires()})
+		}
+	}
+}
