@@ -36,13 +36,13 @@ func TestExpiringKeys(t *testing.T) {
 		run(url, "keys shop kim", cli.Done, `EXPIRES\n.*\(expired\)\n.* 2999-06-30T00:00:00Z\n$`)
 	}
 	exported := run(urls[0], "consumers export shop", cli.Done, "expires\nkim,,,2999-06-30T00:00:00Z\n$")
-	imports := func(year, want string) {
+	imports := func(year string, status int, want string) {
 		t.Helper()
-		run(urls[0], "consumers import shop "+writeFile(t, "a.csv", strings.Replace(exported, "2999", year, 1)), cli.Done, want)
+		run(urls[0], "consumers import shop "+writeFile(t, "a.csv", strings.Replace(exported, "2999", year, 1)), status, want)
 	}
-	imports("2999", "already up to date")
-	imports("3000", "already up to date")
-	imports("2001", "already up to date") // the keys are newer than that
-	imports("2998", "1 changed")
+	imports("2999", cli.Done, "already up to date")
+	imports("3000", cli.Done, "already up to date")
+	imports("2001", cli.Failed, "A2.*may be out of date")
+	imports("2998", cli.Done, "1 changed")
 	run(urls[0], "explain GET /shop/x --consumer kim", cli.Done, "(?s)expires at 2998-06-30.*X-Consumer-Id: kim")
 }

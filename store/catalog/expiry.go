@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -246,8 +247,7 @@ func (p *KeyPolicy) Expiry(plan string, asked Expiry) (Expiry, error) {
 
 // ImportExpiry sets the expiry of a key in an import, unless the key already expires earlier.
 type ImportExpiry struct {
-	// Digest identifies the key. Before PlanConsumerImport, the zero value stands for every key that the consumer got
-	// before the expiry, which spares the replacement of a key that was exported with that date.
+	// Digest identifies the key. Before PlanConsumerImport, the zero value stands for all of the consumer's keys.
 	Digest  [sha256.Size]byte
 	Expires Expiry
 }
@@ -275,11 +275,10 @@ func (in *ConsumerImport) resolveExpiries(old *Consumer) (key [sha256.Size]byte,
 		all := find([sha256.Size]byte{})
 		for i := range old.Keys {
 			k := &old.Keys[i]
-			e := find(k.Digest)
-			if e == Never && !all.Passed(time.UnixMilli(k.Created)) {
-				e = all
+			if all.Before(k.Expires()) && all.Passed(time.UnixMilli(k.Created)) { // as in an old export, which must not end newer keys
+				return key, fmt.Errorf("the key %s… was created after this row's expiry, so the row may be out of date: clear the expiry, or delete the key", k.Prefix)
 			}
-			if e.Before(k.Expires()) {
+			if e := cmp.Or(find(k.Digest), all); e.Before(k.Expires()) {
 				in.Expiries = append(in.Expiries, ImportExpiry{k.Digest, e})
 			}
 		}

@@ -376,8 +376,8 @@ type ConsumerRow struct {
 	Suspended *bool `json:"suspended,omitempty"`
 	// SHA256 lists the hex-encoded digests of the consumer's existing API keys.
 	SHA256 []string `json:"sha256,omitempty"`
-	// Expires is the expiry of the keys in SHA256 or, if there are none, of the keys that the consumer got before that
-	// time. It has the format of KeyRequest.Expires, may be in the past, and never extends an expiry.
+	// Expires is the expiry of the keys in SHA256 or, if there are none, of all the consumer's keys.
+	// It has the format of KeyRequest.Expires, may be in the past, and never extends an expiry.
 	Expires string `json:"expires,omitempty"`
 	// ExpiresByKey replaces Expires if the keys in SHA256 expire at different times.
 	ExpiresByKey map[string]string `json:"expiresByKey,omitempty"`
