@@ -159,7 +159,7 @@ func (c *Cluster) applyHere(ctx context.Context, cmd store.Command) (Applied, er
 		return Applied{}, conflict("%v", res.Err)
 	case errors.Is(res.Err, quota.ErrNoLimit):
 		return Applied{}, reject("%v: check the quota status", res.Err)
-	case errors.Is(res.Err, store.ErrNoRestore), errors.Is(res.Err, store.ErrDamaged):
+	case errors.Is(res.Err, store.ErrNoRestore), errors.Is(res.Err, store.ErrDamaged), errors.Is(res.Err, store.ErrManySecrets):
 		return Applied{}, conflict("%v", res.Err)
 	case errors.Is(res.Err, catalog.ErrKeyTaken), errors.Is(res.Err, catalog.ErrManyKeys), errors.Is(res.Err, catalog.ErrClaimTaken), errors.Is(res.Err, catalog.ErrManyLabels):
 		return Applied{}, conflict("%v", res.Err)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/cluster/pki"
+	"github.com/tollgate/tollgate/node/vault"
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/plugin/rewrite"
@@ -131,6 +132,8 @@ type Config struct {
 	AccessLog string
 	// AccessLogTo, if set, overrides AccessLog. Its Write method is never called concurrently.
 	AccessLogTo io.Writer
+	// SecretKeys, if set, protects the APIs' secrets in a cluster that has no cluster key.
+	SecretKeys vault.Keys
 	// StatsMaxBytes caps the size of the statistics file in DataDir.
 	StatsMaxBytes int64
 	// UsageDays is the retention period for usage records.

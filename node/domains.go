@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"github.com/tollgate/tollgate/node/ratelimit"
+	"github.com/tollgate/tollgate/node/vault"
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
@@ -27,6 +28,7 @@ type domains struct {
 	proxy  *proxy.Proxy
 	limits *ratelimit.Service
 	logger *slog.Logger
+	vault  vault.Vault
 	// published is the latest log index that the proxy's routes reflect.
 	published store.Progress
 	// served caches the published APIs by name, so that a deploy only parses the spec that changed.
@@ -35,18 +37,20 @@ type domains struct {
 	unreadable atomic.Pointer[string]
 }
 
-func newDomains(s *store.Store, p *proxy.Proxy, limits *ratelimit.Service, logger *slog.Logger) *domains {
-	return &domains{store: s, proxy: p, limits: limits, logger: logger, served: map[string]proxy.Deployment{}}
+func newDomains(s *store.Store, p *proxy.Proxy, limits *ratelimit.Service, v vault.Vault, logger *slog.Logger) *domains {
+	return &domains{store: s, proxy: p, limits: limits, vault: v, logger: logger, served: map[string]proxy.Deployment{}}
 }
 
-// openDomains starts the goroutine that publishes each deploy.
+// openDomains starts the goroutines that publish each deploy and re-encrypt the secrets.
 func (n *Node) openDomains() (func(context.Context) error, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { n.domains.run(ctx) })
-	return func(context.Context) error {
+	wg.Go(func() { n.keepSealed(ctx) })
+	return func(ctx context.Context) error {
 		cancel()
 		wg.Wait()
+		n.reseal(ctx) // the node may be restarted without the old key
 		return nil
 	}, nil
 }
@@ -66,7 +70,7 @@ func (d *domains) run(ctx context.Context) {
 // release, so parsing can still fail here. In that case the previous revision keeps serving.
 func (d *domains) publish() {
 	index := d.store.Applied() // read first, so that the published state is at least this recent
-	live := d.store.Deployed()
+	live, secrets := d.store.DeployedWithSecrets()
 	served := make(map[string]proxy.Deployment, len(live))
 	set := make([]proxy.Deployment, 0, len(live))
 	var limits []*config.Domain
@@ -86,6 +90,7 @@ func (d *domains) publish() {
 				continue
 			}
 		}
+		dep.Secrets = d.vault.Values(dep.Domain, secrets)
 		served[e.Key] = dep
 		if dep.Domain.Limits != nil {
 			limits = append(limits, dep.Domain)

@@ -21,6 +21,7 @@ import (
 	"github.com/tollgate/tollgate/node/listener"
 	"github.com/tollgate/tollgate/node/ratelimit"
 	"github.com/tollgate/tollgate/node/stats"
+	"github.com/tollgate/tollgate/node/vault"
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/proxy/telemetry/accesslog"
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
@@ -46,6 +47,9 @@ type Node struct {
 	admin         *http.Server
 	domains       *domains
 	limits        *ratelimit.Service
+
+	// references knows which APIs refer to which secrets.
+	references vault.References
 
 	// ordered manages the ACME certificates. It is nil if ACME is disabled.
 	ordered atomic.Pointer[acme.Certificates]

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
 	"slices"
 	"strings"
@@ -29,6 +30,8 @@ type Deployment struct {
 	Domain *config.Domain
 	// Serial identifies the deployment. Two deployments with the same name and serial have the same content.
 	Serial uint64
+	// Secrets holds the values of Domain.Secrets. If one is missing or unsuitable, the API rejects all requests.
+	Secrets map[string]string
 }
 
 // table is an immutable snapshot of the deployed APIs.
@@ -40,7 +43,7 @@ type table struct {
 }
 
 // Publish atomically replaces the set of APIs being served. In-flight requests finish on the deployment that
-// they started with. An API whose serial and products are unchanged keeps its compiled form and its
+// they started with. An API whose serial, secrets and products are unchanged keeps its compiled form and its
 // connections. If an API fails to compile, the returned error says so and its previous deployment, if any,
 // keeps serving.
 func (p *Proxy) Publish(all []Deployment) error {
@@ -62,7 +65,7 @@ func (p *Proxy) Publish(all []Deployment) error {
 			continue
 		}
 		had, of := old[key], products.of(key)
-		if had != nil && had.serial == dep.Serial && slices.EqualFunc(had.products, of, plugin.Product.Equal) {
+		if had != nil && had.serial == dep.Serial && maps.Equal(had.secrets, dep.Secrets) && slices.EqualFunc(had.products, of, plugin.Product.Equal) {
 			next[key] = had
 			continue
 		}
@@ -115,14 +118,18 @@ func (p *Proxy) Publish(all []Deployment) error {
 // compile builds an API's routes, plugins and backends. It takes the products that include the API and, in had,
 // the API's previous deployment, if any.
 func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) (d *domain, err error) {
-	from := dep.Domain
+	source := dep.Domain
 	if p.cfg.Usage != nil {
-		from = plugin.WithUsagePaths(from, products)
+		source = plugin.WithUsagePaths(source, products)
 	}
+	from, unusable := source.WithSecrets(dep.Secrets)
 	if from.Plugins.HTTPProxy == nil {
 		return nil, errors.New("no HTTP_PROXY: the backend is missing")
 	}
-	d = &domain{proxy: p, key: from.Key, serial: dep.Serial, products: products, sold: make([]salesSeries, len(products)), from: from, metrics: p.metrics.domain(from.Key, p.log)}
+	d = &domain{proxy: p, key: from.Key, serial: dep.Serial, products: products, sold: make([]salesSeries, len(products)), from: source, metrics: p.metrics.domain(from.Key, p.log)}
+	if d.secrets, d.lacksSecret = dep.Secrets, unusable != nil; d.lacksSecret {
+		p.log.Warn("the API rejects all requests, because this node cannot use one of its secrets; store it with tollgate secrets put", "domain", from.Key, "error", unusable)
+	}
 	d.verbatim = from.VerbatimPath
 	d.secure = from.HTTPSOnly || p.cfg.RequireHTTPS && slices.Contains(from.Schemes, "https") && !slices.Contains(from.Schemes, "http")
 	if d.errors, err = apierror.NewForm(from.Plugins.Errors); err != nil {
@@ -260,9 +267,12 @@ type domain struct {
 	secure bool
 	// verbatim is config.Domain.VerbatimPath.
 	verbatim bool
+	// lacksSecret is true if the API cannot be served with secrets, which is Deployment.Secrets.
+	lacksSecret bool
+	secrets     map[string]string
 	// errors formats the gateway's error responses.
 	errors *apierror.Form
-	// from is the source document. Explain reads it, but the request path does not.
+	// from is the source document, without the values of secrets. Explain reads it, but the request path does not.
 	from *config.Domain
 
 	// inFlight counts references to the API, and retired is set once it has been replaced or removed.

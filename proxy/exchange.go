@@ -214,6 +214,9 @@ func (c *exchange) admit() error {
 
 // route finds the endpoint.
 func (c *exchange) route() error {
+	if c.domain.lacksSecret {
+		return apierror.SecretUnavailable
+	}
 	// The table does not retain the path, so this conversion is safe.
 	path := unsafe.String(unsafe.SliceData(c.Request.Route), len(c.Request.Route))
 	i, ok := c.domain.routes.Find(c.Request.Method, path)

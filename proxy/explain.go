@@ -280,8 +280,12 @@ func (c *exchange) explainUpstream() *ExplainedRequest {
 	if u.Without&header.RequestID == 0 {
 		request.SetHeaders["X-Request-Id"] = string(u.ID)
 	}
+	configured := c.domain.from.Endpoints[slices.Index(c.domain.ids, c.endpoint)].Plugins.Header
 	for line := range strings.Lines(string(u.Set) + string(u.Consumer) + string(u.Claims)) {
 		name, value, _ := strings.Cut(line, ": ")
+		if configured.HasSecret(name) {
+			value = config.SecretPlaceholder
+		}
 		request.SetHeaders[name] = plugin.Shown(name, strings.TrimSuffix(value, "\r\n"))
 	}
 	for _, f := range u.Fields {

@@ -106,6 +106,7 @@ type Restorable struct {
 	packed  []byte
 	usage   []clusterUsage
 	catalog *catalog.State
+	secrets Secrets
 }
 
 // ReadBackup verifies an entire backup. The result keeps a reference to the input bytes.
@@ -150,7 +151,7 @@ func ReadBackup(raw []byte) (*Restorable, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
-	r.catalog = decoded.catalog
+	r.catalog, r.secrets = decoded.catalog, decoded.secrets
 	return r, nil
 }
 
@@ -221,7 +222,7 @@ func (s *state) addRestore(p RestorePiece) error {
 
 // restore replaces the APIs, quotas and consumers with those in the received backup. It keeps the membership,
 // cluster ID, feature level and audit log. It also keeps existing sealed values, which may be newer than the
-// backup's.
+// backup's, and the secrets that the backup lacks.
 func (s *state) restore(id string) error {
 	r := s.restoring
 	if r == nil || r.id != id || uint64(len(r.bytes)) != r.total {
@@ -240,6 +241,7 @@ func (s *state) restore(id string) error {
 	s.quota.Replace(from.quota, from.clusterID == s.clusterID)
 	s.slots.Replace(from.slots, s.clusterID)
 	s.sealed.add(from.sealed)
+	s.secrets = s.secrets.with(from.secrets)
 	return nil
 }
 

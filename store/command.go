@@ -60,6 +60,8 @@ const (
 	KindUsageSent
 	// KindRegions records statements, transfer requests and responses from other regions. Requires Level6.
 	KindRegions
+	// KindSecret changes a secret that APIs refer to by name. Requires Level7.
+	KindSecret
 )
 
 // since returns the feature level that introduced the kind.
@@ -73,6 +75,8 @@ func (k Kind) since() FeatureLevel {
 		return Level5
 	case KindFreeSlots, KindUsageSent, KindRegions:
 		return Level6
+	case KindSecret:
+		return Level7
 	}
 	return Level1
 }
@@ -153,6 +157,7 @@ func (c Command) Known(r FeatureLevel) Command {
 //	KindFreeSlots slots.Process
 //	KindUsageSent index:u part:u
 //	KindRegions  ends as in KindBatches, entry:s (quota.RegionEntry) by
+//	KindSecret   SecretCommand by
 //	by           catalog.Origin
 //	target       domain:s endpoint:s reset:u unit:u zone:s by:s shadow:u caller:16 bytes window:u
 //
@@ -197,6 +202,8 @@ type Command struct {
 	UsageSent UsageSent
 	// Region is the payload of KindRegions.
 	Region quota.RegionEntry
+	// Secret is the payload of KindSecret.
+	Secret SecretCommand
 }
 
 const (
@@ -264,6 +271,8 @@ func (c *Command) Append(b []byte) []byte {
 		b = c.By.Append(wire.AppendString(wire.AppendString(b, c.Action), c.Of))
 	case KindSealed:
 		b = appendSealed(b, c.Sealed)
+	case KindSecret:
+		b = c.By.Append(c.Secret.append(b))
 	case KindFreeSlots:
 		b = c.Process.Append(b)
 	case KindUsageSent:
@@ -377,6 +386,9 @@ func (d *decoded) payload() {
 		d.By = catalog.ReadOrigin(d.r)
 	case KindSealed:
 		d.Sealed = readSealed(d.r, MaxSealedAtOnce)
+	case KindSecret:
+		d.Secret = readSecretCommand(d.r)
+		d.By = catalog.ReadOrigin(d.r)
 	case KindFreeSlots:
 		d.Process = slots.ReadProcess(d.r)
 	case KindUsageSent:

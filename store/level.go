@@ -51,6 +51,7 @@ const (
 	//   - allows limits that count only admitted requests, or ignore their cost
 	//   - adds bulk leases
 	//   - lets API keys expire
+	//   - adds KindSecret
 	Level7 FeatureLevel = 7
 
 	oldestLevel = Level1

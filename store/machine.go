@@ -53,7 +53,7 @@ type machine struct {
 	// slots is notified of concurrency slot changes in the same way.
 	slots SlotsObserver
 
-	// deployed is signaled whenever the live APIs may have changed, and deployedAt is the index of the latest
+	// deployed is signaled whenever the live APIs or their secrets may have changed, and deployedAt is the index of the latest
 	// such change.
 	deployed   chan struct{}
 	deployedAt atomic.Uint64
@@ -191,7 +191,7 @@ func (m *machine) Apply(index, term uint64, payload []byte) any {
 	if cmd.Kind == KindInit {
 		m.initialized(cmd.ClusterID, 0)
 	}
-	if res.Catalog.Deployed || res.Catalog.Deleted || res.Restored {
+	if res.Catalog.Deployed || res.Catalog.Deleted || res.Restored || cmd.Kind == KindSecret {
 		m.changed(index)
 	}
 	return res

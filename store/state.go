@@ -32,6 +32,7 @@ type state struct {
 	// restoring is nil unless a backup is being received.
 	restoring *restoring
 	sealed    sealed
+	secrets   Secrets
 	// former holds the previous versions of the consumers that the latest command changed. It feeds the usage
 	// records and is not part of snapshots.
 	former []*catalog.Consumer
@@ -118,6 +119,8 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 		s.record(&c.By, c.Action, c.Of, 0)
 	case KindSealed:
 		res.Err = s.sealed.set(c.Sealed)
+	case KindSecret:
+		res.Err = s.changeSecret(&c.Secret, &c.By)
 	case KindFreeSlots:
 		res.Freed = s.slots.Free(c.Process)
 	case KindUsageSent:
@@ -190,11 +193,12 @@ type snapshot struct {
 	audit      []Audit
 	restoring  *restoring
 	sealed     sealed
+	secrets    Secrets
 }
 
 // snapshot returns a copy of the state. It is cheap, because everything but the member list is copy-on-write.
 func (s *state) snapshot() *snapshot {
-	return &snapshot{s.applied, s.level, s.clusterID, s.generation, maps.Clone(s.members), s.catalog.Clone(), s.quota.Snapshot(), s.slots.Clone(), s.usageSent, s.pieces, audited(s.audit), s.restoring, s.sealed.copy()}
+	return &snapshot{s.applied, s.level, s.clusterID, s.generation, maps.Clone(s.members), s.catalog.Clone(), s.quota.Snapshot(), s.slots.Clone(), s.usageSent, s.pieces, audited(s.audit), s.restoring, s.sealed.copy(), s.secrets}
 }
 
 // WriteTo implements io.WriterTo. The encoding is canonical, so equal states produce identical bytes. Each
@@ -204,7 +208,7 @@ func (s *state) snapshot() *snapshot {
 //	version:byte(2) level:u applied:u clusterID:s   at later levels
 //	                [ generation:u since level 3 ]
 //	members:u { id:s admin:s proxy:s } catalog:s quota:s [ consumers:s histories:s audit:s restoring:s since level 3 ]
-//	                [ sealed:s since level 5 ] [ slots:s usageSent:s since level 6 ] [ pieces ]
+//	                [ sealed:s since level 5 ] [ slots:s usageSent:s since level 6 ] [ secrets:s since level 7 ] [ pieces ]
 //	pieces: term:u of:u total:u bytes:s, only while a large change is being assembled
 func (s *snapshot) WriteTo(w io.Writer) (int64, error) {
 	b := []byte{stateFirst}
@@ -233,6 +237,9 @@ func (s *snapshot) WriteTo(w io.Writer) (int64, error) {
 	}
 	if s.level >= Level6 {
 		parts = append(parts, s.slots, s.usageSent)
+	}
+	if s.level >= Level7 {
+		parts = append(parts, s.secrets)
 	}
 	for _, part := range parts {
 		length, _ := part.WriteTo(io.Discard)
@@ -303,6 +310,10 @@ func decodeState(b []byte) (state, error) {
 	if s.level >= Level6 {
 		inFlight, sent = r.Bytes("places", 0, most), r.Bytes("usage sent", 0, most)
 	}
+	var secrets []byte
+	if s.level >= Level7 {
+		secrets = r.Bytes("secrets", 0, most)
+	}
 	if r.Left() {
 		s.pieces = decodeAssembly(r)
 	}
@@ -329,6 +340,11 @@ func decodeState(b []byte) (state, error) {
 	}
 	if sealed != nil {
 		if s.sealed, err = decodeSealed(sealed); err != nil {
+			return state{}, err
+		}
+	}
+	if secrets != nil {
+		if s.secrets, err = decodeSecrets(secrets); err != nil {
 			return state{}, err
 		}
 	}

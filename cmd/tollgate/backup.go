@@ -124,7 +124,8 @@ func syncDir(path string) error {
 
 func (a *app) restoreCommand() *cobra.Command {
 	var f clientFlags
-	var confirm bool
+	var confirm, withoutSecrets bool
+	var keyFile string
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
 		Short: "Restore a cluster from a backup",
@@ -132,9 +133,14 @@ func (a *app) restoreCommand() *cobra.Command {
 			"members, ID and audit log. Quota units that nodes had leased when the backup was taken count as used. A\n" +
 			"corrupt file is rejected and changes nothing.\n\n" +
 			"An empty cluster is restored immediately. If the cluster already has APIs, you must add --confirm; without it,\n" +
-			"the command changes nothing and lists the API keys that would stop working or become valid again.",
+			"the command changes nothing and lists the API keys that would stop working or become valid again.\n\n" +
+			"The backup's secrets replace those with the same names. If they were encrypted with another cluster key, the\n" +
+			"command fails unless you add --backup-key-file or --without-secrets.",
 		Args: cli.Takes("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if keyFile != "" && withoutSecrets {
+				return cli.Usagef("--backup-key-file cannot be combined with --without-secrets")
+			}
 			raw, err := os.ReadFile(args[0])
 			if err != nil {
 				return err
@@ -143,10 +149,19 @@ func (a *app) restoreCommand() *cobra.Command {
 			if confirm {
 				query.Set("confirm", "true")
 			}
+			if withoutSecrets {
+				query.Set("withoutSecrets", "true")
+			}
+			key := ""
+			if keyFile != "" {
+				if key, err = readClusterKey("--backup-key-file", keyFile); err != nil {
+					return err
+				}
+			}
 			if !cmd.Flags().Changed("timeout") { // allow for a slow upload
 				f.timeout = time.Hour
 			}
-			return a.call(cmd, &f, api.Request{Method: http.MethodPost, Path: api.RestorePath, Query: query, Body: raw, Type: "application/octet-stream"}, func(response []byte, out *bytes.Buffer) error {
+			return a.call(cmd, &f, api.Request{Method: http.MethodPost, Path: api.RestorePath, Query: query, Body: raw, Type: "application/octet-stream", BackupKey: key}, func(response []byte, out *bytes.Buffer) error {
 				var r api.Restored
 				if err := read(response, &r); err != nil {
 					return err
@@ -168,6 +183,8 @@ func (a *app) restoreCommand() *cobra.Command {
 	}
 	f.add(cmd)
 	cmd.Flags().BoolVar(&confirm, "confirm", false, "restore even if the cluster already has APIs")
+	cmd.Flags().StringVar(&keyFile, "backup-key-file", "", "`FILE` containing the cluster key that encrypted the backup's secrets")
+	cmd.Flags().BoolVar(&withoutSecrets, "without-secrets", false, "skip the backup's secrets; an API that lacks one responds with HTTP 503 until you store it")
 	return cmd
 }
 

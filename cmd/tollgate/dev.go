@@ -23,6 +23,7 @@ func (a *app) devCommand() *cobra.Command {
 	cfg := dev.Config{Out: a.Stdout, Env: a.Env, Program: os.Args[0], Version: readVersion().Version}
 	var quick dev.Quick
 	var demo bool
+	var secrets []string
 	cmd := &cobra.Command{
 		Use:   "dev [FILE]",
 		Short: "Run a local gateway for development",
@@ -59,6 +60,9 @@ func (a *app) devCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if cfg.Secrets, err = a.devSecrets(secrets); err != nil {
+				return err
+			}
 			return a.runDev(cmd.Context(), cfg)
 		},
 	}
@@ -67,6 +71,7 @@ func (a *app) devCommand() *cobra.Command {
 	flags.StringVar(&quick.Backend, "backend", "", "`URL` of a backend to serve at /, without a config file; FILE is then its OpenAPI document")
 	flags.StringArrayVar(&quick.Limits, "limit", nil, "`LIMIT` for --backend, such as 100/m or '10/s by ip'; can be repeated")
 	flags.BoolVar(&demo, "demo", false, "run the demo, even if there is a ./tollgate.yaml")
+	flags.StringArrayVar(&secrets, "secret", nil, "read the value of ${secret:NAME} from a file, as `NAME=FILE`, and keep it only in memory; can be repeated")
 	addWith(flags, &cfg.With)
 	flags.StringArrayVar(&cfg.Backends, "endpoint-server", nil, "override the backend `URL` in a TOAST document"+routeBackendHelp)
 	flags.IntVar(&cfg.Nodes, "nodes", 1, "number of nodes, 1 to 9; they share the quotas")

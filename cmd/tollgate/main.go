@@ -87,7 +87,7 @@ func (a *app) rootCommand() *cobra.Command {
 		{"Manage APIs:", []*cobra.Command{
 			a.importCommand(), a.applyCommand(), a.validateCommand(), a.convertCommand(), a.schemaCommand(), a.exportCommand(), a.diffCommand(), a.deployCommand(),
 			a.revisionsCommand(), a.rollbackCommand(), a.apisCommand(),
-			a.productsCommand(), a.cloneCommand(), a.deleteCommand(), a.explainCommand()}},
+			a.productsCommand(), a.cloneCommand(), a.deleteCommand(), a.secretsCommand(), a.explainCommand()}},
 		{"Quotas and consumers:", []*cobra.Command{
 			a.quotaCommand(), a.usageCommand(), a.eventsCommand(), a.rateLimitCommand(), a.consumersCommand(), a.keysCommand(), a.signCommand(), a.tokenCommand()}},
 		{"Manage the cluster:", []*cobra.Command{

@@ -38,6 +38,8 @@ type verdictEntry struct {
 	Key     string `json:"key"`
 	Name    string `json:"name"`
 	Product bool   `json:"product,omitempty"`
+	// Secrets lists the names of the secrets that the API refers to.
+	Secrets []string `json:"secrets,omitempty"`
 }
 
 func (a *app) validateCommand() *cobra.Command {
@@ -156,7 +158,7 @@ func (a *app) printVerdict(list []parsed, invalid *invalidError) error {
 			v.Key, v.Name = p.Domain.Key, p.Domain.Name
 		}
 		if p.from.IsNative() {
-			v.Entries = append(v.Entries, verdictEntry{p.Domain.Key, p.Domain.Name, p.Domain.Product != nil})
+			v.Entries = append(v.Entries, verdictEntry{p.Domain.Key, p.Domain.Name, p.Domain.Product != nil, p.Domain.Secrets})
 		}
 		v.Warnings = append(v.Warnings, p.from.Locate(p.Warnings)...)
 	}
@@ -171,7 +173,7 @@ func (a *app) printVerdict(list []parsed, invalid *invalidError) error {
 func describe(file string, p parsed) string {
 	d := p.Domain
 	if p.from.IsNative() {
-		return fmt.Sprintf("%s is valid: %s\n", documentName(file), describeNative(d)) + exampleLine(formats.Example(p.Document))
+		return fmt.Sprintf("%s is valid: %s\n", documentName(file), describeNative(d)) + exampleLine(formats.Example(p.Document)) + secretsLine(d)
 	}
 	if d.Product != nil {
 		return fmt.Sprintf("%s is valid: product %s (%s) with %s and %s\n", documentName(file), cli.Cell(d.Key), cli.Cell(d.Name),
@@ -179,6 +181,14 @@ func describe(file string, p parsed) string {
 	}
 	return fmt.Sprintf("%s is valid: API %s (%s) with %s and %s\n", documentName(file), cli.Cell(d.Key), cli.Cell(d.Name),
 		cli.Plural(len(d.Endpoints), "route"), cli.Plural(len(d.AllLimits()), "limit")) + exampleLine(d.Example())
+}
+
+// secretsLine names the secrets that an API needs. Only a node can tell whether they exist.
+func secretsLine(d *config.Domain) string {
+	if d.Secrets == nil {
+		return ""
+	}
+	return "Secrets that must exist when you deploy it: " + strings.Join(d.Secrets, ", ") + "\n"
 }
 
 func describeNative(d *config.Domain) string {

@@ -148,6 +148,7 @@ type Control interface {
 	Events
 	Audit
 	Backups
+	Secrets
 	Stats
 	Usage
 	Overviews

@@ -109,6 +109,9 @@ func (s *server) restore(r *request) (any, error) {
 	if err != nil {
 		return nil, rejection(http.StatusUnprocessableEntity, "%v", err)
 	}
+	if err := s.prepareSecrets(r, backup); err != nil {
+		return nil, err
+	}
 	var keys []store.KeyChange
 	var restored, ended int
 	if len(domains) > 0 {

@@ -168,6 +168,9 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 	if err := s.checkDeploy(doc, entry.Deployed); err != nil {
 		return nil, err
 	}
+	if err := s.checkStoredSecrets(r, key, rev, doc); err != nil {
+		return nil, err
+	}
 	warnings := s.deployWarnings(r, entry, rev, doc)
 	done, err := s.Control.DeployDomain(r.Context(), key, revision, cond)
 	switch {
@@ -288,11 +291,15 @@ func (s *server) cloneDomain(r *request) (any, error) {
 	if problems != nil {
 		return nil, invalidInput("the document to clone", problems)
 	}
+	warnings, err := s.checkSecrets(r, doc, false)
+	if err != nil {
+		return nil, err
+	}
 	done, err := s.Control.PutDomain(r.Context(), doc, PutOptions{MustBeNew: true, Note: fmt.Sprintf("a copy of %s, revision %d", entry.Key, entry.Draft.Number)})
 	if err != nil {
 		return nil, dialectOf(doc).rejection(err)
 	}
-	return r.newSaved(*key, done, false, doc.Warnings), nil
+	return r.newSaved(*key, done, false, append(doc.Warnings, warnings...)), nil
 }
 
 // addProblems merges err into problems if it is a config.Problems, and returns any other error unchanged.

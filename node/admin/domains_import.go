@@ -100,8 +100,12 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 		}
 		return nil, rejection(http.StatusConflict, "%q is %s, but the document declares %s with the same name: choose another name, or delete %[1]q first", key, is, other)
 	}
-	warnings := doc.Warnings
 	deploy := r.query.is("deploy")
+	aboutSecrets, err := im.s.checkSecrets(r, doc, deploy)
+	if err != nil {
+		return nil, err
+	}
+	warnings := append(doc.Warnings, aboutSecrets...)
 	var counted func(quota.LimitName) string
 	if deploy {
 		if err := im.s.checkDeploy(doc, im.entry.Deployed); err != nil {

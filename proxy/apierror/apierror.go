@@ -99,6 +99,9 @@ var (
 	// make the client discard its token.
 	JWTNoKeys = New(503, 50302, "Keys of the identity provider not available").Seal()
 
+	// SecretUnavailable rejects every request to an API that refers to a secret which this node cannot use.
+	SecretUnavailable = New(503, 50303, "A secret of this API is not available").Seal()
+
 	PreAPIFailed   = New(502, 20008, "Pre api connection failed").Seal()
 	RewritePattern = New(500, 20005, "URI Pattern's syntax is invalid").Seal()
 	RewriteForm    = New(500, 20006, "Rewrite URI's syntax is invalid").Seal()
@@ -187,11 +190,11 @@ func NotInDocument(what string) *Sealed {
 // Codes lists all the client port's error codes in ascending order.
 var Codes = []int{
 	20001, 20002, 20004, 20005, 20006, 20008,
-	40000, 40001, 40100, 40101, 40300, 40301, 40302, 40303, 40304, 40400, 40401, 40800, 41300, 41700, 42900, 42901, 43100, 50000, 50100, 50200, 50201, 50300, 50301, 50302, 50400, 50800,
+	40000, 40001, 40100, 40101, 40300, 40301, 40302, 40303, 40304, 40400, 40401, 40800, 41300, 41700, 42900, 42901, 43100, 50000, 50100, 50200, 50201, 50300, 50301, 50302, 50303, 50400, 50800,
 }
 
 // MaxCodes is an upper bound on len(Codes).
-const MaxCodes = 32
+const MaxCodes = 33
 
 var positions = func() map[int]int {
 	positions := make(map[int]int)

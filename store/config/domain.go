@@ -48,6 +48,8 @@ type Domain struct {
 	// Schemas holds the JSON Schemas (draft 2020-12) that the Contracts use. They refer to each other by index,
 	// as in "#/$defs/3".
 	Schemas []string `json:",omitempty"`
+	// Secrets lists the names of the secrets that the API refers to, sorted. See WithSecrets.
+	Secrets []string `json:",omitempty"`
 }
 
 // AnyMethod is the Method of an endpoint that serves every method except CONNECT and TRACE.

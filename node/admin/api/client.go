@@ -48,6 +48,8 @@ type Request struct {
 	IfMatch string
 	// Accept is the Accept header. The response is JSON by default.
 	Accept string
+	// BackupKey is the cluster key that encrypted the secrets of a backup to restore.
+	BackupKey string
 }
 
 // TypeYAML is the YAML media type (RFC 9512).
@@ -134,6 +136,9 @@ func (c *Client) roundTrip(ctx context.Context, rq Request) (*response, error) {
 	}
 	if rq.Accept != "" {
 		req.Header.Set("Accept", rq.Accept)
+	}
+	if rq.BackupKey != "" {
+		req.Header.Set(BackupKeyHeader, strings.Join(strings.Fields(rq.BackupKey), " "))
 	}
 	if rq.IfMatch != "" {
 		req.Header.Set("If-Match", rq.IfMatch)

@@ -123,7 +123,7 @@ func (p *parser) certificates(n *node, b *config.HTTPProxy) {
 		return
 	}
 	c := &config.ClientCertificate{Certificate: p.Certificates(v.get("certificate").Value), Key: p.secret(v.get("key"), reader.MaxPrivateKeyPEM)}
-	if b.ClientCertificate = c; c.Certificate != "" && c.Key != "" && c.Key != config.SecretPlaceholder {
+	if b.ClientCertificate = c; c.Certificate != "" && c.Key != "" && c.Key != config.SecretPlaceholder && config.SecretsIn(c.Key) == nil {
 		if _, err := c.Pair(); err != nil {
 			p.Fail(v.get("key").Value, "%v", err)
 		}

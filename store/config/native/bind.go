@@ -21,6 +21,8 @@ type node struct {
 	// word is set if the value is one of Type.Words, in which case the fields below are not.
 	word string
 	text string
+	// template is the text of a credential in the model's form, in which it can refer to secrets.
+	template string
 	// number is an Integer, the milliseconds of a Duration, the bytes of a Size, or 1 for true.
 	number int64
 	// children holds the items of a List, or the values of a Map or Object in document order.
@@ -93,6 +95,10 @@ func (n *node) fields() (list []source.Field) {
 // bind checks v against t. If v doesn't fit, bind reports why and returns nil.
 func (p *parser) bind(v source.Value, t *Type) *node {
 	n := &node{Value: v}
+	if t.Credential && !p.inCredential {
+		p.inCredential = true
+		defer func() { p.inCredential = false }()
+	}
 	switch kind := v.Kind(); {
 	case kind == source.KindNull:
 		return p.reject(v, "has no value%s: set it to %s, or remove it", keyHint(v.Path), t.Describe())
@@ -120,6 +126,9 @@ func (p *parser) bind(v source.Value, t *Type) *node {
 			hint = quoteHint
 		}
 		return p.reject(v, "must be %s, not %s%s", t.Describe(), show(v), hint)
+	}
+	if t.Kind == Text && p.inCredential {
+		return p.bindCredential(n, t)
 	}
 	text, ok := p.unescape(v, spelledAs(v))
 	if !ok {
@@ -269,11 +278,11 @@ func (p *parser) unescape(v source.Value, text string) (string, bool) {
 		case !found:
 			continue
 		case kind == "secret":
-			p.reject(v, "${secret:NAME} is %s; use ${env:NAME} or ${file:NAME}", notInRelease)
+			p.rejectSecret(v)
 		case kind == "env" || kind == "file":
 			p.reject(v, "contains ${%s:…}, but nodes read neither variables nor files; deploy the file with tollgate apply, which resolves references", kind)
 		default:
-			p.reject(v, "contains ${, which must begin ${env:NAME} or ${file:NAME}; write $${ for a literal ${")
+			p.reject(v, "contains ${, which must begin ${env:NAME}, ${file:NAME} or ${secret:NAME}; write $${ for a literal ${")
 		}
 		return "", false
 	}

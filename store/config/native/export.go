@@ -26,7 +26,9 @@ func Export(stored []byte, secrets bool) (string, bool) {
 	}
 	var edits []source.Edit
 	for _, v := range secretsIn(e.Value, api) {
-		edits = append(edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(config.SecretPlaceholder)})
+		if !isSecretReference(spelledAs(v)) {
+			edits = append(edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(config.SecretPlaceholder)})
+		}
 	}
 	return string(source.Apply(text, edits)), true
 }
@@ -80,9 +82,9 @@ func (p *parser) secret(n *node, most int) string {
 		return raw, ok
 	})
 	if n.text == config.SecretPlaceholder {
-		return literal(s)
+		return literal(p.markSecrets(n.Value, s))
 	}
-	return s
+	return n.template
 }
 
 func (p *parser) loadSecrets() {

@@ -33,7 +33,7 @@ func (p *parser) headerEntries(n *node, request bool) (values map[string]string,
 			p.CheckNotClaimHeader(v.Value, v.key)
 		}
 		if isScalar(v.Value) {
-			values[v.key], _ = p.HeaderValue(v.Value)
+			values[v.key] = p.headerValue(v)
 			continue
 		}
 		if edits == nil {
@@ -60,8 +60,7 @@ func (p *parser) headerEdit(n *node) config.HeaderEdit {
 		if v == nil {
 			return nil
 		}
-		s, _ := p.HeaderValue(v.Value)
-		return &s
+		return new(p.headerValue(v))
 	}
 	return config.HeaderEdit{Remove: n.get("remove").isTrue(), IfAbsent: value("ifAbsent"), IfPresent: value("ifPresent")}
 }

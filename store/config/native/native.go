@@ -40,6 +40,9 @@ type parser struct {
 	foundExtension bool
 	// kept holds the stored document's secrets by path. It is loaded lazily.
 	kept map[string]string
+	// inCredential is set while binding a Type.Credential, and secretPaths becomes reader.Document.SecretPaths.
+	inCredential bool
+	secretPaths  map[string]string
 }
 
 // conflict reports a problem that involves more than one key. It stays silent if a key has been dropped,
@@ -90,7 +93,7 @@ func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 	if len(stored) > config.MaxDocumentBytes {
 		return nil, source.RootProblem("the API has %d bytes, but at most %d are allowed", len(stored), config.MaxDocumentBytes)
 	}
-	return &reader.Document{JSON: stored, Title: p.domain.Name, Domain: p.domain, Native: true, Needs: p.Needs, Warnings: p.Warnings.Problems()}, nil
+	return &reader.Document{JSON: stored, Title: p.domain.Name, Domain: p.domain, Native: true, Needs: p.Needs, Warnings: p.Warnings.Problems(), SecretPaths: p.secretPaths}, nil
 }
 
 // document returns the JSON of a document with one entry.

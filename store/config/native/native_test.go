@@ -183,7 +183,7 @@ var problemCases = []struct {
 	{shop("routes: {/x: {backend: {timeout: 30}}}"), "followed by ms, s, m, h or d", true},
 	{shop("limits: {max: 1, per: m, burst: 2}"), "not in this release", true},
 	{shop("routes: {/x: {backend: {balance: inOrder}}}"), "not in this release", true},
-	{shop("requestHeaders: {A: '${secret:a}'}"), "not in this release", false},
+	{shop("responseHeaders: {A: '${secret:a}'}"), "only allowed in requestHeaders", false},
 	{shop("title: ${env:A}"), "nodes read neither", false},
 	{shop("respond: {body: ['${a}']}"), "write $${", false},
 	{shop("openapi: a.json"), "nodes don't read files", false},

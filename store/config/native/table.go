@@ -64,7 +64,7 @@ var shared = []Field{
 	{Name: "preCheck", Type: preCheck.or(none), Help: "Call another server first, and forward the request only if it responds with HTTP 200."},
 	{Name: "validate", Type: validate, Default: "`false`", Help: "Check requests against the `openapi` document."},
 	{Name: "rewrite", Type: rewrite.or(none), Help: "Change the path that the backend gets."},
-	{Name: "requestHeaders", Type: headerEdits, Help: "Headers to set or remove on requests to the backend. A route's are merged with the API's by name."},
+	{Name: "requestHeaders", Type: requestHeaders, Help: "Headers to set or remove on requests to the backend. Values may contain `${secret:NAME}`. A route's are merged with the API's by name."},
 	{Name: "responseHeaders", Type: headerEdits, Help: "Headers to set or remove on responses from the backend or from `respond`. A route's are merged with the API's by name."},
 	{Name: "respond", Type: respond.or(none), Help: "Return a fixed response instead of calling the backend."},
 }
@@ -103,7 +103,7 @@ const (
 var (
 	text      = &Type{}
 	boolean   = &Type{Kind: Boolean}
-	secret    = &Type{Secret: true}
+	secret    = &Type{Secret: true, Credential: true}
 	claim     = &Type{Want: "a claim name or JSON Pointer"}
 	pointer   = &Type{Want: "a JSON Pointer such as /usage/total_tokens", Pattern: `/[\s\S]*`}
 	header    = &Type{Want: "a header name"}
@@ -157,7 +157,7 @@ var backend = &Type{Kind: Object, Name: "backend", Want: "a URL such as http://1
 		{Name: "caCertificate", Type: pemText, Default: "the node's roots", Help: "The CAs to trust for https backends."},
 		{Name: "clientCertificate", Type: &Type{Kind: Object, Name: "clientCertificate", Want: "a map with certificate and key", Fields: []Field{
 			{Name: "certificate", Type: pemText, Required: true, Help: "The certificate, followed by any intermediates."},
-			{Name: "key", Type: secret, Required: true, Help: "The private key in PEM, without a passphrase. Exports mask it."},
+			{Name: "key", Type: secret, Required: true, Help: "The private key in PEM, without a passphrase, or `${secret:NAME}`. Exports mask a literal key."},
 		}}, Help: "The certificate to present to https backends."},
 	}}
 
@@ -200,7 +200,7 @@ var auth = &Type{Kind: Object, Name: "auth", Want: "apiKey, or a map that define
 		}}, Help: "Accept the API keys of consumers."},
 		{Name: methodJWT, Type: jwt, Help: "Accept JSON Web Tokens."},
 		{Name: methodHMAC, Type: &Type{Kind: Object, Name: "hmac", Want: "a map with secretKey", Fields: []Field{
-			{Name: "secretKey", Type: secret, Required: true, Help: "The signing key. Exports mask it."},
+			{Name: "secretKey", Type: secret, Required: true, Help: "The signing key, or `${secret:NAME}`. Exports mask a literal key."},
 			{Name: "clockSkew", Type: seconds(1, config.MaxClockSkew).or(none), Default: "`5m`", Help: "How far a request's timestamp may be off. `none` skips the check."},
 			{Name: "singleUse", Type: boolean, Default: "`false`", Help: "Accept each signature only once across the cluster."},
 		}}, Help: "Accept signed requests. Can't be combined with `jwt`."},
@@ -216,7 +216,7 @@ var providerFields = []Field{
 
 var jwt = &Type{Kind: Object, Name: "jwt", Want: "a map with issuer and audience, or with secretKey", Fields: slices.Concat(providerFields, []Field{
 	{Name: "providers", Type: list(&Type{Kind: Object, Name: "provider", Want: "a map with issuer and audience", Fields: providerFields}, 1, reader.MaxProviders), Help: "Several identity providers, instead of the four keys above."},
-	{Name: "secretKey", Type: secret, Help: "The signing key of HS256 tokens. Exports mask it."},
+	{Name: "secretKey", Type: secret, Help: "The signing key of HS256 tokens, or `${secret:NAME}`. Exports mask a literal key."},
 	{Name: "clockSkew", Type: seconds(0, config.MaxClockSkew), Default: "`1m`, or `0s` with `secretKey`", Help: "The leeway for `exp` and `nbf`."},
 	{Name: "header", Type: header, Default: "`Authorization`", Help: "The header that carries the token."},
 	{Name: "cookie", Type: &Type{Want: "a cookie name"}, Help: "The cookie that carries the token, instead of a header."},
@@ -238,6 +238,8 @@ var preCheck = &Type{Kind: Object, Name: "preCheck", Want: "a URL or a map", Sho
 // Requests and responses.
 
 var headerEdits = &Type{Kind: Map, Elem: headerEdit, Max: reader.MaxHeaders, Want: headers.Want}
+
+var requestHeaders = &Type{Kind: Map, Elem: headerEdit, Max: reader.MaxHeaders, Want: headers.Want, Credential: true}
 
 var headerEdit = &Type{Kind: Object, Name: "header", Want: "a string, or a map with remove, ifAbsent or ifPresent", Short: []*Type{text}, Fields: []Field{
 	{Name: "remove", Type: boolean, Default: "`false`", Help: "Remove the header that the client or backend sent. Can't be combined with the other keys."},

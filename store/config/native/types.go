@@ -56,6 +56,9 @@ type Type struct {
 	Pattern string
 	// Secret marks Text that exports and messages must not show.
 	Secret bool
+	// Credential allows ${secret:NAME} in all Text within the value. Clients must never see such a value, and
+	// config.Domain.WithSecrets must resolve it.
+	Credential bool
 	// Blank allows the keys of a Map to have no value.
 	Blank bool
 

@@ -1,13 +1,15 @@
 package reader
 
+import "github.com/tollgate/tollgate/store/config"
+
 // Bounds on individual settings, which apply in every format. Like the limits in package config, they may be
 // raised but never lowered.
 const (
 	MaxURLBytes         = 2048
 	MaxHeaders          = 100
 	MaxHeaderNameBytes  = 256
-	MaxHeaderValueBytes = 8192
-	MaxSecretBytes      = 4096
+	MaxHeaderValueBytes = config.MaxHeaderValueBytes
+	MaxSecretBytes      = config.MaxSigningKeyBytes
 	MaxRewriteBytes     = 4096
 	MaxPreAPIMillis     = 60_000
 

@@ -29,6 +29,8 @@ type Document struct {
 	Needs uint32
 	// Warnings lists settings that are accepted but probably don't do what the author intended.
 	Warnings []config.Problem
+	// SecretPaths maps each of Domain.Secrets to the JSON path of its first reference.
+	SecretPaths map[string]string
 }
 
 // Draft returns the document in the form that the catalog stores.

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tollgate/tollgate/node/vault"
 	"github.com/tollgate/tollgate/store/config/assembly"
 	"github.com/tollgate/tollgate/store/config/overlay"
 )
@@ -27,6 +28,8 @@ type Config struct {
 	Quick *Quick
 	// Env holds the environment variables that a native file may refer to.
 	Env map[string]string
+	// Secrets holds the secrets to store before the first deploy, by name.
+	Secrets map[string]Secret
 	// With lists overlay files that add plugins to the spec.
 	With []string
 	// Backends optionally overrides the spec's backends, in the format of reader.Options.GiveServers.
@@ -60,6 +63,7 @@ type session struct {
 	backend *backend
 	api     *publisher
 	native  nativeAPIs
+	vault   vault.Memory
 }
 
 // Run serves the API until ctx is canceled, and then returns nil.
@@ -92,6 +96,9 @@ func Run(ctx context.Context, cfg Config) (err error) {
 		return ended(ctx, err)
 	}
 	s.api = &publisher{session: s, client: s.nodes[0].client()}
+	if err := s.putSecrets(ctx); err != nil {
+		return ended(ctx, err)
+	}
 	return ended(ctx, s.follow(ctx, files))
 }
 

@@ -122,7 +122,7 @@ func (p *publisher) example(ctx context.Context, text []byte, opts reader.Option
 
 // token returns the command that creates a JWT for an endpoint.
 func (p *publisher) token(plugin *config.JWT, e *config.Endpoint) string {
-	token := p.Program + " token --secret-key " + quoted(plugin.SecretKey)
+	token := p.Program + " token " + p.keyOption(plugin.SecretKey)
 	if plugin.Issuer != "" {
 		token += " --issuer " + quoted(plugin.Issuer)
 	}

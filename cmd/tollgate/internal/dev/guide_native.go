@@ -137,7 +137,7 @@ func (p *publisher) nativeExample(ctx context.Context, d *config.Domain) (comman
 	first.path += query
 	switch jwt, hmac := d.Plugins.JWT, d.Plugins.HMAC; {
 	case hmac != nil && first.host == "" && options == "":
-		return p.Program + " sign --secret-key " + quoted(hmac.SecretKey) + " --curl " + first.method + " " + quoted("URL"+first.path) + " | sh", ""
+		return p.Program + " sign " + p.keyOption(hmac.SecretKey) + " --curl " + first.method + " " + quoted("URL"+first.path) + " | sh", ""
 	case jwt != nil && jwt.SecretKey != "":
 		return first.curl(options + credentials(jwt.From, "$("+p.token(jwt, &routes[0])+")") + " "), ""
 	case jwt != nil:

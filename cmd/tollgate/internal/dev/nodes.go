@@ -65,7 +65,7 @@ func (s *session) start(ctx context.Context, dir string) error {
 		cfg.AdvertiseListen = strings.TrimPrefix(a.url(), "http://")
 		cfg.Bootstrap, cfg.Join = true, admins
 		cfg.Network = s.ports
-		cfg.Version = s.Version
+		cfg.Version, cfg.SecretKeys = s.Version, &s.vault
 		cfg.Logger = slog.New(slog.NewTextHandler(s.out, &slog.HandlerOptions{Level: slog.LevelError}))
 		cfg.AccessLogTo = &requests{out: s.out, native: &s.native, node: r.id, many: s.Nodes > 1}
 		var err error

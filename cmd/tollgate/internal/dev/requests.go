@@ -136,6 +136,7 @@ var reasons = map[int]string{
 	50300: "the cluster cannot check the quota right now",
 	50301: "the node is not ready, or is overloaded",
 	50302: "the node has not been able to fetch the identity provider's signing keys",
+	50303: "a secret of the API has no usable value; pass it with --secret NAME=FILE",
 	50400: "the backend at SERVER timed out",
 	50800: "the backend URL points back to this gateway",
 }

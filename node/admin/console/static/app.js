@@ -9,6 +9,7 @@ import { domain, domains } from "./pages/domains.js";
 import { events as happened, pageOf, told } from "./pages/events.js";
 import { explain } from "./pages/explain.js";
 import { overview } from "./pages/overview.js";
+import { secrets } from "./pages/secrets.js";
 import { link, sentence } from "./text.js";
 
 const pages = [
@@ -18,6 +19,7 @@ const pages = [
   { at: "cluster", title: "Cluster", show: cluster },
   { at: "events", title: "Events", show: happened },
   { at: "certificates", title: "Certificates", show: certificates },
+  { at: "secrets", title: "Secrets", show: secrets, unscoped: true },
   { at: "audit", title: "Audit", show: audit },
 ];
 const ranks = ["metrics", "read", "deploy", "admin"];

@@ -66,7 +66,7 @@ const meanings = {
   41700: "unsupported Expect header", 42900: "client has too many connections or requests", 42901: "concurrency limit reached", 43100: "request headers too large",
   50000: "internal gateway error", 50100: "unsupported method", 50200: "backend unreachable, or its response is invalid",
   50201: "all backends are down", 50300: "the cluster cannot check the quota", 50301: "the node is starting, stopping or overloaded",
-  50302: "identity provider's signing keys unavailable", 50400: "backend timed out", 50800: "request loop detected",
+  50302: "identity provider's signing keys unavailable", 50303: "a secret of the API is unavailable", 50400: "backend timed out", 50800: "request loop detected",
 };
 export const meaning = (code) => meanings[code] ?? "unknown error code";
 

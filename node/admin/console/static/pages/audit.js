@@ -7,13 +7,14 @@ const words = {
   import: "saved a draft", deploy: "deployed the draft", rollback: "rolled back", delete: "deleted the API",
   "consumer.put": "saved a consumer", "consumer.delete": "deleted a consumer", "consumer.import": "imported consumers", "consumer.move": "moved the consumers to a product", "key.create": "created an API key", "key.rotate": "rotated the API keys", "key.delete": "deleted an API key",
   "quota.reset": "reset a quota", "quota.adjust": "adjusted a quota", "member.join": "added a node", "member.leave": "removed a node",
+  "secret.put": "stored a secret", "secret.delete": "deleted a secret",
   "member.transfer": "transferred leadership", backup: "made a backup", restore: "restored a backup",
 };
 
 // audit lists who changed what.
 export async function audit() {
   const list = await get("/v1/audit?limit=1000");
-  const about = (a) => (!a.domain ? "–" : a.action.startsWith("member.") ? el("a", { href: "#/cluster" }, a.domain) : el("a", { href: link(a.domain, a.revision ? "history" : "") }, a.domain));
+  const about = (a) => (!a.domain ? "–" : a.action.startsWith("secret.") ? el("a", { href: "#/secrets" }, a.domain) : a.action.startsWith("member.") ? el("a", { href: "#/cluster" }, a.domain) : el("a", { href: link(a.domain, a.revision ? "history" : "") }, a.domain));
   return el("div", {}, el("h1", {}, "Audit"), el("section", { class: "card" }, list.length === 0 ? el("p", {}, "The audit log is empty.")
     : paged("a change", list, (a) => [when(a.at), a.name, a.action, words[a.action], a.domain, a.consumer, a.label, a.key, a.address].join(" "), (rows) => table("Changes, latest first", [
       { title: "Time", cell: (a) => when(a.at) },

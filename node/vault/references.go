@@ -1,0 +1,68 @@
+package vault
+
+import (
+	"bytes"
+	"fmt"
+	"sync"
+
+	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/reader"
+)
+
+// Use is a live revision or a draft that refers to secrets.
+type Use struct {
+	*config.Domain
+	Live bool
+}
+
+// References finds the revisions that refer to secrets, parsing each only once. The zero value is ready to use, and
+// is safe for concurrent use.
+type References struct {
+	mu sync.Mutex
+	// parsed holds the revisions of the latest call by serial, with nil for those without references.
+	parsed map[uint64]*config.Domain
+}
+
+// Uses returns the live revisions and drafts of the entries that refer to secrets, in the order of the entries.
+func (r *References) Uses(entries []catalog.Entry) (uses []Use, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	parsed := map[uint64]*config.Domain{}
+	for _, e := range entries {
+		for _, rev := range []catalog.Revision{e.Deployed, e.Draft} {
+			if _, done := parsed[rev.Serial]; done || rev.Number == 0 {
+				continue
+			}
+			d, known := r.parsed[rev.Serial]
+			if !known {
+				if d, err = parseIfReferring(&rev); err != nil {
+					return nil, fmt.Errorf("API %q, revision %d: cannot read the stored document: %w", e.Key, rev.Number, err)
+				}
+			}
+			if parsed[rev.Serial] = d; d != nil {
+				uses = append(uses, Use{d, rev.Serial == e.Deployed.Serial})
+			}
+		}
+	}
+	r.parsed = parsed
+	return uses, nil
+}
+
+// parseIfReferring returns a revision's API, or nil if it refers to no secret.
+func parseIfReferring(rev *catalog.Revision) (*config.Domain, error) {
+	stored, err := rev.JSON()
+	if err != nil {
+		return nil, err
+	}
+	// JSON can spell any character of a reference as \u00XX.
+	if !bytes.Contains(stored, []byte("${secret:")) && !bytes.Contains(stored, []byte(`\u00`)) || !formats.IsNative(stored) {
+		return nil, nil
+	}
+	doc, err := formats.Parse(stored, reader.Options{})
+	if err != nil || len(doc.Domain.Secrets) == 0 {
+		return nil, err
+	}
+	return doc.Domain, nil
+}
