@@ -33,6 +33,8 @@ const (
 
 // overview is the output of `tollgate status --json`.
 type overview struct {
+	// Scope is set for a scoped token, which cannot see the cluster.
+	Scope   string            `json:"scope,omitempty"`
 	Cluster api.ClusterStatus `json:"cluster"`
 	Domains []catalog.Summary `json:"domains"`
 	// NearEnd lists the limits that are at least nearEnd percent used, fullest first.
@@ -121,7 +123,12 @@ func (c *client) overview(ctx context.Context) (o overview, err error) {
 		return read(response.Body, into)
 	}
 	if err := ask(api.ClusterPath, &o.Cluster, nil); err != nil {
-		return o, err
+		var rejected *rejectedError
+		var who api.Whoami
+		if !errors.As(err, &rejected) || rejected.response.Status != http.StatusForbidden || ask(api.WhoamiPath, &who, nil) != nil || who.Scope == "" {
+			return o, err
+		}
+		o.Scope, o.Cluster.Members = who.Scope, []api.MemberStatus{}
 	}
 	if err := ask(api.DomainsPath, &o.Domains, nil); err != nil {
 		return o, err
@@ -245,7 +252,11 @@ func phaseText(phase *string) string {
 	return *phase
 }
 
-func (o *overview) show(out *bytes.Buffer) error {
+func (o *overview) showCluster(out *bytes.Buffer) error {
+	if o.Scope != "" {
+		fmt.Fprintf(out, "This token is limited to %s, so the cluster and other APIs are not shown.\n", cli.Cell(o.Scope))
+		return nil
+	}
 	leader := "NO KNOWN LEADER"
 	if o.Cluster.Leader != "" {
 		leader = "leader " + cli.Cell(o.Cluster.Leader)
@@ -266,9 +277,14 @@ func (o *overview) show(out *bytes.Buffer) error {
 		}
 		rows[i] = []string{m.ID, role, lag, m.Version, strconv.FormatUint(uint64(m.Rules), 10), m.ProxyAddress}
 	}
-	if err := cli.Table(out, "MEMBER|ROLE|LAG|VERSION|RULES|PROXY", rows); err != nil {
+	return cli.Table(out, "MEMBER|ROLE|LAG|VERSION|RULES|PROXY", rows)
+}
+
+func (o *overview) show(out *bytes.Buffer) error {
+	if err := o.showCluster(out); err != nil {
 		return err
 	}
+	var rows [][]string
 	live, waiting := 0, 0
 	for _, d := range o.Domains {
 		if d.DeployedRevision != nil {

@@ -63,6 +63,8 @@ type Config struct {
 // server handles admin requests on top of a Control.
 type server struct {
 	Config
+	// unfiltered is the node's Control. Config.Control hides whatever is outside a request's scope.
+	unfiltered Control
 	mux        *http.ServeMux
 	rejections *rejections
 	plans      plans
@@ -82,7 +84,8 @@ func New(cfg Config) http.Handler {
 	if cfg.JoinTimeout == 0 {
 		cfg.JoinTimeout = DefaultJoinTimeout
 	}
-	s := &server{Config: cfg, mux: http.NewServeMux(), rejections: newRejections(cfg.Logger)}
+	s := &server{Config: cfg, unfiltered: cfg.Control, mux: http.NewServeMux(), rejections: newRejections(cfg.Logger)}
+	s.Control = scopedControl{cfg.Control}
 	s.mount()
 	return s
 }

@@ -349,6 +349,9 @@ func (s *server) moveConsumers(r *request) (any, error) {
 	if problems != nil {
 		return nil, invalidInput("the move request", problems)
 	}
+	if err := r.reach(*to); err != nil {
+		return nil, err
+	}
 	moved, late, err := s.Control.MoveConsumers(r.Context(), key, *to)
 	if errors.Is(err, ErrNotFound) {
 		return nil, notFound("API %q or product %q does not exist", key, printable(*to))

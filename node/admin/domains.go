@@ -164,6 +164,12 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 	if !r.cond.IsZero() && !r.cond.Holds(entry.Draft.Serial) {
 		return nil, ErrPrecondition
 	}
+	if err := s.permitDeploy(r, outline{key, rev.PublicURLs, rev.OnlyPublicURLs, rev.Offer}); err != nil {
+		return nil, err
+	}
+	if r.scope().Limited() { // deploy only what was just checked, even if the caller's precondition is looser
+		cond = catalog.Precondition{Serials: []uint64{entry.Draft.Serial}}
+	}
 	doc := s.reread(rev)
 	if err := s.checkDeploy(doc, entry.Deployed); err != nil {
 		return nil, err
@@ -173,7 +179,7 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 	}
 	warnings := s.deployWarnings(r, entry, rev, doc)
 	done, err := s.Control.DeployDomain(r.Context(), key, revision, cond)
-	switch {
+	switch err = r.scope().redactRejection(err); {
 	case errors.Is(err, catalog.ErrNoRevision): // concurrent saves evicted the revision
 		return nil, noRevision(&entry, revision)
 	case err != nil && doc != nil:
@@ -290,6 +296,9 @@ func (s *server) cloneDomain(r *request) (any, error) {
 	}
 	if problems != nil {
 		return nil, invalidInput("the document to clone", problems)
+	}
+	if err := r.reachAll(outlineOf(doc)); err != nil {
+		return nil, err
 	}
 	warnings, err := s.checkSecrets(r, doc, false)
 	if err != nil {

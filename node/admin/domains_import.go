@@ -74,6 +74,9 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 	}
 	key := doc.Domain.Key
 	d, dryRun := dialectOf(doc), r.query.is("dryRun")
+	if err := r.reachAll(outlineOf(doc)); err != nil {
+		return nil, err
+	}
 	im.read(key)
 	if im.err != nil {
 		return nil, im.err
@@ -108,22 +111,27 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 	warnings := append(doc.Warnings, aboutSecrets...)
 	var counted func(quota.LimitName) string
 	if deploy {
+		if err := im.s.permitDeploy(r, outlineOf(doc)); err != nil {
+			return nil, err
+		}
 		if err := im.s.checkDeploy(doc, im.entry.Deployed); err != nil {
 			return nil, err
 		}
 		counted = im.s.countedQuotas(r, key, d)
+	} else {
+		warnings = append(warnings, im.s.scopeWarnings(r, doc)...)
 	}
 	before := parseEarlier(doc, im.entry.Deployed, im.entry.Draft)
 	warnings = append(warnings, lostSettings(doc, before)...)
 	warnings = append(warnings, d.removedQuotas(doc.Domain.AllLimits(), counted, im.entry.Deployed, im.entry.Draft)...)
 	if !deploy || dryRun {
-		warnings = append(warnings, im.s.takenURLs(doc)...)
+		warnings = append(warnings, im.s.takenURLs(r, doc)...)
 		var full *catalog.LimitsError
 		var named *catalog.NameTakenError
 		if err := im.s.Control.Deployable(doc); errors.As(err, &full) {
-			warnings = append(warnings, config.Problem{Path: d.whole(), Message: d.reword(full.Error()) + "; until then, this document cannot be deployed"})
+			warnings = append(warnings, config.Problem{Path: d.whole(), Message: r.scope().redact(d.reword(full.Error())) + "; until then, this document cannot be deployed"})
 		} else if errors.As(err, &named) {
-			warnings = append(warnings, config.Problem{Path: d.whole(), Message: "cannot be deployed yet, because " + named.Error()})
+			warnings = append(warnings, config.Problem{Path: d.whole(), Message: "cannot be deployed yet, because " + r.scope().redact(named.Error())})
 		}
 	}
 	warnings = append(warnings, lostURLs(doc, im.entry.Deployed, before)...)
@@ -146,7 +154,7 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 	}
 	done, err := im.s.Control.PutDomain(r.Context(), doc, PutOptions{Deploy: deploy, If: cond, Note: r.query["note"], Files: im.files})
 	if err != nil {
-		return nil, d.rejection(err)
+		return nil, d.rejection(r.scope().redactRejection(err))
 	}
 	if r.query["note"] != "" && im.entry.Draft.Serial == done.Serial && im.entry.Deployed.Serial == done.Serial {
 		warnings = append(warnings, config.Problem{Path: "?note", Message: "was not saved: the document is unchanged, so there is no new revision to attach the note to"})

@@ -188,11 +188,11 @@ func misalignedMessage(name quota.LimitName, ask *usageQuery) string {
 }
 
 // takenURLs warns about public URLs that another deployed API already uses, which would make a deploy fail.
-// Errors are ignored so that they don't block the import.
-func (s *server) takenURLs(doc *reader.Document) (warnings []config.Problem) {
+// For an API outside the token's scope, scopeWarnings warns instead.
+func (s *server) takenURLs(r *request, doc *reader.Document) (warnings []config.Problem) {
 	d := dialectOf(doc)
 	for _, u := range doc.Domain.PublicURLs {
-		if key := s.Control.URLOwner(u.String()); key != "" && key != doc.Domain.Key {
+		if key := s.Control.URLOwner(u.String()); key != "" && key != doc.Domain.Key && r.scope().Includes(key) {
 			warnings = append(warnings, config.Problem{Path: d.urlsPath(),
 				Message: fmt.Sprintf("%s is a URL of the API %q; until that changes, this document cannot be deployed", u, key)})
 		}

@@ -53,7 +53,13 @@ func (s *server) explain(r *request) (any, error) {
 	if problems = merge(problems, more); problems != nil {
 		return nil, invalidInput("the explain request", problems)
 	}
-	return s.Control.Explain(r.Context(), asked)
+	e, err := s.Control.Explain(r.Context(), asked)
+	if r.scope().Limited() && (err == nil || e.Domain != nil) {
+		if err := permitExplanation(r, &e); err != nil {
+			return nil, err
+		}
+	}
+	return e, err
 }
 
 func valueOf(s *string) string {

@@ -30,6 +30,9 @@ func (s *server) getQuota(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := r.reachConsumer(r.query["caller"]); err != nil {
+		return nil, err
+	}
 	readings, err := s.Control.Quota(r.Context(), key)
 	if err != nil {
 		return nil, noDomain(key, err)
@@ -225,6 +228,11 @@ func (r *request) target(more ...field) (t quota.Target, value []byte, problems 
 	}
 	if by != nil {
 		t.Name.By = quota.By(*by).Stored()
+	}
+	if t.Name.By == quota.ByConsumer {
+		if err := r.reachConsumer(valueOf(caller)); err != nil {
+			return t, nil, nil, err
+		}
 	}
 	t.Name.Shadow = shadow != nil && *shadow
 	if fault := readWindow(window, &t.Name); fault != "" {

@@ -67,27 +67,27 @@ func (s *server) routes() []route {
 			help: "Removes a node: `{\"id\": \"n3\"}`."},
 		{method: http.MethodPost, path: api.TransferPath, role: RoleAdmin, do: s.transfer,
 			help: "Transfers leadership to `{\"id\": \"n2\"}`, or to any other voter with `{}`."},
-		{method: http.MethodGet, path: api.OverviewPath, role: RoleRead, do: s.getOverview,
+		{method: http.MethodGet, path: api.OverviewPath, role: RoleRead, scope: byHandler, do: s.getOverview,
 			help: "Summarizes the [health of every API](../operations/monitoring.md), with problems first."},
-		{method: http.MethodGet, path: api.CertificatesPath, role: RoleRead, do: s.getCertificates,
+		{method: http.MethodGet, path: api.CertificatesPath, role: RoleRead, scope: byHandler, do: s.getCertificates,
 			help: "Lists the certificates that the nodes serve, in order of expiry."},
-		{method: http.MethodGet, path: api.RecentEventsPath, role: RoleRead, do: s.recentEvents,
+		{method: http.MethodGet, path: api.RecentEventsPath, role: RoleRead, scope: byHandler, do: s.recentEvents,
 			help: "Lists the last 1,000 [events](../operations/monitoring.md) since the node started."},
-		{method: http.MethodGet, path: api.DomainsPath, role: RoleRead, params: params{"ratelimit": boolean}, do: s.listDomains,
+		{method: http.MethodGet, path: api.DomainsPath, role: RoleRead, scope: byHandler, params: params{"ratelimit": boolean}, do: s.listDomains,
 			help: "Lists all APIs or, with `ratelimit=true`, the domains of the [rate limit service](../migration/envoy-ratelimit.md)."},
-		{method: http.MethodGet, path: api.ProductsPath, role: RoleRead, do: s.listProducts,
+		{method: http.MethodGet, path: api.ProductsPath, role: RoleRead, scope: byHandler, do: s.listProducts,
 			help: "Lists all [products](../guides/products.md) with their APIs. To manage a product, use its name in the `/v1/apis` routes."},
-		{method: http.MethodPost, path: api.DomainsPath, role: RoleRead, raise: saving, conditional: true, params: save, do: s.postDomain,
+		{method: http.MethodPost, path: api.DomainsPath, role: RoleRead, scope: byHandler, raise: saving, conditional: true, params: save, do: s.postDomain,
 			help: "Saves the request body as a draft, under the name from the document or from `key`. The optional `Tollgate-Files` header records its source files."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}", role: RoleRead, scope: byPath, raise: showing, params: show, do: s.getDomain,
 			help: "Returns an API's draft. Send `Accept: application/yaml` to get YAML."},
-		{method: http.MethodPut, path: api.DomainsPath + "/{key}", role: RoleRead, raise: saving, conditional: true, params: put, do: s.putDomain,
+		{method: http.MethodPut, path: api.DomainsPath + "/{key}", role: RoleRead, scope: byPath, raise: saving, conditional: true, params: put, do: s.putDomain,
 			help: "Saves the request body as this API's draft."},
 		{method: http.MethodDelete, path: api.DomainsPath + "/{key}", role: RoleAdmin, scope: byPath, conditional: true, params: params{"confirm": text}, do: s.deleteDomain,
 			help: "Deletes an API along with its quotas and consumers."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/deploy", role: RoleDeploy, conditional: true, do: s.deployDomain,
+		{method: http.MethodPost, path: api.DomainsPath + "/{key}/deploy", role: RoleDeploy, scope: byPath, conditional: true, do: s.deployDomain,
 			help: "Deploys the draft, or rolls back to an earlier revision: `{\"revision\": 7}`."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/clone", role: RoleDeploy, do: s.cloneDomain,
+		{method: http.MethodPost, path: api.DomainsPath + "/{key}/clone", role: RoleDeploy, scope: byPath, do: s.cloneDomain,
 			help: "Copies the draft to a new API: `{\"key\": \"copy\"}`."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/quota", role: RoleRead, scope: byPath, params: params{"caller": text, "top": text, "nearest": boolean, "holders": boolean}, do: s.getQuota,
 			help: "Returns the current usage of each limit."},
@@ -111,7 +111,7 @@ func (s *server) routes() []route {
 			help: "Creates an API key in the same way, and makes the others expire: `{\"overlap\": \"7d\"}`."},
 		{method: http.MethodDelete, path: api.DomainsPath + "/{key}/consumers/{id}/keys/{prefix}", role: RoleSupport, scope: byPath, do: s.deleteKey,
 			help: "Deletes an API key."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/move", role: RoleSupport, do: s.moveConsumers,
+		{method: http.MethodPost, path: api.DomainsPath + "/{key}/move", role: RoleSupport, scope: byPath, do: s.moveConsumers,
 			help: "Moves an API's consumers and their keys to a product: `{\"to\": \"partners\"}`."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/diff", role: RoleRead, scope: byPath, params: params{"from": text, "to": text}, do: s.diffDomain,
 			help: "Compares the draft with the live revision, or any two revisions."},
@@ -125,7 +125,7 @@ func (s *server) routes() []route {
 			help: "Creates or replaces a secret: `{\"value\": \"…\", \"apis\": [\"chat*\"]}`. Without `apis`, it keeps its restriction, which `[]` removes."},
 		{method: http.MethodDelete, path: api.SecretsPath + "/{name}", role: RoleAdmin, do: s.deleteSecret,
 			help: "Deletes a secret that no live API or draft uses."},
-		{method: http.MethodGet, path: api.UsagePath, role: RoleRead, do: s.getUsage,
+		{method: http.MethodGet, path: api.UsagePath, role: RoleRead, scope: byHandler, do: s.getUsage,
 			params: params{"domain": text, "month": text, "from": text, "to": text, "timeZone": text, "by": text, "caller": text, "window": text},
 			help:   "Reports the [usage](../guides/billing.md) of the API or product named by `domain`, for a `month` or between `from` and `to`."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/stats", role: RoleRead, scope: byPath, params: params{"from": text, "to": text, "step": text, "endpoint": text}, do: s.getStats,
@@ -134,11 +134,11 @@ func (s *server) routes() []route {
 			help: "Lists the [regions](../operations/regions.md) that share quotas with this one, and each quota's units."},
 		{method: http.MethodDelete, path: api.RegionsPath + "/{name}", role: RoleAdmin, do: s.removeRegion,
 			help: "Stops waiting for a [permanently lost region](../operations/regions.md)."},
-		{method: http.MethodGet, path: api.AuditPath, role: RoleRead, params: params{"limit": text}, do: s.getAudit,
+		{method: http.MethodGet, path: api.AuditPath, role: RoleRead, scope: byHandler, params: params{"limit": text}, do: s.getAudit,
 			help: "Returns the audit log, latest change first."},
 		{method: http.MethodPost, path: api.RestorePath, role: RoleAdmin, params: params{"confirm": boolean, "withoutSecrets": boolean}, timeout: restoreTimeout, do: s.restore,
 			help: "Replaces all APIs, quotas and consumers with the backup in the request body. If another cluster key encrypted its secrets, send that key in the `Tollgate-Backup-Key` header."},
-		{method: http.MethodPost, path: api.ExplainPath, role: RoleRead, do: s.explain,
+		{method: http.MethodPost, path: api.ExplainPath, role: RoleRead, scope: byHandler, do: s.explain,
 			help: "Explains how the node would handle a request: `{\"method\": \"GET\", \"url\": \"/shop/items/7\"}`. Add `consumer` to assume its API key."},
 	}
 }
@@ -378,8 +378,12 @@ func (s *server) mountProbes() {
 	if s.Gatherer != nil {
 		metrics := promhttp.HandlerFor(s.Gatherer, promhttp.HandlerOpts{})
 		s.mux.Handle(api.MetricsPath, s.getOnly(func(w http.ResponseWriter, r *http.Request) {
-			if err := s.permit(r, RoleMetrics, unscopedOnly, false); err != nil {
+			if err := s.permit(r, RoleMetrics, byHandler, false); err != nil {
 				s.reject(w, r, err)
+				return
+			}
+			if scope := ScopeOf(r.Context()); scope.Limited() {
+				promhttp.HandlerFor(scope.metrics(s.Gatherer), promhttp.HandlerOpts{}).ServeHTTP(w, r)
 				return
 			}
 			metrics.ServeHTTP(w, r)

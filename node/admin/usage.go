@@ -30,6 +30,11 @@ type Usage interface {
 }
 
 func (s *server) getUsage(r *request) (any, error) {
+	if domain := r.query["domain"]; domain != "" {
+		if err := cmp.Or(r.reach(domain), r.reachConsumer(r.query["caller"])); err != nil {
+			return nil, err
+		}
+	}
 	ask, err := r.query.usage(s.Clock(), func() *time.Location { return s.zoneOfQuotas(r, r.query["domain"]) })
 	if err != nil {
 		return nil, err
@@ -290,7 +295,7 @@ const (
 // mountEvents registers the server-sent events stream (WHATWG HTML, 9.2), which has no overall deadline.
 func (s *server) mountEvents() {
 	s.mux.Handle(api.EventsPath, s.getOnly(func(w http.ResponseWriter, r *http.Request) {
-		if err := s.permit(r, RoleRead, unscopedOnly, false); err != nil {
+		if err := s.permit(r, RoleRead, byHandler, false); err != nil {
 			s.reject(w, r, err)
 			return
 		}
@@ -299,7 +304,9 @@ func (s *server) mountEvents() {
 }
 
 // recentEvents lets a new client catch up on past events.
-func (s *server) recentEvents(*request) (any, error) { return s.Control.RecentEvents(), nil }
+func (s *server) recentEvents(r *request) (any, error) {
+	return without(s.Control.RecentEvents(), func(e api.RecentEvent) bool { return !r.scope().showsEvent(&e.Event) }), nil
+}
 
 func (s *server) stream(w http.ResponseWriter, r *http.Request) {
 	control := http.NewResponseController(w)
@@ -327,6 +334,9 @@ func (s *server) stream(w http.ResponseWriter, r *http.Request) {
 		case <-ping.C:
 			text = ": \n\n"
 		case e := <-events:
+			if text = ""; !ScopeOf(r.Context()).showsEvent(&e) {
+				continue
+			}
 			body, err := json.Marshal(e)
 			if err != nil { // cannot happen for these field types
 				return

@@ -16,13 +16,13 @@ const pages = [
   { at: "overview", title: "Overview", show: overview },
   { at: "domains", title: "APIs", show: domains },
   { at: "explain", title: "Explain", show: explain },
-  { at: "cluster", title: "Cluster", show: cluster },
+  { at: "cluster", title: "Cluster", show: cluster, unscoped: true },
   { at: "events", title: "Events", show: happened },
   { at: "certificates", title: "Certificates", show: certificates },
   { at: "secrets", title: "Secrets", show: secrets, unscoped: true },
   { at: "audit", title: "Audit", show: audit },
 ];
-const ranks = ["metrics", "read", "deploy", "admin"];
+const includes = { read: ["read"], support: ["read", "support"], deploy: ["read", "deploy"], admin: ["read", "support", "deploy", "admin"] };
 const main = document.getElementById("main");
 const nav = document.getElementById("nav");
 const who = document.getElementById("who");
@@ -32,7 +32,7 @@ let shown = null; // cancels the previous page's background work
 let events = null;
 
 // may reports whether the user's role includes the given one.
-const may = (role) => ranks.indexOf(caller?.role) >= ranks.indexOf(role);
+const may = (role) => includes[caller?.role]?.includes(role) ?? false;
 
 async function signIn(message) {
   shown?.abort();
@@ -70,7 +70,7 @@ async function enter() {
     return;
   }
   who.replaceChildren(
-    el("span", {}, caller.name ? `${caller.name}, ${caller.role}` : caller.role),
+    el("span", {}, caller.name ? `${caller.name}, ${caller.role}${caller.scope ? ` for ${caller.scope}` : ""}` : caller.role),
     caller.name ? el("button", { onclick: () => { setToken(""); hush(); signIn(); } }, "Sign out") : "");
   attend();
   show();
@@ -95,7 +95,7 @@ function trouble(error, heading = "h1") {
   const titles = { 0: "The node is not responding", 403: "Your role does not allow this", 404: "Not found", 503: "The cluster is unavailable" };
   return el("div", { class: "card trouble", role: "alert" },
     el(heading, {}, titles[error.status] ?? "Something went wrong"), el("p", {}, sentence(error.message)),
-    error.status === 503 && el("p", { class: "soft" }, "Without a quorum, the cluster cannot make changes or serve consistent reads, but the nodes keep serving your APIs. ", el("a", { href: "#/cluster" }, "See which nodes are up"), "."),
+    error.status === 503 && el("p", { class: "soft" }, "Without a quorum, the cluster cannot make changes or serve consistent reads, but the nodes keep serving your APIs. ", !caller?.scope && [el("a", { href: "#/cluster" }, "See which nodes are up"), "."]),
     el("button", { onclick: show }, "Try again"));
 }
 
@@ -121,12 +121,14 @@ async function show() {
     location.replace(rest[0] ? link(rest[0], at === "quotas" ? "quotas" : "") : "#/overview");
     return;
   }
-  const page = pages.find((p) => p.at === at) ?? pages[0];
-  nav.replaceChildren(...pages.map((p) => el("a", { href: "#/" + p.at, "aria-current": p === page && "page" }, p.title)));
+  const offered = pages.filter((p) => !p.unscoped || !caller.scope);
+  const page = offered.find((p) => p.at === at) ?? offered[0];
+  nav.replaceChildren(...offered.map((p) => el("a", { href: "#/" + p.at, "aria-current": p === page && "page" }, p.title)));
   nav.hidden = false;
   document.title = `${rest[0] ? rest[0] + " – " : ""}${page.title} – Tollgate`;
   const context = {
     signal, may, failed, ask, call,
+    scope: caller.scope, // undefined for an unscoped token
     // part renders one section or its error, so that the rest of the page stays usable.
     async part(view) {
       try {

@@ -48,7 +48,7 @@ function changed(old, text) {
 // consumer shows one consumer with its keys and quota usage.
 export async function consumer(d, context, id) {
   const { may, failed, ask, every } = context;
-  const admin = may("admin");
+  const manages = may("support");
   const [terms, view, used] = [await readTerms(d), el("div", {}), el("section", { class: "card" })];
   const act = (run) => async () => {
     try {
@@ -108,11 +108,11 @@ export async function consumer(d, context, id) {
         await draw();
       })();
     });
-    put(view, el("section", { class: "card" }, el("h2", {}, "Consumer ", id, " ", c.suspended && badge("bad", "suspended")), admin ? form : el("p", {}, `Name: ${c.name || "–"}, plan: ${c.plan || "–"}, labels: ${written(c.labels).replaceAll("\n", ", ") || "–"}`)),
+    put(view, el("section", { class: "card" }, el("h2", {}, "Consumer ", id, " ", c.suspended && badge("bad", "suspended")), manages ? form : el("p", {}, `Name: ${c.name || "–"}, plan: ${c.plan || "–"}, labels: ${written(c.labels).replaceAll("\n", ", ") || "–"}`)),
       el("section", { class: "card" }, c.keys.length === 0 ? el("p", {}, "This consumer has no API keys yet.") : table("API keys", [
         { title: "Prefix", cell: (k) => el("code", {}, k.prefix) }, { title: "Created", cell: (k) => when(k.createdAt) }, { title: "Expires", cell: expiry },
-        ...(admin ? [{ title: "Actions", cell: (k) => el("div", { class: "row" }, el("button", { class: "danger", onclick: drop(k.prefix), "aria-label": `Delete the key ${k.prefix}` }, "Delete…")) }] : []),
-      ], c.keys), admin && [expires, el("div", { class: "row" }, el("button", { onclick: create }, "Create a key"), c.keys.length > 0 && el("button", { onclick: rotate }, "Rotate the keys…"))],
+        ...(manages ? [{ title: "Actions", cell: (k) => el("div", { class: "row" }, el("button", { class: "danger", onclick: drop(k.prefix), "aria-label": `Delete the key ${k.prefix}` }, "Delete…")) }] : []),
+      ], c.keys), manages && [expires, el("div", { class: "row" }, el("button", { onclick: create }, "Create a key"), c.keys.length > 0 && el("button", { onclick: rotate }, "Rotate the keys…"))],
       el("p", {}, el("a", { href: `#/explain?${new URLSearchParams({ consumer: d.apis ? `${d.key}/${id}` : id })}` }, "Explain a request of this consumer"))), used);
   }
   async function usage() {
@@ -120,7 +120,7 @@ export async function consumer(d, context, id) {
     const own = conditions.filter((c) => c.caller && (c.by === "consumer" || c.by?.startsWith("label:")));
     put(used, own.length === 0 ? el("p", {}, `This ${d.apis ? "product" : "API"} has no per-consumer limits (such as `, el("code", {}, "100/m by consumer"), ").") : table(`Quotas for ${id}`, [
       { title: "Applies to", cell: (c) => [counts(c), c.by !== "consumer" && el("div", { class: "small" }, `shared by all consumers with ${c.by.slice(6)}=${c.caller}`)] }, { title: "Window", cell: lasts }, { title: "Used", cell: meter }, { title: "State", cell: state }, { title: "Resets", cell: (c) => when(c.windowEndsAt) },
-      ...(admin ? [{ title: "Actions", cell: (c) => actions(d.key, c, context, usage) }] : []),
+      ...(manages ? [{ title: "Actions", cell: (c) => actions(d.key, c, context, usage) }] : []),
     ], own));
   }
   await Promise.all([draw(), usage()]);

@@ -60,7 +60,7 @@ export async function consumers(d, context, id) {
   for (const control of [text, plan, label]) control.addEventListener("input", again);
   search.hidden = list.length <= few && Object.keys(wanted()).length === 0;
   draw(list);
-  return el("div", {}, may("admin") && el("details", { class: "card", open: list.length === 0 && search.hidden }, el("summary", {}, el("strong", {}, "New consumer")), creating(d, context, terms)),
+  return el("div", {}, may("support") && el("details", { class: "card", open: list.length === 0 && search.hidden }, el("summary", {}, el("strong", {}, "New consumer")), creating(d, context, terms)),
     el("section", { class: "card" }, search, found));
 }
 

@@ -56,7 +56,7 @@ export async function domain(context, key, part = "", ...rest) {
       failed(error);
     }
   };
-  const parts = d.apis ? productTabs : tabs;
+  const parts = (d.apis ? productTabs : tabs).filter(([name]) => name !== "import" || may("deploy"));
   const [tab, , shown] = parts.find(([name]) => name === part) ?? parts[0];
   return el("div", {},
     el("h1", {}, named(d) ? `${d.name} (${key})` : d.name),
@@ -64,7 +64,7 @@ export async function domain(context, key, part = "", ...rest) {
       d.files && el("span", {}, "From ", d.files.map((name, i) => [i > 0 && " and ", el("code", {}, broken(name))])),
       may("deploy") && d.deployedRevision !== d.draftRevision && el("button", { class: "main", onclick: () => publish(d, d.draftRevision, context) }, "Deploy the draft…"),
       may("admin") && el("button", { class: "danger last", onclick: remove }, "Delete…")),
-    el("nav", { class: "tabs", "aria-label": `${d.apis ? "Product" : "API"} sections` }, parts.filter(([name]) => name !== "import" || may("deploy"))
+    el("nav", { class: "tabs", "aria-label": `${d.apis ? "Product" : "API"} sections` }, parts
       .map(([name, title]) => el("a", { href: link(key, name), "aria-current": name === tab && "page" }, title))),
     await partly(shown(d, context, ...rest)));
 }

@@ -5,17 +5,17 @@ import { ends } from "./certificates.js";
 import { badge, callerOf, link, millis, named, number, percent, rate, since, urls, windowOf } from "../text.js";
 
 // overview shows which APIs have problems, since when, and how many requests are affected.
-export async function overview({ every, signal }) {
+export async function overview({ every, signal, may, scope }) {
   const head = el("div", {});
   const body = el("section", { class: "card" });
   let list = null;
   let order = new Map(); // the displayed row order
   async function draw() {
     const seen = await get("/v1/overview", { signal });
-    put(head, ...health(seen));
+    put(head, ...health(seen, scope));
     if (seen.domains.length === 0) {
       list = null;
-      put(body, el("p", {}, "There are no APIs yet. ", el("a", { href: "#/domains" }, "Import an API"), "."));
+      put(body, el("p", {}, "There are no APIs yet. ", may("deploy") && [el("a", { href: "#/domains" }, "Import an API"), "."]));
       return;
     }
     // Don't reorder rows under the pointer or the focus.
@@ -44,8 +44,8 @@ export async function overview({ every, signal }) {
   return el("div", {}, el("h1", {}, "Overview"), head, body);
 }
 
-// health summarizes the cluster and the APIs in one line each.
-function health({ cluster, missing, domains, certificates, certificateOrders }) {
+// health summarizes the cluster and the APIs in one line each. A scoped token cannot see the cluster.
+function health({ cluster, missing, domains, certificates, certificateOrders }, scope) {
   const failed = certificateOrders.filter((o) => o.failures > 0);
   const gone = (cluster.members ?? []).filter((m) => !m.reachable).map((m) => m.id);
   const silent = missing.filter((id) => !gone.includes(id));
@@ -53,7 +53,7 @@ function health({ cluster, missing, domains, certificates, certificateOrders }) 
   const sick = domains.filter((d) => d.problems.length > 0).length;
   const bad = !cluster.leader || gone.length > 0;
   return [
-    el("p", { class: "card health " + (bad ? "bad" : "good"), role: bad ? "alert" : null },
+    !scope && el("p", { class: "card health " + (bad ? "bad" : "good"), role: bad ? "alert" : null },
       el("strong", {}, bad ? "The cluster has a problem: " : "The cluster is healthy: "),
       !cluster.leader && "there is no leader, so quotas cannot be checked and nothing can be changed. ",
       gone.length > 0 ? `${gone.join(", ")} ${gone.length === 1 ? "is" : "are"} unreachable, out of ${members} nodes. ` : `${members} ${members === "1" ? "node is" : "nodes are"} up${cluster.leader ? `, and ${cluster.leader} is the leader. ` : ". "}`,

@@ -18,7 +18,7 @@ export async function quotas({ key, deployedRevision }, context, nearest = false
   const { every, may } = context;
   const view = el("div", {});
   const seen = new Map(); // earlier usage per limit, for projecting exhaustion
-  const change = may("admin") ? [{ title: "Actions", cell: (c) => (c.callers === undefined && (!c.by || c.caller) ? actions(key, c, context, draw) : "–") }] : [];
+  const change = may("support") ? [{ title: "Actions", cell: (c) => (c.callers === undefined && (!c.by || c.caller) ? actions(key, c, context, draw) : "–") }] : [];
   async function draw() {
     const { conditions, top, inFlight = [], missing } = await get(at(key) + `/quota?top=20&holders=true${nearest ? "&nearest=true" : ""}`);
     put(view,

@@ -1,0 +1,109 @@
+package main
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/tollgate/tollgate/node/nodetest"
+)
+
+// TestScopedToken runs the CLI against a real node, as a team that shares the cluster with another one.
+func TestScopedToken(t *testing.T) {
+	root, team := "root-"+secret32, "team-"+secret32
+	tokens := writeFile(t, "tokens", "admin lee "+root+"\nadmin:shop-* kim "+team+"\n")
+	c := nodetest.Start(t, 1, func(cfg *nodetest.Config) { cfg.AdminTokenFile = tokens })
+	c.Raised()
+	node := c.Nodes[0]
+	as := func(token, args string) outcome {
+		return command{args: words(args), env: []string{"TOLLGATE_ADMIN_URL=" + node.AdminURL(), "TOLLGATE_TOKEN=" + token}}.run(t.Context())
+	}
+	must := func(token, args string) string {
+		t.Helper()
+		got := as(token, args)
+		if got.status != 0 {
+			t.Fatalf("%s: %+v", args, got)
+		}
+		return got.out + got.err
+	}
+	get := func(url, token string) string {
+		t.Helper()
+		r, _ := http.NewRequest(http.MethodGet, url, nil)
+		r.Header.Set("Authorization", "Bearer "+token)
+		resp, err := http.DefaultClient.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		body, _ := io.ReadAll(resp.Body)
+		return string(body)
+	}
+	file := func(text string) string {
+		return writeFile(t, "tollgate.yaml", strings.ReplaceAll(text, "BACKEND", "backend: http://"+nodetest.FreeAddr(t)+", auth: apiKey"))
+	}
+	must(root, "apply -f "+file(`
+apis:
+  rival: {BACKEND}
+  rival-pay: {BACKEND, urls: "https://pay.example/v1"}
+  shop-old: {BACKEND, urls: /rival-free}
+  shop-eu: {BACKEND}
+products:
+  rival-all: {apis: ["*"]}
+  shop-all: {apis: ["*"]}`))
+	must(root, "import "+file(`apis: {shop-eu: {BACKEND, urls: "https://pay.example/v1/cards"}}`))
+	must(root, "consumers put rival-all acme")
+	key := strings.TrimSpace(as(root, "keys add rival-all acme").out)
+	for _, name := range []string{"rival", "shop-eu"} {
+		get("http://"+node.ProxyAddr()+"/"+name+"/x", "")
+	}
+
+	for args, want := range map[string]string{
+		"apply -f " + file(`apis: {rival: {BACKEND}}`):                                      `access to "rival"`,
+		"apply -f " + file(`apis: {shop-new: {BACKEND, urls: "https://pay.example/v1/x"}}`): "would take requests from another API",
+		"apply -f " + file(`apis: {shop-new: {BACKEND, urls: "https://gw.example"}}`):       "would take requests from another API",
+		"apply -f " + file(`products: {shop-new: {apis: [shop-eu, rival]}}`):                `access to "rival"`,
+		"import " + file(`products: {shop-new: {apis: ["s*"]}}`):                            `access to "s*"`,
+		"deploy shop-eu":                             "would take requests from another API",
+		"rollback shop-eu 2":                         "would take requests from another API",
+		"rollback shop-all 1":                        `access to "*"`,
+		"clone shop-all shop-copy":                   `access to "*"`,
+		"clone shop-eu mine":                         `access to "mine"`,
+		"clone rival shop-copy":                      `access to "rival"`,
+		"consumers move shop-eu rival-all":           `access to "rival-all"`,
+		"quota shop-eu --caller rival-all/acme":      `access to "rival-all"`,
+		"usage rival":                                `access to "rival"`,
+		"export missing":                             `access to "missing"`,
+		"explain GET /rival/x":                       "does not reach an API in scope",
+		"explain GET /shop-eu/x -H X-Api-Key:" + key: "belong to another product",
+		"explain GET /missing":                       "does not reach an API in scope",
+		"members":                                    "requires an unscoped token",
+	} {
+		if got := as(team, args); got.status != 1 || !strings.Contains(got.err, want) || !strings.Contains(got.err, "kim's token is limited to shop-*") || strings.Contains(got.err, "rival-pay") {
+			t.Errorf("%s: %+v, want %s", args, got, want)
+		}
+	}
+
+	draft := must(team, "import "+file(`apis: {shop-draft: {BACKEND, urls: "https://pay.example/v1"}}`))
+	if !strings.Contains(draft, "would take requests from another API") {
+		t.Errorf("no warning about a draft that the token cannot deploy: %s", draft)
+	}
+	seen := []string{draft, must(team, "apply --prune --yes -f "+file("apis: {shop-eu: {BACKEND}, shop-us: {BACKEND}}\nproducts: {shop-all: {apis: [shop-*]}}"))}
+	for _, args := range []string{"status --json", "apis", "products", "audit", "explain GET /shop-eu/x"} {
+		seen = append(seen, must(team, args))
+	}
+	nodetest.Eventually(t, "both requests are in the metrics", func() bool {
+		return strings.Contains(get(node.AdminURL()+"/metrics", root), `domain="rival"`) && strings.Contains(get(node.AdminURL()+"/metrics", team), `domain="shop-eu"`)
+	})
+	for _, text := range append(seen, get(node.AdminURL()+"/metrics", team)) {
+		if strings.Contains(text, "rival") || strings.Contains(text, "tollgate_raft") || !strings.Contains(text, "shop-") {
+			t.Errorf("the team sees:\n%s", text)
+		}
+	}
+	if got := must(team, "status"); !strings.Contains(got, "limited to shop-*") || !strings.Contains(got, "2 APIs, 2 live") {
+		t.Errorf("status: %s", got)
+	}
+	if got := must(root, "apis") + must(root, "products"); strings.Contains(got, "shop-old") || !strings.Contains(got, "rival-pay") || !strings.Contains(got, "rival-all") {
+		t.Errorf("after the team's --prune:\n%s", got)
+	}
+}
