@@ -157,6 +157,24 @@ func TestSecretLifecycle(t *testing.T) {
 	}
 }
 
+func TestScopedTokenNeedsListedSecret(t *testing.T) {
+	t.Parallel()
+	v := startVault(t, firstClusterKey)
+	const rejected = "only if its --apis names"
+	v.check(v.put("open", "one"), 200, "")
+	v.check(v.put("listed", "two", "chat"), 200, "")
+	v.check(v.save("root", "chat", "${secret:open}", true), 200, "")
+	v.check(v.save("team", "chat", "${secret:open}", false), 403, rejected)
+	v.check(v.save("team", "chat", "${secret:future}", false), 403, rejected)
+	v.check(v.post("team", "/chat/deploy", `{}`), 403, rejected)
+	v.check(v.post("team", "/chat/clone", `{"key":"chat2"}`), 403, rejected)
+	v.check(v.save("team", "chat", "${secret:listed}", true), 200, "")
+	v.check(v.post("team", "/chat/clone", `{"key":"chat2"}`), 403, rejected)
+	v.check(v.post("team", "/chat/deploy", `{"revision":1}`), 403, rejected)
+	v.check(v.as("team").DeleteSecret(t.Context(), "open"), 403, "unscoped")
+	v.serves("chat", 200, "two")
+}
+
 func TestSecretAsClientKey(t *testing.T) {
 	t.Parallel()
 	v := startVault(t, firstClusterKey)
