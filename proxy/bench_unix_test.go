@@ -146,7 +146,7 @@ func BenchmarkPublicURLs(b *testing.B) {
 			for end := min(n, at+32); at < end; at++ {
 				withPublic(b, d, fmt.Sprintf("https://api-%d.example.com/v1", at))
 			}
-			domains = append(domains, Deployment{d, 1})
+			domains = append(domains, Deployment{d, 1, nil})
 		}
 		if err := g.Publish(domains); err != nil {
 			b.Fatal(err)

@@ -78,7 +78,7 @@ func (g *gateway) deploy(t testing.TB, serial uint64, domains ...*config.Domain)
 	t.Helper()
 	var list []Deployment
 	for _, d := range domains {
-		list = append(list, Deployment{d, serial})
+		list = append(list, Deployment{d, serial, nil})
 	}
 	if err := g.Publish(list); err != nil {
 		t.Fatal(err)

@@ -395,7 +395,7 @@ func farGateway(t *testing.T, clients, backends *memoryNet) (client *http.Client
 	}
 	d := domainOf("k", "http://192.0.2.1", everything...)
 	d.Plugins.HTTPProxy.Protocol = config.H2C
-	if err := g.Publish([]Deployment{{d, 1}}); err != nil {
+	if err := g.Publish([]Deployment{{d, 1, nil}}); err != nil {
 		t.Fatal(err)
 	}
 	g.SetOpen(true)

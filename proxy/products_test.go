@@ -247,10 +247,10 @@ func TestProductChangesWhileServed(t *testing.T) {
 	up := startRecorder(t, says(ok200))
 	q := &asked{verdict: quota.Verdict{Admitted: true}}
 	g := startPartners(t, q, up.url())
-	all := []Deployment{{parsed(t, "shop", up.url(), `"API_KEY":{}`, "GET /**"), 1}, {parsed(t, "solo", up.url(), `"API_KEY":{}`, "GET /**"), 1}}
+	all := []Deployment{{parsed(t, "shop", up.url(), `"API_KEY":{}`, "GET /**"), 1, nil}, {parsed(t, "solo", up.url(), `"API_KEY":{}`, "GET /**"), 1, nil}}
 	publish := func(product string, serial uint64) *domain {
 		t.Helper()
-		if err := g.Publish(append(all, Deployment{productOf(t, product), serial})); err != nil {
+		if err := g.Publish(append(all, Deployment{productOf(t, product), serial, nil})); err != nil {
 			t.Fatal(err)
 		}
 		return g.table.Load().domains["shop"]

@@ -175,7 +175,7 @@ func TestPublicURLMoves(t *testing.T) {
 	g := startGateway(t, nil, old)
 	broken := domainOf("old", up.url(), everything...)
 	broken.Plugins.HTTPProxy = nil
-	err := g.Publish([]Deployment{{broken, 2}, {withPublic(t, domainOf("new", up.url()+"/new", everything...), "http://api.example/v1"), 2}})
+	err := g.Publish([]Deployment{{broken, 2, nil}, {withPublic(t, domainOf("new", up.url()+"/new", everything...), "http://api.example/v1"), 2, nil}})
 	if err == nil || !strings.Contains(err.Error(), "previous revision has the public URL https://api.example/v1") {
 		t.Error(err)
 	}

@@ -110,7 +110,7 @@ func TestPublishKeepsAndDrains(t *testing.T) {
 	up.await(t, 1)
 	compiled := g.table.Load().domains["same"]
 
-	if err := g.Publish([]Deployment{{same, 1}, {other, 2}}); err != nil {
+	if err := g.Publish([]Deployment{{same, 1, nil}, {other, 2, nil}}); err != nil {
 		t.Fatal(err)
 	}
 	if g.table.Load().domains["same"] != compiled {
@@ -132,7 +132,7 @@ func TestPublishKeepsAndDrains(t *testing.T) {
 		t.Errorf("%d connections were made, want 3", n)
 	}
 
-	if err := g.Publish([]Deployment{{same, 1}}); err != nil {
+	if err := g.Publish([]Deployment{{same, 1, nil}}); err != nil {
 		t.Fatal(err)
 	}
 	if a := g.get(t, "/other/a"); a.code() != 40400 {
@@ -175,11 +175,11 @@ func TestPublishBad(t *testing.T) {
 	noServer := good("noserver")
 	noServer.Plugins.HTTPProxy = nil
 	err := g.Publish([]Deployment{
-		{domainOf("old", up.url(), "GET no-slash"), 2}, {good("new"), 1}, {good("new"), 2}, {nil, 1},
-		{acl, 1}, {preAPI, 1}, {setter, 1}, {inert, 1}, {noServer, 1},
-		{domainOf("ftp", "ftp://h/", "GET /**"), 1}, {domainOf("nohost", "http://:80/", "GET /**"), 1},
-		{domainOf("user", "http://u:p@h/", "GET /**"), 1}, {domainOf("query", "http://h/?a", "GET /**"), 1},
-		{domainOf("twice", up.url(), "GET /a", "GET /%61"), 1},
+		{domainOf("old", up.url(), "GET no-slash"), 2, nil}, {good("new"), 1, nil}, {good("new"), 2, nil}, {nil, 1, nil},
+		{acl, 1, nil}, {preAPI, 1, nil}, {setter, 1, nil}, {inert, 1, nil}, {noServer, 1, nil},
+		{domainOf("ftp", "ftp://h/", "GET /**"), 1, nil}, {domainOf("nohost", "http://:80/", "GET /**"), 1, nil},
+		{domainOf("user", "http://u:p@h/", "GET /**"), 1, nil}, {domainOf("query", "http://h/?a", "GET /**"), 1, nil},
+		{domainOf("twice", up.url(), "GET /a", "GET /%61"), 1, nil},
 	})
 	if err == nil {
 		t.Fatal("no error")

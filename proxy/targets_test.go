@@ -731,7 +731,7 @@ func TestTargetsDeployedUnderLoad(t *testing.T) {
 	// A revision that cannot be served leaves nothing, and the last one's are the
 	// only series.
 	bad := withTargets(domainOf("test", "", "GET no-slash"), "http://127.0.0.1:1")
-	if err := g.Publish([]Deployment{{bad, 1000}}); err == nil {
+	if err := g.Publish([]Deployment{{bad, 1000, nil}}); err == nil {
 		t.Error("a bad revision was published")
 	}
 	labels := g.targetsOf(t, "tollgate_proxy_target_calls_total")
