@@ -115,6 +115,11 @@ func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent insta
 		fresh := newLease(lc.id, g.Window, a.stripes)
 		fresh.reported, fresh.common = sent.mono, lc.common
 		fresh.recorded = a.version >= quota.Fourth && lc.recorded
+		if r := a.commonRules[lc.id.Rule]; r != nil && r.IsBucket() { // the debt is counted from now, so it is never too low
+			fresh.pace = &pacer{Pace: r.Pace(g.Max), full: a.ledger.clock().mono + g.Debt}
+		} else if lc.paced { // the rule is gone
+			return
+		}
 		fresh.extend(g, sent)
 		lc.lease.Store(fresh)
 		a.leased.add(lc, fresh.remains(2))
@@ -232,7 +237,7 @@ func (a *applier) giveUp(t *quota.Take, d quota.Decision, n uint64) {
 // with a single counter, since only then is it clear which counter rejected them. Per-caller counters are
 // skipped, because their rejection may come from the overflow counter, which nodes do not track.
 func (a *applier) learnRejectedCost(t *quota.Take, group []*request, d quota.Decision, now int64) {
-	if t.Units < 2 || t.Singles != 0 || d.Superseded || d.Decided == d.Admitted || d.RetryAfter <= rejectedForNowMillis || len(d.Taken) != 1 || d.Taken[0].Window == 0 {
+	if t.Units < 2 || t.Singles != 0 || group[0].class.buckets != 0 || d.Superseded || d.Decided == d.Admitted || d.RetryAfter <= rejectedForNowMillis || len(d.Taken) != 1 || d.Taken[0].Window == 0 {
 		return
 	}
 	targets := group[0].targets
@@ -261,7 +266,10 @@ func learnDecision(c *request, counters uint64, d quota.Decision, sent instant) 
 		if counters&(1<<i) == 0 {
 			continue
 		}
-		if taken := d.Taken[t]; taken.Max > 0 {
+		if taken := d.Taken[t]; taken.Max > 0 && c.class.buckets&(1<<i) != 0 {
+			units, _ := c.cost(i)
+			one.learnBucket(taken, units, d.Decided > d.Admitted, sent)
+		} else if taken.Max > 0 {
 			// After a temporary rejection, units may be back within a second.
 			out := d.Decided > d.Admitted && taken.Left == 0 && d.RetryAfter > rejectedForNowMillis
 			one.lastDecision.Store(&decision{sent.mono + taken.EndsIn*int64(time.Millisecond), taken.Max, taken.Left, out})

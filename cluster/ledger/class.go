@@ -28,6 +28,8 @@ type class struct {
 	singles uint64
 	// bulk has bit i set if rules[i] can have a bulk lease.
 	bulk uint64
+	// buckets has bit i set if rules[i] is a token bucket.
+	buckets uint64
 	// together is set if a request must pay all of the rules or none; see together.go.
 	together bool
 	// excepts is set if any rule or shadow ignores some APIs.
@@ -117,8 +119,16 @@ type target struct {
 	*localCounter
 	// limitValue is the caller's deployed limit, taking its plan into account. If it exceeds the window's
 	// limit, the request goes to the log, which raises the window's limit. It is 0 for meters and limit-wide
-	// counters, because every deploy already updates their windows.
+	// counters, because every deploy already updates their windows. Buckets always have one.
 	limitValue uint64
+}
+
+// totalTarget returns the rule's limit-wide counter.
+func (r *rule) totalTarget() target {
+	if r.IsBucket() {
+		return target{r.total, r.PlanValue("")}
+	}
+	return target{localCounter: r.total}
 }
 
 // targets returns the counters that a request uses under these rules. If the fixed argument is set, it is
@@ -128,7 +138,7 @@ func (l *Ledger) targets(rules []*rule, fixed []target, c *quota.Request, few []
 		return fixed
 	}
 	for _, r := range rules {
-		a := target{localCounter: r.total}
+		a := r.totalTarget()
 		if r.total == nil {
 			who := c.Caller
 			if r.level == quota.OfProduct {
@@ -137,9 +147,9 @@ func (l *Ledger) targets(rules []*rule, fixed []target, c *quota.Request, few []
 			a.localCounter = l.callers.get(quota.ID{Rule: r.ID, Caller: quota.DigestOf(r.Seed, who.CallerBy(r.By))})
 			switch {
 			case len(r.Plans) > 0:
-				a.limitValue = r.PlanLimit(who.CallerPlan(r.PlanClaim))
+				a.limitValue = r.PlanValue(who.CallerPlan(r.PlanClaim))
 			case !r.Meter:
-				a.limitValue = r.Limit.Max
+				a.limitValue = r.PlanValue("")
 			}
 		}
 		few = append(few, a)
@@ -187,6 +197,9 @@ func (cl *class) finish() {
 		if r.bulk != nil {
 			cl.bulk |= 1 << i
 		}
+		if r.IsBucket() {
+			cl.buckets |= 1 << i
+		}
 		if r.CountsRequests {
 			cl.singles |= 1 << i
 		}
@@ -197,7 +210,7 @@ func (cl *class) finish() {
 	}
 	cl.fixed = make([]target, len(cl.rules))
 	for i, r := range cl.rules {
-		cl.fixed[i].localCounter = r.total
+		cl.fixed[i] = r.totalTarget()
 	}
 }
 

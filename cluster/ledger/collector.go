@@ -279,7 +279,8 @@ func (c *collector) collectReports(fl *inFlight, size int) int {
 		if rep, ok := c.report(lc, fl.sent); ok {
 			fl.batch.Reports = append(fl.batch.Reports, rep)
 			fl.reported = append(fl.reported, lc)
-			lc.asking, lc.recorded = true, c.recorded[lc.id.Rule]
+			r := c.commonRules[lc.id.Rule]
+			lc.asking, lc.recorded, lc.paced = true, c.recorded[lc.id.Rule], r != nil && r.IsBucket()
 			size += itemBytes
 		}
 		lc.want, lc.returnLease = 0, false
@@ -298,6 +299,7 @@ func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok b
 			c.recalled.batch = c.seq + 1
 		}
 	}
+	wasOpen := le != nil && !le.closed
 	switch {
 	case le == nil:
 		if c.mayLease(lc, at) && lc.next == nil {
@@ -332,6 +334,9 @@ func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok b
 		rep.Want = max(lc.want, le.demand(rep.Spent, at.mono))
 		rep.Reserved, le.reserved = le.reserved, 0
 		le.idle = rep.Spent == 0
+	}
+	if le.pace != nil && wasOpen { // only the first report after closing ends the lease
+		rep.Paced, rep.Debt = true, le.pace.debt(at.mono)
 	}
 	c.tellWaits(le)
 	le.out -= rep.Spent + rep.Back

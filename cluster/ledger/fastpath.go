@@ -33,6 +33,12 @@ func (l *Ledger) begin(cl *class, c *quota.Request, core int) (quota.Verdict, *r
 		l.metrics.replica.add(core)
 		return v, nil
 	}
+	if cl.buckets != 0 {
+		if v, ok := l.rejectUndue(cl, targets, price); ok {
+			l.metrics.replica.add(core)
+			return v, nil
+		}
+	}
 	var few [8]*lease
 	var gate *gate
 	if cl.together {
@@ -81,7 +87,7 @@ func (l *Ledger) spend(targets []target, price price, core int, paid []*lease) (
 	for i, a := range targets {
 		units, reserve := price.cost(i)
 		le := a.lease.Load()
-		if le == nil || a.limitValue != 0 && a.limitValue > le.max.Load() || !le.take(core, int64(units)) {
+		if le == nil || le.pace != nil || a.limitValue != 0 && a.limitValue > le.max.Load() || !le.take(core, int64(units)) {
 			missing |= 1 << i
 			continue
 		}
@@ -267,6 +273,9 @@ func (l *Ledger) Standings(c *quota.Request, into []quota.Standing) []quota.Stan
 const renewalMillis = 1000
 
 func (l *Ledger) standing(r *rule, a target, at instant) quota.Standing {
+	if r.IsBucket() {
+		return bucketStanding(r, a, at)
+	}
 	s := quota.Standing{Name: r.Limit.Name(), Level: r.level, Max: max(r.Limit.Max, a.limitValue)}
 	if left := a.usedUpFor(l, at, a.limitValue); left > 0 {
 		s.Known, s.ResetMillis = true, left

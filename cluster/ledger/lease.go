@@ -33,6 +33,7 @@ type localCounter struct {
 	lastDecision atomic.Pointer[decision]
 	// regionWait is set once requests have waited for other regions.
 	regionWait atomic.Pointer[regionWait]
+	bucket     atomic.Pointer[bucketState]
 	// share has its own lock.
 	share bulkShare
 
@@ -47,6 +48,8 @@ type localCounter struct {
 	// recorded says whether the rule produced usage records when the report was sent. The rule may be gone by the
 	// time its grant arrives.
 	recorded bool
+	// paced says the same about whether the rule was a bucket.
+	paced bool
 	// voided is set while the counter is in corrections.voided.
 	voided bool
 	// asked is when this counter's requests were last sent or reported to the log, in monotonic ns.
@@ -115,6 +118,8 @@ type lease struct {
 	moving  sync.Mutex
 	counter quota.ID
 	window  int64
+	// pace is set if the lease is on a bucket. The pointer never changes.
+	pace *pacer
 
 	// The remaining fields are protected by the ledger's lock. Of these two, out is the lease's size according
 	// to the log, and last is the size of the latest top-up.

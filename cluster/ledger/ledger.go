@@ -379,6 +379,7 @@ func (l *Ledger) PhasesChanged(changed []quota.Info) {
 		l.unpark() // parked requests may have been waiting for this
 		l.parked.backoff = 0
 		lc.askLogAgain()
+		lc.bucket.Store(nil)
 		lc.learn(info.Phase, span{info.Window, info.Ends, info.Max})
 		if lc.next != nil && lc.next.window < info.Window { // the log has discarded it
 			lc.next = nil

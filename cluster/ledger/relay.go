@@ -119,6 +119,9 @@ func (l *Ledger) route(c *request) {
 		l.decided(c)
 		return
 	}
+	if l.leads() && l.rejectPaced(c) {
+		return
+	}
 	if c.relayed = l.relayed(c); c.relayed == 0 {
 		l.waiting = append(l.waiting, c)
 		l.due()
@@ -135,12 +138,13 @@ func (l *Ledger) askHolder(kind groupKey, undecided []*request) {
 	for _, c := range undecided {
 		c.relays++
 		switch {
+		case l.leads() && l.rejectPaced(c):
 		case c.class.together && !l.holdAgain(c): // only the log can decide, so it must recall the common lease
 			c.relays = mostRelays
 			l.waiting = append(l.waiting, c)
 		case !l.leads():
 			l.route(c)
-		case l.payCommon(c):
+		case !c.reserve && l.payCommon(c):
 			l.decided(c)
 		default: // other nodes have unconfirmed units, or the next window has not started
 			l.release(c)
@@ -166,14 +170,20 @@ func (l *Ledger) payCommon(c *request) bool {
 		}
 		l.turn(a.localCounter, l.clock())
 		le := a.lease.Load()
-		if le == nil || a.limitValue > le.max.Load() {
+		if le == nil || !le.serves(a.limitValue) {
 			return false
 		}
 		units, _ := c.cost(i)
-		parts = append(parts, promise{lease: le, units: uint64(units)})
+		parts = append(parts, promise{lease: le, lc: a.localCounter, units: uint64(units)})
 	}
 	if len(parts) == 0 || !l.spendAll(parts) {
 		return false
+	}
+	for _, p := range parts {
+		if p.lease.pace != nil {
+			at := l.clock()
+			p.lc.learnBucket(p.lease.paced(at, uint32(p.units), false), uint32(p.units), false, at)
+		}
 	}
 	c.relayed = common
 	l.pay(c, func(n int) *lease { return parts[n].lease })
@@ -321,7 +331,7 @@ func (l *Ledger) collectRelayed(fl *inFlight) {
 	l.relay.requests = requests[:rest]
 }
 
-// applyRelay processes the leader's response. Requests that it did not admit go to the log.
+// applyRelay processes the leader's response. Requests that it did not decide go to the log.
 func (l *Ledger) applyRelay(fl *inFlight, to string, res quota.Result, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -364,7 +374,7 @@ func consistent(f *quota.Batch, res *quota.Result) bool {
 		return false
 	}
 	for i, d := range res.Decisions {
-		if d.Admitted > f.Takes[i].N || d.Admitted > 0 && len(d.Taken) != len(f.Takes[i].Items) {
+		if d.Admitted > d.Decided || d.Decided > f.Takes[i].N || d.Decided > 0 && len(d.Taken) != len(f.Takes[i].Items) {
 			return false
 		}
 	}
@@ -373,12 +383,16 @@ func consistent(f *quota.Batch, res *quota.Result) bool {
 
 // applyRelayed processes the decision on one Take, admitting requests from the front of the group.
 func (l *Ledger) applyRelayed(group []*request, t *quota.Take, d quota.Decision, sent instant) {
-	if d.Admitted > 0 {
+	if d.Decided > 0 {
 		learnDecision(group[0], group[0].relayed, d, sent)
 	}
 	for i, c := range group {
-		if i >= int(d.Admitted) {
+		if i >= int(d.Decided) {
 			l.waiting = append(l.waiting, c)
+			continue
+		}
+		if i >= int(d.Admitted) {
+			l.rejected(c, quota.Verdict{RetryAfter: time.Duration(d.RetryAfter) * time.Millisecond, ByCaller: d.ByCaller, Level: c.rejectedBy(d)})
 			continue
 		}
 		l.pay(c, func(n int) *lease { return &lease{counter: t.Items[n].ID, window: d.Taken[n].Window, theirs: true} })

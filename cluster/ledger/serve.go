@@ -19,10 +19,11 @@ type promise struct {
 	lease *lease
 	lc    *localCounter
 	units uint64
+	pace  paceMark
 }
 
-// Serve decides another node's requests from this node's common leases. It can admit requests but never rejects
-// one. The responded argument is the number of the latest message whose response reached that node. Units
+// Serve decides another node's requests from this node's common leases. It rejects a request only if a bucket
+// lacks the units. The responded argument is the number of the latest message whose response reached that node. Units
 // promised for any later message go back into their leases.
 func (l *Ledger) Serve(f *quota.Batch, responded uint64) quota.Result {
 	l.mu.Lock()
@@ -63,6 +64,9 @@ func (l *Ledger) keepPromises(to *served, arrived bool) {
 func (p *pending) endPromise(of promise, spent bool) {
 	le := of.lease
 	le.promised -= of.units
+	if le.pace != nil && !spent {
+		le.pace.undo(of.pace)
+	}
 	if !spent && !le.putBack(int64(of.units)) {
 		le.returned += of.units
 	}
@@ -95,7 +99,7 @@ func (l *Ledger) serveTake(t *quota.Take, to *served) (d quota.Decision) {
 		}
 		l.turn(lc, at)
 		le := lc.lease.Load()
-		if le == nil || item.LimitValue > le.max.Load() {
+		if le == nil || !le.serves(item.LimitValue) {
 			return d
 		}
 		if now := l.callers.tick.Load(); lc.seen.Load() != now {
@@ -103,26 +107,36 @@ func (l *Ledger) serveTake(t *quota.Take, to *served) (d quota.Decision) {
 		}
 		units, _ := t.Cost(i)
 		parts = append(parts, promise{lc: lc, lease: le, units: uint64(units)})
+		if le.pace != nil {
+			parts[i].pace.before = le.pace.full
+		}
 	}
 	for d.Admitted < t.N && l.spendAll(parts) {
 		d.Admitted++
 	}
-	if d.Admitted < t.N {
+	if d.Decided, at = d.Admitted, l.clock(); d.Admitted < t.N {
 		for _, p := range parts {
-			l.runsShort(p.lc, p.lease, uint32(p.units))
+			if l.runsShort(p.lc, p.lease, uint32(p.units)); p.lease.rejectsPaced(at, uint32(p.units)) {
+				d.Decided, d.ByCaller = t.N, d.ByCaller || p.lc.id.Caller != quota.Digest{}
+				d.RetryAfter = max(d.RetryAfter, p.lease.paced(at, uint32(p.units), true).EndsIn)
+			}
 		}
 	}
-	if d.Decided = d.Admitted; d.Admitted == 0 {
+	if d.Decided == 0 {
 		return d
 	}
 	d.Taken = make([]quota.Taken, len(parts))
 	for i, p := range parts {
-		p.units *= uint64(d.Admitted)
-		p.lease.promised += p.units
-		to.promised = append(to.promised, p)
 		d.Taken[i] = quota.Taken{
 			Window: p.lease.window, EndsIn: max(p.lease.windowEnds.Load()-at.mono, 0) / int64(time.Millisecond),
 			Max: p.lease.max.Load(), Left: p.lease.left(),
+		}
+		if p.lease.pace != nil {
+			d.Taken[i], p.pace.after = p.lease.paced(at, uint32(p.units), false), p.lease.pace.full
+		}
+		if p.units *= uint64(d.Admitted); p.units > 0 {
+			p.lease.promised += p.units
+			to.promised = append(to.promised, p)
 		}
 	}
 	return d
@@ -135,7 +149,8 @@ func (l *Ledger) spendAll(parts []promise) bool {
 		n++
 	}
 	all := n == len(parts)
-	if at := l.clock(); all { // the clock must be read after taking the units
+	at := l.clock() // the clock must be read after taking the units
+	if all = all && isDue(parts, at.mono); all {
 		for i := range parts {
 			all = all && parts[i].lease.alive(at)
 		}
@@ -144,8 +159,14 @@ func (l *Ledger) spendAll(parts []promise) bool {
 		for _, p := range parts[:n] {
 			l.unspend(p.lease, p.units)
 		}
+		return false
 	}
-	return all
+	for _, p := range parts {
+		if p.lease.pace != nil {
+			p.lease.pace.take(at.mono, p.units)
+		}
+	}
+	return true
 }
 
 // runsShort schedules a report on a common lease that cannot cover a request, so that the log can decide the

@@ -68,7 +68,7 @@ func (p *pending) endHold(c *request, spent bool) {
 	for i, le := range c.payments() {
 		units, _ := c.cost(i)
 		le.held -= uint64(units)
-		p.endPromise(promise{le, c.targets[i].localCounter, uint64(units)}, spent)
+		p.endPromise(promise{lease: le, lc: c.targets[i].localCounter, units: uint64(units)}, spent)
 	}
 }
 

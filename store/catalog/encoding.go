@@ -35,7 +35,8 @@ import (
 //	          with flag 8: waitMillis uint | uncounted uint (0 or 1) |
 //	          with flag 32: k uint | k × ( region string | weight uint ), sorted by name |
 //	                        rejectAtEnd uint (0 or 1) |
-//	          with flag 256: k uint | k × ( excepted API string )
+//	          with flag 256: k uint | k × ( excepted API string ) |
+//	          with flag 512: burst uint | one burst uint per plan
 //
 // The long form of a limit requires feature level 3 and is used only if the short form cannot represent the
 // limit. To add a field, assign it a flag and append it when the flag is set, so that the encoding of other
@@ -93,6 +94,12 @@ func appendLimits(b []byte, list []quota.Limit, singleUse uint32, public []strin
 		if len(c.Except) > 0 {
 			b = appendAPIs(b, c.Except)
 		}
+		if c.IsBucket() {
+			b = wire.AppendUints(b, uint64(c.Burst))
+			for _, p := range c.Plans {
+				b = wire.AppendUints(b, uint64(p.Burst))
+			}
+		}
 	}
 	return b
 }
@@ -117,6 +124,7 @@ const (
 	flagAdmittedOnly   = 1 << 6
 	flagCountsRequests = 1 << 7
 	flagExcept         = 1 << 8
+	flagBurst          = 1 << 9
 )
 
 func flagsOf(c *quota.Limit) (flags uint64) {
@@ -140,6 +148,9 @@ func flagsOf(c *quota.Limit) (flags uint64) {
 	}
 	if c.AdmittedOnly {
 		flags |= flagAdmittedOnly
+	}
+	if c.IsBucket() {
+		flags |= flagBurst
 	}
 	if c.CountsRequests {
 		flags |= flagCountsRequests
@@ -206,7 +217,7 @@ func (d *decoder) limit() quota.Limit {
 	c.Period.Unit = quota.Unit(d.Uint("unit", 0, uint64(quota.Month)))
 	c.Period.Zone = d.String("zone", 0, config.MaxZoneBytes)
 	c.By = quota.By(d.String("by", 0, maxByBytes))
-	flags := d.Uint("flags", 0, flagShadow|flagAfterAuth|flagFixed|flagInFlight|flagMeter|flagRegions|flagAdmittedOnly|flagCountsRequests|flagExcept)
+	flags := d.Uint("flags", 0, flagShadow|flagAfterAuth|flagFixed|flagInFlight|flagMeter|flagRegions|flagAdmittedOnly|flagCountsRequests|flagBurst|flagExcept)
 	c.AdmittedOnly, c.CountsRequests = flags&flagAdmittedOnly != 0, flags&flagCountsRequests != 0
 	c.Shadow, c.AfterAuth, c.Fixed, c.InFlight = flags&flagShadow != 0, flags&flagAfterAuth != 0, flags&flagFixed != 0, flags&flagInFlight != 0
 	if c.Meter = flags&flagMeter != 0; c.Meter {
@@ -232,6 +243,12 @@ func (d *decoder) limit() quota.Limit {
 	if flags&flagExcept != 0 {
 		if c.Except = d.apis(); d.Err() == nil && len(c.Except) == 0 {
 			d.Fail("empty list of excepted APIs")
+		}
+	}
+	if flags&flagBurst != 0 {
+		c.Burst = uint32(d.Uint("burst", 1, quota.MaxBurst))
+		for i := range c.Plans {
+			c.Plans[i].Burst = uint32(d.Uint("plan's burst", 0, quota.MaxBurst))
 		}
 	}
 	if d.Err() == nil && c.IsPlain() {

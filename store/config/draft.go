@@ -194,7 +194,37 @@ func checkLimit(c *quota.Limit) error {
 			return fmt.Errorf("alerts %v: must be ascending, from 1 to 100", c.Alerts)
 		}
 	}
-	return cmp.Or(checkExcept(c), checkRegions(c))
+	return cmp.Or(checkBucket(c), checkExcept(c), checkRegions(c))
+}
+
+func checkBucket(c *quota.Limit) error {
+	if !c.IsBucket() {
+		if slices.ContainsFunc(c.Plans, func(p quota.Plan) bool { return p.Burst > 0 }) {
+			return errors.New("only the plans of a token bucket can have a burst")
+		}
+		return nil
+	}
+	if c.ResetSeconds == 0 || c.Fixed || c.Meter || !c.AdmittedOnly || len(c.Regions)+len(c.Alerts) > 0 {
+		return errors.New("a token bucket needs a duration, and cannot have regions or alerts, or count rejected requests")
+	}
+	for _, p := range append(slices.Clone(c.Plans), quota.Plan{Max: c.Max}) {
+		if fault := BucketFault(p.Max, cmp.Or(p.Burst, c.Burst), c.ResetSeconds); fault != "" {
+			return errors.New("a token bucket " + fault)
+		}
+	}
+	return nil
+}
+
+// BucketFault says what is wrong with a token bucket that refills by most units in the given number of seconds, or
+// returns "".
+func BucketFault(most uint64, burst, seconds uint32) string {
+	switch {
+	case most > quota.MaxBurst || burst > quota.MaxBurst:
+		return fmt.Sprintf("can have a max and burst of at most %d", quota.MaxBurst)
+	case uint64(burst)*uint64(seconds) > most*quota.MaxRefillSeconds:
+		return "would take more than a year to refill; lower burst or raise max"
+	}
+	return ""
 }
 
 func checkExcept(c *quota.Limit) error {

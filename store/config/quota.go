@@ -48,6 +48,10 @@ type UsageQuotaBean struct {
 	// AtEnd is AtEndAsk (the default) or AtEndRefuse. It decides what happens to a request when its region runs
 	// out of units.
 	AtEnd string `json:"atEnd,omitempty"`
+	// Burst makes the limit a token bucket, and PlanBursts overrides it for some of the Plans. Only the native format
+	// has them.
+	Burst      uint32            `json:"burst,omitempty"`
+	PlanBursts map[string]uint32 `json:"planBursts,omitempty"`
 	// BeforeAuth checks this limit before authentication, even if its quota has OrderAfterAuthentication.
 	BeforeAuth bool `json:"beforeAuth,omitempty"`
 	// AdmittedOnly means that a request consumes nothing from this limit if any other limit rejects it.
@@ -109,7 +113,7 @@ func (b *UsageQuotaBean) Limit(endpoint, order string) quota.Limit {
 		Endpoint: endpoint, Max: b.MaxUsageQuota, ResetSeconds: b.ResetTimeSeconds,
 		By: quota.By(b.By), Shadow: b.Shadow, PlanClaim: b.PlanClaim, Alerts: b.AlertPercent, Meter: b.Meter,
 		Regions: b.shares(), RejectAtEnd: b.AtEnd == AtEndRefuse, AdmittedOnly: b.AdmittedOnly, CountsRequests: b.CountsRequests,
-		Except: b.Except,
+		Except: b.Except, Burst: b.Burst,
 	}
 	if b.Meter {
 		c.Max = quota.MeterMax
@@ -119,7 +123,7 @@ func (b *UsageQuotaBean) Limit(endpoint, order string) quota.Limit {
 		c.Period.Zone = b.Period.TimeZone
 	}
 	for _, name := range slices.Sorted(maps.Keys(b.Plans)) {
-		c.Plans = append(c.Plans, quota.Plan{Name: name, Max: b.Plans[name]})
+		c.Plans = append(c.Plans, quota.Plan{Name: name, Max: b.Plans[name], Burst: b.PlanBursts[name]})
 	}
 	if c.By != quota.ByAll {
 		c.MaxCallers = cmp.Or(b.MaxCallers, quota.DefaultMaxCallers)

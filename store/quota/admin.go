@@ -34,23 +34,24 @@ func (t Target) Append(b []byte) []byte {
 	b = wire.AppendString(wire.AppendString(b, t.Domain), t.Name.Endpoint)
 	b = wire.AppendUints(b, uint64(t.Name.ResetSeconds), uint64(t.Name.Period.Unit))
 	b = wire.AppendString(wire.AppendString(b, t.Name.Period.Zone), string(t.Name.By))
-	b = append(wire.AppendUints(b, bit(t.Name.Shadow)), t.Caller[:]...)
+	b = append(wire.AppendUints(b, bit(t.Name.Shadow)|bit(t.Name.Bucket)<<1), t.Caller[:]...)
 	return wire.AppendUints(b, uint64(t.Window))
 }
 
 // ReadTarget decodes the output of Target.Append.
 func ReadTarget(of *wire.Reader) Target {
 	r := reader{of}
-	return Target{
+	t := Target{
 		Domain: r.String("domain", 1, maxDomainBytes),
 		Name: LimitName{
 			Endpoint: r.String("endpoint", 0, maxEndpointBytes), ResetSeconds: uint32(r.Uint("reset", 0, math.MaxUint32)),
 			Period: Period{Unit(r.Uint("unit", 0, uint64(Month))), r.String("zone", 0, maxNameBytes)},
-			By:     By(r.String("by", 0, maxByBytes)), Shadow: r.flag("shadow"),
+			By:     By(r.String("by", 0, maxByBytes)),
 		},
-		Caller: r.digest(),
-		Window: r.time("window"),
 	}
+	flags := r.Uint("shadow and bucket", 0, 3)
+	t.Name.Shadow, t.Name.Bucket, t.Caller, t.Window = flags&1 != 0, flags&2 != 0, r.digest(), r.time("window")
+	return t
 }
 
 // target returns a mutable counter for t.
@@ -100,6 +101,9 @@ func (s *State) Adjust(t Target, add int64) error {
 	if err != nil {
 		return err
 	}
+	if c.isBucket() {
+		return ErrNoLimit
+	}
 	const most = 1 << 50 // keeps every sum far from overflow
 	adjust := max(min(c.window.adjust+max(min(add, most), -most), most), -most)
 	c.raise(s, c.window.limitValue, adjust)
@@ -110,7 +114,8 @@ func (s *State) Adjust(t Target, add int64) error {
 	return nil
 }
 
-// Lookup finds a limit by name. The name's Period may omit the time zone if only one limit matches.
+// Lookup finds a limit by name. The name's Period may omit the time zone if only one limit matches. A name
+// that matches no window selects the bucket that is otherwise the same.
 func (s *State) Lookup(key string, name LimitName) (rule Rule, ok bool) {
 	found := 0
 	for _, r := range s.Rules(key) {
@@ -122,6 +127,10 @@ func (s *State) Lookup(key string, name LimitName) (rule Rule, ok bool) {
 			rule = r
 			found++
 		}
+	}
+	if found == 0 && !name.Bucket {
+		name.Bucket = true
+		return s.Lookup(key, name)
 	}
 	return rule, found == 1
 }
@@ -140,7 +149,7 @@ type Carried struct {
 // never exceeded, as long as no request is decided against the old limit alone after the carry.
 func (s *State) Carry(domain string, name LimitName, other string, otherName LimitName, list []Carried) {
 	from, to := s.find(domain, name), s.find(other, otherName)
-	if from == nil || to == nil || from.callers == nil || to.callers == nil || to.limit.Excepts(domain) {
+	if from == nil || to == nil || from.callers == nil || to.callers == nil || name.Bucket || to.limit.Excepts(domain) {
 		return
 	}
 	for _, one := range list {
@@ -217,7 +226,7 @@ func (s *State) Callers(key string, now int64, value func(By) []byte) (list []Re
 		if r.callers == nil || r.isGone() {
 			continue
 		}
-		one := Reading{Limit: r.limit, Pool: r.limit.Max, WindowMax: r.limit.Max}
+		one := r.unused()
 		caller := DigestOf(r.seed, value(r.limit.By))
 		if c := r.peek(caller); c != nil {
 			one = c.read(s, now)
@@ -252,6 +261,10 @@ func (s *Snapshot) Top(key string, now int64, n int, order func(*Reading) float6
 			if busy != nil {
 				w := &busy.window
 				c = CallerReading{Digest: busy.caller, Reading: Reading{Limit: r.limit, Used: w.used, Leased: w.leased(), WindowMax: w.whole(), Window: w.windowID, WindowEnds: w.ends, Phase: w.phase}}
+			}
+			if r.limit.IsBucket() {
+				own := rec.counter(r)
+				c.Reading = cmp.Or(busy, &own).readBucket(now)
 			}
 			if c.WindowEnds <= now || len(top) == n && order(&c.Reading) <= order(&top[n-1].Reading) {
 				return true

@@ -9,7 +9,7 @@ func TestCarry(t *testing.T) {
 	d := strictDesk(t, limit)
 	d.Upgrade(Fourth)
 	other := limit
-	other.Plans = []Plan{{"pro", 8}}
+	other.Plans = []Plan{{Name: "pro", Max: 8}}
 	d.SetLimits("p", []Limit{other}, "")
 	rule := map[string]Rule{"d": d.Rules("d")[0], "p": d.Rules("p")[0]}
 	use := func(key, who string, n uint32) Decision {

@@ -43,7 +43,7 @@ type Batch struct {
 // Item is one of the counters in a Take.
 type Item struct {
 	ID ID
-	// LimitValue is the limit under the caller's plan, or 0 if there are no plans.
+	// LimitValue is the limit under the caller's plan, or 0 if there are no plans; see Limit.PlanValue.
 	LimitValue uint64
 }
 
@@ -90,6 +90,9 @@ type Report struct {
 	// Next asks to open the following window in advance, in which case the Grant describes that window. It
 	// applies only to common leases.
 	Next bool
+	// Paced is set if the lease is on a bucket and Debt is valid, which is then how long the bucket takes to fill, in ns.
+	Paced bool
+	Debt  int64
 }
 
 // Return gives back N unused units. This happens when a Take acquired the units for requests that then timed
@@ -160,7 +163,7 @@ type Decision struct {
 	Taken []Taken
 }
 
-// Taken is a counter's state after a Take.
+// Taken is a counter's state after a Take. For a bucket, see Pace.Taken.
 type Taken struct {
 	// Window is the ID of the window that supplied the units, or 0 if none were taken.
 	Window int64
@@ -182,6 +185,8 @@ type Grant struct {
 	// Max is the window's limit.
 	Max   uint64
 	Phase Phase
+	// Debt is how long a leased bucket takes to fill, in ns.
+	Debt int64
 }
 
 // Apply applies a batch exactly once. Applying it again counts nothing and returns the original result.
@@ -210,7 +215,9 @@ func (s *State) once(h holder, f *Batch) Result {
 		s.with(r.Counter, r.Window, by{h, entry{served: -int64(r.N)}}, func(c *counter) { c.giveBack(s, r.Window, r.N) })
 	}
 	for _, r := range f.Settles {
-		s.with(r.Counter, r.Window, by{h, r.entry()}, func(c *counter) { c.settleReserved(s, h, r) })
+		if !s.settleBucket(r) {
+			s.with(r.Counter, r.Window, by{h, r.entry()}, func(c *counter) { c.settleReserved(s, h, r) })
+		}
 	}
 	for _, r := range f.Reports {
 		s.with(r.Counter, r.Window, by{h, r.entry()}, func(c *counter) { c.applyReport(s, h, r) })

@@ -67,7 +67,7 @@ func TestCallersCountByThemselves(t *testing.T) {
 // shared window, new callers get no counter and existing callers keep theirs.
 func TestCallersBeyond(t *testing.T) {
 	limit := byIP(5)
-	limit.Plans = []Plan{{"free", 3}}
+	limit.Plans = []Plan{{Name: "free", Max: 3}}
 	limit.By = ByConsumer
 	d := strictDesk(t, limit)
 	for who := range uint64(3) {
@@ -120,7 +120,7 @@ func TestWhoIsCharged(t *testing.T) {
 // was exhausted. A downgrade takes effect in the next window.
 func TestPlans(t *testing.T) {
 	limit := byIP(2)
-	limit.By, limit.Plans = ByConsumer, []Plan{{"pro", 5}}
+	limit.By, limit.Plans = ByConsumer, []Plan{{Name: "pro", Max: 5}}
 	d := strictDesk(t, limit)
 	by := func(n uint32, limit uint64) Take {
 		c := calling(n, 1, 1)
@@ -482,7 +482,7 @@ func (b *crowd) deploy() {
 	list := []Limit{
 		condition("", 10*limit(), 3),
 		{Max: limit(), ResetSeconds: b.seconds, By: ByIP, MaxCallers: 3},
-		{Max: limit(), Period: Period{Minute, "UTC"}, By: ByConsumer, MaxCallers: 4, Plans: []Plan{{"pro", 60}}, Alerts: []uint8{80}},
+		{Max: limit(), Period: Period{Minute, "UTC"}, By: ByConsumer, MaxCallers: 4, Plans: []Plan{{Name: "pro", Max: 60}}, Alerts: []uint8{80}},
 	}
 	if b.version >= Fourth {
 		list[2].Period.Unit = Hour

@@ -223,7 +223,7 @@ func sorted[V any](m map[string]V) []string {
 //	batch   0:byte node:s incarnation:u seq:u
 //	        returns:u { id window:u n:u }
 //	        settles:u { id window:u reserved:u back:u over:u }
-//	        reports:u { id window:u spent:u back:u reserved:u want:u flags:u(1 renew, 2 common, 4 next) }
+//	        reports:u { id window:u spent:u back:u reserved:u want:u flags:u(1 renew, 2 common, 4 next, 8 paced) [ debt:u ] }
 //	        takes:u   { items:u { id, its rule as the distance from the one before; limit:u } n:u units:u flags:u(1 reserve, 2 recall, 4 singles, 8 provisional)
 //	                    [ singles:u ] }
 //	        charges:u { id n:u limit:u }
@@ -233,12 +233,12 @@ func sorted[V any](m map[string]V) []string {
 //	result  kind:u(2, 1 stale, 4 bulk grants) now:u
 //	        decisions:u { decided:u admitted:u flags:u(1 superseded, 2 byCaller, 4 held, 8 awaitsRegions, 16 unreachable) retryAfter:u
 //	                      taken:u { window:u endsIn:u max:u left:u } }
-//	        grants:u    { units:u leaseMillis:u window:u endsIn:u max:u phase:u }
+//	        grants:u    { units:u leaseMillis:u window:u endsIn:u max:u phase:u(+4 with debt) [ debt:u ] }
 //	        signatures:u    { result:u }
 //	        [ bulk grants ]
 //
 // Feature level 6 added the corrections and the common, next, recall and held flags. Feature level 7 added
-// singles, provisional and the bulk lists (see bulk_codec.go).
+// singles, provisional, debts and the bulk lists (see bulk_codec.go).
 //
 // The first byte identifies the version. In feature level 1, a batch begins with the length of a name, which is
 // never 0, and a result begins with 0 or 1.
@@ -247,6 +247,7 @@ const (
 	batchThird  = 0
 	resultThird = 2
 	resultBulks = 4
+	grantDebt   = 4
 
 	flagSuperseded = 1
 	flagByCaller   = 2
@@ -302,7 +303,10 @@ func (f *Batch) appendThird(b []byte) []byte {
 	}
 	b = wire.AppendUints(b, uint64(len(f.Reports)))
 	for _, r := range f.Reports {
-		b = wire.AppendUints(appendID(b, r.Counter, 0), uint64(r.Window), r.Spent, r.Back, r.Reserved, uint64(r.Want), bit(r.Renew)|bit(r.Common)<<1|bit(r.Next)<<2)
+		b = wire.AppendUints(appendID(b, r.Counter, 0), uint64(r.Window), r.Spent, r.Back, r.Reserved, uint64(r.Want), bit(r.Renew)|bit(r.Common)<<1|bit(r.Next)<<2|bit(r.Paced)<<3)
+		if r.Paced {
+			b = wire.AppendUints(b, uint64(r.Debt))
+		}
 	}
 	b = wire.AppendUints(b, uint64(len(f.Takes)))
 	for _, t := range f.Takes {
@@ -344,6 +348,14 @@ func (r reader) units(name string, least uint64) uint64 {
 	return r.Uint(name, least, MaxRequests*MaxUnits)
 }
 
+// limitValue decodes Item.LimitValue.
+func (r reader) limitValue(latest Version) uint64 {
+	if latest < Fifth {
+		return r.units("limit", 0)
+	}
+	return r.Uint("limit", 0, 1<<(2*burstBits)-1)
+}
+
 // flags decodes up to n flags. Before feature level 6, only the first flag is allowed.
 func (r reader) flags(name string, n int, latest Version) uint64 {
 	if latest < Fourth {
@@ -370,13 +382,16 @@ func (r reader) batchThird(latest Version) *Batch {
 				Counter: r.id(0, 0), Window: r.time("window"), Spent: r.number("spent"), Back: r.number("back"),
 				Reserved: r.number("reserved"), Want: uint32(r.Uint("want", 0, math.MaxUint32)),
 			}
-			flags := r.flags("flags", 3, latest)
+			flags := r.flags("flags", 3+int(bit(latest >= Fifth)), latest)
+			if one.Paced = flags&8 != 0; one.Paced {
+				one.Debt = r.time("debt")
+			}
 			one.Renew, one.Common, one.Next = flags&1 != 0, flags&2 != 0, flags&4 != 0
 			return one
 		}),
 		Takes: wire.List(r.Reader, "takes", MaxBatchItems, func() Take { return r.takeThird(&items, latest) }),
 		Charges: wire.List(r.Reader, "charges", MaxBatchItems, func() Charge {
-			return Charge{r.id(0, 0), r.units("units", 1), r.units("limit", 0)}
+			return Charge{r.id(0, 0), r.units("units", 1), r.limitValue(latest)}
 		}),
 		Signatures: wire.List(r.Reader, "claims", MaxBatchItems, func() SignatureUse {
 			return SignatureUse{r.String("domain", 1, maxDomainBytes), r.digest(), r.time("at")}
@@ -402,7 +417,7 @@ func (r reader) takeThird(items *slab[Item], latest Version) Take {
 	t := Take{Items: items.take(n)[:0]}
 	last := uint64(0)
 	for range n {
-		item := Item{r.id(last, 1), r.units("limit", 0)}
+		item := Item{r.id(last, 1), r.limitValue(latest)}
 		if item.ID.Rule > maxRule || item.ID.Rule < last {
 			r.Fail("a rule beyond %d", uint64(maxRule))
 		}
@@ -435,7 +450,10 @@ func (res Result) appendThird(b []byte) []byte {
 	}
 	b = wire.AppendUints(b, uint64(len(res.Grants)))
 	for _, g := range res.Grants {
-		b = wire.AppendUints(b, g.Units, uint64(g.LeaseMillis), uint64(g.Window), uint64(g.EndsIn), g.Max, uint64(g.Phase))
+		b = wire.AppendUints(b, g.Units, uint64(g.LeaseMillis), uint64(g.Window), uint64(g.EndsIn), g.Max, uint64(g.Phase)|grantDebt*bit(g.Debt != 0))
+		if g.Debt != 0 {
+			b = wire.AppendUints(b, uint64(g.Debt))
+		}
 	}
 	b = wire.AppendUints(b, uint64(len(res.Signatures)))
 	for _, c := range res.Signatures {
@@ -466,10 +484,12 @@ func (r reader) resultThird(stale bool) Result {
 			return d
 		}),
 		Grants: wire.List(r.Reader, "grants", MaxBatchItems, func() Grant {
-			return Grant{
-				Units: r.number("units"), LeaseMillis: r.time("lease"), Window: r.time("window"),
-				EndsIn: r.time("ends in"), Max: r.number("max"), Phase: r.phase(),
+			g := Grant{Units: r.number("units"), LeaseMillis: r.time("lease"), Window: r.time("window"), EndsIn: r.time("ends in"), Max: r.number("max")}
+			phase := r.Uint("phase", 0, grantDebt|uint64(Exhausted))
+			if g.Phase = Phase(phase &^ grantDebt); phase&grantDebt != 0 {
+				g.Debt = int64(r.Uint("debt", 1, math.MaxInt64))
 			}
+			return g
 		}),
 		Signatures: wire.List(r.Reader, "claims", MaxBatchItems, func() SignatureResult {
 			return SignatureResult(r.Uint("claim", 0, uint64(SignatureSuperseded)))

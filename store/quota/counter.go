@@ -242,6 +242,10 @@ func (c *counter) endDraining(s *State) {
 	if w.phase != Draining || w.awaitsHolders(s) {
 		return
 	}
+	if c.isBucket() {
+		c.loseBucket(s)
+		return
+	}
 	w.writeOff()
 	c.payDebt()
 	if s.version >= Third {
@@ -286,6 +290,9 @@ func (c *counter) hasWindowID(windowID int64) bool {
 func (c *counter) giveBack(s *State, windowID int64, n uint64) {
 	w := &c.window
 	if !c.running(s.now) || !c.hasWindowID(windowID) || w.phase == Exhausted {
+		return
+	}
+	if c.isBucket() { // it may have refilled in the meantime
 		return
 	}
 	w.used -= min(n, w.used)
@@ -355,8 +362,11 @@ func (c *counter) info() Info {
 
 // read returns the counter's state at cluster time now.
 func (c *counter) read(s *State, now int64) Reading {
+	if c.isBucket() {
+		return c.readBucket(now)
+	}
 	c = c.at(now)
-	r := Reading{Limit: c.rule.limit, Pool: c.rule.limit.Max, WindowMax: c.rule.limit.Max}
+	r := c.rule.unused()
 	if c.running(now) {
 		w := &c.window
 		r.Used, r.Lost, r.Leased, r.Pool, r.Phase = w.used, w.lost, w.leased(), w.pool(), w.phase

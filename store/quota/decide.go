@@ -74,7 +74,9 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 	}
 	for i := range parts {
 		p := &parts[i]
-		if p.counted = admitted > 0; p.counted {
+		if p.counted = admitted > 0; p.counted && p.c.isBucket() {
+			p.c.takeFromBucket(s, admitted*uint64(p.units))
+		} else if p.counted {
 			units := admitted * uint64(p.units)
 			p.c.window.used += units
 			if p.reserve {
@@ -86,8 +88,8 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 			d.RetryAfter = max(d.RetryAfter, p.reject(s, by, admitted, n, t))
 		}
 		p.done(s)
-		if w := &p.c.window; decided > 0 && p.c.running(s.now) {
-			d.Taken[i] = Taken{Window: w.windowID, EndsIn: w.ends - s.now, Max: w.whole(), Left: p.c.free()}
+		if decided > 0 && p.c.running(s.now) {
+			d.Taken[i] = p.c.taken(s, p.units)
 		}
 	}
 	d.Decided, d.Admitted, d.ByCaller = uint32(decided), uint32(admitted), by != nil && by.c.rule.callers != nil
@@ -148,6 +150,10 @@ func (s *State) counter(id ID) *counter {
 // highest plan limit of any request in it so far; otherwise it gets the deployed value. openFor returns false
 // if the end of a new window is unknown.
 func (c *counter) openFor(s *State, shown uint64) bool {
+	if c.isBucket() {
+		c.openBucket(s, shown)
+		return true
+	}
 	limit := &c.rule.limit
 	limitValue := limit.Max
 	switch {
@@ -174,6 +180,10 @@ func (c *counter) openFor(s *State, shown uint64) bool {
 
 // judge works out how many of the requests fit, and what happens to the rest.
 func (p *part) judge(s *State, t *Take) {
+	if p.c.isBucket() {
+		p.judgeBucket(s, t)
+		return
+	}
 	w, n, units := &p.c.window, uint64(t.N), uint64(p.units)
 	if w.rejects(p.units) {
 		p.final, p.known = true, true
@@ -268,6 +278,8 @@ const rejectedForNowMillis = 1000
 func (p *part) reject(s *State, by *part, admitted, n uint64, t *Take) int64 {
 	callers := by.c.rule.callers != nil
 	switch {
+	case p.c.isBucket():
+		return p.c.taken(s, p.units).EndsIn
 	case (p.c.rule.callers != nil) != callers:
 		if p.c.rule.limit.AdmittedOnly && p.fits == admitted && p.final { // an earlier retry would fail here
 			return p.c.window.ends - s.now
@@ -283,6 +295,7 @@ func (p *part) reject(s *State, by *part, admitted, n uint64, t *Take) int64 {
 		return p.c.window.ends - s.now
 	case p == by:
 		return min(rejectedForNowMillis, p.c.window.ends-s.now)
+	case by.c.isBucket(): // a bucket's rejection counts against no other limit
 	case !callers && !p.c.rule.limit.AdmittedOnly:
 		p.counted = true
 		p.c.chargeRejected(s, n-admitted, p.units)
@@ -384,7 +397,9 @@ func (s *State) charge(ch Charge) {
 	if opened {
 		s.close(r, c, &before)
 	}
-	if r.limit.Shadow {
+	if c.isBucket() {
+		c.chargeBucket(s, ch.N)
+	} else if r.limit.Shadow {
 		c.window.used += min(ch.N, math.MaxInt64-c.window.used)
 		c.window.take(holder{}, ch.N, false)
 		if c.window.used > c.window.max() && (s.version < Fifth || s.requestUnits(c) == rejectShort) {

@@ -89,6 +89,9 @@ func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 	if !c.running(s.now) {
 		return Grant{Phase: w.phase}
 	}
+	if c.isBucket() {
+		return c.grantBucket(s, h, r)
+	}
 	if s.version >= Third {
 		c.writeOffForgotten(h, r)
 	}
@@ -124,6 +127,10 @@ func (c *counter) writeOffForgotten(h holder, r Report) {
 // effect.
 func (c *counter) applyReport(s *State, h holder, r Report) {
 	w := &c.window
+	if c.isBucket() {
+		c.applyBucketReport(s, h, r)
+		return
+	}
 	if c.next != nil && c.next.windowID == r.Window { // the next window is returned unused
 		c.next = nil
 		return

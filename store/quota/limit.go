@@ -17,6 +17,9 @@ type Limit struct {
 	Max uint64
 	// ResetSeconds is the window length, from 1 to 31,536,000, or 0 if Period is set.
 	ResetSeconds uint32
+	// Burst, if not 0, makes the limit a token bucket of that size, which refills by Max units per ResetSeconds. It
+	// needs feature level 7.
+	Burst uint32
 	// Period is set for calendar windows.
 	Period Period
 	// By gives each caller a separate counter. If it is empty, all requests count together.
@@ -95,6 +98,8 @@ type RegionShare struct {
 type Plan struct {
 	Name string // 1 to 64 bytes
 	Max  uint64 // same range as Limit.Max
+	// Burst replaces Limit.Burst unless it is 0.
+	Burst uint32
 }
 
 // CompareAPIs sorts patterns before names, so that Excepts can try the former and search the latter.
@@ -162,9 +167,9 @@ const (
 
 // IsCommon reports whether the leader leases the limit's units on behalf of all nodes. Fixed limits are
 // excluded because their clients return units, which only the log can accept. Limits that produce usage records
-// are excluded too, since each node must account for its own units.
+// are excluded too, since each node must account for its own units. A bucket can never be split between nodes.
 func (c *Limit) IsCommon(p Params) bool {
-	return !c.Fixed && !c.IsRecorded() && len(c.Regions) == 0 && c.Most() < commonLeases*uint64(p.MinLease) && c.Least() >= commonRate*uint64(c.Seconds())
+	return c.IsBucket() || !c.Fixed && !c.IsRecorded() && len(c.Regions) == 0 && c.Most() < commonLeases*uint64(p.MinLease) && c.Least() >= commonRate*uint64(c.Seconds())
 }
 
 // Seconds returns the nominal window length.
@@ -175,13 +180,13 @@ func (c *Limit) Seconds() int64 {
 // IsPlain reports whether the limit is supported at feature level 1. Such a limit counts all requests before
 // authentication, in windows of ResetSeconds, and has no other option.
 func (c *Limit) IsPlain() bool {
-	return c.Period == Period{} && c.By == ByAll && !c.Shadow && !c.Fixed && !c.InFlight && !c.Meter && len(c.Regions) == 0 && !c.RejectAtEnd &&
+	return c.Period == Period{} && c.Burst == 0 && c.By == ByAll && !c.Shadow && !c.Fixed && !c.InFlight && !c.Meter && len(c.Regions) == 0 && !c.RejectAtEnd &&
 		!c.AdmittedOnly && !c.CountsRequests && len(c.Except) == 0 && !c.AfterAuth && len(c.Plans) == 0 && c.PlanClaim == "" && c.MaxCallers == 0 && len(c.Alerts) == 0
 }
 
 // Equal reports whether two limits are identical.
 func (c Limit) Equal(o Limit) bool {
-	return c.Name() == o.Name() && c.Max == o.Max && c.Fixed == o.Fixed && c.Wait == o.Wait && c.Uncounted == o.Uncounted && c.Meter == o.Meter && slices.Equal(c.Regions, o.Regions) && c.RejectAtEnd == o.RejectAtEnd && c.AfterAuth == o.AfterAuth && c.PlanClaim == o.PlanClaim &&
+	return c.Name() == o.Name() && c.Max == o.Max && c.Burst == o.Burst && c.Fixed == o.Fixed && c.Wait == o.Wait && c.Uncounted == o.Uncounted && c.Meter == o.Meter && slices.Equal(c.Regions, o.Regions) && c.RejectAtEnd == o.RejectAtEnd && c.AfterAuth == o.AfterAuth && c.PlanClaim == o.PlanClaim &&
 		c.AdmittedOnly == o.AdmittedOnly && c.CountsRequests == o.CountsRequests && slices.Equal(c.Except, o.Except) && c.MaxCallers == o.MaxCallers && slices.Equal(c.Plans, o.Plans) && slices.Equal(c.Alerts, o.Alerts)
 }
 
@@ -193,10 +198,11 @@ type LimitName struct {
 	By           By
 	Shadow       bool
 	InFlight     bool
+	Bucket       bool
 }
 
 func (c *Limit) Name() LimitName {
-	return LimitName{c.Endpoint, c.ResetSeconds, c.Period, c.By, c.Shadow, c.InFlight}
+	return LimitName{c.Endpoint, c.ResetSeconds, c.Period, c.By, c.Shadow, c.InFlight, c.IsBucket()}
 }
 
 // Period describes calendar windows. The zero value means that windows do not follow the calendar.

@@ -159,6 +159,8 @@ type Reading struct {
 	Moves     []RegionMove
 	// Adjusted is the part of WindowMax that administrators have added.
 	Adjusted int64
+	// Debt is how long a bucket takes to fill, in ns. For a bucket, WindowMax is the burst.
+	Debt int64
 	// Phase is meaningless unless a window is open.
 	Phase Phase
 	// Window is the current window's ID, or zero.

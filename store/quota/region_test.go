@@ -292,7 +292,7 @@ func TestRestoreBeforeName(t *testing.T) {
 // requests.
 func TestSharedPlans(t *testing.T) {
 	limit := sharedLimit(100, 1, 1)
-	limit.By, limit.MaxCallers, limit.Plans = ByConsumer, 10, []Plan{{"team", 1000}}
+	limit.By, limit.MaxCallers, limit.Plans = ByConsumer, 10, []Plan{{Name: "team", Max: 1000}}
 	a, b := twoRegions(limit)
 	seq := uint64(0)
 	take := func(caller byte, limit uint64, n int) (admitted int) {

@@ -39,7 +39,8 @@ func compareRules(a, b *rule) int {
 	return cmp.Or(
 		strings.Compare(x.Endpoint, y.Endpoint), cmp.Compare(x.ResetSeconds, y.ResetSeconds),
 		cmp.Compare(x.Period.Unit, y.Period.Unit), strings.Compare(x.Period.Zone, y.Period.Zone),
-		strings.Compare(string(x.By), string(y.By)), cmp.Compare(shadow(x), shadow(y)), cmp.Compare(a.id, b.id), // a removed rule can coexist with its successor
+		strings.Compare(string(x.By), string(y.By)), cmp.Compare(shadow(x), shadow(y)), cmp.Compare(bit(x.IsBucket()), bit(y.IsBucket())),
+		cmp.Compare(a.id, b.id), // a removed rule can coexist with its successor
 	)
 }
 
@@ -93,7 +94,7 @@ func (s *State) SetLimits(key string, limits []Limit, salt string) {
 			r.sharing.gone, r.sharing.number = false, s.say()
 		}
 		r.limit = limit
-		if r.total != nil {
+		if r.total != nil && !limit.IsBucket() {
 			r.total.setLimit(s, limit.Max)
 		}
 		d.rules = append(d.rules, r)

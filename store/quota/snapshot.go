@@ -255,7 +255,7 @@ func (r reader) rule(s *State) *rule {
 // Callers are sorted by digest. Feature level 6 added recorded, meter, shared, served, next and tally. See
 // tally.append for tallies and what follows the signatures, and region_codec.go for regions. If a rule's flags
 // include 64, from level 7, its seed is preceded by except:u { api:s }. If they include 128, the seed is followed
-// by the bulk leases (see bulk_codec.go).
+// by the bulk leases (see bulk_codec.go). If they include 256, ends is followed by burst:u and by one burst:u per plan.
 
 func (r *rule) append(c *chunks, t *terms, v Version) {
 	limit := &r.limit
@@ -263,13 +263,19 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 	b = wire.AppendUints(b, uint64(limit.ResetSeconds), uint64(limit.Period.Unit))
 	b = wire.AppendString(wire.AppendString(b, limit.Period.Zone), string(limit.By))
 	flags := bit(limit.AfterAuth) | bit(limit.Fixed)<<1 | bit(limit.Meter)<<2 | bit(r.sharing != nil)<<3 | bit(limit.AdmittedOnly)<<4 | bit(limit.CountsRequests)<<5 |
-		bit(len(limit.Except) > 0)<<6 | bit(len(r.bulk) > 0)<<7
+		bit(len(limit.Except) > 0)<<6 | bit(len(r.bulk) > 0)<<7 | bit(limit.IsBucket())<<8
 	b = wire.AppendUints(b, bit(limit.Shadow), flags, limit.Max, uint64(len(limit.Plans)))
 	for _, p := range limit.Plans {
 		b = wire.AppendUints(wire.AppendString(b, p.Name), p.Max)
 	}
 	b = wire.AppendUints(wire.AppendString(b, limit.PlanClaim), uint64(limit.MaxCallers))
 	b = wire.AppendUints(wire.AppendString(b, limit.Alerts), uint64(r.ends))
+	if limit.IsBucket() {
+		b = wire.AppendUints(b, uint64(limit.Burst))
+		for _, p := range limit.Plans {
+			b = wire.AppendUints(b, uint64(p.Burst))
+		}
+	}
 	if len(limit.Except) > 0 {
 		b = wire.AppendUints(b, uint64(len(limit.Except)))
 		for _, api := range limit.Except {
@@ -406,7 +412,7 @@ func (r reader) ruleThird(s *State) *rule {
 	limit.Period.Zone = r.String("zone", 0, maxNameBytes)
 	limit.By = By(r.String("by", 0, maxByBytes))
 	limit.Shadow = r.flag("shadow")
-	flags := r.Uint("flags", 0, 3|bit(s.version >= Fourth)*(4|8)|bit(s.version >= Fifth)*(16|32|64|128))
+	flags := r.Uint("flags", 0, 3|bit(s.version >= Fourth)*(4|8)|bit(s.version >= Fifth)*(16|32|64|128|256))
 	limit.AfterAuth, limit.Fixed, limit.Meter = flags&1 != 0, flags&2 != 0, flags&4 != 0
 	limit.AdmittedOnly, limit.CountsRequests = flags&16 != 0, flags&32 != 0
 	limit.Max = r.number("max")
@@ -417,6 +423,12 @@ func (r reader) ruleThird(s *State) *rule {
 		limit.Alerts = []uint8(alerts)
 	}
 	one.ends = r.time("ends")
+	if flags&256 != 0 {
+		limit.Burst = uint32(r.Uint("burst", 1, MaxBurst))
+		for i := range limit.Plans {
+			limit.Plans[i].Burst = uint32(r.Uint("burst", 0, MaxBurst))
+		}
+	}
 	if flags&64 != 0 {
 		limit.Except = wire.List(r.Reader, "excepted APIs", MaxExcept, func() string { return r.String("API", 1, maxNameBytes) })
 	}
@@ -438,7 +450,7 @@ func (r reader) ruleThird(s *State) *rule {
 }
 
 func (r reader) plans() []Plan {
-	return wire.List(r.Reader, "plans", MaxPlans, func() Plan { return Plan{r.String("plan", 1, maxNameBytes), r.number("max")} })
+	return wire.List(r.Reader, "plans", MaxPlans, func() Plan { return Plan{Name: r.String("plan", 1, maxNameBytes), Max: r.number("max")} })
 }
 
 func (r reader) readCallers(of *rule, s *State) {

@@ -216,7 +216,8 @@ func (r *rule) read(s *State, now int64) Reading {
 	if r.total != nil {
 		return r.total.read(s, now)
 	}
-	one := Reading{Limit: r.limit, Pool: r.limit.Max, WindowMax: r.limit.Max, Callers: r.callers.count()}
+	one := r.unused()
+	one.Callers = r.callers.count()
 	one.Shared = r.callers.shared != nil && r.callers.shared.running(now)
 	return one
 }
@@ -298,6 +299,9 @@ func (s *State) restart(r *rule, c *counter, own bool) {
 	c.epoch = s.epoch
 	if w.windowID == 0 {
 		return
+	}
+	if c.isBucket() { // the holder's latest report is as recent as the rest of the backup
+		w.leases, w.phase = nil, Leasing
 	}
 	w.writeOff()
 	w.leases, w.formerWindowID, w.drained = nil, 0, 0

@@ -26,7 +26,7 @@ const (
 // IsRecorded reports whether the limit's windows produce Records. Fixed limits do not, because another gateway
 // serves their requests.
 func (c *Limit) IsRecorded() bool {
-	return !c.Fixed && !c.InFlight && c.Seconds() >= recordedSeconds
+	return !c.Fixed && !c.InFlight && !c.IsBucket() && c.Seconds() >= recordedSeconds
 }
 
 // Source identifies the limit that a Record belongs to.

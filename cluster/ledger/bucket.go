@@ -1,0 +1,146 @@
+package ledger
+
+import (
+	"time"
+
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// The leader leases a busy token bucket like a small limit, with two differences. The lease's units are only nominal,
+// because a pacer decides when they may be spent. And since the holder knows when the next request is due, it may reject
+// requests too. See store/quota/bucket.go for the log's side.
+
+// pacer is a leased bucket. It is protected by the ledger's lock, so the fast path never spends a bucket.
+type pacer struct {
+	quota.Pace
+	// full is when the bucket is full again, in monotonic ns.
+	full int64
+	// told is set if a request was rejected after the latest one was admitted.
+	told bool
+}
+
+func (p *pacer) debt(now int64) int64 { return max(p.full-now, 0) }
+
+func (p *pacer) take(now int64, units uint64) {
+	p.full, p.told = now+p.debt(now)+p.Refill(units), false
+}
+
+// paceMark holds pacer.full from before and after some units were taken.
+type paceMark struct{ before, after int64 }
+
+// undo returns units whose requests never heard of them, unless a later decision has relied on their absence.
+func (p *pacer) undo(m paceMark) {
+	if p.full == m.after && !p.told {
+		p.full = m.before
+	}
+}
+
+// serves reports whether the lease may pay for a caller with that limit value. Otherwise the log has to change the limit
+// first.
+func (l *lease) serves(limitValue uint64) bool {
+	return limitValue <= l.max.Load() && (l.pace == nil || limitValue == l.max.Load())
+}
+
+// isDue reports whether all the buckets among the parts have their units. The caller holds the lock.
+func isDue(parts []promise, now int64) bool {
+	for _, p := range parts {
+		if pace := p.lease.pace; pace != nil && pace.Wait(pace.debt(now), uint32(p.units)) > 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// paced describes a leased bucket to a request of that cost. If rejects is set, the request is about to be rejected. The
+// caller holds the lock.
+func (l *lease) paced(at instant, units uint32, rejects bool) quota.Taken {
+	l.pace.told = l.pace.told || rejects
+	return l.pace.Taken(l.window, l.pace.debt(at.mono), units)
+}
+
+// rejectsPaced reports whether the lease is on a bucket that is known to lack the units. The caller holds the lock.
+func (l *lease) rejectsPaced(at instant, units uint32) bool {
+	return l.pace != nil && l.alive(at) && l.units.Load() > 0 && l.pace.Wait(l.pace.debt(at.mono), units) > 0
+}
+
+// rejectPaced rejects a request if this node holds one of its buckets, and that lacks the units. The caller holds the
+// lock.
+func (l *Ledger) rejectPaced(c *request) bool {
+	if c.class.buckets == 0 {
+		return false
+	}
+	at, v := l.clock(), quota.Verdict{}
+	for i, a := range c.targets {
+		units, _ := c.cost(i)
+		if le := a.lease.Load(); le != nil && le.serves(a.limitValue) && le.rejectsPaced(at, units) {
+			a.learnBucket(le.paced(at, units, true), units, true, at).addTo(&v, c.class.rules[i], at)
+		}
+	}
+	if v.RetryAfter > 0 {
+		l.rejected(c, v)
+	}
+	return v.RetryAfter > 0
+}
+
+// rejected rejects a request on behalf of a bucket, which leaves all its other limits untouched. The caller holds the
+// lock.
+func (l *Ledger) rejected(c *request, v quota.Verdict) {
+	if l.refund(c); c.state.CompareAndSwap(requestWaiting, requestDecided) {
+		c.response <- response{verdict: v, relayed: true}
+	}
+}
+
+// bucketTrust is how long a node rejects requests after a bucket has rejected one, in ns. It asks again before the next
+// unit is due, because a refund or a deploy may have come in between.
+const bucketTrust = int64(time.Second)
+
+// bucketState is a bucket's state as of its latest decision for this node.
+type bucketState struct {
+	value, left uint64
+	// A request that costs at least cost will not pass before due, and is rejected locally before until. Both are in
+	// monotonic ns.
+	cost       uint32
+	due, until int64
+	// latest is an upper bound on the real due time.
+	latest int64
+}
+
+// learnBucket stores the outcome of a decision that was made after the given clock reading.
+func (lc *localCounter) learnBucket(t quota.Taken, cost uint32, rejected bool, sent instant) *bucketState {
+	wait := t.EndsIn * int64(time.Millisecond)
+	b := &bucketState{value: t.Max, left: t.Left, cost: cost, latest: sent.mono + wait}
+	b.due = b.latest - wait/50 - 2*int64(time.Millisecond) // allows for clock rates and rounding
+	if rejected {
+		b.until = min(b.due, sent.mono+bucketTrust)
+	}
+	lc.bucket.Store(b)
+	return b
+}
+
+// addTo makes the bucket one of the reasons for a rejection.
+func (b *bucketState) addTo(v *quota.Verdict, r *rule, at instant) {
+	v.RetryAfter = max(v.RetryAfter, time.Duration(b.latest-at.mono), 1)
+	v.ByCaller, v.Level = v.ByCaller || r.total == nil, v.Level.Widest(r.level)
+}
+
+// rejectUndue rejects a request locally if one of its buckets has just rejected one like it.
+func (l *Ledger) rejectUndue(cl *class, targets []target, price price) (v quota.Verdict, ok bool) {
+	at := l.clock()
+	for i, a := range targets {
+		units, _ := price.cost(i)
+		if b := a.bucket.Load(); b != nil && at.mono < b.until && units >= b.cost && b.value == a.limitValue {
+			b.addTo(&v, cl.rules[i], at)
+		}
+	}
+	return v, v.RetryAfter > 0
+}
+
+// bucketStanding is Ledger.standing for a bucket. The reset time says when the next request will pass.
+func bucketStanding(r *rule, a target, at instant) quota.Standing {
+	s := quota.Standing{Name: r.Limit.Name(), Level: r.level, Max: r.Pace(a.limitValue).Max}
+	if b := a.bucket.Load(); b != nil && b.value == a.limitValue {
+		s.Remaining, s.ResetMillis = b.left, max(b.latest-at.mono+int64(time.Millisecond)-1, 0)/int64(time.Millisecond)
+		s.Known = b.left > 0 || s.ResetMillis > 0
+	}
+	return s
+}

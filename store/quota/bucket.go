@@ -1,0 +1,256 @@
+package quota
+
+import (
+	"slices"
+	"time"
+)
+
+// A token bucket (GCRA) needs one number per caller: the time at which the bucket is full again. Each unit moves that
+// time one interval later, and a request fits if the result is at most one burst away.
+//
+// A bucket reuses the window type. Its used field holds that time, in ns of cluster time, and ends is when the counter
+// may be forgotten. While the bucket is busy, the leader leases it and decides in memory. Only the holder then knows
+// the time, so a lost lease leaves the bucket empty as of its expiry.
+
+const (
+	// MaxBurst is the highest Max and Burst of a bucket.
+	MaxBurst = 1_000_000_000
+	// MaxRefillSeconds is the longest that an empty bucket may take to fill.
+	MaxRefillSeconds = 365 * 24 * 3600
+	// burstBits is the number of low bits that hold the burst in a bucket's limit value. The others hold the rate.
+	burstBits = 30
+	// bucketLeaseMillis is the duration of a lease on a bucket. After a crash, requests wait for it to expire.
+	bucketLeaseMillis = 400
+	// A full bucket is kept for bucketLinger ms, so that the leader can lease it, and a leased one for leasedLinger ms
+	// longer than it could take to fill, so that a new leader with a clock that is ahead still finds the lease.
+	bucketLinger, leasedLinger = 2000, 60_000
+	// bucketUnits is the nominal size of a lease on a bucket, which its holder never uses up.
+	bucketUnits = 1 << 40
+
+	millisecond = int64(time.Millisecond)
+)
+
+// IsBucket reports whether the limit refills continuously instead of in windows.
+func (c *Limit) IsBucket() bool { return c.Burst > 0 }
+
+// PlanBurst returns a bucket's burst for a caller on that plan.
+func (c *Limit) PlanBurst(plan string) uint32 {
+	if i := slices.IndexFunc(c.Plans, func(p Plan) bool { return p.Name == plan }); i >= 0 && c.Plans[i].Burst > 0 {
+		return c.Plans[i].Burst
+	}
+	return c.Burst
+}
+
+// PlanValue returns Item.LimitValue for a caller on that plan. For a bucket, it includes the burst.
+func (c *Limit) PlanValue(plan string) uint64 {
+	if !c.IsBucket() {
+		return c.PlanLimit(plan)
+	}
+	return c.PlanLimit(plan)<<burstBits | uint64(c.PlanBurst(plan))
+}
+
+// Pace is the rate and size of one caller's bucket.
+type Pace struct {
+	Max, Burst uint64
+	// interval is the time in which one unit is refilled, in ns.
+	interval int64
+}
+
+// Pace decodes a bucket's limit value.
+func (c *Limit) Pace(value uint64) Pace {
+	p := Pace{Max: max(value>>burstBits, 1), Burst: value & (1<<burstBits - 1)}
+	p.interval = (c.Seconds()*int64(time.Second)-1)/int64(p.Max) + 1
+	return p
+}
+
+// Refill returns the time in which the units are refilled, in ns. A bucket's debt is the refill time of what it lacks.
+func (p Pace) Refill(units uint64) int64 {
+	return int64(min(units, uint64(2*MaxRefillSeconds*int64(time.Second)/p.interval))) * p.interval
+}
+
+// Left returns the units in a bucket with that debt.
+func (p Pace) Left(debt int64) uint64 { return uint64(max(p.Refill(p.Burst)-debt, 0) / p.interval) }
+
+// Wait returns how long a request of that cost has to wait at a bucket with that debt, in ns.
+func (p Pace) Wait(debt int64, units uint32) int64 {
+	return max(debt+p.Refill(uint64(units))-p.Refill(p.Burst), 0)
+}
+
+// Taken describes a bucket with that debt to a node. EndsIn is the wait for another request of the same cost, rounded
+// up, and Max is the limit value.
+func (p Pace) Taken(window, debt int64, units uint32) Taken {
+	return Taken{Window: window, EndsIn: (p.Wait(debt, units) + millisecond - 1) / millisecond, Max: p.Max<<burstBits | p.Burst, Left: p.Left(debt)}
+}
+
+func (c *counter) isBucket() bool { return c.rule.limit.IsBucket() }
+
+func (c *counter) pace() Pace { return c.rule.limit.Pace(c.window.limitValue) }
+
+// bucketDebt returns how long the bucket takes to fill, in ns. While it is leased, that is as of the latest report.
+func (c *counter) bucketDebt(now int64) int64 { return max(int64(c.window.used)-now*millisecond, 0) }
+
+// setBucketDebt is the inverse of bucketDebt.
+func (c *counter) setBucketDebt(s *State, debt int64) {
+	w := &c.window
+	debt = min(max(debt, 0), 2*MaxRefillSeconds*int64(time.Second))
+	w.used, w.ends = uint64(s.now*millisecond+debt), s.now+max(debt/millisecond+1, bucketLinger)
+	if len(w.leases) > 0 {
+		w.ends = max(w.ends, w.leases[0].waitedUntil(&s.terms)+c.pace().Refill(c.pace().Burst)/millisecond+leasedLinger)
+	}
+	w.start = w.ends - c.rule.limit.Seconds()*1000 // matches record.counter
+}
+
+// openBucket is openFor for a bucket. A caller that changes its plan keeps its debt, up to an empty bucket.
+func (c *counter) openBucket(s *State, shown uint64) {
+	limit, w := &c.rule.limit, &c.window
+	value := limit.PlanValue("")
+	switch {
+	case c.shared:
+		for _, p := range limit.Plans {
+			value = min(value, limit.PlanValue(p.Name))
+		}
+	case len(limit.Plans) > 0 && shown > 0:
+		value = shown
+	case len(limit.Plans) > 0 && c.running(s.now):
+		value = w.limitValue
+	}
+	if !c.running(s.now) {
+		*w = window{windowID: s.nextWindowID(), limitValue: value}
+		c.setBucketDebt(s, 0)
+	}
+	if c.endDraining(s); len(w.leases) == 0 && value != w.limitValue {
+		w.limitValue = value
+		c.setBucketDebt(s, min(c.bucketDebt(s.now), c.pace().Refill(c.pace().Burst)))
+	}
+}
+
+// judgeBucket is judge for a bucket. The log decides nothing while the bucket is leased.
+func (p *part) judgeBucket(s *State, t *Take) {
+	if p.known = len(p.c.window.leases) == 0; p.known {
+		p.fits = min(uint64(t.N), p.c.pace().Left(p.c.bucketDebt(s.now))/uint64(p.units))
+	}
+}
+
+// takeFromBucket removes units. If the bucket is leased, they are removed when the holder has returned it.
+func (c *counter) takeFromBucket(s *State, units uint64) {
+	if w := &c.window; len(w.leases) > 0 {
+		w.debt += min(units, MaxBurst)
+		c.drain(s)
+		return
+	}
+	c.setBucketDebt(s, c.bucketDebt(s.now)+c.pace().Refill(units))
+}
+
+// taken describes the counter to a node that has asked for units at that cost.
+func (c *counter) taken(s *State, units uint32) Taken {
+	w := &c.window
+	if !c.isBucket() {
+		return Taken{Window: w.windowID, EndsIn: w.ends - s.now, Max: w.whole(), Left: c.free()}
+	}
+	if len(w.leases) > 0 { // another counter has rejected the requests
+		return Taken{}
+	}
+	return c.pace().Taken(w.windowID, c.bucketDebt(s.now), units)
+}
+
+// releaseBucket ends the lease. The new ID tells nodes that the bucket may be leased again.
+func (c *counter) releaseBucket(s *State, debt int64) {
+	w := &c.window
+	recalled, owed := w.phase != Leasing, w.debt
+	w.leases, w.windowID, w.phase, w.drained, w.debt = nil, s.nextWindowID(), Leasing, 0, 0
+	if c.setBucketDebt(s, debt+c.pace().Refill(owed)); recalled {
+		s.announce(c)
+	}
+}
+
+// loseBucket gives up on the holder, which may have emptied the bucket just before its lease expired.
+func (c *counter) loseBucket(s *State) {
+	debt := c.bucketDebt(s.now)
+	for _, l := range c.window.leases {
+		debt = max((l.waitedUntil(&s.terms)-s.now)*millisecond+c.pace().Refill(c.pace().Burst), 0)
+	}
+	c.releaseBucket(s, debt)
+}
+
+// applyBucketReport notes the holder's debt, and ends the lease unless the report renews it.
+func (c *counter) applyBucketReport(s *State, h holder, r Report) {
+	switch w := &c.window; {
+	case !r.Paced || w.windowID != r.Window || w.leaseOf(h) == nil:
+	case r.Renew:
+		c.setBucketDebt(s, r.Debt)
+	default:
+		c.releaseBucket(s, r.Debt)
+	}
+}
+
+// grantBucket leases the bucket to a node that asks for a common lease, or renews that lease.
+func (c *counter) grantBucket(s *State, h holder, r Report) Grant {
+	w := &c.window
+	if r.Common && r.Window == 0 && len(w.leases) == 0 && !c.shared {
+		w.leases = []lease{{holder: h, units: 1, term: s.terms.latest}}
+	} else if !r.Renew || r.Window != w.windowID || w.leaseOf(h) == nil || w.phase != Leasing {
+		return Grant{Phase: w.phase, Window: w.windowID, EndsIn: w.ends - s.now, Max: w.limitValue}
+	}
+	w.leases[0].renew(s, bucketLeaseMillis)
+	debt := c.bucketDebt(s.now)
+	c.setBucketDebt(s, debt)
+	return Grant{Units: bucketUnits, LeaseMillis: bucketLeaseMillis, Window: w.windowID, EndsIn: w.ends - s.now, Max: w.limitValue, Debt: debt}
+}
+
+// settleBucket replaces a reservation with the final cost. It returns false if the counter is not a bucket.
+func (s *State) settleBucket(one Settle) bool {
+	r := s.rules[one.Counter.Rule]
+	if r == nil || !r.limit.IsBucket() {
+		return false
+	}
+	s.with(one.Counter, one.Window, by{}, func(c *counter) {
+		if c.window.windowID == one.Window && len(c.window.leases) == 0 {
+			c.setBucketDebt(s, c.bucketDebt(s.now)-c.pace().Refill(min(one.Back, one.Reserved)))
+		}
+	})
+	if one.Over > 0 { // the bucket may have been forgotten while the request was running
+		s.charge(Charge{Counter: one.Counter, N: one.Over})
+	}
+	return true
+}
+
+// chargeBucket counts requests that are already decided. A shadow limit takes only the units that it has, and tells the
+// nodes when it would reject.
+func (c *counter) chargeBucket(s *State, units uint64) {
+	if !c.rule.limit.Shadow {
+		c.takeFromBucket(s, units)
+		return
+	}
+	pace := c.pace()
+	c.takeFromBucket(s, min(units, pace.Left(c.bucketDebt(s.now))))
+	if wait := pace.Wait(c.bucketDebt(s.now), 1) / millisecond; wait > 0 && !c.shared {
+		s.changed = append(s.changed, Info{ID: c.id(), Phase: Exhausted, Window: c.window.windowID, Ends: s.now + wait, Max: c.window.limitValue})
+	}
+}
+
+// readBucket is read for a bucket. Used and Pool add up to the burst, and WindowEnds is when the bucket is full.
+func (c *counter) readBucket(now int64) Reading {
+	r := c.rule.unused()
+	if !c.running(now) {
+		return r
+	}
+	pace, debt := c.pace(), c.bucketDebt(now)
+	if len(r.Plans) == 0 {
+		pace = r.Pace(r.PlanValue(""))
+	}
+	r.Pool, r.WindowMax, r.Debt = pace.Left(debt), pace.Burst, debt
+	r.Used, r.Window, r.WindowEnds, r.Phase = pace.Burst-r.Pool, c.window.windowID, now+debt/millisecond+1, Strict
+	if len(c.window.leases) > 0 {
+		r.Phase = c.window.phase
+	}
+	return r
+}
+
+// unused returns the reading of a counter without a window.
+func (r *rule) unused() Reading {
+	most := r.limit.Max
+	if r.limit.IsBucket() {
+		most = uint64(r.limit.Burst)
+	}
+	return Reading{Limit: r.limit, Pool: most, WindowMax: most}
+}
