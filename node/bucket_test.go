@@ -1,0 +1,72 @@
+package node_test
+
+import (
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/tollgate/tollgate/node/nodetest"
+)
+
+func TestBuckets(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	n := c.Nodes[0]
+	deploy := func(t *testing.T, name, keys string) {
+		api(t, n, "POST", "/v1/domains?deploy=true", nativeAPI(name, ","+keys)).is(t, 200)
+	}
+	admits := func(t *testing.T, path string, sent, want int) {
+		t.Helper()
+		if got := burst(t, c, path, sent); got != want {
+			t.Errorf("%s admitted %d of %d requests, want %d", path, got, sent, want)
+		}
+	}
+
+	t.Run("with a window of the same length", func(t *testing.T) {
+		deploy(t, "a", `"limits":[{"max":1,"per":"h","burst":5},"8/h"]`)
+		admits(t, "/a", 30, 5)
+		r := with(t, n, "/a")
+		if wait, _ := strconv.Atoi(r.header.Get("Retry-After")); r.status != 429 || wait < 3000 || wait > 3600 ||
+			!strings.Contains(r.header.Get("RateLimit"), `"domain-3600s-bucket";r=0;t=3`) {
+			t.Errorf("got %v with %v", r, r.header)
+		}
+		api(t, n, "GET", "/metrics", "").is(t, 200)
+		api(t, n, "POST", "/v1/domains/a/quota/adjust", `{"window":3600,"bucket":true,"add":1}`).saysNatively(t, 409, "token bucket")
+		api(t, n, "POST", "/v1/domains/a/quota/reset", `{"window":3600,"bucket":true}`).is(t, 200)
+		admits(t, "/a", 30, 3) // the bucket's rejections took nothing from the window
+		api(t, n, "POST", "/v1/domains/a/quota/reset", `{"window":3600}`).is(t, 200)
+		admits(t, "/a", 30, 2) // nor the other way around
+	})
+
+	t.Run("costs", func(t *testing.T) {
+		deploy(t, "requests", `"cost":4,"limits":{"max":1,"per":"h","burst":10}`)
+		admits(t, "/requests", 20, 10)
+		deploy(t, "units", `"cost":4,"limits":{"max":1,"per":"h","burst":10,"counts":"cost"}`)
+		admits(t, "/units", 20, 2)
+	})
+
+	t.Run("shadow", func(t *testing.T) {
+		deploy(t, "shadow", `"limits":{"max":1,"per":"h","burst":2,"shadow":true}`)
+		admits(t, "/shadow", 10, 10)
+		nodetest.Eventually(t, "a request that the bucket would reject", func() bool {
+			with(t, n, "/shadow").is(t, 200)
+			_, count, _ := strings.Cut(api(t, n, "GET", "/metrics", "").body, `tollgate_proxy_quota_shadow_refused_total{domain="shadow"} `)
+			return count != "" && count[0] != '0'
+		})
+	})
+
+	t.Run("plans", func(t *testing.T) {
+		deploy(t, "plans", `"auth":"apiKey","usagePath":"/usage","limits":{"max":1,"per":"h","burst":2,"by":"consumer"},
+			"plans":{"pro":{"limits":{"max":2,"per":"h","burst":4}}}`)
+		free, pro := newKey(t, n, "plans", "free"), newKey(t, n, "plans", "pro")
+		api(t, n, "PUT", "/v1/domains/plans/consumers/pro", `{"plan":"pro"}`).is(t, 200)
+		for key, want := range map[string]int{free: 2, pro: 4} {
+			for i := range want + 1 {
+				with(t, c.Nodes[i%3], "/plans/x", "X-Api-Key", key).is(t, map[bool]int{true: 200, false: 429}[i < want])
+			}
+		}
+		with(t, n, "/plans/usage", "X-Api-Key", pro).saysNatively(t, 200, `{"max":2,"per":"1h","burst":4,"used":4,"remaining":0,`)
+		api(t, n, "POST", "/v1/explain", `{"method":"GET","url":"/plans/x","headers":{"X-Api-Key":"`+pro+`"}}`).is(t, 200)
+	})
+}
