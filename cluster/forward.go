@@ -99,6 +99,8 @@ type Applied struct {
 	Index uint64
 	// Revision and Serial identify the revision that was saved or deployed. Both are 0 after a delete.
 	Revision, Serial uint64
+	// Repeated is set if a top-up added nothing, because the balance already had it.
+	Repeated bool
 }
 
 // Apply sends a change to the leader and waits until this node has applied it too. It returns the store's
@@ -118,7 +120,7 @@ func (c *Cluster) Apply(ctx context.Context, cmd store.Command) (Applied, error)
 		func() (Applied, error) { return c.applyHere(ctx, cmd) },
 		func(p clusterpb.ClusterClient) (Applied, error) {
 			r, err := p.Apply(ctx, &clusterpb.ApplyRequest{Command: encoded})
-			return Applied{r.GetIndex(), r.GetRevision(), r.GetSerial()}, err
+			return Applied{Index: r.GetIndex(), Revision: r.GetRevision(), Serial: r.GetSerial()}, err
 		})
 	if err != nil {
 		return Applied{}, err
@@ -126,6 +128,7 @@ func (c *Cluster) Apply(ctx context.Context, cmd store.Command) (Applied, error)
 	if err := c.store.WaitApplied(ctx, done.Index); err != nil {
 		return done, fmt.Errorf("the change is committed, but this node has not applied it yet: %w", err)
 	}
+	done.Repeated = cmd.Kind == store.KindTopUp && c.store.IsRepeated(&cmd.TopUp, done.Index)
 	return done, nil
 }
 
@@ -157,6 +160,8 @@ func (c *Cluster) applyHere(ctx context.Context, cmd store.Command) (Applied, er
 		return Applied{}, conflict("%v: fetch the quota status again", res.Err)
 	case errors.Is(res.Err, quota.ErrShared):
 		return Applied{}, conflict("%v", res.Err)
+	case errors.Is(res.Err, store.ErrHasBalance), errors.Is(res.Err, quota.ErrNotPrepaid), errors.Is(res.Err, quota.ErrTopUpConflict), errors.Is(res.Err, quota.ErrOverdraft), errors.Is(res.Err, quota.ErrBalanceFull):
+		return Applied{}, conflict("%v", res.Err)
 	case errors.Is(res.Err, quota.ErrNoLimit):
 		return Applied{}, reject("%v: check the quota status", res.Err)
 	case errors.Is(res.Err, store.ErrNoRestore), errors.Is(res.Err, store.ErrDamaged), errors.Is(res.Err, store.ErrManySecrets):
@@ -164,7 +169,7 @@ func (c *Cluster) applyHere(ctx context.Context, cmd store.Command) (Applied, er
 	case errors.Is(res.Err, catalog.ErrKeyTaken), errors.Is(res.Err, catalog.ErrManyKeys), errors.Is(res.Err, catalog.ErrClaimTaken), errors.Is(res.Err, catalog.ErrManyLabels):
 		return Applied{}, conflict("%v", res.Err)
 	}
-	return Applied{res.Index, res.Catalog.Revision, res.Catalog.Serial}, res.Err
+	return Applied{Index: res.Index, Revision: res.Catalog.Revision, Serial: res.Catalog.Serial}, res.Err
 }
 
 // Refresh blocks until this node's replica reflects every change that any node acknowledged before the call. It

@@ -28,7 +28,7 @@ type Audit struct {
 	// optional, and require Level6.
 	Consumer, Key string
 	// Label is NAME=VALUE if the change affected a window of a per-label quota. For a per-consumer quota,
-	// Consumer is set instead. Amount is what an adjustment added to the limit. Both fields require Level7.
+	// Consumer is set instead. Amount is what an adjustment or a top-up added. Both fields require Level7.
 	Label  string
 	Amount int64
 }

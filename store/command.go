@@ -62,6 +62,8 @@ const (
 	KindRegions
 	// KindSecret changes a secret that APIs refer to by name. Requires Level7.
 	KindSecret
+	// KindTopUp adds to a prepaid balance. Requires Level7.
+	KindTopUp
 )
 
 // since returns the feature level that introduced the kind.
@@ -75,7 +77,7 @@ func (k Kind) since() FeatureLevel {
 		return Level5
 	case KindFreeSlots, KindUsageSent, KindRegions:
 		return Level6
-	case KindSecret:
+	case KindSecret, KindTopUp:
 		return Level7
 	}
 	return Level1
@@ -158,6 +160,7 @@ func (c Command) Known(r FeatureLevel) Command {
 //	KindUsageSent index:u part:u
 //	KindRegions  ends as in KindBatches, entry:s (quota.RegionEntry) by
 //	KindSecret   SecretCommand by
+//	KindTopUp    TopUpCommand by
 //	by           catalog.Origin
 //	target       domain:s endpoint:s reset:u unit:u zone:s by:s shadow:u caller:16 bytes window:u
 //
@@ -204,6 +207,8 @@ type Command struct {
 	Region quota.RegionEntry
 	// Secret is the payload of KindSecret.
 	Secret SecretCommand
+	// TopUp is the payload of KindTopUp.
+	TopUp TopUpCommand
 }
 
 const (
@@ -273,6 +278,8 @@ func (c *Command) Append(b []byte) []byte {
 		b = appendSealed(b, c.Sealed)
 	case KindSecret:
 		b = c.By.Append(c.Secret.append(b))
+	case KindTopUp:
+		b = c.By.Append(c.TopUp.append(b))
 	case KindFreeSlots:
 		b = c.Process.Append(b)
 	case KindUsageSent:
@@ -388,6 +395,9 @@ func (d *decoded) payload() {
 		d.Sealed = readSealed(d.r, MaxSealedAtOnce)
 	case KindSecret:
 		d.Secret = readSecretCommand(d.r)
+		d.By = catalog.ReadOrigin(d.r)
+	case KindTopUp:
+		d.TopUp = readTopUpCommand(d.r)
 		d.By = catalog.ReadOrigin(d.r)
 	case KindFreeSlots:
 		d.Process = slots.ReadProcess(d.r)

@@ -52,6 +52,7 @@ const (
 	//   - adds bulk leases
 	//   - lets API keys expire
 	//   - adds KindSecret
+	//   - adds prepaid balances and KindTopUp
 	Level7 FeatureLevel = 7
 
 	oldestLevel = Level1

@@ -93,7 +93,7 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 		s.slots.Forget(c.Member.ID)
 	case KindConsumer:
 		before := consumersBefore{some: s.consumers(c.Consumer.Domain, c.Consumer.ID)}
-		res.Err = s.catalog.ApplyConsumer(c.Consumer, s.quota.Now(), s.level >= Level6)
+		res.Err = s.applyConsumer(&c.Consumer)
 		if res.Consumer = res.Err == nil; res.Consumer {
 			s.recordConsumer(&c.By, &c.Consumer, c.Level)
 			s.former = before.changed(s.catalog)
@@ -121,6 +121,8 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 		res.Err = s.sealed.set(c.Sealed)
 	case KindSecret:
 		res.Err = s.changeSecret(&c.Secret, &c.By)
+	case KindTopUp:
+		res.Err = s.topUp(&c.TopUp, &c.By)
 	case KindFreeSlots:
 		res.Freed = s.slots.Free(c.Process)
 	case KindUsageSent:
@@ -145,7 +147,7 @@ func (s *state) change(c catalog.Command, res *Result) {
 		now = s.quota.Now()
 	}
 	before := s.consumersBefore(&c)
-	if res.Catalog, res.Err = s.catalog.Apply(c, now); res.Err == nil {
+	if res.Catalog, res.Err = s.applyCatalog(&c, now); res.Err == nil {
 		s.recordCatalog(&c, res.Catalog)
 		s.former = before.changed(s.catalog)
 	}

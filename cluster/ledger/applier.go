@@ -144,7 +144,7 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*reque
 	if d.Decided > 0 {
 		learnDecision(group[0], group[0].missing, d, fl.sent)
 	}
-	rejected := quota.Verdict{RetryAfter: time.Duration(d.RetryAfter) * time.Millisecond, ByCaller: d.ByCaller}
+	rejected := quota.Verdict{RetryAfter: time.Duration(d.RetryAfter) * time.Millisecond, ByCaller: d.ByCaller, Insufficient: d.Insufficient}
 	left, reject := d.Admitted, d.Decided-d.Admitted
 	for _, c := range group {
 		switch {
@@ -158,7 +158,7 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*reque
 			left--
 			a.decides(c)
 			a.ledger.fillReceipt(c.receipt, c.class, c.targets, c.paid, c.missing, d.Taken)
-			v := quota.Verdict{Admitted: true}
+			v := quota.Verdict{Admitted: true, Prepaid: a.payBalance(c, d.Taken)}
 			if c.reserve {
 				v.Reservation = a.ledger.reserved(c.class, c.targets, c.paid, c.missing, c.price, d.Taken)
 			}
@@ -172,7 +172,7 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*reque
 		}
 	}
 	if left > 0 {
-		a.giveUp(t, d, uint64(left))
+		a.giveUp(t, d, uint64(left), group[0].class.balance)
 	}
 	return again
 }
@@ -181,6 +181,9 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*reque
 // were sent to the log. If all had enough units, then one of them must be exhausted, but there is no telling
 // which.
 func (c *request) rejectedBy(d quota.Decision) quota.Level {
+	if d.Insufficient {
+		return quota.OfProduct
+	}
 	by, asked, t := quota.NoLevel, quota.NoLevel, 0
 	for i, r := range c.class.rules {
 		if c.missing&(1<<i) == 0 {
@@ -220,12 +223,16 @@ func (a *applier) reject(c *request, byCaller bool) {
 	}
 }
 
-// giveUp returns units that the log granted to n requests that have since timed out.
-func (a *applier) giveUp(t *quota.Take, d quota.Decision, n uint64) {
+// giveUp returns units that the log granted to n requests that have since timed out. The balance argument is
+// class.balance.
+func (a *applier) giveUp(t *quota.Take, d quota.Decision, n uint64, balance uint64) {
 	for i, item := range t.Items {
 		each, reserve := t.Cost(i)
 		window, units := d.Taken[i].Window, n*uint64(each)
-		if reserve {
+		if window == 0 {
+			continue
+		}
+		if reserve || balance&(1<<i) != 0 {
 			a.settles = append(a.settles, quota.Settle{Counter: item.ID, Window: window, Reserved: units, Back: units})
 		} else {
 			a.returns = append(a.returns, quota.Return{Counter: item.ID, Window: window, N: units})

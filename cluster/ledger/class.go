@@ -30,6 +30,8 @@ type class struct {
 	bulk uint64
 	// buckets has bit i set if rules[i] is a token bucket.
 	buckets uint64
+	// balance has bit i set if rules[i] is a balance. standby is the same, but only if an allowance pays first.
+	balance, standby uint64
 	// together is set if a request must pay all of the rules or none; see together.go.
 	together bool
 	// excepts is set if any rule or shadow ignores some APIs.
@@ -187,6 +189,7 @@ func (cl *class) finish() {
 	slices.SortFunc(cl.shadows, byID)
 	hasExcept := func(r *rule) bool { return len(r.Except) > 0 }
 	cl.excepts = slices.ContainsFunc(cl.rules, hasExcept) || slices.ContainsFunc(cl.shadows, hasExcept)
+	cl.findBalance()
 	for i, r := range cl.rules {
 		if r.isCommon {
 			cl.common |= 1 << i

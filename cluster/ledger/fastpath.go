@@ -57,6 +57,10 @@ func (l *Ledger) begin(cl *class, c *quota.Request, core int) (quota.Verdict, *r
 		}
 		return v, nil
 	}
+	if missing == cl.standby {
+		l.metrics.local.add(core)
+		return l.admitByAllowance(cl, targets, paid, price, c.Receipt), nil
+	}
 	if cl.suitsBulk(missing, price) && l.admitInBulk(gate, core, cl, targets, paid, missing, c) {
 		l.metrics.local.add(core)
 		return quota.Verdict{Admitted: true}, nil
@@ -171,7 +175,7 @@ func (l *Ledger) reject(rules []*rule, targets []target, price price, core int) 
 	at := instant{}
 	for i, a := range targets {
 		units, _ := price.cost(i)
-		if !a.mayReject(units) {
+		if !a.mayReject(units) || rules[i].ThenPrepaid { // the balance may pay
 			continue
 		}
 		if at == (instant{}) {

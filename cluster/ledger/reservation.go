@@ -97,7 +97,7 @@ func (l *Ledger) reserved(cl *class, targets []target, paid []*lease, missing ui
 		} else {
 			part.window, taken = taken[0].Window, taken[1:]
 		}
-		if reserve {
+		if reserve && part.window != 0 { // of an allowance and a balance, only one has paid
 			r.parts = append(r.parts, part)
 		}
 	}

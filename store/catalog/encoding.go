@@ -100,6 +100,9 @@ func appendLimits(b []byte, list []quota.Limit, singleUse uint32, public []strin
 				b = wire.AppendUints(b, uint64(p.Burst))
 			}
 		}
+		if c.Prepaid {
+			b = wire.AppendUints(b, c.LowBalance)
+		}
 	}
 	return b
 }
@@ -125,6 +128,8 @@ const (
 	flagCountsRequests = 1 << 7
 	flagExcept         = 1 << 8
 	flagBurst          = 1 << 9
+	flagPrepaid        = 1 << 10
+	flagThenPrepaid    = 1 << 11
 )
 
 func flagsOf(c *quota.Limit) (flags uint64) {
@@ -157,6 +162,12 @@ func flagsOf(c *quota.Limit) (flags uint64) {
 	}
 	if len(c.Except) > 0 {
 		flags |= flagExcept
+	}
+	if c.Prepaid {
+		flags |= flagPrepaid
+	}
+	if c.ThenPrepaid {
+		flags |= flagThenPrepaid
 	}
 	return flags
 }
@@ -217,7 +228,7 @@ func (d *decoder) limit() quota.Limit {
 	c.Period.Unit = quota.Unit(d.Uint("unit", 0, uint64(quota.Month)))
 	c.Period.Zone = d.String("zone", 0, config.MaxZoneBytes)
 	c.By = quota.By(d.String("by", 0, maxByBytes))
-	flags := d.Uint("flags", 0, flagShadow|flagAfterAuth|flagFixed|flagInFlight|flagMeter|flagRegions|flagAdmittedOnly|flagCountsRequests|flagBurst|flagExcept)
+	flags := d.Uint("flags", 0, flagShadow|flagAfterAuth|flagFixed|flagInFlight|flagMeter|flagRegions|flagAdmittedOnly|flagCountsRequests|flagBurst|flagExcept|flagPrepaid|flagThenPrepaid)
 	c.AdmittedOnly, c.CountsRequests = flags&flagAdmittedOnly != 0, flags&flagCountsRequests != 0
 	c.Shadow, c.AfterAuth, c.Fixed, c.InFlight = flags&flagShadow != 0, flags&flagAfterAuth != 0, flags&flagFixed != 0, flags&flagInFlight != 0
 	if c.Meter = flags&flagMeter != 0; c.Meter {
@@ -250,6 +261,9 @@ func (d *decoder) limit() quota.Limit {
 		for i := range c.Plans {
 			c.Plans[i].Burst = uint32(d.Uint("plan's burst", 0, quota.MaxBurst))
 		}
+	}
+	if c.Prepaid, c.ThenPrepaid = flags&flagPrepaid != 0, flags&flagThenPrepaid != 0; c.Prepaid {
+		c.LowBalance = d.Uint("low balance", 0, quota.MaxTopUp)
 	}
 	if d.Err() == nil && c.IsPlain() {
 		d.Fail("non-canonical limit encoding")

@@ -45,7 +45,7 @@ func (d *Draft) IsPlain() bool { return isPlain(d.Limits) && d.SingleUse == 0 }
 // excepts APIs, or includes more APIs than earlier feature levels allow.
 func (d *Draft) NeedsLevel7() bool {
 	return d.OnlyPublicURLs || slices.ContainsFunc(d.PublicURLs, func(u string) bool { return strings.HasPrefix(u, "/") }) ||
-		slices.ContainsFunc(d.Limits, func(c quota.Limit) bool { return len(c.Except) > 0 }) ||
+		slices.ContainsFunc(d.Limits, func(c quota.Limit) bool { return len(c.Except) > 0 || c.Prepaid || c.ThenPrepaid }) ||
 		d.Offer != nil && len(d.Offer.APIs) > MaxTOASTProductAPIs
 }
 
@@ -194,7 +194,7 @@ func checkLimit(c *quota.Limit) error {
 			return fmt.Errorf("alerts %v: must be ascending, from 1 to 100", c.Alerts)
 		}
 	}
-	return cmp.Or(checkBucket(c), checkExcept(c), checkRegions(c))
+	return cmp.Or(checkBucket(c), checkExcept(c), checkRegions(c), checkPrepaid(c))
 }
 
 func checkBucket(c *quota.Limit) error {
@@ -225,6 +225,18 @@ func BucketFault(most uint64, burst, seconds uint32) string {
 		return "would take more than a year to refill; lower burst or raise max"
 	}
 	return ""
+}
+
+func checkPrepaid(c *quota.Limit) error {
+	balance := quota.BalanceLimit(c.Period, min(c.LowBalance, quota.MaxTopUp))
+	balance.Except = c.Except
+	switch {
+	case (c.Prepaid || c.LowBalance != 0) && !c.Equal(balance):
+		return fmt.Errorf("a balance must be a meter by consumer, with a threshold of at most %d", uint64(quota.MaxTopUp))
+	case c.ThenPrepaid && (c.By != quota.ByConsumer || c.IsBucket() || c.Meter || c.Shadow || c.Fixed || c.InFlight || len(c.Regions) > 0):
+		return errors.New("only a quota by consumer, without shadow, burst or regions, can fall back to a balance")
+	}
+	return nil
 }
 
 func checkExcept(c *quota.Limit) error {

@@ -118,6 +118,7 @@ type Settle struct {
 	Counter ID
 	Window  int64
 	// Reserved is the number of units being settled, and Back is how many of them return to the window.
+	// On a balance, Back without Reserved refunds units that were settled earlier.
 	Reserved, Back uint64
 	// Over is the cost in excess of the reservation.
 	Over uint64
@@ -149,6 +150,8 @@ type Decision struct {
 	Superseded bool
 	// ByCaller is set if a per-caller limit rejected the requests.
 	ByCaller bool
+	// Insufficient is set if the balance cannot cover the rejected requests.
+	Insufficient bool
 	// Held is set if the undecided requests need units from a common lease, so the node should ask the lease's
 	// holder.
 	Held bool
@@ -215,6 +218,7 @@ func (s *State) once(h holder, f *Batch) Result {
 		s.with(r.Counter, r.Window, by{h, entry{served: -int64(r.N)}}, func(c *counter) { c.giveBack(s, r.Window, r.N) })
 	}
 	for _, r := range f.Settles {
+		s.settleBalance(h, r)
 		if !s.settleBucket(r) {
 			s.with(r.Counter, r.Window, by{h, r.entry()}, func(c *counter) { c.settleReserved(s, h, r) })
 		}
@@ -229,6 +233,8 @@ func (s *State) once(h holder, f *Batch) Result {
 	decide := s.decide
 	if s.version < Third {
 		decide = s.decideFirst
+	} else if s.version >= Fifth {
+		decide = s.decidePaid
 	}
 	taken := slab[Taken]{room: f.items()}
 	for i := range f.Takes {

@@ -36,7 +36,7 @@ var UnknownCaller = Digest{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
 
 // AllowsBulk reports whether the limit's kind and size allow bulk leases.
 func (c *Limit) AllowsBulk(p Params) bool {
-	return c.By != ByAll && !c.Shadow && !c.Fixed && len(c.Regions) == 0 && c.Least() >= bulkParts && !c.IsCommon(p)
+	return c.By != ByAll && !c.Shadow && !c.Prepaid && !c.ThenPrepaid && !c.Fixed && len(c.Regions) == 0 && c.Least() >= bulkParts && !c.IsCommon(p)
 }
 
 // BulkReport reports what a node has admitted under a bulk lease. It can also ask for a lease, or renew or return one.

@@ -231,7 +231,7 @@ func sorted[V any](m map[string]V) []string {
 //	        [ corrections:u { id window:u served:u(zigzag) waits:u(zigzag) }          not written if both are empty
 //	          [ bulk reports ] ]                                                      not written if empty
 //	result  kind:u(2, 1 stale, 4 bulk grants) now:u
-//	        decisions:u { decided:u admitted:u flags:u(1 superseded, 2 byCaller, 4 held, 8 awaitsRegions, 16 unreachable) retryAfter:u
+//	        decisions:u { decided:u admitted:u flags:u(1 superseded, 2 byCaller, 4 held, 8 awaitsRegions, 16 unreachable, 32 insufficient) retryAfter:u
 //	                      taken:u { window:u endsIn:u max:u left:u } }
 //	        grants:u    { units:u leaseMillis:u window:u endsIn:u max:u phase:u(+4 with debt) [ debt:u ] }
 //	        signatures:u    { result:u }
@@ -252,9 +252,10 @@ const (
 	flagSuperseded = 1
 	flagByCaller   = 2
 	flagHeld       = 4
-	// These two flags were added at feature level 7.
+	// These flags were added at feature level 7.
 	flagAwaitsRegions = 8
 	flagUnreachable   = 16
+	flagInsufficient  = 32
 )
 
 func appendID(b []byte, id ID, last uint64) []byte {
@@ -442,7 +443,7 @@ func (res Result) appendThird(b []byte) []byte {
 	b = wire.AppendUints(b, resultThird|bit(res.Stale)|resultBulks*bit(len(res.Bulks) > 0), uint64(res.Now), uint64(len(res.Decisions)))
 	for _, d := range res.Decisions {
 		flags := flagSuperseded*bit(d.Superseded) | flagByCaller*bit(d.ByCaller) | flagHeld*bit(d.Held) |
-			flagAwaitsRegions*bit(d.AwaitsRegions) | flagUnreachable*bit(d.Unreachable)
+			flagAwaitsRegions*bit(d.AwaitsRegions) | flagUnreachable*bit(d.Unreachable) | flagInsufficient*bit(d.Insufficient)
 		b = wire.AppendUints(b, uint64(d.Decided), uint64(d.Admitted), flags, uint64(d.RetryAfter), uint64(len(d.Taken)))
 		for _, t := range d.Taken {
 			b = wire.AppendUints(b, uint64(t.Window), uint64(t.EndsIn), t.Max, t.Left)
@@ -473,9 +474,10 @@ func (r reader) resultThird(stale bool) Result {
 		Now:     r.time("now"),
 		Decisions: wire.List(r.Reader, "decisions", MaxBatchItems, func() Decision {
 			d := Decision{Decided: uint32(r.Uint("decided", 0, MaxRequests)), Admitted: uint32(r.Uint("admitted", 0, MaxRequests))}
-			flags := r.Uint("flags", 0, flagSuperseded|flagByCaller|flagHeld|flagAwaitsRegions|flagUnreachable)
+			flags := r.Uint("flags", 0, flagSuperseded|flagByCaller|flagHeld|flagAwaitsRegions|flagUnreachable|flagInsufficient)
 			d.Superseded, d.ByCaller, d.Held = flags&flagSuperseded != 0, flags&flagByCaller != 0, flags&flagHeld != 0
 			d.AwaitsRegions, d.Unreachable = flags&flagAwaitsRegions != 0, flags&flagUnreachable != 0
+			d.Insufficient = flags&flagInsufficient != 0
 			d.RetryAfter = r.time("retry after")
 			d.Taken = taken.take(int(r.Uint("number of counters", 0, MaxCounters)))
 			for i := range d.Taken {

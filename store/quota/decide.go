@@ -184,6 +184,10 @@ func (p *part) judge(s *State, t *Take) {
 		p.judgeBucket(s, t)
 		return
 	}
+	if p.c.rule.limit.Prepaid {
+		p.judgeBalance(s, t)
+		return
+	}
 	w, n, units := &p.c.window, uint64(t.N), uint64(p.units)
 	if w.rejects(p.units) {
 		p.final, p.known = true, true
@@ -520,6 +524,9 @@ type Event struct {
 	Used, Max uint64
 	// Window is the window's ID, and Ends is its end in cluster time, in ms.
 	Window, Ends int64
+	// Low is set if the event is about a balance instead. Window is then unique to the event, and the fields from
+	// Shared to Max are zero.
+	Low *LowBalance
 }
 
 // alert emits one event for each threshold that the window has newly reached.

@@ -54,6 +54,14 @@ type Limit struct {
 	// CountsRequests charges one unit per request, whatever the request costs. It needs feature level 7.
 	CountsRequests bool
 
+	// Prepaid makes a product's meter charge each request to the consumer's balance; see BalanceLimit. An Event is
+	// emitted when a balance falls below LowBalance. Both need feature level 7.
+	Prepaid    bool
+	LowBalance uint64
+	// ThenPrepaid makes the limit an allowance: the balance pays only for the requests that this limit would reject
+	// until its window ends. It needs feature level 7.
+	ThenPrepaid bool
+
 	// Except lists the APIs whose requests a product's limit ignores, in the order of CompareAPIs. A * matches zero
 	// or more characters. It needs feature level 7.
 	Except []string
@@ -169,7 +177,7 @@ const (
 // excluded because their clients return units, which only the log can accept. Limits that produce usage records
 // are excluded too, since each node must account for its own units. A bucket can never be split between nodes.
 func (c *Limit) IsCommon(p Params) bool {
-	return c.IsBucket() || !c.Fixed && !c.IsRecorded() && len(c.Regions) == 0 && c.Most() < commonLeases*uint64(p.MinLease) && c.Least() >= commonRate*uint64(c.Seconds())
+	return c.IsBucket() || !c.Fixed && !c.ThenPrepaid && !c.IsRecorded() && len(c.Regions) == 0 && c.Most() < commonLeases*uint64(p.MinLease) && c.Least() >= commonRate*uint64(c.Seconds())
 }
 
 // Seconds returns the nominal window length.
@@ -181,13 +189,13 @@ func (c *Limit) Seconds() int64 {
 // authentication, in windows of ResetSeconds, and has no other option.
 func (c *Limit) IsPlain() bool {
 	return c.Period == Period{} && c.Burst == 0 && c.By == ByAll && !c.Shadow && !c.Fixed && !c.InFlight && !c.Meter && len(c.Regions) == 0 && !c.RejectAtEnd &&
-		!c.AdmittedOnly && !c.CountsRequests && len(c.Except) == 0 && !c.AfterAuth && len(c.Plans) == 0 && c.PlanClaim == "" && c.MaxCallers == 0 && len(c.Alerts) == 0
+		!c.AdmittedOnly && !c.CountsRequests && !c.Prepaid && c.LowBalance == 0 && !c.ThenPrepaid && len(c.Except) == 0 && !c.AfterAuth && len(c.Plans) == 0 && c.PlanClaim == "" && c.MaxCallers == 0 && len(c.Alerts) == 0
 }
 
 // Equal reports whether two limits are identical.
 func (c Limit) Equal(o Limit) bool {
 	return c.Name() == o.Name() && c.Max == o.Max && c.Burst == o.Burst && c.Fixed == o.Fixed && c.Wait == o.Wait && c.Uncounted == o.Uncounted && c.Meter == o.Meter && slices.Equal(c.Regions, o.Regions) && c.RejectAtEnd == o.RejectAtEnd && c.AfterAuth == o.AfterAuth && c.PlanClaim == o.PlanClaim &&
-		c.AdmittedOnly == o.AdmittedOnly && c.CountsRequests == o.CountsRequests && slices.Equal(c.Except, o.Except) && c.MaxCallers == o.MaxCallers && slices.Equal(c.Plans, o.Plans) && slices.Equal(c.Alerts, o.Alerts)
+		c.AdmittedOnly == o.AdmittedOnly && c.CountsRequests == o.CountsRequests && c.LowBalance == o.LowBalance && c.ThenPrepaid == o.ThenPrepaid && slices.Equal(c.Except, o.Except) && c.MaxCallers == o.MaxCallers && slices.Equal(c.Plans, o.Plans) && slices.Equal(c.Alerts, o.Alerts)
 }
 
 // LimitName identifies a limit within its API.
@@ -199,10 +207,11 @@ type LimitName struct {
 	Shadow       bool
 	InFlight     bool
 	Bucket       bool
+	Prepaid      bool
 }
 
 func (c *Limit) Name() LimitName {
-	return LimitName{c.Endpoint, c.ResetSeconds, c.Period, c.By, c.Shadow, c.InFlight, c.IsBucket()}
+	return LimitName{c.Endpoint, c.ResetSeconds, c.Period, c.By, c.Shadow, c.InFlight, c.IsBucket(), c.Prepaid}
 }
 
 // Period describes calendar windows. The zero value means that windows do not follow the calendar.

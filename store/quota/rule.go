@@ -166,6 +166,9 @@ func newRule(s *State, domain string, limit Limit, salt string) *rule {
 		sum := sha256.Sum256(binary.BigEndian.AppendUint64([]byte(salt), r.id))
 		r.seed = Seed(sum[:len(r.seed)])
 	}
+	if limit.Prepaid {
+		r.seed = balanceSeed(domain)
+	}
 	r.callers = newCallers()
 	return r
 }

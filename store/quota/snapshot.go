@@ -36,19 +36,21 @@ type Snapshot struct {
 	signatures *btree.Map[string, *domainSignatures]
 	retired    map[uint64]*rule
 	ended      *btree.BTreeG[*ended]
+	balances   balances
 }
 
 // Snapshot captures the current state. It copies only the sessions; counters are copied on write.
 func (s *State) Snapshot() *Snapshot {
 	shared := s.view(s.domains.Copy(), s.signatures.domains.Copy())
 	shared.retired, shared.ended = maps.Clone(s.retired), s.ended.Copy()
+	shared.balances.accounts = s.balances.accounts.Copy()
 	s.epoch++
 	return shared
 }
 
 // view returns a Snapshot that is valid only until the state changes.
 func (s *State) view(domains *btree.Map[string, *domain], claims *btree.Map[string, *domainSignatures]) *Snapshot {
-	v := &Snapshot{version: s.version, terms: s.terms, domains: domains, signatures: claims, retired: s.retired, ended: s.ended, sessions: make(map[string]session, len(s.sessions))}
+	v := &Snapshot{version: s.version, terms: s.terms, domains: domains, signatures: claims, retired: s.retired, ended: s.ended, balances: s.balances, sessions: make(map[string]session, len(s.sessions))}
 	v.head = wire.AppendUints(nil, uint64(s.now), s.entries, s.terms.latest, uint64(s.params.LeaseMillis), uint64(s.params.LongLeaseMillis), uint64(s.params.MinLease),
 		uint64(s.members), s.lastID)
 	if s.version >= Third {
@@ -133,6 +135,9 @@ func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 	if s.version >= Fourth {
 		s.appendEnded(c)
 	}
+	if s.version >= Fifth {
+		s.balances.append(c)
+	}
 	c.flush(1)
 	return c.written, c.err
 }
@@ -203,6 +208,9 @@ func DecodeState(b []byte, v Version) (*State, error) {
 	if v >= Fourth {
 		r.ended(s)
 	}
+	if v >= Fifth {
+		r.balances(&s.balances)
+	}
 	if err := r.Done(); err != nil {
 		return nil, fmt.Errorf("quota state: %w", err)
 	}
@@ -256,6 +264,7 @@ func (r reader) rule(s *State) *rule {
 // tally.append for tallies and what follows the signatures, and region_codec.go for regions. If a rule's flags
 // include 64, from level 7, its seed is preceded by except:u { api:s }. If they include 128, the seed is followed
 // by the bulk leases (see bulk_codec.go). If they include 256, ends is followed by burst:u and by one burst:u per plan.
+// Flag 512 marks a balance, whose seed is directly preceded by lowBalance:u, and 1024 marks an allowance.
 
 func (r *rule) append(c *chunks, t *terms, v Version) {
 	limit := &r.limit
@@ -263,7 +272,7 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 	b = wire.AppendUints(b, uint64(limit.ResetSeconds), uint64(limit.Period.Unit))
 	b = wire.AppendString(wire.AppendString(b, limit.Period.Zone), string(limit.By))
 	flags := bit(limit.AfterAuth) | bit(limit.Fixed)<<1 | bit(limit.Meter)<<2 | bit(r.sharing != nil)<<3 | bit(limit.AdmittedOnly)<<4 | bit(limit.CountsRequests)<<5 |
-		bit(len(limit.Except) > 0)<<6 | bit(len(r.bulk) > 0)<<7 | bit(limit.IsBucket())<<8
+		bit(len(limit.Except) > 0)<<6 | bit(len(r.bulk) > 0)<<7 | bit(limit.IsBucket())<<8 | bit(limit.Prepaid)<<9 | bit(limit.ThenPrepaid)<<10
 	b = wire.AppendUints(b, bit(limit.Shadow), flags, limit.Max, uint64(len(limit.Plans)))
 	for _, p := range limit.Plans {
 		b = wire.AppendUints(wire.AppendString(b, p.Name), p.Max)
@@ -281,6 +290,9 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 		for _, api := range limit.Except {
 			b = wire.AppendString(b, api)
 		}
+	}
+	if limit.Prepaid {
+		b = wire.AppendUints(b, limit.LowBalance)
 	}
 	c.b = append(b, r.seed[:]...)
 	if len(r.bulk) > 0 {
@@ -412,7 +424,7 @@ func (r reader) ruleThird(s *State) *rule {
 	limit.Period.Zone = r.String("zone", 0, maxNameBytes)
 	limit.By = By(r.String("by", 0, maxByBytes))
 	limit.Shadow = r.flag("shadow")
-	flags := r.Uint("flags", 0, 3|bit(s.version >= Fourth)*(4|8)|bit(s.version >= Fifth)*(16|32|64|128|256))
+	flags := r.Uint("flags", 0, 3|bit(s.version >= Fourth)*(4|8)|bit(s.version >= Fifth)*(16|32|64|128|256|512|1024))
 	limit.AfterAuth, limit.Fixed, limit.Meter = flags&1 != 0, flags&2 != 0, flags&4 != 0
 	limit.AdmittedOnly, limit.CountsRequests = flags&16 != 0, flags&32 != 0
 	limit.Max = r.number("max")
@@ -431,6 +443,9 @@ func (r reader) ruleThird(s *State) *rule {
 	}
 	if flags&64 != 0 {
 		limit.Except = wire.List(r.Reader, "excepted APIs", MaxExcept, func() string { return r.String("API", 1, maxNameBytes) })
+	}
+	if limit.Prepaid, limit.ThenPrepaid = flags&512 != 0, flags&1024 != 0; limit.Prepaid {
+		limit.LowBalance = r.Uint("low balance", 0, MaxTopUp)
 	}
 	one.seed = Seed(r.digest())
 	if flags&128 != 0 {

@@ -49,6 +49,7 @@ type State struct {
 	rules      map[uint64]*rule // across all APIs
 	sessions   map[string]*session
 	signatures usedSignatures
+	balances   balances
 	// calendar orders the rules with calendar windows by window end, and sweep orders per-caller rules by their
 	// earliest window end. Both are derived from rules.
 	calendar, sweep *btree.BTreeG[ruleEnd]
@@ -95,6 +96,7 @@ func NewState() *State {
 		ended:   btree.NewBTreeGOptions((*ended).before, btree.Options{NoLocks: true}),
 		regions: regions{peers: map[string]*remoteRegion{}},
 		looks:   btree.NewBTreeGOptions(endedLook.before, btree.Options{NoLocks: true}), closings: endings(), retired: map[uint64]*rule{},
+		balances: newBalances(),
 	}
 }
 
@@ -234,6 +236,7 @@ func (r *rule) read(s *State, now int64) Reading {
 func (s *State) Replace(from *State, own bool) {
 	offset := s.lastID
 	s.lastID += from.lastID
+	s.restoreBalances(from, offset)
 	domains, claimed := from.domains, from.signatures
 	s.domains.Scan(func(_ string, d *domain) bool {
 		for _, r := range d.rules {

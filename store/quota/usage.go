@@ -38,6 +38,8 @@ type Source struct {
 	Domain string
 	Name   LimitName
 	Meter  bool
+	// Allowance is Limit.ThenPrepaid. Such a limit does not record the requests that a balance paid for.
+	Allowance bool
 }
 
 // Record is one caller's usage in a window that has ended.
@@ -245,7 +247,7 @@ func (s *State) record(r *rule, e *ended) bool {
 }
 
 func (s *State) addRecord(r *rule, one Record) {
-	one.Source = Source{Rule: r.id, Seed: r.seed, Domain: r.domain, Name: r.limit.Name(), Meter: r.limit.Meter}
+	one.Source = Source{Rule: r.id, Seed: r.seed, Domain: r.domain, Name: r.limit.Name(), Meter: r.limit.Meter, Allowance: r.limit.ThenPrepaid}
 	one.Shared = r.callers != nil && one.Caller == Digest{}
 	s.records = append(s.records, one)
 }

@@ -20,7 +20,7 @@ import (
 // and s is a length-prefixed string.
 //
 //	frame    length:4 bytes crc:4 bytes payload          little endian, CRC-32C of the payload
-//	payload  1 index:u at:u sources:u { rule:u seed:16 bytes domain:s endpoint:s reset:u unit:u zone:s by:s flags:u(1 shadow, 2 meter) }
+//	payload  1 index:u at:u sources:u { rule:u seed:16 bytes domain:s endpoint:s reset:u unit:u zone:s by:s flags:u(1 shadow, 2 meter, 4 prepaid, 8 allowance) }
 //	           records:u { source:u flags:u(1 caller, 2 late, 4 lost) [ caller:16 bytes ] ends:z window:z units:z [ lost:z ] }
 //	         2 from:u to:u               the entries after from, up to to, are covered
 //	         3 index:u at:u former:u { domain:s id:s name:s plan:s labels:u { name:s value:s } }
@@ -124,7 +124,7 @@ func (e *encoder) newSources(b []byte, records []quota.Record) []byte {
 		b = wire.AppendString(wire.AppendString(b, s.Domain), s.Name.Endpoint)
 		b = wire.AppendUints(b, uint64(s.Name.ResetSeconds), uint64(s.Name.Period.Unit))
 		b = wire.AppendString(wire.AppendString(b, s.Name.Period.Zone), string(s.Name.By))
-		b = wire.AppendUints(b, flag(s.Name.Shadow, 1)|flag(s.Meter, 2))
+		b = wire.AppendUints(b, flag(s.Name.Shadow, 1)|flag(s.Meter, 2)|flag(s.Name.Prepaid, 4)|flag(s.Allowance, 8))
 	}
 	return b
 }
@@ -240,7 +240,8 @@ func (d *decoder) records(r *wire.Reader, b *Batch) {
 		s.Domain, s.Name.Endpoint = text("domain"), text("endpoint")
 		s.Name.ResetSeconds, s.Name.Period.Unit = uint32(r.Uint("reset", 0, math.MaxUint32)), quota.Unit(r.Uint("unit", 0, uint64(quota.Month)))
 		s.Name.Period.Zone, s.Name.By = text("zone"), quota.By(text("by"))
-		flags := r.Uint("flags", 0, 3)
+		flags := r.Uint("flags", 0, 15)
+		s.Name.Prepaid, s.Allowance = flags&4 != 0, flags&8 != 0
 		s.Name.Shadow, s.Meter = flags&1 != 0, flags&2 != 0
 		d.sources = append(d.sources, s)
 	}

@@ -1,0 +1,133 @@
+package store
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/wire"
+)
+
+// ActionTopUp is the audit log action for a top-up.
+const ActionTopUp = "balance.add"
+
+// ErrHasBalance rejects the deletion of a consumer or product, because prepaid units would disappear with it.
+var ErrHasBalance = errors.New("cannot delete a prepaid balance")
+
+// TopUpCommand is the payload of KindTopUp.
+type TopUpCommand struct {
+	Product, Consumer string
+	// ID makes the command idempotent. Each balance has its own IDs.
+	ID     string
+	Amount int64
+}
+
+// Check returns an error if the command is invalid.
+func (c *TopUpCommand) Check() error {
+	if c.Amount == 0 || c.Amount < -quota.MaxTopUp || c.Amount > quota.MaxTopUp {
+		return fmt.Errorf("invalid amount %d: must be between -%d and %[2]d, and not 0", c.Amount, int64(quota.MaxTopUp))
+	}
+	return cmp.Or(
+		config.CheckLength("the product's name", len(c.Product), 1, config.MaxKeyBytes),
+		config.CheckLength("the consumer's ID", len(c.Consumer), 1, catalog.MaxConsumerBytes),
+		config.CheckLength("the top-up's ID", len(c.ID), 1, quota.MaxTopUpIDBytes),
+	)
+}
+
+// append appends product:s consumer:s id:s amount:u(zigzag).
+func (c *TopUpCommand) append(b []byte) []byte {
+	b = wire.AppendString(wire.AppendString(wire.AppendString(b, c.Product), c.Consumer), c.ID)
+	return wire.AppendUints(b, wire.Zigzag(c.Amount))
+}
+
+func readTopUpCommand(r *wire.Reader) TopUpCommand {
+	text := func(what string) string { return r.String(what, 0, MaxCallerBytes) }
+	c := TopUpCommand{text("product"), text("consumer"), text("top-up"), wire.Unzigzag(r.Uint("amount", 0, math.MaxUint64))}
+	if err := c.Check(); err != nil {
+		r.Fail("%w", err)
+	}
+	return c
+}
+
+// topUp applies a KindTopUp command.
+func (s *state) topUp(c *TopUpCommand, by *catalog.Origin) error {
+	if _, ok := s.catalog.Entry(c.Product); !ok {
+		return catalog.ErrNotFound
+	}
+	if s.catalog.Consumer(c.Product, c.Consumer) == nil {
+		return catalog.ErrNoConsumer
+	}
+	if repeated, err := s.quota.TopUp(c.Product, c.Consumer, quota.TopUp{ID: c.ID, Amount: c.Amount, Index: s.applied}); repeated || err != nil || by.IsZero() {
+		return err
+	}
+	s.record(by, ActionTopUp, c.Product, 0)
+	last := &s.audit[len(s.audit)-1]
+	last.Consumer, last.Amount = c.Consumer, c.Amount
+	return nil
+}
+
+// deleteBalances calls remove, which deletes the owners of the balances, and then forgets the balances. It does neither if
+// one of them has free or reserved units.
+func (s *state) deleteBalances(list []quota.Balance, remove func() error) error {
+	for _, b := range list {
+		if b.Free+b.Reserved > 0 {
+			return fmt.Errorf("%w: consumer %q of %q has %d free and %d reserved units; take them back with a negative top-up first", ErrHasBalance, b.Consumer, b.Product, b.Free, b.Reserved)
+		}
+	}
+	if err := remove(); err != nil {
+		return err
+	}
+	for _, b := range list {
+		s.quota.DropBalance(b.Product, b.Consumer)
+	}
+	return nil
+}
+
+// applyConsumer applies a consumer command to the catalog, unless it would delete a balance.
+func (s *state) applyConsumer(c *catalog.ConsumerCommand) error {
+	var deleted []quota.Balance
+	if c.Op == catalog.DeleteConsumer {
+		deleted = append(deleted, s.quota.Balance(c.Domain, c.ID))
+	}
+	return s.deleteBalances(deleted, func() error { return s.catalog.ApplyConsumer(*c, s.quota.Now(), s.level >= Level6) })
+}
+
+// applyCatalog applies a command to the catalog, unless it would delete a balance. A move cannot, because consumers
+// only move away from APIs, which have no balances.
+func (s *state) applyCatalog(c *catalog.Command, now int64) (res catalog.Result, err error) {
+	var deleted []quota.Balance
+	if c.Op == catalog.OpDelete && c.Key != "" {
+		deleted = s.quota.Balances(c.Key)
+	}
+	err = s.deleteBalances(deleted, func() (err error) {
+		res, err = s.catalog.Apply(*c, now)
+		return err
+	})
+	return res, err
+}
+
+// Balance returns a consumer's balance, and whether the live product is prepaid.
+func (s *Store) Balance(product, consumer string) (b quota.Balance, prepaid bool) {
+	b = read(s, func(st *state) quota.Balance {
+		prepaid = st.quota.IsPrepaid(product)
+		return st.quota.Balance(product, consumer)
+	})
+	return b, prepaid
+}
+
+// IsRepeated reports whether the top-up in the log entry at index was a repetition, which added nothing. This replica must
+// have applied that entry.
+func (s *Store) IsRepeated(c *TopUpCommand, index uint64) bool {
+	b, _ := s.Balance(c.Product, c.Consumer)
+	return slices.ContainsFunc(b.TopUps, func(t quota.TopUp) bool { return t.ID == c.ID && t.Index != index })
+}
+
+// Balances returns a product's balances, or all balances if product is empty; see quota.State.Balances.
+func (s *Store) Balances(product string) []quota.Balance {
+	return read(s, func(st *state) []quota.Balance { return st.quota.Balances(product) })
+}

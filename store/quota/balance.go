@@ -1,0 +1,286 @@
+package quota
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidwall/btree"
+)
+
+// A prepaid product has one limit with Limit.Prepaid. Its windows are an ordinary meter's, and only produce usage
+// records. The units themselves are in accounts, which belong to no rule or window, so that no deploy or reset can
+// change them. balance_decide.go charges them.
+
+// BalanceLimit returns the limit that makes a product's requests pay from balances. Usage records are written once
+// per period. The low argument is Limit.LowBalance.
+func BalanceLimit(period Period, low uint64) Limit {
+	return Limit{
+		Prepaid: true, LowBalance: low, Period: period, Meter: true, Max: MeterMax,
+		By: ByConsumer, MaxCallers: MaxMaxCallers, AfterAuth: true, AdmittedOnly: true,
+	}
+}
+
+// Bounds on top-ups.
+const (
+	// MaxTopUp bounds the amount of a top-up in both directions, and Limit.LowBalance.
+	MaxTopUp        = 1_000_000_000_000_000
+	MaxTopUpIDBytes = 128
+	// A balance remembers up to maxTopUps top-ups, and forgets none that is younger than topUpDays.
+	maxTopUps = 10_000
+	topUpDays = 400
+	maxAdded  = 1 << 62
+)
+
+// The reasons for rejecting a top-up.
+var (
+	ErrNotPrepaid    = errors.New("the product is not prepaid: deploy it with `prepaid: true` first")
+	ErrTopUpConflict = errors.New("a top-up with this ID already has a different amount")
+	ErrOverdraft     = errors.New("a negative amount cannot exceed the free balance")
+	ErrBalanceFull   = fmt.Errorf("a balance can have at most %d top-ups in %d days, and %d units in total", maxTopUps, topUpDays, uint64(maxAdded))
+)
+
+// TopUp is an amount that was added to a balance. A negative amount corrects a mistake.
+type TopUp struct {
+	ID     string
+	Amount int64
+	At     int64 // cluster time, ms
+	// Index is the log entry that added the amount.
+	Index uint64
+}
+
+// Balance is a consumer's prepaid units, for display.
+type Balance struct {
+	Product, Consumer string
+	// Free is what requests can still spend. It equals Added - Paid - Reserved - Lost.
+	Free uint64
+	// Added is the sum of all top-ups. Lost counts the reservations that can never be settled, because their node has
+	// restarted or left the cluster, or because they came from a backup.
+	Added, Paid, Reserved, Lost uint64
+	// Unpaid is the cost above reservations that the balance could not cover. It is never collected.
+	Unpaid uint64
+	// LostAllowance counts the units that the current windows of the product's allowances have lost with nodes. Some
+	// of them may have been served. They are not part of the balance.
+	LostAllowance uint64
+	// Holders breaks Reserved down by node.
+	Holders []Holding
+	// LowBalance is the deployed Limit.LowBalance.
+	LowBalance uint64
+	// TopUps lists the remembered top-ups, oldest first. It is read-only.
+	TopUps []TopUp
+}
+
+// LowBalance describes a balance that has fallen below Limit.LowBalance.
+type LowBalance struct {
+	Consumer string
+	// Balance includes the reserved units, because they may still come back.
+	Balance, Threshold uint64
+}
+
+// balances holds every account.
+type balances struct {
+	accounts *btree.BTreeG[account]
+	// restored is the last rule ID issued before the latest restore. Requests under such a rule paid from accounts
+	// that no longer exist.
+	restored uint64
+}
+
+func newBalances() balances {
+	byCaller := func(a, b account) bool { return a.caller.compare(b.caller) < 0 }
+	return balances{accounts: btree.NewBTreeGOptions(byCaller, btree.Options{NoLocks: true})}
+}
+
+// account is one consumer's balance. Snapshots share its slices, so they are copied before they are changed.
+type account struct {
+	caller                    Digest
+	product, consumer         string
+	added, paid, lost, unpaid uint64
+	holds                     []hold
+	// alerted is set from the event about a low balance until the next top-up.
+	alerted bool
+	topUps  []TopUp
+}
+
+// hold counts the units that a holder's requests have reserved.
+type hold struct {
+	holder holder
+	units  uint64
+}
+
+// balanceSeed returns the seed of a product's balance limit. Because it depends only on the name, a digest identifies
+// the same account under every rule that the product ever has.
+func balanceSeed(product string) Seed {
+	sum := sha256.Sum256([]byte("balance\x00" + product))
+	return Seed(sum[:len(Seed{})])
+}
+
+// accountOf returns a copy of a consumer's account, which is empty if it was never topped up.
+func (s *State) accountOf(product, consumer string) account {
+	caller := DigestOf(balanceSeed(product), []byte(consumer))
+	a, _ := s.account(caller)
+	a.caller, a.product, a.consumer = caller, product, consumer
+	return a
+}
+
+// account returns a copy of an account, in which the reservations of dead holders count as lost.
+func (s *State) account(caller Digest) (account, bool) {
+	a, ok := s.balances.accounts.Get(account{caller: caller})
+	a.loseHolds(s.isLatest)
+	return a, ok
+}
+
+// loseHolds replaces the list of holds with a copy that has only those of live holders.
+func (a *account) loseHolds(lives func(holder) bool) {
+	all := a.holds
+	a.holds = nil
+	for _, h := range all {
+		if lives(h.holder) {
+			a.holds = append(a.holds, h)
+		} else {
+			a.lost += h.units
+		}
+	}
+}
+
+func (a *account) reserved() (n uint64) {
+	for _, h := range a.holds {
+		n += h.units
+	}
+	return n
+}
+
+func (a *account) free() uint64 { return a.added - a.paid - a.lost - a.reserved() }
+
+// balanceRule returns a product's read-only balance limit, or nil.
+func (s *State) balanceRule(product string) *rule {
+	if d, ok := s.domains.Get(product); ok {
+		if i := slices.IndexFunc(d.rules, func(r *rule) bool { return r.limit.Prepaid }); i >= 0 {
+			return d.rules[i]
+		}
+	}
+	return nil
+}
+
+// IsPrepaid reports whether a product has a balance limit.
+func (s *State) IsPrepaid(product string) bool { return s.balanceRule(product) != nil }
+
+// TopUp adds an amount to a balance, unless a top-up with the same ID and amount is already there. A product that is
+// no longer prepaid still accepts negative amounts, so that its balances can be emptied.
+func (s *State) TopUp(product, consumer string, one TopUp) (repeated bool, err error) {
+	a, amount := s.accountOf(product, consumer), one.Amount
+	one.At = s.now
+	if i := slices.IndexFunc(a.topUps, func(t TopUp) bool { return t.ID == one.ID }); i >= 0 {
+		if a.topUps[i].Amount != amount {
+			return false, fmt.Errorf("%w: %d", ErrTopUpConflict, a.topUps[i].Amount)
+		}
+		return true, nil
+	}
+	for len(a.topUps) >= maxTopUps && s.now-a.topUps[0].At > topUpDays*int64(Day.Seconds())*1000 {
+		a.topUps = a.topUps[1:]
+	}
+	switch {
+	case amount > 0 && !s.IsPrepaid(product):
+		return false, ErrNotPrepaid
+	case amount < 0 && uint64(-amount) > a.free():
+		return false, fmt.Errorf("%w of %d", ErrOverdraft, a.free())
+	case amount > 0 && (len(a.topUps) >= maxTopUps || a.added+uint64(amount) > maxAdded):
+		return false, ErrBalanceFull
+	case len(a.topUps) >= maxTopUps && (len(a.topUps) > maxTopUps || uint64(-amount) != a.free()): // it can still be emptied
+		return false, ErrBalanceFull
+	}
+	a.added += uint64(amount)
+	a.topUps = append(slices.Clip(a.topUps), one)
+	if amount > 0 {
+		a.alerted = false
+	} else {
+		s.alertLow(&a)
+	}
+	s.balances.accounts.Set(a)
+	return false, nil
+}
+
+// alertLow emits an event if a balance that has just shrunk is below its threshold.
+func (s *State) alertLow(a *account) {
+	r, left := s.balanceRule(a.product), a.free()+a.reserved()
+	if a.alerted || r == nil || left >= r.limit.LowBalance {
+		return
+	}
+	a.alerted = true
+	s.events = append(s.events, Event{
+		Domain: a.product, Name: r.limit.Name(), Caller: a.caller, Window: s.nextWindowID(),
+		Low: &LowBalance{a.consumer, left, r.limit.LowBalance},
+	})
+}
+
+// Balance returns a consumer's balance.
+func (s *State) Balance(product, consumer string) Balance {
+	a := s.accountOf(product, consumer)
+	b := Balance{
+		Product: product, Consumer: consumer, Free: a.free(), TopUps: slices.Clip(a.topUps),
+		Added: a.added, Paid: a.paid, Reserved: a.reserved(), Lost: a.lost, Unpaid: a.unpaid,
+	}
+	for _, h := range a.holds {
+		b.Holders = append(b.Holders, Holding{h.holder.node, h.units})
+	}
+	if d, ok := s.domains.Get(product); ok {
+		for _, r := range d.rules {
+			b.LowBalance = max(b.LowBalance, r.limit.LowBalance)
+			if r.limit.ThenPrepaid {
+				b.LostAllowance += s.lostIn(r.peek(DigestOf(r.seed, []byte(consumer))))
+			}
+		}
+	}
+	return b
+}
+
+// lostIn returns the units that a counter's current window has written off, or that dead holders still have. The
+// counter may be nil.
+func (s *State) lostIn(c *counter) uint64 {
+	if c == nil || !c.running(s.now) {
+		return 0
+	}
+	lost := c.window.lost
+	for _, l := range c.window.leases {
+		if !s.isLatest(l.holder) {
+			lost += l.units + l.reserved
+		}
+	}
+	return lost
+}
+
+// Balances returns the balances that were ever topped up, sorted by product and consumer, without their top-ups. If
+// product is empty, it returns those of all products.
+func (s *State) Balances(product string) (list []Balance) {
+	s.balances.accounts.Scan(func(a account) bool {
+		if product == "" || a.product == product {
+			b := s.Balance(a.product, a.consumer)
+			b.TopUps = nil
+			list = append(list, b)
+		}
+		return true
+	})
+	slices.SortFunc(list, func(a, b Balance) int {
+		return cmp.Or(strings.Compare(a.Product, b.Product), strings.Compare(a.Consumer, b.Consumer))
+	})
+	return list
+}
+
+// DropBalance forgets a consumer's balance and its top-ups.
+func (s *State) DropBalance(product, consumer string) {
+	s.balances.accounts.Delete(s.accountOf(product, consumer))
+}
+
+// restoreBalances replaces the accounts with those of a backup, whose reservations nobody will settle. The last
+// argument is the last rule ID that was issued before the restore.
+func (s *State) restoreBalances(from *State, last uint64) {
+	s.balances = newBalances()
+	s.balances.restored = last
+	from.balances.accounts.Scan(func(a account) bool {
+		a.loseHolds(func(holder) bool { return false })
+		s.balances.accounts.Load(a)
+		return true
+	})
+}
