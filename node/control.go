@@ -189,6 +189,9 @@ func (c control) changeWindow(ctx context.Context, cmd store.Command, value []by
 	if rule.Meter && cmd.Kind == store.KindAdjust {
 		return &admin.Rejection{Message: "this is a meter, which only counts and has no limit to adjust"}
 	}
+	if rule.IsBucket() && cmd.Kind == store.KindAdjust {
+		return &admin.Rejection{Message: "this is a token bucket, which has no window to adjust; reset it to fill it"}
+	}
 	if store.HasNamedCallers(rule.By) && len(value) <= store.MaxCallerBytes {
 		cmd.Caller = string(value)
 	}

@@ -104,6 +104,9 @@ func windowOf(c *quota.Limit) string {
 	if c.Period.Unit != quota.NoUnit {
 		return c.Period.Unit.String() + " " + c.Period.Zone
 	}
+	if c.IsBucket() { // a window can have the same length
+		return strconv.Itoa(int(c.ResetSeconds)) + " bucket"
+	}
 	return strconv.Itoa(int(c.ResetSeconds))
 }
 

@@ -179,7 +179,7 @@ func routeOf(endpoint *string) string {
 
 // spell describes a limit in words. most is its value in the current window.
 func spell(c *api.Condition, most uint64) string {
-	b := config.UsageQuotaBean{ResetTimeSeconds: c.ResetTimeSeconds, By: c.By, Meter: c.Meter}
+	b := config.UsageQuotaBean{ResetTimeSeconds: c.ResetTimeSeconds, By: c.By, Meter: c.Meter, Burst: uint32(c.Burst)}
 	if c.Period != nil {
 		b.Period = &config.Period{Unit: c.Period.Unit, TimeZone: c.Period.TimeZone}
 	}
@@ -221,7 +221,7 @@ func per(c *api.Condition) string {
 // windowFlags select a quota window.
 type windowFlags struct {
 	endpoint, window, by, caller string
-	shadow                       bool
+	shadow, bucket               bool
 	windowID                     int64
 }
 
@@ -233,6 +233,7 @@ func (f *windowFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.by, "by", "", "what the limit is keyed `BY`, such as consumer or ip")
 	flags.StringVar(&f.caller, "caller", "", "with --by, the `CALLER` whose window to change, as in tollgate quota --caller")
 	flags.BoolVar(&f.shadow, "shadow", false, "select the limit that is in shadow mode")
+	flags.BoolVar(&f.bucket, "bucket", false, "select the token bucket, if a fixed window has the same length and callers")
 	flags.Int64Var(&f.windowID, "window-id", 0, "change the window only if it still has this `ID`, which makes retries safe (see tollgate quota --json)")
 	_ = cmd.MarkFlagRequired("window")
 }
@@ -250,6 +251,9 @@ func (f *windowFlags) body(more map[string]any) ([]byte, error) {
 	}
 	if f.shadow {
 		fields["shadow"] = true
+	}
+	if f.bucket {
+		fields["bucket"] = true
 	}
 	if f.windowID != 0 {
 		fields["windowId"] = f.windowID

@@ -104,6 +104,7 @@ type reportedLimit struct {
 	Route     string    `json:"route,omitempty"`
 	Max       *uint64   `json:"max,omitempty"`
 	Per       string    `json:"per"`
+	Burst     uint64    `json:"burst,omitempty"`
 	Used      uint64    `json:"used"`
 	Remaining *uint64   `json:"remaining,omitempty"`
 	ResetsAt  time.Time `json:"resetsAt,omitzero"`
@@ -193,6 +194,11 @@ func reportLimit(r *quota.Reading, plan string, now int64) reportedLimit {
 		one.ResetsAt = calendar.Next(r.Period.Unit, zone, time.UnixMilli(now)).UTC()
 	}
 	if r.Meter {
+		return one
+	}
+	if r.IsBucket() { // it resets when it is full again
+		pace, debt := paceOf(r, plan)
+		one.Max, one.Burst, one.Used, one.Remaining = &pace.Max, pace.Burst, pace.Burst-pace.Left(debt), new(pace.Left(debt))
 		return one
 	}
 	most := uint64(max(int64(r.PlanLimit(plan))+r.Adjusted, 0)) // a window adopts a new limit with its next request

@@ -321,6 +321,9 @@ func appendItem(b []byte, s *quota.Standing) []byte {
 	} else {
 		b = append(strconv.AppendUint(b, uint64(s.Name.ResetSeconds), 10), 's')
 	}
+	if s.Name.Bucket {
+		b = append(b, "-bucket"...)
+	}
 	if s.Name.By != quota.ByAll {
 		b = append(b, '-')
 		for _, ch := range []byte(s.Name.By) {
@@ -446,6 +449,10 @@ func (f *forecast) add(now int64, cond *quota.Limit, r *quota.Reading, who quota
 	if cond.CountsRequests {
 		units = 1
 	}
+	if cond.IsBucket() {
+		f.addBucket(cond, r, who, units)
+		return
+	}
 	prediction := predict(r, limit, units)
 	if r.Window != 0 && (len(r.Plans) == 0 || r.WindowMax > limit) { // an adjusted limit applies until the window ends
 		text = describe(cond, who, r.WindowMax)
@@ -471,6 +478,29 @@ func (f *forecast) add(now int64, cond *quota.Limit, r *quota.Reading, who quota
 		f.rejected = append(f.rejected, text+state+ends.UTC().Format(time.RFC3339))
 		f.retry = max(f.retry, ends.Sub(time.UnixMilli(now)))
 	}
+}
+
+// addBucket adds a token bucket.
+func (f *forecast) addBucket(cond *quota.Limit, r *quota.Reading, who quotaCaller, units uint64) {
+	pace, debt := paceOf(r, who.CallerPlan(cond.PlanClaim))
+	own := *cond
+	own.Burst = uint32(pace.Burst)
+	text := describe(&own, who, pace.Max)
+	f.said = append(f.said, fmt.Sprintf("%s, %d left", text, pace.Left(debt)))
+	switch wait := time.Duration(pace.Wait(debt, uint32(units))); {
+	case cond.Shadow || wait == 0:
+	case units > pace.Burst:
+		f.rejected = append(f.rejected, text+" has a burst below the request's cost")
+	default:
+		f.rejected = append(f.rejected, fmt.Sprintf("%s is exhausted for another %v", text, wait.Round(time.Millisecond)))
+		f.retry = max(f.retry, wait)
+	}
+}
+
+// paceOf returns a bucket's pace and debt for a caller on that plan, which may have just changed.
+func paceOf(r *quota.Reading, plan string) (pace quota.Pace, debt int64) {
+	pace = r.Pace(r.PlanValue(plan))
+	return pace, min(r.Debt, pace.Refill(pace.Burst))
 }
 
 // The results of predict.

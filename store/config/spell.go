@@ -22,6 +22,9 @@ func SpellLimit(l *quota.Limit, most uint64) string {
 	default:
 		text += " " + spellWindow(l.ResetSeconds)
 	}
+	if l.IsBucket() {
+		text += fmt.Sprintf(" in bursts of %d", l.Burst)
+	}
 	switch l.By {
 	case quota.ByAll:
 		text += ", shared by all callers"

@@ -486,6 +486,9 @@ type Condition struct {
 	Shadow bool    `json:"shadow,omitempty"`
 	// Meter is true if there is no limit value, in which case MaxUsageQuota is 0.
 	Meter bool `json:"meter,omitempty"`
+	// Burst is set for a token bucket. Pool is then what the bucket holds, Used is what it lacks, and WindowEndsAt is
+	// when it is full again.
+	Burst uint64 `json:"burst,omitempty"`
 	// WindowID identifies the current window, or is null if no window is open. WindowMax is the window's limit
 	// if that differs from MaxUsageQuota.
 	WindowID  *int64  `json:"windowId"`

@@ -18,7 +18,7 @@ func (p *parser) limits(owner *node) (rates []config.UsageQuotaBean, inFlight []
 		rates = append(rates, p.limit(n))
 	}
 	for i, n := range owner.get("limits").all() {
-		rateTargets = append(rateTargets, planTarget{n, rates[i].Limit("", config.OrderAfterAuthentication), &rates[i].Plans})
+		rateTargets = append(rateTargets, planTarget{n, rates[i].Limit("", config.OrderAfterAuthentication), &rates[i].Plans, &rates[i].PlanBursts})
 	}
 	for _, n := range owner.get("concurrency").all() {
 		b := p.callers(n)
@@ -28,7 +28,7 @@ func (p *parser) limits(owner *node) (rates []config.UsageQuotaBean, inFlight []
 		})
 	}
 	for i, n := range owner.get("concurrency").all() {
-		slotTargets = append(slotTargets, planTarget{n, inFlight[i].Limit("", ""), &inFlight[i].Plans})
+		slotTargets = append(slotTargets, planTarget{n, inFlight[i].Limit("", ""), &inFlight[i].Plans, nil})
 	}
 	if count := len(rates) + len(inFlight); count > config.MaxQuotaLimits {
 		p.Fail(owner.get("concurrency").Value, "makes %d limits together with those in limits, but at most %d are allowed", count, config.MaxQuotaLimits)
@@ -105,6 +105,7 @@ func (p *parser) limit(n *node) config.UsageQuotaBean {
 	}
 	slices.Sort(b.AlertPercent)
 	p.regions(n, &b)
+	p.bucket(n, &b)
 	if !b.Meter {
 		return b
 	}
@@ -117,6 +118,26 @@ func (p *parser) limit(n *node) config.UsageQuotaBean {
 		p.Fail(n.get("per").Value, "is too short for max: unlimited, because usage is recorded only for windows of an hour or more")
 	}
 	return b
+}
+
+// bucket reads the burst key, which makes a limit a token bucket.
+func (p *parser) bucket(n *node, b *config.UsageQuotaBean) {
+	burst := n.get("burst")
+	if burst == nil {
+		return
+	}
+	b.Burst, b.CountsRequests = uint32(burst.number), !n.get("counts").is("cost")
+	p.exclusive(n, "burst", "regions", "alertAt")
+	switch fault := config.BucketFault(b.MaxUsageQuota, b.Burst, b.ResetTimeSeconds); {
+	case b.Period != nil:
+		p.Fail(n.get("per").Value, "must be a duration such as m, h or 24h, because a limit with burst refills continuously and doesn't follow the calendar")
+	case b.Meter:
+		p.Fail(burst.Value, "can't be combined with max: unlimited, because a bucket records no usage")
+	case !b.AdmittedOnly:
+		p.exclusive(n, "burst", "countRejected")
+	case fault != "":
+		p.Fail(burst.Value, "makes a bucket that %s", fault)
+	}
 }
 
 // bareWindows lists the durations that need no number.
@@ -181,6 +202,8 @@ type planTarget struct {
 	at    *node
 	limit quota.Limit
 	plans *map[string]uint64
+	// bursts is nil for a concurrency limit.
+	bursts *map[string]uint32
 }
 
 // applyPlan enters one item of a plan into the limit that it fits.
@@ -202,6 +225,13 @@ func (p *parser) applyPlan(plan string, item *node, targets []planTarget) {
 			item.get("timeZone") != nil && l.Period.Zone != want.Period.Zone ||
 			shadow != nil && l.Shadow != shadow.isTrue()
 	})
+	burst, isWindow := item.get("burst"), func(t planTarget) bool { return !t.limit.IsBucket() }
+	if burst != nil || slices.ContainsFunc(fits, isWindow) {
+		fits = slices.DeleteFunc(fits, func(t planTarget) bool { return isWindow(t) == (burst != nil) })
+	}
+	if burst != nil {
+		subject += " with a burst"
+	}
 	switch {
 	case len(fits) == 0:
 		p.conflict(item.Value, "fits no limit: a plan only replaces a maximum, so there must be a %s by consumer or claim next to plans, with a number as its max", subject)
@@ -215,6 +245,24 @@ func (p *parser) applyPlan(plan string, item *node, targets []planTarget) {
 			*plans = map[string]uint64{}
 		}
 		(*plans)[plan] = uint64(item.get("max").number)
+		p.applyBurst(plan, item, fits[0])
+	}
+}
+
+// applyBurst completes a plan's item for a token bucket.
+func (p *parser) applyBurst(plan string, item *node, t planTarget) {
+	if !t.limit.IsBucket() {
+		return
+	}
+	burst := uint32(item.get("burst").numberOr(int64(t.limit.Burst)))
+	if fault := config.BucketFault(uint64(item.get("max").number), burst, t.limit.ResetSeconds); fault != "" {
+		p.Fail(item.Value, "makes a bucket that %s", fault)
+	}
+	if item.get("burst") != nil {
+		if *t.bursts == nil {
+			*t.bursts = map[string]uint32{}
+		}
+		(*t.bursts)[plan] = burst
 	}
 }
 
@@ -347,6 +395,15 @@ func (p *parser) checkCost(n *node, c *config.UsageCost, q *config.UsageQuota) {
 		most := limit.Most()
 		switch {
 		case b.Shadow || b.CountsRequests:
+		case limit.IsBucket():
+			burst := b.Burst
+			for _, own := range b.PlanBursts {
+				burst = min(burst, own)
+			}
+			if cost := max(c.Units, c.MaxUnits); cost > int64(burst) {
+				p.conflict(n.Value, "can be %d units, but a bucket that counts cost has a burst of only %d, so such a request could never pass; raise the burst", cost, burst)
+				return
+			}
 		case uint64(c.Units) > most && n.get("reserve").get("default") != nil:
 			p.conflict(n.Value, "reserves %d units, but a limit allows only %d, so no request could pass; if that limit is meant for requests, give it counts: requests", c.Units, most)
 			return

@@ -312,6 +312,7 @@ const (
 
 var (
 	maximum = integer(1, config.MaxQuota)
+	burst   = integer(1, quota.MaxBurst)
 	caller  = &Type{Want: "ip, consumer, label:NAME, header:NAME or claim:NAME", Pattern: callerPattern}
 	window  = &Type{Want: "a duration such as s, m, h, 10s or 24h, or one of the calendar words minute, hour, day, week and month", Pattern: windowPattern}
 	zone    = &Type{Want: "a time zone such as Asia/Seoul"}
@@ -340,10 +341,11 @@ var limits = list(&Type{Kind: Object, Name: "limit", Want: wantRate, Short: rate
 	{Name: "max", Type: maximum.or(unlimited), Required: true, Help: "The units per window. `unlimited` only records usage, and needs a window of at least an hour."},
 	{Name: "per", Type: window, Required: true, Help: "The window. A duration begins with the first request, and a calendar word follows the clock."},
 	{Name: "timeZone", Type: zone, Default: "`UTC`", Help: "The time zone of a calendar window."},
+	{Name: "burst", Type: burst, Help: "Makes the limit a token bucket of this size, which refills continuously by `max` per `per`. Needs a duration, and can't be combined with `regions`, `alertAt` or `countRejected`."},
 }, callerFields, []Field{
 	{Name: "beforeAuth", Type: boolean, Default: "`false`", Help: "Also count requests with wrong credentials. Not for limits by consumer, label or claim."},
 	{Name: "countRejected", Type: boolean, Default: "`false`", Help: "Also count requests that another limit without `by` rejects. Not with `by`."},
-	{Name: "counts", Type: oneOf("cost", countRequests), Default: "`cost`", Help: "`requests` counts one unit per request, whatever its `cost`."},
+	{Name: "counts", Type: oneOf("cost", countRequests), Default: "`cost`, or `requests` with `burst`", Help: "`requests` counts one unit per request, whatever its `cost`. If a bucket counts cost, no request may cost more than its `burst`."},
 	{Name: "except", Type: apiNames, Help: "Only in a product: the APIs whose requests this limit neither counts nor rejects."},
 	{Name: "alertAt", Type: list(&Type{Want: "a percentage such as 80%", Pattern: `([1-9][0-9]?|100)%?`}, 0, quota.MaxAlerts), Help: "Send an event when this much of the limit is used."},
 	{Name: "regions", Type: &Type{Kind: Map, Elem: integer(1, quota.MaxWeight), Min: 1, Max: quota.MaxRegions, Want: "a map from region names to weights"}, Help: "Share the limit between regions. Needs a calendar window."},
@@ -361,6 +363,7 @@ var plans = &Type{Kind: Map, Want: "a map from plan names to plans", Elem: &Type
 	{Name: "limits", Type: list(&Type{Kind: Object, Name: "planLimit", Want: wantRate, Short: rateForm, expand: expandRate, Fields: []Field{
 		{Name: "max", Type: maximum, Required: true, Help: "The plan's units per window."},
 		{Name: "per", Type: window, Required: true, Help: "The window of the limit whose `max` this replaces."},
+		{Name: "burst", Type: burst, Default: "the bucket's", Help: "The plan's burst. If a window and a bucket both fit, an item with this key selects the bucket, and one without it the window."},
 		{Name: "by", Type: caller, Help: selects},
 		{Name: "timeZone", Type: zone, Help: selects},
 		{Name: "shadow", Type: boolean, Help: selects},
@@ -413,9 +416,9 @@ var reservedKeys = map[string][]string{
 	"API":     {"prepaid"},
 	"product": {"prepaid"},
 	"route":   {"mcp"},
-	"limit":   {"burst", "then"}, "planLimit": {"burst"},
-	"target": {"name", "models", "limits", "requestHeaders"},
-	"jwt":    {"resource"},
+	"limit":   {"then"},
+	"target":  {"name", "models", "limits", "requestHeaders"},
+	"jwt":     {"resource"},
 }
 
 // synonyms maps the lowercase words of other gateways to our keys, for suggestions.
