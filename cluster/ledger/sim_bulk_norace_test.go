@@ -2,15 +2,15 @@
 
 package ledger
 
-// bulkMutation removes a safeguard of bulk leases. The search for a failing schedule starts at the seed showsAt.
-type bulkMutation struct {
+// seededMutation removes a safeguard. The search for a failing schedule starts showsAt seeds into its kind of schedules.
+type seededMutation struct {
 	showsAt uint64
 	sourceChange
 }
 
 const quotaBulk = "../../store/quota/bulk.go"
 
-var bulkMutations = map[string]bulkMutation{
+var bulkMutations = map[string]seededMutation{
 	"the log hands out what is set aside": {0, sourceChange{
 		quotaBulk, "return pool - min(pool, aside)", "return pool - min(0, aside)"}},
 	"an ordinary lease takes what is set aside": {1262, sourceChange{

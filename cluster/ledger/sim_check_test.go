@@ -497,6 +497,10 @@ func (c *checker) exhausted(s *quota.State, rule quota.Rule, id quota.ID, reject
 
 // responded checks the responses that a node gave after applying a result.
 func (c *checker) responded(n *simNode, f simBatch, res quota.Result) {
+	if c.w.bucket.on {
+		c.w.collectPaced()
+		return
+	}
 	lists := c.rejections[string(f.batch)]
 	for i, group := range n.inFlight.groups[:len(n.inFlight.batch.Takes)] {
 		for _, request := range group {

@@ -36,6 +36,10 @@ type simKinds struct {
 
 // drawKinds chooses a schedule's requests, windows and version. Version First has only plain requests.
 func (w *world) drawKinds() {
+	if w.seed >= bucketSeeds {
+		w.pace()
+		return
+	}
 	if w.seed >= bulkSeeds {
 		w.leaseInBulk()
 		return

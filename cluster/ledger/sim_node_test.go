@@ -209,6 +209,10 @@ func (w *world) requests(n *simNode, rate, next float64) {
 // ask submits the parts of one client request, each of which gets a separate verdict. It reports whether the
 // node's replica rejected all of them.
 func (w *world) ask(n *simNode, all []*quota.Request) bool {
+	if w.bucket.on {
+		w.askPaced(n, all[0])
+		return false
+	}
 	recs, decided := make([]*simRequest, len(all)), make([]int, len(all))
 	for i, one := range all {
 		recs[i] = &simRequest{begun: w.now, cost: uint64(one.Units), request: one}
@@ -295,12 +299,16 @@ func (w *world) fault() {
 		n.suspended += d // the node reads no clock until it resumes
 	case 5:
 		n.cut = true
-		w.after(w.between(20, 300), func() {
+		d := w.between(20, 300)
+		if w.bucket.on { // long enough for a lease to be lost
+			d *= 4
+		}
+		w.after(d, func() {
 			n.cut = false
 			w.on(n, w.between(0, 60), n.heartbeat) // responses may arrive before the log does
 		})
 	case 6:
-		if !w.leads() || w.inFlight != nil || w.region != nil {
+		if !w.leads() || w.inFlight != nil || w.region != nil || w.bucket.on && !w.bucket.deploys {
 			break
 		}
 		w.limits = append([]quota.Limit(nil), w.limits...)

@@ -26,7 +26,7 @@ func (w *world) leaseForAll() {
 
 // length returns the schedule's duration, which must let several short windows pass.
 func (w *world) length() int64 {
-	if w.forAll {
+	if w.forAll || w.bucket.on {
 		return 2 * simLength
 	}
 	return simLength
@@ -81,6 +81,10 @@ func (n *simNode) stepRelay() {
 
 // relayed checks the requests that the leader admitted from its leases.
 func (c *checker) relayed(n *simNode, err error) {
+	if c.w.bucket.on {
+		c.w.collectPaced()
+		return
+	}
 	for _, group := range n.relayRequest.groups[:len(n.relayRequest.batch.Takes)] {
 		for _, request := range group {
 			if c.byLeader(n, request) && err != nil {

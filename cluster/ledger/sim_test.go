@@ -87,6 +87,7 @@ type world struct {
 	moves      simMoves
 	rejections simRejections
 	bulk       simBulk
+	bucket     simBucket
 	// singles caches which rules count requests rather than their cost.
 	singles map[uint64]bool
 	// region is set if the world is one of several regions.
@@ -174,7 +175,7 @@ func newWorld(seed uint64, broken mutation) *world {
 	}
 	w.drawKinds()
 	w.drawRejections()
-	if w.relays = w.version >= quota.Fourth && !w.chance(4); w.relays && !w.moves.on && !w.hasRate() && !w.bulk.on && w.chance(2) {
+	if w.relays = w.version >= quota.Fourth && !w.chance(4) || w.bucket.on; w.relays && !w.bucket.on && !w.moves.on && !w.hasRate() && !w.bulk.on && w.chance(2) {
 		w.leaseForAll()
 	}
 	w.start()
@@ -189,6 +190,9 @@ func (w *world) start() {
 		n.offset = w.rng.Int64N(400*ms) - 200*ms
 		if w.faults && w.rng.IntN(3) == 0 && w.region == nil {
 			n.offset = w.rng.Int64N(20_000*ms) - 10_000*ms
+		}
+		if w.bucket.on && (!w.faults || w.seed%2 == 0) { // a clock that is off would excuse too much
+			n.offset, n.rate = 0, 1+(n.rate-1)/4
 		}
 		w.nodes = append(w.nodes, n)
 	}
@@ -211,6 +215,9 @@ func (w *world) start() {
 		}
 		if w.bulk.on && !w.chance(3) {
 			rate /= []float64{8, 8, 50}[w.rng.IntN(3)] // callers are too rare for ordinary leases
+		}
+		if w.bucket.on {
+			rate /= []float64{4, 20, 60}[w.seed%3]
 		}
 		w.requests(n, rate, rate)
 		w.tick(n)
@@ -266,7 +273,10 @@ func (w *world) run(d int64) {
 	w.runUntil(d)
 	w.resting = true
 	w.runUntil(d + 30*ms)
-	w.check.end()
+	if w.check.end(); w.bucket.on {
+		w.check.paced()
+		return
+	}
 	w.recordAll()
 }
 
@@ -420,6 +430,10 @@ func (w *world) apply(s *quota.State, e simEntry, truth bool) (results []quota.R
 	}
 	if w.bulk.on {
 		w.administer(s, e, truth)
+	}
+	if w.bucket.on {
+		w.applyPaced(s, e, truth)
+		truth = false // the checker knows only windows
 	}
 	for _, sf := range e.batches {
 		f, err := quota.DecodeBatch(sf.batch, w.version)

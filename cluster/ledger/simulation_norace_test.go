@@ -81,6 +81,12 @@ func TestSimulationCanFail(t *testing.T) {
 			wantBroken(t, simulateChanged(t, []sourceChange{change}, intact, admittedOnlySeeds+showsAt[mutation(name)]))
 		})
 	}
+	for name, m := range bucketMutations {
+		t.Run("bucket: "+name, func(t *testing.T) {
+			t.Parallel()
+			wantBroken(t, simulateChanged(t, []sourceChange{m.sourceChange}, intact, bucketSeeds+m.showsAt))
+		})
+	}
 	for name, m := range bulkMutations {
 		t.Run("bulk: "+name, func(t *testing.T) {
 			t.Parallel()

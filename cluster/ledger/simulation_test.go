@@ -32,6 +32,12 @@ func TestBulkSimulation(t *testing.T) {
 	simulate(t, bulkSeeds+*simFrom, max(simCount()/5, 1))
 }
 
+// TestBucketSimulation runs the schedules with token buckets.
+func TestBucketSimulation(t *testing.T) {
+	t.Parallel()
+	simulate(t, bucketSeeds+*simFrom, max(simCount()/5, 1))
+}
+
 func simCount() uint64 {
 	if testing.Short() {
 		return min(*simSeeds, 200)
@@ -57,7 +63,10 @@ func simulate(t *testing.T, from, count uint64) {
 		}
 	}
 	t.Logf("%d schedules, %d calls admitted, %d of them by the leader's leases, %d refused, %d rejected later, %d windows raised, %d units recorded", count, admitted, relays, refused, rejected, raised, recorded)
-	if from >= bulkSeeds {
+	if from/bucketSeeds == 1 && from < bucketSeeds+admittedOnlySeeds && count >= 20 && relays < admitted/4 {
+		t.Error("the leader hardly decides any bucket in memory")
+	}
+	if from < bucketSeeds && from >= bulkSeeds {
 		if t.Logf("%d requests admitted in bulk, %d losses", inBulk, lost); count >= 20 && (inBulk < admitted/20 || lost == 0) {
 			t.Error("the schedules hardly use or never lose bulk leases")
 		}

@@ -1,0 +1,265 @@
+package ledger
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// In these schedules, every request needs a token bucket, and those to endpoint "e" need a window too. A bucket has no
+// windows to account for, so the checker judges it as a client would, by when requests began and were answered.
+
+// bucketSeeds is the first seed of these schedules.
+const bucketSeeds = 3_000_000_000
+
+// simBucket is the state of a schedule with a bucket.
+type simBucket struct {
+	on      bool
+	waiting []*pacedRequest
+	// decided lists the requests of each caller that got a verdict.
+	decided map[string][]*pacedRequest
+	// fastest is the highest rate that was deployed, in units per second. If deploys is not set, it never changes.
+	fastest uint64
+	deploys bool
+	// gifts lists what leader changes and restores may have added.
+	gifts []bucketGift
+	// latest describes the latest entry.
+	latest struct {
+		term      uint64
+		now, real int64
+	}
+	backup []byte
+	// inMemory counts the requests that the leader decided from its lease.
+	inMemory int
+}
+
+// pacedRequest is a request with the real times at which it began and was answered.
+type pacedRequest struct {
+	*request
+	caller          simCaller
+	cost            uint64
+	withWindow      bool
+	begun, answered int64
+	verdict         quota.Verdict
+}
+
+// bucketGift is a jump of cluster time, or a restore, between two real times.
+type bucketGift struct {
+	from, to, jump int64
+	restore        bool
+}
+
+// pace deploys the bucket, and in half of the schedules the window.
+func (w *world) pace() {
+	w.version, w.kinds = quota.Fifth, simKinds{callers: 1 + w.rng.IntN(3), forgetful: w.chance(2), costs: w.chance(3)}
+	bucket := quota.Limit{Max: uint64(20 + w.rng.IntN(300)), ResetSeconds: 1, Burst: uint32(3 + w.rng.IntN(40)), AdmittedOnly: true}
+	if !w.chance(3) {
+		bucket.By, bucket.MaxCallers = quota.ByIP, 100
+		bucket.Plans = []quota.Plan{{Name: "high", Max: 2 * bucket.Max, Burst: 2 * bucket.Burst}}[:w.rng.IntN(2)]
+	}
+	w.limits = []quota.Limit{bucket}
+	if w.chance(2) {
+		w.limits = append(w.limits, quota.Limit{Endpoint: "e", Max: uint64(10 + w.rng.IntN(300)), ResetSeconds: longSeconds, AdmittedOnly: true})
+	}
+	w.bucket = simBucket{on: true, decided: map[string][]*pacedRequest{}, fastest: bucket.Max, deploys: w.faults && w.chance(5)}
+	w.timeout = 1500
+	w.after(w.between(100, 900), w.operateBucket)
+}
+
+// operateBucket transfers leadership, or takes or restores a backup.
+func (w *world) operateBucket() {
+	if w.resting {
+		return
+	}
+	w.after(w.between(200, 900), w.operateBucket)
+	switch b := &w.bucket; {
+	case !w.leads() || w.inFlight != nil:
+	case !w.faults:
+		w.leaderLost()
+	case !b.deploys:
+	case b.backup == nil:
+		b.backup = w.truth.Append(nil)
+	default:
+		w.commit(simEntry{term: w.term, stamp: w.stamp(), backup: b.backup})
+	}
+}
+
+// applyPaced applies an entry's restore, and notes how the entry moves cluster time.
+func (w *world) applyPaced(s *quota.State, e simEntry, truth bool) {
+	b := &w.bucket
+	if e.backup != nil {
+		old, err := quota.DecodeState(e.backup, w.version)
+		if err != nil {
+			panic(err)
+		}
+		s.Replace(old, true)
+	}
+	if !truth {
+		return
+	}
+	if b.fastest = max(b.fastest, w.limits[0].Max); e.backup != nil || e.limits != nil && len(w.log) > 1 {
+		b.gifts = append(b.gifts, bucketGift{from: w.now, to: w.now + 600*ms, restore: true})
+	}
+	if jump := (s.Now()-b.latest.now)*ms - (w.now - b.latest.real); b.latest.term != 0 && e.term != b.latest.term && jump > 0 {
+		b.gifts = append(b.gifts, bucketGift{from: b.latest.real, to: w.now + 600*ms, jump: jump})
+	}
+	b.latest.term, b.latest.now, b.latest.real = e.term, s.Now(), w.now
+}
+
+// askPaced submits a request. Caller c0 is on the plan "high".
+func (w *world) askPaced(n *simNode, one *quota.Request) {
+	who := one.Caller.(simCaller)
+	if who.plan = ""; who.name == "c0" {
+		who.plan = "high"
+	}
+	if one.Caller = who; w.limits[0].By == quota.ByAll {
+		who = simCaller{}
+	}
+	r := &pacedRequest{caller: who, cost: uint64(one.Units), withWindow: one.Endpoint != "", begun: w.now}
+	v, waits, err := n.ledger.ask(one, 0)
+	switch r.request = waits; {
+	case waits != nil:
+		w.bucket.waiting = append(w.bucket.waiting, r)
+		w.on(n, 0, n.step)
+		w.after(int64(w.timeout)*ms, func() { waits.state.CompareAndSwap(requestWaiting, requestGone) })
+		w.collectPaced()
+	case err == nil:
+		w.decidedPaced(r, v)
+	}
+}
+
+// collectPaced records the verdicts that have arrived.
+func (w *world) collectPaced() {
+	w.bucket.waiting = slices.DeleteFunc(w.bucket.waiting, func(r *pacedRequest) bool {
+		select {
+		case a := <-r.response:
+			if a.relayed {
+				w.bucket.inMemory++
+			}
+			if a.err == nil {
+				w.decidedPaced(r, a.verdict)
+			}
+			return true
+		default:
+			return false
+		}
+	})
+}
+
+func (w *world) decidedPaced(r *pacedRequest, v quota.Verdict) {
+	r.answered, r.verdict = w.now, v
+	w.bucket.decided[r.caller.name] = append(w.bucket.decided[r.caller.name], r)
+}
+
+// paced checks the guarantees of the bucket, and that the window and the bucket never take units for each other's
+// rejections.
+func (c *checker) paced() {
+	w, b, windowed := c.w, &c.w.bucket, uint64(0)
+	for _, all := range b.decided {
+		limit := w.limits[0]
+		limit.Max = b.fastest
+		pace := limit.Pace(limit.PlanValue(all[0].caller.plan))
+		pace.Max = max(pace.Max, b.fastest)
+		admitted := slices.DeleteFunc(slices.Clone(all), func(r *pacedRequest) bool { return !r.verdict.Admitted })
+		c.admittedRequests += len(admitted)
+		c.rejectedRequests += len(all) - len(admitted)
+		c.neverOverPace(admitted, pace)
+		for _, r := range all {
+			switch {
+			case r.verdict.Admitted && r.withWindow:
+				windowed += r.cost
+			case !r.verdict.Admitted && !r.withWindow && !b.deploys:
+				c.notBeforeDue(r, admitted)
+				c.explainedByPace(r, admitted, pace)
+			}
+		}
+	}
+	c.relays = b.inMemory
+	if len(w.limits) == 1 || b.deploys {
+		return
+	}
+	if r := w.truth.Readings("d", 0)[1]; windowed > r.Max || !w.faults && r.Used > windowed+c.pendingUnits() {
+		c.fail("the window has admitted %d of %d units, and counts %d", windowed, r.Max, r.Used)
+	}
+}
+
+// pendingUnits returns the units of the requests that are still undecided. None may have waited long without a fault.
+func (c *checker) pendingUnits() (units uint64) {
+	for _, r := range c.w.bucket.waiting {
+		if units += r.cost; c.w.now-r.begun > 300*ms {
+			c.fail("bounded: a request has waited for %d ms without a fault", (c.w.now-r.begun)/ms)
+		}
+	}
+	return units
+}
+
+// refilled returns the units that a bucket gains in d ns.
+func refilled(p quota.Pace, d int64) float64 {
+	return float64(p.Max) * float64(d) / float64(time.Second)
+}
+
+// neverOverPace checks every interval that begins with a request. The admitted ones are sorted by when they were answered.
+func (c *checker) neverOverPace(admitted []*pacedRequest, p quota.Pace) {
+	for _, first := range admitted {
+		units := uint64(0)
+		for _, last := range admitted {
+			if last.begun < first.begun {
+				continue
+			}
+			units += last.cost
+			jump, restores := c.w.bucket.given(first.begun, last.answered)
+			d := last.answered - first.begun
+			if most := float64(p.Burst*(1+2*restores)) + refilled(p, d+d/100+jump+4*ms); float64(units) > most {
+				c.fail("never over: a bucket admitted %d units in the %d ms from %d ms, but may admit %.1f", units, d/ms, first.begun/ms, most)
+				return
+			}
+		}
+	}
+}
+
+// given returns the jumps of cluster time and the number of restores and deploys that affect an interval.
+func (b *simBucket) given(from, to int64) (jump int64, restores uint64) {
+	for _, g := range b.gifts {
+		if g.from <= to && from <= g.to {
+			if jump += g.jump; g.restore {
+				restores++
+			}
+		}
+	}
+	return jump, restores
+}
+
+// notBeforeDue checks that no later request of the same cost passed before the time that a rejection named.
+func (c *checker) notBeforeDue(r *pacedRequest, admitted []*pacedRequest) {
+	wait := int64(r.verdict.RetryAfter)
+	for _, a := range admitted {
+		if a.begun <= r.answered || a.cost < r.cost || a.answered >= r.begun+wait {
+			continue
+		}
+		if jump, _ := c.w.bucket.given(r.begun, a.answered); a.answered < r.begun+wait-wait/50-jump-4*ms {
+			c.fail("consistent: a request passed at %d ms, but one at %d ms was told to wait %d ms", a.answered/ms, r.begun/ms, wait/ms)
+		}
+	}
+}
+
+// explainedByPace checks that, without faults, a request is rejected only if its caller has exceeded the rate. Each lease
+// and leader may withhold a few ms of refill.
+func (c *checker) explainedByPace(r *pacedRequest, admitted []*pacedRequest, p quota.Pace) {
+	if c.w.faults {
+		return
+	}
+	units := r.cost
+	for _, a := range slices.Backward(admitted) {
+		if a.begun > r.answered {
+			continue
+		}
+		d := r.begun - a.answered
+		if units += a.cost; float64(units) > float64(p.Burst)+refilled(p, d-d/20-25*ms) {
+			return
+		}
+	}
+	if c.w.now-r.answered > 100*ms { // otherwise the requests that explain it may still be undecided
+		c.fail("never early: a bucket rejected a request at %d ms although its caller was within the rate", r.begun/ms)
+	}
+}
