@@ -31,6 +31,9 @@ type object map[string]any
 // document returns the Swagger document for an API, given its name (key) and backend URL (origin). Revisions
 // differ only in info.version.
 func (s *Setup) document(key, origin string, revision int) ([]byte, error) {
+	if s.NativeLimit != "" {
+		return fmt.Appendf(nil, `{"apis":{%q:{"backend":%q,"auth":"apiKey","respond":{"body":%q},"rateLimitHeaders":false,"limits":%s}}}`, key, origin, mockBody, s.NativeLimit), nil
+	}
 	paths := make(map[string]object, s.Endpoints)
 	for e := range s.Endpoints {
 		paths[pattern(e)] = object{strings.ToLower(s.method()): object{

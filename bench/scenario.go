@@ -45,6 +45,9 @@ type Setup struct {
 	// Quotas apply per API, per endpoint or per caller. Exactness is checked against the first quota, so the
 	// load must not exhaust any other quota sooner.
 	Quotas []Quota
+	// NativeLimit, if set, is the JSON for a limit that only the native format has. It needs APIKey and Mock, and its
+	// exactness is not judged.
+	NativeLimit string
 	// Pipeline adds the IP ACL, path rewrite and header plugins.
 	Pipeline bool
 	// Auth selects the authentication method.
@@ -408,6 +411,14 @@ var Scenarios = []Scenario{
 	{
 		Name: "consumers", Summary: "overload against 200 API keys, each limited to 100 per second",
 		Setup: Setup{Nodes: 3, Callers: 200, Auth: APIKey, Quotas: []Quota{{OnCaller, 100, time.Second}}, Mock: true},
+	},
+	{
+		Name: "keys-window", Summary: "200 API keys, each limited to a fixed window of 100 per second and sending that", Extra: true,
+		Setup: Setup{Nodes: 3, Callers: 200, Auth: APIKey, NativeLimit: `"100/s by consumer"`, Mock: true, Rate: 20_000, Connections: 256},
+	},
+	{
+		Name: "keys-bucket", Summary: "the same with a token bucket", Extra: true,
+		Setup: Setup{Nodes: 3, Callers: 200, Auth: APIKey, NativeLimit: `{"max":100,"per":"s","burst":20,"by":"consumer"}`, Mock: true, Rate: 20_000, Connections: 256},
 	},
 	{
 		Name: "consumers-slow", Summary: "1,000 API keys, each limited to 10 per second and sending 5",

@@ -92,7 +92,7 @@ func TestDocuments(t *testing.T) {
 			t.Errorf("%s: %v, %+v", p.name(), err, parsed)
 			continue
 		}
-		counters := 0
+		counters := min(len(p.NativeLimit), 1)
 		for _, q := range p.Quotas {
 			if q.On == OnCaller {
 				counters++
