@@ -383,7 +383,7 @@ func (a *app) exportConsumersCommand() *cobra.Command {
 		Short: "Export consumers as CSV, without their keys",
 		Long: "Print the consumers of an API or product as a CSV file that `tollgate consumers import` can read. API keys are\n" +
 			"not included. Cells that a spreadsheet would interpret as numbers, dates or formulas are prefixed with an\n" +
-			"apostrophe, so that they remain text. The expires column says when a consumer's last key expires.",
+			"apostrophe, so that they remain text. The column \"last key expires\" is for information, and is not imported.",
 		Example: "  tollgate consumers export partners > customers.csv",
 		Args:    cli.Takes("API"),
 		RunE: func(cmd *cobra.Command, args []string) error {

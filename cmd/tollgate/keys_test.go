@@ -35,14 +35,19 @@ func TestExpiringKeys(t *testing.T) {
 	for _, url := range urls {
 		run(url, "keys shop kim", cli.Done, `EXPIRES\n.*\(expired\)\n.* 2999-06-30T00:00:00Z\n$`)
 	}
-	exported := run(urls[0], "consumers export shop", cli.Done, "expires\nkim,,,2999-06-30T00:00:00Z\n$")
+	exported := run(urls[0], "consumers export shop", cli.Done, ",last key expires\nkim,,,2999-06-30T00:00:00Z\n$")
 	imports := func(year string, status int, want string) {
 		t.Helper()
-		run(urls[0], "consumers import shop "+writeFile(t, "a.csv", strings.Replace(exported, "2999", year, 1)), status, want)
+		run(urls[0], "consumers import shop "+writeFile(t, "a.csv", "id,expires\nkim,"+year+"-06-30\n"), status, want)
 	}
 	imports("2999", cli.Done, "already up to date")
 	imports("3000", cli.Done, "already up to date")
 	imports("2001", cli.Failed, "A2.*may be out of date")
 	imports("2998", cli.Done, "1 changed")
 	run(urls[0], "explain GET /shop/x --consumer kim", cli.Done, "(?s)expires at 2998-06-30.*X-Consumer-Id: kim")
+
+	// An export from before a rotation leaves the new key alone.
+	run(urls[0], "keys rotate shop kim --expires 3001-06-30", cli.Done, `^tg_`)
+	run(urls[0], "consumers import shop "+writeFile(t, "old.csv", exported), cli.Done, "^shop: already up to date.*\n$")
+	run(urls[0], "keys shop kim", cli.Done, ` 3001-06-30T00:00:00Z\n$`)
 }

@@ -275,7 +275,7 @@ func (in *ConsumerImport) resolveExpiries(old *Consumer) (key [sha256.Size]byte,
 		all := find([sha256.Size]byte{})
 		for i := range old.Keys {
 			k := &old.Keys[i]
-			if all.Before(k.Expires()) && all.Passed(time.UnixMilli(k.Created)) { // as in an old export, which must not end newer keys
+			if all.Before(k.Expires()) && all.Passed(time.UnixMilli(k.Created)) { // an old file must not end newer keys
 				return key, fmt.Errorf("the key %s… was created after this row's expiry, so the row may be out of date: clear the expiry, or delete the key", k.Prefix)
 			}
 			if e := cmp.Or(find(k.Digest), all); e.Before(k.Expires()) {

@@ -28,6 +28,9 @@ const (
 	columnStatus    = "status"
 	// columnIgnore marks a column that the user wants to skip.
 	columnIgnore = "ignore"
+	// headerLastExpiry replaces columnExpiry in an export without keys, and is skipped on import. Otherwise the date
+	// would also apply to the keys that were issued after the export, and an expiry cannot be extended again.
+	headerLastExpiry = "last key expires"
 )
 
 // plainColumns are the fields other than labels and the status.
@@ -97,6 +100,8 @@ func recognize(cell string, columns []Column) (string, match) {
 	}
 	if name := columnName(cell); name == columnSuspended || name == columnExpiry || slices.Contains(plainColumns, name) || strings.HasPrefix(name, columnLabel) {
 		return name, exact
+	} else if name == headerLastExpiry {
+		return columnIgnore, exact
 	}
 	name := booleanSuffix.ReplaceAllString(words(cell), "")
 	for _, i := range inferences {

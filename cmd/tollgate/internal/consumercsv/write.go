@@ -15,7 +15,7 @@ import (
 
 // Write writes consumers in a format that Read accepts and spreadsheets display unchanged: UTF-8 with a
 // byte-order mark and escaped text. If the sums argument is true, it adds a column of key digests. The
-// "suspended" column is only present if a consumer is suspended, and "expires" if a key expires.
+// "suspended" column is only present if a consumer is suspended, and the expiry column if a key expires.
 func Write(w io.Writer, list []api.ConsumerRow, sums bool) error {
 	labels := map[string]bool{}
 	for _, c := range list {
@@ -33,8 +33,10 @@ func Write(w io.Writer, list []api.ConsumerRow, sums bool) error {
 		header = append(header, columnSuspended)
 	}
 	hasExpiries := slices.ContainsFunc(list, func(c api.ConsumerRow) bool { return c.Expires != "" || len(c.ExpiresByKey) > 0 })
-	if hasExpiries {
+	if hasExpiries && sums {
 		header = append(header, columnExpiry)
+	} else if hasExpiries {
+		header = append(header, headerLastExpiry)
 	}
 	if sums {
 		header = append(header, columnSHA256)
