@@ -33,8 +33,8 @@ type domains struct {
 	published store.Progress
 	// served caches the published APIs by name, so that a deploy only parses the spec that changed.
 	served map[string]proxy.Deployment
-	// unreadable lists the APIs that are not served because this release cannot parse their specs.
-	unreadable atomic.Pointer[string]
+	// unreadable counts the APIs that are not served because this release cannot parse their specs.
+	unreadable atomic.Int64
 }
 
 func newDomains(s *store.Store, p *proxy.Proxy, limits *ratelimit.Service, v vault.Vault, logger *slog.Logger) *domains {
@@ -74,7 +74,7 @@ func (d *domains) publish() {
 	served := make(map[string]proxy.Deployment, len(live))
 	set := make([]proxy.Deployment, 0, len(live))
 	var limits []*config.Domain
-	var unreadable []string
+	var unreadable int64
 	for _, e := range live {
 		dep, had := d.served[e.Key]
 		if !had || dep.Serial != e.Deployed.Serial {
@@ -86,7 +86,7 @@ func (d *domains) publish() {
 				d.logger.Error("this release cannot read the deployed revision; still serving the previous one", "domain", e.Key, "revision", e.Deployed.Number, "error", err)
 			default:
 				d.logger.Error("this release cannot read the deployed revision; the API is not being served", "domain", e.Key, "revision", e.Deployed.Number, "error", err)
-				unreadable = append(unreadable, e.Key)
+				unreadable++
 				continue
 			}
 		}
@@ -103,16 +103,16 @@ func (d *domains) publish() {
 	}
 	d.limits.Publish(limits)
 	d.served = served
-	names := strings.Join(unreadable, ", ")
-	d.unreadable.Store(&names)
+	d.unreadable.Store(unreadable)
 	d.published.Reach(index)
 }
 
 // problem returns the reason this node should receive no traffic, if any. A node that cannot serve an API would
-// respond with HTTP 404 (error 40400) while other nodes serve it normally.
+// respond with HTTP 404 (error 40400) while other nodes serve it normally. The reason names no API, because /readyz
+// needs no token.
 func (d *domains) problem() string {
-	if names := d.unreadable.Load(); names != nil && *names != "" {
-		return "this release cannot read the live documents of " + *names + ": see the log for details, and run the same release as the other nodes"
+	if n := d.unreadable.Load(); n > 0 {
+		return fmt.Sprintf("this release cannot read the live documents of %d of the APIs: see the log for details, and run the same release as the other nodes", n)
 	}
 	return ""
 }

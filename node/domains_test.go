@@ -432,9 +432,9 @@ func TestUnreadDocument(t *testing.T) {
 	}
 	n.Stop()
 	n.Start()
-	nodetest.Eventually(t, "the node names the domain", func() bool {
+	nodetest.Eventually(t, "the node says why it is not ready", func() bool {
 		r := api(t, n, "GET", "/readyz", "")
-		return r.status == 503 && strings.Contains(r.body, "this release cannot read the live documents of d:")
+		return r.status == 503 && strings.Contains(r.body, "this release cannot read the live documents of 1 of the APIs:")
 	})
 }
 

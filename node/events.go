@@ -43,9 +43,8 @@ type events struct {
 
 	mu        sync.Mutex
 	listeners map[chan api.Event]bool
-	// sharedBy describes the latest limit that had more than maxCallers callers. The callers beyond that number
-	// share one counter until sharedUntil.
-	sharedBy    string
+	// sharedUntil is when the window ends for the latest limit that had more than maxCallers callers. The callers
+	// beyond that number share one counter until then.
 	sharedUntil time.Time
 	// recent contains the latest events, oldest first.
 	recent []api.RecentEvent
@@ -156,7 +155,7 @@ func (e *events) publish(one quota.Event) {
 	event := newEvent(one, e.name(&one))
 	if one.Percent == 0 {
 		e.mu.Lock()
-		e.sharedBy, e.sharedUntil = fmt.Sprintf("API %s has more callers by %s than maxCallers allows", one.Domain, one.Name.By), time.UnixMilli(one.Ends)
+		e.sharedUntil = time.UnixMilli(one.Ends)
 		e.mu.Unlock()
 	}
 	e.broadcast(event)
@@ -197,7 +196,7 @@ func (e *events) list() []api.RecentEvent {
 }
 
 // sharedCounters describes a limit whose callers currently share a counter, or returns "". It only knows about
-// events since this node started serving.
+// events since this node started serving. It names no API, because /readyz needs no token.
 func (e *events) sharedCounters() string {
 	if e == nil {
 		return ""
@@ -207,7 +206,7 @@ func (e *events) sharedCounters() string {
 	if !time.Now().Before(e.sharedUntil) {
 		return ""
 	}
-	return fmt.Sprintf("%s: new callers share a counter until %s", e.sharedBy, e.sharedUntil.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("a limit has more callers than maxCallers allows, so new ones share a counter until %s: see the metric tollgate_quota_callers_shared", e.sharedUntil.UTC().Format(time.RFC3339))
 }
 
 // mayLog reports whether another event may be logged in the current second.
