@@ -58,6 +58,8 @@ type Explanation struct {
 	// Response is the response that the gateway would generate. It is nil if the response would come from the
 	// backend, or if the outcome cannot be known without a real request.
 	Response *plugin.Response `json:"answer"`
+	// Owners lists the API or product of each consumer that the explanation may describe. It can have duplicates.
+	Owners []string `json:"-"`
 }
 
 // ExplainedDomain is the API that a request matches.
@@ -102,7 +104,10 @@ type ExplainedRequest struct {
 func (p *Proxy) Explain(r ExplainRequest) Explanation {
 	c := &exchange{progress: progress{proxy: p}}
 	c.name()
+	var owners []string
+	c.RecordOwners(&owners)
 	e := c.explained(p.explain(c, r))
+	e.Owners = owners
 	if masked := c.keyParameters().Mask([]byte(r.URL)); masked != r.URL {
 		e.MaskedURL = masked
 	}

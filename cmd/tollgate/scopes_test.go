@@ -107,3 +107,82 @@ products:
 		t.Errorf("after the team's --prune:\n%s", got)
 	}
 }
+
+// TestScopeHidesOtherProducts checks what a team learns about the customers that another team's product brings to its API.
+func TestScopeHidesOtherProducts(t *testing.T) {
+	t.Parallel()
+	root, team := "root-"+secret32, "team-"+secret32
+	tokens := writeFile(t, "tokens", "admin lee "+root+"\nsupport:shop kim "+team+"\n")
+	c := nodetest.Start(t, 1, func(cfg *nodetest.Config) { cfg.AdminTokenFile = tokens })
+	c.Raised()
+	node := c.Nodes[0]
+	as := func(token, args string) outcome {
+		return command{args: words(args), env: []string{"TOLLGATE_ADMIN_URL=" + node.AdminURL(), "TOLLGATE_TOKEN=" + token}}.run(t.Context())
+	}
+	must := func(token, args string) string {
+		t.Helper()
+		got := as(token, args)
+		if got.status != 0 {
+			t.Fatalf("%s: %+v", args, got)
+		}
+		return got.out
+	}
+	must(root, "apply -f "+writeFile(t, "tollgate.yaml", `
+apis:
+  shop:
+    backend: http://`+nodetest.FreeAddr(t)+`
+    auth: apiKey
+    respond: {status: 200}
+    limits: [9/24h by consumer, "9/month by label:org"]
+    plans: {ours: {limits: 8/24h}}
+products:
+  rival: {apis: [shop], limits: 9/24h by consumer, plans: {rival-gold: {limits: 8/24h}, rival-new: {limits: 7/24h}}}`))
+	var key string
+	for _, who := range []struct{ name, flags string }{
+		{"shop ann", "--plan ours --label org=common"},
+		{"rival bob", "--label org=common"},
+		{"rival eve", "--plan rival-gold --label org=rival-inc"},
+	} {
+		must(root, "consumers put "+who.name+" "+who.flags)
+		key = strings.TrimSpace(must(root, "keys add "+who.name))
+		r, _ := http.NewRequest(http.MethodGet, "http://"+node.ProxyAddr()+"/shop/x", nil)
+		r.Header.Set("X-Api-Key", key)
+		resp, err := http.DefaultClient.Do(r)
+		if err != nil || resp.Body.Close() != nil || resp.StatusCode != http.StatusOK {
+			t.Fatal(resp, err)
+		}
+	}
+	check := func(args string, keeps ...string) {
+		t.Helper()
+		nodetest.Eventually(t, "the unscoped "+args, func() bool { return strings.Contains(must(root, args), "rival") })
+		got := as(team, args)
+		text := strings.Join(strings.Fields(got.out+got.err), " ")
+		for _, want := range keeps {
+			if strings.Contains(text, "rival") || !strings.Contains(text, want) {
+				t.Errorf("%s: got %s, want %s", args, text, want)
+			}
+		}
+	}
+	check("quota shop --top 9", "common", "ann", "(out of scope)")
+	check("explain GET /shop/x -H X-Api-Key:"+key, "belong to another product")
+	must(root, "consumers put rival eve --plan rival-new --suspended")
+	check("explain GET /shop/x -H X-Api-Key:"+key, "belong to another product")
+
+	for _, caller := range []string{"ann", "rival/bob", "rival/eve"} {
+		must(root, "quota reset shop --window 86400 --by consumer --caller "+caller)
+	}
+	for _, caller := range []string{"common", "rival-inc"} {
+		must(root, "quota reset shop --window month --by label:org --caller "+caller)
+	}
+	const usage = "usage shop --from 2000-01-01 --to 2999-01-01 "
+	nodetest.Eventually(t, "all records", func() bool {
+		return strings.Count(must(root, usage+"--json --window 86400 --by consumer"), `"units":1,`) == 3 &&
+			strings.Contains(must(root, usage+"--json --window month"), `"units":3,`)
+	})
+	check(usage+"--window 86400 --by consumer", "ann", "(out of scope) 2")
+	check(usage+"--window 86400 --by plan", "ours 1", "(out of scope) 2")
+	check(usage+"--window 86400 --by label:org", "common 1", "(out of scope) 2")
+	check(usage+"--window month --by label:org", "common 2", "(out of scope) 1")
+	check(usage+"--window month --by consumer", "common", "(out of scope)")
+	check("audit", "org=common", "org=(out of scope)")
+}

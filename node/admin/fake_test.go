@@ -223,6 +223,10 @@ func (f *fakeControl) Top(ctx context.Context, key string, n int, nearest bool) 
 	return nil, f.note(ctx, "top %s %d %t", key, n, nearest)
 }
 
+func (f *fakeControl) LabelValues(string, string, func(string) bool) (map[string]bool, bool) {
+	return map[string]bool{"ours": true}, false
+}
+
 func (f *fakeControl) InFlight(_ context.Context, _ string) ([]quota.Limit, []slots.Use, []string) {
 	return f.limits, f.uses, nil
 }

@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"errors"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -25,7 +24,7 @@ import (
 type scopedControl struct{ Control }
 
 // hiddenName replaces a name that is outside the token's scope.
-const hiddenName = "(out of scope)"
+const hiddenName = usage.Hidden
 
 // without returns a copy of list without the items that match. The original may be shared with other requests.
 func without[T any](list []T, drop func(T) bool) []T {
@@ -37,6 +36,30 @@ func without[T any](list []T, drop func(T) bool) []T {
 func (s Scope) hides(consumer string) bool {
 	product, _, qualified := strings.Cut(consumer, "/")
 	return qualified && !s.Includes(product)
+}
+
+// callerFilter returns a function that reports whether the scope hides the caller of an API's limit. That is a consumer
+// of a product outside the scope, or a label value that only such consumers have. The function caches the label values,
+// so it must not be kept.
+func (s Scope) callerFilter(q Quotas) func(key string, by quota.By, caller string) bool {
+	type source struct{ key, label string }
+	type known struct {
+		values map[string]bool
+		all    bool
+	}
+	cache := map[source]known{}
+	return func(key string, by quota.By, caller string) bool {
+		label, byLabel := by.Label()
+		if !byLabel || !s.Limited() || caller == "" {
+			return by == quota.ByConsumer && s.hides(caller)
+		}
+		k, ok := cache[source{key, label}]
+		if !ok {
+			k.values, k.all = q.LabelValues(key, label, s.Includes)
+			cache[source{key, label}] = k
+		}
+		return !k.all && !k.values[caller]
+	}
 }
 
 // reachConsumer returns HTTP 403 if the token's scope hides a consumer.
@@ -105,12 +128,17 @@ func (c scopedControl) Audit(ctx context.Context, n int) ([]store.Audit, error) 
 	}
 	all, err := c.Control.Audit(ctx, store.MaxAudit)
 	own := without(all, func(a store.Audit) bool { return !isAboutAPI(a.Action) || !s.Includes(a.Domain) })
+	own, hides := own[:min(n, len(own))], s.callerFilter(c)
 	for i := range own {
-		if s.hides(own[i].Consumer) {
-			own[i].Consumer = hiddenName
+		a := &own[i]
+		if s.hides(a.Consumer) {
+			a.Consumer = hiddenName
+		}
+		if label, value, ok := strings.Cut(a.Label, "="); ok && hides(a.Domain, quota.ByLabel(label), value) {
+			a.Label = label + "=" + hiddenName
 		}
 	}
-	return own[:min(n, len(own))], err
+	return own, err
 }
 
 // isAboutAPI reports whether the Domain of an audit entry with this action names an API or product. For other
@@ -122,8 +150,9 @@ func isAboutAPI(action string) bool {
 
 func (c scopedControl) Top(ctx context.Context, key string, n int, nearest bool) ([]quota.CallerReading, error) {
 	top, err := c.Control.Top(ctx, key, n, nearest)
+	hides := ScopeOf(ctx).callerFilter(c)
 	for i := range top {
-		if top[i].By == quota.ByConsumer && ScopeOf(ctx).hides(top[i].Value) {
+		if hides(key, top[i].By, top[i].Value) {
 			top[i].Value = hiddenName
 		}
 	}
@@ -132,8 +161,9 @@ func (c scopedControl) Top(ctx context.Context, key string, n int, nearest bool)
 
 func (c scopedControl) InFlight(ctx context.Context, key string) ([]quota.Limit, []slots.Use, []string) {
 	limits, uses, missing := c.Control.InFlight(ctx, key)
+	hides := ScopeOf(ctx).callerFilter(c)
 	for i := range uses {
-		if uses[i].Limit.By == quota.ByConsumer && ScopeOf(ctx).hides(uses[i].Caller) {
+		if hides(key, uses[i].Limit.By, uses[i].Caller) {
 			uses[i].Caller = hiddenName
 		}
 	}
@@ -146,25 +176,10 @@ func (c scopedControl) Usage(ctx context.Context, q usage.Query, by usage.Group,
 	if !s.Includes(q.Domain) {
 		return usage.Sums{}, false, ErrNotFound
 	}
-	sums, complete, err := c.Control.Usage(ctx, q, by, zone)
-	if s.hides(sums.FirstChange.Consumer) {
-		sums.FirstChange.Consumer = hiddenName
+	if s.Limited() {
+		q.Hides = s.hides
 	}
-	if by != usage.GroupCaller || !s.Limited() {
-		return sums, complete, err
-	}
-	hidden, before := usage.Sum{Key: hiddenName}, len(sums.Groups)
-	sums.Groups = without(sums.Groups, func(g usage.Sum) bool {
-		if s.hides(g.Key) {
-			hidden.Units, hidden.Lost = hidden.Units+g.Units, hidden.Lost+g.Lost
-		}
-		return s.hides(g.Key)
-	})
-	if len(sums.Groups) < before {
-		at, _ := slices.BinarySearchFunc(sums.Groups, hiddenName, func(g usage.Sum, key string) int { return strings.Compare(g.Key, key) })
-		sums.Groups = slices.Insert(sums.Groups, at, hidden)
-	}
-	return sums, complete, err
+	return c.Control.Usage(ctx, q, by, zone)
 }
 
 func (c scopedControl) TakeIn(ctx context.Context, domain string, list []catalog.ConsumerImport, dryRun bool) (Imported, error) {
@@ -179,9 +194,13 @@ func (c scopedControl) TakeIn(ctx context.Context, domain string, list []catalog
 	return done, s.redactRejection(err)
 }
 
-// showsEvent reports whether an event is about an API, and a consumer, in scope.
-func (s Scope) showsEvent(e *api.Event) bool {
-	return !s.Limited() || e.Domain != "" && s.Includes(e.Domain) && (e.Product == "" || s.Includes(e.Product))
+// eventFilter returns a function that reports whether an event is about an API or a caller outside the scope. Like
+// callerFilter's, it must not be kept.
+func (s Scope) eventFilter(q Quotas) func(*api.Event) bool {
+	hides := s.callerFilter(q)
+	return func(e *api.Event) bool {
+		return s.Limited() && (e.Domain == "" || !s.Includes(e.Domain) || e.Product != "" && !s.Includes(e.Product) || hides(e.Domain, quota.By(e.By), e.Caller))
+	}
 }
 
 // metrics returns a Gatherer with only the request and quota metrics of the APIs in scope. The domain label of other
@@ -203,9 +222,6 @@ func (s Scope) metrics(all prometheus.Gatherer) prometheus.Gatherer {
 	})
 }
 
-// consumerProduct finds the product in a finding that describes a product's consumer.
-var consumerProduct = regexp.MustCompile(`the consumer \S+ (?:of|belongs to) the product ([A-Za-z0-9._~-]+)`)
-
 // permitExplanation returns HTTP 403 if an explanation is about an API or a consumer outside the token's scope. The
 // error is the same for a URL that matches nothing, so that it cannot be used to discover other APIs.
 func permitExplanation(r *request, e *proxy.Explanation) error {
@@ -213,8 +229,8 @@ func permitExplanation(r *request, e *proxy.Explanation) error {
 	if e.Domain == nil || !caller.Scope.Includes(e.Domain.Key) {
 		return caller.outOfScope("this request does not reach an API in scope, so explaining it requires an unscoped token")
 	}
-	for _, f := range e.Plugins {
-		if m := consumerProduct.FindStringSubmatch(f.Reason); m != nil && !caller.Scope.Includes(m[1]) {
+	for _, owner := range e.Owners {
+		if !caller.Scope.Includes(owner) {
 			return caller.outOfScope("these credentials belong to another product, so explaining the request requires access to it")
 		}
 	}

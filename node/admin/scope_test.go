@@ -5,7 +5,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/node/admin/api"
@@ -13,7 +12,6 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
-	"github.com/tollgate/tollgate/store/usage"
 )
 
 func TestTakeover(t *testing.T) {
@@ -91,12 +89,12 @@ func (c crowded) Audit(_ context.Context, n int) ([]store.Audit, error) {
 	list := []store.Audit{
 		{Action: store.ActionDeploy, Domain: "rival"},
 		{Action: store.ActionJoin, Domain: "shop-node", Name: "rival"},
-		{Action: store.ActionAdjust, Domain: "shop", Consumer: "rival/acme"},
+		{Action: store.ActionAdjust, Domain: "shop", Consumer: "rival/acme", Label: "org=rival"},
 	}
 	return list[:min(n, len(list))], nil
 }
 
-var crowdedEvents = []api.Event{{Domain: "rival"}, {Domain: "shop", Product: "rival", Caller: "rival/acme"}, {Type: "rival"}, {Domain: "shop"}}
+var crowdedEvents = []api.Event{{Domain: "rival"}, {Domain: "shop", Product: "rival", Caller: "rival/acme"}, {Domain: "shop", By: "label:org", Caller: "rival"}, {Type: "rival"}, {Domain: "shop"}}
 
 func (c crowded) RecentEvents() (list []api.RecentEvent) {
 	for _, e := range crowdedEvents {
@@ -113,14 +111,8 @@ func (c crowded) Top(context.Context, string, int, bool) ([]quota.CallerReading,
 
 func (c crowded) InFlight(context.Context, string) ([]quota.Limit, []slots.Use, []string) {
 	limit := quota.Limit{By: quota.ByConsumer, InFlight: true}
-	return []quota.Limit{limit}, []slots.Use{{Limit: limit.Name(), Caller: "rival/acme", Running: 7}}, nil
-}
-
-func (c crowded) Usage(context.Context, usage.Query, usage.Group, *time.Location) (usage.Sums, bool, error) {
-	return usage.Sums{
-		Groups:  []usage.Sum{{Key: "kim", Units: 1}, {Key: "rival/a", Name: "rival", Units: 2}, {Key: "rival/b", Units: 4}},
-		Caveats: usage.Caveats{Changes: 1, FirstChange: usage.Change{Consumer: "rival/a"}},
-	}, true, nil
+	label := quota.Limit{By: quota.ByLabel("org"), InFlight: true}
+	return []quota.Limit{limit, label}, []slots.Use{{Limit: limit.Name(), Caller: "rival/acme", Running: 7}, {Limit: label.Name(), Caller: "rival", Running: 1}}, nil
 }
 
 func (c crowded) TakeIn(context.Context, string, []catalog.ConsumerImport, bool) (Imported, error) {
@@ -139,7 +131,6 @@ func TestScopeHidesNames(t *testing.T) {
 		{"GET /v1/audit?limit=1", "", `"action":"quota.adjust"`},
 		{"GET /v1/events/recent", "", `"domain":"shop"`},
 		{"GET /v1/apis/shop/quota?top=5", "", `"running":7`},
-		{"GET /v1/usage?domain=shop&by=consumer", "", `{"key":"(out of scope)","units":6,"lost":0}`},
 		{"POST /v1/apis/shop/consumers", `{"consumers":[{"id":"kim"}]}`, "already in use"},
 		{"POST /v1/apis/shop/deploy", "", `\"shop\"`},
 	} {

@@ -305,7 +305,8 @@ func (s *server) mountEvents() {
 
 // recentEvents lets a new client catch up on past events.
 func (s *server) recentEvents(r *request) (any, error) {
-	return without(s.Control.RecentEvents(), func(e api.RecentEvent) bool { return !r.scope().showsEvent(&e.Event) }), nil
+	hides := r.scope().eventFilter(s.Control)
+	return without(s.Control.RecentEvents(), func(e api.RecentEvent) bool { return hides(&e.Event) }), nil
 }
 
 func (s *server) stream(w http.ResponseWriter, r *http.Request) {
@@ -334,7 +335,7 @@ func (s *server) stream(w http.ResponseWriter, r *http.Request) {
 		case <-ping.C:
 			text = ": \n\n"
 		case e := <-events:
-			if text = ""; !ScopeOf(r.Context()).showsEvent(&e) {
+			if text = ""; ScopeOf(r.Context()).eventFilter(s.Control)(&e) {
 				continue
 			}
 			body, err := json.Marshal(e)

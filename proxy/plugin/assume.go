@@ -14,6 +14,10 @@ var assumedKey = []byte("assumed")
 // for a real request.
 func (c *Exchange) Assume(who *catalog.Consumer) { c.accounting().assumed = who }
 
+// RecordOwners makes Explain append to list the API or product of each consumer that the request's credentials
+// identify, even if it rejects that consumer. It must never be called for a real request.
+func (c *Exchange) RecordOwners(list *[]string) { c.accounting().owners = list }
+
 // byAssumption is like byKey, for an assumed consumer.
 func (s *consumers) byAssumption(c *Exchange) error {
 	n := c.accounting()

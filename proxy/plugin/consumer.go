@@ -187,10 +187,14 @@ func (s *consumers) admit(c *Exchange, who *catalog.Consumer, access catalog.Key
 	if access == catalog.KeyUnknown {
 		return apierror.KeyUnknown
 	}
+	n := c.accounting()
+	if n.owners != nil {
+		*n.owners = append(*n.owners, who.Domain)
+	}
 	of := s.products[who.Domain]
 	switch {
 	case access == catalog.KeyExpired:
-		c.Cause = errors.New("the key of " + s.describe(who) + " expired at " + who.KeyExpiry(c.accounting().keyDigest).String())
+		c.Cause = errors.New("the key of " + s.describe(who) + " expired at " + who.KeyExpiry(n.keyDigest).String())
 		return apierror.KeyExpired
 	case access != catalog.KeyAllowed, of == nil && who.Domain != s.domain:
 		c.Cause = errors.New("the consumer " + who.ID + " belongs to the product " + who.Domain + ", which does not include this API")
@@ -200,7 +204,6 @@ func (s *consumers) admit(c *Exchange, who *catalog.Consumer, access catalog.Key
 		return apierror.Suspended
 	}
 	c.Consumer, c.product, c.moved = who, of, who.Former == s.domain
-	n := c.accounting()
 	n.consumer = appendConsumer(n.consumer[:0], who, of)
 	c.Upstream.Consumer = n.consumer
 	return nil

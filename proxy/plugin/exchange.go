@@ -160,6 +160,8 @@ type accounting struct {
 	queryKey  queryKey
 	// assumed is the consumer whose key Explain assumes, if any.
 	assumed *catalog.Consumer
+	// owners receives the API or product of each consumer that a credential identifies. It is nil for a real request.
+	owners *[]string
 	// edited holds the headers that HEADER sets, if they depend on the request.
 	edited []byte
 	// forwarded holds the headers that FORWARD_AUTH adds to its request to the auth service. cookies holds the

@@ -496,5 +496,5 @@ func (f *Files) Next(index uint64, part, n int, people People) (list []Record, e
 	if err != nil && !errors.Is(err, errEnough) {
 		return nil, err
 	}
-	return list, f.name(list, people)
+	return list, f.name(list, people, nil)
 }

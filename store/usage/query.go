@@ -27,7 +27,13 @@ type Query struct {
 	// Limits selects limits by name, or is nil for all. A request usually counts against several limits, so
 	// their units must not simply be added; if Limits is nil, Sum picks a suitable set.
 	Limits []quota.LimitName
+	// Hides, if set, reports whether a consumer must stay anonymous, given the value under which per-consumer limits
+	// count it. Sum puts such consumers, their plans and the label values that only they have in the group Hidden.
+	Hides func(consumer string) bool
 }
+
+// Hidden is the key of the group for the records that Query.Hides conceals.
+const Hidden = "(out of scope)"
 
 // Window is a window length, given either in seconds or as a calendar unit.
 type Window struct {
@@ -161,6 +167,9 @@ func unchosen(all []RecordedLimit, chosen []quota.LimitName) (others []quota.Lim
 
 // key returns a record's group key, and the consumer's name when grouping by consumer.
 func (r *Record) key(by Group, zone *time.Location) (key, name string) {
+	if r.hidden && by.byConsumer() {
+		return Hidden, ""
+	}
 	switch by {
 	case GroupNone:
 		return "", ""
@@ -310,7 +319,7 @@ func (f *caveatFinder) add(r *Record, key string) {
 		name := r.Name
 		f.Misaligned = &name
 	}
-	if !f.perConsumer {
+	if !f.perConsumer || r.hidden {
 		return
 	}
 	for _, c := range r.earlier {

@@ -72,6 +72,8 @@ type Record struct {
 	Consumer *catalog.Consumer
 	// earlier holds the versions of the consumer that were replaced during the window.
 	earlier []*catalog.Consumer
+	// hidden is true if Query.Hides applies to every consumer that matches the record.
+	hidden bool
 }
 
 // newRecord returns one of a batch's records, with the caller's name not yet resolved.
@@ -194,7 +196,7 @@ const atOnce = 1 << 16
 func (f *Files) Records(q Query, people People, visit func(*Record) error) error {
 	var list []Record
 	flush := func() error {
-		if err := f.name(list, people); err != nil {
+		if err := f.name(list, people, q.Hides); err != nil {
 			return err
 		}
 		for i := range list {
@@ -291,11 +293,13 @@ type names struct {
 	until []int64
 	// begins is the start of each record's window, in ms.
 	begins []int64
+	// hides is Query.Hides, and may be nil.
+	hides func(consumer string) bool
 }
 
 // name fills in each record's Value and Consumer.
-func (f *Files) name(list []Record, people People) error {
-	n := names{list: list, first: map[quota.Digest]int32{}, next: make([]int32, len(list)), until: make([]int64, len(list)), begins: make([]int64, len(list))}
+func (f *Files) name(list []Record, people People, hides func(consumer string) bool) error {
+	n := names{list: list, hides: hides, first: map[quota.Digest]int32{}, next: make([]int32, len(list)), until: make([]int64, len(list)), begins: make([]int64, len(list))}
 	sources := map[quota.Source]bool{}
 	since := time.UnixMilli(math.MaxInt64)
 	for i := range list {
@@ -342,6 +346,7 @@ func (f *Files) name(list []Record, people People) error {
 // offer matches one version of a consumer against the records. The until argument is when that version was
 // replaced, in ms.
 func (n *names) offer(s *quota.Source, value string, c *catalog.Consumer, until int64) {
+	consumer := value
 	label, byLabel := s.Name.By.Label()
 	if byLabel {
 		value = c.Label(label)
@@ -354,6 +359,7 @@ func (n *names) offer(s *quota.Source, value string, c *catalog.Consumer, until 
 		if r.Source != *s {
 			continue
 		}
+		r.hidden = n.hides != nil && (r.hidden || r.Value == "") && n.hides(consumer)
 		over := r.Over().UnixMilli()
 		if !byLabel && until < over && until > n.begins[at-1] {
 			r.earlier = append(r.earlier, c)

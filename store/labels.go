@@ -1,0 +1,30 @@
+package store
+
+import "github.com/tollgate/tollgate/store/catalog"
+
+// LabelValues returns the values of a label among an API's own consumers and those of the visible products that
+// include it. If every such product is visible, it skips the search and returns only all.
+func (s *Store) LabelValues(domain, label string, visible func(product string) bool) (values map[string]bool, all bool) {
+	state, owners := s.machine.catalog(), []string{domain}
+	all = true
+	for _, d := range state.Summaries() {
+		switch {
+		case d.Offer == nil || !d.Offer.Takes(domain):
+		case visible(d.Key):
+			owners = append(owners, d.Key)
+		default:
+			all = false
+		}
+	}
+	if all {
+		return nil, true
+	}
+	values = map[string]bool{}
+	for _, owner := range owners {
+		state.EachConsumerOf(owner, func(c *catalog.Consumer) bool {
+			values[c.Label(label)] = true
+			return true
+		})
+	}
+	return values, false
+}
