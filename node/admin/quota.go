@@ -169,6 +169,9 @@ func newLimit(q quota.Reading) api.Condition {
 			out.WindowMax = &q.WindowMax
 		}
 	}
+	if q.IsBucket() {
+		out.Burst, out.WindowMax = q.WindowMax, nil
+	}
 	if q.Meter {
 		out.Meter, out.MaxUsageQuota, out.WindowMax, out.Pool = true, 0, nil, 0
 	}
@@ -217,10 +220,10 @@ func (r *request) target(more ...field) (t quota.Target, value []byte, problems 
 		return t, nil, nil, err
 	}
 	var endpoint, by, caller *string
-	var shadow *bool
+	var shadow, bucket *bool
 	var window, windowID json.RawMessage
 	fields := append([]field{
-		{"endpoint", &endpoint}, {"window", (*rawValue)(&window)}, {"by", &by}, {"shadow", &shadow}, {"caller", &caller}, {"windowId", (*rawValue)(&windowID)},
+		{"endpoint", &endpoint}, {"window", (*rawValue)(&window)}, {"by", &by}, {"shadow", &shadow}, {"bucket", &bucket}, {"caller", &caller}, {"windowId", (*rawValue)(&windowID)},
 	}, more...)
 	if problems, err = r.command(fields...); err != nil {
 		return t, nil, nil, err
@@ -237,7 +240,7 @@ func (r *request) target(more ...field) (t quota.Target, value []byte, problems 
 			return t, nil, nil, err
 		}
 	}
-	t.Name.Shadow = shadow != nil && *shadow
+	t.Name.Shadow, t.Name.Bucket = shadow != nil && *shadow, bucket != nil && *bucket
 	if fault := readWindow(window, &t.Name); fault != "" {
 		bad("$.window", fault)
 	}
