@@ -32,7 +32,7 @@ func TestBuckets(t *testing.T) {
 			t.Errorf("got %v with %v", r, r.header)
 		}
 		api(t, n, "GET", "/metrics", "").is(t, 200)
-		api(t, n, "POST", "/v1/domains/a/quota/adjust", `{"window":3600,"bucket":true,"add":1}`).saysNatively(t, 409, "token bucket")
+		api(t, n, "POST", "/v1/domains/a/quota/adjust", `{"window":3600,"bucket":true,"add":1}`).saysNatively(t, 422, "token bucket")
 		api(t, n, "POST", "/v1/domains/a/quota/reset", `{"window":3600,"bucket":true}`).is(t, 200)
 		admits(t, "/a", 30, 3) // the bucket's rejections took nothing from the window
 		api(t, n, "POST", "/v1/domains/a/quota/reset", `{"window":3600}`).is(t, 200)

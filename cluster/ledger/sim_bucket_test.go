@@ -29,7 +29,8 @@ type simBucket struct {
 		term      uint64
 		now, real int64
 	}
-	backup []byte
+	backup   []byte
+	isolated *simNode
 	// inMemory counts the requests that the leader decided from its lease.
 	inMemory int
 }
@@ -67,22 +68,35 @@ func (w *world) pace() {
 	w.after(w.between(100, 900), w.operateBucket)
 }
 
-// operateBucket transfers leadership, or takes or restores a backup.
+// operateBucket transfers leadership, isolates the leader, or takes or restores a backup.
 func (w *world) operateBucket() {
 	if w.resting {
 		return
 	}
 	w.after(w.between(200, 900), w.operateBucket)
 	switch b := &w.bucket; {
-	case !w.leads() || w.inFlight != nil:
+	case !w.leads() || w.inFlight != nil || b.isolated != nil:
 	case !w.faults:
 		w.leaderLost()
 	case !b.deploys:
+		w.isolateLeader()
 	case b.backup == nil:
 		b.backup = w.truth.Append(nil)
 	default:
 		w.commit(simEntry{term: w.term, stamp: w.stamp(), backup: b.backup})
 	}
+}
+
+// isolateLeader partitions the leader for longer than its leases last. It doesn't learn that it has been deposed.
+func (w *world) isolateLeader() {
+	n := w.leader
+	n.cut, w.bucket.isolated = true, n
+	w.after(w.between(20, 60), w.leaderLost)
+	w.after(w.between(600, 900), func() {
+		n.cut, w.bucket.isolated = false, nil
+		w.on(n, 0, n.heartbeat)
+		w.on(n, 0, n.follow)
+	})
 }
 
 // applyPaced applies an entry's restore, and notes how the entry moves cluster time.

@@ -34,7 +34,7 @@ func (w *world) length() int64 {
 
 // follow tells a node's ledger who the leader is. Some nodes find out late and keep asking the former leader.
 func (n *simNode) follow() {
-	if n.w.relays && n.up {
+	if n.w.relays && n.up && n != n.w.bucket.isolated {
 		n.ledger.Follow(n.w.leader.id)
 		n.w.on(n, 0, n.step)
 	}
