@@ -284,6 +284,9 @@ func (w *world) fault() {
 	case trustStoredExpiry: // detectable only if the holder gets nothing in time and the leader writes off its lease
 		kind = []int{0, 5, 9}[w.rng.IntN(3)]
 	}
+	if w.bucket.on && w.now < n.pausedUntil { // cutting a suspension short would turn the monotonic clock back
+		kind = 0
+	}
 	switch kind {
 	case 0, 1:
 		w.leaderLost()
