@@ -163,7 +163,7 @@ func (r *reservation) each(served bool, worth func(*reservedPart) uint64) {
 			s.Over = min(units-p.units, quota.MaxUnits*quota.MaxRequests)
 		}
 		l.settleLocked(p.lease, s)
-		if !served && l.recorded[p.id.Rule] {
+		if !served && p.rule.IsRecorded() { // even if the rule has been replaced since
 			l.corrected.add(p.id, p.window, -int64(units), 0)
 		}
 	}
