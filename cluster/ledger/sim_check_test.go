@@ -198,6 +198,7 @@ func (c *checker) rejectedByReplica(n *simNode, r *simRequest, v quota.Verdict) 
 		}
 	}
 	c.byOwnLimit(r, by)
+	c.rejectedWithoutBalance(by)
 }
 
 // byOwnLimit checks that each part of a multi-part request was decided only by its own limit.
@@ -352,6 +353,9 @@ func (c *checker) applied(s *quota.State, f *quota.Batch, res quota.Result) {
 	process, again := processOf(f.Node, f.Incarnation), c.rejections[string(f.Append(nil))] != nil
 	if !again {
 		c.staysPositive(f, res)
+	}
+	if !again && c.w.balances.on {
+		c.chosePayer(s, f, res)
 	}
 	for _, charge := range f.Charges {
 		if !again {
@@ -520,9 +524,13 @@ func (c *checker) responded(n *simNode, f simBatch, res quota.Result) {
 					c.w.mayReject(n, rec, rec.cost)
 				case a.verdict.Admitted:
 					for j, item := range n.inFlight.batch.Takes[i].Items {
+						if c.w.balances.on && res.Decisions[i].Taken[j].Window == 0 { // not the payer; see paidOnce
+							continue
+						}
 						rec.units = append(rec.units, counterWindow{item.ID.Rule, res.Decisions[i].Taken[j].Window})
 					}
 					c.admitted(rec)
+					c.namesPayer(rec, a.verdict)
 					c.w.giveBack(n, rec.request, rec)
 					c.w.settle(n, a.verdict.Reservation, rec)
 				default:

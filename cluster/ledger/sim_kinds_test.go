@@ -36,6 +36,10 @@ type simKinds struct {
 
 // drawKinds chooses a schedule's requests, windows and version. Version First has only plain requests.
 func (w *world) drawKinds() {
+	if w.seed >= balanceSeeds {
+		w.prepay()
+		return
+	}
 	if w.seed >= bucketSeeds {
 		w.pace()
 		return
@@ -196,6 +200,9 @@ func (w *world) draw(endpoint string) *quota.Request {
 	if w.kinds.products {
 		w.sold(c)
 	}
+	if w.balances.on {
+		w.drawPrepaid(c)
+	}
 	return c
 }
 
@@ -211,12 +218,16 @@ func (w *world) settle(n *simNode, r quota.Reservation, rec *simRequest) {
 			w.rejectLater(n, r, rec)
 			return
 		}
+		if w.overrun(n, r, rec) {
+			return
+		}
 		units := uint64(w.rng.IntN(int(rec.cost) + 1))
 		for _, k := range rec.units {
 			w.check.settlesBack(n, k, w.costOn(k, rec.cost)-w.costOn(k, units))
 		}
 		r.Settle(units)
 		rec.served = units
+		w.balances.settled(rec, units)
 		w.mayReject(n, rec, units)
 		w.on(n, 0, n.step)
 	})

@@ -255,6 +255,9 @@ func (w *world) admitted(n *simNode, rec *simRequest, r quota.Reservation, bulk 
 			w.check.admittedInBulk(n, rec, a.localCounter)
 			continue
 		}
+		if w.balances.on && w.bulk.rules[a.id.Rule].Prepaid && a.lease.Load() == nil { // the allowance has paid
+			continue
+		}
 		rec.units = append(rec.units, counterWindow{a.id.Rule, a.lease.Load().window})
 	}
 	w.check.admitted(rec)
@@ -316,6 +319,9 @@ func (w *world) fault() {
 		}
 		w.limits = append([]quota.Limit(nil), w.limits...)
 		i := w.rng.IntN(len(w.limits))
+		if w.limits[i].Prepaid {
+			break
+		}
 		if w.limits[i].Max = w.limit(); w.bulk.on && !w.chance(4) {
 			w.limits[i].Max = w.bulkLimit()
 		}
@@ -377,8 +383,9 @@ func (w *world) crash(n *simNode) {
 	w.after(w.between(10, 200), func() {
 		b := n.state.Append(nil)
 		s, err := quota.DecodeState(b, n.w.version)
-		if err != nil {
-			panic(err)
+		if err != nil { // the state is inconsistent, so an earlier failure may explain it
+			w.check.fail("%s cannot read its snapshot: %v", n.id, err)
+			s = n.state
 		}
 		n.state = s
 		n.up = true

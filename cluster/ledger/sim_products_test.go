@@ -16,7 +16,7 @@ var simOwners = [...]string{"d", "p"}
 const productSeconds = longSeconds + 1
 
 func simOwner(limit quota.Limit) string {
-	if limit.ResetSeconds == productSeconds {
+	if limit.ResetSeconds == productSeconds || limit.Prepaid || limit.ThenPrepaid {
 		return "p"
 	}
 	return "d"
@@ -64,6 +64,10 @@ func readingsOf(s *quota.State) []quota.Reading {
 // byOwners checks that an admitted request counts against every limit of its API and its product, and against
 // none that excepts the API.
 func (c *checker) byOwners(r *simRequest) {
+	if c.w.balances.on {
+		c.paidOnce(r)
+		return
+	}
 	if !c.w.kinds.products {
 		return
 	}

@@ -47,6 +47,7 @@ func (w *world) mayReject(n *simNode, rec *simRequest, units uint64) {
 	w.on(n, r.rng.Int64N(2)*r.rng.Int64N(60*ms), func() {
 		r.count++
 		rec.voided = true
+		w.balances.voided(rec)
 		process := processOf(n.id, n.incarnation)
 		for _, k := range rec.units {
 			units := w.costOn(k, units)
@@ -54,6 +55,9 @@ func (w *world) mayReject(n *simNode, rec *simRequest, units uint64) {
 			r.unlogged[process] = append(r.unlogged[process], simRejection{counterWindow: k, units: units})
 		}
 		rec.request.Receipt.Void(units)
+		if w.balances.on {
+			w.on(n, 0, n.step)
+		}
 	})
 }
 

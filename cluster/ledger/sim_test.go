@@ -88,6 +88,7 @@ type world struct {
 	rejections simRejections
 	bulk       simBulk
 	bucket     simBucket
+	balances   simBalances
 	// singles caches which rules count requests rather than their cost.
 	singles map[uint64]bool
 	// region is set if the world is one of several regions.
@@ -112,6 +113,7 @@ type simEntry struct {
 	carry   bool          // carries consumers' usage over to the product; see sim_moves_test.go
 	ends    []quota.CalendarEnd
 	region  *quota.RegionEntry // an optional message from other regions
+	topUp   *simTopUp          // an optional top-up
 	backup  []byte             // an optional state that replaces the current one
 }
 
@@ -175,7 +177,7 @@ func newWorld(seed uint64, broken mutation) *world {
 	}
 	w.drawKinds()
 	w.drawRejections()
-	if w.relays = w.version >= quota.Fourth && !w.chance(4) || w.bucket.on; w.relays && !w.bucket.on && !w.moves.on && !w.hasRate() && !w.bulk.on && w.chance(2) {
+	if w.relays = w.version >= quota.Fourth && !w.chance(4) || w.bucket.on; w.relays && !w.bucket.on && !w.moves.on && !w.hasRate() && !w.balances.on && !w.bulk.on && w.chance(2) {
 		w.leaseForAll()
 	}
 	w.start()
@@ -218,6 +220,9 @@ func (w *world) start() {
 		}
 		if w.bucket.on {
 			rate /= []float64{4, 20, 60}[w.seed%3]
+		}
+		if w.balances.on {
+			rate /= 8 // most requests need the log, which makes them slow to check
 		}
 		w.requests(n, rate, rate)
 		w.tick(n)
@@ -277,7 +282,9 @@ func (w *world) run(d int64) {
 		w.check.paced()
 		return
 	}
-	w.recordAll()
+	if w.recordAll(); w.balances.on {
+		w.auditBalances()
+	}
 }
 
 func (w *world) runUntil(d int64) {
@@ -434,6 +441,9 @@ func (w *world) apply(s *quota.State, e simEntry, truth bool) (results []quota.R
 	if w.bucket.on {
 		w.applyPaced(s, e, truth)
 		truth = false // the checker knows only windows
+	}
+	if w.balances.on {
+		w.applyBalances(s, e, truth)
 	}
 	for _, sf := range e.batches {
 		f, err := quota.DecodeBatch(sf.batch, w.version)

@@ -87,6 +87,12 @@ func TestSimulationCanFail(t *testing.T) {
 			wantBroken(t, simulateChanged(t, []sourceChange{m.sourceChange}, intact, bucketSeeds+m.showsAt))
 		})
 	}
+	for name, m := range balanceMutations {
+		t.Run("balance: "+name, func(t *testing.T) {
+			t.Parallel()
+			wantBroken(t, simulateChanged(t, []sourceChange{m.sourceChange}, intact, balanceSeeds+m.showsAt))
+		})
+	}
 	for name, m := range bulkMutations {
 		t.Run("bulk: "+name, func(t *testing.T) {
 			t.Parallel()

@@ -38,6 +38,12 @@ func TestBucketSimulation(t *testing.T) {
 	simulate(t, bucketSeeds+*simFrom, max(simCount()/5, 1))
 }
 
+// TestBalanceSimulation runs the schedules with prepaid balances.
+func TestBalanceSimulation(t *testing.T) {
+	t.Parallel()
+	simulate(t, balanceSeeds+*simFrom, max(simCount()/10, 1))
+}
+
 func simCount() uint64 {
 	if testing.Short() {
 		return min(*simSeeds, 200)
@@ -47,6 +53,8 @@ func simCount() uint64 {
 
 func simulate(t *testing.T, from, count uint64) {
 	var admitted, refused, raised, relays, recorded, rejected, inBulk, lost int
+	var paid, byAllowance, insufficient int
+	var lostUnits, unpaid uint64
 	for seed := from; seed < from+count; seed++ {
 		w := newWorld(seed, mutation(*simBroken))
 		w.run(w.length())
@@ -55,6 +63,8 @@ func simulate(t *testing.T, from, count uint64) {
 		raised += w.check.raised
 		relays += w.check.relays
 		inBulk, lost = inBulk+w.bulk.admitted, lost+int(w.bulk.lost)
+		b := &w.balances
+		paid, byAllowance, insufficient, lostUnits, unpaid = paid+len(b.payments), byAllowance+b.byAllowance, insufficient+b.insufficient, lostUnits+b.lost, unpaid+b.unpaid
 		rejected += w.rejections.count
 		recorded += w.check.recorded
 		if len(w.check.failed) > 0 {
@@ -63,6 +73,13 @@ func simulate(t *testing.T, from, count uint64) {
 		}
 	}
 	t.Logf("%d schedules, %d calls admitted, %d of them by the leader's leases, %d refused, %d rejected later, %d windows raised, %d units recorded", count, admitted, relays, refused, rejected, raised, recorded)
+	if from >= balanceSeeds {
+		t.Logf("%d requests paid by balances, %d by allowances, %d decisions found too little, %d units lost, %d unpaid", paid, byAllowance, insufficient, lostUnits, unpaid)
+		if count >= 20 && (min(paid, byAllowance, insufficient) < admitted/20 || min(lostUnits, unpaid) == 0) {
+			t.Error("the schedules miss an outcome")
+		}
+		return
+	}
 	if from/bucketSeeds == 1 && from < bucketSeeds+admittedOnlySeeds && count >= 20 && relays < admitted/4 {
 		t.Error("the leader hardly decides any bucket in memory")
 	}

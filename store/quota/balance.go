@@ -273,7 +273,7 @@ func (s *State) DropBalance(product, consumer string) {
 	s.balances.accounts.Delete(s.accountOf(product, consumer))
 }
 
-// restoreBalances replaces the accounts with those of a backup, whose reservations nobody will settle. The last
+// restoreBalances replaces the accounts with a backup's, whose reservations will never be settled. The last
 // argument is the last rule ID that was issued before the restore.
 func (s *State) restoreBalances(from *State, last uint64) {
 	s.balances = newBalances()
