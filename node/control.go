@@ -136,7 +136,7 @@ func (c control) Quota(ctx context.Context, key string) ([]quota.Reading, error)
 	if _, ok := c.n.store.Domain(key); !ok {
 		return nil, catalog.ErrNotFound
 	}
-	return c.n.store.Readings(key, now), nil
+	return withoutBalances(c.n.store.Readings(key, now)), nil
 }
 
 // Callers implements admin.Quotas.
@@ -145,7 +145,7 @@ func (c control) Callers(ctx context.Context, key string, value func(quota.By) [
 	if err != nil {
 		return nil, err
 	}
-	return c.n.store.CallerReadings(key, now, value), nil
+	return withoutBalances(c.n.store.CallerReadings(key, now, value)), nil
 }
 
 // Top implements admin.Quotas.
@@ -158,7 +158,7 @@ func (c control) Top(ctx context.Context, key string, n int, nearest bool) ([]qu
 	if nearest {
 		order = quota.Nearest
 	}
-	top := c.n.store.TopCallers(key, now, n, order)
+	top := slices.DeleteFunc(c.n.store.TopCallers(key, now, n, order), func(r quota.CallerReading) bool { return r.Prepaid })
 	c.n.store.NameCallers(key, top)
 	return top, nil
 }

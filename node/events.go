@@ -152,6 +152,10 @@ func (e *events) broadcast(event api.Event) {
 }
 
 func (e *events) publish(one quota.Event) {
+	if one.Low != nil {
+		e.publishLowBalance(&one)
+		return
+	}
 	event := newEvent(one, e.name(&one))
 	if one.Percent == 0 {
 		e.mu.Lock()

@@ -68,7 +68,7 @@ func (q *quotas) Describe(ch chan<- *prometheus.Desc) {
 func (q *quotas) Collect(ch chan<- prometheus.Metric) {
 	left, now := q.limit, q.now()
 	for _, key := range q.store.QuotaDomains() {
-		for _, r := range q.store.Readings(key, now) {
+		for _, r := range withoutBalances(q.store.Readings(key, now)) {
 			if r.IsForOwn() && r.Callers == 0 { // skip unused limits, of which the rate limit service has seven per domain
 				continue
 			}

@@ -175,7 +175,7 @@ func grpcCode(e *apierror.Sealed) int {
 		return permissionDenied
 	case http.StatusNotFound, http.StatusNotImplemented:
 		return unimplemented
-	case http.StatusRequestEntityTooLarge, http.StatusTooManyRequests:
+	case http.StatusPaymentRequired, http.StatusRequestEntityTooLarge, http.StatusTooManyRequests:
 		return resourceExhausted
 	case http.StatusRequestTimeout, http.StatusGatewayTimeout:
 		return deadlineExceeded

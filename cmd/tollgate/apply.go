@@ -230,9 +230,11 @@ func (ap *applyRun) compare(f directory, prune bool) error {
 		if err != nil {
 			return err
 		}
+		var first []string // a product with balances cannot be deleted, and must then keep its APIs
 		for _, p := range products {
-			keys = append(keys, p.Key)
+			first = append(first, p.Key)
 		}
+		keys = append(first, keys...)
 	}
 	for _, key := range keys {
 		if prune && byKey[key] == "" {

@@ -131,7 +131,7 @@ func (a *app) restoreCommand() *cobra.Command {
 		Short: "Restore a cluster from a backup",
 		Long: "Replace a cluster's APIs, quotas, consumers and usage records with those in a backup. The cluster keeps its\n" +
 			"members, ID and audit log. Quota units that nodes had leased when the backup was taken count as used. A\n" +
-			"corrupt file is rejected and changes nothing.\n\n" +
+			"corrupt file is rejected and changes nothing. Prepaid balances are rewound to the time of the backup.\n\n" +
 			"An empty cluster is restored immediately. If the cluster already has APIs, you must add --confirm; without it,\n" +
 			"the command changes nothing and lists the API keys that would stop working or become valid again.\n\n" +
 			"The backup's secrets replace those with the same names. If they were encrypted with another cluster key, the\n" +
@@ -167,6 +167,9 @@ func (a *app) restoreCommand() *cobra.Command {
 					return err
 				}
 				fmt.Fprintf(out, "Restored the backup taken at %s from cluster %s: %s%s\n", cli.Cell(r.CreatedAt), cli.Cell(r.ClusterID), cli.Plural(r.Domains, "API"), except(r.Pending))
+				for _, w := range r.Warnings {
+					fmt.Fprintln(a.Stderr, "warning:", cli.Cell(w))
+				}
 				for _, k := range r.Keys {
 					effect := "is no longer valid"
 					if k.Valid {

@@ -70,7 +70,7 @@ func (a *app) run(ctx context.Context, args []string) int {
 	if len(args) == 0 && a.Env[envContainer] != "" {
 		args = []string{containerCommand(a.Env)}
 	}
-	return a.Execute(ctx, a.rootCommand(), args)
+	return a.Execute(ctx, a.rootCommand(), protectAmount(args))
 }
 
 // documentation is the URL of the docs.
@@ -89,7 +89,7 @@ func (a *app) rootCommand() *cobra.Command {
 			a.revisionsCommand(), a.rollbackCommand(), a.apisCommand(),
 			a.productsCommand(), a.cloneCommand(), a.deleteCommand(), a.secretsCommand(), a.explainCommand()}},
 		{"Quotas and consumers:", []*cobra.Command{
-			a.quotaCommand(), a.usageCommand(), a.eventsCommand(), a.rateLimitCommand(), a.consumersCommand(), a.keysCommand(), a.signCommand(), a.tokenCommand()}},
+			a.quotaCommand(), a.balanceCommand(), a.usageCommand(), a.eventsCommand(), a.rateLimitCommand(), a.consumersCommand(), a.keysCommand(), a.signCommand(), a.tokenCommand()}},
 		{"Manage the cluster:", []*cobra.Command{
 			a.membersCommand(), a.joinCommand(), a.leaveCommand(), a.transferCommand(), a.regionsCommand(), a.keygenCommand(), a.caCommand(), a.certificatesCommand()}},
 		{"Operate:", []*cobra.Command{

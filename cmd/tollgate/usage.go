@@ -94,6 +94,9 @@ func showUsage(u *api.Usage, out *bytes.Buffer) error {
 		return nil
 	}
 	head := "UNITS|LOST"
+	if u.Prepaid != 0 {
+		head += "|PREPAID"
+	}
 	named := false
 	if u.By != "" {
 		head = strings.ToUpper(u.By) + "|" + head
@@ -105,7 +108,7 @@ func showUsage(u *api.Usage, out *bytes.Buffer) error {
 		}
 	}
 	rows := make([][]string, 0, len(u.Groups)+1)
-	row := func(key, name string, units, lost int64) {
+	row := func(key, name string, units, lost, prepaid int64) {
 		var cells []string
 		if u.By != "" {
 			cells = append(cells, key)
@@ -113,17 +116,21 @@ func showUsage(u *api.Usage, out *bytes.Buffer) error {
 		if named {
 			cells = append(cells, name)
 		}
-		rows = append(rows, append(cells, strconv.FormatInt(units, 10), strconv.FormatInt(lost, 10)))
+		cells = append(cells, strconv.FormatInt(units, 10), strconv.FormatInt(lost, 10))
+		if u.Prepaid != 0 {
+			cells = append(cells, strconv.FormatInt(prepaid, 10))
+		}
+		rows = append(rows, cells)
 	}
 	for _, g := range u.Groups {
 		key := g.Key
 		if key == "" {
 			key = "(none)"
 		}
-		row(key, g.Name, g.Units, g.Lost)
+		row(key, g.Name, g.Units, g.Lost, g.Prepaid)
 	}
 	if len(u.Groups) > 1 {
-		row("(sum)", "", u.Units, u.Lost)
+		row("(sum)", "", u.Units, u.Lost, u.Prepaid)
 	}
 	if err := cli.Table(out, head, rows); err != nil {
 		return err
@@ -137,6 +144,9 @@ func limitsText(list []api.UsageCondition) string {
 	names := make([]string, len(list))
 	for i, c := range list {
 		name := "the quota"
+		if c.Prepaid {
+			name = "the prepaid balances"
+		}
 		if c.Endpoint != "" {
 			name += " of " + cli.Cell(c.Endpoint)
 		}
@@ -258,7 +268,8 @@ func (a *app) eventsCommand() *cobra.Command {
 		Use:   "events",
 		Short: "Stream quota and key events as they happen",
 		Long: "Stream events until you press Ctrl-C. An event is sent when a window's usage reaches one of the limit's\n" +
-			"alert thresholds, and 14 days before an API key expires. With --json, each event is one line of JSON.",
+			"alert thresholds, when a prepaid balance falls below lowBalance, and 14 days before an API key expires. With\n" +
+			"--json, each event is one line of JSON.",
 		Args: cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.client(&f)
@@ -287,6 +298,9 @@ func (a *app) eventsCommand() *cobra.Command {
 func eventLine(e *api.Event) string {
 	if e.Type == api.EventKeyExpiring {
 		return fmt.Sprintf("%s: the API key %s… of %s expires at %s\n", cli.Cell(e.Domain), cli.Cell(e.KeyPrefix), cli.Cell(e.Consumer), cli.Cell(e.ExpiresAt))
+	}
+	if e.Type == api.EventLowBalance && e.Balance != nil {
+		return fmt.Sprintf("%s: the balance of %s is %d, which is below %d\n", cli.Cell(e.Domain), cli.Cell(e.Consumer), *e.Balance, e.LowBalance)
 	}
 	of := routeOf(e.Endpoint)
 	if e.Percent == 0 {

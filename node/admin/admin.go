@@ -148,6 +148,7 @@ type Control interface {
 	Quota(ctx context.Context, key string) ([]quota.Reading, error)
 	Quotas
 	Consumers
+	Balances
 	Events
 	Audit
 	Backups

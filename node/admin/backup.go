@@ -114,12 +114,13 @@ func (s *server) restore(r *request) (any, error) {
 	}
 	var keys []store.KeyChange
 	var restored, ended int
+	hadBalances := s.Control.HasBalances()
 	if len(domains) > 0 {
 		if keys, restored, ended, err = s.Control.KeyChanges(r.Context(), backup); err != nil {
 			return nil, err
 		}
 		if !r.query.is("confirm") {
-			return nil, unconfirmed(len(domains), keys, restored, ended)
+			return nil, unconfirmed(len(domains), keys, restored, ended, hadBalances)
 		}
 	}
 	index, pending, err := s.Control.Restore(r.Context(), backup)
@@ -134,15 +135,19 @@ func (s *server) restore(r *request) (any, error) {
 	for i, k := range keys {
 		changed[i] = api.RestoredKey(k)
 	}
+	var warnings []string
+	if hadBalances || s.Control.HasBalances() {
+		warnings = []string{rewindsBalances}
+	}
 	return api.Restored{
-		KeysRestored: restored, KeysEnded: ended, Keys: changed,
+		KeysRestored: restored, KeysEnded: ended, Keys: changed, Warnings: warnings,
 		Index: index, Domains: info.Domains, Pending: pending, CreatedAt: info.CreatedAt.Format(timeForm),
 		ClusterID: info.ClusterID, BackupIndex: info.Index, Digest: info.Digest,
 	}, nil
 }
 
 // unconfirmed rejects an unconfirmed restore over existing APIs, listing the API keys that it would affect.
-func unconfirmed(domains int, keys []store.KeyChange, restored, ended int) error {
+func unconfirmed(domains int, keys []store.KeyChange, restored, ended int, hasBalances bool) error {
 	what := fmt.Sprintf("%d APIs, which a restore would replace along with their quotas and consumers", domains)
 	if domains == 1 {
 		what = "an API, which a restore would replace along with its quotas and consumers"
@@ -153,6 +158,9 @@ func unconfirmed(domains int, keys []store.KeyChange, restored, ended int) error
 	}
 	if slices.ContainsFunc(keys, func(k store.KeyChange) bool { return k.Expires != "" }) {
 		e.Message += " (including keys whose expiry changes)"
+	}
+	if hasBalances {
+		e.Message += ". Warning: " + rewindsBalances
 	}
 	for _, k := range keys {
 		effect := "is revoked"

@@ -69,6 +69,8 @@ var rights = []struct {
 	{"POST /v1/domains/shop/consumers/kim/keys", "", RoleSupport, ownScope},
 	{"POST /v1/domains/shop/consumers/kim/keys/rotate", "", RoleSupport, ownScope},
 	{"DELETE /v1/domains/shop/consumers/kim/keys/tg_12345678", "", RoleSupport, ownScope},
+	{"GET /v1/domains/shop/consumers/kim/balance", "", RoleRead, ownScope},
+	{"POST /v1/domains/shop/consumers/kim/balance", `{"id":"invoice-1","amount":5}`, RoleSupport, ownScope},
 	{"GET /v1/domains/shop/diff", "", RoleRead, ownScope},
 	{"GET /v1/domains/shop/revisions", "", RoleRead, ownScope},
 	{"GET /v1/domains/shop/revisions/2", "", RoleRead, ownScope},

@@ -145,7 +145,7 @@ func (c scopedControl) Audit(ctx context.Context, n int) ([]store.Audit, error) 
 // actions it names something else, such as a node, which a scope may match by accident.
 func isAboutAPI(action string) bool {
 	subject, _, _ := strings.Cut(action, ".")
-	return slices.Contains([]string{store.ActionImport, store.ActionDeploy, store.ActionRollBack, store.ActionDelete, "consumer", "key", "quota"}, subject)
+	return slices.Contains([]string{store.ActionImport, store.ActionDeploy, store.ActionRollBack, store.ActionDelete, "balance", "consumer", "key", "quota"}, subject)
 }
 
 func (c scopedControl) Top(ctx context.Context, key string, n int, nearest bool) ([]quota.CallerReading, error) {

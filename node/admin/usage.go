@@ -50,9 +50,10 @@ func (s *server) getUsage(r *request) (any, error) {
 		Groups: make([]api.UsageGroup, len(sums.Groups)), Conditions: make([]api.UsageCondition, len(sums.Limits)),
 	}
 	for i, g := range sums.Groups {
-		out.Groups[i] = api.UsageGroup{Key: g.Key, Name: g.Name, Units: g.Units, Lost: g.Lost}
+		out.Groups[i] = api.UsageGroup{Key: g.Key, Name: g.Name, Units: g.Units, Lost: g.Lost, Prepaid: g.Prepaid}
 		out.Units += g.Units
 		out.Lost += g.Lost
+		out.Prepaid += g.Prepaid
 	}
 	for i, c := range sums.Limits {
 		out.Conditions[i] = NewUsageLimit(c)
@@ -106,7 +107,7 @@ func (s *server) zoneOfQuotas(r *request, key string) *time.Location {
 
 // NewUsageLimit converts a limit's name to its wire format.
 func NewUsageLimit(c quota.LimitName) api.UsageCondition {
-	out := api.UsageCondition{Endpoint: c.Endpoint, ResetTimeSeconds: c.ResetSeconds, By: string(c.By), Shadow: c.Shadow}
+	out := api.UsageCondition{Endpoint: c.Endpoint, ResetTimeSeconds: c.ResetSeconds, By: string(c.By), Shadow: c.Shadow, Prepaid: c.Prepaid}
 	if c.Period.Unit != quota.NoUnit {
 		out.Period = &api.Period{Unit: c.Period.Unit.String(), TimeZone: c.Period.Zone}
 	}

@@ -159,7 +159,7 @@ func newUsageEvent(r *usage.Record, cluster string) api.UsageEvent {
 		Subject: r.Who(), Time: r.EventTime(), ContentType: "application/json",
 		Data: api.UsageRecord{
 			Domain: r.Domain, Series: r.Series(), Condition: admin.NewUsageLimit(r.Name), Meter: r.Meter, Caller: r.Who(),
-			Begin: r.Begin(), End: r.End(), Units: r.Units, Lost: r.Lost, Late: r.Late,
+			Begin: r.Begin(), End: r.End(), Units: r.Units, Lost: r.Lost, Late: r.Late, Prepaid: r.Name.Prepaid,
 		},
 	}
 	if c := r.Consumer; c != nil {

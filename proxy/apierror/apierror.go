@@ -84,6 +84,8 @@ func (e *Error) SealClosing() *Sealed {
 // 40300 covers both denied addresses and rejected preflights.
 var (
 	QuotaExceeded = New(403, 20004, "Usage quota exceeded").Seal()
+	// InsufficientBalance rejects a request that a prepaid balance cannot pay for.
+	InsufficientBalance = New(402, 40200, "Insufficient balance").Seal()
 
 	HMACTimestampEmpty     = hmac("The timestamp field is empty")
 	HMACTimestampFormat    = hmac("Invalid timestamp format")
@@ -190,11 +192,11 @@ func NotInDocument(what string) *Sealed {
 // Codes lists all the client port's error codes in ascending order.
 var Codes = []int{
 	20001, 20002, 20004, 20005, 20006, 20008,
-	40000, 40001, 40100, 40101, 40300, 40301, 40302, 40303, 40304, 40400, 40401, 40800, 41300, 41700, 42900, 42901, 43100, 50000, 50100, 50200, 50201, 50300, 50301, 50302, 50303, 50400, 50800,
+	40000, 40001, 40100, 40101, 40200, 40300, 40301, 40302, 40303, 40304, 40400, 40401, 40800, 41300, 41700, 42900, 42901, 43100, 50000, 50100, 50200, 50201, 50300, 50301, 50302, 50303, 50400, 50800,
 }
 
 // MaxCodes is an upper bound on len(Codes).
-const MaxCodes = 33
+const MaxCodes = 34
 
 var positions = func() map[int]int {
 	positions := make(map[int]int)

@@ -13,7 +13,7 @@ func TestSealed(t *testing.T) {
 	all := []*Sealed{
 		QuotaExceeded,
 		HMACTimestampEmpty, HMACTimestampFormat, HMACExpired, HMACAuthorizationEmpty, HMACInvalid,
-		JWTAuthorizationEmpty, JWTExpired, JWTInvalid, JWTNoKeys, SecretUnavailable,
+		JWTAuthorizationEmpty, JWTExpired, JWTInvalid, JWTNoKeys, SecretUnavailable, InsufficientBalance,
 		PreAPIFailed, RewritePattern, RewriteForm,
 		AddressNotAllowed, HTTPSRequired, ScopeMissing, OutsideProduct, Suspended, PreflightOrigin, PreflightMethod, PreflightHeaders,
 		KeyUnknown, KeyExpired, UnknownDomain, NoEndpoint, BodyLate, BodyTooLarge, UnknownExpectation, TooManyConns, TooManyCalls, TooManyOfProduct, TooManyOfDomain, TooManyOfEndpoint,

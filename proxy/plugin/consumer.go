@@ -35,6 +35,8 @@ type Product struct {
 	PassLabels []string
 	// Counts is true if the product has quotas for the API, and Rejects if any of them is enforced.
 	Counts, Rejects bool
+	// Prepaid is true if requests pay from their consumer's balance.
+	Prepaid bool
 	// LimitsRequests is true if the product has concurrency limits, and RequestsWait if requests may queue for
 	// a slot.
 	LimitsRequests, RequestsWait bool
@@ -47,7 +49,7 @@ type Product struct {
 // ProductOf extracts a Product from its definition and the result of its AllLimits, as it applies to one API.
 func ProductOf(d *config.Domain, limits []quota.Limit, api string) Product {
 	of := d.Product
-	p := Product{Key: d.Key, Issuer: of.Issuer, Claim: of.Claim, PassLabels: of.PassLabels, QuotaClaims: quotaClaims(limits), UsagePath: d.UsagePath}
+	p := Product{Key: d.Key, Issuer: of.Issuer, Claim: of.Claim, PassLabels: of.PassLabels, QuotaClaims: quotaClaims(limits), UsagePath: d.UsagePath, Prepaid: of.Prepaid}
 	for _, c := range limits {
 		if c.InFlight {
 			p.LimitsRequests, p.RequestsWait = true, p.RequestsWait || c.Wait > 0
@@ -61,7 +63,7 @@ func ProductOf(d *config.Domain, limits []quota.Limit, api string) Product {
 // Equal reports whether all fields of two products are equal.
 func (p Product) Equal(o Product) bool {
 	return p.Key == o.Key && p.Issuer == o.Issuer && p.Claim == o.Claim && p.Counts == o.Counts && p.Rejects == o.Rejects &&
-		p.LimitsRequests == o.LimitsRequests && p.RequestsWait == o.RequestsWait && p.UsagePath == o.UsagePath &&
+		p.LimitsRequests == o.LimitsRequests && p.RequestsWait == o.RequestsWait && p.UsagePath == o.UsagePath && p.Prepaid == o.Prepaid &&
 		slices.Equal(p.PassLabels, o.PassLabels) && slices.Equal(p.QuotaClaims, o.QuotaClaims)
 }
 

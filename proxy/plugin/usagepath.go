@@ -22,6 +22,8 @@ type Usage interface {
 	Current(owner string, caller func(quota.By) []byte) (now int64, readings []quota.Reading, err error)
 	// History returns the caller's latest recorded windows under one limit, oldest first.
 	History(owner string, limit quota.LimitName, caller []byte) ([]usage.Total, error)
+	// Balance returns a consumer's free prepaid balance on the local replica.
+	Balance(product, consumer string) uint64
 }
 
 // WithUsagePaths returns the API with an endpoint for its own usagePath and for that of each product. Such an endpoint
@@ -87,13 +89,14 @@ func newUsagePath(env *Env, d *config.Domain, e *config.Endpoint) *usagePath {
 // isOwn reports whether a limit counts each customer separately. Shadow limits are none of the customer's business.
 func isOwn(l *quota.Limit) bool {
 	_, byClaim := l.By.Claim()
-	return (byClaim || l.By == quota.ByConsumer) && !l.Shadow && !l.InFlight
+	return (byClaim || l.By == quota.ByConsumer) && !l.Shadow && !l.InFlight && !l.Prepaid
 }
 
 // usageReport is the body of the response. docs/guides/billing.md describes it.
 type usageReport struct {
 	Consumer string          `json:"consumer,omitempty"`
 	Plan     string          `json:"plan,omitempty"`
+	Balance  *uint64         `json:"balance,omitempty"`
 	Limits   []reportedLimit `json:"limits"`
 	History  []reportedTotal `json:"history"`
 }
@@ -142,6 +145,9 @@ func (u *usagePath) Serve(c *Exchange) (responded bool, err error) {
 	if err != nil {
 		c.Cause, c.RetryAfter = err, 1
 		return false, apierror.QuotaUndecided
+	}
+	if c.product != nil && c.product.Prepaid {
+		report.Balance = new(u.source.Balance(c.product.Key, c.Consumer.ID))
 	}
 	body, err := json.Marshal(report)
 	if err != nil {

@@ -53,6 +53,9 @@ type usageQuota struct {
 	// consumers is only set for the stage after authentication, and only if a product with quotas includes the
 	// API.
 	consumers *consumers
+	// needsConsumer is true if a prepaid product sells the endpoint. Only Explain uses usage, which may be nil.
+	needsConsumer bool
+	usage         Usage
 }
 
 // buildUsageQuota returns the builder for one stage. It builds no step if no limit can apply at that stage.
@@ -68,7 +71,7 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpo
 		}
 		counts, rejects := env.consumers.quotas()
 		if counts && stage == quota.AfterAuth {
-			q.consumers = env.consumers
+			q.consumers, q.needsConsumer, q.usage = env.consumers, env.consumers.needsConsumer(e), env.Usage
 		}
 		later := rejects && stage == quota.BeforeAuth // a later stage may reject a request that this one has counted
 		q.request.OnlyStage = stage == quota.AfterAuth || !counts
@@ -118,6 +121,11 @@ func (q *usageQuota) countsProduct(c *Exchange) bool {
 }
 
 func (q *usageQuota) Serve(c *Exchange) (responded bool, err error) {
+	if q.needsConsumer && c.Consumer == nil {
+		c.refund(true)
+		c.Cause = errNoPayer
+		return false, apierror.InsufficientBalance
+	}
 	admitted := true
 	if len(q.limits) > 0 || q.countsProduct(c) { // otherwise only product quotas exist here, and none applies
 		admitted, err = q.take(c, true)
@@ -171,6 +179,9 @@ func (q *usageQuota) take(c *Exchange, withAPI bool) (admitted bool, err error) 
 	n.bill.reserved, n.billed = c.Units, c.Units
 	if !v.Admitted {
 		c.refund(v.ByCaller)
+		if v.Insufficient { // waiting doesn't help, so there is no Retry-After
+			return false, apierror.InsufficientBalance
+		}
 		c.RetryAfter = wholeSeconds(v.RetryAfter)
 		switch c.Level = v.Level; c.Level {
 		case quota.OfEndpoint:
@@ -347,6 +358,9 @@ type Counters func(domain string, caller func(quota.By) []byte) (now int64, read
 
 // Explain implements Step. It reads the counters without changing them.
 func (q *usageQuota) Explain(c *Exchange) Finding {
+	if q.needsConsumer && c.Consumer == nil {
+		return reject(apierror.InsufficientBalance, errNoPayer.Error())
+	}
 	units := ""
 	if n := q.request.Cost(); n > 1 {
 		units = fmt.Sprintf(" as %d units", n)
@@ -368,6 +382,11 @@ func (q *usageQuota) Explain(c *Exchange) Finding {
 	}
 	if byProduct && err == nil {
 		err = f.read(c, c.product.Key, quotaCaller{(*productCaller)(c), c, c.product.Key}, nil)
+	}
+	if byProduct && err == nil && c.product.Prepaid && q.usage != nil {
+		if insufficient, ok := f.addBalance(q.usage.Balance(c.product.Key, c.Consumer.ID)); ok {
+			return insufficient
+		}
 	}
 	switch {
 	case err != nil:
@@ -410,6 +429,8 @@ type forecast struct {
 	// and all limits with known counters (said).
 	rejected, open, said []string
 	retry                time.Duration
+	// allowance is set if a limit with then: prepaid applies.
+	allowance *allowanceForecast
 }
 
 // read adds an API's or product's limits to the forecast. If the list of limits is nil, it adds every limit
@@ -422,7 +443,7 @@ func (f *forecast) read(c *Exchange, key string, who quotaCaller, only []quota.L
 	if only == nil {
 		for i := range readings {
 			if !readings[i].Excepts(f.api) {
-				f.add(now, &readings[i].Limit, &readings[i], who)
+				f.addProductLimit(now, &readings[i], who)
 			}
 		}
 	}

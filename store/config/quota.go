@@ -60,6 +60,8 @@ type UsageQuotaBean struct {
 	CountsRequests bool `json:"countsRequests,omitempty"`
 	// Except lists the APIs that a product's limit ignores, like quota.Limit.Except.
 	Except []string `json:"except,omitempty"`
+	// ThenPrepaid makes the limit an allowance: the consumer's balance pays for the requests that it would reject.
+	ThenPrepaid bool `json:"thenPrepaid,omitempty"`
 }
 
 // Period is a calendar window.
@@ -113,7 +115,7 @@ func (b *UsageQuotaBean) Limit(endpoint, order string) quota.Limit {
 		Endpoint: endpoint, Max: b.MaxUsageQuota, ResetSeconds: b.ResetTimeSeconds,
 		By: quota.By(b.By), Shadow: b.Shadow, PlanClaim: b.PlanClaim, Alerts: b.AlertPercent, Meter: b.Meter,
 		Regions: b.shares(), RejectAtEnd: b.AtEnd == AtEndRefuse, AdmittedOnly: b.AdmittedOnly, CountsRequests: b.CountsRequests,
-		Except: b.Except, Burst: b.Burst,
+		Except: b.Except, ThenPrepaid: b.ThenPrepaid, Burst: b.Burst,
 	}
 	if b.Meter {
 		c.Max = quota.MeterMax
@@ -237,6 +239,9 @@ type Product struct {
 	Concurrency *Concurrency `json:",omitempty"`
 	// PassLabels names the consumer labels that are forwarded to backends, in lowercase.
 	PassLabels []string `json:",omitempty"`
+	// Prepaid makes requests pay from their consumer's balance. An event is sent when one falls below LowBalance.
+	Prepaid    bool   `json:",omitempty"`
+	LowBalance uint64 `json:",omitempty"`
 }
 
 // Offer is the part of a product that the catalog needs to know without parsing the document.
@@ -295,6 +300,9 @@ func (f *Product) limits() (all []quota.Limit) {
 		limit := f.Quotas[i].Limit("", OrderAfterAuthentication)
 		limit.AfterAuth = true // only authentication reveals the product
 		all = append(all, limit)
+	}
+	if f.Prepaid {
+		all = append(all, f.balanceLimit(all))
 	}
 	return append(all, f.Concurrency.limits("", "")...)
 }

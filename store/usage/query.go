@@ -89,6 +89,8 @@ type Sum struct {
 	Name string
 	// Units and Lost are as in quota.Record.
 	Units, Lost int64
+	// Prepaid counts the units that balances paid for, which Units doesn't include.
+	Prepaid int64
 }
 
 // MaxSums is the maximum number of groups that Sum returns.
@@ -118,13 +120,16 @@ func (f *Files) Sum(q Query, by Group, zone *time.Location, people People) (Sums
 		if err != nil {
 			return Sums{}, err
 		}
+		all, prepaid := splitPrepaid(all)
 		if q.Window != (Window{}) {
 			all = slices.DeleteFunc(all, func(c RecordedLimit) bool { return !q.Window.Matches(c.Name) })
 		}
 		q.Limits = Choose(all, by, q.Caller != "")
 		others = unchosen(all, q.Limits)
+		q.Limits = withPrepaid(q.Limits, prepaid, by.byConsumer() || q.Caller != "")
 	}
 	sums, caveats := map[string]*Sum{}, newCaveatFinder(q, by, zone)
+	isAllowance := false
 	err := f.Records(q, people, func(r *Record) error {
 		key, name := r.key(by, zone)
 		caveats.add(r, key)
@@ -137,6 +142,11 @@ func (f *Files) Sum(q Query, by Group, zone *time.Location, people People) (Sums
 			sums[key] = one
 		}
 		one.Name = cmp.Or(name, one.Name) // prefer the latest name
+		if r.Name.Prepaid {
+			one.Prepaid += r.Units
+			return nil
+		}
+		isAllowance = isAllowance || r.Allowance
 		one.Units += r.Units
 		one.Lost += r.Lost
 		return nil
@@ -146,6 +156,9 @@ func (f *Files) Sum(q Query, by Group, zone *time.Location, people People) (Sums
 	}
 	list := make([]Sum, 0, len(sums))
 	for _, key := range slices.Sorted(maps.Keys(sums)) {
+		if !isAllowance {
+			sums[key].deductPrepaid()
+		}
 		list = append(list, *sums[key])
 	}
 	return Sums{list, q.Limits, others, caveats.Caveats}, nil

@@ -123,6 +123,9 @@ func (r *Record) Series() string {
 	if r.Name.Shadow {
 		name += ",shadow"
 	}
+	if r.Name.Prepaid {
+		name += ",prepaid"
+	}
 	if r.Name.Endpoint != "" {
 		name += ",endpoint=" + r.Name.Endpoint
 	}

@@ -207,6 +207,8 @@ type Usage struct {
 	// Units and Lost are totals over all groups.
 	Units int64 `json:"units"`
 	Lost  int64 `json:"lost"`
+	// Prepaid is the total that balances paid for, which Units doesn't include.
+	Prepaid int64 `json:"prepaid,omitempty"`
 	// Groups is sorted by key.
 	Groups []UsageGroup `json:"groups"`
 	// Conditions lists the limits that were summed. Together they count each request once.
@@ -247,6 +249,8 @@ type UsageGroup struct {
 	// served.
 	Units int64 `json:"units"`
 	Lost  int64 `json:"lost"`
+	// Prepaid is the number of additional units that a balance paid for, and that must not be invoiced again.
+	Prepaid int64 `json:"prepaid,omitempty"`
 }
 
 // UsageCondition identifies a quota limit or a meter.
@@ -256,6 +260,8 @@ type UsageCondition struct {
 	Period           *Period `json:"period,omitempty"`
 	By               string  `json:"by,omitempty"`
 	Shadow           bool    `json:"shadow,omitempty"`
+	// Prepaid marks the meter that records what balances pay.
+	Prepaid bool `json:"prepaid,omitempty"`
 }
 
 // UsageEvent is a usage record in CloudEvents 1.0 format, as sent to --usage-webhook.
@@ -293,6 +299,8 @@ type UsageRecord struct {
 	Lost  int64 `json:"lost"`
 	// Late is true if this record corrects an earlier one for the same window.
 	Late bool `json:"late,omitempty"`
+	// Prepaid is true if a balance paid for the units, so that they must not be invoiced again.
+	Prepaid bool `json:"prepaid,omitempty"`
 }
 
 // UsageConsumer describes the consumer of a UsageRecord.

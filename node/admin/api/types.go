@@ -243,6 +243,8 @@ type Restored struct {
 	KeysRestored int           `json:"keysRestored"`
 	KeysEnded    int           `json:"keysEnded"`
 	Keys         []RestoredKey `json:"keys"`
+	// Warnings describe other effects, such as rewound prepaid balances.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // RestoredKey is an API key that a restore reinstated or revoked.
@@ -299,6 +301,9 @@ type Event struct {
 	// KeyPrefix identifies the API key that expires at ExpiresAt.
 	KeyPrefix string `json:"keyPrefix,omitempty"`
 	ExpiresAt string `json:"expiresAt,omitempty"`
+	// Balance is the prepaid balance that has fallen below LowBalance, including its reserved units.
+	Balance    *uint64 `json:"balance,omitempty"`
+	LowBalance uint64  `json:"lowBalance,omitempty"`
 }
 
 // QuotaChanged is the response to a reset or an adjustment.

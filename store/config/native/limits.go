@@ -106,6 +106,7 @@ func (p *parser) limit(n *node) config.UsageQuotaBean {
 	slices.Sort(b.AlertPercent)
 	p.regions(n, &b)
 	p.bucket(n, &b)
+	p.then(n, &b)
 	if !b.Meter {
 		return b
 	}

@@ -231,6 +231,7 @@ func (p *parser) product(n *node) {
 	if f.Quotas, inFlight = p.limits(n); inFlight != nil {
 		f.Concurrency = &config.Concurrency{Limits: inFlight}
 	}
+	p.prepaid(n, f)
 	switch open := n.get("failOpen"); {
 	case open.isTrue():
 		p.Fail(open.Value, "must be %s or false on a product, whose limits never fail open", failConcurrency)

@@ -76,6 +76,8 @@ var product = &Type{Kind: Object, Name: "product", Want: "a map with at least ap
 	{Name: "concurrency", Type: concurrency, Help: "Limits on in-flight requests across all of the product's APIs."},
 	{Name: "plans", Type: plans, Help: "Other values for `limits` and `concurrency`, by plan."},
 	keyLifetime,
+	{Name: "prepaid", Type: boolean, Default: "`false`", Help: "Make every request pay its cost from the consumer's balance, and reject it with HTTP 402 if that is insufficient."},
+	{Name: "lowBalance", Type: maximum, Help: "Send a `lowBalance` event when a balance falls below this many units. It is sent again only after a top-up."},
 	{Name: "consumerClaim", Type: &Type{Kind: Object, Name: "consumerClaim", Want: "a map with issuer and claim", Fields: []Field{
 		{Name: "issuer", Type: text, Required: true, Help: "The `iss` claim of the tokens."},
 		{Name: "claim", Type: claim, Required: true, Help: "The claim that identifies the consumer, such as `client_id`."},
@@ -347,6 +349,7 @@ var limits = list(&Type{Kind: Object, Name: "limit", Want: wantRate, Short: rate
 	{Name: "countRejected", Type: boolean, Default: "`false`", Help: "Also count requests that another limit without `by` rejects. Not with `by`."},
 	{Name: "counts", Type: oneOf("cost", countRequests), Default: "`cost`, or `requests` with `burst`", Help: "`requests` counts one unit per request, whatever its `cost`. If a bucket counts cost, no request may cost more than its `burst`."},
 	{Name: "except", Type: apiNames, Help: "Only in a product: the APIs whose requests this limit neither counts nor rejects."},
+	{Name: "then", Type: oneOf("prepaid"), Help: "Only in a prepaid product: use this limit as an allowance, and let the balance pay for the requests that it would reject. Needs `by: consumer`, and no `regions`, `shadow` or `burst`. At most one such limit may apply to a request."},
 	{Name: "alertAt", Type: list(&Type{Want: "a percentage such as 80%", Pattern: `([1-9][0-9]?|100)%?`}, 0, quota.MaxAlerts), Help: "Send an event when this much of the limit is used."},
 	{Name: "regions", Type: &Type{Kind: Map, Elem: integer(1, quota.MaxWeight), Min: 1, Max: quota.MaxRegions, Want: "a map from region names to weights"}, Help: "Share the limit between regions. Needs a calendar window."},
 	{Name: "atEnd", Type: oneOf(config.AtEndAsk, reject, config.AtEndRefuse), Default: "`ask`", Help: "Whether a region that has used its share waits for units from the others, or rejects at once. `refuse` is the same as `reject`."},
@@ -413,12 +416,10 @@ const chargeHeader = "header:"
 
 // reservedKeys lists the keys that later releases will add, by Type.Name.
 var reservedKeys = map[string][]string{
-	"API":     {"prepaid"},
-	"product": {"prepaid"},
-	"route":   {"mcp"},
-	"limit":   {"then"},
-	"target":  {"name", "models", "limits", "requestHeaders"},
-	"jwt":     {"resource"},
+	"API":    {"prepaid"},
+	"route":  {"mcp"},
+	"target": {"name", "models", "limits", "requestHeaders"},
+	"jwt":    {"resource"},
 }
 
 // synonyms maps the lowercase words of other gateways to our keys, for suggestions.

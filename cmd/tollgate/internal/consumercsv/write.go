@@ -122,6 +122,9 @@ func WriteUsage(w io.Writer, u *api.Usage) error {
 	if u.By == "consumer" {
 		header = []string{key, "name", "units", "lost"}
 	}
+	if u.Prepaid != 0 { // other reports keep the columns that existing imports expect
+		header = append(header, "prepaid")
+	}
 	out := csv.NewWriter(w)
 	_ = out.Write(header) // out keeps its first error
 	for _, g := range u.Groups {
@@ -132,7 +135,11 @@ func WriteUsage(w io.Writer, u *api.Usage) error {
 		case "consumer":
 			cells = append(cells, escapeFormulas(g.Name))
 		}
-		_ = out.Write(append(cells, strconv.FormatInt(g.Units, 10), strconv.FormatInt(g.Lost, 10)))
+		cells = append(cells, strconv.FormatInt(g.Units, 10), strconv.FormatInt(g.Lost, 10))
+		if u.Prepaid != 0 {
+			cells = append(cells, strconv.FormatInt(g.Prepaid, 10))
+		}
+		_ = out.Write(cells)
 	}
 	out.Flush()
 	return out.Error()

@@ -116,6 +116,7 @@ var reasons = map[int]string{
 	40001: "the request does not match the OpenAPI document",
 	40100: "the API key is missing or unknown",
 	40101: "the API key has expired",
+	40200: "the prepaid balance is insufficient; top it up with tollgate balance add",
 	40300: "IPACL does not allow the client's IP address",
 	40301: "the API requires HTTPS",
 	40302: "the token lacks a scope that the route requires",

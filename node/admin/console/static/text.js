@@ -60,7 +60,7 @@ export function bytes(n) {
 const meanings = {
   20001: "HMAC signature missing or invalid", 20002: "JWT missing, expired or invalid", 20004: "quota exhausted",
   20005: "invalid rewrite pattern", 20006: "invalid rewrite target", 20008: "no response from the pre-check or forward auth server",
-  40000: "malformed request", 40001: "request failed validation", 40100: "API key missing or unknown", 40101: "API key expired", 40300: "IP address or CORS origin not allowed",
+  40000: "malformed request", 40001: "request failed validation", 40100: "API key missing or unknown", 40101: "API key expired", 40200: "prepaid balance insufficient", 40300: "IP address or CORS origin not allowed",
   40301: "HTTPS required", 40302: "token lacks a required scope", 40303: "the API key's product does not include this API", 40304: "consumer suspended (undo with tollgate consumers put API ID --suspended=false)", 40400: "no live API at this URL",
   40401: "no route matches", 40800: "timed out reading the request body", 41300: "request body too large",
   41700: "unsupported Expect header", 42900: "client has too many connections or requests", 42901: "concurrency limit reached", 43100: "request headers too large",

@@ -1,4 +1,5 @@
 import { call, domain as at, get, post } from "../api.js";
+import { balance } from "../balance.js";
 import { waiting } from "../changes.js";
 import { el, field, put, say, table } from "../dom.js";
 import { expiresField, expiry } from "../keys.js";
@@ -125,7 +126,7 @@ export async function consumer(d, context, id) {
   }
   await Promise.all([draw(), usage()]);
   every(2, async () => { if (!document.querySelector("dialog[open]")) await usage(); });
-  return el("div", {}, view, await recorded(d.key, id));
+  return el("div", {}, view, d.apis ? await balance(pathOf(d.key, id), context) : "", await recorded(d.key, id));
 }
 
 // reveal shows a new key, which cannot be retrieved again.

@@ -19,6 +19,7 @@ export async function usage(key, caller) {
   return el("section", { class: "card" }, table(caller ? `Daily usage for ${caller}` : "Usage by month", [
     { title: caller ? "Day" : "Month", cell: (g) => g.key },
     { title: "Units", number: true, cell: (g) => number(g.units) },
+    ...(groups.some((g) => g.prepaid) ? [{ title: "Prepaid units", number: true, cell: (g) => number(g.prepaid ?? 0) }] : []),
     ...lost,
   ], groups.reverse()), messages.map((message) => el("p", { class: "warn" }, `Warning: ${message}.`)));
 }

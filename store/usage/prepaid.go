@@ -1,0 +1,39 @@
+package usage
+
+import (
+	"slices"
+
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// What balances pay for has separate records, which Sum reports apart from the units that are still to be invoiced.
+
+// splitPrepaid separates the ordinary limits from the meters of balances. There are several of those if their period
+// has changed, but no two have counted the same request.
+func splitPrepaid(all []RecordedLimit) (ordinary []RecordedLimit, prepaid []quota.LimitName) {
+	for _, l := range all {
+		if l.Name.Prepaid {
+			prepaid = append(prepaid, l.Name)
+		} else {
+			ordinary = append(ordinary, l)
+		}
+	}
+	return ordinary, prepaid
+}
+
+// withPrepaid adds the meters of balances to the chosen limits. In a report by consumer, they replace any limit that
+// counts other callers, because the prepaid units could not be deducted from its groups.
+func withPrepaid(chosen, prepaid []quota.LimitName, byConsumer bool) []quota.LimitName {
+	if len(prepaid) > 0 && byConsumer {
+		chosen = slices.DeleteFunc(chosen, func(n quota.LimitName) bool { return n.By != quota.ByConsumer })
+	}
+	return append(chosen, prepaid...)
+}
+
+// deductPrepaid takes the prepaid units out of Units, which every limit but an allowance includes. They can exceed
+// it, because a limit's window may still be open when the balance's records are already cut.
+func (s *Sum) deductPrepaid() {
+	if s.Prepaid != 0 {
+		s.Units = max(s.Units-s.Prepaid, 0)
+	}
+}
