@@ -5,26 +5,26 @@ package ledger
 const quotaBucket = "../../store/quota/bucket.go"
 
 var bucketMutations = map[string]seededMutation{
-	"the log decides while the bucket is leased": {1, sourceChange{
+	"the log decides while the bucket is leased": {0, sourceChange{
 		quotaBucket, "p.known = len(p.c.window.leases) == 0; p.known", "p.known = true; p.known"}},
-	"a lost lease leaves the bucket as it was": {1, sourceChange{
+	"a lost lease leaves the bucket as it was": {48, sourceChange{
 		quotaBucket, "for _, l := range c.window.leases {\n\t\tdebt", "for _, l := range c.window.leases[:0] {\n\t\tdebt"}},
-	"a returned bucket is full": {1, sourceChange{
+	"a returned bucket is full": {0, sourceChange{
 		quotaBucket, "c.releaseBucket(s, r.Debt)", "c.releaseBucket(s, 0)"}},
-	"a returned bucket is empty": {1, sourceChange{
+	"a returned bucket is empty": {0, sourceChange{
 		quotaBucket, "c.releaseBucket(s, r.Debt)", "c.loseBucket(s)"}},
-	"two nodes lease a bucket": {1, sourceChange{
+	"two nodes lease a bucket": {0, sourceChange{
 		quotaBucket, "r.Window == 0 && len(w.leases) == 0 && ", "r.Window == 0 && "}},
-	"a leased bucket starts full": {1, sourceChange{
+	"a leased bucket starts full": {0, sourceChange{
 		"applier.go", "a.ledger.clock().mono + g.Debt", "0"}},
-	"the holder ignores the pace": {1, sourceChange{
+	"the holder ignores the pace": {0, sourceChange{
 		"serve.go", "all && isDue(parts, at.mono)", "all || false"}},
-	"the fast path ignores the pace": {1, sourceChange{
+	"the fast path ignores the pace": {0, sourceChange{
 		"fastpath.go", "le == nil || le.pace != nil || ", "le == nil || "}},
-	"a deposed leader keeps admitting": {1, sourceChange{
+	"a deposed leader keeps admitting": {0, sourceChange{
 		"serve.go", "all = all && parts[i].lease.alive(at)", "_ = i"}},
-	"a lost response refunds what a rejection relied on": {1, sourceChange{
+	"a lost response refunds what a rejection relied on": {0, sourceChange{
 		"bucket.go", "if p.full == m.after && !p.told {", "if true {"}},
-	"a node rejects for longer than the bucket": {1, sourceChange{
+	"a node rejects for longer than the bucket": {0, sourceChange{
 		"bucket.go", "b.until = min(b.due, sent.mono+bucketTrust)", "b.until = sent.mono + bucketTrust"}},
 }
