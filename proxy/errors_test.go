@@ -210,6 +210,9 @@ func TestErrorCodes(t *testing.T) {
 	}
 	check(t, scoped.addr, rejection{withFields("/k/a", "Authorization: "+token+"\r\n"), 403, "40302 Token without the scopes that the endpoint needs"})
 
+	broke := startPartners(t, quotaFunc(func(string, string) (quota.Verdict, error) { return quota.Verdict{Insufficient: true}, nil }), up.url())
+	check(t, broke.addr, rejection{withFields("/shop/a", "X-Api-Key: tg_acme\r\n"), 402, "40200 Insufficient balance"})
+
 	sold := startPartners(t, admitAll{}, up.url())
 	check(t, sold.addr, rejection{withFields("/solo/a", "X-Api-Key: tg_acme\r\n"), 403, "40303 The product of this API key does not include this API"})
 	check(t, sold.addr, rejection{withFields("/shop/a", "X-Api-Key: tg_late\r\n"), 403, "40304 Consumer suspended"})
