@@ -203,6 +203,10 @@ func TestErrorCodes(t *testing.T) {
 	strict := startGateway(t, func(c *Config) { c.RequireHTTPS = true }, secure)
 	check(t, strict.addr, rejection{withFields("/secure/a", ""), 403, "40301 HTTPS required"})
 
+	locked := domainOf("locked", up.url(), everything...)
+	locked.Secrets = []string{"missing"}
+	check(t, startGateway(t, nil, locked).addr, rejection{withFields("/locked/a", ""), 503, "50303 A secret of this API is not available"})
+
 	scoped := startGateway(t, nil, selfSecured(t, up.url(), map[string]string{"/a": `[{"token":["write"]}]`}))
 	token, err := jwtauth.Issue("s", "", time.Hour, time.Now(), nil)
 	if err != nil {
