@@ -203,7 +203,7 @@ func reportLimit(r *quota.Reading, plan string, now int64) reportedLimit {
 		return one
 	}
 	if r.IsBucket() { // it resets when it is full again
-		pace, debt := paceOf(r, plan)
+		pace, debt := r.Bucket(plan)
 		one.Max, one.Burst, one.Used, one.Remaining = &pace.Max, pace.Burst, pace.Burst-pace.Left(debt), new(pace.Left(debt))
 		return one
 	}

@@ -503,7 +503,7 @@ func (f *forecast) add(now int64, cond *quota.Limit, r *quota.Reading, who quota
 
 // addBucket adds a token bucket.
 func (f *forecast) addBucket(cond *quota.Limit, r *quota.Reading, who quotaCaller, units uint64) {
-	pace, debt := paceOf(r, who.CallerPlan(cond.PlanClaim))
+	pace, debt := r.Bucket(who.CallerPlan(cond.PlanClaim))
 	own := *cond
 	own.Burst = uint32(pace.Burst)
 	text := describe(&own, who, pace.Max)
@@ -516,12 +516,6 @@ func (f *forecast) addBucket(cond *quota.Limit, r *quota.Reading, who quotaCalle
 		f.rejected = append(f.rejected, fmt.Sprintf("%s is exhausted for another %v", text, wait.Round(time.Millisecond)))
 		f.retry = max(f.retry, wait)
 	}
-}
-
-// paceOf returns a bucket's pace and debt for a caller on that plan, which may have just changed.
-func paceOf(r *quota.Reading, plan string) (pace quota.Pace, debt int64) {
-	pace = r.Pace(r.PlanValue(plan))
-	return pace, min(r.Debt, pace.Refill(pace.Burst))
 }
 
 // The results of predict.

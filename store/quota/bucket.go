@@ -1,6 +1,7 @@
 package quota
 
 import (
+	"math/big"
 	"slices"
 	"time"
 )
@@ -26,6 +27,9 @@ const (
 	bucketLinger, leasedLinger = 2000, 60_000
 	// bucketUnits is the nominal size of a lease on a bucket, which its holder never uses up.
 	bucketUnits = 1 << 40
+
+	// maxDebt bounds a bucket's debt, in ns.
+	maxDebt = 2 * MaxRefillSeconds * int64(time.Second)
 
 	millisecond = int64(time.Millisecond)
 )
@@ -65,7 +69,7 @@ func (c *Limit) Pace(value uint64) Pace {
 
 // Refill returns the time in which the units are refilled, in ns. A bucket's debt is the refill time of what it lacks.
 func (p Pace) Refill(units uint64) int64 {
-	return int64(min(units, uint64(2*MaxRefillSeconds*int64(time.Second)/p.interval))) * p.interval
+	return int64(min(units, uint64(maxDebt/p.interval))) * p.interval
 }
 
 // Left returns the units in a bucket with that debt.
@@ -74,6 +78,24 @@ func (p Pace) Left(debt int64) uint64 { return uint64(max(p.Refill(p.Burst)-debt
 // Wait returns how long a request of that cost has to wait at a bucket with that debt, in ns.
 func (p Pace) Wait(debt int64, units uint32) int64 {
 	return max(debt+p.Refill(uint64(units))-p.Refill(p.Burst), 0)
+}
+
+// convert returns the debt at which a bucket has as many units as it had with that debt at another pace, up to its
+// burst. Keeping the debt itself would create units whenever the pace gets slower or the burst larger.
+func (p Pace) convert(from Pace, debt int64) int64 {
+	if from == p {
+		return debt
+	}
+	credit := big.NewInt(from.Refill(from.Burst) - debt) // negative after an overrun
+	credit.Mul(credit, big.NewInt(p.interval)).Div(credit, big.NewInt(from.interval))
+	full := p.Refill(p.Burst)
+	switch {
+	case credit.Cmp(big.NewInt(full)) >= 0:
+		return 0
+	case credit.Cmp(big.NewInt(full-maxDebt)) <= 0:
+		return maxDebt
+	}
+	return full - credit.Int64()
 }
 
 // Taken describes a bucket with that debt to a node. EndsIn is the wait for another request of the same cost, rounded
@@ -92,7 +114,7 @@ func (c *counter) bucketDebt(now int64) int64 { return max(int64(c.window.used)-
 // setBucketDebt is the inverse of bucketDebt.
 func (c *counter) setBucketDebt(s *State, debt int64) {
 	w := &c.window
-	debt = min(max(debt, 0), 2*MaxRefillSeconds*int64(time.Second))
+	debt = min(max(debt, 0), maxDebt)
 	w.used, w.ends = uint64(s.now*millisecond+debt), s.now+max(debt/millisecond+1, bucketLinger)
 	if len(w.leases) > 0 {
 		w.ends = max(w.ends, w.leases[0].waitedUntil(&s.terms)+c.pace().Refill(c.pace().Burst)/millisecond+leasedLinger)
@@ -100,7 +122,7 @@ func (c *counter) setBucketDebt(s *State, debt int64) {
 	w.start = w.ends - c.rule.limit.Seconds()*1000 // matches record.counter
 }
 
-// openBucket is openFor for a bucket. A caller that changes its plan keeps its debt, up to an empty bucket.
+// openBucket is openFor for a bucket. A caller that changes its plan keeps its units, up to the new burst.
 func (c *counter) openBucket(s *State, shown uint64) {
 	limit, w := &c.rule.limit, &c.window
 	value := limit.PlanValue("")
@@ -119,8 +141,9 @@ func (c *counter) openBucket(s *State, shown uint64) {
 		c.setBucketDebt(s, 0)
 	}
 	if c.endDraining(s); len(w.leases) == 0 && value != w.limitValue {
+		former := c.pace()
 		w.limitValue = value
-		c.setBucketDebt(s, min(c.bucketDebt(s.now), c.pace().Refill(c.pace().Burst)))
+		c.setBucketDebt(s, c.pace().convert(former, c.bucketDebt(s.now)))
 	}
 }
 
@@ -237,13 +260,22 @@ func (c *counter) readBucket(now int64) Reading {
 	pace, debt := c.pace(), c.bucketDebt(now)
 	if len(r.Plans) == 0 {
 		pace = r.Pace(r.PlanValue(""))
+		debt = pace.convert(c.pace(), debt)
 	}
-	r.Pool, r.WindowMax, r.Debt = pace.Left(debt), pace.Burst, debt
+	r.Pool, r.WindowMax, r.Debt, r.pace = pace.Left(debt), pace.Burst, debt, pace
 	r.Used, r.Window, r.WindowEnds, r.Phase = pace.Burst-r.Pool, c.window.windowID, now+debt/millisecond+1, Strict
 	if len(c.window.leases) > 0 {
 		r.Phase = c.window.phase
 	}
 	return r
+}
+
+// Bucket returns a bucket's pace and debt for a caller on that plan, which may have just changed.
+func (r *Reading) Bucket(plan string) (pace Pace, debt int64) {
+	if pace = r.Pace(r.PlanValue(plan)); r.pace == (Pace{}) {
+		return pace, 0
+	}
+	return pace, pace.convert(r.pace, r.Debt)
 }
 
 // unused returns the reading of a counter without a window.

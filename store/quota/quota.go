@@ -162,8 +162,9 @@ type Reading struct {
 	Moves     []RegionMove
 	// Adjusted is the part of WindowMax that administrators have added.
 	Adjusted int64
-	// Debt is how long a bucket takes to fill, in ns. For a bucket, WindowMax is the burst.
+	// Debt is how long a bucket takes to fill, in ns, at its current pace. For a bucket, WindowMax is the burst.
 	Debt int64
+	pace Pace
 	// Phase is meaningless unless a window is open.
 	Phase Phase
 	// Window is the current window's ID, or zero.
