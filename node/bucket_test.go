@@ -46,6 +46,27 @@ func TestBuckets(t *testing.T) {
 		admits(t, "/units", 20, 2)
 	})
 
+	t.Run("a product's burst below an API's cost", func(t *testing.T) {
+		warns := func(document string, want bool) {
+			t.Helper()
+			r := api(t, n, "POST", "/v1/domains?deploy=true&replace=true", document)
+			if r.is(t, 200); strings.Contains(r.body, "could never pass") != want {
+				t.Errorf("%s: got %s", document, r.body)
+			}
+		}
+		product := func(limit, more string) string {
+			return `{"products":{"sold":{"apis":"dear*","limits":{"max":9,"per":"s","by":"consumer",` + limit + `}` + more + `}}}`
+		}
+		warns(nativeAPI("dear", `,"auth":"apiKey","cost":50`), false)
+		warns(product(`"burst":49,"counts":"cost"`, ""), true)
+		warns(product(`"burst":49`, ""), false)
+		warns(product(`"burst":49,"counts":"cost","except":"dear"`, ""), false)
+		warns(product(`"burst":50,"counts":"cost"`, `,"plans":{"small":{"limits":{"max":9,"per":"s","burst":49}}}`), true)
+		warns(product(`"burst":50,"counts":"cost"`, ""), false)
+		warns(nativeAPI("dearer", `,"auth":"apiKey","cost":51`), true)
+		warns(nativeAPI("unsold", `,"auth":"apiKey","cost":51`), false)
+	})
+
 	t.Run("shadow", func(t *testing.T) {
 		deploy(t, "shadow", `"limits":{"max":1,"per":"h","burst":2,"shadow":true}`)
 		admits(t, "/shadow", 10, 10)

@@ -204,6 +204,7 @@ func (s *server) deployWarnings(r *request, entry catalog.Entry, rev catalog.Rev
 	warnings = append(warnings, s.movedPaths(entry.Deployed, doc)...)
 	warnings = append(warnings, s.regionWarnings(doc)...)
 	warnings = append(warnings, s.productWarnings(r, doc, entry.Deployed)...)
+	warnings = append(warnings, s.burstWarnings(r, doc)...)
 	if rev.Number != entry.Draft.Number {
 		if c, err := compareRevisions(entry.Key, entry.Draft, rev); err == nil && len(c.changes) > 0 {
 			warnings = append(warnings, config.Problem{Path: "$", Message: fmt.Sprintf(

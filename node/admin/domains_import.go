@@ -138,6 +138,7 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 	warnings = append(warnings, im.s.movedPaths(im.entry.Deployed, doc)...)
 	warnings = append(warnings, im.s.regionWarnings(doc)...)
 	warnings = append(warnings, im.s.productWarnings(r, doc, im.entry.Deployed)...)
+	warnings = append(warnings, im.s.burstWarnings(r, doc)...)
 	if dryRun {
 		response := im.respond(doc, Saved{}, false, warnings)
 		if r.query.is("diff") {

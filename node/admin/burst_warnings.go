@@ -1,0 +1,82 @@
+package admin
+
+import (
+	"fmt"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// burstWarnings warns if a request to an API can cost more than the burst of a product's bucket, whichever of the two
+// is being deployed. It is not an error, because they are deployed one at a time. Errors are ignored so that they don't
+// block the change.
+func (s *server) burstWarnings(r *request, doc *reader.Document) (warnings []config.Problem) {
+	d := doc.Domain
+	limits := d.AllLimits()
+	if d.Product == nil && highestCost(d) <= 1 || d.Product != nil && leastBurst(limits, "") == 0 {
+		return nil
+	}
+	all, err := s.Control.Domains(r.Context())
+	if err != nil {
+		return nil
+	}
+	check := func(api *config.Domain, product string, limits []quota.Limit) {
+		if cost, burst := highestCost(api), leastBurst(limits, api.Key); burst > 0 && cost > int64(burst) {
+			warnings = append(warnings, config.Problem{Path: dialectOf(doc).whole(), Message: fmt.Sprintf(
+				"a request to API %q can cost %d units, but product %q has a bucket that counts cost with a burst of only %d, so such a request could never pass; raise the burst",
+				api.Key, cost, product, burst)})
+		}
+	}
+	var offer config.Offer
+	if d.Product != nil {
+		offer.APIs = d.Product.APIs
+	}
+	read := 0
+	for _, other := range all {
+		related := d.Product == nil && other.Offer != nil && other.Offer.Takes(d.Key) ||
+			d.Product != nil && isAPI(&other) && offer.Takes(other.Key)
+		if !related || other.DeployedRevision == nil || read == maxAPIsRead || r.scope().Limited() && !r.scope().Includes(other.Key) {
+			continue
+		}
+		read++
+		e, err := s.Control.Domain(r.Context(), other.Key)
+		if err != nil {
+			continue
+		}
+		if d.Product == nil {
+			check(d, other.Key, e.Deployed.Limits)
+		} else if api := s.reread(e.Deployed); api != nil {
+			check(api.Domain, d.Key, limits)
+		}
+	}
+	return warnings
+}
+
+// highestCost returns the most that a request to the API can take or reserve, or 0 if no route sets a cost.
+func highestCost(api *config.Domain) (most int64) {
+	for i := range api.Endpoints {
+		if e := &api.Endpoints[i]; e.Plugins.UsageCost != nil && !e.Free && !e.Closed {
+			most = max(most, e.Plugins.UsageCost.Units, e.Plugins.UsageCost.MaxUnits)
+		}
+	}
+	return most
+}
+
+// leastBurst returns the smallest burst, on any plan, of the enforced buckets that count the cost of an API's requests,
+// or 0 if there is none. If api is empty, no bucket is excepted.
+func leastBurst(limits []quota.Limit, api string) (least uint32) {
+	for i := range limits {
+		l := &limits[i]
+		if !l.IsBucket() || l.Shadow || l.CountsRequests || api != "" && l.Excepts(api) {
+			continue
+		}
+		if least == 0 || l.Burst < least {
+			least = l.Burst
+		}
+		for _, p := range l.Plans {
+			least = min(least, l.PlanBurst(p.Name))
+		}
+	}
+	return least
+}
