@@ -75,8 +75,12 @@ func (s *state) topUp(c *TopUpCommand, by *catalog.Origin) error {
 // one of them has free or reserved units.
 func (s *state) deleteBalances(list []quota.Balance, remove func() error) error {
 	for _, b := range list {
-		if b.Free+b.Reserved > 0 {
-			return fmt.Errorf("%w: consumer %q of %q has %d free and %d reserved units; take them back with a negative top-up first", ErrHasBalance, b.Consumer, b.Product, b.Free, b.Reserved)
+		switch {
+		case b.Free > 0:
+			return fmt.Errorf("%w: consumer %q of %q has %d free units; take them back with a negative top-up first", ErrHasBalance, b.Consumer, b.Product, b.Free)
+		case b.Reserved > 0:
+			return fmt.Errorf("%w: consumer %q of %q has %d units reserved on node %s; wait for its requests to end, or if the node has failed, remove it or restart it and send it a request that a limit counts",
+				ErrHasBalance, b.Consumer, b.Product, b.Holders[0].Units, b.Holders[0].Node)
 		}
 	}
 	if err := remove(); err != nil {

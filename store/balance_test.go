@@ -4,6 +4,7 @@ import (
 	"errors"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/tollgate/tollgate/store/catalog"
@@ -74,5 +75,14 @@ func TestBalanceCommands(t *testing.T) {
 		if do(deletion, nil); len(s.Balances("")) > 0 {
 			t.Errorf("deleted balances remain: %+v", s.Balances(""))
 		}
+	}
+}
+
+// TestReservedUnitsBlockDeletion checks that the error names the node, because no top-up can take reserved units back.
+func TestReservedUnitsBlockDeletion(t *testing.T) {
+	held := quota.Balance{Product: "llm", Consumer: "acme", Reserved: 5, Holders: []quota.Holding{{Node: "n2", Units: 5}}}
+	err := new(state).deleteBalances([]quota.Balance{held}, func() error { return nil })
+	if !errors.Is(err, ErrHasBalance) || !strings.Contains(err.Error(), "5 units reserved on node n2") {
+		t.Errorf("got %v", err)
 	}
 }
