@@ -32,7 +32,8 @@ type object map[string]any
 // differ only in info.version.
 func (s *Setup) document(key, origin string, revision int) ([]byte, error) {
 	if s.NativeLimit != "" {
-		return fmt.Appendf(nil, `{"apis":{%q:{"backend":%q,"auth":"apiKey","respond":{"body":%q},"rateLimitHeaders":false,"limits":%s}}}`, key, origin, mockBody, s.NativeLimit), nil
+		return fmt.Appendf(nil, `{"apis":{%q:{"backend":%q,"auth":"apiKey","respond":{"body":%q},"rateLimitHeaders":false,"errors":"toast",
+			"limits":%s,"routes":{%q:{},"/**":{"serve":false}}}}}`, key, origin, mockBody, s.NativeLimit, pattern(0)), nil
 	}
 	paths := make(map[string]object, s.Endpoints)
 	for e := range s.Endpoints {

@@ -100,7 +100,7 @@ func TestDocuments(t *testing.T) {
 			}
 			counters += p.counters(q) / p.Domains
 		}
-		if d := parsed.Domain; len(d.Endpoints) != p.Endpoints || len(d.AllLimits()) != counters {
+		if d := parsed.Domain; len(d.Endpoints) != p.Endpoints && p.NativeLimit == "" || len(d.AllLimits()) != counters {
 			t.Errorf("%s: %d endpoints with %d conditions, want %d with %d", p.name(), len(d.Endpoints), len(d.AllLimits()), p.Endpoints, counters)
 		}
 	}

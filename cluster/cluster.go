@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -220,9 +221,19 @@ func (c *Cluster) Resume() error {
 		if c.resumeErr = c.store.RaiseIncarnation(); c.resumeErr == nil {
 			c.ledger.Resume(c.store.Incarnation())
 			c.limiter.Resume(c.store.Incarnation())
+			if c.holdsBalances() {
+				c.ledger.Announce()
+			}
 		}
 	})
 	return c.resumeErr
+}
+
+// holdsBalances reports whether an earlier process of this node has reserved prepaid units.
+func (c *Cluster) holdsBalances() bool {
+	return slices.ContainsFunc(c.store.Balances(""), func(b quota.Balance) bool {
+		return slices.ContainsFunc(b.Holders, func(h quota.Holding) bool { return h.Node == c.cfg.ID })
+	})
 }
 
 // watchLeader broadcasts leader changes, and assigns the cluster ID when this node becomes a new cluster's

@@ -18,6 +18,8 @@ type collector struct {
 
 	// The remaining fields are protected by pending.mu. Batches are numbered by incarnation and seq.
 	incarnation, seq uint64
+	// announces makes the next batch go out even if it is empty.
+	announces bool
 	// lastFlush is when a batch was last sent just for charges, in monotonic ns. Zero lets the next one go
 	// immediately.
 	lastFlush int64
@@ -43,9 +45,10 @@ func (c *collector) collect(fl *inFlight) bool {
 	size = c.collectCharges(fl, size)
 	f := &fl.batch
 	others := len(f.Takes) + len(f.Signatures) + len(f.Reports) + len(f.Returns) + len(f.Settles) + len(f.Charges) + len(f.Bulks)
-	if c.collectCorrections(fl, size, others > 0); others+len(f.Reports)+len(f.Corrections) == 0 {
+	if c.collectCorrections(fl, size, others > 0); others+len(f.Reports)+len(f.Corrections) == 0 && !c.announces {
 		return false
 	}
+	c.announces = false
 	c.seq++
 	c.sending = true
 	f.Node, f.Incarnation, f.Seq, f.Version = c.node, c.incarnation, c.seq, c.version

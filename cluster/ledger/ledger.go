@@ -125,6 +125,15 @@ func (l *Ledger) Resume(incarnation uint64) {
 	l.collector.incarnation = incarnation
 }
 
+// Announce sends a batch even if there is nothing to report, so that the log learns that this node's earlier processes
+// are gone.
+func (l *Ledger) Announce() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.collector.announces = true
+	l.due()
+}
+
 // ReportSpent reports what the node has spent from an API's or product's leases, along with any pending
 // charges. It returns once the log has applied the report, or when ctx ends.
 func (l *Ledger) ReportSpent(ctx context.Context, domain string) {

@@ -135,8 +135,6 @@ func TestPrepaidStreams(t *testing.T) {
 	wg.Wait()
 	leader.Start()
 	leader.WaitReady()
-	send(1, leader) // its first batch tells the cluster that its earlier reservations are lost
-	wg.Wait()
 
 	var b api.Balance
 	nodetest.Eventually(t, "no units are reserved", func() bool {
