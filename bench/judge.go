@@ -30,7 +30,7 @@ func (p *point) judge(r *report.Result, requests []load.Request) {
 		bad("%d requests got no response", c.Unknown)
 	}
 	if len(p.Quotas) == 0 {
-		if c.Rejected > 0 {
+		if c.Rejected > 0 && p.NativeLimit == "" {
 			bad("%d requests were rejected although there is no quota", c.Rejected)
 		}
 		return

@@ -262,7 +262,7 @@ func TestCommands(t *testing.T) {
 		{args: "consumers put shop lee --plan !", asked: `PUT /v1/domains/shop/consumers/lee {"plan":"!"}`, status: 422,
 			response: `{"header":{"resultCode":42200,"resultMessage":"42200 invalid","isSuccessful":false},"errors":[{"path":"$.plan","message":"is invalid"}]}`,
 			want:     outcome{1, "", "tollgate consumers put: invalid (42200)\n  --plan: is invalid\n"}},
-		{args: "keys create shop lee", want: outcome{2, "", "tollgate keys: \"create\" is not a subcommand; expected add or delete, or only API CONSUMER\nSee: tollgate keys --help\n"}},
+		{args: "keys create shop lee", want: outcome{2, "", "tollgate keys: \"create\" is not a subcommand; expected add, delete or rotate, or only API CONSUMER\nSee: tollgate keys --help\n"}},
 		{args: "status --admin http://a", want: outcome{2, "", "tollgate status: unknown flag: --admin; did you mean --admin-ca or --admin-url?\nSee: tollgate status --help\n"}},
 		{args: "keys delete shop kim tg_12345678", asked: "DELETE /v1/domains/shop/consumers/kim/keys/tg_12345678", response: `{"prefix":"tg_12345678","deleted":true}`,
 			want: outcome{0, "tg_12345678…: deleted\n", ""}},

@@ -122,7 +122,7 @@ func TestNativeLifecycle(t *testing.T) {
 	p.run("import @/tollgate.yaml --deploy", cli.Done, "warning: tollgate.yaml:3: apis.shop", "shop: revision 2 is live", "new: revision 1 is live")
 	p.run("rollback shop 1", cli.Failed, "/v1")
 	p.run("diff shop --from 1", cli.Done, "apis.shop.limits")
-	p.run("apply -f @/tollgate.yaml --prune", cli.Done, "orders: deleted", "partners: deleted")
+	p.run("apply -f @/tollgate.yaml --prune", cli.Done, "partners: deleted", "orders: deleted")
 }
 
 // TestNativeBesideOtherFiles checks which files in a directory or a ConfigMap are documents.
