@@ -146,6 +146,7 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*reque
 	}
 	rejected := quota.Verdict{RetryAfter: time.Duration(d.RetryAfter) * time.Millisecond, ByCaller: d.ByCaller, Insufficient: d.Insufficient}
 	left, reject := d.Admitted, d.Decided-d.Admitted
+	balance := group[0].class.balance // a request may be reused as soon as it has its response
 	for _, c := range group {
 		switch {
 		case left == 0 && reject == 0:
@@ -172,7 +173,7 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*reque
 		}
 	}
 	if left > 0 {
-		a.giveUp(t, d, uint64(left), group[0].class.balance)
+		a.giveUp(t, d, uint64(left), balance)
 	}
 	return again
 }
