@@ -46,7 +46,7 @@ func (s *server) getBalance(r *request) (any, error) {
 	switch {
 	case err != nil:
 		return nil, noConsumer(key, id, err)
-	case !prepaid && b.Added == 0 && len(b.TopUps) == 0:
+	case !prepaid && b.Added == 0 && len(b.TopUps) == 0 && !r.query.is("optional"):
 		return nil, notFound("%q has no balances, because it is not a live product with prepaid: true", key)
 	}
 	return newBalance(key, id, &b, prepaid), nil

@@ -8,9 +8,9 @@ const latest = 20; // top-ups shown
 
 // balance shows the balance at a consumer's path, or nothing if the product has no balances.
 export async function balance(path, { may, failed, every }) {
-  const read = () => get(`${path}/balance`);
-  const first = await read().catch((error) => { if (error.status !== 404) throw error; });
-  if (!first) return "";
+  const read = () => get(`${path}/balance?optional=true`);
+  const first = await read();
+  if (!first.prepaid && first.added === 0 && first.topUps.length === 0) return "";
   const books = el("div", {});
   const term = (title, name) => ({ title, number: true, cell: (b) => number(b[name]) });
   const draw = (b) => put(books,
