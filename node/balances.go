@@ -22,7 +22,7 @@ func (c control) Balance(ctx context.Context, product, consumer string) (quota.B
 
 // TopUp implements admin.Balances.
 func (c control) TopUp(ctx context.Context, topUp store.TopUpCommand) (admin.ToppedUp, error) {
-	if topUp.Amount < 0 { // reservations that have already ended must not stand in the way
+	if topUp.Amount < 0 { // reservations that have already ended must not block the correction
 		c.n.cluster.Settle(ctx, topUp.Product)
 	}
 	if _, err := c.Consumer(ctx, topUp.Product, topUp.Consumer); err != nil {

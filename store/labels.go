@@ -2,7 +2,7 @@ package store
 
 import "github.com/tollgate/tollgate/store/catalog"
 
-// LabelValues returns the values of a label among an API's own consumers and those of the visible products that
+// LabelValues returns the values of a label among an API's own consumers and the consumers of the visible products that
 // include it. If every such product is visible, it skips the search and returns only all.
 func (s *Store) LabelValues(domain, label string, visible func(product string) bool) (values map[string]bool, all bool) {
 	state, owners := s.machine.catalog(), []string{domain}

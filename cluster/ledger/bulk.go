@@ -52,7 +52,7 @@ type bulk struct {
 	active bool
 	// mostBudget caps the budget. It is 0 if the rule was removed or no longer allows bulk leases.
 	mostBudget uint32
-	// lease and budget are those of the latest grant. While a report is in flight, withheld is what its grant will add
+	// lease and budget come from the latest grant. While a report is in flight, withheld is what its grant will add
 	// to left.
 	lease, withheld int64
 	budget          uint32

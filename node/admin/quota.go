@@ -191,7 +191,7 @@ type Quotas interface {
 	// InFlight returns the deployed concurrency limits and their usage across all members. The missing result
 	// lists the members that did not respond.
 	InFlight(ctx context.Context, key string) (limits []quota.Limit, uses []slots.Use, missing []string)
-	// LabelValues returns the values of a label among an API's own consumers and those of the visible products. If no
+	// LabelValues returns the values of a label among an API's own consumers and the visible products' consumers. If no
 	// other product includes the API, it returns only all.
 	LabelValues(key, label string, visible func(product string) bool) (values map[string]bool, all bool)
 	// ResetQuota ends the current window, and AdjustQuota adds to that window's limit. The value argument

@@ -11,7 +11,7 @@ import (
 )
 
 // Scope limits a token to some APIs and products. It is a comma-separated list of names, in which * matches zero
-// or more characters, as it does in a product. The empty Scope is that of an unscoped token, and includes everything.
+// or more characters, as it does in a product. The empty Scope belongs to an unscoped token, and includes everything.
 type Scope string
 
 // ScopeOf returns the scope of the token that sent a request, given the request's context. Handlers can use
@@ -86,7 +86,7 @@ func (c Caller) reach(name string) error {
 	return c.outOfScope("this requires access to %q", printable(name))
 }
 
-// outOfScope returns HTTP 403, with a message that goes on to name the token's scope.
+// outOfScope returns HTTP 403, with a message that also names the token's scope.
 func (c Caller) outOfScope(format string, args ...any) error {
 	return rejection(http.StatusForbidden, "%s, but %s's token is limited to %s", fmt.Sprintf(format, args...), c.Name, c.Scope)
 }

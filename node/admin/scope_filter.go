@@ -204,7 +204,7 @@ func (s Scope) eventFilter(q Quotas) func(*api.Event) bool {
 }
 
 // metrics returns a Gatherer with only the request and quota metrics of the APIs in scope. The domain label of other
-// metrics, such as those of the rate limit service, does not name an API.
+// metrics, such as the rate limit service's, does not name an API.
 func (s Scope) metrics(all prometheus.Gatherer) prometheus.Gatherer {
 	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		families, err := all.Gather()

@@ -26,7 +26,7 @@ type Usage interface {
 	Balance(product, consumer string) uint64
 }
 
-// WithUsagePaths returns the API with an endpoint for its own usagePath and for that of each product. Such an endpoint
+// WithUsagePaths returns the API with an endpoint for its own usagePath and for each product's. Such an endpoint
 // replaces any other for the same requests. The argument is not modified.
 func WithUsagePaths(from *config.Domain, products []Product) *config.Domain {
 	paths := []string{from.UsagePath}

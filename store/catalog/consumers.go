@@ -216,7 +216,7 @@ func (s *State) Consumer(domain, id string) *Consumer {
 	return c
 }
 
-// ConsumersFor returns the consumers with this ID that may call an API: the API's own, and those of the live products
+// ConsumersFor returns the consumers with this ID that may call an API: the API's own, and the consumers of the live products
 // that include it.
 func (s *State) ConsumersFor(domain, id string) (list []*Consumer) {
 	if c := s.Consumer(domain, id); c != nil {

@@ -2,7 +2,7 @@ package native
 
 import "github.com/tollgate/tollgate/store/config"
 
-// keyLifetime reads the keyLifetime of an API or product, and those of its plans.
+// keyLifetime reads the keyLifetime of an API or product and of its plans.
 func (p *parser) keyLifetime(owner *node) (l config.KeyLifetime) {
 	read := func(n *node) int64 {
 		if n != nil {

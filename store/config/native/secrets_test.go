@@ -31,7 +31,7 @@ func TestSecretsStayOutOfOtherValues(t *testing.T) {
 	}
 }
 
-// The values reach the signing keys and inherited headers, also after the document has been exported and imported.
+// The values reach the signing keys and inherited headers, even after the document has been exported and imported.
 func TestSecretsResolve(t *testing.T) {
 	for _, tc := range []struct{ method, key, exported, want string }{
 		{"hmac", "${secret:a}", "${secret:a}", "${secret:b}"},
