@@ -1,0 +1,279 @@
+package plugin
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// Counters reads an API's quota counters. For a per-caller limit, the callback identifies the caller whose
+// counter is read. The now result is the cluster time in milliseconds.
+type Counters func(domain string, caller func(quota.By) []byte) (now int64, readings []quota.Reading, err error)
+
+// Explain implements Step. It reads the counters without changing them.
+func (q *usageQuota) Explain(c *Exchange) Finding {
+	if q.needsConsumer && c.Consumer == nil {
+		return reject(apierror.InsufficientBalance, errNoPayer.Error())
+	}
+	units := ""
+	if n := q.request.Cost(); n > 1 {
+		units = fmt.Sprintf(" as %d units", n)
+	}
+	if q.byBody {
+		units += ", or as many units as its body asks for,"
+	}
+	byProduct := q.countsProduct(c)
+	if len(q.limits) == 0 && !byProduct {
+		return pass("no quota applies to this caller; a product's quotas apply only to its consumers")
+	}
+	if c.Counters == nil {
+		return unknown("a real request counts" + units + " against " + q.describe(c) + ", and fails with error 20004 if any of them is exhausted")
+	}
+	f := forecast{api: q.request.API, units: uint64(q.request.Cost())}
+	err := error(nil)
+	if len(q.limits) > 0 {
+		err = f.read(c, q.request.Domain, quotaCaller{Caller: c, request: c}, q.limits)
+	}
+	if byProduct && err == nil {
+		err = f.read(c, c.product.Key, quotaCaller{(*productCaller)(c), c, c.product.Key}, nil)
+	}
+	if byProduct && err == nil && c.product.Prepaid && q.usage != nil {
+		if insufficient, ok := f.addBalance(q.usage.Balance(c.product.Key, c.Consumer.ID)); ok {
+			return insufficient
+		}
+	}
+	switch {
+	case err != nil:
+		return unknown("a real request counts" + units + " against " + q.describe(c) + "; their current usage is unavailable: " + err.Error())
+	case len(f.rejected) > 0:
+		found := reject(apierror.QuotaExceeded, strings.Join(f.rejected, "; "))
+		if f.retry > 0 {
+			found.Response.Headers = map[string]string{"Retry-After": strconv.FormatInt(wholeSeconds(f.retry), 10)}
+		}
+		return found
+	case len(f.open) > 0:
+		return unknown("only a real request can show whether it is admitted" + units + " by " + strings.Join(f.open, ", "))
+	case len(f.said) == 0: // the product's quotas were just removed
+		return pass("no quota applies to this caller")
+	}
+	return pass("a real request counts" + units + " against " + strings.Join(f.said, "; "))
+}
+
+// quotaCaller identifies a caller for either the API's quotas or a product's quotas.
+type quotaCaller struct {
+	quota.Caller
+	request *Exchange
+	// product is the product's name, or empty for the API's quotas.
+	product string
+}
+
+// limit returns the limit value for the caller's plan.
+func (w quotaCaller) limit(limit *quota.Limit) uint64 {
+	if len(limit.Plans) == 0 {
+		return limit.Max
+	}
+	return limit.PlanLimit(w.CallerPlan(limit.PlanClaim))
+}
+
+// forecast predicts the quota decision for a request.
+type forecast struct {
+	api   string
+	units uint64 // the request's cost
+	// These lists describe the limits that would reject the request (rejected), the limits that might (open),
+	// and all limits with known counters (said).
+	rejected, open, said []string
+	retry                time.Duration
+	// allowance is set if a limit with then: prepaid applies.
+	allowance *allowanceForecast
+}
+
+// read adds an API's or product's limits to the forecast. If the list of limits is nil, it adds every limit
+// that has a counter and doesn't except the API.
+func (f *forecast) read(c *Exchange, key string, who quotaCaller, only []quota.Limit) error {
+	now, readings, err := c.Counters(key, who.CallerBy)
+	if err != nil {
+		return err
+	}
+	if only == nil {
+		for i := range readings {
+			if !readings[i].Excepts(f.api) {
+				f.addProductLimit(now, &readings[i], who)
+			}
+		}
+	}
+	for i := range only {
+		at := slices.IndexFunc(readings, func(r quota.Reading) bool { return r.Name() == only[i].Name() })
+		if at < 0 {
+			f.add(now, &only[i], nil, who)
+		} else {
+			f.add(now, &only[i], &readings[at], who)
+		}
+	}
+	return nil
+}
+
+// add adds one limit. r is nil if its counter is unavailable.
+func (f *forecast) add(now int64, cond *quota.Limit, r *quota.Reading, who quotaCaller) {
+	limit := who.limit(cond)
+	text := describe(cond, who, limit)
+	if r == nil || cond.By == quota.ByIP && !who.request.Client.IsValid() {
+		f.open = append(f.open, text)
+		return
+	}
+	units := f.units
+	if cond.CountsRequests {
+		units = 1
+	}
+	if cond.IsBucket() {
+		f.addBucket(cond, r, who, units)
+		return
+	}
+	prediction := predict(r, limit, units)
+	if r.Window != 0 && (len(r.Plans) == 0 || r.WindowMax > limit) { // an adjusted limit applies until the window ends
+		text = describe(cond, who, r.WindowMax)
+	}
+	f.said = append(f.said, text+", "+strconv.FormatUint(r.Used, 10)+" used")
+	switch {
+	case cond.Shadow || prediction == admits:
+	case prediction == undecided:
+		f.open = append(f.open, text)
+	case prediction == rejectsAlways:
+		f.rejected = append(f.rejected, text+" is less than the request's cost")
+	case prediction == rejectsNow:
+		f.rejected = append(f.rejected, text+" is reserved by in-flight requests")
+		f.retry = max(f.retry, time.Second)
+	default:
+		ends := time.UnixMilli(r.WindowEnds)
+		state := " is exhausted until "
+		if left := r.Pool + r.Leased; left > 0 && r.Phase != quota.Exhausted {
+			state = fmt.Sprintf(" has %d left until ", left)
+		} else if len(r.Regions) > 0 {
+			state = fmt.Sprintf(" has %d units in this region, which are exhausted until ", r.Here)
+		}
+		f.rejected = append(f.rejected, text+state+ends.UTC().Format(time.RFC3339))
+		f.retry = max(f.retry, ends.Sub(time.UnixMilli(now)))
+	}
+}
+
+// addBucket adds a token bucket.
+func (f *forecast) addBucket(cond *quota.Limit, r *quota.Reading, who quotaCaller, units uint64) {
+	pace, debt := r.Bucket(who.CallerPlan(cond.PlanClaim))
+	own := *cond
+	own.Burst = uint32(pace.Burst)
+	text := describe(&own, who, pace.Max)
+	f.said = append(f.said, fmt.Sprintf("%s, %d left", text, pace.Left(debt)))
+	switch wait := time.Duration(pace.Wait(debt, uint32(units))); {
+	case cond.Shadow || wait == 0:
+	case units > pace.Burst:
+		f.rejected = append(f.rejected, text+" has a burst below the request's cost")
+	default:
+		f.rejected = append(f.rejected, fmt.Sprintf("%s is exhausted for another %v", text, wait.Round(time.Millisecond)))
+		f.retry = max(f.retry, wait)
+	}
+}
+
+// The results of predict.
+const (
+	admits = iota
+	undecided
+	rejectsNow // in-flight requests may return part of their reservations
+	rejects
+	rejectsAlways // the request costs more than the whole limit
+)
+
+// predict returns what a counter would do with a request of the given cost. limit is this caller's limit value.
+func predict(r *quota.Reading, limit, units uint64) int {
+	if r.Window == 0 { // the request would open a new window
+		switch {
+		case r.Shared: // the request may fall into the counter that several callers share
+			return undecided
+		case units > limit:
+			return rejectsAlways
+		}
+		return admits
+	}
+	more := uint64(0) // a plan upgrade raises the current window's limit
+	if len(r.Plans) > 0 && limit > r.WindowMax {
+		more = limit - r.WindowMax
+	}
+	switch {
+	case r.Phase == quota.Exhausted && more < units:
+		return rejects
+	case r.Pool+more >= units:
+		return admits
+	case r.Pool+more+r.Leased >= units: // nodes have leased these units, and may have used them
+		return undecided
+	case r.Pool+more+r.Leased+r.Reserved >= units:
+		return rejectsNow
+	case len(r.Regions) > 0 && !r.RejectAtEnd: // other regions may transfer units
+		return undecided
+	}
+	return rejects
+}
+
+// describe returns a human-readable description of all applicable limits.
+func (q *usageQuota) describe(c *Exchange) string {
+	var say []string
+	who := quotaCaller{Caller: c, request: c}
+	for i := range q.limits {
+		say = append(say, describe(&q.limits[i], who, who.limit(&q.limits[i])))
+	}
+	if q.countsProduct(c) {
+		say = append(say, "the quotas of the product "+c.product.Key)
+	}
+	return strings.Join(say, ", ")
+}
+
+// describe returns a human-readable description of one limit, including its value and the caller.
+func describe(cond *quota.Limit, who quotaCaller, limit uint64) string {
+	if who.request.NativeTerms {
+		return spellLimit(cond, who, limit)
+	}
+	whose := "the API's"
+	switch {
+	case who.product != "":
+		whose = "the product's (" + who.product + ")"
+	case cond.Endpoint != "":
+		whose = "the route's"
+	}
+	window := fmt.Sprintf("%d s", cond.ResetSeconds)
+	if p := cond.Period; p.Unit != quota.NoUnit {
+		window = p.Unit.String() + " in " + p.Zone
+	}
+	said := fmt.Sprintf("%s quota of %d per %s", whose, limit, window)
+	if cond.By != quota.ByAll {
+		said += fmt.Sprintf(" by %s (%s)", cond.By, who.shown(cond.By))
+	}
+	if cond.Shadow {
+		said += " (shadow mode: never rejects)"
+	}
+	if len(cond.Regions) > 0 {
+		names := make([]string, len(cond.Regions))
+		for i, r := range cond.Regions {
+			names[i] = r.Name
+		}
+		said += " for the regions " + strings.Join(names, ", ")
+	}
+	return said
+}
+
+// shown returns the caller for display. Header values are masked.
+func (w quotaCaller) shown(by quota.By) string {
+	value := w.CallerBy(by)
+	_, header := by.Header()
+	switch {
+	case len(value) == 0:
+		return "none, so it shares a counter with other unidentified callers"
+	case header:
+		return config.SecretPlaceholder
+	case by == quota.ByIP:
+		return w.request.callerAddress()
+	}
+	return string(value)
+}
