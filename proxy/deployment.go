@@ -176,7 +176,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 		}
 		d.chains = append(d.chains, chain)
 		d.ids = append(d.ids, e.ID())
-		d.maxBody = append(d.maxBody, p.maxBody(from.Proxy(e)))
+		d.bodyLimits = append(d.bodyLimits, p.bodyLimit(from.Proxy(e), chain))
 		if from.PublicURLs != nil {
 			d.bases = append(d.bases, baseOf(from.Proxy(e)))
 		}
@@ -187,14 +187,6 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 	}
 	d.routes, err = newTable(routesOf(from.Endpoints))
 	return d, err
-}
-
-// maxBody returns the request body limit for an HTTP_PROXY plugin.
-func (p *Proxy) maxBody(to *config.HTTPProxy) int64 {
-	if to.MaxRequestBody > 0 {
-		return min(p.cfg.maxBody(), to.MaxRequestBody)
-	}
-	return p.cfg.maxBody()
 }
 
 func (p *Proxy) upstreamConfig() upstream.Config {
@@ -251,14 +243,14 @@ type domain struct {
 	// products lists the products that include this API.
 	products []plugin.Product
 	// sold counts requests per product, in the same order as products.
-	sold    []salesSeries
-	routes  *route.Table
-	plugins *plugin.Domain
-	chains  []*plugin.Chain // indexed by route.Route.Index, like the next four fields; nil if closed
-	ids     []string        // endpoint IDs
-	series  []*telemetry.Series
-	maxBody []int64  // request body limits in bytes
-	bases   [][]byte // results of baseOf; nil if the API has no public URLs
+	sold       []salesSeries
+	routes     *route.Table
+	plugins    *plugin.Domain
+	chains     []*plugin.Chain // indexed by route.Route.Index, like the next four fields; nil if closed
+	ids        []string        // endpoint IDs
+	series     []*telemetry.Series
+	bodyLimits []bodyLimit
+	bases      [][]byte // results of baseOf; nil if the API has no public URLs
 	// unrouted counts the requests that match no endpoint.
 	unrouted *telemetry.Series
 	backends *backends

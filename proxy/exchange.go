@@ -62,6 +62,8 @@ type progress struct {
 	// sending holds the options for sending the response.
 	sending    server.Sending
 	bodyBuffer server.BodyBuffer
+	// decoded holds the decompressed body, or is nil.
+	decoded *body.Held
 	// read is true once reading of the body has started.
 	read bool
 }
@@ -79,6 +81,9 @@ func (p *Proxy) release(c *exchange) {
 		c.domain.release()
 	}
 	c.bodyBuffer.Held.Release()
+	if c.decoded != nil {
+		c.decoded.Release()
+	}
 	if u := c.Upstream.Coming; u != nil { // the upload was never started
 		u.Close()
 	}
@@ -230,7 +235,7 @@ func (c *exchange) route() error {
 	if c.chain == nil {
 		return apierror.NoEndpoint
 	}
-	c.maxBody = c.domain.maxBody[i]
+	c.maxBody, c.WholeBody = c.domain.bodyLimits[i].max, c.domain.bodyLimits[i].whole
 	c.keepBase(i)
 	return nil
 }
@@ -283,37 +288,6 @@ var (
 	allow       = []byte("Allow")
 	allMethods  = []byte("GET, POST, PUT, DELETE, HEAD, PATCH, OPTIONS")
 )
-
-// readBody buffers the request body or starts streaming it.
-func (c *exchange) readBody() error {
-	if c.read {
-		return nil
-	}
-	c.read = true
-	err := c.downstream.ReadBody(&c.Upstream, c.proxy.budget.Of(c.counted.Key()), &c.bodyBuffer)
-	if err != nil {
-		c.Cause = err
-		return body.Rejection(err)
-	}
-	return nil
-}
-
-// HoldBody implements plugin.Bodies.
-func (c *exchange) HoldBody() (pieces [][]byte, whole bool, err error) {
-	c.bodyBuffer.Wait = true
-	if err := c.readBody(); err != nil {
-		return nil, false, err
-	}
-	switch {
-	case c.Upstream.Coming != nil:
-		return c.bodyBuffer.Begun, false, nil
-	case len(c.bodyBuffer.Held.Pieces) > 0: // a plugin may have changed Upstream.Body
-		return c.bodyBuffer.Held.Pieces, true, nil
-	case len(c.bodyBuffer.Window[0]) > 0:
-		return c.bodyBuffer.Window[:], true, nil
-	}
-	return nil, true, nil
-}
 
 var maxForwards = []byte("Max-Forwards")
 

@@ -39,8 +39,9 @@ type exchangeState struct {
 	// Client is the address of the peer, or the one reported by a trusted proxy. It is normalized with
 	// subnet.Plain, and zero if unknown.
 	Client netip.Addr
-	// TooLarge is true if Content-Length exceeds the body limit.
-	TooLarge bool
+	// TooLarge is true if Content-Length exceeds the body limit. WholeBody is true if the route buffers bodies up
+	// to that limit instead of streaming them.
+	TooLarge, WholeBody bool
 	// RetryAfter is a rejection's Retry-After value in seconds, or 0 to omit the header.
 	RetryAfter int64
 	// Challenge is the WWW-Authenticate value to send if the current plugin rejects with HTTP 401.
@@ -170,6 +171,8 @@ type accounting struct {
 	cookies           [][]byte
 	// bill tracks a cost that depends on a body.
 	bill bill
+	// whole is only used if Exchange.WholeBody is true.
+	whole wholeBody
 }
 
 var accountings = sync.Pool{New: func() any { return new(accounting) }}

@@ -13,13 +13,6 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Bodies reads the request body for steps that run before HTTP_PROXY.
-type Bodies interface {
-	// HoldBody reads the body into Exchange.Upstream. It returns the buffered pieces, which stay valid until
-	// the request is sent, and whether they are the whole body.
-	HoldBody() (pieces [][]byte, whole bool, err error)
-}
-
 // usageCost implements the USAGE_COST plugin for costs that depend on the request or response body.
 type usageCost struct {
 	from *config.UsageCost
@@ -76,8 +69,9 @@ type bill struct {
 	metered, reached bool
 	// reserved is the number of units reserved.
 	reserved int64
-	// addedUsage is true if the gateway, not the client, asked the backend for the token usage.
-	addedUsage bool
+	// addedUsage is true if the gateway, not the client, asked the backend for the token usage. wantsUsage tells
+	// spliceUsage to ask for it.
+	addedUsage, wantsUsage bool
 	// charged receives the final cost when the response ends. It is nil if the cost is already final.
 	charged *atomic.Int64
 }
@@ -98,6 +92,9 @@ func (u *usageCost) begin(c *Exchange) error {
 	if u.request == nil && !u.from.IncludeUsage || c.TooLarge {
 		return nil
 	}
+	if c.WholeBody {
+		return u.beginWhole(c, b)
+	}
 	// Don't read a gRPC body, because the client may wait for a response before sending more. Any client can
 	// claim that content type, so it must not lower the price.
 	if c.Upstream.ResponseTimeout == upstream.Forever {
@@ -111,11 +108,25 @@ func (u *usageCost) begin(c *Exchange) error {
 		return err
 	}
 	if u.request != nil {
-		whole = u.measure(c, b, pieces, whole)
+		whole = u.measure(c, b, pieces, whole, isEncoded(c.Request.Fields))
 	}
 	if u.from.IncludeUsage && whole {
 		b.addedUsage = askForUsage(&c.Upstream)
 	}
+	return nil
+}
+
+// beginWhole is the part of begin for routes that hold the whole body.
+func (u *usageCost) beginWhole(c *Exchange, b *bill) error {
+	pieces, err := c.holdAll()
+	if err != nil {
+		return err
+	}
+	if u.request != nil {
+		u.measure(c, b, pieces, true, false)
+	}
+	b.wantsUsage = u.from.IncludeUsage
+	c.spliceUsage()
 	return nil
 }
 
@@ -150,8 +161,8 @@ const maxExpansion = 32
 
 // measure computes the reservation and model weight from the request body. The held argument is true if pieces
 // contains the whole body. The result reports whether the body also fits in the buffer after decompression.
-func (u *usageCost) measure(c *Exchange, b *bill, pieces [][]byte, held bool) (fits bool) {
-	hasModel, encoded := u.from.ModelFrom != "", isEncoded(c.Request.Fields)
+func (u *usageCost) measure(c *Exchange, b *bill, pieces [][]byte, held, encoded bool) (fits bool) {
+	hasModel := u.from.ModelFrom != ""
 	needsJSON := hasModel || len(u.from.UnitsFrom) > 0
 	if needsJSON && c.Request.Length != 0 && declaresOtherFormat(c.Request.Fields) {
 		u.assumeMost(b)
@@ -379,38 +390,6 @@ func (u *usageCost) modelWeight(r *jsonscan.Reader, long bool) jsonscan.Weight {
 		return jsonscan.Weight(u.from.TopWeight())
 	}
 	return jsonscan.Weight(u.from.ModelWeight(string(name)))
-}
-
-// declaresOtherFormat reports whether the Content-Type tells the backend to read the body as something other
-// than UTF-8 JSON, even if it looks like JSON. The media type for URL-encoded forms doesn't count, because curl
-// -d sends it by default.
-func declaresOtherFormat(fields header.List) bool {
-	if _, has := fields.First(header.ContentType); !has {
-		return false
-	}
-	value, once := fields.Only(contentTypeName)
-	if kind, _, _ := bytes.Cut(fields.MediaType(), []byte("/")); !once || bytes.EqualFold(kind, []byte("multipart")) {
-		return true
-	}
-	for parameter := range bytes.SplitSeq(value, []byte(";")) {
-		name, charset, _ := bytes.Cut(parameter, []byte("="))
-		if bytes.EqualFold(header.Trim(name), []byte("charset")) && !readsLikeUTF8(bytes.Trim(charset, " \t\"")) {
-			return true
-		}
-	}
-	return false
-}
-
-var contentTypeName = []byte("Content-Type")
-
-// readsLikeUTF8 reports whether JSON in this charset has the same structure and ASCII strings as in UTF-8.
-func readsLikeUTF8(charset []byte) bool {
-	for _, known := range [...]string{"utf-8", "utf8", "us-ascii", "iso-8859-1"} {
-		if bytes.EqualFold(charset, []byte(known)) {
-			return true
-		}
-	}
-	return false
 }
 
 // modelScan looks for the model in a request body that is too large to buffer, while the body is being

@@ -2,14 +2,10 @@ package plugin
 
 import (
 	"bytes"
-	"io"
 	"slices"
 	"sync"
 
-	"github.com/klauspost/compress/gzip"
-
 	"github.com/tollgate/tollgate/proxy/apierror"
-	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/plugin/schemacheck"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/config"
@@ -132,7 +128,11 @@ func (v *validate) checkBody(c *Exchange) (clientError string, err error) {
 	if err != nil {
 		return "", err
 	}
-	if !whole {
+	length := 0
+	for _, p := range pieces {
+		length += len(p)
+	}
+	if !whole || c.WholeBody && length > v.room {
 		return v.uncheckable(), nil
 	}
 	var text []byte
@@ -162,22 +162,6 @@ func (v *validate) checkBody(c *Exchange) (clientError string, err error) {
 	return how.Check(text), nil
 }
 
-var (
-	contentEncoding = []byte("Content-Encoding")
-	identity        = []byte("identity")
-	// x-gzip means the same as gzip (RFC 9110 8.4.1.3).
-	gzipCodings = [][]byte{[]byte("gzip"), []byte("x-gzip")}
-)
-
-// isEncoded reports whether the body of a request or response is compressed.
-func isEncoded(fields header.List) bool {
-	if _, has := fields.Value(contentEncoding); !has {
-		return false
-	}
-	coding, once := fields.Only(contentEncoding)
-	return !once || len(coding) > 0 && !bytes.EqualFold(coding, identity)
-}
-
 // buffers pools the buffers for decompressing and joining bodies.
 var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
@@ -187,23 +171,4 @@ func putBuffer(b *bytes.Buffer) {
 		b.Reset()
 		buffers.Put(b)
 	}
-}
-
-// decode decompresses a gzip body. It returns false if the result exceeds the size limit, the data is corrupt,
-// or the encoding is not gzip.
-func decode(fields header.List, into io.Writer, pieces [][]byte, most int) (ok bool) {
-	coding, once := fields.Only(contentEncoding)
-	if !once || !bytes.EqualFold(coding, gzipCodings[0]) && !bytes.EqualFold(coding, gzipCodings[1]) {
-		return false
-	}
-	list := make([]io.Reader, len(pieces))
-	for i, p := range pieces {
-		list[i] = bytes.NewReader(p)
-	}
-	r, err := gzip.NewReader(io.MultiReader(list...))
-	if err != nil {
-		return false
-	}
-	n, err := io.Copy(into, io.LimitReader(r, int64(most)+1))
-	return err == nil && n <= int64(most)
 }

@@ -67,6 +67,8 @@ type BodyBuffer struct {
 	// buffered part, which stays valid until it has been sent.
 	Wait  bool
 	Begun [][]byte
+	// Most, if positive, replaces the server's buffer size.
+	Most int
 }
 
 // Sending holds the options for sending a response.

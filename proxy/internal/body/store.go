@@ -2,8 +2,11 @@ package body
 
 import (
 	"errors"
+	"io"
 	"net/netip"
 	"sync"
+
+	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 )
 
 // ErrNoMemory means that the memory budget is exhausted.
@@ -74,6 +77,30 @@ func (h *Held) Collect(s *Store, a Account, r *Reader, most int) error {
 		*last = (*last)[:len(*last)+n]
 	}
 	return nil
+}
+
+// Fill buffers everything that r yields, and returns httpsyntax.ErrTooLarge if that is more than the given
+// maximum. The caller must call Release regardless of the result.
+func (h *Held) Fill(s *Store, a Account, r io.Reader, most int64) error {
+	if err := h.Prepare(s, a); err != nil {
+		return err
+	}
+	for {
+		last := &h.Pieces[len(h.Pieces)-1]
+		n, err := r.Read((*last)[len(*last):cap(*last)])
+		*last = (*last)[:len(*last)+n]
+		switch most -= int64(n); {
+		case most < 0:
+			return httpsyntax.ErrTooLarge
+		case err == io.EOF:
+			return nil
+		case err == nil && len(*last) == cap(*last):
+			_, err = h.grow()
+		}
+		if err != nil {
+			return err
+		}
+	}
 }
 
 // Prepare allocates the buffer for a body that streams from its first byte.
@@ -174,6 +201,9 @@ func (b *Budget) Hold(client netip.Addr, n int) {
 
 // Share returns the per-client limit.
 func (b *Budget) Share() int64 { return b.each }
+
+// Largest returns the size of the largest body that one client can have buffered.
+func (b *Budget) Largest() int64 { return b.each - Overhead - LargePiece }
 
 // Give releases n of a client's bytes.
 func (b *Budget) Give(client netip.Addr, n int) {

@@ -252,8 +252,18 @@ func AskForUsage(body []byte) [][]byte {
 	if options == nil {
 		return [][]byte{body[:begin], []byte(`"` + streamOptions + `":{"` + includeUsage + `":true},`), body[begin:]}
 	}
+	text := WithUsage(options)
+	if text == nil {
+		return nil
+	}
+	return [][]byte{body[:end-len(options)], text, body[end:]}
+}
+
+// WithUsage returns a value of stream_options, which may be empty, with include_usage set. It returns nil if
+// the value already has that option or is not an object.
+func WithUsage(options []byte) []byte {
 	fields := map[string]json.RawMessage{}
-	if json.Unmarshal(options, &fields) != nil {
+	if len(options) > 0 && json.Unmarshal(options, &fields) != nil {
 		return nil
 	}
 	if set, ok := fields[includeUsage]; ok && string(set) != "null" {
@@ -267,5 +277,5 @@ func AskForUsage(body []byte) [][]byte {
 	if err != nil {
 		return nil
 	}
-	return [][]byte{body[:end-len(options)], text, body[end:]}
+	return text
 }

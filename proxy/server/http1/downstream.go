@@ -1,6 +1,7 @@
 package http1
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"os"
@@ -89,7 +90,7 @@ func (c *clientConn) ReadBody(into *upstream.Request, account body.Account, room
 	if !room.Wait && (length < 0 || length > int64(cfg.BodyBuffer)) {
 		c.hold = time.Now().Add(holdTime)
 	}
-	err := room.Held.Collect(cfg.Bodies, account, r, cfg.BodyBuffer)
+	err := room.Held.Collect(cfg.Bodies, account, r, cmp.Or(room.Most, cfg.BodyBuffer))
 	c.hold = time.Time{}
 	switch err {
 	case io.EOF:

@@ -1,6 +1,7 @@
 package http2
 
 import (
+	"cmp"
 	"net/http"
 	"sync"
 	"time"
@@ -129,7 +130,7 @@ func (s *stream) ReadBody(into *upstream.Request, account body.Account, room *se
 	}
 	short := length > 0 && length <= int64(cfg.BodyBuffer)
 	if short || room.Wait {
-		err := room.Held.Collect(cfg.Bodies, account, &s.body, cfg.BodyBuffer)
+		err := room.Held.Collect(cfg.Bodies, account, &s.body, cmp.Or(room.Most, cfg.BodyBuffer))
 		if short && err == nil || s.body.Done() {
 			into.Body, into.Trailers = room.Held.Pieces, s.Trailers()
 			return nil

@@ -1,0 +1,187 @@
+package plugin
+
+import (
+	"errors"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/plugin/jsonscan"
+	"github.com/tollgate/tollgate/proxy/plugin/jsonstrict"
+	"github.com/tollgate/tollgate/proxy/upstream"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/jsonpointer"
+)
+
+// Bodies reads the request body for steps that run before HTTP_PROXY.
+type Bodies interface {
+	// HoldBody reads the body into Exchange.Upstream. It returns the buffered pieces as the client sent them,
+	// which stay valid until the request is sent, and whether they are the whole body.
+	HoldBody() (pieces [][]byte, whole bool, err error)
+	// HoldDecoded buffers the decompressed body, within the same limits on size and memory. It may be called
+	// once. An error from r is returned as it is.
+	HoldDecoded(r io.Reader) (pieces [][]byte, err error)
+}
+
+// wholeBodyStep is a Step that decides by the whole request body. Its route never streams a body.
+type wholeBodyStep interface {
+	// maxBody returns the default for maxRequestBody, or 0 if the step doesn't need the body after all.
+	maxBody() int64
+}
+
+// The defaults for maxRequestBody on routes with MCP tools and with models.
+const (
+	defaultMCPBody   = 4 << 20
+	defaultModelBody = 16 << 20
+)
+
+// WholeBody returns the default body limit if a step needs the whole request body, and otherwise 0.
+func (ch *Chain) WholeBody() (limit int64) {
+	for _, s := range ch.steps {
+		if w, ok := s.(wholeBodyStep); ok {
+			limit = max(limit, w.maxBody())
+		}
+	}
+	return limit
+}
+
+// wholeBody is the body of a request on a route with a wholeBodyStep.
+type wholeBody struct {
+	// held is true once pieces and err are set. The pieces are decompressed.
+	held   bool
+	pieces [][]byte
+	err    error
+	// json is set once readJSON has accepted the body.
+	json *jsonstrict.Body
+}
+
+var (
+	errStreamingCall = apierror.Malformed("this route takes neither gRPC calls nor protocol upgrades")
+	errOtherFormat   = apierror.Malformed("Content-Type must be application/json in UTF-8")
+	errOtherEncoding = apierror.Malformed("Content-Encoding must be gzip or absent")
+	errBadGzip       = apierror.Malformed("the body is not valid gzip data")
+)
+
+// holdAll returns the whole request body. A compressed body is decompressed and is also forwarded that way, so
+// that the backend reads exactly what the gateway has read.
+func (c *Exchange) holdAll() (pieces [][]byte, err error) {
+	w := &c.accounting().whole
+	if !w.held {
+		w.held = true
+		w.pieces, w.err = c.holdDecoded()
+	}
+	return w.pieces, w.err
+}
+
+func (c *Exchange) holdDecoded() ([][]byte, error) {
+	switch {
+	case c.TooLarge:
+		return nil, apierror.BodyTooLarge
+	case c.Upstream.ResponseTimeout == upstream.Forever || len(c.Request.Upgrade) > 0: // later messages would go unread
+		return nil, errStreamingCall
+	}
+	pieces, whole, err := c.Bodies.HoldBody()
+	switch {
+	case err != nil:
+		return nil, err
+	case !whole:
+		return nil, apierror.BodyTooLarge
+	case len(pieces) == 0 || !isEncoded(c.Request.Fields):
+		return pieces, nil
+	case !isGzip(c.Request.Fields):
+		return nil, errOtherEncoding
+	}
+	r, err := gunzip(pieces)
+	if err == nil {
+		pieces, err = c.Bodies.HoldDecoded(r)
+	}
+	if err != nil {
+		if sealed, ok := errors.AsType[*apierror.Sealed](err); ok {
+			return nil, sealed
+		}
+		return nil, errBadGzip
+	}
+	c.Upstream.Body = pieces
+	c.Upstream.Hide(contentEncoding, header.Replaced)
+	return pieces, nil
+}
+
+// readJSON returns the fields of the request body that spec lists, or the error to respond with. A route uses
+// only one Spec.
+func (c *Exchange) readJSON(spec *jsonstrict.Spec) (*jsonstrict.Body, error) {
+	if body := c.strictBody(); body != nil {
+		return body, nil
+	}
+	if declaresOtherFormat(c.Request.Fields) {
+		return nil, errOtherFormat
+	}
+	pieces, err := c.holdAll()
+	if err != nil {
+		return nil, err
+	}
+	body, err := spec.Read(pieces)
+	if err != nil {
+		c.Cause = err
+		return nil, apierror.Malformed(err.Error())
+	}
+	c.accounts.whole.json = body
+	c.spliceUsage()
+	return body, nil
+}
+
+// strictBody returns the body that readJSON has accepted, or nil.
+func (c *Exchange) strictBody() *jsonstrict.Body {
+	if c.accounts == nil {
+		return nil
+	}
+	return c.accounts.whole.json
+}
+
+// The fields that includeUsage reads and sets.
+const (
+	streamPointer  = "/stream"
+	optionsPointer = "/stream_options"
+)
+
+// costPointers returns the request fields that a cost depends on, which every Spec must include. The cost may be
+// nil. Pointers with a wildcard are cut before it.
+func costPointers(cost *config.UsageCost) (pointers []string) {
+	if cost == nil {
+		return nil
+	}
+	for _, p := range append([]string{cost.ModelFrom}, cost.UnitsFrom...) {
+		for slices.Contains(jsonpointer.Steps(p), "*") {
+			p = p[:strings.LastIndexByte(p, '/')]
+		}
+		if p != "" {
+			pointers = append(pointers, p)
+		}
+	}
+	if cost.IncludeUsage {
+		pointers = append(pointers, streamPointer, optionsPointer, optionsPointer+"/include_usage")
+	}
+	return pointers
+}
+
+// spliceUsage implements includeUsage for a body that is held whole. It takes effect once the cost has asked for
+// it and the body has been read, in either order.
+func (c *Exchange) spliceUsage() {
+	body, bill := c.strictBody(), &c.accounting().bill
+	if body == nil || !bill.wantsUsage {
+		return
+	}
+	stream, options := body.Index(streamPointer), body.Index(optionsPointer)
+	if body.Kind(stream) != jsonstrict.Bool || string(body.Raw(stream)) != "true" || body.Len(options) > maxStreamOptions {
+		return
+	}
+	if text := jsonscan.WithUsage(body.Raw(options)); text != nil {
+		body.Set(options, text)
+		c.Upstream.Body, bill.addedUsage = body.Pieces(), true
+	}
+}
+
+// maxStreamOptions limits the stream_options that are decoded, in bytes. It equals the default --body-buffer,
+// which is the limit on other routes.
+const maxStreamOptions = 64 << 10

@@ -1,0 +1,74 @@
+package proxy
+
+import (
+	"cmp"
+	"errors"
+	"io"
+	"slices"
+
+	"github.com/tollgate/tollgate/proxy/internal/body"
+	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
+	"github.com/tollgate/tollgate/proxy/plugin"
+	"github.com/tollgate/tollgate/store/config"
+)
+
+// bodyLimit is a route's limit on request bodies.
+type bodyLimit struct {
+	max int64 // in bytes
+	// whole is true if bodies are buffered up to the limit instead of being streamed.
+	whole bool
+}
+
+// bodyLimit returns the limit of a route. The chain is nil if the route is not served.
+func (p *Proxy) bodyLimit(to *config.HTTPProxy, chain *plugin.Chain) bodyLimit {
+	node := p.cfg.maxBody()
+	if chain == nil || chain.WholeBody() == 0 {
+		return bodyLimit{max: min(node, cmp.Or(to.MaxRequestBody, node))}
+	}
+	// A body that can never fit in memory is too large, rather than a reason to try again.
+	return bodyLimit{max: min(node, cmp.Or(to.MaxRequestBody, chain.WholeBody()), p.budget.Largest()), whole: true}
+}
+
+// readBody buffers the request body or starts streaming it.
+func (c *exchange) readBody() error {
+	if c.read {
+		return nil
+	}
+	c.read = true
+	if c.WholeBody {
+		c.bodyBuffer.Wait, c.bodyBuffer.Most = true, int(c.maxBody)
+	}
+	err := c.downstream.ReadBody(&c.Upstream, c.proxy.budget.Of(c.counted.Key()), &c.bodyBuffer)
+	if err != nil {
+		c.Cause = err
+		return body.Rejection(err)
+	}
+	return nil
+}
+
+// HoldBody implements plugin.Bodies.
+func (c *exchange) HoldBody() (pieces [][]byte, whole bool, err error) {
+	c.bodyBuffer.Wait = true
+	if err := c.readBody(); err != nil {
+		return nil, false, err
+	}
+	switch {
+	case c.Upstream.Coming != nil:
+		return c.bodyBuffer.Begun, false, nil
+	case len(c.bodyBuffer.Held.Pieces) > 0: // a plugin may have changed Upstream.Body
+		return c.bodyBuffer.Held.Pieces, true, nil
+	case len(c.bodyBuffer.Window[0]) > 0:
+		return c.bodyBuffer.Window[:], true, nil
+	}
+	return nil, true, nil
+}
+
+// HoldDecoded implements plugin.Bodies.
+func (c *exchange) HoldDecoded(r io.Reader) ([][]byte, error) {
+	c.decoded = new(body.Held)
+	err := c.decoded.Fill(c.proxy.bodies, c.proxy.budget.Of(c.counted.Key()), r, c.maxBody)
+	if errors.Is(err, httpsyntax.ErrTooLarge) || errors.Is(err, body.ErrNoMemory) {
+		return nil, body.Rejection(err)
+	}
+	return slices.DeleteFunc(slices.Clone(c.decoded.Pieces), func(p []byte) bool { return len(p) == 0 }), err
+}
