@@ -53,6 +53,7 @@ const (
 	//   - lets API keys expire
 	//   - adds KindSecret
 	//   - adds prepaid balances and KindTopUp
+	//   - allows spending caps on targets
 	Level7 FeatureLevel = 7
 
 	oldestLevel = Level1

@@ -243,13 +243,14 @@ func (a *applier) giveUp(t *quota.Take, d quota.Decision, n uint64, balance uint
 
 // learnRejectedCost remembers that a counter has permanently rejected requests of this cost. It needs a Take
 // with a single counter, since only then is it clear which counter rejected them. Per-caller counters are
-// skipped, because their rejection may come from the overflow counter, which nodes do not track.
+// skipped, because their rejection may come from the overflow counter, which nodes do not track. So are
+// caps, which keep their window ID when they are raised.
 func (a *applier) learnRejectedCost(t *quota.Take, group []*request, d quota.Decision, now int64) {
 	if t.Units < 2 || t.Singles != 0 || group[0].class.buckets != 0 || d.Superseded || d.Decided == d.Admitted || d.RetryAfter <= rejectedForNowMillis || len(d.Taken) != 1 || d.Taken[0].Window == 0 {
 		return
 	}
 	targets := group[0].targets
-	if len(targets) != 1 || targets[0].id.Caller != (quota.Digest{}) {
+	if len(targets) != 1 || targets[0].id.Caller != (quota.Digest{}) || group[0].class.rules[0].IsCap() {
 		return
 	}
 	taken, lc := d.Taken[0], targets[0].localCounter

@@ -46,6 +46,9 @@ type classes [2 * stages]class
 
 const stages = int(quota.AfterAuth) + 1
 
+// capIndex is the position of a target's only class. Its caps are stored like the limits of an endpoint.
+const capIndex = 0
+
 // classIndex returns the position of a stage's class. The second half is for quota.Request.OnlyStage.
 func classIndex(stage quota.Stage, only bool) int {
 	if only {
@@ -56,6 +59,10 @@ func classIndex(stage quota.Stage, only bool) int {
 
 // add adds a rule to the class of its stage, and to the classes of requests that skip that stage.
 func (cls *classes) add(r *rule) {
+	if r.IsCap() {
+		cls[capIndex].add(r)
+		return
+	}
 	stage := quota.BeforeAuth
 	if r.AfterAuth {
 		stage = quota.AfterAuth
@@ -159,8 +166,8 @@ func (l *Ledger) targets(rules []*rule, fixed []target, c *quota.Request, few []
 	return few
 }
 
-// classify groups an API's rules into classes by endpoint. API-wide rules apply to every endpoint. Local
-// counters that remain in use are deleted from the gone map.
+// classify groups an API's rules into classes by endpoint. API-wide rules apply to every endpoint, but not to
+// targets. Local counters that remain in use are deleted from the gone map.
 func (l *Ledger) classify(rules []quota.Rule, gone map[*localCounter]bool) map[string]*classes {
 	own := &classes{}
 	all := map[string]*classes{"": own}
@@ -168,8 +175,10 @@ func (l *Ledger) classify(rules []quota.Rule, gone map[*localCounter]bool) map[s
 		cls := all[one.Endpoint]
 		if cls == nil {
 			cls = &classes{}
-			for i := range own {
-				cls[i].rules, cls[i].shadows = slices.Clone(own[i].rules), slices.Clone(own[i].shadows)
+			if !one.IsCap() {
+				for i := range own {
+					cls[i].rules, cls[i].shadows = slices.Clone(own[i].rules), slices.Clone(own[i].shadows)
+				}
 			}
 			all[one.Endpoint] = cls
 		}
@@ -271,6 +280,9 @@ type joint struct {
 // yet, so the request cannot be decided.
 func (l *Ledger) class(c *quota.Request) *class {
 	all := *l.classes.Load()
+	if c.Stage == quota.AtTarget {
+		return l.capClass(all[c.Domain], c.Endpoint)
+	}
 	own := &l.noRules
 	if c.Domain != "" || c.Product == "" {
 		d := all[c.Domain]
@@ -295,6 +307,18 @@ func (l *Ledger) class(c *quota.Request) *class {
 		key.rules, key.shadows = excepting(of.rules, c.API), excepting(of.shadows, c.API)
 	}
 	return own.with(key, of)
+}
+
+// capClass returns the class with a target's spending caps, or nil if the API is unknown. A deploy reaches the ledger
+// before the proxy, so a target that has no caps here has had them removed.
+func (l *Ledger) capClass(api map[string]*classes, endpoint string) *class {
+	if api == nil {
+		return nil
+	}
+	if cls := api[endpoint]; cls != nil {
+		return &cls[capIndex]
+	}
+	return &l.noRules
 }
 
 // with returns the class that combines cl with a product's limits. It is built on first use and rebuilt when

@@ -186,6 +186,9 @@ func (c *checker) rejected(counter uint64, window int64) {
 // rejectedByReplica records a request that the node's replica rejected.
 func (c *checker) rejectedByReplica(n *simNode, r *simRequest, v quota.Verdict) {
 	cl := n.ledger.class(r.request)
+	if one := r.request; one.Stage == quota.AtTarget && !lacksRoom(c.w.truth, one.Endpoint, one.Units, false) {
+		c.fail("never closed: %s rejects %d units at %s although it has room", n.id, one.Units, one.Endpoint)
+	}
 	var by []counterWindow
 	for _, a := range n.ledger.targets(cl.rules, cl.fixed, r.request, nil) {
 		if ex := a.exhausted.Load(); ex != nil && a.limitValue <= ex.max {
@@ -357,6 +360,9 @@ func (c *checker) applied(s *quota.State, f *quota.Batch, res quota.Result) {
 	if !again && c.w.balances.on {
 		c.chosePayer(s, f, res)
 	}
+	if !again && c.w.caps.on {
+		c.rejectedByCaps(s, f, res)
+	}
 	for _, charge := range f.Charges {
 		if !again {
 			c.log(counterWindow{charge.Counter.Rule, infos[charge.Counter.Rule].Window}).charged += charge.N
@@ -516,6 +522,7 @@ func (c *checker) responded(n *simNode, f simBatch, res quota.Result) {
 				switch {
 				case a.err != nil:
 					c.w.region.undecided(a.err)
+					c.w.notAdmitted(rec.request, a.err)
 				case a.relayed:
 					c.relays++
 					c.decided[processOf(n.id, n.incarnation)]++
@@ -534,6 +541,7 @@ func (c *checker) responded(n *simNode, f simBatch, res quota.Result) {
 					c.w.giveBack(n, rec.request, rec)
 					c.w.settle(n, a.verdict.Reservation, rec)
 				default:
+					c.w.notAdmitted(rec.request, nil)
 					if len(lists[i]) > 0 {
 						c.byOwnLimit(rec, lists[i])
 					}

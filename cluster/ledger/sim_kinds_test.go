@@ -36,6 +36,10 @@ type simKinds struct {
 
 // drawKinds chooses a schedule's requests, windows and version. Version First has only plain requests.
 func (w *world) drawKinds() {
+	if w.seed >= capSeeds {
+		w.capTargets()
+		return
+	}
 	if w.seed >= balanceSeeds {
 		w.prepay()
 		return
@@ -203,12 +207,19 @@ func (w *world) draw(endpoint string) *quota.Request {
 	if w.balances.on {
 		w.drawPrepaid(c)
 	}
+	if w.caps.on {
+		w.drawCapped(c)
+	}
 	return c
 }
 
 // settle settles a request's reservation after a delay, unless its node crashes first. The gateway may then
 // reject the request.
 func (w *world) settle(n *simNode, r quota.Reservation, rec *simRequest) {
+	if w.caps.on {
+		w.forward(n, r, rec)
+		return
+	}
 	if r == nil {
 		w.mayReject(n, rec, rec.cost)
 		return

@@ -216,12 +216,16 @@ func (w *world) ask(n *simNode, all []*quota.Request) bool {
 	recs, decided := make([]*simRequest, len(all)), make([]int, len(all))
 	for i, one := range all {
 		recs[i] = &simRequest{begun: w.now, cost: uint64(one.Units), request: one}
+		if one.Stage == quota.AtTarget {
+			w.check.askedCaps(n, one)
+		}
 	}
 	rejected, spent := 0, len(n.ledger.gates[0].spent)
 	sent := n.ledger.askEach(all, 0, func(i int, v quota.Verdict, err error) {
 		decided[i]++
 		if err != nil {
 			w.region.undecided(err)
+			w.notAdmitted(all[i], err)
 			return
 		}
 		if v.Admitted {
@@ -230,6 +234,7 @@ func (w *world) ask(n *simNode, all []*quota.Request) bool {
 		}
 		rejected++
 		w.check.rejectedByReplica(n, recs[i], v)
+		w.notAdmitted(all[i], nil)
 	})
 	for i, c := range sent {
 		if c != nil {
@@ -238,7 +243,11 @@ func (w *world) ask(n *simNode, all []*quota.Request) bool {
 			w.check.asks(n, c, recs[i])
 			w.check.byLeader(n, c) // the leader may have paid for its own request from the next window
 			w.on(n, 0, n.step)
-			w.after(w.between(w.timeout, 2.5*w.timeout), func() { c.state.CompareAndSwap(requestWaiting, requestGone) })
+			w.after(w.between(w.timeout, 2.5*w.timeout), func() {
+				if c.state.CompareAndSwap(requestWaiting, requestGone) && w.caps.on && !w.check.isLost(recs[i].process) {
+					w.notAdmitted(all[i], ErrUndecided)
+				}
+			})
 		}
 		if decided[i] != 1 {
 			w.check.fail("a request with %d calls got %d verdicts for call %d", len(all), decided[i], i+1)

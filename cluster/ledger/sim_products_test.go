@@ -68,6 +68,10 @@ func (c *checker) byOwners(r *simRequest) {
 		c.paidOnce(r)
 		return
 	}
+	if r.request.Stage == quota.AtTarget {
+		c.onlyOwnCaps(r)
+		return
+	}
 	if !c.w.kinds.products {
 		return
 	}
@@ -77,6 +81,7 @@ func (c *checker) byOwners(r *simRequest) {
 			return slices.Contains(r.Except, "d") || slices.Contains(r.Except, "d*")
 		})
 	}
+	want = slices.DeleteFunc(want, func(r quota.Rule) bool { return r.IsCap() })
 	for _, rule := range want {
 		if !slices.ContainsFunc(r.units, func(k counterWindow) bool { return k.counter == rule.ID }) {
 			c.fail("a call with the product %q does not count on condition %d: it counts on %v", r.request.Product, rule.ID, r.units)

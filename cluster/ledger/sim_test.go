@@ -89,6 +89,7 @@ type world struct {
 	bulk       simBulk
 	bucket     simBucket
 	balances   simBalances
+	caps       simCaps
 	// singles caches which rules count requests rather than their cost.
 	singles map[uint64]bool
 	// region is set if the world is one of several regions.
@@ -177,7 +178,7 @@ func newWorld(seed uint64, broken mutation) *world {
 	}
 	w.drawKinds()
 	w.drawRejections()
-	if w.relays = w.version >= quota.Fourth && !w.chance(4) || w.bucket.on; w.relays && !w.bucket.on && !w.moves.on && !w.hasRate() && !w.balances.on && !w.bulk.on && w.chance(2) {
+	if w.relays = w.version >= quota.Fourth && !w.chance(4) || w.bucket.on; w.relays && !w.bucket.on && !w.moves.on && !w.hasRate() && !w.balances.on && !w.caps.on && !w.bulk.on && w.chance(2) {
 		w.leaseForAll()
 	}
 	w.start()
@@ -221,7 +222,7 @@ func (w *world) start() {
 		if w.bucket.on {
 			rate /= []float64{4, 20, 60}[w.seed%3]
 		}
-		if w.balances.on {
+		if w.balances.on || w.caps.on {
 			rate /= 8 // most requests need the log, which makes them slow to check
 		}
 		w.requests(n, rate, rate)
@@ -281,6 +282,10 @@ func (w *world) run(d int64) {
 	if w.check.end(); w.bucket.on {
 		w.check.paced()
 		return
+	}
+	if w.caps.on {
+		w.auditCaps()
+		defer w.check.billsNoCaps()
 	}
 	if w.recordAll(); w.balances.on {
 		w.auditBalances()
@@ -433,6 +438,9 @@ func (w *world) apply(s *quota.State, e simEntry, truth bool) (results []quota.R
 		w.deploy(s, e.limits)
 		if truth {
 			w.check.deploys(before, rulesOf(s))
+		}
+		if truth && w.caps.on {
+			w.rememberRules(s)
 		}
 	}
 	if w.bulk.on {

@@ -93,6 +93,12 @@ func TestSimulationCanFail(t *testing.T) {
 			wantBroken(t, simulateChanged(t, []sourceChange{m.sourceChange}, intact, balanceSeeds+m.showsAt))
 		})
 	}
+	for name, m := range capMutations {
+		t.Run("cap: "+name, func(t *testing.T) {
+			t.Parallel()
+			wantBroken(t, simulateChanged(t, []sourceChange{m.sourceChange}, intact, capSeeds+m.showsAt))
+		})
+	}
 	for name, m := range bulkMutations {
 		t.Run("bulk: "+name, func(t *testing.T) {
 			t.Parallel()

@@ -44,6 +44,12 @@ func TestBalanceSimulation(t *testing.T) {
 	simulate(t, balanceSeeds+*simFrom, max(simCount()/10, 1))
 }
 
+// TestCapSimulation runs the schedules in which requests overflow from one capped target to the next.
+func TestCapSimulation(t *testing.T) {
+	t.Parallel()
+	simulate(t, capSeeds+*simFrom, max(simCount()/25, 1))
+}
+
 func simCount() uint64 {
 	if testing.Short() {
 		return min(*simSeeds, 200)
@@ -53,7 +59,7 @@ func simCount() uint64 {
 
 func simulate(t *testing.T, from, count uint64) {
 	var admitted, refused, raised, relays, recorded, rejected, inBulk, lost int
-	var paid, byAllowance, insufficient int
+	var paid, byAllowance, insufficient, overflowed, unserved int
 	var lostUnits, unpaid uint64
 	for seed := from; seed < from+count; seed++ {
 		w := newWorld(seed, mutation(*simBroken))
@@ -65,6 +71,7 @@ func simulate(t *testing.T, from, count uint64) {
 		inBulk, lost = inBulk+w.bulk.admitted, lost+int(w.bulk.lost)
 		b := &w.balances
 		paid, byAllowance, insufficient, lostUnits, unpaid = paid+len(b.payments), byAllowance+b.byAllowance, insufficient+b.insufficient, lostUnits+b.lost, unpaid+b.unpaid
+		overflowed, unserved = overflowed+w.caps.overflowed, unserved+w.caps.unserved
 		rejected += w.rejections.count
 		recorded += w.check.recorded
 		if len(w.check.failed) > 0 {
@@ -73,6 +80,12 @@ func simulate(t *testing.T, from, count uint64) {
 		}
 	}
 	t.Logf("%d schedules, %d calls admitted, %d of them by the leader's leases, %d refused, %d rejected later, %d windows raised, %d units recorded", count, admitted, relays, refused, rejected, raised, recorded)
+	if from >= capSeeds {
+		if t.Logf("%d requests served by a later target, %d by none", overflowed, unserved); count >= 20 && min(overflowed, unserved) < admitted/50 {
+			t.Error("the schedules miss an outcome")
+		}
+		return
+	}
 	if from >= balanceSeeds {
 		t.Logf("%d requests paid by balances, %d by allowances, %d decisions found too little, %d units lost, %d unpaid", paid, byAllowance, insufficient, lostUnits, unpaid)
 		if count >= 20 && (min(paid, byAllowance, insufficient) < admitted/20 || min(lostUnits, unpaid) == 0) {

@@ -90,6 +90,9 @@ func applying(limits []quota.Limit, api string) (n int) {
 func perRequest(limits []quota.Limit) int {
 	common, own, most := 0, map[string]int{}, 0
 	for i := range limits {
+		if limits[i].IsCap() { // it is decided separately
+			continue
+		}
 		if endpoint := limits[i].Endpoint; endpoint == "" {
 			common++
 		} else if own[endpoint]++; own[endpoint] > most {

@@ -42,10 +42,10 @@ type Draft struct {
 func (d *Draft) IsPlain() bool { return isPlain(d.Limits) && d.SingleUse == 0 }
 
 // NeedsLevel7 reports whether the draft has a URL without a host, lacks the URL of its name, has a limit that
-// excepts APIs, or includes more APIs than earlier feature levels allow.
+// excepts APIs, a balance or a spending cap, or includes more APIs than earlier feature levels allow.
 func (d *Draft) NeedsLevel7() bool {
 	return d.OnlyPublicURLs || slices.ContainsFunc(d.PublicURLs, func(u string) bool { return strings.HasPrefix(u, "/") }) ||
-		slices.ContainsFunc(d.Limits, func(c quota.Limit) bool { return len(c.Except) > 0 || c.Prepaid || c.ThenPrepaid }) ||
+		slices.ContainsFunc(d.Limits, func(c quota.Limit) bool { return len(c.Except) > 0 || c.Prepaid || c.ThenPrepaid || c.IsCap() }) ||
 		d.Offer != nil && len(d.Offer.APIs) > MaxTOASTProductAPIs
 }
 
@@ -194,7 +194,7 @@ func checkLimit(c *quota.Limit) error {
 			return fmt.Errorf("alerts %v: must be ascending, from 1 to 100", c.Alerts)
 		}
 	}
-	return cmp.Or(checkBucket(c), checkExcept(c), checkRegions(c), checkPrepaid(c))
+	return cmp.Or(checkBucket(c), checkExcept(c), checkRegions(c), checkPrepaid(c), checkCap(c))
 }
 
 func checkBucket(c *quota.Limit) error {

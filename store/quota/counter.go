@@ -195,9 +195,9 @@ func (c *counter) open(s *State, limitValue uint64) bool {
 	return true
 }
 
-// startsStrict reports whether a new window is too small to lease, or belongs to a balance.
+// startsStrict reports whether a new window is too small to lease, or belongs to a balance or a cap.
 func (c *counter) startsStrict(s *State) bool {
-	return c.shared || c.rule.limit.Prepaid || !c.isCommon(s) && c.share(s) < uint64(s.params.MinLease)
+	return c.shared || c.rule.limit.Prepaid || c.rule.limit.IsCap() || !c.isCommon(s) && c.share(s) < uint64(s.params.MinLease)
 }
 
 func (s *State) nextWindowID() int64 {

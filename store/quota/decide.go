@@ -289,6 +289,8 @@ func (p *part) reject(s *State, by *part, admitted, n uint64, t *Take) int64 {
 			return p.c.window.ends - s.now
 		}
 		return 0
+	case p.fits == admitted && p.final && p.c.rule.limit.IsCap(): // a cap remembers no rejection
+		return p.c.window.ends - s.now
 	case p.fits == admitted && p.final:
 		p.counted = true
 		cost := p.units

@@ -11,7 +11,8 @@ import (
 // Limit caps the requests to an API or one of its endpoints in each window. Within an API, a limit is
 // identified by its LimitName.
 type Limit struct {
-	// Endpoint is an endpoint ID such as "GET /x/**". It is empty if the limit covers the whole API.
+	// Endpoint is an endpoint ID such as "GET /x/**". It is empty if the limit covers the whole API, and a
+	// TargetEndpoint if the limit is a spending cap.
 	Endpoint string
 	// Max is the number of units per window, from 1 to 10^12.
 	Max uint64
@@ -177,7 +178,7 @@ const (
 // excluded because their clients return units, which only the log can accept. Limits that produce usage records
 // are excluded too, since each node must account for its own units. A bucket can never be split between nodes.
 func (c *Limit) IsCommon(p Params) bool {
-	return c.IsBucket() || !c.Fixed && !c.ThenPrepaid && !c.IsRecorded() && len(c.Regions) == 0 && c.Most() < commonLeases*uint64(p.MinLease) && c.Least() >= commonRate*uint64(c.Seconds())
+	return c.IsBucket() || !c.Fixed && !c.ThenPrepaid && !c.IsCap() && !c.IsRecorded() && len(c.Regions) == 0 && c.Most() < commonLeases*uint64(p.MinLease) && c.Least() >= commonRate*uint64(c.Seconds())
 }
 
 // Seconds returns the nominal window length.

@@ -246,6 +246,9 @@ type Stage uint8
 const (
 	BeforeAuth Stage = iota
 	AfterAuth
+	// AtTarget comes just before a request is sent to a backend target. It applies only the spending caps of the
+	// target that Request.Endpoint names (see TargetEndpoint), and admits the request if that target has none.
+	AtTarget
 )
 
 // Caller identifies the caller of a request. Its methods must not block or allocate.

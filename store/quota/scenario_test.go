@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/datadriven"
 )
@@ -14,7 +15,9 @@ import (
 //	deploy limit=N members=N [regions]   start over with a quota of N per hour, optionally shared by eu and us
 //	deploy ... rate=N [admittedOnly]     add a second limit of N per second, and optionally ignore rejected requests
 //	deploy ... byCaller                  give each caller the quota; take, status and bulk then accept caller=NAME
-//	take NODE n=N                        decide N requests through the log
+//	deploy ... cap                       make the quota a target's spending cap
+//	take NODE n=N [reserve=N]            decide N requests through the log, each of which may reserve some units
+//	settle NODE reserve=N cost=N         settle one reservation
 //	bulk NODE [spent=N] [lagging|return] ask for a bulk lease or report on it, optionally with an outdated replica
 //	report NODE [spent=N] [back=N] [want=N]
 //	resend NODE                          apply the node's previous batch again
@@ -73,16 +76,25 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 		if d.HasArg("byCaller") {
 			limits[0].By, limits[0].MaxCallers = ByIP, DefaultMaxCallers
 		}
+		if d.HasArg("cap") {
+			limits[0].Endpoint, limits[0].AdmittedOnly = TargetEndpoint("provider"), true
+		}
 		if d.HasArg("rate") {
 			limits = append(limits, Limit{Max: number("rate"), ResetSeconds: 1, AdmittedOnly: d.HasArg("admittedOnly")})
 		}
 		return s.deploy(limits, int(number("members")), d.HasArg("regions"))
 	case "take":
-		take := Take{N: uint32(number("n")), Units: 1}
+		take := Take{N: uint32(number("n")), Units: uint32(max(number("reserve"), 1)), Reserve: d.HasArg("reserve")}
 		for _, r := range s.stateOf(name(0)).Rules("api") {
 			take.Items = append(take.Items, Item{ID: counterOf(r, caller)})
 		}
 		return s.send(name(0), Batch{Takes: []Take{take}})
+	case "settle":
+		rule, reserved, cost := s.stateOf(name(0)).Rules("api")[0], number("reserve"), number("cost")
+		return s.send(name(0), Batch{Settles: []Settle{{
+			Counter: counterOf(rule, caller), Window: rule.Window,
+			Reserved: reserved, Back: reserved - min(reserved, cost), Over: cost - min(reserved, cost),
+		}}})
 	case "report":
 		return s.send(name(0), Batch{Reports: []Report{{
 			Counter: s.counter(name(0)), Window: s.windows[name(0)],
@@ -194,8 +206,14 @@ func (s *scenario) apply(b *Batch) string {
 		s.bulk[b.Node] = res.Bulks[0]
 		return fmt.Sprint("each=", res.Bulks[0].Each)
 	}
+	if len(res.Decisions) == 0 {
+		return "ok"
+	}
 	d := res.Decisions[0]
 	out := fmt.Sprintf("admitted=%d rejected=%d undecided=%d", d.Admitted, d.Decided-d.Admitted, b.Takes[0].N-d.Decided)
+	if b.Takes[0].Reserve && d.RetryAfter > 0 {
+		out += fmt.Sprint(" retry=", time.Duration(d.RetryAfter)*time.Millisecond)
+	}
 	if d.AwaitsRegions {
 		out += " (waiting for other regions)"
 	}

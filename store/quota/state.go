@@ -20,8 +20,8 @@ const (
 	// deploy raises its limit. It uses Third's encodings with more flags.
 	Fourth Version = 4
 	// Fifth is the version for feature level 7. Under a shared quota, it rejects requests only once every
-	// region has reported having no units left. It also adds Limit.AdmittedOnly, Limit.Except, Take.Singles and
-	// bulk leases.
+	// region has reported having no units left. It also adds Limit.AdmittedOnly, Limit.Except, Take.Singles,
+	// bulk leases and spending caps.
 	Fifth Version = 5
 )
 

@@ -24,9 +24,9 @@ const (
 )
 
 // IsRecorded reports whether the limit's windows produce Records. Fixed limits do not, because another gateway
-// serves their requests.
+// serves their requests, and neither do caps.
 func (c *Limit) IsRecorded() bool {
-	return !c.Fixed && !c.InFlight && !c.IsBucket() && c.Seconds() >= recordedSeconds
+	return !c.Fixed && !c.InFlight && !c.IsBucket() && c.Seconds() >= recordedSeconds && !c.IsCap()
 }
 
 // Source identifies the limit that a Record belongs to.

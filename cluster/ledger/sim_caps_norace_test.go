@@ -1,0 +1,33 @@
+//go:build !race
+
+package ledger
+
+// capMutations remove the safeguards of spending caps.
+var capMutations = map[string]seededMutation{
+	"a target counts the API's limits again": {0, sourceChange{
+		"class.go", "if !one.IsCap() {", "if true {"}},
+	"a target counts the product's limits again": {0, sourceChange{
+		"class.go", "return l.capClass(all[c.Domain], c.Endpoint)", `own := l.capClass(all[c.Domain], c.Endpoint)
+		if product := all[c.Product][""]; own != nil && product != nil {
+			return own.with(jointKey{product: c.Product}, &product[quota.AfterAuth])
+		}
+		return own`}},
+	"a target without caps falls back to the API's limits": {0, sourceChange{
+		"class.go", "return &l.noRules", `return &api[""][quota.AfterAuth]`}},
+	"a target ignores its caps": {0, sourceChange{
+		"class.go", "return &cls[capIndex]", "return &cls[capIndex+1]"}},
+	"a cap is leased": {0, sourceChange{
+		"../../store/quota/counter.go", "c.rule.limit.IsCap() || ", ""}},
+	"the log remembers a rejection": {0, sourceChange{
+		"../../store/quota/decide.go", " && p.c.rule.limit.IsCap():", " && false:"}},
+	"a node remembers a rejection": {0, sourceChange{
+		"applier.go", " || group[0].class.rules[0].IsCap()", ""}},
+	"a cap is billed": {0, sourceChange{
+		"../../store/quota/usage.go", " && !c.IsCap()", ""}},
+	"reserved units can be spent again": {0, sourceChange{
+		"../../store/quota/decide.go", "min(n, p.c.free()/units)", "min(n, (p.c.free()+w.reserved(s)*bit(p.c.rule.limit.IsCap()))/units)"}},
+	"a target that was passed over keeps the reservation": {0, sourceChange{
+		"reservation.go", "if units < p.units {", "if units == 0 && p.rule.IsCap() {\n} else if units < p.units {"}},
+	"an abandoned request keeps its reservation": {0, sourceChange{
+		"applier.go", "if left > 0 {\n\t\ta.giveUp(", "if left > 0 && !group[0].class.rules[0].IsCap() {\n\t\ta.giveUp("}},
+}
