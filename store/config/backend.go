@@ -15,7 +15,7 @@ type HTTPProxy struct {
 	// Targets lists up to MaxTargets backends. This field and the following ones are Tollgate extensions to the
 	// TOAST format.
 	Targets []Target `json:"targets,omitempty"`
-	// Balance is LeastRequests (the default), RoundRobin or Hash.
+	// Balance is LeastRequests (the default), RoundRobin, Hash or InOrder.
 	Balance string `json:"balance,omitempty"`
 	// HashHeader names the header that Hash uses. The default is to hash the client address.
 	HashHeader string `json:"hashHeader,omitempty"`
@@ -50,6 +50,17 @@ type Target struct {
 	// Weight is the target's relative share of requests, from 0 to 1,000, and defaults to 1. A target with
 	// weight 0 gets no new requests.
 	Weight *int64 `json:"weight,omitempty"`
+
+	// Name, if set, replaces the host and port in metrics and logs. Only the native format has this field and the
+	// following ones.
+	Name string `json:"name,omitempty"`
+	// Models maps the models that the target serves, which may contain * wildcards, to its own names for them. An
+	// empty value keeps the client's name. If Models is nil, the target serves every model.
+	Models map[string]string `json:"models,omitempty"`
+	// Limits cap what the target is sent. An API's targets with the same Name have the same limits.
+	Limits []UsageQuotaBean `json:"limits,omitempty"`
+	// RequestHeaders are set on the requests to this target only.
+	RequestHeaders map[string]string `json:"requestHeaders,omitempty"`
 }
 
 // HealthCheck configures an active health check: either a GET that must return a status from 200 to 399, or a
@@ -96,6 +107,7 @@ const (
 	LeastRequests = "leastRequests"
 	RoundRobin    = "roundRobin"
 	Hash          = "hash"
+	InOrder       = "inOrder"
 )
 
 // Values of HTTPProxy.Protocol.

@@ -184,6 +184,14 @@ func (r *resolver) backend(from *HTTPProxy) *HTTPProxy {
 			b.ClientCertificate, b.HealthCheck = nil, nil // the checks would fail without the certificate
 		}
 	}
+	b.Targets = slices.Clone(b.Targets)
+	for i := range b.Targets {
+		t := &b.Targets[i]
+		t.RequestHeaders = maps.Clone(t.RequestHeaders)
+		for name, value := range t.RequestHeaders {
+			t.RequestHeaders[name] = r.headerValue(value)
+		}
+	}
 	r.backends[from] = b
 	return b
 }

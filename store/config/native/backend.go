@@ -2,7 +2,6 @@ package native
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
@@ -18,16 +17,16 @@ func (p *parser) backend(n *node, base *config.HTTPProxy) *config.HTTPProxy {
 	if n == nil {
 		return b
 	}
+	if v := n.get("balance"); v != nil {
+		b.Balance, b.HashHeader = v.word, ""
+	}
 	p.exclusive(n, "url", "targets")
 	if v := n.get("url"); v != nil {
 		b.URL, b.Targets = p.URL(v.Value, false), nil
 	} else if v := n.get("targets"); v != nil {
-		b.URL, b.Targets = "", p.targets(v)
+		b.URL, b.Targets = "", p.targets(v, b.Balance == config.InOrder)
 	} else if base == nil {
 		p.missing(n, "url", "must be %s; for several backends, set targets instead", webURL.Want)
-	}
-	if v := n.get("balance"); v != nil {
-		b.Balance, b.HashHeader = v.word, ""
 	}
 	if v := n.get("hashHeader"); v != nil {
 		if b.HashHeader = v.text; !reader.IsToken(v.text) || len(v.text) > reader.MaxHeaderNameBytes {
@@ -48,32 +47,13 @@ func (p *parser) backend(n *node, base *config.HTTPProxy) *config.HTTPProxy {
 	b.MaxRequestBody = n.get("maxRequestBody").numberOr(b.MaxRequestBody)
 	b.TimeoutMillis = n.get("timeout").numberOr(b.TimeoutMillis)
 	p.retries(n, b)
+	p.checkOverflow(n, b)
 	p.certificates(n, b)
 	b.Protocol = cmp.Or(n.get("protocol").str(), b.Protocol)
 	if fault := reader.ProtocolFault(b); fault != "" {
 		p.conflict(cmp.Or(n.get("protocol"), n).Value, "%s", fault)
 	}
 	return b
-}
-
-func (p *parser) targets(n *node) (targets []config.Target) {
-	seen := map[string]bool{}
-	for _, item := range n.all() {
-		url := item.get("url")
-		t := config.Target{URL: p.URL(url.Value, false)}
-		if weight := item.get("weight"); weight != nil {
-			t.Weight = new(weight.number)
-		}
-		if seen[reader.SameServer(t.URL)] {
-			p.Fail(url.Value, "%s is listed twice; give one entry a higher weight instead", reader.ShowURL(t.URL))
-		}
-		seen[reader.SameServer(t.URL)] = true
-		targets = append(targets, t)
-	}
-	if !slices.ContainsFunc(targets, func(t config.Target) bool { return t.Share() > 0 }) {
-		p.Fail(n.Value, "all have weight 0, so no request could be forwarded")
-	}
-	return targets
 }
 
 func (p *parser) healthCheck(n *node) *config.HealthCheck {

@@ -105,8 +105,6 @@ func (p *parser) bind(v source.Value, t *Type) *node {
 	case kind == source.KindString && slices.Contains(t.Words, v.Text()):
 		n.word = strings.Clone(v.Text())
 		return n
-	case kind == source.KindString && slices.Contains(t.Reserved, v.Text()):
-		return p.reject(v, "%s is %s", v.Raw, notInRelease)
 	}
 	switch t.Kind {
 	case List:
@@ -331,6 +329,9 @@ func (p *parser) checkLength(v source.Value, t *Type, entries string) bool {
 }
 
 func (p *parser) bindMap(n *node, t *Type) *node {
+	if n.Kind() != source.KindObject && t.Short != nil {
+		return p.bind(n.Value, t.Short[0])
+	}
 	if n.Kind() != source.KindObject {
 		return p.reject(n.Value, "must be %s, not %s", t.Describe(), show(n.Value))
 	}
@@ -434,6 +435,8 @@ func unknownKey(m source.Field, t *Type) (message, meant string) {
 		return "is unknown; put a space after the colon", before
 	case m.Kind() == source.KindNull && m.Key != "" && strings.Trim(m.Key, "0123456789") == "":
 		return "is unknown; " + thousandsHint, ""
+	case t == targetLimit && limits.Elem.field(m.Key) != nil:
+		return "can't set " + m.Key + " on a target's limit, which caps all requests to the target together; the keys here are " + strings.Join(names, ", "), ""
 	case t == route && api.field(m.Key) != nil:
 		return "can only be set on the API, not on a route", ""
 	case t == api && route.field(m.Key) != nil:

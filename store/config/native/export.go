@@ -1,6 +1,7 @@
 package native
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
@@ -25,8 +26,8 @@ func Export(stored []byte, secrets bool) (string, bool) {
 		return text, ok
 	}
 	var edits []source.Edit
-	for _, v := range secretsIn(e.Value, api) {
-		if !isSecretReference(spelledAs(v)) {
+	for _, v := range secretsIn(e.Value, api, "") {
+		if !v.isReference() {
 			edits = append(edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(config.SecretPlaceholder)})
 		}
 	}
@@ -48,23 +49,40 @@ func TitleOf(stored []byte) string {
 // literal is the inverse of Escape.
 func literal(text string) string { return strings.Clone(strings.ReplaceAll(text, "$${", "${")) }
 
+// storedSecret is a value that exports mask. If it is a target's header, owner is the result of targetOwner.
+type storedSecret struct {
+	source.Value
+	owner string
+}
+
+// isReference reports whether the value has nothing to hide. A header may add text such as Bearer to its reference.
+func (s storedSecret) isReference() bool {
+	text := spelledAs(s.Value)
+	return isSecretReference(text) || s.owner != "" && slices.ContainsFunc(secretReference.FindAllString(text, -1), isSecretReference)
+}
+
 // secretsIn returns the secrets in v, which has the type t.
-func secretsIn(v source.Value, t *Type) (list []source.Value) {
+func secretsIn(v source.Value, t *Type, owner string) (list []storedSecret) {
 	switch {
 	case t.Secret:
-		return []source.Value{v}
+		return []storedSecret{{v, owner}}
+	case t == backend && v.Kind() == source.KindArray:
+		return secretsIn(v, t.field("targets").Type, owner)
 	case t.Kind == List && v.Kind() == source.KindArray:
 		for _, item := range v.Items() {
-			list = append(list, secretsIn(item, t.Elem)...)
+			list = append(list, secretsIn(item, t.Elem, owner)...)
 		}
 	case t.Kind == List:
-		return secretsIn(v, t.Elem)
+		return secretsIn(v, t.Elem, owner)
 	case (t.Kind == Map || t.Kind == Object) && v.Kind() == source.KindObject:
+		if t == target {
+			owner = targetOwner(v)
+		}
 		for _, m := range v.Fields() {
 			if t.Kind == Map {
-				list = append(list, secretsIn(m.Value, t.Elem)...)
+				list = append(list, secretsIn(m.Value, t.Elem, owner)...)
 			} else if f := t.field(m.Key); f != nil {
-				list = append(list, secretsIn(m.Value, f.Type)...)
+				list = append(list, secretsIn(m.Value, f.Type, owner)...)
 			}
 		}
 	}
@@ -73,12 +91,15 @@ func secretsIn(v source.Value, t *Type) (list []source.Value) {
 
 // secret reads a secret of at most the given number of bytes. The placeholder of an export stands for the
 // secret that the stored document has in the same location.
-func (p *parser) secret(n *node, most int) string {
+func (p *parser) secret(n *node, most int) string { return p.secretOf("", n, most) }
+
+// secretOf is like secret, but only restores a stored secret that has the given owner.
+func (p *parser) secretOf(owner string, n *node, most int) string {
 	s := p.Secret(n.Value, most, func(at *source.Path) (string, bool) {
 		if p.kept == nil {
 			p.loadSecrets()
 		}
-		raw, ok := p.kept[withinEntry(at)]
+		raw, ok := p.kept[owner+withinEntry(at)]
 		return raw, ok
 	})
 	if n.text == config.SecretPlaceholder {
@@ -93,8 +114,8 @@ func (p *parser) loadSecrets() {
 		return
 	}
 	if _, e, ok := open(p.Opts.Stored(p.domain.Key)); ok {
-		for _, v := range secretsIn(e.Value, api) {
-			p.kept[withinEntry(v.Path)] = source.Quote(spelledAs(v))
+		for _, v := range secretsIn(e.Value, api, "") {
+			p.kept[v.owner+withinEntry(v.Path)] = source.Quote(spelledAs(v.Value))
 		}
 	}
 }

@@ -43,6 +43,8 @@ type parser struct {
 	// inCredential is set while binding a Type.Credential, and secretPaths becomes reader.Document.SecretPaths.
 	inCredential bool
 	secretPaths  map[string]string
+	// caps holds the limits of targets, by target name.
+	caps map[string][]config.UsageQuotaBean
 }
 
 // conflict reports a problem that involves more than one key. It stays silent if a key has been dropped,

@@ -187,7 +187,7 @@ var problemCases = []struct {
 	{shop("limits: {max: 1, per: 24h, burst: 400}"), "more than a year", false},
 	{shop("limits: {max: 9, per: m, burst: 2, counts: cost}", "cost: 3"), "has a burst of only 2", false},
 	{shop("auth: apiKey", "limits: 9/m by consumer", "plans: {a: {limits: {max: 9, per: m, burst: 2}}}"), "limit per m with a burst", false},
-	{shop("routes: {/x: {backend: {balance: inOrder}}}"), "not in this release", true},
+	{shop("prepaid: true"), "not in this release", true},
 	{shop("responseHeaders: {A: '${secret:a}'}"), "only allowed in requestHeaders", false},
 	{shop("title: ${env:A}"), "nodes read neither", false},
 	{shop("respond: {body: ['${a}']}"), "write $${", false},

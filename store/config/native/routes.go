@@ -72,6 +72,7 @@ func (p *parser) routes(api *node) {
 	for _, n := range api.get("routes").all() {
 		routes = append(routes, p.routeSettings(n, base))
 	}
+	p.checkProviders(append([]*settings{base}, routes...))
 	// The model can't switch off an API's rewrite for one endpoint, so in that case it stays on the endpoints.
 	shareRewrite := !slices.ContainsFunc(routes, func(r *settings) bool { return r.get("rewrite").is(none) })
 	if rewrite := base.template.Plugins.URIRewrite; shareRewrite && rewrite != nil {

@@ -120,6 +120,9 @@ func (root *schema) forms(t *Type) (forms []*schema) {
 		forms = append(root.forms(t.Elem), &schema{Type: []string{"array"}, Items: root.of(t.Elem), MinItems: t.Min, MaxItems: t.Max})
 	case Map:
 		forms = []*schema{root.mapOf(t)}
+		for _, short := range t.Short {
+			forms = append(forms, root.forms(short)...)
+		}
 	case Object:
 		if root.Definitions[t.Name] == nil {
 			root.Definitions[t.Name] = root.object(t)

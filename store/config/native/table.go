@@ -146,7 +146,7 @@ var backend = &Type{Kind: Object, Name: "backend", Want: "a URL such as http://1
 	Fields: []Field{
 		{Name: "url", Type: webURL, Help: "The backend. It gets its own path, followed by the rest of the request path."},
 		{Name: "targets", Type: list(target, 1, config.MaxTargets), Help: "Several backends to balance across, instead of `url`."},
-		{Name: "balance", Type: &Type{Kind: Word, Words: []string{config.LeastRequests, config.RoundRobin, config.Hash}, Reserved: []string{"inOrder"}}, Default: "`leastRequests`", Help: "How a target is chosen."},
+		{Name: "balance", Type: oneOf(config.LeastRequests, config.RoundRobin, config.Hash, config.InOrder), Default: "`leastRequests`", Help: "How a target is chosen. `inOrder` takes the first that serves the model, has budget left and is not backing off."},
 		{Name: "hashHeader", Type: header, Default: "the client's address", Help: "The header that `balance: hash` hashes."},
 		{Name: "healthCheck", Type: healthCheck, Help: "Probe the targets, and skip those that fail."},
 		{Name: "timeout", Type: millis(reader.MinTimeoutMillis, reader.MaxTimeoutMillis), Default: "`--upstream-timeout`", Help: "How long to wait for the backend's response."},
@@ -163,10 +163,26 @@ var backend = &Type{Kind: Object, Name: "backend", Want: "a URL such as http://1
 		}}, Help: "The certificate to present to https backends."},
 	}}
 
-var target = &Type{Kind: Object, Name: "target", Want: "a URL or a map with url and weight", Short: []*Type{webURL}, expand: scalarAs("url"), Fields: []Field{
+var target = &Type{Kind: Object, Name: "target", Want: "a URL or a map with at least url", Short: []*Type{webURL}, expand: scalarAs("url"), Fields: []Field{
 	{Name: "url", Type: webURL, Required: true, Help: "The backend."},
 	{Name: "weight", Type: integer(0, reader.MaxWeight), Default: "`1`", Help: "The target's relative share of requests. With 0, it gets no new ones."},
+	{Name: "name", Type: targetName, Default: "the host and port", Help: "Identifies the target in metrics and logs. Required with `limits`."},
+	{Name: "models", Type: &Type{Kind: Map, Elem: text, Min: 1, Max: reader.MaxModels, Short: []*Type{list(&Type{Want: "a model name"}, 1, reader.MaxModels)}, Want: "a model name, a list of them, or a map"}, Default: "all",
+		Help: "The models that the target serves. Names may contain `*`. In a map, the value is the provider's name for the model, and `\"\"` keeps the name."},
+	{Name: "limits", Type: list(targetLimit, 1, config.MaxQuotaLimits), Help: "Cluster-wide spending caps, which never fail open. An API's targets with the same `name` share them."},
+	{Name: "requestHeaders", Type: &Type{Kind: Map, Elem: targetHeader, Min: 1, Max: reader.MaxHeaders, Want: headers.Want, Credential: true},
+		Help: "Headers for this target only. Exports mask values without `${secret:NAME}`."},
 }}
+
+var (
+	targetName   = &Type{Want: "a name of 1 to 64 letters, digits and ._- that begins with a letter or digit", Pattern: targetNamePattern}
+	targetHeader = &Type{Secret: true}
+)
+
+var targetLimit = &Type{Kind: Object, Name: "targetLimit", Want: "a limit such as 1000/day, or a map with max and per", Short: rateForm, expand: expandRate,
+	Fields: slices.DeleteFunc(slices.Clone(limits.Elem.Fields), func(f Field) bool {
+		return !slices.Contains([]string{"max", "per", "timeZone", "alertAt", "regions", "atEnd"}, f.Name)
+	})}
 
 var checkPath = &Type{Want: "a path such as /healthz", Pattern: `/.*`}
 
@@ -416,10 +432,9 @@ const chargeHeader = "header:"
 
 // reservedKeys lists the keys that later releases will add, by Type.Name.
 var reservedKeys = map[string][]string{
-	"API":    {"prepaid"},
-	"route":  {"mcp"},
-	"target": {"name", "models", "limits", "requestHeaders"},
-	"jwt":    {"resource"},
+	"API":   {"prepaid"},
+	"route": {"mcp"},
+	"jwt":   {"resource"},
 }
 
 // synonyms maps the lowercase words of other gateways to our keys, for suggestions.

@@ -44,9 +44,8 @@ type Type struct {
 	Name string
 	// Want describes the accepted values in messages. If it is empty, Describe derives it.
 	Want string
-	// Words lists keywords, such as "none", that are accepted in addition to the values of Kind. Reserved lists
-	// those that a later release will accept.
-	Words, Reserved []string
+	// Words lists keywords, such as "none", that are accepted in addition to the values of Kind.
+	Words []string
 	// Min and Max bound a number, the bytes of a Size, the milliseconds of a Duration, or the entries of a List
 	// or Map. A Max of 0 means that a List or Map is bounded only by the size of the document.
 	Min, Max int64
@@ -66,7 +65,7 @@ type Type struct {
 	Fields []Field
 	// Short lists an Object's shorthands, and expand converts one to the fields that it stands for. It returns
 	// nil if the value is not a shorthand. Without expand, the only shorthand stands for no field, and is bound
-	// to its own type.
+	// to its own type. The same goes for the shorthand of a Map.
 	Short  []*Type
 	expand func(source.Value) []source.Field
 }
