@@ -166,6 +166,11 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 	if err != nil {
 		return nil, err
 	}
+	if d.metadata, err = d.plugins.MetadataChain(); err != nil {
+		return nil, err
+	} else if d.metadata != nil {
+		d.metadataURL = from.Resource().Mount.String()
+	}
 	for i := range from.Endpoints {
 		e := &from.Endpoints[i]
 		var chain *plugin.Chain
@@ -251,6 +256,9 @@ type domain struct {
 	series     []*telemetry.Series
 	bodyLimits []bodyLimit
 	bases      [][]byte // results of baseOf; nil if the API has no public URLs
+	// metadata serves the public URL metadataURL. It is nil if the API has no protected resource.
+	metadata    *plugin.Chain
+	metadataURL string
 	// unrouted counts the requests that match no endpoint.
 	unrouted *telemetry.Series
 	backends *backends
@@ -366,7 +374,7 @@ func mounted(deployed []Deployment, served map[string]*domain) (t vhost.Table[*d
 			if d.from.RequireSlash {
 				t.RequireSlash(d)
 			}
-			for _, u := range d.from.PublicURLs {
+			for _, u := range d.from.Mounts() {
 				if !t.Add(u.Host, u.Path, u.String(), d) {
 					errs = append(errs, fmt.Errorf("API %s: its previous revision has the public URL %s, which now belongs to another API", d.key, u))
 				}

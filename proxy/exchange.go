@@ -197,6 +197,9 @@ func (c *exchange) admit() error {
 		return nil
 	case c.domain.secure && c.Upstream.Forwarded.Scheme != "https":
 		return apierror.HTTPSRequired
+	case c.isForMetadata():
+		c.responded, err = c.domain.metadata.Admit(&c.Exchange)
+		return err
 	}
 	if c.responded, err = c.domain.plugins.Admit(&c.Exchange); c.responded || err != nil {
 		return err
@@ -215,6 +218,11 @@ func (c *exchange) admit() error {
 		c.countForward()
 	}
 	return c.unlessLeft(err)
+}
+
+// isForMetadata reports whether the request is for the API's resource metadata, which lies outside its routes.
+func (c *exchange) isForMetadata() bool {
+	return c.domain.metadata != nil && c.publicURL == c.domain.metadataURL
 }
 
 // route finds the endpoint.
@@ -252,7 +260,7 @@ func (c *exchange) prepare() {
 
 // leave runs the API-level response plugins, which see every response, including errors.
 func (c *exchange) leave() error {
-	if c.domain != nil {
+	if c.domain != nil && !c.isForMetadata() {
 		c.domain.plugins.Return(&c.Exchange)
 	}
 	return nil

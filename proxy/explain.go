@@ -144,6 +144,10 @@ func (p *Proxy) explain(c *exchange, r ExplainRequest) Explanation {
 	if d.secure && c.Upstream.Forwarded.Scheme == "http" {
 		return e.rejectedWith(apierror.HTTPSRequired)
 	}
+	if c.isForMetadata() {
+		e.add(d.metadata.Explain(&c.Exchange))
+		return e
+	}
 	if e.add(d.plugins.Explain(&c.Exchange)); e.Response != nil {
 		return e
 	}

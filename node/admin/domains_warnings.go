@@ -191,7 +191,7 @@ func misalignedMessage(name quota.LimitName, ask *usageQuery) string {
 // For an API outside the token's scope, scopeWarnings warns instead.
 func (s *server) takenURLs(r *request, doc *reader.Document) (warnings []config.Problem) {
 	d := dialectOf(doc)
-	for _, u := range doc.Domain.PublicURLs {
+	for _, u := range doc.Domain.Mounts() {
 		if key := s.Control.URLOwner(u.String()); key != "" && key != doc.Domain.Key && r.scope().Includes(key) {
 			warnings = append(warnings, config.Problem{Path: d.urlsPath(),
 				Message: fmt.Sprintf("%s is a URL of the API %q; until that changes, this document cannot be deployed", u, key)})

@@ -23,6 +23,8 @@ type access struct {
 	ways               []way
 	optional           bool
 	authenticate       []byte // WWW-Authenticate for clients without credentials
+	// scope is the challenge parameter that tells clients which scopes to log in with, if the API has a resource.
+	scope []byte
 }
 
 // way is one alternative set of credentials. A client must satisfy one alternative completely.
@@ -42,24 +44,27 @@ func (d *Domain) authentication(slot int, e *config.Endpoint) Step {
 		return nil
 	case plugins[0] == config.PluginJWT:
 		token, _ := d.shared[slot].(*jwtAuth)
-		return newAccess(d.from.Key, e.Access, d.keys, token)
+		return newAccess(d.from, e.Access, d.keys, token)
 	}
 	return d.shared[slot]
 }
 
-func newAccess(domain string, from *config.Access, keys *apiKey, token *jwtAuth) *access {
+func newAccess(d *config.Domain, from *config.Access, keys *apiKey, token *jwtAuth) *access {
 	a := &access{keys: keys, token: token, optional: from.Optional}
 	for _, w := range from.Ways {
 		own := way{Way: w}
 		if len(w.Scopes) > 0 {
-			own.missingScope = newChallenge("Bearer", domain, `, error="insufficient_scope", scope="`+strings.Join(w.Scopes, " ")+`"`)
+			own.missingScope = scopeChallenge(d, w.Scopes)
 		}
 		a.asksKey, a.asksToken = a.asksKey || w.Key, a.asksToken || w.Token
 		a.ways = append(a.ways, own)
 	}
+	if scopes := loginScopes(from); len(scopes) > 0 && d.Resource() != nil {
+		a.scope = []byte(scopeParameter(scopes))
+	}
 	var authenticate [][]byte
 	if a.asksToken {
-		authenticate = append(authenticate, token.challenge())
+		authenticate = append(authenticate, slices.Concat(token.challenge(), a.scope))
 	}
 	if a.asksKey {
 		authenticate = append(authenticate, keys.challenge())
@@ -105,6 +110,9 @@ func (a *access) check(c *Exchange, wait bool) (key, token outcome) {
 	case a.asksToken || mayReplace:
 		value, one := a.token.from.token(c.Request.Fields)
 		token = takeOutcome(c, config.PluginJWT, len(value) > 0 || !one, a.token.admit(c, wait))
+		if a.scope != nil && token.challenge != nil {
+			token.challenge = slices.Concat(token.challenge, a.scope)
+		}
 	case a.token != nil:
 		a.token.hide(c)
 	}
@@ -239,8 +247,8 @@ type bearer struct {
 	rejected map[*jwtauth.Rejection][]byte
 }
 
-func newBearer(domain string) bearer {
-	value := func(more string) []byte { return newChallenge("Bearer", domain, more) }
+func newBearer(d *config.Domain) bearer {
+	value := func(more string) []byte { return bearerChallenge(d, more) }
 	b := bearer{
 		authenticate: value(""),
 		noToken:      value(`, error="invalid_request", error_description="There is no token behind Bearer"`),

@@ -45,7 +45,7 @@ func buildJWT(env *Env, d *config.Domain) (Step, error) {
 	if from == nil {
 		return nil, nil
 	}
-	j := &jwtAuth{skew: time.Duration(from.ClockSkew) * time.Second, from: placeOf(from.From), bearer: newBearer(d.Key), consumers: env.consumers}
+	j := &jwtAuth{skew: time.Duration(from.ClockSkew) * time.Second, from: placeOf(from.From), bearer: newBearer(d), consumers: env.consumers}
 	cfg := jwtauth.Config{
 		SecretKey: from.SecretKey, Issuer: from.Issuer, Audience: from.Audience, ClockSkew: j.skew,
 		Keep: jwtauth.Keep{Claims: claimNames(d, env.consumers), Scopes: from.ScopeClaims}, Cache: env.Tokens,

@@ -110,6 +110,8 @@ type JWT struct {
 	ClaimHeaders map[string]string `json:"claimHeaders,omitempty"`
 	// ScopeClaims names the claims, or JSON Pointers, that hold a token's scopes. It defaults to scope and scp.
 	ScopeClaims []string `json:"scopeClaims,omitempty"`
+	// Resource, if set, lets clients discover the login. Only the native format has it.
+	Resource *Resource `json:"resource,omitempty"`
 }
 
 // Provider is an identity provider that issues tokens.

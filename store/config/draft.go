@@ -25,7 +25,7 @@ type Draft struct {
 	Limits []quota.Limit
 	// SingleUse is the allowed clock skew in seconds if HMAC signatures are single-use, and 0 otherwise.
 	SingleUse uint32
-	// PublicURLs holds Domain.PublicURLs in their stored form. The draft cannot be deployed while another live
+	// PublicURLs holds Domain.Mounts in their stored form. The draft cannot be deployed while another live
 	// API uses one of them.
 	PublicURLs []string
 	// OnlyPublicURLs means that the API is not served at its name, so other APIs' URLs may begin with it.
@@ -132,7 +132,7 @@ func CheckPublicURLs(list []string) error {
 
 // PublicURLStrings returns the value for Draft.PublicURLs.
 func (d *Domain) PublicURLStrings() (list []string) {
-	for _, u := range d.PublicURLs {
+	for _, u := range d.Mounts() {
 		list = append(list, u.String())
 	}
 	return list

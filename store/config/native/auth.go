@@ -117,7 +117,7 @@ func (p *parser) jwt(n *node) *config.JWT {
 	j := &config.JWT{ClockSkew: config.DefaultTokenSkew}
 	switch providers := n.get("providers"); {
 	case n.get("secretKey") != nil:
-		j.SecretKey, j.ClockSkew, j.Provider = p.secret(n.get("secretKey"), reader.MaxSecretBytes), 0, p.claims(n)
+		j.SecretKey, j.ClockSkew, j.Provider = p.secret(n.get("secretKey"), reader.MaxSecretBytes), 0, p.claims(n, n)
 		p.exclusive(n, "secretKey", "jwksUrl", "keys", "providers")
 	case providers != nil:
 		p.exclusive(n, "providers", "issuer", "audience", "jwksUrl", "keys")
@@ -127,13 +127,13 @@ func (p *parser) jwt(n *node) *config.JWT {
 			} else if slices.ContainsFunc(j.Providers, func(other config.Provider) bool { return other.Issuer == issuer.text }) {
 				p.Fail(issuer.Value, "is also the issuer of another provider; each needs a different one")
 			} else {
-				j.Providers = append(j.Providers, p.provider(item))
+				j.Providers = append(j.Providers, p.provider(item, n))
 			}
 		}
 	case cmp.Or(n.get("jwksUrl"), n.get("keys"), n.get("issuer")) == nil:
 		p.missing(n, "issuer", "must be the URL of your identity provider; for HS256 tokens, set secretKey instead")
 	default:
-		j.Provider = p.provider(n)
+		j.Provider = p.provider(n, n)
 	}
 	j.ClockSkew = n.get("clockSkew").numberOr(j.ClockSkew*second) / second
 	p.exclusive(n, "header", "cookie")
@@ -153,15 +153,16 @@ func (p *parser) jwt(n *node) *config.JWT {
 		name, _ := p.Claim(v)
 		j.ScopeClaims = append(j.ScopeClaims, name)
 	}
+	p.resource(n, j)
 	return j
 }
 
 // claims reads the issuer and audience that tokens must have.
-func (p *parser) claims(n *node) config.Provider {
+func (p *parser) claims(n, jwt *node) config.Provider {
 	if issuer := n.get("issuer"); issuer != nil && issuer.text == "" { // as from an empty environment variable
 		p.Fail(issuer.Value, "is empty, which would accept any issuer; set it to the iss claim of your tokens, or remove it")
 	}
-	return config.Provider{Issuer: n.get("issuer").str(), Audience: p.strings(n.get("audience"), func(s string) string {
+	return config.Provider{Issuer: n.get("issuer").str(), Audience: p.strings(audience(n, jwt), func(s string) string {
 		if s == "" {
 			return "is empty: must be a value of the aud claim"
 		}
@@ -169,10 +170,10 @@ func (p *parser) claims(n *node) config.Provider {
 	})}
 }
 
-// provider reads an identity provider.
-func (p *parser) provider(n *node) config.Provider {
-	t := p.claims(n)
-	if n.get("audience") == nil {
+// provider reads an identity provider, which is either the jwt node itself or one of its providers.
+func (p *parser) provider(n, jwt *node) config.Provider {
+	t := p.claims(n, jwt)
+	if audience(n, jwt) == nil {
 		p.missing(n, "audience", "must be the aud claim of tokens for this API; to also accept tokens that were issued for other services, write audience: any")
 	}
 	p.exclusive(n, "keys", "jwksUrl")

@@ -1,0 +1,116 @@
+package plugin
+
+import (
+	"encoding/json"
+	"net/http"
+	"strings"
+
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/store/config"
+)
+
+// resourceMetadata serves the document that tells OAuth clients where to log in (RFC 9728). It is public, so it needs
+// no credentials, counts against no quota, and allows every origin.
+type resourceMetadata struct{ document, preflight *mock }
+
+// MetadataChain returns the steps for requests to the resource metadata URL, or nil if the API has none. Of the API's
+// own settings, only the IP filter applies.
+func (d *Domain) MetadataChain() (*Chain, error) {
+	r := d.from.Resource()
+	if r == nil {
+		return nil, nil
+	}
+	body, err := json.Marshal(struct {
+		Resource string   `json:"resource"`
+		Servers  []string `json:"authorization_servers"`
+		Scopes   []string `json:"scopes_supported,omitempty"`
+		Methods  []string `json:"bearer_methods_supported"`
+	}{r.URL, d.from.Plugins.JWT.IssuerNames(), d.from.Scopes(), []string{"header"}})
+	if err != nil {
+		return nil, err
+	}
+	const origin = "Access-Control-Allow-Origin"
+	metadata := &resourceMetadata{
+		document: newMock(&config.Response{StatusCode: http.StatusOK, Body: string(body) + "\n", Headers: map[string]string{
+			origin: "*", "Content-Type": "application/json",
+		}}),
+		preflight: newMock(&config.Response{StatusCode: http.StatusNoContent, Headers: map[string]string{
+			origin: "*", "Access-Control-Allow-Methods": "GET, HEAD", "Access-Control-Allow-Headers": "*, Authorization",
+		}}),
+	}
+	ch := &Chain{firstQuota: -1}
+	if slot := slotOf(config.PluginIPACL); d.shared[slot] != nil {
+		ch.add(d.shared[slot], slot)
+	}
+	ch.add(metadata, slotOf(config.PluginJWT))
+	return ch, nil
+}
+
+// add appends a step that runs before any backend is involved, given its position in the order table.
+func (ch *Chain) add(s Step, slot int) {
+	ch.steps, ch.returners, ch.slots = append(ch.steps, s), append(ch.returners, nil), append(ch.slots, slot)
+	ch.afterAuth, ch.backend = len(ch.steps), len(ch.steps)
+}
+
+// slotOf returns a plugin's first position in the order table.
+func slotOf(plugin string) (slot int) {
+	for order[slot].plugins[0] != plugin {
+		slot++
+	}
+	return slot
+}
+
+// response returns nil if the request is for anything but the document.
+func (m *resourceMetadata) response(c *Exchange) *mock {
+	switch r := &c.Request; {
+	case string(r.Route) != "/":
+	case r.Method == http.MethodGet || r.Method == http.MethodHead:
+		return m.document
+	case r.Method == http.MethodOptions:
+		return m.preflight
+	}
+	return nil
+}
+
+func (m *resourceMetadata) Serve(c *Exchange) (responded bool, err error) {
+	if r := m.response(c); r != nil {
+		return r.Serve(c)
+	}
+	return false, apierror.NoEndpoint
+}
+
+func (m *resourceMetadata) Explain(c *Exchange) Finding {
+	if r := m.response(c); r != nil {
+		return respond(r, "this is the resource's metadata URL, which tells clients where to log in")
+	}
+	return reject(apierror.NoEndpoint, "the resource's metadata URL only serves GET, HEAD and OPTIONS, and has no paths below it")
+}
+
+// bearerChallenge returns an API's Bearer challenge with the given parameters, each preceded by a comma.
+func bearerChallenge(d *config.Domain, more string) []byte {
+	if r := d.Resource(); r != nil {
+		more += `, resource_metadata="` + r.MetadataURL + `"`
+	}
+	return newChallenge("Bearer", d.Key, more)
+}
+
+func scopeParameter(scopes []string) string { return `, scope="` + strings.Join(scopes, " ") + `"` }
+
+// scopeChallenge returns the challenge for a token that lacks some of the given scopes (RFC 6750 3.1).
+func scopeChallenge(d *config.Domain, scopes []string) []byte {
+	return bearerChallenge(d, `, error="insufficient_scope"`+scopeParameter(scopes))
+}
+
+// loginScopes returns the scopes that a client should ask for when it logs in, which are those of the first
+// alternative that takes a token.
+func loginScopes(a *config.Access) []string {
+	if a == nil {
+		return nil
+	}
+	for _, w := range a.Ways {
+		if w.Token {
+			return w.Scopes
+		}
+	}
+	return nil
+}

@@ -1,0 +1,61 @@
+package config
+
+import (
+	"slices"
+)
+
+// MetadataPath is the well-known path of a protected resource's metadata (RFC 9728, 3). The resource's own path
+// follows it.
+const MetadataPath = "/.well-known/oauth-protected-resource"
+
+// Resource describes an API as an OAuth protected resource, so that clients can discover where to log in.
+type Resource struct {
+	// URL identifies the resource, exactly as the author wrote it. MetadataURL is the URL that challenges refer to.
+	URL, MetadataURL string
+	// Mount is where the gateway serves the metadata. It applies to the same hosts as the API's URL that leads to the
+	// resource, so it never changes which API the other requests to a host reach.
+	Mount PublicURL
+}
+
+// Resource returns the API's protected resource, or nil.
+func (d *Domain) Resource() *Resource {
+	if d.Plugins.JWT == nil {
+		return nil
+	}
+	return d.Plugins.JWT.Resource
+}
+
+// Mounts returns the URLs that the API occupies besides /{key}: its public URLs, followed by that of its resource
+// metadata.
+func (d *Domain) Mounts() []PublicURL {
+	if r := d.Resource(); r != nil {
+		return append(slices.Clip(d.PublicURLs), r.Mount)
+	}
+	return d.PublicURLs
+}
+
+// Scopes returns the sorted scopes that any of the API's requests can require.
+func (d *Domain) Scopes() (scopes []string) {
+	for i := range d.Endpoints {
+		e := &d.Endpoints[i]
+		if e.Closed || e.Access == nil {
+			continue
+		}
+		for _, way := range e.Access.Ways {
+			scopes = append(scopes, way.Scopes...)
+		}
+	}
+	slices.Sort(scopes)
+	return slices.Compact(scopes)
+}
+
+// IssuerNames returns the iss claims that are accepted. An empty one stands for any issuer.
+func (j *JWT) IssuerNames() (names []string) {
+	if len(j.Providers) == 0 {
+		return []string{j.Issuer}
+	}
+	for i := range j.Providers {
+		names = append(names, j.Providers[i].Issuer)
+	}
+	return names
+}
