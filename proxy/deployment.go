@@ -186,6 +186,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 			d.bases = append(d.bases, baseOf(from.Proxy(e)))
 		}
 	}
+	d.addTools(from.Endpoints)
 	newTable := route.NewTable
 	if from.GuardRoutes {
 		newTable = route.NewGuardedTable
@@ -256,6 +257,8 @@ type domain struct {
 	series     []*telemetry.Series
 	bodyLimits []bodyLimit
 	bases      [][]byte // results of baseOf; nil if the API has no public URLs
+	// tools maps the IDs of MCP tool entries to their indexes in ids and series, where they follow the endpoints.
+	tools map[string]int
 	// metadata serves the public URL metadataURL. It is nil if the API has no protected resource.
 	metadata    *plugin.Chain
 	metadataURL string

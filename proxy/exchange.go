@@ -55,6 +55,8 @@ type progress struct {
 	freshID    [2 * 16]byte
 	// rejection is the buffer for an error body in the API's custom format.
 	rejection []byte
+	// errorStatus is the HTTP status of an error that was sent as a JSON-RPC response, and otherwise 0.
+	errorStatus int
 	// trace is nil if the request is not traced.
 	trace telemetry.Trace
 	// outcome is reported to the access log, metrics and statistics.
@@ -214,6 +216,9 @@ func (c *exchange) admit() error {
 	c.Bodies, c.TooLarge = c, c.Request.Length > c.maxBody
 	c.downstream.LimitBody(c.maxBody)
 	c.responded, err = c.chain.Admit(&c.Exchange)
+	if c.MCP != nil {
+		c.responded, err = c.admitMCP(err)
+	}
 	if err == nil && !c.responded && c.Request.Method == "OPTIONS" {
 		c.countForward()
 	}

@@ -159,7 +159,7 @@ func (p *Proxy) explain(c *exchange, r ExplainRequest) Explanation {
 		return e.rejectedWith(err)
 	}
 	c.prepare()
-	if e.add(c.chain.Explain(&c.Exchange)); e.Response == nil {
+	if e.add(c.ExplainMCP(c.chain.Explain(&c.Exchange))); e.Response == nil {
 		e.Request = c.explainUpstream()
 	}
 	return e

@@ -21,6 +21,9 @@ func (c *exchange) reject(e *apierror.Sealed) {
 		c.rejectGRPC(e)
 		return
 	}
+	if c.MCP != nil && c.rejectMCP(e) {
+		return
+	}
 	var form *apierror.Form
 	if c.domain != nil {
 		form = c.domain.errors
@@ -59,7 +62,7 @@ func (c *exchange) challenge(e *apierror.Sealed) {
 
 // explained applies the API's status overrides to an explanation.
 func (c *exchange) explained(e Explanation) Explanation {
-	if a := e.Response; c.domain != nil && a != nil && a.ResultCode != 0 {
+	if a := e.Response; c.domain != nil && a != nil && a.ResultCode != 0 && a.Status != http.StatusOK {
 		a.Status = c.domain.errors.Status(a.ResultCode, a.Status)
 	}
 	return e

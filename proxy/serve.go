@@ -122,11 +122,11 @@ func (c *exchange) record(code int, length int64) {
 	reserved, charged := c.Reserved()
 	*t = telemetry.Outcome{
 		Series: c.series, Trace: c.trace, Host: c.Upstream.Forwarded.Host, Scheme: c.Upstream.Forwarded.Scheme,
-		Sent: length, Charged: charged, Log: c.proxy.cfg.AccessLog,
+		ErrorStatus: c.errorStatus, Sent: length, Charged: charged, Log: c.proxy.cfg.AccessLog,
 		Entry: accesslog.Entry{
 			Time: c.downstream.Began(), RequestID: c.ID, ClientAddress: c.Upstream.Forwarded.Client,
 			Method: c.Request.Method, Path: c.Request.Target,
-			Domain: c.key(), Endpoint: c.endpoint, PublicURL: c.publicURL,
+			Domain: c.key(), Endpoint: c.endpoint, Tool: c.tool(), PublicURL: c.publicURL,
 			Status: c.Response.Status, ResultCode: code,
 			Plugin: c.By, QuotaUnits: c.Units, QuotaReserved: reserved, QuotaLevel: levels[c.Level], Waited: c.Waited, Shadowed: c.Shadowed, ClientError: c.ClientError,
 			Upstream: c.Server, UpstreamTime: c.ServerTook,

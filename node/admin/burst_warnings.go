@@ -56,8 +56,17 @@ func (s *server) burstWarnings(r *request, doc *reader.Document) (warnings []con
 // highestCost returns the most that a request to the API can take or reserve, or 0 if no route sets a cost.
 func highestCost(api *config.Domain) (most int64) {
 	for i := range api.Endpoints {
-		if e := &api.Endpoints[i]; e.Plugins.UsageCost != nil && !e.Free && !e.Closed {
-			most = max(most, e.Plugins.UsageCost.Units, e.Plugins.UsageCost.MaxUnits)
+		e := &api.Endpoints[i]
+		consider := func(cost *config.UsageCost) {
+			if cost != nil && !e.Closed {
+				most = max(most, cost.Units, cost.MaxUnits)
+			}
+		}
+		consider(e.Plugins.UsageCost)
+		for _, t := range e.Tools() {
+			if !t.Closed {
+				consider(t.UsageCost)
+			}
 		}
 	}
 	return most

@@ -53,7 +53,9 @@ func pluginPath(in, plugin string) string { return in + step(source.Extension) +
 func (d dialect) limitsPath(c *quota.Limit) string {
 	if d.native {
 		in := d.root
-		if c.Endpoint != "" {
+		if route, tool := config.SplitToolID(c.Endpoint); tool != "" {
+			in += ".routes" + step(route) + ".mcp.tools" + step(tool)
+		} else if c.Endpoint != "" {
 			in += ".routes" + step(c.Endpoint)
 		}
 		if c.InFlight {

@@ -35,6 +35,7 @@ var settings = []setting{
 	{"", "auth.apiKey.query", func(d *config.Domain) bool { return d.Plugins.APIKey != nil && d.Plugins.APIKey.Query != "" }, nil},
 	{config.PluginHMAC, "auth.hmac", func(d *config.Domain) bool { return d.Plugins.HMAC != nil }, nil},
 	{config.PluginJWT, "auth.jwt", func(d *config.Domain) bool { return d.Plugins.JWT != nil }, nil},
+	{"", "auth.jwt.resource", func(d *config.Domain) bool { return d.Resource() != nil }, nil},
 	{config.PluginCORS, "cors", func(d *config.Domain) bool { return d.Plugins.CORS != nil }, nil},
 	{config.PluginErrors, "", func(d *config.Domain) bool { return d.Plugins.Errors != nil }, nil},
 	{"", "httpsOnly", func(d *config.Domain) bool { return d.HTTPSOnly }, nil},
@@ -60,6 +61,7 @@ var settings = []setting{
 	{config.PluginUsageCost, "cost", nil, func(e *config.Endpoint) bool { return e.Plugins.UsageCost != nil }},
 	{config.PluginPreAPI, "preCheck", nil, func(e *config.Endpoint) bool { return e.Plugins.PreAPI != nil }},
 	{config.PluginHeader, "requestHeaders", nil, func(e *config.Endpoint) bool { return e.Plugins.Header != nil }},
+	{config.PluginMCP, "mcp", nil, func(e *config.Endpoint) bool { return e.Plugins.MCP != nil }},
 	{config.PluginMock, "respond", nil, func(e *config.Endpoint) bool { return e.Plugins.Mock != nil }},
 }
 

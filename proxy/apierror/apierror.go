@@ -117,6 +117,8 @@ var (
 	OutsideProduct = New(403, 40303, "The product of this API key does not include this API").Seal()
 	// Suspended rejects a suspended consumer.
 	Suspended = New(403, 40304, "Consumer suspended").Seal()
+	// ToolNotAllowed rejects a call of an MCP tool that the route doesn't serve.
+	ToolNotAllowed = New(403, 40305, "Tool not allowed").Seal()
 	// These say which part of a CORS preflight was disallowed.
 	PreflightOrigin  = preflight("the origin is not in allowedOrigins")
 	PreflightMethod  = preflight("the method is not in allowedMethods")
@@ -192,11 +194,11 @@ func NotInDocument(what string) *Sealed {
 // Codes lists all the client port's error codes in ascending order.
 var Codes = []int{
 	20001, 20002, 20004, 20005, 20006, 20008,
-	40000, 40001, 40100, 40101, 40200, 40300, 40301, 40302, 40303, 40304, 40400, 40401, 40800, 41300, 41700, 42900, 42901, 43100, 50000, 50100, 50200, 50201, 50300, 50301, 50302, 50303, 50400, 50800,
+	40000, 40001, 40100, 40101, 40200, 40300, 40301, 40302, 40303, 40304, 40305, 40400, 40401, 40800, 41300, 41700, 42900, 42901, 43100, 50000, 50100, 50200, 50201, 50300, 50301, 50302, 50303, 50400, 50800,
 }
 
 // MaxCodes is an upper bound on len(Codes).
-const MaxCodes = 34
+const MaxCodes = 35
 
 var positions = func() map[int]int {
 	positions := make(map[int]int)

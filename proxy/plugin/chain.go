@@ -86,12 +86,18 @@ type Chain struct {
 
 // Chain builds the steps of one endpoint.
 func (d *Domain) Chain(e *config.Endpoint) (*Chain, error) {
+	if e.Plugins.MCP != nil {
+		return d.mcpChain(e)
+	}
+	return d.chainOf(1, len(order), func(int) *config.Endpoint { return e }) // CORS runs in Domain.Admit
+}
+
+// chainOf builds the steps for a range of the order table. The function returns the endpoint that configures each one.
+func (d *Domain) chainOf(from, to int, endpoint func(slot int) *config.Endpoint) (*Chain, error) {
 	ch := &Chain{firstQuota: -1}
-	for i, p := range order {
+	for i := from; i < to; i++ {
+		p, e := order[i], endpoint(i)
 		s := d.authentication(i, e)
-		if i == 0 { // CORS runs in Domain.Admit
-			continue
-		}
 		if p.endpoint != nil {
 			own, err := p.endpoint(d.env, d.from, e)
 			if err != nil {
@@ -221,7 +227,7 @@ var order = [...]stage{
 	{[]string{config.PluginHMAC}, buildHMAC, nil},
 	{[]string{config.PluginJWT}, buildJWT, nil},
 	// These quotas follow authentication, because they count per authenticated client or only count valid
-	// requests.
+	// requests. On an MCP endpoint, the mcp step comes just before them and chooses their settings.
 	{[]string{config.PluginUsageQuota, config.PluginEndpointUsageQuota}, nil, buildUsageQuota(quota.AfterAuth)},
 	// FORWARD_AUTH follows the cheaper checks that need no other server. It precedes PRE_API, whose server
 	// should only see authorized clients.
@@ -454,7 +460,7 @@ func (d *Domain) Explain(c *Exchange) (findings []Finding) {
 func (ch *Chain) Explain(c *Exchange) (findings []Finding) {
 	over := false
 	for i, s := range ch.steps {
-		f := Finding{Plugins: order[ch.slots[i]].plugins, Key: c.keyOf(s, ch.slots[i]), Decision: Unreached}
+		f := Finding{Plugins: pluginsOf(s, ch.slots[i]), Key: c.keyOf(s, ch.slots[i]), Decision: Unreached}
 		f.Reason = c.term("an earlier plugin responds to the request", "an earlier step ends the request")
 		if !over {
 			f = explain(s, ch.slots[i], c)
@@ -469,6 +475,6 @@ func (ch *Chain) Explain(c *Exchange) (findings []Finding) {
 
 func explain(s Step, slot int, c *Exchange) Finding {
 	f := s.Explain(c)
-	f.Plugins, f.Key = order[slot].plugins, c.keyOf(s, slot)
+	f.Plugins, f.Key = pluginsOf(s, slot), c.keyOf(s, slot)
 	return f
 }

@@ -132,6 +132,7 @@ func (p *concurrency) Serve(c *Exchange) (responded bool, err error) {
 		return false, apierror.QuotaUndecided
 	case !v.Admitted:
 		c.RetryAfter, c.Level = wholeSeconds(v.RetryAfter), v.Level
+		c.noteFull(v.Rejected)
 		p.observer.Rejected(c.ProductKey(), v.Level)
 		return false, tooMany[v.Level]
 	}

@@ -75,6 +75,9 @@ type exchangeState struct {
 	Server     string
 	ServerTook time.Duration
 
+	// MCP is set once a request to an MCP endpoint has passed authentication.
+	MCP *MCPCall
+
 	// Trace is nil if the request is not traced.
 	Trace Trace
 

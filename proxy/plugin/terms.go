@@ -39,6 +39,14 @@ var nativeKeys = map[string]string{
 	config.PluginHTTPProxy:   "backend",
 }
 
+// pluginsOf returns the Finding.Plugins of a step, given its position in the order table.
+func pluginsOf(s Step, slot int) []string {
+	if _, ok := s.(*mcp); ok {
+		return []string{config.PluginMCP}
+	}
+	return order[slot].plugins
+}
+
 // keyOf returns the Finding.Key of a step, given its position in the order table.
 func (c *Exchange) keyOf(s Step, slot int) string {
 	if !c.NativeTerms {
@@ -49,6 +57,8 @@ func (c *Exchange) keyOf(s Step, slot int) string {
 		if s.permit {
 			return "allowIps"
 		}
+	case *mcp:
+		return "mcp"
 	case *usagePath:
 		return "usagePath"
 	case *headers:
@@ -74,6 +84,8 @@ func spellLimit(limit *quota.Limit, who quotaCaller, most uint64) string {
 	switch {
 	case who.product != "":
 		whose = "the limit of the product " + who.product
+	case limit.Endpoint != "" && who.request.MCP != nil && limit.Endpoint == who.request.MCP.EntryID:
+		whose = "the tool's limit"
 	case limit.Endpoint != "":
 		whose = "the route's limit"
 	}

@@ -3,6 +3,7 @@
 package telemetry
 
 import (
+	"cmp"
 	"errors"
 	"net"
 	"sync/atomic"
@@ -26,6 +27,8 @@ type Outcome struct {
 	// Host and Scheme are as reported by the client or a trusted proxy.
 	Host   []byte
 	Scheme string
+	// ErrorStatus, if set, replaces Entry.Status in the statistics, so that a rejection with HTTP 200 is a failure.
+	ErrorStatus int
 	// Sent is the size of the response body in bytes, if it is already known.
 	Sent int64
 	// Charged, if set, holds the final Entry.QuotaUnits once the response has ended.
@@ -110,7 +113,7 @@ func (r *Request) Respond(a *Outcome) {
 		a.Series.called(a.Upstream, a.Status, a.ResultCode)
 	}
 	r.begin, r.series, r.sold, r.In, r.Out = a.Time, a.Series, a.Sold, a.BytesIn, a.Sent
-	r.outcome = reqstats.Outcome{Status: a.Status, Code: a.ResultCode, ByGateway: a.ResultCode != 0 || a.Upstream == ""}
+	r.outcome = reqstats.Outcome{Status: cmp.Or(a.ErrorStatus, a.Status), Code: a.ResultCode, ByGateway: a.ResultCode != 0 || a.Upstream == ""}
 	if r.trace = a.Trace; r.trace != nil {
 		r.trace.Responded(a)
 	}

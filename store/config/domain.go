@@ -133,6 +133,7 @@ type EndpointPlugins struct {
 	ForwardAuth *ForwardAuth
 	Validate    *Validate
 	Concurrency *Concurrency
+	MCP         *MCP `json:",omitempty"`
 }
 
 // IPACL configures the IPACL plugin, which filters clients by IP address.

@@ -99,12 +99,15 @@ func (d *Domain) AllLimits() []quota.Limit {
 	shared := map[string]bool{}
 	for i := range d.Endpoints {
 		e := &d.Endpoints[i]
-		if e.Plugins.UsageQuota == nil && e.Plugins.Concurrency == nil || shared[e.RouteID()] {
+		if e.Plugins.UsageQuota == nil && e.Plugins.Concurrency == nil && e.Plugins.MCP == nil || shared[e.RouteID()] {
 			continue
 		}
 		shared[e.RouteID()] = true
 		add(e.RouteID(), e.Plugins.UsageQuota)
 		list = append(list, e.Plugins.Concurrency.limits(e.RouteID(), onUnavailable)...)
+		for _, t := range e.Tools() {
+			add(e.ToolID(&t), t.UsageQuota)
+		}
 	}
 	return list
 }

@@ -38,11 +38,18 @@ func (d *Domain) Mounts() []PublicURL {
 func (d *Domain) Scopes() (scopes []string) {
 	for i := range d.Endpoints {
 		e := &d.Endpoints[i]
-		if e.Closed || e.Access == nil {
+		if e.Closed {
 			continue
 		}
-		for _, way := range e.Access.Ways {
-			scopes = append(scopes, way.Scopes...)
+		if e.Access != nil {
+			for _, way := range e.Access.Ways {
+				scopes = append(scopes, way.Scopes...)
+			}
+		}
+		for _, t := range e.Tools() {
+			if !t.Closed {
+				scopes = append(scopes, t.Scopes...)
+			}
 		}
 	}
 	slices.Sort(scopes)

@@ -23,6 +23,8 @@ type Entry struct {
 	Path   []byte
 	// Domain is the API name, and Endpoint has the form "METHOD /pattern". Each is empty if nothing matched.
 	Domain, Endpoint string
+	// Tool is the MCP tool that the request calls. Optional.
+	Tool string
 	// PublicURL is the public URL that the client used. Optional.
 	PublicURL string
 	// Status is the HTTP status, and ResultCode is the gateway's error code or 0.
@@ -79,6 +81,9 @@ func (e *Entry) Append(dst []byte) []byte {
 		dst = appendText(dst, `,"publicUrl":`, e.PublicURL)
 	}
 	dst = appendText(dst, `,"endpoint":`, e.Endpoint)
+	if e.Tool != "" {
+		dst = appendText(dst, `,"tool":`, e.Tool)
+	}
 	dst = appendText(dst, `,"path":`, e.Path)
 	dst = appendNumber(dst, `,"status":`, int64(e.Status))
 	dst = appendNumber(dst, `,"resultCode":`, int64(e.ResultCode))

@@ -189,6 +189,9 @@ func (c *requestSpan) Responded(t *telemetry.Outcome) {
 	}
 	path, _, _ := bytes.Cut(t.Path, []byte{'?'}) // spans never include the query
 	_, pattern := config.SplitEndpointID(t.Endpoint)
+	if t.Tool != "" {
+		pattern, _ = config.SplitToolID(pattern)
+	}
 	attributes := append(methodAttributes(t.Method),
 		semconv.URLScheme(t.Scheme), semconv.URLPath(string(path)),
 		semconv.HTTPResponseStatusCode(t.Status), semconv.ClientAddress(string(t.ClientAddress)),

@@ -98,7 +98,7 @@ var (
 )
 
 func (s *settings) restricts() bool {
-	return s.template.Closed || slices.ContainsFunc(s.all(), func(n *node) bool { return slices.Contains(accessKeys, n.key) || slices.Contains(countedKeys, n.key) })
+	return s.template.Closed || s.get("mcp") != nil || slices.ContainsFunc(s.all(), func(n *node) bool { return slices.Contains(accessKeys, n.key) || slices.Contains(countedKeys, n.key) })
 }
 
 // comparison identifies a key that has been reported as missing from a route.
@@ -125,6 +125,8 @@ func (p *parser) compare(winner, loser *settings, reported map[comparison]bool) 
 		switch {
 		case n.key == "scopes" && winner.get("auth") != nil && isOpen(winner.requirement.access): // auth: none says it already
 			continue
+		case n.key == "mcp" && p.bypassesMCP(winner, loser):
+			p.conflict(winner.Value, "takes requests from the route %s, so tool calls could bypass its mcp; set mcp here too, or serve: false", name)
 		case slices.Contains(accessKeys, n.key):
 			p.conflict(winner.Value, "takes requests from the route %s, which sets %s, but routes inherit only from the API; set %s here too, or serve: false", name, n.key, n.key)
 		case n.key == "cost" && loser.template.Plugins.UsageCost != nil:

@@ -92,6 +92,7 @@ func (p *parser) routes(api *node) {
 		p.serveOperations(base, routes)
 	}
 	reader.SortEndpoints(d.Endpoints)
+	p.checkMCPBypass(routes)
 }
 
 // apiSettings reads the API's keys that routes can override or add to.
@@ -141,6 +142,7 @@ func (p *parser) routeSettings(n *node, base *settings) *settings {
 	if e.Free && len(n.get("limits").all()) > 0 {
 		p.conflict(n.get("limits").Value, "can't be combined with cost: 0, which exempts the route from all limits")
 	}
+	p.mcp(s, base)
 	p.warnOfAnonymous(s)
 	return s
 }

@@ -48,7 +48,21 @@ var route = &Type{Kind: Object, Name: "route", Want: "a map of route settings", 
 	{Name: "serve", Type: boolean, Help: "`false` rejects the route's requests with HTTP 404 (error 40401). With `openapi`, `true` also serves a pattern that the document lacks."},
 	{Name: "backend", Type: backend, Help: "Overrides the API's backend, key by key."},
 	{Name: "auth", Type: rule, Help: "Replaces the API's `auth.require`."},
+	{Name: "mcp", Type: mcp, Help: "Serve an [MCP server](guides/mcp.md). Needs an explicit `/**` route, and can't be combined with the route's `limits`."},
 }, shared)}
+
+var mcp = &Type{Kind: Object, Name: "mcp", Want: "a map with tools", Fields: []Field{
+	{Name: "tools", Type: &Type{Kind: Map, Elem: tool, Blank: true, Min: 1, Max: config.MaxTools, Pattern: toolPattern, Want: "a map from tool names to tool settings"}, Required: true,
+		Help: "The tools that clients may call. Names may contain `*`."},
+}}
+
+var tool = &Type{Kind: Object, Name: "tool", Want: "a map of tool settings", Fields: []Field{
+	{Name: "serve", Type: boolean, Default: "`true`", Help: "`false` rejects the calls."},
+	{Name: "limits", Type: limits, Help: "Count in addition to the API's."},
+	{Name: "plans", Type: plans, Help: "Other values for `limits`, by plan."},
+	{Name: "cost", Type: cost, Default: "the route's", Help: "The units per call."},
+	{Name: "scopes", Type: list(&Type{Want: "a scope"}, 1, reader.MaxScopes), Help: "Required in addition to the route's."},
+}}
 
 // shared lists the keys that APIs and routes have in common.
 var shared = []Field{
@@ -227,13 +241,14 @@ var auth = &Type{Kind: Object, Name: "auth", Want: "apiKey, or a map that define
 
 var providerFields = []Field{
 	{Name: "issuer", Type: text, Help: "The `iss` claim. Without `jwksUrl`, `keys` or `secretKey`, the keys are discovered at this URL."},
-	{Name: "audience", Type: list(&Type{Want: "an audience"}, 1, reader.MaxAudiences).or(anyAudience), Help: "The accepted values of the `aud` claim. Required unless `secretKey` is set; `any` skips the check."},
+	{Name: "audience", Type: list(&Type{Want: "an audience"}, 1, reader.MaxAudiences).or(anyAudience), Help: "The accepted values of the `aud` claim. Required unless `secretKey` or `resource` is set; `any` skips the check."},
 	{Name: "jwksUrl", Type: webURL, Help: "The URL of the provider's JWK set."},
 	{Name: "keys", Type: &Type{Kind: Data, Want: "a JWK set or public keys in PEM"}, Help: "The provider's public keys."},
 }
 
 var jwt = &Type{Kind: Object, Name: "jwt", Want: "a map with issuer and audience, or with secretKey", Fields: slices.Concat(providerFields, []Field{
 	{Name: "providers", Type: list(&Type{Kind: Object, Name: "provider", Want: "a map with issuer and audience", Fields: providerFields}, 1, reader.MaxProviders), Help: "Several identity providers, instead of the four keys above."},
+	{Name: "resource", Type: &Type{Want: "a URL such as https://tools.example/mcp", Pattern: webURL.Pattern}, Help: "The exact URL that clients connect to. Lets them discover the login (RFC 9728), and is the default `audience`."},
 	{Name: "secretKey", Type: secret, Help: "The signing key of HS256 tokens, or `${secret:NAME}`. Exports mask a literal key."},
 	{Name: "clockSkew", Type: seconds(0, config.MaxClockSkew), Default: "`1m`, or `0s` with `secretKey`", Help: "The leeway for `exp` and `nbf`."},
 	{Name: "header", Type: header, Default: "`Authorization`", Help: "The header that carries the token."},
@@ -432,9 +447,7 @@ const chargeHeader = "header:"
 
 // reservedKeys lists the keys that later releases will add, by Type.Name.
 var reservedKeys = map[string][]string{
-	"API":   {"prepaid"},
-	"route": {"mcp"},
-	"jwt":   {"resource"},
+	"API": {"prepaid"},
 }
 
 // synonyms maps the lowercase words of other gateways to our keys, for suggestions.

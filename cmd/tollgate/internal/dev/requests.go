@@ -190,7 +190,9 @@ func (e entry) exceeded(concurrency bool) string {
 	case "product":
 		owner, of = "the product "+printable(e.Product), e.product
 	case "endpoint":
-		route = e.Endpoint
+		if route = e.Endpoint; concurrency { // an MCP tool has only quotas
+			route, _ = config.SplitToolID(route)
+		}
 		if i := slices.IndexFunc(of.Endpoints, func(p config.Endpoint) bool { return p.ID() == e.Endpoint }); i >= 0 {
 			route = of.Endpoints[i].RouteID()
 		}

@@ -1,0 +1,115 @@
+package native
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/tollgate/tollgate/store/config"
+)
+
+// toolPattern matches the characters that the MCP specification recommends for tool names, a few more that servers use
+// for namespaces, and the wildcard.
+const toolPattern = `[A-Za-z0-9_./:@*-]{1,128}`
+
+var toolSyntax = regexp.MustCompile(`^` + toolPattern + `$`)
+
+// mcp reads the mcp key of a route, whose other settings are complete.
+func (p *parser) mcp(s, base *settings) {
+	n := s.get("mcp")
+	if n == nil {
+		return
+	}
+	p.needsCatchAll(base.node, n, "reach the MCP server without passing the tool list")
+	switch {
+	case s.method != config.AnyMethod:
+		p.Fail(n.Value, "must be on a route for all methods, because MCP uses POST, GET and DELETE; write the route as %s", s.pattern)
+	case strings.Contains(s.key, "#") || len(s.key)+1+config.MaxToolBytes > config.MaxEndpointBytes:
+		p.Fail(n.Value, "needs a route without # and of at most %d bytes, because each tool is counted as ROUTE#TOOL", config.MaxEndpointBytes-1-config.MaxToolBytes)
+	case base.get("openapi") != nil && strings.HasSuffix(s.pattern, catchAll):
+		p.Fail(n.Value, "can't be on a route that ends in /** if the API has an openapi document; name the MCP server's path")
+	case len(s.get("limits").all()) > 0:
+		p.Fail(s.get("limits").Value, "can't be combined with mcp, because each call counts under its tool instead of the route; move the limits to the API or to the tools")
+	}
+	p.checkMCPCost(s.cost, s.template.Plugins.UsageCost)
+	m := &config.MCP{}
+	for _, item := range n.get("tools").all() {
+		m.Tools = append(m.Tools, p.tool(item, s))
+	}
+	config.RankTools(m.Tools)
+	s.template.Plugins.MCP = m
+	p.checkMCPBackend(n, s, base)
+}
+
+func (p *parser) tool(n *node, route *settings) config.Tool {
+	e := &route.template
+	t := config.Tool{Name: n.key, Closed: n.get("serve").isFalse(), Free: e.Free, UsageCost: e.Plugins.UsageCost, UsageQuota: e.Plugins.UsageQuota}
+	if !toolSyntax.MatchString(n.key) {
+		p.Fail(n.Value, "must be a tool name of 1 to %d letters, digits and _-./:@, in which * matches anything", config.MaxToolBytes)
+	}
+	cost := cmp.Or(n.get("cost"), route.cost)
+	if n.get("cost") != nil {
+		t.UsageCost, t.Free = p.cost(cost), isFree(cost)
+		p.checkCost(cost, t.UsageCost, p.domain.Plugins.UsageQuota)
+		p.checkMCPCost(cost, t.UsageCost)
+	}
+	if rates, _ := p.limits(n); rates != nil {
+		t.UsageQuota = &config.UsageQuota{Beans: rates, Order: config.OrderAfterAuthentication, OnUnavailable: onUnavailable(route.get("failOpen"), failLimits)}
+		p.checkCost(cost, t.UsageCost, t.UsageQuota)
+		if t.Free {
+			p.conflict(n.get("limits").Value, "can't be combined with cost: 0, which exempts the tool from all limits")
+		}
+	}
+	for _, limit := range n.get("limits").all() {
+		if v := limit.get("beforeAuth"); v.isTrue() {
+			p.Fail(v.Value, "can't be set on a tool, because the request body is read only after authentication")
+		}
+	}
+	for _, plan := range n.get("plans").all() {
+		if v := plan.get("keyLifetime"); v != nil {
+			p.Fail(v.Value, "can't be set on a tool, because a key works for the whole API; move it to the API's plans")
+		}
+	}
+	if v := n.get("scopes"); v != nil {
+		p.needsMethod(v, methodJWT, "come from a verified token")
+		t.Scopes = p.requirement(nil, v, route.requirement).scopes
+	}
+	return t
+}
+
+// checkMCPCost checks the cost of an MCP route or tool.
+func (p *parser) checkMCPCost(n *node, c *config.UsageCost) {
+	if c == nil {
+		return
+	}
+	if c.IncludeUsage {
+		p.Fail(n.get("includeUsage").Value, "can't be combined with mcp, because it only applies to OpenAI-style requests")
+	}
+	if q := p.domain.Plugins.UsageQuota; q != nil && slices.ContainsFunc(q.Beans, func(b config.UsageQuotaBean) bool { return b.BeforeAuth && !b.CountsRequests }) {
+		p.conflict(n.Value, "is known only once the MCP message has been read, which is too late for the API's limit with beforeAuth; give that limit counts: requests")
+	}
+}
+
+// checkMCPBackend checks the backend of the route whose mcp key is at n.
+func (p *parser) checkMCPBackend(n *node, s, base *settings) {
+	own, backend := s.get("backend"), p.domain.Proxy(&s.template)
+	if own.get("url") == nil && own.get("targets") == nil {
+		own = base.get("backend")
+	}
+	for _, key := range []string{"models", "limits"} {
+		if slices.ContainsFunc(own.get("targets").all(), func(t *node) bool { return t.get(key) != nil }) {
+			p.Fail(n.Value, "can't be combined with targets that have %s; give this route a backend without them", key)
+			return
+		}
+	}
+	if backend == nil || s.template.Closed || s.template.Plugins.Mock != nil {
+		return
+	}
+	if backend.TimeoutMillis == 0 {
+		p.Warn(n.Value, "uses the default timeout of 30s (--upstream-timeout), which cuts off slow tools and quiet streams; set backend.timeout")
+	}
+	if len(backend.Servers()) > 1 && (backend.Balance != config.Hash || strings.EqualFold(backend.HashHeader, "Mcp-Session-Id")) {
+		p.Warn(n.Value, "has several targets, but a session exists on only one of them, and its first request has no Mcp-Session-Id; unless the server is stateless, set backend.balance to hash, without hashHeader")
+	}
+}

@@ -1,0 +1,115 @@
+package native
+
+import (
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/source"
+)
+
+// This file finds the routes through which a tool call could reach an MCP server without passing its tool list.
+
+// reach describes a set of backend URLs that an endpoint can forward requests to.
+type reach struct {
+	// server is the backend's host and port, and base is its own path.
+	server, base string
+	// path is the folded path at the backend, or what all such paths begin with if open is set.
+	path string
+	open bool
+	// rewritten is set if the path comes from a rewrite rather than from the client.
+	rewritten bool
+}
+
+// reaches returns where an endpoint's requests can go. A rewrite adds to this, since it may not match every request.
+func reaches(d *config.Domain, e *config.Endpoint) (all []reach) {
+	if e.Closed || e.Plugins.Mock != nil {
+		return nil
+	}
+	rewrite := e.Plugins.URIRewrite
+	if rewrite == nil {
+		rewrite = d.Plugins.URIRewrite
+	}
+	for _, t := range d.Proxy(e).Servers() {
+		u, err := url.Parse(t.URL)
+		if err != nil {
+			continue
+		}
+		r := reach{server: strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(u.Host), ":80"), ":443"), base: strings.TrimRight(u.Path, "/")}
+		all = append(all, r.below(e.Pattern, "{*?%;"))
+		if r.rewritten = true; rewrite != nil {
+			to, _, _ := strings.Cut(rewrite.RewriteURI, "?")
+			all = append(all, r.below(to, "{%;"))
+		}
+	}
+	return all
+}
+
+// below completes a reach with a pattern or template, which is literal up to the first of the special characters.
+func (r reach) below(pattern, special string) reach {
+	if i := strings.IndexAny(pattern, special); i >= 0 {
+		pattern, r.open = pattern[:i], true
+	}
+	r.path = strings.ToLower(strings.Join(strings.FieldsFunc(r.base+pattern, func(c rune) bool { return c == '/' }), "/"))
+	if r.path != "" && (!r.open || strings.HasSuffix(pattern, "/")) {
+		r.path += "/"
+	}
+	return r
+}
+
+// meets reports whether requests to two different endpoints could have the same backend URL. If both forward the
+// client's path to the same base, the router keeps their patterns apart, except for what only backends treat alike.
+func (r reach) meets(o reach) bool {
+	if r.server != o.server || r.base == o.base && !r.rewritten && !o.rewritten && (r.open || o.open) {
+		return false
+	}
+	return r.path == o.path || r.open && strings.HasPrefix(o.path, r.path) || o.open && strings.HasPrefix(r.path, o.path)
+}
+
+// checkMCPBypass reports the MCP routes whose backend path is also reachable through an endpoint without mcp.
+func (p *parser) checkMCPBypass(routes []*settings) {
+	routes = slices.DeleteFunc(slices.Clone(routes), func(s *settings) bool { return s.template.Plugins.MCP == nil })
+	if len(routes) == 0 || !p.Problems.Empty() {
+		return
+	}
+	if len(routes) > config.MaxMCPRoutes {
+		p.Fail(routes[config.MaxMCPRoutes].Value, "is one of %d routes with mcp, but an API can have at most %d", len(routes), config.MaxMCPRoutes)
+		return
+	}
+	d := p.domain
+	guarded := make([][]reach, len(routes))
+	for i, s := range routes {
+		e := s.template
+		e.Pattern = s.pattern
+		guarded[i] = reaches(d, &e)
+	}
+	for i := range d.Endpoints {
+		e := &d.Endpoints[i]
+		if e.Plugins.MCP != nil {
+			continue
+		}
+		for _, r := range reaches(d, e) {
+			for j, s := range routes {
+				if (!onlyReads(e.Method) || !r.open) && slices.ContainsFunc(guarded[j], r.meets) {
+					p.Fail(s.get("mcp").Value, "could be bypassed through %s, which can reach the same backend path; give that route mcp too, serve: false, or another backend", source.Shorten(e.ID(), source.MaxShown))
+					guarded[j] = nil
+				}
+			}
+		}
+	}
+}
+
+func onlyReads(method string) bool {
+	return method == http.MethodGet || method == http.MethodHead || method == http.MethodOptions
+}
+
+// bypassesMCP reports whether a route without mcp, which takes some requests from the given MCP route, would forward
+// tool calls to its server.
+func (p *parser) bypassesMCP(winner, mcp *settings) bool {
+	servers := reaches(p.domain, &mcp.template)
+	return !onlyReads(winner.method) && slices.ContainsFunc(reaches(p.domain, &winner.template), func(r reach) bool {
+		return slices.ContainsFunc(servers, func(o reach) bool { return r.server == o.server })
+	})
+}
