@@ -33,12 +33,17 @@ const (
 	connectionWindow = 4 << 20
 )
 
+// peerKeepalive detects a dead peer during a quiet call.
+var peerKeepalive = keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}
+
 // newRPCServer returns the server that other nodes' peers connect to.
 func newRPCServer() *grpc.Server {
 	return grpc.NewServer(
 		grpc.MaxRecvMsgSize(maxMessageBytes), grpc.MaxSendMsgSize(maxMessageBytes),
 		grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connectionWindow),
 		grpc.ConnectionTimeout(handshakeTimeout), grpc.WaitForHandlers(true),
+		// The network can bunch pings together, or deliver one just after the last call has ended.
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: peerKeepalive.Time / 2, PermitWithoutStream: true}),
 	)
 }
 
@@ -87,7 +92,7 @@ func (p *peers) conn(id, addr string) (*grpc.ClientConn, error) {
 				Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxDialBackoff},
 				MinConnectTimeout: time.Second,
 			}),
-			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),
+			grpc.WithKeepaliveParams(peerKeepalive),
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes), grpc.MaxCallSendMsgSize(maxMessageBytes)),
 			grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connectionWindow),
 			grpc.WithDisableServiceConfig(),
