@@ -144,7 +144,8 @@ func (c control) SecretsFor(d *config.Domain) (all store.Secrets, unusable error
 // AdoptSecrets implements admin.Secrets.
 func (c control) AdoptSecrets(b *store.Restorable, backupKey string) error {
 	own, other := c.n.vault(), vault.Vault{}
-	if own.Keys == nil {
+	sealed := slices.DeleteFunc(b.Secrets().Sorted(), func(s store.Secret) bool { return len(s.Sealed) == 0 })
+	if own.Keys == nil && len(sealed) > 0 {
 		return secretConflict("the backup has secrets, but %v; to restore everything else, pass --without-secrets (withoutSecrets=true)", vault.ErrNoKey)
 	}
 	if backupKey != "" {
@@ -156,7 +157,7 @@ func (c control) AdoptSecrets(b *store.Restorable, backupKey string) error {
 	}
 	secrets := maps.Clone(b.Secrets())
 	var unreadable []string
-	for _, s := range secrets.Sorted() {
+	for _, s := range sealed {
 		value, _, err := own.Open(s)
 		if err != nil {
 			value, _, err = other.Open(s)

@@ -278,4 +278,17 @@ func TestRestoreSecrets(t *testing.T) {
 	keyless.check(restore(keyless, firstClusterKey, false), 409, "no cluster key")
 	keyless.check(restore(keyless, "", true), 200, "")
 	keyless.serves("chat", 503, "50303")
+
+	// A secret that was skipped keeps its restriction, even through another backup, and replaces no stored value.
+	backup.Reset()
+	_, err = keyless.as("root").Backup(t.Context(), &backup)
+	keyless.check(err, 200, "")
+	keyless.check(restore(keyless, "", false), 200, "")
+	fresh := startVault(t, secondClusterKey)
+	fresh.check(restore(fresh, "", false), 200, "")
+	fresh.check(fresh.put("k", "three"), 200, "")
+	fresh.serves("chat", 200, "three")
+	fresh.check(fresh.save("root", "shop", "${secret:k}", true), 422, "restricted")
+	fresh.check(restore(fresh, "", true), 200, "")
+	fresh.serves("chat", 200, "three")
 }

@@ -241,7 +241,7 @@ func (s *state) restore(id string) error {
 	s.quota.Replace(from.quota, from.clusterID == s.clusterID)
 	s.slots.Replace(from.slots, s.clusterID)
 	s.sealed.add(from.sealed)
-	s.secrets = s.secrets.with(from.secrets)
+	s.secrets = s.secrets.restored(from.secrets)
 	return nil
 }
 

@@ -33,7 +33,8 @@ var ErrManySecrets = fmt.Errorf("the cluster already has %d secrets, which is th
 // Secret is a value that APIs refer to by name. Its slices are read-only.
 type Secret struct {
 	Name string
-	// Sealed is the value, which was encrypted before it entered the log.
+	// Sealed is the value, which was encrypted before it entered the log. It is empty if the secret was restored
+	// without its value.
 	Sealed []byte
 	// APIs lists the names and patterns of the APIs that may use the secret. If it is empty, all may.
 	APIs []string
@@ -107,6 +108,29 @@ func (s Secrets) with(other Secrets) Secrets {
 	all := make(Secrets, len(s)+len(other))
 	maps.Copy(all, s)
 	maps.Copy(all, other)
+	return all
+}
+
+// Restrictions returns the secrets that are restricted to some APIs, without their values. Restoring those keeps a
+// value that is stored later from being available to every API.
+func (s Secrets) Restrictions() Secrets {
+	restricted := Secrets{}
+	for name, secret := range s {
+		if secret.Sealed = nil; len(secret.APIs) > 0 {
+			restricted[name] = secret
+		}
+	}
+	return restricted
+}
+
+// restored returns a copy that also has a backup's secrets. Those take precedence, unless they have no value.
+func (s Secrets) restored(backup Secrets) Secrets {
+	all := s.with(backup)
+	for name, secret := range s {
+		if len(all[name].Sealed) == 0 {
+			all[name] = secret
+		}
+	}
 	return all
 }
 

@@ -187,7 +187,7 @@ func (a *app) restoreCommand() *cobra.Command {
 	f.add(cmd)
 	cmd.Flags().BoolVar(&confirm, "confirm", false, "restore even if the cluster already has APIs")
 	cmd.Flags().StringVar(&keyFile, "backup-key-file", "", "`FILE` containing the cluster key that encrypted the backup's secrets")
-	cmd.Flags().BoolVar(&withoutSecrets, "without-secrets", false, "skip the backup's secrets; an API that lacks one responds with HTTP 503 until you store it")
+	cmd.Flags().BoolVar(&withoutSecrets, "without-secrets", false, "skip the values of the backup's secrets but keep their --apis; an API that lacks one responds with HTTP 503 until you store it")
 	return cmd
 }
 

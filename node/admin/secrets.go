@@ -152,7 +152,7 @@ func (s *server) checkStoredSecrets(r *request, key string, rev catalog.Revision
 	return err
 }
 
-// prepareSecrets makes a backup's secrets readable in this cluster, or removes them if the request says so.
+// prepareSecrets makes a backup's secrets readable in this cluster, or removes their values if the request says so.
 func (s *server) prepareSecrets(r *request, backup *store.Restorable) error {
 	key, without := strings.Join(strings.Fields(r.Header.Get(api.BackupKeyHeader)), "\n"), r.query.is("withoutSecrets")
 	switch {
@@ -161,7 +161,7 @@ func (s *server) prepareSecrets(r *request, backup *store.Restorable) error {
 	case len(backup.Secrets()) == 0:
 		return nil
 	case without:
-		return backup.SetSecrets(nil)
+		return backup.SetSecrets(backup.Secrets().Restrictions())
 	}
 	return s.Control.AdoptSecrets(backup, key)
 }
