@@ -65,6 +65,17 @@ func TestBuckets(t *testing.T) {
 		warns(product(`"burst":50,"counts":"cost"`, ""), false)
 		warns(nativeAPI("dearer", `,"auth":"apiKey","cost":51`), true)
 		warns(nativeAPI("unsold", `,"auth":"apiKey","cost":51`), false)
+
+		key := newKey(t, n, "sold", "kim")
+		for i := range 6 { // a node repeats its first rejection without asking again
+			if r := with(t, c.Nodes[i/2], "/dearer/x", "X-Api-Key", key); r.status != 429 || r.header.Get("Retry-After") != "" {
+				t.Errorf("a request that can never pass got %v with %v", r, r.header)
+			}
+		}
+		with(t, n, "/dear/x", "X-Api-Key", key).is(t, 200)
+		if r := with(t, n, "/dear/x", "X-Api-Key", key); r.status == 429 && r.header.Get("Retry-After") == "" {
+			t.Errorf("a request that can pass later got %v with %v", r, r.header)
+		}
 	})
 
 	t.Run("shadow", func(t *testing.T) {

@@ -135,6 +135,21 @@ func (l *Ledger) rejectUndue(cl *class, targets []target, price price) (v quota.
 	return v, v.RetryAfter > 0
 }
 
+// exceedsBurst reports whether a request costs more than the burst of one of its buckets, on the caller's plan.
+func (l *Ledger) exceedsBurst(cl *class, c *quota.Request) bool {
+	costed := cl.buckets &^ cl.singles
+	if costed == 0 || c.Cost() == 1 {
+		return false
+	}
+	var few [8]target
+	for i, a := range l.targets(cl.rules, cl.fixed, c, few[:0]) {
+		if costed&(1<<i) != 0 && uint64(c.Cost()) > cl.rules[i].Pace(a.limitValue).Burst {
+			return true
+		}
+	}
+	return false
+}
+
 // bucketStanding is Ledger.standing for a bucket. The reset time says when the next request will pass.
 func bucketStanding(r *rule, a target, at instant) quota.Standing {
 	s := quota.Standing{Name: r.Limit.Name(), Level: r.level, Max: r.Pace(a.limitValue).Max}

@@ -90,6 +90,7 @@ func (l *Ledger) Take(c *quota.Request) (quota.Verdict, error) {
 	v, w := l.begin(cl, c, *core)
 	cores.Put(core)
 	if w == nil {
+		v.ExceedsBurst = !v.Admitted && l.exceedsBurst(cl, c)
 		l.shadow(cl, c, &v)
 		return v, nil
 	}
@@ -137,6 +138,7 @@ func (l *Ledger) ask(c *quota.Request, core int) (quota.Verdict, *request, error
 	}
 	v, w := l.begin(cl, c, core)
 	if w == nil {
+		v.ExceedsBurst = !v.Admitted && l.exceedsBurst(cl, c)
 		l.shadow(cl, c, &v)
 		return v, nil, nil
 	}
@@ -170,6 +172,7 @@ func (l *Ledger) finish(c *quota.Request, w *request) (quota.Verdict, error) {
 		cl, rules := w.class, w.rules
 		a := l.wait(w, begin)
 		if a.err == nil {
+			a.verdict.ExceedsBurst = !a.verdict.Admitted && l.exceedsBurst(cl, c)
 			l.shadow(cl, c, &a.verdict)
 		}
 		if a.err != errSuperseded {

@@ -112,6 +112,8 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpo
 	}
 }
 
+var errExceedsBurst = errors.New("the request costs more than a token bucket's burst, so it can never pass")
+
 // countsProduct reports whether product quotas apply to the request at this stage.
 func (q *usageQuota) countsProduct(c *Exchange) bool {
 	return q.request.Stage == quota.AfterAuth && c.product != nil && c.product.Counts
@@ -179,7 +181,9 @@ func (q *usageQuota) take(c *Exchange, withAPI bool) (admitted bool, err error) 
 		if v.Insufficient { // waiting doesn't help, so there is no Retry-After
 			return false, apierror.InsufficientBalance
 		}
-		c.RetryAfter = wholeSeconds(v.RetryAfter)
+		if c.RetryAfter = wholeSeconds(v.RetryAfter); v.ExceedsBurst {
+			c.Cause, c.RetryAfter = errExceedsBurst, 0
+		}
 		switch c.Level = v.Level; c.Level {
 		case quota.OfEndpoint:
 			c.By = config.PluginEndpointUsageQuota

@@ -31,6 +31,9 @@ type Verdict struct {
 	// Prepaid is set if the consumer's balance pays for the request. Insufficient is set if the request was rejected
 	// and the balance cannot cover it, in which case RetryAfter is zero.
 	Prepaid, Insufficient bool
+	// ExceedsBurst is set if the request was rejected and costs more than one of its buckets can ever hold, so that
+	// waiting for RetryAfter does not help.
+	ExceedsBurst bool
 	// Reservation is set if the request asked to reserve its units and was admitted.
 	Reservation Reservation
 }
