@@ -40,6 +40,17 @@ func (c control) TopUp(ctx context.Context, topUp store.TopUpCommand) (admin.Top
 	return out, nil
 }
 
+// CheckDelete implements admin.Balances.
+func (c control) CheckDelete(ctx context.Context, key string) error {
+	if _, err := c.Domain(ctx, key); err != nil {
+		return err
+	}
+	if err := store.CheckDeletable(c.n.store.Balances(key)); err != nil {
+		return &admin.Rejection{Conflict: true, Message: err.Error()}
+	}
+	return nil
+}
+
 // HasBalances implements admin.Balances.
 func (c control) HasBalances() bool { return len(c.n.store.Balances("")) > 0 }
 

@@ -71,9 +71,8 @@ func (s *state) topUp(c *TopUpCommand, by *catalog.Origin) error {
 	return nil
 }
 
-// deleteBalances calls remove, which deletes the owners of the balances, and then forgets the balances. It does neither if
-// one of them has free or reserved units.
-func (s *state) deleteBalances(list []quota.Balance, remove func() error) error {
+// CheckDeletable returns an error that wraps ErrHasBalance if one of the balances has free or reserved units.
+func CheckDeletable(list []quota.Balance) error {
 	for _, b := range list {
 		switch {
 		case b.Free > 0:
@@ -82,6 +81,15 @@ func (s *state) deleteBalances(list []quota.Balance, remove func() error) error 
 			return fmt.Errorf("%w: consumer %q of %q has %d units reserved on node %s; wait for its requests to end, or if the node has failed, remove it or restart it and send it a request that a limit counts",
 				ErrHasBalance, b.Consumer, b.Product, b.Holders[0].Units, b.Holders[0].Node)
 		}
+	}
+	return nil
+}
+
+// deleteBalances calls remove, which deletes the owners of the balances, and then forgets the balances. It does neither if
+// one of them has free or reserved units.
+func (s *state) deleteBalances(list []quota.Balance, remove func() error) error {
+	if err := CheckDeletable(list); err != nil {
+		return err
 	}
 	if err := remove(); err != nil {
 		return err

@@ -41,6 +41,8 @@ type plannedChange struct {
 	document   *overlay.Document
 	etag       string // the draft's ETag at planning time, or "" for a new API
 	pending    []string
+	// deletesProduct is set if the action is to delete a product rather than an API.
+	deletesProduct bool
 }
 
 // Planned actions.
@@ -120,7 +122,7 @@ func (ap *applyRun) finish(dryRun bool) (err error) {
 	if !dryRun {
 		err = ap.executePlan()
 	} else {
-		ap.show(dryRun)
+		err = ap.preview()
 	}
 	if ap.quiet {
 		b, jsonErr := json.Marshal(ap.plans)
@@ -225,20 +227,20 @@ func (ap *applyRun) compare(f directory, prune bool) error {
 	for i, d := range list {
 		keys[i] = d.Key
 	}
+	var first []string // a product with balances cannot be deleted, and must then keep its APIs
 	if prune {
 		products, err := ap.client.products(ap.ctx)
 		if err != nil {
 			return err
 		}
-		var first []string // a product with balances cannot be deleted, and must then keep its APIs
 		for _, p := range products {
 			first = append(first, p.Key)
 		}
 		keys = append(first, keys...)
 	}
-	for _, key := range keys {
+	for i, key := range keys {
 		if prune && byKey[key] == "" {
-			ap.plans = append(ap.plans, &plannedChange{Key: key, Action: actionDelete, Warnings: []config.Problem{}})
+			ap.plans = append(ap.plans, &plannedChange{Key: key, Action: actionDelete, Warnings: []config.Problem{}, deletesProduct: i < len(first)})
 		}
 	}
 	ap.plans, err = inOrder(ap.plans, list)
@@ -326,11 +328,33 @@ func (ap *applyRun) do(p *plannedChange) error {
 	return nil
 }
 
-// show prints the whole plan.
-func (ap *applyRun) show(dryRun bool) {
+// preview prints the whole plan, and returns an error for each deletion that the cluster would reject.
+func (ap *applyRun) preview() (rejections error) {
 	for _, p := range ap.plans {
-		ap.describe(p, dryRun)
+		if err := ap.checkDelete(p); err != nil {
+			rejections = errors.Join(rejections, fmt.Errorf("%s: %w", cli.Cell(p.Key), err))
+			continue
+		}
+		ap.describe(p, true)
 	}
+	return rejections
+}
+
+// checkDelete returns an error if the change deletes a product that has prepaid balances. The request has no
+// confirmation, so it cannot delete anything even on a node that doesn't know dryRun.
+func (ap *applyRun) checkDelete(p *plannedChange) error {
+	if p.Action != actionDelete || !p.deletesProduct {
+		return nil
+	}
+	_, err := ap.client.do(ap.ctx, api.Request{Method: http.MethodDelete, Path: api.DomainPath(p.Key), Query: url.Values{"dryRun": {"true"}}})
+	rejected, ok := errors.AsType[*rejectedError](err)
+	switch {
+	case !ok || rejected.response.Status == http.StatusConflict || rejected.response.Status >= http.StatusInternalServerError:
+		return err
+	case rejected.response.Status == http.StatusForbidden:
+		fmt.Fprintf(ap.Stderr, "warning: this token may not delete %s, so its prepaid balances were not checked\n", cli.Cell(p.Key))
+	}
+	return nil // older releases reject the parameter, and have no balances
 }
 
 // describe prints the change to one API.

@@ -111,7 +111,9 @@ products:
 	const refused = "cannot delete a prepaid balance"
 	do("consumers delete llm acme", cli.Failed, refused)
 	do("delete llm --confirm llm", cli.Failed, refused)
-	do("apply --prune --yes -f "+writeFile(t, "other.yaml", "apis: {other: {backend: http://127.0.0.1:1}}"), cli.Failed, refused)
+	other := writeFile(t, "other.yaml", "apis: {other: {backend: http://127.0.0.1:1}}")
+	do("apply --prune --dry-run -f "+other, cli.Failed, refused)
+	do("apply --prune --yes -f "+other, cli.Failed, refused)
 	get("/public", "", 200, "hi")
 
 	backup := filepath.Join(t.TempDir(), "backup")
@@ -122,5 +124,6 @@ products:
 	do("restore --confirm "+backup, 0, "rewinds prepaid balances")
 	books(30, 20)
 	do("balance add llm acme --id b -10", 0, "the balance is 0")
+	do("apply --prune --dry-run -f "+other, 0, "llm: would be deleted")
 	do("consumers delete llm acme", 0, "")
 }

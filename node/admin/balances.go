@@ -22,6 +22,9 @@ type Balances interface {
 	Balance(ctx context.Context, product, consumer string) (b quota.Balance, prepaid bool, err error)
 	// TopUp applies a top-up unless its ID is known, and waits until the reachable members have applied it.
 	TopUp(ctx context.Context, c store.TopUpCommand) (ToppedUp, error)
+	// CheckDelete returns the error that deleting an API or product would fail with: ErrNotFound, or a Rejection because
+	// of a balance.
+	CheckDelete(ctx context.Context, key string) error
 	// HasBalances reports whether any consumer has ever been topped up. It only consults the local replica.
 	HasBalances() bool
 }

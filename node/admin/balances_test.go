@@ -17,6 +17,10 @@ func (f *fakeControl) TopUp(ctx context.Context, c store.TopUpCommand) (ToppedUp
 	return ToppedUp{}, f.note(ctx, "top up %v", c)
 }
 
+func (f *fakeControl) CheckDelete(ctx context.Context, key string) error {
+	return f.note(ctx, "check delete %s", key)
+}
+
 func (f *fakeControl) HasBalances() bool { return false }
 
 func TestInvalidTopUps(t *testing.T) {

@@ -103,6 +103,12 @@ func (s *server) deleteDomain(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if r.query.is("dryRun") { // needs no confirmation
+		if err := s.Control.CheckDelete(r.Context(), key); err != nil {
+			return nil, noDomain(key, err)
+		}
+		return api.Deleted{Key: key, Products: s.productsWith(r, key)}, nil
+	}
 	if got := r.query["confirm"]; got != key {
 		message := "must repeat the API's name: ?confirm=" + key
 		if got != "" {

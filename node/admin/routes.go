@@ -83,7 +83,7 @@ func (s *server) routes() []route {
 			help: "Returns an API's draft. Send `Accept: application/yaml` to get YAML."},
 		{method: http.MethodPut, path: api.DomainsPath + "/{key}", role: RoleRead, scope: byPath, raise: saving, conditional: true, params: put, do: s.putDomain,
 			help: "Saves the request body as this API's draft."},
-		{method: http.MethodDelete, path: api.DomainsPath + "/{key}", role: RoleAdmin, scope: byPath, conditional: true, params: params{"confirm": text}, do: s.deleteDomain,
+		{method: http.MethodDelete, path: api.DomainsPath + "/{key}", role: RoleAdmin, scope: byPath, conditional: true, params: params{"confirm": text, "dryRun": boolean}, do: s.deleteDomain,
 			help: "Deletes an API along with its quotas and consumers."},
 		{method: http.MethodPost, path: api.DomainsPath + "/{key}/deploy", role: RoleDeploy, scope: byPath, conditional: true, do: s.deployDomain,
 			help: "Deploys the draft, or rolls back to an earlier revision: `{\"revision\": 7}`."},
