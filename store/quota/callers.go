@@ -278,3 +278,24 @@ func (s *State) caller(r *rule, d Digest) *counter {
 	*c = counter{epoch: r.epoch, rule: r, caller: d}
 	return c
 }
+
+// each calls visit for every caller in digest order, until visit returns false. It passes a counter for a busy
+// caller and a record otherwise.
+func (cs *callers) each(visit func(record, *counter) bool) {
+	rest := cs.busy.Iter()
+	defer rest.Release()
+	more := rest.First()
+	goOn := true
+	cs.resting.Scan(func(rec record) bool {
+		for more && goOn && rest.Item().caller.compare(rec.caller) < 0 {
+			goOn = visit(record{}, rest.Item().counter)
+			more = rest.Next()
+		}
+		goOn = goOn && visit(rec, nil)
+		return goOn
+	})
+	for more && goOn {
+		goOn = visit(record{}, rest.Item().counter)
+		more = rest.Next()
+	}
+}

@@ -1,0 +1,87 @@
+package quota
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/tollgate/tollgate/store/wire"
+)
+
+// Served units are encoded as follows from feature level 6 on.
+//
+//	tally    first:u served:u(zigzag) holdings:u { node:s incarnation:u forgets:u units:u reserved:u(zigzag) }
+//	retired  rules:u { domain:s rule }                            rule as in rule.append
+//	ended    windows:u { rule:u 16 bytes serial:u ends:u closed:u look:u tally }
+//
+// Both lists are sorted, and follow the signatures.
+
+func (t *tally) append(b []byte) []byte {
+	b = wire.AppendUints(b, uint64(t.first), wire.Zigzag(t.served), uint64(len(t.holdings)))
+	for _, h := range t.holdings {
+		b = wire.AppendString(b, h.holder.node)
+		b = wire.AppendUints(b, h.holder.incarnation, h.holder.forgets, h.units, wire.Zigzag(h.reserved))
+	}
+	return b
+}
+
+func (r reader) tally() tally {
+	return tally{
+		first: r.time("first"), served: wire.Unzigzag(r.number("served")),
+		holdings: wire.List(r.Reader, "holdings", maxCount, func() holding {
+			return holding{
+				holder: holder{r.String("node", 0, maxNodeBytes), r.number("incarnation"), r.number("forgets")},
+				units:  r.number("units"), reserved: wire.Unzigzag(r.number("reserved")),
+			}
+		}),
+	}
+}
+
+func (s *Snapshot) appendEnded(c *chunks) {
+	c.b = wire.AppendUints(c.b, uint64(len(s.retired)))
+	for _, id := range slices.Sorted(maps.Keys(s.retired)) {
+		r := s.retired[id]
+		c.b = wire.AppendString(c.b, r.domain)
+		if r.append(c, &s.terms, s.version); !c.flush(chunk) {
+			return
+		}
+	}
+	c.b = wire.AppendUints(c.b, uint64(s.ended.Len()))
+	s.ended.Scan(func(e *ended) bool {
+		c.b = append(wire.AppendUints(c.b, e.rule), e.caller[:]...)
+		c.b = wire.AppendUints(c.b, uint64(e.windowID), uint64(e.ends), uint64(e.closed), uint64(e.look))
+		c.b = e.tally.append(c.b)
+		return c.flush(chunk)
+	})
+}
+
+func (r reader) ended(s *State) {
+	last := uint64(0)
+	for i := range r.Uint("number of retired rules", 0, maxCount) {
+		domain := r.String("domain", 0, maxDomainBytes)
+		one := r.ruleThird(s)
+		if r.Err() != nil {
+			return
+		}
+		if s.rules[one.id] != nil || i > 0 && one.id <= last {
+			r.Fail("retired rule %d is duplicated or out of order", one.id)
+			return
+		}
+		last = one.id
+		one.domain, one.retired = domain, true
+		s.retired[one.id] = one
+		s.indexBulk(one)
+	}
+	var before *ended
+	for range r.Uint("number of ended windows", 0, maxCount) {
+		e := &ended{rule: r.number("rule"), caller: r.digest(), windowID: r.time("serial"), ends: r.time("ends"), closed: r.time("closed"), look: r.time("look"), tally: r.tally()}
+		if r.Err() != nil {
+			return
+		}
+		if s.ruleOf(e.rule) == nil || before != nil && !before.before(e) {
+			r.Fail("an ended window has no rule, or is out of order")
+			return
+		}
+		before = e
+		s.keepEnded(e)
+	}
+}
