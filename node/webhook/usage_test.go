@@ -251,3 +251,34 @@ func TestUsageEventTime(t *testing.T) {
 		}
 	}
 }
+
+// A receiver must be able to tell prepaid units from those to invoice, even if both records cover the same window.
+func TestPrepaidRecordsAreMarked(t *testing.T) {
+	t.Parallel()
+	received := make(chan []api.UsageEvent, 1)
+	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		var list []api.UsageEvent
+		if err := json.NewDecoder(r.Body).Decode(&list); err != nil {
+			t.Error(err)
+		}
+		received <- list
+	}))
+	defer receiver.Close()
+	log := newUsageList(2)
+	for i := range log.records {
+		log.records[i].Name = quota.LimitName{ResetSeconds: 3600, By: quota.ByConsumer, Prepaid: i == 1}
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() { senderFor(log, receiver.URL, time.Minute).Run(ctx) })
+	list := <-received
+	stop()
+	wg.Wait()
+	if len(list) != 2 {
+		t.Fatalf("got %d records, want 2", len(list))
+	}
+	invoiced, prepaid := list[0].Data, list[1].Data
+	if invoiced.Prepaid || invoiced.Condition.Prepaid || !prepaid.Prepaid || !prepaid.Condition.Prepaid || prepaid.Series != invoiced.Series+",prepaid" {
+		t.Errorf("got %+v to invoice and %+v as prepaid", invoiced, prepaid)
+	}
+}
