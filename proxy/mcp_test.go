@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
 )
@@ -23,6 +24,7 @@ const mcpResource = "https://tools.example/tools/mcp"
 type mcpGateway struct {
 	logGateway
 	token string
+	stats *reqstats.Recorder
 
 	mu     sync.Mutex
 	events []string
@@ -60,14 +62,14 @@ func (q mcpQuota) Take(r *quota.Request) (quota.Verdict, error) {
 }
 
 func startMCP(t *testing.T, limits string) *mcpGateway {
-	g := &mcpGateway{token: resourceToken(t, mcpResource, "tools"), verdict: quota.Verdict{Admitted: true}}
+	g := &mcpGateway{token: resourceToken(t, mcpResource, "tools"), stats: reqstats.New(), verdict: quota.Verdict{Admitted: true}}
 	backend := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		g.note("sent")
 	}))
 	t.Cleanup(backend.Close)
 	g.gateway = startGateway(t, func(c *Config) {
-		g.lines, c.Quota = logTo(t, c), mcpQuota{mcpGateway: g}
+		g.lines, c.Quota, c.Stats = logTo(t, c), mcpQuota{mcpGateway: g}, g.stats
 		c.Places = placesFunc(func(r *slots.Request) (slots.Verdict, error) {
 			g.note("slot:" + r.Endpoint)
 			return slots.Verdict{Admitted: true}, nil
@@ -234,6 +236,7 @@ func TestMCPRejections(t *testing.T) {
 		{exceeded, nil, `{"id":"\u0061<","method":"tools/call","params":{"name":"search","task":{}}}`, 200, `"id":"\u0061<","error":{"code":20004,`},
 		{exceeded, nil, `{"id":1,"method":"resources/read"}`, 200, `"error":{"code":20004,`},
 		{exceeded, nil, `{"method":"tools/call","params":{"name":"search"}}`, 403, `"resultCode":20004`},
+		{quota.Verdict{Level: quota.OfProduct, ExceedsBurst: true}, nil, toolCall("search"), 200, "The product's limit has a burst below the cost of this request. Do not retry"},
 		{quota.Verdict{}, errors.New("no leader"), toolCall("search"), 200, result + "The gateway cannot check its limits right now. Retry in a few seconds (error 50300)."},
 	} {
 		g.decide(tc.verdict, tc.failure)
@@ -253,6 +256,24 @@ func TestMCPRejections(t *testing.T) {
 	}
 	if n := g.metric(t, "tollgate_proxy_refusals_total", "/mcp#export_*", "20004"); n != 2 {
 		t.Errorf("%v rejections are counted for the entry", n)
+	}
+	eventually(t, "the statistics count both rejections as failures", func() (ok bool) {
+		g.stats.Read("tools", func(endpoint string, c *reqstats.Counts) {
+			ok = ok || endpoint == "/mcp#export_*" && c.Failures == 2 && c.Successes == 0
+		})
+		return ok
+	})
+}
+
+// TestMCPBesideOpenRoutes checks that no other spelling of the path leads a tool call to a wider route.
+func TestMCPBesideOpenRoutes(t *testing.T) {
+	t.Parallel()
+	g := startGateway(t, nil, nativeAPI(t, "tools", requestLineBackend(t), "routes: {/mcp: {mcp: {tools: {search: {}}}}, /**: {}, POST /**: {}, 'POST /{a}': {}, POST /m*: {}}"))
+	for _, path := range []string{"/mcp", "/mcp/", "/mcp?a", "/MCP", "//mcp", "/mcp//", "/mcp;a", "/%6dcp", "/a/../mcp", "/./mcp"} {
+		body := toolCall("export")
+		if a := ask(t, g.addr, fmt.Sprintf("POST /tools%s HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", path, len(body), body)); a.code() != 40000 && !strings.Contains(a.body, "40305") {
+			t.Errorf("%s: %s", path, a.raw)
+		}
 	}
 }
 

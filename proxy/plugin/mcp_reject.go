@@ -65,6 +65,7 @@ func quoted(text string) []byte {
 // rejectionText tells a model which limit it has hit, and when to retry.
 func (c *Exchange) rejectionText(e *apierror.Sealed) string {
 	var text string
+	wait := time.Duration(c.RetryAfter) * time.Second
 	switch e.Code {
 	case apierror.ToolNotAllowed.Code:
 		text = fmt.Sprintf("The tool %q is not available through this gateway. Do not retry", c.MCP.Tool)
@@ -73,9 +74,12 @@ func (c *Exchange) rejectionText(e *apierror.Sealed) string {
 	case apierror.QuotaUndecided.Code:
 		text = "The gateway cannot check its limits right now. Retry in a few seconds"
 	case apierror.TooManyOfDomain.Code:
-		text = fmt.Sprintf("%s concurrency limit (%s) is reached. Retry when another request has finished, or in %v", c.limitOwner("route's"), c.MCP.full, time.Duration(c.RetryAfter)*time.Second)
+		text = fmt.Sprintf("%s concurrency limit (%s) is reached. Retry when another request has finished, or in %v", c.limitOwner("route's"), c.MCP.full, wait)
 	case apierror.QuotaExceeded.Code:
-		wait := time.Duration(c.RetryAfter) * time.Second
+		if c.Cause == errExceedsBurst {
+			text = fmt.Sprintf("%s limit has a burst below the cost of this request. Do not retry", c.limitOwner("tool's"))
+			break
+		}
 		text = fmt.Sprintf("%s limit%s is reached. Retry in %v, at %s", c.limitOwner("tool's"), c.exceededLimits(), wait, time.Now().Add(wait).UTC().Format(time.RFC3339))
 	default:
 		return e.Error()

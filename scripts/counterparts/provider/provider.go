@@ -64,6 +64,8 @@ func Start(t testing.TB) *Provider {
 		if strings.HasSuffix(r.URL.Path, "/keys") {
 			p.Fetches.Add(1)
 		}
+		// The MCP SDK doubles the slash at the end of an issuer when it looks for the provider's metadata.
+		r.URL.Path = strings.Replace(r.URL.Path, "//", "/", 1)
 		router.ServeHTTP(w, r)
 	})
 	p.serve(ln)
@@ -175,7 +177,24 @@ func (k *keys) ClientCredentials(ctx context.Context, id, secret string) (op.Cli
 	return withJWT{found}, nil
 }
 
+// GetClientByClientID implements op.Storage.
+func (k *keys) GetClientByClientID(ctx context.Context, id string) (op.Client, error) {
+	found, err := k.Storage.GetClientByClientID(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	return withJWT{found}, nil
+}
+
+// GetPrivateClaimsFromScopes implements op.Storage. It lists the scopes in the token, as RFC 9068 does.
+func (k *keys) GetPrivateClaimsFromScopes(_ context.Context, _, _ string, scopes []string) (map[string]any, error) {
+	return map[string]any{"scope": strings.Join(scopes, " ")}, nil
+}
+
 type withJWT struct{ op.Client }
+
+// IsScopeAllowed implements op.Client.
+func (withJWT) IsScopeAllowed(string) bool { return true }
 
 // AccessTokenType implements op.Client.
 func (withJWT) AccessTokenType() op.AccessTokenType { return op.AccessTokenTypeJWT }

@@ -27,8 +27,8 @@ func (p *parser) mcp(s, base *settings) {
 		p.Fail(n.Value, "must be on a route for all methods, because MCP uses POST, GET and DELETE; write the route as %s", s.pattern)
 	case strings.Contains(s.key, "#") || len(s.key)+1+config.MaxToolBytes > config.MaxEndpointBytes:
 		p.Fail(n.Value, "needs a route without # and of at most %d bytes, because each tool is counted as ROUTE#TOOL", config.MaxEndpointBytes-1-config.MaxToolBytes)
-	case base.get("openapi") != nil && strings.HasSuffix(s.pattern, catchAll):
-		p.Fail(n.Value, "can't be on a route that ends in /** if the API has an openapi document; name the MCP server's path")
+	case base.get("openapi") != nil && (strings.ContainsAny(s.pattern, "{*?") || s.get("serve") == nil):
+		p.Fail(n.Value, "needs a route with a literal path and serve: true, or the operations of the openapi document could take some of its requests")
 	case len(s.get("limits").all()) > 0:
 		p.Fail(s.get("limits").Value, "can't be combined with mcp, because each call counts under its tool instead of the route; move the limits to the API or to the tools")
 	}

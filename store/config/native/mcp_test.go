@@ -32,7 +32,8 @@ func TestMCPProblems(t *testing.T) {
 		{shop("routes: {POST /mcp: {" + mcp + "}, /**: {}}"), "write the route as /mcp"},
 		{shop("routes: {'/a#b': {" + mcp + "}, /**: {}}"), "without #"},
 		{shop("routes: {/**: {limits: 1/m, " + mcp + "}}"), "move the limits"},
-		{shop(spec, "routes: {/**: {"+mcp+"}}"), "name the MCP server's path"},
+		{shop(spec, "routes: {/**: {serve: true, "+mcp+"}}"), "a literal path"},
+		{shop(spec, "routes: {/health: {"+mcp+"}}"), "and serve: true"},
 		{shop(withTools("{'a b': {}}", closedRest)), "must be a tool name"},
 		{shop(withTools("{a: {cost: 0, limits: 1/m}}", closedRest)), "cost: 0"},
 		{shop(withTools("{a: {cost: 2, limits: 1/m}}", closedRest)), "no request could pass"},
@@ -56,6 +57,7 @@ func TestMCPProblems(t *testing.T) {
 		{shop(spec, "routes: {/mcp: {serve: true, "+mcp+"}, /orders: {rewrite: {from: /orders, to: /mcp}}}"), bypass},
 
 		{shop(withResource("https://a.example/mcp#x")), "without credentials, a query or a fragment"},
+		{shop("requireSlash: true", withResource("https://a.example/shop/mcp")), "requireSlash"},
 		{shop(withResource(`https://a.example/"`)), "must be the URL"},
 		{shop(withResource("https://a.example/a/../b")), ".. segment"},
 		{shop("auth: {jwt: {secretKey: s, resource: 'https://a.example/shop'}}"), "needs an issuer"},

@@ -41,6 +41,8 @@ func (p *parser) resource(jwt *node, j *config.JWT) {
 		p.Fail(n.Value, "needs a URL for its metadata, but the API already has the maximum of %d urls", config.MaxPublicURLs)
 	case slices.ContainsFunc(d.PublicURLs, func(own config.PublicURL) bool { return own.Location() == r.Mount.Location() }):
 		p.Fail(n.Value, "has its metadata at %s, which is also one of the API's urls; remove it from there", r.Mount)
+	case d.RequireSlash:
+		p.Fail(n.Value, "can't be combined with requireSlash, because clients ask for the metadata without a trailing slash")
 	case !j.ReadsTokenFrom(config.InHeader, "Authorization"):
 		p.Fail(n.Value, "can't be combined with header or cookie, because clients that discover the login send their token in Authorization")
 	case slices.ContainsFunc(j.IssuerNames(), func(issuer string) bool { return !isWebURL(issuer) }):
