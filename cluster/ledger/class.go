@@ -47,7 +47,7 @@ type classes [2 * stages]class
 const stages = int(quota.AfterAuth) + 1
 
 // capIndex is the position of a target's only class. Its caps are stored like the limits of an endpoint.
-const capIndex = 0
+const capIndex = stages + int(quota.AfterAuth)
 
 // classIndex returns the position of a stage's class. The second half is for quota.Request.OnlyStage.
 func classIndex(stage quota.Stage, only bool) int {

@@ -83,3 +83,23 @@ func TestReportedUnitOfExpiredLease(t *testing.T) {
 	g.Ledger.mu.Unlock()
 	are(t, "after the refusal", []*caller{g.request("")}, waits)
 }
+
+// A small reservation that was reported can settle against a large one that was not. The large one must then not ask the
+// log for units that it has never heard of, or they would stay reserved until the window ends.
+func TestReservationsSettleAcrossAReport(t *testing.T) {
+	g := newRig(t, quota.Limit{Max: 100_000, ResetSeconds: 3600})
+	g.request("")
+	g.steps()
+	small := g.makes(&quota.Request{Reserve: true, Units: 1})
+	g.report(1)
+	g.steps()
+	large := g.makes(&quota.Request{Reserve: true, Units: 8})
+	are(t, "reserved from the lease", []*caller{small, large}, local)
+	small.verdict.Reservation.Settle(0)
+	large.verdict.Reservation.Settle(0)
+	g.report(1)
+	g.steps()
+	if r := g.usage(); r.Used != 1 || r.Reserved != 0 {
+		t.Errorf("%d units are used and %d reserved, want 1 and 0", r.Used, r.Reserved)
+	}
+}

@@ -170,14 +170,15 @@ func (r *reservation) each(served bool, worth func(*reservedPart) uint64) {
 	r.parts = nil
 }
 
-// settleLocked settles reserved units, within the lease if they have not been reported yet and through the log
-// otherwise. Units are interchangeable, so it does not matter which request reserved which. The caller holds
-// the lock.
+// settleLocked settles reserved units, within the lease as far as it has unreported ones, and the rest through the
+// log. Units are interchangeable, so it does not matter which request reserved which, as long as the log is never
+// asked to settle more than it knows of. The caller holds the lock.
 func (p *pending) settleLocked(le *lease, s quota.Settle) {
-	if le != nil && le.reserved >= s.Reserved {
-		le.reserved -= s.Reserved
-		back := s.Back
-		s.Reserved, s.Back = 0, 0
+	if le != nil {
+		unreported := min(le.reserved, s.Reserved)
+		back := min(s.Back, unreported)
+		le.reserved -= unreported
+		s.Reserved, s.Back = s.Reserved-unreported, s.Back-back
 		if back > 0 && !le.putBack(int64(back)) {
 			p.giveBack(le, back)
 		}

@@ -15,7 +15,7 @@ var capMutations = map[string]seededMutation{
 	"a target without caps falls back to the API's limits": {0, sourceChange{
 		"class.go", "return &l.noRules", `return &api[""][quota.AfterAuth]`}},
 	"a target ignores its caps": {0, sourceChange{
-		"class.go", "return &cls[capIndex]", "return &cls[capIndex+1]"}},
+		"class.go", "return &cls[capIndex]", "return &cls[capIndex-1]"}},
 	"a cap is leased": {0, sourceChange{
 		"../../store/quota/counter.go", "c.rule.limit.IsCap() || ", ""}},
 	"the log remembers a rejection": {0, sourceChange{
@@ -28,6 +28,8 @@ var capMutations = map[string]seededMutation{
 		"../../store/quota/decide.go", "min(n, p.c.free()/units)", "min(n, (p.c.free()+w.reserved(s)*bit(p.c.rule.limit.IsCap()))/units)"}},
 	"a target that was passed over keeps the reservation": {0, sourceChange{
 		"reservation.go", "if units < p.units {", "if units == 0 && p.rule.IsCap() {\n} else if units < p.units {"}},
+	"the log settles units that it has not heard of": {592, sourceChange{
+		"reservation.go", "if le != nil {\n\t\tunreported", "if le != nil && le.reserved >= s.Reserved {\n\t\tunreported"}},
 	"an abandoned request keeps its reservation": {0, sourceChange{
 		"applier.go", "if left > 0 {\n\t\ta.giveUp(", "if left > 0 && !group[0].class.rules[0].IsCap() {\n\t\ta.giveUp("}},
 }
