@@ -245,6 +245,9 @@ func newEvent(e quota.Event, caller string) api.Event {
 	if e.Name.Endpoint != "" {
 		out.Endpoint = &e.Name.Endpoint
 	}
+	if e.Name.By == quota.ByAll { // the rate limit service's limits are per caller, and can have any name
+		out.Target = quota.TargetOf(e.Name.Endpoint)
+	}
 	if e.Name.Period.Unit != quota.NoUnit {
 		out.Window = e.Name.Period.Unit.String()
 	}

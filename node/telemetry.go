@@ -48,7 +48,7 @@ var (
 	quotaLabels  = []string{"domain", "endpoint", "window"}
 	callerLabels = append(quotaLabels[:3:3], "by", "shadow")
 	quotaUsed    = prometheus.NewDesc("tollgate_quota_used",
-		"Units used in the current window, as last reported by the nodes, or 0 if no window is open. The endpoint label is empty for an API-wide limit, and window is in seconds or a calendar unit with its time zone.", quotaLabels, nil)
+		"Units used in the current window, as last reported by the nodes, or 0 if no window is open. The endpoint label is empty for an API-wide limit and target:NAME for a spending cap, and window is in seconds or a calendar unit with its time zone.", quotaLabels, nil)
 	quotaMaximum = prometheus.NewDesc("tollgate_quota_maximum", "A quota's limit per window, in units.", quotaLabels, nil)
 	shadowUsed   = prometheus.NewDesc("tollgate_quota_shadow_used", "Units that a shadow limit has counted in the current window, including any above the limit.", quotaLabels, nil)
 	quotaCallers = prometheus.NewDesc("tollgate_quota_callers", "Callers that have their own counter, for each per-caller limit.", callerLabels, nil)

@@ -94,7 +94,7 @@ func TestReservationsSettleAcrossAReport(t *testing.T) {
 	g.report(1)
 	g.steps()
 	large := g.makes(&quota.Request{Reserve: true, Units: 8})
-	are(t, "reserved from the lease", []*caller{small, large}, local)
+	are(t, "reserved from the lease", []*caller{small, large}, local, local)
 	small.verdict.Reservation.Settle(0)
 	large.verdict.Reservation.Settle(0)
 	g.report(1)

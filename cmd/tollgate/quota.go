@@ -220,9 +220,9 @@ func per(c *api.Condition) string {
 
 // windowFlags select a quota window.
 type windowFlags struct {
-	endpoint, window, by, caller string
-	shadow, bucket               bool
-	windowID                     int64
+	endpoint, target, window, by, caller string
+	shadow, bucket                       bool
+	windowID                             int64
 }
 
 func (f *windowFlags) add(cmd *cobra.Command) {
@@ -230,6 +230,7 @@ func (f *windowFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.window, "window", "", "the limit's `WINDOW`: its length in seconds, or a calendar unit such as month")
 	flags.StringVar(&f.endpoint, "route", "", "`ROUTE` that the limit is set on, such as \"GET /items/{id}\" (default: the API itself)")
 	cli.Alias(cmd, "route", "endpoint")
+	flags.StringVar(&f.target, "target", "", "select the spending cap of the backend target with this `NAME`")
 	flags.StringVar(&f.by, "by", "", "what the limit is keyed `BY`, such as consumer or ip")
 	flags.StringVar(&f.caller, "caller", "", "with --by, the `CALLER` whose window to change, as in tollgate quota --caller")
 	flags.BoolVar(&f.shadow, "shadow", false, "select the limit that is in shadow mode")
@@ -244,7 +245,7 @@ func (f *windowFlags) body(more map[string]any) ([]byte, error) {
 	if n, err := strconv.ParseUint(f.window, 10, 32); err == nil {
 		fields["window"] = n
 	}
-	for name, value := range map[string]string{"endpoint": f.endpoint, "by": f.by, "caller": f.caller} {
+	for name, value := range map[string]string{"endpoint": f.endpoint, "target": f.target, "by": f.by, "caller": f.caller} {
 		if value != "" {
 			fields[name] = value
 		}

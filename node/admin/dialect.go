@@ -51,6 +51,9 @@ func pluginPath(in, plugin string) string { return in + step(source.Extension) +
 
 // limitsPath returns the path of the setting that a limit belongs to.
 func (d dialect) limitsPath(c *quota.Limit) string {
+	if c.IsCap() {
+		return d.root + ".backend"
+	}
 	if d.native {
 		in := d.root
 		if route, tool := config.SplitToolID(c.Endpoint); tool != "" {

@@ -113,6 +113,9 @@ func limitText(c *quota.Limit) string {
 func (d dialect) countedText(c *quota.Reading) string {
 	const dropped = "this deploy drops the limit %q, %s; to keep counting, keep its window, timeZone, by, shadow and route"
 	switch {
+	case c.IsCap() && c.Used > 0:
+		return fmt.Sprintf("this deploy drops the spending cap %q of the target %q, which has counted %d in its current window; to keep counting, keep its window, timeZone and target name",
+			config.SpellLimit(&c.Limit, c.Max), c.TargetName(), c.Used)
 	case d.native && c.By != quota.ByAll && c.Callers > 0:
 		return fmt.Sprintf(dropped, config.SpellLimit(&c.Limit, c.Max), fmt.Sprintf("along with its callers' counters (%d)", c.Callers))
 	case d.native && c.Used > 0:

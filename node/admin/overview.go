@@ -154,13 +154,14 @@ func put(list *[]uint64, i int64, n uint64) {
 	(*list)[i] = n
 }
 
-// nearest returns the quota with the smallest fraction left.
+// nearest returns the quota with the smallest fraction left. It skips spending caps, because a full one only sends
+// requests to the next target.
 func nearest(list []quota.Reading) (found *api.NearestQuota) {
 	for _, q := range list {
 		if q.Here > 0 { // the rest belongs to other regions
 			q.WindowMax = q.Here
 		}
-		if q.WindowMax == 0 || found != nil && share(q.Used, q.WindowMax) <= share(found.Used, found.WindowMax) {
+		if q.WindowMax == 0 || q.IsCap() || found != nil && share(q.Used, q.WindowMax) <= share(found.Used, found.WindowMax) {
 			continue
 		}
 		found = &api.NearestQuota{

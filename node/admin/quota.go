@@ -150,7 +150,7 @@ func holdersOf(q quota.Reading) map[string]uint64 {
 func newLimit(q quota.Reading) api.Condition {
 	out := api.Condition{
 		MaxUsageQuota: q.Max, ResetTimeSeconds: q.ResetSeconds, Used: q.Used, Leased: q.Leased, Pool: q.Pool, Lost: q.Lost,
-		By: string(q.By), Shadow: q.Shadow, Reserved: q.Reserved, Shared: q.Shared, SharedUnits: sharedUnits(&q),
+		By: string(q.By), Shadow: q.Shadow, Reserved: q.Reserved, Shared: q.Shared, SharedUnits: sharedUnits(&q), Target: q.TargetName(),
 	}
 	if q.Endpoint != "" {
 		out.Endpoint = &q.Endpoint
@@ -219,18 +219,23 @@ func (r *request) target(more ...field) (t quota.Target, value []byte, problems 
 	if t.Domain, err = r.domainKey(); err != nil {
 		return t, nil, nil, err
 	}
-	var endpoint, by, caller *string
+	var endpoint, target, by, caller *string
 	var shadow, bucket *bool
 	var window, windowID json.RawMessage
 	fields := append([]field{
-		{"endpoint", &endpoint}, {"window", (*rawValue)(&window)}, {"by", &by}, {"shadow", &shadow}, {"bucket", &bucket}, {"caller", &caller}, {"windowId", (*rawValue)(&windowID)},
+		{"endpoint", &endpoint}, {"target", &target}, {"window", (*rawValue)(&window)}, {"by", &by}, {"shadow", &shadow}, {"bucket", &bucket}, {"caller", &caller}, {"windowId", (*rawValue)(&windowID)},
 	}, more...)
 	if problems, err = r.command(fields...); err != nil {
 		return t, nil, nil, err
 	}
 	bad := func(path, message string) { problems = append(problems, config.Problem{Path: path, Message: message}) }
-	if endpoint != nil {
+	switch {
+	case endpoint != nil && target != nil:
+		bad("$.target", "cannot be combined with a route, because a spending cap covers all of them")
+	case endpoint != nil:
 		t.Name.Endpoint = *endpoint
+	case target != nil:
+		t.Name.Endpoint = quota.TargetEndpoint(*target)
 	}
 	if by != nil {
 		t.Name.By = quota.By(*by).Stored()
@@ -329,6 +334,9 @@ func noLimit(key string, err error) error {
 // cannot distinguish a mistyped consumer from one that has not sent a request yet.
 func (s *server) windowError(r *request, t quota.Target, caller []byte, err error) error {
 	if errors.Is(err, quota.ErrNoLimit) && s.isNative(r, t.Domain) {
+		if target := quota.TargetOf(t.Name.Endpoint); target != "" {
+			return notFound("%q has no spending cap on the target %q with this window: run tollgate quota %[1]s to list them", t.Domain, printable(target))
+		}
 		return notFound("%q has no limit with this route, window, by and shadow: run tollgate quota %s to list them", t.Domain, t.Domain)
 	}
 	// The error may come from the leader, in which case only its text is left.

@@ -92,7 +92,7 @@ func (s *server) routes() []route {
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/quota", role: RoleRead, scope: byPath, params: params{"caller": text, "top": text, "nearest": boolean, "holders": boolean}, do: s.getQuota,
 			help: "Returns the current usage of each limit."},
 		{method: http.MethodPost, path: api.DomainsPath + "/{key}/quota/reset", role: RoleSupport, scope: byPath, do: s.resetQuota,
-			help: "Ends a quota's current window: `{\"window\": 86400}`. Add `endpoint`, `by`, `shadow`, `caller` and `windowId` as needed."},
+			help: "Ends a quota's current window: `{\"window\": 86400}`. Add `endpoint`, `target`, `by`, `shadow`, `caller` and `windowId` as needed."},
 		{method: http.MethodPost, path: api.DomainsPath + "/{key}/quota/adjust", role: RoleSupport, scope: byPath, do: s.adjustQuota,
 			help: "Raises or lowers the limit for the current window. Takes the same fields as a reset, plus `\"add\": 1000`."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/consumers", role: RoleRead, scope: byPath, params: params{"after": text, "limit": text, "search": text, "plan": text, "label": text, "suspended": boolean}, do: s.listConsumers,

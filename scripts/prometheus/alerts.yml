@@ -119,7 +119,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "The quota for {{ $labels.domain }} {{ $labels.endpoint }} per {{ $labels.window }}{{ if match \"^[0-9]+$\" $labels.window }} s{{ end }} is {{ $value | humanizePercentage }} used"
-          description: "Once it is exhausted, requests are rejected with error 20004 until the window ends."
+          description: "Once it is exhausted, requests are rejected with error 20004 until the window ends. If it is a spending cap, they go to the next target."
 
   - name: tollgate node
     rules:

@@ -241,11 +241,11 @@ tests:
           - exp_labels: {domain: shop, endpoint: GET /a, severity: info, window: "60"}
             exp_annotations:
               summary: "The quota for shop GET /a per 60 s is 95% used"
-              description: "Once it is exhausted, requests are rejected with error 20004 until the window ends."
+              description: "Once it is exhausted, requests are rejected with error 20004 until the window ends. If it is a spending cap, they go to the next target."
           - exp_labels: {domain: shop, endpoint: GET /a, severity: info, window: month Europe/Berlin}
             exp_annotations:
               summary: "The quota for shop GET /a per month Europe/Berlin is 95% used"
-              description: "Once it is exhausted, requests are rejected with error 20004 until the window ends."
+              description: "Once it is exhausted, requests are rejected with error 20004 until the window ends. If it is a spending cap, they go to the next target."
   - name: TollgateConnectionsFull
     interval: 30s
     input_series:

@@ -16,6 +16,14 @@ const targetPrefix = "target:"
 // TargetEndpoint returns the Endpoint of the named target's caps, and of the requests that count against them.
 func TargetEndpoint(name string) string { return targetPrefix + name }
 
+// TargetOf is the inverse of TargetEndpoint. It returns "" for any other endpoint.
+func TargetOf(endpoint string) string {
+	if name, ok := strings.CutPrefix(endpoint, targetPrefix); ok {
+		return name
+	}
+	return ""
+}
+
 // IsCap reports whether the limit is a target's spending cap. Such a limit counts the cost of all admitted requests
 // together: it must be AdmittedOnly, and may have only a window, a Max and Alerts besides.
 func (c *Limit) IsCap() bool {
@@ -27,5 +35,5 @@ func (c *Limit) TargetName() string {
 	if !c.IsCap() {
 		return ""
 	}
-	return c.Endpoint[len(targetPrefix):]
+	return TargetOf(c.Endpoint)
 }

@@ -281,6 +281,8 @@ type Event struct {
 	Type     string  `json:"type"`
 	Domain   string  `json:"domain"`
 	Endpoint *string `json:"endpoint"`
+	// Target names the backend target, for a spending cap.
+	Target string `json:"target,omitempty"`
 	// Window is resetTimeSeconds, or the period's unit.
 	Window any    `json:"window"`
 	By     string `json:"by,omitempty"`
@@ -467,8 +469,10 @@ type (
 
 // Condition is one of an API's quota limits.
 type Condition struct {
-	// Endpoint is the method and pattern, such as "GET /items/{id}", or null for an API-level limit.
+	// Endpoint is the method and pattern, such as "GET /items/{id}", or null for an API-level limit. For a spending
+	// cap it is "target:NAME", and Target is the name.
 	Endpoint         *string `json:"endpoint"`
+	Target           string  `json:"target,omitempty"`
 	MaxUsageQuota    uint64  `json:"maxUsageQuota"`
 	ResetTimeSeconds uint32  `json:"resetTimeSeconds"`
 	// Used is the count in the current window, at most MaxUsageQuota. It is 0 if no window is open.

@@ -57,7 +57,9 @@ func overview(entries []checked) string {
 			if l.InFlight {
 				key = "concurrency"
 			}
-			if l.Endpoint != "" {
+			if l.IsCap() {
+				key = "target " + printable(l.TargetName()) + ", " + key
+			} else if l.Endpoint != "" {
 				key = "route " + printable(l.Endpoint) + ", " + key
 			}
 			fmt.Fprintf(&b, "    %s: %s\n", key, printable(config.SpellLimit(&l, l.Max)))

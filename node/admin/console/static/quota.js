@@ -18,16 +18,19 @@ export function meter(c) {
     svg("rect", { class: "held", x: used, width: held, height: 10 })), el("span", {}, text));
 }
 
-export const counts = (c) => [c.endpoint ?? "all requests", c.shadow && el("div", { class: "small" }, "shadow mode: never rejects"),
+// scope names the requests that a quota or its event applies to.
+export const scope = (c) => (c.target ? `target ${c.target}` : c.endpoint ?? "all requests");
+
+export const counts = (c) => [scope(c), c.target && el("div", { class: "small" }, "spending cap"), c.shadow && el("div", { class: "small" }, "shadow mode: never rejects"),
   c.regions && el("div", { class: "small" }, `shared by ${perRegion(c.regions)}`)];
 
 // perRegion lists regions with a number for each, such as "eu 2, us 1".
 export const perRegion = (regions) => Object.entries(regions ?? {}).sort().map(([region, n]) => `${region} ${number(n)}`).join(", ");
 export const lasts = (c) => (c.period ? `1 ${c.period.unit}, ${c.period.timeZone}` : c.window !== undefined ? windowOf(c.window) : span(c.resetTimeSeconds));
-export const state = (c) => (c.phase === "exhausted" ? badge("bad", "exhausted") : c.windowEndsAt ? badge("good", "open") : badge("soft", "unused"));
+export const state = (c) => (c.phase === "exhausted" || (c.target && c.pool === 0 && !c.reserved) ? badge("bad", "exhausted") : c.windowEndsAt ? badge("good", "open") : badge("soft", "unused"));
 
 // named describes a quota for a button label.
-const named = (c) => `${c.caller ? c.caller + ", " : ""}${c.endpoint ?? "all requests"}, ${lasts(c)}`;
+const named = (c) => `${c.caller ? c.caller + ", " : ""}${scope(c)}, ${lasts(c)}`;
 
 // actions returns the buttons that change a quota's current window. done redraws it.
 export function actions(key, c, { ask, failed }, done) {

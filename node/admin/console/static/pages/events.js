@@ -1,5 +1,6 @@
 import { get } from "../api.js";
 import { el, paged, put, table } from "../dom.js";
+import { scope } from "../quota.js";
 import { callerOf, link, number, when, windowOf } from "../text.js";
 import { nearest } from "./overview.js";
 
@@ -34,7 +35,7 @@ export async function events({ signal }) {
       { title: "API", cell: (e) => el("a", { href: pageOf(e) }, e.domain) },
       { title: "Time", cell: (e) => when(e.at * 1000) },
       { title: "What happened", cell: (e) => el("span", { class: e.percent >= 100 ? "bad" : "warn" }, told(e), e.shadow && " (shadow mode: never rejects)") },
-      { title: "Applies to", cell: (e) => (e.keyPrefix ? "one key" : e.lowBalance ? "one balance" : e.endpoint ?? "all requests") },
+      { title: "Applies to", cell: (e) => (e.keyPrefix ? "one key" : e.lowBalance ? "one balance" : scope(e)) },
       { title: "Used", cell: (e) => (e.keyPrefix || e.lowBalance ? "–" : `${number(e.used)} of ${number(e.maxUsageQuota)} in ${windowOf(e.window)}`) },
       { title: "Resets", cell: (e) => when(e.windowEndsAt) },
     ], rows));
