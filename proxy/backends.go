@@ -71,7 +71,7 @@ func serversOf(from *config.HTTPProxy) servers {
 	}
 	var targets strings.Builder
 	for _, t := range from.Servers() {
-		fmt.Fprintln(&targets, t.URL, t.Share())
+		fmt.Fprintln(&targets, t.URL, t.Share(), t.Name)
 	}
 	s.targets = targets.String()
 	return s
@@ -239,7 +239,7 @@ func (p *Proxy) connectTargets(from *config.HTTPProxy, secured *tls.Config, key 
 		Former: former,
 	}
 	for _, t := range from.Servers() {
-		cfg.Targets = append(cfg.Targets, upstream.TargetConfig{URL: t.URL, Weight: int(t.Share())})
+		cfg.Targets = append(cfg.Targets, upstream.TargetConfig{URL: t.URL, Weight: int(t.Share()), Name: t.Name})
 	}
 	if h := from.HealthCheck; h != nil {
 		cfg.Check = &upstream.Check{Path: h.Path, GRPC: h.GRPC, Service: h.Service, Interval: h.Interval(), Timeout: h.Timeout()}
@@ -273,7 +273,7 @@ func tlsOf(base *tls.Config, from *config.HTTPProxy) (*tls.Config, error) {
 
 // targetMetrics holds the per-target metrics of all APIs.
 type targetMetrics struct {
-	requests, failures, ejections *prometheus.CounterVec
+	requests, failures, ejections, overflows *prometheus.CounterVec
 }
 
 func newTargetMetrics() *targetMetrics {
@@ -281,11 +281,12 @@ func newTargetMetrics() *targetMetrics {
 		requests:  counter("target_calls_total", "Requests sent to a backend target, whatever the result.", labelDomain, labelTarget),
 		failures:  counter("target_failures_total", "Requests to a target that got no usable response, by reason. Another target may have served them.", labelDomain, labelTarget, labelReason),
 		ejections: counter("target_ejections_total", "Times that a target was ejected after consecutive failures.", labelDomain, labelTarget),
+		overflows: counter("target_overflows_total", "Requests that moved past a target in order, by reason: cap, backoff, overloaded or unreachable.", labelDomain, labelTarget, labelReason),
 	}
 }
 
 func (m *targetMetrics) collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.requests, m.failures, m.ejections}
+	return []prometheus.Collector{m.requests, m.failures, m.ejections, m.overflows}
 }
 
 // forget deletes the metric series of removed targets, that is, those listed in had but not in kept.
@@ -296,13 +297,14 @@ func (m *targetMetrics) forget(domain string, had, kept []string) {
 			m.requests.DeletePartialMatch(of)
 			m.failures.DeletePartialMatch(of)
 			m.ejections.DeletePartialMatch(of)
+			m.overflows.DeletePartialMatch(of)
 		}
 	}
 }
 
 func (m *targetMetrics) observer(domain, target string, log *slog.Logger) *targetObserver {
 	o := &targetObserver{
-		domain: domain, target: target, log: log,
+		domain: domain, target: target, log: log, overflows: m.overflows,
 		failures: failureLog{log: log, msg: "a backend failed; trying another target", domain: domain},
 		requests: m.requests.WithLabelValues(domain, target), ejections: m.ejections.WithLabelValues(domain, target),
 	}
@@ -320,6 +322,7 @@ type targetObserver struct {
 	log                 *slog.Logger
 	failures            failureLog
 	requests, ejections prometheus.Counter
+	overflows           *prometheus.CounterVec // most targets never need these series
 	byReason            [upstream.Reasons]prometheus.Counter
 	lines               [upstream.Events]logThrottle
 }
@@ -335,6 +338,11 @@ func (o *targetObserver) Called(err error, goesOn bool) {
 	if goesOn { // the final failure is logged with the request
 		o.failures.add(o.target, failed, time.Now())
 	}
+}
+
+// Overflowed implements upstream.TargetObserver.
+func (o *targetObserver) Overflowed(why upstream.Overflow) {
+	o.overflows.WithLabelValues(o.domain, o.target, string(why)).Inc()
 }
 
 // eventLines holds the log message for each health event.
@@ -393,7 +401,7 @@ func (h healthyTargets) Collect(to chan<- prometheus.Metric) {
 
 // DownTarget is a backend that is not responding to this node.
 type DownTarget struct {
-	// Domain is the API name, and Target is the host and port as they appear in metrics.
+	// Domain is the API name, and Target is the label in metrics.
 	Domain, Target string
 	// Since is when the current run of failed requests or health checks began.
 	Since time.Time

@@ -482,6 +482,8 @@ func exampleCost(t *testing.T, file, backend string) *config.Domain {
 func TestBudgetFormats(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("../docs/examples/llm-*.yaml")
+	// The SDK tests in scripts/counterparts run the example with several providers.
+	files = slices.DeleteFunc(files, func(file string) bool { return filepath.Base(file) == "llm-providers.yaml" })
 	if err != nil || len(files) != len(formatSamples) {
 		t.Errorf("found %d example files, want %d (%v)", len(files), len(formatSamples), err)
 	}

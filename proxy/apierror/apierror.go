@@ -160,6 +160,13 @@ var (
 	// Loop rejects a request that is in a forwarding loop.
 	Loop     = New(508, 50800, "Call has passed through this cluster 10 times already").Seal()
 	TimedOut = New(504, 50400, "Endpoint server timed out").Seal()
+
+	// UnknownModel rejects a request for a model that no target serves.
+	UnknownModel = New(404, 40402, "Unknown model").Seal()
+	// NoTargetLeft means that every target for the request is over its cap, backing off or unreachable.
+	NoTargetLeft = New(429, 42902, "No provider has capacity for this request").Seal()
+	// ProviderKeyRejected replaces a provider's 401, which concerns the gateway's key and not the client's.
+	ProviderKeyRejected = New(502, 50202, "The provider rejected the gateway's credentials").Seal()
 )
 
 func hmac(why string) *Sealed {
@@ -194,11 +201,11 @@ func NotInDocument(what string) *Sealed {
 // Codes lists all the client port's error codes in ascending order.
 var Codes = []int{
 	20001, 20002, 20004, 20005, 20006, 20008,
-	40000, 40001, 40100, 40101, 40200, 40300, 40301, 40302, 40303, 40304, 40305, 40400, 40401, 40800, 41300, 41700, 42900, 42901, 43100, 50000, 50100, 50200, 50201, 50300, 50301, 50302, 50303, 50400, 50800,
+	40000, 40001, 40100, 40101, 40200, 40300, 40301, 40302, 40303, 40304, 40305, 40400, 40401, 40402, 40800, 41300, 41700, 42900, 42901, 42902, 43100, 50000, 50100, 50200, 50201, 50202, 50300, 50301, 50302, 50303, 50400, 50800,
 }
 
 // MaxCodes is an upper bound on len(Codes).
-const MaxCodes = 35
+const MaxCodes = 38
 
 var positions = func() map[int]int {
 	positions := make(map[int]int)

@@ -43,6 +43,11 @@ type httpProxy struct {
 	retry   retry
 	// rule is a human-readable description of the balancing method.
 	rule string
+	headerCharge
+}
+
+// headerCharge settles requests by the cost in a response header. The zero value does nothing.
+type headerCharge struct {
 	// settle names the response header that reports the actual cost, if any. reserve is the number of units
 	// reserved per request. unsettled counts responses without a valid cost, and overReserve counts units
 	// charged beyond the reservation.
@@ -51,25 +56,33 @@ type httpProxy struct {
 	unsettled, overReserve Counter
 }
 
-// buildOwnProxy builds a separate step for an endpoint that overrides HTTP_PROXY or reads its cost from a
-// response header.
+func newHeaderCharge(env *Env, cost *config.UsageCost) headerCharge {
+	if cost == nil || cost.SettleHeader == "" {
+		return headerCharge{}
+	}
+	return headerCharge{[]byte(cost.SettleHeader), uint64(cost.Units), env.Unsettled, env.OverReserve}
+}
+
+// buildOwnProxy builds a separate step for an endpoint that overrides HTTP_PROXY, tries its targets in order, or reads
+// its cost from a response header.
 func buildOwnProxy(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
-	cost := e.Plugins.UsageCost
-	settles := cost != nil && cost.SettleHeader != ""
-	if !settles && e.Plugins.HTTPProxy == nil {
+	if d.Proxy(e).Overflows() {
+		return newOverflow(env, d, e)
+	}
+	charge := newHeaderCharge(env, e.Plugins.UsageCost)
+	if charge.settle == nil && e.Plugins.HTTPProxy == nil {
 		return nil, nil
 	}
 	p, err := newHTTPProxy(env, d.Proxy(e))
-	if err == nil && settles {
-		p.settle, p.reserve = []byte(cost.SettleHeader), uint64(cost.Units)
-		p.unsettled, p.overReserve = env.Unsettled, env.OverReserve
+	if err == nil {
+		p.headerCharge = charge
 	}
 	return p, err
 }
 
 // settleRequest charges the cost that the response reports. If that is missing or invalid, the reserved amount
 // is charged.
-func (p *httpProxy) settleRequest(c *Exchange) {
+func (p *headerCharge) settleRequest(c *Exchange) {
 	if p.settle == nil {
 		return
 	}
@@ -90,6 +103,9 @@ func (p *httpProxy) settleRequest(c *Exchange) {
 const maxSettled = 1_000_000_000_000
 
 func buildHTTPProxy(env *Env, d *config.Domain) (Step, error) {
+	if d.Plugins.HTTPProxy.Overflows() { // see buildOwnProxy
+		return nil, nil
+	}
 	return newHTTPProxy(env, d.Plugins.HTTPProxy)
 }
 

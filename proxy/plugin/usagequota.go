@@ -32,7 +32,7 @@ type usageQuota struct {
 	// quotas apply. Its Endpoint is empty if the endpoint has no quota, so that all such endpoints are counted
 	// together.
 	request quota.Request
-	// settles is true if the response reports the cost, in which case that cost settles all the request's
+	// settles is true if the cost depends on the response, in which case that cost settles all the request's
 	// reservations.
 	settles bool
 	// byBody is true if the reservation depends on the request body.
@@ -73,7 +73,7 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpo
 		later := rejects && stage == quota.BeforeAuth // a later stage may reject a request that this one has counted
 		q.request.OnlyStage = stage == quota.AfterAuth || !counts
 		for _, c := range mine.AllLimits() {
-			if c.InFlight { // handled by CONCURRENCY
+			if c.InFlight || c.IsCap() { // handled by CONCURRENCY and by overflow
 				continue
 			}
 			q.request.Domain = d.Key
@@ -84,7 +84,11 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpo
 				later = later || c.AfterAuth && !c.Shadow
 			}
 		}
-		if len(q.limits) == 0 && (stage == quota.BeforeAuth || !counts) {
+		backend := d.Proxy(e)
+		overflows := backend != nil && backend.Overflows() && reachesBackend(e)
+		// The chain measures the cost just before its first quota step, so caps need one even without other limits.
+		measures := overflows && e.Plugins.UsageCost != nil && backend.HasCaps()
+		if len(q.limits) == 0 && (stage == quota.BeforeAuth || !counts && !measures) {
 			return nil, nil
 		}
 		for _, of := range []*config.UsageQuota{d.Plugins.UsageQuota, e.Plugins.UsageQuota} {
@@ -104,6 +108,7 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpo
 			q.settles = cost.SettleHeader != "" || cost.SettleFrom != nil
 			q.byBody = cost.ReadsBody()
 		}
+		q.settles = q.settles || overflows // the request is free if no target takes it
 		if e.ShowsUsage { // the request skips the later stage without being counted for it
 			q.request.OnlyStage, later = false, false
 		}

@@ -24,6 +24,8 @@ type TargetConfig struct {
 	// Weight is the target's relative share of requests, from 0 to 1,000. A target with weight 0 receives no
 	// requests but is still health checked. At least one target must have a positive weight.
 	Weight int
+	// Name, if set, is the target's label instead of its host and port.
+	Name string
 }
 
 // GroupConfig configures a Group. Server and Targets are required.
@@ -37,7 +39,7 @@ type GroupConfig struct {
 	// Check, if set, enables active health checks.
 	Check *Check
 	// Former lists the Groups that this one replaces. Each target inherits its health state from the first such
-	// Group that has a target with the same URL.
+	// Group that has a target with the same URL and name.
 	Former []*Group
 	// Observer, if set, returns the observer for a target. Its argument is the target's label, as it appears in
 	// Response.Target.
@@ -54,6 +56,8 @@ type TargetObserver interface {
 	Called(err error, goesOn bool)
 	// Changed reports that the target has left or rejoined the rotation.
 	Changed(Change)
+	// Overflowed reports a call of Group.Overflowed.
+	Overflowed(Overflow)
 }
 
 // Group balances requests across a set of backends. It is safe for concurrent use.
@@ -78,10 +82,10 @@ type Group struct {
 // target is one backend of a Group.
 type target struct {
 	server *Server
-	// url identifies the target, and label is its display name.
-	url, label string
-	index      int
-	weight     int64
+	// url and name identify the target, and label is its display name.
+	url, name, label string
+	index            int
+	weight           int64
 	// seed is hashed together with the request's key to score this target for HashBy.
 	seed uint64
 	*health
@@ -112,14 +116,16 @@ func NewGroup(cfg GroupConfig) (*Group, error) {
 		if err != nil {
 			return nil, err
 		}
-		t := &target{server: s, url: s.scheme() + "://" + s.host + s.base, index: i, weight: int64(tc.Weight), health: &health{}}
+		t := &target{server: s, url: s.scheme() + "://" + s.host + s.base, name: tc.Name, index: i, weight: int64(tc.Weight), health: &health{}}
 		t.seed = HashOf([]byte(t.url))
 		t.label = net.JoinHostPort(s.resolver.host, strconv.Itoa(s.port))
 		ports[t.label]++
 		g.targets = append(g.targets, t)
 	}
 	for _, t := range g.targets {
-		if ports[t.label] > 1 { // they differ only in their paths
+		if t.name != "" {
+			t.label = t.name
+		} else if ports[t.label] > 1 { // they differ only in their paths
 			t.label = t.url
 		}
 		if cfg.Observer != nil {
@@ -137,7 +143,7 @@ func NewGroup(cfg GroupConfig) (*Group, error) {
 func (g *Group) inherit(t *target, former []*Group) {
 	for _, group := range former {
 		for _, had := range group.targets {
-			if had.url != t.url {
+			if had.url != t.url || had.name != t.name {
 				continue
 			}
 			t.health = had.health
@@ -151,8 +157,9 @@ func (g *Group) inherit(t *target, former []*Group) {
 
 type noObserver struct{}
 
-func (noObserver) Called(error, bool) {}
-func (noObserver) Changed(Change)     {}
+func (noObserver) Called(error, bool)  {}
+func (noObserver) Changed(Change)      {}
+func (noObserver) Overflowed(Overflow) {}
 
 var errNoTarget = errors.New("no target is available: each is failing its health check or has just refused a connection")
 

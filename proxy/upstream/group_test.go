@@ -99,6 +99,8 @@ func (o *witness) Called(err error, goesOn bool) {
 	o.w.called = append(o.w.called, o.target)
 }
 
+func (o *witness) Overflowed(Overflow) {}
+
 func (o *witness) Changed(c Change) {
 	o.w.mu.Lock()
 	defer o.w.mu.Unlock()

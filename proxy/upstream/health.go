@@ -56,7 +56,8 @@ type health struct {
 	// away is true from an ejection until a request notices that the ejection has expired.
 	away atomic.Bool
 	// failing is true while the target is failing its health check.
-	failing atomic.Bool
+	failing  atomic.Bool
+	backoffs backoffs
 
 	mu sync.Mutex
 	// ejections counts successive ejections that were less than forgetAfter apart.

@@ -23,6 +23,11 @@ func (p *HTTPProxy) RoutesByModel() bool {
 	return slices.ContainsFunc(p.Targets, func(t Target) bool { return t.Models != nil })
 }
 
+// HasCaps reports whether any target has limits.
+func (p *HTTPProxy) HasCaps() bool {
+	return slices.ContainsFunc(p.Targets, func(t Target) bool { return t.Limits != nil })
+}
+
 // ModelName reports whether the target serves a model, and returns its name there. An exact entry wins, followed by
 // the longest matching pattern.
 func (t *Target) ModelName(model string) (name string, served bool) {

@@ -73,7 +73,7 @@ type Period struct {
 }
 
 // AllLimits returns the limits that a deploy passes to the quota state machine: first the API-level ones, then
-// each route's in the order of the endpoints.
+// each route's in the order of the endpoints, then the targets' caps.
 func (d *Domain) AllLimits() []quota.Limit {
 	if d.Limits != nil {
 		return d.Limits.Limits()
@@ -108,6 +108,9 @@ func (d *Domain) AllLimits() []quota.Limit {
 		for _, t := range e.Tools() {
 			add(e.ToolID(&t), t.UsageQuota)
 		}
+	}
+	for _, t := range d.CappedTargets() {
+		add(quota.TargetEndpoint(t.Name), &UsageQuota{Beans: t.Limits, Order: OrderAfterAuthentication})
 	}
 	return list
 }

@@ -194,9 +194,12 @@ var (
 )
 
 var targetLimit = &Type{Kind: Object, Name: "targetLimit", Want: "a limit such as 1000/day, or a map with max and per", Short: rateForm, expand: expandRate,
-	Fields: slices.DeleteFunc(slices.Clone(limits.Elem.Fields), func(f Field) bool {
-		return !slices.Contains([]string{"max", "per", "timeZone", "alertAt", "regions", "atEnd"}, f.Name)
-	})}
+	Fields: []Field{
+		{Name: "max", Type: maximum, Required: true, Help: "The units per window, across all customers."},
+		{Name: "per", Type: window, Required: true, Help: "The window."},
+		*limits.Elem.field("timeZone"),
+		*limits.Elem.field("alertAt"),
+	}}
 
 var checkPath = &Type{Want: "a path such as /healthz", Pattern: `/.*`}
 

@@ -130,6 +130,9 @@ func (p *parser) shareCaps(n *node, b *config.HTTPProxy) {
 // checkProviders runs once all the backends have been read. The API's settings must come first.
 func (p *parser) checkProviders(all []*settings) {
 	p.shareCaps(all[0].get("backend"), p.domain.Plugins.HTTPProxy)
+	if i := slices.IndexFunc(all, func(s *settings) bool { return p.domain.Proxy(&s.template).RoutesByModel() }); i >= 0 {
+		p.needsCatchAll(all[0].node, all[i].get("backend"), "be forwarded too, possibly with a provider's key")
+	}
 	for _, s := range all {
 		e := &s.template
 		p.shareCaps(s.get("backend"), e.Plugins.HTTPProxy)
@@ -139,6 +142,9 @@ func (p *parser) checkProviders(all []*settings) {
 		}
 		for _, t := range b.Targets {
 			p.checkCost(s.cost, e.Plugins.UsageCost, &config.UsageQuota{Beans: t.Limits})
+		}
+		if e.Plugins.MCP != nil && (b.RoutesByModel() || b.HasCaps()) {
+			p.conflict(s.get("mcp").Value, "can't be combined with targets that have models or limits; give the route another backend")
 		}
 		if b.RoutesByModel() && slices.Contains([]string{http.MethodGet, http.MethodHead, http.MethodDelete}, s.method) {
 			p.Warn(s.Value, "rejects requests without a JSON body, because its targets have models; give the route a backend with one target and no models")

@@ -15,6 +15,9 @@ func withTargets(targets, routes string) string {
 func TestTargetProblems(t *testing.T) {
 	const a, b = "{name: a, url: 'http://a', limits: 5/day}", "{name: b, url: 'http://b'}"
 	for text, want := range map[string]string{
+		withTargets(a, "/mcp: {mcp: {tools: {x: {}}}}"):                                                "targets that have models or limits",
+		"apis: {llm: {backend: [{url: 'http://a', models: x}]}}":                                       "needs an explicit /** route",
+		withTargets("{name: a, url: 'http://a', limits: unlimited/day}", ""):                           "must be a whole number",
 		withTargets("{url: 'http://a', limits: 5/day}", ""):                                            "needs a name",
 		withTargets(a+", {name: a, url: 'http://b'}", ""):                                              "a different name",
 		withTargets(a+", 'http://a'", ""):                                                              "give both targets a name",
@@ -58,8 +61,8 @@ func TestTargetModels(t *testing.T) {
 func TestTargetsShareCapsByName(t *testing.T) {
 	d := mustParse(t, withTargets("{name: a, url: 'http://a', limits: 5/day}, {name: b, url: 'http://a'}",
 		"/x: {backend: {timeout: 1m}}, /y: {backend: [{name: a, url: 'http://a/files'}]}")).Domain
-	if got := d.CappedTargets(); len(got) != 1 {
-		t.Errorf("got %d capped targets, want 1", len(got))
+	if got := d.AllLimits(); len(got) != 1 || got[0].TargetName() != "a" {
+		t.Errorf("got the limits %v, want only the cap of a", got)
 	}
 	if endpoint(t, d, "/y").Plugins.HTTPProxy.Targets[0].Limits == nil {
 		t.Error("the route bypasses the cap")

@@ -62,10 +62,10 @@ const meanings = {
   20005: "invalid rewrite pattern", 20006: "invalid rewrite target", 20008: "no response from the pre-check or forward auth server",
   40000: "malformed request", 40001: "request failed validation", 40100: "API key missing or unknown", 40101: "API key expired", 40200: "prepaid balance insufficient", 40300: "IP address or CORS origin not allowed",
   40301: "HTTPS required", 40302: "token lacks a required scope", 40303: "the API key's product does not include this API", 40304: "consumer suspended (undo with tollgate consumers put API ID --suspended=false)", 40400: "no live API at this URL",
-  40401: "no route matches", 40800: "timed out reading the request body", 41300: "request body too large",
-  41700: "unsupported Expect header", 42900: "client has too many connections or requests", 42901: "concurrency limit reached", 43100: "request headers too large",
+  40401: "no route matches", 40402: "no target serves the model", 40800: "timed out reading the request body", 41300: "request body too large",
+  41700: "unsupported Expect header", 42900: "client has too many connections or requests", 42901: "concurrency limit reached", 42902: "all targets are over their caps or backing off", 43100: "request headers too large",
   50000: "internal gateway error", 50100: "unsupported method", 50200: "backend unreachable, or its response is invalid",
-  50201: "all backends are down", 50300: "the cluster cannot check the quota", 50301: "the node is starting, stopping or overloaded",
+  50201: "all backends are down", 50202: "a provider rejected the gateway's key", 50300: "the cluster cannot check the quota", 50301: "the node is starting, stopping or overloaded",
   50302: "identity provider's signing keys unavailable", 50303: "a secret of the API is unavailable", 50400: "backend timed out", 50800: "request loop detected",
 };
 export const meaning = (code) => meanings[code] ?? "unknown error code";
