@@ -56,7 +56,7 @@ func TestUnsendableSparesTargets(t *testing.T) {
 	defer backend.Close()
 	cfg := newWorld(t, RoundRobin, nil, 1).server
 	cfg.Protocol, cfg.ConnectTimeout = HTTP2, time.Hour
-	g, err := NewGroup(GroupConfig{Server: cfg, Targets: []TargetConfig{URL: {backend.URL, Weight: 1}}})
+	g, err := NewGroup(GroupConfig{Server: cfg, Targets: []TargetConfig{{URL: backend.URL, Weight: 1}}})
 	if err != nil {
 		t.Fatal(err)
 	}
