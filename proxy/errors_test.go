@@ -214,6 +214,10 @@ func TestErrorCodes(t *testing.T) {
 	}
 	check(t, scoped.addr, rejection{withFields("/k/a", "Authorization: "+token+"\r\n"), 403, "40302 Token without the scopes that the endpoint needs"})
 
+	tools := startGateway(t, nil, nativeAPI(t, "tools", up.url(), "routes: {/**: {mcp: {tools: {a: {}}}}}"))
+	const unlisted = `{"method":"tools/call","params":{"name":"b"}}`
+	check(t, tools.addr, rejection{fmt.Sprintf("POST /tools HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", len(unlisted), unlisted), 403, "40305 Tool not allowed"})
+
 	broke := startPartners(t, quotaFunc(func(string, string) (quota.Verdict, error) { return quota.Verdict{Insufficient: true}, nil }), up.url())
 	check(t, broke.addr, rejection{withFields("/shop/a", "X-Api-Key: tg_acme\r\n"), 402, "40200 Insufficient balance"})
 

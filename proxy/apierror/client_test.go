@@ -15,7 +15,7 @@ func TestSealed(t *testing.T) {
 		HMACTimestampEmpty, HMACTimestampFormat, HMACExpired, HMACAuthorizationEmpty, HMACInvalid,
 		JWTAuthorizationEmpty, JWTExpired, JWTInvalid, JWTNoKeys, SecretUnavailable, InsufficientBalance,
 		PreAPIFailed, RewritePattern, RewriteForm,
-		AddressNotAllowed, HTTPSRequired, ScopeMissing, OutsideProduct, Suspended, PreflightOrigin, PreflightMethod, PreflightHeaders,
+		AddressNotAllowed, HTTPSRequired, ScopeMissing, OutsideProduct, Suspended, ToolNotAllowed, PreflightOrigin, PreflightMethod, PreflightHeaders,
 		KeyUnknown, KeyExpired, UnknownDomain, NoEndpoint, BodyLate, BodyTooLarge, UnknownExpectation, TooManyConns, TooManyCalls, TooManyOfProduct, TooManyOfDomain, TooManyOfEndpoint,
 		HeaderTooLarge, Internal, UnknownMethod, NoMemory,
 		Unreachable, NoTarget, QuotaUndecided, NotReady, Full, ResponsesFull, Loop, TimedOut, Malformed("a <b> & \"c\""), NotInDocument("the body is missing"),

@@ -101,8 +101,8 @@ func scopeChallenge(d *config.Domain, scopes []string) []byte {
 	return bearerChallenge(d, `, error="insufficient_scope"`+scopeParameter(scopes))
 }
 
-// loginScopes returns the scopes that a client should ask for when it logs in, which are those of the first
-// alternative that takes a token.
+// loginScopes returns the scopes that a client should ask for when it logs in. They come from the first alternative
+// that takes a token.
 func loginScopes(a *config.Access) []string {
 	if a == nil {
 		return nil

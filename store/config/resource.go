@@ -25,8 +25,8 @@ func (d *Domain) Resource() *Resource {
 	return d.Plugins.JWT.Resource
 }
 
-// Mounts returns the URLs that the API occupies besides /{key}: its public URLs, followed by that of its resource
-// metadata.
+// Mounts returns the URLs that the API occupies besides /{key}: its public URLs, followed by its resource metadata
+// URL.
 func (d *Domain) Mounts() []PublicURL {
 	if r := d.Resource(); r != nil {
 		return append(slices.Clip(d.PublicURLs), r.Mount)
