@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -122,6 +123,7 @@ var reasons = map[int]string{
 	40302: "the token lacks a scope that the route requires",
 	40303: "the API key's product does not include this API",
 	40304: "the consumer is suspended",
+	40305: "mcp: the tool is not listed, or has serve: false",
 	40400: "no API serves this path",
 	40401: "no route matches this method and path",
 	40402: "no target serves the requested model",
@@ -165,6 +167,7 @@ var nativeKeys = map[string]string{
 	config.PluginMock:        "respond",
 	config.PluginMaintenance: "maintenance",
 	config.PluginCORS:        "cors",
+	config.PluginJWT:         "auth.jwt.resource",
 	config.PluginPreAPI:      "preCheck",
 	config.PluginForwardAuth: "forwardAuth",
 }
@@ -172,6 +175,8 @@ var nativeKeys = map[string]string{
 // nativeReason explains a result code in the terms of a native file.
 func (e entry) nativeReason() string {
 	switch {
+	case e.ResultCode == 20004 && e.Status == http.StatusOK: // a JSON-RPC response has no Retry-After
+		return "limits: " + e.exceeded(false)
 	case e.ResultCode == 20004:
 		return "limits: " + e.exceeded(false) + "; Retry-After says when to try again"
 	case e.ResultCode == 42901:
