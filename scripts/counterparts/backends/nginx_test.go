@@ -51,7 +51,8 @@ func nginx(t *testing.T, options, shared, server string) string {
 daemon off;
 pid %[1]s/pid;
 error_log stderr warn;
-events {}
+worker_rlimit_nofile 4096;
+events { worker_connections 2048; }
 http {
     access_log off;
     client_body_temp_path %[1]s/body;
