@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -151,7 +152,7 @@ func TestOverflowSettles(t *testing.T) {
 		{name: "none left at a fixed cost", a: busy, b: ok, keys: []string{budgeted, "cost: 8"}, full: map[string]time.Duration{"b": time.Second}, code: 42902, retryAfter: "1", log: second + "customer pays 0"},
 		{name: "capped and unreachable", a: ok, b: down, full: map[string]time.Duration{"a": time.Hour}, code: 42902, retryAfter: "5", log: first + "b takes 8, b pays 0, customer pays 0"},
 		{name: "undecided", a: ok, b: ok, keys: []string{budgeted, meteredCost, "failOpen: true"}, undecided: []string{"a"}, code: 50300, log: first + "customer pays 0"},
-		{name: "customer fails open", a: ok, b: ok, keys: []string{budgeted, "cost: 8", "failOpen: true"}, undecided: []string{"customer"}, log: first + "a pays 8"},
+		{name: "customer fails open", a: ok, b: ok, keys: []string{budgeted, "cost: 8", "failOpen: true"}, undecided: []string{"customer"}, code: 50300, log: "customer takes 8"},
 		{name: "unknown model", a: ok, b: ok, keys: []string{budgeted}, request: chatRequest(`{"model":"LARGE-2"}`), code: 40402, log: "customer takes 1, customer pays 0"},
 		{name: "no model", a: ok, b: ok, request: chatRequest(`{"model":1}`), code: 40000, log: "customer takes 8, customer pays 0"},
 		{name: "two models", a: ok, b: ok, request: chatRequest(`{"model":"old","Model":"x"}`), code: 40000, log: "customer takes 8, customer pays 0"},
@@ -182,7 +183,7 @@ func (panickingMemory) Give(int)      {}
 // TestCapStaysCharged covers the requests that end after a provider may have begun to work.
 func TestCapStaysCharged(t *testing.T) {
 	t.Parallel()
-	for _, how := range []string{"timeout", "client leaves", "stream breaks", "panic"} {
+	for _, how := range []string{"timeout", "client leaves", "stream breaks", "panic", "shutdown"} {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
 			arrived := make(chan bool, 1)
@@ -211,7 +212,12 @@ func TestCapStaysCharged(t *testing.T) {
 			}
 			defer conn.Close()
 			fmt.Fprint(conn, chatRequest(`{"model":"large-2"}`, "Connection: close"))
-			if <-arrived; how != "client leaves" {
+			if <-arrived; how == "shutdown" {
+				expired, cancel := context.WithCancel(t.Context())
+				cancel()
+				_ = g.Shutdown(expired) // reports the aborted request
+			}
+			if how != "client leaves" {
 				_, _ = io.Copy(io.Discard, conn)
 			}
 			conn.Close()

@@ -189,10 +189,10 @@ func (o *overflow) backoff(t candidate, last bool) skip {
 
 // rename puts the target's name for the model into the body, or restores the name that the client sent.
 func (t candidate) rename(c *Exchange, requested string) {
-	body := c.strictBody()
-	if requested == "" {
+	if requested == "" { // the backend has no models
 		return
 	}
+	body := c.strictBody()
 	if t.model == requested {
 		body.Set(0, nil)
 	} else {
@@ -257,6 +257,10 @@ func (o *overflow) reserve(c *Exchange, t candidate) (quota.Verdict, error) {
 		return quota.Verdict{Admitted: true}, nil
 	}
 	n := c.accounting()
+	if n.bill.undecided != nil { // the request has already waited in vain for the log, which decides every cap
+		c.Cause = n.bill.undecided
+		return quota.Verdict{}, apierror.QuotaUndecided
+	}
 	units := cmp.Or(n.bill.units, o.units)
 	n.request = *t.request
 	n.request.Units, n.request.Caller = uint32(units), c

@@ -67,6 +67,8 @@ type bill struct {
 	// metered is true if the response reports the cost. reached is true if the request was served, meaning that
 	// a backend may have started work on it or a mock responded.
 	metered, reached bool
+	// undecided is the error with which the customer's limits failed open, if they did.
+	undecided error
 	// reserved is the number of units reserved.
 	reserved int64
 	// addedUsage is true if the gateway, not the client, asked the backend for the token usage. wantsUsage tells

@@ -174,6 +174,7 @@ func (q *usageQuota) take(c *Exchange, withAPI bool) (admitted bool, err error) 
 		return false, apierror.QuotaUndecided
 	case err != nil && q.admit && !(byProduct && c.product.Rejects): // onUnavailable doesn't cover product quotas
 		q.admitted.Inc()
+		n.bill.undecided = err
 		return false, nil
 	case err != nil:
 		c.Cause = err
