@@ -218,6 +218,11 @@ func TestErrorCodes(t *testing.T) {
 	const unlisted = `{"method":"tools/call","params":{"name":"b"}}`
 	check(t, tools.addr, rejection{fmt.Sprintf("POST /tools HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", len(unlisted), unlisted), 403, "40305 Tool not allowed"})
 
+	providers := twoProviders(t, nil, providerWith(t, 429), providerWith(t, 401))
+	check(t, providers.addr, rejection{chatRequest(`{"model":"other"}`), 404, "40402 Unknown model"})
+	check(t, providers.addr, rejection{chatRequest(`{"model":"large-1"}`), 429, "42902 No provider has capacity for this request"})
+	check(t, providers.addr, rejection{largeRequest, 502, "50202 The provider rejected the gateway's credentials"})
+
 	broke := startPartners(t, quotaFunc(func(string, string) (quota.Verdict, error) { return quota.Verdict{Insufficient: true}, nil }), up.url())
 	check(t, broke.addr, rejection{withFields("/shop/a", "X-Api-Key: tg_acme\r\n"), 402, "40200 Insufficient balance"})
 

@@ -17,6 +17,7 @@ func TestSealed(t *testing.T) {
 		PreAPIFailed, RewritePattern, RewriteForm,
 		AddressNotAllowed, HTTPSRequired, ScopeMissing, OutsideProduct, Suspended, ToolNotAllowed, PreflightOrigin, PreflightMethod, PreflightHeaders,
 		KeyUnknown, KeyExpired, UnknownDomain, NoEndpoint, BodyLate, BodyTooLarge, UnknownExpectation, TooManyConns, TooManyCalls, TooManyOfProduct, TooManyOfDomain, TooManyOfEndpoint,
+		UnknownModel, NoTargetLeft, ProviderKeyRejected,
 		HeaderTooLarge, Internal, UnknownMethod, NoMemory,
 		Unreachable, NoTarget, QuotaUndecided, NotReady, Full, ResponsesFull, Loop, TimedOut, Malformed("a <b> & \"c\""), NotInDocument("the body is missing"),
 	}
