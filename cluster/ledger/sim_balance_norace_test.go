@@ -31,7 +31,7 @@ var balanceMutations = map[string]seededMutation{
 		quotaBalance, "uint64(-amount) > a.free():", "uint64(-amount) > a.free()+a.reserved():"}},
 	"a dead node's reservations return to the balance": {0, sourceChange{
 		quotaBalance, "a.lost += h.units", ""}},
-	"a restored balance settles earlier requests": {50, sourceChange{
+	"a restored balance settles earlier requests": {62, sourceChange{
 		quotaPayer, " || r.Counter.Rule <= s.balances.restored", ""}},
 	"a restore keeps the backup's reservations": {0, sourceChange{
 		quotaBalance, "a.loseHolds(func(holder) bool { return false })", ""}},

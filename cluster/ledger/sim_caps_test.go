@@ -8,7 +8,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// In these schedules, each request that the customer's limits admit goes on to the first target whose spending caps
+// In these schedules, each request that the customer's limits admit is sent to the first target whose spending caps
 // have room, and overflows to the next one if the provider declines it. Besides the usual faults, caps are changed,
 // renamed, removed and reset while reservations are open. The general checks already show that no cap is exceeded and
 // that the customer's records match what was served, and this file adds the checks that are specific to caps.
