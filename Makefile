@@ -13,6 +13,9 @@ DURATION := 3m
 SEED     := 1
 KILLS    := 50
 PICTURES :=
+# By default, make fuzz covers the parsers that see a client's bytes first.
+FUZZED   := ./proxy/internal/httpsyntax ./proxy/server/http1 ./proxy/plugin/jsonscan ./proxy/plugin/jsonstrict
+FUZZTIME := 20000x
 # The benchmarks and the tests against other products are separate modules, which keeps
 # their dependencies out of the gateway.
 OTHERS   := scripts/counterparts
@@ -23,7 +26,7 @@ export CGO_ENABLED ?= 0
 export GOFLAGS := -trimpath $(filter-out -trimpath,$(GOFLAGS))
 GOFILES = $(shell git ls-files --cached --others --exclude-standard '*.go' | grep -v '\.pb\.go$$')
 
-.PHONY: help build run demo test race simulate soak chaos failover console check format vet staticcheck layers arrows references tidy bench bench-peers micro bench-diff scale image test-docker test-install dist release docs generate clean FORCE
+.PHONY: help build run demo test race fuzz simulate soak chaos failover console check format vet staticcheck layers arrows references tidy bench bench-peers micro bench-diff scale image test-docker test-install dist release docs generate clean FORCE
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -61,6 +64,15 @@ race: ## run all tests with the race detector, plus the long tests
 	$(GO) test -vet=off -timeout 20m ./cmd/tollgate/internal/chaos
 	$(GO) -C $(OTHERS) test -vet=off -timeout 20m ./...
 
+# go test fuzzes only one target at a time.
+fuzz: ## run fuzz targets briefly: make fuzz [FUZZED=./...] [FUZZTIME=1m]
+	$(NEEDS) go
+	@for package in $$($(GO) list $(FUZZED)); do \
+		for target in $$($(GO) test -vet=off -list '^Fuzz' $$package | grep '^Fuzz'); do \
+			$(GO) test -vet=off -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 100x $$package || exit 1; \
+		done; \
+	done
+
 simulate: ## run the simulations with more seeds: make simulate SEEDS=100000 [FROM=1]
 	$(NEEDS) go
 	$(GO) test -timeout 0 -v -run 'Simulation$$|TestRegions$$' ./cluster/ledger ./cluster/concurrency -seed $(FROM) -seeds $(SEEDS)
@@ -81,7 +93,7 @@ console: ## test the console in Chromium, optionally saving screenshots: make co
 	$(NEEDS) go
 	$(GO) -C $(OTHERS) test -timeout 10m -v ./console -pictures '$(abspath $(PICTURES))'
 
-check: format vet staticcheck layers references tidy test race ## run everything that CI runs
+check: format vet staticcheck layers references tidy test race fuzz ## run everything that CI runs
 
 format: ## check formatting with gofmt
 	$(NEEDS) go git
