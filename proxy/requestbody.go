@@ -6,7 +6,9 @@ import (
 	"io"
 	"slices"
 
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/internal/body"
+	"github.com/tollgate/tollgate/proxy/internal/h2flow"
 	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
 	"github.com/tollgate/tollgate/proxy/plugin"
 	"github.com/tollgate/tollgate/store/config"
@@ -26,8 +28,13 @@ func (p *Proxy) bodyLimit(to *config.HTTPProxy, chain *plugin.Chain) bodyLimit {
 		return bodyLimit{max: min(node, cmp.Or(to.MaxRequestBody, node))}
 	}
 	// A body that can never fit in memory is too large, rather than a reason to try again.
-	return bodyLimit{max: min(node, cmp.Or(to.MaxRequestBody, chain.WholeBody()), p.budget.Largest()), whole: true}
+	fits := p.budget.Largest() - unacknowledged(p.budget.Largest()/2)
+	return bodyLimit{max: min(node, cmp.Or(to.MaxRequestBody, chain.WholeBody()), fits), whole: true}
 }
+
+// unacknowledged returns how many bytes of a body may be charged twice, because HTTP/2 keeps charging for the bytes that
+// have been read until it has acknowledged them.
+func unacknowledged(size int64) int64 { return min(size, h2flow.MostWindow) }
 
 // readBody buffers the request body or starts streaming it.
 func (c *exchange) readBody() error {
@@ -65,8 +72,14 @@ func (c *exchange) HoldBody() (pieces [][]byte, whole bool, err error) {
 
 // HoldDecoded implements plugin.Bodies.
 func (c *exchange) HoldDecoded(r io.Reader) ([][]byte, error) {
+	// The compressed body stays in memory too, so the two must fit together.
+	compressed := c.bodyBuffer.Held.Charged()
+	most := min(c.maxBody, c.proxy.budget.Largest()-compressed-unacknowledged(compressed))
+	if most <= 0 {
+		return nil, apierror.BodyTooLarge
+	}
 	c.decoded = new(body.Held)
-	err := c.decoded.Fill(c.proxy.bodies, c.proxy.budget.Of(c.counted.Key()), r, c.maxBody)
+	err := c.decoded.Fill(c.proxy.bodies, c.proxy.budget.Of(c.counted.Key()), r, most)
 	if errors.Is(err, httpsyntax.ErrTooLarge) || errors.Is(err, body.ErrNoMemory) {
 		return nil, body.Rejection(err)
 	}

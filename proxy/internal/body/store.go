@@ -103,6 +103,17 @@ func (h *Held) Fill(s *Store, a Account, r io.Reader, most int64) error {
 	}
 }
 
+// Charged returns the number of bytes that the body takes from its account.
+func (h *Held) Charged() (n int64) {
+	if h.store == nil {
+		return 0
+	}
+	for _, p := range h.Pieces {
+		n += int64(cap(p))
+	}
+	return n + Overhead
+}
+
 // Prepare allocates the buffer for a body that streams from its first byte.
 func (h *Held) Prepare(s *Store, a Account) error {
 	if !a.Take(Overhead) {
