@@ -93,7 +93,11 @@ func (p *parser) checkMCPBypass(routes []*settings) {
 		for _, r := range reaches(d, e) {
 			for j, s := range routes {
 				if (!onlyReads(e.Method) || !r.open) && slices.ContainsFunc(guarded[j], r.meets) {
-					p.Fail(s.get("mcp").Value, "could be bypassed through %s, which can reach the same backend path; give that route mcp too, serve: false, or another backend", source.Shorten(e.ID(), source.MaxShown))
+					hint := ""
+					if r.rewritten && r.open {
+						hint = "; if its rewrite only adds a prefix, put it in the backend's URL instead"
+					}
+					p.Fail(s.get("mcp").Value, "could be bypassed through %s, which can reach the same backend path; give that route mcp too, serve: false, or another backend%s", source.Shorten(e.ID(), source.MaxShown), hint)
 					guarded[j] = nil
 				}
 			}

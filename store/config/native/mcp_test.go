@@ -50,6 +50,7 @@ func TestMCPProblems(t *testing.T) {
 		{shop(withTools(oneTool, closedRest, "/MCP: {}")), bypass},
 		{shop(withTools(oneTool, closedRest, "/old: {rewrite: {from: /old, to: '/mcp?a'}}")), bypass + " /old"},
 		{shop(withTools(oneTool, closedRest, "/v1/**: {rewrite: {from: '/v1/(.*)', to: /%1}}")), bypass},
+		{shop("rewrite: {from: '/(.*)', to: /v1/%1}", withTools(oneTool, closedRest, "/health: {}")), "put it in the backend's URL"},
 		{shop(withTools(oneTool, closedRest, "/: {backend: 'http://B:80/mcp'}")), bypass},
 		{shop("routes: {/tools: {rewrite: {from: /tools, to: /mcp}, " + mcp + "}, /**: {}}"), bypass + " /**"},
 		{shop("routes: {/mcp: {backend: 'http://b/v1', " + mcp + "}, /**: {}}"), bypass},
@@ -82,6 +83,13 @@ func TestMCPWarnings(t *testing.T) {
 		shop(withResource("https://a.example/mcp")):            "is not below any of the API's urls",
 		shop(withResource("https://a.example/shop/mcp")):       "",
 
+		shop(withResource("https://a.example/shop"), "routes: {"+patient+", /**: {}}"):                "such as https://a.example/shop/mcp",
+		shop(withResource("https://a.example/shop/v1/mcp"), "routes: {"+patient+", /**: {}}"):         "such as https://a.example/shop/mcp",
+		shop(withResource("https://a.example/shop/mcp/"), "routes: {"+patient+", /**: {}}"):           "",
+		shop(withResource("https://a.example/shop"), "routes: {/"+patient[len("/mcp"):]+", /**: {}}"): "",
+		shop(withResource("https://a.example/shop/a/mcp"), "routes: {/*"+patient+", /**: {}}"):        "",
+
+		shop("routes: {" + patient + ", /**: {limits: 1/m}}"):                                                  "move the limits to the API if they should",
 		shop("routes: {" + patient + ", /**: {}, GET /mcp: {respond: {status: 405}}}"):                         "",
 		shop("routes: {" + patient + ", /**: {}, /a: {backend: 'http://c', rewrite: {from: /a, to: /mcp}}}"):   "",
 		shop("routes: {" + patient + ", /**: {}, /v1/**: {rewrite: {from: '/v1/(.*)', to: '/mcp-admin/%1'}}}"): "",

@@ -131,6 +131,8 @@ func (p *parser) compare(winner, loser *settings, reported map[comparison]bool) 
 			p.conflict(winner.Value, "takes requests from the route %s, which sets %s, but routes inherit only from the API; set %s here too, or serve: false", name, n.key, n.key)
 		case n.key == "cost" && loser.template.Plugins.UsageCost != nil:
 			p.Warn(winner.Value, "takes requests from the route %s, whose cost won't apply to them; set cost here too", name)
+		case n.key == "limits" && winner.get("mcp") != nil && len(n.all()) > 0:
+			p.Warn(winner.Value, "takes requests from the route %s, whose limits won't count them; move the limits to the API if they should", name)
 		case n.key != "cost" && slices.Contains(countedKeys, n.key) && len(n.all()) > 0 && (n.key != "limits" || !winner.template.Free):
 			p.Warn(winner.Value, "takes requests from the route %s, whose %s won't count them; set %s here too, or move them to the API", name, n.key, n.key)
 		default:

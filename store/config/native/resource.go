@@ -51,6 +51,31 @@ func (p *parser) resource(jwt *node, j *config.JWT) {
 	j.Resource = r
 }
 
+// checkResourceRoute warns if an API has MCP routes, but the resource at n is the URL of none of them.
+func (p *parser) checkResourceRoute(n *node, routes []*settings) {
+	if n == nil || !p.Problems.Empty() {
+		return
+	}
+	u, err := url.Parse(n.text)
+	if err != nil {
+		return
+	}
+	at, ok := urlOf(p.domain, u)
+	example := ""
+	for _, s := range routes {
+		if !ok || s.template.Plugins.MCP == nil || s.template.Closed {
+			continue
+		}
+		if strings.ContainsAny(s.pattern, "{*?%") || strings.TrimSuffix(at.Path+s.pattern, "/") == strings.TrimSuffix(u.Path, "/") {
+			return
+		}
+		example = u.Scheme + "://" + u.Host + at.Path + s.pattern
+	}
+	if example != "" {
+		p.Warn(n.Value, "is not the URL of a route with mcp; clients reject the metadata unless resource is exactly the URL that they connect to, such as %s", example)
+	}
+}
+
 func isWebURL(text string) bool {
 	u, err := url.Parse(text)
 	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != ""

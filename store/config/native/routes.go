@@ -93,6 +93,7 @@ func (p *parser) routes(api *node) {
 	}
 	reader.SortEndpoints(d.Endpoints)
 	p.checkMCPBypass(routes)
+	p.checkResourceRoute(api.get("auth").get("jwt").get("resource"), routes)
 }
 
 // apiSettings reads the API's keys that routes can override or add to.
