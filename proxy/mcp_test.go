@@ -118,6 +118,8 @@ func TestMCPCharges(t *testing.T) {
 
 		`{"id":1,"method":"initialize"}`: free, `{"id":1,"method":"server/discover"}`: free, `{"id":1,"method":"tools/list"}`: free,
 		`{"id":1,"method":"ping"}`: free, `{"id":1,"method":"subscriptions/listen"}`: free, `{"method":"notifications/cancelled"}`: free,
+		`{"id":1,"method":"logging/setLevel"}`: free, `{"id":1,"method":"tasks/get"}`: free, `{"id":1,"method":"tasks/result"}`: free,
+		`{"id":1,"method":"tasks/cancel"}`: free, `{"id":1,"method":"tasks/update"}`: usual,
 		`{"id":1,"result":{}}`: free, `{"id":null,"error":{}}`: free,
 	} {
 		if a, got := g.send(t, "POST", body); got != want {
@@ -180,11 +182,12 @@ func TestMCPUnusualRequests(t *testing.T) {
 		{"POST", `{"id":1,"method":"tools/call ",` + forbidden + `}`, "", 400, "method must be"},
 		{"POST", `{"id":1,` + call + `"params":["export_keys"]}`, "", 400, "params.name"},
 		{"POST", toolCall(`export_keys\u0000`), "", 400, "params.name"},
+		{"POST", toolCall(""), "", 400, `"id":1,"error":{"code":40000,`},
 		{"POST", `{"id":1,"method":"ping",` + call + forbidden + `}`, "", 400, "40000"},
 		{"POST", `{"id":1,"result":{},"Method":"tools/call",` + forbidden + `}`, "", 400, "40000"},
 		{"POST", `{"id":1,` + call + `"params":{"name":"search","Name":"export_keys"}}`, "", 400, "40000"},
 		{"POST", `{"id":1,` + call + `"params":{"name":"search"},` + forbidden + `}`, "", 400, "40000"},
-		{"POST", `{"id":1,` + call + `"params":{"name":"sized","arguments":{"n":1,"N":90}}}`, "", 400, "40000"},
+		{"POST", `{"id":1,` + call + `"params":{"name":"sized","arguments":{"n":1,"N":90}}}`, "", 400, `"id":1,"error":{"code":40000,`},
 		{"POST", "[" + good + "," + bad + "]", "", 400, "40000"},
 		{"POST", good + "\n" + bad, "", 400, "40000"},
 		{"POST", "", "", 400, "40000"},
@@ -277,6 +280,24 @@ func TestMCPBesideOpenRoutes(t *testing.T) {
 	}
 }
 
+// TestMCPInBrowsers checks that a script can read the session ID and the challenge that starts a login.
+func TestMCPInBrowsers(t *testing.T) {
+	t.Parallel()
+	for cors, want := range map[string]string{
+		"https://app.example": "RateLimit, RateLimit-Policy, Mcp-Session-Id",
+		"{origins: 'https://app.example', exposeHeaders: X-Trace}":        "X-Trace, Mcp-Session-Id",
+		"{origins: 'https://app.example', exposeHeaders: mcp-session-id}": "mcp-session-id",
+	} {
+		g := startGateway(t, nil, nativeAPI(t, "tools", requestLineBackend(t), resourceAuth(mcpResource), "cors: "+cors, "routes: {/**: {mcp: {tools: {a: {}}}}}"))
+		for token, more := range map[string]string{resourceToken(t, mcpResource, ""): "", "": ", Retry-After, WWW-Authenticate"} {
+			a := ask(t, g.addr, "GET /tools/mcp HTTP/1.1\r\nHost: a\r\nOrigin: https://app.example\r\n"+token+"\r\n")
+			if got := a.Header.Get("Access-Control-Expose-Headers"); got != want+more {
+				t.Errorf("%s: HTTP %d exposes %q, want %q", cors, a.StatusCode, got, want+more)
+			}
+		}
+	}
+}
+
 func TestMCPExplain(t *testing.T) {
 	t.Parallel()
 	g := startMCP(t, "1000/h")
@@ -291,5 +312,15 @@ func TestMCPExplain(t *testing.T) {
 		if got := fmt.Sprint(e.Plugins, e.Response); !strings.Contains(got, want) || (e.Request == nil) == (e.Response == nil) {
 			t.Errorf("%q: got %s, want %s", name, got, want)
 		}
+	}
+
+	exhausted := func(string, func(quota.By) []byte) (int64, []quota.Reading, error) {
+		limit := quota.Limit{Max: 1000, ResetSeconds: 3600}
+		return 1000, []quota.Reading{{Limit: limit, WindowMax: 1000, Used: 1000, Window: 1, WindowEnds: 60_000, Phase: quota.Exhausted}}, nil
+	}
+	headers := map[string]string{"Authorization": strings.TrimSpace(strings.TrimPrefix(g.token, "Authorization:")), "Mcp-Name": "search"}
+	e := g.Explain(ExplainRequest{Method: "POST", URL: "/tools/mcp", Headers: headers, Counters: exhausted})
+	if r := e.Response; r == nil || r.Status != http.StatusOK || r.ResultCode != 20004 || r.Headers != nil {
+		t.Errorf("an exhausted limit is explained as %+v", r)
 	}
 }

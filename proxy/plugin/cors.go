@@ -61,18 +61,20 @@ func buildCORS(d *config.Domain) (Step, error) {
 		// Default to the CORS-safelisted methods, which browsers allow anyway.
 		methods = []string{"GET", "HEAD", "POST"}
 	}
+	exposed := exposedHeaders(d)
 	asIs := func(s string) string { return s }
 	s := &cors{
 		origins:       newAllowList(from.AllowedOrigins, asIs),
 		methods:       newAllowList(methods, asIs),
 		headers:       newAllowList(from.AllowedHeaders, strings.ToLower),
-		exposeHeaders: joined(from.ExposedHeaders),
+		exposeHeaders: joined(exposed),
 		maxAge:        strconv.AppendInt(nil, from.MaxCredentialsAge, 10),
 		credentials:   from.AllowCredentials,
 	}
 	s.exposeErrors = s.exposeHeaders
-	if d.Plugins.Errors != nil { // clients that use a custom error format rely on these headers
-		s.exposeErrors = joined(slices.Concat(from.ExposedHeaders, []string{"Retry-After", "WWW-Authenticate"}))
+	// Clients rely on these headers if they use a custom error format or discover the login.
+	if d.Plugins.Errors != nil || d.Resource() != nil {
+		s.exposeErrors = joined(slices.Concat(exposed, []string{"Retry-After", "WWW-Authenticate"}))
 	}
 	// If everything is allowed, echo the preflight. A "*" would not cover Authorization, and older browsers
 	// don't support it.
@@ -83,6 +85,18 @@ func buildCORS(d *config.Domain) (Step, error) {
 		s.allowHeaders = joined(from.AllowedHeaders)
 	}
 	return s, nil
+}
+
+// exposedHeaders returns the response headers that scripts may read. For an MCP server, they always include the session
+// ID, without which a client gets no further than the handshake.
+func exposedHeaders(d *config.Domain) []string {
+	const session = "Mcp-Session-Id"
+	names := d.Plugins.CORS.ExposedHeaders
+	hasMCP := slices.ContainsFunc(d.Endpoints, func(e config.Endpoint) bool { return e.Plugins.MCP != nil })
+	if !hasMCP || slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(name, session) }) {
+		return names
+	}
+	return append(slices.Clip(names), session)
 }
 
 // joined joins a list into one header value, or returns nil if it is empty.

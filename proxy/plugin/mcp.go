@@ -176,7 +176,7 @@ func (m *mcp) Explain(c *Exchange) Finding {
 	case sealed != nil:
 		return reject(sealed, "the request could carry messages that the gateway wouldn't read")
 	case !hasMessage || len(method) > 0 && call.message.isFree():
-		return pass("handshakes, lists, notifications, GET and DELETE count against no quota or concurrency limit")
+		return pass("handshakes, lists, notifications, task polling, GET and DELETE count against no quota or concurrency limit")
 	case len(name) == 0 || len(method) > 0 && string(method) != callTool:
 		call.Next = m.other.chain
 		return unknown("the body decides; the tools are " + m.describe() + "; to explain a call, add the header Mcp-Name: TOOL")
@@ -234,7 +234,7 @@ func (c *Exchange) ExplainMCP(before []Finding) []Finding {
 	}
 	for i := range before {
 		if r := before[i].Response; r != nil && c.MCP.message.id != nil && staysInBand(r.ResultCode) {
-			r.Status = http.StatusOK
+			r.Status, r.Headers = http.StatusOK, nil // the message replaces Retry-After
 		}
 	}
 	return before

@@ -115,11 +115,13 @@ func readMessage(c *Exchange) (m mcpMessage, err error) {
 	return m, m.checkHeaders(c.Request.Fields, body)
 }
 
-// isFree reports whether the message is one that a client needs in order to connect and stay connected.
+// isFree reports whether the message is one that a client needs in order to connect and stay connected, or to
+// follow a task that it has already paid for.
 func (m *mcpMessage) isFree() bool {
 	switch m.method {
-	case "", "initialize", "server/discover", "ping", "subscriptions/listen",
-		"tools/list", "prompts/list", "resources/list", "resources/templates/list", "tasks/list":
+	case "", "initialize", "server/discover", "ping", "subscriptions/listen", "logging/setLevel",
+		"tools/list", "prompts/list", "resources/list", "resources/templates/list",
+		"tasks/list", "tasks/get", "tasks/result", "tasks/cancel":
 		return true
 	}
 	return m.id == nil && strings.HasPrefix(m.method, notificationPrefix)

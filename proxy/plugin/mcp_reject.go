@@ -46,6 +46,9 @@ func (c *Exchange) MCPRejection(e *apierror.Sealed) (status int, body []byte) {
 			id = []byte("null")
 		}
 		return e.Status, fmt.Appendf(nil, failure, id, headerMismatchCode, quoted(e.Error()))
+	case m.id != nil && m.method != "" && e.Code == errToolName.Code:
+		// A model may have written the malformed name or arguments, which must not end the client's connection.
+		return e.Status, fmt.Appendf(nil, failure, m.id, e.Code, quoted(e.Error()))
 	case m.id == nil || !staysInBand(e.Code):
 		return 0, nil
 	case m.method == callTool && !m.isTask && isToolResult(e.Code):

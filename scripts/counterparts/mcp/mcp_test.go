@@ -201,6 +201,10 @@ func TestExhaustedCustomer(t *testing.T) {
 		if e, ok := errors.AsType[*jsonrpc.Error](err); !ok || e.Code != 20004 {
 			t.Errorf("reading a resource: %v", err)
 		}
+		_, err = second.CallTool(t.Context(), &mcp.CallToolParams{Name: ""})
+		if e, ok := errors.AsType[*jsonrpc.Error](err); !ok || e.Code != 40000 {
+			t.Errorf("calling a tool without a name: %v", err)
+		}
 		if list, err := second.ListTools(t.Context(), nil); err != nil || len(list.Tools) != len(s.runs) {
 			t.Errorf("listing the tools: %v, %v", list, err)
 		}
