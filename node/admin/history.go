@@ -19,6 +19,7 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/convert"
 	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/config/native"
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/toast"
 )
@@ -199,8 +200,23 @@ func compareRevisions(key string, draft, deployed catalog.Revision) (comparison,
 	if formats.IsNative(a) != formats.IsNative(b) {
 		a, b = asNative(a), asNative(b)
 	}
-	c.compare("$", false, "", a, b)
+	c.compare("$", false, "", tagSecrets(a), tagSecrets(b))
 	return c, nil
+}
+
+// secretTag begins each string that tagSecrets has marked.
+const secretTag = "\x00secret:"
+
+// tagSecrets marks the values that an export of a native document masks, so that a diff can compare them without
+// showing them. A field's name is not enough to tell, because a target's headers can have any name.
+func tagSecrets(stored []byte) []byte {
+	if !formats.IsNative(stored) {
+		return stored
+	}
+	if text, ok := native.ReplaceSecrets(stored, func(secret string) string { return secretTag + secret }); ok {
+		return []byte(text)
+	}
+	return stored
 }
 
 // asNative converts a stored TOAST document, so that a diff across formats shows settings rather than two whole
@@ -322,6 +338,10 @@ func shown(secret bool, owner string, raw json.RawMessage) json.RawMessage {
 // masked replaces the secrets in v at any depth, modifying it in place.
 func masked(owner string, v any) any {
 	switch v := v.(type) {
+	case string:
+		if strings.HasPrefix(v, secretTag) {
+			return config.SecretPlaceholder
+		}
 	case map[string]any:
 		for name, value := range v {
 			if toast.IsSecret(owner, name) {

@@ -157,3 +157,20 @@ func diffOf(t *testing.T, draft, deployed string) string {
 	}
 	return get(New(Config{Control: fake}), "/v1/domains/shop/diff").Body.String()
 }
+
+// TestDiffMasksTargetHeaders checks that a diff hides what an export hides, however deep the change lies.
+func TestDiffMasksTargetHeaders(t *testing.T) {
+	with := func(backend string) string { return `{"apis":{"shop":{"backend":` + backend + `}}}` }
+	target := func(key string) string { return `{"url":"http://a","requestHeaders":{"X-Token":"` + key + `"}}` }
+	for _, c := range []struct{ draft, deployed, want string }{
+		{`{"targets":[` + target("sk-2") + `]}`, `{"targets":[` + target("sk-1") + `]}`, `"draft":"********","deployed":"********"`},
+		{`{"targets":` + target("sk-1") + `}`, `"http://a"`, `"X-Token":"********"`},
+		{`["http://b"]`, `["http://b",` + target("sk-1") + `]`, `"X-Token":"********"`},
+		{`[` + target("Bearer ${secret:a}") + `]`, `[` + target("sk-1") + `]`, `"draft":"Bearer ${secret:a}","deployed":"********"`},
+		{`[` + target("sk-1") + `]`, `[` + target("sk-1") + `]`, `"equal":true`},
+	} {
+		if got := diffOf(t, with(c.draft), with(c.deployed)); strings.Contains(got, "sk-") || !strings.Contains(got, c.want) {
+			t.Errorf("%s to %s: got %s, want %s", c.deployed, c.draft, got, c.want)
+		}
+	}
+}

@@ -21,14 +21,24 @@ func open(stored []byte) (text string, e entry, ok bool) {
 // Export returns a stored document as compact JSON, replacing its secrets with config.SecretPlaceholder
 // unless the secrets argument is true. It returns false if the input is not a stored document.
 func Export(stored []byte, secrets bool) (string, bool) {
-	text, e, ok := open(stored)
-	if !ok || secrets {
+	if secrets {
+		text, _, ok := open(stored)
 		return text, ok
+	}
+	return ReplaceSecrets(stored, func(string) string { return config.SecretPlaceholder })
+}
+
+// ReplaceSecrets returns a stored document as compact JSON, replacing each secret that Export masks with the
+// function's result for it. It returns false if the input is not a stored document.
+func ReplaceSecrets(stored []byte, with func(secret string) string) (string, bool) {
+	text, e, ok := open(stored)
+	if !ok {
+		return text, false
 	}
 	var edits []source.Edit
 	for _, v := range secretsIn(e.Value, api, "") {
 		if !v.isReference() {
-			edits = append(edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(config.SecretPlaceholder)})
+			edits = append(edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(with(spelledAs(v.Value)))})
 		}
 	}
 	return string(source.Apply(text, edits)), true
