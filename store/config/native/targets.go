@@ -140,14 +140,34 @@ func (p *parser) checkProviders(all []*settings) {
 		if e.Closed || e.Plugins.Mock != nil {
 			continue
 		}
-		for _, t := range b.Targets {
-			p.checkCost(s.cost, e.Plugins.UsageCost, &config.UsageQuota{Beans: t.Limits})
+		for i := range b.Targets {
+			p.checkCostFitsCaps(s.cost, e.Plugins.UsageCost, &b.Targets[i])
+		}
+		if e.Free && s != all[0] && b.RoutesByModel() && b.HasCaps() {
+			p.Warn(s.Value, "has cost 0, so the targets' limits don't cap what you spend on its requests")
 		}
 		if e.Plugins.MCP != nil && (b.RoutesByModel() || b.HasCaps()) {
 			p.conflict(s.get("mcp").Value, "can't be combined with targets that have models or limits; give the route another backend")
 		}
 		if b.RoutesByModel() && slices.Contains([]string{http.MethodGet, http.MethodHead, http.MethodDelete}, s.method) {
 			p.Warn(s.Value, "rejects requests without a JSON body, because its targets have models; give the route a backend with one target and no models")
+		}
+	}
+}
+
+// checkCostFitsCaps is like checkCost, for the limits of a target.
+func (p *parser) checkCostFitsCaps(n *node, c *config.UsageCost, t *config.Target) {
+	if c == nil {
+		return
+	}
+	for _, b := range t.Limits {
+		switch most := b.Limit("", "").Max; {
+		case uint64(c.Units) > most && n.get("reserve").get("default") != nil:
+			p.conflict(n.Value, "reserves %d units, but the target %s allows only %d, so it would always be skipped; a target's limits count cost, not requests", c.Units, t.Name, most)
+			return
+		case uint64(c.MaxUnits) > most:
+			p.Warn(n.get("reserve").get("max").Value, "is more than the limit of %d on the target %s, so the largest requests always skip that target", most, t.Name)
+			return
 		}
 	}
 }

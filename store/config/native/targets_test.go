@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/reader"
 )
 
@@ -32,12 +33,25 @@ func TestTargetProblems(t *testing.T) {
 		withTargets("{url: 'http://a', weight: 2}, "+b, ""):                                            "weight above 1",
 		withTargets(a+", "+b, "/x: {backend: {balance: roundRobin}}"):                                  "needs balance: inOrder",
 		withTargets(a, "/x: {backend: {retries: 1}}"):                                                  "can't have retries",
-		withTargets(a, "/x: {cost: 6}"):                                                                "allows only 5",
+		withTargets(a, "/x: {cost: 6}"):                                                                "the target a allows only 5",
 		withTargets(a, "/x: {backend: [{name: a, url: 'http://a', limits: 6/day}]}"):                   "differ from the limits",
 		withTargets(a, "/x: {backend: {balance: hash, targets: [{name: a, url: 'http://a'}, "+b+"]}}"): "needs balance: inOrder",
 	} {
 		if _, err := Parse([]byte(text), reader.Options{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s\ngot %v, want %q", text, err, want)
+		}
+	}
+}
+
+func TestTargetWarnings(t *testing.T) {
+	for routes, want := range map[string]string{
+		"POST /x: {cost: 0}": "don't cap what you spend",
+		"POST /x: {cost: {reserve: {from: /max, default: 1, max: 6}}}": "always skip that target",
+		"GET /models: {cost: 0, respond: {body: none}}":                "",
+	} {
+		warnings := mustParse(t, withTargets("{name: a, url: 'http://a', models: x, limits: 5/day}", routes)).Warnings
+		if got := config.Problems(warnings).Error(); !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("%s: got %q, want %q", routes, got, want)
 		}
 	}
 }
