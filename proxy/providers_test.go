@@ -327,3 +327,118 @@ func TestPlainTargetsInOrder(t *testing.T) {
 		t.Errorf("the unreachable target was tried %v times, want 1", n)
 	}
 }
+
+// TestPlainTargetsTakeAnyRequest checks that failover between ordinary backends doesn't restrict what clients may send.
+func TestPlainTargetsTakeAnyRequest(t *testing.T) {
+	t.Parallel()
+	inOrder := func(a, b string) *gateway {
+		return startGateway(t, nil, nativeAPI(t, "llm", fmt.Sprintf("{balance: inOrder, targets: [%q, %q]}", a, b)))
+	}
+	standby := startBackend(t, func(w http.ResponseWriter, r *http.Request) {
+		n, _ := io.Copy(io.Discard, r.Body)
+		fmt.Fprint(w, r.Header.Get("Content-Encoding"), n)
+	})
+	large := strings.Repeat("x", 17<<20)
+	for want, request := range map[string]string{
+		"17825792": chatRequest(large), "br4": chatRequest("text", "Content-Encoding: br"), "gzip4": chatRequest("text", "Content-Encoding: gzip"),
+	} {
+		if a := ask(t, inOrder(refusingProvider(t), standby).addr, request); a.StatusCode != http.StatusOK || !strings.HasSuffix(a.raw, want) {
+			t.Errorf("got %s, want %s", a.raw, want)
+		}
+	}
+	echo(t, openSocket(t, inOrder(refusingProvider(t), echoServer(t).URL), "/llm/socket"), "hello")
+
+	// A streamed body can't be sent twice, so only the client's retry reaches the standby.
+	g := inOrder(providerWith(t, 503), standby)
+	for _, want := range []int{http.StatusServiceUnavailable, http.StatusOK} {
+		if a := ask(t, g.addr, chatRequest(large[:200_000])); a.StatusCode != want || want == http.StatusOK && !strings.HasSuffix(a.raw, "200000") {
+			t.Errorf("got %s, want %d", a.raw, want)
+		}
+	}
+}
+
+func TestPlainOutageIsNotARateLimit(t *testing.T) {
+	t.Parallel()
+	g := startGateway(t, nil, nativeAPI(t, "llm", fmt.Sprintf("{balance: inOrder, targets: [%q, %q]}", providerWith(t, 503), refusingProvider(t))))
+	for range 2 {
+		if a := ask(t, g.addr, chatRequest("text")); a.code() != 50200 {
+			t.Errorf("got %s", a.raw)
+		}
+	}
+}
+
+// TestFailingTargetIsSuspended covers a target that accepts connections, but fails every request.
+func TestFailingTargetIsSuspended(t *testing.T) {
+	t.Parallel()
+	for _, how := range []string{"hangs", "breaks", "504"} {
+		t.Run(how, func(t *testing.T) {
+			t.Parallel()
+			var recovered atomic.Bool
+			a := startBackend(t, func(w http.ResponseWriter, r *http.Request) {
+				switch _, _ = io.Copy(io.Discard, r.Body); {
+				case recovered.Load():
+					w.WriteHeader(http.StatusCreated)
+				case how == "hangs":
+					<-r.Context().Done()
+				case how == "breaks":
+					panic(http.ErrAbortHandler)
+				default:
+					w.WriteHeader(http.StatusGatewayTimeout)
+				}
+			})
+			var elapsed atomic.Int64
+			start := time.Now()
+			g := twoProviders(t, func(c *Config) {
+				c.UpstreamTimeout = time.Second
+				c.UpstreamClock = func() time.Time { return start.Add(time.Duration(elapsed.Load())) }
+			}, a, providerWith(t, 200))
+			const failure = 500
+			want := func(request string, statuses ...int) {
+				t.Helper()
+				for i, status := range statuses {
+					if got := ask(t, g.addr, request); min(got.StatusCode, failure) != status {
+						t.Fatalf("request %d: got %s, want %d", i, got.raw, status)
+					}
+				}
+			}
+			want(largeRequest, failure, failure, failure, failure, failure, 200)
+			want(chatRequest(`{"model":"large-3"}`), failure) // no other target serves it
+			elapsed.Add(int64(10 * time.Second))
+			want(largeRequest, failure, 200)
+			recovered.Store(true)
+			elapsed.Add(int64(10 * time.Second))
+			want(largeRequest, 201, 201)
+		})
+	}
+}
+
+func TestFreeRouteSkipsCaps(t *testing.T) {
+	t.Parallel()
+	ok, l := providerWith(t, 200), &capLedger{full: map[string]time.Duration{"a": time.Hour, "b": time.Hour}}
+	g := twoProviders(t, func(c *Config) { c.Quota = l }, ok, ok, "cost: 0")
+	if a := ask(t, g.addr, largeRequest); a.StatusCode != http.StatusOK {
+		t.Errorf("got %s", a.raw)
+	}
+}
+
+func TestExplainShowsCapUsage(t *testing.T) {
+	t.Parallel()
+	g := twoProviders(t, nil, "http://127.0.0.1/a", "http://127.0.0.1/b", "cost: 8")
+	caps := nativeAPI(t, "llm", "{balance: inOrder, targets: [{name: a, url: 'http://a', limits: 500/day}, {name: b, url: 'http://b', limits: 500/day}]}").AllLimits()
+	explain := func(a, b uint64) (Explanation, string) {
+		e := g.Explain(ExplainRequest{Method: "POST", URL: "/llm/chat", Counters: func(string, func(quota.By) []byte) (_ int64, list []quota.Reading, _ error) {
+			for i, used := range []uint64{a, b} {
+				list = append(list, quota.Reading{Limit: caps[i], Window: 1, WindowMax: 600, Used: used, Pool: 600 - used})
+			}
+			return 0, list, nil
+		}})
+		return e, e.Plugins[len(e.Plugins)-1].Reason
+	}
+	if e, reason := explain(595, 16); e.Request == nil || e.Request.URL != "http://127.0.0.1/b/chat" ||
+		!strings.Contains(reason, "capped at 600") || !strings.Contains(reason, "595 used, no budget left") || !strings.Contains(reason, "16 used)") {
+		t.Errorf("got %+v, because %s", e.Request, reason)
+	}
+	if e, reason := explain(600, 600); e.Response == nil || e.Response.ResultCode != 42902 {
+		t.Errorf("got %+v, because %s", e.Response, reason)
+	}
+}

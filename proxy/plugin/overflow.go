@@ -3,13 +3,9 @@ package plugin
 import (
 	"cmp"
 	"errors"
-	"fmt"
-	"maps"
 	"math"
 	"net/http"
-	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
@@ -28,13 +24,15 @@ type overflow struct {
 	// spec finds the model, which is its first field, at modelFrom. It is nil if no target has models.
 	spec      *jsonstrict.Spec
 	modelFrom string
-	// holdsBody is true if the body is needed for the model or for a second target.
+	// holdsBody is true if the whole body is needed for the model or for a second provider. Ordinary backends get the
+	// body as they would with any other balancing method.
 	holdsBody bool
 	// account is nil unless the targets are providers.
 	account *providerAccount
 	quota   Quota
 	// units is what a cap reserves if the cost doesn't depend on the request body.
-	units int64
+	units  int64
+	byBody bool
 	headerCharge
 }
 
@@ -42,8 +40,9 @@ type overflow struct {
 type overflowTarget struct {
 	*httpProxy
 	from *config.Target
-	// request is the template for taking units from the target's caps. It is nil if there are none.
+	// request is the template for taking units from the caps. It is nil if there are none, or if the route is free.
 	request *quota.Request
+	caps    []quota.Limit
 	headers targetHeaders
 }
 
@@ -51,7 +50,7 @@ func newOverflow(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
 	backend, cost := d.Proxy(e), e.Plugins.UsageCost
 	o := &overflow{quota: env.Quota, units: 1, modelFrom: config.DefaultModelFrom, headerCharge: newHeaderCharge(env, cost)}
 	if cost != nil {
-		o.units, o.modelFrom = cost.Units, cmp.Or(cost.ModelFrom, o.modelFrom)
+		o.units, o.byBody, o.modelFrom = cost.Units, cost.ReadsBody(), cmp.Or(cost.ModelFrom, o.modelFrom)
 	}
 	if backend.RoutesByModel() {
 		o.spec = jsonstrict.NewSpec(append([]string{o.modelFrom}, costPointers(cost)...)...)
@@ -70,12 +69,15 @@ func newOverflow(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
 			return nil, err
 		}
 		t := &overflowTarget{httpProxy: forward, from: from, headers: newTargetHeaders(from)}
-		if from.Limits != nil {
+		if from.Limits != nil && !e.Free {
 			t.request = &quota.Request{API: d.Key, Domain: d.Key, Endpoint: quota.TargetEndpoint(from.Name), Stage: quota.AtTarget, Reserve: true}
+			for i := range from.Limits {
+				t.caps = append(t.caps, from.Limits[i].Limit(t.request.Endpoint, config.OrderAfterAuthentication))
+			}
 		}
 		o.targets = append(o.targets, t)
 	}
-	o.holdsBody = (o.spec != nil || len(o.targets) > 1) && reachesBackend(e)
+	o.holdsBody = (o.spec != nil || o.account != nil && len(o.targets) > 1) && reachesBackend(e)
 	return o, nil
 }
 
@@ -137,6 +139,8 @@ type skip struct {
 	why     upstream.Overflow
 	wait    time.Duration
 	failure error
+	// final is true if the attempt has consumed a streamed body, so that no other target can be tried.
+	final bool
 }
 
 // forward tries each candidate once.
@@ -160,8 +164,11 @@ func (o *overflow) forward(c *Exchange) error {
 		}
 		t.servers.Overflowed(s.why)
 		wait, limited = min(wait, s.wait), limited || s.why != upstream.Unreachable
+		if s.final {
+			break
+		}
 	}
-	if !limited { // an outage must not look like a rate limit
+	if !limited || o.account == nil { // an outage must not look like a rate limit
 		return s.failure
 	}
 	c.RetryAfter = wholeSeconds(wait)
@@ -176,12 +183,19 @@ const (
 )
 
 // backoff returns the reason to skip a target without trying it, if any. The last candidate is tried even if it was
-// unreachable. Without models it is always tried, because one client's 429 would otherwise block the whole route.
+// unreachable or keeps failing. Without models it is always tried, because one client's 429 would otherwise block
+// the whole route.
 func (o *overflow) backoff(t candidate, last bool) skip {
 	if wait := t.servers.Backoff(t.model); wait > 0 && !(last && o.spec == nil) {
 		return skip{why: upstream.BackingOff, wait: wait}
 	}
-	if wait := t.servers.Backoff(unreachableScope); wait > 0 && !last {
+	if last {
+		return skip{}
+	}
+	if wait := t.servers.Backoff(unreachableScope); wait > 0 {
+		return skip{why: upstream.Unreachable, wait: wait}
+	}
+	if wait := t.servers.Suspension(); wait > 0 {
 		return skip{why: upstream.Unreachable, wait: wait}
 	}
 	return skip{}
@@ -220,23 +234,32 @@ func (o *overflow) try(c *Exchange, t candidate, last bool) (skip, error) {
 		n.reserved, n.bill.reached, c.Broken = n.reserved[:customers], false, nil
 		c.Response.DropBody()
 	}
+	streams := c.Upstream.Coming != nil
 	_, err := t.Serve(c)
+	consumed := streams && c.Upstream.Coming == nil
 	failed, _ := c.Cause.(*upstream.Error)
+	// A gRPC client chooses its own timeout, so that says nothing about the target.
+	impatient := failed != nil && failed.Reason == upstream.Timeout && c.Upstream.Timeout != 0
+	if !impatient && (failed == nil || !failed.Unsent) {
+		t.servers.Record(c.Response.Status, c.Cause)
+	}
 	switch status := c.Response.Status; {
 	case failed != nil && failed.Unsent:
 		release()
-		// A gRPC client chooses its own timeout, so that says nothing about the target.
-		if failed.Reason == upstream.Connect || failed.Reason == upstream.Timeout && c.Upstream.Timeout == 0 {
+		if failed.Reason == upstream.Connect || failed.Reason == upstream.Timeout && !impatient {
 			t.servers.BackOff(unreachableScope, defaultBackoff)
 		}
-		return skip{upstream.Unreachable, defaultBackoff, err}, nil
+		return skip{upstream.Unreachable, defaultBackoff, err, consumed}, nil
 	case err != nil: // the target may charge for the request
 		return skip{}, err
 	case isOverloaded(status) && (o.account != nil || !last):
 		wait := requestedWait(c.Response.Fields, time.Now())
-		release()
 		t.servers.BackOff(t.model, wait)
-		return skip{why: upstream.Overloaded, wait: wait}, nil
+		if consumed && o.account == nil { // the client gets this response, and its retry goes to the next target
+			break
+		}
+		release()
+		return skip{why: upstream.Overloaded, wait: wait, final: consumed}, nil
 	case status == http.StatusUnauthorized && o.account != nil:
 		release()
 		c.Cause = errKeyRejected
@@ -301,56 +324,4 @@ func requestedWait(fields header.List, now time.Time) time.Duration {
 		return min(max(date.Sub(now), 0), longestBackoff)
 	}
 	return defaultBackoff
-}
-
-// Explain implements Step. It cannot know the model, so it describes every target, and the request to the first one.
-func (o *overflow) Explain(c *Exchange) Finding {
-	var said []string
-	for _, t := range o.targets {
-		plan := t.servers.Plan(c.Upstream.Path, c.Upstream.Query, 0)[0]
-		said = append(said, t.describe(plan))
-		if plan.Out != "" {
-			continue
-		}
-		if c.Plan = append(c.Plan, plan); len(c.Plan) == 1 {
-			if t.clientHost {
-				c.Upstream.HostHeader = c.Upstream.Forwarded.Host
-			}
-			o.account.hideClient(c)
-			t.headers.masked().apply(&c.Upstream, commonHeadersOf(c))
-		}
-	}
-	if c.Plan == nil {
-		return reject(apierror.NoTarget, "no target is available: "+strings.Join(said, "; "))
-	}
-	rule := "has budget left and is not backing off"
-	if o.spec != nil {
-		rule = "serves the model at " + o.modelFrom + ", " + rule
-	}
-	return Finding{Decision: Called, Reason: fmt.Sprintf("%s to the first target that %s: %s", c.Upstream.Method, rule, strings.Join(said, "; "))}
-}
-
-func (t *overflowTarget) describe(plan upstream.Plan) string {
-	var details []string
-	for _, model := range slices.Sorted(maps.Keys(t.from.Models)) {
-		if name := t.from.Models[model]; name != "" {
-			model += " as " + name
-		}
-		details = append(details, "serves "+model)
-	}
-	for i := range t.from.Limits {
-		limit := t.from.Limits[i].Limit("", "")
-		details = append(details, "capped at "+config.SpellLimit(&limit, limit.Max))
-	}
-	if plan.Out != "" {
-		details = append(details, plan.Out)
-	}
-	said := plan.URL
-	if t.from.Name != "" {
-		said = t.from.Name + " at " + said
-	}
-	if details != nil {
-		said += " (" + strings.Join(details, ", ") + ")"
-	}
-	return said
 }

@@ -1,6 +1,7 @@
 package upstream
 
 import (
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +14,10 @@ const maxBackoffs = 1024
 type backoffs struct {
 	// latest is the monoTime at which the last backoff ends, so that most requests need no lock.
 	latest atomic.Int64
+	// failures counts the consecutive requests that Record judged as failed. Once there are rowOfFailures, probeAt is the
+	// monoTime at which the next request may test the target.
+	failures atomic.Int32
+	probeAt  atomic.Int64
 
 	mu    sync.Mutex
 	until map[string]monoTime
@@ -50,6 +55,39 @@ func (g *Group) Backoff(scope string) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return time.Duration(max(0, b.until[scope]-now))
+}
+
+// Record notes the result of a request that the Group's only target has accepted, for Suspension.
+func (g *Group) Record(status int, err error) {
+	b := &g.targets[0].backoffs
+	failed, isOurs := err.(*Error)
+	switch {
+	case err != nil && (!isOurs || failed.local || failed.Reason != Broken && failed.Reason != Timeout):
+		// This error says nothing about the target.
+	case err != nil, status == http.StatusBadGateway, status == http.StatusGatewayTimeout:
+		if b.failures.Add(1) == rowOfFailures {
+			b.probeAt.Store(int64(g.moment()) + int64(firstEjection))
+		}
+	case b.failures.Load() != 0:
+		b.failures.Store(0)
+	}
+}
+
+// Suspension returns how long to pass over a target that accepts requests but keeps failing them, or 0 if the caller
+// may send one. One request per interval tests such a target, and any success ends the suspension.
+func (g *Group) Suspension() time.Duration {
+	b := &g.targets[0].backoffs
+	if b.failures.Load() < rowOfFailures {
+		return 0
+	}
+	now, at := int64(g.moment()), b.probeAt.Load()
+	switch {
+	case now < at:
+		return time.Duration(at - now)
+	case b.probeAt.CompareAndSwap(at, now+int64(firstEjection)):
+		return 0
+	}
+	return firstEjection
 }
 
 // Overflow is the reason why a request moved past a target that serves it.

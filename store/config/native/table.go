@@ -69,7 +69,7 @@ var shared = []Field{
 	{Name: "limits", Type: limits, Help: "Rate limits and quotas. A route's limits count in addition to the API's."},
 	{Name: "concurrency", Type: concurrency, Help: "Limits on in-flight requests. A route's limits count in addition to the API's."},
 	{Name: "plans", Type: plans, Help: "Other values for the `limits` and `concurrency` next to this key, by plan."},
-	{Name: "cost", Type: cost, Default: "`1`", Help: "How many units a request consumes. `0` exempts it from the `limits` of the API and of products."},
+	{Name: "cost", Type: cost, Default: "`1`", Help: "How many units a request consumes. `0` exempts it from the `limits` of the API, products and targets."},
 	{Name: "failOpen", Type: boolean.or(failLimits, failConcurrency), Default: "`false`",
 		Help: "Admit requests while the cluster can't decide, for both kinds of limit or only one. On a route, it doesn't affect the API's limits."},
 	{Name: "rateLimitHeaders", Type: boolean, Default: "`true`", Help: "Send the `RateLimit` and `RateLimit-Policy` headers, also for the limits of products."},
