@@ -109,7 +109,7 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpo
 			q.byBody = cost.ReadsBody()
 		}
 		q.settles = q.settles || overflows // the request is free if no target takes it
-		if e.ShowsUsage { // the request skips the later stage without being counted for it
+		if e.ShowsUsage {                  // the request skips the later stage without being counted for it
 			q.request.OnlyStage, later = false, false
 		}
 		q.request.Reserve, q.request.Provisional = q.settles || later, later
