@@ -46,7 +46,7 @@ type Settlement struct {
 
 // ReadsBody reports whether the cost depends on the request body.
 func (c *UsageCost) ReadsBody() bool {
-	return len(c.UnitsFrom) > 0 || c.UnitsPerByte != nil || c.ModelFrom != ""
+	return len(c.UnitsFrom) > 0 || c.UnitsPerByte != nil || len(c.ModelWeights) > 0
 }
 
 // ModelWeight returns a model's cost factor. An exact name wins, followed by the longest matching pattern. The

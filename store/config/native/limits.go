@@ -342,7 +342,10 @@ func (p *parser) cost(n *node) *config.UsageCost {
 	}
 	c.Units = reserve.get("default").numberOr(c.Units)
 	if models := n.get("models"); models != nil {
-		c.ModelFrom, c.ModelWeights = p.BodyPointer(models.get("from").Value), p.ModelWeights(models.get("weights").fields())
+		c.ModelFrom, c.ModelWeights = config.DefaultModelFrom, p.ModelWeights(models.get("weights").fields())
+		if from := models.get("from"); from != nil {
+			c.ModelFrom = p.BodyPointer(from.Value)
+		}
 	}
 	if most := reserve.get("max"); most == nil && c.ReadsBody() {
 		p.Fail(cmp.Or(reserve, n).Value, "needs reserve.max, the number of units to reserve for a request body that can't be read")
@@ -353,7 +356,7 @@ func (p *parser) cost(n *node) *config.UsageCost {
 	if c.IncludeUsage && c.SettleFrom == nil {
 		p.Fail(n.get("includeUsage").Value, "needs a charge that says where the response body reports the usage")
 	}
-	if c.Units == 1 && n.get("charge") == nil && !c.ReadsBody() {
+	if c.Units == 1 && n.get("charge") == nil && !c.ReadsBody() && c.ModelFrom == "" {
 		return nil
 	}
 	return c

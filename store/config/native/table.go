@@ -48,7 +48,7 @@ var route = &Type{Kind: Object, Name: "route", Want: "a map of route settings", 
 	{Name: "serve", Type: boolean, Help: "`false` rejects the route's requests with HTTP 404 (error 40401). With `openapi`, `true` also serves a pattern that the document lacks."},
 	{Name: "backend", Type: backend, Help: "Overrides the API's backend, key by key."},
 	{Name: "auth", Type: rule, Help: "Replaces the API's `auth.require`."},
-	{Name: "mcp", Type: mcp, Help: "Serve an [MCP server](guides/mcp.md). Needs an explicit `/**` route, and can't be combined with the route's `limits`."},
+	{Name: "mcp", Type: mcp, Help: "Serve an MCP server. Needs an explicit `/**` route, and can't be combined with the route's `limits`."},
 }, shared)}
 
 var mcp = &Type{Kind: Object, Name: "mcp", Want: "a map with tools", Fields: []Field{
@@ -437,8 +437,8 @@ var cost = &Type{Kind: Object, Name: "cost", Want: "a number of units, or a map 
 			}}, 1, reader.MaxSettlements), Help: "The actual cost, which replaces the reservation: a response header, or the sum of numbers in the response body."},
 		{Name: "includeUsage", Type: boolean, Default: "`false`", Help: "Make OpenAI-style streams report their usage, even if the client doesn't ask for it."},
 		{Name: "models", Type: &Type{Kind: Object, Name: "models", Want: "a map with from and weights", Fields: []Field{
-			{Name: "from", Type: pointer, Required: true, Help: "Where the request body names the model."},
-			{Name: "weights", Type: &Type{Kind: Map, Elem: decimal(0, reader.MaxCostWeight), Min: 1, Max: reader.MaxModels, Want: "a map from model names to factors"}, Required: true,
+			{Name: "from", Type: pointer, Default: "`/model`", Help: "Where the request body names the model, for `weights` and the targets' `models`."},
+			{Name: "weights", Type: &Type{Kind: Map, Elem: decimal(0, reader.MaxCostWeight), Min: 1, Max: reader.MaxModels, Want: "a map from model names to factors"},
 				Help: "Multiplies the reservation and any charge from the body. Names may contain `*`."},
 		}}, Help: "Price models differently."},
 	}}
