@@ -442,3 +442,26 @@ func TestExplainShowsCapUsage(t *testing.T) {
 		t.Errorf("got %+v, because %s", e.Response, reason)
 	}
 }
+
+func TestAccessLogNamesTheTarget(t *testing.T) {
+	t.Parallel()
+	g, spare := &logGateway{}, providerWith(t, 200)
+	g.gateway = twoProviders(t, func(c *Config) { g.lines = logTo(t, c) }, providerWith(t, 429), spare)
+	ask(t, g.addr, chatRequest(`{"model":"large-2"}`, "X-Request-Id: one"))
+	if line := g.line(t, "one"); line["target"] != "b" || line["upstreamAddress"] != strings.TrimPrefix(spare, "http://") {
+		t.Errorf("got %v", line)
+	}
+}
+
+func TestModelFieldNeedsNoWeights(t *testing.T) {
+	t.Parallel()
+	g := twoProviders(t, nil, providerWith(t, 200), refusingProvider(t), "cost: {models: {from: /options/engine}}")
+	for body, want := range map[string]int{
+		`{"model":"other","options":{"engine":"large-2"}}`: http.StatusOK,
+		`{"model":"large-2","options":{"engine":"other"}}`: http.StatusNotFound,
+	} {
+		if a := ask(t, g.addr, chatRequest(body)); a.StatusCode != want {
+			t.Errorf("%s: got %s", body, a.raw)
+		}
+	}
+}

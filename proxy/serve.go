@@ -129,7 +129,7 @@ func (c *exchange) record(code int, length int64) {
 			Domain: c.key(), Endpoint: c.endpoint, Tool: c.tool(), PublicURL: c.publicURL,
 			Status: c.Response.Status, ResultCode: code,
 			Plugin: c.By, QuotaUnits: c.Units, QuotaReserved: reserved, QuotaLevel: levels[c.Level], Waited: c.Waited, Shadowed: c.Shadowed, ClientError: c.ClientError,
-			Upstream: c.Server, UpstreamTime: c.ServerTook,
+			Upstream: c.Server, NamedAddress: c.ServerAddress, UpstreamTime: c.ServerTook,
 		},
 	}
 	if t.Consumer, t.Product = c.sender(); t.Product != "" {

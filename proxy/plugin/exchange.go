@@ -71,9 +71,10 @@ type exchangeState struct {
 	moved bool
 	// Token holds the retained claims once JWT has accepted a token.
 	Token *jwtauth.Token
-	// Server is the backend's host and port, or empty if none was called. ServerTook is its response time.
-	Server     string
-	ServerTook time.Duration
+	// Server is the backend's name or else its host and port, or empty if none was called. ServerAddress is the host
+	// and port of a backend with a name. ServerTook is its response time.
+	Server, ServerAddress string
+	ServerTook            time.Duration
 
 	// MCP is set once a request to an MCP endpoint has passed authentication.
 	MCP *MCPCall

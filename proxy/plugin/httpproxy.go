@@ -162,7 +162,7 @@ func (p *httpProxy) Serve(c *Exchange) (responded bool, err error) {
 		err = p.repeat(c, err)
 	}
 	c.Response.Took = time.Since(start)
-	c.Server, c.ServerTook = c.Response.Target, c.Response.Took
+	c.Server, c.ServerAddress, c.ServerTook = c.Response.Target, p.servers.AddressOf(c.Response.Target), c.Response.Took
 	server := c.Response.Target
 	if err == nil {
 		p.observer.Responded(c.Response.Took)

@@ -63,6 +63,8 @@ type TargetObserver interface {
 // Group balances requests across a set of backends. It is safe for concurrent use.
 type Group struct {
 	targets []*target
+	// addresses maps the targets' names to their hosts and ports. It is nil if no target has a name.
+	addresses map[string]string
 	// single is true if there is one target and no health check, so that balancing can be skipped.
 	single  bool
 	balance Balance
@@ -124,7 +126,10 @@ func NewGroup(cfg GroupConfig) (*Group, error) {
 	}
 	for _, t := range g.targets {
 		if t.name != "" {
-			t.label = t.name
+			if g.addresses == nil {
+				g.addresses = map[string]string{}
+			}
+			g.addresses[t.name], t.label = t.label, t.name
 		} else if ports[t.label] > 1 { // they differ only in their paths
 			t.label = t.url
 		}
@@ -251,6 +256,9 @@ func (g *Group) Conns() (n int) {
 	}
 	return n
 }
+
+// AddressOf returns the host and port behind a label that is a target's name, and "" for any other label.
+func (g *Group) AddressOf(label string) string { return g.addresses[label] }
 
 // Labels returns all possible values of Response.Target.
 func (g *Group) Labels() (labels []string) {

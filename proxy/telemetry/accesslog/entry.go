@@ -49,10 +49,10 @@ type Entry struct {
 	ClientError string
 	// BytesIn and BytesOut are the body sizes, excluding framing.
 	BytesIn, BytesOut int64
-	// Upstream is the backend's host and port, or empty if none was called. UpstreamTime is its response time,
-	// excluding any streamed part of the body.
-	Upstream     string
-	UpstreamTime time.Duration
+	// Upstream is the backend's name or else its host and port, or empty if none was called. NamedAddress is the host
+	// and port of a backend with a name. UpstreamTime is its response time, excluding any streamed part of the body.
+	Upstream, NamedAddress string
+	UpstreamTime           time.Duration
 	// Total is the time until the response was sent completely, or was aborted.
 	Total time.Duration
 	// TraceID has 32 hexadecimal digits, or is empty.
@@ -110,7 +110,11 @@ func (e *Entry) Append(dst []byte) []byte {
 	}
 	dst = appendNumber(dst, `,"bytesIn":`, e.BytesIn)
 	dst = appendNumber(dst, `,"bytesOut":`, e.BytesOut)
-	dst = appendText(dst, `,"upstreamAddress":`, e.Upstream)
+	address := e.Upstream
+	if e.NamedAddress != "" {
+		dst, address = appendText(dst, `,"target":`, e.Upstream), e.NamedAddress
+	}
+	dst = appendText(dst, `,"upstreamAddress":`, address)
 	if e.Upstream == "" {
 		dst = append(dst, `,"upstreamSeconds":null`...)
 	} else {

@@ -259,7 +259,7 @@ func (p *providers) testRouting(t *testing.T) {
 	p.wantUsed(t, 3*tokens, tokens)
 	nodetest.Eventually(t, "the access log names the target", func() bool {
 		log, _ := os.ReadFile(filepath.Join(p.accessLogs, p.Nodes[0].ID))
-		return bytes.Contains(log, []byte(`"upstreamAddress":"committed"`))
+		return bytes.Contains(log, []byte(`"target":"committed"`))
 	})
 }
 
