@@ -2,7 +2,9 @@ package main
 
 import (
 	"encoding/json"
+	"io"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -65,6 +67,32 @@ descriptors:
   - key: user
     rate_limit: {unit: year, requests_per_unit: 20}
 `,
+	"native.yaml": `
+apis:
+  tools:
+    backend: ${env:BACKEND}
+    auth: {apiKey: {bearer: true}}
+    limits: {max: 600, per: m, burst: 100}
+    routes:
+      /mcp: {mcp: {tools: {search: {cost: 2, limits: 100/365d by consumer}, export_*: {serve: false}}}}
+      /**: {serve: false}
+  llm:
+    auth: {apiKey: {bearer: true}}
+    backend:
+      balance: inOrder
+      targets:
+        - {name: committed, url: "${env:BACKEND}/a", models: large-*, limits: 20/365d, requestHeaders: {Api-Key: first}}
+        - {name: spare, url: "${env:BACKEND}/b", models: {large-2: vendor}, limits: 1000/365d}
+    routes:
+      POST /chat: {cost: {reserve: 10, charge: /used}}
+      /**: {serve: false}
+products:
+  agents:
+    apis: [tools, llm]
+    prepaid: true
+    usagePath: /usage
+    limits: {max: 10, per: 365d, by: consumer, then: prepaid, except: tools}
+`,
 	"customers.csv": "id,name,plan,key,label:organisation\nacme,Acme Inc.,team,4f1c0e5d2b7a4c03,acme-inc\nkim,Kim,,77a1d0c2b94e4f6e,\n",
 }
 
@@ -78,10 +106,12 @@ func keepData(t *testing.T) {
 	}
 	c := runIn(t, dir, *releasedBinary)
 	leader := c.all[0]
+	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, `{"used":7}`) }))
+	defer backend.Close()
 	run := func(args ...string) string {
 		t.Helper()
 		cmd := exec.Command(*releasedBinary, append(args, "--admin-url", "http://"+leader.admin)...)
-		cmd.Dir = files
+		cmd.Dir, cmd.Env = files, append(os.Environ(), "BACKEND="+backend.URL)
 		cmd.Stderr = t.Output()
 		out, err := cmd.Output()
 		if err != nil {
@@ -96,10 +126,10 @@ func keepData(t *testing.T) {
 	run("consumers", "import", "partners", "customers.csv")
 	run("consumers", "put", "shop", "lee", "--plan", "team")
 	own := strings.TrimSpace(run("keys", "add", "shop", "lee"))
-	for i := range 30 {
-		key := []string{own, "4f1c0e5d2b7a4c03", "77a1d0c2b94e4f6e"}[i%3]
-		eventually(t, "a call is served", func() bool {
-			req, err := http.NewRequest("GET", "http://"+c.all[i%2].listen+"/shop/items", nil)
+	send := func(i int, method, path, key, body string) {
+		t.Helper()
+		eventually(t, path+" is served", func() bool {
+			req, err := http.NewRequest(method, "http://"+c.all[i%2].listen+path, strings.NewReader(body))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -111,6 +141,17 @@ func keepData(t *testing.T) {
 			defer resp.Body.Close()
 			return resp.StatusCode == http.StatusOK
 		})
+	}
+	for i := range 30 {
+		send(i, "GET", "/shop/items", []string{own, "4f1c0e5d2b7a4c03", "77a1d0c2b94e4f6e"}[i%3], "")
+	}
+	run("apply", "-f", "native.yaml")
+	run("consumers", "put", "agents", "bot")
+	run("balance", "add", "agents", "bot", "500", "--id", "invoice-1")
+	expiring := strings.TrimSpace(run("keys", "add", "agents", "bot", "--expires", "2126-01-01"))
+	for i := range 4 {
+		send(i, "POST", "/tools/mcp", expiring, `{"jsonrpc":"2.0","id":1,"method":"tools/call","params":{"name":"search"}}`)
+		send(i, "POST", "/llm/chat", expiring, `{"model":"large-2"}`)
 	}
 	for _, caller := range []string{"acme", "kim"} { // produces usage records
 		run("quota", "reset", "partners", "--window", "day", "--by", "consumer", "--caller", caller)
@@ -133,6 +174,16 @@ func keepData(t *testing.T) {
 		time.Sleep(time.Second)
 		return before != nil && reflect.DeepEqual(before, state)
 	})
+	delete(state, "usage agents") // the balance's payments are recorded once their calendar window ends
+	to := filepath.Join("testdata/released", *releasedName+"-everything")
+	run("backup", "-o", "kept.backup") // a backup has the format of a snapshot, whereas the directories have only a log
+	backup, err := os.ReadFile(filepath.Join(files, "kept.backup"))
+	if err == nil {
+		err = os.WriteFile(to+".backup", backup, 0o644)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, p := range c.all {
 		p.run.Kill()
 		<-p.run.Done()
@@ -141,11 +192,16 @@ func keepData(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	to := filepath.Join("testdata/released", *releasedName+"-everything")
 	if err := os.WriteFile(to+".json", append(text, '\n'), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := exec.Command("tar", "-czf", to+".tgz", "--exclude", "*.log", "-C", dir, ".").CombinedOutput(); err != nil {
+	pack(t, dir, to+".tgz")
+}
+
+// pack archives the data directories in dir.
+func pack(t *testing.T, dir, archive string) {
+	t.Helper()
+	if out, err := exec.Command("tar", "-czf", archive, "--exclude", "*.log", "-C", dir, ".").CombinedOutput(); err != nil {
 		t.Fatalf("tar: %v\n%s", err, out)
 	}
 }

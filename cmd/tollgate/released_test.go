@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tollgate/tollgate/node/nodetest"
 )
@@ -26,7 +27,7 @@ const releasedToken = "56a5bdcb131e5150fdfe4a3ae4b8a826cbb2dfa819539bfb40f1e76a8
 
 // TestReleasedData starts nodes on data written by earlier releases, and compares their state with what that
 // release reported. In testdata/released, NAME.tgz contains the data directories and NAME.json the admin API
-// responses. These files are never regenerated, but keepData adds them for a new release.
+// responses. NAME.backup, if present, is a backup of the same state. These files are never regenerated, but keepData adds them for a new release.
 func TestReleasedData(t *testing.T) {
 	t.Parallel()
 	if *releasedBinary != "" {
@@ -53,7 +54,12 @@ func TestReleasedData(t *testing.T) {
 				t.Fatal(err)
 			}
 			dir := t.TempDir()
-			unpack(t, archive, dir)
+			if written := unpack(t, archive, dir); time.Since(written) > 360*24*time.Hour { // the longest windows are ending
+				maps.DeleteFunc(want, func(key string, _ any) bool {
+					kind, _, _ := strings.Cut(key, " ")
+					return kind == "quota" || kind == "callers" || kind == "usage"
+				})
+			}
 			r := &released{t: t}
 			if strings.HasSuffix(name, "token") {
 				r.token = releasedToken
@@ -64,11 +70,15 @@ func TestReleasedData(t *testing.T) {
 					t.Errorf("the log of %s does not say that its data are of an older release: %v", p.id, err)
 				}
 			}
-			got := r.state()
-			for _, key := range slices.Sorted(maps.Keys(want)) {
-				if !reflect.DeepEqual(got[key], want[key]) {
-					t.Errorf("%s\n got %v\nwant %v", key, got[key], want[key])
+			r.wantState(want)
+			if backup := strings.TrimSuffix(archive, ".tgz") + ".backup"; exists(backup) {
+				fresh := &released{t: t, nodes: runIn(t, t.TempDir(), binary).all}
+				if out, err := exec.Command(binary, "restore", backup, "--admin-url", "http://"+fresh.nodes[2].admin).CombinedOutput(); err != nil {
+					t.Fatalf("restore: %v\n%s", err, out)
 				}
+				delete(want, "clusterId")
+				delete(want, "members")
+				fresh.wantState(want)
 			}
 			if r.token == "" {
 				return
@@ -82,6 +92,22 @@ func TestReleasedData(t *testing.T) {
 	}
 }
 
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// wantState compares the cluster's state with the parts that a release has reported.
+func (r *released) wantState(want map[string]any) {
+	r.t.Helper()
+	got := r.state()
+	for _, key := range slices.Sorted(maps.Keys(want)) {
+		if !reflect.DeepEqual(got[key], want[key]) {
+			r.t.Errorf("%s\n got %v\nwant %v", key, got[key], want[key])
+		}
+	}
+}
+
 // releaseOf returns the release name that a node reports for an archive. The first releases did not store their
 // names.
 func releaseOf(archive string) string {
@@ -91,8 +117,8 @@ func releaseOf(archive string) string {
 	return `"dde1f2a or older"`
 }
 
-// unpack extracts an archive.
-func unpack(t *testing.T, archive, dir string) {
+// unpack extracts an archive, and returns when its last file was written.
+func unpack(t *testing.T, archive, dir string) (written time.Time) {
 	t.Helper()
 	f, err := os.Open(archive)
 	if err != nil {
@@ -106,11 +132,12 @@ func unpack(t *testing.T, archive, dir string) {
 	for files := tar.NewReader(zipped); ; {
 		head, err := files.Next()
 		if errors.Is(err, io.EOF) {
-			return
+			return written
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
+		written = head.ModTime
 		path := filepath.Join(dir, filepath.FromSlash(head.Name))
 		if head.Typeflag == tar.TypeDir {
 			if err := os.MkdirAll(path, 0o700); err != nil {
@@ -242,6 +269,11 @@ func (r *released) state() map[string]any {
 	r.read(p, "/v1/domains?ratelimit=true", &limits) // rate limit service domains
 	r.read(p, "/v1/products", &products)
 	domains = append(append(domains, limits...), products...)
+	if slices.ContainsFunc(products, func(p struct{ Key string }) bool { return p.Key == "agents" }) {
+		var balance any
+		r.read(p, "/v1/apis/agents/consumers/bot/balance", &balance)
+		state["balance"] = balance
+	}
 	for _, d := range domains {
 		path := "/v1/domains/" + d.Key
 		for name, query := range map[string]string{"draft ": "?secrets=true", "live ": "?deployed=true&secrets=true"} {

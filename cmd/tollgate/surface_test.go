@@ -172,6 +172,11 @@ const surfaceDocument = `{"swagger":"2.0","info":{"title":"Shop","version":"1"},
 
 const surfaceProduct = `{"product":"partners","title":"Partners","apis":["shop"],"quotas":[{"maxUsageQuota":5,"period":{"unit":"day","timeZone":"UTC"},"by":"consumer","plans":{"team":50}}]}`
 
+const surfaceNative = `{"apis":{"chat":{"auth":"apiKey","routes":{"/**":{"serve":true}},
+	"backend":{"targets":[{"name":"a","url":"http://127.0.0.1:1","models":"large-*","limits":"100/day"}]}}}}`
+
+const surfacePrepaid = `{"products":{"credits":{"apis":"chat","prepaid":true}}}`
+
 // adminCalls lists admin requests and their bodies, in order.
 var adminCalls = [][2]string{
 	{"GET /healthz"},
@@ -217,6 +222,18 @@ var adminCalls = [][2]string{
 	{"GET /v1/domains/partners/quota?caller=acme"},
 	{"GET /v1/usage?domain=partners"},
 	{"GET /v1/usage"},
+	{"POST /v1/apis?deploy=true", surfaceNative},
+	{"POST /v1/apis?deploy=true", surfacePrepaid},
+	{"GET /v1/apis"},
+	{"GET /v1/apis/chat/quota"},
+	{"PUT /v1/apis/credits/consumers/acme", `{"name":"Acme"}`},
+	{"POST /v1/apis/credits/consumers/acme/keys", `{"expires":"2126-01-01T00:00:00Z"}`},
+	{"POST /v1/apis/credits/consumers/acme/keys/rotate", `{"overlap":"7d"}`},
+	{"POST /v1/apis/credits/consumers/acme/balance", `{"id":"first","amount":5}`},
+	{"GET /v1/apis/credits/consumers/acme/balance"},
+	{"GET /v1/secrets"},
+	{"PUT /v1/secrets/a", `{"value":"x"}`},
+	{"DELETE /v1/secrets/a"},
 	{"GET /v1/regions"},
 	{"DELETE /v1/regions/ap"},
 	{"GET /v1/overview"},
@@ -266,10 +283,8 @@ func callClients(t *testing.T, p *process, add func(string, ...any)) {
 		_ = json.Unmarshal([]byte(response.body), &rejection) // a 200 has no error body
 		add("call GET %s %d %d", path, response.status, rejection.Header.ResultCode)
 	}
-	if p.binary != *releasedBinary {
-		for _, code := range apierror.Codes {
-			add("code %d", code)
-		}
+	for _, code := range apierror.Codes { // a release is built from this checkout too
+		add("code %d", code)
 	}
 }
 
