@@ -39,7 +39,7 @@ func (p *parser) mcp(s, base *settings) {
 	}
 	config.RankTools(m.Tools)
 	s.template.Plugins.MCP = m
-	p.checkMCPBackend(n, s, base)
+	p.checkMCPBackend(n, s)
 }
 
 func (p *parser) tool(n *node, route *settings) config.Tool {
@@ -91,18 +91,9 @@ func (p *parser) checkMCPCost(n *node, c *config.UsageCost) {
 	}
 }
 
-// checkMCPBackend checks the backend of the route whose mcp key is at n.
-func (p *parser) checkMCPBackend(n *node, s, base *settings) {
-	own, backend := s.get("backend"), p.domain.Proxy(&s.template)
-	if own.get("url") == nil && own.get("targets") == nil {
-		own = base.get("backend")
-	}
-	for _, key := range []string{"models", "limits"} {
-		if slices.ContainsFunc(own.get("targets").all(), func(t *node) bool { return t.get(key) != nil }) {
-			p.Fail(n.Value, "can't be combined with targets that have %s; give this route a backend without them", key)
-			return
-		}
-	}
+// checkMCPBackend warns about the backend of the route whose mcp key is at n.
+func (p *parser) checkMCPBackend(n *node, s *settings) {
+	backend := p.domain.Proxy(&s.template)
 	if backend == nil || s.template.Closed || s.template.Plugins.Mock != nil {
 		return
 	}
