@@ -225,14 +225,14 @@ func bindScalar(n *node, t *Type, text string) (hint string, ok bool) {
 		return "", decimalForm.MatchString(text)
 	case Duration:
 		if n.number, ok = parseQuantity(text, timeUnits); !ok {
-			return "; write a whole number followed by ms, s, m, h or d", false
+			return "; write an integer followed by ms, s, m, h or d", false
 		}
 		if t.WholeSeconds && n.number%second != 0 {
 			return "; it must be in whole seconds", false
 		}
 	case Size:
 		if n.number, ok = parseQuantity(text, sizeUnits); !ok {
-			return "; write a whole number followed by B, KiB, MiB or GiB", false
+			return "; write an integer followed by B, KiB, MiB or GiB", false
 		}
 	case Word:
 		return suggestion(text, t.Words), false
@@ -245,7 +245,7 @@ func parseInteger(text string) (int64, bool) {
 	return n, err == nil && integerForm.MatchString(text)
 }
 
-// parseQuantity parses a whole number that is followed by one of the units.
+// parseQuantity parses an integer that is followed by one of the units.
 func parseQuantity(text string, units []unit) (int64, bool) {
 	for _, u := range units {
 		if digits, ok := strings.CutSuffix(text, u.suffix); ok {

@@ -18,7 +18,7 @@ func TestTargetProblems(t *testing.T) {
 	for text, want := range map[string]string{
 		withTargets(a, "/mcp: {mcp: {tools: {x: {}}}}"):                                                "targets that have models or limits",
 		"apis: {llm: {backend: [{url: 'http://a', models: x}]}}":                                       "needs an explicit /** route",
-		withTargets("{name: a, url: 'http://a', limits: unlimited/day}", ""):                           "must be a whole number",
+		withTargets("{name: a, url: 'http://a', limits: unlimited/day}", ""):                           "must be an integer",
 		withTargets("{url: 'http://a', limits: 5/day}", ""):                                            "needs a name",
 		withTargets(a+", {name: a, url: 'http://b'}", ""):                                              "a different name",
 		withTargets(a+", 'http://a'", ""):                                                              "give both targets a name",

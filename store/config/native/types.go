@@ -121,7 +121,7 @@ func (t *Type) describeKind() string {
 	case Text:
 		return "a string"
 	case Integer:
-		return fmt.Sprintf("a whole number from %s to %s", FormatInteger(t.Min), FormatInteger(t.Max))
+		return fmt.Sprintf("an integer from %s to %s", FormatInteger(t.Min), FormatInteger(t.Max))
 	case Decimal:
 		return fmt.Sprintf("a number from %s to %s", FormatInteger(t.Min), FormatInteger(t.Max))
 	case Boolean:
