@@ -2,6 +2,8 @@ package backends
 
 import (
 	"bytes"
+	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -36,6 +38,10 @@ type modelStub struct {
 	requests []stubRequest
 }
 
+// firstEvents maps a request ID to a context that ends when the client has the stream's first event. A modelStub waits
+// for that, so the gateway can't treat the response as complete.
+var firstEvents sync.Map
+
 type stubRequest struct {
 	header http.Header
 	body   []byte
@@ -60,7 +66,9 @@ func (m *modelStub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	fmt.Fprint(w, `data: {"choices":[{"delta":{"content":"Hello"}}]}`+"\n\n")
 	_ = http.NewResponseController(w).Flush()
-	time.Sleep(100 * time.Millisecond) // long enough for the gateway to start streaming
+	if seen, ok := firstEvents.Load(r.Header.Get("X-Request-Id")); ok {
+		<-seen.(context.Context).Done()
+	}
 	if has(`"break"`) {
 		panic(http.ErrAbortHandler)
 	}
@@ -165,9 +173,14 @@ func complete(t *testing.T, client openai.Client, model, prompt string, streamed
 	params := openai.ChatCompletionNewParams{Model: model, Messages: []openai.ChatCompletionMessageParamUnion{openai.UserMessage(prompt)}}
 	text := ""
 	if streamed {
-		stream := client.Chat.Completions.NewStreaming(t.Context(), params)
+		id := rand.Text()
+		first, seen := context.WithTimeout(t.Context(), time.Minute)
+		defer seen()
+		firstEvents.Store(id, first)
+		stream := client.Chat.Completions.NewStreaming(t.Context(), params, option.WithHeader("X-Request-Id", id))
 		defer stream.Close()
 		for stream.Next() {
+			seen()
 			text += stream.Current().Choices[0].Delta.Content
 		}
 		err = stream.Err()
