@@ -37,11 +37,11 @@ func TestRequireSlash(t *testing.T) {
 	const slash = "requireSlash: true"
 	g := startGateway(t, nil,
 		api("files", slash, "urls: [http://ha/files, http://hb/files, http://hc/files, http://ha/files/Deep, /f/g]"),
-		api("root", slash, "urls: http://ha"), api("any", "urls: /files"), api("f", slash), api("b", "urls: http://hb/other"))
+		api("site", slash, "urls: http://ha"), api("any", "urls: /files"), api("f", slash), api("b", "urls: http://hb/other"))
 	g.wantOutcomes(t, map[string]string{
-		"GET a/files/": "GET /files/", "GET a/files/x": "GET /files/x", "GET a/": "GET /root/",
-		"GET a/files": "GET /root/files", "GET a/files?a=/": "GET /root/files?a=/", "GET a/%66iles": "GET /root/%66iles",
-		"GET a/FILES": "GET /root/FILES", "GET a/files;a": "GET /root/files;a",
+		"GET a/files/": "GET /files/", "GET a/files/x": "GET /files/x", "GET a/": "GET /site/",
+		"GET a/files": "GET /site/files", "GET a/files?a=/": "GET /site/files?a=/", "GET a/%66iles": "GET /site/%66iles",
+		"GET a/FILES": "GET /site/FILES", "GET a/files;a": "GET /site/files;a",
 		"GET a/FILES/x": "40000", "GET a/files;a/x": "40000", "GET a/FILES/": "40000",
 		"GET a/files/Deep": "GET /files/Deep", "GET a/files/Deep/": "GET /files/",
 		"GET b/files": "GET /any", "GET c/files/": "GET /files/",
