@@ -14,10 +14,12 @@ import (
 	"strings"
 	"sync"
 	"syscall"
-	"time"
 )
 
 // Conn is a TCP connection. One Read and one Write can run at a time, and further calls wait their turn.
+//
+// Unlike in package net, a deadline limits waiting: an operation that the socket is ready for succeeds even
+// after the deadline, for up to maxOverdue bytes. Use Interrupt to stop all I/O.
 type Conn struct {
 	tcp *net.TCPConn
 	raw syscall.RawConn
@@ -112,6 +114,12 @@ func (c *Conn) read() (int, error) {
 	for err != nil && c.readBy.early(err) {
 		err = c.raw.Read(t.step)
 	}
+	if err != nil && len(t.request) == 0 { // a request is not sent once it is too late for the response
+		err = c.readBy.lastChance(err, func() (int, bool) {
+			done := c.try(t.step)
+			return t.n, done
+		})
+	}
 	t.p = nil
 	if err == nil {
 		err = t.err
@@ -175,6 +183,13 @@ func (c *Conn) Write(p []byte) (int, error) {
 	for err != nil && c.writeBy.early(err) {
 		err = c.raw.Write(t.step)
 	}
+	if err != nil {
+		err = c.writeBy.lastChance(err, func() (int, bool) {
+			before := len(t.p)
+			done := c.try(t.step)
+			return before - len(t.p), done
+		})
+	}
 	if err == nil {
 		err = t.err
 	}
@@ -208,6 +223,12 @@ func sendAll(fd uintptr, p []byte) ([]byte, syscall.Errno) {
 	return p, 0
 }
 
+// try runs a read or write step once, regardless of deadlines, and reports whether it finished.
+func (c *Conn) try(step func(fd uintptr) bool) (done bool) {
+	_ = c.raw.Control(func(fd uintptr) { done = step(fd) }) // fails only if the connection is closed
+	return done
+}
+
 // failed wraps an error in the same way as package net.
 func (c *Conn) failed(op string, err error) error {
 	switch err := err.(type) {
@@ -238,55 +259,3 @@ func (c *Conn) RemoteAddr() net.Addr { return c.tcp.RemoteAddr() }
 
 // Control calls f with the socket's descriptor, as a syscall.RawConn does.
 func (c *Conn) Control(f func(fd uintptr)) error { return c.raw.Control(f) }
-
-// SetDeadline implements net.Conn.
-func (c *Conn) SetDeadline(t time.Time) error {
-	if err := c.SetReadDeadline(t); err != nil {
-		return err
-	}
-	return c.SetWriteDeadline(t)
-}
-
-// SetReadDeadline implements net.Conn.
-func (c *Conn) SetReadDeadline(t time.Time) error { return c.readBy.change(t) }
-
-// SetWriteDeadline implements net.Conn.
-func (c *Conn) SetWriteDeadline(t time.Time) error { return c.writeBy.change(t) }
-
-// deadline is a lazily updated I/O deadline. Most deadlines only move later and never expire, and setting the
-// runtime's timer costs four times as much as recording the new time. The timer is therefore left alone, and is
-// only set again if it fires early.
-type deadline struct {
-	set func(time.Time) error
-
-	mu sync.Mutex
-	// The by field is the real deadline. timer is the deadline that the runtime knows, which is never later.
-	// Zero means no deadline.
-	by, timer time.Time
-}
-
-func (d *deadline) change(t time.Time) error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.by = t
-	if t.IsZero() || !d.timer.IsZero() && !t.Before(d.timer) {
-		return nil
-	}
-	d.timer = t
-	return d.set(t)
-}
-
-// early reports whether err came from the timer firing before the real deadline, in which case the caller
-// should retry.
-func (d *deadline) early(err error) bool {
-	if !errors.Is(err, os.ErrDeadlineExceeded) {
-		return false
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if !d.by.IsZero() && !time.Now().Before(d.by) {
-		return false
-	}
-	d.timer = d.by
-	return d.set(d.by) == nil
-}

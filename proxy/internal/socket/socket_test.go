@@ -118,7 +118,7 @@ func TestWriteLate(t *testing.T) {
 	go func() {
 		_, err := io.ReadFull(far, make([]byte, 1))
 		begun <- err
-		_ = near.SetWriteDeadline(time.Unix(1, 0))
+		_ = near.SetWriteDeadline(socket.Interrupt)
 	}()
 	n, err := near.Write(large)
 	if !errors.Is(err, os.ErrDeadlineExceeded) || n == 0 || <-begun != nil {
@@ -176,7 +176,7 @@ func TestAsk(t *testing.T) {
 		t.Error("not silent")
 	}
 
-	_ = near.SetReadDeadline(time.Unix(1, 0))
+	_ = near.SetReadDeadline(socket.Interrupt)
 	if n, unsent, err := near.Ask([]byte("late"), p); n != 0 || string(unsent) != "late" || !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatalf("late: %d, %q, %v", n, unsent, err)
 	}
@@ -188,9 +188,7 @@ func TestAsk(t *testing.T) {
 	}
 
 	write(t, far, "?")
-	for near.Silent() { // it is on its way
-		time.Sleep(time.Millisecond)
-	}
+	awaitInput(near)
 	if _, unsent, err := near.Ask([]byte("hello"), p); err != socket.ErrSpoken || string(unsent) != "hello" {
 		t.Errorf("%q, %v", unsent, err)
 	}
@@ -200,9 +198,7 @@ func TestAsk(t *testing.T) {
 func TestAskWhoHasLeft(t *testing.T) {
 	near, far := pair(t)
 	_ = far.Close()
-	for near.Silent() {
-		time.Sleep(time.Millisecond)
-	}
+	awaitInput(near)
 	if _, unsent, err := near.Ask([]byte("hello"), make([]byte, 8)); err != socket.ErrSpoken || string(unsent) != "hello" {
 		t.Errorf("%q, %v", unsent, err)
 	}
@@ -274,12 +270,12 @@ func TestDeadlineWhileReading(t *testing.T) {
 	}
 	_ = near.SetReadDeadline(time.Now().Add(time.Hour))
 	read()
-	_ = near.SetReadDeadline(time.Unix(1, 0))
+	_ = near.SetReadDeadline(socket.Interrupt)
 	if err := <-ends; !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("ended: %v", err)
 	}
 	for !lifted() { // this machine was too slow
-		_ = near.SetReadDeadline(time.Unix(1, 0))
+		_ = near.SetReadDeadline(socket.Interrupt)
 		<-ends
 	}
 	select {
@@ -290,5 +286,91 @@ func TestDeadlineWhileReading(t *testing.T) {
 	write(t, far, "x")
 	if err := <-ends; err != nil {
 		t.Error(err)
+	}
+}
+
+// awaitInput waits until data has arrived on c.
+func awaitInput(c *socket.Conn) {
+	for c.Silent() {
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// TestMissedDeadline checks that an expired deadline fails only the operations that would have to wait.
+func TestMissedDeadline(t *testing.T) {
+	near, far := pair(t)
+	_ = near.SetDeadline(time.Now().Add(-time.Second))
+	p := make([]byte, 8)
+	var b buffer
+	for name, read := range map[string]func() (int, error){
+		"Read":     func() (int, error) { return near.Read(p) },
+		"ReadLate": func() (int, error) { return near.ReadLate(&b) },
+	} {
+		write(t, far, "hello")
+		awaitInput(near)
+		if n, err := read(); n != 5 || err != nil {
+			t.Errorf("%s with input: %d, %v", name, n, err)
+		}
+		if n, err := read(); n != 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Errorf("%s without input: %d, %v", name, n, err)
+		}
+	}
+	if b.held != nil {
+		t.Error("ReadLate kept its buffer after the timeout")
+	}
+	if _, unsent, err := near.Ask([]byte("late"), p); string(unsent) != "late" || !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("Ask sent a request that it cannot wait for: %q, %v", unsent, err)
+	}
+	write(t, near, "hello")
+	large := make([]byte, 64<<20)
+	if n, err := near.Write(large); n == 0 || n == len(large) || !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("writing more than the kernel accepts: %d, %v", n, err)
+	}
+}
+
+// TestOverdueLimit checks that a peer that is always ready cannot outlast a deadline, even if the caller sets
+// that deadline again before each operation.
+func TestOverdueLimit(t *testing.T) {
+	const limit, piece = 64 << 10, 1 << 10
+	near, far := pair(t)
+	go func() { _, _ = io.Copy(io.Discard, far) }()
+	p := make([]byte, piece)
+	for name, transfer := range map[string]func() (int, error){
+		"read": func() (int, error) {
+			if near.Silent() {
+				write(t, far, string(p))
+				awaitInput(near)
+			}
+			return near.Read(p)
+		},
+		"write": func() (int, error) { return near.Write(p) },
+	} {
+		for range 2 { // each deadline has its own allowance
+			by, total := time.Now().Add(-time.Second), 0
+			var err error
+			for err == nil && total <= 2*limit {
+				_ = near.SetDeadline(by)
+				var n int
+				n, err = transfer()
+				total += n
+			}
+			if total != limit || !errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Errorf("%s: %d bytes after the deadline, %v", name, total, err)
+			}
+		}
+	}
+}
+
+// TestInterrupt checks that Interrupt also stops operations that the socket is ready for.
+func TestInterrupt(t *testing.T) {
+	near, far := pair(t)
+	write(t, far, "hello")
+	awaitInput(near)
+	_ = near.SetDeadline(socket.Interrupt)
+	if n, err := near.Read(make([]byte, 8)); n != 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("read: %d, %v", n, err)
+	}
+	if n, err := near.Write([]byte("x")); n != 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("write: %d, %v", n, err)
 	}
 }

@@ -112,24 +112,36 @@ func (lateError) Timeout() bool   { return true }
 func (lateError) Temporary() bool { return true }
 func (lateError) Unwrap() error   { return os.ErrDeadlineExceeded }
 
-// stalledConn is a connection whose next Read begins after its deadline.
+// stalledConn delays each operation until its deadline has passed, like a node that is paused or starved of CPU.
 type stalledConn struct {
 	net.Conn
-	stalled bool
+	deadline time.Time
 }
 
-func (s *stalledConn) NetConn() net.Conn { return s.Conn }
+func (s *stalledConn) SetReadDeadline(t time.Time) error {
+	s.deadline = t
+	return s.Conn.SetReadDeadline(t)
+}
+
+func (s *stalledConn) SetWriteDeadline(t time.Time) error {
+	s.deadline = t
+	return s.Conn.SetWriteDeadline(t)
+}
 
 func (s *stalledConn) Read(p []byte) (int, error) {
-	if s.stalled {
-		s.stalled = false
-		return 0, lateError{}
-	}
+	s.stall()
 	return s.Conn.Read(p)
 }
 
-// TestStalledNode: if a busy node reads too late, bytes that have arrived are still read: the
-// beginning of a request while the node stops, and a body that may stream.
+func (s *stalledConn) Write(p []byte) (int, error) {
+	s.stall()
+	return s.Conn.Write(p)
+}
+
+// stall also leaves time for the runtime's timer to fire.
+func (s *stalledConn) stall() { time.Sleep(time.Until(s.deadline) + 20*time.Millisecond) }
+
+// TestStalledNode checks that a node that misses its own deadline does not drop a client that was ready in time.
 func TestStalledNode(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -147,30 +159,42 @@ func TestStalledNode(t *testing.T) {
 	}
 	defer near.Close()
 	s := &Server{}
-	s.draining.Store(true)
 	c := newConn(near, newListener(nil, s))
-	if _, ok := c.Conn.(*socket.Conn); !ok {
+	sock, ok := c.Conn.(*socket.Conn)
+	if !ok {
 		t.Skip("not on this system")
 	}
-	from := &stalledConn{Conn: c.Conn}
-	c.Conn, c.buf = from, &buffer{make([]byte, 8)}
+	c.Conn, c.buf = &stalledConn{Conn: sock}, &buffer{make([]byte, 8)}
+	const timeout = 10 * time.Millisecond
 	for name, read := range map[string]func() (int, error){
-		"request": func() (int, error) { return c.rest(time.Minute, false) },
+		"request": func() (int, error) { return c.rest(timeout, false) },
+		"request during shutdown": func() (int, error) {
+			s.draining.Store(true)
+			defer s.draining.Store(false)
+			return c.rest(time.Minute, false)
+		},
 		"body": func() (int, error) {
-			c.bodyPace, c.hold = body.Pace{Timeout: time.Minute}, time.Now().Add(time.Second)
+			c.bodyPace, c.hold = body.Pace{Timeout: timeout}, time.Time{}
+			return (*bodySource)(c).receive(c.buf.b)
+		},
+		"body that may stream": func() (int, error) {
+			c.bodyPace, c.hold = body.Pace{Timeout: time.Minute}, time.Now().Add(timeout)
 			return (*bodySource)(c).receive(c.buf.b)
 		},
 	} {
 		if _, err := io.WriteString(far, "x"); err != nil {
 			t.Fatal(err)
 		}
-		for !hasInput(c.Conn) {
+		for sock.Silent() {
 			time.Sleep(time.Millisecond)
 		}
-		from.stalled = true
 		if n, err := read(); n != 1 || err != nil {
 			t.Errorf("%s: %d bytes, %v", name, n, err)
 		}
+	}
+	c.readPace = body.Pace{Timeout: timeout}
+	if n, err := c.Write([]byte("x")); n != 1 || err != nil {
+		t.Errorf("response: %d bytes, %v", n, err)
 	}
 }
 

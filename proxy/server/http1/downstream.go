@@ -12,6 +12,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/httpreq"
 	"github.com/tollgate/tollgate/proxy/internal/body"
+	"github.com/tollgate/tollgate/proxy/internal/socket"
 	"github.com/tollgate/tollgate/proxy/server"
 	"github.com/tollgate/tollgate/proxy/telemetry"
 	"github.com/tollgate/tollgate/proxy/upstream"
@@ -219,12 +220,6 @@ func (s *bodySource) receive(p []byte) (int, error) {
 		return 0, body.ErrStopped
 	}
 	n, err := s.Conn.Read(p)
-	for brief && n == 0 && isLate(err) && hasInput(s.Conn) { // the delay was ours, not the client's
-		if err := s.Conn.SetReadDeadline(time.Now().Add(holdTime)); err != nil {
-			return 0, err
-		}
-		n, err = s.Conn.Read(p)
-	}
 	if n > 0 || brief && isLate(err) {
 		s.bodyPace.Note(n, time.Since(start))
 	}
@@ -258,7 +253,7 @@ func (c *clientConn) Contain(err *error) { c.contained(recover(), err, nil) }
 
 // Halt implements body.Owner.
 func (c *clientConn) Halt() {
-	_ = c.Conn.SetReadDeadline(time.Unix(1, 0)) // if the connection is closed, Read fails anyway
+	_ = c.Conn.SetReadDeadline(socket.Interrupt) // if the connection is closed, Read fails anyway
 }
 
 // Trailers implements body.Owner.

@@ -209,13 +209,6 @@ func bottom(c net.Conn) net.Conn {
 	}
 }
 
-// hasInput reports whether c's socket has unread data. On a busy node, a deadline can expire before Read gets
-// to run, even though the client sent in time.
-func hasInput(c net.Conn) bool {
-	sock, ok := bottom(c).(*socket.Conn)
-	return ok && !sock.Silent()
-}
-
 // HTTP2 serves the connections that negotiate HTTP/2. It must be safe for concurrent use.
 type HTTP2 interface {
 	// Take takes ownership of c, which is either a plain connection or a *tls.Conn that has completed its

@@ -20,6 +20,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/internal/body"
+	"github.com/tollgate/tollgate/proxy/internal/socket"
 	"github.com/tollgate/tollgate/proxy/server"
 	"github.com/tollgate/tollgate/proxy/server/clientlimit"
 	"github.com/tollgate/tollgate/proxy/server/subnet"
@@ -228,14 +229,10 @@ func (c *clientConn) rest(wait time.Duration, first bool) (n int, err error) {
 	if first {
 		look = min(wait, firstLook)
 	}
-	for {
-		if err := c.Conn.SetReadDeadline(time.Now().Add(look)); err != nil {
-			return 0, err
-		}
-		if n, err = c.await(); n > 0 || !isLate(err) || !hasInput(c.Conn) {
-			return n, err
-		}
+	if err := c.Conn.SetReadDeadline(time.Now().Add(look)); err != nil {
+		return 0, err
 	}
+	return c.await()
 }
 
 // bidFarewell keeps serving for up to a second while any connection is active. It returns at once if
@@ -276,7 +273,7 @@ func (p *Server) drain(ctx context.Context, listeners []*listener) {
 	for _, l := range listeners {
 		for _, c := range l.list() {
 			if c.doing.CompareAndSwap(resting, waking) {
-				_ = c.Conn.SetReadDeadline(time.Unix(1, 0)) // fails only if the connection is closed
+				_ = c.Conn.SetReadDeadline(socket.Interrupt) // fails only if the connection is closed
 				c.doing.Store(woken)
 			}
 		}
