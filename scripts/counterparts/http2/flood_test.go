@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -25,6 +26,8 @@ type rude struct {
 	conn   net.Conn
 	block  bytes.Buffer
 	fields *hpack.Encoder
+	// received counts the frames that await has read.
+	received map[http2.FrameType]int
 }
 
 func dial(t *testing.T, addr string, settings ...http2.Setting) *rude {
@@ -34,7 +37,7 @@ func dial(t *testing.T, addr string, settings ...http2.Setting) *rude {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = c.Close() })
-	r := &rude{Framer: http2.NewFramer(c, c), conn: c}
+	r := &rude{Framer: http2.NewFramer(c, c), conn: c, received: map[http2.FrameType]int{}}
 	r.fields = hpack.NewEncoder(&r.block)
 	if _, err := io.WriteString(c, http2.ClientPreface); err != nil {
 		t.Fatal(err)
@@ -56,6 +59,25 @@ func (r *rude) ask(stream uint32, path string, ended bool) bool {
 
 // drain discards everything that the gateway sends.
 func (r *rude) drain() { _, _ = io.Copy(io.Discard, r.conn) }
+
+// patience limits each wait, and is generous to allow for a busy machine.
+const patience = 3 * time.Minute
+
+// await reads frames until the connection has received n of the given type in total.
+func (r *rude) await(t *testing.T, kind http2.FrameType, n int) {
+	t.Helper()
+	_ = r.conn.SetReadDeadline(time.Now().Add(patience))
+	for r.received[kind] < n {
+		f, err := r.ReadFrame()
+		if err != nil {
+			t.Fatalf("after %d of %d %v frames: %v", r.received[kind], n, kind, err)
+		}
+		r.received[f.Header().Type]++
+	}
+}
+
+// large is the body of /large. All responses share it, because the backend runs in the gateway's process.
+var large = make([]byte, 10<<20)
 
 // scene is a gateway, a backend that counts its requests, and a well-behaved client.
 type scene struct {
@@ -80,7 +102,7 @@ func start(t *testing.T, cfg proxy.Config) *scene {
 			case <-r.Context().Done():
 			}
 		case "/large":
-			_, _ = w.Write(make([]byte, 10<<20))
+			_, _ = w.Write(large)
 		}
 	}))
 	t.Cleanup(backend.Close)
@@ -91,7 +113,7 @@ func start(t *testing.T, cfg proxy.Config) *scene {
 	protocols.SetUnencryptedHTTP2(true)
 	transport := &http.Transport{Protocols: &protocols}
 	t.Cleanup(transport.CloseIdleConnections)
-	s.polite = &http.Client{Transport: transport, Timeout: 3 * time.Minute}
+	s.polite = &http.Client{Transport: transport, Timeout: patience}
 	return s
 }
 
@@ -154,17 +176,30 @@ func TestEmptyFrames(t *testing.T) {
 // memory for a bounded time.
 func TestUnread(t *testing.T) {
 	s := start(t, proxy.Config{WriteTimeout: time.Second})
+	before := liveHeap()
 	r := dial(t, s.Addr, http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0})
-	go r.drain()
 	for i := range uint32(streams) {
 		if !r.ask(2*i+1, "/k/large", true) {
-			break // on a busy machine, the first responses have already timed out
+			t.Fatalf("the gateway closed the connection after %d requests", i)
 		}
 	}
+	r.await(t, http2.FrameHeaders, streams)
+	if held := liveHeap() - before; held > streams<<20 {
+		t.Errorf("%d unread responses of %d MiB hold %d MiB, want at most 1 MiB each", streams, len(large)>>20, held>>20)
+	}
 	s.othersGoOn(t)
-	for end := time.Now().Add(3 * time.Minute); s.now.Load() > 0; time.Sleep(10 * time.Millisecond) {
+	r.await(t, http2.FrameRSTStream, streams)
+	for end := time.Now().Add(patience); s.now.Load() > 0; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("%d requests are still served", s.now.Load())
 		}
 	}
+}
+
+// liveHeap returns the number of heap bytes in use after a garbage collection.
+func liveHeap() int64 {
+	runtime.GC()
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
 }
