@@ -203,3 +203,40 @@ func TestWait(t *testing.T) {
 		w.stop()
 	})
 }
+
+// TestWaitAfterPause checks that a node that missed a deadline gets time to catch up, once per wait.
+func TestWaitAfterPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var ended atomic.Int32
+		w := newWait(func() { ended.Add(1) })
+		expect := func(when string, want int32) {
+			t.Helper()
+			synctest.Wait()
+			if got := ended.Swap(0); got != want {
+				t.Errorf("%s: %d timeouts, want %d", when, got, want)
+			}
+		}
+		fireLate := func() {
+			w.timer.Stop()
+			time.Sleep(time.Minute)
+			w.check()
+		}
+
+		w.start(time.Second)
+		fireLate()
+		w.stop()
+		time.Sleep(time.Minute)
+		expect("the client was ready", 0)
+
+		w.start(time.Second)
+		fireLate()
+		expect("right after the pause", 0)
+		time.Sleep(catchUpTime)
+		expect("the client has stalled", 1)
+
+		w.start(time.Second)
+		fireLate()
+		fireLate()
+		expect("the node is always late", 1)
+	})
+}

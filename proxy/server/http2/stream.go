@@ -295,7 +295,13 @@ type wait struct {
 
 	mu sync.Mutex
 	by time.Time // zero unless the stream is waiting
+	// extended is true once the current wait has been given catchUpTime.
+	extended bool
 }
+
+// A timer that fires more than maxTimerDelay late shows that the node was paused or starved of CPU. The client's
+// frames may have arrived in time, so net/http gets catchUpTime to read them.
+const maxTimerDelay, catchUpTime = 10 * time.Millisecond, 250 * time.Millisecond
 
 func newWait(end func()) *wait {
 	w := &wait{end: end}
@@ -307,7 +313,7 @@ func newWait(end func()) *wait {
 // start arms the timeout, and stop disarms it.
 func (w *wait) start(d time.Duration) {
 	w.mu.Lock()
-	w.by = time.Now().Add(d)
+	w.by, w.extended = time.Now().Add(d), false
 	w.mu.Unlock()
 	w.timer.Reset(d)
 }
@@ -323,7 +329,13 @@ func (w *wait) stop() {
 func (w *wait) check() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !w.by.IsZero() && !time.Now().Before(w.by) {
+	now := time.Now()
+	switch {
+	case w.by.IsZero() || now.Before(w.by):
+	case now.Sub(w.by) > maxTimerDelay && !w.extended:
+		w.by, w.extended = now.Add(catchUpTime), true
+		w.timer.Reset(catchUpTime)
+	default:
 		w.end()
 	}
 }
