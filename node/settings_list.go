@@ -175,7 +175,7 @@ var Settings = withLimits([]Setting{
 		Note: "After 10 s, the client must also average 240 bytes per second. There is no timeout for the body as a whole."},
 	{Name: "write-timeout", Kind: Duration, limit: "WriteTimeout", field: func(c *Config) any { return &c.DataPlane.WriteTimeout },
 		Help: "how long a client may stall while reading a response before the node closes the connection",
-		Note: "After 10 s, the client must also average 240 bytes per second."},
+		Note: "Detecting a stall can take three times as long. After 10 s, the client must also average 240 bytes per second."},
 	{Name: "idle-timeout", Kind: Duration, limit: "IdleTimeout", field: func(c *Config) any { return &c.DataPlane.IdleTimeout },
 		Help: "how long an idle client connection stays open"},
 	{Name: "trusted-idle-timeout", Kind: Duration, limit: "TrustedIdleTimeout", field: func(c *Config) any { return &c.DataPlane.TrustedIdleTimeout },

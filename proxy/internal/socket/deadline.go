@@ -10,8 +10,8 @@ import (
 // Interrupt is a deadline that makes all reads or writes fail, even those that would not have to wait.
 var Interrupt = time.Unix(1, 0)
 
-// maxOverdue limits how many bytes are transferred after a deadline, so that a peer that is always ready still
-// times out. It is enough for a request head or several TLS records.
+// Once maxOverdue bytes have been transferred after a deadline, no further operation is attempted, so a peer that
+// is always ready still times out. It is enough for a request head or several TLS records.
 const maxOverdue = 64 << 10
 
 // SetDeadline implements net.Conn.

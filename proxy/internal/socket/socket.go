@@ -19,7 +19,7 @@ import (
 // Conn is a TCP connection. One Read and one Write can run at a time, and further calls wait their turn.
 //
 // Unlike in package net, a deadline limits waiting: an operation that the socket is ready for succeeds even
-// after the deadline, for up to maxOverdue bytes. Use Interrupt to stop all I/O.
+// after the deadline, until maxOverdue is reached. Use Interrupt to stop all I/O.
 type Conn struct {
 	tcp *net.TCPConn
 	raw syscall.RawConn

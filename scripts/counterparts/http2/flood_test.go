@@ -60,13 +60,13 @@ func (r *rude) ask(stream uint32, path string, ended bool) bool {
 // drain discards everything that the gateway sends.
 func (r *rude) drain() { _, _ = io.Copy(io.Discard, r.conn) }
 
-// patience limits each wait, and is generous to allow for a busy machine.
-const patience = 3 * time.Minute
+// waitTimeout limits each wait, and is generous to allow for a busy machine.
+const waitTimeout = 3 * time.Minute
 
 // await reads frames until the connection has received n of the given type in total.
 func (r *rude) await(t *testing.T, kind http2.FrameType, n int) {
 	t.Helper()
-	_ = r.conn.SetReadDeadline(time.Now().Add(patience))
+	_ = r.conn.SetReadDeadline(time.Now().Add(waitTimeout))
 	for r.received[kind] < n {
 		f, err := r.ReadFrame()
 		if err != nil {
@@ -113,7 +113,7 @@ func start(t *testing.T, cfg proxy.Config) *scene {
 	protocols.SetUnencryptedHTTP2(true)
 	transport := &http.Transport{Protocols: &protocols}
 	t.Cleanup(transport.CloseIdleConnections)
-	s.polite = &http.Client{Transport: transport, Timeout: patience}
+	s.polite = &http.Client{Transport: transport, Timeout: waitTimeout}
 	return s
 }
 
@@ -189,7 +189,7 @@ func TestUnread(t *testing.T) {
 	}
 	s.othersGoOn(t)
 	r.await(t, http2.FrameRSTStream, streams)
-	for end := time.Now().Add(patience); s.now.Load() > 0; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); s.now.Load() > 0; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("%d requests are still served", s.now.Load())
 		}
