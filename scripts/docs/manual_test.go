@@ -9,19 +9,21 @@ import (
 // generatedTable matches a table that package reference writes.
 var generatedTable = regexp.MustCompile(`(?s)<!-- generated:.*?<!-- end -->`)
 
-// TestWords keeps the README and the manual short enough to read in full.
+// TestWords keeps the README and each guide short enough to read in one sitting. A guide should have about 1,200
+// words. If it outgrows that, move a topic to another page rather than compressing its sentences.
 func TestWords(t *testing.T) {
-	const readmeWords, manualWords = 600, 28_000
+	const readmeWords, guideWords = 600, 1400
 	if n := len(strings.Fields(readPage(t, "README.md"))); n > readmeWords {
 		t.Errorf("README.md has %d words, want at most %d", n, readmeWords)
 	}
-	n := 0
 	for _, page := range manual(t) {
-		n += len(strings.Fields(generatedTable.ReplaceAllString(readPage(t, page), "")))
-	}
-	t.Logf("the manual has %d words", n)
-	if n > manualWords {
-		t.Errorf("the manual has %d words without its generated tables, want at most %d", n, manualWords)
+		if strings.HasPrefix(page, "docs/reference/") {
+			continue // these pages are for looking things up
+		}
+		n := len(strings.Fields(generatedTable.ReplaceAllString(readPage(t, page), "")))
+		if n > guideWords {
+			t.Errorf("%s has %d words without its generated tables, want at most %d", page, n, guideWords)
+		}
 	}
 }
 
