@@ -323,7 +323,7 @@ func TestDecodeCommandRejects(t *testing.T) {
 		"version 0":             {[]byte{0, 5, 0, 0, 1, 'a'}, "version 0: this node supports versions 1 and 2"},
 		"version 3":             {[]byte{3, 5, 0, 0, 1, 'a'}, "version 3: this node supports versions 1 and 2"},
 		"rules 1, said twice":   {[]byte{2, 5, 1, 0, 0, 1, 'a'}, "rules is 1, must be 2"},
-		"rules to come":         {[]byte{2, 5, 8, 0, 0, 1, 'a'}, "has feature level 8, but this release supports feature levels 1 to 7"},
+		"rules to come":         {[]byte{2, 5, byte(latestLevel + 1), 0, 0, 1, 'a'}, fmt.Sprintf("has feature level %d, but this release supports feature levels 1 to %d", latestLevel+1, latestLevel)},
 		"kind 0":                {[]byte{1, 0, 0, 0}, "kind 0: byte 2: unknown kind"},
 		"kind 40":               {[]byte{1, 40, 0, 0}, "kind 40: byte 2: unknown kind"},
 		"a checkpoint too soon": {[]byte{1, 6, 0, 0}, "kind 6: byte 2: not supported at feature level 1"},

@@ -55,9 +55,12 @@ const (
 	//   - adds prepaid balances and KindTopUp
 	//   - allows spending caps on targets
 	Level7 FeatureLevel = 7
+	// Level8 is the feature level of release 1.2.0. It:
+	//   - allows document fields that release 1.1.0 doesn't support (config.Draft.Needs)
+	Level8 FeatureLevel = 8
 
 	oldestLevel = Level1
-	latestLevel = Level7
+	latestLevel = Level8
 )
 
 // quotas returns the quota.Version that batches and counters use at this feature level.
