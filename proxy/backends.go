@@ -53,7 +53,7 @@ type servers struct {
 // options.
 type connectOptions struct {
 	certificates
-	hostHeader, protocol string
+	hostHeader, host, serverName, protocol string
 }
 
 type certificates struct {
@@ -62,7 +62,7 @@ type certificates struct {
 }
 
 func serversOf(from *config.HTTPProxy) servers {
-	s := servers{connectOptions: connectOptions{certificates{roots: from.CACertificate}, from.HostHeader, from.Protocol}, balance: from.Balance}
+	s := servers{connectOptions: connectOptions{certificates{roots: from.CACertificate}, from.HostHeader, from.Host, from.ServerName, from.Protocol}, balance: from.Balance}
 	if from.ClientCertificate != nil {
 		s.own = *from.ClientCertificate
 	}
@@ -226,7 +226,7 @@ func (b *backends) releaseKeys() {
 // HTTPS targets. Targets that also belong to one of the former groups keep their health state.
 func (p *Proxy) connectTargets(from *config.HTTPProxy, secured *tls.Config, key string, former []*upstream.Group) (*upstream.Group, error) {
 	server := p.upstreamConfig()
-	server.TLS = secured
+	server.TLS, server.Host, server.ServerName = secured, from.Host, from.ServerName
 	if from.Protocol == config.H2 || from.Protocol == config.H2C {
 		server.Protocol = upstream.HTTP2
 	}

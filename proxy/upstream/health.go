@@ -422,6 +422,7 @@ func (s *Server) checker() func(context.Context, *Check) error {
 		if err != nil {
 			return err
 		}
+		req.Host = s.hostHeader
 		req.Header.Set("User-Agent", "tollgate-check")
 		resp, err := transport.RoundTrip(req) // RoundTrip follows no redirects
 		if err != nil {

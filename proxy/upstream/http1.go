@@ -36,7 +36,7 @@ func (w *http1Transport) conns() int { return w.pool.conns() }
 
 // do implements transport.
 func (w *http1Transport) do(req *Request, a *Response, by time.Time) (bodyReader, delivery, error) {
-	req.head = req.appendHead(req.head[:0], w.server.host, w.server.prefix(req.Path))
+	req.head = req.appendHead(req.head[:0], w.server.hostHeader, w.server.prefix(req.Path))
 	for {
 		c, err := w.acquire(req, by)
 		if err != nil {

@@ -19,7 +19,7 @@ import (
 // response.
 func (h *http2Transport) message(req *Request, r *http2Body) *http.Request {
 	s := h.server
-	host, path := s.host, s.prefix(req.Path)+string(req.Path)
+	host, path := s.hostHeader, s.prefix(req.Path)+string(req.Path)
 	if len(req.HostHeader) > 0 {
 		host = string(req.HostHeader)
 	}

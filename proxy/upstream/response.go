@@ -2,6 +2,8 @@ package upstream
 
 import (
 	"bytes"
+	"net/url"
+	"strconv"
 	"strings"
 	"time"
 
@@ -221,10 +223,25 @@ func (s *Server) cutAddress(url, asHost []byte) (path []byte, ok bool) {
 	if len(asHost) > 0 && bytes.EqualFold(rest[:end], asHost) && (scheme == nil || isHTTP(scheme)) {
 		return rest[end:], true
 	}
+	if s.cfg.Host != "" && (scheme == nil || isHTTP(scheme)) && s.isFixedHost(scheme, string(rest[:end])) {
+		return rest[end:], true
+	}
 	if scheme != nil && !strings.EqualFold(string(scheme), s.scheme()) {
 		return nil, false
 	}
 	return rest[end:], strings.EqualFold(s.withPort(string(rest[:end])), s.withPort(s.host))
+}
+
+// isFixedHost reports whether a URL's scheme and authority name Config.Host. A backend may build its URLs with the port
+// that it listens on, as nginx does, and may spell out a default port or omit it.
+func (s *Server) isFixedHost(scheme []byte, authority string) bool {
+	got, fixed := url.URL{Host: authority}, url.URL{Host: s.cfg.Host}
+	usual := "80"
+	if len(scheme) == len("https") || scheme == nil && s.tls != nil {
+		usual = "443"
+	}
+	port := or(got.Port(), usual)
+	return strings.EqualFold(got.Hostname(), fixed.Hostname()) && (port == or(fixed.Port(), usual) || port == strconv.Itoa(s.port))
 }
 
 func isHTTP(scheme []byte) bool {

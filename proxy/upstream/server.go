@@ -20,10 +20,13 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 )
 
-// Config configures a Server. All fields except TLS, Memory, Network and Clock are required.
+// Config configures a Server. All fields except TLS, Host, ServerName, Memory, Network and Clock are required.
 type Config struct {
 	// TLS configures connections to HTTPS backends. The default uses the system roots.
 	TLS *tls.Config
+	// Host replaces the URL's host in the Host header of requests and health checks, and ServerName replaces it in
+	// TLS handshakes.
+	Host, ServerName string
 	// Protocol selects HTTP/1.1 or HTTP/2.
 	Protocol Protocol
 	// MaxConns limits connections to the backend, or in-flight requests for HTTP/2. ConnWait limits how long a
@@ -62,8 +65,10 @@ const uploadShare = 2
 // Server is a client for one backend. It is safe for concurrent use.
 type Server struct {
 	cfg Config
-	// host is the default Host header. base is the path prefix for all requests, without a trailing slash.
+	// host is the URL's host and port. base is the path prefix for all requests, without a trailing slash.
 	host, base string
+	// hostHeader is the default Host header.
+	hostHeader string
 	// bare is the path for a request without one: the URL's own path, or "/".
 	bare      string
 	port      int
@@ -88,16 +93,14 @@ func New(rawURL string, cfg Config) (*Server, error) {
 	if u.RawQuery != "" || u.Fragment != "" {
 		return nil, fmt.Errorf("server %q: only host, port and path are allowed, no query or fragment", rawURL)
 	}
-	s := &Server{cfg: cfg, host: u.Host, base: strings.TrimRight(u.EscapedPath(), "/"), bare: or(u.EscapedPath(), "/")}
+	s := &Server{cfg: cfg, host: u.Host, hostHeader: or(cfg.Host, u.Host), base: strings.TrimRight(u.EscapedPath(), "/"), bare: or(u.EscapedPath(), "/")}
 	port := u.Port()
 	if u.Scheme == "https" {
 		s.tls = cfg.TLS.Clone()
 		if s.tls == nil {
 			s.tls = &tls.Config{MinVersion: tls.VersionTLS12}
 		}
-		if s.tls.ServerName == "" {
-			s.tls.ServerName = u.Hostname()
-		}
+		s.tls.ServerName = or(cfg.ServerName, or(s.tls.ServerName, u.Hostname()))
 		port = or(port, "443")
 	}
 	s.port, err = strconv.Atoi(or(port, "80"))
@@ -141,7 +144,7 @@ func (s *Server) prefix(path []byte) string {
 }
 
 // Host returns the default Host header of the backend.
-func (s *Server) Host() string { return s.host }
+func (s *Server) Host() string { return s.hostHeader }
 
 // Conns returns the number of open connections, including idle connections.
 func (s *Server) Conns() int { return s.transport.conns() }

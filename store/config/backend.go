@@ -27,6 +27,10 @@ type HTTPProxy struct {
 	ClientCertificate *ClientCertificate `json:"clientCertificate,omitempty"`
 	// HostHeader is HostOfTarget (the default) or HostOfClient.
 	HostHeader string `json:"hostHeader,omitempty"`
+	// Host, if set, is a fixed Host header, which excludes HostOfClient. ServerName, if set, replaces the URL's
+	// host in TLS handshakes. Only the native format has these two fields.
+	Host       string `json:"host,omitempty"`
+	ServerName string `json:"serverName,omitempty"`
 	// RewriteRedirects rewrites Location headers so that they point at the gateway instead of the backend. It
 	// defaults to true.
 	RewriteRedirects *bool `json:"rewriteRedirects,omitempty"`

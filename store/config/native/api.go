@@ -27,7 +27,7 @@ func (p *parser) api(n *node) {
 	p.urls(n.get("urls"))
 	d.RequireSlash = n.get("requireSlash").isTrue()
 	p.authMethods(n.get("auth")) // first, because other keys must not set the headers that carry claims
-	d.Plugins.HTTPProxy = p.backend(n.get("backend"), nil)
+	d.Plugins.HTTPProxy = p.backend(n, nil)
 	d.Plugins.IPACL = p.addresses(n)
 	d.Plugins.CORS = p.cors(n.get("cors"))
 	d.Plugins.Errors = p.errors(n.get("errors"))
@@ -38,7 +38,7 @@ func (p *parser) api(n *node) {
 	p.routes(n)
 	p.usagePath(n)
 	if !reader.UsesTLS(d) {
-		for _, key := range []string{"caCertificate", "clientCertificate"} {
+		for _, key := range []string{"caCertificate", "clientCertificate", "serverName"} {
 			if v := n.get("backend").get(key); v != nil {
 				p.Warn(v.Value, "has no effect, because none of the API's backends uses https")
 			}

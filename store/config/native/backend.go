@@ -2,6 +2,7 @@ package native
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
@@ -9,11 +10,12 @@ import (
 )
 
 // backend reads the backend of an API, or that of a route if base is the API's. A route's keys override base.
-func (p *parser) backend(n *node, base *config.HTTPProxy) *config.HTTPProxy {
-	b := &config.HTTPProxy{}
+func (p *parser) backend(owner *node, base *config.HTTPProxy) *config.HTTPProxy {
+	n, b := owner.get("backend"), &config.HTTPProxy{}
 	if base != nil {
 		*b = *base
 	}
+	p.host(owner, b)
 	if n == nil {
 		return b
 	}
@@ -38,11 +40,6 @@ func (p *parser) backend(n *node, base *config.HTTPProxy) *config.HTTPProxy {
 	if v := n.get("healthCheck"); v != nil {
 		b.HealthCheck = p.healthCheck(v)
 	}
-	if v := n.get("preserveHost"); v.isTrue() {
-		b.HostHeader = config.HostOfClient
-	} else if v != nil {
-		b.HostHeader = ""
-	}
 	b.RewriteRedirects = cmp.Or(n.get("rewriteRedirects").flag(), b.RewriteRedirects)
 	b.MaxRequestBody = n.get("maxRequestBody").numberOr(b.MaxRequestBody)
 	b.TimeoutMillis = n.get("timeout").numberOr(b.TimeoutMillis)
@@ -54,6 +51,42 @@ func (p *parser) backend(n *node, base *config.HTTPProxy) *config.HTTPProxy {
 		p.conflict(cmp.Or(n.get("protocol"), n).Value, "%s", fault)
 	}
 	return b
+}
+
+// host reads the keys of an API or route that choose the backend's Host header. Each replaces an inherited choice.
+func (p *parser) host(owner *node, b *config.HTTPProxy) {
+	preserve, fixed := owner.get("backend").get("preserveHost"), owner.get("backend").get("host")
+	if v := hostEntry(owner); v != nil {
+		if fixed != nil {
+			p.Fail(v.Value, "can't be combined with backend.host; remove one of them")
+		}
+		fixed, p.Needs = v, max(p.Needs, level8)
+	}
+	if preserve.isTrue() {
+		b.HostHeader, b.Host = config.HostOfClient, ""
+	} else if preserve != nil {
+		b.HostHeader = ""
+	}
+	switch {
+	case fixed == nil:
+	case fixed.is(none):
+		b.Host = ""
+	case preserve.isTrue():
+		p.Fail(fixed.Value, "can't be combined with preserveHost: true; remove one of them")
+	case reader.AuthorityFault(fixed.text) != "":
+		p.InvalidValue(fixed.Value, fixedHost.Want)
+	default:
+		b.HostHeader, b.Host = "", fixed.text
+	}
+}
+
+// hostEntry returns the entry of an API's or route's requestHeaders that sets Host, or nil.
+func hostEntry(owner *node) *node {
+	entries := owner.get("requestHeaders").all()
+	if i := slices.IndexFunc(entries, func(v *node) bool { return strings.EqualFold(v.key, "Host") && isScalar(v.Value) }); i >= 0 {
+		return entries[i]
+	}
+	return nil
 }
 
 func (p *parser) healthCheck(n *node) *config.HealthCheck {
@@ -97,6 +130,12 @@ func (p *parser) retries(n *node, b *config.HTTPProxy) {
 func (p *parser) certificates(n *node, b *config.HTTPProxy) {
 	if v := n.get("caCertificate"); v != nil {
 		b.CACertificate = p.Certificates(v.Value)
+	}
+	if v := n.get("serverName"); v != nil {
+		b.ServerName = v.text
+		if !v.is(none) && (strings.Contains(v.text, ":") || reader.AuthorityFault(v.text) != "") {
+			p.InvalidValue(v.Value, serverName.Want)
+		}
 	}
 	v := n.get("clientCertificate")
 	if v == nil {

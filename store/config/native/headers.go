@@ -16,11 +16,21 @@ func (p *parser) headers(n *node, inherited *config.Header) *config.Header {
 		return inherited
 	}
 	h := *cmp.Or(inherited, &config.Header{})
-	values, edits := p.headerEntries(request, true)
+	values, edits := p.headerEntries(withoutEntry(request, hostEntry(n)), true) // Host belongs to the backend
 	h.RequestHeaders, h.RequestEdits = mergeHeaders(h.RequestHeaders, values, request), mergeHeaders(h.RequestEdits, edits, request)
 	values, edits = p.headerEntries(response, false)
 	h.ResponseHeaders, h.ResponseEdits = mergeHeaders(h.ResponseHeaders, values, response), mergeHeaders(h.ResponseEdits, edits, response)
 	return &h
+}
+
+// withoutEntry returns a copy of a map that lacks one entry, which may be nil.
+func withoutEntry(n, entry *node) *node {
+	if entry == nil {
+		return n
+	}
+	rest := *n
+	rest.children = slices.DeleteFunc(slices.Clone(n.children), func(v *node) bool { return v == entry })
+	return &rest
 }
 
 // headerEntries separates the headers that are simply set from those that have a map as their value.

@@ -22,6 +22,9 @@ import (
 // Level is the feature level that introduced the format.
 const Level = 7
 
+// level8 is the feature level of the keys that release 1.2.0 added.
+const level8 = 8
+
 // The top-level keys.
 const (
 	keyAPIs     = "apis"

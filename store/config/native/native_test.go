@@ -149,6 +149,13 @@ var problemCases = []struct {
 	{shop("requestHeaders: {A: {remove: true, ifAbsent: a}}"), "can't be combined with remove", false},
 	{shop("requestHeaders: {A: a, a: {remove: true}}"), "is the same header as A", false},
 	{shop("requestHeaders: {Host: {remove: true}}"), "is set by the gateway", false},
+	{shop("requestHeaders: {Host: a, host: b}"), "is set by the gateway", false},
+	{shop("requestHeaders: {Host: 'http://a'}"), "must be a host such as", false},
+	{shop("requestHeaders: {Host: '${secret:a}'}"), "must be a host such as", false},
+	{shop(`routes: {/a: {backend: {host: "a\r\nX: y"}}}`), "must be a host such as", false},
+	{shop("routes: {/a: {backend: {host: a}, requestHeaders: {Host: b}}}"), "can't be combined with backend.host", false},
+	{shop("routes: {/a: {backend: {host: a, preserveHost: true}}}"), "can't be combined with preserveHost", false},
+	{shop("routes: {/a: {backend: {serverName: 'a:443'}}}"), "must be a host name such as", false},
 	{shop(`responseHeaders: {A: {ifPresent: "a\nb"}}`), "control character", false},
 	{shop("respond: {headers: {A: {remove: true}}}"), "must be a string", true},
 	{shop("auth: {jwt: {secretKey: s, claimHeaders: {A: sub}}}", "requestHeaders: {A: {ifAbsent: a}}"), "also in claimHeaders", false},
@@ -340,4 +347,17 @@ func FuzzParse(f *testing.F) {
 			t.Errorf("the schema rejects %s: %v", doc.JSON, err)
 		}
 	})
+}
+
+func TestNewKeysNeedLevel8(t *testing.T) {
+	for line, want := range map[string]uint32{
+		"requestHeaders: {X-Host: a}":              7,
+		"requestHeaders: {host: a}":                8,
+		"routes: {/a: {backend: {host: a}}}":       8,
+		"routes: {/a: {backend: {serverName: a}}}": 8,
+	} {
+		if got := mustParse(t, shop(line)).Needs; got != want {
+			t.Errorf("%s needs level %d, want %d", line, got, want)
+		}
+	}
 }

@@ -135,8 +135,8 @@ func (p *parser) routeSettings(n *node, base *settings) *settings {
 	e := &s.template
 	e.Route, e.Closed = n.key, n.get("serve").isFalse()
 	e.Plugins.ForwardAuth, e.Plugins.Validate = p.forwardAuth(n.get("forwardAuth")), p.validate(n.get("validate"))
-	if v := n.get("backend"); v != nil {
-		e.Plugins.HTTPProxy = p.backend(v, p.domain.Plugins.HTTPProxy)
+	if n.get("backend") != nil || hostEntry(n) != nil {
+		e.Plugins.HTTPProxy = p.backend(n, p.domain.Plugins.HTTPProxy)
 	}
 	e.Plugins.UsageQuota, e.Plugins.Concurrency = p.counters(n, true)
 	p.checkCost(s.cost, e.Plugins.UsageCost, e.Plugins.UsageQuota)

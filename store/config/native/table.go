@@ -169,6 +169,8 @@ var backend = &Type{Kind: Object, Name: "backend", Want: "a URL such as http://1
 		{Name: "protocol", Type: oneOf(config.HTTP1, config.H2, config.H2C), Default: "`http1`", Help: "`h2` is HTTP/2 over TLS, and `h2c` is HTTP/2 without it. gRPC needs one of the two."},
 		{Name: "maxRequestBody", Type: &Type{Kind: Size, Min: 1, Max: reader.MaxRequestBody}, Help: "The largest request body. The node's own limit applies too."},
 		{Name: "preserveHost", Type: boolean, Default: "`false`", Help: "Send the client's `Host` header instead of the backend's host."},
+		{Name: "host", Type: fixedHost.or(none), Level: level8, Default: "the URL's host", Help: "A fixed `Host` header for requests and health checks. Setting `Host` in `requestHeaders` does the same."},
+		{Name: "serverName", Type: serverName.or(none), Level: level8, Default: "the URL's host", Help: "The name to send to https backends in the TLS handshake (SNI), and to expect in their certificates."},
 		{Name: "rewriteRedirects", Type: boolean, Default: "`true`", Help: "Rewrite `Location` headers that point at the backend, so that they point at the gateway."},
 		{Name: "caCertificate", Type: pemText, Default: "the node's roots", Help: "The CAs to trust for https backends."},
 		{Name: "clientCertificate", Type: &Type{Kind: Object, Name: "clientCertificate", Want: "a map with certificate and key", Fields: []Field{
@@ -191,6 +193,8 @@ var target = &Type{Kind: Object, Name: "target", Want: "a URL or a map with at l
 var (
 	targetName   = &Type{Want: "a name of 1 to 64 letters, digits and ._- that begins with a letter or digit", Pattern: targetNamePattern}
 	targetHeader = &Type{Secret: true}
+	fixedHost    = &Type{Want: "a host such as shop.internal or shop.internal:8080"}
+	serverName   = &Type{Want: "a host name such as shop.internal"}
 )
 
 var targetLimit = &Type{Kind: Object, Name: "targetLimit", Want: "a limit such as 1000/day, or a map with max and per", Short: rateForm, expand: expandRate,

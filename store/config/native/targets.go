@@ -50,6 +50,10 @@ func (p *parser) target(n *node) config.Target {
 	}
 	spelled := map[string]string{}
 	for _, v := range n.get("requestHeaders").all() {
+		if strings.EqualFold(v.key, "Host") {
+			p.Fail(v.Value, "can't be set for a single target; to send it to all targets, set backend.host")
+			continue
+		}
 		p.HeaderName(source.Field{Key: v.key, Value: v.Value}, true, spelled)
 		p.CheckNotClaimHeader(v.Value, v.key)
 		if t.RequestHeaders == nil {
@@ -135,7 +139,7 @@ func (p *parser) checkProviders(all []*settings) {
 	}
 	for _, s := range all {
 		e := &s.template
-		p.shareCaps(s.get("backend"), e.Plugins.HTTPProxy)
+		p.shareCaps(cmp.Or(s.get("backend"), hostEntry(s.node)), e.Plugins.HTTPProxy)
 		b := p.domain.Proxy(e)
 		if e.Closed || e.Plugins.Mock != nil {
 			continue

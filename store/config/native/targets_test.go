@@ -29,7 +29,7 @@ func TestTargetProblems(t *testing.T) {
 		withTargets("{url: 'http://a', models: []}", ""):                                               "is empty",
 		withTargets("{url: 'http://a', models: [x, x]}", ""):                                           "twice",
 		withTargets("{url: 'http://a', models: {x-*: y-*}}", ""):                                       "without *",
-		withTargets("{url: 'http://a', requestHeaders: {Host: x}}", ""):                                "set by the gateway",
+		withTargets("{url: 'http://a', requestHeaders: {Host: x}}", ""):                                "set backend.host",
 		withTargets("{url: 'http://a', weight: 2}, "+b, ""):                                            "weight above 1",
 		withTargets(a+", "+b, "/x: {backend: {balance: roundRobin}}"):                                  "needs balance: inOrder",
 		withTargets(a, "/x: {backend: {retries: 1}}"):                                                  "can't have retries",

@@ -100,7 +100,7 @@ func URLFault(s string, query bool) string {
 	if strings.Contains(authority, "@") {
 		return "has a user name before the host: remove everything up to the @"
 	}
-	if fault := authorityFault(authority); fault != "" {
+	if fault := AuthorityFault(authority); fault != "" {
 		return fault
 	}
 	for step := range strings.SplitSeq(path, "/") {
@@ -115,8 +115,8 @@ func URLFault(s string, query bool) string {
 	return ""
 }
 
-// authorityFault explains why host[:port] is invalid, or returns "".
-func authorityFault(authority string) string {
+// AuthorityFault explains why host[:port] is invalid, or returns "".
+func AuthorityFault(authority string) string {
 	host, port := authority, "80"
 	if i := strings.LastIndexByte(authority, ':'); i > strings.LastIndexByte(authority, ']') {
 		host, port = authority[:i], authority[i+1:]
@@ -181,7 +181,7 @@ func OriginFault(s string) string {
 	case scheme == "http" && strings.HasSuffix(authority, ":80"), scheme == "https" && strings.HasSuffix(authority, ":443"):
 		return "must omit the scheme's default port, as browsers do"
 	}
-	return authorityFault(authority)
+	return AuthorityFault(authority)
 }
 
 // isScheme reports whether s is a scheme as defined by RFC 3986. Browser apps can use custom schemes.
