@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 
@@ -28,9 +29,14 @@ import (
 // maxCallBytes is the maximum request size, which exceeds any valid request.
 const maxCallBytes = 8 << 20
 
+// anyKeepalive accepts HTTP/2 pings at any rate. Envoy pings connections that have no calls, at an interval that can be
+// as short as a millisecond. By default, grpc-go closes a connection after three pings that come within five minutes of
+// the previous one, or within two hours if it has no calls. A MinTime of zero would select that default.
+var anyKeepalive = keepalive.EnforcementPolicy{MinTime: time.Nanosecond, PermitWithoutStream: true}
+
 // GRPC returns a gRPC server for the rate limit and health services. It uses plaintext if tlsConfig is nil.
 func (s *Service) GRPC(tlsConfig *tls.Config) *grpc.Server {
-	options := []grpc.ServerOption{grpc.MaxRecvMsgSize(maxCallBytes)}
+	options := []grpc.ServerOption{grpc.MaxRecvMsgSize(maxCallBytes), grpc.KeepaliveEnforcementPolicy(anyKeepalive)}
 	if tlsConfig != nil {
 		options = append(options, grpc.Creds(credentials.NewTLS(tlsConfig)))
 	}
