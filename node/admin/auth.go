@@ -122,6 +122,17 @@ func (s *server) permit(r *http.Request, needed Role, sc scoping, nodes bool) er
 	return rejection(http.StatusForbidden, "this requires the %s role, but %s's token has the %s role", needed, caller.Name, caller.Role)
 }
 
+// reauthorize repeats a long-running request's authentication and authorization against the current token file. The
+// returned request carries the token's current scope.
+func (s *server) reauthorize(r *http.Request, needed Role, sc scoping) (*http.Request, error) {
+	caller, err := s.identify(r)
+	if err != nil {
+		return nil, err
+	}
+	r = withAsker(r, caller)
+	return r, s.permit(r, needed, sc, false)
+}
+
 // crossSite detects requests that the browser marks as cross-site.
 var crossSite = http.NewCrossOriginProtection()
 

@@ -57,7 +57,7 @@ func (s *server) mountBackup() {
 			begin()
 			return
 		}
-		err := s.Control.Backup(r.Context(), &deadlineWriter{w, control}, begin)
+		err := s.Control.Backup(r.Context(), &backupWriter{s, r, w, control}, begin)
 		switch {
 		case err != nil && !begun:
 			s.reject(w, r, err)
@@ -69,13 +69,18 @@ func (s *server) mountBackup() {
 	}))
 }
 
-// deadlineWriter sets a new write deadline before each write.
-type deadlineWriter struct {
+// backupWriter verifies the request's token and sets a new deadline before each write.
+type backupWriter struct {
+	server  *server
+	r       *http.Request
 	w       io.Writer
 	control *http.ResponseController
 }
 
-func (p *deadlineWriter) Write(b []byte) (int, error) {
+func (p *backupWriter) Write(b []byte) (int, error) {
+	if _, err := p.server.reauthorize(p.r, RoleAdmin, unscopedOnly); err != nil {
+		return 0, err
+	}
 	_ = p.control.SetWriteDeadline(time.Now().Add(backupWrite))
 	return p.w.Write(b)
 }

@@ -3,11 +3,9 @@ package admin
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -277,73 +275,3 @@ func newCallStats(c *reqstats.Counts) api.CallStats {
 
 // millis converts d to milliseconds, rounded to three decimals.
 func millis(d time.Duration) float64 { return math.Round(float64(d)/1e3) / 1e3 }
-
-// Events is the part of Control that reports quota events.
-type Events interface {
-	// Listen subscribes to new events until stop is called. Events are dropped if the subscriber falls behind.
-	Listen() (events <-chan api.Event, stop func())
-	// RecentEvents returns the latest events since the node started, latest first.
-	RecentEvents() []api.RecentEvent
-}
-
-const (
-	// eventPing is the interval between keep-alive comments on an event stream.
-	eventPing = 15 * time.Second
-	// eventWrite is the timeout for each write to an event stream.
-	eventWrite = 10 * time.Second
-)
-
-// mountEvents registers the server-sent events stream (WHATWG HTML, 9.2), which has no overall deadline.
-func (s *server) mountEvents() {
-	s.mux.Handle(api.EventsPath, s.getOnly(func(w http.ResponseWriter, r *http.Request) {
-		if err := s.permit(r, RoleRead, byHandler, false); err != nil {
-			s.reject(w, r, err)
-			return
-		}
-		s.stream(w, r)
-	}))
-}
-
-// recentEvents lets a new client catch up on past events.
-func (s *server) recentEvents(r *request) (any, error) {
-	hides := r.scope().eventFilter(s.Control)
-	return without(s.Control.RecentEvents(), func(e api.RecentEvent) bool { return hides(&e.Event) }), nil
-}
-
-func (s *server) stream(w http.ResponseWriter, r *http.Request) {
-	control := http.NewResponseController(w)
-	_ = control.SetReadDeadline(time.Time{}) // the server's read timeout would end the stream
-	w.Header().Set("Content-Type", "text/event-stream")
-	w.WriteHeader(http.StatusOK)
-	if r.Method == http.MethodHead {
-		return
-	}
-	events, stop := s.Control.Listen()
-	defer stop()
-	ping := time.NewTicker(eventPing)
-	defer ping.Stop()
-	text := ": tollgate\n\n"
-	for {
-		_ = control.SetWriteDeadline(time.Now().Add(eventWrite))
-		if _, err := fmt.Fprint(w, text); err != nil || control.Flush() != nil {
-			return
-		}
-		select {
-		case <-r.Context().Done():
-			return
-		case <-s.Stopping:
-			return
-		case <-ping.C:
-			text = ": \n\n"
-		case e := <-events:
-			if text = ""; ScopeOf(r.Context()).eventFilter(s.Control)(&e) {
-				continue
-			}
-			body, err := json.Marshal(e)
-			if err != nil { // cannot happen for these field types
-				return
-			}
-			text = fmt.Sprintf("event: %s\ndata: %s\n\n", e.Type, body)
-		}
-	}
-}
