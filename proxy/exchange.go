@@ -66,6 +66,8 @@ type progress struct {
 	bodyBuffer server.BodyBuffer
 	// decoded holds the decompressed body, or is nil.
 	decoded *body.Held
+	// upload is the request body if it streams. Plugins may wrap it in Upstream.Coming.
+	upload *body.Upload
 	// read is true once reading of the body has started.
 	read bool
 }
@@ -104,6 +106,7 @@ func (c *exchange) whole() error {
 	if err := c.readBody(); err != nil {
 		return err
 	}
+	c.guardUpload()
 	err := c.unlessLeft(c.chain.Finish(&c.Exchange))
 	if err != nil {
 		var cut *upstream.SourceError

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/internal/revocation"
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
@@ -149,11 +151,17 @@ func (c *exchange) rejectGRPC(e *apierror.Sealed) {
 	c.Rejected = true
 }
 
-// endGRPC returns the trailers for a backend failure in mid-response. Clients retry calls that end with status
-// 14 (UNAVAILABLE).
-func endGRPC(failed *upstream.Error) header.List {
+// endGRPC returns the trailers for a backend failure or a revocation in mid-response, and nil for any other error.
+// Clients retry calls that end with status 14 (UNAVAILABLE).
+func endGRPC(err error) header.List {
 	e := apierror.Unreachable
-	if failed.Reason == upstream.Timeout {
+	revoked, isRevoked := errors.AsType[*revocation.Error](err)
+	switch failed, isFailure := err.(*upstream.Error); {
+	case isRevoked:
+		e = revoked.Rejection
+	case !isFailure:
+		return nil
+	case failed.Reason == upstream.Timeout:
 		e = apierror.TimedOut
 	}
 	return header.List{

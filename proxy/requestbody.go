@@ -50,6 +50,7 @@ func (c *exchange) readBody() error {
 		c.Cause = err
 		return body.Rejection(err)
 	}
+	c.upload, _ = c.Upstream.Coming.(*body.Upload)
 	return nil
 }
 

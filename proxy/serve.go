@@ -55,6 +55,7 @@ func (p *Proxy) respond(c *exchange, err error) {
 	if c.domain != nil {
 		c.sending.Owner = c.domain
 	}
+	c.guardResponse()
 	length := c.downstream.Send(&c.Response, &c.sending)
 	_ = p.guard(c, func(c *exchange) error { // a panic here must not affect the response
 		c.record(code, length)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/internal/revocation"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
@@ -177,6 +178,7 @@ func (s *consumers) byToken(c *Exchange) error {
 			continue
 		}
 		if who, access := s.keys.CallerByClaim(s.domain, claim.issuer, claim.name, string(value)); access == catalog.KeyAllowed {
+			c.accounting().byClaim = true
 			return s.admit(c, who, access)
 		}
 	}
@@ -208,6 +210,41 @@ func (s *consumers) admit(c *Exchange, who *catalog.Consumer, access catalog.Key
 	c.Consumer, c.product, c.moved = who, of, who.Former == s.domain
 	n.consumer = appendConsumer(n.consumer[:0], who, of)
 	c.Upstream.Consumer = n.consumer
+	return nil
+}
+
+// Credential returns what identified the request's consumer, so that it can be verified again while a stream is open.
+func (d *Domain) Credential(c *Exchange) revocation.Credential {
+	if c.Consumer == nil {
+		return revocation.Credential{}
+	}
+	credential := revocation.Credential{Verifier: d.env.consumers, Consumer: c.Consumer.ID, Key: c.accounts.keyDigest}
+	if c.accounts.byClaim {
+		credential.Product, credential.Claim = c.Consumer.Domain, c.Consumer.Claim
+	}
+	return credential
+}
+
+// Verify implements revocation.Verifier. Unlike admit, it accepts a product that s doesn't know, because the consumer
+// may have moved to a product that was deployed after the stream began.
+func (s *consumers) Verify(credential revocation.Credential) *apierror.Sealed {
+	var who *catalog.Consumer
+	var access catalog.KeyAccess
+	if of := s.products[credential.Product]; of != nil {
+		who, access = s.keys.CallerByClaim(s.domain, of.Issuer, of.Claim, credential.Claim)
+	} else {
+		who, access = s.keys.Caller(s.domain, credential.Key)
+	}
+	switch {
+	case access == catalog.KeyUnknown, who.ID != credential.Consumer:
+		return apierror.KeyUnknown
+	case access == catalog.KeyExpired:
+		return apierror.KeyExpired
+	case access != catalog.KeyAllowed:
+		return apierror.OutsideProduct
+	case who.Suspended:
+		return apierror.Suspended
+	}
 	return nil
 }
 

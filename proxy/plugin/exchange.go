@@ -163,6 +163,8 @@ type accounting struct {
 	// keyDigest is the SHA-256 digest of the request's API key.
 	keyDigest [sha256.Size]byte
 	queryKey  queryKey
+	// byClaim is true if a token identified the consumer, rather than the API key.
+	byClaim bool
 	// assumed is the consumer whose key Explain assumes, if any.
 	assumed *catalog.Consumer
 	// owners receives the API or product of each consumer that a credential identifies. It is nil for a real request.

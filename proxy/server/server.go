@@ -5,12 +5,14 @@ package server
 
 import (
 	"bytes"
+	"errors"
 	"net/netip"
 	"time"
 
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/httpreq"
 	"github.com/tollgate/tollgate/proxy/internal/body"
+	"github.com/tollgate/tollgate/proxy/internal/revocation"
 	"github.com/tollgate/tollgate/proxy/server/clientlimit"
 	"github.com/tollgate/tollgate/proxy/telemetry"
 	"github.com/tollgate/tollgate/proxy/upstream"
@@ -83,11 +85,21 @@ type Sending struct {
 	Request *clientlimit.Request
 	// Broken is called if the backend fails in mid-response, possibly after the pipeline has returned.
 	Broken func(*upstream.Error)
-	// Ending returns the trailers that report a mid-response failure, for protocols such as gRPC. If it is nil,
-	// the response is aborted instead. It may be called after the pipeline has returned.
-	Ending func(*upstream.Error) header.List
+	// Ending returns the trailers that report a mid-response failure, for protocols such as gRPC. If it is nil
+	// or returns nil, the response is aborted instead. It may be called after the pipeline has returned.
+	Ending func(error) header.List
 	// Owner owns the connection if it is upgraded to another protocol.
 	Owner Owner
+	// Credential must stay valid for as long as an upgraded connection is open.
+	Credential revocation.Credential
+}
+
+// CutBy returns who is responsible for an error from upstream.Body.Read.
+func CutBy(err error) telemetry.Cut {
+	if _, revoked := errors.AsType[*revocation.Error](err); revoked {
+		return telemetry.ByGateway
+	}
+	return telemetry.ByServer
 }
 
 // IsEndless reports whether the Content-Type indicates a stream that lasts until either side disconnects.

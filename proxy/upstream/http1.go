@@ -289,6 +289,7 @@ type http1Body struct {
 	framing    httpsyntax.Framing
 	untilClose bool // the body is delimited by closing the connection
 	keep       bool // the connection can be reused
+	aborted    bool // Abort has closed the connection
 	err        error
 }
 
@@ -394,10 +395,16 @@ func (r *http1Body) trailers(to header.List) header.List {
 	return to
 }
 
+// Abort implements bodyReader.
+func (r *http1Body) Abort() {
+	r.aborted = true
+	r.conn.cut()
+}
+
 // close implements bodyReader. The connection is only reused if the body was fully read and nothing follows it.
 func (r *http1Body) close() {
 	w, c, session := r.transport, r.conn, r.session
-	keep := r.keep && r.ended() && r.buf.Buffered() == 0
+	keep := r.keep && !r.aborted && r.ended() && r.buf.Buffered() == 0
 	if r.upload != nil && !r.upload.finish() {
 		keep = false
 	}

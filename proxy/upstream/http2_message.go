@@ -281,6 +281,9 @@ func (r *http2Body) trailers(to header.List) header.List {
 	return to
 }
 
+// Abort implements bodyReader.
+func (r *http2Body) Abort() { r.watch.cut() }
+
 // close implements bodyReader.
 func (r *http2Body) close() {
 	if !r.done && r.watch.cancel != nil {

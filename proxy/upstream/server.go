@@ -195,6 +195,8 @@ type bodyReader interface {
 	trailers(to header.List) header.List
 	// buffers returns the memory needed to stream the body, in bytes.
 	buffers() int
+	// Abort makes the current and all future reads fail. It may be called concurrently with anything but close.
+	Abort()
 	// close releases the connection, aborting any unfinished request or response.
 	close()
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/internal/httpsyntax"
+	"github.com/tollgate/tollgate/proxy/internal/revocation"
 )
 
 // maxWaste limits the chunk framing overhead that a client may send.
@@ -251,6 +252,8 @@ type Upload struct {
 	stopped atomic.Bool
 	whole   atomic.Bool // the client has sent all of the body
 	done    chan struct{}
+	// credential is set by Guard.
+	credential *revocation.Watch
 }
 
 // Owner is the connection or stream that an Upload reads from.
@@ -273,10 +276,20 @@ func NewUpload(owner Owner, reader *Reader, held Held) *Upload {
 	return u
 }
 
+// Guard aborts the upload once the credential is revoked, after which Next returns a *revocation.Error. It must be called
+// before the first call of Next.
+func (u *Upload) Guard(c revocation.Credential) { u.credential = revocation.Start(c, u) }
+
+// Abort implements revocation.Target.
+func (u *Upload) Abort() { u.Stop() }
+
 // Next implements upstream.Source.
 func (u *Upload) Next() (piece []byte, err error) {
 	defer u.owner.Contain(&err)
 	piece, err = u.next()
+	if revoked := u.credential.Err(); revoked != nil {
+		return nil, revoked
+	}
 	if err == io.EOF {
 		u.whole.Store(true)
 	}
@@ -316,6 +329,7 @@ func (u *Upload) Stopped() bool { return u != nil && u.stopped.Load() }
 
 // Close implements upstream.Source.
 func (u *Upload) Close() {
+	u.credential.Stop()
 	u.held.Release()
 	close(u.done)
 }
@@ -360,6 +374,9 @@ func Rejection(err error) *apierror.Sealed {
 		return apierror.BodyLate
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return cutBody
+	}
+	if revoked, ok := errors.AsType[*revocation.Error](err); ok {
+		return revoked.Rejection
 	}
 	var m httpsyntax.Malformed
 	if errors.As(err, &m) {

@@ -13,7 +13,6 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/server"
 	"github.com/tollgate/tollgate/proxy/server/clientlimit"
-	"github.com/tollgate/tollgate/proxy/telemetry"
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
@@ -46,7 +45,7 @@ func (c *clientConn) Send(a *upstream.Response, how *server.Sending) (length int
 	switch {
 	case a.Switched != nil:
 		c.record.Lasts(time.Since(c.ctx.Time()))
-		c.tunnel(a.Switched, ownHead(a, *lines), how.Owner)
+		c.tunnel(a.Switched, ownHead(a, *lines), how.Owner, how.Credential)
 		a.Switched = nil
 	case a.Bodiless:
 		resp.SkipBody = true
@@ -246,7 +245,7 @@ func (s *stream) Read(p []byte) (n int, err error) {
 		setTrailers(s.header, s.body.Trailers(nil))
 	}
 	if err != nil && err != io.EOF {
-		s.client.record.CutBy(telemetry.ByServer)
+		s.client.record.CutBy(server.CutBy(err))
 		if failed, ok := err.(*upstream.Error); ok && s.broken != nil {
 			s.broken(failed)
 		}

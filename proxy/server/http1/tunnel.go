@@ -8,7 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tollgate/tollgate/proxy/internal/revocation"
 	"github.com/tollgate/tollgate/proxy/server"
+	"github.com/tollgate/tollgate/proxy/telemetry"
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
@@ -87,7 +89,7 @@ func (s *tunnels) wait(ctx context.Context) error {
 }
 
 // tunnel arranges for the connection to send head and switch protocols once the handler returns.
-func (c *clientConn) tunnel(server *upstream.Tunnel, head []byte, owner server.Owner) {
+func (c *clientConn) tunnel(server *upstream.Tunnel, head []byte, owner server.Owner, credential revocation.Credential) {
 	t := &tunnel{client: c, server: server, owner: owner, head: head, idle: c.listener.server.cfg.IdleTimeout}
 	t.early = append(t.early, (*bodySource)(c).Buffered()...)
 	owner.Hold()
@@ -107,7 +109,10 @@ func (c *clientConn) tunnel(server *upstream.Tunnel, head []byte, owner server.O
 		defer tunnels.remove(t)
 		owner.Opened(1)
 		defer owner.Opened(-1)
-		if owner.Deployed() {
+		watch := revocation.Start(credential, t)
+		defer watch.Stop()
+		watch.Check() // the backend may have taken a long time to respond
+		if owner.Deployed() && watch.Err() == nil {
 			t.run()
 		}
 	})
@@ -222,4 +227,10 @@ func (t *tunnel) write(to side, p []byte) error {
 func (t *tunnel) cut() {
 	_ = t.server.Close()
 	_ = t.client.Conn.Close()
+}
+
+// Abort implements revocation.Target.
+func (t *tunnel) Abort() {
+	t.client.record.CutBy(telemetry.ByGateway)
+	t.cut()
 }

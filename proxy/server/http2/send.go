@@ -11,7 +11,6 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/server"
 	"github.com/tollgate/tollgate/proxy/server/clientlimit"
-	"github.com/tollgate/tollgate/proxy/telemetry"
 	"github.com/tollgate/tollgate/proxy/upstream"
 )
 
@@ -191,15 +190,19 @@ func (s *stream) pass(b *upstream.Body) {
 			s.addTrailers(b.Trailers(nil))
 			return
 		default:
-			s.record.CutBy(telemetry.ByServer)
+			s.record.CutBy(server.CutBy(err))
 			failed, ok := err.(*upstream.Error)
 			if ok && s.response.broken != nil {
 				s.response.broken(failed)
 			}
-			if !ok || s.response.ending == nil {
+			var trailers header.List
+			if s.response.ending != nil {
+				trailers = s.response.ending(err)
+			}
+			if trailers == nil {
 				panic(http.ErrAbortHandler)
 			}
-			s.addTrailers(s.response.ending(failed))
+			s.addTrailers(trailers)
 			return
 		}
 	}

@@ -203,7 +203,7 @@ type response struct {
 
 	request clientlimit.Request // counts the request as in flight while the body streams
 	broken  func(*upstream.Error)
-	ending  func(*upstream.Error) header.List
+	ending  func(error) header.List
 }
 
 // drop releases the body, whether or not it was sent.
