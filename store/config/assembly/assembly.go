@@ -72,12 +72,16 @@ type Entry struct {
 func Assemble(file overlay.File, env map[string]string, files Files) (*File, error) {
 	parsed, err := source.ReadNative(file.Text)
 	a := &assembler{whole: overlay.Native(file.Name, parsed), env: env, files: files,
-		texts: map[request]result{}, inlined: map[string]*overlay.Inlined{}}
+		texts: map[request]result{}, decoded: map[string]string{}, inlined: map[string]*overlay.Inlined{}}
 	var problems config.Problems
 	if errors.As(err, &problems) {
 		return &File{Unreadable: true}, a.whole.Locate(problems)
 	}
-	a.topLevel(source.Value{Raw: parsed.JSON})
+	root := source.Value{Raw: parsed.JSON}
+	if excess := a.measure(root); excess != nil {
+		return &a.File, a.whole.Locate(excess)
+	}
+	a.topLevel(root)
 	if all := append(a.whole.Locate(a.report.Problems()), a.elsewhere...); len(all) > 0 {
 		return &a.File, all
 	}
@@ -91,6 +95,7 @@ type assembler struct {
 	env     map[string]string
 	files   Files
 	texts   map[request]result
+	decoded map[string]string           // by path
 	inlined map[string]*overlay.Inlined // by path; nil if the file has a syntax error
 
 	report    source.Report    // problems in the native file
@@ -98,6 +103,18 @@ type assembler struct {
 	failures  int              // the number of problems so far
 	// inserted counts the bytes that were added to the current entry, and total those added to all entries.
 	inserted, total int
+	// measuring is true while inserted text is only counted, and excess holds the size limits that it breaks.
+	measuring bool
+	excess    source.Report
+}
+
+// measure reports the size limits that a file breaks without building any document, because a small file can refer
+// to a large one thousands of times. It keeps the files that it has read.
+func (a *assembler) measure(root source.Value) config.Problems {
+	a.measuring = true
+	a.topLevel(root)
+	a.measuring, a.report, a.failures, a.total = false, source.Report{}, 0, 0
+	return a.excess.Problems()
 }
 
 func (a *assembler) fail(v source.Value, format string, args ...any) {
@@ -127,7 +144,8 @@ func (a *assembler) topLevel(root source.Value) {
 		case section.Kind() != source.KindObject:
 			a.fail(section.Value, "must be a map of names to settings, not %s", section.Kind())
 		default:
-			for _, entry := range section.Fields() {
+			a.inserted = 0
+			for _, entry := range a.fields(section.Value) {
 				if names[entry.Key] {
 					a.fail(entry.Value, "is the name of both an API and a product, which cannot share a name; rename one of them")
 				}
@@ -150,7 +168,8 @@ func (a *assembler) entry(section string, entry source.Field) {
 	var edits []source.Edit
 	var openAPI *overlay.Inlined
 	if entry.Kind() == source.KindObject {
-		for _, f := range entry.Fields() {
+		for _, f := range a.fields(entry.Value) {
+			edits = editKey(f, edits)
 			if f.Key != "openapi" || section != "apis" {
 				edits = a.expandAll(f.Value, edits)
 			} else if openAPI = a.openAPI(f.Value); openAPI != nil && a.insert(f.Value, len(openAPI.JSON())) {
@@ -158,19 +177,19 @@ func (a *assembler) entry(section string, entry source.Field) {
 			}
 		}
 	}
-	if a.failures > failures {
+	if a.failures > failures || a.measuring {
 		return
 	}
 	for i := range edits {
 		edits[i].From -= entry.At
 		edits[i].To -= entry.At
 	}
-	text := fmt.Appendf(nil, `{"%s":{%s:%s}}`, section, entry.RawKey, source.Apply(entry.Raw, edits))
+	text := fmt.Appendf(nil, `{"%s":{%s:%s}}`, section, source.Quote(entry.Key), source.Apply(entry.Raw, edits))
 	if len(text) > config.MaxDocumentBytes {
 		a.fail(entry.Value, "is too large: with the files that it names, it exceeds %d MiB", config.MaxDocumentBytes>>20)
 		return
 	}
-	a.Entries = append(a.Entries, Entry{entry.Key, section == "products", a.whole.Entry(section, entry.Key, text, openAPI)})
+	a.Entries = append(a.Entries, Entry{entry.Key, section == "products", a.whole.Entry(section, source.DecodeString(entry.RawKey), text, openAPI)})
 }
 
 func replace(v source.Value, json string) source.Edit {
@@ -180,16 +199,17 @@ func replace(v source.Value, json string) source.Edit {
 // insert accounts for text that is about to be added at v, and reports whether it fits.
 func (a *assembler) insert(v source.Value, size int) bool {
 	switch {
-	case a.inserted > config.MaxDocumentBytes || a.total > maxTotalBytes:
-		a.failures++ // it has been reported
+	case a.isFull():
+		// It has been reported.
 	case a.inserted+size > config.MaxDocumentBytes:
-		a.fail(v, "makes its API or product too large: the limit is %d MiB", config.MaxDocumentBytes>>20)
+		a.excess.Add(v.At, v.Path, fmt.Sprintf("makes its API or product too large: the limit is %d MiB", config.MaxDocumentBytes>>20))
 	case a.total+size > maxTotalBytes:
-		a.fail(v, "makes the file too large: all APIs and products together may have %d MiB, so split the file", maxTotalBytes>>20)
+		a.excess.Add(v.At, v.Path, fmt.Sprintf("makes the file too large: all APIs and products together may have %d MiB, so split the file", maxTotalBytes>>20))
 	default:
 		a.inserted, a.total = a.inserted+size, a.total+size
 		return true
 	}
+	a.failures++
 	a.inserted += size
 	if a.total+size > maxTotalBytes {
 		a.total += size
@@ -197,10 +217,15 @@ func (a *assembler) insert(v source.Value, size int) bool {
 	return false
 }
 
+// isFull reports whether a size limit has been broken, so that there is no point in reading another file.
+func (a *assembler) isFull() bool {
+	return a.inserted > config.MaxDocumentBytes || a.total > maxTotalBytes
+}
+
 // openAPI returns the file that an API's openapi field names. It returns nil if that fails, or if the field holds
 // anything but a file name.
 func (a *assembler) openAPI(v source.Value) *overlay.Inlined {
-	if v.Kind() != source.KindString {
+	if v.Kind() != source.KindString || a.isFull() {
 		return nil
 	}
 	expanded, ok := a.expand(v)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -191,4 +192,56 @@ func FuzzAssemble(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestReferencesInKeys(t *testing.T) {
+	f, err := assemble(`apis:
+  shop-${env:A}:
+    ${env:UNSET:-title}: x
+    routes:
+      /${env:A}/${id}: {}
+      GET /${file:path}/**:
+        auth: ${env:A}
+      /$${env:A}: {}
+`, inMemory(map[string]string{"path": "staff\n"}))
+	const want = `{"apis":{"shop-a":{"title":"x","routes":{"/a/${id}":{},"GET /staff/**":{"auth":"a"},"/$${env:A}":{}}}}}`
+	if err != nil || f.Entries[0].Name != "shop-a" || string(f.Entries[0].Text) != want {
+		t.Fatalf("got %+v, %v", f, err)
+	}
+	if got := f.Entries[0].Locate([]config.Problem{{Path: "$.apis['shop-a'].routes['GET /staff/**'].auth"}}); got[0].Line != 7 {
+		t.Errorf("the problem is located at %v", got)
+	}
+	for text, want := range map[string]string{
+		"apis: {a: {routes: {'/${secret:x}': {}}}}":           "appear in logs",
+		"apis: {'${secret:x}': {}}":                           "appear in logs",
+		"apis: {a: {routes: {'/${env:UNSET}': {}}}}":          "UNSET is not set",
+		"apis: {a: {routes: {'/${env:TOLLGATE_TOKEN}': {}}}}": "admin token",
+		"apis: {a: {routes: {'/${env:A': {}}}}":               "closing }",
+		"apis: {a: {routes: {'/${env:REF}': {}}}}":            "another reference",
+		"apis: {a: {routes: {'/${env:A}': {}, /a: {}}}}":      "duplicate key",
+		"apis: {a: {}, '${env:A}': {}}":                       "duplicate key",
+		"apis: {a: {}}\nproducts: {'${env:A}': {apis: [a]}}":  "both an API and a product",
+	} {
+		if _, err := assemble(text, ConfigMap{}); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %s", text, err, want)
+		}
+	}
+}
+
+// TestTooLargeInTotal checks that no document is built for a file that will be rejected anyway.
+func TestTooLargeInTotal(t *testing.T) {
+	files := inMemory(map[string]string{"big": `{"a":"` + strings.Repeat("a", 500_000) + `"}`})
+	for _, settings := range []string{"{respond: {body: '${file:big}'}}", "{openapi: big}"} {
+		text := "apis:\n"
+		for i := range 3000 {
+			text += fmt.Sprintf("  a%d: %s\n", i, settings)
+		}
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		f, err := assemble(text, files)
+		runtime.ReadMemStats(&after)
+		if !strings.Contains(fmt.Sprint(err), "320 MiB") || len(f.Entries) > 0 || after.TotalAlloc-before.TotalAlloc > maxTotalBytes/4 {
+			t.Errorf("%s: got %d entries, %d bytes allocated and %.200v", settings, len(f.Entries), after.TotalAlloc-before.TotalAlloc, err)
+		}
+	}
 }

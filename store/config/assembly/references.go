@@ -5,38 +5,42 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/native"
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
 func unescape(text string) string { return strings.ReplaceAll(text, "$${", "${") }
 
-// expandAll appends an edit for each string in v that has references.
+// expandAll appends an edit for each key and string in v that has references.
 func (a *assembler) expandAll(v source.Value, edits []source.Edit) []source.Edit {
 	if !strings.Contains(v.Raw, "${") {
 		return edits
 	}
 	switch v.Kind() {
 	case source.KindObject:
-		for _, f := range v.Fields() {
-			edits = a.expandAll(f.Value, edits)
+		for _, f := range a.fields(v) {
+			edits = a.expandAll(f.Value, editKey(f, edits))
 		}
 	case source.KindArray:
 		for _, item := range v.Items() {
 			edits = a.expandAll(item, edits)
 		}
 	default:
-		if text, ok := a.expand(v); ok {
+		if a.measuring {
+			a.substitute(v, false)
+		} else if text, ok := a.expand(v); ok {
 			edits = append(edits, replace(v, source.Quote(text)))
 		}
 	}
 	return edits
 }
 
-// expand replaces the references in a string, except for secrets, which are the node's to resolve. It escapes
-// each stretch of literal text as a whole, because a "${" can also form where inserted text meets its neighbor.
-func (a *assembler) expand(v source.Value) (text string, ok bool) {
+// expand replaces the references in a string, except for secrets, which are the node's to resolve.
+func (a *assembler) expand(v source.Value) (text string, ok bool) { return a.substitute(v, true) }
+
+// substitute implements expand, but only counts the inserted text unless keep is true. It escapes each stretch of
+// literal text as a whole, because a "${" can also form where inserted text meets its neighbor.
+func (a *assembler) substitute(v source.Value, keep bool) (text string, ok bool) {
 	var done, literal strings.Builder
 	ok = true
 	for rest := v.Text(); rest != ""; {
@@ -60,7 +64,8 @@ func (a *assembler) expand(v source.Value) (text string, ok bool) {
 			return "", false
 		case !strings.HasPrefix(reference, "secret:"):
 			inserted, resolved := a.resolve(v, reference)
-			if ok = ok && resolved && a.insert(v, len(inserted)); ok {
+			ok = ok && resolved && a.insert(v, len(inserted))
+			if ok && keep {
 				literal.WriteString(inserted)
 			}
 		case strings.HasSuffix(literal.String(), "$"):
@@ -117,17 +122,28 @@ func (a *assembler) variable(v source.Value, reference string) (text string, ok 
 	return "", false
 }
 
+// maxDecoded is the number of files whose text is kept. The limit avoids a second copy of every file.
+const maxDecoded = 8
+
 // fileText returns a file's text without one final newline.
 func (a *assembler) fileText(v source.Value, name string) (text string, ok bool) {
-	if a.inserted > config.MaxDocumentBytes || a.total > maxTotalBytes { // don't decode what cannot be used
+	if a.isFull() {
 		return "", a.insert(v, 0)
 	}
 	file, ok := a.read(v, request{name, true})
 	if !ok {
 		return "", false
 	}
-	if text, ok = source.Text(file.Text); !ok {
+	text, ok = a.decoded[file.Name]
+	if !ok {
+		text, ok = source.Text(file.Text)
+	}
+	if !ok {
 		a.fail(v, "%s is not a text file in UTF-8", file.Name)
+		return "", false
+	}
+	if len(a.decoded) < maxDecoded {
+		a.decoded[file.Name] = text
 	}
 	if line, cut := strings.CutSuffix(text, "\n"); cut {
 		text = strings.TrimSuffix(line, "\r")

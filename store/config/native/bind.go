@@ -339,6 +339,7 @@ func (p *parser) bindMap(n *node, t *Type) *node {
 		return nil
 	}
 	for _, m := range n.Fields() {
+		m.Key = p.mapKey(m)
 		if t.Blank && m.Kind() == source.KindNull {
 			m.Raw = "{}"
 		}
@@ -477,6 +478,9 @@ func (p *parser) bindData(n *node) *node {
 		switch v.Kind() {
 		case source.KindObject:
 			for _, m := range v.Fields() {
+				if key := p.mapKey(m); key != m.Key {
+					edits = append(edits, source.Edit{From: m.KeyAt - n.At, To: m.KeyAt - n.At + len(m.RawKey), With: source.Quote(key)})
+				}
 				walk(m.Value)
 			}
 		case source.KindArray:

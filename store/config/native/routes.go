@@ -49,6 +49,7 @@ func (p *parser) checkRouteKey(m source.Field) bool {
 		p.reject(m.Value, "begins or ends with a space; remove it")
 	case isRouteKey(m.Key):
 		p.Pattern(m.Value, pattern)
+		p.warnOfBareVariable(m)
 		return true
 	case api.field(m.Key) != nil || route.field(m.Key) != nil:
 		p.reject(m.Value, "is not a route; indent it under the route that it belongs to, or move it up to the API")

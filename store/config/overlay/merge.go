@@ -28,6 +28,8 @@ type sourceFile struct {
 	name string
 	// opened counts the values in this file that have been expanded into nodes.
 	opened int
+	// resolved holds the keys of a native file that had references, by their offsets.
+	resolved map[int]string
 }
 
 // Document is a document with other files merged into it.
@@ -222,11 +224,15 @@ func (n *node) child(step []string) *node {
 	}
 	name := step[1] + strings.NewReplacer(`\'`, `'`, `\\`, `\`).Replace(step[2])
 	begin, cut := strings.CutSuffix(name, "…") // paths truncate long names
-	if found := n.field(name); found != nil || !cut || !n.isObject() {
+	if found := n.field(name); found != nil || !n.isObject() {
 		return found
 	}
 	for _, m := range n.parts() {
-		if strings.HasPrefix(m.key, begin) {
+		key, ok := n.from.resolved[m.at]
+		if !ok {
+			key = m.key
+		}
+		if key == name || cut && strings.HasPrefix(key, begin) {
 			return m
 		}
 	}

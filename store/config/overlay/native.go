@@ -23,11 +23,21 @@ func Native(name string, parsed *source.File) *Document {
 	return d
 }
 
-// Entry returns the Document for one API or product in the native file d. The section is "apis" or "products",
-// and text is the assembled JSON. If the entry's OpenAPI document came from a file, openAPI is that file.
+// Entry returns the Document for one API or product in the native file d. The section is "apis" or "products", name
+// is the entry's key as written, and text is the assembled JSON. If the entry's OpenAPI document came from a file,
+// openAPI is that file.
 func (d *Document) Entry(section, name string, text []byte, openAPI *Inlined) *Document {
 	return &Document{Text: text, native: true, root: d.root, entry: &entry{
 		path: source.PathOf(section, name), node: d.root.field(section).field(name), openAPI: openAPI}}
+}
+
+// ResolveKey records the value of a key with references, given the key's offset in the native file's JSON, so that
+// problems below that key can be located.
+func (d *Document) ResolveKey(at int, key string) {
+	if d.root.from.resolved == nil {
+		d.root.from.resolved = map[int]string{}
+	}
+	d.root.from.resolved[at] = key
 }
 
 // IsNative reports whether the document came from a native file.
