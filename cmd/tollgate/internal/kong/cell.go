@@ -113,7 +113,10 @@ func (l *layout) needsSlash(s *site) bool {
 	bare, slash := l.router.hits(s.host, cmp.Or(s.prefix, "/")), l.router.hits(s.host, s.prefix+"/")
 	return s.prefix != "" && slices.ContainsFunc(methodsOf(l.router.along(s.host, s.prefix+"/")), func(method string) bool {
 		a, b := choose(bare, method), choose(slash, method)
-		if a.upstream = strings.TrimSuffix(a.upstream, "/") + "/"; a.served() && b.served() {
+		if a.served() && b.served() {
+			if a.route.policy.URI == "" {
+				a.upstream = strings.TrimSuffix(a.upstream, "/") + "/"
+			}
 			return !a.sameAs(b.hit)
 		}
 		return a.served() || b.served() || (a.closed == nil) != (b.closed == nil) && a.closed != nil
@@ -213,6 +216,9 @@ func (s *site) merge(c *cell, outcomes []outcome) action {
 			return action{route: first, forwarding: f}
 		}
 		closed = &closure{first.subject, "no rewrite strips exactly what its path matches. Set strip_path to false, or simplify the path", false}
+		if first.policy.URI != "" {
+			closed.reason = "no rewrite yields the path in its replace.uri. Insert only groups of its regular expression that capture whole segments"
+		}
 	default:
 		closed = &closure{first.subject, "no native pattern matches exactly the paths that it wins in Kong. Simplify the regular expressions here", false}
 	}
@@ -231,6 +237,9 @@ func (s *site) forwarding(c *cell, outcomes []outcome) (forwarding, bool) {
 	first := outcomes[0]
 	if first.route.policy.Respond != nil {
 		return forwarding{}, true
+	}
+	if first.route.policy.URI != "" {
+		return s.replacing(c, outcomes)
 	}
 	fits := func(derive func(rest string) string) bool {
 		for i, o := range outcomes {

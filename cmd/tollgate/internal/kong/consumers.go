@@ -24,11 +24,13 @@ type consumer struct {
 	id string
 	// keys lists the SHA-256 digests of the API keys. The keyed field is true if the consumer has any key, even
 	// one that isn't in the file.
-	keys   []string
-	keyed  bool
-	tokens []*object // jwt_secrets
-	acls   []string
-	groups []*group
+	keys  []string
+	keyed bool
+	// expiries holds the expiry of each key that has one, by digest.
+	expiries map[string]string
+	tokens   []*object // jwt_secrets
+	acls     []string
+	groups   []*group
 	// plugins holds the consumer's own plugins.
 	plugins []*plugin
 	plan    string
@@ -73,7 +75,7 @@ func (f *file) readConsumers() {
 	}
 	for i, o := range list {
 		name := cmp.Or(o.text("username"), o.text("custom_id"))
-		c := &consumer{object: o, id: plainID(name)}
+		c := &consumer{object: o, id: plainID(name), expiries: map[string]string{}}
 		for n := i + 1; catalog.ConsumerFault(c.id) != "" || cmp.Or(ids[c.id], o) != o; n++ {
 			c.id = fmt.Sprintf("%.200s-%d", cmp.Or(strings.Trim(plainID(name), "."), "customer"), n)
 		}
@@ -87,7 +89,7 @@ func (f *file) readConsumers() {
 		f.consumerIndex.add(o, c)
 	}
 	seen := map[string]bool{}
-	f.readCredentials("keyauth_credentials", keySchema, func(c *consumer, o *object) { c.addKey(o.text("key"), seen) })
+	f.readCredentials("keyauth_credentials", keySchema, func(c *consumer, o *object) { c.addKey(o, seen) })
 	f.readCredentials("jwt_secrets", jwtSecretSchema, func(c *consumer, o *object) { c.tokens = append(c.tokens, o) })
 	f.readCredentials("acls", aclSchema, func(c *consumer, o *object) { c.acls = append(c.acls, o.text("group")) })
 	f.readGroups()
@@ -148,13 +150,16 @@ func (f *file) readGroups() {
 }
 
 // addKey keeps only an API key's digest. The seen argument holds the digests of all keys so far.
-func (c *consumer) addKey(key string, seen map[string]bool) {
+func (c *consumer) addKey(credential *object, seen map[string]bool) {
+	key := credential.text("key")
 	c.keyed = true
 	switch sum := consumercsv.SHA256(key); {
 	case key == "" || isPlaceholder(key):
 		c.note(lockedOut, "an API key is not in the file; add it with `tollgate keys add --key-file`")
 	case consumercsv.KeyFault(key, true) != "":
 		c.note(lockedOut, "an API key is left out, because it %s", consumercsv.KeyFault(key, true))
+	case credential.number("ttl") < 0:
+		credential.invalid("ttl", credential.get("ttl"), "at least 0")
 	case seen[sum]:
 		c.note(lockedOut, "an API key is left out, because it appears earlier in the file")
 	default:
@@ -162,14 +167,35 @@ func (c *consumer) addKey(key string, seen map[string]bool) {
 			c.note(notes, "an API key has fewer than %d characters and is easy to guess", consumercsv.MinKeyChars)
 		}
 		seen[sum], c.keys = true, append(c.keys, sum)
+		if credential.number("ttl") > 0 {
+			c.expiries[sum] = c.expiry(credential)
+		}
 	}
+}
+
+// maxTTL is the longest ttl that Kong's Admin API accepts, in seconds.
+const maxTTL = 100_000_000
+
+// expiry converts a credential's ttl. Without a database, Kong reads it as a Unix time, which is also what `kong config
+// db_export` writes. In the Admin API, and therefore in decK, it is a number of seconds, counted from the key's creation.
+func (c *consumer) expiry(credential *object) string {
+	at, created := credential.number("ttl"), credential.number("created_at")
+	switch {
+	case at > maxTTL:
+	case created > 0:
+		at += created
+	default:
+		c.note(different, "the ttl of an API key counts from the import of %s, because the file doesn't say when it began", CustomersFile)
+		return seconds(at)
+	}
+	return min(catalog.Expiry(at), catalog.MaxExpiry).String()
 }
 
 // customers returns the CSV file for `tollgate consumers import`.
 func (f *file) customers() []byte {
 	var rows []api.ConsumerRow
 	for _, c := range f.consumers {
-		row := api.ConsumerRow{ID: c.id, Name: new(fmt.Sprintf("%.*s", config.MaxNameRunes, printable(c.text("username")))), Plan: &c.plan, Labels: map[string]string{}, SHA256: c.keys, Suspended: &c.suspended}
+		row := api.ConsumerRow{ID: c.id, Name: new(fmt.Sprintf("%.*s", config.MaxNameRunes, printable(c.text("username")))), Plan: &c.plan, Labels: map[string]string{}, SHA256: c.keys, ExpiresByKey: c.expiries, Suspended: &c.suspended}
 		for name, value := range map[string]string{"custom-id": c.text("custom_id"), "groups": strings.Join(c.acls, " ")} {
 			if value != "" && config.LabelValueFault(value) == "" {
 				row.Labels[name] = value

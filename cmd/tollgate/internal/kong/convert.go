@@ -66,7 +66,7 @@ const maxAttempts = 8
 func Convert(text []byte, opts Options) (*Result, error) {
 	f, err := read(string(text), &opts)
 	if err != nil {
-		return nil, err
+		return nil, withOddSpace(err, text)
 	}
 	f.readPlans()
 	router := f.newRouter()
@@ -74,7 +74,7 @@ func Convert(text []byte, opts Options) (*Result, error) {
 		f.decide(r)
 	}
 	if len(f.errors) > 0 {
-		return nil, fmt.Errorf("has invalid values:\n  %s", strings.Join(mapped(f.errors, printable), "\n  "))
+		return nil, withOddSpace(fmt.Errorf("has invalid values:\n  %s", strings.Join(mapped(f.errors, printable), "\n  ")), text)
 	}
 	hosts, failed := f.hosts(router), map[location]*closure{}
 	for range maxAttempts {

@@ -77,7 +77,10 @@ func TestOutput(t *testing.T) {
 			want: []string{"!an invented secret", "!--- s.yaml", "These consumers lose access:\n- consumer kim"}},
 		"keys that expire or are elsewhere": {text: oneRoute + "plugins: [{name: key-auth}]\n" +
 			"consumers: [{username: kim, keyauth_credentials: [{key: '{vault://env/kim}'}, {key: an-invented-key-17, ttl: 60}]}]",
-			want: []string{"lose access:\n- consumer kim: an API key is not in the file", "because its ttl is not converted", "kim,kim,,\n"}},
+			want: []string{"lose access:\n- consumer kim: an API key is not in the file", "counts from the import", "kim,kim,,60s,"}},
+		"a ttl that is a time, or has a beginning": {text: oneRoute + "plugins: [{name: key-auth}]\nconsumers: [{username: kim, keyauth_credentials: [{key: an-invented-key-17, ttl: 1909008000},\n" +
+			"  {key: an-invented-key-18, ttl: 3600, created_at: 1909008000}, {key: an-invented-key-19, ttl: 0}]}]",
+			want: []string{"kim,kim,,2030-06-30T00:00:00Z,", "kim,kim,,2030-06-30T01:00:00Z,", "kim,kim,,,", "!lose access"}},
 		"flat": {text: flat, want: []string{"balance: leastRequests", "path: /health", "url: http://10.0.0.1:8080/base", "url: http://10.0.0.3:8000/base\n          weight: 100",
 			"- 10/minute by consumer", "own-anna:\n        limits: [1000/minute]", "gold:\n        limits: [50/60s]", "!own-kim:\n", "!an-invented-key",
 			"can lower its other limits but not raise them", "has the ID Zoe-GmbH"}},
@@ -93,7 +96,7 @@ func TestOutput(t *testing.T) {
 		"a name stays with its consumer": {text: oneRoute + "plugins: [{name: key-auth}]\nconsumers: [{username: ädmin}, {custom_id: admin}, {username: admin}, {username: " + strings.Repeat("x", 300) + "}]",
 			want: []string{"admin-1,ädmin", "\nadmin-2,", "\nadmin,admin", "!," + strings.Repeat("x", 257)}},
 		"a split counter": {text: version + "plugins: [{name: rate-limiting, config: {hour: 1, limit_by: service}}]\nservices: [{name: s, url: 'http://h', routes: [{paths: [/a, /b], strip_path: false}]}]",
-			want: []string{"counts separately"}},
+			want: []string{"counts separately", "looser by a factor of 2"}},
 		"a password next to a placeholder": {text: version + "services: [{name: s, url: 'http://kim:hunter2@<HOST>/', routes: [{paths: [/a]}]}]", want: []string{"<HOST>", "!hunter2"}},
 		"the parent closes a closed child too": {text: version + "services: [{name: s, url: 'http://h', routes: [{paths: [/]}, {paths: [/admin], plugins: [{name: oauth2}]}]}]",
 			want: []string{"      /admin/**:\n        respond: {status: 503"}},
@@ -156,6 +159,10 @@ func TestFailsClosed(t *testing.T) {
 		fmt.Sprintf(plugin, "{name: rate-limiting, config: {minute: 5, limit_by: path}}"),
 		fmt.Sprintf(plugin, "{name: request-termination, config: {trigger: X-Debug}}"),
 		fmt.Sprintf(plugin, "{name: request-transformer, config: {remove: {querystring: [sudo]}}}"),
+		fmt.Sprintf(plugin, "{name: request-transformer, config: {replace: {uri: '/$(headers.tenant)'}}}"),
+		fmt.Sprintf(plugin, "{name: request-transformer, config: {replace: {uri: '/$(uri_captures.id)'}}}"),
+		fmt.Sprintf(plugin, "{name: request-transformer, config: {replace: {uri: '/a?b=c'}}}"),
+		`paths: ['~/admin/(\w)\w*'], plugins: [{name: request-transformer, config: {replace: {uri: '/$(uri_captures[1])'}}}]`,
 		fmt.Sprintf(plugin, "{name: response-transformer, config: {remove: {json: [password]}}}"),
 	} {
 		result := convert(t, version+withKim+"services: [{name: s, url: 'http://h', routes: [{paths: [/]}, {name: admin, "+fields+"}]}]", kong.Options{})
@@ -273,4 +280,21 @@ func FuzzConvert(f *testing.F) {
 			parsed(t, result)
 		}
 	})
+}
+
+func TestNoBreakSpace(t *testing.T) {
+	t.Parallel()
+	for _, text := range []string{
+		"services:\n- name: s\n~~url: http://h\n  routes: [{paths: [/]}]\n",
+		"services:\n- name: s\n ~url: http://h\n",
+		"services:\n- name: s\n  url:~http://h\n  routes: []\n",
+		"plugins:\n- name: cors\n~~config: {}\n",
+		"plugins:\n- name: cors\n- name:~key-auth\n",
+	} {
+		_, err := kong.Convert([]byte(version+strings.ReplaceAll(text, "~", "\u00a0")), kong.Options{Product: "customers"})
+		if !strings.Contains(fmt.Sprint(err), "Line 4 has a no-break space (U+00A0)") {
+			t.Errorf("%q: got %v", text, err)
+		}
+	}
+	convert(t, oneRoute+"_comment: 'Attention\u00a0: voil\u00e0'\n", kong.Options{})
 }

@@ -71,6 +71,7 @@ func (p *policy) rule() string {
 // settle closes the actions that can't be part of the site's API. It returns the API's main action, whose route
 // is nil if the site serves nothing, and the settings that apply to the whole API.
 func (s *site) settle(rep *report) (main action, shared policy) {
+	var ownCORS []*route // the routes whose CORS settings aren't the main route's
 	for _, c := range s.cells {
 		for _, a := range slices.Backward(c.actions) {
 			if a.route != nil && !c.tail && (main.route == nil || main.route != s.owner && a.route == s.owner) {
@@ -93,8 +94,15 @@ func (s *site) settle(rep *report) (main action, shared policy) {
 				shared.APIKey, shared.JWT = cmp.Or(shared.APIKey, pol.APIKey), cmp.Or(shared.JWT, pol.JWT)
 				if !reflect.DeepEqual(shared.CORS, pol.CORS) {
 					rep.add(different, a.route.subject, "has the CORS settings of %s at %s, because they share an API", main.route.subject, s.location)
+					ownCORS = append(ownCORS, a.route)
 				}
 			}
+		}
+	}
+	for _, r := range ownCORS {
+		if narrowed := shared.CORS.within(r.policy.CORS); !reflect.DeepEqual(narrowed, shared.CORS) {
+			shared.CORS = narrowed
+			rep.add(different, r.subject, "its CORS origins restrict all routes at %s, because they share an API", s.location)
 		}
 	}
 	for _, c := range s.cells {
@@ -339,23 +347,15 @@ func (l *layout) documents(product string, rep *report) (list []*document) {
 	}
 	// Services get the first pick of names.
 	slices.SortStableFunc(list, func(a, b *document) int { return min(len(b.subject), 1) - min(len(a.subject), 1) })
-	names, counters := map[string]int{strings.ToLower(product): 1}, map[string]int{}
+	names := map[string]int{strings.ToLower(product): 1}
 	nested := firstSegments(l.ordered)
 	for _, d := range list {
 		d.name = uniqueName(names, nested, d)
 		for _, s := range d.sites {
 			d.api.URLs = append(d.api.URLs, escapeURL(s.location))
 		}
-		for _, limiter := range d.counted {
-			counter := fmt.Sprintf("%p", limiter)
-			if len(limiter.limits) > 0 && limiter.limits[0].By == "" { // Kong counts per service
-				counter += d.subject
-			}
-			if counters[counter]++; counters[counter] == 2 {
-				rep.add(different, limiter.subject, "each API or route that has this limit counts separately, whereas Kong counts them together")
-			}
-		}
 	}
+	reportSplitLimits(list, rep)
 	return list
 }
 

@@ -90,7 +90,7 @@ var (
 
 	groupSchema = entity().translated("name consumers plugins")
 
-	keySchema = entity().translated("key consumer").restricts("ttl=0")
+	keySchema = entity().translated("key consumer ttl")
 
 	aclSchema = entity().translated("group consumer")
 
@@ -109,8 +109,8 @@ func rateLimitSchema() schema {
 
 func requestTransformerSchema() schema {
 	return schema{}.
-		translated("remove.headers rename.headers replace.headers add.headers append.headers").
-		restricts("http_method replace.uri remove.querystring remove.body replace.querystring replace.body rename.querystring rename.body").
+		translated("remove.headers rename.headers replace.headers add.headers append.headers replace.uri").
+		restricts("http_method remove.querystring remove.body replace.querystring replace.body rename.querystring rename.body").
 		inert("dots_in_keys add.json_types append.json_types replace.json_types").
 		differs("add.querystring add.body append.querystring append.body", "the backend doesn't receive these values")
 }

@@ -2,6 +2,7 @@ package kong
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net"
 	"net/url"
@@ -25,6 +26,8 @@ type file struct {
 	// global holds the plugins that apply everywhere.
 	global []*plugin
 	plans  []*plan
+	// corsHeaders caches the result of requestHeaders.
+	corsHeaders []string
 
 	serviceIndex  index[*service]
 	routeIndex    index[*route]
@@ -84,6 +87,9 @@ func read(text string, opts *Options) (*file, error) {
 	node, err := locate(text)
 	if err != nil {
 		return nil, err
+	}
+	if hasOddKey(node) {
+		return nil, errors.New("has a field name that Kong would reject")
 	}
 	var root map[string]any
 	if err := node.Decode(&root); err != nil {
@@ -225,8 +231,10 @@ func newService(o *object, upstreams index[*object], targets map[*object][]*obje
 	return s
 }
 
+var defaultPorts = map[string]string{"http": ":80", "https": ":443"}
+
 func origin(scheme, host, port string) string {
-	return scheme + "://" + strings.TrimSuffix(net.JoinHostPort(host, port), map[string]string{"http": ":80", "https": ":443"}[scheme])
+	return scheme + "://" + strings.TrimSuffix(net.JoinHostPort(host, port), defaultPorts[scheme])
 }
 
 // balance configures the backend from an upstream.

@@ -1,6 +1,7 @@
 package kong
 
 import (
+	"cmp"
 	"net/textproto"
 	"slices"
 	"strings"
@@ -56,8 +57,13 @@ func (h headerRules) hideIdentity(withID bool) {
 	}
 }
 
-// transformer converts the header operations of a transformer plugin, in the order in which Kong applies them.
+// transformer converts a transformer plugin's replace.uri, and its header operations in the order in which Kong
+// applies them.
 func transformer(p *plugin) effect {
+	uri := uriTemplate(p.config.text("replace.uri"))
+	if uri != "" && uri.fault() != "" {
+		return unconverted(p, "sets replace.uri to "+uri.fault())
+	}
 	var steps []step
 	for _, action := range []string{"remove", "rename", "replace", "add", "append"} {
 		for _, text := range p.config.texts(action + ".headers") {
@@ -89,6 +95,7 @@ func transformer(p *plugin) effect {
 		}
 	}
 	return effect{apply: func(pol *policy) {
+		pol.URI = cmp.Or(uri, pol.URI)
 		rules := pol.Request
 		if strings.HasPrefix(p.name, "response") {
 			rules = pol.Response

@@ -1,6 +1,7 @@
 package kong
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -124,4 +126,44 @@ func respelled(n *yaml.Node) (list []string) {
 		list = append(list, respelled(child)...)
 	}
 	return list
+}
+
+// oddSpace matches the characters that look like a space or like nothing, but are not whitespace in YAML or JSON. They
+// come from web pages and word processors.
+const oddSpace = `[\x{a0}\x{2000}-\x{200b}\x{202f}\x{205f}\x{2060}\x{3000}]`
+
+var (
+	// misplacedSpace finds an odd space in the indentation, at the end of a line, or next to punctuation.
+	misplacedSpace = regexp.MustCompile(`(?m)(?:^[ \t-]*|[:,"'\[\]{}] *)(` + oddSpace + `)|(` + oddSpace + `) *(?:\r?$|[:#}\]])`)
+	oddKey         = regexp.MustCompile(`(^-?|:)` + oddSpace + `|` + oddSpace + `$`)
+)
+
+// withOddSpace adds the likely cause to an error about a file's syntax or structure, if that is an odd space.
+func withOddSpace(err error, text []byte) error {
+	n := 0
+	for line := range bytes.Lines(text) {
+		n++
+		m := misplacedSpace.FindSubmatch(line)
+		if m == nil || bytes.HasPrefix(bytes.TrimLeft(line, " \t"), []byte("#")) {
+			continue
+		}
+		r, _ := utf8.DecodeRune(slices.Concat(m[1], m[2]))
+		what := "an invisible Unicode space"
+		if r == '\u00a0' || r == '\u202f' {
+			what = "a no-break space"
+		}
+		return fmt.Errorf("%w\nLine %d has %s (%U), which YAML doesn't treat as a space: replace every such character with an ordinary space", err, n, what, r)
+	}
+	return err
+}
+
+// hasOddKey reports whether an odd space has become part of a field name, which can leave the YAML valid but moves
+// the field elsewhere.
+func hasOddKey(n *yaml.Node) bool {
+	for i, child := range n.Content {
+		if n.Kind == yaml.MappingNode && i%2 == 0 && oddKey.MatchString(child.Value) || hasOddKey(child) {
+			return true
+		}
+	}
+	return false
 }

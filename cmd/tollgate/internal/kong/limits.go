@@ -96,6 +96,35 @@ func (l *limiter) limitsFor(pol *policy) []limit {
 	return list
 }
 
+// reportSplitLimits reports the limiters that have more counters than in Kong, and by what factor that loosens them.
+func reportSplitLimits(documents []*document, rep *report) {
+	type kongCounter struct {
+		*limiter
+		service string
+	}
+	var order []*limiter
+	copies, factors := map[kongCounter]int{}, map[*limiter]int{}
+	for _, d := range documents {
+		for _, l := range d.counted {
+			counter := kongCounter{limiter: l}
+			if len(l.limits) > 0 && l.limits[0].By == "" { // Kong counts per service
+				counter.service = d.subject
+			}
+			if factors[l] == 0 {
+				order = append(order, l)
+			}
+			copies[counter]++
+			factors[l] = max(factors[l], copies[counter])
+		}
+	}
+	for _, l := range order {
+		if n := factors[l]; n > 1 {
+			rep.add(different, l.subject, "each API or route that has this limit counts separately, whereas Kong counts them together, "+
+				"so it becomes looser by a factor of %d: a client can send up to %[1]d times as many requests", n)
+		}
+	}
+}
+
 // plan holds the limits of the consumers that have their own, or whose groups do.
 type plan struct {
 	name string

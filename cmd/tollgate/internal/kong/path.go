@@ -20,6 +20,8 @@ type pathMatcher struct {
 	// accuracy, because probes decide what each pattern does.
 	patterns []pattern
 	program  *syntax.Prog
+	// segmentGroups lists the groups of regex that replace.uri may insert.
+	segmentGroups []int
 }
 
 // match returns the length of the matching part of a path that begins with the literal text.
@@ -94,7 +96,7 @@ func compilePath(expr string, unicodeClasses bool) *pathMatcher {
 	if err != nil || tooLarge != nil {
 		return nil
 	}
-	p := &pathMatcher{regex: re, patterns: patternsOf(tree), program: prefixProgram(tree)}
+	p := &pathMatcher{regex: re, patterns: patternsOf(tree), program: prefixProgram(tree), segmentGroups: segmentGroups(tree)}
 	if wide, err := syntax.Parse(escapeOrClass.ReplaceAllStringFunc(expr, withReserved), syntax.Perl); err == nil && !wide.Equal(tree) {
 		// Tollgate can't tell the two forms apart, so these paths get patterns of a lower rank, to be closed.
 		for _, q := range patternsOf(wide) {

@@ -9,11 +9,9 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
-
-	"github.com/tollgate/tollgate/store/config"
 )
 
-// policy is what a route does with a request, apart from choosing the backend path.
+// policy is what a route does with a request, apart from stripping its path.
 type policy struct {
 	APIKey            *apiKeyAuth
 	JWT               *jwtAuth
@@ -24,6 +22,8 @@ type policy struct {
 	MaxBody           int64
 	Request, Response headerRules
 	Respond           *response
+	// URI, if set, replaces the backend path.
+	URI uriTemplate
 
 	limiters []*limiter
 	// id is the same for two routes if it doesn't matter which of them serves a request.
@@ -269,48 +269,6 @@ func ipRestriction(p *plugin) effect {
 	}
 	p.note(notes, "if the nodes run behind a load balancer, set --trusted-proxies")
 	return effect{apply: func(pol *policy) { pol.AllowIPs, pol.DenyIPs = allow, deny }}
-}
-
-func (f *file) cors(p *plugin) effect {
-	c := p.config
-	made := &corsSettings{Credentials: c.flag("credentials"), Headers: c.texts("headers"), ExposeHeaders: c.texts("exposed_headers")}
-	all := !c.has("origins")
-	for _, o := range c.texts("origins") {
-		switch {
-		case o == "*" || o == ".*":
-			all = true
-		case strings.Contains(o, "://") && !strings.ContainsAny(o, `*\()[]+?^$|<{`):
-			made.Origins = append(made.Origins, strings.TrimSuffix(o, "/"))
-		default:
-			p.note(different, "the origin %s is not allowed, because it isn't a plain URL; name the websites with --origin", o)
-		}
-	}
-	if (all || made.Origins == nil) && f.opts.Origins != nil {
-		made.Origins = f.opts.Origins
-	} else if all {
-		if made.Origins = []string{"*"}; made.Credentials {
-			made.Credentials = false
-			p.note(different, "browsers send no credentials, because every website could use its visitors' cookies; name the websites with --origin")
-		}
-	}
-	if made.Origins == nil {
-		return effect{}
-	}
-	made.Methods = slices.DeleteFunc(c.texts("methods"), func(m string) bool { return !slices.Contains(methods, m) })
-	if age := c.number("max_age"); age > 0 {
-		made.MaxAge = seconds(min(age, config.MaxCORSAge))
-	}
-	if made.Credentials { // this needs explicit lists
-		if len(made.Methods) == 0 {
-			made.Methods = methods
-		}
-		if len(made.Headers) == 0 || slices.Contains(made.Headers, "*") {
-			made.Headers = []string{"Accept", "Accept-Language", "Authorization", "Content-Language", "Content-Type", "X-Requested-With"}
-			p.note(different, "scripts may only send the headers %s", strings.Join(made.Headers, ", "))
-		}
-		made.ExposeHeaders = slices.DeleteFunc(made.ExposeHeaders, func(h string) bool { return h == "*" })
-	}
-	return effect{apply: func(pol *policy) { pol.CORS = made }}
 }
 
 func sizeLimiting(p *plugin) effect {

@@ -254,7 +254,9 @@ func (r *router) hits(host, path string) (list []hit) {
 		}
 		if matched, ok := m.path.match(path); ok {
 			list = append(list, hit{m, c, matched, r.upstreamPath(m.route, path, matched)})
-			if m.path.unsupported != "" && m.route.strip {
+			if pol := m.route.policy; pol != nil && pol.URI != "" {
+				list[len(list)-1].upstream = pol.URI.path(m.path, path)
+			} else if m.path.unsupported != "" && m.route.strip {
 				list[len(list)-1].upstream = "unknown " + m.path.unsupported
 			}
 		}
