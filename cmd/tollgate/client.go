@@ -40,6 +40,9 @@ func (c *client) do(ctx context.Context, rq api.Request) (response *api.Answer, 
 		response, err = node.Do(ctx, rq)
 		return err
 	})
+	if rejected, ok := errors.AsType[*rejectedError](err); ok {
+		rejected.missing = missingFrom(rq, rejected.response)
+	}
 	return response, err
 }
 
@@ -106,12 +109,17 @@ type rejectedError struct {
 	response *api.Error
 	// document is the rejected spec, if known.
 	document *overlay.Document
+	// missing is set if the node is too old for the request.
+	missing *addition
 }
 
 // Error returns the message and code, followed by one line per problem.
 func (e *rejectedError) Error() string {
 	if e.document.IsNative() && isFromOlderNode(e.response.Problems) {
-		return "the node runs an older release that cannot read native files; upgrade all nodes first"
+		return "the node runs an older release that cannot read native files; upgrade all nodes first, to 1.1.0 or later"
+	}
+	if e.missing != nil {
+		return tooOld(e.missing.feature, e.missing.release)
 	}
 	message := strings.TrimPrefix(e.response.Message, fmt.Sprintf("%d ", e.response.Code))
 	text := fmt.Sprintf("%s (%d)", cli.Cell(message), e.response.Code)
@@ -346,6 +354,11 @@ func (a *app) callForTag(cmd *cobra.Command, f *clientFlags, rq api.Request, sho
 // ask sends one request to a region and prints the response.
 func (a *app) ask(ctx context.Context, r region, f *clientFlags, rq api.Request, show func(response *api.Answer, out *bytes.Buffer) error) error {
 	response, err := r.do(ctx, rq)
+	return a.present(r, f, response, err, show)
+}
+
+// present prints a region's response, or returns the error that the request ended with.
+func (a *app) present(r region, f *clientFlags, response *api.Answer, err error, show func(response *api.Answer, out *bytes.Buffer) error) error {
 	var rejected *rejectedError
 	if f.json && errors.As(err, &rejected) {
 		return errors.Join(err, a.printJSON(r, rejected.response.Body))

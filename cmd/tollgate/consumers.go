@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -256,7 +257,9 @@ func (a *app) importConsumersCommand() *cobra.Command {
 			"The columns are id, name, plan, key or sha256, expires, suspended, and label:NAME for each label. Common headers\n" +
 			"such as Customer ID or Status are recognized, and you can map any other with --column. A cell can contain a list\n" +
 			"of keys. An empty cell clears its field, while consumers, keys and fields that are not in the file are left\n" +
-			"unchanged. An expiry applies to the row's keys, or without any to the consumer's, and is never extended.",
+			"unchanged. An expiry applies to the row's keys, or without any to the consumer's, and is never extended. Only a\n" +
+			"column that is named expires or chosen with --column shortens the life of an existing key. An unknown status\n" +
+			"leaves the suspension unchanged with a warning, but is an error in a column that was chosen with --column.",
 		Example: "  tollgate consumers import partners customers.csv --dry-run\n" +
 			"  tollgate consumers import partners crm.csv --column id=Email --column plan=Tier",
 		Args: cli.Takes("API", "FILE"),
@@ -287,22 +290,22 @@ func (a *app) importConsumersCommand() *cobra.Command {
 			for _, warning := range list.Warnings {
 				fmt.Fprintf(a.Stderr, "warning: %s\n", cli.Cell(warning))
 			}
-			body, err := json.Marshal(api.ConsumerRows{Consumers: list.Rows, ClearLabels: list.ClearLabels})
-			if err != nil {
-				return err
-			}
-			if len(body) > api.MaxImportBytes {
-				return fmt.Errorf("%s is %d MiB when encoded as JSON, but an import is limited to %d MiB; split the file", args[1], len(body)>>20+1, api.MaxImportBytes>>20)
-			}
-			query := url.Values{}
-			if dryRun {
-				query.Set("dryRun", "true")
-			}
 			if !cmd.Flags().Changed("timeout") {
 				f.timeout = importTimeout
 			}
-			err = a.everywhere(cmd, &f, api.Request{Method: http.MethodPost, Path: api.ConsumersPath(args[0]), Query: query, Body: body}, func(response []byte, out *bytes.Buffer) error {
-				return a.showImported(response, out, args[0], dryRun)
+			regions, err := a.regionsOf(cmd.Context(), &f)
+			if err != nil {
+				return err
+			}
+			err = inTurn(regions, func(r region) error {
+				im := consumerImport{client: r.client, domain: args[0], rows: api.ConsumerRows{Consumers: list.Rows, ClearLabels: list.ClearLabels, KeepExpiries: list.KeepExpiries}}
+				response, err := im.send(cmd.Context(), dryRun)
+				for _, warning := range im.warnings {
+					fmt.Fprintf(a.Stderr, "warning: %s\n", warning)
+				}
+				return a.present(r, &f, response, err, func(response *api.Answer, out *bytes.Buffer) error {
+					return a.showImported(response.Body, out, args[0], dryRun)
+				})
 			})
 			var rejected *rejectedError
 			if errors.As(err, &rejected) {
@@ -360,6 +363,10 @@ func (a *app) showImported(response []byte, out *bytes.Buffer, key string, dryRu
 			fmt.Fprintf(out, "and %d more\n", more)
 		}
 	}
+	if t.Created+t.Changed == 0 && t.IgnoredExpiries > 0 {
+		fmt.Fprintf(out, "%s: nothing was changed; ignored %s\n", cli.Cell(key), cli.Plural(t.IgnoredExpiries, "expiry date"))
+		return nil
+	}
 	if t.Created+t.Changed == 0 {
 		fmt.Fprintf(out, "%s: already up to date; nothing was changed\n", cli.Cell(key))
 		return nil
@@ -375,6 +382,28 @@ func (a *app) showImported(response []byte, out *bytes.Buffer, key string, dryRu
 
 // exportPage is the page size for exporting consumers.
 const exportPage = 10_000
+
+// eachConsumer visits the consumers that match a query, which it modifies to fetch one page after another.
+func (c *client) eachConsumer(ctx context.Context, domain string, query url.Values, visit func(api.Consumer)) error {
+	query.Set("limit", strconv.Itoa(exportPage))
+	for {
+		response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.ConsumersPath(domain), Query: query})
+		if err != nil {
+			return err
+		}
+		var page []api.Consumer
+		if err := read(response.Body, &page); err != nil {
+			return err
+		}
+		for _, consumer := range page {
+			visit(consumer)
+		}
+		if len(page) < exportPage {
+			return nil
+		}
+		query.Set("after", page[len(page)-1].ID)
+	}
+}
 
 func (a *app) exportConsumersCommand() *cobra.Command {
 	var f clientFlags
@@ -396,26 +425,14 @@ func (a *app) exportConsumersCommand() *cobra.Command {
 			}
 			var rows []api.ConsumerRow
 			labels := map[string]bool{}
-			query := url.Values{"limit": {strconv.Itoa(exportPage)}}
-			for {
-				response, err := c.do(cmd.Context(), api.Request{Method: http.MethodGet, Path: api.ConsumersPath(args[0]), Query: query})
-				if err != nil {
-					return err
+			err = c.eachConsumer(cmd.Context(), args[0], url.Values{}, func(c api.Consumer) {
+				rows = append(rows, api.ConsumerRow{ID: c.ID, Name: &c.Name, Plan: &c.Plan, Labels: c.Labels, Suspended: &c.Suspended, Expires: lastExpiry(c.Keys)})
+				for name := range c.Labels {
+					labels[name] = true
 				}
-				var page []api.Consumer
-				if err := read(response.Body, &page); err != nil {
-					return err
-				}
-				for _, c := range page {
-					rows = append(rows, api.ConsumerRow{ID: c.ID, Name: &c.Name, Plan: &c.Plan, Labels: c.Labels, Suspended: &c.Suspended, Expires: lastExpiry(c.Keys)})
-					for name := range c.Labels {
-						labels[name] = true
-					}
-				}
-				if len(page) < exportPage {
-					break
-				}
-				query.Set("after", page[len(page)-1].ID)
+			})
+			if err != nil {
+				return err
 			}
 			var out bytes.Buffer
 			if err := consumercsv.Write(&out, rows, false); err != nil {

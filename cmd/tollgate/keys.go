@@ -7,9 +7,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -93,7 +95,7 @@ func (a *app) issuesKey(rq *api.KeyRequest, path func(domain, consumer string) s
 				return cli.Usagef("--%s is empty: must be a duration such as 7d", name)
 			}
 		}
-		if rq.SHA256, rq.Prefix, err = had.given(); err != nil {
+		if rq.SHA256, rq.Prefix, err = had.given(a.Stderr); err != nil {
 			return err
 		}
 		regions, err := a.regionsOf(cmd.Context(), &f)
@@ -208,7 +210,7 @@ type existingKey struct {
 }
 
 // given returns the digest and prefix of the key to add, or nothing if the node should generate one.
-func (k *existingKey) given() (sha256, prefix string, err error) {
+func (k *existingKey) given(stderr io.Writer) (sha256, prefix string, err error) {
 	switch {
 	case k.file != "" && k.sha256 != "":
 		return "", "", cli.Usagef("--key-file cannot be combined with --sha256")
@@ -221,6 +223,9 @@ func (k *existingKey) given() (sha256, prefix string, err error) {
 		}
 		if fault := consumercsv.KeyFault(key, k.weak); fault != "" {
 			return "", "", cli.Usagef("--key-file %s: the key %s", k.file, fault)
+		}
+		if strings.HasPrefix(key, `"`) && strings.HasSuffix(key, `"`) {
+			fmt.Fprintf(stderr, "warning: --key-file %s: the quotation marks count as part of the key, so clients must send them too\n", k.file)
 		}
 		return consumercsv.SHA256(key), api.CreatedKeyPrefix(key), nil
 	}

@@ -40,8 +40,8 @@ func TestExpiringKeys(t *testing.T) {
 		t.Helper()
 		run(urls[0], "consumers import shop "+writeFile(t, "a.csv", "id,expires\nkim,"+year+"-06-30\n"), status, want)
 	}
-	imports("2999", cli.Done, "already up to date")
-	imports("3000", cli.Done, "already up to date")
+	imports("2999", cli.Done, "nothing was changed; ignored 1 expiry date") // of the expired key
+	imports("3000", cli.Done, `(?s)nothing was changed; ignored 2 expiry dates.*ignored the later date \(3000-06-30.*never extends`)
 	imports("2001", cli.Failed, "A2.*may be out of date")
 	imports("2998", cli.Done, "1 changed")
 	run(urls[0], "explain GET /shop/x --consumer kim", cli.Done, "(?s)expires at 2998-06-30.*X-Consumer-Id: kim")
@@ -50,4 +50,30 @@ func TestExpiringKeys(t *testing.T) {
 	run(urls[0], "keys rotate shop kim --expires 3001-06-30", cli.Done, `^tg_`)
 	run(urls[0], "consumers import shop "+writeFile(t, "old.csv", exported), cli.Done, "^shop: already up to date.*\n$")
 	run(urls[0], "keys shop kim", cli.Done, ` 3001-06-30T00:00:00Z\n$`)
+}
+
+// TestImportedExpiries checks which columns may end a key that already works.
+func TestImportedExpiries(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 1)
+	c.Raised()
+	c.Deploy(keyedAPI)
+	const old, added = "an-invented-key-17", "an-invented-key-18"
+	for _, step := range []struct{ table, flags, says, keys string }{
+		{"id,key\nkim," + old, "", "1 new key", "CREATED\n"},
+		{"id,key,Valid until\nkim," + old + ",2001-01-01", "", "ignored the earlier date.*--column expires=NAME", "CREATED\n"},
+		{"id,key,Valid until\nkim,,2001-01-01", "", "ignored the earlier date", "CREATED\n"},
+		{"id,key,Until\nkim," + old + ",2999-01-01", "", "already up to date", "CREATED\n"},
+		{"id,key,Valid until\nkim," + old + ",2999-01-01\nkim," + added + ",2999-01-01", "", "1 new key", "never\n.*2999-01-01"},
+		{"id,key,Valid until\nkim," + added + ",3000-01-01", "", "ignored the later date", "never\n.*2999-01-01"},
+		{"id,key,expires\nkim," + added + ",never", "", `ignored the later date \(never\)`, "never\n.*2999-01-01"},
+		{"id,key,Expiry\nkim," + old + ",2998-01-01", "--column expires=Expiry", "1 changed", "2998-01-01.*\n.*2999-01-01"},
+	} {
+		env := []string{"TOLLGATE_ADMIN_URL=http://" + c.Nodes[0].AdminAddr()}
+		got := command{args: words("consumers import shop " + writeFile(t, "a.csv", step.table) + " " + step.flags), env: env}.run(t.Context())
+		keys := command{args: words("keys shop kim"), env: env}.run(t.Context())
+		if got.status != cli.Done || !regexp.MustCompile(step.says).MatchString(got.out+got.err) || !regexp.MustCompile(step.keys).MatchString(keys.out) {
+			t.Fatalf("%q: got %+v, and the keys\n%s", step.table, got, keys.out)
+		}
+	}
 }

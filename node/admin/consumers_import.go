@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -64,6 +65,10 @@ func (s *server) importConsumers(r *request) (any, error) {
 		return nil, e
 	}
 	out := api.TakenIn{Unchanged: len(list) - len(done.Changes), Changes: []api.ConsumerChange{}, Warnings: s.importWarnings(r, key, list)}
+	existing := list[0].Existing
+	out.IgnoredExpiries = existing.Later.Count + existing.Earlier.Count
+	out.Warnings = warnOfIgnored(out.Warnings, existing.Later, "later", "an import never extends a key's life, so issue a new key instead")
+	out.Warnings = warnOfIgnored(out.Warnings, existing.Earlier, "earlier", api.KeptExpiryHint)
 	out.Pending = append([]string{}, done.Pending...)
 	for _, c := range done.Changes {
 		if c.Created {
@@ -77,6 +82,22 @@ func (s *server) importConsumers(r *request) (any, error) {
 		}
 	}
 	return out, nil
+}
+
+// warnOfIgnored appends warnings about expiries that were ignored for the same reason.
+func warnOfIgnored(warnings []config.Problem, ignored catalog.IgnoredExpiries, direction, reason string) []config.Problem {
+	for _, e := range ignored.First {
+		kept := "does not expire"
+		if e.Kept != catalog.Never {
+			kept = "keeps the expiry " + e.Kept.String()
+		}
+		warnings = append(warnings, config.Problem{Path: "$.consumers", Message: fmt.Sprintf("%s: ignored the %s date (%s), and the key %s… %s: %s",
+			e.Consumer, direction, cmp.Or(e.Asked.String(), api.Never), e.Prefix, kept, reason)})
+	}
+	if ignored.Count > len(ignored.First) {
+		warnings = append(warnings, config.Problem{Path: "$.consumers", Message: fmt.Sprintf("in total, the %s dates of %d keys were ignored", direction, ignored.Count)})
+	}
+	return warnings
 }
 
 func truncateProblems(problems []config.Problem) []config.Problem {
@@ -205,12 +226,13 @@ const maxImportValueBytes = 1 << 20
 
 // importReader decodes an api.ConsumerRows one consumer at a time, so that the rows are never all in memory.
 type importReader struct {
-	dec      *json.Decoder
-	source   *io.LimitedReader
-	list     []catalog.ConsumerImport
-	problems []config.Problem
-	cleared  map[string]bool
-	now      time.Time
+	dec          *json.Decoder
+	source       *io.LimitedReader
+	list         []catalog.ConsumerImport
+	problems     []config.Problem
+	cleared      map[string]bool
+	now          time.Time
+	keepExpiries bool
 }
 
 // longestList returns the length of the longest list among the fields of a JSON object, without decoding or
@@ -259,8 +281,9 @@ func readImport(raw []byte, now time.Time) ([]catalog.ConsumerImport, []config.P
 	case len(ir.list) == 0:
 		return nil, []config.Problem{{Path: "$.consumers", Message: "must be a list of at least one consumer"}}, nil
 	}
+	existing := &catalog.ExistingKeys{Keep: ir.keepExpiries}
 	for i := range ir.list {
-		ir.list[i].ClearLabels = ir.cleared
+		ir.list[i].ClearLabels, ir.list[i].Existing = ir.cleared, existing
 	}
 	return ir.list, ir.problems, nil
 }
@@ -277,6 +300,8 @@ func (ir *importReader) body() error {
 			err = ir.consumers()
 		case name == "clearLabels":
 			err = ir.clearLabels()
+		case name == "keepExpiries":
+			err = ir.dec.Decode(&ir.keepExpiries)
 		default:
 			err = fmt.Errorf("unknown field %q", printable(name))
 		}

@@ -179,8 +179,8 @@ func keyLifetime(e *catalog.Entry) (none config.KeyLifetime, _ error) {
 // importExpiries validates and converts the expiries in an import row, given its keys.
 func importExpiries(row *api.ConsumerRow, keys [][sha256.Size]byte, now time.Time, bad func(field, message string)) (list []catalog.ImportExpiry) {
 	add := func(field string, digest [sha256.Size]byte, text string) {
-		e, fault := readExpiry(text, now)
-		if fault != "" {
+		e, fault := readExpiry(text, now) // e is catalog.Never after a fault
+		if fault != "" && text != api.Never {
 			bad(field, fault)
 		}
 		list = append(list, catalog.ImportExpiry{Digest: digest, Expires: e})

@@ -98,7 +98,7 @@ func (s *server) routes() []route {
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/consumers", role: RoleRead, scope: byPath, params: params{"after": text, "limit": text, "search": text, "plan": text, "label": text, "suspended": boolean}, do: s.listConsumers,
 			help: "Lists the consumers of an API or product."},
 		{method: http.MethodPost, path: api.DomainsPath + "/{key}/consumers", role: RoleSupport, scope: byPath, params: params{"dryRun": boolean}, do: s.importConsumers,
-			help: "Creates or updates many consumers atomically: `{\"consumers\": [{\"id\": \"kim\", \"plan\": \"pro\", \"sha256\": [\"…\"]}]}`. Each can also have `name`, `labels` and `suspended`. A top-level `clearLabels` lists labels to remove from consumers that don't set them."},
+			help: "Creates or updates many consumers atomically: `{\"consumers\": [{\"id\": \"kim\", \"plan\": \"pro\", \"sha256\": [\"…\"]}]}`. Each can also have `name`, `labels`, `suspended` and `expires`. A top-level `clearLabels` lists labels to remove from consumers that don't set them, and `keepExpiries` applies `expires` only to new keys."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleRead, scope: byPath, do: s.getConsumer,
 			help: "Returns a consumer and the prefixes of its API keys."},
 		{method: http.MethodPut, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleSupport, scope: byPath, do: s.putConsumer,

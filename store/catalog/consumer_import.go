@@ -28,6 +28,38 @@ type ConsumerImport struct {
 	Expiries []ImportExpiry
 	// Policy, if set, applies to the new keys. It is not encoded, because PlanConsumerImport folds it into Expiries.
 	Policy *KeyPolicy
+	// Existing, if set, controls and records how Expiries affects existing keys. It is not encoded either.
+	Existing *ExistingKeys
+}
+
+// ExistingKeys is shared by the entries of one import. PlanConsumerImport reads Keep and fills in the rest.
+type ExistingKeys struct {
+	// Keep prevents the import from shortening a key's life.
+	Keep bool
+	// Later holds the expiries that would have extended a key's life, and Earlier those that Keep has held back.
+	Later, Earlier IgnoredExpiries
+}
+
+// IgnoredExpiries counts expiries that an import ignores, and lists the first few.
+type IgnoredExpiries struct {
+	Count int
+	First []IgnoredExpiry
+}
+
+// IgnoredExpiry describes a key that keeps its expiry, although the import asks for another.
+type IgnoredExpiry struct {
+	Consumer, Prefix string
+	Kept, Asked      Expiry
+}
+
+// maxIgnoredListed limits IgnoredExpiries.First.
+const maxIgnoredListed = 20
+
+func (list *IgnoredExpiries) add(e IgnoredExpiry) {
+	list.Count++
+	if len(list.First) < maxIgnoredListed {
+		list.First = append(list.First, e)
+	}
 }
 
 // Suspension describes how an import changes a consumer's suspension. Its values are stored in the Raft log.

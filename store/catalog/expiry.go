@@ -260,31 +260,41 @@ func (c *Command) SetsExpiry() bool {
 // resolveExpiries applies the policy to the entry's new keys, and drops the expiries that change nothing. The
 // current consumer may be nil. If it fails, it also returns the offending key.
 func (in *ConsumerImport) resolveExpiries(old *Consumer) (key [sha256.Size]byte, err error) {
-	asked, policy, plan := in.Expiries, in.Policy, in.Plan
-	in.Expiries, in.Policy = nil, nil
-	find := func(digest [sha256.Size]byte) Expiry {
+	asked, policy, plan, existing := in.Expiries, in.Policy, in.Plan, cmp.Or(in.Existing, &ExistingKeys{})
+	in.Expiries, in.Policy, in.Existing = nil, nil, nil
+	find := func(digest [sha256.Size]byte) (_ Expiry, found bool) {
 		if i := slices.IndexFunc(asked, func(e ImportExpiry) bool { return e.Digest == digest }); i >= 0 {
-			return asked[i].Expires
+			return asked[i].Expires, true
 		}
-		return Never
+		return Never, false
 	}
 	if old != nil {
 		if in.Keep&KeepPlan != 0 {
 			plan = old.Plan
 		}
-		all := find([sha256.Size]byte{})
+		all, forAll := find([sha256.Size]byte{})
 		for i := range old.Keys {
 			k := &old.Keys[i]
-			if all.Before(k.Expires()) && all.Passed(time.UnixMilli(k.Created)) { // an old file must not end newer keys
-				return key, fmt.Errorf("the key %s… was created after this row's expiry, so the row may be out of date: clear the expiry, or delete the key", k.Prefix)
+			e, named := find(k.Digest)
+			if !named {
+				e = all
 			}
-			if e := cmp.Or(find(k.Digest), all); e.Before(k.Expires()) {
+			switch {
+			case !named && !forAll || e == k.Expires():
+			case k.Expires().Before(e):
+				existing.Later.add(IgnoredExpiry{in.ID, k.Prefix, k.Expires(), e})
+			case existing.Keep:
+				existing.Earlier.add(IgnoredExpiry{in.ID, k.Prefix, k.Expires(), e})
+			case all.Passed(time.UnixMilli(k.Created)): // an old file must not end newer keys
+				return key, fmt.Errorf("the key %s… was created after this row's expiry, so the row may be out of date: clear the expiry, or delete the key", k.Prefix)
+			default:
 				in.Expiries = append(in.Expiries, ImportExpiry{k.Digest, e})
 			}
 		}
 	}
 	for _, digest := range in.Keys {
-		e, err := policy.Expiry(plan, find(digest))
+		requested, _ := find(digest)
+		e, err := policy.Expiry(plan, requested)
 		if err != nil {
 			return digest, err
 		}

@@ -384,7 +384,7 @@ type ConsumerRow struct {
 	// SHA256 lists the hex-encoded digests of the consumer's existing API keys.
 	SHA256 []string `json:"sha256,omitempty"`
 	// Expires is the expiry of the keys in SHA256 or, if there are none, of all the consumer's keys.
-	// It has the format of KeyRequest.Expires, may be in the past, and never extends an expiry.
+	// It has the format of KeyRequest.Expires, may also be Never or in the past, and never extends an expiry.
 	Expires string `json:"expires,omitempty"`
 	// ExpiresByKey replaces Expires if the keys in SHA256 expire at different times.
 	ExpiresByKey map[string]string `json:"expiresByKey,omitempty"`
@@ -395,7 +395,16 @@ type ConsumerRows struct {
 	Consumers []ConsumerRow `json:"consumers"`
 	// ClearLabels names labels to remove from each listed consumer, unless that consumer's row sets them.
 	ClearLabels []string `json:"clearLabels,omitempty"`
+	// KeepExpiries applies the rows' expiries only to new keys.
+	KeepExpiries bool `json:"keepExpiries,omitempty"`
 }
+
+// Never is the ConsumerRow.Expires of keys that shouldn't expire. Unlike an empty value, it causes a warning if
+// they already do.
+const Never = "never"
+
+// KeptExpiryHint ends the warning about an expiry that was ignored because of KeepExpiries.
+const KeptExpiryHint = "only a column that is named expires, or chosen with --column expires=NAME, shortens the life of an existing key"
 
 // Limits for one bulk import.
 const (
@@ -413,6 +422,8 @@ type TakenIn struct {
 	Unchanged int `json:"unchanged"`
 	// Keys counts the new keys.
 	Keys int `json:"keys"`
+	// IgnoredExpiries counts the existing keys that keep an expiry other than the one in their row.
+	IgnoredExpiries int `json:"ignoredExpiries,omitempty"`
 	// Changes lists the first 1,000 consumers that changed.
 	Changes  []ConsumerChange `json:"changes"`
 	Warnings []config.Problem `json:"warnings"`

@@ -161,10 +161,8 @@ func isNull(value string) bool {
 	return len(value) <= 4 && slices.Contains([]string{"", "null", `\n`, "none", "nil", "n/a", "-"}, strings.ToLower(value))
 }
 
-const ignoreStatusHint = "Skipping the column with --column ignore=NAME would import its suspended customers as active"
-
-// readStatus parses a cell in a status column. The known result is false if the cell is blank. An unrecognized
-// value is an error, because ignoring it could admit a consumer who was locked out.
+// readStatus parses a cell in a status column. The known result is false if the cell is blank. The fault result
+// describes an unrecognized value.
 func readStatus(field, value string) (suspended, known bool, fault string) {
 	word := strings.ToLower(value)
 	isTrue, isFalse := slices.Contains(trueWords, word), slices.Contains(falseWords, word)
@@ -176,29 +174,64 @@ func readStatus(field, value string) (suspended, known bool, fault string) {
 	case field == columnStatus && isNull(value):
 		return false, false, ""
 	case field == columnStatus:
-		return false, false, fmt.Sprintf("the status %s is unknown: write active or suspended. %s", quoted(value), ignoreStatusHint)
+		return false, false, fmt.Sprintf("the status %s is unknown: write active or suspended", quoted(value))
 	case isTrue || isFalse:
 		return isTrue == (field == columnSuspended), true, ""
 	case field == columnSuspended && (isNull(value) || date.MatchString(value)):
 		return !isNull(value), true, ""
 	}
-	return false, false, fmt.Sprintf("is %s, which does not say whether the consumer is suspended: write true or false. %s", quoted(value), ignoreStatusHint)
+	return false, false, fmt.Sprintf("is %s, which does not say whether the consumer is suspended: write true or false", quoted(value))
 }
 
 // suspension reads a row's status columns. A consumer is suspended if any of them says so, and the result is
-// nil if all are blank.
+// nil if all are blank. An unknown status never lifts a suspension, and is an error only in a column that the user chose.
 func (rd *reader) suspension(r row) (result *bool, ok bool) {
+	understood := true
 	for _, i := range rd.statuses {
 		suspended, known, fault := readStatus(rd.fields[i], unprotect(r.cell(i)))
-		if fault != "" {
+		if fault != "" && rd.matches[i] == chosen {
 			rd.faults.add(cellName(i, r.number), "%s", fault)
 			return nil, false
+		}
+		if fault != "" {
+			understood = false
+			rd.addUnknownStatus(fault, position{i, r.number})
 		}
 		if known && (result == nil || suspended) {
 			result = &suspended
 		}
 	}
+	if !understood && result != nil && !*result {
+		return nil, true
+	}
 	return result, true
+}
+
+// unknownStatus counts the cells that have the same unknown status.
+type unknownStatus struct {
+	fault string
+	tally
+}
+
+// maxUnknownStatuses is the number of unknown statuses that get a warning each. The rest share one.
+const maxUnknownStatuses = 20
+
+func (rd *reader) addUnknownStatus(fault string, at position) {
+	if len(rd.unknownStatuses) >= maxUnknownStatuses && !slices.ContainsFunc(rd.unknownStatuses, func(u unknownStatus) bool { return u.fault == fault }) {
+		fault = "this is yet another unknown status"
+	}
+	i := slices.IndexFunc(rd.unknownStatuses, func(u unknownStatus) bool { return u.fault == fault })
+	if i < 0 {
+		i, rd.unknownStatuses = len(rd.unknownStatuses), append(rd.unknownStatuses, unknownStatus{fault: fault})
+	}
+	rd.unknownStatuses[i].add(at)
+}
+
+// reviewStatuses warns about unknown statuses.
+func (rd *reader) reviewStatuses() {
+	for _, u := range rd.unknownStatuses {
+		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: %s. It leaves the suspension unchanged, and a new consumer is active (%s like this)", u.first, u.fault, cli.Plural(u.count, "cell")))
+	}
 }
 
 // hasStatusWord reports whether a column contains statuses, as opposed to states such as California.
@@ -294,10 +327,23 @@ func splitLoosely(value string) []string {
 	return []string{value}
 }
 
+// unquote removes the quotation marks that remain around a cell if two programs have each quoted it.
+func unquote(value string) string {
+	inner := strings.Trim(value, `"`)
+	if marks := len(value) - len(strings.TrimLeft(value, `"`)); len(inner) != len(value)-2*marks || strings.Contains(inner, `"`) {
+		return value
+	}
+	return trim(inner)
+}
+
 // keyCell reads a cell with keys or their digests, and returns the digests.
 func (rd *reader) keyCell(field, value string, at position) (sums []string, fault string) {
 	if strings.Contains(value, ",") && thousands.MatchString(value) {
 		return nil, fmt.Sprintf("is %s: %s", quoted(value), hintText)
+	}
+	if inner := unquote(value); inner != value {
+		rd.quotes.add(at)
+		value = inner
 	}
 	keys, fault := splitKeys(value)
 	for _, key := range keys {
@@ -344,6 +390,9 @@ func (rd *reader) key(field, value string, at position) (sum, fault string) {
 	if strings.Contains(value, "|") {
 		rd.bars.add(at)
 	}
+	if strings.Contains(value, `"`) {
+		rd.quotedKeys.add(at)
+	}
 	l := rd.lengths[len(value)]
 	if l.keys++; numeric && value[0] != '0' {
 		l.numeric.add(at)
@@ -374,6 +423,12 @@ type keysOfLength struct {
 func (rd *reader) reviewKeys() {
 	if t := rd.lists; t.count > 0 {
 		rd.list.Notes = append(rd.list.Notes, fmt.Sprintf("%s with a list of keys; the first is %s", cli.Plural(t.count, "cell"), t.first))
+	}
+	if t := rd.quotes; t.count > 0 {
+		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: removed a second pair of quotation marks; if they are part of the key, write it as a JSON list with one item (%s like this)", t.first, cli.Plural(t.count, "cell")))
+	}
+	if t := rd.quotedKeys; t.count > 0 {
+		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: the key contains a quotation mark, which clients must send too (%s like this)", t.first, cli.Plural(t.count, "key")))
 	}
 	if t := rd.bars; t.count > 0 {
 		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: read as a single key that contains |; if it is a list, separate the keys with commas (%s like this)", t.first, cli.Plural(t.count, "key")))

@@ -161,6 +161,7 @@ func (rd *reader) readHeader(columns []Column) error {
 	}
 	rd.fields = make([]string, len(cells))
 	matches := make([]match, len(cells))
+	rd.matches = matches
 	strongest := map[string]match{}
 	statuses := 0
 	for i, cell := range cells {
@@ -248,6 +249,9 @@ func (rd *reader) addColumn(i int, m match) {
 		rd.faults.add(at, "the column %s appears twice", quoted(field))
 	case isLabel && config.LabelFault(label) != "":
 		rd.faults.add(at, "%s", config.LabelFault(label))
+	case m == inferred && field == columnExpiry:
+		rd.list.KeepExpiries = true
+		rd.note(i, "the column %s is read as expires, for new keys only", quoted(cell))
 	case m == inferred:
 		rd.note(i, "the column %s is read as %s", quoted(cell), field)
 	}

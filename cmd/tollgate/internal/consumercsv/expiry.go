@@ -117,8 +117,10 @@ func sinceMidnight(m []string) (_ time.Duration, ok bool) {
 func readExpiry(value string, order dateOrder) (expires, fault string) {
 	var at time.Time
 	switch {
-	case isNull(value) || slices.Contains(neverWords, strings.ToLower(value)) || strings.HasPrefix(value, "0000-00-00"):
+	case isNull(value):
 		return "", ""
+	case slices.Contains(neverWords, strings.ToLower(value)) || strings.HasPrefix(value, "0000-00-00"):
+		return api.Never, ""
 	case duration.MatchString(value):
 		return value, ""
 	case unixTime.MatchString(value):
@@ -139,7 +141,7 @@ func readExpiry(value string, order dateOrder) (expires, fault string) {
 			return "", fmt.Sprintf("is %s, which is not a date: write 2030-06-30, 2030-06-30T12:00:00Z or never", quoted(value))
 		}
 		if day.Year() == 9999 { // how databases say never
-			return "", ""
+			return api.Never, ""
 		}
 		at = day.Add(offset)
 	}
@@ -149,6 +151,9 @@ func readExpiry(value string, order dateOrder) (expires, fault string) {
 // expiryCell reads a cell of the expires column.
 func (rd *reader) expiryCell(value string, at position) (expires, fault string) {
 	expires, fault = readExpiry(value, rd.order)
+	if fault != "" && rd.list.KeepExpiries {
+		fault += ", or skip the column with --column ignore=NAME"
+	}
 	if t, err := time.Parse(time.RFC3339, expires); err == nil && !t.After(time.Now()) {
 		rd.expired.add(at)
 	}
@@ -176,7 +181,11 @@ func mergeExpiries(first, further *api.ConsumerRow) {
 
 // reviewExpiries warns about expiries in the past.
 func (rd *reader) reviewExpiries() {
+	keys := "the keys"
+	if rd.list.KeepExpiries {
+		keys = "any new keys in the row"
+	}
 	if t := rd.expired; t.count > 0 {
-		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: this expiry has passed, so the keys will be rejected (%s like this)", t.first, cli.Plural(t.count, "row")))
+		rd.list.Warnings = append(rd.list.Warnings, fmt.Sprintf("%s: this expiry has passed, so %s will be rejected (%s like this)", t.first, keys, cli.Plural(t.count, "row")))
 	}
 }

@@ -15,7 +15,8 @@ func TestExpiryFormats(t *testing.T) {
 		"2030-04-03T00:00:00Z": {"03.04.2030"},
 		"2030-05-05T00:00:00Z": {"5/5/2030"},
 		"90d":                  {"90d"},
-		"":                     {"", "never", "NULL", "infinity", "0000-00-00 00:00:00", "9999-12-31"},
+		"":                     {"", "NULL"},
+		"never":                {"never", "infinity", "0000-00-00 00:00:00", "9999-12-31"},
 	} {
 		for _, cell := range cells {
 			if list, err := Read("id,expires\nkim,"+quoteCell(cell), false); err != nil || list.Rows[0].Expires != want {

@@ -21,6 +21,9 @@ type List struct {
 	// ClearLabels is as in api.ConsumerRows. It is only used for tables with many label cells. In smaller
 	// tables, each row lists its own empty labels.
 	ClearLabels []string
+	// KeepExpiries is as in api.ConsumerRows. It is true if the expiry column was only inferred from its header, which
+	// is not enough to end a working key.
+	KeepExpiries bool
 	// Notes say how the table was interpreted, such as which columns were skipped.
 	Notes []string
 	// Warnings point out values that are probably wrong.
@@ -102,6 +105,7 @@ func Read(text string, weak bool, columns ...Column) (*List, error) {
 		return nil, fmt.Errorf("has no customers below the header in row %d", rd.header.number)
 	}
 	rd.addEmptyLabels()
+	rd.reviewStatuses()
 	rd.reviewKeys()
 	rd.reviewExpiries()
 	return &rd.list, nil
@@ -116,6 +120,7 @@ type reader struct {
 	faults Faults
 
 	fields   []string // per column; empty if the column is skipped
+	matches  []match  // per column
 	labels   []string // names of the label columns
 	statuses []int    // status columns
 	unnamed  []int    // columns without a header
@@ -125,9 +130,12 @@ type reader struct {
 	// numbers is true if some keys are long numbers that were not truncated, which means that trailing zeros in
 	// other keys are real.
 	numbers bool
-	// These are for reviewKeys: cells with lists, keys with a bar, and all keys by length.
-	lists, bars tally
-	lengths     map[int]keysOfLength
+	// unknownStatuses is in order of appearance.
+	unknownStatuses []unknownStatus
+	// These are for reviewKeys: cells with lists or extra quotation marks, keys that contain a bar or a quotation
+	// mark, and all keys by length.
+	lists, quotes, bars, quotedKeys tally
+	lengths                         map[int]keysOfLength
 	// order holds the orders of day and month that the expires column shows, and expired counts its past dates.
 	order   dateOrder
 	expired tally
@@ -256,9 +264,12 @@ func (rd *reader) add(c api.ConsumerRow, at location) {
 		rd.faults.add(idAt, "row %d also has the ID %s", first.row, quoted(c.ID))
 	case !same(old.Name, c.Name) || !same(old.Plan, c.Plan) || !maps.Equal(old.Labels, c.Labels):
 		rd.faults.add(idAt, "row %d also has the ID %s, but with a different name, plan or label: only the keys may differ", first.row, quoted(c.ID))
-	case !same(old.Suspended, c.Suspended):
+	case isSuspended(*old) != isSuspended(c):
 		rd.faults.add(idAt, "row %d also has the ID %s, but with a different status: a suspension applies to all keys of a consumer, so remove the rows of revoked keys", first.row, quoted(c.ID))
 	default:
+		if c.Suspended == nil { // only rows that all agree lift a suspension
+			old.Suspended = nil
+		}
 		mergeExpiries(old, &c)
 		old.SHA256, first.keys = append(old.SHA256, c.SHA256...), append(first.keys, at.keys...)
 	}

@@ -306,10 +306,7 @@ func TestRejectedTables(t *testing.T) {
 	tables := map[string]string{
 		"Customer ID,username\n1,kim": "choose one with --column id=NAME",
 		"id,token,secret\nkim,a,b":    "choose one with --column key=NAME",
-		"id,status\nkim,pending":      `B2: the status "pending" is unknown`,
-		"id,active\nkim,":             "B2: is \"\", which does not say whether",
 		"id,suspendd\nkim,true":       "rename it to suspended",
-		"id,status\nlee,on hold?":     "ignore=NAME would import its suspended customers as active",
 		"id,key,status\nkim," + key1 + ",active\nkim," + key2 + ",revoked": "with a different status",
 		"id,key,name\nkim,{" + key1 + "," + key2 + "}":                     "B2: is not a readable list",
 		"id,key\nkim," + quoteCell(`[{"key":"`+key1+`"}]`):                 "B2: is not a readable list",
@@ -444,6 +441,37 @@ func TestStatusHeaderVariants(t *testing.T) {
 	for _, table := range []string{"id,Billing Status\nkim,suspended", "id,Blocked by admin\nkim,true"} {
 		if l, err := Read(table, false); err != nil || !strings.Contains(strings.Join(l.Warnings, "\n"), "suspends no consumer") {
 			t.Errorf("%q gives no warning: %v", table, err)
+		}
+	}
+}
+
+func TestUnknownStatus(t *testing.T) {
+	for table, want := range map[string]*bool{
+		"id,Status\nkim,trial":                                      nil,
+		"id,active\nkim,":                                           nil,
+		"id,suspended\nkim,maybe":                                   nil,
+		"id,Status,suspended\nkim,trial,false":                      nil,
+		"id,Status,suspended\nkim,trial,true":                       new(true),
+		"id,Status,key\nkim,trial," + key1 + "\nkim,active," + key2: nil,
+	} {
+		l, err := Read(table, false)
+		if err != nil || !same(l.Rows[0].Suspended, want) || len(l.Warnings) != 1 || !strings.HasPrefix(l.Warnings[0], "B2: ") {
+			t.Errorf("%q: got %+v, %v", table, l, err)
+		}
+	}
+	if _, err := Read("id,Status\nkim,trial", false, Column{"status", "Status"}); !strings.Contains(fmt.Sprint(err), `B2: the status "trial" is unknown`) {
+		t.Errorf("a chosen column: %v", err)
+	}
+}
+
+func TestQuotedKeys(t *testing.T) {
+	for cell, want := range map[string]string{
+		`"` + key1 + `"`: key1, `""` + key1 + `""`: key1, `" ` + key1 + ` "`: key1, `"` + key1 + "," + key2 + `"`: key1,
+		`["\"` + key1 + `\""]`: `"` + key1 + `"`, key1 + `"`: key1 + `"`,
+	} {
+		l, err := Read("id,key\nkim,"+quoteCell(cell), false)
+		if err != nil || l.Rows[0].SHA256[0] != SHA256(want) || !strings.Contains(strings.Join(l.Warnings, ""), "quotation mark") {
+			t.Errorf("%s: got %+v, %v", cell, l, err)
 		}
 	}
 }
