@@ -65,7 +65,7 @@ func (a *app) convertCommand() *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVarP(&output, "output", "o", "", "`DIR` for the converted files and the report; created if necessary")
 	flags.StringArrayVar(&opts.Hosts, "host", nil, "`HOST` for Kong routes that have no hosts (default every host); can be repeated")
-	flags.StringArrayVar(&opts.Origins, "origin", nil, "`ORIGIN` to allow instead of * in Kong's cors plugin, such as https://app.example; can be repeated")
+	flags.StringArrayVar(&opts.Origins, "origin", nil, "`ORIGIN` to allow instead of * or a regular expression in Kong's cors plugin, such as https://app.example; can be repeated")
 	flags.StringVar(&opts.Product, "product", "customers", "`NAME` of the product for Kong's consumers")
 	flags.StringArrayVar(&opts.Without, "without", nil, "Kong `PLUGIN` to ignore; can be repeated")
 	flags.BoolVar(&strict, "strict", false, "exit with status 1 if a Kong route is closed or a consumer loses access")

@@ -29,7 +29,7 @@ import (
 type Options struct {
 	// Hosts lists the hosts for routes that have none. If it is empty, those routes are served on every host.
 	Hosts []string
-	// Origins replaces the * origin in cors plugins.
+	// Origins replaces * and regular expressions among the origins of cors plugins.
 	Origins []string
 	// Product names the product that receives the consumers.
 	Product string
@@ -64,6 +64,12 @@ const maxAttempts = 8
 
 // Convert converts a Kong file. It performs no I/O. Its errors are worded to follow the file's name.
 func Convert(text []byte, opts Options) (*Result, error) {
+	opts.Origins = mapped(opts.Origins, func(named string) string {
+		if origin, ok := plainOrigin(named); ok {
+			return origin
+		}
+		return named
+	})
 	f, err := read(string(text), &opts)
 	if err != nil {
 		return nil, withOddSpace(err, text)

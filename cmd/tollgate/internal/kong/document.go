@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net"
 	"reflect"
 	"regexp"
 	"slices"
@@ -197,13 +198,28 @@ func (a action) settings() settings {
 	for i := range b.Targets {
 		b.Targets[i].URL += escapePath(a.base)
 	}
-	if b.PreserveHost = pol.PreserveHost; pol.MaxBody > 0 {
+	b.chooseHost(pol)
+	if pol.MaxBody > 0 {
 		b.MaxRequestBody = fmt.Sprintf("%dB", pol.MaxBody)
 	}
 	if made.Backend = &b; a.from != "" {
 		made.Rewrite = &rewrite{a.from, a.to}
 	}
 	return made
+}
+
+// chooseHost applies Kong's precedence: a transformer's Host, then preserve_host, then the upstream's host_header,
+// which b already has. Kong also sends a fixed host in the TLS handshake.
+func (b *backend) chooseHost(pol *policy) {
+	if pol.Host != "" {
+		b.Host = pol.Host
+	} else if pol.PreserveHost {
+		b.Host, b.PreserveHost = "", true
+	}
+	usesTLS := strings.HasPrefix(cmp.Or(b.URL, append(b.Targets, target{})[0].URL), "https:")
+	if name := withoutPort(b.Host); usesTLS && net.ParseIP(strings.Trim(name, "[]")) == nil {
+		b.ServerName = name
+	}
 }
 
 // document returns the API for a site.

@@ -76,10 +76,9 @@ var (
 			inert("instance_name run_on partials")
 
 	upstreamSchema = entity().
-			translated("name targets algorithm=round-robin hash_on=none hash_on_header healthchecks").
+			translated("name targets algorithm=round-robin hash_on=none hash_on_header healthchecks host_header").
 			inert("slots use_srv_name hash_on_cookie hash_on_cookie_path hash_on_query_arg hash_on_uri_capture sticky_sessions_cookie sticky_sessions_cookie_path").
 			differs("hash_fallback=none hash_fallback_header hash_fallback_query_arg hash_fallback_uri_capture", "there is no second hash input").
-			differs("host_header", "the backend receives its own address in Host").
 			differs("client_certificate", "set clientCertificate on the backend")
 
 	targetSchema = entity().translated("target weight=100 upstream").restricts("failover=false")

@@ -48,6 +48,8 @@ type backend struct {
 	Protocol         string       `yaml:"protocol,omitempty"`
 	Timeout          string       `yaml:"timeout,omitempty"`
 	MaxRequestBody   string       `yaml:"maxRequestBody,omitempty"`
+	Host             string       `yaml:"host,omitempty"`
+	ServerName       string       `yaml:"serverName,omitempty"`
 	PreserveHost     bool         `yaml:"preserveHost,omitempty"`
 	RewriteRedirects *bool        `yaml:"rewriteRedirects,omitempty"`
 }

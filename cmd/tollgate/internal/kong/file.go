@@ -209,6 +209,7 @@ func newService(o *object, upstreams index[*object], targets map[*object][]*obje
 	addresses := o.texts("url", "host", "port", "path")
 	if list := upstreams[host]; len(list) > 0 {
 		s.balance(list[0], targets[list[0]], scheme[0])
+		addresses = append(addresses, list[0].text("host_header"))
 		for _, t := range targets[list[0]] {
 			addresses = append(addresses, t.text("target"))
 		}
@@ -244,12 +245,24 @@ func (s *service) balance(u *object, targets []*object, scheme string) {
 	for _, t := range targets {
 		heaviest, fields = max(heaviest, t.number("weight")), cmp.Or(fields, t.review())
 	}
+	var ports set
 	for _, t := range targets {
 		host, port, err := net.SplitHostPort(t.text("target"))
 		if err != nil {
 			host, port = strings.Trim(t.text("target"), "[]"), "8000"
 		}
+		ports.add(port)
 		b.Targets = append(b.Targets, target{origin(scheme, host, port), (t.number("weight")*maxWeight + heaviest - 1) / heaviest})
+	}
+	b.Host = u.text("host_header")
+	switch {
+	case b.Host == "":
+		u.note(different, "Host is the target's address rather than the upstream's name")
+	case withoutPort(b.Host) != b.Host:
+	case len(ports.items) == 1: // Kong appends the target's port
+		b.Host += strings.TrimSuffix(":"+ports.items[0], defaultPorts[scheme])
+	default:
+		u.note(different, "Host is %s without the target's port, because the targets have different ports", b.Host)
 	}
 	switch on := u.text("hash_on"); {
 	case on == "header":
@@ -271,7 +284,7 @@ func (s *service) balance(u *object, targets []*object, scheme string) {
 			b.HealthCheck.Path, b.HealthCheck.GRPC = "", true
 		}
 	}
-	u.note(different, "Tollgate's own rules decide when a target is unhealthy, and Host is the target's address rather than the upstream's name")
+	u.note(different, "Tollgate's own rules decide when a target is unhealthy")
 	if len(targets) == 0 {
 		s.problem = u.subject + " has no targets. Add one"
 	} else if fields != "" {

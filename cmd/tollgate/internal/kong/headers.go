@@ -65,6 +65,7 @@ func transformer(p *plugin) effect {
 		return unconverted(p, "sets replace.uri to "+uri.fault())
 	}
 	var steps []step
+	var host string
 	for _, action := range []string{"remove", "rename", "replace", "add", "append"} {
 		for _, text := range p.config.texts(action + ".headers") {
 			name, value, hasValue := strings.Cut(text, ":")
@@ -74,8 +75,11 @@ func transformer(p *plugin) effect {
 			s := step{action, strings.TrimSpace(name), strings.TrimSpace(value)}
 			switch computed := strings.Contains(value, "$(") || isPlaceholder(value); {
 			case strings.EqualFold(s.name, "Host"):
-				if action == "replace" {
-					return unconverted(p, "replaces the Host header")
+				if action == "replace" && computed {
+					return unconverted(p, "replaces the Host header with a value that is computed or is a placeholder")
+				}
+				if action == "replace" && strings.HasPrefix(p.name, "request") {
+					host = s.value
 				}
 				continue // Kong ignores the other operations
 			case action == "rename":
@@ -95,7 +99,7 @@ func transformer(p *plugin) effect {
 		}
 	}
 	return effect{apply: func(pol *policy) {
-		pol.URI = cmp.Or(uri, pol.URI)
+		pol.URI, pol.Host = cmp.Or(uri, pol.URI), cmp.Or(host, pol.Host)
 		rules := pol.Request
 		if strings.HasPrefix(p.name, "response") {
 			rules = pol.Response

@@ -24,6 +24,8 @@ type policy struct {
 	Respond           *response
 	// URI, if set, replaces the backend path.
 	URI uriTemplate
+	// Host, if set, replaces the Host header, even with PreserveHost.
+	Host string
 
 	limiters []*limiter
 	// id is the same for two routes if it doesn't matter which of them serves a request.

@@ -117,6 +117,12 @@ var routed = map[string]map[string]string{
 		"GET api.shop.example/reverse/a/b/c/d":      "/c/b/a",
 		"GET api.shop.example/docs/a/b":             "/manual/a/b",
 	},
+	"fixed-host": { // A transformer's Host beats preserve_host, which beats the upstream's host_header.
+		"GET api.shop.example/upstream/a":  "/a pool.internal:8080",
+		"GET api.shop.example/preserved/a": "/a api.shop.example",
+		"GET api.shop.example/replaced/a":  "/a shop.internal",
+		"GET api.shop.example/computed/a":  "503",
+	},
 	"configmap": {"GET api.shop.example/orders/7": "/7"},
 	"exact-route": {
 		"GET api.shop.example/report":  "/v1/report",
