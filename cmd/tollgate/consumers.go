@@ -300,11 +300,11 @@ func (a *app) importConsumersCommand() *cobra.Command {
 			err = inTurn(regions, func(r region) error {
 				im := consumerImport{client: r.client, domain: args[0], rows: api.ConsumerRows{Consumers: list.Rows, ClearLabels: list.ClearLabels, KeepExpiries: list.KeepExpiries}}
 				response, err := im.send(cmd.Context(), dryRun)
-				for _, warning := range im.warnings {
-					fmt.Fprintf(a.Stderr, "warning: %s\n", warning)
+				if err == nil && im.ignoredExpiries > 0 {
+					fmt.Fprintf(a.Stderr, "warning: ignored the expiry dates of %s without new keys; %s\n", cli.Plural(im.ignoredExpiries, "consumer"), api.KeptExpiryHint)
 				}
 				return a.present(r, &f, response, err, func(response *api.Answer, out *bytes.Buffer) error {
-					return a.showImported(response.Body, out, args[0], dryRun)
+					return a.showImported(response.Body, out, args[0], dryRun, im.ignoredExpiries)
 				})
 			})
 			var rejected *rejectedError
@@ -337,8 +337,8 @@ func (a *app) readCustomers(name string) (string, error) {
 	return string(raw), err
 }
 
-// showImported prints the result of an import or a dry run.
-func (a *app) showImported(response []byte, out *bytes.Buffer, key string, dryRun bool) error {
+// showImported prints the result of an import or a dry run. The last argument counts the expiries that weren't sent.
+func (a *app) showImported(response []byte, out *bytes.Buffer, key string, dryRun bool, ignoredExpiries int) error {
 	var t api.TakenIn
 	if err := read(response, &t); err != nil {
 		return err
@@ -363,8 +363,8 @@ func (a *app) showImported(response []byte, out *bytes.Buffer, key string, dryRu
 			fmt.Fprintf(out, "and %d more\n", more)
 		}
 	}
-	if t.Created+t.Changed == 0 && t.IgnoredExpiries > 0 {
-		fmt.Fprintf(out, "%s: nothing was changed; ignored %s\n", cli.Cell(key), cli.Plural(t.IgnoredExpiries, "expiry date"))
+	if ignored := ignoredExpiries + t.IgnoredExpiries; t.Created+t.Changed == 0 && ignored > 0 {
+		fmt.Fprintf(out, "%s: nothing was changed; ignored %s\n", cli.Cell(key), cli.Plural(ignored, "expiry date"))
 		return nil
 	}
 	if t.Created+t.Changed == 0 {

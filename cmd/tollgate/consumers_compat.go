@@ -25,8 +25,8 @@ type consumerImport struct {
 	domain string
 	// rows is shared with other regions, so an adaptation gets a copy of the list and must not modify any map.
 	rows api.ConsumerRows
-	// warnings describe what was left out for an older node.
-	warnings []string
+	// ignoredExpiries counts the consumers whose expiries were left out for an older node.
+	ignoredExpiries int
 }
 
 // send performs the import. An older node rejects the whole request, so trying again is safe.
@@ -166,7 +166,6 @@ func (im *consumerImport) omitKeptExpiries(ctx context.Context) error {
 		return err
 	}
 	im.rows.KeepExpiries = false
-	omitted := 0
 	for rows := range slices.Chunk(im.rows.Consumers, listedChanges) {
 		newKeys, err := im.countNewKeys(ctx, rows)
 		if err != nil {
@@ -177,14 +176,11 @@ func (im *consumerImport) omitKeptExpiries(ctx context.Context) error {
 			case !hasExpiry(row):
 			case n == 0:
 				rows[i].Expires, rows[i].ExpiresByKey = "", nil
-				omitted++
+				im.ignoredExpiries++
 			case n < len(row.SHA256):
 				return needsRelease(row.ID, "an expiry for only the new keys of a consumer", "1.2.0", "remove the existing keys from the file")
 			}
 		}
-	}
-	if omitted > 0 {
-		im.warnings = append(im.warnings, fmt.Sprintf("ignored the expiry dates of %s without new keys; %s", cli.Plural(omitted, "consumer"), api.KeptExpiryHint))
 	}
 	return nil
 }

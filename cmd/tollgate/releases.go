@@ -35,7 +35,6 @@ var (
 		{regexp.MustCompile(`^/v1/explain$`), "$.consumer", "--consumer", "1.1.0"},
 		{quotaChangePath, "$.bucket", "--bucket", "1.1.0"},
 		{quotaChangePath, "$.target", "--target", "1.1.0"},
-		{regexp.MustCompile(`^/v1/usage$`), "?window", "--window", "1.1.0"},
 		{regexp.MustCompile(`^/v1/restore$`), "?withoutSecrets", "--without-secrets", "1.1.0"},
 	}
 )

@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -35,8 +36,8 @@ func olderNode(t *testing.T, admin, unknown string) string {
 			reject(http.StatusMethodNotAllowed, "POST is not a method of "+r.URL.Path, "", "")
 		case route.MatchString(r.URL.Path):
 			reject(http.StatusNotFound, "no such call: "+r.URL.Path, "", "")
-		case r.URL.Query().Has("window"):
-			reject(http.StatusUnprocessableEntity, "the query is wrong", "?window", "unknown parameter; this call takes by")
+		case r.URL.Query().Has("withoutSecrets"):
+			reject(http.StatusUnprocessableEntity, "the query is wrong", "?withoutSecrets", "unknown parameter; this call takes confirm")
 		case m == nil || r.Method == http.MethodPut:
 			node.ServeHTTP(w, r)
 		case m[2] != "":
@@ -79,9 +80,11 @@ func TestOlderNodes(t *testing.T) {
 	imports("id,key,Valid until\nkim,an-invented-key-17,2001-01-01", cli.Done, "ignored the expiry dates of 1 consumer")
 	imports("id,key,Valid until\nkim,an-invented-key-18,2999-01-01", cli.Failed, `1\.1\.0`)
 	imports("id,label:"+strings.Join(strings.Split("abcdefghijklmnopq", ""), ",label:")+"\nkim", cli.Done, "1 changed")
+	backup := filepath.Join(t.TempDir(), "a.backup")
+	run("backup -o "+backup, cli.Done, "bytes")
 	for _, args := range []string{
 		"secrets", "secrets delete a", "balance shop kim", "balance add shop kim 1 --id a", "keys rotate shop kim", "keys add shop kim --expires 1d",
-		"explain GET /shop/x --consumer kim", "usage shop --window day", "quota adjust shop --add 1 --bucket", "quota adjust shop --add 1 --target a",
+		"explain GET /shop/x --consumer kim", "restore --confirm --without-secrets " + backup, "quota adjust shop --add 1 --window day --bucket", "quota adjust shop --add 1 --window day --target a",
 	} {
 		run(args, cli.Failed, `older release.*upgrade all nodes to 1\.1\.0 or later\n$`)
 	}
