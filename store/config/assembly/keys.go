@@ -43,13 +43,17 @@ func (a *assembler) expandKey(f source.Field) string {
 		text, _ := a.expand(source.Value{Raw: source.Quote(reference), At: f.At, Path: f.Path})
 		return unescape(text)
 	})
-	if a.failures == failures && slices.ContainsFunc(native.KeyReference.FindAllString(key, -1), func(r string) bool { return !isEscaped(r) }) {
+	if a.failures == failures && !a.measuring && hasReference(key) {
 		a.fail(f.Value, "has a reference in its key whose value is another reference, which is not supported")
 	}
 	if a.failures > failures {
 		return f.Key
 	}
 	return key
+}
+
+func hasReference(key string) bool {
+	return slices.ContainsFunc(native.KeyReference.FindAllString(key, -1), func(reference string) bool { return !isEscaped(reference) })
 }
 
 func isEscaped(reference string) bool { return strings.HasPrefix(reference, "$$") }
