@@ -13,13 +13,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/consumercsv"
-	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/config"
 )
@@ -236,148 +234,6 @@ func (a *app) deleteConsumerCommand() *cobra.Command {
 	f.add(cmd)
 	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask for confirmation")
 	return cmd
-}
-
-const (
-	// maxCustomersBytes is the maximum size of a consumer CSV file.
-	maxCustomersBytes = 64 << 20
-	// importTimeout allows for a large file on a slow link.
-	importTimeout = 10 * time.Minute
-)
-
-func (a *app) importConsumersCommand() *cobra.Command {
-	var f clientFlags
-	var dryRun, weak bool
-	var columnFlags []string
-	cmd := &cobra.Command{
-		Use:   "import API FILE",
-		Short: "Create or update consumers from a CSV file",
-		Long: "Create or update the consumers of an API or product from a CSV file, including the API keys that they already\n" +
-			"use. Use - to read from standard input. The import is atomic: either all rows are saved or none.\n\n" +
-			"The columns are id, name, plan, key or sha256, expires, suspended, and label:NAME for each label. Common headers\n" +
-			"such as Customer ID or Status are recognized, and you can map any other with --column. A cell can contain a list\n" +
-			"of keys. An empty cell clears its field, while consumers, keys and fields that are not in the file are left\n" +
-			"unchanged. An expiry applies to the row's keys, or without any to the consumer's, and is never extended. Only a\n" +
-			"column that is named expires or chosen with --column shortens the life of an existing key. An unknown status\n" +
-			"leaves the suspension unchanged with a warning, but is an error in a column that was chosen with --column.",
-		Example: "  tollgate consumers import partners customers.csv --dry-run\n" +
-			"  tollgate consumers import partners crm.csv --column id=Email --column plan=Tier",
-		Args: cli.Takes("API", "FILE"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			columns := make([]consumercsv.Column, len(columnFlags))
-			for i, value := range columnFlags {
-				var err error
-				if columns[i], err = consumercsv.ParseColumn(value); err != nil {
-					return cli.Usagef("--column %s: %v", cli.Cell(value), err)
-				}
-			}
-			text, err := a.readCustomers(args[1])
-			if err != nil {
-				return err
-			}
-			list, err := consumercsv.Read(text, weak, columns...)
-			var faults *consumercsv.Faults
-			if errors.As(err, &faults) {
-				return fmt.Errorf("%s: nothing was saved; correct these cells\n%w", args[1], faults)
-			} else if errors.Is(err, consumercsv.ErrNoHeader) {
-				return fmt.Errorf("%s %w\nIf the IDs are in a column with a different header, select it with --column id=NAME", args[1], err)
-			} else if err != nil {
-				return fmt.Errorf("%s %w", args[1], err)
-			}
-			for _, note := range list.Notes {
-				fmt.Fprintf(a.Stderr, "note: %s\n", cli.Cell(note))
-			}
-			for _, warning := range list.Warnings {
-				fmt.Fprintf(a.Stderr, "warning: %s\n", cli.Cell(warning))
-			}
-			if !cmd.Flags().Changed("timeout") {
-				f.timeout = importTimeout
-			}
-			regions, err := a.regionsOf(cmd.Context(), &f)
-			if err != nil {
-				return err
-			}
-			err = inTurn(regions, func(r region) error {
-				im := consumerImport{client: r.client, domain: args[0], rows: api.ConsumerRows{Consumers: list.Rows, ClearLabels: list.ClearLabels, KeepExpiries: list.KeepExpiries}}
-				response, err := im.send(cmd.Context(), dryRun)
-				if err == nil && im.ignoredExpiries > 0 {
-					fmt.Fprintf(a.Stderr, "warning: ignored the expiry dates of %s without new keys; %s\n", cli.Plural(im.ignoredExpiries, "consumer"), api.KeptExpiryHint)
-				}
-				return a.present(r, &f, response, err, func(response *api.Answer, out *bytes.Buffer) error {
-					return a.showImported(response.Body, out, args[0], dryRun, im.ignoredExpiries)
-				})
-			})
-			var rejected *rejectedError
-			if errors.As(err, &rejected) {
-				if rejected.response.Code == 41300 {
-					return fmt.Errorf("%s has %s, which is too many for one import; split the file", args[1], cli.Plural(len(list.Rows), "customer"))
-				}
-				for i := range rejected.response.Problems {
-					p := &rejected.response.Problems[i]
-					p.Path = list.Cell(p.Path)
-				}
-			}
-			return err
-		},
-	}
-	f.add(cmd)
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes without saving them")
-	cmd.Flags().StringArrayVar(&columnFlags, "column", nil, "read a field from the column with this header, as `FIELD=NAME` such as id=Email; ignore=NAME skips a column; can be repeated")
-	cmd.Flags().BoolVar(&weak, "weak", false, fmt.Sprintf("accept keys shorter than %d characters, even though they may be guessable", consumercsv.MinKeyChars))
-	return cmd
-}
-
-// readCustomers reads a CSV file, or standard input for "-", as UTF-8.
-func (a *app) readCustomers(name string) (string, error) {
-	if name != "-" {
-		raw, err := node.ReadTextFile(name, maxCustomersBytes)
-		return string(raw), err
-	}
-	raw, err := node.ReadText("standard input", a.Stdin, maxCustomersBytes)
-	return string(raw), err
-}
-
-// showImported prints the result of an import or a dry run. The last argument counts the expiries that weren't sent.
-func (a *app) showImported(response []byte, out *bytes.Buffer, key string, dryRun bool, ignoredExpiries int) error {
-	var t api.TakenIn
-	if err := read(response, &t); err != nil {
-		return err
-	}
-	a.warnOfConsumers(t.Warnings)
-	if dryRun && len(t.Changes) > 0 {
-		rows := make([][]string, len(t.Changes))
-		for i, c := range t.Changes {
-			what := c.Fields
-			if c.Created {
-				what = append([]string{"new"}, what...)
-			}
-			if c.Keys > 0 {
-				what = append(what, cli.Plural(c.Keys, "key"))
-			}
-			rows[i] = []string{c.ID, strings.Join(what, ", ")}
-		}
-		if err := cli.Table(out, "ID|CHANGES", rows); err != nil {
-			return err
-		}
-		if more := t.Created + t.Changed - len(t.Changes); more > 0 {
-			fmt.Fprintf(out, "and %d more\n", more)
-		}
-	}
-	if ignored := ignoredExpiries + t.IgnoredExpiries; t.Created+t.Changed == 0 && ignored > 0 {
-		fmt.Fprintf(out, "%s: nothing was changed; ignored %s\n", cli.Cell(key), cli.Plural(ignored, "expiry date"))
-		return nil
-	}
-	if t.Created+t.Changed == 0 {
-		fmt.Fprintf(out, "%s: already up to date; nothing was changed\n", cli.Cell(key))
-		return nil
-	}
-	state := "saved"
-	if dryRun {
-		state = "not saved"
-	}
-	fmt.Fprintf(out, "%s: %s: %s, %d changed, %d unchanged; %s%s\n", cli.Cell(key), state,
-		cli.Plural(t.Created, "new consumer"), t.Changed, t.Unchanged, cli.Plural(t.Keys, "new key"), except(t.Pending))
-	return nil
 }
 
 // exportPage is the page size for exporting consumers.

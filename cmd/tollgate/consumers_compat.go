@@ -167,7 +167,7 @@ func (im *consumerImport) omitKeptExpiries(ctx context.Context) error {
 	}
 	im.rows.KeepExpiries = false
 	for rows := range slices.Chunk(im.rows.Consumers, listedChanges) {
-		newKeys, err := im.countNewKeys(ctx, rows)
+		newKeys, err := im.countNewKeys(ctx, slices.DeleteFunc(slices.Clone(rows), func(row api.ConsumerRow) bool { return !hasExpiry(row) }))
 		if err != nil {
 			return err
 		}
@@ -185,13 +185,11 @@ func (im *consumerImport) omitKeptExpiries(ctx context.Context) error {
 	return nil
 }
 
-// countNewKeys returns the number of new keys by consumer ID, for the rows that have an expiry.
+// countNewKeys returns the number of new keys by consumer ID, for up to listedChanges rows.
 func (im *consumerImport) countNewKeys(ctx context.Context, rows []api.ConsumerRow) (map[string]int, error) {
 	var keys api.ConsumerRows
 	for _, row := range rows {
-		if hasExpiry(row) {
-			keys.Consumers = append(keys.Consumers, api.ConsumerRow{ID: row.ID, SHA256: row.SHA256})
-		}
+		keys.Consumers = append(keys.Consumers, api.ConsumerRow{ID: row.ID, SHA256: row.SHA256})
 	}
 	counts := map[string]int{}
 	if keys.Consumers == nil {

@@ -58,22 +58,27 @@ func TestImportedExpiries(t *testing.T) {
 	c := nodetest.Start(t, 1)
 	c.Raised()
 	c.Deploy(keyedAPI)
+	env := []string{"TOLLGATE_ADMIN_URL=http://" + c.Nodes[0].AdminAddr()}
 	const old, added = "an-invented-key-17", "an-invented-key-18"
 	for _, step := range []struct{ table, flags, says, keys string }{
 		{"id,key\nkim," + old, "", "1 new key", "CREATED\n"},
 		{"id,key,Valid until\nkim," + old + ",2001-01-01", "", "ignored the earlier date.*--column expires=NAME", "CREATED\n"},
 		{"id,key,Valid until\nkim,,2001-01-01", "", "ignored the earlier date", "CREATED\n"},
+		{"id,key,Valid until\nkim," + old + ",end of contract", "", "warning: C2: .*not a date", "CREATED\n"},
 		{"id,key,Until\nkim," + old + ",2999-01-01", "", "already up to date", "CREATED\n"},
 		{"id,key,Valid until\nkim," + old + ",2999-01-01\nkim," + added + ",2999-01-01", "", "1 new key", "never\n.*2999-01-01"},
 		{"id,key,Valid until\nkim," + added + ",3000-01-01", "", "ignored the later date", "never\n.*2999-01-01"},
 		{"id,key,expires\nkim," + added + ",never", "", `ignored the later date \(never\)`, "never\n.*2999-01-01"},
 		{"id,key,Expiry\nkim," + old + ",2998-01-01", "--column expires=Expiry", "1 changed", "2998-01-01.*\n.*2999-01-01"},
 	} {
-		env := []string{"TOLLGATE_ADMIN_URL=http://" + c.Nodes[0].AdminAddr()}
 		got := command{args: words("consumers import shop " + writeFile(t, "a.csv", step.table) + " " + step.flags), env: env}.run(t.Context())
 		keys := command{args: words("keys shop kim"), env: env}.run(t.Context())
 		if got.status != cli.Done || !regexp.MustCompile(step.says).MatchString(got.out+got.err) || !regexp.MustCompile(step.keys).MatchString(keys.out) {
 			t.Fatalf("%q: got %+v, and the keys\n%s", step.table, got, keys.out)
 		}
+	}
+	unreadable := writeFile(t, "a.csv", "id,key,Valid until\nkim,"+old+",soon\nkim,an-invented-key-19,soon")
+	if got := (command{args: words("consumers import shop " + unreadable), env: env}).run(t.Context()); got.status != cli.Failed || !strings.Contains(got.err, "not a date") {
+		t.Errorf("a new key with an unreadable expiry: got %+v", got)
 	}
 }

@@ -151,13 +151,36 @@ func readExpiry(value string, order dateOrder) (expires, fault string) {
 // expiryCell reads a cell of the expires column.
 func (rd *reader) expiryCell(value string, at position) (expires, fault string) {
 	expires, fault = readExpiry(value, rd.order)
-	if fault != "" && rd.list.KeepExpiries {
-		fault += ", or skip the column with --column ignore=NAME"
+	if fault != "" && rd.list.KeepExpiries { // whether it matters depends on the keys that the cluster has
+		rd.unreadExpiry = fmt.Sprintf("%s: %s", at, fault)
+		return "", ""
 	}
 	if t, err := time.Parse(time.RFC3339, expires); err == nil && !t.After(time.Now()) {
 		rd.expired.add(at)
 	}
 	return expires, fault
+}
+
+// UnreadExpiry is a consumer with an expiry cell that is not a date. That is harmless if the keys exist already.
+type UnreadExpiry struct {
+	ID string
+	// SHA256 lists the keys in the rows with such a cell, and Fault describes the first cell.
+	SHA256 []string
+	Fault  string
+}
+
+// addUnreadExpiry records the current row's keys if its expiry is unreadable.
+func (rd *reader) addUnreadExpiry(c api.ConsumerRow) {
+	if rd.unreadExpiry == "" {
+		return
+	}
+	i, known := rd.unreadByID[c.ID]
+	if !known {
+		i = len(rd.list.UnreadExpiries)
+		rd.unreadByID[c.ID] = i
+		rd.list.UnreadExpiries = append(rd.list.UnreadExpiries, UnreadExpiry{ID: c.ID, Fault: rd.unreadExpiry})
+	}
+	rd.list.UnreadExpiries[i].SHA256 = append(rd.list.UnreadExpiries[i].SHA256, c.SHA256...)
 }
 
 // mergeExpiries records the expiry of the keys in a further row of a consumer, before they are added to the first.

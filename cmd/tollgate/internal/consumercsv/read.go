@@ -24,6 +24,8 @@ type List struct {
 	// KeepExpiries is as in api.ConsumerRows. It is true if the expiry column was only inferred from its header, which
 	// is not enough to end a working key.
 	KeepExpiries bool
+	// UnreadExpiries is only set along with KeepExpiries. Rows must not be imported if any of these keys is new.
+	UnreadExpiries []UnreadExpiry
 	// Notes say how the table was interpreted, such as which columns were skipped.
 	Notes []string
 	// Warnings point out values that are probably wrong.
@@ -79,7 +81,7 @@ func (f *Faults) add(cell, format string, args ...any) {
 // override the automatic recognition of headers. If a cell is invalid or ambiguous, Read returns a *Faults that
 // names the cell.
 func Read(text string, weak bool, columns ...Column) (*List, error) {
-	rd := reader{weak: weak, list: List{columns: map[string]int{}}, ids: map[string]int{}, keys: map[string]position{}, lengths: map[int]keysOfLength{}}
+	rd := reader{weak: weak, list: List{columns: map[string]int{}}, ids: map[string]int{}, unreadByID: map[string]int{}, keys: map[string]position{}, lengths: map[int]keysOfLength{}}
 	var err error
 	if rd.header, rd.below, err = table(text, columns); err != nil {
 		return nil, err
@@ -139,6 +141,9 @@ type reader struct {
 	// order holds the orders of day and month that the expires column shows, and expired counts its past dates.
 	order   dateOrder
 	expired tally
+	// unreadExpiry is the fault in the current row's expiry, and unreadByID holds indexes into list.UnreadExpiries.
+	unreadExpiry string
+	unreadByID   map[string]int
 }
 
 // survey scans the table without keeping anything, so that an oversized or malformed one is rejected cheaply.
@@ -183,6 +188,7 @@ func (rd *reader) row(r row) {
 		return
 	}
 	at := location{row: r.number}
+	rd.unreadExpiry = ""
 	for i, cell := range r.cells {
 		if fault := rd.cell(&c, &at, position{i, r.number}, cell); fault != "" {
 			rd.faults.add(cellName(i, r.number), "%s", fault)
@@ -200,6 +206,7 @@ func (rd *reader) row(r row) {
 	if _, ok := rd.list.columns[columnPlan]; ok && c.Plan == nil {
 		c.Plan = new(string)
 	}
+	rd.addUnreadExpiry(c)
 	rd.add(c, at)
 }
 
