@@ -3,14 +3,18 @@ package node_test
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"regexp"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 )
 
 type ownUsage struct {
@@ -128,4 +132,53 @@ func TestUsagePath(t *testing.T) {
 			t.Errorf("500 polls took %d batches, want at most %d", sent, most)
 		}
 	})
+}
+
+func TestUsagePathLimitsForwardAuth(t *testing.T) {
+	t.Parallel()
+	var asked atomic.Int64
+	auth := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { asked.Add(1) }))
+	defer auth.Close()
+	c := nodetest.Start(t, 1)
+	c.Raised()
+	n := c.Nodes[0]
+	const secret = "0123456789abcdef0123456789abcdef"
+	c.Deploy(nativeAPI("a", `,"usagePath":"/usage","auth":{"apiKey":{},"jwt":{"secretKey":"`+secret+`"},"require":"apiKey or jwt"},"forwardAuth":"`+auth.URL+`"`))
+	key := func(consumer string) func(int) []string {
+		keys := []string{newKey(t, n, "a", consumer), newKey(t, n, "a", consumer)}
+		return func(i int) []string { return []string{"X-Api-Key", keys[i%2]} }
+	}
+	issued := time.Now()
+	token := func(claims func(i int) map[string]any) func(int) []string {
+		return func(i int) []string {
+			token, err := jwtauth.Issue(secret, "idp", time.Hour, issued, claims(i))
+			if err != nil {
+				t.Fatal(err)
+			}
+			return []string{"Authorization", "Bearer " + token}
+		}
+	}
+	for name, header := range map[string]func(int) []string{
+		"kim": key("kim"), "lee": key("lee"),
+		"ann":        token(func(i int) map[string]any { return map[string]any{"sub": "ann", "jti": strconv.Itoa(i)} }),
+		"bob":        token(func(int) map[string]any { return map[string]any{"sub": "bob"} }),
+		"no subject": token(func(int) map[string]any { return map[string]any{"client": "x"} }),
+		"another":    token(func(int) map[string]any { return map[string]any{"client": "y"} }),
+	} {
+		asked.Store(0)
+		admitted, begin := int64(0), time.Now()
+		for i := range 50 {
+			switch r := with(t, n, "/a/usage", header(i)...); {
+			case r.status == 200:
+				admitted++
+			case i < 5 || r.status != 429 || r.header.Get("Retry-After") != "1":
+				t.Fatalf("%s: request %d got %v", name, i, r)
+			}
+		}
+		if most := 5 + int64(time.Since(begin)/(200*time.Millisecond)); admitted > most || asked.Load() != admitted {
+			t.Errorf("%s: %d requests were admitted after %d checks, want at most %d", name, admitted, asked.Load(), most)
+		}
+		with(t, n, "/a/x", header(0)...).is(t, 200)
+		nodetest.Eventually(t, "the limit has recovered", func() bool { return with(t, n, "/a/usage", header(0)...).status == 200 })
+	}
 }

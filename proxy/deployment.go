@@ -150,7 +150,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 		}
 	}()
 	d.plugins, err = plugin.NewDomain(&plugin.Env{
-		Quota: p.cfg.Quota, Usage: p.cfg.Usage, Tokens: p.tokens, Admitted: d.metrics.admitted,
+		Quota: p.cfg.Quota, Usage: p.cfg.Usage, UsageLimiter: &p.usageLimiter, Tokens: p.tokens, Admitted: d.metrics.admitted,
 		Shadowed: d.metrics.shadowed, Unsettled: d.metrics.unsettled, OverReserve: d.metrics.overReserve, OverQuota: d.metrics.overQuota,
 		Slots: p.cfg.Places, Running: &d.metrics.running, Keys: p.cfg.Keys, Products: products,
 		Servers: func(from *config.HTTPProxy) (*upstream.Group, error) { return called.group(from, before) }, Upstream: &d.metrics.upstream,

@@ -138,6 +138,8 @@ var (
 	// TooManyConns and TooManyCalls enforce the per-client limits.
 	TooManyConns = New(429, 42900, "Too many connections of one client").SealClosing()
 	TooManyCalls = New(429, 42900, "Too many calls in flight of one client").Seal()
+	// TooManyUsageRequests protects the auth service behind a usagePath.
+	TooManyUsageRequests = New(429, 42900, "Too many requests for usage").Seal()
 	// These say which concurrency limit had no free slot.
 	TooManyOfProduct  = tooMany("product")
 	TooManyOfDomain   = tooMany("domain")

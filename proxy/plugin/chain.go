@@ -289,8 +289,9 @@ func ofDomain(build func(*config.Domain) (Step, error)) func(*Env, *config.Domai
 // Env provides the gateway services that one API's steps depend on.
 type Env struct {
 	Quota Quota
-	// Usage may be nil if no endpoint shows usage.
-	Usage Usage
+	// Usage and UsageLimiter may be nil if no endpoint shows usage. All of a node's APIs share the limiter.
+	Usage        Usage
+	UsageLimiter *UsageLimiter
 	// Admitted counts requests that the onUnavailable setting let through, and Shadowed counts requests that a
 	// shadow limit would have rejected. Unsettled counts responses that failed to report their cost.
 	Admitted, Shadowed, Unsettled Counter

@@ -56,7 +56,10 @@ func buildForwardAuth(env *Env, d *config.Domain) (Step, error) {
 	return newForwardAuth(env, d.Plugins.ForwardAuth)
 }
 
-func buildEndpointForwardAuth(env *Env, _ *config.Domain, e *config.Endpoint) (Step, error) {
+func buildEndpointForwardAuth(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
+	if e.ShowsUsage && limitsUsage(d) {
+		return newUsageForwardAuth(env, d)
+	}
 	if e.Plugins.ForwardAuth == nil {
 		return nil, nil
 	}

@@ -270,6 +270,9 @@ func wholeSeconds(d time.Duration) int64 {
 // claimNames returns the claims needed for quotas and for identifying consumers.
 func claimNames(d *config.Domain, s *consumers) []string {
 	names := append(s.claimNames(), quotaClaims(d.AllLimits())...)
+	if limitsUsage(d) && slices.ContainsFunc(d.Endpoints, func(e config.Endpoint) bool { return e.ShowsUsage }) {
+		names = append(names, issuerClaim, subjectClaim)
+	}
 	slices.Sort(names)
 	return slices.Compact(names)
 }
