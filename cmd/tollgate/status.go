@@ -72,7 +72,7 @@ func (a *app) statusCommand() *cobra.Command {
 		Short: "Show the cluster's health at a glance",
 		Long: "Show the cluster's health at a glance: its members with their versions and replication lag, the number of\n" +
 			"APIs, unreachable backends, certificates that have expired or will soon, and quotas that are at least 80%\n" +
-			"used.",
+			"used. If the cluster has no quorum, the command shows only the members, says how to recover, and exits with 1.",
 		Example: "  tollgate status --watch 2s",
 		Args:    cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -82,6 +82,9 @@ func (a *app) statusCommand() *cobra.Command {
 			}
 			show := func() error {
 				o, err := c.overview(cmd.Context())
+				if isUnavailable(err) {
+					return a.showUnavailable(&o, err, f.json)
+				}
 				if err != nil {
 					return err
 				}
@@ -110,6 +113,52 @@ func (a *app) statusCommand() *cobra.Command {
 	f.add(cmd)
 	cmd.Flags().DurationVar(&watch, "watch", 0, "refresh at this `INTERVAL`, such as 2s, until you press Ctrl-C")
 	return cmd
+}
+
+// isUnavailable reports whether a node responded, but could not read the cluster's state.
+func isUnavailable(err error) bool {
+	rejected, ok := errors.AsType[*rejectedError](err)
+	return ok && rejected.response.Status == http.StatusServiceUnavailable
+}
+
+// showUnavailable prints the members, which a node knows even without a leader, and adds advice to the error.
+func (a *app) showUnavailable(o *overview, cause error, asJSON bool) error {
+	if o.Scope != "" {
+		return fmt.Errorf("%w\nIf this lasts, have an operator run tollgate status with an unscoped token, which shows the members", cause)
+	}
+	if len(o.Cluster.Members) == 0 {
+		return cause
+	}
+	var out bytes.Buffer
+	var err error
+	if asJSON {
+		err = json.NewEncoder(&out).Encode(map[string]api.ClusterStatus{"cluster": o.Cluster})
+	} else {
+		err = o.showCluster(&out)
+	}
+	if err != nil {
+		return err
+	}
+	return errors.Join(fmt.Errorf("%w\n%s", cause, quorumAdvice(o.Cluster.Members)), a.Print(out.Bytes()))
+}
+
+// quorumAdvice says what to do about a cluster that has no leader.
+func quorumAdvice(members []api.MemberStatus) string {
+	voters, reachable := 0, 0
+	for _, m := range members {
+		if m.Voter {
+			voters++
+		}
+		if m.Voter && m.Reachable {
+			reachable++
+		}
+	}
+	quorum := voters/2 + 1
+	if reachable >= quorum {
+		return "This node reaches a quorum, so try again in a few seconds. If that doesn't help, check tollgate ready and the nodes' logs"
+	}
+	return fmt.Sprintf("This node reaches %d of %s, but a quorum needs %d. Restart the unreachable members, or repair the network between them.\n"+
+		"If they are permanently lost, use tollgate recover: see \"Recover from a loss of quorum\" in docs/operations/backup.md", reachable, cli.Plural(voters, "voter"), quorum)
 }
 
 // overview fetches the data for the status command.

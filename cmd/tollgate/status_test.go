@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/tollgate/tollgate/node/nodetest"
 )
 
 // TestStatus checks that status shows the leader, lagging nodes, down backends and nearly exhausted quotas.
@@ -139,6 +141,28 @@ func TestStatusShowsExpiredCertificates(t *testing.T) {
 		t.Errorf("got %+v\nwant %s", got, want)
 	}
 	if got := (command{args: []string{"status", "--json", "--admin-url", s.URL}}).run(t.Context()); !strings.Contains(got.out, `"expired":true`) {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestStatusWithoutQuorum(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Nodes[1].Kill()
+	c.Nodes[2].Kill()
+	status := func(more ...string) outcome {
+		return command{args: append([]string{"status", "--admin-url", c.Nodes[0].AdminURL()}, more...)}.run(t.Context())
+	}
+	var got outcome
+	nodetest.Eventually(t, "the node has no leader", func() bool {
+		got = status()
+		return strings.Contains(got.out, "NO KNOWN LEADER")
+	})
+	if got.status != 1 || strings.Count(got.out, "UNREACHABLE") != 2 || strings.Contains(got.out, "0 APIs") ||
+		!strings.Contains(got.err, "1 of 3 voters, but a quorum needs 2") || !strings.Contains(got.err, "tollgate recover") {
+		t.Errorf("got %+v", got)
+	}
+	if got := status("--json"); got.status != 1 || strings.Count(got.out, `"reachable":false`) != 2 {
 		t.Errorf("got %+v", got)
 	}
 }
