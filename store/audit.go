@@ -226,3 +226,32 @@ func (s *Store) KeyChanges(b *Restorable) (list []KeyChange, restored, ended int
 	now.catalog.KeysOutliving(b.catalog, at, add(false, &ended))
 	return list, restored, ended, nil
 }
+
+// SuspensionChange is a consumer that a restore would suspend, or whose suspension it would lift.
+type SuspensionChange struct {
+	Domain, Consumer string
+	// Suspended is the consumer's state in the backup.
+	Suspended bool
+}
+
+// SuspensionChanges describes how a restore would change suspensions.
+type SuspensionChanges struct {
+	Lifted, Imposed int
+	// List has up to MaxKeyChanges changes of each kind.
+	List []SuspensionChange
+}
+
+// SuspensionChanges compares the suspensions in a backup with the current ones.
+func (s *Store) SuspensionChanges(b *Restorable) (changes SuspensionChanges) {
+	b.catalog.SuspensionsChanged(s.machine.catalog(), func(c *catalog.Consumer) {
+		count := &changes.Lifted
+		if c.Suspended {
+			count = &changes.Imposed
+		}
+		*count++
+		if *count <= MaxKeyChanges {
+			changes.List = append(changes.List, SuspensionChange{c.Domain, c.ID, c.Suspended})
+		}
+	})
+	return changes
+}

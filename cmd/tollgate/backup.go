@@ -133,7 +133,8 @@ func (a *app) restoreCommand() *cobra.Command {
 			"members, ID and audit log. Quota units that nodes had leased when the backup was taken count as used. A\n" +
 			"corrupt file is rejected and changes nothing. Prepaid balances are rewound to the time of the backup.\n\n" +
 			"An empty cluster is restored immediately. If the cluster already has APIs, you must add --confirm; without it,\n" +
-			"the command changes nothing and lists the API keys that would stop working or become valid again.\n\n" +
+			"the command changes nothing and lists the API keys that would stop working or become valid again, and the\n" +
+			"consumers whose suspension would change.\n\n" +
 			"The backup's secrets replace those with the same names. If they were encrypted with another cluster key, the\n" +
 			"command fails unless you add --backup-key-file or --without-secrets.",
 		Args: cli.Takes("FILE"),
@@ -180,6 +181,7 @@ func (a *app) restoreCommand() *cobra.Command {
 				if more := r.KeysRestored + r.KeysEnded - len(r.Keys); more > 0 {
 					fmt.Fprintf(out, "and %d more\n", more)
 				}
+				showSuspensions(&r, out)
 				return nil
 			})
 		},
@@ -189,6 +191,20 @@ func (a *app) restoreCommand() *cobra.Command {
 	cmd.Flags().StringVar(&keyFile, "backup-key-file", "", "`FILE` containing the cluster key that encrypted the backup's secrets")
 	cmd.Flags().BoolVar(&withoutSecrets, "without-secrets", false, "skip the values of the backup's secrets but keep their --apis; an API that lacks one responds with HTTP 503 until you store it")
 	return cmd
+}
+
+// showSuspensions lists the consumers whose suspension a restore has changed.
+func showSuspensions(r *api.Restored, out *bytes.Buffer) {
+	for _, c := range r.Suspensions {
+		effect := "is no longer suspended"
+		if c.Suspended {
+			effect = "is suspended again"
+		}
+		fmt.Fprintf(out, "%s/%s: the consumer %s\n", cli.Cell(c.Domain), cli.Cell(c.Consumer), effect)
+	}
+	if more := r.SuspensionsLifted + r.SuspensionsImposed - len(r.Suspensions); more > 0 {
+		fmt.Fprintf(out, "and %d more consumers\n", more)
+	}
 }
 
 func (a *app) recoverCommand() *cobra.Command {

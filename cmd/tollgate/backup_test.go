@@ -1,6 +1,7 @@
 package main
 
 import (
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -92,4 +93,37 @@ func TestRecoverFirstRelease(t *testing.T) {
 			t.Errorf("%s: %+v", c.args, got)
 		}
 	}
+}
+
+func TestRestoreNamesSuspensions(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 1)
+	c.Raised()
+	c.Deploy(`{"apis":{"shop":{"backend":"http://127.0.0.1:9","auth":"apiKey"}}}`)
+	c.Deploy(`{"products":{"partners":{"apis":["shop"]}}}`)
+	file := filepath.Join(t.TempDir(), "backup")
+	run := func(args string) outcome {
+		return command{args: words(args), env: []string{"TOLLGATE_ADMIN_URL=" + c.Nodes[0].AdminURL()}}.run(t.Context())
+	}
+	for _, args := range []string{
+		"consumers put partners kim", "consumers put partners lee --suspended", "consumers put partners same --suspended", "consumers put shop moved", "keys add shop moved",
+		"backup -o " + file,
+		"consumers move shop partners", "consumers put partners moved --suspended", "consumers put partners kim --suspended",
+		"consumers put partners lee --suspended=false", "consumers put partners newer --suspended",
+	} {
+		if got := run(args); got.status != 0 {
+			t.Fatalf("%s: %+v", args, got)
+		}
+	}
+	check := func(got outcome, status int, texts ...string) {
+		t.Helper()
+		all := got.out + got.err
+		for _, want := range texts {
+			if got.status != status || !strings.Contains(all, want) || strings.Contains(all, "/same") || strings.Contains(all, "/newer") {
+				t.Errorf("got %+v, want %q", got, want)
+			}
+		}
+	}
+	check(run("restore "+file), 1, "Suspensions that are lifted: 2", "partners/kim: the suspension is lifted", "shop/moved: the suspension is lifted", "partners/lee: the consumer is suspended again")
+	check(run("restore --confirm "+file), 0, "warning: the restore lifted suspensions", "partners/kim: the consumer is no longer suspended", "partners/lee: the consumer is suspended again")
 }

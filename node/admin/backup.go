@@ -23,6 +23,9 @@ type Backups interface {
 	Backup(ctx context.Context, w io.Writer, begin func()) error
 	// KeyChanges returns the API keys that a restore would affect, and how many it would reinstate and revoke.
 	KeyChanges(ctx context.Context, b *store.Restorable) (list []store.KeyChange, restored, ended int, err error)
+	// SuspensionChanges returns the suspensions that a restore would lift or impose. It reads the local replica, which
+	// KeyChanges brings up to date.
+	SuspensionChanges(b *store.Restorable) store.SuspensionChanges
 	// Restore replaces all APIs, quotas and consumers with those in the backup, and waits until the reachable
 	// members serve them. The pending result lists the members that don't serve them yet.
 	Restore(ctx context.Context, b *store.Restorable) (index uint64, pending []string, err error)
@@ -119,13 +122,15 @@ func (s *server) restore(r *request) (any, error) {
 	}
 	var keys []store.KeyChange
 	var restored, ended int
+	var suspensions store.SuspensionChanges
 	hadBalances := s.Control.HasBalances()
 	if len(domains) > 0 {
 		if keys, restored, ended, err = s.Control.KeyChanges(r.Context(), backup); err != nil {
 			return nil, err
 		}
+		suspensions = s.Control.SuspensionChanges(backup)
 		if !r.query.is("confirm") {
-			return nil, unconfirmed(len(domains), keys, restored, ended, hadBalances)
+			return nil, unconfirmed(len(domains), keys, restored, ended, suspensions, hadBalances)
 		}
 	}
 	index, pending, err := s.Control.Restore(r.Context(), backup)
@@ -144,15 +149,23 @@ func (s *server) restore(r *request) (any, error) {
 	if hadBalances || s.Control.HasBalances() {
 		warnings = []string{rewindsBalances}
 	}
+	if suspensions.Lifted > 0 {
+		warnings = append(warnings, fmt.Sprintf("the restore lifted suspensions that the backup doesn't have (consumers: %d); to suspend a consumer again, run tollgate consumers put with --suspended", suspensions.Lifted))
+	}
+	var consumers []api.RestoredSuspension
+	for _, c := range suspensions.List {
+		consumers = append(consumers, api.RestoredSuspension(c))
+	}
 	return api.Restored{
+		SuspensionsLifted: suspensions.Lifted, SuspensionsImposed: suspensions.Imposed, Suspensions: consumers,
 		KeysRestored: restored, KeysEnded: ended, Keys: changed, Warnings: warnings,
 		Index: index, Domains: info.Domains, Pending: pending, CreatedAt: info.CreatedAt.Format(timeForm),
 		ClusterID: info.ClusterID, BackupIndex: info.Index, Digest: info.Digest,
 	}, nil
 }
 
-// unconfirmed rejects an unconfirmed restore over existing APIs, listing the API keys that it would affect.
-func unconfirmed(domains int, keys []store.KeyChange, restored, ended int, hasBalances bool) error {
+// unconfirmed rejects an unconfirmed restore over existing APIs, listing the API keys and suspensions that it would affect.
+func unconfirmed(domains int, keys []store.KeyChange, restored, ended int, suspensions store.SuspensionChanges, hasBalances bool) error {
 	what := fmt.Sprintf("%d APIs, which a restore would replace along with their quotas and consumers", domains)
 	if domains == 1 {
 		what = "an API, which a restore would replace along with its quotas and consumers"
@@ -164,6 +177,9 @@ func unconfirmed(domains int, keys []store.KeyChange, restored, ended int, hasBa
 	if slices.ContainsFunc(keys, func(k store.KeyChange) bool { return k.Expires != "" }) {
 		e.Message += " (including keys whose expiry changes)"
 	}
+	if suspensions.List != nil {
+		e.Message += fmt.Sprintf(". Suspensions that are lifted: %d; consumers that are suspended again: %d", suspensions.Lifted, suspensions.Imposed)
+	}
 	if hasBalances {
 		e.Message += ". Warning: " + rewindsBalances
 	}
@@ -174,6 +190,13 @@ func unconfirmed(domains int, keys []store.KeyChange, restored, ended int, hasBa
 		}
 		effect = cmp.Or(api.RestoredKey(k).ExpiryChange(), effect)
 		e.Details = append(e.Details, config.Problem{Path: k.Domain + "/" + k.Consumer, Message: fmt.Sprintf("the key %s… %s", k.Prefix, effect)})
+	}
+	for _, c := range suspensions.List {
+		effect := "the suspension is lifted"
+		if c.Suspended {
+			effect = "the consumer is suspended again"
+		}
+		e.Details = append(e.Details, config.Problem{Path: c.Domain + "/" + c.Consumer, Message: effect})
 	}
 	return e
 }

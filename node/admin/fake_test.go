@@ -162,6 +162,10 @@ func (f *fakeControl) KeyChanges(ctx context.Context, b *store.Restorable) ([]st
 	return []store.KeyChange{{Domain: "shop", Consumer: "kim", Prefix: "tg_abcd", Valid: true}, {Domain: "shop", Consumer: "lee", Prefix: "tg_efgh"}}, 1, 1, f.note(ctx, "keys of %s", b.Info.ClusterID)
 }
 
+func (f *fakeControl) SuspensionChanges(*store.Restorable) store.SuspensionChanges {
+	return store.SuspensionChanges{}
+}
+
 func (f *fakeControl) Restore(ctx context.Context, b *store.Restorable) (uint64, []string, error) {
 	return 77, nil, f.note(ctx, "restore %s", b.Info.ClusterID)
 }

@@ -243,8 +243,20 @@ type Restored struct {
 	KeysRestored int           `json:"keysRestored"`
 	KeysEnded    int           `json:"keysEnded"`
 	Keys         []RestoredKey `json:"keys"`
+	// SuspensionsLifted counts the consumers that are no longer suspended, and SuspensionsImposed counts the ones that
+	// are suspended again. Suspensions lists up to 1,000 of each kind.
+	SuspensionsLifted  int                  `json:"suspensionsLifted,omitempty"`
+	SuspensionsImposed int                  `json:"suspensionsImposed,omitempty"`
+	Suspensions        []RestoredSuspension `json:"suspensions,omitempty"`
 	// Warnings describe other effects, such as rewound prepaid balances.
 	Warnings []string `json:"warnings,omitempty"`
+}
+
+// RestoredSuspension is a consumer that a restore suspended, or whose suspension it lifted.
+type RestoredSuspension struct {
+	Domain    string `json:"domain"`
+	Consumer  string `json:"consumer"`
+	Suspended bool   `json:"suspended"`
 }
 
 // RestoredKey is an API key that a restore reinstated or revoked.
