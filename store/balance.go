@@ -106,6 +106,9 @@ func (s *state) applyConsumer(c *catalog.ConsumerCommand) error {
 	if c.Op == catalog.DeleteConsumer {
 		deleted = append(deleted, s.quota.Balance(c.Domain, c.ID))
 	}
+	if s.level >= Level8 {
+		s.catalog.NumberNamesake(c)
+	}
 	return s.deleteBalances(deleted, func() error { return s.catalog.ApplyConsumer(*c, s.quota.Now(), s.level >= Level6) })
 }
 
@@ -115,6 +118,9 @@ func (s *state) applyCatalog(c *catalog.Command, now int64) (res catalog.Result,
 	var deleted []quota.Balance
 	if c.Op == catalog.OpDelete && c.Key != "" {
 		deleted = s.quota.Balances(c.Key)
+	}
+	if c.Op == catalog.OpConsumers && s.level >= Level8 {
+		s.catalog.NumberNamesakes(c.Key, c.Consumers)
 	}
 	err = s.deleteBalances(deleted, func() (err error) {
 		res, err = s.catalog.Apply(*c, now)

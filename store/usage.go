@@ -123,7 +123,7 @@ func (s *Store) people() people { return people{s.machine.catalog()} }
 
 // CallersOf implements usage.People.
 func (p people) CallersOf(domain string, visit func(value string, c *catalog.Consumer) bool) {
-	p.EachConsumerOf(domain, func(c *catalog.Consumer) bool { return visit(c.ID, c) })
+	p.EachConsumerOf(domain, func(c *catalog.Consumer) bool { return visit(c.CounterName(domain), c) })
 	for _, d := range p.Summaries() {
 		if d.Offer != nil && d.Offer.Takes(domain) {
 			p.EachConsumerOf(d.Key, func(c *catalog.Consumer) bool { return visit(d.Key+"/"+c.ID, c) })
@@ -195,6 +195,11 @@ func HasNamedCallers(by quota.By) bool {
 	return label || by == quota.ByConsumer
 }
 
+// FindCaller returns the consumer that a caller's name refers to, or nil; see catalog.State.FindCaller.
+func (s *Store) FindCaller(domain, name string) *catalog.Consumer {
+	return read(s, func(st *state) *catalog.Consumer { return st.catalog.FindCaller(domain, name) })
+}
+
 // callerNames caches callers' names by digest. Entries never go stale, because a digest always has the same
 // name.
 type callerNames struct {
@@ -220,6 +225,17 @@ func (n *callerNames) remember(d quota.Digest, name string, limit int) {
 // NameCallers fills in Value for the callers of an API's per-consumer and per-label quotas, whose counters
 // store only digests. It hashes the API's consumers until every caller is found, without blocking updates.
 func (s *Store) NameCallers(domain string, list []quota.CallerReading) {
+	s.nameCounters(domain, list)
+	state := s.machine.catalog()
+	for i := range list {
+		if r := &list[i]; r.By == quota.ByConsumer {
+			r.Value = state.CallerName(domain, r.Value)
+		}
+	}
+}
+
+// nameCounters sets each Value to the name that its digest was computed from.
+func (s *Store) nameCounters(domain string, list []quota.CallerReading) {
 	seeds := map[quota.LimitName]quota.Seed{}
 	for _, r := range read(s, func(st *state) []quota.Rule { return st.quota.Rules(domain) }) {
 		seeds[r.Name()] = r.Seed
@@ -255,9 +271,18 @@ func (s *Store) NameCallers(domain string, list []quota.CallerReading) {
 }
 
 // NameAlerted returns the consumer ID or label value that an event is about, as NameCallers would, or "" if
-// there is none. Every consumer may cause an alert sooner or later, so NameAlerted caches all the digests that
-// it computes instead of searching the consumers once per event.
-func (s *Store) NameAlerted(e *quota.Event) (name string) {
+// there is none.
+func (s *Store) NameAlerted(e *quota.Event) string {
+	name := s.alertedCounter(e)
+	if name == "" || e.Name.By != quota.ByConsumer {
+		return name
+	}
+	return read(s, func(st *state) string { return st.catalog.CallerName(e.Domain, name) })
+}
+
+// alertedCounter returns the name that an event's digest was computed from. Every consumer may cause an alert sooner or
+// later, so it caches all the digests that it computes instead of searching the consumers once per event.
+func (s *Store) alertedCounter(e *quota.Event) (name string) {
 	if e.Shared || e.Caller == (quota.Digest{}) || !HasNamedCallers(e.Name.By) {
 		return ""
 	}
@@ -284,13 +309,10 @@ func (s *Store) NameAlerted(e *quota.Event) (name string) {
 func (s *Store) eachCaller(domain string, seeds map[quota.By][]quota.Seed, visit func(quota.Digest, string) bool) {
 	all := s.machine.catalog()
 	more := true
-	scan := func(of, prefix string) {
+	scan := func(of string) {
 		all.EachConsumerOf(of, func(c *catalog.Consumer) bool {
 			for by, seeds := range seeds {
-				value := prefix + c.ID
-				if c.Former == domain {
-					value = c.ID
-				}
+				value := c.CounterName(domain)
 				if label, ok := by.Label(); ok {
 					value = c.Label(label)
 				}
@@ -301,10 +323,10 @@ func (s *Store) eachCaller(domain string, seeds map[quota.By][]quota.Seed, visit
 			return more
 		})
 	}
-	scan(domain, "")
+	scan(domain)
 	for _, d := range all.Summaries() {
 		if d.Offer != nil && d.Offer.Takes(domain) {
-			scan(d.Key, d.Key+"/")
+			scan(d.Key)
 		}
 	}
 }

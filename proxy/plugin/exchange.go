@@ -240,11 +240,11 @@ func (c *Exchange) CallerPlan(claim string) string {
 func (c *Exchange) consumerName() []byte {
 	n := c.accounting()
 	n.caller = n.caller[:0]
-	if c.product != nil && !c.moved {
-		n.caller = append(append(n.caller, c.product.Key...), '/')
-	}
-	if c.Consumer != nil {
-		n.caller = append(n.caller, c.Consumer.ID...)
+	switch {
+	case c.product != nil && !c.moved:
+		n.caller = append(append(append(n.caller, c.product.Key...), '/'), c.Consumer.ID...)
+	case c.Consumer != nil:
+		n.caller = c.Consumer.AppendLocalName(n.caller)
 	}
 	return n.caller
 }

@@ -70,6 +70,8 @@ type ConsumerCommand struct {
 	Expires, OthersExpire Expiry
 	// Notice is the stage that NoteKey records.
 	Notice Notice
+	// ordinal applies to a new consumer. It is not encoded, because NumberNamesake sets it.
+	ordinal uint32
 }
 
 // ConsumerFault explains why a consumer ID is invalid, or returns "" if it is valid. Email addresses are valid
@@ -226,11 +228,18 @@ const (
 	moreLabels    = 1 << 2 // n uint | n × ( name string | value string ), sorted by name
 	moreKeeps     = 1 << 3 // Keep uint, only in commands
 	moreExpiries  = 1 << 4 // nothing follows, but the consumer ends with its keys' expiries; as of feature level 7
+	moreOrdinal   = 1 << 5 // ordinal uint, only in snapshots; as of feature level 8
+
+	moreInCommands = moreSuspended | moreClaim | moreLabels | moreKeeps | moreExpiries
 )
 
 // appendMore appends the bits as a uint, followed by the fields that are present.
 func appendMore(b []byte, labels []Label, claim string, suspended bool, keep ConsumerFields, expiries bool) []byte {
-	bits := uint64(0)
+	return appendMoreWith(b, 0, labels, claim, suspended, keep, expiries)
+}
+
+// appendMoreWith also sets the given bits, whose fields the caller appends.
+func appendMoreWith(b []byte, bits uint64, labels []Label, claim string, suspended bool, keep ConsumerFields, expiries bool) []byte {
 	if expiries {
 		bits |= moreExpiries
 	}
@@ -260,7 +269,11 @@ func appendMore(b []byte, labels []Label, claim string, suspended bool, keep Con
 }
 
 func (d *decoder) more() (labels []Label, claim string, suspended bool, keep ConsumerFields, expiries bool) {
-	bits := d.Uint("what a consumer has", 0, moreSuspended|moreClaim|moreLabels|moreKeeps|moreExpiries)
+	return d.moreFields(d.Uint("what a consumer has", 0, moreInCommands))
+}
+
+// moreFields reads the fields that follow the bits, except for the ordinal.
+func (d *decoder) moreFields(bits uint64) (labels []Label, claim string, suspended bool, keep ConsumerFields, expiries bool) {
 	if bits&moreClaim != 0 {
 		claim = d.String("claim", 1, MaxClaimValueBytes)
 	}
@@ -273,6 +286,27 @@ func (d *decoder) more() (labels []Label, claim string, suspended bool, keep Con
 		keep = ConsumerFields(d.Uint("kept fields", 1, keepAll))
 	}
 	return labels, claim, bits&moreSuspended != 0, keep, bits&moreExpiries != 0
+}
+
+// appendStoredMore is appendMore for a consumer in a snapshot.
+func appendStoredMore(b []byte, c *Consumer) []byte {
+	if c.ordinal == 0 {
+		return appendMore(b, c.Labels, c.Claim, c.Suspended, 0, c.expiring)
+	}
+	return wire.AppendUints(appendMoreWith(b, moreOrdinal, c.Labels, c.Claim, c.Suspended, 0, c.expiring), uint64(c.ordinal))
+}
+
+// storedMore decodes the output of appendStoredMore.
+func (d *decoder) storedMore(c *Consumer) {
+	bits := d.Uint("what a consumer has", 0, moreInCommands|moreOrdinal)
+	var keep ConsumerFields
+	c.Labels, c.Claim, c.Suspended, keep, c.expiring = d.moreFields(bits)
+	if keep != 0 || checkLabels(c.Labels, false) != nil {
+		d.Fail("a consumer with the labels %v that keeps %d", c.Labels, keep)
+	}
+	if bits&moreOrdinal != 0 {
+		c.ordinal = uint32(d.Uint("ordinal", 2, math.MaxUint32))
+	}
 }
 
 // common reads a string that many consumers are likely to share, and interns it.
@@ -321,7 +355,7 @@ func (cs Consumers) WriteTo(w io.Writer) (written int64, err error) {
 			b = wire.AppendUints(b, uint64(k.Created))
 		}
 		if cs.more {
-			b = appendFormer(appendMore(b, c.Labels, c.Claim, c.Suspended, 0, c.expiring), c)
+			b = appendFormer(appendStoredMore(b, c), c)
 		}
 		if c.expiring {
 			b = appendTerms(b, c.Keys)
@@ -346,11 +380,9 @@ func (s *State) DecodeConsumers(b []byte, more bool) error {
 			}),
 		}
 		if more {
-			keep := ConsumerFields(0)
-			if c.Labels, c.Claim, c.Suspended, keep, c.expiring = d.more(); keep != 0 || checkLabels(c.Labels, false) != nil {
-				d.Fail("a consumer with the labels %v that keeps %d", c.Labels, keep)
-			}
-			if d.former(c); c.expiring {
+			d.storedMore(c)
+			d.former(c)
+			if c.expiring {
 				d.terms(c.Keys)
 			}
 		}

@@ -28,6 +28,8 @@ type ConsumerImport struct {
 	Expiries []ImportExpiry
 	// Policy, if set, applies to the new keys. It is not encoded, because PlanConsumerImport folds it into Expiries.
 	Policy *KeyPolicy
+	// ordinal applies to a new consumer. It is not encoded, because NumberNamesakes sets it.
+	ordinal uint32
 	// Existing, if set, controls and records how Expiries affects existing keys. It is not encoded either.
 	Existing *ExistingKeys
 }
@@ -117,7 +119,7 @@ func (in *ConsumerImport) check() error {
 func (s *State) taken(old *Consumer, domain string, in *ConsumerImport, now int64) (*Consumer, error) {
 	put := in.putOf(domain)
 	put = put.Whole(old)
-	made := &Consumer{Domain: domain, ID: in.ID, Name: put.Name, Plan: put.Plan, Labels: put.Labels, Claim: put.Claim, Suspended: put.Suspended}
+	made := &Consumer{Domain: domain, ID: in.ID, Name: put.Name, Plan: put.Plan, Labels: put.Labels, Claim: put.Claim, Suspended: put.Suspended, ordinal: in.ordinal}
 	if len(made.Labels) > config.MaxLabels {
 		return nil, ErrManyLabels
 	}
@@ -125,7 +127,7 @@ func (s *State) taken(old *Consumer, domain string, in *ConsumerImport, now int6
 		made.Suspended = in.Suspension == SuspensionSet
 	}
 	if old != nil {
-		made.Keys, made.Former, made.Moving = slices.Clip(old.Keys), old.Former, old.Moving
+		made.Keys, made.Former, made.Moving, made.ordinal = slices.Clip(old.Keys), old.Former, old.Moving, old.ordinal
 	}
 	for _, digest := range in.Keys {
 		if owner := s.callers.owner(digest); owner != nil {

@@ -65,6 +65,8 @@ type Consumer struct {
 	// the product.
 	Former string
 	Moving bool
+	// ordinal is 2 or more if the consumer was created with the ID of one that had moved, and otherwise 0.
+	ordinal uint32
 }
 
 // Key describes an API key. Only the consumer knows the key itself.
@@ -129,7 +131,7 @@ func (s *State) ApplyConsumer(c ConsumerCommand, now int64, unique bool) error {
 	old := s.Consumer(c.Domain, c.ID)
 	if c.Op == PutConsumer {
 		c = c.Whole(old)
-		made := &Consumer{Domain: c.Domain, ID: c.ID, Name: c.Name, Plan: c.Plan, Labels: c.Labels, Claim: c.Claim, Suspended: c.Suspended}
+		made := &Consumer{Domain: c.Domain, ID: c.ID, Name: c.Name, Plan: c.Plan, Labels: c.Labels, Claim: c.Claim, Suspended: c.Suspended, ordinal: c.ordinal}
 		if len(made.Labels) > config.MaxLabels {
 			return ErrManyLabels
 		}
@@ -137,7 +139,7 @@ func (s *State) ApplyConsumer(c ConsumerCommand, now int64, unique bool) error {
 			return fmt.Errorf("%w: %q belongs to %q", ErrClaimTaken, made.Claim, owner.ID)
 		}
 		if old != nil {
-			made.Keys, made.Former, made.Moving = old.Keys, old.Former, old.Moving
+			made.Keys, made.Former, made.Moving, made.ordinal = old.Keys, old.Former, old.Moving, old.ordinal
 		}
 		s.replace(old, made)
 		return nil
@@ -429,7 +431,7 @@ func (s *State) carry(domain, product string) (list []quota.Carried) {
 		made := *old
 		made.Moving = false
 		s.replace(old, &made)
-		list = append(list, quota.Carried{From: old.ID, To: old.ID, Plan: old.Plan})
+		list = append(list, quota.Carried{From: old.CounterName(domain), To: old.ID, Plan: old.Plan})
 	}
 	return list
 }

@@ -70,7 +70,7 @@ func (e *encoder) batch(b []byte, batch *Batch) []byte {
 		b = frame(b, func(b []byte) []byte {
 			b = wire.AppendUints(append(b, kindFormer), batch.Index, uint64(batch.At), uint64(len(part)))
 			for _, c := range part {
-				b = wire.AppendString(wire.AppendString(wire.AppendString(wire.AppendString(b, c.Domain), c.ID), c.Name), c.Plan)
+				b = wire.AppendString(wire.AppendString(wire.AppendString(wire.AppendString(b, c.Domain), c.CounterName(c.Domain)), c.Name), c.Plan)
 				b = wire.AppendUints(b, uint64(len(c.Labels)))
 				for _, l := range c.Labels {
 					b = wire.AppendString(wire.AppendString(b, l.Name), l.Value)

@@ -330,11 +330,7 @@ func (f *Files) name(list []Record, people People, hides func(consumer string) b
 	former := func(b *Batch) error {
 		for _, c := range b.Former {
 			for s := range sources {
-				value := c.ID
-				if c.Domain != s.Domain { // a product's consumer
-					value = c.Domain + "/" + c.ID
-				}
-				n.offer(&s, value, c, b.At)
+				n.offer(&s, c.CounterName(s.Domain), c, b.At)
 			}
 		}
 		return nil
