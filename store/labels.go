@@ -28,3 +28,18 @@ func (s *Store) LabelValues(domain, label string, visible func(product string) b
 	}
 	return values, false
 }
+
+// SharesLabelValue reports whether a consumer of a product that includes the API, and is not visible, has this label value.
+func (s *Store) SharesLabelValue(domain, label, value string, visible func(product string) bool) (found bool) {
+	state := s.machine.catalog()
+	for _, d := range state.Summaries() {
+		if found || d.Offer == nil || !d.Offer.Takes(domain) || visible(d.Key) {
+			continue
+		}
+		state.EachConsumerOf(d.Key, func(c *catalog.Consumer) bool {
+			found = c.Label(label) == value
+			return !found
+		})
+	}
+	return found
+}

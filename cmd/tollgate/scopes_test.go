@@ -168,6 +168,29 @@ products:
 	must(root, "consumers put rival eve --plan rival-new --suspended")
 	check("explain GET /shop/x -H X-Api-Key:"+key, "belong to another product")
 
+	forbidden := func(args string) {
+		t.Helper()
+		if got := as(team, args); got.status != 1 || !strings.Contains(got.err, "(40300)") || got.out != "" {
+			t.Errorf("%s: %+v, want HTTP 403", args, got)
+		}
+	}
+	const byOrg = " shop --window month --by label:org --caller "
+	for _, value := range []string{"rival-inc", "unused"} {
+		forbidden("quota shop --caller " + value)
+		forbidden("quota reset" + byOrg + value)
+		forbidden("quota adjust" + byOrg + value + " --add 5")
+	}
+	forbidden("quota adjust" + byOrg + "common --add 5")
+	for _, caller := range []string{"ann", "common"} {
+		if got := must(team, "quota shop --caller "+caller); !strings.Contains(got, "common") {
+			t.Errorf("%s: %s", caller, got)
+		}
+	}
+	must(team, "consumers put shop own --label org=own-inc")
+	if got := as(team, "quota reset"+byOrg+"own-inc"); !strings.Contains(got.err, "no current window") {
+		t.Errorf("the team's own label value: %+v", got)
+	}
+
 	for _, caller := range []string{"ann", "rival/bob", "rival/eve"} {
 		must(root, "quota reset shop --window 86400 --by consumer --caller "+caller)
 	}
@@ -185,4 +208,10 @@ products:
 	check(usage+"--window month --by label:org", "common 2", "(out of scope) 1")
 	check(usage+"--window month --by consumer", "common", "(out of scope)")
 	check("audit", "org=common", "org=(out of scope)")
+	forbidden(usage + "--caller rival-inc")
+	must(team, usage+"--caller common")
+
+	must(root, "consumers move shop rival")
+	forbidden("quota shop --caller ann")
+	forbidden("quota reset shop --window 86400 --by consumer --caller ann")
 }

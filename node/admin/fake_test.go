@@ -231,6 +231,17 @@ func (f *fakeControl) LabelValues(string, string, func(string) bool) (map[string
 	return map[string]bool{"ours": true}, false
 }
 
+func (f *fakeControl) SharesLabelValue(string, string, string, func(string) bool) bool { return false }
+
+func (f *fakeControl) FindCaller(_ context.Context, key, name string) (*catalog.Consumer, error) {
+	if name != kim.ID {
+		return nil, nil
+	}
+	who := *kim
+	who.Domain = key
+	return &who, nil
+}
+
 func (f *fakeControl) InFlight(_ context.Context, _ string) ([]quota.Limit, []slots.Use, []string) {
 	return f.limits, f.uses, nil
 }

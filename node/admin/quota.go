@@ -52,27 +52,22 @@ func (s *server) getQuota(r *request) (any, error) {
 			out.Conditions = append(out.Conditions, c)
 		}
 	}
+	limits, uses, missing := s.Control.InFlight(r.Context(), key)
 	var only func(quota.By) string
 	if asked {
-		consumer, err := s.Control.Consumer(r.Context(), key, caller)
+		who, err := s.findCaller(r, key, caller)
 		if err != nil {
-			consumer = nil // caller is not a consumer ID
+			return nil, err
 		}
-		only = func(by quota.By) string { return labelled(by, caller, consumer) }
-		own, err := s.Control.Callers(r.Context(), key, func(by quota.By) []byte {
-			value, _ := callerValue(by, labelled(by, caller, consumer))
-			return value
-		})
+		if who.isForeign(kindsOfKeys(readings, limits)) {
+			return nil, r.foreignCaller(caller)
+		}
+		own, err := s.callerLimits(r, &who)
 		if err != nil {
 			return nil, noDomain(key, err)
 		}
-		for _, q := range own {
-			c := newLimit(q)
-			c.Caller, c.Callers = shownCaller(q.By, labelled(q.By, caller, consumer)), nil
-			out.Conditions = append(out.Conditions, c)
-		}
+		out.Conditions, only = append(out.Conditions, own...), who.counted
 	}
-	limits, uses, missing := s.Control.InFlight(r.Context(), key)
 	out.InFlight, out.Missing = inFlight(limits, uses, only), missing
 	if text, asked := r.query["top"]; asked {
 		n, err := strconv.Atoi(text)
@@ -103,13 +98,31 @@ func (s *server) isNative(r *request, key string) bool {
 // maxTop is the maximum number of callers listed per limit.
 const maxTop = 1000
 
-// labelled returns the value that identifies a caller to a limit with the given kind of key. If the limit is
-// keyed by a label, this is the consumer's value for that label.
-func labelled(by quota.By, caller string, consumer *catalog.Consumer) string {
-	if name, ok := by.Label(); ok && consumer != nil {
-		return consumer.Label(name)
+// kindsOfKeys lists what an API's quotas and concurrency limits are keyed by.
+func kindsOfKeys(quotas []quota.Reading, concurrency []quota.Limit) (kinds []quota.By) {
+	for i := range quotas {
+		kinds = append(kinds, quotas[i].By)
 	}
-	return caller
+	for i := range concurrency {
+		kinds = append(kinds, concurrency[i].By)
+	}
+	return kinds
+}
+
+// callerLimits returns a caller's counters, except for those that the token's scope hides.
+func (s *server) callerLimits(r *request, who *namedCaller) (list []api.Condition, err error) {
+	readings, err := s.Control.Callers(r.Context(), who.key, func(by quota.By) []byte {
+		value, _ := callerValue(by, who.counted(by))
+		return value
+	})
+	for _, q := range readings {
+		if !who.isHidden(q.By) {
+			c := newLimit(q)
+			c.Caller, c.Callers = shownCaller(q.By, who.shown(q.By)), nil
+			list = append(list, c)
+		}
+	}
+	return list, err
 }
 
 // shownCaller masks a caller that is a header value, because it may be a credential.
@@ -194,6 +207,11 @@ type Quotas interface {
 	// LabelValues returns the values of a label among an API's own consumers and the visible products' consumers. If no
 	// other product includes the API, it returns only all.
 	LabelValues(key, label string, visible func(product string) bool) (values map[string]bool, all bool)
+	// SharesLabelValue reports whether a label value also belongs to a consumer of a product that includes the API but
+	// is not visible.
+	SharesLabelValue(key, label, value string, visible func(product string) bool) bool
+	// FindCaller returns the consumer that a caller's name refers to, or nil. The name is an ID or PRODUCT/ID.
+	FindCaller(ctx context.Context, key, name string) (*catalog.Consumer, error)
 	// ResetQuota ends the current window, and AdjustQuota adds to that window's limit. The value argument
 	// identifies the caller, and is nil unless the limit is per caller. Both methods can return
 	// quota.ErrNoLimit, quota.ErrWindow and the usual write errors.
@@ -298,7 +316,11 @@ func (s *server) resetQuota(r *request) (any, error) {
 	if problems != nil {
 		return nil, invalidInput("the reset request", problems)
 	}
-	if err := s.Control.ResetQuota(r.Context(), t, value); err != nil {
+	counter, err := s.counterToChange(r, t, value)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.Control.ResetQuota(r.Context(), t, counter); err != nil {
 		return nil, s.windowError(r, t, value, err)
 	}
 	return api.QuotaChanged{Key: t.Domain, Reset: true}, nil
@@ -317,7 +339,11 @@ func (s *server) adjustQuota(r *request) (any, error) {
 	if problems != nil {
 		return nil, invalidInput("the adjust request", problems)
 	}
-	if err := s.Control.AdjustQuota(r.Context(), t, value, n); err != nil {
+	counter, err := s.counterToChange(r, t, value)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.Control.AdjustQuota(r.Context(), t, counter, n); err != nil {
 		return nil, s.windowError(r, t, value, err)
 	}
 	return api.QuotaChanged{Key: t.Domain, Added: n}, nil

@@ -37,8 +37,19 @@ func (s *server) getUsage(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if ask.Caller != "" {
+		who, err := s.Control.FindCaller(r.Context(), ask.Domain, ask.Caller)
+		if err != nil {
+			return nil, err
+		}
+		if who != nil {
+			ask.Caller = who.CounterName(ask.Domain)
+		}
+	}
 	sums, complete, err := s.Control.Usage(r.Context(), ask.Query, ask.by, ask.zone)
-	if errors.Is(err, usage.ErrManySums) {
+	if errors.Is(err, usage.ErrHiddenCaller) {
+		return nil, r.foreignCaller(r.query["caller"])
+	} else if errors.Is(err, usage.ErrManySums) {
 		return nil, invalidInput("the query", []config.Problem{{Path: "?by", Message: err.Error()}})
 	} else if err != nil {
 		return nil, noDomain(ask.Domain, err)

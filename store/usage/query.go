@@ -99,6 +99,9 @@ const MaxSums = 1 << 20
 // ErrManySums means that there are more than MaxSums groups.
 var ErrManySums = errors.New("more than a million groups: choose a shorter time range or a different grouping")
 
+// ErrHiddenCaller means that Query.Caller selects records that Query.Hides conceals.
+var ErrHiddenCaller = errors.New("the caller is hidden")
+
 // Sums is the result of Files.Sum.
 type Sums struct {
 	// Groups are sorted by key.
@@ -131,6 +134,9 @@ func (f *Files) Sum(q Query, by Group, zone *time.Location, people People) (Sums
 	sums, caveats := map[string]*Sum{}, newCaveatFinder(q, by, zone)
 	isAllowance := false
 	err := f.Records(q, people, func(r *Record) error {
+		if r.hidden && q.Caller != "" {
+			return ErrHiddenCaller
+		}
 		key, name := r.key(by, zone)
 		caveats.add(r, key)
 		one := sums[key]

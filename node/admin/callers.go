@@ -1,0 +1,87 @@
+package admin
+
+import (
+	"slices"
+
+	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// namedCaller is a caller that a request names, at an API or product.
+type namedCaller struct {
+	key, name string
+	// consumer is the consumer that the name refers to, if any.
+	consumer *catalog.Consumer
+	// hides is the token's callerFilter.
+	hides func(key string, by quota.By, caller string) bool
+}
+
+// findCaller resolves a caller's name. It returns HTTP 403 for a consumer outside the token's scope, which includes one
+// that has moved to such a product and is still known by its ID.
+func (s *server) findCaller(r *request, key, name string) (namedCaller, error) {
+	c := namedCaller{key: key, name: name, hides: r.scope().callerFilter(s.Control)}
+	var err error
+	c.consumer, err = s.Control.FindCaller(r.Context(), key, name)
+	if err == nil && c.consumer != nil && !r.scope().Includes(c.consumer.Domain) {
+		err = r.foreignCaller(name)
+	}
+	return c, err
+}
+
+// foreignCaller returns HTTP 403 for a caller outside the scope, without revealing whose it is.
+func (r *request) foreignCaller(name string) error {
+	return callerOf(r.Request).outOfScope("the caller %q does not belong to a consumer in scope, so this requires access to every product that includes the API", printable(name))
+}
+
+// shown returns the caller as a limit with this kind of key shows it. A limit by label shows a consumer's label value.
+func (c *namedCaller) shown(by quota.By) string {
+	if label, ok := by.Label(); ok && c.consumer != nil {
+		return c.consumer.Label(label)
+	}
+	return c.name
+}
+
+// counted returns the name under which a limit with this kind of key counts the caller.
+func (c *namedCaller) counted(by quota.By) string {
+	if by == quota.ByConsumer && c.consumer != nil {
+		return c.consumer.CounterName(c.key)
+	}
+	return c.shown(by)
+}
+
+// isHidden reports whether the token may not see the caller's counter under a limit with this kind of key.
+func (c *namedCaller) isHidden(by quota.By) bool { return c.hides(c.key, by, c.shown(by)) }
+
+// isForeign reports whether the name is a hidden label value, and cannot mean anything else under these kinds of keys.
+// It makes no difference whether any consumer has the value, so that a token cannot probe for other teams' values.
+func (c *namedCaller) isForeign(kinds []quota.By) bool {
+	return c.consumer == nil && slices.ContainsFunc(kinds, c.isHidden) && !slices.ContainsFunc(kinds, func(by quota.By) bool {
+		_, valid := callerValue(by, c.name)
+		return valid && by != quota.ByAll && by != quota.ByConsumer && !c.isHidden(by)
+	})
+}
+
+// counterToChange returns the value that identifies a caller's counter for a reset or an adjustment, or HTTP 403 if that
+// counter is not the token's to change. A label value must not be shared with consumers outside the scope, or a team could
+// take over a counter by giving its value to one of their own consumers.
+func (s *server) counterToChange(r *request, t quota.Target, value []byte) ([]byte, error) {
+	name := string(value)
+	if t.Name.By == quota.ByConsumer {
+		c, err := s.findCaller(r, t.Domain, name)
+		return []byte(c.counted(quota.ByConsumer)), err
+	}
+	label, byLabel := t.Name.By.Label()
+	if !byLabel || !r.scope().Limited() {
+		return value, nil
+	}
+	if _, err := s.Control.Domain(r.Context(), t.Domain); err != nil { // this also brings the replica up to date
+		return nil, noDomain(t.Domain, err)
+	}
+	switch {
+	case r.scope().callerFilter(s.Control)(t.Domain, t.Name.By, name):
+		return nil, r.foreignCaller(name)
+	case s.Control.SharesLabelValue(t.Domain, label, name, r.scope().Includes):
+		return nil, callerOf(r.Request).outOfScope("consumers of another product also count as %q, so changing their counter requires access to that product", printable(name))
+	}
+	return value, nil
+}
