@@ -7,6 +7,8 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+
+	"github.com/tollgate/tollgate/store/config"
 )
 
 // reportHost reports the Host header and the TLS server name in X-Got, and redirects to the parameter "to".
@@ -72,4 +74,26 @@ func TestServerName(t *testing.T) {
 	if a := g.get(t, "/a/wrong"); a.StatusCode != http.StatusBadGateway {
 		t.Errorf("a certificate for another name got HTTP %d", a.StatusCode)
 	}
+}
+
+func TestWildcardFallback(t *testing.T) {
+	t.Parallel()
+	url := requestLineBackend(t)
+	api := func(name, urls string) *config.Domain { return nativeAPI(t, name, url+"/"+name, "urls: "+urls) }
+	apis := []*config.Domain{
+		api("staff", "['https://*.mill.example/staff']"), api("ping", "[https://h.mill.example/ping, https://h.mill.example/staff/own]"),
+		withPublic(t, domainOf("old", url+"/old", everything...), "https://*.mill.example/legacy"),
+	}
+	want := map[string]string{
+		"GET .mill.example/staff/pay": "GET /staff/pay", "GET .mill.example/ping": "GET /ping", "GET .mill.example/staff/own/a": "GET /ping/a",
+		"GET .mill.example/staff/OWN": "40000", "GET 2.mill.example/staff/own": "GET /staff/own",
+		"GET .mill.example./staff/pay": "40000", "GET ..mill.example/staff/pay": "40000", "GET .mill.example./ping": "40000",
+		// A TOAST document's wildcard stays hidden, and its name still works with any host.
+		"GET .mill.example/legacy": "40400", "GET 2.mill.example/legacy": "GET /old/", "GET .mill.example./old/a": "GET /old/a",
+	}
+	startGateway(t, nil, apis...).wantOutcomes(t, want)
+
+	want["GET .mill.example/legacy"], want["GET .mill.example/LEGACY"] = "GET /site/legacy", "GET /site/LEGACY"
+	want["GET .mill.example/STAFF/pay"], want["GET .mill.example/staff;a/pay"], want["GET other./a"] = "40000", "40000", "40000"
+	startGateway(t, nil, append(apis, api("site", "/"))...).wantOutcomes(t, want)
 }

@@ -12,8 +12,10 @@ import (
 	"github.com/tollgate/tollgate/proxy/route"
 )
 
-// Table maps URL prefixes to APIs. A URL with a host takes precedence. Among the others, which include an API's
-// /{name}, the longest path wins. The zero value is empty. A Table must not be modified once it is in use.
+// Table maps URL prefixes to APIs. A URL with an exact host takes precedence, then one with a wildcard, then the
+// others, which include an API's /{name}. Within each group, the longest path wins. If some URL names a host
+// exactly, a wildcard applies to that host only for guarded APIs. The zero value is empty. A Table must not be
+// modified once it is in use.
 type Table[T comparable] struct {
 	keys map[string]T
 	// hosts is keyed by the public URLs' host names. A wildcard such as *.shop.example is stored without its
@@ -31,8 +33,10 @@ type Table[T comparable] struct {
 
 // host holds the public URLs of one host name.
 type host[T comparable] struct {
-	paths route.Prefixes
-	urls  []public[T] // by route.Prefix.Index
+	// wildcard is the key in Table.hosts of the wildcard that covers an exact host, and otherwise empty.
+	wildcard string
+	paths    route.Prefixes
+	urls     []public[T] // by route.Prefix.Index
 	// folded holds the paths after route.FoldAll, which several APIs may share. owners lists these APIs by
 	// route.Prefix.Index.
 	folded route.Prefixes
@@ -73,6 +77,9 @@ func (t *Table[T]) Add(name, path, url string, api T) bool {
 				t.hosts = map[string]*host[T]{}
 			}
 			h = &host[T]{}
+			if i := strings.IndexByte(name, '.'); i > 0 {
+				h.wildcard = name[i:]
+			}
 			t.hosts[name] = h
 		}
 	}
@@ -96,7 +103,8 @@ func (t *Table[T]) addFolded(h *host[T], path string, api T) {
 
 // Guard makes Find reject a request that is ambiguous between this API and another one, meaning that the two
 // would swap if letter case, ";" parameters, repeated slashes and percent-encoding were ignored. It also makes
-// the API's name match when it is percent-encoded, as public URLs do.
+// the API's name match when it is percent-encoded, as public URLs do, lets its wildcard URLs apply to hosts that
+// other URLs name exactly, and rejects its requests if their host has an empty label.
 func (t *Table[T]) Guard(api T) {
 	if t.guarded == nil {
 		t.guarded = map[T]bool{}
@@ -116,21 +124,54 @@ func (t *Table[T]) RequireSlash(api T) {
 // parent returns a path up to its last slash, which only the shorter prefixes of the path match.
 func parent(path string) string { return path[:strings.LastIndexByte(path, '/')+1] }
 
-// These are the errors for a path that could be interpreted as belonging to a different API.
+// These are the errors for a request that could be interpreted as belonging to a different API.
 var (
-	unclear   = apierror.Malformed("; or an empty segment in the part of the path that names the API")
-	ambiguous = apierror.Malformed("the path would match another API if letter case, ; parameters, repeated slashes and encoding were ignored")
+	unclear    = apierror.Malformed("; or an empty segment in the part of the path that names the API")
+	emptyLabel = apierror.Malformed("Host has an empty label")
+	ambiguous  = apierror.Malformed("the path would match another API if letter case, ; parameters, repeated slashes and encoding were ignored")
 )
 
 // Find returns the API for a request, given its Host and its raw and decoded path. A percent-encoded API name
 // matches only if the API is guarded. The error is the response for the client; if ok is also true, it comes from
-// the API that was found. Find does not allocate.
+// the API that was found. Find does not allocate, unless the host is malformed.
 func (t *Table[T]) Find(name, path, decoded []byte) (f Found[T], ok bool, err error) {
+	f, ok, err = t.find(name, path, decoded)
+	if t.guarded == nil || !hasEmptyLabel(name) {
+		return f, ok, err
+	}
+	// Such a host matches no URL, although a backend may read it as one that does.
+	labels := bytes.FieldsFunc(name, func(r rune) bool { return r == '.' })
+	if meant, found, _ := t.find(bytes.Join(labels, []byte(".")), path, decoded); found && t.guarded[meant.API] {
+		return meant, true, emptyLabel
+	}
+	if ok && t.guarded[f.API] {
+		err = emptyLabel
+	}
+	return f, ok, err
+}
+
+// hasEmptyLabel reports whether a host begins with a dot or has two in a row.
+func hasEmptyLabel(name []byte) bool {
+	before := byte('.')
+	for _, c := range name {
+		if c == '.' && before == '.' {
+			return true
+		}
+		before = c
+	}
+	return false
+}
+
+func (t *Table[T]) find(name, path, decoded []byte) (f Found[T], ok bool, err error) {
 	h := t.host(name)
 	if h != nil {
 		var isUnclear bool
 		if f, ok, isUnclear = t.findOn(h, path, decoded); isUnclear && !(ok && t.guarded[f.API]) {
 			return Found[T]{}, false, unclear
+		}
+		if !ok && t.hosts[h.wildcard] != nil {
+			f, ok, _ = t.findOn(t.hosts[h.wildcard], path, decoded) // isAmbiguous covers unclear paths
+			ok = ok && t.guarded[f.API]
 		}
 	}
 	if !ok {
@@ -191,8 +232,12 @@ func (t *Table[T]) isAmbiguous(h *host[T], api T, path, decoded []byte) bool {
 	var owners []T
 	bare := false // nothing follows the owners' path
 	matches := func(owner T) bool { return !bare || !t.slashed[owner] }
+	var fallback *host[T]
+	if h != nil {
+		fallback = t.hosts[h.wildcard]
+	}
 	route.FoldAll.With(asString(decoded), func(folded string) {
-		for _, h := range [...]*host[T]{h, &t.anyHost} {
+		for _, h := range [...]*host[T]{h, fallback, &t.anyHost} {
 			if h == nil {
 				continue
 			}
@@ -201,7 +246,7 @@ func (t *Table[T]) isAmbiguous(h *host[T], api T, path, decoded []byte) bool {
 				p, ok = h.folded.Find(parent(folded))
 				bare = false
 			}
-			if ok {
+			if ok && (h != fallback || slices.ContainsFunc(h.owners[p.Index], func(owner T) bool { return t.guarded[owner] })) {
 				owners = h.owners[p.Index]
 				return
 			}
