@@ -237,3 +237,19 @@ func TestWithoutKeys(t *testing.T) {
 		}
 	}
 }
+
+func TestCORSKeepsExposedHeaders(t *testing.T) {
+	t.Parallel()
+	url := startBackend(t, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header()["Access-Control-Expose-Headers"] = []string{"X-Total, ratelimit,, not valid", "ETag"}
+	})
+	g := startGateway(t, nil, nativeAPI(t, "default", url, "cors: https://a.example"), nativeAPI(t, "own", url, "cors: {origins: https://a.example, exposeHeaders: X-Own}"))
+	for _, c := range []struct{ api, origin, want string }{
+		{"default", "https://a.example", "RateLimit, RateLimit-Policy, X-Total, ETag"}, {"default", "https://b.example", ""}, {"own", "https://a.example", "X-Own"},
+	} {
+		a := ask(t, g.addr, "GET /"+c.api+" HTTP/1.1\r\nHost: h\r\nOrigin: "+c.origin+"\r\n\r\n")
+		if got := strings.Join(a.Header.Values("Access-Control-Expose-Headers"), "|"); got != c.want {
+			t.Errorf("%s from %s exposes %q, want %q", c.api, c.origin, got, c.want)
+		}
+	}
+}

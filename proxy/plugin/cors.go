@@ -29,6 +29,8 @@ type cors struct {
 	credentials                                       bool
 	// exposeErrors replaces exposeHeaders in gateway errors.
 	exposeErrors []byte
+	// keepExposed adds the names that the response itself exposes to exposeHeaders.
+	keepExposed bool
 }
 
 // allowList is a configured list of allowed values, in which "*" allows everything.
@@ -70,6 +72,7 @@ func buildCORS(d *config.Domain) (Step, error) {
 		exposeHeaders: joined(exposed),
 		maxAge:        strconv.AppendInt(nil, from.MaxCredentialsAge, 10),
 		credentials:   from.AllowCredentials,
+		keepExposed:   from.KeepExposed,
 	}
 	s.exposeErrors = s.exposeHeaders
 	// Clients rely on these headers if they use a custom error format or discover the login.
@@ -226,6 +229,14 @@ func (s *cors) Return(c *Exchange) {
 	if c.preflight {
 		return
 	}
+	expose := s.exposeHeaders
+	if c.Rejected {
+		expose = s.exposeErrors
+	}
+	if marked && s.keepExposed {
+		c.list = appendExposed(c.list[:0], expose, a.Fields)
+		expose = c.list
+	}
 	if marked {
 		for _, name := range ownNames {
 			a.Delete(name)
@@ -236,19 +247,38 @@ func (s *cors) Return(c *Exchange) {
 		return
 	}
 	s.allow(a, origin)
-	expose := s.exposeHeaders
-	if c.Rejected {
-		expose = s.exposeErrors
-	}
 	if expose != nil {
 		a.Add(exposeHeadersName, expose)
 	}
 }
 
+// appendExposed appends the gateway's own list, which must not be empty, and the other names that a response exposes. It
+// skips invalid names, because browsers would ignore the whole list.
+func appendExposed(dst, own []byte, fields header.List) []byte {
+	dst = append(dst, own...)
+	for i := range fields {
+		if !bytes.EqualFold(fields[i].Name, exposeHeadersName) {
+			continue
+		}
+		name, rest, done := header.NextToken(fields[i].Value)
+		for ; !done; name, rest, done = header.NextToken(rest) {
+			if header.IsToken(name) && !listsToken(own, name) {
+				dst = append(append(dst, ", "...), name...)
+			}
+		}
+	}
+	return dst
+}
+
 func variesByOrigin(value []byte) bool {
-	token, rest, done := header.NextToken(value)
+	return listsToken(value, originName) || listsToken(value, asterisk)
+}
+
+// listsToken reports whether a comma-separated list contains a name, in any letter case.
+func listsToken(list, name []byte) bool {
+	token, rest, done := header.NextToken(list)
 	for ; !done; token, rest, done = header.NextToken(rest) {
-		if bytes.EqualFold(token, originName) || bytes.Equal(token, asterisk) {
+		if bytes.EqualFold(token, name) {
 			return true
 		}
 	}

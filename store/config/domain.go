@@ -169,6 +169,8 @@ type CORS struct {
 	AllowedMethods []string `json:"allowedMethods"`
 	AllowedHeaders []string `json:"allowedHeaders"`
 	ExposedHeaders []string `json:"exposedHeaders"`
+	// KeepExposed also exposes the headers that the response itself lists. Only the native format sets it.
+	KeepExposed bool `json:"-"`
 	// MaxCredentialsAge sets Access-Control-Max-Age in seconds, up to 86400.
 	MaxCredentialsAge int64 `json:"maxCredentialsAge"`
 	AllowCredentials  bool  `json:"allowCredentials"`

@@ -176,6 +176,7 @@ func (p *parser) cors(n *node) *config.CORS {
 	c.AllowedMethods = read("methods", reader.MethodFault, "*")
 	c.AllowedHeaders = read("headers", reader.TokenFault, "*")
 	c.ExposedHeaders = read("exposeHeaders", reader.TokenFault, RateLimitHeaders...)
+	c.KeepExposed = n.get("exposeHeaders") == nil
 	return c
 }
 

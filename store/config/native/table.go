@@ -295,7 +295,7 @@ var cors = &Type{Kind: Object, Name: "cors", Want: "an origin, a list of origins
 		{Name: "origins", Type: origins, Required: true, Help: "The allowed origins."},
 		{Name: "methods", Type: list(&Type{Want: "a method"}, 1, 0), Default: "all", Help: "The allowed methods."},
 		{Name: "headers", Type: list(header, 0, 0), Default: "all", Help: "The allowed request headers."},
-		{Name: "exposeHeaders", Type: list(header, 0, 0), Default: "the RateLimit headers", Help: "The response headers that scripts may read."},
+		{Name: "exposeHeaders", Type: list(header, 0, 0), Default: "the RateLimit headers and those that the backend exposes", Help: "The response headers that scripts may read. Replaces the backend's list."},
 		{Name: "maxAge", Type: seconds(0, config.MaxCORSAge), Default: "`0s`", Help: "How long browsers may cache a preflight response."},
 		{Name: "credentials", Type: boolean, Default: "`false`", Help: "Allow cookies and other credentials. Needs `methods` and `headers`, and no list may contain `*`."},
 	}}
