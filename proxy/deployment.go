@@ -149,6 +149,10 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 			p.metrics.targets.forget(from.Key, called.labels(), before.labels())
 		}
 	}()
+	var declares func([]byte) bool
+	if from.GuardRoutes {
+		declares = d.declares
+	}
 	d.plugins, err = plugin.NewDomain(&plugin.Env{
 		Quota: p.cfg.Quota, Usage: p.cfg.Usage, UsageLimiter: &p.usageLimiter, Tokens: p.tokens, Admitted: d.metrics.admitted,
 		Shadowed: d.metrics.shadowed, Unsettled: d.metrics.unsettled, OverReserve: d.metrics.overReserve, OverQuota: d.metrics.overQuota,
@@ -156,7 +160,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 		Servers: func(from *config.HTTPProxy) (*upstream.Group, error) { return called.group(from, before) }, Upstream: &d.metrics.upstream,
 		Retries: &plugin.Retries{InFlight: d.requests, Rejected: d.metrics.notRetried},
 		PreAPI:  &d.metrics.preAPI, Ended: d.metrics.preEnded,
-		Serves: d.serves, Mounted: func(host, path []byte) bool {
+		Serves: d.serves, Declares: declares, Mounted: func(host, path []byte) bool {
 			found, ok, err := p.table.Load().mounts.Find(host, path, path)
 			return err == nil && ok && found.Path > 0
 		},
@@ -275,7 +279,7 @@ type domain struct {
 	secrets     map[string]string
 	// errors formats the gateway's error responses.
 	errors *apierror.Form
-	// from is the source document, without the values of secrets. Explain reads it, but the request path does not.
+	// from is the source document, without the values of secrets. The request path rarely reads it.
 	from *config.Domain
 
 	// inFlight counts references to the API, and retired is set once it has been replaced or removed.
@@ -309,9 +313,22 @@ func (d *domain) retire() {
 	}
 }
 
-// serves implements plugin.Env.Serves. It ignores OPTIONS endpoints, which exist for CORS preflights and often
-// match every path.
+// serves implements plugin.Env.Serves.
 func (d *domain) serves(target []byte) bool {
+	return d.servesWith(target, func(string) bool { return true })
+}
+
+// declares implements plugin.Env.Declares.
+func (d *domain) declares(target []byte) bool {
+	return d.servesWith(target, func(pattern string) bool {
+		first, _, _ := strings.Cut(pattern[1:], "/")
+		return !strings.ContainsAny(first, "*?{")
+	})
+}
+
+// servesWith reports whether an open endpoint whose pattern fits serves a target. It ignores OPTIONS endpoints, which
+// exist for CORS preflights and often match every path.
+func (d *domain) servesWith(target []byte, fits func(pattern string) bool) bool {
 	if end := bytes.IndexAny(target, "?#"); end >= 0 {
 		target = target[:end]
 	}
@@ -323,7 +340,7 @@ func (d *domain) serves(target []byte) bool {
 		path = "/"
 	}
 	for _, method := range [...]string{"GET", "POST", "PUT", "DELETE", "HEAD", "PATCH"} {
-		if d.hasEndpoint(method, path) {
+		if i, ok := d.routes.Find(method, path); ok && d.chains[i] != nil && fits(d.from.Endpoints[i].Pattern) {
 			return true
 		}
 	}

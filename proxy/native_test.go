@@ -253,3 +253,20 @@ func TestCORSKeepsExposedHeaders(t *testing.T) {
 		}
 	}
 }
+
+func TestRedirectWithForwardedPrefix(t *testing.T) {
+	t.Parallel()
+	url := requestLineBackend(t)
+	g := startGateway(t, nil, nativeAPI(t, "mill", url), nativeAPI(t, "deep", url, "urls: /a/b", "routes: {'/{x}/{y}/{z}': {}}"),
+		nativeAPI(t, "orders", url, "routes: {/orders/**: {}}"), domainOf("old", url, everything...))
+	for target, want := range map[string]string{
+		"/mill/?to=/mill/home": "/mill/home", "/mill/?to=/mill": "/mill", "/mill/?to=" + url + "/mill/home?a": "/mill/home?a",
+		"/mill/?to=/home": "/mill/home", "/mill/?to=/miller": "/mill/miller", "/a/b/?to=/a/b/home": "/a/b/home",
+		"/mill/mill/1?to=/mill/2": "/mill/mill/2", "/mill/mill/1?to=/mill/mill/2": "/mill/mill/2",
+		"/orders/?to=/orders/17": "/orders/orders/17", "/old/?to=/old/home": "/old/old/home",
+	} {
+		if got := g.get(t, target).Header.Get("Location"); got != want {
+			t.Errorf("%s redirects to %s, want %s", target, got, want)
+		}
+	}
+}

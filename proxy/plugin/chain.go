@@ -327,6 +327,9 @@ type Env struct {
 	// called concurrently while requests are being served.
 	Serves  func(path []byte) bool
 	Mounted func(host, path []byte) bool
+	// Declares is like Serves, but only counts endpoints that spell out the path's first segment. It is nil for a
+	// TOAST document.
+	Declares func(path []byte) bool
 
 	// PreAPIServer returns the shared server for an origin such as "http://host:port". It is only called while
 	// the API is being built.

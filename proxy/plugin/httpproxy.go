@@ -120,7 +120,7 @@ func newHTTPProxy(env *Env, from *config.HTTPProxy) (*httpProxy, error) {
 		rule: from.Balance, timeout: time.Duration(from.TimeoutMillis) * time.Millisecond, retry: newRetry(env, from),
 	}
 	if from.RewritesRedirects() {
-		p.redirects = &redirects{env.Serves, env.Mounted}
+		p.redirects = &redirects{env.Serves, env.Declares, env.Mounted}
 	}
 	if p.rule == "" {
 		p.rule = config.LeastRequests

@@ -119,9 +119,9 @@ func (b *brokenRewrite) Explain(*Exchange) Finding {
 // A backend that honors X-Forwarded-Prefix already includes the prefix in its paths, so such paths are left
 // unchanged.
 type redirects struct {
-	// serves and mounted are Env.Serves and Env.Mounted.
-	serves  func(path []byte) bool
-	mounted func(host, path []byte) bool
+	// These are the functions of the same names in Env.
+	serves, declares func(path []byte) bool
+	mounted          func(host, path []byte) bool
 }
 
 // rewrite rewrites the headers of a backend response.
@@ -156,9 +156,7 @@ func (r *redirects) appendLocation(c *Exchange, servers *upstream.Group, value [
 		}
 		return
 	}
-	// For an API named "orders", /orders/17 could be the endpoint /orders/17, or the prefix followed by the
-	// endpoint /17. If both endpoints exist, the first interpretation wins.
-	if behind, prefixed := r.cutForwardedPrefix(c, rest); prefixed && r.serves(behind) && !r.serves(rest) {
+	if r.hasPrefix(c, rest) {
 		c.location = append(c.location, rest...)
 		return
 	}
@@ -166,6 +164,24 @@ func (r *redirects) appendLocation(c *Exchange, servers *upstream.Group, value [
 		c.location = append(c.location, "/."...) // otherwise, clients read //x as a host
 	}
 	appendMounted(c, rest)
+}
+
+// hasPrefix reports whether the backend has already put X-Forwarded-Prefix before a path. For an API at /orders,
+// /orders/17 could be the prefix followed by /17, or a path of the backend's own.
+func (r *redirects) hasPrefix(c *Exchange, path []byte) bool {
+	behind, prefixed := r.cutForwardedPrefix(c, path)
+	switch {
+	case !prefixed:
+		return false
+	case r.declares == nil:
+		return r.serves(behind) && !r.serves(path)
+	case r.declares(path), r.serves(path) && !r.serves(behind):
+		return false
+	}
+	// The routes allow both readings, but the request may show that the backend's own paths begin like the prefix.
+	_, requested := r.cutForwardedPrefix(c, c.Upstream.Path)
+	_, twice := r.cutForwardedPrefix(c, behind)
+	return !requested || twice
 }
 
 // appendMounted appends the API's public prefix and then path to c.location.
