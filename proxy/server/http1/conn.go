@@ -79,6 +79,8 @@ type clientConn struct {
 	// since is when the connection last became idle, in Unix nanoseconds.
 	since  atomic.Int64
 	linger atomic.Bool
+	// unreadBody is true if the connection closes while the client may still be sending a request body.
+	unreadBody atomic.Bool
 	// handed is true after the HTTP/2 server has taken over the connection.
 	handed atomic.Bool
 	// outlived is true if an upload may still be running after the connection's last request.
@@ -152,6 +154,13 @@ const (
 	lingerBytes = 256 << 10
 )
 
+// Limits on discarding the rest of a request body before closing, in total and between two reads. They are the
+// defaults of nginx's lingering_time and lingering_timeout.
+const (
+	bodyLingerTime = 30 * time.Second
+	bodyLingerIdle = 5 * time.Second
+)
+
 // lingerOnClose makes Close drain the connection briefly. Closing a socket with unread data triggers a TCP
 // reset, which could make a client that is still sending lose the response.
 func (c *clientConn) lingerOnClose() { c.linger.Store(true) }
@@ -171,7 +180,9 @@ func (c *clientConn) Close() error {
 		if c.outlived.Load() {
 			c.dropBuffer()
 		}
-		if c.linger.Load() {
+		if c.unreadBody.Load() {
+			drainBody(c.Conn, &c.listener.server.draining)
+		} else if c.linger.Load() {
 			within := lingerTime
 			if c.listener.server.draining.Load() { // Shutdown waits for this Close
 				within = stoppingLinger
@@ -196,6 +207,31 @@ func drain(c net.Conn, within time.Duration) {
 			return
 		}
 		left -= n
+	}
+}
+
+// drainBody half-closes c, then discards its input until the client closes too. Many clients only read the response
+// once they have sent the whole body, so the limit is on time rather than size. Once stopping is set, drainBody returns
+// within stoppingLinger, because Shutdown waits for it.
+func drainBody(c net.Conn, stopping *atomic.Bool) {
+	if closeWrite(c) != nil {
+		return
+	}
+	c = bottom(c) // there is no need to decrypt
+	buf := make([]byte, 16<<10)
+	begun := time.Now()
+	for now, heard := begun, begun; now.Sub(begun) < bodyLingerTime && now.Sub(heard) < bodyLingerIdle; now = time.Now() {
+		last := stopping.Load()
+		_ = c.SetReadDeadline(now.Add(stoppingLinger))
+		var err error
+		for err == nil && time.Since(now) < stoppingLinger {
+			if _, err = c.Read(buf); err == nil {
+				heard = time.Now()
+			}
+		}
+		if last || err != nil && !isLate(err) {
+			return
+		}
 	}
 }
 

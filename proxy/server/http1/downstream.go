@@ -141,6 +141,7 @@ func (c *clientConn) settle() {
 	}
 	if c.ctx.Response.ConnectionClose() {
 		c.lingerOnClose()
+		c.unreadBody.Store(c.upload != nil || !isLate(b.Err())) // a client that timed out gets no more time
 	}
 }
 

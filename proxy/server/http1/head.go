@@ -230,7 +230,7 @@ func (c *clientConn) leaveBody() bool {
 	c.bodyPace = body.Pace{Timeout: c.listener.server.cfg.BodyTimeout}
 	for left := lingerBytes; !c.body.Skip(); left -= c.w - c.r {
 		if left < 0 {
-			c.lingerOnClose()
+			c.unreadBody.Store(true)
 			return false
 		}
 		if c.body.Err() != nil || (*bodySource)(c).Fill() != nil {
