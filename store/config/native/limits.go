@@ -57,8 +57,9 @@ func (p *parser) callers(n *node) config.UsageQuotaBean {
 	p.needs(n, "maxCallers", "by")
 	if v := n.get("by"); v != nil {
 		by := p.By(v.Value)
-		if _, ok := by.Claim(); ok {
+		if claim, ok := by.Claim(); ok {
 			p.needsMethod(v, methodJWT, "counts by a claim, which comes from a verified token")
+			p.warnOfMergedSubjects(v, claim)
 		} else if isIdentity(by) {
 			p.needsMethod(v, methodKey, "counts by consumer or label, which come from an API key")
 		}
@@ -69,6 +70,13 @@ func (p *parser) callers(n *node) config.UsageQuotaBean {
 		p.needsMethod(v, methodJWT, "names a claim, which comes from a verified token")
 	}
 	return b
+}
+
+// warnOfMergedSubjects warns about counting by sub, which is only unique per issuer (RFC 7519, 4.1.2).
+func (p *parser) warnOfMergedSubjects(by *node, claim string) {
+	if jwt := p.domain.Plugins.JWT; jwt != nil && len(jwt.Providers) > 1 && strings.TrimPrefix(claim, "/") == "sub" {
+		p.Warn(by.Value, "claim:sub merges the users of different providers, because two users with the same sub share one counter; count by a claim that is unique across the providers, or give each provider a separate API")
+	}
 }
 
 // isIdentity reports whether callers are known only after authentication.

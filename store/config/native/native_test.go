@@ -361,3 +361,21 @@ func TestNewKeysNeedLevel8(t *testing.T) {
 		}
 	}
 }
+
+func TestSubjectsOfSeveralProviders(t *testing.T) {
+	const one, other = "{issuer: https://a.example, audience: x}", "{issuer: https://b.example, audience: x}"
+	for _, c := range []struct {
+		providers, limit string
+		warns            bool
+	}{
+		{one + "," + other, "limits: 1/m by claim:sub", true},
+		{one + "," + other, "routes: {/a: {concurrency: 1 by claim:/sub}}", true},
+		{one + "," + other, "limits: 1/m by claim:email", false},
+		{one, "limits: 1/m by claim:sub", false},
+	} {
+		got := config.Problems(mustParse(t, shop("auth: {jwt: {providers: ["+c.providers+"]}}", c.limit)).Warnings).Error()
+		if strings.Contains(got, "merges the users of different providers") != c.warns {
+			t.Errorf("%s with %s: got %q", c.limit, c.providers, got)
+		}
+	}
+}
