@@ -47,11 +47,12 @@ type schema struct {
 // file that the reader accepts, but doesn't check how keys relate to each other.
 func Schema() []byte {
 	root := &schema{Definitions: map[string]*schema{
-		"reference": {Description: "Text with ${env:NAME} or ${file:NAME}.", Type: []string{"string"}, Pattern: `\$\{(env|file):`},
+		"reference": {Description: "Text with ${env:NAME} or ${file:NAME}.", Type: []string{"string"}, Pattern: referencePattern},
+		"merge":     {Description: "A YAML merge key, which copies the keys of other maps.", Type: []string{"object", "array"}, Items: ofType("object")},
 	}}
 	file := root.object(File)
 	file.Dialect, file.Title, file.Definitions = "http://json-schema.org/draft-07/schema#", "Tollgate configuration", root.Definitions
-	file.PatternProperties = map[string]*schema{"^x-": {Description: "Ignored, so that it can hold YAML anchors."}}
+	file.PatternProperties["^x-"] = &schema{Description: "Ignored, so that it can hold YAML anchors."}
 	file.AnyOf = []*schema{{Required: []string{keyAPIs}}, {Required: []string{keyProducts}}}
 	var text strings.Builder
 	e := json.NewEncoder(&text)
@@ -59,6 +60,16 @@ func Schema() []byte {
 	e.SetIndent("", "  ")
 	_ = e.Encode(file) // the value always encodes
 	return []byte(text.String())
+}
+
+const (
+	referencePattern = `\$\{(env|file):`
+	mergePattern     = `^<<$`
+)
+
+// mapping returns the schema of any YAML mapping. Editors validate a merge key without expanding it first.
+func mapping() *schema {
+	return &schema{Type: []string{"object"}, PatternProperties: map[string]*schema{mergePattern: refer("merge")}}
 }
 
 func ofType(types ...string) *schema { return &schema{Type: types} }
@@ -147,16 +158,18 @@ func (root *schema) mapOf(t *Type) *schema {
 	if t.Blank {
 		value.AnyOf = append(value.AnyOf, ofType("null"))
 	}
-	s := &schema{Type: []string{"object"}, MinProperties: t.Min, MaxProperties: t.Max}
+	s := mapping()
+	s.MinProperties, s.MaxProperties = t.Min, t.Max
 	s.Additional, _ = json.Marshal(value) // the value always encodes
 	if t.Pattern != "" {
-		s.PropertyNames = &schema{Pattern: "^(" + t.Pattern + ")$"}
+		s.PropertyNames = &schema{Pattern: "^(" + t.Pattern + ")$|" + mergePattern + "|" + referencePattern}
 	}
 	return s
 }
 
 func (root *schema) object(t *Type) *schema {
-	s := &schema{Type: []string{"object"}, Properties: map[string]*schema{}, Additional: json.RawMessage("false")}
+	s := mapping()
+	s.Properties, s.Additional = map[string]*schema{}, json.RawMessage("false")
 	for _, f := range t.Fields {
 		property := root.of(f.Type)
 		if property.Description = f.Help; f.Default != "" {

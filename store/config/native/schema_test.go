@@ -50,6 +50,28 @@ func TestSchemaRejectsWrongFiles(t *testing.T) {
 	}
 }
 
+// TestSchemaAcceptsMergeKeys validates JSON, because reading YAML would expand the merge keys.
+func TestSchemaAcceptsMergeKeys(t *testing.T) {
+	schema := compileSchema(t)
+	api := func(keys string) string { return `{"apis": {"shop": {"backend": "http://b", ` + keys + `}}}` }
+	for file, valid := range map[string]bool{
+		`{"apis": {"<<": {"shop": {"backend": "http://b"}}}}`:          true,
+		api(`"<<": {"auth": "apiKey"}`):                                true,
+		api(`"routes": {"<<": {"/a": {}}}`):                            true,
+		api(`"routes": {"<<": [{"/a": {}}, {"/b": {}}], "/c": {}}`):    true,
+		api(`"routes": {"/a": {"mcp": {"tools": {"<<": {"t": {}}}}}}`): true,
+		api(`"routes": {"${env:ROUTE}": {}}`):                          true,
+		api(`"requestHeaders": {"<<": {"X-A": "a"}}`):                  true,
+		api(`"errors": {"statuses": {"<<": {"40400": 410}}}`):          true,
+		api(`"routes": {"<<": "text"}`):                                false,
+		api(`"routes": {"<<a": {}}`):                                   false,
+	} {
+		if err := validateJSON(schema, file); (err == nil) != valid {
+			t.Errorf("%s: got %v", file, err)
+		}
+	}
+}
+
 // These are for the external test package, which can import package assembly.
 var (
 	CompileSchema = compileSchema
