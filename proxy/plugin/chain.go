@@ -28,6 +28,7 @@ type Domain struct {
 // NewDomain builds the steps that an API's endpoints share.
 func NewDomain(env *Env, from *config.Domain) (*Domain, error) {
 	env.consumers = newConsumers(env, from)
+	env.rewrites = map[config.URIRewrite]Step{}
 	env.keyParameter.Add(from.Plugins.APIKey)
 	d := &Domain{env: env, from: from}
 	for i, p := range order {
@@ -240,7 +241,7 @@ var order = [...]stage{
 	// MOCK, so that a mocked endpoint rejects the same requests as the real one.
 	{[]string{config.PluginValidate}, nil, buildValidate},
 	// URI_REWRITE follows all access checks, so that rejected clients never see the error from a broken rule.
-	{[]string{config.PluginURIRewrite}, buildDomainRewrite, buildEndpointRewrite},
+	{[]string{config.PluginURIRewrite}, nil, buildRewrite},
 	// HEADER is the last step to modify the request. It precedes MOCK and HTTP_PROXY because it also modifies
 	// their responses.
 	{[]string{config.PluginHeader}, nil, buildHeader},
@@ -354,6 +355,8 @@ type Env struct {
 	schemas *schemacheck.Set
 	// trusted lists the headers that FORWARD_AUTH passes to backends. See forwardAuth.
 	trusted [][]byte
+	// rewrites caches the compiled rules, which many endpoints may share.
+	rewrites map[config.URIRewrite]Step
 }
 
 // Counter is a monotonic metric. It must be safe for concurrent use.

@@ -105,6 +105,8 @@ type exchangeState struct {
 	// Scratch buffers for a rewritten path, rewritten Location and Set-Cookie values, and a list of header
 	// names.
 	path, location, list []byte
+	// spelling is a scratch buffer for another spelling of the request's path.
+	spelling []byte
 }
 
 // Prepare initializes Upstream from the client's request. The caller has already set the fields that describe
@@ -127,7 +129,7 @@ func (c *Exchange) Reset() {
 	c.Response.Reset()
 	// Assigning a whole Exchange would build it on the stack, and every idle connection would keep that larger
 	// stack.
-	c.exchangeState = exchangeState{path: c.path[:0], location: c.location[:0], list: c.list[:0]}
+	c.exchangeState = exchangeState{path: c.path[:0], location: c.location[:0], list: c.list[:0], spelling: c.spelling[:0]}
 }
 
 // Step is one plugin, configured for an API or endpoint. It must be safe for concurrent use.

@@ -2,13 +2,13 @@ package plugin
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
-	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/plugin/rewrite"
-	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/config"
 )
 
@@ -16,38 +16,106 @@ import (
 type uriRewrite struct {
 	rule *rewrite.Rewrite
 	from *config.URIRewrite
+	// route is the endpoint's pattern under config.Domain.GuardRoutes, and otherwise empty. If it is set, no other
+	// spelling of a path can skip the rule.
+	route string
 }
 
-func buildDomainRewrite(_ *Env, d *config.Domain) (Step, error) {
-	return newURIRewrite(d.Plugins.URIRewrite)
-}
-
-func buildEndpointRewrite(_ *Env, _ *config.Domain, e *config.Endpoint) (Step, error) {
-	return newURIRewrite(e.Plugins.URIRewrite)
+func buildRewrite(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
+	from := cmp.Or(e.Plugins.URIRewrite, d.Plugins.URIRewrite)
+	if from == nil {
+		return nil, nil
+	}
+	if env.rewrites[*from] == nil {
+		env.rewrites[*from] = newURIRewrite(from)
+	}
+	if u, ok := env.rewrites[*from].(*uriRewrite); ok && d.GuardRoutes {
+		return &uriRewrite{u.rule, from, e.Pattern}, nil
+	}
+	return env.rewrites[*from], nil
 }
 
 // newURIRewrite never fails. For compatibility with the TOAST gateway's error codes, an invalid rule is
 // deployed anyway and rejects the requests that use it.
-func newURIRewrite(from *config.URIRewrite) (Step, error) {
-	if from == nil {
-		return nil, nil
-	}
+func newURIRewrite(from *config.URIRewrite) Step {
 	rule, err := rewrite.Compile(from.URIPattern, from.RewriteURI)
 	switch {
 	case err == nil:
-		return &uriRewrite{rule, from}, nil
+		return &uriRewrite{rule: rule, from: from}
 	case errors.Is(err, rewrite.ErrForm):
-		return &brokenRewrite{apierror.RewriteForm, err}, nil
+		return &brokenRewrite{apierror.RewriteForm, err}
 	default:
-		return &brokenRewrite{apierror.RewritePattern, err}, nil
+		return &brokenRewrite{apierror.RewritePattern, err}
 	}
 }
 
 // malformedResult is the error for a rewritten path that would fail request validation.
 var malformedResult = apierror.Malformed("the rewritten path is not valid, so it cannot be forwarded")
 
+// ambiguousRewrite is the error for a path that only some backends read as one that the rule matches.
+var ambiguousRewrite = apierror.Malformed("the path would be rewritten if ; parameters were ignored and encoded slashes decoded")
+
+// match applies the rule to the request's path, and returns the result in c.path's buffer.
+func (u *uriRewrite) match(c *Exchange) (path []byte, matched bool, err error) {
+	r := &c.Request
+	if path, matched, err = u.rule.Append(c.path[:0], r.Path); matched || u.route == "" {
+		return path, matched, err
+	}
+	if path, matched, err = u.matchRespelled(c, r.Path, false); matched {
+		return path, matched, err
+	}
+	for _, reading := range [...][]byte{r.Route} {
+		if bytes.IndexByte(reading, ';') < 0 {
+			continue
+		}
+		if _, matched, _ = u.matchRespelled(c, reading, true); matched {
+			return nil, true, ambiguousRewrite
+		}
+	}
+	return nil, false, nil
+}
+
+// matchRespelled applies the rule to the spellings of a path that the router treats alike: without repeated slashes, and
+// with or without a trailing one.
+func (u *uriRewrite) matchRespelled(c *Exchange, sent []byte, dropParameters bool) (path []byte, matched bool, err error) {
+	c.spelling = appendCollapsed(c.spelling[:0], sent, dropParameters)
+	if !bytes.Equal(c.spelling, c.Request.Path) {
+		if path, matched, err = u.rule.Append(c.path[:0], c.spelling); matched {
+			return path, matched, err
+		}
+	}
+	switch bare, slash := bytes.CutSuffix(c.spelling, []byte("/")); {
+	case slash && len(bare) > 0 && !strings.HasSuffix(u.route, "/"):
+		c.spelling = bare
+	case !slash && u.impliesSlash(bare):
+		c.spelling = append(bare, '/')
+	default:
+		return nil, false, nil
+	}
+	return u.rule.Append(c.path[:0], c.spelling)
+}
+
+// impliesSlash reports whether the route spells a slash after the path, as /a/ and /a/** do for /a. Trying a slash after
+// any path would apply a rule for directories to files too.
+func (u *uriRewrite) impliesSlash(path []byte) bool {
+	prefix, ok := strings.CutSuffix(strings.TrimRight(u.route, "*"), "/")
+	return strings.HasSuffix(u.route, "/") || ok && strings.Count(prefix, "/") == bytes.Count(path, []byte("/"))
+}
+
+// appendCollapsed appends a path without repeated slashes and, optionally, without ; parameters.
+func appendCollapsed(dst, path []byte, dropParameters bool) []byte {
+	inParameter := false
+	for _, c := range path {
+		inParameter = dropParameters && c == ';' || inParameter && c != '/'
+		if !inParameter && (c != '/' || len(dst) == 0 || dst[len(dst)-1] != '/') {
+			dst = append(dst, c)
+		}
+	}
+	return dst
+}
+
 func (u *uriRewrite) apply(c *Exchange) (matched bool, err error) {
-	path, matched, err := u.rule.Append(c.path[:0], c.Request.Path)
+	path, matched, err := u.match(c)
 	if err != nil || !matched {
 		return matched, err
 	}
@@ -68,7 +136,10 @@ func (u *uriRewrite) apply(c *Exchange) (matched bool, err error) {
 
 // rejection maps an error from apply to an error response.
 func (u *uriRewrite) rejection(err error) *apierror.Sealed {
-	if errors.Is(err, rewrite.ErrForm) {
+	switch {
+	case err == ambiguousRewrite:
+		return ambiguousRewrite
+	case errors.Is(err, rewrite.ErrForm):
 		return apierror.RewriteForm
 	}
 	return malformedResult
@@ -111,154 +182,4 @@ func (b *brokenRewrite) Serve(c *Exchange) (responded bool, err error) {
 
 func (b *brokenRewrite) Explain(*Exchange) Finding {
 	return reject(b.rejection, b.fault.Error())
-}
-
-// redirects rewrites Location headers and cookie paths for backends that don't know the API's public path. A
-// rewritten Location has no host, so it works with whichever address the client used.
-//
-// A backend that honors X-Forwarded-Prefix already includes the prefix in its paths, so such paths are left
-// unchanged.
-type redirects struct {
-	// These are the functions of the same names in Env.
-	serves, declares func(path []byte) bool
-	mounted          func(host, path []byte) bool
-}
-
-// rewrite rewrites the headers of a backend response.
-func (r *redirects) rewrite(c *Exchange, servers *upstream.Group) {
-	for i := range c.Response.Fields {
-		f := &c.Response.Fields[i]
-		if f.Traits&(header.Location|header.SetCookie) == 0 {
-			continue
-		}
-		begin := len(c.location)
-		if f.Traits&header.Location != 0 {
-			r.appendLocation(c, servers, f.Value)
-		} else {
-			r.appendCookie(c, servers, f.Value)
-		}
-		if len(c.location) > begin {
-			f.Value = c.location[begin:]
-		}
-	}
-}
-
-// appendLocation appends the rewritten Location to c.location. It appends nothing if no change is needed, such
-// as for a redirect to another site.
-func (r *redirects) appendLocation(c *Exchange, servers *upstream.Group, value []byte) {
-	rest, ok := servers.Below(&c.Response, value, c.Upstream.HostHeader)
-	if !ok {
-		// The backend's base path may follow the prefix.
-		if behind, prefixed := r.cutForwardedPrefix(c, value); prefixed {
-			if rest, ok = servers.Below(&c.Response, behind, nil); ok && r.serves(rest) {
-				c.location = append(r.appendForwardedPrefix(c), rest...)
-			}
-		}
-		return
-	}
-	if r.hasPrefix(c, rest) {
-		c.location = append(c.location, rest...)
-		return
-	}
-	if len(c.Request.Mounted) == 0 && bytes.HasPrefix(rest, []byte("//")) {
-		c.location = append(c.location, "/."...) // otherwise, clients read //x as a host
-	}
-	appendMounted(c, rest)
-}
-
-// hasPrefix reports whether the backend has already put X-Forwarded-Prefix before a path. For an API at /orders,
-// /orders/17 could be the prefix followed by /17, or a path of the backend's own.
-func (r *redirects) hasPrefix(c *Exchange, path []byte) bool {
-	behind, prefixed := r.cutForwardedPrefix(c, path)
-	switch {
-	case !prefixed:
-		return false
-	case r.declares == nil:
-		return r.serves(behind) && !r.serves(path)
-	case r.declares(path), r.serves(path) && !r.serves(behind):
-		return false
-	}
-	// The routes allow both readings, but the request may show that the backend's own paths begin like the prefix.
-	_, requested := r.cutForwardedPrefix(c, c.Upstream.Path)
-	_, twice := r.cutForwardedPrefix(c, behind)
-	return !requested || twice
-}
-
-// appendMounted appends the API's public prefix and then path to c.location.
-func appendMounted(c *Exchange, path []byte) {
-	if c.location = append(c.location, c.Request.Mounted...); len(c.Request.Mounted) == 0 && (len(path) == 0 || path[0] != '/') {
-		c.location = append(c.location, '/') // the API owns the whole host
-	}
-	c.location = append(c.location, path...)
-}
-
-// appendCookie appends the rewritten Set-Cookie value to c.location, or nothing if no change is needed.
-func (r *redirects) appendCookie(c *Exchange, servers *upstream.Group, value []byte) {
-	kept := 0 // value[:kept] is already copied or replaced
-	for at := 0; at < len(value); at++ {
-		begin := at
-		if at = bytes.IndexByte(value[begin:], ';'); at < 0 {
-			at = len(value)
-		} else {
-			at += begin
-		}
-		name, path, ok := bytes.Cut(value[begin:at], []byte("="))
-		if begin == 0 || !ok || !bytes.EqualFold(header.Trim(name), pathAttribute) {
-			continue // the first part is the cookie's name and value
-		}
-		begin = at - len(bytes.TrimLeft(path, " \t"))
-		path = header.Trim(path)
-		before := len(c.location)
-		c.location = append(c.location, value[kept:begin]...)
-		if r.appendCookiePath(c, servers, path) {
-			kept = begin + len(path)
-		} else {
-			c.location = c.location[:before]
-		}
-	}
-	if kept > 0 {
-		c.location = append(c.location, value[kept:]...)
-	}
-}
-
-var pathAttribute = []byte("path")
-
-// appendCookiePath appends a cookie's rewritten path. It returns false if no change is needed.
-func (r *redirects) appendCookiePath(c *Exchange, servers *upstream.Group, path []byte) bool {
-	if len(path) < 2 || path[0] != '/' || path[1] == '/' {
-		return false // "/" covers the whole host, and browsers ignore invalid paths
-	}
-	if behind, prefixed := r.cutForwardedPrefix(c, path); prefixed {
-		rest, ok := servers.Within(&c.Response, behind)
-		if ok {
-			c.location = append(r.appendForwardedPrefix(c), rest...)
-		}
-		return ok
-	}
-	rest, ok := servers.Within(&c.Response, path)
-	if !ok {
-		if r.mounted(c.Request.Host, path) {
-			return false
-		}
-		rest = path
-	}
-	appendMounted(c, rest)
-	return true
-}
-
-// cutForwardedPrefix strips the prefix that was sent in X-Forwarded-Prefix, and reports whether path had it.
-func (r *redirects) cutForwardedPrefix(c *Exchange, path []byte) (behind []byte, ok bool) {
-	f := &c.Upstream.Forwarded
-	if len(f.Prefix)+len(f.Mounted) == 0 {
-		return nil, false
-	}
-	if behind, ok = bytes.CutPrefix(path, f.Prefix); ok {
-		behind, ok = upstream.CutPath(behind, f.Mounted)
-	}
-	return behind, ok
-}
-
-// appendForwardedPrefix appends the X-Forwarded-Prefix value to c.location.
-func (r *redirects) appendForwardedPrefix(c *Exchange) []byte {
-	return append(append(c.location, c.Upstream.Forwarded.Prefix...), c.Request.Mounted...)
 }
