@@ -368,6 +368,7 @@ func ParseOptions() reader.Options {
 		},
 		Endpoints:   proxy.Reach,
 		Overlaps:    proxy.Overlaps,
+		Detours:     proxy.Detours,
 		Rewrite:     rewrite.Check,
 		RewriteHint: rewrite.Hint,
 		ErrorCode:   apierror.CheckCode,

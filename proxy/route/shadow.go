@@ -134,25 +134,30 @@ func (s *segment) covers(p *segment) bool {
 }
 
 // Sample returns a path that matches the pattern, using words that are unlikely to appear in other patterns.
-func (p *Pattern) Sample() string {
-	const word = "q7f3"
+func (p *Pattern) Sample() string { return p.SampleWith("q7f3", 2) }
+
+// SampleWith returns a path that matches the pattern, with a word for each wildcard and depth words for each "**".
+func (p *Pattern) SampleWith(word string, depth int) string {
 	var b strings.Builder
 	for i := range p.segments {
+		s := &p.segments[i]
+		if s.kind == kindRest {
+			b.WriteString(strings.Repeat("/"+word, depth))
+			continue
+		}
 		b.WriteByte('/')
-		switch s := &p.segments[i]; s.kind {
+		switch s.kind {
 		case kindLiteral:
 			b.WriteString(s.text)
 		case kindRegex:
 			if tree, err := syntax.Parse(s.text, syntax.Perl); err == nil {
 				sampleRegex(&b, tree)
 			}
-		case kindRest:
-			b.WriteString(word + "/" + word)
 		default:
 			b.WriteString(strings.NewReplacer("*", word, "?", "q").Replace(s.text))
 		}
 	}
-	if len(p.segments) == 0 || endsWithSlash(p.text) {
+	if b.Len() == 0 || endsWithSlash(p.text) {
 		b.WriteByte('/')
 	}
 	return b.String()

@@ -46,6 +46,8 @@ type parser struct {
 	// inCredential is set while binding a Type.Credential, and secretPaths becomes reader.Document.SecretPaths.
 	inCredential bool
 	secretPaths  map[string]string
+	// declared holds the API's routes by key.
+	declared map[string]*node
 	// caps holds the limits of targets, by target name.
 	caps map[string][]config.UsageQuotaBean
 }

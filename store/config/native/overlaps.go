@@ -117,6 +117,14 @@ func (p *parser) compare(winner, loser *settings, reported map[comparison]bool) 
 		reported[id] = true
 		p.Warn(winner.Value, "also serves some paths below the closed route %s", source.Shorten(loser.key, source.MaxShown))
 	}
+	// A route for any method is rarely meant as an exception to one that closes a single method.
+	if own := loser.method + " " + winner.pattern; loser.template.Closed && winner.method == config.AnyMethod && loser.method != config.AnyMethod && p.declared[own] == nil {
+		if id := (comparison{winner, loser.method}); !reported[id] {
+			reported[id] = true
+			p.Warn(winner.Value, `reopens %s requests that the route %s closes, because routes inherit only from the API; add "%s: {serve: false}", or give that route other settings if they should be served`,
+				loser.method, source.Shorten(loser.key, source.MaxShown), source.Shorten(own, source.MaxShown))
+		}
+	}
 	for _, n := range loser.all() {
 		id, name := comparison{winner, n.key}, source.Shorten(loser.key, source.MaxShown)
 		if winner.get(n.key) != nil || reported[id] {

@@ -70,7 +70,9 @@ func (p *parser) routes(api *node) {
 	p.openSpec(api.get("openapi"))
 	base := p.apiSettings(api)
 	var routes []*settings
+	p.declared = map[string]*node{}
 	for _, n := range api.get("routes").all() {
+		p.declared[n.key] = n
 		routes = append(routes, p.routeSettings(n, base))
 	}
 	p.checkProviders(append([]*settings{base}, routes...))
@@ -94,6 +96,7 @@ func (p *parser) routes(api *node) {
 	}
 	reader.SortEndpoints(d.Endpoints)
 	p.checkMCPBypass(routes)
+	p.warnOfDetours(base)
 	p.checkResourceRoute(api.get("auth").get("jwt").get("resource"), routes)
 }
 

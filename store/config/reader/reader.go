@@ -82,6 +82,8 @@ type Options struct {
 	Endpoints func([]config.Endpoint) []string
 	// Overlaps lists the pairs of endpoints that some request matches both of, under Domain.GuardRoutes.
 	Overlaps func([]config.Endpoint) []Overlap
+	// Detours lists ways around the protection of an API's endpoints, under Domain.GuardRoutes.
+	Detours func(*config.Domain) []Detour
 	// Rewrite checks the syntax of a URI_REWRITE. An error becomes a warning.
 	Rewrite func(uriPattern, rewriteURI string) error
 	// RewriteHint returns advice if a URI_REWRITE behaves surprisingly, or "". The wide argument is true if the
@@ -105,6 +107,14 @@ type Options struct {
 // Overlap is a pair of endpoints, given by their indexes, that some request matches both of. The router chooses
 // Winner over Loser.
 type Overlap struct{ Winner, Loser int }
+
+// Detour is a request that reaches the same backend URL as a request to a protected endpoint, without its protection.
+type Detour struct {
+	// Method and Path describe the request, and ProtectedPath is the path of its protected equivalent.
+	Method, Path, ProtectedPath string
+	// Through is the endpoint that serves the request.
+	Through, Protected *config.Endpoint
+}
 
 // GiveServers sets Backend and OwnServers from --endpoint-server values, which are "URL" for the API or "GET
 // /x=URL" for one endpoint. Its error is of type config.Problems.

@@ -1,0 +1,67 @@
+package config
+
+import (
+	"cmp"
+	"slices"
+)
+
+// Protection names a setting that keeps requests away from a backend, as the native format spells it.
+type Protection string
+
+// The kinds of protection.
+const (
+	ByClosing     Protection = "serve: false"
+	ByAuth        Protection = "auth"
+	ByScopes      Protection = "scopes"
+	ByForwardAuth Protection = "forwardAuth"
+	ByPreCheck    Protection = "preCheck"
+)
+
+// Lacks returns a protection of the other endpoint that a request to e need not pass, or "" if there is none.
+func (d *Domain) Lacks(e, other *Endpoint) Protection {
+	switch {
+	case e.Closed:
+		return ""
+	case other.Closed:
+		return ByClosing
+	}
+	wanted := d.ways(other)
+	for _, given := range d.ways(e) {
+		hasCredentials := func(w Way) bool { return (given.Key || !w.Key) && (given.Token || !w.Token) }
+		hasScopes := func(w Way) bool {
+			return hasCredentials(w) && !slices.ContainsFunc(w.Scopes, func(s string) bool { return !slices.Contains(given.Scopes, s) })
+		}
+		if !slices.ContainsFunc(wanted, hasCredentials) {
+			return ByAuth
+		}
+		if !slices.ContainsFunc(wanted, hasScopes) {
+			return ByScopes
+		}
+	}
+	if url := d.forwardAuthURL(other); url != "" && url != d.forwardAuthURL(e) {
+		return ByForwardAuth
+	}
+	if check := other.Plugins.PreAPI; check != nil && (e.Plugins.PreAPI == nil || e.Plugins.PreAPI.URL != check.URL) {
+		return ByPreCheck
+	}
+	return ""
+}
+
+// ways returns the sets of credentials that an endpoint admits. A signature counts as a token, because an API never
+// has both.
+func (d *Domain) ways(e *Endpoint) []Way {
+	switch p := &d.Plugins; {
+	case e.Access == nil:
+		return []Way{{Key: p.APIKey != nil, Token: p.JWT != nil || p.HMAC != nil}}
+	case e.Access.Optional || len(e.Access.Ways) == 0:
+		return []Way{{}}
+	}
+	return e.Access.Ways
+}
+
+func (d *Domain) forwardAuthURL(e *Endpoint) string {
+	if f := cmp.Or(e.Plugins.ForwardAuth, d.Plugins.ForwardAuth); f != nil && f.Asks() {
+		return f.URL
+	}
+	return ""
+}
