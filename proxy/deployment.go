@@ -411,9 +411,13 @@ func (c *exchange) mount() (*domain, error) {
 	if len(r.Path) == 0 { // the head was unreadable
 		return nil, nil
 	}
-	found, ok, err := c.proxy.table.Load().mounts.Find(r.Host, r.Path, r.Route)
+	t := c.proxy.table.Load()
+	found, ok, err := t.mounts.Find(r.Host, r.Path, r.Route)
 	if !ok {
 		return nil, err
+	}
+	if err == nil && r.Unescaped != nil {
+		err = t.checkDecodedMount(r, found)
 	}
 	r.Mount(found.Path, found.Route)
 	found.API.plugins.TakeKey(&c.Exchange)

@@ -150,9 +150,30 @@ func (c *exchange) check(err error) error {
 		}
 	}
 	if err != nil {
-		c.Request.Salvage(&c.head)
+		return c.salvage(err)
 	}
+	return nil
+}
+
+// salvage handles a head that failed validation, and returns the error that remains, if any.
+func (c *exchange) salvage(err error) error {
+	if err == httpreq.ErrSlash {
+		return c.checkEncodedSlashes()
+	}
+	c.Request.Salvage(&c.head)
 	return err
+}
+
+// addressee returns the API that the request is for, or nil, without changing the request.
+func (c *exchange) addressee() *domain {
+	r := &c.Request
+	if len(r.Path) == 0 {
+		return nil
+	}
+	if found, ok, _ := c.proxy.table.Load().mounts.Find(r.Host, r.Path, r.Route); ok {
+		return found.API
+	}
+	return nil
 }
 
 // checkExtension validates a request with a method such as PROPFIND. Unless the request is for an API that has
@@ -161,12 +182,10 @@ func (c *exchange) checkExtension() error {
 	r := &c.Request
 	err := r.CheckExtension(&c.head, c.proxy.cfg.MaxHeaderFields)
 	if err != nil {
-		r.Salvage(&c.head)
+		err = c.salvage(err)
 	}
-	if len(r.Path) > 0 {
-		if found, ok, _ := c.proxy.table.Load().mounts.Find(r.Host, r.Path, r.Route); ok && found.API.routes.TakesAnyMethod() {
-			return err
-		}
+	if d := c.addressee(); d != nil && d.routes.TakesAnyMethod() {
+		return err
 	}
 	if err == nil {
 		r.Salvage(&c.head)
@@ -246,6 +265,8 @@ func (c *exchange) route() error {
 		return apierror.NoEndpoint
 	case c.domain.routes.Ambiguous(c.Request.Method, path, i):
 		return ambiguousRoute
+	case c.Request.Unescaped != nil && !c.decodesToEndpoint(i):
+		return slashChangesRoute
 	}
 	c.chain, c.endpoint, c.series = c.domain.chains[i], c.domain.ids[i], c.domain.series[i]
 	if c.chain == nil {

@@ -21,8 +21,10 @@ type Request struct {
 	// Path is the path as sent. After Mount, it is the part that the backend receives.
 	Path []byte
 	// Route is Path, percent-decoded once. Patterns match this form so that they cannot be bypassed with a
-	// different encoding.
+	// different encoding. After CheckEncodedSlashes, each encoded slash remains in it as EncodedSlash.
 	Route []byte
+	// Unescaped is Route with its encoded slashes decoded too. It is nil unless CheckEncodedSlashes found some.
+	Unescaped []byte
 	// Mounted is the prefix that Mount stripped from Path.
 	Mounted []byte
 	// Bare is true if nothing followed that prefix, so that Mount made up the path "/".
@@ -63,7 +65,7 @@ func (r *Request) Check(h *Head, maxFields int) error {
 	case r.Method == "":
 		return apierror.UnknownMethod
 	}
-	return r.check(h, maxFields)
+	return r.check(h, maxFields, false)
 }
 
 // maxMethod is the length of the longest extension method, in bytes.
@@ -78,13 +80,20 @@ func (r *Request) CheckExtension(h *Head, maxFields int) error {
 		return apierror.UnknownMethod
 	}
 	r.Method = string(h.Method)
-	return r.check(h, maxFields)
+	return r.check(h, maxFields, false)
+}
+
+// CheckEncodedSlashes checks a head again after Check or CheckExtension has rejected it with ErrSlash. It accepts %2F,
+// provided that the path would also be valid with slashes there. The caller must make sure that Route and Unescaped
+// lead to the same place.
+func (r *Request) CheckEncodedSlashes(h *Head, maxFields int) error {
+	return r.check(h, maxFields, true)
 }
 
 // check validates everything but the method.
-func (r *Request) check(h *Head, maxFields int) error {
+func (r *Request) check(h *Head, maxFields int, encodedSlashes bool) error {
 	r.Announced = r.Announced[:0]
-	if err := r.readTarget(h.Target); err != nil {
+	if err := r.readTarget(h.Target, encodedSlashes); err != nil {
 		return err
 	}
 	if len(h.Fields) > maxFields {
@@ -152,6 +161,9 @@ var badMethod = malformed("the method is not a token")
 // the path becomes "/".
 func (r *Request) Mount(path, route int) {
 	r.Mounted, r.Path, r.Route = r.Path[:path], r.Path[path:], r.Route[route:]
+	if r.Unescaped != nil {
+		r.Unescaped = r.Unescaped[min(route, len(r.Unescaped)):]
+	}
 	if r.Bare = len(r.Path) == 0; r.Bare {
 		r.Path, r.Route = root, root
 	}

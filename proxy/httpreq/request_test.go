@@ -66,7 +66,7 @@ func TestRejectedTargets(t *testing.T) {
 	for target, want := range map[string]error{
 		"": notOrigin, "*": notOrigin, "a": notOrigin, "/ ": badByte, "/\x7f": badByte, "/\x80": badByte, "/?\x00": badByte,
 		"/#": fragment, "/?#": fragment, "/%": badEncoding, "/%4": badEncoding, "/%4g": badEncoding,
-		"/%ff": notUTF8, "/%1f": control, "/a\\": slash, "/%2F": slash, "/%5C": slash, "/.": dotSegment, "/%2e;/": dotSegment,
+		"/%ff": notUTF8, "/%1f": control, "/a\\": ErrSlash, "/%2F": ErrSlash, "/%5C": ErrSlash, "/.": dotSegment, "/%2e;/": dotSegment,
 	} {
 		if _, err := readTarget(target); err != want {
 			t.Errorf("%q: %v, want %v", target, err, want)

@@ -15,16 +15,22 @@ var (
 	badEncoding  = malformed("invalid percent-encoding in the path")
 	notUTF8      = malformed("percent-encoded bytes in the path are not UTF-8")
 	control      = malformed("encoded control character in the path")
-	slash        = malformed("backslash or encoded slash in the path")
+	twoEncodings = malformed("both %2F and %252F in the path")
 	dotSegment   = malformed("dot segment in the path")
 	root         = []byte("/")
 	asterisk     = []byte("*")
 )
 
+// ErrSlash is the error for a path with a backslash or an encoded slash.
+var ErrSlash = malformed("backslash or encoded slash in the path")
+
+// EncodedSlash is how an encoded slash appears in Request.Route.
+const EncodedSlash = "%2F"
+
 // readTarget parses the request target. The query is passed through untouched. The path selects the endpoint,
 // so it is rejected if two programs could interpret it differently.
-func (r *Request) readTarget(target []byte) error {
-	r.authority, r.port = nil, ""
+func (r *Request) readTarget(target []byte, encodedSlashes bool) error {
+	r.authority, r.port, r.Unescaped = nil, "", nil
 	if len(target) == 0 {
 		return notOrigin
 	}
@@ -45,7 +51,7 @@ func (r *Request) readTarget(target []byte) error {
 	if err := checkBytes(target); err != nil {
 		return err
 	}
-	encoded, err := checkPath(path)
+	encoded, err := checkPath(path, encodedSlashes)
 	if err != nil {
 		return err
 	}
@@ -55,7 +61,33 @@ func (r *Request) readTarget(target []byte) error {
 	}
 	r.decoded = appendDecoded(r.decoded[:0], path)
 	r.Route = r.decoded
-	return checkDecoded(r.decoded)
+	if err := checkDecoded(r.decoded); err != nil || !encodedSlashes {
+		return err
+	}
+	return r.keepEncodedSlashes()
+}
+
+// keepEncodedSlashes moves the fully decoded Route to Unescaped, and replaces it with one that has the segments of Path.
+func (r *Request) keepEncodedSlashes() error {
+	if bytes.Contains(r.decoded, []byte(EncodedSlash)) { // Route could not tell the two apart
+		return twoEncodings
+	}
+	end := len(r.decoded)
+	for i := 0; i < len(r.Path); i++ {
+		c, escaped := httpsyntax.Unhex(r.Path[i:])
+		switch {
+		case !escaped:
+			r.decoded = append(r.decoded, r.Path[i])
+			continue
+		case c == '/':
+			r.decoded = append(r.decoded, EncodedSlash...)
+		default:
+			r.decoded = append(r.decoded, c)
+		}
+		i += 2
+	}
+	r.Unescaped, r.Route = r.decoded[:end:end], r.decoded[end:]
+	return nil
 }
 
 // cutAuthority returns the path and query of an absolute-form target, or nil for any other form. Some servers
@@ -118,7 +150,7 @@ func IsPath(b []byte) bool {
 	if len(b) == 0 || b[0] != '/' || bytes.IndexByte(b, '?') >= 0 || bytes.Contains(b, twoSlashes) || checkBytes(b) != nil {
 		return false
 	}
-	_, err := checkPath(b)
+	_, err := checkPath(b, false)
 	return err == nil
 }
 
@@ -139,7 +171,7 @@ func checkBytes(target []byte) error {
 
 // checkPath validates the decoded path and reports whether it contained any escapes. It decodes only once, so
 // %252f is the literal text %2f.
-func checkPath(path []byte) (encoded bool, err error) {
+func checkPath(path []byte, encodedSlashes bool) (encoded bool, err error) {
 	var s httpsyntax.Segment
 	for i := 0; i < len(path); i++ {
 		c := path[i]
@@ -161,10 +193,15 @@ func checkPath(path []byte) (encoded bool, err error) {
 		switch {
 		case c < ' ' || c == 0x7f:
 			return false, control
-		case c == '/' || c == '\\':
-			return false, slash
+		case c != '/' && c != '\\':
+			s.Add(c)
+		case c == '\\' || !encodedSlashes:
+			return false, ErrSlash
+		case s.IsDots():
+			return false, dotSegment
+		default:
+			s = httpsyntax.Segment{}
 		}
-		s.Add(c)
 	}
 	if s.IsDots() {
 		return false, dotSegment

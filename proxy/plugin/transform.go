@@ -64,13 +64,12 @@ func (u *uriRewrite) match(c *Exchange) (path []byte, matched bool, err error) {
 	if path, matched, err = u.matchRespelled(c, r.Path, false); matched {
 		return path, matched, err
 	}
-	for _, reading := range [...][]byte{r.Route} {
-		if bytes.IndexByte(reading, ';') < 0 {
-			continue
-		}
-		if _, matched, _ = u.matchRespelled(c, reading, true); matched {
-			return nil, true, ambiguousRewrite
-		}
+	matches := func(reading []byte, dropParameters bool) bool {
+		_, matched, _ := u.matchRespelled(c, reading, dropParameters)
+		return matched
+	}
+	if bytes.IndexByte(r.Route, ';') >= 0 && matches(r.Route, true) || r.Unescaped != nil && (matches(r.Unescaped, false) || matches(r.Unescaped, true)) {
+		return nil, true, ambiguousRewrite
 	}
 	return nil, false, nil
 }

@@ -25,6 +25,8 @@ type Domain struct {
 	OnlyPublicURLs bool `json:",omitempty"`
 	// RequireSlash makes the API's URLs, including /{key}, match only if a slash follows their path.
 	RequireSlash bool `json:",omitempty"`
+	// AllowEncodedSlashes accepts %2F within a path segment, unless decoding it would lead to another endpoint or API.
+	AllowEncodedSlashes bool `json:",omitempty"`
 	// GuardRoutes keeps requests from reaching a wider endpoint by respelling a narrower one. A GET endpoint
 	// also serves HEAD, a trailing slash is ignored, and a path is rejected if it would be routed differently
 	// without regard to letter case, ; parameters and repeated slashes. /{key} also matches if it is percent-encoded.
@@ -66,6 +68,9 @@ type Endpoint struct {
 	Route string `json:",omitempty"`
 	// Closed rejects the endpoint's requests as if it didn't exist, instead of leaving them to a wider endpoint.
 	Closed bool `json:",omitempty"`
+	// ExtendsCatchAll is set under Domain.AllowEncodedSlashes if the endpoint only adds restrictions to an implicit
+	// catch-all. Its requests then gain nothing if a backend reads their path as one of the catch-all's.
+	ExtendsCatchAll bool `json:",omitempty"`
 	// Free exempts the endpoint from the quotas of its API and of products, though not from concurrency limits.
 	// A free endpoint has no quota itself.
 	Free bool `json:",omitempty"`

@@ -315,7 +315,7 @@ func checkPieces(pieces []piece) error {
 			sample = append(sample, 'x')
 		}
 	}
-	if fault := faultOf(sample); fault != "" {
+	if fault := faultOf(sample, false); fault != "" {
 		return errors.New(fault)
 	}
 	return nil

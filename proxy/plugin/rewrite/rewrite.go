@@ -13,7 +13,7 @@
 //
 // Like endpoint patterns, rules match the percent-decoded path, so they cannot be bypassed with a different
 // encoding. Groups are inserted as the client encoded them. Outside character classes, escapes such as %20 in a
-// uriPattern mean the character that they encode.
+// uriPattern mean the character that they encode. Where an API allows %2F, it is one character within a segment.
 package rewrite
 
 import (
@@ -103,7 +103,7 @@ func (r *Rewrite) Append(dst, path []byte) (out []byte, matched bool, err error)
 	case len(result) == 0 || result[0] != '/':
 		return dst, true, fmt.Errorf("%w: the result does not begin with \"/\"", ErrForm)
 	default:
-		if fault := faultOf(result); fault != "" {
+		if fault := faultOf(result, s.encodedSlashes); fault != "" {
 			return dst, true, fmt.Errorf("%w: %s", ErrResult, fault)
 		}
 	}
@@ -123,7 +123,7 @@ func (r *Rewrite) Append(dst, path []byte) (out []byte, matched bool, err error)
 // faultOf returns the reason why a path is unsafe to forward, or "". It repeats the checks that are applied to
 // client requests, because joining groups, as in /{a}{b}, can produce a path that no client could have sent.
 // UTF-8 needs no check, since the path and the template are both valid and groups never split a character.
-func faultOf(path []byte) string {
+func faultOf(path []byte, encodedSlashes bool) string {
 	if len(path) == 0 || path[0] != '/' {
 		return `does not begin with "/"`
 	}
@@ -154,10 +154,15 @@ func faultOf(path []byte) string {
 		switch {
 		case c < ' ' || c == utf8.RuneSelf-1:
 			return "has an encoded control character"
-		case c == '/' || c == '\\':
+		case c != '/' && c != '\\':
+			s.Add(c)
+		case c == '\\' || !encodedSlashes:
 			return "has a backslash or an encoded slash"
+		case s.IsDots():
+			return "has a dot segment"
+		default:
+			s = httpsyntax.Segment{}
 		}
-		s.Add(c)
 	}
 	if s.IsDots() {
 		return "has a dot segment"
@@ -172,6 +177,8 @@ type scratch struct {
 	text    []byte
 	offsets []int32
 	decoded []byte // backs text
+	// encodedSlashes is true if the path has %2F, which appears in text as encodedSlash.
+	encodedSlashes bool
 	// bounds holds each group's start and end in text, or -1 if it didn't match.
 	bounds []int32
 	// marks and jobs belong to the matcher.
@@ -192,9 +199,12 @@ func (s *scratch) release() {
 	}
 }
 
+// encodedSlash is a control character, so no path contains it, but it matches . and [^/].
+const encodedSlash = 0x1f
+
 // read decodes a path.
 func (s *scratch) read(path []byte) {
-	s.text, s.offsets = path, s.offsets[:0]
+	s.text, s.offsets, s.encodedSlashes = path, s.offsets[:0], false
 	if bytes.IndexByte(path, '%') < 0 {
 		return
 	}
@@ -203,7 +213,9 @@ func (s *scratch) read(path []byte) {
 		s.offsets = append(s.offsets, int32(i))
 		c := path[i]
 		if decoded, ok := httpsyntax.Unhex(path[i:]); ok {
-			c = decoded
+			if c = decoded; c == '/' {
+				c, s.encodedSlashes = encodedSlash, true
+			}
 			i += 2
 		}
 		s.decoded = append(s.decoded, c)

@@ -119,7 +119,7 @@ func TestResultIsChecked(t *testing.T) {
 		{"/((?s).*)", "/a%1", "/%0d%0ax", "has an encoded control character"},
 		{"/(.*)", "/a%1", "/%00", "has an encoded control character"},
 		{"/(.*)", "/a%1", "/%7f", "has an encoded control character"},
-		{"/(.*)", "/a%1", "/%2f..", "has a backslash or an encoded slash"},
+		{"/(.*)", "/a%1", "/%2f..", "has a dot segment"},
 		{"/(.*)", "/a%1", "/%5C", "has a backslash or an encoded slash"},
 		{"/(.*)", "/a%1", `/\`, "has a backslash or an encoded slash"},
 		{"/(.*)", "/a%1/..%1", "/", "has a dot segment"},

@@ -51,6 +51,9 @@ func (e *Endpoint) Parameters(r *httpreq.Request) (violation string) {
 			} else if v, ok := variables[p.Name]; ok {
 				value = []byte(v)
 			}
+			if value != nil && r.Unescaped != nil {
+				value = bytes.ReplaceAll(value, []byte(httpreq.EncodedSlash), []byte("/"))
+			}
 			if value != nil {
 				violation = c.text1(p, value)
 			}

@@ -25,7 +25,7 @@ func (p *parser) api(n *node) {
 		d.Schemes = []string{"https"}
 	}
 	p.urls(n.get("urls"))
-	d.RequireSlash = n.get("requireSlash").isTrue()
+	d.RequireSlash, d.AllowEncodedSlashes = n.get("requireSlash").isTrue(), n.get("allowEncodedSlashes").isTrue()
 	p.authMethods(n.get("auth")) // first, because other keys must not set the headers that carry claims
 	d.Plugins.HTTPProxy = p.backend(n, nil)
 	d.Plugins.IPACL = p.addresses(n)

@@ -352,6 +352,7 @@ func FuzzParse(f *testing.F) {
 func TestNewKeysNeedLevel8(t *testing.T) {
 	for line, want := range map[string]uint32{
 		"requestHeaders: {X-Host: a}":              7,
+		"allowEncodedSlashes: true":                8,
 		"requestHeaders: {host: a}":                8,
 		"routes: {/a: {backend: {host: a}}}":       8,
 		"routes: {/a: {backend: {serverName: a}}}": 8,

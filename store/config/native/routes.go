@@ -193,16 +193,32 @@ func (p *parser) servePatterns(base *settings, routes []*settings) {
 	p.checkPatterns(routes, map[comparison]bool{})
 	p.warnOfUnreachable(locations)
 	if !slices.ContainsFunc(routes, func(s *settings) bool { return s.key == catchAll }) {
-		p.addEndpoint(base, config.AnyMethod, catchAll, base.requirement.access)
+		rest := p.addEndpoint(base, config.AnyMethod, catchAll, base.requirement.access)
+		for i, s := range routes {
+			e := &p.domain.Endpoints[i]
+			e.ExtendsCatchAll = p.domain.AllowEncodedSlashes && p.domain.Lacks(e, rest) == "" &&
+				!slices.ContainsFunc(s.all(), func(n *node) bool { return slices.Contains(privilegeKeys, n.key) })
+		}
 	}
 }
+
+// privilegeKeys lists the keys, besides those that control access, with which a route can give its requests something
+// that the API's other requests don't get.
+var privilegeKeys = []string{"backend", "rewrite", "requestHeaders", "responseHeaders", "cost", "mcp"}
 
 // warnOfUnreachable warns about the endpoints that requests would not reach as intended, given their locations.
 func (p *parser) warnOfUnreachable(locations []source.Value) {
 	if p.Opts.Endpoints == nil || !p.Problems.Empty() {
 		return
 	}
-	for i, hint := range p.Opts.Endpoints(p.domain.Endpoints) {
+	endpoints := p.domain.Endpoints
+	if p.domain.AllowEncodedSlashes {
+		endpoints = slices.Clone(endpoints)
+		for i := range endpoints {
+			endpoints[i].Pattern = strings.ReplaceAll(endpoints[i].Pattern, "%2F", "_2F") // or it would count as unreachable
+		}
+	}
+	for i, hint := range p.Opts.Endpoints(endpoints) {
 		if hint != "" {
 			p.Warn(locations[i], "%s", hint)
 		}

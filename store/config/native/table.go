@@ -28,6 +28,7 @@ var api = &Type{Kind: Object, Name: "API", Want: "a map with at least a backend"
 	{Name: "urls", Type: list(&Type{Want: "a URL such as https://api.shop.example/v1 or a path such as /v1", Pattern: `\s*(/|[Hh][Tt][Tt][Pp][Ss]?://)[\s\S]*`}, 1, config.MaxPublicURLs+1), Default: "`/NAME`",
 		Help: "Where clients reach the API. A path applies to every host. Setting this removes `/NAME`."},
 	{Name: "requireSlash", Type: boolean, Default: "`false`", Help: "Match a URL only if a slash follows its path. A request for the bare path goes to the API with the next shorter URL."},
+	{Name: "allowEncodedSlashes", Type: boolean, Level: level8, Default: "`false`", Help: "Accept `%2F` within a path segment, and forward it unchanged. The path is still rejected if its decoded form has a `..` segment or matches another route or API."},
 	{Name: "backend", Type: backend, Required: true, Help: "Where requests are forwarded."},
 	{Name: "openapi", Type: &Type{Kind: Spec, Want: "a file name or an OpenAPI document"},
 		Help: "Serve only the operations of this OpenAPI document. A file name is relative to this file. Without a document, every path and method passes."},
