@@ -27,8 +27,10 @@ func (r *Rewrite) Inverse() (*Inverse, error) {
 			expr += "(?P<" + groupName(p.group) + ">" + captures[p.group] + "|)"
 		}
 	}
-	inverse.result, err = regexp.Compile("^" + expr + "$")
-	return inverse, err
+	if inverse.result, err = regexp.Compile("^" + expr + "$"); err != nil {
+		return nil, err
+	}
+	return inverse, nil
 }
 
 // collectCaptures records the expression of each group.
