@@ -273,7 +273,8 @@ func tlsOf(base *tls.Config, from *config.HTTPProxy) (*tls.Config, error) {
 
 // targetMetrics holds the per-target metrics of all APIs.
 type targetMetrics struct {
-	requests, failures, ejections, overflows *prometheus.CounterVec
+	requests, failures, ejections *prometheus.CounterVec
+	overflows                     *sparseCounters
 }
 
 func newTargetMetrics() *targetMetrics {
@@ -281,7 +282,7 @@ func newTargetMetrics() *targetMetrics {
 		requests:  counter("target_calls_total", "Requests sent to a backend target, whatever the result.", labelDomain, labelTarget),
 		failures:  counter("target_failures_total", "Requests to a target that got no usable response, by reason. Another target may have served them.", labelDomain, labelTarget, labelReason),
 		ejections: counter("target_ejections_total", "Times that a target was ejected after consecutive failures.", labelDomain, labelTarget),
-		overflows: counter("target_overflows_total", "Requests that moved past a target in order, by reason: cap, backoff, overloaded or unreachable.", labelDomain, labelTarget, labelReason),
+		overflows: newSparseCounters("target_overflows_total", "Requests that moved past a target in order, by reason: cap, backoff, overloaded or unreachable.", labelTarget, labelReason),
 	}
 }
 
@@ -292,12 +293,14 @@ func (m *targetMetrics) collectors() []prometheus.Collector {
 // forget deletes the metric series of removed targets, that is, those listed in had but not in kept.
 func (m *targetMetrics) forget(domain string, had, kept []string) {
 	for _, target := range had {
-		if !slices.Contains(kept, target) {
-			of := prometheus.Labels{labelDomain: domain, labelTarget: target}
-			m.requests.DeletePartialMatch(of)
-			m.failures.DeletePartialMatch(of)
-			m.ejections.DeletePartialMatch(of)
-			m.overflows.DeletePartialMatch(of)
+		if slices.Contains(kept, target) {
+			continue
+		}
+		m.requests.DeleteLabelValues(domain, target)
+		m.ejections.DeleteLabelValues(domain, target)
+		m.overflows.forget(domain, target)
+		for r := range upstream.Reasons {
+			m.failures.DeleteLabelValues(domain, target, r.String())
 		}
 	}
 }
@@ -322,7 +325,7 @@ type targetObserver struct {
 	log                 *slog.Logger
 	failures            failureLog
 	requests, ejections prometheus.Counter
-	overflows           *prometheus.CounterVec // most targets never need these series
+	overflows           *sparseCounters // most targets never need these series
 	byReason            [upstream.Reasons]prometheus.Counter
 	lines               [upstream.Events]logThrottle
 }
@@ -342,7 +345,7 @@ func (o *targetObserver) Called(err error, goesOn bool) {
 
 // Overflowed implements upstream.TargetObserver.
 func (o *targetObserver) Overflowed(why upstream.Overflow) {
-	o.overflows.WithLabelValues(o.domain, o.target, string(why)).Inc()
+	o.overflows.inc(o.domain, o.target, string(why))
 }
 
 // eventLines holds the log message for each health event.

@@ -97,17 +97,22 @@ func (p *Proxy) Publish(all []Deployment) error {
 	mounts, err := mounted(domains, next)
 	errs = append(errs, err)
 	p.table.Store(&table{next, mounts, keyParameters})
+	deleted := map[string]bool{}
 	for key, had := range old {
 		if next[key] == had {
 			continue
 		}
 		had.retire()
 		if next[key] == nil {
-			p.downstream.Cut(key)
+			deleted[key] = true
 			p.metrics.forget(key)
+			p.metrics.targets.forget(key, had.backends.labels(), nil)
 		} else {
 			p.metrics.targets.forget(key, had.backends.labels(), next[key].backends.labels())
 		}
+	}
+	if len(deleted) > 0 {
+		p.downstream.Cut(deleted)
 	}
 	for _, d := range fresh {
 		d.backends.start()
@@ -144,9 +149,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 	defer func() {
 		if err != nil {
 			called.releaseKeys()
-		}
-		if err != nil && had != nil { // the old deployment keeps serving, so drop the new targets
-			p.metrics.targets.forget(from.Key, called.labels(), before.labels())
+			p.metrics.targets.forget(from.Key, called.labels(), before.labels()) // any old deployment keeps serving
 		}
 	}()
 	var declares func([]byte) bool
@@ -410,6 +413,9 @@ func (c *exchange) mount() (*domain, error) {
 	r := &c.Request
 	if len(r.Path) == 0 { // the head was unreadable
 		return nil, nil
+	}
+	if h := c.proxy.handover.Load(); h != nil {
+		c.awaitHandover(*h)
 	}
 	t := c.proxy.table.Load()
 	found, ok, err := t.mounts.Find(r.Host, r.Path, r.Route)

@@ -37,7 +37,7 @@ type metrics struct {
 	preEnded      *prometheus.CounterVec
 	admitted      *prometheus.CounterVec
 	shadowed      *prometheus.CounterVec
-	overQuota     *prometheus.CounterVec
+	overQuota     *sparseCounters
 	unsettled     *prometheus.CounterVec
 	overReserve   *prometheus.CounterVec
 	invalid       *prometheus.CounterVec
@@ -76,7 +76,7 @@ func newMetrics(reg prometheus.Registerer, endpoints int, stats *reqstats.Record
 		preEnded:    counter("pre_api_answers_total", "Requests that a pre-check or forward auth service rejected with its own response.", labelDomain),
 		admitted:    counter("quota_unavailable_admitted_total", "Requests admitted without a quota decision because the limit fails open.", labelDomain),
 		shadowed:    counter("quota_shadow_refused_total", "Requests that a shadow limit would have rejected.", labelDomain),
-		overQuota:   counter("quota_refused_total", "Requests rejected by a quota, by the quota's level (product, domain or endpoint) and the consumer's product.", labelDomain, labelLevel, labelProduct),
+		overQuota:   newSparseCounters("quota_refused_total", "Requests rejected by a quota, by the quota's level (product, domain or endpoint) and the consumer's product.", labelLevel, labelProduct),
 		unsettled:   counter("quota_unsettled_total", "Responses that did not report their cost, so the whole reservation was charged.", labelDomain),
 		overReserve: counter("quota_over_reserve_units_total", "Units charged in excess of the reservation.", labelDomain),
 		invalid:     counter("invalid_requests_total", "Requests that failed validation, whether they were rejected or only reported.", labelDomain),
@@ -141,7 +141,7 @@ func (m *metrics) domain(key string, log *slog.Logger) *domainMetrics {
 		admitted: m.admitted.WithLabelValues(key), shadowed: m.shadowed.WithLabelValues(key), unsettled: m.unsettled.WithLabelValues(key),
 		overReserve: m.overReserve.WithLabelValues(key), notRetried: m.notRetried.WithLabelValues(key),
 		overQuota: func(product string, level quota.Level) {
-			m.overQuota.WithLabelValues(key, levels[level], product).Inc()
+			m.overQuota.inc(key, levels[level], product)
 		},
 		tunnels: m.tunnels.WithLabelValues(key), invalid: invalidRequests{total: m.invalid.WithLabelValues(key), log: log, domain: key},
 		running: m.running.domain(key),
@@ -153,27 +153,20 @@ func (m *metrics) domain(key string, log *slog.Logger) *domainMetrics {
 	return d
 }
 
-// forget deletes the series of an API that is no longer deployed.
+// forget deletes the series of an API that is no longer deployed, apart from those of its targets.
 func (m *metrics) forget(key string) {
-	of := prometheus.Labels{labelDomain: key}
-	m.seconds.DeletePartialMatch(of)
-	m.failures.DeletePartialMatch(of)
-	m.retries.DeletePartialMatch(of)
-	m.notRetried.DeletePartialMatch(of)
-	m.preSeconds.DeletePartialMatch(of)
-	m.preFailures.DeletePartialMatch(of)
-	m.preEnded.DeletePartialMatch(of)
-	m.admitted.DeletePartialMatch(of)
-	m.shadowed.DeletePartialMatch(of)
-	m.overQuota.DeletePartialMatch(of)
-	m.unsettled.DeletePartialMatch(of)
-	m.overReserve.DeletePartialMatch(of)
-	m.invalid.DeletePartialMatch(of)
-	m.tunnels.DeletePartialMatch(of)
-	m.running.forget(of)
-	for _, c := range []*prometheus.CounterVec{m.targets.requests, m.targets.failures, m.targets.ejections} {
-		c.DeletePartialMatch(of)
+	for _, c := range []*prometheus.CounterVec{m.retries, m.notRetried, m.preEnded, m.admitted, m.shadowed, m.unsettled, m.overReserve, m.invalid} {
+		c.DeleteLabelValues(key)
 	}
+	for r := range upstream.Reasons {
+		m.failures.DeleteLabelValues(key, r.String())
+		m.preFailures.DeleteLabelValues(key, r.String())
+	}
+	m.seconds.DeleteLabelValues(key)
+	m.preSeconds.DeleteLabelValues(key)
+	m.tunnels.DeleteLabelValues(key)
+	m.overQuota.forget(key, "")
+	m.running.forget(key)
 }
 
 // serverMetrics implements plugin.Observer for an API's backends or Pre APIs.
@@ -200,7 +193,7 @@ func (s *serverMetrics) Retried() { s.retries.Inc() }
 type runningMetrics struct {
 	running, waiting *prometheus.GaugeVec
 	waited           *prometheus.HistogramVec
-	rejected         *prometheus.CounterVec
+	rejected         *sparseCounters
 }
 
 func newRunningMetrics() *runningMetrics {
@@ -211,7 +204,7 @@ func newRunningMetrics() *runningMetrics {
 		running:  gauge("concurrency_running", "Requests on this node that hold a concurrency slot."),
 		waiting:  gauge("concurrency_waiting", "Requests on this node that are waiting for a concurrency slot."),
 		waited:   histogram("concurrency_wait_seconds", "Time spent waiting for a concurrency slot, excluding requests that got one immediately.", labelDomain),
-		rejected: counter("concurrency_refused_total", "Requests rejected by a concurrency limit, by the limit's level (product, domain or endpoint) and the consumer's product.", labelDomain, labelLevel, labelProduct),
+		rejected: newSparseCounters("concurrency_refused_total", "Requests rejected by a concurrency limit, by the limit's level (product, domain or endpoint) and the consumer's product.", labelLevel, labelProduct),
 	}
 }
 
@@ -219,11 +212,11 @@ func (m *runningMetrics) collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.running, m.waiting, m.waited, m.rejected}
 }
 
-func (m *runningMetrics) forget(domain prometheus.Labels) {
-	m.running.DeletePartialMatch(domain)
-	m.waiting.DeletePartialMatch(domain)
-	m.waited.DeletePartialMatch(domain)
-	m.rejected.DeletePartialMatch(domain)
+func (m *runningMetrics) forget(key string) {
+	m.running.DeleteLabelValues(key)
+	m.waiting.DeleteLabelValues(key)
+	m.waited.DeleteLabelValues(key)
+	m.rejected.forget(key, "")
 }
 
 // runningRequests implements plugin.SlotObserver for one API.
@@ -236,7 +229,7 @@ type runningRequests struct {
 func (m *runningMetrics) domain(key string) runningRequests {
 	return runningRequests{
 		running: m.running.WithLabelValues(key), waiting: m.waiting.WithLabelValues(key), waited: m.waited.WithLabelValues(key),
-		rejected: func(product string, level quota.Level) { m.rejected.WithLabelValues(key, levels[level], product).Inc() },
+		rejected: func(product string, level quota.Level) { m.rejected.inc(key, levels[level], product) },
 	}
 }
 

@@ -181,8 +181,8 @@ func (s *Server) Shutdown(ctx context.Context, serving bool) error {
 	return err
 }
 
-// Cut closes an API's upgraded connections.
-func (s *Server) Cut(domain string) { s.tunnels.cut(domain, false) }
+// Cut closes the upgraded connections of some APIs.
+func (s *Server) Cut(domains map[string]bool) { s.tunnels.cut(domains, false) }
 
 // The states of a client connection. Shutdown may only close resting (idle) connections.
 const (

@@ -57,12 +57,12 @@ func (s *tunnels) remove(t *tunnel) {
 	s.wg.Done()
 }
 
-// cut closes the tunnels of the named API, or every tunnel if all is set.
-func (s *tunnels) cut(key string, all bool) {
+// cut closes the tunnels of the named APIs, or every tunnel if all is set.
+func (s *tunnels) cut(keys map[string]bool, all bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for t := range s.open {
-		if all || t.owner.Name() == key {
+		if all || keys[t.owner.Name()] {
 			t.cut()
 		}
 	}
@@ -83,7 +83,7 @@ func (s *tunnels) wait(ctx context.Context) error {
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
-	s.cut("", true)
+	s.cut(nil, true)
 	<-ended
 	return ctx.Err()
 }
