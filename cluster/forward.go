@@ -109,7 +109,7 @@ func (c *Cluster) Apply(ctx context.Context, cmd store.Command) (Applied, error)
 	cmd = cmd.Known(c.store.Level())
 	cmd.Level = cmd.LeastLevel()
 	// Check the level here, because a leader on an older release can't give a useful error.
-	if cmd.Level > c.store.Level() && commonLevel(c.identifyAll(ctx, c.store.Servers())) < cmd.Level {
+	if !c.Supports(ctx, cmd.Level) {
 		return Applied{}, conflict("%v", store.ErrUpgrading)
 	}
 	encoded := cmd.Append(nil)
@@ -147,12 +147,9 @@ func (c *Cluster) applyHere(ctx context.Context, cmd store.Command) (Applied, er
 	if err != nil {
 		return Applied{}, err
 	}
-	var taken *catalog.URLTakenError
-	var named *catalog.NameTakenError
-	var limits *catalog.LimitsError
 	var moved *catalog.MovedError
 	switch {
-	case errors.As(res.Err, &taken), errors.As(res.Err, &named), errors.As(res.Err, &limits), errors.As(res.Err, &moved), errors.Is(res.Err, catalog.ErrNotOffered), errors.Is(res.Err, catalog.ErrOtherKind):
+	case catalog.IsConflict(res.Err), errors.As(res.Err, &moved), errors.Is(res.Err, catalog.ErrNotOffered):
 		return Applied{}, conflict("%v", res.Err)
 	case errors.Is(res.Err, catalog.ErrExists):
 		return Applied{}, conflict("%v: choose another", res.Err)
@@ -164,7 +161,7 @@ func (c *Cluster) applyHere(ctx context.Context, cmd store.Command) (Applied, er
 		return Applied{}, conflict("%v", res.Err)
 	case errors.Is(res.Err, quota.ErrNoLimit):
 		return Applied{}, reject("%v: check the quota status", res.Err)
-	case errors.Is(res.Err, store.ErrNoRestore), errors.Is(res.Err, store.ErrDamaged), errors.Is(res.Err, store.ErrManySecrets):
+	case errors.Is(res.Err, store.ErrNoRestore), errors.Is(res.Err, store.ErrNoChangeSet), errors.Is(res.Err, store.ErrDamaged), errors.Is(res.Err, store.ErrManySecrets):
 		return Applied{}, conflict("%v", res.Err)
 	case errors.Is(res.Err, catalog.ErrKeyTaken), errors.Is(res.Err, catalog.ErrManyKeys), errors.Is(res.Err, catalog.ErrClaimTaken), errors.Is(res.Err, catalog.ErrManyLabels):
 		return Applied{}, conflict("%v", res.Err)
@@ -366,7 +363,8 @@ func (s *service) Transfer(_ context.Context, r *clusterpb.TransferRequest) (*cl
 func (c *Cluster) Restore(ctx context.Context, backup *store.Restorable, by catalog.Origin) (Applied, error) {
 	id := uuid.NewString()
 	err := backup.Pieces(id, func(p store.RestorePiece) error {
-		return c.patiently(ctx, store.Command{Kind: store.KindRestorePiece, Level: backup.Info.Level, Restore: p})
+		_, err := c.patiently(ctx, time.Time{}, store.Command{Kind: store.KindRestorePiece, Level: backup.Info.Level, Restore: p})
+		return err
 	})
 	if err != nil {
 		return Applied{}, err
@@ -374,12 +372,20 @@ func (c *Cluster) Restore(ctx context.Context, backup *store.Restorable, by cata
 	return c.Apply(ctx, store.Command{Kind: store.KindRestore, Level: backup.Info.Level, Restore: store.RestorePiece{ID: id}, By: by})
 }
 
-// patiently applies an idempotent command, retrying across leader changes.
-func (c *Cluster) patiently(ctx context.Context, cmd store.Command) error {
+// patiently applies an idempotent command, retrying across leader changes. It starts no attempt after the given time,
+// unless that is zero.
+func (c *Cluster) patiently(ctx context.Context, until time.Time, cmd store.Command) (Applied, error) {
+	failure := store.ErrNoLeader
 	for {
-		_, err := c.Apply(ctx, cmd)
-		if !errors.Is(err, store.ErrNoLeader) && !errors.Is(err, store.ErrUnknownOutcome) || ctx.Err() != nil {
-			return err
+		done, err := c.Apply(ctx, cmd)
+		switch {
+		case errors.Is(err, store.ErrUnknownOutcome):
+			failure = err // even if later attempts find no leader
+		case !errors.Is(err, store.ErrNoLeader):
+			return done, err
+		}
+		if ctx.Err() != nil || !until.IsZero() && time.Now().After(until) {
+			return Applied{}, failure
 		}
 		pause := time.NewTimer(retryInterval)
 		select {

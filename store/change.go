@@ -11,7 +11,6 @@ import (
 
 	"github.com/tollgate/tollgate/store/calendar"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/wire"
 )
@@ -55,7 +54,7 @@ func (s *Store) unchanged(ctx context.Context, c *catalog.Command) (res Result, 
 		return Result{}, false, nil
 	}
 	e, ok := s.Domain(c.Draft.Key)
-	if !ok || !c.If.Holds(e.Draft.Serial) || !saves(&e, &c.Draft) {
+	if !ok || !c.If.Holds(e.Draft.Serial) || !e.HasDraft(&c.Draft) {
 		return Result{}, false, nil
 	}
 	if c.Deploy && e.Deployed.Serial != e.Draft.Serial {
@@ -78,18 +77,6 @@ func (s *Store) unchanged(ctx context.Context, c *catalog.Command) (res Result, 
 		res.Catalog.Deployed, res.Catalog.Limits, res.Catalog.SingleUse = true, e.Deployed.Limits, e.Deployed.SingleUse
 	}
 	return res, true, nil
-}
-
-// saves reports whether d is identical to the API's current draft.
-func saves(e *catalog.Entry, d *config.Draft) bool {
-	if d.Size != 0 || e.Name != d.Name || e.Endpoints != d.Endpoints || e.Draft.SingleUse != d.SingleUse || !e.Draft.Offer.Equal(d.Offer) || !slices.Equal(e.Draft.PublicURLs, d.PublicURLs) || e.Draft.OnlyPublicURLs != d.OnlyPublicURLs || !slices.EqualFunc(e.Draft.Limits, d.Limits, quota.Limit.Equal) {
-		return false
-	}
-	if size := e.Draft.Size; size != 0 && size != len(d.Document) {
-		return false
-	}
-	doc, err := e.Draft.JSON()
-	return err == nil && bytes.Equal(doc, d.Document)
 }
 
 // inPieces proposes a change one piece at a time, so that other proposals can be interleaved. The change takes

@@ -64,6 +64,8 @@ const (
 	KindSecret
 	// KindTopUp adds to a prepaid balance. Requires Level7.
 	KindTopUp
+	// KindChangeSet stages, activates or discards several deploys and deletions. Requires Level8.
+	KindChangeSet
 )
 
 // since returns the feature level that introduced the kind.
@@ -79,6 +81,8 @@ func (k Kind) since() FeatureLevel {
 		return Level6
 	case KindSecret, KindTopUp:
 		return Level7
+	case KindChangeSet:
+		return Level8
 	}
 	return Level1
 }
@@ -161,6 +165,7 @@ func (c Command) Known(r FeatureLevel) Command {
 //	KindRegions  ends as in KindBatches, entry:s (quota.RegionEntry) by
 //	KindSecret   SecretCommand by
 //	KindTopUp    TopUpCommand by
+//	KindChangeSet ChangeSetCommand by
 //	by           catalog.Origin
 //	target       domain:s endpoint:s reset:u unit:u zone:s by:s shadow:u caller:16 bytes window:u
 //
@@ -209,6 +214,8 @@ type Command struct {
 	Secret SecretCommand
 	// TopUp is the payload of KindTopUp.
 	TopUp TopUpCommand
+	// ChangeSet is the payload of KindChangeSet.
+	ChangeSet ChangeSetCommand
 }
 
 const (
@@ -280,6 +287,8 @@ func (c *Command) Append(b []byte) []byte {
 		b = c.By.Append(c.Secret.append(b))
 	case KindTopUp:
 		b = c.By.Append(c.TopUp.append(b))
+	case KindChangeSet:
+		b = c.By.Append(c.ChangeSet.append(b))
 	case KindFreeSlots:
 		b = c.Process.Append(b)
 	case KindUsageSent:
@@ -398,6 +407,9 @@ func (d *decoded) payload() {
 		d.By = catalog.ReadOrigin(d.r)
 	case KindTopUp:
 		d.TopUp = readTopUpCommand(d.r)
+		d.By = catalog.ReadOrigin(d.r)
+	case KindChangeSet:
+		d.ChangeSet = readChangeSetCommand(d.r)
 		d.By = catalog.ReadOrigin(d.r)
 	case KindFreeSlots:
 		d.Process = slots.ReadProcess(d.r)

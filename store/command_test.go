@@ -160,7 +160,7 @@ func genPiece(t *rapid.T) Piece {
 }
 
 // kinds lists every command kind.
-var kinds = []Kind{KindInit, KindCatalog, KindBatches, KindMember, KindForget, KindCheckpoint, KindPiece, KindConsumer, KindReset, KindAdjust, KindSealed, KindFreeSlots, KindUsageSent, KindRegions}
+var kinds = []Kind{KindInit, KindCatalog, KindBatches, KindMember, KindForget, KindCheckpoint, KindPiece, KindConsumer, KindReset, KindAdjust, KindSealed, KindFreeSlots, KindUsageSent, KindRegions, KindChangeSet}
 
 // genCommand draws a command that a leader might propose.
 func genCommand(t *rapid.T) Command {
@@ -203,6 +203,8 @@ func genCommand(t *rapid.T) Command {
 		c.Member.ID = genNode.Draw(t, "id")
 	case KindPiece:
 		c.Piece = genPiece(t)
+	case KindChangeSet:
+		c.ChangeSet = genChangeSetStep(t)
 	case KindConsumer:
 		c.Consumer = genConsumer(t)
 		c.Level = max(c.Level, c.LeastLevel())

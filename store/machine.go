@@ -23,6 +23,8 @@ type Result struct {
 	Index uint64
 	// Catalog is the result of a KindCatalog command.
 	Catalog catalog.Result
+	// Changed lists the APIs and products that the command deployed or deleted.
+	Changed []string
 	// Consumer is true if a KindConsumer command succeeded.
 	Consumer bool
 	// Restored is true if a KindRestore command succeeded.
@@ -108,8 +110,8 @@ func (noQuotaObserver) PhasesChanged([]quota.Info)                          {}
 // effect before the command.
 func (m *machine) observe(res Result, before FeatureLevel) {
 	switch {
-	case res.Catalog.Deployed || res.Catalog.Deleted:
-		m.tellRules(res.Catalog.Key)
+	case res.Changed != nil:
+		m.tellRules(res.Changed...)
 	case m.state.level != before:
 		m.tellRules()
 	}
@@ -191,7 +193,7 @@ func (m *machine) Apply(index, term uint64, payload []byte) any {
 	if cmd.Kind == KindInit {
 		m.initialized(cmd.ClusterID, 0)
 	}
-	if res.Catalog.Deployed || res.Catalog.Deleted || res.Restored || cmd.Kind == KindSecret {
+	if res.Changed != nil || res.Restored || cmd.Kind == KindSecret {
 		m.changed(index)
 	}
 	return res
@@ -272,6 +274,7 @@ func (m *machine) Restore(r io.Reader) (applied uint64, err error) {
 	}
 	m.mu.Lock()
 	gone, inFlight := m.state.quota.Domains(), m.state.slots.Domains()
+	s.withdrawing = m.state.withdrawing
 	m.counting.Lock()
 	m.state = s
 	m.counting.Unlock()

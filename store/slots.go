@@ -45,9 +45,7 @@ func (m *machine) tellSlots(keys ...string) {
 
 // observeSlots notifies the observer of a command's changes.
 func (m *machine) observeSlots(res Result) {
-	if res.Catalog.Deployed || res.Catalog.Deleted {
-		m.tellSlots(res.Catalog.Key)
-	}
+	m.tellSlots(res.Changed...)
 	if changed := m.state.slots.TakeChanges(); len(changed) > 0 {
 		m.slots.SlotsChanged(changed, m.state.slots.Info)
 	}

@@ -30,12 +30,15 @@ type state struct {
 	// audit is the audit log, oldest first. It is append-only, so snapshots can share it.
 	audit []Audit
 	// restoring is nil unless a backup is being received.
-	restoring *restoring
-	sealed    sealed
-	secrets   Secrets
+	restoring  *restoring
+	sealed     sealed
+	secrets    Secrets
+	changeSets changeSets
 	// former holds the previous versions of the consumers that the latest command changed. It feeds the usage
 	// records and is not part of snapshots.
 	former []*catalog.Consumer
+	// withdrawing, if set, is the function from Store.OnWithdrawal. It has no effect on the state.
+	withdrawing func(index uint64, keys []string)
 }
 
 func newState() state {
@@ -57,6 +60,7 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 	}
 	s.dropPieces(term)
 	s.dropRestore()
+	s.dropChangeSets()
 	res := Result{Index: index}
 	switch c.Kind {
 	case KindInit:
@@ -123,6 +127,8 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 		res.Err = s.changeSecret(&c.Secret, &c.By)
 	case KindTopUp:
 		res.Err = s.topUp(&c.TopUp, &c.By)
+	case KindChangeSet:
+		res.Err = s.applyChangeSet(&c.ChangeSet, &c.By, &res)
 	case KindFreeSlots:
 		res.Freed = s.slots.Free(c.Process)
 	case KindUsageSent:
@@ -155,11 +161,17 @@ func (s *state) change(c catalog.Command, res *Result) {
 		s.carry(&res.Catalog)
 	}
 	if res.Catalog.Deployed || res.Catalog.Deleted {
-		inFlight, quotas := slots.Split(res.Catalog.Limits)
-		s.quota.SetLimits(res.Catalog.Key, quotas, s.clusterID)
-		s.slots.SetLimits(res.Catalog.Key, inFlight, s.clusterID)
-		s.quota.SetSingleUse(res.Catalog.Key, res.Catalog.SingleUse > 0, int64(res.Catalog.SingleUse)*1000)
+		s.setLimits(&res.Catalog, res)
 	}
+}
+
+// setLimits replaces the limits of an API or product that has been deployed or deleted, and lists it in res.Changed.
+func (s *state) setLimits(done *catalog.Result, res *Result) {
+	inFlight, quotas := slots.Split(done.Limits)
+	s.quota.SetLimits(done.Key, quotas, s.clusterID)
+	s.slots.SetLimits(done.Key, inFlight, s.clusterID)
+	s.quota.SetSingleUse(done.Key, done.SingleUse > 0, int64(done.SingleUse)*1000)
+	res.Changed = append(res.Changed, done.Key)
 }
 
 // carry transfers moved consumers' usage from an API's quotas to a product's. It matches per-consumer limits by
@@ -196,11 +208,12 @@ type snapshot struct {
 	restoring  *restoring
 	sealed     sealed
 	secrets    Secrets
+	changeSets changeSets
 }
 
 // snapshot returns a copy of the state. It is cheap, because everything but the member list is copy-on-write.
 func (s *state) snapshot() *snapshot {
-	return &snapshot{s.applied, s.level, s.clusterID, s.generation, maps.Clone(s.members), s.catalog.Clone(), s.quota.Snapshot(), s.slots.Clone(), s.usageSent, s.pieces, audited(s.audit), s.restoring, s.sealed.copy(), s.secrets}
+	return &snapshot{s.applied, s.level, s.clusterID, s.generation, maps.Clone(s.members), s.catalog.Clone(), s.quota.Snapshot(), s.slots.Clone(), s.usageSent, s.pieces, audited(s.audit), s.restoring, s.sealed.copy(), s.secrets, s.changeSets}
 }
 
 // WriteTo implements io.WriterTo. The encoding is canonical, so equal states produce identical bytes. Each
@@ -210,7 +223,8 @@ func (s *state) snapshot() *snapshot {
 //	version:byte(2) level:u applied:u clusterID:s   at later levels
 //	                [ generation:u since level 3 ]
 //	members:u { id:s admin:s proxy:s } catalog:s quota:s [ consumers:s histories:s audit:s restoring:s since level 3 ]
-//	                [ sealed:s since level 5 ] [ slots:s usageSent:s since level 6 ] [ secrets:s since level 7 ] [ pieces ]
+//	                [ sealed:s since level 5 ] [ slots:s usageSent:s since level 6 ] [ secrets:s since level 7 ]
+//	                [ changeSets:s since level 8 ] [ pieces ]
 //	pieces: term:u of:u total:u bytes:s, only while a large change is being assembled
 func (s *snapshot) WriteTo(w io.Writer) (int64, error) {
 	b := []byte{stateFirst}
@@ -242,6 +256,9 @@ func (s *snapshot) WriteTo(w io.Writer) (int64, error) {
 	}
 	if s.level >= Level7 {
 		parts = append(parts, s.secrets)
+	}
+	if s.level >= Level8 {
+		parts = append(parts, s.changeSets)
 	}
 	for _, part := range parts {
 		length, _ := part.WriteTo(io.Discard)
@@ -316,6 +333,10 @@ func decodeState(b []byte) (state, error) {
 	if s.level >= Level7 {
 		secrets = r.Bytes("secrets", 0, most)
 	}
+	var staged []byte
+	if s.level >= Level8 {
+		staged = r.Bytes("change sets", 0, most)
+	}
 	if r.Left() {
 		s.pieces = decodeAssembly(r)
 	}
@@ -347,6 +368,11 @@ func decodeState(b []byte) (state, error) {
 	}
 	if secrets != nil {
 		if s.secrets, err = decodeSecrets(secrets); err != nil {
+			return state{}, err
+		}
+	}
+	if staged != nil {
+		if s.changeSets, err = decodeChangeSets(staged); err != nil {
 			return state{}, err
 		}
 	}

@@ -156,24 +156,16 @@ func (s *State) Apply(c Command, now int64) (Result, error) {
 	}
 	switch c.Op {
 	case OpDeploy:
-		rev := e.Draft
-		if c.Revision != 0 {
-			past, kept := e.Past(c.Revision)
-			if !kept {
-				return Result{}, ErrNoRevision
-			}
-			rev = past.Revision
+		rev, kept := e.toDeploy(c.Revision)
+		if !kept {
+			return Result{}, ErrNoRevision
 		}
 		if err := s.deployable(c.Key, rev.PublicURLs, rev.OnlyPublicURLs, rev.Limits, rev.Offer); err != nil {
 			return Result{}, err
 		}
 		return s.deploy(e, rev), nil
 	case OpDelete:
-		s.release(&e)
-		s.callers.withdraw(c.Key)
-		s.domains.Delete(c.Key)
-		s.removeAll(c.Key)
-		return Result{Key: c.Key, Deleted: true}, nil
+		return s.remove(&e), nil
 	case OpMove:
 		return Result{Key: c.Key}, s.move(&e, c.To)
 	case OpCarry:
@@ -228,6 +220,24 @@ func (s *State) deploy(e Entry, rev Revision) Result {
 		Limits:    e.Deployed.Limits,
 		SingleUse: e.Deployed.SingleUse,
 	}
+}
+
+// toDeploy returns the retained revision with this number, or the draft if the number is 0.
+func (e *Entry) toDeploy(number uint64) (rev Revision, kept bool) {
+	if number == 0 {
+		return e.Draft, true
+	}
+	past, kept := e.Past(number)
+	return past.Revision, kept
+}
+
+// remove deletes an API or product, along with its consumers.
+func (s *State) remove(e *Entry) Result {
+	s.release(e)
+	s.callers.withdraw(e.Key)
+	s.domains.Delete(e.Key)
+	s.removeAll(e.Key)
+	return Result{Key: e.Key, Deleted: true}
 }
 
 // Entry looks up an API by key.

@@ -171,10 +171,13 @@ func usesName(key string, onlyPublicURLs bool, offer *config.Offer) bool {
 	return !onlyPublicURLs && offer == nil && !config.IsLimitsKey(key)
 }
 
-// release frees the public URLs of an API's live revision. It is the inverse of the claim method.
+// release frees the public URLs of an API's live revision, except those that another API has taken over earlier in
+// the same change set. It is the inverse of the claim method.
 func (s *State) release(e *Entry) {
 	for _, u := range e.Deployed.PublicURLs {
-		s.public.Delete(config.LocationOf(u))
+		if s.URLOwner(u) == e.Key {
+			s.public.Delete(config.LocationOf(u))
+		}
 	}
 }
 

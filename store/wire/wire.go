@@ -158,3 +158,14 @@ func List[T any](r *Reader, what string, most uint64, element func() T) []T {
 	}
 	return l
 }
+
+// AppendBool appends 1 for true and 0 for false.
+func AppendBool(b []byte, v bool) []byte {
+	if v {
+		return append(b, 1)
+	}
+	return append(b, 0)
+}
+
+// Bool is the inverse of AppendBool.
+func (r *Reader) Bool(what string) bool { return r.Uint(what, 0, 1) == 1 }
