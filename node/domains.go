@@ -35,10 +35,35 @@ type domains struct {
 	served map[string]proxy.Deployment
 	// unreadable counts the APIs that are not served because this release cannot parse their specs.
 	unreadable atomic.Int64
+
+	mu sync.Mutex
+	// withdrawn holds, by log index, the functions that release the requests which wait for that entry's routes.
+	withdrawn map[uint64]func()
 }
 
 func newDomains(s *store.Store, p *proxy.Proxy, limits *ratelimit.Service, v vault.Vault, logger *slog.Logger) *domains {
-	return &domains{store: s, proxy: p, limits: limits, vault: v, logger: logger, served: map[string]proxy.Deployment{}}
+	d := &domains{store: s, proxy: p, limits: limits, vault: v, logger: logger, served: map[string]proxy.Deployment{}, withdrawn: map[uint64]func(){}}
+	s.OnWithdrawal(d.withdraw)
+	return d
+}
+
+// withdraw holds the requests to some APIs until the routes reflect the given log index.
+func (d *domains) withdraw(index uint64, keys []string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.withdrawn[index] = d.proxy.Withdraw(keys)
+}
+
+// release lets the requests continue that were waiting for the routes up to the given log index.
+func (d *domains) release(published uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for index, release := range d.withdrawn {
+		if index <= published {
+			release()
+			delete(d.withdrawn, index)
+		}
+	}
 }
 
 // openDomains starts the goroutines that publish each deploy and re-encrypt the secrets.
@@ -101,6 +126,7 @@ func (d *domains) publish() {
 	if err := d.proxy.Publish(set); err != nil {
 		d.logger.Error("cannot serve the deployed revision; still serving the previous one", "error", err)
 	}
+	d.release(index)
 	d.limits.Publish(limits)
 	d.served = served
 	d.unreadable.Store(unreadable)

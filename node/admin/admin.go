@@ -146,6 +146,7 @@ type Control interface {
 	DeleteDomain(ctx context.Context, key string, cond catalog.Precondition) error
 	// Quota returns the current state of a deployed API's limits.
 	Quota(ctx context.Context, key string) ([]quota.Reading, error)
+	ChangeSets
 	Quotas
 	Consumers
 	Balances

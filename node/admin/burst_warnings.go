@@ -9,16 +9,11 @@ import (
 )
 
 // burstWarnings warns if a request to an API can cost more than the burst of a product's bucket, whichever of the two
-// is being deployed. It is not an error, because they are deployed one at a time. Errors are ignored so that they don't
-// block the change.
-func (s *server) burstWarnings(r *request, doc *reader.Document) (warnings []config.Problem) {
+// is being deployed. It is not an error, because they may be deployed one at a time.
+func (n *neighbors) burstWarnings(doc *reader.Document) (warnings []config.Problem) {
 	d := doc.Domain
 	limits := d.AllLimits()
 	if d.Product == nil && highestCost(d) <= 1 || d.Product != nil && leastBurst(limits, "") == 0 {
-		return nil
-	}
-	all, err := s.Control.Domains(r.Context())
-	if err != nil {
 		return nil
 	}
 	check := func(api *config.Domain, product string, limits []quota.Limit) {
@@ -28,25 +23,24 @@ func (s *server) burstWarnings(r *request, doc *reader.Document) (warnings []con
 				api.Key, cost, product, burst)})
 		}
 	}
-	var offer config.Offer
-	if d.Product != nil {
-		offer.APIs = d.Product.APIs
+	if d.Product == nil {
+		for _, product := range n.products() {
+			if !product.Offer.Takes(d.Key) {
+				continue
+			}
+			if e, ok := n.entry(product.Key); ok {
+				check(d, product.Key, e.Deployed.Limits)
+			}
+		}
+		return warnings
 	}
-	read := 0
-	for _, other := range all {
-		related := d.Product == nil && other.Offer != nil && other.Offer.Takes(d.Key) ||
-			d.Product != nil && isAPI(&other) && offer.Takes(other.Key)
-		if !related || other.DeployedRevision == nil || read == maxAPIsRead || r.scope().Limited() && !r.scope().Includes(other.Key) {
+	takes, read := d.Product.Index(), 0
+	for _, other := range n.all() {
+		if !isAPI(&other) || other.DeployedRevision == nil || read == maxAPIsRead || !takes(other.Key) {
 			continue
 		}
 		read++
-		e, err := s.Control.Domain(r.Context(), other.Key)
-		if err != nil {
-			continue
-		}
-		if d.Product == nil {
-			check(d, other.Key, e.Deployed.Limits)
-		} else if api := s.reread(e.Deployed); api != nil {
+		if api := n.document(other.Key); api != nil {
 			check(api.Domain, d.Key, limits)
 		}
 	}

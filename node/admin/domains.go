@@ -103,6 +103,9 @@ func (s *server) deleteDomain(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := s.permitChanges(r, nil, []string{key}); err != nil {
+		return nil, err
+	}
 	if r.query.is("dryRun") { // needs no confirmation
 		if err := s.Control.CheckDelete(r.Context(), key); err != nil {
 			return nil, noDomain(key, err)
@@ -209,8 +212,9 @@ func (s *server) deployWarnings(r *request, entry catalog.Entry, rev catalog.Rev
 	warnings = append(warnings, lostURLs(doc, entry.Deployed, before)...)
 	warnings = append(warnings, s.movedPaths(entry.Deployed, doc)...)
 	warnings = append(warnings, s.regionWarnings(doc)...)
-	warnings = append(warnings, s.productWarnings(r, doc, entry.Deployed)...)
-	warnings = append(warnings, s.burstWarnings(r, doc)...)
+	others := s.liveNeighbors(r.Context())
+	warnings = append(warnings, others.productWarnings(doc, entry.Deployed)...)
+	warnings = append(warnings, others.burstWarnings(doc)...)
 	if rev.Number != entry.Draft.Number {
 		if c, err := compareRevisions(entry.Key, entry.Draft, rev); err == nil && len(c.changes) > 0 {
 			warnings = append(warnings, config.Problem{Path: "$", Message: fmt.Sprintf(

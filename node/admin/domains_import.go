@@ -2,15 +2,11 @@ package admin
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"errors"
-	"fmt"
 	"mime"
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 	"unicode/utf8"
 
 	"github.com/tollgate/tollgate/node/admin/api"
@@ -39,7 +35,7 @@ func (s *server) save(r *request, key string, replace bool) (any, error) {
 		return nil, err
 	}
 	for range maxSaveTries {
-		im := &importAttempt{s: s, r: r, key: key, files: filesOf(r.Header)}
+		im := &importAttempt{s: s, r: r, key: key, files: storableFiles(api.SplitFiles(r.Header.Get(api.FilesHeader)))}
 		response, err := im.save(raw, replace)
 		// Retry if the draft changed after it was read, unless the precondition came from the caller.
 		if !errors.Is(err, ErrPrecondition) || !r.cond.IsZero() {
@@ -56,6 +52,8 @@ type importAttempt struct {
 	key string
 	// files lists the spec's source files, if known.
 	files []string
+	// from, if set, is the state in which to look up the existing API, instead of the node's latest one.
+	from *catalog.State
 
 	// bound is set if the import depends on the existing draft. The import can then only commit if that draft
 	// has not changed.
@@ -96,12 +94,8 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 			return nil, rejection(http.StatusConflict, "API %q has the title %q, but the document has the title %q; to replace the API, use tollgate import --replace, ?replace=true or PUT /v1/apis/%s; to create a separate API, choose another name (--key, ?key=)", key, printable(had), printable(doc.Title), key)
 		}
 	}
-	if had := im.entry; had.Key != "" && (had.Draft.Offer == nil) != (doc.Domain.Product == nil) {
-		is, other := "an API", "a product"
-		if had.Draft.Offer != nil {
-			is, other = other, is
-		}
-		return nil, rejection(http.StatusConflict, "%q is %s, but the document declares %s with the same name: choose another name, or delete %[1]q first", key, is, other)
+	if err := im.checkKind(doc); err != nil {
+		return nil, err
 	}
 	deploy := r.query.is("deploy")
 	aboutSecrets, err := im.s.checkSecrets(r, doc, deploy)
@@ -121,9 +115,7 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 	} else {
 		warnings = append(warnings, im.s.scopeWarnings(r, doc)...)
 	}
-	before := parseEarlier(doc, im.entry.Deployed, im.entry.Draft)
-	warnings = append(warnings, lostSettings(doc, before)...)
-	warnings = append(warnings, d.removedQuotas(doc.Domain.AllLimits(), counted, im.entry.Deployed, im.entry.Draft)...)
+	warnings = append(warnings, im.warnings(doc, counted, im.s.liveNeighbors(r.Context()))...)
 	if !deploy || dryRun {
 		warnings = append(warnings, im.s.takenURLs(r, doc)...)
 		var full *catalog.LimitsError
@@ -134,24 +126,19 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 			warnings = append(warnings, config.Problem{Path: d.whole(), Message: "cannot be deployed yet, because " + r.scope().redact(named.Error())})
 		}
 	}
-	warnings = append(warnings, lostURLs(doc, im.entry.Deployed, before)...)
-	warnings = append(warnings, im.s.movedPaths(im.entry.Deployed, doc)...)
-	warnings = append(warnings, im.s.regionWarnings(doc)...)
-	warnings = append(warnings, im.s.productWarnings(r, doc, im.entry.Deployed)...)
-	warnings = append(warnings, im.s.burstWarnings(r, doc)...)
 	if dryRun {
 		response := im.respond(doc, Saved{}, false, warnings)
 		if r.query.is("diff") {
+			if im.entry.Draft.Serial != 0 {
+				setETag(r.w, im.entry.Draft.Serial)
+			}
 			err = im.compare(doc, &response)
 		}
 		return response, err
 	}
 	cond := r.cond
 	if cond.IsZero() && im.bound {
-		cond = catalog.Precondition{Absent: true}
-		if im.entry.Draft.Serial != 0 {
-			cond = catalog.Precondition{Serials: []uint64{im.entry.Draft.Serial}}
-		}
+		cond = asRead(&im.entry)
 	}
 	done, err := im.s.Control.PutDomain(r.Context(), doc, PutOptions{Deploy: deploy, If: cond, Note: r.query["note"], Files: im.files})
 	if err != nil {
@@ -161,6 +148,53 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 		warnings = append(warnings, config.Problem{Path: "?note", Message: "was not saved: the document is unchanged, so there is no new revision to attach the note to"})
 	}
 	return im.respond(doc, done, deploy, warnings), nil
+}
+
+// asRead returns the precondition that an API, which may not exist, still has the draft that it had when it was read.
+func asRead(e *catalog.Entry) catalog.Precondition {
+	if e.Draft.Serial == 0 {
+		return catalog.Precondition{Absent: true}
+	}
+	return catalog.Precondition{Serials: []uint64{e.Draft.Serial}}
+}
+
+// checkKind rejects a document that would replace an API with a product, or a product with an API.
+func (im *importAttempt) checkKind(doc *reader.Document) error {
+	had := &im.entry
+	if had.Key == "" || (had.Draft.Offer == nil) == (doc.Domain.Product == nil) {
+		return nil
+	}
+	is, other := "an API", "a product"
+	if had.Draft.Offer != nil {
+		is, other = other, is
+	}
+	return rejection(http.StatusConflict, "%q is %s, but the document declares %s with the same name: choose another name, or delete %[1]q first", had.Key, is, other)
+}
+
+// warnings compares a document with the API's earlier revisions and with its neighbors. For the counted argument, see
+// removedQuotas.
+func (im *importAttempt) warnings(doc *reader.Document, counted func(quota.LimitName) string, others *neighbors) []config.Problem {
+	live, draft := im.entry.Deployed, im.entry.Draft
+	before := parseEarlier(doc, live, draft)
+	return slices.Concat(
+		lostSettings(doc, before),
+		dialectOf(doc).removedQuotas(doc.Domain.AllLimits(), counted, live, draft),
+		lostURLs(doc, live, before),
+		im.s.movedPaths(live, doc),
+		im.s.regionWarnings(doc),
+		others.productWarnings(doc, live),
+		others.burstWarnings(doc),
+	)
+}
+
+// isLive reports whether the document is both the API's draft and its live revision.
+func (im *importAttempt) isLive(doc *reader.Document) (bool, error) {
+	e := &im.entry
+	if same := bytes.Equal(im.stored, doc.JSON); !same || e.Deployed.Serial == e.Draft.Serial {
+		return same, nil
+	}
+	deployed, err := storedDocument(e.Key, e.Deployed)
+	return bytes.Equal(deployed, doc.JSON), err
 }
 
 func (im *importAttempt) respond(doc *reader.Document, done Saved, deployed bool, warnings []config.Problem) api.Saved {
@@ -173,15 +207,11 @@ func (im *importAttempt) respond(doc *reader.Document, done Saved, deployed bool
 
 // compare adds the import's diff to the response.
 func (im *importAttempt) compare(doc *reader.Document, into *api.Saved) error {
-	e := im.entry
-	if e.Draft.Serial != 0 {
-		setETag(im.r.w, e.Draft.Serial)
-	}
-	deployed, err := storedDocument(e.Key, e.Deployed)
+	unchanged, err := im.isLive(doc)
 	if err != nil {
 		return err
 	}
-	unchanged := bytes.Equal(im.stored, doc.JSON) && bytes.Equal(deployed, doc.JSON)
+	e := im.entry
 	e.Key, e.Draft.Document, e.Draft.Size = doc.Domain.Key, doc.JSON, 0
 	d, err := difference(e)
 	into.Unchanged, into.Diff = &unchanged, &d
@@ -231,7 +261,11 @@ func (im *importAttempt) read(key string) {
 		return
 	}
 	im.known = true
-	im.entry, im.err = im.s.Control.Domain(im.r.Context(), key)
+	if im.from == nil {
+		im.entry, im.err = im.s.Control.Domain(im.r.Context(), key)
+	} else if im.r.scope().Includes(key) {
+		im.entry, _ = im.from.Entry(key)
+	}
 	if errors.Is(im.err, ErrNotFound) {
 		im.entry, im.err = catalog.Entry{}, nil
 	}
@@ -240,10 +274,10 @@ func (im *importAttempt) read(key string) {
 	}
 }
 
-// filesOf returns the source file names from the request, dropping any that cannot be stored.
-func filesOf(h http.Header) (files []string) {
-	for _, name := range api.SplitFiles(h.Get(api.FilesHeader)) {
-		if len(files) < catalog.MaxFiles && len(name) <= catalog.MaxFileBytes && utf8.ValidString(name) {
+// storableFiles returns the names of a document's source files, without any that cannot be stored.
+func storableFiles(names []string) (files []string) {
+	for _, name := range names {
+		if len(files) < catalog.MaxFiles && name != "" && len(name) <= catalog.MaxFileBytes && utf8.ValidString(name) {
 			files = append(files, name)
 		}
 	}
@@ -274,91 +308,4 @@ func wantsYAML(h http.Header, stored []byte) bool {
 		yaml = yaml || isYAML(mediaType)
 	}
 	return yaml && (!json || formats.PrefersYAML(stored))
-}
-
-// planTime is how long a dry run's result stays cached.
-const planTime = time.Minute
-
-// plans caches the specs parsed by recent dry runs. `apply` and the console import each spec right after its
-// dry run, and parsing a large one twice costs seconds and hundreds of megabytes. The cache holds at most
-// MaxDocumentBytes of specs, measured by their source size. It is safe for concurrent use.
-type plans struct {
-	mu   sync.Mutex
-	list []*plan // oldest first
-}
-
-// plan is a cached, parsed spec.
-type plan struct {
-	sum  [sha256.Size]byte
-	size int
-	doc  *reader.Document
-	// bound is set if doc includes secrets from the draft with this serial.
-	bound  bool
-	serial uint64
-}
-
-// sumOf returns the cache key: a digest of every input that affects parsing.
-func (im *importAttempt) sumOf(raw []byte) (sum [sha256.Size]byte) {
-	h := sha256.New()
-	q := im.r.query
-	fmt.Fprintf(h, "%t %q %q %q %q %q\n", len(im.files) > 1, im.key, q["name"], q["scheme"], q.all("publicUrl"), q.all("endpointServer"))
-	h.Write(raw)
-	return [sha256.Size]byte(h.Sum(nil))
-}
-
-// put caches a spec, evicting the oldest ones if necessary.
-func (p *plans) put(of *plan) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.list = append(p.list, of)
-	size := 0
-	for i, kept := range slices.Backward(p.list) {
-		if size += kept.size; size > config.MaxDocumentBytes {
-			p.list = slices.Delete(p.list, 0, i+1)
-			break
-		}
-	}
-	time.AfterFunc(planTime, func() { p.drop(of) })
-}
-
-func (p *plans) drop(of *plan) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.list = slices.DeleteFunc(p.list, func(kept *plan) bool { return kept == of })
-}
-
-// take removes and returns the plan with this digest, or nil.
-func (p *plans) take(sum [sha256.Size]byte) (of *plan) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.list = slices.DeleteFunc(p.list, func(kept *plan) bool {
-		if kept.sum == sum {
-			of = kept
-		}
-		return kept.sum == sum
-	})
-	return of
-}
-
-// plan caches the spec if this request is a dry run.
-func (im *importAttempt) plan(sum [sha256.Size]byte, raw []byte, doc *reader.Document) {
-	if im.r.query.is("dryRun") {
-		im.s.plans.put(&plan{sum: sum, size: len(raw), doc: doc, bound: im.bound, serial: im.entry.Draft.Serial})
-	}
-}
-
-// planned returns the spec cached by a preceding dry run. It returns nil if there is no such spec, or if the
-// draft that supplied its secrets has changed.
-func (im *importAttempt) planned(sum [sha256.Size]byte) *reader.Document {
-	of := im.s.plans.take(sum)
-	if of == nil {
-		return nil
-	}
-	if of.bound {
-		im.read(of.doc.Domain.Key)
-		if im.bound = true; im.err != nil || im.entry.Draft.Serial != of.serial {
-			return nil
-		}
-	}
-	return of.doc
 }

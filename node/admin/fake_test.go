@@ -24,12 +24,13 @@ import (
 // fakeControl is an in-memory Control. If err is set, every fallible method returns it. calls records the
 // method calls.
 type fakeControl struct {
-	mu       sync.Mutex
-	err      error
-	calls    []string
-	domains  map[string]catalog.Entry
-	readings []quota.Reading
-	limits   []quota.Limit
+	ChangeSets // only an empty apply works here; the others are tested on real nodes
+	mu         sync.Mutex
+	err        error
+	calls      []string
+	domains    map[string]catalog.Entry
+	readings   []quota.Reading
+	limits     []quota.Limit
 	// usageZone is the time zone of the limits with usage records. It defaults to UTC.
 	usageZone   string
 	usageOthers []quota.LimitName
@@ -319,4 +320,10 @@ func (f *fakeControl) Listen() (<-chan api.Event, func()) {
 	events := make(chan api.Event, 1)
 	events <- api.Event{Type: "quotaAlert", Domain: "shop", Window: 60, Percent: 80}
 	return events, func() {}
+}
+
+func (f *fakeControl) SupportsChangeSets(context.Context) bool { return true }
+
+func (f *fakeControl) Catalog(ctx context.Context) (*catalog.State, error) {
+	return catalog.NewState(), f.note(ctx, "catalog")
 }

@@ -72,6 +72,10 @@ func (s *server) reject(w http.ResponseWriter, r *http.Request, err error) {
 		w.Header().Set("Retry-After", "1")
 	}
 	s.audit(r, e.Status, e, nil)
+	if several, ok := errors.AsType[*applyError](err); ok {
+		write(w, e.Status, several.JSON())
+		return
+	}
 	write(w, e.Status, e.JSON())
 }
 

@@ -47,6 +47,8 @@ var rights = []struct {
 	{"POST /v1/domains?dryRun=false", shop, RoleDeploy, ownScope},
 	{"POST /v1/domains?dryRun=true", shop, RoleRead, ownScope},
 	{"POST /v1/domains?deploy=true&dryRun=true", shop, RoleRead, ownScope},
+	{"POST /v1/apply", "{}", RoleDeploy, everyScope},
+	{"POST /v1/apply?dryRun=true", "{}", RoleRead, everyScope},
 	{"GET /v1/domains/shop", "", RoleRead, ownScope},
 	{"GET /v1/domains/shop?deployed=true&secrets=false", "", RoleRead, ownScope},
 	{"GET /v1/domains/shop?secrets=true", "", RoleAdmin, ownScope},

@@ -79,6 +79,8 @@ func (s *server) routes() []route {
 			help: "Lists all [products](../guides/products.md) with their APIs. To manage a product, use its name in the `/v1/apis` routes."},
 		{method: http.MethodPost, path: api.DomainsPath, role: RoleRead, scope: byHandler, raise: saving, conditional: true, params: save, do: s.postDomain,
 			help: "Saves the request body as a draft, under the name from the document or from `key`. The optional `Tollgate-Files` header records its source files."},
+		{method: http.MethodPost, path: api.ApplyPath, role: RoleRead, scope: byHandler, raise: saving, params: params{"dryRun": boolean, "note": text}, timeout: applyTimeout, do: s.apply,
+			help: "Deploys and deletes [several APIs and products in one change](#atomic-apply). Deleting needs the `admin` role."},
 		{method: http.MethodGet, path: api.DomainsPath + "/{key}", role: RoleRead, scope: byPath, raise: showing, params: show, do: s.getDomain,
 			help: "Returns an API's draft. Send `Accept: application/yaml` to get YAML."},
 		{method: http.MethodPut, path: api.DomainsPath + "/{key}", role: RoleRead, scope: byPath, raise: saving, conditional: true, params: put, do: s.putDomain,

@@ -11,7 +11,8 @@ import (
 )
 
 // Scope limits a token to some APIs and products. It is a comma-separated list of names, in which * matches zero
-// or more characters, as it does in a product. The empty Scope belongs to an unscoped token, and includes everything.
+// or more characters, as it does in a product. The list may also contain URL prefixes, to which the token's new URLs are
+// then confined. The empty Scope belongs to an unscoped token, and includes everything.
 type Scope string
 
 // ScopeOf returns the scope of the token that sent a request, given the request's context. Handlers can use
@@ -30,7 +31,7 @@ func (s Scope) Limited() bool { return s != "" }
 // included only if everything that it could ever match is, because only a * in the scope can match its *.
 func (s Scope) Includes(name string) bool {
 	for pattern := range strings.SplitSeq(string(s), ",") {
-		if pattern != "" && config.MatchesAPI(pattern, name) {
+		if pattern != "" && !isURLPrefix(pattern) && config.MatchesAPI(pattern, name) {
 			return true
 		}
 	}
@@ -41,10 +42,21 @@ var scopePattern = regexp.MustCompile(`^[A-Za-z0-9._~*-]{1,64}$`)
 
 // parseScope parses the part of a token file's line that follows "ROLE:".
 func parseScope(text string) (Scope, error) {
-	for pattern := range strings.SplitSeq(text, ",") {
-		if !scopePattern.MatchString(pattern) {
-			return "", fmt.Errorf("invalid scope %q: must be API or product names separated by commas, such as shop-*,cart", printable(text))
+	hasName := false
+	for entry := range strings.SplitSeq(text, ",") {
+		if isURLPrefix(entry) {
+			if _, err := parseURLPrefix(entry); err != nil {
+				return "", fmt.Errorf("invalid URL prefix %q in the scope: %w", printable(entry), err)
+			}
+			continue
 		}
+		if !scopePattern.MatchString(entry) {
+			return "", fmt.Errorf("invalid scope %q: must be API or product names and URL prefixes separated by commas, such as shop-*,cart,https://api.example/shop", printable(text))
+		}
+		hasName = true
+	}
+	if !hasName {
+		return "", fmt.Errorf("invalid scope %q: must also name APIs or products, such as shop-*", printable(text))
 	}
 	return Scope(text), nil
 }

@@ -21,20 +21,24 @@ func TestTakeover(t *testing.T) {
 		return catalog.Summary{Key: key, DeployedRevision: new(uint64), PublicURLs: list, OnlyPublicURLs: len(list) > 0}
 	}
 	for _, c := range []struct {
-		name, theirs, ours, next string
-		takes                    bool
+		name, theirs, ours, next, prefixes string
+		toast, takes                       bool
 	}{
 		{name: "own name"},
 		{name: "same URL, other scheme", theirs: "https://a.example/v1", next: "http://a.example/v1", takes: true},
 		{name: "longer path", theirs: "https://a.example/v1", next: "https://a.example/v1/pay", takes: true},
 		{name: "path on their host", theirs: "https://a.example", next: "https://a.example/shop", takes: true},
-		{name: "shorter path", theirs: "https://a.example/v1", next: "https://a.example"},
+		{name: "shorter path", theirs: "https://a.example/v1/pay", next: "https://a.example/v1"},
+		{name: "the rest of their host", theirs: "https://a.example/v1", next: "https://a.example", takes: true},
 		{name: "sibling path", theirs: "https://a.example/v1", next: "https://a.example/v10"},
 		{name: "other case", theirs: "https://a.example/v1", next: "https://a.example/V1/pay", takes: true},
 		{name: "encoded path", theirs: "/caf%C3%A9", next: "/CAF%C3%A9/x", takes: true},
 		{name: "other host", theirs: "https://a.example", next: "https://b.example"},
 		{name: "host under their wildcard", theirs: "https://*.a.example", next: "https://x.a.example", takes: true},
-		{name: "host that hides their wildcard", theirs: "https://*.a.example/pay", next: "https://x.a.example/shop", takes: true},
+		{name: "host that hides their wildcard", theirs: "https://*.a.example/pay", toast: true, next: "https://x.a.example/shop", takes: true},
+		{name: "host beside their native wildcard", theirs: "https://*.a.example/pay", next: "https://x.a.example/shop"},
+		{name: "their wildcard's path on our host", theirs: "https://*.a.example/pay", ours: "https://x.a.example/shop", next: "https://x.a.example/pay", takes: true},
+		{name: "the same, in an unknown format", theirs: "https://*.a.example/pay", toast: true, ours: "https://x.a.example/shop", next: "https://x.a.example/pay", takes: true},
 		{name: "host below their wildcard", theirs: "https://*.a.example", next: "https://x.y.a.example"},
 		{name: "wildcard around their host", theirs: "https://x.a.example", next: "https://*.a.example"},
 		{name: "longer path on their wildcard", theirs: "https://*.a.example/v1", next: "https://*.a.example/v1/pay", takes: true},
@@ -46,7 +50,20 @@ func TestTakeover(t *testing.T) {
 		{name: "path beside their name", next: "https://a.example/shop"},
 		{name: "host over their path", theirs: "/v1/pay", next: "https://a.example/v1", takes: true},
 		{name: "missing host under their host", theirs: "https://a.example/v1", next: "/v1/pay"},
-		{name: "catch-all", next: "/"},
+		{name: "catch-all", next: "/", takes: true},
+		{name: "catch-all that we already have", ours: "/", next: "/"},
+		{name: "their host, unconfined", theirs: "https://a.example/v1", next: "https://a.example/v2"},
+		{name: "their host, confined", theirs: "https://a.example/v1", next: "https://a.example/v2", prefixes: ",https://a.example/shop", takes: true},
+		{name: "at the prefix", next: "https://a.example/shop", prefixes: ",/cart,https://A.example/shop/"},
+		{name: "below the prefix", next: "http://a.example/shop/eu /cart/v2", prefixes: ",/cart,https://a.example/shop"},
+		{name: "beside the prefix", next: "https://a.example/shopping", prefixes: ",https://a.example/shop", takes: true},
+		{name: "prefix's path on every host", next: "/shop", prefixes: ",https://a.example/shop", takes: true},
+		{name: "hostless prefix on a host", next: "https://a.example/shop", prefixes: ",/shop", takes: true},
+		{name: "host under a wildcard prefix", next: "https://eu.a.example/shop", prefixes: ",https://*.a.example/shop"},
+		{name: "wildcard around the prefix", next: "https://*.a.example/shop", prefixes: ",https://eu.a.example/shop", takes: true},
+		{name: "own name, confined", prefixes: ",https://a.example/shop"},
+		{name: "granted outside the prefix", ours: "/old", next: "/old", prefixes: ",/shop"},
+		{name: "prefix grants no takeover", theirs: "/shop", next: "/shop/eu", prefixes: ",/shop", takes: true},
 		{name: "name under their catch-all", theirs: "/", takes: true},
 		{name: "name that they don't use", theirs: "/pay", next: "/billing"},
 		{name: "URL that we already have", ours: "https://a.example", next: "https://a.example"},
@@ -55,12 +72,17 @@ func TestTakeover(t *testing.T) {
 		{name: "second URL", next: "/shop /billing/x", takes: true},
 	} {
 		all := []catalog.Summary{live("billing", c.theirs), {Key: "draft", PublicURLs: []string{"/"}}}
+		all[0].OnlyPublicURLs = all[0].OnlyPublicURLs && !c.toast
 		if c.ours != "" {
 			all = append(all, live("shop-old", c.ours))
 		}
 		next := live("shop-new", c.next)
-		if p, got := Scope("shop-*").takeover(outline{key: next.Key, urls: next.PublicURLs, onlyURLs: next.OnlyPublicURLs}, all); got != c.takes {
-			t.Errorf("%s: takes %t (%s), want %t", c.name, got, p.url, c.takes)
+		scope, err := parseScope("shop-*" + c.prefixes)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if why := scope.forbiddenURLs([]outline{liveOutline(&next)}, all)[next.Key]; (why != "") != c.takes {
+			t.Errorf("%s: got %q, want a rejection: %t", c.name, why, c.takes)
 		}
 	}
 }

@@ -1,0 +1,389 @@
+package admin
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/tollgate/tollgate/cluster"
+	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/config/reader"
+)
+
+// applyTimeout allows for parsing many small documents, and for a change of leader. A large body gets extra time.
+const applyTimeout = time.Minute
+
+// ChangeSets is the part of Control that changes several APIs and products atomically.
+type ChangeSets interface {
+	// SupportsChangeSets reports whether every member can apply a change set.
+	SupportsChangeSets(ctx context.Context) bool
+	// Catalog returns a private copy of all APIs and products, whatever the caller's scope.
+	Catalog(ctx context.Context) (*catalog.State, error)
+	// ApplyChangeSet makes all changes or none, and returns once this node serves them. The pending result lists the
+	// members that don't yet.
+	ApplyChangeSet(ctx context.Context, set cluster.ChangeSet) (pending []string, err error)
+}
+
+// errOutdated means that a draft changed after an apply had read it, although the caller had set no precondition.
+var errOutdated = errors.New("a draft has changed")
+
+// apply deploys and deletes several APIs and products in one change.
+func (s *server) apply(r *request) (any, error) {
+	note, err := r.query.note()
+	if err != nil {
+		return nil, err
+	}
+	body, err := r.applyBody()
+	if err != nil {
+		return nil, err
+	}
+	if (body.Prune || len(body.Delete) > 0) && !r.query.is("dryRun") {
+		if err := s.permit(r.Request, RoleAdmin, byHandler, false); err != nil {
+			return nil, err
+		}
+	}
+	for range maxSaveTries {
+		a := &applyAttempt{s: s, r: r}
+		response, err := a.run(body, note)
+		if !errors.Is(err, errOutdated) {
+			return response, err
+		}
+	}
+	return nil, rejection(http.StatusConflict, "the APIs are being changed concurrently, so nothing was changed; try again")
+}
+
+// applyBody reads and validates the body of an apply.
+func (r *request) applyBody() (body api.Apply, err error) {
+	raw, err := r.read(api.MaxApplyBytes)
+	if err != nil {
+		return body, err
+	}
+	dec := json.NewDecoder(bytes.NewReader(raw))
+	dec.DisallowUnknownFields()
+	if err := dec.Decode(&body); err != nil || dec.More() {
+		return body, rejection(http.StatusBadRequest, `the body must be JSON such as {"documents": [{"content": "BASE64"}], "delete": ["old"]}: %v`, cmp.Or(err, errors.New("more follows the object")))
+	}
+	var problems []config.Problem
+	for i, key := range body.Delete {
+		if !keyPattern.MatchString(key) {
+			problems = append(problems, config.Problem{Path: fmt.Sprintf("$.delete[%d]", i), Message: "must be the name of an API or product, " + keyForm})
+		}
+	}
+	if problems != nil {
+		return body, invalidInput("the apply request", problems)
+	}
+	return body, nil
+}
+
+// applyAttempt is the state of one attempt at an apply.
+type applyAttempt struct {
+	s *server
+	r *request
+	// before is the state that the request was compared with.
+	before    *catalog.State
+	documents []*appliedDocument
+	deleted   []string
+	set       catalog.ChangeSet
+	// declared maps the names of the documents to their positions.
+	declared map[string]int
+	rejected []api.ApplyRejection
+}
+
+// appliedDocument is a valid document of an apply.
+type appliedDocument struct {
+	*importAttempt
+	doc *reader.Document
+	// conditional is set if the caller sent a precondition for the document.
+	conditional bool
+	// unchanged is set if the document is already both the draft and the live revision.
+	unchanged bool
+	// revision is the number of the revision that is live after the apply.
+	revision uint64
+}
+
+func (a *applyAttempt) run(body api.Apply, note string) (*api.Applied, error) {
+	ctx := a.r.Context()
+	var err error
+	if a.before, err = a.s.Control.Catalog(ctx); err != nil {
+		return nil, err
+	}
+	if !a.s.Control.SupportsChangeSets(ctx) {
+		return nil, rejection(http.StatusConflict, "an atomic apply needs feature level %d on every node, but %v", store.Level8, store.ErrUpgrading)
+	}
+	a.declared = make(map[string]int, len(body.Documents))
+	for i, d := range body.Documents {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		a.rejectDocument(i, a.addDocument(i, d))
+	}
+	if a.rejected != nil { // the resulting state is unknown, and so is what to prune
+		return nil, a.failure()
+	}
+	a.addDeletions(body)
+	after, err := a.check(a.before)
+	if err != nil {
+		return nil, err
+	}
+	response, err := a.describe(after)
+	if err != nil || a.r.query.is("dryRun") || len(a.set) == 0 {
+		return response, err
+	}
+	by := Origin(ctx)
+	by.Note = note
+	usesSecrets := slices.ContainsFunc(a.documents, func(d *appliedDocument) bool { return len(d.doc.Domain.Secrets) > 0 })
+	pending, err := a.s.Control.ApplyChangeSet(ctx, cluster.ChangeSet{Changes: a.set, By: by, Guarded: usesSecrets || a.r.scope().Limited(), Verify: func() error {
+		now, err := a.s.Control.Catalog(ctx)
+		if err == nil {
+			_, err = a.check(now)
+		}
+		return err
+	}})
+	if err != nil {
+		return nil, a.r.scope().redactRejection(err)
+	}
+	response.Pending = append(response.Pending, pending...)
+	for i, d := range a.documents {
+		saved := &response.Documents[i]
+		saved.Revision, saved.Deployed, saved.Pending = d.revision, true, response.Pending
+	}
+	return response, nil
+}
+
+// addDocument parses a document, checks everything that doesn't depend on the other changes, and adds its change.
+func (a *applyAttempt) addDocument(position int, from api.ApplyDocument) error {
+	if len(from.Content) > config.MaxDocumentBytes {
+		return rejection(http.StatusRequestEntityTooLarge, "the document has %d bytes, but at most %d are allowed", len(from.Content), config.MaxDocumentBytes)
+	}
+	im := &importAttempt{s: a.s, r: a.r, files: storableFiles(from.Files), from: a.before}
+	doc, err := im.parse(from.Content)
+	if err != nil {
+		return err
+	}
+	key := doc.Domain.Key
+	if err := a.r.reachAll(outlineOf(doc)); err != nil {
+		return err
+	}
+	if first, twice := a.declared[key]; twice {
+		twin := a.rejectionOf(rejection(http.StatusUnprocessableEntity, "documents %d and %d both declare %q", first, position, key), &position, key)
+		twin.SameAs = &first
+		a.rejected = append(a.rejected, twin)
+		return nil
+	}
+	a.declared[key] = position
+	im.read(key)
+	if err := cmp.Or(im.err, im.checkKind(doc), a.s.checkDeploy(doc, im.entry.Deployed)); err != nil {
+		return err
+	}
+	had := &im.entry
+	if from.IfMatch != "" && from.IfMatch != etag(had.Draft.Serial) {
+		return staleDraft(key)
+	}
+	d := &appliedDocument{importAttempt: im, doc: doc, conditional: from.IfMatch != "", revision: had.Deployed.Number}
+	a.documents = append(a.documents, d)
+	if d.unchanged, err = im.isLive(doc); d.unchanged || err != nil {
+		return err
+	}
+	draft := doc.Draft()
+	change := catalog.Put(draft, true)
+	change.Files, d.revision = im.files, had.Draft.Number+1
+	if had.HasDraft(&draft) {
+		change, d.revision = catalog.Deploy(key), had.Draft.Number
+	}
+	change.If = asRead(had)
+	a.set = append(a.set, change)
+	return nil
+}
+
+func staleDraft(key string) error {
+	return rejection(http.StatusPreconditionFailed, "the draft of %q has been changed or deleted since it was compared with this document; check the changes, and apply it again", key)
+}
+
+// addDeletions adds the changes that delete APIs and products.
+func (a *applyAttempt) addDeletions(body api.Apply) {
+	keys := slices.Clone(body.Delete)
+	if body.Prune {
+		for _, d := range a.r.scope().summaries(a.before.Summaries()) {
+			if _, kept := a.declared[d.Key]; !kept && !config.IsLimitsKey(d.Key) {
+				keys = append(keys, d.Key)
+			}
+		}
+	}
+	slices.Sort(keys)
+	var apis []string
+	for _, key := range slices.Compact(keys) {
+		e, exists := a.before.Entry(key)
+		_, kept := a.declared[key]
+		switch err := a.r.reach(key); {
+		case err != nil:
+			a.reject(key, err)
+		case kept:
+			a.reject(key, rejection(http.StatusUnprocessableEntity, "%q cannot be both deployed and deleted", key))
+		case exists: // otherwise, the result is already as requested
+			change := catalog.Delete(key)
+			change.If = asRead(&e)
+			a.set = append(a.set, change)
+			if e.Draft.Offer == nil {
+				apis = append(apis, key)
+				continue
+			}
+			a.deleted = append(a.deleted, key)
+			a.reject(key, a.s.Control.CheckDelete(a.r.Context(), key))
+		}
+	}
+	a.deleted = append(a.deleted, apis...)
+}
+
+// check checks the URLs, scopes and secrets of the state that the changes would produce from the given one, and returns
+// that state.
+func (a *applyAttempt) check(now *catalog.State) (*catalog.State, error) {
+	after, conflicts := now.After(a.set)
+	denied := a.denied(now)
+	for i, d := range a.documents {
+		if denied[d.doc.Domain.Key] == nil {
+			_, err := a.s.checkSecrets(a.r, d.doc, true)
+			a.rejectDocument(i, err)
+		}
+	}
+	for _, c := range a.set {
+		a.reject(c.Subject(), denied[c.Subject()])
+	}
+	for _, c := range conflicts {
+		i, declared := a.declared[c.Key]
+		switch {
+		case denied[c.Key] != nil:
+		case catalog.IsConflict(c.Err):
+			a.reject(c.Key, a.conflict(a.documents[i].doc, c.Err))
+		case declared && a.documents[i].conditional:
+			a.reject(c.Key, staleDraft(c.Key))
+		default:
+			return nil, errOutdated
+		}
+	}
+	if a.rejected != nil {
+		return nil, a.failure()
+	}
+	return after, nil
+}
+
+// denied returns the reasons, by name, why the token may not make some of the changes in the given state.
+func (a *applyAttempt) denied(now *catalog.State) map[string]error {
+	if !a.r.scope().Limited() {
+		return nil
+	}
+	var next []outline
+	for _, d := range a.documents {
+		if !d.unchanged {
+			next = append(next, outlineOf(d.doc))
+		}
+	}
+	return callerOf(a.r.Request).denied(next, a.deleted, now.Summaries())
+}
+
+// conflict explains why a document cannot be live beside the others.
+func (a *applyAttempt) conflict(doc *reader.Document, err error) error {
+	d, scope := dialectOf(doc), a.r.scope()
+	shown := func(key string) string {
+		if !scope.Includes(key) {
+			return hiddenName
+		}
+		return key
+	}
+	problem := config.Problem{Path: d.whole(), Message: scope.redact(d.reword(err.Error()))}
+	taken, isTaken := errors.AsType[*catalog.URLTakenError](err)
+	named, isNamed := errors.AsType[*catalog.NameTakenError](err)
+	switch {
+	case isTaken:
+		problem = config.Problem{Path: d.urlsPath(), Message: fmt.Sprintf("%s is also a URL of the API %s; a URL can belong to only one API", taken.URL, shown(taken.Key))}
+	case isNamed && named.Owner == doc.Domain.Key:
+		problem = config.Problem{Path: d.urlsPath(), Message: fmt.Sprintf("%s begins with the name of the API %s; choose another path, or add a host", named.URL, shown(named.Name))}
+	case isNamed:
+		problem.Message = fmt.Sprintf("the API %s has a URL that begins with /%s; change that URL, or choose another name", shown(named.Owner), named.Name)
+	}
+	e := rejection(http.StatusConflict, "the document conflicts with another API or product")
+	e.Details = []config.Problem{problem}
+	return e
+}
+
+// describe returns the response to a dry run, with the warnings about the resulting state.
+func (a *applyAttempt) describe(after *catalog.State) (*api.Applied, error) {
+	scope := a.r.scope()
+	others := newNeighbors(func() []catalog.Summary { return scope.summaries(after.Summaries()) }, func(key string) (catalog.Entry, bool) {
+		e, ok := after.Entry(key)
+		return e, ok && scope.Includes(key)
+	})
+	for _, d := range a.documents {
+		others.documents[d.doc.Domain.Key] = d.doc
+	}
+	response := &api.Applied{Documents: make([]api.AppliedDocument, len(a.documents)), Deleted: append([]string{}, a.deleted...), Pending: []string{}}
+	for i, d := range a.documents {
+		counted := a.s.countedQuotas(a.r, d.doc.Domain.Key, dialectOf(d.doc))
+		out := &response.Documents[i]
+		out.Saved = d.respond(d.doc, Saved{}, false, append(d.doc.Warnings, d.warnings(d.doc, counted, others)...))
+		out.Unchanged = &d.unchanged
+		if d.entry.Key != "" {
+			out.ETag = etag(d.entry.Draft.Serial)
+		}
+		if a.r.query.is("dryRun") && !d.unchanged {
+			if err := d.compare(d.doc, &out.Saved); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return response, nil
+}
+
+// reject records why the change to an API or product is rejected, unless err is nil.
+func (a *applyAttempt) reject(key string, err error) {
+	if i, declared := a.declared[key]; declared {
+		a.rejectDocument(i, err)
+	} else if err != nil {
+		a.rejected = append(a.rejected, a.rejectionOf(err, nil, key))
+	}
+}
+
+// rejectDocument records why a document is rejected, unless err is nil.
+func (a *applyAttempt) rejectDocument(position int, err error) {
+	if err != nil {
+		a.rejected = append(a.rejected, a.rejectionOf(err, &position, ""))
+	}
+}
+
+func (a *applyAttempt) rejectionOf(err error, document *int, key string) api.ApplyRejection {
+	e := rejectionOf(a.r.Request, err)
+	return api.ApplyRejection{Document: document, Key: key, Status: e.Status, Code: e.Code, Message: e.Message, Problems: e.Details}
+}
+
+// applyError is the response to an apply with rejected parts.
+type applyError struct {
+	summary  *apierror.Error
+	rejected []api.ApplyRejection
+}
+
+// failure returns the error for the rejected parts. A missing permission determines its status, and otherwise the first
+// rejection does.
+func (a *applyAttempt) failure() error {
+	main := a.rejected[max(0, slices.IndexFunc(a.rejected, func(r api.ApplyRejection) bool { return r.Status == http.StatusForbidden }))]
+	summary := rejection(main.Status, "nothing was changed, because %d of the changes cannot be made: %s", len(a.rejected), main.Message)
+	summary.Details = main.Problems
+	return &applyError{summary, a.rejected}
+}
+
+func (e *applyError) Error() string { return e.summary.Error() }
+func (e *applyError) Unwrap() error { return e.summary }
+
+// JSON returns the usual error body, with the additional field "rejected".
+func (e *applyError) JSON() []byte {
+	list, _ := json.Marshal(e.rejected) // it contains only strings and numbers
+	return fmt.Appendf(bytes.TrimSuffix(e.summary.JSON(), []byte("}")), `,"rejected":%s}`, list)
+}
