@@ -2,23 +2,18 @@ package main
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
-	"net/http"
-	"net/url"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
-	"github.com/tollgate/tollgate/cmd/tollgate/internal/rollout"
 	"github.com/tollgate/tollgate/node/admin/api"
-	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/assembly"
 	"github.com/tollgate/tollgate/store/config/overlay"
@@ -56,20 +51,22 @@ const (
 func (a *app) applyCommand() *cobra.Command {
 	var f clientFlags
 	var from string
+	var options applyOptions
 	var prune, dryRun, recursive, yes, watch bool
 	cmd := &cobra.Command{
 		Use:   "apply [-f PATH]",
 		Short: "Deploy a config file, or a directory of them",
 		Long: "Deploy a config file, or all config files (*.json, *.yaml, *.yml) in a directory, and show what changed.\n" +
-			"Without -f, the command applies ./tollgate.yaml, along with any files that it refers to. If any file is\n" +
-			"invalid, nothing is deployed. APIs that are already up to date are left alone, and a secret written as\n" +
-			"******** keeps its stored value.\n\n" +
+			"Without -f, the command applies ./tollgate.yaml, along with any files that it refers to. All changes,\n" +
+			"including those of --prune, take effect together or not at all. APIs that are already up to date are left\n" +
+			"alone, and a secret written as ******** keeps its stored value.\n\n" +
 			"A TOAST document must contain its own name and backend, as the output of `tollgate export` does. A file named\n" +
 			"shop.gateway.yaml adds plugins to shop.json or shop.yaml.\n\n" +
 			"With --watch, the command keeps running until it is stopped. It reapplies the files whenever they change, and\n" +
 			"retries after a failure.",
 		Example: "  tollgate apply\n" +
 			"  tollgate apply -f apis/ --prune --dry-run\n" +
+			"  tollgate apply -f apis/ --strict --note \"$(git rev-parse --short HEAD)\"\n" +
 			"  tollgate apply -f apis/ --watch",
 		Args: cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -87,9 +84,9 @@ func (a *app) applyCommand() *cobra.Command {
 				if prune && !yes && !dryRun && a.Terminal {
 					return cli.Usagef("--watch cannot ask for confirmation before --prune deletes an API; add --yes")
 				}
-				return a.watchDirectory(cmd, &f, from, recursive, prune, dryRun)
+				return a.watchDirectory(cmd, &f, options, from, recursive, prune, dryRun)
 			}
-			ap := &applyRun{app: a, client: c, ctx: cmd.Context(), quiet: f.json}
+			ap := &applyRun{app: a, client: c, ctx: cmd.Context(), quiet: f.json, applyOptions: options}
 			all, err := ap.plan(from, recursive, prune)
 			if err != nil {
 				return err
@@ -108,6 +105,8 @@ func (a *app) applyCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&recursive, "recursive", false, "include files in subdirectories")
 	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask for confirmation before deleting")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes without making them")
+	cmd.Flags().StringVar(&options.note, "note", "", "`TEXT` to record with each new revision, up to 1,000 characters")
+	cmd.Flags().BoolVar(&options.strict, "strict", false, "treat warnings as errors: change nothing, and exit with 1")
 	cmd.Flags().BoolVar(&watch, "watch", false, "keep running, and reapply the files whenever they change")
 	return cmd
 }
@@ -119,16 +118,25 @@ func (ap *applyRun) finish(dryRun bool) (err error) {
 			return err
 		}
 	}
-	if !dryRun {
-		err = ap.executePlan()
-	} else {
+	switch {
+	case dryRun:
 		err = ap.preview()
+	case ap.atomic:
+		err = ap.executeAtomic()
+	default:
+		err = ap.executeInOrder()
 	}
 	if ap.quiet {
 		b, jsonErr := json.Marshal(ap.plans)
 		return errors.Join(err, jsonErr, ap.printJSON(ap.region, b))
 	}
 	return errors.Join(err, ap.Print(ap.out.Bytes()))
+}
+
+// applyOptions holds the flags that apply to every region and, with --watch, to every run.
+type applyOptions struct {
+	note   string
+	strict bool
 }
 
 // applyRun is the state of one apply run in one region.
@@ -143,8 +151,11 @@ type applyRun struct {
 	// limits is set when the files configure the rate limit service. If merge is set, files that share a domain
 	// are combined.
 	limits, merge bool
-	plans         []*plannedChange
-	out           bytes.Buffer
+	applyOptions
+	// atomic is set if the region's cluster can make all changes at once.
+	atomic bool
+	plans  []*plannedChange
+	out    bytes.Buffer
 }
 
 // plan reads the specs and works out the changes without making them.
@@ -162,15 +173,31 @@ type directory struct {
 	wrong     []error
 }
 
-// read reads the specs in a directory.
-func (ap *applyRun) read(from string, recursive, prune bool) (f directory, err error) {
-	files, below, err := documentFiles(from, recursive)
-	if err != nil {
-		return f, err
+// read reads the specs in a file or directory.
+func (ap *applyRun) read(from string, recursive, prune bool) (directory, error) {
+	return ap.readPaths("-f ", []string{from}, recursive, prune)
+}
+
+// readPaths reads the specs in several files and directories. A file that is listed twice is read once.
+func (ap *applyRun) readPaths(flag string, paths []string, recursive, prune bool) (f directory, err error) {
+	var files, below []string
+	for _, from := range paths {
+		found, deeper, err := documentFiles(flag, from, recursive)
+		if err != nil {
+			return f, err
+		}
+		if len(found) == 1 && found[0] == from && !ap.limits {
+			found = append(found, gatewayFiles(from)...)
+		}
+		files, below = append(files, found...), append(below, deeper...)
 	}
-	if len(files) == 1 && files[0] == from && !ap.limits {
-		files = append(files, gatewayFiles(from)...)
-	}
+	seen := map[string]bool{}
+	files = slices.DeleteFunc(files, func(name string) bool {
+		name = filepath.Clean(name)
+		twice := seen[name]
+		seen[name] = true
+		return twice
+	})
 	inputs := ap.readInputs(files)
 	named := namedFiles(inputs)
 	inputs = slices.DeleteFunc(inputs, func(in input) bool { return named.has(in.Name) })
@@ -185,102 +212,20 @@ func (ap *applyRun) read(from string, recursive, prune bool) (f directory, err e
 }
 
 // compare plans the changes by comparing the specs with the cluster.
-func (ap *applyRun) compare(f directory, prune bool) error {
-	byKey := map[string]string{}
-	wrong := slices.Clone(f.wrong)
-	for _, d := range f.documents {
-		file := d.File
-		p, err := ap.look(d)
-		if err != nil {
-			wrong = append(wrong, fmt.Errorf("%s: %w", file, err))
-			continue
-		}
-		if other := byKey[p.Key]; other != "" && ap.limits {
-			wrong = append(wrong, fmt.Errorf("%s: configures the same domain as %s; add --merge to combine them", file, other))
-		} else if other != "" {
-			wrong = append(wrong, fmt.Errorf("%s: declares %s, and so does %s; remove or rename one of them", file, cli.Cell(p.Key), other))
-		}
-		byKey[p.Key] = file
-		ap.plans = append(ap.plans, p)
-	}
-	wrong = append(wrong, sharedURLs(ap.plans)...)
-	if wrong != nil {
-		return nothingChanged(wrong)
-	}
-	// Apply APIs first, because applying a product warns about any of its APIs that are missing.
-	slices.SortStableFunc(ap.plans, func(a, b *plannedChange) int { return cmp.Compare(order(a.product), order(b.product)) })
-	applied := slices.Collect(maps.Keys(byKey))
-	for _, p := range ap.plans {
-		if p.product { // the dry runs didn't know about the other files
-			p.Warnings = withoutMissing(p.Warnings, applied)
-		}
-	}
-	isPublic := slices.ContainsFunc(ap.plans, func(p *plannedChange) bool { return p.publicURLs != nil })
-	if !prune && !isPublic && !hasNative(ap.plans) {
-		return nil
-	}
-	list, err := ap.client.summaries(ap.ctx)
-	if err != nil {
+func (ap *applyRun) compare(f directory, prune bool) (err error) {
+	if ap.atomic, err = ap.isAtomic(); err != nil {
 		return err
 	}
-	keys := make([]string, len(list))
-	for i, d := range list {
-		keys[i] = d.Key
+	if ap.atomic {
+		return ap.planAtomic(f, prune)
 	}
-	var first []string // a product with balances cannot be deleted, and must then keep its APIs
-	if prune {
-		products, err := ap.client.products(ap.ctx)
-		if err != nil {
-			return err
-		}
-		for _, p := range products {
-			first = append(first, p.Key)
-		}
-		keys = append(first, keys...)
-	}
-	for i, key := range keys {
-		if prune && byKey[key] == "" {
-			ap.plans = append(ap.plans, &plannedChange{Key: key, Action: actionDelete, Warnings: []config.Problem{}, deletesProduct: i < len(first)})
-		}
-	}
-	ap.plans, err = inOrder(ap.plans, list)
-	return err
+	return ap.planInOrder(f, prune)
 }
 
-func order(last bool) int {
-	if last {
-		return 1
-	}
-	return 0
-}
-
-// products lists the products.
-func (c *client) products(ctx context.Context) (list []api.Product, err error) {
-	response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.ProductsPath})
-	var rejected *rejectedError
-	if errors.As(err, &rejected) && rejected.response.Status == http.StatusNotFound {
-		return nil, nil // older releases have no products
-	}
-	if err != nil {
-		return nil, err
-	}
-	return list, read(response.Body, &list)
-}
-
-// look plans one spec's change with a dry run.
-func (ap *applyRun) look(p *plannedChange) (*plannedChange, error) {
-	query := url.Values{"dryRun": {"true"}, "deploy": {"true"}, "replace": {"true"}, "diff": {"true"}}
-	response, err := ap.client.do(ap.ctx, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: p.document.Text, Files: fileNames(p.File, p.With)})
-	if err != nil {
-		return nil, located(err, p.document)
-	}
-	var found api.Saved
-	if err := read(response.Body, &found); err != nil {
-		return nil, err
-	}
-	p.Key, p.Warnings, p.Diff, p.etag, p.publicURLs = found.Key, found.Warnings, found.Diff, response.ETag, found.PublicURLs
-	p.onlyURLs = found.OnlyPublicURLs
-	p.product = found.Product
+// planned records what a dry run found out about a document, and the ETag of the draft that it was compared with.
+func (p *plannedChange) planned(found *api.Saved, etag string) {
+	p.Key, p.Warnings, p.Diff, p.etag = found.Key, found.Warnings, found.Diff, etag
+	p.publicURLs, p.onlyURLs, p.product = found.PublicURLs, found.OnlyPublicURLs, found.Product
 	switch {
 	case found.Unchanged != nil && *found.Unchanged:
 		p.Action, p.Diff = actionNone, nil
@@ -289,43 +234,20 @@ func (ap *applyRun) look(p *plannedChange) (*plannedChange, error) {
 	default:
 		p.Action = actionUpdate
 	}
-	return p, nil
 }
 
-// executePlan executes the plan and stops at the first failure.
-func (ap *applyRun) executePlan() error {
-	for _, p := range ap.plans {
-		if ap.stop != nil && ap.stop.Err() != nil {
-			return errStopped
-		}
-		if err := ap.do(p); err != nil {
-			return fmt.Errorf("%s: %w", cli.Cell(cmp.Or(p.File, p.Key)), err)
-		}
-		ap.describe(p, false)
-	}
-	return nil
+// productsLast moves the products behind the APIs that they include.
+func productsLast(plans []*plannedChange) {
+	rank := map[bool]int{true: 1}
+	slices.SortStableFunc(plans, func(a, b *plannedChange) int { return rank[a.product] - rank[b.product] })
 }
 
-func (ap *applyRun) do(p *plannedChange) error {
-	switch p.Action {
-	case actionNone:
-		return nil
-	case actionDelete:
-		_, err := ap.client.do(ap.ctx, api.Request{Method: http.MethodDelete, Path: api.DomainPath(p.Key), Query: url.Values{"confirm": {p.Key}}})
-		return err
+// declaredTwice returns the error for a file that declares the same name as an earlier one.
+func (ap *applyRun) declaredTwice(key, file, earlier string) error {
+	if ap.limits {
+		return fmt.Errorf("%s: configures the same domain as %s; add --merge to combine them", file, earlier)
 	}
-	// If-Match makes this fail if the draft has changed since the plan was made.
-	query := url.Values{"deploy": {"true"}, "replace": {"true"}}
-	response, err := ap.client.do(ap.ctx, api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Body: p.document.Text, Files: fileNames(p.File, p.With), IfMatch: p.etag})
-	if err != nil {
-		return located(err, p.document)
-	}
-	var s api.Saved
-	if err := read(response.Body, &s); err != nil {
-		return err
-	}
-	p.Revision, p.pending, p.Warnings = s.Revision, s.Pending, s.Warnings
-	return nil
+	return fmt.Errorf("%s: declares %s, and so does %s; remove or rename one of them", file, cli.Cell(key), earlier)
 }
 
 // preview prints the whole plan, and returns an error for each deletion that the cluster would reject.
@@ -338,23 +260,6 @@ func (ap *applyRun) preview() (rejections error) {
 		ap.describe(p, true)
 	}
 	return rejections
-}
-
-// checkDelete returns an error if the change deletes a product that has prepaid balances. The request has no
-// confirmation, so it cannot delete anything even on a node that doesn't know dryRun.
-func (ap *applyRun) checkDelete(p *plannedChange) error {
-	if p.Action != actionDelete || !p.deletesProduct {
-		return nil
-	}
-	_, err := ap.client.do(ap.ctx, api.Request{Method: http.MethodDelete, Path: api.DomainPath(p.Key), Query: url.Values{"dryRun": {"true"}}})
-	rejected, ok := errors.AsType[*rejectedError](err)
-	switch {
-	case !ok || rejected.response.Status == http.StatusConflict || rejected.response.Status >= http.StatusInternalServerError:
-		return err
-	case rejected.response.Status == http.StatusForbidden:
-		fmt.Fprintf(ap.Stderr, "warning: this token may not delete %s, so its prepaid balances were not checked\n", cli.Cell(p.Key))
-	}
-	return nil // older releases reject the parameter, and have no balances
 }
 
 // describe prints the change to one API.
@@ -395,14 +300,14 @@ func (ap *applyRun) describe(p *plannedChange, dryRun bool) {
 // runs contains one apply run for each region in --admin-url.
 type runs []*applyRun
 
-// planAll plans the changes for every region without making them.
+// planAll plans the changes for every region without making them. With --strict, a warning is an error.
 func (ap *applyRun) planAll(f directory, prune bool) (all runs, err error) {
 	regions, err := ap.regions(ap.ctx, ap.client)
 	if err != nil {
 		return nil, err
 	}
 	for _, r := range regions {
-		one := &applyRun{app: ap.app, client: r.client, region: r, ctx: ap.ctx, quiet: ap.quiet, stop: ap.stop, limits: ap.limits}
+		one := &applyRun{app: ap.app, client: r.client, region: r, ctx: ap.ctx, quiet: ap.quiet, stop: ap.stop, limits: ap.limits, applyOptions: ap.applyOptions}
 		err := one.compare(f.copied(), prune)
 		if err != nil && r.name != "" {
 			err = fmt.Errorf("region %s: %w", r.name, err)
@@ -412,7 +317,7 @@ func (ap *applyRun) planAll(f directory, prune bool) (all runs, err error) {
 		}
 		all = append(all, one)
 	}
-	return all, nil
+	return all, all.checkWarnings()
 }
 
 // confirmDeletes lists the APIs to be deleted and asks for confirmation.
@@ -451,42 +356,16 @@ func (all runs) isUpToDate() bool {
 	})
 }
 
-// sharedURLs returns an error for each spec that duplicates another's public URL. Native APIs are checked later,
-// by inOrder.
-func sharedURLs(plans []*plannedChange) (wrong []error) {
-	files := map[string]string{}
-	for _, p := range plans {
-		if p.document.IsNative() {
-			continue
-		}
-		for _, u := range p.publicURLs {
-			location := config.LocationOf(u)
-			if other := files[location]; other != "" {
-				wrong = append(wrong, fmt.Errorf("%s: the public URL %s is also used by %s; remove it from one of them", p.File, cli.Cell(u), other))
-			}
-			files[location] = p.File
+// checkWarnings implements --strict. If there are warnings, it prints the plans as a dry run would, and returns an error.
+func (all runs) checkWarnings() error {
+	warnings := 0
+	for _, ap := range all {
+		for _, p := range ap.plans {
+			warnings += len(p.Warnings)
 		}
 	}
-	return wrong
-}
-
-// inOrder returns the plans in an order that the cluster accepts, or an error if their URLs conflict.
-func inOrder(plans []*plannedChange, live []catalog.Summary) (order []*plannedChange, err error) {
-	changes := make([]rollout.Change, len(plans))
-	for i, p := range plans {
-		changes[i] = rollout.Change{Key: p.Key, URLs: p.publicURLs, OnlyURLs: p.onlyURLs, Product: p.product, Native: p.document.IsNative(), Delete: p.Action == actionDelete}
+	if warnings == 0 || !all[0].strict {
+		return nil
 	}
-	var wrong []error
-	for i, problems := range rollout.Conflicts(changes, live) {
-		if problems != nil {
-			wrong = append(wrong, plans[i].document.Locate(problems))
-		}
-	}
-	if wrong != nil {
-		return nil, nothingChanged(wrong)
-	}
-	for _, i := range rollout.Order(changes, live) {
-		order = append(order, plans[i])
-	}
-	return order, nil
+	return errors.Join(all.finish(true), fmt.Errorf("nothing was changed: %w", strictError(warnings)))
 }

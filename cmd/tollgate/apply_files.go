@@ -23,8 +23,8 @@ import (
 
 // documentFiles lists a directory's specs in name order. Unless recursive is set, specs in subdirectories are
 // returned separately, as the second result. A directory with no specs is an error, because it is more likely a
-// wrong path than a request to empty the cluster.
-func documentFiles(from string, recursive bool) (files, below []string, err error) {
+// wrong path than a request to empty the cluster. Errors put the flag, if any, before the path.
+func documentFiles(flag, from string, recursive bool) (files, below []string, err error) {
 	info, err := os.Stat(from)
 	if err != nil || !info.IsDir() {
 		return []string{from}, nil, err
@@ -48,9 +48,9 @@ func documentFiles(from string, recursive bool) (files, below []string, err erro
 	case err != nil:
 		return nil, nil, err
 	case files == nil && below != nil:
-		return nil, nil, cli.Usagef("-f %s: all config files are in subdirectories; add --recursive to read them", from)
+		return nil, nil, cli.Usagef("%s: all config files are in subdirectories; add --recursive to read them", flag+from)
 	case files == nil:
-		return nil, nil, cli.Usagef("-f %s: the directory contains no config files (*.json, *.yaml, *.yml)", from)
+		return nil, nil, cli.Usagef("%s: the directory contains no config files (*.json, *.yaml, *.yml)", flag+from)
 	}
 	return files, below, nil
 }
@@ -261,7 +261,7 @@ func (w *watcher) run(ctx context.Context) {
 }
 
 // watchDirectory implements apply --watch.
-func (a *app) watchDirectory(cmd *cobra.Command, f *clientFlags, from string, recursive, prune, dryRun bool) error {
+func (a *app) watchDirectory(cmd *cobra.Command, f *clientFlags, options applyOptions, from string, recursive, prune, dryRun bool) error {
 	var read directory
 	var readErr error
 	w := watcher{
@@ -282,7 +282,7 @@ func (a *app) watchDirectory(cmd *cobra.Command, f *clientFlags, from string, re
 		}
 		work, done := outlive(ctx, stopGrace)
 		defer done()
-		ap := &applyRun{app: a, client: c, ctx: work, stop: ctx, quiet: f.json}
+		ap := &applyRun{app: a, client: c, ctx: work, stop: ctx, quiet: f.json, applyOptions: options}
 		all, err := ap.planAll(read, prune)
 		if err != nil {
 			return err

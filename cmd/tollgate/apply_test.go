@@ -180,7 +180,7 @@ func TestApplySkipsHiddenFiles(t *testing.T) {
 // deleted API to a new one.
 func TestApplyMovesURLs(t *testing.T) {
 	t.Parallel()
-	n := nodetest.Start(t, 1).Nodes[0]
+	older := withoutAtomicApply(t, nodetest.Start(t, 1).Nodes[0])
 	dir := t.TempDir()
 	write := func(key, urls string) {
 		t.Helper()
@@ -191,7 +191,7 @@ func TestApplyMovesURLs(t *testing.T) {
 	}
 	apply := func(status int, want ...string) {
 		t.Helper()
-		got := command{args: []string{"apply", "-f", dir, "--prune", "--yes"}, env: []string{"TOLLGATE_ADMIN_URL=http://" + n.AdminAddr()}}.run(t.Context())
+		got := command{args: []string{"apply", "-f", dir, "--prune", "--yes"}, env: []string{"TOLLGATE_ADMIN_URL=" + older}}.run(t.Context())
 		rest := got.out + got.err
 		for _, part := range want {
 			_, behind, ok := strings.Cut(rest, part)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
@@ -217,7 +218,11 @@ func TestDefaultFile(t *testing.T) {
 
 func TestNativeOnOlderNode(t *testing.T) {
 	t.Parallel()
-	older := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	older := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == api.ApplyPath {
+			noSuchRoute(w)
+			return
+		}
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(http.StatusUnprocessableEntity)
 		fmt.Fprint(w, `{"header":{"resultCode":42200,"resultMessage":"42200 the document is not valid"},"errors":[{"path":"$.swagger","message":"is missing"}]}`)

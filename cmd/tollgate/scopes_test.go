@@ -51,7 +51,16 @@ apis:
 products:
   rival-all: {apis: ["*"]}
   shop-all: {apis: ["*"]}`))
+	// Dropping another team's API from a product would make that API free.
+	narrower := file("products: {shop-all: {apis: [shop-*]}}")
+	for _, args := range []string{"apply -f " + narrower, "import --deploy " + narrower, "delete shop-all --confirm shop-all", "apply --prune --yes -f " + file("apis: {shop-eu: {BACKEND}}")} {
+		if got := as(team, args); got.status != 1 || !strings.Contains(got.err, `product "shop-all" includes an API of another team`) || !strings.Contains(got.err, "(40300)") {
+			t.Errorf("%s: %+v", args, got)
+		}
+	}
+	must(root, "apply -f "+narrower)
 	must(root, "import "+file(`apis: {shop-eu: {BACKEND, urls: "https://pay.example/v1/cards"}}`))
+	must(root, "import "+file(`products: {shop-every: {apis: ["*"]}}`))
 	must(root, "consumers put rival-all acme")
 	key := strings.TrimSpace(as(root, "keys add rival-all acme").out)
 	for _, name := range []string{"rival", "shop-eu"} {
@@ -64,10 +73,12 @@ products:
 		"apply -f " + file(`apis: {shop-new: {BACKEND, urls: "https://gw.example"}}`):       "would take requests from another API",
 		"apply -f " + file(`products: {shop-new: {apis: [shop-eu, rival]}}`):                `access to "rival"`,
 		"import " + file(`products: {shop-new: {apis: ["s*"]}}`):                            `access to "s*"`,
+		"apply -f " + file(`apis: {shop-new: {BACKEND, urls: /}}`):                          "every request that no other API serves",
+		"import --deploy " + file(`apis: {shop-new: {BACKEND, urls: /}}`):                   "every request that no other API serves",
 		"deploy shop-eu":                             "would take requests from another API",
 		"rollback shop-eu 2":                         "would take requests from another API",
 		"rollback shop-all 1":                        `access to "*"`,
-		"clone shop-all shop-copy":                   `access to "*"`,
+		"clone shop-every shop-copy":                 `access to "*"`,
 		"clone shop-eu mine":                         `access to "mine"`,
 		"clone rival shop-copy":                      `access to "rival"`,
 		"consumers move shop-eu rival-all":           `access to "rival-all"`,

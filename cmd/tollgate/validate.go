@@ -7,13 +7,13 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/tollgate/tollgate/cmd/cli"
-	"github.com/tollgate/tollgate/cmd/tollgate/internal/rollout"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/assembly"
@@ -24,13 +24,14 @@ import (
 
 // verdict is the output of `tollgate validate --json`.
 type verdict struct {
+	// Valid is also false if there are warnings under --strict.
 	Valid bool `json:"valid"`
 	// Key and Name are empty if the spec is invalid. For a native file, they describe the first entry.
 	Key      string           `json:"key"`
 	Name     string           `json:"name"`
 	Errors   overlay.Problems `json:"errors"`
 	Warnings overlay.Problems `json:"warnings"`
-	// Entries lists the APIs and products of a valid native file.
+	// Entries lists the APIs and products of a valid native file, or of several files.
 	Entries []verdictEntry `json:"entries,omitempty"`
 }
 
@@ -43,48 +44,80 @@ type verdictEntry struct {
 }
 
 func (a *app) validateCommand() *cobra.Command {
-	var asJSON bool
+	var asJSON, recursive, strict bool
 	var beside documentFlags
 	cmd := &cobra.Command{
-		Use:   "validate [FILE|-]",
-		Short: "Validate a config file or an OpenAPI document",
+		Use:   "validate [PATH...|-]",
+		Short: "Validate config files or an OpenAPI document",
 		Long: "Validate a config file, or a Swagger or OpenAPI document, without connecting to a node. Without an argument,\n" +
-			"the command checks ./tollgate.yaml. Use - to read from standard input.",
-		Args: cli.Takes("[FILE|-]"),
-		RunE: func(_ *cobra.Command, args []string) error {
+			"the command checks ./tollgate.yaml. Use - to read from standard input.\n\n" +
+			"Given a directory or several files, the command reads them as `tollgate apply` would, and also checks that no\n" +
+			"two of them declare the same name or URL.",
+		Example: "  tollgate validate\n" +
+			"  tollgate validate apis/ --strict",
+		Args: func(_ *cobra.Command, args []string) error {
+			if slices.Contains(args, "") { // probably an unset variable
+				return cli.Usagef("PATH is empty")
+			}
+			return nil
+		},
+		RunE: func(_ *cobra.Command, args []string) (err error) {
 			if len(args) == 0 {
 				if args = []string{a.defaultFile()}; args[0] == "" {
 					return cli.Usagef("nothing to validate; pass a FILE or -, or create ./%s", assembly.DefaultName)
 				}
 			}
-			list, err := a.parse(args[0], &beside)
-			var invalid *invalidError
-			if err != nil && !errors.As(err, &invalid) {
+			var list []parsed
+			warnings := 0
+			if isOneFile(args) {
+				list, err = a.parse(args[0], &beside)
+				if len(list) == 1 && !list[0].Native {
+					warnings = len(unusedOverlays(args[0], beside.with)) // parse has printed these
+				}
+			} else {
+				list, err = a.parseFiles(args, recursive, &beside)
+			}
+			invalid, isInvalid := errors.AsType[*invalidError](err)
+			if err != nil && (!isInvalid || !asJSON) {
 				return err
+			}
+			for _, p := range list {
+				warnings += len(p.Warnings)
+			}
+			if err == nil && strict && warnings > 0 {
+				err = strictError(warnings)
 			}
 			if asJSON {
-				return errors.Join(err, a.printVerdict(list, invalid))
-			}
-			if err != nil {
-				return err
+				return errors.Join(err, a.printVerdict(list, invalid, err == nil))
 			}
 			var out strings.Builder
 			for _, p := range list {
 				a.warn(p.Warnings, p.from)
-				out.WriteString(describe(args[0], p))
+				out.WriteString(describe(p))
+			}
+			if err != nil {
+				return err
 			}
 			return a.Print([]byte(out.String()))
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as JSON")
+	cmd.Flags().BoolVar(&recursive, "recursive", false, "include files in subdirectories")
+	cmd.Flags().BoolVar(&strict, "strict", false, "treat warnings as errors, and exit with 1")
 	beside.add(cmd)
 	return cmd
+}
+
+// strictError is the error for warnings under --strict.
+func strictError(warnings int) error {
+	return fmt.Errorf("found %s, and --strict allows none", cli.Plural(warnings, "warning"))
 }
 
 // parsed is a valid API or product, and the document that it was read from.
 type parsed struct {
 	*reader.Document
 	from *overlay.Document
+	file string
 }
 
 // parse parses a file the way a node would. It returns an *invalidError if validation fails.
@@ -105,7 +138,7 @@ func (a *app) parse(name string, flags *documentFlags) ([]parsed, error) {
 	if errors.As(err, &problems) {
 		return nil, &invalidError{documentName(name), document.Locate(problems)}
 	}
-	return []parsed{{doc, document}}, err
+	return []parsed{{doc, document, name}}, err
 }
 
 // parseNative parses every entry of a native file, and reports all of their problems together.
@@ -115,7 +148,6 @@ func (a *app) parseNative(file overlay.File, flags *documentFlags) (list []parse
 	if err != nil && !errors.As(err, &invalid) {
 		return nil, err
 	}
-	var changes []rollout.Change
 	for _, e := range entries {
 		doc, err := flags.of(e).parse(e.Document)
 		var problems config.Problems
@@ -125,12 +157,9 @@ func (a *app) parseNative(file overlay.File, flags *documentFlags) (list []parse
 		} else if err != nil {
 			return nil, err
 		}
-		list = append(list, parsed{doc, e.Document})
-		changes = append(changes, rollout.Change{Key: doc.Domain.Key, URLs: doc.Domain.PublicURLStrings(), OnlyURLs: doc.Domain.OnlyPublicURLs, Product: e.Product, Native: true})
+		list = append(list, parsed{doc, e.Document, file.Name})
 	}
-	for i, problems := range rollout.Conflicts(changes, nil) {
-		invalid.problems = append(invalid.problems, list[i].from.Locate(problems)...)
-	}
+	invalid.problems = append(invalid.problems, conflicts(list)...)
 	if len(invalid.problems) > 0 {
 		return nil, invalid
 	}
@@ -148,8 +177,8 @@ func (f *documentFlags) parse(document *overlay.Document) (*reader.Document, err
 	return formats.Parse(document.Text, opts)
 }
 
-func (a *app) printVerdict(list []parsed, invalid *invalidError) error {
-	v := verdict{Valid: invalid == nil, Errors: overlay.Problems{}, Warnings: overlay.Problems{}}
+func (a *app) printVerdict(list []parsed, invalid *invalidError, valid bool) error {
+	v := verdict{Valid: valid, Errors: overlay.Problems{}, Warnings: overlay.Problems{}}
 	if invalid != nil {
 		v.Errors = invalid.problems
 	}
@@ -157,7 +186,7 @@ func (a *app) printVerdict(list []parsed, invalid *invalidError) error {
 		if i == 0 {
 			v.Key, v.Name = p.Domain.Key, p.Domain.Name
 		}
-		if p.from.IsNative() {
+		if p.from.IsNative() || len(list) > 1 {
 			v.Entries = append(v.Entries, verdictEntry{p.Domain.Key, p.Domain.Name, p.Domain.Product != nil, p.Domain.Secrets})
 		}
 		v.Warnings = append(v.Warnings, p.from.Locate(p.Warnings)...)
@@ -170,8 +199,8 @@ func (a *app) printVerdict(list []parsed, invalid *invalidError) error {
 }
 
 // describe summarizes a valid spec.
-func describe(file string, p parsed) string {
-	d := p.Domain
+func describe(p parsed) string {
+	d, file := p.Domain, p.file
 	if p.from.IsNative() {
 		return fmt.Sprintf("%s is valid: %s\n", documentName(file), describeNative(d)) + exampleLine(formats.Example(p.Document)) + secretsLine(d)
 	}
@@ -268,12 +297,16 @@ func (a *app) mergeWith(file overlay.File, with []string) (*overlay.Document, er
 // warnOfUnused warns if there is an overlay file that `tollgate apply` would use, but that was not passed to
 // this command. Without the overlay, the API would lose its plugins.
 func (a *app) warnOfUnused(file string, with []string) {
-	if file == "" || file == "-" || with != nil {
-		return
-	}
-	for _, gateway := range gatewayFiles(file) {
+	for _, gateway := range unusedOverlays(file, with) {
 		fmt.Fprintf(a.Stderr, "warning: ignoring %s, which is next to the document; to use it, add --with %s\n", cli.Cell(gateway), cli.Cell(gateway))
 	}
+}
+
+func unusedOverlays(file string, with []string) []string {
+	if file == "" || file == "-" || with != nil {
+		return nil
+	}
+	return gatewayFiles(file)
 }
 
 // fileNames returns the source file names to record with a revision. Absolute paths are reduced to their base

@@ -1,5 +1,5 @@
-// Package rollout plans the deploys of several APIs and products. A cluster accepts one deploy at a time and
-// rejects any that would give a URL to two APIs, so the commands look for such conflicts before they change
+// Package rollout plans the deploys of several APIs and products. A cluster rejects any single deploy that would
+// give a URL to two APIs, so the commands that deploy one API at a time look for such conflicts before they change
 // anything, and order the deploys so that each URL is free by the time it is needed.
 package rollout
 
