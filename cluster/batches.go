@@ -146,20 +146,20 @@ func newMerger(log proposer, leases quota.Params, m *metrics) *merger {
 }
 
 // close stops the merger after completing all pending batches.
-func (g *merger) close() {
-	g.stop()
-	g.wg.Wait()
+func (m *merger) close() {
+	m.stop()
+	m.wg.Wait()
 }
 
 // submit applies a batch that quota.DecodeBatch has accepted, and returns the store's errors. After
 // ErrUnknownOutcome, or if ctx is canceled, the caller must resend the same batch.
-func (g *merger) submit(ctx context.Context, batch []byte) (quota.Result, error) {
-	return g.queue(batch).wait(ctx)
+func (m *merger) submit(ctx context.Context, batch []byte) (quota.Result, error) {
+	return m.queue(batch).wait(ctx)
 }
 
 // submitSlots is like submit, but for concurrency slots.
-func (g *merger) submitSlots(ctx context.Context, f *slots.Batch) (slots.Result, error) {
-	p := g.add(&pendingBatch{node: f.Node + " in flight", batch: f.Append(nil), inFlight: true, done: make(chan struct{})})
+func (m *merger) submitSlots(ctx context.Context, f *slots.Batch) (slots.Result, error) {
+	p := m.add(&pendingBatch{node: f.Node + " in flight", batch: f.Append(nil), inFlight: true, done: make(chan struct{})})
 	_, err := p.wait(ctx)
 	if err != nil {
 		return slots.Result{}, err
@@ -168,16 +168,16 @@ func (g *merger) submitSlots(ctx context.Context, f *slots.Batch) (slots.Result,
 }
 
 // queue adds a batch to the queue for the next entry.
-func (g *merger) queue(batch []byte) *pendingBatch {
-	return g.add(&pendingBatch{node: quota.BatchNode(batch), batch: batch, done: make(chan struct{})})
+func (m *merger) queue(batch []byte) *pendingBatch {
+	return m.add(&pendingBatch{node: quota.BatchNode(batch), batch: batch, done: make(chan struct{})})
 }
 
-func (g *merger) add(p *pendingBatch) *pendingBatch {
-	g.mu.Lock()
-	g.waiting = append(g.waiting, p)
-	g.mu.Unlock()
+func (m *merger) add(p *pendingBatch) *pendingBatch {
+	m.mu.Lock()
+	m.waiting = append(m.waiting, p)
+	m.mu.Unlock()
 	select {
-	case g.wake <- struct{}{}:
+	case m.wake <- struct{}{}:
 	default:
 	}
 	return p
@@ -193,16 +193,16 @@ func (p *pendingBatch) wait(ctx context.Context) (quota.Result, error) {
 	}
 }
 
-func (g *merger) run(ctx context.Context) {
+func (m *merger) run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
-			finish(g.take(), store.Result{}, store.ErrClosed)
+			finish(m.take(), store.Result{}, store.ErrClosed)
 			return
-		case <-g.wake:
+		case <-m.wake:
 		}
-		for entry := g.next(ctx); len(entry) > 0; entry = g.next(ctx) {
-			g.propose(ctx, entry)
+		for entry := m.next(ctx); len(entry) > 0; entry = m.next(ctx) {
+			m.propose(ctx, entry)
 		}
 	}
 }
@@ -211,14 +211,14 @@ func (g *merger) run(ctx context.Context) {
 //
 // Nodes that just got a result are likely to send another batch right away. Giving each its own entry would
 // cost one disk write per node and make the nodes wait for each other, so next waits briefly for their batches.
-func (g *merger) next(ctx context.Context) []*pendingBatch {
+func (m *merger) next(ctx context.Context) []*pendingBatch {
 	ledger.Gather()
-	if missing := g.missing(); len(missing) > 0 {
-		t := time.NewTimer(min(g.took/2, mostGrace))
+	if missing := m.missing(); len(missing) > 0 {
+		t := time.NewTimer(min(m.took/2, mostGrace))
 		defer t.Stop()
-		for waits := true; waits && len(missing) > 0; missing = g.missing() {
+		for waits := true; waits && len(missing) > 0; missing = m.missing() {
 			select {
-			case <-g.wake:
+			case <-m.wake:
 			case <-t.C:
 				waits = false
 			case <-ctx.Done():
@@ -226,10 +226,10 @@ func (g *merger) next(ctx context.Context) []*pendingBatch {
 			}
 		}
 		for _, node := range missing { // the node has gone idle
-			delete(g.responded, node)
+			delete(m.responded, node)
 		}
 	}
-	return g.take()
+	return m.take()
 }
 
 // mostGrace limits how long an entry waits for batches from other nodes.
@@ -237,17 +237,17 @@ const mostGrace = 2 * time.Millisecond
 
 // missing returns the recently active nodes whose next batch has not arrived yet. It returns nil if the queue
 // is empty.
-func (g *merger) missing() (nodes []string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if len(g.waiting) == 0 {
+func (m *merger) missing() (nodes []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.waiting) == 0 {
 		return nil
 	}
-	late := time.Now().Add(-4 * g.took)
-	for node, at := range g.responded {
+	late := time.Now().Add(-4 * m.took)
+	for node, at := range m.responded {
 		if at.Before(late) {
-			delete(g.responded, node)
-		} else if !slices.ContainsFunc(g.waiting, func(p *pendingBatch) bool { return p.node == node }) {
+			delete(m.responded, node)
+		} else if !slices.ContainsFunc(m.waiting, func(p *pendingBatch) bool { return p.node == node }) {
 			nodes = append(nodes, node)
 		}
 	}
@@ -255,23 +255,23 @@ func (g *merger) missing() (nodes []string) {
 }
 
 // take removes the next entry's batches from the queue.
-func (g *merger) take() []*pendingBatch {
-	g.mu.Lock()
-	defer g.mu.Unlock()
+func (m *merger) take() []*pendingBatch {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	n, size := 0, 0
-	for n < len(g.waiting) && (n == 0 || size+len(g.waiting[n].batch) <= maxEntryBytes) {
-		size += len(g.waiting[n].batch)
+	for n < len(m.waiting) && (n == 0 || size+len(m.waiting[n].batch) <= maxEntryBytes) {
+		size += len(m.waiting[n].batch)
 		n++
 	}
-	entry := g.waiting[:n:n]
-	g.waiting = g.waiting[n:]
+	entry := m.waiting[:n:n]
+	m.waiting = m.waiting[n:]
 	return entry
 }
 
 // propose writes the batches to the log as one entry, in arrival order, and delivers their results once the
 // entry is applied.
-func (g *merger) propose(ctx context.Context, entry []*pendingBatch) {
-	c := store.Command{Kind: store.KindBatches, Leases: g.leases}
+func (m *merger) propose(ctx context.Context, entry []*pendingBatch) {
+	c := store.Command{Kind: store.KindBatches, Leases: m.leases}
 	for _, p := range entry {
 		if p.inFlight {
 			c.Slots = append(c.Slots, p.batch)
@@ -279,14 +279,14 @@ func (g *merger) propose(ctx context.Context, entry []*pendingBatch) {
 			c.Batches = append(c.Batches, p.batch)
 		}
 	}
-	g.metrics.entries.Inc()
-	g.metrics.entryBatches.Observe(float64(len(entry)))
+	m.metrics.entries.Inc()
+	m.metrics.entryBatches.Observe(float64(len(entry)))
 	begin := time.Now()
-	res, err := g.log.Propose(c).Wait(ctx)
+	res, err := m.log.Propose(c).Wait(ctx)
 	end := time.Now()
-	g.took = end.Sub(begin)
+	m.took = end.Sub(begin)
 	for _, p := range entry {
-		g.responded[p.node] = end
+		m.responded[p.node] = end
 	}
 	finish(entry, res, err)
 }

@@ -110,12 +110,12 @@ func bigBatch(node string) []byte {
 	return f.Append(nil)
 }
 
-func (g *merger) waits(t *testing.T, n int) {
+func (m *merger) waits(t *testing.T, n int) {
 	t.Helper()
 	for deadline := time.Now().Add(patience); ; time.Sleep(time.Millisecond) { // polling interval
-		g.mu.Lock()
-		now := len(g.waiting)
-		g.mu.Unlock()
+		m.mu.Lock()
+		now := len(m.waiting)
+		m.mu.Unlock()
 		if now == n {
 			return
 		}

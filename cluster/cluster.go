@@ -218,7 +218,8 @@ func (c *Cluster) UseSignature(domain string, signature []byte, at time.Time) (b
 // after the replica has caught up and before serving the first request. Only the first call has any effect.
 func (c *Cluster) Resume() error {
 	c.resumeOnce.Do(func() {
-		if c.resumeErr = c.store.RaiseIncarnation(); c.resumeErr == nil {
+		c.resumeErr = c.store.RaiseIncarnation()
+		if c.resumeErr == nil {
 			c.ledger.Resume(c.store.Incarnation())
 			c.limiter.Resume(c.store.Incarnation())
 			if c.holdsBalances() {

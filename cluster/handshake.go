@@ -72,24 +72,24 @@ type otherError struct{ id string }
 func (e *otherError) Error() string { return "a different node is at this address, " + e.id }
 
 // err returns the reason the handshake was rejected, or nil if it was accepted.
-func (a handshakeResponse) err() error {
-	switch a.verdict {
+func (r handshakeResponse) err() error {
+	switch r.verdict {
 	case responseWelcome:
 		return nil
 	case responseForeign:
-		return fmt.Errorf("%w: it is %s of %s", errForeign, a.id, a.cluster)
+		return fmt.Errorf("%w: it is %s of %s", errForeign, r.id, r.cluster)
 	case responseUninvited:
 		return errUninvited
 	case responseOther:
-		return &otherError{a.id}
+		return &otherError{r.id}
 	}
 	return errStranger
 }
 
 // writeTo sends the handshake in a single write.
-func (g handshake) writeTo(c net.Conn) error {
-	b := append([]byte(handshakeMagic), g.purpose)
-	_, err := c.Write(appendStrings(b, g.cluster, g.from, g.to))
+func (h handshake) writeTo(c net.Conn) error {
+	b := append([]byte(handshakeMagic), h.purpose)
+	_, err := c.Write(appendStrings(b, h.cluster, h.from, h.to))
 	return err
 }
 
@@ -105,8 +105,8 @@ func readHandshake(c net.Conn) (g handshake, err error) {
 	return g, readStrings(c, &g.cluster, &g.from, &g.to)
 }
 
-func (a handshakeResponse) writeTo(c net.Conn) error {
-	_, err := c.Write(appendStrings([]byte{a.verdict}, a.cluster, a.id))
+func (r handshakeResponse) writeTo(c net.Conn) error {
+	_, err := c.Write(appendStrings([]byte{r.verdict}, r.cluster, r.id))
 	return err
 }
 

@@ -181,7 +181,8 @@ func (c *Cluster) awaitCaughtUp(ctx context.Context, s store.Server) error {
 	for {
 		who, err := c.identify(ctx, s.ID, s.Address, forJoin)
 		if err == nil {
-			if applied = who.GetAppliedIndex(); applied >= target {
+			applied = who.GetAppliedIndex()
+			if applied >= target {
 				return nil
 			}
 		}

@@ -180,7 +180,8 @@ func (h *hint) get() (id, addr string) {
 // leader returns the leader according to Raft, or else according to the hint. The results are empty if neither
 // knows one.
 func (c *Cluster) leader() (id, addr string) {
-	if id, addr = c.store.Leader(); id == "" {
+	id, addr = c.store.Leader()
+	if id == "" {
 		id, addr = c.hint.get()
 	}
 	return id, addr

@@ -71,7 +71,8 @@ func TestOverview(t *testing.T) {
 	want := Overview{Hours: []byte("hours"), Down: []DownTarget{{"shop", "a:80", time.UnixMilli(7)}}, Certificates: []Certificate{{Use: CertificateAdmin, Names: []string{"a"}, Ends: time.Unix(9, 0)}}}
 	c.cfg.Local.(*rest).all = &want
 	responses, missing := c.Overview(t.Context())
-	if want.Node = "n1"; len(missing) > 0 || !reflect.DeepEqual(responses, []Overview{want}) {
+	want.Node = "n1"
+	if len(missing) > 0 || !reflect.DeepEqual(responses, []Overview{want}) {
 		t.Errorf("%+v, %v", responses, missing)
 	}
 	got, err := (&service{c: c}).Overview(t.Context(), nil)

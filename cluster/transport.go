@@ -410,18 +410,18 @@ type certificates struct {
 }
 
 // config returns the TLS configuration for this node as a member of the given cluster.
-func (s *certificates) config(cluster string) (*tls.Config, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.cfg != nil && s.cluster == cluster {
-		return s.cfg, nil
+func (c *certificates) config(cluster string) (*tls.Config, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.cfg != nil && c.cluster == cluster {
+		return c.cfg, nil
 	}
-	cert, err := s.authority.Member(cluster, s.id)
+	cert, err := c.authority.Member(cluster, c.id)
 	if err != nil {
 		return nil, err
 	}
-	s.cluster = cluster
-	s.cfg = &tls.Config{
+	c.cluster = cluster
+	c.cfg = &tls.Config{
 		MinVersion:   tls.VersionTLS13,
 		Certificates: []tls.Certificate{cert},
 		ClientAuth:   tls.RequireAnyClientCert,
@@ -429,19 +429,19 @@ func (s *certificates) config(cluster string) (*tls.Config, error) {
 		// certificates.check.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
-			_, _, err := s.authority.Verify(cs.PeerCertificates)
+			_, _, err := c.authority.Verify(cs.PeerCertificates)
 			if err != nil && ofFirstRelease(cs.PeerCertificates) {
 				return errFirstRelease
 			}
 			return err
 		},
 	}
-	return s.cfg, nil
+	return c.cfg, nil
 }
 
 // check verifies that the peer's certificate matches the identity in its handshake.
-func (s *certificates) check(c net.Conn, cluster, id string) error {
-	haveCluster, haveID, err := s.authority.Verify(c.(*tls.Conn).ConnectionState().PeerCertificates)
+func (c *certificates) check(cert net.Conn, cluster, id string) error {
+	haveCluster, haveID, err := c.authority.Verify(cert.(*tls.Conn).ConnectionState().PeerCertificates)
 	if err == nil && (haveCluster != cluster || haveID != id) {
 		err = fmt.Errorf("it identifies itself as %q of cluster %q, but its certificate says %q of %q", id, cluster, haveID, haveCluster)
 	}

@@ -473,7 +473,8 @@ func inTime(t *testing.T, do func() time.Duration) {
 	t.Helper()
 	var took time.Duration
 	for range 20 {
-		if took = do(); took < handshakeTimeout/2 {
+		took = do()
+		if took < handshakeTimeout/2 {
 			return
 		}
 	}

@@ -209,7 +209,8 @@ func (s *Store) KeyChanges(b *Restorable) (list []KeyChange, restored, ended int
 	}
 	add := func(valid bool, count *int) func(c *catalog.Consumer, k, there *catalog.Key) {
 		return func(c *catalog.Consumer, k, there *catalog.Key) {
-			if *count++; *count > MaxKeyChanges {
+			*count++
+			if *count > MaxKeyChanges {
 				return
 			}
 			change := KeyChange{Domain: c.Domain, Consumer: c.ID, Prefix: k.Prefix, Valid: valid}

@@ -351,7 +351,8 @@ func (s *Store) backupUsage(w io.Writer, clusterID string, applied uint64) error
 func splitUsage(b []byte) (list []clusterUsage, state []byte, err error) {
 	for len(b) >= 8 && binary.LittleEndian.Uint32(b) == usageMagic {
 		size := uint64(binary.LittleEndian.Uint32(b[4:]))
-		if b = b[8:]; size > uint64(len(b)) {
+		b = b[8:]
+		if size > uint64(len(b)) {
 			return nil, nil, ErrDamaged
 		}
 		r := wire.NewReader(b[:size])

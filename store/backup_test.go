@@ -279,7 +279,8 @@ func TestRestoreOutOfOrder(t *testing.T) {
 		}
 	}
 	r.now += restoreTime
-	if r.must(Command{Kind: KindCheckpoint}); r.a.state.restoring != nil {
+	r.must(Command{Kind: KindCheckpoint})
+	if r.a.state.restoring != nil {
 		t.Error("a restore is kept that nobody goes on with")
 	}
 }

@@ -19,7 +19,8 @@ func TestBalanceCommands(t *testing.T) {
 	s := &Store{machine: a.m}
 	do := func(c Command, want error) {
 		t.Helper()
-		if c.Level = Level7; !errors.Is(a.do(c), want) {
+		c.Level = Level7
+		if !errors.Is(a.do(c), want) {
 			t.Fatalf("%+v: want the error %v", c, want)
 		}
 	}
@@ -47,7 +48,8 @@ func TestBalanceCommands(t *testing.T) {
 	do(first, catalog.ErrNoConsumer)
 	do(create, nil)
 	for _, repeated := range []bool{false, true} {
-		if do(first, nil); s.IsRepeated(&first.TopUp, a.index) != repeated {
+		do(first, nil)
+		if s.IsRepeated(&first.TopUp, a.index) != repeated {
 			t.Errorf("the top-up is not reported as repeated=%v", repeated)
 		}
 	}
@@ -72,7 +74,8 @@ func TestBalanceCommands(t *testing.T) {
 		do(first, nil)
 		do(deletion, ErrHasBalance)
 		do(topUp("llm", "acme", "b", -500), nil)
-		if do(deletion, nil); len(s.Balances("")) > 0 {
+		do(deletion, nil)
+		if len(s.Balances("")) > 0 {
 			t.Errorf("deleted balances remain: %+v", s.Balances(""))
 		}
 	}

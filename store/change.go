@@ -158,7 +158,8 @@ func (s *state) addPiece(index, term uint64, p Piece) (whole []byte, err error) 
 	}
 	// Allocate a new value, because a snapshot may refer to the old one.
 	a = &assembly{a.term, a.of, a.total, append(a.bytes, p.Bytes...)}
-	if s.pieces = a; uint64(len(a.bytes)) < a.total {
+	s.pieces = a
+	if uint64(len(a.bytes)) < a.total {
 		return nil, nil
 	}
 	s.pieces = nil

@@ -374,7 +374,8 @@ func (d *decoded) payload() {
 	case KindPiece:
 		d.decodePiece()
 	case KindConsumer:
-		if d.Consumer = catalog.ReadConsumerCommand(d.r); d.Level < Level6 && !d.Consumer.IsPlain() {
+		d.Consumer = catalog.ReadConsumerCommand(d.r)
+		if d.Level < Level6 && !d.Consumer.IsPlain() {
 			d.r.Fail("consumer labels and this form of ID are not supported at feature level %d", d.Level)
 		}
 		if d.Level < Level7 && d.Consumer.NeedsLevel7() {
@@ -457,7 +458,8 @@ func (d *decoded) decodeCatalog() {
 	if err == nil && cmd.Draft.NeedsLevel7() && d.Level < Level7 {
 		err = fmt.Errorf("the URLs, limits or product of a native file are not supported at feature level %d", d.Level)
 	}
-	if d.Catalog = &cmd; err != nil {
+	d.Catalog = &cmd
+	if err != nil {
 		d.r.Fail("%w", err)
 	}
 }
@@ -481,7 +483,8 @@ func (d *decoded) decodeEnds() {
 func (d *decoded) decodeRegions() {
 	d.decodeEnds()
 	raw := d.r.Bytes("entry", 0, MaxCommandBytes)
-	if d.By = catalog.ReadOrigin(d.r); d.r.Err() != nil {
+	d.By = catalog.ReadOrigin(d.r)
+	if d.r.Err() != nil {
 		return
 	}
 	e, err := quota.DecodeRegionEntry(raw)
@@ -489,7 +492,8 @@ func (d *decoded) decodeRegions() {
 		d.r.Fail("%w", err)
 		return
 	}
-	if d.Region = *e; e.NeedsFifth() && d.Level < Level7 {
+	d.Region = *e
+	if e.NeedsFifth() && d.Level < Level7 {
 		d.r.Fail("the entry about regions needs feature level %d", Level7)
 	}
 }

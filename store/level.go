@@ -66,16 +66,18 @@ const (
 )
 
 // quotas returns the quota.Version that batches and counters use at this feature level.
-func (r FeatureLevel) quotas() quota.Version {
+func (l FeatureLevel) quotas() quota.Version {
 	switch {
-	case r < Level3:
+	case l < Level3:
 		return quota.First
-	case r < Level6:
+	case l < Level6:
 		return quota.Third
-	case r < Level7:
+	case l < Level7:
 		return quota.Fourth
+	case l < Level8:
+		return quota.Fifth
 	}
-	return quota.Fifth
+	return quota.Sixth
 }
 
 // LevelRange is the inclusive range of feature levels that a node supports.
@@ -84,15 +86,15 @@ type LevelRange struct{ Oldest, Latest FeatureLevel }
 // KnownLevels returns the feature levels that this release supports.
 func KnownLevels() LevelRange { return LevelRange{oldestLevel, latestLevel} }
 
-// Has reports whether the range includes r.
-func (k LevelRange) Has(r FeatureLevel) bool { return k.Oldest <= r && r <= k.Latest }
+// Has reports whether the range includes a level.
+func (r LevelRange) Has(level FeatureLevel) bool { return r.Oldest <= level && level <= r.Latest }
 
 // String formats the range for error messages.
-func (k LevelRange) String() string {
-	if k.Oldest == k.Latest {
-		return fmt.Sprint("feature level ", k.Oldest)
+func (r LevelRange) String() string {
+	if r.Oldest == r.Latest {
+		return fmt.Sprint("feature level ", r.Oldest)
 	}
-	return fmt.Sprintf("feature levels %d to %d", k.Oldest, k.Latest)
+	return fmt.Sprintf("feature levels %d to %d", r.Oldest, r.Latest)
 }
 
 // unknownLevel is the error for an entry or snapshot at a feature level that this release doesn't support. None

@@ -116,7 +116,8 @@ func (s Secrets) with(other Secrets) Secrets {
 func (s Secrets) Restrictions() Secrets {
 	restricted := Secrets{}
 	for name, secret := range s {
-		if secret.Sealed = nil; len(secret.APIs) > 0 {
+		secret.Sealed = nil
+		if len(secret.APIs) > 0 {
 			restricted[name] = secret
 		}
 	}
@@ -183,7 +184,8 @@ func (s *state) changeSecret(c *SecretCommand, by *catalog.Origin) error {
 		if !exists && len(s.secrets) >= MaxSecrets {
 			return ErrManySecrets
 		}
-		if secret.ChangedAt = s.quota.Now(); c.Op == PutSecret {
+		secret.ChangedAt = s.quota.Now()
+		if c.Op == PutSecret {
 			secret.APIs = c.APIs
 		}
 		s.record(by, ActionPutSecret, c.Name, 0)

@@ -71,7 +71,8 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 		s.change(*c.Catalog, &res)
 	case KindPiece:
 		var whole []byte
-		if whole, res.Err = s.addPiece(index, term, c.Piece); whole != nil {
+		whole, res.Err = s.addPiece(index, term, c.Piece)
+		if whole != nil {
 			s.change(assembled(whole), &res)
 		}
 	case KindBatches:
@@ -98,23 +99,27 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 	case KindConsumer:
 		before := consumersBefore{some: s.consumers(c.Consumer.Domain, c.Consumer.ID)}
 		res.Err = s.applyConsumer(&c.Consumer)
-		if res.Consumer = res.Err == nil; res.Consumer {
+		res.Consumer = res.Err == nil
+		if res.Consumer {
 			s.recordConsumer(&c.By, &c.Consumer, c.Level)
 			s.former = before.changed(s.catalog)
 		}
 	case KindReset:
-		if res.Err = s.quota.Reset(c.Target); res.Err == nil {
+		res.Err = s.quota.Reset(c.Target)
+		if res.Err == nil {
 			s.recordWindow(&c.Command, ActionReset)
 		}
 	case KindAdjust:
-		if res.Err = s.quota.Adjust(c.Target, c.Add); res.Err == nil {
+		res.Err = s.quota.Adjust(c.Target, c.Add)
+		if res.Err == nil {
 			s.recordWindow(&c.Command, ActionAdjust)
 		}
 	case KindRestorePiece:
 		res.Err = s.addRestore(c.Restore)
 	case KindRestore:
 		before := consumersBefore{all: s.catalog.Clone()}
-		if res.Err = s.restore(c.Restore.ID); res.Err == nil {
+		res.Err = s.restore(c.Restore.ID)
+		if res.Err == nil {
 			s.former = before.changed(s.catalog)
 			res.Restored = true
 			s.record(&c.By, ActionRestore, "", 0)
@@ -139,7 +144,8 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 		for _, e := range c.Ends {
 			s.quota.SetEnd(e)
 		}
-		if res.Region = s.quota.ApplyRegions(&c.Region); c.Region.Remove != "" {
+		res.Region = s.quota.ApplyRegions(&c.Region)
+		if c.Region.Remove != "" {
 			s.record(&c.By, ActionRemoveRegion, c.Region.Remove, 0)
 		}
 	}
@@ -153,7 +159,8 @@ func (s *state) change(c catalog.Command, res *Result) {
 		now = s.quota.Now()
 	}
 	before := s.consumersBefore(&c)
-	if res.Catalog, res.Err = s.applyCatalog(&c, now); res.Err == nil {
+	res.Catalog, res.Err = s.applyCatalog(&c, now)
+	if res.Err == nil {
 		s.recordCatalog(&c, res.Catalog)
 		s.former = before.changed(s.catalog)
 	}
@@ -264,11 +271,13 @@ func (s *snapshot) WriteTo(w io.Writer) (int64, error) {
 		length, _ := part.WriteTo(io.Discard)
 		b = wire.AppendUints(b, uint64(length))
 		n, err := w.Write(b)
-		if written += int64(n); err != nil {
+		written += int64(n)
+		if err != nil {
 			return written, err
 		}
 		m, err := part.WriteTo(w)
-		if written += m; err != nil {
+		written += m
+		if err != nil {
 			return written, err
 		}
 		b = b[:0]
@@ -384,7 +393,8 @@ func decodeState(b []byte) (state, error) {
 			return state{}, err
 		}
 		r := wire.NewReader(sent)
-		if s.usageSent = readUsageSent(r); r.Done() != nil {
+		s.usageSent = readUsageSent(r)
+		if r.Done() != nil {
 			return state{}, r.Done()
 		}
 	}

@@ -104,7 +104,8 @@ func TestApply(t *testing.T) {
 	// A time stamped in a different term than the entry's is ignored.
 	stray := Command{Kind: KindBatches, Time: 5000, Term: 1}
 	index++
-	if s.apply(index, 2, mustDecode(t, stray.Append(nil))); s.quota.Now() != 1000 {
+	s.apply(index, 2, mustDecode(t, stray.Append(nil)))
+	if s.quota.Now() != 1000 {
 		t.Errorf("a stamp of term 1 in an entry of term 2 moved time to %d", s.quota.Now())
 	}
 

@@ -477,7 +477,8 @@ func (s *Store) TakeOver(version string) (former string, err error) {
 	if err != nil || string(stored) == version {
 		return "", err
 	}
-	if former = string(stored); former == "" && s.ClusterID() != "" {
+	former = string(stored)
+	if former == "" && s.ClusterID() != "" {
 		former = beforeNumbers
 	}
 	return former, s.SetStable(keyRelease, []byte(version))

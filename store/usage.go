@@ -248,7 +248,8 @@ func (s *Store) nameCounters(domain string, list []quota.CallerReading) {
 		if !HasNamedCallers(r.By) {
 			continue
 		}
-		if r.Value = s.names.find(r.Digest); r.Value != "" {
+		r.Value = s.names.find(r.Digest)
+		if r.Value != "" {
 			continue
 		}
 		wanted[r.Digest] = r
@@ -286,7 +287,8 @@ func (s *Store) alertedCounter(e *quota.Event) (name string) {
 	if e.Shared || e.Caller == (quota.Digest{}) || !HasNamedCallers(e.Name.By) {
 		return ""
 	}
-	if name = s.alerted.find(e.Caller); name != "" {
+	name = s.alerted.find(e.Caller)
+	if name != "" {
 		return name
 	}
 	rule, ok := s.QuotaRule(e.Domain, e.Name)

@@ -11,48 +11,48 @@ import (
 )
 
 // collect returns the next batch, or nil if there is nothing to send.
-func (d *Limiter) collect() *slots.Batch {
-	now := d.cfg.Now()
-	d.check()
-	if d.process.Incarnation == 0 || len(d.marked) == 0 && !d.isDue(now) {
+func (l *Limiter) collect() *slots.Batch {
+	now := l.cfg.Now()
+	l.check()
+	if l.process.Incarnation == 0 || len(l.marked) == 0 && !l.isDue(now) {
 		return nil
 	}
-	d.process.Seq++
-	d.sent = now
-	f := &slots.Batch{Process: d.process}
-	n := min(len(d.marked), slots.MaxItems)
-	for _, c := range d.marked[:n] {
+	l.process.Seq++
+	l.sent = now
+	f := &slots.Batch{Process: l.process}
+	n := min(len(l.marked), slots.MaxItems)
+	for _, c := range l.marked[:n] {
 		c.marked = false
-		if d.counters[c.id] == c { // otherwise the limit has been removed
-			f.Items = append(f.Items, d.item(c))
+		if l.counters[c.id] == c { // otherwise the limit has been removed
+			f.Items = append(f.Items, l.item(c))
 		}
 	}
-	d.marked = append(d.marked[:0], d.marked[n:]...)
+	l.marked = append(l.marked[:0], l.marked[n:]...)
 	return f
 }
 
 // isDue reports whether the node must send a batch even though nothing has changed. A new process must release
 // its predecessor's slots, and a running one must renew its slots and its position in the queue.
-func (d *Limiter) isDue(now time.Duration) bool {
-	if d.process.Seq == 0 && len(*d.rules.Load()) > 0 {
+func (l *Limiter) isDue(now time.Duration) bool {
+	if l.process.Seq == 0 && len(*l.rules.Load()) > 0 {
 		return true
 	}
-	if d.waiting > 0 {
-		return now-d.sent >= waitingRenewal
+	if l.waiting > 0 {
+		return now-l.sent >= waitingRenewal
 	}
-	return d.until > 0 && now-d.sent >= renewal && len(d.counters) > 0
+	return l.until > 0 && now-l.sent >= renewal && len(l.counters) > 0
 }
 
 // item builds the batch item for a counter. The node immediately stops using the slots that the item releases.
-func (d *Limiter) item(c *localSlots) slots.Item {
+func (l *Limiter) item(c *localSlots) slots.Item {
 	if c.others {
 		c.held = min(c.held, c.running)
 	}
-	c.seq = d.process.Seq
+	c.seq = l.process.Seq
 	i := slots.Item{Counter: c.id, LimitValue: c.limitValue, Keep: c.held, Want: uint32(len(c.queue)), Ask: c.asks, Step: c.step}
 	c.asks = false
 	if i.Want > 0 {
-		waited := func(w *waiter) uint32 { return uint32((d.cfg.Now() - w.since) / time.Millisecond) }
+		waited := func(w *waiter) uint32 { return uint32((l.cfg.Now() - w.since) / time.Millisecond) }
 		i.Waited = waited(c.queue[0])
 		if i.Want > 1 {
 			i.Next = waited(c.queue[1])
@@ -63,50 +63,50 @@ func (d *Limiter) item(c *localSlots) slots.Item {
 		if w.seq != 0 { // all earlier waiters have been reported too
 			break
 		}
-		w.seq = d.process.Seq
+		w.seq = l.process.Seq
 	}
 	return i
 }
 
 // respond applies the result of a batch.
-func (d *Limiter) respond(f *slots.Batch, res slots.Result) {
-	d.check()
+func (l *Limiter) respond(f *slots.Batch, res slots.Result) {
+	l.check()
 	if res.Stale { // another process is using this node's ID
-		d.expireLease()
+		l.expireLease()
 		return
 	}
-	d.responded = f.Seq
-	d.until = d.sent + Lease
+	l.responded = f.Seq
+	l.until = l.sent + Lease
 	for _, info := range res.Infos {
-		d.learn(info)
+		l.learn(info)
 	}
 }
 
 // learn applies an update to a counter. Updates come from both batch results and the local replica, so they may
 // arrive out of order.
-func (d *Limiter) learn(info slots.Info) {
-	d.check()
-	c := d.counters[info.Counter]
-	if c == nil || info.Incarnation != d.process.Incarnation || info.Seq < c.seq || info.Step < c.step {
+func (l *Limiter) learn(info slots.Info) {
+	l.check()
+	c := l.counters[info.Counter]
+	if c == nil || info.Incarnation != l.process.Incarnation || info.Seq < c.seq || info.Step < c.step {
 		return
 	}
 	c.step = info.Step
 	if info.Gone {
-		d.drop(c)
+		l.drop(c)
 		return
 	}
 	c.held = info.Held
 	if info.SetAside {
-		d.blocked[c] = struct{}{}
+		l.blocked[c] = struct{}{}
 	} else {
-		delete(d.blocked, c)
+		delete(l.blocked, c)
 	}
 	c.others = info.Others >= 0
-	c.othersSince = d.cfg.Now() - time.Duration(min(info.Others, int64(time.Hour/time.Millisecond)))*time.Millisecond
+	c.othersSince = l.cfg.Now() - time.Duration(min(info.Others, int64(time.Hour/time.Millisecond)))*time.Millisecond
 	if info.Asked {
-		d.mark(c)
+		l.mark(c)
 	}
-	d.seat(c)
+	l.seat(c)
 	if info.Full {
 		for i := 0; i < len(c.queue); {
 			w := c.queue[i]
@@ -114,65 +114,66 @@ func (d *Limiter) learn(info slots.Info) {
 				i++
 				continue
 			}
-			d.unqueue(w)
-			d.mark(c)
+			l.unqueue(w)
+			l.mark(c)
 			w.end(rejected)
 		}
 	}
 }
 
 // drop removes a counter whose limit no longer exists, and lets its waiting requests through.
-func (d *Limiter) drop(c *localSlots) {
+func (l *Limiter) drop(c *localSlots) {
 	for _, w := range append([]*waiter(nil), c.queue...) {
-		d.unqueue(w)
+		l.unqueue(w)
 		w.end(free)
 	}
-	delete(d.counters, c.id)
+	delete(l.counters, c.id)
 }
 
 // look runs on every tick and releases slots that have been idle for a while.
-func (d *Limiter) look() {
-	d.check()
-	for c := range d.blocked {
-		d.mark(c)
+func (l *Limiter) look() {
+	l.check()
+	for c := range l.blocked {
+		l.mark(c)
 	}
-	clear(d.blocked)
-	if d.ticks++; d.ticks%restTicks != 0 {
+	clear(l.blocked)
+	l.ticks++
+	if l.ticks%restTicks != 0 {
 		return
 	}
-	for id, c := range d.counters {
+	for id, c := range l.counters {
 		switch {
 		case c.held > c.most:
 			c.held = c.most
-			d.mark(c)
-		case c.held == 0 && len(c.queue) == 0 && !c.marked && c.seq <= d.responded:
-			delete(d.counters, id)
+			l.mark(c)
+		case c.held == 0 && len(c.queue) == 0 && !c.marked && c.seq <= l.responded:
+			delete(l.counters, id)
 		}
 		c.most = c.running
 	}
 }
 
 // check cancels the in-flight requests if the node's lease has expired.
-func (d *Limiter) check() {
-	if d.until > 0 && !d.isValid() {
-		d.expireLease()
+func (l *Limiter) check() {
+	if l.until > 0 && !l.isValid() {
+		l.expireLease()
 	}
 }
 
 // expireLease gives up all slots and cancels the requests that depend on them.
-func (d *Limiter) expireLease() {
-	d.until = 0
-	d.life++
-	for p := d.passes.next; p != &d.passes; p = d.passes.next {
+func (l *Limiter) expireLease() {
+	l.until = 0
+	l.life++
+	for p := l.passes.next; p != &l.passes; p = l.passes.next {
 		p.unlink()
 		if !p.uncounted {
 			p.end()
-			d.cfg.Ended()
+			l.cfg.Ended()
 		}
 	}
-	for _, c := range d.counters {
+	for _, c := range l.counters {
 		c.held, c.running, c.most = 0, 0, 0
-		d.mark(c)
+		l.mark(c)
 	}
 }
 
@@ -199,10 +200,10 @@ type Sender interface {
 
 // newLimiter returns a Limiter without starting any goroutines.
 func newLimiter(cfg Config) *Limiter {
-	d := &Limiter{cfg: cfg, wake: make(chan struct{}, 1), inUse: make(chan struct{}), counters: map[quota.ID]*localSlots{}, blocked: map[*localSlots]struct{}{}, process: slots.Process{Node: cfg.Node}}
-	d.passes.prev, d.passes.next = &d.passes, &d.passes
-	d.rules.Store(&map[string]*domain{})
-	return d
+	l := &Limiter{cfg: cfg, wake: make(chan struct{}, 1), inUse: make(chan struct{}), counters: map[quota.ID]*localSlots{}, blocked: map[*localSlots]struct{}{}, process: slots.Process{Node: cfg.Node}}
+	l.passes.prev, l.passes.next = &l.passes, &l.passes
+	l.rules.Store(&map[string]*domain{})
+	return l
 }
 
 // Runner runs a Limiter's background goroutines.
@@ -223,16 +224,16 @@ func Open(cfg Config) *Runner {
 
 // Resume sets this process's incarnation, which must be greater than any earlier one. Call it before the first
 // request.
-func (d *Limiter) Resume(incarnation uint64) {
-	d.mu.Lock()
-	d.process.Incarnation = incarnation
-	d.mu.Unlock()
-	d.poke()
+func (l *Limiter) Resume(incarnation uint64) {
+	l.mu.Lock()
+	l.process.Incarnation = incarnation
+	l.mu.Unlock()
+	l.poke()
 }
 
-func (d *Limiter) poke() {
+func (l *Limiter) poke() {
 	select {
-	case d.wake <- struct{}{}:
+	case l.wake <- struct{}{}:
 	default:
 	}
 }
@@ -305,17 +306,17 @@ func (r *Runner) tick(ctx context.Context) {
 }
 
 // SlotsChanged implements store.SlotsObserver. It is called when counters change in the local replica.
-func (d *Limiter) SlotsChanged(changed []quota.ID, info func(node string, id quota.ID) slots.Info) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (l *Limiter) SlotsChanged(changed []quota.ID, info func(node string, id quota.ID) slots.Info) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if changed == nil {
-		for id := range d.counters {
-			d.learn(info(d.cfg.Node, id))
+		for id := range l.counters {
+			l.learn(info(l.cfg.Node, id))
 		}
 	}
 	for _, id := range changed {
-		if d.counters[id] != nil {
-			d.learn(info(d.cfg.Node, id))
+		if l.counters[id] != nil {
+			l.learn(info(l.cfg.Node, id))
 		}
 	}
 }

@@ -115,32 +115,32 @@ func (w *waiter) end(o outcome) {
 	close(w.ready)
 }
 
-// mark adds the counter to the next batch. The caller must hold d.mu, as it must for all the methods from here
+// mark adds the counter to the next batch. The caller must hold l.mu, as it must for all the methods from here
 // to Limiter.leave.
-func (d *Limiter) mark(c *localSlots) {
+func (l *Limiter) mark(c *localSlots) {
 	if !c.marked {
 		c.marked = true
-		d.marked = append(d.marked, c)
+		l.marked = append(l.marked, c)
 		select {
-		case d.wake <- struct{}{}:
+		case l.wake <- struct{}{}:
 		default:
 		}
 	}
 }
 
 // isValid reports whether the node's lease on its slots is still valid.
-func (d *Limiter) isValid() bool { return d.cfg.Now() < d.until }
+func (l *Limiter) isValid() bool { return l.cfg.Now() < l.until }
 
 // othersFirst reports whether a free slot should go to another node rather than to a local request that started
 // waiting at the given time.
-func (c *localSlots) othersFirst(since time.Duration) bool {
-	return c.others && c.othersSince <= since+c.slack()
+func (s *localSlots) othersFirst(since time.Duration) bool {
+	return s.others && s.othersSince <= since+s.slack()
 }
 
 // slack is the head start that local requests get over those on other nodes. A node with many slots favors its
 // own requests slightly, so that it can reuse slots without writing to the log.
-func (c *localSlots) slack() time.Duration {
-	if c.held >= leasedSlots {
+func (s *localSlots) slack() time.Duration {
+	if s.held >= leasedSlots {
 		return -20 * time.Millisecond
 	}
 	return 0
@@ -150,40 +150,40 @@ func (c *localSlots) slack() time.Duration {
 const leasedSlots = 32
 
 // seat hands free slots to waiting requests.
-func (d *Limiter) seat(c *localSlots) {
-	for len(c.queue) > 0 && c.running < c.held && d.isValid() && !c.othersFirst(c.queue[0].since) {
+func (l *Limiter) seat(c *localSlots) {
+	for len(c.queue) > 0 && c.running < c.held && l.isValid() && !c.othersFirst(c.queue[0].since) {
 		w := c.queue[0]
-		d.unqueue(w)
-		w.seat = d.use(c)
+		l.unqueue(w)
+		w.seat = l.use(c)
 		w.end(seated)
 		if len(c.queue) > 0 {
-			d.mark(c) // report how long the next request has waited
+			l.mark(c) // report how long the next request has waited
 		}
 	}
 	if c.others && c.running < c.held {
-		d.mark(c) // release the remaining slots
+		l.mark(c) // release the remaining slots
 	}
 }
 
 // use takes a slot for a request.
-func (d *Limiter) use(c *localSlots) seat {
+func (l *Limiter) use(c *localSlots) seat {
 	c.running++
 	c.most = max(c.most, c.running)
-	return seat{c, d.life}
+	return seat{c, l.life}
 }
 
 // queue adds a request to the end of the queue.
-func (d *Limiter) queue(c *localSlots, patient bool) *waiter {
-	w := &waiter{seat: seat{counter: c}, since: d.cfg.Now(), patient: patient, ready: make(chan struct{})}
+func (l *Limiter) queue(c *localSlots, patient bool) *waiter {
+	w := &waiter{seat: seat{counter: c}, since: l.cfg.Now(), patient: patient, ready: make(chan struct{})}
 	c.queue = append(c.queue, w)
-	d.waiting++
+	l.waiting++
 	c.asks = true
-	d.mark(c)
+	l.mark(c)
 	return w
 }
 
 // unqueue removes a request from the queue.
-func (d *Limiter) unqueue(w *waiter) {
+func (l *Limiter) unqueue(w *waiter) {
 	c := w.counter
 	for i := range c.queue {
 		if c.queue[i] == w {
@@ -192,23 +192,23 @@ func (d *Limiter) unqueue(w *waiter) {
 			} else {
 				c.queue = slices.Delete(c.queue, i, i+1)
 			}
-			d.waiting--
+			l.waiting--
 			return
 		}
 	}
 }
 
 // stopWaiting implements giveUp.
-func (d *Limiter) stopWaiting(w *waiter, final bool) {
+func (l *Limiter) stopWaiting(w *waiter, final bool) {
 	if w.state != waits {
 		return
 	}
-	heard := w.seq > 0 && w.seq <= d.responded
+	heard := w.seq > 0 && w.seq <= l.responded
 	if !heard && !final {
 		return
 	}
-	d.unqueue(w)
-	d.mark(w.counter)
+	l.unqueue(w)
+	l.mark(w.counter)
 	if heard {
 		w.end(rejected)
 	} else {
@@ -217,10 +217,10 @@ func (d *Limiter) stopWaiting(w *waiter, final bool) {
 }
 
 // leave frees a slot.
-func (d *Limiter) leave(c *localSlots) {
+func (l *Limiter) leave(c *localSlots) {
 	c.running--
 	if c.others || len(c.queue) > 0 {
-		d.seat(c)
+		l.seat(c)
 	}
 }
 
@@ -250,15 +250,15 @@ type seat struct {
 
 // Enter blocks until the request has a slot in every limit that applies, or until one limit rejects it. It
 // returns an error if the cluster can't decide.
-func (d *Limiter) Enter(request *slots.Request) (slots.Verdict, error) {
+func (l *Limiter) Enter(request *slots.Request) (slots.Verdict, error) {
 	var few [8]*rule
-	rules := d.rulesFor(request, few[:0])
+	rules := l.rulesFor(request, few[:0])
 	if len(rules) == 0 {
 		return slots.Verdict{Admitted: true}, nil
 	}
-	e := d.entry(request, rules)
+	e := l.entry(request, rules)
 	for e.goOn() {
-		e.verdict.Waited += d.wait(e.waiter, e.rules[0], request.Gone)
+		e.verdict.Waited += l.wait(e.waiter, e.rules[0], request.Gone)
 	}
 	return e.verdict, e.err
 }
@@ -275,8 +275,8 @@ type entry struct {
 	err     error
 }
 
-func (d *Limiter) entry(request *slots.Request, rules []*rule) *entry {
-	p := &pass{limiter: d, end: request.End, uncounted: !request.FailClosed}
+func (l *Limiter) entry(request *slots.Request, rules []*rule) *entry {
+	p := &pass{limiter: l, end: request.End, uncounted: !request.FailClosed}
 	p.seats = p.few[:0]
 	return &entry{request: request, pass: p, rules: rules}
 }
@@ -284,14 +284,17 @@ func (d *Limiter) entry(request *slots.Request, rules []*rule) *entry {
 // goOn acquires slots until the request has to wait, and returns false once the request is admitted or
 // rejected. All requests acquire slots in the same order, which prevents deadlocks.
 func (e *entry) goOn() (waiting bool) {
-	d := e.pass.limiter
+	l := e.pass.limiter
 	for ; len(e.rules) > 0; e.rules = e.rules[1:] {
 		r := e.rules[0]
 		var o outcome
 		var s seat
 		if e.waiter != nil {
 			o, s, e.waiter = e.waiter.state, e.waiter.seat, nil
-		} else if o, s, e.waiter = d.request(e.request, r); e.waiter != nil {
+		} else {
+			o, s, e.waiter = l.request(e.request, r)
+		}
+		if e.waiter != nil {
 			return true
 		}
 		switch {
@@ -302,17 +305,17 @@ func (e *entry) goOn() (waiting bool) {
 		case r.Shadow:
 			e.verdict.Shadowed = e.verdict.Shadowed || o == rejected
 		case o == undecided:
-			d.vacate(e.pass)
+			l.vacate(e.pass)
 			e.err = ErrUndecided
 			return false
 		default:
-			d.vacate(e.pass)
+			l.vacate(e.pass)
 			e.verdict.Rejected, e.verdict.Level, e.verdict.RetryAfter = &r.Limit, r.level, retryAfter
 			return false
 		}
 	}
 	if len(e.pass.seats) > 0 {
-		if !d.start(e.pass) { // one slot was lost while waiting for another
+		if !l.start(e.pass) { // one slot was lost while waiting for another
 			e.err = ErrUndecided
 			return false
 		}
@@ -324,38 +327,38 @@ func (e *entry) goOn() (waiting bool) {
 
 // request tries to acquire a slot for one limit. If the request must wait, it is queued and its waiter is
 // returned.
-func (d *Limiter) request(request *slots.Request, r *rule) (o outcome, s seat, w *waiter) {
+func (l *Limiter) request(request *slots.Request, r *rule) (o outcome, s seat, w *waiter) {
 	id, limitValue, name := r.counter(request)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.check()
-	c := d.counters[id]
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.check()
+	c := l.counters[id]
 	if c == nil {
 		// The Limiter may have dropped this counter earlier. Ignore updates from before that, or the node would
 		// regain slots that it has released.
-		c = &localSlots{id: id, name: name, seq: d.responded}
-		d.counters[id] = c
+		c = &localSlots{id: id, name: name, seq: l.responded}
+		l.counters[id] = c
 	}
 	c.rule = r
 	if c.limitValue != limitValue { // the caller's plan has changed
 		c.limitValue = limitValue
-		d.mark(c)
+		l.mark(c)
 	}
 	switch {
-	case len(c.queue) == 0 && c.running < c.held && !c.others && d.isValid():
-		return seated, d.use(c), nil
-	case d.waiting >= maxWaiting:
+	case len(c.queue) == 0 && c.running < c.held && !c.others && l.isValid():
+		return seated, l.use(c), nil
+	case l.waiting >= maxWaiting:
 		return rejected, seat{}, nil
 	}
-	w = d.queue(c, r.Wait > 0 && !r.Shadow)
+	w = l.queue(c, r.Wait > 0 && !r.Shadow)
 	w.request = request
 	return waits, seat{}, w
 }
 
 // wait blocks until the request has a slot or times out.
-func (d *Limiter) wait(w *waiter, r *rule, gone <-chan struct{}) (waited time.Duration) {
-	begin := d.cfg.Now()
-	timeout := d.cfg.Wait
+func (l *Limiter) wait(w *waiter, r *rule, gone <-chan struct{}) (waited time.Duration) {
+	begin := l.cfg.Now()
+	timeout := l.cfg.Wait
 	if w.patient {
 		timeout = time.Duration(r.Wait) * time.Millisecond
 	}
@@ -364,38 +367,38 @@ func (d *Limiter) wait(w *waiter, r *rule, gone <-chan struct{}) (waited time.Du
 	for {
 		select {
 		case <-w.ready:
-			return d.cfg.Now() - begin
+			return l.cfg.Now() - begin
 		case <-gone:
-			d.giveUp(w, true)
+			l.giveUp(w, true)
 			gone = nil
 		case <-timer.C:
 			// The cluster may need more time to confirm that all slots are taken.
-			late := d.cfg.Now()-begin >= d.cfg.Wait
-			d.giveUp(w, late)
-			timer.Reset(d.cfg.Wait)
+			late := l.cfg.Now()-begin >= l.cfg.Wait
+			l.giveUp(w, late)
+			timer.Reset(l.cfg.Wait)
 		}
 	}
 }
 
 // giveUp dequeues a request that has timed out or whose client has disconnected. If the cluster has not
 // responded yet, the request keeps waiting, unless the final argument is true.
-func (d *Limiter) giveUp(w *waiter, final bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.stopWaiting(w, final)
+func (l *Limiter) giveUp(w *waiter, final bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.stopWaiting(w, final)
 }
 
 // start registers an in-flight request. It returns false if the request has lost a slot that it needs.
-func (d *Limiter) start(p *pass) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (l *Limiter) start(p *pass) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	for _, s := range p.seats {
-		if s.life != d.life && !p.uncounted {
-			d.returnAll(p)
+		if s.life != l.life && !p.uncounted {
+			l.returnAll(p)
 			return false
 		}
 	}
-	p.prev, p.next = d.passes.prev, &d.passes
+	p.prev, p.next = l.passes.prev, &l.passes
 	p.prev.next, p.next.prev = p, p
 	return true
 }
@@ -413,17 +416,17 @@ func (p *pass) Leave() {
 }
 
 // vacate releases a request's slots.
-func (d *Limiter) vacate(p *pass) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (l *Limiter) vacate(p *pass) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	p.unlink()
-	d.returnAll(p)
+	l.returnAll(p)
 }
 
-func (d *Limiter) returnAll(p *pass) {
+func (l *Limiter) returnAll(p *pass) {
 	for _, s := range p.seats {
-		if s.life == d.life {
-			d.leave(s.counter)
+		if s.life == l.life {
+			l.leave(s.counter)
 		}
 	}
 	p.seats = nil

@@ -221,10 +221,12 @@ func TestNewsFromBefore(t *testing.T) {
 		t.Fatalf("the desk still knows %+v", d.counters)
 	}
 	_, _, w = d.request(request, r)
-	if d.learn(news(asks, 2, 1)); w.state != waits {
+	d.learn(news(asks, 2, 1))
+	if w.state != waits {
 		t.Error("a call runs with a place that the node has returned")
 	}
-	if d.learn(news(gone, 4, 1)); w.state != seated {
+	d.learn(news(gone, 4, 1))
+	if w.state != seated {
 		t.Error("a call does not get its place")
 	}
 }

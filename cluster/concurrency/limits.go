@@ -23,34 +23,34 @@ type rule struct {
 }
 
 // RulesChanged implements store.SlotsObserver.
-func (d *Limiter) RulesChanged(changed map[string][]slots.Rule) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (l *Limiter) RulesChanged(changed map[string][]slots.Rule) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	all := map[string]*domain{}
-	for key, of := range *d.rules.Load() {
+	for key, of := range *l.rules.Load() {
 		all[key] = of
 	}
 	for key, list := range changed {
 		delete(all, key)
 		if len(list) > 0 {
 			all[key] = arrange(list)
-			d.inUseOnce.Do(func() { close(d.inUse) })
+			l.inUseOnce.Do(func() { close(l.inUse) })
 		}
 	}
-	d.rules.Store(&all)
-	for _, c := range d.counters {
+	l.rules.Store(&all)
+	for _, c := range l.counters {
 		if of := all[c.rule.Domain]; of != nil {
-			d.adjust(c, of)
+			l.adjust(c, of)
 		}
 	}
 }
 
 // InUse returns a channel that is closed once a concurrency limit has been deployed.
-func (d *Limiter) InUse() <-chan struct{} { return d.inUse }
+func (l *Limiter) InUse() <-chan struct{} { return l.inUse }
 
 // adjust updates a counter after its limit was redeployed. Otherwise, waiting requests would keep using their
 // plan's old value.
-func (d *Limiter) adjust(c *localSlots, of *domain) {
+func (l *Limiter) adjust(c *localSlots, of *domain) {
 	list := of.own
 	switch c.rule.level {
 	case quota.OfProduct:
@@ -68,7 +68,7 @@ func (d *Limiter) adjust(c *localSlots, of *domain) {
 	}
 	if limitValue := c.rule.limitOf(c.queue[0].request); c.limitValue != limitValue {
 		c.limitValue = limitValue
-		d.mark(c)
+		l.mark(c)
 	}
 }
 
@@ -109,8 +109,8 @@ func inOrder(a, b *rule) int {
 }
 
 // rulesFor appends the limits that apply to a request.
-func (d *Limiter) rulesFor(request *slots.Request, few []*rule) []*rule {
-	all := *d.rules.Load()
+func (l *Limiter) rulesFor(request *slots.Request, few []*rule) []*rule {
+	all := *l.rules.Load()
 	if of := all[request.Domain]; of != nil {
 		if own, ok := of.endpoints[request.Endpoint]; ok {
 			few = append(few, own...)
@@ -159,11 +159,11 @@ func (r *rule) limitOf(request *slots.Request) uint32 {
 }
 
 // Slots returns this node's usage of an API's or product's concurrency limits.
-func (d *Limiter) Slots(key string) []slots.Use {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (l *Limiter) Slots(key string) []slots.Use {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	var list []slots.Use
-	for _, c := range d.counters {
+	for _, c := range l.counters {
 		if c.rule.Domain != key || c.running == 0 && len(c.queue) == 0 {
 			continue
 		}
@@ -172,9 +172,10 @@ func (d *Limiter) Slots(key string) []slots.Use {
 			u.Max = uint64(c.limitValue)
 		}
 		if len(c.queue) > 0 {
-			u.Waited = d.cfg.Now() - c.queue[0].since
+			u.Waited = l.cfg.Now() - c.queue[0].since
 		}
-		if list = append(list, u); len(list) == maxUses {
+		list = append(list, u)
+		if len(list) == maxUses {
 			break
 		}
 	}

@@ -174,7 +174,8 @@ func newWorld(seed uint64) *world {
 	if w.bursts { // pauses are the only faults
 		w.faults, w.late, w.only, w.longest = true, false, 1, 900*ms
 	}
-	if w.upgradeAt = ms; seed%9 < 3 { // a third of the schedules run mostly at level 6
+	w.upgradeAt = ms
+	if seed%9 < 3 { // a third of the schedules run mostly at level 6
 		w.upgradeAt = simLength - 10*time.Second
 	}
 	w.deploy(w.max)
@@ -501,7 +502,8 @@ func (n *simNode) apply() slots.Result {
 func (n *simNode) send() {
 	w := n.w
 	if n.batch == nil {
-		if n.batch = n.limiter.collect(); n.batch == nil {
+		n.batch = n.limiter.collect()
+		if n.batch == nil {
 			return
 		}
 		n.resend = 0
@@ -747,7 +749,8 @@ func (w *world) checkGrants() {
 		if !ok {
 			since = w.now
 		}
-		if idle[id] = since; w.now-since > limit && waited > limit {
+		idle[id] = since
+		if w.now-since > limit && waited > limit {
 			w.fail("a request has waited for %v while the nodes hold only %d of %d slots", waited, held, w.max)
 		}
 	}

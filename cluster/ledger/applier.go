@@ -181,19 +181,19 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*reque
 // rejectedBy returns the widest level at which a counter had too few units, considering only the counters that
 // were sent to the log. If all had enough units, then one of them must be exhausted, but there is no telling
 // which.
-func (c *request) rejectedBy(d quota.Decision) quota.Level {
+func (r *request) rejectedBy(d quota.Decision) quota.Level {
 	if d.Insufficient {
 		return quota.OfProduct
 	}
 	by, asked, t := quota.NoLevel, quota.NoLevel, 0
-	for i, r := range c.class.rules {
-		if c.missing&(1<<i) == 0 {
+	for i, rule := range r.class.rules {
+		if r.missing&(1<<i) == 0 {
 			continue
 		}
-		asked = asked.Widest(r.level)
-		units, _ := c.cost(i)
+		asked = asked.Widest(rule.level)
+		units, _ := r.cost(i)
 		if taken := d.Taken[t]; taken.Max > 0 && taken.Left < uint64(units) {
-			by = by.Widest(r.level)
+			by = by.Widest(rule.level)
 		}
 		t++
 	}
@@ -246,11 +246,11 @@ func (a *applier) giveUp(t *quota.Take, d quota.Decision, n uint64, balance uint
 // skipped, because their rejection may come from the overflow counter, which nodes do not track. So are
 // caps, which keep their window ID when they are raised.
 func (a *applier) learnRejectedCost(t *quota.Take, group []*request, d quota.Decision, now int64) {
-	if t.Units < 2 || t.Singles != 0 || group[0].class.buckets != 0 || d.Superseded || d.Decided == d.Admitted || d.RetryAfter <= rejectedForNowMillis || len(d.Taken) != 1 || d.Taken[0].Window == 0 {
+	if t.Units < 2 || t.Singles != 0 || d.Superseded || d.Decided == d.Admitted || d.RetryAfter <= rejectedForNowMillis || len(d.Taken) != 1 || d.Taken[0].Window == 0 {
 		return
 	}
 	targets := group[0].targets
-	if len(targets) != 1 || targets[0].id.Caller != (quota.Digest{}) || group[0].class.rules[0].IsCap() {
+	if len(targets) != 1 || targets[0].id.Caller != (quota.Digest{}) || !group[0].class.rules[0].traits.NodesReject {
 		return
 	}
 	taken, lc := d.Taken[0], targets[0].localCounter

@@ -13,12 +13,12 @@ import (
 
 // findBalance sets the class's balance and standby fields.
 func (cl *class) findBalance() {
-	i := slices.IndexFunc(cl.rules, func(r *rule) bool { return r.Prepaid })
+	i := slices.IndexFunc(cl.rules, func(r *rule) bool { return r.Kind() == quota.KindBalance })
 	if i < 0 {
 		return
 	}
 	cl.balance = 1 << i
-	if slices.ContainsFunc(cl.rules, func(r *rule) bool { return r.ThenPrepaid }) {
+	if slices.ContainsFunc(cl.rules, func(r *rule) bool { return r.Kind() == quota.KindAllowance }) {
 		cl.standby = cl.balance
 	}
 }
@@ -34,14 +34,14 @@ func (l *Ledger) admitByAllowance(cl *class, targets []target, paid []*lease, pr
 	return v
 }
 
-// reservedOnBalance returns the reservation that the log has made for each admitted request like c, if the balance is
+// reservedOnBalance returns the reservation that the log has made for each admitted request like r, if the balance is
 // the payer. The log was asked for all of the request's counters, so taken has the indexes of targets.
-func (c *request) reservedOnBalance(taken []quota.Taken) (s quota.Settle, ok bool) {
-	if c.class.balance == 0 {
+func (r *request) reservedOnBalance(taken []quota.Taken) (s quota.Settle, ok bool) {
+	if r.class.balance == 0 {
 		return s, false
 	}
-	i := bits.TrailingZeros64(c.class.balance)
-	return quota.Settle{Counter: c.targets[i].id, Window: taken[i].Window, Reserved: uint64(c.units)}, taken[i].Window != 0
+	i := bits.TrailingZeros64(r.class.balance)
+	return quota.Settle{Counter: r.targets[i].id, Window: taken[i].Window, Reserved: uint64(r.units)}, taken[i].Window != 0
 }
 
 // payBalance reports whether the balance pays for a request that the log has admitted. If the cost is final, it settles

@@ -85,7 +85,8 @@ func (l *Ledger) rejectPaced(c *request) bool {
 // rejected rejects a request on behalf of a bucket, which leaves all its other limits untouched. The caller holds the
 // lock.
 func (l *Ledger) rejected(c *request, v quota.Verdict) {
-	if l.refund(c); c.state.CompareAndSwap(requestWaiting, requestDecided) {
+	l.refund(c)
+	if c.state.CompareAndSwap(requestWaiting, requestDecided) {
 		c.response <- response{verdict: v, relayed: true}
 	}
 }

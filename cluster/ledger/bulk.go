@@ -250,7 +250,8 @@ func (p *pending) activate(b *bulk) {
 // countBulk counts requests that a bulk lease has paid or could have paid. The caller holds the lock.
 func (p *pending) countBulk(b *bulk, now int64, rare bool, units int) {
 	b.measure(now, p.bulkPolicy)
-	if b.now.units += units; rare {
+	b.now.units += units
+	if rare {
 		b.now.rare++
 	}
 	if b.now.rare >= p.bulkPolicy.requests {
@@ -300,7 +301,8 @@ func (c *collector) collectBulks(fl *inFlight, size int, seen uint64) int {
 		if b.lease == 0 && now < b.due {
 			want = 0
 		}
-		if b.active = b.lease != 0 || want > 0 || len(b.unreported)+len(b.voids) > 0; !b.active {
+		b.active = b.lease != 0 || want > 0 || len(b.unreported)+len(b.voids) > 0
+		if !b.active {
 			return true
 		}
 		if (others || b.urgent || now >= b.due || want == 0) && size+bulkReportBytes+bulkUseBytes <= bulkBudget {
@@ -339,7 +341,8 @@ func (c *collector) reportBulk(fl *inFlight, b *bulk, want uint32, size int, see
 		fl.uses, b.voids = append(fl.uses, b.voids[:done]...), slices.Delete(b.voids, 0, done)
 	}
 	rep := quota.BulkReport{Rule: b.rule, Lease: b.lease, Budget: b.budget, Uses: fl.uses[first:], Partial: len(b.unreported)+len(b.voids) > 0}
-	if b.urgent = rep.Partial; !rep.Partial {
+	b.urgent = rep.Partial
+	if !rep.Partial {
 		rep.Seen, rep.Want, b.seen = seen, want, seen
 		left := min(b.left.Load(), int64(want)) // the new budget must also cover what is spent until its grant arrives
 		b.left.Store(left)
@@ -364,7 +367,8 @@ func (a *applier) grantedBulk(fl *inFlight, i int, g quota.BulkGrant) {
 		b.due = fl.sent.mono + a.bulkPolicy.interval
 	default:
 		length := g.LeaseMillis * int64(time.Millisecond)
-		if b.lease, b.budget = g.Lease, rep.Want; !held {
+		b.lease, b.budget = g.Lease, rep.Want
+		if !held {
 			a.metrics.bulkLeases.Inc()
 		}
 		b.left.Add(b.withheld)

@@ -81,7 +81,8 @@ func TestBulkLeaseNeedsFeatureLevel(t *testing.T) {
 	g.version, g.replica = quota.Fourth, g
 	g.deploy(quota.Limit{Max: 1000, ResetSeconds: 3600, By: quota.ByIP, MaxCallers: quota.DefaultMaxCallers})
 	g.strangers("c", 3*defaultBulkPolicy.requests)
-	if g.steps(); g.hasBulkLease() {
+	g.steps()
+	if g.hasBulkLease() {
 		t.Error("the node has a bulk lease before feature level 7")
 	}
 }
@@ -104,7 +105,8 @@ func TestBulkReportInParts(t *testing.T) {
 	g.beginClose()
 	parts, uses := 0, 0
 	for f := g.step(); f != nil; f = g.step() {
-		if parts, uses = parts+1, uses+len(f.Bulks[0].Uses); f.Bulks[0].Partial != g.hasBulkLease() {
+		parts, uses = parts+1, uses+len(f.Bulks[0].Uses)
+		if f.Bulks[0].Partial != g.hasBulkLease() {
 			t.Errorf("part %d: partial is %v, and the lease is held: %v", parts, f.Bulks[0].Partial, g.hasBulkLease())
 		}
 	}

@@ -109,8 +109,9 @@ func (cl *class) suitsBulk(missing uint64, p price) bool {
 // rule is a deployed limit.
 type rule struct {
 	quota.Rule
-	total *localCounter // nil for a per-caller limit
-	level quota.Level
+	total  *localCounter // nil for a per-caller limit
+	level  quota.Level
+	traits quota.Traits
 	// isCommon is set if only the leader leases the rule's units.
 	isCommon bool
 	// bulk is nil unless the rule can have a bulk lease.
@@ -228,7 +229,7 @@ func (cl *class) finish() {
 
 // rule builds a rule, reusing its local counter if there is one. The caller holds the ledger's lock.
 func (l *Ledger) rule(one quota.Rule, gone map[*localCounter]bool) *rule {
-	r := &rule{Rule: one, level: quota.OfDomain, isCommon: !one.Shadow && one.IsCommon(l.collector.leases), bulk: l.bulkFor(&one)}
+	r := &rule{Rule: one, level: quota.OfDomain, traits: one.Kind().Traits(), isCommon: !one.Shadow && one.IsCommon(l.collector.leases), bulk: l.bulkFor(&one)}
 	if one.Endpoint != "" {
 		r.level = quota.OfEndpoint
 	}
@@ -242,7 +243,8 @@ func (l *Ledger) rule(one quota.Rule, gone map[*localCounter]bool) *rule {
 		return r
 	}
 	id := quota.ID{Rule: one.ID}
-	if r.total = l.counters[id]; r.total == nil {
+	r.total = l.counters[id]
+	if r.total == nil {
 		r.total = &localCounter{id: id}
 		l.counters[id] = r.total
 	}

@@ -45,7 +45,8 @@ func (c *collector) collect(fl *inFlight) bool {
 	size = c.collectCharges(fl, size)
 	f := &fl.batch
 	others := len(f.Takes) + len(f.Signatures) + len(f.Reports) + len(f.Returns) + len(f.Settles) + len(f.Charges) + len(f.Bulks)
-	if c.collectCorrections(fl, size, others > 0); others+len(f.Reports)+len(f.Corrections) == 0 && !c.announces {
+	c.collectCorrections(fl, size, others > 0)
+	if others+len(f.Reports)+len(f.Corrections) == 0 && !c.announces {
 		return false
 	}
 	c.announces = false
@@ -322,7 +323,8 @@ func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok b
 	case lc.returnLease || lc.phase != quota.Leasing && lc.phaseWindow.window == le.window:
 		// Close the lease before reporting, so that a returned unit cannot also be spent. Units promised to
 		// other nodes stay leased.
-		if le.closed = le.awaitsPromises(at.mono >= le.windowEnds.Load()); !le.closed {
+		le.closed = le.awaitsPromises(at.mono >= le.windowEnds.Load())
+		if !le.closed {
 			lc.lease.Store(nil)
 		}
 		left := le.close()

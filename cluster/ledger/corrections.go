@@ -81,7 +81,8 @@ func (p *pending) decides(c *request) {
 	}
 	for i, le := range c.payments() {
 		if units, reserve := c.cost(i); le.recorded && !reserve {
-			if le.waits -= int64(units); le.waits < le.toldWaits {
+			le.waits -= int64(units)
+			if le.waits < le.toldWaits {
 				p.tellWaits(le)
 			}
 		}

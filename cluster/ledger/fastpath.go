@@ -175,7 +175,7 @@ func (l *Ledger) reject(rules []*rule, targets []target, price price, core int) 
 	at := instant{}
 	for i, a := range targets {
 		units, _ := price.cost(i)
-		if !a.mayReject(units) || rules[i].ThenPrepaid { // the balance may pay
+		if !a.mayReject(units) || !rules[i].traits.NodesReject {
 			continue
 		}
 		if at == (instant{}) {

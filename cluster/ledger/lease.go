@@ -361,31 +361,31 @@ type visit struct {
 	*localCounter
 }
 
-func (a leaseQueue) Len() int           { return len(a) }
-func (a leaseQueue) Less(i, j int) bool { return a[i].at < a[j].at }
-func (a leaseQueue) Swap(i, j int)      { a[i], a[j] = a[j], a[i] }
-func (a *leaseQueue) Push(v any)        { *a = append(*a, v.(visit)) }
+func (q leaseQueue) Len() int           { return len(q) }
+func (q leaseQueue) Less(i, j int) bool { return q[i].at < q[j].at }
+func (q leaseQueue) Swap(i, j int)      { q[i], q[j] = q[j], q[i] }
+func (q *leaseQueue) Push(v any)        { *q = append(*q, v.(visit)) }
 
-func (a *leaseQueue) Pop() any {
-	last := len(*a) - 1
-	v := (*a)[last]
-	(*a)[last] = visit{}
-	*a = (*a)[:last]
+func (q *leaseQueue) Pop() any {
+	last := len(*q) - 1
+	v := (*q)[last]
+	(*q)[last] = visit{}
+	*q = (*q)[:last]
 	return v
 }
 
 // add schedules a check at the given time, unless an earlier one is already scheduled.
-func (a *leaseQueue) add(lc *localCounter, at int64) {
+func (q *leaseQueue) add(lc *localCounter, at int64) {
 	if lc.visit == 0 || at < lc.visit {
 		lc.visit = at
-		heap.Push(a, visit{at, lc})
+		heap.Push(q, visit{at, lc})
 	}
 }
 
 // next removes and returns a counter whose check is due, or nil if there is none.
-func (a *leaseQueue) next(now int64) *localCounter {
-	for len(*a) > 0 && (*a)[0].at <= now {
-		if v := heap.Pop(a).(visit); v.at == v.localCounter.visit {
+func (q *leaseQueue) next(now int64) *localCounter {
+	for len(*q) > 0 && (*q)[0].at <= now {
+		if v := heap.Pop(q).(visit); v.at == v.localCounter.visit {
 			v.localCounter.visit = 0
 			return v.localCounter
 		}

@@ -540,7 +540,8 @@ func testRandomRequestsStayHere(t *testing.T, rate float64) {
 			g.respond(under)
 			under = nil
 		}
-		if g.checkLeases(); under == nil {
+		g.checkLeases()
+		if under == nil {
 			under, responded = g.collect(), step+1+rng.IntN(8)
 			if under != nil && counts {
 				batches++

@@ -166,7 +166,8 @@ func soon(t *testing.T, closes func() time.Duration) {
 	t.Helper()
 	var took time.Duration
 	for range 20 {
-		if took = closes(); took < giveBackWait {
+		took = closes()
+		if took < giveBackWait {
 			return
 		}
 	}

@@ -122,7 +122,8 @@ func (l *Ledger) route(c *request) {
 	if l.leads() && l.rejectPaced(c) {
 		return
 	}
-	if c.relayed = l.relayed(c); c.relayed == 0 {
+	c.relayed = l.relayed(c)
+	if c.relayed == 0 {
 		l.waiting = append(l.waiting, c)
 		l.due()
 		return
@@ -254,7 +255,8 @@ func (l *Ledger) collectRelay(fl *inFlight) (to string, responded uint64, ok boo
 	l.collectRelayed(fl)
 	to = r.leader
 	if len(fl.batch.Takes)+len(r.returns) == 0 {
-		if to = r.untold(fl.sent.mono); to == "" {
+		to = r.untold(fl.sent.mono)
+		if to == "" {
 			return "", 0, false
 		}
 	} else if to == "" || l.leads() { // the units came from a former leader's lease
@@ -295,7 +297,8 @@ func (r *relay) untold(now int64) (node string) {
 	}
 	if node != "" {
 		a := r.asked[node]
-		if a.tries++; a.tries >= mostTells { // give up and let its leases expire
+		a.tries++
+		if a.tries >= mostTells { // give up and let its leases expire
 			a.open = false
 		}
 	}

@@ -40,10 +40,10 @@ type request struct {
 }
 
 // payments iterates over the leases that the request has taken units from, along with their index in targets.
-func (c *request) payments() iter.Seq2[int, *lease] {
+func (r *request) payments() iter.Seq2[int, *lease] {
 	return func(yield func(int, *lease) bool) {
-		for i, paid := 0, c.paid; len(paid) > 0; i++ {
-			if c.missing&(1<<i) != 0 {
+		for i, paid := 0, r.paid; len(paid) > 0; i++ {
+			if r.missing&(1<<i) != 0 {
 				continue
 			}
 			if !yield(i, paid[0]) {
@@ -120,7 +120,8 @@ func (l *Ledger) askEach(all []*quota.Request, core int, decided func(i int, v q
 	sent := make([]*request, len(all))
 	for i, c := range all {
 		v, w, err := l.ask(c, core)
-		if sent[i] = w; w == nil {
+		sent[i] = w
+		if w == nil {
 			decided(i, v, err)
 		}
 	}

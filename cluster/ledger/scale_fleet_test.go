@@ -498,7 +498,8 @@ func (n *scaleNode) group() {
 		n.request(n.f.counter())
 		n.nextAt += n.gap()
 	}
-	if n.ticks++; int64(n.ticks)*scaleGroup%int64(tick) == 0 {
+	n.ticks++
+	if int64(n.ticks)*scaleGroup%int64(tick) == 0 {
 		n.ledger.checkLeases()
 	}
 	if n.sending && n.f.now-n.tried >= int64(batchAttempt) {

@@ -483,7 +483,8 @@ func (w *scaleWindows) entered(now int64, news []quota.Info) {
 func (w *scaleWindows) told(now int64, news []quota.Info, nodes int) {
 	for _, info := range news {
 		if e := w.ending(info.ID.Rule); e != nil && info.Phase == quota.Exhausted {
-			if e.ears++; e.ears == nodes {
+			e.ears++
+			if e.ears == nodes {
 				e.heard = now
 			}
 		}

@@ -114,9 +114,11 @@ func (l *Ledger) serveTake(t *quota.Take, to *served) (d quota.Decision) {
 	for d.Admitted < t.N && l.spendAll(parts) {
 		d.Admitted++
 	}
-	if d.Decided, at = d.Admitted, l.clock(); d.Admitted < t.N {
+	d.Decided, at = d.Admitted, l.clock()
+	if d.Admitted < t.N {
 		for _, p := range parts {
-			if l.runsShort(p.lc, p.lease, uint32(p.units)); p.lease.rejectsPaced(at, uint32(p.units)) {
+			l.runsShort(p.lc, p.lease, uint32(p.units))
+			if p.lease.rejectsPaced(at, uint32(p.units)) {
 				d.Decided, d.ByCaller = t.N, d.ByCaller || p.lc.id.Caller != quota.Digest{}
 				d.RetryAfter = max(d.RetryAfter, p.lease.paced(at, uint32(p.units), true).EndsIn)
 			}
@@ -134,7 +136,8 @@ func (l *Ledger) serveTake(t *quota.Take, to *served) (d quota.Decision) {
 		if p.lease.pace != nil {
 			d.Taken[i], p.pace.after = p.lease.paced(at, uint32(p.units), false), p.lease.pace.full
 		}
-		if p.units *= uint64(d.Admitted); p.units > 0 {
+		p.units *= uint64(d.Admitted)
+		if p.units > 0 {
 			p.lease.promised += p.units
 			to.promised = append(to.promised, p)
 		}
@@ -150,7 +153,8 @@ func (l *Ledger) spendAll(parts []promise) bool {
 	}
 	all := n == len(parts)
 	at := l.clock() // the clock must be read after taking the units
-	if all = all && isDue(parts, at.mono); all {
+	all = all && isDue(parts, at.mono)
+	if all {
 		for i := range parts {
 			all = all && parts[i].lease.alive(at)
 		}

@@ -30,7 +30,8 @@ func (w *world) admitOnly() {
 	for i := range w.limits {
 		one := &w.limits[i]
 		one.AfterAuth, one.AdmittedOnly, one.CountsRequests = w.kinds.products, !w.chance(6), w.chance(3)
-		if one.Max = w.limit(); one.ResetSeconds < longSeconds {
+		one.Max = w.limit()
+		if one.ResetSeconds < longSeconds {
 			one.Max = uint64(5 + w.rng.IntN(24*int(w.params.MinLease)))
 		}
 		if w.chance(3) {

@@ -111,7 +111,8 @@ func (c *checker) chosePayer(s *quota.State, f *quota.Batch, res quota.Result) {
 				allowance = c.reads(s, item.ID)
 				k, units := counterWindow{rule.ID, allowance.Window}, c.w.costOn(counterWindow{counter: rule.ID}, uint64(t.Units))
 				from := b.rejectsFrom[k]
-				if spent = from != 0 && units >= from; !spent && allowance.Pool+allowance.Leased+allowance.Reserved < units {
+				spent = from != 0 && units >= from
+				if !spent && allowance.Pool+allowance.Leased+allowance.Reserved < units {
 					spent, b.rejectsFrom[k] = true, units
 				}
 			default:
@@ -152,7 +153,8 @@ func (c *checker) restoredBalances(s *quota.State) {
 				break
 			}
 			r := c.reads(s, id)
-			if c.straddles[rule.ID] += r.Used; rule.ThenPrepaid { // the window remembers its rejections
+			c.straddles[rule.ID] += r.Used
+			if rule.ThenPrepaid { // the window remembers its rejections
 				c.w.balances.rejectsFrom[counterWindow{rule.ID, r.Window}] = c.w.balances.books.of(fmt.Sprint("c", who)).rejectsFrom
 			}
 		}

@@ -4,6 +4,7 @@ package ledger
 
 const (
 	quotaBalance = "../../store/quota/balance.go"
+	quotaKinds   = "../../store/quota/kind.go"
 	quotaPayer   = "../../store/quota/balance_decide.go"
 )
 
@@ -14,13 +15,13 @@ var balanceMutations = map[string]seededMutation{
 	"a settlement takes more than the balance has": {3, sourceChange{
 		quotaPayer, "min(cost, a.free())", "cost"}},
 	"a balance is leased": {1, sourceChange{
-		"../../store/quota/counter.go", " || c.rule.limit.Prepaid || ", " || "}},
+		quotaKinds, `"balance",`, `"balance", Leases: true,`}},
 	"the balance pays while the allowance is leased or reserved": {1, sourceChange{
-		quotaPayer, "p.done(s); p.final {", "p.done(s); true {"}},
+		quotaPayer, "p.done(s)\n\tif p.final {", "p.done(s)\n\tif true {"}},
 	"the allowance rejects what it cannot pay": {2, sourceChange{
 		quotaPayer, "first.N = n", "first.N = t.N"}},
 	"a node rejects what the allowance cannot pay": {2, sourceChange{
-		"fastpath.go", " || rules[i].ThenPrepaid {", " {"}},
+		quotaKinds, `"allowance",`, `"allowance", NodesReject: true,`}},
 	"an abandoned request keeps its reservation": {0, sourceChange{
 		"applier.go", "if reserve || balance&(1<<i) != 0 {", "if reserve {"}},
 	"a request that is not served pays": {1, sourceChange{

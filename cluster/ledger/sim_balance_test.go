@@ -102,7 +102,8 @@ func (w *world) manageBalances() {
 			b.backup, b.backedUp = w.truth.Append(nil), b.backUp(w.truth)
 		}
 	case 1:
-		if e.backup = b.backup; e.backup != nil {
+		e.backup = b.backup
+		if e.backup != nil {
 			w.commit(e)
 			w.limits = nil
 			for _, r := range rulesOf(w.truth) {
@@ -135,7 +136,8 @@ func (w *world) applyBalances(s *quota.State, e simEntry, truth bool) {
 			w.check.fail("the backup cannot be read: %v", err)
 			return
 		}
-		if s.Replace(old, true); truth {
+		s.Replace(old, true)
+		if truth {
 			b.books = b.backedUp.clone()
 			w.check.restoredBalances(s)
 		}

@@ -112,7 +112,8 @@ func (w *world) applyPaced(s *quota.State, e simEntry, truth bool) {
 	if !truth {
 		return
 	}
-	if b.fastest = max(b.fastest, w.limits[0].Max); e.backup != nil || e.limits != nil && len(w.log) > 1 {
+	b.fastest = max(b.fastest, w.limits[0].Max)
+	if e.backup != nil || e.limits != nil && len(w.log) > 1 {
 		b.gifts = append(b.gifts, bucketGift{from: w.now, to: w.now + 600*ms, restore: true})
 	}
 	if jump := (s.Now()-b.latest.now)*ms - (w.now - b.latest.real); b.latest.term != 0 && e.term != b.latest.term && jump > 0 {
@@ -124,10 +125,12 @@ func (w *world) applyPaced(s *quota.State, e simEntry, truth bool) {
 // askPaced submits a request. Caller c0 is on the plan "high".
 func (w *world) askPaced(n *simNode, one *quota.Request) {
 	who := one.Caller.(simCaller)
-	if who.plan = ""; who.name == "c0" {
+	who.plan = ""
+	if who.name == "c0" {
 		who.plan = "high"
 	}
-	if one.Caller = who; w.limits[0].By == quota.ByAll {
+	one.Caller = who
+	if w.limits[0].By == quota.ByAll {
 		who = simCaller{}
 	}
 	r := &pacedRequest{caller: who, cost: uint64(one.Units), withWindow: one.Endpoint != "", begun: w.now}
@@ -201,7 +204,8 @@ func (c *checker) paced() {
 // pendingUnits returns the units of the requests that are still undecided. None may have waited long without a fault.
 func (c *checker) pendingUnits() (units uint64) {
 	for _, r := range c.w.bucket.waiting {
-		if units += r.cost; c.w.now-r.begun > 300*ms {
+		units += r.cost
+		if c.w.now-r.begun > 300*ms {
 			c.fail("bounded: a request has waited for %d ms without a fault", (c.w.now-r.begun)/ms)
 		}
 	}
@@ -236,7 +240,8 @@ func (c *checker) neverOverPace(admitted []*pacedRequest, p quota.Pace) {
 func (b *simBucket) given(from, to int64) (jump int64, restores uint64) {
 	for _, g := range b.gifts {
 		if g.from <= to && from <= g.to {
-			if jump += g.jump; g.restore {
+			jump += g.jump
+			if g.restore {
 				restores++
 			}
 		}
@@ -269,7 +274,8 @@ func (c *checker) explainedByPace(r *pacedRequest, admitted []*pacedRequest, p q
 			continue
 		}
 		d := r.begun - a.answered
-		if units += a.cost; float64(units) > float64(p.Burst)+refilled(p, d-d/20-25*ms) {
+		units += a.cost
+		if float64(units) > float64(p.Burst)+refilled(p, d-d/20-25*ms) {
 			return
 		}
 	}

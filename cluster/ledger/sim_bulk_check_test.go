@@ -109,7 +109,8 @@ func (c *checker) admittedInBulk(n *simNode, r *simRequest, lc *localCounter) {
 	c.w.bulk.admitted++
 	h, ends, window := c.callerLog(lc.id), lc.share.ends, int64(0)
 	one := earlyRequest{r, c.w.truth.Now(), ends, len(r.units), n.ledger.collector.seq + 1}
-	if r.process = processOf(n.id, n.incarnation); r.bulkEnds == nil {
+	r.process = processOf(n.id, n.incarnation)
+	if r.bulkEnds == nil {
 		r.bulkEnds = map[uint64]int64{}
 	}
 	r.bulkEnds[lc.id.Rule] = ends
@@ -120,7 +121,8 @@ func (c *checker) admittedInBulk(n *simNode, r *simRequest, lc *localCounter) {
 			window = w.id
 		}
 	}
-	if h.recent = append(h.recent, one); window == 0 {
+	h.recent = append(h.recent, one)
+	if window == 0 {
 		h.early = append(h.early, one)
 		c.w.loseRequest(n, r)
 	}
@@ -136,7 +138,8 @@ func (c *checker) byCaller(r *simRequest) {
 	if !b.on {
 		return
 	}
-	if b.served, r.served = append(b.served, r), r.cost; c.w.moves.on || c.w.calm {
+	b.served, r.served = append(b.served, r), r.cost
+	if c.w.moves.on || c.w.calm {
 		return
 	}
 	for _, k := range r.units {
@@ -145,7 +148,8 @@ func (c *checker) byCaller(r *simRequest) {
 			continue
 		}
 		h := c.callerLog(quota.ID{Rule: rule.ID, Caller: quota.DigestOf(rule.Seed, r.request.Caller.CallerBy(rule.By))})
-		if h.admitted += c.w.costOn(k, r.cost); h.admitted > h.most {
+		h.admitted += c.w.costOn(k, r.cost)
+		if h.admitted > h.most {
 			c.fail("never over: counter %d admitted %d units for %s, whose limit is %d", rule.ID, h.admitted, r.request.Caller, h.most)
 		}
 	}
@@ -180,7 +184,8 @@ func (c *checker) observe(s *quota.State, reset bool) {
 				}
 			}
 		}
-		if h.ended = r.Window == 0; h.ended {
+		h.ended = r.Window == 0
+		if h.ended {
 			return
 		}
 		k := counterWindow{id.Rule, r.Window}
@@ -236,7 +241,8 @@ func (c *checker) opens(rule quota.Rule, h *callerLog, w *seenWindow) {
 // lease once, and only in the calendar window of that lease.
 func (c *checker) loses(rule quota.Rule, id quota.ID, h *callerLog) {
 	b, last := &c.w.bulk, h.windows[len(h.windows)-1]
-	if b.lost++; b.restores > 0 { // the backup has lost its own leases
+	b.lost++
+	if b.restores > 0 { // the backup has lost its own leases
 		return
 	}
 	var ordinary, bulk, lost uint64
@@ -299,7 +305,8 @@ func (c *checker) leasesInBulk(s *quota.State, f *quota.Batch, res quota.Result)
 		sum := map[int64]uint64{}
 		for _, l := range b.granted {
 			if l.rule == id && l.until < 1<<62 && (l.Ends != 0 || s.Now() < l.until+rule.Seconds()*1000) {
-				if sum[l.Ends] += uint64(l.Each); sum[l.Ends] > b.least[id]/100 {
+				sum[l.Ends] += uint64(l.Each)
+				if sum[l.Ends] > b.least[id]/100 {
 					c.fail("never early: losing the bulk leases of counter %d would cost %d of %d units", id, sum[l.Ends], b.least[id])
 				}
 			}

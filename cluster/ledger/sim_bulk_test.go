@@ -147,7 +147,8 @@ func (w *world) operate() {
 			b.backup, b.backedUp = w.truth.Append(nil), w.check.usage()
 		}
 	case 3, 4:
-		if e.backup = b.backup; e.backup != nil {
+		e.backup = b.backup
+		if e.backup != nil {
 			w.commit(e)
 			w.limits = nil
 			for _, r := range rulesOf(w.truth) {
@@ -192,7 +193,8 @@ func (w *world) administer(s *quota.State, e simEntry, truth bool) {
 		if err != nil {
 			panic(err)
 		}
-		if s.Replace(old, true); truth {
+		s.Replace(old, true)
+		if truth {
 			w.check.restored(s)
 		}
 	}
@@ -215,7 +217,8 @@ func (w *world) stop(n *simNode) {
 			w.check.fail("never early: %s has not returned its leases when it stops", n.id)
 			return
 		}
-		if n.step(); n.ledger.busy() {
+		n.step()
+		if n.ledger.busy() {
 			w.after(ms, wait)
 			return
 		}

@@ -17,13 +17,13 @@ var capMutations = map[string]seededMutation{
 	"a target ignores its caps": {0, sourceChange{
 		"class.go", "return &cls[capIndex]", "return &cls[capIndex-1]"}},
 	"a cap is leased": {0, sourceChange{
-		"../../store/quota/counter.go", "c.rule.limit.IsCap() || ", ""}},
+		quotaKinds, `"cap"}`, `"cap", Leases: true}`}},
 	"the log remembers a rejection": {0, sourceChange{
-		"../../store/quota/decide.go", " && p.c.rule.limit.IsCap():", " && false:"}},
+		quotaKinds, `"cap"}`, `"cap", RemembersRejection: true}`}},
 	"a node remembers a rejection": {0, sourceChange{
-		"applier.go", " || group[0].class.rules[0].IsCap()", ""}},
+		quotaKinds, `"cap"}`, `"cap", NodesReject: true}`}},
 	"a cap is billed": {0, sourceChange{
-		"../../store/quota/usage.go", " && !c.IsCap()", ""}},
+		quotaKinds, `"cap"}`, `"cap", Records: true}`}},
 	"reserved units can be spent again": {0, sourceChange{
 		"../../store/quota/decide.go", "min(n, p.c.free()/units)", "min(n, (p.c.free()+w.reserved(s)*bit(p.c.rule.limit.IsCap()))/units)"}},
 	"a target that was passed over keeps the reservation": {0, sourceChange{

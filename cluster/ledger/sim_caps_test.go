@@ -219,7 +219,8 @@ func (w *world) auditCaps() {
 		}
 		w.moveTime()
 		w.runUntil(w.now + 40*ms)
-		if quiet++; len(w.caps.attempts) > 0 && w.check.crashes == 0 || slices.ContainsFunc(w.nodes, busy) {
+		quiet++
+		if len(w.caps.attempts) > 0 && w.check.crashes == 0 || slices.ContainsFunc(w.nodes, busy) {
 			quiet = 0
 		}
 	}

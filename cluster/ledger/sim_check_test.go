@@ -160,7 +160,8 @@ func (c *checker) admitted(r *simRequest) {
 	c.w.region.admitted(r)
 	for _, k := range r.units {
 		wl := c.log(k)
-		if wl.admitted += c.w.costOn(k, r.cost); k.window == 0 && c.w.bulk.on { // see admittedInBulk
+		wl.admitted += c.w.costOn(k, r.cost)
+		if k.window == 0 && c.w.bulk.on { // see admittedInBulk
 			continue
 		}
 		c.runsFor(r, k)

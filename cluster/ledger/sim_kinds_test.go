@@ -90,13 +90,15 @@ func (w *world) drawKinds() {
 		w.limits[0].ResetSeconds, w.limits[0].Period = 0, quota.Period{Unit: quota.Hour, Zone: "UTC"}
 	}
 	k.gives = w.chance(3)
-	if k.fixed = w.chance(4); k.fixed {
+	k.fixed = w.chance(4)
+	if k.fixed {
 		k.calendar, k.costs = false, true
 		w.limits = []quota.Limit{{Max: w.limit(), ResetSeconds: 1, Fixed: true}}
 		if k.callers > 0 {
 			w.limits[0].By, w.limits[0].MaxCallers = quota.ByIP, uint32(1+w.rng.IntN(12))
 		}
-		if k.several = w.chance(2); k.several {
+		k.several = w.chance(2)
+		if k.several {
 			if w.chance(2) {
 				*k = simKinds{several: true, fixed: true}
 				w.limits[0].By, w.limits[0].MaxCallers = quota.ByAll, 0
@@ -292,7 +294,8 @@ func (w *world) looks(n *simNode) {
 		}
 		w.on(n, w.between(0.2, 2), func() {
 			cl := n.ledger.class(one)
-			if n.catchUp(index); cl == nil || n.applied < index {
+			n.catchUp(index)
+			if cl == nil || n.applied < index {
 				return
 			}
 			for _, a := range n.ledger.targets(cl.rules, cl.fixed, one, nil) {

@@ -142,7 +142,8 @@ func (w *world) moved(n *simNode, all []*quota.Request) []*quota.Request {
 		return all
 	}
 	for _, c := range all {
-		if c.Product, c.ProductCaller = "", nil; w.moves.at != 0 && n.applied >= w.moves.at {
+		c.Product, c.ProductCaller = "", nil
+		if w.moves.at != 0 && n.applied >= w.moves.at {
 			c.Product, c.ProductCaller = "p", c.Caller
 		}
 	}
@@ -161,10 +162,12 @@ func (m *simMoves) admitted(c *checker, r *simRequest) {
 		}
 	}
 	name := r.request.Caller.(simCaller).name
-	if m.requests[name]++; m.carriedAt == 0 || r.begun <= m.carriedAt {
+	m.requests[name]++
+	if m.carriedAt == 0 || r.begun <= m.carriedAt {
 		return
 	}
-	if m.after++; m.requests[name] > max(m.most, m.carried[name]) {
+	m.after++
+	if m.requests[name] > max(m.most, m.carried[name]) {
 		c.fail("promise 1: the consumer %s was admitted %d calls before and after the move, the product allows %d", name, m.requests[name], m.most)
 	}
 }

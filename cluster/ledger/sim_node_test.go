@@ -331,7 +331,8 @@ func (w *world) fault() {
 		if w.limits[i].Prepaid {
 			break
 		}
-		if w.limits[i].Max = w.limit(); w.bulk.on && !w.chance(4) {
+		w.limits[i].Max = w.limit()
+		if w.bulk.on && !w.chance(4) {
 			w.limits[i].Max = w.bulkLimit()
 		}
 		w.check.mayRaise = true

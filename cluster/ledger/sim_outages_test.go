@@ -45,7 +45,8 @@ func (r *simRegion) checkRejection(k callerWindowEnd) {
 	if r.rejected[k] {
 		return
 	}
-	if r.rejected[k] = true; r.w.version < quota.Fifth || own.RejectAtEnd {
+	r.rejected[k] = true
+	if r.w.version < quota.Fifth || own.RejectAtEnd {
 		return
 	}
 	used := own.Used
@@ -74,7 +75,8 @@ func (r *simRegion) undecided(err error) {
 	if r == nil || !errors.Is(err, quota.ErrAwaitsRegions) {
 		return
 	}
-	if r.failedAtOnce++; r.outages && r.now > r.healthyFrom+recoveryTime {
+	r.failedAtOnce++
+	if r.outages && r.now > r.healthyFrom+recoveryTime {
 		r.fail("%s fails a request although every region has been reachable for %d ms", r.name, (r.now-r.healthyFrom)/ms)
 	}
 }
@@ -147,7 +149,8 @@ func TestRegionOutages(t *testing.T) {
 	rejected, failed := 0, 0
 	for seed := *simFrom; seed < *simFrom+seeds; seed++ {
 		l := newOutages(seed, mutation(*simBroken))
-		if l.run(6000 * ms); len(l.failed) > 0 {
+		l.run(6000 * ms)
+		if len(l.failed) > 0 {
 			t.Fatalf("seed %d: %s\n%d more; to replay: go test ./cluster/ledger -run TestRegionOutages -seed %d -regionseeds 1",
 				seed, l.failed[0], len(l.failed)-1, seed)
 		}

@@ -37,7 +37,8 @@ func (w *world) sell() {
 
 // sold assigns a request to a consumer, who may belong to the product.
 func (w *world) sold(c *quota.Request) {
-	if c.Stage = quota.AfterAuth; w.chance(2) {
+	c.Stage = quota.AfterAuth
+	if w.chance(2) {
 		c.Product, c.API, c.ProductCaller = "p", "d", c.Caller
 	}
 }

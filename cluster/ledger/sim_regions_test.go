@@ -396,7 +396,8 @@ func (r *simRegion) admitted(request *simRequest) {
 	}
 	for _, k := range request.units {
 		window := sharedWindow{r.names[k.counter], who, r.windows[k]}
-		if r.used[window] += request.cost; r.used[window] > r.most {
+		r.used[window] += request.cost
+		if r.used[window] > r.most {
 			r.fail("promise 1: %s admits unit %d of %d in the window of %q that ends at %d", r.name, r.used[window], r.most, who, window.ends)
 		}
 	}

@@ -91,7 +91,8 @@ func (c *checker) staysPositive(f *quota.Batch, res quota.Result) {
 	for _, r := range f.Corrections {
 		units += r.Served
 	}
-	if w.rejections.balance[process] = units; units < 0 {
+	w.rejections.balance[process] = units
+	if units < 0 {
 		c.fail("records: %s has corrected %d units that it has not reported", process, -units)
 	}
 }

@@ -178,7 +178,8 @@ func newWorld(seed uint64, broken mutation) *world {
 	}
 	w.drawKinds()
 	w.drawRejections()
-	if w.relays = w.version >= quota.Fourth && !w.chance(4) || w.bucket.on; w.relays && !w.bucket.on && !w.moves.on && !w.hasRate() && !w.balances.on && !w.caps.on && !w.bulk.on && w.chance(2) {
+	w.relays = w.version >= quota.Fourth && !w.chance(4) || w.bucket.on
+	if w.relays && !w.bucket.on && !w.moves.on && !w.hasRate() && !w.balances.on && !w.caps.on && !w.bulk.on && w.chance(2) {
 		w.leaseForAll()
 	}
 	w.start()
@@ -279,7 +280,8 @@ func (w *world) run(d int64) {
 	w.runUntil(d)
 	w.resting = true
 	w.runUntil(d + 30*ms)
-	if w.check.end(); w.bucket.on {
+	w.check.end()
+	if w.bucket.on {
 		w.check.paced()
 		return
 	}
@@ -287,7 +289,8 @@ func (w *world) run(d int64) {
 		w.auditCaps()
 		defer w.check.billsNoCaps()
 	}
-	if w.recordAll(); w.balances.on {
+	w.recordAll()
+	if w.balances.on {
 		w.auditBalances()
 	}
 }

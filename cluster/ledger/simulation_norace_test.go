@@ -239,7 +239,7 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"a refusal leaves a fixed window open": {{
 		file:    "../../store/quota/decide.go",
-		is:      "if p.c.rule.limit.Fixed && !t.Reserve {",
+		is:      "if p.c.kind() == KindFixed && !t.Reserve {",
 		becomes: "if false {",
 	}},
 	"a fixed window begins with its first call": {{

@@ -81,7 +81,8 @@ func simulate(t *testing.T, from, count uint64) {
 	}
 	t.Logf("%d schedules, %d calls admitted, %d of them by the leader's leases, %d refused, %d rejected later, %d windows raised, %d units recorded", count, admitted, relays, refused, rejected, raised, recorded)
 	if from >= capSeeds {
-		if t.Logf("%d requests served by a later target, %d by none", overflowed, unserved); count >= 20 && min(overflowed, unserved) < admitted/50 {
+		t.Logf("%d requests served by a later target, %d by none", overflowed, unserved)
+		if count >= 20 && min(overflowed, unserved) < admitted/50 {
 			t.Error("the schedules miss an outcome")
 		}
 		return
@@ -97,7 +98,8 @@ func simulate(t *testing.T, from, count uint64) {
 		t.Error("the leader hardly decides any bucket in memory")
 	}
 	if from < bucketSeeds && from >= bulkSeeds {
-		if t.Logf("%d requests admitted in bulk, %d losses", inBulk, lost); count >= 20 && (inBulk < admitted/20 || lost == 0) {
+		t.Logf("%d requests admitted in bulk, %d losses", inBulk, lost)
+		if count >= 20 && (inBulk < admitted/20 || lost == 0) {
 			t.Error("the schedules hardly use or never lose bulk leases")
 		}
 	}

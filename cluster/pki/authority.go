@@ -309,7 +309,8 @@ func (a *Authority) vouchesFor(cert *x509.Certificate) bool {
 // no node.
 func PeerOf(cert *x509.Certificate) (clusterID, nodeID string, ok bool) {
 	for _, u := range cert.URIs {
-		if nodeID = strings.TrimPrefix(u.Path, "/"); u.Scheme == identityScheme && nodeID != "" {
+		nodeID = strings.TrimPrefix(u.Path, "/")
+		if u.Scheme == identityScheme && nodeID != "" {
 			return u.Host, nodeID, true
 		}
 	}

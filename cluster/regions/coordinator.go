@@ -109,12 +109,12 @@ func NewCoordinator(self string, others []string, state State) *Coordinator {
 }
 
 // Want registers counters that need units.
-func (d *Coordinator) Want(list []quota.Want, now time.Time) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (c *Coordinator) Want(list []quota.Want, now time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for _, w := range list {
-		i := d.transferRequests[w.Target]
-		switch done := d.settled[w.Target]; {
+		i := c.transferRequests[w.Target]
+		switch done := c.settled[w.Target]; {
 		case i != nil && (!w.Last || i.want.Last && i.want.Asked == w.Asked):
 			i.want.Asked = w.Asked
 			continue
@@ -122,17 +122,17 @@ func (d *Coordinator) Want(list []quota.Want, now time.Time) {
 			continue
 		case i == nil:
 			i = &transferRequest{}
-			d.transferRequests[w.Target] = i
-			d.order = append(d.order, w.Target)
+			c.transferRequests[w.Target] = i
+			c.order = append(c.order, w.Target)
 		}
 		// Ask every region again. Now that this region has run out, they may give more.
-		i.want, i.open = w, d.reachable()
+		i.want, i.open = w, c.reachable()
 	}
 }
 
 // reachable returns the regions whose latest message did not fail.
-func (d *Coordinator) reachable() (names []string) {
-	for name, o := range d.others {
+func (c *Coordinator) reachable() (names []string) {
+	for name, o := range c.others {
 		if !o.down {
 			names = append(names, name)
 		}
@@ -143,18 +143,18 @@ func (d *Coordinator) reachable() (names []string) {
 
 // Next returns the next message for a region, or nil if there is nothing to send or a message is already in
 // flight.
-func (d *Coordinator) Next(to string, now time.Time) *Outgoing {
-	if d.isBusy(to) { // avoids reading the state
+func (c *Coordinator) Next(to string, now time.Time) *Outgoing {
+	if c.isBusy(to) { // avoids reading the state
 		return nil
 	}
-	st, epoch, number := d.state.Say(to)
-	unconfirmed := d.state.Unconfirmed(to)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	o := d.others[to]
+	st, epoch, number := c.state.Say(to)
+	unconfirmed := c.state.Unconfirmed(to)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	o := c.others[to]
 	q := &Outgoing{To: to, said: st}
-	for _, target := range d.order {
-		if i := d.transferRequests[target]; len(q.wants) < quota.MaxWants && slices.Contains(i.open, to) {
+	for _, target := range c.order {
+		if i := c.transferRequests[target]; len(q.wants) < quota.MaxWants && slices.Contains(i.open, to) {
 			q.wants = append(q.wants, i.want)
 		}
 	}
@@ -166,12 +166,12 @@ func (d *Coordinator) Next(to string, now time.Time) *Outgoing {
 		return nil
 	}
 	o.busy, o.hello = true, now
-	m := quota.RegionEntry{Self: d.self, Response: unconfirmed}
+	m := quota.RegionEntry{Self: c.self, Response: unconfirmed}
 	if news {
 		m.Heard = &st
 	}
 	if len(q.wants) > 0 {
-		m.Ask = &quota.TransferRequest{From: d.self, Epoch: epoch, Number: number, Wants: q.wants}
+		m.Ask = &quota.TransferRequest{From: c.self, Epoch: epoch, Number: number, Wants: q.wants}
 		q.sum = m.Ask.Sum()
 	}
 	q.Message = m.Append(nil)
@@ -180,18 +180,18 @@ func (d *Coordinator) Next(to string, now time.Time) *Outgoing {
 
 // isBusy reports whether a message to the region is in flight. The result can't go stale, because only one
 // goroutine sends to each region.
-func (d *Coordinator) isBusy(region string) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.others[region].busy
+func (c *Coordinator) isBusy(region string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.others[region].busy
 }
 
 // Responded handles the reply to a message, or the error from sending it. It returns the entry to write to the
 // log, or nil if none is needed.
-func (d *Coordinator) Responded(q *Outgoing, reply []byte, err error, now time.Time) (*quota.RegionEntry, error) {
+func (c *Coordinator) Responded(q *Outgoing, reply []byte, err error, now time.Time) (*quota.RegionEntry, error) {
 	var m *quota.RegionEntry
 	if err == nil {
-		m, err = d.read(q.To, reply)
+		m, err = c.read(q.To, reply)
 	}
 	if err == nil && len(q.wants) > 0 && m.Response == nil {
 		err = fmt.Errorf("region %s sent an empty response", q.To)
@@ -199,14 +199,14 @@ func (d *Coordinator) Responded(q *Outgoing, reply []byte, err error, now time.T
 	e := &quota.RegionEntry{}
 	if err == nil {
 		e.Response = m.Response
-		if m.Heard != nil && d.state.IsNews(m.Heard) {
+		if m.Heard != nil && c.state.IsNews(m.Heard) {
 			e.Heard = m.Heard
 		}
 	}
-	logged, tracked := d.state.Reachable()
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	o := d.others[q.To]
+	logged, tracked := c.state.Reachable()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	o := c.others[q.To]
 	o.busy, o.down, o.contacted = false, err != nil, true
 	if err == nil {
 		o.told = q.said
@@ -215,7 +215,7 @@ func (d *Coordinator) Responded(q *Outgoing, reply []byte, err error, now time.T
 	// It receives the lost response, so its own counters remain open.
 	if repeated := e.Response != nil && !e.Response.Rejected && e.Response.Sum != q.sum; !repeated {
 		for _, w := range q.wants {
-			if i := d.transferRequests[w.Target]; i != nil && i.want.Last == w.Last {
+			if i := c.transferRequests[w.Target]; i != nil && i.want.Last == w.Last {
 				i.close(q.To)
 			}
 		}
@@ -224,12 +224,13 @@ func (d *Coordinator) Responded(q *Outgoing, reply []byte, err error, now time.T
 		}
 	}
 	if err != nil { // don't wait for a region that isn't responding
-		for _, i := range d.transferRequests {
+		for _, i := range c.transferRequests {
 			i.close(q.To)
 		}
 	}
-	if e.Settled = d.settle(now); tracked {
-		e.Reachable = d.reachability(logged)
+	e.Settled = c.settle(now)
+	if tracked {
+		e.Reachable = c.reachability(logged)
 	}
 	if e.Heard == nil && e.Response == nil && e.Reachable == nil && len(e.Settled) == 0 {
 		e = nil
@@ -256,9 +257,9 @@ func stock(q *Outgoing, reply *quota.RegionEntry) *quota.Stock {
 }
 
 // reachability returns the regions that respond, or nil if the log already lists exactly those.
-func (d *Coordinator) reachability(logged []string) *quota.Reachability {
-	names := slices.DeleteFunc(d.reachable(), func(name string) bool {
-		return !d.others[name].contacted && !slices.Contains(logged, name)
+func (c *Coordinator) reachability(logged []string) *quota.Reachability {
+	names := slices.DeleteFunc(c.reachable(), func(name string) bool {
+		return !c.others[name].contacted && !slices.Contains(logged, name)
 	})
 	if slices.Equal(names, logged) {
 		return nil
@@ -267,19 +268,19 @@ func (d *Coordinator) reachability(logged []string) *quota.Reachability {
 }
 
 // close records that a region has responded or failed.
-func (i *transferRequest) close(region string) {
-	i.open = slices.DeleteFunc(i.open, func(name string) bool { return name == region })
+func (r *transferRequest) close(region string) {
+	r.open = slices.DeleteFunc(r.open, func(name string) bool { return name == region })
 }
 
 // Settled returns an entry that settles the counters for which no region is left to ask, and corrects the log's list of
 // reachable regions. It returns nil if the log needs neither.
-func (d *Coordinator) Settled(now time.Time) *quota.RegionEntry {
-	logged, tracked := d.state.Reachable()
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	e := &quota.RegionEntry{Settled: d.settle(now)}
+func (c *Coordinator) Settled(now time.Time) *quota.RegionEntry {
+	logged, tracked := c.state.Reachable()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := &quota.RegionEntry{Settled: c.settle(now)}
 	if tracked {
-		e.Reachable = d.reachability(logged)
+		e.Reachable = c.reachability(logged)
 	}
 	if len(e.Settled) == 0 && e.Reachable == nil {
 		return nil
@@ -288,21 +289,21 @@ func (d *Coordinator) Settled(now time.Time) *quota.RegionEntry {
 }
 
 // settle completes the transfer requests that no longer wait for any region, up to the limit for one entry.
-func (d *Coordinator) settle(now time.Time) (list []quota.Settled) {
-	d.order = slices.DeleteFunc(d.order, func(t quota.Target) bool {
-		i := d.transferRequests[t]
+func (c *Coordinator) settle(now time.Time) (list []quota.Settled) {
+	c.order = slices.DeleteFunc(c.order, func(t quota.Target) bool {
+		i := c.transferRequests[t]
 		if len(i.open) > 0 || len(list) == quota.MaxWants {
 			return false
 		}
 		list = append(list, quota.Settled{Target: t, Asked: i.want.Asked})
-		delete(d.transferRequests, t)
-		d.settled[t] = settlement{now, i.want.Asked}
+		delete(c.transferRequests, t)
+		c.settled[t] = settlement{now, i.want.Asked}
 		return true
 	})
-	if len(d.settled) > 2*quota.MaxWants {
-		for t, done := range d.settled {
+	if len(c.settled) > 2*quota.MaxWants {
+		for t, done := range c.settled {
 			if now.Sub(done.at) >= settleDelay {
-				delete(d.settled, t)
+				delete(c.settled, t)
 			}
 		}
 	}
@@ -311,13 +312,13 @@ func (d *Coordinator) settle(now time.Time) (list []quota.Settled) {
 
 // Asked handles a message from another region. It returns the entry to apply before replying, or nil if none is
 // needed.
-func (d *Coordinator) Asked(from string, message []byte) (*quota.RegionEntry, error) {
-	m, err := d.read(from, message)
+func (c *Coordinator) Asked(from string, message []byte) (*quota.RegionEntry, error) {
+	m, err := c.read(from, message)
 	if err != nil {
 		return nil, err
 	}
 	e := &quota.RegionEntry{Ask: m.Ask, Response: m.Response}
-	if m.Heard != nil && d.state.IsNews(m.Heard) {
+	if m.Heard != nil && c.state.IsNews(m.Heard) {
 		e.Heard = m.Heard
 	}
 	if e.Ask == nil && e.Response == nil && e.Heard == nil {
@@ -329,11 +330,11 @@ func (d *Coordinator) Asked(from string, message []byte) (*quota.RegionEntry, er
 // Recall returns an entry that recalls leases if the other region has run out while nodes here still hold
 // units. Otherwise it returns nil. Apply this entry first, and then delay the entry that Asked returned for as
 // long as Waits returns true.
-func (d *Coordinator) Recall(e *quota.RegionEntry) *quota.RegionEntry {
+func (c *Coordinator) Recall(e *quota.RegionEntry) *quota.RegionEntry {
 	if e.Ask == nil {
 		return nil
 	}
-	if held, _ := d.state.Held(e.Ask.Wants); len(held) > 0 {
+	if held, _ := c.state.Held(e.Ask.Wants); len(held) > 0 {
 		return &quota.RegionEntry{Recall: held}
 	}
 	return nil
@@ -341,21 +342,21 @@ func (d *Coordinator) Recall(e *quota.RegionEntry) *quota.RegionEntry {
 
 // Waits reports whether the response to e's transfer request should be delayed because more units will be
 // available soon.
-func (d *Coordinator) Waits(e *quota.RegionEntry) bool {
+func (c *Coordinator) Waits(e *quota.RegionEntry) bool {
 	if e.Ask == nil {
 		return false
 	}
-	_, coming := d.state.Held(e.Ask.Wants)
+	_, coming := c.state.Held(e.Ask.Wants)
 	return coming
 }
 
 // Reply builds the reply to a message. If the message contained a transfer request, pass that request along
 // with the log's response to it.
-func (d *Coordinator) Reply(to string, ask *quota.TransferRequest, a quota.TransferResponse) []byte {
-	st, _, _ := d.state.Say(to)
-	m := quota.RegionEntry{Self: d.self, Heard: &st}
+func (c *Coordinator) Reply(to string, ask *quota.TransferRequest, a quota.TransferResponse) []byte {
+	st, _, _ := c.state.Say(to)
+	m := quota.RegionEntry{Self: c.self, Heard: &st}
 	if ask != nil {
-		m.Response, m.Recall = &a, d.state.Unsettled(ask.Wants)
+		m.Response, m.Recall = &a, c.state.Unsettled(ask.Wants)
 	}
 	return m.Append(nil)
 }
@@ -363,7 +364,7 @@ func (d *Coordinator) Reply(to string, ask *quota.TransferRequest, a quota.Trans
 var errSender = errors.New("the message names a different sender")
 
 // read decodes a region's message and checks that every part of it names that region as the sender.
-func (d *Coordinator) read(from string, message []byte) (*quota.RegionEntry, error) {
+func (c *Coordinator) read(from string, message []byte) (*quota.RegionEntry, error) {
 	m, err := quota.DecodeRegionEntry(message)
 	switch {
 	case err != nil:

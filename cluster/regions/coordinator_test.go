@@ -61,7 +61,8 @@ func TestTransferRequest(t *testing.T) {
 	if e, _ := d.Responded(us, respond("us", us), nil, now); !reflect.DeepEqual(e.Settled, []quota.Settled{{Target: want(1, true).Target}}) {
 		t.Errorf("when no region is left to wait for, the entry settles %+v", e.Settled)
 	}
-	if d.Want([]quota.Want{want(1, false)}, now); d.Next("us", now) != nil {
+	d.Want([]quota.Want{want(1, false)}, now)
+	if d.Next("us", now) != nil {
 		t.Error("a counter is asked for again before the log has the answers")
 	}
 	d.Want([]quota.Want{want(2, true)}, now)
@@ -99,7 +100,8 @@ func TestNobodyThere(t *testing.T) {
 	now := time.Unix(1000, 0)
 	d := NewCoordinator("eu", []string{"us"}, fixed{statement("eu", 1)})
 	_, _ = d.Responded(d.Next("us", now), nil, errors.New("cut"), now)
-	if d.Want([]quota.Want{want(1, true)}, now); d.Settled(now) == nil || d.Settled(now) != nil {
+	d.Want([]quota.Want{want(1, true)}, now)
+	if d.Settled(now) == nil || d.Settled(now) != nil {
 		t.Error("a counter is not settled, or twice")
 	}
 }

@@ -98,61 +98,62 @@ func (o *owners[K]) find(k K, domain string) *Consumer {
 }
 
 // replace atomically swaps one consumer (old) for another (made). Either may be nil.
-func (s *Callers) replace(old, made *Consumer) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (cs *Callers) replace(old, made *Consumer) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
 	if old != nil {
 		for i := range old.Keys {
-			s.keys.remove(old.Keys[i].Digest, old)
+			cs.keys.remove(old.Keys[i].Digest, old)
 		}
 		if old.Claim != "" {
-			s.claims.remove(old.Claim, old)
+			cs.claims.remove(old.Claim, old)
 		}
 	}
 	if made != nil {
-		if made.expiring = slices.ContainsFunc(made.Keys, expires); made.expiring {
-			s.expiryChanges.Add(1)
+		made.expiring = slices.ContainsFunc(made.Keys, expires)
+		if made.expiring {
+			cs.expiryChanges.Add(1)
 		}
 		for i := range made.Keys {
-			s.keys.add(made.Keys[i].Digest, made)
+			cs.keys.add(made.Keys[i].Digest, made)
 		}
 		if made.Claim != "" {
-			s.claims.add(made.Claim, made)
+			cs.claims.add(made.Claim, made)
 		}
 	}
 }
 
 // offer sets a product's APIs.
-func (s *Callers) offer(product string, f *config.Offer) {
+func (cs *Callers) offer(product string, f *config.Offer) {
 	o := &indexedOffer{f, f.Index()}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.offers[product] = o
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	cs.offers[product] = o
 }
 
 // withdraw removes a product.
-func (s *Callers) withdraw(product string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.offers, product)
+func (cs *Callers) withdraw(product string) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	delete(cs.offers, product)
 }
 
 // hasKey reports whether a consumer of the API owns the key. If domain is empty, it searches all APIs.
-func (s *Callers) hasKey(domain string, key [sha256.Size]byte) bool {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	c := s.keys.find(key, domain)
+func (cs *Callers) hasKey(domain string, key [sha256.Size]byte) bool {
+	cs.mu.RLock()
+	defer cs.mu.RUnlock()
+	c := cs.keys.find(key, domain)
 	return c != nil && (domain == "" || c.Domain == domain)
 }
 
 // claimOwner returns another consumer of the same product that has c's claim, or nil.
-func (s *Callers) claimOwner(c *Consumer) *Consumer {
+func (cs *Callers) claimOwner(c *Consumer) *Consumer {
 	if c.Claim == "" {
 		return nil
 	}
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	other := s.claims.find(c.Claim, c.Domain)
+	cs.mu.RLock()
+	defer cs.mu.RUnlock()
+	other := cs.claims.find(c.Claim, c.Domain)
 	if other == nil || other.Domain != c.Domain || other.ID == c.ID {
 		return nil
 	}
@@ -162,17 +163,17 @@ func (s *Callers) claimOwner(c *Consumer) *Consumer {
 // ByKey returns the consumer that owns the key with this digest, or nil if there is none. It also reports
 // whether the key grants access to the API. A key created below feature level 6 may have several owners, in
 // which case keyRank picks one so that all nodes agree.
-func (s *Callers) ByKey(domain string, key [sha256.Size]byte) (*Consumer, KeyAccess) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	best := s.keys.first[key]
+func (cs *Callers) ByKey(domain string, key [sha256.Size]byte) (*Consumer, KeyAccess) {
+	cs.mu.RLock()
+	defer cs.mu.RUnlock()
+	best := cs.keys.first[key]
 	if best == nil {
 		return nil, KeyUnknown
 	}
-	rank := s.rank(best, domain)
-	if rank != ownerOfAPI && len(s.keys.more) > 0 {
-		for _, c := range s.keys.more[key] {
-			if r := s.rank(c, domain); r < rank || r == rank && beforeConsumer(c, best) {
+	rank := cs.rank(best, domain)
+	if rank != ownerOfAPI && len(cs.keys.more) > 0 {
+		for _, c := range cs.keys.more[key] {
+			if r := cs.rank(c, domain); r < rank || r == rank && beforeConsumer(c, best) {
 				best, rank = c, r
 			}
 		}
@@ -197,11 +198,11 @@ const (
 	ownerOfOtherAPI
 )
 
-func (s *Callers) rank(c *Consumer, domain string) keyRank {
+func (cs *Callers) rank(c *Consumer, domain string) keyRank {
 	if c.Domain == domain {
 		return ownerOfAPI
 	}
-	switch o := s.offers[c.Domain]; {
+	switch o := cs.offers[c.Domain]; {
 	case o == nil:
 		return ownerOfOtherAPI
 	case !o.takes(domain):
@@ -220,11 +221,11 @@ func (c *Consumer) ownsKey(digest [sha256.Size]byte) bool {
 // ByClaim returns the consumer that a verified token identifies, given the token's issuer and the name and
 // value of a claim. It also reports whether the token grants access to the API. If several matching products
 // include the API, the one whose key sorts first wins.
-func (s *Callers) ByClaim(domain, issuer, claim, value string) (found *Consumer, access KeyAccess) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
+func (cs *Callers) ByClaim(domain, issuer, claim, value string) (found *Consumer, access KeyAccess) {
+	cs.mu.RLock()
+	defer cs.mu.RUnlock()
 	look := func(c *Consumer) {
-		o := s.offers[c.Domain]
+		o := cs.offers[c.Domain]
 		if o == nil || o.Issuer != issuer || o.Claim != claim {
 			return
 		}
@@ -236,12 +237,12 @@ func (s *Callers) ByClaim(domain, issuer, claim, value string) (found *Consumer,
 			found, access = c, a
 		}
 	}
-	c := s.claims.first[value]
+	c := cs.claims.first[value]
 	if c == nil || value == "" {
 		return nil, KeyUnknown
 	}
 	look(c)
-	for _, c := range s.claims.more[value] {
+	for _, c := range cs.claims.more[value] {
 		look(c)
 	}
 	return found, access

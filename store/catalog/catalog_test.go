@@ -383,7 +383,8 @@ func TestPublicURLsAreTaken(t *testing.T) {
 		if by == "" && err != nil || by != "" && (!errors.As(err, &taken) || taken.Key != by) {
 			t.Fatalf("%+v: %v, want a refusal that names %q", c, err, by)
 		}
-		if s = decoded(t, s); s == nil { // a restart changes nothing
+		s = decoded(t, s)
+		if s == nil { // a restart changes nothing
 			t.Fatal("no state")
 		}
 	}

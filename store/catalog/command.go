@@ -192,7 +192,8 @@ func DecodeCommand(b []byte) (Command, error) {
 	d := decoder{wire.NewReader(b)}
 	c := Command{Op: Op(d.Byte())}
 	if c.Op == opBy {
-		if c.By = ReadOrigin(d.Reader); c.By.IsZero() {
+		c.By = ReadOrigin(d.Reader)
+		if c.By.IsZero() {
 			d.Fail("empty origin")
 		}
 		c.Op = Op(d.Byte())
@@ -202,10 +203,12 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.Op = Op(d.Byte())
 	}
 	if c.Op == opFrom {
-		if c.Files = d.files(); len(c.Files) == 0 {
+		c.Files = d.files()
+		if len(c.Files) == 0 {
 			d.Fail("empty list of source files")
 		}
-		if c.Op = Op(d.Byte()); c.Op != OpPut {
+		c.Op = Op(d.Byte())
+		if c.Op != OpPut {
 			d.Fail("files belong to operation %d, must be %d", c.Op, OpPut)
 		}
 	}

@@ -336,7 +336,8 @@ func TestPack(t *testing.T) {
 			t.Errorf("%s: %d bytes became %d, size %d", name, len(c.doc), len(put.Draft.Document), put.Draft.Size)
 		}
 		again := put
-		if again.Pack(); !reflect.DeepEqual(again, put) {
+		again.Pack()
+		if !reflect.DeepEqual(again, put) {
 			t.Errorf("%s: packed twice", name)
 		}
 		decoded, err := DecodeCommand(put.Append(nil))

@@ -196,14 +196,16 @@ func ReadConsumerCommand(of *wire.Reader) ConsumerCommand {
 		if c.Op == putMore {
 			c.Op = PutConsumer
 			var expiries bool
-			if c.Labels, c.Claim, c.Suspended, c.Keep, expiries = r.more(); expiries || !c.hasMore() {
+			c.Labels, c.Claim, c.Suspended, c.Keep, expiries = r.more()
+			if expiries || !c.hasMore() {
 				of.Fail("non-canonical consumer encoding")
 			}
 		}
 	case AddKey, addExpiring:
 		c.Prefix, c.Digest = r.String("prefix", 1, maxKeyPrefixBytes), r.digest()
 		if c.Op == addExpiring {
-			if c.Op, c.Expires, c.OthersExpire = AddKey, r.expiry(Never), r.expiry(Never); !c.NeedsLevel7() {
+			c.Op, c.Expires, c.OthersExpire = AddKey, r.expiry(Never), r.expiry(Never)
+			if !c.NeedsLevel7() {
 				of.Fail("non-canonical key encoding")
 			}
 		}
@@ -278,7 +280,8 @@ func (d *decoder) moreFields(bits uint64) (labels []Label, claim string, suspend
 		claim = d.String("claim", 1, MaxClaimValueBytes)
 	}
 	if bits&moreLabels != 0 {
-		if labels = d.labels(); d.Err() == nil && len(labels) == 0 {
+		labels = d.labels()
+		if d.Err() == nil && len(labels) == 0 {
 			d.Fail("no labels")
 		}
 	}

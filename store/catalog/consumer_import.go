@@ -94,19 +94,19 @@ func (e *KeyOwnerError) Error() string {
 func (e *KeyOwnerError) Is(err error) bool { return err == ErrKeyTaken }
 
 // putOf returns the PutConsumer command that sets the imported fields.
-func (in *ConsumerImport) putOf(domain string) ConsumerCommand {
-	return ConsumerCommand{Op: PutConsumer, Domain: domain, ID: in.ID, Name: in.Name, Plan: in.Plan, Labels: in.Labels, Keep: in.Keep | KeepClaim | KeepSuspended}
+func (c *ConsumerImport) putOf(domain string) ConsumerCommand {
+	return ConsumerCommand{Op: PutConsumer, Domain: domain, ID: c.ID, Name: c.Name, Plan: c.Plan, Labels: c.Labels, Keep: c.Keep | KeepClaim | KeepSuspended}
 }
 
-func (in *ConsumerImport) check() error {
-	put := in.putOf("a")
+func (c *ConsumerImport) check() error {
+	put := c.putOf("a")
 	if err := put.Check(); err != nil {
 		return err
 	}
-	if max(len(in.Keys), len(in.Expiries)) > MaxConsumerKeys {
+	if max(len(c.Keys), len(c.Expiries)) > MaxConsumerKeys {
 		return ErrManyKeys
 	}
-	for _, e := range in.Expiries {
+	for _, e := range c.Expiries {
 		if e.Expires == Never || e.Expires.check() != nil {
 			return errors.New("a key's expiry is missing or out of range")
 		}
@@ -240,23 +240,24 @@ func (s *State) PlanConsumerImport(domain string, list []ConsumerImport) (rest [
 
 // resolve adapts the entry to the current consumer, which may be nil. It turns ClearLabels into deletions. It
 // also drops a Suspension that changes nothing, so that the import works below feature level 7 too.
-func (in *ConsumerImport) resolve(old *Consumer) {
-	if suspended := old != nil && old.Suspended; suspended == (in.Suspension == SuspensionSet) {
-		in.Suspension = SuspensionKept
+func (c *ConsumerImport) resolve(old *Consumer) {
+	if suspended := old != nil && old.Suspended; suspended == (c.Suspension == SuspensionSet) {
+		c.Suspension = SuspensionKept
 	}
-	cleared := in.ClearLabels
-	if in.ClearLabels = nil; old == nil || len(cleared) == 0 {
+	cleared := c.ClearLabels
+	c.ClearLabels = nil
+	if old == nil || len(cleared) == 0 {
 		return
 	}
-	in.Labels = slices.Clip(in.Labels)
+	c.Labels = slices.Clip(c.Labels)
 	for _, l := range old.Labels {
-		if cleared[l.Name] && !slices.ContainsFunc(in.Labels, func(set Label) bool { return set.Name == l.Name }) {
-			in.Labels = append(in.Labels, Label{Name: l.Name})
+		if cleared[l.Name] && !slices.ContainsFunc(c.Labels, func(set Label) bool { return set.Name == l.Name }) {
+			c.Labels = append(c.Labels, Label{Name: l.Name})
 		}
 	}
-	SortLabels(in.Labels)
-	if len(in.Labels) > config.MaxLabels { // too many changes for one command, so send the result instead
-		in.Labels, in.Keep = changedLabels(old.Labels, in.Labels), in.Keep&^KeepLabels
+	SortLabels(c.Labels)
+	if len(c.Labels) > config.MaxLabels { // too many changes for one command, so send the result instead
+		c.Labels, c.Keep = changedLabels(old.Labels, c.Labels), c.Keep&^KeepLabels
 	}
 }
 
@@ -292,10 +293,10 @@ func changedFields(old, made *Consumer) (fields []string) {
 }
 
 // owner returns a consumer of any API that owns the key, or nil.
-func (s *Callers) owner(key [sha256.Size]byte) *Consumer {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.keys.first[key]
+func (cs *Callers) owner(key [sha256.Size]byte) *Consumer {
+	cs.mu.RLock()
+	defer cs.mu.RUnlock()
+	return cs.keys.first[key]
 }
 
 func checkConsumerImports(list []ConsumerImport) error {
@@ -345,7 +346,8 @@ func (d *decoder) consumerImports() []ConsumerImport {
 	list := wire.List(d.Reader, "consumers", maxConsumerImports, func() ConsumerImport {
 		in := ConsumerImport{ID: d.String("consumer", 1, MaxConsumerBytes), Name: d.String("name", 0, config.MaxNameBytes), Plan: d.common("plan", 0, config.MaxPlanBytes)}
 		claim, suspended, expiries := "", false, false
-		if in.Labels, claim, suspended, in.Keep, expiries = d.more(); claim != "" {
+		in.Labels, claim, suspended, in.Keep, expiries = d.more()
+		if claim != "" {
 			d.Fail("an import cannot set a claim value")
 		}
 		if suspended {

@@ -447,7 +447,8 @@ func (s *State) Moving(domain, product string) (found bool) {
 
 // appendFormer appends c.Former as a string. Unless that is empty, it then appends c.Moving as a byte.
 func appendFormer(b []byte, c *Consumer) []byte {
-	if b = wire.AppendString(b, c.Former); c.Former == "" {
+	b = wire.AppendString(b, c.Former)
+	if c.Former == "" {
 		return b
 	}
 	if c.Moving {
@@ -457,7 +458,8 @@ func appendFormer(b []byte, c *Consumer) []byte {
 }
 
 func (d *decoder) former(c *Consumer) {
-	if c.Former = d.common("former domain", 0, config.MaxKeyBytes); c.Former != "" {
+	c.Former = d.common("former domain", 0, config.MaxKeyBytes)
+	if c.Former != "" {
 		c.Moving = d.Uint("moving", 0, 1) == 1
 	}
 }

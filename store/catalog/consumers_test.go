@@ -199,7 +199,8 @@ func TestTakeInAgainstSingleCommands(t *testing.T) {
 			}
 			for _, in := range list {
 				want := in.putOf("shop")
-				if want = want.Whole(planned.Consumer("shop", in.ID)); !reflect.DeepEqual(want.Labels, planned.Consumer("shop", in.ID).Labels) {
+				want = want.Whole(planned.Consumer("shop", in.ID))
+				if !reflect.DeepEqual(want.Labels, planned.Consumer("shop", in.ID).Labels) {
 					t.Fatalf("%v has not the labels %v", planned.Consumer("shop", in.ID), want.Labels)
 				}
 			}

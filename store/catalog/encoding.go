@@ -231,7 +231,8 @@ func (d *decoder) limit() quota.Limit {
 	flags := d.Uint("flags", 0, flagShadow|flagAfterAuth|flagFixed|flagInFlight|flagMeter|flagRegions|flagAdmittedOnly|flagCountsRequests|flagBurst|flagExcept|flagPrepaid|flagThenPrepaid)
 	c.AdmittedOnly, c.CountsRequests = flags&flagAdmittedOnly != 0, flags&flagCountsRequests != 0
 	c.Shadow, c.AfterAuth, c.Fixed, c.InFlight = flags&flagShadow != 0, flags&flagAfterAuth != 0, flags&flagFixed != 0, flags&flagInFlight != 0
-	if c.Meter = flags&flagMeter != 0; c.Meter {
+	c.Meter = flags&flagMeter != 0
+	if c.Meter {
 		if c.Max != 1 {
 			d.Fail("a meter cannot have a limit, got %d", c.Max)
 		}
@@ -252,7 +253,8 @@ func (d *decoder) limit() quota.Limit {
 		d.regions(&c)
 	}
 	if flags&flagExcept != 0 {
-		if c.Except = d.apis(); d.Err() == nil && len(c.Except) == 0 {
+		c.Except = d.apis()
+		if d.Err() == nil && len(c.Except) == 0 {
 			d.Fail("empty list of excepted APIs")
 		}
 	}
@@ -262,7 +264,8 @@ func (d *decoder) limit() quota.Limit {
 			c.Plans[i].Burst = uint32(d.Uint("plan's burst", 0, quota.MaxBurst))
 		}
 	}
-	if c.Prepaid, c.ThenPrepaid = flags&flagPrepaid != 0, flags&flagThenPrepaid != 0; c.Prepaid {
+	c.Prepaid, c.ThenPrepaid = flags&flagPrepaid != 0, flags&flagThenPrepaid != 0
+	if c.Prepaid {
 		c.LowBalance = d.Uint("low balance", 0, quota.MaxTopUp)
 	}
 	if d.Err() == nil && c.IsPlain() {

@@ -189,7 +189,7 @@ type ExpiryVersion struct {
 }
 
 // ExpiryVersion returns the current version.
-func (s *Callers) ExpiryVersion() ExpiryVersion { return ExpiryVersion{s, s.expiryChanges.Load()} }
+func (cs *Callers) ExpiryVersion() ExpiryVersion { return ExpiryVersion{cs, cs.expiryChanges.Load()} }
 
 // KeysOutliving visits each key that is valid in s at the given time, and that the other state lacks for the same API
 // or lets expire earlier. The last argument of visit is the key in the other state if it is still valid there.
@@ -210,10 +210,10 @@ func (s *State) KeysOutliving(other *State, now time.Time, visit func(c *Consume
 }
 
 // keyIn returns the key with this digest if it belongs to a consumer of the API, or nil.
-func (s *Callers) keyIn(domain string, digest [sha256.Size]byte) *Key {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	if c := s.keys.find(digest, domain); c != nil && c.Domain == domain {
+func (cs *Callers) keyIn(domain string, digest [sha256.Size]byte) *Key {
+	cs.mu.RLock()
+	defer cs.mu.RUnlock()
+	if c := cs.keys.find(digest, domain); c != nil && c.Domain == domain {
 		return c.key(digest)
 	}
 	return nil
@@ -259,9 +259,9 @@ func (c *Command) SetsExpiry() bool {
 
 // resolveExpiries applies the policy to the entry's new keys, and drops the expiries that change nothing. The
 // current consumer may be nil. If it fails, it also returns the offending key.
-func (in *ConsumerImport) resolveExpiries(old *Consumer) (key [sha256.Size]byte, err error) {
-	asked, policy, plan, existing := in.Expiries, in.Policy, in.Plan, cmp.Or(in.Existing, &ExistingKeys{})
-	in.Expiries, in.Policy, in.Existing = nil, nil, nil
+func (c *ConsumerImport) resolveExpiries(old *Consumer) (key [sha256.Size]byte, err error) {
+	asked, policy, plan, existing := c.Expiries, c.Policy, c.Plan, cmp.Or(c.Existing, &ExistingKeys{})
+	c.Expiries, c.Policy, c.Existing = nil, nil, nil
 	find := func(digest [sha256.Size]byte) (_ Expiry, found bool) {
 		if i := slices.IndexFunc(asked, func(e ImportExpiry) bool { return e.Digest == digest }); i >= 0 {
 			return asked[i].Expires, true
@@ -269,7 +269,7 @@ func (in *ConsumerImport) resolveExpiries(old *Consumer) (key [sha256.Size]byte,
 		return Never, false
 	}
 	if old != nil {
-		if in.Keep&KeepPlan != 0 {
+		if c.Keep&KeepPlan != 0 {
 			plan = old.Plan
 		}
 		all, forAll := find([sha256.Size]byte{})
@@ -282,24 +282,24 @@ func (in *ConsumerImport) resolveExpiries(old *Consumer) (key [sha256.Size]byte,
 			switch {
 			case !named && !forAll || e == k.Expires():
 			case k.Expires().Before(e):
-				existing.Later.add(IgnoredExpiry{in.ID, k.Prefix, k.Expires(), e})
+				existing.Later.add(IgnoredExpiry{c.ID, k.Prefix, k.Expires(), e})
 			case existing.Keep:
-				existing.Earlier.add(IgnoredExpiry{in.ID, k.Prefix, k.Expires(), e})
+				existing.Earlier.add(IgnoredExpiry{c.ID, k.Prefix, k.Expires(), e})
 			case all.Passed(time.UnixMilli(k.Created)): // an old file must not end newer keys
 				return key, fmt.Errorf("the key %s… was created after this row's expiry, so the row may be out of date: clear the expiry, or delete the key", k.Prefix)
 			default:
-				in.Expiries = append(in.Expiries, ImportExpiry{k.Digest, e})
+				c.Expiries = append(c.Expiries, ImportExpiry{k.Digest, e})
 			}
 		}
 	}
-	for _, digest := range in.Keys {
+	for _, digest := range c.Keys {
 		requested, _ := find(digest)
 		e, err := policy.Expiry(plan, requested)
 		if err != nil {
 			return digest, err
 		}
 		if e != Never {
-			in.Expiries = append(in.Expiries, ImportExpiry{digest, e})
+			c.Expiries = append(c.Expiries, ImportExpiry{digest, e})
 		}
 	}
 	return key, nil
@@ -308,11 +308,12 @@ func (in *ConsumerImport) resolveExpiries(old *Consumer) (key [sha256.Size]byte,
 // appendExpiries appends an import entry's expiries. A key is either 1 plus its index in Keys, or 0 and its digest.
 //
 //	n uint | n × ( key uint | [ 32 bytes ] | expiry uint )
-func (in *ConsumerImport) appendExpiries(b []byte) []byte {
-	b = wire.AppendUints(b, uint64(len(in.Expiries)))
-	for _, e := range in.Expiries {
-		i := slices.Index(in.Keys, e.Digest)
-		if b = wire.AppendUints(b, uint64(i+1)); i < 0 {
+func (c *ConsumerImport) appendExpiries(b []byte) []byte {
+	b = wire.AppendUints(b, uint64(len(c.Expiries)))
+	for _, e := range c.Expiries {
+		i := slices.Index(c.Keys, e.Digest)
+		b = wire.AppendUints(b, uint64(i+1))
+		if i < 0 {
 			b = append(b, e.Digest[:]...)
 		}
 		b = wire.AppendUints(b, uint64(e.Expires))
@@ -329,7 +330,8 @@ func (d *decoder) importExpiries(keys [][sha256.Size]byte) []ImportExpiry {
 		} else {
 			e.Digest = keys[i]
 		}
-		if e.Expires = d.expiry(1); slices.Index(keys, e.Digest) != i {
+		e.Expires = d.expiry(1)
+		if slices.Index(keys, e.Digest) != i {
 			d.Fail("non-canonical key of an expiry")
 		}
 		return e

@@ -174,7 +174,8 @@ func (d *decoder) past(e *Entry, files bool) (p Past) {
 	case pastDraft:
 		p.Revision = e.Draft
 	case pastLive:
-		if p.Revision = e.Deployed; e.Deployed.Serial == e.Draft.Serial || e.Deployed.Serial == 0 {
+		p.Revision = e.Deployed
+		if e.Deployed.Serial == e.Draft.Serial || e.Deployed.Serial == 0 {
 			d.Fail("a revision refers to a deployed revision that is missing or is the draft")
 		}
 	case pastOwn:

@@ -152,15 +152,15 @@ func (j *JWT) Issuers() []Provider {
 }
 
 // KeySet parses Keys. It returns nil if there are no inline keys.
-func (t *Provider) KeySet() (*jwks.Set, error) {
-	if len(t.Keys) == 0 {
+func (p *Provider) KeySet() (*jwks.Set, error) {
+	if len(p.Keys) == 0 {
 		return nil, nil
 	}
-	if t.Keys[0] != '"' {
-		return jwks.Parse(t.Keys)
+	if p.Keys[0] != '"' {
+		return jwks.Parse(p.Keys)
 	}
 	var text string
-	if err := json.Unmarshal(t.Keys, &text); err != nil {
+	if err := json.Unmarshal(p.Keys, &text); err != nil {
 		return nil, errors.New("is not a string")
 	}
 	return jwks.ParsePEM([]byte(text))

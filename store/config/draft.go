@@ -91,24 +91,24 @@ func (d *Domain) Offer() *Offer {
 }
 
 // Check returns an error if the catalog could not encode the offer. A nil offer is valid.
-func (f *Offer) Check() error {
+func (o *Offer) Check() error {
 	switch {
-	case f == nil:
+	case o == nil:
 		return nil
-	case len(f.APIs) > MaxProductAPIs:
-		return fmt.Errorf("%d APIs, but the limit is %d", len(f.APIs), MaxProductAPIs)
-	case (f.Issuer == "") != (f.Claim == ""):
-		return fmt.Errorf("invalid issuer %q or claim %q", f.Issuer, f.Claim)
+	case len(o.APIs) > MaxProductAPIs:
+		return fmt.Errorf("%d APIs, but the limit is %d", len(o.APIs), MaxProductAPIs)
+	case (o.Issuer == "") != (o.Claim == ""):
+		return fmt.Errorf("invalid issuer %q or claim %q", o.Issuer, o.Claim)
 	}
-	for _, api := range f.APIs {
+	for _, api := range o.APIs {
 		if err := CheckLength("API", len(api), 1, MaxKeyBytes); err != nil {
 			return err
 		}
 	}
-	if err := CheckLength("issuer", len(f.Issuer), 0, MaxIssuerBytes); err != nil {
+	if err := CheckLength("issuer", len(o.Issuer), 0, MaxIssuerBytes); err != nil {
 		return err
 	}
-	return CheckLength("claim", len(f.Claim), 0, MaxClaimBytes)
+	return CheckLength("claim", len(o.Claim), 0, MaxClaimBytes)
 }
 
 // CheckPublicURLs returns an error if the list exceeds its size limits or contains a duplicate.

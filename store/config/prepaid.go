@@ -4,7 +4,7 @@ import "github.com/tollgate/tollgate/store/quota"
 
 // balanceLimit returns the limit that makes requests pay from their consumer's balance. Its period only decides how
 // the usage records are cut, so it is chosen to line up with the records of the product's other limits.
-func (f *Product) balanceLimit(others []quota.Limit) quota.Limit {
+func (p *Product) balanceLimit(others []quota.Limit) quota.Limit {
 	period, zoned := quota.Period{Unit: quota.Day, Zone: "UTC"}, false
 	for i := range others {
 		l := &others[i]
@@ -18,5 +18,5 @@ func (f *Product) balanceLimit(others []quota.Limit) quota.Limit {
 			period.Zone, zoned = l.Period.Zone, true
 		}
 	}
-	return quota.BalanceLimit(period, f.LowBalance)
+	return quota.BalanceLimit(period, p.LowBalance)
 }

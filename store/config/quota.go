@@ -272,14 +272,14 @@ const (
 )
 
 // Takes reports whether the product includes an API.
-func (f *Offer) Takes(domain string) bool {
-	return slices.ContainsFunc(f.APIs, func(api string) bool { return MatchesAPI(api, domain) })
+func (o *Offer) Takes(domain string) bool {
+	return slices.ContainsFunc(o.APIs, func(api string) bool { return MatchesAPI(api, domain) })
 }
 
 // Index returns a function that is equivalent to Takes, but whose time doesn't grow with the number of names.
-func (f *Offer) Index() func(domain string) bool {
-	names, patterns := make(map[string]bool, len(f.APIs)), &Offer{}
-	for _, api := range f.APIs {
+func (o *Offer) Index() func(domain string) bool {
+	names, patterns := make(map[string]bool, len(o.APIs)), &Offer{}
+	for _, api := range o.APIs {
 		if strings.Contains(api, "*") {
 			patterns.APIs = append(patterns.APIs, api)
 		} else {
@@ -290,8 +290,8 @@ func (f *Offer) Index() func(domain string) bool {
 }
 
 // TakesLater reports whether the product includes an API only through a wildcard.
-func (f *Offer) TakesLater(domain string) bool {
-	return !slices.Contains(f.APIs, domain) && f.Takes(domain)
+func (o *Offer) TakesLater(domain string) bool {
+	return !slices.Contains(o.APIs, domain) && o.Takes(domain)
 }
 
 // MatchesAPI reports whether an entry of Offer.APIs matches an API. Wildcards never match rate limit
@@ -301,22 +301,22 @@ func MatchesAPI(api, domain string) bool {
 }
 
 // limits returns the product's quota and concurrency limits.
-func (f *Product) limits() (all []quota.Limit) {
-	for i := range f.Quotas {
-		limit := f.Quotas[i].Limit("", OrderAfterAuthentication)
+func (p *Product) limits() (all []quota.Limit) {
+	for i := range p.Quotas {
+		limit := p.Quotas[i].Limit("", OrderAfterAuthentication)
 		limit.AfterAuth = true // only authentication reveals the product
 		all = append(all, limit)
 	}
-	if f.Prepaid {
-		all = append(all, f.balanceLimit(all))
+	if p.Prepaid {
+		all = append(all, p.balanceLimit(all))
 	}
-	return append(all, f.Concurrency.limits("", "")...)
+	return append(all, p.Concurrency.limits("", "")...)
 }
 
 // Equal reports whether two offers are equal. Either may be nil.
-func (f *Offer) Equal(o *Offer) bool {
-	if f == nil || o == nil {
-		return f == o
+func (o *Offer) Equal(other *Offer) bool {
+	if o == nil || other == nil {
+		return o == other
 	}
-	return f.Issuer == o.Issuer && f.Claim == o.Claim && slices.Equal(f.APIs, o.APIs)
+	return o.Issuer == other.Issuer && o.Claim == other.Claim && slices.Equal(o.APIs, other.APIs)
 }

@@ -89,7 +89,7 @@ func IsLimitsKey(key string) bool { return strings.HasPrefix(key, LimitsPrefix) 
 
 // Limits returns the quota limits that implement the configuration. A quota limit must allow at least one hit,
 // so a limit of 0 is stored as 1 and its hits cost two units.
-func (l *RateLimitConfig) Limits() (all []quota.Limit) {
+func (c *RateLimitConfig) Limits() (all []quota.Limit) {
 	for _, unit := range slices.Sorted(maps.Keys(LimitSeconds)) {
 		all = append(all, quota.Limit{
 			Endpoint: OwnLimit(unit), Max: 1, ResetSeconds: LimitSeconds[unit], Fixed: true, By: ByDescriptor, MaxCallers: quota.DefaultMaxCallers,
@@ -108,15 +108,15 @@ func (l *RateLimitConfig) Limits() (all []quota.Limit) {
 			add(list[i].Descriptors)
 		}
 	}
-	add(l.Descriptors)
+	add(c.Descriptors)
 	return all
 }
 
 // Find returns the Descriptor whose limit applies to the entries, or nil. It also appends the counter key to
 // the caller slice. As in the reference implementation, each entry is matched by exact value first, then by
 // wildcard value, and finally by key alone.
-func (l *RateLimitConfig) Find(entries [][2]string, caller []byte) (found *Descriptor, _ []byte) {
-	l.walk(entries, func(d *Descriptor, key, value string) {
+func (c *RateLimitConfig) Find(entries [][2]string, caller []byte) (found *Descriptor, _ []byte) {
+	c.walk(entries, func(d *Descriptor, key, value string) {
 		if d.ShareThreshold {
 			value = d.Value
 		}
@@ -145,8 +145,8 @@ func AppendEntries(b []byte, entries [][2]string) []byte {
 
 // FindBucket is like Find for a bucket, whose entries are unordered. It also returns the entries in the order
 // that the limit expects.
-func (l *RateLimitConfig) FindBucket(entries [][2]string) (found *Descriptor, ordered [][2]string) {
-	return findBucket(l.Descriptors, entries, nil)
+func (c *RateLimitConfig) FindBucket(entries [][2]string) (found *Descriptor, ordered [][2]string) {
+	return findBucket(c.Descriptors, entries, nil)
 }
 
 func findBucket(list []Descriptor, rest, before [][2]string) (found *Descriptor, ordered [][2]string) {
@@ -169,7 +169,7 @@ func findBucket(list []Descriptor, rest, before [][2]string) (found *Descriptor,
 
 // MetricName returns the name of a descriptor's limit in metrics. As in the reference implementation, the name
 // omits entry values that the configuration does not specify, unless the configuration asks to include them.
-func (l *RateLimitConfig) MetricName(entries [][2]string) string {
+func (c *RateLimitConfig) MetricName(entries [][2]string) string {
 	var plain, detailed []byte
 	isDetailed := false
 	add := func(b []byte, key, value string) []byte {
@@ -181,7 +181,7 @@ func (l *RateLimitConfig) MetricName(entries [][2]string) string {
 		}
 		return b
 	}
-	l.walk(entries, func(d *Descriptor, key, value string) {
+	c.walk(entries, func(d *Descriptor, key, value string) {
 		shown := d.Value
 		if d.ValueToMetric && !d.ShareThreshold {
 			shown = value
@@ -198,8 +198,8 @@ func (l *RateLimitConfig) MetricName(entries [][2]string) string {
 }
 
 // walk visits the Descriptor that matches each entry, but only if all entries match.
-func (l *RateLimitConfig) walk(entries [][2]string, visit func(d *Descriptor, key, value string)) {
-	list := l.Descriptors
+func (c *RateLimitConfig) walk(entries [][2]string, visit func(d *Descriptor, key, value string)) {
+	list := c.Descriptors
 	for _, e := range entries {
 		d := match(list, e[0], e[1])
 		if d == nil {
@@ -207,7 +207,7 @@ func (l *RateLimitConfig) walk(entries [][2]string, visit func(d *Descriptor, ke
 		}
 		list = d.Descriptors
 	}
-	list = l.Descriptors
+	list = c.Descriptors
 	for _, e := range entries {
 		d := match(list, e[0], e[1])
 		visit(d, e[0], e[1])

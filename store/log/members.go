@@ -192,7 +192,8 @@ func Recover(dir, id string, m Machine, logger *slog.Logger, prepare func(Recove
 	if err != nil {
 		return found, fmt.Errorf("reading the node ID: %w", err)
 	}
-	if found.ID, found.stable = string(owner), db; found.ID == "" {
+	found.ID, found.stable = string(owner), db
+	if found.ID == "" {
 		found.ID = id
 	} else if id != "" && id != found.ID {
 		return found, fmt.Errorf("the data belongs to node %s, not to %s", found.ID, id)

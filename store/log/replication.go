@@ -279,7 +279,8 @@ func (r *replication) waitAtGate(id raft.ServerID) {
 func entriesPerRequest(entries []*raft.Log) int {
 	size := 0
 	for i, e := range entries {
-		if size += entrySize(e); size > maxRequestBytes && i > 0 {
+		size += entrySize(e)
+		if size > maxRequestBytes && i > 0 {
 			return i
 		}
 	}

@@ -267,7 +267,8 @@ func TestTransferToMemberThatIsDown(t *testing.T) {
 			if now := leader.Term(); now != term {
 				term, rejected = now, 0
 			}
-			if rejected++; rejected > 1000 { // a transfer ends within 300 ms
+			rejected++
+			if rejected > 1000 { // a transfer ends within 300 ms
 				t.Fatalf("%s leads in term %d, and takes no entries", leader.cfg.ID, term)
 			}
 			return false

@@ -173,7 +173,8 @@ func (r *recent) entriesWithin(bytes int) (entries uint64) {
 	defer r.mu.Unlock()
 	for ; entries < min(trailingLogs, r.last); entries++ {
 		s := &r.sizes[(r.last-entries)%trailingLogs]
-		if bytes -= s.bytes; s.index != r.last-entries || bytes < 0 {
+		bytes -= s.bytes
+		if s.index != r.last-entries || bytes < 0 {
 			break
 		}
 	}
@@ -281,22 +282,22 @@ type snapshotWriter struct {
 }
 
 // Write implements io.Writer.
-func (m *snapshotWriter) Write(b []byte) (int, error) {
-	n, err := m.SnapshotSink.Write(b)
-	m.size += int64(n)
+func (w *snapshotWriter) Write(b []byte) (int, error) {
+	n, err := w.SnapshotSink.Write(b)
+	w.size += int64(n)
 	return n, err
 }
 
 // Close completes the snapshot. Raft sometimes calls it twice.
-func (m *snapshotWriter) Close() error {
-	err := m.SnapshotSink.Close()
-	if err != nil || m.closed {
+func (w *snapshotWriter) Close() error {
+	err := w.SnapshotSink.Close()
+	if err != nil || w.closed {
 		return err
 	}
-	m.closed = true
-	m.store.mu.Lock()
-	m.store.index, m.store.term, m.store.size, m.store.took = m.index, m.term, m.size, time.Since(m.begin)
-	m.store.mu.Unlock()
-	m.store.onWritten()
+	w.closed = true
+	w.store.mu.Lock()
+	w.store.index, w.store.term, w.store.size, w.store.took = w.index, w.term, w.size, time.Since(w.begin)
+	w.store.mu.Unlock()
+	w.store.onWritten()
 	return nil
 }

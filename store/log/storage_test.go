@@ -36,7 +36,8 @@ func TestEngines(t *testing.T) {
 			}
 		}
 		lead(t, r)
-		if incarnation++; r.Incarnation() != incarnation {
+		incarnation++
+		if r.Incarnation() != incarnation {
 			t.Errorf("round %d: incarnation %d, want %d", round, r.Incarnation(), incarnation)
 		}
 		if v, err := r.Stable(testKey); err != nil || string(v) != "kept" {

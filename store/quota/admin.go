@@ -156,7 +156,8 @@ func (s *State) Carry(domain string, name LimitName, other string, otherName Lim
 		source := DigestOf(from.seed, []byte(one.From))
 		c := from.peek(source)
 		if c == nil || !c.running(s.now) {
-			if c = from.unopened(source, s.now); c.mayHaveUsed() == 0 {
+			c = from.unopened(source, s.now)
+			if c.mayHaveUsed() == 0 {
 				continue
 			}
 		}

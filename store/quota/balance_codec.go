@@ -51,7 +51,8 @@ func (r reader) balances(bs *balances) {
 		if r.Err() != nil {
 			return
 		}
-		if a.caller = DigestOf(balanceSeed(a.product), []byte(a.consumer)); a.caller.compare(last) <= 0 {
+		a.caller = DigestOf(balanceSeed(a.product), []byte(a.consumer))
+		if a.caller.compare(last) <= 0 {
 			r.Fail("balances are out of order")
 			return
 		}

@@ -9,9 +9,9 @@ func (s *State) decidePaid(h holder, t *Take, taken []Taken) Decision {
 	for i, item := range t.Items {
 		switch r := s.rules[item.ID.Rule]; {
 		case r == nil || item.ID.Caller == Digest{}:
-		case r.limit.Prepaid:
+		case r.limit.Kind() == KindBalance:
 			balance = i
-		case r.limit.ThenPrepaid:
+		case r.limit.Kind() == KindAllowance:
 			allowance = i
 		}
 	}
@@ -56,10 +56,12 @@ func (s *State) leftToAllowance(t *Take, i int) uint32 {
 	}
 	p := &parts[0]
 	p.judge(s, &alone)
-	if p.counted = p.final && p.fits == 0; p.counted {
+	p.counted = p.final && p.fits == 0
+	if p.counted {
 		p.c.rejectCost(s, p.units)
 	}
-	if p.done(s); p.final {
+	p.done(s)
+	if p.final {
 		return uint32(p.fits)
 	}
 	return t.N
@@ -75,7 +77,8 @@ func (s *State) payFromBalance(h holder, t *Take, taken []Taken, caller Digest) 
 		a.holds[i].units += units
 		s.balances.accounts.Set(a)
 	}
-	if d.Insufficient = d.Decided > d.Admitted && a.free() < uint64(t.Units); d.Insufficient {
+	d.Insufficient = d.Decided > d.Admitted && a.free() < uint64(t.Units)
+	if d.Insufficient {
 		d.RetryAfter = 0
 	}
 	return d
@@ -107,7 +110,8 @@ func (s *State) settleBalance(h holder, r Settle) {
 	if a.holds[i].units < r.Reserved { // the node was removed from the cluster, so its reservations are lost
 		return
 	}
-	if a.holds[i].units -= r.Reserved; a.holds[i].units == 0 {
+	a.holds[i].units -= r.Reserved
+	if a.holds[i].units == 0 {
 		a.holds = slices.Delete(a.holds, i, i+1)
 	}
 	if r.Back > r.Reserved {

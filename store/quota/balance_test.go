@@ -122,7 +122,8 @@ func TestAllowancePaysFirst(t *testing.T) {
 	d.settle("n2", s, 0, 0)
 	d.reserve("n1", 1, 20) // the allowance still pays for this one
 	d.want("100 - 30 - 0 - 0 = 70, unpaid 0")
-	if d.Forget("n1"); d.Balance("p", "acme").LostAllowance != 20 {
+	d.Forget("n1")
+	if d.Balance("p", "acme").LostAllowance != 20 {
 		t.Errorf("got %+v, want 20 lost units of the allowance", d.Balance("p", "acme"))
 	}
 	d.Advance(d.Now() + 3*3600*1000)

@@ -261,9 +261,9 @@ func (s *State) once(h holder, f *Batch) Result {
 }
 
 // items returns the total number of items in the batch's Takes.
-func (f *Batch) items() (n int) {
-	for i := range f.Takes {
-		n += len(f.Takes[i].Items)
+func (b *Batch) items() (n int) {
+	for i := range b.Takes {
+		n += len(b.Takes[i].Items)
 	}
 	return n
 }
@@ -275,7 +275,8 @@ func (s *State) with(id ID, window int64, of by, do func(*counter)) {
 	r := s.rule(id.Rule)
 	switch {
 	case r == nil:
-		if r = s.retiredRule(id.Rule); r != nil {
+		r = s.retiredRule(id.Rule)
+		if r != nil {
 			s.settleEnded(r, id.Caller, window, of)
 		}
 	case r.total != nil:

@@ -35,22 +35,22 @@ const (
 )
 
 // IsBucket reports whether the limit refills continuously instead of in windows.
-func (c *Limit) IsBucket() bool { return c.Burst > 0 }
+func (l *Limit) IsBucket() bool { return l.Burst > 0 }
 
 // PlanBurst returns a bucket's burst for a caller on that plan.
-func (c *Limit) PlanBurst(plan string) uint32 {
-	if i := slices.IndexFunc(c.Plans, func(p Plan) bool { return p.Name == plan }); i >= 0 && c.Plans[i].Burst > 0 {
-		return c.Plans[i].Burst
+func (l *Limit) PlanBurst(plan string) uint32 {
+	if i := slices.IndexFunc(l.Plans, func(p Plan) bool { return p.Name == plan }); i >= 0 && l.Plans[i].Burst > 0 {
+		return l.Plans[i].Burst
 	}
-	return c.Burst
+	return l.Burst
 }
 
 // PlanValue returns Item.LimitValue for a caller on that plan. For a bucket, it includes the burst.
-func (c *Limit) PlanValue(plan string) uint64 {
-	if !c.IsBucket() {
-		return c.PlanLimit(plan)
+func (l *Limit) PlanValue(plan string) uint64 {
+	if !l.IsBucket() {
+		return l.PlanLimit(plan)
 	}
-	return c.PlanLimit(plan)<<burstBits | uint64(c.PlanBurst(plan))
+	return l.PlanLimit(plan)<<burstBits | uint64(l.PlanBurst(plan))
 }
 
 // Pace is the rate and size of one caller's bucket.
@@ -61,9 +61,9 @@ type Pace struct {
 }
 
 // Pace decodes a bucket's limit value.
-func (c *Limit) Pace(value uint64) Pace {
+func (l *Limit) Pace(value uint64) Pace {
 	p := Pace{Max: max(value>>burstBits, 1), Burst: value & (1<<burstBits - 1)}
-	p.interval = (c.Seconds()*int64(time.Second)-1)/int64(p.Max) + 1
+	p.interval = (l.Seconds()*int64(time.Second)-1)/int64(p.Max) + 1
 	return p
 }
 
@@ -140,7 +140,8 @@ func (c *counter) openBucket(s *State, shown uint64) {
 		*w = window{windowID: s.nextWindowID(), limitValue: value}
 		c.setBucketDebt(s, 0)
 	}
-	if c.endDraining(s); len(w.leases) == 0 && value != w.limitValue {
+	c.endDraining(s)
+	if len(w.leases) == 0 && value != w.limitValue {
 		former := c.pace()
 		w.limitValue = value
 		c.setBucketDebt(s, c.pace().convert(former, c.bucketDebt(s.now)))
@@ -149,7 +150,8 @@ func (c *counter) openBucket(s *State, shown uint64) {
 
 // judgeBucket is judge for a bucket. The log decides nothing while the bucket is leased.
 func (p *part) judgeBucket(s *State, t *Take) {
-	if p.known = len(p.c.window.leases) == 0; p.known {
+	p.known = len(p.c.window.leases) == 0
+	if p.known {
 		p.fits = min(uint64(t.N), p.c.pace().Left(p.c.bucketDebt(s.now))/uint64(p.units))
 	}
 }
@@ -181,7 +183,8 @@ func (c *counter) releaseBucket(s *State, debt int64) {
 	w := &c.window
 	recalled, owed := w.phase != Leasing, w.debt
 	w.leases, w.windowID, w.phase, w.drained, w.debt = nil, s.nextWindowID(), Leasing, 0, 0
-	if c.setBucketDebt(s, debt+c.pace().Refill(owed)); recalled {
+	c.setBucketDebt(s, debt+c.pace().Refill(owed))
+	if recalled {
 		s.announce(c)
 	}
 }
@@ -272,7 +275,8 @@ func (c *counter) readBucket(now int64) Reading {
 
 // Bucket returns a bucket's pace and debt for a caller on that plan, which may have just changed.
 func (r *Reading) Bucket(plan string) (pace Pace, debt int64) {
-	if pace = r.Pace(r.PlanValue(plan)); r.pace == (Pace{}) {
+	pace = r.Pace(r.PlanValue(plan))
+	if r.pace == (Pace{}) {
 		return pace, 0
 	}
 	return pace, pace.convert(r.pace, r.Debt)

@@ -35,8 +35,8 @@ const (
 var UnknownCaller = Digest{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
 // AllowsBulk reports whether the limit's kind and size allow bulk leases.
-func (c *Limit) AllowsBulk(p Params) bool {
-	return c.By != ByAll && !c.Shadow && !c.Prepaid && !c.ThenPrepaid && !c.Fixed && len(c.Regions) == 0 && c.Least() >= bulkParts && !c.IsCommon(p)
+func (l *Limit) AllowsBulk(p Params) bool {
+	return l.Kind().Traits().BulkLeases && l.By != ByAll && !l.Shadow && len(l.Regions) == 0 && l.Least() >= bulkParts && !l.IsCommon(p)
 }
 
 // BulkReport reports what a node has admitted under a bulk lease. It can also ask for a lease, or renew or return one.
@@ -497,7 +497,8 @@ func (s *State) restoreBulk(r *rule, of *terms, own bool) {
 	for i := range r.bulk {
 		l := &r.bulk[i]
 		if !l.lost {
-			if l.expires, l.term = l.waitedUntil(of), s.terms.latest; own { // the holder has accounted for its units
+			l.expires, l.term = l.waitedUntil(of), s.terms.latest
+			if own { // the holder has accounted for its units
 				l.id = 0
 			} else {
 				l.id = s.nextWindowID()

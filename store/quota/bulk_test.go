@@ -31,7 +31,8 @@ func TestRestoreOfBulkLeasesIsDeterministic(t *testing.T) {
 			t.Fatal(err)
 		}
 		d := fresh()
-		if d.Replace(backup, false); first == nil {
+		d.Replace(backup, false)
+		if first == nil {
 			first = d.Append(nil)
 		}
 		if !bytes.Equal(d.Append(nil), first) {

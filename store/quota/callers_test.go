@@ -103,7 +103,8 @@ func TestWhoIsCharged(t *testing.T) {
 	d.says("a caller's limit", d.decides(calling(5, 1, 1, 2, 3)), 5, 2)
 	used("refused by the caller's", 2, 2)
 	dec := d.decides(calling(5, 1, 1, 2, 3))
-	if d.says("again", dec, 5, 0); !dec.ByCaller {
+	d.says("again", dec, 5, 0)
+	if !dec.ByCaller {
 		t.Error("it does not say that a caller's refused")
 	}
 	used("again", 2, 2)
@@ -207,7 +208,8 @@ func TestReservations(t *testing.T) {
 	d := strictDesk(t, condition("", 100, 60))
 	d.says("80 reserved", d.decides(cost(40, true, take(2, 1))), 2, 2)
 	dec := d.decides(cost(40, true, take(1, 1)))
-	if d.says("for now", dec, 1, 0); dec.RetryAfter != 1000 {
+	d.says("for now", dec, 1, 0)
+	if dec.RetryAfter != 1000 {
 		t.Errorf("%+v", dec)
 	}
 	window := d.rules[1].total.window.windowID
@@ -217,7 +219,8 @@ func TestReservations(t *testing.T) {
 	d.from("n1", Batch{Settles: []Settle{{of(1), window, 40, 0, 3}}})
 	d.reserved(t, 88, 40)
 	dec = d.decides(cost(53, false, take(1, 1)))
-	if d.says("more than could come back", dec, 1, 0); dec.RetryAfter != 60_000 {
+	d.says("more than could come back", dec, 1, 0)
+	if dec.RetryAfter != 60_000 {
 		t.Errorf("%+v", dec)
 	}
 	d.says("all that is left", d.decides(take(13, 1)), 13, 12)

@@ -26,35 +26,35 @@ func (r reader) number(name string) uint64 { return r.Uint(name, 0, math.MaxUint
 
 func (r reader) time(name string) int64 { return int64(r.Uint(name, 0, math.MaxInt64)) }
 
-// Append appends the batch, encoded according to f.Version.
-func (f *Batch) Append(b []byte) []byte {
-	if f.Version >= Third {
-		return f.appendThird(b)
+// Append appends the batch, encoded according to b.Version.
+func (b *Batch) Append(buf []byte) []byte {
+	if b.Version >= Third {
+		return b.appendThird(buf)
 	}
-	b = wire.AppendString(b, f.Node)
-	b = wire.AppendUints(b, f.Incarnation, f.Seq, uint64(len(f.Returns)))
-	for _, r := range f.Returns {
-		b = wire.AppendUints(b, r.Counter.Rule, uint64(r.Window), r.N)
+	buf = wire.AppendString(buf, b.Node)
+	buf = wire.AppendUints(buf, b.Incarnation, b.Seq, uint64(len(b.Returns)))
+	for _, r := range b.Returns {
+		buf = wire.AppendUints(buf, r.Counter.Rule, uint64(r.Window), r.N)
 	}
-	b = wire.AppendUints(b, uint64(len(f.Reports)))
-	for _, r := range f.Reports {
-		b = wire.AppendUints(b, r.Counter.Rule, uint64(r.Window), r.Spent, r.Back, uint64(r.Want), bit(r.Renew))
+	buf = wire.AppendUints(buf, uint64(len(b.Reports)))
+	for _, r := range b.Reports {
+		buf = wire.AppendUints(buf, r.Counter.Rule, uint64(r.Window), r.Spent, r.Back, uint64(r.Want), bit(r.Renew))
 	}
-	b = wire.AppendUints(b, uint64(len(f.Takes)))
-	for _, t := range f.Takes {
-		b = wire.AppendUints(b, uint64(len(t.Items)))
+	buf = wire.AppendUints(buf, uint64(len(b.Takes)))
+	for _, t := range b.Takes {
+		buf = wire.AppendUints(buf, uint64(len(t.Items)))
 		last := uint64(0)
 		for _, item := range t.Items {
-			b = wire.AppendUints(b, item.ID.Rule-last)
+			buf = wire.AppendUints(buf, item.ID.Rule-last)
 			last = item.ID.Rule
 		}
-		b = wire.AppendUints(b, uint64(t.N))
+		buf = wire.AppendUints(buf, uint64(t.N))
 	}
-	b = wire.AppendUints(b, uint64(len(f.Charges)))
-	for _, c := range f.Charges {
-		b = wire.AppendUints(b, c.Counter.Rule, c.N)
+	buf = wire.AppendUints(buf, uint64(len(b.Charges)))
+	for _, c := range b.Charges {
+		buf = wire.AppendUints(buf, c.Counter.Rule, c.N)
 	}
-	return b
+	return buf
 }
 
 // DecodeBatch decodes the output of Batch.Append. The latest argument is the highest version to accept. It
@@ -291,57 +291,57 @@ func (r reader) digest() (d Digest) {
 
 func (r reader) flag(name string) bool { return r.Uint(name, 0, 1) == 1 }
 
-func (f *Batch) appendThird(b []byte) []byte {
-	b = append(b, batchThird)
-	b = wire.AppendString(b, f.Node)
-	b = wire.AppendUints(b, f.Incarnation, f.Seq, uint64(len(f.Returns)))
-	for _, r := range f.Returns {
-		b = wire.AppendUints(appendID(b, r.Counter, 0), uint64(r.Window), r.N)
+func (b *Batch) appendThird(buf []byte) []byte {
+	buf = append(buf, batchThird)
+	buf = wire.AppendString(buf, b.Node)
+	buf = wire.AppendUints(buf, b.Incarnation, b.Seq, uint64(len(b.Returns)))
+	for _, r := range b.Returns {
+		buf = wire.AppendUints(appendID(buf, r.Counter, 0), uint64(r.Window), r.N)
 	}
-	b = wire.AppendUints(b, uint64(len(f.Settles)))
-	for _, r := range f.Settles {
-		b = wire.AppendUints(appendID(b, r.Counter, 0), uint64(r.Window), r.Reserved, r.Back, r.Over)
+	buf = wire.AppendUints(buf, uint64(len(b.Settles)))
+	for _, r := range b.Settles {
+		buf = wire.AppendUints(appendID(buf, r.Counter, 0), uint64(r.Window), r.Reserved, r.Back, r.Over)
 	}
-	b = wire.AppendUints(b, uint64(len(f.Reports)))
-	for _, r := range f.Reports {
-		b = wire.AppendUints(appendID(b, r.Counter, 0), uint64(r.Window), r.Spent, r.Back, r.Reserved, uint64(r.Want), bit(r.Renew)|bit(r.Common)<<1|bit(r.Next)<<2|bit(r.Paced)<<3)
+	buf = wire.AppendUints(buf, uint64(len(b.Reports)))
+	for _, r := range b.Reports {
+		buf = wire.AppendUints(appendID(buf, r.Counter, 0), uint64(r.Window), r.Spent, r.Back, r.Reserved, uint64(r.Want), bit(r.Renew)|bit(r.Common)<<1|bit(r.Next)<<2|bit(r.Paced)<<3)
 		if r.Paced {
-			b = wire.AppendUints(b, uint64(r.Debt))
+			buf = wire.AppendUints(buf, uint64(r.Debt))
 		}
 	}
-	b = wire.AppendUints(b, uint64(len(f.Takes)))
-	for _, t := range f.Takes {
-		b = wire.AppendUints(b, uint64(len(t.Items)))
+	buf = wire.AppendUints(buf, uint64(len(b.Takes)))
+	for _, t := range b.Takes {
+		buf = wire.AppendUints(buf, uint64(len(t.Items)))
 		last := uint64(0)
 		for _, item := range t.Items {
-			b = wire.AppendUints(appendID(b, item.ID, last), item.LimitValue)
+			buf = wire.AppendUints(appendID(buf, item.ID, last), item.LimitValue)
 			last = item.ID.Rule
 		}
-		b = wire.AppendUints(b, uint64(t.N), uint64(t.Units), bit(t.Reserve)|bit(t.Recall)<<1|bit(t.Singles != 0)<<2|bit(t.Provisional)<<3)
+		buf = wire.AppendUints(buf, uint64(t.N), uint64(t.Units), bit(t.Reserve)|bit(t.Recall)<<1|bit(t.Singles != 0)<<2|bit(t.Provisional)<<3)
 		if t.Singles != 0 {
-			b = wire.AppendUints(b, t.Singles)
+			buf = wire.AppendUints(buf, t.Singles)
 		}
 	}
-	b = wire.AppendUints(b, uint64(len(f.Charges)))
-	for _, c := range f.Charges {
-		b = wire.AppendUints(appendID(b, c.Counter, 0), c.N, c.LimitValue)
+	buf = wire.AppendUints(buf, uint64(len(b.Charges)))
+	for _, c := range b.Charges {
+		buf = wire.AppendUints(appendID(buf, c.Counter, 0), c.N, c.LimitValue)
 	}
-	b = wire.AppendUints(b, uint64(len(f.Signatures)))
-	for _, c := range f.Signatures {
-		b = append(wire.AppendString(b, c.Domain), c.Digest[:]...)
-		b = wire.AppendUints(b, uint64(c.At))
+	buf = wire.AppendUints(buf, uint64(len(b.Signatures)))
+	for _, c := range b.Signatures {
+		buf = append(wire.AppendString(buf, c.Domain), c.Digest[:]...)
+		buf = wire.AppendUints(buf, uint64(c.At))
 	}
-	if len(f.Corrections)+len(f.Bulks) == 0 {
-		return b
+	if len(b.Corrections)+len(b.Bulks) == 0 {
+		return buf
 	}
-	b = wire.AppendUints(b, uint64(len(f.Corrections)))
-	for _, r := range f.Corrections {
-		b = wire.AppendUints(appendID(b, r.Counter, 0), uint64(r.Window), wire.Zigzag(r.Served), wire.Zigzag(r.Waits))
+	buf = wire.AppendUints(buf, uint64(len(b.Corrections)))
+	for _, r := range b.Corrections {
+		buf = wire.AppendUints(appendID(buf, r.Counter, 0), uint64(r.Window), wire.Zigzag(r.Served), wire.Zigzag(r.Waits))
 	}
-	if len(f.Bulks) == 0 {
-		return b
+	if len(b.Bulks) == 0 {
+		return buf
 	}
-	return appendBulkReports(b, f.Bulks)
+	return appendBulkReports(buf, b.Bulks)
 }
 
 // units decodes one item's number of units.
@@ -384,7 +384,8 @@ func (r reader) batchThird(latest Version) *Batch {
 				Reserved: r.number("reserved"), Want: uint32(r.Uint("want", 0, math.MaxUint32)),
 			}
 			flags := r.flags("flags", 3+int(bit(latest >= Fifth)), latest)
-			if one.Paced = flags&8 != 0; one.Paced {
+			one.Paced = flags&8 != 0
+			if one.Paced {
 				one.Debt = r.time("debt")
 			}
 			one.Renew, one.Common, one.Next = flags&1 != 0, flags&2 != 0, flags&4 != 0
@@ -403,7 +404,8 @@ func (r reader) batchThird(latest Version) *Batch {
 			return Correction{r.id(0, 0), r.time("window"), wire.Unzigzag(r.units("served", 0)), wire.Unzigzag(r.units("waits", 0))}
 		})
 		if latest >= Fifth && r.Left() {
-			if f.Bulks = r.bulkReports(); len(f.Bulks) == 0 {
+			f.Bulks = r.bulkReports()
+			if len(f.Bulks) == 0 {
 				r.Fail("an empty list of bulk reports")
 			}
 		} else if len(f.Corrections) == 0 {
@@ -488,7 +490,8 @@ func (r reader) resultThird(stale bool) Result {
 		Grants: wire.List(r.Reader, "grants", MaxBatchItems, func() Grant {
 			g := Grant{Units: r.number("units"), LeaseMillis: r.time("lease"), Window: r.time("window"), EndsIn: r.time("ends in"), Max: r.number("max")}
 			phase := r.Uint("phase", 0, grantDebt|uint64(Exhausted))
-			if g.Phase = Phase(phase &^ grantDebt); phase&grantDebt != 0 {
+			g.Phase = Phase(phase &^ grantDebt)
+			if phase&grantDebt != 0 {
 				g.Debt = int64(r.Uint("debt", 1, math.MaxInt64))
 			}
 			return g

@@ -195,9 +195,9 @@ func (c *counter) open(s *State, limitValue uint64) bool {
 	return true
 }
 
-// startsStrict reports whether a new window is too small to lease, or belongs to a balance or a cap.
+// startsStrict reports whether a new window is too small to lease, or is of a kind that is never leased.
 func (c *counter) startsStrict(s *State) bool {
-	return c.shared || c.rule.limit.Prepaid || c.rule.limit.IsCap() || !c.isCommon(s) && c.share(s) < uint64(s.params.MinLease)
+	return c.shared || !c.kind().Traits().Leases || !c.isCommon(s) && c.share(s) < uint64(s.params.MinLease)
 }
 
 func (s *State) nextWindowID() int64 {

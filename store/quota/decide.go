@@ -74,7 +74,8 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 	}
 	for i := range parts {
 		p := &parts[i]
-		if p.counted = admitted > 0; p.counted && p.c.isBucket() {
+		p.counted = admitted > 0
+		if p.counted && p.c.isBucket() {
 			p.c.takeFromBucket(s, admitted*uint64(p.units))
 		} else if p.counted {
 			units := admitted * uint64(p.units)
@@ -180,11 +181,11 @@ func (c *counter) openFor(s *State, shown uint64) bool {
 
 // judge works out how many of the requests fit, and what happens to the rest.
 func (p *part) judge(s *State, t *Take) {
-	if p.c.isBucket() {
+	switch p.c.kind() {
+	case KindBucket:
 		p.judgeBucket(s, t)
 		return
-	}
-	if p.c.rule.limit.Prepaid {
+	case KindBalance:
 		p.judgeBalance(s, t)
 		return
 	}
@@ -204,7 +205,7 @@ func (p *part) judge(s *State, t *Take) {
 		reserved += p.fits * units
 	}
 	p.final = rest+out+reserved < units
-	if p.c.rule.limit.Fixed { // once a request is rejected, no node may admit another
+	if p.c.kind() == KindFixed { // once a request is rejected, no node may admit another
 		p.final = out == 0 && rest < units
 	}
 	p.known = p.final || out == 0
@@ -213,7 +214,8 @@ func (p *part) judge(s *State, t *Take) {
 	if rejects := p.final || p.known && s.version >= Fifth; !rejects || p.fits == n {
 		return
 	}
-	if p.shortage = s.requestUnits(p.c); p.shortage != rejectShort {
+	p.shortage = s.requestUnits(p.c)
+	if p.shortage != rejectShort {
 		p.final, p.known = false, false
 	}
 	if p.shortage == askForUnits { // the window must remember the transfer request
@@ -289,12 +291,12 @@ func (p *part) reject(s *State, by *part, admitted, n uint64, t *Take) int64 {
 			return p.c.window.ends - s.now
 		}
 		return 0
-	case p.fits == admitted && p.final && p.c.rule.limit.IsCap(): // a cap remembers no rejection
+	case p.fits == admitted && p.final && !p.c.kind().Traits().RemembersRejection:
 		return p.c.window.ends - s.now
 	case p.fits == admitted && p.final:
 		p.counted = true
 		cost := p.units
-		if p.c.rule.limit.Fixed && !t.Reserve {
+		if p.c.kind() == KindFixed && !t.Reserve {
 			cost = 1
 		}
 		p.c.rejectCost(s, cost)

@@ -17,8 +17,8 @@ const (
 // Leases must be short when the limit is nearly reached, because requests have to wait for a lost holder's
 // lease to expire. Far from the limit they should be long, because short leases on many counters would expire
 // unused or need constant renewal.
-func (c *Limit) LeaseMillis(p Params, elapsed int64, pool, most uint64) int64 {
-	tenth := max(MinLeaseMillis, c.Seconds()*1000/10)
+func (l *Limit) LeaseMillis(p Params, elapsed int64, pool, most uint64) int64 {
+	tenth := max(MinLeaseMillis, l.Seconds()*1000/10)
 	shortest := max(MinLeaseMillis, min(int64(p.LeaseMillis), tenth))
 	longest := min(max(int64(p.LongLeaseMillis), shortest), tenth)
 	// times is the ratio of remaining to consumed units, capped at 1000.
@@ -41,7 +41,8 @@ func (c *counter) leaseMillis(s *State) int64 {
 func (l *lease) renew(s *State, t int64) {
 	l.expires, l.term = l.waitedUntil(&s.terms), s.terms.latest
 	until := s.now + waitFor(t)
-	if l.length = max(l.length, t); until >= l.expires {
+	l.length = max(l.length, t)
+	if until >= l.expires {
 		l.length = t
 	}
 	l.expires = max(l.expires, until)

@@ -9,7 +9,7 @@ import (
 )
 
 // Limit caps the requests to an API or one of its endpoints in each window. Within an API, a limit is
-// identified by its LimitName.
+// identified by its LimitName. Its fields determine its Kind.
 type Limit struct {
 	// Endpoint is an endpoint ID such as "GET /x/**". It is empty if the limit covers the whole API, and a
 	// TargetEndpoint if the limit is a spending cap.
@@ -119,8 +119,8 @@ func CompareAPIs(a, b string) int {
 func isPattern(api string) bool { return strings.Contains(api, "*") }
 
 // Excepts reports whether the limit ignores requests to an API.
-func (c *Limit) Excepts(api string) bool {
-	names := c.Except
+func (l *Limit) Excepts(api string) bool {
+	names := l.Except
 	for ; len(names) > 0 && isPattern(names[0]); names = names[1:] {
 		if ok, _ := path.Match(names[0], api); ok { // no other character of a name is special to Match
 			return true
@@ -131,36 +131,36 @@ func (c *Limit) Excepts(api string) bool {
 }
 
 // PlanLimit returns the limit for a caller on that plan, or Max if the plan is unknown.
-func (c *Limit) PlanLimit(plan string) uint64 {
-	if c.IsForOwn() { // the plan's name is the limit
+func (l *Limit) PlanLimit(plan string) uint64 {
+	if l.IsForOwn() { // the plan's name is the limit
 		limitValue, err := strconv.ParseUint(plan, 10, 32)
 		if err != nil {
-			return c.Max
+			return l.Max
 		}
 		return max(limitValue, 1)
 	}
-	if i, ok := slices.BinarySearchFunc(c.Plans, plan, func(p Plan, name string) int { return strings.Compare(p.Name, name) }); ok {
-		return c.Plans[i].Max
+	if i, ok := slices.BinarySearchFunc(l.Plans, plan, func(p Plan, name string) int { return strings.Compare(p.Name, name) }); ok {
+		return l.Plans[i].Max
 	}
-	return c.Max
+	return l.Max
 }
 
 // IsForOwn reports whether each request supplies its own limit.
-func (c *Limit) IsForOwn() bool { return c.Fixed && len(c.Plans) > 0 }
+func (l *Limit) IsForOwn() bool { return l.Fixed && len(l.Plans) > 0 }
 
 // Least returns the lowest limit that any caller can have.
-func (c *Limit) Least() uint64 {
-	least := c.Max
-	for _, p := range c.Plans {
+func (l *Limit) Least() uint64 {
+	least := l.Max
+	for _, p := range l.Plans {
 		least = min(least, p.Max)
 	}
 	return least
 }
 
 // Most returns the highest limit that any caller can have.
-func (c *Limit) Most() uint64 {
-	most := c.Max
-	for _, p := range c.Plans {
+func (l *Limit) Most() uint64 {
+	most := l.Max
+	for _, p := range l.Plans {
 		most = max(most, p.Max)
 	}
 	return most
@@ -174,29 +174,31 @@ const (
 	commonRate   = 5
 )
 
-// IsCommon reports whether the leader leases the limit's units on behalf of all nodes. Fixed limits are
-// excluded because their clients return units, which only the log can accept. Limits that produce usage records
-// are excluded too, since each node must account for its own units. A bucket can never be split between nodes.
-func (c *Limit) IsCommon(p Params) bool {
-	return c.IsBucket() || !c.Fixed && !c.ThenPrepaid && !c.IsCap() && !c.IsRecorded() && len(c.Regions) == 0 && c.Most() < commonLeases*uint64(p.MinLease) && c.Least() >= commonRate*uint64(c.Seconds())
+// IsCommon reports whether the leader leases the limit's units on behalf of all nodes. Limits that produce usage
+// records are excluded, since each node must account for its own units.
+func (l *Limit) IsCommon(p Params) bool {
+	if kind := l.Kind().Traits(); !kind.CommonLeases || !kind.Leases { // there is no choice
+		return kind.CommonLeases
+	}
+	return !l.IsRecorded() && len(l.Regions) == 0 && l.Most() < commonLeases*uint64(p.MinLease) && l.Least() >= commonRate*uint64(l.Seconds())
 }
 
 // Seconds returns the nominal window length.
-func (c *Limit) Seconds() int64 {
-	return int64(max(c.ResetSeconds, c.Period.Unit.Seconds()))
+func (l *Limit) Seconds() int64 {
+	return int64(max(l.ResetSeconds, l.Period.Unit.Seconds()))
 }
 
 // IsPlain reports whether the limit is supported at feature level 1. Such a limit counts all requests before
 // authentication, in windows of ResetSeconds, and has no other option.
-func (c *Limit) IsPlain() bool {
-	return c.Period == Period{} && c.Burst == 0 && c.By == ByAll && !c.Shadow && !c.Fixed && !c.InFlight && !c.Meter && len(c.Regions) == 0 && !c.RejectAtEnd &&
-		!c.AdmittedOnly && !c.CountsRequests && !c.Prepaid && c.LowBalance == 0 && !c.ThenPrepaid && len(c.Except) == 0 && !c.AfterAuth && len(c.Plans) == 0 && c.PlanClaim == "" && c.MaxCallers == 0 && len(c.Alerts) == 0
+func (l *Limit) IsPlain() bool {
+	return l.Period == Period{} && l.Burst == 0 && l.By == ByAll && !l.Shadow && !l.Fixed && !l.InFlight && !l.Meter && len(l.Regions) == 0 && !l.RejectAtEnd &&
+		!l.AdmittedOnly && !l.CountsRequests && !l.Prepaid && l.LowBalance == 0 && !l.ThenPrepaid && len(l.Except) == 0 && !l.AfterAuth && len(l.Plans) == 0 && l.PlanClaim == "" && l.MaxCallers == 0 && len(l.Alerts) == 0
 }
 
 // Equal reports whether two limits are identical.
-func (c Limit) Equal(o Limit) bool {
-	return c.Name() == o.Name() && c.Max == o.Max && c.Burst == o.Burst && c.Fixed == o.Fixed && c.Wait == o.Wait && c.Uncounted == o.Uncounted && c.Meter == o.Meter && slices.Equal(c.Regions, o.Regions) && c.RejectAtEnd == o.RejectAtEnd && c.AfterAuth == o.AfterAuth && c.PlanClaim == o.PlanClaim &&
-		c.AdmittedOnly == o.AdmittedOnly && c.CountsRequests == o.CountsRequests && c.LowBalance == o.LowBalance && c.ThenPrepaid == o.ThenPrepaid && slices.Equal(c.Except, o.Except) && c.MaxCallers == o.MaxCallers && slices.Equal(c.Plans, o.Plans) && slices.Equal(c.Alerts, o.Alerts)
+func (l Limit) Equal(o Limit) bool {
+	return l.Name() == o.Name() && l.Max == o.Max && l.Burst == o.Burst && l.Fixed == o.Fixed && l.Wait == o.Wait && l.Uncounted == o.Uncounted && l.Meter == o.Meter && slices.Equal(l.Regions, o.Regions) && l.RejectAtEnd == o.RejectAtEnd && l.AfterAuth == o.AfterAuth && l.PlanClaim == o.PlanClaim &&
+		l.AdmittedOnly == o.AdmittedOnly && l.CountsRequests == o.CountsRequests && l.LowBalance == o.LowBalance && l.ThenPrepaid == o.ThenPrepaid && slices.Equal(l.Except, o.Except) && l.MaxCallers == o.MaxCallers && slices.Equal(l.Plans, o.Plans) && slices.Equal(l.Alerts, o.Alerts)
 }
 
 // LimitName identifies a limit within its API.
@@ -211,8 +213,8 @@ type LimitName struct {
 	Prepaid      bool
 }
 
-func (c *Limit) Name() LimitName {
-	return LimitName{c.Endpoint, c.ResetSeconds, c.Period, c.By, c.Shadow, c.InFlight, c.IsBucket(), c.Prepaid}
+func (l *Limit) Name() LimitName {
+	return LimitName{l.Endpoint, l.ResetSeconds, l.Period, l.By, l.Shadow, l.InFlight, l.IsBucket(), l.Prepaid}
 }
 
 // Period describes calendar windows. The zero value means that windows do not follow the calendar.

@@ -19,7 +19,8 @@ func BenchmarkMillionCallers(b *testing.B) {
 		f.Version = Third
 		took := elapsed(func() {
 			for n := range uint64(callers) {
-				if f.Takes = append(f.Takes, calling(1, 1, n*0x9e3779b97f4a7c15)); len(f.Takes) == 500 {
+				f.Takes = append(f.Takes, calling(1, 1, n*0x9e3779b97f4a7c15))
+				if len(f.Takes) == 500 {
 					f.Seq++
 					s.BeginBatches(strictly)
 					s.Apply(f)

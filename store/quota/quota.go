@@ -223,7 +223,7 @@ type Request struct {
 }
 
 // Cost returns the request's cost, which is at least 1.
-func (c *Request) Cost() uint32 { return max(c.Units, 1) }
+func (r *Request) Cost() uint32 { return max(r.Units, 1) }
 
 // Level is the scope of a limit, ordered from widest to narrowest.
 type Level uint8

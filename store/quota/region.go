@@ -61,8 +61,8 @@ type TransferRequest struct {
 }
 
 // Sum returns a checksum of a.Wants.
-func (a *TransferRequest) Sum() uint64 {
-	sum := sha256.Sum256(a.appendWants(nil))
+func (r *TransferRequest) Sum() uint64 {
+	sum := sha256.Sum256(r.appendWants(nil))
 	return binary.LittleEndian.Uint64(sum[:])
 }
 
@@ -133,12 +133,12 @@ type remoteRegion struct {
 }
 
 // isRemoved reports whether the region was removed and has not come back.
-func (p *remoteRegion) isRemoved() bool { return p.heard.Epoch == 0 && p.removed != 0 }
+func (r *remoteRegion) isRemoved() bool { return r.heard.Epoch == 0 && r.removed != 0 }
 
 // hasReceived reports whether the region has our latest response, given that it has received all responses up
 // to the number in taken. A response from an earlier epoch is lost, so the region will never receive it.
-func (p *remoteRegion) hasReceived(taken uint64) bool {
-	return p.heard.Epoch != p.epoch || taken >= p.response.Number
+func (r *remoteRegion) hasReceived(taken uint64) bool {
+	return r.heard.Epoch != r.epoch || taken >= r.response.Number
 }
 
 // peer returns the entry for a region, creating it if necessary. Snapshots do not share these entries.
@@ -374,11 +374,11 @@ func (s *State) ReadRegions() RegionsReading {
 
 // onTheWay returns the unconfirmed units sent to the region for windows that are still open. If the region has
 // started a new epoch, they are lost and not counted.
-func (p *remoteRegion) onTheWay(now int64) (units uint64) {
-	if p.hasReceived(p.heard.Taken) {
+func (r *remoteRegion) onTheWay(now int64) (units uint64) {
+	if r.hasReceived(r.heard.Taken) {
 		return 0
 	}
-	for _, g := range p.response.Given {
+	for _, g := range r.response.Given {
 		if g.Window > now {
 			units += g.Units
 		}

@@ -126,7 +126,8 @@ func (sh *sharing) isCapped(t Terms) bool {
 // cap additionally restricts the share to t, starting with the next window.
 func (sh *sharing) cap(t Terms, end int64) {
 	sh.keepNow(end)
-	if sh.later = append(slices.Clone(sh.later), t); len(sh.later) > maxTerms {
+	sh.later = append(slices.Clone(sh.later), t)
+	if len(sh.later) > maxTerms {
 		sh.later = nil
 	}
 }
@@ -296,7 +297,8 @@ func (s *State) stance(r *rule, region string) (does stance, until int64) {
 	knows := p.heard.HeardEpoch == s.regions.epoch && p.heard.Heard >= r.sharing.number
 	capped := true
 	if said := p.said(r); said != nil {
-		if until = said.Until; said.Lost && s.usedBefore(p, r) == 0 {
+		until = said.Until
+		if said.Lost && s.usedBefore(p, r) == 0 {
 			until = 0 // the limit is new in every region
 		}
 		if said.Terms != (Digest{}) {
@@ -314,9 +316,9 @@ func (s *State) stance(r *rule, region string) (does stance, until int64) {
 }
 
 // said returns the region's statement about a limit, or nil if it does not have that limit.
-func (p *remoteRegion) said(r *rule) *Stated {
-	for i := range p.heard.Limits {
-		if one := &p.heard.Limits[i]; one.Limit.Domain == r.domain && one.Limit.Name == r.limit.Name() {
+func (r *remoteRegion) said(rule *rule) *Stated {
+	for i := range r.heard.Limits {
+		if one := &r.heard.Limits[i]; one.Limit.Domain == rule.domain && one.Limit.Name == rule.limit.Name() {
 			return one
 		}
 	}
@@ -348,7 +350,7 @@ type Terms struct {
 	Regions []RegionShare
 }
 
-func (c *Limit) terms() Terms { return Terms{c.Max, c.Plans, c.Regions} }
+func (l *Limit) terms() Terms { return Terms{l.Max, l.Plans, l.Regions} }
 
 func (t Terms) equal(o Terms) bool {
 	return t.Max == o.Max && slices.Equal(t.Plans, o.Plans) && slices.Equal(t.Regions, o.Regions)
@@ -370,7 +372,8 @@ func (t Terms) share(region string, limitValue uint64) uint64 {
 	own, rest, at := uint64(0), limitValue, -1
 	for i, r := range t.Regions {
 		part := limitValue * uint64(r.Weight) / sum
-		if rest -= part; r.Name == region {
+		rest -= part
+		if r.Name == region {
 			own, at = part, i
 		}
 	}
@@ -437,19 +440,19 @@ type past struct {
 // longestPast is how long past limits are remembered, in ms. It is longer than any window.
 const longestPast = int64(400 * 24 * 3_600_000)
 
-// endEpoch adds the limits in the region's latest statement to p.past. It replaces the list rather than
+// endEpoch adds the limits in the region's latest statement to r.past. It replaces the list rather than
 // modifying it.
-func (p *remoteRegion) endEpoch(now int64) {
-	list := slices.DeleteFunc(slices.Clone(p.past), func(one past) bool { return one.at < now-longestPast })
-	for i := range p.heard.Limits {
-		name := p.heard.Limits[i].Limit
+func (r *remoteRegion) endEpoch(now int64) {
+	list := slices.DeleteFunc(slices.Clone(r.past), func(one past) bool { return one.at < now-longestPast })
+	for i := range r.heard.Limits {
+		name := r.heard.Limits[i].Limit
 		if at := slices.IndexFunc(list, func(one past) bool { return one.limit == name }); at >= 0 {
 			list[at].at = now
 		} else {
 			list = append(list, past{name, now})
 		}
 	}
-	p.past = list
+	r.past = list
 }
 
 // usedBefore returns 0 if the region cannot have used any of the current window's units in an earlier epoch.

@@ -97,10 +97,10 @@ func (r reader) targets(of string) []Target {
 	return wire.List(r.Reader, of, MaxWants, func() Target { return ReadTarget(r.Reader) })
 }
 
-func (a *TransferRequest) appendWants(b []byte) []byte {
-	b = wire.AppendUints(b, uint64(len(a.Wants)))
-	for i := range a.Wants {
-		w := &a.Wants[i]
+func (r *TransferRequest) appendWants(b []byte) []byte {
+	b = wire.AppendUints(b, uint64(len(r.Wants)))
+	for i := range r.Wants {
+		w := &r.Wants[i]
 		b = wire.AppendUints(w.Target.Append(b), w.LimitValue, w.Used, bit(w.Last))
 	}
 	return b
@@ -162,10 +162,10 @@ func (r reader) statement() Statement {
 	}
 }
 
-func (a *TransferResponse) append(b []byte) []byte {
-	b = wire.AppendUints(wire.AppendString(b, a.From), a.Of, a.Epoch, a.Number, bit(a.Rejected), a.Sum, uint64(len(a.Given)))
-	for i := range a.Given {
-		b = wire.AppendUints(a.Given[i].Target.Append(b), a.Given[i].Units)
+func (r *TransferResponse) append(b []byte) []byte {
+	b = wire.AppendUints(wire.AppendString(b, r.From), r.Of, r.Epoch, r.Number, bit(r.Rejected), r.Sum, uint64(len(r.Given)))
+	for i := range r.Given {
+		b = wire.AppendUints(r.Given[i].Target.Append(b), r.Given[i].Units)
 	}
 	return b
 }
@@ -179,10 +179,10 @@ func (r reader) response() TransferResponse {
 	}
 }
 
-func (g *regions) append(b []byte, v Version) []byte {
-	b = wire.AppendUints(wire.AppendString(b, g.self), g.epoch, uint64(g.lostAt), g.said, uint64(len(g.peers)))
-	for _, name := range slices.Sorted(maps.Keys(g.peers)) {
-		p := g.peers[name]
+func (r *regions) append(b []byte, v Version) []byte {
+	b = wire.AppendUints(wire.AppendString(b, r.self), r.epoch, uint64(r.lostAt), r.said, uint64(len(r.peers)))
+	for _, name := range slices.Sorted(maps.Keys(r.peers)) {
+		p := r.peers[name]
 		b = p.heard.append(wire.AppendUints(wire.AppendString(b, name), p.removed))
 		b = wire.AppendUints(p.response.append(wire.AppendUints(b, p.epoch)), p.accepted, uint64(p.unknown), uint64(len(p.past)))
 		for _, one := range p.past {
@@ -279,7 +279,8 @@ func (r reader) windowShares(w *window) {
 	if flags&4 == 0 {
 		return
 	}
-	if w.empty = r.names("empty"); len(w.empty) == 0 || !slices.IsSorted(w.empty) {
+	w.empty = r.names("empty")
+	if len(w.empty) == 0 || !slices.IsSorted(w.empty) {
 		r.Fail("the list of empty regions is empty or not sorted")
 	}
 }

@@ -257,15 +257,18 @@ func TestAskPause(t *testing.T) {
 	if wants := a.TakeWants(); len(wants) != 0 {
 		t.Errorf("in the same second, region a wants %+v", wants)
 	}
-	if takeShared(a, &seq, 25); len(a.TakeWants()) != 0 {
+	takeShared(a, &seq, 25)
+	if len(a.TakeWants()) != 0 {
 		t.Error("region a asks again before it has nothing left")
 	}
 	takeShared(a, &seq, 1)
-	if wants = a.TakeWants(); len(wants) != 1 || !wants[0].Last {
+	wants = a.TakeWants()
+	if len(wants) != 1 || !wants[0].Last {
 		t.Errorf("without units, region a wants %+v", wants)
 	}
 	a.ApplyRegions(&RegionEntry{Settled: []Settled{{wants[0].Target, wants[0].Asked}}})
-	if takeShared(a, &seq, 1); a.Rules("d")[0].Phase != Exhausted {
+	takeShared(a, &seq, 1)
+	if a.Rules("d")[0].Phase != Exhausted {
 		t.Error("after the answers, region a still refuses no call")
 	}
 }

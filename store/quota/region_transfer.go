@@ -496,12 +496,12 @@ func (s *State) Unconfirmed(to string) *TransferResponse {
 
 // inTransit returns the counters whose units are on their way to the region, given that it has received all
 // responses up to the number in taken.
-func (p *remoteRegion) inTransit(taken uint64) map[Target]bool {
-	if p.hasReceived(taken) {
+func (r *remoteRegion) inTransit(taken uint64) map[Target]bool {
+	if r.hasReceived(taken) {
 		return nil
 	}
-	set := make(map[Target]bool, len(p.response.Given))
-	for _, g := range p.response.Given {
+	set := make(map[Target]bool, len(r.response.Given))
+	for _, g := range r.response.Given {
 		set[g.Target] = true
 	}
 	return set

@@ -186,7 +186,8 @@ func TestUnitsInTransit(t *testing.T) {
 	}
 	a.expect(Take{Units: 1}, "waits")
 	said.Taken = 1
-	if a.ApplyRegions(&RegionEntry{Heard: &said}); a.Unconfirmed("b") != nil || len(a.Unsettled(wants)) != 0 {
+	a.ApplyRegions(&RegionEntry{Heard: &said})
+	if a.Unconfirmed("b") != nil || len(a.Unsettled(wants)) != 0 {
 		t.Fatal("the units are still in transit after the confirmation")
 	}
 	a.settle("b") // reported with Taken 0
@@ -248,23 +249,28 @@ func TestRecall(t *testing.T) {
 		t.Error("a region that has units left gets those of nodes")
 	}
 	b.ApplyRegions(&RegionEntry{Recall: held})
-	if held, coming = b.Held([]Want{want}, b.Now()); len(held) != 0 || !coming {
+	held, coming = b.Held([]Want{want}, b.Now())
+	if len(held) != 0 || !coming {
 		t.Errorf("while the node gives back: %+v, %t", held, coming)
 	}
 	report(Report{Window: window, Back: leased})
-	if held, coming = b.Held([]Want{want}, b.Now()); len(held) != 0 || coming {
+	held, coming = b.Held([]Want{want}, b.Now())
+	if len(held) != 0 || coming {
 		t.Errorf("when the node has given back: %+v, %t", held, coming)
 	}
 
 	next := want
 	next.Window += 3_600_000
-	if _, coming = b.Held([]Want{next}, want.Window-earlyWithin-1); coming {
+	_, coming = b.Held([]Want{next}, want.Window-earlyWithin-1)
+	if coming {
 		t.Error("an answer waits long for the next window")
 	}
-	if _, coming = b.Held([]Want{next}, want.Window-earlyWithin); !coming {
+	_, coming = b.Held([]Want{next}, want.Window-earlyWithin)
+	if !coming {
 		t.Error("an answer does not wait for a window that is about to begin")
 	}
-	if _, coming = b.Held([]Want{next}, want.Window); coming {
+	_, coming = b.Held([]Want{next}, want.Window)
+	if coming {
 		t.Error("an answer waits for a window that has begun")
 	}
 }
@@ -280,11 +286,13 @@ func TestResponsesToEarlierRequest(t *testing.T) {
 	takeShared(a, &seq, 126)
 	last := a.TakeWants()
 	a.ApplyRegions(&RegionEntry{Settled: []Settled{{earlier.Target, earlier.Asked}}})
-	if takeShared(a, &seq, 1); a.Rules("d")[0].Phase == Exhausted {
+	takeShared(a, &seq, 1)
+	if a.Rules("d")[0].Phase == Exhausted {
 		t.Error("a call is refused while the last question is under way")
 	}
 	a.ApplyRegions(&RegionEntry{Settled: []Settled{{earlier.Target, last[len(last)-1].Asked}}})
-	if takeShared(a, &seq, 1); a.Rules("d")[0].Phase != Exhausted {
+	takeShared(a, &seq, 1)
+	if a.Rules("d")[0].Phase != Exhausted {
 		t.Error("after all answers, no call is refused")
 	}
 }

@@ -122,7 +122,8 @@ func (s *State) SetLimits(key string, limits []Limit, salt string) {
 
 // leave keeps the rule of a shared limit that is no longer deployed.
 func (s *State) leave(r *rule) *rule {
-	if r = r.clone(s.epoch); !r.sharing.gone {
+	r = r.clone(s.epoch)
+	if !r.sharing.gone {
 		r.sharing.leave(r)
 		s.say()
 	}
@@ -162,7 +163,8 @@ func newRule(s *State, domain string, limit Limit, salt string) *rule {
 		r.total = &counter{epoch: s.epoch, rule: r}
 		return r
 	}
-	if r.seed = sharedSeed(domain, limit.Name()); r.sharing == nil {
+	r.seed = sharedSeed(domain, limit.Name())
+	if r.sharing == nil {
 		sum := sha256.Sum256(binary.BigEndian.AppendUint64([]byte(salt), r.id))
 		r.seed = Seed(sum[:len(r.seed)])
 	}

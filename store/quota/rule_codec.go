@@ -186,7 +186,8 @@ func (r reader) ruleThird(s *State) *rule {
 	if flags&64 != 0 {
 		limit.Except = wire.List(r.Reader, "excepted APIs", MaxExcept, func() string { return r.String("API", 1, maxNameBytes) })
 	}
-	if limit.Prepaid, limit.ThenPrepaid = flags&512 != 0, flags&1024 != 0; limit.Prepaid {
+	limit.Prepaid, limit.ThenPrepaid = flags&512 != 0, flags&1024 != 0
+	if limit.Prepaid {
 		limit.LowBalance = r.Uint("low balance", 0, MaxTopUp)
 	}
 	one.seed = Seed(r.digest())
@@ -229,7 +230,8 @@ func (r reader) readCallers(of *rule, s *State) {
 			c := r.counter(of, s)
 			c.caller, c.indexed, c.kept = d, c.lastEnd(), amongBusy
 			cs.busy.Load(busyCaller{d, c})
-			if cs.ends.Set(callerEnd{c.indexed, d}); c.rests() {
+			cs.ends.Set(callerEnd{c.indexed, d})
+			if c.rests() {
 				r.Fail("an idle caller is encoded as a busy one")
 			}
 			continue

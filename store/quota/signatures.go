@@ -124,7 +124,8 @@ func (s *State) SetSingleUse(key string, on bool, skew int64) {
 		return
 	}
 	s.changeSignatures(key, func(sig *domainSignatures) {
-		if sig.on = on; on {
+		sig.on = on
+		if on {
 			sig.skew = skew
 		}
 	})

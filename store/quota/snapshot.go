@@ -172,7 +172,8 @@ func DecodeState(b []byte, v Version) (*State, error) {
 		if r.Err() != nil {
 			break
 		}
-		if s.add(key, d); i > 0 && key <= previous || len(s.rules) != known+len(d.rules) {
+		s.add(key, d)
+		if i > 0 && key <= previous || len(s.rules) != known+len(d.rules) {
 			r.Fail("API %q does not come after %q, or has a duplicate counter", key, previous)
 		}
 		previous = key

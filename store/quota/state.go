@@ -23,6 +23,8 @@ const (
 	// region has reported having no units left. It also adds Limit.AdmittedOnly, Limit.Except, Take.Singles,
 	// bulk leases and spending caps.
 	Fifth Version = 5
+	// Sixth is the version for feature level 8.
+	Sixth Version = 6
 )
 
 // encoding returns the version whose encoding v uses.
@@ -345,7 +347,8 @@ func (s *State) restartAll(r *rule, own bool) *callers {
 		}
 		return true
 	})
-	if cs.shared = r.callers.shared; cs.shared != nil {
+	cs.shared = r.callers.shared
+	if cs.shared != nil {
 		s.restart(r, cs.shared, own)
 	}
 	return cs

@@ -23,11 +23,8 @@ const (
 	recordRetry = int64(time.Minute / time.Millisecond)
 )
 
-// IsRecorded reports whether the limit's windows produce Records. Fixed limits do not, because another gateway
-// serves their requests, and neither do caps.
-func (c *Limit) IsRecorded() bool {
-	return !c.Fixed && !c.InFlight && !c.IsBucket() && c.Seconds() >= recordedSeconds && !c.IsCap()
-}
+// IsRecorded reports whether the limit's windows produce Records.
+func (l *Limit) IsRecorded() bool { return l.Seconds() >= recordedSeconds && l.Kind().Traits().Records }
 
 // Source identifies the limit that a Record belongs to.
 type Source struct {
@@ -108,12 +105,12 @@ func (r *Report) entry() entry {
 	return entry{served: int64(r.Spent - r.Reserved), units: r.Spent + r.Back, reserves: int64(r.Reserved)}
 }
 
-func (r *Settle) entry() entry {
-	return entry{served: int64(r.Reserved - r.Back + r.Over), reserves: -int64(r.Reserved)}
+func (s *Settle) entry() entry {
+	return entry{served: int64(s.Reserved - s.Back + s.Over), reserves: -int64(s.Reserved)}
 }
 
-func (r *Correction) entry() entry {
-	return entry{served: r.Served, reserves: r.Waits}
+func (c *Correction) entry() entry {
+	return entry{served: c.Served, reserves: c.Waits}
 }
 
 // add applies a holder's entry. The list of holdings must not be shared with a snapshot.

@@ -41,7 +41,8 @@ func (s *Snapshot) appendEnded(c *chunks) {
 	for _, id := range slices.Sorted(maps.Keys(s.retired)) {
 		r := s.retired[id]
 		c.b = wire.AppendString(c.b, r.domain)
-		if r.append(c, &s.terms, s.version); !c.flush(chunk) {
+		r.append(c, &s.terms, s.version)
+		if !c.flush(chunk) {
 			return
 		}
 	}

@@ -245,7 +245,8 @@ func TestUnrecorded(t *testing.T) {
 			if got, want := [...]bool{pending("", true), pending("kim", true), pending("lee", true), pending("", false)}, [...]bool{true, limit.By != ByAll, false, false}; got != want {
 				t.Errorf("by %q, %s: pending for all, kim, lee and another month: %v, want %v", limit.By, how, got, want)
 			}
-			if d.wants(how, append(d.records(0), d.records(3620)...), "1+0"); pending("", true) {
+			d.wants(how, append(d.records(0), d.records(3620)...), "1+0")
+			if pending("", true) {
 				t.Errorf("by %q, %s: a recorded window is pending", limit.By, how)
 			}
 		}

@@ -155,12 +155,12 @@ func (s *State) Incarnation(node string) uint64 {
 //	counter rule:u caller:16 bytes
 
 // Append appends the encoded batch.
-func (f *Batch) Append(b []byte) []byte {
-	b = wire.AppendUints(f.Process.Append(b), uint64(len(f.Items)))
-	for _, i := range f.Items {
-		b = wire.AppendUints(appendID(b, i.Counter), uint64(i.LimitValue), uint64(i.Keep), uint64(i.Want), uint64(i.Waited), uint64(i.Next), uint64(i.Spare), bit(i.Ask), i.Step)
+func (b *Batch) Append(buf []byte) []byte {
+	buf = wire.AppendUints(b.Process.Append(buf), uint64(len(b.Items)))
+	for _, i := range b.Items {
+		buf = wire.AppendUints(appendID(buf, i.Counter), uint64(i.LimitValue), uint64(i.Keep), uint64(i.Want), uint64(i.Waited), uint64(i.Next), uint64(i.Spare), bit(i.Ask), i.Step)
 	}
-	return b
+	return buf
 }
 
 // Append appends the encoded process.

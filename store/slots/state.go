@@ -248,30 +248,30 @@ func (sh share) turn() int64 {
 	return sh.since
 }
 
-func (c semaphore) find(node string) (int, bool) {
-	return slices.BinarySearchFunc(c.shares, node, func(sh share, node string) int { return strings.Compare(sh.node, node) })
+func (s semaphore) find(node string) (int, bool) {
+	return slices.BinarySearchFunc(s.shares, node, func(sh share, node string) int { return strings.Compare(sh.node, node) })
 }
 
-func (c semaphore) waits(node string) bool {
-	i, ok := c.find(node)
-	return ok && c.shares[i].want > 0
+func (s semaphore) waits(node string) bool {
+	i, ok := s.find(node)
+	return ok && s.shares[i].want > 0
 }
 
 // max returns the counter's limit.
-func (c semaphore) max(r *Rule) uint32 {
-	if c.limitValue > 0 {
-		return c.limitValue
+func (s semaphore) max(r *Rule) uint32 {
+	if s.limitValue > 0 {
+		return s.limitValue
 	}
 	return uint32(min(r.Max, math.MaxUint32))
 }
 
 // free returns the number of unallocated slots.
-func (c semaphore) free(r *Rule) uint32 {
+func (s semaphore) free(r *Rule) uint32 {
 	held := uint32(0)
-	for _, sh := range c.shares {
+	for _, sh := range s.shares {
 		held += sh.held
 	}
-	return c.max(r) - min(c.max(r), held)
+	return s.max(r) - min(s.max(r), held)
 }
 
 // share allocates the free slots to the nodes whose requests have waited longest. Nodes report wait times only
@@ -316,9 +316,9 @@ func (s *State) awaitConfirmation(sh *share) {
 }
 
 // tidy removes the shares of nodes that neither hold nor want slots.
-func (c semaphore) tidy() semaphore {
-	c.shares = slices.DeleteFunc(c.shares, func(sh share) bool { return sh.held == 0 && sh.want == 0 })
-	return c
+func (s semaphore) tidy() semaphore {
+	s.shares = slices.DeleteFunc(s.shares, func(sh share) bool { return sh.held == 0 && sh.want == 0 })
+	return s
 }
 
 // Rule is a deployed concurrency limit.

@@ -459,8 +459,8 @@ type location struct {
 }
 
 // isFor reports whether the location is in the given file, and no later than the start of span.
-func (p *location) isFor(one *file, span Span) bool {
-	return one.From < p.index && p.index <= one.To && p.index <= span.From+1
+func (l *location) isFor(one *file, span Span) bool {
+	return one.From < l.index && l.index <= one.To && l.index <= span.From+1
 }
 
 var errEnough = errors.New("enough records")
@@ -487,7 +487,8 @@ func (f *Files) Next(index uint64, part, n int, people People) (list []Record, e
 			if b.Index == index && i <= part {
 				continue
 			}
-			if list = append(list, newRecord(b, i)); len(list) == n {
+			list = append(list, newRecord(b, i))
+			if len(list) == n {
 				return errEnough
 			}
 		}

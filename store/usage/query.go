@@ -259,8 +259,8 @@ func (f *Files) Limits(q Query) ([]RecordedLimit, error) {
 // day is the length of a day in seconds.
 const day = 24 * 60 * 60
 
-func (c *RecordedLimit) seconds() uint32 {
-	return max(c.Name.ResetSeconds, c.Name.Period.Unit.Seconds())
+func (l *RecordedLimit) seconds() uint32 {
+	return max(l.Name.ResetSeconds, l.Name.Period.Unit.Seconds())
 }
 
 // Choose picks limits that together count each request exactly once, since several of an API's limits usually
@@ -343,7 +343,8 @@ func (f *caveatFinder) add(r *Record, key string) {
 	}
 	for _, c := range r.earlier {
 		if before := f.by.of(c); before != key {
-			if f.Changes++; f.Changes == 1 {
+			f.Changes++
+			if f.Changes == 1 {
 				f.FirstChange = Change{r.Value, before, key}
 			}
 			return

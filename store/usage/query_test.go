@@ -29,7 +29,8 @@ func TestMisalignedWindows(t *testing.T) {
 		{quota.Month, GroupMonth, "Asia/Seoul", time.Time{}, true},
 	} {
 		f, source, ends := open(t, t.TempDir()), monthly, january
-		if source.Name.Period.Unit = c.unit; c.unit != quota.Month {
+		source.Name.Period.Unit = c.unit
+		if c.unit != quota.Month {
 			ends = christmas
 		}
 		f.Add(batch(1, used(source, "acme", ends, 1)))

@@ -314,7 +314,8 @@ func (f *Files) name(list []Record, people People, hides func(consumer string) b
 		n.next[i] = n.first[r.Caller]
 		n.first[r.Caller] = int32(i) + 1
 		begin := r.Begin()
-		if n.begins[i] = begin.UnixMilli(); begin.Before(since) {
+		n.begins[i] = begin.UnixMilli()
+		if begin.Before(since) {
 			since = begin
 		}
 	}

@@ -39,11 +39,13 @@ func TestRoundTrip(t *testing.T) {
 func TestOneEncoding(t *testing.T) {
 	for _, overlong := range [][]byte{{0x80, 0}, {0x81, 0}, {0x81, 0x80, 0}, {0xff, 0}} {
 		r := NewReader(overlong)
-		if r.Uint("n", 0, math.MaxUint64); r.Err() == nil || !strings.Contains(r.Err().Error(), "shortest") {
+		r.Uint("n", 0, math.MaxUint64)
+		if r.Err() == nil || !strings.Contains(r.Err().Error(), "shortest") {
 			t.Errorf("%v: %v", overlong, r.Err())
 		}
 		old := NewOldReader(overlong)
-		if old.Uint("n", 0, math.MaxUint64); old.Done() != nil {
+		old.Uint("n", 0, math.MaxUint64)
+		if old.Done() != nil {
 			t.Errorf("%v, as of old: %v", overlong, old.Err())
 		}
 	}

@@ -62,29 +62,29 @@ func newPeer(region string, urls []string, secure *tls.Config, cfg *Config) *rem
 }
 
 // run keeps a connection open to the region, cycling through its addresses in order.
-func (p *remoteRegion) run(ctx context.Context) {
+func (r *remoteRegion) run(ctx context.Context) {
 	var watches sync.WaitGroup
 	defer watches.Wait()
-	problems := make([]error, len(p.urls))  // the latest error per address
-	logged := make([][]string, len(p.urls)) // errors logged per address since it last connected
+	problems := make([]error, len(r.urls))  // the latest error per address
+	logged := make([][]string, len(r.urls)) // errors logged per address since it last connected
 	failed := 0                             // consecutive failed addresses
 	// moved is true if the previous node couldn't handle a message. That switch is not logged, because it can
 	// happen for every message while the region has no leader.
 	moved := false
 	round := time.Now()
-	for at := 0; ; at = (at + 1) % len(p.urls) {
-		url := p.urls[at]
-		c, err := dialRepeatedly(ctx, p.secure, url, p.region, p.own)
+	for at := 0; ; at = (at + 1) % len(r.urls) {
+		url := r.urls[at]
+		c, err := dialRepeatedly(ctx, r.secure, url, r.region, r.own)
 		if err == nil {
 			if !moved {
-				p.logger.Info("connected to another region", "region", p.region, "url", url)
+				r.logger.Info("connected to another region", "region", r.region, "url", url)
 			}
 			logged[at] = nil
 			began := time.Now()
-			p.use(c)
-			watches.Go(func() { c.watch(ctx, p.onHeartbeat) })
+			r.use(c)
+			watches.Go(func() { c.watch(ctx, r.onHeartbeat) })
 			err = c.wait(ctx)
-			p.leave(c, err)
+			r.leave(c, err)
 			if time.Since(began) > stable {
 				failed = -1 // retry every address, including this one, before giving up
 			}
@@ -95,14 +95,15 @@ func (p *remoteRegion) run(ctx context.Context) {
 		moved = c != nil && errors.As(err, new(*elsewhere))
 		if why := err.Error(); !moved && len(logged[at]) < maxReasons && !slices.Contains(logged[at], why) {
 			logged[at] = append(logged[at], why)
-			p.logger.Warn("a node in another region is unreachable", "region", p.region, "url", url, "error", err)
+			r.logger.Warn("a node in another region is unreachable", "region", r.region, "url", url, "error", err)
 		}
 		problems[at] = err
-		if failed++; failed < len(p.urls) {
+		failed++
+		if failed < len(r.urls) {
 			continue
 		}
 		failed = 0
-		p.lost(problems)
+		r.lost(problems)
 		select {
 		case <-time.After(retryInterval - time.Since(round)):
 		case <-ctx.Done():
@@ -112,44 +113,44 @@ func (p *remoteRegion) run(ctx context.Context) {
 }
 
 // use makes c the connection for new messages.
-func (p *remoteRegion) use(c *regionConn) {
-	p.change(func() { p.conn, p.problems, p.rejected = c, nil, nil })
+func (r *remoteRegion) use(c *regionConn) {
+	r.change(func() { r.conn, r.problems, r.rejected = c, nil, nil })
 }
 
 // lost marks the region as unreachable. New messages fail immediately until it reconnects.
-func (p *remoteRegion) lost(problems []error) {
-	p.change(func() { p.problems = slices.Clone(problems) })
+func (r *remoteRegion) lost(problems []error) {
+	r.change(func() { r.problems = slices.Clone(problems) })
 }
 
 // leave stops using c for new messages.
-func (p *remoteRegion) leave(c *regionConn, why error) {
+func (r *remoteRegion) leave(c *regionConn, why error) {
 	c.leave(why)
-	p.change(func() {
-		if p.conn == c {
-			p.conn = nil
+	r.change(func() {
+		if r.conn == c {
+			r.conn = nil
 		}
 	})
 }
 
-func (p *remoteRegion) change(do func()) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (r *remoteRegion) change(do func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	do()
-	close(p.changed)
-	p.changed = make(chan struct{})
+	close(r.changed)
+	r.changed = make(chan struct{})
 }
 
 // current returns the connection, waiting for one unless the region is known to be unreachable.
-func (p *remoteRegion) current(ctx context.Context) (*regionConn, error) {
+func (r *remoteRegion) current(ctx context.Context) (*regionConn, error) {
 	for {
-		p.mu.Lock()
-		c, problems, changed := p.conn, p.problems, p.changed
-		p.mu.Unlock()
+		r.mu.Lock()
+		c, problems, changed := r.conn, r.problems, r.changed
+		r.mu.Unlock()
 		switch {
 		case c != nil:
 			return c, nil
 		case problems != nil:
-			return nil, all(p.urls, problems)
+			return nil, all(r.urls, problems)
 		}
 		select {
 		case <-changed:
@@ -177,16 +178,16 @@ func all(urls []string, problems []error) error {
 }
 
 // send delivers a message to the region.
-func (p *remoteRegion) send(ctx context.Context, message []byte) (response []byte, err error) {
+func (r *remoteRegion) send(ctx context.Context, message []byte) (response []byte, err error) {
 	select {
-	case p.sending <- struct{}{}:
-		defer func() { <-p.sending }()
+	case r.sending <- struct{}{}:
+		defer func() { <-r.sending }()
 	case <-ctx.Done():
 		return nil, fmt.Errorf("%d other messages are in flight: %w", maxMessages, ctx.Err())
 	}
-	defer func() { p.sentOne(err) }()
+	defer func() { r.sentOne(err) }()
 	for attempt := 1; ; attempt++ {
-		c, err := p.current(ctx)
+		c, err := r.current(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -198,82 +199,82 @@ func (p *remoteRegion) send(ctx context.Context, message []byte) (response []byt
 			return response, nil
 		case ctx.Err() != nil:
 			// The node responds to heartbeats, but may be unable to reach its leader.
-			if time.Since(began) > late && len(p.urls) > 1 {
-				p.leave(c, &elsewhere{"timed out"})
+			if time.Since(began) > late && len(r.urls) > 1 {
+				r.leave(c, &elsewhere{"timed out"})
 			}
 			return nil, fmt.Errorf("%s: timed out: %w", c.url, ctx.Err())
 		case errors.As(err, &final):
 			return nil, fmt.Errorf("%s: %w", c.url, err)
 		}
-		p.leave(c, err)
+		r.leave(c, err)
 		// Allow one more attempt than there are addresses, because the first connection may have been to a
 		// process that has since restarted.
-		if attempt > len(p.urls) {
+		if attempt > len(r.urls) {
 			return nil, fmt.Errorf("%s: %w", c.url, err)
 		}
 	}
 }
 
 // sentOne records the outcome of a message.
-func (p *remoteRegion) sentOne(err error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.sent++
+func (r *remoteRegion) sentOne(err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.sent++
 	switch {
 	case err == nil:
-		p.last, p.rejected = time.Now(), nil
+		r.last, r.rejected = time.Now(), nil
 	case !errors.Is(err, context.Canceled): // a canceled message is not a link failure
-		p.failures++
-		p.rejected = err
+		r.failures++
+		r.rejected = err
 	}
 }
 
 // onHeartbeat records a successful heartbeat.
-func (p *remoteRegion) onHeartbeat(roundTrip time.Duration) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.last, p.roundTrip = time.Now(), roundTrip
+func (r *remoteRegion) onHeartbeat(roundTrip time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.last, r.roundTrip = time.Now(), roundTrip
 }
 
 // cluster returns the connected peer's cluster ID, or "" if it is unknown.
-func (p *remoteRegion) cluster() string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.conn == nil {
+func (r *remoteRegion) cluster() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.conn == nil {
 		return ""
 	}
-	id, _ := p.conn.cluster.Load().(string)
+	id, _ := r.conn.cluster.Load().(string)
 	return id
 }
 
 // meet logs, once per cluster, that a cluster other than the linked one is using the region's name.
-func (p *remoteRegion) meet(other, linked string) {
-	p.mu.Lock()
-	former := p.double
-	p.double = other
-	p.mu.Unlock()
+func (r *remoteRegion) meet(other, linked string) {
+	r.mu.Lock()
+	former := r.double
+	r.double = other
+	r.mu.Unlock()
 	if former != other {
-		p.logger.Warn("two clusters have the same region name; rejecting the one that is not linked, so give each its own --region",
-			"region", p.region, "refused", other, "linked", linked)
+		r.logger.Warn("two clusters have the same region name; rejecting the one that is not linked, so give each its own --region",
+			"region", r.region, "refused", other, "linked", linked)
 	}
 }
 
 // asked records that the region sent a request.
-func (p *remoteRegion) asked() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.last = time.Now()
+func (r *remoteRegion) asked() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.last = time.Now()
 }
 
-func (p *remoteRegion) contact() Contact {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	c := Contact{Region: p.region, Addresses: slices.Clone(p.urls), Last: p.last, RoundTrip: p.roundTrip}
+func (r *remoteRegion) contact() Contact {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	c := Contact{Region: r.region, Addresses: slices.Clone(r.urls), Last: r.last, RoundTrip: r.roundTrip}
 	switch {
-	case p.problems != nil:
-		c.Err = all(p.urls, p.problems).Error()
-	case p.rejected != nil:
-		c.Err = p.rejected.Error()
+	case r.problems != nil:
+		c.Err = all(r.urls, r.problems).Error()
+	case r.rejected != nil:
+		c.Err = r.rejected.Error()
 	}
 	return c
 }
