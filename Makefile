@@ -13,6 +13,7 @@ DURATION := 3m
 SEED     := 1
 KILLS    := 50
 PICTURES :=
+MUTANTS  := all
 # By default, make fuzz covers the parsers that see a client's bytes first.
 FUZZED   := ./proxy/internal/httpsyntax ./proxy/server/http1 ./proxy/plugin/jsonscan ./proxy/plugin/jsonstrict
 FUZZTIME := 20000x
@@ -26,10 +27,10 @@ export CGO_ENABLED ?= 0
 export GOFLAGS := -trimpath $(filter-out -trimpath,$(GOFLAGS))
 GOFILES = $(shell git ls-files --cached --others --exclude-standard '*.go' | grep -v '\.pb\.go$$')
 
-.PHONY: help build run demo test race fuzz simulate soak chaos failover console check format vet staticcheck layers arrows references tidy bench bench-peers micro bench-diff scale image test-docker test-install dist release docs generate clean FORCE
+.PHONY: help build run demo test race fuzz mutants changed-mutants simulate soak chaos failover console check format vet staticcheck layers arrows references tidy bench bench-peers micro bench-diff scale image test-docker test-install dist release docs generate clean FORCE
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: ## build bin/tollgate
 	$(NEEDS) go
@@ -58,7 +59,7 @@ test: ## run the short tests (a few minutes)
 race: ## run all tests with the race detector, plus the long tests
 	$(NEEDS) go race git bash curl openssl
 	CGO_ENABLED=1 $(GO) test -race -vet=off -exec 'env CGO_ENABLED=0' -parallel 4 -timeout 20m $$($(GO) list ./... | grep -v -e /scripts/ -e /chaos$$ -e /kong$$ -e /store/config/toast$$ -e /store/quota$$)
-	$(GO) test -vet=off -timeout 40m -run 'Flood|Simulation|Region|Agreement|Commands' ./store/quota ./cluster/ledger ./cluster/concurrency ./proxy ./scripts/docs
+	$(GO) test -vet=off -timeout 40m -run 'Flood|Simulation|Region|Agreement|Commands' -skip CanFail ./store/quota ./cluster/ledger ./cluster/concurrency ./proxy ./scripts/docs
 	$(GO) test -vet=off -short -parallel 8 ./proxy -converted
 	$(GO) -C bench test -vet=off -timeout 20m -run 'Cluster|LameDuck|Soak' ./rig ./soak ./regions
 	$(GO) test -vet=off -timeout 20m ./cmd/tollgate/internal/chaos
@@ -72,6 +73,16 @@ fuzz: ## run fuzz targets briefly: make fuzz [FUZZED=./...] [FUZZTIME=1m]
 			$(GO) test -vet=off -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 100x $$package || exit 1; \
 		done; \
 	done
+
+MUTATE = $(GO) test -vet=off -timeout 0 -run 'CanFail$$' ./store/quota ./cluster/ledger ./cluster/concurrency
+
+mutants: ## check that the simulations detect each removed rule, and record that: make mutants [MUTANTS=changed]
+	$(NEEDS) go
+	$(MUTATE) -mutants.record $(if $(filter changed,$(MUTANTS)),,-mutants.all)
+
+changed-mutants: ## run the mutants whose code has changed since make mutants, without recording them
+	$(NEEDS) go
+	$(MUTATE) -timeout 90m
 
 simulate: ## run the simulations with more seeds: make simulate SEEDS=100000 [FROM=1]
 	$(NEEDS) go
@@ -93,7 +104,7 @@ console: ## test the console in Chromium, optionally saving screenshots: make co
 	$(NEEDS) go
 	$(GO) -C $(OTHERS) test -timeout 10m -v ./console -pictures '$(abspath $(PICTURES))'
 
-check: format vet staticcheck layers references tidy test race fuzz ## run everything that CI runs
+check: format vet staticcheck layers references tidy test race changed-mutants fuzz ## run everything that CI runs
 
 format: ## check formatting with gofmt
 	$(NEEDS) go git
@@ -157,9 +168,10 @@ dist: build ## build a release in dist/: binaries, packages, images, man pages, 
 	$(NEEDS) go
 	@GO='$(GO)' scripts/dist $(BIN) $(VERSION) $(COMMIT) dist $(PLATFORMS)
 
-release: build ## check the version numbers, run make dist, and save the compatibility baseline: make release VERSION=1.0.0
+release: build ## check the version numbers, run all mutants and make dist, and save the compatibility baseline: make release VERSION=1.0.0
 	$(NEEDS) go
 	@scripts/release $(VERSION)
+	$(MUTATE) -mutants.all
 	$(MAKE) dist VERSION=$(VERSION)
 	$(GO) test -vet=off ./cmd/tollgate -run 'NothingGoes|ReleasedData' -released.binary '$(abspath $(BIN))' -released.name $(VERSION)
 

@@ -3,8 +3,6 @@
 package concurrency
 
 import (
-	"fmt"
-	"regexp"
 	"testing"
 
 	"github.com/tollgate/tollgate/store/testutil/mutate"
@@ -42,7 +40,7 @@ var missingRules = map[string]mutate.Change{
 
 // showsAt gives the starting seed for mutations that few schedules detect. If the simulation changes, the
 // search still finds a failing schedule but takes longer.
-var showsAt = map[string]int{
+var showsAt = map[string]uint64{
 	"a new process has none of the places before":        525,
 	"the leader waits until a lost node has ended calls": 163,
 	"a process that has ended has no places":             109,
@@ -62,19 +60,10 @@ func lacks(file, is, becomes string) mutate.Change {
 // TestSimulationCanFail removes one safeguard at a time. The simulation must then find a schedule that violates
 // a guarantee.
 func TestSimulationCanFail(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long: make check runs it")
-	}
+	var mutants []mutate.Mutant
 	for name, change := range missingRules {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			from := fmt.Sprint(max(1, showsAt[name]))
-			out := mutate.Test(t, []mutate.Change{change}, "TestSimulation$", "-seed", from, "-seeds", "2000")
-			broke := regexp.MustCompile(`seed \d+: .*`).FindString(out)
-			if broke == "" {
-				t.Fatalf("no schedule broke a promise: the simulation would not notice that this rule is missing\n%s", out)
-			}
-			t.Log(broke)
-		})
+		search := mutate.Search{Test: "TestSimulation", From: max(1, showsAt[name]), Seeds: 2000}
+		mutants = append(mutants, mutate.Mutant{Name: name, Changes: []mutate.Change{change}, Search: search})
 	}
+	mutate.Run(t, mutants)
 }

@@ -3,8 +3,6 @@
 package ledger
 
 import (
-	"regexp"
-	"strings"
 	"testing"
 
 	"github.com/tollgate/tollgate/store/testutil/mutate"
@@ -13,24 +11,16 @@ import (
 // TestRegionsCanFail disables one safeguard of multi-region limits at a time. The simulation must then find a
 // schedule in which the regions together admit more than the limit, or less than they could.
 func TestRegionsCanFail(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long: make check runs it")
-	}
 	// Most violations show up in a single schedule, and only those count when running many. Premature rejections
 	// show up as the total of unused units over a few schedules, which is zero with all safeguards enabled. From
 	// feature level 7 on, the safeguards against premature rejection only save time, so they are checked at
 	// level 6.
-	few := []string{"-regionseeds", "100", "-regionleft", "0", "-regionold"}
-	many := []string{"-regionseeds", "400", "-regionleft", "1000"}
-	t.Run("with all safeguards, no unit is left", func(t *testing.T) {
-		t.Parallel()
-		if out := mutate.Test(t, nil, "TestRegions$", append(few, "-broken", string(sourceChanged))...); !strings.HasPrefix(out, "ok") {
-			t.Fatal(out)
-		}
-	})
+	few := regionSearch("TestRegions", 100, "-regionleft", "0", "-regionold")
+	many := regionSearch("TestRegions", 400, "-regionleft", "1000")
+	var mutants []mutate.Mutant
 	for name, change := range map[string]struct {
 		file, is, becomes string
-		flags             []string
+		search            mutate.Search
 	}{
 		"an answer is taken in twice": {
 			"region_transfer.go", "if a.Epoch != g.epoch || a.Number != p.accepted+1 {", "if a.Epoch != g.epoch {", many,
@@ -72,9 +62,13 @@ func TestRegionsCanFail(t *testing.T) {
 			"rule.go", "r.sharing != nil && r.mayRun(s.now) {", "false {", many,
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
+		mutants = append(mutants, regionMutant(name, mutate.Change{File: change.file, Is: change.is, Becomes: change.becomes}, change.search))
+	}
+	mutate.Run(t, mutants)
+	if !testing.Short() {
+		t.Run("with all safeguards, no unit is left", func(t *testing.T) {
 			t.Parallel()
-			failsWithout(t, mutate.Change{File: change.file, Is: change.is, Becomes: change.becomes}, "TestRegions$", change.flags...)
+			few.WantPass(t)
 		})
 	}
 }
@@ -84,10 +78,8 @@ func TestRegionsCanFail(t *testing.T) {
 // units matter in too few random schedules, so exhaustion.pml, TestUnitsInTransit and
 // TestIdleRegionGivesUpLostLease cover those.
 func TestRegionOutagesCanFail(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long: make check runs it")
-	}
 	const exhaust = "region_transfer.go"
+	var mutants []mutate.Mutant
 	for name, change := range map[string]mutate.Change{
 		"an unreachable region counts as empty":          {File: exhaust, Is: "	case unreachable:\n", Becomes: "	case unreachable && false:\n"},
 		"a region that is not ready counts as empty":     {File: exhaust, Is: "	case unsettled || !agreed:\n", Becomes: "	case !agreed:\n"},
@@ -97,21 +89,17 @@ func TestRegionOutagesCanFail(t *testing.T) {
 		"a region stays unreachable":                     {File: exhaust, Is: "p.unreachable = !slices", Becomes: "p.unreachable = p.unreachable || !slices"},
 		"two regions pass the last units back and forth": {File: "region_transfer.go", Is: "short := s.version >= Fifth &&", Becomes: "short := s.version < Fifth &&"},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			failsWithout(t, change, "TestRegionOutages$", "-regionseeds", "300")
-		})
+		mutants = append(mutants, regionMutant(name, change, regionSearch("TestRegionOutages", 300)))
 	}
+	mutate.Run(t, mutants)
 }
 
-// failsWithout runs a simulation against a changed file, named relative to package quota, and expects a violation.
-func failsWithout(t *testing.T, change mutate.Change, test string, flags ...string) {
-	t.Helper()
+func regionSearch(test string, seeds uint64, flags ...string) mutate.Search {
+	return mutate.Search{Test: test, From: 1, Seeds: seeds, SeedsFlag: "-regionseeds", Flags: append(flags, "-broken", string(sourceChanged))}
+}
+
+// regionMutant returns a mutant whose file is named relative to package quota.
+func regionMutant(name string, change mutate.Change, search mutate.Search) mutate.Mutant {
 	change.File = "../../store/quota/" + change.File
-	out := mutate.Test(t, []mutate.Change{change}, test, append(flags, "-broken", string(sourceChanged))...)
-	broke := regexp.MustCompile(`seed \d+: .*|promise \d: .*`).FindString(out)
-	if broke == "" {
-		t.Fatalf("no schedule broke a promise: the simulation would not notice that this rule is missing\n%s", out)
-	}
-	t.Log(broke)
+	return mutate.Mutant{Name: name, Changes: []mutate.Change{change}, Search: search}
 }

@@ -490,7 +490,7 @@ func TestRegions(t *testing.T) {
 		}
 	}
 	if seeds >= 100 && left*1000 > all**regionLeft { // a smaller sample can be unlucky
-		t.Errorf("promise 3: regions refuse calls while others have %d of %d units", left, all)
+		t.Errorf("all seeds: promise 3: regions reject requests while others have %d of %d units", left, all)
 	}
 	t.Logf("%d schedules, %d calls admitted, %d refused; %d of %d units were elsewhere then", seeds, admitted, rejected, left, all)
 }

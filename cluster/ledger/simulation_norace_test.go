@@ -3,8 +3,6 @@
 package ledger
 
 import (
-	"fmt"
-	"regexp"
 	"testing"
 
 	"github.com/tollgate/tollgate/store/testutil/mutate"
@@ -39,9 +37,9 @@ var showsAt = map[mutation]uint64{
 	"a window is recorded before its holders have reported": 2115,
 }
 
-// TestSimulationCanFail disables one safeguard at a time. The simulation must then find a schedule that
-// violates a guarantee.
-func TestSimulationCanFail(t *testing.T) {
+// TestSimulatedFlawsCanFail makes the simulated nodes and log ignore one rule at a time. The simulation must then
+// find a schedule that violates a guarantee.
+func TestSimulatedFlawsCanFail(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
 	}
@@ -60,61 +58,54 @@ func TestSimulationCanFail(t *testing.T) {
 			t.Error("no schedule broke a promise: the simulation would not notice that this rule is missing")
 		})
 	}
-	for name, changes := range sourceChanges {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			with := sourceChanged
-			switch name {
-			case reportedUnits:
-				with = sourceChangedHalfPaid
-			case bothOwners, exceptedAPIs:
-				with = sourceChangedSold
-			case recallReturns, recallPauses, recallInFlight:
-				with = sourceChangedMoved
-			}
-			wantBroken(t, simulateChanged(t, changes, with, max(showsAt[mutation(name)], 1)))
-		})
-	}
-	for name, change := range admittedOnlyChanges {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			wantBroken(t, simulateChanged(t, []sourceChange{change}, intact, admittedOnlySeeds+showsAt[mutation(name)]))
-		})
-	}
-	for name, m := range bucketMutations {
-		t.Run("bucket: "+name, func(t *testing.T) {
-			t.Parallel()
-			wantBroken(t, simulateChanged(t, []sourceChange{m.sourceChange}, intact, bucketSeeds+m.showsAt))
-		})
-	}
-	for name, m := range balanceMutations {
-		t.Run("balance: "+name, func(t *testing.T) {
-			t.Parallel()
-			wantBroken(t, simulateChanged(t, []sourceChange{m.sourceChange}, intact, balanceSeeds+m.showsAt))
-		})
-	}
-	for name, m := range capMutations {
-		t.Run("cap: "+name, func(t *testing.T) {
-			t.Parallel()
-			wantBroken(t, simulateChanged(t, []sourceChange{m.sourceChange}, intact, capSeeds+m.showsAt))
-		})
-	}
-	for name, m := range bulkMutations {
-		t.Run("bulk: "+name, func(t *testing.T) {
-			t.Parallel()
-			wantBroken(t, simulateChanged(t, []sourceChange{m.sourceChange}, intact, bulkSeeds+m.showsAt))
-		})
-	}
 }
 
-// wantBroken fails the test unless the simulation's output names a failing schedule.
-func wantBroken(t *testing.T, out string) {
-	t.Helper()
-	broke := regexp.MustCompile(`seed \d+: .*`).FindString(out)
-	if broke == "" {
-		t.Fatalf("no schedule broke a promise: the simulation would not notice that this rule is missing\n%s", out)
+// TestSimulationCanFail removes one safeguard at a time from the source. The simulation must then find a schedule
+// that violates a guarantee.
+func TestSimulationCanFail(t *testing.T) {
+	var mutants []mutate.Mutant
+	for name, changes := range sourceChanges {
+		with := sourceChanged
+		switch name {
+		case reportedUnits:
+			with = sourceChangedHalfPaid
+		case bothOwners, exceptedAPIs:
+			with = sourceChangedSold
+		case recallReturns, recallPauses, recallInFlight:
+			with = sourceChangedMoved
+		}
+		mutants = append(mutants, simMutant(name, with, max(showsAt[mutation(name)], 1), changes...))
 	}
-	t.Log(broke)
+	for name, change := range admittedOnlyChanges {
+		mutants = append(mutants, simMutant(name, intact, admittedOnlySeeds+showsAt[mutation(name)], change))
+	}
+	for _, family := range []struct {
+		name      string
+		firstSeed uint64
+		mutations map[string]seededMutation
+	}{
+		{"bucket", bucketSeeds, bucketMutations},
+		{"balance", balanceSeeds, balanceMutations},
+		{"cap", capSeeds, capMutations},
+		{"bulk", bulkSeeds, bulkMutations},
+	} {
+		for name, m := range family.mutations {
+			mutants = append(mutants, simMutant(family.name+": "+name, intact, family.firstSeed+m.showsAt, m.sourceChange))
+		}
+	}
+	mutate.Run(t, mutants)
+}
+
+// simMutant returns a mutant that TestSimulation must detect, starting at the given seed.
+func simMutant(name string, with mutation, from uint64, changes ...sourceChange) mutate.Mutant {
+	m := mutate.Mutant{
+		Name:   name,
+		Search: mutate.Search{Test: "TestSimulation", From: from, Seeds: simMutated, Flags: []string{"-broken", string(with)}},
+	}
+	for _, c := range changes {
+		m.Changes = append(m.Changes, mutate.Change{File: c.file, Is: c.is, Becomes: c.becomes})
+	}
+	return m
 }
 
 // admittedOnlyChanges remove the safeguards that matter only in the schedules of admitOnly.
@@ -357,14 +348,4 @@ var sourceChanges = map[string][]sourceChange{
 		is:      " || !c.hasWindowID(windowID) || w.phase == Exhausted {\n\t\treturn\n\t}\n",
 		becomes: " || !c.hasWindowID(windowID) {\n\t\treturn\n\t}\n\tw.phase, w.rejectedCost = min(w.phase, Strict), 0\n",
 	}},
-}
-
-// simulateChanged runs the simulation with some safeguards removed, and returns its output.
-func simulateChanged(t *testing.T, changes []sourceChange, with mutation, from uint64) string {
-	t.Helper()
-	list := make([]mutate.Change, len(changes))
-	for i, c := range changes {
-		list[i] = mutate.Change{File: c.file, Is: c.is, Becomes: c.becomes}
-	}
-	return mutate.Test(t, list, "TestSimulation$", "-broken", string(with), "-seed", fmt.Sprint(from), "-seeds", fmt.Sprint(simMutated))
 }

@@ -3,13 +3,15 @@ package quota
 import (
 	"flag"
 	"math/rand/v2"
-	"strings"
 	"testing"
 
 	"github.com/tollgate/tollgate/store/testutil/mutate"
 )
 
-var agreeSeeds = flag.Uint64("agreeseeds", 3000, "schedules of TestAgreement")
+var (
+	agreeSeeds = flag.Uint64("seeds", 3000, "schedules of TestAgreement")
+	agreeFrom  = flag.Uint64("seed", 0, "seed of TestAgreement's first schedule")
+)
 
 // TestAgreement checks that the shares that all regions use in a window never add up to more than the limit.
 // Meanwhile, operators change, revert, remove and redeploy the quota in some regions, statements are delayed,
@@ -17,7 +19,7 @@ var agreeSeeds = flag.Uint64("agreeseeds", 3000, "schedules of TestAgreement")
 func TestAgreement(t *testing.T) {
 	t.Parallel()
 	raised := 0
-	for seed := range *agreeSeeds {
+	for seed := *agreeFrom; seed < *agreeFrom+*agreeSeeds; seed++ {
 		l := newAgreement(seed)
 		for range 150 {
 			l.step()
@@ -27,16 +29,14 @@ func TestAgreement(t *testing.T) {
 		}
 		raised += l.raised
 	}
-	if raised < int(*agreeSeeds) {
+	if *agreeSeeds >= 100 && raised < int(*agreeSeeds) { // a smaller sample can be unlucky
 		t.Errorf("only %d changes have held in %d schedules", raised, *agreeSeeds)
 	}
 }
 
 // TestAgreementCanFail disables one safeguard at a time.
 func TestAgreementCanFail(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long: make check runs it")
-	}
+	var mutants []mutate.Mutant
 	for name, change := range map[string]mutate.Change{
 		"a statement counts that has not heard this region": {File: "region_agreement.go", Is: "	if capped && knows {\n", Becomes: "	if _ = knows; capped {\n"},
 		"a region does not wait for the others' caps":       {File: "region_agreement.go", Is: "	if !all || r.sharing.until", Becomes: "	if r.sharing.until"},
@@ -45,14 +45,9 @@ func TestAgreementCanFail(t *testing.T) {
 		"lost state keeps its share":                        {File: "region_agreement.go", Is: "sh.now, sh.later, sh.until, sh.unsure, sh.lost = nil, nil,", Becomes: "sh.until, sh.unsure, sh.lost ="},
 		"the others forget what a region had before a loss": {File: "region_agreement.go", Is: "			list = append(list, past{name, now})\n", Becomes: ""},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			out := mutate.Test(t, []mutate.Change{change}, "TestAgreement$", "-agreeseeds", "30000")
-			if !strings.Contains(out, ": the regions use ") {
-				t.Fatalf("no schedule exceeds the maximum: the test would not notice that this rule is missing\n%s", out)
-			}
-		})
+		mutants = append(mutants, mutate.Mutant{Name: name, Changes: []mutate.Change{change}, Search: mutate.Search{Test: "TestAgreement", Seeds: 30000}})
 	}
+	mutate.Run(t, mutants)
 }
 
 // agreeMax is the limit in all terms, which differ only in their shares.
