@@ -61,6 +61,18 @@ func (p prefix) contains(other prefix) bool {
 	return p.matchesHost(other.host) && strings.HasPrefix(other.path+"/", p.path+"/")
 }
 
+// sharesHost reports whether p can receive requests for a host on which one of the others is served. A wildcard receives
+// whatever a host's own URLs don't match, which is nothing if one of them is the whole host.
+func (p prefix) sharesHost(others []prefix) bool {
+	isWhole := map[string]bool{}
+	for _, other := range others {
+		isWhole[other.host] = isWhole[other.host] || other.path == ""
+	}
+	return slices.ContainsFunc(others, func(other prefix) bool {
+		return other.matchesHost(p.host) || p.matchesHost(other.host) && !isWhole[other.host]
+	})
+}
+
 // isURLPrefix reports whether an entry of a scope is meant as a URL prefix rather than a name.
 func isURLPrefix(entry string) bool { return strings.Contains(entry, "/") }
 
@@ -111,7 +123,7 @@ func (s Scope) forbiddenURLs(next []outline, all []catalog.Summary) map[string]s
 		switch {
 		case allowed != nil && !p.isName && !slices.ContainsFunc(allowed, func(a prefix) bool { return a.contains(p) }):
 			reasons[p.key] = fmt.Sprintf("the URL %s is not below any URL prefix in the scope, so only an unscoped token can add it", p.url)
-		case p.path == "" && (p.host == "" || slices.ContainsFunc(foreign, func(f prefix) bool { return f.matchesHost(p.host) })):
+		case p.path == "" && (p.host == "" || p.sharesHost(foreign)):
 			reasons[p.key] = fmt.Sprintf("the URL %s would receive every request that no other API serves, so only an unscoped token can add it", p.url)
 		}
 	}
