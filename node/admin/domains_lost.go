@@ -45,6 +45,8 @@ var settings = []setting{
 	backendField("caCertificate", "caCertificate", func(p *config.HTTPProxy) bool { return p.CACertificate != "" }),
 	backendField("clientCertificate", "clientCertificate", func(p *config.HTTPProxy) bool { return p.ClientCertificate != nil }),
 	backendField("hostHeader", "preserveHost", func(p *config.HTTPProxy) bool { return p.HostHeader == config.HostOfClient }),
+	backendField("", "host", func(p *config.HTTPProxy) bool { return p.Host != "" }),
+	backendField("", "serverName", func(p *config.HTTPProxy) bool { return p.ServerName != "" }),
 	backendField("rewriteRedirects", "rewriteRedirects", func(p *config.HTTPProxy) bool { return p.RewriteRedirects != nil }),
 	backendField("maxRequestBody", "maxRequestBody", func(p *config.HTTPProxy) bool { return p.MaxRequestBody != 0 }),
 	backendField("timeoutMillis", "timeout", func(p *config.HTTPProxy) bool { return p.TimeoutMillis != 0 }),
@@ -66,7 +68,10 @@ var settings = []setting{
 }
 
 func backendField(toast, native string, has func(*config.HTTPProxy) bool) setting {
-	return setting{toast: config.PluginHTTPProxy + "." + toast, native: "backend." + native,
+	if toast != "" {
+		toast = config.PluginHTTPProxy + "." + toast
+	}
+	return setting{toast: toast, native: "backend." + native,
 		ofAPI: func(d *config.Domain) bool { return d.Plugins.HTTPProxy != nil && has(d.Plugins.HTTPProxy) }}
 }
 

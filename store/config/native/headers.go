@@ -11,22 +11,26 @@ import (
 
 // headers reads requestHeaders and responseHeaders over the inherited ones, which may be nil.
 func (p *parser) headers(n *node, inherited *config.Header) *config.Header {
-	request, response := n.get("requestHeaders"), n.get("responseHeaders")
+	request := withoutEntry(n.get("requestHeaders"), hostEntry(n)) // Host belongs to the backend
+	response := n.get("responseHeaders")
 	if request.all() == nil && response.all() == nil {
 		return inherited
 	}
 	h := *cmp.Or(inherited, &config.Header{})
-	values, edits := p.headerEntries(withoutEntry(request, hostEntry(n)), true) // Host belongs to the backend
+	values, edits := p.headerEntries(request, true)
 	h.RequestHeaders, h.RequestEdits = mergeHeaders(h.RequestHeaders, values, request), mergeHeaders(h.RequestEdits, edits, request)
 	values, edits = p.headerEntries(response, false)
 	h.ResponseHeaders, h.ResponseEdits = mergeHeaders(h.ResponseHeaders, values, response), mergeHeaders(h.ResponseEdits, edits, response)
 	return &h
 }
 
-// withoutEntry returns a copy of a map that lacks one entry, which may be nil.
+// withoutEntry returns a copy of a map that lacks one entry, which may be nil. It returns nil if that was the only entry.
 func withoutEntry(n, entry *node) *node {
 	if entry == nil {
 		return n
+	}
+	if len(n.children) == 1 {
+		return nil
 	}
 	rest := *n
 	rest.children = slices.DeleteFunc(slices.Clone(n.children), func(v *node) bool { return v == entry })
