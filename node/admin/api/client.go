@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -312,6 +313,9 @@ func (c *Client) Events(ctx context.Context, tell func(Event) error) error {
 	}
 	if ctx.Err() != nil {
 		return nil
+	}
+	if lines.Err() == nil {
+		return &LostError{true, errors.New("the node ended the event stream, because it is stopping or no longer accepts the token")}
 	}
 	return &LostError{true, fmt.Errorf("the event stream was interrupted: %w", lines.Err())}
 }

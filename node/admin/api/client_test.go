@@ -139,3 +139,12 @@ func TestReady(t *testing.T) {
 		t.Errorf("a web page: %v", err)
 	}
 }
+
+// TestEventsEnded checks the error for a stream that the node ends cleanly, as it does when the token is revoked.
+func TestEventsEnded(t *testing.T) {
+	c := serve(t, &node{status: http.StatusOK, contentType: "text/event-stream", response: ": tollgate\n\n"})
+	err := c.Events(t.Context(), func(api.Event) error { return nil })
+	if _, lost := errors.AsType[*api.LostError](err); !lost || !strings.Contains(err.Error(), "no longer accepts the token") {
+		t.Errorf("got %v, want a LostError that mentions the token", err)
+	}
+}
