@@ -164,7 +164,7 @@ func TestValidateSeveral(t *testing.T) {
 	p.output("validate @", cli.Done, "a.yaml is valid: API a", "shop.json is valid: API shop")
 	p.output("validate @/a.yaml @/a.yaml @/shop.json --json", cli.Done, `"valid":true`, `"key":"a"`, `"key":"shop"`)
 	p.run("validate @/a.yaml @/sub/b.yaml", cli.Failed, "a.yaml:1: apis.a.urls: /v1 is also a URL of the API b")
-	p.run("validate @ --recursive", cli.Failed, "sub/twin.yaml: declares a, and so does a.yaml", "bakend", "/v1 is also a URL")
+	p.run("validate @ --recursive", cli.Failed, "  sub/twin.yaml: declares a, and so does a.yaml", "bakend", "/v1 is also a URL")
 	p.run("validate @/a.yaml @/missing.yaml", cli.Failed, "missing.yaml")
 	p.run("validate @ --title x", cli.Usage, "only on a single file")
 

@@ -50,7 +50,7 @@ func (a *app) parseFiles(paths []string, recursive bool, flags *documentFlags) (
 		}
 		key := doc.Domain.Key
 		if earlier := files[key]; earlier != "" {
-			invalid.add(ap.declaredTwice(key, p.File, earlier))
+			invalid.addTo(p.File, ap.declaredTwice(key, p.File, earlier))
 			continue
 		}
 		files[key], p.publicURLs = p.File, doc.Domain.PublicURLStrings()
@@ -86,4 +86,10 @@ func (e *invalidError) add(err error) {
 		problems = overlay.Problems{{Problem: config.Problem{Path: "$", Message: err.Error()}}}
 	}
 	e.problems = append(e.problems, problems...)
+}
+
+// addTo adds an error that concerns a whole file, and that begins with the file's name.
+func (e *invalidError) addTo(file string, err error) {
+	message := strings.TrimPrefix(err.Error(), file+": ")
+	e.problems = append(e.problems, overlay.Problem{File: file, Problem: config.Problem{Path: "$", Message: message}})
 }
