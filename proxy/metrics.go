@@ -153,7 +153,7 @@ func (m *metrics) domain(key string, log *slog.Logger) *domainMetrics {
 	return d
 }
 
-// forget deletes the series of an API that is no longer deployed, apart from those of its targets.
+// forget deletes the series of an API that is no longer deployed, except for its targets' series.
 func (m *metrics) forget(key string) {
 	for _, c := range []*prometheus.CounterVec{m.retries, m.notRetried, m.preEnded, m.admitted, m.shadowed, m.unsettled, m.overReserve, m.invalid} {
 		c.DeleteLabelValues(key)

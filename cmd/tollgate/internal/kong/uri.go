@@ -46,7 +46,7 @@ func (t uriTemplate) groups() []string {
 	return mapped(captureReference.FindAllStringSubmatch(string(t), -1), func(m []string) string { return strings.Join(m[1:], "") })
 }
 
-// path returns the backend path for a request path. It returns a text that no rewrite yields if the path isn't known.
+// path returns the backend path for a request path. It returns a string that no rewrite yields if the path isn't known.
 func (t uriTemplate) path(p *pathMatcher, path string) string {
 	known := true
 	result := t.expand(normalize, func(group string) string {
