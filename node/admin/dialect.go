@@ -21,10 +21,12 @@ type dialect struct {
 	native, product bool
 	// root is the JSON path of a native document's only entry.
 	root string
+	// level is the feature level that the document needs.
+	level store.FeatureLevel
 }
 
 func dialectOf(doc *reader.Document) dialect {
-	d := dialect{native: doc.Native, product: doc.Domain.Product != nil, root: "$.apis"}
+	d := dialect{native: doc.Native, product: doc.Domain.Product != nil, root: "$.apis", level: store.FeatureLevel(doc.Needs)}
 	if d.product {
 		d.root = "$.products"
 	}
@@ -111,11 +113,14 @@ func (d dialect) notes(api *config.Domain, isNew bool) (notes []config.Problem) 
 // oldUpgrading is store.ErrUpgrading as a 1.0 leader words it.
 const oldUpgrading = "a member runs an older release that does not know this yet, or does not answer: upgrade all nodes first"
 
+// nativeNeeds explains store.ErrUpgrading for a native document that uses no later setting.
+const nativeNeeds = "the native format needs feature level 7"
+
 // nativeRejections rewords the cluster's rejections, which don't know about formats. All but the first entry
 // translate the wording of a leader that still runs 1.0.
 var nativeRejections = strings.NewReplacer(
-	store.ErrUpgrading.Error(), "the native format needs feature level 7 on every node, but "+store.ErrUpgrading.Error(),
-	oldUpgrading, "the native format needs feature level 7 on every node, but "+store.ErrUpgrading.Error(),
+	store.ErrUpgrading.Error(), nativeNeeds+" on every node, but "+store.ErrUpgrading.Error(),
+	oldUpgrading, nativeNeeds+" on every node, but "+store.ErrUpgrading.Error(),
 	"the public URL of the domain", "a URL of the API",
 	"deploy that domain without it, or delete the domain,", "deploy that API without it, or delete that API,",
 	"there is a domain of that key already", catalog.ErrExists.Error(),
@@ -124,7 +129,11 @@ var nativeRejections = strings.NewReplacer(
 
 // reword returns a message from the cluster in this dialect's terms.
 func (d dialect) reword(message string) string {
-	return d.pick(message, nativeRejections.Replace(message))
+	message = d.pick(message, nativeRejections.Replace(message))
+	if d.level > store.Level7 {
+		return strings.Replace(message, nativeNeeds, fmt.Sprintf("this document uses a setting that needs feature level %d", d.level), 1)
+	}
+	return message
 }
 
 // rejection applies reword to an error from Control.
