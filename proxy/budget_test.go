@@ -248,7 +248,7 @@ func TestUnitsFrom(t *testing.T) {
 			{`{"max_tokens":100,"max_completion_tokens":10}`, 400 + 23}, {`{"max_tokens":10,"max_completion_tokens":100}`, 400 + 23},
 			{`{"max_tokens":"100"}`, 400 + 10}, {`{"max_tokens":"\u00310\u0030"}`, 400 + 15}, // protobuf accepts both
 			{`{"max_completion_tokens":null,"max_tokens":2.5}`, 40 + 24},
-			{`{"max_tokens":1000000000}`, 5000}, {`{"max_tokens":1000000001}`, 40 + 13},
+			{`{"max_tokens":1000000000}`, 5000}, {`{"max_tokens":1000000001}`, 5000},
 			{`{"model":"large-2"}`, 400 + 95}, {`{"model":"large-old"}`, 20 + 6}, {`{"model":"small"}`, 40 + 9},
 			{`not JSON`, 5000}, {``, 40}, {`{"max_tokens":0}`, 8},
 			{`{"text":"` + long + `"}`, 5000}, {`{"text":"` + long[:20_000] + `"}`, 5000}, {`{"text":"` + long[:6000] + `"}`, 40 + 3006},

@@ -155,7 +155,7 @@ func TestSettling(t *testing.T) {
 	for _, c := range []struct{ domain, want string }{
 		{"worth", "take worth 0 of 8; settle 0: 3"},
 		{"silent", "take silent 0 of 8; settle 0: 8"},
-		{"gone", "take gone 0 of 8; settle 0: 8"},
+		{"gone", "take gone 0 of 8; settle 0: 0"},
 		{"full", "take full 0 of 8"},
 		{"busy", "take busy 0 of 8; settle 0: 0"},
 		{"mock", "take mock 0 of 8; settle 0: 8"},
@@ -180,16 +180,17 @@ func TestSettling(t *testing.T) {
 	}
 }
 
-// TestSettleHeader checks that an integer cost in the header is charged even above the reservation, which is
-// charged otherwise.
+// TestSettleHeader checks that a cost in the header is rounded up, capped and charged even above the reservation, which is
+// charged if the cost is invalid.
 func TestSettleHeader(t *testing.T) {
 	t.Parallel()
 	responses := map[string]int{
 		"X-Units: 3\r\n": 3, "x-units:\t3 \r\n": 3, "X-Units: 0\r\n": 0, "X-Units: 007\r\n": 7,
 		"X-Units: 20\r\n": 20, "X-Units: 1000000000000\r\n": 1_000_000_000_000,
-		"X-Units: 1000000000001\r\n": 8, "X-Units: -1\r\n": 8, "X-Units: +3\r\n": 8, "X-Units: 3.5\r\n": 8, "X-Units: 1e3\r\n": 8,
-		"X-Units: 0x10\r\n": 8, "X-Units: three\r\n": 8, "X-Units: \r\n": 8, "": 8, "X-Units: 18446744073709551617\r\n": 8,
-		"X-Units: 3, 4\r\n": 8, "X-Units: 3\r\nX-Units: 4\r\n": 8, "X-Units: \xd9\xa3\r\n": 8, "X-Units: " + strings.Repeat("9", 4000) + "\r\n": 8,
+		"X-Units: 1000000000001\r\n": 1e12, "X-Units: -1\r\n": 8, "X-Units: +3\r\n": 8, "X-Units: 3.5\r\n": 4, "X-Units: 1e3\r\n": 1000,
+		"X-Units: 1e-05\r\n": 1, "X-Units: 3.0\r\n": 3, "X-Units: inf\r\n": 8, "X-Units: 1_0\r\n": 8, "X-Units: 1.2.3\r\n": 8,
+		"X-Units: 0x10\r\n": 8, "X-Units: three\r\n": 8, "X-Units: \r\n": 8, "": 8, "X-Units: 18446744073709551617\r\n": 1e12,
+		"X-Units: 3, 4\r\n": 8, "X-Units: 3\r\nX-Units: 4\r\n": 8, "X-Units: \xd9\xa3\r\n": 8, "X-Units: " + strings.Repeat("9", 4000) + "\r\n": 1e12,
 	}
 	const cost = `GET /** "USAGE_COST":{"units":8,"settleHeader":"X-Units"}`
 	q := &noting{plan: "-"}

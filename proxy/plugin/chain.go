@@ -147,6 +147,7 @@ func (ch *Chain) Admit(c *Exchange) (responded bool, err error) {
 		if responded {
 			c.By = ch.name(i)
 			if _, ok := s.(*mock); ok && ch.cost != nil {
+				ch.cost.header.settleRequest(c)
 				ch.cost.settle(c)
 			}
 			ch.runReturners(c, i)

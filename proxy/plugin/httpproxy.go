@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -46,23 +45,6 @@ type httpProxy struct {
 	headerCharge
 }
 
-// headerCharge settles requests by the cost in a response header. The zero value does nothing.
-type headerCharge struct {
-	// settle names the response header that reports the actual cost, if any. reserve is the number of units
-	// reserved per request. unsettled counts responses without a valid cost, and overReserve counts units
-	// charged beyond the reservation.
-	settle                 []byte
-	reserve                uint64
-	unsettled, overReserve Counter
-}
-
-func newHeaderCharge(env *Env, cost *config.UsageCost) headerCharge {
-	if cost == nil || cost.SettleHeader == "" {
-		return headerCharge{}
-	}
-	return headerCharge{[]byte(cost.SettleHeader), uint64(cost.Units), env.Unsettled, env.OverReserve}
-}
-
 // buildOwnProxy builds a separate step for an endpoint that overrides HTTP_PROXY, tries its targets in order, or reads
 // its cost from a response header.
 func buildOwnProxy(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
@@ -79,28 +61,6 @@ func buildOwnProxy(env *Env, d *config.Domain, e *config.Endpoint) (Step, error)
 	}
 	return p, err
 }
-
-// settleRequest charges the cost that the response reports. If that is missing or invalid, the reserved amount
-// is charged.
-func (p *headerCharge) settleRequest(c *Exchange) {
-	if p.settle == nil {
-		return
-	}
-	value, _ := c.Response.Fields.Only(p.settle)
-	units, err := strconv.ParseUint(string(value), 10, 63)
-	if err != nil || units > maxSettled {
-		p.unsettled.Inc()
-		return
-	}
-	if units > p.reserve && c.hasReserved() {
-		p.overReserve.Add(float64(units - p.reserve))
-	}
-	c.SettleUnits(int64(units))
-	c.Units = int64(units)
-}
-
-// maxSettled is the highest cost that a response may report, in units.
-const maxSettled = 1_000_000_000_000
 
 func buildHTTPProxy(env *Env, d *config.Domain) (Step, error) {
 	if d.Plugins.HTTPProxy.Overflows() { // see buildOwnProxy

@@ -13,7 +13,7 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// usageCost implements the USAGE_COST plugin for costs that depend on the request or response body.
+// usageCost implements the USAGE_COST plugin for costs that depend on the request body or on the response.
 type usageCost struct {
 	from *config.UsageCost
 	// request and response specify the values to extract from each body. A nil spec means that the body is not
@@ -23,14 +23,16 @@ type usageCost struct {
 	weights                []jsonscan.Weight
 	unsettled, overReserve Counter
 	room                   int // limit on decompressed bodies, in bytes
+	// header settles a mock's response. A backend's is settled by the step that forwards the request.
+	header headerCharge
 }
 
-// newUsageCost returns nil if the cost does not depend on a body.
+// newUsageCost returns nil if the cost is fixed.
 func newUsageCost(env *Env, from *config.UsageCost) *usageCost {
-	if from == nil || !from.ReadsBody() && from.SettleFrom == nil {
+	if from == nil || !from.ReadsBody() && from.SettleFrom == nil && from.SettleHeader == "" {
 		return nil
 	}
-	u := &usageCost{from: from, unsettled: env.Unsettled, overReserve: env.OverReserve, room: env.BodyBuffer}
+	u := &usageCost{from: from, unsettled: env.Unsettled, overReserve: env.OverReserve, room: env.BodyBuffer, header: newHeaderCharge(env, from)}
 	if from.ReadsBody() {
 		var numbers [][]string
 		for _, at := range from.UnitsFrom {
@@ -56,7 +58,7 @@ func weightOf(d *config.Decimal, otherwise config.Decimal) jsonscan.Weight {
 	return jsonscan.Weight(*d)
 }
 
-// bill tracks the cost of a request when that cost depends on a body (see usageCost).
+// bill tracks the cost of a request when that cost is not fixed (see usageCost).
 type bill struct {
 	// units is the amount to reserve, or 0 for the configured default. model is the requested model's weight,
 	// or 0 if none applies.
@@ -90,7 +92,7 @@ var readers = sync.Pool{New: func() any { return new(jsonscan.Reader) }}
 // begin computes the request's reservation. It only fails if the body cannot be read.
 func (u *usageCost) begin(c *Exchange) error {
 	b := &c.accounting().bill
-	b.metered = u.response != nil
+	b.metered = u.response != nil || u.header.settle != nil
 	if u.request == nil && !u.from.IncludeUsage || c.TooLarge {
 		return nil
 	}
@@ -188,7 +190,7 @@ func (u *usageCost) measure(c *Exchange, b *bill, pieces [][]byte, held, encoded
 			r.Write(p)
 			length += len(p)
 		}
-	case hasModel && !encoded && b.metered:
+	case hasModel && !encoded && u.response != nil:
 		b.scan = u.scanModel(&c.Upstream)
 	}
 	fits = complete && (!encoded || length <= u.room)

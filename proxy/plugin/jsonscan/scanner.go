@@ -94,8 +94,10 @@ func (s *scanner) write(p []byte) {
 			}
 			if s.length < maxDigits {
 				s.digits[s.length] = p[0]
+				s.length++
+			} else if p[0]|0x20 == 'e' || bytes.ContainsAny(s.digits[:], "eE") {
+				s.length = maxDigits + 1 // further digits can be dropped, but not a part of the exponent
 			}
-			s.length++
 		default:
 			if s.skipped > 0 {
 				n = s.skip(p)
@@ -318,7 +320,7 @@ const (
 	one = 1_000_000_000
 	// maxNumber is the largest Number.
 	maxNumber = one * one
-	// maxDigits limits a number's length in bytes.
+	// maxDigits is how many bytes of a number are kept.
 	maxDigits = 40
 )
 
@@ -328,7 +330,7 @@ func Whole(n int64) Number { return Number(n) * one }
 // IsWhole reports whether the number has no fraction.
 func (n Number) IsWhole() bool { return n%one == 0 }
 
-// parseNumber parses a JSON number, truncating it to billionths.
+// parseNumber parses a JSON number, truncating it to billionths and capping it at maxNumber.
 func parseNumber(text []byte) (n Number, ok bool) {
 	// The value is digits * 10^exponent, in billionths.
 	digits, exponent, i := uint64(0), 9, 0
@@ -347,7 +349,7 @@ func parseNumber(text []byte) (n Number, ok bool) {
 			if !ok {
 				return 0, false
 			}
-			return scale(digits, exponent+e)
+			return scale(digits, exponent+e), true
 		}
 		any = true
 		if digits < maxNumber {
@@ -362,7 +364,7 @@ func parseNumber(text []byte) (n Number, ok bool) {
 	if !any {
 		return 0, false
 	}
-	return scale(digits, exponent)
+	return scale(digits, exponent), true
 }
 
 func parseExponent(text []byte) (e int, ok bool) {
@@ -382,17 +384,17 @@ func parseExponent(text []byte) (e int, ok bool) {
 	return sign * e, len(text) > 0
 }
 
-func scale(digits uint64, exponent int) (Number, bool) {
+func scale(digits uint64, exponent int) Number {
 	for ; exponent < 0 && digits > 0; exponent++ {
 		digits /= 10
 	}
 	for ; exponent > 0 && digits > 0; exponent-- {
 		if digits > maxNumber/10 {
-			return 0, false
+			return maxNumber
 		}
 		digits *= 10
 	}
-	return Number(digits), digits <= maxNumber
+	return Number(min(digits, maxNumber))
 }
 
 // MaxUnits is the largest result of Sum.Units.

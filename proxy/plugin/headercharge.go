@@ -1,0 +1,60 @@
+package plugin
+
+import (
+	"bytes"
+	"errors"
+	"math"
+	"strconv"
+
+	"github.com/tollgate/tollgate/proxy/plugin/jsonscan"
+	"github.com/tollgate/tollgate/store/config"
+)
+
+// headerCharge settles requests by the cost in a response header. The zero value does nothing.
+type headerCharge struct {
+	// settle names the response header that reports the actual cost, if any. unsettled counts responses without a
+	// valid cost, and overReserve counts units charged beyond the reservation.
+	settle                 []byte
+	unsettled, overReserve Counter
+}
+
+func newHeaderCharge(env *Env, cost *config.UsageCost) headerCharge {
+	if cost == nil || cost.SettleHeader == "" {
+		return headerCharge{}
+	}
+	return headerCharge{[]byte(cost.SettleHeader), env.Unsettled, env.OverReserve}
+}
+
+// settleRequest charges the cost that the response reports. An error response without the header is free. Any other
+// response without a valid cost is charged the reservation.
+func (p *headerCharge) settleRequest(c *Exchange) {
+	if p.settle == nil {
+		return
+	}
+	value, _ := c.Response.Fields.Only(p.settle)
+	units, valid := parseCost(value)
+	if !valid {
+		if _, present := c.Response.Fields.Value(p.settle); present || c.Response.Status < 400 {
+			p.unsettled.Inc()
+			return
+		}
+	}
+	if units > c.Units && c.hasReserved() {
+		p.overReserve.Add(float64(units - c.Units))
+	}
+	c.SettleUnits(units)
+	c.Units = units
+}
+
+// parseCost parses an unsigned decimal number, which it rounds up and caps at jsonscan.MaxUnits.
+func parseCost(value []byte) (units int64, ok bool) {
+	// ParseFloat would also accept signs, hexadecimal numbers, "inf" and "nan".
+	if len(value) == 0 || value[0] == '+' || value[0] == '-' || len(bytes.TrimLeft(value, "0123456789.eE+-")) > 0 {
+		return 0, false
+	}
+	cost, err := strconv.ParseFloat(string(value), 64)
+	if err != nil && !errors.Is(err, strconv.ErrRange) {
+		return 0, false
+	}
+	return int64(math.Ceil(min(cost, jsonscan.MaxUnits))), true
+}
