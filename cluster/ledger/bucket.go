@@ -15,6 +15,9 @@ type pacer struct {
 	quota.Pace
 	// full is when the bucket is full again, in monotonic ns.
 	full int64
+	// reported is the value of full that the log is known to have, or a lower one. If this node is lost, the log assumes
+	// that it has taken Leasable units beyond that.
+	reported int64
 	// told is set if a request was rejected after the latest one was admitted.
 	told bool
 }
@@ -25,13 +28,33 @@ func (p *pacer) take(now int64, units uint64) {
 	p.full, p.told = now+p.debt(now)+p.Refill(units), false
 }
 
+// headroom returns the refill time of the units that may be taken before the log has to hear of them, in ns.
+func (p *pacer) headroom(now int64) int64 {
+	return max(p.reported-now, 0) + p.Refill(p.Leasable()) - p.debt(now)
+}
+
+// confirm notes the debt that the log has stored, according to a grant.
+func (p *pacer) confirm(debt int64, sent instant, renewed bool) {
+	p.reported = p.full
+	if renewed { // more units may have been taken since the report
+		p.reported = min(sent.mono+debt, p.full)
+	}
+}
+
+// needsReport reports whether the log should hear of the debt before the next renewal. That is the case if half of the
+// headroom is gone while the bucket has more units than the rest, or if other nodes need the debt for a long Retry-After.
+func (p *pacer) needsReport(units uint64, now int64) bool {
+	room, debt := p.headroom(now), p.debt(now)
+	return room <= p.Refill(p.Leasable())/2 && room < p.Refill(p.Burst)-debt || p.Wait(debt, uint32(units)) > int64(time.Second)
+}
+
 // paceMark holds pacer.full from before and after some units were taken.
 type paceMark struct{ before, after int64 }
 
 // undo returns units whose requests never heard of them, unless a later decision has relied on their absence.
 func (p *pacer) undo(m paceMark) {
 	if p.full == m.after && !p.told {
-		p.full = m.before
+		p.full, p.reported = m.before, min(p.reported, m.before)
 	}
 }
 
@@ -49,6 +72,34 @@ func isDue(parts []promise, now int64) bool {
 		}
 	}
 	return true
+}
+
+// beyondLease returns the counter of a bucket among the parts whose lease doesn't cover the units, or nil. The caller holds
+// the lock.
+func beyondLease(parts []promise, now int64) *localCounter {
+	for _, p := range parts {
+		if pace := p.lease.pace; pace != nil && pace.Refill(p.units) > pace.headroom(now) {
+			return p.lc
+		}
+	}
+	return nil
+}
+
+// handBack returns a bucket's lease with the next batch, so that the log can decide a request that the lease doesn't cover.
+// Unlike a recall, this lets the leader lease the bucket again right away. The caller holds the lock.
+func (p *pending) handBack(lc *localCounter) {
+	lc.returnLease = true
+	p.markLocked(lc, 0)
+	p.due()
+}
+
+// takePaced takes units from a leased bucket. The caller holds the lock.
+func (p *pending) takePaced(part promise, now int64) {
+	part.lease.pace.take(now, part.units)
+	if part.lease.pace.needsReport(part.units, now) {
+		p.markLocked(part.lc, 0)
+		p.due()
+	}
 }
 
 // paced describes a leased bucket to a request of that cost. If rejects is set, the request is about to be rejected. The
@@ -104,12 +155,20 @@ type bucketState struct {
 	due, until int64
 	// latest is an upper bound on the real due time.
 	latest int64
+	// drift is instant.drift before the decision.
+	drift int64
+}
+
+// rejects reports whether the node may repeat the bucket's rejection. It may not after the machine was suspended, because
+// the bucket has refilled in the meantime.
+func (b *bucketState) rejects(at instant, units uint32, limitValue uint64) bool {
+	return at.mono < b.until && units >= b.cost && b.value == limitValue && at.drift-b.drift < int64(time.Millisecond)
 }
 
 // learnBucket stores the outcome of a decision that was made after the given clock reading.
 func (lc *localCounter) learnBucket(t quota.Taken, cost uint32, rejected bool, sent instant) *bucketState {
 	wait := t.EndsIn * int64(time.Millisecond)
-	b := &bucketState{value: t.Max, left: t.Left, cost: cost, latest: sent.mono + wait}
+	b := &bucketState{value: t.Max, left: t.Left, cost: cost, latest: sent.mono + wait, drift: sent.drift}
 	b.due = b.latest - wait/50 - 2*int64(time.Millisecond) // allows for clock rates and rounding
 	if rejected {
 		b.until = min(b.due, sent.mono+bucketTrust)
@@ -129,7 +188,7 @@ func (l *Ledger) rejectUndue(cl *class, targets []target, price price) (v quota.
 	at := l.clock()
 	for i, a := range targets {
 		units, _ := price.cost(i)
-		if b := a.bucket.Load(); b != nil && at.mono < b.until && units >= b.cost && b.value == a.limitValue {
+		if b := a.bucket.Load(); b != nil && b.rejects(at, units, a.limitValue) {
 			b.addTo(&v, cl.rules[i], at)
 		}
 	}

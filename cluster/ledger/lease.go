@@ -296,6 +296,9 @@ func (l *lease) extend(g quota.Grant, sent instant) {
 	// Allow for clock rates that differ by 1%.
 	l.deadline.Store(min(sent.mono+l.length-l.length/100, windowEnds))
 	l.drift.Store(sent.drift)
+	if l.pace != nil {
+		l.pace.confirm(g.Debt, sent, l.out > 0)
+	}
 	if g.Units > l.out {
 		l.last = g.Units - l.out
 		l.units.Add(int64(l.last))

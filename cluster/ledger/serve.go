@@ -159,6 +159,10 @@ func (l *Ledger) spendAll(parts []promise) bool {
 			all = all && parts[i].lease.alive(at)
 		}
 	}
+	if lc := beyondLease(parts, at.mono); all && lc != nil {
+		l.handBack(lc)
+		all = false
+	}
 	if !all {
 		for _, p := range parts[:n] {
 			l.unspend(p.lease, p.units)
@@ -167,7 +171,7 @@ func (l *Ledger) spendAll(parts []promise) bool {
 	}
 	for _, p := range parts {
 		if p.lease.pace != nil {
-			p.lease.pace.take(at.mono, p.units)
+			l.takePaced(p, at.mono)
 		}
 	}
 	return true
@@ -200,7 +204,7 @@ func (l *Ledger) Notice(f *quota.Batch) {
 		}
 		for _, item := range t.Items {
 			r := l.commonRules[item.ID.Rule]
-			if r == nil {
+			if r == nil || r.IsBucket() && r.Pace(item.LimitValue).Leasable() == 0 {
 				continue
 			}
 			lc := r.total

@@ -16,7 +16,7 @@ const admittedOnlySeeds = 1_000_000_000
 // admitOnly mixes shared and per-caller limits of an API and either an endpoint or a product. They are large
 // enough to be leased, small enough for a common lease, or so small that the log decides every request.
 func (w *world) admitOnly() {
-	w.version = quota.Fifth
+	w.version = w.latestVersion()
 	w.kinds = simKinds{admittedOnly: true, callers: 1 + w.rng.IntN(4), forgetful: w.chance(2), costs: w.chance(3), settles: w.chance(4), products: w.chance(4)}
 	w.params.MinLease = []uint32{2, 8}[w.rng.IntN(2)]
 	narrow := quota.Limit{Endpoint: "e", ResetSeconds: longSeconds}

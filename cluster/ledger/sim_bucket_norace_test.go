@@ -25,6 +25,16 @@ var bucketMutations = map[string]seededMutation{
 		"serve.go", "all = all && parts[i].lease.alive(at)", "_ = i"}},
 	"a lost response refunds what a rejection relied on": {0, sourceChange{
 		"bucket.go", "if p.full == m.after && !p.told {", "if true {"}},
+	"a lost lease empties a slow bucket": {0, sourceChange{
+		quotaBucket, "if l.units == wholeBucket {", "if true {"}},
+	"a lost lease costs a tenth of the burst": {0, sourceChange{
+		quotaBucket, "leasableParts = 20", "leasableParts = 10"}},
+	"the holder takes more than the log assumes": {0, sourceChange{
+		"serve.go", "all && lc != nil {", "false {"}},
+	"a renewal confirms units that were taken after its report": {0, sourceChange{
+		"bucket.go", "p.reported = min(sent.mono+debt, p.full)", "_ = debt"}},
+	"a node repeats a rejection after a suspension": {159, sourceChange{
+		"bucket.go", " && at.drift-b.drift < int64(time.Millisecond)", ""}},
 	"a node rejects for longer than the bucket": {0, sourceChange{
 		"bucket.go", "b.until = min(b.due, sent.mono+bucketTrust)", "b.until = sent.mono + bucketTrust"}},
 }

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -33,6 +34,8 @@ type simBucket struct {
 	isolated *simNode
 	// inMemory counts the requests that the leader decided from its lease.
 	inMemory int
+	// slow is set if the burst takes much longer than a second to refill.
+	slow bool
 }
 
 // pacedRequest is a request with the real times at which it began and was answered.
@@ -53,8 +56,13 @@ type bucketGift struct {
 
 // pace deploys the bucket, and in half of the schedules the window.
 func (w *world) pace() {
-	w.version, w.kinds = quota.Fifth, simKinds{callers: 1 + w.rng.IntN(3), forgetful: w.chance(2), costs: w.chance(3)}
+	w.version, w.kinds = w.latestVersion(), simKinds{callers: 1 + w.rng.IntN(3), forgetful: w.chance(2), costs: w.chance(3)}
 	bucket := quota.Limit{Max: uint64(20 + w.rng.IntN(300)), ResetSeconds: 1, Burst: uint32(3 + w.rng.IntN(40)), AdmittedOnly: true}
+	slow := w.seed%5 >= 3
+	if slow { // the loss bound may be zero, less than a request's cost, or many units
+		bucket.Burst = uint32(3 + w.rng.IntN([]int{17, 100, 1500}[w.rng.IntN(3)]))
+		bucket.Max, bucket.ResetSeconds = uint64(1+w.rng.IntN(20)), []uint32{1, 3600}[w.rng.IntN(2)]
+	}
 	if !w.chance(3) {
 		bucket.By, bucket.MaxCallers = quota.ByIP, 100
 		bucket.Plans = []quota.Plan{{Name: "high", Max: 2 * bucket.Max, Burst: 2 * bucket.Burst}}[:w.rng.IntN(2)]
@@ -63,12 +71,12 @@ func (w *world) pace() {
 	if w.chance(2) {
 		w.limits = append(w.limits, quota.Limit{Endpoint: "e", Max: uint64(10 + w.rng.IntN(300)), ResetSeconds: longSeconds, AdmittedOnly: true})
 	}
-	w.bucket = simBucket{on: true, decided: map[string][]*pacedRequest{}, fastest: bucket.Max, deploys: w.faults && w.chance(5)}
+	w.bucket = simBucket{on: true, decided: map[string][]*pacedRequest{}, fastest: bucket.Max, deploys: w.faults && w.chance(5), slow: slow}
 	w.timeout = 1500
 	w.after(w.between(100, 900), w.operateBucket)
 }
 
-// operateBucket transfers leadership, isolates the leader, or takes or restores a backup.
+// operateBucket transfers leadership, isolates or pauses the leader, or takes or restores a backup.
 func (w *world) operateBucket() {
 	if w.resting {
 		return
@@ -78,6 +86,9 @@ func (w *world) operateBucket() {
 	case !w.leads() || w.inFlight != nil || b.isolated != nil:
 	case !w.faults:
 		w.leaderLost()
+	case !b.deploys && b.slow && w.chance(3):
+		w.leader.pausedUntil = w.now + w.between(300, 900)
+		w.after(w.between(20, 60), w.leaderLost)
 	case !b.deploys:
 		w.isolateLeader()
 	case b.backup == nil:
@@ -122,14 +133,76 @@ func (w *world) applyPaced(s *quota.State, e simEntry, truth bool) {
 	b.latest.term, b.latest.now, b.latest.real = e.term, s.Now(), w.now
 }
 
-// askPaced submits a request. Caller c0 is on the plan "high".
-func (w *world) askPaced(n *simNode, one *quota.Request) {
-	who := one.Caller.(simCaller)
-	who.plan = ""
-	if who.name == "c0" {
-		who.plan = "high"
+// applyBatch applies a batch, and checks what it costs a bucket if the log gives up on the holder.
+func (w *world) applyBatch(s *quota.State, f *quota.Batch) quota.Result {
+	if !w.bucket.on || s != w.truth || w.version < quota.Sixth || w.bucket.deploys || !w.faults {
+		return s.Apply(f)
 	}
+	before := w.readCallers(w.limits[0])
+	res := s.Apply(f)
+	for i, after := range w.readCallers(w.limits[0]) {
+		if was := before[i]; was.Window != 0 && was.Phase != quota.Strict && after.Window != was.Window {
+			w.check.boundsLoss(was, after, f, res)
+		}
+	}
+	return res
+}
+
+// callerReading is the state of the counter that a caller uses.
+type callerReading struct {
+	quota.Reading
+	id  quota.ID
+	who simCaller
+}
+
+// readCallers returns each caller's counter under a limit, according to the log.
+func (w *world) readCallers(limit quota.Limit) (list []callerReading) {
+	for _, r := range w.truth.Rules("d") {
+		for i := 0; i < w.kinds.callers && r.Limit.Name() == limit.Name(); i++ {
+			one := callerReading{id: quota.ID{Rule: r.ID}, who: w.onPlan(fmt.Sprint("c", i))}
+			if r.By != quota.ByAll {
+				one.id.Caller = quota.DigestOf(r.Seed, []byte(one.who.name))
+			}
+			one.Reading = w.check.reads(w.truth, one.id)
+			list = append(list, one)
+		}
+	}
+	return list
+}
+
+// boundsLoss checks a batch that has ended a bucket's lease. Unless the holder returned it, the bucket may have lost a
+// second's refill or 5% of its burst, in whole units.
+func (c *checker) boundsLoss(before, after callerReading, f *quota.Batch, res quota.Result) {
+	if slices.ContainsFunc(f.Reports, func(r quota.Report) bool { return r.Paced && !r.Renew && r.Window == before.Window }) {
+		return
+	}
+	pace, was := before.Bucket(before.who.plan)
+	_, is := after.Bucket(before.who.plan)
+	for i, t := range f.Takes {
+		if slices.ContainsFunc(t.Items, func(item quota.Item) bool { return item.ID == before.id }) {
+			was += pace.Refill(uint64(res.Decisions[i].Admitted) * uint64(t.Units))
+		}
+	}
+	if most := max(pace.Max/uint64(before.ResetSeconds), pace.Burst*5/100); is-was > pace.Refill(most) {
+		c.fail("bounded loss: a lost lease cost a bucket %.2f units, but may cost %d", float64(is-was)/float64(pace.Refill(1)), most)
+	}
+}
+
+// onPlan returns a caller with its plan. Only c0 has one, which is "high".
+func (w *world) onPlan(name string) simCaller {
+	if name == "c0" {
+		return simCaller{name, "high"}
+	}
+	return simCaller{name: name}
+}
+
+// askPaced submits a request.
+func (w *world) askPaced(n *simNode, one *quota.Request) {
+	who := w.onPlan(one.Caller.(simCaller).name)
 	one.Caller = who
+	if w.bucket.slow && w.kinds.costs && w.chance(40) {
+		one.Units = 1 + w.rng.Uint32N(w.limits[0].Burst/8+1)
+	}
 	if w.limits[0].By == quota.ByAll {
 		who = simCaller{}
 	}
@@ -213,8 +286,8 @@ func (c *checker) pendingUnits() (units uint64) {
 }
 
 // refilled returns the units that a bucket gains in d ns.
-func refilled(p quota.Pace, d int64) float64 {
-	return float64(p.Max) * float64(d) / float64(time.Second)
+func (c *checker) refilled(p quota.Pace, d int64) float64 {
+	return float64(p.Max) * float64(d) / float64(time.Second) / float64(c.w.limits[0].ResetSeconds)
 }
 
 // neverOverPace checks every interval that begins with a request. The admitted ones are sorted by when they were answered.
@@ -228,7 +301,7 @@ func (c *checker) neverOverPace(admitted []*pacedRequest, p quota.Pace) {
 			units += last.cost
 			jump, restores := c.w.bucket.given(first.begun, last.answered)
 			d := last.answered - first.begun
-			if most := float64(p.Burst*(1+2*restores)) + refilled(p, d+d/100+jump+4*ms); float64(units) > most {
+			if most := float64(p.Burst*(1+2*restores)) + c.refilled(p, d+d/100+jump+4*ms); float64(units) > most {
 				c.fail("never over: a bucket admitted %d units in the %d ms from %d ms, but may admit %.1f", units, d/ms, first.begun/ms, most)
 				return
 			}
@@ -275,7 +348,7 @@ func (c *checker) explainedByPace(r *pacedRequest, admitted []*pacedRequest, p q
 		}
 		d := r.begun - a.answered
 		units += a.cost
-		if float64(units) > float64(p.Burst)+refilled(p, d-d/20-25*ms) {
+		if float64(units) > float64(p.Burst)+c.refilled(p, d-d/20-25*ms) {
 			return
 		}
 	}

@@ -50,10 +50,10 @@ func (w *world) leaseInBulk() {
 	w.params.LeaseMillis = []uint32{30, 60, 200}[w.rng.IntN(3)]
 	if w.chance(10) {
 		w.moveConsumers()
-		w.version, w.limits[1].Max, w.params.MinLease = quota.Fifth, uint64(400+w.rng.IntN(100)), 40
+		w.version, w.limits[1].Max, w.params.MinLease = w.latestVersion(), uint64(400+w.rng.IntN(100)), 40
 		return
 	}
-	w.version = quota.Fifth
+	w.version = w.latestVersion()
 	w.kinds = simKinds{admittedOnly: true, callers: 2 + w.rng.IntN(10), forgetful: w.chance(2), costs: w.chance(2), settles: w.chance(5), resets: w.chance(4)}
 	own := quota.Limit{Max: w.bulkLimit(), ResetSeconds: longSeconds, By: quota.ByIP, MaxCallers: 1000, AdmittedOnly: true}
 	if w.chance(4) {

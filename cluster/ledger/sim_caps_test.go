@@ -39,7 +39,7 @@ type simAttempt struct {
 
 // capTargets deploys limits for the API and a product, and up to two caps on each of two or three targets.
 func (w *world) capTargets() {
-	w.version = quota.Fifth
+	w.version = w.latestVersion()
 	w.kinds = simKinds{admittedOnly: true, products: true, callers: 1 + w.rng.IntN(3), costs: true, settles: true, resets: true}
 	w.caps = simCaps{on: true, attempts: map[*quota.Request]*simAttempt{}}
 	w.bulk.rules = map[uint64]quota.Rule{}

@@ -127,12 +127,20 @@ func (w *world) drawKinds() {
 	}
 }
 
-// recentVersion returns the latest version, or the one before it for one seed in seven.
+// recentVersion is like latestVersion, but returns Fourth for one seed in seven.
 func (w *world) recentVersion() quota.Version {
 	if w.seed%7 == 0 {
 		return quota.Fourth
 	}
-	return quota.Fifth
+	return w.latestVersion()
+}
+
+// latestVersion returns the latest version, or the one before it for one seed in seven.
+func (w *world) latestVersion() quota.Version {
+	if w.seed%7 == 1 {
+		return quota.Fifth
+	}
+	return quota.Sixth
 }
 
 // payHalf makes an endpoint's requests pay from a lease and then wait for the callers' shared counter, which is

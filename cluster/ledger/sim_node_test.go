@@ -14,7 +14,7 @@ func (n *simNode) wall() int64 {
 	if n.w.region != nil {
 		begin *= 10 // simulate hours of uptime
 	}
-	if n.w.bulk.on {
+	if n.w.bulk.on || n.w.bucket.on {
 		begin *= 10_000 // a month must fit between the epoch and now
 	}
 	return begin + n.offset + n.mono() + n.suspended

@@ -464,7 +464,7 @@ func (w *world) apply(s *quota.State, e simEntry, truth bool) (results []quota.R
 		if truth {
 			w.check.receives(s, f)
 		}
-		res := s.Apply(f)
+		res := w.applyBatch(s, f)
 		if truth {
 			w.check.applied(s, f, res)
 		}

@@ -11,7 +11,7 @@ import (
 //
 // A bucket reuses the window type. Its used field holds that time, in ns of cluster time, and ends is when the counter
 // may be forgotten. While the bucket is busy, the leader leases it and decides in memory. Only the holder then knows
-// the time, so a lost lease leaves the bucket empty as of its expiry.
+// the time, so the log assumes that a lost holder has taken all that it may: Pace.Leasable units since its latest report.
 
 const (
 	// MaxBurst is the highest Max and Burst of a bucket.
@@ -27,6 +27,11 @@ const (
 	bucketLinger, leasedLinger = 2000, 60_000
 	// bucketUnits is the nominal size of a lease on a bucket, which its holder never uses up.
 	bucketUnits = 1 << 40
+	// A bucket's lease stores one of these values instead of its units. Before Sixth, the holder may be a release that
+	// ignores Pace.Leasable.
+	wholeBucket, partOfBucket = 1, 2
+	// leasableParts is the inverse of the share of a slow bucket's burst that its holder may take.
+	leasableParts = 20
 
 	// maxDebt bounds a bucket's debt, in ns.
 	maxDebt = 2 * MaxRefillSeconds * int64(time.Second)
@@ -58,12 +63,14 @@ type Pace struct {
 	Max, Burst uint64
 	// interval is the time in which one unit is refilled, in ns.
 	interval int64
+	// seconds is the time in which Max units are refilled.
+	seconds int64
 }
 
 // Pace decodes a bucket's limit value.
 func (l *Limit) Pace(value uint64) Pace {
-	p := Pace{Max: max(value>>burstBits, 1), Burst: value & (1<<burstBits - 1)}
-	p.interval = (l.Seconds()*int64(time.Second)-1)/int64(p.Max) + 1
+	p := Pace{Max: max(value>>burstBits, 1), Burst: value & (1<<burstBits - 1), seconds: l.Seconds()}
+	p.interval = (p.seconds*int64(time.Second)-1)/int64(p.Max) + 1
 	return p
 }
 
@@ -79,6 +86,10 @@ func (p Pace) Left(debt int64) uint64 { return uint64(max(p.Refill(p.Burst)-debt
 func (p Pace) Wait(debt int64, units uint32) int64 {
 	return max(debt+p.Refill(uint64(units))-p.Refill(p.Burst), 0)
 }
+
+// Leasable returns how many units the holder of a lease may take beyond the debt in its latest report, and therefore how
+// many can be lost with it. That is a second's refill or 5% of the burst, whichever is larger, rounded down.
+func (p Pace) Leasable() uint64 { return max(p.Max/uint64(p.seconds), p.Burst/leasableParts) }
 
 // convert returns the debt at which a bucket has as many units as it had with that debt at another pace, up to its
 // burst. Keeping the debt itself would create units whenever the pace gets slower or the burst larger.
@@ -189,13 +200,23 @@ func (c *counter) releaseBucket(s *State, debt int64) {
 	}
 }
 
-// loseBucket gives up on the holder, which may have emptied the bucket just before its lease expired.
+// loseBucket gives up on the holder, which may have taken all that it could just before its lease expired.
 func (c *counter) loseBucket(s *State) {
 	debt := c.bucketDebt(s.now)
 	for _, l := range c.window.leases {
-		debt = max((l.waitedUntil(&s.terms)-s.now)*millisecond+c.pace().Refill(c.pace().Burst), 0)
+		debt = max((l.waitedUntil(&s.terms)-s.now)*millisecond+c.mostDebt(&l, l.waitedUntil(&s.terms)), 0)
 	}
 	c.releaseBucket(s, debt)
+}
+
+// mostDebt returns the highest debt that the holder can have caused by the given cluster time.
+func (c *counter) mostDebt(l *lease, at int64) int64 {
+	pace, reported := c.pace(), c.bucketDebt(at)
+	empty := pace.Refill(pace.Burst)
+	if l.units == wholeBucket {
+		return empty
+	}
+	return max(min(reported+pace.Refill(pace.Leasable()), empty), reported) // an overrun can exceed the burst
 }
 
 // applyBucketReport notes the holder's debt, and ends the lease unless the report renews it.
@@ -209,11 +230,15 @@ func (c *counter) applyBucketReport(s *State, h holder, r Report) {
 	}
 }
 
-// grantBucket leases the bucket to a node that asks for a common lease, or renews that lease.
+// grantBucket leases the bucket to a node that asks for a common lease, or renews that lease. It grants no lease whose
+// holder couldn't admit anything.
 func (c *counter) grantBucket(s *State, h holder, r Report) Grant {
-	w := &c.window
-	if r.Common && r.Window == 0 && len(w.leases) == 0 && !c.shared {
-		w.leases = []lease{{holder: h, units: 1, term: s.terms.latest}}
+	w, extent := &c.window, uint64(wholeBucket)
+	if s.version >= Sixth {
+		extent = partOfBucket
+	}
+	if r.Common && r.Window == 0 && len(w.leases) == 0 && !c.shared && (extent == wholeBucket || c.pace().Leasable() > 0) {
+		w.leases = []lease{{holder: h, units: extent, term: s.terms.latest}}
 	} else if !r.Renew || r.Window != w.windowID || w.leaseOf(h) == nil || w.phase != Leasing {
 		return Grant{Phase: w.phase, Window: w.windowID, EndsIn: w.ends - s.now, Max: w.limitValue}
 	}
