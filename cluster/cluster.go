@@ -126,7 +126,7 @@ func Open(cfg Config) *Cluster {
 	}
 	c.ledger = ledger.Open(ledger.Config{
 		Node: cfg.ID, Incarnation: cfg.Store.Incarnation(), Wait: cfg.QuotaWait, Leases: cfg.Leases,
-		Replica: replica, Sender: batchSender{c}, Relay: &relay{c: c}, Registerer: cfg.Registerer,
+		Replica: replica, Counts: cfg.Store, Sender: batchSender{c}, Relay: &relay{c: c}, Registerer: cfg.Registerer,
 	})
 	begin := time.Now()
 	c.limiter = concurrency.Open(concurrency.Config{

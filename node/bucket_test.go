@@ -102,3 +102,78 @@ func TestBuckets(t *testing.T) {
 		api(t, n, "POST", "/v1/explain", `{"method":"GET","url":"/plans/x","headers":{"X-Api-Key":"`+pro+`"}}`).is(t, 200)
 	})
 }
+
+// decisions returns how many requests the running nodes have decided in that way.
+func decisions(t *testing.T, c *nodetest.Cluster, way string) (sum int) {
+	for _, n := range c.Up() {
+		_, rest, _ := strings.Cut(api(t, n, "GET", "/metrics", "").body, `tollgate_quota_decisions_total{way="`+way+`"} `)
+		count, _, _ := strings.Cut(rest, "\n")
+		one, _ := strconv.Atoi(count)
+		sum += one
+	}
+	return sum
+}
+
+func TestSlowBucketSurvivesItsLeader(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	leader := c.Leader()
+	buckets := []struct {
+		name, keys string
+		// passes is the number of requests that the burst pays for, and lost how many of them may be lost.
+		passes, lost int
+	}{
+		{"day", `"limits":{"max":1000,"per":"24h","burst":1000}`, 1000, 50},
+		{"small", `"limits":{"max":1,"per":"h","burst":19}`, 19, 0},
+		{"costly", `"cost":10,"limits":{"max":1,"per":"h","burst":105,"counts":"cost"}`, 10, 0},
+	}
+	for _, b := range buckets {
+		api(t, leader, "POST", "/v1/domains?deploy=true", nativeAPI(b.name, ","+b.keys)).is(t, 200)
+	}
+	for range 6 {
+		for _, b := range buckets {
+			with(t, leader, "/"+b.name).is(t, 200)
+		}
+	}
+	leader.Kill()
+	c.Leader()
+	for _, b := range buckets {
+		admitted := 6
+		nodetest.Eventually(t, b.name+" is used up", func() bool {
+			for {
+				r := with(t, c.Up()[admitted%2], "/"+b.name)
+				if r.status != 200 {
+					return r.status == 429
+				}
+				admitted++
+			}
+		})
+		if admitted > b.passes || admitted < b.passes-b.lost {
+			t.Errorf("%s admitted %d requests, want %d to %d", b.name, admitted, b.passes-b.lost, b.passes)
+		}
+	}
+}
+
+func TestBusyBucketsStayOutOfTheLog(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	for name, limit := range map[string]string{
+		"fast":  `{"max":5000,"per":"s","burst":5000}`,
+		"deep":  `{"max":100,"per":"s","burst":2000}`,
+		"slow":  `{"max":1,"per":"h","burst":40}`,
+		"small": `{"max":1,"per":"h","burst":2}`,
+	} {
+		api(t, c.Nodes[0], "POST", "/v1/domains?deploy=true", nativeAPI(name, `,"limits":`+limit)).is(t, 200)
+		burst(t, c, "/"+name, 50)
+		const sent = 600
+		before := decisions(t, c, "strict")
+		for i := range sent {
+			with(t, c.Nodes[i%3], "/"+name)
+		}
+		if n := decisions(t, c, "strict") - before; n > sent/4 {
+			t.Errorf("the log decided %d of %d requests to the %s bucket", n, sent, name)
+		}
+	}
+}

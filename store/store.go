@@ -335,6 +335,13 @@ func (s *Store) ViewBulk(node string, incarnation uint64, item quota.Item) quota
 	return s.machine.state.quota.ViewBulk(node, incarnation, item)
 }
 
+// LacksUntil returns how long a counter has too few units, according to this replica; see quota.State.LacksUntil.
+func (s *Store) LacksUntil(item quota.Item, units uint32) (until, now int64) {
+	s.machine.counting.RLock()
+	defer s.machine.counting.RUnlock()
+	return s.machine.state.quota.LacksUntil(item, units)
+}
+
 // HasBulkHolders reports whether any node holds a bulk lease.
 func (s *Store) HasBulkHolders() bool {
 	return read(s, func(st *state) bool { return st.quota.HasBulkHolders() })

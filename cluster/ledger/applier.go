@@ -60,7 +60,7 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 			a.grantedNext(fl.reported[i], g, fl.sent)
 			continue
 		}
-		a.granted(fl.reported[i], g, res.Now, fl.sent)
+		a.granted(fl.reported[i], fl.reported[i].usable(g), res.Now, fl.sent)
 	}
 	for i, g := range res.Bulks {
 		a.grantedBulk(fl, i, g)
@@ -68,6 +68,7 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 	var again []*request
 	for i, d := range res.Decisions {
 		a.learnRejectedCost(&fl.batch.Takes[i], fl.groups[i], d, res.Now)
+		learnShortfalls(fl.groups[i][0], d, res.Now)
 		if d.AwaitsRegions {
 			noteRegionWait(fl.groups[i][0], d, fl.sent)
 		}

@@ -64,6 +64,14 @@ func (l *lease) serves(limitValue uint64) bool {
 	return limitValue <= l.max.Load() && (l.pace == nil || limitValue == l.max.Load())
 }
 
+// servesItem is like serves for another node's request.
+func (l *lease) servesItem(item quota.Item) bool {
+	if l.pace != nil {
+		return l.serves(item.LimitValue)
+	}
+	return l.serves(item.Value())
+}
+
 // isDue reports whether all the buckets among the parts have their units. The caller holds the lock.
 func isDue(parts []promise, now int64) bool {
 	for _, p := range parts {
@@ -85,8 +93,8 @@ func beyondLease(parts []promise, now int64) *localCounter {
 	return nil
 }
 
-// handBack returns a bucket's lease with the next batch, so that the log can decide a request that the lease doesn't cover.
-// Unlike a recall, this lets the leader lease the bucket again right away. The caller holds the lock.
+// handBack returns a lease with the next batch, so that the log can decide a request that the lease doesn't cover. Unlike a
+// recall, this lets the node lease the counter again right away. The caller holds the lock.
 func (p *pending) handBack(lc *localCounter) {
 	lc.returnLease = true
 	p.markLocked(lc, 0)
@@ -120,14 +128,20 @@ func (l *Ledger) rejectPaced(c *request) bool {
 	if c.class.buckets == 0 {
 		return false
 	}
-	at, v := l.clock(), quota.Verdict{}
+	at, v, spent := l.clock(), quota.Verdict{}, time.Duration(0)
 	for i, a := range c.targets {
 		units, _ := c.cost(i)
-		if le := a.lease.Load(); le != nil && le.serves(a.limitValue) && le.rejectsPaced(at, units) {
+		le := a.lease.Load()
+		if le == nil || !le.serves(a.limitValue) {
+			continue
+		}
+		spent = max(spent, le.spentFor(at, units))
+		if le.rejectsPaced(at, units) {
 			a.learnBucket(le.paced(at, units, true), units, true, at).addTo(&v, c.class.rules[i], at)
 		}
 	}
 	if v.RetryAfter > 0 {
+		v.RetryAfter = max(v.RetryAfter, spent)
 		l.rejected(c, v)
 	}
 	return v.RetryAfter > 0

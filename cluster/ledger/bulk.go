@@ -98,7 +98,7 @@ type bulkShare struct {
 }
 
 // take adds units to the share if it has room. It returns the units that the share holds now, or 0 if it has none.
-func (s *bulkShare) take(units uint32, a target, v quota.BulkView, g *bulkGrant) (held uint32) {
+func (s *bulkShare) take(units uint32, shown uint64, v quota.BulkView, g *bulkGrant) (held uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if v.Applied >= s.sentIn {
@@ -108,7 +108,7 @@ func (s *bulkShare) take(units uint32, a target, v quota.BulkView, g *bulkGrant)
 	if !s.tracked || s.open+s.sent+units > g.each || s.open > 0 && s.ends != 0 && s.ends != v.Ends {
 		return 0
 	}
-	s.open, s.ends, s.limitValue = s.open+units, v.Ends, max(s.limitValue, a.limitValue)
+	s.open, s.ends, s.limitValue = s.open+units, v.Ends, max(s.limitValue, shown)
 	return s.open + s.sent
 }
 
@@ -192,7 +192,7 @@ func (l *Ledger) takeBulk(r *rule, a target, units uint32) (one bulkSpend, ok bo
 	if g == nil || !v.Open || g.ends != 0 && g.ends != v.Ends || !takeFrom(&r.bulk.left, int64(units)) {
 		return one, false
 	}
-	held := a.share.take(units, a, v, g)
+	held := a.share.take(units, r.Shown(a.limitValue), v, g)
 	if held == 0 {
 		r.bulk.left.Add(int64(units))
 		return one, false

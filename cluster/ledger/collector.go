@@ -521,7 +521,7 @@ func (fl *inFlight) addTake(key groupKey, c *request) int {
 		if key.singles&(1<<n) != 0 {
 			t.Singles, t.Provisional = t.Singles|1<<len(t.Items), key.provisional
 		}
-		t.Items = append(t.Items, quota.Item{ID: a.id, LimitValue: a.limitValue})
+		t.Items = append(t.Items, quota.Item{ID: a.id, LimitValue: c.class.rules[n].Shown(a.limitValue)})
 	}
 	fl.batch.Takes = append(fl.batch.Takes, t)
 	if i == len(fl.groups) {

@@ -31,11 +31,13 @@ func (l *Ledger) begin(cl *class, c *quota.Request, core int) (quota.Verdict, *r
 	}
 	if v, ok := l.reject(cl.rules, targets, price, core); ok {
 		l.metrics.replica.add(core)
+		l.extendRetry(&v, cl, targets, price)
 		return v, nil
 	}
 	if cl.buckets != 0 {
 		if v, ok := l.rejectUndue(cl, targets, price); ok {
 			l.metrics.replica.add(core)
+			l.extendRetry(&v, cl, targets, price)
 			return v, nil
 		}
 	}

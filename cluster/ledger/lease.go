@@ -34,6 +34,7 @@ type localCounter struct {
 	// regionWait is set once requests have waited for other regions.
 	regionWait atomic.Pointer[regionWait]
 	bucket     atomic.Pointer[bucketState]
+	shortfall  atomic.Pointer[shortfall]
 	// share has its own lock.
 	share bulkShare
 
@@ -58,6 +59,8 @@ type localCounter struct {
 	want uint32
 	// returnLease makes the next report return the lease.
 	returnLease bool
+	// outdatedGrant is set if the limit was lowered while a report was in flight.
+	outdatedGrant bool
 	// common is set if this node leases the counter on behalf of all nodes. Before the time inLogUntil, in
 	// monotonic ns, the counter's requests are decided in the log instead.
 	common     bool

@@ -39,7 +39,7 @@ type BatchSender interface {
 	Send(ctx context.Context, batch []byte) (quota.Result, error)
 }
 
-// Config configures a Ledger. All fields except Replica are required.
+// Config configures a Ledger. All fields except Replica and Counts are required.
 type Config struct {
 	// Node is this node's ID, and Incarnation counts its starts. Once the log has a batch from this
 	// incarnation, it rejects those from earlier ones.
@@ -51,7 +51,9 @@ type Config struct {
 	// estimate how long a lease will last.
 	Leases quota.Params
 	// Replica enables bulk leases.
-	Replica    Replica
+	Replica Replica
+	// Counts lets rejections outside the log take all of a request's limits into account for RetryAfter.
+	Counts     Counts
 	Sender     BatchSender
 	Relay      Relay
 	Registerer prometheus.Registerer
@@ -64,6 +66,7 @@ type Ledger struct {
 	budget  time.Duration
 	sender  BatchSender
 	by      Relay
+	counts  Counts
 	metrics *metrics
 	clock   clock
 
@@ -94,7 +97,7 @@ func Open(cfg Config) *Ledger {
 // newLedger returns a ledger that does nothing until start is called.
 func newLedger(cfg Config, m *metrics, c clock) *Ledger {
 	l := &Ledger{
-		budget: cfg.Wait, sender: cfg.Sender, by: cfg.Relay, metrics: m, clock: c,
+		budget: cfg.Wait, sender: cfg.Sender, by: cfg.Relay, counts: cfg.Counts, metrics: m, clock: c,
 		pending: newPending(), stop: func() {},
 	}
 	l.node, l.leastCommon, l.replica = cfg.Node, max(cfg.Leases.MinLease, 1), cfg.Replica
@@ -326,6 +329,7 @@ func (l *Ledger) RulesChanged(changed map[string][]quota.Rule, v quota.Version) 
 	l.version = max(l.version, v)
 	l.unpark() // retry under the new rules
 	all := maps.Clone(*l.classes.Load())
+	l.voidLeases(loweredRules(all, changed))
 	gone := map[*localCounter]bool{}
 	for domain, rules := range changed {
 		for _, cls := range all[domain] {

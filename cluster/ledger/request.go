@@ -173,6 +173,7 @@ func (l *Ledger) finish(c *quota.Request, w *request) (quota.Verdict, error) {
 		cl, rules := w.class, w.rules
 		a := l.wait(w, begin)
 		if a.err == nil {
+			l.extendRelayedRetry(&a, cl, c)
 			a.verdict.ExceedsBurst = !a.verdict.Admitted && l.exceedsBurst(cl, c)
 			l.shadow(cl, c, &a.verdict)
 		}

@@ -99,7 +99,7 @@ func (l *Ledger) serveTake(t *quota.Take, to *served) (d quota.Decision) {
 		}
 		l.turn(lc, at)
 		le := lc.lease.Load()
-		if le == nil || !le.serves(item.LimitValue) {
+		if le == nil || !le.servesItem(item) {
 			return d
 		}
 		if now := l.callers.tick.Load(); lc.seen.Load() != now {
@@ -122,6 +122,11 @@ func (l *Ledger) serveTake(t *quota.Take, to *served) (d quota.Decision) {
 				d.Decided, d.ByCaller = t.N, d.ByCaller || p.lc.id.Caller != quota.Digest{}
 				d.RetryAfter = max(d.RetryAfter, p.lease.paced(at, uint32(p.units), true).EndsIn)
 			}
+		}
+	}
+	if d.Decided > d.Admitted {
+		for _, p := range parts {
+			d.RetryAfter = max(d.RetryAfter, p.lease.spentFor(at, uint32(p.units)).Milliseconds())
 		}
 	}
 	if d.Decided == 0 {

@@ -46,6 +46,12 @@ type pacedRequest struct {
 	withWindow      bool
 	begun, answered int64
 	verdict         quota.Verdict
+	// The remaining fields describe the request, the node and the log as of when it began; see namesLongestWait.
+	asked           *quota.Request
+	node            *simNode
+	applied, logged int
+	long            *localCounter
+	told            bool
 }
 
 // bucketGift is a jump of cluster time, or a restore, between two real times.
@@ -56,6 +62,14 @@ type bucketGift struct {
 
 // pace deploys the bucket, and in half of the schedules the window.
 func (w *world) pace() {
+	if w.seed >= retrySeeds {
+		w.combineLimits()
+		return
+	}
+	if w.seed >= planSeeds {
+		w.sellPlans()
+		return
+	}
 	w.version, w.kinds = w.latestVersion(), simKinds{callers: 1 + w.rng.IntN(3), forgetful: w.chance(2), costs: w.chance(3)}
 	bucket := quota.Limit{Max: uint64(20 + w.rng.IntN(300)), ResetSeconds: 1, Burst: uint32(3 + w.rng.IntN(40)), AdmittedOnly: true}
 	slow := w.seed%5 >= 3
@@ -110,9 +124,12 @@ func (w *world) isolateLeader() {
 	})
 }
 
-// applyPaced applies an entry's restore, and notes how the entry moves cluster time.
+// applyPaced applies an entry's adjustment or restore, and notes how the entry moves cluster time.
 func (w *world) applyPaced(s *quota.State, e simEntry, truth bool) {
 	b := &w.bucket
+	if e.adjust != nil {
+		_ = s.Adjust(*e.adjust, simAdjustment) // the window exists
+	}
 	if e.backup != nil {
 		old, err := quota.DecodeState(e.backup, w.version)
 		if err != nil {
@@ -135,7 +152,7 @@ func (w *world) applyPaced(s *quota.State, e simEntry, truth bool) {
 
 // applyBatch applies a batch, and checks what it costs a bucket if the log gives up on the holder.
 func (w *world) applyBatch(s *quota.State, f *quota.Batch) quota.Result {
-	if !w.bucket.on || s != w.truth || w.version < quota.Sixth || w.bucket.deploys || !w.faults {
+	if !w.bucket.on || w.seed >= planSeeds || s != w.truth || w.version < quota.Sixth || w.bucket.deploys || !w.faults {
 		return s.Apply(f)
 	}
 	before := w.readCallers(w.limits[0])
@@ -188,8 +205,11 @@ func (c *checker) boundsLoss(before, after callerReading, f *quota.Batch, res qu
 	}
 }
 
-// onPlan returns a caller with its plan. Only c0 has one, which is "high".
+// onPlan returns a caller with its plan. Unless the schedule is about plans, only c0 has one, which is "high".
 func (w *world) onPlan(name string) simCaller {
+	if w.plans.on {
+		return simCaller{name, w.plans.callers[name].plan}
+	}
 	if name == "c0" {
 		return simCaller{name, "high"}
 	}
@@ -207,6 +227,11 @@ func (w *world) askPaced(n *simNode, one *quota.Request) {
 		who = simCaller{}
 	}
 	r := &pacedRequest{caller: who, cost: uint64(one.Units), withWindow: one.Endpoint != "", begun: w.now}
+	r.asked, r.node, r.applied, r.logged = one, n, n.applied, len(w.log)
+	if cl := n.ledger.class(one); w.retries.on && cl != nil {
+		r.long = n.ledger.targets(cl.rules, cl.fixed, one, nil)[1].localCounter
+		r.told = w.retries.told[r.long]
+	}
 	v, waits, err := n.ledger.ask(one, 0)
 	switch r.request = waits; {
 	case waits != nil:
@@ -215,7 +240,7 @@ func (w *world) askPaced(n *simNode, one *quota.Request) {
 		w.after(int64(w.timeout)*ms, func() { waits.state.CompareAndSwap(requestWaiting, requestGone) })
 		w.collectPaced()
 	case err == nil:
-		w.decidedPaced(r, v)
+		w.decidedPaced(r, v, false)
 	}
 }
 
@@ -228,7 +253,8 @@ func (w *world) collectPaced() {
 				w.bucket.inMemory++
 			}
 			if a.err == nil {
-				w.decidedPaced(r, a.verdict)
+				r.node.ledger.extendRelayedRetry(&a, r.class, r.asked)
+				w.decidedPaced(r, a.verdict, !a.relayed)
 			}
 			return true
 		default:
@@ -237,8 +263,12 @@ func (w *world) collectPaced() {
 	})
 }
 
-func (w *world) decidedPaced(r *pacedRequest, v quota.Verdict) {
+func (w *world) decidedPaced(r *pacedRequest, v quota.Verdict, byLog bool) {
 	r.answered, r.verdict = w.now, v
+	if w.retries.on && !v.Admitted {
+		w.check.rejectedRequests++
+		w.check.namesLongestWait(r, byLog)
+	}
 	w.bucket.decided[r.caller.name] = append(w.bucket.decided[r.caller.name], r)
 }
 
@@ -246,6 +276,12 @@ func (w *world) decidedPaced(r *pacedRequest, v quota.Verdict) {
 // rejections.
 func (c *checker) paced() {
 	w, b, windowed := c.w, &c.w.bucket, uint64(0)
+	if w.plans.on {
+		c.followsPlans()
+	}
+	if w.plans.on || w.retries.on {
+		return
+	}
 	for _, all := range b.decided {
 		limit := w.limits[0]
 		limit.Max = b.fastest

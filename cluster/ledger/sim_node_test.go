@@ -28,9 +28,9 @@ func (n *simNode) clock() instant {
 // boot starts a new incarnation of the node with its stored state.
 func (n *simNode) boot() {
 	n.incarnation++
-	n.ledger = newLedger(Config{Node: n.id, Incarnation: n.incarnation, Wait: time.Hour, Leases: n.w.params}, simMetrics, n.clock)
+	n.ledger = newLedger(Config{Node: n.id, Incarnation: n.incarnation, Wait: time.Hour, Leases: n.w.params, Counts: n}, simMetrics, n.clock)
 	n.ledger.applier.stripes = 2 // fixed, so that a seed gives the same schedule with any number of cores
-	if n.w.bulk.on {
+	if n.w.bulk.on || n.w.plans.bulk {
 		n.ledger.replica, n.ledger.bulkPolicy = n, n.w.bulk.policy
 	}
 	if n.w.kinds.forgetful {
@@ -42,6 +42,11 @@ func (n *simNode) boot() {
 	if n.w.leader != nil {
 		n.w.on(n, n.w.followDelay(n), n.follow)
 	}
+}
+
+// LacksUntil implements Counts.
+func (n *simNode) LacksUntil(item quota.Item, units uint32) (until, now int64) {
+	return n.state.LacksUntil(item, units)
 }
 
 // catchUp applies the committed entries up to an index.

@@ -88,6 +88,8 @@ type world struct {
 	rejections simRejections
 	bulk       simBulk
 	bucket     simBucket
+	plans      simPlans
+	retries    simRetries
 	balances   simBalances
 	caps       simCaps
 	// singles caches which rules count requests rather than their cost.
@@ -398,6 +400,9 @@ func (w *world) commit(e simEntry) {
 	at := len(w.log)
 	results := w.apply(w.truth, e, true)
 	w.records = append(w.records, w.truth.TakeRecords())
+	if w.retries.on {
+		w.noteUsedUp()
+	}
 	for i, f := range e.batches {
 		if n := f.from; w.leader.up {
 			term := e.term

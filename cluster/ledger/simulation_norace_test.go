@@ -85,6 +85,8 @@ func TestSimulationCanFail(t *testing.T) {
 		mutations map[string]seededMutation
 	}{
 		{"bucket", bucketSeeds, bucketMutations},
+		{"plans", planSeeds, planMutations},
+		{"retry", retrySeeds, retryMutations},
 		{"balance", balanceSeeds, balanceMutations},
 		{"cap", capSeeds, capMutations},
 		{"bulk", bulkSeeds, bulkMutations},

@@ -38,6 +38,18 @@ func TestBucketSimulation(t *testing.T) {
 	simulate(t, bucketSeeds+*simFrom, max(simCount()/5, 1))
 }
 
+// TestPlanSimulation runs the schedules in which deploys change the limits of plans.
+func TestPlanSimulation(t *testing.T) {
+	t.Parallel()
+	simulate(t, planSeeds+*simFrom, max(simCount()/10, 1))
+}
+
+// TestRetrySimulation runs the schedules that check Retry-After for requests with several limits.
+func TestRetrySimulation(t *testing.T) {
+	t.Parallel()
+	simulate(t, retrySeeds+*simFrom, max(simCount()/10, 1))
+}
+
 // TestBalanceSimulation runs the schedules with prepaid balances.
 func TestBalanceSimulation(t *testing.T) {
 	t.Parallel()
@@ -94,7 +106,7 @@ func simulate(t *testing.T, from, count uint64) {
 		}
 		return
 	}
-	if from/bucketSeeds == 1 && from < bucketSeeds+admittedOnlySeeds && count >= 20 && relays < admitted/4 {
+	if from >= bucketSeeds && from < planSeeds && count >= 20 && relays < admitted/4 {
 		t.Error("the leader hardly decides any bucket in memory")
 	}
 	if from < bucketSeeds && from >= bulkSeeds {

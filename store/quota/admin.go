@@ -163,7 +163,7 @@ func (s *State) Carry(domain string, name LimitName, other string, otherName Lim
 		}
 		s.spares.free()
 		caller := DigestOf(to.seed, []byte(one.To))
-		w := window{start: c.window.start, ends: c.window.ends, limitValue: to.limit.PlanLimit(one.Plan), used: c.mayHaveUsed(), moves: c.window.moves}
+		w := window{start: c.window.start, ends: c.window.ends, limitValue: to.limit.PlanLimit(one.Plan), revision: to.revision, used: c.mayHaveUsed(), moves: c.window.moves}
 		if before := s.get(to, caller); before != nil {
 			// As with Reset, nodes may still spend their leases on the replaced window.
 			if before.running(s.now) {
@@ -230,6 +230,7 @@ func (s *State) Callers(key string, now int64, value func(By) []byte) (list []Re
 		one := r.unused()
 		caller := DigestOf(r.seed, value(r.limit.By))
 		if c := r.peek(caller); c != nil {
+			c.preview(0)
 			one = c.read(s, now)
 		}
 		if one.Window == 0 {
@@ -258,9 +259,12 @@ func (s *Snapshot) Top(key string, now int64, n int, order func(*Reading) float6
 		}
 		var top []CallerReading
 		r.callers.each(func(rec record, busy *counter) bool {
-			c := CallerReading{Digest: rec.caller, Reading: Reading{Limit: r.limit, Used: rec.used, WindowMax: rec.limitValue, Window: rec.windowID, WindowEnds: rec.ends, Phase: rec.phase}}
+			c := CallerReading{Digest: rec.caller, Reading: Reading{Limit: r.limit, Used: rec.used, WindowMax: r.keptLimit(rec.limitValue, rec.revision), Window: rec.windowID, WindowEnds: rec.ends, Phase: rec.phase}}
 			if busy != nil {
-				w := &busy.window
+				own := *busy
+				own.rule = r
+				own.preview(0)
+				w := &own.window
 				c = CallerReading{Digest: busy.caller, Reading: Reading{Limit: r.limit, Used: w.used, Leased: w.leased(), WindowMax: w.whole(), Window: w.windowID, WindowEnds: w.ends, Phase: w.phase}}
 			}
 			if r.limit.IsBucket() {

@@ -43,7 +43,7 @@ type Batch struct {
 // Item is one of the counters in a Take.
 type Item struct {
 	ID ID
-	// LimitValue is the limit under the caller's plan, or 0 if there are no plans; see Limit.PlanValue.
+	// LimitValue is the limit under the caller's plan, or 0 if there are no plans; see Rule.Shown.
 	LimitValue uint64
 }
 

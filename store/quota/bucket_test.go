@@ -55,3 +55,26 @@ func TestPaceConvert(t *testing.T) {
 		}
 	}
 }
+
+// TestLostBucketLease checks what a lost holder costs, which depends on the version that granted its lease.
+func TestLostBucketLease(t *testing.T) {
+	for granted, want := range map[Version]uint32{Fifth: 0, Sixth: 944} {
+		limit := Limit{Max: 1000, ResetSeconds: 86_400, Burst: 1000, AdmittedOnly: true}
+		d := newDesk(t, 3)
+		d.Upgrade(granted)
+		d.SetLimits("p", []Limit{limit}, "")
+		id := ID{Rule: d.Rules("p")[0].ID}
+		admits := func(n uint32) uint32 {
+			return d.from("n2", Batch{Takes: []Take{{N: n, Units: 1, Items: []Item{{id, limit.PlanValue("")}}}}}).Decisions[0].Admitted
+		}
+		admits(6)
+		d.from("n1", Batch{Reports: []Report{{Counter: id, Want: 1, Common: true}}})
+		d.Upgrade(Sixth)
+		d.after(1000)
+		admits(1) // recalls the lease
+		d.after(0)
+		if got := admits(1000); got != want {
+			t.Errorf("version %d: admitted %d requests, want %d", granted, got, want)
+		}
+	}
+}

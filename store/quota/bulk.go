@@ -259,11 +259,12 @@ func (s *State) ViewBulk(node string, incarnation uint64, item Item) (v BulkView
 	if c.running(s.now) {
 		v.Ends = w.ends
 	} else {
-		v.Ends, *w = r.ends, window{ends: r.nextEnd(s.now), limitValue: item.LimitValue}
+		v.Ends, *w = r.ends, window{ends: r.nextEnd(s.now), limitValue: item.LimitValue, revision: r.revision}
 	}
 	if len(r.limit.Plans) == 0 { // the window adopts a deployed value only when it is next used
 		w.limitValue = r.limit.Max
 	}
+	w.limitValue = max(r.keptLimit(w.limitValue, w.revision), min(w.limitValue, item.LimitValue))
 	aside, _ := c.aside()
 	v.Open = c.next == nil && w.ends != 0 && w.bulkRecalled == 0 && w.rejectedCost == 0 && aside > 0 && w.pool() >= aside
 	v.Max, v.Left = w.whole(), c.free()

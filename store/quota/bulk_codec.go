@@ -27,20 +27,24 @@ func appendBulkReports(b []byte, list []BulkReport) []byte {
 
 func (r reader) budget(name string) uint32 { return uint32(r.Uint(name, 0, math.MaxUint32)) }
 
-func (r reader) bulkReports() []BulkReport {
+func (r reader) bulkReports(latest Version) []BulkReport {
 	return wire.List(r.Reader, "bulk reports", MaxBatchItems, func() BulkReport {
 		return BulkReport{
 			Rule: r.Uint("rule", 0, maxRule), Lease: r.time("lease"), Budget: r.budget("budget"),
 			Partial: r.flag("partial"), Seen: r.number("seen"), Want: r.budget("want"),
-			Uses: wire.List(r.Reader, "uses", MaxBatchItems, r.bulkUse),
+			Uses: wire.List(r.Reader, "uses", MaxBatchItems, func() BulkUse { return r.bulkUse(latest) }),
 		}
 	})
 }
 
-func (r reader) bulkUse() BulkUse {
+func (r reader) bulkUse(latest Version) BulkUse {
+	most := uint64(MaxRequests * MaxUnits)
+	if latest >= Sixth { // the value includes a revision
+		most = 1<<(valueBits+16) - 1
+	}
 	use := BulkUse{
 		Caller: r.digest(), Ends: r.time("ends"), Units: uint32(r.Uint("units", 0, MaxBulkUnits)),
-		Unserved: uint32(r.Uint("unserved", 0, MaxBulkUnits)), LimitValue: r.units("limit", 0),
+		Unserved: uint32(r.Uint("unserved", 0, MaxBulkUnits)), LimitValue: r.Uint("limit", 0, most),
 	}
 	if use.Caller == (Digest{}) {
 		r.Fail("a caller without a digest")

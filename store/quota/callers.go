@@ -29,6 +29,7 @@ type record struct {
 	rejectedCost uint32
 	phase        Phase
 	alerted      uint8
+	revision     uint16
 	served       int64
 }
 
@@ -107,7 +108,7 @@ func (r *rule) peek(d Digest) *counter {
 func (rec record) counter(r *rule) counter {
 	return counter{epoch: r.epoch, rule: r, caller: rec.caller, indexed: rec.ends, kept: atRest, window: window{
 		start: rec.ends - r.limit.Seconds()*1000, windowID: rec.windowID, ends: rec.ends, limitValue: rec.limitValue, used: rec.used,
-		rejectedCost: rec.rejectedCost, phase: rec.phase, alerted: rec.alerted, tally: r.restingTally(rec),
+		rejectedCost: rec.rejectedCost, phase: rec.phase, alerted: rec.alerted, revision: rec.revision, tally: r.restingTally(rec),
 		elsewhere: r.elsewhere(rec.limitValue, rec.ends),
 	}}
 }
@@ -145,7 +146,7 @@ func (c *counter) rests() bool {
 
 func (c *counter) record() record {
 	w := &c.window
-	return record{c.caller, w.windowID, w.ends, w.limitValue, w.used, w.rejectedCost, w.phase, w.alerted, w.served}
+	return record{c.caller, w.windowID, w.ends, w.limitValue, w.used, w.rejectedCost, w.phase, w.alerted, w.revision, w.served}
 }
 
 // keep stores a counter that State.get or State.caller returned.

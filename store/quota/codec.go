@@ -404,7 +404,7 @@ func (r reader) batchThird(latest Version) *Batch {
 			return Correction{r.id(0, 0), r.time("window"), wire.Unzigzag(r.units("served", 0)), wire.Unzigzag(r.units("waits", 0))}
 		})
 		if latest >= Fifth && r.Left() {
-			f.Bulks = r.bulkReports()
+			f.Bulks = r.bulkReports(latest)
 			if len(f.Bulks) == 0 {
 				r.Fail("an empty list of bulk reports")
 			}

@@ -63,6 +63,7 @@ type window struct {
 	start          int64 // cluster time, ms
 	ends           int64
 	limitValue     uint64 // the limit before adjustments
+	revision       uint16 // the rule's revision that limitValue comes from
 	adjust         int64  // added to the limit by administrators
 	// These fields apply when regions share the limit:
 	//   - elsewhere is the part of the limit that other regions started with.

@@ -88,6 +88,9 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 		if by != nil {
 			d.RetryAfter = max(d.RetryAfter, p.reject(s, by, admitted, n, t))
 		}
+		if by != nil && s.version >= Sixth && len(parts) > 1 {
+			d.RetryAfter = max(d.RetryAfter, p.c.lacksUntil(s, p.units)-s.now)
+		}
 		p.done(s)
 		if decided > 0 && p.c.running(s.now) {
 			d.Taken[i] = p.c.taken(s, p.units)
@@ -115,11 +118,15 @@ func (d *Decision) awaitRegions(s *State, parts []part) {
 	}
 }
 
-// parts looks up the counters of a Take, and returns false if a rule no longer exists. A part's counter is nil
-// if its window cannot be opened yet.
+// parts looks up the counters of a Take, and returns false if a rule no longer exists, or if a deploy has made it
+// unclear which limit the caller has. A part's counter is nil if its window cannot be opened yet.
 func (s *State) parts(parts []part, t *Take) ([]part, bool) {
 	for _, item := range t.Items {
-		if r := s.rules[item.ID.Rule]; r == nil || (r.total == nil) == (item.ID.Caller == Digest{}) {
+		r := s.rules[item.ID.Rule]
+		if r == nil || (r.total == nil) == (item.ID.Caller == Digest{}) {
+			return nil, false
+		}
+		if _, ok := r.current(item.LimitValue); !ok {
 			return nil, false
 		}
 	}
@@ -148,8 +155,8 @@ func (s *State) counter(id ID) *counter {
 }
 
 // openFor opens a window if necessary and brings its limit up to date. If there are plans, the window gets the
-// highest plan limit of any request in it so far; otherwise it gets the deployed value. openFor returns false
-// if the end of a new window is unknown.
+// highest plan limit of any request in it so far (see followPlan); otherwise it gets the deployed value. openFor
+// returns false if the end of a new window is unknown.
 func (c *counter) openFor(s *State, shown uint64) bool {
 	if c.isBucket() {
 		c.openBucket(s, shown)
@@ -161,18 +168,22 @@ func (c *counter) openFor(s *State, shown uint64) bool {
 	case c.shared:
 		limitValue = limit.Least()
 	case len(limit.Plans) > 0 && shown > 0:
-		limitValue = shown
+		limitValue, _ = c.rule.current(shown)
 	}
 	if !c.open(s, limitValue) {
 		return false
 	}
 	w := &c.window
 	switch {
-	case limitValue > w.limitValue && len(limit.Plans) > 0 && !c.shared:
-		c.raise(s, limitValue, w.adjust)
-	case limitValue != w.limitValue && len(limit.Plans) == 0:
-		c.setLimit(s, limitValue) // a deploy changed Max since the counter was last used
-	case w.elsewhere != c.rule.elsewhere(w.limitValue, w.ends):
+	case len(limit.Plans) > 0 && !c.shared:
+		c.followPlan(s, limitValue)
+	case limitValue != w.limitValue && (len(limit.Plans) == 0 || s.version >= Sixth):
+		c.setLimit(s, limitValue) // a deploy changed the limit since the counter was last used
+	}
+	if len(limit.Plans) == 0 {
+		w.revision = c.rule.revision
+	}
+	if w.elsewhere != c.rule.elsewhere(w.limitValue, w.ends) {
 		c.raise(s, w.limitValue, w.adjust) // the regions have agreed on a share
 	}
 	c.endDraining(s)
@@ -399,7 +410,7 @@ func (s *State) charge(ch Charge) {
 		return
 	}
 	before, opened := c.window, !c.running(s.now)
-	if !c.openFor(s, ch.LimitValue) {
+	if !c.openFor(s, r.guessRevision(ch.LimitValue)) {
 		return
 	}
 	if opened {

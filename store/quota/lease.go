@@ -87,7 +87,7 @@ func (w *window) orphan(node string) {
 // respondToReport grants the units or the renewal that a report asks for.
 func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 	w := &c.window
-	if !c.running(s.now) {
+	if !c.running(s.now) || c.isOutdated() {
 		return Grant{Phase: w.phase}
 	}
 	if c.isBucket() {

@@ -125,6 +125,8 @@ type Rule struct {
 	Limit
 	// Seed salts the callers' digests.
 	Seed Seed
+	// Revision changes whenever a deploy changes the values of a per-caller limit.
+	Revision uint16
 	// Info describes the limit-wide counter. It is zero for a per-caller limit.
 	Info
 }

@@ -182,7 +182,7 @@ func (s *State) give(to string, want *Want) (units uint64) {
 		return 0
 	}
 	before, opened := c.window, !c.running(s.now)
-	if !c.openFor(s, want.LimitValue) {
+	if !c.openFor(s, c.rule.guessRevision(want.LimitValue)) {
 		return 0
 	}
 	if opened {

@@ -17,6 +17,10 @@ type rule struct {
 	id    uint64
 	limit Limit
 	seed  Seed
+	// revision counts the deploys that have changed Max or Plans, and former holds the values before them, the latest
+	// first. It is never modified in place. See revision.go.
+	revision uint16
+	former   []values
 	// ends is the end of the current calendar window in cluster time, or 0 while it is unknown.
 	ends int64
 	// Only windows with an ID greater than the since field produce usage records. The retired field is set if
@@ -89,6 +93,7 @@ func (s *State) SetLimits(key string, limits []Limit, salt string) {
 		} else {
 			delete(kept, formOf(&limit))
 			r = r.clone(s.epoch)
+			r.revise(s, &limit)
 		}
 		if r.sharing != nil && (r.sharing.gone || !r.limit.terms().equal(limit.terms())) {
 			r.sharing.gone, r.sharing.number = false, s.say()

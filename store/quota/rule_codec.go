@@ -27,7 +27,11 @@ import (
 // tally.append for tallies and what follows the signatures, and region_codec.go for regions. If a rule's flags
 // include 64, from level 7, its seed is preceded by except:u { api:s }. If they include 128, the seed is followed
 // by the bulk leases (see bulk_codec.go). If they include 256, ends is followed by burst:u and by one burst:u per plan.
-// Flag 512 marks a balance, whose seed is directly preceded by lowBalance:u, and 1024 marks an allowance.
+// Flag 512 marks a balance, whose seed is directly preceded by lowBalance:u, and 1024 marks an allowance. With flag
+// 2048, from level 8, the seed is directly followed by the revisions (see rule.appendRevisions), and each caller
+// ends with revision:u.
+
+const flagRevisions = 2048
 
 func (r *rule) append(c *chunks, t *terms, v Version) {
 	limit := &r.limit
@@ -35,7 +39,8 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 	b = wire.AppendUints(b, uint64(limit.ResetSeconds), uint64(limit.Period.Unit))
 	b = wire.AppendString(wire.AppendString(b, limit.Period.Zone), string(limit.By))
 	flags := bit(limit.AfterAuth) | bit(limit.Fixed)<<1 | bit(limit.Meter)<<2 | bit(r.sharing != nil)<<3 | bit(limit.AdmittedOnly)<<4 | bit(limit.CountsRequests)<<5 |
-		bit(len(limit.Except) > 0)<<6 | bit(len(r.bulk) > 0)<<7 | bit(limit.IsBucket())<<8 | bit(limit.Prepaid)<<9 | bit(limit.ThenPrepaid)<<10
+		bit(len(limit.Except) > 0)<<6 | bit(len(r.bulk) > 0)<<7 | bit(limit.IsBucket())<<8 | bit(limit.Prepaid)<<9 | bit(limit.ThenPrepaid)<<10 |
+		flagRevisions*bit(len(r.former) > 0)
 	b = wire.AppendUints(b, bit(limit.Shadow), flags, limit.Max, uint64(len(limit.Plans)))
 	for _, p := range limit.Plans {
 		b = wire.AppendUints(wire.AppendString(b, p.Name), p.Max)
@@ -58,6 +63,9 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 		b = wire.AppendUints(b, limit.LowBalance)
 	}
 	c.b = append(b, r.seed[:]...)
+	if len(r.former) > 0 {
+		c.b = r.appendRevisions(c.b)
+	}
 	if len(r.bulk) > 0 {
 		c.b = appendBulkLeases(c.b, r.bulk, t)
 	}
@@ -80,6 +88,11 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 			if v >= Fourth {
 				c.b = wire.AppendUints(c.b, wire.Zigzag(rec.served))
 			}
+		}
+		if len(r.former) > 0 && busy != nil {
+			c.b = wire.AppendUints(c.b, uint64(busy.window.revision))
+		} else if len(r.former) > 0 {
+			c.b = wire.AppendUints(c.b, uint64(rec.revision))
 		}
 		return c.flush(chunk)
 	})
@@ -166,7 +179,7 @@ func (r reader) ruleThird(s *State) *rule {
 	limit.Period.Zone = r.String("zone", 0, maxNameBytes)
 	limit.By = By(r.String("by", 0, maxByBytes))
 	limit.Shadow = r.flag("shadow")
-	flags := r.Uint("flags", 0, 3|bit(s.version >= Fourth)*(4|8)|bit(s.version >= Fifth)*(16|32|64|128|256|512|1024))
+	flags := r.Uint("flags", 0, 3|bit(s.version >= Fourth)*(4|8)|bit(s.version >= Fifth)*(16|32|64|128|256|512|1024)|bit(s.version >= Sixth)*flagRevisions)
 	limit.AfterAuth, limit.Fixed, limit.Meter = flags&1 != 0, flags&2 != 0, flags&4 != 0
 	limit.AdmittedOnly, limit.CountsRequests = flags&16 != 0, flags&32 != 0
 	limit.Max = r.number("max")
@@ -191,6 +204,9 @@ func (r reader) ruleThird(s *State) *rule {
 		limit.LowBalance = r.Uint("low balance", 0, MaxTopUp)
 	}
 	one.seed = Seed(r.digest())
+	if flags&flagRevisions != 0 {
+		r.revisions(one)
+	}
 	if flags&128 != 0 {
 		one.bulk = r.bulkLeases(s.terms.latest)
 	}
@@ -228,6 +244,9 @@ func (r reader) readCallers(of *rule, s *State) {
 		last = d
 		if busy {
 			c := r.counter(of, s)
+			if len(of.former) > 0 {
+				c.window.revision = r.revision()
+			}
 			c.caller, c.indexed, c.kept = d, c.lastEnd(), amongBusy
 			cs.busy.Load(busyCaller{d, c})
 			cs.ends.Set(callerEnd{c.indexed, d})
@@ -242,6 +261,9 @@ func (r reader) readCallers(of *rule, s *State) {
 		}
 		if s.version >= Fourth {
 			rec.served = wire.Unzigzag(r.number("served"))
+		}
+		if len(of.former) > 0 {
+			rec.revision = r.revision()
 		}
 		cs.resting.Load(rec)
 		cs.ends.Set(callerEnd{rec.ends, d})

@@ -189,7 +189,7 @@ func (s *State) Rules(key string) []Rule {
 		if r.isGone() {
 			continue
 		}
-		one := Rule{ID: r.id, Limit: r.limit, Seed: r.seed}
+		one := Rule{ID: r.id, Limit: r.limit, Seed: r.seed, Revision: r.revision}
 		if r.total != nil {
 			one.Info = r.total.at(s.now).info()
 		}

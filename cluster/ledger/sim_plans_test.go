@@ -1,0 +1,201 @@
+package ledger
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// In these schedules, deploys raise and lower a per-caller limit and its plans, while callers move to other plans and get
+// adjustments. No window ends. Like the bucket schedules, whose requests they share, they are judged as a client would.
+
+// planSeeds is the first seed of these schedules.
+const planSeeds = bucketSeeds + 400_000_000
+
+// simPlans is the state of such a schedule.
+type simPlans struct {
+	on, bulk bool
+
+	changes []*planChange
+	callers map[string]*planCaller
+}
+
+// planChange is a deploy, or an adjustment for one caller.
+type planChange struct {
+	limit    quota.Limit
+	adjusted string
+	// committed is when the log had the change, and applied when all nodes had it, in real ns. The latter is 0 until then.
+	committed, applied int64
+}
+
+// planCaller is a caller, which moves to another plan at most once.
+type planCaller struct {
+	first, plan string
+	moved       int64
+}
+
+var simPlanNames = []string{"", "a", "b"}
+
+// sellPlans deploys the limit, which has no plans at first in some schedules.
+func (w *world) sellPlans() {
+	w.version, w.kinds, w.timeout = quota.Sixth, simKinds{callers: 2 + w.rng.IntN(5), forgetful: w.chance(2)}, 1500
+	w.faults = w.faults && w.chance(2)
+	w.bucket = simBucket{on: true, decided: map[string][]*pacedRequest{}}
+	w.plans = simPlans{on: true, bulk: w.chance(3), callers: map[string]*planCaller{}}
+	limit := quota.Limit{Max: w.planValue(), ResetSeconds: longSeconds, By: quota.ByIP, MaxCallers: 100, AdmittedOnly: true}
+	if !w.chance(4) {
+		limit.Plans = []quota.Plan{{Name: "a", Max: w.planValue()}, {Name: "b", Max: w.planValue()}}
+	}
+	if w.plans.bulk { // callers are too rare for ordinary leases
+		w.params.LongLeaseMillis, w.bulk.policy = 0, bulkPolicy{0, 200 * ms, 1}
+	}
+	w.limits, w.plans.changes = []quota.Limit{limit}, []*planChange{{limit: limit, applied: 1}}
+	for i := range w.kinds.callers {
+		plan := simPlanNames[w.rng.IntN(1+len(limit.Plans))]
+		w.plans.callers[fmt.Sprint("c", i)] = &planCaller{first: plan, plan: plan}
+	}
+	w.after(w.between(100, 500), w.operatePlans)
+}
+
+// planValue returns one of a few values, so that plans often share or swap them.
+func (w *world) planValue() uint64 { return 100 * uint64(1+w.rng.IntN(6)) }
+
+// operatePlans moves a caller, adjusts its window, or deploys other values.
+func (w *world) operatePlans() {
+	if w.resting {
+		return
+	}
+	w.after(w.between(20, 300), w.operatePlans)
+	if !w.leads() || w.inFlight != nil {
+		return
+	}
+	p, e := &w.plans, simEntry{term: w.term, stamp: w.stamp()}
+	change, name := &planChange{limit: w.limits[0], committed: w.now}, fmt.Sprint("c", w.rng.IntN(w.kinds.callers))
+	switch w.rng.IntN(5) {
+	case 0, 1:
+		if c := p.callers[name]; c.moved == 0 {
+			c.plan, c.moved = simPlanNames[w.rng.IntN(1+len(change.limit.Plans))], w.now
+		}
+		return
+	case 2:
+		r := w.truth.Rules("d")[0]
+		id := quota.ID{Rule: r.ID, Caller: quota.DigestOf(r.Seed, []byte(name))}
+		if reading := w.check.reads(w.truth, id); reading.Window == 0 || reading.Adjusted != 0 {
+			return
+		}
+		change.adjusted, e.adjust = name, &quota.Target{Domain: "d", Name: r.Limit.Name(), Caller: id.Caller}
+	default:
+		limit := &change.limit
+		limit.Plans = slices.Clone(limit.Plans)
+		if limit.Plans == nil && w.chance(4) {
+			limit.Plans = []quota.Plan{{Name: "a", Max: limit.Max}, {Name: "b", Max: limit.Max}}
+		}
+		for range 1 + w.rng.IntN(2) {
+			if i := w.rng.IntN(3); i < len(limit.Plans) {
+				limit.Plans[i].Max = w.planValue()
+			} else {
+				limit.Max = w.planValue()
+			}
+		}
+		w.limits = []quota.Limit{*limit}
+		e.limits = w.limits
+	}
+	p.changes = append(p.changes, change)
+	w.commit(e)
+	w.awaitChange(change, len(w.log))
+}
+
+// awaitChange notes when all nodes have applied the log up to an index.
+func (w *world) awaitChange(change *planChange, index int) {
+	if w.allKnow(index) {
+		change.applied = w.now
+		return
+	}
+	w.after(ms/10, func() { w.awaitChange(change, index) })
+}
+
+// changesFor returns the changes that had reached the log when a request was answered. Those from the index settled on may
+// have been in effect for it, and all nodes had applied the ones up to that index when it began.
+func (p *simPlans) changesFor(r *pacedRequest) (changes []*planChange, settled int) {
+	for i, change := range p.changes {
+		if change.committed > r.answered {
+			break
+		}
+		changes = p.changes[:i+1]
+		if change.applied != 0 && change.applied < r.begun {
+			settled = i
+		}
+	}
+	return changes, settled
+}
+
+func adjustment(changes []*planChange, name string) uint64 {
+	if slices.ContainsFunc(changes, func(c *planChange) bool { return c.adjusted == name }) {
+		return simAdjustment
+	}
+	return 0
+}
+
+// mostFor returns the highest limit that may have applied to a request. A caller's former plan still counts.
+func (p *simPlans) mostFor(r *pacedRequest) (most uint64) {
+	changes, settled := p.changesFor(r)
+	c := p.callers[r.caller.name]
+	for _, change := range changes[settled:] {
+		most = max(most, change.limit.PlanLimit(c.first), change.limit.PlanLimit(r.caller.plan))
+		if c.moved != 0 && c.moved <= r.answered {
+			most = max(most, change.limit.PlanLimit(c.plan))
+		}
+	}
+	return most + adjustment(changes, r.caller.name)
+}
+
+// leastFor returns the lowest limit that may have applied to a request. If the caller had used its former plan, it keeps
+// that plan's lowest limit, provided that no other plan has had the same value and its new plan has always been smaller.
+func (p *simPlans) leastFor(r *pacedRequest, usedFormer bool) uint64 {
+	changes, settled := p.changesFor(r)
+	c := p.callers[r.caller.name]
+	least, kept := changes[settled].limit.PlanLimit(r.caller.plan), changes[0].limit.PlanLimit(c.first)
+	for _, change := range changes[settled:] {
+		least = min(least, change.limit.PlanLimit(r.caller.plan))
+	}
+	for _, change := range changes {
+		kept = min(kept, change.limit.PlanLimit(c.first))
+	}
+	for _, change := range changes {
+		shares := func(plan string) bool {
+			return plan != c.first && change.limit.PlanLimit(plan) == change.limit.PlanLimit(c.first)
+		}
+		usedFormer = usedFormer && !slices.ContainsFunc(simPlanNames, shares) && change.limit.PlanLimit(r.caller.plan) < kept
+	}
+	if usedFormer {
+		least = kept
+	}
+	return least + adjustment(changes[:settled+1], r.caller.name)
+}
+
+// followsPlans checks that a lowered limit binds once all nodes have applied it, and that without faults, a caller is
+// rejected only when it has used its limit, including its adjustment and what it keeps from a former plan.
+func (c *checker) followsPlans() {
+	p := &c.w.plans
+	for i := range c.w.kinds.callers {
+		name := fmt.Sprint("c", i)
+		all := c.w.bucket.decided[name]
+		admitted := slices.DeleteFunc(slices.Clone(all), func(r *pacedRequest) bool { return !r.verdict.Admitted })
+		c.admittedRequests, c.rejectedRequests = c.admittedRequests+len(admitted), c.rejectedRequests+len(all)-len(admitted)
+		answeredBy := func(at int64) uint64 {
+			n, _ := slices.BinarySearchFunc(admitted, at, func(r *pacedRequest, at int64) int { return int(r.answered - at) })
+			return uint64(n)
+		}
+		usedFormer := len(admitted) > 0 && admitted[0].answered+200*ms < p.callers[name].moved
+		for _, r := range all {
+			if r.verdict.Admitted {
+				if used, most := answeredBy(r.begun), p.mostFor(r); used >= most {
+					c.fail("never over: %s was admitted at %d ms after %d requests, but its limit is %d", name, r.begun/ms, used, most)
+				}
+			} else if used, least := answeredBy(r.answered+10*ms), p.leastFor(r, usedFormer); !c.w.faults && used < least {
+				c.fail("never early: %s was rejected at %d ms after %d requests, but its limit is %d", name, r.begun/ms, used, least)
+			}
+		}
+	}
+}
