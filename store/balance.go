@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
@@ -78,7 +77,7 @@ func CheckDeletable(list []quota.Balance) error {
 		case b.Free > 0:
 			return fmt.Errorf("%w: consumer %q of %q has %d free units; take them back with a negative top-up first", ErrHasBalance, b.Consumer, b.Product, b.Free)
 		case b.Reserved > 0:
-			return fmt.Errorf("%w: consumer %q of %q has %d units reserved on node %s; wait for its requests to end, or if the node has failed, remove it or restart it and send it a request that a limit counts",
+			return fmt.Errorf("%w: consumer %q of %q has %d units reserved on node %s; wait for its requests to end, or for a failed node's units to be listed as lost",
 				ErrHasBalance, b.Consumer, b.Product, b.Holders[0].Units, b.Holders[0].Node)
 		}
 	}
@@ -141,8 +140,7 @@ func (s *Store) Balance(product, consumer string) (b quota.Balance, prepaid bool
 // IsRepeated reports whether the top-up in the log entry at index was a repetition, which added nothing. This replica must
 // have applied that entry.
 func (s *Store) IsRepeated(c *TopUpCommand, index uint64) bool {
-	b, _ := s.Balance(c.Product, c.Consumer)
-	return slices.ContainsFunc(b.TopUps, func(t quota.TopUp) bool { return t.ID == c.ID && t.Index != index })
+	return read(s, func(st *state) bool { return st.quota.IsRepeated(c.Product, c.Consumer, c.ID, index) })
 }
 
 // Balances returns a product's balances, or all balances if product is empty; see quota.State.Balances.

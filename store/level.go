@@ -57,6 +57,7 @@ const (
 	Level7 FeatureLevel = 7
 	// Level8 is the feature level of release 1.2.0. It:
 	//   - adds KindChangeSet
+	//   - keeps books on what allowances lose with nodes (quota.Sixth)
 	//   - allows document fields that release 1.1.0 doesn't support (config.Draft.Needs)
 	//   - gives separate counters to a new consumer with the ID of one that has moved to a product
 	Level8 FeatureLevel = 8

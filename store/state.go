@@ -178,6 +178,9 @@ func (s *state) setLimits(done *catalog.Result, res *Result) {
 	s.quota.SetLimits(done.Key, quotas, s.clusterID)
 	s.slots.SetLimits(done.Key, inFlight, s.clusterID)
 	s.quota.SetSingleUse(done.Key, done.SingleUse > 0, int64(done.SingleUse)*1000)
+	if done.Deleted && done.Product {
+		s.quota.ForgetLosses(done.Key)
+	}
 	res.Changed = append(res.Changed, done.Key)
 }
 

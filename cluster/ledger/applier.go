@@ -160,7 +160,7 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*reque
 			left--
 			a.decides(c)
 			a.ledger.fillReceipt(c.receipt, c.class, c.targets, c.paid, c.missing, d.Taken)
-			v := quota.Verdict{Admitted: true, Prepaid: a.payBalance(c, d.Taken)}
+			v := quota.Verdict{Admitted: true, Payment: a.ledger.payment(c, d.Taken)}
 			if c.reserve {
 				v.Reservation = a.ledger.reserved(c.class, c.targets, c.paid, c.missing, c.price, d.Taken)
 			}

@@ -3,13 +3,15 @@ package ledger
 import (
 	"math/bits"
 	"slices"
+	"time"
 
 	"github.com/tollgate/tollgate/store/quota"
 )
 
 // A balance is never leased, so only the log can charge it. A prepaid request's class has both the balance and the
 // allowance, if there is one, and pays together. If leases cover everything but the balance, the allowance has paid.
-// Otherwise the log chooses the payer, and names no window for the other one.
+// Otherwise the log chooses the payer, and names no window for the other one. What a balance pays stays
+// reserved until the request has been served, so that a crash lists it as lost rather than paid.
 
 // findBalance sets the class's balance and standby fields.
 func (cl *class) findBalance() {
@@ -34,29 +36,22 @@ func (l *Ledger) admitByAllowance(cl *class, targets []target, paid []*lease, pr
 	return v
 }
 
-// reservedOnBalance returns the reservation that the log has made for each admitted request like r, if the balance is
-// the payer. The log was asked for all of the request's counters, so taken has the indexes of targets.
-func (r *request) reservedOnBalance(taken []quota.Taken) (s quota.Settle, ok bool) {
-	if r.class.balance == 0 {
-		return s, false
-	}
+// payment returns the reservation that the log has made for an admitted request, or nil unless the balance is the payer.
+// The log was asked for all of the request's counters, so taken has the indexes of targets.
+func (l *Ledger) payment(r *request, taken []quota.Taken) quota.Reservation {
 	i := bits.TrailingZeros64(r.class.balance)
-	return quota.Settle{Counter: r.targets[i].id, Window: taken[i].Window, Reserved: uint64(r.units)}, taken[i].Window != 0
-}
-
-// payBalance reports whether the balance pays for a request that the log has admitted. If the cost is final, it settles
-// the reservation. The caller holds the lock.
-func (p *pending) payBalance(c *request, taken []quota.Taken) bool {
-	s, ok := c.reservedOnBalance(taken)
-	if ok && !c.reserve {
-		p.settleLocked(nil, s)
+	if r.class.balance == 0 || taken[i].Window == 0 {
+		return nil
 	}
-	return ok
+	l.unsettled.Add(1)
+	return &reservation{l, []reservedPart{{rule: r.class.rules[i], target: r.targets[i], units: uint64(r.units), window: taken[i].Window}}}
 }
 
-// refundBalance returns what a request that was not served has paid. The refund queues behind the request's
-// settlement, which a Correction could overtake. The caller holds the lock.
-func (p *pending) refundBalance(item quota.ReceiptItem, units uint64) {
-	p.settles = append(p.settles, quota.Settle{Counter: item.Counter, Window: item.Window, Back: min(units, quota.MaxUnits*quota.MaxRequests)})
-	p.due()
+// heartbeat is how long a node with unsettled reservations on balances or allowances goes without a batch, in ns.
+const heartbeat = quota.HeartbeatMillis * int64(time.Millisecond)
+
+// needsHeartbeat reports whether a batch must go out to keep the log from counting this node's reservations as lost. The
+// caller holds the lock.
+func (c *collector) needsHeartbeat(at instant) bool {
+	return c.version >= quota.Sixth && c.unsettled.Load() > 0 && at.mono-c.lastSent >= heartbeat
 }

@@ -22,7 +22,7 @@ type class struct {
 	joined atomic.Pointer[map[jointKey]joint]
 	// common has bit i set if rules[i] uses a common lease.
 	common uint64
-	// recorded has bit i set if rules[i] produces usage records.
+	// recorded has bit i set if rules[i] produces usage records that a receipt can correct.
 	recorded uint64
 	// singles has bit i set if rules[i] counts requests rather than their cost.
 	singles uint64
@@ -204,7 +204,7 @@ func (cl *class) finish() {
 		if r.isCommon {
 			cl.common |= 1 << i
 		}
-		if r.IsRecorded() {
+		if r.IsRecorded() && r.Kind() != quota.KindBalance { // a balance records only what its payments settle
 			cl.recorded |= 1 << i
 		}
 		if r.bulk != nil {
@@ -236,7 +236,7 @@ func (l *Ledger) rule(one quota.Rule, gone map[*localCounter]bool) *rule {
 	if r.isCommon {
 		l.commonRules[one.ID] = r
 	}
-	if one.IsRecorded() {
+	if one.IsRecorded() || one.Kind() == quota.KindAllowance {
 		l.recorded[one.ID] = true
 	}
 	if one.By != quota.ByAll {

@@ -20,6 +20,8 @@ type collector struct {
 	incarnation, seq uint64
 	// announces makes the next batch go out even if it is empty.
 	announces bool
+	// lastSent is when the latest batch was first sent, in monotonic ns.
+	lastSent int64
 	// lastFlush is when a batch was last sent just for charges, in monotonic ns. Zero lets the next one go
 	// immediately.
 	lastFlush int64
@@ -46,10 +48,10 @@ func (c *collector) collect(fl *inFlight) bool {
 	f := &fl.batch
 	others := len(f.Takes) + len(f.Signatures) + len(f.Reports) + len(f.Returns) + len(f.Settles) + len(f.Charges) + len(f.Bulks)
 	c.collectCorrections(fl, size, others > 0)
-	if others+len(f.Reports)+len(f.Corrections) == 0 && !c.announces {
+	if others+len(f.Reports)+len(f.Corrections) == 0 && !c.announces && !c.needsHeartbeat(fl.sent) {
 		return false
 	}
-	c.announces = false
+	c.announces, c.lastSent = false, fl.sent.mono
 	c.seq++
 	c.sending = true
 	f.Node, f.Incarnation, f.Seq, f.Version = c.node, c.incarnation, c.seq, c.version

@@ -170,8 +170,8 @@ func (l *Ledger) fillReceipt(r *quota.Receipt, cl *class, targets []target, paid
 		} else {
 			window, taken = taken[0].Window, taken[1:]
 		}
-		if cl.recorded&(1<<i) != 0 && window != 0 { // of an allowance and a balance, only one has paid
-			r.Items = append(r.Items, quota.ReceiptItem{Counter: a.id, Window: window, Single: cl.rules[i].CountsRequests, Prepaid: cl.rules[i].Prepaid})
+		if cl.recorded&(1<<i) != 0 && window != 0 { // an allowance has none if the balance pays
+			r.Items = append(r.Items, quota.ReceiptItem{Counter: a.id, Window: window, Single: cl.rules[i].CountsRequests})
 		}
 	}
 }
@@ -211,9 +211,6 @@ func (l *Ledger) Void(items []quota.ReceiptItem, cost uint64) {
 		}
 		switch {
 		case units == 0:
-			continue
-		case item.Prepaid:
-			l.refundBalance(item, units)
 			continue
 		case item.Bulk:
 			l.voidBulk(item, units)

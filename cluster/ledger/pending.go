@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tollgate/tollgate/store/quota"
@@ -38,6 +39,8 @@ type pending struct {
 	signatures []*signatureUse
 	corrected  corrections
 	recalled   recall
+	// unsettled counts the open reservations on balances and allowances. It may be changed without the lock.
+	unsettled atomic.Int64
 
 	// relay holds the requests for the leader's ledger. The served map tracks what this node, as leader, has
 	// decided for other nodes.
@@ -47,7 +50,8 @@ type pending struct {
 	// for.
 	commonRules map[uint64]*rule
 	leastCommon uint32
-	// recorded is the set of rules that produce usage records.
+	// recorded is the set of rules whose leases the log waits for even after their window has ended, because it writes usage
+	// records or keeps books on them.
 	recorded map[uint64]bool
 	// bulks holds the rules that may get bulk leases, and activeBulks those with a lease or something to report. The
 	// replica is nil if bulk leases are disabled. It is known to have applied this node's batches up to applied.

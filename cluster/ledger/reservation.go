@@ -85,6 +85,9 @@ type reservedPart struct {
 	lease *lease
 }
 
+// isMoney reports whether the reservation is on a balance or an allowance.
+func (p *reservedPart) isMoney() bool { return p.rule.Prepaid || p.rule.ThenPrepaid }
+
 // reserved builds an admitted request's reservation. The paid argument lists the leases that supplied units.
 // For the other counters, which have a bit set in missing, taken says what the log supplied.
 func (l *Ledger) reserved(cl *class, targets []target, paid []*lease, missing uint64, price price, taken []quota.Taken) *reservation {
@@ -97,8 +100,12 @@ func (l *Ledger) reserved(cl *class, targets []target, paid []*lease, missing ui
 		} else {
 			part.window, taken = taken[0].Window, taken[1:]
 		}
-		if reserve && part.window != 0 { // of an allowance and a balance, only one has paid
-			r.parts = append(r.parts, part)
+		if !reserve || part.window == 0 || cl.balance&(1<<i) != 0 { // a balance that pays has a separate reservation
+			continue
+		}
+		r.parts = append(r.parts, part)
+		if part.isMoney() {
+			l.unsettled.Add(1)
 		}
 	}
 	return r
@@ -154,6 +161,9 @@ func (r *reservation) each(served bool, worth func(*reservedPart) uint64) {
 		p := &r.parts[i]
 		if p.rule.Shadow {
 			continue
+		}
+		if p.isMoney() {
+			l.unsettled.Add(-1)
 		}
 		units := worth(p)
 		s := quota.Settle{Counter: p.id, Window: p.window, Reserved: p.units}

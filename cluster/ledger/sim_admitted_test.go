@@ -68,6 +68,7 @@ func (w *world) rejectLater(n *simNode, r quota.Reservation, rec *simRequest) {
 	r.Refund(w.chance(2))
 	rec.voided = true
 	w.balances.settled(rec, 0)
+	w.pay(n, rec, 0)
 	w.on(n, 0, n.step)
 }
 

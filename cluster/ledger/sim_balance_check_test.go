@@ -63,7 +63,7 @@ func (b *simBalances) voided(r *simRequest) {
 
 // namesPayer checks that a verdict from the log says whether the balance pays.
 func (c *checker) namesPayer(r *simRequest, v quota.Verdict) {
-	if v.Prepaid != (c.w.balances.payments[r] != nil) {
+	if (v.Payment != nil) != (c.w.balances.payments[r] != nil) {
 		c.fail("the verdict %+v is for a request that counts on %v", v, r.units)
 	}
 }

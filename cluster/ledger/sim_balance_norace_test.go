@@ -24,8 +24,6 @@ var balanceMutations = map[string]seededMutation{
 		quotaKinds, `"allowance",`, `"allowance", NodesReject: true,`}},
 	"an abandoned request keeps its reservation": {0, sourceChange{
 		"applier.go", "if reserve || balance&(1<<i) != 0 {", "if reserve {"}},
-	"a request that is not served pays": {1, sourceChange{
-		"corrections.go", "case item.Prepaid:", "case false:"}},
 	"a repeated top-up counts again": {0, sourceChange{
 		quotaBalance, "t.ID == one.ID }); i >= 0 {", "t.ID == one.ID }); i >= 0 && a.topUps[i].Amount != amount {"}},
 	"a correction takes reserved units": {10, sourceChange{

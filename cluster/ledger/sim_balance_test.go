@@ -198,8 +198,16 @@ func (w *world) overrun(n *simNode, r quota.Reservation, rec *simRequest) bool {
 	}
 	r.Settle(units)
 	w.balances.settled(rec, units)
-	w.on(n, 0, n.step)
+	w.pay(n, rec, units)
 	return true
+}
+
+// pay settles a request's payment, if a balance is the payer.
+func (w *world) pay(n *simNode, rec *simRequest, units uint64) {
+	if rec.payment != nil {
+		rec.payment.Settle(units)
+		w.on(n, 0, n.step)
+	}
 }
 
 // simBooks is what the checker knows about each consumer's balance.

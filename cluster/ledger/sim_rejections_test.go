@@ -42,6 +42,7 @@ func (w *world) drawRejections() {
 func (w *world) mayReject(n *simNode, rec *simRequest, units uint64) {
 	r := &w.rejections
 	if r.rng == nil || r.rng.IntN(r.oneIn) != 0 {
+		w.pay(n, rec, units)
 		return
 	}
 	w.on(n, r.rng.Int64N(2)*r.rng.Int64N(60*ms), func() {
@@ -55,9 +56,7 @@ func (w *world) mayReject(n *simNode, rec *simRequest, units uint64) {
 			r.unlogged[process] = append(r.unlogged[process], simRejection{counterWindow: k, units: units})
 		}
 		rec.request.Receipt.Void(units)
-		if w.balances.on {
-			w.on(n, 0, n.step)
-		}
+		w.pay(n, rec, 0)
 	})
 }
 

@@ -122,6 +122,7 @@ func (c *Exchange) Prepare() {
 func (c *Exchange) Reset() {
 	c.SettleUnits(c.Units) // in case no response reported the actual cost
 	c.accounts.settleCounted()
+	c.accounts.pay()
 	c.accounts.release()
 	c.Request.Reset()
 	c.Upstream.Reset()
@@ -156,6 +157,8 @@ type accounting struct {
 	standings []quota.Standing
 	// counted reserves the units of limits that count requests, if the other reservations must wait for the cost.
 	counted quota.Reservation
+	// payment is set while the consumer's balance has units reserved for the request.
+	payment quota.Reservation
 	// receipt lists the usage records that count the request, and billed is the number of units charged to each
 	// of them.
 	receipt quota.Receipt

@@ -260,6 +260,9 @@ func (u *usageCost) settle(c *Exchange) {
 		later := &m
 		later.reserved = append(later.reserved, c.accounts.reserved...)
 		c.accounts.reserved = c.accounts.reserved[:0]
+		if n := c.accounts; n.payment != nil {
+			later.reserved, n.payment = append(later.reserved, n.payment), nil
+		}
 		later.reader = new(jsonscan.Reader)
 		later.reader.Start(u.response, isEvents(a.Fields))
 		b.charged = &later.charged
@@ -292,6 +295,7 @@ func (c *Exchange) Conclude() {
 	}
 	c.SettleUnits(c.Units)
 	n.settleCounted()
+	n.pay()
 	if !n.bill.reached {
 		n.receipt.Void(uint64(n.billed))
 	}

@@ -199,6 +199,9 @@ func (q *usageQuota) take(c *Exchange, withAPI bool) (admitted bool, err error) 
 		q.rejected(c.ProductKey(), v.Level)
 		return false, apierror.QuotaExceeded
 	}
+	if v.Payment != nil {
+		n.payment = v.Payment
+	}
 	if v.Reservation != nil {
 		if q.settles && q.request.Provisional {
 			n.counted = v.Reservation.Split()
@@ -226,6 +229,20 @@ func (n *accounting) settleCounted() {
 		n.counted.Settle(1)
 		n.counted = nil
 	}
+}
+
+// pay charges the balance, if it is the payer, for a request that was served. Any other request is free. The receiver may
+// be nil.
+func (n *accounting) pay() {
+	if n == nil || n.payment == nil {
+		return
+	}
+	units := uint64(0)
+	if n.bill.reached {
+		units = uint64(n.billed)
+	}
+	n.payment.Settle(units)
+	n.payment = nil
 }
 
 // refund returns the units taken by earlier limits after a later limit has rejected the request. If the

@@ -117,8 +117,8 @@ type Result struct {
 	// Carried lists the consumers whose quota usage must be transferred to the product named in To.
 	Carried []quota.Carried
 	To      string
-	// Deleted reports whether the API was removed, along with its limits.
-	Deleted bool
+	// Deleted reports whether the API was removed, along with its limits. Product is then set if it was a product.
+	Deleted, Product bool
 }
 
 // Apply executes a command. It takes ownership of c.Draft, which must not be modified afterwards. The now
@@ -237,7 +237,7 @@ func (s *State) remove(e *Entry) Result {
 	s.callers.withdraw(e.Key)
 	s.domains.Delete(e.Key)
 	s.removeAll(e.Key)
-	return Result{Key: e.Key, Deleted: true}
+	return Result{Key: e.Key, Deleted: true, Product: e.Draft.Offer != nil}
 }
 
 // Entry looks up an API by key.

@@ -57,13 +57,13 @@ type Balance struct {
 	Product, Consumer string
 	// Free is what requests can still spend. It equals Added - Paid - Reserved - Lost.
 	Free uint64
-	// Added is the sum of all top-ups. Lost counts the reservations that can never be settled, because their node has
-	// restarted or left the cluster, or because they came from a backup.
+	// Added is the sum of all top-ups. Lost counts the reservations whose node has restarted, left the cluster or fallen
+	// silent, and those from a backup. A silent node may still settle them.
 	Added, Paid, Reserved, Lost uint64
 	// Unpaid is the cost above reservations that the balance could not cover. It is never collected.
 	Unpaid uint64
-	// LostAllowance counts the units that the current windows of the product's allowances have lost with nodes. Some
-	// of them may have been served. They are not part of the balance.
+	// LostAllowance counts the units that the product's allowances have lost with nodes. Some of them may have been
+	// served. They are not part of the balance. Before Sixth, it covers only the current windows.
 	LostAllowance uint64
 	// Holders breaks Reserved down by node.
 	Holders []Holding
@@ -83,6 +83,7 @@ type LowBalance struct {
 // balances holds every account.
 type balances struct {
 	accounts *btree.BTreeG[account]
+	books    *btree.BTreeG[book]
 	// restored is the last rule ID issued before the latest restore. Requests under such a rule paid from accounts
 	// that no longer exist.
 	restored uint64
@@ -90,7 +91,7 @@ type balances struct {
 
 func newBalances() balances {
 	byCaller := func(a, b account) bool { return a.caller.compare(b.caller) < 0 }
-	return balances{accounts: btree.NewBTreeGOptions(byCaller, btree.Options{NoLocks: true})}
+	return balances{accounts: btree.NewBTreeGOptions(byCaller, btree.Options{NoLocks: true}), books: newBooks()}
 }
 
 // account is one consumer's balance. Snapshots share its slices, so they are copied before they are changed.
@@ -102,12 +103,19 @@ type account struct {
 	// alerted is set from the event about a low balance until the next top-up.
 	alerted bool
 	topUps  []TopUp
+	// former counts the first top-ups, which belonged to a deleted consumer with the same ID. They only keep their IDs from
+	// being used again.
+	former int
+	// covers identifies the book in which payments are entered.
+	covers bookKey
 }
 
 // hold counts the units that a holder's requests have reserved.
 type hold struct {
 	holder holder
 	units  uint64
+	// refunded counts further units, which were refunded while the holder was silent.
+	refunded uint64
 }
 
 // balanceSeed returns the seed of a product's balance limit. Because it depends only on the name, a digest identifies
@@ -178,8 +186,8 @@ func (s *State) TopUp(product, consumer string, one TopUp) (repeated bool, err e
 		}
 		return true, nil
 	}
-	for len(a.topUps) >= maxTopUps && s.now-a.topUps[0].At > topUpDays*int64(Day.Seconds())*1000 {
-		a.topUps = a.topUps[1:]
+	for len(a.topUps) >= maxTopUps && s.mayForget(a.topUps[0]) {
+		a.topUps, a.former = a.topUps[1:], max(a.former-1, 0)
 	}
 	switch {
 	case amount > 0 && !s.IsPrepaid(product):
@@ -215,47 +223,47 @@ func (s *State) alertLow(a *account) {
 	})
 }
 
-// Balance returns a consumer's balance.
-func (s *State) Balance(product, consumer string) Balance {
-	a := s.accountOf(product, consumer)
-	b := Balance{
-		Product: product, Consumer: consumer, Free: a.free(), TopUps: slices.Clip(a.topUps),
-		Added: a.added, Paid: a.paid, Reserved: a.reserved(), Lost: a.lost, Unpaid: a.unpaid,
-	}
-	for _, h := range a.holds {
-		b.Holders = append(b.Holders, Holding{h.holder.node, h.units})
-	}
-	if d, ok := s.domains.Get(product); ok {
-		for _, r := range d.rules {
-			b.LowBalance = max(b.LowBalance, r.limit.LowBalance)
-			if r.limit.ThenPrepaid {
-				b.LostAllowance += s.lostIn(r.peek(DigestOf(r.seed, []byte(consumer))))
-			}
-		}
-	}
-	return b
+// mayForget reports whether a top-up's ID need no longer be remembered.
+func (s *State) mayForget(t TopUp) bool { return s.now-t.At > topUpDays*int64(Day.Seconds())*1000 }
+
+// IsRepeated reports whether a consumer had a top-up with this ID before the log entry at index.
+func (s *State) IsRepeated(product, consumer, id string, index uint64) bool {
+	return slices.ContainsFunc(s.accountOf(product, consumer).topUps, func(t TopUp) bool { return t.ID == id && t.Index != index })
 }
 
-// lostIn returns the units that a counter's current window has written off, or that dead holders still have. The
-// counter may be nil.
-func (s *State) lostIn(c *counter) uint64 {
-	if c == nil || !c.running(s.now) {
-		return 0
+// Balance returns a consumer's balance as of the latest command.
+func (s *State) Balance(product, consumer string) Balance {
+	return s.BalanceAt(product, consumer, s.now)
+}
+
+// BalanceAt returns a consumer's balance at the given cluster time, or at the latest command's time if that is later.
+func (s *State) BalanceAt(product, consumer string, now int64) Balance {
+	now = max(now, s.now)
+	a := s.accountOf(product, consumer)
+	b := Balance{
+		Product: product, Consumer: consumer, Free: a.free(), TopUps: slices.Clip(a.topUps[a.former:]),
+		Added: a.added, Paid: a.paid, Lost: a.lost, Unpaid: a.unpaid, LostAllowance: s.lostAllowance(product, consumer, now),
 	}
-	lost := c.window.lost
-	for _, l := range c.window.leases {
-		if !s.isLatest(l.holder) {
-			lost += l.units + l.reserved
+	for _, h := range a.holds {
+		switch {
+		case s.isGone(h.holder, now):
+			b.Lost += h.units
+		case h.units > 0:
+			b.Reserved += h.units
+			b.Holders = append(b.Holders, Holding{h.holder.node, h.units})
 		}
 	}
-	return lost
+	if r := s.balanceRule(product); r != nil {
+		b.LowBalance = r.limit.LowBalance
+	}
+	return b
 }
 
 // Balances returns the balances that were ever topped up, sorted by product and consumer, without their top-ups. If
 // product is empty, it returns those of all products.
 func (s *State) Balances(product string) (list []Balance) {
 	s.balances.accounts.Scan(func(a account) bool {
-		if product == "" || a.product == product {
+		if !a.isDeleted() && (product == "" || a.product == product) {
 			b := s.Balance(a.product, a.consumer)
 			b.TopUps = nil
 			list = append(list, b)
@@ -268,9 +276,46 @@ func (s *State) Balances(product string) (list []Balance) {
 	return list
 }
 
-// DropBalance forgets a consumer's balance and its top-ups.
+// isDeleted reports whether the account only remembers the top-ups of a deleted consumer.
+func (a *account) isDeleted() bool { return a.former > 0 && a.former == len(a.topUps) }
+
+// DropBalance forgets a consumer's balance and lost units. From Sixth on, it keeps the IDs of the top-ups, so that a payment
+// that is delivered again adds nothing to a new consumer with the same ID.
 func (s *State) DropBalance(product, consumer string) {
-	s.balances.accounts.Delete(s.accountOf(product, consumer))
+	a := s.accountOf(product, consumer)
+	s.balances.accounts.Delete(a)
+	if s.version < Sixth {
+		return
+	}
+	for _, b := range s.closeBooks(product, consumer) {
+		s.balances.books.Delete(b)
+	}
+	s.sweepDeleted(a.caller)
+	if len(a.topUps) == 0 {
+		return
+	}
+	for i := range a.holds { // a silent node may still settle them
+		h := &a.holds[i]
+		h.units, h.refunded = 0, h.refunded+h.units
+	}
+	s.balances.accounts.Set(account{caller: a.caller, product: product, consumer: consumer, holds: a.holds, topUps: a.topUps, former: len(a.topUps)})
+}
+
+// sweptPerDeletion is how many accounts are checked for expiry when one is deleted.
+const sweptPerDeletion = 16
+
+// sweepDeleted forgets some deleted accounts whose top-ups have expired. Digests are random, so in time it visits all of them.
+func (s *State) sweepDeleted(from Digest) {
+	var next []account
+	s.balances.accounts.Ascend(account{caller: from}, func(a account) bool {
+		next = append(next, a)
+		return len(next) < sweptPerDeletion
+	})
+	for _, a := range next {
+		if a.isDeleted() && s.mayForget(a.topUps[a.former-1]) {
+			s.balances.accounts.Delete(a)
+		}
+	}
 }
 
 // restoreBalances replaces the accounts with a backup's, whose reservations will never be settled. The last
@@ -278,9 +323,22 @@ func (s *State) DropBalance(product, consumer string) {
 func (s *State) restoreBalances(from *State, last uint64) {
 	s.balances = newBalances()
 	s.balances.restored = last
+	if from.version == Fifth {
+		from.Upgrade(s.version) // which enters what its allowances have lost
+	}
 	from.balances.accounts.Scan(func(a account) bool {
 		a.loseHolds(func(holder) bool { return false })
+		a.covers = bookKey{}
 		s.balances.accounts.Load(a)
+		return true
+	})
+	from.balances.books.Scan(func(b book) bool {
+		losses := b.losses
+		b.Rule, b.losses, b.payer, b.credit = b.Rule+last, nil, Digest{}, 0
+		for _, l := range losses {
+			b.addLoss(loss{units: l.units, reserved: l.reserved})
+		}
+		s.keepBook(b)
 		return true
 	})
 }

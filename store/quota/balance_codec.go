@@ -6,32 +6,94 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// From feature level 7 on, the state ends with the balances, sorted by digest:
+// From feature level 7 on, the state ends with the balances, sorted by digest. Sixth adds the parts in brackets.
 //
 //	balances  restored:u accounts:u { product:s consumer:s added:u paid:u lost:u unpaid:u alerted:u
-//	                                  holds:u { node:s incarnation:u forgets:u units:u }
-//	                                  topUps:u { id:s amount:u(zigzag) at:u index:u } }
+//	                                  holds:u { holder units:u [ refunded:u ] }
+//	                                  topUps:u { id:s amount:u(zigzag) at:u index:u } [ former:u key ] }
+//	          [ books:u { key last:u ends:u product:s seed:16 bytes singles:u payer:16 bytes credit:u
+//	                      losses:u { holder window:u units:u reserved:u expected:u }
+//	                      payments:u { rule:u window:u requests:u units:u } } ]
+//	holder    node:s incarnation:u forgets:u
+//	key       rule:u caller:16 bytes first:u
 
 const maxConsumerBytes = 1024 // a sanity limit
 
-func (bs balances) append(c *chunks) {
+func (bs balances) append(c *chunks, v Version) {
 	c.b = wire.AppendUints(c.b, bs.restored, uint64(bs.accounts.Len()))
 	bs.accounts.Scan(func(a account) bool {
 		b := wire.AppendString(wire.AppendString(c.b, a.product), a.consumer)
 		b = wire.AppendUints(b, a.added, a.paid, a.lost, a.unpaid, bit(a.alerted), uint64(len(a.holds)))
 		for _, h := range a.holds {
-			b = wire.AppendUints(wire.AppendString(b, h.holder.node), h.holder.incarnation, h.holder.forgets, h.units)
+			b = wire.AppendUints(h.holder.append(b), h.units)
+			if v >= Sixth {
+				b = wire.AppendUints(b, h.refunded)
+			}
 		}
 		b = wire.AppendUints(b, uint64(len(a.topUps)))
 		for _, t := range a.topUps {
 			b = wire.AppendUints(wire.AppendString(b, t.ID), wire.Zigzag(t.Amount), uint64(t.At), t.Index)
 		}
+		if v >= Sixth {
+			b = a.covers.append(wire.AppendUints(b, uint64(a.former)))
+		}
 		c.b = b
+		return c.flush(chunk)
+	})
+	if v < Sixth {
+		return
+	}
+	c.b = wire.AppendUints(c.b, uint64(bs.books.Len()))
+	bs.books.Scan(func(b book) bool {
+		c.b = b.append(c.b)
 		return c.flush(chunk)
 	})
 }
 
-func (r reader) balances(bs *balances) {
+func (h holder) append(b []byte) []byte {
+	return wire.AppendUints(wire.AppendString(b, h.node), h.incarnation, h.forgets)
+}
+
+func (r reader) holder() holder {
+	return holder{r.String("node", 0, maxNodeBytes), r.number("incarnation"), r.number("forgets")}
+}
+
+func (k bookKey) append(b []byte) []byte {
+	return wire.AppendUints(append(wire.AppendUints(b, k.Rule), k.Caller[:]...), uint64(k.first))
+}
+
+func (r reader) bookKey() bookKey {
+	return bookKey{ID{r.Uint("rule", 0, maxRule), r.digest()}, r.time("first")}
+}
+
+func (b *book) append(buf []byte) []byte {
+	buf = wire.AppendString(wire.AppendUints(b.bookKey.append(buf), uint64(b.last), uint64(b.ends)), b.product)
+	buf = append(wire.AppendBool(append(buf, b.seed[:]...), b.singles), b.payer[:]...)
+	buf = wire.AppendUints(buf, b.credit, uint64(len(b.losses)))
+	for _, l := range b.losses {
+		buf = wire.AppendUints(l.holder.append(buf), uint64(l.window), l.units, l.reserved, bit(l.expected))
+	}
+	buf = wire.AppendUints(buf, uint64(len(b.payments)))
+	for _, p := range b.payments {
+		buf = wire.AppendUints(buf, p.rule, uint64(p.window), p.requests, p.units)
+	}
+	return buf
+}
+
+func (r reader) book() book {
+	return book{
+		bookKey: r.bookKey(), last: r.time("last"), ends: r.time("ends"), product: r.String("product", 1, maxDomainBytes),
+		seed: Seed(r.digest()), singles: r.flag("singles"), payer: r.digest(), credit: r.number("credit"),
+		losses: wire.List(r.Reader, "losses", maxCount, func() loss {
+			return loss{r.holder(), r.time("window"), r.number("units"), r.number("reserved"), r.flag("expected")}
+		}),
+		payments: wire.List(r.Reader, "payments", maxCount, func() payment {
+			return payment{r.number("rule"), r.time("window"), r.Uint("requests", 1, math.MaxUint64), r.Uint("units", 1, maxAdded)}
+		}),
+	}
+}
+
+func (r reader) balances(bs *balances, v Version) {
 	bs.restored = r.Uint("restored rule", 0, maxRule)
 	var last Digest
 	for range r.Uint("number of balances", 0, maxCount) {
@@ -41,13 +103,19 @@ func (r reader) balances(bs *balances) {
 		a.unpaid, a.alerted = r.number("unpaid"), r.flag("alerted")
 		free := a.free()
 		a.holds = wire.List(r.Reader, "holds", maxCount, func() hold {
-			h := hold{holder{r.String("node", 0, maxNodeBytes), r.number("incarnation"), r.number("forgets")}, r.Uint("reserved", 1, free)}
+			h := hold{holder: r.holder(), units: r.Uint("reserved", bit(v < Sixth), free)}
+			if v >= Sixth {
+				h.refunded = r.Uint("refunded", bit(h.units == 0), maxAdded)
+			}
 			free -= h.units
 			return h
 		})
 		a.topUps = wire.List(r.Reader, "top-ups", maxTopUps+1, func() TopUp {
 			return TopUp{r.String("top-up", 1, MaxTopUpIDBytes), wire.Unzigzag(r.Uint("amount", 0, math.MaxUint64)), r.time("at"), r.number("index")}
 		})
+		if v >= Sixth {
+			a.former, a.covers = int(r.Uint("former top-ups", 0, uint64(len(a.topUps)))), r.bookKey()
+		}
 		if r.Err() != nil {
 			return
 		}
@@ -58,5 +126,20 @@ func (r reader) balances(bs *balances) {
 		}
 		last = a.caller
 		bs.accounts.Load(a)
+	}
+	if v < Sixth {
+		return
+	}
+	var before bookKey
+	for range r.Uint("number of books", 0, maxCount) {
+		b := r.book()
+		if r.Err() == nil && b.compare(before) <= 0 {
+			r.Fail("books are out of order")
+		}
+		if r.Err() != nil {
+			return
+		}
+		before = b.bookKey
+		bs.books.Load(b)
 	}
 }

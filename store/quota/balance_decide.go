@@ -19,11 +19,14 @@ func (s *State) decidePaid(h holder, t *Take, taken []Taken) Decision {
 		return s.decide(h, t, taken)
 	}
 	if allowance < 0 {
+		a, _ := s.account(t.Items[balance].ID.Caller)
+		s.uncover(&a)
 		return s.payFromBalance(h, t, taken, t.Items[balance].ID.Caller)
 	}
+	s.spendCredit(t.Items[balance].ID.Caller)
 	var d Decision
 	unused := balance
-	if n := s.leftToAllowance(t, allowance); n > 0 {
+	if n := s.leftToAllowance(t, allowance, t.Items[balance].ID.Caller); n > 0 {
 		first := t.without(balance)
 		first.N = n // the node sends the others again
 		d = s.decide(h, &first, taken[1:])
@@ -46,7 +49,7 @@ func (t *Take) without(i int) Take {
 
 // leftToAllowance returns how many of the requests the allowance in the ith item has to decide. That is all of them,
 // except for those that it would reject until its window ends. If it returns 0, it has recorded that rejection.
-func (s *State) leftToAllowance(t *Take, i int) uint32 {
+func (s *State) leftToAllowance(t *Take, i int, payer Digest) uint32 {
 	s.spares.free()
 	alone := Take{Items: t.Items[i : i+1], N: t.N, Units: t.Units, Reserve: t.Reserve, Singles: t.Singles >> i & 1, Provisional: t.Provisional}
 	var one [1]part
@@ -55,12 +58,16 @@ func (s *State) leftToAllowance(t *Take, i int) uint32 {
 		return t.N
 	}
 	p := &parts[0]
+	p.c.writeOffGone(s)
 	p.judge(s, &alone)
 	p.counted = p.final && p.fits == 0
 	if p.counted {
 		p.c.rejectCost(s, p.units)
 	}
 	p.done(s)
+	if p.counted {
+		s.cover(p.c, payer)
+	}
 	if p.final {
 		return uint32(p.fits)
 	}
@@ -107,11 +114,13 @@ func (s *State) settleBalance(h holder, r Settle) {
 		return
 	}
 	i := a.holdOf(h)
-	if a.holds[i].units < r.Reserved { // the node was removed from the cluster, so its reservations are lost
+	held := &a.holds[i]
+	if held.units+held.refunded < r.Reserved { // the node was removed from the cluster, so its reservations are lost
 		return
 	}
-	a.holds[i].units -= r.Reserved
-	if a.holds[i].units == 0 {
+	refunded := min(held.refunded, r.Reserved) // the request still pays, if the balance can
+	held.refunded, held.units = held.refunded-refunded, held.units-(r.Reserved-refunded)
+	if held.units+held.refunded == 0 {
 		a.holds = slices.Delete(a.holds, i, i+1)
 	}
 	if r.Back > r.Reserved {
@@ -122,7 +131,9 @@ func (s *State) settleBalance(h holder, r Settle) {
 		covered := min(cost, a.free())
 		a.paid += covered
 		a.unpaid += cost - covered
+		s.notePayment(&a, r, covered)
 		s.alertLow(&a)
 	}
 	s.balances.accounts.Set(a)
+	s.spendCredit(a.caller)
 }

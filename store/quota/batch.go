@@ -118,7 +118,7 @@ type Settle struct {
 	Counter ID
 	Window  int64
 	// Reserved is the number of units being settled, and Back is how many of them return to the window.
-	// On a balance, Back without Reserved refunds units that were settled earlier.
+	// On a balance, Back without Reserved refunds units that were settled earlier. Only release 1.1.0 sends that.
 	Reserved, Back uint64
 	// Over is the cost in excess of the reservation.
 	Over uint64
@@ -202,8 +202,10 @@ func (s *State) Apply(f *Batch) Result {
 	case f.Incarnation < ses.incarnation || f.Seq < ses.seq:
 		return Result{Stale: true, Now: s.now, Version: s.version.encoding()}
 	case f.Seq == ses.seq:
+		ses.heard, ses.silent = s.now, false
 		return ses.result
 	}
+	ses.heard, ses.silent = s.now, false
 	res := s.once(holder{f.Node, f.Incarnation, ses.forgets}, f)
 	ses.seq, ses.result = f.Seq, res
 	return res
@@ -215,16 +217,25 @@ func (s *State) once(h holder, f *Batch) Result {
 		s.applyBulk(h, &f.Bulks[i])
 	}
 	for _, r := range f.Returns {
+		if s.isAllowance(r.Counter, r.Window) {
+			s.returnToAllowance(h, r)
+			continue
+		}
 		s.with(r.Counter, r.Window, by{h, entry{served: -int64(r.N)}}, func(c *counter) { c.giveBack(s, r.Window, r.N) })
 	}
 	for _, r := range f.Settles {
 		s.settleBalance(h, r)
-		if !s.settleBucket(r) {
+		switch {
+		case s.isAllowance(r.Counter, r.Window):
+			s.settleAllowance(h, r)
+		case !s.settleBucket(r):
 			s.with(r.Counter, r.Window, by{h, r.entry()}, func(c *counter) { c.settleReserved(s, h, r) })
 		}
 	}
 	for _, r := range f.Reports {
-		s.with(r.Counter, r.Window, by{h, r.entry()}, func(c *counter) { c.applyReport(s, h, r) })
+		served := by{h, r.entry()}
+		s.regainLease(h, &r)
+		s.with(r.Counter, r.Window, served, func(c *counter) { c.applyReport(s, h, r) })
 	}
 	res := Result{
 		Now: s.now, Version: s.version.encoding(),
@@ -288,7 +299,7 @@ func (s *State) with(id ID, window int64, of by, do func(*counter)) {
 	default:
 		s.spares.free()
 		c := s.get(r, id.Caller)
-		if shared := r.callers.shared; shared != nil && shared.owns(window, c, of, s.now) {
+		if shared := r.callers.shared; shared != nil && shared.owns(s, window, c, of) {
 			c = shared.clone(r.epoch, r)
 		}
 		changed := s.settle(r, c, id.Caller, window, of)

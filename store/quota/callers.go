@@ -201,6 +201,11 @@ func (s *State) remove(r *rule, e callerEnd) {
 			s.close(r, c, &former)
 		}
 	}
+	if r.limit.ThenPrepaid {
+		if c := r.peek(e.caller); c != nil {
+			s.noteUnaccounted(c)
+		}
+	}
 	s.spare(r, e)
 	s.sweeping(r, func() { r.callers.ends.Delete(e) })
 	if _, ok := r.callers.resting.Delete(record{caller: e.caller}); !ok {

@@ -247,7 +247,7 @@ func (c *counter) endDraining(s *State) {
 		c.loseBucket(s)
 		return
 	}
-	w.writeOff()
+	c.writeOff(s)
 	c.payDebt()
 	if s.version >= Third {
 		w.drained = 0
@@ -257,7 +257,11 @@ func (c *counter) endDraining(s *State) {
 
 // writeOff closes all leases and counts their units as used and lost, since the holders may have spent them.
 // Reservations stay open and can still be settled.
-func (w *window) writeOff() {
+func (c *counter) writeOff(s *State) {
+	w := &c.window
+	for _, l := range w.leases {
+		s.noteLoss(c, loss{holder: l.holder, units: l.units})
+	}
 	w.used += w.leased()
 	w.lost += w.leased()
 	w.leases = slices.DeleteFunc(w.leases, func(l lease) bool { return l.reserved == 0 })
@@ -278,19 +282,23 @@ func (c *counter) payDebt() {
 }
 
 // hasWindowID reports whether units taken under that ID belong to this window.
-func (c *counter) hasWindowID(windowID int64) bool {
+func (c *counter) hasWindowID(s *State, windowID int64) bool {
 	w := &c.window
-	if c.isShared() && w.formerWindowID != 0 { // transfers can change the ID more than once
+	if w.formerWindowID != 0 && c.keepsFirstID(s) {
 		return w.formerWindowID <= windowID && windowID <= w.windowID
 	}
 	return windowID == w.windowID || windowID == w.formerWindowID && windowID != 0
 }
 
+// keepsFirstID reports whether formerWindowID is the window's first ID, however often that has changed. The overflow counter
+// remembers only one former ID, because those in between may belong to its callers' own windows.
+func (c *counter) keepsFirstID(s *State) bool { return c.isShared() || s.version >= Sixth && !c.shared }
+
 // giveBack returns n units to the given window. An exhausted window ignores them, because it would otherwise
 // admit a request after rejecting one (guarantee 3 in docs/concepts/guarantees.md).
 func (c *counter) giveBack(s *State, windowID int64, n uint64) {
 	w := &c.window
-	if !c.running(s.now) || !c.hasWindowID(windowID) || w.phase == Exhausted {
+	if !c.running(s.now) || !c.hasWindowID(s, windowID) || w.phase == Exhausted {
 		return
 	}
 	if c.isBucket() { // it may have refilled in the meantime
@@ -336,8 +344,14 @@ func (c *counter) raise(s *State, limitValue uint64, adjust int64) {
 		}
 		return
 	}
+	c.reopen(s)
+}
+
+// reopen continues a window that has rejected requests under a new ID.
+func (c *counter) reopen(s *State) {
+	w := &c.window
 	w.last = false
-	w.writeOff()
+	c.writeOff(s)
 	c.next = nil // window IDs must increase with time
 	c.rename(s)
 	w.rejectedCost, w.phase, w.drained = 0, Leasing, 0
@@ -351,10 +365,13 @@ func (c *counter) raise(s *State, limitValue uint64, adjust int64) {
 // rename continues the window under a new ID.
 func (c *counter) rename(s *State) {
 	w := &c.window
-	if w.formerWindowID == 0 || !c.isShared() {
+	if w.formerWindowID == 0 || !c.keepsFirstID(s) {
 		w.formerWindowID = w.windowID
 	}
 	w.windowID = s.nextWindowID()
+	if s.keepsBook(c) {
+		s.keepBook(s.bookOf(c)) // which notes the ID
+	}
 }
 
 func (c *counter) info() Info {

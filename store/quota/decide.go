@@ -337,7 +337,7 @@ func (c *counter) rejectCost(s *State, units uint32) {
 // exhaust marks the window as exhausted and stops waiting for its leases.
 func (c *counter) exhaust(s *State) {
 	w := &c.window
-	w.writeOff()
+	c.writeOff(s)
 	w.debt = 0
 	if s.version >= Third {
 		w.rejectedCost, w.drained = 1, 0
@@ -504,7 +504,7 @@ func (c *counter) takeFirst(s *State, n uint64) uint64 {
 		return n
 	}
 	w.used += pool
-	w.writeOff() // any remaining holders are lost
+	c.writeOff(s) // any remaining holders are lost
 	w.debt = 0
 	c.exhaust(s)
 	return pool

@@ -94,7 +94,7 @@ func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 		return c.grantBucket(s, h, r)
 	}
 	if s.version >= Third {
-		c.writeOffForgotten(h, r)
+		c.writeOffForgotten(s, h, r)
 	}
 	if r.Next {
 		return c.openNext(s, h)
@@ -113,9 +113,10 @@ func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 
 // writeOffForgotten closes a lease if its holder asks for units as though it had none. Such a holder has
 // forgotten the lease and may have spent it, so the units count as used and lost.
-func (c *counter) writeOffForgotten(h holder, r Report) {
+func (c *counter) writeOffForgotten(s *State, h holder, r Report) {
 	w := &c.window
-	if l := w.leaseOf(h); l != nil && r.Want > 0 && !c.hasWindowID(r.Window) {
+	if l := w.leaseOf(h); l != nil && r.Want > 0 && !c.hasWindowID(s, r.Window) {
+		s.noteLoss(c, loss{units: l.units})
 		w.used += l.units
 		w.lost += l.units
 		l.units = 0
@@ -165,7 +166,7 @@ func (w *window) reserve(s *State, h holder, n uint64) {
 // any excess is charged.
 func (c *counter) settleReserved(s *State, h holder, r Settle) {
 	w := &c.window
-	if !c.running(s.now) || !c.hasWindowID(r.Window) {
+	if !c.running(s.now) || !c.hasWindowID(s, r.Window) {
 		return
 	}
 	if l := w.leaseOf(h); l != nil {
@@ -192,7 +193,7 @@ func (c *counter) grant(s *State, h holder, r Report) {
 	if c.window.phase != Leasing || c.shared {
 		return
 	}
-	if r.Renew && r.Window != c.window.windowID && c.window.first != 0 { // the holder must account for its old window first
+	if r.Renew && r.Window != c.window.windowID && (c.window.first != 0 || s.keepsBook(c)) { // the holder must account for its old window first
 		return
 	}
 	want, share := uint64(r.Want), c.share(s)
@@ -235,6 +236,7 @@ type terms struct {
 func (s *State) BeginTerm(term uint64) {
 	if term > s.terms.latest {
 		s.terms = terms{term, s.now}
+		s.restartSilence()
 	}
 }
 

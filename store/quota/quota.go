@@ -28,14 +28,16 @@ type Verdict struct {
 	Level Level
 	// Shadowed is set if a shadow limit would have rejected the request.
 	Shadowed bool
-	// Prepaid is set if the consumer's balance pays for the request. Insufficient is set if the request was rejected
-	// and the balance cannot cover it, in which case RetryAfter is zero.
-	Prepaid, Insufficient bool
+	// Insufficient is set if the request was rejected and the balance cannot cover it, in which case RetryAfter is zero.
+	Insufficient bool
 	// ExceedsBurst is set if the request was rejected and costs more than one of its buckets can ever hold, so that
 	// waiting for RetryAfter does not help.
 	ExceedsBurst bool
 	// Reservation is set if the request asked to reserve its units and was admitted.
 	Reservation Reservation
+	// Payment is set if the consumer's balance pays for the request. Its units stay reserved, even if the cost is known,
+	// so settle it only once the request has been served, or with 0 once it is certain that it won't be.
+	Payment Reservation
 }
 
 // Reservation holds a request's units until its final cost is known. Its owner must call either Settle or
@@ -298,8 +300,6 @@ type ReceiptItem struct {
 	Window int64
 	// Single is set if the counter was charged one unit instead of the request's cost.
 	Single bool
-	// Prepaid is set if a balance paid.
-	Prepaid bool
 	// Bulk is set if a bulk lease paid. Window then holds BulkUse.Ends instead of an ID.
 	Bulk bool
 }
@@ -310,8 +310,7 @@ type Voider interface {
 }
 
 // Void removes the request's units from the usage records and empties the receipt. The units still count
-// against the limits, but a balance gets them back. If the request has a Reservation, settle it first and pass the
-// settled units.
+// against the limits. If the request has a Reservation, settle it first and pass the settled units.
 func (r *Receipt) Void(units uint64) {
 	if len(r.Items) > 0 {
 		r.Issuer.Void(r.Items, units)

@@ -21,7 +21,8 @@ import (
 //	         start:u windowMax:u used:u lost:u debt:u phase:u drained:u
 //	         leases:u { node:s incarnation:u units:u length:u expires:u }
 //
-// Later versions are described at rule.append.
+// Later versions are described at rule.append. A session has forgets:u before its seq from Third on, followed by heard:u
+// silent:u from Sixth on.
 
 const maxCount = math.MaxUint32 // a sanity limit on list lengths
 
@@ -42,7 +43,7 @@ type Snapshot struct {
 func (s *State) Snapshot() *Snapshot {
 	shared := s.view(s.domains.Copy(), s.signatures.domains.Copy())
 	shared.retired, shared.ended = maps.Clone(s.retired), s.ended.Copy()
-	shared.balances.accounts = s.balances.accounts.Copy()
+	shared.balances.accounts, shared.balances.books = s.balances.accounts.Copy(), s.balances.books.Copy()
 	s.epoch++
 	return shared
 }
@@ -123,6 +124,9 @@ func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 		if s.version >= Third {
 			c.b = wire.AppendUints(c.b, ses.forgets)
 		}
+		if s.version >= Sixth {
+			c.b = wire.AppendUints(c.b, uint64(ses.heard), bit(ses.silent))
+		}
 		c.b = ses.result.Append(wire.AppendUints(c.b, ses.seq))
 		if !c.flush(chunk) {
 			break
@@ -135,7 +139,7 @@ func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 		s.appendEnded(c)
 	}
 	if s.version >= Fifth {
-		s.balances.append(c)
+		s.balances.append(c, s.version)
 	}
 	c.flush(1)
 	return c.written, c.err
@@ -186,6 +190,9 @@ func DecodeState(b []byte, v Version) (*State, error) {
 		if v >= Third {
 			ses.forgets = r.number("forgets")
 		}
+		if v >= Sixth {
+			ses.heard, ses.silent = r.time("heard"), r.flag("silent")
+		}
 		ses.seq, ses.result = r.number("seq"), r.result()
 		s.sessions[node] = ses
 	}
@@ -196,7 +203,7 @@ func DecodeState(b []byte, v Version) (*State, error) {
 		r.ended(s)
 	}
 	if v >= Fifth {
-		r.balances(&s.balances)
+		r.balances(&s.balances, v)
 	}
 	if err := r.Done(); err != nil {
 		return nil, fmt.Errorf("quota state: %w", err)

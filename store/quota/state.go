@@ -23,7 +23,8 @@ const (
 	// region has reported having no units left. It also adds Limit.AdmittedOnly, Limit.Except, Take.Singles,
 	// bulk leases and spending caps.
 	Fifth Version = 5
-	// Sixth is the version for feature level 8.
+	// Sixth is the version for feature level 8. It keeps books on allowances, counts the reservations of silent nodes as
+	// lost, and remembers the top-ups of deleted consumers.
 	Sixth Version = 6
 )
 
@@ -84,6 +85,10 @@ type session struct {
 	forgets     uint64 // State.forgets when the session began
 	seq         uint64
 	result      Result
+	// heard is the cluster time of the latest batch or new term, and silent is set once that was too long ago. Both need
+	// Sixth.
+	heard  int64
+	silent bool
 }
 
 // NewState returns an empty state.
@@ -108,6 +113,10 @@ func (s *State) Upgrade(v Version) {
 	s.version = max(s.version, v)
 	if before < Fourth && v >= Fourth {
 		s.beginRecords()
+	}
+	if before < Sixth && v >= Sixth {
+		s.restartSilence()
+		s.beginBooks()
 	}
 }
 
@@ -137,6 +146,7 @@ const (
 func (s *State) BeginBatches(p Params) {
 	s.params = p
 	s.entries++
+	s.noteSilence()
 	s.expireBulk()
 	s.dropLeft()
 	s.removeEnded(sweptPerEntry)
@@ -308,7 +318,10 @@ func (s *State) restart(r *rule, c *counter, own bool) {
 	if c.isBucket() { // the holder's latest report is as recent as the rest of the backup
 		w.leases, w.phase = nil, Leasing
 	}
-	w.writeOff()
+	c.writeOff(s)
+	for _, l := range w.leases {
+		s.noteLoss(c, loss{reserved: l.reserved})
+	}
 	w.leases, w.formerWindowID, w.drained = nil, 0, 0
 	w.bulkRecalled = min(w.bulkRecalled, 1) // the backup's entry numbers mean nothing here
 	w.windowID = s.nextWindowID()

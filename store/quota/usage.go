@@ -275,11 +275,11 @@ func (s *State) settle(r *rule, c *counter, caller Digest, window int64, of by) 
 
 // owns reports whether units taken under the given window ID belong to this overflow counter. ID 0 means the
 // current window, which is the caller's own window if the caller has one open.
-func (c *counter) owns(window int64, own *counter, of by, now int64) bool {
+func (c *counter) owns(s *State, window int64, own *counter, of by) bool {
 	if window == 0 {
-		return of.entry != (entry{}) && c.running(now) && (own == nil || !own.running(now))
+		return of.entry != (entry{}) && c.running(s.now) && (own == nil || !own.running(s.now))
 	}
-	return c.hasWindowID(window) // tally.has would also match other callers' IDs in between
+	return c.hasWindowID(s, window) // tally.has would also match other callers' IDs in between
 }
 
 // settleEnded applies an entry to a window that has ended. If the window was already recorded, the entry

@@ -1,0 +1,446 @@
+package quota
+
+import (
+	"cmp"
+	"math"
+	"math/bits"
+	"slices"
+
+	"github.com/tidwall/btree"
+)
+
+// Every unit that an allowance loses is paid from the balance instead, so from Sixth on, the state keeps a book for each
+// allowance window in which either has happened. The book outlives its window. It lists the lost units until their holder
+// accounts for them or they are refunded, and lets those that come back unspent reverse the window's payments.
+
+// book is the record of one consumer's allowance window. Snapshots share its slices, so they are copied before they are
+// changed.
+type book struct {
+	bookKey
+	// last is the window's latest known ID, and ends is its end.
+	last, ends int64
+	// These fields come from the rule, which may be gone. singles is Limit.CountsRequests.
+	product string
+	seed    Seed
+	singles bool
+	losses  []loss
+	// payer identifies the account that has paid in place of the allowance, and payments lists what it paid, oldest first.
+	payer    Digest
+	payments []payment
+	// credit counts the units that have come back while the payer had payments reserved, and that wait to replace those.
+	credit uint64
+}
+
+// bookKey identifies a window by its counter and its first ID.
+type bookKey struct {
+	ID
+	first int64
+}
+
+func (k bookKey) compare(o bookKey) int {
+	return cmp.Or(cmp.Compare(k.Rule, o.Rule), k.Caller.compare(o.Caller), cmp.Compare(k.first, o.first))
+}
+
+func newBooks() *btree.BTreeG[book] {
+	return btree.NewBTreeGOptions(func(a, b book) bool { return a.compare(b.bookKey) < 0 }, btree.Options{NoLocks: true})
+}
+
+// loss counts the units that a holder had leased or reserved under a window ID, and has not accounted for.
+type loss struct {
+	holder          holder
+	window          int64
+	units, reserved uint64
+	// expected is set if the window merely ended first. Such units count as lost only once their holder is gone.
+	expected bool
+}
+
+// payment is what an account has paid during one window of its balance limit, whose usage record shows it.
+type payment struct {
+	rule            uint64
+	window          int64
+	requests, units uint64
+}
+
+// keepsBook reports whether a counter belongs to one consumer's allowance.
+func (s *State) keepsBook(c *counter) bool {
+	return s.version >= Sixth && c.rule.limit.ThenPrepaid && c.caller != Digest{} && !c.rule.retired
+}
+
+// bookOf returns a copy of the book of a counter's window, which is empty if there is none yet.
+func (s *State) bookOf(c *counter) book {
+	w, r := &c.window, c.rule
+	key := bookKey{c.id(), cmp.Or(w.formerWindowID, w.windowID)}
+	b, ok := s.balances.books.Get(book{bookKey: key})
+	if !ok {
+		b = book{bookKey: key, ends: w.ends, product: r.domain, seed: r.seed, singles: r.limit.CountsRequests}
+	}
+	b.last = w.windowID
+	return b
+}
+
+// findBook returns a copy of the book that a window ID belongs to.
+func (s *State) findBook(id ID, window int64) (found book, ok bool) {
+	if s.balances.books.Len() == 0 {
+		return found, false
+	}
+	s.balances.books.Descend(book{bookKey: bookKey{id, window}}, func(b book) bool {
+		ok = b.ID == id && window <= b.last
+		if ok {
+			found = b
+		}
+		return false
+	})
+	return found, ok
+}
+
+// keepBook stores a book, or deletes it if nothing more can be entered in it.
+func (s *State) keepBook(b book) {
+	if len(b.losses) == 0 && (b.payer == Digest{} || s.now >= b.ends && !s.pays(b.payer, b.bookKey)) {
+		s.balances.books.Delete(b)
+		return
+	}
+	s.balances.books.Set(b)
+}
+
+// pays reports whether an account's payments are entered in a book.
+func (s *State) pays(payer Digest, key bookKey) bool {
+	a, _ := s.balances.accounts.Get(account{caller: payer})
+	return a.covers == key
+}
+
+// addLoss enters a holder's units in the book.
+func (b *book) addLoss(l loss) {
+	if l.units+l.reserved == 0 {
+		return
+	}
+	b.losses = slices.Clone(b.losses)
+	i := slices.IndexFunc(b.losses, func(o loss) bool { return o.holder == l.holder && o.window == l.window && o.expected == l.expected })
+	if i < 0 {
+		b.losses = append(b.losses, l)
+		return
+	}
+	b.losses[i].units += l.units
+	b.losses[i].reserved += l.reserved
+}
+
+// noteLoss enters units in the book of a counter's window, if it keeps one.
+func (s *State) noteLoss(c *counter, l loss) {
+	if !s.keepsBook(c) || l.units+l.reserved == 0 {
+		return
+	}
+	b := s.bookOf(c)
+	l.window = c.window.windowID
+	b.addLoss(l)
+	s.keepBook(b)
+}
+
+// noteUnaccounted enters the leases and reservations that are still open when a window is removed.
+func (s *State) noteUnaccounted(c *counter) {
+	for _, l := range c.window.leases {
+		s.noteLoss(c, loss{holder: l.holder, units: l.units, reserved: l.reserved, expected: true})
+	}
+}
+
+// bookEnded moves the leases and reservations of an allowance's window to its book if the window has ended but has not been
+// removed yet. Such a window ignores reports, so their holders can account for them only there.
+func (s *State) bookEnded(id ID) {
+	r := s.rules[id.Rule]
+	if r == nil || !r.limit.ThenPrepaid || r.callers == nil {
+		return
+	}
+	if c := r.peek(id.Caller); c == nil || !s.keepsBook(c) || c.running(s.now) || len(c.window.leases) == 0 {
+		return
+	}
+	s.spares.free()
+	c := s.get(s.rule(id.Rule), id.Caller)
+	s.noteUnaccounted(c)
+	c.window.leases = nil
+	s.keep(c)
+}
+
+// writeOffGone stops waiting for the holders of an allowance that are gone. What they had leased or reserved counts as used
+// and lost, and never returns to the pool unless they report it.
+func (c *counter) writeOffGone(s *State) {
+	w := &c.window
+	if s.version < Sixth {
+		return
+	}
+	for _, l := range slices.Clone(w.leases) {
+		if !s.isGone(l.holder, s.now) {
+			continue
+		}
+		if l.waitedUntil(&s.terms) > s.now { // a process that has been replaced may still be spending them
+			l.units = 0
+		}
+		s.noteLoss(c, loss{holder: l.holder, units: l.units, reserved: l.reserved})
+		w.used += l.units
+		w.lost += l.units + l.reserved
+		own := w.leaseOf(l.holder)
+		own.units, own.reserved = own.units-l.units, 0
+		w.prune(l.holder)
+	}
+	c.endDraining(s)
+}
+
+// cover notes that an account pays for the requests that a counter's allowance rejects. The counter must have been stored.
+func (s *State) cover(c *counter, payer Digest) {
+	a, ok := s.account(payer)
+	if !ok || !s.keepsBook(c) {
+		return
+	}
+	b, before := s.bookOf(c), a.covers
+	b.payer, a.covers = payer, b.bookKey
+	s.balances.books.Set(b)
+	if before == b.bookKey {
+		return
+	}
+	s.balances.accounts.Set(a)
+	for _, other := range s.booksOf(b.ID) {
+		s.keepBook(other) // which deletes the finished ones
+	}
+	if former, ok := s.balances.books.Get(book{bookKey: before}); ok {
+		s.regained(former, 0, 0) // which releases its credit
+	}
+}
+
+// uncover stops entering an account's payments in the book of a window that has ended.
+func (s *State) uncover(a *account) {
+	b, ok := s.balances.books.Get(book{bookKey: a.covers})
+	if ok && s.now >= b.ends {
+		a.covers = bookKey{}
+		s.balances.accounts.Set(*a)
+		s.keepBook(b)
+	}
+}
+
+// booksOf returns copies of a counter's books.
+func (s *State) booksOf(id ID) (list []book) {
+	s.balances.books.Ascend(book{bookKey: bookKey{ID: id}}, func(b book) bool {
+		if b.ID == id {
+			list = append(list, b)
+		}
+		return b.ID == id
+	})
+	return list
+}
+
+// notePayment enters a settled payment in the book of the allowance that the account covers, if any.
+func (s *State) notePayment(a *account, r Settle, units uint64) {
+	b, ok := s.balances.books.Get(book{bookKey: a.covers})
+	if !ok || units == 0 {
+		return
+	}
+	b.payments = slices.Clone(b.payments)
+	i := slices.IndexFunc(b.payments, func(p payment) bool { return p.rule == r.Counter.Rule && p.window == r.Window })
+	if i < 0 {
+		i, b.payments = len(b.payments), append(b.payments, payment{rule: r.Counter.Rule, window: r.Window})
+	}
+	b.payments[i].requests++
+	b.payments[i].units += units
+	s.balances.books.Set(b)
+}
+
+// isAllowance reports whether units that come back to a counter go through State.comeBack.
+func (s *State) isAllowance(id ID, window int64) bool {
+	if s.version < Sixth || id.Caller == (Digest{}) {
+		return false
+	}
+	if r := s.rules[id.Rule]; r != nil && r.limit.ThenPrepaid {
+		return true
+	}
+	_, ok := s.findBook(id, window)
+	return ok
+}
+
+// regainLease applies a report to the units that a book lists as lost, and removes those from the report.
+func (s *State) regainLease(h holder, r *Report) {
+	s.bookEnded(r.Counter)
+	b, ok := s.findBook(r.Counter, r.Window)
+	if !ok {
+		return
+	}
+	b.losses = slices.Clone(b.losses)
+	var found, back uint64
+	for i := range b.losses {
+		l := &b.losses[i]
+		if l.holder != h || l.window != r.Window {
+			continue
+		}
+		spent := min(r.Spent, l.units)
+		unspent, reserved := min(r.Back, l.units-spent), min(r.Reserved, spent)
+		r.Spent, r.Back, r.Reserved = r.Spent-spent, r.Back-unspent, r.Reserved-reserved
+		l.units, l.reserved = l.units-spent-unspent, l.reserved+reserved
+		found, back = found+spent-reserved+unspent, back+unspent
+	}
+	s.regained(b, found, back)
+}
+
+// settleAllowance applies a settlement to the reservations that a book lists as lost, and then to the open ones.
+func (s *State) settleAllowance(h holder, r Settle) {
+	rest, back := r, min(r.Back, r.Reserved)
+	rest.Back = 0
+	s.bookEnded(r.Counter)
+	b, booked := s.findBook(r.Counter, r.Window)
+	b.losses = slices.Clone(b.losses)
+	for i := range b.losses {
+		if l := &b.losses[i]; l.holder == h {
+			settled := min(l.reserved, rest.Reserved)
+			l.reserved, rest.Reserved = l.reserved-settled, rest.Reserved-settled
+		}
+	}
+	if booked {
+		s.regained(b, r.Reserved-rest.Reserved, back)
+	} else {
+		s.comeBack(r.Counter, r.Window, back)
+	}
+	s.with(r.Counter, r.Window, by{h, r.entry()}, func(c *counter) { c.settleReserved(s, h, rest) })
+}
+
+// returnToAllowance applies a Return.
+func (s *State) returnToAllowance(h holder, r Return) {
+	s.with(r.Counter, r.Window, by{h, entry{served: -int64(r.N)}}, func(*counter) {})
+	if b, booked := s.findBook(r.Counter, r.Window); booked {
+		s.regained(b, 0, r.N)
+	} else {
+		s.comeBack(r.Counter, r.Window, r.N)
+	}
+}
+
+// regained stores a book in which a holder has accounted for some lost units, and some units have come back unspent. Those
+// replace the window's payments, first the settled ones and then any that are still reserved. The rest returns to the pool.
+func (s *State) regained(b book, found, back uint64) {
+	b.losses = slices.DeleteFunc(slices.Clone(b.losses), func(l loss) bool { return l.units+l.reserved == 0 })
+	b.credit += back
+	a, _ := s.account(b.payer)
+	replaced := s.reverse(&b, &a)
+	rest := b.credit
+	if a.covers == b.bookKey {
+		rest -= min(rest, s.reservedByPresent(&a))
+	}
+	b.credit -= rest
+	s.keepBook(b)
+	s.with(b.ID, b.first, by{entry: entry{served: int64(replaced)}}, func(c *counter) {
+		if c.hasWindowID(s, b.first) {
+			c.window.lost -= min(found, c.window.lost)
+		}
+	})
+	s.comeBack(b.ID, b.first, rest)
+}
+
+// reverse spends a book's credit on reversing its payments, latest first, and returns the units that it has spent.
+func (s *State) reverse(b *book, a *account) (spent uint64) {
+	b.payments = slices.Clone(b.payments)
+	for b.credit > 0 && len(b.payments) > 0 {
+		p := &b.payments[len(b.payments)-1]
+		units := min(b.credit, p.units)
+		amount := units
+		if b.singles { // each unit replaces an average payment
+			units = min(b.credit, p.requests)
+			amount = share(p.units, units, p.requests)
+			p.requests -= units
+		}
+		p.units, b.credit, spent = p.units-amount, b.credit-units, spent+units
+		a.paid -= min(amount, a.paid)
+		s.balances.accounts.Set(*a)
+		s.with(ID{p.rule, b.payer}, p.window, by{entry: entry{served: -int64(amount)}}, func(*counter) {})
+		if p.units == 0 || p.requests == 0 {
+			b.payments = b.payments[:len(b.payments)-1]
+		}
+	}
+	return spent
+}
+
+// spendCredit uses or releases the credit of the book that an account covers, whose reservations may have ended.
+func (s *State) spendCredit(payer Digest) {
+	if s.balances.books.Len() == 0 {
+		return
+	}
+	a, _ := s.balances.accounts.Get(account{caller: payer})
+	if b, _ := s.balances.books.Get(book{bookKey: a.covers}); b.credit > 0 {
+		s.regained(b, 0, 0)
+	}
+}
+
+// share returns total × part / whole, where part is at most whole.
+func share(total, part, whole uint64) uint64 {
+	hi, lo := bits.Mul64(total, part)
+	n, _ := bits.Div64(hi, lo, whole)
+	return n
+}
+
+// comeBack returns unspent units to an allowance. Unlike other limits, it accepts them even after it has rejected a
+// request, because its rejections only make the balance pay.
+func (s *State) comeBack(id ID, window int64, n uint64) {
+	if n == 0 {
+		return
+	}
+	s.with(id, window, by{}, func(c *counter) {
+		w := &c.window
+		if c.shared || !c.hasWindowID(s, window) {
+			c.giveBack(s, window, n)
+			return
+		}
+		w.used -= min(n, w.used)
+		if w.phase == Exhausted {
+			c.reopen(s)
+		}
+		w.rejectedCost = 0
+	})
+}
+
+// isLost reports whether a loss is listed at cluster time now.
+func (s *State) isLost(l loss, now int64) bool { return !l.expected || s.isGone(l.holder, now) }
+
+// lostInBook returns the units that a book lists as lost.
+func (s *State) lostInBook(b *book, now int64) (n uint64) {
+	for _, l := range b.losses {
+		if s.isLost(l, now) {
+			n += l.units + l.reserved
+		}
+	}
+	return n
+}
+
+// worth returns what some of the allowance's units are worth in a balance. If it counts requests, that is the average
+// payment for each of them.
+func (b *book) worth(units uint64) uint64 {
+	var all payment
+	for _, p := range b.payments {
+		all.requests, all.units = all.requests+p.requests, all.units+p.units
+	}
+	if !b.singles || all.requests == 0 {
+		return units
+	}
+	return min(units, MaxUnits) * min((all.units+all.requests-1)/all.requests, MaxUnits)
+}
+
+// consumerBooks returns copies of a consumer's books, under every allowance that the product has ever had.
+func (s *State) consumerBooks(product, consumer string) (list []book) {
+	for rule := uint64(0); rule < math.MaxUint64; {
+		next := uint64(math.MaxUint64)
+		s.balances.books.Ascend(book{bookKey: bookKey{ID: ID{Rule: rule}}}, func(b book) bool {
+			if b.product == product {
+				list = append(list, s.booksOf(ID{b.Rule, DigestOf(b.seed, []byte(consumer))})...)
+			}
+			next = b.Rule + 1
+			return false
+		})
+		rule = next
+	}
+	return list
+}
+
+// beginBooks enters the units that the running windows had lost before Sixth. Their holders are unknown.
+func (s *State) beginBooks() {
+	for _, r := range s.rules { // the order does not matter, because every window has its own book
+		if !r.limit.ThenPrepaid || r.callers == nil {
+			continue
+		}
+		r.callers.busy.Scan(func(busy busyCaller) bool {
+			if c := r.peek(busy.caller); c.running(s.now) {
+				s.noteLoss(c, loss{units: c.window.lost})
+			}
+			return true
+		})
+	}
+}
