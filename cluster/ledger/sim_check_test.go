@@ -94,6 +94,8 @@ type simRequest struct {
 	cost    uint64 // in units
 	units   []counterWindow
 	request *quota.Request
+	// payment is set if a balance pays.
+	payment quota.Reservation
 	// process is the process that asked the log to decide the request.
 	process string
 	// served is the request's final cost, and voided is set if it was rejected after all. bulkEnds has the end of
@@ -508,6 +510,10 @@ func (c *checker) exhausted(s *quota.State, rule quota.Rule, id quota.ID, reject
 
 // responded checks the responses that a node gave after applying a result.
 func (c *checker) responded(n *simNode, f simBatch, res quota.Result) {
+	if c.w.mixed != nil {
+		c.w.mixed.collect()
+		return
+	}
 	if c.w.bucket.on {
 		c.w.collectPaced()
 		return
@@ -539,6 +545,7 @@ func (c *checker) responded(n *simNode, f simBatch, res quota.Result) {
 					}
 					c.admitted(rec)
 					c.namesPayer(rec, a.verdict)
+					rec.payment = a.verdict.Payment
 					c.w.giveBack(n, rec.request, rec)
 					c.w.settle(n, a.verdict.Reservation, rec)
 				default:

@@ -14,7 +14,7 @@ func (n *simNode) wall() int64 {
 	if n.w.region != nil {
 		begin *= 10 // simulate hours of uptime
 	}
-	if n.w.bulk.on || n.w.bucket.on {
+	if n.w.bulk.on || n.w.bucket.on || n.w.mixed != nil {
 		begin *= 10_000 // a month must fit between the epoch and now
 	}
 	return begin + n.offset + n.mono() + n.suspended
@@ -30,7 +30,7 @@ func (n *simNode) boot() {
 	n.incarnation++
 	n.ledger = newLedger(Config{Node: n.id, Incarnation: n.incarnation, Wait: time.Hour, Leases: n.w.params, Counts: n}, simMetrics, n.clock)
 	n.ledger.applier.stripes = 2 // fixed, so that a seed gives the same schedule with any number of cores
-	if n.w.bulk.on || n.w.plans.bulk {
+	if n.w.bulk.on || n.w.plans.bulk || n.w.mixed != nil && n.w.mixed.has[withBulkLeases] {
 		n.ledger.replica, n.ledger.bulkPolicy = n, n.w.bulk.policy
 	}
 	if n.w.kinds.forgetful {
@@ -63,7 +63,7 @@ func (n *simNode) catchUp(to int) {
 		if e.backup != nil {
 			n.ledger.Restored()
 		}
-		if e.limits != nil || e.backup != nil || e.region != nil && e.region.ChangesOutlook() {
+		if e.limits != nil || e.mixed.deploys() || e.backup != nil || e.region != nil && e.region.ChangesOutlook() {
 			n.ledger.RulesChanged(rulesByOwner(n.state), n.w.version)
 		}
 		if changed := n.state.TakeChanges(); len(changed) > 0 {
@@ -301,7 +301,7 @@ func (w *world) fault() {
 	case trustStoredExpiry: // detectable only if the holder gets nothing in time and the leader writes off its lease
 		kind = []int{0, 5, 9}[w.rng.IntN(3)]
 	}
-	if w.bucket.on && w.now < n.pausedUntil { // cutting a suspension short would turn the monotonic clock back
+	if (w.bucket.on || w.mixed != nil) && w.now < n.pausedUntil { // cutting a suspension short would turn the monotonic clock back
 		kind = 0
 	}
 	switch kind {
@@ -328,7 +328,7 @@ func (w *world) fault() {
 			w.on(n, w.between(0, 60), n.heartbeat) // responses may arrive before the log does
 		})
 	case 6:
-		if !w.leads() || w.inFlight != nil || w.region != nil || w.bucket.on && !w.bucket.deploys {
+		if !w.leads() || w.inFlight != nil || w.region != nil || w.mixed != nil || w.bucket.on && !w.bucket.deploys {
 			break
 		}
 		w.limits = append([]quota.Limit(nil), w.limits...)
@@ -390,12 +390,16 @@ func (w *world) leaderLost() {
 
 // crash kills a node's process and later restarts it from disk.
 func (w *world) crash(n *simNode) {
-	if !n.up {
-		return
+	if n.up {
+		w.crashFor(n, w.between(10, 200))
 	}
+}
+
+// crashFor kills a running node's process, and restarts it after d ns.
+func (w *world) crashFor(n *simNode, d int64) {
 	n.up, n.sending, n.loops = false, false, 0
 	w.check.crashes++
-	w.after(w.between(10, 200), func() {
+	w.after(d, func() {
 		b := n.state.Append(nil)
 		s, err := quota.DecodeState(b, n.w.version)
 		if err != nil { // the state is inconsistent, so an earlier failure may explain it

@@ -81,6 +81,10 @@ func (n *simNode) stepRelay() {
 
 // relayed checks the requests that the leader admitted from its leases.
 func (c *checker) relayed(n *simNode, err error) {
+	if c.w.mixed != nil {
+		c.w.mixed.collect()
+		return
+	}
 	if c.w.bucket.on {
 		c.w.collectPaced()
 		return

@@ -92,6 +92,8 @@ type world struct {
 	retries    simRetries
 	balances   simBalances
 	caps       simCaps
+	// mixed is set if the schedule combines features at random; see sim_mixed_test.go.
+	mixed *simMixed
 	// singles caches which rules count requests rather than their cost.
 	singles map[uint64]bool
 	// region is set if the world is one of several regions.
@@ -111,6 +113,7 @@ type simEntry struct {
 	stamp   int64
 	batches []simBatch
 	limits  []quota.Limit // an optional deployment
+	mixed   *mixedEntry   // an optional deployment or refund in a mixed schedule
 	reset   *quota.Target // an optional reset
 	adjust  *quota.Target // an optional adjustment
 	carry   bool          // carries consumers' usage over to the product; see sim_moves_test.go
@@ -162,6 +165,10 @@ var simLeases = []uint32{60, 200}
 func newWorld(seed uint64, broken mutation) *world {
 	w := &world{rng: rand.New(rand.NewPCG(seed, 1)), seed: seed, broken: broken}
 	w.check = newChecker(w)
+	if seed >= mixedSeeds {
+		w.mix()
+		return w
+	}
 	w.faults = w.rng.IntN(4) > 0 || broken != intact
 	w.params = quota.Params{LeaseMillis: simLeases[w.rng.IntN(len(simLeases))], LongLeaseMillis: uint32(w.rng.IntN(600)), MinLease: 2}
 	if broken == timerFromReceipt { // a response must be able to arrive after the lease expires
@@ -279,6 +286,10 @@ func (w *world) between(lo, hi float64) int64 {
 
 // run runs the schedule for d ns and then lets it quiesce.
 func (w *world) run(d int64) {
+	if w.mixed != nil {
+		w.mixed.run()
+		return
+	}
 	w.runUntil(d)
 	w.resting = true
 	w.runUntil(d + 30*ms)
@@ -403,6 +414,9 @@ func (w *world) commit(e simEntry) {
 	if w.retries.on {
 		w.noteUsedUp()
 	}
+	if err := w.truth.Check(); err != nil {
+		w.check.fail("invariant: %v", err)
+	}
 	for i, f := range e.batches {
 		if n := f.from; w.leader.up {
 			term := e.term
@@ -431,6 +445,9 @@ func (w *world) apply(s *quota.State, e simEntry, truth bool) (results []quota.R
 	s.SetMembers(len(w.nodes))
 	for _, end := range e.ends {
 		s.SetEnd(end)
+	}
+	if w.mixed != nil {
+		return w.mixed.apply(s, e, truth)
 	}
 	if e.reset != nil {
 		_ = s.Reset(*e.reset) // the window may not exist

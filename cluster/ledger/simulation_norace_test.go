@@ -222,7 +222,7 @@ var sourceChanges = map[string][]sourceChange{
 		becomes: "seldom {",
 	}, {
 		file:    "../../store/quota/lease.go",
-		is:      "r.Want > 0 && !c.hasWindowID(r.Window) {",
+		is:      "r.Want > 0 && !c.hasWindowID(s, r.Window) {",
 		becomes: "false {",
 	}},
 	"a refusal of costly calls exhausts the window": {{
@@ -242,7 +242,7 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"units come back to a later window": {{
 		file:    "../../store/quota/counter.go",
-		is:      " || !c.hasWindowID(windowID) || w.phase == Exhausted {",
+		is:      " || !c.hasWindowID(s, windowID) || w.phase == Exhausted {",
 		becomes: " || w.phase == Exhausted {",
 	}},
 	"a window's name comes again": {{
@@ -347,7 +347,7 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"units come back to an exhausted window": {{
 		file:    "../../store/quota/counter.go",
-		is:      " || !c.hasWindowID(windowID) || w.phase == Exhausted {\n\t\treturn\n\t}\n",
-		becomes: " || !c.hasWindowID(windowID) {\n\t\treturn\n\t}\n\tw.phase, w.rejectedCost = min(w.phase, Strict), 0\n",
+		is:      " || !c.hasWindowID(s, windowID) || w.phase == Exhausted {\n\t\treturn\n\t}\n",
+		becomes: " || !c.hasWindowID(s, windowID) {\n\t\treturn\n\t}\n\tw.phase, w.rejectedCost = min(w.phase, Strict), 0\n",
 	}},
 }

@@ -62,6 +62,21 @@ func TestCapSimulation(t *testing.T) {
 	simulate(t, capSeeds+*simFrom, max(simCount()/25, 1))
 }
 
+// TestMixedSimulation runs the schedules whose limits and features are drawn independently.
+func TestMixedSimulation(t *testing.T) {
+	t.Parallel()
+	simulate(t, mixedSeeds+*simFrom, mixedCount())
+}
+
+// mixedCount returns the number of mixed schedules. By default there are fewer than of the others, because each takes
+// longer.
+func mixedCount() uint64 {
+	if testing.Short() || *simSeeds == simDefault {
+		return max(min(simCount()*2/5, mixedDefault), 1)
+	}
+	return *simSeeds
+}
+
 func simCount() uint64 {
 	if testing.Short() {
 		return min(*simSeeds, 200)
@@ -70,6 +85,10 @@ func simCount() uint64 {
 }
 
 func simulate(t *testing.T, from, count uint64) {
+	if from >= mixedSeeds {
+		simulateMixed(t, from, count)
+		return
+	}
 	var admitted, refused, raised, relays, recorded, rejected, inBulk, lost int
 	var paid, byAllowance, insufficient, overflowed, unserved int
 	var lostUnits, unpaid uint64

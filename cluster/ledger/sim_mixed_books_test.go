@@ -1,0 +1,242 @@
+package ledger
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// This file checks what a mixed schedule's customers pay, and what the usage records say.
+
+// mixedBook is what the checker knows about a consumer's balance.
+type mixedBook struct {
+	// forwarded is the cost of the requests that the balance pays for and that a backend has received.
+	forwarded uint64
+	// free lists the free balance whenever it changed.
+	free []freeAt
+	// paid is the latest Balance.Paid, and refund is the sum of the refunds.
+	paid   uint64
+	refund quota.Refund
+}
+
+type freeAt struct {
+	at    int64
+	units uint64
+}
+
+func (m *simMixed) book(consumer string) *mixedBook {
+	if m.books[consumer] == nil {
+		m.books[consumer] = &mixedBook{free: []freeAt{{}}}
+	}
+	return m.books[consumer]
+}
+
+// lacked reports whether the free balance was too low for a request at any time while it was decided.
+func (b *mixedBook) lacked(a *mixedAsk) bool {
+	for i, f := range b.free {
+		if f.units < a.of.cost && f.at <= a.answered && (i == len(b.free)-1 || b.free[i+1].at >= a.begun) {
+			return true
+		}
+	}
+	return false
+}
+
+// forwarded notes that a backend has received a request.
+func (m *simMixed) forwarded(r *mixedRequest) {
+	if r.payment != nil {
+		m.book(r.caller.name).forwarded += r.final
+		m.outcomes.paid++
+	}
+}
+
+// observeBalances checks that every unit that a customer has paid so far was forwarded.
+func (m *simMixed) observeBalances(s *quota.State) {
+	for _, who := range m.callers {
+		b, book := s.Balance("p", who.name), m.book(who.name)
+		if b.Paid+b.Unpaid > book.forwarded {
+			m.check.fail("paid but not served: %s has been charged for %d units, but only %d were forwarded: %+v", who.name, b.Paid+b.Unpaid, book.forwarded, b)
+		}
+		if b.Free != b.Added-b.Paid-b.Reserved-b.Lost {
+			m.check.fail("books: the balance doesn't add up: %+v", b)
+		}
+		if b.Free != book.free[len(book.free)-1].units {
+			book.free = append(book.free, freeAt{m.now, b.Free})
+		}
+		m.outcomes.reversed += book.paid - min(book.paid, b.Paid)
+		book.paid = b.Paid
+	}
+}
+
+// refund refunds a consumer's lost units, and checks that it gets what was listed, once.
+func (m *simMixed) refund(s *quota.State, consumer string, truth bool) {
+	before := s.Balance("p", consumer)
+	got, err := s.RefundLost("p", consumer, uint64(len(before.TopUps)))
+	if !truth {
+		return
+	}
+	after, book := s.Balance("p", consumer), m.book(consumer)
+	replaced := before.LostAllowance - after.LostAllowance // a lease that has not expired yet stays listed
+	if err != nil || got.Reserved != before.Lost || got.Allowance < replaced || got.Allowance > replaced && !m.has[withSingles] ||
+		after.Free != before.Free+got.Reserved+got.Allowance || after.Lost != 0 {
+		m.check.fail("books: refunding %+v gave %+v and %v, and left %+v", before, got, err, after)
+	}
+	book.refund.Reserved += got.Reserved
+	book.refund.Allowance += got.Allowance
+	m.outcomes.refunded += got.Reserved + got.Allowance
+}
+
+// checkBooks compares each balance with its requests, after all windows have ended. Only the requests of crashed
+// processes are in doubt.
+func (m *simMixed) checkBooks() {
+	if !m.has[withBalance] {
+		return
+	}
+	listed := uint64(0)
+	for _, who := range m.callers {
+		b := m.truth.Balance("p", who.name)
+		var settled, doubtful, open uint64
+		for _, r := range m.requests {
+			switch {
+			case r.caller != who:
+			case r.isCrashed():
+				open += r.cost
+				doubtful += r.final * bit(r.payment != nil)
+			case r.payment != nil:
+				settled += r.final
+			}
+		}
+		if charged := b.Paid + b.Unpaid; b.Reserved > 0 || b.Lost > open || charged > settled+doubtful || charged < settled && !m.has[withAllowance] {
+			m.check.fail("books: %s was served %d units, %d more perhaps, and %d died with a node, but has %+v", who.name, settled, doubtful, open, b)
+		}
+		if b.LostAllowance > 0 && m.check.crashes == 0 {
+			m.check.fail("books: %s has lost %d units of its allowance, although every node has returned", who.name, b.LostAllowance)
+		}
+		m.allowanceFirst(who, b)
+		listed += b.Lost + b.LostAllowance
+		m.outcomes.lost += b.Lost
+		m.outcomes.lostAllowance += b.LostAllowance
+	}
+	if all := m.truth.LostUnits(0)["p"]; all != listed && m.version >= quota.Sixth {
+		m.check.fail("books: the product has lost %d units, but its consumers have lost %d", all, listed)
+	}
+}
+
+// allowanceFirst checks that a balance has paid only for what the allowance could not, apart from the units that are
+// listed as lost or have been refunded. It needs a window that lasts for the whole schedule.
+func (m *simMixed) allowanceFirst(who simCaller, b quota.Balance) {
+	i := slices.IndexFunc(m.rules, func(r *mixedRule) bool { return r.ThenPrepaid })
+	if i < 0 || m.rules[i].has[withOverflow] || m.rules[i].ResetSeconds != longSeconds || len(m.rules[i].windows[who.name]) == 0 {
+		return
+	}
+	allowance := m.rules[i]
+	w := allowance.windows[who.name][0]
+	// used is the most that requests have taken from the allowance. The balance has paid for the others: inPlace counts
+	// them in the allowance's units, and charged is their cost, together with that of the requests it doesn't cover.
+	var used, inPlace, charged, dearest uint64
+	for _, r := range m.requests {
+		if r.caller != who {
+			continue
+		}
+		charged += r.final * bit(r.payment != nil)
+		for _, a := range r.asks {
+			switch {
+			case !slices.Contains(a.rules, allowance):
+			case a.verdict.Payment != nil:
+				inPlace += allowance.costOf(r.final) * bit(r.final > 0 && !r.isCrashed())
+				dearest = max(dearest, allowance.costOf(r.cost))
+			case r.isCrashed() && (a.verdict.Admitted || !a.done || a.undecided):
+				used += a.held(allowance) * bit(r.ended != 0 || !a.Reserve || allowance.CountsRequests) // otherwise it is still reserved
+			case a.verdict.Admitted:
+				used += a.kept(allowance)
+			}
+		}
+	}
+	unused := w.least - min(w.least, used+dearest)
+	excused := b.LostAllowance + m.book(who.name).refund.Allowance
+	if harm := min(unused, inPlace); b.Paid+harm > charged+excused {
+		m.check.fail("allowance first: %s has paid %d of %d units, although %d units of its allowance were never used and only %d are listed or refunded",
+			who.name, b.Paid, charged, unused, excused)
+	}
+}
+
+// checkRecords compares each limit's usage records with the requests that were served.
+func (m *simMixed) checkRecords() {
+	recorded, lost := map[uint64]int64{}, map[uint64]int64{}
+	for _, list := range m.records {
+		for _, r := range list {
+			recorded[r.Rule] += r.Units
+			lost[r.Rule] += r.Lost
+		}
+	}
+	var charged, reversed int64
+	for _, who := range m.callers {
+		b := m.truth.Balance("p", who.name)
+		charged += int64(b.Paid + b.Unpaid)
+		reversed += int64(m.book(who.name).forwarded - b.Paid - b.Unpaid)
+	}
+	for _, rule := range m.rules {
+		served, doubtful := m.served(rule)
+		switch units := recorded[rule.id]; {
+		case !rule.IsRecorded():
+			served, doubtful = 0, 0
+		case rule.Prepaid:
+			served, doubtful = charged, 0
+		case rule.ThenPrepaid && rule.CountsRequests: // a reversal moves whole requests
+			served += min(max(units-served, min(reversed, 1)), reversed)
+		case rule.ThenPrepaid:
+			served += reversed
+		case rule.Shadow && rule.has[withCalendar]: // a correction applies to the current window, which may be the next one
+			continue
+		}
+		if units := recorded[rule.id]; units < served-doubtful || units > served+doubtful || lost[rule.id] != 0 && m.check.crashes == 0 {
+			m.check.fail("records: rule %d has %d units and %d lost ones, but %d were served, give or take %d", rule.id, units, lost[rule.id], served, doubtful)
+		}
+	}
+}
+
+// served returns the units that a limit's records must show, and by how many they may differ because of crashes.
+func (m *simMixed) served(rule *mixedRule) (served, doubtful int64) {
+	for _, r := range m.requests {
+		for _, a := range r.asks {
+			if !slices.Contains(a.rules, rule) {
+				continue
+			}
+			if r.forwarded && !(rule.ThenPrepaid && r.payment != nil) {
+				served += int64(rule.costOf(r.final))
+			}
+			if r.isCrashed() {
+				doubtful += int64(max(r.cost, r.final))
+			}
+		}
+	}
+	return served, doubtful
+}
+
+// TestMixedFindsFaultsWithoutBooks shows what the books on allowances are for. Below feature level 8, the mixed schedules
+// must find both a customer who is locked out by a dead node and one who pays for a paused node.
+func TestMixedFindsFaultsWithoutBooks(t *testing.T) {
+	t.Parallel()
+	if testing.Short() || simDefault < mixedDefault {
+		t.Skip("long: make check runs it without the race detector")
+	}
+	missing := []string{"locked out:", "allowance first:"}
+	for seed := uint64(mixedSeeds + 1); seed <= mixedSeeds+mixedDefault && len(missing) > 0; seed++ {
+		if _, has := drawPlan(seed); !has[withAllowance] {
+			continue
+		}
+		w := newWorld(seed, beforeBooks)
+		w.run(0)
+		missing = slices.DeleteFunc(missing, func(fault string) bool {
+			i := slices.IndexFunc(w.check.failed, func(failure string) bool { return strings.Contains(failure, fault) })
+			if i >= 0 {
+				t.Logf("seed %d: %s", seed, w.check.failed[i])
+			}
+			return i >= 0
+		})
+	}
+	if len(missing) > 0 {
+		t.Errorf("no schedule found %q", missing)
+	}
+}
