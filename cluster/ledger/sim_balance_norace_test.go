@@ -17,7 +17,7 @@ var balanceMutations = map[string]seededMutation{
 	"a balance is leased": {1, sourceChange{
 		quotaKinds, `"balance",`, `"balance", Leases: true,`}},
 	"the balance pays while the allowance is leased or reserved": {1, sourceChange{
-		quotaPayer, "p.done(s)\n\tif p.final {", "p.done(s)\n\tif true {"}},
+		quotaPayer, "if p.final {\n\t\treturn", "if true {\n\t\treturn"}},
 	"the allowance rejects what it cannot pay": {2, sourceChange{
 		quotaPayer, "first.N = n", "first.N = t.N"}},
 	"a node rejects what the allowance cannot pay": {2, sourceChange{
