@@ -18,6 +18,8 @@ type pacer struct {
 	// reported is the value of full that the log is known to have, or a lower one. If this node is lost, the log assumes
 	// that it has taken Leasable units beyond that.
 	reported int64
+	// leasable caches Leasable.
+	leasable uint64
 	// told is set if a request was rejected after the latest one was admitted.
 	told bool
 }
@@ -28,14 +30,17 @@ func (p *pacer) take(now int64, units uint64) {
 	p.full, p.told = now+p.debt(now)+p.Refill(units), false
 }
 
+// isSlow reports whether the lease covers less than the whole burst.
+func (p *pacer) isSlow() bool { return p.leasable < p.Burst }
+
 // headroom returns the refill time of the units that may be taken before the log has to hear of them, in ns.
 func (p *pacer) headroom(now int64) int64 {
-	return max(p.reported-now, 0) + p.Refill(p.Leasable()) - p.debt(now)
+	return max(p.reported-now, 0) + p.Refill(p.leasable) - p.debt(now)
 }
 
 // confirm notes the debt that the log has stored, according to a grant.
 func (p *pacer) confirm(debt int64, sent instant, renewed bool) {
-	p.reported = p.full
+	p.reported, p.leasable = p.full, p.Leasable()
 	if renewed { // more units may have been taken since the report
 		p.reported = min(sent.mono+debt, p.full)
 	}
@@ -45,7 +50,7 @@ func (p *pacer) confirm(debt int64, sent instant, renewed bool) {
 // headroom is gone while the bucket has more units than the rest, or if other nodes need the debt for a long Retry-After.
 func (p *pacer) needsReport(units uint64, now int64) bool {
 	room, debt := p.headroom(now), p.debt(now)
-	return room <= p.Refill(p.Leasable())/2 && room < p.Refill(p.Burst)-debt || p.Wait(debt, uint32(units)) > int64(time.Second)
+	return room <= p.Refill(p.leasable)/2 && room < p.Refill(p.Burst)-debt || p.Wait(debt, uint32(units)) > int64(time.Second)
 }
 
 // paceMark holds pacer.full from before and after some units were taken.
@@ -86,7 +91,7 @@ func isDue(parts []promise, now int64) bool {
 // the lock.
 func beyondLease(parts []promise, now int64) *localCounter {
 	for _, p := range parts {
-		if pace := p.lease.pace; pace != nil && pace.Refill(p.units) > pace.headroom(now) {
+		if pace := p.lease.pace; pace != nil && pace.isSlow() && pace.Refill(p.units) > pace.headroom(now) {
 			return p.lc
 		}
 	}
@@ -104,7 +109,7 @@ func (p *pending) handBack(lc *localCounter) {
 // takePaced takes units from a leased bucket. The caller holds the lock.
 func (p *pending) takePaced(part promise, now int64) {
 	part.lease.pace.take(now, part.units)
-	if part.lease.pace.needsReport(part.units, now) {
+	if part.lease.pace.isSlow() && part.lease.pace.needsReport(part.units, now) {
 		p.markLocked(part.lc, 0)
 		p.due()
 	}

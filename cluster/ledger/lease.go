@@ -88,6 +88,7 @@ func (lc *localCounter) learn(p quota.Phase, of span) {
 		lc.phase, lc.phaseWindow = p, of
 	}
 	switch ex := lc.exhausted.Load(); {
+	case of.window < lc.phaseWindow.window: // a late result describes a window that has been raised or replaced since
 	case p == quota.Exhausted && (ex == nil || of.window >= ex.window):
 		lc.exhausted.Store(&of)
 	case ex != nil && of.window > ex.window: // a new window has opened

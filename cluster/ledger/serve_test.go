@@ -108,3 +108,26 @@ func TestNextWindow(t *testing.T) {
 		}
 	}
 }
+
+// TestHolderCoversSpentWindow checks that a bucket's holder names the end of a window whose units it has leased and spent,
+// which no replica shows yet.
+func TestHolderCoversSpentWindow(t *testing.T) {
+	g := newRig(t)
+	g.version = quota.Sixth
+	g.state.Upgrade(quota.Sixth)
+	bucket := quota.Limit{Max: 10, ResetSeconds: 1, Burst: 10, AdmittedOnly: true}
+	g.deploy(bucket, quota.Limit{Max: 10, ResetSeconds: 2, AdmittedOnly: true})
+	g.Follow("n1")
+	g.requests(2, "")
+	g.steps()
+	g.requests(8, "")
+	_, own, _ := g.Ledger.ask(&quota.Request{Domain: "d"}, 0)
+	if wait := (<-own.response).verdict.RetryAfter; wait < 1900*time.Millisecond {
+		t.Errorf("the leader's own request is told to wait %v", wait)
+	}
+	take := takeOf(1, 1, 2)
+	take.Items[0].LimitValue = bucket.PlanValue("")
+	if wait := g.Serve(&quota.Batch{Node: "n2", Incarnation: 1, Seq: 1, Takes: []quota.Take{take}}, 0).Decisions[0].RetryAfter; wait < 1900 {
+		t.Errorf("a relayed request is told to wait %d ms", wait)
+	}
+}

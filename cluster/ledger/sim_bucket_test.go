@@ -150,8 +150,16 @@ func (w *world) applyPaced(s *quota.State, e simEntry, truth bool) {
 	b.latest.term, b.latest.now, b.latest.real = e.term, s.Now(), w.now
 }
 
-// applyBatch applies a batch, and checks what it costs a bucket if the log gives up on the holder.
+// applyBatch applies a batch, and checks its grants against the plans, or what it costs a bucket whose holder is lost.
 func (w *world) applyBatch(s *quota.State, f *quota.Batch) quota.Result {
+	if w.plans.on && s == w.truth {
+		_, latest := s.Progress(f.Node, f.Incarnation)
+		res := s.Apply(f)
+		if f.Seq > latest { // a retried batch gets its original grants
+			w.check.grantsCurrent(f, res)
+		}
+		return res
+	}
 	if !w.bucket.on || w.seed >= planSeeds || s != w.truth || w.version < quota.Sixth || w.bucket.deploys || !w.faults {
 		return s.Apply(f)
 	}
@@ -220,6 +228,9 @@ func (w *world) onPlan(name string) simCaller {
 func (w *world) askPaced(n *simNode, one *quota.Request) {
 	who := w.onPlan(one.Caller.(simCaller).name)
 	one.Caller = who
+	if w.plans.on {
+		w.check.spendsCurrent(n, one)
+	}
 	if w.bucket.slow && w.kinds.costs && w.chance(40) {
 		one.Units = 1 + w.rng.Uint32N(w.limits[0].Burst/8+1)
 	}

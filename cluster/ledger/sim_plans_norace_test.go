@@ -17,13 +17,15 @@ var planMutations = map[string]seededMutation{
 	"a request from before the deploy raises the window again": {0, sourceChange{
 		"../../store/quota/decide.go", "limitValue, _ = c.rule.current(shown)", "limitValue = Item{LimitValue: shown}.Value()"}},
 	"the log guesses the plan of a request from before the deploy": {0, sourceChange{
-		quotaRevision, "return least, least == most", "return most, true"}},
+		quotaRevision, "return least, least == most", "return max(least, most), true"}},
 	"an outdated window grants leases": {0, sourceChange{
 		"../../store/quota/lease.go", " || c.isOutdated() {", " {"}},
 	"a node keeps its leases on a lowered limit": {0, sourceChange{
 		"lowered.go", "if len(rules) == 0 {", "if true {"}},
 	"a node spends a grant from before the deploy": {0, sourceChange{
 		"lowered.go", "g.LeaseMillis = 0", ""}},
+	"a late result exhausts an adjusted window": {128, sourceChange{
+		"lease.go", "case of.window < lc.phaseWindow.window:", "case false:"}},
 	"a bulk lease ignores a lowered plan": {0, sourceChange{
 		"../../store/quota/bulk.go", "max(r.keptLimit(w.limitValue, w.revision), min(", "max(w.limitValue, min("}},
 }

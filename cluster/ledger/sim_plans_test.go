@@ -27,6 +27,8 @@ type planChange struct {
 	adjusted string
 	// committed is when the log had the change, and applied when all nodes had it, in real ns. The latter is 0 until then.
 	committed, applied int64
+	// index is the length of the log with the change.
+	index int
 }
 
 // planCaller is a caller, which moves to another plan at most once.
@@ -43,9 +45,9 @@ func (w *world) sellPlans() {
 	w.faults = w.faults && w.chance(2)
 	w.bucket = simBucket{on: true, decided: map[string][]*pacedRequest{}}
 	w.plans = simPlans{on: true, bulk: w.chance(3), callers: map[string]*planCaller{}}
-	limit := quota.Limit{Max: w.planValue(), ResetSeconds: longSeconds, By: quota.ByIP, MaxCallers: 100, AdmittedOnly: true}
+	limit := quota.Limit{Max: w.planValue(0), ResetSeconds: longSeconds, By: quota.ByIP, MaxCallers: 100, AdmittedOnly: true}
 	if !w.chance(4) {
-		limit.Plans = []quota.Plan{{Name: "a", Max: w.planValue()}, {Name: "b", Max: w.planValue()}}
+		limit.Plans = []quota.Plan{{Name: "a", Max: w.planValue(1)}, {Name: "b", Max: w.planValue(2)}}
 	}
 	if w.plans.bulk { // callers are too rare for ordinary leases
 		w.params.LongLeaseMillis, w.bulk.policy = 0, bulkPolicy{0, 200 * ms, 1}
@@ -56,10 +58,17 @@ func (w *world) sellPlans() {
 		w.plans.callers[fmt.Sprint("c", i)] = &planCaller{first: plan, plan: plan}
 	}
 	w.after(w.between(100, 500), w.operatePlans)
+	w.after(w.between(100, 500), w.delayReplica)
 }
 
-// planValue returns one of a few values, so that plans often share or swap them.
-func (w *world) planValue() uint64 { return 100 * uint64(1+w.rng.IntN(6)) }
+// planValue returns a value for the base limit (0) or a plan. In half of the schedules the plans are tiers, and in the others
+// they often share or swap their values.
+func (w *world) planValue(plan int) uint64 {
+	if w.seed%2 == 0 {
+		return uint64(100 + 120*plan + 40*w.rng.IntN(3))
+	}
+	return 100 * uint64(1+w.rng.IntN(4))
+}
 
 // operatePlans moves a caller, adjusts its window, or deploys other values.
 func (w *world) operatePlans() {
@@ -93,26 +102,27 @@ func (w *world) operatePlans() {
 		}
 		for range 1 + w.rng.IntN(2) {
 			if i := w.rng.IntN(3); i < len(limit.Plans) {
-				limit.Plans[i].Max = w.planValue()
+				limit.Plans[i].Max = w.planValue(i + 1)
 			} else {
-				limit.Max = w.planValue()
+				limit.Max = w.planValue(0)
 			}
 		}
 		w.limits = []quota.Limit{*limit}
 		e.limits = w.limits
 	}
 	p.changes = append(p.changes, change)
+	change.index = len(w.log) + 1
 	w.commit(e)
-	w.awaitChange(change, len(w.log))
+	w.awaitChange(change)
 }
 
-// awaitChange notes when all nodes have applied the log up to an index.
-func (w *world) awaitChange(change *planChange, index int) {
-	if w.allKnow(index) {
+// awaitChange notes when all nodes have applied a change.
+func (w *world) awaitChange(change *planChange) {
+	if w.allKnow(change.index) {
 		change.applied = w.now
 		return
 	}
-	w.after(ms/10, func() { w.awaitChange(change, index) })
+	w.after(ms/10, func() { w.awaitChange(change) })
 }
 
 // changesFor returns the changes that had reached the log when a request was answered. Those from the index settled on may
@@ -148,6 +158,42 @@ func (p *simPlans) mostFor(r *pacedRequest) (most uint64) {
 		}
 	}
 	return most + adjustment(changes, r.caller.name)
+}
+
+// checkLease checks a lease's limit against the first entries of the log, which its holder or its grantor has applied.
+func (c *checker) checkLease(name string, limit uint64, applied int, what string) {
+	p, most := &c.w.plans, uint64(0)
+	for _, change := range p.changes {
+		if change.index <= applied {
+			most = 0
+		}
+		most = max(most, change.limit.PlanLimit(p.callers[name].first), change.limit.PlanLimit(p.callers[name].plan))
+	}
+	most += adjustment(p.changes, name)
+	if limit > most {
+		c.fail("never over: a lease for %s is %s under a limit of %d, which was lowered to %d", name, what, limit, most)
+	}
+}
+
+// grantsCurrent checks that the log grants no lease under a limit that has been lowered.
+func (c *checker) grantsCurrent(f *quota.Batch, res quota.Result) {
+	for i, g := range res.Grants {
+		for who := 0; g.Units > 0 && who < c.w.kinds.callers; who++ {
+			name := fmt.Sprint("c", who)
+			if quota.DigestOf(c.w.truth.Rules("d")[0].Seed, []byte(name)) == f.Reports[i].Counter.Caller {
+				c.checkLease(name, g.Max, len(c.w.log), "granted")
+			}
+		}
+	}
+}
+
+// spendsCurrent checks that a request finds no usable lease under a limit that its node knows to be lowered.
+func (c *checker) spendsCurrent(n *simNode, one *quota.Request) {
+	if cl := n.ledger.class(one); cl != nil {
+		if le := n.ledger.targets(cl.rules, nil, one, nil)[0].lease.Load(); le != nil && le.alive(n.clock()) && le.left() > 0 {
+			c.checkLease(one.Caller.(simCaller).name, le.max.Load(), n.applied, "usable")
+		}
+	}
 }
 
 // leastFor returns the lowest limit that may have applied to a request. If the caller had used its former plan, it keeps

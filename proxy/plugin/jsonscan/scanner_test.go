@@ -144,7 +144,7 @@ func values(t *rapid.T, depth int) any {
 		return texts.Draw(t, "text")
 	}
 	number := rapid.SampledFrom([]string{
-		"0", "7", "-1", "1000000000", "1000000001", "0.5", "1.4e-05", "12E+2", "0.0000000019", "99999999999999999999999", "1e300", "3.00", strings.Repeat("9", 50), "2."+strings.Repeat("3", 50), "123456789.123456789123",
+		"0", "7", "-1", "1000000000", "1000000001", "0.5", "1.4e-05", "12E+2", "0.0000000019", "99999999999999999999999", "1e300", "3.00", strings.Repeat("9", 50), "2." + strings.Repeat("3", 50), "123456789.123456789123",
 	}).Draw(t, "number")
 	if rapid.IntRange(0, 9).Draw(t, "quoted") == 0 {
 		return number
