@@ -87,7 +87,11 @@ func (w *world) pace() {
 	}
 	w.bucket = simBucket{on: true, decided: map[string][]*pacedRequest{}, fastest: bucket.Max, deploys: w.faults && w.chance(5), slow: slow}
 	w.timeout = 1500
-	w.after(w.between(100, 900), w.operateBucket)
+	first := w.between(100, 900)
+	if slow { // while the bucket still has units
+		first /= 5
+	}
+	w.after(first, w.operateBucket)
 }
 
 // operateBucket transfers leadership, isolates or pauses the leader, or takes or restores a backup.
@@ -196,7 +200,7 @@ func (w *world) readCallers(limit quota.Limit) (list []callerReading) {
 }
 
 // boundsLoss checks a batch that has ended a bucket's lease. Unless the holder returned it, the bucket may have lost a
-// second's refill or 5% of its burst, in whole units.
+// second's refill or 5% of its burst, in whole units, but it must lack all that the holder has admitted.
 func (c *checker) boundsLoss(before, after callerReading, f *quota.Batch, res quota.Result) {
 	if slices.ContainsFunc(f.Reports, func(r quota.Report) bool { return r.Paced && !r.Renew && r.Window == before.Window }) {
 		return
@@ -210,6 +214,19 @@ func (c *checker) boundsLoss(before, after callerReading, f *quota.Batch, res qu
 	}
 	if most := max(pace.Max/uint64(before.ResetSeconds), pace.Burst*5/100); is-was > pace.Refill(most) {
 		c.fail("bounded loss: a lost lease cost a bucket %.2f units, but may cost %d", float64(is-was)/float64(pace.Refill(1)), most)
+	}
+	name, admitted := before.who.name, uint64(0)
+	if before.By == quota.ByAll {
+		name = ""
+	}
+	for _, r := range c.w.bucket.decided[name] {
+		if r.verdict.Admitted {
+			admitted += r.cost
+		}
+	}
+	jump, _ := c.w.bucket.given(0, c.w.now)
+	if left := pace.Left(is); float64(admitted+left) > float64(pace.Burst)+c.refilled(pace, c.w.now+c.w.now/100+jump+4*ms) {
+		c.fail("never over: a bucket of %d units has %d left after a lost lease, although it has admitted %d", pace.Burst, left, admitted)
 	}
 }
 
