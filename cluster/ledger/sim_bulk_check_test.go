@@ -314,29 +314,38 @@ func (c *checker) leasesInBulk(s *quota.State, f *quota.Batch, res quota.Result)
 	}
 }
 
-// usage returns the units that each caller's current window has admitted for good.
-func (c *checker) usage() map[callerOf]uint64 {
-	all := map[callerOf]uint64{}
+// usage returns the lowest cost that each open window has rejected and, for a caller's window, the units that it has
+// admitted for good.
+func (c *checker) usage() map[callerOf]windowLog {
+	all := map[callerOf]windowLog{}
 	c.eachCaller(c.w.truth, func(rule quota.Rule, id quota.ID, name string, r quota.Reading) {
 		if r.Window != 0 {
-			all[callerOf{rule.Limit.Name(), name}] = c.log(counterWindow{id.Rule, r.Window}).all().admitted
+			wl := c.log(counterWindow{id.Rule, r.Window})
+			all[callerOf{rule.Limit.Name(), name}] = windowLog{admitted: wl.all().admitted, rejectedCost: wl.rejectedCost}
 		}
 	})
+	for _, rule := range rulesOf(c.w.truth) {
+		if rule.By == quota.ByAll {
+			all[callerOf{limit: rule.Limit.Name()}] = windowLog{rejectedCost: c.log(counterWindow{rule.ID, rule.Window}).rejectedCost}
+		}
+	}
 	return all
 }
 
-// restored makes the restored windows continue from what they had admitted when the backup was taken.
+// restored makes the restored windows continue from what they had admitted and rejected when the backup was taken.
 func (c *checker) restored(s *quota.State) {
 	c.w.bulk.restores++
 	c.w.singles, c.mayRaise = nil, true
 	c.eachCaller(s, func(rule quota.Rule, id quota.ID, name string, r quota.Reading) {
 		if r.Window != 0 {
-			c.log(counterWindow{id.Rule, r.Window}).former = &windowLog{admitted: c.w.bulk.backedUp[callerOf{rule.Limit.Name(), name}]}
-			c.straddles[id.Rule] += r.Used - min(r.Used, c.log(counterWindow{id.Rule, r.Window}).former.admitted)
+			wl, before := c.log(counterWindow{id.Rule, r.Window}), c.w.bulk.backedUp[callerOf{rule.Limit.Name(), name}]
+			wl.former, wl.rejectedCost = &before, before.rejectedCost
+			c.straddles[id.Rule] += r.Used - min(r.Used, before.admitted)
 		}
 	})
 	for _, rule := range rulesOf(s) {
 		if rule.By == quota.ByAll {
+			c.log(counterWindow{rule.ID, rule.Window}).rejectedCost = c.w.bulk.backedUp[callerOf{limit: rule.Limit.Name()}].rejectedCost
 			c.straddles[rule.ID] += c.reads(s, quota.ID{Rule: rule.ID}).Used
 		}
 	}

@@ -25,9 +25,9 @@ type simBulk struct {
 	// gradual makes the callers arrive one by one, and away has the time until which a caller sends nothing.
 	gradual bool
 	away    map[string]int64
-	// backup is the latest backup, and backedUp has the units that each caller's window had admitted by then.
+	// backup is the latest backup, and backedUp has the history of each open window as of then.
 	backup   []byte
-	backedUp map[callerOf]uint64
+	backedUp map[callerOf]windowLog
 	// stopping is the node that is shutting down, if any.
 	stopping *simNode
 	bulkChecker
