@@ -39,16 +39,17 @@ func (r *simRegion) noteDrained(ask *quota.TransferRequest) {
 	}
 }
 
-// checkRejection checks the first rejection in a window.
-func (r *simRegion) checkRejection(k callerWindowEnd) {
-	own, _ := r.reading(k.caller)
+// checkRejection checks the first rejection in a window. The limit may no longer be deployed, because it still
+// decides the requests of nodes that have not heard of its removal.
+func (r *simRegion) checkRejection(limit quota.Limit, k callerWindowEnd) {
 	if r.rejected[k] {
 		return
 	}
 	r.rejected[k] = true
-	if r.w.version < quota.Fifth || own.RejectAtEnd {
+	if r.w.version < quota.Fifth || limit.RejectAtEnd {
 		return
 	}
+	own, _ := r.reading(k.caller)
 	used := own.Used
 	for _, other := range r.regions {
 		if other == r {

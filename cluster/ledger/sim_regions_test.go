@@ -62,8 +62,8 @@ type simRegion struct {
 	name        string
 	coordinator *regions.Coordinator
 	cut         bool
-	// names maps rule IDs to limits, and windows holds the windows' end times.
-	names    map[uint64]quota.LimitName
+	// limits has the latest deployed limit of each rule, even after its removal. windows holds the windows' end times.
+	limits   map[uint64]quota.Limit
 	windows  map[counterWindow]int64
 	backup   []byte
 	response quota.TransferResponse
@@ -119,7 +119,7 @@ func drawLand(seed uint64, broken mutation, faults bool) *land {
 		l.choices[2].Max = max(5, l.most/2)
 	}
 	for i := range l.regions {
-		r := &simRegion{land: l, name: fmt.Sprint("r", i+1), names: map[uint64]quota.LimitName{}, windows: map[counterWindow]int64{}, by: by, idle: math.Pow(5, float64(l.rng.IntN(4)))}
+		r := &simRegion{land: l, name: fmt.Sprint("r", i+1), limits: map[uint64]quota.Limit{}, windows: map[counterWindow]int64{}, by: by, idle: math.Pow(5, float64(l.rng.IntN(4)))}
 		w := &world{rng: rand.New(rand.NewPCG(seed, uint64(10+i))), seed: seed*3 + 2, broken: broken, region: r, version: quota.Fifth, timeout: 2500}
 		r.w, r.drained, r.rejected = w, map[callerWindowEnd]bool{}, map[callerWindowEnd]bool{}
 		w.check = newChecker(w)
@@ -356,7 +356,7 @@ func (r *simRegion) apply(s *quota.State, e simEntry, truth bool) {
 		r.coordinator.Want(wants, r.time())
 	}
 	for _, rule := range s.Rules("d") {
-		r.names[rule.ID] = rule.Limit.Name()
+		r.limits[rule.ID] = rule.Limit
 	}
 }
 
@@ -379,7 +379,7 @@ func (r *simRegion) learns(f *quota.Batch, res quota.Result) {
 		for j, taken := range res.Decisions[i].Taken {
 			r.windows[counterWindow{t.Items[j].ID.Rule, taken.Window}] = res.Now + taken.EndsIn
 			if d := res.Decisions[i]; d.Decided > d.Admitted && taken.EndsIn > 0 {
-				r.checkRejection(callerWindowEnd{t.Items[j].ID.Caller, res.Now + taken.EndsIn})
+				r.checkRejection(r.limits[t.Items[j].ID.Rule], callerWindowEnd{t.Items[j].ID.Caller, res.Now + taken.EndsIn})
 			}
 		}
 	}
@@ -395,7 +395,8 @@ func (r *simRegion) admitted(request *simRequest) {
 		who = request.request.Caller.(simCaller).name
 	}
 	for _, k := range request.units {
-		window := sharedWindow{r.names[k.counter], who, r.windows[k]}
+		limit := r.limits[k.counter]
+		window := sharedWindow{limit.Name(), who, r.windows[k]}
 		r.used[window] += request.cost
 		if r.used[window] > r.most {
 			r.fail("promise 1: %s admits unit %d of %d in the window of %q that ends at %d", r.name, r.used[window], r.most, who, window.ends)
@@ -493,4 +494,17 @@ func TestRegions(t *testing.T) {
 		t.Errorf("all seeds: promise 3: regions reject requests while others have %d of %d units", left, all)
 	}
 	t.Logf("%d schedules, %d calls admitted, %d refused; %d of %d units were elsewhere then", seeds, admitted, rejected, left, all)
+}
+
+// TestRegionsAfterRemoval replays schedules in which a removed limit rejects a request without asking the other
+// regions, as its RejectAtEnd allows.
+func TestRegionsAfterRemoval(t *testing.T) {
+	t.Parallel()
+	for _, seed := range []uint64{382, 7710061, 7720036} {
+		l := newLand(seed, intact)
+		l.run(1000 * ms)
+		if len(l.failed) > 0 {
+			t.Errorf("seed %d: %s", seed, l.failed[0])
+		}
+	}
 }
