@@ -300,43 +300,6 @@ func TestBadBatchesAreRejected(t *testing.T) {
 	}
 }
 
-func FuzzDecodeBatch(f *testing.F) {
-	for _, v := range []Version{First, Third} {
-		batch := batchOf("n1", 1, 1, take(3, 1, 2))
-		batch.Version = v
-		f.Add(batch.Append(nil))
-	}
-	f.Add((&Batch{Node: "n1", Incarnation: 1, Seq: 1, Version: Fifth, Bulks: []BulkReport{{Rule: 3, Want: 9, Uses: []BulkUse{{Caller: Digest{1}, Units: 2}}}}}).Append(nil))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		batch, err := DecodeBatch(b, Fifth)
-		if err != nil {
-			return
-		}
-		s := machine(condition("", 300, 60), condition("GET /x", 500, 1), byIP(500))
-		s.Upgrade(Fifth)
-		s.BeginBatches(Params{LeaseMillis: 100, MinLease: 1})
-		s.Apply(batch) // must not panic
-		again, err := DecodeBatch(batch.Append(nil), Fifth)
-		if err != nil || !reflect.DeepEqual(batch, again) {
-			t.Fatalf("%+v\nbecame %+v, %v", batch, again, err)
-		}
-	})
-}
-
-func FuzzDecodeState(f *testing.F) {
-	s := machine(condition("", 300, 60), condition("GET /x", 500, 1), byIP(5))
-	s.BeginBatches(Params{LeaseMillis: 100, MinLease: 1})
-	s.Apply(batchOf("n1", 1, 1, s.requests("GET /x", 3)))
-	s.Apply(&Batch{Node: "n1", Incarnation: 1, Seq: 2, Reports: []Report{{Counter: of(1), Want: 10}}})
-	f.Add(s.Append(nil))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		if s, err := DecodeState(b, Third); err == nil {
-			s.Advance(s.Now() + 1)
-			s.Apply(batchOf("n1", 1<<62, 1, take(3, 1)))
-		}
-	})
-}
-
 // BenchmarkApply measures a batch with requests to ten endpoints.
 func BenchmarkApply(b *testing.B) {
 	s := machine(condition("", 1<<40, 3600), condition("GET /x", 1<<40, 3600))

@@ -26,6 +26,9 @@ const (
 	// Sixth is the version for feature level 8. It keeps books on allowances, counts the reservations of silent nodes as
 	// lost, and remembers the top-ups of deleted consumers.
 	Sixth Version = 6
+
+	// Latest is the version for the highest feature level that this release supports.
+	Latest = Sixth
 )
 
 // encoding returns the version whose encoding v uses.
