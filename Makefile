@@ -21,16 +21,24 @@ FUZZTIME := 20000x
 # their dependencies out of the gateway.
 OTHERS   := scripts/counterparts
 MODULES  := bench $(OTHERS)
+# make check runs these packages without -short, and so leaves them out of its short tests.
+SIMULATED := ./cluster/ledger ./cluster/concurrency
+CHAOS     := ./cmd/tollgate/internal/chaos
+DOCS      := ./scripts/docs
+# The stages of make check, with the quick ones first.
+STAGES    := format vet staticcheck layers references tidy test-short test-simulations race test-long test-chaos test-counterparts changed-mutants fuzz
 PLATFORMS := linux/arm64 linux/amd64 darwin/arm64 darwin/amd64
 # All targets use the same flags as RELEASE, so that each package is compiled only once.
 export CGO_ENABLED ?= 0
 export GOFLAGS := -trimpath $(filter-out -trimpath,$(GOFLAGS))
+# $(call except,PATTERNS) lists the main module's packages, apart from those that match a pattern such as ./cmd/%.
+except = $(filter-out $(1),$(patsubst github.com/tollgate/tollgate/%,./%,$(shell $(GO) list ./...)))
 GOFILES = $(shell git ls-files --cached --others --exclude-standard '*.go' | grep -v '\.pb\.go$$')
 
-.PHONY: help build run demo test race fuzz mutants changed-mutants simulate soak chaos failover console check format vet staticcheck layers arrows references tidy bench bench-peers micro bench-diff scale image test-docker test-install dist release docs generate clean FORCE
+.PHONY: help build run demo test test-short race test-simulations test-long test-chaos test-counterparts stages fuzz mutants changed-mutants simulate soak chaos failover console check format vet staticcheck layers arrows references tidy bench bench-peers micro bench-diff scale image test-docker test-install dist release docs generate clean FORCE
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: ## build bin/tollgate
 	$(NEEDS) go
@@ -53,16 +61,40 @@ test: ## run the short tests (a few minutes)
 	$(GO) test -vet=off -short -parallel 8 -timeout 10m ./...
 	$(GO) -C bench test -vet=off -short -parallel 8 -timeout 10m ./...
 
-# The first command runs the race detector; -exec makes the binaries that those tests build release
-# builds. The next ones run the long tests that the race detector would distort, the proxy's tests
-# with their TOAST documents converted to the native format, and the tests against other products.
-race: ## run all tests with the race detector, plus the long tests
+test-short:
+	$(NEEDS) go git bash curl openssl
+	$(GO) test -vet=off -short -parallel 8 -timeout 10m $(call except,$(SIMULATED) $(CHAOS) $(DOCS))
+	$(GO) -C bench test -vet=off -short -parallel 8 -timeout 10m ./...
+
+# The simulations allocate a lot but keep little, so rarer garbage collections save time.
+test-simulations: ## run the quota and concurrency simulations with their default seeds
+	$(NEEDS) go
+	GOGC=400 $(GO) test -vet=off -timeout 40m -skip 'CanFail$$' $(SIMULATED)
+
+# -exec makes the binaries that the tests build release builds. The ledger's simulations run in one
+# goroutine, where the race detector has nothing to find.
+RACE = CGO_ENABLED=1 $(GO) test -race -vet=off -exec 'env CGO_ENABLED=0' -parallel 4 -timeout 20m
+
+race: ## run the tests with the race detector
 	$(NEEDS) go race git bash curl openssl
-	CGO_ENABLED=1 $(GO) test -race -vet=off -exec 'env CGO_ENABLED=0' -parallel 4 -timeout 20m $$($(GO) list ./... | grep -v -e /scripts/ -e /chaos$$ -e /kong$$ -e /store/config/toast$$ -e /store/quota$$)
-	$(GO) test -vet=off -timeout 40m -run 'Flood|Simulation|Region|Agreement|Commands' -skip CanFail ./store/quota ./cluster/ledger ./cluster/concurrency ./proxy ./scripts/docs
+	$(RACE) $(call except,./scripts/% $(CHAOS) %/kong ./store/config/toast ./store/quota ./cluster/ledger)
+	$(RACE) -skip 'Simulation$$|^TestRegion' ./cluster/ledger
+
+# The race detector would distort these tests. With -converted, the proxy's tests convert their TOAST
+# documents to the native format.
+test-long: ## run the commands in the docs, the flood tests and the soak tests
+	$(NEEDS) go git bash curl openssl
+	$(GO) test -vet=off -parallel 8 -timeout 20m $(DOCS)
+	$(GO) test -vet=off -timeout 20m -run Flood ./proxy
 	$(GO) test -vet=off -short -parallel 8 ./proxy -converted
 	$(GO) -C bench test -vet=off -timeout 20m -run 'Cluster|LameDuck|Soak' ./rig ./soak ./regions
-	$(GO) test -vet=off -timeout 20m ./cmd/tollgate/internal/chaos
+
+test-chaos: ## run each test that kills, partitions or upgrades real processes once
+	$(NEEDS) go git
+	$(GO) test -vet=off -timeout 20m $(CHAOS)
+
+test-counterparts: ## run the tests against other products
+	$(NEEDS) go
 	$(GO) -C $(OTHERS) test -vet=off -timeout 20m ./...
 
 # go test fuzzes only one target at a time.
@@ -74,7 +106,7 @@ fuzz: ## run fuzz targets briefly: make fuzz [FUZZED=./...] [FUZZTIME=1m]
 		done; \
 	done
 
-MUTATE = $(GO) test -vet=off -timeout 0 -run 'CanFail$$' ./store/quota ./cluster/ledger ./cluster/concurrency
+MUTATE = $(GO) test -vet=off -timeout 0 -run 'CanFail$$' ./store/quota $(SIMULATED)
 
 mutants: ## check that the simulations detect each removed rule, and record that: make mutants [MUTANTS=changed]
 	$(NEEDS) go
@@ -86,7 +118,7 @@ changed-mutants: ## run the mutants whose code has changed since make mutants, w
 
 simulate: ## run the simulations with more seeds: make simulate SEEDS=100000 [FROM=1]
 	$(NEEDS) go
-	$(GO) test -timeout 0 -v -run 'Simulation$$|TestRegions$$' ./cluster/ledger ./cluster/concurrency -seed $(FROM) -seeds $(SEEDS)
+	GOGC=400 $(GO) test -timeout 0 -v -run 'Simulation$$|TestRegions$$' $(SIMULATED) -seed $(FROM) -seeds $(SEEDS)
 
 soak: ## send mixed traffic and check for resource leaks: make soak [DURATION=3m]
 	$(NEEDS) go
@@ -104,7 +136,10 @@ console: ## test the console in Chromium, optionally saving screenshots: make co
 	$(NEEDS) go
 	$(GO) -C $(OTHERS) test -timeout 10m -v ./console -pictures '$(abspath $(PICTURES))'
 
-check: format vet staticcheck layers references tidy test race changed-mutants fuzz ## run everything that CI runs
+check: $(STAGES) ## run everything that CI runs, apart from test-install and test-docker
+
+stages:
+	@echo $(STAGES) test-install test-docker
 
 format: ## check formatting with gofmt
 	$(NEEDS) go git

@@ -2,6 +2,6 @@
 
 package ledger
 
-// simDefault is small under the race detector. make test and make race also run
+// simDefault is small under the race detector. make test and make check run
 // the simulation without it.
 const simDefault = 100
