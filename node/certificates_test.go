@@ -29,6 +29,7 @@ import (
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 // ordering configures ACME with a CA that does not exist.
@@ -158,7 +159,7 @@ func rawCall(t *testing.T, addr, from, request string) string {
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}
 	conn, err := d.DialContext(t.Context(), "tcp", addr)
 	if err != nil {
-		t.Skip("this system has one loopback address: ", err)
+		needs.Missing(t, "this system has only one loopback address: %v", err)
 	}
 	defer conn.Close()
 	if _, err := fmt.Fprint(conn, request); err != nil {
@@ -497,10 +498,7 @@ call("POST", fs.readFileSync(body), () => call("GET", undefined, () => process.e
 `, host, port, ca.file, mine, mineKey, body},
 	} {
 		t.Run(program, func(t *testing.T) {
-			path, err := exec.LookPath(program)
-			if err != nil {
-				t.Skipf("%s is not installed", program)
-			}
+			path := needs.Tool(t, program)
 			cmd := exec.CommandContext(t.Context(), path, args...)
 			cmd.Env = append(os.Environ(), "no_proxy=*", "NO_PROXY=*")
 			out, err := cmd.CombinedOutput()

@@ -4,6 +4,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 // firstGoRelease is release 1.0.0, against which testdata/embed was written.
@@ -29,9 +31,7 @@ func TestOutsideProgram(t *testing.T) {
 	}
 	t.Run("current", func(t *testing.T) { run(t, "..") })
 	t.Run("1.0.0", func(t *testing.T) {
-		if err := exec.Command("git", "cat-file", "-e", firstGoRelease+"^{commit}").Run(); err != nil {
-			t.Skipf("commit %s is not in this checkout's history: %v", firstGoRelease, err)
-		}
+		needs.Commit(t, firstGoRelease)
 		source := t.TempDir()
 		if out, err := exec.Command("sh", "-c", `git -C .. archive "$0" | tar -x -C "$1"`, firstGoRelease, source).CombinedOutput(); err != nil {
 			t.Fatalf("extracting the release: %v\n%s", err, out)

@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 // The idle connections of TestFloodOfIdle, and what the process may have in use
@@ -25,7 +27,7 @@ func TestFloodOfIdle(t *testing.T) {
 	}
 	var files syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil || files.Cur < idleConns+500 {
-		t.Skipf("%d files may be open here, %d are needed: %v", files.Cur, idleConns+500, err)
+		needs.Missing(t, "only %d files may be open here, and %d are needed: %v", files.Cur, idleConns+500, err)
 	}
 	up := startRecorder(t, says(ok200))
 	gw := startProcess(t, "^TestFloodGateway$", floodServer, up.url())

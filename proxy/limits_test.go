@@ -20,6 +20,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/server/http1"
 	"github.com/tollgate/tollgate/proxy/telemetry"
 	"github.com/tollgate/tollgate/proxy/upstream"
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 // each is what 100 KiB of a longer body hold, and what a client may hold where
@@ -82,7 +83,7 @@ func dialFrom(t testing.TB, addr string, i byte) *client {
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, i)}}
 	c, err := d.Dial("tcp", addr)
 	if err != nil {
-		t.Skipf("no connection from 127.0.0.%d here: %v", i, err)
+		needs.Missing(t, "this system cannot connect from 127.0.0.%d: %v", i, err)
 	}
 	_ = c.SetDeadline(time.Now().Add(timeout))
 	return newClient(t, c)

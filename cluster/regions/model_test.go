@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 // models lists the protocols between regions, and the sizes at which Spin explores every interleaving. Two
@@ -28,9 +30,7 @@ func TestModels(t *testing.T) {
 		t.Skip("long: make check runs it")
 	}
 	for _, tool := range []string{"spin", "gcc"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			t.Skipf("needs %s: apt install spin gcc libc6-dev", tool)
-		}
+		needs.Tool(t, tool)
 	}
 	for _, m := range models {
 		source, err := os.ReadFile(m.file)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 // devChild is a `tollgate dev` process.
@@ -113,9 +114,7 @@ func TestDevUnread(t *testing.T) {
 func TestDevExample(t *testing.T) {
 	t.Parallel()
 	for _, tool := range []string{"sh", "curl"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			t.Skipf("there is no %s on this machine", tool)
-		}
+		needs.Tool(t, tool)
 	}
 	for name, plugins := range map[string]string{
 		"nothing":     "{}",

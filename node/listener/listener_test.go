@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/cluster"
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 var listenTCP = cluster.TCP{}.Listen
@@ -100,7 +101,7 @@ func TestOpenShut(t *testing.T) {
 func TestHeldAddress(t *testing.T) {
 	l := hold(t, listenTCP)
 	if l.ln == nil {
-		t.Skip("this system cannot keep an address without listening")
+		needs.Missing(t, "this system cannot keep an address without listening")
 	}
 	for range 2 {
 		if other, err := listenTCP(l.Addr().String()); !errors.Is(err, syscall.EADDRINUSE) {
@@ -128,7 +129,7 @@ func TestHeldAddress(t *testing.T) {
 func TestShutLosesNobody(t *testing.T) {
 	l := hold(t, listenTCP)
 	if l.ln == nil {
-		t.Skip("this system loses connections that are not accepted yet")
+		needs.Missing(t, "this system loses connections that are not accepted yet")
 	}
 	var accepted atomic.Int64
 	go func() {

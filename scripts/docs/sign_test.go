@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 const secretKey = "a sécret key"
@@ -31,7 +32,8 @@ var awkward = []string{
 type program struct {
 	// needs lists the tools that can run or build it. The first one installed is used.
 	needs []string
-	// lines holds the command for each tool, with $file for the program's path.
+	// lines holds the command for each tool, with $file for the program's path and $python for a Python with
+	// the requests package.
 	lines []string
 }
 
@@ -40,7 +42,7 @@ type program struct {
 var programs = map[string]program{
 	"hmac/sign.sh":          {[]string{"openssl"}, []string{`bash $file "$1"`}},
 	"hmac/sign.py":          {[]string{"python3"}, []string{`python3 $file "$1"`}},
-	"hmac/sign_requests.py": {[]string{"python3"}, []string{`python3 $file "$1"`}},
+	"hmac/sign_requests.py": {[]string{"python3"}, []string{`$python $file "$1"`}},
 	"jwt/hs256.py":          {[]string{"python3"}, []string{`python3 $file "$1"`}},
 	"hmac/sign.js":          {[]string{"node"}, []string{`node $file "$1"`}},
 	"hmac/Sign.java":        {[]string{"javac"}, []string{`[ -e Sign.class ] || javac $file; java Sign "$1"`}},
@@ -89,15 +91,24 @@ func TestSign(t *testing.T) {
 // line returns the command that runs a program, and reports a missing language runtime.
 func (p program) line(t *testing.T, name string) string {
 	t.Helper()
-	if name == "sign_requests.py" && exec.Command("python3", "-c", "import requests").Run() != nil {
-		t.Skip("not run: python3 with the package requests is not installed")
+	tool := filepath.Base(needs.Tool(t, p.needs...))
+	line := strings.ReplaceAll(p.lines[slices.Index(p.needs, tool)], "$file", name)
+	if strings.Contains(line, "$python") {
+		line = strings.ReplaceAll(line, "$python", pythonWithRequests(t))
 	}
-	for i, need := range p.needs {
-		if _, err := exec.LookPath(need); err == nil {
-			return strings.ReplaceAll(p.lines[i], "$file", name)
+	return line
+}
+
+// pythonWithRequests returns a Python that has the requests package. The first one in PATH may not see the
+// system's packages.
+func pythonWithRequests(t *testing.T) string {
+	t.Helper()
+	for _, python := range []string{"python3", "/usr/bin/python3"} {
+		if exec.Command(python, "-c", "import requests").Run() == nil {
+			return python
 		}
 	}
-	t.Skipf("not run: %s is not installed", strings.Join(p.needs, " or "))
+	needs.Missing(t, "python3 with the requests package is not installed")
 	return ""
 }
 

@@ -20,6 +20,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 const (
@@ -80,13 +81,10 @@ func readDashboard(t *testing.T) (d dashboard) {
 	return d
 }
 
-// promtool runs promtool, or skips the test if it is not installed.
+// promtool runs promtool, or ends the test if it is not installed.
 func promtool(t *testing.T, args ...string) {
 	t.Helper()
-	tool, err := exec.LookPath("promtool")
-	if err != nil {
-		t.Skip("needs promtool: apt install prometheus")
-	}
+	tool := needs.Tool(t, "promtool")
 	out, err := exec.Command(tool, args...).CombinedOutput()
 	if err != nil {
 		t.Errorf("promtool %s: %v\n%s", strings.Join(args, " "), err, out)

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 // TestReferences checks that valid references are resolved, even across line breaks, and that broken ones are
@@ -52,7 +54,7 @@ func TestReferences(t *testing.T) {
 func TestRepository(t *testing.T) {
 	bad, err := run("../..")
 	if err != nil {
-		t.Skipf("no git here: %v", err)
+		needs.Missing(t, "git cannot list the files here: %v", err)
 	}
 	for _, line := range bad {
 		t.Error(line)

@@ -7,13 +7,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 // TestUnit checks that systemd accepts the unit, and that its exposure score is at most 2.0 out of 10.
 func TestUnit(t *testing.T) {
-	if _, err := exec.LookPath("systemd-analyze"); err != nil {
-		t.Skip("there is no systemd-analyze on this machine")
-	}
+	needs.Tool(t, "systemd-analyze")
 	raw, err := os.ReadFile("tollgate.service")
 	if err != nil {
 		t.Fatal(err)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 // examples matches the placeholder URLs in form fields (RFC 2606).
@@ -67,10 +68,7 @@ func TestMeanings(t *testing.T) {
 
 // TestUsagePageShowsWarnings runs the usage page in Node.js, with stubs for the admin API and the DOM.
 func TestUsagePageShowsWarnings(t *testing.T) {
-	node, err := exec.LookPath("node")
-	if err != nil {
-		t.Skip("Node.js is not installed")
-	}
+	node := needs.Tool(t, "node")
 	const stubs = `
 		const get = async () => ({ groups: [{ key: "2026-12", units: 5 }], incomplete: true, warnings: [{ message: "not recorded yet" }] });
 		const el = (name, attributes, ...children) => children.flat().join("\n");

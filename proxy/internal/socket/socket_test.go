@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/proxy/internal/socket"
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 // pair gives both ends of a connection: a Conn, and what package net makes.
@@ -33,7 +34,7 @@ func pair(t *testing.T) (*socket.Conn, *net.TCPConn) {
 	}
 	near, ok := socket.New(plain).(*socket.Conn)
 	if !ok {
-		t.Skip("not on this system")
+		needs.Missing(t, "this system has no raw socket access")
 	}
 	t.Cleanup(func() { _ = near.Close() })
 	return near, far.(*net.TCPConn)

@@ -13,6 +13,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/internal/body"
 	"github.com/tollgate/tollgate/proxy/internal/socket"
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 // TestPeerAddress: the address of a client always has the same form, whatever form the system
@@ -162,7 +163,7 @@ func TestStalledNode(t *testing.T) {
 	c := newConn(near, newListener(nil, s))
 	sock, ok := c.Conn.(*socket.Conn)
 	if !ok {
-		t.Skip("not on this system")
+		needs.Missing(t, "this system has no raw socket access")
 	}
 	c.Conn, c.buf = &stalledConn{Conn: sock}, &buffer{make([]byte, 8)}
 	const timeout = 10 * time.Millisecond

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/scripts/counterparts/gateway"
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 // davModule adds PROPFIND to nginx's WebDAV support.
@@ -21,7 +22,7 @@ const davModule = "/usr/lib/nginx/modules/ngx_http_dav_ext_module.so"
 // nginx compares with Host and its own paths, so they need the client's host and an unchanged path.
 func TestWebDAV(t *testing.T) {
 	if _, err := os.Stat(davModule); err != nil {
-		t.Skip("nginx has no WebDAV module (apt-get install libnginx-mod-http-dav-ext)")
+		needs.Missing(t, "nginx has no WebDAV module (apt-get install libnginx-mod-http-dav-ext)")
 	}
 	type step struct {
 		method, path, body string

@@ -16,18 +16,14 @@ import (
 
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/scripts/counterparts/gateway"
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 // nginx starts an nginx with one worker and returns its address. shared and server are directives for the http
 // block and its only server block.
 func nginx(t *testing.T, options, shared, server string) string {
 	t.Helper()
-	path, err := exec.LookPath("nginx")
-	if err != nil {
-		if path, err = exec.LookPath("/usr/sbin/nginx"); err != nil {
-			t.Skip("there is no nginx (apt-get install nginx-light)")
-		}
-	}
+	path := needs.Tool(t, "nginx")
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

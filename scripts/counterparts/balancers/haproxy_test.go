@@ -14,17 +14,13 @@ import (
 
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/scripts/counterparts/gateway"
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 // haproxy starts HAProxy with the directives of its only listener. It returns its address.
 func haproxy(t *testing.T, directives string) string {
 	t.Helper()
-	path, err := exec.LookPath("haproxy")
-	if err != nil {
-		if path, err = exec.LookPath("/usr/sbin/haproxy"); err != nil {
-			t.Skip("there is no HAProxy (apt-get install haproxy)")
-		}
-	}
+	path := needs.Tool(t, "haproxy")
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

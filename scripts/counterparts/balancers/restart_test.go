@@ -19,6 +19,7 @@ import (
 
 	"github.com/tollgate/tollgate/cluster/pki"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 var restarts = flag.Int("restarts", 1, "rolling restarts of all nodes")
@@ -32,7 +33,7 @@ const shop = `{"swagger":"2.0","info":{"title":"shop","version":"1"},"basePath":
 
 // balancer is a program in front of the nodes.
 type balancer struct {
-	program, packages, config string
+	program, config string
 	// port is the client-facing port in the configuration.
 	port string
 	// node returns a node's name in the configuration.
@@ -42,14 +43,14 @@ type balancer struct {
 
 var balancers = []balancer{
 	{
-		program: "nginx", packages: "nginx-light", config: "nginx.conf", port: "listen 80;",
+		program: "nginx", config: "nginx.conf", port: "listen 80;",
 		node: func(n *nodetest.Node) string { return n.ProxyAddr() },
 		args: func(config string) []string {
 			return []string{"-c", config, "-e", "stderr", "-g", "daemon off; pid " + config + ".pid;"}
 		},
 	},
 	{
-		program: "haproxy", packages: "haproxy", config: "haproxy.cfg", port: "bind :80\n",
+		program: "haproxy", config: "haproxy.cfg", port: "bind :80\n",
 		node: func(n *nodetest.Node) string {
 			_, admin, _ := net.SplitHostPort(n.AdminAddr())
 			return n.ProxyAddr() + " port " + admin
@@ -63,11 +64,7 @@ var balancers = []balancer{
 func TestRollingRestart(t *testing.T) {
 	for _, b := range balancers {
 		t.Run(b.program, func(t *testing.T) {
-			if _, err := exec.LookPath(b.program); err != nil {
-				if b.program, err = exec.LookPath("/usr/sbin/" + b.program); err != nil {
-					t.Skipf("%s is missing: apt-get install %s", b.program, b.packages)
-				}
-			}
+			b.program = needs.Tool(t, b.program)
 			key := pki.NewKey()
 			c := nodetest.Start(t, 3, func(cfg *nodetest.Config) { cfg.ClusterKey = key })
 			c.Deploy(shop)

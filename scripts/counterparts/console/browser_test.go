@@ -6,7 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -21,6 +20,8 @@ import (
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
+
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 var pictures = flag.String("pictures", "", "directory that gets pictures of the pages")
@@ -46,20 +47,11 @@ type browser struct {
 // open starts Chromium with one tab.
 func open(t *testing.T) *browser {
 	t.Helper()
-	path := ""
-	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
-		if found, err := exec.LookPath(name); err == nil {
-			path = found
-			break
-		}
-	}
+	path := needs.Tool(t, "chromium", "chromium-browser", "google-chrome")
 	if *pictures != "" {
 		if err := os.MkdirAll(*pictures, 0o755); err != nil {
 			t.Fatal(err)
 		}
-	}
-	if path == "" {
-		t.Skip("there is no Chromium (apt-get install chromium)")
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.NoSandbox, chromedp.Flag("disable-dev-shm-usage", true),
 		chromedp.WSURLReadTimeout(timeout))

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os/exec"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -18,14 +17,12 @@ import (
 
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/scripts/counterparts/gateway"
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 // TestBrowser checks that a page can make 50 concurrent requests on one connection.
 func TestBrowser(t *testing.T) {
-	path, err := exec.LookPath("chromium")
-	if err != nil {
-		t.Skip("there is no Chromium (apt-get install chromium)")
-	}
+	path := needs.Tool(t, "chromium")
 	const parallel = 50
 	var here atomic.Int32
 	all := make(chan struct{}) // closed when all requests have arrived
@@ -59,7 +56,7 @@ func TestBrowser(t *testing.T) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
 	defer cancel()
 	var said string
-	err = chromedp.Run(ctx, chromedp.Navigate("https://"+g.Addr+"/k/"), chromedp.Evaluate(fmt.Sprintf(`(async () => {
+	err := chromedp.Run(ctx, chromedp.Navigate("https://"+g.Addr+"/k/"), chromedp.Evaluate(fmt.Sprintf(`(async () => {
 		const answers = await Promise.all([...Array(%d).keys()].map(i => fetch('item/' + i).then(r => r.text())))
 		const protocols = new Set(performance.getEntriesByType('resource').filter(e => e.name.includes('/item/')).map(e => e.nextHopProtocol))
 		return answers.filter(a => a === 'ok').length + ' by ' + [...protocols].join()

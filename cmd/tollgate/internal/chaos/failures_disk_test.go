@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 // diskBytes is the size of a node's private disk.
@@ -133,11 +134,11 @@ func (n *node) mayEnd(may bool) {
 	}
 }
 
-// disk returns a node's private disk, or skips the test if it has none.
+// disk returns a node's private disk, or ends the test if it has none.
 func (f *failures) disk(n *node) *loopDisk {
 	f.Helper()
 	if len(f.disks) == 0 {
-		f.Skipf("not run: no file system can be mounted and frozen here: %s", f.why)
+		needs.Missing(f, "no file system can be mounted and frozen here: %s", f.why)
 	}
 	return f.disks[n.i]
 }

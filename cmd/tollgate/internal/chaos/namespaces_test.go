@@ -10,6 +10,8 @@ import (
 	"os/exec"
 	"syscall"
 	"testing"
+
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 var insideFlag = flag.Bool("chaos.inside", false, "for the test itself: this process is in namespaces of its own")
@@ -30,8 +32,7 @@ func TestNamespaces(t *testing.T) {
 		t.Skip("long: make check runs it")
 	}
 	if why := noNamespaces(); why != "" {
-		t.Logf("no network namespaces here, so this variant was left out: %s", why)
-		return
+		needs.Missing(t, "there are no network namespaces here: %s", why)
 	}
 	binary := tollgate(t)
 	eachRun("TestNamespaces", *durationFlag/3, func(r run) {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
 // screen captures the output.
@@ -387,7 +388,7 @@ func TestReplaced(t *testing.T) {
 	w := &watchedFile{path: fmt.Sprintf("/proc/self/fd/%d", file.Fd())}
 	now := time.Now()
 	if _, ok, err := w.look(now, true); !ok {
-		t.Skip("there is no /proc on this machine")
+		needs.Missing(t, "there is no /proc on this machine")
 	} else if err != nil {
 		t.Fatal(err)
 	}
