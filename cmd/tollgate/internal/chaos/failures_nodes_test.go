@@ -216,7 +216,7 @@ func (f *failures) linkSlow() {
 }
 
 func (f *failures) olderNode() {
-	binary := released(f.T, lastRelease)
+	binary := released(f.T, release100)
 	net, err := newWires(3)
 	if err != nil {
 		f.Fatal(err)
@@ -232,7 +232,7 @@ func (f *failures) olderNode() {
 		})
 	}
 	of.lead(newer)
-	if err := c.refusesNewField(newer, newField(upgradable[lastRelease])); err != nil {
+	if err := c.refusesNewField(newer, upgradable[release100][0]); err != nil {
 		f.Error(err)
 	}
 	if err := terminate(old.process()); err != nil {
@@ -241,7 +241,7 @@ func (f *failures) olderNode() {
 	old.binary = c.binary
 	of.start(old)
 	of.await("a document with a new field is taken", func() error {
-		_, err := c.admin.of(newer).Deploy(f.Context(), newField(upgradable[lastRelease]))
+		_, err := c.admin.of(newer).Deploy(f.Context(), upgradable[release100][0])
 		return err
 	})
 	of.await(old.id+" serves it", func() error { return serves(old, "new") })

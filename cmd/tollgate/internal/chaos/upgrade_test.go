@@ -4,7 +4,6 @@ package chaos
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -14,20 +13,25 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
-// lastRelease is the latest released commit.
-const lastRelease = "cb79f47e852871c0b325c7f75b7aa20e8c56c37f"
+// The commits of releases 1.0.0 and 1.1.0.
+const (
+	release100 = "cb79f47e852871c0b325c7f75b7aa20e8c56c37f"
+	release110 = "f289a2a34a5ddd317a21137d42d1e2ae11c2f684"
+)
 
-// upgradable maps each release that supports a rolling upgrade to a spec field that it doesn't understand, and
-// so could not serve.
-var upgradable = map[string]plugins{
-	"90e576555617894cd668e1ab1713c34c24e65a3d": {api: `"HTTP_PROXY":{"url":"http://127.0.0.1:1","timeoutMillis":500}`},
-	"dde1f2ae26a70f870c2e258f7cfc6f57a2a42a73": {api: `"HTTP_PROXY":{"url":"http://127.0.0.1:1","protocol":"h2c","healthCheck":{"grpc":true}}`},
-	lastRelease: {
+// upgradable maps each release that supports a rolling upgrade to documents that it doesn't understand, and so
+// could not serve.
+var upgradable = map[string][][]byte{
+	"90e576555617894cd668e1ab1713c34c24e65a3d": {newField(plugins{api: `"HTTP_PROXY":{"url":"http://127.0.0.1:1","timeoutMillis":500}`}), nativeFile},
+	"dde1f2ae26a70f870c2e258f7cfc6f57a2a42a73": {newField(plugins{api: `"HTTP_PROXY":{"url":"http://127.0.0.1:1","protocol":"h2c","healthCheck":{"grpc":true}}`}), nativeFile},
+	release100: {newField(plugins{
 		api:      `"HTTP_PROXY":{"url":"http://127.0.0.1:1"},"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":9,"resetTimeSeconds":60}]}`,
 		endpoint: `"USAGE_COST":{"units":1,"settleFrom":[{"at":["/items/*/n"]}]}`,
-	},
+	}), nativeFile},
+	release110: {[]byte("apis:\n  new:\n    backend: http://127.0.0.1:1\n    allowEncodedSlashes: true\n    routes:\n      POST /x: {respond: {body: ok}}\n")},
 }
 
 // plugins holds the JSON fields of a spec's API-level and endpoint-level plugins.
@@ -36,9 +40,7 @@ type plugins struct{ api, endpoint string }
 // released builds a release's binary from the git history.
 func released(t *testing.T, release string) string {
 	t.Helper()
-	if err := exec.Command("git", "cat-file", "-e", release+"^{commit}").Run(); err != nil {
-		t.Skipf("commit %s is not in this checkout's history, so there is no release to upgrade from: %v", release, err)
-	}
+	needs.Commit(t, release)
 	dir := t.TempDir()
 	source, binary := filepath.Join(dir, "source"), filepath.Join(dir, "tollgate")
 	if err := os.Mkdir(source, 0o700); err != nil {
@@ -59,8 +61,8 @@ func newField(p plugins) []byte {
 	"x-toastcloud-apigw":{"plugins":{` + p.api + `}}}`)
 }
 
-// nativeFile is in the native format, which none of the upgradable releases can read.
-const nativeFile = "apis:\n  native:\n    backend: http://127.0.0.1:1\n    limits: 100/m\n"
+// nativeFile is in the native format, which releases before 1.1.0 can't read.
+var nativeFile = []byte("apis:\n  native:\n    backend: http://127.0.0.1:1\n    limits: 100/m\n")
 
 // refusesNewField waits until a node rejects a spec because some members don't support one of its fields. It
 // retries because leadership can move on a busy machine.
@@ -80,17 +82,17 @@ func (c *cluster) refusesNewField(n *node, document []byte) error {
 }
 
 // TestRollingUpgrade upgrades nodes one at a time under load. All guarantees must hold, and only the restarting
-// node may drop requests. Specs with new fields and native files are rejected until all nodes support them.
+// node may drop requests. Documents with new fields are rejected until all nodes support them.
 func TestRollingUpgrade(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
 	}
-	for release, p := range upgradable {
-		t.Run(release[:7], func(t *testing.T) { rollingUpgrade(t, release, newField(p)) })
+	for release, documents := range upgradable {
+		t.Run(release[:7], func(t *testing.T) { rollingUpgrade(t, release, documents) })
 	}
 }
 
-func rollingUpgrade(t *testing.T, release string, document []byte) {
+func rollingUpgrade(t *testing.T, release string, documents [][]byte) {
 	newer := tollgate(t)
 	net, err := newWires(3)
 	if err != nil {
@@ -118,13 +120,18 @@ func rollingUpgrade(t *testing.T, release string, document []byte) {
 			if i == len(c.nodes)-1 {
 				break
 			}
-			if err := errors.Join(c.refusesNewField(n, document), c.refusesNewField(n, []byte(nativeFile))); err != nil {
+			for _, document := range documents {
+				if err := c.refusesNewField(n, document); err != nil {
+					return err
+				}
+			}
+		}
+		for _, document := range documents {
+			if err := c.put(c.nodes[0], document); err != nil {
 				return err
 			}
 		}
-		return c.await("the new field and the native file are accepted", healTimeout, func() error {
-			return errors.Join(c.put(c.nodes[0], document), c.put(c.nodes[0], []byte(nativeFile)))
-		})
+		return nil
 	}
 	f, found, err := rd.run()
 	if err != nil {
