@@ -118,7 +118,7 @@ changed-mutants: ## run the mutants whose code has changed since make mutants, w
 
 simulate: ## run the simulations with more seeds: make simulate SEEDS=100000 [FROM=1]
 	$(NEEDS) go
-	GOGC=400 $(GO) test -timeout 0 -v -run 'Simulation$$|TestRegions$$' $(SIMULATED) -seed $(FROM) -seeds $(SEEDS)
+	GOGC=400 $(GO) test -timeout 0 -v -run 'Simulation$$|TestRegions$$|TestRegionMixes$$' $(SIMULATED) -seed $(FROM) -seeds $(SEEDS)
 
 soak: ## send mixed traffic and check for resource leaks: make soak [DURATION=3m]
 	$(NEEDS) go

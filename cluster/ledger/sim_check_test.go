@@ -518,6 +518,10 @@ func (c *checker) responded(n *simNode, f simBatch, res quota.Result) {
 		c.w.collectPaced()
 		return
 	}
+	if c.w.region.isMixed() {
+		c.w.region.collectMixed()
+		return
+	}
 	lists := c.rejections[string(f.batch)]
 	for i, group := range n.inFlight.groups[:len(n.inFlight.batch.Takes)] {
 		for _, request := range group {

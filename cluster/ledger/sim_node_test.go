@@ -33,6 +33,9 @@ func (n *simNode) boot() {
 	if n.w.bulk.on || n.w.plans.bulk || n.w.mixed != nil && n.w.mixed.has[withBulkLeases] {
 		n.ledger.replica, n.ledger.bulkPolicy = n, n.w.bulk.policy
 	}
+	if r := n.w.region; r.isMixed() && r.mix.has[usingBulk] {
+		n.ledger.replica, n.ledger.bulkPolicy = n, bulkPolicy{interval: 200 * ms, seconds: 1}
+	}
 	if n.w.kinds.forgetful {
 		n.ledger.callers.maxIdleTicks = callerShards // one tick here, because forget checks all shards in each tick
 	}
@@ -216,6 +219,10 @@ func (w *world) requests(n *simNode, rate, next float64) {
 func (w *world) ask(n *simNode, all []*quota.Request) bool {
 	if w.bucket.on {
 		w.askPaced(n, all[0])
+		return false
+	}
+	if w.region.isMixed() {
+		w.region.askMixed(n, all[0])
 		return false
 	}
 	recs, decided := make([]*simRequest, len(all)), make([]int, len(all))

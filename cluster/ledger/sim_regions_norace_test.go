@@ -94,6 +94,17 @@ func TestRegionOutagesCanFail(t *testing.T) {
 	mutate.Run(t, mutants)
 }
 
+// TestRegionMixesCanFail removes the safeguards that matter only if a request has other limits beside a shared one.
+func TestRegionMixesCanFail(t *testing.T) {
+	var mutants []mutate.Mutant
+	for name, change := range map[string]mutate.Change{
+		"a shadow limit reports before it has asked": {File: "decide.go", Is: "s.requestUnits(c) == rejectShort) {", Becomes: "true) {"},
+	} {
+		mutants = append(mutants, regionMutant(name, change, regionSearch("TestRegionMixes", 100)))
+	}
+	mutate.Run(t, mutants)
+}
+
 func regionSearch(test string, seeds uint64, flags ...string) mutate.Search {
 	return mutate.Search{Test: test, From: 1, Seeds: seeds, SeedsFlag: "-regionseeds", Flags: append(flags, "-broken", string(sourceChanged))}
 }

@@ -46,6 +46,8 @@ type land struct {
 	// outages is set if the only faults are those of newOutages. healthyFrom is when the latest of them ends.
 	outages, flapping bool
 	healthyFrom       int64
+	// mix is set if requests have other limits beside the shared one.
+	mix *regionMix
 }
 
 // sharedWindow is a window that spans all regions.
@@ -74,6 +76,8 @@ type simRegion struct {
 	// rejected a request. failedAtOnce counts the requests that failed for an unreachable region.
 	drained, rejected map[callerWindowEnd]bool
 	failedAtOnce      int
+	// waiting lists the undecided requests of a schedule with several limits.
+	waiting []*regionRequest
 }
 
 // terms returns a limit with random shares.
@@ -144,8 +148,8 @@ func (l *land) start() {
 	}
 }
 
-// run runs all worlds, the one with the earliest event first.
-func (l *land) run(d int64) {
+// runUntil runs all worlds, the one with the earliest event first.
+func (l *land) runUntil(d int64) {
 	for l.now < d {
 		next := l.regions[0]
 		for _, r := range l.regions {
@@ -156,6 +160,11 @@ func (l *land) run(d int64) {
 		l.now = next.w.events[0].at
 		next.w.next()
 	}
+}
+
+// run runs the rest of the schedule, and collects the failures of all worlds.
+func (l *land) run(d int64) {
+	l.runUntil(d)
 	for _, r := range l.regions {
 		if err := r.w.equal(); err != nil {
 			l.fail("%s: %v", r.name, err)
@@ -307,7 +316,7 @@ func (r *simRegion) respondLater(e *quota.RegionEntry, end int64, from *simRegio
 		return
 	}
 	r.propose(e, func(a quota.TransferResponse) {
-		if e.Ask != nil {
+		if e.Ask != nil && r.mix == nil {
 			r.noteDrained(e.Ask)
 		}
 		b := r.coordinator.Reply(from.name, e.Ask, a)
@@ -341,6 +350,11 @@ func (r *simRegion) apply(s *quota.State, e simEntry, truth bool) {
 			panic(err)
 		}
 		s.Replace(old, true)
+	}
+	if t := e.topUp; t != nil {
+		if _, err := s.TopUp("p", t.consumer, t.TopUp); err != nil {
+			r.fail("%s can't top up: %v", r.name, err)
+		}
 	}
 	if e.region != nil {
 		a := s.ApplyRegions(e.region)
@@ -378,7 +392,7 @@ func (r *simRegion) learns(f *quota.Batch, res quota.Result) {
 	for i, t := range f.Takes {
 		for j, taken := range res.Decisions[i].Taken {
 			r.windows[counterWindow{t.Items[j].ID.Rule, taken.Window}] = res.Now + taken.EndsIn
-			if d := res.Decisions[i]; d.Decided > d.Admitted && taken.EndsIn > 0 {
+			if d := res.Decisions[i]; d.Decided > d.Admitted && taken.EndsIn > 0 && r.mix == nil {
 				r.checkRejection(r.limits[t.Items[j].ID.Rule], callerWindowEnd{t.Items[j].ID.Caller, res.Now + taken.EndsIn})
 			}
 		}
@@ -427,7 +441,9 @@ func (l *land) fault() {
 		r.cut = true
 		r.at(r.w.between(50, 4000), func() { r.cut = false })
 	case 2:
-		r.backup = r.w.truth.Append(nil)
+		if l.mix == nil { // a restore would roll back the counts of the other limits
+			r.backup = r.w.truth.Append(nil)
+		}
 	case 3:
 		if r.backup != nil && r.w.leads() && r.w.inFlight == nil && l.rng.IntN(2) == 0 {
 			r.at(0, func() {
@@ -447,6 +463,9 @@ func (l *land) change() {
 	limits := []quota.Limit{l.choices[l.rng.IntN(len(l.choices))]}
 	if l.rng.IntN(4) == 0 {
 		limits = []quota.Limit{}
+	}
+	if l.mix != nil {
+		limits = append(limits, l.mix.others...)
 	}
 	for _, r := range l.regions {
 		if l.rng.IntN(6) == 0 {

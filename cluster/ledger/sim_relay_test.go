@@ -89,6 +89,10 @@ func (c *checker) relayed(n *simNode, err error) {
 		c.w.collectPaced()
 		return
 	}
+	if c.w.region.isMixed() {
+		c.w.region.collectMixed()
+		return
+	}
 	for _, group := range n.relayRequest.groups[:len(n.relayRequest.batch.Takes)] {
 		for _, request := range group {
 			if c.byLeader(n, request) && err != nil {

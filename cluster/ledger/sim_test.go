@@ -483,11 +483,14 @@ func (w *world) apply(s *quota.State, e simEntry, truth bool) (results []quota.R
 		if err != nil {
 			panic(err)
 		}
-		if truth {
+		if truth && !w.region.isMixed() {
 			w.check.receives(s, f)
 		}
 		res := w.applyBatch(s, f)
-		if truth {
+		switch {
+		case truth && w.region.isMixed():
+			w.region.learns(f, res)
+		case truth:
 			w.check.applied(s, f, res)
 		}
 		results = append(results, res)
