@@ -65,6 +65,9 @@ type localCounter struct {
 	// monotonic ns, the counter's requests are decided in the log instead.
 	common     bool
 	inLogUntil int64
+	// shortUntil is shortly after a bucket's lease last covered too few units, in monotonic ns. A recall before then is
+	// due to that, so it doesn't keep the bucket in the log.
+	shortUntil int64
 	// next is the lease on the following window, if any. wantNext makes the next report ask for it.
 	next     *lease
 	wantNext bool

@@ -402,7 +402,7 @@ func (l *Ledger) PhasesChanged(changed []quota.Info) {
 		case le == nil:
 		case le.window == info.Window && info.Phase == quota.Draining:
 			l.metrics.drains.Inc()
-			if lc.common && le.left() > 0 {
+			if lc.common && le.left() > 0 && l.clock().mono >= lc.shortUntil {
 				lc.inLogUntil = l.clock().mono + recallCooldown
 			}
 			l.markLocked(lc, 0)

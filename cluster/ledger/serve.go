@@ -166,7 +166,7 @@ func (l *Ledger) spendAll(parts []promise) bool {
 	}
 	if lc := beyondLease(parts, at.mono); all && lc != nil {
 		l.handBack(lc)
-		all = false
+		all, lc.shortUntil = false, at.mono+leastSupply
 	}
 	if !all {
 		for _, p := range parts[:n] {

@@ -131,3 +131,36 @@ func TestHolderCoversSpentWindow(t *testing.T) {
 		t.Errorf("a relayed request is told to wait %d ms", wait)
 	}
 }
+
+// TestSlowBucketKeepsItsBound checks that a renewal covers only what its report has told the log, and that requests beyond
+// the lease don't keep the bucket in the log.
+func TestSlowBucketKeepsItsBound(t *testing.T) {
+	g := newRig(t)
+	g.version = quota.Sixth
+	g.state.Upgrade(quota.Sixth)
+	bucket := quota.Limit{Max: 1000, ResetSeconds: 86_400, Burst: 1000, AdmittedOnly: true}
+	g.deploy(bucket)
+	g.Follow("n1")
+	g.requests(2, "")
+	g.steps()
+	seq := uint64(0)
+	relay := func(n uint32) uint32 {
+		take := takeOf(n, 1)
+		take.Items[0].LimitValue = bucket.PlanValue("")
+		seq++
+		return g.Serve(&quota.Batch{Node: "n2", Incarnation: 1, Seq: seq, Takes: []quota.Take{take}}, seq-1).Decisions[0].Admitted
+	}
+	relay(30)
+	report := g.collect()
+	relay(15)
+	g.respond(report)
+	if got := relay(100); got != 35 {
+		t.Errorf("the holder admitted %d requests with 15 of 50 unreported, want 35", got)
+	}
+	recall := takeOf(1, 1)
+	recall.Items[0].LimitValue, recall.Recall = bucket.PlanValue(""), true
+	g.other("n2", quota.Batch{Takes: []quota.Take{recall}})
+	if until := g.counters[of(1)].inLogUntil; until != 0 {
+		t.Errorf("the bucket stays in the log for %v", time.Duration(until-g.now.mono))
+	}
+}

@@ -87,11 +87,7 @@ func (w *world) pace() {
 	}
 	w.bucket = simBucket{on: true, decided: map[string][]*pacedRequest{}, fastest: bucket.Max, deploys: w.faults && w.chance(5), slow: slow}
 	w.timeout = 1500
-	first := w.between(100, 900)
-	if slow { // while the bucket still has units
-		first /= 5
-	}
-	w.after(first, w.operateBucket)
+	w.after(w.between(100, 900), w.operateBucket)
 }
 
 // operateBucket transfers leadership, isolates or pauses the leader, or takes or restores a backup.
@@ -230,6 +226,22 @@ func (c *checker) boundsLoss(before, after callerReading, f *quota.Batch, res qu
 	}
 }
 
+// withinLease checks that the log would assume at least what a bucket's holder has taken, if it lost the holder now. It
+// skips the buckets that refill noticeably during a schedule.
+func (c *checker) withinLease(n *simNode, one *quota.Request) {
+	cl := n.ledger.class(one)
+	if cl == nil || c.w.limits[0].ResetSeconds == 1 {
+		return
+	}
+	a := n.ledger.targets(cl.rules, cl.fixed, one, nil)[0]
+	if le := a.lease.Load(); le != nil && le.alive(n.clock()) {
+		r, left := c.reads(c.w.truth, a.id), le.pace.Left(le.pace.debt(n.mono()))
+		if r.Window == le.window && r.Pool > left+le.pace.Burst*5/100+1 {
+			c.fail("never over: the holder has %d of a bucket's %d units left, but has reported %d", left, le.pace.Burst, r.Pool)
+		}
+	}
+}
+
 // onPlan returns a caller with its plan. Unless the schedule is about plans, only c0 has one, which is "high".
 func (w *world) onPlan(name string) simCaller {
 	if w.plans.on {
@@ -245,9 +257,6 @@ func (w *world) onPlan(name string) simCaller {
 func (w *world) askPaced(n *simNode, one *quota.Request) {
 	who := w.onPlan(one.Caller.(simCaller).name)
 	one.Caller = who
-	if w.plans.on {
-		w.check.spendsCurrent(n, one)
-	}
 	if w.bucket.slow && w.kinds.costs && w.chance(40) {
 		one.Units = 1 + w.rng.Uint32N(w.limits[0].Burst/8+1)
 	}
@@ -261,6 +270,9 @@ func (w *world) askPaced(n *simNode, one *quota.Request) {
 		r.told = w.retries.told[r.long]
 	}
 	v, waits, err := n.ledger.ask(one, 0)
+	if w.bucket.slow && !w.bucket.deploys && n == w.leader {
+		w.check.withinLease(n, one)
+	}
 	switch r.request = waits; {
 	case waits != nil:
 		w.bucket.waiting = append(w.bucket.waiting, r)

@@ -173,6 +173,9 @@ func (n *simNode) responded(f simBatch, res quota.Result, term uint64) {
 		}
 	}
 	n.ledger.applier.apply(&n.inFlight, res, nil)
+	if w.plans.on && len(res.Grants) > 0 {
+		w.check.holdsCurrent(n)
+	}
 	w.check.responded(n, f, res)
 	n.loops = w.now + w.loopDelay()
 	w.on(n, n.loops-w.now, n.step)

@@ -187,11 +187,17 @@ func (c *checker) grantsCurrent(f *quota.Batch, res quota.Result) {
 	}
 }
 
-// spendsCurrent checks that a request finds no usable lease under a limit that its node knows to be lowered.
-func (c *checker) spendsCurrent(n *simNode, one *quota.Request) {
-	if cl := n.ledger.class(one); cl != nil {
-		if le := n.ledger.targets(cl.rules, nil, one, nil)[0].lease.Load(); le != nil && le.alive(n.clock()) && le.left() > 0 {
-			c.checkLease(one.Caller.(simCaller).name, le.max.Load(), n.applied, "usable")
+// holdsCurrent checks that a node has no usable lease under a limit that it knows to be lowered.
+func (c *checker) holdsCurrent(n *simNode) {
+	r := c.w.truth.Rules("d")[0]
+	for who := range c.w.kinds.callers {
+		name := fmt.Sprint("c", who)
+		lc := n.ledger.callers.find(quota.ID{Rule: r.ID, Caller: quota.DigestOf(r.Seed, []byte(name))})
+		if lc == nil {
+			continue
+		}
+		if le := lc.lease.Load(); le != nil && le.alive(n.clock()) && le.left() > 0 {
+			c.checkLease(name, le.max.Load(), n.applied, "usable")
 		}
 	}
 }
