@@ -164,3 +164,11 @@ func TestSlowBucketKeepsItsBound(t *testing.T) {
 		t.Errorf("the bucket stays in the log for %v", time.Duration(until-g.now.mono))
 	}
 }
+
+// TestSuspensionEndsRejections checks that a node asks a bucket again after its machine was suspended.
+func TestSuspensionEndsRejections(t *testing.T) {
+	b := new(localCounter).learnBucket(quota.Taken{EndsIn: 900, Max: 1}, 1, true, instant{})
+	if !b.rejects(instant{mono: ms}, 1, 1) || b.rejects(instant{mono: ms, drift: 20 * ms}, 1, 1) {
+		t.Error("a rejection must be repeated unless the clocks have diverged")
+	}
+}

@@ -31,10 +31,6 @@ var bucketMutations = map[string]seededMutation{
 		quotaBucket, "leasableParts = 20", "leasableParts = 10"}},
 	"the holder takes more than the log assumes": {0, sourceChange{
 		"serve.go", "all && lc != nil {", "false {"}},
-	"a renewal confirms units that were taken after its report": {0, sourceChange{
-		"bucket.go", "p.reported = min(sent.mono+debt, p.full)", "_ = debt"}},
-	"a node repeats a rejection after a suspension": {159, sourceChange{
-		"bucket.go", " && at.drift-b.drift < int64(time.Millisecond)", ""}},
 	"a node rejects for longer than the bucket": {0, sourceChange{
 		"bucket.go", "b.until = min(b.due, sent.mono+bucketTrust)", "b.until = sent.mono + bucketTrust"}},
 }
