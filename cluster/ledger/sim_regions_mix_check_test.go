@@ -258,18 +258,19 @@ func (q *regionRequest) mayExceedShared(limit *quota.Limit) bool {
 		inWindow := func(o *regionRequest) bool {
 			return (o.begun.cluster-slack)/simPeriod <= window && window <= (o.answered.cluster+slack)/simPeriod
 		}
-		if q.mayExceed(limit, q.region.leastUsed(limit), inWindow) {
+		room := limit.Max
+		if limit.RejectAtEnd || q.answered.latest >= (window+1)*simPeriod { // a region whose window is over gives nothing
+			room = q.region.leastKept(limit)
+		}
+		if q.mayExceed(limit, room, inWindow) {
 			return true
 		}
 	}
 	return false
 }
 
-// leastUsed returns how many units of a shared window must be gone before the region may reject a request.
-func (r *simRegion) leastUsed(limit *quota.Limit) uint64 {
-	if !limit.RejectAtEnd {
-		return limit.Max
-	}
+// leastKept returns how many units of a shared window the region has at least if it gets none from the others.
+func (r *simRegion) leastKept(limit *quota.Limit) uint64 {
 	var own, all uint64
 	for _, share := range limit.Regions {
 		all += uint64(share.Weight)

@@ -70,10 +70,16 @@ type regionRequest struct {
 type regionTime struct {
 	real, cluster int64
 	term          uint64
+	// latest is the highest cluster time in any region's log.
+	latest int64
 }
 
 func (r *simRegion) moment() regionTime {
-	return regionTime{r.w.now, max(r.w.truth.Now(), r.w.stamp()), r.w.term}
+	now := regionTime{real: r.w.now, cluster: max(r.w.truth.Now(), r.w.stamp()), term: r.w.term}
+	for _, one := range r.regions {
+		now.latest = max(now.latest, one.w.truth.Now())
+	}
+	return now
 }
 
 func (r *simRegion) isMixed() bool { return r != nil && r.mix != nil }
