@@ -7,17 +7,85 @@ import (
 	"github.com/tollgate/tollgate/node/admin"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
 // Balance implements admin.Balances.
 func (c control) Balance(ctx context.Context, product, consumer string) (quota.Balance, bool, error) {
 	c.n.cluster.Settle(ctx, product)
-	if _, err := c.Consumer(ctx, product, consumer); err != nil {
+	now, err := c.refreshed(ctx, product)
+	if err != nil {
 		return quota.Balance{}, false, err
 	}
-	b, prepaid := c.n.store.Balance(product, consumer)
+	if c.n.store.ConsumerOf(product, consumer) == nil {
+		return quota.Balance{}, false, catalog.ErrNoConsumer
+	}
+	b, prepaid := c.n.store.BalanceAt(product, consumer, now)
 	return b, prepaid, nil
+}
+
+// refreshed brings the replica up to date, checks that a product exists, and returns the cluster time.
+func (c control) refreshed(ctx context.Context, product string) (now int64, err error) {
+	now, err = c.n.cluster.Refresh(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if _, ok := c.n.store.Domain(product); !ok {
+		return 0, catalog.ErrNotFound
+	}
+	return now, nil
+}
+
+// Balances implements admin.Balances.
+func (c control) Balances(ctx context.Context, product, after string, n int) ([]quota.Balance, bool, error) {
+	if after == "" { // once per listing, because it waits for a node that hangs
+		c.n.cluster.Settle(ctx, product)
+	}
+	now, err := c.refreshed(ctx, product)
+	if err != nil {
+		return nil, false, err
+	}
+	consumers := c.n.store.FindConsumers(product, catalog.ConsumerSearch{After: after}, n)
+	list := make([]quota.Balance, len(consumers))
+	for i, one := range consumers {
+		list[i], _ = c.n.store.BalanceAt(product, one.ID, now)
+	}
+	return list, c.n.store.IsPrepaid(product), nil
+}
+
+// Owed implements admin.Balances.
+func (c control) Owed(ctx context.Context, product, consumer string) uint64 {
+	if e, ok := c.n.store.Domain(product); !ok || e.Draft.Offer == nil {
+		return 0
+	}
+	now, _ := c.n.cluster.Refresh(ctx) // without a leader, the replica's own time is the best there is
+	if consumer == "" {
+		return c.n.store.LostUnits(now)[product]
+	}
+	b, _ := c.n.store.BalanceAt(product, consumer, now)
+	return b.Lost + b.LostAllowance
+}
+
+// Refund implements admin.Balances.
+func (c control) Refund(ctx context.Context, refund store.RefundCommand) ([]store.Refunded, []string, error) {
+	c.n.cluster.Settle(ctx, refund.Product) // a node that is back may still account for its units
+	_, err := c.Domain(ctx, refund.Product)
+	if refund.Consumer != "" {
+		_, err = c.Consumer(ctx, refund.Product, refund.Consumer)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	done, err := c.n.cluster.Apply(ctx, store.Command{Kind: store.KindRefund, Refund: refund, By: admin.Origin(ctx)})
+	if err != nil {
+		return nil, nil, err
+	}
+	list, err := c.n.store.Refunds(done.Index)
+	if err != nil || len(list) == 0 {
+		return nil, nil, err
+	}
+	return list, c.n.cluster.AwaitServed(ctx, done.Index), nil
 }
 
 // TopUp implements admin.Balances.
@@ -42,10 +110,17 @@ func (c control) TopUp(ctx context.Context, topUp store.TopUpCommand) (admin.Top
 
 // CheckDelete implements admin.Balances.
 func (c control) CheckDelete(ctx context.Context, key string) error {
-	if _, err := c.Domain(ctx, key); err != nil {
+	now, err := c.refreshed(ctx, key)
+	if err != nil {
 		return err
 	}
-	if err := store.CheckDeletable(c.n.store.Balances(key)); err != nil {
+	list := c.n.store.Balances(key)
+	for i, b := range list {
+		if b.Reserved > 0 { // its node may have fallen silent since the latest command
+			list[i], _ = c.n.store.BalanceAt(key, b.Consumer, now)
+		}
+	}
+	if err := store.CheckDeletable(list); err != nil {
 		return &admin.Rejection{Conflict: true, Message: err.Error()}
 	}
 	return nil

@@ -128,11 +128,16 @@ func (s *state) applyCatalog(c *catalog.Command, now int64) (res catalog.Result,
 	return res, err
 }
 
-// Balance returns a consumer's balance, and whether the live product is prepaid.
+// Balance returns a consumer's balance as of the latest command, and whether the live product is prepaid.
 func (s *Store) Balance(product, consumer string) (b quota.Balance, prepaid bool) {
+	return s.BalanceAt(product, consumer, 0)
+}
+
+// BalanceAt is like Balance, but counts the units of nodes that are silent at cluster time now as lost.
+func (s *Store) BalanceAt(product, consumer string, now int64) (b quota.Balance, prepaid bool) {
 	b = read(s, func(st *state) quota.Balance {
 		prepaid = st.quota.IsPrepaid(product)
-		return st.quota.Balance(product, consumer)
+		return st.quota.BalanceAt(product, consumer, now)
 	})
 	return b, prepaid
 }
@@ -146,4 +151,9 @@ func (s *Store) IsRepeated(c *TopUpCommand, index uint64) bool {
 // Balances returns a product's balances, or all balances if product is empty; see quota.State.Balances.
 func (s *Store) Balances(product string) []quota.Balance {
 	return read(s, func(st *state) []quota.Balance { return st.quota.Balances(product) })
+}
+
+// IsPrepaid reports whether the live product is prepaid.
+func (s *Store) IsPrepaid(product string) bool {
+	return read(s, func(st *state) bool { return st.quota.IsPrepaid(product) })
 }

@@ -66,6 +66,8 @@ const (
 	KindTopUp
 	// KindChangeSet stages, activates or discards several deploys and deletions. Requires Level8.
 	KindChangeSet
+	// KindRefund refunds the prepaid units that were lost with nodes. Requires Level8.
+	KindRefund
 )
 
 // since returns the feature level that introduced the kind.
@@ -81,7 +83,7 @@ func (k Kind) since() FeatureLevel {
 		return Level6
 	case KindSecret, KindTopUp:
 		return Level7
-	case KindChangeSet:
+	case KindChangeSet, KindRefund:
 		return Level8
 	}
 	return Level1
@@ -166,6 +168,7 @@ func (c Command) Known(r FeatureLevel) Command {
 //	KindSecret   SecretCommand by
 //	KindTopUp    TopUpCommand by
 //	KindChangeSet ChangeSetCommand by
+//	KindRefund   RefundCommand by
 //	by           catalog.Origin
 //	target       domain:s endpoint:s reset:u unit:u zone:s by:s shadow:u caller:16 bytes window:u
 //
@@ -216,6 +219,8 @@ type Command struct {
 	TopUp TopUpCommand
 	// ChangeSet is the payload of KindChangeSet.
 	ChangeSet ChangeSetCommand
+	// Refund is the payload of KindRefund.
+	Refund RefundCommand
 }
 
 const (
@@ -289,6 +294,8 @@ func (c *Command) Append(b []byte) []byte {
 		b = c.By.Append(c.TopUp.append(b))
 	case KindChangeSet:
 		b = c.By.Append(c.ChangeSet.append(b))
+	case KindRefund:
+		b = c.By.Append(c.Refund.append(b))
 	case KindFreeSlots:
 		b = c.Process.Append(b)
 	case KindUsageSent:
@@ -411,6 +418,9 @@ func (d *decoded) payload() {
 		d.By = catalog.ReadOrigin(d.r)
 	case KindChangeSet:
 		d.ChangeSet = readChangeSetCommand(d.r)
+		d.By = catalog.ReadOrigin(d.r)
+	case KindRefund:
+		d.Refund = readRefundCommand(d.r)
 		d.By = catalog.ReadOrigin(d.r)
 	case KindFreeSlots:
 		d.Process = slots.ReadProcess(d.r)

@@ -160,7 +160,7 @@ func genPiece(t *rapid.T) Piece {
 }
 
 // kinds lists every command kind.
-var kinds = []Kind{KindInit, KindCatalog, KindBatches, KindMember, KindForget, KindCheckpoint, KindPiece, KindConsumer, KindReset, KindAdjust, KindSealed, KindFreeSlots, KindUsageSent, KindRegions, KindChangeSet}
+var kinds = []Kind{KindInit, KindCatalog, KindBatches, KindMember, KindForget, KindCheckpoint, KindPiece, KindConsumer, KindReset, KindAdjust, KindSealed, KindFreeSlots, KindUsageSent, KindRegions, KindChangeSet, KindRefund}
 
 // genCommand draws a command that a leader might propose.
 func genCommand(t *rapid.T) Command {
@@ -205,6 +205,8 @@ func genCommand(t *rapid.T) Command {
 		c.Piece = genPiece(t)
 	case KindChangeSet:
 		c.ChangeSet = genChangeSetStep(t)
+	case KindRefund:
+		c.Refund = RefundCommand{"a", rapid.SampledFrom([]string{"", "kim"}).Draw(t, "consumer")}
 	case KindConsumer:
 		c.Consumer = genConsumer(t)
 		c.Level = max(c.Level, c.LeastLevel())

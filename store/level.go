@@ -56,7 +56,7 @@ const (
 	//   - allows spending caps on targets
 	Level7 FeatureLevel = 7
 	// Level8 is the feature level of release 1.2.0. It:
-	//   - adds KindChangeSet
+	//   - adds KindChangeSet and KindRefund
 	//   - keeps books on what allowances lose with nodes (quota.Sixth)
 	//   - allows document fields that release 1.1.0 doesn't support (config.Draft.Needs)
 	//   - gives separate counters to a new consumer with the ID of one that has moved to a product

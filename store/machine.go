@@ -37,6 +37,8 @@ type Result struct {
 	Region quota.TransferResponse
 	// Freed is true if a KindFreeSlots command freed any slots.
 	Freed bool
+	// Refunds is the result of a KindRefund command.
+	Refunds []Refunded
 	// Err is set if the command was rejected without changing anything. An example is catalog.ErrNotFound.
 	Err error
 }
@@ -76,6 +78,8 @@ type machine struct {
 	wants atomic.Pointer[func([]quota.Want)]
 	// usage, if set, stores the usage records. It is set before the first entry is applied.
 	usage *usage.Files
+	// refunds holds the results of the latest refunds, oldest first, for the node that proposed them. It is guarded by mu.
+	refunds []Result
 }
 
 func newMachine(initialized func(string, uint64), fatal func(error)) *machine {
@@ -184,6 +188,9 @@ func (m *machine) Apply(index, term uint64, payload []byte) any {
 	m.observeSlots(res)
 	if res.Consumer {
 		m.observeKeys(&cmd.Consumer)
+	}
+	if cmd.Kind == KindRefund {
+		m.keepRefunds(res)
 	}
 	m.record(index)
 	m.mu.Unlock()

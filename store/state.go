@@ -134,6 +134,8 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 		res.Err = s.topUp(&c.TopUp, &c.By)
 	case KindChangeSet:
 		res.Err = s.applyChangeSet(&c.ChangeSet, &c.By, &res)
+	case KindRefund:
+		res.Refunds, res.Err = s.refund(&c.Refund, &c.By)
 	case KindFreeSlots:
 		res.Freed = s.slots.Free(c.Process)
 	case KindUsageSent:

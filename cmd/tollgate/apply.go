@@ -267,7 +267,11 @@ func (ap *applyRun) describe(p *plannedChange, dryRun bool) {
 	if ap.quiet {
 		return
 	}
-	ap.warn(p.Warnings, p.document)
+	if p.Action == actionDelete {
+		ap.warnOfConsumers(p.Warnings)
+	} else {
+		ap.warn(p.Warnings, p.document)
+	}
 	out, key, from := &ap.out, cli.Cell(p.Key), cli.Cell(p.File)
 	if p.With != nil {
 		from += " with " + cli.Cell(strings.Join(p.With, ", "))
@@ -325,6 +329,9 @@ func (all runs) confirmDeletes() error {
 	var keys []string
 	for _, ap := range all {
 		for _, p := range ap.plans {
+			if p.Action == actionDelete && ap.Terminal { // while the user can still say no
+				ap.warnOfConsumers(p.Warnings)
+			}
 			if p.Action == actionDelete && !slices.Contains(keys, cli.Cell(p.Key)) {
 				keys = append(keys, cli.Cell(p.Key))
 			}

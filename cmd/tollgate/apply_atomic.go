@@ -45,7 +45,7 @@ func (ap *applyRun) planAtomic(f directory, prune bool) error {
 	ap.plans = f.documents
 	productsLast(ap.plans)
 	for _, key := range found.Deleted {
-		ap.plans = append(ap.plans, &plannedChange{Key: key, Action: actionDelete, Warnings: []config.Problem{}})
+		ap.plans = append(ap.plans, &plannedChange{Key: key, Action: actionDelete, Warnings: append([]config.Problem{}, found.DeletionWarnings[key]...)})
 	}
 	return nil
 }

@@ -2,9 +2,12 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"regexp"
 	"slices"
 	"strconv"
@@ -19,21 +22,68 @@ import (
 
 func (a *app) balanceCommand() *cobra.Command {
 	var f clientFlags
+	var csv, lost bool
 	cmd := &cobra.Command{
-		Use:   "balance PRODUCT CONSUMER",
-		Short: "Show or top up a consumer's prepaid balance",
-		Long: "Show a consumer's prepaid balance and its top-ups. The balance is always the sum of the top-ups, minus the\n" +
-			"units that are paid, reserved or lost. Lost units were reserved on a node that failed, and you can refund\n" +
-			"them with a top-up.",
-		Example: "  tollgate balance llm acme",
-		Args:    cli.Takes("PRODUCT", "CONSUMER"),
+		Use:   "balance PRODUCT [CONSUMER]",
+		Short: "Show, top up or refund prepaid balances",
+		Long: "List the prepaid balances of a product's consumers, or show one consumer's balance and its top-ups. A balance\n" +
+			"is always the sum of the top-ups, minus the units that are paid, reserved or lost. Lost units were held by a\n" +
+			"node that failed, and `tollgate balance refund` gives them back.",
+		Example: "  tollgate balance llm acme\n" +
+			"  tollgate balance llm --lost --csv > lost.csv",
+		Args: cli.Takes("PRODUCT", "[CONSUMER]"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case csv && f.json:
+				return cli.Usagef("--csv cannot be combined with --json")
+			case len(args) == 1:
+				return a.listBalances(cmd.Context(), &f, args[0], lost, csv)
+			case csv || lost:
+				return cli.Usagef("--csv and --lost apply to the list of all balances, so omit CONSUMER")
+			}
 			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.BalancePath(args[0], args[1])}, showBalance)
 		},
 	}
 	f.add(cmd)
-	cmd.AddCommand(a.topUpCommand())
+	cmd.Flags().BoolVar(&csv, "csv", false, "print the list as CSV for billing systems and spreadsheets")
+	cmd.Flags().BoolVar(&lost, "lost", false, "only list consumers that have lost units")
+	cmd.AddCommand(a.topUpCommand(), a.refundCommand())
 	return cmd
+}
+
+// balanceRegion returns the one region in which to change balances. Each region has its own balances and top-up IDs, so
+// it fails if an address that doesn't respond may belong to another region. The retry argument says how to try again.
+func (a *app) balanceRegion(ctx context.Context, f *clientFlags, retry string) (region, error) {
+	regions, err := a.regionsOf(ctx, f)
+	if err != nil {
+		return region{}, err
+	}
+	if len(regions) > 1 {
+		return region{}, oneRegionError(regions)
+	}
+	if missed := regions[0].missed; missed != nil {
+		missed.cure = "Each region has its own balances, so list only the nodes of the right region in --admin-url, and " + retry + "."
+		return region{}, fmt.Errorf("nothing was changed: %w", missed)
+	}
+	return regions[0], nil
+}
+
+// withoutTopUps is the parameter that omits a consumer's history from the response to a top-up.
+const withoutTopUps = "withoutTopUps"
+
+// sendTopUp sends a top-up. Unless the response will be printed as JSON, it asks the node to omit the history, and tries
+// again without that if the node is too old.
+func sendTopUp(ctx context.Context, r region, f *clientFlags, rq api.Request) (*api.Answer, error) {
+	if f.json {
+		return r.do(ctx, rq)
+	}
+	brief := rq
+	brief.Query = url.Values{withoutTopUps: {"true"}}
+	response, err := r.do(ctx, brief)
+	if rejected, ok := errors.AsType[*rejectedError](err); ok && rejected.missing != nil && rejected.missing.field != "" {
+		return r.do(ctx, rq)
+	}
+	return response, err
 }
 
 func showBalance(response []byte, out *bytes.Buffer) error {
@@ -41,15 +91,12 @@ func showBalance(response []byte, out *bytes.Buffer) error {
 	if err := read(response, &b); err != nil {
 		return err
 	}
-	var terms []string
-	for _, n := range []uint64{b.Added, b.Paid, b.Reserved, b.Lost, b.Balance, b.Unpaid} {
-		terms = append(terms, strconv.FormatUint(n, 10))
-	}
+	terms := decimals(b.Added, b.Paid, b.Reserved, b.Lost, b.Balance, b.Unpaid)
 	if err := cli.Table(out, "TOP-UPS|PAID|RESERVED|LOST|BALANCE|UNPAID", [][]string{terms}); err != nil {
 		return err
 	}
 	if b.LostAllowance > 0 {
-		fmt.Fprintf(out, "\nAllowance lost with failed nodes in the current window: %d\n", b.LostAllowance)
+		fmt.Fprintf(out, "\nAllowance lost with failed nodes: %d\n", b.LostAllowance)
 	}
 	if !b.Prepaid {
 		out.WriteString("\nThe product is no longer prepaid, so requests don't pay from this balance.\n")
@@ -90,9 +137,14 @@ func (a *app) topUpCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.call(cmd, &f, api.Request{Method: http.MethodPost, Path: api.BalancePath(args[0], args[1]), Body: body}, func(response []byte, out *bytes.Buffer) error {
+			r, err := a.balanceRegion(cmd.Context(), &f, "rerun the command with the same --id, which counts only once there")
+			if err != nil {
+				return err
+			}
+			response, err := sendTopUp(cmd.Context(), r, &f, api.Request{Method: http.MethodPost, Path: api.BalancePath(args[0], args[1]), Body: body})
+			return a.present(r, &f, response, err, func(response *api.Answer, out *bytes.Buffer) error {
 				var done api.ToppedUp
-				if err := read(response, &done); err != nil {
+				if err := read(response.Body, &done); err != nil {
 					return err
 				}
 				what := fmt.Sprintf("added %d", amount)

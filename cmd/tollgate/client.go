@@ -345,10 +345,15 @@ func (a *app) callForTag(cmd *cobra.Command, f *clientFlags, rq api.Request, sho
 			return err
 		}
 		if len(regions) > 1 {
-			return cli.Usagef("--admin-url lists nodes in %d regions (%s), but this command works on one region at a time", len(regions), regionNames(regions))
+			return oneRegionError(regions)
 		}
 	}
 	return a.ask(cmd.Context(), region{client: c}, f, rq, show)
+}
+
+// oneRegionError rejects several regions for a command that can only change one.
+func oneRegionError(regions []region) error {
+	return cli.Usagef("--admin-url lists nodes in %d regions (%s), but this command works on one region at a time", len(regions), regionNames(regions))
 }
 
 // ask sends one request to a region and prints the response.

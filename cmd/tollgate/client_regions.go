@@ -160,12 +160,17 @@ func (a *app) everywhere(cmd *cobra.Command, f *clientFlags, rq api.Request, sho
 	if err != nil {
 		return err
 	}
+	return a.inRegions(cmd, f, regions, rq, show)
+}
+
+// inRegions is like everywhere, for regions that are already known.
+func (a *app) inRegions(cmd *cobra.Command, f *clientFlags, regions []region, rq api.Request, show func(response []byte, out *bytes.Buffer) error) error {
 	if err := checkIfMatch(regions, rq.IfMatch); err != nil {
 		return err
 	}
 	var missing error
 	had := 0
-	err = inTurn(regions, func(r region) error {
+	err := inTurn(regions, func(r region) error {
 		err := a.ask(cmd.Context(), r, f, rq, func(response *api.Answer, out *bytes.Buffer) error { return show(response.Body, out) })
 		var rejected *rejectedError
 		if len(regions) > 1 && rq.Method == http.MethodDelete && errors.As(err, &rejected) && rejected.response.Status == http.StatusNotFound {

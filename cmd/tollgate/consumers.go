@@ -213,18 +213,28 @@ func (a *app) deleteConsumerCommand() *cobra.Command {
 		Use:   "delete API ID",
 		Short: "Delete a consumer and its API keys",
 		Long: "Delete a consumer and its API keys. The output names any node that has not confirmed the change, such as a\n" +
-			"partitioned one. That node may keep accepting the keys until it catches up.",
+			"partitioned one. That node may keep accepting the keys until it catches up. If the consumer is still owed lost\n" +
+			"prepaid units, the command warns you, because they can no longer be refunded afterwards.",
 		Args: cli.Takes("API", "ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if !yes {
+			regions, err := a.regionsOf(cmd.Context(), &f)
+			if err != nil {
+				return err
+			}
+			warned := false
+			if !yes && a.Terminal {
+				warned = a.warnOfLostUnits(cmd.Context(), regions, args[0], args[1])
 				if err := a.Confirm(fmt.Sprintf("Delete the consumer %s of %s? Its API keys will stop working.", cli.Cell(args[1]), cli.Cell(args[0]))); err != nil {
 					return err
 				}
 			}
-			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.ConsumerPath(args[0], args[1])}, func(response []byte, out *bytes.Buffer) error {
+			return a.inRegions(cmd, &f, regions, api.Request{Method: http.MethodDelete, Path: api.ConsumerPath(args[0], args[1])}, func(response []byte, out *bytes.Buffer) error {
 				var d api.ConsumerDeletion
 				if err := read(response, &d); err != nil {
 					return err
+				}
+				if !warned {
+					a.warnOfConsumers(d.Warnings)
 				}
 				fmt.Fprintf(out, "%s: deleted%s\n", cli.Cell(args[1]), cmp.Or(stillAccepted(d.Pending, "its API keys"), "; its API keys no longer work"))
 				return nil

@@ -346,6 +346,7 @@ func (a *app) deleteCommand() *cobra.Command {
 				if err := read(response, &d); err != nil {
 					return err
 				}
+				a.warnOfConsumers(d.Warnings)
 				fmt.Fprintf(out, "%s: deleted\n", cli.Cell(key))
 				if len(d.Products) > 0 {
 					fmt.Fprintf(out, "These products still refer to the API: %s\n", strings.Join(d.Products, ", "))

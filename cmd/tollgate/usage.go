@@ -268,8 +268,8 @@ func (a *app) eventsCommand() *cobra.Command {
 		Use:   "events",
 		Short: "Stream quota and key events as they happen",
 		Long: "Stream events until you press Ctrl-C. An event is sent when a window's usage reaches one of the limit's\n" +
-			"alert thresholds, when a prepaid balance falls below lowBalance, and 14 days before an API key expires. With\n" +
-			"--json, each event is one line of JSON.",
+			"alert thresholds, when a prepaid balance falls below lowBalance, when prepaid units are lost with a node, and\n" +
+			"14 days before an API key expires. With --json, each event is one line of JSON.",
 		Args: cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.client(&f)
@@ -301,6 +301,9 @@ func eventLine(e *api.Event) string {
 	}
 	if e.Type == api.EventLowBalance && e.Balance != nil {
 		return fmt.Sprintf("%s: the balance of %s is %d, which is below %d\n", cli.Cell(e.Domain), cli.Cell(e.Consumer), *e.Balance, e.LowBalance)
+	}
+	if e.Type == api.EventLostUnits {
+		return fmt.Sprintf("%s: the prepaid units that were lost with failed nodes have reached %d\n", cli.Cell(e.Domain), e.Lost)
 	}
 	of := routeOf(e.Endpoint)
 	if e.Percent == 0 {

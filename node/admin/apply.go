@@ -53,7 +53,7 @@ func (s *server) apply(r *request) (any, error) {
 		}
 	}
 	for range maxSaveTries {
-		a := &applyAttempt{s: s, r: r}
+		a := &applyAttempt{s: s, r: r, owed: map[string][]config.Problem{}}
 		response, err := a.run(body, note)
 		if !errors.Is(err, errOutdated) {
 			return response, err
@@ -93,7 +93,9 @@ type applyAttempt struct {
 	before    *catalog.State
 	documents []*appliedDocument
 	deleted   []string
-	set       catalog.ChangeSet
+	// owed has the warnings about deleted products whose consumers are owed lost units.
+	owed map[string][]config.Problem
+	set  catalog.ChangeSet
 	// declared maps the names of the documents to their positions.
 	declared map[string]int
 	rejected []api.ApplyRejection
@@ -239,6 +241,9 @@ func (a *applyAttempt) addDeletions(body api.Apply) {
 			}
 			a.deleted = append(a.deleted, key)
 			a.reject(key, a.s.Control.CheckDelete(a.r.Context(), key))
+			if warnings := a.s.owedWarnings(a.r, key, ""); warnings != nil {
+				a.owed[key] = warnings
+			}
 		}
 	}
 	a.deleted = append(a.deleted, apis...)
@@ -325,7 +330,7 @@ func (a *applyAttempt) describe(after *catalog.State) (*api.Applied, error) {
 	for _, d := range a.documents {
 		others.documents[d.doc.Domain.Key] = d.doc
 	}
-	response := &api.Applied{Documents: make([]api.AppliedDocument, len(a.documents)), Deleted: append([]string{}, a.deleted...), Pending: []string{}}
+	response := &api.Applied{DeletionWarnings: a.owed, Documents: make([]api.AppliedDocument, len(a.documents)), Deleted: append([]string{}, a.deleted...), Pending: []string{}}
 	for i, d := range a.documents {
 		counted := a.s.countedQuotas(a.r, d.doc.Domain.Key, dialectOf(d.doc))
 		out := &response.Documents[i]

@@ -22,6 +22,12 @@ type Balances interface {
 	Balance(ctx context.Context, product, consumer string) (b quota.Balance, prepaid bool, err error)
 	// TopUp applies a top-up unless its ID is known, and waits until the reachable members have applied it.
 	TopUp(ctx context.Context, c store.TopUpCommand) (ToppedUp, error)
+	// Balances returns the balances of up to n of a product's consumers whose IDs follow after, sorted by ID.
+	Balances(ctx context.Context, product, after string, n int) (list []quota.Balance, prepaid bool, err error)
+	// Refund refunds lost units. It returns the consumers that were owed some, and the members that have not confirmed it.
+	Refund(ctx context.Context, c store.RefundCommand) (list []store.Refunded, pending []string, err error)
+	// Owed returns the lost units of a consumer, or of a whole product if consumer is empty.
+	Owed(ctx context.Context, product, consumer string) uint64
 	// CheckDelete returns the error that deleting an API or product would fail with: ErrNotFound, or a Rejection because
 	// of a balance.
 	CheckDelete(ctx context.Context, key string) error
@@ -49,17 +55,115 @@ func (s *server) getBalance(r *request) (any, error) {
 	switch {
 	case err != nil:
 		return nil, noConsumer(key, id, err)
-	case !prepaid && b.Added == 0 && len(b.TopUps) == 0 && !r.query.is("optional"):
-		return nil, notFound("%q has no balances, because it is not a live product with prepaid: true", key)
+	case !prepaid && isUnused(&b) && !r.query.is("optional"):
+		return nil, noBalances(key)
 	}
-	return newBalance(key, id, &b, prepaid), nil
+	return newBalance(key, id, &b, prepaid, true), nil
 }
 
-func newBalance(product, consumer string, b *quota.Balance, prepaid bool) api.Balance {
+// isUnused reports whether a balance has never been topped up and is owed nothing.
+func isUnused(b *quota.Balance) bool {
+	return b.Added == 0 && len(b.TopUps) == 0 && b.LostAllowance == 0
+}
+
+func noBalances(key string) error {
+	return notFound("%q has no balances, because it is not a live product with prepaid: true", key)
+}
+
+// listBalances returns a page of balances. The limit bounds the consumers that it examines, so a filtered page can be
+// empty without being the last.
+func (s *server) listBalances(r *request) (any, error) {
+	key, err := r.domainKey()
+	if err != nil {
+		return nil, err
+	}
+	n, err := r.consumersPerPage()
+	if err != nil {
+		return nil, err
+	}
+	after := r.query["after"]
+	list, prepaid, err := s.Control.Balances(r.Context(), key, after, n)
+	if err != nil {
+		return nil, noDomain(key, err)
+	}
+	page := api.Balances{Balances: []api.Balance{}}
+	if len(list) == n {
+		page.Next = list[n-1].Consumer
+	}
+	used := prepaid
+	for i := range list {
+		b := &list[i]
+		used = used || !isUnused(b)
+		if b.Lost+b.LostAllowance > 0 || !r.query.is("lost") {
+			page.Balances = append(page.Balances, newBalance(key, b.Consumer, b, prepaid, false))
+		}
+	}
+	if !used && after == "" && page.Next == "" {
+		return nil, noBalances(key)
+	}
+	return page, nil
+}
+
+// refund refunds the lost units of the consumer in the path, or of all consumers if the path has none.
+func (s *server) refund(r *request) (any, error) {
+	var c store.RefundCommand
+	var err error
+	if r.PathValue("id") == "" {
+		c.Product, err = r.domainKey()
+	} else {
+		c.Product, c.Consumer, err = r.consumer()
+	}
+	if err != nil {
+		return nil, err
+	}
+	problems, err := r.command()
+	if err != nil {
+		return nil, err
+	}
+	if problems != nil {
+		return nil, invalidInput("the refund", problems)
+	}
+	list, pending, err := s.Control.Refund(r.Context(), c)
+	if err != nil {
+		return nil, noConsumer(c.Product, c.Consumer, err)
+	}
+	done := api.Refunds{Refunds: []api.Refund{}, Failed: []api.FailedRefund{}, Pending: append([]string{}, pending...)}
+	for _, one := range list {
+		switch {
+		case one.Err == nil:
+			done.Refunds = append(done.Refunds, api.Refund{Consumer: one.Consumer, Reserved: one.Reserved, Allowance: one.Allowance})
+		case c.Consumer != "":
+			return nil, &Rejection{Conflict: true, Message: one.Err.Error()}
+		default:
+			done.Failed = append(done.Failed, api.FailedRefund{Consumer: one.Consumer, Message: one.Err.Error()})
+		}
+	}
+	return done, nil
+}
+
+// owedWarnings warns if a consumer that is about to be deleted is still owed lost units. If consumer is empty, it is
+// about a whole product.
+func (s *server) owedWarnings(r *request, product, consumer string) []config.Problem {
+	owed := s.Control.Owed(r.Context(), product, consumer)
+	if owed == 0 {
+		return nil
+	}
+	who := fmt.Sprintf("the consumers of %q are", product)
+	if consumer != "" {
+		who = fmt.Sprintf("consumer %q is", consumer)
+	}
+	return []config.Problem{{Path: "$", Message: fmt.Sprintf("%s still owed lost units (%d), which the deletion discards without a refund", who, owed)}}
+}
+
+func newBalance(product, consumer string, b *quota.Balance, prepaid, withTopUps bool) api.Balance {
 	out := api.Balance{
 		Product: product, Consumer: consumer, Prepaid: prepaid, Balance: b.Free, Added: b.Added, Paid: b.Paid, Reserved: b.Reserved, Lost: b.Lost,
-		Unpaid: b.Unpaid, LostAllowance: b.LostAllowance, LowBalance: b.LowBalance, TopUps: make([]api.TopUp, len(b.TopUps)),
+		Unpaid: b.Unpaid, LostAllowance: b.LostAllowance, LowBalance: b.LowBalance,
 	}
+	if !withTopUps {
+		return out
+	}
+	out.TopUps = make([]api.TopUp, len(b.TopUps))
 	for i, t := range b.TopUps {
 		out.TopUps[i] = api.TopUp{ID: t.ID, Amount: t.Amount, At: time.UnixMilli(t.At).UTC()}
 	}
@@ -90,5 +194,5 @@ func (s *server) topUp(r *request) (any, error) {
 	if err != nil {
 		return nil, noConsumer(key, id, err)
 	}
-	return api.ToppedUp{Balance: newBalance(key, id, &done.Balance, done.Prepaid), Repeated: done.Repeated, Pending: append([]string{}, done.Pending...)}, nil
+	return api.ToppedUp{Balance: newBalance(key, id, &done.Balance, done.Prepaid, !r.query.is("withoutTopUps")), Repeated: done.Repeated, Pending: append([]string{}, done.Pending...)}, nil
 }

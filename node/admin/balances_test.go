@@ -17,6 +17,16 @@ func (f *fakeControl) TopUp(ctx context.Context, c store.TopUpCommand) (ToppedUp
 	return ToppedUp{}, f.note(ctx, "top up %v", c)
 }
 
+func (f *fakeControl) Balances(ctx context.Context, product, after string, n int) ([]quota.Balance, bool, error) {
+	return nil, true, f.note(ctx, "balances %s %q %d", product, after, n)
+}
+
+func (f *fakeControl) Refund(ctx context.Context, c store.RefundCommand) ([]store.Refunded, []string, error) {
+	return nil, nil, f.note(ctx, "refund %v", c)
+}
+
+func (f *fakeControl) Owed(context.Context, string, string) uint64 { return 0 }
+
 func (f *fakeControl) CheckDelete(ctx context.Context, key string) error {
 	return f.note(ctx, "check delete %s", key)
 }

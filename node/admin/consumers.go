@@ -64,16 +64,27 @@ const (
 	maxConsumers     = 10_000
 )
 
+// consumersPerPage returns the page size that the query asks for.
+func (r *request) consumersPerPage() (int, error) {
+	limit := r.query["limit"]
+	if limit == "" {
+		return defaultConsumers, nil
+	}
+	n, err := strconv.Atoi(limit)
+	if err != nil || n < 1 || n > maxConsumers {
+		return 0, invalidInput("the query", []config.Problem{{Path: "?limit", Message: "must be an integer from 1 to 10000"}})
+	}
+	return n, nil
+}
+
 func (s *server) listConsumers(r *request) (any, error) {
 	key, err := r.domainKey()
 	if err != nil {
 		return nil, err
 	}
-	n := defaultConsumers
-	if limit := r.query["limit"]; limit != "" {
-		if n, err = strconv.Atoi(limit); err != nil || n < 1 || n > maxConsumers {
-			return nil, invalidInput("the query", []config.Problem{{Path: "?limit", Message: "must be an integer from 1 to 10000"}})
-		}
+	n, err := r.consumersPerPage()
+	if err != nil {
+		return nil, err
 	}
 	by := catalog.ConsumerSearch{After: r.query["after"], Text: r.query["search"], Plan: r.query["plan"], Suspended: r.query.is("suspended")}
 	name, value, _ := strings.Cut(r.query["label"], "=")
@@ -136,11 +147,12 @@ func (s *server) deleteConsumer(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	warnings := s.owedWarnings(r, key, id)
 	pending, err := s.changeConsumer(r, catalog.ConsumerCommand{Op: catalog.DeleteConsumer, Domain: key, ID: id})
 	if err != nil {
 		return nil, err
 	}
-	return api.ConsumerDeletion{DeletedConsumer: api.DeletedConsumer{ID: id, Deleted: true}, Pending: pending}, nil
+	return api.ConsumerDeletion{DeletedConsumer: api.DeletedConsumer{ID: id, Deleted: true}, Pending: pending, Warnings: warnings}, nil
 }
 
 // noConsumer converts consumer lookup errors to HTTP 404 responses.

@@ -110,7 +110,7 @@ func (s *server) deleteDomain(r *request) (any, error) {
 		if err := s.Control.CheckDelete(r.Context(), key); err != nil {
 			return nil, noDomain(key, err)
 		}
-		return api.Deleted{Key: key, Products: s.productsWith(r, key)}, nil
+		return api.Deleted{Key: key, Products: s.productsWith(r, key), Warnings: s.owedWarnings(r, key, "")}, nil
 	}
 	if got := r.query["confirm"]; got != key {
 		message := "must repeat the API's name: ?confirm=" + key
@@ -119,10 +119,11 @@ func (s *server) deleteDomain(r *request) (any, error) {
 		}
 		return nil, invalidInput("the delete request", []config.Problem{{Path: "?confirm", Message: message}})
 	}
+	warnings := s.owedWarnings(r, key, "")
 	if err := s.Control.DeleteDomain(r.Context(), key, r.cond); err != nil {
 		return nil, noDomain(key, err)
 	}
-	return api.Deleted{Key: key, Deleted: true, Products: s.productsWith(r, key)}, nil
+	return api.Deleted{Key: key, Deleted: true, Products: s.productsWith(r, key), Warnings: warnings}, nil
 }
 
 func (s *server) deployDomain(r *request) (any, error) {

@@ -182,3 +182,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot deliver usage records to --usage-webhook"
           description: "Records are queued until the receiver accepts them. See the node's log for its response."
+      - alert: TollgatePrepaidUnitsLost
+        expr: max by (domain) (tollgate_quota_prepaid_lost_units) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The consumers of {{ $labels.domain }} have lost prepaid units with a failed node"
+          description: "{{ $value }} units are lost. List them with tollgate balance {{ $labels.domain }} --lost, and give them back with tollgate balance refund {{ $labels.domain }}."

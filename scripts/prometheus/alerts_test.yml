@@ -305,6 +305,22 @@ tests:
       - expr: 'ALERTS{alertname="TollgateTracesLost",alertstate="firing"}'
         eval_time: 4m
         exp_samples: []
+  - name: TollgatePrepaidUnitsLost
+    interval: 30s
+    input_series:
+      - {series: 'tollgate_quota_prepaid_lost_units{instance="n1",domain="llm"}', values: '0x4 100x20 0x10'}
+      - {series: 'tollgate_quota_prepaid_lost_units{instance="n2",domain="llm"}', values: '0x5 100x19 0x10'}
+      - {series: 'tollgate_quota_prepaid_lost_units{instance="n1",domain="paused"}', values: '0x10 100x4 0x20'}
+    promql_expr_test:
+      - expr: 'max without (__name__, alertstate) (ALERTS{alertname="TollgatePrepaidUnitsLost",alertstate="firing"})'
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="TollgatePrepaidUnitsLost", domain="llm", severity="warning"}', value: 1}]
+      - expr: 'ALERTS{alertname="TollgatePrepaidUnitsLost",alertstate="firing"}'
+        eval_time: 6m
+        exp_samples: []
+      - expr: 'ALERTS{alertname="TollgatePrepaidUnitsLost",alertstate="firing"}'
+        eval_time: 15m
+        exp_samples: []
   - name: TollgateKeysNotFetched
     interval: 30s
     input_series:

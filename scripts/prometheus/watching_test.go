@@ -236,6 +236,7 @@ func metricsOfNode(t *testing.T) string {
 	t.Cleanup(provider.Close)
 	c.Deploy(`{"swagger":"2.0","info":{"title":"t"},"basePath":"/t","schemes":["http"],"paths":{"/x":{"get":{}}},
 		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"` + provider.URL + `"},"JWT":{"jwksUrl":"` + provider.URL + `"}}}}`)
+	c.Deploy(`{"products":{"p":{"apis":"t","prepaid":true}}}`)
 	var text string
 	nodetest.Eventually(t, "the leader tells the end of a call", func() bool {
 		leader := c.Leader() // it may have just changed on a busy machine
@@ -244,7 +245,7 @@ func metricsOfNode(t *testing.T) string {
 			get(t, "http://"+leader.ProxyAddr()+path)
 		}
 		text = get(t, leader.AdminURL()+"/metrics")
-		return strings.Contains(text, `tollgate_proxy_request_seconds_count{domain="d"`) && leader.Store().IsLeader()
+		return strings.Contains(text, `tollgate_proxy_request_seconds_count{domain="d"`) && strings.Contains(text, "tollgate_quota_prepaid_lost_units{") && leader.Store().IsLeader()
 	})
 	return text
 }

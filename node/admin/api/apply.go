@@ -39,6 +39,8 @@ type Applied struct {
 	Documents []AppliedDocument `json:"documents"`
 	// Deleted names the products and then the APIs that were deleted, or would be after a dry run.
 	Deleted []string `json:"deleted"`
+	// DeletionWarnings has the warnings about the names in Deleted.
+	DeletionWarnings map[string][]config.Problem `json:"deletionWarnings,omitempty"`
 	// Pending lists the members that have not confirmed the change, including unreachable ones.
 	Pending []string `json:"pending"`
 }

@@ -181,6 +181,8 @@ type Deleted struct {
 	Deleted bool   `json:"deleted"`
 	// Products lists the deployed products that still include the API.
 	Products []string `json:"products,omitempty"`
+	// Warnings says if the product's consumers are still owed lost units.
+	Warnings []config.Problem `json:"warnings,omitempty"`
 }
 
 // NewDomain is the body of a clone request. If Name is nil, it is copied from the source.
@@ -318,6 +320,8 @@ type Event struct {
 	// Balance is the prepaid balance that has fallen below LowBalance, including its reserved units.
 	Balance    *uint64 `json:"balance,omitempty"`
 	LowBalance uint64  `json:"lowBalance,omitempty"`
+	// Lost is the total of a product's lost units, for an EventLostUnits.
+	Lost uint64 `json:"lost,omitempty"`
 }
 
 // QuotaChanged is the response to a reset or an adjustment.
@@ -487,6 +491,8 @@ type (
 	ConsumerDeletion struct {
 		DeletedConsumer
 		Pending []string `json:"pending,omitempty"`
+		// Warnings says if the consumer was still owed lost units.
+		Warnings []config.Problem `json:"warnings,omitempty"`
 	}
 )
 

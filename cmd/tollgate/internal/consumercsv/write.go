@@ -144,3 +144,21 @@ func WriteUsage(w io.Writer, u *api.Usage) error {
 	out.Flush()
 	return out.Error()
 }
+
+// WriteBalances writes prepaid balances as CSV, with the field names of the admin API as its header.
+func WriteBalances(w io.Writer, list []api.Balance) error {
+	if _, err := io.WriteString(w, "\ufeff"); err != nil {
+		return err
+	}
+	out := csv.NewWriter(w)
+	_ = out.Write([]string{"consumer", "added", "paid", "reserved", "lost", "balance", "unpaid", "lostAllowance"})
+	for _, b := range list {
+		cells := []string{escapeFormulas(b.Consumer)}
+		for _, n := range []uint64{b.Added, b.Paid, b.Reserved, b.Lost, b.Balance, b.Unpaid, b.LostAllowance} {
+			cells = append(cells, strconv.FormatUint(n, 10))
+		}
+		_ = out.Write(cells)
+	}
+	out.Flush()
+	return out.Error()
+}

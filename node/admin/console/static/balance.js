@@ -10,12 +10,12 @@ const latest = 20; // top-ups shown
 export async function balance(path, { may, failed, every }) {
   const read = () => get(`${path}/balance?optional=true`);
   const first = await read();
-  if (!first.prepaid && first.added === 0 && first.topUps.length === 0) return "";
+  if (!first.prepaid && first.added === 0 && first.topUps.length === 0 && first.lostAllowance === 0) return "";
   const books = el("div", {});
   const term = (title, name) => ({ title, number: true, cell: (b) => number(b[name]) });
   const draw = (b) => put(books,
     table("Prepaid balance", [term("Top-ups", "added"), term("Paid", "paid"), term("Reserved", "reserved"), term("Lost", "lost"), term("Balance", "balance"), term("Unpaid", "unpaid")], [b]),
-    b.lostAllowance > 0 && el("p", { class: "warn" }, `Allowance lost with failed nodes in the current window: ${number(b.lostAllowance)}.`),
+    b.lostAllowance > 0 && el("p", { class: "warn" }, `Allowance lost with failed nodes: ${number(b.lostAllowance)}.`),
     b.topUps.length > 0 && table("Latest top-ups", [
       { title: "ID", cell: (t) => el("code", {}, t.id) }, term("Amount", "amount"), { title: "Added", cell: (t) => when(t.at) },
     ], b.topUps.slice(-latest).reverse()));

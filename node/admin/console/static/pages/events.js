@@ -8,13 +8,14 @@ import { nearest } from "./overview.js";
 export function told(e) {
   if (e.type === "keyExpiring") return `The API key ${e.keyPrefix}… of ${e.consumer} expires on ${when(e.expiresAt)}`;
   if (e.type === "lowBalance") return `The balance of ${e.consumer} is ${number(e.balance)}, which is below ${number(e.lowBalance)}`;
+  if (e.type === "lostUnits") return `The prepaid units that were lost with failed nodes have reached ${number(e.lost)}`;
   if (e.type !== "quotaAlert") return `A quota by ${e.by} has more callers than maxCallers, so new ones share a counter`;
   const whose = e.consumer ? `the consumer ${e.caller}` : e.caller ? `${e.caller} (${e.by})` : e.by ? callerOf(e.by) : "all callers";
   return e.percent >= 100 ? `The quota for ${whose} is exhausted` : `The quota for ${whose} is ${e.percent}% used`;
 }
 
 // pageOf returns the address of the page on which to act on an event.
-export const pageOf = (e) => link(e.domain, ["keyExpiring", "lowBalance"].includes(e.type) ? `consumers/${encodeURIComponent(e.consumer)}` : "quotas");
+export const pageOf = (e) => link(e.domain, e.type === "lostUnits" ? "consumers" : ["keyExpiring", "lowBalance"].includes(e.type) ? `consumers/${encodeURIComponent(e.consumer)}` : "quotas");
 
 // full lists the APIs with a nearly exhausted quota, whose alert may predate the node's start.
 const full = ({ domains }) => domains.filter((d) => d.problems.some((p) => ["quotaExhausted", "quotaNearEnd"].includes(p.kind)));
@@ -35,8 +36,8 @@ export async function events({ signal }) {
       { title: "API", cell: (e) => el("a", { href: pageOf(e) }, e.domain) },
       { title: "Time", cell: (e) => when(e.at * 1000) },
       { title: "What happened", cell: (e) => el("span", { class: e.percent >= 100 ? "bad" : "warn" }, told(e), e.shadow && " (shadow mode: never rejects)") },
-      { title: "Applies to", cell: (e) => (e.keyPrefix ? "one key" : e.lowBalance ? "one balance" : scope(e)) },
-      { title: "Used", cell: (e) => (e.keyPrefix || e.lowBalance ? "–" : `${number(e.used)} of ${number(e.maxUsageQuota)} in ${windowOf(e.window)}`) },
+      { title: "Applies to", cell: (e) => (e.keyPrefix ? "one key" : e.lowBalance ? "one balance" : e.lost ? "all balances" : scope(e)) },
+      { title: "Used", cell: (e) => (e.keyPrefix || e.lowBalance || e.lost ? "–" : `${number(e.used)} of ${number(e.maxUsageQuota)} in ${windowOf(e.window)}`) },
       { title: "Resets", cell: (e) => when(e.windowEndsAt) },
     ], rows));
     put(view, list || el("p", {}, "No quota has reached an alert threshold since this node started."));
