@@ -19,6 +19,9 @@ type mixedBook struct {
 	// paid is the latest Balance.Paid, and refund is the sum of the refunds.
 	paid   uint64
 	refund quota.Refund
+	// overruns is what forwarded requests cost beyond their reservations, and everLost adds up the increases of lost, the
+	// latest Balance.Lost.
+	overruns, lost, everLost uint64
 }
 
 type freeAt struct {
@@ -46,7 +49,9 @@ func (b *mixedBook) lacked(a *mixedAsk) bool {
 // forwarded notes that a backend has received a request.
 func (m *simMixed) forwarded(r *mixedRequest) {
 	if r.payment != nil {
-		m.book(r.caller.name).forwarded += r.final
+		book := m.book(r.caller.name)
+		book.forwarded += r.final
+		book.overruns += r.final - min(r.final, r.cost)
 		m.outcomes.paid++
 	}
 }
@@ -64,8 +69,38 @@ func (m *simMixed) observeBalances(s *quota.State) {
 		if b.Free != book.free[len(book.free)-1].units {
 			book.free = append(book.free, freeAt{m.now, b.Free})
 		}
+		if b.Lost+b.LostAllowance > 0 && !m.faults && !m.hadFaults && m.check.crashes == 0 {
+			m.check.fail("books: %s has lost units, although no node has failed: %+v", who.name, b)
+		}
 		m.outcomes.reversed += book.paid - min(book.paid, b.Paid)
-		book.paid = b.Paid
+		book.everLost += b.Lost - min(b.Lost, book.lost)
+		book.paid, book.lost = b.Paid, b.Lost
+		m.nothingPaidEarly(s, who, b)
+	}
+}
+
+// lastingAllowance returns the plan's allowance, if each caller has its own window that lasts for the whole schedule.
+func (m *simMixed) lastingAllowance() *mixedRule {
+	i := slices.IndexFunc(m.rules, func(r *mixedRule) bool { return r.ThenPrepaid })
+	if i < 0 || m.rules[i].has[withOverflow] || m.rules[i].ResetSeconds != longSeconds {
+		return nil
+	}
+	return m.rules[i]
+}
+
+// nothingPaidEarly checks that units return to an allowance's pool only once they have replaced all of its payments, even
+// those that were still reserved. That is all that the balance can have paid if the limit is fixed and every request fits.
+func (m *simMixed) nothingPaidEarly(s *quota.State, who simCaller, b quota.Balance) {
+	allowance, book := m.lastingAllowance(), m.book(who.name)
+	if allowance == nil || allowance.has[withExcept] || allowance.least != allowance.Least() || allowance.most != allowance.Most() ||
+		m.has[withCosts] && !allowance.CountsRequests || m.version < quota.Sixth || m.moved {
+		return
+	}
+	unforeseen := book.overruns + book.everLost
+	for _, reading := range s.Callers("p", 0, who.CallerBy) {
+		if reading.ThenPrepaid && reading.Pool > 0 && b.Paid > unforeseen {
+			m.check.fail("allowance first: %s has paid %d units, although %d have returned to its allowance", who.name, b.Paid, reading.Pool)
+		}
 	}
 }
 
@@ -114,6 +149,7 @@ func (m *simMixed) checkBooks() {
 			m.check.fail("books: %s has lost %d units of its allowance, although every node has returned", who.name, b.LostAllowance)
 		}
 		m.allowanceFirst(who, b)
+		m.staysListed(who, b)
 		listed += b.Lost + b.LostAllowance
 		m.outcomes.lost += b.Lost
 		m.outcomes.lostAllowance += b.LostAllowance
@@ -123,14 +159,33 @@ func (m *simMixed) checkBooks() {
 	}
 }
 
+// staysListed checks that whatever running requests had reserved when their node died is listed as lost, unless it has been
+// refunded.
+func (m *simMixed) staysListed(who simCaller, b quota.Balance) {
+	var onBalance, onAllowance uint64
+	for _, r := range m.requests {
+		if r.caller != who || r.ended != 0 || !r.isCrashed() {
+			continue
+		}
+		onBalance += r.cost * bit(r.payment != nil)
+		for _, a := range r.asks {
+			reserves := func(l *mixedRule) bool { return l.ThenPrepaid && !l.CountsRequests && !l.has[withOverflow] }
+			onAllowance += r.cost * bit(a.Reserve && a.verdict.Admitted && a.verdict.Payment == nil && slices.ContainsFunc(a.rules, reserves))
+		}
+	}
+	if refund := m.book(who.name).refund; b.Lost+refund.Reserved < onBalance || b.LostAllowance+refund.Allowance < onAllowance {
+		m.check.fail("not listed: %s had reserved %d units of its balance and %d of its allowance on nodes that died, but has %+v after refunds of %+v",
+			who.name, onBalance, onAllowance, b, refund)
+	}
+}
+
 // allowanceFirst checks that a balance has paid only for what the allowance could not, apart from the units that are
 // listed as lost or have been refunded. It needs a window that lasts for the whole schedule.
 func (m *simMixed) allowanceFirst(who simCaller, b quota.Balance) {
-	i := slices.IndexFunc(m.rules, func(r *mixedRule) bool { return r.ThenPrepaid })
-	if i < 0 || m.rules[i].has[withOverflow] || m.rules[i].ResetSeconds != longSeconds || len(m.rules[i].windows[who.name]) == 0 {
+	allowance := m.lastingAllowance()
+	if allowance == nil || len(allowance.windows[who.name]) == 0 {
 		return
 	}
-	allowance := m.rules[i]
 	w := allowance.windows[who.name][0]
 	// used is the most that requests have taken from the allowance. The balance has paid for the others: inPlace counts
 	// them in the allowance's units, and charged is their cost, together with that of the requests it doesn't cover.

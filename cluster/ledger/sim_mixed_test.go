@@ -38,10 +38,10 @@ type simMixed struct {
 	callers []simCaller
 	// healed is when the latest long fault ends. From the time recovered on, every customer who can pay must be served.
 	healed, recovered int64
-	// dead is set once a node has failed for good.
-	dead     bool
-	requests []*mixedRequest
-	asking   []*mixedAsk
+	// dead is set once a node has failed for good, and moved once the long windows are about to end.
+	dead, moved bool
+	requests    []*mixedRequest
+	asking      []*mixedAsk
 	mixedChecker
 }
 
@@ -168,7 +168,7 @@ func (m *simMixed) operate() {
 			l.Max = max(l.Max*uint64(1+m.rng.IntN(4))/2, 1)
 			m.submit(simEntry{mixed: &mixedEntry{plan: plan}})
 		}
-	case action == 2 && m.has[withBalance] && m.version >= quota.Sixth && m.seed%2 == 0:
+	case (action == 2 || action < 6 && m.calm) && m.has[withBalance] && m.version >= quota.Sixth && m.seed%2 == 0:
 		m.submit(simEntry{mixed: &mixedEntry{refund: who}})
 	case action > 10 && m.has[withBalance]:
 		m.submit(simEntry{topUp: &simTopUp{who, quota.TopUp{ID: fmt.Sprint(len(m.log)), Amount: int64(1 + m.rng.IntN(150))}}})
@@ -275,12 +275,14 @@ func (m *simMixed) run() {
 	m.resting = true
 	for slices.ContainsFunc(m.requests, (*mixedRequest).isRunning) {
 		m.runUntil(m.now + 200*ms)
+		m.submit(simEntry{}) // time passes while the nodes have nothing to send
 	}
 	m.returnAll()
 	if err := m.equal(); err != nil {
 		m.check.fail("%v", err)
 	}
 	m.checkRequests()
+	m.moved = true
 	m.moveTime(longSeconds, longSeconds, longSeconds)
 	for m.truth.HasUnrecorded(m.truth.Now()) {
 		m.moveTime(longSeconds)

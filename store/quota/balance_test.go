@@ -62,7 +62,7 @@ func (d till) settle(node string, s Settle, back, over uint64) {
 // want compares the balance's terms, both in the state and in a copy from its snapshot.
 func (d till) want(terms string) {
 	d.t.Helper()
-	again, err := DecodeState(d.Append(nil), Fifth)
+	again, err := DecodeState(d.Append(nil), d.version)
 	if err != nil {
 		d.t.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package quota
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,13 +17,15 @@ import (
 //	deploy ... rate=N [admittedOnly]     add a second limit of N per second, and optionally ignore rejected requests
 //	deploy ... byCaller                  give each caller the quota; take, status and bulk then accept caller=NAME
 //	deploy ... cap                       make the quota a target's spending cap
+//	deploy ... balance=N                 make the quota the allowance of the consumer "acme", who has N prepaid units
 //	take NODE n=N [reserve=N]            decide N requests through the log, each of which may reserve some units
-//	settle NODE reserve=N cost=N         settle one reservation
+//	settle NODE reserve=N cost=N         settle one reservation, which is on the quota unless "balance" follows
 //	bulk NODE [spent=N] [lagging|return] ask for a bulk lease or report on it, optionally with an outdated replica
 //	report NODE [spent=N] [back=N] [want=N]
 //	resend NODE                          apply the node's previous batch again
 //	wait ms=N entries=N                  let time pass while the log applies empty entries
 //	status [REGION]
+//	balance [refund]                     show the consumer's balance, optionally after refunding its lost units
 //	request FROM TO                      deliver a transfer request, and hold the response in transit
 //	deliver FROM TO                      deliver the response to FROM's latest request
 //
@@ -47,6 +50,8 @@ type scenario struct {
 	// wants holds each region's latest demand, and inTransit the response to it.
 	wants     map[string]Want
 	inTransit map[string]TransferResponse
+	// consumer is the caller of every request if the quota is an allowance.
+	consumer []byte
 }
 
 var scenarioLeases = Params{LeaseMillis: 200, LongLeaseMillis: 200, MinLease: 16}
@@ -64,7 +69,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 		}
 		return d.CmdArgs[i].Key
 	}
-	var caller []byte
+	caller := s.consumer
 	if d.HasArg("caller") {
 		var name string
 		d.ScanArgs(t, "caller", &name)
@@ -82,7 +87,10 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 		if d.HasArg("rate") {
 			limits = append(limits, Limit{Max: number("rate"), ResetSeconds: 1, AdmittedOnly: d.HasArg("admittedOnly")})
 		}
-		return s.deploy(limits, int(number("members")), d.HasArg("regions"))
+		if d.HasArg("balance") {
+			return s.deployPrepaid(limits[0], int(number("members")), int64(number("balance")))
+		}
+		return s.deploy(Fifth, limits, int(number("members")), d.HasArg("regions"))
 	case "take":
 		take := Take{N: uint32(number("n")), Units: uint32(max(number("reserve"), 1)), Reserve: d.HasArg("reserve")}
 		for _, r := range s.stateOf(name(0)).Rules("api") {
@@ -91,13 +99,16 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 		return s.send(name(0), Batch{Takes: []Take{take}})
 	case "settle":
 		rule, reserved, cost := s.stateOf(name(0)).Rules("api")[0], number("reserve"), number("cost")
+		if s.consumer != nil {
+			rule = s.payer(d.HasArg("balance"))
+		}
 		return s.send(name(0), Batch{Settles: []Settle{{
 			Counter: counterOf(rule, caller), Window: rule.Window,
 			Reserved: reserved, Back: reserved - min(reserved, cost), Over: cost - min(reserved, cost),
 		}}})
 	case "report":
 		return s.send(name(0), Batch{Reports: []Report{{
-			Counter: s.counter(name(0)), Window: s.windows[name(0)],
+			Counter: s.leased(name(0)), Window: s.windows[name(0)],
 			Spent: number("spent"), Back: number("back"), Want: uint32(number("want")),
 		}}})
 	case "bulk":
@@ -122,6 +133,8 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 		return "ok"
 	case "status":
 		return s.status(name(0), caller)
+	case "balance":
+		return s.balance(d.HasArg("refund"))
 	case "request":
 		return s.request(name(0), name(1))
 	case "deliver":
@@ -131,15 +144,15 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 	return ""
 }
 
-func (s *scenario) deploy(limits []Limit, members int, shared bool) string {
-	*s = scenario{map[string]*State{}, map[string]*Batch{}, map[string]int64{}, map[string]BulkGrant{}, map[string]Want{}, map[string]TransferResponse{}}
+func (s *scenario) deploy(version Version, limits []Limit, members int, shared bool) string {
+	*s = scenario{map[string]*State{}, map[string]*Batch{}, map[string]int64{}, map[string]BulkGrant{}, map[string]Want{}, map[string]TransferResponse{}, nil}
 	peers := map[string]string{"": ""}
 	if shared {
 		limits[0].Regions, peers = []RegionShare{{"eu", 1}, {"us", 1}}, map[string]string{"eu": "us", "us": "eu"}
 	}
 	for name, peer := range peers {
 		state := NewState()
-		state.Upgrade(Fifth)
+		state.Upgrade(version)
 		state.SetMembers(members)
 		state.Advance(100 * 3_600_000)
 		if shared {
@@ -162,6 +175,46 @@ func (s *scenario) deploy(limits []Limit, members int, shared bool) string {
 	return "ok"
 }
 
+func (s *scenario) deployPrepaid(allowance Limit, members int, units int64) string {
+	allowance.By, allowance.MaxCallers, allowance.ThenPrepaid, allowance.AdmittedOnly = ByConsumer, DefaultMaxCallers, true, true
+	s.deploy(Sixth, []Limit{allowance, BalanceLimit(allowance.Period, 0)}, members, false)
+	s.consumer = []byte("acme")
+	if _, err := s.stateOf("").TopUp("api", "acme", TopUp{ID: "first", Amount: units}); err != nil {
+		return err.Error()
+	}
+	return "ok"
+}
+
+// payer returns the balance's rule or the allowance's, with the consumer's current window.
+func (s *scenario) payer(balance bool) Rule {
+	state := s.stateOf("")
+	rules := state.Rules("api")
+	r := rules[slices.IndexFunc(rules, func(r Rule) bool { return r.Prepaid == balance })]
+	if c := state.rules[r.ID].peek(DigestOf(r.Seed, s.consumer)); c != nil {
+		r.Window = c.window.windowID
+	}
+	return r
+}
+
+// leased returns the counter that a node's reports refer to.
+func (s *scenario) leased(node string) ID {
+	if s.consumer != nil {
+		return counterOf(s.payer(false), s.consumer)
+	}
+	return s.counter(node)
+}
+
+func (s *scenario) balance(refund bool) string {
+	state := s.stateOf("")
+	if refund {
+		if _, err := state.RefundLost("api", "acme", state.entries); err != nil {
+			return err.Error()
+		}
+	}
+	b := state.Balance("api", "acme")
+	return fmt.Sprintf("free=%d paid=%d reserved=%d lost=%d lost-allowance=%d", b.Free, b.Paid, b.Reserved, b.Lost, b.LostAllowance)
+}
+
 // stateOf returns the state machine of a node's cluster.
 func (s *scenario) stateOf(node string) *State {
 	if state := s.states[node]; state != nil {
@@ -182,7 +235,7 @@ func counterOf(r Rule, caller []byte) ID {
 
 // send applies a node's next batch.
 func (s *scenario) send(node string, b Batch) string {
-	b.Node, b.Incarnation, b.Seq, b.Version = node, 1, 1, Fifth
+	b.Node, b.Incarnation, b.Seq, b.Version = node, 1, 1, s.stateOf(node).version
 	if previous := s.batches[node]; previous != nil {
 		b.Seq = previous.Seq + 1
 	}
