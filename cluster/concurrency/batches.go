@@ -238,11 +238,23 @@ func (l *Limiter) poke() {
 	}
 }
 
-// Close releases all slots, unless ctx is canceled first. No requests may be in flight.
+// Close releases all slots, unless ctx is canceled first. It rejects the requests that are still waiting and cancels those
+// that are still running, so that they can settle their costs before the node exits.
 func (r *Runner) Close(ctx context.Context) {
 	r.stop()
 	r.wg.Wait()
 	r.mu.Lock()
+	for _, c := range r.counters {
+		for _, w := range slices.Clone(c.queue) {
+			r.unqueue(w)
+			w.end(rejected)
+		}
+	}
+	for p := r.passes.next; p != &r.passes; p = p.next {
+		if p.end != nil {
+			p.end()
+		}
+	}
 	for _, c := range r.counters {
 		c.held = 0
 		r.mark(c)

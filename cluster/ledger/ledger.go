@@ -26,6 +26,9 @@ const (
 	// giveBackWait is how long Close tries to return the leased units. Without a leader, the leases simply
 	// expire.
 	giveBackWait = 500 * time.Millisecond
+	// settleWait is how much of that time Close gives aborted requests to settle what they have reserved on balances and
+	// allowances. What remains is listed as lost.
+	settleWait = 200 * time.Millisecond
 )
 
 // ErrUndecided means that a request timed out waiting for a decision. It may or may not have been counted.
@@ -179,7 +182,8 @@ func (l *Ledger) Close(ctx context.Context) {
 	l.beginClose()
 	ctx, cancel := context.WithTimeout(ctx, giveBackWait)
 	defer cancel()
-	for l.busy() && ctx.Err() == nil {
+	settleBy := time.Now().Add(settleWait)
+	for (l.unsettled.Load() > 0 && time.Now().Before(settleBy) || l.busy()) && ctx.Err() == nil {
 		sleep(ctx, time.Millisecond)
 	}
 	l.stop()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"sync"
 	"time"
 )
 
@@ -53,6 +54,9 @@ func (w weather) String() string {
 	return "fair"
 }
 
+// handedOut holds the addresses of the clusters that are running, whose nodes may be down at the moment.
+var handedOut sync.Map
+
 // freeAddresses returns loopback addresses that stay free while a node restarts. The ports are below the
 // ephemeral range and above those that other tests use.
 func freeAddresses(count int) ([]string, error) {
@@ -69,9 +73,13 @@ func freeAddresses(count int) ([]string, error) {
 			return list, nil
 		}
 		addr := fmt.Sprintf("127.0.0.1:%d", 30_100+rand.IntN(2600))
+		if _, taken := handedOut.Load(addr); taken {
+			continue
+		}
 		var ln net.Listener
 		if ln, err = net.Listen("tcp", addr); err == nil {
 			held, list = append(held, ln), append(list, addr)
+			handedOut.Store(addr, true)
 		}
 	}
 	return nil, fmt.Errorf("found no %d free ports between 30100 and 32700: %w", count, err)

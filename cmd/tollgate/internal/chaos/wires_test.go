@@ -160,6 +160,11 @@ func (w *wires) drop(c *wire) {
 
 func (w *wires) close() {
 	close(w.stop)
+	for _, p := range w.places {
+		for _, addr := range []string{p.listen, p.admin, p.cluster, p.advertise} {
+			handedOut.Delete(addr)
+		}
+	}
 	for _, front := range w.fronts {
 		front.Close()
 	}
