@@ -102,8 +102,8 @@ func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent insta
 	case lc.next != nil && lc.next.window == g.Window: // the window changed while the report was in flight
 	case g.Units == 0:
 		// Nothing more may be spent, so return the remaining units. The log ignores them if the window has
-		// ended.
-		if current != nil && (g.Window != current.window || g.Phase != quota.Leasing) {
+		// ended. If it is still leasing, then it has written them off while this node was silent.
+		if current != nil && (g.Window != current.window || g.Phase != quota.Leasing || a.isWrittenOff(current)) {
 			lc.returnLease = true
 			a.markLocked(lc, 0)
 		}

@@ -47,6 +47,11 @@ func (l *Ledger) payment(r *request, taken []quota.Taken) quota.Reservation {
 	return &reservation{l, []reservedPart{{rule: r.class.rules[i], target: r.targets[i], units: uint64(r.units), window: taken[i].Window}}}
 }
 
+// isWrittenOff reports whether the log has written off a lease for which it has just granted no units.
+func (a *applier) isWrittenOff(le *lease) bool {
+	return a.version >= quota.Sixth && le.recorded && le.out > 0 && !le.closed
+}
+
 // heartbeat is how long a node with unsettled reservations on balances or allowances goes without a batch, in ns.
 const heartbeat = quota.HeartbeatMillis * int64(time.Millisecond)
 

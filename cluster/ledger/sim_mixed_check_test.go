@@ -68,6 +68,8 @@ type mixedWindow struct {
 	least, most, consumed uint64
 	// room is the fewest units that it ever had left.
 	room uint64
+	// nearsEnd is set once half of an allowance's window has left the pool.
+	nearsEnd bool
 	// admitted lists the requests that it has counted.
 	admitted []*mixedAsk
 }
@@ -149,6 +151,10 @@ func (m *simMixed) noteWindow(r *mixedRule, caller string, reading *quota.Readin
 	w.room = min(w.room, reading.Pool+reading.Leased*bit(reading.Phase == quota.Leasing))
 	if reading.Phase == quota.Exhausted && m.exhausted[k] == 0 {
 		m.exhausted[k], w.room = m.now, 0
+	}
+	if r.ThenPrepaid && len(reading.Holders) > 0 && reading.Pool < reading.WindowMax/2 && !w.nearsEnd {
+		w.nearsEnd = true
+		m.pauseHolder(reading.Holders)
 	}
 }
 

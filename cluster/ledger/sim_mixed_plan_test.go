@@ -93,8 +93,11 @@ func buildLimit(rng *rand.Rand, kind feature, options []feature) (l mixedLimit, 
 		l.Max, l.Meter = quota.MeterMax, true
 	case withAllowance:
 		l.Max, l.ThenPrepaid = size(10, 250), true
-		if rng.IntN(5) == 0 {
+		switch rng.IntN(5) {
+		case 0:
 			l.ResetSeconds = 2
+		case 1: // it is still being leased when a long fault ends
+			l.Max *= 40
 		}
 	case withBalance:
 		l.Limit = quota.BalanceLimit(quota.Period{}, 0)

@@ -216,6 +216,8 @@ func (r *mixedRequest) forward(*mixedAsk) {
 	d := m.between(0.1, 80)
 	if r.metered && !m.calm && m.chance(150) {
 		d = m.between(500, quota.SilenceMillis+3000)
+	} else if (r.metered || r.payment != nil) && m.now >= m.recovered && !m.hadFaults && m.chance(20) { // it outlasts its node's other traffic
+		d = (quota.SilenceMillis + 1500) * ms
 	}
 	m.on(r.node, d, r.conclude)
 }

@@ -139,7 +139,8 @@ func (m *simMixed) longFault() {
 			m.on(n, 0, n.heartbeat)
 		})
 	case 3:
-		if m.dead = len(m.nodes) > 2 && m.chance(2); m.dead {
+		m.dead = len(m.nodes) > 2 && m.chance(2)
+		if m.dead {
 			m.crashFor(n, 1<<60)
 			d = 0
 		} else {
@@ -149,6 +150,20 @@ func (m *simMixed) longFault() {
 	m.healed = m.now + d
 	if n == m.leader {
 		m.after(m.between(20, 300), m.leaderLost)
+	}
+}
+
+// pauseHolder sometimes pauses a follower that holds some of an allowance's last units. That is when a pause costs money,
+// and random faults rarely find the moment.
+func (m *simMixed) pauseHolder(holders []quota.Holding) {
+	id := holders[m.rng.IntN(len(holders))].Node
+	i := slices.IndexFunc(m.nodes, func(n *simNode) bool { return n.id == id })
+	if i < 0 || !m.faults || m.calm || m.chance(2) {
+		return
+	}
+	if n, d := m.nodes[i], m.between(150, 600); n != m.leader && n.up && m.now >= n.pausedUntil {
+		n.pausedUntil = m.now + d
+		m.on(n, d, n.heartbeat)
 	}
 }
 
@@ -239,6 +254,9 @@ func (m *simMixed) apply(s *quota.State, e simEntry, truth bool) (results []quot
 		b, err := quota.DecodeBatch(sent.batch, m.version)
 		if err != nil {
 			panic(err)
+		}
+		if slices.ContainsFunc(b.Reports, func(r quota.Report) bool { return r.Spent > quota.MaxUnits }) {
+			m.check.fail("books: %s has spent more than it knows of: %+v", b.Node, b.Reports)
 		}
 		results = append(results, s.Apply(b))
 		if truth {

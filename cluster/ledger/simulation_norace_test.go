@@ -90,6 +90,7 @@ func TestSimulationCanFail(t *testing.T) {
 		{"balance", balanceSeeds, balanceMutations},
 		{"cap", capSeeds, capMutations},
 		{"bulk", bulkSeeds, bulkMutations},
+		{"mixed", mixedSeeds, mixedMutations},
 	} {
 		for name, m := range family.mutations {
 			mutants = append(mutants, simMutant(family.name+": "+name, intact, family.firstSeed+m.showsAt, m.sourceChange))

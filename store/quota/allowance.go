@@ -179,7 +179,19 @@ func (c *counter) writeOffGone(s *State) {
 		own.units, own.reserved = own.units-l.units, 0
 		w.prune(l.holder)
 	}
-	c.endDraining(s)
+	if w.leased() == 0 { // other leases are left to the next request, so that a refund covers only what was listed
+		c.endDraining(s)
+	}
+}
+
+// renewsWrittenOff reports whether a holder is trying to renew a lease on an allowance that the log no longer has. It must
+// return that lease before it gets another, or the two sides would disagree about how many units it holds.
+func (c *counter) renewsWrittenOff(s *State, h holder, r Report) bool {
+	if !r.Renew || !s.keepsBook(c) {
+		return false
+	}
+	l := c.window.leaseOf(h)
+	return l == nil || l.units == 0
 }
 
 // cover notes that an account pays for the requests that a counter's allowance rejects. The counter must have been stored.

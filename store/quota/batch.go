@@ -1,5 +1,7 @@
 package quota
 
+import "slices"
+
 // Size limits for a batch. Larger batches are neither encoded nor decoded.
 const (
 	MaxBatchBytes = 64 << 10
@@ -232,10 +234,16 @@ func (s *State) once(h holder, f *Batch) Result {
 			s.with(r.Counter, r.Window, by{h, r.entry()}, func(c *counter) { c.settleReserved(s, h, r) })
 		}
 	}
-	for _, r := range f.Reports {
+	var writtenOff []int // the reports on leases that no longer exist
+	for i, r := range f.Reports {
 		served := by{h, r.entry()}
 		s.regainLease(h, &r)
-		s.with(r.Counter, r.Window, served, func(c *counter) { c.applyReport(s, h, r) })
+		s.with(r.Counter, r.Window, served, func(c *counter) {
+			if c.renewsWrittenOff(s, h, r) {
+				writtenOff = append(writtenOff, i)
+			}
+			c.applyReport(s, h, r)
+		})
 	}
 	res := Result{
 		Now: s.now, Version: s.version.encoding(),
@@ -256,6 +264,9 @@ func (s *State) once(h holder, f *Batch) Result {
 		s.charge(ch)
 	}
 	for i, r := range f.Reports {
+		if slices.Contains(writtenOff, i) {
+			r.Want = 0
+		}
 		res.Grants[i] = Grant{Phase: Strict}
 		s.with(r.Counter, 0, by{}, func(c *counter) { res.Grants[i] = c.respondToReport(s, h, r) })
 	}

@@ -1,0 +1,49 @@
+//go:build !race
+
+package ledger
+
+const (
+	quotaBooks = "../../store/quota/allowance.go"
+	quotaLost  = "../../store/quota/balance_lost.go"
+)
+
+// mixedMutations remove the safeguards of guarantees 6 and 7.
+var mixedMutations = map[string]seededMutation{
+	"a silent node never counts as gone": {164, sourceChange{
+		quotaLost, " || s.version >= Sixth && s.sessions[h.node].isSilent(now)", ""}},
+	"a node with long requests sends no heartbeat": {33, sourceChange{
+		"balance.go", "c.unsettled.Load() > 0", "false"}},
+	"an allowance waits for a node that is gone": {263, sourceChange{
+		quotaPayer, "p.c.writeOffGone(s)", ""}},
+	"the reservations of a node that is gone return to the pool": {51, sourceChange{
+		quotaBooks, "w.used += l.units\n", "w.used += l.units - l.reserved\n"}},
+	"the reservations of a node that is gone are not listed": {22, sourceChange{
+		quotaBooks, "units: l.units, reserved: l.reserved})", "units: l.units})"}},
+	"an expired lease is not listed": {20, sourceChange{
+		"../../store/quota/counter.go", "s.noteLoss(c, loss{holder: l.holder, units: l.units})", "_ = l"}},
+	"losses vanish with their window": {59, sourceChange{
+		"../../store/quota/callers.go", "s.noteUnaccounted(c)", "_ = c"}},
+	"a late report leaves its units listed": {2, sourceChange{
+		"../../store/quota/batch.go", "s.regainLease(h, &r)", ""}},
+	"a report just after the window's end leaves its units listed": {33, sourceChange{
+		quotaBooks, "c.window.leases = nil", ""}},
+	"a lease that was written off is renewed": {253, sourceChange{
+		"../../store/quota/batch.go", "slices.Contains(writtenOff, i)", "slices.Contains(writtenOff, -1)"}},
+	"units that come back reverse no payment": {10, sourceChange{
+		quotaBooks, "b.credit > 0 && len(b.payments) > 0", "false"}},
+	"units that come back ignore reserved payments": {689, sourceChange{
+		quotaBooks, "min(rest, s.reservedByPresent(&a))", "0"}},
+	"an exhausted allowance ignores units that come back": {29, sourceChange{
+		quotaBooks, "c.shared || !c.hasWindowID(s, window)", "true"}},
+	"a reversed payment stays in the balance's record": {10, sourceChange{
+		quotaBooks, "served: -int64(amount)", "served: 0"}},
+	"a reversed payment is missing from the allowance's record": {10, sourceChange{
+		quotaBooks, "served: int64(replaced)", "served: 0 * int64(replaced)"}},
+	"a refund leaves the allowance's units listed": {16, sourceChange{
+		quotaLost, "s.forgetLosses(b)\n\t}\n\ta :=", "_ = b\n\t}\n\ta :="}},
+	"a refund leaves the reservations listed": {164, sourceChange{
+		quotaLost, "h.units, h.refunded = 0, h.refunded+h.units", ""}},
+	"the balance pays before the request is served": {10, sourceChange{
+		"balance.go", "l.unsettled.Add(1)",
+		"l.settleLocked(nil, quota.Settle{Counter: r.targets[i].id, Window: taken[i].Window, Reserved: uint64(r.units)})"}},
+}
