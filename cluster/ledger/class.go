@@ -204,7 +204,8 @@ func (cl *class) finish() {
 		if r.isCommon {
 			cl.common |= 1 << i
 		}
-		if r.IsRecorded() && r.Kind() != quota.KindBalance { // a balance records only what its payments settle
+		// A balance records only what its payments settle, and an allowance of any length takes back unserved units.
+		if r.IsRecorded() && r.Kind() != quota.KindBalance || r.Kind() == quota.KindAllowance {
 			cl.recorded |= 1 << i
 		}
 		if r.bulk != nil {

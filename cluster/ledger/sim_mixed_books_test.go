@@ -92,8 +92,10 @@ func (m *simMixed) lastingAllowance() *mixedRule {
 // those that were still reserved. That is all that the balance can have paid if the limit is fixed and every request fits.
 func (m *simMixed) nothingPaidEarly(s *quota.State, who simCaller, b quota.Balance) {
 	allowance, book := m.lastingAllowance(), m.book(who.name)
-	if allowance == nil || allowance.has[withExcept] || allowance.least != allowance.Least() || allowance.most != allowance.Most() ||
-		m.has[withCosts] && !allowance.CountsRequests || m.version < quota.Sixth || m.moved {
+	if allowance == nil || allowance.has[withExcept] || m.has[withCosts] && !allowance.CountsRequests || m.version < quota.Sixth || m.moved {
+		return
+	}
+	if windows := allowance.windows[who.name]; len(windows) == 0 || windows[0].least != windows[0].most {
 		return
 	}
 	unforeseen := book.overruns + book.everLost
@@ -254,6 +256,9 @@ func (m *simMixed) checkRecords() {
 // served returns the units that a limit's records must show, and by how many they may differ because of crashes.
 func (m *simMixed) served(rule *mixedRule) (served, doubtful int64) {
 	for _, r := range m.requests {
+		if rule.ThenPrepaid && rule.has[withExcept] && r.api == "x" && r.payment != nil && r.isCrashed() {
+			doubtful += int64(r.final) // a payment that was never settled looks like one that was reversed
+		}
 		for _, a := range r.asks {
 			if !slices.Contains(a.rules, rule) {
 				continue

@@ -168,12 +168,17 @@ func (a *mixedAsk) held(r *mixedRule) uint64 { return r.costOf(max(a.of.cost, a.
 
 func (a *mixedAsk) kept(r *mixedRule) uint64 {
 	switch {
-	case a.refunded:
+	case a.refunded || a.isVoided(r):
 		return 0
 	case a.settled == 0:
 		return r.costOf(a.of.cost)
 	}
 	return r.costOf(a.units)
+}
+
+// isVoided reports whether a limit gets a request's units back because the request was never served.
+func (a *mixedAsk) isVoided(r *mixedRule) bool {
+	return r.ThenPrepaid && a.of.ended != 0 && !a.of.forwarded && a.of.m.version >= quota.Sixth
 }
 
 // checkRequests checks every verdict.
@@ -274,8 +279,8 @@ func (m *simMixed) withinLimit(r *mixedRule, w *mixedWindow) {
 	for _, a := range w.admitted {
 		taken := r.costOf(a.of.cost)
 		changes = append(changes, change{a.answered, int64(taken)})
-		if a.settled != 0 {
-			changes = append(changes, change{a.settled, -int64(taken - min(taken, a.kept(r)))})
+		if a.settled != 0 || a.isVoided(r) {
+			changes = append(changes, change{cmp.Or(a.settled, a.of.ended), -int64(taken - min(taken, a.kept(r)))})
 		}
 	}
 	slices.SortFunc(changes, func(a, b change) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.units, b.units)) })

@@ -17,7 +17,7 @@ var mixedMutations = map[string]seededMutation{
 		quotaPayer, "p.c.writeOffGone(s)", ""}},
 	"the reservations of a node that is gone return to the pool": {51, sourceChange{
 		quotaBooks, "w.used += l.units\n", "w.used += l.units - l.reserved\n"}},
-	"the reservations of a node that is gone are not listed": {22, sourceChange{
+	"the reservations of a node that is gone are not listed": {51, sourceChange{
 		quotaBooks, "units: l.units, reserved: l.reserved})", "units: l.units})"}},
 	"an expired lease is not listed": {20, sourceChange{
 		"../../store/quota/counter.go", "s.noteLoss(c, loss{holder: l.holder, units: l.units})", "_ = l"}},
@@ -39,10 +39,12 @@ var mixedMutations = map[string]seededMutation{
 		quotaBooks, "served: -int64(amount)", "served: 0"}},
 	"a reversed payment is missing from the allowance's record": {10, sourceChange{
 		quotaBooks, "served: int64(replaced)", "served: 0 * int64(replaced)"}},
-	"a refund leaves the allowance's units listed": {16, sourceChange{
+	"a refund leaves the allowance's units listed": {14, sourceChange{
 		quotaLost, "s.forgetLosses(b)\n\t}\n\ta :=", "_ = b\n\t}\n\ta :="}},
 	"a refund leaves the reservations listed": {164, sourceChange{
 		quotaLost, "h.units, h.refunded = 0, h.refunded+h.units", ""}},
+	"an unserved request uses up the allowance": {20, sourceChange{
+		"../../store/quota/batch.go", "r.Served < 0 && r.Waits == 0", "false"}},
 	"the balance pays before the request is served": {10, sourceChange{
 		"balance.go", "l.unsettled.Add(1)",
 		"l.settleLocked(nil, quota.Settle{Counter: r.targets[i].id, Window: taken[i].Window, Reserved: uint64(r.units)})"}},

@@ -168,7 +168,10 @@ func (a *mixedAsk) decided(v quota.Verdict, err error) {
 		return
 	}
 	a.counted = slices.Clone(a.Receipt.Items)
-	a.Receipt.Items = slices.DeleteFunc(a.Receipt.Items, func(item quota.ReceiptItem) bool { return !r.m.byID[item.Counter.Rule].IsRecorded() })
+	a.Receipt.Items = slices.DeleteFunc(a.Receipt.Items, func(item quota.ReceiptItem) bool {
+		rule := r.m.byID[item.Counter.Rule]
+		return !rule.IsRecorded() && !rule.ThenPrepaid
+	})
 	if v.Payment != nil {
 		r.payment = v.Payment
 	}

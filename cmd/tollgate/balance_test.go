@@ -76,6 +76,11 @@ products:
 
 	get("/maybe", "", 402, `"code":40200`) // credentials are optional, but someone has to pay
 	get("/public", "", 200, "hi")
+	get("/down", key, 502, "")
+	nodetest.Eventually(t, "the allowance to get the units of the unserved request back", func() bool {
+		_, text := try(explain)
+		return !strings.Contains(text, "more than the consumer's prepaid balance")
+	})
 	get("/ok", key, 200, "hi")
 	books(0, 0)
 	get("/ok", key, 402, `"code":40200`)

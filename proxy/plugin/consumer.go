@@ -36,8 +36,8 @@ type Product struct {
 	PassLabels []string
 	// Counts is true if the product has quotas for the API, and Rejects if any of them is enforced.
 	Counts, Rejects bool
-	// Prepaid is true if requests pay from their consumer's balance.
-	Prepaid bool
+	// Prepaid is true if requests pay from their consumer's balance, and HasAllowance if an allowance pays first.
+	Prepaid, HasAllowance bool
 	// LimitsRequests is true if the product has concurrency limits, and RequestsWait if requests may queue for
 	// a slot.
 	LimitsRequests, RequestsWait bool
@@ -56,6 +56,7 @@ func ProductOf(d *config.Domain, limits []quota.Limit, api string) Product {
 			p.LimitsRequests, p.RequestsWait = true, p.RequestsWait || c.Wait > 0
 		} else if !c.Excepts(api) {
 			p.Counts, p.Rejects = true, p.Rejects || !c.Shadow
+			p.HasAllowance = p.HasAllowance || c.ThenPrepaid
 		}
 	}
 	return p
@@ -65,7 +66,7 @@ func ProductOf(d *config.Domain, limits []quota.Limit, api string) Product {
 func (p Product) Equal(o Product) bool {
 	return p.Key == o.Key && p.Issuer == o.Issuer && p.Claim == o.Claim && p.Counts == o.Counts && p.Rejects == o.Rejects &&
 		p.LimitsRequests == o.LimitsRequests && p.RequestsWait == o.RequestsWait && p.UsagePath == o.UsagePath && p.Prepaid == o.Prepaid &&
-		slices.Equal(p.PassLabels, o.PassLabels) && slices.Equal(p.QuotaClaims, o.QuotaClaims)
+		p.HasAllowance == o.HasAllowance && slices.Equal(p.PassLabels, o.PassLabels) && slices.Equal(p.QuotaClaims, o.QuotaClaims)
 }
 
 // product adds the precomputed label header names to a Product.

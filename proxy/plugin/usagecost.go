@@ -283,8 +283,8 @@ func (u *usageCost) settle(c *Exchange) {
 }
 
 // Conclude settles any remaining reservations. If the request was never served, it also removes the request
-// from the usage records. An unserved request still counts against the limits, unless the response was supposed
-// to report its cost. Conclude must run before the request is logged.
+// from the usage records. An unserved request still counts against the limits other than an allowance, unless the
+// response was supposed to report its cost. Conclude must run before the request is logged.
 func (c *Exchange) Conclude() {
 	n := c.accounts
 	if n == nil {

@@ -35,6 +35,8 @@ type usageQuota struct {
 	// settles is true if the cost depends on the response, in which case that cost settles all the request's
 	// reservations.
 	settles bool
+	// waits is true if one of the API's concurrency limits lets requests queue.
+	waits bool
 	// byBody is true if the reservation depends on the request body.
 	byBody bool
 	// admit is true if requests fail open when Quota returns an error.
@@ -73,6 +75,7 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpo
 		later := rejects && stage == quota.BeforeAuth // a later stage may reject a request that this one has counted
 		q.request.OnlyStage = stage == quota.AfterAuth || !counts
 		for _, c := range mine.AllLimits() {
+			q.waits = q.waits || c.InFlight && c.Wait > 0
 			if c.InFlight || c.IsCap() { // handled by CONCURRENCY and by overflow
 				continue
 			}
@@ -156,6 +159,8 @@ func (q *usageQuota) take(c *Exchange, withAPI bool) (admitted bool, err error) 
 	n.request.Caller, n.request.Receipt = c, &n.receipt
 	if byProduct {
 		n.request.Product, n.request.ProductCaller = c.product.Key, (*productCaller)(c)
+		n.awaitsSlot = c.product.HasAllowance && !q.settles && (q.waits || c.product.RequestsWait)
+		n.request.Reserve = n.request.Reserve || n.awaitsSlot
 	}
 	if n.bill.units > 0 {
 		n.request.Units = uint32(n.bill.units)
@@ -212,13 +217,13 @@ func (q *usageQuota) take(c *Exchange, withAPI bool) (admitted bool, err error) 
 }
 
 // settle charges the earlier stage's reservations now that no quota can reject the request, unless the response
-// will report the cost.
+// will report the cost or the request may still have to queue.
 func (q *usageQuota) settle(c *Exchange) {
 	if q.request.Stage != quota.AfterAuth {
 		return
 	}
 	c.accounts.settleCounted()
-	if !q.settles {
+	if !q.settles && c.hasReserved() && !c.accounts.awaitsSlot {
 		c.SettleUnits(c.Units)
 	}
 }

@@ -24,7 +24,7 @@ type book struct {
 	seed    Seed
 	singles bool
 	losses  []loss
-	// payer identifies the account that has paid in place of the allowance, and payments lists what it paid, oldest first.
+	// payer identifies the account that has paid instead of the allowance, and payments lists what it paid, oldest first.
 	payer    Digest
 	payments []payment
 	// credit counts the units that have come back while the payer had payments reserved, and that wait to replace those.
@@ -289,7 +289,7 @@ func (s *State) regainLease(h holder, r *Report) {
 
 // settleAllowance applies a settlement to the reservations that a book lists as lost, and then to the open ones.
 func (s *State) settleAllowance(h holder, r Settle) {
-	rest, back := r, min(r.Back, r.Reserved)
+	rest := r
 	rest.Back = 0
 	s.bookEnded(r.Counter)
 	b, booked := s.findBook(r.Counter, r.Window)
@@ -300,6 +300,13 @@ func (s *State) settleAllowance(h holder, r Settle) {
 			l.reserved, rest.Reserved = l.reserved-settled, rest.Reserved-settled
 		}
 	}
+	open := uint64(0)
+	s.with(r.Counter, r.Window, by{}, func(c *counter) {
+		if l := c.window.leaseOf(h); l != nil && c.hasWindowID(s, r.Window) {
+			open = min(l.reserved, rest.Reserved)
+		}
+	})
+	back := min(r.Back, r.Reserved-rest.Reserved+open) // the others have been refunded
 	if booked {
 		s.regained(b, r.Reserved-rest.Reserved, back)
 	} else {

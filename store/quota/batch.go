@@ -277,6 +277,10 @@ func (s *State) once(h holder, f *Batch) Result {
 		res.Signatures = append(res.Signatures, s.useSignature(c))
 	}
 	for _, r := range f.Corrections {
+		if r.Served < 0 && r.Waits == 0 && s.isAllowance(r.Counter, r.Window) { // unserved requests must not make the balance pay
+			s.returnToAllowance(h, Return{Counter: r.Counter, Window: r.Window, N: uint64(-r.Served)})
+			continue
+		}
 		s.with(r.Counter, r.Window, by{h, r.entry()}, func(*counter) {})
 	}
 	return res

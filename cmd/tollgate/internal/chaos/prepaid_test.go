@@ -55,18 +55,46 @@ func TestQueuedRequestsPayNothing(t *testing.T) {
 		how        kind
 		paid, lost uint64
 	}{{restarted, 100, 0}, {killed, 0, 900}} {
-		acme, victim := s.customer(fmt.Sprint("lost", end.lost), 10_000), s.follower()
-		release := s.hold(acme, victim, 9)
-		s.wantBalance(acme, victim, "has reserved every request", func(b api.Balance) bool { return b.Reserved == 900 })
-		if err := (&strikes{c: s.c}).strike(fault{kind: end.how, victim: victim.i}); err != nil {
-			t.Fatal(err)
-		}
-		release()
-		s.heal()
+		acme, victim := s.queueAndEnd(end.how)
 		s.wantBalance(acme, victim, fmt.Sprintf("has paid %d and lost %d", end.paid, end.lost), func(b api.Balance) bool {
 			return b.Paid == end.paid && b.Lost == end.lost && b.Reserved == 0
 		})
 	}
+}
+
+// TestQueuedRequestsKeepTheAllowance is the same with an allowance, of which only the running request uses anything.
+func TestQueuedRequestsKeepTheAllowance(t *testing.T) {
+	s := openShop(t, "cost: 100\n    concurrency: {max: 1, wait: 1m}", "{max: 1000, per: month, by: consumer, then: prepaid}")
+	for _, end := range []struct {
+		how  kind
+		lost uint64
+	}{{restarted, 0}, {killed, 800}} {
+		acme, victim := s.queueAndEnd(end.how)
+		for served, begun := 0, time.Now(); served < 10; time.Sleep(50 * time.Millisecond) {
+			if status := acme.buy(victim, 1); status == http.StatusOK {
+				served++
+			} else if time.Since(begun) > healTimeout {
+				t.Fatalf("HTTP %d", status)
+			}
+		}
+		s.wantBalance(acme, victim, "has paid for one request, apart from what is listed", func(b api.Balance) bool {
+			return b.LostAllowance >= end.lost && b.LostAllowance <= end.lost*9/8 && b.Paid >= 100 && b.Paid <= 100+b.LostAllowance
+		})
+	}
+}
+
+// queueAndEnd sends nine requests of a new customer to a follower, which it then ends and restarts.
+func (s *shop) queueAndEnd(how kind) (*customer, *node) {
+	acme, victim := s.customer(fmt.Sprint("customer", int(how)), 10_000), s.follower()
+	wait := s.hold(acme, victim, 9)
+	s.awaitQueue(victim, 8)
+	time.Sleep(500 * time.Millisecond) // the log learns what the leases have paid for
+	if err := (&strikes{c: s.c}).strike(fault{kind: how, victim: victim.i}); err != nil {
+		s.t.Fatal(err)
+	}
+	wait()
+	s.heal()
+	return acme, victim
 }
 
 // TestPauseCostsNothing pauses a follower that has leased a part of the allowance, while the others use up the rest.

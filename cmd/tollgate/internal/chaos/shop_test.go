@@ -152,6 +152,22 @@ func (s *shop) hold(c *customer, n *node, requests int) (wait func()) {
 	return wg.Wait
 }
 
+// awaitQueue waits until some requests are waiting for the API's concurrency limit.
+func (s *shop) awaitQueue(via *node, requests int) {
+	s.t.Helper()
+	err := s.c.await("the requests are queued", healTimeout, func() error {
+		var q api.Quota
+		err := s.c.admin.of(via).Call(s.t.Context(), http.MethodGet, api.QuotaPath("chat"), nil, &q)
+		if err == nil && (len(q.InFlight) == 0 || q.InFlight[0].Waiting < requests) {
+			return fmt.Errorf("the limit has %+v", q.InFlight)
+		}
+		return err
+	})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
 // wantBalance waits until a customer's balance satisfies a condition, and returns it.
 func (s *shop) wantBalance(c *customer, via *node, what string, holds func(api.Balance) bool) (b api.Balance) {
 	s.t.Helper()
