@@ -101,7 +101,7 @@ products:
 	res.Body.Close()
 	do("balance add llm acme 500 --id a", 0, "")
 	do("balance llm acme", 0, "") // settles that request
-	hang("acme") // reserves from the balance
+	hang("acme")                  // reserves from the balance
 	do("balance refund llm", 0, "nothing to refund")
 	victim.Kill()
 
