@@ -75,7 +75,7 @@ func (m *model) apply(c Command) (Result, error) {
 	if c.Op == OpDelete {
 		delete(m.live, key)
 		m.since[key] = len(m.saved)
-		return Result{Key: key, Deleted: true}, nil
+		return Result{Key: key, Deleted: true, Product: m.saved[i].draft.Offer != nil}, nil
 	}
 	rev := m.revision(i)
 	r := Result{Key: key, Revision: rev.Number, Serial: rev.Serial}
