@@ -13,8 +13,6 @@ const quotaBulk = "../../store/quota/bulk.go"
 var bulkMutations = map[string]seededMutation{
 	"the log hands out what is set aside": {0, sourceChange{
 		quotaBulk, "return pool - min(pool, aside)", "return pool - min(0, aside)"}},
-	"an ordinary lease takes what is set aside": {1262, sourceChange{
-		"../../store/quota/lease.go", "min(want, share, c.free())", "min(want, share)"}},
 	"a recall needs no confirmation": {0, sourceChange{
 		quotaBulk, "if all > lost {", "if all > lost && false {"}},
 	"any report confirms a recall": {0, sourceChange{

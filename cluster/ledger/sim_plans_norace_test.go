@@ -43,7 +43,7 @@ var retryMutations = map[string]seededMutation{
 	"a lagging replica overrides the log's decision": {0, sourceChange{
 		"retry.go", "until = max(until, s.until)", ""}},
 	"a limit counts only once it has rejected a request": {0, sourceChange{
-		"../../store/quota/retry.go", "w.used+uint64(units) > w.max()+w.reserved(s) &&", "false &&"}},
+		"../../store/quota/retry.go", "uint64(units) > w.max()-min(w.used, w.max())+w.reserved(s) &&", "false &&"}},
 	"a limit with one unit left counts as used up": {0, sourceChange{
-		"../../store/quota/retry.go", "w.used+uint64(units) > w.max()", "w.used+uint64(units) >= w.max()"}},
+		"../../store/quota/retry.go", "uint64(units) > w.max()", "uint64(units) >= w.max()"}},
 }

@@ -40,3 +40,19 @@ func TestRestoreOfBulkLeasesIsDeterministic(t *testing.T) {
 		}
 	}
 }
+
+// TestLeaseLeavesWhatIsSetAside covers a rule that the simulation rarely reaches, because a node's share of the pool usually
+// ends before the units that are set aside for bulk leases begin.
+func TestLeaseLeavesWhatIsSetAside(t *testing.T) {
+	var s scenario
+	s.deploy(Sixth, []Limit{{Max: 4000, Period: Period{Hour, "UTC"}, By: ByIP, MaxCallers: DefaultMaxCallers}}, 1, false)
+	state := s.stateOf("")
+	ann := counterOf(state.Rules("api")[0], []byte("ann"))
+	for i := range 10 {
+		s.send(fmt.Sprint("bulk", i), Batch{Bulks: []BulkReport{{Rule: ann.Rule, Seen: state.entries, Want: 100}}})
+	}
+	s.send("n1", Batch{Takes: []Take{{N: 3950, Units: 1, Items: []Item{{ID: ann}}}}})
+	if got, want := s.send("n1", Batch{Reports: []Report{{Counter: ann, Want: 100}}}), "lease=10 phase=leasing"; got != want {
+		t.Errorf("with 50 units left and 40 set aside, got %s, want %s", got, want)
+	}
+}

@@ -16,7 +16,7 @@ func (c *counter) lacksUntil(s *State, units uint32) int64 {
 		}
 		return 0
 	}
-	if w.rejects(units) || w.used+uint64(units) > w.max()+w.reserved(s) && s.shortage(c) == rejectShort {
+	if w.rejects(units) || uint64(units) > w.max()-min(w.used, w.max())+w.reserved(s) && s.shortage(c) == rejectShort {
 		return w.ends
 	}
 	return 0
