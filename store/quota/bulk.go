@@ -380,7 +380,8 @@ func (s *State) billEnded(r *rule, caller Digest, ends, served int64) {
 	window := int64(0)
 	s.ended.Ascend(&ended{rule: r.id, caller: caller}, func(e *ended) bool {
 		own := e.rule == r.id && e.caller == caller
-		if own && e.ends == ends {
+		// A correction that names no end belongs to the latest window, which a reset may have ended in the meantime.
+		if own && (e.ends == ends || ends == 0 && served < 0 && s.version >= Sixth) {
 			window = e.windowID
 		}
 		return own
