@@ -318,10 +318,15 @@ func (s *State) settleAllowance(h holder, r Settle) {
 // returnToAllowance applies a Return.
 func (s *State) returnToAllowance(h holder, r Return) {
 	s.with(r.Counter, r.Window, by{h, entry{served: -int64(r.N)}}, func(*counter) {})
-	if b, booked := s.findBook(r.Counter, r.Window); booked {
-		s.regained(b, 0, r.N)
+	s.unspend(r.Counter, r.Window, r.N)
+}
+
+// unspend takes back units that an allowance has counted as used. The caller corrects the tally.
+func (s *State) unspend(id ID, window int64, n uint64) {
+	if b, booked := s.findBook(id, window); booked {
+		s.regained(b, 0, n)
 	} else {
-		s.comeBack(r.Counter, r.Window, r.N)
+		s.comeBack(id, window, n)
 	}
 }
 

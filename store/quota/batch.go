@@ -245,6 +245,11 @@ func (s *State) once(h holder, f *Batch) Result {
 			c.applyReport(s, h, r)
 		})
 	}
+	for _, r := range f.Corrections { // before the batch's requests are decided, which may need the units
+		if r.Served < 0 && r.Waits == 0 && s.isAllowance(r.Counter, r.Window) { // unserved requests must not make the balance pay
+			s.unspend(r.Counter, r.Window, uint64(-r.Served))
+		}
+	}
 	res := Result{
 		Now: s.now, Version: s.version.encoding(),
 		Decisions: make([]Decision, len(f.Takes)), Grants: make([]Grant, len(f.Reports)),
@@ -277,10 +282,6 @@ func (s *State) once(h holder, f *Batch) Result {
 		res.Signatures = append(res.Signatures, s.useSignature(c))
 	}
 	for _, r := range f.Corrections {
-		if r.Served < 0 && r.Waits == 0 && s.isAllowance(r.Counter, r.Window) { // unserved requests must not make the balance pay
-			s.returnToAllowance(h, Return{Counter: r.Counter, Window: r.Window, N: uint64(-r.Served)})
-			continue
-		}
 		s.with(r.Counter, r.Window, by{h, r.entry()}, func(*counter) {})
 	}
 	return res
