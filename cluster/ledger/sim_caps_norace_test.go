@@ -19,7 +19,7 @@ var capMutations = map[string]seededMutation{
 	"a cap is leased": {0, sourceChange{
 		quotaKinds, `"cap"}`, `"cap", Leases: true}`}},
 	"the log remembers a rejection": {0, sourceChange{
-		quotaKinds, `"cap"}`, `"cap", RemembersRejection: true}`}},
+		"../../store/quota/decide.go", "!p.c.kind().Traits().RemembersRejection", "false"}},
 	"a node remembers a rejection": {0, sourceChange{
 		quotaKinds, `"cap"}`, `"cap", NodesReject: true}`}},
 	"a cap is billed": {0, sourceChange{
