@@ -190,7 +190,7 @@ func (m *simMixed) allowanceFirst(who simCaller, b quota.Balance) {
 	}
 	w := allowance.windows[who.name][0]
 	// used is the most that requests have taken from the allowance. The balance has paid for the others: inPlace counts
-	// them in the allowance's units, and charged is their cost, together with that of the requests it doesn't cover.
+	// them in the allowance's units, and charged is their cost, plus the cost of the requests that it does not cover.
 	var used, inPlace, charged, dearest uint64
 	for _, r := range m.requests {
 		if r.caller != who {

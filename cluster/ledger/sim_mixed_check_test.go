@@ -384,7 +384,7 @@ func (m *simMixed) lackedRoom(r *mixedRule, a *mixedAsk) bool {
 		return true
 	}
 	slack := 20 * ms
-	if m.hadFaults && a.begun < m.recovered { // a node may lag, and cluster time may stand still
+	if m.hadFaults && a.begun < m.recovered { // a node may lag, and cluster time may stop advancing
 		slack = 1500 * ms
 	}
 	return slices.ContainsFunc(r.windows[r.counterOf(a.of.caller)], func(w *mixedWindow) bool {

@@ -87,7 +87,7 @@ func (r *mixedRequest) rules(stage quota.Stage) []*mixedRule {
 	})
 }
 
-// ask has the ledger decide one stage, and calls next if the request is admitted.
+// ask tells the ledger to decide one stage, and calls next if the request is admitted.
 func (r *mixedRequest) ask(stage quota.Stage, next func(*mixedAsk)) {
 	m, l := r.m, r.ledger
 	a := &mixedAsk{of: r, rules: r.rules(stage), begun: m.now, next: next}

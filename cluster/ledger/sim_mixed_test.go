@@ -38,7 +38,7 @@ type simMixed struct {
 	callers []simCaller
 	// healed is when the latest long fault ends. From the time recovered on, every customer who can pay must be served.
 	healed, recovered int64
-	// dead is set once a node has failed for good, and moved once the long windows are about to end.
+	// dead is set once a node has failed permanently, and moved once the long windows are about to end.
 	dead, moved bool
 	requests    []*mixedRequest
 	asking      []*mixedAsk

@@ -21,7 +21,7 @@ const lockoutBound = 15 * time.Second
 // reportedCost makes each request reserve 100 units, and pay what the backend reports.
 const reportedCost = "cost: {reserve: 100, charge: /used}"
 
-// TestDeadNodeLocksNobodyOut kills a node for good while one of its requests has reserved a part of the allowance.
+// TestDeadNodeLocksNobodyOut kills a node while one of its requests has reserved a part of the allowance.
 func TestDeadNodeLocksNobodyOut(t *testing.T) {
 	s := openShop(t, reportedCost, "{max: 1000, per: month, by: consumer, then: prepaid}")
 	acme, victim := s.customer("acme", 1_000_000), s.follower()
@@ -36,7 +36,7 @@ func TestDeadNodeLocksNobodyOut(t *testing.T) {
 			t.Fatalf("HTTP %d after %d requests and %v", status, served, time.Since(died))
 		}
 	}
-	s.wantBalance(acme, other, "lists what was paid in place of the allowance", func(b api.Balance) bool {
+	s.wantBalance(acme, other, "lists what was paid instead of the allowance", func(b api.Balance) bool {
 		return b.Reserved == 0 && b.LostAllowance >= 100 && b.Paid >= 300 && b.Paid < 300+b.LostAllowance
 	})
 	if err := victim.start(); err != nil {
