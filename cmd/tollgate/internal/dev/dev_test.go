@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -294,10 +295,15 @@ func TestDataDir(t *testing.T) {
 	if err := s.stop(); err != nil {
 		t.Fatal(err)
 	}
-	var there []net.Listener // occupy the previous ports
+	// Occupy the previous ports, and the default one too, which the first run has skipped if another test was using it.
+	addresses := map[string]bool{net.JoinHostPort("127.0.0.1", strconv.Itoa(defaultPort)): true}
 	for _, url := range first {
-		nodetest.Eventually(t, "the port is not that of another test", func() bool {
-			ln, err := net.Listen("tcp", strings.TrimPrefix(strings.TrimSuffix(url, "/shop/items"), "http://"))
+		addresses[strings.TrimPrefix(strings.TrimSuffix(url, "/shop/items"), "http://")] = true
+	}
+	var there []net.Listener
+	for address := range addresses {
+		nodetest.Eventually(t, "no other test uses "+address, func() bool {
+			ln, err := net.Listen("tcp", address)
 			if err == nil {
 				there = append(there, ln)
 			}
@@ -305,7 +311,7 @@ func TestDataDir(t *testing.T) {
 		})
 	}
 	s = start(t, Config{File: file, DataDir: data, Nodes: 2})
-	s.await(" is in use, so the gateway is listening on port ") // or the default port, which another process may be using
+	s.await(" is in use, so the gateway is listening on port ")
 	s.await("Ctrl-C stops")
 	for _, url := range s.urls() {
 		if status, body := get(t, url); status != http.StatusForbidden {
