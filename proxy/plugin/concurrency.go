@@ -136,8 +136,8 @@ func (p *concurrency) Serve(c *Exchange) (responded bool, err error) {
 		p.observer.Rejected(c.ProductKey(), v.Level)
 		return false, tooMany[v.Level]
 	}
-	if c.hasReserved() && c.accounts.awaitsSlot {
-		c.SettleUnits(c.Units)
+	if c.accounts != nil && c.accounts.awaitsSlot {
+		c.settleKnown()
 	}
 	if c.Upstream.Timeout > 0 { // the wait counts towards the client's deadline
 		c.Upstream.Timeout = max(c.Upstream.Timeout-v.Waited, time.Millisecond)

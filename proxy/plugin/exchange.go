@@ -159,9 +159,9 @@ type accounting struct {
 	counted quota.Reservation
 	// payment is set while the consumer's balance has units reserved for the request.
 	payment quota.Reservation
-	// awaitsSlot keeps a fixed cost reserved until the request has its concurrency slot, so that a crash lists an allowance's
-	// units as lost rather than used.
-	awaitsSlot bool
+	// awaitsSlot keeps all units reserved until the request has its concurrency slot, so that a crash lists an allowance's
+	// units as lost rather than used. awaitsCost keeps those that depend on the response reserved until it has ended.
+	awaitsSlot, awaitsCost bool
 	// receipt lists the usage records that count the request, and billed is the number of units charged to each
 	// of them.
 	receipt quota.Receipt

@@ -159,8 +159,10 @@ func (q *usageQuota) take(c *Exchange, withAPI bool) (admitted bool, err error) 
 	n.request.Caller, n.request.Receipt = c, &n.receipt
 	if byProduct {
 		n.request.Product, n.request.ProductCaller = c.product.Key, (*productCaller)(c)
-		n.awaitsSlot = c.product.HasAllowance && !q.settles && (q.waits || c.product.RequestsWait)
-		n.request.Reserve = n.request.Reserve || n.awaitsSlot
+		n.awaitsSlot = c.product.HasAllowance && (q.waits || c.product.RequestsWait)
+	}
+	if n.awaitsSlot {
+		n.request.Reserve, n.request.Provisional = true, true
 	}
 	if n.bill.units > 0 {
 		n.request.Units = uint32(n.bill.units)
@@ -208,7 +210,8 @@ func (q *usageQuota) take(c *Exchange, withAPI bool) (admitted bool, err error) 
 		n.payment = v.Payment
 	}
 	if v.Reservation != nil {
-		if q.settles && q.request.Provisional {
+		if q.settles && n.request.Provisional {
+			n.settleCounted() // those of the earlier stage
 			n.counted = v.Reservation.Split()
 		}
 		n.reserved = append(n.reserved, v.Reservation)
@@ -216,14 +219,21 @@ func (q *usageQuota) take(c *Exchange, withAPI bool) (admitted bool, err error) 
 	return true, nil
 }
 
-// settle charges the earlier stage's reservations now that no quota can reject the request, unless the response
-// will report the cost or the request may still have to queue.
+// settle charges the reservations now that no quota can reject the request, unless it may still have to queue.
 func (q *usageQuota) settle(c *Exchange) {
-	if q.request.Stage != quota.AfterAuth {
+	if q.request.Stage != quota.AfterAuth || c.accounts == nil {
 		return
 	}
+	c.accounts.awaitsCost = q.settles
+	if !c.accounts.awaitsSlot {
+		c.settleKnown()
+	}
+}
+
+// settleKnown charges the reservations whose cost doesn't depend on the response.
+func (c *Exchange) settleKnown() {
 	c.accounts.settleCounted()
-	if !q.settles && c.hasReserved() && !c.accounts.awaitsSlot {
+	if !c.accounts.awaitsCost {
 		c.SettleUnits(c.Units)
 	}
 }

@@ -213,7 +213,7 @@ type Request struct {
 	Units uint32
 	// Reserve keeps an admitted request's units reserved until they are settled.
 	Reserve bool
-	// Provisional, together with Reserve, means that a later stage may still reject the request. Only then do
+	// Provisional, together with Reserve, means that a later stage or a queue may still reject the request. Only then do
 	// limits that count requests reserve their unit.
 	Provisional bool
 	// Receipt may be nil. Otherwise, if the request is admitted, Receipt is filled with the recorded windows in

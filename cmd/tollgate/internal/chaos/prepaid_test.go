@@ -62,25 +62,44 @@ func TestQueuedRequestsPayNothing(t *testing.T) {
 	}
 }
 
-// TestQueuedRequestsKeepTheAllowance is the same with an allowance, of which only the running request uses anything.
+// TestQueuedRequestsKeepTheAllowance is the same with an allowance for ten requests, of which only the running request uses
+// anything.
 func TestQueuedRequestsKeepTheAllowance(t *testing.T) {
-	s := openShop(t, "cost: 100\n    concurrency: {max: 1, wait: 1m}", "{max: 1000, per: month, by: consumer, then: prepaid}")
-	for _, end := range []struct {
-		how  kind
-		lost uint64
-	}{{restarted, 0}, {killed, 800}} {
-		acme, victim := s.queueAndEnd(end.how)
-		for served, begun := 0, time.Now(); served < 10; time.Sleep(50 * time.Millisecond) {
-			if status := acme.buy(victim, 1); status == http.StatusOK {
-				served++
-			} else if time.Since(begun) > healTimeout {
-				t.Fatalf("HTTP %d", status)
+	const queue = "\n    concurrency: {max: 1, wait: 1m}"
+	for name, plan := range map[string]struct {
+		cost, allowance string
+		ends            []kind
+	}{
+		"costs":                    {"cost: 100", "max: 1000", []kind{restarted, killed}},
+		"requests":                 {"cost: 100", "max: 10, counts: requests", []kind{killed}},
+		"requests, reported costs": {reportedCost, "max: 10, counts: requests", []kind{killed}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := openShop(t, plan.cost+queue, "{"+plan.allowance+", per: month, by: consumer, then: prepaid}")
+			for _, how := range plan.ends {
+				s.keepsAllowance(how)
 			}
-		}
-		s.wantBalance(acme, victim, "has paid for one request, apart from what is listed", func(b api.Balance) bool {
-			return b.LostAllowance >= end.lost && b.LostAllowance <= end.lost*9/8 && b.Paid >= 100 && b.Paid <= 100+b.LostAllowance
 		})
 	}
+}
+
+// keepsAllowance checks that a customer pays for one of eleven served requests, unless its queued ones are listed as lost.
+func (s *shop) keepsAllowance(how kind) {
+	lost := uint64(0)
+	if how == killed {
+		lost = 800
+	}
+	acme, victim := s.queueAndEnd(how)
+	for served, begun := 0, time.Now(); served < 10; time.Sleep(50 * time.Millisecond) {
+		if status := acme.buy(victim, 100); status == http.StatusOK {
+			served++
+		} else if time.Since(begun) > healTimeout {
+			s.t.Fatalf("HTTP %d", status)
+		}
+	}
+	s.wantBalance(acme, victim, "has paid for one request, apart from what is listed", func(b api.Balance) bool {
+		return b.LostAllowance >= lost && b.LostAllowance <= lost*9/8 && b.Paid >= 100 && b.Paid <= 100+b.LostAllowance
+	})
 }
 
 // queueAndEnd sends nine requests of a new customer to a follower, which it then ends and restarts.
