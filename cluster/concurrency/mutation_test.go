@@ -13,7 +13,7 @@ const simDefault = 500
 
 // missingRules are the safeguards whose removal the simulation must detect.
 var missingRules = map[string]mutate.Change{
-	"a node that nobody hears ends its calls":              lacks("batches.go", "if l.until > 0 && !l.isValid() {", "if false {"),
+	"a partitioned node ends its requests":                 lacks("batches.go", "if l.until > 0 && !l.isValid() {", "if false {"),
 	"old frames give no places":                            lacks("batches.go", "info.Seq < c.seq || info.Step", "info.Step"),
 	"a new process takes over no places":                   lacks("batches.go", "info.Incarnation != l.process.Incarnation || ", ""),
 	"the newest change counts":                             lacks("batches.go", " || info.Step < c.step", ""),
@@ -44,7 +44,7 @@ var showsAt = map[string]uint64{
 	"a new process has none of the places before":        525,
 	"the leader waits until a lost node has ended calls": 163,
 	"a process that has ended has no places":             109,
-	"a node that nobody hears ends its calls":            163,
+	"a partitioned node ends its requests":               163,
 	"a process that stands still keeps its places":       329,
 	"a new process takes over no places":                 548,
 	"a node reports while slots are set aside":           242,

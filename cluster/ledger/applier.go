@@ -231,7 +231,8 @@ func (a *applier) giveUp(t *quota.Take, d quota.Decision, n uint64, balance uint
 	for i, item := range t.Items {
 		each, reserve := t.Cost(i)
 		window, units := d.Taken[i].Window, n*uint64(each)
-		if window == 0 {
+		// A bucket may have refilled since, and a client that never got a verdict must not raise its rate.
+		if r := a.commonRules[item.ID.Rule]; window == 0 || r != nil && r.IsBucket() {
 			continue
 		}
 		if reserve || balance&(1<<i) != 0 {
