@@ -27,17 +27,17 @@ type bulkPolicy struct {
 	// one interval, in ns. It returns the lease after an interval with fewer than half as many.
 	requests int
 	interval int64
-	// seconds is the shortest window that gets bulk leases.
-	seconds int64
 }
 
-var defaultBulkPolicy = bulkPolicy{requests: 100, interval: int64(time.Second), seconds: 10}
+var defaultBulkPolicy = bulkPolicy{requests: 100, interval: int64(time.Second)}
 
 const (
 	// leastBulkBudget is the smallest budget to ask for; see quota.BulkReport.Want.
 	leastBulkBudget = 64
 	// keptBulkGrants is how many grants may wait for a lagging replica.
 	keptBulkGrants = 4
+	// bulkHeldFor is how long after a report a lease is assumed to be in use, in ns.
+	bulkHeldFor = 5 * renewalTick
 )
 
 // bulk is this node's state for the bulk lease on one rule.
@@ -68,6 +68,8 @@ type bulk struct {
 	// now and before measure the traffic in the interval that began at since, and in the one before it.
 	now, before bulkTraffic
 	since       int64
+	// heldUntil is bulkHeldFor after the latest report of any node, in monotonic ns. Only the leader sees the others'.
+	heldUntil int64
 }
 
 // bulkTraffic counts the requests of rare callers, and the units that a bulk lease has paid or could have paid.
@@ -156,8 +158,7 @@ func (l *Ledger) admitInBulk(g *gate, core int, cl *class, targets []target, pai
 	for i, a := range targets {
 		item := quota.ReceiptItem{Counter: a.id, Single: cl.rules[i].CountsRequests, Bulk: missing&(1<<i) != 0}
 		if item.Bulk {
-			standing := spends[0].standing
-			a.lastDecision.Store(&standing)
+			a.learnStanding(cl.rules[i], spends[0].standing)
 			g.spent = append(g.spent, spends[0].bulkSpender)
 			item.Window, spends = spends[0].ends, spends[1:]
 		} else {
@@ -168,6 +169,16 @@ func (l *Ledger) admitInBulk(g *gate, core int, cl *class, targets []target, pai
 		}
 	}
 	return true
+}
+
+// learnStanding stores a caller's state after a bulk lease has paid.
+func (lc *localCounter) learnStanding(r *rule, d decision) {
+	if r.IsBucket() {
+		lc.bucket.Store(&bucketState{value: d.max, left: d.left})
+		return
+	}
+	stored := d // only this copy is allocated
+	lc.lastDecision.Store(&stored)
 }
 
 // bulkSpender is a caller that may have units to report on a bulk lease.
@@ -221,7 +232,7 @@ func (s bulkSpend) undo() {
 // bulkFor returns the bulk state for a deployed rule, or nil if the rule cannot have bulk leases. The caller holds the
 // lock.
 func (l *Ledger) bulkFor(r *quota.Rule) *bulk {
-	if l.replica == nil || l.version < quota.Fifth || !r.AllowsBulk(l.collector.leases) || r.Seconds() < l.bulkPolicy.seconds {
+	if l.replica == nil || !r.AllowsBulk(l.collector.leases, l.version) {
 		return nil
 	}
 	b := l.findBulk(r.ID)
@@ -313,6 +324,12 @@ func (c *collector) collectBulks(fl *inFlight, size int, seen uint64) int {
 	return size
 }
 
+// rareAfter returns the gap between a caller's requests, in ns, from which they count as rare. That includes callers that
+// barely qualify for other leases, or the node would keep switching between both.
+func (c *collector) rareAfter() int64 {
+	return int64(c.leases.LongLeaseMillis) * int64(time.Millisecond) / 4
+}
+
 // reportBulk adds one rule's report, with as many uses as fit.
 func (c *collector) reportBulk(fl *inFlight, b *bulk, want uint32, size int, seen uint64) int {
 	if want == 0 { // stop spending before the report that returns the lease
@@ -320,8 +337,6 @@ func (c *collector) reportBulk(fl *inFlight, b *bulk, want uint32, size int, see
 		b.refused = b.lease != 0
 	}
 	now, first := fl.sent.mono, len(fl.uses)
-	// Callers that barely qualify for ordinary leases count as rare too, or the node would keep switching between both.
-	rareAfter := int64(c.leases.LongLeaseMillis) * int64(time.Millisecond) / 4
 	room := first + (bulkBudget-size)/bulkUseBytes
 	done := 0
 	for ; done < len(b.unreported) && len(fl.uses) < room; done++ {
@@ -330,7 +345,7 @@ func (c *collector) reportBulk(fl *inFlight, b *bulk, want uint32, size int, see
 		s.mu.Lock()
 		if s.open > 0 {
 			fl.uses = append(fl.uses, quota.BulkUse{Caller: lc.id.Caller, Ends: s.ends, Units: s.open, LimitValue: s.limitValue})
-			c.countBulk(b, now, lc.asked == 0 || now-lc.asked >= rareAfter, int(s.open))
+			c.countBulk(b, now, lc.asked == 0 || now-lc.asked >= c.rareAfter(), int(s.open))
 			s.sent, s.sentIn, s.open, s.limitValue, lc.asked = s.sent+s.open, c.seq+1, 0, 0, now
 		}
 		s.mu.Unlock()
@@ -367,7 +382,7 @@ func (a *applier) grantedBulk(fl *inFlight, i int, g quota.BulkGrant) {
 		b.due = fl.sent.mono + a.bulkPolicy.interval
 	default:
 		length := g.LeaseMillis * int64(time.Millisecond)
-		b.lease, b.budget = g.Lease, rep.Want
+		b.lease, b.budget, b.heldUntil = g.Lease, rep.Want, fl.sent.mono+bulkHeldFor
 		if !held {
 			a.metrics.bulkLeases.Inc()
 		}
@@ -423,4 +438,19 @@ func (c *collector) progress() (entries, seq uint64) {
 		return 0, seq
 	}
 	return c.replica.Progress(c.node, incarnation)
+}
+
+// isInBulk reports whether some node has a bulk lease on the rule. The caller holds the lock.
+func (p *pending) isInBulk(rule uint64, at instant) bool {
+	b := p.bulks[rule]
+	return b != nil && at.mono < b.heldUntil
+}
+
+// noticeBulks notes the leases that another node's batch renews. The caller holds the lock.
+func (p *pending) noticeBulks(f *quota.Batch, at instant) {
+	for i := range f.Bulks {
+		if b := p.bulks[f.Bulks[i].Rule]; b != nil && f.Bulks[i].Lease != 0 {
+			b.heldUntil = at.mono + bulkHeldFor
+		}
+	}
 }

@@ -173,3 +173,32 @@ func TestBulkLeaseUnderConcurrency(t *testing.T) {
 		t.Errorf("only %d uses were reported in bulk", inBulk)
 	}
 }
+
+// TestBulkLeaseLeavesOnlyBusyCallersToTheLeader checks that the leader leases a caller's small rate only if the bulk lease
+// keeps failing that caller.
+func TestBulkLeaseLeavesOnlyBusyCallersToTheLeader(t *testing.T) {
+	t.Parallel()
+	g := newRig(t)
+	g.state.Upgrade(quota.Sixth)
+	g.version, g.replica, g.collector.leases.LongLeaseMillis = quota.Sixth, g, 2000
+	g.deploy(quota.Limit{Max: 20, ResetSeconds: 1, By: quota.ByIP, MaxCallers: quota.DefaultMaxCallers})
+	g.Follow("n1")
+	g.after(10 * time.Second)
+	g.strangers("first", defaultBulkPolicy.requests)
+	g.steps()
+	if n := g.strangers("second", 50); n != 0 {
+		t.Fatalf("%d of 50 new callers needed the log under a bulk lease", n)
+	}
+	ann := g.callers.get(quota.ID{Rule: 1, Caller: quota.DigestOf(g.state.Rules("d")[0].Seed, []byte("ann"))})
+	for pair := range busyRequests {
+		if ann.lease.Load() != nil {
+			t.Fatalf("the leader has leased the counter after %d requests in the log", pair)
+		}
+		g.requestAs("ann")
+		g.requestAs("ann") // the lease covers only one unit between two reports
+		g.steps()
+	}
+	if ann.lease.Load() == nil {
+		t.Error("the leader has not leased the counter of a busy caller")
+	}
+}

@@ -116,26 +116,27 @@ func (c *collector) askFor(fl *inFlight) {
 			if first.missing&^first.released&(1<<n) == 0 {
 				continue
 			}
-			if c.version >= quota.Fourth && first.class.rules[n].isCommon {
-				if c.relay.leader == c.node && !t.Reserve {
-					c.wantCommon(a.localCounter, t.N, fl.sent)
-				}
-				continue
+			r, since := first.class.rules[n], fl.sent.mono-a.asked
+			common, perCaller := c.version >= quota.Fourth && r.isCommon, a.id.Caller != quota.Digest{}
+			pause := c.rareAfter()
+			if perCaller && !common {
+				pause = c.callerPause(&r.Limit, a.localCounter, fl.sent)
 			}
-			since := fl.sent.mono - a.asked
-			a.asked = fl.sent.mono
+			seldom := t.N == 1 && since >= pause
 			units, _ := first.cost(n)
-			if a.id.Caller != (quota.Digest{}) {
-				r := first.class.rules[n]
-				seldom := t.N == 1 && since >= c.callerPause(&r.Limit, a.localCounter, fl.sent)
-				if first.class.suitsBulk(first.missing&^first.released, first.price) {
-					c.countBulk(r.bulk, fl.sent.mono, seldom, int(units))
-				}
-				// An untracked counter gets no lease, because the caller may already have a new local counter
-				// and both would spend the same units.
-				if seldom || c.callers.find(a.id) != a.localCounter {
-					continue
-				}
+			if first.class.suitsBulk(first.missing&^first.released, first.price) {
+				c.countBulk(r.bulk, fl.sent.mono, seldom, int(units))
+			}
+			if common && c.relay.leader == c.node && !t.Reserve {
+				c.wantCommon(a.localCounter, t.N, fl.sent)
+			}
+			if !common || c.relay.leader != c.node {
+				a.asked = fl.sent.mono
+			}
+			// An untracked counter gets no lease, because the caller may already have a new local counter and both would
+			// spend the same units.
+			if common || perCaller && (seldom || c.callers.find(a.id) != a.localCounter) {
+				continue
 			}
 			c.markLocked(a.localCounter, max(c.leases.MinLease, uint32(min(4*uint64(t.N)*uint64(units), math.MaxUint32))))
 		}

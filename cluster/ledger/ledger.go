@@ -78,6 +78,8 @@ type Ledger struct {
 	// noRules stands in for an API without limits when only a product's limits apply.
 	noRules class
 	cluster clusterClock
+	// followed is when the node learned of the current leader, in monotonic ns.
+	followed atomic.Int64
 	// rulesChanged is closed and replaced whenever the rules change.
 	rulesChanged atomic.Pointer[chan struct{}]
 
@@ -410,6 +412,7 @@ func (l *Ledger) PhasesChanged(changed []quota.Info) {
 				lc.inLogUntil = l.clock().mono + recallCooldown
 			}
 			l.markLocked(lc, 0)
+		case le.window == info.Window && info.Phase == quota.Leasing && info.BulkRecalled != 0: // only bulk leases are recalled
 		case le.window == info.Window: // the cluster has written this lease off
 			l.metrics.lost.Add(float64(le.out))
 			l.markLocked(lc, 0)

@@ -174,13 +174,18 @@ func (p *pending) fail(group []*request, err error) {
 	}
 }
 
-// busy reports whether anything is still queued or in flight, or another node has yet to confirm promised
-// units.
+// busy reports whether anything is still queued or in flight, or promised units are not confirmed yet, either by another
+// node or by this one.
 func (p *pending) busy() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, to := range p.served {
 		if len(to.promised) > 0 {
+			return true
+		}
+	}
+	for _, leader := range p.relay.asked {
+		if leader.open {
 			return true
 		}
 	}

@@ -38,13 +38,9 @@ func (r reader) bulkReports(latest Version) []BulkReport {
 }
 
 func (r reader) bulkUse(latest Version) BulkUse {
-	most := uint64(MaxRequests * MaxUnits)
-	if latest >= Sixth { // the value includes a revision
-		most = 1<<(valueBits+16) - 1
-	}
 	use := BulkUse{
 		Caller: r.digest(), Ends: r.time("ends"), Units: uint32(r.Uint("units", 0, MaxBulkUnits)),
-		Unserved: uint32(r.Uint("unserved", 0, MaxBulkUnits)), LimitValue: r.Uint("limit", 0, most),
+		Unserved: uint32(r.Uint("unserved", 0, MaxBulkUnits)), LimitValue: r.limitValue(latest),
 	}
 	if use.Caller == (Digest{}) {
 		r.Fail("a caller without a digest")

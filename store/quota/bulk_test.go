@@ -56,3 +56,117 @@ func TestLeaseLeavesWhatIsSetAside(t *testing.T) {
 		t.Errorf("with 50 units left and 40 set aside, got %s, want %s", got, want)
 	}
 }
+
+func TestBulkSizes(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		limit   Limit
+		version Version
+		want    bulkSize
+	}{
+		{"the smallest rate", Limit{Max: 20, ResetSeconds: 1}, Sixth, bulkSize{1, 5}},
+		{"a smaller one", Limit{Max: 19, ResetSeconds: 1}, Sixth, bulkSize{0, 4}},
+		{"a smaller plan", Limit{Max: 100, ResetSeconds: 1, Plans: []Plan{{Name: "free", Max: 10}}}, Sixth, bulkSize{0, 2}},
+		{"a minute", Limit{Max: 60, ResetSeconds: 60}, Sixth, bulkSize{3, 15}},
+		{"a calendar minute", Limit{Max: 600, Period: Period{Minute, "UTC"}}, Sixth, bulkSize{4, 150}},
+		{"a longer window", Limit{Max: 600, ResetSeconds: 61}, Sixth, bulkSize{4, 6}},
+		{"a bucket", Limit{Max: 20, ResetSeconds: 1, Burst: 40}, Sixth, bulkSize{2, 10}},
+		{"a bucket that takes longer than a minute to fill", Limit{Max: 1, ResetSeconds: 1, Burst: 600}, Sixth, bulkSize{}},
+		{"a plan that does", Limit{Max: 20, ResetSeconds: 1, Burst: 40, Plans: []Plan{{Name: "slow", Max: 1, Burst: 61}}}, Sixth, bulkSize{}},
+		{"a rate before feature level 8", Limit{Max: 200, ResetSeconds: 1}, Fifth, bulkSize{}},
+		{"a minute before feature level 8", Limit{Max: 200, ResetSeconds: 60}, Fifth, bulkSize{2, 2}},
+		{"a bucket before feature level 8", Limit{Max: 400, ResetSeconds: 1, Burst: 400}, Fifth, bulkSize{}},
+	} {
+		c.limit.By = ByIP
+		if got := c.limit.bulkSize(scenarioLeases, c.version); got != c.want {
+			t.Errorf("%s: got %+v, want %+v", c.name, got, c.want)
+		}
+	}
+}
+
+// bulkRate is a scenario with one caller of a rate limit, on which the node n1 has a bulk lease.
+type bulkRate struct {
+	scenario
+	*State
+	ann ID
+}
+
+func newBulkRate(limit Limit) *bulkRate {
+	r := new(bulkRate)
+	limit.By, limit.MaxCallers = ByIP, DefaultMaxCallers
+	r.deploy(Sixth, []Limit{limit}, 3, false)
+	r.State = r.stateOf("")
+	r.ann = counterOf(r.Rules("api")[0], []byte("ann"))
+	r.report()
+	return r
+}
+
+// report renews n1's lease.
+func (r *bulkRate) report(uses ...BulkUse) {
+	r.send("n1", Batch{Bulks: []BulkReport{{Rule: r.ann.Rule, Lease: r.scenario.bulk["n1"].Lease, Seen: r.entries, Want: 100, Uses: uses}}})
+}
+
+// admits sends n requests through the log, and returns how many it admits.
+func (r *bulkRate) admits(n uint32) (admitted uint32) {
+	_, _ = fmt.Sscanf(r.send("n2", Batch{Takes: []Take{{N: n, Units: 1, Items: []Item{{ID: r.ann}}}}}), "admitted=%d", &admitted)
+	return admitted
+}
+
+// wait lets some time pass, after which the log applies some empty entries.
+func (r *bulkRate) wait(millis int64, entries int) {
+	r.Advance(r.Now() + millis)
+	for range entries {
+		r.BeginBatches(scenarioLeases)
+	}
+}
+
+func (r *bulkRate) isOpen() bool {
+	return r.ViewBulk("n1", 1, Item{r.ann, r.Rules("api")[0].PlanValue("")}).Open
+}
+
+// A bucket that has only just filled still lacks what a lost lease has taken, so forgetting it must not spare the caller.
+func TestLostBulkLeaseOutlastsBucket(t *testing.T) {
+	r := newBulkRate(Limit{Max: 1, ResetSeconds: 1, Burst: 20})
+	r.admits(5)
+	r.wait(5001, drainEntries+1)
+	if got := r.admits(20); got != 19 {
+		t.Errorf("the bucket admitted %d units, want 19", got)
+	}
+}
+
+// The log gives up on a lease only after several entries. Until then, a bucket may be used without paying for it.
+func TestLostBulkLeaseCoversBucketAfterIdleLog(t *testing.T) {
+	r := newBulkRate(Limit{Max: 1, ResetSeconds: 1, Burst: 20})
+	r.wait(100_000, drainEntries+1)
+	if got := r.admits(20); got != 19 {
+		t.Errorf("the bucket admitted %d units, want 19", got)
+	}
+}
+
+func TestBucketRecallIsLifted(t *testing.T) {
+	r := newBulkRate(Limit{Max: 20, ResetSeconds: 1, Burst: 40})
+	r.admits(40)
+	for second := range 4 {
+		for range 20 { // the caller never pauses for long enough to be forgotten
+			r.wait(50, 0)
+			r.report()
+		}
+		r.admits(1)
+		if want := second == 3; r.isOpen() != want {
+			t.Errorf("after %d seconds, bulk leases may serve the caller: %t, want %t", second+1, !want, want)
+		}
+	}
+}
+
+// A report that arrives a whole window late may find a window that the leader has leased in full.
+func TestLateBulkReportRecallsNextWindow(t *testing.T) {
+	r := newBulkRate(Limit{Max: 20, ResetSeconds: 1})
+	r.admits(1)
+	r.send("n3", Batch{Reports: []Report{{Counter: r.ann, Want: 16, Common: true}}})
+	r.send("n3", Batch{Reports: []Report{{Counter: r.ann, Window: r.windows["n3"], Renew: true, Next: true}}})
+	r.wait(1001, 0)
+	r.report(BulkUse{Caller: r.ann.Caller, Units: 1})
+	if got, want := r.status("", []byte("ann")), "phase=draining used=1 lost=0 pool=0 n3=20"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
