@@ -135,9 +135,9 @@ func TestExcerpts(t *testing.T) {
 	for i := range points {
 		names[points[i].name()] = true
 	}
-	for _, scenario := range (&run{cfg: cfg}).peerScenarios(points) {
+	for _, scenario := range compared {
 		for i := range peers.Peers {
-			if p := &peers.Peers[i]; p.Loads([]string{scenario}) > 0 {
+			if p := &peers.Peers[i]; names[scenario] && p.Loads([]string{scenario}) > 0 {
 				names[scenario+"@"+p.Name] = true
 			}
 		}

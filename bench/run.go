@@ -7,12 +7,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/tollgate/tollgate/bench/load"
-	"github.com/tollgate/tollgate/bench/peers"
 	"github.com/tollgate/tollgate/bench/report"
 	"github.com/tollgate/tollgate/bench/rig"
 )
@@ -21,7 +19,7 @@ import (
 // quota usage.
 const (
 	pointOverhead = 1500 * time.Millisecond
-	peerOverhead  = 2 * time.Second
+	peerOverhead  = 500 * time.Millisecond
 )
 
 // run is one run of the benchmark.
@@ -62,128 +60,24 @@ func Run(ctx context.Context, cfg Config) (_ *report.Run, err error) {
 	defer func() { err = errors.Join(err, r.origin.Close()) }()
 
 	r.console.line("%d points to measure, which takes about %v", len(points), r.estimate(points))
-	r.report.Results = make([]report.Result, len(points))
-	for done, i := range r.order(points) {
-		if r.report.Results[i], err = r.measure(ctx, &points[i]); err != nil {
+	done := 0
+	for _, g := range cfg.groups(points) {
+		results, err := r.measureGroup(ctx, g)
+		if err != nil {
 			return nil, err
 		}
-		r.console.result(fmt.Sprintf("[%*d/%d]", len(fmt.Sprint(len(points))), done+1, len(points)), &r.report.Results[i])
-	}
-	if p := latencyPoint(points); p != nil {
-		if err := r.measureDirect(ctx, p); err != nil {
-			return nil, err
+		for i := range results {
+			number := "[peer]"
+			if i < len(g.points) {
+				done++
+				number = fmt.Sprintf("[%*d/%d]", len(fmt.Sprint(len(points))), done, len(points))
+			}
+			r.console.result(number, &results[i])
 		}
-	}
-	if err := r.measurePeers(ctx, points); err != nil {
-		return nil, err
+		r.report.Results = append(r.report.Results, results...)
 	}
 	r.report.Seconds = time.Since(began).Seconds()
 	return r.report, nil
-}
-
-// order returns the points' indexes in the order to measure them. Those that are compared with peers come last,
-// right before the peers, because a machine's speed drifts over minutes.
-func (r *run) order(points []point) []int {
-	var first, last []int
-	for i := range points {
-		if r.cfg.Peers && slices.Contains(compared, points[i].scenario) {
-			last = append(last, i)
-		} else {
-			first = append(first, i)
-		}
-	}
-	return append(first, last...)
-}
-
-// take records a result and prints it.
-func (r *run) take(number string, result report.Result) {
-	r.report.Results = append(r.report.Results, result)
-	r.console.result(number, &result)
-}
-
-// estimate returns the expected duration of the run.
-func (r *run) estimate(points []point) time.Duration {
-	var sum time.Duration
-	for i := range points {
-		sum += r.cfg.loadTime(&points[i]) + pointOverhead
-	}
-	if asked := r.peerScenarios(points); len(asked) > 0 {
-		for i := range peers.Peers {
-			sum += peerOverhead + time.Duration(peers.Peers[i].Loads(asked))*(r.cfg.Warmup+time.Duration(r.cfg.Slices)*r.cfg.Slice)
-		}
-	}
-	return sum.Round(time.Second)
-}
-
-// compared lists the scenarios that also apply to peers.
-var compared = []string{peers.ScenarioProxy, peers.ScenarioLatency, peers.ScenarioOpenLoop, peers.ScenarioSharedQuota, peers.ScenarioSharedExact}
-
-// peerScenarios returns the selected scenarios that also apply to peers.
-func (r *run) peerScenarios(points []point) (names []string) {
-	if !r.cfg.Peers {
-		return nil
-	}
-	for _, name := range compared {
-		if slices.ContainsFunc(points, func(p point) bool { return p.scenario == name }) {
-			names = append(names, name)
-		}
-	}
-	return names
-}
-
-// latencyPoint returns the first point that measures added latency, or nil if none is selected. All such points
-// have the same rate.
-func latencyPoint(points []point) *point {
-	if i := slices.IndexFunc(points, func(p point) bool { return p.scenario == peers.ScenarioLatency || p.scenario == peers.ScenarioOpenLoop }); i >= 0 {
-		return &points[i]
-	}
-	return nil
-}
-
-// measureDirect sends the point's load straight to the backend, which gives the baseline for added latency.
-func (r *run) measureDirect(ctx context.Context, p *point) error {
-	result := report.Result{Scenario: p.scenario, System: report.Direct, Load: report.LoadText(p.Rate, p.Connections), Speed: speed()}
-	out, err := load.Run(ctx, load.Plan{
-		Addresses: []string{r.origin.Addr()}, Connections: p.Connections, Rate: p.Rate,
-		Warmup: r.cfg.Warmup, Slice: r.cfg.Slice, Slices: r.cfg.Slices,
-		Prepare: load.Plain(load.Target{URI: "/", Counter: -1}), Progress: r.console.progress(result.Name()),
-	})
-	if err != nil {
-		return err
-	}
-	fill(&result, out)
-	r.take("[peer]", result)
-	return nil
-}
-
-// measurePeers measures the peers that are installed.
-func (r *run) measurePeers(ctx context.Context, points []point) error {
-	asked := r.peerScenarios(points)
-	if len(asked) == 0 {
-		return nil
-	}
-	connections := r.cfg.Connections
-	if connections == 0 {
-		connections = DefaultConnections
-	}
-	doing, rate := "peers", 0.0
-	if p := latencyPoint(points); p != nil {
-		rate = p.Rate
-	}
-	results, missing, err := peers.Measure(ctx, peers.Config{
-		Dir: r.dir, Origin: r.origin.Addr(), Scenarios: asked, Connections: connections, Rate: rate,
-		Warmup: r.cfg.Warmup, Slice: r.cfg.Slice, Slices: r.cfg.Slices,
-		Speed: speed, Log: func(text string) { doing = text; r.console.line("%s", text) },
-		Progress: func(p load.Progress) { r.console.progress(doing)(p) },
-	})
-	if err != nil {
-		return err
-	}
-	r.report.Missing = missing
-	for _, result := range results {
-		r.take("[peer]", result)
-	}
-	return nil
 }
 
 // measure runs one point on a fresh cluster, which starts in half a second and inherits no state from the

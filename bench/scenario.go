@@ -68,6 +68,8 @@ type Setup struct {
 	Cold bool
 	// Slices is the minimum number of slices. If it is 0, Config.Slices applies.
 	Slices int
+	// Alternate makes the scenario's points take turns in several rounds, because they are compared with each other.
+	Alternate bool
 	// During is the event to trigger while the load runs.
 	During Event
 }

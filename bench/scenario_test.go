@@ -19,7 +19,7 @@ import (
 
 // defaults is the configuration of a run without flags.
 func defaults() Config {
-	return Config{Warmup: DefaultWarmup, Slice: DefaultSlice, Slices: DefaultSlices, Peers: true}
+	return Config{Warmup: DefaultWarmup, Slice: DefaultSlice, Slices: DefaultSlices, Rounds: DefaultRounds, Peers: true}
 }
 
 func defaultPoints(t *testing.T) []point {
@@ -66,12 +66,12 @@ func TestScenarios(t *testing.T) {
 	}
 	r := run{cfg: defaults()}
 	whole := r.estimate(points)
-	if whole >= 14*time.Minute {
+	if whole >= 17*time.Minute {
 		t.Errorf("the whole run takes about %v", whole)
 	}
 	short := defaults()
 	short.Short = true
-	if some, err := short.points(); err != nil || r.estimate(some) >= 8*time.Minute {
+	if some, err := short.points(); err != nil || r.estimate(some) >= 11*time.Minute {
 		t.Errorf("a short run takes about %v, %v", r.estimate(some), err)
 	}
 	if r.cfg.Peers = false; r.estimate(points) >= whole {
@@ -290,6 +290,7 @@ func TestConfig(t *testing.T) {
 		"--warmup -1ns: must be 0 to 1h0m0s",
 		"--slice 1ms: must be 10ms to 1h0m0s",
 		"--slices 0: must be 1 to 1000",
+		"--rounds 0: must be 1 to 1000",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v does not say: %s", err, want)

@@ -93,6 +93,7 @@ func (a *app) runCommand() *cobra.Command {
 	flags.IntVar(&f.cfg.Connections, "connections", 0, "number of connections, unless the scenario varies it (default: set by the scenario)")
 	flags.Float64Var(&f.cfg.Rate, "rate", 0, "requests per second for open loops, unless the scenario varies it (default: set by the scenario)")
 	flags.IntVar(&f.cfg.Slices, "slices", bench.DefaultSlices, "number of time slices to measure")
+	flags.IntVar(&f.cfg.Rounds, "rounds", bench.DefaultRounds, "number of rounds to spread the slices over, where results take turns")
 	flags.DurationVar(&f.cfg.Slice, "slice", bench.DefaultSlice, "length of each slice")
 	flags.DurationVar(&f.cfg.Warmup, "warmup", bench.DefaultWarmup, "how long to send load before measuring")
 	flags.StringVar(&f.cfg.Binary, "binary", "", "tollgate binary to measure, as a `FILE` (default: next to this program, or in PATH)")
