@@ -116,8 +116,12 @@ func (r *run) measureInto(ctx context.Context, p *point, result *report.Result) 
 			return err
 		}
 	}
-	began := time.Now()
-	out, in, w, err := r.load(ctx, p, c, keys)
+	probes, err := p.newProbing(ctx, c, r.cfg.loadTime(p))
+	if err != nil {
+		return err
+	}
+	began, served := time.Now(), r.origin.Requests()
+	out, in, w, err := r.load(ctx, p, c, keys, probes)
 	if err := errors.Join(c.Err(), err); err != nil { // a node's exit comes first, as the likely cause
 		return err
 	}
@@ -132,14 +136,19 @@ func (r *run) measureInto(ctx context.Context, p *point, result *report.Result) 
 	}
 	result.Exactness = p.exactness(out.Requests)
 	p.judge(result, out.Requests)
-	if p.readable(out.Requests, time.Since(began)) {
-		wrong, err := p.checkUsed(ctx, c, out.Requests)
-		if err != nil {
-			return err
-		}
-		result.Failed = append(result.Failed, wrong...)
+	if p.RateLimit.Max > 0 {
+		p.judgeProbes(result, probes, in.deaths)
 	}
-	return nil
+	var wrong []string
+	switch {
+	case !p.readable(out.Requests, time.Since(began)):
+	case !p.Plan:
+		wrong, err = p.checkUsed(ctx, c, out.Requests)
+	case began.UTC().Month() == time.Now().UTC().Month():
+		wrong, err = p.checkCounted(ctx, c, out.Requests, probes, r.origin.Requests()-served)
+	}
+	result.Failed = append(result.Failed, wrong...)
+	return err
 }
 
 // deploy deploys the setup's APIs.
@@ -172,8 +181,8 @@ func (p *point) consumers(ctx context.Context, c *rig.Cluster) (keys []string, e
 	return keys, nil
 }
 
-// load sends the setup's requests while triggering its event and sampling the nodes.
-func (r *run) load(ctx context.Context, p *point, c *rig.Cluster, keys []string) (*load.Outcome, incident, *watch, error) {
+// load sends the setup's requests and those of its probes, while triggering its event and sampling the nodes.
+func (r *run) load(ctx context.Context, p *point, c *rig.Cluster, keys []string, probes *probing) (*load.Outcome, incident, *watch, error) {
 	whole := r.cfg.loadTime(p)
 	prepare, err := p.prepare(whole, keys)
 	if err != nil {
@@ -190,6 +199,8 @@ func (r *run) load(ctx context.Context, p *point, c *rig.Cluster, keys []string)
 	var wg sync.WaitGroup
 	over := make(chan struct{})
 	wg.Go(func() { in = p.happen(ctx, c, r.origin.URL(), whole, over) })
+	var probeErr error
+	wg.Go(func() { probeErr = probes.run(ctx) })
 	out, err := load.Run(ctx, plan)
 	close(over)
 	wg.Wait()
@@ -197,7 +208,7 @@ func (r *run) load(ctx context.Context, p *point, c *rig.Cluster, keys []string)
 		w.read(&w.after)
 	}
 	w.wg.Wait()
-	return out, in, w, errors.Join(err, in.err, w.err)
+	return out, in, w, errors.Join(err, probeErr, in.err, w.err)
 }
 
 // name returns the name of the point's result.

@@ -92,7 +92,7 @@ func TestDocuments(t *testing.T) {
 			t.Errorf("%s: %v, %+v", p.name(), err, parsed)
 			continue
 		}
-		counters := min(len(p.NativeLimit), 1)
+		counters := min(len(p.NativeLimit)+int(p.RateLimit.Max), 1)
 		for _, q := range p.Quotas {
 			if q.On == OnCaller {
 				counters++
@@ -100,7 +100,7 @@ func TestDocuments(t *testing.T) {
 			}
 			counters += p.counters(q) / p.Domains
 		}
-		if d := parsed.Domain; len(d.Endpoints) != p.Endpoints && p.NativeLimit == "" || len(d.AllLimits()) != counters {
+		if d := parsed.Domain; len(d.Endpoints) != p.Endpoints && p.NativeLimit == "" && !p.Plan || len(d.AllLimits()) != counters {
 			t.Errorf("%s: %d endpoints with %d conditions, want %d with %d", p.name(), len(d.Endpoints), len(d.AllLimits()), p.Endpoints, counters)
 		}
 	}

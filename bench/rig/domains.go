@@ -12,6 +12,7 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
+	"slices"
 	"sync"
 
 	dto "github.com/prometheus/client_model/go"
@@ -139,21 +140,45 @@ func (c *Cluster) Quota(ctx context.Context, domain string) ([]api.Condition, er
 	return read, nil
 }
 
-// Lost returns the units that the cluster has written off in a caller's windows, because it had leased them to
-// nodes that failed.
-func (c *Cluster) Lost(ctx context.Context, domain, caller string) (units uint64, err error) {
+// callerQuota reads one caller's usage of an API's limits from the first running node.
+func (c *Cluster) callerQuota(ctx context.Context, domain, caller string) ([]api.Condition, error) {
 	n, err := c.running()
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	var q api.Quota
 	if err := c.api(n).Call(ctx, http.MethodGet, api.QuotaPath(domain)+"?caller="+url.QueryEscape(caller), nil, &q); err != nil {
-		return 0, fmt.Errorf("reading the quota of %s in %s: %w", caller, domain, err)
+		return nil, fmt.Errorf("reading the quota of %s in %s: %w", caller, domain, err)
 	}
-	for _, limit := range q.Conditions {
+	return q.Conditions, nil
+}
+
+// Lost returns the units that the cluster has written off in a caller's windows, because it had leased them to
+// nodes that failed.
+func (c *Cluster) Lost(ctx context.Context, domain, caller string) (units uint64, err error) {
+	limits, err := c.callerQuota(ctx, domain, caller)
+	for _, limit := range limits {
 		units += limit.Lost
 	}
-	return units, nil
+	return units, err
+}
+
+// Monthly returns a caller's usage of the API's limit per calendar month, and the number of callers that it counts.
+func (c *Cluster) Monthly(ctx context.Context, domain, caller string) (used uint64, callers int, err error) {
+	own, err := c.callerQuota(ctx, domain, caller)
+	if err != nil {
+		return 0, 0, err
+	}
+	all, err := c.Quota(ctx, domain)
+	if err != nil {
+		return 0, 0, err
+	}
+	monthly := func(l api.Condition) bool { return l.Period != nil && l.Period.Unit == "month" }
+	i, j := slices.IndexFunc(own, monthly), slices.IndexFunc(all, monthly)
+	if i < 0 || j < 0 || all[j].Callers == nil {
+		return 0, 0, fmt.Errorf("%s has no monthly limit per caller", domain)
+	}
+	return own[i].Used, *all[j].Callers, nil
 }
 
 // Consumers imports consumers into an API, and returns a new API key for each.
