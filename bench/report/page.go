@@ -18,6 +18,7 @@ import (
 func (r *Run) WritePage(w io.Writer, plots []string, summaries map[string]string) error {
 	p := &page{run: r, plots: plots, summaries: summaries}
 	p.head()
+	p.plans()
 	p.added()
 	p.limitCost()
 	p.exactness()
@@ -276,6 +277,9 @@ func (p *page) exactness() {
 	p.sayf("*Over*: requests admitted above the limit. *Early*: units left unused although requests were rejected. *Late*: requests\n" +
 		"admitted after a rejection in the same window. *Used*: the share of the quota that was admitted.")
 	p.table(1, []string{"result", "limit", "windows", "rejected", "over", "early", "late", "used"}, rows)
+	if slices.ContainsFunc(rows, func(row []string) bool { return strings.HasPrefix(row[0], "plan") }) {
+		p.sayf("The `plan` rows describe separate callers that exceed their rate limit. *Rejected* leaves those callers out.")
+	}
 	if far > 0 {
 		p.sayf("In %s, the load did not reach the quota, and no count was wrong.", plural(uint64(far), "other result"))
 	}
