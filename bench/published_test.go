@@ -183,6 +183,11 @@ func TestPublished(t *testing.T) {
 	if len(run.Missing) > 0 || strings.TrimSuffix(run.Command, " --short=true") != "tollgate-bench run" {
 		t.Fatalf("only a complete run can be published, but this one is of %q, without the peers %v: run make bench-peers bench", run.Command, run.Missing)
 	}
+	for _, u := range run.Updates {
+		if strings.HasSuffix(u.Commit, "+dirty") || strings.Contains(u.Command, " --") {
+			t.Errorf("only runs of a clean commit with the default settings can be merged in, but one is %q of %s", u.Command, u.Commit)
+		}
+	}
 	quoted := map[string]bool{}
 	for _, page := range quoting {
 		had := readText(t, page)
