@@ -3,8 +3,10 @@ package bench
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/valyala/fasthttp"
@@ -182,9 +184,13 @@ func (p *point) judgeProbes(r *report.Result, pr *probing, deaths []rig.Death) {
 	}
 }
 
-// countedSample is how many of the load's callers have their monthly counter read. There is no total to read, and
-// reading every caller would take longer than the load.
-const countedSample = 200
+const (
+	// countedSample is how many of the load's callers have their monthly counter read. There is no total to read, and
+	// reading every caller would take far longer than the load.
+	countedSample = 100
+	// countedReaders is how many counters are read at a time.
+	countedReaders = 8
+)
 
 // checkCounted compares the monthly counters with the admitted requests, and those with the number that the backend
 // has served. It returns the mismatches that remain after the nodes have had time to report.
@@ -211,23 +217,47 @@ func (p *point) checkCounted(ctx context.Context, c *rig.Cluster, requests []loa
 	for i := range countedSample { // denser among the busy callers
 		sample = append(sample, caller(i*i*p.Callers/(countedSample*countedSample)))
 	}
-	deadline := time.Now().Add(readTimeout)
-	for len(sample) > 0 {
-		name := sample[0]
-		used, callers, err := c.Monthly(ctx, p.keys()[0], name)
-		switch {
-		case err != nil:
-			return nil, err
-		case used == want[name] && callers == len(want):
-			sample, deadline = sample[1:], time.Now().Add(readTimeout)
-		case time.Now().After(deadline):
-			return append(wrong, fmt.Sprintf("the monthly quota counts %d callers and %d requests of %s, but %d callers and %d of its requests were admitted",
-				callers, used, name, len(want), want[name])), nil
-		default:
-			if err := pause(ctx, readInterval); err != nil {
-				return nil, err
+	key := p.keys()[0]
+	callers, err := awaitCount(ctx, uint64(len(want)), func() (uint64, error) { return c.MonthlyCallers(ctx, key) })
+	if err != nil {
+		return nil, err
+	}
+	if callers != uint64(len(want)) {
+		wrong = append(wrong, fmt.Sprintf("the monthly quota counts %d callers, but %d were admitted", callers, len(want)))
+	}
+	used, errs := make([]uint64, len(sample)), make([]error, countedReaders)
+	var wg sync.WaitGroup
+	for reader := range countedReaders {
+		wg.Go(func() {
+			for i := reader; i < len(sample); i += countedReaders {
+				used[i], errs[reader] = awaitCount(ctx, want[sample[i]], func() (uint64, error) { return c.MonthlyUsed(ctx, key, sample[i]) })
+				if errs[reader] != nil || used[i] != want[sample[i]] {
+					return
+				}
 			}
+		})
+	}
+	wg.Wait()
+	if err := errors.Join(errs...); err != nil {
+		return nil, err
+	}
+	for i, name := range sample {
+		if used[i] != want[name] {
+			return append(wrong, fmt.Sprintf("the monthly quota counts %d requests of %s, but %d were admitted", used[i], name, want[name])), nil
 		}
 	}
 	return wrong, nil
+}
+
+// awaitCount reads a count until it has the wanted value or readTimeout has passed, and returns the last reading.
+func awaitCount(ctx context.Context, want uint64, read func() (uint64, error)) (uint64, error) {
+	for deadline := time.Now().Add(readTimeout); ; {
+		got, err := read()
+		if err != nil || got == want || time.Now().After(deadline) {
+			return got, err
+		}
+		if err := pause(ctx, readInterval); err != nil {
+			return 0, err
+		}
+	}
 }

@@ -12,7 +12,6 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
-	"slices"
 	"sync"
 
 	dto "github.com/prometheus/client_model/go"
@@ -163,22 +162,29 @@ func (c *Cluster) Lost(ctx context.Context, domain, caller string) (units uint64
 	return units, err
 }
 
-// Monthly returns a caller's usage of the API's limit per calendar month, and the number of callers that it counts.
-func (c *Cluster) Monthly(ctx context.Context, domain, caller string) (used uint64, callers int, err error) {
-	own, err := c.callerQuota(ctx, domain, caller)
-	if err != nil {
-		return 0, 0, err
+// MonthlyUsed returns a caller's usage of the API's limit per calendar month.
+func (c *Cluster) MonthlyUsed(ctx context.Context, domain, caller string) (uint64, error) {
+	limits, err := c.callerQuota(ctx, domain, caller)
+	return monthly(limits).Used, err
+}
+
+// MonthlyCallers returns the number of callers that the API's limit per calendar month counts.
+func (c *Cluster) MonthlyCallers(ctx context.Context, domain string) (uint64, error) {
+	limits, err := c.Quota(ctx, domain)
+	if n := monthly(limits).Callers; n != nil {
+		return uint64(*n), err
 	}
-	all, err := c.Quota(ctx, domain)
-	if err != nil {
-		return 0, 0, err
+	return 0, err
+}
+
+// monthly returns the limit per calendar month, or an unused one if there is none.
+func monthly(limits []api.Condition) api.Condition {
+	for _, l := range limits {
+		if l.Period != nil && l.Period.Unit == "month" {
+			return l
+		}
 	}
-	monthly := func(l api.Condition) bool { return l.Period != nil && l.Period.Unit == "month" }
-	i, j := slices.IndexFunc(own, monthly), slices.IndexFunc(all, monthly)
-	if i < 0 || j < 0 || all[j].Callers == nil {
-		return 0, 0, fmt.Errorf("%s has no monthly limit per caller", domain)
-	}
-	return own[i].Used, *all[j].Callers, nil
+	return api.Condition{}
 }
 
 // Consumers imports consumers into an API, and returns a new API key for each.
