@@ -17,7 +17,7 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
-// The plan scenarios measure what a paid plan costs: a monthly quota and a rate limit for each API key. Their load
+// The plan scenarios measure what a paid plan costs: a monthly quota and a rate limit per API key. Their load
 // stays within both, because rejections are cheap and would flatter the result. The rate limit is therefore checked by
 // probes, which are extra consumers that exceed it in a separate load, and the quota by reading its counters.
 

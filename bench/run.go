@@ -181,7 +181,7 @@ func (p *point) consumers(ctx context.Context, c *rig.Cluster) (keys []string, e
 	return keys, nil
 }
 
-// load sends the setup's requests and those of its probes, while triggering its event and sampling the nodes.
+// load sends the setup's requests and runs its probes, while triggering its event and sampling the nodes.
 func (r *run) load(ctx context.Context, p *point, c *rig.Cluster, keys []string, probes *probing) (*load.Outcome, incident, *watch, error) {
 	whole := r.cfg.loadTime(p)
 	prepare, err := p.prepare(whole, keys)

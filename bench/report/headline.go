@@ -138,7 +138,7 @@ func (p *page) loss() {
 		}
 		if res.Scenario == "plan-failover" {
 			p.sayf("In `%s`, the killed leader %s. *Idle* callers began to exceed their rate limit after the\n"+
-				"kill, and *busy* ones before it. A caller's loss is that of its worst window.", res.Name(), res.Loss.held())
+				"kill, and *busy* ones before it. Each caller's worst window counts as its loss.", res.Name(), res.Loss.held())
 		} else {
 			p.sayf("In `%s`, the leader is killed, and callers are then driven to their limits. The killed node %s.\n"+
 				"Before the kill, *idle* callers had sent nothing, *rare* ones at most one request to that node, and *busy* ones more. The run\n"+
