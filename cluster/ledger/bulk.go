@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"math"
 	"math/bits"
 	"slices"
 	"sync"
@@ -97,10 +98,15 @@ type bulkShare struct {
 	sentIn     uint64
 	ends       int64
 	limitValue uint64
+	// taken is when a bucket's open units count as taken, in cluster time. It is undated if that is unknown.
+	taken int64
 }
 
-// take adds units to the share if it has room. It returns the units that the share holds now, or 0 if it has none.
-func (s *bulkShare) take(units uint32, shown uint64, v quota.BulkView, g *bulkGrant) (held uint32) {
+const undated = math.MaxInt64
+
+// take adds units to the share if it has room. It returns the units that the share holds now, or 0 if it has none. For a
+// bucket, now is an upper bound on cluster time, and each is the refill time of one unit, both in ms.
+func (s *bulkShare) take(units uint32, shown uint64, v quota.BulkView, g *bulkGrant, now, each int64) (held uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if v.Applied >= s.sentIn {
@@ -110,8 +116,22 @@ func (s *bulkShare) take(units uint32, shown uint64, v quota.BulkView, g *bulkGr
 	if !s.tracked || s.open+s.sent+units > g.each || s.open > 0 && s.ends != 0 && s.ends != v.Ends {
 		return 0
 	}
+	if now != undated { // taking all units that much earlier leaves the bucket with the same debt
+		now -= int64(s.open) * each
+	}
+	s.taken = max(s.taken, now)
 	s.open, s.ends, s.limitValue = s.open+units, v.Ends, max(s.limitValue, shown)
 	return s.open + s.sent
+}
+
+// report returns the open units as a use, and marks them as sent in a batch. The caller holds the share's lock.
+func (s *bulkShare) report(caller quota.Digest, seq uint64) quota.BulkUse {
+	use := quota.BulkUse{Caller: caller, Ends: s.ends, Units: s.open, LimitValue: s.limitValue}
+	if s.taken != undated {
+		use.Ends = s.taken
+	}
+	s.sent, s.sentIn, s.open, s.limitValue, s.taken = s.sent+s.open, seq, 0, 0, 0
+	return use
 }
 
 // untrack gives up the share, unless it has units that a replica with the batch seq doesn't know.
@@ -203,7 +223,14 @@ func (l *Ledger) takeBulk(r *rule, a target, units uint32) (one bulkSpend, ok bo
 	if g == nil || !v.Open || g.ends != 0 && g.ends != v.Ends || !takeFrom(&r.bulk.left, int64(units)) {
 		return one, false
 	}
-	held := a.share.take(units, r.Shown(a.limitValue), v, g)
+	if l.mayHaveEnded(r, v.Ends) {
+		v.Ends = 0
+	}
+	now, each := int64(undated), int64(0)
+	if r.IsBucket() {
+		now, each = l.latestTime(g), r.Pace(a.limitValue).Refill(1)/int64(time.Millisecond)
+	}
+	held := a.share.take(units, r.Shown(a.limitValue), v, g, now, each)
 	if held == 0 {
 		r.bulk.left.Add(int64(units))
 		return one, false
@@ -221,10 +248,35 @@ func (l *Ledger) takeBulk(r *rule, a target, units uint32) (one bulkSpend, ok bo
 	return one, true
 }
 
+// mayHaveEnded reports whether a caller's window on a rate is too close to its end to say which window a request belongs to.
+// That is common for short windows. Both windows set the units aside, so the request can count in whichever is open when it is
+// reported. Windows that follow a calendar need the log instead, because their leases cover only one.
+func (l *Ledger) mayHaveEnded(r *rule, ends int64) bool {
+	if ends == 0 || !r.isRate || r.Period.Unit != quota.NoUnit {
+		return false
+	}
+	_, over := l.leftOf(l.clock(), ends)
+	return over
+}
+
+// latestTime returns an upper bound on cluster time that includes any suspension since a grant, or undated.
+func (l *Ledger) latestTime(g *bulkGrant) int64 {
+	at := l.clock()
+	now, known := l.cluster.atMost(at)
+	if !known {
+		return undated
+	}
+	return now + max(at.drift-g.drift, 0)/int64(time.Millisecond)
+}
+
 // undo returns the units. The collector cannot have seen them, because the request still holds its gate.
 func (s bulkSpend) undo() {
 	s.lc.share.mu.Lock()
 	s.lc.share.open -= s.units
+	s.lc.share.taken = 0
+	if s.lc.share.open > 0 { // another request's date may rely on these units
+		s.lc.share.taken = undated
+	}
 	s.lc.share.mu.Unlock()
 	s.left.Add(int64(s.units))
 }
@@ -290,8 +342,10 @@ func (c *collector) wantsBulk(b *bulk, now int64) uint32 {
 	if c.closing || b.refused || c.recalled.hasBulk(b, now) || max(b.now.rare, b.before.rare) < least {
 		return 0
 	}
-	// A quarter of an interval's units lasts for more than two reports. All of it is recorded as lost after a crash.
-	return uint32(min(leastBulkBudget+max(b.now.units, b.before.units)/4, int(b.mostBudget)))
+	// A quarter of an interval's units lasts for more than two reports. All of it is recorded as lost after a crash. The
+	// current interval is extrapolated, because the log can't carry a sudden load while the budget catches up with it.
+	expected := int64(b.now.units) * c.bulkPolicy.interval / max(now-b.since, c.bulkPolicy.interval/8)
+	return uint32(min(leastBulkBudget+max(int(expected), b.before.units)/4, int(b.mostBudget)))
 }
 
 // collectBulks adds the bulk reports that are due. If the batch is sent anyway, all leases are reported. The argument
@@ -344,9 +398,8 @@ func (c *collector) reportBulk(fl *inFlight, b *bulk, want uint32, size int, see
 		s := &lc.share
 		s.mu.Lock()
 		if s.open > 0 {
-			fl.uses = append(fl.uses, quota.BulkUse{Caller: lc.id.Caller, Ends: s.ends, Units: s.open, LimitValue: s.limitValue})
 			c.countBulk(b, now, lc.asked == 0 || now-lc.asked >= c.rareAfter(), int(s.open))
-			s.sent, s.sentIn, s.open, s.limitValue, lc.asked = s.sent+s.open, c.seq+1, 0, 0, now
+			fl.uses, lc.asked = append(fl.uses, s.report(lc.id.Caller, c.seq+1)), now
 		}
 		s.mu.Unlock()
 	}

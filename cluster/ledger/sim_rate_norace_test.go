@@ -38,7 +38,11 @@ var bulkBucketMutations = map[string]seededMutation{
 	"a node ignores what the bucket has": {0, sourceChange{
 		quotaBulkBucket, " && left >= aside", " && (left >= aside || true)"}},
 	"a report takes nothing": {0, sourceChange{
-		quotaBulkBucket, "units = uint64(use.Units)", "units = 0 * uint64(use.Units)"}},
+		quotaBulkBucket, "Refill(uint64(use.Units))", "Refill(0)"}},
+	"a report is dated too early": {0, sourceChange{
+		"bulk.go", "now -= int64(s.open) * each", "now -= int64(s.open+1) * each"}},
+	"a report is dated before the bucket was full": {0, sourceChange{
+		quotaBulkBucket, "since = max(since, int64(c.window.used))", ""}},
 	"a lost lease takes nothing": {5, sourceChange{
 		quotaBulkBucket, "units += l.units", ""}},
 	"a lost lease costs every decision": {1, sourceChange{

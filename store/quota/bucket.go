@@ -127,6 +127,9 @@ func (c *counter) setBucketDebt(s *State, debt int64) {
 	w := &c.window
 	debt = min(max(debt, 0), maxDebt)
 	w.used, w.ends = uint64(s.now*millisecond+debt), s.now+max(debt/millisecond+1, bucketLinger)
+	if s.version >= Sixth {
+		w.ends = max(w.ends, s.now+debt/millisecond+1+backdatedMillis)
+	}
 	if len(w.leases) > 0 {
 		w.ends = max(w.ends, w.leases[0].waitedUntil(&s.terms)+c.pace().Refill(c.pace().Burst)/millisecond+leasedLinger)
 	}

@@ -42,7 +42,8 @@ type BulkReport struct {
 // BulkUse is what a node has admitted for one caller.
 type BulkUse struct {
 	Caller Digest
-	// Ends identifies the window by its end, as in BulkView.
+	// Ends identifies the window by its end, as in BulkView. For a bucket, it is instead the cluster time at which the units
+	// were taken, or a later one, or 0 if that is unknown.
 	Ends int64
 	// Units counts the admitted units. Unserved counts units of this report or an earlier one whose requests the
 	// gateway has rejected after all.
@@ -310,16 +311,15 @@ func (r *rule) findBulk(id int64) int {
 
 // countUse adds a use to the window in which it was admitted. The lease l is nil if the rule no longer has it.
 func (s *State) countUse(r *rule, l *bulkLease, use BulkUse) {
-	served := int64(use.Units) - int64(use.Unserved)
 	s.spares.free()
+	if r.limit.IsBucket() {
+		s.countBucketUse(r, l, use)
+		return
+	}
+	served := int64(use.Units) - int64(use.Unserved)
 	c := s.windowOf(r, l, use)
 	if c == nil {
 		s.billEnded(r, use.Caller, use.Ends, served)
-		return
-	}
-	if c.isBucket() {
-		c.countBucketUse(s, l, use)
-		s.keep(c)
 		return
 	}
 	w := &c.window

@@ -5,12 +5,14 @@ package quota
 //   - A lost lease's units are taken from each bucket once, with its next decision.
 //   - A recall is lifted once the bucket has recovered.
 //
-// The log takes a use from the bucket when it is reported, which is never earlier than it was admitted. Buckets get bulk
-// leases from Sixth on.
+// Buckets get bulk leases from Sixth on.
 
 // recallEntries is the number of entries for which a bucket's recall lasts at least, so that other requests can't lift it
 // before the one that caused it has been decided.
 const recallEntries = 64
+
+// backdatedMillis is the furthest that a report can date a use back.
+const backdatedMillis = 200
 
 // bucketLeft returns the units in the bucket, and the part of them that is not set aside for bulk leases.
 func (c *counter) bucketLeft(now int64) (left, free uint64) {
@@ -73,11 +75,29 @@ func (c *counter) viewBucket(now int64, value uint64, v *BulkView) {
 	v.Max, v.Left = value, free
 }
 
-// countBucketUse takes a use from the bucket. A lost lease, whose units include the use, is written off instead.
-func (c *counter) countBucketUse(s *State, l *bulkLease, use BulkUse) {
-	units := uint64(0)
-	if l != nil && !l.lost {
-		units = uint64(use.Units)
+// countBucketUse takes a use from its bucket. A lost lease, whose units include the use, is written off instead.
+func (s *State) countBucketUse(r *rule, l *bulkLease, use BulkUse) {
+	taken := use.Ends
+	use.Ends = 0
+	c := s.windowOf(r, l, use)
+	if c == nil {
+		return
 	}
-	c.takeFromBucket(s, units)
+	if l != nil && !l.lost && len(c.window.leases) == 0 {
+		c.setBucketDebt(s, c.bucketDebt(s.now)+c.pace().Refill(uint64(use.Units))-c.fullFor(s.now, taken))
+	}
+	c.takeFromBucket(s, 0)
+	s.keep(c)
+}
+
+// fullFor returns how long the bucket has been full since a use was taken, in ns. It would have refilled the use in that time.
+func (c *counter) fullFor(now, taken int64) int64 {
+	if taken == 0 {
+		return 0
+	}
+	since := max(taken, now-backdatedMillis) * millisecond
+	if c.kept != nowhere { // a bucket that was forgotten had been full for backdatedMillis
+		since = max(since, int64(c.window.used))
+	}
+	return max(now*millisecond-since, 0)
 }

@@ -43,8 +43,8 @@ func (l *Limit) recoveryMillis() int64 {
 // bulkSize is the most that one bulk lease, and all of a window's together, may cover per caller.
 type bulkSize struct{ each, all uint64 }
 
-// isRate reports whether the limit gets the larger bulk leases of a rate.
-func (l *Limit) isRate(v Version) bool { return v >= Sixth && l.recoveryMillis() <= rateSeconds*1000 }
+// IsRate reports whether the limit gets the larger bulk leases of a rate.
+func (l *Limit) IsRate(v Version) bool { return v >= Sixth && l.recoveryMillis() <= rateSeconds*1000 }
 
 // bulkSize returns the zero value if the limit's kind or size allows no bulk leases.
 func (l *Limit) bulkSize(p Params, v Version) bulkSize {
@@ -52,7 +52,7 @@ func (l *Limit) bulkSize(p Params, v Version) bulkSize {
 	switch {
 	case v < Fifth || !l.Kind().Traits().BulkLeases || l.By == ByAll || l.Shadow || len(l.Regions) > 0:
 		return bulkSize{}
-	case l.isRate(v):
+	case l.IsRate(v):
 		return bulkSize{min(units/rateParts, MaxBulkUnits), units / allRateParts}
 	case l.IsCommon(p):
 		return bulkSize{}
@@ -67,7 +67,7 @@ func (l *Limit) AllowsBulk(p Params, v Version) bool { return l.bulkSize(p, v).e
 // leases too, which a rate is usually too small for.
 func (s *State) isBelowMinLease(l *Limit) bool {
 	units, _ := l.extent()
-	if !l.isRate(s.version) {
+	if !l.IsRate(s.version) {
 		units /= 2 * uint64(max(s.members, 1))
 	}
 	return units < uint64(s.params.MinLease)
