@@ -132,7 +132,9 @@ func (l RateLimit) check(history []load.Request) (e report.Exactness, loss uint6
 	if l.Burst == 0 {
 		return load.Exactness(history, l.Max, l.Per, 1), load.MostEarly(history, l.Max, l.Per)
 	}
-	e = load.Bucket{Burst: l.Burst, Interval: l.Per / time.Duration(l.Max)}.Exactness(history)
+	interval := l.Per / time.Duration(l.Max)
+	untilReport := min(time.Duration(l.Burst)*interval/40, 100*time.Millisecond) // see docs/concepts/guarantees.md
+	e = load.Bucket{Burst: l.Burst, Interval: interval, Withheld: untilReport}.Exactness(history)
 	return e, e.Early
 }
 

@@ -12,6 +12,8 @@ import (
 type Bucket struct {
 	Burst    uint64
 	Interval time.Duration
+	// Withheld is the refill time that the bucket may lack without rejecting early.
+	Withheld time.Duration
 }
 
 // Exactness checks one caller's complete history against the bucket, which counts as one window. Like the function
@@ -62,7 +64,7 @@ func (b Bucket) leastHeld(admitted []Request, r Request) uint64 {
 		if a.Begin <= r.End {
 			taken++
 			span := r.Begin - a.End
-			least = min(least, float64(b.Burst)-taken+b.refill(span-clockMargin(span)))
+			least = min(least, float64(b.Burst)-taken+b.refill(span-clockMargin(span)-b.Withheld))
 		}
 	}
 	return uint64(max(least, 0))

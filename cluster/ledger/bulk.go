@@ -59,6 +59,8 @@ type bulk struct {
 	budget          uint32
 	// due is the time of the next report, in monotonic ns. Without a lease, it is the earliest time to ask for one.
 	due int64
+	// every is the interval between reports, in ns, and lastFull is when a request last found its share full.
+	every, lastFull int64
 	// seen is quota.BulkReport.Seen in the latest complete report.
 	seen uint64
 	// refused is set if the lease must be returned, and urgent if the next report must not wait until it is due.
@@ -98,14 +100,14 @@ type bulkShare struct {
 	sentIn     uint64
 	ends       int64
 	limitValue uint64
-	// taken is when a bucket's open units count as taken, in cluster time. It is undated if that is unknown.
+	// taken is when a rate's open units count as taken, in cluster time. It is undated if that is unknown.
 	taken int64
 }
 
 const undated = math.MaxInt64
 
 // take adds units to the share if it has room. It returns the units that the share holds now, or 0 if it has none. For a
-// bucket, now is an upper bound on cluster time, and each is the refill time of one unit, both in ms.
+// rate, now is an upper bound on cluster time, and each is the time in which the counter regains one unit, both in ms.
 func (s *bulkShare) take(units uint32, shown uint64, v quota.BulkView, g *bulkGrant, now, each int64) (held uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -116,7 +118,7 @@ func (s *bulkShare) take(units uint32, shown uint64, v quota.BulkView, g *bulkGr
 	if !s.tracked || s.open+s.sent+units > g.each || s.open > 0 && s.ends != 0 && s.ends != v.Ends {
 		return 0
 	}
-	if now != undated { // taking all units that much earlier leaves the bucket with the same debt
+	if now != undated { // taking all units that much earlier has the same effect
 		now -= int64(s.open) * each
 	}
 	s.taken = max(s.taken, now)
@@ -127,8 +129,8 @@ func (s *bulkShare) take(units uint32, shown uint64, v quota.BulkView, g *bulkGr
 // report returns the open units as a use, and marks them as sent in a batch. The caller holds the share's lock.
 func (s *bulkShare) report(caller quota.Digest, seq uint64) quota.BulkUse {
 	use := quota.BulkUse{Caller: caller, Ends: s.ends, Units: s.open, LimitValue: s.limitValue}
-	if s.taken != undated {
-		use.Ends = s.taken
+	if s.taken != undated && s.ends == 0 {
+		use.Taken = s.taken
 	}
 	s.sent, s.sentIn, s.open, s.limitValue, s.taken = s.sent+s.open, seq, 0, 0, 0
 	return use
@@ -152,10 +154,10 @@ type bulkSpend struct {
 }
 
 // admitInBulk pays a request's missing counters from bulk leases, either all of them or none. Other leases have paid
-// for the rest. The gate is nil unless the request already holds it.
-func (l *Ledger) admitInBulk(g *gate, core int, cl *class, targets []target, paid []*lease, missing uint64, c *quota.Request) bool {
+// for the rest. The gate is nil unless the request already holds it. If a caller's share was full, admitInBulk returns it.
+func (l *Ledger) admitInBulk(g *gate, core int, cl *class, targets []target, paid []*lease, missing uint64, c *quota.Request) (full bulkSpender, ok bool) {
 	if cl.rules[bits.TrailingZeros64(missing)].bulk.grants.Load() == nil {
-		return false
+		return full, false
 	}
 	if g == nil {
 		g = l.gates.enter(core)
@@ -168,10 +170,10 @@ func (l *Ledger) admitInBulk(g *gate, core int, cl *class, targets []target, pai
 		units, _ := price.cost(i)
 		one, ok := l.takeBulk(cl.rules[i], targets[i], units)
 		if !ok {
-			for _, one := range spends {
-				one.undo()
+			for _, paid := range spends {
+				paid.undo()
 			}
-			return false
+			return one.bulkSpender, false
 		}
 		spends = append(spends, one)
 	}
@@ -188,7 +190,7 @@ func (l *Ledger) admitInBulk(g *gate, core int, cl *class, targets []target, pai
 			r.Issuer, r.Items = l, append(r.Items, item)
 		}
 	}
-	return true
+	return full, true
 }
 
 // learnStanding stores a caller's state after a bulk lease has paid.
@@ -207,7 +209,8 @@ type bulkSpender struct {
 	lc *localCounter
 }
 
-// takeBulk takes units for one counter from its rule's bulk lease.
+// takeBulk takes units for one counter from its rule's bulk lease. If that fails because the caller's earlier requests
+// occupy its share, the result names that share.
 func (l *Ledger) takeBulk(r *rule, a target, units uint32) (one bulkSpend, ok bool) {
 	grants := r.bulk.grants.Load()
 	if grants == nil {
@@ -227,12 +230,18 @@ func (l *Ledger) takeBulk(r *rule, a target, units uint32) (one bulkSpend, ok bo
 		v.Ends = 0
 	}
 	now, each := int64(undated), int64(0)
+	if r.isRate && v.Ends == 0 {
+		now, each = l.latestTime(g), r.Seconds()*1000
+	}
 	if r.IsBucket() {
-		now, each = l.latestTime(g), r.Pace(a.limitValue).Refill(1)/int64(time.Millisecond)
+		each = r.Pace(a.limitValue).Refill(1) / int64(time.Millisecond)
 	}
 	held := a.share.take(units, r.Shown(a.limitValue), v, g, now, each)
 	if held == 0 {
 		r.bulk.left.Add(int64(units))
+		if units <= g.each {
+			one.bulkSpender = bulkSpender{r.bulk, a.localCounter}
+		}
 		return one, false
 	}
 	one = bulkSpend{bulkSpender: bulkSpender{r.bulk, a.localCounter}, units: units, ends: v.Ends}
@@ -242,7 +251,7 @@ func (l *Ledger) takeBulk(r *rule, a target, units uint32) (one bulkSpend, ok bo
 	}
 	if !isBefore(at, g.deadline, g.drift) || rest == 0 {
 		one.undo()
-		return one, false
+		return bulkSpend{}, false
 	}
 	one.standing = decision{ends: at.mono + rest*int64(time.Millisecond), max: v.Max, left: v.Left - min(v.Left, uint64(held))}
 	return one, true
@@ -442,7 +451,7 @@ func (a *applier) grantedBulk(fl *inFlight, i int, g quota.BulkGrant) {
 		b.left.Add(b.withheld)
 		at, every := fl.sent, min(renewalTick, length/4)
 		at.mono += every / 4 // a report that was slightly early counts for its tick
-		b.due = at.mono + every - c.renewalTime(at)%every
+		b.due, b.every = at.mono+every-c.renewalTime(at)%every, every
 		var grants []bulkGrant
 		if before := b.grants.Load(); before != nil {
 			grants = slices.Clone(*before)

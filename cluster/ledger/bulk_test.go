@@ -174,10 +174,9 @@ func TestBulkLeaseUnderConcurrency(t *testing.T) {
 	}
 }
 
-// TestBulkLeaseLeavesOnlyBusyCallersToTheLeader checks that the leader leases a caller's small rate only if the bulk lease
-// keeps failing that caller.
-func TestBulkLeaseLeavesOnlyBusyCallersToTheLeader(t *testing.T) {
-	t.Parallel()
+// newRateRig returns a leader's ledger that has a bulk lease on 20 requests per second and caller.
+func newRateRig(t *testing.T) *rig {
+	t.Helper()
 	g := newRig(t)
 	g.state.Upgrade(quota.Sixth)
 	g.version, g.replica, g.collector.leases.LongLeaseMillis = quota.Sixth, g, 2000
@@ -189,6 +188,14 @@ func TestBulkLeaseLeavesOnlyBusyCallersToTheLeader(t *testing.T) {
 	if n := g.strangers("second", 50); n != 0 {
 		t.Fatalf("%d of 50 new callers needed the log under a bulk lease", n)
 	}
+	return g
+}
+
+// TestBulkLeaseLeavesOnlyBusyCallersToTheLeader checks that the leader leases a caller's small rate only if the bulk lease
+// keeps failing that caller.
+func TestBulkLeaseLeavesOnlyBusyCallersToTheLeader(t *testing.T) {
+	t.Parallel()
+	g := newRateRig(t)
 	ann := g.callers.get(quota.ID{Rule: 1, Caller: quota.DigestOf(g.state.Rules("d")[0].Seed, []byte("ann"))})
 	for pair := range busyRequests {
 		if ann.lease.Load() != nil {
@@ -200,5 +207,40 @@ func TestBulkLeaseLeavesOnlyBusyCallersToTheLeader(t *testing.T) {
 	}
 	if ann.lease.Load() == nil {
 		t.Error("the leader has not leased the counter of a busy caller")
+	}
+}
+
+// TestFullShareWaitsForReport checks which requests wait for the next report after finding their caller's share full.
+func TestFullShareWaitsForReport(t *testing.T) {
+	t.Parallel()
+	g := newRateRig(t)
+	causesBatch := func(who string) bool {
+		g.requestAs(who)
+		second := g.requestAs(who)
+		f := g.step()
+		if f != nil {
+			are(t, who+"'s second request", []*caller{second}, logged)
+		}
+		return f != nil
+	}
+	if !causesBatch("ann") {
+		t.Error("a request waits although such requests are rare")
+	}
+	if causesBatch("bob") {
+		t.Error("a request causes a batch although a report is due soon")
+	}
+	g.after(25 * time.Millisecond)
+	if f := g.step(); f == nil || len(f.Takes) != 1 || len(f.Reports) != 0 {
+		t.Errorf("the report's batch should decide the request without asking for a lease, but is %+v", f)
+	}
+	if !causesBatch("bob") {
+		t.Error("a request waits although its caller's share keeps being full")
+	}
+}
+
+// A node that has just started must not mistake callers that it has never seen for recent ones.
+func TestClockStartsLongAfterZero(t *testing.T) {
+	if at := systemClock()(); at.mono < quota.MaxLeaseMillis*ms || at.drift > maxDrift || at.drift < -maxDrift {
+		t.Errorf("the clock starts at %+v", at)
 	}
 }

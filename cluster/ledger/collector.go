@@ -64,6 +64,9 @@ func (c *collector) collectRequests(fl *inFlight) (size int) {
 	if len(c.parked.requests) > 0 && fl.sent.mono >= c.parked.until {
 		c.unpark()
 	}
+	if c.allAwaitReports(fl.sent.mono) && !c.closing {
+		return 0
+	}
 	taken := 0
 	for _, one := range c.waiting {
 		if one.state.Load() == requestGone {
@@ -112,6 +115,9 @@ func (c *collector) askFor(fl *inFlight) {
 	}
 	for i := range fl.batch.Takes {
 		t, first := &fl.batch.Takes[i], fl.groups[i][0]
+		if first.notBefore != 0 && t.N == 1 { // bulk leases serve nearly all of this caller's requests
+			continue
+		}
 		for n, a := range first.targets {
 			if first.missing&^first.released&(1<<n) == 0 {
 				continue

@@ -434,7 +434,7 @@ func (p *pending) counter(id quota.ID) *localCounter {
 
 // instant is a reading of the node's monotonic and wall clocks.
 type instant struct {
-	// mono is the monotonic time since the node started, in ns.
+	// mono is the monotonic time since some point before the node started, in ns.
 	mono int64
 	// drift is how far the wall clock has diverged from the monotonic clock since then, in ns. It grows while
 	// the machine is suspended, because only the wall clock keeps running.
@@ -449,7 +449,9 @@ type clock func() instant
 const maxDrift = (quota.WaitMillis - 10) * int64(time.Millisecond)
 
 func systemClock() clock {
-	begin := time.Now()
+	// A zero timestamp stands for something that has never happened, so it must not look recent. A node that has just
+	// started would otherwise take every new caller for a busy one.
+	begin := time.Now().Add(-2 * quota.MaxLeaseMillis * time.Millisecond)
 	wall := begin.UnixNano()
 	return func() instant {
 		now := time.Now()

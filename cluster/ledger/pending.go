@@ -91,6 +91,10 @@ func (l *Ledger) enqueue(c *request) error {
 	if unreachable || l.closing || len(l.waiting)+len(l.parked.requests)+len(l.relay.requests) >= maxWaiting || l.version < quota.Third && (c.units > 1 || c.reserve) {
 		return undecidedError(awaits)
 	}
+	if l.awaitsReport(c) {
+		l.waiting = append(l.waiting, c)
+		return nil
+	}
 	l.route(c)
 	return nil
 }

@@ -120,6 +120,9 @@ func (c *checker) admittedInBulk(n *simNode, r *simRequest, lc *localCounter) {
 		if ends == 0 && open || ends == w.ends && (open || !calendar || w.ends <= c.w.truth.Now()) {
 			window = w.id
 		}
+		if ends == 0 && open && c.w.endsBeforeReport(lc.id.Rule, w.ends) {
+			c.straddles[lc.id.Rule] += c.w.costOn(counterWindow{counter: lc.id.Rule}, r.cost)
+		}
 	}
 	h.recent = append(h.recent, one)
 	if window == 0 {

@@ -13,6 +13,10 @@ var rateMutations = map[string]seededMutation{
 		quotaBulkSize, "min(units/rateParts, MaxBulkUnits)", "min(units/10, MaxBulkUnits)"}},
 	"all leases together cover half of the limit": {0, sourceChange{
 		quotaBulkSize, "units / allRateParts}", "units / 2}"}},
+	"the next window is leased with what is set aside": {676, sourceChange{
+		"../../store/quota/lease.go", "min(aside, limit.Max-1)", "min(aside, 0)"}},
+	"a late report leaves more leased than the window has": {100, sourceChange{
+		quotaBulk, "if s.version >= Sixth { // a report", "if false { // a report"}},
 	"a write-off leaves more leased than the window has": {74, sourceChange{
 		quotaBulk, "if lost > 0 && s.version >= Sixth {", "if false {"}},
 	"a node stops before it has confirmed the leader's response": {20, sourceChange{

@@ -47,6 +47,13 @@ func (w *world) bulkBounds(seconds int64, size uint64) (each, all uint64) {
 	return 4, size / 100
 }
 
+// endsBeforeReport reports whether a rate's window may end before a request that is admitted now is reported, in which case the
+// request counts in the next window. Without faults, that takes one interval between reports and a tick of the ledger.
+func (w *world) endsBeforeReport(rule uint64, ends int64) bool {
+	seconds := int64(w.bulk.rules[rule].ResetSeconds)
+	return w.version >= quota.Sixth && seconds <= 60 && (w.faults || w.stamp()+seconds*1000/40+int64(tick)/ms >= ends)
+}
+
 // simBulkBucket is the state of a schedule with bulk leases on a bucket.
 type simBulkBucket struct {
 	leases map[int64]*bulkLeaseLog

@@ -42,9 +42,9 @@ type BulkReport struct {
 // BulkUse is what a node has admitted for one caller.
 type BulkUse struct {
 	Caller Digest
-	// Ends identifies the window by its end, as in BulkView. For a bucket, it is instead the cluster time at which the units
-	// were taken, or a later one, or 0 if that is unknown.
-	Ends int64
+	// Ends identifies the window by its end, as in BulkView. If it is 0, Taken may say when the units were taken, in cluster
+	// time and never too early. Taken needs Sixth.
+	Ends, Taken int64
 	// Units counts the admitted units. Unserved counts units of this report or an earlier one whose requests the
 	// gateway has rejected after all.
 	Units, Unserved uint32
@@ -350,7 +350,11 @@ func (s *State) windowOf(r *rule, l *bulkLease, use BulkUse) *counter {
 		if use.Ends != 0 && use.Ends != c.window.ends {
 			return nil
 		}
-		c.openFor(s, max(use.LimitValue, 1)) // a use without a plan must not raise the window to the default
+		shown := max(use.LimitValue, 1) // a use without a plan must not raise the window to the default
+		if c.isBucket() {               // the caller may have changed its plan since
+			shown = 0
+		}
+		c.openFor(s, shown)
 		return c
 	}
 	ends, overflow := r.nextEnd(s.now), r.callers.shared
@@ -364,7 +368,22 @@ func (s *State) windowOf(r *rule, l *bulkLease, use BulkUse) *counter {
 	c = s.spares.next()
 	*c = counter{epoch: r.epoch, rule: r, caller: use.Caller}
 	c.openFor(s, use.LimitValue)
+	if !c.isBucket() && r.ends == 0 { // the window began with this use
+		early := s.now - use.takenAt(s.now)
+		c.window.start, c.window.ends = c.window.start-early, c.window.ends-early
+	}
 	return c
+}
+
+// backdatedMillis is the furthest that a report can date a use back. It is shorter than any window.
+const backdatedMillis = 200
+
+// takenAt returns the cluster time from which a use counts.
+func (u *BulkUse) takenAt(now int64) int64 {
+	if u.Taken == 0 {
+		return now
+	}
+	return min(max(u.Taken, now-backdatedMillis), now)
 }
 
 // billEnded adds served units to the usage of a caller's window that is over. The window may never have been opened,

@@ -11,9 +11,6 @@ package quota
 // before the one that caused it has been decided.
 const recallEntries = 64
 
-// backdatedMillis is the furthest that a report can date a use back.
-const backdatedMillis = 200
-
 // bucketLeft returns the units in the bucket, and the part of them that is not set aside for bulk leases.
 func (c *counter) bucketLeft(now int64) (left, free uint64) {
 	left = c.pace().Left(c.bucketDebt(now))
@@ -77,14 +74,12 @@ func (c *counter) viewBucket(now int64, value uint64, v *BulkView) {
 
 // countBucketUse takes a use from its bucket. A lost lease, whose units include the use, is written off instead.
 func (s *State) countBucketUse(r *rule, l *bulkLease, use BulkUse) {
-	taken := use.Ends
-	use.Ends = 0
 	c := s.windowOf(r, l, use)
 	if c == nil {
 		return
 	}
 	if l != nil && !l.lost && len(c.window.leases) == 0 {
-		c.setBucketDebt(s, c.bucketDebt(s.now)+c.pace().Refill(uint64(use.Units))-c.fullFor(s.now, taken))
+		c.setBucketDebt(s, c.bucketDebt(s.now)+c.pace().Refill(uint64(use.Units))-c.fullFor(s.now, use.takenAt(s.now)))
 	}
 	c.takeFromBucket(s, 0)
 	s.keep(c)
@@ -92,10 +87,7 @@ func (s *State) countBucketUse(r *rule, l *bulkLease, use BulkUse) {
 
 // fullFor returns how long the bucket has been full since a use was taken, in ns. It would have refilled the use in that time.
 func (c *counter) fullFor(now, taken int64) int64 {
-	if taken == 0 {
-		return 0
-	}
-	since := max(taken, now-backdatedMillis) * millisecond
+	since := taken * millisecond
 	if c.kept != nowhere { // a bucket that was forgotten had been full for backdatedMillis
 		since = max(since, int64(c.window.used))
 	}

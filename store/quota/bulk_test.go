@@ -158,15 +158,53 @@ func TestBucketRecallIsLifted(t *testing.T) {
 	}
 }
 
-// A report that arrives a whole window late may find a window that the leader has leased in full.
-func TestLateBulkReportRecallsNextWindow(t *testing.T) {
+// A node with an outdated replica may admit a request just as the next window starts.
+func TestNextWindowLeavesWhatIsSetAside(t *testing.T) {
 	r := newBulkRate(Limit{Max: 20, ResetSeconds: 1})
 	r.admits(1)
 	r.send("n3", Batch{Reports: []Report{{Counter: r.ann, Want: 16, Common: true}}})
 	r.send("n3", Batch{Reports: []Report{{Counter: r.ann, Window: r.windows["n3"], Renew: true, Next: true}}})
 	r.wait(1001, 0)
 	r.report(BulkUse{Caller: r.ann.Caller, Units: 1})
-	if got, want := r.status("", []byte("ann")), "phase=draining used=1 lost=0 pool=0 n3=20"; got != want {
+	if got, want := r.status("", []byte("ann")), "phase=leasing used=1 lost=0 pool=0 n3=19"; got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestBulkUseDatesItsWindow(t *testing.T) {
+	for _, c := range []struct{ age, left int64 }{{30, 970}, {-5, 1000}, {900, 1000 - backdatedMillis}} {
+		r := newBulkRate(Limit{Max: 20, ResetSeconds: 1})
+		r.report(BulkUse{Caller: r.ann.Caller, Units: 1, Taken: r.Now() - c.age})
+		sent, err := DecodeBatch(r.batches["n1"].Append(nil), Sixth)
+		if err != nil || sent.Bulks[0].Uses[0] != r.batches["n1"].Bulks[0].Uses[0] {
+			t.Fatalf("the use is decoded as %+v, %v", sent, err)
+		}
+		if left := r.ViewBulk("n1", 1, Item{ID: r.ann}).Ends - r.Now(); left != c.left {
+			t.Errorf("a use from %d ms ago opens a window with %d ms left, want %d", c.age, left, c.left)
+		}
+	}
+}
+
+func TestLateBulkUseKeepsBucketOnItsPlan(t *testing.T) {
+	r := newBulkRate(Limit{Max: 20, ResetSeconds: 60, Burst: 20, Plans: []Plan{{Name: "pro", Max: 6000, Burst: 6000}}})
+	r.admits(10)
+	r.report(BulkUse{Caller: r.ann.Caller, Units: 1, LimitValue: r.Rules("api")[0].PlanValue("pro")})
+	r.wait(1000, 0)
+	r.report()
+	if got := r.admits(20); got != 8 { // one unit is set aside
+		t.Errorf("the bucket admitted %d units, want 8", got)
+	}
+}
+
+func TestLostBulkLeaseSparesWindowOpenedAhead(t *testing.T) {
+	r := newBulkRate(Limit{Max: 20, ResetSeconds: 1})
+	r.admits(1)
+	r.wait(500, drainEntries+1)
+	r.send("n3", Batch{Reports: []Report{{Counter: r.ann, Want: 16, Common: true}}})
+	r.send("n3", Batch{Reports: []Report{{Counter: r.ann, Window: r.windows["n3"], Renew: true, Next: true}}})
+	r.wait(501, 0)
+	r.send("n3", Batch{Reports: []Report{{Counter: r.ann, Window: r.windows["n3"], Back: 19}}})
+	if got := r.admits(21); got != 20 {
+		t.Errorf("the second window admitted %d units, want 20", got)
 	}
 }

@@ -9,8 +9,9 @@
 package quota
 
 import (
-	"bytes"
+	"cmp"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"time"
 )
@@ -119,7 +120,14 @@ func DigestOf(seed Seed, value []byte) Digest {
 	return Digest(sum[:])
 }
 
-func (d Digest) compare(o Digest) int { return bytes.Compare(d[:], o[:]) }
+// compare orders digests as bytes.Compare does, but faster, because every lookup of a caller runs it about twenty times.
+func (d Digest) compare(o Digest) int {
+	a, b := binary.BigEndian.Uint64(d[:]), binary.BigEndian.Uint64(o[:])
+	if a == b {
+		a, b = binary.BigEndian.Uint64(d[8:]), binary.BigEndian.Uint64(o[8:])
+	}
+	return cmp.Compare(a, b)
+}
 
 // Rule is a deployed limit, as a node's ledger sees it.
 type Rule struct {
