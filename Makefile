@@ -169,7 +169,7 @@ tidy: ## check that go.mod is tidy
 	$(GO) mod tidy -diff
 	@for module in $(MODULES); do $(GO) -C $$module mod tidy -diff || exit 1; done
 
-bench: build bin/tollgate-bench ## benchmark Tollgate against the other installed gateways (about ten minutes)
+bench: build bin/tollgate-bench ## benchmark Tollgate against the other installed gateways (about seven minutes)
 	bin/tollgate-bench run --short --out bench/results --page bench/RESULTS.md
 
 bench-peers: ## install the other gateways that make bench compares against

@@ -35,20 +35,7 @@ func (p *point) judge(r *report.Result, requests []load.Request) {
 		}
 		return
 	}
-	if n := rejections(requests); p.Plan && !faulty && n > 0 {
-		bad("%d requests were rejected although their callers stayed within the limits", n)
-	}
 	judgeExactness(r, requests, p.Quotas[0].Window, faulty)
-}
-
-// rejections counts the rejected requests. Unlike a result's counts, it includes the warm-up.
-func rejections(requests []load.Request) (n int) {
-	for i := range requests {
-		if requests[i].Verdict == load.Rejected {
-			n++
-		}
-	}
-	return n
 }
 
 // judgeDecided fails r if no request was admitted or rejected.

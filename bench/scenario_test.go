@@ -19,7 +19,7 @@ import (
 
 // defaults is the configuration of a run without flags.
 func defaults() Config {
-	return Config{Warmup: DefaultWarmup, Slice: DefaultSlice, Slices: DefaultSlices, Rounds: DefaultRounds, Peers: true}
+	return Config{Warmup: DefaultWarmup, Slice: DefaultSlice, Slices: DefaultSlices, Peers: true}
 }
 
 func defaultPoints(t *testing.T) []point {
@@ -66,12 +66,12 @@ func TestScenarios(t *testing.T) {
 	}
 	r := run{cfg: defaults()}
 	whole := r.estimate(points)
-	if whole >= 17*time.Minute {
+	if whole >= 14*time.Minute {
 		t.Errorf("the whole run takes about %v", whole)
 	}
 	short := defaults()
 	short.Short = true
-	if some, err := short.points(); err != nil || r.estimate(some) >= 11*time.Minute {
+	if some, err := short.points(); err != nil || r.estimate(some) >= 8*time.Minute {
 		t.Errorf("a short run takes about %v, %v", r.estimate(some), err)
 	}
 	if r.cfg.Peers = false; r.estimate(points) >= whole {
@@ -92,7 +92,7 @@ func TestDocuments(t *testing.T) {
 			t.Errorf("%s: %v, %+v", p.name(), err, parsed)
 			continue
 		}
-		counters := min(len(p.NativeLimit)+int(p.RateLimit.Max), 1)
+		counters := min(len(p.NativeLimit), 1)
 		for _, q := range p.Quotas {
 			if q.On == OnCaller {
 				counters++
@@ -100,7 +100,7 @@ func TestDocuments(t *testing.T) {
 			}
 			counters += p.counters(q) / p.Domains
 		}
-		if d := parsed.Domain; len(d.Endpoints) != p.Endpoints && p.NativeLimit == "" && !p.Plan || len(d.AllLimits()) != counters {
+		if d := parsed.Domain; len(d.Endpoints) != p.Endpoints && p.NativeLimit == "" || len(d.AllLimits()) != counters {
 			t.Errorf("%s: %d endpoints with %d conditions, want %d with %d", p.name(), len(d.Endpoints), len(d.AllLimits()), p.Endpoints, counters)
 		}
 	}
@@ -290,7 +290,6 @@ func TestConfig(t *testing.T) {
 		"--warmup -1ns: must be 0 to 1h0m0s",
 		"--slice 1ms: must be 10ms to 1h0m0s",
 		"--slices 0: must be 1 to 1000",
-		"--rounds 0: must be 1 to 1000",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v does not say: %s", err, want)

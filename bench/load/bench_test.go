@@ -33,7 +33,7 @@ func BenchmarkRequest(b *testing.B) {
 			l.began = time.Now()
 			b.ReportAllocs()
 			for b.Loop() {
-				counter, err := c.prepare(b.Context())
+				counter, err := c.prepare()
 				if err != nil {
 					b.Fatal(err)
 				}

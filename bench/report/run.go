@@ -35,21 +35,6 @@ type Run struct {
 	// Missing lists the requested peers that were not installed.
 	Missing []Missing `json:"missing,omitempty"`
 	Results []Result  `json:"results"`
-	// Updates lists the later runs that some of the results came from.
-	Updates []Update `json:"updates,omitempty"`
-}
-
-// Update describes a later run whose scenarios were merged into a stored one. Its other fields are as in Run.
-type Update struct {
-	Scenarios []string  `json:"scenarios"`
-	Began     time.Time `json:"began"`
-	Commit    string    `json:"commit"`
-	Command   string    `json:"command"`
-}
-
-// String describes the update in one line.
-func (u Update) String() string {
-	return fmt.Sprintf("%s: %s, commit %s", strings.Join(u.Scenarios, ", "), u.Began.UTC().Format(timeLayout), shortCommit(u.Commit))
 }
 
 // Machine describes the host that ran the benchmark.

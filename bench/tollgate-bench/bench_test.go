@@ -93,12 +93,9 @@ func TestBench(t *testing.T) {
 		t.Errorf("left in --dir: %v, %v", left, err)
 	}
 	testBenchAgain(t, kept, page)
-	got = execute(t, append(words("run --peers none --slice 40ms elections"), "--binary", binary, "--out", results, "--merge", kept))
+	got = execute(t, append(words("run --peers none --slice 40ms elections"), "--binary", binary, "--out", results))
 	if got.status != cli.Done || !strings.Contains(got.out, "failover took ") {
 		t.Errorf("elections: %+v", got)
-	}
-	if merged, err := report.Load(kept); err != nil || merged.Find("elections") == nil || merged.Find("deploy") == nil {
-		t.Errorf("after --merge: %+v, %v", merged, err)
 	}
 }
 
@@ -190,7 +187,6 @@ func TestBenchUsage(t *testing.T) {
 	for args, want := range map[string]string{
 		"run --peers all":                           `tollgate-bench run: --peers "all": must be auto or none` + see,
 		"run --slices 0 --rate -1":                  "tollgate-bench run: --rate -1: must be above 0 and at most 1e+06 requests per second\n  --slices 0: must be 1 to 1000" + see,
-		"run --merge /nowhere":                      "tollgate-bench run: --merge /nowhere: must be the directory of an earlier result: ",
 		"compare a":                                 "tollgate-bench compare: NEW is missing\nSee: tollgate-bench compare --help\n",
 		"page":                                      "tollgate-bench page: RESULT is missing\nSee: tollgate-bench page --help\n",
 		"load":                                      "tollgate-bench load: missing URL: name at least one URL to send requests to" + seeLoad,

@@ -114,9 +114,8 @@ type rule struct {
 	traits quota.Traits
 	// isCommon is set if only the leader leases the rule's units.
 	isCommon bool
-	// bulk is nil unless the rule can have a bulk lease, and isRate is set if that is the lease of a rate.
-	bulk   *bulk
-	isRate bool
+	// bulk is nil unless the rule can have a bulk lease.
+	bulk *bulk
 }
 
 // countsRejected reports whether the rule counts a request that another limit has rejected. The argument says
@@ -232,7 +231,6 @@ func (cl *class) finish() {
 // rule builds a rule, reusing its local counter if there is one. The caller holds the ledger's lock.
 func (l *Ledger) rule(one quota.Rule, gone map[*localCounter]bool) *rule {
 	r := &rule{Rule: one, level: quota.OfDomain, traits: one.Kind().Traits(), isCommon: !one.Shadow && one.IsCommon(l.collector.leases), bulk: l.bulkFor(&one)}
-	r.isRate = one.IsRate(l.version)
 	if one.Endpoint != "" {
 		r.level = quota.OfEndpoint
 	}

@@ -64,9 +64,6 @@ func (c *collector) collectRequests(fl *inFlight) (size int) {
 	if len(c.parked.requests) > 0 && fl.sent.mono >= c.parked.until {
 		c.unpark()
 	}
-	if c.allAwaitReports(fl.sent.mono) && !c.closing {
-		return 0
-	}
 	taken := 0
 	for _, one := range c.waiting {
 		if one.state.Load() == requestGone {
@@ -115,34 +112,30 @@ func (c *collector) askFor(fl *inFlight) {
 	}
 	for i := range fl.batch.Takes {
 		t, first := &fl.batch.Takes[i], fl.groups[i][0]
-		if first.notBefore != 0 && t.N == 1 { // bulk leases serve nearly all of this caller's requests
-			continue
-		}
 		for n, a := range first.targets {
 			if first.missing&^first.released&(1<<n) == 0 {
 				continue
 			}
-			r, since := first.class.rules[n], fl.sent.mono-a.asked
-			common, perCaller := c.version >= quota.Fourth && r.isCommon, a.id.Caller != quota.Digest{}
-			pause := c.rareAfter()
-			if perCaller && !common {
-				pause = c.callerPause(&r.Limit, a.localCounter, fl.sent)
-			}
-			seldom := t.N == 1 && since >= pause
-			units, _ := first.cost(n)
-			if first.class.suitsBulk(first.missing&^first.released, first.price) {
-				c.countBulk(r.bulk, fl.sent.mono, seldom, int(units))
-			}
-			if common && c.relay.leader == c.node && !t.Reserve {
-				c.wantCommon(a.localCounter, t.N, fl.sent)
-			}
-			if !common || c.relay.leader != c.node {
-				a.asked = fl.sent.mono
-			}
-			// An untracked counter gets no lease, because the caller may already have a new local counter and both would
-			// spend the same units.
-			if common || perCaller && (seldom || c.callers.find(a.id) != a.localCounter) {
+			if c.version >= quota.Fourth && first.class.rules[n].isCommon {
+				if c.relay.leader == c.node && !t.Reserve {
+					c.wantCommon(a.localCounter, t.N, fl.sent)
+				}
 				continue
+			}
+			since := fl.sent.mono - a.asked
+			a.asked = fl.sent.mono
+			units, _ := first.cost(n)
+			if a.id.Caller != (quota.Digest{}) {
+				r := first.class.rules[n]
+				seldom := t.N == 1 && since >= c.callerPause(&r.Limit, a.localCounter, fl.sent)
+				if first.class.suitsBulk(first.missing&^first.released, first.price) {
+					c.countBulk(r.bulk, fl.sent.mono, seldom, int(units))
+				}
+				// An untracked counter gets no lease, because the caller may already have a new local counter
+				// and both would spend the same units.
+				if seldom || c.callers.find(a.id) != a.localCounter {
+					continue
+				}
 			}
 			c.markLocked(a.localCounter, max(c.leases.MinLease, uint32(min(4*uint64(t.N)*uint64(units), math.MaxUint32))))
 		}

@@ -63,18 +63,13 @@ func (l *Ledger) begin(cl *class, c *quota.Request, core int) (quota.Verdict, *r
 		l.metrics.local.add(core)
 		return l.admitByAllowance(cl, targets, paid, price, c.Receipt), nil
 	}
-	var full bulkSpender
-	if cl.suitsBulk(missing, price) {
-		var admitted bool
-		full, admitted = l.admitInBulk(gate, core, cl, targets, paid, missing, c)
-		if admitted {
-			l.metrics.local.add(core)
-			return quota.Verdict{Admitted: true}, nil
-		}
+	if cl.suitsBulk(missing, price) && l.admitInBulk(gate, core, cl, targets, paid, missing, c) {
+		l.metrics.local.add(core)
+		return quota.Verdict{Admitted: true}, nil
 	}
 	w := requests.Get().(*request)
 	w.class, w.missing, w.price, w.relayed, w.relays, w.released = cl, missing, price, 0, 0, 0
-	w.receipt, w.full, w.notBefore = c.Receipt, full, 0
+	w.receipt = c.Receipt
 	w.targets = append(w.targets[:0], targets...)
 	w.paid = append(w.paid[:0], paid...)
 	w.state.Store(requestWaiting)

@@ -65,11 +65,6 @@ type localCounter struct {
 	// monotonic ns, the counter's requests are decided in the log instead.
 	common     bool
 	inLogUntil int64
-	// logged counts the requests that the leader has seen in the log since loggedSince, in monotonic ns.
-	logged      uint32
-	loggedSince int64
-	// lastFull is when a request last found the caller's share full, in monotonic ns.
-	lastFull int64
 	// shortUntil is shortly after a bucket's lease last covered too few units, in monotonic ns. A recall before then is
 	// due to that, so it doesn't keep the bucket in the log.
 	shortUntil int64

@@ -78,8 +78,6 @@ type Ledger struct {
 	// noRules stands in for an API without limits when only a product's limits apply.
 	noRules class
 	cluster clusterClock
-	// followed is when the node learned of the current leader, in monotonic ns.
-	followed atomic.Int64
 	// rulesChanged is closed and replaced whenever the rules change.
 	rulesChanged atomic.Pointer[chan struct{}]
 
@@ -412,7 +410,6 @@ func (l *Ledger) PhasesChanged(changed []quota.Info) {
 				lc.inLogUntil = l.clock().mono + recallCooldown
 			}
 			l.markLocked(lc, 0)
-		case le.window == info.Window && info.Phase == quota.Leasing && info.BulkRecalled != 0: // only bulk leases are recalled
 		case le.window == info.Window: // the cluster has written this lease off
 			l.metrics.lost.Add(float64(le.out))
 			l.markLocked(lc, 0)
@@ -434,7 +431,7 @@ func (p *pending) counter(id quota.ID) *localCounter {
 
 // instant is a reading of the node's monotonic and wall clocks.
 type instant struct {
-	// mono is the monotonic time since some point before the node started, in ns.
+	// mono is the monotonic time since the node started, in ns.
 	mono int64
 	// drift is how far the wall clock has diverged from the monotonic clock since then, in ns. It grows while
 	// the machine is suspended, because only the wall clock keeps running.
@@ -449,9 +446,7 @@ type clock func() instant
 const maxDrift = (quota.WaitMillis - 10) * int64(time.Millisecond)
 
 func systemClock() clock {
-	// A zero timestamp stands for something that has never happened, so it must not look recent. A node that has just
-	// started would otherwise take every new caller for a busy one.
-	begin := time.Now().Add(-2 * quota.MaxLeaseMillis * time.Millisecond)
+	begin := time.Now()
 	wall := begin.UnixNano()
 	return func() instant {
 		now := time.Now()

@@ -91,10 +91,6 @@ func (l *Ledger) enqueue(c *request) error {
 	if unreachable || l.closing || len(l.waiting)+len(l.parked.requests)+len(l.relay.requests) >= maxWaiting || l.version < quota.Third && (c.units > 1 || c.reserve) {
 		return undecidedError(awaits)
 	}
-	if l.awaitsReport(c) {
-		l.waiting = append(l.waiting, c)
-		return nil
-	}
 	l.route(c)
 	return nil
 }
@@ -178,18 +174,13 @@ func (p *pending) fail(group []*request, err error) {
 	}
 }
 
-// busy reports whether anything is still queued or in flight, or promised units are not confirmed yet, either by another
-// node or by this one.
+// busy reports whether anything is still queued or in flight, or another node has yet to confirm promised
+// units.
 func (p *pending) busy() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, to := range p.served {
 		if len(to.promised) > 0 {
-			return true
-		}
-	}
-	for _, leader := range p.relay.asked {
-		if leader.open {
 			return true
 		}
 	}

@@ -79,7 +79,6 @@ func (l *Ledger) Follow(leader string) {
 	if former == leader {
 		return
 	}
-	l.followed.Store(l.clock().mono)
 	l.waiting = append(l.waiting, l.relay.requests...) // batches find the new leader by themselves
 	clear(l.relay.requests)
 	l.relay.requests = l.relay.requests[:0]

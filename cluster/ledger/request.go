@@ -29,10 +29,6 @@ type request struct {
 	// often the log has sent the request back to the leader.
 	relayed uint64
 	relays  int
-	// full is the share of a bulk lease that had no room for the request, if any. The request may then wait for a report,
-	// and causes no batch before notBefore, in monotonic ns.
-	full      bulkSpender
-	notBefore int64
 	// state changes exactly once: either the ledger sets requestDecided, or the caller sets requestGone.
 	state    atomic.Int32
 	response chan response // buffered for one response

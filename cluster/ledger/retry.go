@@ -59,7 +59,7 @@ func (l *Ledger) extendRetry(v *quota.Verdict, cl *class, targets []target, pric
 
 // lacksFor returns how long a counter lacks the units, or 0. It reads the replica only if the local counter can't tell.
 func (l *Ledger) lacksFor(r *rule, a target, units uint32, at instant) time.Duration {
-	if b := a.bucket.Load(); b != nil && b.rejects(at, l.followed.Load(), units, a.limitValue) {
+	if b := a.bucket.Load(); b != nil && b.rejects(at, units, a.limitValue) {
 		return time.Duration(b.latest - at.mono)
 	}
 	if left := a.rejectedFor(l, at, a.limitValue, units); left > 0 && r.traits.NodesReject {

@@ -202,7 +202,6 @@ func (l *Ledger) Notice(f *quota.Batch) {
 		return
 	}
 	at, marked := l.clock(), len(l.marked)
-	l.noticeBulks(f, at)
 	for i := range f.Takes {
 		t := &f.Takes[i]
 		if t.Reserve {
@@ -232,9 +231,6 @@ const (
 	// recallCooldown is how long the log decides a counter's requests after recalling its common lease, in
 	// ns. Some of those requests need the log, and would just recall the next lease too.
 	recallCooldown = int64(10 * time.Second)
-	// While bulk leases serve a rule, an occasional request in the log doesn't justify relaying all the others. A counter
-	// then needs busyRequests of them within busyInterval ns.
-	busyRequests, busyInterval = 4, int64(time.Second)
 )
 
 // wantCommon asks for a common lease on a counter unless the counter is rarely used. The argument n is the
@@ -242,9 +238,6 @@ const (
 func (p *pending) wantCommon(lc *localCounter, n uint32, at instant) {
 	since := at.mono - lc.asked
 	lc.asked = at.mono
-	if p.isInBulk(lc.id.Rule, at) && lc.countLogged(n, at) < busyRequests {
-		return
-	}
 	if n == 1 && since >= commonInterval || at.mono < lc.inLogUntil || lc.asking {
 		return
 	}
@@ -256,16 +249,6 @@ func (p *pending) wantCommon(lc *localCounter, n uint32, at instant) {
 	}
 	lc.common = true
 	p.markLocked(lc, p.leastCommon)
-}
-
-// countLogged counts n more of the counter's requests in the log, and returns their number in the current busyInterval. The
-// caller holds the lock.
-func (lc *localCounter) countLogged(n uint32, at instant) uint32 {
-	if at.mono-lc.loggedSince >= busyInterval {
-		lc.logged, lc.loggedSince = 0, at.mono
-	}
-	lc.logged += n
-	return lc.logged
 }
 
 // Opening each window of a small limit would take a log entry. The leader therefore opens the next windows of
@@ -284,9 +267,6 @@ const (
 // wantNext asks for a counter's next window if the current one is busy enough. The caller holds the lock.
 func (l *Ledger) wantNext(lc *localCounter, le *lease, at instant) {
 	if lc.next != nil || !l.leads() || l.closing || uint64(le.granted) < le.left()+busyUnits {
-		return
-	}
-	if l.isInBulk(lc.id.Rule, at) && 2*le.left() > le.max.Load() { // the bulk leases can serve the caller again
 		return
 	}
 	if r := l.commonRules[lc.id.Rule]; r == nil || len(r.Plans) > 0 || r.Period.Unit != quota.NoUnit {

@@ -165,14 +165,10 @@ func TestSlowBucketKeepsItsBound(t *testing.T) {
 	}
 }
 
-// TestSuspensionEndsRejections checks that a node asks a bucket again after its machine was suspended, or after an
-// election.
+// TestSuspensionEndsRejections checks that a node asks a bucket again after its machine was suspended.
 func TestSuspensionEndsRejections(t *testing.T) {
 	b := new(localCounter).learnBucket(quota.Taken{EndsIn: 900, Max: 1}, 1, true, instant{})
-	if !b.rejects(instant{mono: ms}, 0, 1, 1) || b.rejects(instant{mono: ms, drift: 20 * ms}, 0, 1, 1) {
+	if !b.rejects(instant{mono: ms}, 1, 1) || b.rejects(instant{mono: ms, drift: 20 * ms}, 1, 1) {
 		t.Error("a rejection must be repeated unless the clocks have diverged")
-	}
-	if b.rejects(instant{mono: 2 * ms}, ms, 1, 1) {
-		t.Error("a rejection is repeated under a new leader")
 	}
 }

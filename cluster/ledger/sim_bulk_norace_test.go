@@ -26,11 +26,11 @@ var bulkMutations = map[string]seededMutation{
 	"a lost lease costs later calendar windows": {2, sourceChange{
 		quotaBulk, "l.lost, l.spared, l.expires = true,", "l.ends, l.lost, l.spared, l.expires = 0, true,"}},
 	"a lost lease ignores windows that begin after it": {436, sourceChange{
-		quotaBulk, "l.expires + 2*r.limit.recoveryMillis()", "l.expires + r.limit.recoveryMillis()"}},
+		quotaBulk, "l.expires + 2*r.limit.Seconds()*1000", "l.expires + r.limit.Seconds()*1000"}},
 	"a lost lease costs a caller twice": {436, sourceChange{
 		quotaBulk, "l.spared.Set(e.caller)", ""}},
 	"lost leases may exceed a hundredth of the limit": {0, sourceChange{
-		quotaBulkSize, "units / quotaParts}", "units / 10}"}},
+		quotaBulk, "r.limit.Least()/bulkParts, uint64(0)", "r.limit.Least()/10, uint64(0)"}},
 	"a lost lease leaves no usage record": {3, sourceChange{
 		quotaBulk, "if r.since == math.MaxInt64 || l.id == 0 {", "if true {"}},
 	"a lease that is returned late stays lost in the records": {3, sourceChange{

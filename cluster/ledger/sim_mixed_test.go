@@ -66,7 +66,7 @@ func (w *world) mix() {
 	w.kinds.forgetful, w.kinds.calendar = w.chance(4), m.has[withCalendar]
 	w.params = quota.Params{LeaseMillis: simLeases[w.rng.IntN(len(simLeases))], LongLeaseMillis: uint32(w.rng.IntN(600)), MinLease: []uint32{1, 2, 8}[w.rng.IntN(3)]}
 	if m.has[withBulkLeases] {
-		w.bulk.policy = bulkPolicy{w.rng.IntN(2) * 4, w.between(100, 400)}
+		w.bulk.policy = bulkPolicy{w.rng.IntN(2) * 4, w.between(100, 400), 1}
 		w.params.LongLeaseMillis /= 20 // most callers count as rare
 	}
 	w.timeout = []float64{5, 100, 1000}[w.rng.IntN(3)]

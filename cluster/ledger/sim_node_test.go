@@ -30,11 +30,11 @@ func (n *simNode) boot() {
 	n.incarnation++
 	n.ledger = newLedger(Config{Node: n.id, Incarnation: n.incarnation, Wait: time.Hour, Leases: n.w.params, Counts: n}, simMetrics, n.clock)
 	n.ledger.applier.stripes = 2 // fixed, so that a seed gives the same schedule with any number of cores
-	if n.w.bulk.on || n.w.plans.bulk || n.w.hasBulkBucket() || n.w.mixed != nil && n.w.mixed.has[withBulkLeases] {
+	if n.w.bulk.on || n.w.plans.bulk || n.w.mixed != nil && n.w.mixed.has[withBulkLeases] {
 		n.ledger.replica, n.ledger.bulkPolicy = n, n.w.bulk.policy
 	}
 	if r := n.w.region; r.isMixed() && r.mix.has[usingBulk] {
-		n.ledger.replica, n.ledger.bulkPolicy = n, bulkPolicy{interval: 200 * ms}
+		n.ledger.replica, n.ledger.bulkPolicy = n, bulkPolicy{interval: 200 * ms, seconds: 1}
 	}
 	if n.w.kinds.forgetful {
 		n.ledger.callers.maxIdleTicks = callerShards // one tick here, because forget checks all shards in each tick
@@ -212,9 +212,6 @@ func (w *world) requests(n *simNode, rate, next float64) {
 		next := rate
 		if n.up && !w.resting && w.now >= n.pausedUntil && w.ask(n, w.moved(n, w.request())) { // after a rejection, a few requests are enough
 			next = 0.5
-			if w.hasRateWindow() {
-				next = rate
-			}
 		}
 		w.requests(n, rate, next)
 	})
@@ -352,9 +349,6 @@ func (w *world) fault() {
 		w.limits[i].Max = w.limit()
 		if w.bulk.on && !w.chance(4) {
 			w.limits[i].Max = w.bulkLimit()
-		}
-		if w.hasRateWindow() && i == 0 {
-			w.limits[i].Max = w.rateLimit()
 		}
 		w.check.mayRaise = true
 		w.commit(simEntry{term: w.term, stamp: w.stamp(), limits: w.limits})

@@ -26,7 +26,7 @@ func (w *world) leaseForAll() {
 
 // length returns the schedule's duration, which must let several short windows pass.
 func (w *world) length() int64 {
-	if w.forAll || w.bucket.on || w.hasRateWindow() {
+	if w.forAll || w.bucket.on {
 		return 2 * simLength
 	}
 	return simLength

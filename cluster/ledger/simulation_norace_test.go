@@ -90,8 +90,6 @@ func TestSimulationCanFail(t *testing.T) {
 		{"balance", balanceSeeds, balanceMutations},
 		{"cap", capSeeds, capMutations},
 		{"bulk", bulkSeeds, bulkMutations},
-		{"rate", rateSeeds, rateMutations},
-		{"bulk bucket", bulkBucketSeeds, bulkBucketMutations},
 		{"mixed", mixedSeeds, mixedMutations},
 	} {
 		for name, m := range family.mutations {
@@ -221,7 +219,7 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"a caller that the node does not remember gets a lease": {{
 		file:    "collector.go",
-		is:      "(seldom || c.callers.find(a.id) != a.localCounter) {",
+		is:      "seldom || c.callers.find(a.id) != a.localCounter {",
 		becomes: "seldom {",
 	}, {
 		file:    "../../store/quota/lease.go",

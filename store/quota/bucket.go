@@ -127,9 +127,6 @@ func (c *counter) setBucketDebt(s *State, debt int64) {
 	w := &c.window
 	debt = min(max(debt, 0), maxDebt)
 	w.used, w.ends = uint64(s.now*millisecond+debt), s.now+max(debt/millisecond+1, bucketLinger)
-	if s.version >= Sixth {
-		w.ends = max(w.ends, s.now+debt/millisecond+1+backdatedMillis)
-	}
 	if len(w.leases) > 0 {
 		w.ends = max(w.ends, w.leases[0].waitedUntil(&s.terms)+c.pace().Refill(c.pace().Burst)/millisecond+leasedLinger)
 	}
@@ -162,31 +159,22 @@ func (c *counter) openBucket(s *State, shown uint64) {
 	}
 }
 
-// judgeBucket is judge for a bucket. The log decides nothing while the bucket is leased, and rejects nothing while the
-// holder of a bulk lease may spend its units.
+// judgeBucket is judge for a bucket. The log decides nothing while the bucket is leased.
 func (p *part) judgeBucket(s *State, t *Take) {
-	if len(p.c.window.leases) > 0 {
-		return
-	}
-	_, free := p.c.bucketLeft(s.now)
-	p.fits = min(uint64(t.N), free/uint64(p.units))
-	p.known = p.fits == uint64(t.N) || p.c.recallBucket(s)
-	if !p.known {
-		p.stayOpen(s) // the bucket must remember the recall
+	p.known = len(p.c.window.leases) == 0
+	if p.known {
+		p.fits = min(uint64(t.N), p.c.pace().Left(p.c.bucketDebt(s.now))/uint64(p.units))
 	}
 }
 
-// takeFromBucket removes units, along with those of lost bulk leases. If the bucket is leased, they are removed when the
-// holder has returned it.
+// takeFromBucket removes units. If the bucket is leased, they are removed when the holder has returned it.
 func (c *counter) takeFromBucket(s *State, units uint64) {
-	units += c.spareLostBulk()
 	if w := &c.window; len(w.leases) > 0 {
 		w.debt += min(units, MaxBurst)
 		c.drain(s)
 		return
 	}
 	c.setBucketDebt(s, c.bucketDebt(s.now)+c.pace().Refill(units))
-	c.liftRecall(s)
 }
 
 // taken describes the counter to a node that has asked for units at that cost.
@@ -198,9 +186,7 @@ func (c *counter) taken(s *State, units uint32) Taken {
 	if len(w.leases) > 0 { // another counter has rejected the requests
 		return Taken{}
 	}
-	t := c.pace().Taken(w.windowID, c.bucketDebt(s.now), units)
-	_, t.Left = c.bucketLeft(s.now)
-	return t
+	return c.pace().Taken(w.windowID, c.bucketDebt(s.now), units)
 }
 
 // releaseBucket ends the lease. The new ID tells nodes that the bucket may be leased again.
@@ -245,15 +231,13 @@ func (c *counter) applyBucketReport(s *State, h holder, r Report) {
 }
 
 // grantBucket leases the bucket to a node that asks for a common lease, or renews that lease. It grants no lease whose
-// holder couldn't admit anything, and none while bulk leases set units aside, which the holder would know nothing of.
+// holder couldn't admit anything.
 func (c *counter) grantBucket(s *State, h holder, r Report) Grant {
 	w, extent := &c.window, uint64(wholeBucket)
 	if s.version >= Sixth {
 		extent = partOfBucket
 	}
-	asks := r.Common && r.Window == 0 && len(w.leases) == 0 && !c.shared && (extent == wholeBucket || c.pace().Leasable() > 0)
-	if asks && c.recallBucket(s) {
-		c.takeFromBucket(s, 0)
+	if r.Common && r.Window == 0 && len(w.leases) == 0 && !c.shared && (extent == wholeBucket || c.pace().Leasable() > 0) {
 		w.leases = []lease{{holder: h, units: extent, term: s.terms.latest}}
 	} else if !r.Renew || r.Window != w.windowID || w.leaseOf(h) == nil || w.phase != Leasing {
 		return Grant{Phase: w.phase, Window: w.windowID, EndsIn: w.ends - s.now, Max: w.limitValue}
@@ -311,7 +295,6 @@ func (c *counter) readBucket(now int64) Reading {
 	if len(c.window.leases) > 0 {
 		r.Phase = c.window.phase
 	}
-	r.addLostBulk(c)
 	return r
 }
 

@@ -15,13 +15,29 @@ import (
 //   - When the log needs the units that are set aside, it recalls them from that one window. A holder confirms by
 //     reporting everything with a replica that has seen the recall. A lost lease's units are written off.
 //
-// Bulk leases need Fifth. bulk_size.go says which limits get them, and bulk_bucket.go adapts them to token buckets.
+// Bulk leases need Fifth.
 
-// maxBulkLeases bounds a rule's list of bulk leases, which every decision scans.
-const maxBulkLeases = 256
+const (
+	// MaxBulkUnits is the most that a bulk lease covers per caller, and therefore the most that a caller can lose
+	// with it.
+	MaxBulkUnits = 4
+	// All bulk leases on a window together, lost ones included, cover at most one part in bulkParts of the smallest
+	// plan's limit.
+	bulkParts = 100
+	// maxBulkLeases bounds a rule's list of bulk leases, which every decision scans.
+	maxBulkLeases = 256
+	// bulkMillis is the usual duration of a bulk lease. It outlasts several reports, but requests near a limit can
+	// still wait for it after an election.
+	bulkMillis = 500
+)
 
 // UnknownCaller is the caller in the usage record of a lost bulk lease, which could have served anyone.
 var UnknownCaller = Digest{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
+
+// AllowsBulk reports whether the limit's kind and size allow bulk leases.
+func (l *Limit) AllowsBulk(p Params) bool {
+	return l.Kind().Traits().BulkLeases && l.By != ByAll && !l.Shadow && len(l.Regions) == 0 && l.Least() >= bulkParts && !l.IsCommon(p)
+}
 
 // BulkReport reports what a node has admitted under a bulk lease. It can also ask for a lease, or renew or return one.
 type BulkReport struct {
@@ -42,9 +58,8 @@ type BulkReport struct {
 // BulkUse is what a node has admitted for one caller.
 type BulkUse struct {
 	Caller Digest
-	// Ends identifies the window by its end, as in BulkView. If it is 0, Taken may say when the units were taken, in cluster
-	// time and never too early. Taken needs Sixth.
-	Ends, Taken int64
+	// Ends identifies the window by its end, as in BulkView.
+	Ends int64
 	// Units counts the admitted units. Unserved counts units of this report or an earlier one whose requests the
 	// gateway has rejected after all.
 	Units, Unserved uint32
@@ -97,7 +112,7 @@ func cloneBulk(leases []bulkLease) []bulkLease {
 // covers reports whether the holder may have admitted requests that belong to a caller's window with that end.
 //
 // Without a calendar, an unreported request may have been the first of a window. A lost lease therefore also covers
-// the caller's first window that starts within one window length of its expiry. It covers a bucket until it is dropped.
+// the caller's first window that starts within one window length of its expiry.
 func (l *bulkLease) covers(r *rule, caller Digest, ends int64) bool {
 	switch {
 	case l.ends != 0 && l.ends != ends:
@@ -106,7 +121,7 @@ func (l *bulkLease) covers(r *rule, caller Digest, ends int64) bool {
 		return true
 	}
 	_, spared := l.spared.Get(caller)
-	return !spared && (r.limit.IsBucket() || ends <= l.coversUntil(r))
+	return !spared && ends <= l.coversUntil(r)
 }
 
 // coversUntil returns the latest end of a window that a lost lease can cover.
@@ -114,14 +129,11 @@ func (l *bulkLease) coversUntil(r *rule) int64 {
 	if l.ends != 0 {
 		return l.ends
 	}
-	return l.expires + 2*r.limit.recoveryMillis()
+	return l.expires + 2*r.limit.Seconds()*1000
 }
 
 // spare notes that a caller's window is over, so that no lost lease costs the caller twice.
 func (s *State) spare(r *rule, e callerEnd) {
-	if r.limit.IsBucket() { // see spareLostBulk
-		return
-	}
 	for i := range r.bulk {
 		if l := &r.bulk[i]; l.lost && e.at >= l.expires && (l.ends == 0 || e.at > s.now) && l.covers(r, e.caller, e.at) {
 			l.spared.Set(e.caller)
@@ -129,16 +141,15 @@ func (s *State) spare(r *rule, e callerEnd) {
 	}
 }
 
-// setsAside reports whether the lease's holder may have spent the window's units without reporting them.
-func (c *counter) setsAside(l *bulkLease) bool {
-	w := &c.window
-	return !w.bulkClosed && (w.bulkRecalled == 0 || l.seen < w.bulkRecalled) && l.covers(c.rule, c.caller, w.ends)
-}
-
-// aside returns the units of the window that are set aside for bulk leases, and how many of those belong to lost leases.
+// aside returns the units of the window that holders of bulk leases may have spent without reporting them, and how
+// many of those belong to lost leases.
 func (c *counter) aside() (all, lost uint64) {
+	w := &c.window
+	if w.bulkClosed {
+		return 0, 0
+	}
 	for i := range c.rule.bulk {
-		if l := &c.rule.bulk[i]; c.setsAside(l) {
+		if l := &c.rule.bulk[i]; (w.bulkRecalled == 0 || l.seen < w.bulkRecalled) && l.covers(c.rule, c.caller, w.ends) {
 			all += l.units
 			lost += l.units * bit(l.lost)
 		}
@@ -184,9 +195,6 @@ func (c *counter) recallBulk(s *State) bool {
 	w.used += lost
 	w.lost += lost
 	w.bulkClosed = true
-	if lost > 0 && s.version >= Sixth { // a lease that is older than the lost one may have all remaining units
-		c.drainExcess(s)
-	}
 	return true
 }
 
@@ -219,8 +227,7 @@ type BulkView struct {
 	// Ends is the end of the caller's window in cluster time. It is 0 if the limit has no calendar and the caller has
 	// no window, in which case the report opens one.
 	Ends int64
-	// Max is the window's limit, and Left is the part of the pool that no other holder can spend. A bucket has no end, and
-	// its Max is its limit value.
+	// Max is the window's limit, and Left is the part of the pool that no other holder can spend.
 	Max, Left uint64
 }
 
@@ -248,10 +255,6 @@ func (s *State) ViewBulk(node string, incarnation uint64, item Item) (v BulkView
 		c = rec.counter(r)
 	}
 	c.rule, c.caller = r, item.ID.Caller
-	if c.isBucket() {
-		c.viewBucket(s.now, item.LimitValue, &v)
-		return v
-	}
 	w := &c.window
 	if c.running(s.now) {
 		v.Ends = w.ends
@@ -311,12 +314,8 @@ func (r *rule) findBulk(id int64) int {
 
 // countUse adds a use to the window in which it was admitted. The lease l is nil if the rule no longer has it.
 func (s *State) countUse(r *rule, l *bulkLease, use BulkUse) {
-	s.spares.free()
-	if r.limit.IsBucket() {
-		s.countBucketUse(r, l, use)
-		return
-	}
 	served := int64(use.Units) - int64(use.Unserved)
+	s.spares.free()
 	c := s.windowOf(r, l, use)
 	if c == nil {
 		s.billEnded(r, use.Caller, use.Ends, served)
@@ -331,9 +330,6 @@ func (s *State) countUse(r *rule, l *bulkLease, use BulkUse) {
 	}
 	if aside, _ := c.aside(); w.pool() < aside { // holders stop here anyway, so collect their confirmations early
 		c.recallBulk(s)
-	}
-	if s.version >= Sixth { // a report on a lost lease may find the remaining units leased
-		c.drainExcess(s)
 	}
 	s.alert(c)
 	s.keep(c)
@@ -350,11 +346,7 @@ func (s *State) windowOf(r *rule, l *bulkLease, use BulkUse) *counter {
 		if use.Ends != 0 && use.Ends != c.window.ends {
 			return nil
 		}
-		shown := max(use.LimitValue, 1) // a use without a plan must not raise the window to the default
-		if c.isBucket() {               // the caller may have changed its plan since
-			shown = 0
-		}
-		c.openFor(s, shown)
+		c.openFor(s, max(use.LimitValue, 1)) // a use without a plan must not raise the window to the default
 		return c
 	}
 	ends, overflow := r.nextEnd(s.now), r.callers.shared
@@ -368,22 +360,7 @@ func (s *State) windowOf(r *rule, l *bulkLease, use BulkUse) *counter {
 	c = s.spares.next()
 	*c = counter{epoch: r.epoch, rule: r, caller: use.Caller}
 	c.openFor(s, use.LimitValue)
-	if !c.isBucket() && r.ends == 0 { // the window began with this use
-		early := s.now - use.takenAt(s.now)
-		c.window.start, c.window.ends = c.window.start-early, c.window.ends-early
-	}
 	return c
-}
-
-// backdatedMillis is the furthest that a report can date a use back. It is shorter than any window.
-const backdatedMillis = 200
-
-// takenAt returns the cluster time from which a use counts.
-func (u *BulkUse) takenAt(now int64) int64 {
-	if u.Taken == 0 {
-		return now
-	}
-	return min(max(u.Taken, now-backdatedMillis), now)
 }
 
 // billEnded adds served units to the usage of a caller's window that is over. The window may never have been opened,
@@ -431,14 +408,14 @@ func (s *State) closeTally(r *rule, caller Digest, id, ends int64, t tally) {
 // grantBulk grants or renews the bulk lease that a report asks for.
 func (s *State) grantBulk(h holder, rep *BulkReport) BulkGrant {
 	r := s.rule(rep.Rule)
-	if r == nil || rep.Partial || rep.Want == 0 {
+	if r == nil || rep.Partial || rep.Want == 0 || !r.limit.AllowsBulk(s.params) || r.isCrowded(s.now) || r.nextEnd(s.now) == 0 {
 		return BulkGrant{}
 	}
-	size := r.limit.bulkSize(s.params, s.version)
-	if size.each == 0 || s.isBelowMinLease(&r.limit) || r.isCrowded(s.now) || r.nextEnd(s.now) == 0 {
+	members := uint64(max(s.members, 1))
+	if r.limit.Least()/(2*members) < uint64(s.params.MinLease) { // the limit is too small for any lease
 		return BulkGrant{}
 	}
-	members, most, taken, lost := uint64(max(s.members, 1)), size.all, uint64(0), uint64(0)
+	most, taken, lost := r.limit.Least()/bulkParts, uint64(0), uint64(0)
 	for i := range r.bulk {
 		if l := &r.bulk[i]; l.ends == r.ends {
 			taken += l.units
@@ -447,7 +424,7 @@ func (s *State) grantBulk(h holder, rep *BulkReport) BulkGrant {
 	}
 	at := r.findBulk(rep.Lease)
 	if rep.Lease == 0 && taken < most && len(r.bulk) < maxBulkLeases {
-		units := min(max((most-lost)/members, 1), most-taken, size.each)
+		units := min(max((most-lost)/members, 1), most-taken, MaxBulkUnits)
 		at, taken = len(r.bulk), taken+units
 		r.bulk = append(r.bulk, bulkLease{
 			lease: lease{holder: h, units: units, term: s.terms.latest}, id: s.nextWindowID(), ends: r.ends, seen: s.entries,
@@ -457,10 +434,8 @@ func (s *State) grantBulk(h holder, rep *BulkReport) BulkGrant {
 	if at < 0 || taken > most || r.bulk[at].lost || r.bulk[at].ends != r.ends {
 		return BulkGrant{}
 	}
-	l, length := &r.bulk[at], s.bulkLeaseMillis(&r.limit)
-	if l.units > size.each { // a deploy has lowered the limit
-		return BulkGrant{}
-	}
+	short := int64(s.params.LeaseMillis)
+	l, length := &r.bulk[at], min(max(min(short*5/2, bulkMillis), short), r.limit.Seconds()*1000/10)
 	l.renew(s, length)
 	l.budget, l.expired = rep.Want, 0
 	return BulkGrant{Lease: l.id, Each: uint32(l.units), LeaseMillis: length, Ends: l.ends}
@@ -500,9 +475,6 @@ func (s *State) expireBulk() {
 // loseBulk marks a lease as lost. Unless the holder comes back to return it, its budget is recorded as lost units.
 func (s *State) loseBulk(r *rule, l *bulkLease) {
 	l.lost, l.spared, l.expires = true, newSpared(), l.waitedUntil(&s.terms)
-	if r.limit.IsBucket() { // every bucket must have time to fill after its latest decision
-		l.expires = max(l.expires, s.now)
-	}
 	if r.since == math.MaxInt64 || l.id == 0 {
 		return
 	}

@@ -60,7 +60,6 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 		for i := range parts {
 			switch p := &parts[i]; {
 			case p.fits == n || p.known:
-			case p.c.isBucket() && len(p.c.window.leases) == 0: // it is waiting for bulk leases
 			case p.c.isHeld(s) && !t.Reserve && !t.Recall:
 				d.Held = true
 			default:
@@ -297,10 +296,6 @@ func (p *part) reject(s *State, by *part, admitted, n uint64, t *Take) int64 {
 	callers := by.c.rule.callers != nil
 	switch {
 	case p.c.isBucket():
-		if _, lost := p.c.aside(); lost > 0 && p.known && p.fits == admitted { // the wait must include the lost units
-			p.counted = true
-			p.c.takeFromBucket(s, 0)
-		}
 		return p.c.taken(s, p.units).EndsIn
 	case (p.c.rule.callers != nil) != callers:
 		if p.c.rule.limit.AdmittedOnly && p.fits == admitted && p.final { // an earlier retry would fail here

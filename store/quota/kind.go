@@ -63,7 +63,7 @@ var traits = [...]Traits{
 	// Its clients return units, which only the log can accept, and another gateway serves its requests.
 	KindFixed: {Name: "fixed window", Leases: true, RemembersRejection: true, NodesReject: true},
 	// A bucket cannot be split between nodes. Its rejections last only until the next request is due.
-	KindBucket: {Name: "bucket", CommonLeases: true, BulkLeases: true},
+	KindBucket: {Name: "bucket", CommonLeases: true},
 	KindMeter:  {Name: "meter", Leases: true, BulkLeases: true, Records: true},
 	// Every unit that it loses costs the customer money, and only the log can choose between it and the balance.
 	KindAllowance: {Name: "allowance", Leases: true, Records: true, RemembersRejection: true},

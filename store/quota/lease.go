@@ -270,7 +270,7 @@ func (c *counter) commonShare(h holder, want uint64) (uint64, uint64) {
 	return want, (w.pool() + 1) / 2
 }
 
-// openNext opens the following window in advance and leases it to the holder, which lets one log entry
+// openNext opens the following window in advance and leases all of it to the holder, which lets one log entry
 // open windows for many callers. Limits with plans are excluded, because a downgrade must take effect in the
 // next window and only a request reveals the plan.
 func (c *counter) openNext(s *State, h holder) Grant {
@@ -282,10 +282,6 @@ func (c *counter) openNext(s *State, h holder) Grant {
 		c.next = &window{
 			windowID: s.nextWindowID(), start: w.ends, ends: w.ends + limit.Seconds()*1000, limitValue: limit.Max,
 			leases: []lease{{holder: h, units: limit.Max, term: s.terms.latest}},
-		}
-		if s.version >= Sixth { // a bulk lease may pay for a request just as this window starts
-			aside, _ := (&counter{rule: c.rule, caller: c.caller, window: *c.next}).aside()
-			c.next.leases[0].units -= min(aside, limit.Max-1)
 		}
 	}
 	next := c.next

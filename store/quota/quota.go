@@ -9,9 +9,8 @@
 package quota
 
 import (
-	"cmp"
+	"bytes"
 	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"time"
 )
@@ -120,14 +119,7 @@ func DigestOf(seed Seed, value []byte) Digest {
 	return Digest(sum[:])
 }
 
-// compare orders digests as bytes.Compare does, but faster, because every lookup of a caller runs it about twenty times.
-func (d Digest) compare(o Digest) int {
-	a, b := binary.BigEndian.Uint64(d[:]), binary.BigEndian.Uint64(o[:])
-	if a == b {
-		a, b = binary.BigEndian.Uint64(d[8:]), binary.BigEndian.Uint64(o[8:])
-	}
-	return cmp.Compare(a, b)
-}
+func (d Digest) compare(o Digest) int { return bytes.Compare(d[:], o[:]) }
 
 // Rule is a deployed limit, as a node's ledger sees it.
 type Rule struct {

@@ -16,7 +16,6 @@ import (
 //	deploy limit=N members=N [regions]   start over with a quota of N per hour, optionally shared by eu and us
 //	deploy ... rate=N [admittedOnly]     add a second limit of N per second, and optionally ignore rejected requests
 //	deploy ... byCaller                  give each caller the quota; take, status and bulk then accept caller=NAME
-//	deploy ... byCaller burst=N          make it a token bucket that refills by the limit every second
 //	deploy ... cap                       make the quota a target's spending cap
 //	deploy ... balance=N                 make the quota the allowance of the consumer "acme", who has N prepaid units
 //	take NODE n=N [reserve=N]            decide N requests through the log, each of which may reserve some units
@@ -81,10 +80,6 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 		limits := []Limit{{Max: number("limit"), Period: Period{Hour, "UTC"}, AdmittedOnly: d.HasArg("admittedOnly")}}
 		if d.HasArg("byCaller") {
 			limits[0].By, limits[0].MaxCallers = ByIP, DefaultMaxCallers
-		}
-		if d.HasArg("burst") {
-			limits[0].Period, limits[0].ResetSeconds, limits[0].Burst = Period{}, 1, uint32(number("burst"))
-			return s.deploy(Sixth, limits, int(number("members")), false)
 		}
 		if d.HasArg("cap") {
 			limits[0].Endpoint, limits[0].AdmittedOnly = TargetEndpoint("provider"), true
