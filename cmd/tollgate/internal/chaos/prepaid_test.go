@@ -68,23 +68,25 @@ func TestQueuedRequestsKeepTheAllowance(t *testing.T) {
 	const queue = "\n    concurrency: {max: 1, wait: 1m}"
 	for name, plan := range map[string]struct {
 		cost, allowance string
+		worth           uint64
 		ends            []kind
 	}{
-		"costs":                    {"cost: 100", "max: 1000", []kind{restarted, killed}},
-		"requests":                 {"cost: 100", "max: 10, counts: requests", []kind{killed}},
-		"requests, reported costs": {reportedCost, "max: 10, counts: requests", []kind{killed}},
+		"costs":                    {"cost: 100", "max: 1000", 1, []kind{restarted, killed}},
+		"requests":                 {"cost: 100", "max: 10, counts: requests", 100, []kind{killed}},
+		"requests, reported costs": {reportedCost, "max: 10, counts: requests", 100, []kind{killed}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := openShop(t, plan.cost+queue, "{"+plan.allowance+", per: month, by: consumer, then: prepaid}")
 			for _, how := range plan.ends {
-				s.keepsAllowance(how)
+				s.keepsAllowance(how, plan.worth)
 			}
 		})
 	}
 }
 
 // keepsAllowance checks that a customer pays for one of eleven served requests, unless its queued ones are listed as lost.
-func (s *shop) keepsAllowance(how kind) {
+// One unit of the allowance is worth that many of the balance.
+func (s *shop) keepsAllowance(how kind, worth uint64) {
 	lost := uint64(0)
 	if how == killed {
 		lost = 800
@@ -98,7 +100,8 @@ func (s *shop) keepsAllowance(how kind) {
 		}
 	}
 	s.wantBalance(acme, victim, "has paid for one request, apart from what is listed", func(b api.Balance) bool {
-		return b.LostAllowance >= lost && b.LostAllowance <= lost*9/8 && b.Paid >= 100 && b.Paid <= 100+b.LostAllowance
+		listed := b.LostAllowance * worth
+		return listed >= lost && listed <= lost*9/8 && b.Paid >= 100 && b.Paid <= 100+listed
 	})
 }
 
