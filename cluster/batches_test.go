@@ -18,6 +18,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // strictly makes every window strict from the start, so that every request needs a batch.
@@ -47,14 +48,10 @@ func testStore(t *testing.T, founded bool) (*store.Store, *Transport) {
 		if err := s.Bootstrap(); err != nil {
 			t.Fatal(err)
 		}
-		for deadline := time.Now().Add(patience); ; time.Sleep(time.Millisecond) { // polling interval
-			if _, _, err := s.ReadIndex(t.Context()); err == nil {
-				break
-			}
-			if time.Now().After(deadline) {
-				t.Fatal("a standalone store is not the leader")
-			}
-		}
+		poll.Until(t, "the standalone store leads", func() error {
+			_, _, err := s.ReadIndex(t.Context())
+			return err
+		})
 	}
 	return s, tr
 }
@@ -113,17 +110,11 @@ func bigBatch(node string) []byte {
 
 func (m *merger) waits(t *testing.T, n int) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(time.Millisecond) { // polling interval
+	poll.Until(t, "the batches are queued", func() error {
 		m.mu.Lock()
-		now := len(m.waiting)
-		m.mu.Unlock()
-		if now == n {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%d frames wait, want %d", now, n)
-		}
-	}
+		defer m.mu.Unlock()
+		return poll.Equal(len(m.waiting), n)
+	})
 }
 
 // TestBatchesMerge checks that batches arriving while an entry is in flight go into the next entry in order,

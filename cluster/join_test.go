@@ -21,6 +21,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // rest is a node whose statistics the test sets. Until then, it reports that it is starting.
@@ -60,18 +61,16 @@ func testCluster(t *testing.T) *Cluster {
 			t.Error(err)
 		}
 	})
-	for deadline := time.Now().Add(patience); s.ReplicatedClusterID() == ""; time.Sleep(time.Millisecond) { // polling interval
-		if time.Now().After(deadline) {
-			t.Fatal("the founder does not name its cluster")
-		}
-	}
+	poll.Until(t, "the founder names its cluster", func() error { return poll.That(s.ReplicatedClusterID() != "") })
 	return c
 }
 
 // raised waits until the cluster reaches the latest feature level, after which it makes no changes on its own.
 func raised(t *testing.T, c *Cluster) {
 	t.Helper()
-	eventually(t, "the rules are raised", func() bool { return c.store.Level() == store.KnownLevels().Latest })
+	poll.Until(t, "the rules are raised", func() error {
+		return poll.Equal(c.store.Level(), store.KnownLevels().Latest)
+	})
 }
 
 // impostor responds only to Identify, and never to Raft.

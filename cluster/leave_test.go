@@ -12,6 +12,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestLeave checks which members cannot leave and why, and that a rejected attempt changes nothing.
@@ -67,9 +68,9 @@ func TestLeave(t *testing.T) {
 	if err := leave(ctx, leader, leader.ID); err != nil {
 		t.Fatalf("the leader leaves by itself: %v", err)
 	}
-	nodetest.Eventually(t, "the leader that left is not ready", func() bool { return !leader.Ready() })
+	poll.Until(t, "the leader that left is not ready", func() error { return poll.That(!leader.Ready()) })
 	last := followers[0]
-	nodetest.Eventually(t, "the last one leads", func() bool { return last.Store().IsLeader() })
+	poll.Until(t, "the last one leads", func() error { return poll.That(last.Store().IsLeader()) })
 	before = pictureOf(last)
 	refusal(t, "the last voter", last.Cluster().Leave(ctx, last.ID), true, last.ID+" is the last voter and cannot leave", "stop the node instead")
 	if after := pictureOf(last); !reflect.DeepEqual(after, before) {
@@ -89,13 +90,13 @@ func TestRemovedNode(t *testing.T) {
 	removed := c.Nodes[2]
 	var rest []*nodetest.Node
 	rest = append(rest, c.Nodes[:2]...)
-	nodetest.Eventually(t, "another leads", func() bool {
-		return c.Leader() != removed || removed.Cluster().Transfer(ctx, rest[0].ID) == nil && c.Leader() != removed
+	poll.Until(t, "another leads", func() error {
+		return poll.That(c.Leader() != removed || removed.Cluster().Transfer(ctx, rest[0].ID) == nil && c.Leader() != removed)
 	})
 	// The member is removed while it is down. The leader that removed it restarts, and so stops sending it
 	// the change. Nothing tells the member that it was removed.
 	removed.Kill()
-	nodetest.Eventually(t, "the others let it go", func() bool { return leave(ctx, rest[0], removed.ID) == nil })
+	poll.Until(t, "the others let it go", func() error { return leave(ctx, rest[0], removed.ID) })
 	remover := c.Leader()
 	remover.Stop()
 	remover.Start()
@@ -105,10 +106,10 @@ func TestRemovedNode(t *testing.T) {
 	removed.Start()
 	check := func(when string) {
 		t.Helper()
-		nodetest.Eventually(t, when+", it is not ready", func() bool { return !removed.Ready() })
-		nodetest.Eventually(t, when+", it knows why", func() bool {
+		poll.Until(t, when+", it is not ready", func() error { return poll.That(!removed.Ready()) })
+		poll.Until(t, when+", it knows why", func() error {
 			_, gone := removed.Cluster().Membership()
-			return gone
+			return poll.That(gone)
 		})
 		for range 3 {
 			if v, err := removed.Cluster().Take(&quota.Request{Domain: "d"}); err == nil {
@@ -121,9 +122,9 @@ func TestRemovedNode(t *testing.T) {
 	removed.Start()
 	check("restarted")
 	for _, n := range rest {
-		nodetest.Eventually(t, n.ID+" decides", func() bool {
+		poll.Until(t, n.ID+" decides", func() error {
 			v, err := n.Cluster().Take(&quota.Request{Domain: "d"})
-			return err == nil && v.Admitted
+			return poll.That(err == nil && v.Admitted, err, v)
 		})
 	}
 	if was, now := removed.Store().Term(), rest[0].Store().Term(); was > now {
@@ -134,9 +135,9 @@ func TestRemovedNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	removed.WaitReady()
-	nodetest.Eventually(t, "back, it decides", func() bool {
+	poll.Until(t, "back, it decides", func() error {
 		v, err := removed.Cluster().Take(&quota.Request{Domain: "d"})
-		return err == nil && v.Admitted
+		return poll.That(err == nil && v.Admitted, err, v)
 	})
 	c.Digest()
 }
@@ -165,22 +166,22 @@ func TestTransfer(t *testing.T) {
 	}
 	for i, to := range []*nodetest.Node{followers[0], followers[1], leader} {
 		via := c.Nodes[i]
-		nodetest.Eventually(t, to.ID+" leads", func() bool {
+		poll.Until(t, to.ID+" leads", func() error {
 			if err := via.Cluster().Transfer(ctx, to.ID); err != nil {
 				t.Logf("to %s via %s: %v", to.ID, via.ID, err)
-				return false
+				return err
 			}
-			return c.Leader() == to
+			return poll.Equal(c.Leader(), to)
 		})
 	}
-	nodetest.Eventually(t, "another leads", func() bool {
+	poll.Until(t, "another leads", func() error {
 		if c.Leader() != leader {
-			return true
+			return nil
 		}
 		if err := followers[0].Cluster().Transfer(ctx, ""); err != nil {
 			t.Logf("to anybody: %v", err)
 		}
-		return c.Leader() != leader
+		return poll.That(c.Leader() != leader)
 	})
 	// Leadership cannot move to a member that is down. The leader keeps leading.
 	leader = c.Leader()
@@ -193,9 +194,9 @@ func TestTransfer(t *testing.T) {
 	down.Kill()
 	err := under(t, c, leader, func() error { return leader.Cluster().Transfer(ctx, down.ID) })
 	refusal(t, "to a member that is down", err, true, down.ID)
-	nodetest.Eventually(t, "the cluster goes on", func() bool {
+	poll.Until(t, "the cluster goes on", func() error {
 		_, err := c.Leader().Store().Apply(ctx, store.Command{Kind: store.KindBatches})
-		return err == nil
+		return err
 	})
 	alone := nodetest.Start(t, 1)
 	refusal(t, "from the only member", alone.Nodes[0].Cluster().Transfer(ctx, ""), true, "the only member")
@@ -216,9 +217,9 @@ func TestAddressChangesHands(t *testing.T) {
 	stranger.Stop()
 	stranger.Config().Cluster = addr
 	stranger.Start()
-	nodetest.Eventually(t, "its own cluster has it there", func() bool {
+	poll.Until(t, "its own cluster has it there", func() error {
 		s := stranger.Store().Servers()
-		return s.Find(gone.ID).Address == addr && s.Index > 0 && stranger.Store().Members()[gone.ID].ID == gone.ID
+		return poll.That(s.Find(gone.ID).Address == addr && s.Index > 0 && stranger.Store().Members()[gone.ID].ID == gone.ID, s)
 	})
 	id, term := stranger.Store().ClusterID(), stranger.Store().Term()
 	mine := func() picture { // ignores the progress of its own log

@@ -15,6 +15,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // document returns an API "d" with a global quota.
@@ -95,9 +96,9 @@ func leave(ctx context.Context, via *nodetest.Node, id string) error {
 func under(t *testing.T, c *nodetest.Cluster, leader *nodetest.Node, ask func() error) error {
 	t.Helper()
 	for range 20 {
-		nodetest.Eventually(t, leader.ID+" leads", func() bool {
+		poll.Until(t, leader.ID+" leads", func() error {
 			now := c.Leader()
-			return now == leader || now.Cluster().Transfer(t.Context(), leader.ID) == nil && c.Leader() == leader
+			return poll.That(now == leader || now.Cluster().Transfer(t.Context(), leader.ID) == nil && c.Leader() == leader, now)
 		})
 		term := leader.Store().Term()
 		if err := ask(); leader.Store().IsLeader() && leader.Store().Term() == term {
@@ -220,9 +221,9 @@ func TestRefusedJoins(t *testing.T) {
 		t.Fatalf("joining a fresh node through a follower: %v", err)
 	}
 	fresh.WaitReady()
-	nodetest.Eventually(t, "all that its joining writes is written", func() bool {
+	poll.Until(t, "all that its joining writes is written", func() error {
 		_, known := leader.Store().Members()["n9"]
-		return known
+		return poll.That(known)
 	})
 	c.Digest()
 	joined := pictureOf(leader)
@@ -319,12 +320,12 @@ func TestWipedNode(t *testing.T) {
 	wiped.Config().Join = join
 	wiped.Start()
 	wiped.WaitReady()
-	nodetest.Eventually(t, "it has a vote again", func() bool {
+	poll.Until(t, "it has a vote again", func() error {
 		s := c.Nodes[1].Store().Servers().Find(wiped.ID)
-		return s != nil && s.Voter
+		return poll.That(s != nil && s.Voter, s)
 	})
 	for _, n := range c.Nodes {
-		nodetest.Eventually(t, "the quota is exhausted at "+n.ID, func() bool { return take(n) })
+		poll.Until(t, "the quota is exhausted at "+n.ID, func() error { return poll.That(take(n)) })
 	}
 	if lost := int(c.Nodes[0].Store().Readings("d", 0)[0].Lost); admitted > 100 || admitted+perhaps+lost < 100 {
 		t.Errorf("%d of 100 requests admitted, %d more perhaps, and %d units are lost", admitted, perhaps, lost)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestRespondToRegion checks that the leader responds to another region's message, whichever node received it.
@@ -20,9 +21,9 @@ func TestRespondToRegion(t *testing.T) {
 		})
 	}
 	for _, n := range c.Nodes {
-		nodetest.Eventually(t, "the leader responds at "+n.ID, func() bool { // the leader can change meanwhile
+		poll.Until(t, "the leader responds at "+n.ID, func() error { // the leader can change meanwhile
 			got, err := n.Cluster().RespondToRegion(timeout(t), "us", []byte("m"))
-			return err == nil && string(got) == c.Leader().ID+" answers m of us"
+			return poll.That(err == nil && string(got) == c.Leader().ID+" answers m of us", err, got)
 		})
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/slots"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // firewall is a network that can start to reset established connections and refuse new ones.
@@ -64,17 +65,17 @@ func TestExitOrFirewall(t *testing.T) {
 		w := &exitWatcher{transport: own, incarnation: func(string) uint64 { polls.Add(1); return 5 }}
 		defer w.close()
 		w.follow(t.Context(), []store.Server{{ID: "n1", Address: peer.Addr()}})
-		eventually(t, "the connection is idle", func() bool { return polls.Load() > 4 })
+		poll.Until(t, "the connection is idle", func() error { return poll.Above(polls.Load(), 4) })
 
 		process := slots.Process{Node: "n1", Incarnation: 5}
 		if exits {
 			peer.Close()
 			server.Stop()
-			eventually(t, "the exit is noticed", func() bool { return w.ended(process) })
+			poll.Until(t, "the exit is noticed", func() error { return poll.That(w.ended(process)) })
 			process.Incarnation++ // the next process may be running behind a firewall
 		} else {
 			network.rejects.Store(true)
-			eventually(t, "two connections were refused", func() bool { return network.dials.Load() >= 2 })
+			poll.Until(t, "two connections were refused", func() error { return poll.AtLeast(network.dials.Load(), 2) })
 		}
 		if w.ended(process) {
 			t.Errorf("exits=%v: %+v is taken for ended", exits, process)

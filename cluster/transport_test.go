@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/cluster/pki"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // patience is how long a test waits for a state before it fails.
@@ -76,16 +77,6 @@ func arrivals(t *testing.T, p *Transport) <-chan byte {
 		}()
 	}
 	return came
-}
-
-// eventually waits until ok returns true.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); time.Sleep(time.Millisecond) { // polling interval
-		if time.Now().After(deadline) {
-			t.Fatalf("waited %v, and still not: %s", patience, what)
-		}
-	}
 }
 
 // checkEcho makes sure that a connection carries bytes both ways.
@@ -436,10 +427,10 @@ func TestSlowHandshake(t *testing.T) {
 					t.Errorf("handshake %d is still pending after %v", i, patience)
 				}
 			}
-			eventually(t, "no handshake is remembered", func() bool {
+			poll.Until(t, "no handshake is remembered", func() error {
 				p.mu.Lock()
 				defer p.mu.Unlock()
-				return len(p.handshake) == 0
+				return poll.Equal(len(p.handshake), 0)
 			})
 		})
 	}

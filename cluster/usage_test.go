@@ -6,6 +6,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 	"github.com/tollgate/tollgate/store/usage"
 )
 
@@ -29,12 +30,12 @@ func TestCopyUsageSkipsUnfillableGap(t *testing.T) {
 	if err := lacks.Restored(far + 2); err != nil {
 		t.Fatal(err)
 	}
-	nodetest.Eventually(t, "the later gap is filled", func() bool {
+	poll.Until(t, "the later gap is filled", func() error {
 		if err := c.Nodes[1].Cluster().CopyUsage(t.Context()); err == nil {
 			t.Fatal("copying succeeded although a member is down")
 		}
 		list, err := c.Nodes[1].Store().UsageSum(usage.Query{Domain: "d"}, usage.GroupNone, nil)
-		return err == nil && len(list.Groups) == 1 && list.Groups[0].Units == 7
+		return poll.That(err == nil && len(list.Groups) == 1 && list.Groups[0].Units == 7, err, list)
 	})
 	if gap, ok := lacks.Missing(); !ok || gap.To != far {
 		t.Errorf("the first gap is %v, %v; want it to end at %d", gap, ok, far)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // swagger returns a spec with one mock endpoint that responds with body, plus the given API-level plugins.
@@ -42,9 +43,9 @@ func picture(t *testing.T, n *nodetest.Node) string {
 	var out strings.Builder
 	// A busy machine can change the leader at any time.
 	read := func(path string) (r reply) {
-		nodetest.Eventually(t, n.ID+" responds to GET "+path, func() bool {
+		poll.Until(t, n.ID+" responds to GET "+path, func() error {
 			r = api(t, n, "GET", path, "")
-			return r.status != http.StatusServiceUnavailable
+			return poll.That(r.status != http.StatusServiceUnavailable, r)
 		})
 		return r
 	}
@@ -258,8 +259,8 @@ func TestAnyNode(t *testing.T) {
 		t.Fatal(r)
 	}
 	for _, n := range c.Nodes {
-		nodetest.Eventually(t, n.ID+" serves what is deployed", func() bool {
-			return call(t, web, "GET", n.ProxyAddr(), "/d/x", "").body == "14"
+		poll.Until(t, n.ID+" serves what is deployed", func() error {
+			return poll.Equal(call(t, web, "GET", n.ProxyAddr(), "/d/x", "").body, "14")
 		})
 		var list []struct {
 			Name                            string
@@ -294,9 +295,9 @@ func TestAnyNode(t *testing.T) {
 		if r := api(t, n, "GET", "/v1/domains/d", ""); r.status != 404 || r.code != 40400 {
 			t.Errorf("deleted, %s shows %v", n.ID, r)
 		}
-		nodetest.Eventually(t, n.ID+" does not serve what is deleted", func() bool {
+		poll.Until(t, n.ID+" does not serve what is deleted", func() error {
 			r := call(t, web, "GET", n.ProxyAddr(), "/d/x", "")
-			return r.status == 404 && r.code == 40400
+			return poll.That(r.status == 404 && r.code == 40400, r)
 		})
 	}
 	c.Digest()
@@ -333,8 +334,8 @@ func TestQuotaExceeded(t *testing.T) {
 		t.Fatal(r)
 	}
 	for _, n := range c.Nodes {
-		nodetest.Eventually(t, n.ID+" serves the API", func() bool {
-			return call(t, web, "GET", n.ProxyAddr(), "/d/none", "").code == 40401 // uses no quota
+		poll.Until(t, n.ID+" serves the API", func() error {
+			return poll.Equal(call(t, web, "GET", n.ProxyAddr(), "/d/none", "").code, 40401) // uses no quota
 		})
 		if got := readOut(t, n, "d"); len(got) != 2 || got[0].Used != 0 || got[0].WindowEndsAt != nil || got[1].Used != 0 {
 			t.Errorf("before any request, %s reads %+v", n.ID, got)

@@ -16,6 +16,7 @@ import (
 	adminapi "github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // limited returns a spec with a quota.
@@ -266,9 +267,9 @@ func TestRecover(t *testing.T) {
 
 	back := c.Nodes[0]
 	back.Start()
-	nodetest.Eventually(t, "the former member logs what to do", func() bool {
+	poll.Until(t, "the former member logs what to do", func() error {
 		r := api(t, back, "GET", "/readyz", "")
-		return r.status == 503 && strings.Contains(r.body, "recovered without this node") && strings.Contains(r.body, id+"-g2")
+		return poll.That(r.status == 503 && strings.Contains(r.body, "recovered without this node") && strings.Contains(r.body, id+"-g2"), r)
 	})
 	if !left.Ready() {
 		t.Error("the recovered node is no longer ready")

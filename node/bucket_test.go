@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 func TestBuckets(t *testing.T) {
@@ -83,10 +84,10 @@ func TestBuckets(t *testing.T) {
 	t.Run("shadow", func(t *testing.T) {
 		deploy(t, "shadow", `"limits":{"max":1,"per":"h","burst":2,"shadow":true}`)
 		admits(t, "/shadow", 10, 10)
-		nodetest.Eventually(t, "a request that the bucket would reject", func() bool {
+		poll.Until(t, "a request that the bucket would reject", func() error {
 			with(t, n, "/shadow").is(t, 200)
 			_, count, _ := strings.Cut(api(t, n, "GET", "/metrics", "").body, `tollgate_proxy_quota_shadow_refused_total{domain="shadow"} `)
-			return count != "" && count[0] != '0'
+			return poll.That(count != "" && count[0] != '0', count)
 		})
 	})
 
@@ -142,11 +143,11 @@ func TestSlowBucketSurvivesItsLeader(t *testing.T) {
 	c.Leader()
 	for _, b := range buckets {
 		admitted := 6
-		nodetest.Eventually(t, b.name+" is used up", func() bool {
+		poll.Until(t, b.name+" is used up", func() error {
 			for {
 				r := with(t, c.Up()[admitted%2], "/"+b.name)
 				if r.status != 200 {
-					return r.status == 429
+					return poll.Equal(r.status, 429)
 				}
 				admitted++
 			}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 	"github.com/tollgate/tollgate/store/usage"
 )
 
@@ -71,7 +72,7 @@ func TestBulkLeases(t *testing.T) {
 	}
 
 	stop := longTail(holder, "a")
-	nodetest.Eventually(t, "a bulk lease", holds)
+	poll.Until(t, "a bulk lease", func() error { return poll.That(holds()) })
 	served += stop()
 	holder.Stop()
 	if units := gets("idle1"); units != limit {
@@ -81,7 +82,7 @@ func TestBulkLeases(t *testing.T) {
 	holder.Start()
 	holder.WaitReady()
 	stop = longTail(holder, "z")
-	nodetest.Eventually(t, "a bulk lease", holds)
+	poll.Until(t, "a bulk lease", func() error { return poll.That(holds()) })
 	for _, n := range c.Nodes { // the holder is left without a quorum
 		if n != holder {
 			n.Stop()
@@ -99,7 +100,7 @@ func TestBulkLeases(t *testing.T) {
 	}
 
 	stop = longTail(holder, "b")
-	nodetest.Eventually(t, "a bulk lease", holds)
+	poll.Until(t, "a bulk lease", func() error { return poll.That(holds()) })
 	holder.Kill()
 	served += stop()
 	if units := gets("idle2"); units != limit-quota.MaxBulkUnits {
@@ -124,7 +125,7 @@ func TestBulkLeases(t *testing.T) {
 	}
 
 	api(t, leader, "POST", "/v1/domains?deploy=true", nativeAPI("d", `,"auth":"apiKey"`)).is(t, 200) // ends the windows
-	nodetest.Eventually(t, "records for all that was served, and for the lost lease", func() bool {
+	poll.Until(t, "records for all that was served, and for the lost lease", func() error {
 		sums, err := leader.Store().UsageSum(usage.Query{Domain: "d"}, usage.GroupCaller, time.UTC)
 		if err != nil {
 			t.Fatal(err)
@@ -139,6 +140,6 @@ func TestBulkLeases(t *testing.T) {
 		if units > served+3*16 { // each client may have had a request in the log when its node stopped
 			t.Fatalf("%d units are billed, but only %d were served", units, served)
 		}
-		return unknown > 0 && units+lost >= served
+		return poll.That(unknown > 0 && units+lost >= served, unknown, units, lost)
 	})
 }

@@ -30,6 +30,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/testutil/needs"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // ordering configures ACME with a CA that does not exist.
@@ -115,9 +116,9 @@ func TestOrderedCertificates(t *testing.T) {
 	if want := `https://*.c.test: ACME cannot be used for a wildcard host: provide its certificate with --tls-cert`; r.status/100 != 2 || !strings.Contains(r.body, want) || strings.Contains(r.body, "https://a.test:") {
 		t.Errorf("the import returns %v", r)
 	}
-	nodetest.Eventually(t, "a failed order is listed", func() bool {
+	poll.Until(t, "a failed order is listed", func() error {
 		r = securely(t, client, n, "", "GET", "/v1/certificates", "")
-		return strings.Contains(r.body, `"failures":1`) && strings.Contains(r.body, `"missing":[]`) // a busy node may not respond in time
+		return poll.That(strings.Contains(r.body, `"failures":1`) && strings.Contains(r.body, `"missing":[]`), r) // a busy node may not respond in time
 	})
 	for _, want := range []string{`"host":"b.test"`, "connection refused", `"names":["a.test"]`, `"issuer":"test CA"`, `"renewsAt":`, `"nodes":["n1","n2"]`} {
 		if !strings.Contains(r.body, want) {
@@ -297,7 +298,7 @@ func TestClientTLSReload(t *testing.T) {
 		})
 	}
 	ca.pair("server", "second.example") // without a signal
-	nodetest.Eventually(t, "the second certificate is shown", func() bool { return shown() == "second.example" })
+	poll.Until(t, "the second certificate is shown", func() error { return poll.Equal(shown(), "second.example") })
 	for i := range 10 {
 		name := fmt.Sprintf("n%d.example", i)
 		ca.pair("server", name)
@@ -323,7 +324,7 @@ func TestClientTLSReload(t *testing.T) {
 		replaceFile(t, broken.path, string(good))
 	}
 	before := calls.Load()
-	nodetest.Eventually(t, "requests continue", func() bool { return calls.Load() > before+100 || t.Failed() })
+	poll.Until(t, "requests continue", func() error { return poll.That(calls.Load() > before+100 || t.Failed(), calls.Load()) })
 	close(stop)
 	wg.Wait()
 

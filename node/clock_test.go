@@ -3,12 +3,12 @@ package node_test
 import (
 	"context"
 	"regexp"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // wrongClock sets the third node's clock forward by ahead.
@@ -47,8 +47,8 @@ func TestLeaderAhead(t *testing.T) {
 	if after := c.Nodes[0].Store().Readings("d", 0)[0].WindowEnds; after != ends {
 		t.Errorf("the window ends at %d, by the leader with the wrong clock at %d", ends, after)
 	}
-	nodetest.Eventually(t, "it warns", func() bool {
-		return strings.Contains(log.String(), "this node's clock is far from the other voters'")
+	poll.Until(t, "it warns", func() error {
+		return poll.Contains(log.String(), "this node's clock is far from the other voters'")
 	})
 	c.Digest()
 }
@@ -61,13 +61,13 @@ func TestLeaderBehind(t *testing.T) {
 	lead(t, c, c.Nodes[2])
 	// Two more windows than the old leader may have started.
 	for range 4 {
-		nodetest.Eventually(t, "a window ends", func() bool {
+		poll.Until(t, "a window ends", func() error {
 			v, err := c.Nodes[0].Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint})
-			return err == nil && v.Admitted
+			return poll.That(err == nil && v.Admitted, err, v)
 		})
-		nodetest.Eventually(t, "the window is used up", func() bool {
+		poll.Until(t, "the window is used up", func() error {
 			v, err := c.Nodes[0].Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint})
-			return err == nil && !v.Admitted
+			return poll.That(err == nil && !v.Admitted, err, v)
 		})
 	}
 	c.Digest()
@@ -78,9 +78,9 @@ func lead(t *testing.T, c *nodetest.Cluster, n *nodetest.Node) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), nodetest.Timeout)
 	defer cancel()
-	nodetest.Eventually(t, n.ID+" leads", func() bool {
+	poll.Until(t, n.ID+" leads", func() error {
 		err := c.Leader().Cluster().Transfer(ctx, n.ID)
-		return err == nil && c.Leader() == n
+		return poll.That(err == nil && c.Leader() == n, err)
 	})
 }
 

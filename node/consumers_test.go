@@ -17,6 +17,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/proxy/hmacsign"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // callersDomain returns a spec with API keys and a per-consumer quota.
@@ -451,12 +452,12 @@ func TestTakeInConsumers(t *testing.T) {
 		t.Errorf("more than the log takes at once: %d %.300s", r.status, r.body)
 	}
 	// The cluster writes its own entries at any time, so one attempt with almost none is enough.
-	nodetest.Eventually(t, "an import that changes nothing stays out of the log", func() bool {
+	poll.Until(t, "an import that changes nothing stays out of the log", func() error {
 		index := c.Leader().Store().Applied()
 		if got := decodeInto[takenIn](t, api(t, c.Leader(), "POST", path, body(rows...))); got.Unchanged != many || got.Created+got.Changed+got.Keys != 0 {
 			t.Fatalf("a repeated import returned %+v", got)
 		}
-		return c.Leader().Store().Applied() <= index+2
+		return poll.That(c.Leader().Store().Applied() <= index+2, index)
 	})
 	got := decodeInto[takenIn](t, api(t, c.Nodes[2], "POST", path, body(`{"id":"c7","labels":{"region":"","tier":"gold"}}`, `{"id":"c8","plan":"pro"}`)))
 	if got.Changed != 1 || got.Unchanged != 1 || !slices.Equal(got.Changes[0].Fields, []string{"label:tier", "label:region"}) {
@@ -526,7 +527,7 @@ func TestKeyChange(t *testing.T) {
 			n.Start()
 			n.WaitReady()
 			here.Unlock()
-			nodetest.Eventually(t, "clients have called", func() bool { return calls.Load() > before+20 || t.Failed() })
+			poll.Until(t, "clients have called", func() error { return poll.That(calls.Load() > before+20 || t.Failed(), calls.Load()) })
 		}
 	}
 	close(done)
@@ -593,19 +594,19 @@ func TestMoveConsumersUnderLoad(t *testing.T) {
 				}
 			})
 		}
-		nodetest.Eventually(t, "requests are in flight", func() bool { return begun.Load() > int64(n/4) })
+		poll.Until(t, "requests are in flight", func() error { return poll.Above(begun.Load(), int64(n/4)) })
 		then()
 		callers.Wait()
 	}
 	first := ""
 	load(2000, func() {
-		nodetest.Eventually(t, "no node is pending", func() bool { // a busy node may be pending, in which case an operator would retry
+		poll.Until(t, "no node is pending", func() error { // a busy node may be pending, in which case an operator would retry
 			r := api(t, c.Nodes[1], "POST", "/v1/domains/shop/move", `{"to":"partners"}`)
 			r.is(t, 200)
 			if first == "" {
 				first = r.body
 			}
-			return strings.Contains(r.body, `"pending":[]`)
+			return poll.Contains(r.body, `"pending":[]`)
 		})
 		if !strings.Contains(first, `"moved":1000,`) {
 			t.Errorf("the response is %s", first)

@@ -23,6 +23,7 @@ import (
 	"github.com/tollgate/tollgate/store/config/convert"
 	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/reader"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // specimen is a file in testdata/corpus, with "name: value" lines, a realistic spec and the expected result.
@@ -282,12 +283,12 @@ func TestCorpusRoundTrip(t *testing.T) {
 // put imports a spec, retrying if a busy machine times out.
 func put(t *testing.T, n *nodetest.Node, what, path, document string) {
 	t.Helper()
-	nodetest.Eventually(t, what+" is imported", func() bool {
+	poll.Until(t, what+" is imported", func() error {
 		r := api(t, n, "POST", path, document)
 		if r.status != 200 && r.status != 503 {
 			t.Fatalf("%s: %v\n%.2000s", what, r, document)
 		}
-		return r.status == 200
+		return poll.Equal(r.status, 200)
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 func TestReportedCosts(t *testing.T) {
@@ -46,9 +47,9 @@ func TestReportedCosts(t *testing.T) {
 		name := fmt.Sprint("a", i)
 		api(t, n, "POST", "/v1/domains?deploy=true", fmt.Sprintf(`{"apis":{%q:{%s,"limits":"1000/h","cost":{"reserve":100,"charge":%q}}}}`, name, one.serves, one.charge)).is(t, 200)
 		with(t, n, "/"+name+"/x?"+one.query)
-		nodetest.Eventually(t, fmt.Sprintf("%+v is charged", one), func() bool {
+		poll.Until(t, fmt.Sprintf("%+v is charged", one), func() error {
 			r := n.Store().Readings(name, 0)[0]
-			return r.Window != 0 && r.Reserved == 0 && r.Used == one.want
+			return poll.That(r.Window != 0 && r.Reserved == 0 && r.Used == one.want, r)
 		})
 	}
 }

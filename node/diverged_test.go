@@ -13,6 +13,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestDiverged tampers with one node's log on disk. The others must detect the divergence and carry on, while
@@ -26,17 +27,17 @@ func TestDiverged(t *testing.T) {
 	victim.Stop()
 	falsify(t, filepath.Join(victim.Config().DataDir, "raft.db"), victim.ID)
 	victim.Start()
-	nodetest.Eventually(t, "it is found", func() bool {
+	poll.Until(t, "it is found", func() error {
 		r := readyz(t, victim)
-		return r.status == 503 && strings.Contains(r.body, "diverged from the cluster's")
+		return poll.That(r.status == 503 && strings.Contains(r.body, "diverged from the cluster's"), r)
 	})
-	nodetest.Eventually(t, "it rejects clients", func() bool { return refusesClients(victim.ProxyAddr()) })
+	poll.Until(t, "it rejects clients", func() error { return poll.That(refusesClients(victim.ProxyAddr())) })
 	if v, err := victim.Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err == nil {
 		t.Errorf("it decides: %+v", v)
 	}
-	nodetest.Eventually(t, "the others decide", func() bool {
+	poll.Until(t, "the others decide", func() error {
 		v, err := c.Nodes[0].Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint})
-		return err == nil && v.Admitted
+		return poll.That(err == nil && v.Admitted, err, v)
 	})
 	for _, n := range c.Nodes[:2] {
 		if why := n.Cluster().Diverged(); why != "" {

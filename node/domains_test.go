@@ -24,6 +24,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // conditionally sends a request with If-Match, or with another header "NAME: VALUE".
@@ -383,14 +384,14 @@ func TestServedByAll(t *testing.T) {
 	// deploy deploys an API that responds with body. Leadership may move on a busy machine.
 	deploy := func(through func() *nodetest.Node, body string) (pending []string) {
 		t.Helper()
-		nodetest.Eventually(t, "a deploy", func() bool {
+		poll.Until(t, "a deploy", func() error {
 			r := apiAtOnce(t, through(), "PUT", "/v1/domains/d?deploy=true", swagger("d", "D", body, ""))
 			var saved struct{ Pending []string }
 			if err := json.Unmarshal([]byte(r.body), &saved); r.status == 200 && (err != nil || saved.Pending == nil) {
 				t.Fatal(r)
 			}
 			pending = saved.Pending
-			return r.status == 200
+			return poll.Equal(r.status, 200)
 		})
 		return pending
 	}
@@ -437,12 +438,12 @@ func TestUnreadDocument(t *testing.T) {
 	}
 	n.Stop()
 	n.Start()
-	nodetest.Eventually(t, "the node says why it is not ready", func() bool {
+	poll.Until(t, "the node says why it is not ready", func() error {
 		r := api(t, n, "GET", "/readyz", "")
 		if r.status == 200 {
 			t.Fatalf("the node is ready, and serves %v", call(t, web, "GET", n.ProxyAddr(), "/d/x", ""))
 		}
-		return r.status == 503 && strings.Contains(r.body, "this release cannot read the live documents of 1 of the APIs:")
+		return poll.That(r.status == 503 && strings.Contains(r.body, "this release cannot read the live documents of 1 of the APIs:"), r)
 	})
 }
 
@@ -498,12 +499,12 @@ func TestLargeImportOverASlowLink(t *testing.T) {
 		before := decided.Load()
 		body := strings.Replace(large, `"Large"`, fmt.Sprintf(`"Large %d"`, i), 1)
 		// Retry, as the response advises, if a busy machine loses the leader.
-		nodetest.Eventually(t, fmt.Sprintf("%d bytes are imported at %s", len(body), n.ID), func() bool {
+		poll.Until(t, fmt.Sprintf("%d bytes are imported at %s", len(body), n.ID), func() error {
 			r := api(t, n, "POST", "/v1/domains?deploy=true&replace=true", body)
 			if r.status != 200 {
 				t.Log(r)
 			}
-			return r.status == 200
+			return poll.Equal(r.status, 200)
 		})
 		if decided.Load() == before {
 			t.Error("no request was decided meanwhile")

@@ -17,6 +17,7 @@ import (
 
 	adminapi "github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestAlerts checks that each threshold produces one event for subscribers at any node, and one signed webhook
@@ -92,7 +93,7 @@ func TestAlerts(t *testing.T) {
 		return complete
 	}
 	tenants := 0
-	nodetest.Eventually(t, "all thresholds of a caller are heard at every node, and brought", func() bool {
+	poll.Until(t, "all thresholds of a caller are heard at every node, and brought", func() error {
 		tenants++
 		if tenants%20 == 1 { // some events may predate the subscription
 			uses(tenants)
@@ -117,7 +118,7 @@ func TestAlerts(t *testing.T) {
 				t.Errorf("brought twice: %+v", e)
 			}
 		}
-		return all()
+		return poll.That(all())
 	})
 	for _, n := range c.Nodes { // even for clients that were not connected
 		var past []adminapi.RecentEvent

@@ -8,6 +8,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/proxy"
 	"github.com/tollgate/tollgate/proxy/plugin"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestExplainAndDiff checks that explain uses the deployed state without consuming quota, that diff shows
@@ -105,7 +106,7 @@ func TestExplainQuota(t *testing.T) {
 		var e proxy.Explanation
 		why, decisions := "", ""
 		for range 2 { // the second request sees the first one's counter
-			nodetest.Eventually(t, "the leader reports the counters within 2 s", func() bool {
+			poll.Until(t, "the leader reports the counters within 2 s", func() error {
 				e, why, decisions = proxy.Explanation{}, "", ""
 				api(t, c.Nodes[node], "POST", "/v1/explain", fmt.Sprintf(`{"method":"GET","url":"/q%s","headers":{"X-Api-Key":%q}}`, path, keys[who])).into(t, &e)
 				for _, f := range e.Plugins {
@@ -114,7 +115,7 @@ func TestExplainQuota(t *testing.T) {
 					}
 					decisions += string(f.Decision) + " "
 				}
-				return !strings.Contains(decisions, "unknown")
+				return poll.That(!strings.Contains(decisions, "unknown"), decisions)
 			})
 		}
 		if e.Response == nil || e.Response.ResultCode != code || !strings.Contains(why, says) {

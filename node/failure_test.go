@@ -11,6 +11,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestLeaderKilled kills the leader under load. The cluster must never exceed the limit or admit after a 20004.
@@ -98,11 +99,11 @@ func TestMinorityDecidesNothing(t *testing.T) {
 		})
 	}
 	calls.Wait()
-	nodetest.Eventually(t, "the others have a leader", func() bool {
-		return !slices.ContainsFunc(c.Nodes, func(n *nodetest.Node) bool {
+	poll.Until(t, "the others have a leader", func() error {
+		return poll.That(!slices.ContainsFunc(c.Nodes, func(n *nodetest.Node) bool {
 			leader, _ := n.Store().Leader()
 			return n != cut && (leader == "" || leader == cut.ID)
-		})
+		}))
 	})
 	var others tally
 	for _, n := range c.Nodes {
@@ -112,9 +113,9 @@ func TestMinorityDecidesNothing(t *testing.T) {
 	}
 	cut.Rejoin()
 	var got tally
-	nodetest.Eventually(t, "the node decides again", func() bool {
+	poll.Until(t, "the node decides again", func() error {
 		got.call(cut.Cluster().Take, endpoint)
-		return got.exhausted.Load()
+		return poll.That(got.exhausted.Load())
 	})
 	// The others admitted two requests and this node three. Those that timed out were refunded.
 	if n := got.admitted.Load(); n != 3 {
@@ -133,9 +134,9 @@ func TestServesWithoutLeader(t *testing.T) {
 		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:9"}}}}`)
 	left := c.Nodes[1]
 	c.Nodes[0].Kill()
-	nodetest.Eventually(t, "it knows no leader", func() bool {
+	poll.Until(t, "it knows no leader", func() error {
 		leader, _ := left.Store().Leader()
-		return leader == "" && readyz(t, left).status == 503
+		return poll.That(leader == "" && readyz(t, left).status == 503, leader)
 	})
 	if r := call(t, web, "GET", left.ProxyAddr(), "/free/x", ""); r.status != 200 || r.body != "here" {
 		t.Errorf("without a leader, a new client gets %v", r)
@@ -214,14 +215,14 @@ func TestMembership(t *testing.T) {
 		}
 	}
 	// The leave is rejected if the third node is too busy to respond, so retry.
-	nodetest.Eventually(t, "the leader leaves", func() bool {
+	poll.Until(t, "the leader leaves", func() error {
 		err := via.Cluster().Leave(ctx, leaver.ID)
 		if err != nil && !strings.Contains(err.Error(), "bring the others back first") {
 			t.Fatalf("the leader leaving: %v", err)
 		}
-		return err == nil
+		return err
 	})
-	nodetest.Eventually(t, "the node that left is not ready", func() bool { return !leaver.Ready() })
+	poll.Until(t, "the node that left is not ready", func() error { return poll.That(!leaver.Ready()) })
 	if _, err := leaver.Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err == nil {
 		t.Error("a node that left decides requests")
 	}
@@ -232,19 +233,19 @@ func TestMembership(t *testing.T) {
 	leaver.Stop()
 	leaver.Start()
 	if leaver == c.Nodes[0] { // the first node was started with --bootstrap, not with --join
-		nodetest.Eventually(t, "it returns", func() bool { // a busy node may not identify itself in time
+		poll.Until(t, "it returns", func() error { // a busy node may not identify itself in time
 			err := via.Cluster().Join(ctx, leaver.Self())
 			if err != nil {
 				t.Log(err)
 			}
-			return err == nil
+			return err
 		})
 	}
 	leaver.WaitReady()
 	c.Digest()
 	var servers store.Servers
-	nodetest.Eventually(t, "three voters", func() bool {
+	poll.Until(t, "three voters", func() error {
 		servers = leaver.Store().Servers()
-		return len(servers.List) == 3 && servers.Find(leaver.ID).Voter
+		return poll.That(len(servers.List) == 3 && servers.Find(leaver.ID).Voter, servers)
 	})
 }

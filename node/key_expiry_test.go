@@ -14,6 +14,7 @@ import (
 
 	adminapi "github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 const oneDay = 24 * time.Hour
@@ -159,21 +160,21 @@ func TestKeyExpiringEvent(t *testing.T) {
 	published := func(keys ...adminapi.KeyRotation) {
 		t.Helper()
 		for _, n := range c.Up() {
-			nodetest.Eventually(t, "each key has one event", func() bool {
+			poll.Until(t, "each key has one event", func() error {
 				var list []adminapi.RecentEvent
 				api(t, n, "GET", adminapi.RecentEventsPath, "").into(t, &list)
-				return slices.EqualFunc(list, keys, func(e adminapi.RecentEvent, k adminapi.KeyRotation) bool {
+				return poll.That(slices.EqualFunc(list, keys, func(e adminapi.RecentEvent, k adminapi.KeyRotation) bool {
 					return e.Type == "keyExpiring" && e.Domain == "shop" && e.Consumer == "kim" && e.KeyPrefix == k.Prefix && e.ExpiresAt == k.ExpiresAt
-				})
+				}), list)
 			})
 		}
 	}
 	delivered := func(prefix string) {
 		t.Helper()
-		nodetest.Eventually(t, "the webhook has the event", func() bool {
+		poll.Until(t, "the webhook has the event", func() error {
 			mu.Lock()
 			defer mu.Unlock()
-			return slices.Contains(hooked, prefix)
+			return poll.That(slices.Contains(hooked, prefix), hooked)
 		})
 	}
 	published(soon)

@@ -11,6 +11,7 @@ import (
 
 	adminapi "github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 const acmeKeys = "/v1/domains/maps/consumers/acme/keys"
@@ -80,8 +81,8 @@ func TestKeyBudgetIsExact(t *testing.T) {
 	if served.Load() != 1000 {
 		t.Errorf("%d requests were served, want 1000", served.Load())
 	}
-	nodetest.Eventually(t, "the budget is settled", func() bool {
-		return listedKey(t, client, k.Prefix).Budget == adminapi.KeyBudget{Units: 1000, Used: 1000}
+	poll.Until(t, "the budget is settled", func() error {
+		return poll.Equal(listedKey(t, client, k.Prefix).Budget, adminapi.KeyBudget{Units: 1000, Used: 1000})
 	})
 	with(t, c.Nodes[1], "/geo/usage", "X-Api-Key", k.Key).saysNatively(t, 200, `"budget"`, `"remaining":4000`)
 	for _, path := range []string{"/metrics", "/v1/overview", "/v1/apis"} {
@@ -113,8 +114,8 @@ func TestKeyBudgetLifecycle(t *testing.T) {
 
 	api(t, n, "PUT", acmeKeys+"/"+rotated.Prefix, `{"expires":"2s"}`).is(t, 200)
 	api(t, n, "DELETE", acmeKeys+"/"+old.Prefix, "").is(t, 200)
-	nodetest.Eventually(t, "the budget is closed", func() bool {
-		return api(t, c.Nodes[1], "PUT", acmeKeys+"/"+rotated.Prefix, `{"budget":5}`).status == http.StatusConflict
+	poll.Until(t, "the budget is closed", func() error {
+		return poll.Equal(api(t, c.Nodes[1], "PUT", acmeKeys+"/"+rotated.Prefix, `{"budget":5}`).status, http.StatusConflict)
 	})
 	api(t, c.Nodes[2], "PUT", acmeKeys+"/"+rotated.Prefix, `{"expires":"never"}`).saysNatively(t, 409, "add a new key")
 	if got := listedKey(t, client, rotated.Prefix).Budget; got.Used != 5 {
@@ -172,7 +173,9 @@ func TestKeyLastUsed(t *testing.T) {
 	used, idle := issueKey(t, c.Nodes[0], acmeKeys, ""), issueKey(t, c.Nodes[0], acmeKeys, "")
 	audited := len(c.Nodes[0].Store().Audit(100))
 	with(t, c.Nodes[2], "/geo/x", "X-Api-Key", used.Key).is(t, 200)
-	nodetest.Eventually(t, "the use is listed", func() bool { return listedKey(t, client, used.Prefix).LastUsedAt != "" })
+	poll.Until(t, "the use is listed", func() error {
+		return poll.That(listedKey(t, client, used.Prefix).LastUsedAt != "")
+	})
 	if at, err := time.Parse(time.RFC3339, listedKey(t, client, used.Prefix).LastUsedAt); err != nil || time.Since(at).Abs() > time.Hour {
 		t.Errorf("the key was last used at %v, %v", at, err)
 	}
@@ -183,7 +186,9 @@ func TestKeyLastUsed(t *testing.T) {
 	with(t, c.Nodes[2], "/geo/x", "X-Api-Key", idle.Key).is(t, 200)
 	c.Nodes[2].Stop()
 	c.Leader()
-	nodetest.Eventually(t, "a stopping node's use is listed", func() bool { return listedKey(t, client, idle.Prefix).LastUsedAt != "" })
+	poll.Until(t, "a stopping node's use is listed", func() error {
+		return poll.That(listedKey(t, client, idle.Prefix).LastUsedAt != "")
+	})
 }
 
 // TestBudgetRejectionIsNotBilled uses targets in order, which make a request reserve its cost although no later limit follows.
@@ -201,9 +206,9 @@ func TestBudgetRejectionIsNotBilled(t *testing.T) {
 	}
 	c.Settled("a")
 	api(t, n, "POST", "/v1/domains/a/quota/reset", `{"window":"day"}`).is(t, 200)
-	nodetest.Eventually(t, "two billed requests", func() bool {
+	poll.Until(t, "two billed requests", func() error {
 		groups := decodeInto[adminapi.Usage](t, api(t, n, "GET", "/v1/usage?domain=a&from=2000-01-01&to=2999-01-01", "")).Groups
-		return len(groups) == 1 && groups[0].Units == 2
+		return poll.That(len(groups) == 1 && groups[0].Units == 2, groups)
 	})
 }
 
@@ -240,9 +245,9 @@ func TestRestartedNodeGivesUpItsBudgetReservations(t *testing.T) {
 	<-ended
 	n.Start()
 	n.WaitReady()
-	nodetest.Eventually(t, "the log knows of the new process", func() bool {
+	poll.Until(t, "the log knows of the new process", func() error {
 		_, seq := leader.Store().Progress(n.ID, n.Store().Incarnation())
-		return seq > 0
+		return poll.Above(seq, 0)
 	})
 	if got := listedKey(t, &adminapi.Client{URL: leader.AdminURL(), HTTP: &http.Client{}}, k.Prefix).Budget; got.Lost != 1 || got.Reserved != 0 {
 		t.Errorf("the budget is %+v, want one lost unit", got)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // chatProvider speaks Chat Completions, and reports 100 input and 50 output tokens. The request's user field lists its steps:
@@ -95,7 +96,9 @@ func (p *chatProvider) api(keys, llmKeys, before string) string {
 
 func (p *chatProvider) holds(t *testing.T, requests int64) {
 	t.Helper()
-	nodetest.Eventually(t, fmt.Sprint("the provider to hold ", requests, " requests"), func() bool { return p.holding.Load() == requests })
+	poll.Until(t, fmt.Sprint("the provider to hold ", requests, " requests"), func() error {
+		return poll.Equal(p.holding.Load(), requests)
+	})
 }
 
 // chat is a request with 400 bytes of text, which reserves a little more than a cent unless it has a token limit.
@@ -212,7 +215,7 @@ func TestLLMPaysForWhatItReceives(t *testing.T) {
 				return
 			}
 			logged := fmt.Sprintf(`"costDollars":%v,"estimated":%t`, float64(want)/1e6, c.want == "estimate" || c.want == "reservation")
-			nodetest.Eventually(t, "the log to have "+logged, func() bool { return strings.Contains(log.String(), logged) })
+			poll.Until(t, "the log to have "+logged, func() error { return poll.Contains(log.String(), logged) })
 			if !strings.Contains(log.String(), fmt.Sprintf(`"quotaUnits":%d,`, want)) || !strings.Contains(log.String(), `"model":"`+c.model+`"`) {
 				t.Error("the log lacks the units or the model")
 			}
@@ -262,12 +265,12 @@ func TestLLMWaitsForReservations(t *testing.T) {
 			p.release <- struct{}{}
 			wg.Wait()
 
-			nodetest.Eventually(t, "the rejection to show what remains", func() bool {
+			poll.Until(t, "the rejection to show what remains", func() error {
 				r, err := send(web, chat{model: "plain"}.request(t.Context(), n, key))
 				if err != nil || r.status != c.status || r.header.Get("X-Should-Retry") != "false" {
 					t.Fatalf("got %v with %v, %v", r, r.header, err)
 				}
-				return strings.Contains(r.body, c.message)
+				return poll.Contains(r.body, c.message)
 			})
 		})
 	}
@@ -344,7 +347,9 @@ func TestLLMDoesNotWaitForAFailedNode(t *testing.T) {
 			t.Errorf("got the headers %v", r.header)
 		}
 	})
-	nodetest.Eventually(t, "more time than a node may be silent", func() bool { return time.Since(begun) > (quota.SilenceMillis+1000)*time.Millisecond })
+	poll.Until(t, "more time than a node may be silent", func() error {
+		return poll.Above(time.Since(begun), (quota.SilenceMillis+1000)*time.Millisecond)
+	})
 	holds(t, n, "1")
 	victim.Kill()
 	wg.Wait()

@@ -15,6 +15,7 @@ import (
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // wipe empties a stopped node's data directory.
@@ -67,18 +68,18 @@ func TestFounderIsClaimed(t *testing.T) {
 	founder.Start()
 	founder.WaitReady() // no conflict yet
 	founder.Rejoin()
-	nodetest.Eventually(t, "it is not ready, and says why", func() bool {
+	poll.Until(t, "it is not ready, and says why", func() error {
 		r := readyz(t, founder)
-		return r.status == 503 && strings.Contains(r.body, "cluster "+id)
+		return poll.That(r.status == 503 && strings.Contains(r.body, "cluster "+id), r)
 	})
-	nodetest.Eventually(t, "it rejects clients", func() bool { return refusesClients(founder.ProxyAddr()) })
+	poll.Until(t, "it rejects clients", func() error { return poll.That(refusesClients(founder.ProxyAddr())) })
 	// A conflict has no effect on a cluster with several members, even during a leader change.
-	nodetest.Eventually(t, "a member of the cluster is ready", func() bool {
+	poll.Until(t, "a member of the cluster is ready", func() error {
 		r := readyz(t, c.Nodes[1])
 		if r.status != 200 && !strings.Contains(r.body, "member: ok") {
 			t.Fatalf("%s: %v", c.Nodes[1].ID, r)
 		}
-		return r.status == 200
+		return poll.Equal(r.status, 200)
 	})
 }
 
@@ -112,7 +113,7 @@ func TestFoundTogether(t *testing.T) {
 		if got := n.Store().ClusterID(); got != id {
 			t.Errorf("%s belongs to %s, want %s", n.ID, got, id)
 		}
-		nodetest.Eventually(t, n.ID+" knows three members", func() bool { return len(n.Store().Servers().List) == 3 })
+		poll.Until(t, n.ID+" knows three members", func() error { return poll.Equal(len(n.Store().Servers().List), 3) })
 	}
 	// A wiped node with the same command line rejoins its cluster.
 	last := c.Nodes[0]
@@ -144,14 +145,14 @@ func TestMoved(t *testing.T) {
 			moved.Start()
 			moved.WaitReady()
 			t.Logf("ready after %v", time.Since(begin))
-			nodetest.Eventually(t, "all know where it is", func() bool {
+			poll.Until(t, "all know where it is", func() error {
 				for _, n := range c.Nodes {
 					s := n.Store().Servers().Find(moved.ID)
 					if s == nil || s.Address != moved.ClusterAddr() || !s.Voter || n.Store().Members()[moved.ID].AdminAddress != moved.AdminAddr() {
-						return false
+						return poll.Got(s)
 					}
 				}
-				return true
+				return nil
 			})
 			c.Digest()
 		})
@@ -183,13 +184,13 @@ func TestAllMoved(t *testing.T) {
 		n.WaitReady()
 	}
 	t.Logf("ready after %v", time.Since(begin))
-	nodetest.Eventually(t, "the membership has the addresses", func() bool {
+	poll.Until(t, "the membership has the addresses", func() error {
 		for _, n := range c.Nodes {
 			if s := c.Nodes[0].Store().Servers().Find(n.ID); s == nil || s.Address != n.ClusterAddr() {
-				return false
+				return poll.Got(s)
 			}
 		}
-		return true
+		return nil
 	})
 	if r := call(t, web, "GET", c.Nodes[2].ProxyAddr(), "/d/x", ""); r.status != 200 {
 		t.Error(r)
@@ -218,9 +219,9 @@ func TestCopiedDirectory(t *testing.T) {
 			t.Log(readyz(t, twin))
 		}
 	})
-	nodetest.Eventually(t, "the copy says why it is rejected", func() bool {
+	poll.Until(t, "the copy says why it is rejected", func() error {
 		r := readyz(t, twin)
-		return r.status == 503 && strings.Contains(r.body, original.ID+" is still running at "+original.ClusterAddr())
+		return poll.That(r.status == 503 && strings.Contains(r.body, original.ID+" is still running at "+original.ClusterAddr()), r)
 	})
 	if s := c.Nodes[0].Store().Servers().Find(original.ID); s.Address != original.ClusterAddr() {
 		t.Errorf("the membership has %s at %s", original.ID, s.Address)
@@ -251,22 +252,22 @@ func TestNoQuorum(t *testing.T) {
 		c.Deploy(swagger(key, key, "ok", plugins))
 	}
 	for _, n := range c.Nodes {
-		nodetest.Eventually(t, n.ID+" admits a request", func() bool {
-			return call(t, web, "GET", n.ProxyAddr(), "/d/x", "").status == 200
+		poll.Until(t, n.ID+" admits a request", func() error {
+			return poll.Equal(call(t, web, "GET", n.ProxyAddr(), "/d/x", "").status, 200)
 		})
 	}
 	left := c.Nodes[0]
 	// An undecided request may be counted and then refunded, which opens an empty window.
 	window, before := regexp.MustCompile(`"windowEndsAt":[^}]*`), ""
-	nodetest.Eventually(t, "only the admitted requests count", func() bool {
+	poll.Until(t, "only the admitted requests count", func() error {
 		before = window.ReplaceAllString(picture(t, left), "")
-		return strings.Contains(before, `"used":3,`)
+		return poll.Contains(before, `"used":3,`)
 	})
 	c.Nodes[1].Kill()
 	c.Nodes[2].Kill()
-	nodetest.Eventually(t, "the one that is left knows no leader", func() bool {
+	poll.Until(t, "the one that is left knows no leader", func() error {
 		id, _ := left.Store().Leader()
-		return id == ""
+		return poll.Equal(id, "")
 	})
 
 	begin := time.Now()
@@ -349,9 +350,9 @@ func TestNoQuorum(t *testing.T) {
 		n.WaitReady()
 	}
 	after := ""
-	nodetest.Eventually(t, "what was not decided is taken back", func() bool {
+	poll.Until(t, "what was not decided is taken back", func() error {
 		after = window.ReplaceAllString(picture(t, left), "")
-		return after == before || !strings.Contains(after, `"used":1`)
+		return poll.That(after == before || !strings.Contains(after, `"used":1`), after)
 	})
 	if after != before {
 		t.Errorf("it is not as it was:\n%s\nwant\n%s", after, before)
@@ -384,7 +385,7 @@ func TestMembersByHTTP(t *testing.T) {
 			if n.Store().Servers().Find(n.ID) == nil {
 				continue
 			}
-			nodetest.Eventually(t, n.ID+" shows "+strings.Join(voters, ", "), func() bool {
+			poll.Until(t, n.ID+" shows "+strings.Join(voters, ", "), func() error {
 				var st struct {
 					ClusterID, Leader string
 					Members           []struct {
@@ -397,7 +398,7 @@ func TestMembersByHTTP(t *testing.T) {
 				for _, m := range st.Members {
 					ok = ok && m.Voter && m.Reachable && m.AdminAddress != "" && m.ProxyAddress != "" && m.ClusterAddress != "" && strings.Contains(strings.Join(voters, " "), m.ID)
 				}
-				return ok
+				return poll.That(ok)
 			})
 		}
 	}
@@ -411,36 +412,38 @@ func TestMembersByHTTP(t *testing.T) {
 	// willing retries a change that is rejected because a member is too busy to respond.
 	willing := func(path, body string) {
 		t.Helper()
-		nodetest.Eventually(t, path+" "+body, func() bool {
+		poll.Until(t, path+" "+body, func() error {
 			r := api(t, nd, "POST", path, body)
 			if r.status != 200 && r.status != 409 {
 				t.Fatalf("%s %s: %v", path, body, r)
 			}
-			return r.status == 200
+			return poll.Equal(r.status, 200)
 		})
 	}
 	itself := fmt.Sprintf(`{"id":%q}`, nd.ID)
-	nodetest.Eventually(t, "the new node leads", func() bool { // a busy machine may change the leader again
+	poll.Until(t, "the new node leads", func() error { // a busy machine may change the leader again
 		willing("/v1/cluster/transfer", itself)
-		return c.Leader() == nd
+		return poll.Equal(c.Leader(), nd)
 	})
 	willing("/v1/cluster/transfer", "")
 	willing("/v1/cluster/leave", itself) // a node can remove itself
-	nodetest.Eventually(t, "it is not ready, and says why", func() bool {
+	poll.Until(t, "it is not ready, and says why", func() error {
 		r := api(t, nd, "GET", "/readyz", "")
-		return r.status == http.StatusServiceUnavailable && strings.Contains(r.body, "member: this node was removed from the cluster; restart it with --join to rejoin\n")
+		return poll.That(r.status == http.StatusServiceUnavailable && strings.Contains(r.body, "member: this node was removed from the cluster; restart it with --join to rejoin\n"), r)
 	})
-	nodetest.Eventually(t, "it rejects clients", func() bool { return refusesClients(nd.ProxyAddr()) })
+	poll.Until(t, "it rejects clients", func() error { return poll.That(refusesClients(nd.ProxyAddr())) })
 	if r := api(t, followers[0], "POST", "/v1/cluster/leave", fmt.Sprintf(`{"id":%q}`, nd.ID)); r.status != 404 || r.code != 40400 {
 		t.Errorf("leaving again: %v", r)
 	}
-	nodetest.Eventually(t, "a follower knows three members", func() bool { return len(followers[0].Store().Servers().List) == 3 })
+	poll.Until(t, "a follower knows three members", func() error {
+		return poll.Equal(len(followers[0].Store().Servers().List), 3)
+	})
 	nd.Stop()
 	check("n1", "n2", "n3")
 	var s store.Servers
-	nodetest.Eventually(t, "all have the same members", func() bool {
+	poll.Until(t, "all have the same members", func() error {
 		s = leader.Store().Servers()
-		return reflect.DeepEqual(followers[0].Store().Servers().List, s.List) && reflect.DeepEqual(followers[1].Store().Servers().List, s.List)
+		return poll.That(reflect.DeepEqual(followers[0].Store().Servers().List, s.List) && reflect.DeepEqual(followers[1].Store().Servers().List, s.List), s)
 	})
 	c.Digest()
 }

@@ -7,6 +7,7 @@ import (
 
 	adminapi "github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestNamesakesHaveSeparateCounters reuses an ID twice after its consumer has moved to a product.
@@ -45,7 +46,7 @@ func TestNamesakesHaveSeparateCounters(t *testing.T) {
 		return decodeInto[adminapi.Quota](t, api(t, n, "GET", "/v1/domains/"+owner+"/quota?caller="+caller, "")).Conditions[0].Used
 	}
 	for caller, want := range map[string]uint64{"first/kim": 5, "second/kim": 3, "kim": 2} {
-		nodetest.Eventually(t, "the counter of "+caller, func() bool { return used("shop", caller) == want })
+		poll.Until(t, "the counter of "+caller, func() error { return poll.Equal(used("shop", caller), want) })
 	}
 	if got := used("second", "kim"); got != 3 {
 		t.Errorf("%d units were carried over, want 3", got)
@@ -68,7 +69,10 @@ func TestNamesakesHaveSeparateCounters(t *testing.T) {
 		return list
 	}
 	want := []string{"kim  5", "kim#2  3", "kim#3 Third 2"}
-	nodetest.Eventually(t, "separate usage records", func() bool { return slices.Equal(billed(), want) })
+	poll.Until(t, "separate usage records", func() error {
+		got := billed()
+		return poll.That(slices.Equal(got, want), got)
+	})
 
 	spend(first, 5)
 	restore(t, n, backup(t, n), "?confirm=true").is(t, 200)

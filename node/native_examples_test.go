@@ -18,6 +18,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/config/assembly"
 	"github.com/tollgate/tollgate/store/config/overlay"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // examples runs the files in testdata/native against a cluster. A local server stands in for every backend and
@@ -108,7 +109,7 @@ func (e *examples) want(t *testing.T, request string, status int, part string, h
 	t.Helper()
 	e.sent++
 	words := append(strings.SplitN(request, " ", 3), "")
-	nodetest.Eventually(t, "the keys and regions are ready", func() bool {
+	poll.Until(t, "the keys and regions are ready", func() error {
 		rq, err := http.NewRequest(words[0], "http://"+e.nodes[e.sent%len(e.nodes)].ProxyAddr()+words[1], strings.NewReader(words[2]))
 		if err != nil {
 			t.Fatal(err)
@@ -120,7 +121,7 @@ func (e *examples) want(t *testing.T, request string, status int, part string, h
 		if r, err = send(web, rq); err != nil {
 			t.Fatal(err)
 		}
-		return r.status != http.StatusServiceUnavailable
+		return poll.That(r.status != http.StatusServiceUnavailable, r)
 	})
 	if r.status != status || !strings.Contains(r.body, part) {
 		t.Errorf("%s: got %v, want %d %s", request, r, status, part)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // alone returns a single-node configuration with ports that stay free.
@@ -80,7 +81,10 @@ func TestPortTaken(t *testing.T) {
 			if err.Error() != want {
 				t.Errorf("%q, want %q", err, want)
 			}
-			nodetest.Eventually(t, "no goroutine of the node is left", func() bool { return runtime.NumGoroutine() <= before })
+			poll.Until(t, "no goroutine of the node is left", func() error {
+				got := runtime.NumGoroutine()
+				return poll.That(got <= before, got)
+			})
 			taken.Close()
 			nothingLeft(t, cfg)
 			n, err = node.Open(t.Context(), cfg)
@@ -236,20 +240,20 @@ func TestGracefulStop(t *testing.T) {
 	stopping := leader.Node // leader.Node is nil after the stop
 	go func() { stopped <- stopping.Close(context.Background()) }()
 	// The node reports that it is stopping.
-	nodetest.Eventually(t, "the node is not ready", func() bool { return !stopping.Ready() })
+	poll.Until(t, "the node is not ready", func() error { return poll.That(!stopping.Ready()) })
 	if r := call(t, web, "GET", admin, "/readyz", ""); r.status != 503 || !strings.Contains(r.body, "serving: stopping\n") || r.header.Get("Retry-After") == "" {
 		t.Errorf("/readyz: %v", r)
 	}
 	if r := call(t, web, "GET", admin, "/healthz", ""); r.status != 200 {
 		t.Errorf("/healthz: %v", r)
 	}
-	nodetest.Eventually(t, "new connections are refused", func() bool { return refusesClients(proxy) })
-	nodetest.Eventually(t, "a connected client has to reconnect", func() bool {
+	poll.Until(t, "new connections are refused", func() error { return poll.That(refusesClients(proxy)) })
+	poll.Until(t, "a connected client has to reconnect", func() error {
 		r, err := tryCall(kept, "GET", proxy, "/none", "")
 		if err == nil && r.status != 404 {
 			t.Errorf("on a connection from before the stop: %v", r)
 		}
-		return errors.Is(err, syscall.ECONNREFUSED)
+		return poll.That(errors.Is(err, syscall.ECONNREFUSED), err)
 	})
 	select {
 	case err := <-stopped:
@@ -312,8 +316,8 @@ func TestNotReady(t *testing.T) {
 	if !refusesClients(n.ProxyAddr()) {
 		t.Error("the client port is open")
 	}
-	nodetest.Eventually(t, "the log says why the client port is closed", func() bool {
-		return strings.Contains(log.String(), `msg="the client port is still closed" reason="member: this node is not in a cluster yet`)
+	poll.Until(t, "the log says why the client port is closed", func() error {
+		return poll.Contains(log.String(), `msg="the client port is still closed" reason="member: this node is not in a cluster yet`)
 	})
 	r := api(t, n, "GET", "/readyz", "")
 	for _, line := range []string{"member: this node is not in a cluster yet: add it with POST /v1/cluster/join on a member\n", "leader: no known leader\n", "serving: catching up with the cluster\n"} {
@@ -342,7 +346,10 @@ func TestOpenGivesUp(t *testing.T) {
 		n.Close(t.Context())
 		t.Fatal("it starts")
 	}
-	nodetest.Eventually(t, "no goroutine of the node is left", func() bool { return runtime.NumGoroutine() <= before })
+	poll.Until(t, "no goroutine of the node is left", func() error {
+		got := runtime.NumGoroutine()
+		return poll.That(got <= before, got)
+	})
 	nothingLeft(t, cfg)
 }
 
@@ -358,9 +365,9 @@ func TestLameDuck(t *testing.T) {
 	stopped := make(chan error, 1)
 	running := n.Node
 	go func() { stopped <- running.Close(ctx) }()
-	nodetest.Eventually(t, "/readyz says that it stops", func() bool {
+	poll.Until(t, "/readyz says that it stops", func() error {
 		r := api(t, n, "GET", "/readyz", "")
-		return r.status == 503 && strings.Contains(r.body, "serving: stopping\n")
+		return poll.That(r.status == 503 && strings.Contains(r.body, "serving: stopping\n"), r)
 	})
 	for range 20 {
 		if r := call(t, web, "GET", n.ProxyAddr(), "/live/x", ""); r.status != 200 || r.body != "an answer" {

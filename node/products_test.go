@@ -12,6 +12,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // level is a quota counter and its clients' view of it.
@@ -40,10 +41,10 @@ func (l *level) note(r reply, err error) {
 func (l *level) reading(t *testing.T, c *nodetest.Cluster) quota.Reading {
 	t.Helper()
 	n, now := c.Up()[0], int64(0)
-	nodetest.Eventually(t, "there is a leader", func() (ok bool) {
+	poll.Until(t, "there is a leader", func() error {
 		var err error
 		now, err = n.Cluster().Refresh(t.Context())
-		return err == nil
+		return err
 	})
 	if l.by == quota.ByAll {
 		return n.Store().Readings(l.domain, now)[0]
@@ -118,7 +119,7 @@ func TestOneBudgetOverSeveralAPIs(t *testing.T) {
 				}
 			})
 		}
-		nodetest.Eventually(t, "requests are in flight", func() bool { return calls.Load() > int64(consumers*n/4) })
+		poll.Until(t, "requests are in flight", func() error { return poll.Above(calls.Load(), int64(consumers*n/4)) })
 		then()
 		callers.Wait()
 	}

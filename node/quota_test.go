@@ -14,6 +14,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // document returns an API named "d" with API-level quotas and quotas for GET /x/**. Each is a limit and a
@@ -174,10 +175,10 @@ func TestReadOutShowsEveryCompletedRequest(t *testing.T) {
 		}
 		for _, n := range c.Nodes {
 			// If a member is busy for a second, its last report is used.
-			nodetest.Eventually(t, fmt.Sprintf("%s reads %d calls", n.ID, calls), func() bool {
+			poll.Until(t, fmt.Sprintf("%s reads %d calls", n.ID, calls), func() error {
 				n.Cluster().Settle(t.Context(), "d")
 				now, err := n.Cluster().Refresh(t.Context())
-				return err == nil && !slices.ContainsFunc(n.Store().Readings("d", now), func(r quota.Reading) bool { return r.Used != min(uint64(calls), r.Max) })
+				return poll.That(err == nil && !slices.ContainsFunc(n.Store().Readings("d", now), func(r quota.Reading) bool { return r.Used != min(uint64(calls), r.Max) }), err, now)
 			})
 		}
 	}
@@ -206,9 +207,9 @@ func TestAlertsNameConsumers(t *testing.T) {
 	n := startMeteredProduct(t, 1)
 	type named struct{ Domain, Consumer, Product, Caller string }
 	var events []named
-	nodetest.Eventually(t, "three alerts", func() bool {
+	poll.Until(t, "three alerts", func() error {
 		events = decodeInto[[]named](t, api(t, n, "GET", "/v1/events/recent", ""))
-		return len(events) >= 3
+		return poll.AtLeast(len(events), 3)
 	})
 	for _, want := range []named{{"c", "kim", "", "kim"}, {"c", "acme", "partners", "partners/acme"}, {"partners", "", "", "inc"}} {
 		if !slices.Contains(events, want) {
@@ -338,9 +339,9 @@ func TestBudgets(t *testing.T) {
 		Used, Reserved, Leased uint64
 	}
 	var read struct{ Conditions []limit }
-	nodetest.Eventually(t, "all is settled", func() bool {
+	poll.Until(t, "all is settled", func() error {
 		api(t, c.Nodes[1], "GET", "/v1/domains/c/quota?caller=acme", "").into(t, &read)
-		return !slices.ContainsFunc(read.Conditions, func(r limit) bool { return r.Reserved+r.Leased > 0 })
+		return poll.That(!slices.ContainsFunc(read.Conditions, func(r limit) bool { return r.Reserved+r.Leased > 0 }), read)
 	})
 	for _, r := range read.Conditions {
 		if r.Used != 800 {

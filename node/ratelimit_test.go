@@ -25,6 +25,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 const rateLimits = `
@@ -255,10 +256,10 @@ func TestRateLimitIsExact(t *testing.T) {
 			}
 			wg.Wait()
 			up, now := c.Up()[0], int64(0)
-			nodetest.Eventually(t, "there is a leader", func() (ok bool) {
+			poll.Until(t, "there is a leader", func() error {
 				var err error
 				now, err = up.Cluster().Refresh(t.Context())
-				return err == nil
+				return err
 			})
 			var lost uint64
 			caller := config.AppendEntries(nil, [][2]string{{"load", "a"}})

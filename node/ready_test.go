@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestReadyNamesNoAPI checks the note about shared counters, which anyone can read without a token.
@@ -16,10 +17,10 @@ func TestReadyNamesNoAPI(t *testing.T) {
 	n := c.Nodes[0]
 	api(t, n, "POST", "/v1/domains?deploy=true", nativeAPI("hush", `,"limits":{"max":9,"per":"24h","by":"header:X-Hush","maxCallers":1}`)).is(t, 200)
 	callers := 0
-	nodetest.Eventually(t, "the note", func() bool {
+	poll.Until(t, "the note", func() error {
 		callers++
 		with(t, n, "/hush/x", "X-Hush", strconv.Itoa(callers))
-		return strings.Contains(readyz(t, n).body, "share a counter")
+		return poll.Contains(readyz(t, n).body, "share a counter")
 	})
 	if r := readyz(t, n); r.status != 200 || strings.Contains(strings.ToLower(r.body), "hush") {
 		t.Errorf("got %v", r)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // startRegions starts a cluster of the given size for each region, and links them all.
@@ -215,9 +216,9 @@ func TestLinks(t *testing.T) {
 	}
 	us, eu := region("us", "eu"), region("eu", "us")
 	for _, n := range append(us.Nodes, eu.Nodes...) {
-		nodetest.Eventually(t, n.ID+" is in contact", func() bool {
+		poll.Until(t, n.ID+" is in contact", func() error {
 			list := n.Contacts()
-			return len(list) == 1 && list[0].Err == "" && list[0].RoundTrip > 0
+			return poll.That(len(list) == 1 && list[0].Err == "" && list[0].RoundTrip > 0, list)
 		})
 	}
 	if r := api(t, eu.Nodes[0], "GET", "/metrics", ""); !strings.Contains(r.body, `tollgate_link_round_trip_seconds{region="us"}`) {
@@ -236,8 +237,8 @@ func TestTwoNamesOfOneRegion(t *testing.T) {
 		cfg.Logger = logs[next].logger()
 		next++
 	})
-	nodetest.Eventually(t, "one of the nodes warns", func() bool {
-		return strings.Contains(logs[0].String()+logs[1].String(), "this node's --region differs from its cluster's; use the same value on")
+	poll.Until(t, "one of the nodes warns", func() error {
+		return poll.Contains(logs[0].String()+logs[1].String(), "this node's --region differs from its cluster's; use the same value on")
 	})
 }
 
@@ -272,7 +273,10 @@ func TestLostRegion(t *testing.T) {
 	}
 	read := func() regionsRead { return decodeInto[regionsRead](t, api(t, eu, "GET", "/v1/regions", "")) }
 	waits := func(r regionsRead) int { return len(r.Conditions[0].WaitsFor) }
-	nodetest.Eventually(t, "both regions agree", func() bool { r := read(); return waits(r) == 0 && r.Conditions[0].Share == 50 })
+	poll.Until(t, "both regions agree", func() error {
+		r := read()
+		return poll.That(waits(r) == 0 && r.Conditions[0].Share == 50, r)
+	})
 	if r := read(); r.Region != "eu" || len(r.Others) != 1 || r.Others[0].Name != "us" {
 		t.Errorf("region eu knows %+v", r)
 	}
@@ -284,7 +288,9 @@ func TestLostRegion(t *testing.T) {
 	if r := read(); waits(r) != 1 || r.Conditions[0].NextShare != 50 {
 		t.Errorf("without region us, region eu has %+v", r)
 	}
-	nodetest.Eventually(t, "region us counts as lost", func() bool { return api(t, eu, "DELETE", "/v1/regions/us", "").status == 200 })
+	poll.Until(t, "region us counts as lost", func() error {
+		return poll.Equal(api(t, eu, "DELETE", "/v1/regions/us", "").status, 200)
+	})
 	if r := read(); waits(r) != 0 || !r.Others[0].Removed || r.Conditions[0].Share != 50 || r.Conditions[0].NextShare != 100 {
 		t.Errorf("after the removal of region us, region eu has %+v", r)
 	}
@@ -308,7 +314,9 @@ func TestRegionOutage(t *testing.T) {
 	reachable := func() bool { names, _ := eu.Store().ReachableRegions(); return len(names) == 1 }
 
 	us.Stop()
-	nodetest.Eventually(t, "us is known to be unreachable", func() bool { return eu.Store().Region([]string{"us"}) != "" && !reachable() })
+	poll.Until(t, "us is known to be unreachable", func() error {
+		return poll.That(eu.Store().Region([]string{"us"}) != "" && !reachable())
+	})
 	if r := api(t, eu, "PUT", "/v1/domains/s?deploy=true", document); !strings.Contains(r.body, "region us is unreachable") {
 		t.Errorf("the deploy does not warn: %v", r)
 	}
@@ -325,7 +333,7 @@ func TestRegionOutage(t *testing.T) {
 	}
 
 	us.Start()
-	nodetest.Eventually(t, "us is reachable", reachable)
+	poll.Until(t, "us is reachable", func() error { return poll.That(reachable()) })
 	admitted := 0
 	drain := func() (r reply) {
 		for r = request(); r.status == http.StatusOK && admitted <= limit; r = request() {
@@ -333,15 +341,15 @@ func TestRegionOutage(t *testing.T) {
 		}
 		return r
 	}
-	nodetest.Eventually(t, "eu has used its share", func() bool {
+	poll.Until(t, "eu has used its share", func() error {
 		if r := drain(); r.code != 50300 {
 			t.Fatalf("before us has the quota, after %d requests: %v", admitted, r)
 		}
-		return admitted >= limit/2
+		return poll.AtLeast(admitted, limit/2)
 	})
 
 	regions["us"].Deploy(document)
-	nodetest.Eventually(t, "the quota is exhausted", func() bool { return drain().code == 20004 })
+	poll.Until(t, "the quota is exhausted", func() error { return poll.Equal(drain().code, 20004) })
 	if admitted != limit {
 		t.Errorf("%d requests were admitted, want %d", admitted, limit)
 	}
@@ -360,7 +368,7 @@ func TestAdjustedCallerWaitsForRegion(t *testing.T) {
 	regions["eu"].Deploy(strings.NewReplacer(`"USAGE_QUOTA":{`, `"USAGE_QUOTA":{"onUnavailable":"admit",`,
 		`"regions":`, `"by":"ip","regions":`).Replace(sharedAPI(10)))
 	request := func() reply { return call(t, web, "GET", eu.Self().ProxyAddress, "/s/x", "") }
-	nodetest.Eventually(t, "eu has its share", func() bool { return request().status == http.StatusOK })
+	poll.Until(t, "eu has its share", func() error { return poll.Equal(request().status, http.StatusOK) })
 	api(t, eu, "POST", "/v1/domains/s/quota/adjust", `{"window":"month","by":"ip","caller":"127.0.0.1","add":-4}`).is(t, 200)
 	if r := request(); r.code != 50300 {
 		t.Errorf("a request without units: %v", r)

@@ -15,6 +15,7 @@ import (
 
 	adminapi "github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 func clientOf(n *nodetest.Node, token string) *adminapi.Client {
@@ -29,7 +30,7 @@ func expectRejections(t *testing.T, client *adminapi.Client, key, caller string,
 		wanted += n
 	}
 	got := map[string]uint64{}
-	nodetest.Eventually(t, "the rejections are counted", func() bool {
+	poll.Until(t, "the rejections are counted", func() error {
 		var err error
 		if history, err = client.Rejections(t.Context(), key, caller, time.Time{}, time.Time{}); err != nil {
 			t.Fatalf("%s of %s: %v", caller, key, err)
@@ -40,7 +41,7 @@ func expectRejections(t *testing.T, client *adminapi.Client, key, caller string,
 			got[strings.TrimSpace(fmt.Sprint(m.API, " ", m.Code, " ", m.Limit))] += m.Count
 			total += m.Count
 		}
-		return total >= wanted
+		return poll.AtLeast(total, wanted)
 	})
 	if !maps.Equal(got, want) {
 		t.Errorf("%s of %s: got %v, want %v", caller, key, got, want)

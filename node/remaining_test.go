@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 var remainingAndReset = regexp.MustCompile(`;r=(\d+);t=(\d+)`)
@@ -93,8 +94,8 @@ func TestRejectionNamesItsLimit(t *testing.T) {
 		for range test.passes {
 			with(t, n, "/"+name+"/x", "X-Api-Key", key).is(t, 200)
 		}
-		nodetest.Eventually(t, "a final rejection", func() bool {
-			return with(t, n, "/"+name+"/x", "X-Api-Key", key).header.Get("Retry-After") != "1"
+		poll.Until(t, "a final rejection", func() error {
+			return poll.That(with(t, n, "/"+name+"/x", "X-Api-Key", key).header.Get("Retry-After") != "1")
 		})
 		r := with(t, n, "/"+name+"/x", "X-Api-Key", key)
 		var got struct {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 func TestRetryAfterCoversAllLimits(t *testing.T) {
@@ -29,12 +30,12 @@ func TestRetryAfterCoversAllLimits(t *testing.T) {
 				return seconds
 			}
 			with(t, c.Nodes[0], "/"+name).is(t, 200)
-			nodetest.Eventually(t, "the second request", func() bool {
+			poll.Until(t, "the second request", func() error {
 				r := with(t, c.Nodes[0], "/"+name)
 				if r.status != 200 && wait(r) > 2 {
 					t.Fatalf("got %v with Retry-After %d while the hour has units", r, wait(r))
 				}
-				return r.status == 200
+				return poll.Equal(r.status, 200)
 			})
 			for j := range 9 { // a node repeats its first rejection without asking again
 				if r := with(t, c.Nodes[j/3], "/"+name); r.status != 429 || wait(r) < 3500 || wait(r) > 3600 {

@@ -13,6 +13,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // streamBackend serves streams that stay idle until the client leaves: a WebSocket and server-sent events.
@@ -74,7 +75,7 @@ func openEach(t *testing.T, n *nodetest.Node, name, key string) openStreams {
 func (s openStreams) wantClosed(t *testing.T, why string) {
 	t.Helper()
 	for kind, ended := range s {
-		nodetest.Eventually(t, why+" closes the "+kind, func() bool { return len(ended) > 0 })
+		poll.Until(t, why+" closes the "+kind, func() error { return poll.Above(len(ended), 0) })
 		if <-ended == nil {
 			t.Errorf("%s: the %s looks complete", why, kind)
 		}
@@ -178,7 +179,7 @@ func TestRevocationEndsUploads(t *testing.T) {
 	}()
 	<-arrived
 	api(t, n, "PUT", "/v1/domains/shop/consumers/kim", `{"suspended":true}`).is(t, 200)
-	nodetest.Eventually(t, "the upload has ended", func() bool { return len(status) > 0 })
+	poll.Until(t, "the upload has ended", func() error { return poll.Above(len(status), 0) })
 	if got := <-status; got != 403 {
 		t.Errorf("got status %d, want 403", got)
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/tollgate/tollgate/cluster/pki"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // tokenOf returns a token for a role.
@@ -104,15 +105,15 @@ func TestSecrets(t *testing.T) {
 	c := nodetest.Start(t, 3, secured(t))
 	client := secure(t, secret)
 	for _, n := range c.Nodes {
-		nodetest.Eventually(t, n.ID+" reaches all members", func() bool { // each member has one second to respond
+		poll.Until(t, n.ID+" reaches all members", func() error { // each member has one second to respond
 			r := securely(t, client, n, tokenOf("read"), "GET", "/v1/cluster", "")
-			return r.status == 200 && strings.Count(r.body, `"reachable":true`) == 3
+			return poll.That(r.status == 200 && strings.Count(r.body, `"reachable":true`) == 3, r)
 		})
 		if r := securely(t, client, n, "", "GET", "/v1/cluster", ""); r.status != 401 || r.code != 40100 {
 			t.Errorf("%s without a token: %v", n.ID, r)
 		}
-		nodetest.Eventually(t, n.ID+" says without a token that it is ready", func() bool {
-			return securely(t, client, n, "", "GET", "/readyz", "").status == 200
+		poll.Until(t, n.ID+" says without a token that it is ready", func() error {
+			return poll.Equal(securely(t, client, n, "", "GET", "/readyz", "").status, 200)
 		})
 		if r := securely(t, client, n, tokenOf("metrics"), "GET", "/metrics", ""); r.status != 200 || !strings.Contains(r.body, "go_goroutines") {
 			t.Errorf("%s, metrics: %d", n.ID, r.status)
@@ -227,12 +228,20 @@ func TestTokenFileChanges(t *testing.T) {
 		t.Fatal("the tokens differ from the file's")
 	}
 	writeTokens(t, tokens, "deploy")
-	nodetest.Eventually(t, "the new token is good, the old one is not", func() bool { return status("deploy") == 200 && status("read") == 401 })
+	poll.Until(t, "the new token is good, the old one is not", func() error {
+		return errors.Join(
+			poll.Equal(status("deploy"), 200),
+			poll.Equal(status("read"), 401),
+		)
+	})
 	writeTokens(t, tokens, "deploy", "admin", "metrics")
-	nodetest.Eventually(t, "more tokens", func() bool { return status("admin") == 200 })
+	poll.Until(t, "more tokens", func() error { return poll.Equal(status("admin"), 200) })
 	replaceFile(t, tokens, "deploy one short\n"+"adnim two "+tokenOf("admin")+"\nread three "+tokenOf("read")+"\nmetrics metrics "+tokenOf("metrics")+"\n")
-	nodetest.Eventually(t, "the log says what is wrong", func() bool {
-		return strings.Contains(log.String(), "line 1: one's token has 5 characters, but needs at least 32") && strings.Contains(log.String(), "line 2: unknown role")
+	poll.Until(t, "the log says what is wrong", func() error {
+		return errors.Join(
+			poll.Contains(log.String(), "line 1: one's token has 5 characters, but needs at least 32"),
+			poll.Contains(log.String(), "line 2: unknown role"),
+		)
 	})
 	if status("deploy") != 401 || status("admin") != 200 || status("read") != 200 {
 		t.Errorf("after an error in the file: %d for a removed token, %d for one on the invalid line, %d for one on a valid line", status("deploy"), status("admin"), status("read"))
@@ -244,8 +253,11 @@ func TestTokenFileChanges(t *testing.T) {
 		t.Error("the metric does not say since when")
 	}
 	writeTokens(t, tokens, "deploy")
-	nodetest.Eventually(t, "all is well", func() bool {
-		return status("deploy") == 200 && !strings.Contains(securely(t, web, n, "", "GET", "/readyz", "").body, "files:")
+	poll.Until(t, "all is well", func() error {
+		return errors.Join(
+			poll.Equal(status("deploy"), 200),
+			poll.That(!strings.Contains(securely(t, web, n, "", "GET", "/readyz", "").body, "files:")),
+		)
 	})
 	open := tokenFile(t, "read") // the node may poll at any time, so set the mode before replacing the file
 	if err := errors.Join(os.Chmod(open, 0o644), os.Rename(open, tokens)); err != nil {
@@ -286,7 +298,7 @@ func TestOwnCertificate(t *testing.T) {
 		t.Errorf("it shows %s", got)
 	}
 	writePair(t, selfSigned(t, "second"), cert, key)
-	nodetest.Eventually(t, "the new certificate is shown", func() bool { return shown() == "second" })
+	poll.Until(t, "the new certificate is shown", func() error { return poll.Equal(shown(), "second") })
 	replaceFile(t, cert, "no certificate")
 	if err := c.Nodes[0].Reload(); err == nil || !strings.Contains(err.Error(), "--admin-tls-cert "+cert) || shown() != "second" {
 		t.Errorf("a broken certificate: %v, it shows %s", err, shown())

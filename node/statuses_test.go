@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // statusBackend responds with the status in the last segment of the path. Below /slow/ it first waits for the test to send to
@@ -78,12 +79,12 @@ func parallel(t *testing.T, c *nodetest.Cluster, n, status int, path string, hea
 // counts waits until the first limit of an API has settled at that many units.
 func counts(t *testing.T, n *nodetest.Node, name string, used uint64) {
 	t.Helper()
-	nodetest.Eventually(t, name+" to count "+strconv.FormatUint(used, 10), func() bool {
+	poll.Until(t, name+" to count "+strconv.FormatUint(used, 10), func() error {
 		var q struct {
 			Conditions []struct{ Used, Reserved uint64 }
 		}
 		api(t, n, "GET", "/v1/domains/"+name+"/quota", "").into(t, &q)
-		return q.Conditions[0].Used == used && q.Conditions[0].Reserved == 0
+		return poll.That(q.Conditions[0].Used == used && q.Conditions[0].Reserved == 0, q)
 	})
 }
 
@@ -135,7 +136,7 @@ func TestStatuses(t *testing.T) {
 		deploy(t, b.api("gone", `"limits":{"max":5,"per":"15m","statuses":401}`))
 		ctx, hangUp := context.WithCancel(t.Context())
 		go func() {
-			nodetest.Eventually(t, "the request to arrive", func() bool { return len(b.arrivals("gone")) == 1 })
+			poll.Until(t, "the request to arrive", func() error { return poll.Equal(len(b.arrivals("gone")), 1) })
 			hangUp()
 		}()
 		req, _ := http.NewRequestWithContext(ctx, "GET", "http://"+n.ProxyAddr()+"/gone/slow/200", nil)
@@ -158,7 +159,7 @@ func TestStatuses(t *testing.T) {
 		deploy(t, b.api("busy", `"concurrency":1,"limits":{"max":9,"per":"h","statuses":["2xx","4xx"]}`))
 		var wg sync.WaitGroup
 		wg.Go(func() { parallel(t, c, 1, 200, "/busy/slow/200") })
-		nodetest.Eventually(t, "the first request", func() bool { return len(b.arrivals("busy")) == 1 })
+		poll.Until(t, "the first request", func() error { return poll.Equal(len(b.arrivals("busy")), 1) })
 		with(t, n, "/busy/200").is(t, 429)
 		b.release <- struct{}{}
 		wg.Wait()
@@ -178,13 +179,13 @@ func TestStatuses(t *testing.T) {
 		key := newKey(t, n, "credits", "kim")
 		api(t, n, "POST", "/v1/domains/credits/consumers/kim/balance", `{"id":"1","amount":25}`).is(t, 200)
 		for _, status := range []int{500, 200, 500, 404, 200} {
-			nodetest.Eventually(t, "the last reservation to be settled", func() bool {
-				return with(t, n, "/sold/"+strconv.Itoa(status), "X-Api-Key", key).status == status
+			poll.Until(t, "the last reservation to be settled", func() error {
+				return poll.Equal(with(t, n, "/sold/"+strconv.Itoa(status), "X-Api-Key", key).status, status)
 			})
 		}
-		nodetest.Eventually(t, "one request on the allowance, and one on the balance", func() bool {
+		poll.Until(t, "one request on the allowance, and one on the balance", func() error {
 			body := with(t, n, "/sold/usage", "X-Api-Key", key).body
-			return strings.Contains(body, `"balance":15,`) && strings.Contains(body, `"used":10,`)
+			return poll.That(strings.Contains(body, `"balance":15,`) && strings.Contains(body, `"used":10,`), body)
 		})
 		counts(t, n, "sold", 5)
 	})

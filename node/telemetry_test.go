@@ -19,6 +19,7 @@ import (
 	"github.com/tollgate/tollgate/node"
 	adminapi "github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestQuotaMetrics checks that every node exports quota usage locally for a capped number of limits, along with
@@ -32,7 +33,7 @@ func TestQuotaMetrics(t *testing.T) {
 	for range 4 { // one request is rejected but still counts against the other limits
 		call(t, web, "GET", c.Nodes[0].ProxyAddr(), "/d/x/1", "")
 	}
-	nodetest.Eventually(t, "both know what is used", func() bool {
+	poll.Until(t, "both know what is used", func() error {
 		for _, n := range c.Nodes {
 			text := call(t, web, "GET", n.AdminAddr(), "/metrics", "").body
 			for _, want := range []string{
@@ -45,14 +46,14 @@ func TestQuotaMetrics(t *testing.T) {
 				fmt.Sprintf(`tollgate_build_info{goversion=%q,version="v1.2.3"} 1`, runtime.Version()),
 			} {
 				if !strings.Contains(text, want+"\n") {
-					return false
+					return poll.Got(text)
 				}
 			}
 			if strings.Contains(text, `tollgate_quota_used{domain="e"`) {
 				t.Fatalf("more than 3 limits:\n%s", text)
 			}
 		}
-		return true
+		return nil
 	})
 }
 
@@ -86,7 +87,7 @@ func TestRefusalInAccessLog(t *testing.T) {
 		want = append(want, id+" "+c.line)
 	}
 	var got []string
-	nodetest.Eventually(t, "all lines are written", func() bool {
+	poll.Until(t, "all lines are written", func() error {
 		text, _ := os.ReadFile(path)
 		got = nil
 		for line := range strings.Lines(string(text)) {
@@ -95,7 +96,7 @@ func TestRefusalInAccessLog(t *testing.T) {
 				got = append(got, fmt.Sprint(e["requestId"], " ", e["status"], " ", e["plugin"], " ", e["consumer"]))
 			}
 		}
-		return len(got) == len(want)
+		return poll.Equal(len(got), len(want))
 	})
 	slices.Sort(got) // lines may be in another order
 	for i := range want {
@@ -173,9 +174,9 @@ func statsOf(t *testing.T, n *nodetest.Node, query string) (s adminapi.Stats) {
 func (s *sent) has(t *testing.T, n *nodetest.Node, query string) adminapi.Stats {
 	t.Helper()
 	var got adminapi.Stats
-	nodetest.Eventually(t, fmt.Sprintf("%s tells all %d calls", n.ID, s.total()), func() bool {
+	poll.Until(t, fmt.Sprintf("%s tells all %d calls", n.ID, s.total()), func() error {
 		got = statsOf(t, n, query)
-		return got.Sum.Total >= s.total()
+		return poll.AtLeast(got.Sum.Total, s.total())
 	})
 	if got.Sum.Successes != s.successes || got.Sum.Failures != s.failures || got.Sum.ByGateway != s.byGateway || got.Sum.BytesOut != s.bytes ||
 		!reflect.DeepEqual(got.Sum.Refusals, s.refusals) || len(got.Missing) > 0 {
@@ -270,18 +271,18 @@ func TestStatsAreExact(t *testing.T) {
 	}
 	dead.Kill()
 	var alone adminapi.Stats
-	nodetest.Eventually(t, "n2 responds in time", func() bool {
+	poll.Until(t, "n2 responds in time", func() error {
 		alone = statsOf(t, c.Nodes[0], "")
-		return len(alone.Missing) < 2
+		return poll.That(len(alone.Missing) < 2, alone)
 	})
 	if !reflect.DeepEqual(alone.Missing, []string{"n3"}) || alone.Sum.Total == 0 || alone.Sum.Total >= written {
 		t.Errorf("while n3 is down: %d of %d requests, missing %v", alone.Sum.Total, written, alone.Missing)
 	}
 	dead.Start()
 	dead.WaitReady()
-	nodetest.Eventually(t, "all nodes respond again", func() bool {
+	poll.Until(t, "all nodes respond again", func() error {
 		got = statsOf(t, c.Nodes[0], "")
-		return len(got.Missing) == 0
+		return poll.Equal(len(got.Missing), 0)
 	})
 	if got.Sum.Total < written || got.Sum.Total > written+lost.total() {
 		t.Errorf("after a kill there are %d requests, want %d and up to %d more", got.Sum.Total, written, lost.total())
@@ -312,10 +313,10 @@ func TestOverviewOfCluster(t *testing.T) {
 	}
 	for _, n := range c.Nodes {
 		var o adminapi.Overview
-		nodetest.Eventually(t, n.ID+" knows all", func() bool {
+		poll.Until(t, n.ID+" knows all", func() error {
 			api(t, n, "GET", "/v1/overview", "").into(t, &o)
-			return len(o.Domains) == 2 && sum(o.Domains[0].ServerErrors) == 9 && sum(o.Domains[1].Requests) == 9 && o.Domains[1].Quota != nil &&
-				len(o.Missing) == 0 && o.Cluster.Leader != "" // a busy node may not respond in time
+			return poll.That(len(o.Domains) == 2 && sum(o.Domains[0].ServerErrors) == 9 && sum(o.Domains[1].Requests) == 9 && o.Domains[1].Quota != nil &&
+				len(o.Missing) == 0 && o.Cluster.Leader != "", o) // a busy node may not respond in time
 		})
 		lost, fine := o.Domains[0], o.Domains[1]
 		if lost.Key != "lost" || len(lost.Down) != 1 || fmt.Sprint(lost.Down[0].Nodes) != "[n2]" || "http://"+lost.Down[0].Target != gone.URL ||

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 type ownUsage struct {
@@ -40,9 +41,9 @@ func TestUsagePath(t *testing.T) {
 		t.Helper()
 		r := with(t, n, path, "X-Api-Key", key)
 		if r.status == 503 { // a node has only 2 s to catch up with the leader, which a busy machine can exceed
-			nodetest.Eventually(t, "the usage to be available", func() bool {
+			poll.Until(t, "the usage to be available", func() error {
 				r = with(t, n, path, "X-Api-Key", key)
-				return r.status != 503
+				return poll.That(r.status != 503, r)
 			})
 		}
 		if err := json.Unmarshal([]byte(r.body), &u); err != nil || r.status != 200 || r.header.Get("Cache-Control") != "no-store" {
@@ -72,9 +73,9 @@ func TestUsagePath(t *testing.T) {
 		send(t, "/a/x", key, 1234)
 		for _, n := range c.Nodes { // a read collects all reports, unless a node is too slow to send its own
 			var u ownUsage
-			nodetest.Eventually(t, n.ID+" to have all reports", func() bool {
+			poll.Until(t, n.ID+" to have all reports", func() error {
 				u = read(t, n, "/a/usage", key)
-				return len(u.Limits) != 1 || u.Limits[0].Used >= 1234
+				return poll.That(len(u.Limits) != 1 || u.Limits[0].Used >= 1234, u)
 			})
 			if l := u.Limits; u.Consumer != "acme" || len(l) != 1 || l[0].Max != 50000 || l[0].Per != "month" || l[0].Used != 1234 || l[0].Remaining != 48766 {
 				t.Errorf("%s says %+v", n.ID, u)
@@ -95,14 +96,14 @@ func TestUsagePath(t *testing.T) {
 		read(t, n, "/b/me", key)
 		send(t, "/b/x", key, 3)
 		with(t, n, "/b/x", "X-Api-Key", key).is(t, 429)
-		nodetest.Eventually(t, "an exhausted limit", func() bool {
+		poll.Until(t, "an exhausted limit", func() error {
 			l := read(t, n, "/b/me", key).Limits[0]
-			return l.Used == 3 && l.Remaining == 0
+			return poll.That(l.Used == 3 && l.Remaining == 0, l)
 		})
 		api(t, n, "POST", "/v1/domains/b/quota/reset", `{"window":"day","by":"consumer","caller":"acme"}`).is(t, 200)
-		nodetest.Eventually(t, "the window in the history", func() bool {
+		poll.Until(t, "the window in the history", func() error {
 			h := read(t, n, "/b/me", key).History
-			return len(h) == 1 && h[0].Units == 3 && h[0].To.Sub(h[0].From) == 24*time.Hour
+			return poll.That(len(h) == 1 && h[0].Units == 3 && h[0].To.Sub(h[0].From) == 24*time.Hour, h)
 		})
 	})
 
@@ -189,6 +190,8 @@ func TestUsagePathLimitsForwardAuth(t *testing.T) {
 			t.Errorf("%s: %d requests were admitted after %d checks, want at most %d", name, admitted, asked.Load(), most)
 		}
 		with(t, n, "/a/x", header(0)...).is(t, 200)
-		nodetest.Eventually(t, "the limit has recovered", func() bool { return with(t, n, "/a/usage", header(0)...).status == 200 })
+		poll.Until(t, "the limit has recovered", func() error {
+			return poll.Equal(with(t, n, "/a/usage", header(0)...).status, 200)
+		})
 	}
 }

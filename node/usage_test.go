@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -16,6 +17,7 @@ import (
 	adminapi "github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 	"github.com/tollgate/tollgate/store/usage"
 )
 
@@ -93,11 +95,14 @@ func TestUsageRecords(t *testing.T) {
 	if r := api(t, c.Nodes[1], "DELETE", "/v1/domains/d/consumers/c3", ""); r.status >= 300 {
 		t.Fatal(r)
 	}
-	has := func(n *nodetest.Node) func() bool {
-		return func() bool { return slices.Equal(usageOf(t, n, usage.GroupCaller), want) }
+	has := func(n *nodetest.Node) func() error {
+		return func() error {
+			got := usageOf(t, n, usage.GroupCaller)
+			return poll.That(slices.Equal(got, want), got)
+		}
 	}
 	for _, n := range c.Nodes {
-		nodetest.Eventually(t, n.ID+" has recorded all calls", has(n))
+		poll.Until(t, n.ID+" has recorded all calls", has(n))
 	}
 	if got := usageOf(t, c.Nodes[0], usage.GroupPlan); !slices.Equal(got, []string{"gold  2000+0"}) {
 		t.Errorf("by plan: %q", got)
@@ -111,7 +116,7 @@ func TestUsageRecords(t *testing.T) {
 	wiped.Config().Join = []string{c.Nodes[0].AdminURL()}
 	wiped.Start()
 	wiped.WaitReady()
-	nodetest.Eventually(t, "a node without a disk has copied the records", has(wiped))
+	poll.Until(t, "a node without a disk has copied the records", has(wiped))
 
 	file := backup(t, wiped)
 	fresh := nodetest.Start(t, 1)
@@ -176,9 +181,9 @@ func TestRejectedRequestsAreNotBilled(t *testing.T) {
 	c.Deploy(shop("")) // the windows end with their limits
 	for _, seconds := range []uint32{3600, 7200, 9000, 10800} {
 		var sums usage.Sums
-		nodetest.Eventually(t, fmt.Sprint("the window of ", seconds, " s is recorded"), func() bool {
+		poll.Until(t, fmt.Sprint("the window of ", seconds, " s is recorded"), func() error {
 			sums, _ = c.Nodes[0].Store().UsageSum(usage.Query{Domain: "shop", Window: usage.Window{ResetSeconds: seconds}}, usage.GroupNone, time.UTC)
-			return len(sums.Groups) > 0
+			return poll.Above(len(sums.Groups), 0)
 		})
 		if got := sums.Groups[0]; got.Units != 10 || got.Lost != 0 {
 			t.Errorf("the window of %d s has %+v, want the 10 requests that were served", seconds, got)
@@ -212,12 +217,12 @@ func TestUsageWarnings(t *testing.T) {
 		callShop(t, c, 2, "?q=1", 200)
 	}
 	c.Deploy(shop("")) // the window ends with its meter
-	nodetest.Eventually(t, "the window is recorded", func() bool {
+	poll.Until(t, "the window is recorded", func() error {
 		units, codes := ask("")
 		if units != 4 && codes != adminapi.UsagePending {
 			t.Fatalf("%d of 4 units with the warnings %q", units, codes)
 		}
-		return codes == ""
+		return poll.Equal(codes, "")
 	})
 	for more, want := range map[string]string{"&by=consumer": "", "&by=plan": adminapi.UsageConsumerChanged, "&timeZone=Asia/Seoul": adminapi.UsageMisaligned} {
 		if units, codes := ask(more); units != 4 || codes != want {
@@ -236,9 +241,9 @@ func TestMoveKeepsLeasedUnits(t *testing.T) {
 	c.Deploy(`{"product":"partners","apis":["shop"],"quotas":[` + limit + `]}`)
 	addShopper(t, c)
 	callShop(t, c, 30, "?q=1", 200)
-	nodetest.Eventually(t, "the move is complete", func() bool {
+	poll.Until(t, "the move is complete", func() error {
 		api(t, c.Nodes[1], "POST", "/v1/domains/shop/move", `{"to":"partners"}`).is(t, 200)
-		return !c.Nodes[1].Store().Moving("shop", "partners")
+		return poll.That(!c.Nodes[1].Store().Moving("shop", "partners"))
 	})
 	if used := usedByKim(c.Nodes[1], "partners"); used != 30 {
 		t.Errorf("the product's quota has %d used units, want 30", used)
@@ -256,9 +261,12 @@ func TestMoveWithSilentNode(t *testing.T) {
 	addShopper(t, c)
 	callShop(t, c, 30, "?q=1", 200)
 	c.Nodes[2].Kill()
-	nodetest.Eventually(t, "the move is complete", func() bool {
+	poll.Until(t, "the move is complete", func() error {
 		apiAtOnce(t, c.Nodes[1], "POST", "/v1/domains/shop/move", `{"to":"partners"}`)
-		return !c.Nodes[1].Store().Moving("shop", "partners") && usedByKim(c.Nodes[1], "partners") >= 30
+		return errors.Join(
+			poll.That(!c.Nodes[1].Store().Moving("shop", "partners")),
+			poll.AtLeast(usedByKim(c.Nodes[1], "partners"), 30),
+		)
 	})
 }
 
@@ -309,22 +317,22 @@ func TestUsageWebhook(t *testing.T) {
 		}
 		c.Deploy(metered("")) // removing the limit ends its windows
 	}
-	arrived := func() bool {
+	arrived := func() error {
 		mu.Lock()
 		defer mu.Unlock()
 		sums := map[string]int64{}
 		for _, e := range got {
 			sums[e.Subject] += e.Data.Units
 		}
-		return fmt.Sprint(sums) == fmt.Sprint(want)
+		return poll.Equal(fmt.Sprint(sums), fmt.Sprint(want))
 	}
 	round(3)
-	nodetest.Eventually(t, "the receiver has all records", arrived)
+	poll.Until(t, "the receiver has all records", arrived)
 	leader := c.Leader()
 	leader.Stop()
-	nodetest.Eventually(t, "another node leads", func() bool { l := c.Leader(); return l != nil && l != leader })
+	poll.Until(t, "another node leads", func() error { return poll.That(c.Leader() != leader) })
 	round(5)
-	nodetest.Eventually(t, "the receiver has the records of the next leader", arrived)
+	poll.Until(t, "the receiver has the records of the next leader", arrived)
 
 	month := time.Now().UTC().Format("2006-01")
 	r := api(t, c.Leader(), "GET", "/v1/usage?domain=d&by=consumer&month="+month, "")

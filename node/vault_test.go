@@ -27,6 +27,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/node/vault"
 	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 const (
@@ -222,18 +223,18 @@ func TestSecretsFollowTheClusterKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	nodetest.Eventually(t, "the new key decrypts the secret", func() bool {
+	poll.Until(t, "the new key decrypts the secret", func() error {
 		_, _, err := vault.Vault{Keys: second}.Open(v.Store().Secrets()["k"])
-		return err == nil
+		return err
 	})
 	v.restart(secondClusterKey)
 	v.serves("chat", 200, "one")
 	if after := v.Store().Secrets()["k"]; after.ChangedAt != before.ChangedAt {
 		t.Errorf("re-encrypting moved the change time from %d to %d", before.ChangedAt, after.ChangedAt)
 	}
-	nodetest.Eventually(t, "the old key is dropped", func() bool {
+	poll.Until(t, "the old key is dropped", func() error {
 		_, lasting, _ := vault.Vault{Keys: second}.Open(v.Store().Secrets()["k"])
-		return lasting
+		return poll.That(lasting)
 	})
 
 	v.restart(firstClusterKey) // without a rotation

@@ -11,13 +11,14 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // holds waits until a node holds that many requests because of a limit's wait.
 func holds(t *testing.T, n *nodetest.Node, count string) {
 	t.Helper()
-	nodetest.Eventually(t, count+" held requests", func() bool {
-		return strings.Contains(api(t, n, "GET", "/metrics", "").body, "\ntollgate_quota_held_requests "+count+"\n")
+	poll.Until(t, count+" held requests", func() error {
+		return poll.Contains(api(t, n, "GET", "/metrics", "").body, "\ntollgate_quota_held_requests "+count+"\n")
 	})
 }
 
@@ -53,7 +54,7 @@ func TestWait(t *testing.T) {
 		deploy(t, b.api("settling", `"limits":[{"max":3,"per":"10m","beforeAuth":true},{"max":1,"per":"h","statuses":401,"wait":"1m"}]`))
 		var wg sync.WaitGroup
 		wg.Go(func() { parallel(t, c, 1, 200, "/settling/slow/200") })
-		nodetest.Eventually(t, "the first request", func() bool { return len(b.arrivals("settling")) == 1 })
+		poll.Until(t, "the first request", func() error { return poll.Equal(len(b.arrivals("settling")), 1) })
 		ctx, hangUp := context.WithCancel(t.Context())
 		for _, count := range []string{"1", "2", "3"} { // together with the first, they are more than the other limit allows
 			wg.Go(func() {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/telemetry/accesslog"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // logGateway is a gateway with an access log.
@@ -36,13 +37,13 @@ func (g *logGateway) read(t *testing.T) (found []map[string]any) {
 // line waits for a request's log line, identified by its ID or else by its position.
 func (g *logGateway) line(t *testing.T, id string) (found map[string]any) {
 	t.Helper()
-	eventually(t, "a line of "+id, func() bool {
+	poll.Until(t, "a line of "+id, func() error {
 		for _, line := range g.read(t) {
 			if line["requestId"] == id {
 				found = line
 			}
 		}
-		return found != nil
+		return poll.That(found != nil, found)
 	})
 	return found
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/testutil/cpubench"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestPublishedVector checks the example signature in docs/guides/hmac.md end to end, without a time check.
@@ -485,9 +486,9 @@ func TestExplainToken(t *testing.T) {
 	t.Parallel()
 	p := startProvider(t)
 	g := startGateway(t, nil, parsed(t, "c", "http://up.example", fmt.Sprintf(`"JWT":{"issuer":%q,"audience":["shop"]}`, p.URL), "GET /a"))
-	eventually(t, "the gateway has the keys", func() bool {
+	poll.Until(t, "the gateway has the keys", func() error {
 		e := g.Explain(ExplainRequest{Method: "GET", URL: "/c/a", Headers: map[string]string{"Authorization": p.token(t, nil)}})
-		return e.Response == nil
+		return poll.Equal(e.Response, nil)
 	})
 	for _, c := range []struct {
 		claims map[string]any
@@ -510,9 +511,9 @@ func TestExplainNoKeys(t *testing.T) {
 	p := startProvider(t)
 	g := startGateway(t, nil, parsed(t, "c", "http://up.example", fmt.Sprintf(`"JWT":{"issuer":%q}`, p.URL+"/"), "GET /a"))
 	token := p.token(t, map[string]any{"iss": p.URL + "/"})
-	eventually(t, "the reason is said", func() bool {
+	poll.Until(t, "the reason is said", func() error {
 		e := g.Explain(ExplainRequest{Method: "GET", URL: "/c/a", Headers: map[string]string{"Authorization": token}})
-		return e.Response != nil && e.Response.ResultCode == 50302 && strings.Contains(e.Plugins[0].Reason, "did not match the issuer URL returned by provider")
+		return poll.That(e.Response != nil && e.Response.ResultCode == 50302 && strings.Contains(e.Plugins[0].Reason, "did not match the issuer URL returned by provider"), e)
 	})
 }
 

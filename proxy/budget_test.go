@@ -22,6 +22,7 @@ import (
 	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // quota90 is a quota, and chatCost a cost that the usage in OpenAI's format settles.
@@ -34,9 +35,9 @@ const (
 func (c *noting) settles(t *testing.T, what string, want ...string) {
 	t.Helper()
 	var got []string
-	eventually(t, what+" is settled", func() bool {
+	poll.Until(t, what+" is settled", func() error {
 		got = append(got, c.said()...)
-		return len(got) >= len(want)
+		return poll.AtLeast(len(got), len(want))
 	})
 	if !slices.Equal(got, want) {
 		t.Errorf("%s: %q, want %q", what, got, want)
@@ -186,8 +187,8 @@ func TestSettlingDelaysNothing(t *testing.T) {
 		q.settles(t, s.name, "take d 0 of 8", "settle 0: 9")
 	}
 	for _, log := range logs {
-		eventually(t, "both requests are logged with the units reserved and charged", func() bool {
-			return strings.Count(log.String(), `"quotaUnits":9,"quotaReserved":8,`) == len(all)/2
+		poll.Until(t, "both requests are logged with the units reserved and charged", func() error {
+			return poll.Equal(strings.Count(log.String(), `"quotaUnits":9,"quotaReserved":8,`), len(all)/2)
 		})
 	}
 }

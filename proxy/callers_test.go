@@ -15,6 +15,7 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // noting is a Quota that records its calls and rejects the configured APIs and stages.
@@ -166,16 +167,16 @@ func TestSettling(t *testing.T) {
 	} {
 		ask(t, g.addr, "GET /"+c.domain+"/x HTTP/1.1\r\nHost: h\r\nX-Api-Key: tg_kim\r\n\r\n")
 		var got []string
-		eventually(t, c.domain+" is settled", func() bool { // a call is over when its answer has been read, or soon after
+		poll.Until(t, c.domain+" is settled", func() error { // a call is over when its answer has been read, or soon after
 			got = append(got, q.said()...)
-			return strings.Join(got, "; ") == c.want
+			return poll.Equal(strings.Join(got, "; "), c.want)
 		})
 	}
 	ask(t, g.addr, "GET /both/x HTTP/1.1\r\nHost: h\r\n\r\n") // not let in: it counts before that, and not behind
 	var got []string
-	eventually(t, "it is settled", func() bool {
+	poll.Until(t, "it is settled", func() error {
 		got = append(got, q.said()...)
-		return slices.Equal(got, []string{"take both 0 of 1", "settle 0: 1"})
+		return poll.That(slices.Equal(got, []string{"take both 0 of 1", "settle 0: 1"}), got)
 	})
 	if n := g.metric(t, "tollgate_proxy_quota_unsettled_total", "silent"); n != 1 {
 		t.Errorf("%v responses did not report their cost, want 1", n)
@@ -215,9 +216,9 @@ func TestSettleHeader(t *testing.T) {
 		ask(t, g.addr, "GET /"+key+"/x HTTP/1.1\r\nHost: h\r\n\r\n")
 		want := []string{"take " + key + " 0 of 8", fmt.Sprintf("settle 0: %d", responses[response])}
 		var got []string
-		eventually(t, fmt.Sprintf("%.40q is settled", response), func() bool {
+		poll.Until(t, fmt.Sprintf("%.40q is settled", response), func() error {
 			got = append(got, q.said()...)
-			return len(got) == len(want)
+			return poll.Equal(len(got), len(want))
 		})
 		if !slices.Equal(got, want) {
 			t.Errorf("%.40q: %q, want %q", response, got, want)

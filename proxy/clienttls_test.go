@@ -20,6 +20,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestTLS checks that any API is served over TLS, the backend sees https, and connections are reused.
@@ -66,8 +68,11 @@ func TestTLSRejectsPlain(t *testing.T) {
 		}
 		_ = c.Close()
 	}
-	eventually(t, "all are counted and gone", func() bool {
-		return g.metric(t, "tollgate_proxy_connections_unbegun_total", "tls") == 5 && g.metric(t, "tollgate_proxy_connections") == 0
+	poll.Until(t, "all are counted and gone", func() error {
+		return errors.Join(
+			poll.Equal(g.metric(t, "tollgate_proxy_connections_unbegun_total", "tls"), 5),
+			poll.Equal(g.metric(t, "tollgate_proxy_connections"), 0),
+		)
 	})
 }
 
@@ -142,7 +147,7 @@ func TestTLSStranger(t *testing.T) {
 			strangers = append(strangers, c)
 		}
 		if wait > time.Minute {
-			eventually(t, "all are there", func() bool { return g.metric(t, "tollgate_proxy_connections") == 20 })
+			poll.Until(t, "all are there", func() error { return poll.Equal(g.metric(t, "tollgate_proxy_connections"), 20) })
 			c := dialTLS(t, g.addr, &tls.Config{RootCAs: ca.pool})
 			c.send(withFields("/test/a", ""))
 			if a := c.read(); a == nil || a.StatusCode != 200 {
@@ -158,7 +163,9 @@ func TestTLSStranger(t *testing.T) {
 				t.Error("an unknown client is still tracked")
 			}
 		}
-		eventually(t, "no client is counted", func() bool { return g.metric(t, "tollgate_proxy_connections") == 0 })
+		poll.Until(t, "no client is counted", func() error {
+			return poll.Equal(g.metric(t, "tollgate_proxy_connections"), 0)
+		})
 	}
 }
 
@@ -194,13 +201,15 @@ func TestTLSHandshakesAtOnce(t *testing.T) {
 			_ = tls.Client(stranger.Conn, &tls.Config{InsecureSkipVerify: true, ServerName: "slow.example"}).Handshake()
 		}()
 	}
-	eventually(t, "all slots are taken", func() bool { return int(working.Load()) == places })
+	poll.Until(t, "all slots are taken", func() error { return poll.Equal(int(working.Load()), places) })
 	c := dial(t, g.addr)
 	defer c.Close()
 	secure := tls.Client(c.Conn, &tls.Config{RootCAs: ca.pool, ServerName: "a.example"})
 	done := make(chan error, 1)
 	go func() { done <- secure.Handshake() }()
-	eventually(t, "it has come", func() bool { return int(g.metric(t, "tollgate_proxy_connections")) == 2+places })
+	poll.Until(t, "it has come", func() error {
+		return poll.Equal(int(g.metric(t, "tollgate_proxy_connections")), 2+places)
+	})
 	request(before)
 	select {
 	case err := <-done:
@@ -224,10 +233,10 @@ func TestTLSTurnedAway(t *testing.T) {
 	})
 	one := dialTLS(t, g.addr, &tls.Config{RootCAs: ca.pool})
 	defer one.Close()
-	eventually(t, "a handshake within the half second that the gateway gives it", func() bool {
+	poll.Until(t, "a handshake within the half second that the gateway gives it", func() error {
 		conn, err := tls.Dial("tcp", g.addr, &tls.Config{RootCAs: ca.pool})
 		if err != nil {
-			return false
+			return err
 		}
 		defer conn.Close()
 		_ = conn.SetDeadline(time.Now().Add(timeout))
@@ -237,7 +246,7 @@ func TestTLSTurnedAway(t *testing.T) {
 			t.Errorf("got %+v", a)
 		}
 		c.wantClosed()
-		return a != nil
+		return poll.That(a != nil, a)
 	})
 }
 
@@ -396,7 +405,7 @@ func TestTLSReload(t *testing.T) {
 			t.Errorf("shown %s, want %s", got, name)
 		}
 		_ = c.Close()
-		eventually(t, "requests continue", func() bool { return requests.Load() > before+10 || t.Failed() })
+		poll.Until(t, "requests continue", func() error { return poll.That(requests.Load() > before+10 || t.Failed(), requests.Load()) })
 	}
 	close(stop)
 	wg.Wait()

@@ -16,6 +16,7 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // somePlaces has max slots. Further requests wait for one or until their client disconnects.
@@ -148,7 +149,7 @@ func testPlaceLasts(t *testing.T, protocol string, clientHTTP2 bool) {
 	ended := func(what string) {
 		t.Helper()
 		requests++
-		eventually(t, what+": the slot is free", func() bool { return p.left.Load() == requests })
+		poll.Until(t, what+": the slot is free", func() error { return poll.Equal(p.left.Load(), requests) })
 		if n := p.entered.Load(); n != requests {
 			t.Fatalf("%s: %d requests have entered, want %d", what, n, requests)
 		}
@@ -243,7 +244,9 @@ func testPlaceLasts(t *testing.T, protocol string, clientHTTP2 bool) {
 		t.Error(got)
 	}
 	ended("a stream that has ended")
-	eventually(t, "nothing runs", func() bool { return g.metric(t, "tollgate_proxy_concurrency_running") == 0 })
+	poll.Until(t, "nothing runs", func() error {
+		return poll.Equal(g.metric(t, "tollgate_proxy_concurrency_running"), 0)
+	})
 }
 
 // TestPlaceOfTunnel checks that a WebSocket holds its slot until it closes, and is closed if the slot is lost.
@@ -257,13 +260,13 @@ func TestPlaceOfTunnel(t *testing.T) {
 		t.Fatal("the slot is free while the WebSocket is open")
 	}
 	_ = c.CloseNow()
-	eventually(t, "the slot is free", func() bool { return p.left.Load() == 1 })
+	poll.Until(t, "the slot is free", func() error { return poll.Equal(p.left.Load(), 1) })
 	c = openSocket(t, g, "/k/chat")
 	p.end()
 	if _, _, err := c.Read(t.Context()); err == nil {
 		t.Error("the WebSocket is still open")
 	}
-	eventually(t, "the slot is free again", func() bool { return p.left.Load() == 2 })
+	poll.Until(t, "the slot is free again", func() error { return poll.Equal(p.left.Load(), 2) })
 }
 
 // TestPlaceAndReset checks that an HTTP/2 backend sees a stream end before the next request gets its slot.
@@ -325,7 +328,7 @@ func TestPlaceAndReset(t *testing.T) {
 		leave()
 	}
 	all.Wait()
-	eventually(t, "all slots are free", func() bool { return p.left.Load() == 16 })
+	poll.Until(t, "all slots are free", func() error { return poll.Equal(p.left.Load(), 16) })
 	if pairs.Load() == 0 {
 		t.Error("no two requests shared a connection")
 	}
@@ -363,8 +366,11 @@ func TestWithoutPlace(t *testing.T) {
 	if a.StatusCode != 429 || a.code() != 42901 || a.Header.Get("Retry-After") != "2" || !strings.Contains(a.body, "limit of the endpoint") {
 		t.Errorf("%s", a.raw)
 	}
-	eventually(t, "the log has the rejection", func() bool {
-		return strings.Contains(log.String(), `"resultCode":42901,"plugin":"CONCURRENCY"`) && strings.Contains(log.String(), `"quotaLevel":"endpoint","waitedSeconds":1.000000`)
+	poll.Until(t, "the log has the rejection", func() error {
+		return errors.Join(
+			poll.Contains(log.String(), `"resultCode":42901,"plugin":"CONCURRENCY"`),
+			poll.Contains(log.String(), `"quotaLevel":"endpoint","waitedSeconds":1.000000`),
+		)
 	})
 	if a := g.get(t, "/k/a"); a.StatusCode != 503 || a.code() != 50300 {
 		t.Errorf("%s", a.raw)
@@ -392,10 +398,14 @@ func TestWaitingClientLeaves(t *testing.T) {
 	p.free <- struct{}{} // somebody has the only place
 	c := dial(t, g.addr)
 	c.send("GET /k/a HTTP/1.1\r\nHost: h\r\n\r\n")
-	eventually(t, "the request waits", func() bool { return g.metric(t, "tollgate_proxy_concurrency_waiting") == 1 })
+	poll.Until(t, "the request waits", func() error {
+		return poll.Equal(g.metric(t, "tollgate_proxy_concurrency_waiting"), 1)
+	})
 	_ = c.Close()
-	eventually(t, "the request has stopped waiting", func() bool { return p.gone.Load() == 1 })
-	eventually(t, "no request is waiting", func() bool { return g.metric(t, "tollgate_proxy_concurrency_waiting") == 0 })
+	poll.Until(t, "the request has stopped waiting", func() error { return poll.Equal(p.gone.Load(), 1) })
+	poll.Until(t, "no request is waiting", func() error {
+		return poll.Equal(g.metric(t, "tollgate_proxy_concurrency_waiting"), 0)
+	})
 	<-p.free
 	if a := g.get(t, "/k/a"); a.StatusCode != 200 || len(up.requests()) != 1 {
 		t.Errorf("%s", a.raw)
@@ -413,7 +423,7 @@ func TestRetriesHoldOnePlace(t *testing.T) {
 	if a := g.get(t, "/k/a"); a.StatusCode != 503 || len(bad.requests()) != 4 || p.entered.Load() != 1 {
 		t.Errorf("%s: %d slots", a.raw, p.entered.Load())
 	}
-	eventually(t, "the slot is free", func() bool { return p.left.Load() == 1 })
+	poll.Until(t, "the slot is free", func() error { return poll.Equal(p.left.Load(), 1) })
 }
 
 // TestPlacesOfProduct checks that a product's limits apply to its consumers by plan even if the API has none,

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // valuesBackend responds with all values of one request header.
@@ -83,7 +84,9 @@ func TestBasicCredentials(t *testing.T) {
 			t.Errorf("%s with %q: explained as %+v", c.path, c.fields, e.Plugins)
 		}
 	}
-	eventually(t, "every request is logged", func() bool { return strings.Count(g.lines.String(), "\n") == len(cases) })
+	poll.Until(t, "every request is logged", func() error {
+		return poll.Equal(strings.Count(g.lines.String(), "\n"), len(cases))
+	})
 	if log := g.lines.String(); strings.Contains(log, "tg_kim") || strings.Contains(log, encode("anyone:tg_kim")) || !strings.Contains(log, `"kim"`) {
 		t.Errorf("the log is %s", log)
 	}

@@ -3,6 +3,7 @@ package proxy
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -14,6 +15,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin"
 	"github.com/tollgate/tollgate/proxy/telemetry"
 	"github.com/tollgate/tollgate/proxy/upstream"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // fragile is a connection that panics once certain bytes come by.
@@ -154,7 +156,12 @@ func TestPanicsContained(t *testing.T) {
 				seen <- struct{}{}
 			}
 			if tc.later != "" {
-				eventually(t, "the request goes on", func() bool { return up.open() > 0 && g.inFlight("test") > 0 })
+				poll.Until(t, "the request goes on", func() error {
+					return errors.Join(
+						poll.Above(up.open(), 0),
+						poll.Above(g.inFlight("test"), 0),
+					)
+				})
 				time.Sleep(150 * time.Millisecond) // longer than a body is held
 				c.send(tc.later)
 			}
@@ -170,10 +177,13 @@ func TestPanicsContained(t *testing.T) {
 			} else if all, err := io.ReadAll(c.r); isTimeout(err) || bytes.HasSuffix(all, []byte("0\r\n\r\n")) {
 				t.Errorf("the client took %q, %v for whole", all, err)
 			}
-			eventually(t, "everything is released", func() bool {
-				return g.metric(t, "tollgate_proxy_connections") == 0 && g.inFlight("test")+g.inFlight("mock") == 0
+			poll.Until(t, "everything is released", func() error {
+				return errors.Join(
+					poll.Equal(g.metric(t, "tollgate_proxy_connections"), 0),
+					poll.Equal(g.inFlight("test")+g.inFlight("mock"), 0),
+				)
 			})
-			eventually(t, "the panic is logged", func() bool { return strings.Contains(logs.String()[said:], "on purpose") })
+			poll.Until(t, "the panic is logged", func() error { return poll.Contains(logs.String()[said:], "on purpose") })
 			if n := g.metric(t, "tollgate_proxy_panics_total") - before; n != 1 {
 				t.Errorf("%v panics counted, want 1", n)
 			}

@@ -19,6 +19,7 @@ import (
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // rejectsAll is a quota that is exhausted for 2 s.
@@ -88,9 +89,11 @@ func TestErrors(t *testing.T) {
 			t.Errorf("%s: got %s", method, a.raw)
 		}
 	}
-	eventually(t, "both GETs are counted with 429, and as 20004", func() bool {
-		return g.metric(t, "tollgate_proxy_requests_total", "own", "GET /a", "429") == 2 &&
-			g.metric(t, "tollgate_proxy_refusals_total", "own", "GET /a", "20004") == 2
+	poll.Until(t, "both GETs are counted with 429, and as 20004", func() error {
+		return errors.Join(
+			poll.Equal(g.metric(t, "tollgate_proxy_requests_total", "own", "GET /a", "429"), 2),
+			poll.Equal(g.metric(t, "tollgate_proxy_refusals_total", "own", "GET /a", "20004"), 2),
+		)
 	})
 }
 
@@ -186,7 +189,9 @@ func TestErrorCodes(t *testing.T) {
 
 	starting := newGateway(t, func(c *Config) { c.MaxConns, c.MaxConnsPerClient = 1, 1 })
 	check(t, starting.addr, rejection{withFields("/test/a", ""), 503, "50301 Node not ready or stopping"})
-	eventually(t, "that connection is gone", func() bool { return starting.metric(t, "tollgate_proxy_connections") == 0 })
+	poll.Until(t, "that connection is gone", func() error {
+		return poll.Equal(starting.metric(t, "tollgate_proxy_connections"), 0)
+	})
 	one := dial(t, starting.addr)
 	defer one.Close()
 	one.send(withFields("/test/a", ""))
@@ -406,7 +411,7 @@ func TestAbandonedUploadIsAborted(t *testing.T) {
 		}
 		_ = client.(*net.TCPConn).SetLinger(0)
 		client.Close()
-		eventually(t, "the slot is free", func() bool { return slots.left.Load() == int64(i+1) })
+		poll.Until(t, "the slot is free", func() error { return poll.Equal(slots.left.Load(), int64(i+1)) })
 		if n, err := io.Copy(io.Discard, backend); err == nil {
 			t.Errorf("upload %d: the backend read %d more bytes and an orderly end, want a reset", i, n)
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // short has time for an answer on a busy machine.
@@ -60,7 +61,7 @@ func TestSilentEndpointServer(t *testing.T) {
 	g := startGateway(t, short, domainOf("test", up.url(), everything...))
 	timeouts := func() float64 { return g.metric(t, "tollgate_proxy_upstream_failures_total", "test", "timeout") }
 	for _, method := range []string{"GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS"} {
-		eventually(t, "a response in time", func() bool { return g.get(t, "/test/warm").StatusCode == 200 })
+		poll.Until(t, "a response in time", func() error { return poll.Equal(g.get(t, "/test/warm").StatusCode, 200) })
 		before := timeouts()
 		up.requests()
 		c := dial(t, g.addr)
@@ -142,7 +143,7 @@ func TestClosedWhileIdle(t *testing.T) {
 		if a == nil || a.StatusCode != 200 {
 			t.Fatalf("POST %d: got %+v", i, a)
 		}
-		eventually(t, "the server has closed", func() bool { return up.open() == 0 })
+		poll.Until(t, "the server has closed", func() error { return poll.Equal(up.open(), 0) })
 	}
 	if n := len(up.requests()); n != 5 {
 		t.Errorf("sent %d times, want 5", n)
@@ -248,7 +249,7 @@ func TestUnreachable(t *testing.T) {
 		defer first[i].Close()
 		first[i].send("GET /busy/a HTTP/1.1\r\nHost: h\r\n\r\n")
 	}
-	eventually(t, "both connections are in use", func() bool { return busy.accepted() == 2 })
+	poll.Until(t, "both connections are in use", func() error { return poll.Equal(busy.accepted(), 2) })
 	if a := g.get(t, "/busy/a"); a.code() != 50200 {
 		t.Errorf("busy: got %d %s", a.StatusCode, a.body)
 	}
@@ -272,7 +273,7 @@ func TestSilentHandshake(t *testing.T) {
 	if a.code() != 50400 && a.code() != 50200 {
 		t.Errorf("got %d %s", a.StatusCode, a.body)
 	}
-	eventually(t, "the connection is closed", func() bool { return up.open() == 0 })
+	poll.Until(t, "the connection is closed", func() error { return poll.Equal(up.open(), 0) })
 }
 
 // keepsOpen says something and waits for the client to go.
@@ -374,7 +375,7 @@ func TestBrokenResponse(t *testing.T) {
 			if n := len(up.requests()); n != 1 {
 				t.Errorf("sent %d times", n)
 			}
-			eventually(t, "the connection is closed", func() bool { return up.open() == 0 })
+			poll.Until(t, "the connection is closed", func() error { return poll.Equal(up.open(), 0) })
 		})
 	}
 }
@@ -458,9 +459,9 @@ func TestCutResponse(t *testing.T) {
 				if len(body) > 200_000 || strings.Trim(string(body), "x") != "" && !strings.HasSuffix(string(body), "ok") {
 					t.Errorf("the client got %d bytes", len(body))
 				}
-				eventually(t, "the connection is closed", func() bool { return up.open() == 0 })
-				eventually(t, "the failure is counted", func() bool {
-					return g.metric(t, "tollgate_proxy_upstream_failures_total", "test") == 1
+				poll.Until(t, "the connection is closed", func() error { return poll.Equal(up.open(), 0) })
+				poll.Until(t, "the failure is counted", func() error {
+					return poll.Equal(g.metric(t, "tollgate_proxy_upstream_failures_total", "test"), 1)
 				})
 			})
 		}

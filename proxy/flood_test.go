@@ -21,6 +21,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // The flood of TestFlood.
@@ -68,7 +70,10 @@ func TestFlood(t *testing.T) {
 	t.Logf("sent: %s", flood.last)
 	// What is left is the garbage collector's, which is slow when nothing
 	// happens, and warm pieces.
-	eventually(t, "the memory goes back", func() bool { return gw.memory(t) < idle+150_000_000 })
+	poll.Until(t, "the memory goes back", func() error {
+		got := gw.memory(t)
+		return poll.That(got < idle+150_000_000, got)
+	})
 	t.Logf("%d MB afterwards", gw.memory(t)/1e6)
 }
 

@@ -184,17 +184,6 @@ func stopped(c *Config) {
 	c.UpstreamClock = func() time.Time { return now }
 }
 
-// eventually polls until ok or the test's patience ends.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(time.Millisecond) {
-		if ok() {
-			return
-		}
-	}
-	t.Fatalf("never: %s", what)
-}
-
 // response is one answer as a client sees it.
 type response struct {
 	*http.Response

@@ -20,6 +20,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // serveHTTP2 is a backend that speaks HTTP/2 only, with TLS if cfg is not nil.
@@ -359,7 +360,7 @@ func TestHTTP2LargeHeader(t *testing.T) {
 		}
 		other <- err
 	}()
-	eventually(t, "another request is in flight", func() bool { return len(up.requests()) == 1 })
+	poll.Until(t, "another request is in flight", func() error { return poll.Equal(len(up.requests()), 1) })
 	for _, h := range []http.Header{
 		{"Authorization": {strings.Repeat("x", 17_000)}},
 		{"Cookie": strings.Split(strings.TrimSuffix(strings.Repeat("a="+strings.Repeat("x", 3000)+" ", 12), " "), " ")},

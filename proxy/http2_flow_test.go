@@ -24,6 +24,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // zeros is a body that never ends. It counts what was read of it.
@@ -112,10 +113,10 @@ func TestHTTP2SlowClients(t *testing.T) {
 	if _, rejected := slowReaders(t, g, 40); rejected {
 		t.Error("a client that reads slowly was rejected")
 	}
-	eventually(t, "the backend waits", func() bool {
+	poll.Until(t, "the backend waits", func() error {
 		before := sent.Load()
 		time.Sleep(20 * time.Millisecond)
-		return sent.Load() == before
+		return poll.Equal(sent.Load(), before)
 	})
 	text := make([]byte, 4<<20)
 	for _, s := range all {
@@ -154,7 +155,9 @@ func TestHTTP2SlowUploads(t *testing.T) {
 		leave()
 		stuck.Wait()
 	}
-	eventually(t, "no memory is taken", func() bool { return g.metric(t, "tollgate_proxy_request_body_bytes") == 0 })
+	poll.Until(t, "no memory is taken", func() error {
+		return poll.Equal(g.metric(t, "tollgate_proxy_request_body_bytes"), 0)
+	})
 }
 
 // beginUploads begins up to n requests whose bodies the backend does not read, and waits until some of
@@ -178,10 +181,10 @@ func beginUploads(ctx context.Context, t *testing.T, s *speaker, n int) (running
 				rejected.Store(true)
 			}
 		})
-		eventually(t, "an upload has begun", func() bool {
+		poll.Until(t, "an upload has begun", func() error {
 			e.mu.Lock()
 			defer e.mu.Unlock()
-			return e.read > 64<<10 || rejected.Load()
+			return poll.That(e.read > 64<<10 || rejected.Load())
 		})
 		if rejected.Load() {
 			break
@@ -208,13 +211,13 @@ func TestHTTP2BodiesFull(t *testing.T) {
 		return a.StatusCode
 	}
 	// The last upload may need more than what is left. It is then refused, and smaller bodies still fit.
-	eventually(t, "a body is rejected", func() bool { return begun < 14 || post() == 503 })
+	poll.Until(t, "a body is rejected", func() error { return poll.That(begun < 14 || post() == 503) })
 	if a := g.get(t, "/k/a"); a.StatusCode != 200 {
 		t.Errorf("a request without a body: %d %s", a.StatusCode, a.body)
 	}
 	leave()
 	stuck.Wait()
-	eventually(t, "bodies are taken again", func() bool { return post() == 200 })
+	poll.Until(t, "bodies are taken again", func() error { return poll.Equal(post(), 200) })
 }
 
 // TestHTTP2ResponsesFull checks that unread response data counts against the memory budget, and that error
@@ -223,10 +226,14 @@ func TestHTTP2ResponsesFull(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, func(c *Config) { c.BodyMemory = 8 << 20 }, overHTTP2(t, new(atomic.Int64))) // 2 MiB for answers
 	leave, rejected := slowReaders(t, g, 40)
-	eventually(t, "a request is rejected", func() bool { return rejected || g.get(t, "/k/a").code() == apierror.ResponsesFull.Code })
+	poll.Until(t, "a request is rejected", func() error {
+		return poll.That(rejected || g.get(t, "/k/a").code() == apierror.ResponsesFull.Code)
+	})
 	leave()
-	eventually(t, "requests are served again", func() bool { return g.get(t, "/k/a").StatusCode == 200 })
-	eventually(t, "no memory is taken", func() bool { return g.metric(t, "tollgate_proxy_answer_bytes") == 0 })
+	poll.Until(t, "requests are served again", func() error { return poll.Equal(g.get(t, "/k/a").StatusCode, 200) })
+	poll.Until(t, "no memory is taken", func() error {
+		return poll.Equal(g.metric(t, "tollgate_proxy_answer_bytes"), 0)
+	})
 }
 
 // windows are those that the other end of a connection announces, and how many streams it takes.

@@ -19,6 +19,7 @@ import (
 
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // speaker is a client of one protocol.
@@ -252,12 +253,17 @@ func TestHTTP2ClientLeaves(t *testing.T) {
 	}
 	done := make(chan error, 1)
 	go func() { _, err := s.client.Do(r); done <- err }()
-	eventually(t, "the backend is asked", func() bool { return len(up.requests()) == 1 })
+	poll.Until(t, "the backend is asked", func() error { return poll.Equal(len(up.requests()), 1) })
 	leave()
 	if err := <-done; !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
-	eventually(t, "nothing is in flight", func() bool { return g.inFlight("k") == 0 && up.open() == 0 })
+	poll.Until(t, "nothing is in flight", func() error {
+		return errors.Join(
+			poll.Equal(g.inFlight("k"), 0),
+			poll.Equal(up.open(), 0),
+		)
+	})
 	if a, err := s.client.Get(s.url + "/k/a"); err != nil || a.StatusCode != 200 {
 		t.Errorf("the next request: %v, %v", a, err)
 	}
@@ -296,23 +302,25 @@ func TestHTTP2Stop(t *testing.T) {
 	if err := get("/k/a"); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the connection is closed after the response", func() bool { return g.metric(t, "tollgate_proxy_connections") == 0 })
+	poll.Until(t, "the connection is closed after the response", func() error {
+		return poll.Equal(g.metric(t, "tollgate_proxy_connections"), 0)
+	})
 	done := make(chan error, 1)
 	up.requests() // of before
 	go func() { done <- get("/k/held") }()
-	eventually(t, "the request is in", func() bool {
+	poll.Until(t, "the request is in", func() error {
 		select {
 		case err := <-done:
 			t.Fatal(err)
 		default:
 		}
-		return len(up.requests()) > 0
+		return poll.Above(len(up.requests()), 0)
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	stopped := make(chan error, 1)
 	go func() { stopped <- g.Shutdown(ctx) }()
-	eventually(t, "new clients are turned away", func() bool { return get("/k/a") != nil })
+	poll.Until(t, "new clients are turned away", func() error { return poll.That(get("/k/a") != nil) })
 	close(goOn)
 	if err := <-stopped; err != nil {
 		t.Error(err)

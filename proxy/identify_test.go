@@ -13,6 +13,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/server/subnet"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // trusting makes a gateway trust proxies.
@@ -239,9 +240,9 @@ func TestBehindProxy(t *testing.T) {
 	for _, c := range open {
 		c.Close()
 	}
-	eventually(t, "no client is counted any longer", func() bool {
+	poll.Until(t, "no client is counted any longer", func() error {
 		known, conns := g.clients.Known()
-		return known == 0 && conns == 0
+		return poll.That(known == 0 && conns == 0, known, conns)
 	})
 	if taken != 0 {
 		t.Errorf("%d units taken of no quota", taken)
@@ -267,9 +268,9 @@ func TestBodyShareBehindProxy(t *testing.T) {
 		c := begin("192.0.2.1")
 		defer c.Close()
 	}
-	eventually(t, "one client has its share", func() bool {
+	poll.Until(t, "one client has its share", func() error {
 		full = full || g.metric(t, "tollgate_proxy_refusals_total", "50301") > 0
-		return full
+		return poll.That(full)
 	})
 	rejected := g.metric(t, "tollgate_proxy_refusals_total", "50301")
 	c := begin("192.0.2.2")

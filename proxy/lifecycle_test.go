@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestNotReady checks error 50301, which keeps the connection open during startup and closes it during
@@ -100,7 +101,7 @@ func TestShutdown(t *testing.T) {
 	if _, err := net.Dial("tcp", g.addr); err == nil {
 		t.Error("still accepting")
 	}
-	eventually(t, "the backend's connections are closed", func() bool { return up.open() == 0 })
+	poll.Until(t, "the backend's connections are closed", func() error { return poll.Equal(up.open(), 0) })
 	g.SetOpen(true)
 	if err := g.Shutdown(context.Background()); err != nil {
 		t.Errorf("a second time: %v", err)
@@ -151,7 +152,7 @@ func TestShutdownDeadline(t *testing.T) {
 	busy := dial(t, g.addr)
 	defer busy.Close()
 	busy.send("GET /test/hold HTTP/1.1\r\nHost: h\r\n\r\n")
-	eventually(t, "the request is in flight", func() bool { return g.inFlight("test") == 1 })
+	poll.Until(t, "the request is in flight", func() error { return poll.Equal(g.inFlight("test"), 1) })
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer cancel()
 	if err := g.Shutdown(ctx); !errors.Is(err, context.DeadlineExceeded) {
@@ -161,7 +162,7 @@ func TestShutdownDeadline(t *testing.T) {
 		t.Errorf("got %+v", a)
 	}
 	close(hold)
-	eventually(t, "nothing is in flight", func() bool { return g.inFlight("test") == 0 })
+	poll.Until(t, "nothing is in flight", func() error { return poll.Equal(g.inFlight("test"), 0) })
 	if n := g.metric(t, "tollgate_proxy_connections"); n != 0 {
 		t.Errorf("%v connections counted", n)
 	}
@@ -203,7 +204,7 @@ func TestPanic(t *testing.T) {
 	if n := g.metric(t, "tollgate_proxy_panics_total"); n != 2 {
 		t.Errorf("%v panics counted, want 2", n)
 	}
-	eventually(t, "the API is released", func() bool { return g.inFlight("test") == 0 })
+	poll.Until(t, "the API is released", func() error { return poll.Equal(g.inFlight("test"), 0) })
 }
 
 // syncBuffer is a bytes.Buffer for a logger and a test.
@@ -240,7 +241,7 @@ func TestIdleConnections(t *testing.T) {
 	proxy.send(get)
 	proxy.read()
 	for range 2 {
-		eventually(t, "a client asks in time", func() bool {
+		poll.Until(t, "a client asks in time", func() error {
 			c := dialFrom(t, g.addr, aClient)
 			defer c.Close()
 			c.send(get)
@@ -249,7 +250,7 @@ func TestIdleConnections(t *testing.T) {
 				t.Errorf("a client: %+v", a)
 			}
 			c.wantClosed()
-			return a != nil
+			return poll.That(a != nil, a)
 		})
 	}
 	for name, c := range map[string]*client{"used": proxy, "opened ahead of its first request": fresh} {
@@ -341,9 +342,9 @@ func TestRequestsAtShutdown(t *testing.T) {
 			}
 			done := make(chan error, 1)
 			go func() { done <- g.Shutdown(context.Background()) }()
-			eventually(t, "new clients are turned away", func() bool {
+			poll.Until(t, "new clients are turned away", func() error {
 				_ = dial(t, g.addr).Close()
-				return g.metric(t, "tollgate_proxy_connections_refused_total", "stopping") > 0
+				return poll.Above(g.metric(t, "tollgate_proxy_connections_refused_total", "stopping"), 0)
 			})
 			for i, c := range clients {
 				c.send(raw[there(i):])
@@ -381,9 +382,9 @@ func TestStreamAtShutdown(t *testing.T) {
 	}
 	done := make(chan error, 1)
 	go func() { done <- g.Shutdown(context.Background()) }()
-	eventually(t, "new clients are turned away", func() bool {
+	poll.Until(t, "new clients are turned away", func() error {
 		a := ask(t, g.addr, "GET /nope HTTP/1.0\r\n\r\n")
-		return a != nil && a.code() == 50301
+		return poll.That(a != nil && a.code() == 50301, a)
 	})
 	select {
 	case <-done:
@@ -429,7 +430,7 @@ func TestBusyClientsAtShutdown(t *testing.T) {
 			}
 		})
 	}
-	eventually(t, "all clients are at work", func() bool { return begun.Load() == 30 })
+	poll.Until(t, "all clients are at work", func() error { return poll.Equal(begun.Load(), 30) })
 	now := time.Now()
 	stop.Store(&now)
 	if err := g.Shutdown(t.Context()); err != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/testutil/needs"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // each is what 100 KiB of a longer body hold, and what a client may hold where
@@ -44,10 +45,12 @@ func TestBodyMemory(t *testing.T) {
 		t.Errorf("more than a client may hold: %+v", a)
 	}
 	c.Close()
-	eventually(t, "nothing is held", func() bool { return held() == 0 })
+	poll.Until(t, "nothing is held", func() error { return poll.Equal(held(), 0) })
 	for i := byte(1); i <= 8; i++ {
 		defer upload(i).Close()
-		eventually(t, fmt.Sprintf("client %d holds its eighth", i), func() bool { return held() == float64(i)*each })
+		poll.Until(t, fmt.Sprintf("client %d holds its eighth", i), func() error {
+			return poll.Equal(held(), float64(i)*each)
+		})
 	}
 	c = upload(9)
 	if c.read().code() != 50301 {
@@ -75,7 +78,12 @@ func TestBodyMemoryComesBack(t *testing.T) {
 		}
 		c.Close()
 	}
-	eventually(t, "nothing is held", func() bool { return g.metric(t, "tollgate_proxy_request_body_bytes") == 0 && g.inFlight("test") == 0 })
+	poll.Until(t, "nothing is held", func() error {
+		return errors.Join(
+			poll.Equal(g.metric(t, "tollgate_proxy_request_body_bytes"), 0),
+			poll.Equal(g.inFlight("test"), 0),
+		)
+	})
 }
 
 // dialFrom connects from the i-th loopback address.
@@ -118,7 +126,7 @@ func TestClientLimitsStreams(t *testing.T) {
 		if a := c.read(); a == nil || len(a.body) != 100_000 {
 			t.Errorf("HTTP/%s: %+v", version, a)
 		}
-		eventually(t, "the request is over", func() bool { return g.get(t, "/test/small").StatusCode == 200 })
+		poll.Until(t, "the request is over", func() error { return poll.Equal(g.get(t, "/test/small").StatusCode, 200) })
 	}
 }
 
@@ -173,14 +181,17 @@ func TestClientLimits(t *testing.T) {
 	for _, c := range open[:2] {
 		c.read()
 	}
-	eventually(t, "its requests are over", func() bool { open[3].send(get); return open[3].read().StatusCode == 200 })
+	poll.Until(t, "its requests are over", func() error {
+		open[3].send(get)
+		return poll.Equal(open[3].read().StatusCode, 200)
+	})
 	open[0].Close()
-	eventually(t, "its slot is free", func() bool {
+	poll.Until(t, "its slot is free", func() error {
 		c := dialFrom(t, g.addr, 1)
 		defer c.Close()
 		c.send(get)
 		a := c.read()
-		return a != nil && a.StatusCode == 200
+		return poll.That(a != nil && a.StatusCode == 200, a)
 	})
 }
 
@@ -284,7 +295,7 @@ func TestMaxConns(t *testing.T) {
 		t.Errorf("%v connections counted, want 2", n)
 	}
 	first[0].Close()
-	eventually(t, "the slot is free", func() bool { return g.metric(t, "tollgate_proxy_connections") == 1 })
+	poll.Until(t, "the slot is free", func() error { return poll.Equal(g.metric(t, "tollgate_proxy_connections"), 1) })
 	if a := g.get(t, "/test/a"); a.StatusCode != 200 {
 		t.Errorf("after one has left: %d", a.StatusCode)
 	}
@@ -361,7 +372,9 @@ func TestShutdownInPause(t *testing.T) {
 	}
 	served := make(chan error, 1)
 	go func() { served <- g.Serve(&faultyListener{ln, errs}) }()
-	eventually(t, "a long pause", func() bool { return g.metric(t, "tollgate_proxy_accept_pauses_total") >= 4 })
+	poll.Until(t, "a long pause", func() error {
+		return poll.AtLeast(g.metric(t, "tollgate_proxy_accept_pauses_total"), 4)
+	})
 	if err := g.Shutdown(context.Background()); err != nil {
 		t.Error(err)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 const mcpResource = "https://tools.example/tools/mcp"
@@ -260,11 +261,14 @@ func TestMCPRejections(t *testing.T) {
 	if n := g.metric(t, "tollgate_proxy_refusals_total", "/mcp#export_*", "20004"); n != 2 {
 		t.Errorf("%v rejections are counted for the entry", n)
 	}
-	eventually(t, "the statistics count both rejections as failures", func() (ok bool) {
+	poll.Until(t, "the statistics count both rejections as failures", func() error {
+		var got reqstats.Counts
 		g.stats.Read("tools", func(endpoint string, c *reqstats.Counts) {
-			ok = ok || endpoint == "/mcp#export_*" && c.Failures == 2 && c.Successes == 0
+			if endpoint == "/mcp#export_*" {
+				got = *c
+			}
 		})
-		return ok
+		return errors.Join(poll.Equal(got.Failures, 2), poll.Equal(got.Successes, 0))
 	})
 }
 

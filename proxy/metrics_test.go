@@ -17,6 +17,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestEndpointMetrics checks that endpoints get separate series up to the limit, which survive a redeploy and
@@ -115,13 +116,13 @@ func TestLatencyOfLongResponses(t *testing.T) {
 		_, _ = io.Copy(io.Discard, c.r)
 		c.Close()
 		var line struct{ TotalSeconds float64 }
-		eventually(t, "the request is logged", func() bool {
+		poll.Until(t, "the request is logged", func() error {
 			for text := range strings.Lines(lines.String()) {
 				if strings.Contains(text, path) {
-					return json.Unmarshal([]byte(text), &line) == nil
+					return json.Unmarshal([]byte(text), &line)
 				}
 			}
-			return false
+			return poll.Got(lines.String())
 		})
 		if line.TotalSeconds < 2*begun.Seconds() {
 			t.Errorf("%s: the log says %v s", path, line.TotalSeconds)
@@ -253,7 +254,7 @@ func TestStats(t *testing.T) {
 		g.get(t, path)
 	}
 	got, counts, total := map[string]string{}, map[string]*reqstats.Counts{}, uint64(0)
-	eventually(t, "all requests have ended", func() bool {
+	poll.Until(t, "all requests have ended", func() error {
 		stats.Take(func(domain, endpoint string, more *reqstats.Counts) {
 			total += more.Total()
 			c := counts[domain+" "+endpoint]
@@ -264,7 +265,7 @@ func TestStats(t *testing.T) {
 			c.Add(more)
 			got[domain+" "+endpoint] = fmt.Sprintf("%d+%d/%d, %d bytes, %v, timed %t", c.Successes, c.Failures, c.ByGateway, c.BytesOut, c.Rejections, c.Micros > 0)
 		})
-		return total == 6 // /nope has no domain
+		return poll.Equal(total, 6) // /nope has no domain
 	})
 	for series, want := range map[string]string{
 		"test GET /a/{id}": "2+0/0, 6 bytes, [], timed true",
@@ -282,9 +283,10 @@ func TestStats(t *testing.T) {
 		t.Fatal(err)
 	}
 	g.get(t, "/test/a/1")
-	eventually(t, "the request has ended", func() (ended bool) {
+	poll.Until(t, "the request has ended", func() error {
+		ended := false
 		stats.Take(func(domain, _ string, c *reqstats.Counts) { ended = domain == "test" && c.Total() == 1 })
-		return ended
+		return poll.That(ended)
 	})
 }
 
@@ -459,10 +461,10 @@ func (r *recorder) requests() []string {
 // be refused; one that has come here was let in.
 func (r *recorder) await(t testing.TB, n int) {
 	t.Helper()
-	eventually(t, "the backend has the requests", func() bool {
+	poll.Until(t, "the backend has the requests", func() error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return len(r.heard) == n
+		return poll.Equal(len(r.heard), n)
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // preAPIOf is the plugin of an endpoint.
@@ -196,7 +197,7 @@ func TestPreAPITimeout(t *testing.T) {
 	g := startGateway(t, func(c *Config) { c.UpstreamTimeout = time.Hour }, parsed(t, "test", up.url(), "",
 		`GET /a "PRE_API":{"method":"GET","url":"`+pre.url()+`","timeoutMillis":1000}`))
 	failures := func() float64 { return g.metric(t, "tollgate_proxy_pre_api_failures_total", "test", "timeout") }
-	eventually(t, "a response in time", func() bool { return g.get(t, "/test/a").StatusCode == 200 })
+	poll.Until(t, "a response in time", func() error { return poll.Equal(g.get(t, "/test/a").StatusCode, 200) })
 	pre.requests()
 	up.requests()
 	before, start := failures(), time.Now()
@@ -233,7 +234,7 @@ func TestPreAPIStale(t *testing.T) {
 		if a := g.get(t, "/test/closes"); a.StatusCode != 200 {
 			t.Errorf("closed while idle: got %s", a.raw)
 		}
-		eventually(t, "the Pre API has closed", func() bool { return closes.open() == 0 })
+		poll.Until(t, "the Pre API has closed", func() error { return poll.Equal(closes.open(), 0) })
 	}
 }
 
@@ -270,5 +271,5 @@ func TestPreAPIOnce(t *testing.T) {
 		t.Errorf("rejected: %+v, want it at once", a)
 	}
 	g.deploy(t, 2, parsed(t, "test", up.url(), "", "POST /a"))
-	eventually(t, "the Pre API's connections are closed", func() bool { return pre.open() == 0 })
+	poll.Until(t, "the Pre API's connections are closed", func() error { return poll.Equal(pre.open(), 0) })
 }

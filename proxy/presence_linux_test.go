@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // silentFor answers with what a request's path says, and then says nothing until
@@ -90,12 +92,12 @@ func TestClientLeaves(t *testing.T) {
 				if strings.HasPrefix(tc.request, "POST") {
 					c.send(large)
 				}
-				eventually(t, "the backend has the request", func() bool { return len(up.requests()) > 0 })
+				poll.Until(t, "the backend has the request", func() error { return poll.Above(len(up.requests()), 0) })
 				if strings.Contains(tc.request, "/stream") {
 					c.until("event\n\r\n")
 				}
 				leaves(c)
-				eventually(t, "the backend's connection has ended", func() bool { return up.open() == 0 })
+				poll.Until(t, "the backend's connection has ended", func() error { return poll.Equal(up.open(), 0) })
 				if line := g.line(t, id); line["cut"] != "client" || line["status"] != tc.status || line["resultCode"] != 0.0 {
 					t.Errorf("logged %v", line)
 				}

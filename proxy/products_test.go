@@ -21,6 +21,7 @@ import (
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // members is a Keys with consumers of domains and products. The key of each consumer is tg_ and its
@@ -339,7 +340,7 @@ func TestStatsOfProducts(t *testing.T) {
 		t.Fatal(err)
 	}
 	sums, got, total := map[string]*reqstats.Counts{}, map[string]string{}, uint64(0)
-	eventually(t, "all requests have ended", func() bool {
+	poll.Until(t, "all requests have ended", func() error {
 		stats.Take(func(domain, endpoint string, c *reqstats.Counts) {
 			key := domain + " " + endpoint
 			if sums[key] == nil {
@@ -349,7 +350,7 @@ func TestStatsOfProducts(t *testing.T) {
 			got[key] = fmt.Sprintf("%d+%d %v", sums[key].Successes, sums[key].Failures, sums[key].Rejections)
 			total += c.Total()
 		})
-		return total == 7
+		return poll.Equal(total, 7)
 	})
 	want := map[string]string{"shop GET /**": "2+0 []", "chat GET /**": "0+2 [{20004 1} {40304 1}]", "partners shop": "1+0 []", "partners chat": "0+2 [{20004 1} {40304 1}]"}
 	if !maps.Equal(got, want) {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // capLedger is a Quota that logs what each account takes and settles. An account is a target or the customer.
@@ -59,15 +60,15 @@ func (l *capLedger) want(t *testing.T, want string) {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}
 	}()
-	eventually(t, "the quotas are settled", func() bool {
+	poll.Until(t, "the quotas are settled", func() error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		got = strings.Join(l.log, ", ")
 		if len(l.log) <= strings.Count(want, ",") {
-			return false
+			return poll.Got(got)
 		}
 		l.log = nil
-		return true
+		return nil
 	})
 }
 

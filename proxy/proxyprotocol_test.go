@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/pires/go-proxyproto"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // v2 is a PROXY header of version 2: command, family, and what is behind them.
@@ -166,9 +168,9 @@ func TestProxyProtocolLimits(t *testing.T) {
 	if n := g.metric(t, "tollgate_proxy_connections_refused_total", "client"); n != 1 {
 		t.Errorf("%v rejected connections counted, want 1", n)
 	}
-	eventually(t, "only one client's two are counted, and possibly the untrusted client's", func() bool {
+	poll.Until(t, "only one client's two are counted, and possibly the untrusted client's", func() error {
 		known, _ := g.clients.Known()
-		return known <= 2 && g.clients.Connections(netip.MustParseAddr("192.0.2.1")) == 2 && g.clients.Connections(netip.MustParseAddr("127.0.0.9")) == 0
+		return poll.That(known <= 2 && g.clients.Connections(netip.MustParseAddr("192.0.2.1")) == 2 && g.clients.Connections(netip.MustParseAddr("127.0.0.9")) == 0, known)
 	})
 }
 

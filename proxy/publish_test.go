@@ -11,6 +11,7 @@ import (
 
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestPublishUnderLoad deploys revision after revision under load. No request
@@ -69,7 +70,7 @@ func TestPublishUnderLoad(t *testing.T) {
 	for revision := 1; revision <= revisions; revision++ {
 		before := asked.Load()
 		g.deploy(t, uint64(revision)+1, domain(revision))
-		eventually(t, "requests on this revision", func() bool { return asked.Load() > before+2*clients })
+		poll.Until(t, "requests on this revision", func() error { return poll.Above(asked.Load(), before+2*clients) })
 	}
 	close(stop)
 	wg.Wait()
@@ -79,12 +80,12 @@ func TestPublishUnderLoad(t *testing.T) {
 		}
 	}
 	// Whoever came too late to an old revision has let go of its connections too.
-	eventually(t, "only the last revision's connections are open", func() bool {
+	poll.Until(t, "only the last revision's connections are open", func() error {
 		conns := 0
 		for _, group := range g.table.Load().domains["test"].backends.groups {
 			conns += group.Conns()
 		}
-		return up.open() == conns
+		return poll.Equal(up.open(), conns)
 	})
 }
 
@@ -126,7 +127,7 @@ func TestPublishKeepsAndDrains(t *testing.T) {
 	if a := held.read(); a == nil || a.StatusCode != 200 {
 		t.Errorf("the request in flight: %+v", a)
 	}
-	eventually(t, "the old connections are closed", func() bool { return up.open() == 2 })
+	poll.Until(t, "the old connections are closed", func() error { return poll.Equal(up.open(), 2) })
 	g.get(t, "/same/a")
 	if n := up.accepted(); n != 3 {
 		t.Errorf("%d connections were made, want 3", n)
@@ -138,7 +139,7 @@ func TestPublishKeepsAndDrains(t *testing.T) {
 	if a := g.get(t, "/other/a"); a.code() != 40400 {
 		t.Errorf("an API that is gone: %d %s", a.StatusCode, a.body)
 	}
-	eventually(t, "its connections are closed", func() bool { return up.open() == 1 })
+	poll.Until(t, "its connections are closed", func() error { return poll.Equal(up.open(), 1) })
 	families, err := g.reg.Gather()
 	if err != nil {
 		t.Fatal(err)

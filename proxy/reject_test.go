@@ -11,6 +11,7 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestRejected sends a corpus of invalid raw requests. Each must get an error (40000 by default) and a closed
@@ -270,7 +271,7 @@ func TestRejectedWhileSending(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, func(c *Config) { c.MaxRequestBody = 1024 }, domainOf("test", "http://127.0.0.1:1", everything...))
 	some := []byte(strings.Repeat("x", 10<<10))
-	eventually(t, "all is sent while the gateway still reads", func() bool {
+	poll.Until(t, "all is sent while the gateway still reads", func() error {
 		c := dial(t, g.addr)
 		defer c.Close()
 		begun := time.Now()
@@ -283,12 +284,12 @@ func TestRejectedWhileSending(t *testing.T) {
 				if time.Since(begun) < 500*time.Millisecond { // for so long it reads
 					t.Fatalf("piece %d: %v", i, err)
 				}
-				return false
+				return err
 			}
 		}
 		_ = c.Conn.(interface{ CloseWrite() error }).CloseWrite()
 		c.wantClosed()
-		return true
+		return nil
 	})
 }
 

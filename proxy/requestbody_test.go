@@ -15,6 +15,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // callOfSize returns a tool call of the given size, which gzip shrinks by about 40%.
@@ -77,7 +78,7 @@ func checkWholeBodies(t *testing.T, all []speaker, held func() float64, cases []
 				if got := postBody(t, s, body, tc.encoding); !strings.Contains(got, tc.want) {
 					t.Errorf("%s, %s, %T: got %s, want %s", s.name, tc.name, body, got, tc.want)
 				}
-				eventually(t, "the memory is freed after "+tc.name, func() bool { return held() == 0 })
+				poll.Until(t, "the memory is freed after "+tc.name, func() error { return poll.Equal(held(), 0) })
 			}
 		}
 	}
@@ -134,17 +135,17 @@ func TestWholeBodyStalls(t *testing.T) {
 		done := make(chan string)
 		go func() { done <- postBody(t, s, r, "") }()
 		_, _ = io.WriteString(w, long[:1800<<10])
-		eventually(t, "the stalled body is held", func() bool { return held() >= 1800<<10 })
+		poll.Until(t, "the stalled body is held", func() error { return poll.AtLeast(held(), 1800<<10) })
 		if got := postBody(t, s, strings.NewReader(packed), "gzip"); !strings.Contains(got, "50301") {
 			t.Errorf("%s, beside the stalled body: %s", s.name, got)
 		}
 		w.CloseWithError(io.ErrClosedPipe)
 		<-done
-		eventually(t, "the memory is freed", func() bool { return held() == 0 })
+		poll.Until(t, "the memory is freed", func() error { return poll.Equal(held(), 0) })
 		if got := postBody(t, s, strings.NewReader(packed), "gzip"); got != forwardedAs(short) {
 			t.Errorf("%s, afterwards: %s", s.name, got)
 		}
-		eventually(t, "the memory is freed again", func() bool { return held() == 0 })
+		poll.Until(t, "the memory is freed again", func() error { return poll.Equal(held(), 0) })
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestContinue checks that 100 Continue is only sent on request, and only if the body is needed.
@@ -374,7 +375,7 @@ func TestResponseHeader(t *testing.T) {
 		}
 		c.Close()
 		if tc.method == "HEAD" || strings.Contains(tc.say, " 204 ") || strings.Contains(tc.say, " 304 ") {
-			eventually(t, tc.name+": the connection is closed", func() bool { return up.open() == 0 })
+			poll.Until(t, tc.name+": the connection is closed", func() error { return poll.Equal(up.open(), 0) })
 		} else if n := up.open(); n != 1 {
 			t.Errorf("%s: %d connections to the backend are open, want 1", tc.name, n)
 		}

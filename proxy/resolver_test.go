@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // fakeNetwork resolves names as it is told and leads addresses to listeners.
@@ -161,7 +163,7 @@ func TestNameMoves(t *testing.T) {
 	// Half of that later it is looked up again beside the calls.
 	network.point("api.example", "192.0.2.3")
 	clock.pass(16 * time.Second)
-	eventually(t, "served by api", func() bool { return g.get(t, "/test/a").body == "api" })
+	poll.Until(t, "served by api", func() error { return poll.Equal(g.get(t, "/test/a").body, "api") })
 	// A name that cannot be looked up for a while keeps its addresses.
 	network.mu.Lock()
 	network.fails = true
@@ -208,9 +210,9 @@ func TestSilentNameServer(t *testing.T) {
 		close(network.silent)
 		network.silent = nil
 	})
-	eventually(t, "the new address is found when the name server is back", func() bool {
+	poll.Until(t, "the new address is found when the name server is back", func() error {
 		clock.pass(time.Second)
-		return g.get(t, "/test/a").body == "new"
+		return poll.Equal(g.get(t, "/test/a").body, "new")
 	})
 }
 
@@ -243,7 +245,7 @@ func TestMoveDuringStream(t *testing.T) {
 		t.Errorf("served by %q", a.body)
 	}
 	close(end)
-	eventually(t, "the old connection is closed", func() bool { return old.open() == 0 })
+	poll.Until(t, "the old connection is closed", func() error { return poll.Equal(old.open(), 0) })
 }
 
 // TestConnAge checks that even a busy connection is retired at its maximum age.
@@ -251,13 +253,13 @@ func TestConnAge(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
 	g := startGateway(t, func(c *Config) { c.UpstreamMaxConnAge = time.Second }, domainOf("test", up.url(), everything...))
-	eventually(t, "a second connection is made", func() bool {
+	poll.Until(t, "a second connection is made", func() error {
 		if a := g.get(t, "/test/a"); a.StatusCode != 200 {
 			t.Fatalf("got %s", a.raw)
 		}
-		return up.accepted() > 1
+		return poll.Above(up.accepted(), 1)
 	})
-	eventually(t, "the first one is closed", func() bool { return up.open() == 1 })
+	poll.Until(t, "the first one is closed", func() error { return poll.Equal(up.open(), 1) })
 }
 
 // TestSilentAddress checks that a silent address costs 250 ms once, a refusing one costs nothing, and all
@@ -296,11 +298,11 @@ func TestSilentAddress(t *testing.T) {
 			}
 			for range 6 {
 				// On a busy machine, a connection can take so long that the gateway also tries the next address.
-				eventually(t, "a quick request", func() bool {
+				poll.Until(t, "a quick request", func() error {
 					network.dials()
 					start := time.Now()
 					request()
-					return time.Since(start) < 250*time.Millisecond
+					return poll.That(time.Since(start) < 250*time.Millisecond, start)
 				})
 				for _, address := range network.dials() {
 					if _, leads := network.leads[address]; !leads || address == "192.0.2.3" {

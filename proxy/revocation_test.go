@@ -13,6 +13,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // suspensible is a Keys whose consumers can all be suspended at once.
@@ -80,7 +81,7 @@ func TestRevocationEndsGRPCStreams(t *testing.T) {
 			}()
 			<-arrived
 			keys.suspended.Store(true)
-			eventually(t, "the request has ended", func() bool { return len(status) > 0 })
+			poll.Until(t, "the request has ended", func() error { return poll.Above(len(status), 0) })
 			if got := <-status; got != "7" {
 				t.Errorf("got status %q, want 7 (PERMISSION_DENIED)", got)
 			}
@@ -100,5 +101,7 @@ func TestSuspensionClosesSocketOfToken(t *testing.T) {
 	defer c.CloseNow()
 	echo(t, c, "hello")
 	keys.suspended.Store(true)
-	eventually(t, "the tunnel has ended", func() bool { return g.metric(t, "tollgate_proxy_upgraded_connections") == 0 })
+	poll.Until(t, "the tunnel has ended", func() error {
+		return poll.Equal(g.metric(t, "tollgate_proxy_upgraded_connections"), 0)
+	})
 }

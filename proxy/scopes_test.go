@@ -15,6 +15,7 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/native"
 	"github.com/tollgate/tollgate/store/config/reader"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // seller is a gateway whose consumers come from a real catalog. Each consumer's key is tg_ and its ID.
@@ -242,7 +243,10 @@ func TestStreamsEndWithTheirAccess(t *testing.T) {
 			unaffected := open("/read", "pro") // first, so that it is also verified first
 			open("/export", c.consumer)
 			c.change(s)
-			eventually(t, "a tunnel has ended", func() bool { return s.metric(t, "tollgate_proxy_upgraded_connections") < 2 })
+			poll.Until(t, "a tunnel has ended", func() error {
+				got := s.metric(t, "tollgate_proxy_upgraded_connections")
+				return poll.That(got < 2, got)
+			})
 			echo(t, unaffected, "still here")
 		})
 	}

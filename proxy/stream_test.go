@@ -15,6 +15,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // budget is an upstream.Memory that knows what is taken.
@@ -125,11 +127,11 @@ func TestBodySizes(t *testing.T) {
 			}
 		}
 	}
-	eventually(t, "everything is given back", func() bool { now, _, _ := memory.held(); return now == 0 })
+	poll.Until(t, "everything is given back", func() error { now, _, _ := memory.held(); return poll.Equal(now, 0) })
 	if _, most, all := memory.held(); all == 0 || most > 256<<10 {
 		t.Errorf("%d bytes were taken at most, %d in all", most, all)
 	}
-	eventually(t, "nothing is held", func() bool { return g.inFlight("test") == 0 })
+	poll.Until(t, "nothing is held", func() error { return poll.Equal(g.inFlight("test"), 0) })
 }
 
 // TestPieces checks that each piece of a body is relayed immediately, and that only stalls time out.
@@ -324,7 +326,7 @@ func TestSlowReaders(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "all readers have begun", func() bool { return up.open() == readers })
+	poll.Until(t, "all readers have begun", func() error { return poll.Equal(up.open(), readers) })
 	var slowest time.Duration
 	for range 50 {
 		start := time.Now()
@@ -333,7 +335,10 @@ func TestSlowReaders(t *testing.T) {
 		}
 		slowest = max(slowest, time.Since(start))
 	}
-	eventually(t, "each has taken its share", func() bool { now, _, _ := memory.held(); return now >= readers*32<<10 })
+	poll.Until(t, "each has taken its share", func() error {
+		now, _, _ := memory.held()
+		return poll.AtLeast(now, readers*32<<10)
+	})
 	_, most, _ := memory.held()
 	if most > readers*100<<10 {
 		t.Errorf("%d KiB a reader were taken", most/readers>>10)
@@ -410,7 +415,9 @@ func TestResponseMemory(t *testing.T) {
 		}
 		clients = append(clients, c)
 	}
-	eventually(t, "each has its share", func() bool { return g.metric(t, "tollgate_proxy_answer_bytes") == fit*share })
+	poll.Until(t, "each has its share", func() error {
+		return poll.Equal(g.metric(t, "tollgate_proxy_answer_bytes"), fit*share)
+	})
 	if a := g.get(t, "/test/a"); a.code() != 50301 {
 		t.Errorf("one more: got %d", a.StatusCode)
 	}
@@ -420,7 +427,9 @@ func TestResponseMemory(t *testing.T) {
 			t.Errorf("got %+v", a)
 		}
 	}
-	eventually(t, "everything is given back", func() bool { return g.metric(t, "tollgate_proxy_answer_bytes") == 0 })
+	poll.Until(t, "everything is given back", func() error {
+		return poll.Equal(g.metric(t, "tollgate_proxy_answer_bytes"), 0)
+	})
 }
 
 // TestStreamAbandoned checks that a disconnect in mid-stream releases the backend connection and memory.
@@ -442,8 +451,8 @@ func TestStreamAbandoned(t *testing.T) {
 			t.Fatal(err)
 		}
 		_ = c.Close()
-		eventually(t, "the backend is left", func() bool { return up.open() == 0 })
-		eventually(t, "the memory is given back", func() bool { now, _, _ := memory.held(); return now == 0 })
+		poll.Until(t, "the backend is left", func() error { return poll.Equal(up.open(), 0) })
+		poll.Until(t, "the memory is given back", func() error { now, _, _ := memory.held(); return poll.Equal(now, 0) })
 	}
 }
 

@@ -25,6 +25,7 @@ import (
 
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestNobodySwitchesOff checks that repeatedly requesting a failing URL cannot take down the rest of the API.
@@ -90,25 +91,27 @@ func TestHealthChecks(t *testing.T) {
 		t.Errorf("before a check has failed: %s", a.raw)
 	}
 	sick.Store(true)
-	eventually(t, "50201", func() bool { return g.get(t, "/one/a").code() == 50201 })
+	poll.Until(t, "50201", func() error { return poll.Equal(g.get(t, "/one/a").code(), 50201) })
 	if a := g.get(t, "/one/a"); a.StatusCode != 502 {
 		t.Errorf("50201 with status %d", a.StatusCode)
 	}
-	eventually(t, "the failing target is left out", func() bool { return g.metric(t, "tollgate_proxy_target_healthy", "two") == 1 })
+	poll.Until(t, "the failing target is left out", func() error {
+		return poll.Equal(g.metric(t, "tollgate_proxy_target_healthy", "two"), 1)
+	})
 	for range 30 {
 		if a := g.get(t, "/two/a"); a.body != "other" {
 			t.Fatalf("served by the one that fails: %s", a.raw)
 		}
 	}
 	sick.Store(false)
-	eventually(t, "the only target is back", func() bool { return g.get(t, "/one/a").StatusCode == 200 })
-	eventually(t, "the other target is back", func() bool { return g.get(t, "/two/a").body == "ok" })
+	poll.Until(t, "the only target is back", func() error { return poll.Equal(g.get(t, "/one/a").StatusCode, 200) })
+	poll.Until(t, "the other target is back", func() error { return poll.Equal(g.get(t, "/two/a").body, "ok") })
 	request, _ := checks.Load().(string)
 	if !strings.Contains(request, "\r\nHost: "+up.Addr().String()+"\r\n") || strings.Contains(request, "/base") {
 		t.Errorf("the check was %q", request)
 	}
 	for _, line := range []string{"a target failed its health check", "a target passed its health check again"} {
-		eventually(t, "the log has: "+line, func() bool { return strings.Contains(log.String(), line) })
+		poll.Until(t, "the log has: "+line, func() error { return poll.Contains(log.String(), line) })
 	}
 }
 
@@ -137,9 +140,9 @@ func TestChecksStop(t *testing.T) {
 	d := withTargets(domainOf("test", "", everything...), up.url())
 	d.Plugins.HTTPProxy.HealthCheck = &config.HealthCheck{Path: "/", IntervalSeconds: 1, TimeoutMillis: 600_000}
 	g := startGateway(t, nil, d)
-	eventually(t, "a check is under way", func() bool { return up.open() == 1 })
+	poll.Until(t, "a check is under way", func() error { return poll.Equal(up.open(), 1) })
 	g.deploy(t, 2) // nothing: it would wait for minutes, were the check not cut off
-	eventually(t, "its connection is closed", func() bool { return up.open() == 0 })
+	poll.Until(t, "its connection is closed", func() error { return poll.Equal(up.open(), 0) })
 }
 
 // TestHostHeader checks the Host that the backend receives.
@@ -457,7 +460,7 @@ func TestTargetCertificates(t *testing.T) {
 				t.Errorf("%s: %s, want 50200", name, a.raw)
 			}
 			if checked && tc.want == "" {
-				eventually(t, name+": 50201", func() bool { return g.get(t, "/test/a").code() == 50201 })
+				poll.Until(t, name+": 50201", func() error { return poll.Equal(g.get(t, "/test/a").code(), 50201) })
 			}
 		}
 	}
@@ -542,15 +545,15 @@ func (c *crowd) more(t *testing.T, n int, of ...string) {
 		before[name] = c.responded[name]
 	}
 	c.mu.Unlock()
-	eventually(t, "more responses from "+strings.Join(of, ", "), func() bool {
+	poll.Until(t, "more responses from "+strings.Join(of, ", "), func() error {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		for _, name := range of {
 			if c.responded[name] < before[name]+n {
-				return false
+				return poll.Got(c.responded)
 			}
 		}
-		return true
+		return nil
 	})
 }
 
@@ -616,7 +619,9 @@ func TestTargetsUnderLoad(t *testing.T) {
 	clock.Add(int64(time.Minute)) // what a call has noticed is forgotten
 	ups[1] = startRecorderAt(t, addr, hangs)
 	c.seen()
-	eventually(t, "the one that hangs is ejected", func() bool { return g.metric(t, "tollgate_proxy_target_healthy", addr) == 0 })
+	poll.Until(t, "the one that hangs is ejected", func() error {
+		return poll.Equal(g.metric(t, "tollgate_proxy_target_healthy", addr), 0)
+	})
 	c.more(t, 300, "t0", "t2")
 	c.seen() // those that have been hanging
 	c.more(t, 300, "t0", "t2")
@@ -719,7 +724,9 @@ func TestTargetsDeployedUnderLoad(t *testing.T) {
 	for revision := 1; revision <= revisions && !t.Failed(); revision++ {
 		before := asked.Load()
 		g.deploy(t, uint64(revision)+1, domain(revision))
-		eventually(t, "requests on this revision", func() bool { return t.Failed() || asked.Load() > before+2*clients })
+		poll.Until(t, "requests on this revision", func() error {
+			return poll.That(t.Failed() || asked.Load() > before+2*clients, asked.Load())
+		})
 	}
 	close(stop)
 	wg.Wait()

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestTruncatedUpload checks that a truncated body never reaches the backend as a complete one.
@@ -136,7 +138,7 @@ func TestSlowClient(t *testing.T) {
 		{"GET /test/a HTTP/1.1\r\nHo", "", 400, 40000},
 		{"POST /test/a HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\n", "x", 200, 0},
 	} {
-		eventually(t, "the first byte comes in time", func() bool {
+		poll.Until(t, "the first byte comes in time", func() error {
 			c := dial(t, hasty.addr)
 			defer c.Close()
 			c.send(tc.begin)
@@ -146,7 +148,7 @@ func TestSlowClient(t *testing.T) {
 			if a != nil && (a.StatusCode != tc.status || a.code() != tc.code) {
 				t.Errorf("%q: got %+v, want %d", tc.begin, a, tc.status)
 			}
-			return a != nil
+			return poll.That(a != nil, a)
 		})
 	}
 }
@@ -195,7 +197,9 @@ func TestExpect(t *testing.T) {
 		t.Fatalf("admitted: %+v, want 100 first", a)
 	}
 	c.Close() // the body never comes: the domain must be let go
-	eventually(t, "the API is released", func() bool { return g.table.Load().domains["test"].inFlight.Load() == 0 })
+	poll.Until(t, "the API is released", func() error {
+		return poll.Equal(g.table.Load().domains["test"].inFlight.Load(), 0)
+	})
 
 	verdict = quota.Verdict{RetryAfter: time.Second}
 	for path, want := range map[string]int{"/a": 20004, "/nope": 40401} {
@@ -249,7 +253,7 @@ func TestExpectAmongOthers(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	eventually(t, "nothing is held", func() bool { return g.inFlight("test") == 0 })
+	poll.Until(t, "nothing is held", func() error { return poll.Equal(g.inFlight("test"), 0) })
 }
 
 // TestAbandoned checks that clients that disconnect or stop reading don't hold resources for long.
@@ -270,8 +274,11 @@ func TestAbandoned(t *testing.T) {
 	slow := dial(t, g.addr) // sends and never reads
 	defer slow.Close()
 	slow.send(get)
-	eventually(t, "all are gone", func() bool {
-		return g.metric(t, "tollgate_proxy_connections") == 0 && g.inFlight("test") == 0
+	poll.Until(t, "all are gone", func() error {
+		return errors.Join(
+			poll.Equal(g.metric(t, "tollgate_proxy_connections"), 0),
+			poll.Equal(g.inFlight("test"), 0),
+		)
 	})
 	if a := g.get(t, "/test/a"); a.StatusCode != 200 || len(a.body) != len(body) {
 		t.Errorf("the next client: %d, %d bytes", a.StatusCode, len(a.body))

@@ -18,6 +18,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // echoServer answers every WebSocket message with the same.
@@ -130,8 +131,11 @@ func TestWebSocket(t *testing.T) {
 	if _, _, err := c.Read(ctx); websocket.CloseStatus(err) != 4321 {
 		t.Errorf("closed with %v", err)
 	}
-	eventually(t, "the tunnel has ended", func() bool {
-		return g.metric(t, "tollgate_proxy_upgraded_connections") == 0 && g.inFlight("test") == 0
+	poll.Until(t, "the tunnel has ended", func() error {
+		return errors.Join(
+			poll.Equal(g.metric(t, "tollgate_proxy_upgraded_connections"), 0),
+			poll.Equal(g.inFlight("test"), 0),
+		)
 	})
 	if n := taken.Load(); n != 1 {
 		t.Errorf("%d requests taken, want 1", n)
@@ -172,7 +176,7 @@ func TestManyTunnels(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	stopped := make(chan error)
 	go func() { stopped <- g.Shutdown(ctx) }()
-	eventually(t, "it stops", g.isLeaving)
+	poll.Until(t, "it stops", func() error { return poll.That(g.isLeaving()) })
 	echo(t, all[many/2], "still there")
 	cancel()
 	if err := <-stopped; err == nil {
@@ -277,8 +281,12 @@ func TestTunnelEnds(t *testing.T) {
 	_ = c.Conn.(*net.TCPConn).SetLinger(0)
 	c.Close()
 	<-ended
-	eventually(t, "nothing is left", func() bool {
-		return g.metric(t, "tollgate_proxy_connections") == 0 && g.inFlight("test") == 0 && up.open() == 0
+	poll.Until(t, "nothing is left", func() error {
+		return errors.Join(
+			poll.Equal(g.metric(t, "tollgate_proxy_connections"), 0),
+			poll.Equal(g.inFlight("test"), 0),
+			poll.Equal(up.open(), 0),
+		)
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/testutil/cpubench"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 const (
@@ -304,8 +306,11 @@ func TestUploadPieces(t *testing.T) {
 			}
 		})
 	}
-	eventually(t, "nothing is held", func() bool {
-		return g.metric(t, "tollgate_proxy_request_body_bytes") == 0 && g.inFlight("test") == 0
+	poll.Until(t, "nothing is held", func() error {
+		return errors.Join(
+			poll.Equal(g.metric(t, "tollgate_proxy_request_body_bytes"), 0),
+			poll.Equal(g.inFlight("test"), 0),
+		)
 	})
 }
 
@@ -361,14 +366,18 @@ func TestUploadCut(t *testing.T) {
 	// One that goes away in the middle takes everything along.
 	c := dial(t, g.addr)
 	c.send(longUploads["length"].head + some)
-	eventually(t, "it streams", func() bool { return g.metric(t, "tollgate_proxy_request_body_bytes") > 0 })
+	poll.Until(t, "it streams", func() error { return poll.Above(g.metric(t, "tollgate_proxy_request_body_bytes"), 0) })
 	_ = c.Conn.(*net.TCPConn).SetLinger(0)
 	c.Close()
 	if err := <-ends; err == nil {
 		t.Error("gone: the backend took it for whole")
 	}
-	eventually(t, "nothing is held", func() bool {
-		return g.metric(t, "tollgate_proxy_request_body_bytes") == 0 && g.inFlight("test") == 0 && g.metric(t, "tollgate_proxy_connections") == 0
+	poll.Until(t, "nothing is held", func() error {
+		return errors.Join(
+			poll.Equal(g.metric(t, "tollgate_proxy_request_body_bytes"), 0),
+			poll.Equal(g.inFlight("test"), 0),
+			poll.Equal(g.metric(t, "tollgate_proxy_connections"), 0),
+		)
 	})
 }
 
@@ -440,8 +449,11 @@ func TestUploadRejected(t *testing.T) {
 		c.wantClosed()
 		c.Close()
 	}
-	eventually(t, "nothing is held", func() bool {
-		return g.metric(t, "tollgate_proxy_request_body_bytes") == 0 && g.inFlight("test") == 0
+	poll.Until(t, "nothing is held", func() error {
+		return errors.Join(
+			poll.Equal(g.metric(t, "tollgate_proxy_request_body_bytes"), 0),
+			poll.Equal(g.inFlight("test"), 0),
+		)
 	})
 }
 
@@ -532,10 +544,10 @@ func TestUploadPlaces(t *testing.T) {
 		c.send(longUploads["length"].head + some)
 		slow = append(slow, c)
 		if i < 2 {
-			eventually(t, "it streams", func() bool { return up.accepted() == i+1 })
+			poll.Until(t, "it streams", func() error { return poll.Equal(up.accepted(), i+1) })
 		}
 	}
-	eventually(t, "the third is held", func() bool { return g.inFlight("test") == 3 })
+	poll.Until(t, "the third is held", func() error { return poll.Equal(g.inFlight("test"), 3) })
 	for range 10 {
 		if a := g.get(t, "/test/a"); a.StatusCode != 200 {
 			t.Fatalf("another request: got %s", a.raw)
@@ -562,7 +574,7 @@ func TestUploadShutdown(t *testing.T) {
 	c := dial(t, g.addr)
 	defer c.Close()
 	c.send(longUploads["length"].head + strings.Repeat("x", 100_000))
-	eventually(t, "it streams", func() bool { return g.metric(t, "tollgate_proxy_request_body_bytes") > 0 })
+	poll.Until(t, "it streams", func() error { return poll.Above(g.metric(t, "tollgate_proxy_request_body_bytes"), 0) })
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if err := g.Shutdown(ctx); err == nil {

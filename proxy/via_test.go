@@ -12,6 +12,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestViaOf checks that the Via name is a hash of the cluster ID.
@@ -256,7 +257,7 @@ func TestFailureLog(t *testing.T) {
 		`level=WARN msg="a pre-check or forward auth request failed" domain=pre server=` + broken.Addr().String() + ` reason=broken`,
 		`level=WARN msg="a backend failed" domain=cut server=` + cut.Addr().String() + ` reason=broken error="unexpected EOF" omitted=0`,
 	} {
-		eventually(t, "the log has "+want, func() bool { return strings.Contains(logs.String(), want) })
+		poll.Until(t, "the log has "+want, func() error { return poll.Contains(logs.String(), want) })
 	}
 	if n := strings.Count(logs.String(), "level=WARN"); n != 4 {
 		t.Errorf("%d lines:\n%s", n, logs.String())

@@ -12,6 +12,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // noise returns incompressible bytes that depend on the seed.
@@ -128,7 +129,7 @@ func TestLargeChange(t *testing.T) {
 			_, err := s.Apply(ctx, putOf("d", noise(8<<20, byte(10+tries)), false))
 			gone <- err
 		}()
-		eventually(t, "some pieces are there", func() bool { return s.Applied() > before+3 })
+		poll.Until(t, "some pieces are there", func() error { return poll.Above(s.Applied(), before+3) })
 		cancel()
 		err = <-gone
 	}

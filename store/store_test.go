@@ -17,6 +17,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // timeout is how long a test waits for a state before it fails.
@@ -69,22 +70,12 @@ func found(t *testing.T, dir string) *Store {
 	return s
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(timeout); !ok(); {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited %v, and still not: %s", timeout, what)
-		}
-		time.Sleep(2 * time.Millisecond) // polling interval
-	}
-}
-
 // lead waits until s leads and has applied what is committed.
 func lead(t *testing.T, s *Store) {
 	t.Helper()
-	eventually(t, "the store leads", func() bool {
+	poll.Until(t, "the store leads", func() error {
 		_, _, err := s.ReadIndex(t.Context())
-		return err == nil
+		return err
 	})
 }
 
@@ -226,7 +217,7 @@ func TestErrors(t *testing.T) {
 	if err := s.Add(Server{ID: "n2", Address: follower.cfg.Address}, s.Servers().Index); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the follower has the log", func() bool { return follower.Applied() == s.Applied() })
+	poll.Until(t, "the follower has the log", func() error { return poll.Equal(follower.Applied(), s.Applied()) })
 	if role := follower.Role(); role != "nonvoter" {
 		t.Errorf("a member without a vote has role %s", role)
 	}
@@ -420,7 +411,7 @@ func TestNoStampBeforeTheClocks(t *testing.T) {
 	if err := s.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the store leads", s.IsLeader)
+	poll.Until(t, "the store leads", func() error { return poll.That(s.IsLeader()) })
 	last := s.Applied()
 	for range 3 {
 		if _, err := s.Apply(t.Context(), Command{Kind: KindMember, Member: Member{ID: "n1"}}); !errors.Is(err, ErrNotLeader) {

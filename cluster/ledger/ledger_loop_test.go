@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -12,19 +13,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // In these tests, the ledger's own loop sends the batches.
-
-// poll waits until ok returns true.
-func poll(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(timeout); !ok(); time.Sleep(time.Millisecond) { // polling interval
-		if time.Now().After(deadline) {
-			t.Fatalf("waited %v, and still not: %s", timeout, what)
-		}
-	}
-}
 
 // queued returns the number of requests waiting for the next batch.
 func (l *Ledger) queued() int {
@@ -109,7 +101,12 @@ func TestBudget(t *testing.T) {
 		t.Errorf("the metrics count %v", got)
 	}
 	close(g.hold)
-	poll(t, "what nobody was there for is back", func() bool { return !g.busy() && g.usage().Used == 0 })
+	poll.Until(t, "what nobody was there for is back", func() error {
+		return errors.Join(
+			poll.That(!g.busy()),
+			poll.Equal(g.usage().Used, 0),
+		)
+	})
 	g.budget = timeout
 	if admitted, _, _ := count(t, g.takers(3, ""), 3); admitted != 3 {
 		t.Errorf("%d of 3 callers are admitted afterwards", admitted)
@@ -127,9 +124,9 @@ func TestLoopLooksAfterLeases(t *testing.T) {
 	if admitted, _, _ := count(t, g.takers(1, ""), 1); admitted != 1 {
 		t.Fatal("the first request is not admitted")
 	}
-	poll(t, "a lease is here", func() bool { return g.usage().Leased > 0 })
+	poll.Until(t, "a lease is here", func() error { return poll.Above(g.usage().Leased, 0) })
 	g.after(spends - 50*time.Millisecond)
-	poll(t, "it is back", func() bool { return g.usage().Leased == 0 })
+	poll.Until(t, "it is back", func() error { return poll.Equal(g.usage().Leased, 0) })
 	if got := g.usage().Used; got != 1 {
 		t.Errorf("%d units are used, want 1", got)
 	}
@@ -181,18 +178,18 @@ func TestCloseWithABatchUnderWay(t *testing.T) {
 	g.hold = make(chan struct{})
 	g.start()
 	got := g.takers(1, "")
-	poll(t, "a frame is under way", g.underWay)
+	poll.Until(t, "a frame is under way", func() error { return poll.That(g.underWay()) })
 	late := g.takers(2, "")
-	poll(t, "two calls wait", func() bool { return g.queued() == 2 })
+	poll.Until(t, "two calls wait", func() error { return poll.Equal(g.queued(), 2) })
 	closed := make(chan struct{})
 	go func() {
 		g.Close(context.Background())
 		close(closed)
 	}()
-	poll(t, "it closes", func() bool {
+	poll.Until(t, "it closes", func() error {
 		g.Ledger.mu.Lock()
 		defer g.Ledger.mu.Unlock()
-		return g.closing
+		return poll.That(g.closing)
 	})
 	if _, err := g.takeOne("d", ""); err != ErrUndecided {
 		t.Errorf("a request while it closes: %v", err)
@@ -220,9 +217,9 @@ func closeWithoutALeader(t *testing.T) (took time.Duration) {
 	g.hold = make(chan struct{})
 	g.start()
 	under := g.takers(1, "")
-	poll(t, "a frame is under way", g.underWay)
+	poll.Until(t, "a frame is under way", func() error { return poll.That(g.underWay()) })
 	waiting := g.takers(20, "")
-	poll(t, "all wait", func() bool { return g.queued() == 20 })
+	poll.Until(t, "all wait", func() error { return poll.Equal(g.queued(), 20) })
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	begin := time.Now()
@@ -370,7 +367,7 @@ func TestEveryUnitIsSomewhere(t *testing.T) {
 	}
 	wg.Wait()
 	for _, l := range ledgers {
-		poll(t, "nothing is owed", func() bool { return !l.busy() })
+		poll.Until(t, "nothing is owed", func() error { return poll.That(!l.busy()) })
 		l.Close(t.Context())
 	}
 	if admitted.Load() == 0 || undecided.Load() == 0 {

@@ -13,6 +13,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 func TestParseAmount(t *testing.T) {
@@ -115,10 +116,10 @@ func TestDollars(t *testing.T) {
 	run("usage ai --running --csv", cli.Done, `dollars,lostDollars\nai,750010,0,true,0.75001,0\n`)
 	run("explain POST /ai/v1/chat/completions -H X-Api-Key:"+key, cli.Done, `(?s)\$200 per calendar month.*\$0.75001 used.*budget of \$7.50.*capped at \$499.50`)
 	send(http.MethodGet, "/usage", key, `"budget":\{"max":7500000,"used":750010,"remaining":6749990,"dollars":\{"max":"\$7.50","used":"\$0.75001","remaining":"\$6.74999"\}\}.*"dollars":\{"max":"\$200"`)
-	nodetest.Eventually(t, "an alert in dollars", func() bool {
+	poll.Until(t, "an alert in dollars", func() error {
 		var events []api.RecentEvent
 		err := (&api.Client{URL: n.AdminURL(), HTTP: http.DefaultClient}).Call(t.Context(), http.MethodGet, "/v1/events/recent", nil, &events)
-		return err == nil && len(events) > 0 && strings.Contains(eventLine(&events[len(events)-1].Event), "1 % of $50 ")
+		return poll.That(err == nil && len(events) > 0 && strings.Contains(eventLine(&events[len(events)-1].Event), "1 % of $50 "), err, events)
 	})
 
 	// Balances.

@@ -19,6 +19,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // noSuchRoute responds as an older release does to a route that it doesn't know.
@@ -201,7 +202,9 @@ func TestApplyInterrupted(t *testing.T) {
 		go func() {
 			done <- command{args: words("apply -f " + p.dir), env: []string{"TOLLGATE_ADMIN_URL=" + p.url}}.run(ctx)
 		}()
-		nodetest.Eventually(t, "the change is being staged", func() bool { return follower.Store().Applied() > start+2 })
+		poll.Until(t, "the change is being staged", func() error {
+			return poll.Above(follower.Store().Applied(), start+2)
+		})
 		if got := len(follower.Store().Domains()); got > 0 {
 			t.Fatalf("%d APIs exist before the change is complete", got)
 		}

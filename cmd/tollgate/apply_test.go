@@ -18,6 +18,7 @@ import (
 
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestApply checks that apply deploys a directory, is idempotent, shows changes, and only deletes APIs with
@@ -343,7 +344,7 @@ func TestApplyWatch(t *testing.T) {
 	go func() { status <- a.run(ctx, []string{"apply", "-f", link, "--watch"}) }()
 	said := func(b *lockedBuffer, text string) {
 		t.Helper()
-		nodetest.Eventually(t, "it says "+text, func() bool { return strings.Contains(b.String(), text) })
+		poll.Until(t, "it says "+text, func() error { return poll.Contains(b.String(), text) })
 	}
 	said(&out, "shop: revision 1 is live, from "+link+"/shop.json\n")
 	publish("..2", "shop.json", "swagger: [")

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestRecoverAmongSurvivors loses three of five nodes. Recovery is rejected while a majority responds, and on
@@ -69,7 +70,7 @@ func TestRecoverAmongSurvivors(t *testing.T) {
 	behind.Config().Bootstrap, behind.Config().Join = false, []string{ahead.AdminURL()}
 	behind.Start()
 	behind.WaitReady()
-	nodetest.Eventually(t, "the survivor votes", func() bool { return voters() == "n5 votes; n4 votes; " })
+	poll.Until(t, "the survivor votes", func() error { return poll.Equal(voters(), "n5 votes; n4 votes; ") })
 	c.Digest()
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // runAt returns a function that runs a command against a node, checks its status and part of its output, and returns the
@@ -108,23 +109,23 @@ products:
 	admin := &api.Client{URL: n.AdminURL(), HTTP: http.DefaultClient}
 	gauge := func(want string) {
 		t.Helper()
-		nodetest.Eventually(t, "a follower's gauge is "+want, func() bool {
+		poll.Until(t, "a follower's gauge is "+want, func() error {
 			res, err := http.Get(n.AdminURL() + api.MetricsPath)
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer res.Body.Close()
 			text, _ := io.ReadAll(res.Body)
-			return bytes.Contains(text, []byte(`tollgate_quota_prepaid_lost_units{domain="llm"} `+want+"\n"))
+			return poll.That(bytes.Contains(text, []byte(`tollgate_quota_prepaid_lost_units{domain="llm"} `+want+"\n")), text)
 		})
 	}
 	isLoss := func(e api.Event) bool { return e.Type == api.EventLostUnits && e.Domain == "llm" && e.Lost == 300 }
-	nodetest.Eventually(t, "the webhook gets the event", func() bool { return len(hooked) > 0 && isLoss(<-hooked) })
+	poll.Until(t, "the webhook gets the event", func() error { return poll.That(len(hooked) > 0 && isLoss(<-hooked)) })
 	gauge("300")
-	nodetest.Eventually(t, "a follower has the event", func() bool {
+	poll.Until(t, "a follower has the event", func() error {
 		var events []api.RecentEvent
 		err := admin.Call(t.Context(), http.MethodGet, api.RecentEventsPath, nil, &events)
-		return err == nil && len(events) > 0 && isLoss(events[0].Event) && strings.Contains(eventLine(&events[0].Event), "lost with failed nodes have reached 300")
+		return poll.That(err == nil && len(events) > 0 && isLoss(events[0].Event) && strings.Contains(eventLine(&events[0].Event), "lost with failed nodes have reached 300"), err, events)
 	})
 
 	do("balance llm", 0, "LOST ALLOWANCE acme 500 0 0 100 400 0 0 kim 0 0 0 0 0 0 100 lee 0 0 0 0 0 0 100 max 0 0 0 0 0 0 0 To refund the lost units of 3 consumers")

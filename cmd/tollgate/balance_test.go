@@ -11,6 +11,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 func TestBalanceCommands(t *testing.T) {
@@ -67,9 +68,9 @@ products:
 	books := func(added, paid int) {
 		t.Helper()
 		want := fmt.Sprintf("UNPAID %d %d 0 0 %d 0", added, paid, added-paid)
-		nodetest.Eventually(t, want, func() bool {
+		poll.Until(t, want, func() error {
 			_, text := try("balance llm acme")
-			return strings.Contains(text, want)
+			return poll.Contains(text, want)
 		})
 	}
 	const explain = "explain GET /chat/ok --consumer llm/acme"
@@ -77,9 +78,9 @@ products:
 	get("/maybe", "", 402, `"code":40200`) // credentials are optional, but someone has to pay
 	get("/public", "", 200, "hi")
 	get("/down", key, 502, "")
-	nodetest.Eventually(t, "the allowance to get the units of the unserved request back", func() bool {
+	poll.Until(t, "the allowance to get the units of the unserved request back", func() error {
 		_, text := try(explain)
-		return !strings.Contains(text, "more than the consumer's prepaid balance")
+		return poll.That(!strings.Contains(text, "more than the consumer's prepaid balance"), text)
 	})
 	get("/ok", key, 200, "hi")
 	books(0, 0)
@@ -104,10 +105,10 @@ products:
 	do("balance llm acme --json", 0, `"balance":`)
 	do("audit", 0, "balance.add")
 	admin := &api.Client{URL: n.AdminURL(), HTTP: http.DefaultClient}
-	nodetest.Eventually(t, "the lowBalance event", func() bool {
+	poll.Until(t, "the lowBalance event", func() error {
 		var events []api.RecentEvent
 		err := admin.Call(t.Context(), http.MethodGet, api.RecentEventsPath, nil, &events)
-		return err == nil && len(events) == 1 && eventLine(&events[0].Event) == "llm: the balance of acme is 10, which is below 15\n"
+		return poll.That(err == nil && len(events) == 1 && eventLine(&events[0].Event) == "llm: the balance of acme is 10, which is below 15\n", err, events)
 	})
 	if _, text := try("quota llm"); strings.Contains(text, "day") {
 		t.Errorf("the balance is listed as a limit: %s", text)

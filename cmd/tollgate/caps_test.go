@@ -11,6 +11,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // Operators can read, reset and restore a target's spending cap, but customers never see it.
@@ -82,10 +83,10 @@ apis:
 		t.Error("the metrics lack the cap")
 	}
 	admin := &api.Client{URL: n.AdminURL(), HTTP: http.DefaultClient}
-	nodetest.Eventually(t, "the cap's alert", func() bool {
+	poll.Until(t, "the cap's alert", func() error {
 		var events []api.RecentEvent
 		err := admin.Call(t.Context(), http.MethodGet, api.RecentEventsPath, nil, &events)
-		return err == nil && len(events) == 1 && events[0].Target == "committed" && events[0].Percent == 100
+		return poll.That(err == nil && len(events) == 1 && events[0].Target == "committed" && events[0].Percent == 100, err, events)
 	})
 	do("apply --dry-run -f "+writeFile(t, "renamed.yaml", strings.Replace(file, "committed", "renamed", 1)), 0, "keep its window, timeZone and target name")
 

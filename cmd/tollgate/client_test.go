@@ -19,6 +19,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // listenSomewhere occupies a port until the test ends.
@@ -122,14 +123,14 @@ func TestSickNodes(t *testing.T) {
 	up := httptest.NewServer(&recorder{status: 200, response: clusterResponse})
 	defer up.Close()
 	for _, first := range []string{hangs.URL, left.URL, hangs.URL + "," + left.URL} {
-		nodetest.Eventually(t, "the node that serves is asked, not "+first, func() bool { // on a busy machine, the readiness check may time out
+		poll.Until(t, "the node that serves is asked, not "+first, func() error { // on a busy machine, the readiness check may time out
 			kept.Store(false)
 			got := command{args: words("members --timeout 5s --admin-url " + first + "," + up.URL)}.run(t.Context())
 			ok := !kept.Load() && got.status == cli.Done && strings.HasPrefix(got.out, "Cluster c-1, leader n1, term 7\n")
 			if !ok {
 				t.Logf("%+v", got)
 			}
-			return ok
+			return poll.That(ok)
 		})
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // keptFiles is the input for a release's cluster, covering every kind of data. Only year-long windows count
@@ -128,7 +130,7 @@ func keepData(t *testing.T) {
 	own := strings.TrimSpace(run("keys", "add", "shop", "lee"))
 	send := func(i int, method, path, key, body string) {
 		t.Helper()
-		eventually(t, path+" is served", func() bool {
+		poll.Until(t, path+" is served", func() error {
 			req, err := http.NewRequest(method, "http://"+c.all[i%2].listen+path, strings.NewReader(body))
 			if err != nil {
 				t.Fatal(err)
@@ -136,10 +138,10 @@ func keepData(t *testing.T) {
 			req.Header.Set("X-Api-Key", key)
 			resp, err := patient.Do(req)
 			if err != nil {
-				return false
+				return err
 			}
 			defer resp.Body.Close()
-			return resp.StatusCode == http.StatusOK
+			return poll.Equal(resp.StatusCode, http.StatusOK)
 		})
 	}
 	for i := range 30 {
@@ -156,9 +158,9 @@ func keepData(t *testing.T) {
 	for _, caller := range []string{"acme", "kim"} { // produces usage records
 		run("quota", "reset", "partners", "--window", "day", "--by", "consumer", "--caller", caller)
 	}
-	eventually(t, "the use is recorded", func() bool {
+	poll.Until(t, "the use is recorded", func() error {
 		used := run("usage", "partners", "--by", "consumer")
-		return strings.Contains(used, "acme") && strings.Contains(used, "kim")
+		return poll.That(strings.Contains(used, "acme") && strings.Contains(used, "kim"), used)
 	})
 
 	r := &released{t: t, nodes: c.all, moved: map[string]string{}}
@@ -168,11 +170,11 @@ func keepData(t *testing.T) {
 		}
 	}
 	var state map[string]any
-	eventually(t, "no node holds units", func() bool {
+	poll.Until(t, "no node holds units", func() error {
 		before := state
 		state = r.state()
 		time.Sleep(time.Second)
-		return before != nil && reflect.DeepEqual(before, state)
+		return poll.That(before != nil && reflect.DeepEqual(before, state), before, state)
 	})
 	delete(state, "usage agents") // the balance's payments are recorded once their calendar window ends
 	to := filepath.Join("testdata/released", *releasedName+"-everything")

@@ -27,6 +27,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // fakeNode is a runningNode that does nothing.
@@ -273,8 +274,8 @@ func TestSecretsOfAProcess(t *testing.T) {
 	c := startChild(t, "real", "--data-dir", t.TempDir(), "--bootstrap", "--founding-wait", "1ms", "--listen", "127.0.0.1:0", "--cluster", "127.0.0.1:0",
 		"--admin", admin, "--cluster-key-file", key, "--admin-token-file", tokens)
 	env := []string{"TOLLGATE_ADMIN_URL=" + admin, "TOLLGATE_CLUSTER_KEY_FILE=" + key}
-	eventually(t, "the node is ready", func() bool {
-		return command{args: words("ready"), env: env}.run(t.Context()).status == cli.Done
+	poll.Until(t, "the node is ready", func() error {
+		return poll.Equal(command{args: words("ready"), env: env}.run(t.Context()).status, cli.Done)
 	})
 	list := func(token string) outcome {
 		return command{args: words("domains --json --token " + token), env: env}.run(t.Context())
@@ -291,7 +292,7 @@ func TestSecretsOfAProcess(t *testing.T) {
 	if err := c.cmd.Process.Signal(syscall.SIGHUP); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the new token is good", func() bool { return list(second).status == cli.Done })
+	poll.Until(t, "the new token is good", func() error { return poll.Equal(list(second).status, cli.Done) })
 	if err := c.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
@@ -453,8 +454,8 @@ func realNode(t *testing.T) (flags []string, listen, admin string) {
 
 func waitReady(t *testing.T, admin string) {
 	t.Helper()
-	eventually(t, "the node is ready", func() bool {
-		return command{args: words("ready"), env: []string{"TOLLGATE_ADMIN_URL=" + admin}}.run(t.Context()).status == cli.Done
+	poll.Until(t, "the node is ready", func() error {
+		return poll.Equal(command{args: words("ready"), env: []string{"TOLLGATE_ADMIN_URL=" + admin}}.run(t.Context()).status, cli.Done)
 	})
 }
 
@@ -501,14 +502,14 @@ func TestAccessLogRotates(t *testing.T) {
 	const turns = 5
 	for i := range turns {
 		before := made.Load()
-		eventually(t, "requests are made", func() bool { return made.Load() > before+20 })
+		poll.Until(t, "requests are made", func() error { return poll.Above(made.Load(), before+20) })
 		if err := os.Rename(path, fmt.Sprintf("%s.%d", path, i)); err != nil {
 			t.Fatal(err)
 		}
 		if err := c.cmd.Process.Signal(syscall.SIGHUP); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the file is recreated", func() bool { _, err := os.Stat(path); return err == nil })
+		poll.Until(t, "the file is recreated", func() error { _, err := os.Stat(path); return err })
 	}
 	close(done)
 	wg.Wait()
@@ -555,16 +556,16 @@ func TestAccessLogReaderLeaves(t *testing.T) {
 		t.Errorf("read %q, %v", buf[:n], err)
 	}
 	r.Close()
-	eventually(t, "a line is lost", func() bool {
+	poll.Until(t, "a line is lost", func() error {
 		ask(t, listen, "lost")
 		resp, err := http.Get("http://" + admin + "/metrics")
 		if err != nil {
-			return false
+			return err
 		}
 		defer resp.Body.Close()
 		text, _ := io.ReadAll(resp.Body)
 		_, rest, _ := strings.Cut(string(text), `tollgate_access_log_dropped_total{reason="failed"} `)
-		return rest != "" && rest[0] != '0'
+		return poll.That(rest != "" && rest[0] != '0', rest)
 	})
 	if err := c.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)

@@ -17,6 +17,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
 	runner "github.com/tollgate/tollgate/node/nodetest/process"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // timeout is how long a test waits for a state before it fails.
@@ -65,9 +66,9 @@ func (p *process) kill() {
 	p.run.Kill()
 }
 
-// ready reports whether /readyz succeeds.
-func (p *process) ready() bool {
-	return p.api(patient).CheckReady(p.t.Context()) == nil
+// ready returns an error unless /readyz succeeds.
+func (p *process) ready() error {
+	return p.api(patient).CheckReady(p.t.Context())
 }
 
 // fetched is a response.
@@ -95,16 +96,6 @@ func fetch(client *http.Client, method, addr, path, body string) (fetched, error
 	defer resp.Body.Close()
 	raw, err := io.ReadAll(resp.Body)
 	return fetched{resp.StatusCode, resp.Header, string(raw)}, err
-}
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(timeout); !ok(); {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited %v, and still not: %s", timeout, what)
-		}
-		time.Sleep(5 * time.Millisecond) // polling interval
-	}
 }
 
 // processes is a three-node cluster.
@@ -156,15 +147,15 @@ func runIn(t *testing.T, dir, binary string) *processes {
 func (c *processes) settle(nodes ...*process) {
 	c.t.Helper()
 	for _, p := range nodes {
-		eventually(c.t, p.id+" is ready", p.ready)
-		eventually(c.t, p.id+" shows three voters", func() bool {
+		poll.Until(c.t, p.id+" is ready", p.ready)
+		poll.Until(c.t, p.id+" shows three voters", func() error {
 			voters := 0
 			for _, m := range c.status(p).Members {
 				if m.Voter {
 					voters++
 				}
 			}
-			return voters == 3
+			return poll.Equal(voters, 3)
 		})
 	}
 }
@@ -178,12 +169,12 @@ func (c *processes) status(p *process) api.ClusterStatus {
 // leader returns the leader that all running nodes agree on.
 func (c *processes) leader(running ...*process) (leader *process, others []*process) {
 	c.t.Helper()
-	eventually(c.t, "one leader that all know", func() bool {
+	poll.Until(c.t, "one leader that all know", func() error {
 		leader, others = nil, nil
 		first := c.status(running[0]).Leader
 		for _, p := range running {
 			if c.status(p).Leader != first {
-				return false
+				return poll.Got(first)
 			}
 			if p.id == first {
 				leader = p
@@ -191,7 +182,7 @@ func (c *processes) leader(running ...*process) (leader *process, others []*proc
 				others = append(others, p)
 			}
 		}
-		return leader != nil
+		return poll.That(leader != nil, leader)
 	})
 	return leader, others
 }
@@ -205,9 +196,9 @@ func (c *processes) deploy(key string, limit int) {
 			"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":%d,"resetTimeSeconds":3600}]}}}}`, key, key, limit)
 	c.publish(doc)
 	for _, p := range c.all {
-		eventually(c.t, p.id+" serves "+key, func() bool {
+		poll.Until(c.t, p.id+" serves "+key, func() error {
 			r, err := fetch(patient, "GET", p.listen, "/"+key+"/none", "") // uses no quota
-			return err == nil && strings.Contains(r.body, "40401")
+			return poll.That(err == nil && strings.Contains(r.body, "40401"), err, r)
 		})
 	}
 }
@@ -215,22 +206,22 @@ func (c *processes) deploy(key string, limit int) {
 // publish deploys a spec, retrying in case leadership moves on a busy machine.
 func (c *processes) publish(document string) {
 	c.t.Helper()
-	eventually(c.t, "a document is live", func() bool {
+	poll.Until(c.t, "a document is live", func() error {
 		_, err := c.all[0].api(patient).Deploy(c.t.Context(), []byte(document))
 		if err != nil && api.StatusOf(err) != http.StatusServiceUnavailable {
 			c.t.Fatalf("deploying %s: %v", document, err)
 		}
-		return err == nil
+		return err
 	})
 }
 
 // domains returns p's list of APIs.
 func (c *processes) domains(p *process) (list string) {
 	c.t.Helper()
-	eventually(c.t, p.id+" lists the APIs", func() bool {
+	poll.Until(c.t, p.id+" lists the APIs", func() error {
 		r, err := fetch(patient, "GET", p.admin, "/v1/domains", "")
 		list = r.body
-		return err == nil && r.status == http.StatusOK
+		return poll.That(err == nil && r.status == http.StatusOK, err, r)
 	})
 	return list
 }
@@ -239,10 +230,10 @@ func (c *processes) domains(p *process) (list string) {
 func (c *processes) used(p *process, key string) int {
 	c.t.Helper()
 	var limits []api.Condition
-	eventually(c.t, p.id+" reads the quota out", func() (ok bool) {
+	poll.Until(c.t, p.id+" reads the quota out", func() error {
 		var err error
 		limits, err = p.api(patient).Quota(c.t.Context(), key)
-		return err == nil && len(limits) == 1
+		return poll.That(err == nil && len(limits) == 1, err, limits)
 	})
 	return int(limits[0].Used)
 }

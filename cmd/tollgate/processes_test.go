@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestProcesses subjects three real nodes to restarts, kills and pauses. The subtests run in order on one
@@ -59,7 +60,7 @@ func testDirectoryInUse(t *testing.T, c *processes) {
 	if !errors.As(err, &exit) || exit.ExitCode() != cli.Failed || !strings.Contains(stderr.String(), "--data-dir "+dir+": ") || !strings.Contains(stderr.String(), "is in use by another process") {
 		t.Errorf("the second process: %v\n%s", err, stderr.String())
 	}
-	eventually(t, "the first is still ready", p.ready) // it may briefly lose the leader
+	poll.Until(t, "the first is still ready", p.ready) // it may briefly lose the leader
 }
 
 // testAllKilled checks that the cluster, its APIs and its exact counts survive kill -9 of all nodes.
@@ -127,7 +128,7 @@ func testLeaderKilled(t *testing.T, c *processes) {
 	c.deploy("leader", limit)
 	leader, others := c.leader(c.all...)
 	got, wg := c.load("leader", perNode, c.all, nil)
-	eventually(t, "a third of the quota is used", func() bool { return got.admitted.Load() > limit/3 })
+	poll.Until(t, "a third of the quota is used", func() error { return poll.Above(got.admitted.Load(), limit/3) })
 	if got.exhausted.Load() {
 		t.Fatal("the quota was used up before the leader died")
 	}
@@ -152,12 +153,12 @@ func testLeaderKilled(t *testing.T, c *processes) {
 	leader.start()
 	c.settle(c.all...)
 	for _, p := range c.all {
-		eventually(t, "back to three, "+p.id+" returns 20004", func() bool { // leadership may move again
+		poll.Until(t, "back to three, "+p.id+" returns 20004", func() error { // leadership may move again
 			v := p.take(patient, "leader")
 			if v == admitted {
 				t.Errorf("back to three, %s admits a request", p.id)
 			}
-			return v == rejected
+			return poll.Equal(v, rejected)
 		})
 		if used := c.used(p, "leader"); used != limit {
 			t.Errorf("%s reads %d of %d used", p.id, used, limit)
@@ -172,14 +173,14 @@ func testLeaderStopped(t *testing.T, c *processes) {
 	leader, others := c.leader(c.all...)
 	quit := make(chan struct{})
 	got, wg := c.load("rolling", 4, others, quit)
-	eventually(t, "the load runs", func() bool { return got.admitted.Load() > 100 })
+	poll.Until(t, "the load runs", func() error { return poll.Above(got.admitted.Load(), 100) })
 	leader.signal(syscall.SIGTERM)
 	if status := leader.wait(); status != cli.Done {
 		t.Errorf("%s ends with %d after SIGTERM", leader.id, status)
 	}
 	c.leader(others...)
 	then := got.admitted.Load()
-	eventually(t, "the load goes on", func() bool { return got.admitted.Load() > then+100 })
+	poll.Until(t, "the load goes on", func() error { return poll.Above(got.admitted.Load(), then+100) })
 	leader.start()
 	c.settle(c.all...)
 	close(quit)
@@ -218,13 +219,13 @@ func suspendFollower(t *testing.T, c *processes, key string) (before, after stri
 	before = leads()
 	suspended.signal(syscall.SIGSTOP)
 	begin := time.Now()
-	eventually(t, "the leader misses it", func() bool {
+	poll.Until(t, "the leader misses it", func() error {
 		for _, m := range c.status(leader).Members {
 			if m.ID == suspended.id {
-				return !m.Reachable
+				return poll.That(!m.Reachable)
 			}
 		}
-		return false
+		return errors.New("the node is not a member")
 	})
 	n := 9
 	for _, p := range awake {
@@ -242,13 +243,13 @@ func suspendFollower(t *testing.T, c *processes, key string) (before, after stri
 	if n != limit {
 		t.Errorf("%d of %d admitted", n, limit)
 	}
-	eventually(t, "it was suspended for three elections", func() bool {
+	poll.Until(t, "it was suspended for three elections", func() error {
 		for _, p := range awake {
 			if p.take(patient, key) != rejected {
 				t.Fatalf("%s does not reject requests", p.id)
 			}
 		}
-		return time.Since(begin) > 1500*time.Millisecond
+		return poll.Above(time.Since(begin), 1500*time.Millisecond)
 	})
 	suspended.signal(syscall.SIGCONT)
 	// It must reject from its very first response.
@@ -260,7 +261,9 @@ func suspendFollower(t *testing.T, c *processes, key string) (before, after stri
 		}
 	}
 	c.settle(c.all...)
-	eventually(t, "it rejects requests like the others", func() bool { return suspended.take(patient, key) == rejected })
+	poll.Until(t, "it rejects requests like the others", func() error {
+		return poll.Equal(suspended.take(patient, key), rejected)
+	})
 	if got := c.used(suspended, key); got != limit {
 		t.Errorf("it reads %d of %d used", got, limit)
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // judge is a backend that counts its open event streams.
@@ -113,22 +114,25 @@ func TestCallsInFlight(t *testing.T) {
 	for range 5 {
 		hold(leader)
 	}
-	eventually(t, "the first five streams are open", func() bool { open, _ := backend.counted(); return open == 5 })
+	poll.Until(t, "the first five streams are open", func() error {
+		open, _ := backend.counted()
+		return poll.Equal(open, 5)
+	})
 	for range most {
 		hold(others[0])
 	}
-	eventually(t, "all slots are used", func() bool { open, _ := backend.counted(); return open == most })
-	eventually(t, "the status shows 8 running and 5 waiting requests", func() bool {
+	poll.Until(t, "all slots are used", func() error { open, _ := backend.counted(); return poll.Equal(open, most) })
+	poll.Until(t, "the status shows 8 running and 5 waiting requests", func() error {
 		var q api.Quota
 		err := others[1].api(patient).Call(t.Context(), "GET", api.QuotaPath("reports"), nil, &q)
-		return err == nil && len(q.InFlight) == 1 && q.InFlight[0].Running == most && q.InFlight[0].Waiting == 5
+		return poll.That(err == nil && len(q.InFlight) == 1 && q.InFlight[0].Running == most && q.InFlight[0].Waiting == 5, err, q)
 	})
 	leader.kill()
 	begin := time.Now()
-	eventually(t, "the other node has all slots", func() bool { return begun[others[0]].Load() == most })
+	poll.Until(t, "the other node has all slots", func() error { return poll.Equal(begun[others[0]].Load(), most) })
 	t.Logf("all slots were in use again %v after the leader was killed", time.Since(begin).Round(time.Millisecond))
 	close(backend.finish)
-	eventually(t, "all streams have ended", func() bool { open, _ := backend.counted(); return open == 0 })
+	poll.Until(t, "all streams have ended", func() error { open, _ := backend.counted(); return poll.Equal(open, 0) })
 	if _, peak := backend.counted(); peak != most {
 		t.Errorf("%d streams were open at the same time, at most %d are allowed", peak, most)
 	}
@@ -160,23 +164,29 @@ func TestPausedNodeLeavesSlots(t *testing.T) {
 		}
 		return leave
 	}
-	isOpen := func(least int) func() bool {
-		return func() bool { open, _ := backend.counted(); return open >= least }
+	isOpen := func(least int) func() error {
+		return func() error {
+			open, _ := backend.counted()
+			return poll.AtLeast(open, least)
+		}
 	}
 	leader, others := c.leader(c.all...)
 	finishFirst := hold(leader)
 	defer finishFirst()
-	eventually(t, "the leader uses all slots", isOpen(most))
+	poll.Until(t, "the leader uses all slots", isOpen(most))
 	defer hold(others[0])()
-	eventually(t, "the follower's requests wait", func() bool {
+	poll.Until(t, "the follower's requests wait", func() error {
 		var q api.Quota
 		err := leader.api(patient).Call(t.Context(), "GET", api.QuotaPath("reports"), nil, &q)
-		return err == nil && len(q.InFlight) == 1 && q.InFlight[0].Waiting == most
+		return poll.That(err == nil && len(q.InFlight) == 1 && q.InFlight[0].Waiting == most, err, q)
 	})
 	others[0].signal(syscall.SIGSTOP)
 	defer others[0].signal(syscall.SIGCONT)
 	finishFirst()
-	eventually(t, "the first streams have ended", func() bool { open, _ := backend.counted(); return open <= 1 })
+	poll.Until(t, "the first streams have ended", func() error {
+		open, _ := backend.counted()
+		return poll.That(open <= 1, open)
+	})
 	defer hold(others[1])()
-	eventually(t, "the healthy follower uses the other slots", isOpen(most-1))
+	poll.Until(t, "the healthy follower uses the other slots", isOpen(most-1))
 }

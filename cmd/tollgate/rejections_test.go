@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestSupportCommands follows a customer from sign-up to a suspension, and finds both afterwards.
@@ -48,9 +49,9 @@ func TestSupportCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	response.Body.Close()
-	nodetest.Eventually(t, "the rejection is counted", func() bool {
+	poll.Until(t, "the rejection is counted", func() error {
 		_, text := run("rejections geo --caller acme")
-		return !strings.Contains(text, "No rejections")
+		return poll.That(!strings.Contains(text, "No rejections"), text)
 	})
 	do("rejections geo --caller acme --from 1h", 0, "geo 1 40304 Consumer suspended")
 	do("rejections maps --caller acme --from 2d --json", 0, `"missing"`)

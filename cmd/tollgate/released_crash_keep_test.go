@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // crashConfig is deployed once before the snapshot and once after it, with the phase's name instead of each @.
@@ -108,7 +109,9 @@ func keepCrashed(t *testing.T) {
 	snapshot := r.metric(r.all[0], "tollgate_raft_snapshot_index")
 	r.populate("late")
 	for _, c := range r.want.Rejections {
-		eventually(t, "the rejections are on disk", func() bool { return c.read(t, dir, time.Now()) == c.Count })
+		poll.Until(t, "the rejections are on disk", func() error {
+			return poll.Equal(c.read(t, dir, time.Now()), c.Count)
+		})
 	}
 	if r.metric(r.all[0], "tollgate_raft_snapshot_index") != snapshot {
 		t.Fatal("a second snapshot has replaced the log of the late phase")
@@ -184,9 +187,9 @@ func (r *crashRecorder) addLimitsAndKeys() {
 	key = r.run("keys add maps-@ kim --name laptop")
 	r.request("GET /geo-@/read", key, http.StatusOK)
 	var kim api.Consumer
-	eventually(r.t, "the key's use is recorded", func() bool {
+	poll.Until(r.t, "the key's use is recorded", func() error {
 		_, body, _ := probe{Request: "GET /v1/apis/maps-" + r.phase + "/consumers/kim"}.send(r.all[0])
-		return json.Unmarshal(body, &kim) == nil && len(kim.Keys) == 1 && kim.Keys[0].LastUsedAt != ""
+		return poll.That(json.Unmarshal(body, &kim) == nil && len(kim.Keys) == 1 && kim.Keys[0].LastUsedAt != "", body, kim)
 	})
 	r.expect("GET /v1/apis/maps-@/consumers/kim", `{"keys":[{"lastUsedAt":"`+kim.Keys[0].LastUsedAt+`"}]}`)
 	r.run("quota set maps-@ --by consumer --caller kim 1/365d")
@@ -288,7 +291,9 @@ func (r *crashRecorder) reserve(node *process, consumer string) {
 		hold := probe{Request: "GET /chat-" + r.phase + "/hold/" + size, APIKey: key}
 		before := r.holding.Load()
 		r.clients.Go(func() { _, _, _ = hold.send(node) }) // fails when the node is killed
-		eventually(r.t, "the backend holds "+consumer+"'s request", func() bool { return r.holding.Load() > before })
+		poll.Until(r.t, "the backend holds "+consumer+"'s request", func() error {
+			return poll.Above(r.holding.Load(), before)
+		})
 	}
 }
 
@@ -314,7 +319,9 @@ func (r *crashRecorder) sendLongTail(node *process) {
 
 func (r *crashRecorder) awaitBulkLeases(node *process, count float64) {
 	r.t.Helper()
-	eventually(r.t, fmt.Sprint(node.id, " holds ", count, " bulk leases"), func() bool { return r.metric(node, "tollgate_quota_bulk_leases") >= count })
+	poll.Until(r.t, fmt.Sprint(node.id, " holds ", count, " bulk leases"), func() error {
+		return poll.AtLeast(r.metric(node, "tollgate_quota_bulk_leases"), count)
+	})
 }
 
 // forceSnapshot grows the log until every node has taken a snapshot. It keeps suspending and resuming the same consumers,
@@ -328,7 +335,9 @@ func (r *crashRecorder) forceSnapshot() {
 		probe{Request: "POST /v1/apis/moved-early/consumers", Body: `{"consumers":[` + strings.Join(rows, ",") + `]}`}.await(r.t, r.all[0])
 	}
 	for _, p := range r.all {
-		eventually(r.t, p.id+" has a snapshot", func() bool { return r.metric(p, "tollgate_raft_snapshot_index") > 0 })
+		poll.Until(r.t, p.id+" has a snapshot", func() error {
+			return poll.Above(r.metric(p, "tollgate_raft_snapshot_index"), 0)
+		})
 	}
 	r.awaitBulkLeases(r.all[1], 2)
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/rejections"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // crashBaseline is the content of testdata/released/NAME-crashed.json. It describes a cluster that was killed while it
@@ -152,19 +154,22 @@ func (p probe) send(node *process) (status int, body []byte, err error) {
 // await retries the request until the response is as expected, because a cluster takes a while to notice what a crash has lost.
 func (p probe) await(t *testing.T, node *process) {
 	t.Helper()
-	for deadline := time.Now().Add(timeout); ; {
+	wantStatus := cmp.Or(p.Status, http.StatusOK)
+	poll.Until(t, p.Request+" gets the expected response", func() error {
 		status, body, err := p.send(node)
+		if err != nil {
+			return err
+		}
+
 		var got any
 		_ = json.Unmarshal(body, &got) // not every response is JSON
-		if err == nil && status == cmp.Or(p.Status, http.StatusOK) && (p.Want == nil || includes(got, p.Want)) {
-			return
+		if status == wantStatus && (p.Want == nil || includes(got, p.Want)) {
+			return nil
 		}
-		if time.Now().After(deadline) {
-			want, _ := json.Marshal(p.Want)
-			t.Fatalf("%s\n got %d %s, %v\nwant %d %s", p.Request, status, body, err, cmp.Or(p.Status, http.StatusOK), want)
-		}
-		time.Sleep(50 * time.Millisecond) // polling interval
-	}
+
+		want, _ := json.Marshal(p.Want)
+		return fmt.Errorf("\n got %d %s\nwant %d %s", status, body, wantStatus, want)
+	})
 }
 
 // includes reports whether a JSON value has all of want's fields and list items. It may have others, so that later

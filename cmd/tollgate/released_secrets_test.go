@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // The credentials of the nodes in testdata/released/secrets, which protect nothing else.
@@ -87,7 +88,7 @@ func startWithClusterKey(t *testing.T, binary, dir string) (*process, func(input
 		cmd.Env = append(os.Environ(), p.env[0], "TOLLGATE_ADMIN_URL=https://"+p.admin)
 		return cmd
 	}
-	eventually(t, "the node is ready", func() bool { return command("ready").Run() == nil })
+	poll.Until(t, "the node is ready", func() error { return command("ready").Run() })
 	return p, func(input string, args ...string) string {
 		t.Helper()
 		cmd := command(args...)

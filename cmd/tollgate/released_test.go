@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // releasedToken is the TOLLGATE_TOKEN for the 2b1396f-token archive.
@@ -214,8 +215,8 @@ func (r *released) startAll(binary, dir string, members []any) {
 		p.start()
 	}
 	for _, p := range r.nodes {
-		eventually(r.t, p.id+" is ready", p.ready)
-		eventually(r.t, p.id+" knows where all are", func() bool {
+		poll.Until(r.t, p.id+" is ready", p.ready)
+		poll.Until(r.t, p.id+" knows where all are", func() error {
 			var status struct {
 				Members []struct{ ClusterAddress, AdminAddress, ProxyAddress string }
 			}
@@ -226,7 +227,7 @@ func (r *released) startAll(binary, dir string, members []any) {
 					known++
 				}
 			}
-			return known == len(r.nodes)
+			return poll.Equal(known, len(r.nodes))
 		})
 	}
 }
@@ -235,7 +236,7 @@ func (r *released) startAll(binary, dir string, members []any) {
 func (r *released) read(p *process, path string, into any) {
 	r.t.Helper()
 	var body []byte
-	eventually(r.t, p.id+" responds to GET "+path, func() bool { // a busy machine may lose the leader
+	poll.Until(r.t, p.id+" responds to GET "+path, func() error { // a busy machine may lose the leader
 		req, err := http.NewRequestWithContext(r.t.Context(), http.MethodGet, "http://"+p.admin+path, nil)
 		if err != nil {
 			r.t.Fatal(err)
@@ -254,7 +255,7 @@ func (r *released) read(p *process, path string, into any) {
 		if resp.StatusCode != http.StatusOK {
 			body = fmt.Appendf(nil, `{"status":%d}`, resp.StatusCode)
 		}
-		return resp.StatusCode != http.StatusServiceUnavailable
+		return poll.That(resp.StatusCode != http.StatusServiceUnavailable, resp)
 	})
 	if err := json.Unmarshal(body, into); err != nil {
 		r.t.Fatalf("GET %s: %v", path, err)

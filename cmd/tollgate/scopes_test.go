@@ -1,12 +1,14 @@
 package main
 
 import (
+	"errors"
 	"io"
 	"net/http"
 	"strings"
 	"testing"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestScopedToken runs the CLI against a real node, as a team that shares the cluster with another one.
@@ -103,8 +105,11 @@ products:
 	for _, args := range []string{"status --json", "apis", "products", "audit", "explain GET /shop-eu/x"} {
 		seen = append(seen, must(team, args))
 	}
-	nodetest.Eventually(t, "both requests are in the metrics", func() bool {
-		return strings.Contains(get(node.AdminURL()+"/metrics", root), `domain="rival"`) && strings.Contains(get(node.AdminURL()+"/metrics", team), `domain="shop-eu"`)
+	poll.Until(t, "both requests are in the metrics", func() error {
+		return errors.Join(
+			poll.Contains(get(node.AdminURL()+"/metrics", root), `domain="rival"`),
+			poll.Contains(get(node.AdminURL()+"/metrics", team), `domain="shop-eu"`),
+		)
 	})
 	for _, text := range append(seen, get(node.AdminURL()+"/metrics", team)) {
 		if strings.Contains(text, "rival") || strings.Contains(text, "tollgate_raft") || !strings.Contains(text, "shop-") {
@@ -165,7 +170,7 @@ products:
 	}
 	check := func(args string, keeps ...string) {
 		t.Helper()
-		nodetest.Eventually(t, "the unscoped "+args, func() bool { return strings.Contains(must(root, args), "rival") })
+		poll.Until(t, "the unscoped "+args, func() error { return poll.Contains(must(root, args), "rival") })
 		got := as(team, args)
 		text := strings.Join(strings.Fields(got.out+got.err), " ")
 		for _, want := range keeps {
@@ -209,9 +214,11 @@ products:
 		must(root, "quota reset shop --window month --by label:org --caller "+caller)
 	}
 	const usage = "usage shop --from 2000-01-01 --to 2999-01-01 "
-	nodetest.Eventually(t, "all records", func() bool {
-		return strings.Count(must(root, usage+"--json --window 86400 --by consumer"), `"units":1,`) == 3 &&
-			strings.Contains(must(root, usage+"--json --window month"), `"units":3,`)
+	poll.Until(t, "all records", func() error {
+		return errors.Join(
+			poll.Equal(strings.Count(must(root, usage+"--json --window 86400 --by consumer"), `"units":1,`), 3),
+			poll.Contains(must(root, usage+"--json --window month"), `"units":3,`),
+		)
 	})
 	check(usage+"--window 86400 --by consumer", "ann", "(out of scope) 2")
 	check(usage+"--window 86400 --by plan", "ours 1", "(out of scope) 2")

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestStatus checks that status shows the leader, lagging nodes, down backends and nearly exhausted quotas.
@@ -154,9 +155,9 @@ func TestStatusWithoutQuorum(t *testing.T) {
 		return command{args: append([]string{"status", "--admin-url", c.Nodes[0].AdminURL()}, more...)}.run(t.Context())
 	}
 	var got outcome
-	nodetest.Eventually(t, "the node has no leader", func() bool {
+	poll.Until(t, "the node has no leader", func() error {
 		got = status()
-		return strings.Contains(got.out, "NO KNOWN LEADER")
+		return poll.Contains(got.out, "NO KNOWN LEADER")
 	})
 	if got.status != 1 || strings.Count(got.out, "UNREACHABLE") != 2 || strings.Contains(got.out, "0 APIs") ||
 		!strings.Contains(got.err, "1 of 3 voters, but a quorum needs 2") || !strings.Contains(got.err, "tollgate recover") {

@@ -20,6 +20,7 @@ import (
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 var (
@@ -103,23 +104,23 @@ func surfaceOf(t *testing.T, binary string) []string {
 	p.args = []string{"node", "--id", p.id, "--data-dir", filepath.Join(dir, "n1"), "--listen", p.listen, "--admin", p.admin, "--cluster", p.peers, "--bootstrap", "--disk-timeout", "1m", "--quota-wait", "20s"}
 	p.start()
 	t.Cleanup(p.run.Kill)
-	eventually(t, "the node is ready", p.ready)
+	poll.Until(t, "the node is ready", p.ready)
 	for _, call := range adminCalls {
 		method, path, _ := strings.Cut(call[0], " ")
 		var response fetched
-		eventually(t, call[0]+" gets a response", func() (ok bool) {
+		poll.Until(t, call[0]+" gets a response", func() error {
 			var err error
 			if response, err = fetch(patient, method, p.admin, path, call[1]); err != nil {
 				t.Fatalf("%s: %v", call[0], err)
 			}
 			if binary == *releasedBinary {
-				return true
+				return nil
 			}
 			if ok = !strings.Contains(path, "holders=true") || strings.Contains(response.body, `"holders":{"`); !ok {
 				_, _ = fetch(patient, "GET", p.listen, "/shop/down", "") // makes the node hold a lease
 			}
 			counted := !strings.HasSuffix(path, "/stats") || strings.Contains(response.body, `"40000":`) // the last request is counted just after its response
-			return ok && counted && response.status != http.StatusServiceUnavailable
+			return poll.That(ok && counted && response.status != http.StatusServiceUnavailable, ok, counted, response)
 		})
 		if strings.Contains(response.body, "no such call") || strings.Contains(response.body, `"path":"?`) {
 			continue // added in a later release

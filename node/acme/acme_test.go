@@ -30,6 +30,7 @@ import (
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // timeout is how long a test waits for a state before it fails.
@@ -39,16 +40,6 @@ const (
 	keyOne = "first-key-of-a-cluster-0123456789"
 	keyTwo = "other-key-of-a-cluster-0123456789"
 )
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(timeout); !ok(); {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited %v, and still not: %s", timeout, what)
-		}
-		time.Sleep(2 * time.Millisecond) // polling interval
-	}
-}
 
 // tcp is a store.Network with a single listener.
 type tcp struct{ net.Listener }
@@ -98,9 +89,9 @@ func newBench(t *testing.T) *bench {
 		t.Fatal(err)
 	}
 	b.store.RaiseLevel(store.Level5)
-	eventually(t, "the store leads", func() bool {
+	poll.Until(t, "the store leads", func() error {
 		_, _, err := b.store.ReadIndex(t.Context())
-		return err == nil
+		return err
 	})
 	return b
 }
@@ -238,7 +229,9 @@ func TestHosts(t *testing.T) {
 	c := b.open(b.config(keyOne))
 	b.live("a", "https://a.test/v1", "https://*.a.test", "http://b.test")
 	b.live("b", "https://a.test/v2", "https://file.test")
-	eventually(t, "both hosts have certificates", func() bool { return serial(t, c, "a.test") != nil && serial(t, c, "B.test.") != nil })
+	poll.Until(t, "both hosts have certificates", func() error {
+		return poll.That(serial(t, c, "a.test") != nil && serial(t, c, "B.test.") != nil)
+	})
 	for _, none := range []string{"", "x.a.test", "file.test", "unknown.test"} {
 		if serial(t, c, none) != nil {
 			t.Errorf("there is a certificate for %q", none)
@@ -253,7 +246,7 @@ func TestHosts(t *testing.T) {
 		}
 	}
 	b.live("c", "https://c.test") // ordering this one implies that the others were checked
-	eventually(t, "the next host has a certificate", func() bool { return serial(t, c, "c.test") != nil })
+	poll.Until(t, "the next host has a certificate", func() error { return poll.That(serial(t, c, "c.test") != nil) })
 	got := b.orders()
 	slices.Sort(got)
 	if want := []string{"a.test replaces nothing", "b.test replaces nothing", "c.test replaces nothing"}; !slices.Equal(got, want) {
@@ -271,12 +264,12 @@ func TestFailures(t *testing.T) {
 	b := newBench(t)
 	c := b.open(b.config(keyOne))
 	b.live("a", "https://a.test")
-	eventually(t, "there is a certificate", func() bool { return serial(t, c, "a.test") != nil })
+	poll.Until(t, "there is a certificate", func() error { return poll.That(serial(t, c, "a.test") != nil) })
 	first := serial(t, c, "a.test")
 	b.fail(errors.New("busy"))
 	b.ahead.Store(int64(61 * 24 * time.Hour)) // two thirds of its lifetime
 	for n, pause := range []time.Duration{time.Minute, 2 * time.Minute, 4 * time.Minute} {
-		eventually(t, fmt.Sprint(n+1, " failures"), func() bool { return c.failure("a.test").Count == n+1 })
+		poll.Until(t, fmt.Sprint(n+1, " failures"), func() error { return poll.Equal(c.failure("a.test").Count, n+1) })
 		f := c.failure("a.test")
 		if got := time.Duration(f.Next-f.At) * time.Millisecond; got != pause || !c.due("a.test").Equal(time.UnixMilli(f.Next)) {
 			t.Errorf("after failure %d, the pause is %v, want %v; due at %v", n+1, got, pause, c.due("a.test"))
@@ -293,18 +286,23 @@ func TestFailures(t *testing.T) {
 	}
 	b.fail(nil)
 	b.ahead.Add(int64(time.Hour))
-	eventually(t, "obtained a new certificate", func() bool { return serial(t, c, "a.test").Cmp(first) != 0 })
+	poll.Until(t, "obtained a new certificate", func() error {
+		return poll.That(serial(t, c, "a.test").Cmp(first) != 0)
+	})
 	if f := c.failure("a.test"); f.Count != 0 {
 		t.Errorf("it remembers %+v", f)
 	}
 	b.fail(errors.New("busy"))
 	b.ahead.Add(int64(61 * 24 * time.Hour))
-	eventually(t, "it fails again", func() bool { return c.failure("a.test").Count > 0 })
+	poll.Until(t, "it fails again", func() error { return poll.Above(c.failure("a.test").Count, 0) })
 	c.Close()
 	cfg := b.config(keyOne)
 	cfg.CA = "https://127.0.0.1:9/dir"
 	c = b.open(cfg)
-	eventually(t, "another CA is asked at once", func() bool { f := c.failure("a.test"); return f.CA == cfg.CA && f.Count == 1 })
+	poll.Until(t, "another CA is asked at once", func() error {
+		f := c.failure("a.test")
+		return poll.That(f.CA == cfg.CA && f.Count == 1, f)
+	})
 	if got := c.pause(100); got != maxBackoff {
 		t.Errorf("after 100 failures, the pause is %v", got)
 	}
@@ -317,7 +315,7 @@ func TestOtherKey(t *testing.T) {
 	b := newBench(t)
 	c := b.open(b.config(keyOne))
 	b.live("a", "https://a.test")
-	eventually(t, "there is a certificate", func() bool { return serial(t, c, "a.test") != nil })
+	poll.Until(t, "there is a certificate", func() error { return poll.That(serial(t, c, "a.test") != nil) })
 	first := serial(t, c, "a.test")
 	for _, keys := range []string{keyTwo + "\n" + keyOne, keyTwo} {
 		c.Close()
@@ -326,14 +324,17 @@ func TestOtherKey(t *testing.T) {
 		if got := serial(t, c, "a.test"); got == nil || got.Cmp(first) != 0 {
 			t.Fatalf("with %q, %v is shown", keys, got)
 		}
-		eventually(t, "it is encrypted for these keys alone", func() bool {
+		poll.Until(t, "it is encrypted for these keys alone", func() error {
 			_, lasting, err := cfg.Keys.Open("certificates/a.test", b.store.Sealed("certificates/a.test"))
-			return err == nil && lasting
+			return poll.That(err == nil && lasting, err, lasting)
 		})
 	}
 	c.Close()
 	c = b.open(b.config(keyOne)) // the old key can no longer read it
-	eventually(t, "there is another certificate", func() bool { got := serial(t, c, "a.test"); return got != nil && got.Cmp(first) != 0 })
+	poll.Until(t, "there is another certificate", func() error {
+		got := serial(t, c, "a.test")
+		return poll.That(got != nil && got.Cmp(first) != 0, got)
+	})
 	if log := b.logged(); !strings.Contains(log, "level=WARN") || !strings.Contains(log, "a different cluster key") {
 		t.Errorf("the log says\n%s", log)
 	}
@@ -345,7 +346,7 @@ func TestTidy(t *testing.T) {
 	b := newBench(t)
 	c := b.open(b.config(keyOne))
 	b.live("a", "https://a.test")
-	eventually(t, "there is a certificate", func() bool { return serial(t, c, "a.test") != nil })
+	poll.Until(t, "there is a certificate", func() error { return poll.That(serial(t, c, "a.test") != nil) })
 	for _, key := range []string{"failures/gone.test", "acme/ca/challenge_tokens/gone.test.json", "acme/ca/users/ops/ops.key"} {
 		sealed, err := c.seal(key, failure{Count: 1})
 		if err == nil {
@@ -356,7 +357,9 @@ func TestTidy(t *testing.T) {
 		}
 	}
 	b.live("a", "https://b.test")
-	eventually(t, "there is a certificate of the other host", func() bool { return serial(t, c, "b.test") != nil })
+	poll.Until(t, "there is a certificate of the other host", func() error {
+		return poll.That(serial(t, c, "b.test") != nil)
+	})
 	keys := func() string {
 		text := ""
 		for _, v := range b.store.SealedUnder("") {
@@ -365,9 +368,13 @@ func TestTidy(t *testing.T) {
 		return text
 	}
 	b.ahead.Store(int64(2 * time.Minute))
-	eventually(t, "orders are forgotten", func() bool { return keys() == "acme/ca/users/ops/ops.key certificates/a.test certificates/b.test " })
+	poll.Until(t, "orders are forgotten", func() error {
+		return poll.Equal(keys(), "acme/ca/users/ops/ops.key certificates/a.test certificates/b.test ")
+	})
 	b.ahead.Store(int64(91 * 24 * time.Hour))
-	eventually(t, "the old certificate goes", func() bool { return keys() == "acme/ca/users/ops/ops.key certificates/b.test " })
+	poll.Until(t, "the old certificate goes", func() error {
+		return poll.Equal(keys(), "acme/ca/users/ops/ops.key certificates/b.test ")
+	})
 }
 
 // TestChallengeOfAnother checks that any node responds to the leader's challenges, over TLS and HTTP.
@@ -433,7 +440,7 @@ func TestRevocation(t *testing.T) {
 	}
 	c := b.open(cfg)
 	b.live("a", "https://a.test")
-	eventually(t, "there is a certificate", func() bool { return serial(t, c, "a.test") != nil })
+	poll.Until(t, "there is a certificate", func() error { return poll.That(serial(t, c, "a.test") != nil) })
 	first := serial(t, c, "a.test")
 	asked := func() int {
 		b.mu.Lock()
@@ -446,7 +453,7 @@ func TestRevocation(t *testing.T) {
 		if day == 0 {
 			close(later)
 		}
-		eventually(t, "the CA is asked again", func() bool { return asked() > before })
+		poll.Until(t, "the CA is asked again", func() error { return poll.Above(asked(), before) })
 		if got := serial(t, c, "a.test"); got.Cmp(first) != 0 {
 			t.Fatalf("on day %d, there is another certificate", day)
 		}
@@ -455,7 +462,9 @@ func TestRevocation(t *testing.T) {
 	b.wants = window(b.now().Add(-time.Hour), b.now().Add(-time.Minute))
 	b.mu.Unlock()
 	b.ahead.Add(int64(13 * time.Hour))
-	eventually(t, "obtained a new certificate", func() bool { return serial(t, c, "a.test").Cmp(first) != 0 })
+	poll.Until(t, "obtained a new certificate", func() error {
+		return poll.That(serial(t, c, "a.test").Cmp(first) != 0)
+	})
 	if want := []string{"a.test replaces nothing", "a.test replaces " + first.String()}; !slices.Equal(b.orders(), want) {
 		t.Errorf("ordered were %v, want %v", b.orders(), want)
 	}

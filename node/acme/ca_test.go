@@ -20,6 +20,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // rejecting is a CA that creates accounts but rejects every order with a 30-minute Retry-After.
@@ -102,7 +104,9 @@ func (b *bench) run(cfg Config, host string, failures int) failure {
 	cfg.Registerer = prometheus.NewRegistry()
 	c := Open(cfg)
 	defer c.Close()
-	eventually(b.t, fmt.Sprint(failures, " orders have failed"), func() bool { return c.failure(host).Count == failures })
+	poll.Until(b.t, fmt.Sprint(failures, " orders have failed"), func() error {
+		return poll.Equal(c.failure(host).Count, failures)
+	})
 	if s := c.Standings(); !s[0].Next.Equal(time.UnixMilli(c.failure(host).Next)) {
 		b.t.Errorf("people read that the next order is at %v", s[0].Next)
 	}
@@ -158,7 +162,7 @@ func TestAccounts(t *testing.T) {
 	}
 	b.fail(errors.New("not asked"))
 	c := openWith(cfg, b)
-	eventually(t, "an order has failed", func() bool { return c.failure("a.test").Count == 1 })
+	poll.Until(t, "an order has failed", func() error { return poll.Equal(c.failure("a.test").Count, 1) })
 	sealed, err := c.sealAll(map[string][]byte{
 		location + ".json": []byte(`{"status": "valid", "contact": ["mailto:ops@shop.test"], "termsOfServiceAgreed": true, "location": "` + ca.URL + `/account/old"}`),
 		location + ".key":  pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: keyDER}),

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // helpDesk is a cluster with an admin token, and a backend that holds the requests to /hold until the test ends.
@@ -159,7 +160,7 @@ func TestConsumerStatus(t *testing.T) {
 		{owner: "maps", id: "suspended", consumer: fields{"plan": "pro", "suspended": true}, path: "/geo/x", next: 403, verdict: api.VerdictNo, reason: "is suspended"},
 		{owner: "maps", id: "expired", consumer: pro("b"), key: api.KeyRequest{Expires: "1s"}, path: "/geo/x", next: 401, verdict: api.VerdictNo, reason: "has expired",
 			prepare: func(key string) {
-				nodetest.Eventually(t, "the key expires", func() bool { return d.send(key, "/geo/health") == 401 })
+				poll.Until(t, "the key expires", func() error { return poll.Equal(d.send(key, "/geo/health"), 401) })
 			}},
 		{owner: "maps", id: "window", consumer: on("tiny"), path: "/geo/x", admitted: 2, next: 429, verdict: api.VerdictNo, ends: true, reason: "The limit of 2 requests per month is used up."},
 		{owner: "maps", id: "bucket", consumer: on("slow"), path: "/geo/x", admitted: 2, next: 429, verdict: api.VerdictNo, ends: true, reason: "24 requests per 24 hours is reached"},
@@ -170,8 +171,8 @@ func TestConsumerStatus(t *testing.T) {
 		{owner: "tiers", id: "spare", path: "/tiers/x", next: 200, verdict: api.VerdictYes, note: "an expired API key (tg_",
 			prepare: func(string) {
 				old := d.customer("tiers", "spare", fields{}, api.KeyRequest{Expires: "1s"})
-				nodetest.Eventually(t, "the key expires", func() bool {
-					return len(deskGet[api.ConsumerStatus](d, "admin", api.ConsumerStatusPath("tiers", "spare")).Notes) > 0 && d.send(old, "/tiers/x") == 401
+				poll.Until(t, "the key expires", func() error {
+					return poll.That(len(deskGet[api.ConsumerStatus](d, "admin", api.ConsumerStatusPath("tiers", "spare")).Notes) > 0 && d.send(old, "/tiers/x") == 401)
 				})
 			}},
 		{owner: "tiers", id: "downgraded", consumer: fields{"plan": "pro"}, path: "/tiers/x", admitted: 2, next: 429, verdict: api.VerdictNo, ends: true,
@@ -186,7 +187,7 @@ func TestConsumerStatus(t *testing.T) {
 		{owner: "well", id: "up", path: "/well/x", next: 200, verdict: api.VerdictYes},
 		{owner: "sick", id: "down", path: "/sick/x", next: 502, verdict: api.VerdictNo, reason: "All backends for sick are down.",
 			prepare: func(key string) {
-				nodetest.Eventually(t, "the health check fails", func() bool { return d.send(key, "/sick/x") == 502 })
+				poll.Until(t, "the health check fails", func() error { return poll.Equal(d.send(key, "/sick/x"), 502) })
 			}},
 		{owner: "maps", id: "budget", consumer: pro("d"), key: api.KeyRequest{Budget: 2}, path: "/geo/x", admitted: 2, next: 402, verdict: api.VerdictNo, reason: "The budget of 2 for the API key"},
 		{owner: "maps", id: "individual", consumer: pro("e"), prepare: set("consumer", "individual", "month", 1), path: "/geo/x", admitted: 1, next: 429, verdict: api.VerdictNo, ends: true, reason: "1 request per month"},
@@ -196,7 +197,9 @@ func TestConsumerStatus(t *testing.T) {
 		{owner: "maps", id: "slots", consumer: pro("h"), path: "/geo/x", next: 429, verdict: api.VerdictNo, ends: true, reason: "1 request at a time is reached",
 			prepare: func(key string) {
 				go d.send(key, "/geo/hold")
-				nodetest.Eventually(t, "the slot is taken", func() bool { return deskGet[api.Quota](d, "admin", api.QuotaPath("maps")).InFlight[0].Running == 1 })
+				poll.Until(t, "the slot is taken", func() error {
+					return poll.Equal(deskGet[api.Quota](d, "admin", api.QuotaPath("maps")).InFlight[0].Running, 1)
+				})
 			}},
 		{owner: "shared", id: "everyone", path: "/shared/x", admitted: 1, next: 429, verdict: api.VerdictNo, ends: true, reason: "which all customers share"},
 		{owner: "capped", id: "cap", path: "/capped/x", admitted: 1, next: 429, verdict: api.VerdictNo, ends: true, reason: "spending caps"},

@@ -6,8 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -18,11 +16,12 @@ import (
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // Timeout is how long a test waits for a state before it fails. It only guards against hangs and is not a
 // performance target.
-const Timeout = 3 * time.Minute
+const Timeout = poll.Timeout
 
 // Cluster is a test cluster.
 type Cluster struct {
@@ -38,6 +37,7 @@ type Node struct {
 
 	c   *Cluster
 	cfg Config
+	log logTail
 }
 
 // Config is a node's configuration.
@@ -47,14 +47,16 @@ type Config = node.Config
 type Option func(*Config)
 
 // Start starts a cluster of n nodes and waits until they are ready. When the test ends, it stops them and fails
-// the test on any shutdown error.
+// the test on any shutdown error. If the test has failed, it prints their logs.
 func Start(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, net: newNetwork()}
 	// A test's first TempDir registers the removal of all its directories. Cleanups run in reverse order, so the nodes
 	// stop before that happens.
 	t.TempDir()
+	t.Cleanup(c.printLogs)
 	t.Cleanup(c.stop)
+
 	for i := range n {
 		nd := c.Add(opts...)
 		nd.cfg.Bootstrap = i == 0
@@ -64,11 +66,11 @@ func Start(t testing.TB, n int, opts ...Option) *Cluster {
 		nd.Start()
 		nd.WaitReady()
 		// A node becomes ready before all its join entries are committed.
-		Eventually(t, nd.ID+" has settled in", func() bool {
+		poll.Until(t, nd.ID+" has settled in", func() error {
 			known := c.Nodes[0].Store()
 			s := known.Servers().Find(nd.cfg.ID)
 			_, recorded := known.Members()[nd.cfg.ID]
-			return s != nil && s.Voter == !nd.cfg.Nonvoter && recorded && known.ReplicatedClusterID() != ""
+			return poll.That(s != nil && s.Voter == !nd.cfg.Nonvoter && recorded && known.ReplicatedClusterID() != "", s, recorded, known)
 		})
 	}
 	return c
@@ -77,10 +79,6 @@ func Start(t testing.TB, n int, opts ...Option) *Cluster {
 // Add creates a new node without starting it.
 func (c *Cluster) Add(opts ...Option) *Node {
 	id := fmt.Sprintf("n%d", len(c.Nodes)+1)
-	logger := slog.New(slog.DiscardHandler)
-	if os.Getenv("NODETEST_LOG") != "" {
-		logger = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("node", id)
-	}
 	nd := &Node{ID: id, c: c, cfg: Config{
 		FoundingWait: time.Millisecond,
 		// Keep checkpoints from changing an idle replica.
@@ -90,8 +88,8 @@ func (c *Cluster) Add(opts ...Option) *Node {
 		QuotaWait:       20 * time.Second,
 		ID:              id, DataDir: filepath.Join(c.t.TempDir(), id),
 		Listen: FreeAddr(c.t), Admin: FreeAddr(c.t), Cluster: FreeAddr(c.t),
-		Logger: logger,
 	}}
+	nd.cfg.Logger = nd.log.logger(id)
 	for _, o := range opts {
 		o(&nd.cfg)
 	}
@@ -184,7 +182,7 @@ func (n *Node) Config() *Config { return &n.cfg }
 // WaitReady waits until the node is ready.
 func (n *Node) WaitReady() {
 	n.c.t.Helper()
-	Eventually(n.c.t, n.ID+" is ready", n.Ready)
+	poll.Until(n.c.t, n.ID+" is ready", func() error { return poll.That(n.Ready()) })
 }
 
 // StartAll starts a stopped cluster and waits until every node is ready.
@@ -198,17 +196,6 @@ func (c *Cluster) StartAll() {
 	}
 }
 
-// Eventually polls until ok returns true, and fails the test after Timeout.
-func Eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(Timeout); !ok(); {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited %v, and still not: %s", Timeout, what)
-		}
-		time.Sleep(2 * time.Millisecond) // polling interval
-	}
-}
-
 // Up returns the running nodes.
 func (c *Cluster) Up() []*Node {
 	return slices.DeleteFunc(slices.Clone(c.Nodes), func(n *Node) bool { return n.Node == nil })
@@ -218,17 +205,23 @@ func (c *Cluster) Up() []*Node {
 func (c *Cluster) Leader() *Node {
 	c.t.Helper()
 	var leader *Node
-	Eventually(c.t, "one leader that all know", func() bool {
+	poll.Until(c.t, "all nodes agree on a leader", func() error {
 		leader = nil
 		for _, n := range c.Up() {
 			if n.Store().IsLeader() {
 				leader = n
 			}
 		}
-		return leader != nil && !slices.ContainsFunc(c.Up(), func(n *Node) bool {
-			id, _ := n.Store().Leader()
-			return id != leader.ID
-		})
+		if leader == nil {
+			return errors.New("no running node leads")
+		}
+
+		for _, n := range c.Up() {
+			if id, _ := n.Store().Leader(); id != leader.ID {
+				return fmt.Errorf("%s leads, but %s follows %q", leader.ID, n.ID, id)
+			}
+		}
+		return nil
 	})
 	return leader
 }
@@ -244,13 +237,13 @@ func (c *Cluster) Deploy(document string) {
 	defer cancel()
 	cmd := catalog.Put(doc.Draft(), true)
 	var done cluster.Applied
-	Eventually(c.t, "the domain is deployed", func() bool {
+	poll.Until(c.t, "the domain is deployed", func() error {
 		done, err = c.Up()[0].Cluster().Apply(ctx, store.Command{Kind: store.KindCatalog, Catalog: &cmd})
 		// Leadership can move on a busy machine, and retrying is harmless.
 		if err != nil && !errors.Is(err, store.ErrUnknownOutcome) && !errors.Is(err, store.ErrNoLeader) {
 			c.t.Fatalf("deploying: %v", err)
 		}
-		return err == nil
+		return err
 	})
 	for _, n := range c.Up() {
 		if err := n.AwaitServed(ctx, done.Index); err != nil {
@@ -279,28 +272,33 @@ func (n *Node) Spread() {
 // requests.
 func (c *Cluster) Settled(domain string) {
 	c.t.Helper()
-	Eventually(c.t, "all leases are given back", func() bool {
+	poll.Until(c.t, "all leases are given back", func() error {
 		for _, n := range c.Up() {
 			for _, r := range n.Store().Readings(domain, 0) {
 				if r.Leased > 0 {
-					return false
+					return fmt.Errorf("%s sees %d leased units", n.ID, r.Leased)
 				}
 			}
 		}
-		return true
+		return nil
 	})
 }
 
 // Raised waits until all nodes reach the latest feature level.
 func (c *Cluster) Raised() {
 	c.t.Helper()
-	Eventually(c.t, "all have come to the newest rules", func() bool {
-		return !slices.ContainsFunc(c.Up(), func(n *Node) bool { return n.Store().Level() < store.KnownLevels().Latest })
+	poll.Until(c.t, "all nodes reach the latest feature level", func() error {
+		for _, n := range c.Up() {
+			if level := n.Store().Level(); level < store.KnownLevels().Latest {
+				return fmt.Errorf("%s is at level %d", n.ID, level)
+			}
+		}
+		return nil
 	})
 	// A duplicate of the log entry that raises the feature level may still be pending.
-	Eventually(c.t, "it is applied", func() bool {
+	poll.Until(c.t, "it is applied", func() error {
 		_, err := c.Leader().Cluster().Refresh(c.t.Context())
-		return err == nil
+		return err
 	})
 }
 
@@ -309,19 +307,19 @@ func (c *Cluster) Raised() {
 func (c *Cluster) Digest() [32]byte {
 	c.t.Helper()
 	var sum [32]byte
-	Eventually(c.t, "all replicas at one index", func() bool {
+	poll.Until(c.t, "all replicas at one index", func() error {
 		first, s := c.Up()[0].Store().Digest()
 		sum = s
 		for _, n := range c.Up()[1:] {
 			index, s := n.Store().Digest()
 			if index != first {
-				return false
+				return poll.Got(index, first)
 			}
 			if s != sum {
 				c.t.Fatalf("at index %d the state of %s has digest %x, that of %s %x", index, n.ID, s, c.Up()[0].ID, sum)
 			}
 		}
-		return true
+		return nil
 	})
 	return sum
 }

@@ -23,6 +23,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // This file produces each outcome on a real cluster, and reads what it has cost from the admin API.
@@ -336,7 +337,7 @@ func (r *rig) sendAll() {
 	for _, tr := range r.trials {
 		if tr.blocked {
 			r.send(r.t.Context(), tr, tr.blockerKey, func(int, string) {})
-			nodetest.Eventually(r.t, tr.id+" is blocked", tr.blocking.Load)
+			poll.Until(r.t, tr.id+" is blocked", func() error { return poll.That(tr.blocking.Load()) })
 		}
 	}
 	held := 0
@@ -352,7 +353,7 @@ func (r *rig) sendAll() {
 		}
 	}
 	for _, tr := range r.trials {
-		nodetest.Eventually(r.t, tr.id+" can be interrupted", func() bool { return r.isInPosition(tr, held) })
+		poll.Until(r.t, tr.id+" can be interrupted", func() error { return poll.That(r.isInPosition(tr, held)) })
 	}
 	for _, tr := range r.trials {
 		if tr.end == clientLeaves {
@@ -361,7 +362,7 @@ func (r *rig) sendAll() {
 	}
 	for _, tr := range r.trials {
 		if tr.end != nodeStops && tr.end != nodeCrashes { // a request is settled before it is logged
-			nodetest.Eventually(r.t, tr.id+" is logged", func() bool { return r.log.has(`"` + tr.id + `"`) })
+			poll.Until(r.t, tr.id+" is logged", func() error { return poll.That(r.log.has(`"` + tr.id + `"`)) })
 		}
 	}
 }
@@ -398,7 +399,7 @@ var errUnsettled = errors.New("units are still reserved")
 func (r *rig) measureSettled() {
 	deadline := time.Now().Add(nodetest.Timeout)
 	for _, tr := range r.trials {
-		nodetest.Eventually(r.t, tr.id+" has ended", tr.ended.Load)
+		poll.Until(r.t, tr.id+" has ended", func() error { return poll.That(tr.ended.Load()) })
 	}
 	err := r.each(func(tr *trial) error {
 		for {

@@ -48,8 +48,10 @@ var narrow = map[string][]string{
 const raftPackage = "store/log"
 
 // shared lists extra packages that scripts and benchmarks may import. They need these to run and call nodes in
-// the usual way, to check the docs against the error codes, and to find the tools that their tests need.
-var shared = []string{"node/admin/api", "cmd/cli", "node/nodetest/process", "proxy/apierror", "store/testutil/needs"}
+// the usual way, to check the docs against the error codes, and to write their own tests.
+var shared = []string{
+	"node/admin/api", "cmd/cli", "node/nodetest/process", "proxy/apierror", "store/testutil/needs", "store/testutil/poll",
+}
 
 // modules lists the directories of the modules to check.
 var modules = []string{".", "bench"}

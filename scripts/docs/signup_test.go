@@ -18,6 +18,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/node/nodetest/process"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 const (
@@ -57,9 +58,9 @@ func startSignUp(t *testing.T) *signUpService {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { p.Kill() })
-	nodetest.Eventually(t, "the service listens", func() bool {
+	poll.Until(t, "the service listens", func() error {
 		response, err := http.Get("http://" + addr)
-		return err == nil && response.Body.Close() == nil
+		return poll.That(err == nil && response.Body.Close() == nil, err, response)
 	})
 	return &signUpService{t, "http://" + addr, c.Nodes[0]}
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/testutil/needs"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 const (
@@ -240,7 +241,7 @@ func metricsOfNode(t *testing.T) string {
 	c.Deploy(`{"products":{"p":{"apis":"t","prepaid":true}}}`)
 	c.Deploy(`{"apis":{"ai":{"auth":"none","llm":{"providers":{"type":"openai","url":"` + provider.URL + `"},"prices":{"m":{"input":1}}}}}}`)
 	var text string
-	nodetest.Eventually(t, "the leader reports the end of a request", func() bool {
+	poll.Until(t, "the leader reports the end of a request", func() error {
 		leader := c.Leader() // it may have just changed on a busy machine
 		leader.WaitReady()
 		for _, path := range []string{"/d/x", "/d/pre"} {
@@ -252,8 +253,8 @@ func metricsOfNode(t *testing.T) string {
 		}
 		_ = resp.Body.Close()
 		text = get(t, leader.AdminURL()+"/metrics")
-		return strings.Contains(text, `tollgate_proxy_request_seconds_count{domain="d"`) && strings.Contains(text, "tollgate_proxy_llm_requests_total{") &&
-			strings.Contains(text, "tollgate_quota_prepaid_lost_units{") && leader.Store().IsLeader()
+		return poll.That(strings.Contains(text, `tollgate_proxy_request_seconds_count{domain="d"`) && strings.Contains(text, "tollgate_proxy_llm_requests_total{") &&
+			strings.Contains(text, "tollgate_quota_prepaid_lost_units{") && leader.Store().IsLeader(), text, leader)
 	})
 	return text
 }
@@ -286,9 +287,9 @@ func metricsOfOrders(t *testing.T) (text string) {
 	})
 	c.Deploy(`{"swagger":"2.0","info":{"title":"d"},"basePath":"/d","schemes":["https"],"paths":{"/x":{"get":{}}},
 		"x-toastcloud-apigw":{"publicUrls":["https://a.shop.test"],"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:1"}}}}`)
-	nodetest.Eventually(t, "a failed order is reported", func() bool {
+	poll.Until(t, "a failed order is reported", func() error {
 		text = get(t, c.Nodes[0].AdminURL()+"/metrics")
-		return strings.Contains(text, `tollgate_acme_order_failures{host="a.shop.test"} 1`)
+		return poll.Contains(text, `tollgate_acme_order_failures{host="a.shop.test"} 1`)
 	})
 	return text
 }

@@ -12,6 +12,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // namedNetwork is a Network in which each connection starts with a line containing the dialer's ID.
@@ -87,12 +89,12 @@ func TestLeaderGone(t *testing.T) {
 		}
 	}
 	for _, r := range others {
-		eventually(t, "all know the leader", func() bool { id, _ := r.Leader(); return id == leader.cfg.ID })
+		poll.Until(t, "all know the leader", func() error { id, _ := r.Leader(); return poll.Equal(id, leader.cfg.ID) })
 	}
 	// No election starts if a connection closes while the leader is up.
 	for _, r := range others {
 		at := time.Now()
-		eventually(t, "the leader is heard of", func() bool { return r.raft.LastContact().After(at) })
+		poll.Until(t, "the leader is heard of", func() error { return poll.That(r.raft.LastContact().After(at)) })
 		r.electEarly(endedConn{leader.cfg.ID, at.Add(-time.Hour)})
 		r.electEarly(endedConn{"n9", at.Add(-time.Hour)})
 		if n := testutil.ToFloat64(r.earlyElections); n != 0 {

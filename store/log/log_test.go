@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // timeout limits how long a test waits for a state.
@@ -124,22 +126,12 @@ func startLeader(t *testing.T, id, dir string) *replica {
 	return r
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(timeout); !ok(); {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited %v, and still not: %s", timeout, what)
-		}
-		time.Sleep(2 * time.Millisecond) // polling interval
-	}
-}
-
 // lead waits until r leads and has applied all committed entries.
 func lead(t *testing.T, r *replica) {
 	t.Helper()
-	eventually(t, "the replica leads", func() bool {
+	poll.Until(t, "the replica leads", func() error {
 		_, _, err := r.ReadIndex(t.Context())
-		return err == nil
+		return err
 	})
 }
 
@@ -358,7 +350,7 @@ func TestNoStampBeforeTheClocks(t *testing.T) {
 	if err := r.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the log leads", r.IsLeader)
+	poll.Until(t, "the log leads", func() error { return poll.That(r.IsLeader()) })
 	type stamped struct {
 		Stamp
 		err error
@@ -419,7 +411,7 @@ func TestCloseWhileAsking(t *testing.T) {
 	if err := r.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the log leads", r.IsLeader)
+	poll.Until(t, "the log leads", func() error { return poll.That(r.IsLeader()) })
 	failed := make(chan error, 1)
 	go func() {
 		_, err := r.Stamp()

@@ -2,6 +2,7 @@ package log
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -9,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // faultyLog is a log that can fail or delay writes.
@@ -61,8 +64,8 @@ func joinThree(t *testing.T, group [3]*replica) {
 	}
 	lead(t, group[0])
 	for _, r := range group[1:] {
-		eventually(t, r.cfg.ID+" is a member", func() bool {
-			return leaderOf(t, group[:]).Add(Server{ID: r.cfg.ID, Address: r.cfg.Address, Voter: true}, 0) == nil
+		poll.Until(t, r.cfg.ID+" is a member", func() error {
+			return leaderOf(t, group[:]).Add(Server{ID: r.cfg.ID, Address: r.cfg.Address, Voter: true}, 0)
 		})
 	}
 }
@@ -70,13 +73,13 @@ func joinThree(t *testing.T, group [3]*replica) {
 // leaderOf waits until one of the replicas leads.
 func leaderOf(t *testing.T, group []*replica) (leader *replica) {
 	t.Helper()
-	eventually(t, "a leader", func() bool {
+	poll.Until(t, "a leader", func() error {
 		for _, s := range group {
 			if s.IsLeader() {
 				leader = s
 			}
 		}
-		return leader != nil
+		return poll.That(leader != nil, leader)
 	})
 	return leader
 }
@@ -120,20 +123,20 @@ func TestRejectedEntry(t *testing.T) {
 			}
 		}
 		before := committed.Load()
-		eventually(t, "the load goes on", func() bool { return committed.Load() > before+5 })
+		poll.Until(t, "the load goes on", func() error { return poll.Above(committed.Load(), before+5) })
 	}
 	close(stop)
 	load.Wait()
 	for i := range logs {
 		logs[i].reject.Store(0)
 	}
-	eventually(t, "every node has the whole log", func() bool {
+	poll.Until(t, "every node has the whole log", func() error {
 		for _, s := range group[1:] {
-			if s.toy.state() != group[0].toy.state() {
-				return false
+			if err := poll.Equal(s.toy.state(), group[0].toy.state()); err != nil {
+				return err
 			}
 		}
-		return true
+		return nil
 	})
 }
 
@@ -259,10 +262,10 @@ func TestTransferToMemberThatIsDown(t *testing.T) {
 	to := Server{ID: down.cfg.ID, Address: down.cfg.Address, Voter: true}
 	for range 4 {
 		term, rejected := uint64(0), 0
-		eventually(t, "an entry is taken", func() bool {
+		poll.Until(t, "an entry is taken", func() error {
 			leader = leaderOf(t, group[:])
 			if _, err := leader.add(t.Context(), 1); err == nil {
-				return true
+				return nil
 			}
 			if now := leader.Term(); now != term {
 				term, rejected = now, 0
@@ -271,7 +274,7 @@ func TestTransferToMemberThatIsDown(t *testing.T) {
 			if rejected > 1000 { // a transfer ends within 300 ms
 				t.Fatalf("%s leads in term %d, and takes no entries", leader.cfg.ID, term)
 			}
-			return false
+			return fmt.Errorf("%d entries were rejected in term %d", rejected, term)
 		})
 		if err := leader.Transfer(&to); err == nil && leader.IsLeader() {
 			t.Error("leadership went to a member that is down")

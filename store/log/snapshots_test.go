@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // newMemoryLog returns a recent cache in front of an in-memory log.
@@ -152,9 +154,9 @@ func TestBounds(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "the log is cut", func() bool {
+	poll.Until(t, "the log is cut", func() error {
 		first, err := leader.db.FirstIndex()
-		return err == nil && first > 2
+		return poll.That(err == nil && first > 2, err, first)
 	})
 	index, _ := leader.snapshots.latest()
 	first, _ := leader.db.FirstIndex()
@@ -167,7 +169,7 @@ func TestBounds(t *testing.T) {
 	if err := leader.Add(Server{ID: "n2", Address: back.cfg.Address}, 0); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the member is back", func() bool { return back.toy.state() == leader.toy.state() })
+	poll.Until(t, "the member is back", func() error { return poll.Equal(back.toy.state(), leader.toy.state()) })
 }
 
 // TestSnapshotEnd checks that a log that starts after the latest snapshot knows the term of the snapshot's last

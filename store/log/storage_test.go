@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 var testKey = []byte("TestKey")
@@ -190,9 +192,9 @@ func TestWALFollows(t *testing.T) {
 	}
 	// The WAL only removes entries a whole file at a time.
 	for n := range uint64(3 * walSegment / (64 << 10)) {
-		eventually(t, "an entry is taken", func() bool {
+		poll.Until(t, "an entry is taken", func() error {
 			_, err := leaderOf(t, up).Propose(append(number(n), make([]byte, 64<<10)...)).Wait(t.Context())
-			return err == nil
+			return err
 		})
 	}
 	for _, r := range up {
@@ -201,21 +203,25 @@ func TestWALFollows(t *testing.T) {
 		}
 	}
 	back := start(t, away.cfg.ID, away.cfg.Dir, func(c *Config) { c.Engine = WAL }) // on another port: the old one may be taken
-	eventually(t, "the others know where it is", func() bool {
-		return leaderOf(t, up).Add(Server{ID: back.cfg.ID, Address: back.cfg.Address, Voter: true}, 0) == nil
+	poll.Until(t, "the others know where it is", func() error {
+		return leaderOf(t, up).Add(Server{ID: back.cfg.ID, Address: back.cfg.Address, Voter: true}, 0)
 	})
-	eventually(t, "the follower has all of it", func() bool { return back.toy.state() == leaderOf(t, up).toy.state() })
-	eventually(t, "its log begins with the snapshot", func() bool {
+	poll.Until(t, "the follower has all of it", func() error {
+		return poll.Equal(back.toy.state(), leaderOf(t, up).toy.state())
+	})
+	poll.Until(t, "its log begins with the snapshot", func() error {
 		first, err := back.db.FirstIndex()
-		return err == nil && (first == 0 || first > 100) // 0 means that the log is empty
+		return poll.That(err == nil && (first == 0 || first > 100), err, first) // 0 means that the log is empty
 	})
 	for n := range uint64(3) {
-		eventually(t, "an entry is taken", func() bool {
+		poll.Until(t, "an entry is taken", func() error {
 			_, err := leaderOf(t, up).add(t.Context(), n)
-			return err == nil
+			return err
 		})
 	}
-	eventually(t, "the follower goes on", func() bool { return back.toy.state() == leaderOf(t, up).toy.state() })
+	poll.Until(t, "the follower goes on", func() error {
+		return poll.Equal(back.toy.state(), leaderOf(t, up).toy.state())
+	})
 	first, err := back.db.FirstIndex()
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	dto "github.com/prometheus/client_model/go"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // gather returns a registry's metrics, keyed by name and label values.
@@ -54,7 +56,7 @@ func TestMetrics(t *testing.T) {
 	if err := leader.Snapshot(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the follower has all", func() bool { return follower.Applied() == leader.Applied() })
+	poll.Until(t, "the follower has all", func() error { return poll.Equal(follower.Applied(), leader.Applied()) })
 	at := [2]map[string]*dto.Metric{gather(t, regs[0]), gather(t, regs[1])}
 	for name, want := range map[string][2]float64{
 		"tollgate_raft_leader":            {1, 0},

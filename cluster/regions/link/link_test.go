@@ -16,6 +16,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 const (
@@ -78,15 +80,6 @@ func send(t *testing.T, l *Links, region, message string) (string, error) {
 	return string(response), err
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(timeout); !ok(); time.Sleep(time.Millisecond) { // polling interval
-		if time.Now().After(deadline) {
-			t.Fatalf("not in time: %s", what)
-		}
-	}
-}
-
 // again retries do until it succeeds, because a process stall longer than the silence timeout closes a
 // connection.
 func again(t *testing.T, do func() error) {
@@ -144,7 +137,7 @@ func TestThreeRegions(t *testing.T) {
 	again(t, func() error {
 		for from, l := range links {
 			for _, to := range l.Regions() {
-				eventually(t, from+" is linked with "+to, func() bool { return ask(from, to) == nil })
+				poll.Until(t, from+" is linked with "+to, func() error { return ask(from, to) })
 			}
 		}
 		before := connections()
@@ -237,7 +230,7 @@ func TestTwoClustersOfOneName(t *testing.T) {
 	var log lines
 	asked := open(t, Config{Region: "us", Cluster: id("c-us"), Listener: us, Peers: map[string][]string{"eu": {urlOf(way)}}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	first := open(t, Config{Region: "eu", Cluster: id("c-old"), Listener: eu, Peers: map[string][]string{"us": {urlOf(us)}}})
-	eventually(t, "us is linked", func() bool { return asked.Contacts()[0].RoundTrip > 0 })
+	poll.Until(t, "us is linked", func() error { return poll.Above(asked.Contacts()[0].RoundTrip, 0) })
 
 	second := open(t, Config{Region: "eu", Cluster: id("c-new"), Peers: map[string][]string{"us": {urlOf(us)}}})
 	for range 2 {
@@ -254,9 +247,9 @@ func TestTwoClustersOfOneName(t *testing.T) {
 
 	way.closed.Store(true)
 	first.Close()
-	eventually(t, "the region has moved", func() bool {
+	poll.Until(t, "the region has moved", func() error {
 		_, err := send(t, second, "us", "m")
-		return err == nil
+		return err
 	})
 }
 
@@ -312,10 +305,10 @@ func TestMessagesAtATime(t *testing.T) {
 			errs <- err
 		}()
 	}
-	eventually(t, "as many as may are under way", func() bool {
+	poll.Until(t, "as many as may are under way", func() error {
 		mu.Lock()
 		defer mu.Unlock()
-		return now == maxMessages
+		return poll.Equal(now, maxMessages)
 	})
 	close(release)
 	for range all {

@@ -15,6 +15,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestDeadAddress checks that messages go to a responsive address and do not retry a dead one.
@@ -72,15 +74,15 @@ func TestVanishingNode(t *testing.T) {
 	}
 	hang.Store(false)
 	second.cut.Store(true)
-	eventually(t, "the loss of both shows", func() bool { return l.Contacts()[0].Err != "" })
+	poll.Until(t, "the loss of both shows", func() error { return poll.That(l.Contacts()[0].Err != "") })
 	// Without a connection, a message fails at once.
 	if _, err := l.Send(t.Context(), "us", []byte("m")); err == nil || !strings.Contains(err.Error(), urlOf(first)) || !strings.Contains(err.Error(), urlOf(second)) {
 		t.Errorf("%v", err)
 	}
 	first.cut.Store(false)
-	eventually(t, "the first responds again", func() bool {
+	poll.Until(t, "the first responds again", func() error {
 		got, _ := send(t, l, "us", "m")
-		return got == "the first"
+		return poll.Equal(got, "the first")
 	})
 }
 
@@ -127,7 +129,7 @@ func TestLateNode(t *testing.T) {
 		return nil, ctx.Err()
 	})
 	l := open(t, Config{Region: "eu", Peers: map[string][]string{"us": {urlOf(hangs), urlOf(node(t, "us", nil))}}})
-	eventually(t, "a node has greeted", func() bool { return l.Contacts()[0].RoundTrip > 0 }) // otherwise the message may start too late
+	poll.Until(t, "a node has greeted", func() error { return poll.Above(l.Contacts()[0].RoundTrip, 0) }) // otherwise the message may start too late
 	ctx, cancel := context.WithTimeout(t.Context(), 2*late)
 	defer cancel()
 	if _, err := l.Send(ctx, "us", []byte("m")); !errors.Is(err, context.DeadlineExceeded) {
@@ -175,7 +177,9 @@ func TestLostConnection(t *testing.T) {
 	l := open(t, Config{Region: "eu", Peers: map[string][]string{"us": {urlOf(way)}}})
 	again(t, func() error {
 		began := time.Now()
-		eventually(t, "the connection lasts", func() bool { return l.Contacts()[0].Last.After(began.Add(retryInterval + heartbeatInterval)) })
+		poll.Until(t, "the connection lasts", func() error {
+			return poll.That(l.Contacts()[0].Last.After(began.Add(retryInterval + heartbeatInterval)))
+		})
 		way.drop()
 		_, err := send(t, l, "us", "m")
 		return err
@@ -189,9 +193,9 @@ func TestLogOfLoss(t *testing.T) {
 	way.closed.Store(true)
 	var log lines
 	l := open(t, Config{Region: "eu", Logger: slog.New(slog.NewTextHandler(&log, nil)), Peers: map[string][]string{"us": {urlOf(way)}}})
-	eventually(t, "the address was tried some times", func() bool { return way.conns.Load() > 2 })
+	poll.Until(t, "the address was tried some times", func() error { return poll.Above(way.conns.Load(), 2) })
 	way.closed.Store(false)
-	eventually(t, "the region responds", func() bool { return l.Contacts()[0].RoundTrip > 0 })
+	poll.Until(t, "the region responds", func() error { return poll.Above(l.Contacts()[0].RoundTrip, 0) })
 	if got := log.String(); strings.Count(got, "\n") != 2 || !strings.Contains(got, "is unreachable") || !strings.Contains(got, "connected to another region") {
 		t.Errorf("the log is\n%s", got)
 	}
@@ -204,9 +208,9 @@ func TestLogOfAnotherReason(t *testing.T) {
 	way.closed.Store(true)
 	var log lines
 	open(t, Config{Region: "eu", Logger: slog.New(slog.NewTextHandler(&log, nil)), Peers: map[string][]string{"us": {urlOf(way)}}})
-	eventually(t, "the address was tried", func() bool { return way.conns.Load() > 1 })
+	poll.Until(t, "the address was tried", func() error { return poll.Above(way.conns.Load(), 1) })
 	way.closed.Store(false)
-	eventually(t, "the reason is in the log", func() bool { return strings.Contains(log.String(), "correct --link us") })
+	poll.Until(t, "the reason is in the log", func() error { return poll.Contains(log.String(), "correct --link us") })
 }
 
 // lines is a buffer that is safe for concurrent use.

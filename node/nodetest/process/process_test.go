@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 func TestStop(t *testing.T) {
@@ -51,7 +53,7 @@ func TestStopUnwilling(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	stopped := make(chan error, 1)
 	go func() { stopped <- p.Stop(ctx) }() // received below
-	await(t, "the child was asked to stop", func() bool { return strings.Contains(output(t, p), "no\n") })
+	poll.Until(t, "the child was asked to stop", func() error { return poll.Contains(output(t, p), "no\n") })
 	cancel()
 	err := <-stopped
 	if err == nil || !strings.Contains(err.Error(), "the child did not stop in time and was killed") {
@@ -84,14 +86,14 @@ func TestKillWholeGroup(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.Kill()
-	await(t, "what the child had started was gone too", refused(address))
+	poll.Until(t, "what the child had started was gone too", refused(address))
 }
 
 func TestLeaveNothingBehind(t *testing.T) {
 	address := freeAddress(t)
 	p := child(t, "leaver", false, "serves", address)
 	<-p.Done()
-	await(t, "what the child left behind was gone", refused(address))
+	poll.Until(t, "what the child left behind was gone", refused(address))
 }
 
 func TestStartFails(t *testing.T) {
@@ -437,23 +439,14 @@ func output(t *testing.T, p *Process) string {
 	return string(text)
 }
 
-// await polls until state returns true.
-func await(t *testing.T, what string, state func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(timeout); !state(); time.Sleep(pollInterval) {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited %v until %s", timeout, what)
-		}
-	}
-}
-
-// refused returns a function that reports whether address refuses connections.
-func refused(address string) func() bool {
-	return func() bool {
+// refused returns a check that address refuses connections.
+func refused(address string) func() error {
+	return func() error {
 		conn, err := net.Dial("tcp", address)
-		if err == nil {
-			conn.Close()
+		if err != nil {
+			return nil
 		}
-		return err != nil
+		conn.Close()
+		return fmt.Errorf("%s accepts connections", address)
 	}
 }

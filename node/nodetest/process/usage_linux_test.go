@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestOrphaned checks that the kernel kills the children of a killed parent.
@@ -22,13 +24,13 @@ func TestOrphaned(t *testing.T) {
 	if err := syscall.Kill(p.PID(), syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the orphan was gone", refused(address))
+	poll.Until(t, "the orphan was gone", refused(address))
 }
 
 func TestCPU(t *testing.T) {
 	busy, idle := child(t, "busy", true), child(t, "sleep", true)
 	before := cpu(t, busy)
-	await(t, "a busy child has used 100 ms more", func() bool { return cpu(t, busy) > before+0.1 })
+	poll.Until(t, "a busy child has used 100 ms more", func() error { return poll.Above(cpu(t, busy), before+0.1) })
 	both, last := cpu(t, busy, idle), cpu(t, busy)
 	if both < before+0.1 {
 		t.Errorf("a busy child and an idle one have used %v s, the busy one alone %v s", both, last)
@@ -46,7 +48,7 @@ func TestCPU(t *testing.T) {
 func TestCPUOfGroup(t *testing.T) {
 	p := child(t, "parent", true, "busy")
 	before := cpu(t, p)
-	await(t, "a child's busy child has used 100 ms", func() bool { return cpu(t, p) > before+0.1 })
+	poll.Until(t, "a child's busy child has used 100 ms", func() error { return poll.Above(cpu(t, p), before+0.1) })
 }
 
 func TestFigures(t *testing.T) {
@@ -99,9 +101,9 @@ func cpu(t *testing.T, processes ...*Process) float64 {
 func TestSignal(t *testing.T) {
 	p := child(t, "busy", true)
 	p.Signal(syscall.SIGSTOP)
-	await(t, "the child is paused", func() bool { return state(t, p) == "T" })
+	poll.Until(t, "the child is paused", func() error { return poll.Equal(state(t, p), "T") })
 	p.Signal(syscall.SIGCONT)
-	await(t, "the child goes on", func() bool { return state(t, p) != "T" })
+	poll.Until(t, "the child goes on", func() error { return poll.That(state(t, p) != "T") })
 	p.Kill()
 	p.Signal(syscall.SIGCONT) // no effect after exit
 }

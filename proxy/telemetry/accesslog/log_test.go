@@ -16,19 +16,11 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 const timeout = 3 * time.Minute
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(time.Millisecond) {
-		if ok() {
-			return
-		}
-	}
-	t.Fatalf("never: %s", what)
-}
 
 func closeLog(t *testing.T, l *Log) {
 	t.Helper()
@@ -224,9 +216,9 @@ func TestFullDisk(t *testing.T) {
 	for _, id := range []string{"a", "b", "c"} {
 		put(l, id)
 	}
-	eventually(t, "lines are lost", func() bool { return l.failed.Load() > 0 })
+	poll.Until(t, "lines are lost", func() error { return poll.Above(l.failed.Load(), 0) })
 	put(l, "d")
-	eventually(t, "the next is as well", func() bool { return l.failed.Load() == 3 })
+	poll.Until(t, "the next is as well", func() error { return poll.Equal(l.failed.Load(), 3) })
 	disk.mu.Lock()
 	disk.room = 1 << 20
 	disk.mu.Unlock()

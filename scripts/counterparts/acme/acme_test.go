@@ -17,6 +17,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/scripts/counterparts/authority"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 const clusterKey = "key-of-a-test-cluster-0123456789"
@@ -63,12 +64,12 @@ func shown(ctx context.Context, address, host string, roots *x509.CertPool) (*x5
 func awaitShown(t *testing.T, a *authority.CA, c *nodetest.Cluster, host string, before *big.Int) (serial *big.Int) {
 	t.Helper()
 	for _, n := range c.Nodes {
-		nodetest.Eventually(t, n.ID+" shows a certificate for "+host, func() bool {
+		poll.Until(t, n.ID+" shows a certificate for "+host, func() error {
 			cert, err := shown(t.Context(), n.ProxyAddr(), host, a.Roots)
 			if err == nil {
 				serial = cert.SerialNumber
 			}
-			return err == nil && (before == nil || serial.Cmp(before) != 0)
+			return poll.That(err == nil && (before == nil || serial.Cmp(before) != 0), err, serial)
 		})
 	}
 	return serial
@@ -131,8 +132,8 @@ func TestErrors(t *testing.T) {
 	ahead.Store(late)
 	n := c.Nodes[0]
 	for _, failures := range []float64{1, 2, 3} {
-		nodetest.Eventually(t, fmt.Sprintf("order %v has failed", failures), func() bool {
-			return metric(t, n, "tollgate_acme_order_failures") >= failures
+		poll.Until(t, fmt.Sprintf("order %v has failed", failures), func() error {
+			return poll.AtLeast(metric(t, n, "tollgate_acme_order_failures"), failures)
 		})
 		if cert, err := shown(t.Context(), n.ProxyAddr(), "a.shop.test", a.Roots); err != nil || cert.SerialNumber.Cmp(first) != 0 {
 			t.Errorf("after %v failures: %v", failures, err)

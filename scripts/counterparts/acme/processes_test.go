@@ -17,6 +17,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/node/nodetest/process"
 	"github.com/tollgate/tollgate/scripts/counterparts/authority"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // member is a node in a separate process, so that it can be killed.
@@ -81,7 +82,7 @@ func (m *member) start() {
 
 func (m *member) awaitReady() {
 	m.t.Helper()
-	nodetest.Eventually(m.t, m.id+" is ready", func() bool { return m.client.CheckReady(m.t.Context()) == nil })
+	poll.Until(m.t, m.id+" is ready", func() error { return m.client.CheckReady(m.t.Context()) })
 }
 
 func (m *member) stop() {
@@ -108,9 +109,9 @@ func TestOneCertificate(t *testing.T) {
 	for _, m := range all {
 		m.awaitReady()
 	}
-	nodetest.Eventually(t, "all nodes are members", func() bool {
+	poll.Until(t, "all nodes are members", func() error {
 		status, err := all[0].client.Cluster(t.Context())
-		return err == nil && len(status.Members) == 3
+		return poll.That(err == nil && len(status.Members) == 3, err, status)
 	})
 	a.TLS.To(listen...)
 	var kill sync.Once
@@ -137,17 +138,17 @@ func TestOneCertificate(t *testing.T) {
 		t.FailNow()
 	}
 	began := time.Now()
-	nodetest.Eventually(t, "the CA has issued a certificate", func() bool { return a.Issued.Load() > 0 })
+	poll.Until(t, "the CA has issued a certificate", func() error { return poll.Above(a.Issued.Load(), 0) })
 	issued := time.Now()
 	awaitAll := func(host string) {
 		t.Helper()
 		for _, m := range all {
-			nodetest.Eventually(t, m.id+" shows a certificate for "+host, func() bool {
+			poll.Until(t, m.id+" shows a certificate for "+host, func() error {
 				if m == leader {
-					return true
+					return nil
 				}
 				_, err := shown(t.Context(), m.listen, host, a.Roots)
-				return err == nil
+				return err
 			})
 		}
 	}
@@ -181,8 +182,8 @@ func TestOneCertificate(t *testing.T) {
 func deploy(t *testing.T, m *member, host string) {
 	t.Helper()
 	var err error
-	nodetest.Eventually(t, host+" is live", func() bool {
+	poll.Until(t, host+" is live", func() error {
 		_, err = m.client.Deploy(t.Context(), []byte(documentOf(host)))
-		return err == nil
+		return err
 	})
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestInvoiceMatchesLog sends two customers' requests through three nodes to an nginx that fails some of them at random.
@@ -63,10 +64,10 @@ func TestInvoiceMatchesLog(t *testing.T) {
 	all.Wait()
 
 	var lines string
-	nodetest.Eventually(t, "nginx has logged every request", func() bool {
+	poll.Until(t, "nginx has logged every request", func() error {
 		text, _ := os.ReadFile(log)
 		lines = string(text)
-		return strings.Count(lines, "\n") == clients*each
+		return poll.Equal(strings.Count(lines, "\n"), clients*each)
 	})
 	want := map[string]int64{}
 	for line := range strings.Lines(lines) {
@@ -79,13 +80,16 @@ func TestInvoiceMatchesLog(t *testing.T) {
 	if failed == 0 || len(want) != len(keys) {
 		t.Fatal("want some failures, and successes for each customer")
 	}
-	nodetest.Eventually(t, "the provisional invoice matches the log", func() bool { return maps.Equal(invoice(t, admin, "true"), want) })
+	poll.Until(t, "the provisional invoice matches the log", func() error {
+		got := invoice(t, admin, "true")
+		return poll.That(maps.Equal(got, want), got)
+	})
 
 	c.Deploy(`{"products":{"maps":{"apis":"geo","exclusive":true}}}`) // removing the limit ends its windows
 	var got map[string]int64
-	nodetest.Eventually(t, "the windows are recorded", func() bool {
+	poll.Until(t, "the windows are recorded", func() error {
 		got = invoice(t, admin, "false")
-		return len(got) == len(want)
+		return poll.Equal(len(got), len(want))
 	})
 	if !maps.Equal(got, want) {
 		t.Errorf("the invoice has %v, but nginx's log has %v", got, want)

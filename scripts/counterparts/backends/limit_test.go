@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // places is the number of concurrent requests that both CONCURRENCY and the backend allow.
@@ -95,7 +96,7 @@ func TestLimitOfBackend(t *testing.T) {
 	full := func(what string, begun *atomic.Int64, count int64) {
 		t.Helper()
 		start := time.Now()
-		nodetest.Eventually(t, what, func() bool { return begun.Load() == count })
+		poll.Until(t, what, func() error { return poll.Equal(begun.Load(), count) })
 		t.Logf("%s: after %v", what, time.Since(start).Round(time.Millisecond))
 		a, err := client.Get("http://" + judge + "/long") // not through the gateway
 		if err != nil {
@@ -114,7 +115,7 @@ func TestLimitOfBackend(t *testing.T) {
 		}
 	}
 	first := long(leader, 5)
-	nodetest.Eventually(t, "5 streams run", func() bool { return first.Load() == 5 })
+	poll.Until(t, "5 streams run", func() error { return poll.Equal(first.Load(), 5) })
 	second := long(others[0], places)
 	full("the other node has the rest", second, places-5)
 	leader.Kill()

@@ -27,6 +27,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // tokens is the usage that a modelStub reports for every request.
@@ -117,9 +118,9 @@ func startProviders(t *testing.T) *providers {
 	}
 	p.admin = &api.Client{URL: p.Nodes[0].AdminURL(), HTTP: &http.Client{Transport: &http.Transport{TLSClientConfig: trust, DisableKeepAlives: true}}}
 	for _, name := range []string{"a", "b"} {
-		nodetest.Eventually(t, "all nodes have the secret", func() bool {
+		poll.Until(t, "all nodes have the secret", func() error {
 			saved, err := p.admin.PutSecret(t.Context(), name, api.SecretChange{Value: "sk-" + name, APIs: []string{"*"}})
-			return err == nil && len(saved.Pending) == 0
+			return poll.That(err == nil && len(saved.Pending) == 0, err, saved)
 		})
 	}
 	return p
@@ -152,9 +153,9 @@ func (p *providers) deploy(t *testing.T, name string, replacements ...string) {
 	p.name, p.key = name, key.Key
 	for i := range p.Nodes {
 		client := p.client(i)
-		nodetest.Eventually(t, "the node lists the models", func() bool {
+		poll.Until(t, "the node lists the models", func() error {
 			page, err := client.Models.List(t.Context())
-			return err == nil && len(page.Data) == 2
+			return poll.That(err == nil && len(page.Data) == 2, err, page)
 		})
 	}
 }
@@ -199,7 +200,7 @@ func complete(t *testing.T, client openai.Client, model, prompt string, streamed
 func (p *providers) wantUsed(t *testing.T, customer, committed uint64) {
 	t.Helper()
 	used := map[string]uint64{}
-	nodetest.Eventually(t, "everything is settled", func() bool {
+	poll.Until(t, "everything is settled", func() error {
 		a, err := p.admin.Do(t.Context(), api.Request{Method: http.MethodGet, Path: api.QuotaPath(p.name), Query: url.Values{"caller": {"acme"}}})
 		var q api.Quota
 		if err != nil || json.Unmarshal(a.Body, &q) != nil {
@@ -207,7 +208,7 @@ func (p *providers) wantUsed(t *testing.T, customer, committed uint64) {
 		}
 		for _, c := range q.Conditions {
 			if c.Leased+c.Reserved > 0 {
-				return false
+				return poll.Got(c)
 			}
 			if c.Endpoint == nil {
 				used[c.By] = c.Used
@@ -215,7 +216,7 @@ func (p *providers) wantUsed(t *testing.T, customer, committed uint64) {
 				used[*c.Endpoint] = c.Used
 			}
 		}
-		return true
+		return nil
 	})
 	if used["consumer"] != customer || used[quota.TargetEndpoint("committed")] != committed {
 		t.Errorf("used %v, want %d for the customer and %d for the cap", used, customer, committed)
@@ -270,9 +271,9 @@ func (p *providers) testRouting(t *testing.T) {
 	}
 	p.wantRequests(t, 0, 0)
 	p.wantUsed(t, 3*tokens, tokens)
-	nodetest.Eventually(t, "the access log names the target", func() bool {
+	poll.Until(t, "the access log names the target", func() error {
 		log, _ := os.ReadFile(filepath.Join(p.accessLogs, p.Nodes[0].ID))
-		return bytes.Contains(log, []byte(`"target":"committed"`))
+		return poll.That(bytes.Contains(log, []byte(`"target":"committed"`)), log)
 	})
 }
 
@@ -296,7 +297,7 @@ func (p *providers) testCap(t *testing.T, streamed bool) {
 func (p *providers) testBackoff(t *testing.T) {
 	p.deploy(t, "backoff", "https://a.example", p.front+"/limited")
 	times, sent := map[string][]float64{}, 0
-	nodetest.Eventually(t, "every node has tried the target twice", func() bool {
+	poll.Until(t, "every node has tried the target twice", func() error {
 		if err := complete(t, p.client(sent), "large-2", "Hi", false); err != nil {
 			t.Fatal(err)
 		}
@@ -309,7 +310,7 @@ func (p *providers) testBackoff(t *testing.T) {
 				times[node] = append(times[node], at)
 			}
 		}
-		return min(len(times["n1"]), len(times["n2"]), len(times["n3"])) >= 2
+		return poll.AtLeast(min(len(times["n1"]), len(times["n2"]), len(times["n3"])), 2)
 	})
 	for node, at := range times {
 		if gap := at[1] - at[0]; gap < 4.9 { // nginx's clock is coarse

@@ -20,6 +20,7 @@ import (
 	"github.com/tollgate/tollgate/cluster/pki"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/testutil/needs"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 var restarts = flag.Int("restarts", 1, "rolling restarts of all nodes")
@@ -69,7 +70,7 @@ func TestRollingRestart(t *testing.T) {
 			c := nodetest.Start(t, 3, func(cfg *nodetest.Config) { cfg.ClusterKey = key })
 			c.Deploy(shop)
 			url := "http://" + b.start(t, c, key) + "/shop/items"
-			nodetest.Eventually(t, b.program+" responds", func() bool { return call(http.DefaultClient, "GET", url) == nil })
+			poll.Until(t, b.program+" responds", func() error { return call(http.DefaultClient, "GET", url) })
 
 			var calls atomic.Int64
 			var load sync.WaitGroup

@@ -15,6 +15,7 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // shop returns an API whose quota admits limit requests.
@@ -112,8 +113,8 @@ func TestRaiseQuota(t *testing.T) {
 	b.sees("Cop") // or instructions for copying by hand
 	b.each("new-key")
 	eval[any](b, "history.back()")
-	nodetest.Eventually(t, "the new key leaves the screen when the user goes back", func() bool {
-		return eval[bool](b, `document.querySelector("dialog") === null`)
+	poll.Until(t, "the new key leaves the screen when the user goes back", func() error {
+		return poll.That(eval[bool](b, `document.querySelector("dialog") === null`))
 	})
 	b.sees("Kim's app")
 	b.sees("New consumer")

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // admin sends a request to the admin API.
@@ -78,9 +79,9 @@ func TestProduct(t *testing.T) {
 	b.goes(base + "/console/#/domains/partners?label=organisation") // the URL format of earlier releases
 	b.sees("acme-inc")
 	b.enter("Find a consumer", "KIM4@")
-	nodetest.Eventually(t, "only the one is found", func() bool {
+	poll.Until(t, "only the one is found", func() error {
 		text := b.text()
-		return strings.Contains(text, "App 4") && !strings.Contains(text, "App 5")
+		return poll.That(strings.Contains(text, "App 4") && !strings.Contains(text, "App 5"), text)
 	})
 	if address := eval[string](b, "location.hash"); address != "#/domains/partners/consumers?label=organisation&search=KIM4%40" {
 		t.Errorf("the address is %s", address)

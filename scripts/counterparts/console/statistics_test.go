@@ -13,7 +13,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/tollgate/tollgate/node/admin/api"
-	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // statsOf returns the statistics of a shop whose backend fails for a while.
@@ -76,16 +76,16 @@ func TestStatistics(t *testing.T) {
 		return input.DispatchMouseEvent(kind, box[0]+part*box[2], box[1]+50).WithButton(input.Left).WithButtons(1).WithClickCount(1)
 	}
 	// After a resize, the page ignores the pointer until it has redrawn its charts.
-	nodetest.Eventually(t, "the pointer shows values", func() bool {
+	poll.Until(t, "the pointer shows values", func() error {
 		b.run(mouse(input.MouseMoved, 0.3), mouse(input.MouseMoved, 0.4))
 		tip := eval[string](b, `document.querySelector(".tip").textContent`)
-		return strings.Contains(tip, "2xx and 3xx") && strings.Contains(tip, "4xx") && strings.Contains(tip, "5xx")
+		return poll.That(strings.Contains(tip, "2xx and 3xx") && strings.Contains(tip, "4xx") && strings.Contains(tip, "5xx"), tip)
 	})
 	address := ""
-	nodetest.Eventually(t, "the address keeps the range", func() bool {
+	poll.Until(t, "the address keeps the range", func() error {
 		b.run(mouse(input.MousePressed, 0.4), mouse(input.MouseMoved, 0.6), mouse(input.MouseReleased, 0.6))
 		address = eval[string](b, "location.hash")
-		return strings.Contains(address, "from=") && strings.Contains(address, "to=")
+		return poll.That(strings.Contains(address, "from=") && strings.Contains(address, "to="), address)
 	})
 	b.press("Only GET /orders/{id}")
 	b.goes("about:blank")

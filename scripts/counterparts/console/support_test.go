@@ -19,6 +19,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // business is a company that sells maps by plan and a language model for prepaid dollars.
@@ -214,7 +215,9 @@ func TestSupport(t *testing.T) {
 		{"globex", "/geocode/export", 2, 403}, {"globex", "/geocode/places", 14, 429}, {"initech", "/geocode/places", 3, 401},
 		{"hooli", "/geocode/places", 4, 403}, {"umbrella", chat, 5, 402}, {"acme", "/geocode/batch", 55, 429}, {"acme", "/geocode/places", 150, 429},
 	} {
-		nodetest.Eventually(t, fmt.Sprint(r.id, " gets ", r.status), func() bool { return co.send(r.id, r.path, r.n) == r.status })
+		poll.Until(t, fmt.Sprint(r.id, " gets ", r.status), func() error {
+			return poll.Equal(co.send(r.id, r.path, r.n), r.status)
+		})
 	}
 	co.travel(0)
 	co.change("POST", api.BalancePath("assistant", "umbrella"), fields{"id": "invoice-1042", "amount": 25e6})
@@ -274,16 +277,16 @@ func TestSupport(t *testing.T) {
 	b.each("usage-dollars")
 	b.visit("usage/maps", "Acme Logistics")
 	b.press("Sort by Name")
-	nodetest.Eventually(t, "the rows are sorted by name", func() bool {
-		return strings.HasPrefix(eval[string](b, `document.querySelector("tbody").innerText.trim()`), "hooli")
+	poll.Until(t, "the rows are sorted by name", func() error {
+		return poll.That(strings.HasPrefix(eval[string](b, `document.querySelector("tbody").innerText.trim()`), "hooli"))
 	})
 	b.each("usage")
 	downloads := t.TempDir()
 	b.run(cdpbrowser.SetDownloadBehavior(cdpbrowser.SetDownloadBehaviorBehaviorAllow).WithDownloadPath(downloads))
 	b.press("Download CSV")
-	nodetest.Eventually(t, "the file is downloaded, with its formula escaped", func() bool {
+	poll.Until(t, "the file is downloaded, with its formula escaped", func() error {
 		file, _ := os.ReadFile(filepath.Join(downloads, "maps-"+time.Now().UTC().Format("2006-01")+".csv"))
-		return strings.HasPrefix(string(file), "\ufeffconsumer,name,plan,units,lost,provisional\nhooli,'"+markup+",enterprise,")
+		return poll.That(strings.HasPrefix(string(file), "\ufeffconsumer,name,plan,units,lost,provisional\nhooli,'"+markup+",enterprise,"), file)
 	})
 
 	b.visit("overview", "4 APIs are healthy.")

@@ -12,6 +12,7 @@ import (
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 const (
@@ -123,7 +124,7 @@ func start(t *testing.T, file string) *gateway {
 func (g *gateway) settle() (charged, cost uint64) {
 	g.t.Helper()
 	charged, cost = g.charged, g.tally
-	nodetest.Eventually(g.t, "all requests are settled", func() bool {
+	poll.Until(g.t, "all requests are settled", func() error {
 		response, err := g.admin.Do(g.t.Context(), api.Request{Method: http.MethodGet, Path: api.QuotaPath("ai"), Query: url.Values{"caller": {"ada"}}})
 		if err != nil {
 			g.t.Fatal(err)
@@ -135,7 +136,7 @@ func (g *gateway) settle() (charged, cost uint64) {
 		limit := q.Conditions[0]
 		_, tally, idle := g.provider.books()
 		g.charged, g.tally = limit.Used, tally
-		return idle && limit.Leased == 0 && limit.Reserved == 0
+		return poll.That(idle && limit.Leased == 0 && limit.Reserved == 0, idle, limit)
 	})
 	return g.charged - charged, g.tally - cost
 }

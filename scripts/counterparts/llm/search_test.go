@@ -11,7 +11,7 @@ import (
 
 	"github.com/openai/openai-go/v3/responses"
 
-	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // openAIStub starts a server that stands in for OpenAI, and returns its entry for llm.providers.
@@ -77,7 +77,9 @@ func TestWebSearchesCountAgainstTheBudget(t *testing.T) {
 	if charged, _ := g.settle(); charged != uint64(want) {
 		t.Errorf("charged %d units, want %d", charged, want)
 	}
-	nodetest.Eventually(t, "the log has the searches", func() bool { return g.log.contains(`"webSearches":3,"costDollars":0.0306,`) })
+	poll.Until(t, "the log has the searches", func() error {
+		return poll.That(g.log.contains(`"webSearches":3,"costDollars":0.0306,`))
+	})
 
 	_, err = g.openAI().Responses.New(t.Context(), searchParams())
 	checkError(t, err, http.StatusTooManyRequests, "may cost up to $0.102")

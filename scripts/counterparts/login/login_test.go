@@ -19,6 +19,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/scripts/counterparts/provider"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // startProxy builds oauth2-proxy and runs it until the test ends, with an OpenID client that may redirect users
@@ -51,12 +52,12 @@ func startProxy(t *testing.T, gateway string) (address string) {
 			t.Logf("oauth2-proxy said\n%s", said)
 		}
 	})
-	nodetest.Eventually(t, "oauth2-proxy responds", func() bool {
+	poll.Until(t, "oauth2-proxy responds", func() error {
 		resp, err := http.Get("http://" + address + "/ping")
 		if err == nil {
 			resp.Body.Close()
 		}
-		return err == nil && resp.StatusCode == http.StatusOK
+		return poll.That(err == nil && resp.StatusCode == http.StatusOK, err, resp)
 	})
 	return address
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 const (
@@ -83,7 +84,7 @@ func TestBudget(t *testing.T) {
 				t.Errorf("the requests were rejected with %d tokens used", m.used)
 			}
 			used := uint64(0)
-			nodetest.Eventually(t, "nothing is under way", func() bool {
+			poll.Until(t, "nothing is under way", func() error {
 				a, err := admin.Do(t.Context(), api.Request{Method: http.MethodGet, Path: api.QuotaPath(tc.name), Query: url.Values{"caller": {"acme"}}})
 				if err != nil {
 					t.Fatal(err)
@@ -93,7 +94,7 @@ func TestBudget(t *testing.T) {
 					t.Fatalf("%s: %v", a.Body, err)
 				}
 				used = q.Conditions[0].Used
-				return q.Conditions[0].Leased == 0 && q.Conditions[0].Reserved == 0
+				return poll.That(q.Conditions[0].Leased == 0 && q.Conditions[0].Reserved == 0, q)
 			})
 			if used != uint64(m.used) {
 				t.Errorf("the quota has %d units used, and the responses cost %d tokens", used, m.used)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestPrepaidStreams sends 200 parallel streaming requests against a balance that covers 50. While the admitted streams
@@ -50,12 +51,12 @@ func TestPrepaidStreams(t *testing.T) {
 	c.Deploy(`{"products":{"llm":{"apis":"chat","prepaid":true}}}`)
 	adminOf := func(n *nodetest.Node) *api.Client { return &api.Client{URL: n.AdminURL(), HTTP: http.DefaultClient} }
 	retry := func(what string, call func() error) {
-		nodetest.Eventually(t, what, func() bool {
+		poll.Until(t, what, func() error {
 			err := call()
 			if err != nil && api.StatusOf(err) != http.StatusServiceUnavailable {
 				t.Fatalf("%s: %v", what, err)
 			}
-			return err == nil
+			return err
 		})
 	}
 	var key struct{ Key string }
@@ -113,9 +114,9 @@ func TestPrepaidStreams(t *testing.T) {
 		}
 	}
 	send(requests, c.Nodes...)
-	nodetest.Eventually(t, "all requests are decided", func() bool {
+	poll.Until(t, "all requests are decided", func() error {
 		books()
-		return arrived.Load()+insufficient.Load()+failed.Load() >= requests
+		return poll.AtLeast(arrived.Load()+insufficient.Load()+failed.Load(), requests)
 	})
 	if b := books(); arrived.Load() != first/reserve || failed.Load() != 0 || b.Reserved != first {
 		t.Fatalf("%d requests were admitted and %d failed, leaving %+v", arrived.Load(), failed.Load(), b)
@@ -130,16 +131,16 @@ func TestPrepaidStreams(t *testing.T) {
 		}
 	}
 	send(requests, survivors...)
-	nodetest.Eventually(t, "the top-up is spent", func() bool { return books().Balance == 0 })
+	poll.Until(t, "the top-up is spent", func() error { return poll.Equal(books().Balance, 0) })
 	release()
 	wg.Wait()
 	leader.Start()
 	leader.WaitReady()
 
 	var b api.Balance
-	nodetest.Eventually(t, "no units are reserved", func() bool {
+	poll.Until(t, "no units are reserved", func() error {
 		b = books()
-		return b.Reserved == 0
+		return poll.Equal(b.Reserved, 0)
 	})
 	// Each request that reached the provider has either paid its cost, or lost its reservation with the leader.
 	interrupted := arrived.Load() - served.Load()

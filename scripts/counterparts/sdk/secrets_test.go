@@ -27,6 +27,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // TestReplaceProviderKey replaces the provider's key under load, and revokes each old key as soon as the requests
@@ -69,12 +70,12 @@ func TestReplaceProviderKey(t *testing.T) {
 		return &api.Client{URL: c.Nodes[i%3].AdminURL(), HTTP: &http.Client{Transport: &http.Transport{TLSClientConfig: trust, DisableKeepAlives: true}}}
 	}
 	put := func(i int) {
-		nodetest.Eventually(t, "all nodes confirm the key", func() bool {
+		poll.Until(t, "all nodes confirm the key", func() error {
 			saved, err := adminOf(i).PutSecret(t.Context(), "openai", api.SecretChange{Value: keys[i], APIs: []string{"chat*"}})
 			if err != nil && api.StatusOf(err) != http.StatusServiceUnavailable {
 				t.Fatal(err)
 			}
-			return err == nil && len(saved.Pending) == 0
+			return poll.That(err == nil && len(saved.Pending) == 0, err, saved)
 		})
 	}
 	put(0)
@@ -102,7 +103,7 @@ func TestReplaceProviderKey(t *testing.T) {
 	progress := func() (total int64) {
 		for i := range finished {
 			until := finished[i].Load() + 5
-			nodetest.Eventually(t, "the requests go on", func() bool { return finished[i].Load() >= until })
+			poll.Until(t, "the requests go on", func() error { return poll.AtLeast(finished[i].Load(), until) })
 			total += until
 		}
 		return total

@@ -17,6 +17,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/scripts/counterparts/provider"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // pause is the minimum interval between key fetches triggered by tokens.
@@ -92,10 +93,12 @@ func TestRotation(t *testing.T) {
 	for _, algorithm := range []jose.SignatureAlgorithm{jose.ES256, jose.RS256, jose.ES256} {
 		before := p.Fetches.Load()
 		p.Rotate(algorithm)
-		nodetest.Eventually(t, "the node has the new key", func() bool { return t.Failed() || p.Fetches.Load() > before })
+		poll.Until(t, "the node has the new key", func() error {
+			return poll.That(t.Failed() || p.Fetches.Load() > before, p.Fetches.Load())
+		})
 		time.Sleep(pause) // the provider's pace, which lets the node fetch the next key
 	}
-	nodetest.Eventually(t, "1000 requests are made", func() bool { return t.Failed() || calls.Load() >= 1000 })
+	poll.Until(t, "1000 requests are made", func() error { return poll.That(t.Failed() || calls.Load() >= 1000, calls.Load()) })
 	close(stop)
 	load.Wait()
 	t.Logf("%d requests, %d fetches of keys", calls.Load(), p.Fetches.Load())

@@ -18,6 +18,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/testutil/needs"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // screen captures the output.
@@ -38,14 +39,14 @@ func (s *screen) Write(text []byte) (int, error) {
 // await waits for text to appear after the previous match.
 func (s *screen) await(text string) {
 	s.t.Helper()
-	nodetest.Eventually(s.t, "it prints "+text, func() bool {
+	poll.Until(s.t, "it prints "+text, func() error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		at := strings.Index(s.text.String()[s.seen:], text)
 		if at >= 0 {
 			s.seen += at + len(text)
 		}
-		return at >= 0
+		return poll.AtLeast(at, 0)
 	})
 }
 
@@ -161,7 +162,7 @@ func TestSaved(t *testing.T) {
 	url := s.urls()[0]
 	responses := func(want string) {
 		t.Helper()
-		nodetest.Eventually(t, "the API responds "+want, func() bool { _, body := get(t, url); return body == want })
+		poll.Until(t, "the API responds "+want, func() error { _, body := get(t, url); return poll.Equal(body, want) })
 	}
 	responses("first")
 	for name, save := range map[string]func(text string){
@@ -274,7 +275,10 @@ func TestBackend(t *testing.T) {
 	server := &http.Server{Handler: http.NotFoundHandler()}
 	defer server.Close()
 	go func() { _ = server.Serve(ln) }() // ends with Close
-	nodetest.Eventually(t, "the backend is called", func() bool { status, _ := get(t, s.urls()[0]); return status == http.StatusNotFound })
+	poll.Until(t, "the backend is called", func() error {
+		status, _ := get(t, s.urls()[0])
+		return poll.Equal(status, http.StatusNotFound)
+	})
 	s.await("returned by the backend at " + down)
 }
 
@@ -302,12 +306,12 @@ func TestDataDir(t *testing.T) {
 	}
 	var there []net.Listener
 	for address := range addresses {
-		nodetest.Eventually(t, "no other test uses "+address, func() bool {
+		poll.Until(t, "no other test uses "+address, func() error {
 			ln, err := net.Listen("tcp", address)
 			if err == nil {
 				there = append(there, ln)
 			}
-			return err == nil
+			return err
 		})
 	}
 	s = start(t, Config{File: file, DataDir: data, Nodes: 2})
@@ -428,7 +432,7 @@ func TestWith(t *testing.T) {
 	url := s.urls()[0]
 	responses := func(want string) {
 		t.Helper()
-		nodetest.Eventually(t, "the API responds "+want, func() bool { _, body := get(t, url); return body == want })
+		poll.Until(t, "the API responds "+want, func() error { _, body := get(t, url); return poll.Equal(body, want) })
 	}
 	responses("first")
 	save(gateway, strings.Replace(plugins, "first", "second", 1))
