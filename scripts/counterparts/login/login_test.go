@@ -27,7 +27,8 @@ import (
 func startProxy(t *testing.T, gateway string) (address string) {
 	t.Helper()
 	program := filepath.Join(t.TempDir(), "oauth2-proxy")
-	if out, err := exec.Command("go", "build", "-o", program, "github.com/oauth2-proxy/oauth2-proxy/v7").CombinedOutput(); err != nil {
+	build := exec.Command("go", "-C", "oauth2proxy", "build", "-ldflags=-s -w", "-o", program, "tool")
+	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("building oauth2-proxy: %v\n%s", err, out)
 	}
 	back := gateway + "/oauth2/callback"
