@@ -5,11 +5,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/tollgate/tollgate/store/testutil/needs"
+	"github.com/tollgate/tollgate/store/testutil/release"
 )
-
-// firstGoRelease is release 1.0.0, against which testdata/embed was written.
-const firstGoRelease = "cb79f47e852871c0b325c7f75b7aa20e8c56c37f"
 
 // TestOutsideProgram checks that a program using the public Go packages compiles and behaves the same against
 // release 1.0.0 and against this checkout; see docs/reference/compatibility.md.
@@ -30,12 +27,5 @@ func TestOutsideProgram(t *testing.T) {
 		}
 	}
 	t.Run("current", func(t *testing.T) { run(t, "..") })
-	t.Run("1.0.0", func(t *testing.T) {
-		needs.Commit(t, firstGoRelease)
-		source := t.TempDir()
-		if out, err := exec.Command("sh", "-c", `git -C .. archive "$0" | tar -x -C "$1"`, firstGoRelease, source).CombinedOutput(); err != nil {
-			t.Fatalf("extracting the release: %v\n%s", err, out)
-		}
-		run(t, source)
-	})
+	t.Run("1.0.0", func(t *testing.T) { run(t, release.Source(t, release.V100)) })
 }

@@ -50,7 +50,8 @@ const raftPackage = "store/log"
 // shared lists extra packages that scripts and benchmarks may import. They need these to run and call nodes in
 // the usual way, to check the docs against the error codes, and to write their own tests.
 var shared = []string{
-	"node/admin/api", "cmd/cli", "node/nodetest/process", "proxy/apierror", "store/testutil/needs", "store/testutil/poll",
+	"node/admin/api", "cmd/cli", "node/nodetest/process", "proxy/apierror",
+	"store/testutil/needs", "store/testutil/poll", "store/testutil/release",
 }
 
 // modules lists the directories of the modules to check.
