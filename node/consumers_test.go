@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/node/nodetest/midnight"
 	"github.com/tollgate/tollgate/proxy/hmacsign"
 	"github.com/tollgate/tollgate/store/testutil/poll"
 )
@@ -172,6 +173,7 @@ func TestCallersExact(t *testing.T) {
 // accepted only once across all nodes.
 func TestCalendarCostAndSingleUse(t *testing.T) {
 	t.Parallel()
+	midnight.Avoid(t, "Asia/Seoul")
 	c := nodetest.Start(t, 3)
 	c.Raised()
 	api(t, c.Nodes[0], "POST", "/v1/domains?deploy=true", strings.Replace(callersDomain(`"HMAC":{"secretKey":"test","clockSkew":60,"singleUse":true},

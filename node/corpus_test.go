@@ -128,8 +128,8 @@ func result(doc *reader.Document, err error) string {
 
 // TestCorpus imports every spec in the corpus.
 func TestCorpus(t *testing.T) {
-	if raced {
-		t.Skip("one goroutine reads documents for minutes; make test does it")
+	if raced || testing.Short() {
+		t.Skip("long: make test-unraced runs it")
 	}
 	corpus := readCorpus(t)
 	if len(corpus) < 60 {
@@ -212,8 +212,8 @@ func checkTable(t *testing.T, corpus []specimen) {
 // export must describe the same API and be stable.
 func TestCorpusRoundTrip(t *testing.T) {
 	t.Parallel()
-	if raced {
-		t.Skip("one goroutine reads documents for minutes; make test does it")
+	if raced || testing.Short() {
+		t.Skip("long: make test-unraced runs it")
 	}
 	n := nodetest.Start(t, 1).Nodes[0]
 	var mu sync.Mutex
@@ -348,8 +348,8 @@ func exported(t *testing.T, n *nodetest.Node, key, accept string) string {
 // TestCorpusConverts converts each valid spec to the native format.
 func TestCorpusConverts(t *testing.T) {
 	t.Parallel()
-	if raced {
-		t.Skip("one goroutine reads documents for minutes; make test does it")
+	if raced || testing.Short() {
+		t.Skip("long: make test-unraced runs it")
 	}
 	for _, s := range readCorpus(t) {
 		if doc, err := formats.Parse(s.input, s.options()); err == nil {

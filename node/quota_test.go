@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/node/nodetest/midnight"
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/testutil/poll"
@@ -309,6 +310,7 @@ func TestSmallLimitWithoutLeader(t *testing.T) {
 // calendar month, by header, and in shadow mode.
 func TestBudgets(t *testing.T) {
 	t.Parallel()
+	midnight.Avoid(t, "Asia/Seoul")
 	c := nodetest.Start(t, 3)
 	c.Raised()
 	api(t, c.Nodes[0], "POST", "/v1/domains?deploy=true", strings.NewReplacer(

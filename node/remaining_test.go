@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/node/nodetest/midnight"
 	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
@@ -45,6 +46,7 @@ func TestBackendKeepsItsPolicies(t *testing.T) {
 		w.Header().Set("RateLimit", `"own";r=3`)
 	}))
 	defer backend.Close()
+	midnight.Avoid(t, "Asia/Seoul")
 	c := nodetest.Start(t, 1)
 	c.Raised()
 	c.Deploy(`{"apis":{"a":{"backend":"` + backend.URL + `","limits":["5/day",{"max":6,"per":"day","timeZone":"Asia/Seoul"},"9/h"]}}}`)

@@ -112,9 +112,9 @@ func allocated(f func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// TestSnapshotCost checks that taking a snapshot has a constant cost, and that writing it and applying entries
+// TestSnapshotAllocations checks that taking a snapshot has a constant cost, and that writing it and applying entries
 // meanwhile need little memory.
-func TestSnapshotCost(t *testing.T) {
+func TestSnapshotAllocations(t *testing.T) {
 	m := crowd(t, 100, 100, 10_000)
 	size := uint64(len(persisted(t, m)))
 	var s io.WriterTo

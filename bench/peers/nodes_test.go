@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/nodetest/process"
+	"github.com/tollgate/tollgate/node/nodetest/program"
 )
 
 // ownNodes are Tollgate nodes that run alongside peers.
@@ -22,10 +23,7 @@ type ownNodes struct {
 func startNodes(b *testing.B, each ...[]string) *ownNodes {
 	b.Helper()
 	dir := b.TempDir()
-	c := &ownNodes{program: filepath.Join(dir, "tollgate")}
-	if out, err := exec.Command("go", "build", "-C", "../..", "-trimpath", "-o", c.program, "./cmd/tollgate").CombinedOutput(); err != nil {
-		b.Fatalf("%v\n%s", err, out)
-	}
+	c := &ownNodes{program: program.Path(b)}
 	for i, flags := range each {
 		list, err := addresses(3)
 		if err != nil {

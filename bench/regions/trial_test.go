@@ -3,8 +3,6 @@ package regions
 import (
 	"context"
 	"fmt"
-	"os/exec"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,6 +13,7 @@ import (
 
 	"github.com/tollgate/tollgate/bench/load"
 	"github.com/tollgate/tollgate/bench/rig"
+	"github.com/tollgate/tollgate/node/nodetest/program"
 )
 
 // delay is the one-way latency between regions, as between continents.
@@ -59,10 +58,7 @@ type trial struct {
 }
 
 func open(tb testing.TB) *trial {
-	binary := filepath.Join(tb.TempDir(), "tollgate")
-	if out, err := exec.Command("go", "build", "-C", "../..", "-o", binary, "./cmd/tollgate").CombinedOutput(); err != nil {
-		tb.Fatalf("go build: %v\n%s", err, out)
-	}
+	binary := program.Path(tb)
 	r, err := rig.OpenRegions(tb.Context(), rig.RegionsConfig{Binary: binary, Dir: tb.TempDir(), Names: names, Delay: delay})
 	if err != nil {
 		tb.Fatal(err)

@@ -8,21 +8,12 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
-)
 
-// build builds the program under test.
-func build(t *testing.T) string {
-	t.Helper()
-	binary := filepath.Join(t.TempDir(), "tollgate")
-	if out, err := exec.Command("go", "build", "-C", "../..", "-o", binary, "./cmd/tollgate").CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
-	return binary
-}
+	"github.com/tollgate/tollgate/node/nodetest/program"
+)
 
 // limited returns an API with one endpoint and its own quota.
 func limited(key, origin string, limit int) Domain {
@@ -72,7 +63,7 @@ func TestCluster(t *testing.T) {
 		t.Skip("long: make check runs it")
 	}
 	ctx, origin := t.Context(), openOrigin(t)
-	binary := build(t)
+	binary := program.Path(t)
 	if commit, err := Commit(ctx, binary); err != nil || commit == "" {
 		t.Errorf("commit %q, %v", commit, err)
 	}

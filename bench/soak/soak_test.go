@@ -8,7 +8,6 @@ import (
 	"flag"
 	"fmt"
 	"net/http"
-	"os/exec"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest/process"
+	"github.com/tollgate/tollgate/node/nodetest/program"
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 	"github.com/tollgate/tollgate/store/config/source"
 )
@@ -41,10 +41,7 @@ type soak struct {
 // start starts a node with TLS, every optional feature enabled, and any extra arguments.
 func start(t *testing.T, more ...string) *soak {
 	s := &soak{dir: t.TempDir(), ca: newAuthority(t)}
-	binary := filepath.Join(s.dir, "tollgate")
-	if out, err := exec.Command("go", "build", "-C", "../..", "-o", binary, "./cmd/tollgate").CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
+	binary := program.Path(t)
 	var addresses [3]string
 	for i := range addresses {
 		var err error

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/tollgate/tollgate/bench/report"
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/node/nodetest/program"
 )
 
 // outcome is the result of one run.
@@ -41,10 +41,7 @@ func words(line string) []string { return strings.Fields(line) }
 // under load, deploys under load, and leader failover.
 func TestBench(t *testing.T) {
 	dir := t.TempDir()
-	binary := filepath.Join(dir, "tollgate")
-	if out, err := exec.Command("go", "build", "-C", "../..", "-o", binary, "./cmd/tollgate").CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
+	binary := program.Path(t)
 	results, scratch, page := filepath.Join(dir, "results"), filepath.Join(dir, "scratch"), filepath.Join(dir, "page.md")
 	if err := os.Mkdir(scratch, 0o700); err != nil {
 		t.Fatal(err)

@@ -145,6 +145,8 @@ func TestMain(m *testing.M) {
 		os.Exit(supervise(opens(&fakeNode{reloaded: func() { fmt.Fprintln(os.Stderr, "reloaded") }})))
 	case "real":
 		os.Exit(supervise(openNode))
+	case "in the past":
+		os.Exit(supervise(openInThePast))
 	case "hangs in its start":
 		os.Exit(supervise(func(context.Context, node.Config) (runningNode, error) {
 			fmt.Fprintln(os.Stderr, "starting")

@@ -5,7 +5,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -17,6 +16,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
 	runner "github.com/tollgate/tollgate/node/nodetest/process"
+	"github.com/tollgate/tollgate/node/nodetest/program"
 	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
@@ -104,22 +104,19 @@ type processes struct {
 	all []*process
 }
 
-// run3 builds the binary and starts three nodes.
+// run3 starts three nodes.
 func run3(t *testing.T) *processes {
 	t.Helper()
-	binary := filepath.Join(t.TempDir(), "tollgate")
-	if out, err := exec.Command("go", "build", "-o", binary, ".").CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
-	return runIn(t, t.TempDir(), binary)
+	return runIn(t, t.TempDir(), program.Path(t))
 }
 
 // runIn starts three nodes with their data in dir.
-func runIn(t *testing.T, dir, binary string) *processes {
+func runIn(t *testing.T, dir, binary string, env ...string) *processes {
 	t.Helper()
 	c := &processes{t: t}
 	for i := range 3 {
 		p := &process{t: t, id: fmt.Sprintf("n%d", i+1), listen: nodetest.FreeAddr(t), admin: nodetest.FreeAddr(t), peers: nodetest.FreeAddr(t), binary: binary}
+		p.env = env
 		p.log = filepath.Join(dir, p.id+".log")
 		p.args = []string{"node", "--id", p.id, "--data-dir", filepath.Join(dir, p.id),
 			"--listen", p.listen, "--admin", p.admin, "--cluster", p.peers, "--disk-timeout", "1m", "--quota-wait", "20s"} // they share one busy machine

@@ -178,7 +178,7 @@ func (r *crashRecorder) addLimitsAndKeys() {
 	r.request("GET /geo-@/export", key, http.StatusForbidden)
 	r.want.Rejections = append(r.want.Rejections, rejectionCount{"n1", "maps-" + r.phase, "acme", 40302, 1})
 	r.run("quota set maps-@ --by key 40/365d --caller " + key[:11])
-	r.expectForAYear("GET /v1/apis/maps-@/quota?caller="+key[:11], `{"conditions":[{"by":"key","used":2,"pool":38}]}`)
+	r.expect("GET /v1/apis/maps-@/quota?caller="+key[:11], `{"conditions":[{"by":"key","used":2,"pool":38}]}`)
 	r.expect("GET /v1/apis/maps-@/consumers/acme", `{"keys":[{"prefix":"`+key[:11]+`","name":"nightly","scopes":["read"],"budget":{"units":2,"used":2}}]}`)
 	r.expectProbe(probe{Request: "GET /geo-@/export", APIKey: key, Status: http.StatusForbidden}, "")
 	r.expectProbe(probe{Request: "GET /geo-@/read", APIKey: key, Status: http.StatusPaymentRequired}, "")
@@ -194,14 +194,14 @@ func (r *crashRecorder) addLimitsAndKeys() {
 	r.expect("GET /v1/apis/maps-@/consumers/kim", `{"keys":[{"lastUsedAt":"`+kim.Keys[0].LastUsedAt+`"}]}`)
 	r.run("quota set maps-@ --by consumer --caller kim 1/365d")
 	r.expect("GET /v1/apis/maps-@/quota", `{"overrides":[{"by":"consumer","caller":"kim","max":1},{"by":"key","max":40}]}`)
-	r.expectProbe(probe{Request: "GET /geo-@/read", APIKey: key, Status: http.StatusTooManyRequests, Expires: true}, "")
+	r.expectProbe(probe{Request: "GET /geo-@/read", APIKey: key, Status: http.StatusTooManyRequests}, "")
 
 	r.run("consumers put maps-@ lee") // addPrepaidUsage lowers this consumer's running window
 	key = r.run("keys add maps-@ lee --name server")
 	r.request("GET /geo-@/read", key, http.StatusOK)
 	r.run("quota reset maps-@ --window 31536000 --by key --caller " + key[:11])
 	r.awaitUsage("maps-@&by=key", `{"groups":[{"keyName":"server","units":1}]}`)
-	r.expectForAYear("GET /v1/apis/maps-@/quota?caller=lee", `{"conditions":[{"by":"consumer","used":1,"pool":899}]}`)
+	r.expect("GET /v1/apis/maps-@/quota?caller=lee", `{"conditions":[{"by":"consumer","used":1,"pool":899}]}`)
 }
 
 // addNamesake creates a consumer with the ID of one that has moved to a product, and which must be counted separately.
@@ -213,7 +213,7 @@ func (r *crashRecorder) addNamesake() {
 	probe{Request: "POST /v1/apis/old-" + r.phase + "/move", Body: `{"to":"moved-` + r.phase + `"}`}.await(r.t, r.all[0])
 	r.run("consumers put old-@ kim")
 	r.request("GET /old-@/a", r.run("keys add old-@ kim"), http.StatusOK)
-	r.expectForAYear("GET /v1/apis/old-@/quota?caller=kim", `{"conditions":[{"by":"consumer","used":1}]}`)
+	r.expect("GET /v1/apis/old-@/quota?caller=kim", `{"conditions":[{"by":"consumer","used":1}]}`)
 }
 
 // addSpending charges an LLM request to a limit in dollars.
@@ -221,7 +221,7 @@ func (r *crashRecorder) addSpending() {
 	r.run("consumers put ai-@ ana")
 	chat := probe{Request: "POST /ai-" + r.phase + "/v1/chat/completions", APIKey: r.run("keys add ai-@ ana"), Body: `{"model":"large","messages":[]}`}
 	chat.await(r.t, r.all[0])
-	r.expectForAYear("GET /v1/apis/ai-@/quota?caller=ana", `{"conditions":[{"used":1010,"maxUsageQuota":50000000,"unit":"microdollar"}]}`)
+	r.expect("GET /v1/apis/ai-@/quota?caller=ana", `{"conditions":[{"used":1010,"maxUsageQuota":50000000,"unit":"microdollar"}]}`)
 }
 
 // addPrepaidUsage records what a balance has paid, and leaves the top-up ID of a deleted consumer behind.
@@ -242,7 +242,7 @@ func (r *crashRecorder) addPrepaidUsage() {
 	probe{Request: "POST /v1/apis/paid-" + r.phase + "/consumers/gone/balance", Body: `{"id":"undo","amount":-5}`}.await(r.t, r.all[0])
 	probe{Request: "DELETE /v1/apis/paid-" + r.phase + "/consumers/gone"}.await(r.t, r.all[0])
 	r.run("consumers put paid-@ gone")
-	again := probe{Request: "POST /v1/apis/paid-@/consumers/gone/balance", Body: `{"id":"invoice-2","amount":5}`, Expires: true}
+	again := probe{Request: "POST /v1/apis/paid-@/consumers/gone/balance", Body: `{"id":"invoice-2","amount":5}`}
 	r.expectProbe(again, `{"repeated":true,"balance":0}`)
 }
 
@@ -273,11 +273,11 @@ func (r *crashRecorder) addLosses() {
 	// Each lost bulk lease costs every caller 4 units. A backup has only the victim's, because it recalls the others.
 	const quiet = "GET /v1/apis/tail-@/quota?caller=quiet"
 	r.probe(probe{Request: quiet}, `{"conditions":[{"used":5,"lost":4}]}`).await(r.t, r.all[0])
-	r.expectProbe(probe{Request: quiet, Only: afterRestore, Expires: true}, `{"conditions":[{"used":5,"lost":4}]}`)
+	r.expectProbe(probe{Request: quiet, Only: afterRestore}, `{"conditions":[{"used":5,"lost":4}]}`)
 	leases := r.metric(holder, "tollgate_quota_bulk_leases")
 	r.sendLongTail(holder)
 	r.awaitBulkLeases(holder, leases+2)
-	r.expectProbe(probe{Request: quiet, Only: afterRestart, Expires: true}, `{"conditions":[{"used":9,"lost":8}]}`)
+	r.expectProbe(probe{Request: quiet, Only: afterRestart}, `{"conditions":[{"used":9,"lost":8}]}`)
 	r.expectProbe(probe{Request: "GET /tail-@/a", APIKey: "new", Status: http.StatusBadGateway}, "") // admitted, but the backend is gone
 }
 
@@ -397,13 +397,9 @@ func (r *crashRecorder) expectProbe(p probe, want string) {
 
 func (r *crashRecorder) expect(request, want string) { r.expectProbe(probe{Request: request}, want) }
 
-func (r *crashRecorder) expectForAYear(request, want string) {
-	r.expectProbe(probe{Request: request, Expires: true}, want)
-}
-
 // awaitUsage waits until usage has been recorded, and expects the same report after the crash.
 func (r *crashRecorder) awaitUsage(query, want string) {
 	r.t.Helper()
-	r.expectForAYear("GET /v1/usage?from=2026-01-01&to=2126-01-01&domain="+query, want)
+	r.expect("GET /v1/usage?from=2026-01-01&to=2126-01-01&domain="+query, want)
 	r.want.Probes[len(r.want.Probes)-1].await(r.t, r.all[0])
 }

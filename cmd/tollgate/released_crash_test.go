@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -37,8 +36,6 @@ type probe struct {
 	Status int `json:"status,omitempty"`
 	// Want is the part of the response's JSON that matters; see includes.
 	Want any `json:"want,omitempty"`
-	// Expires is set if the response depends on a window, a usage record or a top-up ID, which last about a year.
-	Expires bool `json:"expires,omitempty"`
 	// Only is set if the probe applies to just one source of data. For example, a restore keeps the cluster's own audit log.
 	Only string `json:"only,omitempty"`
 }
@@ -70,15 +67,12 @@ func checkCrashed(t *testing.T, binary, base string) {
 	}
 	dir := t.TempDir()
 	written := unpack(t, base+".tgz", dir)
-	if time.Since(written) > longestWindow {
-		want.Probes = slices.DeleteFunc(want.Probes, func(p probe) bool { return p.Expires })
-	}
 	for _, c := range want.Rejections {
 		if got := c.read(t, dir, written); got != c.Count {
 			t.Errorf("the rejection history has a count of %d, want %+v", got, c)
 		}
 	}
-	restarted := &released{t: t}
+	restarted := &released{t: t, env: clockAt(written)}
 	restarted.startAll(binary, dir, want.Members)
 	for _, p := range want.Probes {
 		if p.Only != afterRestore {
@@ -89,10 +83,7 @@ func checkCrashed(t *testing.T, binary, base string) {
 		p.kill()
 	}
 	t.Log("the data directories are as expected; restoring the backup")
-	fresh := runIn(t, t.TempDir(), binary).all[0]
-	if out, err := exec.Command(binary, "restore", base+".backup", "--admin-url", "http://"+fresh.admin).CombinedOutput(); err != nil {
-		t.Fatalf("restore: %v\n%s", err, out)
-	}
+	fresh := restored(t, binary, base+".backup", written)[0]
 	for _, p := range want.Probes {
 		if p.Only != afterRestart {
 			p.await(t, fresh)
@@ -100,8 +91,7 @@ func checkCrashed(t *testing.T, binary, base string) {
 	}
 }
 
-// read returns the count from a copy of the node's journal, as of the given time. A running node can't be asked, because
-// it forgets rejections after a week.
+// read returns the count from a copy of the node's journal, as of the given time.
 func (c rejectionCount) read(t *testing.T, dir string, now time.Time) (count uint64) {
 	t.Helper()
 	journal, err := os.ReadFile(filepath.Join(dir, c.Node, "rejections.log"))

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/node/nodetest/program"
 	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
@@ -30,10 +31,7 @@ func TestReleasedDataWithSecrets(t *testing.T) {
 	if err != nil || len(archives) == 0 {
 		t.Fatalf("%d archives, %v", len(archives), err)
 	}
-	binary := filepath.Join(t.TempDir(), "tollgate")
-	if out, err := exec.Command("go", "build", "-o", binary, ".").CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
+	binary := program.Path(t)
 	for _, archive := range archives {
 		t.Run(filepath.Base(archive), func(t *testing.T) {
 			dir := t.TempDir()

@@ -3,6 +3,7 @@ package main
 import (
 	"archive/tar"
 	"compress/gzip"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,20 +20,40 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/node/nodetest/program"
 	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
 // releasedToken is the TOLLGATE_TOKEN for the 2b1396f-token archive.
 const releasedToken = "56a5bdcb131e5150fdfe4a3ae4b8a826cbb2dfa819539bfb40f1e76a83f57a20"
 
-// longestWindow is how long the year-long windows in an archive are certain to be running.
-const longestWindow = 360 * 24 * time.Hour
+// envClockOffset is the duration that openInThePast adds to the clock.
+const envClockOffset = "TEST_CLOCK_OFFSET"
+
+// clockAt returns an environment in which the test binary acts as the program, with its nodes' clocks starting at the
+// given time. A release binary has no such setting.
+func clockAt(start time.Time) []string {
+	return []string{envChild + "=in the past", envClockOffset + "=" + time.Until(start).String()}
+}
+
+func openInThePast(ctx context.Context, cfg node.Config) (runningNode, error) {
+	offset, err := time.ParseDuration(os.Getenv(envClockOffset))
+	if err != nil {
+		return nil, err
+	}
+
+	cfg.Clock = func() time.Time { return time.Now().Add(offset) }
+	return openNode(ctx, cfg)
+}
 
 // TestReleasedData starts nodes on data written by earlier releases, and compares their state with what that
 // release reported. In testdata/released, NAME.tgz contains the data directories and NAME.json the admin API
 // responses. NAME.backup, if present, is a backup of the same state. For NAME-crashed, see crashBaseline. These
 // files are never regenerated, but keepData and keepCrashed add them for a new release.
+//
+// The nodes run at the time when the data was saved, so that its windows, keys and usage records never expire.
 func TestReleasedData(t *testing.T) {
 	t.Parallel()
 	if *releasedBinary != "" {
@@ -44,11 +65,8 @@ func TestReleasedData(t *testing.T) {
 	if err != nil || len(archives) < 8 {
 		t.Fatalf("%d archives, %v", len(archives), err)
 	}
-	binary := filepath.Join(t.TempDir(), "tollgate")
-	if out, err := exec.Command("go", "build", "-o", binary, ".").CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
-	version, err := exec.Command(binary, "version").Output()
+	binary := os.Args[0]
+	version, err := exec.Command(program.Path(t), "version").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,13 +86,8 @@ func TestReleasedData(t *testing.T) {
 				t.Fatal(err)
 			}
 			dir := t.TempDir()
-			if written := unpack(t, archive, dir); time.Since(written) > longestWindow {
-				maps.DeleteFunc(want, func(key string, _ any) bool {
-					kind, _, _ := strings.Cut(key, " ")
-					return kind == "quota" || kind == "callers" || kind == "usage"
-				})
-			}
-			r := &released{t: t}
+			saved := unpack(t, archive, dir)
+			r := &released{t: t, env: clockAt(saved)}
 			if strings.HasSuffix(name, "token") {
 				r.token = releasedToken
 			}
@@ -87,10 +100,7 @@ func TestReleasedData(t *testing.T) {
 			}
 			r.wantState(want)
 			if backup := strings.TrimSuffix(archive, ".tgz") + ".backup"; exists(backup) {
-				fresh := &released{t: t, nodes: runIn(t, t.TempDir(), binary).all}
-				if out, err := exec.Command(binary, "restore", backup, "--admin-url", "http://"+fresh.nodes[2].admin).CombinedOutput(); err != nil {
-					t.Fatalf("restore: %v\n%s", err, out)
-				}
+				fresh := &released{t: t, nodes: restored(t, binary, backup, saved)}
 				delete(want, "clusterId")
 				delete(want, "members")
 				fresh.wantState(want)
@@ -105,6 +115,20 @@ func TestReleasedData(t *testing.T) {
 			}
 		})
 	}
+}
+
+// restored starts a new cluster at the time when a backup was saved, and restores the backup.
+func restored(t *testing.T, binary, backup string, saved time.Time) []*process {
+	t.Helper()
+	env := clockAt(saved)
+	nodes := runIn(t, t.TempDir(), binary, env...).all
+
+	restore := exec.Command(binary, "restore", backup, "--admin-url", "http://"+nodes[2].admin)
+	restore.Env = append(os.Environ(), env...)
+	if out, err := restore.CombinedOutput(); err != nil {
+		t.Fatalf("restore: %v\n%s", err, out)
+	}
+	return nodes
 }
 
 func exists(path string) bool {
@@ -147,12 +171,14 @@ func unpack(t *testing.T, archive, dir string) (written time.Time) {
 	for files := tar.NewReader(zipped); ; {
 		head, err := files.Next()
 		if errors.Is(err, io.EOF) {
-			return written
+			return written.Add(time.Second) // tar rounds to seconds
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		written = head.ModTime
+		if head.ModTime.After(written) {
+			written = head.ModTime
+		}
 		path := filepath.Join(dir, filepath.FromSlash(head.Name))
 		if head.Typeflag == tar.TypeDir {
 			if err := os.MkdirAll(path, 0o700); err != nil {
@@ -177,6 +203,7 @@ func unpack(t *testing.T, archive, dir string) (written time.Time) {
 type released struct {
 	t     *testing.T
 	token string
+	env   []string
 	nodes []*process
 	moved map[string]string // new address to old address
 }
@@ -190,8 +217,9 @@ func (r *released) startAll(binary, dir string, members []any) {
 		p := &process{t: r.t, id: m["id"].(string), listen: nodetest.FreeAddr(r.t), admin: nodetest.FreeAddr(r.t), peers: nodetest.FreeAddr(r.t), binary: binary}
 		p.log = filepath.Join(dir, p.id+".log")
 		r.moved[p.listen], r.moved[p.admin], r.moved[p.peers] = m["proxyAddress"].(string), m["adminAddress"].(string), m["clusterAddress"].(string)
+		p.env = slices.Clone(r.env)
 		if r.token != "" {
-			p.env = []string{"TOLLGATE_TOKEN=" + r.token}
+			p.env = append(p.env, "TOLLGATE_TOKEN="+r.token)
 		}
 		r.nodes = append(r.nodes, p)
 	}
@@ -315,8 +343,8 @@ func (r *released) state() map[string]any {
 	return state
 }
 
-// conditions normalizes a quota response. It ignores usage for windows of up to 40 days, which may have ended
-// since.
+// conditions normalizes a quota response. It ignores usage for windows of up to 40 days, which the saved responses
+// leave out.
 func conditions(list []map[string]any) any {
 	kept := []any{}
 	for _, c := range list {

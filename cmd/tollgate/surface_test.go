@@ -19,6 +19,7 @@ import (
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/node/nodetest/program"
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/testutil/poll"
 )
@@ -39,10 +40,7 @@ func TestNothingGoes(t *testing.T) {
 		}
 		return
 	}
-	binary := filepath.Join(t.TempDir(), "tollgate")
-	if out, err := exec.Command("go", "build", "-o", binary, ".").CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
+	binary := program.Path(t)
 	have := map[string]bool{}
 	for _, line := range surfaceOf(t, binary) {
 		have[line] = true
@@ -116,7 +114,8 @@ func surfaceOf(t *testing.T, binary string) []string {
 			if binary == *releasedBinary {
 				return nil
 			}
-			if ok = !strings.Contains(path, "holders=true") || strings.Contains(response.body, `"holders":{"`); !ok {
+			ok := !strings.Contains(path, "holders=true") || strings.Contains(response.body, `"holders":{"`)
+			if !ok {
 				_, _ = fetch(patient, "GET", p.listen, "/shop/down", "") // makes the node hold a lease
 			}
 			counted := !strings.HasSuffix(path, "/stats") || strings.Contains(response.body, `"40000":`) // the last request is counted just after its response

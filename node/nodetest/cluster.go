@@ -13,6 +13,7 @@ import (
 
 	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/node"
+	"github.com/tollgate/tollgate/node/nodetest/midnight"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config/formats"
@@ -50,6 +51,8 @@ type Option func(*Config)
 // the test on any shutdown error. If the test has failed, it prints their logs.
 func Start(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
+	midnight.Avoid(t, "UTC")
+
 	c := &Cluster{t: t, net: newNetwork()}
 	// A test's first TempDir registers the removal of all its directories. Cleanups run in reverse order, so the nodes
 	// stop before that happens.

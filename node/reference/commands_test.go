@@ -4,11 +4,12 @@ import (
 	"fmt"
 	"maps"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/tollgate/tollgate/node/nodetest/program"
 )
 
 // help is the parsed output of `tollgate COMMAND --help`.
@@ -32,10 +33,7 @@ var (
 
 // commands generates the command reference from the program's help.
 func commands(t *testing.T, _ []string) string {
-	binary := filepath.Join(t.TempDir(), "tollgate")
-	if out, err := exec.Command("go", "build", "-o", binary, "../../cmd/tollgate").CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
+	binary := program.Path(t)
 	var b strings.Builder
 	root := helpOf(t, binary, nil)
 	var rows [][]string

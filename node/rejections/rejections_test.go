@@ -163,7 +163,7 @@ func TestCrash(t *testing.T) {
 	})
 }
 
-func TestFloodKeepsOtherCallers(t *testing.T) {
+func TestOtherCallersSurviveAFlood(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, bounds{counters: 100, callers: 100, rows: 200, rowsPerCaller: 150})
 	for range 10 {

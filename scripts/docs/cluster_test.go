@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/nodetest/process"
+	"github.com/tollgate/tollgate/node/nodetest/program"
 )
 
 // timeout is how long a page may take, builds included.
@@ -82,38 +82,6 @@ func (p ports) in(text string) string {
 	return text
 }
 
-// built returns the path of the binary that the docs use.
-func built(t *testing.T) string {
-	t.Helper()
-	file, err := filepath.Abs(filepath.Join(binaries, "tollgate"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return file
-}
-
-// binaries is the directory that TestMain builds into.
-var binaries string
-
-func TestMain(m *testing.M) {
-	os.Exit(func() int {
-		var err error
-		if binaries, err = os.MkdirTemp("", "tollgate-docs-test-"); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer os.RemoveAll(binaries)
-		build := exec.Command("go", "build", "-trimpath", "-o", binaries, "./cmd/tollgate")
-		build.Dir = root
-		build.Env = append(os.Environ(), "CGO_ENABLED=0") // as in `make build`
-		if out, err := build.CombinedOutput(); err != nil {
-			fmt.Fprintf(os.Stderr, "building the binary: %v\n%s", err, out)
-			return 1
-		}
-		return m.Run()
-	}())
-}
-
 // shell runs a bash script in a directory that contains bin/tollgate, kills anything it leaves running, and
 // returns its output. The script is fed through standard input, like pasted text, so a command that reads stdin
 // consumes the rest.
@@ -122,7 +90,7 @@ func shell(t *testing.T, dir, script string, env ...string) (string, error) {
 	if err := os.MkdirAll(filepath.Join(dir, "bin"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Symlink(built(t), filepath.Join(dir, "bin", "tollgate")); err != nil && !errors.Is(err, os.ErrExist) {
+	if err := os.Symlink(program.Path(t), filepath.Join(dir, "bin", "tollgate")); err != nil && !errors.Is(err, os.ErrExist) {
 		t.Fatal(err)
 	}
 	log := filepath.Join(dir, "output")

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node"
+	"github.com/tollgate/tollgate/node/nodetest/program"
 )
 
 var (
@@ -61,7 +62,7 @@ const generated = "docs/reference/cli.md"
 
 // TestEachCommand checks that every command is explained on a page other than the generated list.
 func TestEachCommand(t *testing.T) {
-	help, err := exec.Command(built(t), "--help").Output()
+	help, err := exec.Command(program.Path(t), "--help").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,20 +88,20 @@ func hasWord(text, word string) bool {
 	return regexp.MustCompile(regexp.QuoteMeta(word) + `(?:[^a-z_-]|$)`).MatchString(text)
 }
 
-// helps maps command names to their help text.
+// helps maps command names to their help text. The empty name has the program's own help.
 type helps map[string]string
 
 // of returns the help of a command and its subcommands. ok is false if there is no such command.
 func (h helps) of(t *testing.T, command string) (said string, ok bool) {
 	t.Helper()
 	if _, asked := h[command]; !asked {
-		out, err := exec.Command(built(t), command, "--help").CombinedOutput()
+		out, err := exec.Command(program.Path(t), command, "--help").CombinedOutput()
 		if err != nil || !strings.Contains(string(out), "tollgate "+command) {
 			out = nil
 		}
 		h[command] = string(out)
 		for _, m := range listed.FindAllStringSubmatch(string(out), -1) { // include its subcommands
-			if own, err := exec.Command(built(t), command, m[1], "--help").Output(); err == nil {
+			if own, err := exec.Command(program.Path(t), command, m[1], "--help").Output(); err == nil {
 				h[command] += string(own)
 			}
 		}
@@ -116,11 +117,15 @@ func (h helps) anywhere(t *testing.T, flag string) bool {
 			return true
 		}
 	}
-	all, err := exec.Command(built(t), "--help").Output()
-	if err != nil {
-		t.Fatal(err)
+
+	if h[""] == "" {
+		all, err := exec.Command(program.Path(t), "--help").Output()
+		if err != nil {
+			t.Fatal(err)
+		}
+		h[""] = string(all)
 	}
-	for _, m := range listed.FindAllStringSubmatch(string(all), -1) {
+	for _, m := range listed.FindAllStringSubmatch(h[""], -1) {
 		if said, _ := h.of(t, m[1]); hasWord(said, flag) {
 			return true
 		}

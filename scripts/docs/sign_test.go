@@ -28,8 +28,8 @@ var awkward = []string{
 	"/caf%C3%A9/%ed%95%9c%20a%2Bb+c;x=1!(*)'~%7E,@:$&?q=a%20b&r=%2F&s=a+b&t=%7e~&u=%5B1%5D&v='&w=",
 }
 
-// program describes how to run a single-file program in one language.
-type program struct {
+// language describes how to run a single-file program in one language.
+type language struct {
 	// needs lists the tools that can run or build it. The first one installed is used.
 	needs []string
 	// lines holds the command for each tool, with $file for the program's path and $python for a Python with
@@ -39,7 +39,7 @@ type program struct {
 
 // programs maps the files in docs/examples to their runtimes. Each directory is named after the API that its
 // programs call.
-var programs = map[string]program{
+var programs = map[string]language{
 	"hmac/sign.sh":          {[]string{"openssl"}, []string{`bash $file "$1"`}},
 	"hmac/sign.py":          {[]string{"python3"}, []string{`python3 $file "$1"`}},
 	"hmac/sign_requests.py": {[]string{"python3"}, []string{`$python $file "$1"`}},
@@ -90,7 +90,7 @@ func TestSign(t *testing.T) {
 }
 
 // line returns the command that runs a program, and reports a missing language runtime.
-func (p program) line(t *testing.T, name string) string {
+func (p language) line(t *testing.T, name string) string {
 	t.Helper()
 	tool := filepath.Base(needs.Tool(t, p.needs...))
 	line := strings.ReplaceAll(p.lines[slices.Index(p.needs, tool)], "$file", name)

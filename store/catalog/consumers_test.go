@@ -209,7 +209,7 @@ func TestTakeInAgainstSingleCommands(t *testing.T) {
 }
 
 // A node with 1 GiB has to plan an import of a million consumers.
-func TestPlanConsumerImportMemory(t *testing.T) {
+func TestPlanConsumerImportAllocations(t *testing.T) {
 	list := make([]ConsumerImport, 20_000)
 	for i := range list {
 		id := fmt.Sprintf("c%05d", i)

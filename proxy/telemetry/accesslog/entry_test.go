@@ -106,8 +106,8 @@ func deref(s *string) string {
 	return *s
 }
 
-// TestAppendCosts: Append allocates no memory.
-func TestAppendCosts(t *testing.T) {
+// TestAppendDoesNotAllocate: Append allocates no memory.
+func TestAppendDoesNotAllocate(t *testing.T) {
 	e := Entry{Path: []byte("/shop/é\"" + strings.Repeat("x", 100)), Endpoint: "GET /é", Upstream: "a:1"}
 	buf := make([]byte, 0, 4096)
 	if n := testing.AllocsPerRun(100, func() { buf = e.Append(buf[:0]) }); n != 0 {

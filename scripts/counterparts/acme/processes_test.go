@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -16,6 +15,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/node/nodetest/process"
+	"github.com/tollgate/tollgate/node/nodetest/program"
 	"github.com/tollgate/tollgate/scripts/counterparts/authority"
 	"github.com/tollgate/tollgate/store/testutil/poll"
 )
@@ -34,10 +34,7 @@ type member struct {
 func members(t *testing.T, a *authority.CA, n int) (all []*member) {
 	t.Helper()
 	dir := t.TempDir()
-	binary := filepath.Join(dir, "tollgate")
-	if out, err := exec.Command("go", "-C", "../../..", "build", "-o", binary, "./cmd/tollgate").CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
+	binary := program.Path(t)
 	key := filepath.Join(dir, "cluster.key")
 	if err := os.WriteFile(key, []byte(clusterKey), 0o600); err != nil {
 		t.Fatal(err)

@@ -184,16 +184,18 @@ func (b *browser) find(text string) {
 // usage and overview pages of the same business.
 func TestSupport(t *testing.T) {
 	const day, chat = 24 * time.Hour, "/chat/v1/chat/completions"
-	if now := time.Now().UTC(); now.Add(-time.Hour).Month() != now.Add(10*time.Minute).Month() {
-		t.Skip("the monthly limits reset between the rejections and the search")
-	}
 	co := startCompany(t, 12*day)
 	co.signUp("maps", "acme", "Acme Logistics", "team", api.KeyRequest{Name: "production"})
 	for ago := 11; ago > 0; ago-- {
 		co.send("acme", "/geocode/places", 20+ago*17%35)
 		co.travel(time.Duration(ago) * day)
 	}
-	co.travel(time.Hour)
+
+	// The monthly limits must not reset between the rejections and the search.
+	now := time.Now().UTC()
+	monthStart := time.Date(now.Year(), now.Month(), 1, 0, 0, 0, 0, time.UTC)
+	rejectedAgo := min(time.Hour, now.Sub(monthStart))
+	co.travel(rejectedAgo)
 	co.signUp("maps", "globex", "Globex", "", api.KeyRequest{})
 	co.signUp("maps", "initech", "Initech", "team", api.KeyRequest{Expires: "30m"})
 	co.signUp("maps", "hooli", markup, "enterprise", api.KeyRequest{SHA256: fmt.Sprintf("%x", sha256.Sum256([]byte(importedKey)))})
@@ -207,7 +209,7 @@ func TestSupport(t *testing.T) {
 	co.send("stark", chat, 25)
 	co.change("PUT", api.ConsumerPath("maps", "hooli"), fields{"suspended": true})
 	co.change("PUT", api.KeyPath("maps", "initech", api.CreatedKeyPrefix(co.keys["initech"])), fields{"expires": "1s"})
-	co.travel(time.Hour - 2*time.Second)
+	co.travel(rejectedAgo - 2*time.Second)
 	for _, r := range []struct {
 		id, path  string
 		n, status int
@@ -301,7 +303,7 @@ func TestSupport(t *testing.T) {
 // because they depend on how busy the machine is.
 func TestManyCustomers(t *testing.T) {
 	if !*many {
-		t.Skip("takes a minute; run with -many")
+		t.Skip("takes a minute; make test-release runs it with -many")
 	}
 	const n = 100_000
 	co := startCompany(t, 0)

@@ -43,8 +43,8 @@ var byMode = regexp.MustCompile(`^(testing\.Short\(\)|raced|runtime\.GOOS != "li
 var deliberate = map[string][]string{
 	// It runs without the race detector.
 	"cluster/ledger/sim_mixed_books_test.go": {"testing.Short() || simDefault < mixedDefault"},
-	// One test can't span the start of a month, and the other is a measurement.
-	"scripts/counterparts/console/support_test.go": {"now.Add(-time.Hour).Month() != now.Add(10 * time.Minute).Month()", "!*many"},
+	// It runs before a release.
+	"scripts/counterparts/console/support_test.go": {"!*many"},
 	// These are the subprocesses of TestFlood.
 	"proxy/flood_test.go": {`server == ""`, `addr == ""`},
 	// The reference implementation's files are not part of this repository.

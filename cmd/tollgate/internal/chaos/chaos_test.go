@@ -6,13 +6,11 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
+
+	"github.com/tollgate/tollgate/node/nodetest/program"
 )
 
 var (
@@ -22,55 +20,7 @@ var (
 	roundsFlag   = flag.Int("chaos.rounds", 0, "rounds of a run, each with fresh domains; 0: 1, in a long form 4")
 	faultsFlag   = flag.Int("chaos.faults", 0, "faults in a round; 0: 4, in a long form 8")
 	kindsFlag    = flag.String("chaos.kinds", "", "the only kinds of faults to draw from, to close in on a finding: "+strings.Join(kindNames, ","))
-	binaryFlag   = flag.String("chaos.binary", "", "tollgate binary to test; empty: built from this checkout")
-	raceFlag     = flag.Bool("chaos.race", false, "build the binary with the race detector")
 )
-
-// TestMain removes the binary that the tests built.
-func TestMain(m *testing.M) {
-	status := m.Run()
-	if built.dir != "" {
-		_ = os.RemoveAll(built.dir) // best effort
-	}
-	os.Exit(status)
-}
-
-// built is the binary under test.
-var built struct {
-	once sync.Once
-	dir  string
-	path string
-	err  error
-}
-
-// tollgate builds the binary once and returns its path.
-func tollgate(t testing.TB) string {
-	t.Helper()
-	built.once.Do(func() {
-		built.path = *binaryFlag
-		if built.path != "" {
-			built.path, built.err = filepath.Abs(built.path)
-			return
-		}
-		built.dir, built.err = os.MkdirTemp("", "tollgate-chaos-bin-")
-		if built.err != nil {
-			return
-		}
-		built.path = filepath.Join(built.dir, "tollgate")
-		args := []string{"build", "-o", built.path}
-		if *raceFlag {
-			args = append(args, "-race")
-		}
-		out, err := exec.Command("go", append(args, "github.com/tollgate/tollgate/cmd/tollgate")...).CombinedOutput()
-		if err != nil {
-			built.err = fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, out)
-		}
-	})
-	if built.err != nil {
-		t.Fatal(built.err)
-	}
-	return built.path
-}
 
 // run is one cluster's lifetime, fully determined by a seed.
 type run struct {
@@ -105,9 +55,6 @@ func (r run) flags() []string {
 	}
 	if *kindsFlag != "" {
 		list = append(list, "-chaos.kinds="+*kindsFlag)
-	}
-	if *raceFlag {
-		list = append(list, "-chaos.race")
 	}
 	return list
 }
@@ -166,13 +113,13 @@ func TestHealthy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.do(t, net, tollgate(t))
+	r.do(t, net, program.Path(t))
 }
 
 // TestChaos checks the guarantees under every kind of fault. The nodes run on loopback, with proxies between
 // them.
 func TestChaos(t *testing.T) {
-	binary := tollgate(t)
+	binary := program.Path(t)
 	eachRun("TestChaos", *durationFlag*2/3, func(r run) {
 		t.Run(fmt.Sprintf("seed=%d", r.seed), func(t *testing.T) {
 			net, err := newWires(r.nodes)

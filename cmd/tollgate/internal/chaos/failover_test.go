@@ -8,6 +8,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/tollgate/tollgate/node/nodetest/program"
 )
 
 // Each node gets two strict clients and one leased client.
@@ -21,7 +23,7 @@ func BenchmarkFailover(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	c := startCluster(b, tollgate(b), net, 3)
+	c := startCluster(b, program.Path(b), net, 3)
 	const plenty = 1_000_000_000
 	leased := &target{domain: "leased", path: "/x", limit: plenty, window: longWindow}
 	strict := &target{domain: "strict", path: "/x", caller: "any", limit: 10, window: longWindow}

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/nodetest/program"
 )
 
 // root is the relative path to the module root.
@@ -117,7 +118,7 @@ func newFailures(t *testing.T) *failures {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.c = layOutCluster(t, tollgate(t), net, 3)
+	f.c = layOutCluster(t, program.Path(t), net, 3)
 	for i, d := range f.disks {
 		f.c.nodes[i].moveTo(filepath.Join(d.dir, "data"))
 	}

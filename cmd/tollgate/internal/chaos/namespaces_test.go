@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/tollgate/tollgate/node/nodetest/program"
 	"github.com/tollgate/tollgate/store/testutil/needs"
 )
 
@@ -25,7 +26,7 @@ func TestNamespaces(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.do(t, net, tollgate(t))
+		r.do(t, net, program.Path(t))
 		return
 	}
 	if testing.Short() {
@@ -34,9 +35,8 @@ func TestNamespaces(t *testing.T) {
 	if why := noNamespaces(); why != "" {
 		needs.Missing(t, "there are no network namespaces here: %s", why)
 	}
-	binary := tollgate(t)
 	eachRun("TestNamespaces", *durationFlag/3, func(r run) {
-		if err := runInside(t, append(r.flags(), "-chaos.inside", "-chaos.binary="+binary)); err != nil {
+		if err := runInside(t, append(r.flags(), "-chaos.inside")); err != nil {
 			t.Errorf("seed %d, in namespaces: %v", r.seed, err)
 		}
 	})
@@ -76,6 +76,7 @@ func runInside(t *testing.T, flags []string) error {
 	}
 	read, write := io.Pipe()
 	cmd := inNamespaces(exec.Command(self, flags...))
+	cmd.Env = append(os.Environ(), program.Env+"="+program.Path(t))
 	cmd.Stdout, cmd.Stderr = write, write
 	if err := cmd.Start(); err != nil {
 		return err

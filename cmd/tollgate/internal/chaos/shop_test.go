@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/nodetest/program"
 )
 
 // shop is a three-node cluster that sells the API "chat" as the prepaid product "llm", and that API's backend.
@@ -46,7 +47,7 @@ func openShop(t *testing.T, settings string, limits ...string) *shop {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
 	}
-	binary := tollgate(t)
+	binary := program.Path(t)
 	t.Parallel() // most of the time is spent waiting
 	net, err := newWires(3)
 	if err != nil {

@@ -4,51 +4,46 @@ package chaos
 
 import (
 	"context"
+	"flag"
 	"fmt"
-	"os"
+	"maps"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/tollgate/tollgate/node/nodetest/program"
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/testutil/needs"
+	"github.com/tollgate/tollgate/store/testutil/release"
 )
 
-// The commits of releases 1.0.0 and 1.1.0.
-const (
-	release100 = "cb79f47e852871c0b325c7f75b7aa20e8c56c37f"
-	release110 = "f289a2a34a5ddd317a21137d42d1e2ae11c2f684"
-)
+var allReleasesFlag = flag.Bool("chaos.all-releases", false, "upgrade from every release, not only from the latest")
 
 // upgradable maps each release that supports a rolling upgrade to documents that it doesn't understand, and so
 // could not serve.
 var upgradable = map[string][][]byte{
 	"90e576555617894cd668e1ab1713c34c24e65a3d": {newField(plugins{api: `"HTTP_PROXY":{"url":"http://127.0.0.1:1","timeoutMillis":500}`}), nativeFile},
 	"dde1f2ae26a70f870c2e258f7cfc6f57a2a42a73": {newField(plugins{api: `"HTTP_PROXY":{"url":"http://127.0.0.1:1","protocol":"h2c","healthCheck":{"grpc":true}}`}), nativeFile},
-	release100: {newField(plugins{
+	release.V100: {newField(plugins{
 		api:      `"HTTP_PROXY":{"url":"http://127.0.0.1:1"},"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":9,"resetTimeSeconds":60}]}`,
 		endpoint: `"USAGE_COST":{"units":1,"settleFrom":[{"at":["/items/*/n"]}]}`,
 	}), nativeFile},
-	release110: {[]byte("apis:\n  new:\n    backend: http://127.0.0.1:1\n    allowEncodedSlashes: true\n    routes:\n      POST /x: {respond: {body: ok}}\n")},
+	release.V110: {[]byte("apis:\n  new:\n    backend: http://127.0.0.1:1\n    allowEncodedSlashes: true\n    routes:\n      POST /x: {respond: {body: ok}}\n")},
+	release.V120: nil, // no field has been added since
 }
 
 // plugins holds the JSON fields of a spec's API-level and endpoint-level plugins.
 type plugins struct{ api, endpoint string }
 
 // released builds a release's binary from the git history.
-func released(t *testing.T, release string) string {
+func released(t *testing.T, commit string) string {
 	t.Helper()
-	needs.Commit(t, release)
-	dir := t.TempDir()
-	source, binary := filepath.Join(dir, "source"), filepath.Join(dir, "tollgate")
-	if err := os.Mkdir(source, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	script := `cd "$(git rev-parse --show-toplevel)" && git archive "$0" | tar -x -C "$1" && cd "$1" && go build -o "$2" ./cmd/tollgate`
-	if out, err := exec.Command("sh", "-c", script, release, source, binary).CombinedOutput(); err != nil {
-		t.Fatalf("building %s: %v\n%s", release, err, out)
+	binary := filepath.Join(t.TempDir(), "tollgate")
+	build := exec.Command("go", "-C", release.Source(t, commit), "build", "-o", binary, "./cmd/tollgate")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("building %s: %v\n%s", commit, err, out)
 	}
 	return binary
 }
@@ -88,18 +83,23 @@ func TestRollingUpgrade(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long: make check runs it")
 	}
-	for release, documents := range upgradable {
-		t.Run(release[:7], func(t *testing.T) { rollingUpgrade(t, release, documents) })
+
+	commits := []string{release.Latest}
+	if *allReleasesFlag {
+		commits = slices.Sorted(maps.Keys(upgradable))
+	}
+	for _, commit := range commits {
+		t.Run(commit[:7], func(t *testing.T) { rollingUpgrade(t, commit, upgradable[commit]) })
 	}
 }
 
-func rollingUpgrade(t *testing.T, release string, documents [][]byte) {
-	newer := tollgate(t)
+func rollingUpgrade(t *testing.T, commit string, documents [][]byte) {
+	newer := program.Path(t)
 	net, err := newWires(3)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := layOutCluster(t, released(t, release), net, 3)
+	c := layOutCluster(t, released(t, commit), net, 3)
 	c.waitLonger(20 * time.Second)
 	c.startAll()
 	rd := newRound(c, run{test: t.Name(), seed: *seedFlag, nodes: 3}, 1, nil)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/nodetest/program"
 )
 
 // bill counts the units that the backend has served to each consumer.
@@ -41,7 +42,7 @@ func TestInvoices(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := startCluster(t, tollgate(t), net, 3)
+	c := startCluster(t, program.Path(t), net, 3)
 	b := &bill{served: map[string]int64{}, unacknowledged: map[string]int64{}}
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		units, _ := strconv.ParseInt(r.URL.Query().Get("units"), 10, 64)

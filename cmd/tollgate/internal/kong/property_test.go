@@ -289,8 +289,13 @@ func explainer(t *testing.T, result *kong.Result) func(request) string {
 // either reaches the same backend path or gets HTTP 400 or 503 for a reason in the report.
 func TestRandomFiles(t *testing.T) {
 	t.Parallel()
+	count := *files
+	if testing.Short() {
+		count = min(count, 10)
+	}
+
 	admitted, working := 0, 0
-	for seed := *firstSeed; seed < *firstSeed+uint64(*files); seed++ {
+	for seed := *firstSeed; seed < *firstSeed+uint64(count); seed++ {
 		r := rand.New(rand.NewPCG(seed, 54))
 		f := newRandomFile(r)
 		text, _ := json.Marshal(f)
