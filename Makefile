@@ -14,19 +14,17 @@ SEED     := 1
 KILLS    := 50
 PICTURES :=
 MUTANTS  := all
-# By default, make fuzz covers the parsers that see a client's bytes first.
-FUZZED   := ./proxy/internal/httpsyntax ./proxy/server/http1 ./proxy/plugin/jsonscan ./proxy/plugin/jsonstrict ./proxy/plugin/llm
+FUZZED   := ./...
 FUZZTIME := 20000x
 # The benchmarks and the tests against other products are separate modules, which keeps
 # their dependencies out of the gateway.
-OTHERS   := scripts/counterparts
-MODULES  := bench $(OTHERS)
-# make check runs these packages without -short, and so leaves them out of its short tests.
-SIMULATED := ./cluster/ledger ./cluster/concurrency
-CHAOS     := ./cmd/tollgate/internal/chaos
-DOCS      := ./scripts/docs
-# The stages of make check, with the quick ones first.
-STAGES    := format vet staticcheck layers references tidy test-short test-simulations race test-long test-chaos test-counterparts changed-mutants fuzz
+OTHERS       := scripts/counterparts
+COUNTERPARTS := $(OTHERS) $(OTHERS)/kubernetes $(OTHERS)/llm
+MODULES      := . bench $(COUNTERPARTS)
+# The stages of make check, with the quick ones first, and the ones that make test-release adds.
+STAGES := format vet staticcheck layers references tidy test-sequential test-simulations race test-unraced \
+	test-socket test-converted test-docs test-bench test-chaos test-counterparts changed-mutants
+RELEASE_STAGES := test-clock test-upgrades test-many-customers fuzz all-mutants
 PLATFORMS := linux/arm64 linux/amd64 darwin/arm64 darwin/amd64
 # All targets use the same flags as RELEASE, so that each package is compiled only once.
 export CGO_ENABLED ?= 0
@@ -34,11 +32,15 @@ export GOFLAGS := -trimpath $(filter-out -trimpath,$(GOFLAGS))
 # $(call except,PATTERNS) lists the main module's packages, apart from those that match a pattern such as ./cmd/%.
 except = $(filter-out $(1),$(patsubst github.com/tollgate/tollgate/%,./%,$(shell $(GO) list ./...)))
 GOFILES = $(shell git ls-files --cached --others --exclude-standard '*.go' | grep -v '\.pb\.go$$')
+# $(call each,MODULES,COMMAND) runs a command in every module, even after it has failed in one.
+each = @status=0; for module in $(1); do echo "$@: $$module"; (cd $$module && $(2)) || status=1; done; exit $$status
 
-.PHONY: help build run demo test test-short race test-simulations test-long test-chaos test-counterparts stages fuzz mutants changed-mutants simulate soak chaos failover console check format vet staticcheck layers arrows references tidy bench bench-peers micro bench-diff scale image test-docker test-install dist release docs generate clean FORCE
+.PHONY: $(STAGES) $(RELEASE_STAGES) help build run demo test check test-release mutants simulate soak chaos \
+	failover console arrows bench bench-peers micro bench-diff scale image test-docker test-install dist release docs \
+	test-long generate clean FORCE
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: ## build bin/tollgate
 	$(NEEDS) go
@@ -55,56 +57,97 @@ demo: build ## kill the leader of three nodes under load, and show that a limit 
 	$(NEEDS) go
 	@$(GO) run ./scripts/demo $(BIN)
 
-# Most tests spend their time waiting, so run more of them at once than there are cores.
-test: ## run the short tests (a few minutes)
-	$(NEEDS) go git bash curl openssl
-	$(GO) test -vet=off -short -parallel 8 -timeout 10m ./...
-	$(GO) -C bench test -vet=off -short -parallel 8 -timeout 10m ./...
+# The tests share the gateway that make build has built.
+TEST = TEST_BINARY='$(abspath $(BIN))' $(GO) test -vet=off -timeout 20m $(TESTFLAGS)
+# The tests are limited by CPU time, and the compiler and most tests save some if they collect garbage less often.
+LESS_GC := GOGC=400
 
-test-short:
-	$(NEEDS) go git bash curl openssl
-	$(GO) test -vet=off -short -parallel 8 -timeout 10m $(call except,$(SIMULATED) $(CHAOS) $(DOCS))
-	$(GO) -C bench test -vet=off -short -parallel 8 -timeout 10m ./...
+# make check divides the packages and tests among its stages. Whatever isn't listed here runs in make race.
+SIMULATED := ./cluster/ledger ./cluster/concurrency
+CHAOS     := ./cmd/tollgate/internal/chaos
+DOCS      := ./scripts/docs
+# These packages have none of the gateway's concurrent code, so the race detector would only slow them down.
+SEQUENTIAL := ./scripts/% ./store/config ./store/config/% ./store/quota ./store/slots ./store/wire %/kong \
+	%/consumercsv %/httpsyntax %/jsonscan %/jsonstrict
+CONCURRENT = $(call except,$(SEQUENTIAL) $(CHAOS))
+# In the concurrent packages, these tests measure memory, read documents in bulk or only run other processes.
+UNRACED := Test(.*Alloc|Flood|Corpus|ReleasedData|OutsideProgram)
+HAVE_UNRACED = $(sort $(dir $(shell grep -lsE '^func $(UNRACED)' $(CONCURRENT:=/*_test.go))))
+# In the simulated packages, these tests run in one goroutine.
+SIMULATIONS := Simulation$$|^Test(Scale|Mixed(Pairs|FindsFaults.*)|Region(s|sAfterRemoval|Mixes|Outages))$$
+# These packages wait a lot, so they start first and overlap with the compilation of the others.
+SLOWEST := ./node ./cmd/tollgate ./proxy ./node/reference
 
-# The simulations allocate a lot but keep little, so rarer garbage collections save time.
+test: build ## run the short tests
+	$(NEEDS) go bash curl openssl
+	@$(LESS_GC) $(TEST) -short -p 3 -parallel 8 $(SLOWEST) $(call except,$(SLOWEST) $(CHAOS) $(DOCS))
+
+test-sequential: build ## test the packages that have no concurrent code
+	$(NEEDS) go git
+	@$(LESS_GC) $(TEST) -skip 'CanFail$$' $(call except,$(CONCURRENT) $(CHAOS) $(DOCS))
+
 test-simulations: ## run the quota and concurrency simulations with their default seeds
 	$(NEEDS) go
-	GOGC=400 $(GO) test -vet=off -timeout 40m -skip 'CanFail$$' $(SIMULATED)
+	$(LESS_GC) $(TEST) -run '$(SIMULATIONS)' $(SIMULATED)
 
-# -exec makes the binaries that the tests build release builds. The ledger's simulations run in one
-# goroutine, where the race detector has nothing to find.
-RACE = CGO_ENABLED=1 $(GO) test -race -vet=off -exec 'env CGO_ENABLED=0' -parallel 4 -timeout 20m
+RACE = CGO_ENABLED=1 $(TEST) -race -parallel 4
 
-race: ## run the tests with the race detector
+race: build ## test the concurrent packages with the race detector
 	$(NEEDS) go race git bash curl openssl
-	$(RACE) $(call except,./scripts/% $(CHAOS) %/kong ./store/config/toast ./store/quota ./cluster/ledger)
-	$(RACE) -skip 'Simulation$$|^TestRegion' ./cluster/ledger
+	@$(RACE) -skip '$(UNRACED)' $(SLOWEST) $(filter-out $(SLOWEST) $(SIMULATED),$(CONCURRENT)); status=$$?; \
+		$(RACE) -skip '$(UNRACED)|$(SIMULATIONS)' $(SIMULATED) && exit $$status
 
-# The race detector would distort these tests. With -converted, the proxy's tests convert their TOAST
-# documents to the native format.
-test-long: ## run the commands in the docs, the flood tests and the soak tests
-	$(NEEDS) go git bash curl openssl
-	$(GO) test -vet=off -parallel 8 -timeout 20m $(DOCS)
-	$(GO) test -vet=off -timeout 20m -run Flood ./proxy
-	$(GO) test -vet=off -short -parallel 8 ./proxy -converted
-	$(GO) -C bench test -vet=off -timeout 20m -run 'Cluster|LameDuck|Soak' ./rig ./soak ./regions
-
-test-chaos: ## run each test that kills, partitions or upgrades real processes once
+test-unraced: build ## run the allocation, flood, corpus and compatibility tests, which make race skips
 	$(NEEDS) go git
-	$(GO) test -vet=off -timeout 20m $(CHAOS)
+	@$(TEST) -run '$(UNRACED)' $(HAVE_UNRACED)
 
-test-counterparts: ## run the tests against other products
+# This package has a separate implementation for the race detector, so make race doesn't test the one that is released.
+test-socket:
 	$(NEEDS) go
-	$(GO) -C $(OTHERS) test -vet=off -timeout 20m ./...
+	$(TEST) ./proxy/internal/socket
 
-# go test fuzzes only one target at a time.
-fuzz: ## run fuzz targets briefly: make fuzz [FUZZED=./...] [FUZZTIME=1m]
+test-converted: ## run the proxy's tests with their TOAST documents converted to the native format
 	$(NEEDS) go
-	@for package in $$($(GO) list $(FUZZED)); do \
-		for target in $$($(GO) test -vet=off -list '^Fuzz' $$package | grep '^Fuzz'); do \
-			$(GO) test -vet=off -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 100x $$package || exit 1; \
+	$(TEST) -short -parallel 8 ./proxy -converted
+
+test-docs: build ## run the commands and examples in the docs
+	$(NEEDS) go git bash curl openssl
+	$(TEST) -parallel 8 $(DOCS)
+
+test-bench: build ## test the benchmark module, which includes short soak and multi-region runs
+	$(NEEDS) go
+	cd bench && $(TEST) -count=1 -parallel 8 ./...
+
+test-long: test-unraced test-converted test-docs test-bench
+
+test-chaos: build ## run each test that kills, partitions or upgrades real processes once
+	$(NEEDS) go git
+	$(TEST) $(CHAOS)
+
+test-counterparts: build ## run the tests against other products
+	$(NEEDS) go
+	$(call each,$(COUNTERPARTS),$(TEST) -count=1 ./...)
+
+test-clock: ## run the short tests with Go's clock moved ahead: make test-clock [AT=2036-12-31T23:58:00Z]
+	$(NEEDS) go bash
+	@GO='$(GO)' scripts/test-clock $(AT)
+
+test-upgrades: build ## test the rolling upgrade from every release that supports one
+	$(NEEDS) go git
+	$(TEST) -timeout 1h -run TestRollingUpgrade $(CHAOS) -chaos.all-releases
+
+test-many-customers: ## open the console's pages with 100,000 customers
+	$(NEEDS) go
+	cd $(OTHERS) && $(TEST) -v -run TestManyCustomers ./console -many
+
+# go test fuzzes only one target at a time. The other targets replay the saved corpus as ordinary tests.
+fuzz: ## run each fuzz target briefly: make fuzz [FUZZED=./proxy/...] [FUZZTIME=1m]
+	$(NEEDS) go
+	@status=0; dirs=$$($(GO) list -f '{{.Dir}}' $(FUZZED)) || exit 1; for dir in $$dirs; do \
+		for target in $$(grep -hos '^func Fuzz[A-Za-z0-9_]*' $$dir/*_test.go | cut -c6-); do \
+			$(GO) test -vet=off -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 100x $$dir || status=1; \
 		done; \
-	done
+	done; exit $$status
 
 MUTATE = $(GO) test -vet=off -timeout 0 -run 'CanFail$$' ./store/quota $(SIMULATED)
 
@@ -116,9 +159,13 @@ changed-mutants: ## run the mutants whose code has changed since make mutants, w
 	$(NEEDS) go
 	$(MUTATE) -timeout 90m
 
+all-mutants:
+	$(NEEDS) go
+	$(MUTATE) -mutants.all
+
 simulate: ## run the simulations with more seeds: make simulate SEEDS=100000 [FROM=1]
 	$(NEEDS) go
-	GOGC=400 $(GO) test -timeout 0 -v -run 'Simulation$$|TestRegions$$|TestRegionMixes$$' $(SIMULATED) -seed $(FROM) -seeds $(SEEDS)
+	$(LESS_GC) $(GO) test -timeout 0 -v -run 'Simulation$$|TestRegions$$|TestRegionMixes$$' $(SIMULATED) -seed $(FROM) -seeds $(SEEDS)
 
 soak: ## send mixed traffic and check for resource leaks: make soak [DURATION=3m]
 	$(NEEDS) go
@@ -136,10 +183,11 @@ console: ## test the console in Chromium, optionally saving screenshots: make co
 	$(NEEDS) go
 	$(GO) -C $(OTHERS) test -timeout 10m -v ./console -pictures '$(abspath $(PICTURES))'
 
-check: $(STAGES) ## run everything that CI runs, apart from test-install and test-docker
+check: ## run everything that CI runs, apart from test-install and test-docker
+	@scripts/stages $(STAGES) $(MORE_STAGES)
 
-stages:
-	@echo $(STAGES) test-install test-docker
+test-release: ## run the checks that are too slow or too random for CI
+	@scripts/stages $(RELEASE_STAGES)
 
 format: ## check formatting with gofmt
 	$(NEEDS) go git
@@ -147,13 +195,11 @@ format: ## check formatting with gofmt
 
 vet: ## run go vet
 	$(NEEDS) go
-	$(GO) vet ./...
-	@for module in $(MODULES); do echo $(GO) -C $$module vet ./...; $(GO) -C $$module vet ./... || exit 1; done
+	$(call each,$(MODULES),$(LESS_GC) $(GO) vet ./...)
 
 staticcheck: ## run the staticcheck version pinned in go.mod
 	$(NEEDS) go
-	$(GO) tool staticcheck ./...
-	@check=$$($(GO) tool -n staticcheck); for module in $(MODULES); do echo staticcheck: $$module; (cd $$module && $$check ./...) || exit 1; done
+	$(call each,$(MODULES),"$$($(GO) -C '$(CURDIR)' tool -n staticcheck)" ./...)
 
 arrows: layers
 layers: ## check that imports follow the package layering
@@ -166,8 +212,7 @@ references: ## check the links, anchors and identifiers that docs and comments r
 
 tidy: ## check that go.mod is tidy
 	$(NEEDS) go
-	$(GO) mod tidy -diff
-	@for module in $(MODULES); do $(GO) -C $$module mod tidy -diff || exit 1; done
+	$(call each,$(MODULES) $(OTHERS)/login/oauth2proxy,$(GO) mod tidy -diff)
 
 bench: build bin/tollgate-bench ## benchmark Tollgate against the other installed gateways (about ten minutes)
 	bin/tollgate-bench run --short --out bench/results --page bench/RESULTS.md
@@ -203,10 +248,10 @@ dist: build ## build a release in dist/: binaries, packages, images, man pages, 
 	$(NEEDS) go
 	@GO='$(GO)' scripts/dist $(BIN) $(VERSION) $(COMMIT) dist $(PLATFORMS)
 
-release: build ## check the version numbers, run all mutants and make dist, and save the compatibility baseline: make release VERSION=1.0.0
+release: build ## check the version numbers, run make test-release and make dist, and save the compatibility baseline: make release VERSION=1.0.0
 	$(NEEDS) go
 	@scripts/release $(VERSION)
-	$(MUTATE) -mutants.all
+	$(MAKE) test-release
 	$(MAKE) dist VERSION=$(VERSION)
 	$(GO) test -vet=off ./cmd/tollgate -run 'NothingGoes|ReleasedData' -released.binary '$(abspath $(BIN))' -released.name $(VERSION)
 
