@@ -38,6 +38,18 @@ func TestSimulation(t *testing.T) {
 	t.Logf("%d schedules: %+v", *simSeeds, sum)
 }
 
+// TestRejectionBeforeTheWinnerWakes replays a schedule in which one response gives the only slot to one request and
+// rejects another, and the rejected request wakes up first.
+func TestRejectionBeforeTheWinnerWakes(t *testing.T) {
+	t.Parallel()
+
+	w := newWorld(8831258)
+	w.run()
+	if w.failed != "" {
+		t.Fatal(w.failed)
+	}
+}
+
 // tally counts events, to show that the schedules cover them.
 type tally struct{ Ran, Refused, Undecided, Cut, Crashed, Stopped, Lost, Entries int }
 
@@ -675,15 +687,20 @@ func (w *world) take(c *simRequest, seats []seat) {
 func (w *world) rejected(c *simRequest) {
 	id, _, _ := c.entry.rules[0].counter(&slots.Request{Caller: c.who})
 	j := w.of(id)
-	first := 0 // requests that have waited longer, and have a free slot in transit to them
+
+	// Other requests may be ahead of this one without being counted in j.taken. Either a free slot is in transit to
+	// them, or the limiter has just handed them one and they have yet to wake up.
+	ahead := 0
 	for _, n := range w.nodes {
 		for _, o := range n.requests {
-			if o.entry.waiter != nil && o.entry.waiter.counter.id == id && o.entry.waiter.state == waits {
-				first++
+			other := o.entry.waiter
+			if other != nil && other.counter.id == id && (other.state == waits || other.state == seated) {
+				ahead++
 			}
 		}
 	}
-	if w.now > w.calm+15*time.Second && w.now-w.changed > 12*time.Second && j.taken+first < int(w.max) && j.low < c.began {
+
+	if w.now > w.calm+15*time.Second && w.now-w.changed > 12*time.Second && j.taken+ahead < int(w.max) && j.low < c.began {
 		w.fail("rejected with %d of %d slots taken since %v", j.taken, w.max, j.low)
 	}
 }
