@@ -332,11 +332,33 @@ func (c *checker) usage() map[callerOf]windowLog {
 		}
 	})
 	for _, rule := range rulesOf(c.w.truth) {
-		if rule.By == quota.ByAll {
-			all[callerOf{limit: rule.Limit.Name()}] = windowLog{rejectedCost: c.log(counterWindow{rule.ID, rule.Window}).rejectedCost}
+		if wl := c.sharedWindow(c.w.truth, rule); wl != nil {
+			all[callerOf{limit: rule.Limit.Name()}] = windowLog{rejectedCost: wl.rejectedCost}
 		}
 	}
 	return all
+}
+
+// sharedWindow returns the history of the window that a rule's callers share. For a per-caller limit, that is the
+// overflow counter's window, or nil if that counter is not in use.
+func (c *checker) sharedWindow(s *quota.State, rule quota.Rule) *windowLog {
+	if rule.By == quota.ByAll {
+		return c.log(counterWindow{rule.ID, rule.Window})
+	}
+	if !c.reads(s, quota.ID{Rule: rule.ID}).Shared {
+		return nil
+	}
+
+	// Only a decision reveals the overflow counter's window, so send a new caller's request to a copy of the state.
+	scratch, err := quota.DecodeState(s.Append(nil), c.w.version)
+	if err != nil {
+		panic(err)
+	}
+	stranger := quota.ID{Rule: rule.ID, Caller: quota.DigestOf(rule.Seed, []byte("stranger"))}
+	take := quota.Take{Items: []quota.Item{{ID: stranger, LimitValue: rule.Least()}}, N: 1, Units: 1}
+	res := scratch.Apply(&quota.Batch{Node: "checker", Incarnation: 1, Seq: 1, Takes: []quota.Take{take}})
+
+	return c.log(counterWindow{rule.ID, res.Decisions[0].Taken[0].Window})
 }
 
 // restored makes the restored windows continue from what they had admitted and rejected when the backup was taken.
@@ -351,8 +373,10 @@ func (c *checker) restored(s *quota.State) {
 		}
 	})
 	for _, rule := range rulesOf(s) {
+		if wl := c.sharedWindow(s, rule); wl != nil {
+			wl.rejectedCost = c.w.bulk.backedUp[callerOf{limit: rule.Limit.Name()}].rejectedCost
+		}
 		if rule.By == quota.ByAll {
-			c.log(counterWindow{rule.ID, rule.Window}).rejectedCost = c.w.bulk.backedUp[callerOf{limit: rule.Limit.Name()}].rejectedCost
 			c.straddles[rule.ID] += c.reads(s, quota.ID{Rule: rule.ID}).Used
 		}
 	}

@@ -80,6 +80,17 @@ func TestMixedSimulation(t *testing.T) {
 	simulate(t, mixedSeeds+*simFrom, mixedCount())
 }
 
+// TestPinnedSeeds replays schedules that once failed, and that lie beyond the seeds of a normal run.
+func TestPinnedSeeds(t *testing.T) {
+	t.Parallel()
+
+	for name, seed := range map[string]uint64{
+		"a restored overflow counter remembers what it rejected": bulkSeeds + 7254,
+	} {
+		t.Run(name, func(t *testing.T) { simulate(t, seed, 1) })
+	}
+}
+
 // mixedCount returns the number of mixed schedules. By default there are fewer than of the others, because each takes
 // longer.
 func mixedCount() uint64 {
