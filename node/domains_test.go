@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"context"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
@@ -17,8 +18,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/tollgate/tollgate/node/admin"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
@@ -462,8 +465,10 @@ func largeDocument(size int) string {
 
 // TestLargeImportOverASlowLink deploys a large spec through a follower and the leader over 20 Mbit/s links,
 // while the log keeps deciding requests.
+//
+// It doesn't run in parallel, because the simulated link sleeps between packets. If other tests keep the Go scheduler
+// busy, every sleep overruns, and the link becomes slower than the 128 KiB/s that the admin API allows for.
 func TestLargeImportOverASlowLink(t *testing.T) {
-	t.Parallel()
 	if testing.Short() {
 		t.Skip("long: make check runs it")
 	}
@@ -498,23 +503,68 @@ func TestLargeImportOverASlowLink(t *testing.T) {
 	for i, n := range c.Nodes {
 		before := decided.Load()
 		body := strings.Replace(large, `"Large"`, fmt.Sprintf(`"Large %d"`, i), 1)
-		// Retry, as the response advises, if a busy machine loses the leader.
-		poll.Until(t, fmt.Sprintf("%d bytes are imported at %s", len(body), n.ID), func() error {
-			r := api(t, n, "POST", "/v1/domains?deploy=true&replace=true", body)
-			if r.status != 200 {
-				t.Log(r)
-			}
-			return poll.Equal(r.status, 200)
-		})
+
+		r, err := tryCall(web, "POST", n.AdminAddr(), "/v1/domains?deploy=true&replace=true", body)
+		if err != nil || r.status != 200 {
+			t.Errorf("importing %d bytes at %s: response %v, error %v", len(body), n.ID, r, err)
+			break
+		}
+		n.Spread()
+
 		if decided.Load() == before {
 			t.Error("no request was decided meanwhile")
 		}
 	}
 	close(stop)
 	calls.Wait()
-	t.Logf("%d of %d requests were decided in time; the term was %d, is %d", decided.Load(), decided.Load()+undecided.Load(), term, c.Leader().Store().Term())
+
+	t.Logf("%d of %d requests were decided in time", decided.Load(), decided.Load()+undecided.Load())
+	if now := c.Leader().Store().Term(); now != term {
+		t.Errorf("the imports caused an election: the term rose from %d to %d", term, now)
+	}
+
 	c.Throttle(0)
 	c.Digest()
+}
+
+// slowCluster is a cluster that fails with err once a request has run out of time.
+type slowCluster struct {
+	admin.Control
+	err error
+}
+
+func (c slowCluster) Domain(ctx context.Context, _ string) (catalog.Entry, error) {
+	<-ctx.Done()
+	return catalog.Entry{}, c.err
+}
+
+// TestTimeoutIsNotBlamedOnTheLeader checks that a request that runs out of time says so, rather than reporting a lost
+// leader. A slow import ends with ErrNoLeader on the leader, and with ErrUnknownOutcome on a follower.
+func TestTimeoutIsNotBlamedOnTheLeader(t *testing.T) {
+	t.Parallel()
+
+	const late = "the cluster did not respond in time"
+	spec := swagger("d", "D", "ok", "")
+	for _, c := range []struct {
+		method, path, body string
+		err                error
+		want               string
+	}{
+		{"POST", "/v1/domains", spec, store.ErrNoLeader, "50300 " + late},
+		{"POST", "/v1/domains", spec, store.ErrUnknownOutcome, "the outcome is unknown: " + late},
+		{"GET", "/v1/domains/d", "", store.ErrNoLeader, "50300 " + late},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := httptest.NewRequest(c.method, "http://127.0.0.1"+c.path, strings.NewReader(c.body))
+			r.Header.Set("Content-Type", "application/json")
+			w := httptest.NewRecorder()
+
+			admin.New(admin.Config{Control: slowCluster{err: c.err}}).ServeHTTP(w, r)
+			if w.Code != 503 || !strings.Contains(w.Body.String(), c.want) {
+				t.Errorf("%s %s after %q: got %d %s, want 503 with %s", c.method, c.path, c.err, w.Code, w.Body, c.want)
+			}
+		})
+	}
 }
 
 // TestTakenURLs checks that a dry run warns about another API's URL, and that it doesn't list all APIs to find out,

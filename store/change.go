@@ -94,7 +94,7 @@ func (s *Store) inPieces(ctx context.Context, pieces []Piece) (Result, error) {
 		res, err := s.Propose(Command{Kind: KindPiece, Piece: p}).Wait(ctx)
 		last := i == len(pieces)-1
 		if err == nil && res.Err == errPiece || errors.Is(err, ErrUnknownOutcome) && !last {
-			err = ErrNotLeader // the leader changed, so the change was not made
+			err = ErrNotLeader // the leader changed or time ran out, so the change was not made
 		}
 		if ctx.Err() != nil && !last { // discard the abandoned pieces
 			s.Propose(Command{Kind: KindPiece})

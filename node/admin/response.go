@@ -146,6 +146,19 @@ func rejectionOf(r *http.Request, err error) *apierror.Error {
 	return rejection(http.StatusInternalServerError, "internal error; see the node's log for details")
 }
 
+// blameTimeout corrects the error of a request that has run out of time. The cluster reports an operation that it has
+// abandoned in the same way as one that lost its leader, which would send the operator looking for an election that
+// never took place.
+func blameTimeout(err error) error {
+	switch {
+	case errors.Is(err, ErrNoLeader), errors.Is(err, store.ErrNotLeader):
+		return rejection(http.StatusServiceUnavailable, "the cluster did not respond in time")
+	case errors.Is(err, ErrUnknownOutcome):
+		return context.DeadlineExceeded
+	}
+	return err
+}
+
 func unknownOutcome(why string) *apierror.Error {
 	return rejection(http.StatusServiceUnavailable, "the outcome is unknown: %s; check whether the change was applied before you retry", why)
 }

@@ -262,6 +262,9 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request, rt route) {
 	req := &request{Request: r.WithContext(ctx), w: w, deadline: deadline}
 
 	response, err := s.do(req, rt)
+	if err != nil && !time.Now().Before(deadline) {
+		err = blameTimeout(err)
+	}
 	if err != nil {
 		s.reject(w, r, err)
 		return
