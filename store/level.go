@@ -67,9 +67,12 @@ const (
 	//   - records changes of plans, labels and suspensions, and the IDs of top-ups, in the audit log
 	//   - lets a command create a consumer only if it doesn't exist
 	Level8 FeatureLevel = 8
+	// Level9 records the corrections that arrive within an hour after their limit was removed or replaced by a restore
+	// (quota.Seventh).
+	Level9 FeatureLevel = 9
 
 	oldestLevel = Level1
-	latestLevel = Level8
+	latestLevel = Level9
 )
 
 // quotas returns the quota.Version that batches and counters use at this feature level.
@@ -83,8 +86,10 @@ func (l FeatureLevel) quotas() quota.Version {
 		return quota.Fourth
 	case l < Level8:
 		return quota.Fifth
+	case l < Level9:
+		return quota.Sixth
 	}
-	return quota.Sixth
+	return quota.Seventh
 }
 
 // LevelRange is the inclusive range of feature levels that a node supports.

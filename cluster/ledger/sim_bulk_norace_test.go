@@ -43,6 +43,8 @@ var bulkMutations = map[string]seededMutation{
 		quotaBulk, "s.version < Sixth && v.Ends == 0", "false && v.Ends == 0"}},
 	"a restore forgets the leases in the backup": {350, sourceChange{
 		"../../store/quota/state.go", "s.restoreBulk(r, &from.terms, own)", "r.bulk = nil"}},
+	"a replaced limit takes no late corrections": {12996, sourceChange{
+		"../../store/quota/usage.go", "s.beginGracePeriod(r)", ""}},
 	"a node ignores a recall": {0, sourceChange{
 		quotaBulk, " && w.bulkRecalled == 0 && w.rejectedCost", " && w.rejectedCost"}},
 	"a node ignores a rejection": {555, sourceChange{

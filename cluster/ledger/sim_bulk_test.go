@@ -147,7 +147,7 @@ func (w *world) operate() {
 			w.pauseBulk(w.nodes[w.rng.IntN(len(w.nodes))])
 		}
 	case 2:
-		if w.seed%2 == 0 && w.seed/3%3 != 2 && w.faults { // a replaced rule takes no late reports; see recordAll
+		if w.seed%2 == 0 && w.seed/3%3 != 2 && w.faults { // a replaced rule takes reports for an hour; see recordAll
 			b.backup, b.backedUp = w.truth.Append(nil), w.check.usage()
 		}
 	case 3, 4:

@@ -135,12 +135,12 @@ func (w *world) recentVersion() quota.Version {
 	return w.latestVersion()
 }
 
-// latestVersion returns the latest version, or the one before it for one seed in seven.
+// latestVersion returns the latest version, or quota.Fifth for one seed in seven.
 func (w *world) latestVersion() quota.Version {
 	if w.seed%7 == 1 {
 		return quota.Fifth
 	}
-	return quota.Sixth
+	return quota.Latest
 }
 
 // payHalf makes an endpoint's requests pay from a lease and then wait for the callers' shared counter, which is

@@ -70,7 +70,7 @@ func (w *world) mix() {
 	w.mixed = m
 	m.plan, m.has = drawPlan(w.seed)
 	m.callers = []simCaller{{"c0", "high"}, {name: "c1"}, {name: "c2"}}[:1+w.rng.IntN(3)]
-	w.version, w.relays, w.faults = quota.Sixth, true, !w.chance(5)
+	w.version, w.relays, w.faults = quota.Latest, true, !w.chance(5)
 	if w.broken == beforeBooks {
 		w.version = quota.Fifth // TestMixedFindsFaultsWithoutBooks skips the plans that need more
 	}

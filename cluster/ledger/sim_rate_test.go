@@ -25,7 +25,7 @@ func (w *world) rateLimit() uint64 { return uint64(20 + w.rng.IntN(1+w.rng.IntN(
 
 // limitRateByWindow deploys a window of one or two seconds, which is small enough for common leases.
 func (w *world) limitRateByWindow() {
-	w.version, w.params.MinLease = quota.Sixth, 16
+	w.version, w.params.MinLease = quota.Latest, 16
 	w.kinds = simKinds{admittedOnly: true, callers: 2 + w.rng.IntN(10), forgetful: w.chance(2), costs: w.chance(4), resets: w.chance(6)}
 	rate := quota.Limit{Max: w.rateLimit(), ResetSeconds: uint32(1 + w.rng.IntN(4)/3), By: quota.ByIP, MaxCallers: 1000, AdmittedOnly: true}
 	if w.chance(4) {
@@ -64,7 +64,7 @@ type simBulkBucket struct {
 
 // limitRateByBucket deploys a bucket that fills within a second, a few seconds or a minute.
 func (w *world) limitRateByBucket() {
-	w.version, w.kinds = quota.Sixth, simKinds{callers: 2 + w.rng.IntN(12), forgetful: w.chance(2), costs: w.chance(4)}
+	w.version, w.kinds = quota.Latest, simKinds{callers: 2 + w.rng.IntN(12), forgetful: w.chance(2), costs: w.chance(4)}
 	burst := w.rateLimit()
 	bucket := quota.Limit{Max: burst, ResetSeconds: []uint32{1, 4, 60, 60}[w.rng.IntN(4)], Burst: uint32(burst), By: quota.ByIP, MaxCallers: 1000, AdmittedOnly: true}
 	if w.chance(3) {

@@ -85,7 +85,8 @@ func TestPinnedSeeds(t *testing.T) {
 	t.Parallel()
 
 	for name, seed := range map[string]uint64{
-		"a restored overflow counter remembers what it rejected": bulkSeeds + 7254,
+		"a restored overflow counter remembers what it rejected":     bulkSeeds + 7254,
+		"a unit is returned after a restore has recorded its window": bulkSeeds + 12996,
 	} {
 		t.Run(name, func(t *testing.T) { simulate(t, seed, 1) })
 	}

@@ -26,7 +26,7 @@ type rule struct {
 	// ends is the end of the current calendar window in cluster time, or 0 while it is unknown.
 	ends int64
 	// Only windows with an ID greater than the since field produce usage records. The retired field is set if
-	// the limit has been removed but its last windows still have to be recorded.
+	// the limit has been removed but its last windows may still be recorded or corrected.
 	since   int64
 	retired bool
 	// sharing is set if regions share the limit.

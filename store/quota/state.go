@@ -26,9 +26,12 @@ const (
 	// Sixth is the version for feature level 8. It keeps books on allowances, counts the reservations of silent nodes as
 	// lost, and remembers the top-ups of deleted consumers. It adds statuses, waits, overrides and budgets.
 	Sixth Version = 6
+	// Seventh is the version for feature level 9. It keeps a removed limit for an hour, so that late corrections are
+	// still recorded.
+	Seventh Version = 7
 
 	// Latest is the version for the highest feature level that this release supports.
-	Latest = Sixth
+	Latest = Seventh
 )
 
 // encoding returns the version whose encoding v uses.
@@ -62,11 +65,14 @@ type State struct {
 	// ended holds the windows that are waiting to be recorded. Two indexes are derived from the state: looks
 	// orders those windows by their next check, and closings orders rules by when the window of their
 	// limit-wide counter or overflow counter ends. The retired map keeps removed rules until their windows are
-	// recorded.
+	// recorded and their grace period is over.
 	ended    *btree.BTreeG[*ended]
 	looks    *btree.BTreeG[endedLook]
 	closings *btree.BTreeG[ruleEnd]
 	retired  map[uint64]*rule
+	// retiring holds the IDs of the retired rules that may still have callers or bulk leases, so that a log entry doesn't
+	// have to visit the others. It is derived from retired.
+	retiring map[uint64]struct{}
 	// bulk lists the IDs of the rules that may have bulk leases, in ascending order. It is derived from rules and
 	// retired.
 	bulk []uint64
@@ -106,7 +112,7 @@ func NewState() *State {
 		ended:   btree.NewBTreeGOptions((*ended).before, btree.Options{NoLocks: true}),
 		regions: regions{peers: map[string]*remoteRegion{}},
 		looks:   btree.NewBTreeGOptions(endedLook.before, btree.Options{NoLocks: true}), closings: endings(), retired: map[uint64]*rule{},
-		balances: newBalances(),
+		balances: newBalances(), retiring: map[uint64]struct{}{},
 	}
 }
 
@@ -380,7 +386,7 @@ func (s *State) adopt(from *State, offset uint64) {
 		r := from.retired[id]
 		r.epoch, r.id = s.epoch, id+offset
 		r.since = s.recordsSince(&r.limit)
-		s.retired[r.id] = r
+		s.addRetired(r)
 		s.restoreBulk(r, &from.terms, false)
 		s.indexBulk(r)
 	}

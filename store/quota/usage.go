@@ -425,14 +425,18 @@ func (s *State) closeEnded(n int) {
 	s.recordEnded(n)
 }
 
-// retire keeps a removed limit's rule until all its windows are recorded.
+// retire keeps a removed limit's rule until all its windows are recorded and its grace period is over.
 func (s *State) retire(r *rule) {
 	if r.since == math.MaxInt64 {
 		return
 	}
 	r = r.clone(s.epoch)
 	r.retired = true
-	s.retired[r.id] = r
+	s.addRetired(r)
+	if s.version >= Seventh {
+		s.beginGracePeriod(r)
+	}
+
 	if r.total != nil {
 		s.close(r, r.total, &r.total.window)
 	} else if c := r.callers.shared; c != nil {
@@ -441,6 +445,27 @@ func (s *State) retire(r *rule) {
 		r.callers.shared = nil
 	}
 	s.dropRetired(r.id)
+}
+
+func (s *State) addRetired(r *rule) {
+	s.retired[r.id] = r
+	s.retiring[r.id] = struct{}{}
+}
+
+// beginGracePeriod keeps a retired rule for as long as a window would wait for a silent holder. Even a node that holds
+// nothing may owe a correction, for example if the log admitted a request that had already timed out, and the late Record
+// can't be written without the rule.
+//
+// The grace period is stored as an ended window without an ID or any units, which expires without producing a Record.
+func (s *State) beginGracePeriod(r *rule) {
+	s.keepEnded(&ended{rule: r.id, closed: s.now, look: s.now + recordWithin})
+}
+
+func (a *ended) isGracePeriod() bool { return a.windowID == 0 }
+
+// isInUse reports whether a retired rule still has callers to close or bulk leases to wait for.
+func (r *rule) isInUse() bool {
+	return r.callers != nil && r.callers.count() > 0 || r.hasBulkHolders()
 }
 
 // ruleOf returns a read-only rule, which may be retired.
@@ -461,12 +486,14 @@ func (s *State) retiredRule(id uint64) *rule {
 	return r
 }
 
-// dropRetired forgets a retired rule once all its windows are recorded.
+// dropRetired forgets a retired rule once all its windows are recorded and its grace period is over.
 func (s *State) dropRetired(id uint64) {
 	r := s.retired[id]
-	if r == nil || r.callers != nil && r.callers.count() > 0 || r.hasBulkHolders() {
+	if r == nil || r.isInUse() {
 		return
 	}
+	delete(s.retiring, id)
+
 	left := false
 	s.ended.Ascend(&ended{rule: id}, func(one *ended) bool {
 		left = one.rule == id
@@ -479,10 +506,10 @@ func (s *State) dropRetired(id uint64) {
 
 // closeRetired closes up to n per-caller tallies that belong to retired rules.
 func (s *State) closeRetired(n int) {
-	if len(s.retired) == 0 {
+	if len(s.retiring) == 0 {
 		return
 	}
-	for _, id := range slices.Sorted(maps.Keys(s.retired)) {
+	for _, id := range slices.Sorted(maps.Keys(s.retiring)) {
 		r := s.retiredRule(id)
 		for ; n > 0 && r.callers != nil && r.callers.count() > 0; n-- {
 			e, _ := r.callers.ends.Min()
@@ -508,8 +535,8 @@ func (s *State) HasUnrecorded(at int64) bool {
 	swept, sweeps := s.sweep.Min()
 	closing, closes := s.closings.Min()
 	look, looks := s.looks.Min()
-	for _, r := range s.retired {
-		if r.callers != nil && r.callers.count() > 0 {
+	for id := range s.retiring { // the order does not matter
+		if r := s.retired[id]; r.callers != nil && r.callers.count() > 0 {
 			return true
 		}
 	}
@@ -577,7 +604,7 @@ func (s *State) unrecorded(r *rule, caller []byte, now int64, selects func(Limit
 		if found || e.rule != r.id || len(caller) > 0 && e.caller != only {
 			return false
 		}
-		found = selected(e.ends)
+		found = !e.isGracePeriod() && selected(e.ends)
 		return true
 	})
 	return found

@@ -13,7 +13,8 @@ import (
 //	retired  rules:u { domain:s rule }                            rule as in rule.append
 //	ended    windows:u { rule:u 16 bytes serial:u ends:u closed:u look:u tally }
 //
-// Both lists are sorted, and follow the signatures.
+// Both lists are sorted, and follow the signatures. From feature level 9, an ended window with serial 0 is a retired
+// rule's grace period.
 
 func (t *tally) append(b []byte) []byte {
 	b = wire.AppendUints(b, uint64(t.first), wire.Zigzag(t.served), uint64(len(t.holdings)))
@@ -69,7 +70,7 @@ func (r reader) ended(s *State) {
 		}
 		last = one.id
 		one.domain, one.retired = domain, true
-		s.retired[one.id] = one
+		s.addRetired(one)
 		s.indexBulk(one)
 	}
 	var before *ended

@@ -118,6 +118,40 @@ func TestRecordAfterChanges(t *testing.T) {
 	}
 }
 
+// TestCorrectionOfARemovedLimit checks that a unit that is returned after a removed limit's last record is taken off the
+// bill. Earlier versions must keep ignoring it, because replicas on older releases do.
+func TestCorrectionOfARemovedLimit(t *testing.T) {
+	for version, want := range map[Version][]string{Sixth: nil, Seventh: {"-1+0 late"}} {
+		d := recordDesk(t, hourly(Limit{Max: 5}))
+		d.Upgrade(version)
+		window := d.request("n1", 3).Taken[0].Window
+
+		d.SetLimits("d", nil, "")
+		d.wants("the limit is removed", d.records(11), "3+0")
+		if d.Unrecorded("d", nil, 0, func(LimitName, int64) bool { return true }) || d.HasUnrecorded(d.Now()) {
+			t.Errorf("version %d: usage is still reported as pending after its record", version)
+		}
+
+		restarted, err := DecodeState(d.Append(nil), version)
+		if err != nil {
+			t.Fatal(err)
+		}
+		d.State = restarted
+		d.wants("almost an hour later", d.records(3588))
+		if len(d.retiring) != 0 {
+			t.Errorf("version %d: every log entry still visits the removed rule", version)
+		}
+
+		d.from("n1", Batch{Returns: []Return{{Counter: of(1), Window: window, N: 1}}})
+		d.wants("a unit is returned", d.records(0), want...)
+
+		d.wants("the hour is over", d.records(1))
+		if len(d.retired) != 0 {
+			t.Errorf("version %d: the removed rule is kept for more than an hour", version)
+		}
+	}
+}
+
 // TestRecordOfCallers checks that many windows ending at once are recorded a few at a time, even if their limit
 // is removed. Callers beyond MaxCallers share one record.
 func TestRecordOfCallers(t *testing.T) {
