@@ -126,8 +126,12 @@ func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent insta
 		lc.lease.Store(fresh)
 		a.leased.add(lc, fresh.remains(2))
 		a.metrics.leased.Add(float64(g.Units))
-		if a.closing || lc.phase != quota.Leasing && lc.phaseWindow.window == g.Window {
-			// The lease was recalled while the result was in flight.
+
+		// While the result was in flight, the lease may have been recalled, or its limit removed. A removed limit's usage
+		// record waits for the lease, and nothing else would return it.
+		recalled := lc.phase != quota.Leasing && lc.phaseWindow.window == g.Window
+		orphaned := fresh.recorded && a.ledger.isRemoved(lc)
+		if a.closing || recalled || orphaned {
 			lc.returnLease = true
 			a.markLocked(lc, 0)
 		}

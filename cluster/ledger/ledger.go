@@ -276,12 +276,17 @@ func (l *Ledger) checkLeases() {
 	}
 }
 
+// isRemoved reports whether a limit-wide counter belongs to a rule that is no longer deployed. The caller holds the lock.
+func (l *Ledger) isRemoved(lc *localCounter) bool {
+	return lc.id.Caller == (quota.Digest{}) && l.counters[lc.id] != lc
+}
+
 // checkLease checks one counter's lease. It returns the time of the next check in monotonic ns, or 0 if none is
 // needed.
 func (l *Ledger) checkLease(lc *localCounter, at instant) (next int64) {
 	le, turned := lc.lease.Load(), l.turn(lc, at)
 	switch {
-	case lc.id.Caller == (quota.Digest{}) && l.counters[lc.id] != lc:
+	case l.isRemoved(lc):
 		return 0
 	case turned:
 		return lc.lease.Load().windowEnds.Load() - nextAhead

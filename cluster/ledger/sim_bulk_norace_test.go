@@ -45,6 +45,8 @@ var bulkMutations = map[string]seededMutation{
 		"../../store/quota/state.go", "s.restoreBulk(r, &from.terms, own)", "r.bulk = nil"}},
 	"a replaced limit takes no late corrections": {12996, sourceChange{
 		"../../store/quota/usage.go", "s.beginGracePeriod(r)", ""}},
+	"a node keeps a late lease on a replaced limit": {40086, sourceChange{
+		"applier.go", "fresh.recorded && a.ledger.isRemoved(lc)", "false"}},
 	"a node ignores a recall": {0, sourceChange{
 		quotaBulk, " && w.bulkRecalled == 0 && w.rejectedCost", " && w.rejectedCost"}},
 	"a node ignores a rejection": {555, sourceChange{

@@ -87,6 +87,7 @@ func TestPinnedSeeds(t *testing.T) {
 	for name, seed := range map[string]uint64{
 		"a restored overflow counter remembers what it rejected":     bulkSeeds + 7254,
 		"a unit is returned after a restore has recorded its window": bulkSeeds + 12996,
+		"a lease arrives after a restore has replaced its limit":     bulkSeeds + 40086,
 	} {
 		t.Run(name, func(t *testing.T) { simulate(t, seed, 1) })
 	}
