@@ -158,7 +158,7 @@ func TestJoinThatFails(t *testing.T) {
 	}{
 		"an older version":     {&clusterpb.IdentifyResponse{Id: "n2", Fresh: true}, "n2 uses version 0 of the cluster protocol, but this cluster uses version 1"},
 		"a newer version":      {&clusterpb.IdentifyResponse{Id: "n2", Fresh: true, Protocol: 2}, "n2 uses version 2 of the cluster protocol, but this cluster uses version 1"},
-		"an older release":     {&clusterpb.IdentifyResponse{Id: "n2", Fresh: true, Protocol: protocol}, "n2 supports feature level 1, but this cluster is at feature level 8"},
+		"an older release":     {&clusterpb.IdentifyResponse{Id: "n2", Fresh: true, Protocol: protocol}, fmt.Sprint("n2 supports feature level 1, but this cluster is at feature level ", latest)},
 		"another name":         {&clusterpb.IdentifyResponse{Id: "n3", Fresh: true, Protocol: protocol}, "is n3, not n2"},
 		"no name":              {&clusterpb.IdentifyResponse{}, "is , not n2"},
 		"never catches up":     {&clusterpb.IdentifyResponse{Id: "n2", Fresh: true, Protocol: protocol, RulesOldest: 1, RulesNewest: uint32(latest)}, "n2 did not catch up with the log in time"},

@@ -306,7 +306,7 @@ func TestDamagedBackup(t *testing.T) {
 			t.Errorf("it is read with %d of %d bytes", i, len(file))
 		}
 	}
-	for was, is := range map[string]string{`"format":1`: `"format":2`, `"rules":3`: `"rules":9`} {
+	for was, is := range map[string]string{`"format":1`: `"format":2`, `"rules":3`: fmt.Sprint(`"rules":`, latestLevel+1)} {
 		_, err := ReadBackup(bytes.Replace(file, []byte(was), []byte(is), 1))
 		if err == nil || !strings.Contains(err.Error(), "1.2.3") || errors.Is(err, ErrDamaged) {
 			t.Errorf("with %s: %v", is, err)
