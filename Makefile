@@ -26,9 +26,11 @@ STAGES := format vet staticcheck layers references tidy test-sequential test-sim
 	test-socket test-converted test-docs test-bench test-chaos test-counterparts changed-mutants
 RELEASE_STAGES := test-clock test-upgrades test-many-customers fuzz all-mutants
 PLATFORMS := linux/arm64 linux/amd64 darwin/arm64 darwin/amd64
-# All targets use the same flags as RELEASE, so that each package is compiled only once.
+# All targets use the same flags as RELEASE, so that each package is compiled only once. RELEASE strips the debug
+# information, so the compiler needn't generate it.
+COMPILE := -trimpath -gcflags=github.com/tollgate/tollgate/...=-dwarf=false
 export CGO_ENABLED ?= 0
-export GOFLAGS := -trimpath $(filter-out -trimpath,$(GOFLAGS))
+export GOFLAGS := $(COMPILE) $(filter-out $(COMPILE),$(GOFLAGS))
 # $(call except,PATTERNS) lists the main module's packages, apart from those that match a pattern such as ./cmd/%.
 except = $(filter-out $(1),$(patsubst github.com/tollgate/tollgate/%,./%,$(shell $(GO) list ./...)))
 GOFILES = $(shell git ls-files --cached --others --exclude-standard '*.go' | grep -v '\.pb\.go$$')
@@ -76,11 +78,13 @@ HAVE_UNRACED = $(sort $(dir $(shell grep -lsE '^func $(UNRACED)' $(CONCURRENT:=/
 # In the simulated packages, these tests run in one goroutine.
 SIMULATIONS := Simulation$$|^Test(Scale|Mixed(Pairs|FindsFaults.*)|Region(s|sAfterRemoval|Mixes|Outages))$$
 # These packages wait a lot, so they start first and overlap with the compilation of the others.
-SLOWEST := ./node ./cmd/tollgate ./proxy ./node/reference
+SLOWEST := ./node ./cmd/tollgate ./proxy
+# make test leaves the chaos tests and the checks of the docs and scripts to make check.
+NOT_SHORT := $(CHAOS) ./scripts/% ./node/reference
 
 test: build ## run the short tests
 	$(NEEDS) go bash curl openssl
-	@$(LESS_GC) $(TEST) -short -p 3 -parallel 8 $(SLOWEST) $(call except,$(SLOWEST) $(CHAOS) $(DOCS))
+	@$(LESS_GC) $(TEST) -short -p 3 -parallel 8 $(SLOWEST) $(call except,$(SLOWEST) $(NOT_SHORT))
 
 test-sequential: build ## test the packages that have no concurrent code
 	$(NEEDS) go git

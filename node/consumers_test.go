@@ -543,6 +543,9 @@ func TestKeyChange(t *testing.T) {
 // TestMoveConsumersUnderLoad moves 1,000 consumers from an API to a product under load on three nodes. No key
 // may be rejected and no consumer may exceed its quota, even though the API's own quota is then removed.
 func TestMoveConsumersUnderLoad(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make check runs it")
+	}
 	t.Parallel()
 	c := nodetest.Start(t, 3)
 	c.Raised()

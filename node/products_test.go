@@ -62,6 +62,9 @@ func (l *level) reading(t *testing.T, c *nodetest.Cluster) quota.Reading {
 // nodes, and kills the leader twice. No consumer, organization or API may exceed its limit, or fall short by
 // more than the units reported as lost.
 func TestOneBudgetOverSeveralAPIs(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make check runs it")
+	}
 	t.Parallel()
 	c := nodetest.Start(t, 3)
 	c.Raised()

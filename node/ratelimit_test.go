@@ -219,6 +219,9 @@ func TestRateLimitResponse(t *testing.T) {
 // TestRateLimitIsExact checks that 200 callers on three nodes get exactly 10,000 hits, and none after a
 // rejection. If the leader is killed, only its units may be lost.
 func TestRateLimitIsExact(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make check runs it")
+	}
 	t.Parallel()
 	for _, kill := range []bool{false, true} {
 		t.Run(map[bool]string{false: "all nodes up", true: "leader killed"}[kill], func(t *testing.T) {

@@ -104,7 +104,7 @@ func mixedCount() uint64 {
 
 func simCount() uint64 {
 	if testing.Short() {
-		return min(*simSeeds, 200)
+		return min(*simSeeds, 50)
 	}
 	return *simSeeds
 }

@@ -38,7 +38,7 @@ type Node struct {
 
 	c   *Cluster
 	cfg Config
-	log logTail
+	log *logTail
 }
 
 // Config is a node's configuration.
@@ -82,7 +82,7 @@ func Start(t testing.TB, n int, opts ...Option) *Cluster {
 // Add creates a new node without starting it.
 func (c *Cluster) Add(opts ...Option) *Node {
 	id := fmt.Sprintf("n%d", len(c.Nodes)+1)
-	nd := &Node{ID: id, c: c, cfg: Config{
+	nd := &Node{ID: id, c: c, log: &logTail{}, cfg: Config{
 		FoundingWait: time.Millisecond,
 		// Keep checkpoints from changing an idle replica.
 		CheckpointEvery: time.Hour,

@@ -56,9 +56,6 @@ func TestReferences(t *testing.T) {
 
 // TestRepository checks that this repository has no broken references.
 func TestRepository(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs a git checkout: make check runs it")
-	}
 	bad, err := run("../..")
 	if err != nil {
 		needs.Missing(t, "git cannot list the files here: %v", err)

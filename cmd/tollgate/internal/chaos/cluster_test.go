@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/nodetest/process"
+	"github.com/tollgate/tollgate/node/nodetest/program"
 )
 
 // Timeouts for reaching a state. They only guard against hangs.
@@ -30,6 +31,9 @@ const quotaWait = time.Second
 
 // cluster is a set of node processes.
 type cluster struct {
+	// current is the binary under test, as opposed to an earlier release.
+	current string
+
 	t         testing.TB
 	net       network
 	binary    string
@@ -80,6 +84,7 @@ func layOutCluster(t testing.TB, binary string, net network, n int) *cluster {
 		t.Fatal(err)
 	}
 	c := &cluster{t: t, net: net, binary: binary, dir: dir, quotaWait: quotaWait}
+	c.current = program.Path(t)
 	t.Cleanup(c.close)
 	if net.secured() {
 		c.secret = strings.Repeat("chaos", 8) // not really secret, since the network is isolated
@@ -155,7 +160,7 @@ func (c *cluster) secretFile(name, content string) string {
 // start runs the node's command line.
 func (n *node) start() error {
 	args := n.args
-	if n.i%2 == 1 && n.binary == built.path { // alternate nodes that support the flag, so that upgraded ones convert their log
+	if n.i%2 == 1 && n.binary == n.c.current { // alternate nodes that support the flag, so that upgraded ones convert their log
 		args = append(slices.Clip(args), "--log-store", "wal")
 	}
 	name, args := n.c.net.command(n.i, n.binary, args)

@@ -288,14 +288,12 @@ func explainer(t *testing.T, result *kong.Result) func(request) string {
 // TestRandomFiles checks that no request that Kong rejects is admitted, and that every request that Kong admits
 // either reaches the same backend path or gets HTTP 400 or 503 for a reason in the report.
 func TestRandomFiles(t *testing.T) {
-	t.Parallel()
-	count := *files
 	if testing.Short() {
-		count = min(count, 10)
+		t.Skip("long: make check runs it")
 	}
-
+	t.Parallel()
 	admitted, working := 0, 0
-	for seed := *firstSeed; seed < *firstSeed+uint64(count); seed++ {
+	for seed := *firstSeed; seed < *firstSeed+uint64(*files); seed++ {
 		r := rand.New(rand.NewPCG(seed, 54))
 		f := newRandomFile(r)
 		text, _ := json.Marshal(f)
