@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -37,6 +38,8 @@ func resume(ln net.Listener) error {
 	}
 	return control(tcp, func(fd int) error {
 		_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0) // fails harmlessly if there is no filter
+		setMinTTL(fd, 0)
+
 		// Earlier connections may still be using the address.
 		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1); err != nil {
 			return err
@@ -53,6 +56,19 @@ func dropSYNs(ln net.Listener) {
 	if !ok {
 		return
 	}
+
+	_ = control(tcp, func(fd int) error { // a closed listener gets no SYNs
+		if attachSYNFilter(fd) != nil {
+			// Recent kernels require CAP_NET_ADMIN for a filter on a TCP socket. A minimum TTL has the same effect,
+			// except on clients in the same network that send with the highest TTL, which may still lose a request.
+			setMinTTL(fd, maxTTL)
+		}
+		return nil
+	})
+}
+
+// attachSYNFilter attaches a socket filter that drops SYN packets. Tests replace it.
+var attachSYNFilter = func(fd int) error {
 	const flags, syn = 13, 0x02 // offset and bit in the TCP header
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, K: flags},
@@ -60,10 +76,27 @@ func dropSYNs(ln net.Listener) {
 		{Code: unix.BPF_RET | unix.BPF_K, K: 0},
 		{Code: unix.BPF_RET | unix.BPF_K, K: 1<<32 - 1},
 	}
-	// Best effort: without socket filters, such a request is occasionally lost.
-	_ = control(tcp, func(fd int) error {
-		return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})
-	})
+	program := &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
+	return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, program)
+}
+
+const maxTTL = 255
+
+// setMinTTL makes a socket drop packets with a lower TTL. A listener still completes the handshakes in progress.
+func setMinTTL(fd, ttl int) {
+	_ = unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MINTTL, ttl)
+	_ = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_MINHOPCOUNT, ttl) // fails harmlessly on an IPv4 socket
+}
+
+// clearMinTTL removes the minimum TTL that a connection inherits if it is established after dropSYNs. The client
+// retransmits anything that was dropped in between.
+func clearMinTTL(c net.Conn) {
+	if tcp, ok := c.(*net.TCPConn); ok {
+		_ = control(tcp, func(fd int) error { // fails only if the connection is closed
+			setMinTTL(fd, 0)
+			return nil
+		})
+	}
 }
 
 // anyWaiting reports whether the accept queue is non-empty.
@@ -81,7 +114,7 @@ func anyWaiting(ln net.Listener) bool {
 }
 
 // control calls do with the file descriptor.
-func control(tcp *net.TCPListener, do func(fd int) error) error {
+func control(tcp syscall.Conn, do func(fd int) error) error {
 	raw, err := tcp.SyscallConn()
 	if err != nil {
 		return err

@@ -13,5 +13,8 @@ func resume(net.Listener) error { return nil }
 // dropSYNs does nothing here.
 func dropSYNs(net.Listener) {}
 
+// clearMinTTL has nothing to undo.
+func clearMinTTL(net.Conn) {}
+
 // anyWaiting always returns false, because these systems don't expose the accept queue.
 func anyWaiting(net.Listener) bool { return false }

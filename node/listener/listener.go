@@ -37,6 +37,8 @@ type Listener struct {
 	closed  bool
 	// busy is true from the time Accept starts waiting for a connection until Accept is called again.
 	busy bool
+	// draining is true from the start of Shut until the next Open.
+	draining bool
 }
 
 // Hold binds addr, or fails if it is in use. Connections are refused until Open is called. On systems that
@@ -96,6 +98,7 @@ func (l *Listener) Open() error {
 		return err
 	}
 	l.open = true
+	l.draining = false
 	l.changed.Broadcast()
 	return nil
 }
@@ -114,6 +117,7 @@ func (l *Listener) Shut(ctx context.Context) error {
 		return nil
 	}
 	ln := l.ln
+	l.draining = true
 	l.mu.Unlock()
 	dropSYNs(ln)
 	for begin := time.Now(); ctx.Err() == nil && (time.Since(begin) < handshakes || anyWaiting(ln)); {
@@ -156,6 +160,9 @@ func (l *Listener) Accept() (net.Conn, error) {
 		c, err := ln.Accept()
 		l.mu.Lock()
 		if err == nil {
+			if l.draining {
+				clearMinTTL(c)
+			}
 			return c, nil
 		}
 		if l.open && !l.closed {
