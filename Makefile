@@ -60,8 +60,8 @@ demo: build ## kill the leader of three nodes under load, and show that a limit 
 	@$(GO) run ./scripts/demo $(BIN)
 
 # The tests share the gateway that make build has built.
-TEST = TEST_BINARY='$(abspath $(BIN))' $(GO) test -vet=off -timeout 20m $(TESTFLAGS)
-# The tests are limited by CPU time, and the compiler and most tests save some if they collect garbage less often.
+TEST = TEST_BINARY='$(abspath $(BIN))' $(GO) test -vet=off -toolexec 'env $(LESS_GC)' -timeout 20m $(TESTFLAGS)
+# The tests are limited by CPU time, and the compiler and the simulations save some if they collect garbage less often.
 LESS_GC := GOGC=400
 
 # make check divides the packages and tests among its stages. Whatever isn't listed here runs in make race.
@@ -79,12 +79,12 @@ HAVE_UNRACED = $(sort $(dir $(shell grep -lsE '^func $(UNRACED)' $(CONCURRENT:=/
 SIMULATIONS := Simulation$$|^Test(Scale|Mixed(Pairs|FindsFaults.*)|Region(s|sAfterRemoval|Mixes|Outages))$$
 # These packages wait a lot, so they start first and overlap with the compilation of the others.
 SLOWEST := ./node ./cmd/tollgate ./proxy
-# make test leaves the chaos tests and the checks of the docs and scripts to make check.
-NOT_SHORT := $(CHAOS) ./scripts/% ./node/reference
+# make test leaves the chaos tests, the Kong converter and the checks of the docs and scripts to make check.
+NOT_SHORT := $(CHAOS) %/kong ./scripts/% ./node/reference
 
 test: build ## run the short tests
 	$(NEEDS) go bash curl openssl
-	@$(LESS_GC) $(TEST) -short -p 3 -parallel 8 $(SLOWEST) $(call except,$(SLOWEST) $(NOT_SHORT))
+	@$(TEST) -short -p 3 -parallel 8 $(SLOWEST) $(call except,$(SLOWEST) $(NOT_SHORT))
 
 test-sequential: build ## test the packages that have no concurrent code
 	$(NEEDS) go git
@@ -112,7 +112,7 @@ test-socket:
 
 test-converted: ## run the proxy's tests with their TOAST documents converted to the native format
 	$(NEEDS) go
-	$(TEST) -short -parallel 8 ./proxy -converted
+	$(TEST) -skip '^TestFlood' -parallel 8 ./proxy -converted
 
 test-docs: build ## run the commands and examples in the docs
 	$(NEEDS) go git bash curl openssl

@@ -246,7 +246,7 @@ func TestAnyNode(t *testing.T) {
 		var seen sync.WaitGroup
 		for _, other := range c.Nodes {
 			seen.Go(func() { // immediately
-				r, err := withLeader(func() (reply, error) { return tryCall(web, "GET", other.AdminAddr(), "/v1/domains", "") })
+				r, err := withLeader(t, func() (reply, error) { return tryCall(web, "GET", other.AdminAddr(), "/v1/domains", "") })
 				if err != nil || r.status != 200 || !strings.Contains(r.body, `"title `+body+`"`) {
 					t.Errorf("change %d through %s, then at %s: %v %v", i, n.ID, other.ID, r, err)
 				}

@@ -111,7 +111,7 @@ func backup(t *testing.T, n *nodetest.Node) []byte {
 func restore(t *testing.T, n *nodetest.Node, file []byte, query string) reply {
 	t.Helper()
 	begin := time.Now()
-	r, err := withLeader(func() (reply, error) {
+	r, err := withLeader(t, func() (reply, error) {
 		req, err := http.NewRequest("POST", n.AdminURL()+"/v1/restore"+query, bytes.NewReader(file))
 		if err != nil {
 			return reply{}, err

@@ -37,7 +37,7 @@ func conditionally(t *testing.T, n *nodetest.Node, method, path, body, limit str
 	if !named {
 		name, value = "If-Match", limit
 	}
-	r, err := withLeader(func() (reply, error) {
+	r, err := withLeader(t, func() (reply, error) {
 		req, err := http.NewRequest(method, n.AdminURL()+path, strings.NewReader(body))
 		if err != nil {
 			return reply{}, err

@@ -123,7 +123,7 @@ func spread(n *nodetest.Node, r reply, begin time.Time) {
 // apiAtOnce is like api, but returns as soon as the node responds.
 func apiAtOnce(t *testing.T, n *nodetest.Node, method, path, body string) reply {
 	t.Helper()
-	r, err := withLeader(func() (reply, error) { return tryCall(web, method, n.AdminAddr(), path, body) })
+	r, err := withLeader(t, func() (reply, error) { return tryCall(web, method, n.AdminAddr(), path, body) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -131,13 +131,15 @@ func apiAtOnce(t *testing.T, n *nodetest.Node, method, path, body string) reply 
 }
 
 // withLeader retries a request that failed for lack of a leader, which means that nothing was changed.
-func withLeader(send func() (reply, error)) (r reply, err error) {
+func withLeader(t testing.TB, send func() (reply, error)) (r reply, err error) {
+	t.Helper()
 	for deadline := time.Now().Add(nodetest.Timeout); ; {
 		r, err = send()
 		if err != nil || !r.says("the cluster currently has no leader") || time.Now().After(deadline) {
 			return r, err
 		}
-		time.Sleep(2 * time.Millisecond) // retry interval
+		t.Logf("retrying after %v", r)
+		time.Sleep(20 * time.Millisecond) // retry interval
 	}
 }
 

@@ -79,7 +79,7 @@ func secure(t *testing.T, key string, certs ...tls.Certificate) *http.Client {
 func securely(t *testing.T, client *http.Client, n *nodetest.Node, token, method, path, body string) reply {
 	t.Helper()
 	begin := time.Now()
-	r, err := withLeader(func() (reply, error) {
+	r, err := withLeader(t, func() (reply, error) {
 		req, err := http.NewRequest(method, n.AdminURL()+path, strings.NewReader(body))
 		if err != nil {
 			return reply{}, err

@@ -108,6 +108,9 @@ func fullPipeline(t testing.TB, url string) *config.Domain {
 
 // TestAllocations checks that proxying a request doesn't allocate.
 func TestAllocations(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make check runs it")
+	}
 	t.Run("without a log", func(t *testing.T) { testAllocations(t, leanGateway(t, nil, nil)) })
 	t.Run("with statistics", func(t *testing.T) { testAllocations(t, leanGateway(t, nil, reqstats.New())) })
 	t.Run("with an access log", func(t *testing.T) { testAllocations(t, leanGateway(t, logNowhere(t), nil)) })

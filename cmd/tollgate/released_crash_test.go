@@ -83,7 +83,7 @@ func checkCrashed(t *testing.T, binary, base string) {
 		p.kill()
 	}
 	t.Log("the data directories are as expected; restoring the backup")
-	fresh := restored(t, binary, base+".backup", written)[0]
+	fresh := restored(t, binary, base+".backup", written)[2]
 	for _, p := range want.Probes {
 		if p.Only != afterRestart {
 			p.await(t, fresh)

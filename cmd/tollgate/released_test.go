@@ -117,7 +117,8 @@ func TestReleasedData(t *testing.T) {
 	}
 }
 
-// restored starts a new cluster at the time when a backup was saved, and restores the backup.
+// restored starts a new cluster at the time when a backup was saved, and restores the backup through the last node.
+// The others take up to a minute to copy its usage records.
 func restored(t *testing.T, binary, backup string, saved time.Time) []*process {
 	t.Helper()
 	env := clockAt(saved)

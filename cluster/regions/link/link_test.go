@@ -89,6 +89,7 @@ func again(t *testing.T, do func() error) {
 		if err = do(); err == nil {
 			return
 		}
+		t.Logf("an attempt failed: %v", err)
 	}
 	t.Error(err)
 }

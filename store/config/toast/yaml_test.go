@@ -151,6 +151,9 @@ x-toastcloud-apigw:
 
 // TestYAMLThatIsNoDocument checks that YAML without a JSON equivalent is rejected with its line number.
 func TestYAMLThatIsNoDocument(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long: make check runs it")
+	}
 	for text, says := range map[string]string{
 		"a: b\n? [c, d]\n: e\n":         "line 2: a key must be a string",
 		"a: b\n<<: c\n":                 "line 2: a merge key << takes a mapping",

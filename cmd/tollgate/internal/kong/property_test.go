@@ -288,9 +288,6 @@ func explainer(t *testing.T, result *kong.Result) func(request) string {
 // TestRandomFiles checks that no request that Kong rejects is admitted, and that every request that Kong admits
 // either reaches the same backend path or gets HTTP 400 or 503 for a reason in the report.
 func TestRandomFiles(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long: make check runs it")
-	}
 	t.Parallel()
 	admitted, working := 0, 0
 	for seed := *firstSeed; seed < *firstSeed+uint64(*files); seed++ {
