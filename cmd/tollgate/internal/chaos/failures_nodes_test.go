@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/nodetest/program"
 	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/testutil/release"
 )
 
 func (f *failures) nodeLost() {
@@ -216,12 +218,12 @@ func (f *failures) linkSlow() {
 }
 
 func (f *failures) olderNode() {
-	binary := released(f.T, release100)
+	binary := released(f.T, release.V100)
 	net, err := newWires(3)
 	if err != nil {
 		f.Fatal(err)
 	}
-	c := layOutCluster(f.T, tollgate(f), net, 3)
+	c := layOutCluster(f.T, program.Path(f.T), net, 3)
 	old, newer := c.nodes[0], c.nodes[1] // the first one bootstraps the cluster
 	old.binary = binary
 	c.startAll()
@@ -232,7 +234,7 @@ func (f *failures) olderNode() {
 		})
 	}
 	of.lead(newer)
-	if err := c.refusesNewField(newer, upgradable[release100][0]); err != nil {
+	if err := c.refusesNewField(newer, upgradable[release.V100][0]); err != nil {
 		f.Error(err)
 	}
 	if err := terminate(old.process()); err != nil {
@@ -241,7 +243,7 @@ func (f *failures) olderNode() {
 	old.binary = c.binary
 	of.start(old)
 	of.await("a document with a new field is taken", func() error {
-		_, err := c.admin.of(newer).Deploy(f.Context(), upgradable[release100][0])
+		_, err := c.admin.of(newer).Deploy(f.Context(), upgradable[release.V100][0])
 		return err
 	})
 	of.await(old.id+" serves it", func() error { return serves(old, "new") })

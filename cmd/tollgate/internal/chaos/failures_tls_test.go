@@ -20,6 +20,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/tollgate/tollgate/node/nodetest/program"
 )
 
 // certificate is a client port certificate on disk.
@@ -70,7 +72,7 @@ func (f *failures) certificateEnded() {
 	if err != nil {
 		f.Fatal(err)
 	}
-	c := layOutCluster(f.T, tollgate(f), network, 1)
+	c := layOutCluster(f.T, program.Path(f.T), network, 1)
 	of, n := &failures{T: f.T, c: c}, c.nodes[0]
 	n.args = append(n.args, "--tls-cert", cert.file, "--tls-key", cert.keyFile)
 	c.startAll()
@@ -111,7 +113,7 @@ func (f *failures) anotherKey() {
 	if err != nil {
 		f.Fatal(err)
 	}
-	c := startCluster(f.T, tollgate(f), secured{wires}, 3)
+	c := startCluster(f.T, program.Path(f.T), secured{wires}, 3)
 	of, n := &failures{T: f.T, c: c, free: &target{domain: "free", path: "/x"}}, c.nodes[2]
 	of.leased = &target{domain: "leased", path: "/x", limit: 1000, window: longWindow}
 	others := of.others(n)

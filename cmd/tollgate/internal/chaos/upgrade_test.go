@@ -3,6 +3,7 @@
 package chaos
 
 import (
+	"bytes"
 	"context"
 	"flag"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/nodetest/program"
 	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/testutil/poll"
 	"github.com/tollgate/tollgate/store/testutil/release"
 )
 
@@ -77,6 +79,20 @@ func (c *cluster) refusesNewField(n *node, document []byte) error {
 	return err
 }
 
+// isAtLatestLevel checks the cluster's feature level, which only a backup's header reports.
+func (c *cluster) isAtLatestLevel() error {
+	var file bytes.Buffer
+	if _, err := c.admin.of(c.nodes[0]).Backup(context.Background(), &file); err != nil {
+		return err
+	}
+
+	backup, err := store.ReadBackup(file.Bytes())
+	if err != nil {
+		return err
+	}
+	return poll.Equal(backup.Info.Level, store.KnownLevels().Latest)
+}
+
 // TestRollingUpgrade upgrades nodes one at a time under load. All guarantees must hold, and only the restarting
 // node may drop requests. Documents with new fields are rejected until all nodes support them.
 func TestRollingUpgrade(t *testing.T) {
@@ -132,7 +148,7 @@ func rollingUpgrade(t *testing.T, commit string, documents [][]byte) {
 				return err
 			}
 		}
-		return nil
+		return c.await("the cluster reaches the latest feature level", healTimeout, c.isAtLatestLevel)
 	}
 	f, found, err := rd.run()
 	if err != nil {
