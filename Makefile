@@ -32,14 +32,14 @@ COMPILE := -trimpath -gcflags=github.com/tollgate/tollgate/...=-dwarf=false
 export CGO_ENABLED ?= 0
 export GOFLAGS := $(COMPILE) $(filter-out $(COMPILE),$(GOFLAGS))
 # $(call except,PATTERNS) lists the main module's packages, apart from those that match a pattern such as ./cmd/%.
-except = $(filter-out $(1),$(patsubst github.com/tollgate/tollgate/%,./%,$(shell $(GO) list ./...)))
+except = $(filter-out $(1),$(patsubst github.com/tollgate/tollgate/%,./%,$(shell $(GO) list -e ./...)))
 GOFILES = $(shell git ls-files --cached --others --exclude-standard '*.go' | grep -v '\.pb\.go$$')
 # $(call each,MODULES,COMMAND) runs a command in every module, even after it has failed in one.
 each = @status=0; for module in $(1); do echo "$@: $$module"; (cd $$module && $(2)) || status=1; done; exit $$status
 
 .PHONY: $(STAGES) $(RELEASE_STAGES) help build run demo test check test-release mutants simulate soak chaos \
 	failover console arrows bench bench-peers micro bench-diff scale image test-docker test-install dist release docs \
-	test-long generate clean FORCE
+	generate clean FORCE
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -106,7 +106,7 @@ test-unraced: build ## run the allocation, flood, corpus and compatibility tests
 	@$(TEST) -run '$(UNRACED)' $(HAVE_UNRACED)
 
 # This package has a separate implementation for the race detector, so make race doesn't test the one that is released.
-test-socket:
+test-socket: ## test the socket code without the race detector
 	$(NEEDS) go
 	$(TEST) ./proxy/internal/socket
 
@@ -121,8 +121,6 @@ test-docs: build ## run the commands and examples in the docs
 test-bench: build ## test the benchmark module, which includes short soak and multi-region runs
 	$(NEEDS) go
 	cd bench && $(TEST) -count=1 -parallel 8 ./...
-
-test-long: test-unraced test-converted test-docs test-bench
 
 test-chaos: build ## run each test that kills, partitions or upgrades real processes once
 	$(NEEDS) go git
@@ -163,7 +161,7 @@ changed-mutants: ## run the mutants whose code has changed since make mutants, w
 	$(NEEDS) go
 	$(MUTATE) -timeout 90m
 
-all-mutants:
+all-mutants: ## run all mutants, without recording them
 	$(NEEDS) go
 	$(MUTATE) -mutants.all
 

@@ -171,7 +171,7 @@ func TestTransfer(t *testing.T) {
 				t.Logf("to %s via %s: %v", to.ID, via.ID, err)
 				return err
 			}
-			return poll.Equal(c.Leader(), to)
+			return poll.Equal(c.Leader().ID, to.ID)
 		})
 	}
 	poll.Until(t, "another leads", func() error {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/node/nodetest/midnight"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/testutil/poll"
@@ -27,6 +28,7 @@ func document(limit int) string {
 }
 
 func timeout(t *testing.T) context.Context {
+	midnight.Avoid(t, "UTC") // otherwise nodetest.Start could use up the timeout
 	ctx, cancel := context.WithTimeout(t.Context(), nodetest.Timeout)
 	t.Cleanup(cancel)
 	return ctx

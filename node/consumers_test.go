@@ -459,7 +459,8 @@ func TestTakeInConsumers(t *testing.T) {
 		if got := decodeInto[takenIn](t, api(t, c.Leader(), "POST", path, body(rows...))); got.Unchanged != many || got.Created+got.Changed+got.Keys != 0 {
 			t.Fatalf("a repeated import returned %+v", got)
 		}
-		return poll.That(c.Leader().Store().Applied() <= index+2, index)
+		after := c.Leader().Store().Applied()
+		return poll.That(after <= index+2, index, after)
 	})
 	got := decodeInto[takenIn](t, api(t, c.Nodes[2], "POST", path, body(`{"id":"c7","labels":{"region":"","tier":"gold"}}`, `{"id":"c8","plan":"pro"}`)))
 	if got.Changed != 1 || got.Unchanged != 1 || !slices.Equal(got.Changes[0].Fields, []string{"label:tier", "label:region"}) {

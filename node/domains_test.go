@@ -567,9 +567,9 @@ func TestTimeoutIsNotBlamedOnTheLeader(t *testing.T) {
 	}
 }
 
-// TestTakenURLs checks that a dry run warns about another API's URL, and that it doesn't list all APIs to find out,
+// TestTakenURLsAndTheirAllocations checks that a dry run warns about another API's URL, and that it doesn't list all APIs to find out,
 // because `tollgate apply` makes one dry run per API. It counts allocations, so it doesn't run in parallel.
-func TestTakenURLs(t *testing.T) {
+func TestTakenURLsAndTheirAllocations(t *testing.T) {
 	n := nodetest.Start(t, 1).Nodes[0]
 	post := func(query, name, url string) reply {
 		r := api(t, n, "POST", "/v1/apis?"+query, fmt.Sprintf("apis: {%s: {urls: %q, backend: 'http://127.0.0.1:1'}}", name, url))

@@ -118,7 +118,7 @@ func TestAlerts(t *testing.T) {
 				t.Errorf("brought twice: %+v", e)
 			}
 		}
-		return poll.That(all())
+		return poll.That(all(), brought)
 	})
 	for _, n := range c.Nodes { // even for clients that were not connected
 		var past []adminapi.RecentEvent

@@ -8,7 +8,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
-func TestKeyUsesAreBatched(t *testing.T) {
+func TestKeyUsesAreBatchedWithoutAllocating(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	u := &keyUses{clock: func() time.Time { return now }}
 	u.refresh()

@@ -398,7 +398,7 @@ func TestMembersByHTTP(t *testing.T) {
 				for _, m := range st.Members {
 					ok = ok && m.Voter && m.Reachable && m.AdminAddress != "" && m.ProxyAddress != "" && m.ClusterAddress != "" && strings.Contains(strings.Join(voters, " "), m.ID)
 				}
-				return poll.That(ok)
+				return poll.That(ok, st)
 			})
 		}
 	}
@@ -423,7 +423,7 @@ func TestMembersByHTTP(t *testing.T) {
 	itself := fmt.Sprintf(`{"id":%q}`, nd.ID)
 	poll.Until(t, "the new node leads", func() error { // a busy machine may change the leader again
 		willing("/v1/cluster/transfer", itself)
-		return poll.Equal(c.Leader(), nd)
+		return poll.Equal(c.Leader().ID, nd.ID)
 	})
 	willing("/v1/cluster/transfer", "")
 	willing("/v1/cluster/leave", itself) // a node can remove itself

@@ -179,7 +179,9 @@ func TestReadOutShowsEveryCompletedRequest(t *testing.T) {
 			poll.Until(t, fmt.Sprintf("%s reads %d calls", n.ID, calls), func() error {
 				n.Cluster().Settle(t.Context(), "d")
 				now, err := n.Cluster().Refresh(t.Context())
-				return poll.That(err == nil && !slices.ContainsFunc(n.Store().Readings("d", now), func(r quota.Reading) bool { return r.Used != min(uint64(calls), r.Max) }), err, now)
+				readings := n.Store().Readings("d", now)
+				isWrong := func(r quota.Reading) bool { return r.Used != min(uint64(calls), r.Max) }
+				return poll.That(err == nil && !slices.ContainsFunc(readings, isWrong), err, readings)
 			})
 		}
 	}

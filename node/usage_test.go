@@ -198,12 +198,16 @@ func TestUsageWarnings(t *testing.T) {
 	c.Raised()
 	c.Deploy(shop(`{"meter":true,"period":{"unit":"month","timeZone":"UTC"},"by":"consumer"}`))
 	addShopper(t, c)
-	query := "/v1/usage?domain=shop&from=" + time.Now().UTC().Format("2006-01") + "-01"
+
+	// The period needs an explicit end, because the month may not have begun yet in New York.
+	now := time.Now().UTC()
+	end := time.Date(now.Year(), now.Month()+2, 1, 0, 0, 0, 0, time.UTC).Format(time.DateOnly)
+	query := "/v1/usage?domain=shop&from=" + now.Format("2006-01") + "-01&to=" + end
 	ask := func(more string) (units int64, codes string) {
 		var u adminapi.Usage
-		if err := json.Unmarshal([]byte(api(t, c.Nodes[0], "GET", query+more, "").body), &u); err != nil {
-			t.Fatal(err)
-		}
+		r := api(t, c.Nodes[0], "GET", query+more, "")
+		r.is(t, 200)
+		r.into(t, &u)
 		for _, w := range u.Warnings {
 			codes += w.Code
 		}

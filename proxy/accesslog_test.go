@@ -38,12 +38,13 @@ func (g *logGateway) read(t *testing.T) (found []map[string]any) {
 func (g *logGateway) line(t *testing.T, id string) (found map[string]any) {
 	t.Helper()
 	poll.Until(t, "a line of "+id, func() error {
-		for _, line := range g.read(t) {
+		lines := g.read(t)
+		for _, line := range lines {
 			if line["requestId"] == id {
 				found = line
 			}
 		}
-		return poll.That(found != nil, found)
+		return poll.That(found != nil, lines)
 	})
 	return found
 }

@@ -302,7 +302,8 @@ func TestSilentAddress(t *testing.T) {
 					network.dials()
 					start := time.Now()
 					request()
-					return poll.That(time.Since(start) < 250*time.Millisecond, start)
+					took := time.Since(start)
+					return poll.That(took < 250*time.Millisecond, took)
 				})
 				for _, address := range network.dials() {
 					if _, leads := network.leads[address]; !leads || address == "192.0.2.3" {

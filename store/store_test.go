@@ -20,9 +20,6 @@ import (
 	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
-// timeout is how long a test waits for a state before it fails.
-const timeout = 3 * time.Minute
-
 // tcp is a single-port Network.
 type tcp struct{ net.Listener }
 

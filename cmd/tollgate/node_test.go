@@ -277,7 +277,8 @@ func TestSecretsOfAProcess(t *testing.T) {
 		"--admin", admin, "--cluster-key-file", key, "--admin-token-file", tokens)
 	env := []string{"TOLLGATE_ADMIN_URL=" + admin, "TOLLGATE_CLUSTER_KEY_FILE=" + key}
 	poll.Until(t, "the node is ready", func() error {
-		return poll.Equal(command{args: words("ready"), env: env}.run(t.Context()).status, cli.Done)
+		got := command{args: words("ready"), env: env}.run(t.Context())
+		return poll.That(got.status == cli.Done, got)
 	})
 	list := func(token string) outcome {
 		return command{args: words("domains --json --token " + token), env: env}.run(t.Context())
@@ -294,7 +295,10 @@ func TestSecretsOfAProcess(t *testing.T) {
 	if err := c.cmd.Process.Signal(syscall.SIGHUP); err != nil {
 		t.Fatal(err)
 	}
-	poll.Until(t, "the new token is good", func() error { return poll.Equal(list(second).status, cli.Done) })
+	poll.Until(t, "the new token is good", func() error {
+		got := list(second)
+		return poll.That(got.status == cli.Done, got)
+	})
 	if err := c.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
@@ -457,7 +461,8 @@ func realNode(t *testing.T) (flags []string, listen, admin string) {
 func waitReady(t *testing.T, admin string) {
 	t.Helper()
 	poll.Until(t, "the node is ready", func() error {
-		return poll.Equal(command{args: words("ready"), env: []string{"TOLLGATE_ADMIN_URL=" + admin}}.run(t.Context()).status, cli.Done)
+		got := command{args: words("ready"), env: []string{"TOLLGATE_ADMIN_URL=" + admin}}.run(t.Context())
+		return poll.That(got.status == cli.Done, got)
 	})
 }
 

@@ -33,9 +33,6 @@ import (
 	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
-// timeout is how long a test waits for a state before it fails.
-const timeout = 3 * time.Minute
-
 const (
 	keyOne = "first-key-of-a-cluster-0123456789"
 	keyTwo = "other-key-of-a-cluster-0123456789"

@@ -73,7 +73,9 @@ func Start(t testing.TB, n int, opts ...Option) *Cluster {
 			known := c.Nodes[0].Store()
 			s := known.Servers().Find(nd.cfg.ID)
 			_, recorded := known.Members()[nd.cfg.ID]
-			return poll.That(s != nil && s.Voter == !nd.cfg.Nonvoter && recorded && known.ReplicatedClusterID() != "", s, recorded, known)
+			clusterID := known.ReplicatedClusterID()
+			settled := s != nil && s.Voter == !nd.cfg.Nonvoter && recorded && clusterID != ""
+			return poll.That(settled, s, recorded, clusterID)
 		})
 	}
 	return c
@@ -185,7 +187,12 @@ func (n *Node) Config() *Config { return &n.cfg }
 // WaitReady waits until the node is ready.
 func (n *Node) WaitReady() {
 	n.c.t.Helper()
-	poll.Until(n.c.t, n.ID+" is ready", func() error { return poll.That(n.Ready()) })
+	poll.Until(n.c.t, n.ID+" is ready", func() error {
+		if !n.Ready() {
+			return errors.New("it is not ready; its log says why the client port is closed")
+		}
+		return nil
+	})
 }
 
 // StartAll starts a stopped cluster and waits until every node is ready.

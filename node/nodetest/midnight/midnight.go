@@ -3,6 +3,7 @@
 package midnight
 
 import (
+	"sync"
 	"testing"
 	"time"
 )
@@ -16,10 +17,25 @@ const (
 	grace = 5 * time.Second
 )
 
+// checked holds a check for each running test that has called Avoid.
+var checked sync.Map
+
+type check struct {
+	test testing.TB
+	zone string
+}
+
 // Avoid returns at once, unless the day in the given time zone could end during the test. It then waits for the next
-// day. Both nodetest.Start and program.Path call it for UTC, so a test only needs it for other zones.
+// day. Both nodetest.Start and program.Path call it for UTC, so a test only needs it for other zones, or before it
+// starts a timer. Only a test's first call for a zone waits, so that a second cluster never pauses it halfway through.
 func Avoid(t testing.TB, zone string) {
 	t.Helper()
+	key := check{t, zone}
+	if _, repeated := checked.LoadOrStore(key, true); repeated {
+		return
+	}
+	t.Cleanup(func() { checked.Delete(key) })
+
 	location, err := time.LoadLocation(zone)
 	if err != nil {
 		t.Fatal(err)

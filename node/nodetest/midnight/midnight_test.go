@@ -29,3 +29,16 @@ func TestAvoid(t *testing.T) {
 		})
 	}
 }
+
+func TestAvoidWaitsOnlyOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		Avoid(t, "UTC") // the fake clock starts at midnight
+		time.Sleep(24*time.Hour - time.Minute)
+
+		start := time.Now()
+		Avoid(t, "UTC")
+		if waited := time.Since(start); waited > 0 {
+			t.Errorf("the second call waited %v", waited)
+		}
+	})
+}

@@ -262,9 +262,9 @@ func FuzzJSON(f *testing.F) {
 	})
 }
 
-// TestSameSchemas: the parameters of a large document have the same few schemas, which cost
+// TestSameSchemasAreAllocatedOnce: the parameters of a large document have the same few schemas, which cost
 // little more than one; a mistake in them is told of each.
-func TestSameSchemas(t *testing.T) {
+func TestSameSchemasAreAllocatedOnce(t *testing.T) {
 	const schema = `{"type":"object","properties":{"a":{"type":"integer"},"b":{"type":"string","maxLength":5}}}`
 	one := testing.AllocsPerRun(5, func() { compile([]string{schema}) })
 	many := testing.AllocsPerRun(5, func() { compile(slices.Repeat([]string{schema}, 500)) })

@@ -46,7 +46,7 @@ func (s *screen) await(text string) {
 		if at >= 0 {
 			s.seen += at + len(text)
 		}
-		return poll.AtLeast(at, 0)
+		return poll.That(at >= 0, s.text.String()[s.seen:])
 	})
 }
 
