@@ -200,7 +200,8 @@ func newTestCA(t testing.TB) *testCA {
 func (ca *testCA) sign(template, parent *x509.Certificate, key *ecdsa.PrivateKey) *x509.Certificate {
 	ca.t.Helper()
 	template.SerialNumber = big.NewInt(time.Now().UnixNano())
-	template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour)
+	template.NotBefore = time.Unix(0, 0) // under make test-clock, curl's clock is years behind this one
+	template.NotAfter = time.Now().Add(24 * time.Hour)
 	if parent == nil {
 		parent = template
 	}

@@ -17,6 +17,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -249,7 +250,8 @@ func TestTokenFileChanges(t *testing.T) {
 	if r := securely(t, web, n, "", "GET", "/readyz", ""); r.status != 200 || !strings.Contains(r.body, "files: broken since 20") || !strings.Contains(r.body, "line 1: ") {
 		t.Errorf("readiness: %v", r)
 	}
-	if r := securely(t, web, n, tokenOf("metrics"), "GET", "/metrics", ""); !strings.Contains(r.body, `tollgate_file_broken_since_seconds{setting="admin-token-file"} 1.`) {
+	brokenSince := regexp.MustCompile(`tollgate_file_broken_since_seconds{setting="admin-token-file"} [1-9][.\d]*e\+09`)
+	if r := securely(t, web, n, tokenOf("metrics"), "GET", "/metrics", ""); !brokenSince.MatchString(r.body) {
 		t.Error("the metric does not say since when")
 	}
 	writeTokens(t, tokens, "deploy")

@@ -99,6 +99,7 @@ func TestCrash(t *testing.T) {
 		{Index: 4, At: 5, Records: []quota.Record{used(total, "", january, 2)}, Former: []*catalog.Consumer{{Domain: "d", ID: "b", Labels: []catalog.Label{{Name: "x", Value: "y"}}}}},
 		batch(9, used(total, "", january, 3), used(monthly, "b", january, -4)),
 	}
+	batches[0].At = time.Now().UnixMilli() // Sync would rotate a file that begins with an old batch
 	for _, b := range batches {
 		f.Add(b)
 	}
