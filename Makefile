@@ -21,9 +21,12 @@ FUZZTIME := 20000x
 OTHERS       := scripts/counterparts
 COUNTERPARTS := $(OTHERS) $(OTHERS)/kubernetes $(OTHERS)/llm
 MODULES      := . bench $(COUNTERPARTS)
-# The stages of make check, with the quick ones first, and the ones that make test-release adds.
-STAGES := format vet staticcheck layers references tidy test-sequential test-simulations race test-unraced \
-	test-socket test-converted test-docs test-bench test-chaos test-counterparts changed-mutants
+# make check runs two lanes of stages side by side. They are ordered so that a stage that needs the CPU overlaps with
+# one that mostly waits.
+FIRST_LANE  := format layers references tidy vet staticcheck test-sequential test-simulations changed-mutants \
+	test-counterparts
+SECOND_LANE := test-socket test-converted test-docs test-bench test-chaos test-unraced race
+STAGES      := $(FIRST_LANE) $(SECOND_LANE)
 RELEASE_STAGES := test-clock test-upgrades test-many-customers fuzz all-mutants
 PLATFORMS := linux/arm64 linux/amd64 darwin/arm64 darwin/amd64
 # All targets use the same flags as RELEASE, so that each package is compiled only once. RELEASE strips the debug
@@ -185,11 +188,11 @@ console: ## test the console in Chromium, optionally saving screenshots: make co
 	$(NEEDS) go
 	$(GO) -C $(OTHERS) test -timeout 10m -v ./console -pictures '$(abspath $(PICTURES))'
 
-check: ## run everything that CI runs, apart from test-install and test-docker
-	@scripts/stages $(STAGES) $(MORE_STAGES)
+check: build ## run everything that CI runs, apart from test-install and test-docker
+	@scripts/stages '$(FIRST_LANE) $(MORE_STAGES)' '$(SECOND_LANE)'
 
 test-release: ## run the checks that are too slow or too random for CI
-	@scripts/stages $(RELEASE_STAGES)
+	@scripts/stages '$(RELEASE_STAGES)'
 
 format: ## check formatting with gofmt
 	$(NEEDS) go git

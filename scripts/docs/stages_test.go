@@ -20,20 +20,20 @@ func TestStagesReportEveryFailure(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for stages, want := range map[string]string{
+	for lanes, want := range map[string]string{
 		"good":              "",
-		"first second good": "make first\n    --- FAIL: TestOne\nmake second\n",
+		"first good,second": "make first\n    --- FAIL: TestOne\nmake second\n",
 	} {
-		cmd := exec.Command(script, strings.Fields(stages)...)
+		cmd := exec.Command(script, strings.Split(lanes, ",")...)
 		cmd.Dir = dir
 		out, err := cmd.CombinedOutput()
 
 		times, failures, _ := strings.Cut(string(out), "== failed\n")
 		if failures != want || !strings.Contains(times, "  good\n") {
-			t.Errorf("%s: got\n%s\nwant the failures %q", stages, out, want)
+			t.Errorf("%s: got\n%s\nwant the failures %q", lanes, out, want)
 		}
 		if failed := err != nil; failed != (want != "") {
-			t.Errorf("%s: got error %v", stages, err)
+			t.Errorf("%s: got error %v", lanes, err)
 		}
 	}
 }
