@@ -54,7 +54,10 @@ var deliberate = map[string][]string{
 // TestNoSilentSkips checks that tests call Missing, rather than skipping themselves, when the machine lacks something.
 func TestNoSilentSkips(t *testing.T) {
 	const root = "../../.."
-	err := filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
+	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.IsDir() && entry.Name() == ".git" {
+			return fs.SkipDir // other tests add and remove worktrees there
+		}
 		if err != nil || !strings.HasSuffix(path, "_test.go") {
 			return err
 		}
