@@ -362,7 +362,7 @@ func (s *Store) Readings(key string, now int64) []quota.Reading {
 // CallerReadings returns one caller's status under each of a live API's per-caller quotas, at the given cluster
 // time in ms. See quota.State.Callers.
 func (s *Store) CallerReadings(key string, now int64, value func(quota.By) []byte) []quota.Reading {
-	return read(s, func(st *state) []quota.Reading { return st.quota.Callers(key, now, value) })
+	return read(s, func(st *state) []quota.Reading { return st.quota.CallerViews(key, now, value) })
 }
 
 // TopCallers returns the top n callers of a live API's per-caller quotas; see quota.Snapshot.Top. It scans all

@@ -66,7 +66,7 @@ func (p *pacer) undo(m paceMark) {
 // serves reports whether the lease may pay for a caller with that limit value. Otherwise the log has to change the limit
 // first.
 func (l *lease) serves(limitValue uint64) bool {
-	return limitValue <= l.max.Load() && (l.pace == nil || limitValue == l.max.Load())
+	return limitValue <= l.base.Load() && (l.pace == nil || limitValue == l.max.Load())
 }
 
 // servesItem is like serves for another node's request.

@@ -145,7 +145,7 @@ func (r *rule) countsRejected(byCaller bool) bool {
 type target struct {
 	*localCounter
 	// limitValue is the caller's deployed limit, taking its plan into account. If it exceeds the window's
-	// limit, the request goes to the log, which raises the window's limit. It is 0 for meters and limit-wide
+	// limit before adjustments, the request goes to the log, which raises it. It is 0 for meters and limit-wide
 	// counters, because every deploy already updates their windows. Buckets always have one.
 	limitValue uint64
 	// planValue is the same without the caller's override. It is what the log is told, which applies overrides itself.
@@ -279,7 +279,7 @@ func (l *Ledger) rule(one quota.Rule, gone map[*localCounter]bool) *rule {
 		l.counters[id] = r.total
 	}
 	delete(gone, r.total)
-	r.total.learn(one.Phase, span{one.Window, one.Ends, one.Info.Max})
+	r.total.learn(one.Phase, announcedSpan(one.Info))
 	return r
 }
 

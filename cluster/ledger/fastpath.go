@@ -112,7 +112,7 @@ func (l *Ledger) spend(targets []target, price price, core int, paid []*lease) (
 	for i, a := range targets {
 		units, reserve := price.cost(i)
 		le := a.lease.Load()
-		if le == nil || le.pace != nil || a.limitValue != 0 && a.limitValue > le.max.Load() || !le.take(core, int64(units)) {
+		if le == nil || le.pace != nil || a.limitValue != 0 && a.limitValue > le.base.Load() || !le.take(core, int64(units)) {
 			missing |= 1 << i
 			continue
 		}
@@ -265,7 +265,7 @@ func (l *Ledger) leftOf(at instant, ends int64) (left int64, over bool) {
 // under the caller's plan.
 func (lc *localCounter) usedUpFor(l *Ledger, at instant, limitValue uint64) int64 {
 	ex := lc.exhausted.Load()
-	if ex == nil || limitValue > ex.max {
+	if ex == nil || limitValue > ex.base() {
 		return 0
 	}
 	left, over := l.leftOf(at, ex.ends)

@@ -88,6 +88,19 @@ type span struct {
 	max          uint64
 }
 
+// base returns the window's limit before adjustments. A plan that allows more raises the window.
+func (s *span) base() uint64 { return s.max }
+
+// announcedSpan returns the window that the replica describes.
+func announcedSpan(info quota.Info) span {
+	return span{window: info.Window, ends: info.Ends, max: info.Max}
+}
+
+// grantedSpan returns the window of a grant from cluster time now.
+func grantedSpan(g quota.Grant, now int64) span {
+	return span{window: g.Window, ends: now + g.EndsIn, max: g.Max}
+}
+
 // costRejection is a window and the lowest cost that it rejects until it ends.
 type costRejection struct {
 	span
@@ -126,8 +139,8 @@ type lease struct {
 	asked atomic.Bool
 	// striped is set once any stripe has received units.
 	striped atomic.Bool
-	// max is the window's limit.
-	max atomic.Uint64
+	// max is the window's limit, and base is the same without what adjustments have added.
+	max, base atomic.Uint64
 	// Each core has a stripe with a few units, which avoids contention on a single counter. The moving mutex is
 	// held while units move into or out of a stripe.
 	stripes []stripe
@@ -327,6 +340,7 @@ func (l *lease) extend(g quota.Grant, sent instant) {
 	windowEnds := sent.mono + g.EndsIn*int64(time.Millisecond)
 	l.windowEnds.Store(windowEnds)
 	l.max.Store(g.Max)
+	l.base.Store(g.Max - g.Added)
 	l.length = g.LeaseMillis * int64(time.Millisecond)
 	// Allow for clock rates that differ by 1%.
 	l.deadline.Store(min(sent.mono+l.length-l.length/100, windowEnds))

@@ -552,7 +552,7 @@ func (n *scaleNode) class(id uint64) *class {
 		lc := &localCounter{id: of(id)}
 		for _, info := range n.f.leader.changes[:n.heard] {
 			if info.ID == of(id) {
-				lc.learn(info.Phase, span{info.Window, info.Ends, info.Max})
+				lc.learn(info.Phase, announcedSpan(info))
 			}
 		}
 		n.ledger.counters[of(id)] = lc

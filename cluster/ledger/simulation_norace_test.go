@@ -216,9 +216,9 @@ var sourceChanges = map[string][]sourceChange{
 		becomes: "if !ok || first.at > s.now+300 {",
 	}},
 	"a caller gets a counter of its own while the shared window runs": {{
-		file:    "../../store/quota/callers.go",
-		is:      "shared != nil && shared.running(s.now) {",
-		becomes: "shared != nil && shared.running(s.now) && r.callers.count() >= int(r.limit.MaxCallers) {",
+		file:    "../../store/quota/overflow.go",
+		is:      "return !s.mustShare(r, now) && (",
+		becomes: "return (",
 	}},
 	"a caller that the node does not remember gets a lease": {{
 		file:    "collector.go",

@@ -96,7 +96,7 @@ func (l *Ledger) holdAgain(c *request) bool {
 			continue
 		}
 		le := a.lease.Load()
-		if le == nil || a.limitValue > le.max.Load() {
+		if le == nil || a.limitValue > le.base.Load() {
 			return false
 		}
 		units, _ := c.cost(i)

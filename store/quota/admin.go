@@ -90,6 +90,7 @@ func (s *State) Reset(t Target) error {
 		c.window, c.next = window{}, nil
 	} else {
 		s.remove(c.rule, callerEnd{c.indexed, c.caller})
+		s.reopenAfterReset(c.rule, c.caller)
 	}
 	return nil
 }
@@ -173,7 +174,7 @@ func (s *State) Carry(domain string, name LimitName, other string, otherName Lim
 				}
 			}
 			s.remove(to, callerEnd{before.indexed, caller})
-		} else if to.callers.count() >= int(to.limit.MaxCallers) {
+		} else if s.isFull(to) {
 			continue // the caller uses the overflow counter
 		}
 		if own := to.overrides.find(caller); own != nil {
@@ -220,7 +221,14 @@ type CallerReading struct {
 
 // Callers returns one caller's state under each of an API's per-caller limits. It calls the value function to
 // get the caller's identifying value for each By; that function may return nothing.
-func (s *State) Callers(key string, now int64, value func(By) []byte) (list []Reading) {
+func (s *State) Callers(key string, now int64, value func(By) []byte) []Reading {
+	return s.readCallers(key, now, value, s.readOwn)
+}
+
+// callerReader reads one caller's state under a rule, at a cluster time.
+type callerReader func(r *rule, caller Digest, now int64) Reading
+
+func (s *State) readCallers(key string, now int64, value func(By) []byte, read callerReader) (list []Reading) {
 	d, _ := s.domains.Get(key)
 	if d == nil {
 		return nil
@@ -230,18 +238,22 @@ func (s *State) Callers(key string, now int64, value func(By) []byte) (list []Re
 		if r.callers == nil || r.isGone() {
 			continue
 		}
-		caller := DigestOf(r.seed, value(r.limit.By))
-		one := r.unopened(caller, now).unused()
-		if c := r.peek(caller); c != nil {
-			c.preview(0)
-			one = c.read(s, now)
-		}
-		if one.Window == 0 {
-			one.addLostBulk(r.unopened(caller, now))
-		}
-		list = append(list, one)
+		list = append(list, read(r, DigestOf(r.seed, value(r.limit.By)), now))
 	}
 	return list
+}
+
+// readOwn reads a caller's own counter, which is unused if the caller has none.
+func (s *State) readOwn(r *rule, caller Digest, now int64) Reading {
+	one := r.unopened(caller, now).unused()
+	if c := r.peek(caller); c != nil {
+		c.preview(0)
+		one = c.read(s, now)
+	}
+	if one.Window == 0 {
+		one.addLostBulk(r.unopened(caller, now))
+	}
+	return one
 }
 
 // MostUsed and Nearest are sort keys for Top. MostUsed ranks callers by the units they have used, and Nearest

@@ -198,6 +198,8 @@ type Grant struct {
 	// Max is the window's limit, and Used is as in Taken.
 	Max, Used uint64
 	Phase     Phase
+	// Added is as in Info. It is 0 before Seventh.
+	Added uint64
 	// Debt is how long a leased bucket takes to fill, in ns.
 	Debt int64
 }
@@ -236,6 +238,7 @@ func (s *State) once(h holder, f *Batch) Result {
 	}
 	for _, r := range f.Settles {
 		s.settleBalance(h, r)
+		s.chargeSuccessor(r)
 		switch {
 		case s.isAllowance(r.Counter, r.Window):
 			s.settleAllowance(h, r)

@@ -142,9 +142,7 @@ func (c *counter) openBucket(s *State, shown uint64) {
 	value := limit.PlanValue("")
 	switch {
 	case c.shared:
-		for _, p := range limit.Plans {
-			value = min(value, limit.PlanValue(p.Name))
-		}
+		value = limit.sharedValue()
 	case len(limit.Plans) > 0 && shown > 0:
 		value = shown
 	case len(limit.Plans) > 0 && c.running(s.now):
@@ -153,9 +151,13 @@ func (c *counter) openBucket(s *State, shown uint64) {
 	if own := c.override(); own != nil {
 		value = own.replace(limit, value)
 	}
+	shared := c.predecessor(s.now)
 	if !c.running(s.now) {
 		*w = window{windowID: s.nextWindowID(), limitValue: value}
 		c.setBucketDebt(s, 0)
+	}
+	if shared != nil {
+		c.inherit(shared)
 	}
 	c.endDraining(s)
 	if len(w.leases) == 0 && value != w.limitValue {

@@ -199,9 +199,9 @@ func (c *counter) recallBulk(s *State) bool {
 
 // isCrowded reports whether a rule is too close to Limit.MaxCallers for bulk leases, whose callers all need their own
 // counters.
-func (r *rule) isCrowded(now int64) bool {
-	most := int(r.limit.MaxCallers)
-	return r.callers.count() >= most-most/10 || r.callers.shared != nil && r.callers.shared.running(now)
+func (s *State) isCrowded(r *rule) bool {
+	most := s.maxCallers(&r.limit)
+	return r.callers.count() >= most-most/10 || r.runningOverflow(s.now) != nil
 }
 
 // hasBulkHolders reports whether the log is still waiting for reports on any of the rule's bulk leases.
@@ -458,7 +458,7 @@ func (s *State) grantBulk(h holder, rep *BulkReport) BulkGrant {
 		return BulkGrant{}
 	}
 	size := r.limit.bulkSize(s.params, s.version)
-	if size.each == 0 || s.isBelowMinLease(&r.limit) || r.isCrowded(s.now) || r.nextEnd(s.now) == 0 {
+	if size.each == 0 || s.isBelowMinLease(&r.limit) || s.isCrowded(r) || r.nextEnd(s.now) == 0 {
 		return BulkGrant{}
 	}
 	members, most, taken, lost := uint64(max(s.members, 1)), size.all, uint64(0), uint64(0)

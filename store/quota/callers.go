@@ -161,7 +161,7 @@ func (s *State) keep(c *counter) {
 	}
 	if c.shared {
 		if before := r.callers.shared; before == nil || before.window.windowID != c.window.windowID && before.window.windowID != c.window.formerWindowID {
-			s.addEvent(c, 0)
+			s.addEvent(c, 0, c.window.used)
 			if before != nil {
 				former := before.window
 				s.close(r, before, &former)
@@ -260,9 +260,8 @@ func (s *State) removeEnded(n int) {
 }
 
 // caller returns the mutable counter for a request from d. While the caller's window is open, that is the
-// caller's own counter. Otherwise the caller gets a new counter, unless the overflow counter is already in use
-// or MaxCallers has been reached, in which case it gets the overflow counter. The result is nil while that has to
-// wait for the holders of bulk leases, who may have admitted d.
+// caller's own counter. Otherwise the caller gets a new counter, or the overflow counter if the rule has no room.
+// The result is nil while that has to wait for the holders of bulk leases, who may have admitted d.
 func (s *State) caller(r *rule, d Digest) *counter {
 	c := s.get(r, d)
 	if c != nil && c.running(s.now) {
@@ -272,17 +271,12 @@ func (s *State) caller(r *rule, d Digest) *counter {
 		s.remove(r, callerEnd{c.indexed, d})
 	}
 	s.removeEnded(sweptPerCaller)
-	if shared := r.callers.shared; shared != nil && shared.running(s.now) {
-		return shared.clone(r.epoch, r)
+	if !s.hasRoom(r, s.now) {
+		return s.overflowCounter(r)
 	}
-	if r.callers.count() >= int(r.limit.MaxCallers) {
-		if e, ok := r.callers.ends.Min(); ok && e.at <= s.now {
-			s.remove(r, e)
-		} else if r.hasBulkHolders() {
-			return nil
-		} else {
-			return &counter{epoch: r.epoch, rule: r, shared: true}
-		}
+	if s.isFull(r) {
+		ended, _ := r.callers.ends.Min()
+		s.remove(r, ended)
 	}
 	c = s.spares.next()
 	*c = counter{epoch: r.epoch, rule: r, caller: d}

@@ -15,6 +15,8 @@ type counter struct {
 	// all callers beyond Limit.MaxCallers.
 	caller Digest
 	shared bool
+	// overflow applies only to the overflow counter.
+	overflow overflowState
 	// indexed is the counter's key in callers.ends, or 0 if it is not listed there. The kept field says where
 	// the rule's callers struct stores the counter.
 	indexed int64
@@ -138,6 +140,9 @@ func (w *window) max() uint64 {
 
 // whole returns the window's limit across all regions.
 func (w *window) whole() uint64 { return uint64(max(int64(w.limitValue)+w.adjust, 0)) }
+
+// added returns the part of the window's limit that adjustments have added.
+func (w *window) added() uint64 { return uint64(max(w.adjust, 0)) }
 
 // shownUsed returns the usage for a Result, which earlier versions must encode unchanged.
 func (w *window) shownUsed(s *State) uint64 { return w.used * bit(s.version >= Sixth) }
@@ -378,7 +383,11 @@ func (c *counter) rename(s *State) {
 }
 
 func (c *counter) info() Info {
-	return Info{ID: c.id(), Phase: c.window.phase, Window: c.window.windowID, Ends: c.window.ends, Max: c.window.whole(), BulkRecalled: c.window.bulkRecalled}
+	w := &c.window
+	return Info{
+		ID: c.id(), Phase: w.phase, Window: w.windowID, Ends: w.ends, Max: w.whole(), Added: w.added(),
+		BulkRecalled: w.bulkRecalled,
+	}
 }
 
 // read returns the counter's state at cluster time now.
@@ -398,6 +407,7 @@ func (c *counter) read(s *State, now int64) Reading {
 			}
 		}
 		r.Reserved, r.Window, r.WindowEnds, r.WindowMax = w.reserved(s), w.windowID, w.ends, w.whole()
+		r.RejectedCost = w.rejectedCost
 		r.Stranded = w.stranded(s)
 		r.Here, r.Adjusted = w.max(), w.adjust
 		for _, m := range w.moves {

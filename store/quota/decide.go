@@ -16,6 +16,8 @@ type part struct {
 	fits uint64
 	// counted is set once the counter has been charged.
 	counted bool
+	// lacks is set if requests were rejected, and this counter had no units for them.
+	lacks bool
 	// final and known describe the requests that do not fit:
 	//   - If final is set, they are rejected until the window ends.
 	//   - If only known is set, they are rejected temporarily, because reserved units may come back.
@@ -87,6 +89,7 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 			p.c.window.take(h, units, p.reserve)
 		}
 		if by != nil {
+			p.lacks = p.known && p.fits == admitted
 			d.RetryAfter = max(d.RetryAfter, p.reject(s, by, admitted, n, t))
 		}
 		if by != nil && s.version >= Sixth && len(parts) > 1 {
@@ -175,8 +178,12 @@ func (c *counter) openFor(s *State, shown uint64) bool {
 	case len(limit.Plans) > 0 && shown > 0:
 		limitValue, _ = c.rule.current(shown)
 	}
+	shared := c.predecessor(s.now)
 	if !c.open(s, limitValue) {
 		return false
+	}
+	if shared != nil {
+		c.inherit(shared)
 	}
 	w := &c.window
 	switch {
@@ -338,6 +345,7 @@ func (c *counter) rejectCost(s *State, units uint32) {
 	if w.rejects(units) {
 		return
 	}
+	s.alertRejection(c, units) // nodes may reject further requests without asking the log
 	w.rejectedCost = units
 	if units == 1 {
 		c.exhaust(s)
@@ -389,6 +397,9 @@ func (p *part) done(s *State) {
 		s.close(p.c.rule, p.c, &p.before)
 	}
 	s.alert(p.c)
+	if p.lacks {
+		s.alertRejection(p.c, p.units)
+	}
 	if p.c.rule.callers != nil {
 		s.keep(p.c)
 	}
@@ -533,56 +544,4 @@ func (c *counter) chargeFirst(s *State, n uint64) {
 		w.debt += n - now
 		c.drain(s)
 	}
-}
-
-// Event reports that a window has reached one of its limit's Alerts. If Percent is 0, it reports instead that
-// callers beyond Limit.MaxCallers have started to use the overflow counter.
-type Event struct {
-	Domain string
-	Name   LimitName
-	// Caller is zero for a limit-wide counter. Shared marks the overflow counter.
-	Caller Digest
-	Shared bool
-	// Percent is the threshold that was reached.
-	Percent uint8
-	// Used does not include leased units.
-	Used, Max uint64
-	// Window is the window's ID, and Ends is its end in cluster time, in ms.
-	Window, Ends int64
-	// Low is set if the event is about a balance instead. Window is then unique to the event, and the fields from
-	// Shared to Max are zero.
-	Low *LowBalance
-}
-
-// alert emits one event for each threshold that the window has newly reached.
-func (s *State) alert(c *counter) {
-	s.watchUnits(c)
-	w := &c.window
-	for i, percent := range c.rule.limit.Alerts {
-		if s.version < Third || w.alerted&(1<<i) != 0 || !c.running(s.now) || c.isShared() && w.max() == 0 || !reached(w.used, w.max(), percent) {
-			continue
-		}
-		w.alerted |= 1 << i
-		s.addEvent(c, percent)
-	}
-}
-
-func (s *State) addEvent(c *counter, percent uint8) {
-	w := &c.window
-	s.events = append(s.events, Event{
-		Domain: c.rule.domain, Name: c.rule.limit.Name(), Caller: c.caller, Shared: c.shared,
-		Percent: percent, Used: w.used, Max: w.max(), Window: w.windowID, Ends: w.ends,
-	})
-}
-
-// reached reports whether usage has reached the given percentage of the limit, most.
-func reached(used, most uint64, percent uint8) bool {
-	return used/100 >= most || used*100 >= most*uint64(percent) // the first test guards against overflow
-}
-
-// TakeEvents returns and clears the pending events.
-func (s *State) TakeEvents() []Event {
-	list := s.events
-	s.events = nil
-	return list
 }

@@ -78,7 +78,7 @@ type Limit struct {
 	// PlanClaim is the JWT claim that names the caller's plan. If it is empty, the consumer's plan applies.
 	PlanClaim string
 	// MaxCallers is how many callers get their own counter, from 1 to MaxMaxCallers. It is 0 if By is empty.
-	// Any further callers share an overflow counter.
+	// Any further callers share an overflow counter. See State.maxCallers for consumers and keys.
 	MaxCallers uint32
 	// Alerts lists up to MaxAlerts percentages of the limit, from 1 to 100 in ascending order. A window emits
 	// an Event when it reaches one.

@@ -110,8 +110,8 @@ type Info struct {
 	Phase  Phase
 	Window int64
 	Ends   int64 // cluster time, ms
-	// Max is the window's limit.
-	Max uint64
+	// Max is the window's limit, and Added is the part of it that adjustments have added.
+	Max, Added uint64
 	// BulkRecalled is the entry that recalled the window's units from bulk leases, or 0; see BulkReport.Seen.
 	BulkRecalled uint64
 }
@@ -135,6 +135,8 @@ type Reading struct {
 	Stranded uint64
 	// Pool counts the units that are neither used nor leased.
 	Pool uint64
+	// RejectedCost is the lowest cost that the window rejects until it ends or its limit is raised, or 0.
+	RejectedCost uint32
 	// WindowMax is the current window's limit, including adjustments. If regions share the limit, the Here
 	// field is this region's current part of it, and Moves lists this region's net transfers to the others.
 	WindowMax uint64
@@ -153,8 +155,8 @@ type Reading struct {
 	Window int64
 	// WindowEnds is the current window's end in cluster time, or zero.
 	WindowEnds int64
-	// Callers is the number of callers with their own counter. Shared is set while the overflow counter is in
-	// use.
+	// Callers is the number of callers with their own counter. Shared is set while callers share the overflow
+	// counter. In a result of State.CallerViews, it is set if that caller is one of them.
 	Callers int
 	Shared  bool
 }

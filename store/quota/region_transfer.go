@@ -541,7 +541,7 @@ func (s *State) mayHaveUnits(want *Want) bool {
 		c = r.peek(want.Caller)
 	}
 	if c == nil || !c.running(s.now) { // a caller beyond MaxCallers has no units that could move
-		return r.callers == nil || r.callers.count() < int(r.limit.MaxCallers) && (r.callers.shared == nil || !r.callers.shared.running(s.now))
+		return r.callers == nil || !s.isFull(r) && !s.mustShare(r, s.now)
 	}
 	w := &c.window
 	mayReturn := w.leased()

@@ -30,7 +30,7 @@ func (s *State) LacksUntil(item Item, units uint32) (until, now int64) {
 	if r == nil {
 		return 0, s.now
 	}
-	c := r.view(item.ID.Caller, s.now)
+	c := s.viewCounter(r, item.ID.Caller)
 	value, known := r.current(item.LimitValue)
 	switch {
 	case !c.running(s.now) || !known:
@@ -51,8 +51,8 @@ func (s *State) LacksUntil(item Item, units uint32) (until, now int64) {
 	return c.lacksUntil(s, units), s.now
 }
 
-// view returns a read-only copy of the counter that a caller's request would use, which may not be running.
-func (r *rule) view(caller Digest, now int64) (c counter) {
+// viewCounter returns a read-only copy of the counter that a caller's request would use, which may not be running.
+func (s *State) viewCounter(r *rule, caller Digest) (c counter) {
 	if r.total != nil {
 		c = *r.total
 	} else if b, ok := r.callers.busy.Get(busyCaller{caller: caller}); ok {
@@ -60,9 +60,9 @@ func (r *rule) view(caller Digest, now int64) (c counter) {
 	} else if rec, ok := r.callers.resting.Get(record{caller: caller}); ok {
 		c = rec.counter(r)
 	}
-	c.turn(now)
-	if !c.running(now) && r.callers != nil && r.callers.shared != nil {
-		c = *r.callers.shared
+	c.turn(s.now)
+	if !c.running(s.now) && r.runningOverflow(s.now) != nil {
+		return s.viewNewcomer(r, caller, s.now)
 	}
 	c.rule = r // the stored counter may still point to a snapshot's copy
 	return c

@@ -96,6 +96,7 @@ func (s *State) SetLimits(key string, limits []Limit, salt string) {
 			delete(kept, formOf(&limit))
 			r = r.clone(s.epoch)
 			r.revise(s, &limit)
+			s.relieveOverflow(r, &limit)
 		}
 		if r.sharing != nil && (r.sharing.gone || !r.limit.terms().equal(limit.terms())) {
 			r.sharing.gone, r.sharing.number = false, s.say()

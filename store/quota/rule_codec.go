@@ -30,7 +30,7 @@ import (
 // Flag 512 marks a balance, whose seed is directly preceded by lowBalance:u, and 1024 marks an allowance. With flag
 // 2048, from level 8, the seed is directly followed by the revisions (see rule.appendRevisions), and each caller
 // ends with revision:u. Three more flags of that level each add a field before the bulk leases: 4096 the statuses, 8192 wait:u,
-// and 16384 the overrides.
+// and 16384 the overrides. From level 9, the overflow counter adds its overflowState to shared.
 
 const (
 	flagRevisions = 2048 << iota
@@ -111,9 +111,10 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 		}
 		return c.flush(chunk)
 	})
-	c.b = wire.AppendUints(c.b, bit(r.callers.shared != nil))
-	if r.callers.shared != nil {
-		c.b = r.callers.shared.append(c.b, t, v)
+	if shared := r.callers.shared; shared != nil {
+		c.b = shared.append(wire.AppendUints(c.b, 1+uint64(shared.overflow)), t, v)
+	} else {
+		c.b = wire.AppendUints(c.b, 0)
 	}
 }
 
@@ -292,9 +293,10 @@ func (r reader) readCallers(of *rule, s *State) {
 		cs.resting.Load(rec)
 		cs.ends.Set(callerEnd{rec.ends, d})
 	}
-	if r.flag("shared") {
+	if shared := r.Uint("shared", 0, 1+bit(s.version >= Seventh)*uint64(overflowRelieved)); shared > 0 {
 		cs.shared = r.counter(of, s)
 		cs.shared.shared = true
+		cs.shared.overflow = overflowState(shared - 1)
 	}
 }
 

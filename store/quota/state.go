@@ -27,7 +27,7 @@ const (
 	// lost, and remembers the top-ups of deleted consumers. It adds statuses, waits, overrides and budgets.
 	Sixth Version = 6
 	// Seventh is the version for feature level 9. It keeps a removed limit for an hour, so that late corrections are
-	// still recorded.
+	// still recorded. Alerts follow settled usage, callers can leave the overflow counter, and grants show adjustments.
 	Seventh Version = 7
 
 	// Latest is the version for the highest feature level that this release supports.
@@ -241,7 +241,7 @@ func (r *rule) read(s *State, now int64) Reading {
 	}
 	one := r.unused()
 	one.Callers = r.callers.count()
-	one.Shared = r.callers.shared != nil && r.callers.shared.running(now)
+	one.Shared = s.overflows(r, now)
 	return one
 }
 

@@ -1,0 +1,115 @@
+package quota
+
+// Event reports that a window has reached one of its limit's Alerts. If Percent is 0, it reports instead that
+// callers beyond Limit.MaxCallers have started to use the overflow counter.
+type Event struct {
+	Domain string
+	Name   LimitName
+	// Caller is zero for a limit-wide counter. Shared marks the overflow counter.
+	Caller Digest
+	Shared bool
+	// Percent is the threshold that was reached.
+	Percent uint8
+	// Used does not include leased units. From Seventh on, an alert leaves out reserved and lost units too, and Used may
+	// be less than Max at 100%; see alertRejection.
+	Used, Max uint64
+	// Window is the window's ID, and Ends is its end in cluster time, in ms.
+	Window, Ends int64
+	// Low is set if the event is about a balance instead. Window is then unique to the event, and the fields from
+	// Shared to Max are zero.
+	Low *LowBalance
+}
+
+// alert reacts to a change in a window's usage.
+func (s *State) alert(c *counter) {
+	s.watchUnits(c)
+	if s.hasAlerts(c) {
+		s.alertThresholds(c)
+	}
+}
+
+// hasAlerts reports whether the counter's window can emit alerts.
+func (s *State) hasAlerts(c *counter) bool {
+	if len(c.rule.limit.Alerts) == 0 || s.version < Third || !c.running(s.now) {
+		return false
+	}
+	return !c.isShared() || c.window.max() > 0 // a region may have no share
+}
+
+// alertThresholds emits one event for each threshold that the window has newly reached.
+func (s *State) alertThresholds(c *counter) {
+	w := &c.window
+	used := w.used
+	if s.version >= Seventh {
+		used = w.settled()
+	}
+
+	for i, percent := range c.rule.limit.Alerts {
+		if reached(used, w.max(), percent) {
+			s.alertOnce(c, i, used)
+		}
+	}
+}
+
+// alertRejection emits the alert for 100% if settled usage is to blame for rejecting a request of that cost. A limit
+// whose requests cost more than one unit starts rejecting them before it is used up, so it may never reach 100%.
+func (s *State) alertRejection(c *counter, units uint32) {
+	alerts := c.rule.limit.Alerts
+	if s.version < Seventh || !s.hasAlerts(c) || alerts[len(alerts)-1] != 100 {
+		return
+	}
+
+	w := &c.window
+	settled := w.settled()
+	needed := w.used - min(w.used, c.mayReturn(s)) + uint64(units)
+	fitsOnceSettled := needed <= w.max()
+	fitsWithoutSpending := needed-min(needed, settled) <= w.whole()
+	if fitsOnceSettled || !fitsWithoutSpending || settled == 0 {
+		return
+	}
+
+	s.alertThresholds(c) // so that the events are in ascending order
+	s.alertOnce(c, len(alerts)-1, settled)
+}
+
+// settled returns the used units that are known to be spent, which excludes reservations and lost units.
+func (w *window) settled() uint64 {
+	uncertain := w.lost
+	for i := range w.leases {
+		uncertain += w.leases[i].reserved
+	}
+	settled := w.used - min(w.used, uncertain)
+
+	if w.lost > 0 && w.served > 0 { // only the tally counts a report on a lease that was written off
+		return max(settled, uint64(w.served))
+	}
+	return settled
+}
+
+// alertOnce emits the limit's ith alert, unless the window already has.
+func (s *State) alertOnce(c *counter, i int, used uint64) {
+	if c.window.alerted&(1<<i) == 0 {
+		c.window.alerted |= 1 << i
+		s.addEvent(c, c.rule.limit.Alerts[i], used)
+	}
+}
+
+func (s *State) addEvent(c *counter, percent uint8, used uint64) {
+	w := &c.window
+	s.events = append(s.events, Event{
+		Domain: c.rule.domain, Name: c.rule.limit.Name(), Caller: c.caller, Shared: c.shared,
+		Percent: percent, Used: used, Max: w.max(), Window: w.windowID, Ends: w.ends,
+	})
+}
+
+// reached reports whether usage has reached the given percentage of the limit, most.
+func reached(used, most uint64, percent uint8) bool {
+	return used/100 >= most || used*100 >= most*uint64(percent) // the first test guards against overflow
+}
+
+// TakeEvents returns and clears the pending events.
+func (s *State) TakeEvents() []Event {
+	list := s.events
+	s.events = nil
+	return list
+}

@@ -1,0 +1,224 @@
+package quota
+
+import "math"
+
+// Callers beyond a rule's bound share its overflow counter, which doesn't know how much each of them has used. A caller
+// that gets its own counter while the shared window is open must therefore assume that it has used all of it. The new
+// counter inherits that count, but not the tally, so nothing is billed twice.
+//
+// Inheriting needs Seventh. Before that, no caller gets its own counter until the shared window ends.
+
+// overflowState says whether new callers have to use an overflow counter. Snapshots store these values.
+type overflowState uint8
+
+const (
+	// overflowUnknown marks a window from before Seventh, whose rule may have had its bound raised since.
+	overflowUnknown overflowState = iota
+	// overflowFull makes all new callers share the window, even if other counters expire. Otherwise, a flood of
+	// callers would get the rest of the shared limit once more with each counter that becomes free.
+	overflowFull
+	// overflowRelieved means that the bound was raised, and that no caller has had to share the window since.
+	overflowRelieved
+)
+
+// maxCallers returns how many of a limit's callers get their own counter. The catalog already bounds consumers and
+// keys, so the default doesn't apply to them. Stored revisions have the default filled in, which is why it is replaced
+// here rather than when a config file is read.
+func (s *State) maxCallers(l *Limit) int {
+	inCatalog := l.By == ByConsumer || l.By == ByKey
+	if s.version >= Seventh && inCatalog && l.MaxCallers == DefaultMaxCallers {
+		return MaxMaxCallers
+	}
+	return int(l.MaxCallers)
+}
+
+// runningOverflow returns the rule's read-only overflow counter if its window is open, and otherwise nil.
+func (r *rule) runningOverflow(now int64) *counter {
+	if r.callers == nil || r.callers.shared == nil || !r.callers.shared.running(now) {
+		return nil
+	}
+	return r.callers.shared
+}
+
+// mustShare reports whether an open overflow window takes all new callers, whether or not the rule has room for them.
+func (s *State) mustShare(r *rule, now int64) bool {
+	shared := r.runningOverflow(now)
+	return shared != nil && (s.version < Seventh || shared.overflow == overflowFull)
+}
+
+// isFull reports whether a rule has as many counters as it may have, including those whose windows have ended.
+func (s *State) isFull(r *rule) bool { return r.callers.count() >= s.maxCallers(&r.limit) }
+
+// hasRoom reports whether a new caller would get its own counter.
+func (s *State) hasRoom(r *rule, now int64) bool {
+	return !s.mustShare(r, now) && (!s.isFull(r) || r.callers.firstEnd() <= now)
+}
+
+// overflows reports whether callers are sharing the rule's overflow counter.
+func (s *State) overflows(r *rule, now int64) bool {
+	shared := r.runningOverflow(now)
+	return shared != nil && shared.overflow != overflowRelieved && !s.hasRoom(r, now)
+}
+
+// overflowCounter returns the mutable counter for a caller that the rule has no room for; see State.caller.
+func (s *State) overflowCounter(r *rule) *counter {
+	switch shared := r.runningOverflow(s.now); {
+	case s.mustShare(r, s.now):
+		return shared.clone(r.epoch, r)
+	case shared != nil: // the new bound is too low as well
+		r.setOverflow(overflowFull)
+		s.addEvent(r.callers.shared, 0, shared.window.used)
+		return r.callers.shared
+	case r.hasBulkHolders():
+		return nil
+	}
+
+	c := &counter{epoch: r.epoch, rule: r, shared: true}
+	if s.version >= Seventh {
+		c.overflow = overflowFull
+	}
+	return c
+}
+
+func (r *rule) setOverflow(state overflowState) {
+	r.callers.shared = r.callers.shared.clone(r.epoch, r)
+	r.callers.shared.overflow = state
+}
+
+// relieveOverflow lets callers leave the overflow counter if the limit that is about to be deployed has a higher bound.
+func (s *State) relieveOverflow(r *rule, next *Limit) {
+	raised := s.maxCallers(next) > s.maxCallers(&r.limit)
+	if s.version >= Seventh && raised && r.runningOverflow(s.now) != nil {
+		r.setOverflow(overflowRelieved)
+	}
+}
+
+// predecessor returns the overflow counter whose count this counter's next window starts from, or nil. A meter starts
+// from zero, because it admits everything anyway.
+func (c *counter) predecessor(now int64) *counter {
+	if c.running(now) || c.shared || c.rule.limit.Meter {
+		return nil
+	}
+	return c.rule.runningOverflow(now)
+}
+
+// inherit makes a new window continue the overflow counter's. A bucket keeps the shared bucket's units, as it does
+// after a change of plan.
+func (c *counter) inherit(shared *counter) {
+	w, from := &c.window, &shared.window
+	w.used = from.used
+	w.start, w.ends = from.start, from.ends
+	if c.isBucket() {
+		w.limitValue = from.limitValue
+	}
+}
+
+// chargeSuccessor charges the excess of a reservation on the overflow counter to the counter that its caller has got in
+// the meantime, which has inherited only the reserved units. The overflow counter's tally bills it.
+func (s *State) chargeSuccessor(one Settle) {
+	if one.Over == 0 || s.version < Seventh {
+		return
+	}
+	r := s.rules[one.Counter.Rule]
+	if r == nil || r.limit.Meter || r.limit.IsBucket() { // settleBucket charges the caller's current bucket
+		return
+	}
+	if shared := r.runningOverflow(s.now); shared == nil || !shared.hasWindowID(s, one.Window) {
+		return
+	}
+
+	s.with(one.Counter, 0, by{}, func(c *counter) {
+		c.window.used += min(one.Over, math.MaxInt64-c.window.used)
+		c.drainExcess(s)
+	})
+}
+
+// reopenAfterReset gives a caller an empty window if its next request would otherwise find the shared count.
+func (s *State) reopenAfterReset(r *rule, caller Digest) {
+	if s.version < Seventh || r.runningOverflow(s.now) == nil || r.limit.IsBucket() {
+		return
+	}
+
+	c := &counter{epoch: r.epoch, rule: r, caller: caller}
+	c.open(s, c.lowestValue())
+	c.window.revision = r.revision
+	s.keep(c)
+}
+
+// lowestValue returns the limit of a caller's window until a request shows its plan.
+func (c *counter) lowestValue() uint64 {
+	if own := c.override(); own != nil {
+		return own.max
+	}
+	return c.rule.limit.Least()
+}
+
+// sharedValue returns the limit value of the overflow counter, which is the lowest of any plan.
+func (l *Limit) sharedValue() uint64 {
+	value := l.PlanValue("")
+	for _, p := range l.Plans {
+		value = min(value, l.PlanValue(p.Name))
+	}
+	return value
+}
+
+// viewNewcomer returns a read-only copy of the counter that a caller without an open window would get. It is running
+// only if it is the overflow counter or inherits from it.
+func (s *State) viewNewcomer(r *rule, caller Digest, now int64) counter {
+	if !s.hasRoom(r, now) {
+		c := counter{shared: true}
+		if shared := r.runningOverflow(now); shared != nil {
+			c = *shared
+		}
+		c.rule = r // the stored counter may still point to a snapshot's copy
+		return c
+	}
+
+	c := counter{rule: r, caller: caller}
+	if shared := c.predecessor(now); shared != nil {
+		c.window = window{windowID: shared.window.windowID, limitValue: c.lowestValue(), revision: r.revision}
+		c.window.elsewhere = r.elsewhere(c.window.limitValue, shared.window.ends)
+		c.inherit(shared)
+	}
+	return c
+}
+
+// CallerViews is like Callers, but shows the counters that the caller's next request would use. If that is an overflow
+// counter, then Reading.Shared is set, and the Limit has no plans and the value that applies to that counter.
+func (s *State) CallerViews(key string, now int64, value func(By) []byte) []Reading {
+	return s.readCallers(key, now, value, s.readNext)
+}
+
+// readNext implements CallerViews for one rule.
+func (s *State) readNext(r *rule, caller Digest, now int64) Reading {
+	own := s.readOwn(r, caller, now)
+	if own.Window != 0 {
+		return own
+	}
+
+	switch c := s.viewNewcomer(r, caller, now); {
+	case c.shared:
+		return s.readShared(c, now)
+	case c.running(now):
+		return c.read(s, now)
+	}
+	return own
+}
+
+// readShared reads a copy of an overflow counter as if its value were the limit's only one.
+func (s *State) readShared(c counter, now int64) Reading {
+	flat := *c.rule
+	limit := &flat.limit
+	if limit.IsBucket() {
+		pace := limit.Pace(limit.sharedValue())
+		limit.Max, limit.Burst = pace.Max, uint32(pace.Burst)
+	} else {
+		limit.Max = limit.Least()
+	}
+	limit.Plans = nil
+	c.rule = &flat
+
+	reading := c.read(s, now)
+	reading.Shared = true
+	return reading
+}
