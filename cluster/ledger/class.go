@@ -91,11 +91,12 @@ func (cl *class) add(r *rule) {
 type price struct {
 	units                uint32
 	reserve, provisional bool
+	dollars              bool
 	singles, conditional uint64
 }
 
 func (cl *class) price(c *quota.Request) price {
-	p := price{c.Cost(), c.Reserve, c.Reserve && c.Provisional, cl.singles, cl.conditional}
+	p := price{c.Cost(), c.Reserve, c.Reserve && c.Provisional, c.Lasting, cl.singles, cl.conditional}
 	if len(c.Statuses) > 0 {
 		p.conditional |= cl.followsCost
 	}

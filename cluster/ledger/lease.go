@@ -55,6 +55,8 @@ type localCounter struct {
 	recorded bool
 	// paced says the same about whether the rule was a bucket.
 	paced bool
+	// dollars is set if the latest request that asked for a lease paid this counter in dollars.
+	dollars bool
 	// voided is set while the counter is in corrections.voided.
 	voided bool
 	// asked is when this counter's requests were last sent or reported to the log, in monotonic ns.

@@ -184,11 +184,14 @@ func (c *counter) writeOffGone(s *State) {
 	}
 }
 
-// renewsWrittenOff reports whether a holder is trying to renew a lease on an allowance that the log no longer has. It must
+// renewsWrittenOff reports whether a holder is trying to renew a lease that the log no longer has. It must
 // return that lease before it gets another, or the two sides would disagree about how many units it holds.
 func (c *counter) renewsWrittenOff(s *State, h holder, r Report) bool {
-	if !r.Renew || !s.keepsBook(c) {
+	if !r.Renew {
 		return false
+	}
+	if !s.keepsBook(c) {
+		return c.reportsWriteOff(s, h, r)
 	}
 	l := c.window.leaseOf(h)
 	return l == nil || l.units == 0

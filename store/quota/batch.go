@@ -98,6 +98,8 @@ type Report struct {
 	// Paced is set if the lease is on a bucket and Debt is valid, which is then how long the bucket takes to fill, in ns.
 	Paced bool
 	Debt  int64
+	// Dollars is set if the units are money, which keeps the lease small; see DollarLeaseParts. It needs Seventh.
+	Dollars bool
 }
 
 // Return gives back N unused units. This happens when a Take acquired the units for requests that then timed

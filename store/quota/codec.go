@@ -235,7 +235,8 @@ func sorted[V any](m map[string]V) []string {
 //	batch   0:byte node:s incarnation:u seq:u
 //	        returns:u { id window:u n:u }
 //	        settles:u { id window:u reserved:u back:u over:u }
-//	        reports:u { id window:u spent:u back:u reserved:u want:u flags:u(1 renew, 2 common, 4 next, 8 paced) [ debt:u ] }
+//	        reports:u { id window:u spent:u back:u reserved:u want:u flags:u(1 renew, 2 common, 4 next, 8 paced,
+//	                    16 dollars) [ debt:u ] }
 //	        takes:u   { items:u { id, its rule as the distance from the one before; limit:u } n:u units:u flags:u(1 reserve, 2 recall, 4 singles, 8 provisional,
 //	                    16 conditional) [ singles:u ] [ conditional:u ] }
 //	        charges:u { id n:u limit:u }
@@ -251,6 +252,7 @@ func sorted[V any](m map[string]V) []string {
 //
 // Feature level 6 added the corrections and the common, next, recall and held flags. Feature level 7 added
 // singles, provisional, debts and the bulk lists (see bulk_codec.go), and level 8 conditional and the bulk windows.
+// Level 9 added the dollars flag.
 //
 // The first byte identifies the version. In feature level 1, a batch begins with the length of a name, which is
 // never 0, and a result begins with 0 or 1.
@@ -318,7 +320,9 @@ func (b *Batch) appendThird(buf []byte) []byte {
 	}
 	buf = wire.AppendUints(buf, uint64(len(b.Reports)))
 	for _, r := range b.Reports {
-		buf = wire.AppendUints(appendID(buf, r.Counter, 0), uint64(r.Window), r.Spent, r.Back, r.Reserved, uint64(r.Want), bit(r.Renew)|bit(r.Common)<<1|bit(r.Next)<<2|bit(r.Paced)<<3)
+		flags := bit(r.Renew) | bit(r.Common)<<1 | bit(r.Next)<<2 | bit(r.Paced)<<3 | bit(r.Dollars)<<4
+		buf = appendID(buf, r.Counter, 0)
+		buf = wire.AppendUints(buf, uint64(r.Window), r.Spent, r.Back, r.Reserved, uint64(r.Want), flags)
 		if r.Paced {
 			buf = wire.AppendUints(buf, uint64(r.Debt))
 		}
@@ -400,7 +404,8 @@ func (r reader) batchThird(latest Version) *Batch {
 				Counter: r.id(0, 0), Window: r.time("window"), Spent: r.number("spent"), Back: r.number("back"),
 				Reserved: r.number("reserved"), Want: uint32(r.Uint("want", 0, math.MaxUint32)),
 			}
-			flags := r.flags("flags", 3+int(bit(latest >= Fifth)), latest)
+			flags := r.flags("flags", 3+int(bit(latest >= Fifth)+bit(latest >= Seventh)), latest)
+			one.Dollars = flags&16 != 0
 			one.Paced = flags&8 != 0
 			if one.Paced {
 				one.Debt = r.time("debt")

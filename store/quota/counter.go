@@ -98,6 +98,8 @@ type window struct {
 	// once they have been released or written off.
 	bulkRecalled uint64
 	bulkClosed   bool
+	// writeOffs lists the lost and refunded units by holder. It needs Seventh.
+	writeOffs writeOffs
 	tally
 }
 
@@ -270,6 +272,7 @@ func (c *counter) writeOff(s *State) {
 	for _, l := range w.leases {
 		s.noteLoss(c, loss{holder: l.holder, units: l.units})
 	}
+	w.writeOffs = w.writeOffs.withLeasesOf(s, c)
 	w.used += w.leased()
 	w.lost += w.leased()
 	w.leases = slices.DeleteFunc(w.leases, func(l lease) bool { return l.reserved == 0 })
@@ -408,7 +411,7 @@ func (c *counter) read(s *State, now int64) Reading {
 		}
 		r.Reserved, r.Window, r.WindowEnds, r.WindowMax = w.reserved(s), w.windowID, w.ends, w.whole()
 		r.RejectedCost = w.rejectedCost
-		r.Stranded = w.stranded(s)
+		r.addFailures(s, c, now)
 		r.Here, r.Adjusted = w.max(), w.adjust
 		for _, m := range w.moves {
 			r.Moves = append(r.Moves, RegionMove{m.region, -m.units})

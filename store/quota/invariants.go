@@ -86,6 +86,10 @@ func (s *State) windowProblem(c *counter) string {
 		return "lists its holders out of order"
 	case slices.ContainsFunc(w.leases, func(l lease) bool { return l.units+l.reserved == 0 }):
 		return "has an empty lease"
+	case !isAscending(w.writeOffs, writeOff.compare), slices.ContainsFunc(w.writeOffs, writeOff.isEmpty):
+		return "has write-offs that are empty or out of order"
+	case s.refundsLosses(c.rule) && w.writeOffs.lost() > w.lost:
+		return "would refund more than it has lost"
 	case c.isBucket() && len(w.leases) > 1:
 		return "has several holders"
 	case c.isBucket(), c.rule.limit.Shadow:

@@ -99,6 +99,10 @@ func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 	if r.Next {
 		return c.openNext(s, h)
 	}
+	if r.Dollars && w.leasedTo(h) > c.mostDollars(s) { // the limit was lowered, so the holder must start over
+		r.Want = 0
+		r.Renew = false
+	}
 	if r.Want > 0 {
 		c.grant(s, h, r)
 	}
@@ -124,9 +128,8 @@ func (c *counter) writeOffForgotten(s *State, h holder, r Report) {
 	}
 }
 
-// applyReport removes spent and returned units from the holder's lease. This is the only way for leased units
-// to reach the pool. A report on another window, or on a lease that was written off, is too late and has no
-// effect.
+// applyReport removes spent and returned units from the holder's lease. Apart from a refund, this is the only
+// way for leased units to reach the pool. A report on another window is too late and has no effect.
 func (c *counter) applyReport(s *State, h holder, r Report) {
 	w := &c.window
 	if c.isBucket() {
@@ -135,6 +138,10 @@ func (c *counter) applyReport(s *State, h holder, r Report) {
 	}
 	if c.next != nil && c.next.windowID == r.Window { // the next window is returned unused
 		c.next = nil
+		return
+	}
+	if c.reportsWriteOff(s, h, r) {
+		c.applyLateReport(s, h, r)
 		return
 	}
 	l := w.leaseOf(h)
@@ -169,6 +176,7 @@ func (c *counter) settleReserved(s *State, h holder, r Settle) {
 	if !c.running(s.now) || !c.hasWindowID(s, r.Window) {
 		return
 	}
+	r = c.withoutRefunded(s, h, r)
 	if l := w.leaseOf(h); l != nil {
 		l.reserved -= min(l.reserved, r.Reserved)
 		w.prune(h)
@@ -206,7 +214,27 @@ func (c *counter) grant(s *State, h holder, r Report) {
 		c.drain(s)
 		return
 	}
+	if r.Dollars {
+		want = min(want, c.mostDollars(s)-c.window.leasedTo(h))
+	}
 	c.lend(s, h, min(want, share, c.free()))
+}
+
+// DollarLeaseParts bounds what a crash costs a limit in dollars: the members' leases together cover at most one part in
+// this many.
+const DollarLeaseParts = 100
+
+// mostDollars returns the size of the largest lease on a limit in dollars.
+func (c *counter) mostDollars(s *State) uint64 {
+	return c.window.max() / DollarLeaseParts / uint64(max(s.members, 1))
+}
+
+// leasedTo returns the number of units that a holder has leased.
+func (w *window) leasedTo(h holder) uint64 {
+	if l := w.leaseOf(h); l != nil {
+		return l.units
+	}
+	return 0
 }
 
 // lend moves units from the pool into the holder's lease.

@@ -330,8 +330,8 @@ func (s *State) restart(r *rule, c *counter, own bool) {
 	c.writeOff(s)
 	for _, l := range w.leases {
 		s.noteLoss(c, loss{reserved: l.reserved})
-		w.lost += l.reserved * bit(c.kind() == KindBudget)
 	}
+	c.restoreLosses(s)
 	w.leases, w.formerWindowID, w.drained = nil, 0, 0
 	w.bulkRecalled = min(w.bulkRecalled, 1) // the backup's entry numbers mean nothing here
 	w.windowID = s.nextWindowID()
