@@ -15,10 +15,8 @@ func (l *Ledger) complete(cl *class, c *quota.Request, v *quota.Verdict) {
 	if reserves && slices.ContainsFunc(r.parts, reservedPart.hasLastUnits) || v.Payment != nil && (len(c.Statuses) > 0 || c.Refundable) {
 		v.Returns = l
 	}
-	if reserves && c.Lasting {
-		r.keepAlive()
-	}
 	if reserves {
+		r.keepAlive()
 		l.separate(r, c, v)
 	}
 }
@@ -140,7 +138,7 @@ type reservedPart struct {
 	lease *lease
 	// hold is set instead if a bulk lease paid them.
 	hold *bulkHold
-	// lasting is set if the part counts in pending.unsettled because of quota.Request.Lasting.
+	// lasting is set if the part counts in pending.unsettled because of keepAlive.
 	lasting bool
 }
 
@@ -151,10 +149,10 @@ func (r *reservation) add(p reservedPart) {
 	}
 }
 
-// keepAlive makes the node send heartbeats until the reservation is settled.
+// keepAlive makes the node send heartbeats until the reservation is settled, so that it isn't listed as lost.
 func (r *reservation) keepAlive() {
 	for i := range r.parts {
-		if p := &r.parts[i]; !p.rule.traits.Money && !p.rule.Shadow {
+		if p := &r.parts[i]; !p.rule.traits.Money && p.rule.RefundsLosses() {
 			p.lasting = true
 			r.l.unsettled.Add(1)
 		}
