@@ -346,12 +346,12 @@ func (s *State) regained(b book, found, back uint64) {
 	}
 	b.credit -= rest
 	s.keepBook(b)
+	s.comeBack(b.ID, b.first, rest) // first, or an alert would take these units for settled usage
 	s.with(b.ID, b.first, by{entry: entry{served: int64(replaced)}}, func(c *counter) {
 		if c.hasWindowID(s, b.first) {
 			c.window.lost -= min(found, c.window.lost)
 		}
 	})
-	s.comeBack(b.ID, b.first, rest)
 }
 
 // reverse spends a book's credit on reversing its payments, latest first, and returns the units that it has spent.

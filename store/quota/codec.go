@@ -246,13 +246,14 @@ func sorted[V any](m map[string]V) []string {
 //	result  kind:u(2, 1 stale, 4 bulk grants, 8 bulk windows) now:u
 //	        decisions:u { decided:u admitted:u flags:u(1 superseded, 2 byCaller, 4 held, 8 awaitsRegions, 16 unreachable, 32 insufficient) retryAfter:u
 //	                      taken:u { window:u endsIn:u max:u left:u } }
-//	        grants:u    { units:u leaseMillis:u window:u endsIn:u max:u phase:u(+4 with debt) [ debt:u ] }
+//	        grants:u    { units:u leaseMillis:u window:u endsIn:u max:u phase:u(+4 with debt, +8 with added)
+//	                      [ debt:u ] [ added:u ] }
 //	        signatures:u    { result:u }
 //	        [ bulk grants [ bulk windows ] ]
 //
 // Feature level 6 added the corrections and the common, next, recall and held flags. Feature level 7 added
 // singles, provisional, debts and the bulk lists (see bulk_codec.go), and level 8 conditional and the bulk windows.
-// Level 9 added the dollars flag.
+// Level 9 added the dollars flag and a grant's added units.
 //
 // The first byte identifies the version. In feature level 1, a batch begins with the length of a name, which is
 // never 0, and a result begins with 0 or 1.
@@ -264,6 +265,7 @@ const (
 	resultWindows = 8
 	resultUsage   = 16
 	grantDebt     = 4
+	grantAdded    = 8
 
 	flagSuperseded = 1
 	flagByCaller   = 2
@@ -505,9 +507,13 @@ func (res Result) appendThird(b []byte) []byte {
 	}
 	b = wire.AppendUints(b, uint64(len(res.Grants)))
 	for _, g := range res.Grants {
-		b = wire.AppendUints(b, g.Units, uint64(g.LeaseMillis), uint64(g.Window), uint64(g.EndsIn), g.Max, uint64(g.Phase)|grantDebt*bit(g.Debt != 0))
+		phase := uint64(g.Phase) | grantDebt*bit(g.Debt != 0) | grantAdded*bit(g.Added != 0)
+		b = wire.AppendUints(b, g.Units, uint64(g.LeaseMillis), uint64(g.Window), uint64(g.EndsIn), g.Max, phase)
 		if g.Debt != 0 {
 			b = wire.AppendUints(b, uint64(g.Debt))
+		}
+		if g.Added != 0 {
+			b = wire.AppendUints(b, g.Added)
 		}
 	}
 	b = wire.AppendUints(b, uint64(len(res.Signatures)))
@@ -546,10 +552,13 @@ func (r reader) resultThird(stale bool) Result {
 		}),
 		Grants: wire.List(r.Reader, "grants", MaxBatchItems, func() Grant {
 			g := Grant{Units: r.number("units"), LeaseMillis: r.time("lease"), Window: r.time("window"), EndsIn: r.time("ends in"), Max: r.number("max")}
-			phase := r.Uint("phase", 0, grantDebt|uint64(Exhausted))
-			g.Phase = Phase(phase &^ grantDebt)
+			phase := r.Uint("phase", 0, grantAdded|grantDebt|uint64(Exhausted))
+			g.Phase = Phase(phase &^ (grantDebt | grantAdded))
 			if phase&grantDebt != 0 {
 				g.Debt = int64(r.Uint("debt", 1, math.MaxInt64))
+			}
+			if phase&grantAdded != 0 {
+				g.Added = r.Uint("added", 1, g.Max)
 			}
 			return g
 		}),

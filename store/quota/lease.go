@@ -107,6 +107,9 @@ func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 		c.grant(s, h, r)
 	}
 	g := Grant{Phase: w.phase, Window: w.windowID, EndsIn: w.ends - s.now, Max: w.whole(), Used: w.shownUsed(s)}
+	if s.version >= Seventh {
+		g.Added = w.added()
+	}
 	if l := w.leaseOf(h); l != nil && l.units > 0 && (r.Renew || r.Want > 0) && w.phase == Leasing {
 		g.LeaseMillis = c.leaseMillis(s)
 		l.renew(s, g.LeaseMillis)
