@@ -26,6 +26,7 @@ import (
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/turns"
 )
 
 // protocol is the version of the RPC protocol between nodes.
@@ -92,6 +93,9 @@ type Cluster struct {
 	regions *regions.Service // nil if this node shares no quotas
 	// respond handles a message from another region on the leader. It is nil if this node shares no quotas.
 	respond func(ctx context.Context, from string, message []byte) ([]byte, error)
+
+	// turns is used while this node is the leader.
+	turns turns.Board
 
 	leaderMoved *signal
 	hint        hint

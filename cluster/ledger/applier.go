@@ -94,7 +94,7 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 
 // granted processes one grant.
 func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent instant) {
-	lc.learn(g.Phase, span{g.Window, now + g.EndsIn, g.Max})
+	lc.learn(g.Phase, grantedSpan(g, now))
 	current := lc.lease.Load()                           // nil if the report returned the lease
 	if g.Units > 0 && a.recalled.has(lc.id, sent.mono) { // the recall arrived while the batch was in flight
 		a.markLocked(lc, 0)
@@ -278,7 +278,7 @@ func (a *applier) learnRejectedCost(t *quota.Take, group []*request, d quota.Dec
 		return
 	}
 	if known := lc.rejectedCost.Load(); known == nil || known.window != taken.Window || t.Units < known.units {
-		lc.rejectedCost.Store(&costRejection{span{taken.Window, now + taken.EndsIn, taken.Max}, t.Units})
+		lc.rejectedCost.Store(&costRejection{span{window: taken.Window, ends: now + taken.EndsIn, max: taken.Max}, t.Units})
 	}
 }
 

@@ -405,7 +405,7 @@ func (l *Ledger) PhasesChanged(changed []quota.Info) {
 		l.parked.backoff = 0
 		lc.askLogAgain()
 		lc.bucket.Store(nil)
-		lc.learn(info.Phase, span{info.Window, info.Ends, info.Max})
+		lc.learn(info.Phase, announcedSpan(info))
 		if lc.next != nil && lc.next.window < info.Window { // the log has discarded it
 			lc.next = nil
 		}
