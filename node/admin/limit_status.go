@@ -145,32 +145,14 @@ func spellOptions(l *quota.Limit) (list []string) {
 // counterOf returns the usage of a quota by a caller on a plan. Leased units count as left, so the members should have
 // just reported what they have spent.
 func counterOf(q *quota.Reading, plan string) *api.Counter {
-	c := &api.Counter{Used: q.Used, Reserved: q.Reserved, Unlimited: isUnlimited(&q.Limit, q.PlanLimit(plan))}
+	rest := q.For(plan)
+	c := &api.Counter{Used: rest.Used, Reserved: q.Reserved, Unlimited: rest.Unlimited}
 	if q.Window != 0 {
 		c.ResetsAt = time.UnixMilli(q.WindowEnds).UTC()
 	}
-	switch {
-	case c.Unlimited:
-	case q.IsBucket():
-		pace, debt := q.Bucket(plan)
-		c.Max, c.Left = pace.Burst, pace.Left(debt)
-		c.Used = c.Max - c.Left
-	default:
-		c.Max = uint64(max(int64(q.PlanLimit(plan))+q.Adjusted, 0)) // a window adopts a new limit with its next request
-		if q.Window != 0 && len(q.Plans) > 0 && q.Override.Max == 0 {
-			c.Max = max(c.Max, q.WindowMax) // a downgrade waits for the next window
-		}
-		c.Left = c.Max - min(c.Max, q.Used)
-		if q.Window != 0 && q.RejectAtEnd { // the other regions' units are out of reach
-			c.Left = min(c.Left, q.Pool+q.Leased)
-		}
-		if q.Window != 0 && q.Phase == quota.Exhausted {
-			c.Left = min(c.Left, c.Max-min(c.Max, q.WindowMax))
-		}
-		c.Unlimited = q.IsUnlimited(c.Max)
-		if c.Unlimited {
-			c.Max, c.Left = 0, 0
-		}
+	if !rest.Unlimited {
+		c.Max = rest.Max
+		c.Left = rest.Left
 	}
 	return c
 }

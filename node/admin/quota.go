@@ -131,7 +131,7 @@ func (s *server) callerLimits(r *request, who *namedCaller, kinds []quota.By) (l
 	})
 	for _, q := range readings {
 		if !who.isHidden(q.By) && q.By != quota.ByKey {
-			list = append(list, callerLimit(q, units.OfLimit(who.key, &q.Limit), shownCaller(q.By, who.shown(q.By))))
+			list = append(list, who.condition(q, units.OfLimit(who.key, &q.Limit), shownCaller(q.By, who.shown(q.By))))
 		}
 	}
 	if err != nil || !slices.Contains(kinds, quota.ByKey) {
@@ -144,11 +144,46 @@ func (s *server) callerLimits(r *request, who *namedCaller, kinds []quota.By) (l
 		}
 		for _, q := range readings {
 			if q.By == quota.ByKey {
-				list = append(list, callerLimit(q, units.OfLimit(who.key, &q.Limit), k.CallerName(who.key)))
+				list = append(list, who.condition(q, units.OfLimit(who.key, &q.Limit), k.CallerName(who.key)))
 			}
 		}
 	}
 	return list, nil
+}
+
+// plan returns the caller's plan under a limit. It returns false if only a request can reveal it.
+func (c *namedCaller) plan(limit *quota.Limit) (plan string, known bool) {
+	switch {
+	case len(limit.Plans) == 0:
+		return "", true
+	case limit.PlanClaim != "" || c.consumer == nil:
+		return "", false
+	case c.consumer.Domain != c.key && c.consumer.Former != c.key: // its plan belongs to a product
+		return "", true
+	}
+	return c.consumer.Plan, true
+}
+
+// condition converts the reading of one of the caller's counters, as its next request will find it.
+func (c *namedCaller) condition(q quota.Reading, unit config.Unit, name string) api.Condition {
+	plan, known := c.plan(&q.Limit)
+	if !known {
+		return callerLimit(q, unit, name)
+	}
+
+	rest := q.For(plan)
+	if q.Phase == quota.Exhausted && rest.Left > 0 {
+		q.Phase = quota.Strict
+	}
+	q.WindowMax = rest.Max
+	q.Used = rest.Used
+	q.Pool = rest.Unleased()
+
+	out := callerLimit(q, unit, name)
+	if !rest.Unlimited && !q.IsBucket() && rest.Max != q.Max { // even if no window is open yet
+		out.WindowMax = &rest.Max
+	}
+	return out
 }
 
 // callerLimit converts the reading of one caller's counter.

@@ -84,7 +84,8 @@ func (c scopedControl) limitTexts(ctx context.Context, key string) map[string]bo
 		}
 		for most := range values {
 			for _, measure := range []config.Measure{config.Requests, config.Units, config.Dollars} {
-				texts[string(config.AppendLimit(nil, &l, most, measure))] = true
+				texts[string(config.AppendLimit(nil, &l, most, measure))] = true // as nodes of release 1.2 name it
+				texts[string(config.AppendExceeded(nil, &l, most, measure))] = true
 			}
 		}
 	}

@@ -207,7 +207,7 @@ func (a *quotaStream) assign(b *bucket) []*pb.RateLimitQuotaResponse_BucketActio
 	h.call = quota.Request{Domain: domain.Key, Endpoint: found.Limit.Rule, Caller: h, Reserve: true}
 	units := uint64(0)
 	if b.wants > 0 && ends-now > 2*marginMillis && found.Limit.Max > 0 {
-		units = min(b.wants*grantReports, max(left(a.s.Reading(&h.call, a.now))/grantShare, 1), uint64(found.Limit.Max), quota.MaxUnits)
+		units = min(b.wants*grantReports, max(h.remaining(a.s.Reading(&h.call, a.now))/grantShare, 1), uint64(found.Limit.Max), quota.MaxUnits)
 	}
 	if ends == b.ends && b.left > 0 && units < b.left*grantReports {
 		return nil // a new grant would waste too much of the current one

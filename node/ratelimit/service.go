@@ -289,7 +289,7 @@ func (s *Service) decided(h *hit, v quota.Verdict, err error) {
 			return
 		}
 	}
-	h.left = left(s.Reading(&h.call, s.Clock().UnixMilli()))
+	h.left = h.remaining(s.Reading(&h.call, s.Clock().UnixMilli()))
 }
 
 // look reads a limit's status, after refunding any negative hits. The limit counts as exceeded if the current
@@ -311,13 +311,13 @@ func (s *Service) look(ctx context.Context, h *hit) error {
 		}
 		r = s.Reading(&h.call, now)
 	}
-	h.over, h.left = r.Window != 0 && r.Phase == quota.Exhausted, left(r)
+	h.over, h.left = r.Window != 0 && r.Phase == quota.Exhausted, h.remaining(r)
 	return nil
 }
 
-// left returns a lower bound on the remaining units. Leased units are excluded because they may already be
+// remaining returns a lower bound on the remaining units. Leased units are excluded because they may already be
 // spent.
-func left(r quota.Reading) uint64 { return r.WindowMax - min(r.WindowMax, r.Used+r.Leased) }
+func (h *hit) remaining(r quota.Reading) uint64 { return r.For(h.own).Unleased() }
 
 // respond combines the verdicts. The request is over its limit if any ordinary descriptor is over its limit, or
 // if all the descriptors in quota mode are over theirs.

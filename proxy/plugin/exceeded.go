@@ -48,7 +48,7 @@ func (q *usageQuota) noteExceeded(c *Exchange, v *quota.Verdict) {
 	default:
 		most = q.valueOf(c, v)
 	}
-	n.exceeded, n.showsExceeded = config.AppendLimit(n.exceeded[:0], limit, most, q.measure), q.headers
+	n.exceeded, n.showsExceeded = config.AppendExceeded(n.exceeded[:0], limit, most, q.measure), q.headers
 }
 
 // valueOf returns the caller's value of the limit that a verdict blames, which a plan or an individual limit may have replaced.
@@ -81,7 +81,7 @@ func (c *Exchange) noteFull(limit *quota.Limit, isPublic bool) {
 		who.Caller = (*productCaller)(c)
 	}
 	n, most := c.accounting(), who.limit(limit)
-	n.exceeded, n.showsExceeded = config.AppendLimit(n.exceeded[:0], limit, most, config.Requests), isPublic
+	n.exceeded, n.showsExceeded = config.AppendExceeded(n.exceeded[:0], limit, most, config.Requests), isPublic
 	if c.MCP != nil {
 		c.MCP.full = config.SpellLimit(limit, most)
 	}

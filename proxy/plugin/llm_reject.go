@@ -47,17 +47,28 @@ func (q *usageQuota) remaining(c *Exchange, v *quota.Verdict) (source string, le
 		return "the balance", b.Free, true
 	case v.By.IsBudget():
 		b := funds.Budget(string(c.keyName()), now)
-		return "the key's budget of " + config.FormatDollars(b.Units), b.Units - min(b.Used, b.Units), true
+		return "the key's budget of " + config.FormatDollars(b.Units), b.Left(), true
 	}
-	most := q.valueOf(c, v)
+
+	source = "the limit of "
+	if label, isShared := v.By.By.Label(); isShared {
+		source = "your " + label + "'s shared limit of "
+	}
+
 	r, found := c.readingOf(funds, v, now)
 	if !found || v.By.IsBucket() {
-		return "the limit of " + config.FormatDollars(most), 0, false
+		return source + config.FormatDollars(q.valueOf(c, v)), 0, false
 	}
-	if r.Window != 0 { // the window may have been adjusted
-		most = r.WindowMax
+	rest := r.For(c.planUnder(v))
+	return source + config.FormatDollars(rest.Max), rest.Left, true
+}
+
+// planUnder returns the caller's plan under the limit that a verdict blames.
+func (c *Exchange) planUnder(v *quota.Verdict) string {
+	if v.Level == quota.OfProduct {
+		return (*productCaller)(c).CallerPlan(v.By.PlanClaim)
 	}
-	return "the limit of " + config.FormatDollars(most), most - min(r.Used, most), true
+	return c.CallerPlan(v.By.PlanClaim)
 }
 
 // Explained adds the reason for a lack of money to an error, and reports whether retrying soon is pointless. The receiver may

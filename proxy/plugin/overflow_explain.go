@@ -77,12 +77,10 @@ func (o *overflow) describeCaps(t *overflowTarget, readings []quota.Reading, uni
 		limit := &t.caps[i]
 		most, usage := limit.Max, "usage unknown"
 		if at := slices.IndexFunc(readings, func(r quota.Reading) bool { return r.Name() == limit.Name() }); at >= 0 {
-			r := &readings[at]
-			if r.Window != 0 { // the window may have been adjusted
-				most = r.WindowMax
-			}
-			usage = unit.Format(r.Used) + " used"
-			if prediction := predict(r, most, units); prediction != admits && prediction != undecided {
+			rest := readings[at].For("")
+			most = rest.Max
+			usage = unit.Format(rest.Used) + " used"
+			if rest.Outlook(units) > quota.MayAdmit {
 				usage, exhausted = usage+", no budget left", true
 			}
 		}

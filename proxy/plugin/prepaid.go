@@ -29,7 +29,7 @@ func (s *consumers) needsConsumer(e *config.Endpoint) bool {
 // allowanceForecast is the prediction for a limit with then: prepaid, and the limit's description.
 type allowanceForecast struct {
 	forecast
-	prediction int
+	outlook quota.Outlook
 }
 
 // addProductLimit adds a limit of the consumer's product. An allowance is kept apart, because it doesn't reject a
@@ -38,11 +38,10 @@ func (f *forecast) addProductLimit(now int64, r *quota.Reading, who quotaCaller)
 	switch {
 	case r.Prepaid:
 	case r.ThenPrepaid:
-		units := f.units
-		if r.CountsRequests {
-			units = 1
+		f.allowance = &allowanceForecast{
+			forecast: forecast{api: f.api, units: f.units, unit: f.unit},
+			outlook:  r.For(who.plan(&r.Limit)).Outlook(f.unitsUnder(&r.Limit)),
 		}
-		f.allowance = &allowanceForecast{forecast{api: f.api, units: f.units, unit: f.unit}, predict(r, r.PlanLimit(who.CallerPlan(r.PlanClaim)), units)}
 		f.allowance.add(now, &r.Limit, r, who)
 	default:
 		f.add(now, &r.Limit, r, who)
@@ -56,12 +55,12 @@ func (f *forecast) addBalance(free uint64) (insufficient Finding, ok bool) {
 	if a := f.allowance; a != nil {
 		f.said = append(f.said, a.said...)
 		switch {
-		case a.prediction == admits:
+		case a.outlook == quota.Admits:
 			return Finding{}, false
-		case a.prediction == rejectsNow:
+		case a.outlook == quota.RejectsForNow:
 			f.rejected, f.retry = append(f.rejected, a.rejected...), max(f.retry, a.retry)
 			return Finding{}, false
-		case a.prediction == undecided && free < f.units:
+		case a.outlook == quota.MayAdmit && free < f.units:
 			f.open = append(f.open, a.open...)
 			return Finding{}, false
 		}

@@ -48,7 +48,7 @@ func (q *usageQuota) Explain(c *Exchange) Finding {
 	if q.hasBudget(c) && err == nil && q.usage != nil {
 		var budget quota.Budget
 		budget, err = q.usage.Budget(c.Key().CounterID())
-		left := budget.Units - min(budget.Units, budget.Used)
+		left := budget.Left()
 		f.said = append(f.said, fmt.Sprintf("the key's budget of %s, %s used", f.unit.Format(budget.Units), f.unit.Format(budget.Used)))
 		if err == nil && left < f.units {
 			return reject(apierror.BudgetExhausted, fmt.Sprintf("the request costs %s, but the key's budget of %s has %s left", f.cost(), f.unit.Format(budget.Units), f.unit.Format(left)))
@@ -88,13 +88,16 @@ type quotaCaller struct {
 	individual bool
 }
 
-// limit returns the limit value for the caller's plan.
-func (w quotaCaller) limit(limit *quota.Limit) uint64 {
+// plan returns the caller's plan under a limit.
+func (w quotaCaller) plan(limit *quota.Limit) string {
 	if len(limit.Plans) == 0 {
-		return limit.Max
+		return ""
 	}
-	return limit.PlanLimit(w.CallerPlan(limit.PlanClaim))
+	return w.CallerPlan(limit.PlanClaim)
 }
+
+// limit returns the limit value for the caller's plan.
+func (w quotaCaller) limit(limit *quota.Limit) uint64 { return limit.PlanLimit(w.plan(limit)) }
 
 // forecast predicts the quota decision for a request.
 type forecast struct {
@@ -143,53 +146,68 @@ func (f *forecast) read(c *Exchange, key string, who quotaCaller, only []quota.L
 	return nil
 }
 
+// unitsUnder returns the units that the request needs from a limit.
+func (f *forecast) unitsUnder(limit *quota.Limit) uint64 {
+	if limit.CountsRequests {
+		return 1
+	}
+	return f.units
+}
+
 // add adds one limit. r is nil if its counter is unavailable.
 func (f *forecast) add(now int64, cond *quota.Limit, r *quota.Reading, who quotaCaller) {
-	limit, before := who.limit(cond), len(f.rejected)
-	defer func() { f.noteWait(cond, before) }()
-	if r != nil && r.Override.Max != 0 {
-		limit, who.individual = r.Override.Max, true
-	}
-	text := describe(cond, who, limit)
-	if r == nil || cond.By == quota.ByIP && !who.request.Client.IsValid() {
-		f.open = append(f.open, text)
+	defer f.noteWait(cond, len(f.rejected))
+
+	unknownCaller := cond.By == quota.ByIP && !who.request.Client.IsValid()
+	if r == nil || unknownCaller {
+		f.open = append(f.open, describe(cond, who, who.limit(cond)))
 		return
 	}
-	units := f.units
-	if cond.CountsRequests {
-		units = 1
-	}
+
+	who.individual = r.Override.Max != 0
+	rest := r.For(who.plan(cond))
 	if cond.IsBucket() {
-		f.addBucket(cond, r, who, units)
+		f.addBucket(cond, rest, who)
 		return
 	}
-	prediction, unit := predict(r, limit, units), f.unit.OfLimit(cond)
-	if r.Window != 0 && (len(r.Plans) == 0 || r.WindowMax > limit) { // an adjusted limit applies until the window ends
-		text = describe(cond, who, r.WindowMax)
+
+	text := describe(cond, who, rest.Max)
+	unit := f.unit.OfLimit(cond)
+	f.said = append(f.said, text+", "+unit.Format(rest.Used)+" used")
+	if cond.Shadow {
+		return
 	}
-	f.said = append(f.said, text+", "+unit.Format(r.Used)+" used")
-	switch {
-	case cond.Shadow || prediction == admits:
-	case prediction == undecided:
+
+	switch rest.Outlook(f.unitsUnder(cond)) {
+	case quota.MayAdmit:
 		f.open = append(f.open, text)
-	case prediction == rejectsAlways:
+	case quota.NeverAdmits:
 		f.rejected = append(f.rejected, text+" is less than the request's cost")
-	case prediction == rejectsNow:
+	case quota.RejectsForNow:
 		f.rejected = append(f.rejected, text+" is reserved by in-flight requests")
 		f.retry = max(f.retry, time.Second)
-	default:
-		ends := time.UnixMilli(r.WindowEnds)
-		state := " is exhausted until "
-		if left := r.Pool + r.Leased; left > 0 && r.Phase != quota.Exhausted {
-			state = " has " + unit.Format(left) + " left until "
-		} else if len(r.Regions) > 0 && unit == config.Microdollars {
-			state = " has " + unit.Format(r.Here) + " in this region, which is exhausted until "
-		} else if len(r.Regions) > 0 {
-			state = fmt.Sprintf(" has %d units in this region, which are exhausted until ", r.Here)
+	case quota.Rejects:
+		text += describeShortage(r, rest, unit)
+		if r.Window != 0 {
+			ends := time.UnixMilli(r.WindowEnds)
+			text += " until " + ends.UTC().Format(time.RFC3339)
+			f.retry = max(f.retry, ends.Sub(time.UnixMilli(now)))
 		}
-		f.rejected = append(f.rejected, text+state+ends.UTC().Format(time.RFC3339))
-		f.retry = max(f.retry, ends.Sub(time.UnixMilli(now)))
+		f.rejected = append(f.rejected, text)
 	}
+}
+
+// describeShortage continues the description of a limit that has too few units.
+func describeShortage(r *quota.Reading, rest quota.Remainder, unit config.Unit) string {
+	switch {
+	case rest.LeftHere() > 0:
+		return " has " + unit.Format(rest.LeftHere()) + " left"
+	case len(r.Regions) == 0:
+		return " is exhausted"
+	case unit == config.Microdollars:
+		return " has " + unit.Format(r.Here) + " in this region, which is exhausted"
+	}
+	return fmt.Sprintf(" has %d units in this region, which are exhausted", r.Here)
 }
 
 // noteWait updates forecast.wait if a limit has added a rejection to the given number of them.
@@ -201,59 +219,23 @@ func (f *forecast) noteWait(cond *quota.Limit, before int) {
 }
 
 // addBucket adds a token bucket.
-func (f *forecast) addBucket(cond *quota.Limit, r *quota.Reading, who quotaCaller, units uint64) {
-	pace, debt := r.Bucket(who.CallerPlan(cond.PlanClaim))
+func (f *forecast) addBucket(cond *quota.Limit, rest quota.Remainder, who quotaCaller) {
 	own := *cond
-	own.Burst = uint32(pace.Burst)
-	text := describe(&own, who, pace.Max)
-	f.said = append(f.said, fmt.Sprintf("%s, %s left", text, f.unit.OfLimit(cond).Format(pace.Left(debt))))
-	switch wait := time.Duration(pace.Wait(debt, uint32(units))); {
-	case cond.Shadow || wait == 0:
-	case units > pace.Burst:
+	own.Burst = uint32(rest.Max)
+	text := describe(&own, who, rest.Pace.Max)
+	f.said = append(f.said, fmt.Sprintf("%s, %s left", text, f.unit.OfLimit(cond).Format(rest.Left)))
+	if cond.Shadow {
+		return
+	}
+
+	switch units := f.unitsUnder(cond); rest.Outlook(units) {
+	case quota.NeverAdmits:
 		f.rejected = append(f.rejected, text+" has a burst below the request's cost")
-	default:
+	case quota.Rejects:
+		wait := rest.Wait(units)
 		f.rejected = append(f.rejected, fmt.Sprintf("%s is exhausted for another %v", text, wait.Round(time.Millisecond)))
 		f.retry = max(f.retry, wait)
 	}
-}
-
-// The results of predict.
-const (
-	admits = iota
-	undecided
-	rejectsNow // in-flight requests may return part of their reservations
-	rejects
-	rejectsAlways // the request costs more than the whole limit
-)
-
-// predict returns what a counter would do with a request of the given cost. limit is this caller's limit value.
-func predict(r *quota.Reading, limit, units uint64) int {
-	if r.Window == 0 { // the request would open a new window
-		switch {
-		case r.Shared: // the request may fall into the counter that several callers share
-			return undecided
-		case units > limit:
-			return rejectsAlways
-		}
-		return admits
-	}
-	more := uint64(0) // a plan upgrade raises the current window's limit
-	if len(r.Plans) > 0 && limit > r.WindowMax {
-		more = limit - r.WindowMax
-	}
-	switch {
-	case r.Phase == quota.Exhausted && more < units:
-		return rejects
-	case r.Pool+more >= units:
-		return admits
-	case r.Pool+more+r.Leased >= units: // nodes have leased these units, and may have used them
-		return undecided
-	case r.Pool+more+r.Leased+r.Reserved >= units:
-		return rejectsNow
-	case len(r.Regions) > 0 && !r.RejectAtEnd: // other regions may transfer units
-		return undecided
-	}
-	return rejects
 }
 
 // describe returns a human-readable description of all applicable limits.

@@ -193,7 +193,7 @@ func (u *usagePath) Serve(c *Exchange) (responded bool, err error) {
 	if key := c.Key(); err == nil && key != nil && key.Budget() > 0 {
 		var b quota.Budget
 		b, err = u.source.Budget(key.CounterID())
-		report.Budget = &reportedBudget{Max: b.Units, Used: b.Used - min(b.Used, b.Lost+b.Reserved), Remaining: b.Units - min(b.Units, b.Used)}
+		report.Budget = &reportedBudget{Max: b.Units, Used: b.Used - min(b.Used, b.Lost+b.Reserved), Remaining: b.Left()}
 		report.Budget.Dollars = newReportedDollars(u.source.Units().OfCost(c.Consumer.Domain), &b.Units, &report.Budget.Used, &report.Budget.Remaining)
 	}
 	if err != nil {
@@ -269,19 +269,19 @@ func reportLimit(r *quota.Reading, plan string, now int64) reportedLimit {
 	if r.By == quota.ByKey || isByLabel(&r.Limit) {
 		one.By = string(r.By)
 	}
-	if r.Meter || r.IsUnlimited(r.PlanLimit(plan)) {
+
+	rest := r.For(plan)
+	if rest.Unlimited {
 		return one
 	}
+
+	one.Max = &rest.Max
+	one.Remaining = &rest.Left
 	if r.IsBucket() { // it resets when it is full again
-		pace, debt := r.Bucket(plan)
-		one.Max, one.Burst, one.Used, one.Remaining = &pace.Max, pace.Burst, pace.Burst-pace.Left(debt), new(pace.Left(debt))
-		return one
+		one.Max = &rest.Pace.Max
+		one.Burst = rest.Max
+		one.Used = rest.Used
 	}
-	most := uint64(max(int64(r.PlanLimit(plan))+r.Adjusted, 0)) // a window adopts a new limit with its next request
-	if r.Window != 0 && len(r.Plans) > 0 {
-		most = max(most, r.WindowMax) // a downgrade waits for the next window
-	}
-	one.Max, one.Remaining = &most, new(most-min(most, r.Used))
 	return one
 }
 

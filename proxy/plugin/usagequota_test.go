@@ -7,24 +7,6 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// TestPredictRegions: a region without units may get some from others, unless it does not ask or has had its
-// answers.
-func TestPredictRegions(t *testing.T) {
-	t.Parallel()
-	empty := quota.Reading{Window: 1, WindowMax: 10, Phase: quota.Strict}
-	empty.Regions = []quota.RegionShare{{Name: "eu", Weight: 1}, {Name: "us", Weight: 1}}
-	rejecting, exhausted := empty, empty
-	rejecting.RejectAtEnd, exhausted.Phase = true, quota.Exhausted
-	for name, c := range map[string]struct {
-		r    quota.Reading
-		want int
-	}{"asks": {empty, undecided}, "does not ask": {rejecting, rejects}, "has asked": {exhausted, rejects}} {
-		if got := predict(&c.r, 10, 1); got != c.want {
-			t.Errorf("a region that %s: %d, want %d", name, got, c.want)
-		}
-	}
-}
-
 // TestExplainRegions: a region may have used all of its units before the maximum is reached, for example because a
 // higher maximum holds from the next window.
 func TestExplainRegions(t *testing.T) {

@@ -84,6 +84,17 @@ func AppendLimit(dst []byte, l *quota.Limit, most uint64, of Measure) []byte {
 	return appendWindow(append(appendAmount(dst, most, of), ' '), l.ResetSeconds)
 }
 
+// AppendExceeded is AppendLimit for a rejection. It also says if the customer shares the limit with others that have its
+// label, because its own usage would not explain the rejection.
+func AppendExceeded(dst []byte, l *quota.Limit, value uint64, of Measure) []byte {
+	dst = AppendLimit(dst, l, value, of)
+	if label, isShared := l.By.Label(); isShared {
+		dst = append(dst, ", shared by your "...)
+		dst = append(dst, label...)
+	}
+	return dst
+}
+
 func appendAmount(dst []byte, amount uint64, of Measure) []byte {
 	noun := " request"
 	switch of {

@@ -26,8 +26,8 @@ type Remainder struct {
 	// These fields are as in Reading.
 	leased, reserved, stranded uint64
 	debt                       int64
-	// unopened is set if the request will open a window, and mayOverflow if it may use the overflow counter instead.
-	unopened, mayOverflow bool
+	// unopened is set if the request will open a window.
+	unopened bool
 	// mayBorrow is set if other regions may transfer units.
 	mayBorrow bool
 }
@@ -38,20 +38,14 @@ func (r *Reading) For(plan string) Remainder {
 		return r.bucketRemainder(plan)
 	}
 
-	value := int64(r.PlanLimit(plan))
-	keepsFormerPlan := r.Window != 0 && len(r.Plans) > 0 && r.Override.Max == 0
-	if keepsFormerPlan && r.WindowMax > 0 { // a downgrade waits for the next window
-		value = max(value, int64(r.WindowMax)-r.Adjusted)
-	}
-
+	value := r.valueFor(plan)
 	rest := Remainder{
-		Max:         uint64(max(value+r.Adjusted, 0)),
-		Used:        r.Used,
-		leased:      r.Leased,
-		reserved:    r.Reserved,
-		stranded:    r.Stranded,
-		unopened:    r.Window == 0,
-		mayOverflow: r.Window == 0 && r.Shared,
+		Max:      uint64(max(value+r.Adjusted, 0)),
+		Used:     r.Used,
+		leased:   r.Leased,
+		reserved: r.Reserved,
+		stranded: r.Stranded,
+		unopened: r.Window == 0,
 	}
 	rest.Unlimited = r.Meter || r.IsUnlimited(max(uint64(value), rest.Max))
 
@@ -73,6 +67,22 @@ func (r *Reading) For(plan string) Remainder {
 	return rest
 }
 
+// valueFor returns the limit that a request on a plan gives the window, before adjustments.
+func (r *Reading) valueFor(plan string) int64 {
+	deployed := int64(r.PlanLimit(plan))
+	current := int64(r.WindowMax) - r.Adjusted
+
+	switch {
+	case r.Window == 0 || r.WindowMax == 0: // in the latter case, an adjustment hides the current value
+		return deployed
+	case r.By == ByAll: // deploys update such a window themselves
+		return current
+	case len(r.Plans) > 0 && r.Override.Max == 0: // a downgrade waits for the next window
+		return max(deployed, current)
+	}
+	return deployed
+}
+
 // rejectedUnder returns the lowest cost that the window keeps rejecting if a request gives it that limit, or 0.
 func (r *Reading) rejectedUnder(limit uint64) uint64 {
 	switch {
@@ -81,7 +91,7 @@ func (r *Reading) rejectedUnder(limit uint64) uint64 {
 	case r.Phase == Exhausted:
 		return 1
 	}
-	return 0
+	return uint64(r.RejectedCost)
 }
 
 func (r *Reading) bucketRemainder(plan string) Remainder {
@@ -125,7 +135,7 @@ type Outlook uint8
 const (
 	// Admits means that the units are there.
 	Admits Outlook = iota
-	// MayAdmit means that the outcome depends on leases, on other regions or on the overflow counter.
+	// MayAdmit means that the outcome depends on leases or on other regions.
 	MayAdmit
 	// RejectsForNow means that the request may fit once running requests have settled their reservations.
 	RejectsForNow
@@ -141,8 +151,6 @@ func (r Remainder) Outlook(cost uint64) Outlook {
 	available := r.Unleased()
 
 	switch {
-	case r.mayOverflow:
-		return MayAdmit
 	case cost > r.Max && (r.unopened || isBucket):
 		return NeverAdmits
 	case r.rejectedCost != 0 && cost >= r.rejectedCost:

@@ -25,7 +25,7 @@ func newRemainderWalk(seed uint64) *remainderWalk {
 	w.limit = Limit{ResetSeconds: 3600, AdmittedOnly: w.rand.IntN(2) == 0}
 	if w.rand.IntN(4) > 0 {
 		w.limit.By = ByConsumer
-		w.limit.MaxCallers = 10
+		w.limit.MaxCallers = 1 + w.rand.Uint32N(2)
 	}
 	if w.rand.IntN(4) == 0 {
 		w.limit.Burst = 6
@@ -89,6 +89,11 @@ func (w *remainderWalk) change() {
 	case 10, 11:
 		w.apply(Batch{Settles: w.running})
 		w.running = nil
+	case 12: // a request has timed out
+		w.apply(Batch{Returns: []Return{{Counter: w.item().ID, Window: w.reading().Window, N: 2}}})
+	case 13: // another caller may take the only counter
+		other := Item{ID: ID{Rule: w.item().ID.Rule, Caller: Digest{1}}}
+		w.apply(Batch{Takes: []Take{{Items: []Item{other}, N: 1, Units: 1}}})
 	}
 }
 
@@ -96,7 +101,7 @@ func (w *remainderWalk) reading() Reading {
 	if w.limit.By == ByAll {
 		return w.Readings("api", 0)[0]
 	}
-	return w.Callers("api", 0, func(By) []byte { return []byte("acme") })[0]
+	return w.CallerViews("api", 0, func(By) []byte { return []byte("acme") })[0]
 }
 
 // request has the log decide a request.
