@@ -145,6 +145,11 @@ func (c *collector) askFor(fl *inFlight) {
 			if common || perCaller && (seldom || c.callers.find(a.id) != a.localCounter) {
 				continue
 			}
+
+			a.dollars = first.paysDollars(n)
+			if a.dollars && !c.leasesDollars(r, a, units) {
+				continue
+			}
 			c.markLocked(a.localCounter, max(c.leases.MinLease, uint32(min(4*uint64(t.N)*uint64(units), math.MaxUint32))))
 		}
 	}
@@ -307,6 +312,7 @@ func (c *collector) collectReports(fl *inFlight, size int) int {
 func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok bool) {
 	le := lc.lease.Load()
 	rep.Counter = lc.id
+	rep.Dollars = lc.dollars && c.version >= quota.Seventh
 	if c.recalled.has(lc.id, at.mono) {
 		lc.returnLease, lc.want = true, 0
 		if le != nil {
