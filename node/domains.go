@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/tollgate/tollgate/node/ratelimit"
 	"github.com/tollgate/tollgate/node/vault"
@@ -167,6 +168,15 @@ func (d *domains) await(ctx context.Context, index uint64) error {
 	}
 	// Nothing was deployed after DeployedIndex, so d.published may never advance beyond that index.
 	return d.published.Wait(ctx, min(index, d.store.DeployedIndex()))
+}
+
+// awaitRoutes implements proxy.Config.AwaitRoutes.
+func (n *Node) awaitRoutes(timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+
+	applied := n.store.Applied() // this waits for a deploy that the ledger already knows of
+	return n.domains.published.Wait(ctx, min(applied, n.store.DeployedIndex())) == nil
 }
 
 // importOptions extends ParseOptions with two checks: a backend must not be an admin port or cluster port of

@@ -79,6 +79,8 @@ func (n *Node) makeProxy() (func(context.Context) error, error) {
 	cfg.KeysDir, cfg.KeysAllowed = filepath.Join(n.cfg.DataDir, "keys"), n.checkTarget
 	cfg.AccessLog, cfg.Stats, cfg.Usage = n.accessLog, n.calls, &customerUsage{n: n}
 	cfg.KeyUsed, cfg.Rejected, cfg.Funds = n.keyUses.note, n.recordRejection, n.store
+	cfg.Turns = n.cluster
+	cfg.AwaitRoutes = n.awaitRoutes
 	if n.tracer != nil { // avoid storing a typed nil in the interface
 		cfg.Tracer = n.tracer
 	}

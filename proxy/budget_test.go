@@ -393,7 +393,7 @@ func TestRejectedCostsNothing(t *testing.T) {
 	if a := ask(t, g.addr, "GET /d/x HTTP/1.1\r\nHost: h\r\nX-Api-Key: tg_kim\r\n\r\n"); a.code() != 20004 {
 		t.Errorf("got %s", a.raw)
 	}
-	q.settles(t, "the refused call", "take d 0 of 8", "take d 1 of 8", "settle 0: 0")
+	q.settles(t, "the refused call", "take d 0 of 8", "take d 1 of 8", "refund 0: true")
 }
 
 // formatSamples maps each provider's example file to a response in that provider's format, and its cost.

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tollgate/tollgate/proxy/plugin"
+	"github.com/tollgate/tollgate/proxy/plugin/waitroom"
 	"github.com/tollgate/tollgate/proxy/telemetry"
 	"github.com/tollgate/tollgate/proxy/telemetry/accesslog"
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
@@ -33,6 +34,10 @@ type Config struct {
 	Usage plugin.Usage
 	// Funds, if set, tells a rejected LLM request how much money remains.
 	Funds plugin.Funds
+	// Turns, if set, shares a limit's units fairly with the requests that wait on other nodes.
+	Turns waitroom.Turns
+	// AwaitRoutes, if set, waits until every deploy that Quota knows of has been published. It returns false on timeout.
+	AwaitRoutes func(timeout time.Duration) bool
 	// Places allocates concurrency slots. If nil, APIs with concurrency limits are not served.
 	Places plugin.Slots
 	// Rejected, if set, is called for each request of a known consumer that gets one of the gateway's errors. It must not block.

@@ -162,7 +162,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 		declares = d.declares
 	}
 	d.plugins, err = plugin.NewDomain(&plugin.Env{
-		Quota: p.cfg.Quota, Usage: p.cfg.Usage, UsageLimiter: &p.usageLimiter, WaitingRoom: &p.waitingRoom, Tokens: p.tokens, Admitted: d.metrics.admitted,
+		Quota: p.cfg.Quota, Usage: p.cfg.Usage, UsageLimiter: &p.usageLimiter, WaitingRoom: p.waitingRoom, Tokens: p.tokens, Admitted: d.metrics.admitted,
 		Shadowed: d.metrics.shadowed, Unsettled: d.metrics.unsettled, OverReserve: d.metrics.overReserve, OverQuota: d.metrics.overQuota,
 		Slots: p.cfg.Places, Running: &d.metrics.running, Keys: p.cfg.Keys, Products: products, Latest: func() *plugin.Domain { return p.pluginsOf(from.Key) },
 		Servers: func(from *config.HTTPProxy) (*upstream.Group, error) { return called.group(from, before) }, Upstream: &d.metrics.upstream,
@@ -173,7 +173,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 			return err == nil && ok && found.Path > 0
 		},
 		PreAPIServer: called.preAPI, Providers: called.providerKeys,
-		LLMRequests: &p.llmRequests, Funds: p.cfg.Funds, Spent: p.metrics.llm.of(from.Key),
+		Lingering: &p.lingering, Funds: p.cfg.Funds, Spent: p.metrics.llm.of(from.Key),
 		Invalid: &d.metrics.invalid, BodyBuffer: p.cfg.BodyBuffer, Spelled: decoded,
 	}, from)
 	if err != nil {
@@ -439,6 +439,7 @@ func (c *exchange) mount() (*domain, error) {
 	if err == nil && r.Unescaped != nil {
 		err = t.checkDecodedMount(r, found)
 	}
+	c.matched = match{table: t, path: r.Path, route: r.Route}
 	r.Mount(found.Path, found.Route)
 	found.API.plugins.TakeKey(&c.Exchange)
 	c.Upstream.Forwarded.Mounted, c.publicURL = r.Mounted, found.URL

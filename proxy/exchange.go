@@ -73,8 +73,9 @@ type progress struct {
 	upload *body.Upload
 	// read is true once reading of the body has started.
 	read bool
-	// readAhead is what the request has added to Proxy.readAhead.
-	readAhead int64
+	// matched and waiting are only needed if the request waits.
+	matched match
+	waiting waitingBody
 }
 
 func (p *Proxy) begin(downstream server.Downstream) *exchange {
@@ -90,9 +91,7 @@ func (p *Proxy) release(c *exchange) {
 		c.domain.release()
 	}
 	c.bodyBuffer.Held.Release()
-	if c.readAhead > 0 {
-		p.readAhead.Add(-c.readAhead)
-	}
+	c.releaseWaitingBody()
 	if c.decoded != nil {
 		c.decoded.Release()
 	}
@@ -287,6 +286,8 @@ func (c *exchange) route() error {
 		return apierror.NoEndpoint
 	}
 	c.maxBody, c.WholeBody = c.domain.bodyLimits[i].max, c.domain.bodyLimits[i].whole
+	c.matched.endpoint = i
+	c.Route = c
 	c.keepBase(i)
 	return nil
 }

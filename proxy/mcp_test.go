@@ -240,7 +240,7 @@ func TestMCPRejections(t *testing.T) {
 		{exceeded, nil, `{"id":"\u0061<","method":"tools/call","params":{"name":"search","task":{}}}`, 200, `"id":"\u0061<","error":{"code":20004,`},
 		{exceeded, nil, `{"id":1,"method":"resources/read"}`, 200, `"error":{"code":20004,`},
 		{exceeded, nil, `{"method":"tools/call","params":{"name":"search"}}`, 403, `"resultCode":20004`},
-		{quota.Verdict{Level: quota.OfProduct, ExceedsBurst: true}, nil, toolCall("search"), 200, "The product's limit has a burst below the cost of this request. Do not retry"},
+		{quota.Verdict{Level: quota.OfProduct, Reason: quota.ExceedsBurst}, nil, toolCall("search"), 200, "The product's limit has a burst below the cost of this request. Do not retry"},
 		{quota.Verdict{}, errors.New("no leader"), toolCall("search"), 200, result + "The gateway cannot check its limits right now. Retry in a few seconds (error 50300)."},
 	} {
 		g.decide(tc.verdict, tc.failure)

@@ -95,24 +95,8 @@ func (c *exchange) HoldBody() (pieces [][]byte, whole bool, err error) {
 	return nil, true, nil
 }
 
-// hidingBody is the size from which an unread HTTP/1.1 body can fill the socket's buffer. The client's disconnect then stays
-// behind it, where the gateway can't see it.
-const hidingBody = 32 << 10
-
-// ReadAhead implements plugin.Bodies. All waiting requests together use at most half of one client's share, so they never cause a
-// rejection for lack of memory by themselves.
-func (c *exchange) ReadAhead() error {
-	length := c.Request.Length
-	if c.read || c.TooLarge || length < hidingBody || c.downstream.Peer().HTTP2 {
-		return nil
-	}
-	if c.proxy.readAhead.Add(length) > c.proxy.budget.Share()/2 {
-		c.proxy.readAhead.Add(-length)
-		return nil
-	}
-	c.readAhead, c.bodyBuffer.Wait, c.bodyBuffer.Most = length, true, int(length)
-	return c.readBody()
-}
+// IsComplete implements plugin.Bodies.
+func (c *exchange) IsComplete() bool { return c.upload == nil || c.upload.IsWhole() }
 
 // HoldDecoded implements plugin.Bodies.
 func (c *exchange) HoldDecoded(r io.Reader) ([][]byte, error) {

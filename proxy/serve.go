@@ -20,6 +20,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry"
 	"github.com/tollgate/tollgate/proxy/telemetry/accesslog"
 	"github.com/tollgate/tollgate/proxy/upstream"
+	"github.com/tollgate/tollgate/store/charge"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -71,7 +72,7 @@ func (p *Proxy) respond(c *exchange, err error) {
 // conclude settles the request's accounts, given the status of its response.
 func (c *exchange) conclude(status int) {
 	if c.clientLeft {
-		status = 0
+		status = charge.NoStatus
 	}
 	c.Conclude(status)
 	if used := c.proxy.cfg.KeyUsed; used != nil && c.Consumer != nil {
@@ -135,7 +136,7 @@ var levels = [...]string{quota.NoLevel: "", quota.OfProduct: "product", quota.Of
 // record records the request's outcome. Durations and final byte counts are added when the response completes.
 func (c *exchange) record(code int, length int64) {
 	t := &c.outcome
-	reserved, charged := c.Reserved()
+	units, reserved, charged := c.Cost()
 	*t = telemetry.Outcome{
 		Series: c.series, Trace: c.trace, Host: c.Upstream.Forwarded.Host, Scheme: c.Upstream.Forwarded.Scheme,
 		ErrorStatus: c.errorStatus, Sent: length, Charged: charged, Log: c.proxy.cfg.AccessLog,
@@ -144,7 +145,7 @@ func (c *exchange) record(code int, length int64) {
 			Method: c.Request.Method, Path: c.Request.Target,
 			Domain: c.key(), Endpoint: c.endpoint, Tool: c.tool(), PublicURL: c.publicURL,
 			Status: c.Response.Status, ResultCode: code,
-			Plugin: c.By, QuotaUnits: c.Units, QuotaReserved: reserved, QuotaLevel: levels[c.Level], Waited: c.Waited, Shadowed: c.Shadowed, ClientError: c.ClientError,
+			Plugin: c.By, QuotaUnits: units, QuotaReserved: reserved, QuotaLevel: levels[c.Level], Waited: c.Waited, Shadowed: c.Shadowed, ClientError: c.ClientError,
 			Upstream: c.Server, NamedAddress: c.ServerAddress, UpstreamTime: c.ServerTook,
 		},
 	}

@@ -2346,6 +2346,223 @@ func (*TransferResponse) Descriptor() ([]byte, []int) {
 	return file_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{40}
 }
 
+// The fields of these messages are described in package turns.
+type TurnsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Reports       []*TurnReport          `protobuf:"bytes,2,rep,name=reports,proto3" json:"reports,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TurnsRequest) Reset() {
+	*x = TurnsRequest{}
+	mi := &file_cluster_clusterpb_cluster_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TurnsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TurnsRequest) ProtoMessage() {}
+
+func (x *TurnsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_clusterpb_cluster_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TurnsRequest.ProtoReflect.Descriptor instead.
+func (*TurnsRequest) Descriptor() ([]byte, []int) {
+	return file_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *TurnsRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *TurnsRequest) GetReports() []*TurnReport {
+	if x != nil {
+		return x.Reports
+	}
+	return nil
+}
+
+type TurnReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Rule          uint64                 `protobuf:"varint,1,opt,name=rule,proto3" json:"rule,omitempty"`
+	Caller        []byte                 `protobuf:"bytes,2,opt,name=caller,proto3" json:"caller,omitempty"`
+	Admitted      uint64                 `protobuf:"varint,3,opt,name=admitted,proto3" json:"admitted,omitempty"`
+	Blocked       bool                   `protobuf:"varint,4,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TurnReport) Reset() {
+	*x = TurnReport{}
+	mi := &file_cluster_clusterpb_cluster_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TurnReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TurnReport) ProtoMessage() {}
+
+func (x *TurnReport) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_clusterpb_cluster_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TurnReport.ProtoReflect.Descriptor instead.
+func (*TurnReport) Descriptor() ([]byte, []int) {
+	return file_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *TurnReport) GetRule() uint64 {
+	if x != nil {
+		return x.Rule
+	}
+	return 0
+}
+
+func (x *TurnReport) GetCaller() []byte {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
+}
+
+func (x *TurnReport) GetAdmitted() uint64 {
+	if x != nil {
+		return x.Admitted
+	}
+	return 0
+}
+
+func (x *TurnReport) GetBlocked() bool {
+	if x != nil {
+		return x.Blocked
+	}
+	return false
+}
+
+type TurnsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Positions     []*TurnPosition        `protobuf:"bytes,1,rep,name=positions,proto3" json:"positions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TurnsResponse) Reset() {
+	*x = TurnsResponse{}
+	mi := &file_cluster_clusterpb_cluster_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TurnsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TurnsResponse) ProtoMessage() {}
+
+func (x *TurnsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_clusterpb_cluster_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TurnsResponse.ProtoReflect.Descriptor instead.
+func (*TurnsResponse) Descriptor() ([]byte, []int) {
+	return file_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *TurnsResponse) GetPositions() []*TurnPosition {
+	if x != nil {
+		return x.Positions
+	}
+	return nil
+}
+
+type TurnPosition struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Contested     bool                   `protobuf:"varint,1,opt,name=contested,proto3" json:"contested,omitempty"`
+	Lead          uint64                 `protobuf:"varint,2,opt,name=lead,proto3" json:"lead,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TurnPosition) Reset() {
+	*x = TurnPosition{}
+	mi := &file_cluster_clusterpb_cluster_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TurnPosition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TurnPosition) ProtoMessage() {}
+
+func (x *TurnPosition) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_clusterpb_cluster_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TurnPosition.ProtoReflect.Descriptor instead.
+func (*TurnPosition) Descriptor() ([]byte, []int) {
+	return file_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *TurnPosition) GetContested() bool {
+	if x != nil {
+		return x.Contested
+	}
+	return false
+}
+
+func (x *TurnPosition) GetLead() uint64 {
+	if x != nil {
+		return x.Lead
+	}
+	return 0
+}
+
 var File_cluster_clusterpb_cluster_proto protoreflect.FileDescriptor
 
 const file_cluster_clusterpb_cluster_proto_rawDesc = "" +
@@ -2492,12 +2709,27 @@ const file_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\rLeaveResponse\"!\n" +
 	"\x0fTransferRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x12\n" +
-	"\x10TransferResponse2\xaa\f\n" +
+	"\x10TransferResponse\"]\n" +
+	"\fTurnsRequest\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x129\n" +
+	"\areports\x18\x02 \x03(\v2\x1f.tollgate.cluster.v1.TurnReportR\areports\"n\n" +
+	"\n" +
+	"TurnReport\x12\x12\n" +
+	"\x04rule\x18\x01 \x01(\x04R\x04rule\x12\x16\n" +
+	"\x06caller\x18\x02 \x01(\fR\x06caller\x12\x1a\n" +
+	"\badmitted\x18\x03 \x01(\x04R\badmitted\x12\x18\n" +
+	"\ablocked\x18\x04 \x01(\bR\ablocked\"P\n" +
+	"\rTurnsResponse\x12?\n" +
+	"\tpositions\x18\x01 \x03(\v2!.tollgate.cluster.v1.TurnPositionR\tpositions\"@\n" +
+	"\fTurnPosition\x12\x1c\n" +
+	"\tcontested\x18\x01 \x01(\bR\tcontested\x12\x12\n" +
+	"\x04lead\x18\x02 \x01(\x04R\x04lead2\xfa\f\n" +
 	"\aCluster\x12W\n" +
 	"\bIdentify\x12$.tollgate.cluster.v1.IdentifyRequest\x1a%.tollgate.cluster.v1.IdentifyResponse\x12`\n" +
 	"\vSubmitFrame\x12'.tollgate.cluster.v1.SubmitFrameRequest\x1a(.tollgate.cluster.v1.SubmitFrameResponse\x12c\n" +
 	"\fSubmitPlaces\x12(.tollgate.cluster.v1.SubmitPlacesRequest\x1a).tollgate.cluster.v1.SubmitPlacesResponse\x12R\n" +
-	"\x05Relay\x12!.tollgate.cluster.v1.RelayRequest\x1a\".tollgate.cluster.v1.RelayResponse(\x010\x01\x12Q\n" +
+	"\x05Relay\x12!.tollgate.cluster.v1.RelayRequest\x1a\".tollgate.cluster.v1.RelayResponse(\x010\x01\x12N\n" +
+	"\x05Turns\x12!.tollgate.cluster.v1.TurnsRequest\x1a\".tollgate.cluster.v1.TurnsResponse\x12Q\n" +
 	"\x06Report\x12\".tollgate.cluster.v1.ReportRequest\x1a#.tollgate.cluster.v1.ReportResponse\x12Q\n" +
 	"\x06Served\x12\".tollgate.cluster.v1.ServedRequest\x1a#.tollgate.cluster.v1.ServedResponse\x12Q\n" +
 	"\x06Digest\x12\".tollgate.cluster.v1.DigestRequest\x1a#.tollgate.cluster.v1.DigestResponse\x12N\n" +
@@ -2526,7 +2758,7 @@ func file_cluster_clusterpb_cluster_proto_rawDescGZIP() []byte {
 	return file_cluster_clusterpb_cluster_proto_rawDescData
 }
 
-var file_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
 var file_cluster_clusterpb_cluster_proto_goTypes = []any{
 	(*IdentifyRequest)(nil),      // 0: tollgate.cluster.v1.IdentifyRequest
 	(*IdentifyResponse)(nil),     // 1: tollgate.cluster.v1.IdentifyResponse
@@ -2569,6 +2801,10 @@ var file_cluster_clusterpb_cluster_proto_goTypes = []any{
 	(*LeaveResponse)(nil),        // 38: tollgate.cluster.v1.LeaveResponse
 	(*TransferRequest)(nil),      // 39: tollgate.cluster.v1.TransferRequest
 	(*TransferResponse)(nil),     // 40: tollgate.cluster.v1.TransferResponse
+	(*TurnsRequest)(nil),         // 41: tollgate.cluster.v1.TurnsRequest
+	(*TurnReport)(nil),           // 42: tollgate.cluster.v1.TurnReport
+	(*TurnsResponse)(nil),        // 43: tollgate.cluster.v1.TurnsResponse
+	(*TurnPosition)(nil),         // 44: tollgate.cluster.v1.TurnPosition
 }
 var file_cluster_clusterpb_cluster_proto_depIdxs = []int32{
 	21, // 0: tollgate.cluster.v1.UsageRequest.archives:type_name -> tollgate.cluster.v1.UsageArchive
@@ -2576,47 +2812,51 @@ var file_cluster_clusterpb_cluster_proto_depIdxs = []int32{
 	29, // 2: tollgate.cluster.v1.OverviewResponse.certificates:type_name -> tollgate.cluster.v1.Certificate
 	25, // 3: tollgate.cluster.v1.OverviewResponse.traffic:type_name -> tollgate.cluster.v1.TargetTraffic
 	28, // 4: tollgate.cluster.v1.PlacesResponse.uses:type_name -> tollgate.cluster.v1.PlaceUse
-	0,  // 5: tollgate.cluster.v1.Cluster.Identify:input_type -> tollgate.cluster.v1.IdentifyRequest
-	2,  // 6: tollgate.cluster.v1.Cluster.SubmitFrame:input_type -> tollgate.cluster.v1.SubmitFrameRequest
-	4,  // 7: tollgate.cluster.v1.Cluster.SubmitPlaces:input_type -> tollgate.cluster.v1.SubmitPlacesRequest
-	6,  // 8: tollgate.cluster.v1.Cluster.Relay:input_type -> tollgate.cluster.v1.RelayRequest
-	10, // 9: tollgate.cluster.v1.Cluster.Report:input_type -> tollgate.cluster.v1.ReportRequest
-	14, // 10: tollgate.cluster.v1.Cluster.Served:input_type -> tollgate.cluster.v1.ServedRequest
-	12, // 11: tollgate.cluster.v1.Cluster.Digest:input_type -> tollgate.cluster.v1.DigestRequest
-	16, // 12: tollgate.cluster.v1.Cluster.Stats:input_type -> tollgate.cluster.v1.StatsRequest
-	18, // 13: tollgate.cluster.v1.Cluster.Rejections:input_type -> tollgate.cluster.v1.RejectionsRequest
-	23, // 14: tollgate.cluster.v1.Cluster.Overview:input_type -> tollgate.cluster.v1.OverviewRequest
-	26, // 15: tollgate.cluster.v1.Cluster.Places:input_type -> tollgate.cluster.v1.PlacesRequest
-	20, // 16: tollgate.cluster.v1.Cluster.Usage:input_type -> tollgate.cluster.v1.UsageRequest
-	8,  // 17: tollgate.cluster.v1.Cluster.AnswerRegion:input_type -> tollgate.cluster.v1.AnswerRegionRequest
-	31, // 18: tollgate.cluster.v1.Cluster.Apply:input_type -> tollgate.cluster.v1.ApplyRequest
-	33, // 19: tollgate.cluster.v1.Cluster.ReadIndex:input_type -> tollgate.cluster.v1.ReadIndexRequest
-	35, // 20: tollgate.cluster.v1.Cluster.Join:input_type -> tollgate.cluster.v1.JoinRequest
-	37, // 21: tollgate.cluster.v1.Cluster.Leave:input_type -> tollgate.cluster.v1.LeaveRequest
-	39, // 22: tollgate.cluster.v1.Cluster.Transfer:input_type -> tollgate.cluster.v1.TransferRequest
-	1,  // 23: tollgate.cluster.v1.Cluster.Identify:output_type -> tollgate.cluster.v1.IdentifyResponse
-	3,  // 24: tollgate.cluster.v1.Cluster.SubmitFrame:output_type -> tollgate.cluster.v1.SubmitFrameResponse
-	5,  // 25: tollgate.cluster.v1.Cluster.SubmitPlaces:output_type -> tollgate.cluster.v1.SubmitPlacesResponse
-	7,  // 26: tollgate.cluster.v1.Cluster.Relay:output_type -> tollgate.cluster.v1.RelayResponse
-	11, // 27: tollgate.cluster.v1.Cluster.Report:output_type -> tollgate.cluster.v1.ReportResponse
-	15, // 28: tollgate.cluster.v1.Cluster.Served:output_type -> tollgate.cluster.v1.ServedResponse
-	13, // 29: tollgate.cluster.v1.Cluster.Digest:output_type -> tollgate.cluster.v1.DigestResponse
-	17, // 30: tollgate.cluster.v1.Cluster.Stats:output_type -> tollgate.cluster.v1.StatsResponse
-	19, // 31: tollgate.cluster.v1.Cluster.Rejections:output_type -> tollgate.cluster.v1.RejectionsResponse
-	24, // 32: tollgate.cluster.v1.Cluster.Overview:output_type -> tollgate.cluster.v1.OverviewResponse
-	27, // 33: tollgate.cluster.v1.Cluster.Places:output_type -> tollgate.cluster.v1.PlacesResponse
-	22, // 34: tollgate.cluster.v1.Cluster.Usage:output_type -> tollgate.cluster.v1.UsageResponse
-	9,  // 35: tollgate.cluster.v1.Cluster.AnswerRegion:output_type -> tollgate.cluster.v1.AnswerRegionResponse
-	32, // 36: tollgate.cluster.v1.Cluster.Apply:output_type -> tollgate.cluster.v1.ApplyResponse
-	34, // 37: tollgate.cluster.v1.Cluster.ReadIndex:output_type -> tollgate.cluster.v1.ReadIndexResponse
-	36, // 38: tollgate.cluster.v1.Cluster.Join:output_type -> tollgate.cluster.v1.JoinResponse
-	38, // 39: tollgate.cluster.v1.Cluster.Leave:output_type -> tollgate.cluster.v1.LeaveResponse
-	40, // 40: tollgate.cluster.v1.Cluster.Transfer:output_type -> tollgate.cluster.v1.TransferResponse
-	23, // [23:41] is the sub-list for method output_type
-	5,  // [5:23] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	42, // 5: tollgate.cluster.v1.TurnsRequest.reports:type_name -> tollgate.cluster.v1.TurnReport
+	44, // 6: tollgate.cluster.v1.TurnsResponse.positions:type_name -> tollgate.cluster.v1.TurnPosition
+	0,  // 7: tollgate.cluster.v1.Cluster.Identify:input_type -> tollgate.cluster.v1.IdentifyRequest
+	2,  // 8: tollgate.cluster.v1.Cluster.SubmitFrame:input_type -> tollgate.cluster.v1.SubmitFrameRequest
+	4,  // 9: tollgate.cluster.v1.Cluster.SubmitPlaces:input_type -> tollgate.cluster.v1.SubmitPlacesRequest
+	6,  // 10: tollgate.cluster.v1.Cluster.Relay:input_type -> tollgate.cluster.v1.RelayRequest
+	41, // 11: tollgate.cluster.v1.Cluster.Turns:input_type -> tollgate.cluster.v1.TurnsRequest
+	10, // 12: tollgate.cluster.v1.Cluster.Report:input_type -> tollgate.cluster.v1.ReportRequest
+	14, // 13: tollgate.cluster.v1.Cluster.Served:input_type -> tollgate.cluster.v1.ServedRequest
+	12, // 14: tollgate.cluster.v1.Cluster.Digest:input_type -> tollgate.cluster.v1.DigestRequest
+	16, // 15: tollgate.cluster.v1.Cluster.Stats:input_type -> tollgate.cluster.v1.StatsRequest
+	18, // 16: tollgate.cluster.v1.Cluster.Rejections:input_type -> tollgate.cluster.v1.RejectionsRequest
+	23, // 17: tollgate.cluster.v1.Cluster.Overview:input_type -> tollgate.cluster.v1.OverviewRequest
+	26, // 18: tollgate.cluster.v1.Cluster.Places:input_type -> tollgate.cluster.v1.PlacesRequest
+	20, // 19: tollgate.cluster.v1.Cluster.Usage:input_type -> tollgate.cluster.v1.UsageRequest
+	8,  // 20: tollgate.cluster.v1.Cluster.AnswerRegion:input_type -> tollgate.cluster.v1.AnswerRegionRequest
+	31, // 21: tollgate.cluster.v1.Cluster.Apply:input_type -> tollgate.cluster.v1.ApplyRequest
+	33, // 22: tollgate.cluster.v1.Cluster.ReadIndex:input_type -> tollgate.cluster.v1.ReadIndexRequest
+	35, // 23: tollgate.cluster.v1.Cluster.Join:input_type -> tollgate.cluster.v1.JoinRequest
+	37, // 24: tollgate.cluster.v1.Cluster.Leave:input_type -> tollgate.cluster.v1.LeaveRequest
+	39, // 25: tollgate.cluster.v1.Cluster.Transfer:input_type -> tollgate.cluster.v1.TransferRequest
+	1,  // 26: tollgate.cluster.v1.Cluster.Identify:output_type -> tollgate.cluster.v1.IdentifyResponse
+	3,  // 27: tollgate.cluster.v1.Cluster.SubmitFrame:output_type -> tollgate.cluster.v1.SubmitFrameResponse
+	5,  // 28: tollgate.cluster.v1.Cluster.SubmitPlaces:output_type -> tollgate.cluster.v1.SubmitPlacesResponse
+	7,  // 29: tollgate.cluster.v1.Cluster.Relay:output_type -> tollgate.cluster.v1.RelayResponse
+	43, // 30: tollgate.cluster.v1.Cluster.Turns:output_type -> tollgate.cluster.v1.TurnsResponse
+	11, // 31: tollgate.cluster.v1.Cluster.Report:output_type -> tollgate.cluster.v1.ReportResponse
+	15, // 32: tollgate.cluster.v1.Cluster.Served:output_type -> tollgate.cluster.v1.ServedResponse
+	13, // 33: tollgate.cluster.v1.Cluster.Digest:output_type -> tollgate.cluster.v1.DigestResponse
+	17, // 34: tollgate.cluster.v1.Cluster.Stats:output_type -> tollgate.cluster.v1.StatsResponse
+	19, // 35: tollgate.cluster.v1.Cluster.Rejections:output_type -> tollgate.cluster.v1.RejectionsResponse
+	24, // 36: tollgate.cluster.v1.Cluster.Overview:output_type -> tollgate.cluster.v1.OverviewResponse
+	27, // 37: tollgate.cluster.v1.Cluster.Places:output_type -> tollgate.cluster.v1.PlacesResponse
+	22, // 38: tollgate.cluster.v1.Cluster.Usage:output_type -> tollgate.cluster.v1.UsageResponse
+	9,  // 39: tollgate.cluster.v1.Cluster.AnswerRegion:output_type -> tollgate.cluster.v1.AnswerRegionResponse
+	32, // 40: tollgate.cluster.v1.Cluster.Apply:output_type -> tollgate.cluster.v1.ApplyResponse
+	34, // 41: tollgate.cluster.v1.Cluster.ReadIndex:output_type -> tollgate.cluster.v1.ReadIndexResponse
+	36, // 42: tollgate.cluster.v1.Cluster.Join:output_type -> tollgate.cluster.v1.JoinResponse
+	38, // 43: tollgate.cluster.v1.Cluster.Leave:output_type -> tollgate.cluster.v1.LeaveResponse
+	40, // 44: tollgate.cluster.v1.Cluster.Transfer:output_type -> tollgate.cluster.v1.TransferResponse
+	26, // [26:45] is the sub-list for method output_type
+	7,  // [7:26] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_cluster_clusterpb_cluster_proto_init() }
@@ -2630,7 +2870,7 @@ func file_cluster_clusterpb_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_clusterpb_cluster_proto_rawDesc), len(file_cluster_clusterpb_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   41,
+			NumMessages:   45,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,6 +26,7 @@ const (
 	Cluster_SubmitFrame_FullMethodName  = "/tollgate.cluster.v1.Cluster/SubmitFrame"
 	Cluster_SubmitPlaces_FullMethodName = "/tollgate.cluster.v1.Cluster/SubmitPlaces"
 	Cluster_Relay_FullMethodName        = "/tollgate.cluster.v1.Cluster/Relay"
+	Cluster_Turns_FullMethodName        = "/tollgate.cluster.v1.Cluster/Turns"
 	Cluster_Report_FullMethodName       = "/tollgate.cluster.v1.Cluster/Report"
 	Cluster_Served_FullMethodName       = "/tollgate.cluster.v1.Cluster/Served"
 	Cluster_Digest_FullMethodName       = "/tollgate.cluster.v1.Cluster/Digest"
@@ -56,6 +57,8 @@ type ClusterClient interface {
 	// Relay asks the leader to decide another node's requests from its own leases. Each
 	// message gets one response, in order, and must not be retried.
 	Relay(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[RelayRequest, RelayResponse], error)
+	// Turns tells a node with waiting requests how far it is ahead of the other such nodes.
+	Turns(ctx context.Context, in *TurnsRequest, opts ...grpc.CallOption) (*TurnsResponse, error)
 	// Report makes a node commit its lease usage for an API to the log, so that quota
 	// reads include it.
 	Report(ctx context.Context, in *ReportRequest, opts ...grpc.CallOption) (*ReportResponse, error)
@@ -138,6 +141,16 @@ func (c *clusterClient) Relay(ctx context.Context, opts ...grpc.CallOption) (grp
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Cluster_RelayClient = grpc.BidiStreamingClient[RelayRequest, RelayResponse]
+
+func (c *clusterClient) Turns(ctx context.Context, in *TurnsRequest, opts ...grpc.CallOption) (*TurnsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TurnsResponse)
+	err := c.cc.Invoke(ctx, Cluster_Turns_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
 
 func (c *clusterClient) Report(ctx context.Context, in *ReportRequest, opts ...grpc.CallOption) (*ReportResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -302,6 +315,8 @@ type ClusterServer interface {
 	// Relay asks the leader to decide another node's requests from its own leases. Each
 	// message gets one response, in order, and must not be retried.
 	Relay(grpc.BidiStreamingServer[RelayRequest, RelayResponse]) error
+	// Turns tells a node with waiting requests how far it is ahead of the other such nodes.
+	Turns(context.Context, *TurnsRequest) (*TurnsResponse, error)
 	// Report makes a node commit its lease usage for an API to the log, so that quota
 	// reads include it.
 	Report(context.Context, *ReportRequest) (*ReportResponse, error)
@@ -353,6 +368,9 @@ func (UnimplementedClusterServer) SubmitPlaces(context.Context, *SubmitPlacesReq
 }
 func (UnimplementedClusterServer) Relay(grpc.BidiStreamingServer[RelayRequest, RelayResponse]) error {
 	return status.Error(codes.Unimplemented, "method Relay not implemented")
+}
+func (UnimplementedClusterServer) Turns(context.Context, *TurnsRequest) (*TurnsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Turns not implemented")
 }
 func (UnimplementedClusterServer) Report(context.Context, *ReportRequest) (*ReportResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Report not implemented")
@@ -477,6 +495,24 @@ func _Cluster_Relay_Handler(srv interface{}, stream grpc.ServerStream) error {
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Cluster_RelayServer = grpc.BidiStreamingServer[RelayRequest, RelayResponse]
+
+func _Cluster_Turns_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TurnsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).Turns(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_Turns_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).Turns(ctx, req.(*TurnsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
 
 func _Cluster_Report_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ReportRequest)
@@ -741,6 +777,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SubmitPlaces",
 			Handler:    _Cluster_SubmitPlaces_Handler,
+		},
+		{
+			MethodName: "Turns",
+			Handler:    _Cluster_Turns_Handler,
 		},
 		{
 			MethodName: "Report",

@@ -78,9 +78,41 @@ func (l *Ledger) separate(all *reservation, c *quota.Request, v *quota.Verdict) 
 	}
 }
 
+// AwaitsStatus implements quota.Conditional.
+func (c *conditional) AwaitsStatus() bool {
+	hasStatuses := func(p reservedPart) bool { return len(p.rule.Statuses) > 0 }
+	return len(c.statuses) > 0 || slices.ContainsFunc(c.parts, hasStatuses)
+}
+
 // Release implements quota.Conditional.
-func (c *conditional) Release(status int) {
-	c.free(func(r *rule) bool { return !r.Statuses.Counts(status) || r.followsCost() && !c.statuses.Counts(status) })
+func (c *conditional) Release(status int, standings []quota.Standing) {
+	isFree := func(r *rule) bool { return !r.Statuses.Counts(status) || r.followsCost() && !c.statuses.Counts(status) }
+	for i := range c.parts {
+		if p := &c.parts[i]; isFree(p.rule) {
+			p.addTo(standings)
+		}
+	}
+	c.free(isFree)
+}
+
+// addTo adds released units to their limit's standing, which was read while they were reserved.
+func (p *reservedPart) addTo(standings []quota.Standing) {
+	for i := range standings {
+		s := &standings[i]
+		if s.Level != p.rule.level || s.Name != p.rule.Name() {
+			continue
+		}
+
+		limit := s.Max
+		if p.rule.IsBucket() { // the next request can pass at once
+			limit = p.rule.Pace(p.limitValue).Burst
+			s.ResetMillis = 0
+			s.Estimate.ResetMillis = 0
+		}
+		s.Remaining = min(s.Remaining+p.units, limit)
+		s.Estimate.Remaining = min(s.Estimate.Remaining+p.units, limit)
+		s.Estimate.Known = s.Estimate.Known || s.Estimate.ResetMillis > 0 // it was withheld if these were the last units
+	}
 }
 
 // Settle implements quota.Conditional.

@@ -9,7 +9,9 @@ import (
 
 // complete adds to a verdict what doesn't depend on who has decided it.
 func (l *Ledger) complete(cl *class, c *quota.Request, v *quota.Verdict) {
-	v.ExceedsBurst = !v.Admitted && l.exceedsBurst(cl, c)
+	if !v.Admitted {
+		v.Reason = l.reason(cl, c, v)
+	}
 	l.shadow(cl, c, v)
 	r, reserves := v.Reservation.(*reservation)
 	if reserves && slices.ContainsFunc(r.parts, reservedPart.hasLastUnits) || v.Payment != nil && (len(c.Statuses) > 0 || c.Refundable) {
@@ -19,6 +21,20 @@ func (l *Ledger) complete(cl *class, c *quota.Request, v *quota.Verdict) {
 		r.keepAlive()
 		l.separate(r, c, v)
 	}
+}
+
+// reason returns the reason for a rejection. The log's released encoding has no field for it, and marks a temporary
+// rejection by its RetryAfter instead.
+func (l *Ledger) reason(cl *class, c *quota.Request, v *quota.Verdict) quota.Reason {
+	switch {
+	case l.exceedsBurst(cl, c):
+		return quota.ExceedsBurst
+	case v.Insufficient, v.By == nil, v.By.IsBucket():
+		return quota.UsedUp
+	case v.RetryAfter == quota.RejectedForNow, v.By.IsBudget() && v.RetryAfter < quota.RejectedForNow:
+		return quota.Reserved
+	}
+	return quota.UsedUp
 }
 
 // hasLastUnits reports whether the log has left the counter with hardly enough for another request.

@@ -172,7 +172,7 @@ func (m *simMixed) staysListed(who simCaller, b quota.Balance) {
 		onBalance += r.cost * bit(r.payment != nil)
 		for _, a := range r.asks {
 			reserves := func(l *mixedRule) bool { return l.ThenPrepaid && !l.CountsRequests && !l.has[withOverflow] }
-			onAllowance += r.cost * bit((a.Reserve || a.Statuses != nil) && a.verdict.Admitted && a.verdict.Payment == nil && slices.ContainsFunc(a.rules, reserves))
+			onAllowance += r.cost * bit((r.reservesAllowance() || a.Statuses != nil) && a.counts() && a.verdict.Payment == nil && slices.ContainsFunc(a.rules, reserves))
 		}
 	}
 	if refund := m.book(who.name).refund; b.Lost+refund.Reserved < onBalance || b.LostAllowance+refund.Allowance < onAllowance {
@@ -201,10 +201,10 @@ func (m *simMixed) allowanceFirst(who simCaller, b quota.Balance) {
 			switch {
 			case !slices.Contains(a.rules, allowance):
 			case a.verdict.Payment != nil:
-				inPlace += allowance.costOf(r.final) * bit(r.final > 0 && !r.isCrashed())
+				inPlace += allowance.costOf(r.final) * bit(r.final > 0 && a.counts() && !r.isCrashed())
 				dearest = max(dearest, allowance.costOf(r.cost))
 			case r.isCrashed() && (a.verdict.Admitted || !a.done || a.undecided):
-				used += a.held(allowance) * bit(r.ended != 0 || !a.Reserve || allowance.CountsRequests) // otherwise it is still reserved
+				used += a.held(allowance) * bit(r.ended != 0 || a.refunded || !r.reservesAllowance() || allowance.CountsRequests) // otherwise it is still reserved
 			case a.verdict.Admitted:
 				used += a.kept(allowance)
 			}
@@ -278,7 +278,7 @@ func (m *simMixed) served(rule *mixedRule) (served, doubtful int64) {
 			if !slices.Contains(a.rules, rule) {
 				continue
 			}
-			if r.forwarded && !(rule.ThenPrepaid && r.payment != nil) && !r.isReleased(rule) {
+			if r.forwarded && a.counts() && !(rule.ThenPrepaid && r.payment != nil) && !r.isReleased(rule) {
 				served += int64(rule.costOf(r.reported))
 			}
 			if r.isCrashed() {

@@ -79,6 +79,8 @@ type mixedWindow struct {
 // mixedOutcomes counts what the schedules have reached.
 type mixedOutcomes struct {
 	served, rejected, paid, reversed, lost, lostAllowance, refunded, inBulk, relayed, released, overridden, overBudget uint64
+	// These count stages that were taken again after a wait, waits that a deploy ended, and exactly checked windows.
+	retaken, dismissed, exact uint64
 }
 
 func (o *mixedOutcomes) add(p mixedOutcomes) {
@@ -86,6 +88,7 @@ func (o *mixedOutcomes) add(p mixedOutcomes) {
 		o.served + p.served, o.rejected + p.rejected, o.paid + p.paid, o.reversed + p.reversed, o.lost + p.lost,
 		o.lostAllowance + p.lostAllowance, o.refunded + p.refunded, o.inBulk + p.inBulk, o.relayed + p.relayed,
 		o.released + p.released, o.overridden + p.overridden, o.overBudget + p.overBudget,
+		o.retaken + p.retaken, o.dismissed + p.dismissed, o.exact + p.exact,
 	}
 }
 
@@ -214,7 +217,7 @@ func (m *simMixed) checkRequests() {
 	}
 	for _, r := range m.rules {
 		for _, who := range m.callers[:1+(len(m.callers)-1)*int(bit(r.By != quota.ByAll))] {
-			own := slices.DeleteFunc(slices.Clone(all), func(a *mixedAsk) bool { return !a.needs(r, who) })
+			own := slices.DeleteFunc(slices.Clone(all), func(a *mixedAsk) bool { return !a.appliesTo(r, who) })
 			switch {
 			case r.Shadow || r.Meter:
 			case r.IsBucket():
@@ -231,8 +234,8 @@ func (m *simMixed) checkRequests() {
 	}
 }
 
-// needs reports whether a request needs units from a caller's counter.
-func (a *mixedAsk) needs(r *mixedRule, who simCaller) bool {
+// appliesTo reports whether a request needs units from a caller's counter.
+func (a *mixedAsk) appliesTo(r *mixedRule, who simCaller) bool {
 	return slices.Contains(a.rules, r) && r.counterOf(a.of.caller) == r.counterOf(who)
 }
 
@@ -395,7 +398,7 @@ func (m *simMixed) explain(a *mixedAsk, all []*mixedAsk) {
 
 // mayReturn reports whether a running request had units of an allowance reserved while another one was decided.
 func (a *mixedAsk) mayReturn(allowance *mixedRule, other *mixedAsk) bool {
-	shares := a.needs(allowance, other.of.caller) || allowance.has[withOverflow] && slices.Contains(a.rules, allowance)
+	shares := a.appliesTo(allowance, other.of.caller) || allowance.has[withOverflow] && slices.Contains(a.rules, allowance)
 	return a != other && shares && (a.Reserve || a.Statuses != nil) && a.begun <= other.answered && a.of.ended+20*ms >= other.begun && a.verdict.Admitted
 }
 
@@ -429,7 +432,7 @@ func (m *simMixed) exceedsPace(r *mixedRule, a *mixedAsk, all []*mixedAsk) bool 
 	}
 	var uses []use
 	for _, other := range all {
-		if other != a && other.needs(r, a.of.caller) && other.begun <= a.answered && (other.verdict.Admitted || other.undecided || !other.done) {
+		if other != a && other.appliesTo(r, a.of.caller) && other.begun <= a.answered && (other.verdict.Admitted || other.undecided || !other.done) {
 			uses = append(uses, use{max(other.answered, other.settled) + 20*ms, other.held(r)})
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tollgate/tollgate/store/charge"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -38,7 +39,7 @@ func (r *mixedRequest) isFree() bool {
 
 // isReleased reports whether a limit doesn't count the request because of its status.
 func (r *mixedRequest) isReleased(l *mixedRule) bool {
-	if r.status == statusNone || r.status == statusOK {
+	if r.outcome != charge.NoCapacity && (r.status == statusNone || r.status == statusOK) {
 		return false
 	}
 	return l.has[withStatuses] || r.m.has[withCostStatuses] && !l.has[withCap] && (!l.CountsRequests || l.ThenPrepaid)
@@ -230,7 +231,7 @@ func (m *simMixed) checkBudgets() {
 		}
 		var served, admitted, doubtful, died uint64
 		for _, r := range m.requests {
-			if r.caller != who || !slices.ContainsFunc(r.asks, func(a *mixedAsk) bool { return a.Budget && a.verdict.Admitted }) {
+			if r.caller != who || !slices.ContainsFunc(r.asks, func(a *mixedAsk) bool { return a.Budget && a.counts() }) {
 				continue
 			}
 			admitted += min(r.cost, r.final)

@@ -190,6 +190,9 @@ func drawPlan(seed uint64) (limits []mixedLimit, has features) {
 	if offer && seed%81 == 15 {
 		return queueingPlan(rng)
 	}
+	if offer && seed%81 == 24 {
+		return stagedPlan(rng)
+	}
 	add := func(kind feature) {
 		l := drawLimit(rng, kind, offer)
 		twin := slices.ContainsFunc(limits, func(o mixedLimit) bool { return o.Name() == l.Name() && o.owner() == l.owner() })
@@ -243,6 +246,32 @@ func waitingPlan(rng *rand.Rand) (limits []mixedLimit, has features) {
 	maps.Copy(has, rate.has)
 	maps.Copy(has, total.has)
 	return []mixedLimit{rate, total}, has
+}
+
+// stagedPlan returns an ample quota at each stage, and tight limits that make requests wait at the later ones.
+func stagedPlan(rng *rand.Rand) (limits []mixedLimit, has features) {
+	has = features{withDeploys: true, withCosts: true}
+	for _, f := range []feature{withReservations, withQueue, withCostStatuses} {
+		has[f] = rng.IntN(2) == 0
+	}
+
+	add := func(kind feature, value uint64, options ...feature) {
+		l, _ := buildLimit(rng, kind, options)
+		l.Max = value
+		limits = append(limits, l)
+		maps.Copy(has, l.has)
+	}
+	add(withQuota, 100_000, withBeforeAuth, withSingles)
+	add(withRate, 200, withBeforeAuth, withCallers)
+	add(withQuota, 100_000, withCallers)
+	add(withRate, 150, withWait)
+	if rng.IntN(2) == 0 {
+		add(withCap, 100, withWait)
+	}
+	if rng.IntN(2) == 0 {
+		add(withBalance, quota.MeterMax)
+	}
+	return limits, has
 }
 
 // queueingPlan returns a quota per caller that is large enough for bulk leases, on a route whose requests wait for a slot.

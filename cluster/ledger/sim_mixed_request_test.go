@@ -3,11 +3,12 @@ package ledger
 import (
 	"slices"
 
+	"github.com/tollgate/tollgate/store/charge"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
 // mixedRequest follows a request through the stages of the proxy: the limits before and after authentication, a wait for
-// a concurrency slot, the target's caps, and the backend. It makes the same calls as package plugin does.
+// a concurrency slot, the target's caps, and the backend. Like the proxy, it only tells its Charge what happens.
 type mixedRequest struct {
 	m      *simMixed
 	node   *simNode
@@ -19,14 +20,19 @@ type mixedRequest struct {
 	cost    uint64
 	metered bool
 	asks    []*mixedAsk
+	route   charge.Route
+	charge  charge.Charge
+	outcome charge.Outcome
+
+	// The remaining fields are for the checker. payment is set while a balance pays, and hasSlot once the request has
+	// left the queue.
 	payment quota.Reservation
+	hasSlot bool
 	// forwarded is set once a backend has the request. reported is then the cost that its response will report, and final is
 	// what it will cost, given its status.
 	forwarded       bool
 	reported, final uint64
 	status          int
-	// resumes holds the functions that bring the request back into the usage records after its wait for a slot.
-	resumes []func()
 	// ended is the real time at which the request was concluded, or 0.
 	ended int64
 }
@@ -35,7 +41,10 @@ type mixedRequest struct {
 type mixedAsk struct {
 	of *mixedRequest
 	quota.Request
-	waiting *request
+	needs *charge.Needs
+	// attempts counts the earlier asks of the same wait.
+	attempts int
+	waiting  *request
 	// rules lists the limits that apply, according to the plan.
 	rules           []*mixedRule
 	begun, answered int64
@@ -52,7 +61,9 @@ type mixedAsk struct {
 	settled  int64
 	units    uint64
 	refunded bool
-	next     func(*mixedAsk)
+	// reservations lists all of the verdict's reservations.
+	reservations []*reservation
+	next         func()
 }
 
 func (r *mixedRequest) isRunning() bool {
@@ -74,11 +85,38 @@ func (m *simMixed) begin(n *simNode, who simCaller) {
 		r.endpoint = "e"
 	}
 	m.requests = append(m.requests, r)
-	if len(r.rules(quota.BeforeAuth)) == 0 {
-		r.authenticated(nil)
-		return
+
+	r.describeRoute()
+	r.charge.Estimate(uint32(r.cost))
+	if r.metered {
+		r.charge.ExpectReport()
 	}
-	r.ask(quota.BeforeAuth, r.authenticated)
+	r.ask(r.route.Needs(quota.BeforeAuth), r.authenticated)
+}
+
+// describeRoute derives the request's route from the plan.
+func (r *mixedRequest) describeRoute() {
+	r.route = charge.Route{API: r.api, Endpoint: r.endpoint}
+	for _, l := range slices.Concat(r.rules(quota.BeforeAuth), r.rules(quota.AfterAuth), r.rules(quota.AtTarget)) {
+		switch {
+		case !l.has[withProduct]:
+			r.route.Limits = append(r.route.Limits, l.Limit)
+		case l.Shadow:
+			r.route.Products = max(r.route.Products, charge.ProductsCount)
+		default:
+			r.route.Products = charge.ProductsReject
+		}
+	}
+
+	if r.m.has[withQueue] {
+		r.route.Limits = append(r.route.Limits, quota.Limit{InFlight: true, Wait: 1000})
+	}
+	if r.m.has[withCostStatuses] {
+		r.route.Statuses = successes
+	}
+	if r.metered || r.m.has[withCap] {
+		r.route.Pricing = charge.Variable
+	}
 }
 
 // rules returns the limits that apply to the request at a stage.
@@ -95,30 +133,37 @@ func (r *mixedRequest) rules(stage quota.Stage) []*mixedRule {
 }
 
 // ask tells the ledger to decide one stage, and calls next if the request is admitted.
-func (r *mixedRequest) ask(stage quota.Stage, next func(*mixedAsk)) {
-	m, l := r.m, r.ledger
-	a := &mixedAsk{of: r, rules: r.rules(stage), begun: m.now, applied: r.node.applied, next: next}
-	budget := stage == quota.AfterAuth && m.hasBudget(r.caller)
-	if len(a.rules) == 0 && !budget {
-		next(nil)
+func (r *mixedRequest) ask(needs *charge.Needs, next func()) {
+	stage := needs.Request.Stage
+	a := &mixedAsk{of: r, needs: needs, rules: r.rules(stage), next: next}
+	payer := charge.Payer{Caller: r.caller, Budget: stage == quota.AfterAuth && r.m.hasBudget(r.caller)}
+	if len(a.rules) == 0 && !payer.Budget {
+		next()
 		return
 	}
-	later := stage == quota.BeforeAuth && len(r.rules(quota.AfterAuth)) > 0
-	a.Request = quota.Request{
-		API: r.api, Endpoint: r.endpoint, Stage: stage, Units: uint32(r.cost), Caller: r.caller, Receipt: new(quota.Receipt),
-		Reserve: r.metered || later || m.has[withCap], Provisional: later, Budget: budget,
+
+	if stage == quota.AfterAuth && r.m.has[withProduct] {
+		payer.Product = "p"
+		payer.ProductCaller = r.caller
+		payer.HasAllowance = r.hasAllowance()
 	}
-	if m.has[withCostStatuses] && stage != quota.AtTarget {
-		a.Statuses = successes
+	r.charge.Ask(&a.Request, needs, payer)
+	if a.Receipt == nil { // the checker needs a cap's window too
+		a.Receipt = new(quota.Receipt)
 	}
-	if slices.ContainsFunc(a.rules, func(l *mixedRule) bool { return !l.has[withProduct] }) {
-		a.Domain = "d"
-	}
-	if stage == quota.AtTarget {
-		a.Endpoint = quota.TargetEndpoint("t")
-	} else if stage == quota.AfterAuth && m.has[withProduct] {
-		a.Product, a.ProductCaller = "p", r.caller
-	}
+	a.send()
+}
+
+func (r *mixedRequest) hasAllowance() bool {
+	return slices.ContainsFunc(r.rules(quota.AfterAuth), func(l *mixedRule) bool { return l.ThenPrepaid })
+}
+
+// send passes the request to the ledger.
+func (a *mixedAsk) send() {
+	r, m, l := a.of, a.of.m, a.of.ledger
+	a.begun = m.now
+	a.applied = r.node.applied
+
 	cl := l.class(&a.Request)
 	cl.recorded = (1<<len(cl.rules) - 1) &^ cl.balance // so that the receipt names every window
 	r.asks = append(r.asks, a)
@@ -175,47 +220,84 @@ func (m *simMixed) collect() {
 func (a *mixedAsk) decided(v quota.Verdict, err error) {
 	r := a.of
 	a.done, a.answered, a.verdict, a.undecided = true, r.m.now, v, err != nil
-	if !v.Admitted {
-		r.reject(a)
+	mayWait := !v.Admitted && v.By != nil && v.By.Wait > 0 && !v.Insufficient
+	switch {
+	case err != nil && a.Stage == quota.AtTarget:
+		r.finish(charge.Undelivered)
+	case err != nil:
+		r.finish(charge.Completed)
+	case mayWait && a.attempts < maxAttempts && !r.m.chance(4):
+		a.wait()
+	case v.Admitted:
+		a.noteAdmission(&v)
+		r.charge.Add(&a.Request, a.needs, &v)
+		a.proceed()
+	case a.Stage == quota.AtTarget:
+		r.charge.Add(&a.Request, a.needs, &v)
+		r.finish(charge.NoCapacity)
+	default:
+		r.charge.Add(&a.Request, a.needs, &v)
+		r.finish(charge.RejectedBy(&v))
+	}
+}
+
+// maxAttempts is how often a waiting request asks again.
+const maxAttempts = 2
+
+// wait makes a rejected request ask again after a while, unless its client leaves or a deploy dismisses it.
+func (a *mixedAsk) wait() {
+	r, m := a.of, a.of.m
+	again := &mixedAsk{of: r, Request: a.Request, needs: a.needs, rules: a.rules, attempts: a.attempts + 1, next: a.next}
+	if !again.Waited {
+		again.Waited = true
+		r.charge.BeginWait(&again.Request, a.needs)
+		r.noteWait(a.Stage)
+	}
+
+	m.on(r.node, m.between(10, 400), func() {
+		switch {
+		case r.ended != 0:
+		case a.sawDeploy() && m.chance(2):
+			m.outcomes.dismissed++
+			r.finish(charge.OverOwnLimit)
+		case m.chance(10):
+			r.finish(charge.Completed)
+		default:
+			again.send()
+		}
+	})
+}
+
+// sawDeploy reports whether the node has applied a deploy since it asked.
+func (a *mixedAsk) sawDeploy() bool {
+	since := a.of.m.log[min(a.applied, a.of.node.applied):a.of.node.applied]
+	return slices.ContainsFunc(since, func(e simEntry) bool { return e.mixed.deploys() })
+}
+
+// proceed continues an admitted request, first with the stages whose units it has returned for a wait.
+func (a *mixedAsk) proceed() {
+	r := a.of
+	if needs := r.charge.Returned(a.Stage); needs != nil {
+		r.m.outcomes.retaken++
+		r.ask(needs, a.proceed)
 		return
 	}
-	a.counted = slices.Concat(a.Receipt.Items, conditionalItems(v))
-	a.Receipt.Items = slices.DeleteFunc(a.Receipt.Items, func(item quota.ReceiptItem) bool {
-		rule := r.m.byID[item.Counter.Rule]
-		return !rule.IsRecorded() && !rule.ThenPrepaid
-	})
-	if v.Payment != nil {
-		r.payment = v.Payment
-	}
-	a.next(a)
+	a.next()
 }
 
-// reject ends a request that a limit has rejected or left undecided.
-func (r *mixedRequest) reject(by *mixedAsk) {
-	if first := r.asks[0]; by.Stage == quota.AfterAuth && first != by && !by.undecided && first.verdict.Reservation != nil {
-		first.verdict.Reservation.Refund(by.verdict.ByCaller)
-		if first.verdict.Conditional != nil {
-			first.verdict.Conditional.Refund(by.verdict.ByCaller)
-		}
-		first.Receipt.ClearRefunded(first.Provisional)
-		first.Receipt.Void(0)
-		first.settled, first.refunded = r.m.now, true
-	}
-	r.conclude()
-}
-
-func (r *mixedRequest) authenticated(*mixedAsk) { r.ask(quota.AfterAuth, r.admitted) }
+func (r *mixedRequest) authenticated() { r.ask(r.route.Needs(quota.AfterAuth), r.admitted) }
 
 // admitted makes the request wait for a concurrency slot, which it may not get.
-func (r *mixedRequest) admitted(*mixedAsk) {
+func (r *mixedRequest) admitted() {
 	m := r.m
+	r.charge.Reach(charge.PassedLimits)
 	if !m.has[withQueue] || m.chance(2) {
-		r.ask(quota.AtTarget, r.forward)
+		r.takeSlot()
 		return
 	}
 	wait := m.between(0, 300)
 	if wait > queuedAfter {
-		m.on(r.node, queuedAfter, r.postpone)
+		m.on(r.node, queuedAfter, r.queue)
 	}
 	switch {
 	case wait < 290*ms:
@@ -231,43 +313,41 @@ func (r *mixedRequest) admitted(*mixedAsk) {
 // most faults.
 const queuedAfter, longQueue = 100 * ms, 2000 * ms
 
-// leaveQueue gives the request its slot, or rejects it.
+func (r *mixedRequest) queue() {
+	if r.ended == 0 {
+		r.charge.BeginQueue()
+	}
+}
+
+// leaveQueue gives the request its slot, or ends it in one of the ways in which a request can fail to be served.
 func (r *mixedRequest) leaveQueue() {
-	r.resume()
+	r.charge.EndQueue()
 	switch {
 	case r.ended != 0:
 	case r.m.chance(3):
-		r.conclude()
+		r.finish([]charge.Outcome{charge.Completed, charge.Undelivered, charge.NoCapacity}[r.m.rng.IntN(3)])
 	default:
-		r.ask(quota.AtTarget, r.forward)
+		r.takeSlot()
 	}
 }
 
-// postpone takes what a queued request has not reserved out of the usage records.
-func (r *mixedRequest) postpone() {
-	if r.ended != 0 {
-		return
-	}
-	for _, a := range r.asks {
-		hasAllowance := slices.ContainsFunc(a.rules, func(l *mixedRule) bool { return l.ThenPrepaid })
-		if a.Provisional || hasAllowance { // the proxy reserves everything in both cases
-			continue
-		}
-		r.resumes = append(r.resumes, a.Receipt.Postpone(r.cost*bit(!a.Reserve)))
-	}
-}
-
-// resume ends the wait for a slot.
-func (r *mixedRequest) resume() {
-	for _, resume := range r.resumes {
-		resume()
-	}
-	r.resumes = nil
+func (r *mixedRequest) takeSlot() {
+	r.hasSlot = true
+	r.charge.Reach(charge.HasSlot)
+	r.ask(r.route.TargetNeeds("t"), r.forward)
 }
 
 // forward sends the request to the backend, which reports its cost sooner or later.
-func (r *mixedRequest) forward(*mixedAsk) {
+func (r *mixedRequest) forward() {
 	m := r.m
+	r.checkStages()
+	r.charge.Forward()
+	if m.has[withCap] && m.chance(10) { // the target is unreachable
+		r.charge.ReleaseTarget()
+		r.finish(charge.Undelivered)
+		return
+	}
+
 	r.forwarded, r.final = true, r.cost
 	if r.metered {
 		r.final = uint64(m.rng.IntN(int(r.cost) + 2))
@@ -294,43 +374,45 @@ func (r *mixedRequest) interrupt() {
 	r.conclude()
 }
 
-// conclude settles the request, as plugin.Exchange.Conclude does.
-func (r *mixedRequest) conclude() {
+// conclude ends a request that has run its course.
+func (r *mixedRequest) conclude() { r.finish(charge.Completed) }
+
+// finish ends the request and its charge.
+func (r *mixedRequest) finish(outcome charge.Outcome) {
 	if r.ended != 0 {
 		return
 	}
-	r.resume()
+
 	m := r.m
 	r.ended = m.now
-	units := r.reported
-	if !r.forwarded {
+	r.outcome = outcome
+	if r.forwarded {
+		r.respond()
+	} else {
 		r.status = m.drawStatus(false)
+		r.charge.Finish(outcome, r.status)
 	}
-	if !r.forwarded && !r.metered { // it still counts against the limits
-		units = r.cost
-	}
-	for _, a := range r.asks {
-		if !a.verdict.Admitted || a.refunded {
-			continue
-		}
-		a.units = r.cost
-		if a.verdict.Reservation != nil {
-			a.verdict.Reservation.Settle(units)
-			a.settled, a.units = m.now, units
-		}
-		if c := a.verdict.Conditional; c != nil {
-			if r.status != statusNone {
-				c.Release(r.status)
-			}
-			c.Settle(units, r.forwarded)
-			a.settled, a.units = m.now, units
-		}
-		if !r.forwarded {
-			a.Receipt.Void(a.units)
-		}
-	}
-	if r.payment != nil {
-		r.payment.Settle(r.final)
-	}
+
+	r.noteEnd()
 	m.on(r.node, 0, r.node.step)
+}
+
+// respond finishes the charge of a forwarded request, in one of the ways that must all cost the same.
+func (r *mixedRequest) respond() {
+	c, outcome, status := &r.charge, charge.Completed, r.status
+	if status == statusNone && r.m.chance(2) { // the client has provoked an error
+		outcome = charge.Abandoned
+		status = statusFailed
+	}
+
+	if r.metered && r.m.chance(2) { // the response streams
+		c = r.charge.Detach(outcome, status)
+		r.charge.Finish(outcome, status)
+		r.charge.Reset()
+		status = charge.NoStatus
+	}
+	if r.metered {
+		c.Report(r.reported)
+	}
+	c.Finish(outcome, status)
 }

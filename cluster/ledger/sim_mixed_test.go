@@ -320,6 +320,7 @@ func (m *simMixed) run() {
 		m.check.fail("%v", err)
 	}
 	m.checkRequests()
+	m.checkCounts()
 	m.moved = true
 	m.moveTime(longSeconds, longSeconds, longSeconds)
 	for m.truth.HasUnrecorded(m.truth.Now()) {
@@ -375,6 +376,9 @@ func simulateMixed(t *testing.T, from, count uint64) {
 	t.Logf("%d schedules: %+v", count, sum)
 	if count >= 80 && min(sum.served, sum.rejected, sum.paid, sum.reversed, sum.lost, sum.lostAllowance, sum.refunded, sum.inBulk, sum.relayed, sum.released, sum.overridden, sum.overBudget) == 0 {
 		t.Error("the schedules miss an outcome")
+	}
+	if count >= mixedDefault && min(sum.retaken, sum.dismissed, sum.exact) == 0 {
+		t.Error("the schedules miss a rare outcome")
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tollgate/tollgate/store/charge"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -245,9 +246,7 @@ func (a *quotaStream) take(c *quota.Request, units uint64) uint64 {
 			return 0
 		}
 		if v.Admitted {
-			if v.Reservation != nil {
-				v.Reservation.Settle(units) // the client may use them all
-			}
+			charge.Grant(&v, units) // the client may use them all
 			return units
 		}
 	}

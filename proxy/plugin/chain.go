@@ -171,11 +171,11 @@ func (ch *Chain) Admit(c *Exchange) (responded bool, err error) {
 // charge bills a request that a step has served instead of a backend.
 func (ch *Chain) charge(c *Exchange) {
 	if c.accounts != nil {
-		c.accounts.bill.reached = true
+		c.accounts.charge.Forward()
 	}
 	if ch.cost != nil {
-		ch.cost.header.settleRequest(c)
-		ch.cost.settle(c)
+		ch.cost.header.report(c)
+		ch.cost.report(c)
 	}
 }
 
@@ -201,7 +201,7 @@ func (ch *Chain) Finish(c *Exchange) error {
 		return err
 	}
 	if ch.cost != nil {
-		ch.cost.settle(c)
+		ch.cost.report(c)
 	}
 	ch.runReturners(c, last)
 	return nil
@@ -210,11 +210,10 @@ func (ch *Chain) Finish(c *Exchange) error {
 // name returns the plugin name of step i. API and endpoint quotas share one step, which is named after the
 // API-level plugin if that is configured.
 func (ch *Chain) name(i int) string {
-	plugins := order[ch.slots[i]].plugins
-	if q, ok := ch.steps[i].(*usageQuota); ok && !q.ofDomain {
-		return plugins[1]
+	if q, ok := ch.steps[i].(*usageQuota); ok {
+		return q.name
 	}
-	return plugins[0]
+	return order[ch.slots[i]].plugins[0]
 }
 
 // runReturners passes the response from step i back through the earlier steps, in reverse order.
@@ -329,10 +328,10 @@ type Env struct {
 	OverQuota func(product string, level quota.Level)
 	// OverReserve counts the units charged in excess of reservations.
 	OverReserve Counter
-	// LLMRequests is shared by all of a node's APIs. Spent counts an LLM request's bill under its provider and its entry of the
+	// Lingering is shared by all of a node's APIs. Spent counts an LLM request's bill under its provider and its entry of the
 	// prices.
-	LLMRequests *LLMRequests
-	Spent       func(provider, model string, bill *accesslog.LLM)
+	Lingering *LingeringRequests
+	Spent     func(provider, model string, bill *accesslog.LLM)
 	// Funds may be nil, in which case the rejection of an LLM request doesn't say what remains.
 	Funds Funds
 
@@ -505,7 +504,7 @@ func (d *Domain) Explain(c *Exchange) (findings []Finding) {
 func (ch *Chain) Explain(c *Exchange) (findings []Finding) {
 	over := false
 	for i, s := range ch.steps {
-		if q, ok := s.(*usageQuota); ok && q.onlyBudgets && !q.hasBudget(c) {
+		if q, ok := s.(*usageQuota); ok && q.ignores(c) {
 			continue
 		}
 		f := Finding{Plugins: pluginsOf(s, ch.slots[i]), Key: c.keyOf(s, ch.slots[i]), Decision: Unreached}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/upstream"
+	"github.com/tollgate/tollgate/store/charge"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
@@ -106,54 +107,72 @@ func (p *concurrency) Serve(c *Exchange) (responded bool, err error) {
 	}
 	mine.client.of = c.Upstream.Client
 	if mine.client.of != nil && (p.waits || byProduct && c.product.RequestsWait) {
-		mine.request.Gone = mine.client.watch(c.accounts.postponeBill) // the timer must not read c, which Enter may change
+		mine.request.Gone = mine.client.watch(c.accounting().charge.BeginQueue) // the timer must not read c, which Enter may change
 	}
 	p.observer.Asked()
 	v, err := p.slots.Enter(&mine.request)
 	p.observer.Decided(v.Waited)
 	left := mine.client.stop(v.Waited > 0)
-	c.accounts.resumeBill()
+	if c.accounts != nil {
+		c.accounts.charge.EndQueue()
+	}
+
 	if v.Pass != nil {
 		p.observer.Began()
 		mine.pass = v.Pass
 		mine.Begin(mine.ended)
 		c.Upstream.BackendSession = &mine.BackendSession
 	}
-	c.Waited += v.Waited
+	c.addWait(v.Waited)
 	if v.Shadowed {
 		c.Shadowed = true
 		p.shadowed.Inc()
 	}
-	var revoked error
-	if v.Admitted && v.Waited > 0 {
-		revoked = c.verifyAgain()
-	}
-	if (left || err != nil || !v.Admitted || revoked != nil) && c.hasReserved() { // no backend will report the cost
-		c.Units = 0
-		c.SettleUnits(0)
-	}
+
+	outcome := charge.Undelivered
 	switch {
 	case left:
-		return false, upstream.ErrLeft
+		err = upstream.ErrLeft
+	case mine.request.Gone != nil && v.Waited > 0 && c.Route.HasChanged():
+		c.Cause = errReconfigured
+		outcome = charge.NoCapacity
+		err = p.reject(c, &slots.Verdict{Level: p.level(), RetryAfter: quota.RejectedForNow})
 	case err != nil:
 		c.Cause = err
-		return false, apierror.QuotaUndecided
-	case revoked != nil:
-		return false, revoked
+		err = apierror.QuotaUndecided
 	case !v.Admitted:
-		c.accounts.refundConditional(true)
-		c.RetryAfter, c.Level = wholeSeconds(v.RetryAfter), v.Level
-		c.noteFull(v.Rejected, p.isPublic)
-		p.observer.Rejected(c.ProductKey(), v.Level)
-		return false, tooMany[v.Level]
+		outcome = charge.NoCapacity
+		err = p.reject(c, &v)
+	case v.Waited > 0:
+		err = c.verifyAgain()
 	}
-	if c.accounts != nil && c.accounts.awaitsSlot {
-		c.settleKnown()
+
+	if err != nil {
+		c.accounting().outcome = outcome
+	} else if c.accounts != nil {
+		c.accounts.charge.Reach(charge.HasSlot)
 	}
-	if c.Upstream.Timeout > 0 { // the wait counts towards the client's deadline
-		c.Upstream.Timeout = max(c.Upstream.Timeout-v.Waited, time.Millisecond)
+	return false, err
+}
+
+// level returns the narrowest level that has a limit.
+func (p *concurrency) level() quota.Level {
+	switch {
+	case p.endpoint != "":
+		return quota.OfEndpoint
+	case p.domain != "":
+		return quota.OfDomain
 	}
-	return false, nil
+	return quota.OfProduct
+}
+
+// reject returns the error for a request that gets no slot.
+func (p *concurrency) reject(c *Exchange, v *slots.Verdict) error {
+	c.RetryAfter = wholeSeconds(v.RetryAfter)
+	c.Level = v.Level
+	c.noteFull(v.Rejected, p.isPublic)
+	p.observer.Rejected(c.ProductKey(), v.Level)
+	return tooMany[v.Level]
 }
 
 // tooMany holds the error for each limit level.

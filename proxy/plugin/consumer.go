@@ -10,6 +10,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/internal/revocation"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/charge"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -117,15 +118,22 @@ func newConsumers(env *Env, d *config.Domain) *consumers {
 	return s
 }
 
-// quotas reports whether product quotas can count this API's requests, and whether they can reject them.
-func (s *consumers) quotas() (counts, rejects bool) {
+// quotas returns what product quotas can do to this API's requests.
+func (s *consumers) quotas() charge.Products {
+	effect := charge.ProductsIgnore
 	if s.authenticate == nil && len(s.claims) == 0 { // consumers cannot be identified
-		return false, false
+		return effect
 	}
+
 	for _, p := range s.products {
-		counts, rejects = counts || p.Counts, rejects || p.Rejects
+		if p.Rejects {
+			return charge.ProductsReject
+		}
+		if p.Counts {
+			effect = charge.ProductsCount
+		}
 	}
-	return counts, rejects
+	return effect
 }
 
 // limitsRequests reports whether product concurrency limits can apply to this API.

@@ -48,15 +48,15 @@ func (q *usageQuota) noteExceeded(c *Exchange, v *quota.Verdict) {
 	default:
 		most = q.valueOf(c, v)
 	}
-	n.exceeded, n.showsExceeded = config.AppendExceeded(n.exceeded[:0], limit, most, q.measure), q.headers
+	n.exceeded, n.showsExceeded = config.AppendExceeded(n.exceeded[:0], limit, most, q.env.measure), q.headers
 }
 
 // valueOf returns the caller's value of the limit that a verdict blames, which a plan or an individual limit may have replaced.
 func (q *usageQuota) valueOf(c *Exchange, v *quota.Verdict) uint64 {
 	n := c.accounts
-	standings := n.standings
-	if !q.headers { // n.standings stays empty, and only lends its buffer
-		standings = q.quota.Standings(&n.request, standings[len(standings):])
+	standings := n.charge.Standings
+	if !q.headers { // n.charge.Standings stays empty, and only lends its buffer
+		standings = q.env.Quota.Standings(&n.request, standings[len(standings):])
 	}
 	name, most := v.By.Name(), v.By.Max
 	for i := range standings {

@@ -12,6 +12,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/charge"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
@@ -56,8 +57,6 @@ type exchangeState struct {
 	By string
 	// Level is the broadest level whose limit rejected the request.
 	Level quota.Level
-	// Units is the request's cost, which is charged to every applicable quota.
-	Units int64
 	// Waited is how long the request waited for a concurrency slot or for a limit's units.
 	Waited time.Duration
 	// Shadowed is true if a shadow limit would have rejected the request.
@@ -87,6 +86,8 @@ type exchangeState struct {
 
 	// Bodies reads the request body for steps that need it before HTTP_PROXY.
 	Bodies Bodies
+	// Route is set for a real request.
+	Route Route
 
 	// Broken is called if the backend fails while Response.Coming is streaming, which may be after the pipeline
 	// has returned.
@@ -125,10 +126,6 @@ func (c *Exchange) Prepare() {
 
 // Reset prepares the Exchange for the next request.
 func (c *Exchange) Reset() {
-	c.SettleUnits(c.Units) // in case no response reported the actual cost
-	c.accounts.settleCounted()
-	c.accounts.settleConditional()
-	c.accounts.pay()
 	c.accounts.release()
 	c.Request.Reset()
 	c.Upstream.Reset()
@@ -157,36 +154,24 @@ type Returner interface {
 // accounting holds one request's quota and credential state. It is separate from Exchange to save memory,
 // because every open connection may keep an Exchange.
 type accounting struct {
+	charge charge.Charge
+	accountingState
+}
+
+// accountingState is the part of accounting that is overwritten between requests.
+type accountingState struct {
+	// request and wait belong to the latest stage, and steps holds the step that has decided each stage.
 	request quota.Request
-	// reserved holds the unsettled reservations, and standings holds the values for the RateLimit headers.
-	reserved  []quota.Reservation
-	standings []quota.Standing
-	// provisional is true if a reservation was made with quota.Request.Provisional.
-	provisional bool
-	// counted reserves the units of limits that count requests, if the other reservations must wait for the cost.
-	counted []quota.Reservation
-	// conditional holds the units that depend on the request's outcome, and statuses lists the outcomes that cost anything.
-	conditional []quota.Conditional
-	statuses    quota.Statuses
-	// returns is set if the response must not overtake the units that the request gives back.
-	returns quota.Returns
-	// stages lists the steps whose units the request can still return, and refunded is set while it has done that in order
-	// to wait. waitingSince is zero unless it is waiting.
-	stages       []*usageQuota
-	refunded     bool
-	waitingSince time.Time
-	// payment is set while the consumer's balance has units reserved for the request.
-	payment quota.Reservation
-	// awaitsSlot keeps all units reserved until the request has its concurrency slot, so that a crash lists an allowance's
-	// units as lost rather than used. awaitsCost keeps those that depend on the response reserved until it has ended,
-	// and awaitsCap keeps all of them reserved until a target has accepted the request.
-	awaitsSlot, awaitsCost, awaitsCap bool
-	// receipt lists the usage records that count the request, and billed is the number of units charged to each
-	// of them.
-	receipt quota.Receipt
-	billed  int64
-	// resume is set while the request is postponed; see quota.Receipt.Postpone.
-	resume func()
+	wait    wait
+	steps   [quota.AtTarget]*usageQuota
+	// undecided is the error with which the customer's limits failed open, if they did.
+	undecided error
+	// outcome is how the request has ended, unless it has simply run its course.
+	outcome charge.Outcome
+	// hungUp is set if the request has outlasted its client, and unseenStatus if the client has left between the
+	// backend's status and its body.
+	hungUp       bool
+	unseenStatus int
 	// Scratch buffers for the caller's quota key, the consumer headers, RateLimit-Policy and RateLimit.
 	caller, consumer, policies, limits []byte
 	// exceeded and showsExceeded are the results of Exchange.Exceeded.
@@ -231,9 +216,9 @@ func (n *accounting) release() {
 	if n == nil {
 		return
 	}
-	*n = accounting{
-		counted: n.counted[:0], conditional: n.conditional[:0], stages: n.stages[:0],
-		reserved: n.reserved[:0], standings: n.standings[:0], receipt: quota.Receipt{Items: n.receipt.Items[:0]},
+	n.charge.Finish(n.outcome, charge.NoStatus) // in case a panic has skipped Conclude
+	n.charge.Reset()
+	n.accountingState = accountingState{
 		caller: n.caller[:0], consumer: n.consumer[:0], policies: n.policies[:0], limits: n.limits[:0], exceeded: n.exceeded[:0],
 		forwarded: n.forwarded[:0], copied: n.copied[:0], cookies: n.cookies[:0],
 		queryKey: queryKey{value: n.queryKey.value[:0], stripped: n.queryKey.stripped[:0]}, edited: n.edited[:0],

@@ -10,7 +10,7 @@ import (
 	"github.com/tollgate/tollgate/store/config"
 )
 
-// headerCharge settles requests by the cost in a response header. The zero value does nothing.
+// headerCharge reads the cost from a response header. The zero value does nothing.
 type headerCharge struct {
 	// settle names the response header that reports the actual cost, if any. unsettled counts responses without a
 	// valid cost, and overReserve counts units charged beyond the reservation.
@@ -25,9 +25,9 @@ func newHeaderCharge(env *Env, cost *config.UsageCost) headerCharge {
 	return headerCharge{[]byte(cost.SettleHeader), env.Unsettled, env.OverReserve}
 }
 
-// settleRequest charges the cost that the response reports. An error response without the header is free. Any other
+// report passes the cost in the header to the charge. An error response without the header is free. Any other
 // response without a valid cost is charged the reservation.
-func (p *headerCharge) settleRequest(c *Exchange) {
+func (p *headerCharge) report(c *Exchange) {
 	if p.settle == nil {
 		return
 	}
@@ -39,11 +39,12 @@ func (p *headerCharge) settleRequest(c *Exchange) {
 			return
 		}
 	}
-	if units > c.Units && c.hasReserved() {
-		p.overReserve.Add(float64(units - c.Units))
+
+	charge := &c.accounting().charge
+	if excess := units - int64(charge.Units()); excess > 0 && charge.AwaitsCost() {
+		p.overReserve.Add(float64(excess))
 	}
-	c.SettleUnits(units)
-	c.Units = units
+	charge.Report(uint64(units))
 }
 
 // parseCost parses an unsigned decimal number, which it rounds up and caps at jsonscan.MaxUnits.

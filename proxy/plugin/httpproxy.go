@@ -27,8 +27,9 @@ type Observer interface {
 
 // httpProxy implements the HTTP_PROXY plugin, which forwards requests to the backends.
 type httpProxy struct {
-	servers  *upstream.Group
-	observer Observer
+	servers   *upstream.Group
+	observer  Observer
+	lingering *LingeringRequests
 	// redirects is nil if paths in responses are not rewritten.
 	redirects *redirects
 	// hash enables hash balancing. The hash is computed from the named header, or from the client's address if
@@ -79,7 +80,7 @@ func newHTTPProxy(env *Env, from *config.HTTPProxy) (*httpProxy, error) {
 		return nil, err
 	}
 	p := &httpProxy{
-		servers: servers, observer: env.Upstream,
+		servers: servers, observer: env.Upstream, lingering: env.Lingering,
 		hash: from.Balance == config.Hash, clientHost: from.HostHeader == config.HostOfClient,
 		rule: from.Balance, timeout: time.Duration(from.TimeoutMillis) * time.Millisecond, retry: newRetry(env, from),
 	}
@@ -130,7 +131,7 @@ func (p *httpProxy) Serve(c *Exchange) (responded bool, err error) {
 	server := c.Response.Target
 	if err == nil {
 		p.observer.Responded(c.Response.Took)
-		p.settleRequest(c)
+		p.report(c)
 		if p.redirects != nil {
 			p.redirects.rewrite(c, p.servers)
 		}
@@ -166,10 +167,7 @@ func (p *httpProxy) Serve(c *Exchange) (responded bool, err error) {
 // send forwards the request. It only resends the request if the backend had closed an idle connection.
 func (p *httpProxy) send(c *Exchange) error {
 	span := c.beginSpan(config.PluginHTTPProxy, &c.Upstream)
-	again, err := p.servers.Do(&c.Upstream, &c.Response, p.key(c))
-	if failed, ok := err.(*upstream.Error); c.accounts != nil && !(ok && failed.Unsent) {
-		c.accounts.bill.reached = true
-	}
+	again, err := p.forward(c)
 	c.endSpan(span, &c.Response, &c.Upstream, again, err)
 	if again {
 		p.observer.Retried()
@@ -179,7 +177,7 @@ func (p *httpProxy) send(c *Exchange) error {
 
 // repeat retries the request for as long as the result calls for it and the retry limits allow.
 func (p *httpProxy) repeat(c *Exchange, err error) error {
-	for n := p.retry.times; n > 0 && p.retry.wants(&c.Response, err) && p.retry.bound.enter(); n-- {
+	for n := p.retry.times; n > 0 && !c.hasHungUp() && p.retry.wants(&c.Response, err) && p.retry.bound.enter(); n-- {
 		if failed, ok := err.(*upstream.Error); ok {
 			p.observer.Failed(c.Response.Target, failed)
 		}

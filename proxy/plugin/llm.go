@@ -175,8 +175,10 @@ func (s *llmStep) read(c *Exchange, call *LLMCall) error {
 	case !slices.ContainsFunc(s.backend.Targets, func(t config.Target) bool { _, served := call.nameAt(&t); return served }):
 		return apierror.UnknownModel.Because(fmt.Sprintf("no provider serves %q in the %s format", r.Model, call.operation.Provider))
 	case call.operation.Kind == llm.Generate:
-		bill := &c.accounting().bill
-		bill.units, bill.metered = r.Reservation(&call.price), true
+		n := c.accounting()
+		n.bill.units = r.Reservation(&call.price)
+		n.charge.Estimate(uint32(n.bill.units))
+		n.charge.ExpectReport()
 	}
 	return nil
 }

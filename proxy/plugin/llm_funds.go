@@ -37,7 +37,7 @@ func (c *Exchange) readingOf(funds Funds, v *quota.Verdict, now int64) (r quota.
 	return readings[i], true
 }
 
-// llmLimits corrects the RetryAfter of two rejections, neither of which changes what is admitted. A balance's rejection is temporary
+// llmLimits corrects the reason of two rejections, neither of which changes what is admitted. A balance's rejection is temporary
 // if running requests have reserved what it lacks. A limit's rejection is final if failed nodes have.
 type llmLimits struct {
 	Quota
@@ -50,17 +50,19 @@ func (l llmLimits) Take(request *quota.Request) (quota.Verdict, error) {
 	v, err := l.Quota.Take(request)
 	cost := uint64(request.Cost())
 	switch {
-	case err != nil:
+	case err != nil, v.Reason == quota.ExceedsBurst:
 	case v.Insufficient:
 		b, _ := l.funds.Balance(l.c.product.Key, l.c.Consumer.ID)
 		if b.Free+b.Reserved >= cost {
+			v.Reason = quota.Reserved
 			v.RetryAfter = quota.RejectedForNow
 		}
 	case v.AwaitsReservations() && !v.By.ThenPrepaid && !v.By.IsBudget(): // under those two, the log itself ignores failed nodes
 		now := time.Now().UnixMilli()
 		r, found := l.c.readingOf(l.funds, &v, now)
-		if found && r.Stranded > 0 && r.Used-r.Reserved+r.Stranded+cost > r.WindowMax {
-			v.RetryAfter = max(time.Duration(r.WindowEnds-now)*time.Millisecond, 2*quota.RejectedForNow)
+		if found && r.Stranded > 0 && r.For(l.c.planUnder(&v)).WithoutStranded().Outlook(cost) == quota.Rejects {
+			v.Reason = quota.UsedUp
+			v.RetryAfter = time.Duration(r.WindowEnds-now) * time.Millisecond
 		}
 	}
 	return v, err

@@ -23,21 +23,23 @@ const (
 	lookInterval = 250 * time.Millisecond
 )
 
-// LLMRequests tracks a node's LLM requests from when they are forwarded until they are charged. The zero value is ready to use.
-type LLMRequests struct {
+// LingeringRequests controls a node's requests that may outlast their clients in order to learn their cost. The zero
+// value is ready to use.
+type LingeringRequests struct {
+	// open counts the LLM requests from when they are forwarded until they are charged.
 	open    atomic.Int64
 	aborted atomic.Bool
 }
 
 // Interrupt makes the open requests end within a moment, so that they pay for what they have received instead of their whole
 // reservation.
-func (l *LLMRequests) Interrupt() { l.aborted.Store(true) }
+func (l *LingeringRequests) Interrupt() { l.aborted.Store(true) }
 
 // InterruptTime is how long Interrupt takes to end the requests.
 const InterruptTime = 3 * lookInterval
 
 // Close waits for the open requests, whose clients may have left. Once ctx is done, it interrupts them and waits briefly.
-func (l *LLMRequests) Close(ctx context.Context) {
+func (l *LingeringRequests) Close(ctx context.Context) {
 	l.await(ctx)
 	l.Interrupt()
 	ctx, cancel := context.WithTimeout(context.Background(), lookInterval/2)
@@ -45,7 +47,7 @@ func (l *LLMRequests) Close(ctx context.Context) {
 	l.await(ctx)
 }
 
-func (l *LLMRequests) await(ctx context.Context) {
+func (l *LingeringRequests) await(ctx context.Context) {
 	for l.open.Load() > 0 && ctx.Err() == nil {
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -54,7 +56,7 @@ func (l *LLMRequests) await(ctx context.Context) {
 // lingeringClient implements upstream.Client. It hides a disconnect for a while.
 type lingeringClient struct {
 	client upstream.Client
-	node   *LLMRequests
+	node   *LingeringRequests
 	// patient is set if only the provider's usage can show the cost. The grace period is then the provider's timeout.
 	patient bool
 	grace   time.Duration
@@ -104,7 +106,7 @@ func (call *LLMCall) serve(c *Exchange, forward func(*Exchange) error) error {
 	if call.operation.Kind != llm.Generate {
 		return forward(c)
 	}
-	node := call.step.env.LLMRequests
+	node := call.step.env.Lingering
 	call.client = &lingeringClient{client: c.Upstream.Client, node: node, grace: usageGrace}
 	if !call.request.Stream || call.price.Reasons {
 		call.client.patient, call.client.grace = true, time.Duration(call.step.backend.TimeoutMillis)*time.Millisecond
@@ -113,12 +115,12 @@ func (call *LLMCall) serve(c *Exchange, forward func(*Exchange) error) error {
 	defer node.open.Add(-1)
 	err := forward(c)
 	switch {
-	case !c.accounts.bill.reached:
+	case !c.accounts.charge.IsForwarded():
 	case err == nil:
 		call.meterResponse(c)
 	default:
 		m := call.newMeter(c, 0, false)
-		m.chargeNow(c, m.Bill(call.client.ending(c.Cause)))
+		m.report(c, m.Bill(call.client.ending(c.Cause)))
 	}
 	if err == upstream.ErrLeft && !call.client.hasLeft() && node.aborted.Load() {
 		return apierror.NotReady
@@ -131,7 +133,7 @@ func (call *LLMCall) serve(c *Exchange, forward func(*Exchange) error) error {
 func (call *LLMCall) send(c *Exchange, to Step) error {
 	if call != nil && call.client != nil {
 		if call.client.hasLeft() { // during the attempt at an earlier provider
-			c.accounts.bill.reached = false
+			c.accounts.charge.ReleaseTarget()
 			return upstream.ErrLeft
 		}
 		c.Upstream.Client = call.client
@@ -143,16 +145,14 @@ func (call *LLMCall) send(c *Exchange, to Step) error {
 
 // meterResponse charges a buffered response at once, and a streamed one when it ends.
 func (call *LLMCall) meterResponse(c *Exchange) {
-	a, n, addedUsage := &c.Response, c.accounts, call.request.AddedUsage
+	a, addedUsage := &c.Response, call.request.AddedUsage
 	m := call.newMeter(c, a.Status, isEvents(a.Fields))
 	m.compressed = isEncoded(a.Fields)
 	if addedUsage && isEvents(a.Fields) && !m.compressed {
 		defer withoutUsage(a) // after the meter has read the usage
 	}
 	if a.Coming != nil {
-		n.releaseBy(a.Status)
-		m.reserved, n.bill.charged = n.handOver(), &m.charged
-		m.charged.Store(c.Units)
+		m.stream.detach(c)
 		call.client.node.open.Add(1)
 		a.Coming.Watch(m)
 		return
@@ -162,7 +162,7 @@ func (call *LLMCall) meterResponse(c *Exchange) {
 	} else {
 		m.Pass(a.Body)
 	}
-	m.chargeNow(c, m.bill(true))
+	m.report(c, m.bill(true))
 }
 
 // llmMeter reads a request's cost from its response. It implements upstream.Follower, and may outlive the Exchange.
@@ -173,8 +173,7 @@ type llmMeter struct {
 	reservation               int64
 	compressed                bool // the body cannot be read
 	failure                   error
-	reserved                  []settler
-	charged                   atomic.Int64
+	stream                    streamCharge
 }
 
 func (call *LLMCall) newMeter(c *Exchange, status int, events bool) *llmMeter {
@@ -210,10 +209,7 @@ func (m *llmMeter) End(whole bool) {
 	defer m.call.client.node.open.Add(-1)
 	bill := m.bill(whole)
 	m.record(bill)
-	m.charged.Store(bill.Units)
-	for _, r := range m.reserved {
-		r.Settle(uint64(bill.Units))
-	}
+	m.stream.finish(bill.Units)
 }
 
 // bill returns the charge for a response that has ended, and notes the outcome for the provider's health.
@@ -237,11 +233,10 @@ func (m *llmMeter) bill(whole bool) llm.Bill {
 	return m.Bill(ending)
 }
 
-// chargeNow settles a request whose Exchange is still alive.
-func (m *llmMeter) chargeNow(c *Exchange, bill llm.Bill) {
+// report reports the cost of a request whose Exchange is still alive.
+func (m *llmMeter) report(c *Exchange, bill llm.Bill) {
 	m.record(bill)
-	c.SettleUnits(bill.Units)
-	c.Units, c.accounts.billed = bill.Units, bill.Units
+	c.accounts.charge.Report(uint64(bill.Units))
 }
 
 // record reports the bill to the access log and the metrics.

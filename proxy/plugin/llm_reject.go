@@ -33,7 +33,7 @@ func (q *usageQuota) noteShortfall(c *Exchange, v *quota.Verdict) {
 		text += fmt.Sprintf(", which is more than what remains of %s", source)
 	}
 	c.LLM.shortfall = text
-	c.LLM.hopeless = !v.AwaitsReservations() && (v.Insufficient || v.ExceedsBurst || !v.By.IsBucket())
+	c.LLM.hopeless = !v.AwaitsReservations() && (v.Insufficient || v.Reason == quota.ExceedsBurst || !v.By.IsBucket())
 }
 
 // remaining names what has rejected the request, and returns its free units if this node knows them.

@@ -3,6 +3,7 @@ package plugin
 import (
 	"net/http"
 
+	"github.com/tollgate/tollgate/store/charge"
 	"github.com/tollgate/tollgate/store/config"
 )
 
@@ -22,7 +23,7 @@ func (ch *Chain) refundUnfinished(env *Env, cost *config.UsageCost) {
 		return
 	}
 	q := ch.steps[ch.firstQuota].(*usageQuota)
-	q.settles, q.request.Reserve, q.request.Refundable = true, true, true
+	q.needs = q.needs.WithPricing(charge.Refundable)
 	if cost == nil {
 		cost = new(config.UsageCost)
 	}
@@ -32,7 +33,8 @@ func (ch *Chain) refundUnfinished(env *Env, cost *config.UsageCost) {
 // countEveryMessage exempts the limits before authentication from refunds, because they count free messages too.
 func (ch *Chain) countEveryMessage() {
 	if ch.firstQuota >= 0 {
-		ch.steps[ch.firstQuota].(*usageQuota).countsMessages = true
+		q := ch.steps[ch.firstQuota].(*usageQuota)
+		q.needs = q.needs.WithPricing(charge.PerMessage)
 	}
 }
 

@@ -12,8 +12,8 @@ import (
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
 	"github.com/tollgate/tollgate/proxy/plugin/jsonstrict"
-	"github.com/tollgate/tollgate/proxy/plugin/waitroom"
 	"github.com/tollgate/tollgate/proxy/upstream"
+	"github.com/tollgate/tollgate/store/charge"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/source"
 	"github.com/tollgate/tollgate/store/quota"
@@ -31,13 +31,12 @@ type overflow struct {
 	holdsBody bool
 	// account is nil unless the targets are providers.
 	account *providerAccount
-	quota   Quota
-	room    *waitroom.Room
+	env     *Env
 	// units is what a cap reserves if the cost doesn't depend on the request body.
 	units  int64
 	byBody bool
-	// patience is how long a request waits for the reservations under its last target's caps.
-	patience time.Duration
+	// llmWait is how long a request waits for the reservations under its last target's caps.
+	llmWait time.Duration
 	headerCharge
 }
 
@@ -45,8 +44,8 @@ type overflow struct {
 type overflowTarget struct {
 	*httpProxy
 	from *config.Target
-	// request is the template for taking units from the caps. It is nil if there are none, or if the route is free.
-	request *quota.Request
+	// needs is nil if the target has no caps, or if the route is free.
+	needs   *charge.Needs
 	caps    []quota.Limit
 	headers targetHeaders
 	keys    providerKeys
@@ -54,12 +53,12 @@ type overflowTarget struct {
 
 func newOverflow(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
 	backend, cost := d.Proxy(e), e.Plugins.UsageCost
-	o := &overflow{quota: env.Quota, room: env.WaitingRoom, units: 1, modelFrom: config.DefaultModelFrom, headerCharge: newHeaderCharge(env, cost)}
+	o := &overflow{env: env, units: 1, modelFrom: config.DefaultModelFrom, headerCharge: newHeaderCharge(env, cost)}
 	if cost != nil {
 		o.units, o.byBody, o.modelFrom = cost.Units, cost.ReadsBody(), cmp.Or(cost.ModelFrom, o.modelFrom)
 	}
 	if l := d.Plugins.LLM; l != nil { // the llm step reads the body
-		o.byBody, o.patience = true, l.Wait
+		o.byBody, o.llmWait = true, l.Wait
 	} else if backend.RoutesByModel() {
 		o.spec = jsonstrict.NewSpec(append([]string{o.modelFrom}, costPointers(cost)...)...)
 	}
@@ -78,9 +77,9 @@ func newOverflow(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
 		}
 		t := &overflowTarget{httpProxy: forward, from: from, headers: newTargetHeaders(from), keys: newProviderKeys(from.RequestHeaders)}
 		if from.Limits != nil && !e.Free {
-			t.request = &quota.Request{API: d.Key, Domain: d.Key, Endpoint: quota.TargetEndpoint(from.Name), Stage: quota.AtTarget, Reserve: true}
+			t.needs = chargedRoute(env, d, e).TargetNeeds(from.Name)
 			for i := range from.Limits {
-				t.caps = append(t.caps, from.Limits[i].Limit(t.request.Endpoint, config.OrderAfterAuthentication))
+				t.caps = append(t.caps, from.Limits[i].Limit(t.needs.Request.Endpoint, config.OrderAfterAuthentication))
 			}
 		}
 		o.targets = append(o.targets, t)
@@ -101,18 +100,14 @@ func (o *overflow) maxBody() int64 {
 }
 
 func (o *overflow) Serve(c *Exchange) (responded bool, err error) {
-	bill := &c.accounting().bill
+	n := c.accounting()
 	if c.LLM != nil {
 		err = c.LLM.serve(c, o.forward)
 	} else {
 		err = o.forward(c)
 	}
-	if err != nil && !bill.reached {
-		c.Units = 0 // no target did any work, so the request is free
-		c.SettleUnits(0)
-	}
-	if e, ok := err.(*apierror.Sealed); ok && e.Code == apierror.NoTargetLeft.Code {
-		c.accounts.refundConditional(true)
+	if err != nil && !n.charge.IsForwarded() && n.outcome == charge.Completed {
+		n.outcome = charge.Undelivered
 	}
 	return err == nil, err
 }
@@ -159,7 +154,7 @@ type skip struct {
 	why     upstream.Overflow
 	wait    time.Duration
 	failure error
-	// final is true if the attempt has consumed a streamed body, so that no other target can be tried.
+	// final is true if no other target can be tried, because a streamed body is consumed or the client has left.
 	final bool
 	// message is the provider's reason for its HTTP 429, without account names.
 	message string
@@ -208,6 +203,7 @@ func (o *overflow) noneLeft(c *Exchange, skips []skip) error {
 		return skips[len(skips)-1].failure
 	}
 	c.RetryAfter = wholeSeconds(wait)
+	c.accounts.outcome = charge.NoCapacity
 	if message == "" && c.LLM != nil && slices.ContainsFunc(skips, func(s skip) bool { return s.why == upstream.OverCap }) {
 		message = "this request may cost up to " + config.FormatDollars(uint64(c.accounts.bill.units)) + ", which is more than the provider's spending cap has left"
 	}
@@ -294,30 +290,29 @@ func (o *overflow) try(c *Exchange, t candidate, last bool) (skip, error) {
 	switch {
 	case err != nil:
 		return skip{}, err
+	case v.Reason == quota.Reconfigured: // the remaining targets are outdated too
+		n.outcome = charge.RejectedBy(&v)
+		c.RetryAfter = wholeSeconds(v.RetryAfter)
+		return skip{}, apierror.NoTargetLeft
 	case !v.Admitted:
 		return skip{why: upstream.OverCap, wait: v.RetryAfter}, nil
 	}
-	if err := c.retake(&v); err != nil {
+	if err := c.retake(quota.AtTarget); err != nil {
 		return skip{}, err
 	}
-	customers := len(n.reserved)
-	if v.Reservation != nil {
-		n.reserved = append(n.reserved, v.Reservation)
-		c.Units = cmp.Or(n.bill.units, o.units)
-		n.bill.reserved = c.Units
-	}
+
 	// From here on, the cap is settled together with the customer's limits, however the request ends.
-	n.bill.reached, c.Cause = true, nil
+	n.charge.Forward()
+	c.Cause = nil
 	release := func() {
-		for _, r := range n.reserved[customers:] {
-			r.Settle(0)
-		}
-		n.reserved, n.bill.reached, c.Broken = n.reserved[:customers], false, nil
+		n.charge.ReleaseTarget()
+		n.outcome = charge.Completed
+		c.Broken = nil
 		c.Response.DropBody()
 	}
 	streams := c.Upstream.Coming != nil
 	err = c.LLM.send(c, t.httpProxy)
-	consumed := streams && c.Upstream.Coming == nil
+	final := (streams && c.Upstream.Coming == nil) || c.hasHungUp()
 	failed, _ := c.Cause.(*upstream.Error)
 	// A gRPC client chooses its own timeout, so that says nothing about the target.
 	impatient := failed != nil && failed.Reason == upstream.Timeout && c.Upstream.Timeout != 0
@@ -332,7 +327,7 @@ func (o *overflow) try(c *Exchange, t candidate, last bool) (skip, error) {
 		cause := &upstream.Error{Reason: upstream.Broken, Err: fmt.Errorf("the provider responded with HTTP %d; check the target's key and its account's credit", c.Response.Status)}
 		release()
 		t.observer.Failed(c.Server, cause)
-		return skip{why: upstream.AccountRejected, failure: cause, final: consumed}, nil
+		return skip{why: upstream.AccountRejected, failure: cause, final: final}, nil
 	}
 	switch {
 	case impatient, failed != nil && failed.Unsent:
@@ -351,11 +346,11 @@ func (o *overflow) try(c *Exchange, t candidate, last bool) (skip, error) {
 		if failed.Reason == upstream.Connect || failed.Reason == upstream.Timeout && !impatient {
 			t.servers.BackOff(unreachableScope, upstream.Size{}, defaultBackoff)
 		}
-		return skip{why: upstream.Unreachable, wait: defaultBackoff, failure: err, final: consumed}, nil
+		return skip{why: upstream.Unreachable, wait: defaultBackoff, failure: err, final: final}, nil
 	case err != nil: // the target may charge for the request
 		return skip{}, err
 	case isOverloaded(status) && (o.account != nil || !last):
-		s := skip{why: upstream.Overloaded, wait: requestedWait(c.Response.Fields, time.Now()), final: consumed}
+		s := skip{why: upstream.Overloaded, wait: requestedWait(c.Response.Fields, time.Now()), final: final}
 		var size upstream.Size
 		if status == http.StatusTooManyRequests && o.account != nil { // the request itself may be too large for the account's rate limit
 			size, s.message = c.size(), withoutAccountNames(problem.message, c.Response.Fields)
@@ -363,14 +358,13 @@ func (o *overflow) try(c *Exchange, t candidate, last bool) (skip, error) {
 		if c.LLM == nil || c.LLM.request.IsOrdinary() {
 			t.servers.BackOff(t.model, size, s.wait)
 		}
-		if consumed && o.account == nil { // the client gets this response, and its retry goes to the next target
+		if final && o.account == nil { // the client gets this response, and its retry goes to the next target
 			break
 		}
 		release()
 		return s, nil
 	}
-	n.settleCounted()
-	o.settleRequest(c)
+	o.report(c)
 	o.account.hideProvider(&c.Response, t.keys)
 	if c.LLM != nil { // an SDK would follow it with the prompt and the customer's key
 		c.Response.Fields = c.Response.Fields.Without(header.Location)
@@ -381,21 +375,20 @@ func (o *overflow) try(c *Exchange, t candidate, last bool) (skip, error) {
 // reserve takes the request's reservation from the target's caps. It never fails open,
 // because a cap limits what the operator pays.
 func (o *overflow) reserve(c *Exchange, t candidate, last bool) (quota.Verdict, error) {
-	if t.request == nil {
+	if t.needs == nil {
 		return quota.Verdict{Admitted: true}, nil
 	}
 	n := c.accounting()
-	if n.bill.undecided != nil { // the request has already waited in vain for the log, which decides every cap
-		c.Cause = n.bill.undecided
+	if n.undecided != nil { // the request has already waited in vain for the log, which decides every cap
+		c.Cause = n.undecided
 		return quota.Verdict{}, apierror.QuotaUndecided
 	}
-	n.request = *t.request
-	n.request.Units, n.request.Caller = uint32(cmp.Or(n.bill.units, o.units)), c
-	patience := o.patience
+	n.charge.Ask(&n.request, t.needs, charge.Payer{Caller: c})
+	llmWait := o.llmWait
 	if !last { // the next target can take the request at once
-		patience = 0
+		llmWait = 0
 	}
-	v, err := c.decide(o.quota, o.room, patience)
+	v, err := c.decide(o.env, t.needs, llmWait)
 	if err != nil && !endsWait(err) {
 		c.Cause, err = err, apierror.QuotaUndecided
 	}

@@ -56,11 +56,11 @@ func (o *overflow) Explain(c *Exchange) Finding {
 
 // capReadings returns the API's counters, or nil if no target has caps or their usage is unavailable.
 func (o *overflow) capReadings(c *Exchange) []quota.Reading {
-	i := slices.IndexFunc(o.targets, func(t *overflowTarget) bool { return t.request != nil })
+	i := slices.IndexFunc(o.targets, func(t *overflowTarget) bool { return t.needs != nil })
 	if i < 0 || c.Counters == nil {
 		return nil
 	}
-	_, readings, err := c.Counters(o.targets[i].request.Domain, c.CallerBy)
+	_, readings, err := c.Counters(o.targets[i].needs.Request.Domain, c.CallerBy)
 	if err != nil {
 		return nil
 	}

@@ -22,7 +22,7 @@ func (q *usageQuota) Explain(c *Exchange) Finding {
 		return reject(apierror.InsufficientBalance, errNoPayer.Error())
 	}
 	units := ""
-	if n := q.request.Cost(); n > 1 {
+	if n := q.needs.Request.Cost(); n > 1 {
 		units = fmt.Sprintf(" as %d units", n)
 	}
 	if c.CostUnit == config.Microdollars {
@@ -31,31 +31,31 @@ func (q *usageQuota) Explain(c *Exchange) Finding {
 		units += ", or as many units as its body asks for,"
 	}
 	byProduct := q.countsProduct(c)
-	if len(q.limits) == 0 && !byProduct && !q.hasBudget(c) {
+	if len(q.needs.Limits) == 0 && !byProduct && !q.hasBudget(c) {
 		return pass("no quota applies to this caller; a product's quotas apply only to its consumers")
 	}
 	if c.Counters == nil {
 		return unknown("a real request counts" + units + " against " + q.describe(c) + ", and fails with error 20004 if any of them is exhausted")
 	}
-	f := forecast{api: q.request.API, units: uint64(q.request.Cost()), unit: c.CostUnit}
+	f := forecast{api: q.needs.Request.API, units: uint64(q.needs.Request.Cost()), unit: c.CostUnit}
 	err := error(nil)
-	if len(q.limits) > 0 {
-		err = f.read(c, q.request.Domain, quotaCaller{Caller: c, request: c}, q.limits)
+	if len(q.needs.Limits) > 0 {
+		err = f.read(c, q.needs.Request.Domain, quotaCaller{Caller: c, request: c}, q.needs.Limits)
 	}
 	if byProduct && err == nil {
 		err = f.read(c, c.product.Key, quotaCaller{Caller: (*productCaller)(c), request: c, product: c.product.Key}, nil)
 	}
-	if q.hasBudget(c) && err == nil && q.usage != nil {
+	if q.hasBudget(c) && err == nil && q.env.Usage != nil {
 		var budget quota.Budget
-		budget, err = q.usage.Budget(c.Key().CounterID())
+		budget, err = q.env.Usage.Budget(c.Key().CounterID())
 		left := budget.Left()
 		f.said = append(f.said, fmt.Sprintf("the key's budget of %s, %s used", f.unit.Format(budget.Units), f.unit.Format(budget.Used)))
 		if err == nil && left < f.units {
 			return reject(apierror.BudgetExhausted, fmt.Sprintf("the request costs %s, but the key's budget of %s has %s left", f.cost(), f.unit.Format(budget.Units), f.unit.Format(left)))
 		}
 	}
-	if byProduct && err == nil && c.product.Prepaid && q.usage != nil {
-		if insufficient, ok := f.addBalance(q.usage.Balance(c.product.Key, c.Consumer.ID)); ok {
+	if byProduct && err == nil && c.product.Prepaid && q.env.Usage != nil {
+		if insufficient, ok := f.addBalance(q.env.Usage.Balance(c.product.Key, c.Consumer.ID)); ok {
 			return insufficient
 		}
 	}
@@ -242,8 +242,8 @@ func (f *forecast) addBucket(cond *quota.Limit, rest quota.Remainder, who quotaC
 func (q *usageQuota) describe(c *Exchange) string {
 	var say []string
 	who := quotaCaller{Caller: c, request: c}
-	for i := range q.limits {
-		say = append(say, describe(&q.limits[i], who, who.limit(&q.limits[i])))
+	for i := range q.needs.Limits {
+		say = append(say, describe(&q.needs.Limits[i], who, who.limit(&q.needs.Limits[i])))
 	}
 	if q.countsProduct(c) {
 		say = append(say, "the quotas of the product "+c.product.Key)

@@ -1,41 +1,54 @@
 package plugin
 
 import (
+	"errors"
 	"time"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/plugin/waitroom"
 	"github.com/tollgate/tollgate/proxy/upstream"
+	"github.com/tollgate/tollgate/store/charge"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// A request that waits for one limit holds no units of others. It therefore returns what its earlier stages have reserved, and
-// takes that again when its wait is over.
+// wait is the state of one stage's decision, during which the request may wait for a limit.
+type wait struct {
+	needs *charge.Needs
+	// since is zero unless the request has waited, because of the limit in by and level, or an insufficient balance.
+	since        time.Time
+	by           *quota.Limit
+	level        quota.Level
+	insufficient bool
+}
+
+var errReconfigured = errors.New("a deploy has changed the route while the request was waiting")
 
 // waitingClient adapts an Exchange for the waiting room.
 type waitingClient Exchange
 
 // BeginWait implements waitroom.Client.
-func (w *waitingClient) BeginWait(r *quota.Request) error {
+func (w *waitingClient) BeginWait(r *quota.Request, v quota.Verdict) error {
 	c := (*Exchange)(w)
-	n := c.accounts
-	n.waitingSince = time.Now()
-	if len(n.stages) > 0 {
-		r.Reserve, r.Provisional = true, true // an earlier stage may now reject the request later
-		c.refund(true)
-		n.waivePayment()
-		n.receipt.Clear()
-		n.refunded = true
+	if !c.Bodies.BeginWait(c.customer()) {
+		return waitroom.ErrNoRoom
 	}
+
+	n := c.accounts
+	n.wait = wait{needs: n.wait.needs, since: time.Now(), by: v.By, level: v.Level, insufficient: v.Insufficient}
+	n.charge.BeginWait(r, n.wait.needs)
 	return c.Bodies.ReadAhead()
 }
 
 // Check implements waitroom.Client.
 func (w *waitingClient) Check() error {
 	c := (*Exchange)(w)
+	if c.Route.HasChanged() {
+		return errReconfigured
+	}
 	if err := c.verifyAgain(); err != nil || c.Upstream.Client == nil {
 		return err
 	}
+
 	left, again := c.Upstream.Client.Look()
 	if again > 0 { // the client has stopped sending, and its reaction will show whether it is still listening
 		time.Sleep(again)
@@ -53,60 +66,74 @@ func endsWait(err error) bool {
 	return rejected || err == upstream.ErrLeft
 }
 
-// decide decides accounting.request, which waits if its limits allow that. Under a limit without a wait, it waits for other
-// requests' reservations for as long as patience says. If the request has then refunded its earlier stages, the caller must pass
-// the verdict to Exchange.retake before using it.
-func (c *Exchange) decide(limits Quota, room *waitroom.Room, patience time.Duration) (quota.Verdict, error) {
+// decide decides accounting.request, and adds the verdict to the charge. The request waits if its limits allow that,
+// and otherwise for up to llmWait for other requests' reservations. If it is admitted, the caller must call retake.
+func (c *Exchange) decide(env *Env, needs *charge.Needs, llmWait time.Duration) (quota.Verdict, error) {
 	n := c.accounts
-	if room == nil {
-		return limits.Take(&n.request)
+	n.wait = wait{needs: needs}
+
+	v, err := c.ask(env, llmWait)
+	if err == nil {
+		n.charge.Add(&n.request, needs, &v)
 	}
-	if c.LLM != nil && c.LLM.step.env.Funds != nil {
-		limits, n.request.Lasting = llmLimits{limits, c, c.LLM.step.env.Funds}, true
-	}
-	v, err := room.Take(limits, &n.request, (*waitingClient)(c))
-	if patience > 0 && err == nil && v.AwaitsReservations() && (v.Insufficient || v.By.Wait == 0) {
-		v, err = room.Outlast(limits, &n.request, (*waitingClient)(c), v, time.Now().Add(patience))
-	}
-	if n.waitingSince.IsZero() {
+	if n.wait.since.IsZero() {
 		return v, err
 	}
-	waited := time.Since(n.waitingSince)
-	c.Waited, n.waitingSince = c.Waited+waited, time.Time{}
-	if c.Upstream.Timeout > 0 { // the wait counts towards the client's deadline
-		c.Upstream.Timeout = max(c.Upstream.Timeout-waited, time.Millisecond)
-	}
-	if err != nil {
-		c.Units = 0
+
+	c.Bodies.EndWait()
+	c.addWait(time.Since(n.wait.since))
+
+	// The request may have been admitted only because a deploy has just renamed its limit.
+	if err == errReconfigured || (v.Admitted && c.Route.HasChanged()) {
+		c.Cause = errReconfigured
+		return quota.Verdict{
+			Reason: quota.Reconfigured, RetryAfter: quota.RejectedForNow, ByCaller: true,
+			By: n.wait.by, Level: n.wait.level, Insufficient: n.wait.insufficient,
+		}, nil
 	}
 	return v, err
 }
 
-// retake takes the units of the earlier stages again, if they were refunded for a wait. If one of them rejects the request,
-// retake refunds the verdict that the request has waited for.
-func (c *Exchange) retake(waitedFor *quota.Verdict) (err error) {
+// ask returns the final verdict on accounting.request.
+func (c *Exchange) ask(env *Env, llmWait time.Duration) (quota.Verdict, error) {
+	request, limits := &c.accounts.request, env.Quota
+	if env.WaitingRoom == nil {
+		return limits.Take(request)
+	}
+	if c.LLM != nil && env.Funds != nil {
+		limits = llmLimits{limits, c, env.Funds}
+	}
+
+	v, err := env.WaitingRoom.Take(limits, request, (*waitingClient)(c))
+	if llmWait > 0 && err == nil && v.AwaitsReservations() && (v.Insufficient || v.By.Wait == 0) {
+		return env.WaitingRoom.Outlast(limits, request, (*waitingClient)(c), v, time.Now().Add(llmWait))
+	}
+	return v, err
+}
+
+// addWait records a wait, which counts towards the client's deadline.
+func (c *Exchange) addWait(waited time.Duration) {
+	c.Waited += waited
+	if c.Upstream.Timeout > 0 {
+		c.Upstream.Timeout = max(c.Upstream.Timeout-waited, time.Millisecond)
+	}
+}
+
+// retake decides the stages before the given one again, if their units were returned for a wait.
+func (c *Exchange) retake(before quota.Stage) error {
 	n := c.accounts
-	if !n.refunded {
+	needs := n.charge.Returned(before)
+	if needs == nil {
 		return nil
 	}
-	own, stages := n.request, append([]*usageQuota(nil), n.stages...)
-	n.refunded, n.stages, n.standings = false, n.stages[:0], n.standings[:0]
-	for i := 0; i < len(stages) && err == nil; i++ {
-		_, err = stages[i].take(c, true)
+
+	own := n.request
+	n.charge.Standings = n.charge.Standings[:0]
+	for ; needs != nil; needs = n.charge.Returned(before) {
+		if _, err := n.steps[needs.Request.Stage].take(c, needs); err != nil {
+			return err
+		}
 	}
 	n.request = own
-	if err == nil {
-		return nil
-	}
-	if waitedFor.Reservation != nil {
-		waitedFor.Reservation.Refund(true)
-	}
-	if waitedFor.Conditional != nil {
-		waitedFor.Conditional.Refund(true)
-	}
-	if waitedFor.Payment != nil {
-		waitedFor.Payment.Settle(0)
-	}
-	n.receipt.Clear()
-	return err
+	return nil
 }

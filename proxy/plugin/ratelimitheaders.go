@@ -19,12 +19,12 @@ var (
 // policies, whereas a TOAST API reports a lower bound and replaces them.
 func (c *Exchange) addRateLimitHeaders(native bool) {
 	n := c.accounts
-	if n == nil || len(n.standings) == 0 {
+	if n == nil || len(n.charge.Standings) == 0 {
 		return
 	}
 	n.policies, n.limits = n.policies[:0], n.limits[:0]
-	for i := range n.standings {
-		s := &n.standings[i]
+	for i := range n.charge.Standings {
+		s := &n.charge.Standings[i]
 		state := quota.Estimate{Remaining: s.Remaining, ResetMillis: s.ResetMillis, Known: s.Known}
 		n.policies = appendSeparator(n.policies)
 		start := len(n.policies)

@@ -11,7 +11,6 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin/jsonstrict"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/quota"
 )
 
 // usageCost implements the USAGE_COST plugin for costs that depend on the request body or on the response.
@@ -75,13 +74,6 @@ type bill struct {
 	model jsonscan.Weight
 	// scan looks for the model in a body that is too large to buffer. It is nil otherwise.
 	scan *modelScan
-	// metered is true if the response reports the cost. reached is true if the request was served, meaning that
-	// a backend may have started work on it or a mock responded.
-	metered, reached bool
-	// undecided is the error with which the customer's limits failed open, if they did.
-	undecided error
-	// reserved is the number of units reserved.
-	reserved int64
 	// addedUsage is true if the gateway, not the client, asked the backend for the token usage. wantsUsage tells
 	// spliceUsage to ask for it.
 	addedUsage, wantsUsage bool
@@ -100,8 +92,18 @@ var readers = sync.Pool{New: func() any { return new(jsonscan.Reader) }}
 
 // begin computes the request's reservation. It only fails if the body cannot be read.
 func (u *usageCost) begin(c *Exchange) error {
-	b := &c.accounting().bill
-	b.metered = u.from.SettleFrom != nil || u.header.settle != nil
+	n := c.accounting()
+	if u.from.SettleFrom != nil || u.header.settle != nil {
+		n.charge.ExpectReport()
+	}
+
+	err := u.readRequest(c, &n.bill)
+	n.charge.Estimate(uint32(n.bill.units))
+	return err
+}
+
+// readRequest fills in what the request body says about the cost.
+func (u *usageCost) readRequest(c *Exchange, b *bill) error {
 	if u.request == nil && !u.from.IncludeUsage || c.TooLarge {
 		return nil
 	}
@@ -271,31 +273,27 @@ func (u *usageCost) disableCompression(c *Exchange) {
 	}
 }
 
-// settle charges the cost that the response reports. For a streamed response, the charge is made when the
-// stream ends.
-func (u *usageCost) settle(c *Exchange) {
-	a, b := &c.Response, &c.accounting().bill
-	b.reached = true
+// report passes the cost in the response's body to the charge. For a streamed response, that happens when it ends.
+func (u *usageCost) report(c *Exchange) {
+	n := c.accounting()
+	a, b := &c.Response, &n.bill
 	if b.addedUsage && isEvents(a.Fields) && !isEncoded(a.Fields) {
 		defer withoutUsage(a) // after the meter has read the usage
 	}
-	if u.response == nil || !c.hasReserved() {
+	if u.response == nil || !n.charge.AwaitsCost() {
 		return
 	}
-	m := meter{cost: u, model: factorOf(b.model), scan: b.scan, reserve: c.Units, status: a.Status, compressed: isEncoded(a.Fields)}
+
+	m := &meter{
+		cost: u, model: factorOf(b.model), scan: b.scan,
+		reserve: int64(n.charge.Units()), status: a.Status, compressed: isEncoded(a.Fields),
+	}
 	if a.Coming != nil {
-		later := &m
-		costs := c.accounts.releaseBy(a.Status)
-		later.reserved = c.accounts.handOver()
-		later.reader = new(jsonscan.Reader)
-		later.reader.Start(u.response, isEvents(a.Fields))
-		if costs {
-			b.charged = &later.charged
-			b.charged.Store(c.Units)
-		}
-		later.returns = c.accounts.returns
-		later.Pass(nil) // the status may be enough
-		a.Coming.Watch(later)
+		m.stream.detach(c)
+		m.reader = new(jsonscan.Reader)
+		m.reader.Start(u.response, isEvents(a.Fields))
+		m.Pass(nil) // the status may be enough
+		a.Coming.Watch(m)
 		return
 	}
 	m.reader = readers.Get().(*jsonscan.Reader)
@@ -306,21 +304,7 @@ func (u *usageCost) settle(c *Exchange) {
 	} else {
 		m.Pass(a.Body)
 	}
-	c.Units = m.charge(a.Switched == nil)
-	c.SettleUnits(c.Units)
-}
-
-// Reserved returns the units reserved for a request whose response reports its cost, and 0 for any other
-// request. The charged result receives the final cost when the response ends. It is nil if c.Units is already
-// final.
-func (c *Exchange) Reserved() (units int64, charged *atomic.Int64) {
-	switch {
-	case c.accounts == nil:
-		return 0, nil
-	case !c.accounts.bill.metered:
-		return 0, c.accounts.bill.charged
-	}
-	return c.accounts.bill.reserved, c.accounts.bill.charged
+	n.charge.Report(uint64(m.charge(a.Switched == nil)))
 }
 
 // withoutUsage removes the token usage event from a streamed response.
@@ -344,10 +328,8 @@ type meter struct {
 	scan       *modelScan // may replace model
 	reserve    int64
 	status     int
-	compressed bool // the body cannot be scanned
-	reserved   []settler
-	charged    atomic.Int64
-	returns    quota.Returns // may be nil
+	compressed bool         // the body cannot be scanned
+	stream     streamCharge // unused if the response is buffered
 	settled    bool
 }
 
@@ -359,10 +341,10 @@ func (m *meter) Pass(p []byte) {
 	if !m.compressed {
 		m.reader.Write(p)
 	}
-	if m.reserved != nil && m.knowsCost() { // before the client can react to these bytes, since it may need the units again
+	if m.stream.charge != nil && m.knowsCost() { // before the client can react to these bytes, since it may need the units again
 		m.End(true)
-		if m.returns != nil {
-			m.returns.AwaitReturns()
+		if returns := m.stream.charge.Returns(); returns != nil {
+			returns.AwaitReturns()
 		}
 	}
 }
@@ -373,11 +355,7 @@ func (m *meter) End(whole bool) {
 		return
 	}
 	m.settled = true
-	units := m.charge(whole)
-	m.charged.Store(units)
-	for _, r := range m.reserved {
-		r.Settle(uint64(units))
-	}
+	m.stream.finish(m.charge(whole))
 }
 
 // charge returns the request's cost in units. A truncated response costs at least the reservation, even if it

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/plugin/waitroom"
+	"github.com/tollgate/tollgate/store/charge"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -25,288 +26,257 @@ type Quota interface {
 // usageQuota implements USAGE_QUOTA and ENDPOINT_USAGE_QUOTA for one stage, either before or after
 // authentication. The stage after authentication also includes product quotas in its decision.
 type usageQuota struct {
-	quota Quota
-	room  *waitroom.Room
-	// request is a template that lacks only the caller and product. Its Domain is empty if none of the API's
-	// quotas apply. Its Endpoint is empty if the endpoint has no quota, so that all such endpoints are counted
-	// together.
-	request quota.Request
-	// settles is true if the cost depends on the response, in which case that cost settles all the request's
-	// reservations.
-	settles bool
-	// countsMessages is true if a request counts as one unit even if its cost is refunded.
-	countsMessages bool
-	// waits is true if one of the API's concurrency limits lets requests queue.
-	waits bool
-	// capsWait is true if a target's cap lets requests wait, which must then be able to return all their units.
-	capsWait bool
-	// patience is how long an LLM request waits for the reservations of others.
-	patience time.Duration
-	// budgets is true if requests may have a key with a budget, and onlyBudgets if the step has no other purpose.
-	budgets, onlyBudgets bool
-	// byBody is true if the reservation depends on the request body.
-	byBody bool
-	// admit is true if requests fail open when Quota returns an error.
-	admit              bool
-	admitted, shadowed Counter
-	rejected           func(product string, level quota.Level)
-	// headers enables the RateLimit response headers.
-	headers bool
-	measure config.Measure
-	// ofDomain is true if there is an API-level quota, or if the only quotas are product quotas.
-	ofDomain bool
-	// limits lists this stage's limits.
-	limits []quota.Limit
+	env     *Env
+	needs   *charge.Needs
+	budgets budgetUse
+	// failsOpen is true if requests pass when the API's limits can't be decided.
+	failsOpen bool
 	// consumers is only set for the stage after authentication, and only if a product with quotas includes the
-	// API.
-	consumers *consumers
-	// needsConsumer is true if a prepaid product sells the endpoint. Only Explain uses usage, which may be nil.
+	// API. needsConsumer is true if a prepaid product sells the endpoint.
+	consumers     *consumers
 	needsConsumer bool
-	usage         Usage
+
+	// name is the plugin that logs attribute the step to, headers enables the RateLimit response headers, and byBody
+	// tells Explain that the reservation depends on the request body.
+	name            string
+	headers, byBody bool
 }
+
+// budgetUse says whether a step charges the budgets of API keys.
+type budgetUse uint8
+
+const (
+	noBudgets budgetUse = iota
+	alsoBudgets
+	// onlyBudgets means that the step has no other purpose.
+	onlyBudgets
+)
 
 // buildUsageQuota returns the builder for one stage. It builds no step if no limit can apply at that stage.
 func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpoint) (Step, error) {
 	return func(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
-		if e.Free || e.ShowsUsage && stage == quota.AfterAuth {
+		afterAuth := stage == quota.AfterAuth
+		if e.Free || (e.ShowsUsage && afterAuth) {
 			return nil, nil
 		}
-		mine := config.Domain{Plugins: d.Plugins, Endpoints: []config.Endpoint{*e}}
+
+		route, cost := chargedRoute(env, d, e), e.Plugins.UsageCost
 		q := &usageQuota{
-			quota: env.Quota, room: env.WaitingRoom, usage: env.Usage, request: quota.Request{API: d.Key, Stage: stage},
-			admit: d.AdmitsUndecided(e), admitted: env.Admitted, shadowed: env.Shadowed, rejected: env.OverQuota, measure: env.measure,
+			env:       env,
+			needs:     route.Needs(stage),
+			failsOpen: d.AdmitsUndecided(e),
+			name:      config.PluginUsageQuota,
+			headers:   showsLimits(d, e),
+			byBody:    d.Plugins.LLM != nil || (cost != nil && cost.ReadsBody()),
 		}
-		counts, rejects := env.consumers.quotas()
-		if counts && stage == quota.AfterAuth {
-			q.consumers, q.needsConsumer = env.consumers, env.consumers.needsConsumer(e)
+		if route.Endpoint != "" && !hasLimits(d.Plugins.UsageQuota) {
+			q.name = config.PluginEndpointUsageQuota
 		}
-		later := rejects && stage == quota.BeforeAuth // a later stage may reject a request that this one has counted
-		q.request.OnlyStage = stage == quota.AfterAuth || !counts
-		var patience time.Duration
-		if l := d.Plugins.LLM; l != nil {
-			patience, q.byBody = l.Wait, true
+		if afterAuth && route.Products != charge.ProductsIgnore {
+			q.consumers = env.consumers
+			q.needsConsumer = env.consumers.needsConsumer(e)
 		}
-		for _, c := range mine.AllLimits() {
-			q.waits = q.waits || c.InFlight && c.Wait > 0
-			q.capsWait = q.capsWait || c.IsCap() && (c.Wait > 0 || patience > 0) && reachesBackend(e)
-			if c.InFlight || c.IsCap() { // handled by CONCURRENCY and by overflow
-				continue
-			}
-			q.request.Domain = d.Key
-			if c.AfterAuth == (stage == quota.AfterAuth) {
-				q.limits = append(q.limits, c)
-			} else {
-				q.request.OnlyStage = false
-				later = later || c.AfterAuth && !c.Shadow
-			}
-		}
-		if stage == quota.AfterAuth && !countsEachAttempt(q.limits) {
-			q.patience = patience
-		}
-		backend := d.Proxy(e)
-		overflows := backend != nil && backend.Overflows() && reachesBackend(e)
+
 		// The chain measures the cost just before its first quota step, so caps need one even without other limits.
-		measures := overflows && e.Plugins.UsageCost != nil && backend.HasCaps()
-		idle := len(q.limits) == 0 && (stage == quota.BeforeAuth || !counts && !measures)
-		q.budgets = stage == quota.AfterAuth && d.Plugins.APIKey != nil
-		if idle && !q.budgets {
+		measuresForCaps := afterAuth && cost != nil && failsOver(d, e) && d.Proxy(e).HasCaps()
+		isNeeded := len(q.needs.Limits) > 0 || q.consumers != nil || measuresForCaps
+		hasKeys := afterAuth && d.Plugins.APIKey != nil
+		switch {
+		case isNeeded && hasKeys:
+			q.budgets = alsoBudgets
+		case hasKeys:
+			q.budgets = onlyBudgets
+		case !isNeeded:
 			return nil, nil
 		}
-		q.onlyBudgets = idle
-		for _, of := range []*config.UsageQuota{d.Plugins.UsageQuota, e.Plugins.UsageQuota} {
-			q.headers = q.headers || of != nil && of.Headers
-		}
-		if e.RateLimitHeaders != nil {
-			q.headers = *e.RateLimitHeaders
-		}
-		q.ofDomain = d.Plugins.UsageQuota != nil && len(d.Plugins.UsageQuota.Beans) > 0
-		if of := e.Plugins.UsageQuota; of != nil && len(of.Beans) > 0 {
-			q.request.Endpoint = e.RouteID()
-		} else {
-			q.ofDomain = true
-		}
-		if cost := e.Plugins.UsageCost; cost != nil {
-			q.request.Units, q.request.Statuses = uint32(cost.Units), cost.Statuses
-			q.settles = cost.SettleHeader != "" || cost.SettleFrom != nil
-			q.byBody = cost.ReadsBody()
-		}
-		q.settles = q.settles || overflows // the request is free if no target takes it
-		if e.ShowsUsage {                  // the request skips the later stage without being counted for it
-			q.request.OnlyStage, later = false, false
-		}
-		later = later || q.capsWait
-		q.request.Reserve, q.request.Provisional = q.settles || later, later
 		return q, nil
 	}
 }
 
-// countsEachAttempt reports whether a limit with countRejected would count a request each time that it asks a shared limit for its
-// cost again.
-func countsEachAttempt(limits []quota.Limit) bool {
-	return slices.ContainsFunc(limits, func(l quota.Limit) bool { return !l.AdmittedOnly }) &&
-		slices.ContainsFunc(limits, func(l quota.Limit) bool { return l.By == quota.ByAll && !l.CountsRequests })
+// chargedRoute describes an endpoint to package charge.
+func chargedRoute(env *Env, d *config.Domain, e *config.Endpoint) *charge.Route {
+	own := config.Domain{Plugins: d.Plugins, Endpoints: []config.Endpoint{*e}}
+	route := &charge.Route{API: d.Key, Limits: own.AllLimits(), Products: env.consumers.quotas()}
+	if hasLimits(e.Plugins.UsageQuota) {
+		route.Endpoint = e.RouteID()
+	}
+	if d.Plugins.LLM != nil {
+		route.Dollars = true
+		route.LLMWait = d.Plugins.LLM.Wait
+	}
+
+	if cost := e.Plugins.UsageCost; cost != nil {
+		route.Units = uint32(cost.Units)
+		route.Statuses = cost.Statuses
+		if cost.SettleHeader != "" || cost.SettleFrom != nil {
+			route.Pricing = charge.Variable
+		}
+	}
+
+	switch {
+	case e.ShowsUsage:
+		route.Handler = charge.UsagePage
+	case e.Plugins.Mock != nil:
+		route.Handler = charge.StaticResponse
+	case failsOver(d, e):
+		route.Pricing = charge.Variable
+	}
+	return route
+}
+
+func hasLimits(q *config.UsageQuota) bool { return q != nil && len(q.Beans) > 0 }
+
+// failsOver reports whether an endpoint's requests try their targets in order.
+func failsOver(d *config.Domain, e *config.Endpoint) bool {
+	backend := d.Proxy(e)
+	return backend != nil && backend.Overflows() && reachesBackend(e)
+}
+
+// showsLimits reports whether an endpoint's responses have the RateLimit headers.
+func showsLimits(d *config.Domain, e *config.Endpoint) bool {
+	if e.RateLimitHeaders != nil {
+		return *e.RateLimitHeaders
+	}
+	hasHeaders := func(q *config.UsageQuota) bool { return q != nil && q.Headers }
+	return hasHeaders(d.Plugins.UsageQuota) || hasHeaders(e.Plugins.UsageQuota)
 }
 
 var errExceedsBurst = errors.New("the request costs more than a token bucket's burst, so it can never pass")
 
 // countsProduct reports whether product quotas apply to the request at this stage.
 func (q *usageQuota) countsProduct(c *Exchange) bool {
-	return q.request.Stage == quota.AfterAuth && c.product != nil && c.product.Counts
+	return q.needs.Request.Stage == quota.AfterAuth && c.product != nil && c.product.Counts
 }
 
 // hasBudget reports whether the request's key has a budget that this stage must charge.
 func (q *usageQuota) hasBudget(c *Exchange) bool {
-	if !q.budgets {
+	if q.budgets == noBudgets {
 		return false
 	}
 	key := c.Key()
 	return key != nil && key.Budget() > 0
 }
 
+// ignores reports whether the step has nothing to do with a request.
+func (q *usageQuota) ignores(c *Exchange) bool { return q.budgets == onlyBudgets && !q.hasBudget(c) }
+
 func (q *usageQuota) Serve(c *Exchange) (responded bool, err error) {
-	if q.onlyBudgets && !q.hasBudget(c) {
+	if q.ignores(c) {
 		return false, nil
 	}
 	if q.needsConsumer && c.Consumer == nil {
-		c.refund(true)
+		c.accounting().outcome = charge.OverOwnLimit
 		c.Cause = errNoPayer
 		return false, apierror.InsufficientBalance
 	}
+
 	admitted := true
-	if len(q.limits) > 0 || q.countsProduct(c) || q.hasBudget(c) { // otherwise only product quotas exist here, and none applies
-		admitted, err = q.take(c, true)
+	if len(q.needs.Limits) > 0 || q.countsProduct(c) || q.hasBudget(c) { // otherwise it is in none of the products
+		admitted, err = q.take(c, q.needs)
 	}
+
 	// The consumer may have moved to a product while the request was being decided. Its count may then have
 	// been carried over without this request, so count the request against the product separately.
 	if admitted && q.consumers != nil && q.consumers.followMove(c) && q.countsProduct(c) {
-		c.accounts.stages = c.accounts.stages[:0] // it can't return its units anymore
-		admitted, err = q.take(c, false)
+		admitted, err = q.take(c, q.needs.ProductOnly())
 	}
-	if admitted {
-		q.settle(c)
+
+	if admitted && q.needs.Request.Stage == quota.AfterAuth && c.accounts != nil {
+		c.accounts.charge.Reach(charge.PassedLimits)
 	}
 	return false, err
 }
 
-// take counts the request against its product's limits and, if withAPI is set, against the API's limits and
-// the key's budget. If the request fails open, take returns false and a nil error.
-func (q *usageQuota) take(c *Exchange, withAPI bool) (admitted bool, err error) {
-	byProduct := q.countsProduct(c)
+// take decides the request. If the request fails open, take returns false and a nil error.
+func (q *usageQuota) take(c *Exchange, needs *charge.Needs) (admitted bool, err error) {
 	n := c.accounting()
-	n.request = q.request
-	if !withAPI {
-		n.request.Domain, n.request.Endpoint = "", ""
-	}
-	n.request.Caller, n.request.Receipt, n.request.Budget = c, &n.receipt, withAPI && q.hasBudget(c)
-	n.statuses = q.request.Statuses
-	if byProduct {
-		n.request.Product, n.request.ProductCaller = c.product.Key, (*productCaller)(c)
-		n.awaitsSlot = c.product.HasAllowance && (q.waits || c.product.RequestsWait)
-	}
-	if n.awaitsSlot {
-		n.request.Reserve, n.request.Provisional = true, true
-	}
-	if n.bill.units > 0 {
-		n.request.Units = uint32(n.bill.units)
-	}
-	v, err := c.decide(q.quota, q.room, q.patience)
-	if v.Admitted {
-		if err := c.retake(&v); err != nil {
+	n.steps[needs.Request.Stage] = q
+	n.charge.Ask(&n.request, needs, q.payer(c))
+
+	v, err := c.decide(q.env, needs, needs.LLMWait)
+	if v.Admitted && n.request.Waited {
+		if err := c.retake(needs.Request.Stage); err != nil {
 			return false, err
 		}
 	}
+
 	if q.headers {
-		n.standings = q.quota.Standings(&n.request, n.standings)
+		n.charge.Standings = q.env.Quota.Standings(&n.request, n.charge.Standings)
 	}
 	if v.Shadowed {
 		c.Shadowed = true
-		q.shadowed.Inc()
+		q.env.Shadowed.Inc()
 	}
+
 	switch {
-	case endsWait(err):
-		return false, err
-	case errors.Is(err, quota.ErrAwaitsRegions): // onUnavailable applies only to the local cluster
-		c.Cause, c.RetryAfter = err, 1
-		return false, apierror.QuotaUndecided
-	case err != nil && q.admit && !(byProduct && c.product.Rejects) && !n.request.Budget: // onUnavailable covers only the API's limits
-		q.admitted.Inc()
-		n.bill.undecided = err
-		return false, nil
 	case err != nil:
-		c.Cause = err
-		return false, apierror.QuotaUndecided
-	}
-	c.Units = int64(n.request.Cost())
-	n.bill.reserved, n.billed = c.Units, c.Units
-	if !v.Admitted {
-		c.refund(v.ByCaller)
-		q.noteExceeded(c, &v)
-		q.noteShortfall(c, &v)
-		if v.Insufficient { // only the end of a running request could help without a top-up
-			if v.AwaitsReservations() {
-				c.RetryAfter = 1
-			}
-			return false, apierror.InsufficientBalance
-		}
-		if v.By != nil && v.By.IsBudget() {
-			if v.RetryAfter <= quota.RejectedForNow { // running requests may not need all that they have reserved
-				c.RetryAfter = 1
-			}
-			return false, apierror.BudgetExhausted
-		}
-		c.RetryAfter = wholeSeconds(v.RetryAfter)
-		if v.ExceedsBurst {
-			c.Cause, c.RetryAfter = errExceedsBurst, 0
-		}
-		c.Level = v.Level
-		switch c.Level {
-		case quota.OfEndpoint:
-			c.By = config.PluginEndpointUsageQuota
-		case quota.OfProduct:
-			c.By = config.PluginUsageQuota
-		}
-		q.rejected(c.ProductKey(), v.Level)
-		return false, apierror.QuotaExceeded
-	}
-	if v.Payment != nil {
-		n.payment = v.Payment
-	}
-	if v.Returns != nil {
-		n.returns = v.Returns
-	}
-	if v.Conditional != nil {
-		n.conditional = append(n.conditional, v.Conditional)
-	}
-	if n.request.Provisional && withAPI {
-		n.stages = append(n.stages, q)
-	}
-	if q.countsMessages { // no other stage has added to the receipt yet
-		for i := range n.receipt.Items {
-			n.receipt.Items[i].Single = true
-		}
-	}
-	if v.Reservation != nil && q.countsMessages {
-		n.counted = append(n.counted, v.Reservation)
-	} else if v.Reservation != nil {
-		if q.settles && n.request.Provisional {
-			n.splitCounted(v.Reservation)
-		}
-		n.reserved = append(n.reserved, v.Reservation)
-		n.provisional = n.provisional || n.request.Provisional
+		return false, q.undecided(c, needs, err)
+	case !v.Admitted:
+		return false, q.reject(c, &v)
 	}
 	return true, nil
 }
 
-// settle charges the reservations now that no quota can reject the request, unless it may still have to queue.
-func (q *usageQuota) settle(c *Exchange) {
-	if q.request.Stage != quota.AfterAuth || c.accounts == nil {
-		return
+func (q *usageQuota) payer(c *Exchange) charge.Payer {
+	payer := charge.Payer{Caller: c, Budget: q.hasBudget(c)}
+	if q.countsProduct(c) {
+		payer.Product = c.product.Key
+		payer.ProductCaller = (*productCaller)(c)
+		payer.HasAllowance = c.product.HasAllowance
+		payer.QueuesForSlot = c.product.RequestsWait
 	}
-	c.accounts.awaitsCost = q.settles
-	c.accounts.awaitsCap = q.capsWait
-	if !c.accounts.awaitsSlot {
-		c.settleKnown()
+	return payer
+}
+
+// undecided returns the error for a request without a verdict, or nil if it fails open.
+func (q *usageQuota) undecided(c *Exchange, needs *charge.Needs, err error) error {
+	n := c.accounts
+	beyondAPI := n.request.Budget || (q.countsProduct(c) && c.product.Rejects)
+	switch {
+	case endsWait(err):
+		return err
+	case errors.Is(err, quota.ErrAwaitsRegions): // onUnavailable applies only to the local cluster
+		c.RetryAfter = 1
+	case q.failsOpen && !beyondAPI: // and only to the API's limits
+		q.env.Admitted.Inc()
+		n.charge.FailOpen(needs)
+		n.undecided = err
+		return nil
 	}
+
+	c.Cause = err
+	return apierror.QuotaUndecided
+}
+
+// reject returns the error for a request that a verdict rejects.
+func (q *usageQuota) reject(c *Exchange, v *quota.Verdict) error {
+	c.accounts.outcome = charge.RejectedBy(v)
+	q.noteExceeded(c, v)
+	if v.Reason != quota.Reconfigured {
+		q.noteShortfall(c, v)
+	}
+
+	isBudget := v.By != nil && v.By.IsBudget()
+	needsTopUp := v.Reason == quota.UsedUp && (v.Insufficient || isBudget)
+	if v.Reason == quota.ExceedsBurst {
+		c.Cause = errExceedsBurst
+	} else if !needsTopUp {
+		c.RetryAfter = wholeSeconds(v.RetryAfter)
+	}
+
+	switch {
+	case v.Insufficient:
+		return apierror.InsufficientBalance
+	case isBudget:
+		return apierror.BudgetExhausted
+	case v.Level == quota.OfEndpoint:
+		c.By = config.PluginEndpointUsageQuota
+	case v.Level == quota.OfProduct:
+		c.By = config.PluginUsageQuota
+	}
+	c.Level = v.Level
+	q.env.OverQuota(c.ProductKey(), v.Level)
+	return apierror.QuotaExceeded
 }
 
 // wholeSeconds rounds up, so that a client that waits this long reaches the next window.

@@ -25,6 +25,11 @@ type Bodies interface {
 	// HoldDecoded buffers the decompressed body, within the same limits on size and memory. It may be called
 	// once. An error from r is returned as it is.
 	HoldDecoded(r io.Reader) (pieces [][]byte, err error)
+	// IsComplete reports whether the whole body has been read from the client, once the request has been forwarded.
+	IsComplete() bool
+	// BeginWait reports whether a customer's request may wait with what it has buffered. If so, EndWait must follow.
+	BeginWait(customer string) bool
+	EndWait()
 	// ReadAhead buffers the body of a request that is about to wait, if there is memory to spare.
 	ReadAhead() error
 }

@@ -34,6 +34,8 @@ var narrow = map[string][]string{
 	"store/log":                {},
 	"store/wire":               {},
 	"store/quota":              {"store/wire"},
+	"store/charge":             {"store/quota"},
+	"store/turns":              {"store/quota"},
 	"store/slots":              {"store/quota", "store/wire"},
 	"cluster/ledger":           {"store/quota"},
 	"cluster/concurrency":      {"store/slots", "store/quota"},

@@ -6,8 +6,10 @@ import "time"
 type Verdict struct {
 	// Admitted is set if no limit was exceeded.
 	Admitted bool
-	// RetryAfter is the time until all exceeded windows have ended, or zero if the request was admitted. It is
-	// one second if units reserved by other requests may come back sooner.
+	// Reason says why the request was rejected.
+	Reason Reason
+	// RetryAfter is how long a rejected client should wait. If units are UsedUp, that is until all exceeded windows
+	// have ended.
 	RetryAfter time.Duration
 	// ByCaller is set if a per-caller limit, or one with a Wait, rejected the request, which then counts against no other.
 	ByCaller bool
@@ -18,11 +20,8 @@ type Verdict struct {
 	Level Level
 	// Shadowed is set if a shadow limit would have rejected the request.
 	Shadowed bool
-	// Insufficient is set if the request was rejected and the balance cannot cover it, in which case RetryAfter is zero.
+	// Insufficient is set if the request was rejected and the balance cannot cover it.
 	Insufficient bool
-	// ExceedsBurst is set if the request was rejected and costs more than one of its buckets can ever hold, so that
-	// waiting for RetryAfter does not help.
-	ExceedsBurst bool
 	// Reservation is set if the request asked to reserve its units and was admitted.
 	Reservation Reservation
 	// Payment is set if the consumer's balance pays for the request. Its units stay reserved, even if the cost is known,
@@ -35,9 +34,26 @@ type Verdict struct {
 	Returns Returns
 }
 
-// AwaitsReservations reports whether the request was rejected only because running requests have reserved the units for its cost.
+// Reason says what a rejected request would have to wait for.
+type Reason uint8
+
+const (
+	// UsedUp means that the units won't be available before a window ends, a bucket refills or somebody pays.
+	UsedUp Reason = iota
+	// Reserved means that running requests hold the units, which may come back at any moment.
+	Reserved
+	// ExceedsBurst means that the request costs more than one of its buckets can ever hold, so waiting doesn't help.
+	ExceedsBurst
+	// Queued means that the limit wasn't asked, because other requests are waiting for it.
+	Queued
+	// Reconfigured means that a deploy has changed the request's route while it was waiting.
+	Reconfigured
+)
+
+// AwaitsReservations reports whether the request was rejected only because running requests have reserved the units for
+// its cost.
 func (v *Verdict) AwaitsReservations() bool {
-	return !v.Admitted && v.RetryAfter == RejectedForNow && (v.Insufficient || v.By != nil && !v.By.CountsRequests && !v.By.IsBucket())
+	return v.Reason == Reserved && (v.Insufficient || !v.By.CountsRequests)
 }
 
 // Returns lets a response wait until the units that its request didn't need are available on all nodes.
@@ -46,14 +62,17 @@ type Returns interface {
 	AwaitReturns()
 }
 
-// RejectedForNow is the RetryAfter of a request that may pass as soon as other requests have settled their reservations.
+// RejectedForNow is the RetryAfter of a request that may pass at any moment.
 const RejectedForNow = rejectedForNowMillis * time.Millisecond
 
 // Conditional holds a request's units until its outcome is known. Its owner must call either Settle or Refund, once. No
 // method blocks.
 type Conditional interface {
-	// Release returns the units of the limits that don't count a response with that status.
-	Release(status int)
+	// AwaitsStatus reports whether Release could return any units.
+	AwaitsStatus() bool
+	// Release returns the units of the limits that don't count a response with that status, and adds them to those
+	// limits' standings.
+	Release(status int, standings []Standing)
 	// Settle sets the final cost for the other limits, as Reservation.Settle does. A request that was not served still counts
 	// against them, but is not billed, and costs no allowance or budget anything.
 	Settle(units uint64, served bool)

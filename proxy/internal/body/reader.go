@@ -339,6 +339,12 @@ func (u *Upload) Close() {
 // byte has been read, because a backend may respond before Close is called. u may be nil.
 func (u *Upload) UnderWay() bool { return !u.closed() && !u.whole.Load() }
 
+// IsWhole reports whether the last byte has been read from the client.
+func (u *Upload) IsWhole() bool { return u.whole.Load() }
+
+// Charged returns the memory that the upload holds. It must not be called once Next has been.
+func (u *Upload) Charged() int64 { return u.held.Charged() }
+
 // closed reports whether Close was called.
 func (u *Upload) closed() bool {
 	if u == nil {

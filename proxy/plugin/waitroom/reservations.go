@@ -11,17 +11,17 @@ import (
 //
 // Such requests form no queue. Their costs differ widely, and a small one that fits must not wait behind a large one.
 func (r *Room) Outlast(limits Limits, request *quota.Request, client Client, v quota.Verdict, deadline time.Time) (quota.Verdict, error) {
-	defer r.waiting.Add(-1)
-	if r.waiting.Add(1) > MaxWaiting {
+	counter := nameOf(request, &v)
+	if !r.beginOutlasting(counter) {
 		r.turnedAway.Add(1)
 		return v, nil
 	}
-	if !request.Waited {
-		request.Waited = true
-		if err := client.BeginWait(request); err != nil {
-			return v, err
-		}
+	defer r.endOutlasting(counter)
+
+	if mayWait, err := r.beginWait(request, client, v); !mayWait {
+		return v, err
 	}
+
 	for pause := leastPause; v.AwaitsReservations(); pause = min(2*pause, mostPause) {
 		left := r.timeUntil(deadline)
 		if left <= 0 {
@@ -37,6 +37,54 @@ func (r *Room) Outlast(limits Limits, request *quota.Request, client Client, v q
 		}
 	}
 	return v, nil
+}
+
+// counterName identifies a counter whose limit has no wait, and thus no quota.Queue.
+type counterName struct {
+	owner, caller string
+	limit         quota.LimitName
+}
+
+// nameOf returns the counter that has rejected a request.
+func nameOf(request *quota.Request, v *quota.Verdict) counterName {
+	name := counterName{owner: request.API, limit: quota.LimitName{Prepaid: true, By: quota.ByConsumer}}
+	if !v.Insufficient {
+		name.limit = v.By.Name()
+	}
+
+	caller := request.Caller
+	if v.Level == quota.OfProduct && request.Product != "" {
+		name.owner = request.Product
+		caller = request.ProductCaller
+	}
+	if name.limit.By != quota.ByAll {
+		name.caller = string(caller.CallerBy(name.limit.By))
+	}
+	return name
+}
+
+// beginOutlasting counts a request as waiting, unless there is no room for it.
+func (r *Room) beginOutlasting(counter counterName) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if r.outlasting[counter] >= MaxQueued || r.waiting.Load() >= MaxWaiting {
+		return false
+	}
+	r.outlasting[counter]++
+	r.waiting.Add(1)
+	return true
+}
+
+func (r *Room) endOutlasting(counter counterName) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	r.waiting.Add(-1)
+	r.outlasting[counter]--
+	if r.outlasting[counter] == 0 {
+		delete(r.outlasting, counter)
+	}
 }
 
 // timeUntil returns how long a request with that deadline may still wait.

@@ -6,6 +6,8 @@
 package waitroom
 
 import (
+	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -39,20 +41,54 @@ type Limits interface {
 
 // Client is the client of a request. The room calls it from the request's goroutine.
 type Client interface {
-	// BeginWait is called once, before the request joins a queue. It may block, and change the request.
-	BeginWait(*quota.Request) error
+	// BeginWait is called once, before the request joins a queue. It may block, and change the request. If it returns
+	// ErrNoRoom, the request gets the verdict that it would have waited out.
+	BeginWait(*quota.Request, quota.Verdict) error
 	// Check returns an error if the request must stop waiting, for example because its client has disconnected.
 	Check() error
 }
 
-// Room holds a node's waiting requests. The zero Room is empty, and its methods may be called concurrently.
+// ErrNoRoom means that a request holds too much memory to wait.
+var ErrNoRoom = errors.New("too many requests are waiting")
+
+// Room holds a node's waiting requests. Its methods may be called concurrently.
 type Room struct {
 	waiting, turnedAway atomic.Int64
 
+	// The reporter talks to turns while there are shares and life lasts, which is when reporting is set.
+	turns     Turns
+	reporter  sync.WaitGroup
+	reporting atomic.Bool
+	life      context.Context
+	endLife   context.CancelFunc
+
 	mu     sync.Mutex
 	queues map[quota.ID]*queue
+	shares map[quota.ID]*share
+	// outlasting counts the requests in Outlast.
+	outlasting map[counterName]int
 	// ends is the latest time until which anything waits. It is zero unless the node is stopping.
 	ends time.Time
+}
+
+// New returns an empty Room. If turns is nil, the node doesn't take turns with others.
+func New(turns Turns) *Room {
+	r := &Room{
+		turns:      turns,
+		queues:     map[quota.ID]*queue{},
+		shares:     map[quota.ID]*share{},
+		outlasting: map[counterName]int{},
+	}
+	r.life, r.endLife = context.WithCancel(context.Background())
+	return r
+}
+
+// Close stops taking turns with other nodes.
+func (r *Room) Close() {
+	r.mu.Lock()
+	r.endLife()
+	r.mu.Unlock()
+	r.reporter.Wait()
 }
 
 // queue holds the requests that wait for one counter, in the order of their arrival.
@@ -107,35 +143,42 @@ func (r *Room) shorten(w *waiter) {
 // Take is like Limits.Take, except that the request waits if the limit that rejects it allows that and will have its units in
 // time. Once it has waited, it returns only the client's errors.
 func (r *Room) Take(limits Limits, request *quota.Request, client Client) (quota.Verdict, error) {
-	if r.waiting.Load() > 0 {
-		if q, ok := r.ahead(limits, request); ok {
-			behind := quota.Verdict{ByCaller: true, By: q.Limit, Level: q.Level, RetryAfter: quota.RejectedForNow}
-			return r.wait(limits, request, client, behind, false)
+	var counters []quota.Queue
+	if r.waiting.Load() > 0 || r.reporting.Load() {
+		counters = limits.Queues(request, nil)
+		if q, ok := r.ahead(counters); ok {
+			behind := quota.Verdict{
+				Reason: quota.Queued, RetryAfter: quota.RejectedForNow, ByCaller: true, By: q.Limit, Level: q.Level,
+			}
+			return r.wait(limits, request, client, behind)
 		}
 	}
+
 	v, err := limits.Take(request)
+	if v.Admitted && counters != nil {
+		r.admitted(counters)
+	}
 	if err != nil || !allowsWait(&v) {
 		return v, err
 	}
-	return r.wait(limits, request, client, v, true)
+	return r.wait(limits, request, client, v)
 }
 
 // allowsWait reports whether a verdict is a rejection that the request may wait out.
 func allowsWait(v *quota.Verdict) bool {
-	return !v.Admitted && v.By != nil && v.By.Wait > 0 && !v.Insufficient && !v.ExceedsBurst
+	return !v.Admitted && v.By != nil && v.By.Wait > 0 && !v.Insufficient && v.Reason != quota.ExceedsBurst
 }
 
 // ahead returns a counter of the request for which others are already waiting. It returns false if the request is bound to be
 // rejected anyway, because it would otherwise take the place of one that can be served.
-func (r *Room) ahead(limits Limits, request *quota.Request) (quota.Queue, bool) {
-	counters := limits.Queues(request, nil)
+func (r *Room) ahead(counters []quota.Queue) (quota.Queue, bool) {
 	if len(counters) == 0 || counters[0].InVain {
 		return quota.Queue{}, false
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, q := range counters {
-		if r.queues[q.Counter] != nil {
+		if r.queues[q.Counter] != nil || r.shares[q.Counter].yields() {
 			return q, true
 		}
 	}
@@ -143,8 +186,7 @@ func (r *Room) ahead(limits Limits, request *quota.Request) (quota.Queue, bool) 
 }
 
 // counterOf returns the request's counter under a limit, unless a deploy has just removed that.
-func counterOf(limits Limits, request *quota.Request, limit *quota.Limit) (quota.Queue, bool) {
-	counters := limits.Queues(request, nil)
+func counterOf(counters []quota.Queue, limit *quota.Limit) (quota.Queue, bool) {
 	i := slices.IndexFunc(counters, func(q quota.Queue) bool { return q.Limit == limit })
 	if i < 0 {
 		i = slices.IndexFunc(counters, func(q quota.Queue) bool { return q.Limit.Name() == limit.Name() })
@@ -161,29 +203,43 @@ type visit struct {
 	limits  Limits
 	request *quota.Request
 	client  Client
-	// verdict is the latest one. Unless asked is set, it only says that others are ahead.
+	// verdict is the latest one.
 	verdict quota.Verdict
-	asked   bool
+}
+
+// hasAsked reports whether the verdict comes from the limits.
+func (s *visit) hasAsked() bool { return s.verdict.Reason != quota.Queued }
+
+// beginWait tells the client of its request's first wait, and reports whether the request may wait.
+func (r *Room) beginWait(request *quota.Request, client Client, v quota.Verdict) (bool, error) {
+	if request.Waited {
+		return true, nil
+	}
+
+	err := client.BeginWait(request, v)
+	if err == ErrNoRoom {
+		r.turnedAway.Add(1)
+		return false, nil
+	}
+	request.Waited = true
+	return err == nil, err
 }
 
 // wait takes a request through the queue of each limit that rejects it.
-func (r *Room) wait(limits Limits, request *quota.Request, client Client, v quota.Verdict, asked bool) (quota.Verdict, error) {
-	s := &visit{Room: r, limits: limits, request: request, client: client, verdict: v, asked: asked}
+func (r *Room) wait(limits Limits, request *quota.Request, client Client, v quota.Verdict) (quota.Verdict, error) {
+	s := &visit{Room: r, limits: limits, request: request, client: client, verdict: v}
 	arrived := time.Now()
 	for allowsWait(&s.verdict) {
-		counter, ok := counterOf(limits, request, s.verdict.By)
+		counter, ok := counterOf(limits.Queues(request, nil), s.verdict.By)
 		if !ok || !counter.Limit.IsBucket() && counter.Units > counter.Step { // no window could ever admit it
 			break
 		}
 		deadline := arrived.Add(time.Duration(counter.Limit.Wait) * time.Millisecond)
-		if s.asked && dueOf(&s.verdict).After(deadline) {
+		if s.hasAsked() && dueOf(&s.verdict).After(deadline) {
 			break
 		}
-		if !request.Waited {
-			request.Waited = true
-			if err := client.BeginWait(request); err != nil {
-				return s.verdict, err
-			}
+		if mayWait, err := r.beginWait(request, client, s.verdict); !mayWait {
+			return s.verdict, err
 		}
 		w := &waiter{units: counter.Units, deadline: deadline, wake: make(chan struct{}, 1)}
 		q := s.enter(counter, w)
@@ -207,15 +263,12 @@ func (s *visit) enter(counter quota.Queue, w *waiter) *queue {
 		q = &queue{front: 1}
 	}
 	q.Queue = counter
-	if s.asked && len(q.waiters) == 0 {
+	if s.hasAsked() && len(q.waiters) == 0 {
 		q.due, q.dueUnits = dueOf(&s.verdict), w.units
 	}
 	if len(q.waiters) >= MaxQueued || s.waiting.Load() >= MaxWaiting {
 		s.turnedAway.Add(1)
 		return nil
-	}
-	if s.queues == nil {
-		s.queues = map[quota.ID]*queue{}
 	}
 	s.queues[counter.Counter], q.waiters = q, append(q.waiters, w)
 	s.waiting.Add(1)
@@ -225,12 +278,17 @@ func (s *visit) enter(counter quota.Queue, w *waiter) *queue {
 		s.verdict.RetryAfter = max(s.verdict.RetryAfter, w.dismissed)
 		return nil
 	}
+
+	s.join(counter)
+	if s.hasAsked() {
+		s.shares[counter.Counter].rejected()
+	}
 	return q
 }
 
 // dueOf returns the value of queue.due after a rejection.
 func dueOf(v *quota.Verdict) time.Time {
-	if v.RetryAfter == quota.RejectedForNow && !v.By.IsBucket() {
+	if v.Reason == quota.Reserved {
 		return time.Time{}
 	}
 	return time.Now().Add(v.RetryAfter)
@@ -277,7 +335,12 @@ func (r *Room) remove(q *queue, leaves func(*waiter) bool) {
 	if len(stay) == 0 {
 		delete(r.queues, q.Counter)
 	}
-	for _, w := range stay[:min(len(stay), q.front)] {
+	q.wakeFront()
+}
+
+// wakeFront wakes the waiters that may ask. The caller holds the lock.
+func (q *queue) wakeFront() {
+	for _, w := range q.waiters[:min(len(q.waiters), q.front)] {
 		w.signal()
 	}
 }
@@ -294,7 +357,7 @@ func (s *visit) stay(q *queue, w *waiter) (moves bool, err error) {
 	limit, left := s.verdict.By, uint64(0)
 	defer func() { s.leave(q, w, left) }()
 	pause, backoff := time.Duration(0), leastPause
-	if s.asked {
+	if s.hasAsked() {
 		pause = min(s.verdict.RetryAfter, backoff)
 	}
 	for ; ; backoff = min(2*backoff, mostPause) {
@@ -307,9 +370,11 @@ func (s *visit) stay(q *queue, w *waiter) (moves bool, err error) {
 			pause = backoff
 			continue
 		}
-		s.verdict, s.asked, pause = v, true, min(v.RetryAfter, backoff)
+		s.verdict, pause = v, min(v.RetryAfter, backoff)
 		if v.Admitted {
-			counter, _ := counterOf(s.limits, s.request, limit)
+			counters := s.limits.Queues(s.request, nil)
+			s.admitted(counters)
+			counter, _ := counterOf(counters, limit)
 			left = counter.Left
 		}
 		if !allowsWait(&v) || v.By.Name() != limit.Name() {
@@ -324,6 +389,7 @@ func (s *visit) rejected(q *queue, w *waiter) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q.front, q.due, q.dueUnits = 1, dueOf(&s.verdict), w.units
+	s.shares[q.Counter].rejected()
 	s.dismissLate(q)
 }
 
@@ -346,6 +412,7 @@ func (s *visit) awaitTurn(q *queue, w *waiter, pause time.Duration) (asks bool, 
 	for {
 		s.mu.Lock()
 		deadline, dismissed, inFront := w.deadline, w.dismissed, slices.Contains(q.waiters[:min(len(q.waiters), q.front)], w)
+		yields := s.shares[q.Counter].yields()
 		s.mu.Unlock()
 		if dismissed > 0 {
 			s.verdict.RetryAfter = dismissed
@@ -355,7 +422,9 @@ func (s *visit) awaitTurn(q *queue, w *waiter, pause time.Duration) (asks bool, 
 			return false, err
 		}
 		wait := time.Until(deadline)
-		if inFront {
+		if inFront && yields {
+			wait = min(wait, yieldPause-time.Since(begun))
+		} else if inFront {
 			wait = min(wait, pause-time.Since(begun))
 		}
 		if wait <= 0 { // at the front, even a request whose time is up asks once more

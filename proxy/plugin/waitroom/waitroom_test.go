@@ -47,7 +47,7 @@ func (b *bucket) Take(*quota.Request) (quota.Verdict, error) {
 	case b.failing:
 		return quota.Verdict{}, errors.New("undecided")
 	case b.reserved:
-		return quota.Verdict{By: &b.limit, RetryAfter: quota.RejectedForNow}, nil
+		return quota.Verdict{By: &b.limit, Reason: quota.Reserved, RetryAfter: quota.RejectedForNow}, nil
 	case wait > 0:
 		return quota.Verdict{By: &b.limit, RetryAfter: wait}, nil
 	}
@@ -72,7 +72,7 @@ type client struct {
 	ended   time.Time
 }
 
-func (c *client) BeginWait(*quota.Request) error {
+func (c *client) BeginWait(*quota.Request, quota.Verdict) error {
 	c.waited = true
 	return nil
 }
@@ -105,7 +105,7 @@ func send(room *Room, b *bucket, n int, gap time.Duration) ([]*client, func()) {
 
 func TestOrderAndEarlyRejection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		room := new(Room)
+		room := New(nil)
 		clients, wait := send(room, newBucket(100*time.Millisecond, 1, 550*time.Millisecond), 10, 2*time.Millisecond)
 		wait()
 		for i, c := range clients {
@@ -128,7 +128,7 @@ func TestFastLimitDrainsItsQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(time.Millisecond, 50, 3*time.Second)
 		b.roundTrip = 5 * time.Millisecond // one request at a time would manage a fifth of the rate
-		clients, wait := send(new(Room), b, 2000, 100*time.Microsecond)
+		clients, wait := send(New(nil), b, 2000, 100*time.Microsecond)
 		wait()
 		if i := slices.IndexFunc(clients, func(c *client) bool { return !c.verdict.Admitted }); i >= 0 {
 			t.Errorf("request %d was rejected after %v", i, clients[i].took)
@@ -140,7 +140,7 @@ func TestReservations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(time.Hour, 3, 500*time.Millisecond)
 		b.reserved = true
-		clients, wait := send(new(Room), b, 5, 10*time.Millisecond)
+		clients, wait := send(New(nil), b, 5, 10*time.Millisecond)
 		b.set(&b.reserved, false)
 		wait()
 		for i, c := range clients {
@@ -155,7 +155,7 @@ func TestRequestLargerThanAnyWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(time.Second, 1, time.Minute)
 		b.reserved, b.cost = true, 2
-		clients, wait := send(new(Room), b, 1, 0)
+		clients, wait := send(New(nil), b, 1, 0)
 		wait()
 		if clients[0].waited {
 			t.Errorf("the request has blocked the queue for %v", clients[0].took)
@@ -166,7 +166,7 @@ func TestRequestLargerThanAnyWindow(t *testing.T) {
 func TestWaitRunsOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBucket(time.Second/2, 1, 2*time.Second)
-		clients, wait := send(new(Room), b, 3, 10*time.Millisecond)
+		clients, wait := send(New(nil), b, 3, 10*time.Millisecond)
 		b.set(&b.failing, true)
 		wait()
 		for _, c := range clients[1:] {
@@ -179,7 +179,7 @@ func TestWaitRunsOut(t *testing.T) {
 
 func TestEndBy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		room := new(Room)
+		room := New(nil)
 		clients, wait := send(room, newBucket(time.Second, 1, time.Minute), 6, 10*time.Millisecond)
 		room.EndBy(time.Now().Add(2500 * time.Millisecond))
 		wait()
@@ -193,7 +193,7 @@ func TestEndBy(t *testing.T) {
 
 func TestClientLeaves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		clients, wait := send(new(Room), newBucket(100*time.Millisecond, 1, time.Second), 3, 10*time.Millisecond)
+		clients, wait := send(New(nil), newBucket(100*time.Millisecond, 1, time.Second), 3, 10*time.Millisecond)
 		clients[1].left.Store(true)
 		wait()
 		if clients[1].err != errLeft || !clients[2].verdict.Admitted || clients[2].took > 100*time.Millisecond {
@@ -204,7 +204,7 @@ func TestClientLeaves(t *testing.T) {
 
 func TestQueueIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		room, b := new(Room), newBucket(time.Hour, 1, time.Second)
+		room, b := New(nil), newBucket(time.Hour, 1, time.Second)
 		b.reserved = true
 		_, wait := send(room, b, MaxQueued+3, 0)
 		time.Sleep(5 * time.Millisecond)
@@ -225,7 +225,7 @@ type window struct {
 func (w *window) Take(r *quota.Request) (quota.Verdict, error) {
 	switch {
 	case !w.settled.Load():
-		return quota.Verdict{By: &w.limit, RetryAfter: quota.RejectedForNow}, nil
+		return quota.Verdict{By: &w.limit, Reason: quota.Reserved, RetryAfter: quota.RejectedForNow}, nil
 	case r.Units > w.left:
 		return quota.Verdict{By: &w.limit, RetryAfter: 24 * time.Hour}, nil
 	}
@@ -238,7 +238,7 @@ func (w *window) Queues(r *quota.Request, into []quota.Queue) []quota.Queue {
 
 func TestSmallRequestOutlastsALargeOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var room Room
+		room := New(nil)
 		var wg sync.WaitGroup
 		w := &window{limit: quota.Limit{Wait: 30_000}, left: 50}
 		for _, units := range []uint32{100, 10} {

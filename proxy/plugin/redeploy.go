@@ -1,0 +1,107 @@
+package plugin
+
+import (
+	"reflect"
+	"slices"
+
+	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/quota"
+)
+
+// A request keeps the steps that it has started with, but may wait for a minute. This file decides whether a deploy in
+// the meantime affects it.
+
+// Route is the route that a request has matched.
+type Route interface {
+	// HasChanged reports whether the live configuration would treat the request differently. It may block while a
+	// deploy is being published.
+	HasChanged() bool
+}
+
+// TreatsAlike reports whether a request may continue on its endpoint of d, now that it would match an endpoint of a
+// later deployment of the same API. Endpoints are given by their indexes.
+func (d *Domain) TreatsAlike(c *Exchange, endpoint int, live *Domain, liveEndpoint int) bool {
+	if c.product != nil {
+		p := live.env.consumers.products[c.product.Key]
+		if p == nil || !p.Equal(c.product.Product) {
+			return false
+		}
+	}
+
+	old, current := d.settingsFor(c, endpoint), live.settingsFor(c, liveEndpoint)
+	if !asksAll(old.AllLimits(), current.AllLimits()) {
+		return false
+	}
+
+	dropLimits(old)
+	dropLimits(current)
+	return reflect.DeepEqual(old, current)
+}
+
+// settingsFor returns a shallow copy of the API without the settings that are irrelevant to a request. Listing those,
+// rather than the relevant ones, keeps a new setting from being ignored.
+func (d *Domain) settingsFor(c *Exchange, endpoint int) *config.Domain {
+	api, e := *d.from, d.from.Endpoints[endpoint]
+	api.Name = ""
+	api.PublicURLs = nil
+	api.UsagePath = ""
+	api.Secrets = nil // the settings that use them have their values
+	api.Plugins.Errors = nil
+	api.Plugins.CORS = nil
+	e.RateLimitHeaders = nil
+	e.Plugins.HTTPProxy = api.Proxy(&e)
+	api.Plugins.HTTPProxy = e.Plugins.HTTPProxy
+
+	if e.Contract == nil {
+		api.Schemas = nil
+	}
+	if all := e.Plugins.MCP; all != nil && c.MCP != nil {
+		e.Plugins.MCP = new(config.MCP)
+		if i := all.Find(c.MCP.Tool); i >= 0 {
+			e.Plugins.MCP.Tools = all.Tools[i : i+1]
+		}
+	}
+
+	api.Endpoints = []config.Endpoint{e}
+	return &api
+}
+
+// asksAll reports whether steps that were built for the old limits also apply the live ones. The ledger always uses the
+// live limits, but only at the stages and levels that a step asks it about, and only with the claims that were kept.
+func asksAll(old, live []quota.Limit) bool {
+	for _, limit := range live {
+		isAsked := slices.ContainsFunc(old, func(o quota.Limit) bool {
+			return o.Endpoint == limit.Endpoint && o.AfterAuth == limit.AfterAuth && o.InFlight == limit.InFlight
+		})
+		if !isAsked {
+			return false
+		}
+	}
+
+	kept := quotaClaims(old)
+	return !slices.ContainsFunc(quotaClaims(live), func(claim string) bool { return !slices.Contains(kept, claim) })
+}
+
+// dropLimits removes all limits from the result of settingsFor.
+func dropLimits(api *config.Domain) {
+	e := &api.Endpoints[0]
+	api.Plugins.UsageQuota = nil
+	api.Plugins.Concurrency = nil
+	e.Plugins.UsageQuota = nil
+	e.Plugins.Concurrency = nil
+
+	backend := *e.Plugins.HTTPProxy
+	backend.Targets = slices.Clone(backend.Targets)
+	for i := range backend.Targets {
+		backend.Targets[i].Limits = nil
+	}
+	api.Plugins.HTTPProxy = nil
+	e.Plugins.HTTPProxy = &backend
+
+	if e.Plugins.MCP != nil {
+		e.Plugins.MCP = &config.MCP{Tools: slices.Clone(e.Tools())}
+		for i := range e.Tools() {
+			e.Plugins.MCP.Tools[i].UsageQuota = nil
+		}
+	}
+}

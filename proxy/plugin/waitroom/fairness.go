@@ -1,0 +1,153 @@
+package waitroom
+
+import (
+	"context"
+	"time"
+
+	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/turns"
+)
+
+// This file makes a node take turns with the others that wait for the same counter. See package turns.
+
+// Turns compares this node's admissions with those of the other nodes. The room makes one call at a time.
+type Turns interface {
+	// CompareTurns returns a position for each report.
+	CompareTurns(context.Context, []turns.Report) ([]turns.Position, error)
+}
+
+const (
+	// A node counts as blocked for blockedFor after a rejection, or for stillBlockedFor if an admission follows. A slow
+	// node that finds units whenever it asks therefore doesn't set the pace for the others.
+	blockedFor, stillBlockedFor = time.Second, 50 * time.Millisecond
+	// A node may lead by what a bucket regains in bucketLead, which covers several reports, or by one in windowLead of
+	// a window's units.
+	bucketLead = 100 * time.Millisecond
+	windowLead = 8
+	// A node that is ahead still asks after yieldPause, in case the others can't use the units. It isn't a round
+	// number, so that it doesn't fall in step with a limit.
+	yieldPause = 437 * time.Millisecond
+)
+
+// share tracks this node's part of a counter while requests wait for it, here or elsewhere. The room's lock protects
+// it.
+type share struct {
+	// position is the latest one, and is valid until expires. It doesn't include the unreported units.
+	position   turns.Position
+	expires    time.Time
+	unreported uint64
+
+	maxLead      uint64
+	blockedUntil time.Time
+}
+
+// yields reports whether the other nodes should ask first. The receiver may be nil.
+func (s *share) yields() bool {
+	return s != nil && s.position.Contested && s.position.Lead+s.unreported >= s.maxLead && time.Now().Before(s.expires)
+}
+
+// rejected notes that the counter has rejected a waiting request. The receiver may be nil.
+func (s *share) rejected() {
+	if s != nil {
+		s.blockedUntil = time.Now().Add(blockedFor)
+	}
+}
+
+// join starts tracking a counter. The caller holds the lock.
+func (r *Room) join(counter quota.Queue) {
+	if r.turns == nil || r.life.Err() != nil {
+		return
+	}
+
+	s := r.shares[counter.Counter]
+	if s == nil {
+		s = new(share)
+		r.shares[counter.Counter] = s
+	}
+
+	s.maxLead = max(counter.Step/windowLead, 1)
+	if counter.Limit.IsBucket() {
+		s.maxLead = max(uint64(bucketLead/max(counter.Interval, 1)), 1)
+	}
+
+	if r.reporting.CompareAndSwap(false, true) {
+		r.reporter.Go(r.report)
+	}
+}
+
+// admitted adds a request to the shares of its counters.
+func (r *Room) admitted(counters []quota.Queue) {
+	if len(counters) == 0 {
+		return
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	soon := time.Now().Add(stillBlockedFor)
+	for _, counter := range counters {
+		s := r.shares[counter.Counter]
+		if s == nil {
+			continue
+		}
+		s.unreported += counter.Units
+		if s.blockedUntil.After(soon) {
+			s.blockedUntil = soon
+		}
+	}
+}
+
+// report exchanges reports for positions until there are no shares left. Without a response, nodes simply compete.
+func (r *Room) report() {
+	for reports := r.reports(); len(reports) > 0; reports = r.reports() {
+		ctx, cancel := context.WithTimeout(r.life, turns.Lifetime)
+		positions, err := r.turns.CompareTurns(ctx, reports)
+		cancel()
+		if err != nil || len(positions) != len(reports) {
+			positions = make([]turns.Position, len(reports))
+		}
+
+		r.learn(reports, positions)
+		time.Sleep(turns.Interval)
+	}
+}
+
+// reports returns the next reports. If there are none, the reporter must exit.
+func (r *Room) reports() (reports []turns.Report) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	now := time.Now()
+	for counter, s := range r.shares { // the map's random order gives every share its chance
+		if len(reports) == turns.MaxReports || r.life.Err() != nil {
+			break
+		}
+		blocked := r.queues[counter] != nil && now.Before(s.blockedUntil)
+		reports = append(reports, turns.Report{Counter: counter, Admitted: s.unreported, Blocked: blocked})
+	}
+
+	r.reporting.Store(len(reports) > 0)
+	return reports
+}
+
+// learn stores the positions, wakes the queues whose turn has come, and drops the shares that no node waits for.
+func (r *Room) learn(reports []turns.Report, positions []turns.Position) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	expires := time.Now().Add(turns.Lifetime)
+	for i, report := range reports {
+		s, q := r.shares[report.Counter], r.queues[report.Counter]
+		wasContested := s.position.Contested
+		s.position = positions[i]
+		s.expires = expires
+		s.unreported -= report.Admitted
+
+		switch {
+		case q != nil && wasContested && !s.yields():
+			q.wakeFront()
+		case q == nil && !report.Blocked && !s.position.Contested:
+			delete(r.shares, report.Counter)
+		}
+	}
+}

@@ -1,0 +1,132 @@
+package charge
+
+import "github.com/tollgate/tollgate/store/quota"
+
+// Outcome says how a request has ended.
+type Outcome uint8
+
+const (
+	// Completed means that the request has run its course. If it wasn't forwarded, for example because it failed
+	// validation, it counts against the limits but isn't billed.
+	Completed Outcome = iota
+	// Abandoned means that the client has cut the request short. Once forwarded, it counts whatever its status is,
+	// because the client could otherwise provoke a free status after the backend has done the work.
+	Abandoned
+	// Undelivered means that the request got no concurrency slot or no target, so any cost that it still has reserved
+	// is waived.
+	Undelivered
+	// NoCapacity is like Undelivered, but a concurrency limit or the targets' limits have rejected the request, so it
+	// counts under no statuses.
+	NoCapacity
+	// OverSharedLimit means that a limit for all callers has rejected the request, which still counts against the other
+	// such limits that count rejected requests.
+	OverSharedLimit
+	// OverOwnLimit means that a per-caller limit or one with a wait has rejected the request, which counts against no
+	// other limit.
+	OverOwnLimit
+)
+
+// RejectedBy returns the outcome of a request that a verdict rejects.
+func RejectedBy(v *quota.Verdict) Outcome {
+	if v.ByCaller {
+		return OverOwnLimit
+	}
+	return OverSharedLimit
+}
+
+// NoStatus is the status of a request that has ended without a response. It counts under all statuses, or a client
+// could guess passwords for free.
+const NoStatus = 0
+
+// Finish settles everything that the request holds, given the HTTP status of its response. Later calls do nothing.
+func (c *Charge) Finish(outcome Outcome, status int) {
+	if c.state == finished {
+		return
+	}
+
+	c.EndQueue()
+	served := c.state == forwarded
+	if !served {
+		c.refundUnserved(outcome)
+	}
+
+	c.release(outcome, status)
+	for i := range c.holds {
+		if h := &c.holds[i]; h.needs != nil {
+			h.settle(c.cost, served)
+		}
+	}
+	c.state = finished
+}
+
+// refundUnserved returns the units that a request which was never served doesn't count for.
+func (c *Charge) refundUnserved(outcome Outcome) {
+	undelivered := outcome == Undelivered || outcome == NoCapacity
+	if c.metered || (undelivered && c.canWaive()) {
+		c.cost = 0
+	}
+	c.free = c.state == waiting
+
+	// A stage that has admitted the request after a wait doesn't count it until the earlier ones have passed it again.
+	premature := false
+	for i := range c.holds {
+		h := &c.holds[i]
+		premature = premature || h.returned
+		switch {
+		case premature, outcome == OverOwnLimit:
+			h.cancel()
+		case outcome == OverSharedLimit:
+			h.refund(false, c.metered)
+		case outcome == NoCapacity:
+			h.refundConditional(true)
+		}
+	}
+}
+
+// canWaive reports whether the cost has not been charged yet.
+func (c *Charge) canWaive() bool {
+	for i := range c.holds {
+		if h := &c.holds[i]; h.reserved != nil || (h.needs != nil && h.needs.awaitsCost()) {
+			return true
+		}
+	}
+	return false
+}
+
+// release returns the units that don't count for a response with that status.
+func (c *Charge) release(outcome Outcome, status int) {
+	if status == NoStatus || (outcome == Abandoned && c.state == forwarded) {
+		return
+	}
+
+	for i := range c.holds {
+		h := &c.holds[i]
+		if h.conditional != nil {
+			h.conditional.Release(status, c.Standings)
+		}
+		if h.needs != nil && !h.needs.Request.Statuses.Counts(status) {
+			c.free = true
+			h.pay(0)
+		}
+	}
+}
+
+// Detach is for a forwarded request whose response streams on after the Charge is reused. It settles what the status
+// decides, and moves the rest to a new Charge, which the caller must finish when the stream ends.
+func (c *Charge) Detach(outcome Outcome, status int) *Charge {
+	c.release(outcome, status)
+	c.Reach(hasResponse)
+
+	stream := &Charge{holds: c.holds, progress: c.progress}
+	for i := range stream.holds {
+		stream.holds[i].receipt = quota.Receipt{} // a served request needs none, and its memory is reused
+	}
+	c.state = finished
+	return stream
+}
+
+// Grant charges a verdict's whole reservation. It is for units that are handed to another proxy, rather than spent on a
+// request.
+func Grant(v *quota.Verdict, units uint64) {
+	settle(&v.Reservation, units)
+}
