@@ -87,20 +87,20 @@ type localCounter struct {
 // span is a window's ID, its end in cluster time and its limit.
 type span struct {
 	window, ends int64
-	max          uint64
+	max, added   uint64 // as in quota.Info
 }
 
 // base returns the window's limit before adjustments. A plan that allows more raises the window.
-func (s *span) base() uint64 { return s.max }
+func (s *span) base() uint64 { return s.max - s.added }
 
 // announcedSpan returns the window that the replica describes.
 func announcedSpan(info quota.Info) span {
-	return span{window: info.Window, ends: info.Ends, max: info.Max}
+	return span{window: info.Window, ends: info.Ends, max: info.Max, added: info.Added}
 }
 
 // grantedSpan returns the window of a grant from cluster time now.
 func grantedSpan(g quota.Grant, now int64) span {
-	return span{window: g.Window, ends: now + g.EndsIn, max: g.Max}
+	return span{window: g.Window, ends: now + g.EndsIn, max: g.Max, added: g.Added}
 }
 
 // costRejection is a window and the lowest cost that it rejects until it ends.
