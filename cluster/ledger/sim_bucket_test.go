@@ -163,6 +163,9 @@ func (w *world) applyBatch(s *quota.State, f *quota.Batch) quota.Result {
 		if f.Seq > latest { // a retried batch gets its original grants
 			w.check.grantsCurrent(f, res)
 		}
+		if w.hasAlerts() {
+			w.check.alertsFollowSpending()
+		}
 		return res
 	}
 	if w.hasBulkBucket() && s == w.truth {
@@ -268,6 +271,9 @@ func (w *world) askPaced(n *simNode, one *quota.Request) {
 		who = w.drawRare(one)
 	}
 	one.Caller = who
+	if w.hasAlerts() {
+		w.reserveMuch(one)
+	}
 	if w.bucket.slow && w.kinds.costs && w.chance(40) {
 		one.Units = 1 + w.rng.Uint32N(w.limits[0].Burst/8+1)
 	}
@@ -321,6 +327,9 @@ func (w *world) collectPaced() {
 
 func (w *world) decidedPaced(r *pacedRequest, v quota.Verdict, byLog bool) {
 	r.answered, r.verdict = w.now, v
+	if w.hasAlerts() {
+		w.settleLittle(r)
+	}
 	if w.retries.on && !v.Admitted {
 		w.check.rejectedRequests++
 		w.check.namesLongestWait(r, byLog)
@@ -332,7 +341,11 @@ func (w *world) decidedPaced(r *pacedRequest, v quota.Verdict, byLog bool) {
 // rejections.
 func (c *checker) paced() {
 	w, b, windowed := c.w, &c.w.bucket, uint64(0)
-	if w.plans.on {
+	switch {
+	case w.hasAlerts(): // checked as they happen
+	case w.hasOverflow():
+		c.leavesOverflow()
+	case w.plans.on:
 		c.followsPlans()
 	}
 	if w.plans.on || w.retries.on {

@@ -35,6 +35,9 @@ type planChange struct {
 type planCaller struct {
 	first, plan string
 	moved       int64
+	// In the alert schedules, spent counts the units that the caller has settled, and alerted lists its alerts.
+	spent   uint64
+	alerted []uint8
 }
 
 var simPlanNames = []string{"", "a", "b"}
@@ -57,13 +60,25 @@ func (w *world) sellPlans() {
 		plan := simPlanNames[w.rng.IntN(1+len(limit.Plans))]
 		w.plans.callers[fmt.Sprint("c", i)] = &planCaller{first: plan, plan: plan}
 	}
-	w.after(w.between(100, 500), w.operatePlans)
+	switch {
+	case w.hasAlerts():
+		w.limits[0].Alerts = []uint8{30, 95, 100}
+	case w.hasOverflow():
+		w.limits[0].MaxCallers = 1
+		w.plans.changes[0].limit = w.limits[0]
+		w.after(w.between(100, 500), w.raiseMaxCallers)
+	default:
+		w.after(w.between(100, 500), w.operatePlans)
+	}
 	w.after(w.between(100, 500), w.delayReplica)
 }
 
 // planValue returns a value for the base limit (0) or a plan. In half of the schedules the plans are tiers, and in the others
 // they often share or swap their values.
 func (w *world) planValue(plan int) uint64 {
+	if w.seed >= upgradeSeeds && w.seed < overflowSeeds {
+		return uint64(10 + 10*w.rng.IntN(4))
+	}
 	if w.seed%2 == 0 {
 		return uint64(100 + 120*plan + 40*w.rng.IntN(3))
 	}

@@ -86,6 +86,9 @@ func TestSimulationCanFail(t *testing.T) {
 	}{
 		{"bucket", bucketSeeds, bucketMutations},
 		{"plans", planSeeds, planMutations},
+		{"upgrade", upgradeSeeds, upgradeMutations},
+		{"overflow", overflowSeeds, overflowMutations},
+		{"alert", alertSeeds, alertMutations},
 		{"retry", retrySeeds, retryMutations},
 		{"balance", balanceSeeds, balanceMutations},
 		{"cap", capSeeds, capMutations},

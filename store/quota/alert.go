@@ -61,7 +61,9 @@ func (s *State) alertRejection(c *counter, units uint32) {
 
 	w := &c.window
 	settled := w.settled()
-	needed := w.used - min(w.used, c.mayReturn(s)) + uint64(units)
+	mayReturn := w.reserved(s) - w.stranded(s)
+	needed := w.used - min(w.used, mayReturn) + uint64(units)
+
 	fitsOnceSettled := needed <= w.max()
 	fitsWithoutSpending := needed-min(needed, settled) <= w.whole()
 	if fitsOnceSettled || !fitsWithoutSpending || settled == 0 {
