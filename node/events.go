@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/webhook"
+	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/currency"
@@ -35,20 +37,21 @@ const (
 type events struct {
 	leads func() bool
 	// name returns the consumer ID or label value that an event is about, or "".
-	name    func(*quota.Event) string
-	units   func() *currency.Index
-	logger  *slog.Logger
-	alerts  prometheus.Counter
-	dropped prometheus.Counter
-	queue   chan quota.Event
-	keys    chan catalog.ExpiringKey
-	hook    *webhook.EventSender // nil if no webhook is configured
+	name     func(*quota.Event) string
+	readings func(key string, now int64) []quota.Reading
+	units    func() *currency.Index
+	logger   *slog.Logger
+	alerts   prometheus.Counter
+	dropped  prometheus.Counter
+	queue    chan quota.Event
+	keys     chan catalog.ExpiringKey
+	hook     *webhook.EventSender // nil if no webhook is configured
 
 	mu        sync.Mutex
 	listeners map[chan api.Event]bool
-	// sharedUntil is when the window ends for the latest limit that had more than maxCallers callers. The callers
-	// beyond that number share one counter until then.
-	sharedUntil time.Time
+	// sharedUntil lists the APIs and products with a limit that has had more than maxCallers callers, and says when
+	// their shared windows end.
+	sharedUntil map[string]time.Time
 	// recent contains the latest events, oldest first.
 	recent []api.RecentEvent
 	// secondBegan and linesInSecond rate-limit the log lines.
@@ -56,9 +59,10 @@ type events struct {
 	linesInSecond int
 }
 
-func newEvents(leads func() bool, name func(*quota.Event) string, units func() *currency.Index, logger *slog.Logger, reg prometheus.Registerer, hook *webhook.EventSender) *events {
+func newEvents(st *store.Store, units func() *currency.Index, logger *slog.Logger, reg prometheus.Registerer, hook *webhook.EventSender) *events {
 	e := &events{
-		leads: leads, name: name, units: units, logger: logger, hook: hook, queue: make(chan quota.Event, eventQueue), keys: make(chan catalog.ExpiringKey, eventQueue), listeners: map[chan api.Event]bool{},
+		leads: st.IsLeader, name: st.NameAlerted, readings: st.Readings, sharedUntil: map[string]time.Time{},
+		units: units, logger: logger, hook: hook, queue: make(chan quota.Event, eventQueue), keys: make(chan catalog.ExpiringKey, eventQueue), listeners: map[chan api.Event]bool{},
 		alerts: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tollgate_quota_alerts_total", Help: "Quota windows that reached an alert threshold (leader only). The log and /v1/events identify them.",
 		}),
@@ -80,8 +84,7 @@ func (n *Node) openEvents() (func(context.Context) error, error) {
 		}
 		hook = webhook.NewEventSender(url, key, n.cfg.Logger)
 	}
-	leads := func() bool { return n.store.IsLeader() }
-	n.events = newEvents(leads, n.store.NameAlerted, n.units.Load, n.cfg.Logger, n.registry, hook)
+	n.events = newEvents(n.store, n.units.Load, n.cfg.Logger, n.registry, hook)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { n.events.run(ctx) })
@@ -165,9 +168,7 @@ func (e *events) publish(one quota.Event) {
 	event := newEvent(one, e.name(&one))
 	event.Unit = e.units().OfName(one.Domain, one.Name)
 	if one.Percent == 0 {
-		e.mu.Lock()
-		e.sharedUntil = time.UnixMilli(one.Ends)
-		e.mu.Unlock()
+		e.noteShared(one.Domain, time.UnixMilli(one.Ends))
 	}
 	e.broadcast(event)
 	if !e.leads() { // every node sees the event, but only the leader logs it and calls the webhook
@@ -214,6 +215,18 @@ func (e *events) list() []api.RecentEvent {
 	return list
 }
 
+// noteShared remembers that some of an API's callers share a counter, and forgets the windows that have ended.
+func (e *events) noteShared(key string, until time.Time) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+
+	now := time.Now()
+	maps.DeleteFunc(e.sharedUntil, func(_ string, ends time.Time) bool { return ends.Before(now) })
+	if until.After(e.sharedUntil[key]) {
+		e.sharedUntil[key] = until
+	}
+}
+
 // sharedCounters describes a limit whose callers currently share a counter, or returns "". It only knows about
 // events since this node started serving. It names no API, because /readyz needs no token.
 func (e *events) sharedCounters() string {
@@ -221,11 +234,20 @@ func (e *events) sharedCounters() string {
 		return ""
 	}
 	e.mu.Lock()
-	defer e.mu.Unlock()
-	if !time.Now().Before(e.sharedUntil) {
+	candidates := maps.Clone(e.sharedUntil)
+	e.mu.Unlock()
+
+	var until time.Time
+	isShared := func(r quota.Reading) bool { return r.Shared }
+	for key, ends := range candidates { // a deploy may have raised maxCallers since the event
+		if ends.After(until) && slices.ContainsFunc(e.readings(key, time.Now().UnixMilli()), isShared) {
+			until = ends
+		}
+	}
+	if !time.Now().Before(until) {
 		return ""
 	}
-	return fmt.Sprintf("a limit has more callers than maxCallers allows, so new ones share a counter until %s: see the metric tollgate_quota_callers_shared", e.sharedUntil.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("a limit has more callers than maxCallers allows, so new ones share a counter until %s: see the metric tollgate_quota_callers_shared", until.UTC().Format(time.RFC3339))
 }
 
 // mayLog reports whether another event may be logged in the current second.

@@ -39,6 +39,8 @@ type overview struct {
 	Domains []catalog.Summary `json:"domains"`
 	// NearEnd lists the limits that are at least nearEnd percent used, fullest first.
 	NearEnd []nearQuota `json:"nearEnd"`
+	// Overflows lists the limits whose callers beyond maxCallers share a counter.
+	Overflows []nearQuota `json:"overflows,omitempty"`
 	// NotAsked is the number of deployed APIs whose quotas were not checked.
 	NotAsked int `json:"notAsked"`
 	// Down lists the unreachable backends by API. It is null if the node is too old to report them.
@@ -72,7 +74,8 @@ func (a *app) statusCommand() *cobra.Command {
 		Short: "Show the cluster's health at a glance",
 		Long: "Show the cluster's health at a glance: its members with their versions and replication lag, the number of\n" +
 			"APIs, unreachable backends, certificates that have expired or will soon, and quotas that are at least 80%\n" +
-			"used. If the cluster has no quorum, the command shows only the members, says how to recover, and exits with 1.",
+			"used or have more callers than maxCallers. If the cluster has no quorum, the command shows only the members,\n" +
+			"says how to recover, and exits with 1.",
 		Example: "  tollgate status --watch 2s",
 		Args:    cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -213,6 +216,9 @@ func (c *client) overview(ctx context.Context) (o overview, err error) {
 		}
 		for _, one := range q.Conditions {
 			o.addNear(nearQuota{d.Key, one})
+			if one.Shared {
+				o.Overflows = append(o.Overflows, nearQuota{d.Key, one})
+			}
 		}
 		for _, caller := range q.Top {
 			o.addNear(nearQuota{d.Key, limitOf(&caller)})
@@ -269,6 +275,17 @@ func (o *overview) showCertificates(out *bytes.Buffer) error {
 		out.WriteString("\n")
 	}
 	return nil
+}
+
+func (o *overview) showOverflows(out *bytes.Buffer) {
+	for _, q := range o.Overflows {
+		window := fmt.Sprintf("%d s", q.ResetTimeSeconds)
+		if q.Period != nil {
+			window = q.Period.Unit
+		}
+		fmt.Fprintf(out, "%s %s: the limit per %s by %s has more callers than maxCallers, so new ones share an overflow "+
+			"counter. Raise maxCallers.\n", cli.Cell(q.Domain), cli.Cell(routeOf(q.Endpoint)), cli.Cell(window), cli.Cell(q.By))
+	}
 }
 
 // addNear records a limit if it is nearly exhausted.
@@ -348,6 +365,7 @@ func (o *overview) show(out *bytes.Buffer) error {
 	if o.NotAsked > 0 {
 		fmt.Fprintf(out, "The quotas of %d more live APIs were not checked.\n", o.NotAsked)
 	}
+	o.showOverflows(out)
 	if err := o.showCertificates(out); err != nil {
 		return err
 	}

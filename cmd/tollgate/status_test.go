@@ -25,7 +25,7 @@ func TestStatus(t *testing.T) {
 		"/v1/domains/partners/quota": `{"conditions":[],"top":[{"endpoint":null,"by":"label:organisation","window":"month","caller":"acme","digest":"0c","used":9,"windowMax":10,"windowId":4,"windowEndsAt":"2026-01-02T03:04:05.000Z"}]}`,
 		"/v1/domains/shop/quota": `{"conditions":[{"endpoint":null,"maxUsageQuota":10,"resetTimeSeconds":60,"used":8,"phase":"strict"},` +
 			`{"endpoint":"GET /x","maxUsageQuota":10,"resetTimeSeconds":60,"used":10,"phase":"exhausted"},{"endpoint":null,"maxUsageQuota":10,"resetTimeSeconds":1,"used":7,"phase":"leasing"},` +
-			`{"endpoint":null,"maxUsageQuota":10,"windowMax":20,"resetTimeSeconds":9,"used":10,"phase":"leasing"},{"endpoint":null,"by":"consumer","callers":2,"maxUsageQuota":5,"resetTimeSeconds":60,"used":0}],` +
+			`{"endpoint":null,"maxUsageQuota":10,"windowMax":20,"resetTimeSeconds":9,"used":10,"phase":"leasing"},{"endpoint":null,"by":"consumer","callers":2,"shared":true,"maxUsageQuota":5,"resetTimeSeconds":60,"used":0}],` +
 			`"top":[{"endpoint":null,"by":"consumer","window":60,"caller":"kim","digest":"0a","used":30,"windowMax":30,"windowId":4,"windowEndsAt":"2026-01-02T03:04:05.000Z"},` +
 			`{"endpoint":null,"by":"consumer","window":60,"caller":"lee","digest":"0b","used":3,"windowMax":5,"windowId":4,"windowEndsAt":"2026-01-02T03:04:05.000Z"}]}`,
 	}
@@ -49,7 +49,9 @@ func TestStatus(t *testing.T) {
 		"MEMBER    ROLE         LAG  VERSION  RULES  PROXY\n" +
 		"n1        leader       0    1.2      3      10.0.0.1:8001\n" +
 		"node-two  UNREACHABLE  ?    -        0      10.0.0.2:8001\n" +
-		"\n2 APIs, 1 live, 1 with undeployed changes\n\n" + down +
+		"\n2 APIs, 1 live, 1 with undeployed changes\n" +
+		"shop (all routes): the limit per 60 s by consumer has more callers than maxCallers, so new ones share an " +
+		"overflow counter. Raise maxCallers.\n\n" + down +
 		"QUOTA NEAR ITS LIMIT  ROUTE         USED   UNITS     PHASE      BY\n" +
 		"shop                  GET /x        100 %  10 of 10  exhausted  -\n" +
 		"shop                  (all routes)  100 %  30 of 30  -          consumer kim\n" + product +

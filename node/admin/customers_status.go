@@ -239,7 +239,7 @@ func (c *customer) addQuotas(sp limitSpeller, view View) {
 				reading = own[who.value][at]
 			}
 			counter := counterOf(&reading, plan)
-			if q.PlanClaim != "" || q.Shared && reading.Window == 0 { // the token's plan, or the overflow counter, decides
+			if q.PlanClaim != "" && !reading.Shared { // the token's plan decides
 				counter = nil
 			}
 			c.add(sp, &reading, who, counter)

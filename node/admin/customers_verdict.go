@@ -27,7 +27,7 @@ func always(attempt) bool { return true }
 // judge fills in the verdict with its obstacles and notes.
 func (c *customer) judge(out *api.ConsumerStatus) {
 	attempts := c.attempts()
-	out.Notes = c.accountNotes()
+	out.Notes = append(c.accountNotes(), c.overflowNotes()...)
 	// Routes that the plan doesn't include are no fault, unless it includes none.
 	ofPlan, ofKeys := c.scopeObstacles(attempts)
 	included := slices.DeleteFunc(slices.Clone(attempts), func(a attempt) bool {
@@ -134,6 +134,18 @@ func (c *customer) accountNotes() []string {
 		notes = append(notes, fmt.Sprintf("Requests that still use an expired API key (%s) are rejected.", some(expired)))
 	}
 	return notes
+}
+
+// overflowNotes lists the limits that have no separate counter for the customer.
+func (c *customer) overflowNotes() (notes []string) {
+	for i := range c.limits {
+		if l := &c.limits[i]; l.reading.Shared && l.Counter != nil {
+			notes = append(notes, fmt.Sprintf("The limit %s of %s has more callers than maxCallers, so the customer "+
+				"shares an overflow counter, which ignores plans and is billed to \"others\". Raise maxCallers.",
+				l.Config, l.Domain))
+		}
+	}
+	return slices.Compact(notes) // several keys may share the same counter
 }
 
 // requiredScopes returns the alternative sets of scopes that let an API key call an endpoint. It returns nil if a key needs
@@ -298,6 +310,9 @@ func (c *customer) limitObstacle(l *appliedLimit, need demand) api.Obstacle {
 		}
 	}
 	o.Reason = fmt.Sprintf("The limit of %s%s %s.", l.enforced, c.whose(l), state)
+	if l.reading.Shared {
+		o.Remedy = "Raise maxCallers."
+	}
 	if l.enforced != l.Text {
 		o.Reason += " After the reset, the limit is " + l.Text + "."
 	}
@@ -314,6 +329,8 @@ func (c *customer) whose(l *appliedLimit) (text string) {
 	}
 	label, byLabel := l.reading.By.Label()
 	switch {
+	case l.reading.Shared:
+		return text + ", which all callers beyond maxCallers share,"
 	case byLabel && l.Caller == "":
 		return text + ", which all customers without the label " + label + " share,"
 	case byLabel:

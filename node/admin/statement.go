@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/csv"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -85,6 +86,7 @@ func (s *server) getStatement(r *request) (any, error) {
 func (s *server) statement(r *request, key string) (out api.Statement, rows []*api.StatementRow, err error) {
 	byConsumer := *r
 	byConsumer.query = query{"domain": key, "month": r.query["month"], "window": r.query["window"], "by": string(usage.GroupCaller), "running": "true"}
+	byConsumer.query["columns"] = string(usage.GroupPlan) // which warns about a change of plan within a window
 	used, err := s.usageReport(&byConsumer)
 	if err != nil {
 		return out, nil, err
@@ -105,8 +107,15 @@ func (s *server) statement(r *request, key string) (out api.Statement, rows []*a
 	}
 	byName := make(map[string]*api.StatementRow, len(used.Groups))
 	for _, g := range used.Groups {
-		row := &api.StatementRow{Consumer: g.Key, Name: g.Name, Units: g.Units, Lost: g.Lost, Prepaid: g.Prepaid}
-		rows, byName[g.Key] = append(rows, row), row
+		row := byName[g.Key] // a consumer has one group per plan
+		if row == nil {
+			row = &api.StatementRow{Consumer: g.Key, Name: g.Name}
+			rows = append(rows, row)
+			byName[g.Key] = row
+		}
+		row.Units += g.Units
+		row.Lost += g.Lost
+		row.Prepaid += g.Prepaid
 	}
 	identify := func(row *api.StatementRow, c *catalog.Consumer) {
 		row.Domain, row.ID, row.Name, row.Plan = c.Domain, c.ID, c.Name, c.Plan
@@ -136,7 +145,32 @@ func (s *server) statement(r *request, key string) (out api.Statement, rows []*a
 			identify(row, c)
 		}
 	}
+	out.Warnings = append(out.Warnings, formerPlanWarnings(used.Groups, byName)...)
 	return out, rows, nil
+}
+
+// formerPlanWarnings warns if any usage was recorded under a plan other than the current one, which the rows show.
+func formerPlanWarnings(groups []api.UsageGroup, rows map[string]*api.StatementRow) []api.UsageWarning {
+	var first *api.UsageGroup
+	affected := map[string]bool{}
+	for i := range groups {
+		g := &groups[i]
+		if row := rows[g.Key]; row.ID != "" && g.Consumer != nil && g.Consumer.Plan != row.Plan {
+			first = cmp.Or(first, g)
+			affected[g.Key] = true
+		}
+	}
+	if first == nil {
+		return nil
+	}
+
+	message := fmt.Sprintf("consumer %s is listed under its current plan %q, but has usage from the plan %q",
+		first.Key, rows[first.Key].Plan, first.Consumer.Plan)
+	if len(affected) > 1 {
+		message += fmt.Sprintf(" (%d consumers are affected in all)", len(affected))
+	}
+	message += ". To split the usage by plan, run tollgate usage --by consumer --columns plan"
+	return []api.UsageWarning{{Code: api.UsageConsumerChanged, Message: message}}
 }
 
 // statementCSV writes the rows for a spreadsheet. Amounts in dollars are decimal numbers, in columns that say so.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/tollgate/tollgate/store/catalog"
@@ -92,6 +93,9 @@ func (c Columns) of(who *catalog.Consumer) *Attributes {
 func (a *Attributes) id() string {
 	if a == nil {
 		return ""
+	}
+	if len(a.Labels) == 0 { // the same result, but faster for a statement's many rows
+		return strconv.Quote(a.Plan) + "[]"
 	}
 	return fmt.Sprintf("%q%q", a.Plan, a.Labels)
 }

@@ -390,7 +390,7 @@ const (
 var callerFields = []Field{
 	{Name: "by", Type: caller, Default: "all requests together", Help: "Count each caller separately."},
 	{Name: "shadow", Type: boolean, Default: "`false`", Help: "Count and report, but never reject."},
-	{Name: "maxCallers", Type: integer(1, quota.MaxMaxCallers), Default: "`" + FormatInteger(quota.DefaultMaxCallers) + "`", Help: "How many callers get a separate counter. Further callers share one."},
+	{Name: "maxCallers", Type: integer(1, quota.MaxMaxCallers), Default: "`" + FormatInteger(quota.DefaultMaxCallers) + "`", Help: "How many callers get a separate counter. Further callers share one. For a limit by `consumer` or `key`, the default value stands for the highest one."},
 	{Name: "planClaim", Type: claim, Default: "the consumer's plan", Help: "The claim that names the caller's plan."},
 }
 

@@ -199,7 +199,7 @@ var responseFields = []Field{
 var (
 	byField         = Field{Name: "by", Kind: Text, Default: "one shared counter", Help: "counts per caller: `ip`, `consumer`, `label:NAME`, `header:NAME` or `claim:NAME`"}
 	planClaimField  = Field{Name: "planClaim", Kind: Text, Default: "the consumer's plan", Help: "the JWT claim that names the plan"}
-	maxCallersField = Field{Name: "maxCallers", Kind: Number, Low: 1, High: quota.MaxMaxCallers, Default: strconv.Itoa(quota.DefaultMaxCallers), Help: "how many callers get their own counter; the rest share one"}
+	maxCallersField = Field{Name: "maxCallers", Kind: Number, Low: 1, High: quota.MaxMaxCallers, Default: strconv.Itoa(quota.DefaultMaxCallers), Help: "how many callers get their own counter; the rest share one. For a limit by consumer, the default value stands for the highest one"}
 	shadowField     = Field{Name: "shadow", Kind: Boolean, Default: "false", Help: "count requests without rejecting any"}
 )
 
