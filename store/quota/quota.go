@@ -130,9 +130,10 @@ type Reading struct {
 	Holders []Holding
 	// Reserved is the part of Used that is not settled yet.
 	Reserved uint64
-	// Stranded is the part of Reserved that silent nodes hold. It means that they have failed only if all requests are
-	// Request.Lasting.
+	// Stranded is the part of Reserved that silent nodes hold.
 	Stranded uint64
+	// Abandoned counts the units that failed nodes still hold, which Lost leaves out; see WithAbandonedAsLost.
+	Abandoned Abandoned
 	// Pool counts the units that are neither used nor leased.
 	Pool uint64
 	// RejectedCost is the lowest cost that the window rejects until it ends or its limit is raised, or 0.
@@ -159,6 +160,14 @@ type Reading struct {
 	// counter. In a result of State.CallerViews, it is set if that caller is one of them.
 	Callers int
 	Shared  bool
+}
+
+// Abandoned counts the units that failed nodes hold in a window. It is zero before Seventh.
+type Abandoned struct {
+	// Leased is a part of Reading.Leased, and Reserved is a part of Reading.Used.
+	Leased, Reserved uint64
+	// Silent is the part of Reserved that is also in Reading.Reserved, because its holders may return.
+	Silent uint64
 }
 
 // Holding is the size of one node's lease.
@@ -199,7 +208,7 @@ type Request struct {
 	// Statuses, if not empty, makes the request free unless its response has one of them. That applies to the limits that
 	// count its cost, and to an allowance.
 	Statuses Statuses
-	// Lasting is set if the reservation may last for minutes. The node then keeps sending batches, for Reading.Stranded.
+	// Lasting is set if the cost is in dollars, which keeps the leases that pay it small; see DollarLeaseParts.
 	Lasting bool
 	// Budget is set if the request also counts against its key's budget, which Caller identifies with ByKey.
 	Budget bool
