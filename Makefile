@@ -73,7 +73,7 @@ CHAOS     := ./cmd/tollgate/internal/chaos
 DOCS      := ./scripts/docs
 # These packages have none of the gateway's concurrent code, so the race detector would only slow them down.
 SEQUENTIAL := ./scripts/% ./store/config ./store/config/% ./store/quota ./store/slots ./store/wire %/kong \
-	%/consumercsv %/httpsyntax %/jsonscan %/jsonstrict
+	./store/charge %/consumercsv %/httpsyntax %/jsonscan %/jsonstrict
 CONCURRENT = $(call except,$(SEQUENTIAL) $(CHAOS))
 # In the concurrent packages, these tests measure memory, read documents in bulk or only run other processes.
 UNRACED := Test(.*Alloc|Flood|Corpus|ReleasedData|OutsideProgram)
@@ -154,7 +154,7 @@ fuzz: ## run each fuzz target briefly: make fuzz [FUZZED=./proxy/...] [FUZZTIME=
 		done; \
 	done; exit $$status
 
-MUTATE = $(GO) test -vet=off -timeout 0 -run 'CanFail$$' ./store/quota $(SIMULATED)
+MUTATE = $(GO) test -vet=off -timeout 0 -run 'CanFail$$' ./store/quota ./store/charge $(SIMULATED)
 
 mutants: ## check that the simulations detect each removed rule, and record that: make mutants [MUTANTS=changed]
 	$(NEEDS) go

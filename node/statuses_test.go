@@ -1,7 +1,6 @@
 package node_test
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -132,18 +131,18 @@ func TestStatuses(t *testing.T) {
 		}
 	})
 
-	t.Run("a client that hangs up pays", func(t *testing.T) {
-		deploy(t, b.api("gone", `"limits":{"max":5,"per":"15m","statuses":401}`))
-		ctx, hangUp := context.WithCancel(t.Context())
-		go func() {
-			poll.Until(t, "the request to arrive", func() error { return poll.Equal(len(b.arrivals("gone")), 1) })
-			hangUp()
-		}()
-		req, _ := http.NewRequestWithContext(ctx, "GET", "http://"+n.ProxyAddr()+"/gone/slow/200", nil)
-		if _, err := send(web, req); err == nil {
-			t.Fatal("the request got a response")
+	t.Run("RateLimit leaves out a free response", func(t *testing.T) {
+		deploy(t, b.api("shown", `"rateLimitHeaders":true,"limits":{"max":2,"per":"15m","statuses":"2xx"}`))
+		for _, step := range []struct {
+			status int
+			used   uint64
+		}{{500, 0}, {200, 1}, {500, 1}} {
+			got := with(t, n, fmt.Sprint("/shown/", step.status)).header.Get("RateLimit")
+			if !strings.Contains(got, fmt.Sprintf(";r=%d;", 2-step.used)) {
+				t.Errorf("status %d with %d used: RateLimit is %q", step.status, step.used, got)
+			}
+			counts(t, n, "shown", step.used)
 		}
-		counts(t, n, "gone", 1)
 	})
 
 	t.Run("the gateway's own responses", func(t *testing.T) {

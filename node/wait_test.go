@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -41,6 +43,30 @@ func TestWait(t *testing.T) {
 			}
 		}
 		t.Logf("the last request arrived after %v", time.Since(begun))
+	})
+
+	t.Run("the nodes take turns", func(t *testing.T) {
+		deploy(t, b.api("fair", `"limits":{"max":10,"per":"s","burst":1,"wait":"1m"}`))
+		var total atomic.Int64
+		var wg sync.WaitGroup
+		served := make([]int64, len(c.Nodes))
+		for i := range 3 * len(c.Nodes) {
+			wg.Go(func() {
+				for total.Load() < 45 {
+					if r, err := tryWith(c.Nodes[i/3], "/fair/200"); err != nil || r.status != 200 {
+						t.Errorf("got %v, %v", r, err)
+					}
+					total.Add(1)
+					atomic.AddInt64(&served[i/3], 1)
+				}
+			})
+		}
+		wg.Wait()
+
+		t.Log(served)
+		if slices.Max(served) > 2*slices.Min(served) {
+			t.Errorf("the nodes served %v requests", served)
+		}
 	})
 
 	t.Run("units that are too far away", func(t *testing.T) {
@@ -144,4 +170,114 @@ func TestWait(t *testing.T) {
 		}
 		counts(t, n, "capped", 5)
 	})
+}
+
+func TestWaitersObeyTheLiveConfiguration(t *testing.T) {
+	t.Parallel()
+	c, b := nodetest.Start(t, 1), newStatusBackend(t)
+	c.Raised()
+	n := c.Nodes[0]
+	deploy := func(t *testing.T, name, keys string) {
+		api(t, n, "POST", "/v1/domains?deploy=true&replace=true", b.api(name, `"failOpen":true,`+keys)).is(t, 200)
+	}
+
+	const limit = `"limits":{"max":1,"per":"25s","burst":1,"wait":"1m"}`
+	const routes = `"routes":{"/a/**":{` + limit + `}}`
+	for name, after := range map[string]string{
+		"deleted":  "",
+		"pattern":  `"routes":{"/a/*":{` + limit + `}}`,
+		"closed":   `"routes":{"/a/**":{"serve":false}}`,
+		"shadowed": `"routes":{"/a/**":{` + limit + `},"/a/200":{"serve":false}}`,
+		"auth":     `"auth":"apiKey",` + routes,
+		"moved":    limit + `,"routes":{"/a/**":{}}`,
+		"unaffected": `"title":"Faster","routes":{"/0":{"serve":false},` +
+			`"/a/**":{"limits":{"max":2500,"per":"25s","burst":1,"wait":"1m"}}}`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			deploy(t, name, routes)
+			with(t, n, "/"+name+"/a/200").is(t, 200)
+
+			status, retryAfter := 429, "1"
+			if name == "unaffected" {
+				status, retryAfter = 200, ""
+			}
+			var wg sync.WaitGroup
+			defer wg.Wait()
+			for range 2 {
+				wg.Go(func() {
+					r, err := tryWith(n, "/"+name+"/a/200")
+					if err != nil || r.status != status || r.header.Get("Retry-After") != retryAfter {
+						t.Errorf("got %v with %v, %v", r, r.header, err)
+					}
+				})
+			}
+
+			holds(t, n, "2")
+			if after == "" {
+				api(t, n, "DELETE", "/v1/domains/"+name+"?confirm="+name, "").is(t, 200)
+			} else {
+				deploy(t, name, after)
+			}
+		})
+	}
+
+	t.Run("a concurrency queue", func(t *testing.T) {
+		const slot = `"concurrency":{"max":1,"wait":"1m"}`
+		deploy(t, "queued", slot)
+
+		var served atomic.Int64
+		var wg sync.WaitGroup
+		wg.Go(func() { served.Store(int64(parallel(t, c, 2, 200, "/queued/slow/200"))) })
+		poll.Until(t, "one request to run", func() error { return poll.Equal(len(b.arrivals("queued")), 1) })
+		poll.Until(t, "the other to wait", func() error {
+			var q struct{ InFlight []struct{ Waiting int } }
+			api(t, n, "GET", "/v1/domains/queued/quota", "").into(t, &q)
+			return poll.Equal(q.InFlight[0].Waiting, 1)
+		})
+
+		deploy(t, "queued", `"auth":"apiKey",`+slot)
+		close(b.release)
+		wg.Wait()
+		if served.Load() != 1 {
+			t.Errorf("%d requests without a key were served, want only the running one", served.Load())
+		}
+	})
+}
+
+func TestWaitingPromptsLeaveMemoryForOthers(t *testing.T) {
+	t.Parallel()
+	p := newChatProvider(t)
+	c := nodetest.Start(t, 1, func(cfg *nodetest.Config) { cfg.DataPlane.BodyMemory = 32 << 20 })
+	c.Raised()
+	c.Deploy(p.api(`"limits":"$0.30/24h by consumer",`, `"wait":"1m",`, ""))
+	n := c.Nodes[0]
+	greedy, colleague := newKey(t, n, "ai", "greedy"), newKey(t, n, "ai", "colleague")
+
+	prompt := chat{model: "plain", fields: strings.Repeat(" ", 200_000)}
+	running := chat{model: "plain", fields: prompt.fields, steps: "text hold", stream: true}
+	defer running.begin(t, p, n, greedy)()
+
+	ctx, hangUp := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer hangUp()
+
+	var rejected atomic.Int64
+	for i := range int64(25) { // together, they exceed their address's share
+		wg.Go(func() {
+			if r, err := send(web, prompt.request(ctx, n, greedy)); err == nil && r.status != 429 {
+				t.Errorf("got %v", r)
+			}
+			rejected.Add(1)
+		})
+		poll.Until(t, "the prompt to wait or be rejected", func() error {
+			held := fmt.Sprintf("\ntollgate_quota_held_requests %d\n", i+1-rejected.Load())
+			return poll.Contains(api(t, n, "GET", "/metrics", "").body, held)
+		})
+	}
+
+	if rejected.Load() > 20 {
+		t.Errorf("only %d prompts are waiting", 25-rejected.Load())
+	}
+	prompt.wants(t, n, colleague, 200, "usage")
 }

@@ -295,6 +295,9 @@ func (tr *trial) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	tr.arrived.Add(1)
+	if tr.at == atBackend && tr.end == clientLeaves { // it must leave before the backend responds
+		tr.hangUp()
+	}
 	if tr.backend != nil {
 		tr.backend(w, r)
 	}

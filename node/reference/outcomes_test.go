@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"time"
 )
 
 // This file lists the rows of docs/concepts/request-costs.md. An outcome only says how to produce it. What it costs is
@@ -102,6 +103,14 @@ func responds(status int, body string, header ...string) http.HandlerFunc {
 	}
 }
 
+// respondsLate returns a backend that responds only after the gateway has had time to notice that the client has left.
+func respondsLate(status int) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		time.Sleep(3 * time.Second)
+		w.WriteHeader(status)
+	}
+}
+
 // streams returns a backend that sends events, and then continues with another backend.
 func streams(then http.HandlerFunc, events ...string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -177,9 +186,12 @@ var outcomes = map[string][]outcome{
 		{name: "On the cost: the backend responds with a success", api: only2xx, backend: responds(200, "{}"), status: 200},
 		{name: "On the cost: the backend responds with an error", api: only2xx, backend: responds(500, "{}"), status: 500},
 		{name: "On the cost: the backend times out", api: only2xx + timesOut, backend: hangs, status: 504, says: "50400"},
-		{name: "On the cost: the client hangs up before the response", api: only2xx, backend: hangs, at: atBackend, end: clientLeaves},
+		{name: "On the cost: the client hangs up, and then the backend succeeds", api: only2xx, backend: respondsLate(200), at: atBackend, end: clientLeaves},
+		{name: "On the cost: the client hangs up, and then the backend fails or times out", api: only2xx, backend: respondsLate(500), at: atBackend, end: clientLeaves},
+		{name: "On the cost: the client hangs up, and then the backend fails or times out", api: only2xx + timesOut, backend: hangs, at: atBackend, end: clientLeaves},
 		{name: "On the limits: the backend responds with an error", api: fixedCost, limit: "statuses: 2xx", backend: responds(500, "{}"), status: 500},
-		{name: "On the limits: the client hangs up before the response", api: fixedCost, limit: "statuses: 2xx", backend: hangs, at: atBackend, end: clientLeaves},
+		{name: "On the limits: the client hangs up, and then the backend succeeds", api: fixedCost, limit: "statuses: 2xx", backend: respondsLate(200), at: atBackend, end: clientLeaves},
+		{name: "On the limits: the client hangs up, and then the backend fails or times out", api: fixedCost + timesOut, limit: "statuses: 2xx", backend: hangs, at: atBackend, end: clientLeaves},
 	},
 	"llm": {
 		{name: "The provider reports 20 input and 30 output tokens", api: llm("", ""), path: chatPath, body: chat(false), backend: responds(200, chatUsage), status: 200},

@@ -39,6 +39,8 @@ type share struct {
 
 	maxLead      uint64
 	blockedUntil time.Time
+	// With a round trip longer than slowest, the node would keep units unused, so it doesn't claim its turns.
+	slowest time.Duration
 }
 
 // yields reports whether the other nodes should ask first. The receiver may be nil.
@@ -65,6 +67,7 @@ func (r *Room) join(counter quota.Queue) {
 		r.shares[counter.Counter] = s
 	}
 
+	s.slowest = max(counter.Interval, bucketLead)
 	s.maxLead = max(counter.Step/windowLead, 1)
 	if counter.Limit.IsBucket() {
 		s.maxLead = max(uint64(bucketLead/max(counter.Interval, 1)), 1)
@@ -99,10 +102,13 @@ func (r *Room) admitted(counters []quota.Queue) {
 
 // report exchanges reports for positions until there are no shares left. Without a response, nodes simply compete.
 func (r *Room) report() {
-	for reports := r.reports(); len(reports) > 0; reports = r.reports() {
+	var roundTrip time.Duration
+	for reports := r.reports(0); len(reports) > 0; reports = r.reports(roundTrip) {
+		sent := time.Now()
 		ctx, cancel := context.WithTimeout(r.life, turns.Lifetime)
 		positions, err := r.turns.CompareTurns(ctx, reports)
 		cancel()
+		roundTrip = time.Since(sent)
 		if err != nil || len(positions) != len(reports) {
 			positions = make([]turns.Position, len(reports))
 		}
@@ -113,7 +119,7 @@ func (r *Room) report() {
 }
 
 // reports returns the next reports. If there are none, the reporter must exit.
-func (r *Room) reports() (reports []turns.Report) {
+func (r *Room) reports(roundTrip time.Duration) (reports []turns.Report) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -122,7 +128,7 @@ func (r *Room) reports() (reports []turns.Report) {
 		if len(reports) == turns.MaxReports || r.life.Err() != nil {
 			break
 		}
-		blocked := r.queues[counter] != nil && now.Before(s.blockedUntil)
+		blocked := r.queues[counter] != nil && now.Before(s.blockedUntil) && roundTrip <= s.slowest
 		reports = append(reports, turns.Report{Counter: counter, Admitted: s.unreported, Blocked: blocked})
 	}
 

@@ -254,3 +254,26 @@ func TestSmallRequestOutlastsALargeOne(t *testing.T) {
 		wg.Wait()
 	})
 }
+
+func TestOutlastingIsBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		room, w := New(nil), new(window)
+		reserved, _ := w.Take(nil)
+
+		var wg sync.WaitGroup
+		for _, api := range append(slices.Repeat([]string{"busy"}, MaxQueued+3), "other") {
+			wg.Go(func() {
+				_, _ = room.Outlast(w, &quota.Request{API: api}, new(client), reserved, time.Now().Add(leastPause))
+			})
+		}
+		synctest.Wait()
+		if room.Waiting() != MaxQueued+1 || room.TurnedAway() != 3 {
+			t.Errorf("%d requests wait, and %d were turned away", room.Waiting(), room.TurnedAway())
+		}
+
+		wg.Wait()
+		if room.Waiting() != 0 || len(room.outlasting) != 0 {
+			t.Errorf("%d requests and %d counters are left", room.Waiting(), len(room.outlasting))
+		}
+	})
+}

@@ -1,0 +1,85 @@
+package node_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
+)
+
+func TestLeavingDoesNotChangeThePrice(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 1, func(cfg *nodetest.Config) { cfg.DataPlane.H2C = true })
+	c.Raised()
+	n := c.Nodes[0]
+
+	deploy := func(t *testing.T, name string) *statusBackend {
+		t.Parallel()
+		b := newStatusBackend(t)
+		t.Cleanup(func() { close(b.release) })
+		file := b.api(name, `"concurrency":1,"limits":{"max":9,"per":"24h","statuses":"2xx"}`)
+		api(t, n, "POST", "/v1/domains?deploy=true", file).is(t, 200)
+		return b
+	}
+	arrives := func(t *testing.T, b *statusBackend, name string) {
+		poll.Until(t, "the request to arrive", func() error { return poll.Equal(len(b.arrivals(name)), 1) })
+	}
+	hangUpAfter := func(t *testing.T, b *statusBackend, name, request string) {
+		conn, err := net.Dial("tcp", n.ProxyAddr())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		_, _ = io.WriteString(conn, request)
+		arrives(t, b, name)
+	}
+
+	for status, used := range map[int]uint64{200: 1, 500: 0} {
+		t.Run(fmt.Sprint("a hang-up before status ", status), func(t *testing.T) {
+			name := fmt.Sprint("gone", status)
+			b := deploy(t, name)
+			hangUpAfter(t, b, name, fmt.Sprintf("GET /%s/slow/%d HTTP/1.1\r\nHost: a\r\n\r\n", name, status))
+
+			time.Sleep(time.Second) // the gateway has noticed by now, which must change nothing
+			with(t, n, "/"+name+"/200").is(t, 429)
+			b.release <- struct{}{}
+			counts(t, n, name, used)
+		})
+	}
+
+	t.Run("an unfinished upload", func(t *testing.T) {
+		b := deploy(t, "upload")
+		const head = "POST /upload/slow/500 HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n"
+		hangUpAfter(t, b, "upload", head+strings.Repeat("x", 100_000))
+		counts(t, n, "upload", 1)
+	})
+
+	for name, timeout := range map[string]string{"deadline": "2S", "canceled": "1H"} {
+		t.Run("gRPC: "+name, func(t *testing.T) {
+			b := deploy(t, name)
+			transport := &http.Transport{Protocols: new(http.Protocols)}
+			transport.Protocols.SetUnencryptedHTTP2(true)
+			defer transport.CloseIdleConnections()
+
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			req, _ := http.NewRequestWithContext(ctx, "POST", "http://"+n.ProxyAddr()+"/"+name+"/slow/500", nil)
+			req.Header.Set("Content-Type", "application/grpc")
+			req.Header.Set("Grpc-Timeout", timeout)
+			go func() { _, _ = send(&http.Client{Transport: transport}, req) }()
+
+			arrives(t, b, name)
+			if name == "canceled" {
+				cancel()
+			}
+			counts(t, n, name, 1)
+		})
+	}
+}
