@@ -26,7 +26,7 @@ const (
 // LingeringRequests controls a node's requests that may outlast their clients in order to learn their cost. The zero
 // value is ready to use.
 type LingeringRequests struct {
-	// open counts the LLM requests from when they are forwarded until they are charged.
+	// open counts them from when they are forwarded until their cost is known.
 	open    atomic.Int64
 	aborted atomic.Bool
 }

@@ -98,9 +98,11 @@ func (c *Exchange) isCutShort(err error) bool {
 func (p *httpProxy) awaitStatus(c *Exchange) (resent bool, err error) {
 	waiter := &statusWaiter{client: c.Upstream.Client, node: p.lingering, exchange: c}
 	c.Upstream.Client = waiter
+	p.lingering.open.Add(1)
 	defer func() {
 		c.Upstream.Client = waiter.client
 		waiter.exchange = nil
+		p.lingering.open.Add(-1)
 	}()
 
 	resent, err = p.servers.Do(&c.Upstream, &c.Response, p.key(c))
