@@ -72,6 +72,8 @@ const (
 	KindOverride
 	// KindKeyUses records when API keys were last used. Requires Level8.
 	KindKeyUses
+	// KindRefundLosses refunds everything that an API or product has lost with nodes. Requires Level9.
+	KindRefundLosses
 )
 
 // since returns the feature level that introduced the kind.
@@ -89,6 +91,8 @@ func (k Kind) since() FeatureLevel {
 		return Level7
 	case KindChangeSet, KindRefund, KindOverride, KindKeyUses:
 		return Level8
+	case KindRefundLosses:
+		return Level9
 	}
 	return Level1
 }
@@ -181,6 +185,7 @@ func (c Command) Known(r FeatureLevel) Command {
 //	KindRefund   RefundCommand by
 //	KindOverride OverrideCommand by
 //	KindKeyUses  see catalog.AppendKeyUses
+//	KindRefundLosses RefundLossesCommand by
 //	by           catalog.Origin
 //	target       domain:s endpoint:s reset:u unit:u zone:s by:s shadow:u caller:16 bytes window:u
 //
@@ -237,6 +242,8 @@ type Command struct {
 	Override OverrideCommand
 	// KeyUses is the payload of KindKeyUses.
 	KeyUses []catalog.KeyUse
+	// RefundLosses is the payload of KindRefundLosses.
+	RefundLosses RefundLossesCommand
 }
 
 const (
@@ -312,6 +319,8 @@ func (c *Command) Append(b []byte) []byte {
 		b = c.By.Append(c.ChangeSet.append(b))
 	case KindRefund:
 		b = c.By.Append(c.Refund.append(b))
+	case KindRefundLosses:
+		b = c.By.Append(c.RefundLosses.append(b))
 	case KindOverride:
 		b = c.By.Append(c.Override.append(b))
 	case KindKeyUses:
@@ -444,6 +453,9 @@ func (d *decoded) payload() {
 		d.By = catalog.ReadOrigin(d.r)
 	case KindRefund:
 		d.Refund = readRefundCommand(d.r)
+		d.By = catalog.ReadOrigin(d.r)
+	case KindRefundLosses:
+		d.RefundLosses = readRefundLossesCommand(d.r)
 		d.By = catalog.ReadOrigin(d.r)
 	case KindOverride:
 		d.Override = readOverrideCommand(d.r)

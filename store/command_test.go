@@ -160,7 +160,7 @@ func genPiece(t *rapid.T) Piece {
 }
 
 // kinds lists every command kind.
-var kinds = []Kind{KindInit, KindCatalog, KindBatches, KindMember, KindForget, KindCheckpoint, KindPiece, KindConsumer, KindReset, KindAdjust, KindSealed, KindFreeSlots, KindUsageSent, KindRegions, KindChangeSet, KindRefund}
+var kinds = []Kind{KindInit, KindCatalog, KindBatches, KindMember, KindForget, KindCheckpoint, KindPiece, KindConsumer, KindReset, KindAdjust, KindSealed, KindFreeSlots, KindUsageSent, KindRegions, KindChangeSet, KindRefund, KindRefundLosses}
 
 // genCommand draws a command that a leader might propose.
 func genCommand(t *rapid.T) Command {
@@ -205,6 +205,8 @@ func genCommand(t *rapid.T) Command {
 		c.Piece = genPiece(t)
 	case KindChangeSet:
 		c.ChangeSet = genChangeSetStep(t)
+	case KindRefundLosses:
+		c.RefundLosses = RefundLossesCommand{"a", rapid.Bool().Draw(t, "caps")}
 	case KindRefund:
 		c.Refund = RefundCommand{"a", rapid.SampledFrom([]string{"", "kim"}).Draw(t, "consumer")}
 	case KindConsumer:

@@ -43,6 +43,8 @@ type Result struct {
 	Freed bool
 	// Refunds is the result of a KindRefund command.
 	Refunds []Refunded
+	// Losses is the result of a KindRefundLosses command.
+	Losses *RefundedLosses
 	// Err is set if the command was rejected without changing anything. An example is catalog.ErrNotFound.
 	Err error
 }
@@ -193,7 +195,7 @@ func (m *machine) Apply(index, term uint64, payload []byte) any {
 	if res.Consumer {
 		m.observeKeys(&cmd.Consumer)
 	}
-	if cmd.Kind == KindRefund {
+	if cmd.Kind == KindRefund || cmd.Kind == KindRefundLosses {
 		m.keepRefunds(res)
 	}
 	m.record(index)

@@ -108,13 +108,18 @@ var errRefundsUnknown = errors.New("the refund is committed, but this node does 
 
 // Refunds returns the read-only result of the recent KindRefund command at index, which this replica must have applied.
 func (s *Store) Refunds(index uint64) ([]Refunded, error) {
+	res, err := s.refundResult(index)
+	return res.Refunds, err
+}
+
+func (s *Store) refundResult(index uint64) (Result, error) {
 	s.machine.mu.RLock()
 	defer s.machine.mu.RUnlock()
 	i, found := slices.BinarySearchFunc(s.machine.refunds, index, func(r Result, index uint64) int { return cmp.Compare(r.Index, index) })
 	if !found {
-		return nil, errRefundsUnknown
+		return Result{}, errRefundsUnknown
 	}
-	return s.machine.refunds[i].Refunds, nil
+	return s.machine.refunds[i], nil
 }
 
 // LostUnits returns the units that each product's consumers have lost as of cluster time now, or as of the latest command

@@ -143,6 +143,8 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 		res.Err = s.applyChangeSet(&c.ChangeSet, &c.By, &res)
 	case KindRefund:
 		res.Refunds, res.Err = s.refund(&c.Refund, &c.By)
+	case KindRefundLosses:
+		res.Losses, res.Err = s.refundLosses(&c.RefundLosses, &c.By)
 	case KindFreeSlots:
 		res.Freed = s.slots.Free(c.Process)
 	case KindUsageSent:

@@ -105,14 +105,19 @@ func (a *app) refundCommand() *cobra.Command {
 				err = read(response.Body, &done)
 			}
 			err = a.present(r, &f, response, err, func(_ *api.Answer, out *bytes.Buffer) error { return showRefunds(args[0], &done, out) })
-			for _, failed := range done.Failed {
-				err = errors.Join(err, fmt.Errorf("%s was not refunded: %s", cli.Cell(failed.Consumer), cli.Cell(failed.Message)))
-			}
-			return err
+			return errors.Join(err, failedRefunds(done.Failed))
 		},
 	}
 	f.add(cmd)
 	return cmd
+}
+
+// failedRefunds returns an error for each balance that could not take its refund, or nil.
+func failedRefunds(list []api.FailedRefund) (err error) {
+	for _, failed := range list {
+		err = errors.Join(err, fmt.Errorf("%s was not refunded: %s", cli.Cell(failed.Consumer), cli.Cell(failed.Message)))
+	}
+	return err
 }
 
 func showRefunds(product string, done *api.Refunds, out *bytes.Buffer) error {

@@ -27,7 +27,7 @@ func (a *app) quotaCommand() *cobra.Command {
 	var watch time.Duration
 	cmd := &cobra.Command{
 		Use:   "quota API",
-		Short: "Show, reset, adjust or override an API's quota usage",
+		Short: "Show, reset, adjust, refund or override an API's quota usage",
 		Example: "  tollgate quota shop --caller kim\n" +
 			"  tollgate quota shop --top 10 --watch 2s",
 		Args: cli.Takes("API"),
@@ -58,7 +58,7 @@ func (a *app) quotaCommand() *cobra.Command {
 	cmd.Flags().IntVar(&top, "top", 0, "also show the `N` callers with the highest usage of each limit")
 	cmd.Flags().BoolVar(&nearest, "nearest", false, "with --top, rank callers by how close they are to their limit")
 	cmd.Flags().DurationVar(&watch, "watch", 0, "refresh at this `INTERVAL`, such as 2s, until you press Ctrl-C")
-	cmd.AddCommand(a.resetQuotaCommand(), a.adjustQuotaCommand(), a.setQuotaCommand(), a.unsetQuotaCommand())
+	cmd.AddCommand(a.resetQuotaCommand(), a.adjustQuotaCommand(), a.refundQuotaCommand(), a.setQuotaCommand(), a.unsetQuotaCommand())
 	return cmd
 }
 
@@ -131,6 +131,9 @@ func showQuota(key string, response []byte, out *bytes.Buffer) (err error) {
 		numbers := formatAmounts(c.Unit, c.Used, c.Leased, c.Lost)
 		if c.Callers != nil && c.Caller == "" && c.Used == 0 {
 			numbers, hasEach = []string{"", "", ""}, true
+			if c.Lost > 0 {
+				numbers[2] = c.Unit.Format(c.Lost)
+			}
 		}
 		rows[i] = append(append(rows[i], numbers...), maximum(c.Unit, most, c.Unlimited), per(&c), phase, ends)
 		if quota.Native {
@@ -146,6 +149,7 @@ func showQuota(key string, response []byte, out *bytes.Buffer) (err error) {
 	if err := showOverrides(quota.Overrides, out); err != nil {
 		return err
 	}
+	showLosses(key, quota.Losses, out)
 	if len(quota.Top) == 0 {
 		if hasEach {
 			fmt.Fprintf(out, "\nUsage is counted per caller. To see the heaviest users, run `tollgate quota %s --top 10`.\n", cli.Cell(key))

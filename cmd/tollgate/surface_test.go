@@ -234,6 +234,7 @@ var adminCalls = [][2]string{
 	{"POST /v1/apis/credits/consumers/acme/balance", `{"id":"first","amount":5}`},
 	{"GET /v1/apis/credits/consumers/acme/balance"},
 	{"GET /v1/apis/credits/balances"},
+	{"POST /v1/apis/credits/quota/refund", `{"caps":true}`},
 	{"POST /v1/apis/credits/balances/refund"},
 	{"POST /v1/apis/credits/consumers/acme/balance/refund"},
 	{"GET /v1/secrets"},

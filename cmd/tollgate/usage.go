@@ -305,7 +305,7 @@ func (a *app) eventsCommand() *cobra.Command {
 		Use:   "events",
 		Short: "Stream quota and key events as they happen",
 		Long: "Stream events until you press Ctrl-C. An event is sent when a window's usage reaches one of the limit's\n" +
-			"alert thresholds, when a prepaid balance falls below lowBalance, when prepaid units are lost with a node, and\n" +
+			"alert thresholds, when a prepaid balance falls below lowBalance, when units are lost with a node, and\n" +
 			"14 days before an API key expires. With --json, each event is one line of JSON.",
 		Args: cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -338,6 +338,10 @@ func eventLine(e *api.Event) string {
 	}
 	if e.Type == api.EventLowBalance && e.Balance != nil {
 		return fmt.Sprintf("%s: the balance of %s is %s, which is below %s\n", cli.Cell(e.Domain), cli.Cell(e.Consumer), e.Unit.Format(*e.Balance), e.Unit.Format(e.LowBalance))
+	}
+	if e.Type == api.EventLostUnits && e.Window != nil {
+		limit := limitOfLoss(api.Loss{Endpoint: e.Endpoint, Target: e.Target, By: e.By, Window: e.Window})
+		return fmt.Sprintf("%s: %s has lost %s with failed nodes\n", cli.Cell(e.Domain), limit, e.Unit.Format(e.Lost))
 	}
 	if e.Type == api.EventLostUnits {
 		return fmt.Sprintf("%s: the prepaid units that were lost with failed nodes have reached %s\n", cli.Cell(e.Domain), e.Unit.Format(e.Lost))

@@ -152,6 +152,7 @@ type Control interface {
 	Keys
 	Consumers
 	Balances
+	Losses
 	Events
 	Audit
 	Backups

@@ -127,19 +127,24 @@ func (s *server) refund(r *request) (any, error) {
 	if err != nil {
 		return nil, noConsumer(c.Product, c.Consumer, err)
 	}
-	done := api.Refunds{Refunds: []api.Refund{}, Failed: []api.FailedRefund{}, Pending: append([]string{}, pending...)}
-	done.Unit = s.Control.Units(r.Context()).OfCost(c.Product)
-	for _, one := range list {
-		switch {
-		case one.Err == nil:
-			done.Refunds = append(done.Refunds, api.Refund{Consumer: one.Consumer, Reserved: one.Reserved, Allowance: one.Allowance})
-		case c.Consumer != "":
-			return nil, &Rejection{Conflict: true, Message: one.Err.Error()}
-		default:
-			done.Failed = append(done.Failed, api.FailedRefund{Consumer: one.Consumer, Message: one.Err.Error()})
-		}
+
+	done := newRefunds(list, pending, s.Control.Units(r.Context()).OfCost(c.Product))
+	if c.Consumer != "" && len(done.Failed) > 0 {
+		return nil, &Rejection{Conflict: true, Message: done.Failed[0].Message}
 	}
 	return done, nil
+}
+
+func newRefunds(list []store.Refunded, pending []string, unit config.Unit) api.Refunds {
+	done := api.Refunds{Refunds: []api.Refund{}, Failed: []api.FailedRefund{}, Pending: append([]string{}, pending...), Unit: unit}
+	for _, one := range list {
+		if one.Err != nil {
+			done.Failed = append(done.Failed, api.FailedRefund{Consumer: one.Consumer, Message: one.Err.Error()})
+			continue
+		}
+		done.Refunds = append(done.Refunds, api.Refund{Consumer: one.Consumer, Reserved: one.Reserved, Allowance: one.Allowance})
+	}
+	return done
 }
 
 // owedWarnings warns if a consumer that is about to be deleted is still owed lost units. If consumer is empty, it is

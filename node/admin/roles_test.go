@@ -60,6 +60,7 @@ var rights = []struct {
 	{"POST /v1/domains/shop/clone", `{"key":"shop2"}`, RoleDeploy, ownScope},
 	{"GET /v1/domains/shop/quota", "", RoleRead, ownScope},
 	{"POST /v1/domains/shop/quota/reset", `{"window":60}`, RoleSupport, ownScope},
+	{"POST /v1/domains/shop/quota/refund", `{"caps":true}`, RoleSupport, ownScope},
 	{"POST /v1/domains/shop/quota/adjust", `{"window":"month","add":5}`, RoleSupport, ownScope},
 	{"POST /v1/domains/shop/quota/set", `{"by":"consumer","caller":"kim","max":5}`, RoleSupport, ownScope},
 	{"POST /v1/domains/shop/quota/unset", `{"by":"consumer","caller":"kim"}`, RoleSupport, ownScope},

@@ -172,6 +172,19 @@ func (c scopedControl) Top(ctx context.Context, key string, n int, nearest bool)
 	return top, err
 }
 
+func (c scopedControl) Losses(ctx context.Context, key string) []store.NamedLoss {
+	losses := c.Control.Losses(ctx, key)
+	hides := ScopeOf(ctx).callerFilter(c)
+	for _, loss := range losses {
+		for i := range loss.Callers {
+			if caller := &loss.Callers[i]; hides(key, caller.By, caller.Value) {
+				caller.Value = hiddenName
+			}
+		}
+	}
+	return losses
+}
+
 func (c scopedControl) InFlight(ctx context.Context, key string) ([]quota.Limit, []slots.Use, []string) {
 	limits, uses, missing := c.Control.InFlight(ctx, key)
 	hides := ScopeOf(ctx).callerFilter(c)

@@ -179,12 +179,12 @@ func addUsageUnits(out *api.Usage, units *currency.Index, summed []quota.LimitNa
 	}
 }
 
-// auditUnit returns the unit of an audit entry's amount. The entry of an adjustment doesn't name its limit.
+// auditUnit returns the unit of an audit entry's amount. The entry of an adjustment or a refund doesn't name its limit.
 func auditUnit(units *currency.Index, a *store.Audit) config.Unit {
 	switch {
 	case a.Amount == 0:
 		return config.Plain
-	case a.Action == store.ActionAdjust:
+	case a.Action == store.ActionAdjust, a.Action == store.ActionRefundLosses:
 		return units.OfAllLimits(a.Domain)
 	}
 	return units.OfCost(a.Domain)

@@ -16,10 +16,9 @@ func (s *State) HasBalances() bool {
 // LostUnits is like State.LostUnits, whose scan would keep the state from changing. It also lists the prepaid products
 // that have lost nothing. The time must not be earlier than the state's was when the snapshot was taken.
 func (v *Snapshot) LostUnits(now int64) map[string]uint64 {
-	view := State{version: v.version, now: now, balances: v.balances, rules: map[uint64]*rule{}, sessions: map[string]*session{}}
-	for node, ses := range v.sessions {
-		view.sessions[node] = &ses
-	}
+	view := v.holders(now)
+	view.balances = v.balances
+	view.rules = map[uint64]*rule{}
 	v.domains.Scan(func(_ string, d *domain) bool {
 		for _, r := range d.rules {
 			view.rules[r.id] = r

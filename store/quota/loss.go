@@ -17,19 +17,36 @@ func (s *State) abandoned(l *lease, now int64) (leased, reserved uint64) {
 	return l.units, l.reserved
 }
 
-// abandoned returns the units that failed nodes still hold in the window.
-func (w *window) abandoned(s *State, now int64) (leased, reserved uint64) {
-	for i := range w.leases {
-		units, reservations := s.abandoned(&w.leases[i], now)
-		leased += units
-		reserved += reservations
-	}
-	return leased, reserved
-}
-
 // addFailures sets the fields of a reading that describe failed nodes.
 func (r *Reading) addFailures(s *State, c *counter, now int64) {
-	r.Stranded = c.window.stranded(s)
+	w := &c.window
+	r.Stranded = w.stranded(s)
+
+	listsLosses := c.rule.limit.RefundsLosses() || c.kind() == KindAllowance
+	if s.version < Seventh || !listsLosses {
+		return
+	}
+
+	for i := range w.leases {
+		leased, reserved := s.abandoned(&w.leases[i], now)
+		r.Abandoned.Leased += leased
+		r.Abandoned.Reserved += reserved
+		if s.isLatest(w.leases[i].holder) {
+			r.Abandoned.Silent += reserved
+		}
+	}
+}
+
+// WithAbandonedAsLost returns the reading as operators see it, as if the units of failed nodes had been written off.
+func (r Reading) WithAbandonedAsLost() Reading {
+	r.Used += r.Abandoned.Leased
+	r.Lost += r.Abandoned.Leased + r.Abandoned.Reserved
+	r.Leased -= r.Abandoned.Leased
+	r.Reserved -= r.Abandoned.Silent
+
+	r.Stranded = 0
+	r.Abandoned = Abandoned{}
+	return r
 }
 
 // refundable returns the units that a refund would give back to a counter at cluster time now.
@@ -39,8 +56,12 @@ func (c *counter) refundable(s *State, now int64) uint64 {
 		return 0
 	}
 
-	leased, reserved := c.window.abandoned(s, now)
-	return c.window.writeOffs.lost() + leased + reserved
+	units := c.window.writeOffs.lost()
+	for i := range c.window.leases {
+		leased, reserved := s.abandoned(&c.window.leases[i], now)
+		units += leased + reserved
+	}
+	return units
 }
 
 // Loss is what one limit's current windows have lost with failed nodes.
@@ -104,6 +125,33 @@ func (s *State) lossesOf(d *domain, now int64) (list []Loss) {
 func (s *State) Losses(key string, now int64) []Loss {
 	d, _ := s.domains.Get(key)
 	return s.lossesOf(d, max(now, s.now))
+}
+
+// Losses is like State.Losses. The time must not be earlier than the state's was when the snapshot was taken.
+func (v *Snapshot) Losses(key string, now int64) []Loss {
+	d, _ := v.domains.Get(key)
+	return v.holders(now).lossesOf(d, now)
+}
+
+// AllLosses is like Losses for all APIs and products.
+func (v *Snapshot) AllLosses(now int64) (list []Loss) {
+	s := v.holders(now)
+	v.domains.Scan(func(key string, d *domain) bool {
+		if key != Budgets {
+			list = append(list, s.lossesOf(d, now)...)
+		}
+		return true
+	})
+	return list
+}
+
+// holders returns a state that has just enough to tell which holders have failed.
+func (v *Snapshot) holders(now int64) *State {
+	s := &State{version: v.version, now: now, terms: v.terms, sessions: map[string]*session{}}
+	for node, ses := range v.sessions {
+		s.sessions[node] = &ses
+	}
+	return s
 }
 
 // RefundLosses gives an API's or product's lost units back to their windows, and returns what it has refunded. It leaves

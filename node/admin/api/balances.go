@@ -28,7 +28,8 @@ func RefundPath(product, consumer string) string {
 }
 
 // EventLostUnits is the Type of the Event that is sent when the units that a product's consumers have lost with failed
-// nodes have grown. Such an event has only Domain and Lost. A new leader sends it again.
+// nodes have grown. Such an event has only Domain and Lost, unless it is about one limit of an API or product, which
+// Window, Endpoint, Target and By then identify. A new leader sends it again.
 const EventLostUnits = "lostUnits"
 
 // EventLowBalance is the Type of the Event that is sent when a balance falls below its product's lowBalance. Such an

@@ -11,6 +11,8 @@ type Quota struct {
 	Top []Caller `json:"top,omitempty"`
 	// Overrides lists the individual limits, or only those of the caller that the request asked for.
 	Overrides []Override `json:"overrides,omitempty"`
+	// Losses lists what a refund would give back to each limit. It is omitted if the request asked for one caller.
+	Losses []Loss `json:"losses,omitempty"`
 	// InFlight lists the concurrency limits. Missing lists the members that did not report their usage.
 	InFlight []InFlight `json:"inFlight,omitempty"`
 	Missing  []string   `json:"missing,omitempty"`
@@ -59,12 +61,12 @@ type Condition struct {
 	// WindowEndsAt and Phase are null if no window is open.
 	WindowEndsAt *string `json:"windowEndsAt"`
 	// Leased is the number of units leased to nodes, and Pool the number still unallocated. Lost is the part of
-	// Used that was leased to failed nodes.
+	// Used that failed nodes had leased or reserved. For a per-caller limit without Caller, it is the callers' total.
 	Leased uint64  `json:"leased"`
 	Pool   uint64  `json:"pool"`
 	Phase  *string `json:"phase"`
 	Lost   uint64  `json:"lost"`
-	// Holders breaks Leased down by node. It is only set with holders=true.
+	// Holders lists the open leases by node, even those of failed nodes. It is only set with holders=true.
 	Holders map[string]uint64 `json:"holders,omitempty"`
 	// Period replaces ResetTimeSeconds for a calendar window. By says what the limit is keyed by. Caller is set
 	// if the request asked for one caller's window. Shadow marks a limit that counts but never rejects.

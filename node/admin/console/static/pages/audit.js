@@ -8,6 +8,7 @@ const words = {
   "consumer.put": "saved a consumer", "consumer.delete": "deleted a consumer", "consumer.import": "imported consumers", "consumer.move": "moved the consumers to a product", "key.create": "created an API key", "key.rotate": "rotated the API keys", "key.delete": "deleted an API key",
   "quota.reset": "reset a quota", "quota.adjust": "adjusted a quota", "member.join": "added a node", "member.leave": "removed a node",
   "quota.set": "set an individual limit", "quota.unset": "removed an individual limit", "key.put": "changed an API key",
+  "quota.refund": "refunded lost units, raising what is left",
   "balance.add": "changed a balance", "balance.refund": "refunded lost units, raising a balance",
   "secret.put": "stored a secret", "secret.delete": "deleted a secret",
   "member.transfer": "transferred leadership", backup: "made a backup", restore: "restored a backup",

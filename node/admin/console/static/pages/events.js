@@ -8,6 +8,7 @@ import { nearest } from "./overview.js";
 export function told(e) {
   if (e.type === "keyExpiring") return `The API key ${e.keyPrefix}… of ${e.consumer} expires on ${when(e.expiresAt)}`;
   if (e.type === "lowBalance") return `The balance of ${e.consumer} is ${amount(e, e.balance)}, which is below ${amount(e, e.lowBalance)}`;
+  if (e.type === "lostUnits" && e.window) return `A ${e.target ? "spending cap" : "quota"} has lost ${amount(e, e.lost)} with failed nodes`;
   if (e.type === "lostUnits") return `The prepaid units that were lost with failed nodes have reached ${amount(e, e.lost)}`;
   if (e.type !== "quotaAlert") return `A quota by ${e.by} has more callers than maxCallers, so new ones share a counter`;
   const whose = e.consumer ? `the consumer ${e.caller}` : e.caller ? `${e.caller} (${e.by})` : e.by ? callerOf(e.by) : "all callers";
@@ -15,7 +16,7 @@ export function told(e) {
 }
 
 // pageOf returns the address of the page on which to act on an event.
-export const pageOf = (e) => (e.consumer ? customerLink(e.product ?? e.domain, e.consumer) : link(e.domain, e.type === "lostUnits" ? "consumers" : "quotas"));
+export const pageOf = (e) => (e.consumer ? customerLink(e.product ?? e.domain, e.consumer) : link(e.domain, e.type === "lostUnits" && !e.window ? "consumers" : "quotas"));
 
 // full lists the APIs with a nearly exhausted quota, whose alert may predate the node's start.
 const full = ({ domains }) => domains.filter((d) => d.callers || d.problems.some((p) => ["quotaExhausted", "quotaNearEnd"].includes(p.kind)));
