@@ -40,6 +40,7 @@ func (s *server) getQuota(r *request) (any, error) {
 	out := api.Quota{Region: s.Control.Self().Region, Conditions: make([]api.Condition, 0, len(readings))}
 	out.Native = s.isNative(r, key)
 	units := s.Control.Units(r.Context())
+	out.Losses = s.listLosses(r, key, readings)
 	caller, asked := r.query["caller"]
 	for _, q := range readings {
 		if q.IsForOwn() && q.Callers == 0 {
@@ -240,6 +241,7 @@ func holdersOf(q quota.Reading) map[string]uint64 {
 }
 
 func newLimit(q quota.Reading, unit config.Unit) api.Condition {
+	q = q.WithAbandonedAsLost()
 	out := api.Condition{
 		MaxUsageQuota: q.Max, ResetTimeSeconds: q.ResetSeconds, Used: q.Used, Leased: q.Leased, Pool: q.Pool, Lost: q.Lost, Unit: unit,
 		By: string(q.By), Shadow: q.Shadow, Reserved: q.Reserved, Shared: q.Shared, SharedUnits: sharedUnits(&q), Target: q.TargetName(),
