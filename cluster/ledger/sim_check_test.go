@@ -514,6 +514,10 @@ func (c *checker) responded(n *simNode, f simBatch, res quota.Result) {
 		c.w.mixed.collect()
 		return
 	}
+	if c.w.losses != nil {
+		c.w.losses.collect()
+		return
+	}
 	if c.w.bucket.on {
 		c.w.collectPaced()
 		return

@@ -94,6 +94,8 @@ type world struct {
 	caps       simCaps
 	// mixed is set if the schedule combines features at random; see sim_mixed_test.go.
 	mixed *simMixed
+	// losses is set if the schedule refunds what failed nodes lose; see sim_losses_test.go.
+	losses *simLosses
 	// singles caches which rules count requests rather than their cost.
 	singles map[uint64]bool
 	// region is set if the world is one of several regions.
@@ -120,6 +122,7 @@ type simEntry struct {
 	ends    []quota.CalendarEnd
 	region  *quota.RegionEntry // an optional message from other regions
 	topUp   *simTopUp          // an optional top-up
+	refund  *simRefund         // an optional refund of losses
 	backup  []byte             // an optional state that replaces the current one
 }
 
@@ -451,6 +454,9 @@ func (w *world) apply(s *quota.State, e simEntry, truth bool) (results []quota.R
 	}
 	if w.mixed != nil {
 		return w.mixed.apply(s, e, truth)
+	}
+	if w.losses != nil {
+		return w.losses.apply(s, e, truth)
 	}
 	if e.reset != nil {
 		_ = s.Reset(*e.reset) // the window may not exist
