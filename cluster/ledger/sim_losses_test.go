@@ -102,7 +102,9 @@ func newLossWorld(seed uint64, outcomes *lossOutcomes) *simLosses {
 		w.tick(n)
 		w.after(w.between(100, 3000), func() { s.burst(n) })
 	}
-	w.after(w.between(100, 3000), s.operate)
+	if seed%8 != 0 { // otherwise, nodes return before anything is refunded
+		w.after(w.between(100, 3000), s.operate)
+	}
 	return s
 }
 
@@ -112,6 +114,9 @@ func (s *simLosses) drawLimit() {
 		ResetSeconds: []uint32{600, longSeconds}[s.rng.IntN(2)],
 		AfterAuth:    true,
 		AdmittedOnly: true,
+	}
+	if s.seed%8 == 3 { // far from the limit, a lease can last longer than a node may be silent
+		s.limit.Max *= 1000
 	}
 	s.callers = []*lossCaller{{simCaller: simCaller{name: "c0"}}}
 

@@ -143,6 +143,6 @@ func TestLostDollarsAreRefunded(t *testing.T) {
 	shows("quota ai", "$0.35 $0 $0 $500")
 	shows("quota ai --caller team/lee", "lee $0.14 $0 $0 $50")
 	shows("quota team --caller lee", "lee $0.14 $0 $0 $60")
-	shows("keys list team lee", "$40 $0.14 $0 $0")
+	shows("keys team lee", "$40 $0.14 $0 $0")
 	do("quota refund team", 0, "team: nothing to refund")
 }

@@ -353,6 +353,7 @@ func eventLine(e *api.Event) string {
 	if e.By != "" {
 		of += " by " + e.By + " " + cmp.Or(e.Caller, e.CallerDigest)
 	}
-	return fmt.Sprintf("%s %s: %d %% of %s in the window %s, which ends at %s\n",
-		cli.Cell(e.Domain), cli.Cell(of), e.Percent, e.Unit.Format(e.MaxUsageQuota), windowText(e.Window), cli.Cell(e.WindowEndsAt))
+	return fmt.Sprintf("%s %s: %d %% of %s in the window %s, which ends at %s (%s used)\n",
+		cli.Cell(e.Domain), cli.Cell(of), e.Percent, e.Unit.Format(e.MaxUsageQuota), windowText(e.Window), cli.Cell(e.WindowEndsAt),
+		e.Unit.Format(e.Used))
 }

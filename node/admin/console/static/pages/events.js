@@ -12,7 +12,7 @@ export function told(e) {
   if (e.type === "lostUnits") return `The prepaid units that were lost with failed nodes have reached ${amount(e, e.lost)}`;
   if (e.type !== "quotaAlert") return `A quota by ${e.by} has more callers than maxCallers, so new ones share a counter`;
   const whose = e.consumer ? `the consumer ${e.caller}` : e.caller ? `${e.caller} (${e.by})` : e.by ? callerOf(e.by) : "all callers";
-  return e.percent >= 100 ? `The quota for ${whose} is exhausted` : `The quota for ${whose} is ${e.percent}% used`;
+  return e.percent >= 100 ? `The quota for ${whose} is exhausted, with ${amount(e, e.used)} used` : `The quota for ${whose} is ${e.percent}% used`;
 }
 
 // pageOf returns the address of the page on which to act on an event.
