@@ -107,8 +107,7 @@ type Cluster struct {
 	removed  bool
 	diverged string // why this node has stopped deciding quotas
 
-	resumeOnce sync.Once
-	resumeErr  error
+	resumed bool // only Resume uses it
 
 	stop      context.CancelFunc
 	wg        sync.WaitGroup
@@ -131,6 +130,7 @@ func Open(cfg Config) *Cluster {
 	}
 	c.ledger = ledger.Open(ledger.Config{
 		Node: cfg.ID, Incarnation: cfg.Store.Incarnation(), Wait: cfg.QuotaWait, Leases: cfg.Leases,
+		Paused:  c.hasBacklog(),
 		Replica: replica, Counts: cfg.Store, Sender: batchSender{c}, Relay: &relay{c: c}, Registerer: cfg.Registerer,
 	})
 	begin := time.Now()
@@ -166,14 +166,14 @@ func (c *Cluster) Close(ctx context.Context) error {
 		if c.regions != nil {
 			c.regions.Close()
 		}
-		c.limiter.Close(ctx)
-		c.RecallBulkLeases(ctx) // the others may lose their quorum with this node
-		c.ledger.Close(ctx)
-		c.stepDown()
+		committed, err := c.closeLimits(ctx)
+		if committed { // a leader that cannot commit has no successor either
+			c.stepDown()
+		}
 		c.stop()
 		c.merger.close()
 		c.server.Stop()
-		c.closeErr = c.peers.close()
+		c.closeErr = errors.Join(err, c.peers.close())
 		c.wg.Wait()
 	})
 	return c.closeErr
@@ -224,20 +224,27 @@ func (c *Cluster) UseSignature(domain string, signature []byte, at time.Time) (b
 	return c.ledger.UseSignature(domain, signature, at)
 }
 
-// Resume starts a new incarnation, so that this process's batches supersede those of earlier ones. Call it
-// after the replica has caught up and before serving the first request. Only the first call has any effect.
-func (c *Cluster) Resume() error {
-	c.resumeOnce.Do(func() {
-		c.resumeErr = c.store.RaiseIncarnation()
-		if c.resumeErr == nil {
-			c.ledger.Resume(c.store.Incarnation())
-			c.limiter.Resume(c.store.Incarnation())
-			if c.store.HasReservations(c.cfg.ID) {
-				c.ledger.Announce()
-			}
-		}
-	})
-	return c.resumeErr
+// Resume submits what the node saved when it last stopped. It then starts a new incarnation, so that this process's
+// batches supersede those of earlier ones. Call it from one goroutine, after the replica has caught up and before
+// serving the first request. Any error but ErrBacklog is permanent. Once it has succeeded, further calls do nothing.
+func (c *Cluster) Resume(ctx context.Context) error {
+	if c.resumed {
+		return nil
+	}
+	if err := c.submitBacklog(ctx); err != nil {
+		return err
+	}
+	if err := c.store.RaiseIncarnation(); err != nil {
+		return err
+	}
+
+	c.resumed = true
+	c.ledger.Resume(c.store.Incarnation())
+	c.limiter.Resume(c.store.Incarnation())
+	if c.store.HasReservations(c.cfg.ID) {
+		c.ledger.Announce()
+	}
+	return nil
 }
 
 // watchLeader broadcasts leader changes, and assigns the cluster ID when this node becomes a new cluster's

@@ -54,8 +54,10 @@ func (n *Node) caughtUp(ctx context.Context) bool {
 	if _, err := n.cluster.Refresh(ctx); err != nil {
 		return false
 	}
-	if err := n.cluster.Resume(); err != nil {
-		n.fail(err)
+	if err := n.cluster.Resume(ctx); err != nil {
+		if !errors.Is(err, cluster.ErrBacklog) {
+			n.fail(err)
+		}
 		return false
 	}
 	if err := n.domains.await(ctx, n.store.DeployedIndex()); err != nil {

@@ -27,6 +27,7 @@ import (
 	"github.com/tollgate/tollgate/proxy/telemetry/accesslog"
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/proxy/telemetry/tracing"
+	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/config/currency"
 )
@@ -82,6 +83,8 @@ type Node struct {
 	listeningSince time.Time // when the cluster port was opened
 
 	stoppingStep atomic.Value // the name of the step being stopped
+	// abortedAt is when the drain timeout aborted the remaining requests, if it did.
+	abortedAt atomic.Pointer[time.Time]
 
 	// failed is closed when a component fails permanently, and failure records the cause.
 	failed    chan struct{}
@@ -388,7 +391,15 @@ func (n *Node) openCluster() (func(context.Context) error, error) {
 		cfg.Region, cfg.Links = n.cfg.Links.Region, n.links
 	}
 	n.cluster = cluster.Open(cfg)
-	return n.cluster.Close, nil
+	return n.closeCluster, nil
+}
+
+// closeCluster first lets the requests that were aborted at the drain timeout notice that, and settle their costs.
+func (n *Node) closeCluster(ctx context.Context) error {
+	if aborted := n.abortedAt.Load(); aborted != nil {
+		pause(ctx, time.Until(aborted.Add(upstream.AbortTime)))
+	}
+	return n.cluster.Close(ctx)
 }
 
 // StopGrace is the most time that a shutdown can take beyond LameDuck and DrainTimeout, even if a component

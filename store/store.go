@@ -110,7 +110,7 @@ type Store struct {
 // Open opens or creates the replica in cfg.Dir. If the replica already belongs to a cluster, it starts taking
 // part in Raft.
 func Open(cfg Config) (*Store, error) {
-	cfg.Keys = [][]byte{keyClusterID, keyGeneration, keyRelease}
+	cfg.Keys = [][]byte{keyClusterID, keyGeneration, keyRelease, keyBacklog}
 	l, err := log.Open(cfg)
 	if err != nil {
 		return nil, err

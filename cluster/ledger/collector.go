@@ -36,6 +36,10 @@ func (c *collector) collect(fl *inFlight) bool {
 	defer c.gates.unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.paused {
+		return false
+	}
+
 	fl.reset()
 	c.applied = applied
 	fl.sent = c.clock.steady() // read the clock before counting the reported units and before sending

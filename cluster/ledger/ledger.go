@@ -20,16 +20,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-const (
-	// tick is how often the ledger checks its leases and sends the charges for rejected requests.
-	tick = 10 * time.Millisecond
-	// giveBackWait is how long Close tries to return the leased units. Without a leader, the leases simply
-	// expire.
-	giveBackWait = 500 * time.Millisecond
-	// settleWait is how much of that time Close gives aborted requests to settle what they have reserved on balances and
-	// allowances. What remains is listed as lost.
-	settleWait = 200 * time.Millisecond
-)
+// tick is how often the ledger checks its leases and sends the charges for rejected requests.
+const tick = 10 * time.Millisecond
 
 // ErrUndecided means that a request timed out waiting for a decision. It may or may not have been counted.
 var ErrUndecided = errors.New("the quota could not be decided in time")
@@ -43,12 +35,14 @@ type BatchSender interface {
 	Send(ctx context.Context, batch []byte, periodic bool) (quota.Result, error)
 }
 
-// Config configures a Ledger. All fields except Replica and Counts are required.
+// Config configures a Ledger. All fields except Paused, Replica and Counts are required.
 type Config struct {
 	// Node is this node's ID, and Incarnation counts its starts. Once the log has a batch from this
 	// incarnation, it rejects those from earlier ones.
 	Node        string
 	Incarnation uint64
+	// Paused holds back all batches until Resume, because they would make the log reject a Backlog.
+	Paused bool
 	// Wait is how long a request waits for its decision.
 	Wait time.Duration
 	// Leases are this node's lease settings. It asks for at least MinLease units, and uses the other fields to
@@ -84,13 +78,16 @@ type Ledger struct {
 	// rulesChanged is closed and replaced whenever the rules change.
 	rulesChanged atomic.Pointer[chan struct{}]
 
-	stop context.CancelFunc
-	wg   sync.WaitGroup
+	stop      context.CancelFunc
+	wg        sync.WaitGroup
+	closeOnce sync.Once
 
 	// The locked fields come last, so that they do not share a cache line with those on the lock-free path.
 	pending
 	collector collector
 	applier   applier
+	// latest is the most recent batch. It belongs to the batch loop, and to Close once that has stopped.
+	latest inFlight
 }
 
 // Open starts a ledger with no counters. It learns about them by acting as a store.QuotaObserver.
@@ -107,6 +104,7 @@ func newLedger(cfg Config, m *metrics, c clock) *Ledger {
 		pending: newPending(), stop: func() {},
 	}
 	l.node, l.leastCommon, l.replica = cfg.Node, max(cfg.Leases.MinLease, 1), cfg.Replica
+	l.paused = cfg.Paused
 	l.collector = collector{
 		pending: &l.pending, incarnation: cfg.Incarnation, leases: cfg.Leases,
 		clock: c, cluster: &l.cluster, metrics: m,
@@ -127,11 +125,12 @@ func (l *Ledger) start() {
 	l.wg.Go(func() { l.runRelay(ctx) })
 }
 
-// Resume switches to a new incarnation. The node must not have leased any units yet.
+// Resume switches to a new incarnation and ends Config.Paused. The node must not have leased any units yet.
 func (l *Ledger) Resume(incarnation uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.collector.incarnation = incarnation
+	l.paused = false
 }
 
 // Announce sends a batch even if there is nothing to report, so that the log learns that this node's earlier processes
@@ -180,53 +179,28 @@ func (l *Ledger) ReportSpent(ctx context.Context, domain string) {
 	l.mu.Unlock()
 }
 
-// Close fails the waiting requests and returns the leased units, unless ctx ends first. It is idempotent.
-func (l *Ledger) Close(ctx context.Context) {
-	l.beginClose()
-	ctx, cancel := context.WithTimeout(ctx, giveBackWait)
-	defer cancel()
-	settleBy := time.Now().Add(settleWait)
-	for (l.unsettled.Load() > 0 && time.Now().Before(settleBy) || l.busy()) && ctx.Err() == nil {
-		sleep(ctx, time.Millisecond)
-	}
-	l.stop()
-	l.wg.Wait()
-}
-
-// beginClose stops taking leases, and makes the next batches return all that the node has.
-func (l *Ledger) beginClose() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.closing = true
-	for _, h := range l.leased {
-		if h.lease.Load() != nil {
-			h.returnLease = true
-			l.markLocked(h.localCounter, 0)
-		}
-	}
-	l.due()
-}
-
 // run sends batches, one at a time.
 func (l *Ledger) run(ctx context.Context) {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	retry := time.NewTimer(time.Hour)
 	defer retry.Stop()
-	var fl inFlight
+	fl := &l.latest
 	for {
 		select {
 		case <-ctx.Done():
-			l.abandon()
 			return
 		case <-l.wake:
 		case <-ticker.C:
 			l.checkLeases()
 		case <-retry.C:
 		}
-		for l.collector.collect(&fl) {
+		for l.collector.collect(fl) {
 			res, err := l.sender.Send(ctx, fl.buf, fl.periodic)
-			l.applier.apply(&fl, res, err)
+			if err != nil && ctx.Err() != nil { // the batch stays in flight, for Close
+				return
+			}
+			l.applier.apply(fl, res, err)
 			Gather() // let the clients that just got a verdict send their next request
 			select {
 			case <-ticker.C: // under steady traffic to the log, this loop never ends
@@ -245,20 +219,6 @@ func sleep(ctx context.Context, d time.Duration) {
 	case <-t.C:
 	case <-ctx.Done():
 	}
-}
-
-// abandon fails all waiting requests with ErrUndecided.
-func (l *Ledger) abandon() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.unpark()
-	l.fail(l.relay.requests, ErrUndecided)
-	l.relay.requests = nil
-	l.fail(l.waiting, ErrUndecided)
-	for _, c := range l.signatures {
-		c.response <- signatureResponse{err: ErrUndecided}
-	}
-	l.waiting, l.signatures = nil, nil
 }
 
 // checkLeases checks the leases that are due. It renews a lease that is in use halfway through its duration,

@@ -297,7 +297,7 @@ func TestUndecidedRequestBurnsNothing(t *testing.T) {
 		g := start(t)
 		has := g.left(2)
 		one := g.request("e")
-		g.abandon()
+		g.abandon(&g.latest)
 		are(t, "then", []*caller{one}, failed)
 		if got := g.left(2); got != has {
 			t.Errorf("of e the node has %d units, had %d", got, has)

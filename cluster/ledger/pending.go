@@ -66,6 +66,7 @@ type pending struct {
 
 	sending bool // a batch is in flight
 	closing bool
+	paused  bool // see Config.Paused
 	// deferredUntil is when the earliest deferred report is due, in monotonic ns.
 	deferredUntil int64
 	// responded is the Seq of the latest completed batch. batchResponded is closed and replaced whenever it

@@ -79,6 +79,7 @@ func (w *http1Transport) ask(c *backendConn, req *Request, a *Response, deadline
 		return nil, uncertain, ErrCut
 	}
 	r.session, r.hasBody = req.BackendSession, req.Coming != nil || len(req.Body) > 0
+	c.longestPause = w.server.cfg.longestPoll()
 	if err := c.start(req.Client, deadline); err != nil {
 		if kept {
 			what = idleClosed
@@ -271,7 +272,7 @@ func (c *backendConn) look() (again time.Duration, err error) {
 		return 0, ErrLeft
 	}
 	if again == 0 {
-		c.pause = min(2*c.pause, maxPollInterval)
+		c.pause = min(2*c.pause, c.longestPause)
 		again = c.pause
 	}
 	return again, nil

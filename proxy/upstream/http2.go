@@ -234,7 +234,7 @@ func (h *http2Transport) do(req *Request, a *Response, by time.Time) (bodyReader
 	}
 	began := time.Now()
 	ctx, cancel := context.WithCancel(context.Background())
-	r.watch = watchdog{client: req.Client, cancel: cancel, timeout: req.timeout(&s.cfg)}
+	r.watch = watchdog{client: req.Client, cancel: cancel, timeout: req.timeout(&s.cfg), longestGap: s.cfg.longestPoll()}
 	if req.Timeout > 0 {
 		r.watch.end = by
 	}

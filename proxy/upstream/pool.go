@@ -228,6 +228,8 @@ type backendConn struct {
 	sock *socket.Conn
 	// secure is true if the connection uses TLS.
 	secure bool
+	// longestPause is Config.longestPoll.
+	longestPause time.Duration
 	// request, if set, is sent by the next call to receive.
 	request []byte
 

@@ -220,6 +220,8 @@ type watchdog struct {
 	timeout time.Duration
 	// end is the overall deadline, or zero if there is none.
 	end time.Time
+	// longestGap is Config.longestPoll.
+	longestGap time.Duration
 
 	// hints queues the interim responses to forward. hintsMu is never held while calling a client.
 	hintsMu sync.Mutex
@@ -323,7 +325,7 @@ func (w *watchdog) check() {
 			return
 		}
 		if again == 0 {
-			w.gap = min(2*w.gap, maxPollInterval)
+			w.gap = min(2*w.gap, w.longestGap)
 			again = w.gap
 		}
 		w.look = now.Add(again)

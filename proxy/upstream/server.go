@@ -33,6 +33,8 @@ type Config struct {
 	// request waits at that limit.
 	MaxConns int
 	ConnWait time.Duration
+	// DrainTimeout is how long requests may run once the node has begun to stop, or 0 if that is unknown.
+	DrainTimeout time.Duration
 	// ConnectTimeout limits the DNS lookup, connect and TLS handshake combined.
 	ConnectTimeout time.Duration
 	// Timeout limits the time until the response head arrives, including queueing, connecting, sending and
@@ -312,3 +314,16 @@ const (
 	minPollInterval = 500 * time.Millisecond
 	maxPollInterval = 5 * time.Second
 )
+
+// AbortTime is how long a request that waits for its backend takes to end, once the drain timeout has closed its
+// client's connection.
+const AbortTime = minPollInterval + 100*time.Millisecond
+
+// longestPoll returns the longest interval between disconnect checks. Requests learn of a stop only through these
+// checks, so each must make one during the drain. Otherwise the node would exit before it has settled its cost.
+func (c *Config) longestPoll() time.Duration {
+	if c.DrainTimeout == 0 {
+		return maxPollInterval
+	}
+	return min(max(c.DrainTimeout/2, minPollInterval), maxPollInterval)
+}
