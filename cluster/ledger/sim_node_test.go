@@ -318,7 +318,7 @@ func (w *world) fault() {
 	case trustStoredExpiry: // detectable only if the holder gets nothing in time and the leader writes off its lease
 		kind = []int{0, 5, 9}[w.rng.IntN(3)]
 	}
-	if (w.bucket.on || w.mixed != nil) && w.now < n.pausedUntil { // cutting a suspension short would turn the monotonic clock back
+	if (w.bucket.on || w.mixed != nil) && w.now < n.pausedUntil { // these schedules hold an election instead
 		kind = 0
 	}
 	switch kind {
@@ -328,11 +328,11 @@ func (w *world) fault() {
 		if w.losesNodes() {
 			w.crash(n)
 		}
-	case 3:
-		n.pausedUntil = w.now + w.between(10, 300)
+	case 3: // cutting a suspension short would turn the monotonic clock back
+		n.pausedUntil = max(n.pausedUntil, w.now+w.between(10, 300))
 	case 4: // the machine is suspended, which stops the monotonic clock
 		d := w.between(10, 400)
-		n.pausedUntil = w.now + d
+		n.pausedUntil = max(n.pausedUntil, w.now) + d
 		n.suspended += d // the node reads no clock until it resumes
 	case 5:
 		n.cut = true
