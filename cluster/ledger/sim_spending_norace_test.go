@@ -11,7 +11,7 @@ const (
 var upgradeMutations = map[string]seededMutation{
 	"a node compares a plan with the adjusted limit": {0, sourceChange{
 		"lease.go", "return s.max - s.added", "return s.max"}},
-	"a grant hides the adjustment": {0, sourceChange{
+	"a grant hides the adjustment": {64, sourceChange{
 		"lease.go", ", added: g.Added}", "}"}},
 }
 
