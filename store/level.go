@@ -69,6 +69,7 @@ const (
 	Level8 FeatureLevel = 8
 	// Level9 records the corrections that arrive within an hour after their limit was removed or replaced by a restore
 	// (quota.Seventh).
+	// It also adds KindRefundLosses.
 	Level9 FeatureLevel = 9
 
 	oldestLevel = Level1

@@ -21,7 +21,7 @@ var lossMutations = map[string]seededMutation{
 		"dollars.go", "return p.dollars &&", "return false &&"}},
 	"a long request looks like a failure": {13, sourceChange{
 		"reservation.go", "p.rule.RefundsLosses()", "false"}},
-	"a long lease looks like a failure": {1, sourceChange{
+	"a long lease looks like a failure": {211, sourceChange{
 		quotaLosses, "l.waitedUntil(&s.terms) > now", "false"}},
 	"a failed node's reservations are not listed": {6, sourceChange{
 		quotaLosses, "return l.units, l.reserved", "return l.units, 0"}},
@@ -41,7 +41,7 @@ var lossMutations = map[string]seededMutation{
 		quotaLosses, "w.used += spentRefunded", ""}},
 	"a refunded lease is renewed": {34, sourceChange{
 		quotaBooks, "return c.reportsWriteOff(s, h, r)", "return false"}},
-	"unspent dollars stay lost when their holder returns": {1, sourceChange{
+	"unspent dollars stay lost when their holder returns": {96, sourceChange{
 		quotaLosses, "r.Dollars && w.phase != Exhausted", "false"}},
 }
 

@@ -28,6 +28,7 @@ const (
 	Sixth Version = 6
 	// Seventh is the version for feature level 9. It keeps a removed limit for an hour, so that late corrections are
 	// still recorded. Alerts follow settled usage, callers can leave the overflow counter, and grants show adjustments.
+	// Windows list and refund their losses, and leases on limits in dollars are bounded.
 	Seventh Version = 7
 
 	// Latest is the version for the highest feature level that this release supports.
