@@ -72,6 +72,7 @@ func (n *Node) openAdmin() (func(context.Context) error, error) {
 func (n *Node) makeProxy() (func(context.Context) error, error) {
 	var err error
 	cfg := n.cfg.DataPlane
+	cfg.DrainTimeout = n.cfg.DrainTimeout
 	cfg.Quota, cfg.Places, cfg.Keys, cfg.Logger, cfg.Registerer, cfg.TLS = n.cluster, n.cluster, n.store, n.cfg.Logger, n.registry, n.secrets.upstreams
 	if n.secrets.clients.Load() != nil {
 		cfg.ClientTLS = n.secrets.clients.Load
@@ -102,6 +103,9 @@ func (n *Node) openClients() (func(context.Context) error, error) {
 	})
 	return func(ctx context.Context) error {
 		err := n.proxy.Shutdown(ctx)
+		if deadline, _ := ctx.Deadline(); ctx.Err() != nil {
+			n.abortedAt.Store(&deadline)
+		}
 		wg.Wait()
 		if err != nil && ctx.Err() != nil {
 			n.cfg.Logger.Warn("aborted in-flight requests at the drain timeout", "drainTimeoutSeconds", n.cfg.DrainTimeout.Seconds())

@@ -3,6 +3,7 @@ package node_test
 import (
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/testutil/poll"
@@ -54,4 +55,21 @@ func TestStopOfTheWholeClusterLosesNothing(t *testing.T) {
 	busy.Start()
 	busy.WaitReady()
 	awaitSpending(t, busy, requests*chatCost)
+}
+
+func TestShortDrainTimeoutLosesNothing(t *testing.T) {
+	t.Parallel()
+	p := newChatProvider(t)
+	c := nodetest.Start(t, 2, func(cfg *nodetest.Config) { cfg.DrainTimeout = time.Millisecond })
+	c.Raised()
+	c.Deploy(p.api(`"limits":"$50/24h",`, "", ""))
+	busy := c.Nodes[0]
+	key := newKey(t, busy, "ai", "kim")
+
+	defer chat{model: "plain", steps: "text hold", stream: true}.begin(t, p, busy, key)()
+	c.Nodes[1].Stop()
+	busy.Stop()
+
+	c.StartAll()
+	awaitSpending(t, busy, chatEstimate)
 }

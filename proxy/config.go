@@ -65,6 +65,9 @@ type Config struct {
 	// TLS configures connections to HTTPS backends. The default is the system roots and TLS 1.2 or later.
 	TLS *tls.Config
 
+	// DrainTimeout is how long Shutdown will let requests run, or 0 if that is unknown. A node sets it to its own.
+	DrainTimeout time.Duration
+
 	// KeysDir is the directory that stores each identity provider's last valid keys. If empty, they are kept
 	// only in memory.
 	KeysDir string

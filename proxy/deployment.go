@@ -220,6 +220,7 @@ func (p *Proxy) upstreamConfig() upstream.Config {
 	return upstream.Config{
 		TLS:            p.cfg.TLS,
 		MaxConns:       p.cfg.UpstreamMaxConns,
+		DrainTimeout:   p.cfg.DrainTimeout,
 		ConnWait:       p.cfg.UpstreamConnWait,
 		ConnectTimeout: p.cfg.UpstreamConnectTimeout,
 		Timeout:        p.cfg.UpstreamTimeout,
