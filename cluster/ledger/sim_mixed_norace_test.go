@@ -57,6 +57,24 @@ var mixedMutations = map[string]seededMutation{
 		"corrections.go", "void.Resumed == 0 && ", ""}},
 	"an abandoned reservation refills a bucket": {19786, sourceChange{
 		"applier.go", "r != nil && r.IsBucket() {\n\t\t\tcontinue", "r != nil && false {\n\t\t\tcontinue"}},
+	"a node that stops forgets its batch in flight": {7, sourceChange{
+		"close.go", "if l.sending {", "if false {"}},
+	"a node that stops saves only its batch in flight": {7, sourceChange{
+		"close.go", "; l.collector.collect(fl);", "; false;"}},
+	"a new process overtakes the backlog": {48, sourceChange{
+		"collector.go", "if c.paused {", "if false {"}},
+	"the result of the batch in flight is not saved": {35, sourceChange{
+		"backlog.go", "if answered ||", "if false ||"}},
+	"the requests in flight keep their units": {35, sourceChange{
+		"backlog_unanswered.go", "units == 0 ||", "true ||"}},
+	"the requests in flight keep their payments": {348, sourceChange{
+		"backlog_unanswered.go", "kind == quota.KindBalance", "false"}},
+	"a lease in flight is not returned": {28, sourceChange{
+		"backlog_unanswered.go", "report.Back > 0 &&", "report.Back > 0 && false &&"}},
+	"a bulk reservation in flight is not settled": {675, sourceChange{
+		"backlog_unanswered.go", "h.Reserved > 0", "false"}},
+	"an unserved bulk reservation in flight is billed": {675, sourceChange{
+		"backlog_unanswered.go", "h.Unserved > 0", "false"}},
 	"the balance pays before the request is served": {10, sourceChange{
 		"balance.go", "l.unsettled.Add(1)",
 		"l.settleLocked(nil, quota.Settle{Counter: r.targets[i].id, Window: taken[i].Window, Reserved: uint64(r.units)})"}},

@@ -72,7 +72,7 @@ func (r *mixedRequest) isRunning() bool {
 
 // begin starts a request at a node.
 func (m *simMixed) begin(n *simNode, who simCaller) {
-	if !n.up || m.now < n.pausedUntil || n.applied == 0 || n.ledger.closing {
+	if !n.up || m.now < n.pausedUntil || n.applied == 0 || n.ledger.closing || n.ledger.paused {
 		return
 	}
 	r := &mixedRequest{m: m, node: n, ledger: n.ledger, caller: who, api: "d", cost: 1, metered: m.has[withReservations] && !m.chance(4)}

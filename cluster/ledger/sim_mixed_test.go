@@ -49,6 +49,7 @@ type simMixed struct {
 	parked []*mixedRequest
 	// overrides lists all changes of overrides so far.
 	overrides []*mixedOverride
+	stops     mixedStops
 	mixedChecker
 }
 
@@ -81,6 +82,7 @@ func (w *world) mix() {
 		w.params.LongLeaseMillis /= 20 // most callers count as rare
 	}
 	w.timeout = []float64{5, 100, 1000}[w.rng.IntN(3)]
+	m.planClusterStops()
 	w.truth = w.newState()
 	for i := range 2 + w.rng.IntN(3) {
 		n := &simNode{id: fmt.Sprintf("n%d", i+1), w: w, up: true, rate: 1 + (w.rng.Float64()-0.5)*0.004, state: w.newState()}
@@ -216,7 +218,7 @@ func bit(b bool) uint64 {
 // stopGracefully restarts a follower as SIGTERM does: it ends the node's requests, and then closes its ledger. That must
 // lose nothing, unless the node cannot reach the log in time.
 func (m *simMixed) stopGracefully(n *simNode) {
-	if !n.up || n == m.leader || n.ledger.closing || m.now < n.pausedUntil {
+	if !n.up || n == m.leader || n.ledger.closing || n.ledger.paused || m.now < n.pausedUntil {
 		return
 	}
 	for _, r := range m.requests {

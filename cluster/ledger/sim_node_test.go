@@ -46,6 +46,9 @@ func (n *simNode) boot() {
 	if m := n.w.mixed; m != nil && m.has[withBudgets] && n.w.truth.HasReservations(n.id) {
 		n.ledger.Announce()
 	}
+	if n.w.mixed != nil {
+		n.w.mixed.submitBacklog(n)
+	}
 	if n.w.leader != nil {
 		n.w.on(n, n.w.followDelay(n), n.follow)
 	}
@@ -155,6 +158,10 @@ func (n *simNode) send(batch []byte, seq uint64) {
 
 // responded applies a result from the given term, once.
 func (n *simNode) responded(f simBatch, res quota.Result, term uint64) {
+	if m := n.w.mixed; m != nil && m.stops.replays[n] != nil {
+		m.stops.replays[n](f, res)
+		return
+	}
 	if !n.sending || f.inc != n.incarnation || string(f.batch) != string(n.inFlight.batch.Append(nil)) {
 		return
 	}
@@ -417,8 +424,13 @@ func (w *world) crash(n *simNode) {
 
 // crashFor kills a running node's process, and restarts it after d ns.
 func (w *world) crashFor(n *simNode, d int64) {
-	n.up, n.sending, n.loops = false, false, 0
 	w.check.crashes++
+	w.restartAfter(n, d)
+}
+
+// restartAfter ends a node's process, and starts the next one after d ns.
+func (w *world) restartAfter(n *simNode, d int64) {
+	n.up, n.sending, n.loops = false, false, 0
 	w.after(d, func() {
 		b := n.state.Append(nil)
 		s, err := quota.DecodeState(b, n.w.version)
