@@ -110,6 +110,32 @@ func TestBacklogBillsWhatWasServed(t *testing.T) {
 	}
 }
 
+func TestBacklogAfterARefund(t *testing.T) {
+	t.Parallel()
+	g := newRig(t)
+	g.version = quota.Latest
+	g.state.Upgrade(g.version)
+	g.deploy(quota.Limit{Max: 50_000, ResetSeconds: 3600})
+	g.take(10_000) // a second refund would come out of these
+
+	request := g.makes(&quota.Request{Units: 3850, Reserve: true})
+	g.steps()
+	are(t, "the request", []*caller{request}, logged)
+	request.verdict.Reservation.Settle(35)
+	backlog := g.stopAndSave()
+
+	g.now.mono += int64(time.Minute)
+	g.other("n2", quota.Batch{})
+	if len(g.state.RefundLosses("d", false)) == 0 {
+		t.Fatal("nothing was listed as lost")
+	}
+	g.submit(backlog)
+
+	if r := g.state.Readings("d", 0)[0]; r.Used != 10_035 || r.Lost+r.Reserved+r.Leased != 0 {
+		t.Errorf("got %+v, want 10035 units used and nothing open", r)
+	}
+}
+
 func TestBacklogNeedsItsSession(t *testing.T) {
 	t.Parallel()
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
