@@ -416,7 +416,6 @@ func (c control) counters(ctx context.Context, key string, caller func(quota.By)
 	own := c.n.store.CallerReadings(key, now, caller)
 	for _, r := range c.n.store.Readings(key, now) {
 		if at := slices.IndexFunc(own, func(o quota.Reading) bool { return o.Name() == r.Name() }); at >= 0 {
-			own[at].Shared = r.Shared
 			r = own[at]
 		}
 		list = append(list, r)
