@@ -241,7 +241,7 @@ func (c *Cluster) Resume(ctx context.Context) error {
 	c.resumed = true
 	c.ledger.Resume(c.store.Incarnation())
 	c.limiter.Resume(c.store.Incarnation())
-	if c.store.HasReservations(c.cfg.ID) {
+	if c.store.HoldsUnits(c.cfg.ID) {
 		c.ledger.Announce()
 	}
 	return nil

@@ -157,9 +157,9 @@ func (s *Store) Balances(product string) []quota.Balance {
 	return read(s, func(st *state) []quota.Balance { return st.quota.Balances(product) })
 }
 
-// HasReservations reports whether a node has unsettled reservations; see quota.State.HasReservations.
-func (s *Store) HasReservations(node string) bool {
-	return read(s, func(st *state) bool { return st.quota.HasReservations(node) })
+// HoldsUnits reports whether a node has open leases or reservations; see quota.State.HoldsUnits.
+func (s *Store) HoldsUnits(node string) bool {
+	return read(s, func(st *state) bool { return st.quota.HoldsUnits(node) })
 }
 
 // IsPrepaid reports whether the live product is prepaid.

@@ -43,7 +43,7 @@ func (n *simNode) boot() {
 	n.owes = map[*localCounter]int64{}
 	n.ledger.RulesChanged(rulesByOwner(n.state), n.w.version)
 	// A node announces itself as in Cluster.Resume. The other schedules must recover even without that.
-	if m := n.w.mixed; m != nil && m.has[withBudgets] && n.w.truth.HasReservations(n.id) {
+	if m := n.w.mixed; m != nil && m.has[withBudgets] && n.w.truth.HoldsUnits(n.id) {
 		n.ledger.Announce()
 	}
 	if n.w.mixed != nil {

@@ -204,23 +204,23 @@ func (w *window) stranded(s *State) (n uint64) {
 	return n
 }
 
-// HasReservations reports whether any process of a node has reserved units that it has not settled.
-func (s *State) HasReservations(node string) (found bool) {
-	reserves := func(c *counter) bool {
-		return c != nil && slices.ContainsFunc(c.window.leases, func(l lease) bool { return l.holder.node == node && l.reserved > 0 })
+// HoldsUnits reports whether any process of a node has an open lease or reservation.
+func (s *State) HoldsUnits(node string) (found bool) {
+	holds := func(c *counter) bool {
+		return c != nil && slices.ContainsFunc(c.window.leases, func(l lease) bool { return l.holder.node == node })
 	}
 	s.balances.accounts.Scan(func(a account) bool {
 		found = slices.ContainsFunc(a.holds, func(h hold) bool { return h.holder.node == node })
 		return !found
 	})
 	for _, r := range s.rules { // the order does not matter
-		found = found || reserves(r.total)
+		found = found || holds(r.total)
 		if found || r.callers == nil {
 			continue
 		}
-		found = reserves(r.callers.shared)
+		found = holds(r.callers.shared)
 		r.callers.busy.Scan(func(c busyCaller) bool {
-			found = found || reserves(c.counter)
+			found = found || holds(c.counter)
 			return !found
 		})
 	}

@@ -79,14 +79,14 @@ func TestLostAllowanceSurvivesUpgradeAndRestore(t *testing.T) {
 	}
 }
 
-func TestHasReservationsUntilTheyAreSettled(t *testing.T) {
+func TestHoldsUnitsUntilTheyAreSettled(t *testing.T) {
 	d := newSixthTill(t)
 	_, s := d.reserve("n1", 1, 30)
-	if !d.HasReservations("n1") || d.HasReservations("n2") {
+	if !d.HoldsUnits("n1") || d.HoldsUnits("n2") {
 		t.Error("only n1 should have reservations")
 	}
 	d.settle("n1", s, 10, 0)
-	if d.HasReservations("n1") {
+	if d.HoldsUnits("n1") {
 		t.Error("n1 still has reservations after settling")
 	}
 }
