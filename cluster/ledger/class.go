@@ -96,7 +96,7 @@ type price struct {
 }
 
 func (cl *class) price(c *quota.Request) price {
-	p := price{c.Cost(), c.Reserve, c.Reserve && c.Provisional, c.Lasting, cl.singles, cl.conditional}
+	p := price{c.Cost(), c.Reserve, c.Reserve && c.Provisional, c.Dollars, cl.singles, cl.conditional}
 	if len(c.Statuses) > 0 {
 		p.conditional |= cl.followsCost
 	}

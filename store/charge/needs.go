@@ -92,7 +92,7 @@ const (
 // Needs returns the route's needs before or after authentication.
 func (r *Route) Needs(stage quota.Stage) *Needs {
 	n := &Needs{Request: quota.Request{
-		API: r.API, Endpoint: r.Endpoint, Stage: stage, Units: r.Units, Statuses: r.Statuses, Lasting: r.Dollars,
+		API: r.API, Endpoint: r.Endpoint, Stage: stage, Units: r.Units, Statuses: r.Statuses, Dollars: r.Dollars,
 	}}
 
 	var otherStage []quota.Limit
@@ -146,7 +146,7 @@ func countsEachAttempt(limits []quota.Limit) bool {
 func (r *Route) TargetNeeds(target string) *Needs {
 	request := quota.Request{
 		API: r.API, Domain: r.API, Endpoint: quota.TargetEndpoint(target), Stage: quota.AtTarget,
-		Units: r.Units, Lasting: r.Dollars,
+		Units: r.Units, Dollars: r.Dollars,
 	}
 	return Needs{Request: request, position: atTarget}.WithPricing(Variable)
 }

@@ -208,8 +208,8 @@ type Request struct {
 	// Statuses, if not empty, makes the request free unless its response has one of them. That applies to the limits that
 	// count its cost, and to an allowance.
 	Statuses Statuses
-	// Lasting is set if the cost is in dollars, which keeps the leases that pay it small; see DollarLeaseParts.
-	Lasting bool
+	// Dollars is set if the cost is in dollars, which keeps the leases that pay it small; see DollarLeaseParts.
+	Dollars bool
 	// Budget is set if the request also counts against its key's budget, which Caller identifies with ByKey.
 	Budget bool
 	// Waited is set once the request has waited for one of its limits. If the API has none by now, they were removed, rather than
