@@ -64,7 +64,7 @@ type machine struct {
 	slots SlotsObserver
 
 	// deployed is signaled whenever the live APIs or their secrets may have changed, and deployedAt is the index of the latest
-	// such change.
+	// such change. It is set under the lock, so anyone who has seen the new limits and then takes the lock sees it too.
 	deployed   chan struct{}
 	deployedAt atomic.Uint64
 	// initialized is called without the lock when the cluster ID or a new generation becomes known.
@@ -199,15 +199,15 @@ func (m *machine) Apply(index, term uint64, payload []byte) any {
 		m.keepRefunds(res)
 	}
 	m.record(index)
+	if res.Changed != nil || res.Restored || cmd.Kind == KindSecret {
+		m.changed(index)
+	}
 	m.mu.Unlock()
 	if cmd.Kind == KindCheckpoint {
 		m.checkpoints.take(index, m.copied)
 	}
 	if cmd.Kind == KindInit {
 		m.initialized(cmd.ClusterID, 0)
-	}
-	if res.Changed != nil || res.Restored || cmd.Kind == KindSecret {
-		m.changed(index)
 	}
 	return res
 }
@@ -295,6 +295,7 @@ func (m *machine) Restore(r io.Reader) (applied uint64, err error) {
 	m.tellRules(append(gone, s.quota.Domains()...)...)
 	m.replaceSlots(inFlight)
 	m.callers.Store(s.catalog.Callers()) // last, so that a request with a new key finds its consumer's limits
+	m.deployedAt.Store(s.applied)
 	m.mu.Unlock()
 	if err := m.usage.Restored(s.applied); err != nil {
 		m.fatal(fmt.Errorf("usage records: %w", err))
