@@ -67,9 +67,9 @@ const (
 	//   - records changes of plans, labels and suspensions, and the IDs of top-ups, in the audit log
 	//   - lets a command create a consumer only if it doesn't exist
 	Level8 FeatureLevel = 8
-	// Level9 records the corrections that arrive within an hour after their limit was removed or replaced by a restore
-	// (quota.Seventh).
-	// It also adds KindRefundLosses.
+	// Level9 does the following:
+	//   - counts according to quota.Seventh, which changes late corrections, alerts, overflows and losses
+	//   - adds KindRefundLosses
 	Level9 FeatureLevel = 9
 
 	oldestLevel = Level1
