@@ -27,7 +27,7 @@ var chargeMutations = map[string]seededMutation{
 		"needs.go", "n.awaitsCost() || n.Request.Provisional", "n.Request.Provisional"}},
 	"a variable cost is charged before the response": {0, sourceChange{
 		"hold.go", "if !h.needs.awaitsCost() {", "if true {"}},
-	"the first stage can't return its units": {0, sourceChange{
+	"the first stage can't return its units": {420, sourceChange{
 		"needs.go", " || slices.ContainsFunc(otherStage, isEnforced)", ""}},
 	"a cap's waiter can't return its units": {0, sourceChange{
 		"needs.go", "n.commitAt = hasResponse", ""}},
@@ -35,11 +35,11 @@ var chargeMutations = map[string]seededMutation{
 		"charge.go", "milestone < c.commitAt", "false"}},
 	"a waiter keeps its units": {0, sourceChange{
 		"charge.go", "h.cancel()", ""}},
-	"a waiter keeps its payment": {0, sourceChange{
+	"a waiter keeps its payment": {339, sourceChange{
 		"hold.go", "(waiveCost)\n\th.pay(0)", "(waiveCost)"}},
 	"returned units aren't taken again": {0, sourceChange{
 		"charge.go", "h.returned = true", ""}},
-	"a rejected request stays counted": {0, sourceChange{
+	"a rejected request stays counted": {165, sourceChange{
 		"finish.go", "premature, outcome == OverOwnLimit", "premature"}},
 	"a refunded request leaves the bill twice": {0, sourceChange{
 		"hold.go", "h.receipt.ClearRefunded(h.provisional)", ""}},
@@ -51,9 +51,9 @@ var chargeMutations = map[string]seededMutation{
 		"hold.go", "h.receipt.Void(h.units)", ""}},
 	"an unserved request is paid": {0, sourceChange{
 		"hold.go", "h.pay(0)\n\th.receipt", "h.pay(cost)\n\th.receipt"}},
-	"an unserved request keeps a cost that was never reported": {0, sourceChange{
+	"an unserved request keeps a cost that was never reported": {713, sourceChange{
 		"finish.go", "c.metered || (", "("}},
-	"an undelivered request keeps its cost": {0, sourceChange{
+	"an undelivered request keeps its cost": {713, sourceChange{
 		"finish.go", "undelivered && c.canWaive()", "undelivered && false"}},
 	"a request without capacity matches statuses": {0, sourceChange{
 		"finish.go", "h.refundConditional(true)", ""}},
