@@ -41,17 +41,24 @@ type share struct {
 	blockedUntil time.Time
 	// With a round trip longer than slowest, the node would keep units unused, so it doesn't claim its turns.
 	slowest time.Duration
+	// surplus is set from when the others have left units unused until the next rejection. The node then neither yields
+	// nor adds to its lead.
+	surplus bool
 }
 
 // yields reports whether the other nodes should ask first. The receiver may be nil.
 func (s *share) yields() bool {
-	return s != nil && s.position.Contested && s.position.Lead+s.unreported >= s.maxLead && time.Now().Before(s.expires)
+	if s == nil || s.surplus || !s.position.Contested {
+		return false
+	}
+	return s.position.Lead+s.unreported >= s.maxLead && time.Now().Before(s.expires)
 }
 
 // rejected notes that the counter has rejected a waiting request. The receiver may be nil.
 func (s *share) rejected() {
 	if s != nil {
 		s.blockedUntil = time.Now().Add(blockedFor)
+		s.surplus = false
 	}
 }
 
@@ -78,8 +85,8 @@ func (r *Room) join(counter quota.Queue) {
 	}
 }
 
-// admitted adds a request to the shares of its counters.
-func (r *Room) admitted(counters []quota.Queue) {
+// admitted adds a request to the shares of its counters. If it has yielded in vain, the others can't use the units.
+func (r *Room) admitted(counters []quota.Queue, yieldedInVain bool) {
 	if len(counters) == 0 {
 		return
 	}
@@ -93,7 +100,11 @@ func (r *Room) admitted(counters []quota.Queue) {
 		if s == nil {
 			continue
 		}
-		s.unreported += counter.Units
+
+		if !s.surplus {
+			s.unreported += counter.Units
+		}
+		s.surplus = s.surplus || yieldedInVain
 		if s.blockedUntil.After(soon) {
 			s.blockedUntil = soon
 		}

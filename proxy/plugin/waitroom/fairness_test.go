@@ -121,3 +121,25 @@ func TestTurnsDontWasteUnits(t *testing.T) {
 		})
 	}
 }
+
+// stuckRival is a board on which another node stays blocked, for example by a request that is too large for the window.
+type stuckRival struct{}
+
+func (stuckRival) CompareTurns(_ context.Context, reports []turns.Report) ([]turns.Position, error) {
+	return slices.Repeat([]turns.Position{{Contested: true, Lead: 1000}}, len(reports)), nil
+}
+
+func TestUnitsThatNoRivalUsesAreNotRationed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		room, b := New(stuckRival{}), newBucket(time.Hour, 100, time.Minute)
+		defer room.Close()
+
+		b.reserved = true
+		clients, wait := send(room, b, 50, time.Millisecond)
+		b.set(&b.reserved, false)
+		wait()
+		if last := clients[49]; !last.verdict.Admitted || last.took > time.Second {
+			t.Errorf("the last request got %+v after %v", last.verdict, last.took)
+		}
+	})
+}

@@ -156,7 +156,7 @@ func (r *Room) Take(limits Limits, request *quota.Request, client Client) (quota
 
 	v, err := limits.Take(request)
 	if v.Admitted && counters != nil {
-		r.admitted(counters)
+		r.admitted(counters, false)
 	}
 	if err != nil || !allowsWait(&v) {
 		return v, err
@@ -205,6 +205,8 @@ type visit struct {
 	client  Client
 	// verdict is the latest one.
 	verdict quota.Verdict
+	// yields is set if it was still another node's turn when the request last looked.
+	yields bool
 }
 
 // hasAsked reports whether the verdict comes from the limits.
@@ -373,7 +375,7 @@ func (s *visit) stay(q *queue, w *waiter) (moves bool, err error) {
 		s.verdict, pause = v, min(v.RetryAfter, backoff)
 		if v.Admitted {
 			counters := s.limits.Queues(s.request, nil)
-			s.admitted(counters)
+			s.admitted(counters, s.yields)
 			counter, _ := counterOf(counters, limit)
 			left = counter.Left
 		}
@@ -412,7 +414,7 @@ func (s *visit) awaitTurn(q *queue, w *waiter, pause time.Duration) (asks bool, 
 	for {
 		s.mu.Lock()
 		deadline, dismissed, inFront := w.deadline, w.dismissed, slices.Contains(q.waiters[:min(len(q.waiters), q.front)], w)
-		yields := s.shares[q.Counter].yields()
+		s.yields = s.shares[q.Counter].yields()
 		s.mu.Unlock()
 		if dismissed > 0 {
 			s.verdict.RetryAfter = dismissed
@@ -422,7 +424,7 @@ func (s *visit) awaitTurn(q *queue, w *waiter, pause time.Duration) (asks bool, 
 			return false, err
 		}
 		wait := time.Until(deadline)
-		if inFront && yields {
+		if inFront && s.yields {
 			wait = min(wait, yieldPause-time.Since(begun))
 		} else if inFront {
 			wait = min(wait, pause-time.Since(begun))
