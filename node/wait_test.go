@@ -281,3 +281,32 @@ func TestWaitingPromptsLeaveMemoryForOthers(t *testing.T) {
 	}
 	prompt.wants(t, n, colleague, 200, "usage")
 }
+
+func TestQueuedPromptsLeaveMemoryForOthers(t *testing.T) {
+	t.Parallel()
+	p := newChatProvider(t)
+	c := nodetest.Start(t, 1, func(cfg *nodetest.Config) { cfg.DataPlane.BodyMemory = 32 << 20 })
+	c.Raised()
+	file := p.api(`"concurrency":{"max":1,"wait":"1m"},`, "", "")
+	c.Deploy(file)
+	n := c.Nodes[0]
+	key := newKey(t, n, "ai", "kim")
+	hangUp := chat{model: "plain", steps: "text hold", stream: true}.begin(t, p, n, key)
+	defer hangUp()
+
+	statuses := make(chan int, 2)
+	for range 2 { // only one of them fits
+		go func() {
+			r, _ := send(web, chat{model: "plain", fields: strings.Repeat(" ", 1<<20)}.request(t.Context(), n, key))
+			statuses <- r.status
+		}()
+	}
+	first := <-statuses
+
+	// Another model's price doesn't affect the one that waits.
+	api(t, n, "POST", "/v1/domains?deploy=true", strings.Replace(file, `"embed"`, `"other"`, 1)).is(t, 200)
+	hangUp()
+	if second := <-statuses; first != 429 || second != 200 {
+		t.Errorf("the prompts got %d and %d", first, second)
+	}
+}

@@ -59,15 +59,21 @@ type waitingBodies struct {
 	byCustomer map[string]int64
 }
 
-// add reserves memory if there is enough. A customer with several bodies must leave a quarter of it for the others.
+// add reserves memory if there is enough. A customer with several bodies may use three quarters of what the others
+// leave, so that there is room for the next one.
 func (w *waitingBodies) add(customer string, size int64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
 	own := w.byCustomer[customer]
-	if w.total+size > w.limit || (own > 0 && own+size > w.limit*3/4) {
+	available := w.limit - (w.total - own)
+	if own > 0 {
+		available = available * 3 / 4
+	}
+	if own+size > available {
 		return false
 	}
+
 	w.total += size
 	w.byCustomer[customer] = own + size
 	return true

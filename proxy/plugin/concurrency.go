@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
@@ -82,6 +81,7 @@ type slotHolder struct {
 	upstream.BackendSession
 	request  slots.Request
 	client   disconnectWatcher
+	queue    slotQueue
 	pass     slots.Pass
 	observer SlotObserver
 }
@@ -107,15 +107,14 @@ func (p *concurrency) Serve(c *Exchange) (responded bool, err error) {
 	}
 	mine.client.of = c.Upstream.Client
 	if mine.client.of != nil && (p.waits || byProduct && c.product.RequestsWait) {
-		mine.request.Gone = mine.client.watch(c.accounting().charge.BeginQueue) // the timer must not read c, which Enter may change
+		mine.queue.begin(c)
+		mine.request.Gone = mine.client.watch(mine.queue.mayStay)
 	}
 	p.observer.Asked()
 	v, err := p.slots.Enter(&mine.request)
 	p.observer.Decided(v.Waited)
 	left := mine.client.stop(v.Waited > 0)
-	if c.accounts != nil {
-		c.accounts.charge.EndQueue()
-	}
+	mine.queue.end()
 
 	if v.Pass != nil {
 		p.observer.Began()
@@ -133,7 +132,7 @@ func (p *concurrency) Serve(c *Exchange) (responded bool, err error) {
 	switch {
 	case left:
 		err = upstream.ErrLeft
-	case mine.request.Gone != nil && v.Waited > 0 && c.Route.HasChanged():
+	case mine.queue.isOutdated(v.Waited):
 		c.Cause = errReconfigured
 		outcome = charge.NoCapacity
 		err = p.reject(c, &slots.Verdict{Level: p.level(), RetryAfter: quota.RejectedForNow})
@@ -179,72 +178,6 @@ func (p *concurrency) reject(c *Exchange, v *slots.Verdict) error {
 var tooMany = [...]*apierror.Sealed{
 	quota.NoLevel: apierror.TooManyOfDomain, quota.OfProduct: apierror.TooManyOfProduct,
 	quota.OfDomain: apierror.TooManyOfDomain, quota.OfEndpoint: apierror.TooManyOfEndpoint,
-}
-
-// disconnectWatcher detects a client that disconnects while its request is waiting for a slot.
-type disconnectWatcher struct {
-	of upstream.Client
-
-	mu      sync.Mutex
-	gone    chan struct{}
-	timer   *time.Timer
-	queued  func() // nil once it has been called
-	left    bool
-	stopped bool
-}
-
-// A request counts as queued once it has waited queuedAfter. From then on, lookEvery is the interval between disconnect checks.
-const queuedAfter, lookEvery = 100 * time.Millisecond, 500 * time.Millisecond
-
-// watch returns a channel that is closed when the client disconnects. If the request is still waiting after queuedAfter, the
-// queued function is called on behalf of its goroutine.
-func (l *disconnectWatcher) watch(queued func()) <-chan struct{} {
-	l.gone, l.queued = make(chan struct{}), queued
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.timer = time.AfterFunc(queuedAfter, l.look)
-	return l.gone
-}
-
-// look calls Client.Look on behalf of the request's goroutine, which is blocked.
-func (l *disconnectWatcher) look() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.stopped {
-		return
-	}
-	if l.queued != nil {
-		l.queued()
-		l.queued = nil
-		l.timer.Reset(lookEvery - queuedAfter)
-		return
-	}
-	left, again := l.of.Look()
-	if left {
-		l.left = true
-		close(l.gone)
-		return
-	}
-	if again == 0 {
-		again = lookEvery
-	}
-	l.timer.Reset(again)
-}
-
-// stop stops watching and reports whether the client has disconnected. If its argument is true, it first checks
-// one last time, in case the client has disconnected since the previous check.
-func (l *disconnectWatcher) stop(again bool) (left bool) {
-	if l.timer == nil {
-		return false
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.stopped = true
-	l.timer.Stop()
-	if again && !l.left {
-		l.left, _ = l.of.Look()
-	}
-	return l.left
 }
 
 // Explain implements Step.

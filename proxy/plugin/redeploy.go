@@ -21,11 +21,8 @@ type Route interface {
 // TreatsAlike reports whether a request may continue on its endpoint of d, now that it would match an endpoint of a
 // later deployment of the same API. Endpoints are given by their indexes.
 func (d *Domain) TreatsAlike(c *Exchange, endpoint int, live *Domain, liveEndpoint int) bool {
-	if c.product != nil {
-		p := live.env.consumers.products[c.product.Key]
-		if p == nil || !p.Equal(c.product.Product) {
-			return false
-		}
+	if c.product != nil && !c.product.treatsAlike(live.env.consumers.products[c.product.Key]) {
+		return false
 	}
 
 	old, current := d.settingsFor(c, endpoint), live.settingsFor(c, liveEndpoint)
@@ -38,6 +35,18 @@ func (d *Domain) TreatsAlike(c *Exchange, endpoint int, live *Domain, liveEndpoi
 	return reflect.DeepEqual(old, current)
 }
 
+// treatsAlike compares a product with its live version, which may be nil.
+func (p *product) treatsAlike(live *product) bool {
+	if live == nil {
+		return false
+	}
+
+	relevant := live.Product
+	relevant.UsagePath = p.UsagePath
+	relevant.Grants = p.Grants // verifyAgain uses the live ones
+	return p.Equal(relevant)
+}
+
 // settingsFor returns a shallow copy of the API without the settings that are irrelevant to a request. Listing those,
 // rather than the relevant ones, keeps a new setting from being ignored.
 func (d *Domain) settingsFor(c *Exchange, endpoint int) *config.Domain {
@@ -45,12 +54,20 @@ func (d *Domain) settingsFor(c *Exchange, endpoint int) *config.Domain {
 	api.Name = ""
 	api.PublicURLs = nil
 	api.UsagePath = ""
-	api.Secrets = nil // the settings that use them have their values
+	api.Secrets = nil            // the settings that use them have their values
+	api.Grants = config.Grants{} // verifyAgain uses the live ones
+	api.KeyLifetime = config.KeyLifetime{}
 	api.Plugins.Errors = nil
 	api.Plugins.CORS = nil
 	e.RateLimitHeaders = nil
-	e.Plugins.HTTPProxy = api.Proxy(&e)
-	api.Plugins.HTTPProxy = e.Plugins.HTTPProxy
+
+	backend := *api.Proxy(&e)
+	backend.Targets = slices.Clone(backend.Targets)
+	api.Plugins.HTTPProxy = &backend
+	e.Plugins.HTTPProxy = nil
+	if api.Plugins.LLM != nil && c.LLM != nil && c.LLM.request != nil {
+		keepModel(&api, c.LLM.request.Model)
+	}
 
 	if e.Contract == nil {
 		api.Schemas = nil
@@ -64,6 +81,27 @@ func (d *Domain) settingsFor(c *Exchange, endpoint int) *config.Domain {
 
 	api.Endpoints = []config.Endpoint{e}
 	return &api
+}
+
+// keepModel removes the prices and providers of all other models from a copy of an API.
+func keepModel(api *config.Domain, model string) {
+	settings := *api.Plugins.LLM
+	_, price, priced := settings.PriceOf(model)
+	settings.Wait = 0
+	settings.Prices = nil
+	if priced {
+		settings.Prices = map[string]config.Price{model: price}
+	}
+	api.Plugins.LLM = &settings
+
+	var providers []config.Target
+	for _, t := range api.Plugins.HTTPProxy.Targets {
+		if name, served := t.ModelName(model); served {
+			t.Models = map[string]string{model: name}
+			providers = append(providers, t)
+		}
+	}
+	api.Plugins.HTTPProxy.Targets = providers
 }
 
 // asksAll reports whether steps that were built for the old limits also apply the live ones. The ledger always uses the
@@ -90,13 +128,9 @@ func dropLimits(api *config.Domain) {
 	e.Plugins.UsageQuota = nil
 	e.Plugins.Concurrency = nil
 
-	backend := *e.Plugins.HTTPProxy
-	backend.Targets = slices.Clone(backend.Targets)
-	for i := range backend.Targets {
-		backend.Targets[i].Limits = nil
+	for i := range api.Plugins.HTTPProxy.Targets {
+		api.Plugins.HTTPProxy.Targets[i].Limits = nil
 	}
-	api.Plugins.HTTPProxy = nil
-	e.Plugins.HTTPProxy = &backend
 
 	if e.Plugins.MCP != nil {
 		e.Plugins.MCP = &config.MCP{Tools: slices.Clone(e.Tools())}

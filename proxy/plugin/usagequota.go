@@ -254,6 +254,8 @@ func (q *usageQuota) reject(c *Exchange, v *quota.Verdict) error {
 	q.noteExceeded(c, v)
 	if v.Reason != quota.Reconfigured {
 		q.noteShortfall(c, v)
+	} else if c.LLM != nil {
+		c.LLM.shortfall = "the configuration changed while the request was waiting; retry it"
 	}
 
 	isBudget := v.By != nil && v.By.IsBudget()
