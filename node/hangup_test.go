@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -60,6 +61,45 @@ func TestLeavingDoesNotChangeThePrice(t *testing.T) {
 		hangUpAfter(t, b, "upload", head+strings.Repeat("x", 100_000))
 		counts(t, n, "upload", 1)
 	})
+
+	for name, c := range map[string]struct {
+		length  int
+		backend http.HandlerFunc
+		used    uint64
+	}{
+		"stalled": {100_001, func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.CopyN(io.Discard, r.Body, 100_000)
+			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(2 * time.Second))
+			_, _ = io.Copy(io.Discard, r.Body)
+			w.WriteHeader(http.StatusRequestTimeout)
+		}, 5},
+		"headed": {100_000, func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+			w.Header().Set("X-Cost", "50")
+			w.Header().Set("Content-Length", "2")
+			w.(http.Flusher).Flush()
+			<-r.Context().Done()
+		}, 50},
+	} {
+		t.Run("a reported cost: "+name, func(t *testing.T) {
+			t.Parallel()
+			b := &statusBackend{Server: httptest.NewServer(c.backend)}
+			defer b.Close()
+			file := b.api(name, `"cost":{"reserve":5,"charge":"header:X-Cost","statuses":"2xx"},"limits":"99/24h"`)
+			api(t, n, "POST", "/v1/domains?deploy=true", file).is(t, 200)
+
+			conn, err := net.Dial("tcp", n.ProxyAddr())
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			fmt.Fprintf(conn, "POST /%s HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%100000s", name, c.length, "")
+			if name == "headed" {
+				_ = conn.Close()
+			}
+			counts(t, n, name, c.used)
+		})
+	}
 
 	for name, timeout := range map[string]string{"deadline": "2S", "canceled": "1H"} {
 		t.Run("gRPC: "+name, func(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/internal/body"
@@ -97,6 +98,13 @@ func (c *exchange) HoldBody() (pieces [][]byte, whole bool, err error) {
 
 // IsComplete implements plugin.Bodies.
 func (c *exchange) IsComplete() bool { return c.upload == nil || c.upload.IsWhole() }
+
+// stallTime is how long an upload must have waited for its client to be the likely cause of a backend's error. A backend
+// that is down or refuses the request says so sooner.
+const stallTime = 500 * time.Millisecond
+
+// IsStalled implements plugin.Bodies.
+func (c *exchange) IsStalled() bool { return !c.IsComplete() && c.upload.Waited() >= stallTime }
 
 // HoldDecoded implements plugin.Bodies.
 func (c *exchange) HoldDecoded(r io.Reader) ([][]byte, error) {

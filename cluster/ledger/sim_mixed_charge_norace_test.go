@@ -66,7 +66,7 @@ var chargeMutations = map[string]seededMutation{
 	"a request without a response is free": {0, sourceChange{
 		"finish.go", "status == NoStatus || ", ""}},
 	"an abandoned request is free": {0, sourceChange{
-		"finish.go", "outcome == Abandoned &&", "false &&"}},
+		"finish.go", "(outcome == Abandoned &&", "(false &&"}},
 	"a stream ignores its status": {0, sourceChange{
 		"finish.go", "c.release(outcome, status)\n\tc.Reach", "c.Reach"}},
 	"a stream is settled before it ends": {0, sourceChange{

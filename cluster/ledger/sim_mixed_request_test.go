@@ -400,7 +400,7 @@ func (r *mixedRequest) finish(outcome charge.Outcome) {
 // respond finishes the charge of a forwarded request, in one of the ways that must all cost the same.
 func (r *mixedRequest) respond() {
 	c, outcome, status := &r.charge, charge.Completed, r.status
-	if status == statusNone && r.m.chance(2) { // the client has provoked an error
+	if status == statusNone && r.m.chance(2) && r.reported > 0 { // the client has provoked an error
 		outcome = charge.Abandoned
 		status = statusFailed
 	}

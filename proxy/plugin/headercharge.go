@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/tollgate/tollgate/proxy/plugin/jsonscan"
+	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/config"
 )
 
@@ -45,6 +46,13 @@ func (p *headerCharge) report(c *Exchange) {
 		p.overReserve.Add(float64(excess))
 	}
 	charge.Report(uint64(units))
+}
+
+// reportUnseen is report for a request that has failed, if that is only because its client has left after the header.
+func (p *headerCharge) reportUnseen(c *Exchange, err error) {
+	if err == upstream.ErrLeft && c.hasStatus() && c.accounting().charge.IsForwarded() {
+		p.report(c)
+	}
 }
 
 // parseCost parses an unsigned decimal number, which it rounds up and caps at jsonscan.MaxUnits.

@@ -145,6 +145,7 @@ func (p *httpProxy) Serve(c *Exchange) (responded bool, err error) {
 		return true, nil
 	}
 	c.Cause = err
+	p.reportUnseen(c, err)
 	if err == upstream.ErrCut { // the cluster can no longer account for the request
 		return false, apierror.QuotaUndecided
 	}

@@ -39,7 +39,8 @@ func (c *Exchange) Cost() (units, reserved int64, final *atomic.Int64) {
 
 // streamCharge is the charge of a response that outlives its Exchange.
 type streamCharge struct {
-	charge *charge.Charge
+	charge  *charge.Charge
+	outcome charge.Outcome
 	// logged is the cost for the access log.
 	logged atomic.Int64
 }
@@ -47,6 +48,7 @@ type streamCharge struct {
 // detach takes over the charge of a request whose response is streaming.
 func (s *streamCharge) detach(c *Exchange) {
 	n := c.accounts
+	s.outcome = n.outcome
 	s.charge = n.charge.Detach(n.outcome, c.Response.Status)
 	s.logged.Store(int64(s.charge.Units()))
 	n.bill.charged = &s.logged
@@ -55,7 +57,7 @@ func (s *streamCharge) detach(c *Exchange) {
 // finish charges the cost that a meter has read from the stream.
 func (s *streamCharge) finish(units int64) {
 	s.charge.Report(uint64(units))
-	s.charge.Finish(charge.Completed, charge.NoStatus)
+	s.charge.Finish(s.outcome, charge.NoStatus)
 	s.logged.Store(int64(s.charge.Units()))
 }
 
@@ -78,7 +80,8 @@ func (p *httpProxy) forward(c *Exchange) (resent bool, err error) {
 		return resent, err
 	}
 	n.charge.Forward()
-	if err != nil && c.isCutShort(err) {
+	hasFailed := err != nil || c.Response.Status >= http.StatusBadRequest
+	if hasFailed && c.isCutShort(err) {
 		n.outcome = charge.Abandoned
 	}
 	return resent, err
@@ -86,6 +89,9 @@ func (p *httpProxy) forward(c *Exchange) (resent bool, err error) {
 
 // isCutShort reports whether an attempt has failed because of an unfinished upload or the client's own deadline.
 func (c *Exchange) isCutShort(err error) bool {
+	if c.Bodies.IsStalled() {
+		return true
+	}
 	if failed, ok := err.(*upstream.Error); ok {
 		return failed.Reason == upstream.Timeout && c.Upstream.Timeout > 0
 	}

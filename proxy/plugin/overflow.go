@@ -348,6 +348,7 @@ func (o *overflow) try(c *Exchange, t candidate, last bool) (skip, error) {
 		}
 		return skip{why: upstream.Unreachable, wait: defaultBackoff, failure: err, final: final}, nil
 	case err != nil: // the target may charge for the request
+		o.reportUnseen(c, err)
 		return skip{}, err
 	case isOverloaded(status) && (o.account != nil || !last):
 		s := skip{why: upstream.Overloaded, wait: requestedWait(c.Response.Fields, time.Now()), final: final}

@@ -27,6 +27,8 @@ type Bodies interface {
 	HoldDecoded(r io.Reader) (pieces [][]byte, err error)
 	// IsComplete reports whether the whole body has been read from the client, once the request has been forwarded.
 	IsComplete() bool
+	// IsStalled reports whether the body is incomplete, and the client has kept the backend waiting for it.
+	IsStalled() bool
 	// BeginWait reports whether a customer's request may wait with what it has buffered. If so, EndWait must follow.
 	BeginWait(customer string) bool
 	EndWait()

@@ -228,6 +228,14 @@ var scenarios = []struct {
 		r.note("costs %d, returns: %t", r.Units(), r.Returns() != nil)
 	}, "awaits the status: true; balance = 0; costs 0, returns: true"},
 
+	{"an error that the client has provoked costs the reservation", func(r *request) {
+		r.route.Pricing = Variable
+		r.pass(quota.AfterAuth)
+		r.Forward()
+		r.Report(0)
+		r.Finish(Abandoned, 408)
+	}, "late = 10"},
+
 	{"a stream keeps only its cost reserved", func(r *request) {
 		r.route.Limits = append(r.route.Limits, waitingCap)
 		r.route.Pricing = Variable

@@ -50,6 +50,10 @@ func (c *Charge) Finish(outcome Outcome, status int) {
 		c.refundUnserved(outcome)
 	}
 
+	if served && outcome == Abandoned && c.cost == 0 { // a provoked error reports no cost
+		c.cost = uint64(c.reserved)
+	}
+
 	c.release(outcome, status)
 	for i := range c.holds {
 		if h := &c.holds[i]; h.needs != nil {

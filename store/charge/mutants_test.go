@@ -40,6 +40,7 @@ func TestScenariosCanFail(t *testing.T) {
 		{"a balance doesn't wait for the status", "hold.go", "if h.payment != nil &&", "if false &&"},
 		{"a response overtakes its refund", "charge.go", "c.returns = v.Returns", ""},
 		{"a free status is logged with its cost", "finish.go", "c.free = true", ""},
+		{"a provoked error reports no cost", "finish.go", "c.cost = uint64(c.reserved)", ""},
 		{"a stream keeps its count reserved", "finish.go", "c.Reach(hasResponse)", ""},
 		{"an LLM request is counted for each attempt", "needs.go", "!countsEachAttempt(n.Limits)", "true"},
 		{"the usage page reserves its units", "needs.go", "r.Handler != UsagePage", "true"},

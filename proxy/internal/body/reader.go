@@ -253,6 +253,9 @@ type Upload struct {
 	stopped atomic.Bool
 	whole   atomic.Bool // the client has sent all of the body
 	done    chan struct{}
+	// waited is the time spent in completed reads from the client, and readingSince is the start of the current one, or
+	// 0. Both are in ns, the latter since epoch.
+	waited, readingSince atomic.Int64
 	// credential is set by Guard.
 	credential *revocation.Watch
 }
@@ -309,7 +312,13 @@ func (u *Upload) next() (piece []byte, err error) {
 	if u.buf == nil {
 		u.buf = u.held.Keep()
 	}
+
+	begun := int64(time.Since(epoch))
+	u.readingSince.Store(begun)
 	n, err := u.reader.Read(u.buf)
+	u.waited.Add(int64(time.Since(epoch)) - begun)
+	u.readingSince.Store(0)
+
 	if err == nil && u.reader.Ended() {
 		err = io.EOF
 	}
@@ -341,6 +350,18 @@ func (u *Upload) UnderWay() bool { return !u.closed() && !u.whole.Load() }
 
 // IsWhole reports whether the last byte has been read from the client.
 func (u *Upload) IsWhole() bool { return u.whole.Load() }
+
+// epoch lets an atomic integer hold a reading of the monotonic clock.
+var epoch = time.Now()
+
+// Waited returns roughly how long the upload has waited for the client, rather than for the backend.
+func (u *Upload) Waited() time.Duration {
+	var current time.Duration
+	if since := u.readingSince.Load(); since != 0 {
+		current = time.Since(epoch) - time.Duration(since)
+	}
+	return current + time.Duration(u.waited.Load())
+}
 
 // Charged returns the memory that the upload holds. It must not be called once Next has been.
 func (u *Upload) Charged() int64 { return u.held.Charged() }
