@@ -351,7 +351,7 @@ func eventLine(e *api.Event) string {
 		return fmt.Sprintf("%s %s: the number of callers by %s exceeds maxCallers; new ones share a counter until %s\n", cli.Cell(e.Domain), cli.Cell(of), cli.Cell(e.By), cli.Cell(e.WindowEndsAt))
 	}
 	if e.By != "" {
-		of += " by " + e.By + " " + cmp.Or(e.Caller, e.CallerDigest)
+		of += " by " + e.By + " " + cmp.Or(e.Caller, e.CallerDigest, "others") // the overflow counter has neither
 	}
 	return fmt.Sprintf("%s %s: %d %% of %s in the window %s, which ends at %s (%s used)\n",
 		cli.Cell(e.Domain), cli.Cell(of), e.Percent, e.Unit.Format(e.MaxUsageQuota), windowText(e.Window), cli.Cell(e.WindowEndsAt),

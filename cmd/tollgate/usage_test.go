@@ -32,3 +32,10 @@ func TestPrepaidColumn(t *testing.T) {
 		}
 	}
 }
+
+func TestEventLineNamesOverflowCounter(t *testing.T) {
+	line := eventLine(&api.Event{Domain: "shop", By: "consumer", Window: "month", Percent: 80, Used: 4, MaxUsageQuota: 5})
+	if want := "by consumer others: 80 %"; !strings.Contains(line, want) {
+		t.Errorf("the line is %q, want it to contain %q", line, want)
+	}
+}
