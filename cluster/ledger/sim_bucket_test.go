@@ -166,6 +166,9 @@ func (w *world) applyBatch(s *quota.State, f *quota.Batch) quota.Result {
 		if w.hasAlerts() {
 			w.check.alertsFollowSpending()
 		}
+		if w.hasOverflow() {
+			w.check.alertsIgnoreSharedCount()
+		}
 		return res
 	}
 	if w.hasBulkBucket() && s == w.truth {

@@ -64,6 +64,7 @@ func (w *world) sellPlans() {
 	case w.hasAlerts():
 		w.limits[0].Alerts = []uint8{30, 95, 100}
 	case w.hasOverflow():
+		w.limits[0].Alerts = []uint8{30, 100}
 		w.limits[0].MaxCallers = 1
 		w.plans.changes[0].limit = w.limits[0]
 		w.after(w.between(100, 500), w.raiseMaxCallers)

@@ -23,6 +23,8 @@ var overflowMutations = map[string]seededMutation{
 		quotaOverflow, "w.used = from.used", ""}},
 	"a new counter bills the shared count": {0, sourceChange{
 		quotaOverflow, "w.used = from.used", "w.used, w.served = from.used, from.served"}},
+	"the shared count causes alerts": {5, sourceChange{
+		quotaOverflow, "w.inherited = from.used", ""}},
 }
 
 // alertMutations start at alertSeeds.

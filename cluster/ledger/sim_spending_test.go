@@ -90,6 +90,20 @@ func (c *checker) leavesOverflow() {
 	}
 }
 
+// alertsIgnoreSharedCount checks that no alert states more than its caller's own requests can have spent.
+func (c *checker) alertsIgnoreSharedCount() {
+	w := c.w
+	for _, e := range w.truth.TakeEvents() {
+		for _, reading := range w.readCallers(w.limits[0]) {
+			name := reading.who.name
+			sent := uint64(len(w.bucket.decided[name]) + len(w.bucket.waiting))
+			if !w.faults && !e.Shared && e.Caller == reading.id.Caller && e.Used > sent {
+				c.fail("alerts: %d%% for %s states %d units after at most %d requests", e.Percent, name, e.Used, sent)
+			}
+		}
+	}
+}
+
 // reserveMuch makes a request reserve its cost, which is occasionally more than any plan allows.
 func (w *world) reserveMuch(one *quota.Request) {
 	one.Reserve = true

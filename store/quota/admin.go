@@ -75,6 +75,10 @@ func (s *State) target(t Target) (*counter, error) {
 // they leased from the old window, and those count against the old window. Reset fails with ErrNoLimit,
 // ErrWindow or ErrShared.
 func (s *State) Reset(t Target) error {
+	if r := s.find(t.Domain, t.Name); r != nil && r.sharing == nil && s.openInherited(t) {
+		t.Window = 0 // it was the shared window's ID
+	}
+
 	c, err := s.target(t)
 	if err != nil {
 		return err
@@ -98,6 +102,10 @@ func (s *State) Reset(t Target) error {
 // Adjust raises the current window's limit by the given number of units, even if the window is exhausted. The
 // addition survives later deploys. Adjust fails with ErrNoLimit or ErrWindow.
 func (s *State) Adjust(t Target, add int64) error {
+	if s.openInherited(t) {
+		t.Window = 0 // it was the shared window's ID
+	}
+
 	c, err := s.target(t)
 	if err != nil {
 		return err
@@ -165,10 +173,12 @@ func (s *State) Carry(domain string, name LimitName, other string, otherName Lim
 		s.spares.free()
 		caller := DigestOf(to.seed, []byte(one.To))
 		w := window{start: c.window.start, ends: c.window.ends, limitValue: to.limit.PlanLimit(one.Plan), revision: to.revision, used: c.mayHaveUsed(), moves: c.window.moves}
+		w.inherited = c.window.inherited
 		if before := s.get(to, caller); before != nil {
 			// As with Reset, nodes may still spend their leases on the replaced window.
 			if before.running(s.now) {
 				w.used += before.mayHaveUsed()
+				w.inherited += before.window.inherited
 				for _, m := range before.window.moves {
 					w.addMove(m.region, m.units)
 				}

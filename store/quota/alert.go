@@ -10,7 +10,7 @@ type Event struct {
 	Shared bool
 	// Percent is the threshold that was reached.
 	Percent uint8
-	// Used does not include leased units. From Seventh on, an alert leaves out reserved and lost units too, and Used may
+	// Used does not include leased units. From Seventh on, an alert states only settled units, and Used may
 	// be less than Max at 100%; see alertRejection.
 	Used, Max uint64
 	// Window is the window's ID, and Ends is its end in cluster time, in ms.
@@ -43,6 +43,9 @@ func (s *State) alertThresholds(c *counter) {
 	if s.version >= Seventh {
 		used = w.settled()
 	}
+	if used == 0 && w.inherited > 0 { // the limit may be 0 only because no request has shown the caller's plan yet
+		return
+	}
 
 	for i, percent := range c.rule.limit.Alerts {
 		if reached(used, w.max(), percent) {
@@ -74,13 +77,13 @@ func (s *State) alertRejection(c *counter, units uint32) {
 	s.alertOnce(c, len(alerts)-1, settled)
 }
 
-// settled returns the used units that are known to be spent, which excludes reservations and lost units.
+// settled returns the units that the caller is known to have spent, which excludes reserved, lost and inherited ones.
 func (w *window) settled() uint64 {
 	uncertain := w.lost
 	for i := range w.leases {
 		uncertain += w.leases[i].reserved
 	}
-	settled := w.used - min(w.used, uncertain)
+	settled := w.used - min(w.used, uncertain+w.inherited)
 
 	if w.lost > 0 && w.served > 0 { // only the tally counts a report on a lease that was written off
 		return max(settled, uint64(w.served))

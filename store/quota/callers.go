@@ -145,7 +145,7 @@ func (sp *spares) free() {
 func (c *counter) rests() bool {
 	w := &c.window
 	return c.next == nil && len(w.leases) == 0 && len(w.holdings) == 0 && w.lost == 0 && w.debt == 0 && w.adjust == 0 && w.formerWindowID == 0 && w.phase != Draining && w.bulkRecalled == 0 &&
-		len(w.writeOffs) == 0 &&
+		len(w.writeOffs) == 0 && w.inherited == 0 &&
 		len(w.moves) == 0 && len(w.empty) == 0 && w.had == 0 && w.asked == 0 && w.elsewhere == c.rule.elsewhere(w.limitValue, w.ends)
 }
 

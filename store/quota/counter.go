@@ -84,6 +84,8 @@ type window struct {
 	empty []string
 	used  uint64 // can exceed the limit if the limit was lowered
 	lost  uint64 // the used units that holders did not report in time
+	// inherited is the part of used that was copied from the overflow counter; see counter.inherit.
+	inherited uint64
 	// debt counts the units that could not be charged for rejected requests because all remaining units were
 	// leased. Returned units pay off the debt first.
 	debt uint64

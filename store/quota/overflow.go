@@ -4,7 +4,7 @@ import "math"
 
 // Callers beyond a rule's bound share its overflow counter, which doesn't know how much each of them has used. A caller
 // that gets its own counter while the shared window is open must therefore assume that it has used all of it. The new
-// counter inherits that count, but not the tally, so nothing is billed twice.
+// counter inherits that count, but not the tally, so nothing is billed twice. Its alerts ignore that count too.
 //
 // Inheriting needs Seventh. Before that, no caller gets its own counter until the shared window ends.
 
@@ -25,12 +25,14 @@ const (
 // keys, so the default doesn't apply to them. Stored revisions have the default filled in, which is why it is replaced
 // here rather than when a config file is read.
 func (s *State) maxCallers(l *Limit) int {
-	inCatalog := l.By == ByConsumer || l.By == ByKey
-	if s.version >= Seventh && inCatalog && l.MaxCallers == DefaultMaxCallers {
+	if s.version >= Seventh && l.By.inCatalog() && l.MaxCallers == DefaultMaxCallers {
 		return MaxMaxCallers
 	}
 	return int(l.MaxCallers)
 }
+
+// inCatalog reports whether the catalog lists all callers of this kind.
+func (b By) inCatalog() bool { return b == ByConsumer || b == ByKey }
 
 // runningOverflow returns the rule's read-only overflow counter if its window is open, and otherwise nil.
 func (r *rule) runningOverflow(now int64) *counter {
@@ -110,7 +112,46 @@ func (c *counter) inherit(shared *counter) {
 	w.start, w.ends = from.start, from.ends
 	if c.isBucket() {
 		w.limitValue = from.limitValue
+		return
 	}
+
+	// Remembering the count keeps the counter out of a compact record, which a flood of addresses would make expensive.
+	if limit := &c.rule.limit; len(limit.Alerts) > 0 || limit.By.inCatalog() {
+		w.inherited = from.used
+	}
+}
+
+// openInherited opens the window that the target's next request would inherit, so that an administrator can change the
+// window that CallerViews shows. It does nothing if there is no such window.
+func (s *State) openInherited(t Target) (opened bool) {
+	r := s.find(t.Domain, t.Name)
+	if r == nil || r.limit.IsBucket() || r.limit.Meter || t.Caller == (Digest{}) {
+		return false
+	}
+	shared := r.runningOverflow(s.now)
+	if shared == nil || !s.hasRoom(r, s.now) { // before Seventh, there is no room during an overflow
+		return false
+	}
+	if t.Window != 0 && t.Window != shared.window.windowID {
+		return false
+	}
+
+	s.spares.free()
+	if own := r.peek(t.Caller); own != nil && own.at(s.now).running(s.now) {
+		return false
+	}
+
+	c := s.caller(r, t.Caller)
+	if c.shared { // after the bound was lowered, removing ended counters may not make room
+		return false
+	}
+	if !c.open(s, c.lowestValue()) {
+		return false
+	}
+	c.window.revision = r.revision
+	c.inherit(shared)
+	s.keep(c)
+	return true
 }
 
 // chargeSuccessor charges the excess of a reservation on the overflow counter to the counter that its caller has got in

@@ -2,6 +2,7 @@ package quota
 
 import (
 	"bytes"
+	"errors"
 	"slices"
 	"testing"
 )
@@ -131,6 +132,87 @@ func TestResetDuringOverflow(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.expectLeft("first", "pro", 20)
+}
+
+func (c *crowded) named(who string) Target {
+	return Target{Domain: "d", Name: c.limit.Name(), Caller: c.id(who).Caller}
+}
+
+func (c *crowded) expectAdjust(t Target, add int64, want error) {
+	c.t.Helper()
+
+	before := c.Append(nil)
+	if err := c.Adjust(t, add); !errors.Is(err, want) {
+		c.t.Fatalf("the adjustment returns %v, want %v", err, want)
+	}
+	if want != nil && !bytes.Equal(before, c.Append(nil)) {
+		c.t.Error("a failed adjustment has changed the state")
+	}
+	if err := c.Check(); err != nil {
+		c.t.Error(err)
+	}
+}
+
+func TestAlertsIgnoreInheritedUnits(t *testing.T) {
+	c := newCrowded(t, Latest, 0)
+	c.ask("kim", "pro", 2)
+	c.limit.Alerts = []uint8{50, 100}
+	c.raise(4)
+
+	c.expectLeft("lee", "", 0)
+	c.expectAlerts("rejecting a caller that was never served")
+
+	c.expectAdjust(c.named("max"), -5, nil)
+	c.expectAlerts("lowering the limit of a caller whose plan is unknown")
+
+	c.ask("kim", "pro", 1)
+	c.raise(5) // snapshots keep the inherited count
+	c.ask("kim", "pro", 8)
+	c.expectAlerts("spending 9 of 20")
+
+	c.ask("kim", "pro", 1)
+	c.expectLeft("kim", "pro", 5)
+	c.expectAlerts("spending the rest", "50% at 10", "100% at 15")
+}
+
+func TestAdjustOpensInheritedWindow(t *testing.T) {
+	c := newCrowded(t, Latest, 0)
+	c.expectAdjust(c.named("lee"), 5, ErrWindow)
+	c.raise(3)
+
+	c.expectAdjust(c.named("lee"), 4, nil)
+	c.expectAdjust(c.named("lee"), 1, nil)
+	c.expectLeft("lee", "", 7)
+
+	kim := c.named("kim")
+	kim.Window = 1
+	c.expectAdjust(kim, 5, ErrWindow)
+	kim.Window = c.CallerViews("d", 0, func(By) []byte { return []byte("kim") })[0].Window
+	c.expectAdjust(kim, 5, nil)
+	c.expectLeft("kim", "pro", 22)
+
+	c.expectAdjust(c.named("one too many"), 5, ErrWindow)
+
+	want := []string{"1+0", "22+0", "3+0 shared", "7+0"}
+	if got := slices.Sorted(slices.Values(c.records(3700))); !slices.Equal(got, want) {
+		t.Errorf("the records are %q, want %q", got, want)
+	}
+}
+
+func TestAdjustingInheritedWindowNeedsSeventh(t *testing.T) {
+	c := newCrowded(t, Sixth, 0)
+	c.raise(3)
+	c.expectAdjust(c.named("lee"), 5, ErrWindow)
+}
+
+func TestResetClearsInheritedWindow(t *testing.T) {
+	c := newCrowded(t, Latest, 0)
+	c.raise(3)
+
+	if err := c.Reset(c.named("kim")); err != nil {
+		t.Fatal(err)
+	}
+	c.expectLeft("kim", "pro", 20)
 }
 
 func TestDefaultMaxCallers(t *testing.T) {

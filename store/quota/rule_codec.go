@@ -18,8 +18,8 @@ import (
 //	         callers:u { 16 bytes kind:u(0 resting|1 busy) … } shared:u(0|1) [ counter ]   with it
 //	resting  serial:u ends:u limit:u used:u refusedFrom:u phase:u alerted:u [ served:u(zigzag) ]
 //	busy     counter
-//	counter  window, and from feature level 6 on flags:u(1 next, 2 bulkRecalled, 4 bulkClosed, 8 writeOffs)
-//	         [ window ] [ bulkRecalled:u ] [ writeOffs, from level 9 ] tally
+//	counter  window, and from feature level 6 on flags:u(1 next, 2 bulkRecalled, 4 bulkClosed, 8 writeOffs, 16 inherited)
+//	         [ window ] [ bulkRecalled:u ] [ writeOffs, from level 9 ] [ inherited:u, from level 9 ] tally
 //	window   serial:u was:u start:u ends:u limit:u adjust:u(zigzag) used:u lost:u debt:u refusedFrom:u
 //	         phase:u alerted:u drained:u
 //	         leases:u { node:s incarnation:u forgets:u units:u reserved:u length:u expires:u }
@@ -125,7 +125,9 @@ func (c *counter) append(b []byte, t *terms, v Version) []byte {
 		return b
 	}
 	recalled := c.window.bulkRecalled
-	b = wire.AppendUints(b, bit(c.next != nil)|bit(recalled != 0)<<1|bit(c.window.bulkClosed)<<2|bit(len(c.window.writeOffs) > 0)<<3)
+	flags := bit(c.next != nil) | bit(recalled != 0)<<1 | bit(c.window.bulkClosed)<<2 |
+		bit(len(c.window.writeOffs) > 0)<<3 | bit(c.window.inherited > 0)<<4
+	b = wire.AppendUints(b, flags)
 	if c.next != nil {
 		b = c.next.append(b, t)
 	}
@@ -134,6 +136,9 @@ func (c *counter) append(b []byte, t *terms, v Version) []byte {
 	}
 	if len(c.window.writeOffs) > 0 {
 		b = c.window.writeOffs.append(b)
+	}
+	if c.window.inherited > 0 {
+		b = wire.AppendUints(b, c.window.inherited)
 	}
 	if c.rule.sharing != nil {
 		b = c.window.appendShares(b)
@@ -155,7 +160,7 @@ func (r reader) counter(of *rule, s *State) *counter {
 	c := &counter{rule: of, window: r.window(s.terms.latest)}
 	flags := uint64(0)
 	if s.version >= Fourth {
-		flags = r.Uint("flags", 0, 1|bit(s.version >= Fifth)*(2|4)|bit(s.version >= Seventh)*8)
+		flags = r.Uint("flags", 0, 1|bit(s.version >= Fifth)*(2|4)|bit(s.version >= Seventh)*(8|16))
 	}
 	if flags&1 != 0 {
 		next := r.window(s.terms.latest)
@@ -166,6 +171,9 @@ func (r reader) counter(of *rule, s *State) *counter {
 	}
 	if flags&8 != 0 {
 		c.window.writeOffs = r.writeOffs()
+	}
+	if flags&16 != 0 {
+		c.window.inherited = r.Uint("inherited", 1, math.MaxUint64)
 	}
 	if of.sharing != nil {
 		r.windowShares(&c.window)
