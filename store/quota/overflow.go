@@ -8,15 +8,14 @@ import "math"
 //
 // Inheriting needs Seventh. Before that, no caller gets its own counter until the shared window ends.
 
-// overflowState says whether new callers have to use an overflow counter. Snapshots store these values.
+// overflowState says whether new callers have to use an overflow counter. Snapshots store these values. Zero
+// marks a window from before Seventh, whose rule may have had its bound raised since.
 type overflowState uint8
 
 const (
-	// overflowUnknown marks a window from before Seventh, whose rule may have had its bound raised since.
-	overflowUnknown overflowState = iota
 	// overflowFull makes all new callers share the window, even if other counters expire. Otherwise, a flood of
 	// callers would get the rest of the shared limit once more with each counter that becomes free.
-	overflowFull
+	overflowFull overflowState = iota + 1
 	// overflowRelieved means that the bound was raised, and that no caller has had to share the window since.
 	overflowRelieved
 )
