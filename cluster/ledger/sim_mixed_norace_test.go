@@ -13,15 +13,15 @@ var mixedMutations = map[string]seededMutation{
 		quotaLost, " || s.version >= Sixth && s.sessions[h.node].isSilent(now)", ""}},
 	"a node with long requests sends no heartbeat": {33, sourceChange{
 		"balance.go", "c.unsettled.Load() > 0", "false"}},
-	"an allowance waits for a node that is gone": {263, sourceChange{
+	"an allowance waits for a node that is gone": {404, sourceChange{
 		quotaPayer, "p.c.writeOffGone(s)", ""}},
-	"the reservations of a node that is gone return to the pool": {51, sourceChange{
+	"the reservations of a node that is gone return to the pool": {80, sourceChange{
 		quotaBooks, "w.used += l.units\n", "w.used += l.units - l.reserved\n"}},
 	"the reservations of a node that is gone are not listed": {51, sourceChange{
 		quotaBooks, "units: l.units, reserved: l.reserved})", "units: l.units})"}},
-	"an expired lease is not listed": {20, sourceChange{
+	"an expired lease is not listed": {22, sourceChange{
 		"../../store/quota/counter.go", "s.noteLoss(c, loss{holder: l.holder, units: l.units})", "_ = l"}},
-	"losses vanish with their window": {59, sourceChange{
+	"losses vanish with their window": {166, sourceChange{
 		"../../store/quota/callers.go", "s.noteUnaccounted(c)", "_ = c"}},
 	"a late report leaves its units listed": {2, sourceChange{
 		"../../store/quota/batch.go", "s.regainLease(h, &r)", ""}},
@@ -29,7 +29,7 @@ var mixedMutations = map[string]seededMutation{
 		quotaBooks, "c.window.leases = nil", ""}},
 	"a lease that was written off is renewed": {253, sourceChange{
 		"../../store/quota/batch.go", "slices.Contains(writtenOff, i)", "slices.Contains(writtenOff, -1)"}},
-	"units that come back reverse no payment": {10, sourceChange{
+	"units that come back reverse no payment": {35, sourceChange{
 		quotaBooks, "b.credit > 0 && len(b.payments) > 0", "false"}},
 	"units that come back ignore reserved payments": {689, sourceChange{
 		quotaBooks, "min(rest, s.reservedByPresent(&a))", "0"}},
@@ -39,11 +39,11 @@ var mixedMutations = map[string]seededMutation{
 		quotaBooks, "served: -int64(amount)", "served: 0"}},
 	"a reversed payment is missing from the allowance's record": {10, sourceChange{
 		quotaBooks, "served: int64(replaced)", "served: 0 * int64(replaced)"}},
-	"a refund leaves the allowance's units listed": {14, sourceChange{
+	"a refund leaves the allowance's units listed": {22, sourceChange{
 		quotaLost, "s.forgetLosses(b)\n\t}\n\ta :=", "_ = b\n\t}\n\ta :="}},
 	"a refund leaves the reservations listed": {164, sourceChange{
 		quotaLost, "h.units, h.refunded = 0, h.refunded+h.units", ""}},
-	"an unserved request uses up the allowance": {20, sourceChange{
+	"an unserved request uses up the allowance": {35, sourceChange{
 		"../../store/quota/batch.go", "r.Served < 0 && r.Waits == 0", "false"}},
 	"a queued request stays in the record": {6, sourceChange{
 		"corrections.go", "return item.Units(cost) == 0 ||", "return !item.Bulk || item.Units(cost) == 0 ||"}},

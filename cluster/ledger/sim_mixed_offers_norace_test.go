@@ -23,11 +23,11 @@ var offerMutations = map[string]seededMutation{
 		ledgerOutcome, "h.settle()", ""}},
 	"the cost's statuses are ignored": {3, sourceChange{
 		ledgerOutcome, " || r.followsCost() && !c.statuses.Counts(status)", ""}},
-	"an unserved request pays from its budget": {3, sourceChange{
+	"an unserved request pays from its budget": {33, sourceChange{
 		ledgerOutcome, "return r.traits.Money", "return r.ThenPrepaid"}},
-	"a budget waits for a node that is silent": {489, sourceChange{
+	"a budget waits for a node that is silent": {2100, sourceChange{
 		"../../store/quota/budget.go", "bit(!s.isGone(l.holder, s.now))", "bit(s.isLatest(l.holder))"}},
-	"a budget is blamed for a balance's rejection": {40665, sourceChange{
+	"a budget is blamed for a balance's rejection": {41919, sourceChange{
 		"applier.go", "rule.IsBudget() && d.Insufficient", "false"}},
 	"the log charges other limits for a request that may wait": {159, sourceChange{
 		"../../store/quota/decide.go", "case by.c.rule.limit.Wait > 0:", "case false:"}},
@@ -35,12 +35,12 @@ var offerMutations = map[string]seededMutation{
 		"retry.go", " || r.Wait > 0, v.Level", ", v.Level"}},
 	"an override waits for the next request": {9, sourceChange{
 		quotaOverride, "c.raise(s, limitValue, c.window.adjust)", ""}},
-	"a request shows its override as its plan": {132, sourceChange{
+	"a request shows its override as its plan": {1890, sourceChange{
 		"collector.go", "Shown(a.planValue)", "Shown(a.limitValue)"}},
-	"a node keeps its lease after an override": {312, sourceChange{
+	"a node keeps its lease after an override": {540, sourceChange{
 		"lowered.go", "range r.Overrides.Changed(was.Overrides)", "range r.Overrides.Changed(r.Overrides)"}},
 	"a bulk lease pays for a caller with an override": {9, sourceChange{
 		quotaBulk, " || r.overrides.Has(item.ID.Caller)", ""}},
-	"a bulk lease is ignored before its holder knows of the override": {1062, sourceChange{
+	"a bulk lease is ignored before its holder knows of the override": {2655, sourceChange{
 		quotaBulk, "o != nil && l.seen >= o.since", "o != nil"}},
 }

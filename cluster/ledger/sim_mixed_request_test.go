@@ -291,6 +291,13 @@ func (r *mixedRequest) authenticated() { r.ask(r.route.Needs(quota.AfterAuth), r
 func (r *mixedRequest) admitted() {
 	m := r.m
 	r.charge.Reach(charge.PassedLimits)
+
+	// Only a request that fails validation, or a similar check, returns units that an allowance has already spent.
+	if m.has[withAllowance] && !m.has[withQueue] && m.chance(6) {
+		r.conclude()
+		return
+	}
+
 	if !m.has[withQueue] || m.chance(2) {
 		r.takeSlot()
 		return
