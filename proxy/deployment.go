@@ -221,6 +221,7 @@ func (p *Proxy) upstreamConfig() upstream.Config {
 		TLS:            p.cfg.TLS,
 		MaxConns:       p.cfg.UpstreamMaxConns,
 		DrainTimeout:   p.cfg.DrainTimeout,
+		Lifetime:       p.backendLifetime,
 		ConnWait:       p.cfg.UpstreamConnWait,
 		ConnectTimeout: p.cfg.UpstreamConnectTimeout,
 		Timeout:        p.cfg.UpstreamTimeout,

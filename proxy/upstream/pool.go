@@ -230,6 +230,8 @@ type backendConn struct {
 	secure bool
 	// longestPause is Config.longestPoll.
 	longestPause time.Duration
+	// unwatch, if set, stops waiting for the end of Config.Lifetime.
+	unwatch func() bool
 	// request, if set, is sent by the next call to receive.
 	request []byte
 
@@ -248,6 +250,14 @@ func newConn(plain net.Conn, addr netip.Addr) *backendConn {
 	c := &backendConn{Conn: socket.New(plain), addr: addr, born: now, lastUse: now}
 	c.sock, _ = c.Conn.(*socket.Conn)
 	return c
+}
+
+// Close implements net.Conn.
+func (c *backendConn) Close() error {
+	if c.unwatch != nil {
+		c.unwatch()
+	}
+	return c.Conn.Close()
 }
 
 // errSpoiled means that an idle connection was closed or had unexpected data, and nothing was sent on it.

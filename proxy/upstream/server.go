@@ -8,6 +8,7 @@
 package upstream
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -35,6 +36,8 @@ type Config struct {
 	ConnWait time.Duration
 	// DrainTimeout is how long requests may run once the node has begun to stop, or 0 if that is unknown.
 	DrainTimeout time.Duration
+	// Lifetime, if set, resets all HTTP/1.1 connections and fails their dials when it ends.
+	Lifetime context.Context
 	// ConnectTimeout limits the DNS lookup, connect and TLS handshake combined.
 	ConnectTimeout time.Duration
 	// Timeout limits the time until the response head arrives, including queueing, connecting, sending and
@@ -315,9 +318,13 @@ const (
 	maxPollInterval = 5 * time.Second
 )
 
-// AbortTime is how long a request that waits for its backend takes to end, once the drain timeout has closed its
-// client's connection.
-const AbortTime = minPollInterval + 100*time.Millisecond
+const (
+	// NoticeTime is how long a request that waits for its backend takes to notice that the drain timeout has closed its
+	// client's connection. One that is still dialing or writing never does, so Config.Lifetime must end by then.
+	NoticeTime = minPollInterval + 50*time.Millisecond
+	// AbortTime is how long after the drain timeout all requests have ended.
+	AbortTime = NoticeTime + 150*time.Millisecond
+)
 
 // longestPoll returns the longest interval between disconnect checks. Requests learn of a stop only through these
 // checks, so each must make one during the drain. Otherwise the node would exit before it has settled its cost.
