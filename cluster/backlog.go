@@ -26,6 +26,7 @@ func (c *Cluster) closeLimits(ctx context.Context) (committed bool, err error) {
 		defer cancel()
 		c.limiter.Close(ctx)
 	})
+	wg.Go(func() { c.recallBeforeQuorumEnds(ctx) })
 	c.RecallBulkLeases(ctx) // the others may lose their quorum with this node
 	wg.Wait()
 

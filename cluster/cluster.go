@@ -100,6 +100,7 @@ type Cluster struct {
 	leaderMoved *signal
 	hint        hint
 	astray      atomic.Bool // true once the diverged field is set
+	closing     atomic.Bool // true once peers can no longer count on this node for their quorum
 	// changes is a semaphore that allows one membership change at a time.
 	changes chan struct{}
 

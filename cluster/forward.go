@@ -304,6 +304,10 @@ func (s *service) serve(r *clusterpb.RelayRequest) (quota.Result, error) {
 }
 
 func (s *service) Report(ctx context.Context, r *clusterpb.ReportRequest) (*clusterpb.ReportResponse, error) {
+	if slices.Contains(r.GetRecall(), stayProbe) {
+		return s.c.answerStayProbe()
+	}
+
 	if keys := r.GetRecall(); len(keys) > 0 {
 		s.c.ledger.Recall(ctx, keys...)
 	}

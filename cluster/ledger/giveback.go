@@ -84,6 +84,9 @@ const recallInterval = int64(2 * time.Second)
 // AllBulk stands for all bulk leases in a call to Recall. No API or product can have this name.
 const AllBulk = "*"
 
+// AllLeases is like AllBulk for all other leases, whatever their limits are keyed by.
+const AllLeases = "**"
+
 // Recall gives back this node's leases on the per-consumer limits of the given APIs or products, so that the
 // log has exact counts for those limits. It blocks until the log has applied the change or ctx ends.
 func (l *Ledger) Recall(ctx context.Context, keys ...string) {
@@ -99,7 +102,9 @@ func (l *Ledger) recallLocked(keys []string) {
 	now := l.clock().mono
 	if l.recalled.rules == nil || now >= l.recalled.until {
 		l.recalled.rules, l.recalled.allBulk = map[uint64]bool{}, false
+		l.recalled.allLeases = false
 	}
+	l.recalled.allLeases = l.recalled.allLeases || slices.Contains(keys, AllLeases)
 	l.recalled.allBulk = l.recalled.allBulk || slices.Contains(keys, AllBulk)
 	l.recalled.until, l.recalled.batch = now+recallInterval, l.collector.seq
 	for _, key := range keys {
@@ -140,8 +145,9 @@ func (l *Ledger) returnsLeases() bool {
 
 // recall is the state of the latest Recall. It is protected by pending.mu.
 type recall struct {
-	rules   map[uint64]bool
-	allBulk bool
+	rules     map[uint64]bool
+	allBulk   bool
+	allLeases bool
 	// until is the end of the pause, in monotonic ns.
 	until int64
 	// batch is the latest batch that affects the recall. It either returns recalled leases, or was built before
@@ -150,7 +156,9 @@ type recall struct {
 }
 
 // has reports whether the counter must not be leased at time now, in monotonic ns.
-func (r *recall) has(id quota.ID, now int64) bool { return now < r.until && r.rules[id.Rule] }
+func (r *recall) has(id quota.ID, now int64) bool {
+	return now < r.until && (r.allLeases || r.rules[id.Rule])
+}
 
 // hasBulk is like has for a bulk lease.
 func (r *recall) hasBulk(b *bulk, now int64) bool {
