@@ -89,9 +89,9 @@ func (n *Node) openEvents() (func(context.Context) error, error) {
 	var wg sync.WaitGroup
 	wg.Go(func() { n.events.run(ctx) })
 	wg.Go(func() { n.publishKeyWarnings(ctx) })
-	losses := new(lossGauge)
-	n.registry.MustRegister(losses)
-	wg.Go(func() { n.watchLosses(ctx, losses) })
+	n.registry.MustRegister(&n.losses)
+	wg.Go(func() { n.watchLosses(ctx) })
+	wg.Go(func() { n.tickNewTerms(ctx) })
 	if hook != nil {
 		wg.Go(func() { hook.Run(ctx) })
 		wg.Go(func() { n.deliverKeyWarnings(ctx, hook) })

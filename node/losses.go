@@ -25,6 +25,8 @@ const (
 	lossInterval    = 2 * time.Second
 	lossIdleFactor  = 100
 	maxLossInterval = time.Minute
+	// termInterval is how often a node checks whether it has become the leader.
+	termInterval = 250 * time.Millisecond
 )
 
 var lostUnits = prometheus.NewDesc("tollgate_quota_prepaid_lost_units",
@@ -83,7 +85,7 @@ func (f *foundLosses) grownSince(earlier foundLosses) (events []api.Event) {
 
 // watchLosses updates the gauge and publishes an event whenever a loss has grown, until ctx is canceled.
 // A new leader reports the outstanding losses again, because its predecessor may have failed before it could.
-func (n *Node) watchLosses(ctx context.Context, gauge *lossGauge) {
+func (n *Node) watchLosses(ctx context.Context) {
 	var seen, reported foundLosses
 	for wait := lossInterval; ; {
 		select {
@@ -97,7 +99,7 @@ func (n *Node) watchLosses(ctx context.Context, gauge *lossGauge) {
 
 		lost, took := n.findLosses(ctx, seen)
 		wait = min(max(lossInterval, lossIdleFactor*took), maxLossInterval)
-		gauge.byProduct.Store(&lost.prepaid)
+		n.losses.byProduct.Store(&lost.prepaid)
 
 		for _, event := range lost.grownSince(seen) {
 			n.events.broadcast(event)
@@ -126,14 +128,52 @@ func (n *Node) findLosses(ctx context.Context, seen foundLosses) (lost foundLoss
 		return lost, took
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
-	defer cancel()
-	// Without an origin, this command changes nothing but the time.
-	_, err = n.store.Propose(store.Command{Kind: store.KindAudit, Action: "tick"}).Wait(ctx)
-	if err != nil { // this node may be the one that is partitioned
+	if err := n.tick(ctx); err != nil { // this node may be the one that is partitioned
 		return seen, took
 	}
 	return n.lossesAt(0), took
+}
+
+// tick commits a command that changes nothing but the time, because it has no origin. It fails on a follower.
+func (n *Node) tick(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+
+	_, err := n.store.Propose(store.Command{Kind: store.KindAudit, Action: "tick"}).Wait(ctx)
+	return err
+}
+
+// tickNewTerms writes an entry whenever this node has become the leader while a peer holds units, until ctx is canceled.
+// A node's silence is counted from the term's first command, which an idle cluster would otherwise write much later.
+func (n *Node) tickNewTerms(ctx context.Context) {
+	var handled uint64
+	for ; ctx.Err() == nil; pause(ctx, termInterval) {
+		if n.currentPhase() != serving || n.store.Level() < store.Level8 {
+			continue
+		}
+
+		stamp, err := n.store.Stamp() // fails on a follower
+		if err != nil || stamp.Term == handled {
+			continue
+		}
+
+		_, err = n.cluster.Refresh(ctx) // the previous term's last entries may not be applied yet
+		if err == nil && n.peersHoldUnits() {
+			err = n.tick(ctx)
+		}
+		if err == nil {
+			handled = stamp.Term
+		}
+	}
+}
+
+func (n *Node) peersHoldUnits() bool {
+	for _, member := range n.store.Servers().List {
+		if member.ID != n.cfg.ID && n.store.HoldsUnits(member.ID) {
+			return true
+		}
+	}
+	return false
 }
 
 // lossesAt searches the replica for the losses that deserve an event. Each limit gets its own, because a total would mix
@@ -184,6 +224,12 @@ func (e *events) reportLoss(event api.Event) {
 func (c control) Losses(ctx context.Context, key string) []store.NamedLoss {
 	now, _ := c.n.cluster.Refresh(ctx) // without a leader, the replica's own time is the best there is
 	return c.n.store.Losses(key, now)
+}
+
+// HasPrepaidLosses implements admin.Losses. It scans the balances only to confirm what the latest search has found.
+func (c control) HasPrepaidLosses(product string) bool {
+	latest := c.n.losses.byProduct.Load()
+	return latest != nil && (*latest)[product] > 0 && c.n.store.LostUnits(0)[product] > 0
 }
 
 // RefundLosses implements admin.Losses.

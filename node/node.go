@@ -83,6 +83,8 @@ type Node struct {
 	listeningSince time.Time // when the cluster port was opened
 
 	stoppingStep atomic.Value // the name of the step being stopped
+	// losses holds the prepaid losses that the latest search has found.
+	losses lossGauge
 	// abortedAt is when the drain timeout aborted the remaining requests, if it did.
 	abortedAt atomic.Pointer[time.Time]
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/testutil/poll"
 )
 
@@ -72,4 +73,62 @@ func TestShortDrainTimeoutLosesNothing(t *testing.T) {
 
 	c.StartAll()
 	awaitSpending(t, busy, chatEstimate)
+}
+
+func TestLeasesAreReturnedBeforeTheQuorumEnds(t *testing.T) {
+	t.Parallel()
+	const limit = 300
+
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	c.Deploy(document([][2]int{{limit, 86400}}, nil))
+	holder, others := c.Nodes[0], c.Nodes[1:]
+
+	var got tally
+	for range 60 {
+		got.call(holder.Cluster().Take, endpoint)
+	}
+
+	var stops sync.WaitGroup
+	for _, n := range others {
+		stops.Go(n.Stop)
+	}
+	stops.Wait()
+	holder.Stop()
+
+	for _, n := range others {
+		n.Start()
+	}
+	others[0].WaitReady()
+	for range limit {
+		got.call(others[0].Cluster().Take, endpoint)
+	}
+	if admitted := got.admitted.Load(); admitted != limit {
+		t.Errorf("admitted %d requests, want %d", admitted, limit)
+	}
+}
+
+func TestSilenceCountsFromTheElectionInAnIdleCluster(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 3)
+	c.Raised()
+	c.Deploy(document([][2]int{{10, 86400}}, nil))
+
+	old := c.Leader()
+	request := quota.Request{Domain: "d", Endpoint: endpoint, Units: 5, Reserve: true}
+	if v, err := old.Cluster().Take(&request); err != nil || !v.Admitted {
+		t.Fatalf("the reservation failed: %+v, %v", v, err)
+	}
+	c.Digest()
+	old.Isolate()
+	killed := time.Now().UnixMilli()
+	old.Kill()
+
+	replica := c.Leader().Store()
+	poll.Until(t, "the term's first command to restart the count", func() error {
+		return poll.Equal(len(replica.AllLosses(killed+quota.SilenceMillis+50)), 0)
+	})
+	if len(replica.AllLosses(killed+2*quota.SilenceMillis-1000)) == 0 {
+		t.Error("the count restarted only when the old leader's time was already up")
+	}
 }

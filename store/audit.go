@@ -33,7 +33,7 @@ type Audit struct {
 	// Consumer is set instead. Amount is what an adjustment or a top-up added. Both fields require Level7.
 	Label  string
 	Amount int64
-	// Detail describes the new value of an override or a key's settings. It requires Level8.
+	// Detail describes the new value of an override or a key's settings, or what was refunded. It requires Level8.
 	Detail string
 	// TopUp is a top-up's ID, and Changes lists what changed about the consumer. Both require Level8.
 	TopUp   string

@@ -2,6 +2,7 @@ package store
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -59,11 +60,11 @@ func (s *state) refundLosses(c *RefundLossesCommand, by *catalog.Origin) (*Refun
 
 	done.Limits = s.quota.RefundLosses(c.Owner, c.Caps)
 	for _, loss := range done.Limits[:min(len(done.Limits), maxAuditedRefunds)] {
-		s.recordRefundedLoss(by, c.Owner, loss.Units)
+		s.recordRefundedLoss(by, c.Owner, spellRefundedLimit(&loss.Limit), loss.Units)
 	}
 
 	done.Budgets = s.refundBudgets(c.Owner)
-	s.recordRefundedLoss(by, c.Owner, done.Budgets)
+	s.recordRefundedLoss(by, c.Owner, "key budgets", done.Budgets)
 
 	remaining := s.quota.Losses(c.Owner, 0)
 	done.SkippedCaps = slices.DeleteFunc(remaining, func(loss quota.Loss) bool { return !loss.Limit.IsCap() })
@@ -85,13 +86,35 @@ func (s *state) refundBudgets(owner string) (units uint64) {
 	return units
 }
 
-func (s *state) recordRefundedLoss(by *catalog.Origin, owner string, units uint64) {
+func (s *state) recordRefundedLoss(by *catalog.Origin, owner, detail string, units uint64) {
 	if by.IsZero() || units == 0 {
 		return
 	}
 
 	s.record(by, ActionRefundLosses, owner, 0)
-	s.audit[len(s.audit)-1].Amount = int64(units)
+	last := &s.audit[len(s.audit)-1]
+	last.Amount = int64(units)
+	last.Detail = detail
+}
+
+// spellRefundedLimit names a limit or cap in the audit log. The text is part of the replicated state.
+func spellRefundedLimit(limit *quota.Limit) string {
+	window := fmt.Sprintf("%ds", limit.ResetSeconds)
+	if limit.Period.Unit != quota.NoUnit {
+		window = limit.Period.Unit.String()
+	}
+	if limit.IsCap() {
+		return "cap per " + window + " on " + limit.TargetName()
+	}
+
+	text := "limit per " + window
+	if limit.By != quota.ByAll {
+		text += " by " + string(limit.By)
+	}
+	if limit.Endpoint != "" {
+		text += " on " + limit.Endpoint
+	}
+	return text
 }
 
 // RefundedLosses returns the read-only result of the recent KindRefundLosses command at index, which this replica must

@@ -97,6 +97,7 @@ func showQuota(key string, response []byte, out *bytes.Buffer) (err error) {
 		if len(quota.InFlight) == 0 {
 			fmt.Fprintf(out, "%s: no limits are in effect\n", cli.Cell(key))
 		}
+		showPrepaidLossHint(key, &quota, out)
 		return nil
 	}
 	// Only show the BY column if a quota needs it.
@@ -150,6 +151,7 @@ func showQuota(key string, response []byte, out *bytes.Buffer) (err error) {
 		return err
 	}
 	showLosses(key, quota.Losses, out)
+	showPrepaidLossHint(key, &quota, out)
 	if len(quota.Top) == 0 {
 		if hasEach {
 			fmt.Fprintf(out, "\nUsage is counted per caller. To see the heaviest users, run `tollgate quota %s --top 10`.\n", cli.Cell(key))

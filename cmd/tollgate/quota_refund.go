@@ -69,7 +69,7 @@ func showQuotaRefund(key string, done *api.QuotaRefunded, out *bytes.Buffer) err
 		fmt.Fprintf(out, "%s: refunded %s to key budgets%s\n", name, done.Unit.Format(done.Budgets), pending)
 	}
 
-	onlyBalances := len(done.Limits) == 0 && done.Budgets == 0
+	onlyBalances := len(done.Limits) == 0 && done.Budgets == 0 && len(done.SkippedCaps) == 0
 	if onlyBalances || len(done.Refunds.Refunds) > 0 {
 		if err := showRefunds(key, &done.Refunds, out); err != nil {
 			return err
@@ -130,4 +130,12 @@ func showLosses(key string, losses []api.Loss, out *bytes.Buffer) {
 		}
 	}
 	fmt.Fprintf(out, "To refund these losses, run `tollgate quota refund %s`%s.\n", cli.Cell(key), capsHint)
+}
+
+// showPrepaidLossHint points to the losses of a product's balances and allowances, if there are any.
+func showPrepaidLossHint(key string, quota *api.Quota, out *bytes.Buffer) {
+	if quota.HasPrepaidLosses {
+		fmt.Fprintf(out, "\nBalances or allowances have lost units. To list them, run `tollgate balance %s --lost`.\n"+
+			"To refund them, run `tollgate quota refund %[1]s`.\n", cli.Cell(key))
+	}
 }

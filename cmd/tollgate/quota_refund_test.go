@@ -128,15 +128,23 @@ func TestLostDollarsAreRefunded(t *testing.T) {
 	}
 	do("quota ai", 0, "$15.40 of the limit per 86400s by consumer team/lee: $15.40 $15.40 of the cap")
 	do("quota team --caller lee", 0, "lee $15.40 $0 $15.40 $60")
+	shows("quota team", "tollgate balance team --lost")
 
 	do("quota refund nothing", cli.Failed, "nothing")
 	do("quota refund ai", 0, "refunded $15.40 to the limit per 86400s by consumer")
-	do("quota refund ai", 0, "nothing to refund ai: the cap per 86400s on main has lost $15.40")
+	if got := do("quota refund ai", 0, "the cap per 86400s on main has lost $15.40"); strings.Contains(got, "nothing") {
+		t.Errorf("the output contradicts itself: %s", got)
+	}
 	do("quota refund ai --caps", 0, "refunded $15.40 to the cap")
 	if got := do("quota refund team", 0, "$15.40 to key budgets"); !strings.Contains(got, "$15.40 to 1 consumer") {
 		t.Errorf("the balance was not refunded: %s", got)
 	}
-	do("audit", 0, "quota.refund")
+	if got := do("quota team", 0, ""); strings.Contains(got, "--lost") {
+		t.Errorf("the hint outlasts the refund: %s", got)
+	}
+	for _, want := range []string{"quota.refund", "limit per 86400s by consumer", "cap per 86400s on main", "key budgets"} {
+		do("audit", 0, want)
+	}
 
 	close(release)
 	victim.Rejoin()

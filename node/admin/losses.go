@@ -14,6 +14,8 @@ import (
 type Losses interface {
 	// Losses returns the refundable losses of an API or product.
 	Losses(ctx context.Context, key string) []store.NamedLoss
+	// HasPrepaidLosses reports whether a product's balances or allowances have refundable losses.
+	HasPrepaidLosses(product string) bool
 	// RefundLosses returns what it has refunded, and the members that have not confirmed it. It may return ErrNotFound.
 	RefundLosses(ctx context.Context, c store.RefundLossesCommand) (done *store.RefundedLosses, pending []string, err error)
 }

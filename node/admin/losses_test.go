@@ -8,6 +8,8 @@ import (
 
 func (f *fakeControl) Losses(context.Context, string) []store.NamedLoss { return nil }
 
+func (f *fakeControl) HasPrepaidLosses(string) bool { return false }
+
 func (f *fakeControl) RefundLosses(ctx context.Context, c store.RefundLossesCommand) (*store.RefundedLosses, []string, error) {
 	return &store.RefundedLosses{}, nil, f.note(ctx, "refund losses %v", c)
 }

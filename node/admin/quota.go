@@ -42,6 +42,7 @@ func (s *server) getQuota(r *request) (any, error) {
 	units := s.Control.Units(r.Context())
 	out.Losses = s.listLosses(r, key, readings)
 	caller, asked := r.query["caller"]
+	out.HasPrepaidLosses = !asked && s.Control.HasPrepaidLosses(key)
 	for _, q := range readings {
 		if q.IsForOwn() && q.Callers == 0 {
 			continue

@@ -179,7 +179,7 @@ func addUsageUnits(out *api.Usage, units *currency.Index, summed []quota.LimitNa
 	}
 }
 
-// auditUnit returns the unit of an audit entry's amount. The entry of an adjustment or a refund doesn't name its limit.
+// auditUnit returns the unit of an audit entry's amount. The entry of an adjustment or a refund doesn't store its limit's unit.
 func auditUnit(units *currency.Index, a *store.Audit) config.Unit {
 	switch {
 	case a.Amount == 0:

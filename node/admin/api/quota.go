@@ -13,6 +13,9 @@ type Quota struct {
 	Overrides []Override `json:"overrides,omitempty"`
 	// Losses lists what a refund would give back to each limit. It is omitted if the request asked for one caller.
 	Losses []Loss `json:"losses,omitempty"`
+	// HasPrepaidLosses is set if balances or allowances have refundable losses, which Losses leaves out. It is omitted
+	// for one caller too.
+	HasPrepaidLosses bool `json:"hasPrepaidLosses,omitempty"`
 	// InFlight lists the concurrency limits. Missing lists the members that did not report their usage.
 	InFlight []InFlight `json:"inFlight,omitempty"`
 	Missing  []string   `json:"missing,omitempty"`
