@@ -32,7 +32,7 @@ func TestStateSurvivesItsEncoding(t *testing.T) {
 			c := genCommand(t)
 			index := uint64(i + 1)
 			want, got := s.apply(index, 3, mustDecode(t, c.Append(nil))), kept.apply(index, 3, mustDecode(t, c.Append(nil)))
-			if fmt.Sprintf("%+v", got) != fmt.Sprintf("%+v", want) {
+			if formatResult(got) != formatResult(want) {
 				t.Fatalf("%+v gives %+v after the restore, %+v without", c, got, want)
 			}
 		}
@@ -40,6 +40,13 @@ func TestStateSurvivesItsEncoding(t *testing.T) {
 			t.Fatalf("the restored state went another way:\n%x\n%x", kept.append(nil), s.append(nil))
 		}
 	})
+}
+
+// formatResult formats a result with the contents of its pointer, rather than the address.
+func formatResult(res Result) string {
+	losses := res.Losses
+	res.Losses = nil
+	return fmt.Sprintf("%+v %+v", res, losses)
 }
 
 // TestApplyIsPure checks that the same commands produce the same bytes, even if their buffers are modified
