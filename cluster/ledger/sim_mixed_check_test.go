@@ -24,11 +24,18 @@ type mixedChecker struct {
 		term      uint64
 		now, real int64
 	}
+	// settles holds the settlements of each batch, however often it was sent.
+	settles   map[batchID][]quota.Settle
 	books     map[string]*mixedBook
 	hadFaults bool
 	// stopped holds the processes that stopped gracefully.
 	stopped  map[*Ledger]bool
 	outcomes mixedOutcomes
+}
+
+type batchID struct {
+	node             string
+	incarnation, seq uint64
 }
 
 type clockJump struct{ from, to, by int64 }
@@ -95,7 +102,7 @@ func (o *mixedOutcomes) add(p mixedOutcomes) {
 func newMixedChecker() mixedChecker {
 	return mixedChecker{
 		byID: map[uint64]*mixedRule{}, byWindowID: map[counterWindow]*mixedWindow{}, exhausted: map[counterWindow]int64{},
-		books: map[string]*mixedBook{}, stopped: map[*Ledger]bool{},
+		books: map[string]*mixedBook{}, stopped: map[*Ledger]bool{}, settles: map[batchID][]quota.Settle{},
 	}
 }
 
@@ -216,6 +223,9 @@ func (m *simMixed) checkRequests() {
 		}
 	}
 	for _, r := range m.rules {
+		if r.IsBucket() {
+			m.refillsOnlyByRefunds(r, all)
+		}
 		for _, who := range m.callers[:1+(len(m.callers)-1)*int(bit(r.By != quota.ByAll))] {
 			own := slices.DeleteFunc(slices.Clone(all), func(a *mixedAsk) bool { return !a.appliesTo(r, who) })
 			switch {
@@ -359,6 +369,28 @@ func (m *simMixed) withinPace(r *mixedRule, who simCaller, own []*mixedAsk) {
 				return
 			}
 		}
+	}
+}
+
+// refillsOnlyByRefunds checks that a bucket gets back only units that admitted requests didn't need. withinPace allows
+// for those, and any others could raise the rate.
+func (m *simMixed) refillsOnlyByRefunds(r *mixedRule, all []*mixedAsk) {
+	var unneeded, returned uint64
+	for _, a := range all {
+		if taken := r.costOf(a.of.cost); a.verdict.Admitted && slices.Contains(a.rules, r) {
+			unneeded += taken - min(taken, a.kept(r))
+		}
+	}
+
+	for _, settles := range m.settles {
+		for _, s := range settles {
+			if s.Counter.Rule == r.id {
+				returned += s.Back
+			}
+		}
+	}
+	if returned > unneeded {
+		m.check.fail("never over: bucket %d got %d units back, but its requests returned only %d", r.id, returned, unneeded)
 	}
 }
 

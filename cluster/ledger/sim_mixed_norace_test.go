@@ -9,7 +9,7 @@ const (
 
 // mixedMutations remove the safeguards of guarantees 6 and 7, and others that only mixed plans need.
 var mixedMutations = map[string]seededMutation{
-	"a silent node never counts as gone": {164, sourceChange{
+	"a silent node never counts as gone": {213, sourceChange{
 		quotaLost, " || s.version >= Sixth && s.sessions[h.node].isSilent(now)", ""}},
 	"a node with long requests sends no heartbeat": {33, sourceChange{
 		"balance.go", "c.unsettled.Load() > 0", "false"}},
@@ -27,13 +27,13 @@ var mixedMutations = map[string]seededMutation{
 		"../../store/quota/batch.go", "s.regainLease(h, &r)", ""}},
 	"a report just after the window's end leaves its units listed": {33, sourceChange{
 		quotaBooks, "c.window.leases = nil", ""}},
-	"a lease that was written off is renewed": {253, sourceChange{
+	"a lease that was written off is renewed": {640, sourceChange{
 		"../../store/quota/batch.go", "slices.Contains(writtenOff, i)", "slices.Contains(writtenOff, -1)"}},
 	"units that come back reverse no payment": {35, sourceChange{
 		quotaBooks, "b.credit > 0 && len(b.payments) > 0", "false"}},
-	"units that come back ignore reserved payments": {689, sourceChange{
+	"units that come back ignore reserved payments": {51100, sourceChange{
 		quotaBooks, "min(rest, s.reservedByPresent(&a))", "0"}},
-	"an exhausted allowance ignores units that come back": {29, sourceChange{
+	"an exhausted allowance ignores units that come back": {907, sourceChange{
 		quotaBooks, "c.shared || !c.hasWindowID(s, window)", "true"}},
 	"a reversed payment stays in the balance's record": {10, sourceChange{
 		quotaBooks, "served: -int64(amount)", "served: 0"}},
@@ -41,11 +41,11 @@ var mixedMutations = map[string]seededMutation{
 		quotaBooks, "served: int64(replaced)", "served: 0 * int64(replaced)"}},
 	"a refund leaves the allowance's units listed": {22, sourceChange{
 		quotaLost, "s.forgetLosses(b)\n\t}\n\ta :=", "_ = b\n\t}\n\ta :="}},
-	"a refund leaves the reservations listed": {164, sourceChange{
+	"a refund leaves the reservations listed": {332, sourceChange{
 		quotaLost, "h.units, h.refunded = 0, h.refunded+h.units", ""}},
 	"an unserved request uses up the allowance": {35, sourceChange{
 		"../../store/quota/batch.go", "r.Served < 0 && r.Waits == 0", "false"}},
-	"a queued request stays in the record": {6, sourceChange{
+	"a queued request stays in the record": {249, sourceChange{
 		"corrections.go", "return item.Units(cost) == 0 ||", "return !item.Bulk || item.Units(cost) == 0 ||"}},
 	"a queued request stays in the record of a bulk lease": {6, sourceChange{
 		"corrections.go", "item.Bulk && l.version < quota.Sixth", "item.Bulk"}},
@@ -55,7 +55,7 @@ var mixedMutations = map[string]seededMutation{
 		quotaBulk, "use.Units+use.Resumed", "use.Units"}},
 	"a resumed use is merged into the use before it": {6, sourceChange{
 		"corrections.go", "void.Resumed == 0 && ", ""}},
-	"an abandoned reservation refills a bucket": {19786, sourceChange{
+	"an abandoned reservation refills a bucket": {0, sourceChange{
 		"applier.go", "r != nil && r.IsBucket() {\n\t\t\tcontinue", "r != nil && false {\n\t\t\tcontinue"}},
 	"a node that stops forgets its batch in flight": {7, sourceChange{
 		"close.go", "if l.sending {", "if false {"}},

@@ -27,7 +27,7 @@ var offerMutations = map[string]seededMutation{
 		ledgerOutcome, "return r.traits.Money", "return r.ThenPrepaid"}},
 	"a budget waits for a node that is silent": {2100, sourceChange{
 		"../../store/quota/budget.go", "bit(!s.isGone(l.holder, s.now))", "bit(s.isLatest(l.holder))"}},
-	"a budget is blamed for a balance's rejection": {41919, sourceChange{
+	"a budget is blamed for a balance's rejection": {44286, sourceChange{
 		"applier.go", "rule.IsBudget() && d.Insufficient", "false"}},
 	"the log charges other limits for a request that may wait": {159, sourceChange{
 		"../../store/quota/decide.go", "case by.c.rule.limit.Wait > 0:", "case false:"}},

@@ -285,6 +285,7 @@ func (m *simMixed) apply(s *quota.State, e simEntry, truth bool) (results []quot
 		}
 		results = append(results, s.Apply(b))
 		if truth {
+			m.settles[batchID{b.Node, b.Incarnation, b.Seq}] = b.Settles
 			m.observe(s)
 		}
 	}

@@ -20,7 +20,7 @@ const simMutated = 3000
 var showsAt = map[mutation]uint64{
 	timerFromReceipt: 119,
 	"a node forgets an unused lease when the window ends":   176,
-	"the leader keeps units whose answer was lost":          300,
+	"the leader keeps units whose answer was lost":          admittedOnlySeeds + 1,
 	"a caller that the node does not remember gets a lease": 333,
 	trustStoredExpiry: 337,
 	"a raised window forgets the units of its former name":      369,
