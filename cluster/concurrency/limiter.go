@@ -199,14 +199,17 @@ func (l *Limiter) unqueue(w *waiter) {
 }
 
 // stopWaiting implements giveUp.
-func (l *Limiter) stopWaiting(w *waiter, final bool) {
+func (l *Limiter) stopWaiting(w *waiter) {
 	if w.state != waits {
 		return
 	}
+
 	heard := w.seq > 0 && w.seq <= l.responded
-	if !heard && !final {
+	if !heard && l.cfg.Now()-w.since < l.cfg.Wait {
+		w.patient = false
 		return
 	}
+
 	l.unqueue(w)
 	l.mark(w.counter)
 	if heard {
@@ -364,28 +367,28 @@ func (l *Limiter) wait(w *waiter, r *rule, gone <-chan struct{}) (waited time.Du
 	}
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
+
 	for {
 		select {
 		case <-w.ready:
 			return l.cfg.Now() - begin
 		case <-gone:
-			l.giveUp(w, true)
 			gone = nil
 		case <-timer.C:
-			// The cluster may need more time to confirm that all slots are taken.
-			late := l.cfg.Now()-begin >= l.cfg.Wait
-			l.giveUp(w, late)
-			timer.Reset(l.cfg.Wait)
 		}
+
+		l.giveUp(w)
+		timer.Reset(begin + l.cfg.Wait - l.cfg.Now())
 	}
 }
 
-// giveUp dequeues a request that has timed out or whose client has disconnected. If the cluster has not
-// responded yet, the request keeps waiting, unless the final argument is true.
-func (l *Limiter) giveUp(w *waiter, final bool) {
+// giveUp dequeues a request that has timed out or must leave the queue. If the cluster has not responded yet, it still
+// gets all of Config.Wait to admit or reject the request. Otherwise, a slow commit would look like an outage, and a
+// limit that fails open would let the request through.
+func (l *Limiter) giveUp(w *waiter) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.stopWaiting(w, final)
+	l.stopWaiting(w)
 }
 
 // start registers an in-flight request. It returns false if the request has lost a slot that it needs.

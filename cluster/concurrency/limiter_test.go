@@ -92,6 +92,65 @@ func TestEnter(t *testing.T) {
 	})
 }
 
+// TestSlowCommitIsNotAnOutage checks that the cluster still decides a request whose wait ends before the log has
+// responded.
+func TestSlowCommitIsNotAnOutage(t *testing.T) {
+	t.Parallel()
+
+	const commitTime = 50 * ms
+	evicted := make(chan struct{})
+	close(evicted)
+
+	tests := map[string]struct {
+		limit    quota.Limit
+		gone     chan struct{}
+		admitted bool
+	}{
+		"evicted":                {limit: quota.Limit{Max: 1, Wait: 60_000}, gone: evicted},
+		"evicted under failOpen": {limit: quota.Limit{Max: 1, Wait: 60_000, Uncounted: true}, gone: evicted},
+		"a short wait":           {limit: quota.Limit{Max: 1, Wait: 10}},
+		"a free slot":            {limit: quota.Limit{Max: 2, Wait: 60_000}, gone: evicted, admitted: true},
+	}
+	for name, tc := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r, log := open(t, tc.limit)
+				enter(t, r, slots.Request{})
+				time.Sleep(3 * restTicks * tick) // the node releases its spare slots
+
+				log.setDown(true)
+				time.AfterFunc(commitTime, func() { log.setDown(false) })
+
+				v := enter(t, r, slots.Request{Gone: tc.gone})
+				if v.Admitted != tc.admitted || (v.Pass != nil) != tc.admitted {
+					t.Errorf("got %+v, want admitted with a slot: %v", v, tc.admitted)
+				}
+				if v.Waited < commitTime || v.Waited > commitTime+ms {
+					t.Errorf("the request waited for %v, want %v", v.Waited, commitTime)
+				}
+			})
+		})
+	}
+}
+
+// TestEvictionDuringAnOutage checks that an evicted request waits no longer for the cluster than any other request.
+func TestEvictionDuringAnOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, log := open(t, quota.Limit{Max: 1, Wait: 60_000})
+		log.setDown(true)
+		defer log.setDown(false)
+
+		evicted := make(chan struct{})
+		time.AfterFunc(10*ms, func() { close(evicted) })
+
+		v, err := r.Enter(&slots.Request{Domain: "d", Gone: evicted})
+		if !errors.Is(err, ErrUndecided) || v.Waited != r.cfg.Wait {
+			t.Errorf("got %v after %v, want ErrUndecided after %v", err, v.Waited, r.cfg.Wait)
+		}
+	})
+}
+
 // TestLevels checks that a request needs a slot under each limit, and releases the slots it holds if it is
 // rejected.
 func TestLevels(t *testing.T) {
@@ -211,7 +270,7 @@ func TestNewsFromBefore(t *testing.T) {
 	}
 	asks := d.collect()
 	d.respond(asks, slots.Result{Infos: []slots.Info{news(asks, 1, 0)}})
-	d.giveUp(w, true)
+	d.giveUp(w)
 	gone := d.collect()
 	d.respond(gone, slots.Result{Infos: []slots.Info{news(gone, 3, 0)}})
 	for range 2 * restTicks {

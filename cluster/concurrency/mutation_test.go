@@ -34,6 +34,7 @@ var missingRules = map[string]mutate.Change{
 	"a paused node loses its turn":                         lacks("../../store/slots/state.go", " && !overdue", " && (overdue || true)"),
 	"a node reports while slots are set aside":             lacks("batches.go", "if info.SetAside {", "if false {"),
 	"a refused connection alone proves nothing":            lacks("detector.go", "w.closed && refused", "refused"),
+	"an eviction is not an outage":                         lacks("limiter.go", "l.cfg.Now()-w.since < l.cfg.Wait", "false"),
 	"a reset connection proves nothing":                    lacks("detector.go", "w.closed = byPeer", "w.closed = true"),
 	"the end of one process says nothing about the next":   lacks("detector.go", "incarnation == w.ended", "w.ended > 0"),
 }

@@ -95,6 +95,8 @@ type world struct {
 	refuses bool
 	// bursts is true if requests arrive together at the start of each second, and finish together as well.
 	bursts bool
+	// evicts is true if some requests must leave the queue as soon as they have joined it.
+	evicts bool
 	// idleSince is since when a counter has had both a free slot and a request that waits at a healthy node.
 	idleSince map[quota.ID]time.Duration
 	failed    string
@@ -183,6 +185,7 @@ func newWorld(seed uint64) *world {
 		n.start()
 	}
 	w.refuses, w.bursts = seed%3 == 0, seed%16 == 2
+	w.evicts = seed%10 == 7
 	if w.bursts { // pauses are the only faults
 		w.faults, w.late, w.only, w.longest = true, false, 1, 900*ms
 	}
@@ -480,6 +483,8 @@ func (n *simNode) enter(c *simRequest) {
 	n.w.take(c, c.entry.pass.seats)
 	if !waiting {
 		n.decided(c)
+	} else if n.w.evicts && c.began%(4*ms) == 0 {
+		n.limiter.giveUp(c.entry.waiter)
 	}
 }
 
@@ -581,7 +586,7 @@ func (n *simNode) goOn(c *simRequest) {
 	case c.entry.waiter.state != waits:
 		n.enter(c)
 	case w.now >= c.until:
-		n.limiter.giveUp(c.entry.waiter, n.clock()-c.entry.waiter.since >= 200*ms)
+		n.limiter.giveUp(c.entry.waiter)
 		c.until += 200 * ms
 	}
 }

@@ -419,7 +419,8 @@ type Request struct {
 	Caller, ProductCaller     quota.Caller
 	// FailClosed makes the request ignore Limit.Uncounted, so it never runs without its slots.
 	FailClosed bool
-	// Gone, if set, is closed when the client disconnects, which stops the wait.
+	// Gone, if set, is closed when the request must leave the queue, for example because its client has disconnected.
+	// The request can still be admitted if a slot turns out to be free.
 	Gone <-chan struct{}
 	// End closes the backend connection. It is called if the request loses its slot because this node is
 	// partitioned. The call comes from another goroutine, at any time between Enter and Leave. End must not
