@@ -22,7 +22,7 @@ func (c *exchange) HasChanged() bool {
 type match struct {
 	// table is the latest one that is known to treat the request in the same way.
 	table *table
-	// path and route are those of the request before its API's prefix was removed.
+	// path and route still include the API's prefix.
 	path, route []byte
 	endpoint    int
 }

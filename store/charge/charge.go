@@ -2,7 +2,7 @@
 // paid, and no other code settles or refunds any of it. Both the proxy and the ledger's simulation drive this package.
 //
 // A request is decided in up to three stages: before authentication, after it, and at a backend target. For each one,
-// the caller builds a request with Ask, has the ledger decide it, and passes the verdict to Add. It then reports what
+// the caller builds a request with Ask, submits it to the ledger, and passes the verdict to Add. It then reports what
 // happens to the request, and ends the charge with Finish:
 //
 //	           BeginWait              BeginQueue
@@ -104,7 +104,7 @@ func makeProvisional(r *quota.Request) {
 	r.Provisional = true
 }
 
-// Add takes over the verdict on a request from Ask. If that admits the request after a wait, the caller must go on with
+// Add takes over the verdict on a request from Ask. If that admits the request after a wait, the caller must continue with
 // Returned.
 func (c *Charge) Add(r *quota.Request, needs *Needs, v *quota.Verdict) {
 	c.state = admitting

@@ -104,7 +104,7 @@ func (w *remainderWalk) reading() Reading {
 	return w.CallerViews("api", 0, func(By) []byte { return []byte("acme") })[0]
 }
 
-// request has the log decide a request.
+// request submits a request to the log.
 func (w *remainderWalk) request(cost uint64) (Outlook, Taken) {
 	take := Take{Items: []Item{w.item()}, N: 1, Units: uint32(cost), Reserve: w.rand.IntN(3) == 0}
 	decision := w.apply(Batch{Takes: []Take{take}}).Decisions[0]

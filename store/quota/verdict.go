@@ -38,7 +38,7 @@ type Verdict struct {
 type Reason uint8
 
 const (
-	// UsedUp means that the units won't be available before a window ends, a bucket refills or somebody pays.
+	// UsedUp means that the units won't be available before a window ends, a bucket refills or a balance is topped up.
 	UsedUp Reason = iota
 	// Reserved means that running requests hold the units, which may come back at any moment.
 	Reserved

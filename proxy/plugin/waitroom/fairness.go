@@ -10,7 +10,7 @@ import (
 
 // This file makes a node take turns with the others that wait for the same counter. See package turns.
 
-// Turns compares this node's admissions with those of the other nodes. The room makes one call at a time.
+// Turns compares this node's admissions with the other nodes' admissions. The room makes one call at a time.
 type Turns interface {
 	// CompareTurns returns a position for each report.
 	CompareTurns(context.Context, []turns.Report) ([]turns.Position, error)

@@ -42,7 +42,7 @@ func (n node) CompareTurns(_ context.Context, reports []turns.Report) ([]turns.P
 type contest struct {
 	interval       time.Duration
 	burst, clients int
-	// latency is that of the last node.
+	// latency applies to the last node.
 	latency time.Duration
 }
 
