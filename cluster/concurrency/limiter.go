@@ -383,8 +383,8 @@ func (l *Limiter) wait(w *waiter, r *rule, gone <-chan struct{}) (waited time.Du
 }
 
 // giveUp dequeues a request that has timed out or must leave the queue. If the cluster has not responded yet, it still
-// gets all of Config.Wait to admit or reject the request. Otherwise, a slow commit would look like an outage, and a
-// limit that fails open would let the request through.
+// gets all of Config.Wait to admit or reject the request. Without that, a slow commit would look like an outage, and
+// a limit that fails open would let the request through.
 func (l *Limiter) giveUp(w *waiter) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

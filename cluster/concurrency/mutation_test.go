@@ -51,7 +51,7 @@ var showsAt = map[string]uint64{
 	"a node reports while slots are set aside":           242,
 	"a process that was heard keeps its places":          531,
 	"an answer must be newer than the question":          1440,
-	"a forgotten counter takes no older news":            10_009,
+	"a forgotten counter takes no older news":            18_783,
 }
 
 func lacks(file, is, becomes string) mutate.Change {
