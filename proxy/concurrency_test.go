@@ -412,6 +412,31 @@ func TestWaitingClientLeaves(t *testing.T) {
 	}
 }
 
+// TestClientLeavesJustBeforeItsSlot checks that a request isn't forwarded if its client has disconnected since the
+// queue's last periodic check.
+func TestClientLeavesJustBeforeItsSlot(t *testing.T) {
+	t.Parallel()
+	p := newPlaces(t, 1)
+	clients := make(chan io.Closer, 1)
+	hangUpAndEnter := placesFunc(func(r *slots.Request) (slots.Verdict, error) {
+		_ = (<-clients).Close()
+		v, err := p.Enter(r)
+		v.Waited = time.Millisecond
+		return v, err
+	})
+
+	up := startRecorder(t, says(ok200))
+	g := startGateway(t, func(c *Config) { c.Places = hangUpAndEnter }, limited(up.url(), "", everything...))
+	c := dial(t, g.addr)
+	c.send("GET /k/a HTTP/1.1\r\nHost: h\r\n\r\n")
+	clients <- c
+
+	poll.Until(t, "the slot is free", func() error { return poll.Equal(p.left.Load(), 1) })
+	if len(up.requests()) != 0 {
+		t.Error("the request was forwarded")
+	}
+}
+
 // TestRetriesHoldOnePlace checks that retries reuse the request's slot.
 func TestRetriesHoldOnePlace(t *testing.T) {
 	t.Parallel()

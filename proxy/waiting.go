@@ -50,8 +50,7 @@ func (c *exchange) matchesAlike(t *table) bool {
 
 // waitingBodies bounds the memory that the bodies of waiting requests use.
 type waitingBodies struct {
-	// limit is half of one client's share, so waiting requests never cause a rejection for lack of memory by
-	// themselves.
+	// limit is half of one client's share, which leaves the other half to requests that don't wait.
 	limit int64
 
 	mu         sync.Mutex

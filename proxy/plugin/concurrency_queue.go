@@ -29,11 +29,12 @@ func (q *slotQueue) begin(c *Exchange) {
 func (q *slotQueue) mayStay() bool {
 	c := q.exchange
 	if !q.queued {
+		q.queued = true
+		c.accounts.charge.BeginQueue() // even a request that may not stay can have to wait for the log
+
 		if q.customer != "" && !c.Bodies.BeginWait(q.customer) {
 			return false
 		}
-		q.queued = true
-		c.accounts.charge.BeginQueue()
 	}
 
 	q.outdated = c.Route.HasChanged()
@@ -117,7 +118,7 @@ func (l *disconnectWatcher) stop(again bool) (left bool) {
 	l.stopped = true
 	l.timer.Stop()
 	if again && !l.left {
-		l.left, _ = l.of.Look()
+		l.left = hasLeft(l.of)
 	}
 	return l.left
 }

@@ -49,15 +49,20 @@ func (w *waitingClient) Check() error {
 		return err
 	}
 
-	left, again := c.Upstream.Client.Look()
-	if again > 0 { // the client has stopped sending, and its reaction will show whether it is still listening
-		time.Sleep(again)
-		left, _ = c.Upstream.Client.Look()
-	}
-	if left {
+	if hasLeft(c.Upstream.Client) {
 		return upstream.ErrLeft
 	}
 	return nil
+}
+
+// hasLeft reports whether a client has disconnected. It may block briefly to find out.
+func hasLeft(client upstream.Client) bool {
+	left, again := client.Look()
+	if again > 0 { // the client has stopped sending, and its reaction will show whether it is still listening
+		time.Sleep(again)
+		left, _ = client.Look()
+	}
+	return left
 }
 
 // endsWait reports whether an error comes from a waitingClient, rather than from an undecided request.
