@@ -9,6 +9,8 @@ const (
 
 // rateMutations remove the safeguards of bulk leases on short windows.
 var rateMutations = map[string]seededMutation{
+	"a restore keeps a window that was opened in advance": {7_700_118, sourceChange{
+		"../../store/quota/state.go", "c.next = nil", ""}},
 	"a lease covers a tenth of the limit": {0, sourceChange{
 		quotaBulkSize, "min(units/rateParts, MaxBulkUnits)", "min(units/10, MaxBulkUnits)"}},
 	"all leases together cover half of the limit": {0, sourceChange{

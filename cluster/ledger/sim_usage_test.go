@@ -41,6 +41,9 @@ func (w *world) recordAll() {
 		w.moveTime(longSeconds)
 		w.returnAll()
 	case 2:
+		if w.moves.on { // the check of a move covers one window, so every request must be decided in it
+			w.runUntil(w.now + 700*ms)
+		}
 		w.moveTime(longSeconds, longSeconds, longSeconds)
 		w.check.mayBeLate = true
 		w.returnAll()

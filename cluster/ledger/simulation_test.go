@@ -44,6 +44,17 @@ func TestRateSimulation(t *testing.T) {
 	simulate(t, rateSeeds+*simFrom, max(simCount()/5, 1))
 }
 
+// TestRareSchedules replays schedules whose events the default seeds don't combine.
+func TestRareSchedules(t *testing.T) {
+	t.Parallel()
+	for name, seed := range map[string]uint64{
+		"a snapshot follows the restore of a window that was opened in advance": rateSeeds + 7_700_118,
+		"a moved consumer's request is undecided when the traffic ends":         7_700_210,
+	} {
+		t.Run(name, func(t *testing.T) { simulate(t, seed, 1) })
+	}
+}
+
 // TestBulkBucketSimulation runs the schedules with bulk leases on token buckets.
 func TestBulkBucketSimulation(t *testing.T) {
 	t.Parallel()

@@ -65,6 +65,9 @@ func (s *State) checkRule(r *rule, fail func(string, ...any)) {
 		if _, indexed := cs.ends.Get(callerEnd{b.indexed, b.caller}); !indexed {
 			fail("a caller of rule %d is never removed", r.id)
 		}
+		if s.version >= Seventh && b.indexed != b.lastEnd() {
+			fail("a caller of rule %d would be removed at a different time after a snapshot", r.id)
+		}
 		check(*b.counter)
 		return true
 	})

@@ -333,6 +333,9 @@ func (s *State) restart(r *rule, c *counter, own bool) {
 		s.noteLoss(c, loss{reserved: l.reserved})
 	}
 	c.restoreLosses(s)
+	if s.version >= Seventh { // a window that was opened in advance is only a lease
+		c.next = nil
+	}
 	w.leases, w.formerWindowID, w.drained = nil, 0, 0
 	w.bulkRecalled = min(w.bulkRecalled, 1) // the backup's entry numbers mean nothing here
 	w.windowID = s.nextWindowID()
