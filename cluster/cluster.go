@@ -169,7 +169,7 @@ func (c *Cluster) Close(ctx context.Context) error {
 		}
 		committed, err := c.closeLimits(ctx)
 		if committed { // a leader that cannot commit has no successor either
-			c.stepDown()
+			c.stepDownInTime(ctx)
 		}
 		c.stop()
 		c.merger.close()

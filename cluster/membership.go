@@ -367,6 +367,30 @@ func (c *Cluster) stepDown() {
 	}
 }
 
+// closeMargin is the part of its time that Close keeps for the steps that follow the leadership transfer.
+const closeMargin = 200 * time.Millisecond
+
+// stepDownInTime is like stepDown, but returns ahead of ctx's deadline. A transfer to a member that has just stopped
+// can't be canceled, so it continues until the election timeout or until the store closes.
+func (c *Cluster) stepDownInTime(ctx context.Context) {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		c.stepDown()
+		return
+	}
+
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		c.stepDown()
+	}()
+
+	select {
+	case <-done:
+	case <-time.After(time.Until(deadline) - closeMargin):
+	}
+}
+
 // Survivor describes a member's log during quorum recovery.
 type Survivor struct {
 	store.Server

@@ -1,11 +1,13 @@
 package node_test
 
 import (
+	"context"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/testutil/poll"
 )
@@ -130,5 +132,27 @@ func TestSilenceCountsFromTheElectionInAnIdleCluster(t *testing.T) {
 	})
 	if len(replica.AllLosses(killed+2*quota.SilenceMillis-1000)) == 0 {
 		t.Error("the count restarted only when the old leader's time was already up")
+	}
+}
+
+func TestLeaderStopsInTimeWithoutASuccessor(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 2, func(cfg *nodetest.Config) {
+		cfg.DrainTimeout = time.Millisecond
+		cfg.ElectionTimeout = 20 * time.Second
+	})
+	c.Raised()
+	leader, follower := c.Nodes[0], c.Nodes[1]
+
+	// The follower has responded recently, but will never catch up with the leader's last entry.
+	follower.Stop()
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	if _, err := leader.Store().Apply(ctx, store.Command{Kind: store.KindCheckpoint}); err == nil {
+		t.Fatal("the leader committed an entry without a quorum")
+	}
+
+	if err := leader.Close(t.Context()); err != nil {
+		t.Errorf("the stop failed: %v", err)
 	}
 }
