@@ -308,6 +308,29 @@ func TestBusyMemberHasNotMoved(t *testing.T) {
 	}
 }
 
+// TestSlowMemberIsNotRejected checks that an announcement that runs out of time can be retried at once.
+func TestSlowMemberIsNotRejected(t *testing.T) {
+	t.Parallel()
+	c := testCluster(t)
+	busy, err := net.Listen("tcp", "127.0.0.1:0") // the kernel still accepts its connections
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer busy.Close()
+
+	member := store.Member{ID: "n2", ClusterAddress: busy.Addr().String()}
+	if err := c.store.Add(store.Server{ID: member.ID, Address: member.ClusterAddress}, 0); err != nil {
+		t.Fatal(err)
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	var rejected *Rejection
+	if err := c.Announce(ctx, member); err == nil || errors.As(err, &rejected) {
+		t.Errorf("got %#v, want a timeout", err)
+	}
+}
+
 // TestLeaderWithoutRegions checks that the error is actionable when the leader runs a release that does not
 // support messages from other regions.
 func TestLeaderWithoutRegions(t *testing.T) {

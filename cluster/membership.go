@@ -37,6 +37,27 @@ func (c *Cluster) Announce(ctx context.Context, self store.Member) error {
 	return c.join(ctx, self, true)
 }
 
+// unreachableText is part of the rejection of a node that the leader couldn't contact. Nodes of other releases look for
+// it, so it must not change.
+const unreachableText = "cannot be reached from the leader"
+
+// IsInconclusive reports whether an announcement was rejected only because the leader couldn't contact this node at the
+// address that it has had all along. Unlike other rejections, that can happen to a healthy member.
+func (c *Cluster) IsInconclusive(r *Rejection) bool {
+	self := c.store.Servers().Find(c.cfg.ID)
+	sameAddress := self != nil && self.Address == c.cfg.Address
+	return sameAddress && strings.Contains(r.Message, unreachableText)
+}
+
+// hasEnded reports whether ctx is canceled or past its deadline. A connection with the same deadline can time out just
+// before ctx.Err says so.
+func hasEnded(ctx context.Context) bool {
+	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
+		return true
+	}
+	return ctx.Err() != nil
+}
+
 func (c *Cluster) join(ctx context.Context, m store.Member, announce bool) error {
 	index, err := onLeader(ctx, c,
 		func() (uint64, error) { return c.joinHere(ctx, m, announce) },
@@ -74,7 +95,8 @@ func (c *Cluster) joinHere(ctx context.Context, m store.Member, announce bool) (
 	}
 	fresh := have == nil
 	if m.ID != c.cfg.ID || !announce { // the leader doesn't need to identify itself
-		if fresh, err = c.checkJoiner(ctx, m, servers); err != nil {
+		fresh, err = c.checkJoiner(ctx, m, servers, announce)
+		if err != nil {
 			return 0, err
 		}
 	}
@@ -118,7 +140,9 @@ func (c *Cluster) record(ctx context.Context, m store.Member) (index uint64, err
 // checkJoiner verifies that the named node is listening at the address, and that it either has no state (fresh)
 // or belongs to this cluster. Both checks matter: a voter counts toward the quorum size even if it doesn't
 // exist, and a node with a different history would never converge.
-func (c *Cluster) checkJoiner(ctx context.Context, m store.Member, servers store.Servers) (fresh bool, err error) {
+func (c *Cluster) checkJoiner(
+	ctx context.Context, m store.Member, servers store.Servers, announce bool,
+) (fresh bool, err error) {
 	for _, s := range servers.List {
 		if s.Address == m.ClusterAddress && s.ID != m.ID {
 			return false, conflict("cluster address %s belongs to %s: use the address of %s, or remove %s first", s.Address, s.ID, m.ID, s.ID)
@@ -137,8 +161,11 @@ func (c *Cluster) checkJoiner(ctx context.Context, m store.Member, servers store
 	if errors.Is(err, errForeign) {
 		return false, conflict("the node at %s belongs to another cluster, and clusters cannot be merged; to add it to this one, start it with an empty data directory", m.ClusterAddress)
 	}
+	if err != nil && announce && hasEnded(ctx) {
+		return false, err // a timeout is not a rejection
+	}
 	if err != nil {
-		return false, reject("cluster address %s of %s cannot be reached from the leader %s: %v", m.ClusterAddress, m.ID, c.cfg.ID, err)
+		return false, reject("cluster address %s of %s %s %s: %v", m.ClusterAddress, m.ID, unreachableText, c.cfg.ID, err)
 	}
 	switch {
 	case who.GetProtocol() != protocol:

@@ -508,12 +508,13 @@ func TestKeyChange(t *testing.T) {
 					req.Host = "a.test"
 					var r reply
 					if r, err = send(client, req); err == nil && r.status != 200 {
-						t.Errorf("a request got %v", r)
+						err = fmt.Errorf("a request got %v", r)
 					}
 				}
 				here.RUnlock()
 				if err != nil {
 					t.Error(err)
+					return // more errors would only bury the nodes' logs
 				}
 				calls.Add(1)
 			}

@@ -83,6 +83,14 @@ func conflictMessage(id string, c cluster.Conflict) string {
 		"to rejoin it, start this node with --join and an empty data directory"
 }
 
+// rejection is the leader's negative response to this node's latest announcement. The zero value means none.
+type rejection struct {
+	message string
+	// inconclusive is set if the leader merely failed to contact this node. That keeps the client port from opening, but
+	// doesn't close it, because a node that has caught up can evidently be reached.
+	inconclusive bool
+}
+
 // rejectionReason returns the reason the cluster rejects this node, or "".
 func (n *Node) rejectionReason() string {
 	if later := n.transport.Superseded(); later != "" {
@@ -90,13 +98,26 @@ func (n *Node) rejectionReason() string {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.refusal
+	if n.rejection.inconclusive && n.phase != starting {
+		return ""
+	}
+	return n.rejection.message
 }
 
-func (n *Node) setRejection(why string) {
+// setRejection records the result of an announcement, and logs each new reason once.
+func (n *Node) setRejection(r rejection) {
 	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.refusal = why
+	isNew := r != n.rejection
+	n.rejection = r
+	n.mu.Unlock()
+
+	switch {
+	case !isNew, r.message == "":
+	case r.inconclusive:
+		n.cfg.Logger.Warn("the leader could not contact this node; retrying", "error", r.message)
+	default:
+		n.cfg.Logger.Error("the cluster rejected this node", "error", r.message)
+	}
 }
 
 // whyNotJoined returns the latest join error as a single line, or "".
@@ -307,18 +328,15 @@ func (n *Node) announce(ctx context.Context) bool {
 			n.meetMembers(ctx)
 		}
 		err := n.announceOnce(ctx)
-		var refusal *cluster.Rejection
+		var rejected *cluster.Rejection
 		switch {
 		case err == nil:
-			n.setRejection("")
+			n.setRejection(rejection{})
 			return true
 		case errors.Is(err, cluster.ErrNotMember):
 			return false
-		case errors.As(err, &refusal):
-			if n.rejectionReason() != refusal.Message {
-				n.cfg.Logger.Error("the cluster rejected this node", "error", err)
-			}
-			n.setRejection(refusal.Message)
+		case errors.As(err, &rejected):
+			n.setRejection(rejection{message: rejected.Message, inconclusive: n.cluster.IsInconclusive(rejected)})
 			pause(ctx, rejectedBackoff)
 		default:
 			pause(ctx, announceInterval)

@@ -77,7 +77,7 @@ type Node struct {
 	mu          sync.Mutex
 	phase       phase
 	started     []startedStep // in startup order
-	refusal     string        // why the cluster rejects this node
+	rejection   rejection     // why the cluster rejects this node
 	joinFailure string        // the latest join error
 
 	listeningSince time.Time // when the cluster port was opened

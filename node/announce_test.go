@@ -1,0 +1,95 @@
+package node_test
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/tollgate/tollgate/cluster"
+	"github.com/tollgate/tollgate/node/nodetest"
+	"github.com/tollgate/tollgate/store/testutil/poll"
+)
+
+// rpcFaults is a network that disturbs a node's new outgoing RPC connections, and leaves Raft's alone.
+type rpcFaults struct {
+	cluster.TCP
+	stall, reset atomic.Bool
+}
+
+func (f *rpcFaults) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	conn, err := f.TCP.Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return rpcFaultConn{conn, f}, nil
+}
+
+type rpcFaultConn struct {
+	net.Conn
+	faults *rpcFaults
+}
+
+func (c rpcFaultConn) Write(b []byte) (int, error) {
+	isRPCHandshake := bytes.HasPrefix(b, []byte("TGT2G"))
+	switch {
+	case isRPCHandshake && c.faults.reset.Load():
+		return 0, syscall.ECONNRESET
+	case isRPCHandshake && c.faults.stall.Load():
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
+}
+
+// stoppedFollower starts a leader on the given network, and returns a member that has joined it and then stopped.
+func stoppedFollower(t *testing.T, leaderNetwork cluster.Network) *nodetest.Node {
+	t.Helper()
+	c := nodetest.Start(t, 2, func(cfg *nodetest.Config) {
+		if cfg.ID == "n1" {
+			cfg.Network = leaderNetwork
+		} else {
+			cfg.Nonvoter = true
+		}
+	})
+
+	follower := c.Nodes[1]
+	follower.Stop()
+	return follower
+}
+
+// TestFailedAnnouncementKeepsThePortOpen restarts a member, which catches up while the leader is still checking its
+// address. Neither a timeout nor a failed connection in that check may take the member out of service.
+func TestFailedAnnouncementKeepsThePortOpen(t *testing.T) {
+	t.Parallel()
+	var faults rpcFaults
+	follower := stoppedFollower(t, &faults)
+	var log lockedBuffer
+	follower.Config().Logger = log.logger()
+
+	faults.stall.Store(true)
+	follower.Start()
+	follower.WaitReady()
+
+	faults.reset.Store(true)
+	poll.Until(t, "the check has failed", func() error { return poll.Contains(log.String(), "cannot be reached") })
+	poll.Until(t, "the member is still ready", func() error {
+		r := readyz(t, follower)
+		return poll.That(r.status == 200, r)
+	})
+}
+
+// TestUnreachableNewAddressIsRejected checks that a mistyped --advertise-cluster is reported, although Raft still reaches
+// the member at its former address.
+func TestUnreachableNewAddressIsRejected(t *testing.T) {
+	t.Parallel()
+	follower := stoppedFollower(t, cluster.TCP{})
+	mistyped := nodetest.FreeAddr(t)
+	follower.Config().AdvertiseCluster = mistyped
+	follower.Start()
+
+	poll.Until(t, "the rejection", func() error {
+		return poll.Contains(readyz(t, follower).body, "the cluster rejected this node: cluster address "+mistyped)
+	})
+}
