@@ -44,9 +44,13 @@ const unreachableText = "cannot be reached from the leader"
 // IsInconclusive reports whether an announcement was rejected only because the leader couldn't contact this node at the
 // address that it has had all along. Unlike other rejections, that can happen to a healthy member.
 func (c *Cluster) IsInconclusive(r *Rejection) bool {
+	return c.IsAddressRecorded() && strings.Contains(r.Message, unreachableText)
+}
+
+// IsAddressRecorded reports whether the Raft configuration has the cluster address that this node advertises.
+func (c *Cluster) IsAddressRecorded() bool {
 	self := c.store.Servers().Find(c.cfg.ID)
-	sameAddress := self != nil && self.Address == c.cfg.Address
-	return sameAddress && strings.Contains(r.Message, unreachableText)
+	return self != nil && self.Address == c.cfg.Address
 }
 
 // hasEnded reports whether ctx is canceled or past its deadline. A connection with the same deadline can time out just

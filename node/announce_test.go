@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"net"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -84,12 +85,23 @@ func TestFailedAnnouncementKeepsThePortOpen(t *testing.T) {
 // the member at its former address.
 func TestUnreachableNewAddressIsRejected(t *testing.T) {
 	t.Parallel()
-	follower := stoppedFollower(t, cluster.TCP{})
-	mistyped := nodetest.FreeAddr(t)
-	follower.Config().AdvertiseCluster = mistyped
-	follower.Start()
+	for name, mistyped := range map[string]string{
+		"refused": nodetest.FreeAddr(t),
+		"silent":  listening(t).Addr().String(),
+	} {
+		t.Run(name, func(t *testing.T) {
+			follower := stoppedFollower(t, cluster.TCP{})
+			var log lockedBuffer
+			follower.Config().Logger = log.logger()
+			follower.Config().AdvertiseCluster = mistyped
+			follower.Start()
 
-	poll.Until(t, "the rejection", func() error {
-		return poll.Contains(readyz(t, follower).body, "the cluster rejected this node: cluster address "+mistyped)
-	})
+			poll.Until(t, "the rejection", func() error {
+				return poll.Contains(readyz(t, follower).body, "the cluster rejected this node: cluster address "+mistyped)
+			})
+			if strings.Contains(log.String(), "msg=ready") {
+				t.Error("the node opened its client port before it was rejected")
+			}
+		})
+	}
 }

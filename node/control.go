@@ -449,7 +449,7 @@ func (c control) Ready() ([]admin.Check, bool) {
 	checks[2].Problem = n.domains.problem()
 	switch n.currentPhase() {
 	case starting:
-		checks[2].Problem = "catching up with the cluster"
+		checks[2].Problem = n.whyStarting()
 	case stopping:
 		checks[2].Problem = "stopping"
 	}

@@ -86,8 +86,8 @@ func conflictMessage(id string, c cluster.Conflict) string {
 // rejection is the leader's negative response to this node's latest announcement. The zero value means none.
 type rejection struct {
 	message string
-	// inconclusive is set if the leader merely failed to contact this node. That keeps the client port from opening, but
-	// doesn't close it, because a node that has caught up can evidently be reached.
+	// inconclusive is set if the leader merely failed to contact this node. That can explain why the node isn't ready,
+	// but doesn't close the client port, because a node that catches up can evidently be reached.
 	inconclusive bool
 }
 
@@ -98,10 +98,22 @@ func (n *Node) rejectionReason() string {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.rejection.inconclusive && n.phase != starting {
+	if n.rejection.inconclusive {
 		return ""
 	}
 	return n.rejection.message
+}
+
+// whyStarting explains what a member is waiting for before it opens its client port.
+func (n *Node) whyStarting() string {
+	const catchingUp = "catching up with the cluster"
+
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.rejection.inconclusive {
+		return catchingUp + "; " + n.rejection.message
+	}
+	return catchingUp
 }
 
 // setRejection records the result of an announcement, and logs each new reason once.
@@ -312,14 +324,16 @@ const (
 	// when a process is still listening on the old address.
 	announceInterval = 100 * time.Millisecond
 	rejectedBackoff  = 2 * time.Second
-	// announceTimeout is the timeout for one attempt, including the wait for a leader.
-	announceTimeout = 500 * time.Millisecond
+	// announceTimeout is the timeout for one attempt, including the wait for a leader. While a leader is known, it doubles
+	// up to maxAnnounceTimeout, which allows for a slow link and lets the leader conclude that an address doesn't respond.
+	announceTimeout    = 500 * time.Millisecond
+	maxAnnounceTimeout = 8 * time.Second
 )
 
 // announce sends this node's addresses to the leader, retrying until it succeeds. It returns false if the node
 // is no longer a member.
 func (n *Node) announce(ctx context.Context) bool {
-	for ctx.Err() == nil {
+	for timeout := announceTimeout; ctx.Err() == nil; timeout = min(2*timeout, maxAnnounceTimeout) {
 		// Check locally, because a removed node will never hear from a leader.
 		if _, removed := n.cluster.Membership(); removed {
 			return false
@@ -327,7 +341,11 @@ func (n *Node) announce(ctx context.Context) bool {
 		if n.cluster.Leader() == "" {
 			n.meetMembers(ctx)
 		}
-		err := n.announceOnce(ctx)
+		if n.cluster.Leader() == "" {
+			timeout = announceTimeout
+		}
+
+		err := n.announceOnce(ctx, timeout)
 		var rejected *cluster.Rejection
 		switch {
 		case err == nil:
@@ -345,8 +363,8 @@ func (n *Node) announce(ctx context.Context) bool {
 	return true
 }
 
-func (n *Node) announceOnce(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
+func (n *Node) announceOnce(ctx context.Context, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return n.cluster.Announce(ctx, n.Self())
 }

@@ -131,9 +131,9 @@ const (
 // exponentially. Tests shorten it.
 var firstWarning = 10 * time.Second
 
-// watchReadiness opens the client port once the node has joined and caught up. It closes the port if the node
-// is removed, if another cluster lists the node as a member, or if the node's replica diverges. Losing the
-// leader does not close the port, because APIs without quotas work without a leader.
+// watchReadiness opens the client port once the node has joined at its current address and caught up. It closes the
+// port if the node is removed, if another cluster lists the node as a member, or if the node's replica diverges. Losing
+// the leader does not close the port, because APIs without quotas work without a leader.
 func (n *Node) watchReadiness(ctx context.Context) {
 	open := false
 	closedSince, nextWarning := time.Now(), firstWarning
@@ -141,7 +141,7 @@ func (n *Node) watchReadiness(ctx context.Context) {
 		member, _ := n.cluster.Membership()
 		mayServe := member && n.rejectionReason() == "" && n.membershipConflict() == "" && n.cluster.Diverged() == ""
 		switch {
-		case !open && mayServe && n.caughtUp(ctx):
+		case !open && mayServe && n.cluster.IsAddressRecorded() && n.caughtUp(ctx):
 			if err := n.openClientPort(); err != nil {
 				n.fail(err)
 				return
