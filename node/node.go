@@ -408,7 +408,7 @@ func (n *Node) closeCluster(ctx context.Context) error {
 // hangs.
 const StopGrace = 4500 * time.Millisecond
 
-// closeGrace is how long a component may overrun its deadline before Close abandons it.
+// closeGrace is how long a component may always overrun its deadline before Close abandons it.
 const closeGrace = 250 * time.Millisecond
 
 // startedStep pairs a running step with its stop function.
@@ -438,7 +438,7 @@ func (n *Node) Close(ctx context.Context) error {
 		lastDeadline := drainDeadline.Add(StopGrace)
 		var errs []error
 		for i := len(n.started) - 1; i >= 0; i-- {
-			errs = append(errs, n.stop(ctx, n.started[i], drainDeadline, lastDeadline))
+			errs = append(errs, n.stop(ctx, i, drainDeadline, lastDeadline))
 		}
 		n.closeErr = errors.Join(errs...)
 	})
@@ -460,10 +460,13 @@ func (n *Node) lameDuck(ctx context.Context) {
 	}
 }
 
-// stop stops one component. The component gets the rest of the drain timeout or its own stopWithin, whichever
-// is longer. In either case, its time ends no later than lastDeadline.
-func (n *Node) stop(ctx context.Context, s startedStep, drainDeadline, lastDeadline time.Time) error {
+// stop stops the component at index i of n.started. The component gets the rest of the drain timeout or its own
+// stopWithin, whichever is longer. In either case, its time ends no later than lastDeadline. If it overruns, it is
+// abandoned only once the remaining components need the time, because a busy machine is more likely than a hang.
+func (n *Node) stop(ctx context.Context, i int, drainDeadline, lastDeadline time.Time) error {
+	s := n.started[i]
 	n.stoppingStep.Store(s.name)
+
 	deadline := drainDeadline
 	if own := time.Now().Add(s.stopWithin); own.After(deadline) {
 		deadline = own
@@ -475,7 +478,13 @@ func (n *Node) stop(ctx context.Context, s startedStep, drainDeadline, lastDeadl
 	defer cancel()
 	done := make(chan error, 1)
 	go func() { done <- s.stop(ctx) }()
-	hung := time.NewTimer(time.Until(deadline) + closeGrace)
+
+	spare := time.Until(lastDeadline)
+	for _, remaining := range n.started[:i] {
+		spare -= remaining.stopWithin
+	}
+
+	hung := time.NewTimer(max(time.Until(deadline)+closeGrace, spare))
 	defer hung.Stop()
 	select {
 	case err := <-done:
