@@ -187,12 +187,19 @@ func commonLevel(responses []*clusterpb.IdentifyResponse) store.FeatureLevel {
 
 func (c *Cluster) raiseLevel(ctx context.Context) {
 	common := commonLevel(c.identifyAll(ctx, c.store.Servers()))
-	if common > c.store.Level() {
-		c.store.RaiseLevel(common)
-		// The new level takes effect with the next log entry, so write one now.
-		if _, err := c.store.Apply(ctx, store.Command{Kind: store.KindCheckpoint}); err == nil {
-			c.cfg.Logger.Info("all members support a newer feature level; enabling it", "rules", uint32(common))
-		}
+	if common <= c.store.Level() {
+		return
+	}
+
+	// A restarted leader doesn't know the current level until it has replayed its log.
+	if _, _, err := c.store.ReadIndex(ctx); err != nil || common <= c.store.Level() {
+		return
+	}
+
+	// The new level takes effect with the next log entry, so write one now.
+	c.store.RaiseLevel(common)
+	if _, err := c.store.Apply(ctx, store.Command{Kind: store.KindCheckpoint}); err == nil {
+		c.cfg.Logger.Info("all members support a newer feature level; enabling it", "rules", uint32(common))
 	}
 }
 
