@@ -125,17 +125,6 @@ func pictureOf(n *nodetest.Node) picture {
 	return p
 }
 
-// nobody returns an address with no listener.
-func nobody(t *testing.T) string {
-	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	return ln.Addr().String()
-}
-
 // TestRefusedJoins checks that a node that does not match its description cannot join through any member, and
 // that the cluster stays unchanged.
 func TestRefusedJoins(t *testing.T) {
@@ -171,7 +160,7 @@ func TestRefusedJoins(t *testing.T) {
 		}
 	}()
 
-	dead := nobody(t)
+	dead := nodetest.FreeAddr(t)
 	at := func(n *nodetest.Node, id, clusterAddress string) store.Member {
 		m := n.Self()
 		m.ID, m.ClusterAddress = id, clusterAddress

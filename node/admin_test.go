@@ -91,9 +91,7 @@ func TestBadInput(t *testing.T) {
 	fresh.Start()
 	twin := strays.Add(func(cfg *nodetest.Config) { cfg.ID = followers[0].ID })
 	twin.Start()
-	ln := listening(t)
-	dead := ln.Addr().String()
-	ln.Close()
+	dead := nodetest.FreeAddr(t)
 	join := func(n *nodetest.Node, id, clusterAddress string) string {
 		return fmt.Sprintf(`{"id":%q,"clusterAddress":%q,"adminAddress":%q,"proxyAddress":%q}`, id, clusterAddress, n.AdminAddr(), n.ProxyAddr())
 	}

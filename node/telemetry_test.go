@@ -298,15 +298,14 @@ func TestOverviewOfCluster(t *testing.T) {
 	t.Parallel()
 	up := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	t.Cleanup(up.Close)
-	gone := httptest.NewServer(http.NotFoundHandler())
-	gone.Close()
+	gone := "http://" + nodetest.FreeAddr(t)
 	c := nodetest.Start(t, 2)
 	document := func(key, server, plugins string) string {
 		return fmt.Sprintf(`{"swagger":"2.0","info":{"title":%q,"version":"1"},"basePath":"/%s","schemes":["http"],"paths":{"/x":{"get":{}}},
 			"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":%q}%s}}}`, key, key, server, plugins)
 	}
 	c.Deploy(document("fine", up.URL, `,"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":10,"resetTimeSeconds":86400,"by":"ip"}]}`))
-	c.Deploy(document("lost", gone.URL, ""))
+	c.Deploy(document("lost", gone, ""))
 	for range 9 {
 		call(t, web, "GET", c.Nodes[0].ProxyAddr(), "/fine/x", "")
 		call(t, web, "GET", c.Nodes[1].ProxyAddr(), "/lost/x", "")
@@ -319,7 +318,7 @@ func TestOverviewOfCluster(t *testing.T) {
 				len(o.Missing) == 0 && o.Cluster.Leader != "", o) // a busy node may not respond in time
 		})
 		lost, fine := o.Domains[0], o.Domains[1]
-		if lost.Key != "lost" || len(lost.Down) != 1 || fmt.Sprint(lost.Down[0].Nodes) != "[n2]" || "http://"+lost.Down[0].Target != gone.URL ||
+		if lost.Key != "lost" || len(lost.Down) != 1 || fmt.Sprint(lost.Down[0].Nodes) != "[n2]" || "http://"+lost.Down[0].Target != gone ||
 			lost.Problems[0].Kind != adminapi.ProblemBackendDown || lost.ServerErrorShare != 1 {
 			t.Errorf("%+v", lost)
 		}

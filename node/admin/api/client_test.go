@@ -3,7 +3,6 @@ package api_test
 import (
 	"errors"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/nodetest/process"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/config"
 )
@@ -105,12 +105,11 @@ func TestErrors(t *testing.T) {
 // TestLost checks that a LostError reports whether the request may have arrived.
 func TestLost(t *testing.T) {
 	hangUp := serve(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	unused, err := process.FreeAddress()
 	if err != nil {
 		t.Fatal(err)
 	}
-	nobody := &api.Client{URL: "http://" + ln.Addr().String(), HTTP: http.DefaultClient}
-	ln.Close()
+	nobody := &api.Client{URL: "http://" + unused, HTTP: http.DefaultClient}
 	for c, sent := range map[*api.Client]bool{hangUp: true, nobody: false} {
 		err := c.Leave(t.Context(), "n1")
 		var lost *api.LostError

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -61,16 +60,15 @@ func TestBackendDown(t *testing.T) {
 	b.goes(base + "/console/")
 	b.sees("There are no APIs yet.")
 	c.Deploy(shop("fine", 1000))
-	gone := httptest.NewServer(http.NotFoundHandler())
-	gone.Close()
+	gone := "http://" + nodetest.FreeAddr(t)
 	c.Deploy(fmt.Sprintf(`{"swagger":"2.0","info":{"title":"Payments","version":"1"},"basePath":"/payments","schemes":["http"],
-		"paths":{"/pay":{"get":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":%q}}}}`, gone.URL))
+		"paths":{"/pay":{"get":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":%q}}}}`, gone))
 	calls(t, c, "/shop/orders/7", 30)
 	if got := calls(t, c, "/payments/pay", 30); got[502] != 30 {
 		t.Fatalf("%v, want 502", got)
 	}
 	b.sees("1 of 2 APIs has a problem.")
-	b.sees("Backend " + host(gone.URL) + " is down")
+	b.sees("Backend " + host(gone) + " is down")
 	b.sees("100% of requests fail with 5xx")
 	b.press("payments")
 	b.sees("Backends")
