@@ -76,7 +76,7 @@ SEQUENTIAL := ./scripts/% ./store/config ./store/config/% ./store/quota ./store/
 	./store/charge %/consumercsv %/httpsyntax %/jsonscan %/jsonstrict
 CONCURRENT = $(call except,$(SEQUENTIAL) $(CHAOS))
 # In the concurrent packages, these tests measure memory, read documents in bulk or only run other processes.
-UNRACED := Test(.*Alloc|Flood|Corpus|ReleasedData|OutsideProgram)
+UNRACED := Test(.*Alloc|Flood|Corpus|ReleasedData|OutsideProgram|LargeImport|TakeInConsumers)
 HAVE_UNRACED = $(sort $(dir $(shell grep -lsE '^func $(UNRACED)' $(CONCURRENT:=/*_test.go))))
 # In the simulated packages, these tests run in one goroutine.
 SIMULATIONS := Simulation$$|^Test(Scale|Mixed(Pairs|FindsFaults.*)|Region(s|sAfterRemoval|Mixes|Outages))$$

@@ -17,7 +17,7 @@ import (
 
 // TestLeave checks which members cannot leave and why, and that a rejected attempt changes nothing.
 func TestLeave(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because a member that takes 500 ms to respond counts as unreachable.
 	ctx := timeout(t)
 	c := nodetest.Start(t, 3)
 	leader := c.Leader()

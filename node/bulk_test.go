@@ -46,7 +46,7 @@ func tailRequest(caller string, units uint32) *quota.Request {
 // TestBulkLeases checks what a bulk lease costs a caller that its node has never seen: nothing after a graceful stop, and
 // four units after a crash. The invoice shows the lost lease without billing it.
 func TestBulkLeases(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because a bulk lease needs 100 requests per second, and its recall has 400 ms.
 	const limit = 1200
 	c := nodetest.Start(t, 3)
 	c.Raised()

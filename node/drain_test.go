@@ -11,7 +11,7 @@ import (
 )
 
 func TestStopSettlesAPromptThatIsStillBeingSent(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because the aborted request has only a moment to settle.
 	arrived := make(chan struct{})
 	deaf := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 		close(arrived)

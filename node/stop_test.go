@@ -78,7 +78,7 @@ func TestShortDrainTimeoutLosesNothing(t *testing.T) {
 }
 
 func TestLeasesAreReturnedBeforeTheQuorumEnds(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because the recall has only 400 ms.
 	const limit = 300
 
 	c := nodetest.Start(t, 3)
@@ -127,10 +127,13 @@ func TestSilenceCountsFromTheElectionInAnIdleCluster(t *testing.T) {
 	old.Kill()
 
 	replica := c.Leader().Store()
+	elected := time.Now().UnixMilli()
 	poll.Until(t, "the term's first command to restart the count", func() error {
 		return poll.Equal(len(replica.AllLosses(killed+quota.SilenceMillis+50)), 0)
 	})
-	if len(replica.AllLosses(killed+2*quota.SilenceMillis-1000)) == 0 {
+
+	restartBy := max(killed+quota.SilenceMillis-1000, elected+3000) // an election can take several rounds
+	if len(replica.AllLosses(restartBy+quota.SilenceMillis)) == 0 {
 		t.Error("the count restarted only when the old leader's time was already up")
 	}
 }

@@ -24,6 +24,34 @@ func holds(t *testing.T, n *nodetest.Node, count string) {
 	})
 }
 
+func TestWaitingNodesTakeTurns(t *testing.T) {
+	// Not parallel, because a node with a slow round trip to the leader stops claiming its turns.
+	c, b := nodetest.Start(t, 3), newStatusBackend(t)
+	c.Raised()
+	c.Deploy(b.api("fair", `"limits":{"max":10,"per":"s","burst":1,"wait":"1m"}`))
+
+	var total atomic.Int64
+	var wg sync.WaitGroup
+	served := make([]int64, len(c.Nodes))
+	for i := range 3 * len(c.Nodes) {
+		wg.Go(func() {
+			for total.Load() < 45 {
+				if r, err := tryWith(c.Nodes[i/3], "/fair/200"); err != nil || r.status != 200 {
+					t.Errorf("got %v, %v", r, err)
+				}
+				total.Add(1)
+				atomic.AddInt64(&served[i/3], 1)
+			}
+		})
+	}
+	wg.Wait()
+
+	t.Log(served)
+	if slices.Max(served) > 2*slices.Min(served) {
+		t.Errorf("the nodes served %v requests", served)
+	}
+}
+
 func TestWait(t *testing.T) {
 	t.Parallel()
 	c, b := nodetest.Start(t, 3), newStatusBackend(t)
@@ -43,30 +71,6 @@ func TestWait(t *testing.T) {
 			}
 		}
 		t.Logf("the last request arrived after %v", time.Since(begun))
-	})
-
-	t.Run("the nodes take turns", func(t *testing.T) {
-		deploy(t, b.api("fair", `"limits":{"max":10,"per":"s","burst":1,"wait":"1m"}`))
-		var total atomic.Int64
-		var wg sync.WaitGroup
-		served := make([]int64, len(c.Nodes))
-		for i := range 3 * len(c.Nodes) {
-			wg.Go(func() {
-				for total.Load() < 45 {
-					if r, err := tryWith(c.Nodes[i/3], "/fair/200"); err != nil || r.status != 200 {
-						t.Errorf("got %v, %v", r, err)
-					}
-					total.Add(1)
-					atomic.AddInt64(&served[i/3], 1)
-				}
-			})
-		}
-		wg.Wait()
-
-		t.Log(served)
-		if slices.Max(served) > 2*slices.Min(served) {
-			t.Errorf("the nodes served %v requests", served)
-		}
 	})
 
 	t.Run("units that are too far away", func(t *testing.T) {

@@ -97,7 +97,7 @@ func TestMCPRefunds(t *testing.T) {
 
 // TestMCPQuietStreams checks that the backend's timeout cuts a silent tool call, but not a stream of notifications.
 func TestMCPQuietStreams(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because the response headers must arrive within the short timeout.
 	const backendTimeout = 300 * time.Millisecond
 	ended := make(chan struct{})
 	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -148,7 +148,7 @@ func TestWebSocket(t *testing.T) {
 // TestManyTunnels runs a thousand tunnels alongside requests. Shutdown must wait for them and close them at its
 // deadline.
 func TestManyTunnels(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because a thousand delayed round trips would outlast the idle timeout.
 	const many = 1000
 	up := echoServer(t)
 	other := startRecorder(t, says(ok200))

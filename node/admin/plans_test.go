@@ -141,7 +141,14 @@ func TestDollarAlertsFollowSpending(t *testing.T) {
 	d.deploy(`{"apis":{"ai":{"auth":"apiKey","limits":{"max":"$10","per":"month","by":"consumer","alertAt":["80%","100%"]},
 		"llm":{"providers":[{"name":"main","type":"openai","url":"` + provider.URL + `"}],
 		"prices":{"large":{"input":1,"output":100,"maxOutput":90000}}}}}}`)
-	d.expectAdmitted(d.customer("ai", "acme", fields{}, api.KeyRequest{}), "/ai"+chatPath, 5, 3)
+	key := d.customer("ai", "acme", fields{}, api.KeyRequest{})
+	for range 3 {
+		d.expectAdmitted(key, "/ai"+chatPath, 1, 1)
+		poll.Until(t, "the request is settled", func() error {
+			return poll.That(!d.Nodes[0].Store().HoldsUnits(d.Nodes[0].ID))
+		})
+	}
+	d.expectAdmitted(key, "/ai"+chatPath, 2, 0)
 
 	poll.Until(t, "the only alert is 100% at $1.20", func() error {
 		events := deskGet[[]api.RecentEvent](d, "admin", api.RecentEventsPath)
