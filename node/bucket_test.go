@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/testutil/poll"
@@ -126,14 +127,18 @@ func TestSlowBucketSurvivesItsLeader(t *testing.T) {
 		name, keys string
 		// passes is the number of requests that the burst pays for, and lost how many of them may be lost.
 		passes, lost int
+		// refill is the time in which the bucket earns another request.
+		refill time.Duration
 	}{
-		{"day", `"limits":{"max":1000,"per":"24h","burst":1000}`, 1000, 50},
-		{"small", `"limits":{"max":1,"per":"h","burst":19}`, 19, 0},
-		{"costly", `"cost":10,"limits":{"max":1,"per":"h","burst":105,"counts":"cost"}`, 10, 0},
+		{"day", `"limits":{"max":1000,"per":"24h","burst":1000}`, 1000, 50, 24 * time.Hour / 1000},
+		{"small", `"limits":{"max":1,"per":"h","burst":19}`, 19, 0, time.Hour},
+		{"costly", `"cost":10,"limits":{"max":1,"per":"h","burst":105,"counts":"cost"}`, 10, 0, 5 * time.Hour},
 	}
 	for _, b := range buckets {
 		api(t, leader, "POST", "/v1/domains?deploy=true", nativeAPI(b.name, ","+b.keys)).is(t, 200)
 	}
+
+	began := time.Now()
 	for range 6 {
 		for _, b := range buckets {
 			with(t, leader, "/"+b.name).is(t, 200)
@@ -152,8 +157,10 @@ func TestSlowBucketSurvivesItsLeader(t *testing.T) {
 				admitted++
 			}
 		})
-		if admitted > b.passes || admitted < b.passes-b.lost {
-			t.Errorf("%s admitted %d requests, want %d to %d", b.name, admitted, b.passes-b.lost, b.passes)
+
+		limit := b.passes + int(time.Since(began)/b.refill)
+		if admitted > limit || admitted < b.passes-b.lost {
+			t.Errorf("%s admitted %d requests, want %d to %d", b.name, admitted, b.passes-b.lost, limit)
 		}
 	}
 }

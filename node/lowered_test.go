@@ -54,7 +54,11 @@ func TestLoweredLimitAppliesToRunningWindows(t *testing.T) {
 	with(t, n, "/a/usage", "X-Api-Key", keys["pro"]).saysNatively(t, 200, `{"max":60,`)
 	for _, one := range consumers {
 		admitted := used
-		for admitted <= max(one.want, used) && with(t, c.Nodes[admitted%3], "/a/x", "X-Api-Key", keys[one.name]).status == 200 {
+		for admitted <= max(one.want, used) {
+			if r := with(t, c.Nodes[admitted%3], "/a/x", "X-Api-Key", keys[one.name]); r.status != 200 {
+				r.is(t, 429)
+				break
+			}
 			admitted++
 		}
 		if admitted != max(one.want, used) {
