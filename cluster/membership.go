@@ -41,8 +41,8 @@ func (c *Cluster) Announce(ctx context.Context, self store.Member) error {
 // it, so it must not change.
 const unreachableText = "cannot be reached from the leader"
 
-// IsInconclusive reports whether an announcement was rejected only because the leader couldn't contact this node at the
-// address that it has had all along. Unlike other rejections, that can happen to a healthy member.
+// IsInconclusive reports whether an announcement was rejected only because the leader couldn't contact this node at its
+// recorded address. Unlike other rejections, that can happen to a healthy member.
 func (c *Cluster) IsInconclusive(r *Rejection) bool {
 	return c.IsAddressRecorded() && strings.Contains(r.Message, unreachableText)
 }

@@ -105,3 +105,18 @@ func TestUnreachableNewAddressIsRejected(t *testing.T) {
 		})
 	}
 }
+
+// TestJoinUnderAnotherAddress adds a node under an address other than the one that it advertises, such as its DNS name.
+func TestJoinUnderAnotherAddress(t *testing.T) {
+	t.Parallel()
+	c := nodetest.Start(t, 1)
+	joiner := c.Add(func(cfg *nodetest.Config) { cfg.AdvertiseCluster = nodetest.FreeAddr(t) })
+	joiner.Start()
+
+	member := joiner.Self()
+	member.ClusterAddress = joiner.ClusterAddr()
+	if err := c.Nodes[0].Cluster().Join(t.Context(), member); err != nil {
+		t.Fatal(err)
+	}
+	joiner.WaitReady()
+}

@@ -18,8 +18,11 @@ const refreshTimeout = 2 * time.Second
 // openMembership starts joining the cluster, and keeps the client port open while the node is a member.
 func (n *Node) openMembership() (func(context.Context) error, error) {
 	ctx, cancel := context.WithCancel(context.Background())
+	restarted := !n.store.Fresh()
+	n.announcing.Store(restarted)
+
 	var wg sync.WaitGroup
-	wg.Go(func() { n.findCluster(ctx) })
+	wg.Go(func() { n.findCluster(ctx, restarted) })
 	wg.Go(func() { n.watchReadiness(ctx) })
 	return func(context.Context) error {
 		cancel()
@@ -29,12 +32,12 @@ func (n *Node) openMembership() (func(context.Context) error, error) {
 }
 
 // findCluster announces a restarted member to its cluster. A new node joins or creates a cluster instead.
-func (n *Node) findCluster(ctx context.Context) {
+func (n *Node) findCluster(ctx context.Context, restarted bool) {
 	switch {
-	case !n.store.Fresh() && n.announce(ctx), ctx.Err() != nil:
+	case restarted && n.announce(ctx), ctx.Err() != nil:
 	case len(n.cfg.Join) > 0:
 		n.join(ctx)
-	case !n.store.Fresh():
+	case restarted:
 		n.cfg.Logger.Warn("this node has left its cluster; start it with --join to rejoin")
 	case n.cfg.Bootstrap:
 		if err := n.createCluster(ctx); err != nil && ctx.Err() == nil {
@@ -104,9 +107,17 @@ func (n *Node) rejectionReason() string {
 	return n.rejection.message
 }
 
+// isMoving reports whether this node has restarted with a new cluster address, which the leader has yet to accept.
+func (n *Node) isMoving() bool {
+	return n.announcing.Load() && !n.cluster.IsAddressRecorded()
+}
+
 // whyStarting explains what a member is waiting for before it opens its client port.
 func (n *Node) whyStarting() string {
 	const catchingUp = "catching up with the cluster"
+	if n.isMoving() {
+		return "waiting for the leader to accept the cluster address " + n.Self().ClusterAddress
+	}
 
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -333,6 +344,8 @@ const (
 // announce sends this node's addresses to the leader, retrying until it succeeds. It returns false if the node
 // is no longer a member.
 func (n *Node) announce(ctx context.Context) bool {
+	defer n.announcing.Store(false)
+
 	for timeout := announceTimeout; ctx.Err() == nil; timeout = min(2*timeout, maxAnnounceTimeout) {
 		// Check locally, because a removed node will never hear from a leader.
 		if _, removed := n.cluster.Membership(); removed {

@@ -87,6 +87,8 @@ type Node struct {
 	losses lossGauge
 	// abortedAt is when the drain timeout aborted the remaining requests, if it did.
 	abortedAt atomic.Pointer[time.Time]
+	// announcing is set until the leader has accepted a restarted node, or has said that it is no longer a member.
+	announcing atomic.Bool
 
 	// failed is closed when a component fails permanently, and failure records the cause.
 	failed    chan struct{}

@@ -141,7 +141,7 @@ func (n *Node) watchReadiness(ctx context.Context) {
 		member, _ := n.cluster.Membership()
 		mayServe := member && n.rejectionReason() == "" && n.membershipConflict() == "" && n.cluster.Diverged() == ""
 		switch {
-		case !open && mayServe && n.cluster.IsAddressRecorded() && n.caughtUp(ctx):
+		case !open && mayServe && !n.isMoving() && n.caughtUp(ctx):
 			if err := n.openClientPort(); err != nil {
 				n.fail(err)
 				return
