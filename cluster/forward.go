@@ -259,7 +259,7 @@ func (s *service) SubmitPlaces(ctx context.Context, r *clusterpb.SubmitPlacesReq
 	switch {
 	case err != nil:
 		return nil, toWire(reject("%v", err))
-	case s.c.store.BatchVersion() < quota.Fourth:
+	case s.c.store.BatchVersion() < quota.VersionCommonLeases:
 		return nil, toWire(store.ErrUpgrading)
 	case !s.c.store.IsLeader():
 		return nil, toWire(store.ErrNotLeader)

@@ -32,7 +32,7 @@ func (l regionLog) Reachable() ([]string, bool) { return l.ReachableRegions() }
 
 func (l regionLog) Leads() bool { return l.IsLeader() }
 
-func (l regionLog) Known() bool { return l.BatchVersion() >= quota.Fourth }
+func (l regionLog) Known() bool { return l.BatchVersion() >= quota.VersionCommonLeases }
 
 func (l regionLog) Apply(ctx context.Context, e quota.RegionEntry) (quota.TransferResponse, error) {
 	return l.ApplyRegions(ctx, e)

@@ -78,7 +78,7 @@ func (r *replicas) batch(seq uint64, key string, n uint32, want uint32) quota.Re
 	r.t.Helper()
 	level := r.a.state.quota.Rules(key)
 	who := quota.DigestOf(level[1].Seed, []byte("192.0.2.1"))
-	f := quota.Batch{Version: quota.Third, Node: "n1", Incarnation: 1, Seq: seq, Takes: []quota.Take{{
+	f := quota.Batch{Version: quota.VersionCallers, Node: "n1", Incarnation: 1, Seq: seq, Takes: []quota.Take{{
 		Items: []quota.Item{{ID: quota.ID{Rule: level[0].ID}}, {ID: quota.ID{Rule: level[1].ID, Caller: who}}}, N: n, Units: 1,
 	}}}
 	if want > 0 {

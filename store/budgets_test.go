@@ -106,7 +106,7 @@ func (r *keyring) spend(domain, id string, units uint32) {
 	rules := r.s.quota.Rules(domain)
 	rule := rules[slices.IndexFunc(rules, func(rule quota.Rule) bool { return rule.By == quota.ByKey })]
 	item := quota.Item{ID: quota.ID{Rule: rule.ID, Caller: quota.DigestOf(rule.Seed, []byte(id))}}
-	batch := quota.Batch{Node: "n1", Incarnation: 1, Seq: r.s.applied, Version: quota.Sixth, Takes: []quota.Take{{Items: []quota.Item{item}, N: 1, Units: units}}}
+	batch := quota.Batch{Node: "n1", Incarnation: 1, Seq: r.s.applied, Version: quota.VersionBudgets, Takes: []quota.Take{{Items: []quota.Item{item}, N: 1, Units: units}}}
 	r.do(Command{Kind: KindBatches, Batches: [][]byte{batch.Append(nil)}}, nil)
 }
 

@@ -95,7 +95,7 @@ func genBatch(t *rapid.T, v quota.Version) []byte {
 			item.ID.Rule = id
 			take.Items = append(take.Items, item)
 		}
-		if v >= quota.Third {
+		if v >= quota.VersionCallers {
 			take.Units, take.Reserve = rapid.Uint32Range(1, 9).Draw(t, "cost"), rapid.Bool().Draw(t, "reserve")
 		}
 		f.Takes = append(f.Takes, take)
@@ -109,7 +109,7 @@ func genBatch(t *rapid.T, v quota.Version) []byte {
 // genID draws a counter ID that is valid in a batch of the given version.
 func genID(t *rapid.T, v quota.Version) quota.ID {
 	id := quota.ID{Rule: genCounter.Draw(t, "rule")}
-	if v >= quota.Third {
+	if v >= quota.VersionCallers {
 		id.Caller[0] = rapid.SampledFrom([]byte{0, 0, 1, 2}).Draw(t, "caller")
 	}
 	return id

@@ -24,7 +24,7 @@ const (
 	Level1 FeatureLevel = 1
 	// Level2 adds KindCheckpoint, KindPiece and compressed documents.
 	Level2 FeatureLevel = 2
-	// Level3 adds per-caller limits, calendar windows and costs (quota.Third), KindReset and KindAdjust,
+	// Level3 adds per-caller limits, calendar windows and costs (quota.VersionCallers), KindReset and KindAdjust,
 	// revision history, the audit log, restores, and generations for recovered clusters.
 	Level3 FeatureLevel = 3
 	// Level4 adds document fields that release 90e5765 doesn't support (config.Draft.Needs), and public URLs,
@@ -37,11 +37,11 @@ const (
 	//     files
 	//   - products, bulk consumer changes (catalog.OpConsumers), and consumer labels, claims and longer IDs
 	//   - API keys that are unique across the cluster, and consumers and keys in the audit log
-	//   - raising the limit of an exhausted window by deploying (quota.Fourth)
+	//   - raising the limit of an exhausted window by deploying (quota.VersionCommonLeases)
 	//   - concurrency limits (package slots) and multi-region quotas (KindRegions)
 	Level6 FeatureLevel = 6
 	// Level7 is the feature level of release 1.1.0. It:
-	//   - records which regions are empty or unreachable (quota.Fifth)
+	//   - records which regions are empty or unreachable (quota.VersionCaps)
 	//   - limits a node to one unconfirmed grant of concurrency slots
 	//   - names the caller and amount of an adjustment in the audit log
 	//   - lets imports suspend consumers
@@ -57,9 +57,9 @@ const (
 	Level7 FeatureLevel = 7
 	// Level8 is the feature level of release 1.2.0. It:
 	//   - adds KindChangeSet and KindRefund
-	//   - keeps books on what allowances lose with nodes (quota.Sixth)
-	//   - gives bulk leases to rate limits and token buckets (quota.Sixth)
-	//   - lets a bulk lease bill a request again after its wait for a concurrency slot (quota.Sixth)
+	//   - keeps books on what allowances lose with nodes (quota.VersionBudgets)
+	//   - gives bulk leases to rate limits and token buckets (quota.VersionBudgets)
+	//   - lets a bulk lease bill a request again after its wait for a concurrency slot (quota.VersionBudgets)
 	//   - allows document fields that release 1.1.0 doesn't support (config.Draft.Needs)
 	//   - gives separate counters to a new consumer with the ID of one that has moved to a product
 	//   - adds KindOverride and KindKeyUses
@@ -68,7 +68,7 @@ const (
 	//   - lets a command create a consumer only if it doesn't exist
 	Level8 FeatureLevel = 8
 	// Level9 does the following:
-	//   - counts according to quota.Seventh, which changes late corrections, alerts, overflows and losses
+	//   - counts according to quota.VersionRefunds, which changes late corrections, alerts, overflows and losses
 	//   - adds KindRefundLosses
 	Level9 FeatureLevel = 9
 
@@ -80,17 +80,17 @@ const (
 func (l FeatureLevel) quotas() quota.Version {
 	switch {
 	case l < Level3:
-		return quota.First
+		return quota.VersionInitial
 	case l < Level6:
-		return quota.Third
+		return quota.VersionCallers
 	case l < Level7:
-		return quota.Fourth
+		return quota.VersionCommonLeases
 	case l < Level8:
-		return quota.Fifth
+		return quota.VersionCaps
 	case l < Level9:
-		return quota.Sixth
+		return quota.VersionBudgets
 	}
-	return quota.Seventh
+	return quota.VersionRefunds
 }
 
 // LevelRange is the inclusive range of feature levels that a node supports.

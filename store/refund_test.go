@@ -39,7 +39,7 @@ func TestRefundCommand(t *testing.T) {
 
 	const consumers, cost = maxAuditedRefunds + 3, 10
 	rule := a.m.state.quota.Rules("llm")[0]
-	batch := quota.Batch{Node: "n2", Incarnation: 1, Seq: 1, Version: quota.Sixth}
+	batch := quota.Batch{Node: "n2", Incarnation: 1, Seq: 1, Version: quota.VersionBudgets}
 	for i := range consumers {
 		id := fmt.Sprintf("c%03d", i)
 		do(Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "llm", ID: id}}, nil)

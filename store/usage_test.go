@@ -20,7 +20,7 @@ func TestEventIDsChangeWithLevelSeven(t *testing.T) {
 	m := newMachine(func(string, uint64) {}, func(err error) { t.Error(err) })
 	m.usage = files
 	q := m.state.quota
-	q.Upgrade(quota.Fourth)
+	q.Upgrade(quota.VersionCommonLeases)
 	q.Advance(1_000_000)
 	q.SetLimits("d", []quota.Limit{{Max: 1, ResetSeconds: 3600}}, "")
 	for i, level := range []FeatureLevel{Level6, Level7} {

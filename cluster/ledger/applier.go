@@ -116,7 +116,7 @@ func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent insta
 	default:
 		fresh := newLease(lc.id, g.Window, a.stripes)
 		fresh.reported, fresh.common = sent.mono, lc.common
-		fresh.recorded = a.version >= quota.Fourth && lc.recorded
+		fresh.recorded = a.version >= quota.VersionCommonLeases && lc.recorded
 		if r := a.commonRules[lc.id.Rule]; r != nil && r.IsBucket() { // the debt is counted from now, so it is never too low
 			fresh.pace = &pacer{Pace: r.Pace(g.Max), full: a.ledger.clock().mono + g.Debt}
 		} else if lc.paced { // the rule is gone

@@ -52,7 +52,7 @@ func DecodeBacklog(data []byte) (*Backlog, error) {
 
 	b := &Backlog{unanswered: saved.Unanswered}
 	for i, encoded := range saved.Batches {
-		batch, err := quota.DecodeBatch(encoded, quota.Latest)
+		batch, err := quota.DecodeBatch(encoded, quota.VersionLatest)
 		if err != nil {
 			return nil, fmt.Errorf("batch %d: %w", i+1, err)
 		}

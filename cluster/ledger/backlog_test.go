@@ -82,7 +82,7 @@ func TestBacklogBillsWhatWasServed(t *testing.T) {
 			for _, applied := range []bool{false, true} {
 				t.Run(fmt.Sprintf("%s, %s, applied %t", workload, downtime, applied), func(t *testing.T) {
 					g := newBulkRig(t, 100_000)
-					g.version = quota.Latest
+					g.version = quota.VersionLatest
 					g.state.Upgrade(g.version)
 
 					served := serve(g)
@@ -113,7 +113,7 @@ func TestBacklogBillsWhatWasServed(t *testing.T) {
 func TestBacklogAfterARefund(t *testing.T) {
 	t.Parallel()
 	g := newRig(t)
-	g.version = quota.Latest
+	g.version = quota.VersionLatest
 	g.state.Upgrade(g.version)
 	g.deploy(quota.Limit{Max: 50_000, ResetSeconds: 3600})
 	g.take(10_000) // a second refund would come out of these

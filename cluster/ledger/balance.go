@@ -49,7 +49,7 @@ func (l *Ledger) payment(r *request, taken []quota.Taken) quota.Reservation {
 
 // isWrittenOff reports whether the log has written off a lease for which it has just granted no units.
 func (a *applier) isWrittenOff(le *lease) bool {
-	return a.version >= quota.Sixth && le.recorded && le.out > 0 && !le.closed
+	return a.version >= quota.VersionBudgets && le.recorded && le.out > 0 && !le.closed
 }
 
 // heartbeat is how long a node with unsettled reservations on balances, allowances or budgets goes without a batch, in ns.
@@ -58,5 +58,5 @@ const heartbeat = quota.HeartbeatMillis * int64(time.Millisecond)
 // needsHeartbeat reports whether a batch must go out to keep the log from counting this node's reservations as lost. The
 // caller holds the lock.
 func (c *collector) needsHeartbeat(at instant) bool {
-	return c.version >= quota.Sixth && c.unsettled.Load() > 0 && at.mono-c.lastSent >= heartbeat
+	return c.version >= quota.VersionBudgets && c.unsettled.Load() > 0 && at.mono-c.lastSent >= heartbeat
 }

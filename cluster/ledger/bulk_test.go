@@ -27,8 +27,8 @@ func (g *rig) ViewBulk(node string, incarnation uint64, item quota.Item) quota.B
 // newBulkRig returns a ledger that may take bulk leases on a limit per caller and hour.
 func newBulkRig(t *testing.T, most uint64) *rig {
 	g := newRig(t)
-	g.state.Upgrade(quota.Sixth)
-	g.version, g.replica, g.collector.leases.LongLeaseMillis = quota.Sixth, g, 2000
+	g.state.Upgrade(quota.VersionBudgets)
+	g.version, g.replica, g.collector.leases.LongLeaseMillis = quota.VersionBudgets, g, 2000
 	g.deploy(quota.Limit{Max: most, ResetSeconds: 3600, By: quota.ByIP, MaxCallers: quota.DefaultMaxCallers})
 	return g
 }
@@ -94,7 +94,7 @@ func TestBusyCallersGetNoBulkLease(t *testing.T) {
 func TestBulkLeaseNeedsFeatureLevel(t *testing.T) {
 	t.Parallel()
 	g := newRig(t)
-	g.version, g.replica = quota.Fourth, g
+	g.version, g.replica = quota.VersionCommonLeases, g
 	g.deploy(quota.Limit{Max: 1000, ResetSeconds: 3600, By: quota.ByIP, MaxCallers: quota.DefaultMaxCallers})
 	g.strangers("c", 3*defaultBulkPolicy.requests)
 	g.steps()
@@ -194,8 +194,8 @@ func TestBulkLeaseUnderConcurrency(t *testing.T) {
 func newRateRig(t *testing.T) *rig {
 	t.Helper()
 	g := newRig(t)
-	g.state.Upgrade(quota.Sixth)
-	g.version, g.replica, g.collector.leases.LongLeaseMillis = quota.Sixth, g, 2000
+	g.state.Upgrade(quota.VersionBudgets)
+	g.version, g.replica, g.collector.leases.LongLeaseMillis = quota.VersionBudgets, g, 2000
 	g.deploy(quota.Limit{Max: 20, ResetSeconds: 1, By: quota.ByIP, MaxCallers: quota.DefaultMaxCallers})
 	g.Follow("n1")
 	g.after(10 * time.Second)

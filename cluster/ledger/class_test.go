@@ -25,7 +25,7 @@ func (g *rig) deployProduct(limits ...quota.Limit) {
 	g.state.SetLimits("partners", limits, "")
 	rules, changed := g.state.Rules("partners"), g.state.TakeChanges()
 	g.mu.Unlock()
-	g.RulesChanged(map[string][]quota.Rule{"partners": rules}, quota.Third)
+	g.RulesChanged(map[string][]quota.Rule{"partners": rules}, quota.VersionCallers)
 	g.PhasesChanged(changed)
 }
 

@@ -99,7 +99,7 @@ func (c *collector) collectRequests(fl *inFlight) (size int) {
 			i = fl.addTake(key, one)
 		}
 		fl.batch.Takes[i].N++
-		if one.relays >= mostRelays && one.class.common != 0 && c.version >= quota.Fourth {
+		if one.relays >= mostRelays && one.class.common != 0 && c.version >= quota.VersionCommonLeases {
 			fl.batch.Takes[i].Recall = true
 		}
 		fl.groups[i] = append(fl.groups[i], one)
@@ -128,7 +128,7 @@ func (c *collector) askFor(fl *inFlight) {
 				continue
 			}
 			r, since := first.class.rules[n], fl.sent.mono-a.asked
-			common, perCaller := c.version >= quota.Fourth && r.isCommon, a.id.Caller != quota.Digest{}
+			common, perCaller := c.version >= quota.VersionCommonLeases && r.isCommon, a.id.Caller != quota.Digest{}
 			pause := c.rareAfter()
 			if perCaller && !common {
 				pause = c.callerPause(&r.Limit, a.localCounter, fl.sent)
@@ -316,7 +316,7 @@ func (c *collector) collectReports(fl *inFlight, size int) int {
 func (c *collector) report(lc *localCounter, at instant) (rep quota.Report, ok bool) {
 	le := lc.lease.Load()
 	rep.Counter = lc.id
-	rep.Dollars = lc.dollars && c.version >= quota.Seventh
+	rep.Dollars = lc.dollars && c.version >= quota.VersionRefunds
 	if c.recalled.has(lc.id, at.mono) {
 		lc.returnLease, lc.want = true, 0
 		if le != nil {
@@ -392,7 +392,7 @@ func (c *collector) mayLease(lc *localCounter, at instant) bool {
 // collectReturns adds settlements and returned units to the batch.
 func (c *collector) collectReturns(fl *inFlight, size int) int {
 	n := min(len(c.settles), maxOthers, max(batchBudget-size, 0)/itemBytes)
-	if c.version < quota.Third { // feature level 1 has no Settles, so return the unused units instead
+	if c.version < quota.VersionCallers { // feature level 1 has no Settles, so return the unused units instead
 		for _, s := range c.settles[:n] {
 			if s.Back > 0 {
 				c.returns = append(c.returns, quota.Return{Counter: s.Counter, Window: s.Window, N: s.Back})
@@ -405,7 +405,7 @@ func (c *collector) collectReturns(fl *inFlight, size int) int {
 	c.settles = append(c.settles[:0], c.settles[n:]...)
 	n = min(len(c.returns), maxOthers, max(batchBudget-size, 0)/itemBytes)
 	fl.batch.Returns = append(fl.batch.Returns, c.returns[:n]...)
-	if c.version < quota.Third { // feature level 1 has a lower cap on a Return, and the excess stays used
+	if c.version < quota.VersionCallers { // feature level 1 has a lower cap on a Return, and the excess stays used
 		for i := range fl.batch.Returns {
 			fl.batch.Returns[i].N = min(fl.batch.Returns[i].N, quota.MaxRequests)
 		}
@@ -432,7 +432,7 @@ func (c *collector) collectCharges(fl *inFlight, size int) int {
 		done++
 		if owed := lc.owed.Swap(0); owed > 0 {
 			most := int64(quota.MaxRequests)
-			if c.version >= quota.Third {
+			if c.version >= quota.VersionCallers {
 				most *= quota.MaxUnits
 			}
 			fl.batch.Charges = append(fl.batch.Charges, quota.Charge{Counter: lc.id, N: uint64(min(owed, most)), LimitValue: lc.owedLimit.Swap(0)})

@@ -133,7 +133,7 @@ func (c *collector) collectCorrections(fl *inFlight, size int, others bool) {
 	left := cs.list[:0]
 	for _, one := range cs.list {
 		switch {
-		case c.version < quota.Fourth || one.Served == 0 && one.Waits == 0: // earlier versions record nothing
+		case c.version < quota.VersionCommonLeases || one.Served == 0 && one.Waits == 0: // earlier versions record nothing
 		case len(fl.batch.Corrections) == maxOthers || size+itemBytes > batchBudget:
 			left = append(left, one)
 		default:
@@ -240,7 +240,7 @@ func (l *Ledger) Postpone(items []quota.ReceiptItem, cost uint64) (resume func()
 	defer l.mu.Unlock()
 	items = slices.DeleteFunc(slices.Clone(items), func(item quota.ReceiptItem) bool {
 		isShadow := !item.Bulk && item.Window == 0 // its correction could land in another window
-		return item.Units(cost) == 0 || isShadow || item.Bulk && l.version < quota.Sixth
+		return item.Units(cost) == 0 || isShadow || item.Bulk && l.version < quota.VersionBudgets
 	})
 	for _, item := range items {
 		if item.Bulk {

@@ -19,7 +19,7 @@ func (p price) paysDollars(i int) bool { return p.dollars && p.singles&(1<<i) ==
 
 // leasesDollars reports whether to lease a counter in dollars, for requests that reserve this many units each.
 func (c *collector) leasesDollars(r *rule, a target, units uint32) bool {
-	if c.version < quota.Seventh { // the log would not bound the lease
+	if c.version < quota.VersionRefunds { // the log would not bound the lease
 		return false
 	}
 

@@ -10,7 +10,7 @@ import (
 // rich returns a ledger with one-hour leases on four counters: two for API "d" and two for its endpoint "e".
 func rich(units int64) *Ledger {
 	l := newLedger(Config{Node: "n1", Incarnation: 1, Wait: time.Second, Leases: strictly}, simMetrics, systemClock())
-	l.RulesChanged(map[string][]quota.Rule{"d": {{ID: 1}, {ID: 2}, ruleOf(3, "e"), ruleOf(4, "e")}}, quota.Third)
+	l.RulesChanged(map[string][]quota.Rule{"d": {{ID: 1}, {ID: 2}, ruleOf(3, "e"), ruleOf(4, "e")}}, quota.VersionCallers)
 	for _, lc := range l.counters {
 		le := newLease(lc.id, 1, l.applier.stripes)
 		le.units.Store(units)
@@ -75,7 +75,7 @@ func hotCaller(product bool) (*Ledger, *quota.Request) {
 	}
 	l.RulesChanged(map[string][]quota.Rule{
 		"d": {by(1, quota.ByConsumer)}, "partners": {by(2, quota.ByConsumer), by(3, quota.ByLabel("organisation"))},
-	}, quota.Third)
+	}, quota.VersionCallers)
 	who := &benchCaller{[]byte("0f0e0d0c-0b0a-4908-8706-050403020100")}
 	c := &quota.Request{Domain: "d", Caller: who}
 	if product {

@@ -391,7 +391,7 @@ func (m *machine) Send(_ context.Context, batch []byte, _ bool) (quota.Result, e
 	m.mu.RLock() // the cluster reads the store for each batch
 	began := m.state.Now()
 	m.mu.RUnlock()
-	f, err := quota.DecodeBatch(slices.Clone(batch), quota.Third)
+	f, err := quota.DecodeBatch(slices.Clone(batch), quota.VersionCallers)
 	if err != nil {
 		return quota.Result{}, err
 	}
@@ -415,7 +415,7 @@ func TestLockOrder(t *testing.T) {
 		defer m.mu.Unlock()
 		m.state.Advance(time.Now().UnixMilli())
 		m.state.SetLimits("d", []quota.Limit{{Max: limit, ResetSeconds: 3600}}, "")
-		m.ledger.RulesChanged(map[string][]quota.Rule{"d": m.state.Rules("d")}, quota.Third)
+		m.ledger.RulesChanged(map[string][]quota.Rule{"d": m.state.Rules("d")}, quota.VersionCallers)
 		m.ledger.PhasesChanged(m.state.TakeChanges())
 	}
 	deploy(1 << 30)

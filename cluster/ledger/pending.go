@@ -81,7 +81,7 @@ type pending struct {
 
 func newPending() pending {
 	return pending{
-		gates: newGates(), version: quota.First, counters: map[quota.ID]*localCounter{}, callers: newCallers(), relay: newRelay(), served: map[string]*served{},
+		gates: newGates(), version: quota.VersionInitial, counters: map[quota.ID]*localCounter{}, callers: newCallers(), relay: newRelay(), served: map[string]*served{},
 		commonRules: map[uint64]*rule{}, recorded: map[uint64]bool{}, bulks: map[uint64]*bulk{}, bulkPolicy: defaultBulkPolicy,
 		batchResponded: make(chan struct{}), wake: make(chan struct{}, 1),
 	}
@@ -94,7 +94,7 @@ func (l *Ledger) enqueue(c *request) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.waits(c)
-	if unreachable || l.closing || len(l.waiting)+len(l.parked.requests)+len(l.relay.requests) >= maxWaiting || l.version < quota.Third && (c.units > 1 || c.reserves()) {
+	if unreachable || l.closing || len(l.waiting)+len(l.parked.requests)+len(l.relay.requests) >= maxWaiting || l.version < quota.VersionCallers && (c.units > 1 || c.reserves()) {
 		return undecidedError(awaits)
 	}
 	if l.awaitsReport(c) {

@@ -99,7 +99,7 @@ func (l *Ledger) leads() bool { return l.relay.leader == l.node }
 // relayed returns the bits of c.missing for the counters on which the leader may hold a common lease, or 0 if
 // the log should decide the request. The caller holds the lock.
 func (l *Ledger) relayed(c *request) (counters uint64) {
-	if c.needsLog(c.class.common) || c.missing&c.class.common == 0 || l.version < quota.Fourth || l.relay.leader == "" || l.leads() || c.relays >= mostRelays {
+	if c.needsLog(c.class.common) || c.missing&c.class.common == 0 || l.version < quota.VersionCommonLeases || l.relay.leader == "" || l.leads() || c.relays >= mostRelays {
 		return 0
 	}
 	at := l.clock()

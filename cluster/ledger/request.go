@@ -292,7 +292,7 @@ func (l *Ledger) UseSignature(domain string, signature []byte, at time.Time) (bo
 func (p *pending) enqueueSignature(c *signatureUse) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.closing || p.version < quota.Third || len(p.signatures) >= maxWaiting {
+	if p.closing || p.version < quota.VersionCallers || len(p.signatures) >= maxWaiting {
 		return false
 	}
 	p.signatures = append(p.signatures, c)

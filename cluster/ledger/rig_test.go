@@ -52,7 +52,7 @@ type rig struct {
 // newState returns an empty state of the latest version.
 func newState() *quota.State {
 	s := quota.NewState()
-	s.Upgrade(quota.Fourth)
+	s.Upgrade(quota.VersionCommonLeases)
 	return s
 }
 
@@ -90,7 +90,7 @@ var rigLeases = quota.Params{LeaseMillis: 1000, MinLease: 4}
 func newRig(t *testing.T, limits ...quota.Limit) *rig {
 	t.Helper()
 	g := &rig{
-		t: t, registry: prometheus.NewRegistry(), params: rigLeases, version: quota.Third, begun: 1_000_000,
+		t: t, registry: prometheus.NewRegistry(), params: rigLeases, version: quota.VersionCallers, begun: 1_000_000,
 		now: instant{mono: 5000 * ms}, state: newState(), seqs: map[string]uint64{},
 	}
 	g.Ledger = newLedger(Config{Node: "n1", Incarnation: 7, Wait: timeout, Leases: g.params, Sender: g}, newMetrics(g.registry), g.clocks)

@@ -84,7 +84,7 @@ func stateCost(b *testing.B, counters, holders int) {
 	b.ReportMetric(took(func() { snapshot = s.Append(nil) }), "snapshot-ms")
 	b.ReportMetric(float64(len(snapshot))/1e6, "snapshot-MB")
 	b.ReportMetric(took(func() {
-		if _, err := quota.DecodeState(snapshot, quota.Third); err != nil {
+		if _, err := quota.DecodeState(snapshot, quota.VersionCallers); err != nil {
 			b.Fatal(err)
 		}
 	}), "restore-ms")
@@ -107,7 +107,7 @@ func leaseAll(s *quota.State, counters, holders, round int) {
 		}
 	}
 	batch := quota.Batch{Incarnation: 1}
-	batch.Version = quota.Third
+	batch.Version = quota.VersionCallers
 	var encoded, result []byte
 	for first := 0; first < counters; first += maxReports {
 		for n := range holders {
@@ -123,7 +123,7 @@ func leaseAll(s *quota.State, counters, holders, round int) {
 				batch.Reports = append(batch.Reports, rep)
 			}
 			encoded = batch.Append(encoded[:0])
-			decoded, err := quota.DecodeBatch(encoded, quota.Third)
+			decoded, err := quota.DecodeBatch(encoded, quota.VersionCallers)
 			if err != nil {
 				panic(err)
 			}
@@ -146,7 +146,7 @@ func ledgerCost(b *testing.B, counters int) {
 	l.applier.stripes = 2
 	before := inUse()
 	b.ReportMetric(took(func() {
-		l.RulesChanged(infos, quota.Third)
+		l.RulesChanged(infos, quota.VersionCallers)
 	}), "learn-ms")
 	known := inUse()
 	b.ReportMetric((known-before)/float64(counters), "B/counter")
@@ -167,6 +167,8 @@ func domainsCost(b *testing.B, domains int) {
 	for i := range domains {
 		infos[fmt.Sprintf("d%05d", i)] = []quota.Rule{{ID: uint64(i + 1)}}
 	}
-	b.ReportMetric(took(func() { l.RulesChanged(infos, quota.Third) }), "learn-ms")
-	b.ReportMetric(took(func() { l.RulesChanged(map[string][]quota.Rule{"one": {{ID: uint64(domains + 1)}}}, quota.Third) }), "one-more-ms")
+	b.ReportMetric(took(func() { l.RulesChanged(infos, quota.VersionCallers) }), "learn-ms")
+	b.ReportMetric(took(func() {
+		l.RulesChanged(map[string][]quota.Rule{"one": {{ID: uint64(domains + 1)}}}, quota.VersionCallers)
+	}), "one-more-ms")
 }

@@ -348,7 +348,7 @@ func (l *scaleLeader) commit(e scaleEntry) {
 	l.state.BeginBatches(l.f.params())
 	results := make([]quota.Result, len(e.batches))
 	for i := range e.batches {
-		batch, err := quota.DecodeBatch(e.batches[i].bytes, quota.Third)
+		batch, err := quota.DecodeBatch(e.batches[i].bytes, quota.VersionCallers)
 		if err != nil {
 			panic(err)
 		}

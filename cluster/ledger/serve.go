@@ -37,14 +37,14 @@ func (l *Ledger) Serve(f *quota.Batch, responded uint64) quota.Result {
 		l.served[f.Node] = to
 	}
 	if f.Incarnation < to.incarnation || f.Seq <= to.seq {
-		return quota.Result{Stale: true, Version: quota.Third}
+		return quota.Result{Stale: true, Version: quota.VersionCallers}
 	}
 	l.keepPromises(to, to.seq <= responded)
 	to.seq = f.Seq
 	for _, r := range f.Returns {
 		l.takeBack(r)
 	}
-	res := quota.Result{Version: quota.Third, Decisions: make([]quota.Decision, len(f.Takes))}
+	res := quota.Result{Version: quota.VersionCallers, Decisions: make([]quota.Decision, len(f.Takes))}
 	for i := range f.Takes {
 		res.Decisions[i] = l.serveTake(&f.Takes[i], to)
 	}
@@ -140,7 +140,7 @@ func (l *Ledger) serveTake(t *quota.Take, to *served) (d quota.Decision) {
 			Window: p.lease.window, EndsIn: max(p.lease.windowEnds.Load()-at.mono, 0) / int64(time.Millisecond),
 			Max: most, Left: left,
 		}
-		if l.version >= quota.Sixth { // earlier releases can't decode it
+		if l.version >= quota.VersionBudgets { // earlier releases can't decode it
 			d.Taken[i].Used = most - min(most, left+outside)
 		}
 		if p.lease.pace != nil {
@@ -203,7 +203,7 @@ func (l *Ledger) runsShort(lc *localCounter, le *lease, units uint32) {
 func (l *Ledger) Notice(f *quota.Batch) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.closing || l.version < quota.Fourth || !l.leads() {
+	if l.closing || l.version < quota.VersionCommonLeases || !l.leads() {
 		return
 	}
 	at, marked := l.clock(), len(l.marked)

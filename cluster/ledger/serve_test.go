@@ -11,7 +11,7 @@ import (
 func newLeader(t *testing.T, limit quota.Limit) *rig {
 	t.Helper()
 	g := newRig(t)
-	g.version = quota.Fourth
+	g.version = quota.VersionCommonLeases
 	g.deploy(limit)
 	g.Follow("n1")
 	g.requests(2, "")
@@ -113,8 +113,8 @@ func TestNextWindow(t *testing.T) {
 // which no replica shows yet.
 func TestHolderCoversSpentWindow(t *testing.T) {
 	g := newRig(t)
-	g.version = quota.Sixth
-	g.state.Upgrade(quota.Sixth)
+	g.version = quota.VersionBudgets
+	g.state.Upgrade(quota.VersionBudgets)
 	bucket := quota.Limit{Max: 10, ResetSeconds: 1, Burst: 10, AdmittedOnly: true}
 	g.deploy(bucket, quota.Limit{Max: 10, ResetSeconds: 2, AdmittedOnly: true})
 	g.Follow("n1")
@@ -136,8 +136,8 @@ func TestHolderCoversSpentWindow(t *testing.T) {
 // the lease don't keep the bucket in the log.
 func TestSlowBucketKeepsItsBound(t *testing.T) {
 	g := newRig(t)
-	g.version = quota.Sixth
-	g.state.Upgrade(quota.Sixth)
+	g.version = quota.VersionBudgets
+	g.state.Upgrade(quota.VersionBudgets)
 	bucket := quota.Limit{Max: 1000, ResetSeconds: 86_400, Burst: 1000, AdmittedOnly: true}
 	g.deploy(bucket)
 	g.Follow("n1")

@@ -46,7 +46,7 @@ type simTopUp struct {
 
 // prepay deploys a balance, usually with an allowance, and sometimes with another limit.
 func (w *world) prepay() {
-	w.version = quota.Fifth
+	w.version = quota.VersionCaps
 	w.kinds = simKinds{admittedOnly: true, products: true, callers: 1 + w.rng.IntN(3), forgetful: w.chance(2), costs: !w.chance(3), settles: !w.chance(3)}
 	w.balances = simBalances{
 		on: true, books: simBooks{}, byRule: map[uint64]simBooks{}, payments: map[*simRequest]*simPayment{},

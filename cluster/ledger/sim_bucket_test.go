@@ -174,7 +174,7 @@ func (w *world) applyBatch(s *quota.State, f *quota.Batch) quota.Result {
 	if w.hasBulkBucket() && s == w.truth {
 		return w.applyBulkBatch(s, f)
 	}
-	if !w.bucket.on || w.seed >= planSeeds || s != w.truth || w.version < quota.Sixth || w.bucket.deploys || !w.faults {
+	if !w.bucket.on || w.seed >= planSeeds || s != w.truth || w.version < quota.VersionBudgets || w.bucket.deploys || !w.faults {
 		return s.Apply(f)
 	}
 	before := w.readCallers(w.limits[0])

@@ -40,7 +40,7 @@ var bulkMutations = map[string]seededMutation{
 	"a report on an ended window is not billed": {16, sourceChange{
 		quotaBulk, "s.billEnded(r, use.Caller, use.Ends, served)", ""}},
 	"an older log gets a correction that names no window": {1242, sourceChange{
-		quotaBulk, "s.version < Sixth && v.Ends == 0", "false && v.Ends == 0"}},
+		quotaBulk, "s.version < VersionBudgets && v.Ends == 0", "false && v.Ends == 0"}},
 	"a restore forgets the leases in the backup": {350, sourceChange{
 		"../../store/quota/state.go", "s.restoreBulk(r, &from.terms, own)", "r.bulk = nil"}},
 	"a replaced limit takes no late corrections": {12996, sourceChange{

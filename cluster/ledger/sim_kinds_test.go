@@ -34,7 +34,7 @@ type simKinds struct {
 	admittedOnly bool
 }
 
-// drawKinds chooses a schedule's requests, windows and version. Version First has only plain requests.
+// drawKinds chooses a schedule's requests, windows and version. VersionInitial has only plain requests.
 func (w *world) drawKinds() {
 	if w.seed >= capSeeds {
 		w.capTargets()
@@ -58,7 +58,7 @@ func (w *world) drawKinds() {
 	}
 	w.version = w.recentVersion()
 	if w.chance(8) {
-		w.version = quota.Third
+		w.version = quota.VersionCallers
 	}
 	if w.broken == sourceChangedHalfPaid || w.faults && w.chance(20) {
 		w.payHalf()
@@ -76,7 +76,7 @@ func (w *world) drawKinds() {
 	case 0, 1:
 		return
 	case 2:
-		w.version = quota.First
+		w.version = quota.VersionInitial
 		return
 	}
 	k := &w.kinds
@@ -127,20 +127,20 @@ func (w *world) drawKinds() {
 	}
 }
 
-// recentVersion is like latestVersion, but returns Fourth for one seed in seven.
+// recentVersion is like latestVersion, but returns VersionCommonLeases for one seed in seven.
 func (w *world) recentVersion() quota.Version {
 	if w.seed%7 == 0 {
-		return quota.Fourth
+		return quota.VersionCommonLeases
 	}
 	return w.latestVersion()
 }
 
-// latestVersion returns the latest version, or quota.Fifth for one seed in seven.
+// latestVersion returns the latest version, or quota.VersionCaps for one seed in seven.
 func (w *world) latestVersion() quota.Version {
 	if w.seed%7 == 1 {
-		return quota.Fifth
+		return quota.VersionCaps
 	}
-	return quota.Latest
+	return quota.VersionLatest
 }
 
 // payHalf makes an endpoint's requests pay from a lease and then wait for the callers' shared counter, which is

@@ -79,7 +79,7 @@ func TestLossSimulation(t *testing.T) {
 }
 
 func newLossWorld(seed uint64, outcomes *lossOutcomes) *simLosses {
-	w := &world{rng: rand.New(rand.NewPCG(seed, 4)), seed: seed, version: quota.Latest}
+	w := &world{rng: rand.New(rand.NewPCG(seed, 4)), seed: seed, version: quota.VersionLatest}
 	w.check = newChecker(w)
 	w.faults = !w.chance(6)
 	w.params = quota.Params{LeaseMillis: 200, LongLeaseMillis: []uint32{200, 2000, 30_000}[w.rng.IntN(3)], MinLease: 2}

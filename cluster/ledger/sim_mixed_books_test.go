@@ -92,7 +92,7 @@ func (m *simMixed) lastingAllowance() *mixedRule {
 // those that were still reserved. That is all that the balance can have paid if the limit is fixed and every request fits.
 func (m *simMixed) nothingPaidEarly(s *quota.State, who simCaller, b quota.Balance) {
 	allowance, book := m.lastingAllowance(), m.book(who.name)
-	if allowance == nil || allowance.has[withExcept] || m.has[withCosts] && !allowance.CountsRequests || m.version < quota.Sixth || m.moved {
+	if allowance == nil || allowance.has[withExcept] || m.has[withCosts] && !allowance.CountsRequests || m.version < quota.VersionBudgets || m.moved {
 		return
 	}
 	if windows := allowance.windows[who.name]; len(windows) == 0 || windows[0].least != windows[0].most {
@@ -156,7 +156,7 @@ func (m *simMixed) checkBooks() {
 		m.outcomes.lost += b.Lost
 		m.outcomes.lostAllowance += b.LostAllowance
 	}
-	if all := m.truth.LostUnits(0)["p"]; all != listed && m.version >= quota.Sixth {
+	if all := m.truth.LostUnits(0)["p"]; all != listed && m.version >= quota.VersionBudgets {
 		m.check.fail("books: the product has lost %d units, but its consumers have lost %d", all, listed)
 	}
 }

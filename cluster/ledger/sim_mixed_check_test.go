@@ -197,7 +197,7 @@ func (a *mixedAsk) kept(r *mixedRule) uint64 {
 
 // isVoided reports whether a limit gets a request's units back because the request was never served.
 func (a *mixedAsk) isVoided(r *mixedRule) bool {
-	return r.ThenPrepaid && a.of.ended != 0 && !a.of.forwarded && a.of.m.version >= quota.Sixth
+	return r.ThenPrepaid && a.of.ended != 0 && !a.of.forwarded && a.of.m.version >= quota.VersionBudgets
 }
 
 // checkRequests checks every verdict.

@@ -10,7 +10,7 @@ const (
 // mixedMutations remove the safeguards of guarantees 6 and 7, and others that only mixed plans need.
 var mixedMutations = map[string]seededMutation{
 	"a silent node never counts as gone": {213, sourceChange{
-		quotaLost, " || s.version >= Sixth && s.sessions[h.node].isSilent(now)", ""}},
+		quotaLost, " || s.version >= VersionBudgets && s.sessions[h.node].isSilent(now)", ""}},
 	"a node with long requests sends no heartbeat": {33, sourceChange{
 		"balance.go", "c.unsettled.Load() > 0", "false"}},
 	"an allowance waits for a node that is gone": {404, sourceChange{
@@ -48,7 +48,7 @@ var mixedMutations = map[string]seededMutation{
 	"a queued request stays in the record": {249, sourceChange{
 		"corrections.go", "return item.Units(cost) == 0 ||", "return !item.Bulk || item.Units(cost) == 0 ||"}},
 	"a queued request stays in the record of a bulk lease": {6, sourceChange{
-		"corrections.go", "item.Bulk && l.version < quota.Sixth", "item.Bulk"}},
+		"corrections.go", "item.Bulk && l.version < quota.VersionBudgets", "item.Bulk"}},
 	"a request that leaves the queue stays undecided": {6, sourceChange{
 		"corrections.go", "l.correctWaits(item, -int64(item.Units(cost)))", "_ = item"}},
 	"a request that leaves the queue is missing from the record of a bulk lease": {6, sourceChange{

@@ -71,9 +71,9 @@ func (w *world) mix() {
 	w.mixed = m
 	m.plan, m.has = drawPlan(w.seed)
 	m.callers = []simCaller{{"c0", "high"}, {name: "c1"}, {name: "c2"}}[:1+w.rng.IntN(3)]
-	w.version, w.relays, w.faults = quota.Latest, true, !w.chance(5)
+	w.version, w.relays, w.faults = quota.VersionLatest, true, !w.chance(5)
 	if w.broken == beforeBooks {
-		w.version = quota.Fifth // TestMixedFindsFaultsWithoutBooks skips the plans that need more
+		w.version = quota.VersionCaps // TestMixedFindsFaultsWithoutBooks skips the plans that need more
 	}
 	w.kinds.forgetful, w.kinds.calendar = w.chance(4), m.has[withCalendar]
 	w.params = quota.Params{LeaseMillis: simLeases[w.rng.IntN(len(simLeases))], LongLeaseMillis: uint32(w.rng.IntN(600)), MinLease: []uint32{1, 2, 8}[w.rng.IntN(3)]}
@@ -197,7 +197,7 @@ func (m *simMixed) operate() {
 			l.Max = max(l.Max*uint64(1+m.rng.IntN(4))/2, 1)
 			m.submit(simEntry{mixed: &mixedEntry{plan: plan}})
 		}
-	case (action == 2 || action < 6 && m.calm) && m.has[withBalance] && m.version >= quota.Sixth && m.seed%2 == 0:
+	case (action == 2 || action < 6 && m.calm) && m.has[withBalance] && m.version >= quota.VersionBudgets && m.seed%2 == 0:
 		m.submit(simEntry{mixed: &mixedEntry{refund: who}})
 	case action == 6 && m.has[withBudgets]:
 		m.submit(simEntry{mixed: &mixedEntry{budgets: m.raiseBudgets()}})

@@ -46,7 +46,7 @@ func (r *simRegion) checkRejection(limit quota.Limit, k callerWindowEnd) {
 		return
 	}
 	r.rejected[k] = true
-	if r.w.version < quota.Fifth || limit.RejectAtEnd {
+	if r.w.version < quota.VersionCaps || limit.RejectAtEnd {
 		return
 	}
 	own, _ := r.reading(k.caller)

@@ -33,7 +33,7 @@ var planMutations = map[string]seededMutation{
 // retryMutations start at retrySeeds.
 var retryMutations = map[string]seededMutation{
 	"the log ignores the limits that don't reject": {0, sourceChange{
-		"../../store/quota/decide.go", "by != nil && s.version >= Sixth", "false"}},
+		"../../store/quota/decide.go", "by != nil && s.version >= VersionBudgets", "false"}},
 	"the replica's rejection ignores the other limits": {0, sourceChange{
 		"fastpath.go", "l.extendRetry(&v, cl, targets, price)\n\t\treturn v, nil\n\t}\n\tif cl.b", "return v, nil\n\t}\n\tif cl.b"}},
 	"a repeated rejection ignores the other limits": {0, sourceChange{

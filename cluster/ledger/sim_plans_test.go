@@ -44,7 +44,7 @@ var simPlanNames = []string{"", "a", "b"}
 
 // sellPlans deploys the limit, which has no plans at first in some schedules.
 func (w *world) sellPlans() {
-	w.version, w.kinds, w.timeout = quota.Latest, simKinds{callers: 2 + w.rng.IntN(5), forgetful: w.chance(2)}, 1500
+	w.version, w.kinds, w.timeout = quota.VersionLatest, simKinds{callers: 2 + w.rng.IntN(5), forgetful: w.chance(2)}, 1500
 	w.faults = w.faults && w.chance(2)
 	w.bucket = simBucket{on: true, decided: map[string][]*pacedRequest{}}
 	w.plans = simPlans{on: true, bulk: w.chance(3), callers: map[string]*planCaller{}}

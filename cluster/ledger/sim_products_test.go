@@ -30,7 +30,7 @@ func (w *world) sell() {
 		{Max: w.limit(), ResetSeconds: productSeconds, AfterAuth: true},
 		{Max: uint64(3 + w.rng.IntN(200)), ResetSeconds: productSeconds, AfterAuth: true, By: quota.ByConsumer, MaxCallers: uint32(1 + w.rng.IntN(12))},
 	}
-	if w.version >= quota.Fifth { // a cluster rejects exceptions before feature level 7
+	if w.version >= quota.VersionCaps { // a cluster rejects exceptions before feature level 7
 		w.limits[1+w.seed/3%2].Except = [][]string{{"c*", "dd"}, {"c", "d"}, {"d*"}}[w.seed%3]
 	}
 }

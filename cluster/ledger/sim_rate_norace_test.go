@@ -16,9 +16,9 @@ var rateMutations = map[string]seededMutation{
 	"all leases together cover half of the limit": {0, sourceChange{
 		quotaBulkSize, "units / allRateParts}", "units / 2}"}},
 	"a late report leaves more leased than the window has": {132, sourceChange{
-		quotaBulk, "if s.version >= Sixth { // a report", "if false { // a report"}},
+		quotaBulk, "if s.version >= VersionBudgets { // a report", "if false { // a report"}},
 	"a write-off leaves more leased than the window has": {74, sourceChange{
-		quotaBulk, "if lost > 0 && s.version >= Sixth {", "if false {"}},
+		quotaBulk, "if lost > 0 && s.version >= VersionBudgets {", "if false {"}},
 	"abandoned promises are leased again": {676, sourceChange{
 		"collector.go", " || le.promised > 0 || !c.mayLease", " || !c.mayLease"}},
 	"a node stops before it has confirmed the leader's response": {93, sourceChange{

@@ -25,7 +25,7 @@ func (w *world) rateLimit() uint64 { return uint64(20 + w.rng.IntN(1+w.rng.IntN(
 
 // limitRateByWindow deploys a window of one or two seconds, which is small enough for common leases.
 func (w *world) limitRateByWindow() {
-	w.version, w.params.MinLease = quota.Latest, 16
+	w.version, w.params.MinLease = quota.VersionLatest, 16
 	w.kinds = simKinds{admittedOnly: true, callers: 2 + w.rng.IntN(10), forgetful: w.chance(2), costs: w.chance(4), resets: w.chance(6)}
 	rate := quota.Limit{Max: w.rateLimit(), ResetSeconds: uint32(1 + w.rng.IntN(4)/3), By: quota.ByIP, MaxCallers: 1000, AdmittedOnly: true}
 	if w.chance(4) {
@@ -41,7 +41,7 @@ func (w *world) limitRateByWindow() {
 // bulkBounds returns the most units per caller that one lost bulk lease may cost, and that all of a window's may, according
 // to docs/concepts/guarantees.md. The size is the smallest plan's limit or burst.
 func (w *world) bulkBounds(seconds int64, size uint64) (each, all uint64) {
-	if w.version >= quota.Sixth && seconds <= 60 {
+	if w.version >= quota.VersionBudgets && seconds <= 60 {
 		return min(max(size*5/100, 1), 4), size / 4
 	}
 	return 4, size / 100
@@ -51,7 +51,7 @@ func (w *world) bulkBounds(seconds int64, size uint64) (each, all uint64) {
 // request counts in the next window. Without faults, that takes one interval between reports and a tick of the ledger.
 func (w *world) endsBeforeReport(rule uint64, ends int64) bool {
 	seconds := int64(w.bulk.rules[rule].ResetSeconds)
-	return w.version >= quota.Sixth && seconds <= 60 && (w.faults || w.stamp()+seconds*1000/40+int64(tick)/ms >= ends)
+	return w.version >= quota.VersionBudgets && seconds <= 60 && (w.faults || w.stamp()+seconds*1000/40+int64(tick)/ms >= ends)
 }
 
 // simBulkBucket is the state of a schedule with bulk leases on a bucket.
@@ -64,7 +64,7 @@ type simBulkBucket struct {
 
 // limitRateByBucket deploys a bucket that fills within a second, a few seconds or a minute.
 func (w *world) limitRateByBucket() {
-	w.version, w.kinds = quota.Latest, simKinds{callers: 2 + w.rng.IntN(12), forgetful: w.chance(2), costs: w.chance(4)}
+	w.version, w.kinds = quota.VersionLatest, simKinds{callers: 2 + w.rng.IntN(12), forgetful: w.chance(2), costs: w.chance(4)}
 	burst := w.rateLimit()
 	bucket := quota.Limit{Max: burst, ResetSeconds: []uint32{1, 4, 60, 60}[w.rng.IntN(4)], Burst: uint32(burst), By: quota.ByIP, MaxCallers: 1000, AdmittedOnly: true}
 	if w.chance(3) {

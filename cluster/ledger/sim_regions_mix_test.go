@@ -93,7 +93,7 @@ func newRegionMix(seed uint64, broken mutation) *land {
 	m := l.mix
 	for _, r := range l.regions {
 		w := r.w
-		w.seed, w.version, w.relays = seed/3, quota.Latest, true
+		w.seed, w.version, w.relays = seed/3, quota.VersionLatest, true
 		w.params.MinLease = []uint32{2, 8}[l.rng.IntN(2)]
 		if m.has[usingBulk] {
 			w.params.LongLeaseMillis = uint32(l.rng.IntN(30)) // most callers count as rare

@@ -87,7 +87,7 @@ func TestRegionOutagesCanFail(t *testing.T) {
 		"a region does not wait for the agreement":       {File: exhaust, Is: "return !sh.gone && end > sh.until && len(sh.later) == 0", Becomes: "return sh == nil"},
 		"a region is empty before its window begins":     {File: exhaust, Is: "r == nil || r.ends < want.Window:", Becomes: "r == nil:"},
 		"a region stays unreachable":                     {File: exhaust, Is: "p.unreachable = !slices", Becomes: "p.unreachable = p.unreachable || !slices"},
-		"two regions pass the last units back and forth": {File: "region_transfer.go", Is: "short := s.version >= Fifth &&", Becomes: "short := s.version < Fifth &&"},
+		"two regions pass the last units back and forth": {File: "region_transfer.go", Is: "short := s.version >= VersionCaps &&", Becomes: "short := s.version < VersionCaps &&"},
 	} {
 		mutants = append(mutants, regionMutant(name, change, regionSearch("TestRegionOutages", 300)))
 	}

@@ -96,7 +96,7 @@ func newLand(seed uint64, broken mutation) *land {
 	l := drawLand(seed, broken, seed%3 != 0)
 	for i, r := range l.regions {
 		if *regionOld || (seed>>i)%4 == 0 { // regions are upgraded one by one
-			r.w.version = quota.Fourth
+			r.w.version = quota.VersionCommonLeases
 		}
 	}
 	l.start()
@@ -124,7 +124,7 @@ func drawLand(seed uint64, broken mutation, faults bool) *land {
 	}
 	for i := range l.regions {
 		r := &simRegion{land: l, name: fmt.Sprint("r", i+1), limits: map[uint64]quota.Limit{}, windows: map[counterWindow]int64{}, by: by, idle: math.Pow(5, float64(l.rng.IntN(4)))}
-		w := &world{rng: rand.New(rand.NewPCG(seed, uint64(10+i))), seed: seed*3 + 2, broken: broken, region: r, version: quota.Fifth, timeout: 2500}
+		w := &world{rng: rand.New(rand.NewPCG(seed, uint64(10+i))), seed: seed*3 + 2, broken: broken, region: r, version: quota.VersionCaps, timeout: 2500}
 		r.w, r.drained, r.rejected = w, map[callerWindowEnd]bool{}, map[callerWindowEnd]bool{}
 		w.check = newChecker(w)
 		w.faults = l.faults && l.rng.IntN(2) == 0

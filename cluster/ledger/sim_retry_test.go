@@ -23,7 +23,7 @@ type simRetries struct {
 
 // combineLimits deploys the quick limit and the long one. Each is a bucket or a window, and is shared or per caller.
 func (w *world) combineLimits() {
-	w.version, w.kinds, w.timeout = quota.Latest, simKinds{callers: 1 + w.rng.IntN(3)}, 1500
+	w.version, w.kinds, w.timeout = quota.VersionLatest, simKinds{callers: 1 + w.rng.IntN(3)}, 1500
 	w.faults = w.faults && w.chance(2)
 	w.bucket = simBucket{on: true, decided: map[string][]*pacedRequest{}}
 	w.retries = simRetries{on: true, usedUp: map[string]int{}, told: map[*localCounter]bool{}}

@@ -190,7 +190,7 @@ func newWorld(seed uint64, broken mutation) *world {
 	}
 	w.drawKinds()
 	w.drawRejections()
-	w.relays = w.version >= quota.Fourth && !w.chance(4) || w.bucket.on || w.hasRateWindow()
+	w.relays = w.version >= quota.VersionCommonLeases && !w.chance(4) || w.bucket.on || w.hasRateWindow()
 	if w.relays && !w.bucket.on && !w.moves.on && !w.hasRate() && !w.balances.on && !w.caps.on && !w.bulk.on && w.chance(2) {
 		w.leaseForAll()
 	}

@@ -27,7 +27,7 @@ func (w *world) recordAll() {
 	if w.kinds.gives { // only other gateways' clients refund units, and their requests are not recorded
 		return
 	}
-	if w.version < quota.Fourth || w.broken != intact && w.broken != sourceChanged {
+	if w.version < quota.VersionCommonLeases || w.broken != intact && w.broken != sourceChanged {
 		return
 	}
 	w.calm = true

@@ -12,8 +12,8 @@ import (
 // runningRig returns a rig at the latest version whose ledger sends its own batches.
 func runningRig(t *testing.T, limits ...quota.Limit) *rig {
 	g := newRig(t)
-	g.version = quota.Fifth
-	g.state.Upgrade(quota.Fifth)
+	g.version = quota.VersionCaps
+	g.state.Upgrade(quota.VersionCaps)
 	g.deploy(limits...)
 	g.start()
 	t.Cleanup(func() { g.Close(t.Context()) })

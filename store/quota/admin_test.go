@@ -7,7 +7,7 @@ import "testing"
 func TestCarry(t *testing.T) {
 	limit := Limit{Max: 10, ResetSeconds: 60, By: ByConsumer, MaxCallers: 100}
 	d := strictDesk(t, limit)
-	d.Upgrade(Fourth)
+	d.Upgrade(VersionCommonLeases)
 	other := limit
 	other.Plans = []Plan{{Name: "pro", Max: 8}}
 	d.SetLimits("p", []Limit{other}, "")

@@ -10,7 +10,7 @@ type Event struct {
 	Shared bool
 	// Percent is the threshold that was reached.
 	Percent uint8
-	// Used does not include leased units. From Seventh on, an alert states only settled units, and Used may
+	// Used does not include leased units. From VersionRefunds on, an alert states only settled units, and Used may
 	// be less than Max at 100%; see alertRejection.
 	Used, Max uint64
 	// Window is the window's ID, and Ends is its end in cluster time, in ms.
@@ -30,7 +30,7 @@ func (s *State) alert(c *counter) {
 
 // hasAlerts reports whether the counter's window can emit alerts.
 func (s *State) hasAlerts(c *counter) bool {
-	if len(c.rule.limit.Alerts) == 0 || s.version < Third || !c.running(s.now) {
+	if len(c.rule.limit.Alerts) == 0 || s.version < VersionCallers || !c.running(s.now) {
 		return false
 	}
 	return !c.isShared() || c.window.max() > 0 // a region may have no share
@@ -40,7 +40,7 @@ func (s *State) hasAlerts(c *counter) bool {
 func (s *State) alertThresholds(c *counter) {
 	w := &c.window
 	used := w.used
-	if s.version >= Seventh {
+	if s.version >= VersionRefunds {
 		used = w.settled()
 	}
 	if used == 0 && w.inherited > 0 { // the limit may be 0 only because no request has shown the caller's plan yet
@@ -58,7 +58,7 @@ func (s *State) alertThresholds(c *counter) {
 // whose requests cost more than one unit starts rejecting them before it is used up, so it may never reach 100%.
 func (s *State) alertRejection(c *counter, units uint32) {
 	alerts := c.rule.limit.Alerts
-	if s.version < Seventh || !s.hasAlerts(c) || alerts[len(alerts)-1] != 100 {
+	if s.version < VersionRefunds || !s.hasAlerts(c) || alerts[len(alerts)-1] != 100 {
 		return
 	}
 

@@ -9,7 +9,7 @@ import (
 // latestDesk returns a desk at the latest version, whose only limit is rule 1.
 func latestDesk(t *testing.T, limit Limit) *desk {
 	d := recordDesk(t, limit)
-	d.Upgrade(Latest)
+	d.Upgrade(VersionLatest)
 	return d
 }
 
@@ -78,7 +78,7 @@ func TestAlertsIgnoreFailedNodes(t *testing.T) {
 
 func TestAlertsCountReservationsBeforeSeventh(t *testing.T) {
 	d := recordDesk(t, hourly(Limit{Max: 10, Alerts: []uint8{80, 100}}))
-	d.Upgrade(Sixth)
+	d.Upgrade(VersionBudgets)
 
 	d.reserves("n1", of(1), 9)(2)
 	d.reserves("n1", of(1), 9)

@@ -9,7 +9,7 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// Every unit that an allowance loses is paid from the balance instead, so from Sixth on, the state keeps a book for each
+// Every unit that an allowance loses is paid from the balance instead, so from VersionBudgets on, the state keeps a book for each
 // allowance window in which either has happened. The book outlives its window. It lists the lost units until their holder
 // accounts for them or they are refunded, and lets those that come back unspent reverse the window's payments.
 
@@ -63,7 +63,7 @@ type payment struct {
 
 // keepsBook reports whether a counter belongs to one consumer's allowance.
 func (s *State) keepsBook(c *counter) bool {
-	return s.version >= Sixth && c.rule.limit.ThenPrepaid && c.caller != Digest{} && !c.rule.retired
+	return s.version >= VersionBudgets && c.rule.limit.ThenPrepaid && c.caller != Digest{} && !c.rule.retired
 }
 
 // bookOf returns a copy of the book of a counter's window, which is empty if there is none yet.
@@ -162,7 +162,7 @@ func (s *State) bookEnded(id ID) {
 // and lost, and never returns to the pool unless they report it.
 func (c *counter) writeOffGone(s *State) {
 	w := &c.window
-	if s.version < Sixth {
+	if s.version < VersionBudgets {
 		return
 	}
 	for _, l := range slices.Clone(w.leases) {
@@ -257,7 +257,7 @@ func (s *State) notePayment(a *account, r Settle, units uint64) {
 
 // isAllowance reports whether units that come back to a counter go through State.comeBack.
 func (s *State) isAllowance(id ID, window int64) bool {
-	if s.version < Sixth || id.Caller == (Digest{}) {
+	if s.version < VersionBudgets || id.Caller == (Digest{}) {
 		return false
 	}
 	if r := s.rules[id.Rule]; r != nil && r.limit.ThenPrepaid {
@@ -457,7 +457,7 @@ func (s *State) consumerBooks(product, consumer string) (list []book) {
 	return list
 }
 
-// beginBooks enters the units that the running windows had lost before Sixth. Their holders are unknown.
+// beginBooks enters the units that the running windows had lost before VersionBudgets. Their holders are unknown.
 func (s *State) beginBooks() {
 	for _, r := range s.rules { // the order does not matter, because every window has its own book
 		if !r.limit.ThenPrepaid || r.callers == nil {

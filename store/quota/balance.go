@@ -63,7 +63,7 @@ type Balance struct {
 	// Unpaid is the cost above reservations that the balance could not cover. It is never collected.
 	Unpaid uint64
 	// LostAllowance counts the units that the product's allowances have lost with nodes. Some of them may have been
-	// served. They are not part of the balance. Before Sixth, it covers only the current windows.
+	// served. They are not part of the balance. Before VersionBudgets, it covers only the current windows.
 	LostAllowance uint64
 	// Holders breaks Reserved down by node.
 	Holders []Holding
@@ -279,12 +279,12 @@ func (s *State) Balances(product string) (list []Balance) {
 // isDeleted reports whether the account only remembers the top-ups of a deleted consumer.
 func (a *account) isDeleted() bool { return a.former > 0 && a.former == len(a.topUps) }
 
-// DropBalance forgets a consumer's balance and lost units. From Sixth on, it keeps the IDs of the top-ups, so that a payment
+// DropBalance forgets a consumer's balance and lost units. From VersionBudgets on, it keeps the IDs of the top-ups, so that a payment
 // that is delivered again adds nothing to a new consumer with the same ID.
 func (s *State) DropBalance(product, consumer string) {
 	a := s.accountOf(product, consumer)
 	s.balances.accounts.Delete(a)
-	if s.version < Sixth {
+	if s.version < VersionBudgets {
 		return
 	}
 	for _, b := range s.closeBooks(product, consumer) {
@@ -323,7 +323,7 @@ func (s *State) sweepDeleted(from Digest) {
 func (s *State) restoreBalances(from *State, last uint64) {
 	s.balances = newBalances()
 	s.balances.restored = last
-	if from.version == Fifth {
+	if from.version == VersionCaps {
 		from.Upgrade(s.version) // which enters what its allowances have lost
 	}
 	from.balances.accounts.Scan(func(a account) bool {

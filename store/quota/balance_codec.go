@@ -6,7 +6,7 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-// From feature level 7 on, the state ends with the balances, sorted by digest. Sixth adds the parts in brackets.
+// From feature level 7 on, the state ends with the balances, sorted by digest. VersionBudgets adds the parts in brackets.
 //
 //	balances  restored:u accounts:u { product:s consumer:s added:u paid:u lost:u unpaid:u alerted:u
 //	                                  holds:u { holder units:u [ refunded:u ] }
@@ -26,7 +26,7 @@ func (bs balances) append(c *chunks, v Version) {
 		b = wire.AppendUints(b, a.added, a.paid, a.lost, a.unpaid, bit(a.alerted), uint64(len(a.holds)))
 		for _, h := range a.holds {
 			b = wire.AppendUints(h.holder.append(b), h.units)
-			if v >= Sixth {
+			if v >= VersionBudgets {
 				b = wire.AppendUints(b, h.refunded)
 			}
 		}
@@ -34,13 +34,13 @@ func (bs balances) append(c *chunks, v Version) {
 		for _, t := range a.topUps {
 			b = wire.AppendUints(wire.AppendString(b, t.ID), wire.Zigzag(t.Amount), uint64(t.At), t.Index)
 		}
-		if v >= Sixth {
+		if v >= VersionBudgets {
 			b = a.covers.append(wire.AppendUints(b, uint64(a.former)))
 		}
 		c.b = b
 		return c.flush(chunk)
 	})
-	if v < Sixth {
+	if v < VersionBudgets {
 		return
 	}
 	c.b = wire.AppendUints(c.b, uint64(bs.books.Len()))
@@ -103,8 +103,8 @@ func (r reader) balances(bs *balances, v Version) {
 		a.unpaid, a.alerted = r.number("unpaid"), r.flag("alerted")
 		free := a.free()
 		a.holds = wire.List(r.Reader, "holds", maxCount, func() hold {
-			h := hold{holder: r.holder(), units: r.Uint("reserved", bit(v < Sixth), free)}
-			if v >= Sixth {
+			h := hold{holder: r.holder(), units: r.Uint("reserved", bit(v < VersionBudgets), free)}
+			if v >= VersionBudgets {
 				h.refunded = r.Uint("refunded", bit(h.units == 0), maxAdded)
 			}
 			free -= h.units
@@ -113,7 +113,7 @@ func (r reader) balances(bs *balances, v Version) {
 		a.topUps = wire.List(r.Reader, "top-ups", maxTopUps+1, func() TopUp {
 			return TopUp{r.String("top-up", 1, MaxTopUpIDBytes), wire.Unzigzag(r.Uint("amount", 0, math.MaxUint64)), r.time("at"), r.number("index")}
 		})
-		if v >= Sixth {
+		if v >= VersionBudgets {
 			a.former, a.covers = int(r.Uint("former top-ups", 0, uint64(len(a.topUps)))), r.bookKey()
 		}
 		if r.Err() != nil {
@@ -127,7 +127,7 @@ func (r reader) balances(bs *balances, v Version) {
 		last = a.caller
 		bs.accounts.Load(a)
 	}
-	if v < Sixth {
+	if v < VersionBudgets {
 		return
 	}
 	var before bookKey

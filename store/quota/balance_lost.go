@@ -18,14 +18,14 @@ const (
 
 // isGone reports whether a holder has been replaced, removed or silent as of cluster time now. A silent one may return.
 func (s *State) isGone(h holder, now int64) bool {
-	return !s.isLatest(h) || s.version >= Sixth && s.sessions[h.node].isSilent(now)
+	return !s.isLatest(h) || s.version >= VersionBudgets && s.sessions[h.node].isSilent(now)
 }
 
 func (s *session) isSilent(now int64) bool { return s.silent || now-s.heard > SilenceMillis }
 
 // noteSilence marks the silent nodes, so that they stay silent in a new term.
 func (s *State) noteSilence() {
-	if s.version < Sixth {
+	if s.version < VersionBudgets {
 		return
 	}
 	for _, ses := range s.sessions {
@@ -60,7 +60,7 @@ func (s *State) allowances(product, consumer string, visit func(*counter)) {
 func (s *State) lostAllowance(product, consumer string, now int64) (lost uint64) {
 	s.allowances(product, consumer, func(c *counter) {
 		switch {
-		case s.version >= Sixth:
+		case s.version >= VersionBudgets:
 			lost += s.heldByGone(c, now)
 		case c.running(now):
 			lost += s.heldByGone(c, now) + c.window.lost
@@ -83,7 +83,7 @@ func (s *State) heldByGone(c *counter, now int64) (n uint64) {
 }
 
 // LostUnits returns the sum of Balance.Lost and Balance.LostAllowance over each product's consumers, as of cluster time
-// now. It omits the products that have lost nothing, and needs Sixth to include all allowances.
+// now. It omits the products that have lost nothing, and needs VersionBudgets to include all allowances.
 func (s *State) LostUnits(now int64) map[string]uint64 {
 	now = max(now, s.now)
 	lost := map[string]uint64{}
@@ -122,7 +122,7 @@ type Refund struct {
 }
 
 // RefundLost gives a consumer its lost units back, after which they are no longer listed, so repeating it adds nothing. The
-// index is the log entry's. It needs Sixth, and fails without any effect on the balance if TopUp would.
+// index is the log entry's. It needs VersionBudgets, and fails without any effect on the balance if TopUp would.
 func (s *State) RefundLost(product, consumer string, index uint64) (r Refund, err error) {
 	books := s.closeBooks(product, consumer)
 	for _, b := range books {

@@ -4,7 +4,7 @@ import "testing"
 
 func newSixthTill(t *testing.T, more ...Limit) till {
 	d := newTill(t, more...)
-	d.Upgrade(Sixth)
+	d.Upgrade(VersionBudgets)
 	return d
 }
 
@@ -62,8 +62,8 @@ func TestTopUpIDsOutliveTheirConsumer(t *testing.T) {
 func TestLostAllowanceSurvivesUpgradeAndRestore(t *testing.T) {
 	d := newTill(t, Limit{Max: 50, ResetSeconds: 3600, By: ByConsumer, MaxCallers: 10, ThenPrepaid: true, AdmittedOnly: true})
 	d.reserve("n1", 1, 30)
-	d.Upgrade(Sixth)
-	backup, err := DecodeState(d.Append(nil), Sixth)
+	d.Upgrade(VersionBudgets)
+	backup, err := DecodeState(d.Append(nil), VersionBudgets)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,7 +16,7 @@ type till struct {
 
 func newTill(t *testing.T, more ...Limit) till {
 	d := till{newDesk(t, 3), t}
-	d.Upgrade(Fifth)
+	d.Upgrade(VersionCaps)
 	d.BeginBatches(testLeases)
 	balance := BalanceLimit(Period{}, 50)
 	balance.ResetSeconds = 3600
@@ -109,7 +109,7 @@ func TestBalanceOutlivesItsLimit(t *testing.T) {
 
 func TestAllowancePaysFirst(t *testing.T) {
 	allowance := Limit{Max: 1000, ResetSeconds: 7200, By: ByConsumer, MaxCallers: 10, AfterAuth: true, AdmittedOnly: true, ThenPrepaid: true}
-	if balance := BalanceLimit(Period{Day, "UTC"}, 0); allowance.AllowsBulk(testLeases, Sixth) || balance.AllowsBulk(testLeases, Sixth) {
+	if balance := BalanceLimit(Period{Day, "UTC"}, 0); allowance.AllowsBulk(testLeases, VersionBudgets) || balance.AllowsBulk(testLeases, VersionBudgets) {
 		t.Error("an allowance or a balance can have a bulk lease")
 	}
 	d := newTill(t, allowance)

@@ -38,7 +38,7 @@ type Batch struct {
 	Signatures  []SignatureUse
 	Corrections []Correction
 	Bulks       []BulkReport
-	// Version selects the encoding. The encoding of feature level 1 (First) cannot identify callers.
+	// Version selects the encoding. The encoding of feature level 1 (VersionInitial) cannot identify callers.
 	Version Version
 }
 
@@ -98,7 +98,7 @@ type Report struct {
 	// Paced is set if the lease is on a bucket and Debt is valid, which is then how long the bucket takes to fill, in ns.
 	Paced bool
 	Debt  int64
-	// Dollars is set if the units are money, which keeps the lease small; see DollarLeaseParts. It needs Seventh.
+	// Dollars is set if the units are money, which keeps the lease small; see DollarLeaseParts. It needs VersionRefunds.
 	Dollars bool
 }
 
@@ -184,7 +184,7 @@ type Taken struct {
 	// pool that is not set aside for bulk leases.
 	EndsIn    int64
 	Max, Left uint64
-	// Used is the window's usage as far as nodes have reported it. It only informs clients, and is 0 before Sixth.
+	// Used is the window's usage as far as nodes have reported it. It only informs clients, and is 0 before VersionBudgets.
 	Used uint64
 }
 
@@ -200,7 +200,7 @@ type Grant struct {
 	// Max is the window's limit, and Used is as in Taken.
 	Max, Used uint64
 	Phase     Phase
-	// Added is as in Info. It is 0 before Seventh.
+	// Added is as in Info. It is 0 before VersionRefunds.
 	Added uint64
 	// Debt is how long a leased bucket takes to fill, in ns.
 	Debt int64
@@ -269,9 +269,9 @@ func (s *State) once(h holder, f *Batch) Result {
 		Decisions: make([]Decision, len(f.Takes)), Grants: make([]Grant, len(f.Reports)),
 	}
 	decide := s.decide
-	if s.version < Third {
+	if s.version < VersionCallers {
 		decide = s.decideFirst
-	} else if s.version >= Fifth {
+	} else if s.version >= VersionCaps {
 		decide = s.decidePaid
 	}
 	taken := slab[Taken]{room: f.items()}

@@ -15,7 +15,7 @@ var strictly = Params{LeaseMillis: DefaultLeaseMillis, MinLease: MaxMinLease}
 // machine returns a state with these limits on API "d", in strict windows.
 func machine(limits ...Limit) *State {
 	s := NewState()
-	s.Upgrade(Third)
+	s.Upgrade(VersionCallers)
 	s.BeginBatches(strictly)
 	s.SetMembers(3)
 	s.Advance(1_000_000)
@@ -62,7 +62,7 @@ func TestEveryLimitIsCharged(t *testing.T) {
 }
 
 func TestCounterThatIsGoneAllowsEverything(t *testing.T) {
-	s := NewState() // version First
+	s := NewState() // VersionInitial
 	if got := admitted(t, s.Apply(batchOf("n1", 1, 1, take(5, 77)))); got != 5 {
 		t.Errorf("admitted %d, want 5", got)
 	}
@@ -205,7 +205,7 @@ var (
 // anyID returns an ID that is valid in a batch of the given version.
 func anyID(t *rapid.T, v Version) ID {
 	id := ID{Rule: anyRule.Draw(t, "rule")}
-	if v >= Third && rapid.Bool().Draw(t, "caller") {
+	if v >= VersionCallers && rapid.Bool().Draw(t, "caller") {
 		id.Caller = anyDigest(t)
 	}
 	return id
@@ -221,7 +221,7 @@ func anyTake(t *rapid.T, v Version) Take {
 	rules := rapid.SliceOfNDistinct(anyRule, 1, 5, rapid.ID).Draw(t, "rules")
 	slices.Sort(rules)
 	one := take(uint32(anyUnits.Draw(t, "n")), rules...)
-	if v < Third {
+	if v < VersionCallers {
 		return one
 	}
 	for i := range one.Items {
@@ -238,7 +238,7 @@ func TestBatchRoundTrip(t *testing.T) {
 			Node:        rapid.StringMatching(`[a-z0-9]{1,8}`).Draw(t, "node"),
 			Incarnation: rapid.Uint64().Draw(t, "incarnation"),
 			Seq:         rapid.Uint64Range(1, 1<<62).Draw(t, "seq"),
-			Version:     rapid.SampledFrom([]Version{First, Third}).Draw(t, "version"),
+			Version:     rapid.SampledFrom([]Version{VersionInitial, VersionCallers}).Draw(t, "version"),
 		}
 		number := func(name string) uint64 { return rapid.Uint64().Draw(t, name) }
 		for range rapid.IntRange(0, 3).Draw(t, "n") {
@@ -249,18 +249,18 @@ func TestBatchRoundTrip(t *testing.T) {
 				Want: rapid.Uint32().Draw(t, "want"), Renew: rapid.Bool().Draw(t, "renew"),
 			})
 			f.Takes = append(f.Takes, anyTake(t, f.Version))
-			if f.Version >= Third {
+			if f.Version >= VersionCallers {
 				i := len(f.Reports) - 1
 				f.Reports[i].Reserved, f.Charges[i].LimitValue = number("reserved"), anyUnits.Draw(t, "limit")
 				f.Settles = append(f.Settles, Settle{anyID(t, f.Version), anyWindow.Draw(t, "window"), anyUnits.Draw(t, "reserved"), anyUnits.Draw(t, "back"), anyUnits.Draw(t, "over")})
 				f.Signatures = append(f.Signatures, SignatureUse{"d", anyDigest(t), anyWindow.Draw(t, "at")})
 			}
 		}
-		got, err := DecodeBatch(f.Append(nil), Third)
+		got, err := DecodeBatch(f.Append(nil), VersionCallers)
 		if err != nil || !reflect.DeepEqual(f, got) {
 			t.Fatalf("%+v\nbecame %+v, %v", f, got, err)
 		}
-		if _, err := DecodeBatch(f.Append(nil), First); (err == nil) != (f.Version == First) {
+		if _, err := DecodeBatch(f.Append(nil), VersionInitial); (err == nil) != (f.Version == VersionInitial) {
 			t.Fatalf("of version %d, by the first: %v", f.Version, err)
 		}
 	})
@@ -270,7 +270,7 @@ func TestBadBatchesAreRejected(t *testing.T) {
 	first := func(seq uint64, takes ...Take) []byte { return batchOf("n1", 1, seq, takes...).Append(nil) }
 	third := func(seq uint64, takes ...Take) []byte {
 		f := batchOf("n1", 1, seq, takes...)
-		f.Version = Third
+		f.Version = VersionCallers
 		return f.Append(nil)
 	}
 	costly := take(1, 1)
@@ -294,7 +294,7 @@ func TestBadBatchesAreRejected(t *testing.T) {
 		"no counters, third":   {third(1, take(1)), "number of counters is 0, must be 1 to 64"},
 		"cost":                 {third(1, costly), "units is 1000000001, must be 1 to 1000000000"},
 	} {
-		if f, err := DecodeBatch(c.batch, Third); err == nil || !strings.Contains(err.Error(), c.want) {
+		if f, err := DecodeBatch(c.batch, VersionCallers); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %+v, error %v; want one that says %q", name, f, err, c.want)
 		}
 	}

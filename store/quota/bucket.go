@@ -27,7 +27,7 @@ const (
 	bucketLinger, leasedLinger = 2000, 60_000
 	// bucketUnits is the nominal size of a lease on a bucket, which its holder never uses up.
 	bucketUnits = 1 << 40
-	// A bucket's lease stores one of these values instead of its units. Before Sixth, the holder may be a release that
+	// A bucket's lease stores one of these values instead of its units. Before VersionBudgets, the holder may be a release that
 	// ignores Pace.Leasable.
 	wholeBucket, partOfBucket = 1, 2
 	// leasableParts is the inverse of the share of a slow bucket's burst that its holder may take.
@@ -127,7 +127,7 @@ func (c *counter) setBucketDebt(s *State, debt int64) {
 	w := &c.window
 	debt = min(max(debt, 0), maxDebt)
 	w.used, w.ends = uint64(s.now*millisecond+debt), s.now+max(debt/millisecond+1, bucketLinger)
-	if s.version >= Sixth {
+	if s.version >= VersionBudgets {
 		w.ends = max(w.ends, s.now+debt/millisecond+1+backdatedMillis)
 	}
 	if len(w.leases) > 0 {
@@ -253,7 +253,7 @@ func (c *counter) applyBucketReport(s *State, h holder, r Report) {
 // holder couldn't admit anything, and none while bulk leases set units aside, which the holder would not know about.
 func (c *counter) grantBucket(s *State, h holder, r Report) Grant {
 	w, extent := &c.window, uint64(wholeBucket)
-	if s.version >= Sixth {
+	if s.version >= VersionBudgets {
 		extent = partOfBucket
 	}
 	asks := r.Common && r.Window == 0 && len(w.leases) == 0 && !c.shared && (extent == wholeBucket || c.pace().Leasable() > 0)

@@ -13,7 +13,7 @@ func TestBucketKeepsUnitsAcrossPlans(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			limit := Limit{Max: 1, ResetSeconds: 3600, Burst: 5, By: ByConsumer, MaxCallers: 10, AdmittedOnly: true, Plans: []Plan{other}}
 			d := newDesk(t, 3)
-			d.Upgrade(Fifth)
+			d.Upgrade(VersionCaps)
 			d.BeginBatches(testLeases)
 			d.SetLimits("p", []Limit{limit}, "")
 			r := d.Rules("p")[0]
@@ -58,7 +58,7 @@ func TestPaceConvert(t *testing.T) {
 
 // TestLostBucketLease checks what a lost holder costs, which depends on the version that granted its lease.
 func TestLostBucketLease(t *testing.T) {
-	for granted, want := range map[Version]uint32{Fifth: 0, Sixth: 944} {
+	for granted, want := range map[Version]uint32{VersionCaps: 0, VersionBudgets: 944} {
 		limit := Limit{Max: 1000, ResetSeconds: 86_400, Burst: 1000, AdmittedOnly: true}
 		d := newDesk(t, 3)
 		d.Upgrade(granted)
@@ -69,7 +69,7 @@ func TestLostBucketLease(t *testing.T) {
 		}
 		admits(6)
 		d.from("n1", Batch{Reports: []Report{{Counter: id, Want: 1, Common: true}}})
-		d.Upgrade(Sixth)
+		d.Upgrade(VersionBudgets)
 		d.after(1000)
 		admits(1) // recalls the lease
 		d.after(0)

@@ -5,7 +5,7 @@ package quota
 // applies to the next request. Like a balance, it keeps a request's units reserved until it has been served, which lists them
 // as lost if the node fails.
 //
-// Budgets need Sixth.
+// Budgets need VersionBudgets.
 
 const (
 	// Budgets is the name under which the state keeps the budgets' rule. No API can have it.

@@ -15,7 +15,7 @@ import (
 //   - When the log needs the units that are set aside, it recalls them from that one window. A holder confirms by
 //     reporting everything with a replica that has seen the recall. A lost lease's units are written off.
 //
-// Bulk leases need Fifth. bulk_size.go says which limits get them, and bulk_bucket.go adapts them to token buckets.
+// Bulk leases need VersionCaps. bulk_size.go says which limits get them, and bulk_bucket.go adapts them to token buckets.
 
 // maxBulkLeases bounds a rule's list of bulk leases, which every decision scans.
 const maxBulkLeases = 256
@@ -43,14 +43,14 @@ type BulkReport struct {
 type BulkUse struct {
 	Caller Digest
 	// Ends identifies the window by its end, as in BulkView. If it is 0, Taken may say when the units were taken, in cluster
-	// time and never too early. Taken needs Sixth.
+	// time and never too early. Taken needs VersionBudgets.
 	Ends, Taken int64
 	// Units counts the admitted units. Unserved counts units of this report or an earlier one whose requests the
 	// gateway has rejected after all.
 	Units, Unserved uint32
-	// Resumed counts units that an earlier use listed as Unserved only because their requests were queued. It needs Sixth.
+	// Resumed counts units that an earlier use listed as Unserved only because their requests were queued. It needs VersionBudgets.
 	Resumed uint32
-	// Reserved is the part of Units that is still to be settled; see Result.BulkWindows. It needs Sixth.
+	// Reserved is the part of Units that is still to be settled; see Result.BulkWindows. It needs VersionBudgets.
 	Reserved uint32
 	// LimitValue has the same meaning as in Item.
 	LimitValue uint64
@@ -191,7 +191,7 @@ func (c *counter) recallBulk(s *State) bool {
 	w.used += lost
 	w.lost += lost
 	w.bulkClosed = true
-	if lost > 0 && s.version >= Sixth { // a lease that is older than the lost one may have all remaining units
+	if lost > 0 && s.version >= VersionBudgets { // a lease that is older than the lost one may have all remaining units
 		c.drainExcess(s)
 	}
 	return true
@@ -273,7 +273,7 @@ func (s *State) ViewBulk(node string, incarnation uint64, item Item) (v BulkView
 	w.limitValue = max(r.keptLimit(w.limitValue, w.revision), min(w.limitValue, item.LimitValue))
 	aside, _ := c.aside()
 	v.Open = c.next == nil && w.ends != 0 && w.bulkRecalled == 0 && w.rejectedCost == 0 && aside > 0 && w.pool() >= aside
-	if s.version < Sixth && v.Ends == 0 && r.limit.IsRecorded() {
+	if s.version < VersionBudgets && v.Ends == 0 && r.limit.IsRecorded() {
 		v.Open = false // these versions can't match a correction to a window whose end the node didn't know
 	}
 	v.Max, v.Left, v.Used = w.whole(), c.free(), w.used
@@ -354,7 +354,7 @@ func (s *State) countUse(h holder, r *rule, l *bulkLease, use BulkUse) (reserved
 	if aside, _ := c.aside(); w.pool() < aside { // holders stop here anyway, so collect their confirmations early
 		c.recallBulk(s)
 	}
-	if s.version >= Sixth { // a report on a lost lease may find the remaining units leased
+	if s.version >= VersionBudgets { // a report on a lost lease may find the remaining units leased
 		c.drainExcess(s)
 	}
 	s.alert(c)
@@ -427,7 +427,7 @@ func (s *State) billEnded(r *rule, caller Digest, ends, served int64) {
 	s.ended.Ascend(&ended{rule: r.id, caller: caller}, func(e *ended) bool {
 		own := e.rule == r.id && e.caller == caller
 		// A correction that names no end belongs to the latest window, which a reset may have ended in the meantime.
-		if own && (e.ends == ends || ends == 0 && served < 0 && s.version >= Sixth) {
+		if own && (e.ends == ends || ends == 0 && served < 0 && s.version >= VersionBudgets) {
 			window = e.windowID
 		}
 		return own

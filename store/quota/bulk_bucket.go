@@ -5,7 +5,7 @@ package quota
 //   - A lost lease's units are taken from each bucket once, with its next decision.
 //   - A recall is lifted once the bucket has recovered.
 //
-// Buckets get bulk leases from Sixth on.
+// Buckets get bulk leases from VersionBudgets on.
 
 // recallEntries is the number of entries for which a bucket's recall lasts at least, so that other requests can't lift it
 // before the one that caused it has been decided.

@@ -49,8 +49,8 @@ func (r reader) bulkReports(latest Version) []BulkReport {
 
 func (r reader) bulkUse(latest Version) BulkUse {
 	use := BulkUse{
-		Caller: r.digest(), Ends: r.time("ends"), Units: uint32(r.Uint("units", 0, MaxBulkUnits+(isTaken+MaxBulkUnits*reservedUnit)*bit(latest >= Sixth))),
-		Unserved: uint32(r.Uint("unserved", 0, MaxBulkUnits+MaxBulkUnits*resumedUnit*bit(latest >= Sixth))), LimitValue: r.limitValue(latest),
+		Caller: r.digest(), Ends: r.time("ends"), Units: uint32(r.Uint("units", 0, MaxBulkUnits+(isTaken+MaxBulkUnits*reservedUnit)*bit(latest >= VersionBudgets))),
+		Unserved: uint32(r.Uint("unserved", 0, MaxBulkUnits+MaxBulkUnits*resumedUnit*bit(latest >= VersionBudgets))), LimitValue: r.limitValue(latest),
 	}
 	use.Units, use.Reserved = use.Units%reservedUnit, use.Units/reservedUnit
 	use.Unserved, use.Resumed = use.Unserved%resumedUnit, use.Unserved/resumedUnit

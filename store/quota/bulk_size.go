@@ -10,7 +10,7 @@ const (
 	// All bulk leases on a quota's window together, lost ones included, cover at most one part in quotaParts of the
 	// smallest plan's limit.
 	quotaParts = 100
-	// From Sixth on, a limit that recovers within rateSeconds is a rate. Each of its leases covers at most one part in
+	// From VersionBudgets on, a limit that recovers within rateSeconds is a rate. Each of its leases covers at most one part in
 	// rateParts, and all of them together one part in allRateParts.
 	rateSeconds, rateParts, allRateParts = 60, 20, 4
 	// bulkMillis is the usual duration of a bulk lease. It outlasts several reports, but requests near a limit can
@@ -44,13 +44,15 @@ func (l *Limit) recoveryMillis() int64 {
 type bulkSize struct{ each, all uint64 }
 
 // IsRate reports whether the limit gets the larger bulk leases of a rate.
-func (l *Limit) IsRate(v Version) bool { return v >= Sixth && l.recoveryMillis() <= rateSeconds*1000 }
+func (l *Limit) IsRate(v Version) bool {
+	return v >= VersionBudgets && l.recoveryMillis() <= rateSeconds*1000
+}
 
 // bulkSize returns the zero value if the limit's kind or size allows no bulk leases.
 func (l *Limit) bulkSize(p Params, v Version) bulkSize {
 	units, _ := l.extent()
 	switch {
-	case v < Fifth || !l.Kind().Traits().BulkLeases || l.By == ByAll || l.Shadow || len(l.Regions) > 0:
+	case v < VersionCaps || !l.Kind().Traits().BulkLeases || l.By == ByAll || l.Shadow || len(l.Regions) > 0:
 		return bulkSize{}
 	case l.IsRate(v):
 		return bulkSize{min(units/rateParts, MaxBulkUnits), units / allRateParts}

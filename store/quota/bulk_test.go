@@ -11,7 +11,7 @@ import (
 func TestRestoreOfBulkLeasesIsDeterministic(t *testing.T) {
 	fresh := func() *desk {
 		d := newDesk(t, 3)
-		d.Upgrade(Fifth)
+		d.Upgrade(VersionCaps)
 		d.BeginBatches(testLeases)
 		return d
 	}
@@ -26,7 +26,7 @@ func TestRestoreOfBulkLeasesIsDeterministic(t *testing.T) {
 	}
 	var first []byte
 	for range 20 {
-		backup, err := DecodeState(source.Append(nil), Fifth)
+		backup, err := DecodeState(source.Append(nil), VersionCaps)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +45,7 @@ func TestRestoreOfBulkLeasesIsDeterministic(t *testing.T) {
 // ends before the units that are set aside for bulk leases begin.
 func TestLeaseLeavesWhatIsSetAside(t *testing.T) {
 	var s scenario
-	s.deploy(Sixth, []Limit{{Max: 4000, Period: Period{Hour, "UTC"}, By: ByIP, MaxCallers: DefaultMaxCallers}}, 1, false)
+	s.deploy(VersionBudgets, []Limit{{Max: 4000, Period: Period{Hour, "UTC"}, By: ByIP, MaxCallers: DefaultMaxCallers}}, 1, false)
 	state := s.stateOf("")
 	ann := counterOf(state.Rules("api")[0], []byte("ann"))
 	for i := range 10 {
@@ -62,7 +62,7 @@ func TestLeaseLeavesWhatIsSetAside(t *testing.T) {
 func TestOverflowWaitsForBulkLeases(t *testing.T) {
 	const most = 1000
 	var s scenario
-	s.deploy(Sixth, []Limit{{Max: 4000, Period: Period{Hour, "UTC"}, By: ByIP, MaxCallers: most}}, 1, false)
+	s.deploy(VersionBudgets, []Limit{{Max: 4000, Period: Period{Hour, "UTC"}, By: ByIP, MaxCallers: most}}, 1, false)
 	state := s.stateOf("")
 	rule := state.Rules("api")[0]
 	s.send("n1", Batch{Bulks: []BulkReport{{Rule: rule.ID, Seen: state.entries, Want: 10}}})
@@ -92,18 +92,18 @@ func TestBulkSizes(t *testing.T) {
 		version Version
 		want    bulkSize
 	}{
-		{"the smallest rate", Limit{Max: 20, ResetSeconds: 1}, Sixth, bulkSize{1, 5}},
-		{"a smaller one", Limit{Max: 19, ResetSeconds: 1}, Sixth, bulkSize{0, 4}},
-		{"a smaller plan", Limit{Max: 100, ResetSeconds: 1, Plans: []Plan{{Name: "free", Max: 10}}}, Sixth, bulkSize{0, 2}},
-		{"a minute", Limit{Max: 60, ResetSeconds: 60}, Sixth, bulkSize{3, 15}},
-		{"a calendar minute", Limit{Max: 600, Period: Period{Minute, "UTC"}}, Sixth, bulkSize{4, 150}},
-		{"a longer window", Limit{Max: 600, ResetSeconds: 61}, Sixth, bulkSize{4, 6}},
-		{"a bucket", Limit{Max: 20, ResetSeconds: 1, Burst: 40}, Sixth, bulkSize{2, 10}},
-		{"a bucket that takes longer than a minute to fill", Limit{Max: 1, ResetSeconds: 1, Burst: 600}, Sixth, bulkSize{}},
-		{"a plan that does", Limit{Max: 20, ResetSeconds: 1, Burst: 40, Plans: []Plan{{Name: "slow", Max: 1, Burst: 61}}}, Sixth, bulkSize{}},
-		{"a rate before feature level 8", Limit{Max: 200, ResetSeconds: 1}, Fifth, bulkSize{}},
-		{"a minute before feature level 8", Limit{Max: 200, ResetSeconds: 60}, Fifth, bulkSize{2, 2}},
-		{"a bucket before feature level 8", Limit{Max: 400, ResetSeconds: 1, Burst: 400}, Fifth, bulkSize{}},
+		{"the smallest rate", Limit{Max: 20, ResetSeconds: 1}, VersionBudgets, bulkSize{1, 5}},
+		{"a smaller one", Limit{Max: 19, ResetSeconds: 1}, VersionBudgets, bulkSize{0, 4}},
+		{"a smaller plan", Limit{Max: 100, ResetSeconds: 1, Plans: []Plan{{Name: "free", Max: 10}}}, VersionBudgets, bulkSize{0, 2}},
+		{"a minute", Limit{Max: 60, ResetSeconds: 60}, VersionBudgets, bulkSize{3, 15}},
+		{"a calendar minute", Limit{Max: 600, Period: Period{Minute, "UTC"}}, VersionBudgets, bulkSize{4, 150}},
+		{"a longer window", Limit{Max: 600, ResetSeconds: 61}, VersionBudgets, bulkSize{4, 6}},
+		{"a bucket", Limit{Max: 20, ResetSeconds: 1, Burst: 40}, VersionBudgets, bulkSize{2, 10}},
+		{"a bucket that takes longer than a minute to fill", Limit{Max: 1, ResetSeconds: 1, Burst: 600}, VersionBudgets, bulkSize{}},
+		{"a plan that does", Limit{Max: 20, ResetSeconds: 1, Burst: 40, Plans: []Plan{{Name: "slow", Max: 1, Burst: 61}}}, VersionBudgets, bulkSize{}},
+		{"a rate before feature level 8", Limit{Max: 200, ResetSeconds: 1}, VersionCaps, bulkSize{}},
+		{"a minute before feature level 8", Limit{Max: 200, ResetSeconds: 60}, VersionCaps, bulkSize{2, 2}},
+		{"a bucket before feature level 8", Limit{Max: 400, ResetSeconds: 1, Burst: 400}, VersionCaps, bulkSize{}},
 	} {
 		c.limit.By = ByIP
 		if got := c.limit.bulkSize(scenarioLeases, c.version); got != c.want {
@@ -122,7 +122,7 @@ type bulkRate struct {
 func newBulkRate(limit Limit) *bulkRate {
 	r := new(bulkRate)
 	limit.By, limit.MaxCallers = ByIP, DefaultMaxCallers
-	r.deploy(Sixth, []Limit{limit}, 3, false)
+	r.deploy(VersionBudgets, []Limit{limit}, 3, false)
 	r.State = r.stateOf("")
 	r.ann = counterOf(r.Rules("api")[0], []byte("ann"))
 	r.report()
@@ -203,7 +203,7 @@ func TestBulkUseDatesItsWindow(t *testing.T) {
 	for _, c := range []struct{ age, left int64 }{{30, 970}, {-5, 1000}, {900, 1000 - backdatedMillis}} {
 		r := newBulkRate(Limit{Max: 20, ResetSeconds: 1})
 		r.report(BulkUse{Caller: r.ann.Caller, Units: 1, Taken: r.Now() - c.age})
-		sent, err := DecodeBatch(r.batches["n1"].Append(nil), Sixth)
+		sent, err := DecodeBatch(r.batches["n1"].Append(nil), VersionBudgets)
 		if err != nil || sent.Bulks[0].Uses[0] != r.batches["n1"].Bulks[0].Uses[0] {
 			t.Fatalf("the use is decoded as %+v, %v", sent, err)
 		}

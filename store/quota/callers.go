@@ -82,7 +82,7 @@ func (s *State) get(r *rule, d Digest) *counter {
 		}
 		former := c.window.ends
 		c.turn(s.now)
-		if c.window.ends != former && s.version >= Sixth {
+		if c.window.ends != former && s.version >= VersionBudgets {
 			s.spare(r, callerEnd{former, d})
 		}
 		return c

@@ -152,14 +152,14 @@ func TestRaisedByDeployment(t *testing.T) {
 		{"all calls", all, func(n uint32) Take { return take(n, 1) }},
 		{"a caller", own, func(n uint32) Take { return calling(n, 1, 1) }},
 	} {
-		for _, v := range []Version{Third, Fourth} {
+		for _, v := range []Version{VersionCallers, VersionCommonLeases} {
 			d := strictDesk(t, one.limit)
 			d.Upgrade(v)
 			d.says(one.name, d.decides(one.take(5)), 5, 3)
 			raised := one.limit
 			raised.Max = 10
 			d.SetLimits("d", []Limit{raised}, "")
-			if v == Third {
+			if v == VersionCallers {
 				d.says(one.name+", older rules", d.decides(one.take(9)), 9, 0)
 				continue
 			}
@@ -452,7 +452,7 @@ type crowd struct {
 	were     [][]byte
 	admitted map[int64]uint64 // by window
 	most     map[int64]uint64
-	// From version Fourth on, callers' windows last an hour and are recorded.
+	// From VersionCommonLeases on, callers' windows last an hour and are recorded.
 	version Version
 	seconds uint32
 	// all, ip and consumer are the IDs of the rules.
@@ -460,9 +460,9 @@ type crowd struct {
 }
 
 func newCrowd(t *rapid.T) *crowd {
-	b := &crowd{t: t, s: NewState(), other: NewState(), admitted: map[int64]uint64{}, most: map[int64]uint64{}, version: Third, seconds: 2}
+	b := &crowd{t: t, s: NewState(), other: NewState(), admitted: map[int64]uint64{}, most: map[int64]uint64{}, version: VersionCallers, seconds: 2}
 	if b.pick(2) == 0 {
-		b.version, b.seconds = Fourth, 3600
+		b.version, b.seconds = VersionCommonLeases, 3600
 	}
 	b.both(func(s *State) {
 		s.Upgrade(b.version)
@@ -487,10 +487,10 @@ func (b *crowd) deploy() {
 		{Max: limit(), ResetSeconds: b.seconds, By: ByIP, MaxCallers: 3},
 		{Max: limit(), Period: Period{Minute, "UTC"}, By: ByConsumer, MaxCallers: 4, Plans: []Plan{{Name: "pro", Max: 60}}, Alerts: []uint8{80}},
 	}
-	if b.version >= Fourth {
+	if b.version >= VersionCommonLeases {
 		list[2].Period.Unit = Hour
 	}
-	renew := b.version >= Fourth && b.pick(3) == 0 // replace the limits with new ones
+	renew := b.version >= VersionCommonLeases && b.pick(3) == 0 // replace the limits with new ones
 	b.both(func(s *State) {
 		if renew {
 			s.SetLimits("d", nil, "salt")
@@ -522,7 +522,7 @@ func (b *crowd) step() {
 	switch b.pick(8) {
 	case 0:
 		ms := int64(b.pick(1500))
-		if b.version >= Fourth && b.pick(3) == 0 {
+		if b.version >= VersionCommonLeases && b.pick(3) == 0 {
 			ms = int64([]int{11_000, 61_000, 3_600_000}[b.pick(3)])
 		}
 		b.both(func(s *State) { s.Advance(s.Now() + ms) })
@@ -555,7 +555,7 @@ func (b *crowd) step() {
 
 func (b *crowd) batch() {
 	b.seq++
-	f := &Batch{Node: "n1", Incarnation: 1, Seq: b.seq, Version: Third}
+	f := &Batch{Node: "n1", Incarnation: 1, Seq: b.seq, Version: VersionCallers}
 	for range 1 + b.pick(3) {
 		t := Take{N: uint32(1 + b.pick(12)), Units: uint32(1 + b.pick(3)), Reserve: b.pick(4) == 0, Items: []Item{{ID: of(b.all)}}}
 		for _, rule := range []uint64{b.ip, b.consumer} {

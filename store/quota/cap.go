@@ -5,7 +5,7 @@ import "strings"
 // A spending cap is a limit on the units that an API sends to one of its backend targets. It remembers no
 // rejection, so units that come back or are added are available to the very next request.
 //
-// Caps need Fifth.
+// Caps need VersionCaps.
 
 // targetPrefix begins the Endpoint of every cap. No route's ID can begin with it.
 const targetPrefix = "target:"

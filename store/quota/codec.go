@@ -28,7 +28,7 @@ func (r reader) time(name string) int64 { return int64(r.Uint(name, 0, math.MaxI
 
 // Append appends the batch, encoded according to b.Version.
 func (b *Batch) Append(buf []byte) []byte {
-	if b.Version >= Third {
+	if b.Version >= VersionCallers {
 		return b.appendThird(buf)
 	}
 	buf = wire.AppendString(buf, b.Node)
@@ -65,7 +65,9 @@ func DecodeBatch(b []byte, latest Version) (*Batch, error) {
 
 // DecodeOldBatch is like DecodeBatch for log entries of feature level 1, whose varints may be longer than
 // necessary.
-func DecodeOldBatch(b []byte) (*Batch, error) { return decodeBatch(b, wire.NewOldReader(b), First) }
+func DecodeOldBatch(b []byte) (*Batch, error) {
+	return decodeBatch(b, wire.NewOldReader(b), VersionInitial)
+}
 
 // BatchNode returns the sender of an encoded batch, or "" if it cannot be decoded.
 func BatchNode(b []byte) string {
@@ -81,8 +83,8 @@ func decodeBatch(b []byte, of *wire.Reader, latest Version) (*Batch, error) {
 	r := reader{of}
 	var f *Batch
 	switch third := r.Next(batchThird); {
-	case third && latest < Third:
-		return nil, errVersion(Third)
+	case third && latest < VersionCallers:
+		return nil, errVersion(VersionCallers)
 	case third:
 		f = r.batchThird(latest)
 	default:
@@ -96,7 +98,7 @@ func decodeBatch(b []byte, of *wire.Reader, latest Version) (*Batch, error) {
 
 func (r reader) batchFirst() *Batch {
 	return &Batch{
-		Version:     First,
+		Version:     VersionInitial,
 		Node:        r.String("node", 1, maxNodeBytes),
 		Incarnation: r.number("incarnation"),
 		Seq:         r.Uint("seq", 1, 1<<63),
@@ -140,7 +142,7 @@ func (r reader) charge() Charge {
 
 // Append appends the result, encoded according to res.Version.
 func (res Result) Append(b []byte) []byte {
-	if res.Version >= Third {
+	if res.Version >= VersionCallers {
 		return res.appendThird(b)
 	}
 	b = wire.AppendUints(b, bit(res.Stale), uint64(res.Now), uint64(len(res.Decisions)))
@@ -191,7 +193,7 @@ func (r reader) result() Result {
 		return res
 	}
 	return Result{
-		Version: First,
+		Version: VersionInitial,
 		Stale:   kind == 1,
 		Now:     r.time("now"),
 		Decisions: wire.List(r.Reader, "decisions", MaxBatchItems, func() Decision {
@@ -374,7 +376,7 @@ func (r reader) units(name string, least uint64) uint64 {
 
 // limitValue decodes Item.LimitValue.
 func (r reader) limitValue(latest Version) uint64 {
-	if latest < Fifth {
+	if latest < VersionCaps {
 		return r.units("limit", 0)
 	}
 	return r.Uint("limit", 0, 1<<(2*burstBits)-1)
@@ -382,7 +384,7 @@ func (r reader) limitValue(latest Version) uint64 {
 
 // flags decodes up to n flags. Before feature level 6, only the first flag is allowed.
 func (r reader) flags(name string, n int, latest Version) uint64 {
-	if latest < Fourth {
+	if latest < VersionCommonLeases {
 		n = 1
 	}
 	return r.Uint(name, 0, 1<<n-1)
@@ -391,7 +393,7 @@ func (r reader) flags(name string, n int, latest Version) uint64 {
 func (r reader) batchThird(latest Version) *Batch {
 	var items slab[Item]
 	f := &Batch{
-		Version:     Third,
+		Version:     VersionCallers,
 		Node:        r.String("node", 1, maxNodeBytes),
 		Incarnation: r.number("incarnation"),
 		Seq:         r.Uint("seq", 1, 1<<63),
@@ -406,7 +408,7 @@ func (r reader) batchThird(latest Version) *Batch {
 				Counter: r.id(0, 0), Window: r.time("window"), Spent: r.number("spent"), Back: r.number("back"),
 				Reserved: r.number("reserved"), Want: uint32(r.Uint("want", 0, math.MaxUint32)),
 			}
-			flags := r.flags("flags", 3+int(bit(latest >= Fifth)+bit(latest >= Seventh)), latest)
+			flags := r.flags("flags", 3+int(bit(latest >= VersionCaps)+bit(latest >= VersionRefunds)), latest)
 			one.Dollars = flags&16 != 0
 			one.Paced = flags&8 != 0
 			if one.Paced {
@@ -423,11 +425,11 @@ func (r reader) batchThird(latest Version) *Batch {
 			return SignatureUse{r.String("domain", 1, maxDomainBytes), r.digest(), r.time("at")}
 		}),
 	}
-	if latest >= Fourth && r.Left() {
+	if latest >= VersionCommonLeases && r.Left() {
 		f.Corrections = wire.List(r.Reader, "corrections", MaxBatchItems, func() Correction {
 			return Correction{r.id(0, 0), r.time("window"), wire.Unzigzag(r.units("served", 0)), wire.Unzigzag(r.units("waits", 0))}
 		})
-		if latest >= Fifth && r.Left() {
+		if latest >= VersionCaps && r.Left() {
 			f.Bulks = r.bulkReports(latest)
 			if len(f.Bulks) == 0 {
 				r.Fail("an empty list of bulk reports")
@@ -454,8 +456,8 @@ func (r reader) takeThird(items *slab[Item], latest Version) Take {
 	t.N = uint32(r.Uint("calls", 1, MaxRequests))
 	t.Units = uint32(r.Uint("units", 1, MaxUnits))
 	known := 2
-	if latest >= Fifth {
-		known = 4 + int(bit(latest >= Sixth))
+	if latest >= VersionCaps {
+		known = 4 + int(bit(latest >= VersionBudgets))
 	}
 	flags := r.flags("flags", known, latest)
 	t.Reserve, t.Recall, t.Provisional = flags&1 != 0, flags&2 != 0, flags&8 != 0
@@ -534,7 +536,7 @@ func (res Result) appendThird(b []byte) []byte {
 func (r reader) resultThird(stale bool) Result {
 	var taken slab[Taken]
 	return Result{
-		Version: Third,
+		Version: VersionCallers,
 		Stale:   stale,
 		Now:     r.time("now"),
 		Decisions: wire.List(r.Reader, "decisions", MaxBatchItems, func() Decision {

@@ -100,7 +100,7 @@ type window struct {
 	// once they have been released or written off.
 	bulkRecalled uint64
 	bulkClosed   bool
-	// writeOffs lists the lost and refunded units by holder. It needs Seventh.
+	// writeOffs lists the lost and refunded units by holder. It needs VersionRefunds.
 	writeOffs writeOffs
 	tally
 }
@@ -149,7 +149,7 @@ func (w *window) whole() uint64 { return uint64(max(int64(w.limitValue)+w.adjust
 func (w *window) added() uint64 { return uint64(max(w.adjust, 0)) }
 
 // shownUsed returns the usage for a Result, which earlier versions must encode unchanged.
-func (w *window) shownUsed(s *State) uint64 { return w.used * bit(s.version >= Sixth) }
+func (w *window) shownUsed(s *State) uint64 { return w.used * bit(s.version >= VersionBudgets) }
 
 // leased returns the number of units that nodes hold.
 func (w *window) leased() (n uint64) {
@@ -214,7 +214,7 @@ func (c *counter) startsStrict(s *State) bool {
 }
 
 func (s *State) nextWindowID() int64 {
-	if s.version < Third {
+	if s.version < VersionCallers {
 		return s.now
 	}
 	s.windowID = max(s.windowID, s.now) + 1
@@ -261,7 +261,7 @@ func (c *counter) endDraining(s *State) {
 	}
 	c.writeOff(s)
 	c.payDebt()
-	if s.version >= Third {
+	if s.version >= VersionCallers {
 		w.drained = 0
 	}
 	c.enterPhase(s, Strict)
@@ -305,7 +305,9 @@ func (c *counter) hasWindowID(s *State, windowID int64) bool {
 
 // keepsFirstID reports whether formerWindowID is the window's first ID, however often that has changed. The overflow counter
 // remembers only one former ID, because those in between may belong to its callers' own windows.
-func (c *counter) keepsFirstID(s *State) bool { return c.isShared() || s.version >= Sixth && !c.shared }
+func (c *counter) keepsFirstID(s *State) bool {
+	return c.isShared() || s.version >= VersionBudgets && !c.shared
+}
 
 // giveBack returns n units to the given window. An exhausted window ignores them, because it would otherwise
 // admit a request after rejecting one (guarantee 3 in docs/concepts/guarantees.md).
@@ -327,7 +329,7 @@ func (c *counter) setLimit(s *State, limitValue uint64) {
 	w := &c.window
 	switch {
 	case !c.running(s.now):
-	case s.version >= Fourth:
+	case s.version >= VersionCommonLeases:
 		c.raise(s, limitValue, w.adjust)
 	case w.phase != Exhausted:
 		w.limitValue = limitValue

@@ -92,7 +92,7 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 			p.lacks = p.known && p.fits == admitted
 			d.RetryAfter = max(d.RetryAfter, p.reject(s, by, admitted, n, t))
 		}
-		if by != nil && s.version >= Sixth && len(parts) > 1 {
+		if by != nil && s.version >= VersionBudgets && len(parts) > 1 {
 			d.RetryAfter = max(d.RetryAfter, p.c.lacksUntil(s, p.units)-s.now)
 		}
 		p.done(s)
@@ -107,7 +107,7 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 // awaitRegions marks the counters that are waiting for other regions, so that the node knows why its requests
 // are undecided.
 func (d *Decision) awaitRegions(s *State, parts []part) {
-	if s.version < Fifth {
+	if s.version < VersionCaps {
 		return
 	}
 	for i := range parts {
@@ -189,7 +189,7 @@ func (c *counter) openFor(s *State, shown uint64) bool {
 	switch {
 	case len(limit.Plans) > 0 && !c.shared && own == nil:
 		c.followPlan(s, limitValue)
-	case limitValue != w.limitValue && (len(limit.Plans) == 0 || s.version >= Sixth):
+	case limitValue != w.limitValue && (len(limit.Plans) == 0 || s.version >= VersionBudgets):
 		c.setLimit(s, limitValue) // a deploy changed the limit since the counter was last used
 	}
 	if len(limit.Plans) == 0 {
@@ -234,7 +234,7 @@ func (p *part) judge(s *State, t *Take) {
 	p.known = p.final || out == 0
 	// Even a temporary rejection, which lasts only until reservations are settled, must wait for the other
 	// regions.
-	if rejects := p.final || p.known && s.version >= Fifth; !rejects || p.fits == n {
+	if rejects := p.final || p.known && s.version >= VersionCaps; !rejects || p.fits == n {
 		return
 	}
 	p.shortage = s.requestUnits(p.c)
@@ -357,7 +357,7 @@ func (c *counter) exhaust(s *State) {
 	w := &c.window
 	c.writeOff(s)
 	w.debt = 0
-	if s.version >= Third {
+	if s.version >= VersionCallers {
 		w.rejectedCost, w.drained = 1, 0
 	}
 	c.enterPhase(s, Exhausted)
@@ -420,7 +420,7 @@ func (s *State) charge(ch Charge) {
 	if r == nil || (r.total == nil) == (ch.Counter.Caller == Digest{}) {
 		return
 	}
-	if s.version < Third {
+	if s.version < VersionCallers {
 		r.total.open(s, r.limit.Max)
 		r.total.chargeFirst(s, ch.N)
 		return
@@ -442,7 +442,7 @@ func (s *State) charge(ch Charge) {
 	} else if r.limit.Shadow {
 		c.window.used += min(ch.N, math.MaxInt64-c.window.used)
 		c.window.take(holder{}, ch.N, false)
-		if c.window.used > c.window.max() && (s.version < Fifth || s.requestUnits(c) == rejectShort) {
+		if c.window.used > c.window.max() && (s.version < VersionCaps || s.requestUnits(c) == rejectShort) {
 			c.rejectCost(s, 1)
 		}
 	} else {

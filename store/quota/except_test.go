@@ -4,9 +4,9 @@ import "testing"
 
 func TestExceptSurvivesSnapshot(t *testing.T) {
 	s := NewState()
-	s.Upgrade(Fifth)
+	s.Upgrade(VersionCaps)
 	s.SetLimits("p", []Limit{{Max: 1, ResetSeconds: 60, AfterAuth: true, Except: []string{"a*c", "free", "status"}}}, "")
-	restored, err := DecodeState(s.Append(nil), Fifth)
+	restored, err := DecodeState(s.Append(nil), VersionCaps)
 	if err != nil {
 		t.Fatal(err)
 	}

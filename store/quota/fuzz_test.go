@@ -9,8 +9,8 @@ import (
 
 // allVersions returns every version, oldest first. There is no version 2.
 func allVersions() []Version {
-	all := []Version{First}
-	for v := Third; v <= Latest; v++ {
+	all := []Version{VersionInitial}
+	for v := VersionCallers; v <= VersionLatest; v++ {
 		all = append(all, v)
 	}
 	return all
@@ -20,15 +20,15 @@ func allVersions() []Version {
 func limitsAt(v Version) []Limit {
 	hour := Period{Hour, "UTC"}
 	limits := []Limit{condition("", 300, 60), condition("GET /x", 500, 1)}
-	if v >= Third {
+	if v >= VersionCallers {
 		limits = append(limits, byIP(500), Limit{Max: 900, Period: hour, Shadow: true, Alerts: []uint8{1}},
 			Limit{Endpoint: "fixed", Max: 50, ResetSeconds: 1, Fixed: true})
 	}
-	if v >= Fourth {
+	if v >= VersionCommonLeases {
 		limits = append(limits, Limit{Max: 900, Period: hour, Regions: []RegionShare{{"eu", 1}, {"us", 2}}},
 			Limit{Endpoint: "meter", Max: MeterMax, Period: hour, Meter: true})
 	}
-	if v >= Fifth {
+	if v >= VersionCaps {
 		limits = append(limits, Limit{Max: 10, ResetSeconds: 1, Burst: 20, AdmittedOnly: true}, BalanceLimit(Period{Month, "UTC"}, 5),
 			Limit{Max: 100, Period: hour, By: ByConsumer, MaxCallers: 9, AfterAuth: true, AdmittedOnly: true, ThenPrepaid: true},
 			Limit{Endpoint: TargetEndpoint("provider"), Max: 900, Period: hour, AdmittedOnly: true})
@@ -42,14 +42,14 @@ func busyAt(tb testing.TB, v Version) *State {
 	s.Upgrade(v)
 	s.SetMembers(3)
 	s.Advance(500_000 * 3_600_000)
-	if v >= Fourth {
+	if v >= VersionCommonLeases {
 		s.ApplyRegions(&RegionEntry{Self: "eu", Linked: []string{"us"}})
 	}
 	s.SetLimits("d", limitsAt(v), "")
 	for _, end := range ends(s) {
 		s.SetEnd(end)
 	}
-	if v >= Fifth {
+	if v >= VersionCaps {
 		if _, err := s.TopUp("d", "alice", TopUp{ID: "first", Amount: 1000}); err != nil {
 			tb.Fatal(err)
 		}
@@ -67,9 +67,9 @@ func batchOnAll(s *State, incarnation uint64) *Batch {
 		if r.By != ByAll {
 			id.Caller = DigestOf(r.Seed, []byte("alice"))
 		}
-		b.Takes = append(b.Takes, Take{N: 3, Units: 1, Reserve: s.version >= Third, Items: []Item{{ID: id}}})
+		b.Takes = append(b.Takes, Take{N: 3, Units: 1, Reserve: s.version >= VersionCallers, Items: []Item{{ID: id}}})
 		b.Reports = append(b.Reports, Report{Counter: id, Want: 10})
-		if s.version >= Fifth && r.By != ByAll {
+		if s.version >= VersionCaps && r.By != ByAll {
 			b.Bulks = append(b.Bulks, BulkReport{Rule: r.ID, Want: 9})
 		}
 	}
@@ -85,7 +85,7 @@ func FuzzDecodeBatch(f *testing.F) {
 		}
 		f.Add(b, uint8(v))
 	}
-	f.Add((&Batch{Node: "n1", Incarnation: 2, Seq: 1, Version: Fifth, Bulks: []BulkReport{{Rule: 3, Want: 9, Uses: []BulkUse{{Caller: Digest{1}, Units: 2}}}}}).Append(nil), uint8(Fifth))
+	f.Add((&Batch{Node: "n1", Incarnation: 2, Seq: 1, Version: VersionCaps, Bulks: []BulkReport{{Rule: 3, Want: 9, Uses: []BulkUse{{Caller: Digest{1}, Units: 2}}}}}).Append(nil), uint8(VersionCaps))
 	f.Fuzz(func(t *testing.T, b []byte, version uint8) {
 		v := Version(version)
 		if !slices.Contains(allVersions(), v) {

@@ -65,7 +65,7 @@ func (s *State) checkRule(r *rule, fail func(string, ...any)) {
 		if _, indexed := cs.ends.Get(callerEnd{b.indexed, b.caller}); !indexed {
 			fail("a caller of rule %d is never removed", r.id)
 		}
-		if s.version >= Seventh && b.indexed != b.lastEnd() {
+		if s.version >= VersionRefunds && b.indexed != b.lastEnd() {
 			fail("a caller of rule %d would be removed at a different time after a snapshot", r.id)
 		}
 		check(*b.counter)
@@ -81,7 +81,7 @@ func (s *State) checkRule(r *rule, fail func(string, ...any)) {
 func (s *State) windowProblem(c *counter) string {
 	w, traits := &c.window, c.kind().Traits()
 	switch leased := w.leased(); {
-	case s.version < Third: // a removed node's leases share one anonymous holder
+	case s.version < VersionCallers: // a removed node's leases share one anonymous holder
 	case w.windowID > s.windowID || w.formerWindowID > w.windowID || w.first > w.windowID:
 		return "has an ID that was not issued, or is out of order"
 	case !isAscending(w.leases, func(a, b lease) int { return a.holder.compare(b.holder) }),

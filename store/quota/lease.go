@@ -93,7 +93,7 @@ func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 	if c.isBucket() {
 		return c.grantBucket(s, h, r)
 	}
-	if s.version >= Third {
+	if s.version >= VersionCallers {
 		c.writeOffForgotten(s, h, r)
 	}
 	if r.Next {
@@ -107,7 +107,7 @@ func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 		c.grant(s, h, r)
 	}
 	g := Grant{Phase: w.phase, Window: w.windowID, EndsIn: w.ends - s.now, Max: w.whole(), Used: w.shownUsed(s)}
-	if s.version >= Seventh {
+	if s.version >= VersionRefunds {
 		g.Added = w.added()
 	}
 	if l := w.leaseOf(h); l != nil && l.units > 0 && (r.Renew || r.Want > 0) && w.phase == Leasing {
@@ -281,7 +281,7 @@ const commonWhole = 2000
 
 // isCommon reports whether only the leader may lease the counter.
 func (c *counter) isCommon(s *State) bool {
-	return s.version >= Fourth && !c.shared && c.rule.limit.IsCommon(s.params)
+	return s.version >= VersionCommonLeases && !c.shared && c.rule.limit.IsCommon(s.params)
 }
 
 // isShort reports whether the leader leases each window in full.
@@ -314,7 +314,7 @@ func (c *counter) openNext(s *State, h holder) Grant {
 			windowID: s.nextWindowID(), start: w.ends, ends: w.ends + limit.Seconds()*1000, limitValue: limit.Max,
 			leases: []lease{{holder: h, units: limit.Max, term: s.terms.latest}},
 		}
-		if s.version >= Sixth { // a bulk lease may pay for a request just as this window starts
+		if s.version >= VersionBudgets { // a bulk lease may pay for a request just as this window starts
 			aside, _ := (&counter{rule: c.rule, caller: c.caller, window: *c.next}).aside()
 			c.next.leases[0].units -= min(aside, limit.Max-1)
 		}

@@ -403,7 +403,7 @@ func TestRejoinedNodeIsAnotherHolder(t *testing.T) {
 	d.report("n0", Report{Counter: of(1), Back: 7})
 	d.report("n2", Report{Counter: of(1), Back: 7})
 	d.reads("the others' does", 1, 1, 120, 879, Leasing)
-	restored, err := DecodeState(d.Append(nil), Third)
+	restored, err := DecodeState(d.Append(nil), VersionCallers)
 	if err != nil || !bytes.Equal(restored.Append(nil), d.Append(nil)) {
 		t.Fatalf("a snapshot of it: %v", err)
 	}
@@ -730,7 +730,7 @@ func TestSessionKeepsGrants(t *testing.T) {
 	f := &Batch{Node: "n1", Incarnation: 1, Seq: 1, Reports: []Report{{Counter: of(1), Want: 10}}, Takes: []Take{take(3, 1)}}
 	first := d.Apply(f)
 	d.after(500)
-	restored, err := DecodeState(d.Append(nil), Third)
+	restored, err := DecodeState(d.Append(nil), VersionCallers)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -772,7 +772,7 @@ type spenders struct {
 
 func newSpenders(t *rapid.T) *spenders {
 	b := &spenders{t: t, s: NewState(), admitted: map[[2]int64]uint64{}, limits: map[[2]int64]uint64{}}
-	b.s.Upgrade(rapid.SampledFrom([]Version{First, Third, Fourth}).Draw(t, "version"))
+	b.s.Upgrade(rapid.SampledFrom([]Version{VersionInitial, VersionCallers, VersionCommonLeases}).Draw(t, "version"))
 	b.s.Advance(1_000_000)
 	b.s.BeginBatches(testLeases)
 	b.s.SetMembers(3)

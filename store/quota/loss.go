@@ -1,6 +1,6 @@
 package quota
 
-// From Seventh on, a window lists what it has lost with failed nodes, and an operator can refund that. A loss is either
+// From VersionRefunds on, a window lists what it has lost with failed nodes, and an operator can refund that. A loss is either
 // a lease that the window has written off, or a lease or reservation that a failed node still holds. The latter needs no
 // log entry to be listed, and leaves the list if its holder returns. A holder that returns after a refund is charged for
 // what its requests really cost, and gives nothing back, so each unit is refunded once.
@@ -23,7 +23,7 @@ func (r *Reading) addFailures(s *State, c *counter, now int64) {
 	r.Stranded = w.stranded(s)
 
 	listsLosses := c.rule.limit.RefundsLosses() || c.kind() == KindAllowance
-	if s.version < Seventh || !listsLosses {
+	if s.version < VersionRefunds || !listsLosses {
 		return
 	}
 

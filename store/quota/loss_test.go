@@ -34,18 +34,18 @@ func (d till) admits(want uint32) {
 }
 
 func TestLossesFromBeforeTheUpgradeAreRefunded(t *testing.T) {
-	d := newLossTill(t, Sixth, 100)
+	d := newLossTill(t, VersionBudgets, 100)
 	d.reserve("n1", 1, 30)
 	d.silence()
 	d.refunds(0)
 
-	d.Upgrade(Seventh)
+	d.Upgrade(VersionRefunds)
 	d.refunds(30)
 	d.admits(100)
 }
 
 func TestRefundReopensAnExhaustedWindow(t *testing.T) {
-	d := newLossTill(t, Seventh, 100)
+	d := newLossTill(t, VersionRefunds, 100)
 	d.reserve("n1", 1, 100)
 	d.Forget("n1")
 	d.admits(0)
@@ -55,7 +55,7 @@ func TestRefundReopensAnExhaustedWindow(t *testing.T) {
 }
 
 func TestLossesEndWithTheirWindow(t *testing.T) {
-	d := newLossTill(t, Seventh, 100)
+	d := newLossTill(t, VersionRefunds, 100)
 	d.reserve("n1", 1, 30)
 	d.Advance(d.Now() + 3600_000)
 	d.refunds(0)
@@ -66,7 +66,7 @@ func TestLossesEndWithTheirWindow(t *testing.T) {
 }
 
 func TestOverflowCounterIsRefundedOnce(t *testing.T) {
-	d := newLossTill(t, Seventh, 100)
+	d := newLossTill(t, VersionRefunds, 100)
 	d.from("n2", Batch{Takes: []Take{calling(1, d.lastID, 1)}}) // takes the only counter
 	_, reservation := d.reserve("n1", 1, 30)
 	d.silence()
@@ -77,9 +77,9 @@ func TestOverflowCounterIsRefundedOnce(t *testing.T) {
 }
 
 func TestReservationsInABackupAreRefunded(t *testing.T) {
-	d := newLossTill(t, Seventh, 100)
+	d := newLossTill(t, VersionRefunds, 100)
 	d.reserve("n1", 1, 30)
-	backup, err := DecodeState(d.Append(nil), Seventh)
+	backup, err := DecodeState(d.Append(nil), VersionRefunds)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +90,7 @@ func TestReservationsInABackupAreRefunded(t *testing.T) {
 }
 
 func TestLoweredDollarLimitRenewsNoLargeLease(t *testing.T) {
-	d := newLossTill(t, Seventh, 300_000)
+	d := newLossTill(t, VersionRefunds, 300_000)
 	_, s := d.reserve("n1", 1, 1)
 	lease := func(back, want uint64) {
 		t.Helper()

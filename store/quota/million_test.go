@@ -16,7 +16,7 @@ func BenchmarkMillionCallers(b *testing.B) {
 		before := heap()
 		s := machine(Limit{Max: 100, ResetSeconds: 3600, By: ByIP, MaxCallers: callers})
 		f := batchOf("n1", 1, 0)
-		f.Version = Third
+		f.Version = VersionCallers
 		took := elapsed(func() {
 			for n := range uint64(callers) {
 				f.Takes = append(f.Takes, calling(1, 1, n*0x9e3779b97f4a7c15))
@@ -36,7 +36,7 @@ func BenchmarkMillionCallers(b *testing.B) {
 		b.ReportMetric(elapsed(func() { _, _ = shot.WriteTo(&buf) }).Seconds(), "s/write")
 		b.ReportMetric(float64(buf.Len())/1e6, "MB/snapshot")
 		b.ReportMetric(elapsed(func() {
-			if _, err := DecodeState(buf.Bytes(), Third); err != nil {
+			if _, err := DecodeState(buf.Bytes(), VersionCallers); err != nil {
 				b.Fatal(err)
 			}
 		}).Seconds(), "s/restore")
@@ -57,8 +57,8 @@ func BenchmarkCallers(b *testing.B) {
 	leasing := NewState().params
 	apply := func(s *State, f *Batch, buf []byte) []byte {
 		f.Seq++
-		f.Version = Third
-		decoded, err := DecodeBatch(f.Append(buf[:0]), Third)
+		f.Version = VersionCallers
+		decoded, err := DecodeBatch(f.Append(buf[:0]), VersionCallers)
 		if err != nil {
 			b.Fatal(err)
 		}

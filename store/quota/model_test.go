@@ -163,8 +163,8 @@ func newPair(t *rapid.T) *pair {
 	for _, n := range []string{"n1", "n2"} {
 		p.nodes[n] = &sender{incarnation: 1}
 	}
-	p.s.Upgrade(rapid.SampledFrom([]Version{First, Third, Fourth}).Draw(t, "version"))
-	p.m.raises = p.s.version >= Fourth
+	p.s.Upgrade(rapid.SampledFrom([]Version{VersionInitial, VersionCallers, VersionCommonLeases}).Draw(t, "version"))
+	p.m.raises = p.s.version >= VersionCommonLeases
 	p.s.BeginBatches(strictly)
 	p.s.SetMembers(3)
 	p.tick(1)

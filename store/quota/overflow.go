@@ -6,10 +6,10 @@ import "math"
 // that gets its own counter while the shared window is open must therefore assume that it has used all of it. The new
 // counter inherits that count, but not the tally, so nothing is billed twice. Its alerts ignore that count too.
 //
-// Inheriting needs Seventh. Before that, no caller gets its own counter until the shared window ends.
+// Inheriting needs VersionRefunds. Before that, no caller gets its own counter until the shared window ends.
 
 // overflowState says whether new callers have to use an overflow counter. Snapshots store these values. Zero
-// marks a window from before Seventh, whose rule may have had its bound raised since.
+// marks a window from before VersionRefunds, whose rule may have had its bound raised since.
 type overflowState uint8
 
 const (
@@ -24,7 +24,7 @@ const (
 // keys, so the default doesn't apply to them. Stored revisions have the default filled in, which is why it is replaced
 // here rather than when a config file is read.
 func (s *State) maxCallers(l *Limit) int {
-	if s.version >= Seventh && l.By.inCatalog() && l.MaxCallers == DefaultMaxCallers {
+	if s.version >= VersionRefunds && l.By.inCatalog() && l.MaxCallers == DefaultMaxCallers {
 		return MaxMaxCallers
 	}
 	return int(l.MaxCallers)
@@ -44,7 +44,7 @@ func (r *rule) runningOverflow(now int64) *counter {
 // mustShare reports whether an open overflow window takes all new callers, whether or not the rule has room for them.
 func (s *State) mustShare(r *rule, now int64) bool {
 	shared := r.runningOverflow(now)
-	return shared != nil && (s.version < Seventh || shared.overflow == overflowFull)
+	return shared != nil && (s.version < VersionRefunds || shared.overflow == overflowFull)
 }
 
 // isFull reports whether a rule has as many counters as it may have, including those whose windows have ended.
@@ -75,7 +75,7 @@ func (s *State) overflowCounter(r *rule) *counter {
 	}
 
 	c := &counter{epoch: r.epoch, rule: r, shared: true}
-	if s.version >= Seventh {
+	if s.version >= VersionRefunds {
 		c.overflow = overflowFull
 	}
 	return c
@@ -89,7 +89,7 @@ func (r *rule) setOverflow(state overflowState) {
 // relieveOverflow lets callers leave the overflow counter if the limit that is about to be deployed has a higher bound.
 func (s *State) relieveOverflow(r *rule, next *Limit) {
 	raised := s.maxCallers(next) > s.maxCallers(&r.limit)
-	if s.version >= Seventh && raised && r.runningOverflow(s.now) != nil {
+	if s.version >= VersionRefunds && raised && r.runningOverflow(s.now) != nil {
 		r.setOverflow(overflowRelieved)
 	}
 }
@@ -128,7 +128,7 @@ func (s *State) openInherited(t Target) (opened bool) {
 		return false
 	}
 	shared := r.runningOverflow(s.now)
-	if shared == nil || !s.hasRoom(r, s.now) { // before Seventh, there is no room during an overflow
+	if shared == nil || !s.hasRoom(r, s.now) { // before VersionRefunds, there is no room during an overflow
 		return false
 	}
 	if t.Window != 0 && t.Window != shared.window.windowID {
@@ -156,7 +156,7 @@ func (s *State) openInherited(t Target) (opened bool) {
 // chargeSuccessor charges the excess of a reservation on the overflow counter to the counter that its caller has got in
 // the meantime, which has inherited only the reserved units. The overflow counter's tally bills it.
 func (s *State) chargeSuccessor(one Settle) {
-	if one.Over == 0 || s.version < Seventh {
+	if one.Over == 0 || s.version < VersionRefunds {
 		return
 	}
 	r := s.rules[one.Counter.Rule]
@@ -175,7 +175,7 @@ func (s *State) chargeSuccessor(one Settle) {
 
 // reopenAfterReset gives a caller an empty window if its next request would otherwise find the shared count.
 func (s *State) reopenAfterReset(r *rule, caller Digest) {
-	if s.version < Seventh || r.runningOverflow(s.now) == nil || r.limit.IsBucket() {
+	if s.version < VersionRefunds || r.runningOverflow(s.now) == nil || r.limit.IsBucket() {
 		return
 	}
 

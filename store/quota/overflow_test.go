@@ -69,7 +69,7 @@ func (c *crowded) expectOverflow(want bool) {
 }
 
 func TestRaisingMaxCallers(t *testing.T) {
-	c := newCrowded(t, Latest, 0)
+	c := newCrowded(t, VersionLatest, 0)
 	c.expectOverflow(true)
 
 	c.raise(3)
@@ -88,17 +88,17 @@ func TestRaisingMaxCallers(t *testing.T) {
 }
 
 func TestRaisingMaxCallersNeedsSeventh(t *testing.T) {
-	c := newCrowded(t, Sixth, 0)
+	c := newCrowded(t, VersionBudgets, 0)
 	c.raise(3)
 	c.expectLeft("kim", "pro", 2)
 
-	c.Upgrade(Seventh)
+	c.Upgrade(VersionRefunds)
 	c.expectLeft("kim", "pro", 15)
 	c.expectOverflow(false)
 }
 
 func TestInheritedWindowEndsWithSharedOne(t *testing.T) {
-	c := newCrowded(t, Latest, 0)
+	c := newCrowded(t, VersionLatest, 0)
 	c.records(3000)
 	c.raise(3)
 	c.expectLeft("kim", "pro", 17)
@@ -108,7 +108,7 @@ func TestInheritedWindowEndsWithSharedOne(t *testing.T) {
 }
 
 func TestBucketInheritsSharedUnits(t *testing.T) {
-	c := newCrowded(t, Latest, 5)
+	c := newCrowded(t, VersionLatest, 5)
 	c.raise(3)
 
 	c.expectLeft("kim", "pro", 2)
@@ -117,7 +117,7 @@ func TestBucketInheritsSharedUnits(t *testing.T) {
 }
 
 func TestOverrunFollowsCallerOutOfOverflow(t *testing.T) {
-	c := newCrowded(t, Latest, 0)
+	c := newCrowded(t, VersionLatest, 0)
 	settle := c.reserves("n1", c.id("kim"), 1)
 	c.raise(3)
 	c.ask("kim", "pro", 1)
@@ -127,7 +127,7 @@ func TestOverrunFollowsCallerOutOfOverflow(t *testing.T) {
 }
 
 func TestResetDuringOverflow(t *testing.T) {
-	c := newCrowded(t, Latest, 0)
+	c := newCrowded(t, VersionLatest, 0)
 	if err := c.Reset(Target{Domain: "d", Name: c.limit.Name(), Caller: c.id("first").Caller}); err != nil {
 		t.Fatal(err)
 	}
@@ -154,7 +154,7 @@ func (c *crowded) expectAdjust(t Target, add int64, want error) {
 }
 
 func TestAlertsIgnoreInheritedUnits(t *testing.T) {
-	c := newCrowded(t, Latest, 0)
+	c := newCrowded(t, VersionLatest, 0)
 	c.ask("kim", "pro", 2)
 	c.limit.Alerts = []uint8{50, 100}
 	c.raise(4)
@@ -176,7 +176,7 @@ func TestAlertsIgnoreInheritedUnits(t *testing.T) {
 }
 
 func TestAdjustOpensInheritedWindow(t *testing.T) {
-	c := newCrowded(t, Latest, 0)
+	c := newCrowded(t, VersionLatest, 0)
 	c.expectAdjust(c.named("lee"), 5, ErrWindow)
 	c.raise(3)
 
@@ -200,13 +200,13 @@ func TestAdjustOpensInheritedWindow(t *testing.T) {
 }
 
 func TestAdjustingInheritedWindowNeedsSeventh(t *testing.T) {
-	c := newCrowded(t, Sixth, 0)
+	c := newCrowded(t, VersionBudgets, 0)
 	c.raise(3)
 	c.expectAdjust(c.named("lee"), 5, ErrWindow)
 }
 
 func TestResetClearsInheritedWindow(t *testing.T) {
-	c := newCrowded(t, Latest, 0)
+	c := newCrowded(t, VersionLatest, 0)
 	c.raise(3)
 
 	if err := c.Reset(c.named("kim")); err != nil {
@@ -222,11 +222,11 @@ func TestDefaultMaxCallers(t *testing.T) {
 		deployed uint32
 		want     int
 	}{
-		{Seventh, ByConsumer, DefaultMaxCallers, MaxMaxCallers},
-		{Seventh, ByKey, DefaultMaxCallers, MaxMaxCallers},
-		{Seventh, ByConsumer, 2, 2},
-		{Seventh, ByIP, DefaultMaxCallers, DefaultMaxCallers},
-		{Sixth, ByConsumer, DefaultMaxCallers, DefaultMaxCallers},
+		{VersionRefunds, ByConsumer, DefaultMaxCallers, MaxMaxCallers},
+		{VersionRefunds, ByKey, DefaultMaxCallers, MaxMaxCallers},
+		{VersionRefunds, ByConsumer, 2, 2},
+		{VersionRefunds, ByIP, DefaultMaxCallers, DefaultMaxCallers},
+		{VersionBudgets, ByConsumer, DefaultMaxCallers, DefaultMaxCallers},
 	} {
 		d := recordDesk(t, hourly(Limit{Max: 1, By: c.by, MaxCallers: c.deployed}))
 		d.Upgrade(c.version)

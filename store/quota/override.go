@@ -14,7 +14,7 @@ import (
 // Bulk leases are sized for the smallest plan, which an override may be far below. They therefore stop covering a caller
 // once their holders have seen its override.
 //
-// Overrides need Sixth.
+// Overrides need VersionBudgets.
 
 // MaxOverrides is the most overrides that one limit can have.
 const MaxOverrides = 10_000

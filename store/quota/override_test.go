@@ -10,7 +10,7 @@ import (
 // offerState returns a state with the limits, and a function that returns how many of a caller's requests one of them admits.
 func offerState(limits ...Limit) (*State, func(domain, caller string, n uint32) uint32) {
 	s, seq := NewState(), uint64(0)
-	s.Upgrade(Sixth)
+	s.Upgrade(VersionBudgets)
 	s.SetMembers(1)
 	s.Advance(1_000_000)
 	s.SetLimits("api", limits, "")
@@ -27,7 +27,7 @@ func offerState(limits ...Limit) (*State, func(domain, caller string, n uint32) 
 func restoreOwn(t *testing.T, s *State) {
 	t.Helper()
 	encoded := s.Append(nil)
-	backup, err := DecodeState(encoded, Sixth)
+	backup, err := DecodeState(encoded, VersionBudgets)
 	if err != nil || !bytes.Equal(backup.Append(nil), encoded) {
 		t.Fatalf("the state doesn't survive its encoding: %v", err)
 	}

@@ -162,7 +162,7 @@ type Reading struct {
 	Shared  bool
 }
 
-// Abandoned counts the units that failed nodes hold in a window. It is zero before Seventh.
+// Abandoned counts the units that failed nodes hold in a window. It is zero before VersionRefunds.
 type Abandoned struct {
 	// Leased is a part of Reading.Leased, and Reserved is a part of Reading.Used.
 	Leased, Reserved uint64

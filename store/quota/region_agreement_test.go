@@ -91,7 +91,7 @@ func newAgreement(seed uint64) *agreement {
 // fresh returns the state of a region without any data.
 func (l *agreement) fresh(i int) *State {
 	s := NewState()
-	s.Upgrade(Fourth)
+	s.Upgrade(VersionCommonLeases)
 	s.Advance(l.now)
 	e := &RegionEntry{Self: l.name(i)}
 	for j := range l.states {
@@ -114,7 +114,7 @@ func (l *agreement) lose(i int) {
 	case n == 1:
 		l.copies[i] = s.Append(nil)
 	case n == 2:
-		old, err := DecodeState(l.copies[i], Fourth)
+		old, err := DecodeState(l.copies[i], VersionCommonLeases)
 		if err != nil {
 			panic(err)
 		}
@@ -221,7 +221,7 @@ func TestNewQuotaAfterLoss(t *testing.T) {
 		},
 		"without its data": func(a, _ *State) *State {
 			s := NewState()
-			s.Upgrade(Fourth)
+			s.Upgrade(VersionCommonLeases)
 			s.SetMembers(1)
 			s.Advance(a.Now())
 			s.ApplyRegions(&RegionEntry{Self: "b", Linked: []string{"a"}})

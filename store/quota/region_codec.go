@@ -188,7 +188,7 @@ func (r *regions) append(b []byte, v Version) []byte {
 		for _, one := range p.past {
 			b = wire.AppendUints(one.limit.Append(b), uint64(one.at))
 		}
-		if v >= Fifth {
+		if v >= VersionCaps {
 			b = wire.AppendUints(b, bit(p.unreachable))
 		}
 	}
@@ -210,7 +210,7 @@ func (r reader) regions(g *regions, v Version) {
 		last = name
 		g.peers[name] = &remoteRegion{removed: r.number("removed"), heard: r.statement(), epoch: r.number("epoch"), response: r.response(), accepted: r.number("accepted"), unknown: r.time("unknown"),
 			past: wire.List(r.Reader, "past", maxCount, func() past { return past{ReadTarget(r.Reader), r.time("at")} })}
-		g.peers[name].unreachable = v >= Fifth && r.flag("unreachable")
+		g.peers[name].unreachable = v >= VersionCaps && r.flag("unreachable")
 	}
 }
 

@@ -71,7 +71,7 @@ func twoRegions(limit Limit) (a, b *State) {
 	const hour = 3_600_000
 	states := [2]*State{NewState(), NewState()}
 	for i, s := range states {
-		s.Upgrade(Fourth)
+		s.Upgrade(VersionCommonLeases)
 		s.SetMembers(1)
 		s.Advance(100 * hour)
 		s.ApplyRegions(&RegionEntry{Self: string(rune('a' + i)), Linked: []string{string(rune('b' - i))}})
@@ -109,7 +109,7 @@ func takeShared(s *State, seq *uint64, n int) (admitted int) {
 	for range n {
 		*seq++
 		s.BeginBatches(Params{LeaseMillis: 200, MinLease: 16})
-		f := &Batch{Node: "n", Incarnation: 1, Seq: *seq, Version: Third, Takes: []Take{{Items: []Item{{ID: ID{Rule: s.Rules("d")[0].ID}}}, N: 1, Units: 1}}}
+		f := &Batch{Node: "n", Incarnation: 1, Seq: *seq, Version: VersionCallers, Takes: []Take{{Items: []Item{{ID: ID{Rule: s.Rules("d")[0].ID}}}, N: 1, Units: 1}}}
 		admitted += int(s.Apply(f).Decisions[0].Admitted)
 	}
 	return admitted
@@ -157,7 +157,7 @@ func TestGiveOnce(t *testing.T) {
 	if r := a.Readings("d", 0)[0]; r.Here != 100 || r.WindowMax != 100 || !reflect.DeepEqual(r.Moves, []RegionMove{{"b", -50}}) {
 		t.Errorf("region a reads %+v", r)
 	}
-	same, err := DecodeState(a.Append(nil), Fourth)
+	same, err := DecodeState(a.Append(nil), VersionCommonLeases)
 	if err != nil || !slices.Equal(same.Append(nil), a.Append(nil)) {
 		t.Errorf("the state is another one after a snapshot: %v", err)
 	}
@@ -196,7 +196,7 @@ func TestChangedShares(t *testing.T) {
 func TestLostState(t *testing.T) {
 	const hour = 3_600_000
 	a, b := twoRegions(sharedLimit(100, 1, 1))
-	copied, err := DecodeState(a.Append(nil), Fourth)
+	copied, err := DecodeState(a.Append(nil), VersionCommonLeases)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -278,7 +278,7 @@ func TestAskPause(t *testing.T) {
 func TestRestoreBeforeName(t *testing.T) {
 	a, _ := twoRegions(sharedLimit(100, 1, 1))
 	fresh := NewState()
-	fresh.Upgrade(Fourth)
+	fresh.Upgrade(VersionCommonLeases)
 	fresh.SetMembers(1)
 	fresh.Advance(a.Now())
 	fresh.Replace(a, false)
@@ -303,7 +303,7 @@ func TestSharedPlans(t *testing.T) {
 			seq++
 			a.BeginBatches(Params{LeaseMillis: 200, MinLease: 16})
 			id := ID{a.Rules("d")[0].ID, Digest{caller}}
-			f := &Batch{Node: "n", Incarnation: 1, Seq: seq, Version: Third, Takes: []Take{{Items: []Item{{id, limit}}, N: 1, Units: 1}}}
+			f := &Batch{Node: "n", Incarnation: 1, Seq: seq, Version: VersionCallers, Takes: []Take{{Items: []Item{{id, limit}}, N: 1, Units: 1}}}
 			admitted += int(a.Apply(f).Decisions[0].Admitted)
 		}
 		return admitted

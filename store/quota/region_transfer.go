@@ -158,7 +158,7 @@ func (s *State) respond(a *TransferRequest) TransferResponse {
 		return TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: p.epoch, Number: p.response.Number, Rejected: true}
 	}
 	p.response = TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: a.Epoch, Number: a.Number, Sum: a.Sum()}
-	if s.version >= Fifth { // even an idle region must reach drainEntries, or it could not give up on a lost node
+	if s.version >= VersionCaps { // even an idle region must reach drainEntries, or it could not give up on a lost node
 		s.entries++
 	}
 	for i := range a.Wants {
@@ -192,7 +192,7 @@ func (s *State) give(to string, want *Want) (units uint64) {
 	// Two regions that are both short would pass the remaining units back and forth, and neither would ever
 	// be empty. Instead, the one whose name sorts first keeps what it has until its requests are decided, and the
 	// other gives everything.
-	switch short := s.version >= Fifth && w.last && s.now < w.asked+askWithin; {
+	switch short := s.version >= VersionCaps && w.last && s.now < w.asked+askWithin; {
 	case short && s.regions.self < to && (w.open || w.rejectedCost == 0):
 	case short && want.Last:
 		units = w.pool()
@@ -352,7 +352,7 @@ type Stock struct {
 type Reachability struct{ Regions []string }
 
 // TracksRegions reports whether entries may carry RegionEntry.Stock and RegionEntry.Reachable.
-func (s *State) TracksRegions() bool { return s.version >= Fifth }
+func (s *State) TracksRegions() bool { return s.version >= VersionCaps }
 
 // Reachable returns the regions that the log considers reachable, sorted.
 func (s *State) Reachable() (names []string) {
@@ -374,10 +374,10 @@ func (s *State) setReachable(names []string) {
 // shortage returns what happens to requests that the counter has too few units for. It changes nothing.
 func (s *State) shortage(c *counter) shortage {
 	// The overflow counter gets no transfers, but it still depends on the regions agreeing on their shares.
-	if !c.isShared() && (s.version < Fifth || c.rule.sharing == nil || !c.rule.awaitsShare(c.window.ends)) {
+	if !c.isShared() && (s.version < VersionCaps || c.rule.sharing == nil || !c.rule.awaitsShare(c.window.ends)) {
 		return rejectShort
 	}
-	if s.version < Fifth {
+	if s.version < VersionCaps {
 		if s.mayAsk(c) {
 			return askForUnits
 		}
@@ -419,7 +419,7 @@ func (s *State) requestUnits(c *counter) shortage {
 	outcome, w := s.shortage(c), &c.window
 	switch {
 	case outcome != askForUnits:
-	case s.version < Fifth:
+	case s.version < VersionCaps:
 		s.askOnce(c)
 	default:
 		if !w.last || !w.open {

@@ -19,7 +19,7 @@ func newRegionA(t *testing.T, regions int, change func(*Limit)) *regionA {
 	states := make([]*State, regions)
 	for i := range states {
 		s := NewState()
-		s.Upgrade(Fifth)
+		s.Upgrade(VersionCaps)
 		s.SetMembers(1)
 		s.Advance(100 * 3_600_000)
 		s.ApplyRegions(&RegionEntry{Self: limit.Regions[i].Name})
@@ -42,13 +42,13 @@ func newRegionA(t *testing.T, regions int, change func(*Limit)) *regionA {
 func (a *regionA) expect(take Take, want string) {
 	a.t.Helper()
 	var err error
-	if a.State, err = DecodeState(a.Append(nil), Fifth); err != nil {
+	if a.State, err = DecodeState(a.Append(nil), VersionCaps); err != nil {
 		a.t.Fatal(err)
 	}
 	a.seq++
 	take.Items, take.N = []Item{{ID: ID{Rule: a.Rules("d")[0].ID}}}, 1
 	got := "rejected"
-	switch d := a.Apply(&Batch{Node: "n", Incarnation: 1, Seq: a.seq, Version: Third, Takes: []Take{take}}).Decisions[0]; {
+	switch d := a.Apply(&Batch{Node: "n", Incarnation: 1, Seq: a.seq, Version: VersionCallers, Takes: []Take{take}}).Decisions[0]; {
 	case d.Admitted == 1:
 		got = "admitted"
 	case d.Unreachable:
@@ -154,7 +154,7 @@ func TestIdleRegionGivesUpLostLease(t *testing.T) {
 	a.expect(Take{Units: 1}, "admitted")
 	rule := a.Rules("d")[0]
 	lease := Report{Counter: ID{Rule: rule.ID}, Window: rule.Window, Want: 400}
-	if g := a.Apply(&Batch{Node: "dead", Incarnation: 1, Seq: 1, Version: Third, Reports: []Report{lease}}).Grants[0]; g.Units == 0 {
+	if g := a.Apply(&Batch{Node: "dead", Incarnation: 1, Seq: 1, Version: VersionCallers, Reports: []Report{lease}}).Grants[0]; g.Units == 0 {
 		t.Fatal("the node got no lease")
 	}
 	wants := []Want{{Target: Target{Domain: "d", Name: rule.Limit.Name(), Window: rule.Ends}, LimitValue: 2000, Used: 1000, Last: true}}
@@ -202,7 +202,7 @@ func TestOverflowWaitsForShares(t *testing.T) {
 	limit := sharedLimit(20, 1, 1)
 	limit.By, limit.MaxCallers = "ip", 1
 	s := NewState()
-	s.Upgrade(Fifth)
+	s.Upgrade(VersionCaps)
 	s.SetMembers(1)
 	s.Advance(100 * 3_600_000)
 	s.ApplyRegions(&RegionEntry{Self: "a", Linked: []string{"b"}})
@@ -212,7 +212,7 @@ func TestOverflowWaitsForShares(t *testing.T) {
 	request := func(caller byte) Decision {
 		seq++
 		take := Take{Items: []Item{{ID: ID{Rule: s.Rules("d")[0].ID, Caller: Digest{caller}}}}, N: 1, Units: 1}
-		return s.Apply(&Batch{Node: "n", Incarnation: 1, Seq: seq, Version: Third, Takes: []Take{take}}).Decisions[0]
+		return s.Apply(&Batch{Node: "n", Incarnation: 1, Seq: seq, Version: VersionCallers, Takes: []Take{take}}).Decisions[0]
 	}
 	for caller := range byte(3) {
 		if d := request(caller + 1); d.Decided > 0 || !d.AwaitsRegions {
@@ -231,7 +231,7 @@ func TestRecall(t *testing.T) {
 		seq++
 		r.Counter = id
 		b.BeginBatches(Params{LeaseMillis: 200, MinLease: 2})
-		return b.Apply(&Batch{Node: "n", Incarnation: 1, Seq: seq, Version: Third, Reports: []Report{r}}).Grants[0]
+		return b.Apply(&Batch{Node: "n", Incarnation: 1, Seq: seq, Version: VersionCallers, Reports: []Report{r}}).Grants[0]
 	}
 	takeShared(b, &seq, 20)
 	g := report(Report{Want: 100})

@@ -18,7 +18,7 @@ type remainderWalk struct {
 
 func newRemainderWalk(seed uint64) *remainderWalk {
 	w := &remainderWalk{State: NewState(), rand: rand.New(rand.NewPCG(seed, 0))}
-	w.Upgrade(Latest)
+	w.Upgrade(VersionLatest)
 	w.SetMembers(1)
 	w.Advance(1_000_000)
 

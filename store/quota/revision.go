@@ -12,7 +12,7 @@ import (
 // from, so the log can look up the plan that had this value, and what that plan allows now. A window catches up with its
 // next request, and grants no leases until then.
 //
-// Revisions need Sixth.
+// Revisions need VersionBudgets.
 
 const (
 	// keptRevisions is how many former revisions a rule remembers. An older window gets the limit of its next request.
@@ -54,7 +54,7 @@ func (i Item) revision() uint16 { return uint16(i.LimitValue >> valueBits) }
 
 // revise starts a new revision if the limit that is about to be deployed has other values.
 func (r *rule) revise(s *State, next *Limit) {
-	if s.version < Sixth || !next.hasRevisions() || next.Max == r.limit.Max && slices.Equal(next.Plans, r.limit.Plans) {
+	if s.version < VersionBudgets || !next.hasRevisions() || next.Max == r.limit.Max && slices.Equal(next.Plans, r.limit.Plans) {
 		return
 	}
 	r.revision++

@@ -14,10 +14,10 @@ func TestLoweredPlan(t *testing.T) {
 		adjust  int64
 		want    uint32
 	}{
-		"at rest":   {Sixth, 1, 0, 40},
-		"adjusted":  {Sixth, 1, 5, 45},
-		"forgotten": {Sixth, keptRevisions + 2, 0, 40},
-		"level 7":   {Fifth, 1, 0, 90},
+		"at rest":   {VersionBudgets, 1, 0, 40},
+		"adjusted":  {VersionBudgets, 1, 5, 45},
+		"forgotten": {VersionBudgets, keptRevisions + 2, 0, 40},
+		"level 7":   {VersionCaps, 1, 0, 90},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := newDesk(t, 3)

@@ -101,7 +101,7 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 			c.b = append(append(c.b, rec.caller[:]...), 0)
 			c.b = wire.AppendUints(c.b, uint64(rec.windowID), uint64(rec.ends), rec.limitValue, rec.used,
 				uint64(rec.rejectedCost), uint64(rec.phase), uint64(rec.alerted))
-			if v >= Fourth {
+			if v >= VersionCommonLeases {
 				c.b = wire.AppendUints(c.b, wire.Zigzag(rec.served))
 			}
 		}
@@ -121,7 +121,7 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 
 func (c *counter) append(b []byte, t *terms, v Version) []byte {
 	b = c.window.append(b, t)
-	if v < Fourth {
+	if v < VersionCommonLeases {
 		return b
 	}
 	recalled := c.window.bulkRecalled
@@ -159,8 +159,8 @@ func (w *window) append(b []byte, t *terms) []byte {
 func (r reader) counter(of *rule, s *State) *counter {
 	c := &counter{rule: of, window: r.window(s.terms.latest)}
 	flags := uint64(0)
-	if s.version >= Fourth {
-		flags = r.Uint("flags", 0, 1|bit(s.version >= Fifth)*(2|4)|bit(s.version >= Seventh)*(8|16))
+	if s.version >= VersionCommonLeases {
+		flags = r.Uint("flags", 0, 1|bit(s.version >= VersionCaps)*(2|4)|bit(s.version >= VersionRefunds)*(8|16))
 	}
 	if flags&1 != 0 {
 		next := r.window(s.terms.latest)
@@ -178,7 +178,7 @@ func (r reader) counter(of *rule, s *State) *counter {
 	if of.sharing != nil {
 		r.windowShares(&c.window)
 	}
-	if s.version >= Fourth {
+	if s.version >= VersionCommonLeases {
 		c.window.tally = r.tally()
 	}
 	return c
@@ -210,7 +210,7 @@ func (r reader) ruleThird(s *State) *rule {
 	limit.Period.Zone = r.String("zone", 0, maxNameBytes)
 	limit.By = By(r.String("by", 0, maxByBytes))
 	limit.Shadow = r.flag("shadow")
-	flags := r.Uint("flags", 0, 3|bit(s.version >= Fourth)*(4|8)|bit(s.version >= Fifth)*(16|32|64|128|256|512|1024)|bit(s.version >= Sixth)*(flagRevisions|flagStatuses|flagWait|flagOverrides))
+	flags := r.Uint("flags", 0, 3|bit(s.version >= VersionCommonLeases)*(4|8)|bit(s.version >= VersionCaps)*(16|32|64|128|256|512|1024)|bit(s.version >= VersionBudgets)*(flagRevisions|flagStatuses|flagWait|flagOverrides))
 	limit.AfterAuth, limit.Fixed, limit.Meter = flags&1 != 0, flags&2 != 0, flags&4 != 0
 	limit.AdmittedOnly, limit.CountsRequests = flags&16 != 0, flags&32 != 0
 	limit.Max = r.number("max")
@@ -299,7 +299,7 @@ func (r reader) readCallers(of *rule, s *State) {
 			caller: d, windowID: r.time("serial"), ends: r.time("ends"), limitValue: r.number("limit"), used: r.number("used"),
 			rejectedCost: uint32(r.Uint("refused from", 0, MaxUnits)), phase: r.phase(), alerted: uint8(r.Uint("alerted", 0, math.MaxUint8)),
 		}
-		if s.version >= Fourth {
+		if s.version >= VersionCommonLeases {
 			rec.served = wire.Unzigzag(r.number("served"))
 		}
 		if len(of.former) > 0 {
@@ -308,7 +308,7 @@ func (r reader) readCallers(of *rule, s *State) {
 		cs.resting.Load(rec)
 		cs.ends.Set(callerEnd{rec.ends, d})
 	}
-	if shared := r.Uint("shared", 0, 1+bit(s.version >= Seventh)*uint64(overflowRelieved)); shared > 0 {
+	if shared := r.Uint("shared", 0, 1+bit(s.version >= VersionRefunds)*uint64(overflowRelieved)); shared > 0 {
 		cs.shared = r.counter(of, s)
 		cs.shared.shared = true
 		cs.shared.overflow = overflowState(shared - 1)
@@ -329,7 +329,7 @@ func (c *counter) appendFirst(b []byte, t *terms) []byte {
 }
 
 func (r reader) rule(s *State) *rule {
-	if s.version >= Third {
+	if s.version >= VersionCallers {
 		return r.ruleThird(s)
 	}
 	one := &rule{id: r.Uint("id", 0, maxRule), limit: Limit{

@@ -85,7 +85,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 		}
 		if d.HasArg("burst") {
 			limits[0].Period, limits[0].ResetSeconds, limits[0].Burst = Period{}, 1, uint32(number("burst"))
-			return s.deploy(Sixth, limits, int(number("members")), false)
+			return s.deploy(VersionBudgets, limits, int(number("members")), false)
 		}
 		if d.HasArg("cap") {
 			limits[0].Endpoint, limits[0].AdmittedOnly = TargetEndpoint("provider"), true
@@ -96,7 +96,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 		if d.HasArg("balance") {
 			return s.deployPrepaid(limits[0], int(number("members")), int64(number("balance")))
 		}
-		return s.deploy(Fifth, limits, int(number("members")), d.HasArg("regions"))
+		return s.deploy(VersionCaps, limits, int(number("members")), d.HasArg("regions"))
 	case "take":
 		take := Take{N: uint32(number("n")), Units: uint32(max(number("reserve"), 1)), Reserve: d.HasArg("reserve")}
 		for _, r := range s.stateOf(name(0)).Rules("api") {
@@ -126,7 +126,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 		return s.send(name(0), Batch{Bulks: []BulkReport{rep}})
 	case "override":
 		state := s.stateOf("")
-		state.Upgrade(Sixth)
+		state.Upgrade(VersionBudgets)
 		limit := state.Rules("api")[0].Limit
 		if d.HasArg("limit") {
 			return outcome(state.SetOverride("api", Override{Name: limit.Name(), Caller: string(caller), Max: number("limit")}))
@@ -198,7 +198,7 @@ func (s *scenario) deploy(version Version, limits []Limit, members int, shared b
 
 func (s *scenario) deployPrepaid(allowance Limit, members int, units int64) string {
 	allowance.By, allowance.MaxCallers, allowance.ThenPrepaid, allowance.AdmittedOnly = ByConsumer, DefaultMaxCallers, true, true
-	s.deploy(Sixth, []Limit{allowance, BalanceLimit(allowance.Period, 0)}, members, false)
+	s.deploy(VersionBudgets, []Limit{allowance, BalanceLimit(allowance.Period, 0)}, members, false)
 	s.consumer = []byte("acme")
 	if _, err := s.stateOf("").TopUp("api", "acme", TopUp{ID: "first", Amount: units}); err != nil {
 		return err.Error()

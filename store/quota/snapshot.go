@@ -21,8 +21,8 @@ import (
 //	         start:u windowMax:u used:u lost:u debt:u phase:u drained:u
 //	         leases:u { node:s incarnation:u units:u length:u expires:u }
 //
-// Later versions are described at rule.append. A session has forgets:u before its seq from Third on, followed by heard:u
-// silent:u from Sixth on.
+// Later versions are described at rule.append. A session has forgets:u before its seq from VersionCallers on, followed by heard:u
+// silent:u from VersionBudgets on.
 
 const maxCount = math.MaxUint32 // a sanity limit on list lengths
 
@@ -53,13 +53,13 @@ func (s *State) view(domains *btree.Map[string, *domain], claims *btree.Map[stri
 	v := &Snapshot{version: s.version, terms: s.terms, domains: domains, signatures: claims, retired: s.retired, ended: s.ended, balances: s.balances, sessions: make(map[string]session, len(s.sessions))}
 	v.head = wire.AppendUints(nil, uint64(s.now), s.entries, s.terms.latest, uint64(s.params.LeaseMillis), uint64(s.params.LongLeaseMillis), uint64(s.params.MinLease),
 		uint64(s.members), s.lastID)
-	if s.version >= Third {
+	if s.version >= VersionCallers {
 		v.head = wire.AppendUints(v.head, uint64(s.windowID), s.forgets)
 	}
-	if s.version >= Fourth {
+	if s.version >= VersionCommonLeases {
 		v.head = wire.AppendUints(v.head, uint64(s.recorded))
 	}
-	if s.version >= Fourth {
+	if s.version >= VersionCommonLeases {
 		v.head = s.regions.append(v.head, s.version)
 	}
 	v.head = wire.AppendUints(v.head, uint64(domains.Len()))
@@ -105,7 +105,7 @@ func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 		c.b = wire.AppendString(c.b, key)
 		c.b = wire.AppendUints(c.b, uint64(len(d.rules)))
 		for _, r := range d.rules {
-			if s.version >= Third {
+			if s.version >= VersionCallers {
 				r.append(c, &s.terms, s.version)
 			} else {
 				c.b = r.total.appendFirst(c.b, &s.terms)
@@ -121,10 +121,10 @@ func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 		ses := s.sessions[node]
 		c.b = wire.AppendString(c.b, node)
 		c.b = wire.AppendUints(c.b, ses.incarnation)
-		if s.version >= Third {
+		if s.version >= VersionCallers {
 			c.b = wire.AppendUints(c.b, ses.forgets)
 		}
-		if s.version >= Sixth {
+		if s.version >= VersionBudgets {
 			c.b = wire.AppendUints(c.b, uint64(ses.heard), bit(ses.silent))
 		}
 		c.b = ses.result.Append(wire.AppendUints(c.b, ses.seq))
@@ -132,13 +132,13 @@ func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 			break
 		}
 	}
-	if s.version >= Third {
+	if s.version >= VersionCallers {
 		appendSignatures(c, s.signatures)
 	}
-	if s.version >= Fourth {
+	if s.version >= VersionCommonLeases {
 		s.appendEnded(c)
 	}
-	if s.version >= Fifth {
+	if s.version >= VersionCaps {
 		s.balances.append(c, s.version)
 	}
 	c.flush(1)
@@ -158,10 +158,10 @@ func DecodeState(b []byte, v Version) (*State, error) {
 	}
 	s.members = int(r.Uint("members", 0, math.MaxInt32))
 	s.lastID = r.Uint("last ID", 0, maxRule)
-	if v >= Third {
+	if v >= VersionCallers {
 		s.windowID, s.forgets = r.time("serial"), r.number("forgets")
 	}
-	if v >= Fourth {
+	if v >= VersionCommonLeases {
 		s.recorded = r.time("recorded")
 		r.regions(&s.regions, v)
 	}
@@ -187,22 +187,22 @@ func DecodeState(b []byte, v Version) (*State, error) {
 			break
 		}
 		node, ses := r.String("node", 0, maxNodeBytes), &session{incarnation: r.number("incarnation")}
-		if v >= Third {
+		if v >= VersionCallers {
 			ses.forgets = r.number("forgets")
 		}
-		if v >= Sixth {
+		if v >= VersionBudgets {
 			ses.heard, ses.silent = r.time("heard"), r.flag("silent")
 		}
 		ses.seq, ses.result = r.number("seq"), r.result()
 		s.sessions[node] = ses
 	}
-	if v >= Third {
+	if v >= VersionCallers {
 		r.signatures(s)
 	}
-	if v >= Fourth {
+	if v >= VersionCommonLeases {
 		r.ended(s)
 	}
-	if v >= Fifth {
+	if v >= VersionCaps {
 		r.balances(&s.balances, v)
 	}
 	if err := r.Done(); err != nil {

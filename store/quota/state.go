@@ -12,31 +12,31 @@ import (
 type Version uint8
 
 const (
-	// First supports only limit-wide counters, and identifies a window by its start time.
-	First Version = 1
-	// Third is the version for feature level 3. It adds callers, costs, reservations and adjustments.
-	Third Version = 3
-	// Fourth is the version for feature level 6. It adds common leases, and reopens an exhausted window when a
-	// deploy raises its limit. It uses Third's encodings with more flags.
-	Fourth Version = 4
-	// Fifth is the version for feature level 7. Under a shared quota, it rejects requests only once every
+	// VersionInitial supports only limit-wide counters, and identifies a window by its start time.
+	VersionInitial Version = 1
+	// VersionCallers is the version for feature level 3. It adds callers, costs, reservations and adjustments.
+	VersionCallers Version = 3
+	// VersionCommonLeases is the version for feature level 6. It adds common leases, and reopens an exhausted window when a
+	// deploy raises its limit. It uses VersionCallers's encodings with more flags.
+	VersionCommonLeases Version = 4
+	// VersionCaps is the version for feature level 7. Under a shared quota, it rejects requests only once every
 	// region has reported having no units left. It also adds Limit.AdmittedOnly, Limit.Except, Take.Singles,
 	// bulk leases and spending caps.
-	Fifth Version = 5
-	// Sixth is the version for feature level 8. It keeps books on allowances, counts the reservations of silent nodes as
+	VersionCaps Version = 5
+	// VersionBudgets is the version for feature level 8. It keeps books on allowances, counts the reservations of silent nodes as
 	// lost, and remembers the top-ups of deleted consumers. It adds statuses, waits, overrides and budgets.
-	Sixth Version = 6
-	// Seventh is the version for feature level 9. It keeps a removed limit for an hour, so that late corrections are
+	VersionBudgets Version = 6
+	// VersionRefunds is the version for feature level 9. It keeps a removed limit for an hour, so that late corrections are
 	// still recorded. Alerts follow settled usage, callers can leave the overflow counter, and grants show adjustments.
 	// Windows list and refund their losses, and leases on limits in dollars are bounded.
-	Seventh Version = 7
+	VersionRefunds Version = 7
 
-	// Latest is the version for the highest feature level that this release supports.
-	Latest = Seventh
+	// VersionLatest is the version for the highest feature level that this release supports.
+	VersionLatest = VersionRefunds
 )
 
 // encoding returns the version whose encoding v uses.
-func (v Version) encoding() Version { return min(v, Third) }
+func (v Version) encoding() Version { return min(v, VersionCallers) }
 
 // State holds all counters, along with the sessions that make each batch apply exactly once. It is not safe for
 // concurrent use.
@@ -96,7 +96,7 @@ type session struct {
 	seq         uint64
 	result      Result
 	// heard is the cluster time of the latest batch or new term, and silent is set once that was too long ago. Both need
-	// Sixth.
+	// VersionBudgets.
 	heard  int64
 	silent bool
 }
@@ -107,7 +107,7 @@ func NewState() *State {
 		return btree.NewBTreeGOptions(ruleEnd.before, btree.Options{NoLocks: true})
 	}
 	return &State{
-		version: First,
+		version: VersionInitial,
 		params:  Params{LeaseMillis: DefaultLeaseMillis, LongLeaseMillis: DefaultLongLeaseMillis, MinLease: DefaultMinLease},
 		rules:   map[uint64]*rule{}, sessions: map[string]*session{}, signatures: newUsedSignatures(), calendar: endings(), sweep: endings(),
 		ended:   btree.NewBTreeGOptions((*ended).before, btree.Options{NoLocks: true}),
@@ -121,10 +121,10 @@ func NewState() *State {
 func (s *State) Upgrade(v Version) {
 	before := s.version
 	s.version = max(s.version, v)
-	if before < Fourth && v >= Fourth {
+	if before < VersionCommonLeases && v >= VersionCommonLeases {
 		s.beginRecords()
 	}
-	if before < Sixth && v >= Sixth {
+	if before < VersionBudgets && v >= VersionBudgets {
 		s.restartSilence()
 		s.beginBooks()
 	}
@@ -184,7 +184,7 @@ func (s *State) isLatest(h holder) bool {
 // until they expire.
 func (s *State) Forget(node string) {
 	delete(s.sessions, node)
-	if s.version >= Third { // a later session with this name is a different holder
+	if s.version >= VersionCallers { // a later session with this name is a different holder
 		s.forgets++
 		return
 	}
@@ -333,7 +333,7 @@ func (s *State) restart(r *rule, c *counter, own bool) {
 		s.noteLoss(c, loss{reserved: l.reserved})
 	}
 	c.restoreLosses(s)
-	if s.version >= Seventh { // a window that was opened in advance is only a lease
+	if s.version >= VersionRefunds { // a window that was opened in advance is only a lease
 		c.next = nil
 	}
 	w.leases, w.formerWindowID, w.drained = nil, 0, 0
@@ -383,7 +383,7 @@ func (s *State) restartAll(r *rule, own bool) *callers {
 
 // adopt takes over another cluster's windows that have ended but are not recorded yet.
 func (s *State) adopt(from *State, offset uint64) {
-	if from.version < Fourth || s.version < Fourth {
+	if from.version < VersionCommonLeases || s.version < VersionCommonLeases {
 		return
 	}
 	for _, id := range slices.Sorted(maps.Keys(from.retired)) {

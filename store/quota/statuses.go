@@ -10,7 +10,7 @@ import (
 )
 
 // A limit with Statuses counts only the requests whose response has one of them. To the state machine, that is an ordinary
-// reservation, which the node settles once it knows the status. Statuses need Sixth.
+// reservation, which the node settles once it knows the status. Statuses need VersionBudgets.
 
 // The lowest and the highest HTTP status.
 const (

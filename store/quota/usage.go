@@ -351,7 +351,7 @@ func (s *State) recordEnded(n int) {
 
 // recordsSince returns the value of rule.since for a limit.
 func (s *State) recordsSince(limit *Limit) int64 {
-	if s.version < Fourth || !limit.IsRecorded() {
+	if s.version < VersionCommonLeases || !limit.IsRecorded() {
 		return math.MaxInt64
 	}
 	return s.recorded
@@ -433,7 +433,7 @@ func (s *State) retire(r *rule) {
 	r = r.clone(s.epoch)
 	r.retired = true
 	s.addRetired(r)
-	if s.version >= Seventh {
+	if s.version >= VersionRefunds {
 		s.beginGracePeriod(r)
 	}
 
@@ -529,7 +529,7 @@ func (s *State) closeCaller(r *rule, d Digest) {
 // HasUnrecorded reports whether a log entry at the given cluster time would record windows, remove callers
 // whose windows have ended, or help to give up on a bulk lease.
 func (s *State) HasUnrecorded(at int64) bool {
-	if s.version < Fourth {
+	if s.version < VersionCommonLeases {
 		return false
 	}
 	swept, sweeps := s.sweep.Min()

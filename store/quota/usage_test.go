@@ -12,10 +12,10 @@ func hourly(c Limit) Limit {
 	return c
 }
 
-// recordDesk returns a desk at version Fourth.
+// recordDesk returns a desk at VersionCommonLeases.
 func recordDesk(t *testing.T, limits ...Limit) *desk {
 	s := NewState()
-	s.Upgrade(Fourth)
+	s.Upgrade(VersionCommonLeases)
 	s.SetMembers(1)
 	s.Advance(1_000_000_000)
 	s.SetLimits("d", limits, "")
@@ -121,7 +121,7 @@ func TestRecordAfterChanges(t *testing.T) {
 // TestCorrectionOfARemovedLimit checks that a unit that is returned after a removed limit's last record is taken off the
 // bill. Earlier versions must keep ignoring it, because replicas on older releases do.
 func TestCorrectionOfARemovedLimit(t *testing.T) {
-	for version, want := range map[Version][]string{Sixth: nil, Seventh: {"-1+0 late"}} {
+	for version, want := range map[Version][]string{VersionBudgets: nil, VersionRefunds: {"-1+0 late"}} {
 		d := recordDesk(t, hourly(Limit{Max: 5}))
 		d.Upgrade(version)
 		window := d.request("n1", 3).Taken[0].Window
@@ -196,7 +196,7 @@ func TestRecordsBegin(t *testing.T) {
 	d := &desk{s, t, map[string]uint64{}}
 	requests := func() { d.from("n1", Batch{Takes: []Take{calling(3, 2, 1, 1)}}) }
 	requests()
-	d.Upgrade(Fourth)
+	d.Upgrade(VersionCommonLeases)
 	requests()
 	d.wants("a window from before", d.records(3700))
 	requests()
@@ -229,7 +229,7 @@ func TestRestoreRecordsOnce(t *testing.T) {
 			d.from("n1", Batch{Takes: []Take{calling(n, rules[1].ID, 1, rules[0].ID)}})
 		}
 		requests(3)
-		backup, err := DecodeState(d.Append(nil), Fourth)
+		backup, err := DecodeState(d.Append(nil), VersionCommonLeases)
 		if err != nil {
 			t.Fatal(err)
 		}

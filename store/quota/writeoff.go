@@ -88,7 +88,9 @@ func (l *Limit) RefundsLosses() bool {
 	return false
 }
 
-func (s *State) refundsLosses(r *rule) bool { return s.version >= Seventh && r.limit.RefundsLosses() }
+func (s *State) refundsLosses(r *rule) bool {
+	return s.version >= VersionRefunds && r.limit.RefundsLosses()
+}
 
 // append appends entries:u { holder window:u lost:u refundedLease:u refundedReservations:u }.
 func (list writeOffs) append(b []byte) []byte {
