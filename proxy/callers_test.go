@@ -149,7 +149,7 @@ func TestSettling(t *testing.T) {
 	const cost = `GET /** "USAGE_COST":{"units":8,"settleHeader":"X-Units"}`
 	g := startGateway(t, func(c *Config) {
 		c.Quota, c.Keys = q, consumers{}
-		c.Places = placesFunc(func(*slots.Request) (slots.Verdict, error) { return slots.Verdict{Level: quota.OfDomain}, nil })
+		c.Places = placesFunc(func(*slots.Request) (slots.Verdict, error) { return slots.Verdict{Scope: quota.ScopeAPI}, nil })
 	},
 		parsed(t, "busy", silent.url(), early+`,"CONCURRENCY":{"limits":[{"max":1}]}`, cost),
 		parsed(t, "worth", worth.url(), early, cost), parsed(t, "silent", silent.url(), early, cost), parsed(t, "gone", gone.url(), early, cost),

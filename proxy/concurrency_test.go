@@ -44,7 +44,7 @@ func (p *somePlaces) Enter(c *slots.Request) (slots.Verdict, error) {
 			waited = time.Since(began)
 		case <-c.Gone:
 			p.gone.Add(1)
-			return slots.Verdict{Level: quota.OfDomain, Waited: time.Since(began)}, nil
+			return slots.Verdict{Scope: quota.ScopeAPI, Waited: time.Since(began)}, nil
 		}
 	}
 	p.entered.Add(1)
@@ -355,7 +355,7 @@ func TestWithoutPlace(t *testing.T) {
 			case c.Domain != "k":
 				t.Errorf("a request for API %q", c.Domain)
 			case c.Endpoint == "POST /**":
-				return slots.Verdict{Level: quota.OfEndpoint, RetryAfter: 1500 * time.Millisecond, Waited: time.Second}, nil
+				return slots.Verdict{Scope: quota.ScopeEndpoint, RetryAfter: 1500 * time.Millisecond, Waited: time.Second}, nil
 			case c.Endpoint != "":
 				t.Errorf("the endpoint %q has no limit", c.Endpoint)
 			}
@@ -461,7 +461,7 @@ func TestPlacesOfProduct(t *testing.T) {
 		c.Keys = members{list: []*catalog.Consumer{{Domain: "p", ID: "acme", Plan: "team"}, {Domain: "shop", ID: "kim", Plan: "pro"}}, apis: map[string][]string{"p": {"shop"}}}
 		c.Places = placesFunc(func(c *slots.Request) (slots.Verdict, error) {
 			said <- fmt.Sprintf("%q %s %s/%s waits: %v", c.Domain, c.Product, c.ProductCaller.CallerBy(quota.ByConsumer), c.ProductCaller.CallerPlan(""), c.Gone != nil)
-			return slots.Verdict{Level: quota.OfProduct}, nil
+			return slots.Verdict{Scope: quota.ScopeProduct}, nil
 		})
 	}, parsed(t, "shop", up.url(), `"API_KEY":{}`, "GET /**"), productOf(t, `{"product":"p","apis":["shop"],"concurrency":[{"max":8,"by":"consumer","plans":{"team":32},"waitMillis":10}]}`))
 	a := ask(t, g.addr, "GET /shop/a HTTP/1.1\r\nHost: h\r\nX-Api-Key: tg_acme\r\n\r\n")

@@ -33,7 +33,7 @@ func Detours(d *config.Domain) []reader.Detour {
 		return nil
 	}
 	s.sampleResults()
-	unprotected := &config.Endpoint{Access: &config.Access{}, Plugins: config.EndpointPlugins{ForwardAuth: &config.ForwardAuth{IsUse: new(false)}}}
+	unprotected := &config.Endpoint{Access: &config.Access{}, Plugins: config.EndpointPlugins{ForwardAuth: &config.ForwardAuth{Enabled: new(false)}}}
 	for i := range d.Endpoints {
 		// A closed catch-all only says that the other routes are the whole API.
 		if e := &d.Endpoints[i]; s.probes > 0 && s.mappings[i] != nil && d.Lacks(unprotected, e) != "" && !(e.Closed && e.Pattern == "/**") {

@@ -255,7 +255,7 @@ func TestErrorCodes(t *testing.T) {
 	check(t, lapsed.addr, rejection{withFields("/k/a", "X-Api-Key: tg_old\r\n"), 401, "40101 API key expired"})
 
 	full := startGateway(t, func(c *Config) {
-		c.Places = placesFunc(func(*slots.Request) (slots.Verdict, error) { return slots.Verdict{Level: quota.OfDomain}, nil })
+		c.Places = placesFunc(func(*slots.Request) (slots.Verdict, error) { return slots.Verdict{Scope: quota.ScopeAPI}, nil })
 	}, limited(up.url(), "", everything...))
 	check(t, full.addr, rejection{withFields("/k/a", ""), 429, "42901 Too many calls in flight (limit of the domain)"})
 

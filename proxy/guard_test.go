@@ -126,7 +126,7 @@ func TestExtensionMethodsAreNotRetried(t *testing.T) {
 func TestRespellingCannotAvoidALimit(t *testing.T) {
 	t.Parallel()
 	d := guardedDomain("shop", requestLineBackend(t), "GET /login", "/**")
-	d.Endpoints[0].Plugins.UsageQuota = &config.UsageQuota{Beans: []config.UsageQuotaBean{{MaxUsageQuota: 1, ResetTimeSeconds: 60}}}
+	d.Endpoints[0].Plugins.UsageQuota = &config.UsageQuota{Limits: []config.Limit{{Max: 1, ResetTimeSeconds: 60}}}
 	g := startGateway(t, func(c *Config) {
 		c.Quota = quotaFunc(func(_, endpoint string) (quota.Verdict, error) {
 			return quota.Verdict{Admitted: endpoint != "GET /login"}, nil

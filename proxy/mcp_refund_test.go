@@ -144,7 +144,7 @@ func TestUnservedMessagesAreNotBilled(t *testing.T) {
 	v := new(invoice)
 	_, _, all := speakers(t, func(c *Config) {
 		c.Quota = v
-		c.Places = placesFunc(func(*slots.Request) (slots.Verdict, error) { return slots.Verdict{Level: quota.OfDomain}, nil })
+		c.Places = placesFunc(func(*slots.Request) (slots.Verdict, error) { return slots.Verdict{Scope: quota.ScopeAPI}, nil })
 	}, nativeAPI(t, "d", vacant(t).url(), "limits: [{max: 90, per: h, beforeAuth: true}, 90/day]", "concurrency: 1", "routes: {/**: {mcp: {tools: {t: {}}}}}"))
 	a, err := all[0].client.Post(all[0].url+"/d/mcp", "application/json", strings.NewReader(`{"id":1,"method":"tools/call","params":{"name":"t"}}`))
 	if err != nil {

@@ -226,7 +226,7 @@ func TestMCPUnusualRequests(t *testing.T) {
 func TestMCPRejections(t *testing.T) {
 	t.Parallel()
 	g := startMCP(t, "1000/h")
-	exceeded := quota.Verdict{Level: quota.OfEndpoint, RetryAfter: 90 * time.Second}
+	exceeded := quota.Verdict{Scope: quota.ScopeEndpoint, RetryAfter: 90 * time.Second}
 	const result = `"result":{"resultType":"complete","isError":true,"content":[{"type":"text","text":"`
 	for _, tc := range []struct {
 		verdict quota.Verdict
@@ -240,7 +240,7 @@ func TestMCPRejections(t *testing.T) {
 		{exceeded, nil, `{"id":"\u0061<","method":"tools/call","params":{"name":"search","task":{}}}`, 200, `"id":"\u0061<","error":{"code":20004,`},
 		{exceeded, nil, `{"id":1,"method":"resources/read"}`, 200, `"error":{"code":20004,`},
 		{exceeded, nil, `{"method":"tools/call","params":{"name":"search"}}`, 403, `"resultCode":20004`},
-		{quota.Verdict{Level: quota.OfProduct, Reason: quota.ExceedsBurst}, nil, toolCall("search"), 200, "The product's limit has a burst below the cost of this request. Do not retry"},
+		{quota.Verdict{Scope: quota.ScopeProduct, Reason: quota.ExceedsBurst}, nil, toolCall("search"), 200, "The product's limit has a burst below the cost of this request. Do not retry"},
 		{quota.Verdict{}, errors.New("no leader"), toolCall("search"), 200, result + "The gateway cannot check its limits right now. Retry in a few seconds (error 50300)."},
 	} {
 		g.decide(tc.verdict, tc.failure)

@@ -127,7 +127,7 @@ type domainMetrics struct {
 	running                          runningRequests
 	tunnels                          prometheus.Gauge
 	// overQuota implements plugin.Env.OverQuota.
-	overQuota func(product string, level quota.Level)
+	overQuota func(product string, level quota.Scope)
 }
 
 func (m *metrics) domain(key string, log *slog.Logger) *domainMetrics {
@@ -143,7 +143,7 @@ func (m *metrics) domain(key string, log *slog.Logger) *domainMetrics {
 		preEnded: m.preEnded.WithLabelValues(key),
 		admitted: m.admitted.WithLabelValues(key), shadowed: m.shadowed.WithLabelValues(key), unsettled: m.unsettled.WithLabelValues(key),
 		overReserve: m.overReserve.WithLabelValues(key), notRetried: m.notRetried.WithLabelValues(key),
-		overQuota: func(product string, level quota.Level) {
+		overQuota: func(product string, level quota.Scope) {
 			m.overQuota.inc(key, levels[level], product)
 		},
 		tunnels: m.tunnels.WithLabelValues(key), invalid: invalidRequests{total: m.invalid.WithLabelValues(key), log: log, domain: key},
@@ -227,13 +227,13 @@ func (m *runningMetrics) forget(key string) {
 type runningRequests struct {
 	running, waiting prometheus.Gauge
 	waited           prometheus.Observer
-	rejected         func(product string, level quota.Level)
+	rejected         func(product string, level quota.Scope)
 }
 
 func (m *runningMetrics) domain(key string) runningRequests {
 	return runningRequests{
 		running: m.running.WithLabelValues(key), waiting: m.waiting.WithLabelValues(key), waited: m.waited.WithLabelValues(key),
-		rejected: func(product string, level quota.Level) { m.rejected.inc(key, levels[level], product) },
+		rejected: func(product string, level quota.Scope) { m.rejected.inc(key, levels[level], product) },
 	}
 }
 
@@ -249,7 +249,7 @@ func (r *runningRequests) Decided(waited time.Duration) {
 func (r *runningRequests) Began() { r.running.Inc() }
 func (r *runningRequests) Ended() { r.running.Dec() }
 
-func (r *runningRequests) Rejected(product string, level quota.Level) { r.rejected(product, level) }
+func (r *runningRequests) Rejected(product string, level quota.Scope) { r.rejected(product, level) }
 
 // registerWaiting registers the metrics of the requests that wait for a limit.
 func registerWaiting(to prometheus.Registerer, room *waitroom.Room) error {

@@ -19,7 +19,7 @@ import (
 )
 
 func oneLimit(onUnavailable string) *config.UsageQuota {
-	return &config.UsageQuota{Beans: []config.UsageQuotaBean{{MaxUsageQuota: 1, ResetTimeSeconds: 1}}, OnUnavailable: onUnavailable}
+	return &config.UsageQuota{Limits: []config.Limit{{Max: 1, ResetTimeSeconds: 1}}, OnUnavailable: onUnavailable}
 }
 
 func mockOf(status int, body string) *config.Mock {

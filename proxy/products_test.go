@@ -99,9 +99,9 @@ func (*asked) Queues(_ *quota.Request, into []quota.Queue) []quota.Queue { retur
 
 // Standings has one condition of the domain, and one of the product.
 func (*asked) Standings(c *quota.Request, into []quota.Standing) []quota.Standing {
-	into = append(into, quota.Standing{Level: quota.OfDomain, Name: quota.LimitName{ResetSeconds: 60}, Max: 9, Remaining: 7, ResetMillis: 1000, Known: true})
+	into = append(into, quota.Standing{Scope: quota.ScopeAPI, Name: quota.LimitName{ResetSeconds: 60}, Max: 9, Remaining: 7, ResetMillis: 1000, Known: true})
 	if c.Product != "" {
-		into = append(into, quota.Standing{Level: quota.OfProduct, Name: quota.LimitName{ResetSeconds: 60, By: quota.ByConsumer}, Max: 5, Remaining: 4, ResetMillis: 2000, Known: true})
+		into = append(into, quota.Standing{Scope: quota.ScopeProduct, Name: quota.LimitName{ResetSeconds: 60, By: quota.ByConsumer}, Max: 5, Remaining: 4, ResetMillis: 2000, Known: true})
 	}
 	return into
 }
@@ -229,7 +229,7 @@ func TestConsumersOfProducts(t *testing.T) {
 func TestLevelThatRejects(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
-	q := &asked{verdict: quota.Verdict{Level: quota.OfProduct, ByCaller: true, RetryAfter: time.Minute}}
+	q := &asked{verdict: quota.Verdict{Scope: quota.ScopeProduct, ByCaller: true, RetryAfter: time.Minute}}
 	g := startPartners(t, q, up.url())
 	if a := ask(t, g.addr, withFields("/shop/x", "X-Api-Key: tg_acme\r\n")); a.code() != 20004 || a.Header.Get("Retry-After") != "60" {
 		t.Errorf("got %s", a.raw)
@@ -332,7 +332,7 @@ func TestStatsOfProducts(t *testing.T) {
 	ask(t, g.addr, withFields("/shop/x", "X-Api-Key: tg_acme\r\n"))
 	ask(t, g.addr, withFields("/shop/x", "X-Api-Key: tg_kim\r\n"))
 	q.mu.Lock()
-	q.verdict = quota.Verdict{Level: quota.OfProduct}
+	q.verdict = quota.Verdict{Scope: quota.ScopeProduct}
 	q.mu.Unlock()
 	ask(t, g.addr, withFields("/chat/x", "X-Api-Key: tg_acme\r\n"))
 	ask(t, g.addr, withFields("/chat/x", "X-Api-Key: tg_late\r\n")) // is suspended
@@ -547,7 +547,7 @@ func TestOnlyServedRequestsAreBilled(t *testing.T) {
 	v := new(invoice)
 	g := startGateway(t, func(c *Config) {
 		c.Quota, c.Keys = v, consumers{}
-		c.Places = placesFunc(func(*slots.Request) (slots.Verdict, error) { return slots.Verdict{Level: quota.OfDomain}, nil })
+		c.Places = placesFunc(func(*slots.Request) (slots.Verdict, error) { return slots.Verdict{Scope: quota.ScopeAPI}, nil })
 	})
 	for i, c := range cases {
 		g.deploy(t, uint64(i+2), parsed(t, c.api, c.backend, c.plugins, c.route))
@@ -585,7 +585,7 @@ func TestQueuedRequestsAreNotBilled(t *testing.T) {
 						time.Sleep(time.Millisecond) // polling interval
 					}
 					queued <- v.String()
-					return slots.Verdict{Admitted: c.getsSlot, Level: quota.OfDomain, Waited: time.Second}, nil
+					return slots.Verdict{Admitted: c.getsSlot, Scope: quota.ScopeAPI, Waited: time.Second}, nil
 				})
 			})
 			g.deploy(t, 2, parsed(t, "shop", up, plugins, `GET /** "USAGE_COST":`+c.cost))

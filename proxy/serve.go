@@ -131,7 +131,7 @@ func (c *clock) date(now time.Time) []byte {
 }
 
 // levels holds the names of the quota levels for logs and metrics.
-var levels = [...]string{quota.NoLevel: "", quota.OfProduct: "product", quota.OfDomain: "domain", quota.OfEndpoint: "endpoint"}
+var levels = [...]string{quota.NoScope: "", quota.ScopeProduct: "product", quota.ScopeAPI: "domain", quota.ScopeEndpoint: "endpoint"}
 
 // record records the request's outcome. Durations and final byte counts are added when the response completes.
 func (c *exchange) record(code int, length int64) {
@@ -145,7 +145,7 @@ func (c *exchange) record(code int, length int64) {
 			Method: c.Request.Method, Path: c.Request.Target,
 			Domain: c.key(), Endpoint: c.endpoint, Tool: c.tool(), PublicURL: c.publicURL,
 			Status: c.Response.Status, ResultCode: code,
-			Plugin: c.By, QuotaUnits: units, QuotaReserved: reserved, QuotaLevel: levels[c.Level], Waited: c.Waited, Shadowed: c.Shadowed, ClientError: c.ClientError,
+			Plugin: c.By, QuotaUnits: units, QuotaReserved: reserved, QuotaLevel: levels[c.LimitScope], Waited: c.Waited, Shadowed: c.Shadowed, ClientError: c.ClientError,
 			Upstream: c.Server, NamedAddress: c.ServerAddress, UpstreamTime: c.ServerTook,
 		},
 	}

@@ -313,7 +313,7 @@ func (e *entry) goOn() (waiting bool) {
 			return false
 		default:
 			l.vacate(e.pass)
-			e.verdict.Rejected, e.verdict.Level, e.verdict.RetryAfter = &r.Limit, r.level, retryAfter
+			e.verdict.Rejected, e.verdict.Scope, e.verdict.RetryAfter = &r.Limit, r.level, retryAfter
 			return false
 		}
 	}

@@ -71,7 +71,7 @@ func TestEnter(t *testing.T) {
 		if !a.Admitted || !b.Admitted {
 			t.Fatalf("%+v and %+v, two may run", a, b)
 		}
-		if c := enter(t, r, slots.Request{}); c.Admitted || c.Waited != time.Second || c.Rejected.Max != 2 || c.Level != quota.OfDomain || c.RetryAfter == 0 {
+		if c := enter(t, r, slots.Request{}); c.Admitted || c.Waited != time.Second || c.Rejected.Max != 2 || c.Scope != quota.ScopeAPI || c.RetryAfter == 0 {
 			t.Errorf("the third request got %+v", c)
 		}
 		gone := make(chan struct{})

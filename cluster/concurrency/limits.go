@@ -19,7 +19,7 @@ type domain struct {
 // rule is a deployed concurrency limit.
 type rule struct {
 	slots.Rule
-	level quota.Level
+	level quota.Scope
 }
 
 // RulesChanged implements store.SlotsObserver.
@@ -53,9 +53,9 @@ func (l *Limiter) InUse() <-chan struct{} { return l.inUse }
 func (l *Limiter) adjust(c *localSlots, of *domain) {
 	list := of.own
 	switch c.rule.level {
-	case quota.OfProduct:
+	case quota.ScopeProduct:
 		list = of.product
-	case quota.OfEndpoint:
+	case quota.ScopeEndpoint:
 		list = of.endpoints[c.rule.Endpoint]
 	}
 	i := slices.IndexFunc(list, func(r *rule) bool { return r.ID == c.rule.ID })
@@ -77,8 +77,8 @@ func arrange(list []slots.Rule) *domain {
 	of := &domain{endpoints: map[string][]*rule{}}
 	for _, one := range list {
 		if one.Endpoint == "" {
-			of.own = append(of.own, &rule{one, quota.OfDomain})
-			of.product = append(of.product, &rule{one, quota.OfProduct})
+			of.own = append(of.own, &rule{one, quota.ScopeAPI})
+			of.product = append(of.product, &rule{one, quota.ScopeProduct})
 		}
 	}
 	for _, one := range list {
@@ -86,7 +86,7 @@ func arrange(list []slots.Rule) *domain {
 			if of.endpoints[one.Endpoint] == nil {
 				of.endpoints[one.Endpoint] = slices.Clone(of.own)
 			}
-			of.endpoints[one.Endpoint] = append(of.endpoints[one.Endpoint], &rule{one, quota.OfEndpoint})
+			of.endpoints[one.Endpoint] = append(of.endpoints[one.Endpoint], &rule{one, quota.ScopeEndpoint})
 		}
 	}
 	slices.SortFunc(of.own, inOrder)
@@ -144,7 +144,7 @@ func (r *rule) counter(request *slots.Request) (id quota.ID, limitValue uint32, 
 
 // callerOf returns the caller that the limit is keyed by.
 func (r *rule) callerOf(request *slots.Request) quota.Caller {
-	if r.level == quota.OfProduct {
+	if r.level == quota.ScopeProduct {
 		return request.ProductCaller
 	}
 	return request.Caller

@@ -211,7 +211,7 @@ func (r *request) rejection(d quota.Decision) quota.Verdict {
 	by.RetryAfter, by.Insufficient = time.Duration(d.RetryAfter)*time.Millisecond, d.Insufficient
 	by.ByCaller = d.ByCaller || by.By != nil && by.By.Wait > 0
 	if d.Insufficient {
-		by.Level = quota.OfProduct
+		by.Scope = quota.ScopeProduct
 	}
 	return by
 }

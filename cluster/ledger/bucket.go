@@ -236,7 +236,7 @@ func (l *Ledger) exceedsBurst(cl *class, c *quota.Request) bool {
 
 // bucketStanding is Ledger.standing for a bucket. The reset time says when the next request will pass.
 func bucketStanding(r *rule, a target, at instant) quota.Standing {
-	s := quota.Standing{Name: r.Limit.Name(), Level: r.level, Max: r.Pace(a.limitValue).Max}
+	s := quota.Standing{Name: r.Limit.Name(), Scope: r.level, Max: r.Pace(a.limitValue).Max}
 	if b := a.bucket.Load(); b != nil && b.value == a.limitValue {
 		s.Remaining, s.ResetMillis = b.left, max(b.latest-at.mono+int64(time.Millisecond)-1, 0)/int64(time.Millisecond)
 		s.Known = b.left > 0 || s.ResetMillis > 0

@@ -127,7 +127,7 @@ func (cl *class) suitsBulk(missing uint64, p price) bool {
 type rule struct {
 	quota.Rule
 	total  *localCounter // nil for a per-caller limit
-	level  quota.Level
+	level  quota.Scope
 	traits quota.Traits
 	// isCommon is set if only the leader leases the rule's units.
 	isCommon bool
@@ -172,7 +172,7 @@ func (l *Ledger) targets(rules []*rule, fixed []target, c *quota.Request, few []
 		a := r.totalTarget()
 		if r.total == nil {
 			who := c.Caller
-			if r.level == quota.OfProduct {
+			if r.level == quota.ScopeProduct {
 				who = c.ProductCaller
 			}
 			a.localCounter = l.callers.get(quota.ID{Rule: r.ID, Caller: quota.DigestOf(r.Seed, who.CallerBy(r.By))})
@@ -259,10 +259,10 @@ func (cl *class) finish() {
 
 // rule builds a rule, reusing its local counter if there is one. The caller holds the ledger's lock.
 func (l *Ledger) rule(one quota.Rule, gone map[*localCounter]bool) *rule {
-	r := &rule{Rule: one, level: quota.OfDomain, traits: one.Kind().Traits(), isCommon: !one.Shadow && one.IsCommon(l.collector.leases), bulk: l.bulkFor(&one)}
+	r := &rule{Rule: one, level: quota.ScopeAPI, traits: one.Kind().Traits(), isCommon: !one.Shadow && one.IsCommon(l.collector.leases), bulk: l.bulkFor(&one)}
 	r.isRate = one.IsRate(l.version)
 	if one.Endpoint != "" && !one.IsBudget() {
-		r.level = quota.OfEndpoint
+		r.level = quota.ScopeEndpoint
 	}
 	if r.isCommon {
 		l.commonRules[one.ID] = r
@@ -414,7 +414,7 @@ func appendOfProduct(dst, rules []*rule, excepted uint64) []*rule {
 	for i, r := range rules {
 		if excepted&(1<<i) == 0 {
 			own := *r
-			own.level = quota.OfProduct
+			own.level = quota.ScopeProduct
 			dst = append(dst, &own)
 		}
 	}

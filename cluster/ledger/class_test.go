@@ -98,28 +98,28 @@ func TestProductAndDomainDecideTogether(t *testing.T) {
 		domain  []quota.Limit
 		product []quota.Limit
 		want    uint64
-		level   quota.Level
+		level   quota.Scope
 	}{
-		"the consumer's plan": {product: []quota.Limit{perConsumer}, want: 5, level: quota.OfProduct},
+		"the consumer's plan": {product: []quota.Limit{perConsumer}, want: 5, level: quota.ScopeProduct},
 		"the product's budget": {
 			domain:  []quota.Limit{later(quota.Limit{Max: 9})},
-			product: []quota.Limit{perConsumer, {Max: 4, ResetSeconds: 60}}, want: 4, level: quota.OfProduct,
+			product: []quota.Limit{perConsumer, {Max: 4, ResetSeconds: 60}}, want: 4, level: quota.ScopeProduct,
 		},
 		"the domain": {
 			domain:  []quota.Limit{later(quota.Limit{Max: 2})},
-			product: []quota.Limit{{Max: 9, ResetSeconds: 60}}, want: 2, level: quota.OfDomain,
+			product: []quota.Limit{{Max: 9, ResetSeconds: 60}}, want: 2, level: quota.ScopeAPI,
 		},
 		"the endpoint": {
 			domain:  []quota.Limit{later(quota.Limit{Max: 9}), later(quota.Limit{Endpoint: "e", Max: 1})},
-			product: []quota.Limit{{Max: 9, ResetSeconds: 60}}, want: 1, level: quota.OfEndpoint,
+			product: []quota.Limit{{Max: 9, ResetSeconds: 60}}, want: 1, level: quota.ScopeEndpoint,
 		},
 		"the domain, where plans of products count for nothing": {
 			domain:  []quota.Limit{later(quota.Limit{By: quota.ByConsumer, Max: 2, MaxCallers: 9, Plans: []quota.Plan{{Name: "team", Max: 8}}})},
-			product: []quota.Limit{perConsumer}, want: 2, level: quota.OfDomain,
+			product: []quota.Limit{perConsumer}, want: 2, level: quota.ScopeAPI,
 		},
 		"a domain whose conditions came before authentication": {
 			domain:  []quota.Limit{{Max: 1, ResetSeconds: 60}},
-			product: []quota.Limit{perConsumer}, want: 5, level: quota.OfProduct,
+			product: []quota.Limit{perConsumer}, want: 5, level: quota.ScopeProduct,
 		},
 	} {
 		for _, slow := range []bool{false, true} { // if slow, the log decides each request
@@ -138,11 +138,11 @@ func TestProductAndDomainDecideTogether(t *testing.T) {
 			for ; v.Admitted && got < 20; v = g.decided(request) {
 				got++
 			}
-			if got != c.want || v.Level != c.level {
-				t.Errorf("%s: %d requests are admitted, then level %d rejects; want %d and %d", name, got, v.Level, c.want, c.level)
+			if got != c.want || v.Scope != c.level {
+				t.Errorf("%s: %d requests are admitted, then level %d rejects; want %d and %d", name, got, v.Scope, c.want, c.level)
 			}
-			if again := g.decided(request); again.Level != c.level {
-				t.Errorf("%s: the replica names level %d, want %d", name, again.Level, c.level)
+			if again := g.decided(request); again.Scope != c.level {
+				t.Errorf("%s: the replica names level %d, want %d", name, again.Scope, c.level)
 			}
 		}
 	}
@@ -242,14 +242,14 @@ func TestStandingsOfBothOwners(t *testing.T) {
 	request := member("acme", "")
 	request.Endpoint = "e"
 	g.decided(request)
-	got := map[quota.Level]uint64{}
+	got := map[quota.Scope]uint64{}
 	for _, s := range g.Standings(request, nil) {
-		got[s.Level] = s.Max
+		got[s.Scope] = s.Max
 		if !s.Known {
-			t.Errorf("nothing is known of level %d", s.Level)
+			t.Errorf("nothing is known of level %d", s.Scope)
 		}
 	}
-	if len(got) != 3 || got[quota.OfDomain] != 10 || got[quota.OfEndpoint] != 20 || got[quota.OfProduct] != 30 {
+	if len(got) != 3 || got[quota.ScopeAPI] != 10 || got[quota.ScopeEndpoint] != 20 || got[quota.ScopeProduct] != 30 {
 		t.Errorf("the maxima by level are %v", got)
 	}
 }

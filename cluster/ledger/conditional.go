@@ -99,7 +99,7 @@ func (c *conditional) Release(status int, standings []quota.Standing) {
 func (p *reservedPart) addTo(standings []quota.Standing) {
 	for i := range standings {
 		s := &standings[i]
-		if s.Level != p.rule.level || s.Name != p.rule.Name() {
+		if s.Scope != p.rule.level || s.Name != p.rule.Name() {
 			continue
 		}
 

@@ -116,7 +116,7 @@ func (l *Ledger) Queues(c *quota.Request, into []quota.Queue) []quota.Queue {
 		}
 		units, _ := price.cost(i)
 		s := l.standing(r, a, at)
-		q := quota.Queue{Counter: a.id, Limit: &r.Limit, Level: r.level, InVain: inVain, Units: uint64(units), Left: s.Remaining, Step: max(s.Max, 1), Interval: time.Duration(r.Seconds()) * time.Second}
+		q := quota.Queue{Counter: a.id, Limit: &r.Limit, Scope: r.level, InVain: inVain, Units: uint64(units), Left: s.Remaining, Step: max(s.Max, 1), Interval: time.Duration(r.Seconds()) * time.Second}
 		if r.IsBucket() {
 			q.Step, q.Interval = 1, time.Duration(r.Pace(a.limitValue).Refill(1))
 		}
@@ -153,5 +153,5 @@ func blame(v *quota.Verdict, r *rule) {
 // rejectBy is like blame for a rule that has rejected the request itself.
 func rejectBy(v *quota.Verdict, r *rule) {
 	blame(v, r)
-	v.ByCaller, v.Level = v.ByCaller || r.total == nil || r.Wait > 0, v.Level.Widest(r.level)
+	v.ByCaller, v.Scope = v.ByCaller || r.total == nil || r.Wait > 0, v.Scope.Widest(r.level)
 }

@@ -44,7 +44,7 @@ func (l *Ledger) standing(r *rule, a target, at instant) quota.Standing {
 		s.Estimate = quota.Estimate{Remaining: s.Remaining, ResetMillis: s.ResetMillis, Known: s.Known}
 		return s
 	}
-	s := quota.Standing{Name: r.Limit.Name(), Level: r.level, Max: cmp.Or(a.limitValue, r.Limit.Max)}
+	s := quota.Standing{Name: r.Limit.Name(), Scope: r.level, Max: cmp.Or(a.limitValue, r.Limit.Max)}
 	if left := a.usedUpFor(l, at, a.limitValue); left > 0 {
 		if ex := a.exhausted.Load(); ex != nil { // the window may have been adjusted, or opened under a larger plan
 			s.Max = ex.max

@@ -191,11 +191,11 @@ func routeOf(endpoint *string) string {
 
 // spell describes a limit in words. most is its value in the current window.
 func spell(c *api.Condition, most uint64) string {
-	b := config.UsageQuotaBean{ResetTimeSeconds: c.ResetTimeSeconds, By: c.By, Meter: c.Meter || c.Unlimited, Burst: uint32(c.Burst)}
+	b := config.Limit{ResetTimeSeconds: c.ResetTimeSeconds, By: c.By, Meter: c.Meter || c.Unlimited, Burst: uint32(c.Burst)}
 	if c.Period != nil {
 		b.Period = &config.Period{Unit: c.Period.Unit, TimeZone: c.Period.TimeZone}
 	}
-	limit := b.Limit("", "")
+	limit := b.QuotaLimit("", "")
 	if c.Override {
 		return c.Unit.SpellLimit(&limit, most) + " (override)"
 	}

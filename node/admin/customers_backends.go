@@ -20,7 +20,7 @@ func (c *customer) apiObstacles(attempts []attempt) (list []obstacle) {
 		byAPI[a.api] = append(byAPI[a.api], a)
 	}
 	for _, d := range c.apis {
-		if m := d.Plugins.Maintenance; m != nil && m.IsUse {
+		if m := d.Plugins.Maintenance; m != nil && m.Enabled {
 			list = append(list, obstacle{api.Obstacle{Reason: d.Key + " is in maintenance."}, func(a attempt) bool { return a.api == d.Key }})
 		}
 		list = slices.Concat(list, c.healthObstacles(d.Key, byAPI[d.Key]), c.capObstacles(d.Key, byAPI[d.Key]))

@@ -87,7 +87,7 @@ func (s *setting) inEndpoint(e *config.Endpoint) bool { return s.ofEndpoint != n
 // nativeKey returns the key that configured the setting in an API, or in its endpoint e.
 func (s *setting) nativeKey(d *config.Domain, e *config.Endpoint) string {
 	switch {
-	case s.toast == config.PluginIPACL && !d.Plugins.IPACL.IsPermit:
+	case s.toast == config.PluginIPACL && !d.Plugins.IPACL.Allow:
 		return "denyIps"
 	case s.toast == config.PluginHeader && len(e.Plugins.Header.RequestHeaders)+len(e.Plugins.Header.RequestEdits) == 0:
 		return "responseHeaders"

@@ -332,7 +332,7 @@ func buildIPACL(d *config.Domain) (Step, error) {
 		}
 		all = append(all, p)
 	}
-	return &ipacl{from.IsPermit, subnet.NewList(all)}, nil
+	return &ipacl{from.Allow, subnet.NewList(all)}, nil
 }
 
 func (a *ipacl) Serve(c *Exchange) (responded bool, err error) {

@@ -11,7 +11,7 @@ import (
 func aclOf(t testing.TB, permit bool, ips ...string) *ipacl {
 	t.Helper()
 	d := &config.Domain{}
-	d.Plugins.IPACL = &config.IPACL{IsPermit: permit}
+	d.Plugins.IPACL = &config.IPACL{Allow: permit}
 	for _, ip := range ips {
 		d.Plugins.IPACL.IPList = append(d.Plugins.IPACL.IPList, config.IPIn{IP: ip})
 	}

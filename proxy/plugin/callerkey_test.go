@@ -22,7 +22,7 @@ func TestKeylessCallers(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	d := &config.Domain{Plugins: config.DomainPlugins{UsageQuota: &config.UsageQuota{Beans: []config.UsageQuotaBean{{By: "key"}}}}}
+	d := &config.Domain{Plugins: config.DomainPlugins{UsageQuota: &config.UsageQuota{Limits: []config.Limit{{By: "key"}}}}}
 	if kept := claimNames(d, newConsumers(&Env{}, d)); !slices.Equal(kept, []string{"iss", "sub"}) {
 		t.Errorf("tokens keep the claims %v", kept)
 	}

@@ -325,7 +325,7 @@ type Env struct {
 	// shadow limit would have rejected. Unsettled counts responses that failed to report their cost.
 	Admitted, Shadowed, Unsettled Counter
 	// OverQuota counts a request rejected by a quota. product is the caller's product, if any.
-	OverQuota func(product string, level quota.Level)
+	OverQuota func(product string, level quota.Scope)
 	// OverReserve counts the units charged in excess of reservations.
 	OverReserve Counter
 	// Lingering is shared by all of a node's APIs. Spent counts an LLM request's bill under its provider and its entry of the

@@ -32,7 +32,7 @@ type SlotObserver interface {
 	Began()
 	Ended()
 	// Rejected is called when a request gets no slot. product is the caller's product, if any.
-	Rejected(product string, level quota.Level)
+	Rejected(product string, level quota.Scope)
 }
 
 // concurrency implements the CONCURRENCY plugin and the concurrency limits of products.
@@ -135,7 +135,7 @@ func (p *concurrency) Serve(c *Exchange) (responded bool, err error) {
 	case mine.queue.isOutdated(v.Waited):
 		c.Cause = errReconfigured
 		outcome = charge.NoCapacity
-		err = p.reject(c, &slots.Verdict{Level: p.level(), RetryAfter: quota.RejectedForNow})
+		err = p.reject(c, &slots.Verdict{Scope: p.level(), RetryAfter: quota.RejectedForNow})
 	case err != nil:
 		c.Cause = err
 		err = apierror.QuotaUndecided
@@ -155,29 +155,29 @@ func (p *concurrency) Serve(c *Exchange) (responded bool, err error) {
 }
 
 // level returns the narrowest level that has a limit.
-func (p *concurrency) level() quota.Level {
+func (p *concurrency) level() quota.Scope {
 	switch {
 	case p.endpoint != "":
-		return quota.OfEndpoint
+		return quota.ScopeEndpoint
 	case p.domain != "":
-		return quota.OfDomain
+		return quota.ScopeAPI
 	}
-	return quota.OfProduct
+	return quota.ScopeProduct
 }
 
 // reject returns the error for a request that gets no slot.
 func (p *concurrency) reject(c *Exchange, v *slots.Verdict) error {
 	c.RetryAfter = wholeSeconds(v.RetryAfter)
-	c.Level = v.Level
+	c.LimitScope = v.Scope
 	c.noteFull(v.Rejected, p.isPublic)
-	p.observer.Rejected(c.ProductKey(), v.Level)
-	return tooMany[v.Level]
+	p.observer.Rejected(c.ProductKey(), v.Scope)
+	return tooMany[v.Scope]
 }
 
 // tooMany holds the error for each limit level.
 var tooMany = [...]*apierror.Sealed{
-	quota.NoLevel: apierror.TooManyOfDomain, quota.OfProduct: apierror.TooManyOfProduct,
-	quota.OfDomain: apierror.TooManyOfDomain, quota.OfEndpoint: apierror.TooManyOfEndpoint,
+	quota.NoScope: apierror.TooManyOfDomain, quota.ScopeProduct: apierror.TooManyOfProduct,
+	quota.ScopeAPI: apierror.TooManyOfDomain, quota.ScopeEndpoint: apierror.TooManyOfEndpoint,
 }
 
 // Explain implements Step.

@@ -64,7 +64,7 @@ func (q *usageQuota) valueOf(c *Exchange, v *quota.Verdict) uint64 {
 			continue
 		}
 		most = standings[i].Max
-		if standings[i].Level == v.Level { // an API and its product may both have such a limit
+		if standings[i].Scope == v.Scope { // an API and its product may both have such a limit
 			break
 		}
 	}
@@ -77,7 +77,7 @@ func (c *Exchange) noteFull(limit *quota.Limit, isPublic bool) {
 		return
 	}
 	who := quotaCaller{Caller: c, request: c}
-	if c.Level == quota.OfProduct {
+	if c.LimitScope == quota.ScopeProduct {
 		who.Caller = (*productCaller)(c)
 	}
 	n, most := c.accounting(), who.limit(limit)

@@ -55,8 +55,8 @@ type exchangeState struct {
 
 	// By names the plugin that responded or rejected the request, if any.
 	By string
-	// Level is the broadest level whose limit rejected the request.
-	Level quota.Level
+	// LimitScope is the broadest level whose limit rejected the request.
+	LimitScope quota.Scope
 	// Waited is how long the request waited for a concurrency slot or for a limit's units.
 	Waited time.Duration
 	// Shadowed is true if a shadow limit would have rejected the request.

@@ -21,7 +21,7 @@ type Funds interface {
 // readingOf returns the caller's counter under the limit that has rejected accounting.request.
 func (c *Exchange) readingOf(funds Funds, v *quota.Verdict, now int64) (r quota.Reading, found bool) {
 	owner, caller := c.accounts.request.API, quota.Caller(c)
-	if v.Level == quota.OfProduct {
+	if v.Scope == quota.ScopeProduct {
 		owner, caller = c.product.Key, (*productCaller)(c)
 	}
 	var readings []quota.Reading

@@ -65,7 +65,7 @@ func (q *usageQuota) remaining(c *Exchange, v *quota.Verdict) (source string, le
 
 // planUnder returns the caller's plan under the limit that a verdict blames.
 func (c *Exchange) planUnder(v *quota.Verdict) string {
-	if v.Level == quota.OfProduct {
+	if v.Scope == quota.ScopeProduct {
 		return (*productCaller)(c).CallerPlan(v.By.PlanClaim)
 	}
 	return c.CallerPlan(v.By.PlanClaim)

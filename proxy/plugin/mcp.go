@@ -233,8 +233,8 @@ func (m *mcp) describe() string {
 			said = append(said, "scopes "+strings.Join(t.Scopes, " and "))
 		}
 		if t.UsageQuota != nil {
-			for _, b := range t.UsageQuota.Beans {
-				said = append(said, config.SpellLimit(new(b.Limit("", "")), b.MaxUsageQuota))
+			for _, b := range t.UsageQuota.Limits {
+				said = append(said, config.SpellLimit(new(b.QuotaLimit("", "")), b.Max))
 			}
 		}
 		all = append(all, t.Name)

@@ -95,10 +95,10 @@ func (c *Exchange) rejectionText(e *apierror.Sealed) string {
 
 // limitOwner begins a sentence about the rejecting limit, given the word for the narrowest level.
 func (c *Exchange) limitOwner(narrowest string) string {
-	switch c.Level {
-	case quota.OfEndpoint:
+	switch c.LimitScope {
+	case quota.ScopeEndpoint:
 		return "The " + narrowest
-	case quota.OfProduct:
+	case quota.ScopeProduct:
 		return "The product's"
 	}
 	return "The API's"
@@ -109,7 +109,7 @@ func (c *Exchange) limitOwner(narrowest string) string {
 func (c *Exchange) exceededLimits() string {
 	request := &c.accounting().request
 	standings := slices.DeleteFunc(c.MCP.quota.Standings(request, nil), func(s quota.Standing) bool {
-		return s.Level != c.Level || s.Name.Shadow || s.Name.Prepaid
+		return s.Scope != c.LimitScope || s.Name.Shadow || s.Name.Prepaid
 	})
 	for _, hasRoom := range []func(quota.Standing) bool{
 		func(s quota.Standing) bool { return s.Known && s.Remaining >= uint64(request.Cost()) },

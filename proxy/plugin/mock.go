@@ -57,7 +57,7 @@ type maintenance struct{ *mock }
 
 func buildMaintenance(d *config.Domain) (Step, error) {
 	m := d.Plugins.Maintenance
-	if m == nil || !m.IsUse {
+	if m == nil || !m.Enabled {
 		return nil, nil
 	}
 	return maintenance{newMock(&m.Response)}, nil

@@ -79,7 +79,7 @@ func newOverflow(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
 		if from.Limits != nil && !e.Free {
 			t.needs = chargedRoute(env, d, e).TargetNeeds(from.Name)
 			for i := range from.Limits {
-				t.caps = append(t.caps, from.Limits[i].Limit(t.needs.Request.Endpoint, config.OrderAfterAuthentication))
+				t.caps = append(t.caps, from.Limits[i].QuotaLimit(t.needs.Request.Endpoint, config.OrderAfterAuthentication))
 			}
 		}
 		o.targets = append(o.targets, t)

@@ -17,7 +17,7 @@ type wait struct {
 	// since is zero unless the request has waited, because of the limit in by and level, or an insufficient balance.
 	since        time.Time
 	by           *quota.Limit
-	level        quota.Level
+	level        quota.Scope
 	insufficient bool
 }
 
@@ -34,7 +34,7 @@ func (w *waitingClient) BeginWait(r *quota.Request, v quota.Verdict) error {
 	}
 
 	n := c.accounts
-	n.wait = wait{needs: n.wait.needs, since: time.Now(), by: v.By, level: v.Level, insufficient: v.Insufficient}
+	n.wait = wait{needs: n.wait.needs, since: time.Now(), by: v.By, level: v.Scope, insufficient: v.Insufficient}
 	n.charge.BeginWait(r, n.wait.needs)
 	return c.Bodies.ReadAhead()
 }
@@ -93,7 +93,7 @@ func (c *Exchange) decide(env *Env, needs *charge.Needs, llmWait time.Duration) 
 		c.Cause = errReconfigured
 		return quota.Verdict{
 			Reason: quota.Reconfigured, RetryAfter: quota.RejectedForNow, ByCaller: true,
-			By: n.wait.by, Level: n.wait.level, Insufficient: n.wait.insufficient,
+			By: n.wait.by, Scope: n.wait.level, Insufficient: n.wait.insufficient,
 		}, nil
 	}
 	return v, err

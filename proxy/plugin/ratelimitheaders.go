@@ -97,7 +97,7 @@ func (c *Exchange) appendBackends(list, name []byte) []byte {
 func appendItem(b []byte, s *quota.Standing) []byte {
 	b = append(b, '"')
 	switch {
-	case s.Level == quota.OfProduct:
+	case s.Scope == quota.ScopeProduct:
 		b = append(b, "product-"...)
 	case s.Name.Endpoint == "":
 		b = append(b, "domain-"...)

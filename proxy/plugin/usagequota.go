@@ -124,7 +124,7 @@ func chargedRoute(env *Env, d *config.Domain, e *config.Endpoint) *charge.Route 
 	return route
 }
 
-func hasLimits(q *config.UsageQuota) bool { return q != nil && len(q.Beans) > 0 }
+func hasLimits(q *config.UsageQuota) bool { return q != nil && len(q.Limits) > 0 }
 
 // failsOver reports whether an endpoint's requests try their targets in order.
 func failsOver(d *config.Domain, e *config.Endpoint) bool {
@@ -271,13 +271,13 @@ func (q *usageQuota) reject(c *Exchange, v *quota.Verdict) error {
 		return apierror.InsufficientBalance
 	case isBudget:
 		return apierror.BudgetExhausted
-	case v.Level == quota.OfEndpoint:
+	case v.Scope == quota.ScopeEndpoint:
 		c.By = config.PluginEndpointUsageQuota
-	case v.Level == quota.OfProduct:
+	case v.Scope == quota.ScopeProduct:
 		c.By = config.PluginUsageQuota
 	}
-	c.Level = v.Level
-	q.env.OverQuota(c.ProductKey(), v.Level)
+	c.LimitScope = v.Scope
+	q.env.OverQuota(c.ProductKey(), v.Scope)
 	return apierror.QuotaExceeded
 }
 

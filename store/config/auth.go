@@ -188,8 +188,8 @@ type Provider struct {
 
 // ForwardAuth configures the FORWARD_AUTH plugin, which asks an external service to authorize each request.
 type ForwardAuth struct {
-	// IsUse enables the plugin, and defaults to true.
-	IsUse *bool `json:"isUse,omitempty"`
+	// Enabled enables the plugin, and defaults to true.
+	Enabled *bool `json:"isUse,omitempty"`
 	// URL is the service's URL, with an optional query. It may be empty if the plugin is disabled.
 	URL string `json:"url,omitempty"`
 	// PassHeaders lists the headers to copy from the service's response to the backend request.
@@ -197,7 +197,7 @@ type ForwardAuth struct {
 }
 
 // Asks reports whether the plugin is enabled.
-func (f *ForwardAuth) Asks() bool { return f.IsUse == nil || *f.IsUse }
+func (f *ForwardAuth) Asks() bool { return f.Enabled == nil || *f.Enabled }
 
 // Issuers returns the providers whose tokens are accepted, or nil if SecretKey is set.
 func (j *JWT) Issuers() []Provider {

@@ -64,7 +64,7 @@ type Target struct {
 	// empty value keeps the client's name. If Models is nil, the target serves every model.
 	Models map[string]string `json:"models,omitempty"`
 	// Limits cap what the target is sent. An API's targets with the same Name have the same limits.
-	Limits []UsageQuotaBean `json:"limits,omitempty"`
+	Limits []Limit `json:"limits,omitempty"`
 	// RequestHeaders are set on the requests to this target only.
 	RequestHeaders map[string]string `json:"requestHeaders,omitempty"`
 }

@@ -148,9 +148,9 @@ type EndpointPlugins struct {
 
 // IPACL configures the IPACL plugin, which filters clients by IP address.
 type IPACL struct {
-	// IsPermit makes IPList an allowlist. Otherwise it is a denylist.
-	IsPermit bool   `json:"isPermit"`
-	IPList   []IPIn `json:"ipList"`
+	// Allow makes IPList an allowlist. Otherwise it is a denylist.
+	Allow  bool   `json:"isPermit"`
+	IPList []IPIn `json:"ipList"`
 }
 
 // IPIn is one address ("192.0.2.1") or subnet ("192.0.2.0/24"), IPv4 or IPv6.
@@ -160,8 +160,8 @@ type IPIn struct {
 
 // Maintenance configures the MAINTENANCE plugin, which returns a fixed response to every request.
 type Maintenance struct {
-	// IsUse enables the plugin.
-	IsUse bool `json:"isUse"`
+	// Enabled enables the plugin.
+	Enabled bool `json:"isUse"`
 	Response
 }
 

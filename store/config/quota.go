@@ -12,8 +12,8 @@ import (
 
 // UsageQuota configures the USAGE_QUOTA and ENDPOINT_USAGE_QUOTA plugins.
 type UsageQuota struct {
-	// Beans may be empty, in which case the quota only sets OnUnavailable for the other quotas that apply.
-	Beans []UsageQuotaBean `json:"usageQuotaBeans"`
+	// Limits may be empty, in which case the quota only sets OnUnavailable for the other quotas that apply.
+	Limits []Limit `json:"usageQuotaBeans"`
 	// OnUnavailable is "reject" or "admit", and applies to requests that cannot be decided in time. An API
 	// defaults to "reject", and an endpoint inherits the API's setting.
 	OnUnavailable string `json:"onUnavailable,omitempty"`
@@ -27,10 +27,10 @@ type UsageQuota struct {
 // OrderAfterAuthentication checks all of a quota's limits after authentication.
 const OrderAfterAuthentication = "afterAuthentication"
 
-// UsageQuotaBean is one limit of a quota.
-type UsageQuotaBean struct {
-	// MaxUsageQuota is the number of requests per window, from 1 to 10^12. It is 0 for a meter.
-	MaxUsageQuota uint64 `json:"maxUsageQuota,omitempty"`
+// Limit is one limit of a quota.
+type Limit struct {
+	// Max is the number of requests per window, from 1 to 10^12. It is 0 for a meter.
+	Max uint64 `json:"maxUsageQuota,omitempty"`
 	// ResetTimeSeconds is the window length, from 1 to 31,536,000, or 0 if Period is set. Any two limits of a
 	// quota must differ in their window, By or Shadow.
 	ResetTimeSeconds uint32 `json:"resetTimeSeconds,omitempty"`
@@ -92,8 +92,8 @@ func (d *Domain) AllLimits() []quota.Limit {
 		if q == nil {
 			return
 		}
-		for _, b := range q.Beans {
-			list = append(list, b.Limit(endpoint, q.Order))
+		for _, b := range q.Limits {
+			list = append(list, b.QuotaLimit(endpoint, q.Order))
 		}
 	}
 	add("", d.Plugins.UsageQuota)
@@ -116,15 +116,15 @@ func (d *Domain) AllLimits() []quota.Limit {
 		}
 	}
 	for _, t := range d.CappedTargets() {
-		add(quota.TargetEndpoint(t.Name), &UsageQuota{Beans: t.Limits, Order: OrderAfterAuthentication})
+		add(quota.TargetEndpoint(t.Name), &UsageQuota{Limits: t.Limits, Order: OrderAfterAuthentication})
 	}
 	return list
 }
 
-// Limit converts b to the form that the quota state machine uses.
-func (b *UsageQuotaBean) Limit(endpoint, order string) quota.Limit {
+// QuotaLimit converts b to the form that the quota state machine uses.
+func (b *Limit) QuotaLimit(endpoint, order string) quota.Limit {
 	c := quota.Limit{
-		Endpoint: endpoint, Max: b.MaxUsageQuota, ResetSeconds: b.ResetTimeSeconds,
+		Endpoint: endpoint, Max: b.Max, ResetSeconds: b.ResetTimeSeconds,
 		By: quota.By(b.By), Shadow: b.Shadow, PlanClaim: b.PlanClaim, Alerts: b.AlertPercent, Meter: b.Meter,
 		Regions: b.shares(), RejectAtEnd: b.AtEnd == AtEndRefuse, AdmittedOnly: b.AdmittedOnly, CountsRequests: b.CountsRequests,
 		Except: b.Except, ThenPrepaid: b.ThenPrepaid, Burst: b.Burst, Statuses: b.Statuses, Wait: b.WaitMillis,
@@ -152,7 +152,7 @@ func (b *UsageQuotaBean) Limit(endpoint, order string) quota.Limit {
 func (d *Domain) AdmitsUndecided(e *Endpoint) bool {
 	domain, endpoint := d.Plugins.UsageQuota, e.Plugins.UsageQuota
 	switch {
-	case domain != nil && len(domain.Beans) > 0 && domain.OnUnavailable != "admit":
+	case domain != nil && len(domain.Limits) > 0 && domain.OnUnavailable != "admit":
 		return false
 	case endpoint != nil && endpoint.OnUnavailable != "":
 		return endpoint.OnUnavailable == "admit"
@@ -184,7 +184,7 @@ type ConcurrencyLimit struct {
 	Max uint64 `json:"max"`
 	// WaitMillis is how long a request may wait for a slot, from 0 to MaxWaitMillis.
 	WaitMillis uint32 `json:"waitMillis,omitempty"`
-	// The remaining fields have the same meaning as in UsageQuotaBean.
+	// The remaining fields have the same meaning as in Limit.
 	By         string            `json:"by,omitempty"`
 	Plans      map[string]uint64 `json:"plans,omitempty"`
 	PlanClaim  string            `json:"planClaim,omitempty"`
@@ -201,20 +201,20 @@ func (c *Concurrency) limits(endpoint, onUnavailable string) (list []quota.Limit
 		onUnavailable = c.OnUnavailable
 	}
 	for i := range c.Limits {
-		list = append(list, c.Limits[i].Limit(endpoint, onUnavailable))
+		list = append(list, c.Limits[i].QuotaLimit(endpoint, onUnavailable))
 	}
 	return list
 }
 
-// Limit converts l to the form that the state machine uses.
-func (l *ConcurrencyLimit) Limit(endpoint, onUnavailable string) quota.Limit {
-	b := UsageQuotaBean{MaxUsageQuota: l.Max, By: l.By, Plans: l.Plans, PlanClaim: l.PlanClaim, MaxCallers: l.MaxCallers, Shadow: l.Shadow}
-	c := b.Limit(endpoint, OrderAfterAuthentication)
+// QuotaLimit converts l to the form that the state machine uses.
+func (l *ConcurrencyLimit) QuotaLimit(endpoint, onUnavailable string) quota.Limit {
+	b := Limit{Max: l.Max, By: l.By, Plans: l.Plans, PlanClaim: l.PlanClaim, MaxCallers: l.MaxCallers, Shadow: l.Shadow}
+	c := b.QuotaLimit(endpoint, OrderAfterAuthentication)
 	c.InFlight, c.Wait, c.Uncounted = true, l.WaitMillis, onUnavailable == "admit"
 	return c
 }
 
-// Values of UsageQuotaBean.AtEnd.
+// Values of Limit.AtEnd.
 const (
 	AtEndAsk    = "ask"
 	AtEndRefuse = "refuse"
@@ -235,7 +235,7 @@ func RegionFault(name string) string {
 }
 
 // shares returns the regions sorted by name.
-func (b *UsageQuotaBean) shares() (list []quota.RegionShare) {
+func (b *Limit) shares() (list []quota.RegionShare) {
 	for _, name := range slices.Sorted(maps.Keys(b.Regions)) {
 		list = append(list, quota.RegionShare{Name: name, Weight: b.Regions[name]})
 	}
@@ -246,7 +246,7 @@ func (b *UsageQuotaBean) shares() (list []quota.RegionShare) {
 type Product struct {
 	Offer
 	// Quotas count the consumers' requests across all of the product's APIs.
-	Quotas []UsageQuotaBean
+	Quotas []Limit
 	// Concurrency limits in-flight requests across all of the product's APIs.
 	Concurrency *Concurrency `json:",omitempty"`
 	// PassLabels names the consumer labels that are forwarded to backends, in lowercase.
@@ -313,7 +313,7 @@ func MatchesAPI(api, domain string) bool {
 // limits returns the product's quota and concurrency limits.
 func (p *Product) limits() (all []quota.Limit) {
 	for i := range p.Quotas {
-		limit := p.Quotas[i].Limit("", OrderAfterAuthentication)
+		limit := p.Quotas[i].QuotaLimit("", OrderAfterAuthentication)
 		limit.AfterAuth = true // only authentication reveals the product
 		all = append(all, limit)
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 func TestAdmitsUndecided(t *testing.T) {
-	quota := func(on string) *UsageQuota { return &UsageQuota{Beans: make([]UsageQuotaBean, 1), OnUnavailable: on} }
+	quota := func(on string) *UsageQuota { return &UsageQuota{Limits: make([]Limit, 1), OnUnavailable: on} }
 	empty := func(on string) *UsageQuota { return &UsageQuota{OnUnavailable: on} }
 	for _, c := range []struct {
 		domain, endpoint *UsageQuota
@@ -33,7 +33,7 @@ func TestAdmitsUndecided(t *testing.T) {
 func TestConcurrencyLimits(t *testing.T) {
 	d := Domain{
 		Plugins: DomainPlugins{
-			UsageQuota:  &UsageQuota{Beans: []UsageQuotaBean{{MaxUsageQuota: 9, ResetTimeSeconds: 60}}},
+			UsageQuota:  &UsageQuota{Limits: []Limit{{Max: 9, ResetTimeSeconds: 60}}},
 			Concurrency: &Concurrency{Limits: []ConcurrencyLimit{{Max: 8, WaitMillis: 2000, By: "consumer", Plans: map[string]uint64{"team": 32}}}, OnUnavailable: "admit"},
 		},
 		Endpoints: []Endpoint{

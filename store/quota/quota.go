@@ -228,19 +228,19 @@ type Request struct {
 // Cost returns the request's cost, which is at least 1.
 func (r *Request) Cost() uint32 { return max(r.Units, 1) }
 
-// Level is the scope of a limit, ordered from widest to narrowest.
-type Level uint8
+// Scope is the scope of a limit, ordered from widest to narrowest.
+type Scope uint8
 
 const (
-	NoLevel Level = iota
-	OfProduct
-	OfDomain
-	OfEndpoint
+	NoScope Scope = iota
+	ScopeProduct
+	ScopeAPI
+	ScopeEndpoint
 )
 
-// Widest returns the wider of two levels, ignoring NoLevel.
-func (l Level) Widest(other Level) Level {
-	if l == NoLevel || other != NoLevel && other < l {
+// Widest returns the wider of two levels, ignoring NoScope.
+func (l Scope) Widest(other Scope) Scope {
+	if l == NoScope || other != NoScope && other < l {
 		return other
 	}
 	return l
@@ -270,7 +270,7 @@ type Caller interface {
 // Standing is what a client is told about one limit: how much is left, and for how long.
 type Standing struct {
 	Name  LimitName
-	Level Level
+	Scope Scope
 	// Max is the limit of the caller's window.
 	Max uint64
 	// Remaining is a lower bound on the units left. It is 0 only if there really are none.

@@ -16,8 +16,8 @@ type Verdict struct {
 	// By is the read-only limit that rejected the request. If several did, it is the key's budget, or else the one with the
 	// shortest Wait.
 	By *Limit
-	// Level is the widest level at which a limit rejected the request, or NoLevel.
-	Level Level
+	// Scope is the widest level at which a limit rejected the request, or NoScope.
+	Scope Scope
 	// Shadowed is set if a shadow limit would have rejected the request.
 	Shadowed bool
 	// Insufficient is set if the request was rejected and the balance cannot cover it.
@@ -84,7 +84,7 @@ type Conditional interface {
 type Queue struct {
 	Counter ID
 	Limit   *Limit // read-only
-	Level   Level
+	Scope   Scope
 	// Units is what the request needs from the counter, and Left is how many units it is known to have.
 	Units, Left uint64
 	// InVain is set if another of the request's counters is known to lack its units for longer than that one lets it wait.

@@ -437,7 +437,7 @@ type Verdict struct {
 	Waited time.Duration
 	// Rejected is the limit that rejected the request, and Level is where that limit is defined.
 	Rejected *quota.Limit
-	Level    quota.Level
+	Scope    quota.Scope
 	// RetryAfter is how long a rejected client should wait before retrying.
 	RetryAfter time.Duration
 	// Shadowed is true if a shadow limit would have rejected the request.

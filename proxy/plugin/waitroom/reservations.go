@@ -53,7 +53,7 @@ func nameOf(request *quota.Request, v *quota.Verdict) counterName {
 	}
 
 	caller := request.Caller
-	if v.Level == quota.OfProduct && request.Product != "" {
+	if v.Scope == quota.ScopeProduct && request.Product != "" {
 		name.owner = request.Product
 		caller = request.ProductCaller
 	}

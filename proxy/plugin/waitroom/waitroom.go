@@ -148,7 +148,7 @@ func (r *Room) Take(limits Limits, request *quota.Request, client Client) (quota
 		counters = limits.Queues(request, nil)
 		if q, ok := r.ahead(counters); ok {
 			behind := quota.Verdict{
-				Reason: quota.Queued, RetryAfter: quota.RejectedForNow, ByCaller: true, By: q.Limit, Level: q.Level,
+				Reason: quota.Queued, RetryAfter: quota.RejectedForNow, ByCaller: true, By: q.Limit, Scope: q.Scope,
 			}
 			return r.wait(limits, request, client, behind)
 		}

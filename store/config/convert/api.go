@@ -31,13 +31,13 @@ func (w *writer) api(spec value) value {
 	o.putIf(w.requireHTTPS && isHTTPSOnly(d), "httpsOnly", boolean(true))
 	if acl := p.IPACL; acl != nil {
 		ips := list(acl.IPList, func(in config.IPIn) value { return text(in.IP) })
-		o.putIf(acl.IsPermit, "allowIps", ips)
-		o.putIf(!acl.IsPermit, "denyIps", ips)
+		o.putIf(acl.Allow, "allowIps", ips)
+		o.putIf(!acl.Allow, "denyIps", ips)
 	}
 	o.put("cors", cors(p.CORS))
 	if m := p.Maintenance; m != nil {
 		response := response(m.Response)
-		response.put("enabled", boolean(m.IsUse))
+		response.put("enabled", boolean(m.Enabled))
 		o.put("maintenance", response.json())
 	}
 	o.put("errors", errorFormat(p.Errors))

@@ -90,14 +90,14 @@ func effectOfAPI(d *config.Domain) apiEffect {
 // limitsOf returns the limits at one level. For a route, base is the API's concurrency.
 func limitsOf(q *config.UsageQuota, c, base *config.Concurrency) (list []quota.Limit) {
 	if q != nil {
-		for _, b := range q.Beans {
+		for _, b := range q.Limits {
 			b.AdmittedOnly = b.AdmittedOnly && b.By == "" // see the report
-			list = append(list, b.Limit("", q.Order))
+			list = append(list, b.QuotaLimit("", q.Order))
 		}
 	}
 	if c != nil {
 		for _, l := range c.Limits {
-			list = append(list, l.Limit("", cmp.Or(c.OnUnavailable, cmp.Or(base, c).OnUnavailable)))
+			list = append(list, l.QuotaLimit("", cmp.Or(c.OnUnavailable, cmp.Or(base, c).OnUnavailable)))
 		}
 	}
 	return list

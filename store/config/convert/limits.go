@@ -29,7 +29,7 @@ func (w *writer) product() value {
 }
 
 func productQuota(f *config.Product) *config.UsageQuota {
-	return &config.UsageQuota{Beans: f.Quotas, Order: config.OrderAfterAuthentication}
+	return &config.UsageQuota{Limits: f.Quotas, Order: config.OrderAfterAuthentication}
 }
 
 func hasHeaders(q *config.UsageQuota) bool { return q != nil && q.Headers }
@@ -62,7 +62,7 @@ type planItems map[string][]value
 func putLimits(o *object, q *config.UsageQuota, c *config.Concurrency) {
 	rates, slots := planItems{}, planItems{}
 	if q != nil {
-		o.put("limits", optionalList(q.Beans, func(b config.UsageQuotaBean) value { return limit(&b, q, rates) }))
+		o.put("limits", optionalList(q.Limits, func(b config.Limit) value { return limit(&b, q, rates) }))
 	}
 	if c != nil {
 		o.put("concurrency", optionalList(c.Limits, func(l config.ConcurrencyLimit) value { return concurrencyLimit(&l, c, slots) }))
@@ -79,7 +79,7 @@ func putLimits(o *object, q *config.UsageQuota, c *config.Concurrency) {
 	o.put("plans", plans.optional())
 }
 
-func window(b *config.UsageQuotaBean) string {
+func window(b *config.Limit) string {
 	if b.Period != nil {
 		return b.Period.Unit
 	}
@@ -108,9 +108,9 @@ func shorthand(o *object, most, window, by string) value {
 	return text(most)
 }
 
-func limit(b *config.UsageQuotaBean, q *config.UsageQuota, plans planItems) value {
+func limit(b *config.Limit, q *config.UsageQuota, plans planItems) value {
 	var o object
-	most := fmt.Sprint(b.MaxUsageQuota)
+	most := fmt.Sprint(b.Max)
 	if b.Meter {
 		most = "unlimited"
 	}
@@ -121,13 +121,13 @@ func limit(b *config.UsageQuotaBean, q *config.UsageQuota, plans planItems) valu
 		o.putIf(b.Period.TimeZone != "UTC", "timeZone", text(b.Period.TimeZone))
 	}
 	putCallers(&o, b)
-	o.putIf(!b.Limit("", q.Order).AfterAuth, "beforeAuth", boolean(true))
+	o.putIf(!b.QuotaLimit("", q.Order).AfterAuth, "beforeAuth", boolean(true))
 	o.putIf(b.By == "", "countRejected", boolean(true))
 	o.put("alertAt", optionalList(b.AlertPercent, func(percent uint8) value { return text(fmt.Sprint(percent, "%")) }))
 	o.put("regions", sorted(b.Regions, number))
 	o.putIf(b.AtEnd == config.AtEndRefuse, "atEnd", text("reject"))
 
-	rivals := slices.DeleteFunc(slices.Clone(q.Beans), func(other config.UsageQuotaBean) bool { return window(&other) != window(b) })
+	rivals := slices.DeleteFunc(slices.Clone(q.Limits), func(other config.Limit) bool { return window(&other) != window(b) })
 	for name, most := range b.Plans {
 		var item object
 		item.put("max", number(most))
@@ -144,7 +144,7 @@ func limit(b *config.UsageQuotaBean, q *config.UsageQuota, plans planItems) valu
 	return shorthand(&o, most, window(b), b.By)
 }
 
-func putCallers(o *object, b *config.UsageQuotaBean) {
+func putCallers(o *object, b *config.Limit) {
 	o.put("by", optionalText(b.By))
 	o.put("planClaim", optionalText(b.PlanClaim))
 	o.putIf(b.MaxCallers != 0, "maxCallers", number(b.MaxCallers))
@@ -155,7 +155,7 @@ func concurrencyLimit(l *config.ConcurrencyLimit, c *config.Concurrency, plans p
 	var o object
 	o.put("max", number(l.Max))
 	o.putIf(l.WaitMillis != 0, "wait", duration(int64(l.WaitMillis)))
-	putCallers(&o, &config.UsageQuotaBean{By: l.By, PlanClaim: l.PlanClaim, MaxCallers: l.MaxCallers, Shadow: l.Shadow})
+	putCallers(&o, &config.Limit{By: l.By, PlanClaim: l.PlanClaim, MaxCallers: l.MaxCallers, Shadow: l.Shadow})
 	for name, most := range l.Plans {
 		var item object
 		item.put("max", number(most))

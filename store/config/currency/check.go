@@ -73,7 +73,7 @@ type counter struct {
 
 func countersOf(p *config.Product) (list []counter) {
 	for _, b := range p.Quotas {
-		if l := b.Limit("", ""); !l.CountsRequests {
+		if l := b.QuotaLimit("", ""); !l.CountsRequests {
 			list = append(list, counter{
 				subject: fmt.Sprintf("the limit %q", config.DollarsIf(b.Dollars).SpellLimit(&l, l.Max)), key: "limits",
 				hasAmount: !b.Meter, inDollars: b.Dollars, excepts: l.Excepts,

@@ -67,7 +67,7 @@ func (x *Index) OfCost(key string) config.Unit {
 
 // statesDollars reports whether a product has an amount in dollars, which decides its unit while its APIs aren't live.
 func statesDollars(p *config.Product) bool {
-	return p.LowBalanceInDollars || slices.ContainsFunc(p.Quotas, func(b config.UsageQuotaBean) bool { return b.Dollars })
+	return p.LowBalanceInDollars || slices.ContainsFunc(p.Quotas, func(b config.Limit) bool { return b.Dollars })
 }
 
 // OfLimit returns the unit of a limit of an API or product.
@@ -77,7 +77,7 @@ func (x *Index) OfLimit(key string, l *quota.Limit) config.Unit {
 		return unit
 	}
 	p := x.domains[key].Product
-	isStated := func(b config.UsageQuotaBean) bool { return b.Dollars && new(b.Limit("", "")).Name() == l.Name() }
+	isStated := func(b config.Limit) bool { return b.Dollars && new(b.QuotaLimit("", "")).Name() == l.Name() }
 	isCounted := func(api string) bool { return p.Takes(api) && !l.Excepts(api) }
 	return config.DollarsIf(slices.ContainsFunc(p.Quotas, isStated) || slices.ContainsFunc(x.priced, isCounted))
 }

@@ -37,7 +37,7 @@ func (p *parser) api(n *node) {
 	d.Plugins.CORS = p.cors(n.get("cors"))
 	d.Plugins.Errors = p.errors(n.get("errors"))
 	if m := n.get("maintenance"); m != nil {
-		d.Plugins.Maintenance = &config.Maintenance{IsUse: !m.get("enabled").isFalse(), Response: p.response(m, http.StatusServiceUnavailable)}
+		d.Plugins.Maintenance = &config.Maintenance{Enabled: !m.get("enabled").isFalse(), Response: p.response(m, http.StatusServiceUnavailable)}
 	}
 	d.KeyLifetime, d.Grants.Plans = p.keyLifetime(n), p.planScopes(n)
 	p.routes(n)
@@ -117,7 +117,7 @@ func (p *parser) addresses(api *node) *config.IPACL {
 		return nil
 	}
 	p.exclusive(api, "allowIps", "denyIps")
-	acl := &config.IPACL{IsPermit: allow != nil}
+	acl := &config.IPACL{Allow: allow != nil}
 	for _, v := range cmp.Or(allow, deny).values() {
 		acl.IPList = append(acl.IPList, config.IPIn{IP: p.IP(v)})
 	}
@@ -234,7 +234,7 @@ func (p *parser) forwardAuth(n *node) *config.ForwardAuth {
 	case n == nil:
 		return nil
 	case n.is(none):
-		return &config.ForwardAuth{IsUse: new(false)}
+		return &config.ForwardAuth{Enabled: new(false)}
 	}
 	f := &config.ForwardAuth{URL: p.URL(n.get("url").Value, true), PassHeaders: p.strings(n.get("passHeaders"), reader.PassHeaderFault)}
 	if f.PassHeaders != nil {

@@ -40,7 +40,7 @@ func (p *parser) statuses(n *node) quota.Statuses {
 }
 
 // countsByStatus reads the statuses key of a limit.
-func (p *parser) countsByStatus(n *node, b *config.UsageQuotaBean) {
+func (p *parser) countsByStatus(n *node, b *config.Limit) {
 	v := n.get("statuses")
 	b.Statuses = p.statuses(v)
 	switch {
@@ -60,7 +60,7 @@ var successes = quota.NewStatuses(quota.StatusRange{From: quota.MinStatus, To: 3
 // checkCostStatuses reports the limits in q that can't work with the statuses of the cost c, which is at n.
 func (p *parser) checkCostStatuses(n *node, c *config.UsageCost, q *config.UsageQuota) {
 	at := cmp.Or(n.get("statuses"), n).Value
-	for _, b := range q.Beans {
+	for _, b := range q.Limits {
 		switch {
 		case b.CountsRequests:
 			continue
@@ -80,7 +80,7 @@ func (p *parser) checkCostStatuses(n *node, c *config.UsageCost, q *config.Usage
 }
 
 // wait reads the wait key of a limit or spending cap.
-func (p *parser) wait(n *node, b *config.UsageQuotaBean) {
+func (p *parser) wait(n *node, b *config.Limit) {
 	v := n.get("wait")
 	b.WaitMillis = uint32(v.numberOr(0))
 	switch {

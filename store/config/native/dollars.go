@@ -39,7 +39,7 @@ func bindDollars(n *node, text string) (hint string, ok bool) {
 
 // checkCurrency checks that a limit is in dollars exactly if it counts the cost of an API with llm. The owner is the node
 // that has the limit. A product's APIs are in other documents, so package currency completes the check for those.
-func (p *parser) checkCurrency(n *node, b *config.UsageQuotaBean, owner *node) {
+func (p *parser) checkCurrency(n *node, b *config.Limit, owner *node) {
 	most, isProvider := n.get("max"), owner.get("type") != nil
 	switch priced := p.domain.Plugins.LLM != nil || isProvider; {
 	case b.Dollars && b.CountsRequests:

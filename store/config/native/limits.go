@@ -12,14 +12,14 @@ import (
 )
 
 // limits reads the limits, concurrency and plans of an API, route or product.
-func (p *parser) limits(owner *node) (rates []config.UsageQuotaBean, inFlight []config.ConcurrencyLimit) {
+func (p *parser) limits(owner *node) (rates []config.Limit, inFlight []config.ConcurrencyLimit) {
 	var rateTargets, slotTargets []planTarget
 	for _, n := range owner.get("limits").all() {
 		rates = append(rates, p.limit(n))
 	}
 	for i, n := range owner.get("limits").all() {
 		p.checkCurrency(n, &rates[i], owner)
-		rateTargets = append(rateTargets, planTarget{n, rates[i].Limit("", config.OrderAfterAuthentication), &rates[i].Plans, &rates[i].PlanBursts})
+		rateTargets = append(rateTargets, planTarget{n, rates[i].QuotaLimit("", config.OrderAfterAuthentication), &rates[i].Plans, &rates[i].PlanBursts})
 	}
 	for _, n := range owner.get("concurrency").all() {
 		b := p.callers(n)
@@ -29,7 +29,7 @@ func (p *parser) limits(owner *node) (rates []config.UsageQuotaBean, inFlight []
 		})
 	}
 	for i, n := range owner.get("concurrency").all() {
-		slotTargets = append(slotTargets, planTarget{n, inFlight[i].Limit("", ""), &inFlight[i].Plans, nil})
+		slotTargets = append(slotTargets, planTarget{n, inFlight[i].QuotaLimit("", ""), &inFlight[i].Plans, nil})
 	}
 	if count := len(rates) + len(inFlight); count > config.MaxQuotaLimits {
 		p.Fail(owner.get("concurrency").Value, "makes %d limits together with those in limits, but at most %d are allowed", count, config.MaxQuotaLimits)
@@ -53,8 +53,8 @@ func (p *parser) limits(owner *node) (rates []config.UsageQuotaBean, inFlight []
 }
 
 // callers reads the keys that rate limits and concurrency limits share.
-func (p *parser) callers(n *node) config.UsageQuotaBean {
-	b := config.UsageQuotaBean{Shadow: n.get("shadow").isTrue(), MaxCallers: uint32(n.get("maxCallers").numberOr(0))}
+func (p *parser) callers(n *node) config.Limit {
+	b := config.Limit{Shadow: n.get("shadow").isTrue(), MaxCallers: uint32(n.get("maxCallers").numberOr(0))}
 	p.needs(n, "maxCallers", "by")
 	if v := n.get("by"); v != nil {
 		by := p.by(v)
@@ -94,9 +94,9 @@ func hasPlans(by quota.By) bool {
 	return claim || by == quota.ByConsumer || by == quota.ByKey
 }
 
-func (p *parser) limit(n *node) config.UsageQuotaBean {
+func (p *parser) limit(n *node) config.Limit {
 	b := p.callers(n)
-	b.Meter, b.MaxUsageQuota = n.get("max").is(unlimited), uint64(n.get("max").number)
+	b.Meter, b.Max = n.get("max").is(unlimited), uint64(n.get("max").number)
 	b.Dollars = n.get("max").dollars
 	b.ResetTimeSeconds, b.Period = p.window(n)
 	b.CountsRequests, b.Except = n.get("counts").is(countRequests), p.except(n.get("except"))
@@ -131,14 +131,14 @@ func (p *parser) limit(n *node) config.UsageQuotaBean {
 			p.Fail(v.Value, "can't be combined with max: unlimited, which only records usage")
 		}
 	}
-	if limit := b.Limit("", ""); !limit.IsRecorded() && limit.Seconds() > 0 {
+	if limit := b.QuotaLimit("", ""); !limit.IsRecorded() && limit.Seconds() > 0 {
 		p.Fail(n.get("per").Value, "is too short for max: unlimited, because usage is recorded only for windows of an hour or more")
 	}
 	return b
 }
 
 // bucket reads the burst key, which makes a limit a token bucket.
-func (p *parser) bucket(n *node, b *config.UsageQuotaBean) {
+func (p *parser) bucket(n *node, b *config.Limit) {
 	burst := n.get("burst")
 	if burst == nil {
 		return
@@ -149,7 +149,7 @@ func (p *parser) bucket(n *node, b *config.UsageQuotaBean) {
 	}
 	p.checkSameCurrency(burst, n.get("max"), "max")
 	p.exclusive(n, "burst", "regions", "alertAt")
-	switch fault := config.BucketFault(b.MaxUsageQuota, b.Burst, b.ResetTimeSeconds); {
+	switch fault := config.BucketFault(b.Max, b.Burst, b.ResetTimeSeconds); {
 	case b.Period != nil:
 		p.Fail(n.get("per").Value, "must be a duration such as m, h or 24h, because a limit with burst refills continuously and doesn't follow the calendar")
 	case b.Meter:
@@ -197,7 +197,7 @@ func (p *parser) window(n *node) (seconds uint32, period *config.Period) {
 	return 0, nil
 }
 
-func (p *parser) regions(n *node, b *config.UsageQuotaBean) {
+func (p *parser) regions(n *node, b *config.Limit) {
 	p.needs(n, "atEnd", "regions")
 	if v := n.get("atEnd"); v != nil && !v.is(config.AtEndAsk) {
 		b.AtEnd = config.AtEndRefuse
@@ -235,9 +235,9 @@ func (p *parser) applyPlan(plan string, item *node, targets []planTarget) {
 	var want quota.Limit
 	subject := "concurrency limit"
 	if item.get("per") != nil {
-		var b config.UsageQuotaBean
+		var b config.Limit
 		b.ResetTimeSeconds, b.Period = p.window(item)
-		want, subject = b.Limit("", ""), "limit per "+item.get("per").text
+		want, subject = b.QuotaLimit("", ""), "limit per "+item.get("per").text
 	}
 	if v := item.get("by"); v != nil {
 		want.By = p.by(v)
@@ -369,7 +369,7 @@ func (p *parser) counters(n *node, onRoute bool) (q *config.UsageQuota, c *confi
 	rates, inFlight := p.limits(n)
 	// An API that fails closed without limits of its own must not keep its routes from failing open.
 	if mode := onUnavailable(n.get("failOpen"), failLimits); rates != nil || mode == admit || mode != "" && onRoute {
-		q = &config.UsageQuota{Beans: rates, Order: config.OrderAfterAuthentication, OnUnavailable: mode}
+		q = &config.UsageQuota{Limits: rates, Order: config.OrderAfterAuthentication, OnUnavailable: mode}
 	}
 	if mode := onUnavailable(n.get("failOpen"), failConcurrency); inFlight != nil || mode == admit || mode != "" && onRoute {
 		c = &config.Concurrency{Limits: inFlight, OnUnavailable: mode}
@@ -455,8 +455,8 @@ func (p *parser) checkCost(n *node, c *config.UsageCost, q *config.UsageQuota) {
 		return
 	}
 	p.checkCostStatuses(n, c, q)
-	for _, b := range q.Beans {
-		limit := b.Limit("", "")
+	for _, b := range q.Limits {
+		limit := b.QuotaLimit("", "")
 		most := limit.Most()
 		switch {
 		case b.Shadow || b.CountsRequests:

@@ -53,13 +53,13 @@ apis:
 	if err != nil {
 		t.Fatal(err)
 	}
-	daily := config.UsageQuotaBean{MaxUsageQuota: 500_000, Period: &config.Period{Unit: "day", TimeZone: "UTC"}, AdmittedOnly: true, Dollars: true}
+	daily := config.Limit{Max: 500_000, Period: &config.Period{Unit: "day", TimeZone: "UTC"}, AdmittedOnly: true, Dollars: true}
 	for _, c := range []struct{ got, want any }{
 		{d.Plugins.HTTPProxy, &config.HTTPProxy{Balance: config.InOrder, RewriteRedirects: new(false), TimeoutMillis: 600_000, MaxRequestBody: 32 << 20, Targets: []config.Target{
 			{Type: config.OpenAI, Name: "openai", URL: "https://api.openai.com/v1", Models: map[string]string{"gpt-*": ""}, RequestHeaders: map[string]string{"Authorization": "Bearer sk-o"}},
 			{Type: config.Anthropic, Name: "anthropic", URL: "https://api.anthropic.com", Models: map[string]string{"claude-*": ""}, RequestHeaders: map[string]string{"X-Api-Key": "sk-a"}},
 			{Type: config.Gemini, Name: "gemini", URL: "https://generativelanguage.googleapis.com", Models: map[string]string{"fast": "gemini-flash"},
-				RequestHeaders: map[string]string{"X-Goog-Api-Key": "literal"}, Limits: []config.UsageQuotaBean{daily}},
+				RequestHeaders: map[string]string{"X-Goog-Api-Key": "literal"}, Limits: []config.Limit{daily}},
 			{Type: config.OpenAI, Name: "openai-2", URL: "http://vllm:8000/v1", RequestHeaders: map[string]string{}},
 		}}},
 		{d.Plugins.LLM, &config.LLM{Wait: 30 * time.Second, Prices: map[string]config.Price{

@@ -55,7 +55,7 @@ func (p *parser) tool(n *node, route *settings) config.Tool {
 		p.checkMCPCost(cost, t.UsageCost)
 	}
 	if rates, _ := p.limits(n); rates != nil {
-		t.UsageQuota = &config.UsageQuota{Beans: rates, Order: config.OrderAfterAuthentication, OnUnavailable: onUnavailable(route.get("failOpen"), failLimits)}
+		t.UsageQuota = &config.UsageQuota{Limits: rates, Order: config.OrderAfterAuthentication, OnUnavailable: onUnavailable(route.get("failOpen"), failLimits)}
 		p.checkCost(cost, t.UsageCost, t.UsageQuota)
 		if t.Free {
 			p.conflict(n.get("limits").Value, "can't be combined with cost: 0, which exempts the tool from all limits")
@@ -85,7 +85,7 @@ func (p *parser) checkMCPCost(n *node, c *config.UsageCost) {
 	if c.IncludeUsage {
 		p.Fail(n.get("includeUsage").Value, "can't be combined with mcp, because it only applies to OpenAI-style requests")
 	}
-	if q := p.domain.Plugins.UsageQuota; q != nil && slices.ContainsFunc(q.Beans, func(b config.UsageQuotaBean) bool { return b.BeforeAuth && !b.CountsRequests }) {
+	if q := p.domain.Plugins.UsageQuota; q != nil && slices.ContainsFunc(q.Limits, func(b config.Limit) bool { return b.BeforeAuth && !b.CountsRequests }) {
 		p.conflict(n.Value, "is known only once the MCP message has been read, which is too late for the API's limit with beforeAuth; give that limit counts: requests")
 	}
 }

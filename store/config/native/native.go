@@ -49,7 +49,7 @@ type parser struct {
 	// declared holds the API's routes by key.
 	declared map[string]*node
 	// caps holds the limits of targets, by target name.
-	caps map[string][]config.UsageQuotaBean
+	caps map[string][]config.Limit
 }
 
 // conflict reports a problem that involves more than one key. It stays silent if a key has been dropped,

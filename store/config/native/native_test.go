@@ -66,7 +66,7 @@ func TestDefaults(t *testing.T) {
 		Key: "shop", Name: "shop", Schemes: []string{"http", "https"}, GuardRoutes: true, VerbatimPath: true, IsNative: true,
 		Plugins: config.DomainPlugins{
 			HTTPProxy:  &config.HTTPProxy{URL: "http://b"},
-			UsageQuota: &config.UsageQuota{Order: config.OrderAfterAuthentication, Beans: []config.UsageQuotaBean{{MaxUsageQuota: 100, ResetTimeSeconds: 60, AdmittedOnly: true}}},
+			UsageQuota: &config.UsageQuota{Order: config.OrderAfterAuthentication, Limits: []config.Limit{{Max: 100, ResetTimeSeconds: 60, AdmittedOnly: true}}},
 			Errors:     &config.Errors{Format: config.ErrorsProblem, Statuses: map[int]int{20004: 429}},
 		},
 		Endpoints: []config.Endpoint{{Method: config.AnyMethod, Pattern: "/**", RateLimitHeaders: new(true)}},

@@ -8,7 +8,7 @@ import (
 )
 
 // then reads whether a limit is an allowance, beyond which the consumer's balance pays.
-func (p *parser) then(n *node, b *config.UsageQuotaBean) {
+func (p *parser) then(n *node, b *config.Limit) {
 	then := n.get("then")
 	if then == nil {
 		return
@@ -47,7 +47,7 @@ func (p *parser) prepaid(n *node, f *config.Product) {
 		if !f.Quotas[i].ThenPrepaid {
 			continue
 		}
-		then, limit := item.get("then"), f.Quotas[i].Limit("", "")
+		then, limit := item.get("then"), f.Quotas[i].QuotaLimit("", "")
 		if !f.Prepaid {
 			p.conflict(then.Value, "needs prepaid: true on the product")
 		}

@@ -170,12 +170,12 @@ func (p *parser) warnOfAnonymous(s *settings) {
 		if q == nil {
 			continue
 		}
-		if i := slices.IndexFunc(q.Beans, func(b config.UsageQuotaBean) bool { return isIdentity(quota.By(b.By)) }); i >= 0 {
+		if i := slices.IndexFunc(q.Limits, func(b config.Limit) bool { return isIdentity(quota.By(b.By)) }); i >= 0 {
 			fix := "to exempt the route, add cost: 0"
 			if p.domain.Plugins.LLM != nil {
 				fix = "require an API key, or give the route a fixed response with respond"
 			}
-			p.Warn(cmp.Or(s.get("auth"), s.node).Value, "has no authentication but counts against a limit by %s, so all anonymous requests share one counter and can exhaust it; %s", q.Beans[i].By, fix)
+			p.Warn(cmp.Or(s.get("auth"), s.node).Value, "has no authentication but counts against a limit by %s, so all anonymous requests share one counter and can exhaust it; %s", q.Limits[i].By, fix)
 			return
 		}
 	}

@@ -74,7 +74,7 @@ func (p *parser) target(n *node) config.Target {
 	case known && !reflect.DeepEqual(earlier, t.Limits):
 		p.Fail(n.get("limits").Value, "differ from the limits of another target named %s; targets with the same name share their limits, so state them once or use another name", t.Name)
 	case p.caps == nil:
-		p.caps = map[string][]config.UsageQuotaBean{t.Name: t.Limits}
+		p.caps = map[string][]config.Limit{t.Name: t.Limits}
 	default:
 		p.caps[t.Name] = t.Limits
 	}
@@ -170,7 +170,7 @@ func (p *parser) checkCostFitsCaps(n *node, c *config.UsageCost, t *config.Targe
 		return
 	}
 	for _, b := range t.Limits {
-		switch most := b.Limit("", "").Max; {
+		switch most := b.QuotaLimit("", "").Max; {
 		case uint64(c.Units) > most && n.get("reserve").get("default") != nil:
 			p.conflict(n.Value, "reserves %d units, but the target %s allows only %d, so it would always be skipped; a target's limits count cost, not requests", c.Units, t.Name, most)
 			return

@@ -224,8 +224,8 @@ func lowerBy(q *config.UsageQuota) *config.UsageQuota {
 	if q == nil {
 		return nil
 	}
-	for i := range q.Beans {
-		b := &q.Beans[i]
+	for i := range q.Limits {
+		b := &q.Limits[i]
 		if strings.HasPrefix(b.By, "header:") {
 			b.By = strings.ToLower(b.By)
 		}

@@ -169,7 +169,7 @@ func (p *parser) endpointPlugins(operation *object, e *config.EndpointPlugins) {
 		p.plugin(m, nil, e)
 	}
 	if i := slices.IndexFunc(list, func(m source.Field) bool { return m.Key == config.PluginConcurrency }); i >= 0 && e.UsageQuota != nil {
-		p.checkLimitCount(list[i].Value, len(e.UsageQuota.Beans), e.Concurrency)
+		p.checkLimitCount(list[i].Value, len(e.UsageQuota.Limits), e.Concurrency)
 	}
 	if e.HTTPProxy == nil {
 		p.overrideEndpointBackend(operation.in, ext, v, e)
@@ -192,7 +192,7 @@ func (p *parser) domainPlugins(root, ext *object, d *config.DomainPlugins, b bas
 		}
 	}
 	if q := d.UsageQuota; q != nil {
-		p.checkLimitCount(seen[config.PluginConcurrency], len(q.Beans), d.Concurrency)
+		p.checkLimitCount(seen[config.PluginConcurrency], len(q.Limits), d.Concurrency)
 	}
 	hmac, isHMAC := seen[config.PluginHMAC]
 	jwt, isJWT := seen[config.PluginJWT]
@@ -219,7 +219,7 @@ var httpProxyPath = extensionPath.Field("plugins").Field(config.PluginHTTPProxy)
 
 func readIPACL(o *object) *config.IPACL {
 	const want = `a list of at least one {"ip":"192.0.2.0/24"}`
-	acl := &config.IPACL{IsPermit: o.boolean("isPermit", true, "true (allow only the listed addresses) or false (deny them)")}
+	acl := &config.IPACL{Allow: o.boolean("isPermit", true, "true (allow only the listed addresses) or false (deny them)")}
 	items := o.array("ipList", true, want)
 	if len(items) > config.MaxIPs {
 		o.p.Fail(items[config.MaxIPs], "there are %d entries, but the limit is %d", len(items), config.MaxIPs)
@@ -240,7 +240,7 @@ func readIPACL(o *object) *config.IPACL {
 
 func readMaintenance(o *object) *config.Maintenance {
 	return &config.Maintenance{
-		IsUse:    o.boolean("isUse", true, "true (return this response to every request) or false (disable the plugin)"),
+		Enabled:  o.boolean("isUse", true, "true (return this response to every request) or false (disable the plugin)"),
 		Response: readResponse(o),
 	}
 }

@@ -188,7 +188,7 @@ func readForwardAuth(o *object) *config.ForwardAuth {
 	f := &config.ForwardAuth{}
 	if o.has("isUse") {
 		on := o.boolean("isUse", false, "true (call the service) or false (skip the check)")
-		f.IsUse = &on
+		f.Enabled = &on
 	}
 	if o.has("url") || f.Asks() {
 		f.URL = o.url("url", true)

@@ -13,7 +13,7 @@ import (
 
 func readUsageQuota(o *object) *config.UsageQuota {
 	const want = `a list of at least one {"maxUsageQuota":1000,"resetTimeSeconds":60}`
-	q := &config.UsageQuota{Beans: o.beans("usageQuotaBeans", true, want)}
+	q := &config.UsageQuota{Limits: o.beans("usageQuotaBeans", true, want)}
 	q.OnUnavailable = o.oneOf("onUnavailable", "reject", "admit")
 	q.Order = o.oneOf("order", config.OrderAfterAuthentication)
 	q.Headers = o.boolean("headers", false, "true (send the RateLimit headers) or false")
@@ -21,7 +21,7 @@ func readUsageQuota(o *object) *config.UsageQuota {
 }
 
 // beans reads a quota's limits. If the needed argument is true, there must be at least one.
-func (o *object) beans(name string, needed bool, want string) (list []config.UsageQuotaBean) {
+func (o *object) beans(name string, needed bool, want string) (list []config.Limit) {
 	items := o.array(name, needed, want)
 	if len(items) > config.MaxQuotaLimits {
 		o.p.Fail(items[config.MaxQuotaLimits], "has %d limits, but a quota can have at most %d", len(items), config.MaxQuotaLimits)
@@ -32,8 +32,8 @@ func (o *object) beans(name string, needed bool, want string) (list []config.Usa
 		if !ok {
 			continue
 		}
-		b := readBean(bean)
-		limit := b.Limit("", "")
+		b := readQuotaLimit(bean)
+		limit := b.QuotaLimit("", "")
 		if name := limit.Name(); seen[name] && (b.ResetTimeSeconds != 0 || b.Period != nil) {
 			o.p.Fail(windowOf(bean), "another limit has the same window and callers: keep the one with the smaller maxUsageQuota")
 		} else {
@@ -53,10 +53,10 @@ func windowOf(bean *object) source.Value {
 	return v
 }
 
-func readBean(o *object) config.UsageQuotaBean {
-	b := config.UsageQuotaBean{Meter: o.boolean("meter", false, "true (count without a limit) or false")}
+func readQuotaLimit(o *object) config.Limit {
+	b := config.Limit{Meter: o.boolean("meter", false, "true (count without a limit) or false")}
 	if !b.Meter {
-		b.MaxUsageQuota = uint64(o.integer("maxUsageQuota", 1, config.MaxQuota))
+		b.Max = uint64(o.integer("maxUsageQuota", 1, config.MaxQuota))
 	}
 	b.Period = o.period("period")
 	_, both := o.take("resetTimeSeconds")
@@ -80,14 +80,14 @@ func readBean(o *object) config.UsageQuotaBean {
 }
 
 // meter rejects settings that make no sense for a meter, which only counts usage.
-func (o *object) meter(b *config.UsageQuotaBean) {
+func (o *object) meter(b *config.Limit) {
 	o.p.Needs = max(o.p.Needs, productSince)
 	for _, name := range []string{"maxUsageQuota", "plans", "shadow", "alertPercent", "regions", "atEnd"} {
 		if v, ok := o.take(name); ok {
 			o.p.Fail(v, "cannot be combined with meter, which has no limit and never rejects a request")
 		}
 	}
-	if limit := b.Limit("", ""); !limit.IsRecorded() && limit.Seconds() > 0 {
+	if limit := b.QuotaLimit("", ""); !limit.IsRecorded() && limit.Seconds() > 0 {
 		o.p.Fail(windowOf(o), "is too short for a meter, which needs at least an hour")
 	}
 }
@@ -264,7 +264,7 @@ func (p *parser) checkQuotas(d *config.Domain) {
 const regionsSince = 6
 
 // regions reads which regions share a limit, and what happens when a region runs out of units.
-func (o *object) regions(b *config.UsageQuotaBean) {
+func (o *object) regions(b *config.Limit) {
 	const want = `an object of regions and their weights, such as {"eu":2,"us":1}`
 	b.AtEnd = o.oneOf("atEnd", config.AtEndAsk, config.AtEndRefuse)
 	v, ok := o.take("regions")
@@ -349,7 +349,7 @@ func (p *parser) concurrencyLimits(items []source.Value) (list []config.Concurre
 		l.Shadow = o.boolean("shadow", false, wantShadow)
 		o.rejectRegions()
 		o.done("a limit")
-		limit := l.Limit("", "")
+		limit := l.QuotaLimit("", "")
 		if seen[limit.Name()] {
 			p.Fail(item, "another limit counts the same callers: keep the one with the smaller max")
 		}

@@ -187,7 +187,7 @@ func (e entry) nativeReason() string {
 		return "concurrency: " + e.exceeded(true)
 	case e.ResultCode == 40300 && e.Plugin == config.PluginCORS:
 		return "cors: this origin, method or header is not allowed"
-	case e.ResultCode == 40300 && e.api.Plugins.IPACL != nil && e.api.Plugins.IPACL.IsPermit:
+	case e.ResultCode == 40300 && e.api.Plugins.IPACL != nil && e.api.Plugins.IPACL.Allow:
 		return "allowIps: the client's address is not listed"
 	case e.ResultCode == 40300:
 		return "denyIps: the client's address is listed"

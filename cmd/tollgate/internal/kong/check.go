@@ -51,7 +51,7 @@ func guardOf(d *config.Domain, e *config.Endpoint) guard {
 		}
 	}
 	if acl := d.Plugins.IPACL; acl != nil {
-		g.allow, g.deny = acl.IsPermit, !acl.IsPermit
+		g.allow, g.deny = acl.Allow, !acl.Allow
 	}
 	return g
 }
