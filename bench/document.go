@@ -51,7 +51,7 @@ func (s *Setup) document(key, origin string, revision int) ([]byte, error) {
 		"basePath":       "/" + key,
 		"schemes":        []string{"http"},
 		"paths":          paths,
-		source.Extension: object{"plugins": s.domainPlugins(origin)},
+		source.Extension: object{"plugins": s.apiPlugins(origin)},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("the document of %s: %w", key, err)
@@ -74,7 +74,7 @@ func (s *Setup) method() string {
 	return "GET"
 }
 
-func (s *Setup) domainPlugins(origin string) object {
+func (s *Setup) apiPlugins(origin string) object {
 	plugins := object{"HTTP_PROXY": object{"url": origin}}
 	if beans := append(s.beans(OnDomain), s.beans(OnCaller)...); beans != nil {
 		plugins["USAGE_QUOTA"] = object{"usageQuotaBeans": beans}

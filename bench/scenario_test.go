@@ -101,7 +101,7 @@ func TestDocuments(t *testing.T) {
 			}
 			counters += p.counters(q) / p.Domains
 		}
-		if d := parsed.Domain; len(d.Endpoints) != p.Endpoints && p.NativeLimit == "" && !p.Plan || len(d.AllLimits()) != counters {
+		if d := parsed.API; len(d.Endpoints) != p.Endpoints && p.NativeLimit == "" && !p.Plan || len(d.AllLimits()) != counters {
 			t.Errorf("%s: %d endpoints with %d limits, want %d with %d", p.name(), len(d.Endpoints), len(d.AllLimits()), p.Endpoints, counters)
 		}
 	}

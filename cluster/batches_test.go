@@ -333,7 +333,7 @@ func TestBatchIsSentAgain(t *testing.T) {
 	log := &flaky{to: s, dead: dead, lost: 3}
 	c.merger.log = log // nothing is proposed yet
 	for i := range 2 {
-		if v, err := c.Take(&quota.Request{Domain: "d"}); err != nil || !v.Admitted {
+		if v, err := c.Take(&quota.Request{Owner: "d"}); err != nil || !v.Admitted {
 			t.Fatalf("request %d: %+v, %v", i+1, v, err)
 		}
 	}

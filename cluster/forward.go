@@ -226,7 +226,7 @@ func (s *service) Served(ctx context.Context, r *clusterpb.ServedRequest) (*clus
 
 func (s *service) Stats(ctx context.Context, r *clusterpb.StatsRequest) (*clusterpb.StatsResponse, error) {
 	points, err := s.c.cfg.Local.Stats(ctx, StatsQuery{
-		Domain: r.GetDomain(), Endpoint: r.GetEndpoint(), From: r.GetFrom(), To: r.GetTo(), Step: r.GetStep(),
+		API: r.GetDomain(), Endpoint: r.GetEndpoint(), From: r.GetFrom(), To: r.GetTo(), Step: r.GetStep(),
 	})
 	if err != nil {
 		return nil, toWire(err)

@@ -204,8 +204,8 @@ func TestApplyOversized(t *testing.T) {
 		t.Errorf("oversized: %v", err)
 	}
 	// The leader may have appended its own entries meanwhile.
-	if _, err := c.Refresh(t.Context()); err != nil || len(c.store.Domains()) > 0 {
-		t.Errorf("the rejected change altered the state: %v, %v", c.store.Domains(), err)
+	if _, err := c.Refresh(t.Context()); err != nil || len(c.store.APIs()) > 0 {
+		t.Errorf("the rejected change altered the state: %v, %v", c.store.APIs(), err)
 	}
 }
 

@@ -112,7 +112,7 @@ func TestRemovedNode(t *testing.T) {
 			return poll.That(gone)
 		})
 		for range 3 {
-			if v, err := removed.Cluster().Take(&quota.Request{Domain: "d"}); err == nil {
+			if v, err := removed.Cluster().Take(&quota.Request{Owner: "d"}); err == nil {
 				t.Errorf("%s, it decides: %+v", when, v)
 			}
 		}
@@ -123,7 +123,7 @@ func TestRemovedNode(t *testing.T) {
 	check("restarted")
 	for _, n := range rest {
 		poll.Until(t, n.ID+" decides", func() error {
-			v, err := n.Cluster().Take(&quota.Request{Domain: "d"})
+			v, err := n.Cluster().Take(&quota.Request{Owner: "d"})
 			return poll.That(err == nil && v.Admitted, err, v)
 		})
 	}
@@ -136,7 +136,7 @@ func TestRemovedNode(t *testing.T) {
 	}
 	removed.WaitReady()
 	poll.Until(t, "back, it decides", func() error {
-		v, err := removed.Cluster().Take(&quota.Request{Domain: "d"})
+		v, err := removed.Cluster().Take(&quota.Request{Owner: "d"})
 		return poll.That(err == nil && v.Admitted, err, v)
 	})
 	c.Digest()
@@ -242,7 +242,7 @@ func TestAddressChangesHands(t *testing.T) {
 	if after := mine(); !reflect.DeepEqual(after, before) || stranger.Store().ClusterID() != id || stranger.Store().Term() != term {
 		t.Errorf("something of ours got there:\nbefore %+v, term %d\nafter  %+v, term %d", before, term, after, stranger.Store().Term())
 	}
-	if got := len(stranger.Store().Domains()); got != 0 {
+	if got := len(stranger.Store().APIs()); got != 0 {
 		t.Errorf("the foreign node has %d APIs", got)
 	}
 }

@@ -279,7 +279,7 @@ func TestWipedNode(t *testing.T) {
 	c.Deploy(document(100))
 	wiped, admitted, perhaps := c.Nodes[2], 0, 0
 	take := func(n *nodetest.Node) bool {
-		v, err := n.Cluster().Take(&quota.Request{Domain: "d"})
+		v, err := n.Cluster().Take(&quota.Request{Owner: "d"})
 		if err != nil {
 			perhaps++
 		} else if v.Admitted {
@@ -341,7 +341,7 @@ func TestNonvoter(t *testing.T) {
 		t.Errorf("the member is %+v", s)
 	}
 	for i := range 6 {
-		if v, err := nd.Cluster().Take(&quota.Request{Domain: "d"}); err != nil || v.Admitted != (i < 5) {
+		if v, err := nd.Cluster().Take(&quota.Request{Owner: "d"}); err != nil || v.Admitted != (i < 5) {
 			t.Errorf("request %d of 5: %+v, %v", i+1, v, err)
 		}
 	}

@@ -189,8 +189,8 @@ type Overview struct {
 type Certificate struct {
 	// Use is CertificateClients, CertificateAdmin or CertificateBackend.
 	Use string
-	// Domain is the API name for a backend client certificate, and otherwise empty.
-	Domain string
+	// API is the API name for a backend client certificate, and otherwise empty.
+	API string
 	// Names lists the host names and IP addresses, or the subject if there are none.
 	Names []string
 	// File is empty unless the certificate was loaded from a file.
@@ -214,15 +214,15 @@ const (
 
 // DownTarget is a backend that is down.
 type DownTarget struct {
-	// Domain is the API name, and Target is the backend's host and port.
-	Domain, Target string
+	// API is the API name, and Target is the backend's host and port.
+	API, Target string
 	// Since is when the backend went down.
 	Since time.Time
 }
 
 // TargetTraffic counts what a node has sent to one backend since it started.
 type TargetTraffic struct {
-	Domain, Target string
+	API, Target string
 	// Failures counts the requests that got no usable response.
 	Requests, Failures uint64
 }
@@ -297,10 +297,10 @@ func (s *service) Overview(ctx context.Context, _ *clusterpb.OverviewRequest) (*
 	}
 	r := &clusterpb.OverviewResponse{Hours: o.Hours}
 	for _, t := range o.Down {
-		r.Down = append(r.Down, &clusterpb.DownTarget{Domain: t.Domain, Target: t.Target, Since: t.Since.UnixMilli()})
+		r.Down = append(r.Down, &clusterpb.DownTarget{Domain: t.API, Target: t.Target, Since: t.Since.UnixMilli()})
 	}
 	for _, t := range o.Traffic {
-		r.Traffic = append(r.Traffic, &clusterpb.TargetTraffic{Domain: t.Domain, Target: t.Target, Requests: t.Requests, Failures: t.Failures})
+		r.Traffic = append(r.Traffic, &clusterpb.TargetTraffic{Domain: t.API, Target: t.Target, Requests: t.Requests, Failures: t.Failures})
 	}
 	for _, cert := range o.Certificates {
 		r.Certificates = append(r.Certificates, cert.wire())
@@ -310,7 +310,7 @@ func (s *service) Overview(ctx context.Context, _ *clusterpb.OverviewRequest) (*
 
 // wire converts the certificate to its RPC form.
 func (c *Certificate) wire() *clusterpb.Certificate {
-	w := &clusterpb.Certificate{Use: c.Use, Domain: c.Domain, Names: c.Names, File: c.File, Ends: c.Ends.Unix(), Issuer: c.Issuer}
+	w := &clusterpb.Certificate{Use: c.Use, Domain: c.API, Names: c.Names, File: c.File, Ends: c.Ends.Unix(), Issuer: c.Issuer}
 	if !c.Renews.IsZero() {
 		w.Renews = c.Renews.Unix()
 	}
@@ -318,7 +318,7 @@ func (c *Certificate) wire() *clusterpb.Certificate {
 }
 
 func certificateOf(w *clusterpb.Certificate) Certificate {
-	c := Certificate{Use: w.GetUse(), Domain: w.GetDomain(), Names: w.GetNames(), File: w.GetFile(), Ends: time.Unix(w.GetEnds(), 0), Issuer: w.GetIssuer()}
+	c := Certificate{Use: w.GetUse(), API: w.GetDomain(), Names: w.GetNames(), File: w.GetFile(), Ends: time.Unix(w.GetEnds(), 0), Issuer: w.GetIssuer()}
 	if at := w.GetRenews(); at != 0 {
 		c.Renews = time.Unix(at, 0)
 	}
@@ -331,8 +331,8 @@ const statsWait = 2 * time.Second
 // StatsQuery selects an API's statistics; see node/stats. From and To are Unix times aligned to Step, which is
 // in seconds. An empty Endpoint selects all endpoints.
 type StatsQuery struct {
-	Domain, Endpoint string
-	From, To, Step   int64
+	API, Endpoint  string
+	From, To, Step int64
 }
 
 // Stats queries all members concurrently, and also returns the sorted IDs of those that did not respond within
@@ -372,6 +372,6 @@ func (c *Cluster) statsOf(ctx context.Context, s store.Server, q StatsQuery) ([]
 	if err != nil {
 		return nil, err
 	}
-	r, err := peer.Stats(ctx, &clusterpb.StatsRequest{Domain: q.Domain, Endpoint: q.Endpoint, From: q.From, To: q.To, Step: q.Step})
+	r, err := peer.Stats(ctx, &clusterpb.StatsRequest{Domain: q.API, Endpoint: q.Endpoint, From: q.From, To: q.To, Step: q.Step})
 	return r.GetPoints(), fromWire(err)
 }

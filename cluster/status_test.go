@@ -35,7 +35,7 @@ func TestLacks(t *testing.T) {
 func TestStats(t *testing.T) {
 	t.Parallel()
 	c := testCluster(t)
-	q := StatsQuery{Domain: "shop", Endpoint: "GET /a", From: 60, To: 120, Step: 60}
+	q := StatsQuery{API: "shop", Endpoint: "GET /a", From: 60, To: 120, Step: 60}
 	if responses, missing, err := c.Stats(t.Context(), q); len(responses) > 0 || !reflect.DeepEqual(missing, []string{"n1"}) || err != nil {
 		t.Errorf("before it has any: %q, %v, %v", responses, missing, err)
 	}

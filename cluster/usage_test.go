@@ -26,7 +26,7 @@ func TestCopyUsageSkipsUnfillableGap(t *testing.T) {
 		files.Add(usage.Batch{Index: far + 1})
 	}
 	now := time.Now().UnixMilli() // an old record could expire as soon as it is copied
-	has.Add(usage.Batch{Index: far + 2, At: now, Records: []quota.Record{{Source: quota.Source{Domain: "d"}, Units: 7}}})
+	has.Add(usage.Batch{Index: far + 2, At: now, Records: []quota.Record{{Source: quota.Source{Owner: "d"}, Units: 7}}})
 	if err := lacks.Restored(far + 2); err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +34,7 @@ func TestCopyUsageSkipsUnfillableGap(t *testing.T) {
 		if err := c.Nodes[1].Cluster().CopyUsage(t.Context()); err == nil {
 			t.Fatal("copying succeeded although a member is down")
 		}
-		list, err := c.Nodes[1].Store().UsageSum(usage.Query{Domain: "d"}, usage.GroupNone, nil)
+		list, err := c.Nodes[1].Store().UsageSum(usage.Query{Owner: "d"}, usage.GroupNone, nil)
 		return poll.That(err == nil && len(list.Groups) == 1 && list.Groups[0].Units == 7, err, list)
 	})
 	if gap, ok := lacks.Missing(); !ok || gap.To != far {

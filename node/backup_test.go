@@ -247,7 +247,7 @@ func TestRecover(t *testing.T) {
 		t.Fatalf("called off: %v", err)
 	}
 	r, err := store.Recover(dir, "", slog.New(slog.DiscardHandler), func(store.Recoverable) ([]store.Server, error) { return nil, nil })
-	if err != nil || r.ClusterID != id || r.Generation != 2 || r.Domains != 1 {
+	if err != nil || r.ClusterID != id || r.Generation != 2 || r.APIs != 1 {
 		t.Fatalf("%+v, %v", r, err)
 	}
 	left.Start()

@@ -32,7 +32,7 @@ func (c control) refreshed(ctx context.Context, product string) (now int64, err 
 	if err != nil {
 		return 0, err
 	}
-	if _, ok := c.n.store.Domain(product); !ok {
+	if _, ok := c.n.store.API(product); !ok {
 		return 0, catalog.ErrNotFound
 	}
 	return now, nil
@@ -57,7 +57,7 @@ func (c control) Balances(ctx context.Context, product, after string, n int) ([]
 
 // Owed implements admin.Balances.
 func (c control) Owed(ctx context.Context, product, consumer string) uint64 {
-	if e, ok := c.n.store.Domain(product); !ok || e.Draft.Offer == nil {
+	if e, ok := c.n.store.API(product); !ok || e.Draft.Offer == nil {
 		return 0
 	}
 	now, _ := c.n.cluster.Refresh(ctx) // without a leader, the replica's own time is the best there is
@@ -71,7 +71,7 @@ func (c control) Owed(ctx context.Context, product, consumer string) uint64 {
 // Refund implements admin.Balances.
 func (c control) Refund(ctx context.Context, refund store.RefundCommand) ([]store.Refunded, []string, error) {
 	c.n.cluster.Settle(ctx, refund.Product) // a node that is back may still account for its units
-	_, err := c.Domain(ctx, refund.Product)
+	_, err := c.API(ctx, refund.Product)
 	if refund.Consumer != "" {
 		_, err = c.Consumer(ctx, refund.Product, refund.Consumer)
 	}
@@ -147,14 +147,14 @@ func withoutBalances(list []quota.Reading) []quota.Reading {
 // publishLowBalance publishes the event about a balance that has fallen below its threshold.
 func (e *events) publishLowBalance(one *quota.Event) {
 	low := one.Low
-	event := api.Event{Type: api.EventLowBalance, Domain: one.Domain, Consumer: low.Consumer, Balance: &low.Balance, LowBalance: low.Threshold, WindowID: one.Window}
-	event.Unit = e.units().OfCost(one.Domain)
+	event := api.Event{Type: api.EventLowBalance, Domain: one.Owner, Consumer: low.Consumer, Balance: &low.Balance, LowBalance: low.Threshold, WindowID: one.Window}
+	event.Unit = e.units().OfCost(one.Owner)
 	e.broadcast(event)
 	if !e.leads() {
 		return
 	}
 	if e.mayLog() {
-		e.logger.Warn("a prepaid balance is low", "domain", one.Domain, "consumer", low.Consumer, "balance", low.Balance, "lowBalance", low.Threshold, unitAttr(event.Unit))
+		e.logger.Warn("a prepaid balance is low", "domain", one.Owner, "consumer", low.Consumer, "balance", low.Balance, "lowBalance", low.Threshold, unitAttr(event.Unit))
 	}
 	if e.hook != nil && !e.hook.Enqueue(event) {
 		e.dropped.Inc()

@@ -62,7 +62,7 @@ func benchmarkStrict(b *testing.B, engine store.Engine) {
 				wg.Go(func() {
 					for range next {
 						begin := time.Now()
-						if v, err := cl.Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err != nil || !v.Admitted {
+						if v, err := cl.Take(&quota.Request{Owner: "d", Endpoint: endpoint}); err != nil || !v.Admitted {
 							b.Errorf("%+v, %v", v, err)
 						}
 						each[i] = append(each[i], time.Since(begin))
@@ -109,7 +109,7 @@ func offer(b *testing.B, c *nodetest.Cluster, rate, n int) {
 				if early := time.Until(due); early > time.Millisecond {
 					time.Sleep(early)
 				}
-				if v, err := nd.Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err != nil || !v.Admitted {
+				if v, err := nd.Cluster().Take(&quota.Request{Owner: "d", Endpoint: endpoint}); err != nil || !v.Admitted {
 					b.Errorf("%+v, %v", v, err)
 				}
 			}
@@ -245,7 +245,7 @@ func BenchmarkBackup(b *testing.B) {
 			return false
 		}
 		caller := callerNumber(i)
-		if v, err := c.Nodes[w%3].Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint, Caller: &caller}); err != nil || !v.Admitted {
+		if v, err := c.Nodes[w%3].Cluster().Take(&quota.Request{Owner: "d", Endpoint: endpoint, Caller: &caller}); err != nil || !v.Admitted {
 			b.Errorf("%+v, %v", v, err)
 		}
 		return true
@@ -290,7 +290,7 @@ func underLoad(b *testing.B, c *nodetest.Cluster, do func()) float64 {
 		callers(workers, func(w int) bool {
 			caller := callerNumber(uint64(1 + len(took[w])%1000))
 			begin := time.Now()
-			if v, err := c.Nodes[w%3].Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint, Caller: &caller}); err != nil || !v.Admitted {
+			if v, err := c.Nodes[w%3].Cluster().Take(&quota.Request{Owner: "d", Endpoint: endpoint, Caller: &caller}); err != nil || !v.Admitted {
 				b.Errorf("%+v, %v", v, err)
 			}
 			took[w] = append(took[w], time.Since(begin))

@@ -40,7 +40,7 @@ func longTail(n *nodetest.Node, prefix string) (stop func() int64) {
 }
 
 func tailRequest(caller string, units uint32) *quota.Request {
-	return &quota.Request{Domain: "d", Stage: quota.AfterAuth, Units: units, Caller: aConsumer(caller)}
+	return &quota.Request{Owner: "d", Stage: quota.AfterAuth, Units: units, Caller: aConsumer(caller)}
 }
 
 // TestBulkLeases checks what a bulk lease costs a caller that its node has never seen: nothing after a graceful stop, and
@@ -126,7 +126,7 @@ func TestBulkLeases(t *testing.T) {
 
 	api(t, leader, "POST", "/v1/domains?deploy=true", nativeAPI("d", `,"auth":"apiKey"`)).is(t, 200) // ends the windows
 	poll.Until(t, "records for all that was served, and for the lost lease", func() error {
-		sums, err := leader.Store().UsageSum(usage.Query{Domain: "d"}, usage.GroupCaller, time.UTC)
+		sums, err := leader.Store().UsageSum(usage.Query{Owner: "d"}, usage.GroupCaller, time.UTC)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -160,7 +160,7 @@ func (n *Node) checkPublicHost(host string) error {
 func (n *Node) certificates() (list []cluster.Certificate) {
 	add := func(use, domain, file string, cert *tls.Certificate) {
 		if cert != nil && cert.Leaf != nil {
-			list = append(list, cluster.Certificate{Use: use, Domain: domain, Names: namesOf(cert.Leaf), File: file, Ends: cert.Leaf.NotAfter, Issuer: acme.IssuerOf(cert.Leaf)})
+			list = append(list, cluster.Certificate{Use: use, API: domain, Names: namesOf(cert.Leaf), File: file, Ends: cert.Leaf.NotAfter, Issuer: acme.IssuerOf(cert.Leaf)})
 		}
 	}
 	if c := n.secrets.clients.Load(); c != nil {
@@ -220,10 +220,10 @@ func (m certificateMetrics) Collect(ch chan<- prometheus.Metric) {
 	type key struct{ use, domain, file string }
 	ends := map[key]float64{}
 	for _, c := range m.certificates() {
-		if c.File == "" && c.Domain == "" { // renewed automatically
+		if c.File == "" && c.API == "" { // renewed automatically
 			continue
 		}
-		k, at := key{c.Use, c.Domain, c.File}, float64(c.Ends.Unix())
+		k, at := key{c.Use, c.API, c.File}, float64(c.Ends.Unix())
 		if had, ok := ends[k]; !ok && len(ends) < m.cfg.DataPlane.MetricsEndpoints || ok && at < had {
 			ends[k] = at
 		}

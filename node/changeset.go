@@ -27,7 +27,7 @@ func (c control) ApplyChangeSet(ctx context.Context, set cluster.ChangeSet) (pen
 	if err != nil {
 		return nil, err
 	}
-	if err := c.n.domains.await(ctx, done.Index); err != nil {
+	if err := c.n.publisher.await(ctx, done.Index); err != nil {
 		return nil, err
 	}
 	return c.n.cluster.AwaitServed(ctx, done.Index), nil

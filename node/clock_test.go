@@ -62,11 +62,11 @@ func TestLeaderBehind(t *testing.T) {
 	// Two more windows than the old leader may have started.
 	for range 4 {
 		poll.Until(t, "a window ends", func() error {
-			v, err := c.Nodes[0].Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint})
+			v, err := c.Nodes[0].Cluster().Take(&quota.Request{Owner: "d", Endpoint: endpoint})
 			return poll.That(err == nil && v.Admitted, err, v)
 		})
 		poll.Until(t, "the window is used up", func() error {
-			v, err := c.Nodes[0].Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint})
+			v, err := c.Nodes[0].Cluster().Take(&quota.Request{Owner: "d", Endpoint: endpoint})
 			return poll.That(err == nil && !v.Admitted, err, v)
 		})
 	}

@@ -60,28 +60,28 @@ func (c control) Transfer(ctx context.Context, id string) error {
 	return err
 }
 
-// Domains implements admin.Control.
-func (c control) Domains(ctx context.Context) ([]catalog.Summary, error) {
+// APIs implements admin.Control.
+func (c control) APIs(ctx context.Context) ([]catalog.Summary, error) {
 	if _, err := c.n.cluster.Refresh(ctx); err != nil {
 		return nil, err
 	}
-	return c.n.store.Domains(), nil
+	return c.n.store.APIs(), nil
 }
 
-// Domain implements admin.Control.
-func (c control) Domain(ctx context.Context, key string) (catalog.Entry, error) {
+// API implements admin.Control.
+func (c control) API(ctx context.Context, key string) (catalog.Entry, error) {
 	if _, err := c.n.cluster.Refresh(ctx); err != nil {
 		return catalog.Entry{}, err
 	}
-	e, ok := c.n.store.Domain(key)
+	e, ok := c.n.store.API(key)
 	if !ok {
 		return catalog.Entry{}, catalog.ErrNotFound
 	}
 	return e, nil
 }
 
-// PutDomain implements admin.Control.
-func (c control) PutDomain(ctx context.Context, doc *reader.Document, opts admin.PutOptions) (admin.Saved, error) {
+// PutAPI implements admin.Control.
+func (c control) PutAPI(ctx context.Context, doc *reader.Document, opts admin.PutOptions) (admin.Saved, error) {
 	put := catalog.Put(doc.Draft(), opts.Deploy)
 	put.MustBeNew, put.If, put.By.Note, put.Files = opts.MustBeNew, opts.If, opts.Note, opts.Files
 	return c.change(ctx, put, opts.Deploy)
@@ -95,22 +95,22 @@ func (c control) Deployable(doc *reader.Document) error {
 
 // Units implements admin.Units.
 func (c control) Units(ctx context.Context) *currency.Index {
-	_ = c.n.domains.await(ctx, c.n.store.Applied()) // this only fails once the request can't change anything
+	_ = c.n.publisher.await(ctx, c.n.store.Applied()) // this only fails once the request can't change anything
 	return c.n.units.Load()
 }
 
 // URLOwner implements admin.Control.
 func (c control) URLOwner(url string) string { return c.n.store.URLOwner(url) }
 
-// DeployDomain implements admin.Control.
-func (c control) DeployDomain(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (admin.Saved, error) {
+// DeployAPI implements admin.Control.
+func (c control) DeployAPI(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (admin.Saved, error) {
 	deploy := catalog.RollBack(key, revision)
 	deploy.If = cond
 	return c.change(ctx, deploy, true)
 }
 
-// DeleteDomain implements admin.Control.
-func (c control) DeleteDomain(ctx context.Context, key string, cond catalog.Precondition) error {
+// DeleteAPI implements admin.Control.
+func (c control) DeleteAPI(ctx context.Context, key string, cond catalog.Precondition) error {
 	remove := catalog.Delete(key)
 	remove.If = cond
 	_, err := c.change(ctx, remove, true)
@@ -126,7 +126,7 @@ func (c control) change(ctx context.Context, cmd catalog.Command, live bool) (ad
 	done, err := c.n.cluster.Apply(ctx, store.Command{Kind: store.KindCatalog, Catalog: &cmd})
 	saved := admin.Saved{Revision: done.Revision, Serial: done.Serial}
 	if err == nil && live {
-		if err = c.n.domains.await(ctx, done.Index); err == nil {
+		if err = c.n.publisher.await(ctx, done.Index); err == nil {
 			saved.Pending = c.n.cluster.AwaitServed(ctx, done.Index)
 		}
 	}
@@ -140,7 +140,7 @@ func (c control) Quota(ctx context.Context, key string) ([]quota.Reading, error)
 	if err != nil {
 		return nil, err
 	}
-	if _, ok := c.n.store.Domain(key); !ok {
+	if _, ok := c.n.store.API(key); !ok {
 		return nil, catalog.ErrNotFound
 	}
 	return withoutBalances(c.n.store.Readings(key, now)), nil
@@ -186,9 +186,9 @@ func (c control) changeWindow(ctx context.Context, cmd store.Command, value []by
 	if _, err := c.n.cluster.Refresh(ctx); err != nil {
 		return err
 	}
-	rule, ok := c.n.store.QuotaRule(cmd.Target.Domain, cmd.Target.Name)
+	rule, ok := c.n.store.QuotaRule(cmd.Target.Owner, cmd.Target.Name)
 	if !ok {
-		if _, exists := c.n.store.Domain(cmd.Target.Domain); !exists {
+		if _, exists := c.n.store.API(cmd.Target.Owner); !exists {
 			return catalog.ErrNotFound
 		}
 		return quota.ErrNoLimit
@@ -203,12 +203,12 @@ func (c control) changeWindow(ctx context.Context, cmd store.Command, value []by
 		cmd.Caller = string(value)
 	}
 	if rule.By == quota.ByKey {
-		c.n.store.NameKeys(cmd.Target.Domain, &cmd.Caller)
+		c.n.store.NameKeys(cmd.Target.Owner, &cmd.Caller)
 	}
 	cmd.Target.Name = rule.Limit.Name()
 	if rule.By != quota.ByAll {
 		cmd.Target.Caller = quota.DigestOf(rule.Seed, value)
-		c.n.cluster.Settle(ctx, cmd.Target.Domain) // the window may exist only in an unreported bulk lease
+		c.n.cluster.Settle(ctx, cmd.Target.Owner) // the window may exist only in an unreported bulk lease
 	}
 	cmd.By = admin.Origin(ctx)
 	done, err := c.n.cluster.Apply(ctx, cmd)
@@ -255,7 +255,7 @@ func (c control) Restore(ctx context.Context, b *store.Restorable) (uint64, []st
 	if err := c.n.store.RestoreUsage(b); err != nil {
 		return 0, nil, fmt.Errorf("APIs, quotas and consumers were restored, but usage records were not: %w", err)
 	}
-	if err := c.n.domains.await(ctx, done.Index); err != nil {
+	if err := c.n.publisher.await(ctx, done.Index); err != nil {
 		return 0, nil, err
 	}
 	return done.Index, c.n.cluster.AwaitServed(ctx, done.Index), nil
@@ -281,7 +281,7 @@ func (c control) RecentEvents() []api.RecentEvent { return c.n.events.list() }
 
 // Consumers implements admin.Consumers.
 func (c control) Consumers(ctx context.Context, domain string, by catalog.ConsumerSearch, n int) ([]*catalog.Consumer, error) {
-	if _, err := c.Domain(ctx, domain); err != nil {
+	if _, err := c.API(ctx, domain); err != nil {
 		return nil, err
 	}
 	return c.n.store.FindConsumers(domain, by, n), nil
@@ -289,7 +289,7 @@ func (c control) Consumers(ctx context.Context, domain string, by catalog.Consum
 
 // Consumer implements admin.Consumers.
 func (c control) Consumer(ctx context.Context, domain, id string) (*catalog.Consumer, error) {
-	if _, err := c.Domain(ctx, domain); err != nil {
+	if _, err := c.API(ctx, domain); err != nil {
 		return nil, err
 	}
 	if found := c.n.store.ConsumerOf(domain, id); found != nil {
@@ -300,11 +300,11 @@ func (c control) Consumer(ctx context.Context, domain, id string) (*catalog.Cons
 
 // ChangeConsumer implements admin.Consumers.
 func (c control) ChangeConsumer(ctx context.Context, change catalog.ConsumerCommand) (pending []string, err error) {
-	if _, err := c.Domain(ctx, change.Domain); err != nil {
+	if _, err := c.API(ctx, change.Owner); err != nil {
 		return nil, err
 	}
 	if c.n.store.Level() < store.Level6 { // older members cannot decode a partial update
-		change = change.Whole(c.n.store.ConsumerOf(change.Domain, change.ID))
+		change = change.Whole(c.n.store.ConsumerOf(change.Owner, change.ID))
 	}
 	done, err := c.n.cluster.Apply(ctx, store.Command{Kind: store.KindConsumer, Consumer: change, By: admin.Origin(ctx)})
 	if err != nil {
@@ -315,7 +315,7 @@ func (c control) ChangeConsumer(ctx context.Context, change catalog.ConsumerComm
 
 // TakeIn implements admin.Consumers.
 func (c control) TakeIn(ctx context.Context, domain string, list []catalog.ConsumerImport, dryRun bool) (admin.Imported, error) {
-	if _, err := c.Domain(ctx, domain); err != nil {
+	if _, err := c.API(ctx, domain); err != nil {
 		return admin.Imported{}, err
 	}
 	rest, changes, faults := c.n.store.PlanConsumerImport(domain, list)
@@ -342,7 +342,7 @@ func (c control) TakeIn(ctx context.Context, domain string, list []catalog.Consu
 // MoveConsumers implements admin.Consumers.
 func (c control) MoveConsumers(ctx context.Context, domain, product string) (moved int, late []string, err error) {
 	for _, key := range []string{domain, product} {
-		if _, err := c.Domain(ctx, key); err != nil {
+		if _, err := c.API(ctx, key); err != nil {
 			return 0, nil, err
 		}
 	}
@@ -387,7 +387,7 @@ func (c control) Explain(ctx context.Context, r proxy.ExplainRequest) (proxy.Exp
 		return uses
 	}
 	r.Native = func(key string) bool {
-		e, _ := c.n.store.Domain(key)
+		e, _ := c.n.store.API(key)
 		stored, err := e.Deployed.JSON()
 		return err == nil && formats.IsNative(stored)
 	}
@@ -446,7 +446,7 @@ func (c control) Ready() ([]admin.Check, bool) {
 			checks[1].Problem += "; " + why
 		}
 	}
-	checks[2].Problem = n.domains.problem()
+	checks[2].Problem = n.publisher.problem()
 	switch n.currentPhase() {
 	case starting:
 		checks[2].Problem = n.whyStarting()
@@ -484,7 +484,7 @@ func (c control) InFlight(ctx context.Context, key string) (limits []quota.Limit
 
 // slotsInUse is like InFlight, but identifies keys by their counter IDs.
 func (c control) slotsInUse(ctx context.Context, key string) (limits []quota.Limit, uses []slots.Use, missing []string) {
-	e, _ := c.n.store.Domain(key)
+	e, _ := c.n.store.API(key)
 	limits = slices.DeleteFunc(slices.Clone(e.Deployed.Limits), func(of quota.Limit) bool { return !of.InFlight })
 	if len(limits) > 0 {
 		uses, missing = c.n.cluster.SlotsInUse(ctx, key)
@@ -505,7 +505,7 @@ func (c control) Usage(ctx context.Context, q usage.Query, by usage.Group, zone 
 	if err != nil {
 		return usage.Sums{}, false, err
 	}
-	if _, known := c.n.store.Domain(q.Domain); !known && len(sums.Groups) == 0 && !pending { // a deleted API may still have records
+	if _, known := c.n.store.API(q.Owner); !known && len(sums.Groups) == 0 && !pending { // a deleted API may still have records
 		return usage.Sums{}, false, catalog.ErrNotFound
 	}
 	sums.Pending = pending

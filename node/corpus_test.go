@@ -107,7 +107,7 @@ func result(doc *reader.Document, err error) string {
 		}
 		return b.String()
 	}
-	d := doc.Domain
+	d := doc.API
 	var servers []string
 	for _, s := range d.Plugins.HTTPProxy.Servers() {
 		servers = append(servers, s.URL)
@@ -139,7 +139,7 @@ func TestCorpus(t *testing.T) {
 		doc, err := formats.Parse(s.input, s.options())
 		got := result(doc, err)
 		if err == nil { // nodes reparse the stored spec at each start
-			if stored, err := formats.Parse(doc.JSON, reader.Options{}); err != nil || !reflect.DeepEqual(stored.Domain, doc.Domain) {
+			if stored, err := formats.Parse(doc.JSON, reader.Options{}); err != nil || !reflect.DeepEqual(stored.API, doc.API) {
 				t.Errorf("%s: the stored document is a different API: %v\n%s", s.file, err, doc.JSON)
 			}
 		}
@@ -231,20 +231,20 @@ func TestCorpusRoundTrip(t *testing.T) {
 			continue
 		}
 		trips++
-		own := doc.Domain.Plugins.HTTPProxy.URL
+		own := doc.API.Plugins.HTTPProxy.URL
 		base := "" // the base path from the spec or its HTTP_PROXY
 		if s.head["backend"] != "" {
 			_, base, _ = strings.Cut(strings.TrimPrefix(own, "http://"), "/")
 			base = strings.TrimSuffix("/"+base, "/")
 		}
-		deploy := strconv.FormatBool(len(doc.Domain.Endpoints) > 0) // a spec without endpoints cannot be deployed
+		deploy := strconv.FormatBool(len(doc.API.Endpoints) > 0) // a spec without endpoints cannot be deployed
 		query := url.Values{"deploy": {deploy}, "replace": {"true"}, "endpointServer": {origin.URL}}
 		for _, name := range []string{"key", "name", "scheme"} {
 			if s.head[name] != "" {
 				query.Set(name, s.head[name])
 			}
 		}
-		key := doc.Domain.Key
+		key := doc.API.Key
 		put(t, n, s.file, "/v1/domains?"+query.Encode(), string(s.input))
 		if e := callable(doc); e != nil {
 			path := samplePath(e.Pattern)
@@ -268,7 +268,7 @@ func TestCorpusRoundTrip(t *testing.T) {
 				t.Errorf("%s: exported again it is\n%.2000s\nand was\n%.2000s", s.file, again, asJSON)
 			}
 		}
-		if stored == nil || stored.Domain.Key != key || stored.Domain.Name != doc.Domain.Name || len(stored.Domain.Endpoints) != len(doc.Domain.Endpoints) {
+		if stored == nil || stored.API.Key != key || stored.API.Name != doc.API.Name || len(stored.API.Endpoints) != len(doc.API.Endpoints) {
 			t.Errorf("%s: the export is a different API", s.file)
 		}
 		if r := api(t, n, "DELETE", "/v1/domains/"+key+"?confirm="+key, ""); r.status != 200 {
@@ -294,7 +294,7 @@ func put(t *testing.T, n *nodetest.Node, what, path, document string) {
 
 // callable returns an endpoint without access control, or nil.
 func callable(doc *reader.Document) *config.Endpoint {
-	d := doc.Domain
+	d := doc.API
 	if d.Plugins.HMAC != nil || d.Plugins.JWT != nil || len(doc.Warnings) > 0 {
 		return nil
 	}

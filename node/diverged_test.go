@@ -32,11 +32,11 @@ func TestDiverged(t *testing.T) {
 		return poll.That(r.status == 503 && strings.Contains(r.body, "diverged from the cluster's"), r)
 	})
 	poll.Until(t, "it rejects clients", func() error { return poll.That(refusesClients(victim.ProxyAddr())) })
-	if v, err := victim.Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err == nil {
+	if v, err := victim.Cluster().Take(&quota.Request{Owner: "d", Endpoint: endpoint}); err == nil {
 		t.Errorf("it decides: %+v", v)
 	}
 	poll.Until(t, "the others decide", func() error {
-		v, err := c.Nodes[0].Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint})
+		v, err := c.Nodes[0].Cluster().Take(&quota.Request{Owner: "d", Endpoint: endpoint})
 		return poll.That(err == nil && v.Admitted, err, v)
 	})
 	for _, n := range c.Nodes[:2] {

@@ -166,9 +166,9 @@ func (e *events) publish(one quota.Event) {
 		return
 	}
 	event := newEvent(one, e.name(&one))
-	event.Unit = e.units().OfName(one.Domain, one.Name)
+	event.Unit = e.units().OfName(one.Owner, one.Name)
 	if one.Percent == 0 {
-		e.noteShared(one.Domain, time.UnixMilli(one.Ends))
+		e.noteShared(one.Owner, time.UnixMilli(one.Ends))
 	}
 	e.broadcast(event)
 	if !e.leads() { // every node sees the event, but only the leader logs it and calls the webhook
@@ -276,7 +276,7 @@ func (e *events) listen() (list <-chan api.Event, stop func()) {
 // computed from, if known.
 func newEvent(e quota.Event, caller string) api.Event {
 	out := api.Event{
-		Type: typeOf(&e), Domain: e.Domain, By: string(e.Name.By), Shadow: e.Name.Shadow, Percent: int(e.Percent), Used: e.Used, MaxUsageQuota: e.Max,
+		Type: typeOf(&e), Domain: e.Owner, By: string(e.Name.By), Shadow: e.Name.Shadow, Percent: int(e.Percent), Used: e.Used, MaxUsageQuota: e.Max,
 		Window: e.Name.ResetSeconds, WindowID: e.Window, WindowEndsAt: time.UnixMilli(e.Ends).UTC().Format(time.RFC3339),
 	}
 	if e.Name.Endpoint != "" {

@@ -17,13 +17,13 @@ func (c control) explainedConsumer(domain, name string, visible func(key string)
 		id = name
 	}
 	found := slices.DeleteFunc(c.n.store.ConsumersFor(domain, id), func(who *catalog.Consumer) bool {
-		return qualified && who.Domain != owner || !visible(who.Domain)
+		return qualified && who.Owner != owner || !visible(who.Owner)
 	})
 	switch {
 	case len(found) == 0:
 		return nil, &admin.Rejection{Message: fmt.Sprintf("neither the API %q nor a product that includes it has a consumer %q", domain, name)}
-	case len(found) > 1 && found[0].Domain != domain:
-		return nil, &admin.Rejection{Message: fmt.Sprintf("several products have a consumer %q: write %s/%[1]s or %[3]s/%[1]s", id, found[0].Domain, found[1].Domain)}
+	case len(found) > 1 && found[0].Owner != domain:
+		return nil, &admin.Rejection{Message: fmt.Sprintf("several products have a consumer %q: write %s/%[1]s or %[3]s/%[1]s", id, found[0].Owner, found[1].Owner)}
 	}
 	return found[0], nil
 }

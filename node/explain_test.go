@@ -44,7 +44,7 @@ func TestExplainAndDiff(t *testing.T) {
 	}
 
 	save("", swagger("shop", "Shop", "ok", ""))
-	if e := explain(get); e.Domain != nil || e.Response == nil || e.Response.Status != 404 {
+	if e := explain(get); e.API != nil || e.Response == nil || e.Response.Status != 404 {
 		t.Errorf("a draft is explained as %+v", e)
 	}
 	diff(`{"key":"shop","draftRevision":1,"deployedRevision":null,"equal":false,"changes":[],"truncated":false}`)
@@ -52,7 +52,7 @@ func TestExplainAndDiff(t *testing.T) {
 	save("?deploy=true", swagger("shop", "Shop", "ok", quotaPlugin("1", "3600")))
 	diff(`{"key":"shop","draftRevision":2,"deployedRevision":2,"equal":true,"changes":[],"truncated":false}`)
 	for range 3 {
-		if e := explain(get); e.Domain == nil || e.Endpoint == nil || e.Endpoint.Pattern != "/x" || e.Response == nil || e.Response.Status != 200 || e.Request != nil {
+		if e := explain(get); e.API == nil || e.Endpoint == nil || e.Endpoint.Pattern != "/x" || e.Response == nil || e.Response.Status != 200 || e.Request != nil {
 			t.Fatalf("explained as %+v", e)
 		}
 	}
@@ -66,7 +66,7 @@ func TestExplainAndDiff(t *testing.T) {
 		`{"path":"$.info.title","draft":"Store","deployed":"Shop"},` +
 		`{"path":"$['x-toastcloud-apigw'].plugins.HMAC.secretKey","draft":"********","deployed":"********"}],"truncated":false}`)
 	e := explain(signed)
-	if e.Response == nil || e.Response.ResultCode != 20004 || e.Domain.Name != "Shop" { // the quota rejects it first
+	if e.Response == nil || e.Response.ResultCode != 20004 || e.API.Name != "Shop" { // the quota rejects it first
 		t.Errorf("explained as %+v", e)
 	}
 	found := ""

@@ -93,7 +93,7 @@ func TestMinorityDecidesNothing(t *testing.T) {
 	var calls sync.WaitGroup
 	for range 3 {
 		calls.Go(func() {
-			if v, err := cut.Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err == nil {
+			if v, err := cut.Cluster().Take(&quota.Request{Owner: "d", Endpoint: endpoint}); err == nil {
 				t.Errorf("the partitioned node still decided a request: %+v", v)
 			}
 		})
@@ -153,7 +153,7 @@ func TestWholeClusterRestarts(t *testing.T) {
 	c.Settled("d")
 	c.Raised()
 	before := c.Digest()
-	domains := c.Nodes[0].Store().Domains()
+	domains := c.Nodes[0].Store().APIs()
 	for _, n := range c.Nodes {
 		n.Kill()
 	}
@@ -161,7 +161,7 @@ func TestWholeClusterRestarts(t *testing.T) {
 	if after := c.Digest(); after != before {
 		t.Errorf("digest %x after the restart, %x before", after, before)
 	}
-	if got := c.Nodes[2].Store().Domains(); len(got) != 1 || *got[0].DeployedRevision != *domains[0].DeployedRevision {
+	if got := c.Nodes[2].Store().APIs(); len(got) != 1 || *got[0].DeployedRevision != *domains[0].DeployedRevision {
 		t.Errorf("APIs %+v after the restart, %+v before", got, domains)
 	}
 	var second tally
@@ -223,10 +223,10 @@ func TestMembership(t *testing.T) {
 		return err
 	})
 	poll.Until(t, "the node that left is not ready", func() error { return poll.That(!leaver.Ready()) })
-	if _, err := leaver.Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err == nil {
+	if _, err := leaver.Cluster().Take(&quota.Request{Owner: "d", Endpoint: endpoint}); err == nil {
 		t.Error("a node that left decides requests")
 	}
-	if v, err := via.Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err != nil || !v.Admitted {
+	if v, err := via.Cluster().Take(&quota.Request{Owner: "d", Endpoint: endpoint}); err != nil || !v.Admitted {
 		t.Errorf("the others decide: %+v, %v", v, err)
 	}
 	// After a restart with the same command line, the node returns.

@@ -65,7 +65,7 @@ func (n *Node) advanceNotices(ctx context.Context, stage catalog.Notice, advance
 func (n *Node) noteKeys(ctx context.Context, stage catalog.Notice, keys []catalog.ExpiringKey) error {
 	proposals := make([]*store.Proposal, len(keys))
 	for i, k := range keys {
-		note := catalog.ConsumerCommand{Op: catalog.NoteKey, Domain: k.Domain, ID: k.Consumer, Prefix: k.Prefix, Notice: stage}
+		note := catalog.ConsumerCommand{Op: catalog.NoteKey, Owner: k.Owner, ID: k.Consumer, Prefix: k.Prefix, Notice: stage}
 		proposals[i] = n.store.Propose(store.Command{Kind: store.KindConsumer, Consumer: note})
 	}
 	for _, p := range proposals {
@@ -89,7 +89,7 @@ func (n *Node) deliverKeyWarnings(ctx context.Context, hook *webhook.EventSender
 		for i, k := range due {
 			err := hook.Send(ctx, keyEvent(k))
 			if errors.Is(err, webhook.ErrUnwanted) { // retrying would hold up all other keys
-				n.cfg.Logger.Error("cannot deliver an event to the webhook", "error", err, "domain", k.Domain, "consumer", k.Consumer, "keyPrefix", k.Prefix)
+				n.cfg.Logger.Error("cannot deliver an event to the webhook", "error", err, "domain", k.Owner, "consumer", k.Consumer, "keyPrefix", k.Prefix)
 			} else if err != nil {
 				return err
 			}
@@ -105,10 +105,10 @@ func (n *Node) deliverKeyWarnings(ctx context.Context, hook *webhook.EventSender
 func (e *events) publishKey(k catalog.ExpiringKey) {
 	e.broadcast(keyEvent(k))
 	if e.leads() && e.mayLog() {
-		e.logger.Warn("an API key expires soon", "domain", k.Domain, "consumer", k.Consumer, "keyPrefix", k.Prefix, "expiresAt", k.Expires.String())
+		e.logger.Warn("an API key expires soon", "domain", k.Owner, "consumer", k.Consumer, "keyPrefix", k.Prefix, "expiresAt", k.Expires.String())
 	}
 }
 
 func keyEvent(k catalog.ExpiringKey) api.Event {
-	return api.Event{Type: api.EventKeyExpiring, Domain: k.Domain, Consumer: k.Consumer, KeyPrefix: k.Prefix, ExpiresAt: k.Expires.String()}
+	return api.Event{Type: api.EventKeyExpiring, Domain: k.Owner, Consumer: k.Consumer, KeyPrefix: k.Prefix, ExpiresAt: k.Expires.String()}
 }

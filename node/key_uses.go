@@ -49,7 +49,7 @@ func (u *keyUses) note(who *catalog.Consumer, key *catalog.Key) {
 	if known, ok := u.unsent.Load(key); ok && known.(*catalog.KeyUse).At >= staleBefore || !ok && u.count.Load() >= maxKeyUses {
 		return
 	}
-	_, replaced := u.unsent.Swap(key, &catalog.KeyUse{Domain: who.Domain, Consumer: who.ID, Prefix: key.Prefix, At: u.clock().Unix()})
+	_, replaced := u.unsent.Swap(key, &catalog.KeyUse{Owner: who.Owner, Consumer: who.ID, Prefix: key.Prefix, At: u.clock().Unix()})
 	if !replaced {
 		u.count.Add(1)
 	}

@@ -12,7 +12,7 @@ func TestKeyUsesAreBatchedWithoutAllocating(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	u := &keyUses{clock: func() time.Time { return now }}
 	u.refresh()
-	who := &catalog.Consumer{Domain: "maps", ID: "acme"}
+	who := &catalog.Consumer{Owner: "maps", ID: "acme"}
 	fresh, stale := &catalog.Key{Prefix: "fresh", LastUsed: now.Unix() - 60}, &catalog.Key{Prefix: "stale", LastUsed: now.Unix() - 3600}
 	if allocs := testing.AllocsPerRun(100, func() { u.note(who, fresh); u.note(who, stale) }); allocs != 0 {
 		t.Errorf("repeated requests allocate %v times", allocs)

@@ -193,7 +193,7 @@ func (n *Node) lossesAt(now int64) foundLosses {
 		}
 
 		found.add(loss.Limit.Name(), api.Event{
-			Domain:   loss.Domain,
+			Domain:   loss.Owner,
 			Endpoint: shown.Endpoint,
 			Target:   shown.Target,
 			Window:   shown.Window,
@@ -235,7 +235,7 @@ func (c control) HasPrepaidLosses(product string) bool {
 // RefundLosses implements admin.Losses.
 func (c control) RefundLosses(ctx context.Context, refund store.RefundLossesCommand) (*store.RefundedLosses, []string, error) {
 	c.n.cluster.Settle(ctx, refund.Owner) // a node that is back may still account for its units
-	if _, err := c.Domain(ctx, refund.Owner); err != nil {
+	if _, err := c.API(ctx, refund.Owner); err != nil {
 		return nil, nil, err
 	}
 

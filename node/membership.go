@@ -63,10 +63,10 @@ func (n *Node) caughtUp(ctx context.Context) bool {
 		}
 		return false
 	}
-	if err := n.domains.await(ctx, n.store.DeployedIndex()); err != nil {
+	if err := n.publisher.await(ctx, n.store.DeployedIndex()); err != nil {
 		return false
 	}
-	n.domains.caughtUp.Store(true)
+	n.publisher.caughtUp.Store(true)
 	return true
 }
 

@@ -48,7 +48,7 @@ type Node struct {
 	cluster       *cluster.Cluster
 	proxy         *proxy.Proxy
 	admin         *http.Server
-	domains       *domains
+	publisher     *publisher
 	limits        *ratelimit.Service
 
 	// references knows which APIs refer to which secrets.
@@ -159,7 +159,7 @@ func (n *Node) steps() []step {
 		// The service rejects requests until the node is ready.
 		{"rate limits", n.openRateLimits, 100 * time.Millisecond},
 		// After the proxy and the rate limit service, to which it publishes the deployed APIs.
-		{"domains", n.openDomains, 100 * time.Millisecond},
+		{"domains", n.openPublisher, 100 * time.Millisecond},
 		// Last, because it opens the client port once the node has joined and caught up.
 		{"membership", n.openMembership, 250 * time.Millisecond},
 	}
@@ -238,7 +238,7 @@ func (n *Node) AwaitServed(ctx context.Context, index uint64) error {
 	if err := n.store.WaitApplied(ctx, index); err != nil {
 		return err
 	}
-	return n.domains.await(ctx, index)
+	return n.publisher.await(ctx, index)
 }
 
 // local implements cluster.Local, which handles requests from other members.

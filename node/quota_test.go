@@ -74,7 +74,7 @@ func load(c *nodetest.Cluster, clients, calls int, endpoint string, t *tally) {
 
 func (t *tally) call(take takeFunc, endpoint string) {
 	after := t.exhausted.Load()
-	v, err := take(&quota.Request{Domain: "d", Endpoint: endpoint})
+	v, err := take(&quota.Request{Owner: "d", Endpoint: endpoint})
 	switch {
 	case err != nil:
 		t.undecided.Add(1)
@@ -137,7 +137,7 @@ func TestEveryWindowIsExact(t *testing.T) {
 		wg.Go(func() {
 			cl := c.Nodes[i%3].Cluster()
 			for n := 0; n < limit*windows; {
-				v, err := cl.Take(&quota.Request{Domain: "d", Endpoint: endpoint})
+				v, err := cl.Take(&quota.Request{Owner: "d", Endpoint: endpoint})
 				if err != nil {
 					t.Errorf("undecided: %v", err)
 					return
@@ -169,7 +169,7 @@ func TestReadOutShowsEveryCompletedRequest(t *testing.T) {
 	calls := 0
 	for round := range 4 {
 		for range 9 * (round + 1) {
-			if _, err := c.Nodes[calls%3].Cluster().Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err != nil {
+			if _, err := c.Nodes[calls%3].Cluster().Take(&quota.Request{Owner: "d", Endpoint: endpoint}); err != nil {
 				t.Fatal(err)
 			}
 			calls++

@@ -64,7 +64,7 @@ func (n *Node) newRateLimits() *ratelimit.Service {
 
 // callerReading returns this replica's view of the caller's counter for the request's endpoint.
 func (n *Node) callerReading(c *quota.Request, now int64) quota.Reading {
-	for _, r := range n.store.CallerReadings(c.Domain, now, c.Caller.CallerBy) {
+	for _, r := range n.store.CallerReadings(c.Owner, now, c.Caller.CallerBy) {
 		if r.Endpoint == c.Endpoint {
 			return r
 		}

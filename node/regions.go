@@ -210,11 +210,11 @@ func (c control) Regions() (out admin.RegionsReading) {
 	out.Self = c.n.cfg.Links.Region
 	windows := map[string][]quota.Reading{} // by API name
 	for _, shared := range out.Limits {
-		if windows[shared.Domain] == nil {
-			windows[shared.Domain] = c.n.store.Readings(shared.Domain, now)
+		if windows[shared.Owner] == nil {
+			windows[shared.Owner] = c.n.store.Readings(shared.Owner, now)
 		}
 		window := quota.Reading{Limit: shared.Limit}
-		for _, r := range windows[shared.Domain] {
+		for _, r := range windows[shared.Owner] {
 			if r.Name() == shared.Name() {
 				window = r
 			}

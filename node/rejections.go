@@ -22,7 +22,7 @@ func (n *Node) openRejections() (func(context.Context) error, error) {
 
 // recordRejection implements proxy.Config.Rejected.
 func (n *Node) recordRejection(r proxy.Rejection) {
-	n.rejections.Record(rejections.Caller{Owner: r.Consumer.Domain, ID: r.Consumer.ID}, r.API, r.Code, r.Limit)
+	n.rejections.Record(rejections.Caller{Owner: r.Consumer.Owner, ID: r.Consumer.ID}, r.API, r.Code, r.Limit)
 }
 
 // Rejections implements cluster.Local.
@@ -37,7 +37,7 @@ func (l local) Rejections(_ context.Context, q cluster.RejectionsQuery) ([]byte,
 func (c control) Rejections(ctx context.Context, ask admin.RejectionsQuery) (rejections.Result, []string, error) {
 	q, known := c.resolveRejections(ctx, ask)
 	if !known { // the replica may be behind
-		if _, err := c.Domain(ctx, ask.Domain); err != nil {
+		if _, err := c.API(ctx, ask.APIOrProduct); err != nil {
 			return rejections.Result{}, nil, err
 		}
 		q, known = c.resolveRejections(ctx, ask)
@@ -52,15 +52,15 @@ func (c control) Rejections(ctx context.Context, ask admin.RejectionsQuery) (rej
 
 // resolveRejections finds the owners under which a caller's rejections are recorded, and reports whether the caller exists.
 func (c control) resolveRejections(ctx context.Context, ask admin.RejectionsQuery) (q cluster.RejectionsQuery, known bool) {
-	entry, ok := c.n.store.Domain(ask.Domain)
+	entry, ok := c.n.store.API(ask.APIOrProduct)
 	if !ok {
 		return q, false
 	}
-	q = cluster.RejectionsQuery{Owners: []string{ask.Domain}, ID: ask.ID, From: ask.From, To: ask.To}
+	q = cluster.RejectionsQuery{Owners: []string{ask.APIOrProduct}, ID: ask.ID, From: ask.From, To: ask.To}
 	if entry.Draft.Offer == nil {
 		// A product that doesn't include the API counts too, because that is itself a reason for rejections.
-		q.API = ask.Domain
-		for _, d := range c.n.store.Domains() {
+		q.API = ask.APIOrProduct
+		for _, d := range c.n.store.APIs() {
 			if d.Offer != nil && admin.ScopeOf(ctx).Includes(d.Key) {
 				q.Owners = append(q.Owners, d.Key)
 			}

@@ -87,7 +87,7 @@ func (n *Node) makeProxy() (func(context.Context) error, error) {
 	}
 	n.proxy, err = proxy.New(cfg)
 	n.limits = n.newRateLimits()
-	n.domains = newDomains(n.store, n.proxy, n.limits, n.vault(), &n.units, n.cfg.Logger)
+	n.publisher = newPublisher(n.store, n.proxy, n.limits, n.vault(), &n.units, n.cfg.Logger)
 	n.registry.MustRegister(certificateMetrics{n})
 	close(n.prepared)
 	return nil, err

@@ -117,7 +117,7 @@ func TestSilenceCountsFromTheElectionInAnIdleCluster(t *testing.T) {
 	c.Deploy(document([][2]int{{10, 86400}}, nil))
 
 	old := c.Leader()
-	request := quota.Request{Domain: "d", Endpoint: endpoint, Units: 5, Reserve: true}
+	request := quota.Request{Owner: "d", Endpoint: endpoint, Units: 5, Reserve: true}
 	if v, err := old.Cluster().Take(&request); err != nil || !v.Admitted {
 		t.Fatalf("the reservation failed: %+v, %v", v, err)
 	}

@@ -69,7 +69,7 @@ func (q *quotas) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (q *quotas) Collect(ch chan<- prometheus.Metric) {
 	left, now := q.limit, q.now()
-	for _, key := range q.store.QuotaDomains() {
+	for _, key := range q.store.QuotaOwners() {
 		for _, r := range withoutBalances(q.store.Readings(key, now)) {
 			if r.IsForOwn() && r.Callers == 0 { // skip unused limits, of which the rate limit service has seven per domain
 				continue
@@ -198,7 +198,7 @@ func (l local) Stats(_ context.Context, q cluster.StatsQuery) ([]byte, error) {
 	if !n.isPrepared() {
 		return nil, cluster.ErrStarting
 	}
-	points, err := n.stats.Query(stats.Query{Domain: q.Domain, Endpoint: q.Endpoint, From: q.From, To: q.To, Step: q.Step})
+	points, err := n.stats.Query(stats.Query{API: q.API, Endpoint: q.Endpoint, From: q.From, To: q.To, Step: q.Step})
 	if errors.Is(err, stats.ErrTooMany) {
 		return nil, &cluster.Rejection{Message: err.Error()}
 	}
@@ -211,12 +211,12 @@ func (l local) Stats(_ context.Context, q cluster.StatsQuery) ([]byte, error) {
 
 // Stats implements admin.Stats. It works without a leader if this node knows the API.
 func (c control) Stats(ctx context.Context, q stats.Query) ([]stats.Point, []string, error) {
-	if _, known := c.n.store.Domain(q.Domain); !known {
-		if _, err := c.Domain(ctx, q.Domain); err != nil {
+	if _, known := c.n.store.API(q.API); !known {
+		if _, err := c.API(ctx, q.API); err != nil {
 			return nil, nil, err
 		}
 	}
-	responses, missing, err := c.n.cluster.Stats(ctx, cluster.StatsQuery{Domain: q.Domain, Endpoint: q.Endpoint, From: q.From, To: q.To, Step: q.Step})
+	responses, missing, err := c.n.cluster.Stats(ctx, cluster.StatsQuery{API: q.API, Endpoint: q.Endpoint, From: q.From, To: q.To, Step: q.Step})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -260,7 +260,7 @@ func (l local) Overview(context.Context) (o cluster.Overview, err error) {
 // Overview implements admin.Overviews. APIs and quotas come from the local replica.
 func (c control) Overview(ctx context.Context) (admin.Overview, error) {
 	responses, missing := c.n.cluster.Overview(ctx)
-	out := admin.Overview{Domains: c.n.store.Domains(), Missing: missing}
+	out := admin.Overview{APIs: c.n.store.APIs(), Missing: missing}
 	out.Quotas, out.Callers = c.runningQuotas()
 	hours := make([][]stats.Hour, 0, len(responses))
 	for _, response := range responses {
@@ -270,7 +270,7 @@ func (c control) Overview(ctx context.Context) (admin.Overview, error) {
 		}
 		hours = append(hours, decoded)
 		for _, t := range response.Down {
-			out.Down = append(out.Down, admin.DownTarget{Domain: t.Domain, Target: t.Target, Node: response.Node, Since: t.Since})
+			out.Down = append(out.Down, admin.DownTarget{API: t.API, Target: t.Target, Node: response.Node, Since: t.Since})
 		}
 		for _, cert := range response.Certificates {
 			out.Certificates = append(out.Certificates, admin.NodeCertificate{Node: response.Node, Certificate: cert})
@@ -291,7 +291,7 @@ func (c control) runningQuotas() (map[string][]quota.Reading, map[string][]admin
 	all, now := map[string][]quota.Reading{}, c.n.cfg.Clock().UnixMilli()
 	seen := 0
 	var some []string // APIs with per-caller counters
-	for _, key := range c.n.store.QuotaDomains() {
+	for _, key := range c.n.store.QuotaOwners() {
 		callers := 0
 		for _, r := range c.n.store.Readings(key, now) {
 			switch {

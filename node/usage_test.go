@@ -37,7 +37,7 @@ func metered(plugins string) string {
 // usageOf returns each consumer's usage according to a node.
 func usageOf(t *testing.T, n *nodetest.Node, by usage.Group) (list []string) {
 	t.Helper()
-	sums, err := n.Store().UsageSum(usage.Query{Domain: "d"}, by, time.UTC)
+	sums, err := n.Store().UsageSum(usage.Query{Owner: "d"}, by, time.UTC)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,7 +69,7 @@ func TestUsageRecords(t *testing.T) {
 		wg.Go(func() {
 			cl, who := c.Nodes[client%3].Cluster(), client%consumers
 			for range 100 {
-				v, err := cl.Take(&quota.Request{Domain: "d", Stage: quota.AfterAuth, Caller: aConsumer(fmt.Sprint("c", who))})
+				v, err := cl.Take(&quota.Request{Owner: "d", Stage: quota.AfterAuth, Caller: aConsumer(fmt.Sprint("c", who))})
 				if err != nil {
 					t.Errorf("undecided: %v", err)
 				}
@@ -182,7 +182,7 @@ func TestRejectedRequestsAreNotBilled(t *testing.T) {
 	for _, seconds := range []uint32{3600, 7200, 9000, 10800} {
 		var sums usage.Sums
 		poll.Until(t, fmt.Sprint("the window of ", seconds, " s is recorded"), func() error {
-			sums, _ = c.Nodes[0].Store().UsageSum(usage.Query{Domain: "shop", Window: usage.Window{ResetSeconds: seconds}}, usage.GroupNone, time.UTC)
+			sums, _ = c.Nodes[0].Store().UsageSum(usage.Query{Owner: "shop", Window: usage.Window{ResetSeconds: seconds}}, usage.GroupNone, time.UTC)
 			return poll.Above(len(sums.Groups), 0)
 		})
 		if got := sums.Groups[0]; got.Units != 10 || got.Lost != 0 {
@@ -313,7 +313,7 @@ func TestUsageWebhook(t *testing.T) {
 				t.Fatal(r)
 			}
 			for range n {
-				if v, err := c.Leader().Cluster().Take(&quota.Request{Domain: "d", Stage: quota.AfterAuth, Caller: aConsumer(who)}); err != nil || !v.Admitted {
+				if v, err := c.Leader().Cluster().Take(&quota.Request{Owner: "d", Stage: quota.AfterAuth, Caller: aConsumer(who)}); err != nil || !v.Admitted {
 					t.Fatal(v, err)
 				}
 				want[who]++

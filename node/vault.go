@@ -28,13 +28,13 @@ func (n *Node) vault() vault.Vault {
 
 // secretsInUse returns the current secrets, and the revisions that refer to any.
 func (c control) secretsInUse(ctx context.Context) (store.Secrets, []vault.Use, error) {
-	list, err := c.Domains(ctx)
+	list, err := c.APIs(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
 	entries := make([]catalog.Entry, len(list))
 	for i := range list {
-		entries[i], _ = c.n.store.Domain(list[i].Key) // a deleted API has no revisions
+		entries[i], _ = c.n.store.API(list[i].Key) // a deleted API has no revisions
 	}
 	uses, err := c.n.references.Uses(entries)
 	return c.n.store.Secrets(), uses, err
@@ -95,7 +95,7 @@ func (c control) PutSecret(ctx context.Context, name string, to api.SecretChange
 		if !change.Allows(use.Key) {
 			return nil, secretConflict("the live API %q uses the secret %q: include it in --apis, or deploy it without the secret first", use.Key, name)
 		}
-		values := c.n.vault().Values(use.Domain, all)
+		values := c.n.vault().Values(use.API, all)
 		values[name] = to.Value
 		// A problem with another secret must not keep this one from being repaired.
 		_, err := use.WithSecrets(values)
@@ -128,14 +128,14 @@ func (c control) changeSecret(ctx context.Context, change store.SecretCommand) (
 	if err != nil {
 		return nil, err
 	}
-	if err := c.n.domains.await(ctx, done.Index); err != nil {
+	if err := c.n.publisher.await(ctx, done.Index); err != nil {
 		return nil, err
 	}
 	return c.n.cluster.AwaitServed(ctx, done.Index), nil
 }
 
 // SecretsFor implements admin.Secrets.
-func (c control) SecretsFor(d *config.Domain) (all store.Secrets, unusable error) {
+func (c control) SecretsFor(d *config.API) (all store.Secrets, unusable error) {
 	all = c.n.store.Secrets()
 	_, unusable = d.WithSecrets(c.n.vault().Values(d, all))
 	return all, unusable

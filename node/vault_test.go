@@ -153,7 +153,7 @@ func TestSecretLifecycle(t *testing.T) {
 	v.check(root.DeleteSecret(t.Context(), "k"), 200, "")
 	v.check(root.DeleteSecret(t.Context(), "k"), 404, "no secret")
 	v.check(v.post("ci", "/chat/deploy", `{"revision":1}`), 422, "does not exist")
-	if last := v.Store().Audit(1)[0]; last.Action != store.ActionDeleteSecret || last.Domain != "k" || last.Name != "root" {
+	if last := v.Store().Audit(1)[0]; last.Action != store.ActionDeleteSecret || last.Subject != "k" || last.Name != "root" {
 		t.Errorf("the latest audit entry is %+v", last)
 	}
 }

@@ -59,13 +59,13 @@ func (c control) Backends(ctx context.Context, key string) (traffic []cluster.Ta
 	responses, missing := c.n.cluster.Overview(ctx)
 	for _, response := range responses {
 		for _, t := range response.Traffic {
-			if t.Domain == key {
+			if t.API == key {
 				traffic = append(traffic, t)
 			}
 		}
 		for _, t := range response.Down {
-			if t.Domain == key {
-				down = append(down, admin.DownTarget{Domain: key, Target: t.Target, Node: response.Node, Since: t.Since})
+			if t.API == key {
+				down = append(down, admin.DownTarget{API: key, Target: t.Target, Node: response.Node, Since: t.Since})
 			}
 		}
 	}

@@ -58,7 +58,7 @@ var paths = []struct{ name, request, end string }{
 
 func leanGateway(t testing.TB, log *accesslog.Log, stats *reqstats.Recorder) *gateway {
 	url := blunt(t)
-	withQuota := func(key string) *config.Domain {
+	withQuota := func(key string) *config.API {
 		d := domainOf(key, url, "GET /members/{id}", "POST /members")
 		d.Plugins.UsageQuota = oneLimit("")
 		d.Endpoints[0].Plugins.UsageQuota = oneLimit("")
@@ -67,14 +67,14 @@ func leanGateway(t testing.TB, log *accesslog.Log, stats *reqstats.Recorder) *ga
 	mock := withQuota("mock")
 	mock.Endpoints[0].Plugins.Mock = mockOf(200, "hello")
 	mock.Endpoints[0].Plugins.Mock.Headers = map[string]string{"Content-Type": "text/plain", "X-A": "1"}
-	balanced := func(key, balance, header string) *config.Domain {
+	balanced := func(key, balance, header string) *config.API {
 		d := withTargets(domainOf(key, "", "GET /members/{id}"), url, url+"/", url+"//") // one server, thrice
 		d.Plugins.HTTPProxy.Balance, d.Plugins.HTTPProxy.HashHeader = balance, header
 		return d
 	}
 	return startGateway(t, func(c *Config) {
 		c.AccessLog, c.Stats = log, stats
-		c.Keys = everybody{Consumer: &catalog.Consumer{Domain: "partners", ID: "acme", Labels: []catalog.Label{{Name: "organisation", Value: "acme-inc"}}}}
+		c.Keys = everybody{Consumer: &catalog.Consumer{Owner: "partners", ID: "acme", Labels: []catalog.Label{{Name: "organisation", Value: "acme-inc"}}}}
 		c.Logger = slog.New(slog.NewTextHandler(io.Discard, nil)) // as in a node: at level info
 		c.Quota = quotaFunc(func(domain, _ string) (quota.Verdict, error) {
 			return quota.Verdict{Admitted: domain != "exhausted", RetryAfter: 90 * time.Second}, nil
@@ -98,7 +98,7 @@ func (e everybody) Caller(string, [sha256.Size]byte) (*catalog.Consumer, catalog
 }
 
 // fullPipeline returns an API with every plugin that can admit a request locally.
-func fullPipeline(t testing.TB, url string) *config.Domain {
+func fullPipeline(t testing.TB, url string) *config.API {
 	const one = `{"usageQuotaBeans":[{"maxUsageQuota":1000000,"resetTimeSeconds":60}]}`
 	return parsed(t, "full", url, `"IPACL":{"isPermit":true,"ipList":[{"ip":"10.0.0.0/8"},{"ip":"127.0.0.0/8"},{"ip":"2001:db8::/32"}]},`+
 		`"MAINTENANCE":{"isUse":false,"statusCode":503},"USAGE_QUOTA":`+one+`,"HMAC":{"secretKey":"test","clockSkew":0},`+

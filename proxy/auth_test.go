@@ -226,7 +226,7 @@ func TestConsumerClaim(t *testing.T) {
 	up := startRecorder(t, says(ok200))
 	g := startPartners(t, &asked{verdict: quota.Verdict{Admitted: true}, by: quota.ByConsumer}, up.url(), func(c *Config) {
 		m := c.Keys.(members)
-		m.list = append(m.list, &catalog.Consumer{Domain: "unrelated", ID: "other", Claim: "0oa3"})
+		m.list = append(m.list, &catalog.Consumer{Owner: "unrelated", ID: "other", Claim: "0oa3"})
 		m.apis["unrelated"] = []string{"solo"}
 		c.Keys = m
 	})

@@ -308,8 +308,8 @@ func (m *targetMetrics) forget(domain string, had, kept []string) {
 
 func (m *targetMetrics) observer(domain, target string, log *slog.Logger) *targetObserver {
 	o := &targetObserver{
-		domain: domain, target: target, log: log, overflows: m.overflows,
-		failures: failureLog{log: log, msg: "a backend failed; trying another target", domain: domain},
+		api: domain, target: target, log: log, overflows: m.overflows,
+		failures: failureLog{log: log, msg: "a backend failed; trying another target", api: domain},
 		requests: m.requests.WithLabelValues(domain, target), ejections: m.ejections.WithLabelValues(domain, target),
 	}
 	for r := range upstream.Reasons {
@@ -322,7 +322,7 @@ func (m *targetMetrics) observer(domain, target string, log *slog.Logger) *targe
 
 // targetObserver implements upstream.TargetObserver for one target.
 type targetObserver struct {
-	domain, target      string
+	api, target         string
 	log                 *slog.Logger
 	failures            failureLog
 	requests, ejections prometheus.Counter
@@ -346,7 +346,7 @@ func (o *targetObserver) Called(err error, goesOn bool) {
 
 // Overflowed implements upstream.TargetObserver.
 func (o *targetObserver) Overflowed(why upstream.Overflow) {
-	o.overflows.inc(o.domain, o.target, string(why))
+	o.overflows.inc(o.api, o.target, string(why))
 }
 
 // eventLines holds the log message for each health event.
@@ -366,7 +366,7 @@ func (o *targetObserver) Changed(c upstream.Change) {
 	if !due {
 		return
 	}
-	args := []any{keyDomain, o.domain, keyServer, o.target}
+	args := []any{keyDomain, o.api, keyServer, o.target}
 	if c.Cause != nil {
 		args = append(args, keyError, c.Cause)
 	}
@@ -392,7 +392,7 @@ func (healthyTargets) Describe(to chan<- *prometheus.Desc) { to <- healthyDesc }
 
 // Collect implements prometheus.Collector.
 func (h healthyTargets) Collect(to chan<- prometheus.Metric) {
-	for key, d := range h.proxy.table.Load().domains {
+	for key, d := range h.proxy.table.Load().apis {
 		for target, healthy := range d.backends.healthy() {
 			value := 0.0
 			if healthy {
@@ -405,8 +405,8 @@ func (h healthyTargets) Collect(to chan<- prometheus.Metric) {
 
 // DownTarget is a backend that is not responding to this node.
 type DownTarget struct {
-	// Domain is the API name, and Target is the label in metrics.
-	Domain, Target string
+	// API is the API name, and Target is the label in metrics.
+	API, Target string
 	// Since is when the current run of failed requests or health checks began.
 	Since time.Time
 }
@@ -414,13 +414,13 @@ type DownTarget struct {
 // Down returns the backends that are failing their health check or whose recent requests have all failed,
 // sorted by API and target.
 func (p *Proxy) Down() (list []DownTarget) {
-	for key, d := range p.table.Load().domains {
+	for key, d := range p.table.Load().apis {
 		for target, since := range d.backends.down() {
 			list = append(list, DownTarget{key, target, since})
 		}
 	}
 	slices.SortFunc(list, func(a, b DownTarget) int {
-		return cmp.Or(cmp.Compare(a.Domain, b.Domain), cmp.Compare(a.Target, b.Target))
+		return cmp.Or(cmp.Compare(a.API, b.API), cmp.Compare(a.Target, b.Target))
 	})
 	return list
 }
@@ -428,7 +428,7 @@ func (p *Proxy) Down() (list []DownTarget) {
 // ClientCertificates returns the certificates that each API presents to its backends.
 func (p *Proxy) ClientCertificates() map[string][]tls.Certificate {
 	all := map[string][]tls.Certificate{}
-	for key, d := range p.table.Load().domains {
+	for key, d := range p.table.Load().apis {
 		for of, c := range d.backends.secured {
 			if of.own.Certificate != "" {
 				all[key] = append(all[key], c.Certificates...)

@@ -467,7 +467,7 @@ var specialCases = map[string][]formatSample{
 }
 
 // exampleCost returns an API that prices every request like the metered route in an example file.
-func exampleCost(t *testing.T, file, backend string) *config.Domain {
+func exampleCost(t *testing.T, file, backend string) *config.API {
 	t.Helper()
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -478,7 +478,7 @@ func exampleCost(t *testing.T, file, backend string) *config.Domain {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return doc.Domain
+	return doc.API
 }
 
 // TestBudgetFormats runs the example files of release 1.1.0, which people have deployed, against responses in their providers' formats.

@@ -45,7 +45,7 @@ func (c *noting) said() []string {
 }
 
 func (c *noting) Take(request *quota.Request) (quota.Verdict, error) {
-	text := fmt.Sprintf("take %s %d of %d", request.Domain, request.Stage, request.Cost())
+	text := fmt.Sprintf("take %s %d of %d", request.Owner, request.Stage, request.Cost())
 	for _, by := range c.by {
 		text += fmt.Sprintf(" %s=%q", by, request.Caller.CallerBy(by))
 	}
@@ -53,7 +53,7 @@ func (c *noting) Take(request *quota.Request) (quota.Verdict, error) {
 		text += " plan=" + request.Caller.CallerPlan(c.plan)
 	}
 	c.note("%s", text)
-	if v, ok := c.rejects[fmt.Sprintf("%s %d", request.Domain, request.Stage)]; ok {
+	if v, ok := c.rejects[fmt.Sprintf("%s %d", request.Owner, request.Stage)]; ok {
 		return v, nil
 	}
 	v := quota.Verdict{Admitted: true}
@@ -98,7 +98,7 @@ type consumers struct{ noKeys }
 
 func (consumers) Caller(domain string, key [sha256.Size]byte) (*catalog.Consumer, catalog.KeyAccess) {
 	if key == sha256.Sum256([]byte("tg_kim")) {
-		return &catalog.Consumer{Domain: domain, ID: "kim", Plan: "pro"}, catalog.KeyAllowed
+		return &catalog.Consumer{Owner: domain, ID: "kim", Plan: "pro"}, catalog.KeyAllowed
 	}
 	return nil, catalog.KeyUnknown
 }
@@ -197,7 +197,7 @@ func TestSettleHeader(t *testing.T) {
 	}
 	const cost = `GET /** "USAGE_COST":{"units":8,"settleHeader":"X-Units"}`
 	q := &noting{plan: "-"}
-	var domains []*config.Domain
+	var domains []*config.API
 	var keys []string
 	unsettled, over := 0, 0
 	for response, units := range responses {

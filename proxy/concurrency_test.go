@@ -76,7 +76,7 @@ func (p *place) Leave() {
 }
 
 // limited is a domain with CONCURRENCY.
-func limited(url, protocol string, endpoints ...string) *config.Domain {
+func limited(url, protocol string, endpoints ...string) *config.API {
 	d := domainOf("k", url, endpoints...)
 	d.Plugins.HTTPProxy.Protocol = protocol
 	d.Plugins.Concurrency = &config.Concurrency{Limits: []config.ConcurrencyLimit{{Max: 1, WaitMillis: 60_000}}}
@@ -352,8 +352,8 @@ func TestWithoutPlace(t *testing.T) {
 		log = logTo(t, c)
 		c.Places = placesFunc(func(c *slots.Request) (slots.Verdict, error) {
 			switch {
-			case c.Domain != "k":
-				t.Errorf("a request for API %q", c.Domain)
+			case c.API != "k":
+				t.Errorf("a request for API %q", c.API)
 			case c.Endpoint == "POST /**":
 				return slots.Verdict{Scope: quota.ScopeEndpoint, RetryAfter: 1500 * time.Millisecond, Waited: time.Second}, nil
 			case c.Endpoint != "":
@@ -458,9 +458,9 @@ func TestPlacesOfProduct(t *testing.T) {
 	up := startRecorder(t, says(ok200))
 	said := make(chan string, 1)
 	g := startGateway(t, func(c *Config) {
-		c.Keys = members{list: []*catalog.Consumer{{Domain: "p", ID: "acme", Plan: "team"}, {Domain: "shop", ID: "kim", Plan: "pro"}}, apis: map[string][]string{"p": {"shop"}}}
+		c.Keys = members{list: []*catalog.Consumer{{Owner: "p", ID: "acme", Plan: "team"}, {Owner: "shop", ID: "kim", Plan: "pro"}}, apis: map[string][]string{"p": {"shop"}}}
 		c.Places = placesFunc(func(c *slots.Request) (slots.Verdict, error) {
-			said <- fmt.Sprintf("%q %s %s/%s waits: %v", c.Domain, c.Product, c.ProductCaller.CallerBy(quota.ByConsumer), c.ProductCaller.CallerPlan(""), c.Gone != nil)
+			said <- fmt.Sprintf("%q %s %s/%s waits: %v", c.API, c.Product, c.ProductCaller.CallerBy(quota.ByConsumer), c.ProductCaller.CallerPlan(""), c.Gone != nil)
 			return slots.Verdict{Scope: quota.ScopeProduct}, nil
 		})
 	}, parsed(t, "shop", up.url(), `"API_KEY":{}`, "GET /**"), productOf(t, `{"product":"p","apis":["shop"],"concurrency":[{"max":8,"by":"consumer","plans":{"team":32},"waitMillis":10}]}`))

@@ -26,7 +26,7 @@ func TestPlanHeader(t *testing.T) {
 		"  /remove: {requestHeaders: {X-Consumer-Plan: {remove: true}}}",
 		"  /auth: {forwardAuth: {url: "+auth.url()+", passHeaders: X-Consumer-Plan}}",
 		"  /target: {backend: [{url: "+url+", requestHeaders: {X-Consumer-Plan: target}}]}")
-	s.put(catalog.ConsumerCommand{Domain: "geo", ID: "staff", Plan: "a\r\nX-Consumer-Plan: b"})
+	s.put(catalog.ConsumerCommand{Owner: "geo", ID: "staff", Plan: "a\r\nX-Consumer-Plan: b"})
 	const forged = "x-consumer-plan: forged\r\n"
 	pro := keyOfConsumer("pro")
 	for _, c := range []struct{ path, fields, want string }{
@@ -40,7 +40,7 @@ func TestPlanHeader(t *testing.T) {
 	}
 
 	for _, c := range []struct {
-		api          *config.Domain
+		api          *config.API
 		fields, want string
 	}{
 		{nativeAPI(t, "shop", url), forged, ""},
@@ -48,7 +48,7 @@ func TestPlanHeader(t *testing.T) {
 		{parsed(t, "shop", url, `"API_KEY":{}`, "GET /**"), "", ""},
 		{parsed(t, "shop", url, `"API_KEY":{}`, "GET /**"), forged, "forged"},
 	} {
-		g := startGateway(t, func(c *Config) { c.Keys = members{list: []*catalog.Consumer{{Domain: "shop", ID: "pro", Plan: "pro"}}} }, c.api)
+		g := startGateway(t, func(c *Config) { c.Keys = members{list: []*catalog.Consumer{{Owner: "shop", ID: "pro", Plan: "pro"}}} }, c.api)
 		if a := ask(t, g.addr, withFields("/shop/", pro+c.fields)); a.body != c.want {
 			t.Errorf("with %.40q: got %q, want %q", c.fields, a.body, c.want)
 		}

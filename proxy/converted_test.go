@@ -24,7 +24,7 @@ func parseTOAST(t testing.TB, text []byte, opts reader.Options) (*reader.Documen
 		return nil, err
 	}
 	if *serveConverted {
-		converted.Domain.IsNative = false // the tests compare whole responses, to which native APIs add a few fields
+		converted.API.IsNative = false // the tests compare whole responses, to which native APIs add a few fields
 		return converted, nil
 	}
 	return doc, nil

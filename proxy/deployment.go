@@ -26,8 +26,8 @@ import (
 // Deployment is a deployed API or product. A product receives no requests itself; its consumers call the APIs
 // that it includes.
 type Deployment struct {
-	// Domain must not be modified once it has been published.
-	Domain *config.Domain
+	// API must not be modified once it has been published.
+	API *config.API
 	// Serial identifies the deployment. Two deployments with the same name and serial have the same content.
 	Serial uint64
 	// Secrets holds the values of Domain.Secrets. If one is missing or unsuitable, the API rejects all requests.
@@ -36,8 +36,8 @@ type Deployment struct {
 
 // table is an immutable snapshot of the deployed APIs.
 type table struct {
-	domains map[string]*domain // by API name
-	mounts  vhost.Table[*domain]
+	apis   map[string]*liveAPI // by API name
+	mounts vhost.Table[*liveAPI]
 	// keyParameters holds the query parameters in which any of the APIs accepts API keys.
 	keyParameters plugin.KeyParameters
 	// hasTOAST is true if any API is not in the native format.
@@ -52,16 +52,16 @@ func (p *Proxy) Publish(all []Deployment) error {
 	p.publishing.Lock()
 	defer p.publishing.Unlock()
 	domains, products := split(all)
-	old := p.table.Load().domains
-	next := make(map[string]*domain, len(domains))
-	var fresh []*domain
+	old := p.table.Load().apis
+	next := make(map[string]*liveAPI, len(domains))
+	var fresh []*liveAPI
 	var errs []error
 	for _, dep := range domains {
-		if dep.Domain == nil {
+		if dep.API == nil {
 			errs = append(errs, errors.New("a deployment has no API"))
 			continue
 		}
-		key := dep.Domain.Key
+		key := dep.API.Key
 		if next[key] != nil {
 			errs = append(errs, fmt.Errorf("API %s is deployed twice; serving the first", key))
 			continue
@@ -99,7 +99,7 @@ func (p *Proxy) Publish(all []Deployment) error {
 	}
 	mounts, err := mounted(domains, next)
 	errs = append(errs, err)
-	hasTOAST := slices.ContainsFunc(domains, func(dep Deployment) bool { return dep.Domain != nil && !dep.Domain.IsNative })
+	hasTOAST := slices.ContainsFunc(domains, func(dep Deployment) bool { return dep.API != nil && !dep.API.IsNative })
 	p.table.Store(&table{next, mounts, keyParameters, hasTOAST})
 	deleted := map[string]bool{}
 	for key, had := range old {
@@ -126,8 +126,8 @@ func (p *Proxy) Publish(all []Deployment) error {
 
 // compile builds an API's routes, plugins and backends. It takes the products that include the API and, in had,
 // the API's previous deployment, if any.
-func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) (d *domain, err error) {
-	source := dep.Domain
+func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *liveAPI) (d *liveAPI, err error) {
+	source := dep.API
 	if p.cfg.Usage != nil {
 		source = plugin.WithUsagePaths(source, products)
 	}
@@ -135,7 +135,7 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 	if from.Plugins.HTTPProxy == nil {
 		return nil, errors.New("no HTTP_PROXY: the backend is missing")
 	}
-	d = &domain{proxy: p, key: from.Key, serial: dep.Serial, products: products, sold: make([]salesSeries, len(products)), from: source, metrics: p.metrics.domain(from.Key, p.log)}
+	d = &liveAPI{proxy: p, key: from.Key, serial: dep.Serial, products: products, sold: make([]salesSeries, len(products)), from: source, metrics: p.metrics.forAPI(from.Key, p.log)}
 	d.secrets, d.lacksSecret = dep.Secrets, unusable != nil
 	if d.lacksSecret {
 		p.log.Warn("the API rejects all requests, because this node cannot use one of its secrets; store it with tollgate secrets put", "domain", from.Key, "error", unusable)
@@ -161,10 +161,10 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 	if from.GuardRoutes {
 		declares = d.declares
 	}
-	d.plugins, err = plugin.NewDomain(&plugin.Env{
+	d.plugins, err = plugin.NewAPI(&plugin.Env{
 		Quota: p.cfg.Quota, Usage: p.cfg.Usage, UsageLimiter: &p.usageLimiter, WaitingRoom: p.waitingRoom, Tokens: p.tokens, Admitted: d.metrics.admitted,
 		Shadowed: d.metrics.shadowed, Unsettled: d.metrics.unsettled, OverReserve: d.metrics.overReserve, OverQuota: d.metrics.overQuota,
-		Slots: p.cfg.Places, Running: &d.metrics.running, Keys: p.cfg.Keys, Products: products, Latest: func() *plugin.Domain { return p.pluginsOf(from.Key) },
+		Slots: p.cfg.Places, Running: &d.metrics.running, Keys: p.cfg.Keys, Products: products, Latest: func() *plugin.API { return p.pluginsOf(from.Key) },
 		Servers: func(from *config.HTTPProxy) (*upstream.Group, error) { return called.group(from, before) }, Upstream: &d.metrics.upstream,
 		Retries: &plugin.Retries{InFlight: d.requests, Rejected: d.metrics.notRetried},
 		PreAPI:  &d.metrics.preAPI, Ended: d.metrics.preEnded,
@@ -209,8 +209,8 @@ func (p *Proxy) compile(dep Deployment, products []plugin.Product, had *domain) 
 }
 
 // pluginsOf returns the plugins of a deployed API, or nil.
-func (p *Proxy) pluginsOf(key string) *plugin.Domain {
-	if d := p.table.Load().domains[key]; d != nil {
+func (p *Proxy) pluginsOf(key string) *plugin.API {
+	if d := p.table.Load().apis[key]; d != nil {
 		return d.plugins
 	}
 	return nil
@@ -264,8 +264,8 @@ func decoded(pattern string) string {
 	return b.String()
 }
 
-// domain is a compiled API, ready to serve requests.
-type domain struct {
+// liveAPI is a compiled API, ready to serve requests.
+type liveAPI struct {
 	proxy  *Proxy
 	key    string
 	serial uint64
@@ -274,7 +274,7 @@ type domain struct {
 	// sold counts requests per product, in the same order as products.
 	sold       []salesSeries
 	routes     *route.Table
-	plugins    *plugin.Domain
+	plugins    *plugin.API
 	chains     []*plugin.Chain // indexed by route.Route.Index, like the next four fields; nil if closed
 	ids        []string        // endpoint IDs
 	series     []*telemetry.Series
@@ -288,7 +288,7 @@ type domain struct {
 	// unrouted counts the requests that match no endpoint.
 	unrouted *telemetry.Series
 	backends *backends
-	metrics  *domainMetrics
+	metrics  *apiMetrics
 	// secure is true if the API requires HTTPS.
 	secure bool
 	// verbatim is config.Domain.VerbatimPath.
@@ -299,7 +299,7 @@ type domain struct {
 	// errors formats the gateway's error responses.
 	errors *apierror.Form
 	// from is the source document, without the values of secrets. The request path rarely reads it.
-	from *config.Domain
+	from *config.API
 
 	// inFlight counts references to the API, and retired is set once it has been replaced or removed.
 	inFlight atomic.Int64
@@ -309,12 +309,12 @@ type domain struct {
 }
 
 // hold keeps the API's backend connections open until release is called.
-func (d *domain) hold() { d.inFlight.Add(1) }
+func (d *liveAPI) hold() { d.inFlight.Add(1) }
 
 // requests returns the number of in-flight requests.
-func (d *domain) requests() int64 { return d.inFlight.Load() - d.tunnels.Load() }
+func (d *liveAPI) requests() int64 { return d.inFlight.Load() - d.tunnels.Load() }
 
-func (d *domain) release() {
+func (d *liveAPI) release() {
 	if d.inFlight.Add(-1) == 0 && d.retired.Load() {
 		d.backends.closeIdle()
 	}
@@ -323,7 +323,7 @@ func (d *domain) release() {
 // retire stops the health checks and arranges for the backend connections to close after the last request. A
 // request that has just looked up the API may still take a reference afterwards, so idle connections are closed
 // every time the reference count drops to zero.
-func (d *domain) retire() {
+func (d *liveAPI) retire() {
 	d.retired.Store(true)
 	d.backends.stop()
 	d.retireSold()
@@ -333,12 +333,12 @@ func (d *domain) retire() {
 }
 
 // serves implements plugin.Env.Serves.
-func (d *domain) serves(target []byte) bool {
+func (d *liveAPI) serves(target []byte) bool {
 	return d.servesWith(target, func(string) bool { return true })
 }
 
 // declares implements plugin.Env.Declares.
-func (d *domain) declares(target []byte) bool {
+func (d *liveAPI) declares(target []byte) bool {
 	return d.servesWith(target, func(pattern string) bool {
 		first, _, _ := strings.Cut(pattern[1:], "/")
 		return !strings.ContainsAny(first, "*?{")
@@ -347,7 +347,7 @@ func (d *domain) declares(target []byte) bool {
 
 // servesWith reports whether an open endpoint whose pattern fits serves a target. It ignores OPTIONS endpoints, which
 // exist for CORS preflights and often match every path.
-func (d *domain) servesWith(target []byte, fits func(pattern string) bool) bool {
+func (d *liveAPI) servesWith(target []byte, fits func(pattern string) bool) bool {
 	if end := bytes.IndexAny(target, "?#"); end >= 0 {
 		target = target[:end]
 	}
@@ -367,40 +367,40 @@ func (d *domain) servesWith(target []byte, fits func(pattern string) bool) bool 
 }
 
 // hasEndpoint reports whether the method and decoded path lead to an endpoint that is not closed.
-func (d *domain) hasEndpoint(method, path string) bool {
+func (d *liveAPI) hasEndpoint(method, path string) bool {
 	i, ok := d.routes.Find(method, path)
 	return ok && d.chains[i] != nil
 }
 
 // Name implements server.Owner.
-func (d *domain) Name() string { return d.key }
+func (d *liveAPI) Name() string { return d.key }
 
 // Hold implements server.Owner.
-func (d *domain) Hold() { d.hold() }
+func (d *liveAPI) Hold() { d.hold() }
 
 // Release implements server.Owner.
-func (d *domain) Release() { d.release() }
+func (d *liveAPI) Release() { d.release() }
 
 // Opened implements server.Owner.
-func (d *domain) Opened(change float64) {
+func (d *liveAPI) Opened(change float64) {
 	d.metrics.tunnels.Add(change)
 	d.tunnels.Add(int64(change))
 }
 
 // Deployed implements server.Owner.
-func (d *domain) Deployed() bool { return d.proxy.table.Load().domains[d.key] != nil }
+func (d *liveAPI) Deployed() bool { return d.proxy.table.Load().apis[d.key] != nil }
 
 // mounted builds the table that maps URLs to APIs. Current documents never share a public URL, but an API that
 // failed to compile is still serving an older document. Such an API's URLs are added last, so that they lose
 // any conflict.
-func mounted(deployed []Deployment, served map[string]*domain) (t vhost.Table[*domain], err error) {
+func mounted(deployed []Deployment, served map[string]*liveAPI) (t vhost.Table[*liveAPI], err error) {
 	var errs []error
 	for _, older := range []bool{false, true} {
 		for _, dep := range deployed {
-			if dep.Domain == nil {
+			if dep.API == nil {
 				continue
 			}
-			d := served[dep.Domain.Key]
+			d := served[dep.API.Key]
 			if d == nil || older != (d.serial != dep.Serial) {
 				continue
 			}
@@ -425,7 +425,7 @@ func mounted(deployed []Deployment, served map[string]*domain) (t vhost.Table[*d
 
 // mount returns the API for the request's URL, or nil if there is none, and strips the API's prefix from the
 // path and its API key from the query. It returns both an API and an error if the path is ambiguous.
-func (c *exchange) mount() (*domain, error) {
+func (c *exchange) mount() (*liveAPI, error) {
 	r := &c.Request
 	if len(r.Path) == 0 { // the head was unreadable
 		return nil, nil
@@ -454,7 +454,7 @@ func (c *exchange) keyParameters() plugin.KeyParameters {
 	if c.chain == nil {
 		return c.proxy.table.Load().keyParameters
 	}
-	return c.domain.plugins.KeyParameters()
+	return c.api.plugins.KeyParameters()
 }
 
 // WithoutKeys returns the path and query of a URL on the given host, without any API key in the query.
@@ -473,7 +473,7 @@ func (p *Proxy) WithoutKeys(host string, u *url.URL) string {
 // path, the backend still sees that part of the path, so it is left out of the prefix.
 func (c *exchange) keepBase(i int) {
 	if c.publicURL != "" {
-		c.Upstream.Forwarded.Mounted = bytes.TrimSuffix(c.Request.Mounted, c.domain.bases[i])
+		c.Upstream.Forwarded.Mounted = bytes.TrimSuffix(c.Request.Mounted, c.api.bases[i])
 	}
 }
 
@@ -495,7 +495,7 @@ type products []offer
 
 // offer is a product's definition, prepared for comparing it with every API.
 type offer struct {
-	from   *config.Domain
+	from   *config.API
 	limits []quota.Limit
 	takes  func(domain string) bool
 }
@@ -503,8 +503,8 @@ type offer struct {
 // split separates APIs from products.
 func split(all []Deployment) (domains []Deployment, offers products) {
 	for _, dep := range all {
-		if dep.Domain != nil && dep.Domain.Product != nil {
-			offers = append(offers, offer{dep.Domain, dep.Domain.AllLimits(), dep.Domain.Product.Index()})
+		if dep.API != nil && dep.API.Product != nil {
+			offers = append(offers, offer{dep.API, dep.API.AllLimits(), dep.API.Product.Index()})
 		} else {
 			domains = append(domains, dep)
 		}
@@ -531,7 +531,7 @@ type salesSeries struct {
 }
 
 // soldBy returns the series for a product's requests, or nil if the product does not include this API.
-func (d *domain) soldBy(product string) *reqstats.Series {
+func (d *liveAPI) soldBy(product string) *reqstats.Series {
 	i, ok := slices.BinarySearchFunc(d.products, product, func(p plugin.Product, key string) int { return strings.Compare(p.Key, key) })
 	if !ok {
 		return nil
@@ -552,7 +552,7 @@ func (d *domain) soldBy(product string) *reqstats.Series {
 }
 
 // retireSold retires the series that soldBy created. The API must already be retired.
-func (d *domain) retireSold() {
+func (d *liveAPI) retireSold() {
 	for i := range d.sold {
 		d.proxy.cfg.Stats.Retire(d.sold[i].Load())
 	}

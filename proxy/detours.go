@@ -19,8 +19,8 @@ const maxProbes = 500_000
 // lead another route to the backend URLs that a route protects. Detours takes sample requests of each protected
 // endpoint, works backwards from their backend URLs to other requests, and routes those. Every detour that it reports
 // exists, but it may miss some.
-func Detours(d *config.Domain) []reader.Detour {
-	s := &detourSearch{domain: d, reported: map[[2]int]bool{}, probes: maxProbes}
+func Detours(d *config.API) []reader.Detour {
+	s := &detourSearch{api: d, reported: map[[2]int]bool{}, probes: maxProbes}
 	if !s.readMappings() {
 		return nil
 	}
@@ -44,7 +44,7 @@ func Detours(d *config.Domain) []reader.Detour {
 }
 
 type detourSearch struct {
-	domain *config.Domain
+	api *config.API
 	// open is like routes, but lacks the closed endpoints.
 	routes, open *route.Table
 	// mappings is indexed like the endpoints, and holds nil for those that respond themselves. distinct lists each
@@ -75,7 +75,7 @@ func (s *detourSearch) readMappings() bool {
 		bases string
 		rule  config.URIRewrite
 	}
-	d, known := s.domain, map[key]*mapping{}
+	d, known := s.api, map[key]*mapping{}
 	s.mappings = make([]*mapping, len(d.Endpoints))
 	for i := range d.Endpoints {
 		e := &d.Endpoints[i]
@@ -171,7 +171,7 @@ type protectedRequest struct {
 
 // searchAround looks for detours around one endpoint.
 func (s *detourSearch) searchAround(protected int) {
-	e, pattern := &s.domain.Endpoints[protected], s.routes.Pattern(protected)
+	e, pattern := &s.api.Endpoints[protected], s.routes.Pattern(protected)
 	methods := []string{e.Method}
 	if e.Method == config.AnyMethod {
 		methods = []string{"GET", "POST", "PUT", "PATCH", "DELETE"}
@@ -217,7 +217,7 @@ func (s *detourSearch) probe(t protectedRequest) {
 	if !ok {
 		return
 	}
-	backendURL, protected := t.base+forwarded, &s.domain.Endpoints[t.endpoint]
+	backendURL, protected := t.base+forwarded, &s.api.Endpoints[t.endpoint]
 	for _, m := range s.distinct {
 		for _, base := range m.bases {
 			s.probes--
@@ -233,8 +233,8 @@ func (s *detourSearch) probe(t protectedRequest) {
 				if !found || s.mappings[at] != m || s.reported[[2]int{at, t.endpoint}] {
 					continue
 				}
-				through := &s.domain.Endpoints[at]
-				if got, ok := m.apply(path); ok && got == want && s.domain.Lacks(through, protected) != "" && !s.routes.Ambiguous(t.method, path, at) && !s.isIntended(t, at, base) {
+				through := &s.api.Endpoints[at]
+				if got, ok := m.apply(path); ok && got == want && s.api.Lacks(through, protected) != "" && !s.routes.Ambiguous(t.method, path, at) && !s.isIntended(t, at, base) {
 					s.found = append(s.found, reader.Detour{Method: t.method, Path: path, ProtectedPath: t.path, Through: through, Protected: protected})
 					s.reported[[2]int{at, t.endpoint}] = true
 				}
@@ -245,8 +245,8 @@ func (s *detourSearch) probe(t protectedRequest) {
 
 // isIntended recognizes the usual ways of closing a detour, which would otherwise count as detours themselves.
 func (s *detourSearch) isIntended(t protectedRequest, through int, base string) bool {
-	m, protected := s.mappings[through], &s.domain.Endpoints[t.endpoint]
-	prefix := literalPrefix(s.domain.Endpoints[through].Pattern, "{*?") + "/"
+	m, protected := s.mappings[through], &s.api.Endpoints[t.endpoint]
+	prefix := literalPrefix(s.api.Endpoints[through].Pattern, "{*?") + "/"
 	if !protected.Closed {
 		// /old/admin/** guards a part of /old/**, and doesn't mean that the backend has paths below /old.
 		rewritten, _ := m.apply(t.path)

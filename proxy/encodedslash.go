@@ -34,7 +34,7 @@ func (c *exchange) checkEncodedSlashes() error {
 }
 
 // checkDecodedMount returns an error unless the decoded path belongs to the same URL of the same API.
-func (t *table) checkDecodedMount(r *httpreq.Request, found vhost.Found[*domain]) error {
+func (t *table) checkDecodedMount(r *httpreq.Request, found vhost.Found[*liveAPI]) error {
 	if !found.API.from.AllowEncodedSlashes { // there was a deploy since checkEncodedSlashes
 		return httpreq.ErrSlash
 	}
@@ -47,7 +47,7 @@ func (t *table) checkDecodedMount(r *httpreq.Request, found vhost.Found[*domain]
 
 // decodesToEndpoint reports whether the decoded path leads to no endpoint other than i.
 func (c *exchange) decodesToEndpoint(i int) bool {
-	d, method := c.domain, c.Request.Method
+	d, method := c.api, c.Request.Method
 	path := unsafe.String(unsafe.SliceData(c.Request.Unescaped), len(c.Request.Unescaped)) // see route
 	other, ok := d.routes.Find(method, path)
 	if !ok {

@@ -235,7 +235,7 @@ func TestErrorCodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	background := strings.Replace(chatRequest(`{"model":"m","background":true}`), "/chat", "/v1/responses", 1)
-	check(t, startGateway(t, nil, priced.Domain).addr, rejection{background, 400,
+	check(t, startGateway(t, nil, priced.API).addr, rejection{background, 400,
 		"40002 Request uses a feature that this API does not allow (the gateway can't price background; remove it, or ask the operator to add background to llm.allow)"})
 
 	broke := startPartners(t, quotaFunc(func(string, string) (quota.Verdict, error) { return quota.Verdict{Insufficient: true}, nil }), up.url())
@@ -273,14 +273,14 @@ func hangs(c net.Conn, _ int, _ string) bool {
 }
 
 // codeDomains are deployed for TestErrorCodes.
-func codeDomains(t *testing.T, up, gone, silent string) []*config.Domain {
+func codeDomains(t *testing.T, up, gone, silent string) []*config.API {
 	const one = `"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1,"resetTimeSeconds":60}]}`
 	preAPI := func(url string, millis int) string {
 		return fmt.Sprintf(` "PRE_API":{"method":"GET","url":%q,"timeoutMillis":%d}`, url, millis)
 	}
 	hurried := parsed(t, "silent", silent, "", "GET /**")
 	hurried.Plugins.HTTPProxy.TimeoutMillis = 50
-	return []*config.Domain{
+	return []*config.API{
 		parsed(t, "plain", up, "", "GET /**", "POST /**"),
 		parsed(t, "used", up, one, "GET /**"),
 		parsed(t, "undecided", up, one, "GET /**"),

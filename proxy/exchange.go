@@ -38,10 +38,10 @@ type progress struct {
 	// are buffers for the client address and path prefix that a trusted proxy reports.
 	counted         clientlimit.Request
 	address, prefix []byte
-	// domain and chain are nil until the API and the endpoint have been found. The exchange holds a reference
+	// api and chain are nil until the API and the endpoint have been found. The exchange holds a reference
 	// to domain.
-	domain *domain
-	chain  *plugin.Chain
+	api   *liveAPI
+	chain *plugin.Chain
 	// endpoint is the endpoint ID for logs, or empty before routing.
 	endpoint string
 	// maxBody is the request body limit in bytes.
@@ -87,8 +87,8 @@ func (p *Proxy) begin(downstream server.Downstream) *exchange {
 }
 
 func (p *Proxy) release(c *exchange) {
-	if c.domain != nil {
-		c.domain.release()
+	if c.api != nil {
+		c.api.release()
 	}
 	c.bodyBuffer.Held.Release()
 	c.releaseWaitingBody()
@@ -138,13 +138,13 @@ func (c *exchange) locate() error {
 	d, unclear := c.mount()
 	switch {
 	case d != nil:
-		c.domain, c.series = d, d.unrouted
+		c.api, c.series = d, d.unrouted
 		d.hold()
 		err = cmp.Or(err, unclear)
 	case err == nil && unclear != nil:
 		err = unclear
 	case err == nil && c.proxy.table.Load().hasTOAST:
-		err = apierror.UnknownDomain
+		err = apierror.UnknownAPI
 	case err == nil:
 		err = apierror.NoAPI
 	}
@@ -174,7 +174,7 @@ func (c *exchange) salvage(err error) error {
 }
 
 // addressee returns the API that the request is for, or nil, without changing the request.
-func (c *exchange) addressee() *domain {
+func (c *exchange) addressee() *liveAPI {
 	r := &c.Request
 	if len(r.Path) == 0 {
 		return nil
@@ -228,13 +228,13 @@ func (c *exchange) admit() error {
 	case c.Request.Asterisk:
 		c.options()
 		return nil
-	case c.domain.secure && c.Upstream.Forwarded.Scheme != "https":
+	case c.api.secure && c.Upstream.Forwarded.Scheme != "https":
 		return apierror.HTTPSRequired
 	case c.isForMetadata():
-		c.responded, err = c.domain.metadata.Admit(&c.Exchange)
+		c.responded, err = c.api.metadata.Admit(&c.Exchange)
 		return err
 	}
-	if c.responded, err = c.domain.plugins.Admit(&c.Exchange); c.responded || err != nil {
+	if c.responded, err = c.api.plugins.Admit(&c.Exchange); c.responded || err != nil {
 		return err
 	}
 	if err := c.route(); err != nil {
@@ -262,30 +262,30 @@ func (c *exchange) admit() error {
 
 // isForMetadata reports whether the request is for the API's resource metadata, which lies outside its routes.
 func (c *exchange) isForMetadata() bool {
-	return c.domain.metadata != nil && c.publicURL == c.domain.metadataURL
+	return c.api.metadata != nil && c.publicURL == c.api.metadataURL
 }
 
 // route finds the endpoint.
 func (c *exchange) route() error {
-	if c.domain.lacksSecret {
+	if c.api.lacksSecret {
 		return apierror.SecretUnavailable
 	}
 	// The table does not retain the path, so this conversion is safe.
 	path := unsafe.String(unsafe.SliceData(c.Request.Route), len(c.Request.Route))
-	i, ok := c.domain.routes.Find(c.Request.Method, path)
+	i, ok := c.api.routes.Find(c.Request.Method, path)
 	switch {
 	case !ok:
 		return apierror.NoEndpoint
-	case c.domain.routes.Ambiguous(c.Request.Method, path, i):
+	case c.api.routes.Ambiguous(c.Request.Method, path, i):
 		return ambiguousRoute
 	case c.Request.Unescaped != nil && !c.decodesToEndpoint(i):
 		return slashChangesRoute
 	}
-	c.chain, c.endpoint, c.series = c.domain.chains[i], c.domain.ids[i], c.domain.series[i]
+	c.chain, c.endpoint, c.series = c.api.chains[i], c.api.ids[i], c.api.series[i]
 	if c.chain == nil {
 		return apierror.NoEndpoint
 	}
-	c.maxBody, c.WholeBody = c.domain.bodyLimits[i].max, c.domain.bodyLimits[i].whole
+	c.maxBody, c.WholeBody = c.api.bodyLimits[i].max, c.api.bodyLimits[i].whole
 	c.matched.endpoint = i
 	c.Route = c
 	c.keepBase(i)
@@ -297,37 +297,37 @@ var ambiguousRoute = apierror.Malformed("the path would match another route if l
 // prepare initializes the backend request.
 func (c *exchange) prepare() {
 	c.Prepare()
-	if c.Request.Bare && c.domain.verbatim {
+	if c.Request.Bare && c.api.verbatim {
 		c.Upstream.Path = nil
 	}
 }
 
 // leave runs the API-level response plugins, which see every response, including errors.
 func (c *exchange) leave() error {
-	if c.domain != nil && !c.isForMetadata() {
-		c.domain.plugins.Return(&c.Exchange)
+	if c.api != nil && !c.isForMetadata() {
+		c.api.plugins.Return(&c.Exchange)
 	}
 	return nil
 }
 
 // sender returns the request's consumer and that consumer's product, if any, for logging.
 func (c *exchange) sender() (who *catalog.Consumer, product string) {
-	if c.domain == nil {
+	if c.api == nil {
 		return nil, ""
 	}
-	who = c.domain.plugins.Sender(&c.Exchange)
-	if who != nil && who.Domain != c.domain.key {
-		product = who.Domain
+	who = c.api.plugins.Sender(&c.Exchange)
+	if who != nil && who.Owner != c.api.key {
+		product = who.Owner
 	}
 	return who, product
 }
 
 // key returns the API name for logging, or "" if it is not known yet.
 func (c *exchange) key() string {
-	if c.domain == nil {
+	if c.api == nil {
 		return ""
 	}
-	return c.domain.key
+	return c.api.key
 }
 
 // Header names and values for responses that the gateway generates.
@@ -367,7 +367,7 @@ func (c *exchange) countForward() {
 func (c *exchange) methods() (list []byte) {
 	path := unsafe.String(unsafe.SliceData(c.Request.Route), len(c.Request.Route)) // see route
 	for _, method := range bytes.Split(allMethods, []byte(", ")) {
-		if c.domain.hasEndpoint(string(method), path) {
+		if c.api.hasEndpoint(string(method), path) {
 			list = append(append(list, ", "...), method...)
 		}
 	}

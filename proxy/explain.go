@@ -47,8 +47,8 @@ type ExplainRequest struct {
 type Explanation struct {
 	// MaskedURL is the URL to display instead of the requested one. It is only set if that contains an API key.
 	MaskedURL string `json:"maskedUrl,omitempty"`
-	// Domain is the API that the URL matches, or nil.
-	Domain *ExplainedDomain `json:"domain"`
+	// API is the API that the URL matches, or nil.
+	API *ExplainedAPI `json:"domain"`
 	// Endpoint is the best match, or nil if there is none or routing was not reached.
 	Endpoint *ExplainedEndpoint `json:"endpoint"`
 	// Plugins lists the configured plugins in execution order.
@@ -62,8 +62,8 @@ type Explanation struct {
 	Owners []string `json:"-"`
 }
 
-// ExplainedDomain is the API that a request matches.
-type ExplainedDomain struct {
+// ExplainedAPI is the API that a request matches.
+type ExplainedAPI struct {
 	Key  string `json:"key"`
 	Name string `json:"name"`
 	// PublicURL is the public URL that matched, or empty if the request used the API name.
@@ -117,7 +117,7 @@ func (p *Proxy) Explain(r ExplainRequest) Explanation {
 func (p *Proxy) explain(c *exchange, r ExplainRequest) Explanation {
 	e := Explanation{Plugins: []plugin.Finding{}}
 	if err := c.pretend(r); err != nil {
-		c.domain, _ = c.mount()
+		c.api, _ = c.mount()
 		return e.rejectedWith(err)
 	}
 	if c.Request.Asterisk {
@@ -127,12 +127,12 @@ func (p *Proxy) explain(c *exchange, r ExplainRequest) Explanation {
 	d, err := c.mount()
 	switch {
 	case err != nil:
-		c.domain = d
+		c.api = d
 		return e.rejectedWith(err)
 	case d == nil:
-		return e.rejectedWith(apierror.UnknownDomain)
+		return e.rejectedWith(apierror.UnknownAPI)
 	}
-	c.domain, c.Counters, c.InFlight = d, r.Counters, r.InFlight
+	c.api, c.Counters, c.InFlight = d, r.Counters, r.InFlight
 	if c.circles() {
 		return e.rejectedWith(apierror.Loop)
 	}
@@ -141,7 +141,7 @@ func (p *Proxy) explain(c *exchange, r ExplainRequest) Explanation {
 	}
 	c.NativeTerms = r.Native != nil && r.Native(d.key)
 	c.CostUnit = config.DollarsIf(d.from.Plugins.LLM != nil)
-	e.Domain = &ExplainedDomain{d.key, d.from.Name, c.publicURL, c.NativeTerms}
+	e.API = &ExplainedAPI{d.key, d.from.Name, c.publicURL, c.NativeTerms}
 	if d.secure && c.Upstream.Forwarded.Scheme == "http" {
 		return e.rejectedWith(apierror.HTTPSRequired)
 	}
@@ -253,13 +253,13 @@ func (e Explanation) rejectedWith(err error) Explanation {
 func (c *exchange) explainEndpoint() *ExplainedEndpoint {
 	method, pattern := config.SplitEndpointID(c.endpoint)
 	e := &ExplainedEndpoint{Method: method, Pattern: pattern, Variables: map[string]string{}}
-	i := slices.Index(c.domain.ids, c.endpoint)
-	from := &c.domain.from.Endpoints[i]
+	i := slices.Index(c.api.ids, c.endpoint)
+	from := &c.api.from.Endpoints[i]
 	e.Closed = from.Closed
 	if from.Route != c.endpoint {
 		e.Route = from.Route
 	}
-	if p := c.domain.routes.Pattern(i); p != nil {
+	if p := c.api.routes.Pattern(i); p != nil {
 		path := string(c.Request.Route)
 		for _, path := range []string{path, strings.TrimRight(path, "/"), path + "/"} { // see config.Domain.GuardRoutes
 			if variables, ok := p.Variables(path); ok {
@@ -294,7 +294,7 @@ func (c *exchange) explainUpstream() *ExplainedRequest {
 	if u.Without&header.RequestID == 0 {
 		request.SetHeaders["X-Request-Id"] = string(u.ID)
 	}
-	configured := c.domain.from.Endpoints[slices.Index(c.domain.ids, c.endpoint)].Plugins.Header
+	configured := c.api.from.Endpoints[slices.Index(c.api.ids, c.endpoint)].Plugins.Header
 	for line := range strings.Lines(string(u.Set) + string(u.Consumer) + string(u.Claims)) {
 		name, value, _ := strings.Cut(line, ": ")
 		if configured.HasSecret(name) {

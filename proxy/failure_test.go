@@ -626,7 +626,7 @@ func TestEndpointServers(t *testing.T) {
 	if a := g.get(t, "/k/hurried"); a.code() != 50400 {
 		t.Errorf("a response after the endpoint's timeout: %d", a.code())
 	}
-	if groups := len(g.table.Load().domains["k"].backends.groups); groups != 2 {
+	if groups := len(g.table.Load().apis["k"].backends.groups); groups != 2 {
 		t.Errorf("%d groups of targets, want 2", groups)
 	}
 	if n := g.metric(t, "tollgate_proxy_target_healthy"); n != 2 {

@@ -13,7 +13,7 @@ import (
 )
 
 // guardedDomain returns an API with the native format's routing. Endpoints are given by their IDs.
-func guardedDomain(key, url string, endpoints ...string) *config.Domain {
+func guardedDomain(key, url string, endpoints ...string) *config.API {
 	d := domainOf(key, url)
 	d.GuardRoutes, d.VerbatimPath = true, true
 	for _, id := range endpoints {
@@ -24,7 +24,7 @@ func guardedDomain(key, url string, endpoints ...string) *config.Domain {
 }
 
 // servedAt replaces an API's /{key} with URLs such as "/v1" or "api.example/v1".
-func servedAt(d *config.Domain, urls ...string) *config.Domain {
+func servedAt(d *config.API, urls ...string) *config.API {
 	d.OnlyPublicURLs = true
 	for _, u := range urls {
 		host, path, _ := strings.Cut(u, "/")
@@ -174,7 +174,7 @@ func TestVerbatimPath(t *testing.T) {
 func TestHostlessURLs(t *testing.T) {
 	t.Parallel()
 	url := requestLineBackend(t)
-	api := func(key string, urls ...string) *config.Domain {
+	api := func(key string, urls ...string) *config.API {
 		return servedAt(guardedDomain(key, url+"/"+key, "/**"), urls...)
 	}
 	startGateway(t, nil,

@@ -73,6 +73,6 @@ func (c *exchange) awaitHandover(h handover) {
 	}
 }
 
-func (w *withdrawal) affects(d *domain) bool {
+func (w *withdrawal) affects(d *liveAPI) bool {
 	return w.keys[d.key] || slices.ContainsFunc(d.products, func(p plugin.Product) bool { return w.keys[p.Key] })
 }

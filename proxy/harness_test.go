@@ -31,7 +31,7 @@ type gateway struct {
 }
 
 // startGateway starts an open Proxy with the domains; change may be nil.
-func startGateway(t testing.TB, change func(*Config), domains ...*config.Domain) *gateway {
+func startGateway(t testing.TB, change func(*Config), domains ...*config.API) *gateway {
 	t.Helper()
 	g := newGateway(t, change)
 	g.deploy(t, 1, domains...)
@@ -74,7 +74,7 @@ func newGateway(t testing.TB, change func(*Config)) *gateway {
 	return g
 }
 
-func (g *gateway) deploy(t testing.TB, serial uint64, domains ...*config.Domain) {
+func (g *gateway) deploy(t testing.TB, serial uint64, domains ...*config.API) {
 	t.Helper()
 	var list []Deployment
 	for _, d := range domains {
@@ -116,8 +116,8 @@ func (g *gateway) metric(t testing.TB, name string, labels ...string) float64 {
 }
 
 // domainOf makes a domain with an endpoint for each "METHOD /pattern".
-func domainOf(key, url string, endpoints ...string) *config.Domain {
-	d := &config.Domain{Key: key, Name: key, Schemes: []string{"http"}}
+func domainOf(key, url string, endpoints ...string) *config.API {
+	d := &config.API{Key: key, Name: key, Schemes: []string{"http"}}
 	d.Plugins.HTTPProxy = &config.HTTPProxy{URL: url}
 	for _, e := range endpoints {
 		method, pattern, _ := strings.Cut(e, " ")
@@ -127,7 +127,7 @@ func domainOf(key, url string, endpoints ...string) *config.Domain {
 }
 
 // withTargets gives a domain several backends.
-func withTargets(d *config.Domain, urls ...string) *config.Domain {
+func withTargets(d *config.API, urls ...string) *config.API {
 	proxy := *d.Plugins.HTTPProxy
 	proxy.URL, proxy.Targets = "", nil
 	for _, u := range urls {
@@ -158,7 +158,7 @@ func (admitAll) Take(*quota.Request) (quota.Verdict, error) {
 // quotaFunc makes a function a Quota.
 type quotaFunc func(domain, endpoint string) (quota.Verdict, error)
 
-func (f quotaFunc) Take(c *quota.Request) (quota.Verdict, error) { return f(c.Domain, c.Endpoint) }
+func (f quotaFunc) Take(c *quota.Request) (quota.Verdict, error) { return f(c.Owner, c.Endpoint) }
 
 func (quotaFunc) Queues(_ *quota.Request, into []quota.Queue) []quota.Queue { return into }
 

@@ -80,8 +80,8 @@ func TestServerName(t *testing.T) {
 func TestWildcardFallback(t *testing.T) {
 	t.Parallel()
 	url := requestLineBackend(t)
-	api := func(name, urls string) *config.Domain { return nativeAPI(t, name, url+"/"+name, "urls: "+urls) }
-	apis := []*config.Domain{
+	api := func(name, urls string) *config.API { return nativeAPI(t, name, url+"/"+name, "urls: "+urls) }
+	apis := []*config.API{
 		api("staff", "['https://*.mill.example/staff']"), api("ping", "[https://h.mill.example/ping, https://h.mill.example/staff/own]"),
 		withPublic(t, domainOf("old", url+"/old", everything...), "https://*.mill.example/legacy"),
 	}

@@ -208,7 +208,7 @@ func TestGRPCErrors(t *testing.T) {
 		e    *apierror.Sealed
 		want int
 	}{
-		{apierror.KeyUnknown, 16}, {apierror.AddressNotAllowed, 7}, {apierror.UnknownDomain, 12}, {apierror.UnknownMethod, 12},
+		{apierror.KeyUnknown, 16}, {apierror.AddressNotAllowed, 7}, {apierror.UnknownAPI, 12}, {apierror.UnknownMethod, 12},
 		{apierror.QuotaExceeded, 8}, {apierror.BodyTooLarge, 8}, {apierror.TooManyCalls, 8}, {apierror.BodyLate, 4}, {apierror.TimedOut, 4},
 		{apierror.Unreachable, 14}, {apierror.QuotaUndecided, 14}, {apierror.Internal, 13}, {apierror.NotInDocument("x"), 3}, {apierror.RewriteForm, 13},
 	} {

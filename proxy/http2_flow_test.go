@@ -62,7 +62,7 @@ func slowBackend(t *testing.T, sent *atomic.Int64) http.HandlerFunc {
 }
 
 // overHTTP2 is a domain with slowBackend, which speaks HTTP/2.
-func overHTTP2(t *testing.T, sent *atomic.Int64) *config.Domain {
+func overHTTP2(t *testing.T, sent *atomic.Int64) *config.API {
 	url, _ := serveHTTP2(t, nil, slowBackend(t, sent))
 	d := domainOf("k", url, everything...)
 	d.Plugins.HTTPProxy.Protocol = config.H2C
@@ -70,7 +70,7 @@ func overHTTP2(t *testing.T, sent *atomic.Int64) *config.Domain {
 }
 
 // overHTTP1 is a domain with slowBackend, which speaks HTTP/1.1.
-func overHTTP1(t *testing.T) *config.Domain {
+func overHTTP1(t *testing.T) *config.API {
 	up := httptest.NewServer(slowBackend(t, new(atomic.Int64)))
 	t.Cleanup(up.Close)
 	return domainOf("k", up.URL, everything...)

@@ -31,7 +31,7 @@ type speaker struct {
 }
 
 // speakers are clients of a gateway with TLS, and of one without, which accepts HTTP/2 as well.
-func speakers(t *testing.T, change func(*Config), domains ...*config.Domain) (over, plain *gateway, all []speaker) {
+func speakers(t *testing.T, change func(*Config), domains ...*config.API) (over, plain *gateway, all []speaker) {
 	t.Helper()
 	ca := newAuthority(t)
 	over = startGateway(t, func(c *Config) {

@@ -286,7 +286,7 @@ func TestBodyShareBehindProxy(t *testing.T) {
 func TestRequireHTTPS(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
-	var domains []*config.Domain
+	var domains []*config.API
 	for key, schemes := range map[string][]string{"secure": {"https"}, "both": {"http", "https"}, "plain": {"http"}, "open": nil} {
 		d := parsed(t, key, up.url(), `"IPACL":{"isPermit":true,"ipList":[{"ip":"127.0.0.0/8"}]},"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":1,"resetTimeSeconds":60}]},`+corsList, "GET /a")
 		d.Schemes = schemes
@@ -521,7 +521,7 @@ func TestRequestIDConfigured(t *testing.T) {
 	up := startRecorder(t, says(ok200))
 	pre := startRecorder(t, says(ok200))
 	d := parsed(t, "test", up.url(), "", `GET /a "HEADER":{"requestHeaders":{"x-request-ID":"there"},"responseHeaders":{"X-request-id":"back"}},"PRE_API":{"method":"GET","url":"`+pre.url()+`/check"}`)
-	g := startGateway(t, nil, d, &config.Domain{Key: "other", Schemes: d.Schemes, Plugins: d.Plugins})
+	g := startGateway(t, nil, d, &config.API{Key: "other", Schemes: d.Schemes, Plugins: d.Plugins})
 	a := ask(t, g.addr, "GET /test/a HTTP/1.1\r\nHost: h\r\nX-Request-Id: mine\r\n\r\n")
 	if ids := a.Header.Values("X-Request-Id"); len(ids) != 1 || ids[0] != "back" {
 		t.Errorf("given back %q", ids)

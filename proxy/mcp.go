@@ -7,7 +7,7 @@ import (
 
 // addTools appends the IDs of the API's tool entries to its endpoint IDs, so that each entry gets its own series.
 // Clients cannot add series, because a pattern counts all of its tools together.
-func (d *domain) addTools(endpoints []config.Endpoint) {
+func (d *liveAPI) addTools(endpoints []config.Endpoint) {
 	for i := range endpoints {
 		e := &endpoints[i]
 		for _, t := range e.Tools() {
@@ -25,8 +25,8 @@ func (d *domain) addTools(endpoints []config.Endpoint) {
 
 // admitMCP continues with the steps that the MCP step has chosen, unless that step has returned an error.
 func (c *exchange) admitMCP(err error) (responded bool, _ error) {
-	if i, ok := c.domain.tools[c.MCP.EntryID]; ok {
-		c.endpoint, c.series = c.domain.ids[i], c.domain.series[i]
+	if i, ok := c.api.tools[c.MCP.EntryID]; ok {
+		c.endpoint, c.series = c.api.ids[i], c.api.series[i]
 	}
 	if err != nil {
 		return false, err

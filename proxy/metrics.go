@@ -114,8 +114,8 @@ func newMetrics(reg prometheus.Registerer, endpoints int, stats *reqstats.Record
 	return m, errors.Join(errs...)
 }
 
-// domainMetrics caches one API's series to avoid a label lookup per request.
-type domainMetrics struct {
+// apiMetrics caches one API's series to avoid a label lookup per request.
+type apiMetrics struct {
 	upstream serverMetrics
 	preAPI   serverMetrics
 	preEnded prometheus.Counter
@@ -130,15 +130,15 @@ type domainMetrics struct {
 	overQuota func(product string, level quota.Scope)
 }
 
-func (m *metrics) domain(key string, log *slog.Logger) *domainMetrics {
-	d := &domainMetrics{
+func (m *metrics) forAPI(key string, log *slog.Logger) *apiMetrics {
+	d := &apiMetrics{
 		upstream: serverMetrics{
 			seconds: m.seconds.WithLabelValues(key), retries: m.retries.WithLabelValues(key),
-			log: failureLog{log: log, msg: "a backend failed", domain: key},
+			log: failureLog{log: log, msg: "a backend failed", api: key},
 		},
 		preAPI: serverMetrics{
 			seconds: m.preSeconds.WithLabelValues(key),
-			log:     failureLog{log: log, msg: "a pre-check or forward auth request failed", domain: key},
+			log:     failureLog{log: log, msg: "a pre-check or forward auth request failed", api: key},
 		},
 		preEnded: m.preEnded.WithLabelValues(key),
 		admitted: m.admitted.WithLabelValues(key), shadowed: m.shadowed.WithLabelValues(key), unsettled: m.unsettled.WithLabelValues(key),
@@ -146,8 +146,8 @@ func (m *metrics) domain(key string, log *slog.Logger) *domainMetrics {
 		overQuota: func(product string, level quota.Scope) {
 			m.overQuota.inc(key, levels[level], product)
 		},
-		tunnels: m.tunnels.WithLabelValues(key), invalid: invalidRequests{total: m.invalid.WithLabelValues(key), log: log, domain: key},
-		running: m.running.domain(key),
+		tunnels: m.tunnels.WithLabelValues(key), invalid: invalidRequests{total: m.invalid.WithLabelValues(key), log: log, api: key},
+		running: m.running.forAPI(key),
 	}
 	for r := range upstream.Reasons {
 		d.upstream.failures[r] = m.failures.WithLabelValues(key, r.String())
@@ -230,7 +230,7 @@ type runningRequests struct {
 	rejected         func(product string, level quota.Scope)
 }
 
-func (m *runningMetrics) domain(key string) runningRequests {
+func (m *runningMetrics) forAPI(key string) runningRequests {
 	return runningRequests{
 		running: m.running.WithLabelValues(key), waiting: m.waiting.WithLabelValues(key), waited: m.waited.WithLabelValues(key),
 		rejected: func(product string, level quota.Scope) { m.rejected.inc(key, levels[level], product) },

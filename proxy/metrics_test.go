@@ -279,7 +279,7 @@ func TestStats(t *testing.T) {
 		}
 	}
 	// A domain that goes takes its series along, once they are quiet.
-	if err := g.Publish([]Deployment{{Domain: d, Serial: 1}}); err != nil {
+	if err := g.Publish([]Deployment{{API: d, Serial: 1}}); err != nil {
 		t.Fatal(err)
 	}
 	g.get(t, "/test/a/1")

@@ -17,23 +17,23 @@ import (
 )
 
 // nativeAPI parses an API with a backend and the given keys. Its errors have the TOAST format, which response.code reads.
-func nativeAPI(t *testing.T, name, backend string, keys ...string) *config.Domain {
+func nativeAPI(t *testing.T, name, backend string, keys ...string) *config.API {
 	t.Helper()
 	text := fmt.Sprintf("apis:\n  %s:\n    errors: toast\n    backend: %s\n    %s\n", name, backend, strings.Join(keys, "\n    "))
 	doc, err := native.Parse([]byte(text), reader.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return doc.Domain
+	return doc.API
 }
 
 // withKim gives the API shop a consumer whose key is tg_kim.
-func withKim(c *Config) { c.Keys = members{list: []*catalog.Consumer{{Domain: "shop", ID: "kim"}}} }
+func withKim(c *Config) { c.Keys = members{list: []*catalog.Consumer{{Owner: "shop", ID: "kim"}}} }
 
 func TestRequireSlash(t *testing.T) {
 	t.Parallel()
 	url := requestLineBackend(t)
-	api := func(name string, keys ...string) *config.Domain { return nativeAPI(t, name, url+"/"+name, keys...) }
+	api := func(name string, keys ...string) *config.API { return nativeAPI(t, name, url+"/"+name, keys...) }
 	const slash = "requireSlash: true"
 	g := startGateway(t, nil,
 		api("files", slash, "urls: [http://ha/files, http://hb/files, http://hc/files, http://ha/files/Deep, /f/g]"),
@@ -54,8 +54,8 @@ func TestRequireSlash(t *testing.T) {
 func TestEncodedName(t *testing.T) {
 	t.Parallel()
 	url := requestLineBackend(t)
-	api := func(name string, keys ...string) *config.Domain { return nativeAPI(t, name, url+"/"+name, keys...) }
-	apis := []*config.Domain{api("shop"), api("files", "urls: /files", "requireSlash: true"), domainOf("old", url+"/old", everything...)}
+	api := func(name string, keys ...string) *config.API { return nativeAPI(t, name, url+"/"+name, keys...) }
+	apis := []*config.API{api("shop"), api("files", "urls: /files", "requireSlash: true"), domainOf("old", url+"/old", everything...)}
 	want := map[string]string{
 		"GET /%73hop": "GET /shop", "GET /sho%70/%61?b": "GET /shop/%61?b", "PURGE /%73hop/a": "PURGE /shop/a",
 		"GET /%66iles/": "GET /files/", "GET /%66iles": "40400", "GET /%2573hop": "40400", "GET /%6fld/a": "40400",

@@ -98,7 +98,7 @@ func TestOnUnavailable(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
 	admitted := 0
-	var domains []*config.Domain
+	var domains []*config.API
 	type choice struct{ domain, endpoint string }
 	var choices []choice
 	for _, domain := range []string{"none", "", "reject", "admit"} {
@@ -487,7 +487,7 @@ func TestCookiePaths(t *testing.T) {
 // parsed makes a domain as a node does: of a document. plugins are the members
 // beside HTTP_PROXY; an endpoint is "METHOD /pattern" and, behind a space, the
 // members of its plugins.
-func parsed(t testing.TB, key, url, plugins string, endpoints ...string) *config.Domain {
+func parsed(t testing.TB, key, url, plugins string, endpoints ...string) *config.API {
 	t.Helper()
 	if plugins != "" {
 		plugins = "," + plugins
@@ -512,7 +512,7 @@ func parsed(t testing.TB, key, url, plugins string, endpoints ...string) *config
 	if err != nil {
 		t.Fatalf("API %s: %v", key, err)
 	}
-	return doc.Domain
+	return doc.API
 }
 
 // stamp is the X-TC-Timestamp of a moment.

@@ -32,8 +32,8 @@ type members struct {
 }
 
 func (m members) access(c *catalog.Consumer, domain string) catalog.KeyAccess {
-	switch apis, isProduct := m.apis[c.Domain]; {
-	case c.Domain == domain || slices.Contains(apis, domain):
+	switch apis, isProduct := m.apis[c.Owner]; {
+	case c.Owner == domain || slices.Contains(apis, domain):
 		return catalog.KeyAllowed
 	case isProduct:
 		return catalog.KeyElsewhere
@@ -54,14 +54,14 @@ func (m members) Caller(domain string, key [sha256.Size]byte) (*catalog.Consumer
 type expiredKeys struct{ noKeys }
 
 func (expiredKeys) Caller(domain string, _ [sha256.Size]byte) (*catalog.Consumer, catalog.KeyAccess) {
-	return &catalog.Consumer{Domain: domain, ID: "kim"}, catalog.KeyExpired
+	return &catalog.Consumer{Owner: domain, ID: "kim"}, catalog.KeyExpired
 }
 
 // excludedKeys gives every key to an API's own consumer, whom an exclusive product locks out.
 type excludedKeys struct{ noKeys }
 
 func (excludedKeys) Caller(domain string, _ [sha256.Size]byte) (*catalog.Consumer, catalog.KeyAccess) {
-	return &catalog.Consumer{Domain: domain, ID: "kim"}, catalog.KeyExcluded
+	return &catalog.Consumer{Owner: domain, ID: "kim"}, catalog.KeyExcluded
 }
 
 func (m members) CallerByClaim(domain, issuer, claim, value string) (*catalog.Consumer, catalog.KeyAccess) {
@@ -87,7 +87,7 @@ type asked struct {
 func (q *asked) Take(c *quota.Request) (quota.Verdict, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.said = fmt.Sprintf("%s%s units=%d %s/%s", c.Domain, c.Endpoint, c.Cost(), c.Caller.CallerBy(quota.ByConsumer), c.Caller.CallerPlan(""))
+	q.said = fmt.Sprintf("%s%s units=%d %s/%s", c.Owner, c.Endpoint, c.Cost(), c.Caller.CallerBy(quota.ByConsumer), c.Caller.CallerPlan(""))
 	if c.Product != "" {
 		q.said += fmt.Sprintf(" %s %s/%s", c.Product, c.ProductCaller.CallerBy(quota.ByConsumer), c.ProductCaller.CallerPlan(q.plan))
 		q.said += fmt.Sprintf(" %s", c.ProductCaller.CallerBy(q.by)) // the next value reuses the memory of the last
@@ -115,13 +115,13 @@ func (q *asked) take() string {
 }
 
 // productOf parses the document of a product.
-func productOf(t testing.TB, text string) *config.Domain {
+func productOf(t testing.TB, text string) *config.API {
 	t.Helper()
 	doc, err := parseTOAST(t, []byte(text), reader.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return doc.Domain
+	return doc.API
 }
 
 const partners = `{"product":"partners","apis":["shop","chat","tokens","both"],"consumerClaim":{"issuer":"idp","claim":"client_id"},
@@ -135,10 +135,10 @@ func startPartners(t *testing.T, q Quota, url string, more ...func(*Config)) *ga
 		c.Quota = q
 		c.Keys = members{
 			list: []*catalog.Consumer{
-				{Domain: "partners", ID: "acme", Plan: "team", Claim: "0oa1", Labels: []catalog.Label{{Name: "organisation", Value: "Acme, Inc."}, {Name: "secret", Value: "s"}}},
-				{Domain: "partners", ID: "late", Claim: "0oa2", Suspended: true},
-				{Domain: "shop", ID: "kim", Plan: "pro"},
-				{Domain: "new", ID: "early"}, // of a product that the gateway does not serve yet
+				{Owner: "partners", ID: "acme", Plan: "team", Claim: "0oa1", Labels: []catalog.Label{{Name: "organisation", Value: "Acme, Inc."}, {Name: "secret", Value: "s"}}},
+				{Owner: "partners", ID: "late", Claim: "0oa2", Suspended: true},
+				{Owner: "shop", ID: "kim", Plan: "pro"},
+				{Owner: "new", ID: "early"}, // of a product that the gateway does not serve yet
 			},
 			apis: map[string][]string{"partners": {"shop", "chat", "tokens", "both"}, "new": {"shop"}},
 		}
@@ -259,12 +259,12 @@ func TestProductChangesWhileServed(t *testing.T) {
 	q := &asked{verdict: quota.Verdict{Admitted: true}}
 	g := startPartners(t, q, up.url())
 	all := []Deployment{{parsed(t, "shop", up.url(), `"API_KEY":{}`, "GET /**"), 1, nil}, {parsed(t, "solo", up.url(), `"API_KEY":{}`, "GET /**"), 1, nil}}
-	publish := func(product string, serial uint64) *domain {
+	publish := func(product string, serial uint64) *liveAPI {
 		t.Helper()
 		if err := g.Publish(append(all, Deployment{productOf(t, product), serial, nil})); err != nil {
 			t.Fatal(err)
 		}
-		return g.table.Load().domains["shop"]
+		return g.table.Load().apis["shop"]
 	}
 	first := publish(partners, 2)
 	if publish(strings.Replace(partners, `:9,`, `:90,`, 1), 3) != first {
@@ -276,7 +276,7 @@ func TestProductChangesWhileServed(t *testing.T) {
 	if a := ask(t, g.addr, withFields("/shop/x", "X-Api-Key: tg_acme\r\n")); a.code() != 40303 {
 		t.Errorf("outside the product: %s", a.raw)
 	}
-	if publish(partners, 5) == nil || g.table.Load().domains["partners"] != nil {
+	if publish(partners, 5) == nil || g.table.Load().apis["partners"] != nil {
 		t.Error("a product is served as an API")
 	}
 	if a := ask(t, g.addr, withFields("/shop/x", "X-Api-Key: tg_acme\r\n")); a.code() != 0 {
@@ -293,7 +293,7 @@ func TestQuotasOfProductsByClaim(t *testing.T) {
 		"quotas":[{"maxUsageQuota":9,"resetTimeSeconds":60,"by":"claim:team","plans":{"gold":99},"planClaim":"tier"}]}`
 	g := startGateway(t, func(c *Config) {
 		c.Quota = q
-		c.Keys = members{list: []*catalog.Consumer{{Domain: "partners", ID: "acme", Claim: "0oa1"}}, apis: map[string][]string{"partners": {"a"}}}
+		c.Keys = members{list: []*catalog.Consumer{{Owner: "partners", ID: "acme", Claim: "0oa1"}}, apis: map[string][]string{"partners": {"a"}}}
 	}, parsed(t, "a", up.url(), jwt, "GET /**"), productOf(t, product))
 	token := tokenOf(t, "idp", "0oa1", "team", "red", "tier", "gold")
 	if a := ask(t, g.addr, withFields("/a/x", token)); a.code() != 0 {
@@ -387,7 +387,7 @@ func TestUndecidedRequestsOfProducts(t *testing.T) {
 		``: 0,
 	} {
 		g := startGateway(t, func(c *Config) {
-			c.Quota, c.Keys = &asked{err: io.ErrNoProgress}, everybody{Consumer: &catalog.Consumer{Domain: "partners", ID: "acme"}}
+			c.Quota, c.Keys = &asked{err: io.ErrNoProgress}, everybody{Consumer: &catalog.Consumer{Owner: "partners", ID: "acme"}}
 		}, parsed(t, "a", up.url(), admits, "GET /**"), productOf(t, `{"product":"partners","apis":["a"],"quotas":[`+quotas+`]}`))
 		if a := ask(t, g.addr, withFields("/a/x", "X-Api-Key: tg_acme\r\n")); a.code() != code {
 			t.Errorf("with the quota %s of the product, the request gets %d, want %d", quotas, a.code(), code)
@@ -407,15 +407,15 @@ func (m *movingConsumer) Caller(string, [sha256.Size]byte) (*catalog.Consumer, c
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(m.counted) == 0 {
-		return &catalog.Consumer{Domain: "shop", ID: "kim"}, catalog.KeyAllowed
+		return &catalog.Consumer{Owner: "shop", ID: "kim"}, catalog.KeyAllowed
 	}
-	return &catalog.Consumer{Domain: "partners", Former: "shop", ID: "kim"}, catalog.KeyAllowed
+	return &catalog.Consumer{Owner: "partners", Former: "shop", ID: "kim"}, catalog.KeyAllowed
 }
 
 func (m *movingConsumer) Take(c *quota.Request) (quota.Verdict, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.counted = append(m.counted, c.Domain+"+"+c.Product)
+	m.counted = append(m.counted, c.Owner+"+"+c.Product)
 	return quota.Verdict{Admitted: true}, nil
 }
 
@@ -472,9 +472,9 @@ func (v *invoice) reset() string {
 
 func (v *invoice) Take(c *quota.Request) (quota.Verdict, error) {
 	switch {
-	case c.Stage == quota.AfterAuth && c.Domain == "exhausted":
+	case c.Stage == quota.AfterAuth && c.Owner == "exhausted":
 		return quota.Verdict{ByCaller: true}, nil
-	case c.Stage == quota.AfterAuth && c.Domain == "undecided":
+	case c.Stage == quota.AfterAuth && c.Owner == "undecided":
 		return quota.Verdict{}, io.ErrNoProgress
 	}
 	c.Receipt.Issuer = v

@@ -11,7 +11,7 @@ import (
 )
 
 // withPublic gives a domain public URLs.
-func withPublic(t testing.TB, d *config.Domain, urls ...string) *config.Domain {
+func withPublic(t testing.TB, d *config.API, urls ...string) *config.API {
 	t.Helper()
 	for _, text := range urls {
 		u, err := url.Parse(text)
@@ -155,11 +155,11 @@ func TestPublicURLIsTold(t *testing.T) {
 		{Method: "GET", URL: "/v1/a", Headers: map[string]string{"host": "api.example"}},
 	} {
 		e := g.Explain(r)
-		if e.Domain == nil || e.Domain.Key != "shop" || e.Domain.PublicURL != "https://api.example/v1" || e.Request == nil || e.Request.URL != up.url()+"/a" && e.Request.URL != up.url()+"/a?b" {
-			t.Errorf("%+v: %+v, %+v", r, e.Domain, e.Response)
+		if e.API == nil || e.API.Key != "shop" || e.API.PublicURL != "https://api.example/v1" || e.Request == nil || e.Request.URL != up.url()+"/a" && e.Request.URL != up.url()+"/a?b" {
+			t.Errorf("%+v: %+v, %+v", r, e.API, e.Response)
 		}
 	}
-	if e := g.Explain(ExplainRequest{Method: "GET", URL: "https://127.0.0.1/shop/a"}); e.Domain == nil || e.Domain.PublicURL != "" {
+	if e := g.Explain(ExplainRequest{Method: "GET", URL: "https://127.0.0.1/shop/a"}); e.API == nil || e.API.PublicURL != "" {
 		t.Errorf("%+v", e)
 	}
 	if e := g.Explain(ExplainRequest{Method: "GET", URL: "https://u@api.example/v1/a"}); e.Response == nil || e.Response.ResultCode != apierror.Malformed("").Code {

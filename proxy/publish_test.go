@@ -28,7 +28,7 @@ func TestPublishUnderLoad(t *testing.T) {
 		served[revision].Add(1)
 		return says(ok200)(c, n, request)
 	})
-	domain := func(revision int) *config.Domain {
+	domain := func(revision int) *config.API {
 		d := domainOf("test", fmt.Sprintf("%s/r%d", up.url(), revision), "GET /**")
 		d.Endpoints[0].Pattern = fmt.Sprintf("/{r%d}", revision) // so that the ID tells the revision
 		d.Endpoints[0].Plugins.UsageQuota = oneLimit("")
@@ -82,7 +82,7 @@ func TestPublishUnderLoad(t *testing.T) {
 	// Whoever came too late to an old revision has let go of its connections too.
 	poll.Until(t, "only the last revision's connections are open", func() error {
 		conns := 0
-		for _, group := range g.table.Load().domains["test"].backends.groups {
+		for _, group := range g.table.Load().apis["test"].backends.groups {
 			conns += group.Conns()
 		}
 		return poll.Equal(up.open(), conns)
@@ -109,12 +109,12 @@ func TestPublishKeepsAndDrains(t *testing.T) {
 	defer held.Close()
 	held.send("GET /other/hold HTTP/1.1\r\nHost: h\r\n\r\n")
 	up.await(t, 1)
-	compiled := g.table.Load().domains["same"]
+	compiled := g.table.Load().apis["same"]
 
 	if err := g.Publish([]Deployment{{same, 1, nil}, {other, 2, nil}}); err != nil {
 		t.Fatal(err)
 	}
-	if g.table.Load().domains["same"] != compiled {
+	if g.table.Load().apis["same"] != compiled {
 		t.Error("an unchanged API was compiled again")
 	}
 	if a := g.get(t, "/other/a"); a.StatusCode != 200 {
@@ -155,14 +155,14 @@ func TestPublishKeepsAndDrains(t *testing.T) {
 	}
 }
 
-func (g *gateway) inFlight(key string) int64 { return g.table.Load().domains[key].inFlight.Load() }
+func (g *gateway) inFlight(key string) int64 { return g.table.Load().apis[key].inFlight.Load() }
 
 // TestPublishBad checks that an API that fails to compile is reported and keeps its previous version, while the
 // others go live.
 func TestPublishBad(t *testing.T) {
 	t.Parallel()
 	up := startRecorder(t, says(ok200))
-	good := func(key string) *config.Domain { return domainOf(key, up.url(), "GET /**") }
+	good := func(key string) *config.API { return domainOf(key, up.url(), "GET /**") }
 	g := startGateway(t, nil, good("old"))
 
 	acl := good("acl")

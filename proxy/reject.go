@@ -28,16 +28,16 @@ func (c *exchange) reject(e *apierror.Sealed) {
 		return
 	}
 	var form *apierror.Form
-	if c.domain != nil {
-		form = c.domain.errors
+	if c.api != nil {
+		form = c.api.errors
 	}
 	e, hopeless := c.LLM.Explained(e)
 	a, status := &c.Response, form.Status(e.Code, e.Status)
-	if c.domain != nil && c.domain.speaksLLM() {
+	if c.api != nil && c.api.speaksLLM() {
 		a.Make(status, c.LLMError(e, status))
 		a.Add(contentType, jsonType)
 	} else {
-		about := apierror.Occasion{RequestID: c.ID, RetryAfter: c.RetryAfter, IsNative: c.domain != nil && c.domain.from.IsNative}
+		about := apierror.Occasion{RequestID: c.ID, RetryAfter: c.RetryAfter, IsNative: c.api != nil && c.api.from.IsNative}
 		if limit, isPublic := c.Exceeded(); isPublic {
 			about.Limit = limit
 		}
@@ -55,7 +55,7 @@ func (c *exchange) reject(e *apierror.Sealed) {
 	if c.RetryAfter > 0 {
 		a.Add(retryAfter, strconv.AppendInt(c.retryAfter[:0], c.RetryAfter, 10))
 	}
-	if hopeless || c.RetryAfter > longestRetry && c.domain != nil && c.domain.from.IsNative {
+	if hopeless || c.RetryAfter > longestRetry && c.api != nil && c.api.from.IsNative {
 		a.Add(shouldRetry, no)
 	}
 	if e.Closes {
@@ -65,7 +65,7 @@ func (c *exchange) reject(e *apierror.Sealed) {
 }
 
 // speaksLLM reports whether the API's errors have the shapes of LLM providers, which a body template or the TOAST format overrides.
-func (d *domain) speaksLLM() bool {
+func (d *liveAPI) speaksLLM() bool {
 	p := &d.from.Plugins
 	return p.LLM != nil && p.Errors != nil && p.Errors.Format == config.ErrorsProblem
 }
@@ -77,15 +77,15 @@ func (c *exchange) challenge(e *apierror.Sealed) {
 		c.Response.Add(wwwAuthenticate, c.Challenge)
 		return
 	}
-	for _, value := range c.domain.plugins.Challenges() {
+	for _, value := range c.api.plugins.Challenges() {
 		c.Response.Add(wwwAuthenticate, value)
 	}
 }
 
 // explained applies the API's status overrides to an explanation.
 func (c *exchange) explained(e Explanation) Explanation {
-	if a := e.Response; c.domain != nil && a != nil && a.ResultCode != 0 && a.Status != http.StatusOK {
-		a.Status = c.domain.errors.Status(a.ResultCode, a.Status)
+	if a := e.Response; c.api != nil && a != nil && a.ResultCode != 0 && a.Status != http.StatusOK {
+		a.Status = c.api.errors.Status(a.ResultCode, a.Status)
 	}
 	return e
 }

@@ -338,7 +338,7 @@ func TestTooLargeComesLast(t *testing.T) {
 }
 
 // selfSecured is a domain whose document says which credentials each endpoint needs.
-func selfSecured(t *testing.T, url string, endpoints map[string]string) *config.Domain {
+func selfSecured(t *testing.T, url string, endpoints map[string]string) *config.API {
 	t.Helper()
 	var paths []string
 	for path, security := range endpoints {
@@ -352,7 +352,7 @@ func selfSecured(t *testing.T, url string, endpoints map[string]string) *config.
 	if err != nil {
 		t.Fatal(err)
 	}
-	return doc.Domain
+	return doc.API
 }
 
 func TestSecurityOfTheDocument(t *testing.T) {

@@ -60,7 +60,7 @@ func (c *exchange) readBody() error {
 // bodyRejection returns the error response for a body that could not be buffered. If memory is short, a native API also
 // tells the client when to retry, and whether its own requests are the cause.
 func (c *exchange) bodyRejection(err error) *apierror.Sealed {
-	if !errors.Is(err, body.ErrNoMemory) || !c.domain.from.IsNative {
+	if !errors.Is(err, body.ErrNoMemory) || !c.api.from.IsNative {
 		return body.Rejection(err)
 	}
 	c.RetryAfter = 1

@@ -194,7 +194,7 @@ func TestSilentNameServer(t *testing.T) {
 		for _, kept := range []bool{true, false} {
 			clock.pass(time.Minute)
 			if !kept {
-				g.table.Load().domains["test"].backends.closeIdle()
+				g.table.Load().apis["test"].backends.closeIdle()
 			}
 			a := g.get(t, "/test/a")
 			network.set(func() {
@@ -291,7 +291,7 @@ func TestSilentAddress(t *testing.T) {
 					t.Fatalf("got %s", a.raw)
 				}
 				seen[a.body] = true
-				g.table.Load().domains["test"].backends.closeIdle() // the next call has to connect
+				g.table.Load().apis["test"].backends.closeIdle() // the next call has to connect
 			}
 			for range len(tc.addresses) {
 				request() // each is found out

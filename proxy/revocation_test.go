@@ -55,7 +55,7 @@ func TestRevocationEndsGRPCStreams(t *testing.T) {
 			})
 			d := parsed(t, "k", url, `"API_KEY":{}`, "POST /**")
 			d.Plugins.HTTPProxy.Protocol = config.H2C
-			keys := &suspensible{keys: members{list: []*catalog.Consumer{{Domain: "k", ID: "kim"}}}}
+			keys := &suspensible{keys: members{list: []*catalog.Consumer{{Owner: "k", ID: "kim"}}}}
 			_, _, all := speakers(t, func(c *Config) { c.Keys = keys }, d)
 			var body io.Reader = strings.NewReader("first")
 			if kind != "server stream" {

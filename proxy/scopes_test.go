@@ -23,7 +23,7 @@ type seller struct {
 	*gateway
 	t     *testing.T
 	state *catalog.State
-	api   *config.Domain
+	api   *config.API
 	// serial is the latest product's serial number. The API is never deployed again.
 	serial uint64
 }
@@ -51,11 +51,11 @@ func startSeller(t *testing.T, backend string, keys ...string) *seller {
 	s.store(config.Draft{Key: "geo", Document: []byte("{}")})
 	s.sell(mapsPlans)
 	for _, c := range []catalog.ConsumerCommand{
-		{Domain: "maps", ID: "free", Claim: "free"}, {Domain: "maps", ID: "pro", Plan: "pro", Claim: "pro"}, {Domain: "maps", ID: "guest", Plan: "staff"},
-		{Domain: "geo", ID: "own", Plan: "pro"}, {Domain: "geo", ID: "staff", Plan: "staff"},
+		{Owner: "maps", ID: "free", Claim: "free"}, {Owner: "maps", ID: "pro", Plan: "pro", Claim: "pro"}, {Owner: "maps", ID: "guest", Plan: "staff"},
+		{Owner: "geo", ID: "own", Plan: "pro"}, {Owner: "geo", ID: "staff", Plan: "staff"},
 	} {
 		s.put(c)
-		s.change(catalog.ConsumerCommand{Op: catalog.AddKey, Domain: c.Domain, ID: c.ID, Prefix: "tg_", Digest: sha256.Sum256([]byte("tg_" + c.ID))})
+		s.change(catalog.ConsumerCommand{Op: catalog.AddKey, Owner: c.Owner, ID: c.ID, Prefix: "tg_", Digest: sha256.Sum256([]byte("tg_" + c.ID))})
 	}
 	return s
 }
@@ -81,20 +81,20 @@ func (s *seller) change(c catalog.ConsumerCommand) {
 }
 
 // storeProduct deploys the product in the catalog only, as on a node whose routes lag behind.
-func (s *seller) storeProduct(keys string) *config.Domain {
+func (s *seller) storeProduct(keys string) *config.API {
 	s.t.Helper()
 	doc, err := native.Parse([]byte("products: {maps: {apis: geo, consumerClaim: {issuer: idp, claim: client_id}, "+keys+"}}"), reader.Options{})
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	s.store(doc.Draft())
-	return doc.Domain
+	return doc.API
 }
 
 func (s *seller) sell(keys string) {
 	s.t.Helper()
 	s.serial++
-	if err := s.Publish([]Deployment{{Domain: s.api, Serial: 1}, {Domain: s.storeProduct(keys), Serial: s.serial}}); err != nil {
+	if err := s.Publish([]Deployment{{API: s.api, Serial: 1}, {API: s.storeProduct(keys), Serial: s.serial}}); err != nil {
 		s.t.Fatal(err)
 	}
 }
@@ -164,7 +164,7 @@ func TestScopesOfNarrowedKeys(t *testing.T) {
 	s := startSeller(t, requestLineBackend(t), keyOrToken, "routes:",
 		"  /read: {scopes: read}", "  /export: {scopes: export}", "  /admin: {scopes: admin}", "  /both: {auth: apiKey and jwt, scopes: export}")
 	s.change(catalog.ConsumerCommand{
-		Op: catalog.AddKey, Domain: "maps", ID: "pro", Prefix: "tg_n", Digest: sha256.Sum256([]byte("tg_narrow")),
+		Op: catalog.AddKey, Owner: "maps", ID: "pro", Prefix: "tg_n", Digest: sha256.Sum256([]byte("tg_narrow")),
 		Key: catalog.KeySettings{Scopes: []string{"admin", "read"}},
 	})
 	narrow, scoped := keyOfConsumer("narrow"), tokenOf(t, "idp", "pro", "scope", "export")
@@ -224,7 +224,7 @@ func TestStreamsEndWithTheirAccess(t *testing.T) {
 		consumer string
 		change   func(*seller)
 	}{
-		"downgrade":  {"pro", func(s *seller) { s.put(catalog.ConsumerCommand{Domain: "maps", ID: "pro"}) }},
+		"downgrade":  {"pro", func(s *seller) { s.put(catalog.ConsumerCommand{Owner: "maps", ID: "pro"}) }},
 		"lost grant": {"pro", func(s *seller) { s.sell("scopes: read") }},
 		"exclusive":  {"staff", func(s *seller) { s.sell(mapsPlans + ", exclusive: true") }},
 	} {

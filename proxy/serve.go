@@ -55,8 +55,8 @@ func (p *Proxy) respond(c *exchange, err error) {
 	if c.isGRPC() {
 		c.sending.Ending = endGRPC
 	}
-	if c.domain != nil {
-		c.sending.Owner = c.domain
+	if c.api != nil {
+		c.sending.Owner = c.api
 	}
 	c.guardResponse()
 	length := c.downstream.Send(&c.Response, &c.sending)
@@ -143,7 +143,7 @@ func (c *exchange) record(code int, length int64) {
 		Entry: accesslog.Entry{
 			Time: c.downstream.Began(), RequestID: c.ID, ClientAddress: c.Upstream.Forwarded.Client,
 			Method: c.Request.Method, Path: c.Request.Target,
-			Domain: c.key(), Endpoint: c.endpoint, Tool: c.tool(), PublicURL: c.publicURL,
+			API: c.key(), Endpoint: c.endpoint, Tool: c.tool(), PublicURL: c.publicURL,
 			Status: c.Response.Status, ResultCode: code,
 			Plugin: c.By, QuotaUnits: units, QuotaReserved: reserved, QuotaLevel: levels[c.LimitScope], Waited: c.Waited, Shadowed: c.Shadowed, ClientError: c.ClientError,
 			Upstream: c.Server, NamedAddress: c.ServerAddress, UpstreamTime: c.ServerTook,
@@ -154,11 +154,11 @@ func (c *exchange) record(code int, length int64) {
 		t.Consumer, t.Product = who.ID, product
 	}
 	if product != "" {
-		t.Sold = c.domain.soldBy(product)
+		t.Sold = c.api.soldBy(product)
 	}
 	if rejected := c.proxy.cfg.Rejected; rejected != nil && who != nil && code != 0 {
 		limit, _ := c.Exceeded()
-		rejected(Rejection{API: c.domain.key, Consumer: who, Code: code, Limit: limit})
+		rejected(Rejection{API: c.api.key, Consumer: who, Code: code, Limit: limit})
 	}
 	if c.LLM != nil {
 		t.Metered = &c.LLM.Logged
@@ -221,8 +221,8 @@ const failureLogInterval = 10 * time.Second
 
 // failureLog logs one API's backend failures.
 type failureLog struct {
-	log         *slog.Logger
-	msg, domain string
+	log      *slog.Logger
+	msg, api string
 
 	by [upstream.Reasons]logThrottle
 }
@@ -252,15 +252,15 @@ func (l *failureLog) add(server string, e *upstream.Error, now time.Time) {
 	if !due {
 		return
 	}
-	l.log.Warn(l.msg, keyDomain, l.domain, keyServer, server, keyReason, e.Reason.String(), keyError, e.Err, keyOmitted, omitted)
+	l.log.Warn(l.msg, keyDomain, l.api, keyServer, server, keyReason, e.Reason.String(), keyError, e.Err, keyOmitted, omitted)
 }
 
 // invalidRequests implements plugin.InvalidRequests for one API.
 type invalidRequests struct {
-	total  prometheus.Counter
-	log    *slog.Logger
-	domain string
-	lines  logThrottle
+	total prometheus.Counter
+	log   *slog.Logger
+	api   string
+	lines logThrottle
 }
 
 // Rejected implements plugin.InvalidRequests.
@@ -271,6 +271,6 @@ func (i *invalidRequests) Rejected() { i.total.Inc() }
 func (i *invalidRequests) Reported(endpoint, clientError string) {
 	i.total.Inc()
 	if omitted, due := i.lines.line(time.Now()); due {
-		i.log.Warn("admitted a request that failed validation", keyDomain, i.domain, keyEndpoint, endpoint, keyViolation, clientError, keyOmitted, omitted)
+		i.log.Warn("admitted a request that failed validation", keyDomain, i.api, keyEndpoint, endpoint, keyViolation, clientError, keyOmitted, omitted)
 	}
 }

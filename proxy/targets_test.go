@@ -79,7 +79,7 @@ func TestHealthChecks(t *testing.T) {
 		return says(ok200)(c, n, request)
 	}
 	up, other := startRecorder(t, how), startRecorder(t, saysName("other", 0))
-	domain := func(key string, urls ...string) *config.Domain {
+	domain := func(key string, urls ...string) *config.API {
 		d := withTargets(domainOf(key, "", everything...), urls...)
 		d.Plugins.HTTPProxy.HealthCheck = &config.HealthCheck{Path: "/healthz?x=1", IntervalSeconds: 1, TimeoutMillis: 60_000}
 		return d
@@ -674,7 +674,7 @@ func TestTargetsDeployedUnderLoad(t *testing.T) {
 			return says(ok200)(c, n, request)
 		})
 	}
-	domain := func(revision int) *config.Domain {
+	domain := func(revision int) *config.API {
 		d := domainOf("test", "", "GET /**")
 		d.Endpoints[0].Pattern = fmt.Sprintf("/{r%d}", revision) // so that the ID tells the revision
 		d.Endpoints[0].Plugins.UsageQuota = oneLimit("")

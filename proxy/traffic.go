@@ -7,8 +7,8 @@ import (
 
 // TargetTraffic counts what the proxy has sent to one backend since it started.
 type TargetTraffic struct {
-	// Domain is the API name, and Target is the label in metrics.
-	Domain, Target string
+	// API is the API name, and Target is the label in metrics.
+	API, Target string
 	// Failures counts the requests that got no usable response.
 	Requests, Failures uint64
 }
@@ -17,12 +17,12 @@ type TargetTraffic struct {
 func (p *Proxy) Traffic() (list []TargetTraffic) {
 	failures := sumByTarget(p.metrics.targets.failures)
 	for at, requests := range sumByTarget(p.metrics.targets.requests) {
-		list = append(list, TargetTraffic{at.domain, at.target, requests, failures[at]})
+		list = append(list, TargetTraffic{at.api, at.target, requests, failures[at]})
 	}
 	return list
 }
 
-type targetName struct{ domain, target string }
+type targetName struct{ api, target string }
 
 // sumByTarget sums a counter's series per target, and omits the targets whose sum is zero.
 func sumByTarget(counters *prometheus.CounterVec) map[targetName]uint64 {
@@ -41,7 +41,7 @@ func sumByTarget(counters *prometheus.CounterVec) map[targetName]uint64 {
 		for _, l := range m.GetLabel() {
 			switch l.GetName() {
 			case labelDomain:
-				at.domain = l.GetValue()
+				at.api = l.GetValue()
 			case labelTarget:
 				at.target = l.GetValue()
 			}

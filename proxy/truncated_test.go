@@ -198,7 +198,7 @@ func TestExpect(t *testing.T) {
 	}
 	c.Close() // the body never comes: the domain must be let go
 	poll.Until(t, "the API is released", func() error {
-		return poll.Equal(g.table.Load().domains["test"].inFlight.Load(), 0)
+		return poll.Equal(g.table.Load().apis["test"].inFlight.Load(), 0)
 	})
 
 	verdict = quota.Verdict{RetryAfter: time.Second}

@@ -18,14 +18,14 @@ import (
 )
 
 // described makes a domain of an OpenAPI document whose paths say what requests must be.
-func described(t testing.TB, key, url, plugins, paths string) *config.Domain {
+func described(t testing.TB, key, url, plugins, paths string) *config.API {
 	t.Helper()
 	doc, err := parseTOAST(t, fmt.Appendf(nil, `{"openapi":"3.0.3","info":{"title":"t"},"servers":[{"url":"/%s"}],
 		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":%q},%s}},"paths":{%s}}`, key, url, plugins, paths), reader.Options{Schemas: schemacheck.Check})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return doc.Domain
+	return doc.API
 }
 
 const petPaths = `"/pets/{id}":{"post":{

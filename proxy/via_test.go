@@ -264,7 +264,7 @@ func TestFailureLog(t *testing.T) {
 	}
 
 	logs.Reset()
-	l := failureLog{log: slog.New(slog.NewTextHandler(&logs, nil)), msg: "failed", domain: "d"}
+	l := failureLog{log: slog.New(slog.NewTextHandler(&logs, nil)), msg: "failed", api: "d"}
 	start := time.Now()
 	e := &upstream.Error{Reason: upstream.Busy, Err: fmt.Errorf("all busy")}
 	for i := range 101 {

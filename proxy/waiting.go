@@ -31,12 +31,12 @@ type match struct {
 func (c *exchange) matchesAlike(t *table) bool {
 	r := &c.Request
 	found, ok, err := t.mounts.Find(r.Host, c.matched.path, c.matched.route)
-	if !ok || err != nil || found.API.key != c.domain.key || found.Path != len(r.Mounted) {
+	if !ok || err != nil || found.API.key != c.api.key || found.Path != len(r.Mounted) {
 		return false
 	}
 
 	live := found.API
-	if live == c.domain {
+	if live == c.api {
 		return true
 	}
 
@@ -45,7 +45,7 @@ func (c *exchange) matchesAlike(t *table) bool {
 	if !ok || live.lacksSecret || live.routes.Ambiguous(r.Method, path, i) {
 		return false
 	}
-	return c.domain.plugins.TreatsAlike(&c.Exchange, c.matched.endpoint, live.plugins, i)
+	return c.api.plugins.TreatsAlike(&c.Exchange, c.matched.endpoint, live.plugins, i)
 }
 
 // waitingBodies bounds the memory that the bodies of waiting requests use.

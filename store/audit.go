@@ -23,8 +23,8 @@ type Audit struct {
 	Name, Role, Address string
 	// Action is one of the Action constants.
 	Action string
-	// Domain is the API name or member ID, if any. Revision is the revision that was saved or deployed, or 0.
-	Domain   string
+	// Subject is the API name or member ID, if any. Revision is the revision that was saved or deployed, or 0.
+	Subject  string
 	Revision uint64
 	// Consumer is the ID of the affected consumer, and Key is the prefix of the affected API key. Both are
 	// optional, and require Level6.
@@ -78,7 +78,7 @@ func (s *state) record(by *catalog.Origin, action, domain string, revision uint6
 	if len(s.audit) >= 2*MaxAudit { // copy, because snapshots share the old array
 		s.audit = slices.Clone(s.audit[len(s.audit)-MaxAudit+1:])
 	}
-	s.audit = append(s.audit, Audit{At: s.quota.Now(), Name: by.Name, Role: by.Role, Address: by.Address, Action: action, Domain: domain, Revision: revision})
+	s.audit = append(s.audit, Audit{At: s.quota.Now(), Name: by.Name, Role: by.Role, Address: by.Address, Action: action, Subject: domain, Revision: revision})
 }
 
 // recordConsumer adds a consumer change to the audit log. The old argument is the consumer's previous version, if any.
@@ -87,12 +87,12 @@ func (s *state) recordConsumer(by *catalog.Origin, c *catalog.ConsumerCommand, l
 	if c.OthersExpire != catalog.Never {
 		action = ActionRotateKeys
 	}
-	s.record(by, action, c.Domain, 0)
+	s.record(by, action, c.Owner, 0)
 	if level >= Level6 && !by.IsZero() {
 		last := &s.audit[len(s.audit)-1]
 		last.Consumer, last.Key, last.Detail = c.ID, c.Prefix, spellKeySettings(c)
 		if s.level >= Level8 {
-			last.Changes = fieldChanges(old, s.catalog.Consumer(c.Domain, c.ID))
+			last.Changes = fieldChanges(old, s.catalog.Consumer(c.Owner, c.ID))
 		}
 	}
 }
@@ -120,7 +120,7 @@ func spellKeySettings(c *catalog.ConsumerCommand) string {
 
 // recordWindow records a reset or an adjustment of a quota window.
 func (s *state) recordWindow(c *Command, action string) {
-	s.record(&c.By, action, c.Target.Domain, 0)
+	s.record(&c.By, action, c.Target.Owner, 0)
 	if c.Level < Level7 || c.By.IsZero() {
 		return
 	}
@@ -190,7 +190,7 @@ func (p auditPart) WriteTo(w io.Writer) (int64, error) {
 	for i := range p.list {
 		a := &p.list[i]
 		b = wire.AppendUints(b, uint64(a.At))
-		for _, text := range []string{a.Name, a.Role, a.Address, a.Action, a.Domain} {
+		for _, text := range []string{a.Name, a.Role, a.Address, a.Action, a.Subject} {
 			b = wire.AppendString(b, text)
 		}
 		b = wire.AppendUints(b, a.Revision)
@@ -217,7 +217,7 @@ func decodeAudit(b []byte, level FeatureLevel) ([]Audit, error) {
 	list := wire.List(r, "changes", MaxAudit, func() Audit {
 		a := Audit{
 			At: int64(r.Uint("at", 0, math.MaxInt64)), Name: text("name"), Role: text("role"), Address: text("address"),
-			Action: text("action"), Domain: text("domain"), Revision: r.Uint("revision", 0, math.MaxUint64),
+			Action: text("action"), Subject: text("domain"), Revision: r.Uint("revision", 0, math.MaxUint64),
 		}
 		if level >= Level6 {
 			a.Consumer, a.Key = r.String("consumer", 0, MaxCallerBytes), text("key")
@@ -264,7 +264,7 @@ func (s *Store) KeyChanges(b *Restorable) (list []KeyChange, restored, ended int
 			if *count > MaxKeyChanges {
 				return
 			}
-			change := KeyChange{Domain: c.Domain, Consumer: c.ID, Prefix: k.Prefix, Valid: valid}
+			change := KeyChange{Domain: c.Owner, Consumer: c.ID, Prefix: k.Prefix, Valid: valid}
 			if there != nil && valid {
 				change.Expires = cmp.Or(k.Expires().String(), "never")
 			} else if there != nil {
@@ -302,7 +302,7 @@ func (s *Store) SuspensionChanges(b *Restorable) (changes SuspensionChanges) {
 		}
 		*count++
 		if *count <= MaxKeyChanges {
-			changes.List = append(changes.List, SuspensionChange{c.Domain, c.ID, c.Suspended})
+			changes.List = append(changes.List, SuspensionChange{c.Owner, c.ID, c.Suspended})
 		}
 	})
 	return changes

@@ -40,7 +40,7 @@ func (s *auditedState) must(c Command) {
 }
 
 func putting(c catalog.ConsumerCommand) Command {
-	c.Op, c.Domain = catalog.PutConsumer, "a"
+	c.Op, c.Owner = catalog.PutConsumer, "a"
 	return Command{Kind: KindConsumer, Consumer: c}
 }
 

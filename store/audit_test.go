@@ -43,9 +43,9 @@ func TestAudit(t *testing.T) {
 		by(catalog.RollBack("a", 1)),
 		by(catalog.RollBack("a", 7)),
 		by(catalog.Deploy("nope")),
-		Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "a", ID: "c"}, By: kim},
-		Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.DeleteConsumer, Domain: "a", ID: "nobody"}, By: kim},
-		Command{Kind: KindReset, Target: quota.Target{Domain: "a", Name: quota.LimitName{ResetSeconds: 60}}, By: kim}, // there is no current window
+		Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Owner: "a", ID: "c"}, By: kim},
+		Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.DeleteConsumer, Owner: "a", ID: "nobody"}, By: kim},
+		Command{Kind: KindReset, Target: quota.Target{Owner: "a", Name: quota.LimitName{ResetSeconds: 60}}, By: kim}, // there is no current window
 		Command{Kind: KindAudit, Action: ActionLeave, Of: "n3", By: kim},
 		Command{Kind: KindCheckpoint},
 		by(catalog.Delete("a")),
@@ -53,7 +53,7 @@ func TestAudit(t *testing.T) {
 	want := []string{"1000 import a 1", "1000 deploy a 1", "2000 import a 2", "3000 rollback a 1", "6000 consumer.put a 0", "9000 member.leave n3 0", "11000 delete a 0"}
 	var got []string
 	for _, a := range s.audit {
-		got = append(got, fmt.Sprintf("%d %s %s %d", a.At, a.Action, a.Domain, a.Revision))
+		got = append(got, fmt.Sprintf("%d %s %s %d", a.At, a.Action, a.Subject, a.Revision))
 		if a.Name != "kim" || a.Role != "admin" || a.Address != "192.0.2.1" {
 			t.Errorf("%+v", a)
 		}
@@ -82,10 +82,10 @@ func TestAuditBounds(t *testing.T) {
 	before := s.snapshot()
 	fill(3 * MaxAudit)
 	after := s.snapshot()
-	if n := len(before.audit); n != 5 || before.audit[4].Domain != "4" {
+	if n := len(before.audit); n != 5 || before.audit[4].Subject != "4" {
 		t.Errorf("an old snapshot has %d changes", n)
 	}
-	if n := len(after.audit); n != MaxAudit || after.audit[n-1].Domain != fmt.Sprint(3*MaxAudit-1) {
+	if n := len(after.audit); n != MaxAudit || after.audit[n-1].Subject != fmt.Sprint(3*MaxAudit-1) {
 		t.Errorf("%d changes are remembered", n)
 	}
 }
@@ -99,9 +99,9 @@ func TestAuditOfKeys(t *testing.T) {
 		s := newState()
 		for i, c := range []Command{
 			{Kind: KindCatalog, Catalog: &catalog.Command{Op: catalog.OpPut, Draft: config.Draft{Key: "a", Document: []byte("{}")}}},
-			{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "a", ID: "app"}, By: kim},
-			{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.AddKey, Domain: "a", ID: "app", Prefix: "tg_12345678", Digest: [32]byte{1}}, By: kim},
-			{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.DeleteKey, Domain: "a", ID: "app", Prefix: "tg_12345678"}, By: kim},
+			{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Owner: "a", ID: "app"}, By: kim},
+			{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.AddKey, Owner: "a", ID: "app", Prefix: "tg_12345678", Digest: [32]byte{1}}, By: kim},
+			{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.DeleteKey, Owner: "a", ID: "app", Prefix: "tg_12345678"}, By: kim},
 		} {
 			c.Level, c.Time, c.Term = level, int64(1000*(i+1)), 1
 			d, err := decode(c.Append(nil))
@@ -130,7 +130,7 @@ func TestAuditOfKeys(t *testing.T) {
 func TestAuditOfAdjustment(t *testing.T) {
 	t.Parallel()
 	for level, want := range map[FeatureLevel]Audit{Level6: {}, Level7: {Consumer: "kim", Amount: -5}} {
-		c := Command{Kind: KindAdjust, Target: quota.Target{Domain: "a", Name: quota.LimitName{ResetSeconds: 60, By: quota.ByConsumer}},
+		c := Command{Kind: KindAdjust, Target: quota.Target{Owner: "a", Name: quota.LimitName{ResetSeconds: 60, By: quota.ByConsumer}},
 			Add: -5, Caller: "kim", By: catalog.Origin{Name: "admin"}}.Known(level)
 		if c.LeastLevel() > level {
 			t.Errorf("at level %d, the command needs level %d", level, c.LeastLevel())

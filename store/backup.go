@@ -53,8 +53,8 @@ type BackupInfo struct {
 	// Digest is the state's SHA-256 hash, as in a checkpoint, and Size is its length in bytes.
 	Digest string `json:"digest"`
 	Size   int64  `json:"size"`
-	// Domains is the number of APIs.
-	Domains int `json:"domains"`
+	// APIs is the number of APIs.
+	APIs int `json:"domains"`
 }
 
 // Backup writes a backup of the current state without blocking updates.
@@ -67,7 +67,7 @@ func (s *Store) Backup(w io.Writer, version string, now time.Time) (BackupInfo, 
 	size, _ := shot.WriteTo(digest) // writing to a hash never fails
 	info := BackupInfo{
 		Format: backupFormat, Version: version, Level: shot.level, ClusterID: shot.clusterID, Index: shot.applied,
-		CreatedAt: now.UTC().Truncate(time.Second), Digest: hex.EncodeToString(digest.Sum(nil)), Size: size, Domains: len(shot.catalog.Summaries()),
+		CreatedAt: now.UTC().Truncate(time.Second), Digest: hex.EncodeToString(digest.Sum(nil)), Size: size, APIs: len(shot.catalog.Summaries()),
 	}
 	line, err := json.Marshal(info)
 	if err != nil {
@@ -393,7 +393,7 @@ type Recovery struct {
 	ClusterID string
 	// Generation is the cluster's new generation, which is at least 2.
 	Generation uint64
-	Domains    int
+	APIs       int
 }
 
 // Recoverable describes the data that Recover has found.
@@ -436,7 +436,7 @@ func Recover(dir, id string, logger *slog.Logger, confirm func(Recoverable) ([]S
 		}
 		s.quota.SetMembers(len(s.members))
 		s.quota.LoseUnits(time.Now().UnixMilli())
-		r.ClusterID, r.Generation, r.Domains = s.clusterID, s.generation, len(s.catalog.Summaries())
+		r.ClusterID, r.Generation, r.APIs = s.clusterID, s.generation, len(s.catalog.Summaries())
 	}
 	r.Recovered, err = log.Recover(dir, id, m, logger, func(found log.Recovered) ([]Server, error) {
 		r.Recovered = found

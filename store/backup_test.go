@@ -138,7 +138,7 @@ func TestBackup(t *testing.T) {
 	from.must(Command{Kind: KindMember, Member: Member{ID: "n1", AdminAddress: "a", ProxyAddress: "b"}})
 	from.deploy("shop", `{"v":1}`)
 	from.deploy("shop", `{"v":2}`)
-	from.must(Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "shop", ID: "kim"}})
+	from.must(Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Owner: "shop", ID: "kim"}})
 	from.batch(1, "shop", 3, 20)
 	leased := from.a.state.quota.Readings("shop", from.now)[0].Leased
 	if leased == 0 {
@@ -201,7 +201,7 @@ func TestBackupOfBefore(t *testing.T) {
 		r.must(Command{Kind: KindMember, Member: Member{ID: "n1", AdminAddress: "a", ProxyAddress: "b"}})
 		r.deploy("shop", `{"v":1}`)
 		r.deploy("shop", `{"v":2}`)
-		r.must(Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "shop", ID: "kim"}})
+		r.must(Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Owner: "shop", ID: "kim"}})
 		r.batch(1, "shop", 3, 20)
 		if err := os.WriteFile(name, r.backup(), 0o644); err != nil {
 			t.Fatal(err)
@@ -293,7 +293,7 @@ func TestDamagedBackup(t *testing.T) {
 	r.must(Command{Kind: KindInit, ClusterID: "c1"})
 	r.deploy("shop", `{"v":1}`)
 	file := r.backup()
-	if back, err := ReadBackup(file); err != nil || back.Info.Version != "1.2.3" || back.Info.Domains != 1 || back.Info.ClusterID != "c1" || back.Info.Level != Level3 {
+	if back, err := ReadBackup(file); err != nil || back.Info.Version != "1.2.3" || back.Info.APIs != 1 || back.Info.ClusterID != "c1" || back.Info.Level != Level3 {
 		t.Fatalf("%+v, %v", back, err)
 	}
 	for i := range file {

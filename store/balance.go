@@ -106,7 +106,7 @@ func (s *state) deleteBalances(list []quota.Balance, remove func() error) error 
 func (s *state) applyConsumer(c *catalog.ConsumerCommand) error {
 	var deleted []quota.Balance
 	if c.Op == catalog.DeleteConsumer {
-		deleted = append(deleted, s.quota.Balance(c.Domain, c.ID))
+		deleted = append(deleted, s.quota.Balance(c.Owner, c.ID))
 	}
 	if s.level >= Level8 {
 		s.catalog.NumberNamesake(c)

@@ -39,7 +39,7 @@ func TestBalanceCommands(t *testing.T) {
 			t.Fatalf("kind %d is accepted below feature level 7", c.Kind)
 		}
 	}
-	create := Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "llm", ID: "acme"}}
+	create := Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Owner: "llm", ID: "acme"}}
 	drop := create
 	drop.Consumer.Op = catalog.DeleteConsumer
 

@@ -35,7 +35,7 @@ func (s *state) followConsumers(previous []*catalog.Consumer, res *Result) {
 	var deleted []*catalog.Consumer
 	keys := map[string]bool{}
 	for _, old := range previous {
-		is := s.catalog.Consumer(old.Domain, old.ID)
+		is := s.catalog.Consumer(old.Owner, old.ID)
 		s.followBudgets(old.OpenBudgets(), is.OpenBudgets(), res)
 		for _, id := range old.CountersMissingFrom(is) {
 			keys[id] = true
@@ -45,7 +45,7 @@ func (s *state) followConsumers(previous []*catalog.Consumer, res *Result) {
 		}
 	}
 	if len(deleted)+len(keys) > 0 {
-		s.dropOverrides(previous[0].Domain, deleted, keys, res)
+		s.dropOverrides(previous[0].Owner, deleted, keys, res)
 	}
 }
 

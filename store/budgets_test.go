@@ -67,9 +67,9 @@ func (r *keyring) kim() *catalog.Consumer { return r.s.catalog.FindCaller("geo",
 
 func (r *keyring) consumer(c catalog.ConsumerCommand, want error) Result {
 	r.Helper()
-	c.Domain, c.ID = "geo", "kim"
+	c.Owner, c.ID = "geo", "kim"
 	if kim := r.kim(); kim != nil {
-		c.Domain = kim.Domain
+		c.Owner = kim.Owner
 	}
 	if c.Op == catalog.AddKey {
 		c.Digest = sha256.Sum256([]byte(c.Prefix))
@@ -120,9 +120,9 @@ func (r *keyring) hasBudget(id string, units, used uint64) {
 
 func TestKeySettingsHaveLevel(t *testing.T) {
 	for _, c := range []Command{
-		{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.AddKey, Domain: "d", ID: "kim", Prefix: "a", Key: catalog.KeySettings{Name: "ci"}}},
-		{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutKey, Domain: "d", ID: "kim", Prefix: "a", Key: catalog.KeySettings{Sets: catalog.SetsExpiry}}},
-		{Kind: KindOverride, Override: OverrideCommand{Domain: "d"}},
+		{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.AddKey, Owner: "d", ID: "kim", Prefix: "a", Key: catalog.KeySettings{Name: "ci"}}},
+		{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutKey, Owner: "d", ID: "kim", Prefix: "a", Key: catalog.KeySettings{Sets: catalog.SetsExpiry}}},
+		{Kind: KindOverride, Override: OverrideCommand{LimitOwner: "d"}},
 		{Kind: KindKeyUses},
 	} {
 		c.Level = Level7
@@ -251,7 +251,7 @@ func TestOverridesEndWithCaller(t *testing.T) {
 	r.catalog(catalog.Move("geo", "maps"))
 	set := func(domain string, limit quota.Limit, prefix string, want error) {
 		t.Helper()
-		res := r.do(Command{Kind: KindOverride, Override: OverrideCommand{Domain: domain, Name: limit.Name(), Owner: "maps", Consumer: "kim", Prefix: prefix, Max: 50}}, want)
+		res := r.do(Command{Kind: KindOverride, Override: OverrideCommand{LimitOwner: domain, Name: limit.Name(), Owner: "maps", Consumer: "kim", Prefix: prefix, Max: 50}}, want)
 		if want == nil && !slices.Contains(res.Rules, domain) {
 			t.Errorf("the ledger doesn't hear of the override at %s", domain)
 		}
@@ -282,13 +282,13 @@ func TestKeyUses(t *testing.T) {
 	r := newKeyring(t)
 	r.add("a", 5000, catalog.KeySettings{})
 	for _, step := range []struct{ at, want int64 }{{900, 900}, {800, 900}, {9999, 1000}} {
-		r.do(Command{Kind: KindKeyUses, KeyUses: []catalog.KeyUse{{Domain: "geo", Consumer: "gone", Prefix: "a", At: 1}, {Domain: "geo", Consumer: "kim", Prefix: "a", At: step.at}}}, nil)
+		r.do(Command{Kind: KindKeyUses, KeyUses: []catalog.KeyUse{{Owner: "geo", Consumer: "gone", Prefix: "a", At: 1}, {Owner: "geo", Consumer: "kim", Prefix: "a", At: step.at}}}, nil)
 		if got := r.kim().Keys[0].LastUsed; got != step.want {
 			t.Errorf("after a use at %d, the last use is at %d, want %d", step.at, got, step.want)
 		}
 	}
 	before := r.s.catalog.Callers().ExpiryVersion()
-	r.s.catalog.NoteUses([]catalog.KeyUse{{Domain: "geo", Consumer: "kim", Prefix: "a", At: 2000}}, 2_000_000)
+	r.s.catalog.NoteUses([]catalog.KeyUse{{Owner: "geo", Consumer: "kim", Prefix: "a", At: 2000}}, 2_000_000)
 	if r.s.catalog.Callers().ExpiryVersion() != before {
 		t.Error("a use makes the leader search for expiring keys")
 	}

@@ -129,12 +129,12 @@ func (s *Store) nameCounters(domain string, list []quota.CallerReading) {
 func (s *Store) NameAlerted(e *quota.Event) string {
 	name := s.alertedCounter(e)
 	if e.Name.By == quota.ByKey {
-		s.NameKeys(e.Domain, &name)
+		s.NameKeys(e.Owner, &name)
 	}
 	if name == "" || e.Name.By != quota.ByConsumer {
 		return name
 	}
-	return read(s, func(st *state) string { return st.catalog.CallerName(e.Domain, name) })
+	return read(s, func(st *state) string { return st.catalog.CallerName(e.Owner, name) })
 }
 
 // alertedCounter returns the name that an event's digest was computed from. Every consumer may cause an alert sooner or
@@ -147,11 +147,11 @@ func (s *Store) alertedCounter(e *quota.Event) (name string) {
 	if name != "" {
 		return name
 	}
-	rule, ok := s.QuotaRule(e.Domain, e.Name)
+	rule, ok := s.QuotaRule(e.Owner, e.Name)
 	if !ok {
 		return ""
 	}
-	s.eachCaller(e.Domain, map[quota.By][]quota.Seed{rule.By: {rule.Seed}}, func(digest quota.Digest, value string) bool {
+	s.eachCaller(e.Owner, map[quota.By][]quota.Seed{rule.By: {rule.Seed}}, func(digest quota.Digest, value string) bool {
 		s.alerted.remember(digest, value, maxIndexed)
 		if digest == e.Caller {
 			name = value

@@ -53,7 +53,7 @@ func (s *Store) unchanged(ctx context.Context, c *catalog.Command) (res Result, 
 	if c.Op != catalog.OpPut || c.MustBeNew {
 		return Result{}, false, nil
 	}
-	e, ok := s.Domain(c.Draft.Key)
+	e, ok := s.API(c.Draft.Key)
 	if !ok || !c.If.Holds(e.Draft.Serial) || !e.HasDraft(&c.Draft) {
 		return Result{}, false, nil
 	}
@@ -69,7 +69,7 @@ func (s *Store) unchanged(ctx context.Context, c *catalog.Command) (res Result, 
 	if err != nil {
 		return Result{}, false, err
 	}
-	if now, _ := s.Domain(e.Key); now.Draft.Serial != e.Draft.Serial || now.Deployed.Serial != e.Deployed.Serial {
+	if now, _ := s.API(e.Key); now.Draft.Serial != e.Draft.Serial || now.Deployed.Serial != e.Deployed.Serial {
 		return Result{}, false, nil
 	}
 	res = Result{Index: index, Catalog: catalog.Result{Key: e.Key, Revision: e.Draft.Number, Serial: e.Draft.Serial}}

@@ -30,7 +30,7 @@ func putOf(key string, document []byte, deploy bool) Command {
 // document returns the store's draft of an API.
 func document(t *testing.T, s *Store, key string) []byte {
 	t.Helper()
-	e, _ := s.Domain(key)
+	e, _ := s.API(key)
 	doc, err := e.Draft.JSON()
 	if err != nil {
 		t.Fatal(err)

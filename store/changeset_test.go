@@ -187,7 +187,7 @@ func TestChangeSetKeepsBalances(t *testing.T) {
 	topUp := func(id string, amount int64) error {
 		return a.do(Command{Kind: KindTopUp, Level: Level8, TopUp: TopUpCommand{"llm", "acme", id, amount}})
 	}
-	create := Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "llm", ID: "acme"}}
+	create := Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Owner: "llm", ID: "acme"}}
 	if err := errors.Join(a.change(prepaid, serve("chat"), limited("freed", 1), limited("raised", 1)), a.do(create), topUp("a", 5)); err != nil {
 		t.Fatal(err)
 	}
@@ -198,7 +198,7 @@ func TestChangeSetKeepsBalances(t *testing.T) {
 	if err := errors.Join(topUp("b", -5), a.change(prune...)); err != nil || !slices.Equal(withdrawn, []string{"chat", "llm", "freed"}) {
 		t.Fatalf("got %v and withdrew %v", err, withdrawn)
 	}
-	if got := a.m.state.quota.Domains(); !slices.Equal(got, []string{"raised"}) {
+	if got := a.m.state.quota.Owners(); !slices.Equal(got, []string{"raised"}) {
 		t.Errorf("%v have limits, want only raised", got)
 	}
 }

@@ -118,7 +118,7 @@ func genID(t *rapid.T, v quota.Version) quota.ID {
 // genTarget draws a window that an administrator might target.
 func genTarget(t *rapid.T) quota.Target {
 	limit := quota.Limit{Endpoint: genEndpoint.Draw(t, "endpoint"), ResetSeconds: rapid.Uint32Range(1, 3).Draw(t, "reset")}
-	target := quota.Target{Domain: genKey.Draw(t, "domain"), Name: limit.Name(), Window: genWindow.Draw(t, "window")}
+	target := quota.Target{Owner: genKey.Draw(t, "domain"), Name: limit.Name(), Window: genWindow.Draw(t, "window")}
 	if rapid.Bool().Draw(t, "by caller") {
 		target.Name.By, target.Caller[0] = quota.ByIP, 1
 	}
@@ -127,8 +127,8 @@ func genTarget(t *rapid.T) quota.Target {
 
 func genConsumer(t *rapid.T) catalog.ConsumerCommand {
 	c := catalog.ConsumerCommand{
-		Op:     rapid.SampledFrom([]catalog.ConsumerOp{catalog.PutConsumer, catalog.DeleteConsumer, catalog.AddKey, catalog.DeleteKey}).Draw(t, "op"),
-		Domain: genKey.Draw(t, "domain"), ID: rapid.SampledFrom([]string{"kim", "lee@example.com"}).Draw(t, "consumer"),
+		Op:    rapid.SampledFrom([]catalog.ConsumerOp{catalog.PutConsumer, catalog.DeleteConsumer, catalog.AddKey, catalog.DeleteKey}).Draw(t, "op"),
+		Owner: genKey.Draw(t, "domain"), ID: rapid.SampledFrom([]string{"kim", "lee@example.com"}).Draw(t, "consumer"),
 	}
 	if c.Op == catalog.PutConsumer {
 		c.Name, c.Plan = rapid.StringN(0, 20, -1).Draw(t, "name"), rapid.SampledFrom([]string{"", "pro"}).Draw(t, "plan")

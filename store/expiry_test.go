@@ -13,7 +13,7 @@ import (
 // TestExpiryHasLevel checks that the commands about expiry survive the log and a snapshot, and need level 7.
 func TestExpiryHasLevel(t *testing.T) {
 	consumer := func(c catalog.ConsumerCommand) Command {
-		c.Domain, c.ID = "d", "kim"
+		c.Owner, c.ID = "d", "kim"
 		return Command{Kind: KindConsumer, Consumer: c}
 	}
 	imported := func(in catalog.ConsumerImport) Command {
@@ -60,12 +60,12 @@ func TestRotationMakesRoom(t *testing.T) {
 	if _, err := s.Apply(catalog.Put(config.Draft{Key: "d", Document: []byte("{}")}, true), 0); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.ApplyConsumer(catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "d", ID: "kim"}, 0, true); err != nil {
+	if err := s.ApplyConsumer(catalog.ConsumerCommand{Op: catalog.PutConsumer, Owner: "d", ID: "kim"}, 0, true); err != nil {
 		t.Fatal(err)
 	}
 	rotate := func(i byte, now int64) error {
 		digest := [32]byte{i}
-		return s.ApplyConsumer(catalog.ConsumerCommand{Op: catalog.AddKey, Domain: "d", ID: "kim", Prefix: catalog.DigestPrefix(digest), Digest: digest, OthersExpire: 5}, now, true)
+		return s.ApplyConsumer(catalog.ConsumerCommand{Op: catalog.AddKey, Owner: "d", ID: "kim", Prefix: catalog.DigestPrefix(digest), Digest: digest, OthersExpire: 5}, now, true)
 	}
 	for i := range byte(catalog.MaxConsumerKeys) {
 		if err := rotate(i, 0); err != nil {

@@ -39,9 +39,9 @@ func (m *machine) observeKeys(c *catalog.ConsumerCommand) {
 	if tell == nil || c.Notice != catalog.NoticePublished {
 		return
 	}
-	for _, k := range m.state.catalog.Consumer(c.Domain, c.ID).Keys {
+	for _, k := range m.state.catalog.Consumer(c.Owner, c.ID).Keys {
 		if k.Prefix == c.Prefix {
-			(*tell)(catalog.ExpiringKey{Domain: c.Domain, Consumer: c.ID, Prefix: k.Prefix, Expires: k.Expires()})
+			(*tell)(catalog.ExpiringKey{Owner: c.Owner, Consumer: c.ID, Prefix: k.Prefix, Expires: k.Expires()})
 		}
 	}
 }

@@ -22,7 +22,7 @@ func TestKeys(t *testing.T) {
 	}
 	do := func(c catalog.ConsumerCommand, want error) {
 		t.Helper()
-		c.Domain = "d"
+		c.Owner = "d"
 		if err := apply(Command{Kind: KindConsumer, Consumer: c}); err != want {
 			t.Errorf("%+v: %v, want %v", c, err, want)
 		}
@@ -91,7 +91,7 @@ func BenchmarkConsumer(b *testing.B) {
 	for i := range texts {
 		texts[i] = fmt.Appendf(nil, "tg_%043d", i)
 		for _, c := range []catalog.ConsumerCommand{{Op: catalog.PutConsumer}, {Op: catalog.AddKey, Prefix: "tg_", Digest: sha256.Sum256(texts[i])}} {
-			c.Domain, c.ID = "d", fmt.Sprint("c", i)
+			c.Owner, c.ID = "d", fmt.Sprint("c", i)
 			if err := m.state.catalog.ApplyConsumer(c, 1, true); err != nil {
 				b.Fatal(err)
 			}

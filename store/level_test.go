@@ -154,7 +154,7 @@ func TestFilesHaveLevel(t *testing.T) {
 		if _, err := s.Apply(t.Context(), Command{Kind: KindCatalog, Catalog: &put}); err != nil {
 			t.Fatal(err)
 		}
-		if got := s.Domains()[0].Files; s.Level() != level || (got != nil) != (level == Level6) {
+		if got := s.APIs()[0].Files; s.Level() != level || (got != nil) != (level == Level6) {
 			t.Errorf("by rules %d, it comes from %q", s.Level(), got)
 		}
 	}

@@ -145,7 +145,7 @@ func (m *machine) watch(o QuotaObserver) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.observer = o
-	m.tellRules(m.state.quota.Domains()...)
+	m.tellRules(m.state.quota.Owners()...)
 }
 
 // tellRules sends the rules of the given APIs to the observer.
@@ -176,14 +176,14 @@ func (m *machine) Apply(index, term uint64, payload []byte) any {
 	before := m.state.level
 	var gone, inFlight []string
 	if cmd.Kind == KindRestore {
-		gone, inFlight = m.state.quota.Domains(), m.state.slots.Domains()
+		gone, inFlight = m.state.quota.Owners(), m.state.slots.Owners()
 	}
 	m.counting.Lock()
 	res := m.state.apply(index, term, &cmd)
 	m.counting.Unlock()
 	if res.Restored {
 		m.observer.Restored()
-		m.tellRules(append(gone, m.state.quota.Domains()...)...)
+		m.tellRules(append(gone, m.state.quota.Owners()...)...)
 		m.replaceSlots(inFlight)
 		m.callers.Store(m.state.catalog.Callers())
 	}
@@ -286,13 +286,13 @@ func (m *machine) Restore(r io.Reader) (applied uint64, err error) {
 		return 0, err
 	}
 	m.mu.Lock()
-	gone, inFlight := m.state.quota.Domains(), m.state.slots.Domains()
+	gone, inFlight := m.state.quota.Owners(), m.state.slots.Owners()
 	s.withdrawing = m.state.withdrawing
 	m.counting.Lock()
 	m.state = s
 	m.counting.Unlock()
 	m.observer.Restored()
-	m.tellRules(append(gone, s.quota.Domains()...)...)
+	m.tellRules(append(gone, s.quota.Owners()...)...)
 	m.replaceSlots(inFlight)
 	m.callers.Store(s.catalog.Callers()) // last, so that a request with a new key finds its consumer's limits
 	m.deployedAt.Store(s.applied)

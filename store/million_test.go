@@ -35,10 +35,10 @@ func BenchmarkMillionConsumers(b *testing.B) {
 		key := func(i int) [sha256.Size]byte { return sha256.Sum256(fmt.Appendf(nil, "tg_%043d", i)) }
 		took := elapsed(func() {
 			for i := range consumers {
-				c := catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "partners", ID: fmt.Sprintf("customer-%d", i), Plan: "team",
+				c := catalog.ConsumerCommand{Op: catalog.PutConsumer, Owner: "partners", ID: fmt.Sprintf("customer-%d", i), Plan: "team",
 					Labels: []catalog.Label{{Name: "organisation", Value: fmt.Sprintf("company-%d", i/10)}}}
 				apply(Command{Kind: KindConsumer, Consumer: c})
-				apply(Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.AddKey, Domain: c.Domain, ID: c.ID, Prefix: fmt.Sprintf("tg_%08d", i), Digest: key(i)}})
+				apply(Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.AddKey, Owner: c.Owner, ID: c.ID, Prefix: fmt.Sprintf("tg_%08d", i), Digest: key(i)}})
 			}
 		})
 		b.ReportMetric(took.Seconds()*1e6/consumers, "µs/new-consumer")

@@ -20,8 +20,8 @@ const (
 
 // OverrideCommand is the payload of KindOverride.
 type OverrideCommand struct {
-	Domain string
-	Name   quota.LimitName
+	LimitOwner string
+	Name       quota.LimitName
 	// Under a limit by consumer, Owner and Consumer identify the caller, and under a limit by key, Prefix does too.
 	// Apply looks the caller up, so that an override cannot outlive a concurrent deletion.
 	Owner, Consumer, Prefix string
@@ -34,7 +34,7 @@ type OverrideCommand struct {
 
 // append appends target owner:s consumer:s prefix:s value:s max:u burst:u. The target has no caller or window.
 func (c *OverrideCommand) append(b []byte) []byte {
-	b = quota.Target{Domain: c.Domain, Name: c.Name}.Append(b)
+	b = quota.Target{Owner: c.LimitOwner, Name: c.Name}.Append(b)
 	for _, text := range []string{c.Owner, c.Consumer, c.Prefix, c.Value} {
 		b = wire.AppendString(b, text)
 	}
@@ -48,14 +48,14 @@ func readOverrideCommand(r *wire.Reader) OverrideCommand {
 		r.Fail("an override has no window")
 	}
 	return OverrideCommand{
-		t.Domain, t.Name, text("owner"), text("consumer"), text("prefix"), text("caller"),
+		t.Owner, t.Name, text("owner"), text("consumer"), text("prefix"), text("caller"),
 		r.Uint("max", 0, math.MaxUint64), uint32(r.Uint("burst", 0, quota.MaxBurst)),
 	}
 }
 
 // override applies a KindOverride command.
 func (s *state) override(c *OverrideCommand, by *catalog.Origin, res *Result) error {
-	rule, ok := s.quota.Lookup(c.Domain, c.Name)
+	rule, ok := s.quota.Lookup(c.LimitOwner, c.Name)
 	if !ok {
 		return quota.ErrNoLimit
 	}
@@ -65,26 +65,26 @@ func (s *state) override(c *OverrideCommand, by *catalog.Origin, res *Result) er
 	case who == nil:
 		return catalog.ErrNoConsumer
 	case rule.By == quota.ByConsumer:
-		caller = who.CounterName(c.Domain)
+		caller = who.CounterName(c.LimitOwner)
 	case who.KeyByPrefix(c.Prefix) == nil:
 		return catalog.ErrNoKey
 	default:
 		caller = who.KeyByPrefix(c.Prefix).CounterID()
 	}
-	if who != nil && rule.PlanClaim == "" && (who.Domain == c.Domain || who.Former == c.Domain) {
+	if who != nil && rule.PlanClaim == "" && (who.Owner == c.LimitOwner || who.Former == c.LimitOwner) {
 		plan = who.Plan
 	}
 	var err error
 	action := ActionSetOverride
 	if c.Max == 0 {
-		action, err = ActionUnsetOverride, s.quota.UnsetOverride(c.Domain, rule.Name(), caller, plan)
+		action, err = ActionUnsetOverride, s.quota.UnsetOverride(c.LimitOwner, rule.Name(), caller, plan)
 	} else {
-		err = s.quota.SetOverride(c.Domain, quota.Override{Name: rule.Name(), Caller: caller, Max: c.Max, Burst: c.Burst})
+		err = s.quota.SetOverride(c.LimitOwner, quota.Override{Name: rule.Name(), Caller: caller, Max: c.Max, Burst: c.Burst})
 	}
 	if err != nil {
 		return &catalog.ConflictError{Err: err}
 	}
-	res.Rules = append(res.Rules, c.Domain)
+	res.Rules = append(res.Rules, c.LimitOwner)
 	s.recordOverride(c, &rule.Limit, action, by)
 	return nil
 }
@@ -94,7 +94,7 @@ func (s *state) recordOverride(c *OverrideCommand, limit *quota.Limit, action st
 	if by.IsZero() {
 		return
 	}
-	s.record(by, action, c.Domain, 0)
+	s.record(by, action, c.LimitOwner, 0)
 	last := &s.audit[len(s.audit)-1]
 	last.Consumer, last.Key, last.Detail = c.Consumer, c.Prefix, spellOverride(limit, c.Max, c.Burst)
 	if c.Consumer == "" {
@@ -103,7 +103,7 @@ func (s *state) recordOverride(c *OverrideCommand, limit *quota.Limit, action st
 			name = string(limit.By)
 		}
 		last.Label = name + "=" + ShownCaller(limit.By, c.Value)
-	} else if c.Owner != c.Domain {
+	} else if c.Owner != c.LimitOwner {
 		last.Consumer = c.Owner + "/" + c.Consumer
 	}
 }
@@ -146,7 +146,7 @@ func ShownCaller(by quota.By, value string) string {
 func (s *state) dropOverrides(owner string, deleted []*catalog.Consumer, keys map[string]bool, res *Result) {
 	domains := []string{owner}
 	if e, exists := s.catalog.Entry(owner); !exists || e.Draft.Offer != nil { // any API may have been part of the product
-		domains = s.quota.Domains()
+		domains = s.quota.Owners()
 	}
 	for _, domain := range domains {
 		if domain == quota.Budgets {

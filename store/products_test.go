@@ -42,7 +42,7 @@ func (a *script) consumer(c catalog.ConsumerCommand, key string) error {
 		return err
 	}
 	return a.do(Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{
-		Op: catalog.AddKey, Domain: c.Domain, ID: c.ID, Prefix: key, Digest: sha256.Sum256([]byte(key)),
+		Op: catalog.AddKey, Owner: c.Owner, ID: c.ID, Prefix: key, Digest: sha256.Sum256([]byte(key)),
 	}})
 }
 
@@ -63,14 +63,14 @@ func TestCaller(t *testing.T) {
 		key  string
 		want error
 	}{
-		{catalog.ConsumerCommand{Domain: "shop", ID: "kim"}, "k1", nil},
-		{catalog.ConsumerCommand{Domain: "partners", ID: "kim@acme.example", Plan: "team", Labels: labels, Claim: "0oa1", Suspended: true}, "k2", nil},
-		{catalog.ConsumerCommand{Domain: "partners", ID: "lee", Claim: "0oa1"}, "k3", catalog.ErrClaimTaken},
-		{catalog.ConsumerCommand{Domain: "chat", ID: "lee"}, "k1", catalog.ErrKeyTaken},
-		{catalog.ConsumerCommand{Domain: "staff", ID: "lee", Claim: "0oa1"}, "k4", nil},
+		{catalog.ConsumerCommand{Owner: "shop", ID: "kim"}, "k1", nil},
+		{catalog.ConsumerCommand{Owner: "partners", ID: "kim@acme.example", Plan: "team", Labels: labels, Claim: "0oa1", Suspended: true}, "k2", nil},
+		{catalog.ConsumerCommand{Owner: "partners", ID: "lee", Claim: "0oa1"}, "k3", catalog.ErrClaimTaken},
+		{catalog.ConsumerCommand{Owner: "chat", ID: "lee"}, "k1", catalog.ErrKeyTaken},
+		{catalog.ConsumerCommand{Owner: "staff", ID: "lee", Claim: "0oa1"}, "k4", nil},
 	} {
 		if err := a.consumer(c.ConsumerCommand, c.key); !errors.Is(err, c.want) {
-			t.Errorf("%s of %s: %v, want %v", c.ID, c.Domain, err, c.want)
+			t.Errorf("%s of %s: %v, want %v", c.ID, c.Owner, err, c.want)
 		}
 	}
 	check := func() {
@@ -106,7 +106,7 @@ func TestCaller(t *testing.T) {
 			{"chat", "https://login.example", "client_id", "", ""},
 		} {
 			got, _ := s.CallerByClaim(c.domain, c.issuer, c.claim, c.value)
-			if (got == nil) != (c.want == "") || got != nil && got.Domain != c.want {
+			if (got == nil) != (c.want == "") || got != nil && got.Owner != c.want {
 				t.Errorf("%+v is %+v", c, got)
 			}
 		}
@@ -127,7 +127,7 @@ func TestCaller(t *testing.T) {
 	if c, access := s.Caller("shop", sha256.Sum256([]byte("k2"))); access != catalog.KeyUnknown {
 		t.Errorf("a key of a deleted product is of %+v", c)
 	}
-	if err := a.consumer(catalog.ConsumerCommand{Domain: "chat", ID: "lee"}, "k2"); err != nil {
+	if err := a.consumer(catalog.ConsumerCommand{Owner: "chat", ID: "lee"}, "k2"); err != nil {
 		t.Errorf("a key that is free again: %v", err)
 	}
 }
@@ -153,8 +153,8 @@ func TestProductsHaveLevel(t *testing.T) {
 	put := catalog.Put(config.Draft{Key: "k", Document: []byte("{}"), Offer: &config.Offer{APIs: []string{"a"}}}, true)
 	for _, c := range []Command{
 		{Kind: KindCatalog, Catalog: &put},
-		{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "k", ID: "c", Suspended: true}},
-		{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.DeleteConsumer, Domain: "k", ID: "c@example.com"}},
+		{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Owner: "k", ID: "c", Suspended: true}},
+		{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.DeleteConsumer, Owner: "k", ID: "c@example.com"}},
 	} {
 		if got := c.LeastLevel(); got != Level6 {
 			t.Errorf("%+v needs rules %d", c, got)
@@ -185,11 +185,11 @@ func TestOldSharedKeys(t *testing.T) {
 		if err := apply(Command{Kind: KindCatalog, Catalog: &put}, level); err != nil {
 			t.Fatal(err)
 		}
-		c := catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: domain, ID: domain}
+		c := catalog.ConsumerCommand{Op: catalog.PutConsumer, Owner: domain, ID: domain}
 		if err := apply(Command{Kind: KindConsumer, Consumer: c}, level); err != nil {
 			t.Fatal(err)
 		}
-		c = catalog.ConsumerCommand{Op: catalog.AddKey, Domain: domain, ID: domain, Prefix: "k", Digest: digest}
+		c = catalog.ConsumerCommand{Op: catalog.AddKey, Owner: domain, ID: domain, Prefix: "k", Digest: digest}
 		if err := apply(Command{Kind: KindConsumer, Consumer: c}, level); (err == nil) != (level == Level5) {
 			t.Errorf("%s by rules %d: %v", domain, level, err)
 		}
@@ -208,7 +208,7 @@ func TestOldSharedKeys(t *testing.T) {
 	}
 	has("ab")
 	for i, domain := range []string{"a", "b"} {
-		c := catalog.ConsumerCommand{Op: catalog.DeleteKey, Domain: domain, ID: domain, Prefix: "k"}
+		c := catalog.ConsumerCommand{Op: catalog.DeleteKey, Owner: domain, ID: domain, Prefix: "k"}
 		if err := apply(Command{Kind: KindConsumer, Consumer: c}, Level6); err != nil {
 			t.Fatal(err)
 		}

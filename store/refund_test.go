@@ -42,7 +42,7 @@ func TestRefundCommand(t *testing.T) {
 	batch := quota.Batch{Node: "n2", Incarnation: 1, Seq: 1, Version: quota.VersionBudgets}
 	for i := range consumers {
 		id := fmt.Sprintf("c%03d", i)
-		do(Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: "llm", ID: id}}, nil)
+		do(Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Owner: "llm", ID: id}}, nil)
 		do(Command{Kind: KindTopUp, TopUp: TopUpCommand{"llm", id, "first", 50}}, nil)
 		counter := quota.ID{Rule: rule.ID, Caller: quota.DigestOf(rule.Seed, []byte(id))}
 		batch.Takes = append(batch.Takes, quota.Take{Items: []quota.Item{{ID: counter}}, N: 1, Units: cost, Reserve: true})

@@ -28,7 +28,7 @@ func (s *Store) ObserveSlots(o SlotsObserver) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.slots = o
-	m.tellSlots(m.state.slots.Domains()...)
+	m.tellSlots(m.state.slots.Owners()...)
 }
 
 // tellSlots sends the concurrency limits of the given APIs to the observer.
@@ -54,7 +54,7 @@ func (m *machine) observeSlots(res Result) {
 // replaceSlots notifies the observer that the state has been replaced. The argument lists the APIs that had
 // limits before.
 func (m *machine) replaceSlots(gone []string) {
-	m.tellSlots(append(gone, m.state.slots.Domains()...)...)
+	m.tellSlots(append(gone, m.state.slots.Owners()...)...)
 	m.state.slots.TakeChanges()
 	m.slots.SlotsChanged(nil, m.state.slots.Info)
 }

@@ -98,8 +98,8 @@ func (s *state) apply(index, term uint64, c *decoded) Result {
 		s.quota.Forget(c.Member.ID)
 		s.slots.Forget(c.Member.ID)
 	case KindConsumer:
-		before := consumersBefore{some: s.consumers(c.Consumer.Domain, c.Consumer.ID)}
-		old := s.catalog.Consumer(c.Consumer.Domain, c.Consumer.ID)
+		before := consumersBefore{some: s.consumers(c.Consumer.Owner, c.Consumer.ID)}
+		old := s.catalog.Consumer(c.Consumer.Owner, c.Consumer.ID)
 		res.Err = s.applyConsumer(&c.Consumer)
 		res.Consumer = res.Err == nil
 		if res.Consumer {

@@ -295,13 +295,13 @@ func (s *Store) Deployed() []catalog.Entry {
 	return read(s, func(st *state) []catalog.Entry { return st.catalog.Deployed() })
 }
 
-// Domains returns all APIs, sorted by name.
-func (s *Store) Domains() []catalog.Summary {
+// APIs returns all APIs, sorted by name.
+func (s *Store) APIs() []catalog.Summary {
 	return read(s, func(st *state) []catalog.Summary { return st.catalog.Summaries() })
 }
 
-// Domain returns the API with the given name, if it exists.
-func (s *Store) Domain(key string) (e catalog.Entry, ok bool) {
+// API returns the API with the given name, if it exists.
+func (s *Store) API(key string) (e catalog.Entry, ok bool) {
 	s.machine.mu.RLock()
 	defer s.machine.mu.RUnlock()
 	return s.machine.state.catalog.Entry(key)
@@ -348,9 +348,9 @@ func (s *Store) HasBulkHolders() bool {
 	return read(s, func(st *state) bool { return st.quota.HasBulkHolders() })
 }
 
-// QuotaDomains returns the names of the live APIs that have quotas, sorted.
-func (s *Store) QuotaDomains() []string {
-	all := read(s, func(st *state) []string { return st.quota.Domains() })
+// QuotaOwners returns the names of the live APIs that have quotas, sorted.
+func (s *Store) QuotaOwners() []string {
+	all := read(s, func(st *state) []string { return st.quota.Owners() })
 	return slices.DeleteFunc(all, func(domain string) bool { return domain == quota.Budgets })
 }
 

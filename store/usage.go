@@ -28,7 +28,7 @@ func (m *machine) record(index uint64) {
 	}
 	if m.state.level >= Level8 {
 		for _, old := range b.Former {
-			b.FormerKeys = append(b.FormerKeys, usage.RemovedKeys(old, m.state.catalog.Consumer(old.Domain, old.ID))...)
+			b.FormerKeys = append(b.FormerKeys, usage.RemovedKeys(old, m.state.catalog.Consumer(old.Owner, old.ID))...)
 		}
 	}
 	m.state.former = nil
@@ -70,7 +70,7 @@ func (s *state) consumers(domain string, ids ...string) (list []*catalog.Consume
 // show. From Level8, that includes losing the last key of a counter.
 func (s *state) changedSince(b consumersBefore) (list []*catalog.Consumer) {
 	add := func(old *catalog.Consumer) bool {
-		is := s.catalog.Consumer(old.Domain, old.ID)
+		is := s.catalog.Consumer(old.Owner, old.ID)
 		if is == nil || is != old && (is.Name != old.Name || is.Plan != old.Plan || !slices.Equal(is.Labels, old.Labels)) {
 			list = append(list, old)
 		} else if is != old && s.level >= Level8 && old.CountersMissingFrom(is) != nil {
@@ -118,7 +118,7 @@ func (s *Store) UsageSum(q usage.Query, by usage.Group, zone *time.Location) (us
 // UsagePending reports whether any window that matches the query has ended but is not recorded yet. The now
 // argument is the cluster time, in ms.
 func (s *Store) UsagePending(q usage.Query, now int64) bool {
-	return read(s, func(st *state) bool { return st.quota.Unrecorded(q.Domain, []byte(q.Caller), now, q.Selects) })
+	return read(s, func(st *state) bool { return st.quota.Unrecorded(q.Owner, []byte(q.Caller), now, q.Selects) })
 }
 
 // people implements usage.People using the catalog.

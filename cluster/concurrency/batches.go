@@ -202,7 +202,7 @@ type Sender interface {
 func newLimiter(cfg Config) *Limiter {
 	l := &Limiter{cfg: cfg, wake: make(chan struct{}, 1), inUse: make(chan struct{}), counters: map[quota.ID]*localSlots{}, blocked: map[*localSlots]struct{}{}, process: slots.Process{Node: cfg.Node}}
 	l.passes.prev, l.passes.next = &l.passes, &l.passes
-	l.rules.Store(&map[string]*domain{})
+	l.rules.Store(&map[string]*ownerLimits{})
 	return l
 }
 

@@ -38,7 +38,7 @@ const maxWaiting = 10_000
 // Limiter hands out slots to a node's requests. It is safe for concurrent use.
 type Limiter struct {
 	cfg   Config
-	rules atomic.Pointer[map[string]*domain]
+	rules atomic.Pointer[map[string]*ownerLimits]
 	wake  chan struct{}
 	// inUse is closed when the first limit is deployed.
 	inUse     chan struct{}

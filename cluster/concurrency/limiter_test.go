@@ -55,7 +55,7 @@ func open(t testing.TB, limits ...quota.Limit) (*Runner, *memoryLog) {
 
 func enter(t *testing.T, r *Runner, request slots.Request) slots.Verdict {
 	t.Helper()
-	request.Domain = "d"
+	request.API = "d"
 	v, err := r.Enter(&request)
 	if err != nil {
 		t.Fatal(err)
@@ -144,7 +144,7 @@ func TestEvictionDuringAnOutage(t *testing.T) {
 		evicted := make(chan struct{})
 		time.AfterFunc(10*ms, func() { close(evicted) })
 
-		v, err := r.Enter(&slots.Request{Domain: "d", Gone: evicted})
+		v, err := r.Enter(&slots.Request{API: "d", Gone: evicted})
 		if !errors.Is(err, ErrUndecided) || v.Waited != r.cfg.Wait {
 			t.Errorf("got %v after %v, want ErrUndecided after %v", err, v.Waited, r.cfg.Wait)
 		}
@@ -189,7 +189,7 @@ func TestRaisedPlan(t *testing.T) {
 		var all sync.WaitGroup
 		for range 3 {
 			all.Go(func() {
-				request := slots.Request{Domain: "d", Caller: member{"a"}}
+				request := slots.Request{API: "d", Caller: member{"a"}}
 				if v, err := r.Enter(&request); err != nil || !v.Admitted || v.Waited > 10*time.Second {
 					t.Errorf("%+v, %v", v, err)
 				}
@@ -234,10 +234,10 @@ func TestSilence(t *testing.T) {
 					t.Error("the request continues without a slot")
 				}
 			}
-			if _, err := r.Enter(&slots.Request{Domain: "d", FailClosed: true}); !errors.Is(err, ErrUndecided) {
+			if _, err := r.Enter(&slots.Request{API: "d", FailClosed: true}); !errors.Is(err, ErrUndecided) {
 				t.Errorf("a request that fails closed got %v", err)
 			}
-			if v, err := r.Enter(&slots.Request{Domain: "d"}); uncounted != v.Admitted || uncounted == errors.Is(err, ErrUndecided) {
+			if v, err := r.Enter(&slots.Request{API: "d"}); uncounted != v.Admitted || uncounted == errors.Is(err, ErrUndecided) {
 				t.Errorf("a request while the log is unavailable: %+v, %v", v, err)
 			}
 			l.setDown(false)
@@ -261,7 +261,7 @@ func TestNewsFromBefore(t *testing.T) {
 	d := newLimiter(Config{Node: "n", Now: func() time.Duration { return time.Hour }, Ended: func() {}})
 	d.RulesChanged(map[string][]slots.Rule{"d": s.Rules("d")})
 	d.Resume(1)
-	request := &slots.Request{Domain: "d"}
+	request := &slots.Request{API: "d"}
 	r := d.rulesFor(request, nil)[0]
 	_, _, w := d.request(request, r)
 	id := w.counter.id
@@ -296,7 +296,7 @@ func BenchmarkEnter(b *testing.B) {
 	end := func() {}
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
-		request := slots.Request{Domain: "d", End: end}
+		request := slots.Request{API: "d", End: end}
 		for pb.Next() {
 			if v, err := r.Enter(&request); err != nil || !v.Admitted {
 				b.Error(v, err)

@@ -9,8 +9,8 @@ import (
 	"github.com/tollgate/tollgate/store/slots"
 )
 
-// domain holds the concurrency limits of an API or product. Each endpoint's list includes the API-level limits.
-type domain struct {
+// ownerLimits holds the concurrency limits of an API or product. Each endpoint's list includes the API-level limits.
+type ownerLimits struct {
 	own       []*rule
 	product   []*rule // the same limits as the own field, at the product level
 	endpoints map[string][]*rule
@@ -26,7 +26,7 @@ type rule struct {
 func (l *Limiter) RulesChanged(changed map[string][]slots.Rule) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	all := map[string]*domain{}
+	all := map[string]*ownerLimits{}
 	for key, of := range *l.rules.Load() {
 		all[key] = of
 	}
@@ -39,7 +39,7 @@ func (l *Limiter) RulesChanged(changed map[string][]slots.Rule) {
 	}
 	l.rules.Store(&all)
 	for _, c := range l.counters {
-		if of := all[c.rule.Domain]; of != nil {
+		if of := all[c.rule.Owner]; of != nil {
 			l.adjust(c, of)
 		}
 	}
@@ -50,7 +50,7 @@ func (l *Limiter) InUse() <-chan struct{} { return l.inUse }
 
 // adjust updates a counter after its limit was redeployed. Otherwise, waiting requests would keep using their
 // plan's old value.
-func (l *Limiter) adjust(c *localSlots, of *domain) {
+func (l *Limiter) adjust(c *localSlots, of *ownerLimits) {
 	list := of.own
 	switch c.rule.level {
 	case quota.ScopeProduct:
@@ -73,8 +73,8 @@ func (l *Limiter) adjust(c *localSlots, of *domain) {
 }
 
 // arrange groups an API's limits by endpoint.
-func arrange(list []slots.Rule) *domain {
-	of := &domain{endpoints: map[string][]*rule{}}
+func arrange(list []slots.Rule) *ownerLimits {
+	of := &ownerLimits{endpoints: map[string][]*rule{}}
 	for _, one := range list {
 		if one.Endpoint == "" {
 			of.own = append(of.own, &rule{one, quota.ScopeAPI})
@@ -111,7 +111,7 @@ func inOrder(a, b *rule) int {
 // rulesFor appends the limits that apply to a request.
 func (l *Limiter) rulesFor(request *slots.Request, few []*rule) []*rule {
 	all := *l.rules.Load()
-	if of := all[request.Domain]; of != nil {
+	if of := all[request.API]; of != nil {
 		if own, ok := of.endpoints[request.Endpoint]; ok {
 			few = append(few, own...)
 		} else {
@@ -164,7 +164,7 @@ func (l *Limiter) Slots(key string) []slots.Use {
 	defer l.mu.Unlock()
 	var list []slots.Use
 	for _, c := range l.counters {
-		if c.rule.Domain != key || c.running == 0 && len(c.queue) == 0 {
+		if c.rule.Owner != key || c.running == 0 && len(c.queue) == 0 {
 			continue
 		}
 		u := slots.Use{Limit: c.rule.Name(), Caller: c.name, Max: c.rule.Max, Running: int(c.running), Waiting: len(c.queue)}

@@ -243,7 +243,7 @@ func (n *simNode) clock() time.Duration { return time.Duration(float64(n.w.now)*
 
 func (n *simNode) tell() {
 	all := map[string][]slots.Rule{"d": nil}
-	for _, d := range n.state.Domains() {
+	for _, d := range n.state.Owners() {
 		all[d] = n.state.Rules(d)
 	}
 	n.limiter.RulesChanged(all)
@@ -463,10 +463,10 @@ func (n *simNode) step() {
 		n.goOn(c)
 	}
 	n.requests = slices.DeleteFunc(n.requests, func(c *simRequest) bool { return c.until == 0 })
-	if rules := n.limiter.rulesFor(&slots.Request{Domain: "d"}, nil); len(rules) > 0 && w.arrives() && w.now < simLength-7*time.Second {
+	if rules := n.limiter.rulesFor(&slots.Request{API: "d"}, nil); len(rules) > 0 && w.arrives() && w.now < simLength-7*time.Second {
 		who := caller(fmt.Sprint(w.rand.IntN(w.callers)))
 		c := &simRequest{who: who, wait: time.Duration(rules[0].Wait) * ms, began: w.now}
-		c.entry = n.limiter.entry(&slots.Request{Domain: "d", Caller: who, End: func() { w.closed(c); c.ended = true }}, rules)
+		c.entry = n.limiter.entry(&slots.Request{API: "d", Caller: who, End: func() { w.closed(c); c.ended = true }}, rules)
 		c.until = w.now + max(c.wait, 200*ms)
 		n.requests = append(n.requests, c)
 		n.enter(c)

@@ -146,7 +146,7 @@ func TestBulkLeaseUnderConcurrency(t *testing.T) {
 			for done := 0; done < callers; {
 				done = 0
 				for i := range callers {
-					v, err := g.Take(&quota.Request{Domain: "d", Caller: simCaller{name: fmt.Sprint(i)}})
+					v, err := g.Take(&quota.Request{Owner: "d", Caller: simCaller{name: fmt.Sprint(i)}})
 					switch {
 					case err != nil:
 						t.Error(err)

@@ -313,11 +313,11 @@ type joint struct {
 // yet, so the request cannot be decided.
 func (l *Ledger) class(c *quota.Request) *class {
 	all := *l.classes.Load()
-	if c.Stage == quota.AtTarget && c.Waited && all[c.Domain] == nil {
+	if c.Stage == quota.AtTarget && c.Waited && all[c.Owner] == nil {
 		return &l.noRules
 	}
 	if c.Stage == quota.AtTarget {
-		return l.capClass(all[c.Domain], c.Endpoint)
+		return l.capClass(all[c.Owner], c.Endpoint)
 	}
 	cl := l.limitClass(all, c)
 	if cl == nil || !c.Budget {
@@ -333,8 +333,8 @@ func (l *Ledger) class(c *quota.Request) *class {
 // limitClass is class without the key's budget.
 func (l *Ledger) limitClass(all map[string]map[string]*classes, c *quota.Request) *class {
 	own := &l.noRules
-	if c.Domain != "" || c.Product == "" && !c.Budget {
-		d := all[c.Domain]
+	if c.Owner != "" || c.Product == "" && !c.Budget {
+		d := all[c.Owner]
 		cls, ok := d[c.Endpoint]
 		if !ok {
 			cls = d[""]

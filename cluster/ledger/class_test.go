@@ -32,7 +32,7 @@ func (g *rig) deployProduct(limits ...quota.Limit) {
 // member returns a request from a consumer of "partners", whose plan exists only in that product.
 func member(id, plan string) *quota.Request {
 	return &quota.Request{
-		Domain: "d", Stage: quota.AfterAuth, Caller: simCaller{name: "partners/" + id},
+		Owner: "d", Stage: quota.AfterAuth, Caller: simCaller{name: "partners/" + id},
 		Product: "partners", ProductCaller: simCaller{name: id, plan: plan},
 	}
 }
@@ -131,7 +131,7 @@ func TestProductAndDomainDecideTogether(t *testing.T) {
 			request := member("acme", "team")
 			request.Endpoint = "e"
 			if len(c.domain) == 0 {
-				request.Domain = ""
+				request.Owner = ""
 			}
 			got := uint64(0)
 			v := g.decided(request)
@@ -156,7 +156,7 @@ func TestConsumersOfTwoOwners(t *testing.T) {
 	for range 3 {
 		g.decided(member("acme", ""))
 	}
-	g.decided(&quota.Request{Domain: "d", Stage: quota.AfterAuth, Caller: simCaller{name: "acme"}})
+	g.decided(&quota.Request{Owner: "d", Stage: quota.AfterAuth, Caller: simCaller{name: "acme"}})
 	ended, cancel := context.WithCancel(t.Context())
 	cancel() // the test sends the batches itself, so ReportSpent must not wait
 	g.ReportSpent(ended, "d")

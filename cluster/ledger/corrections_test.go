@@ -12,7 +12,7 @@ import (
 func withReceipt(tb testing.TB, n int) func() {
 	l := rich(1 << 50)
 	l.classOf("d", "e").recorded = 1<<n - 1
-	c := &quota.Request{Domain: "d", Endpoint: "e", Receipt: new(quota.Receipt)}
+	c := &quota.Request{Owner: "d", Endpoint: "e", Receipt: new(quota.Receipt)}
 	return func() {
 		c.Receipt.Clear()
 		if v, err := l.Take(c); err != nil || !v.Admitted || len(c.Receipt.Items) != n {

@@ -242,7 +242,7 @@ func TestRejectedCost(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 10, ResetSeconds: 60})
 	take := func(units uint32) (v quota.Verdict, asked bool) {
 		t.Helper()
-		c := &quota.Request{Domain: "d", Units: units}
+		c := &quota.Request{Owner: "d", Units: units}
 		v, w := g.begin(g.class(c), c, 0)
 		if w == nil {
 			return v, false
@@ -271,7 +271,7 @@ func TestRejectedCost(t *testing.T) {
 	want("as much as that", 4, false, false)
 	want("what is left", 3, true, true)
 	g.mu.Lock()
-	if err := g.state.Reset(quota.Target{Domain: "d", Name: quota.LimitName{ResetSeconds: 60}}); err != nil {
+	if err := g.state.Reset(quota.Target{Owner: "d", Name: quota.LimitName{ResetSeconds: 60}}); err != nil {
 		t.Error(err)
 	}
 	changed := g.state.TakeChanges()

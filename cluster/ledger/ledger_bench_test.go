@@ -77,7 +77,7 @@ func hotCaller(product bool) (*Ledger, *quota.Request) {
 		"d": {by(1, quota.ByConsumer)}, "partners": {by(2, quota.ByConsumer), by(3, quota.ByLabel("organisation"))},
 	}, quota.VersionCallers)
 	who := &benchCaller{[]byte("0f0e0d0c-0b0a-4908-8706-050403020100")}
-	c := &quota.Request{Domain: "d", Caller: who}
+	c := &quota.Request{Owner: "d", Caller: who}
 	if product {
 		c.Product, c.ProductCaller = "partners", who
 	}

@@ -254,7 +254,7 @@ type signatureResponse struct {
 // within Config.Wait. After ErrUndecided, the signature may or may not count as used.
 func (l *Ledger) UseSignature(domain string, signature []byte, at time.Time) (bool, error) {
 	begin := time.Now()
-	one := quota.SignatureUse{Domain: domain, Digest: quota.DigestOf(quota.Seed{}, signature), At: max(at.UnixMilli(), 0)}
+	one := quota.SignatureUse{API: domain, Digest: quota.DigestOf(quota.Seed{}, signature), At: max(at.UnixMilli(), 0)}
 	timer := time.NewTimer(l.budget)
 	defer timer.Stop()
 	for {

@@ -75,12 +75,12 @@ func ruleOf(id uint64, endpoint string) quota.Rule {
 
 // classOf returns the class of an endpoint's requests.
 func (l *Ledger) classOf(domain, endpoint string) *class {
-	return l.class(&quota.Request{Domain: domain, Endpoint: endpoint})
+	return l.class(&quota.Request{Owner: domain, Endpoint: endpoint})
 }
 
 // takeOne decides a request.
 func (l *Ledger) takeOne(domain, endpoint string) (quota.Verdict, error) {
-	return l.Take(&quota.Request{Domain: domain, Endpoint: endpoint})
+	return l.Take(&quota.Request{Owner: domain, Endpoint: endpoint})
 }
 
 // rigLeases are short, and so small that nearly all units can be leased.

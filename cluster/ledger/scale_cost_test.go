@@ -101,7 +101,7 @@ func setting(s *quota.State) func(string, []quota.Limit) {
 // next renews them.
 func leaseAll(s *quota.State, counters, holders, round int) {
 	var windows []int64
-	for _, key := range s.Domains() {
+	for _, key := range s.Owners() {
 		for _, r := range s.Rules(key) {
 			windows = append(windows, r.Window)
 		}
@@ -137,7 +137,7 @@ func ledgerCost(b *testing.B, counters int) {
 	s := newState()
 	spec := scaleSpec{counters: counters}
 	spec.limits(nil, setting(s))
-	domains := s.Domains()
+	domains := s.Owners()
 	infos := make(map[string][]quota.Rule, len(domains))
 	for _, key := range domains {
 		infos[key] = s.Rules(key)

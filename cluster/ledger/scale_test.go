@@ -535,7 +535,7 @@ func (w *scaleWindows) means() (m scaleEnds) {
 // check compares the admitted requests with the state. The nodes must already have reported all of them.
 func (w *scaleWindows) check(s *quota.State) (x scaleExactness) {
 	x.early, x.late = w.early, w.late
-	for _, key := range s.Domains() {
+	for _, key := range s.Owners() {
 		infos, readings := s.Rules(key), s.Readings(key, 0)
 		for i, r := range readings {
 			admitted := uint64(w.admits[infos[i].ID-1])

@@ -121,7 +121,7 @@ func TestHolderCoversSpentWindow(t *testing.T) {
 	g.requests(2, "")
 	g.steps()
 	g.requests(8, "")
-	_, own, _ := g.Ledger.ask(&quota.Request{Domain: "d"}, 0)
+	_, own, _ := g.Ledger.ask(&quota.Request{Owner: "d"}, 0)
 	if wait := (<-own.response).verdict.RetryAfter; wait < 1900*time.Millisecond {
 		t.Errorf("the leader's own request is told to wait %v", wait)
 	}

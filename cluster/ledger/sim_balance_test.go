@@ -80,7 +80,7 @@ func (w *world) drawPrepaid(c *quota.Request) {
 	c.Product, c.API, c.ProductCaller = "p", "d", c.Caller
 	known := !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n.applied == 0 }) // until then, it has no consumers
 	if known && !slices.ContainsFunc(w.limits, func(c quota.Limit) bool { return simOwner(c) == "d" }) {
-		c.Domain = ""
+		c.Owner = ""
 	}
 }
 

@@ -138,7 +138,7 @@ func (w *world) operate() {
 	switch b := &w.bulk; w.rng.IntN(6) {
 	case 0:
 		r := w.truth.Rules("d")[0]
-		e.adjust = &quota.Target{Domain: "d", Name: r.Limit.Name(), Caller: quota.DigestOf(r.Seed, fmt.Append(nil, "c", w.rng.IntN(3)))}
+		e.adjust = &quota.Target{Owner: "d", Name: r.Limit.Name(), Caller: quota.DigestOf(r.Seed, fmt.Append(nil, "c", w.rng.IntN(3)))}
 		w.commit(e)
 	case 1:
 		w.stop(w.nodes[w.rng.IntN(len(w.nodes))])

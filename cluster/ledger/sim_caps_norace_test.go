@@ -7,7 +7,7 @@ var capMutations = map[string]seededMutation{
 	"a target counts the API's limits again": {0, sourceChange{
 		"class.go", "if !one.IsCap() {", "if true {"}},
 	"a target counts the product's limits again": {0, sourceChange{
-		"class.go", "return l.capClass(all[c.Domain], c.Endpoint)", `own := l.capClass(all[c.Domain], c.Endpoint)
+		"class.go", "return l.capClass(all[c.Owner], c.Endpoint)", `own := l.capClass(all[c.Owner], c.Endpoint)
 		if product := all[c.Product][""]; own != nil && product != nil {
 			return own.with(jointKey{product: c.Product}, &product[quota.AfterAuth])
 		}

@@ -195,7 +195,7 @@ func (w *world) request() []*quota.Request {
 
 // draw returns a random request to an endpoint.
 func (w *world) draw(endpoint string) *quota.Request {
-	c := &quota.Request{Domain: "d", Endpoint: endpoint, Units: 1, Receipt: new(quota.Receipt)}
+	c := &quota.Request{Owner: "d", Endpoint: endpoint, Units: 1, Receipt: new(quota.Receipt)}
 	if w.kinds.callers > 0 {
 		who := simCaller{name: fmt.Sprint("c", w.rng.IntN(w.kinds.callers))}
 		if w.chance(4) {
@@ -343,7 +343,7 @@ func (w *world) resetOne() {
 		return
 	}
 	limit := w.limits[w.rng.IntN(len(w.limits))]
-	t := &quota.Target{Domain: simOwner(limit), Name: limit.Name()}
+	t := &quota.Target{Owner: simOwner(limit), Name: limit.Name()}
 	if limit.By != quota.ByAll {
 		for _, r := range rulesOf(w.truth) {
 			if r.By == limit.By {

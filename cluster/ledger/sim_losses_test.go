@@ -190,7 +190,7 @@ func (s *simLosses) operate() {
 // ignore later settlements.
 func (s *simLosses) begin(n *simNode, who *lossCaller, units uint32) {
 	r := &lossRequest{node: n, ledger: n.ledger, caller: who}
-	r.Request = quota.Request{Domain: "d", Stage: quota.AfterAuth, Units: units, Reserve: true, Caller: who.simCaller}
+	r.Request = quota.Request{Owner: "d", Stage: quota.AfterAuth, Units: units, Reserve: true, Caller: who.simCaller}
 	r.Dollars = s.dollars
 	if s.limit.IsCap() {
 		r.Stage = quota.AtTarget

@@ -32,7 +32,7 @@ var offerMutations = map[string]seededMutation{
 	"the log charges other limits for a request that may wait": {159, sourceChange{
 		"../../store/quota/decide.go", "case by.c.rule.limit.Wait > 0:", "case false:"}},
 	"a node charges other limits for a request that may wait": {159, sourceChange{
-		"retry.go", " || r.Wait > 0, v.Level", ", v.Level"}},
+		"retry.go", " || r.Wait > 0, v.Scope", ", v.Scope"}},
 	"an override waits for the next request": {9, sourceChange{
 		quotaOverride, "c.raise(s, limitValue, c.window.adjust)", ""}},
 	"a request shows its override as its plan": {1890, sourceChange{

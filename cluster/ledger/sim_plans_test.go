@@ -109,7 +109,7 @@ func (w *world) operatePlans() {
 		if reading := w.check.reads(w.truth, id); reading.Window == 0 || reading.Adjusted != 0 {
 			return
 		}
-		change.adjusted, e.adjust = name, &quota.Target{Domain: "d", Name: r.Limit.Name(), Caller: id.Caller}
+		change.adjusted, e.adjust = name, &quota.Target{Owner: "d", Name: r.Limit.Name(), Caller: id.Caller}
 	default:
 		limit := &change.limit
 		limit.Plans = slices.Clone(limit.Plans)

@@ -22,7 +22,7 @@ func runningRig(t *testing.T, limits ...quota.Limit) *rig {
 
 // decides returns the verdict on a request to "d".
 func (g *rig) decides(request quota.Request) quota.Verdict {
-	request.Domain = "d"
+	request.Owner = "d"
 	v, err := g.Take(&request)
 	if err != nil {
 		g.t.Error(err)

@@ -31,7 +31,7 @@ func respond(from string, q *Outgoing) []byte {
 }
 
 func want(caller byte, last bool) quota.Want {
-	return quota.Want{Target: quota.Target{Domain: "d", Caller: quota.Digest{caller}, Window: 9}, LimitValue: 10, Last: last}
+	return quota.Want{Target: quota.Target{Owner: "d", Caller: quota.Digest{caller}, Window: 9}, LimitValue: 10, Last: last}
 }
 
 // TestTransferRequest checks that a counter is settled once all regions have responded, and that a region is

@@ -205,7 +205,7 @@ func TestApplyInterrupted(t *testing.T) {
 		poll.Until(t, "the change is being staged", func() error {
 			return poll.Above(follower.Store().Applied(), start+2)
 		})
-		if got := len(follower.Store().Domains()); got > 0 {
+		if got := len(follower.Store().APIs()); got > 0 {
 			t.Fatalf("%d APIs exist before the change is complete", got)
 		}
 		how()

@@ -309,7 +309,7 @@ func (a *app) recover(ctx context.Context, r *recovery) error {
 		who = "now has " + cli.Plural(1+len(r.survivors), "member") + ", with " + cli.Cell(done.ID) + " as the only voter"
 	}
 	return a.Print(fmt.Appendf(nil, "Cluster %s %s (generation %d, %s).\nStart this node as usual, then start the others with --join and empty data directories.\n",
-		cli.Cell(done.ClusterID), who, done.Generation, cli.Plural(done.Domains, "API")))
+		cli.Cell(done.ClusterID), who, done.Generation, cli.Plural(done.APIs, "API")))
 }
 
 // others returns the other members, preferring the addresses in --members. It also removes this node from

@@ -22,7 +22,7 @@ import (
 // consumerImport is an import into one region.
 type consumerImport struct {
 	*client
-	domain string
+	owner string
 	// rows is shared with other regions, so an adaptation gets a copy of the list and must not modify any map.
 	rows api.ConsumerRows
 	// ignoredExpiries counts the consumers whose expiries were left out for an older node.
@@ -80,7 +80,7 @@ func (im *consumerImport) post(ctx context.Context, rows api.ConsumerRows, dryRu
 	if dryRun {
 		query.Set("dryRun", "true")
 	}
-	return im.do(ctx, api.Request{Method: http.MethodPost, Path: api.ConsumersPath(im.domain), Query: query, Body: body})
+	return im.do(ctx, api.Request{Method: http.MethodPost, Path: api.ConsumersPath(im.owner), Query: query, Body: body})
 }
 
 // needsRelease is the error for a row that an older node cannot import.
@@ -91,7 +91,7 @@ func needsRelease(id, feature, release, alternative string) error {
 // omitSuspensions removes the statuses, which must all be in effect already.
 func (im *consumerImport) omitSuspensions(ctx context.Context) error {
 	suspended := map[string]bool{}
-	err := im.eachConsumer(ctx, im.domain, url.Values{"suspended": {"true"}}, func(c api.Consumer) { suspended[c.ID] = c.Suspended })
+	err := im.eachConsumer(ctx, im.owner, url.Values{"suspended": {"true"}}, func(c api.Consumer) { suspended[c.ID] = c.Suspended })
 	if err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func (im *consumerImport) listClearedLabels(ctx context.Context) error {
 	for i, row := range im.rows.Consumers {
 		positions[row.ID] = i
 	}
-	return im.eachConsumer(ctx, im.domain, url.Values{}, func(c api.Consumer) {
+	return im.eachConsumer(ctx, im.owner, url.Values{}, func(c api.Consumer) {
 		i, listed := positions[c.ID]
 		if !listed {
 			return

@@ -77,7 +77,7 @@ func (a *app) importConsumersCommand() *cobra.Command {
 				return err
 			}
 			err = inTurn(regions, func(r region) error {
-				im := consumerImport{client: r.client, domain: args[0], rows: api.ConsumerRows{Consumers: list.Rows, ClearLabels: list.ClearLabels, KeepExpiries: list.KeepExpiries}}
+				im := consumerImport{client: r.client, owner: args[0], rows: api.ConsumerRows{Consumers: list.Rows, ClearLabels: list.ClearLabels, KeepExpiries: list.KeepExpiries}}
 				if err := a.checkUnreadExpiries(cmd.Context(), &im, list.UnreadExpiries); err != nil {
 					return err
 				}

@@ -110,15 +110,15 @@ func showExplanation(rq *api.ExplainRequest, response []byte, out *bytes.Buffer)
 	}
 	fmt.Fprintf(out, "Request   %s %s\n", cli.Cell(rq.Method), cli.Cell(cmp.Or(e.MaskedURL, rq.URL)))
 	words := toastWords
-	if e.Domain != nil && e.Domain.Native {
+	if e.API != nil && e.API.Native {
 		words = nativeWords
 	}
-	if e.Domain == nil {
+	if e.API == nil {
 		out.WriteString("API       none\n")
 	} else {
-		fmt.Fprintf(out, "API       %s (%s)\n", cli.Cell(e.Domain.Key), cli.Cell(e.Domain.Name))
-		if e.Domain.PublicURL != "" {
-			fmt.Fprintf(out, "Found by  %s\n", cli.Cell(e.Domain.PublicURL))
+		fmt.Fprintf(out, "API       %s (%s)\n", cli.Cell(e.API.Key), cli.Cell(e.API.Name))
+		if e.API.PublicURL != "" {
+			fmt.Fprintf(out, "Found by  %s\n", cli.Cell(e.API.PublicURL))
 		}
 		fmt.Fprintf(out, "Route     %s\n", endpointLine(e.Endpoint))
 	}

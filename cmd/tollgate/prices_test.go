@@ -46,8 +46,8 @@ func TestPrices(t *testing.T) {
 		file := "apis:\n  ai:\n    auth: apiKey\n    llm:\n      providers: {type: openai, key: k}" + strings.ReplaceAll("\n"+got.out, "\n", "\n      ")
 		if doc, err := native.Parse([]byte(file), reader.Options{}); err != nil {
 			t.Errorf("%s: %v", c.models, err)
-		} else if len(doc.Warnings) > 0 || len(doc.Domain.Plugins.LLM.Prices) != len(c.lines) {
-			t.Errorf("%s: read %v with the warnings %v", c.models, doc.Domain.Plugins.LLM.Prices, doc.Warnings)
+		} else if len(doc.Warnings) > 0 || len(doc.API.Plugins.LLM.Prices) != len(c.lines) {
+			t.Errorf("%s: read %v with the warnings %v", c.models, doc.API.Plugins.LLM.Prices, doc.Warnings)
 		}
 	}
 }

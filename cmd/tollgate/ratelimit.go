@@ -145,7 +145,7 @@ func (a *app) rateLimitDeleteCommand() *cobra.Command {
 // checkLimits rejects a file that is not a rate limit configuration, such as an API spec.
 func checkLimits(document []byte) error {
 	doc, err := formats.Parse(document, reader.Options{New: true})
-	if err == nil && doc.Domain.Limits == nil {
+	if err == nil && doc.API.Limits == nil {
 		return errors.New("describes an API, not limits for the rate limit service; deploy it with `tollgate apply`")
 	}
 	return err
@@ -172,7 +172,7 @@ func mergeLimits(files []*plannedChange) (merged []*plannedChange, wrong []error
 			wrong = append(wrong, fmt.Errorf("%s: %w", f.File, err))
 			continue
 		}
-		c.Domain = doc.Domain.Limits.Domain
+		c.Domain = doc.API.Limits.Domain
 		if byDomain[c.Domain] == nil {
 			names = append(names, c.Domain)
 		}

@@ -36,7 +36,7 @@ type overview struct {
 	// Scope is set for a scoped token, which cannot see the cluster.
 	Scope   string            `json:"scope,omitempty"`
 	Cluster api.ClusterStatus `json:"cluster"`
-	Domains []catalog.Summary `json:"domains"`
+	APIs    []catalog.Summary `json:"domains"`
 	// NearEnd lists the limits that are at least nearEnd percent used, fullest first.
 	NearEnd []nearQuota `json:"nearEnd"`
 	// Overflows lists the limits whose callers beyond maxCallers share a counter.
@@ -57,12 +57,12 @@ type expiringCertificate struct {
 }
 
 type downBackend struct {
-	Domain string `json:"domain"`
+	API string `json:"domain"`
 	api.DownBackend
 }
 
 type nearQuota struct {
-	Domain string `json:"domain"`
+	Owner string `json:"domain"`
 	api.Condition
 }
 
@@ -182,7 +182,7 @@ func (c *client) overview(ctx context.Context) (o overview, err error) {
 		}
 		o.Scope, o.Cluster.Members = who.Scope, []api.MemberStatus{}
 	}
-	if err := ask(api.DomainsPath, &o.Domains, nil); err != nil {
+	if err := ask(api.DomainsPath, &o.APIs, nil); err != nil {
 		return o, err
 	}
 	if err := c.addProblems(ctx, &o); err != nil {
@@ -192,7 +192,7 @@ func (c *client) overview(ctx context.Context) (o overview, err error) {
 	if err != nil {
 		return o, err
 	}
-	all := slices.Clone(o.Domains)
+	all := slices.Clone(o.APIs)
 	for _, p := range products {
 		all = append(all, catalog.Summary{Key: p.Key, DeployedRevision: p.DeployedRevision})
 	}
@@ -284,7 +284,7 @@ func (o *overview) showOverflows(out *bytes.Buffer) {
 			window = q.Period.Unit
 		}
 		fmt.Fprintf(out, "%s %s: the limit per %s by %s has more callers than maxCallers, so new ones share an overflow "+
-			"counter. Raise maxCallers.\n", cli.Cell(q.Domain), cli.Cell(routeOf(q.Endpoint)), cli.Cell(window), cli.Cell(q.By))
+			"counter. Raise maxCallers.\n", cli.Cell(q.Owner), cli.Cell(routeOf(q.Endpoint)), cli.Cell(window), cli.Cell(q.By))
 	}
 }
 
@@ -353,7 +353,7 @@ func (o *overview) show(out *bytes.Buffer) error {
 	}
 	var rows [][]string
 	live, waiting := 0, 0
-	for _, d := range o.Domains {
+	for _, d := range o.APIs {
 		if d.DeployedRevision != nil {
 			live++
 			if *d.DeployedRevision != d.DraftRevision {
@@ -361,7 +361,7 @@ func (o *overview) show(out *bytes.Buffer) error {
 			}
 		}
 	}
-	fmt.Fprintf(out, "\n%s, %d live, %d with undeployed changes\n", cli.Plural(len(o.Domains), "API"), live, waiting)
+	fmt.Fprintf(out, "\n%s, %d live, %d with undeployed changes\n", cli.Plural(len(o.APIs), "API"), live, waiting)
 	if o.NotAsked > 0 {
 		fmt.Fprintf(out, "The quotas of %d more live APIs were not checked.\n", o.NotAsked)
 	}
@@ -372,7 +372,7 @@ func (o *overview) show(out *bytes.Buffer) error {
 	if len(o.Down) > 0 {
 		rows = nil
 		for _, b := range o.Down {
-			rows = append(rows, []string{b.Domain, b.Target, time.Unix(b.Since, 0).UTC().Format(time.RFC3339), strings.Join(b.Nodes, ", ")})
+			rows = append(rows, []string{b.API, b.Target, time.Unix(b.Since, 0).UTC().Format(time.RFC3339), strings.Join(b.Nodes, ", ")})
 		}
 		out.WriteString("\n")
 		if err := cli.Table(out, "BACKEND DOWN|TARGET|SINCE|FOR NODES", rows); err != nil {
@@ -389,7 +389,7 @@ func (o *overview) show(out *bytes.Buffer) error {
 	}
 	rows = nil
 	for _, q := range o.NearEnd[:min(len(o.NearEnd), mostNear)] {
-		rows = append(rows, []string{q.Domain, routeOf(q.Endpoint), strconv.FormatUint(q.Used*100/q.most(), 10) + " %", q.Unit.Format(q.Used) + " of " + q.Unit.Format(q.most()), phaseText(q.Phase), whose(&q.Condition)})
+		rows = append(rows, []string{q.Owner, routeOf(q.Endpoint), strconv.FormatUint(q.Used*100/q.most(), 10) + " %", q.Unit.Format(q.Used) + " of " + q.Unit.Format(q.most()), phaseText(q.Phase), whose(&q.Condition)})
 	}
 	if err := cli.Table(out, "QUOTA NEAR ITS LIMIT|ROUTE|USED|UNITS|PHASE|BY", rows); err != nil {
 		return err

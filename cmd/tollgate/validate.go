@@ -185,10 +185,10 @@ func (a *app) printVerdict(list []parsed, invalid *invalidError, valid bool) err
 	}
 	for i, p := range list {
 		if i == 0 {
-			v.Key, v.Name = p.Domain.Key, p.Domain.Name
+			v.Key, v.Name = p.API.Key, p.API.Name
 		}
 		if p.from.IsNative() || len(list) > 1 {
-			v.Entries = append(v.Entries, verdictEntry{p.Domain.Key, p.Domain.Name, p.Domain.Product != nil, p.Domain.Secrets})
+			v.Entries = append(v.Entries, verdictEntry{p.API.Key, p.API.Name, p.API.Product != nil, p.API.Secrets})
 		}
 		v.Warnings = append(v.Warnings, p.from.Locate(p.Warnings)...)
 	}
@@ -201,7 +201,7 @@ func (a *app) printVerdict(list []parsed, invalid *invalidError, valid bool) err
 
 // describe summarizes a valid spec.
 func describe(p parsed) string {
-	d, file := p.Domain, p.file
+	d, file := p.API, p.file
 	if p.from.IsNative() {
 		return fmt.Sprintf("%s is valid: %s\n", documentName(file), describeNative(d)) + exampleLine(formats.Example(p.Document)) + secretsLine(d)
 	}
@@ -214,14 +214,14 @@ func describe(p parsed) string {
 }
 
 // secretsLine names the secrets that an API needs. Only a node can tell whether they exist.
-func secretsLine(d *config.Domain) string {
+func secretsLine(d *config.API) string {
 	if d.Secrets == nil {
 		return ""
 	}
 	return "Secrets that must exist when you deploy it: " + strings.Join(d.Secrets, ", ") + "\n"
 }
 
-func describeNative(d *config.Domain) string {
+func describeNative(d *config.API) string {
 	name, limits := cli.Cell(d.Key), cli.Plural(len(d.AllLimits()), "limit")
 	if d.Name != d.Key {
 		name += " (" + cli.Cell(d.Name) + ")"

@@ -50,12 +50,12 @@ func (a *app) parseFiles(paths []string, recursive bool, flags *documentFlags) (
 		} else if err != nil {
 			return nil, err
 		}
-		key := doc.Domain.Key
+		key := doc.API.Key
 		if earlier := files[key]; earlier != "" {
 			invalid.addTo(p.File, ap.declaredTwice(key, p.File, earlier))
 			continue
 		}
-		files[key], p.publicURLs = p.File, doc.Domain.PublicURLStrings()
+		files[key], p.publicURLs = p.File, doc.API.PublicURLStrings()
 		list, plans = append(list, parsed{doc, p.document, p.File}), append(plans, p)
 	}
 	for _, err := range sharedURLs(plans) {
@@ -73,7 +73,7 @@ func (a *app) parseFiles(paths []string, recursive bool, flags *documentFlags) (
 func conflicts(list []parsed) (found overlay.Problems) {
 	changes, docs := make([]rollout.Change, len(list)), make([]*reader.Document, len(list))
 	for i, p := range list {
-		d := p.Domain
+		d := p.API
 		docs[i] = p.Document
 		changes[i] = rollout.Change{Key: d.Key, URLs: d.PublicURLStrings(), OnlyURLs: d.OnlyPublicURLs, Product: d.Product != nil, Native: p.Native}
 	}

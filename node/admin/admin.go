@@ -127,23 +127,23 @@ type Control interface {
 	// Transfer transfers leadership to the given member, or to any voter if id is empty.
 	Transfer(ctx context.Context, id string) error
 
-	// Domains lists all APIs, sorted by name.
-	Domains(ctx context.Context) ([]catalog.Summary, error)
-	// Domain returns an API's draft and deployed revision.
-	Domain(ctx context.Context, key string) (catalog.Entry, error)
-	// PutDomain saves a validated spec as its API's draft.
-	PutDomain(ctx context.Context, doc *reader.Document, opts PutOptions) (Saved, error)
+	// APIs lists all APIs, sorted by name.
+	APIs(ctx context.Context) ([]catalog.Summary, error)
+	// API returns an API's draft and deployed revision.
+	API(ctx context.Context, key string) (catalog.Entry, error)
+	// PutAPI saves a validated spec as its API's draft.
+	PutAPI(ctx context.Context, doc *reader.Document, opts PutOptions) (Saved, error)
 	// Deployable returns an error if doc cannot be deployed alongside the other APIs. It only consults the
 	// local replica, so call Domain first to bring that up to date.
 	Deployable(doc *reader.Document) error
 	// URLOwner returns the name of the live API that has a public URL, or "" if the URL is free. Like Deployable,
 	// it only consults the local replica.
 	URLOwner(url string) string
-	// DeployDomain deploys a revision, or the draft if revision is 0, and returns once this node serves it. The
+	// DeployAPI deploys a revision, or the draft if revision is 0, and returns once this node serves it. The
 	// precondition is checked atomically with the change. It may also return catalog.ErrNoRevision.
-	DeployDomain(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (Saved, error)
-	// DeleteDomain deletes an API and its quotas. The precondition is checked atomically with the change.
-	DeleteDomain(ctx context.Context, key string, cond catalog.Precondition) error
+	DeployAPI(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (Saved, error)
+	// DeleteAPI deletes an API and its quotas. The precondition is checked atomically with the change.
+	DeleteAPI(ctx context.Context, key string, cond catalog.Precondition) error
 	// Quota returns the current state of a deployed API's limits.
 	Quota(ctx context.Context, key string) ([]quota.Reading, error)
 	ChangeSets
@@ -173,14 +173,14 @@ type Control interface {
 	Ready() (checks []Check, ready bool)
 }
 
-// PutOptions are the options for PutDomain.
+// PutOptions are the options for PutAPI.
 type PutOptions struct {
-	// Deploy also deploys the draft in the same command. PutDomain then returns once this node serves it.
+	// Deploy also deploys the draft in the same command. PutAPI then returns once this node serves it.
 	Deploy bool
-	// MustBeNew makes PutDomain return a Rejection for a conflict if the name is taken. The check is atomic, so
+	// MustBeNew makes PutAPI return a Rejection for a conflict if the name is taken. The check is atomic, so
 	// two attempts to clone an API to the same name cannot both succeed.
 	MustBeNew bool
-	// The If field is a precondition on the draft. It is checked atomically, before MustBeNew, and PutDomain
+	// The If field is a precondition on the draft. It is checked atomically, before MustBeNew, and PutAPI
 	// returns ErrPrecondition if it is not met.
 	If catalog.Precondition
 	// Note and Files are stored with the revision. Files lists the spec's source files.

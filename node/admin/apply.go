@@ -145,7 +145,7 @@ func (a *applyAttempt) run(body api.Apply, note string) (*api.Applied, error) {
 	}
 	by := Origin(ctx)
 	by.Note = note
-	usesSecrets := slices.ContainsFunc(a.documents, func(d *appliedDocument) bool { return len(d.doc.Domain.Secrets) > 0 })
+	usesSecrets := slices.ContainsFunc(a.documents, func(d *appliedDocument) bool { return len(d.doc.API.Secrets) > 0 })
 	pending, err := a.s.Control.ApplyChangeSet(ctx, cluster.ChangeSet{Changes: a.set, By: by, Guarded: usesSecrets || a.r.scope().Limited(), Verify: func() error {
 		now, err := a.s.Control.Catalog(ctx)
 		if err == nil {
@@ -174,7 +174,7 @@ func (a *applyAttempt) addDocument(position int, from api.ApplyDocument) error {
 	if err != nil {
 		return err
 	}
-	key := doc.Domain.Key
+	key := doc.API.Key
 	if err := a.r.reachAll(outlineOf(doc)); err != nil {
 		return err
 	}
@@ -263,7 +263,7 @@ func (a *applyAttempt) check(now *catalog.State) (*catalog.State, error) {
 	units := a.s.checkUnits(a.r, docs, a.deleted)
 	for i, d := range a.documents {
 		d.aboutUnits = units[i].Warnings
-		if denied[d.doc.Domain.Key] == nil {
+		if denied[d.doc.API.Key] == nil {
 			_, err := a.s.checkSecrets(a.r, d.doc, true)
 			a.rejectDocument(i, cmp.Or(err, unitError(units[i])))
 		}
@@ -318,7 +318,7 @@ func (a *applyAttempt) conflict(doc *reader.Document, err error) error {
 	switch {
 	case isTaken:
 		problem = config.Problem{Path: d.urlsPath(), Message: fmt.Sprintf("%s is also a URL of the API %s; a URL can belong to only one API", taken.URL, shown(taken.Key))}
-	case isNamed && named.Owner == doc.Domain.Key:
+	case isNamed && named.Owner == doc.API.Key:
 		problem = config.Problem{Path: d.urlsPath(), Message: fmt.Sprintf("%s begins with the name of the API %s; choose another path, or add a host", named.URL, shown(named.Name))}
 	case isNamed:
 		problem.Message = fmt.Sprintf("the API %s has a URL that begins with /%s; change that URL, or choose another name", shown(named.Owner), named.Name)
@@ -336,11 +336,11 @@ func (a *applyAttempt) describe(after *catalog.State) (*api.Applied, error) {
 		return e, ok && scope.Includes(key)
 	})
 	for _, d := range a.documents {
-		others.documents[d.doc.Domain.Key] = d.doc
+		others.documents[d.doc.API.Key] = d.doc
 	}
 	response := &api.Applied{DeletionWarnings: a.owed, Documents: make([]api.AppliedDocument, len(a.documents)), Deleted: append([]string{}, a.deleted...), Pending: []string{}}
 	for i, d := range a.documents {
-		counted := a.s.countedQuotas(a.r, d.doc.Domain.Key, a.s.liveDialect(a.r, d.doc))
+		counted := a.s.countedQuotas(a.r, d.doc.API.Key, a.s.liveDialect(a.r, d.doc))
 		out := &response.Documents[i]
 		out.Saved = d.respond(d.doc, Saved{}, false, slices.Concat(d.doc.Warnings, d.aboutUnits, d.warnings(d.doc, counted, others)))
 		out.Unchanged = &d.unchanged

@@ -32,7 +32,7 @@ func (s *server) getAudit(r *request) (any, error) {
 	out, units := make([]api.AuditEntry, len(list)), s.Control.Units(r.Context())
 	for i, a := range list {
 		out[i].Audit = api.Audit{
-			At: timeOf(a.At), Name: a.Name, Role: a.Role, Address: a.Address, Action: a.Action, Domain: a.Domain, Revision: a.Revision,
+			At: timeOf(a.At), Name: a.Name, Role: a.Role, Address: a.Address, Action: a.Action, Domain: a.Subject, Revision: a.Revision,
 			Consumer: a.Consumer, Key: a.Key, Label: a.Label, Amount: a.Amount, Detail: a.Detail, Unit: auditUnit(units, &a), TopUpID: a.TopUp,
 		}
 		for _, c := range a.Changes {
@@ -85,7 +85,7 @@ func auditedConsumer(a *store.Audit) (owner, id string) {
 	}
 	owner, id = splitConsumer(name)
 	if owner == "" {
-		owner = a.Domain
+		owner = a.Subject
 	}
 	return owner, id
 }

@@ -97,7 +97,7 @@ func (s *server) restore(r *request) (any, error) {
 	} else if r.Header.Get("Authorization") == "" { // a web page could send such a request
 		return nil, rejection(http.StatusUnsupportedMediaType, "Content-Type is missing: send the backup as application/octet-stream")
 	}
-	domains, err := s.Control.Domains(r.Context())
+	domains, err := s.Control.APIs(r.Context())
 	if err != nil {
 		return nil, err
 	}
@@ -159,7 +159,7 @@ func (s *server) restore(r *request) (any, error) {
 	return api.Restored{
 		SuspensionsLifted: suspensions.Lifted, SuspensionsImposed: suspensions.Imposed, Suspensions: consumers,
 		KeysRestored: restored, KeysEnded: ended, Keys: changed, Warnings: warnings,
-		Index: index, Domains: info.Domains, Pending: pending, CreatedAt: info.CreatedAt.Format(timeForm),
+		Index: index, Domains: info.APIs, Pending: pending, CreatedAt: info.CreatedAt.Format(timeForm),
 		ClusterID: info.ClusterID, BackupIndex: info.Index, Digest: info.Digest,
 	}, nil
 }

@@ -73,7 +73,7 @@ func noBalances(key string) error {
 // listBalances returns a page of balances. The limit bounds the consumers that it examines, so a filtered page can be
 // empty without being the last.
 func (s *server) listBalances(r *request) (any, error) {
-	key, err := r.domainKey()
+	key, err := r.apiName()
 	if err != nil {
 		return nil, err
 	}
@@ -84,7 +84,7 @@ func (s *server) listBalances(r *request) (any, error) {
 	after := r.query["after"]
 	list, prepaid, err := s.Control.Balances(r.Context(), key, after, n)
 	if err != nil {
-		return nil, noDomain(key, err)
+		return nil, noSuchAPI(key, err)
 	}
 	page := api.Balances{Balances: []api.Balance{}}
 	if len(list) == n {
@@ -109,7 +109,7 @@ func (s *server) refund(r *request) (any, error) {
 	var c store.RefundCommand
 	var err error
 	if r.PathValue("id") == "" {
-		c.Product, err = r.domainKey()
+		c.Product, err = r.apiName()
 	} else {
 		c.Product, c.Consumer, err = r.consumer()
 	}

@@ -11,12 +11,12 @@ import (
 // burstWarnings warns if a request to an API can cost more than the burst of a product's bucket, whichever of the two
 // is being deployed. It is not an error, because they may be deployed one at a time.
 func (n *neighbors) burstWarnings(doc *reader.Document) (warnings []config.Problem) {
-	d := doc.Domain
+	d := doc.API
 	limits := d.AllLimits()
 	if d.Product == nil && highestCost(d) <= 1 || d.Product != nil && leastBurst(limits, "") == 0 {
 		return nil
 	}
-	check := func(api *config.Domain, product string, limits []quota.Limit) {
+	check := func(api *config.API, product string, limits []quota.Limit) {
 		if cost, burst := highestCost(api), leastBurst(limits, api.Key); burst > 0 && cost > int64(burst) {
 			warnings = append(warnings, config.Problem{Path: dialectOf(doc).whole(), Message: fmt.Sprintf(
 				"a request to API %q can cost %d units, but product %q has a bucket that counts cost with a burst of only %d, so such a request could never pass; raise the burst",
@@ -41,14 +41,14 @@ func (n *neighbors) burstWarnings(doc *reader.Document) (warnings []config.Probl
 		}
 		read++
 		if api := n.document(other.Key); api != nil {
-			check(api.Domain, d.Key, limits)
+			check(api.API, d.Key, limits)
 		}
 	}
 	return warnings
 }
 
 // highestCost returns the most that a request to the API can take or reserve, or 0 if no route sets a cost.
-func highestCost(api *config.Domain) (most int64) {
+func highestCost(api *config.API) (most int64) {
 	for i := range api.Endpoints {
 		e := &api.Endpoints[i]
 		consider := func(cost *config.UsageCost) {

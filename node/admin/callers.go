@@ -25,7 +25,7 @@ func (s *server) findCaller(r *request, key, name string) (namedCaller, error) {
 	c := namedCaller{key: key, name: name, hides: r.scope().callerFilter(s.Control)}
 	var err error
 	c.consumer, err = s.Control.FindCaller(r.Context(), key, name)
-	if err == nil && c.consumer != nil && !r.scope().Includes(c.consumer.Domain) {
+	if err == nil && c.consumer != nil && !r.scope().Includes(c.consumer.Owner) {
 		err = r.foreignCaller(name)
 	}
 	return c, err
@@ -33,7 +33,7 @@ func (s *server) findCaller(r *request, key, name string) (namedCaller, error) {
 
 // findKey resolves a key's name among the consumers in the token's scope. The result is zero if there is no such key.
 func (s *server) findKey(r *request, key, name string) (catalog.OwnedKey, error) {
-	list := without(s.Control.FindKeys(key, name), func(k catalog.OwnedKey) bool { return !r.scope().Includes(k.Consumer.Domain) })
+	list := without(s.Control.FindKeys(key, name), func(k catalog.OwnedKey) bool { return !r.scope().Includes(k.Consumer.Owner) })
 	switch len(list) {
 	case 0:
 		return catalog.OwnedKey{}, nil
@@ -41,7 +41,7 @@ func (s *server) findKey(r *request, key, name string) (catalog.OwnedKey, error)
 		return list[0], nil
 	}
 	c := list[0].Consumer
-	return catalog.OwnedKey{}, &Rejection{Message: fmt.Sprintf("%d keys have this prefix, so add the consumer, as in %s/%s:%s", len(list), c.Domain, c.ID, list[0].Key.Prefix)}
+	return catalog.OwnedKey{}, &Rejection{Message: fmt.Sprintf("%d keys have this prefix, so add the consumer, as in %s/%s:%s", len(list), c.Owner, c.ID, list[0].Key.Prefix)}
 }
 
 // requireKey is like findKey, but returns HTTP 404 if there is no such key. It doesn't repeat the name, which may be a
@@ -125,14 +125,14 @@ func (c *namedCaller) isForeign(kinds []quota.By) bool {
 func (s *server) counterToChange(r *request, t quota.Target, value []byte) ([]byte, error) {
 	name := string(value)
 	if t.Name.By == quota.ByConsumer {
-		c, err := s.findCaller(r, t.Domain, name)
+		c, err := s.findCaller(r, t.Owner, name)
 		return []byte(c.counted(quota.ByConsumer)), err
 	}
 	if t.Name.By == quota.ByKey {
-		if _, err := s.Control.Domain(r.Context(), t.Domain); err != nil { // this also brings the replica up to date
-			return nil, noDomain(t.Domain, err)
+		if _, err := s.Control.API(r.Context(), t.Owner); err != nil { // this also brings the replica up to date
+			return nil, noSuchAPI(t.Owner, err)
 		}
-		k, err := s.requireKey(r, t.Domain, name)
+		k, err := s.requireKey(r, t.Owner, name)
 		if err != nil {
 			return nil, err
 		}
@@ -142,13 +142,13 @@ func (s *server) counterToChange(r *request, t quota.Target, value []byte) ([]by
 	if !byLabel || !r.scope().Limited() {
 		return value, nil
 	}
-	if _, err := s.Control.Domain(r.Context(), t.Domain); err != nil { // this also brings the replica up to date
-		return nil, noDomain(t.Domain, err)
+	if _, err := s.Control.API(r.Context(), t.Owner); err != nil { // this also brings the replica up to date
+		return nil, noSuchAPI(t.Owner, err)
 	}
 	switch {
-	case r.scope().callerFilter(s.Control)(t.Domain, t.Name.By, name):
+	case r.scope().callerFilter(s.Control)(t.Owner, t.Name.By, name):
 		return nil, r.foreignCaller(name)
-	case s.Control.SharesLabelValue(t.Domain, label, name, r.scope().Includes):
+	case s.Control.SharesLabelValue(t.Owner, label, name, r.scope().Includes):
 		return nil, callerOf(r.Request).outOfScope("consumers of another product also count as %q, so changing their counter requires access to that product", printable(name))
 	}
 	return value, nil

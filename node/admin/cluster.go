@@ -167,8 +167,8 @@ func (s *server) getRegions(r *request) (any, error) {
 	units := s.Control.Units(r.Context())
 	for i, c := range reading.Limits {
 		out.Conditions[i] = api.SharedCondition{
-			Domain: c.Domain, Share: c.Share, NextShare: c.Next, WaitsFor: append([]string{}, c.WaitsFor...), Hint: shareHint(reading.Self, &c, out.Others),
-			Condition: newLimit(reading.Windows[i], units.OfLimit(c.Domain, &c.Limit)),
+			Domain: c.Owner, Share: c.Share, NextShare: c.Next, WaitsFor: append([]string{}, c.WaitsFor...), Hint: shareHint(reading.Self, &c, out.Others),
+			Condition: newLimit(reading.Windows[i], units.OfLimit(c.Owner, &c.Limit)),
 		}
 	}
 	return out, nil
@@ -249,7 +249,7 @@ func (s *server) regionWarnings(doc *reader.Document) (warnings []config.Problem
 		}
 		here := reading()
 		agreed := slices.ContainsFunc(here.Limits, func(live quota.SharedReading) bool {
-			return live.Domain == doc.Domain.Key && live.Limit.Equal(*c) && len(live.WaitsFor) == 0
+			return live.Owner == doc.API.Key && live.Limit.Equal(*c) && len(live.WaitsFor) == 0
 		})
 		for _, name := range here.unreachable() {
 			effect := "the new limit and shares cannot take effect before it responds, and requests that this region has no units for fail with HTTP 503 (error 50300)"
@@ -280,7 +280,7 @@ func (r *RegionsReading) unreachable() (names []string) {
 func eachShared(doc *reader.Document, visit func(c *quota.Limit, path string)) {
 	d := dialectOf(doc)
 	at := map[string]int{} // limits seen so far, by endpoint
-	for _, c := range doc.Domain.AllLimits() {
+	for _, c := range doc.API.AllLimits() {
 		i := at[c.Endpoint]
 		at[c.Endpoint]++
 		if len(c.Regions) == 0 {

@@ -25,7 +25,7 @@ func (f *fakeControl) Regions() RegionsReading {
 	return RegionsReading{
 		RegionsReading: quota.RegionsReading{
 			Self: "eu", Others: []quota.RegionReading{{Name: "ap", Removed: true}, {Name: "us", Heard: true}},
-			Limits: []quota.SharedReading{{Domain: "shop", Limit: r.Limit, Share: 400, Next: 500, WaitsFor: []string{"us"}}},
+			Limits: []quota.SharedReading{{Owner: "shop", Limit: r.Limit, Share: 400, Next: 500, WaitsFor: []string{"us"}}},
 		},
 		Contacts: []link.Contact{{Region: "sa", Addresses: []string{"https://sa:1"}, Err: "no route"}, {Region: "us", Addresses: []string{"https://us:1"}, Last: time.UnixMilli(1_500_000_000_000), RoundTrip: 150500 * time.Microsecond}},
 		Windows:  []quota.Reading{r},

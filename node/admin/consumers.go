@@ -52,7 +52,7 @@ type Imported struct {
 func (s *server) changeConsumer(r *request, c catalog.ConsumerCommand) ([]string, error) {
 	pending, err := s.Control.ChangeConsumer(r.Context(), c)
 	if err != nil {
-		return nil, noConsumer(c.Domain, c.ID, s.inUnitOf(r, c.Domain, err))
+		return nil, noConsumer(c.Owner, c.ID, s.inUnitOf(r, c.Owner, err))
 	}
 	return append([]string{}, pending...), nil
 }
@@ -77,7 +77,7 @@ func (r *request) consumersPerPage() (int, error) {
 }
 
 func (s *server) listConsumers(r *request) (any, error) {
-	key, err := r.domainKey()
+	key, err := r.apiName()
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func (s *server) listConsumers(r *request) (any, error) {
 	by.Label = catalog.Label{Name: strings.ToLower(name), Value: value}
 	list, err := s.Control.Consumers(r.Context(), key, by, n)
 	if err != nil {
-		return nil, noDomain(key, err)
+		return nil, noSuchAPI(key, err)
 	}
 	return s.describeConsumers(r, list...)
 }
@@ -109,7 +109,7 @@ func newConsumer(c *catalog.Consumer) api.Consumer {
 
 // consumer returns the API name and consumer ID from the path.
 func (r *request) consumer() (key, id string, err error) {
-	if key, err = r.domainKey(); err != nil {
+	if key, err = r.apiName(); err != nil {
 		return "", "", err
 	}
 	id = r.PathValue("id")
@@ -145,7 +145,7 @@ func (s *server) deleteConsumer(r *request) (any, error) {
 		return nil, err
 	}
 	warnings := s.owedWarnings(r, key, id)
-	pending, err := s.changeConsumer(r, catalog.ConsumerCommand{Op: catalog.DeleteConsumer, Domain: key, ID: id})
+	pending, err := s.changeConsumer(r, catalog.ConsumerCommand{Op: catalog.DeleteConsumer, Owner: key, ID: id})
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +160,7 @@ func noConsumer(key, id string, err error) error {
 	case errors.Is(err, catalog.ErrNoKey):
 		return notFound("consumer %q has no such key", id)
 	}
-	return noDomain(key, err)
+	return noSuchAPI(key, err)
 }
 
 // maxConsumerBody is large enough for a consumer with the maximum number of labels.
@@ -188,7 +188,7 @@ func (s *server) putConsumer(r *request) (any, error) {
 		err = sold.rejection() // an existing consumer can still be changed, for example to prepare its move
 	}
 	if err != nil {
-		return nil, noDomain(key, err)
+		return nil, noSuchAPI(key, err)
 	}
 	put.MustBeNew = r.cond.Absent
 	pending, err := s.changeConsumer(r, put)
@@ -218,7 +218,7 @@ func (r *request) consumerChange(key, id string) (put catalog.ConsumerCommand, p
 	var labels json.RawMessage
 	problems, err = r.object(maxConsumerBody, field{"id", &given}, field{"name", &name}, field{"plan", &plan},
 		field{"labels", &labels}, field{"claimValue", &claim}, field{"suspended", &suspended})
-	put = catalog.ConsumerCommand{Op: catalog.PutConsumer, Domain: key, ID: id}
+	put = catalog.ConsumerCommand{Op: catalog.PutConsumer, Owner: key, ID: id}
 	if err != nil {
 		return put, nil, err
 	}
@@ -285,7 +285,7 @@ func readLabels(raw json.RawMessage, problems []config.Problem) (list []catalog.
 // consumerWarnings warns about consumer settings that have no effect: keys for an API that requires none, a
 // plan that no quota defines, or a claim value that is never checked.
 func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.ConsumerCommand) (warnings []config.Problem) {
-	e, err := s.Control.Domain(r.Context(), c.Domain)
+	e, err := s.Control.API(r.Context(), c.Owner)
 	if err != nil {
 		return nil // the change has already succeeded
 	}
@@ -318,7 +318,7 @@ func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.
 		return warnings
 	}
 	doc, err := formats.Parse(stored, reader.Options{})
-	if err == nil && doc.Domain.Plugins.APIKey == nil {
+	if err == nil && doc.API.Plugins.APIKey == nil {
 		warn("$.keys", "keys have no effect: %s", dialectOf(doc).pick("the API's document does not have the "+config.PluginAPIKey+" plugin", "the API does not have auth: apiKey"))
 	}
 	return warnings
@@ -335,7 +335,7 @@ func (s *server) plansWithoutLimits(e *catalog.Entry) []string {
 	if doc == nil {
 		return nil
 	}
-	return slices.AppendSeq(slices.Collect(maps.Keys(doc.Domain.KeyLifetime.Plans)), maps.Keys(doc.Domain.Grants.Plans))
+	return slices.AppendSeq(slices.Collect(maps.Keys(doc.API.KeyLifetime.Plans)), maps.Keys(doc.API.Grants.Plans))
 }
 
 // plansOf returns the consumer plans that the limits define.
@@ -356,7 +356,7 @@ func plansOf(lists ...[]quota.Limit) (names []string) {
 func isAPI(d *catalog.Summary) bool { return d.Offer == nil && !config.IsLimitsKey(d.Key) }
 
 func (s *server) listProducts(r *request) (any, error) {
-	all, err := s.Control.Domains(r.Context())
+	all, err := s.Control.APIs(r.Context())
 	list := []api.Product{}
 	for _, d := range all {
 		if d.Offer == nil {
@@ -376,7 +376,7 @@ func (s *server) listProducts(r *request) (any, error) {
 
 // productsWith returns the deployed products that list an API, or nil if the lookup fails.
 func (s *server) productsWith(r *request, key string) (list []string) {
-	all, err := s.Control.Domains(r.Context())
+	all, err := s.Control.APIs(r.Context())
 	if err != nil {
 		return nil
 	}

@@ -24,7 +24,7 @@ const maxListed = 1000
 
 // importConsumers handles a bulk consumer import.
 func (s *server) importConsumers(r *request) (any, error) {
-	key, err := r.domainKey()
+	key, err := r.apiName()
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func (s *server) importConsumers(r *request) (any, error) {
 	}
 	done, err := s.Control.TakeIn(r.Context(), key, list, r.query.is("dryRun"))
 	if err != nil {
-		return nil, noDomain(key, err)
+		return nil, noSuchAPI(key, err)
 	}
 	if done.Faults != nil {
 		for _, f := range done.Faults {
@@ -226,7 +226,7 @@ func (s *server) importWarnings(r *request, key string, list []catalog.ConsumerI
 	}
 	warnings := []config.Problem{}
 	for _, plan := range slices.Sorted(maps.Keys(plans)) {
-		for _, w := range s.consumerWarnings(r, &catalog.Consumer{Domain: key}, &catalog.ConsumerCommand{Plan: plan}) {
+		for _, w := range s.consumerWarnings(r, &catalog.Consumer{Owner: key}, &catalog.ConsumerCommand{Plan: plan}) {
 			w.Path = "$.consumers"
 			if !slices.Contains(warnings, w) {
 				warnings = append(warnings, w)
@@ -376,7 +376,7 @@ func (ir *importReader) clearLabels() error {
 
 // moveConsumers moves an API's consumers to a product.
 func (s *server) moveConsumers(r *request) (any, error) {
-	key, err := r.domainKey()
+	key, err := r.apiName()
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ type sellers struct {
 // sellersOf returns the products that sell an API. There are none for a product or an unknown name.
 func (s *server) sellersOf(r *request, key string) (sellers, error) {
 	found := sellers{api: key}
-	all, err := s.unfiltered.Domains(r.Context())
+	all, err := s.unfiltered.APIs(r.Context())
 	if err != nil {
 		return found, err
 	}

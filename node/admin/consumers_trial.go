@@ -17,7 +17,7 @@ func (s *server) trialWarnings(r *request, before, after *catalog.Consumer) (war
 	if before == nil || before.Plan == after.Plan {
 		return nil
 	}
-	lifetime, _ := s.keyLifetime(r, after.Domain) // if it is unknown, every expiry is worth a warning
+	lifetime, _ := s.keyLifetime(r, after.Owner) // if it is unknown, every expiry is worth a warning
 	now := s.Clock()
 	for _, k := range trialKeys(before, after.Plan, lifetime, now) {
 		expires := "still expires"
@@ -26,7 +26,7 @@ func (s *server) trialWarnings(r *request, before, after *catalog.Consumer) (war
 		}
 		warnings = append(warnings, config.Problem{Path: "$.plan", Message: fmt.Sprintf(
 			"the key %s… %s at %v, because a new plan doesn't extend existing keys; to keep it working, run tollgate keys put %s %s %[1]s --expires %[6]s",
-			k.Prefix, expires, k.Expires(), after.Domain, after.ID, longestExpiry(lifetime.For(after.Plan)))})
+			k.Prefix, expires, k.Expires(), after.Owner, after.ID, longestExpiry(lifetime.For(after.Plan)))})
 	}
 	return warnings
 }

@@ -67,7 +67,7 @@ func (c *customer) validKeys() (list []*catalog.Key) {
 // destinationsOf returns an API's routes, apart from the closed, free and public ones. Routes without their own limits,
 // scopes or backends share their destinations if they cost the same. A route whose cost depends on the request has one
 // destination for the cheapest request, and others for the requests that leave their size open, as most clients do.
-func destinationsOf(d *config.Domain) (list []destination) {
+func destinationsOf(d *config.API) (list []destination) {
 	plain := map[[2]uint64]bool{}
 	for i := range d.Endpoints {
 		e := &d.Endpoints[i]

@@ -29,7 +29,7 @@ func (c *customer) apiObstacles(attempts []attempt) (list []obstacle) {
 }
 
 // hasHealthCheck reports whether any of an API's backends is probed.
-func hasHealthCheck(d *config.Domain) bool {
+func hasHealthCheck(d *config.API) bool {
 	probed := func(p *config.HTTPProxy) bool { return p != nil && p.HealthCheck != nil }
 	return probed(d.Plugins.HTTPProxy) || slices.ContainsFunc(d.Endpoints, func(e config.Endpoint) bool { return probed(e.Plugins.HTTPProxy) })
 }
@@ -51,7 +51,7 @@ func (c *customer) strandedNodes(to *destination) (nodes []string) {
 	}
 	targets, down := to.targets(), map[string]int{}
 	for _, t := range c.down {
-		if t.Domain != to.api || !slices.Contains(targets, t.Target) {
+		if t.API != to.api || !slices.Contains(targets, t.Target) {
 			continue
 		}
 		down[t.Node]++

@@ -44,7 +44,7 @@ func (s *server) searchConsumers(r *request) (any, error) {
 	if r.query["limit"] == "" {
 		n = defaultFound
 	}
-	domains, err := s.Control.Domains(r.Context())
+	domains, err := s.Control.APIs(r.Context())
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func (s *server) searchConsumers(r *request) (any, error) {
 	best = best[:min(n, len(best))]
 	described, err := s.describeConsumers(r, best...)
 	for i := range described {
-		out.Consumers = append(out.Consumers, api.FoundConsumer{Domain: best[i].Domain, Consumer: described[i]})
+		out.Consumers = append(out.Consumers, api.FoundConsumer{Domain: best[i].Owner, Consumer: described[i]})
 	}
 	return out, err
 }

@@ -21,9 +21,9 @@ type customer struct {
 	*catalog.Consumer
 	now time.Time
 	// owner is the live revision of the consumer's API or product, or nil.
-	owner *config.Domain
+	owner *config.API
 	// apis lists the live APIs that identify the consumer, apart from the hidden ones outside the token's scope.
-	apis   []*config.Domain
+	apis   []*config.API
 	hidden []string
 	// exclusive names the product that keeps the API from having its own consumers, if any.
 	exclusive string
@@ -59,16 +59,16 @@ func (s *server) getConsumerStatus(r *request) (any, error) {
 	if err != nil {
 		return nil, noConsumer(key, id, err)
 	}
-	e, err := s.Control.Domain(r.Context(), key)
+	e, err := s.Control.API(r.Context(), key)
 	if err != nil {
-		return nil, noDomain(key, err)
+		return nil, noSuchAPI(key, err)
 	}
 	sold, err := s.sellersOf(r, key)
 	if err != nil {
 		return nil, err
 	}
 	live := s.Control.Units(r.Context())
-	c := &customer{Consumer: who, owner: live.Domain(key), exclusive: sold.exclusive}
+	c := &customer{Consumer: who, owner: live.API(key), exclusive: sold.exclusive}
 	c.findAPIs(live, r.scope())
 	missing, err := s.readCounters(r, c, live)
 	if err != nil {
@@ -93,7 +93,7 @@ func (s *server) getConsumerStatus(r *request) (any, error) {
 	terms := c.owner
 	if terms == nil { // consumers can be set up before the first deploy
 		if draft := s.reread(e.Draft); draft != nil {
-			terms = draft.Domain
+			terms = draft.API
 		}
 	}
 	if terms != nil {
@@ -110,7 +110,7 @@ func (c *customer) findAPIs(live *currency.Index, scope Scope) {
 	if c.owner == nil {
 		return
 	}
-	all := []*config.Domain{c.owner}
+	all := []*config.API{c.owner}
 	if c.owner.Product != nil {
 		all = live.APIsOf(c.owner.Product)
 	}
@@ -134,7 +134,7 @@ func (c *customer) hasToken() bool {
 func (s *server) readCounters(r *request, c *customer, live *currency.Index) (missing []string, err error) {
 	owners := c.apis
 	if c.owner != nil && c.owner.Product != nil {
-		owners = append([]*config.Domain{c.owner}, owners...)
+		owners = append([]*config.API{c.owner}, owners...)
 	}
 	limits, uses, silent := make([][]quota.Limit, len(owners)), make([][]slots.Use, len(owners)), make([][]string, len(owners))
 	var limited []string
@@ -166,8 +166,8 @@ func (s *server) readCounters(r *request, c *customer, live *currency.Index) (mi
 		}
 	}
 	prepaid := c.owner != nil && c.owner.Product != nil && c.owner.Product.Prepaid
-	if b := view.Balance(c.Domain, c.ID); prepaid || !isUnused(&b) {
-		c.balance = new(newBalance(c.Domain, c.ID, &b, live.OfCost(c.Domain), prepaid, true))
+	if b := view.Balance(c.Owner, c.ID); prepaid || !isUnused(&b) {
+		c.balance = new(newBalance(c.Owner, c.ID, &b, live.OfCost(c.Owner), prepaid, true))
 	}
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(silent...)))), nil
 }
@@ -176,7 +176,7 @@ func isInFlight(l quota.Limit) bool { return l.InFlight }
 
 // planAt returns the plan that selects the value of a limit at an API or product.
 func (c *customer) planAt(key string, l *quota.Limit) string {
-	if l.PlanClaim != "" || c.Domain != key && c.Former != key {
+	if l.PlanClaim != "" || c.Owner != key && c.Former != key {
 		return ""
 	}
 	return c.Plan
@@ -199,8 +199,8 @@ func (c *customer) identities(key string, by quota.By) (list []counterOwner) {
 		return []counterOwner{{}}
 	case quota.ByConsumer:
 		name := c.ID
-		if c.Domain != key {
-			name = c.Domain + "/" + c.ID
+		if c.Owner != key {
+			name = c.Owner + "/" + c.ID
 		}
 		return []counterOwner{{c.CounterName(key), name}}
 	case quota.ByKey:

@@ -96,11 +96,11 @@ func (c *customer) accountObstacles() (list []obstacle) {
 	}
 	switch {
 	case c.owner == nil:
-		add(0, "Deploy it.", "No revision of %s is live.", c.Domain)
+		add(0, "Deploy it.", "No revision of %s is live.", c.Owner)
 	case c.exclusive != "":
-		add(apierror.ProductRequired.Code, "Move the customer to the product.", "%s is sold only through the product %s.", c.Domain, c.exclusive)
+		add(apierror.ProductRequired.Code, "Move the customer to the product.", "%s is sold only through the product %s.", c.Owner, c.exclusive)
 	case len(c.apis)+len(c.hidden) == 0:
-		add(0, "Deploy an API with auth: apiKey.", "%s has no live API that checks API keys, so no request counts as this customer's.", c.Domain)
+		add(0, "Deploy an API with auth: apiKey.", "%s has no live API that checks API keys, so no request counts as this customer's.", c.Owner)
 	}
 	switch {
 	case c.validKeys() != nil || c.hasToken():
@@ -119,7 +119,7 @@ func (c *customer) accountNotes() []string {
 	notes := []string{}
 	fromPlan := func(l appliedLimit) bool { return l.Source == api.SourcePlan }
 	if c.Plan != "" && c.owner != nil && !slices.Contains(c.owner.PlanNames(), c.Plan) && !slices.ContainsFunc(c.limits, fromPlan) {
-		notes = append(notes, fmt.Sprintf("%s has no plan named %s, so its defaults apply.", c.Domain, c.Plan))
+		notes = append(notes, fmt.Sprintf("%s has no plan named %s, so its defaults apply.", c.Owner, c.Plan))
 	}
 	if c.validKeys() == nil && !c.hasToken() { // an obstacle says so
 		return notes
@@ -239,7 +239,7 @@ func (c *customer) counts(l *appliedLimit, a attempt) bool {
 	if l.counterID != "" && (a.key == nil || a.key.CounterID() != l.counterID) {
 		return false
 	}
-	if l.Domain == c.Domain && c.owner.Product != nil {
+	if l.Domain == c.Owner && c.owner.Product != nil {
 		return !l.reading.Excepts(a.api)
 	}
 	return l.Domain == a.api && (l.Endpoint == "" || a.endpoint != nil && a.endpoint.RouteID() == l.Endpoint)
@@ -324,7 +324,7 @@ func (c *customer) whose(l *appliedLimit) (text string) {
 	if l.Endpoint != "" {
 		text = " for " + l.Endpoint
 	}
-	if l.Domain != c.Domain {
+	if l.Domain != c.Owner {
 		text += " on " + l.Domain
 	}
 	label, byLabel := l.reading.By.Label()
@@ -338,7 +338,7 @@ func (c *customer) whose(l *appliedLimit) (text string) {
 	case l.reading.By == quota.ByAll:
 		return text + ", which all customers share,"
 	case l.reading.By == quota.ByKey:
-		return text + " for the API key " + strings.TrimPrefix(l.Caller, c.Domain+"/")
+		return text + " for the API key " + strings.TrimPrefix(l.Caller, c.Owner+"/")
 	}
 	return text
 }

@@ -32,7 +32,7 @@ type dialect struct {
 // liveDialect is like dialectOf, for messages that also describe the limits of the live revision.
 func (s *server) liveDialect(r *request, doc *reader.Document) dialect {
 	d := dialectOf(doc)
-	d.live, d.key = s.Control.Units(r.Context()), doc.Domain.Key
+	d.live, d.key = s.Control.Units(r.Context()), doc.API.Key
 	return d
 }
 
@@ -42,11 +42,11 @@ func (d dialect) unitOf(l *quota.Limit) config.Unit { return d.live.OfLimit(d.ke
 func (d dialect) spell(l *quota.Limit) string { return d.unitOf(l).SpellLimit(l, l.Max) }
 
 func dialectOf(doc *reader.Document) dialect {
-	d := dialect{native: doc.Native, product: doc.Domain.Product != nil, root: "$.apis", level: store.FeatureLevel(doc.Needs)}
+	d := dialect{native: doc.Native, product: doc.API.Product != nil, root: "$.apis", level: store.FeatureLevel(doc.Needs)}
 	if d.product {
 		d.root = "$.products"
 	}
-	d.root += step(doc.Domain.Key)
+	d.root += step(doc.API.Key)
 	return d
 }
 
@@ -104,7 +104,7 @@ func (d dialect) limitsPath(c *quota.Limit) string {
 }
 
 // notes returns remarks about an imported API that don't indicate a problem. Some only apply if the API is new.
-func (d dialect) notes(api *config.Domain, isNew bool) (notes []config.Problem) {
+func (d dialect) notes(api *config.API, isNew bool) (notes []config.Problem) {
 	if !d.native {
 		notes = toast.PublicNotes(api)
 		if isNew {

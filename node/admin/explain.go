@@ -57,7 +57,7 @@ func (s *server) explain(r *request) (any, error) {
 		return nil, invalidInput("the explain request", problems)
 	}
 	e, err := s.Control.Explain(r.Context(), asked)
-	if r.scope().Limited() && (err == nil || e.Domain != nil) {
+	if r.scope().Limited() && (err == nil || e.API != nil) {
 		if err := permitExplanation(r, &e); err != nil {
 			return nil, err
 		}

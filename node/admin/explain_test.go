@@ -53,7 +53,7 @@ func TestExplain(t *testing.T) {
 func TestExplanation(t *testing.T) {
 	fake := newFake()
 	fake.explanation = proxy.Explanation{
-		Domain:   &proxy.ExplainedDomain{Key: "shop", Name: "Shop"},
+		API:      &proxy.ExplainedAPI{Key: "shop", Name: "Shop"},
 		Plugins:  []plugin.Finding{{Plugins: []string{"HMAC"}, Decision: plugin.Rejected, Reason: "<why>", StringToSign: "GET\n/x\n"}},
 		Response: &plugin.Response{Status: 401},
 	}

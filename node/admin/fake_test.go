@@ -81,7 +81,7 @@ func (f *fakeControl) Transfer(ctx context.Context, id string) error {
 	return f.note(ctx, "transfer %q", id)
 }
 
-func (f *fakeControl) Domains(ctx context.Context) ([]catalog.Summary, error) {
+func (f *fakeControl) APIs(ctx context.Context) ([]catalog.Summary, error) {
 	var list []catalog.Summary
 	for _, key := range slices.Sorted(maps.Keys(f.domains)) {
 		e := f.domains[key]
@@ -94,7 +94,7 @@ func (f *fakeControl) Domains(ctx context.Context) ([]catalog.Summary, error) {
 	return list, f.note(ctx, "domains")
 }
 
-func (f *fakeControl) Domain(ctx context.Context, key string) (catalog.Entry, error) {
+func (f *fakeControl) API(ctx context.Context, key string) (catalog.Entry, error) {
 	if err := f.note(ctx, "domain %s", key); err != nil {
 		return catalog.Entry{}, err
 	}
@@ -105,8 +105,8 @@ func (f *fakeControl) Domain(ctx context.Context, key string) (catalog.Entry, er
 	return e, nil
 }
 
-func (f *fakeControl) PutDomain(ctx context.Context, doc *reader.Document, opts PutOptions) (Saved, error) {
-	key, from := doc.Domain.Key, ""
+func (f *fakeControl) PutAPI(ctx context.Context, doc *reader.Document, opts PutOptions) (Saved, error) {
+	key, from := doc.API.Key, ""
 	if opts.Files != nil {
 		from = fmt.Sprintf(" from %q", opts.Files)
 	}
@@ -127,7 +127,7 @@ func (f *fakeControl) Deployable(*reader.Document) error { return nil }
 
 func (f *fakeControl) URLOwner(string) string { return "" }
 
-func (f *fakeControl) DeployDomain(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (Saved, error) {
+func (f *fakeControl) DeployAPI(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (Saved, error) {
 	asked := "deploy " + key
 	if revision != 0 {
 		asked += fmt.Sprintf(", revision %d", revision)
@@ -177,19 +177,19 @@ func (f *fakeControl) Restore(ctx context.Context, b *store.Restorable) (uint64,
 }
 
 func (f *fakeControl) Rejections(ctx context.Context, q RejectionsQuery) (history.Result, []string, error) {
-	return history.Result{}, nil, f.note(ctx, "rejections %s %s", q.Domain, q.ID)
+	return history.Result{}, nil, f.note(ctx, "rejections %s %s", q.APIOrProduct, q.ID)
 }
 
 func (f *fakeControl) Audit(ctx context.Context, n int) ([]store.Audit, error) {
 	by := Origin(ctx)
 	list := []store.Audit{
-		{At: 1700000000000, Name: by.Name, Role: by.Role, Address: by.Address, Action: store.ActionDeploy, Domain: "shop", Revision: 3},
-		{At: 1600000000000, Name: "kim", Role: "admin", Address: "192.0.2.1", Action: store.ActionLeave, Domain: "n3"},
+		{At: 1700000000000, Name: by.Name, Role: by.Role, Address: by.Address, Action: store.ActionDeploy, Subject: "shop", Revision: 3},
+		{At: 1600000000000, Name: "kim", Role: "admin", Address: "192.0.2.1", Action: store.ActionLeave, Subject: "n3"},
 	}
 	return list[:min(n, len(list))], f.note(ctx, "audit %d", n)
 }
 
-func (f *fakeControl) DeleteDomain(ctx context.Context, key string, cond catalog.Precondition) error {
+func (f *fakeControl) DeleteAPI(ctx context.Context, key string, cond catalog.Precondition) error {
 	if err := f.note(ctx, "delete %s", key); err != nil {
 		return err
 	}
@@ -248,7 +248,7 @@ func (f *fakeControl) FindCaller(_ context.Context, key, name string) (*catalog.
 		return nil, nil
 	}
 	who := *kim
-	who.Domain = key
+	who.Owner = key
 	return &who, nil
 }
 
@@ -257,11 +257,11 @@ func (f *fakeControl) InFlight(_ context.Context, _ string) ([]quota.Limit, []sl
 }
 
 func (f *fakeControl) ResetQuota(ctx context.Context, t quota.Target, value []byte) error {
-	return f.note(ctx, "reset %s %+v %x of %d", t.Domain, t.Name, value, t.Window)
+	return f.note(ctx, "reset %s %+v %x of %d", t.Owner, t.Name, value, t.Window)
 }
 
 func (f *fakeControl) AdjustQuota(ctx context.Context, t quota.Target, value []byte, add int64) error {
-	return f.note(ctx, "adjust %s %+v %x of %d by %d", t.Domain, t.Name, value, t.Window, add)
+	return f.note(ctx, "adjust %s %+v %x of %d by %d", t.Owner, t.Name, value, t.Window, add)
 }
 
 func (f *fakeControl) Consumers(ctx context.Context, domain string, by catalog.ConsumerSearch, n int) ([]*catalog.Consumer, error) {
@@ -269,7 +269,7 @@ func (f *fakeControl) Consumers(ctx context.Context, domain string, by catalog.C
 }
 
 // kim is a consumer with a key.
-var kim = &catalog.Consumer{Domain: "shop", ID: "kim", Plan: "pro", Keys: []catalog.Key{{Prefix: "tg_12345678", Created: 1_500_000_000_000}}}
+var kim = &catalog.Consumer{Owner: "shop", ID: "kim", Plan: "pro", Keys: []catalog.Key{{Prefix: "tg_12345678", Created: 1_500_000_000_000}}}
 
 func (f *fakeControl) Consumer(ctx context.Context, domain, id string) (*catalog.Consumer, error) {
 	if id != kim.ID {
@@ -284,7 +284,7 @@ func (f *fakeControl) ChangeConsumer(ctx context.Context, c catalog.ConsumerComm
 		own.Keys = append(own.Keys[:1:1], catalog.Key{Prefix: c.Prefix, Digest: c.Digest, Created: 1_600_000_000_000})
 		kim = &own
 	}
-	return f.pending, f.note(ctx, "change %d of %s in %s", c.Op, c.ID, c.Domain)
+	return f.pending, f.note(ctx, "change %d of %s in %s", c.Op, c.ID, c.Owner)
 }
 
 func (f *fakeControl) TakeIn(ctx context.Context, domain string, list []catalog.ConsumerImport, dryRun bool) (Imported, error) {
@@ -296,7 +296,7 @@ func (f *fakeControl) MoveConsumers(ctx context.Context, domain, product string)
 }
 
 func (f *fakeControl) Usage(ctx context.Context, q usage.Query, by usage.Group, zone *time.Location) (usage.Sums, bool, error) {
-	if err := f.note(ctx, "usage %s of %s from %s to %s by %q in %s", q.Caller, q.Domain, q.From.Format(time.RFC3339), q.To.Format(time.RFC3339), by, zone); err != nil {
+	if err := f.note(ctx, "usage %s of %s from %s to %s by %q in %s", q.Caller, q.Owner, q.From.Format(time.RFC3339), q.To.Format(time.RFC3339), by, zone); err != nil {
 		return usage.Sums{}, false, err
 	}
 	return usage.Sums{
@@ -310,7 +310,7 @@ func (f *fakeControl) Stats(ctx context.Context, q stats.Query) ([]stats.Point, 
 	if err := f.note(ctx, "stats %+v", q); err != nil {
 		return nil, nil, err
 	}
-	if _, ok := f.domains[q.Domain]; !ok {
+	if _, ok := f.domains[q.API]; !ok {
 		return nil, nil, ErrNotFound
 	}
 	return f.points, f.pending, nil

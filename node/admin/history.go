@@ -125,8 +125,8 @@ const (
 	maxPathKey = 200
 )
 
-// diffDomain compares the draft with the deployed revision, or any two revisions.
-func (s *server) diffDomain(r *request) (any, error) {
+// diffAPI compares the draft with the deployed revision, or any two revisions.
+func (s *server) diffAPI(r *request) (any, error) {
 	entry, err := s.entry(r)
 	if err != nil {
 		return nil, err

@@ -45,12 +45,12 @@ func (s *server) addKey(r *request, rotate bool) (done api.KeyRotation, err erro
 	if err != nil {
 		return done, err
 	}
-	if policy.Lifetime, err = s.keyLifetime(r, add.Domain); err != nil {
+	if policy.Lifetime, err = s.keyLifetime(r, add.Owner); err != nil {
 		return done, err
 	}
-	c, err := s.Control.Consumer(r.Context(), add.Domain, add.ID)
+	c, err := s.Control.Consumer(r.Context(), add.Owner, add.ID)
 	if err != nil {
-		return done, noConsumer(add.Domain, add.ID, err)
+		return done, noConsumer(add.Owner, add.ID, err)
 	}
 	if add.Expires, err = policy.Expiry(c.Plan, add.Expires); err != nil {
 		return done, invalidInput("the new key", []config.Problem{{Path: "$.expires", Message: err.Error()}})
@@ -61,10 +61,10 @@ func (s *server) addKey(r *request, rotate bool) (done api.KeyRotation, err erro
 	if done.Warnings, err = s.checkKeySettings(r, c, &add.Key); err != nil {
 		return done, err
 	}
-	if err := s.checkBudgetUnit(r, add.Domain, unit, add.Key.Budget); err != nil {
+	if err := s.checkBudgetUnit(r, add.Owner, unit, add.Key.Budget); err != nil {
 		return done, err
 	}
-	sold, err := s.checkSold(r, add.Domain)
+	sold, err := s.checkSold(r, add.Owner)
 	if err != nil {
 		return done, err
 	}
@@ -78,12 +78,12 @@ func (s *server) addKey(r *request, rotate bool) (done api.KeyRotation, err erro
 	}
 	var keys []api.Key
 	if rotate {
-		c, keys, err = s.keysOf(r, add.Domain, add.ID)
+		c, keys, err = s.keysOf(r, add.Owner, add.ID)
 	} else { // the response has no budgets
-		c, err = s.Control.Consumer(r.Context(), add.Domain, add.ID)
+		c, err = s.Control.Consumer(r.Context(), add.Owner, add.ID)
 	}
 	if err != nil {
-		return done, noConsumer(add.Domain, add.ID, err)
+		return done, noConsumer(add.Owner, add.ID, err)
 	}
 	i := slices.IndexFunc(c.Keys, func(k catalog.Key) bool { return k.Prefix == add.Prefix })
 	if i < 0 {
@@ -102,7 +102,7 @@ func (s *server) addKey(r *request, rotate bool) (done api.KeyRotation, err erro
 // keyAddition parses an api.KeyRequest. It also returns the key if it had to generate one.
 func (r *request) keyAddition(rotate bool, now time.Time, unit *statedUnit) (add catalog.ConsumerCommand, made string, err error) {
 	add.Op = catalog.AddKey
-	if add.Domain, add.ID, err = r.consumer(); err != nil {
+	if add.Owner, add.ID, err = r.consumer(); err != nil {
 		return add, "", err
 	}
 	var given, prefix, expires, overlap, replaces *string
@@ -196,9 +196,9 @@ func futureExpiry(text string, now time.Time, bad func(path, message string)) ca
 
 // keyLifetime returns the keyLifetime of an API or product.
 func (s *server) keyLifetime(r *request, key string) (config.KeyLifetime, error) {
-	e, err := s.Control.Domain(r.Context(), key)
+	e, err := s.Control.API(r.Context(), key)
 	if err != nil {
-		return config.KeyLifetime{}, noDomain(key, err)
+		return config.KeyLifetime{}, noSuchAPI(key, err)
 	}
 	return keyLifetime(&e)
 }
@@ -220,7 +220,7 @@ func keyLifetime(e *catalog.Entry) (none config.KeyLifetime, _ error) {
 	if err != nil {
 		return none, fmt.Errorf("cannot read the keyLifetime of %s: %v", e.Key, err)
 	}
-	return doc.Domain.KeyLifetime, nil
+	return doc.API.KeyLifetime, nil
 }
 
 // importExpiries validates and converts the expiries in an import row, given its keys.
@@ -275,7 +275,7 @@ func (s *server) deleteKey(r *request) (any, error) {
 		return nil, err
 	}
 	prefix := r.PathValue("prefix")
-	remove := catalog.ConsumerCommand{Op: catalog.DeleteKey, Domain: key, ID: id, Prefix: prefix}
+	remove := catalog.ConsumerCommand{Op: catalog.DeleteKey, Owner: key, ID: id, Prefix: prefix}
 	if err := remove.Check(); err != nil {
 		return nil, notFound("consumer %q has no key %q", id, printable(prefix))
 	}

@@ -39,7 +39,7 @@ func (s *server) describeConsumers(r *request, list ...*catalog.Consumer) (out [
 		for at := range c.Keys {
 			out[i].Keys[at] = describeKey(&c.Keys[at], budgets)
 			if budget := &out[i].Keys[at].Budget; budget.Units != 0 {
-				budget.Unit = s.Control.Units(r.Context()).OfCost(c.Domain)
+				budget.Unit = s.Control.Units(r.Context()).OfCost(c.Owner)
 			}
 		}
 	}

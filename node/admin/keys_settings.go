@@ -58,16 +58,16 @@ func (s *server) checkKeySettings(r *request, c *catalog.Consumer, k *catalog.Ke
 	if k.Budget == 0 && k.Scopes == nil {
 		return nil, nil
 	}
-	e, err := s.Control.Domain(r.Context(), c.Domain)
+	e, err := s.Control.API(r.Context(), c.Owner)
 	if err != nil {
-		return nil, noDomain(c.Domain, err)
+		return nil, noSuchAPI(c.Owner, err)
 	}
 	stored, err := governing(&e).JSON()
 	if err != nil {
 		return nil, err
 	}
 	if !formats.IsNative(stored) {
-		return nil, &Rejection{Message: fmt.Sprintf("a key's budget and scopes require the native format, but %q is a TOAST document: convert it first", c.Domain)}
+		return nil, &Rejection{Message: fmt.Sprintf("a key's budget and scopes require the native format, but %q is a TOAST document: convert it first", c.Owner)}
 	}
 	if region := s.Control.Self().Region; k.Budget != 0 && region != "" {
 		warnings = append(warnings, config.Problem{Path: "$.budget", Message: fmt.Sprintf("counts only the requests to region %s, because budgets are not shared between regions", region)})
@@ -79,7 +79,7 @@ func (s *server) checkKeySettings(r *request, c *catalog.Consumer, k *catalog.Ke
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the scopes of %s: %v", e.Key, err)
 	}
-	if missing := without(k.Scopes, func(scope string) bool { return doc.Domain.Grants.Has(c.Plan, scope) }); len(missing) > 0 {
+	if missing := without(k.Scopes, func(scope string) bool { return doc.API.Grants.Has(c.Plan, scope) }); len(missing) > 0 {
 		message := fmt.Sprintf("a key can only narrow its consumer's scopes, and %s doesn't have %s", c.ID, some(missing))
 		warnings = append(warnings, config.Problem{Path: "$.scopes", Message: message})
 	}
@@ -94,9 +94,9 @@ func (s *server) putKey(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := s.Control.Consumer(r.Context(), put.Domain, put.ID)
+	c, err := s.Control.Consumer(r.Context(), put.Owner, put.ID)
 	if err != nil {
-		return nil, noConsumer(put.Domain, put.ID, err)
+		return nil, noConsumer(put.Owner, put.ID, err)
 	}
 	k := c.KeyByPrefix(put.Prefix)
 	if k == nil {
@@ -111,13 +111,13 @@ func (s *server) putKey(r *request) (any, error) {
 	if done.Warnings, err = s.checkKeySettings(r, c, &put.Key); err != nil {
 		return nil, err
 	}
-	if err := s.checkBudgetUnit(r, put.Domain, unit, put.Key.Budget); err != nil {
+	if err := s.checkBudgetUnit(r, put.Owner, unit, put.Key.Budget); err != nil {
 		return nil, err
 	}
 	if done.Pending, err = s.changeConsumer(r, put); err != nil {
 		return nil, err
 	}
-	c, keys, err := s.keysOf(r, put.Domain, put.ID)
+	c, keys, err := s.keysOf(r, put.Owner, put.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -130,7 +130,7 @@ func (s *server) putKey(r *request) (any, error) {
 }
 
 func noKey(c *catalog.Consumer, prefix string) error {
-	return notFound("consumer %q has no key %q: run tollgate keys %s %[1]s to list them", c.ID, printable(prefix), c.Domain)
+	return notFound("consumer %q has no key %q: run tollgate keys %s %[1]s to list them", c.ID, printable(prefix), c.Owner)
 }
 
 // keysOf returns a consumer, and its keys as a response shows them.
@@ -149,7 +149,7 @@ func (s *server) keysOf(r *request, domain, id string) (*catalog.Consumer, []api
 // extendedExpiry checks a later expiry against keyLifetime. That counts from the key's creation, or extensions could keep
 // a key alive forever.
 func (s *server) extendedExpiry(r *request, c *catalog.Consumer, k *catalog.Key, asked catalog.Expiry) (catalog.Expiry, error) {
-	lifetime, err := s.keyLifetime(r, c.Domain)
+	lifetime, err := s.keyLifetime(r, c.Owner)
 	if err != nil || lifetime.For(c.Plan) == 0 {
 		return asked, err
 	}
@@ -166,7 +166,7 @@ func (s *server) extendedExpiry(r *request, c *catalog.Consumer, k *catalog.Key,
 // keyChange parses an api.KeyChange.
 func (r *request) keyChange(now time.Time, unit *statedUnit) (put catalog.ConsumerCommand, err error) {
 	put = catalog.ConsumerCommand{Op: catalog.PutKey, Prefix: r.PathValue("prefix")}
-	if put.Domain, put.ID, err = r.consumer(); err != nil {
+	if put.Owner, put.ID, err = r.consumer(); err != nil {
 		return put, err
 	}
 	var expires *string

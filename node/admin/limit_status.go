@@ -23,7 +23,7 @@ type limitSpeller struct {
 }
 
 // hasCosts reports whether any of an API's routes sets a cost.
-func hasCosts(d *config.Domain) bool {
+func hasCosts(d *config.API) bool {
 	return slices.ContainsFunc(d.Endpoints, func(e config.Endpoint) bool { return e.Plugins.UsageCost != nil })
 }
 

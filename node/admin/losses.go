@@ -56,7 +56,7 @@ func NewLoss(loss quota.Loss, units *currency.Index) api.Loss {
 		By:     string(limit.By),
 		Window: limit.ResetSeconds,
 		Lost:   loss.Units,
-		Unit:   units.OfLimit(loss.Domain, limit),
+		Unit:   units.OfLimit(loss.Owner, limit),
 	}
 
 	if limit.Endpoint != "" {
@@ -77,7 +77,7 @@ func newLosses(losses []quota.Loss, units *currency.Index) []api.Loss {
 }
 
 func (s *server) refundLosses(r *request) (any, error) {
-	key, err := r.domainKey()
+	key, err := r.apiName()
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func (s *server) refundLosses(r *request) (any, error) {
 	command := store.RefundLossesCommand{Owner: key, Caps: caps != nil && *caps}
 	done, pending, err := s.Control.RefundLosses(r.Context(), command)
 	if err != nil {
-		return nil, noDomain(key, err)
+		return nil, noSuchAPI(key, err)
 	}
 
 	units := s.Control.Units(r.Context())

@@ -36,10 +36,10 @@ func newNeighbors(list func() []catalog.Summary, entry func(key string) (catalog
 // liveNeighbors returns the neighbors for the deploy of a single document.
 func (s *server) liveNeighbors(ctx context.Context) *neighbors {
 	return newNeighbors(func() []catalog.Summary {
-		all, _ := s.Control.Domains(ctx)
+		all, _ := s.Control.APIs(ctx)
 		return all
 	}, func(key string) (catalog.Entry, bool) {
-		e, err := s.Control.Domain(ctx, key)
+		e, err := s.Control.API(ctx, key)
 		return e, err == nil
 	})
 }
@@ -70,15 +70,15 @@ const maxAPIsRead = 100
 // that won't accept its consumers. When a new API is deployed, they name the products with a pattern that
 // matches the API.
 func (n *neighbors) productWarnings(doc *reader.Document, live catalog.Revision) []config.Problem {
-	if doc.Domain.Limits != nil || doc.Domain.Product == nil && (live.Number != 0 || doc.Domain.Plugins.APIKey == nil) {
+	if doc.API.Limits != nil || doc.API.Product == nil && (live.Number != 0 || doc.API.Plugins.APIKey == nil) {
 		return nil
 	}
-	if doc.Domain.Product != nil {
+	if doc.API.Product != nil {
 		return n.closedAPIs(doc)
 	}
 	var warnings []config.Problem
 	for _, d := range n.products() {
-		if d.Offer.TakesLater(doc.Domain.Key) {
+		if d.Offer.TakesLater(doc.API.Key) {
 			warnings = append(warnings, config.Problem{Path: dialectOf(doc).whole(), Message: fmt.Sprintf("product %q includes this API through a pattern, so its consumers can call the API once it is live", d.Key)})
 		}
 	}
@@ -87,7 +87,7 @@ func (n *neighbors) productWarnings(doc *reader.Document, live catalog.Revision)
 
 // closedAPIs warns about a product's APIs that don't accept its consumers.
 func (n *neighbors) closedAPIs(doc *reader.Document) (warnings []config.Problem) {
-	p, all, read := doc.Domain.Product, n.all(), 0
+	p, all, read := doc.API.Product, n.all(), 0
 	for i, key := range p.APIs {
 		if strings.Contains(key, "*") || read == maxAPIsRead {
 			continue
@@ -118,10 +118,10 @@ func (n *neighbors) closed(p *config.Product, key string) string {
 	}
 	// The fix belongs in the API's document, so use its terms rather than the product's.
 	d := dialectOf(doc)
-	if doc.Domain.Plugins.APIKey == nil {
+	if doc.API.Plugins.APIKey == nil {
 		return fmt.Sprintf("API %q has no %s, so it requires no key and its requests don't count against the product's limits", key, d.pick(config.PluginAPIKey+" plugin", "auth.apiKey"))
 	}
-	if p.Claim != "" && doc.Domain.Plugins.JWT == nil {
+	if p.Claim != "" && doc.API.Plugins.JWT == nil {
 		return fmt.Sprintf("API %q has no %s, so it identifies consumers by API key only, not by token", key, d.pick(config.PluginJWT+" plugin", "auth.jwt"))
 	}
 	return ""

@@ -65,7 +65,7 @@ type overrideRequest struct {
 
 // overrideTarget parses the fields that select an override.
 func (r *request) overrideTarget(more ...field) (rq overrideRequest, problems []config.Problem, err error) {
-	if rq.key, err = r.domainKey(); err != nil {
+	if rq.key, err = r.apiName(); err != nil {
 		return rq, nil, err
 	}
 	var endpoint, by, caller *string
@@ -102,9 +102,9 @@ func (rq *overrideRequest) selects(l *quota.Limit) bool {
 
 // selectedLimits returns the live limits that a request may mean, or an error if there are none.
 func (s *server) selectedLimits(r *request, rq *overrideRequest) (list []quota.Limit, _ error) {
-	e, err := s.Control.Domain(r.Context(), rq.key)
+	e, err := s.Control.API(r.Context(), rq.key)
 	if err != nil {
-		return nil, noDomain(rq.key, err)
+		return nil, noSuchAPI(rq.key, err)
 	}
 	list = without(e.Deployed.Limits, func(l quota.Limit) bool { return !rq.selects(&l) })
 	if len(list) == 0 {
@@ -130,11 +130,11 @@ func oneLimit(list []quota.Limit) (*quota.Limit, error) {
 
 // overrideCommand resolves a request's caller. It also returns the value by which limits count that caller.
 func (s *server) overrideCommand(r *request, rq *overrideRequest) (c store.OverrideCommand, counted string, _ error) {
-	c.Domain = rq.key
+	c.LimitOwner = rq.key
 	by := rq.name.By
 	if by != quota.ByConsumer && by != quota.ByKey {
 		value, _ := callerValue(by, rq.caller)
-		value, err := s.counterToChange(r, quota.Target{Domain: rq.key, Name: rq.name}, value)
+		value, err := s.counterToChange(r, quota.Target{Owner: rq.key, Name: rq.name}, value)
 		c.Value = string(value)
 		return c, c.Value, err
 	}
@@ -146,7 +146,7 @@ func (s *server) overrideCommand(r *request, rq *overrideRequest) (c store.Overr
 		if err != nil {
 			return c, "", err
 		}
-		c.Owner, c.Consumer, c.Prefix = k.Consumer.Domain, k.Consumer.ID, k.Key.Prefix
+		c.Owner, c.Consumer, c.Prefix = k.Consumer.Owner, k.Consumer.ID, k.Key.Prefix
 		return c, k.Key.CounterID(), nil
 	}
 	who, err := s.findCaller(r, rq.key, rq.caller)
@@ -159,7 +159,7 @@ func (s *server) overrideCommand(r *request, rq *overrideRequest) (c store.Overr
 		}
 		return c, "", notFound("%q has no consumer %q", rq.key, printable(rq.caller))
 	}
-	c.Owner, c.Consumer = who.consumer.Domain, who.consumer.ID
+	c.Owner, c.Consumer = who.consumer.Owner, who.consumer.ID
 	return c, who.counted(by), nil
 }
 

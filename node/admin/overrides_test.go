@@ -21,8 +21,8 @@ var overridable = []quota.Limit{
 	{Max: 1, Period: quota.Period{Unit: quota.Day, Zone: "UTC"}, By: quota.ByLabel("team"), Regions: []quota.RegionShare{{Name: "eu", Weight: 1}}},
 }
 
-func (o overriding) Domain(ctx context.Context, key string) (catalog.Entry, error) {
-	e, err := o.fakeControl.Domain(ctx, key)
+func (o overriding) API(ctx context.Context, key string) (catalog.Entry, error) {
+	e, err := o.fakeControl.API(ctx, key)
 	e.Deployed = catalog.Revision{Number: 1, Document: []byte(`{"apis":{"shop":{}}}`), Limits: overridable}
 	return e, err
 }
@@ -40,7 +40,7 @@ func (o overriding) Overrides(context.Context, string) []store.Override {
 }
 
 func (o overriding) FindKeys(_, prefix string) []catalog.OwnedKey {
-	return []catalog.OwnedKey{{Consumer: &catalog.Consumer{Domain: "rival", ID: "acme"}, Key: &catalog.Key{Prefix: prefix}}}
+	return []catalog.OwnedKey{{Consumer: &catalog.Consumer{Owner: "rival", ID: "acme"}, Key: &catalog.Key{Prefix: prefix}}}
 }
 
 func TestOverridesStayInScope(t *testing.T) {

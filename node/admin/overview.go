@@ -27,7 +27,7 @@ type Overviews interface {
 
 // Overview is the raw data for the overview page.
 type Overview struct {
-	Domains []catalog.Summary
+	APIs []catalog.Summary
 	// Hours contains the last hour's request counts, sorted by API.
 	Hours []stats.Hour
 	// Down lists the backends that a member cannot reach.
@@ -52,8 +52,8 @@ type NearCaller struct {
 
 // DownTarget is a backend that Node cannot reach.
 type DownTarget struct {
-	Domain, Target, Node string
-	Since                time.Time
+	API, Target, Node string
+	Since             time.Time
 }
 
 // NodeCertificate is a certificate that Node presents.
@@ -85,18 +85,18 @@ func (s *server) getOverview(r *request) (any, error) {
 	}
 	now := s.Clock().Unix()
 	to := now - now%60 + 60
-	out := api.Overview{From: to - 60*stats.HourMinutes, To: to, Now: now, Cluster: s.status(r), Missing: append([]string{}, known.Missing...), Domains: make([]api.DomainOverview, 0, len(known.Domains)), Certificates: []api.Certificate{}}
+	out := api.Overview{From: to - 60*stats.HourMinutes, To: to, Now: now, Cluster: s.status(r), Missing: append([]string{}, known.Missing...), Domains: make([]api.DomainOverview, 0, len(known.APIs)), Certificates: []api.Certificate{}}
 	hours := map[string]*stats.Hour{}
 	for i := range known.Hours {
-		hours[known.Hours[i].Domain] = &known.Hours[i]
+		hours[known.Hours[i].API] = &known.Hours[i]
 	}
 	down := map[string][]api.DownBackend{}
 	for _, t := range known.Down {
-		down[t.Domain] = addDown(down[t.Domain], t)
+		down[t.API] = addDown(down[t.API], t)
 	}
 	units := s.Control.Units(r.Context())
 	recent := float64(now - to + 60*stats.RecentMinutes + 1)
-	for _, d := range known.Domains {
+	for _, d := range known.APIs {
 		if config.IsLimitsKey(d.Key) { // serves no requests
 			continue
 		}
@@ -110,7 +110,7 @@ func (s *server) getOverview(r *request) (any, error) {
 			h = &stats.Hour{}
 		}
 		addHour(&one, h, out.From, recent)
-		one.Problems = problemsOfDomain(&one, h.Minutes, enforcedShare(&h.Recent, units.Domain(d.Key)))
+		one.Problems = apiProblems(&one, h.Minutes, enforcedShare(&h.Recent, units.API(d.Key)))
 		addCallers(&one, known.Callers[d.Key], units)
 		out.Domains = append(out.Domains, one)
 	}
@@ -211,7 +211,7 @@ func addCallers(d *api.DomainOverview, callers []NearCaller, units *currency.Ind
 		q := newNearestQuota(d.Key, &c.Reading, units)
 		q.Caller = c.Value
 		if who := c.Consumer; who != nil {
-			q.Consumer = &api.ConsumerRef{Domain: who.Domain, ID: who.ID, Name: who.Name}
+			q.Consumer = &api.ConsumerRef{Domain: who.Owner, ID: who.ID, Name: who.Name}
 		}
 		if !isProblem && fullness(q) > fullness(d.Quota) {
 			d.Quota = q
@@ -226,7 +226,7 @@ func addCallers(d *api.DomainOverview, callers []NearCaller, units *currency.Ind
 // enforcedShare returns the fraction of requests that were rejected for a caller's limits, balance or suspension, which is
 // the gateway working as intended. A full quota that all callers share is reported as a problem by itself, but a full
 // concurrency limit is not, so its rejections are left out only if d has no shared one. d may be nil.
-func enforcedShare(counts *reqstats.Counts, d *config.Domain) float64 {
+func enforcedShare(counts *reqstats.Counts, d *config.API) float64 {
 	var n uint64
 	for _, r := range counts.Rejections {
 		switch int(r.Of) {
@@ -243,8 +243,8 @@ func enforcedShare(counts *reqstats.Counts, d *config.Domain) float64 {
 
 func share(part, whole uint64) float64 { return float64(part) / float64(whole) }
 
-// problemsOfDomain lists an API's problems, worst first. The enforced argument is the result of enforcedShare.
-func problemsOfDomain(d *api.DomainOverview, minutes []stats.Minute, enforced float64) []api.DomainProblem {
+// apiProblems lists an API's problems, worst first. The enforced argument is the result of enforcedShare.
+func apiProblems(d *api.DomainOverview, minutes []stats.Minute, enforced float64) []api.DomainProblem {
 	list := []api.DomainProblem{}
 	add := func(kind string, since *int64) { list = append(list, api.DomainProblem{Kind: kind, Since: since}) }
 	if len(d.Down) > 0 {
@@ -328,7 +328,7 @@ func newOrders(known []CertificateOrder) []api.CertificateOrder {
 func newCertificates(known []NodeCertificate) []api.Certificate {
 	list := []api.Certificate{}
 	for _, c := range known {
-		one := api.Certificate{Use: c.Use, Domain: c.Domain, Names: c.Names, File: c.File, EndsAt: c.Ends.Unix(), Issuer: c.Issuer, Nodes: []string{c.Node}}
+		one := api.Certificate{Use: c.Use, Domain: c.API, Names: c.Names, File: c.File, EndsAt: c.Ends.Unix(), Issuer: c.Issuer, Nodes: []string{c.Node}}
 		if !c.Renews.IsZero() {
 			one.RenewsAt = c.Renews.Unix()
 		}

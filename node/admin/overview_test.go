@@ -35,10 +35,10 @@ func TestOverview(t *testing.T) {
 	fake := newFake()
 	fake.pending = []string{"n3"}
 	add := func(key string, minutes []stats.Minute, recent reqstats.Counts) {
-		fake.overview.Domains = append(fake.overview.Domains, catalog.Summary{Key: key, Name: key, DeployedRevision: &live})
-		fake.overview.Hours = append(fake.overview.Hours, stats.Hour{Domain: key, Minutes: minutes, Recent: recent})
+		fake.overview.APIs = append(fake.overview.APIs, catalog.Summary{Key: key, Name: key, DeployedRevision: &live})
+		fake.overview.Hours = append(fake.overview.Hours, stats.Hour{API: key, Minutes: minutes, Recent: recent})
 	}
-	fake.overview.Domains = []catalog.Summary{{Key: "draft"}}
+	fake.overview.APIs = []catalog.Summary{{Key: "draft"}}
 	add("quiet", nil, reqstats.Counts{})
 	add("busy", []stats.Minute{{At: noon, Requests: 1000, ServerErrors: 9}}, reqstats.Counts{Successes: 991, Failures: 9, ServerErrors: 9})
 	add("refused", []stats.Minute{{At: noon, Requests: 10, ClientErrors: 2}}, reqstats.Counts{Successes: 8, Failures: 2})
@@ -112,11 +112,11 @@ func BenchmarkOverview(b *testing.B) {
 	live := uint64(1)
 	for i := range 1000 {
 		key := fmt.Sprintf("domain-%d", i)
-		h := stats.Hour{Domain: key, Recent: reqstats.Counts{Successes: 10}}
+		h := stats.Hour{API: key, Recent: reqstats.Counts{Successes: 10}}
 		for m := range int64(stats.HourMinutes) {
 			h.Minutes = append(h.Minutes, stats.Minute{At: noon - 60*m, Requests: 1000})
 		}
-		fake.overview.Domains = append(fake.overview.Domains, catalog.Summary{Key: key, DeployedRevision: &live})
+		fake.overview.APIs = append(fake.overview.APIs, catalog.Summary{Key: key, DeployedRevision: &live})
 		fake.overview.Hours = append(fake.overview.Hours, h)
 	}
 	for b.Loop() {

@@ -26,7 +26,7 @@ import (
 const timeForm = "2006-01-02T15:04:05.000Z07:00"
 
 func (s *server) getQuota(r *request) (any, error) {
-	key, err := r.domainKey()
+	key, err := r.apiName()
 	if err != nil {
 		return nil, err
 	}
@@ -35,7 +35,7 @@ func (s *server) getQuota(r *request) (any, error) {
 	}
 	readings, err := s.Control.Quota(r.Context(), key)
 	if err != nil {
-		return nil, noDomain(key, err)
+		return nil, noSuchAPI(key, err)
 	}
 	out := api.Quota{Region: s.Control.Self().Region, Conditions: make([]api.Condition, 0, len(readings))}
 	out.Native = s.isNative(r, key)
@@ -64,7 +64,7 @@ func (s *server) getQuota(r *request) (any, error) {
 		}
 		own, err := s.callerLimits(r, who, kinds)
 		if err != nil {
-			return nil, noDomain(key, err)
+			return nil, noSuchAPI(key, err)
 		}
 		out.Conditions = append(out.Conditions, own...)
 	}
@@ -76,7 +76,7 @@ func (s *server) getQuota(r *request) (any, error) {
 		}
 		top, err := s.Control.Top(r.Context(), key, n, r.query.is("nearest"))
 		if err != nil {
-			return nil, noDomain(key, err)
+			return nil, noSuchAPI(key, err)
 		}
 		for _, c := range top {
 			out.Top = append(out.Top, newCaller(c, units.OfLimit(key, &c.Limit)))
@@ -87,7 +87,7 @@ func (s *server) getQuota(r *request) (any, error) {
 
 // isNative reports whether the live revision of an API or product is in the native format.
 func (s *server) isNative(r *request, key string) bool {
-	e, err := s.Control.Domain(r.Context(), key)
+	e, err := s.Control.API(r.Context(), key)
 	if err != nil {
 		return false
 	}
@@ -160,7 +160,7 @@ func (c *namedCaller) plan(limit *quota.Limit) (plan string, known bool) {
 		return "", true
 	case limit.PlanClaim != "" || c.consumer == nil:
 		return "", false
-	case c.consumer.Domain != c.key && c.consumer.Former != c.key: // its plan belongs to a product
+	case c.consumer.Owner != c.key && c.consumer.Former != c.key: // its plan belongs to a product
 		return "", true
 	}
 	return c.consumer.Plan, true
@@ -318,7 +318,7 @@ func callerValue(by quota.By, caller string) (value []byte, ok bool) {
 
 // target parses the body of a reset or an adjustment.
 func (r *request) target(more ...field) (t quota.Target, value []byte, problems []config.Problem, err error) {
-	if t.Domain, err = r.domainKey(); err != nil {
+	if t.Owner, err = r.apiName(); err != nil {
 		return t, nil, nil, err
 	}
 	var endpoint, target, by, caller *string
@@ -407,7 +407,7 @@ func (s *server) resetQuota(r *request) (any, error) {
 	if err := s.Control.ResetQuota(r.Context(), t, counter); err != nil {
 		return nil, s.windowError(r, t, value, err)
 	}
-	return api.QuotaChanged{Key: t.Domain, Reset: true}, nil
+	return api.QuotaChanged{Key: t.Owner, Reset: true}, nil
 }
 
 func (s *server) adjustQuota(r *request) (any, error) {
@@ -434,34 +434,34 @@ func (s *server) adjustQuota(r *request) (any, error) {
 	if err := s.Control.AdjustQuota(r.Context(), t, counter, n); err != nil {
 		return nil, s.windowError(r, t, value, err)
 	}
-	return api.QuotaChanged{Key: t.Domain, Added: n}, nil
+	return api.QuotaChanged{Key: t.Owner, Added: n}, nil
 }
 
 func noLimit(key string, err error) error {
 	if errors.Is(err, quota.ErrNoLimit) {
 		return notFound("API %q has no quota with this route, window, by and shadow", key)
 	}
-	return noDomain(key, err)
+	return noSuchAPI(key, err)
 }
 
 // windowError explains why a reset or an adjustment failed. The state machine only knows digests of callers, so it
 // cannot distinguish a mistyped consumer from one that has not sent a request yet.
 func (s *server) windowError(r *request, t quota.Target, caller []byte, err error) error {
-	if errors.Is(err, quota.ErrNoLimit) && s.isNative(r, t.Domain) {
+	if errors.Is(err, quota.ErrNoLimit) && s.isNative(r, t.Owner) {
 		if target := quota.TargetOf(t.Name.Endpoint); target != "" {
-			return notFound("%q has no spending cap on the target %q with this window: run tollgate quota %[1]s to list them", t.Domain, printable(target))
+			return notFound("%q has no spending cap on the target %q with this window: run tollgate quota %[1]s to list them", t.Owner, printable(target))
 		}
-		return notFound("%q has no limit with this route, window, by and shadow: run tollgate quota %s to list them", t.Domain, t.Domain)
+		return notFound("%q has no limit with this route, window, by and shadow: run tollgate quota %s to list them", t.Owner, t.Owner)
 	}
 	// The error may come from the leader, in which case only its text is left.
 	var rejected *Rejection
 	if !errors.As(err, &rejected) || !strings.HasPrefix(rejected.Message, quota.ErrWindow.Error()) {
-		return noLimit(t.Domain, err)
+		return noLimit(t.Owner, err)
 	}
 	subject := "this quota"
 	switch _, isLabel := t.Name.By.Label(); {
 	case t.Name.By == quota.ByConsumer:
-		if err := s.unknownConsumer(r, t.Domain, string(caller)); err != nil {
+		if err := s.unknownConsumer(r, t.Owner, string(caller)); err != nil {
 			return err
 		}
 		subject = fmt.Sprintf("the consumer %q", printable(string(caller)))
@@ -486,7 +486,7 @@ func (s *server) unknownConsumer(r *request, key, name string) error {
 	if _, err := s.Control.Consumer(r.Context(), owner, id); !errors.Is(err, catalog.ErrNoConsumer) && !errors.Is(err, ErrNotFound) {
 		return nil
 	}
-	all, err := s.Control.Domains(r.Context())
+	all, err := s.Control.APIs(r.Context())
 	if err != nil {
 		return nil
 	}

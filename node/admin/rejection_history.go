@@ -25,8 +25,8 @@ type RejectionHistory interface {
 
 // RejectionsQuery selects a caller's rejections.
 type RejectionsQuery struct {
-	// Domain is an API, which includes the consumers of products, or a product, which includes all APIs.
-	Domain string
+	// APIOrProduct is an API, which includes the consumers of products, or a product, which includes all APIs.
+	APIOrProduct string
 	// ID is the consumer's ID. Owner, if set, is the API or product that it must belong to.
 	Owner, ID string
 	From, To  time.Time
@@ -58,7 +58,7 @@ func (c scopedControl) Rejections(ctx context.Context, q RejectionsQuery) (histo
 		if !isOwn || !s.Includes(count.Owner) {
 			count.Limit = ""
 		}
-		count.Owner, count.API = q.Domain, hiddenName
+		count.Owner, count.API = q.APIOrProduct, hiddenName
 	}
 	result.Counts = history.Sum(result.Counts)
 	return result, missing, err
@@ -67,7 +67,7 @@ func (c scopedControl) Rejections(ctx context.Context, q RejectionsQuery) (histo
 // limitTexts returns the ways in which a rejection can name the live limits of an API or product, for any plan or individual limit.
 func (c scopedControl) limitTexts(ctx context.Context, key string) map[string]bool {
 	texts := map[string]bool{}
-	d := c.Control.Units(ctx).Domain(key)
+	d := c.Control.Units(ctx).API(key)
 	if d == nil {
 		return texts
 	}
@@ -93,7 +93,7 @@ func (c scopedControl) limitTexts(ctx context.Context, key string) map[string]bo
 }
 
 func (s *server) getRejections(r *request) (any, error) {
-	key, err := r.domainKey()
+	key, err := r.apiName()
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func (s *server) getRejections(r *request) (any, error) {
 		return nil, notFound("%q has no consumer %q", key, printable(r.query["caller"]))
 	}
 	if err != nil {
-		return nil, noDomain(key, err)
+		return nil, noSuchAPI(key, err)
 	}
 	out := api.Rejections{Minutes: make([]api.RejectionCount, len(result.Counts)), Missing: append([]string{}, missing...), IncompleteBefore: result.IncompleteBefore}
 	for i, c := range result.Counts {
@@ -123,7 +123,7 @@ func (s *server) getRejections(r *request) (any, error) {
 
 // rejections parses a query for the rejections at an API or product.
 func (q query) rejections(key string) (RejectionsQuery, error) {
-	ask := RejectionsQuery{Domain: key}
+	ask := RejectionsQuery{APIOrProduct: key}
 	var problems []config.Problem
 	bad := func(name, format string, args ...any) {
 		problems = append(problems, config.Problem{Path: "?" + name, Message: fmt.Sprintf(format, args...)})
@@ -178,14 +178,14 @@ var reasons = map[int]string{
 	apierror.Suspended.Code:           "Consumer suspended",
 	apierror.ToolNotAllowed.Code:      "Tool not allowed",
 	apierror.ProductRequired.Code:     "API only accepts a product's keys",
-	apierror.UnknownDomain.Code:       "No API serves the URL",
+	apierror.UnknownAPI.Code:          "No API serves the URL",
 	apierror.NoEndpoint.Code:          "No route matches",
 	apierror.UnknownModel.Code:        "Unknown model",
 	apierror.BodyLate.Code:            "Request body timed out",
 	apierror.BodyTooLarge.Code:        "Request body too large",
 	apierror.UnknownExpectation.Code:  "Unsupported Expect header",
 	apierror.TooManyCalls.Code:        "Too many requests from one client",
-	apierror.TooManyOfDomain.Code:     "Concurrency limit reached",
+	apierror.TooManyForAPI.Code:       "Concurrency limit reached",
 	apierror.NoTargetLeft.Code:        "No provider has capacity",
 	apierror.HeaderTooLarge.Code:      "Request header too large",
 	apierror.Internal.Code:            "Internal error",

@@ -171,7 +171,7 @@ func TestRoles(t *testing.T) {
 	}
 }
 
-var shopExplained = proxy.Explanation{Domain: &proxy.ExplainedDomain{Key: "shop"}}
+var shopExplained = proxy.Explanation{API: &proxy.ExplainedAPI{Key: "shop"}}
 
 // TestEveryRouteHasRights fails if a route that needs a token is missing from the rights table.
 func TestEveryRouteHasRights(t *testing.T) {

@@ -20,7 +20,7 @@ type outline struct {
 }
 
 func outlineOf(doc *reader.Document) outline {
-	d := doc.Domain
+	d := doc.API
 	o := outline{key: d.Key, urls: d.PublicURLStrings(), onlyURLs: d.OnlyPublicURLs}
 	if d.Product != nil {
 		o.offer = &d.Product.Offer
@@ -59,7 +59,7 @@ func (s *server) permitChanges(r *request, deployed []outline, deleted []string)
 	if !r.scope().Limited() {
 		return nil
 	}
-	all, err := s.unfiltered.Domains(r.Context())
+	all, err := s.unfiltered.APIs(r.Context())
 	if err != nil {
 		return err
 	}

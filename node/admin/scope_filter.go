@@ -77,8 +77,8 @@ func (c scopedControl) Cluster(ctx context.Context) api.ClusterStatus {
 	return c.Control.Cluster(ctx)
 }
 
-func (c scopedControl) Domains(ctx context.Context) ([]catalog.Summary, error) {
-	all, err := c.Control.Domains(ctx)
+func (c scopedControl) APIs(ctx context.Context) ([]catalog.Summary, error) {
+	all, err := c.Control.APIs(ctx)
 	return ScopeOf(ctx).summaries(all), err
 }
 
@@ -89,11 +89,11 @@ func (s Scope) summaries(all []catalog.Summary) []catalog.Summary {
 	return without(all, func(d catalog.Summary) bool { return !s.Includes(d.Key) })
 }
 
-func (c scopedControl) Domain(ctx context.Context, key string) (catalog.Entry, error) {
+func (c scopedControl) API(ctx context.Context, key string) (catalog.Entry, error) {
 	if !ScopeOf(ctx).Includes(key) {
 		return catalog.Entry{}, ErrNotFound
 	}
-	return c.Control.Domain(ctx, key)
+	return c.Control.API(ctx, key)
 }
 
 // Overview builds a new value, so that a field is hidden until it is filtered here.
@@ -104,27 +104,27 @@ func (c scopedControl) Overview(ctx context.Context) (Overview, error) {
 		return all, err
 	}
 	// Hours, Down and Quotas are only looked up by the names in Domains.
-	own := Overview{Domains: s.summaries(all.Domains), Hours: all.Hours, Down: all.Down, Quotas: all.Quotas, Missing: all.Missing}
+	own := Overview{APIs: s.summaries(all.APIs), Hours: all.Hours, Down: all.Down, Quotas: all.Quotas, Missing: all.Missing}
 	own.Callers = map[string][]NearCaller{}
 	hides := s.callerFilter(c)
-	for _, d := range own.Domains {
+	for _, d := range own.APIs {
 		for _, near := range all.Callers[d.Key] {
-			if hides(d.Key, near.By, near.Value) || near.Consumer != nil && !s.Includes(near.Consumer.Domain) {
+			if hides(d.Key, near.By, near.Value) || near.Consumer != nil && !s.Includes(near.Consumer.Owner) {
 				near.Value, near.Consumer = hiddenName, nil
 			}
 			own.Callers[d.Key] = append(own.Callers[d.Key], near)
 		}
 	}
 	hosts := map[string]bool{}
-	for _, d := range own.Domains {
+	for _, d := range own.APIs {
 		for _, u := range d.PublicURLs {
 			hosts[prefixOf(u).host] = d.DeployedRevision != nil || hosts[prefixOf(u).host]
 		}
 	}
 	own.Orders = without(all.Orders, func(o CertificateOrder) bool { return !hosts[o.Host] })
 	own.Certificates = without(all.Certificates, func(c NodeCertificate) bool {
-		if c.Domain != "" {
-			return !s.Includes(c.Domain)
+		if c.API != "" {
+			return !s.Includes(c.API)
 		}
 		return len(c.Names) == 0 || slices.ContainsFunc(c.Names, func(name string) bool { return !hosts[name] })
 	})
@@ -137,7 +137,7 @@ func (c scopedControl) Audit(ctx context.Context, n int) ([]store.Audit, error) 
 		return c.Control.Audit(ctx, n)
 	}
 	all, err := c.Control.Audit(ctx, store.MaxAudit)
-	own := without(all, func(a store.Audit) bool { return !isAboutAPI(a.Action) || !s.Includes(a.Domain) })
+	own := without(all, func(a store.Audit) bool { return !isAboutAPI(a.Action) || !s.Includes(a.Subject) })
 	own, hides := own[:min(n, len(own))], s.callerFilter(c)
 	for i := range own {
 		a := &own[i]
@@ -147,7 +147,7 @@ func (c scopedControl) Audit(ctx context.Context, n int) ([]store.Audit, error) 
 		if s.hides(a.Consumer) {
 			a.Consumer = hiddenName
 		}
-		if label, value, ok := strings.Cut(a.Label, "="); ok && hides(a.Domain, quota.ByLabel(label), value) {
+		if label, value, ok := strings.Cut(a.Label, "="); ok && hides(a.Subject, quota.ByLabel(label), value) {
 			a.Label = label + "=" + hiddenName
 		}
 	}
@@ -211,7 +211,7 @@ func (c scopedControl) Overrides(ctx context.Context, key string) []store.Overri
 // Usage merges the hidden consumers into one group, which keeps the totals correct.
 func (c scopedControl) Usage(ctx context.Context, q usage.Query, by usage.Group, zone *time.Location) (usage.Sums, bool, error) {
 	s := ScopeOf(ctx)
-	if !s.Includes(q.Domain) {
+	if !s.Includes(q.Owner) {
 		return usage.Sums{}, false, ErrNotFound
 	}
 	if s.Limited() {
@@ -225,7 +225,7 @@ func (c scopedControl) TakeIn(ctx context.Context, domain string, list []catalog
 	done, err := c.Control.TakeIn(ctx, domain, list, dryRun)
 	for i, f := range done.Faults {
 		var owner *catalog.KeyOwnerError
-		if errors.As(f.Err, &owner) && !s.Includes(owner.Domain) {
+		if errors.As(f.Err, &owner) && !s.Includes(owner.Owner) {
 			done.Faults[i].Err = catalog.ErrKeyTaken
 		}
 	}
@@ -264,7 +264,7 @@ func (s Scope) metrics(all prometheus.Gatherer) prometheus.Gatherer {
 // error is the same for a URL that matches nothing, so that it cannot be used to discover other APIs.
 func permitExplanation(r *request, e *proxy.Explanation) error {
 	caller := callerOf(r.Request)
-	if e.Domain == nil || !caller.Scope.Includes(e.Domain.Key) {
+	if e.API == nil || !caller.Scope.Includes(e.API.Key) {
 		return caller.outOfScope("this request does not reach an API in scope, so explaining it requires an unscoped token")
 	}
 	for _, owner := range e.Owners {

@@ -95,26 +95,26 @@ type crowded struct{ *fakeControl }
 
 func (c crowded) Overview(context.Context) (Overview, error) {
 	return Overview{
-		Domains: []catalog.Summary{
+		APIs: []catalog.Summary{
 			{Key: "rival", DeployedRevision: new(uint64), PublicURLs: []string{"https://rival.example"}},
 			{Key: "shop", DeployedRevision: new(uint64), PublicURLs: []string{"https://shop.example/v1"}},
 			{Key: "shop-draft", PublicURLs: []string{"https://pay.example/x"}},
 		},
-		Down:   []DownTarget{{Domain: "rival", Target: "rival:80"}},
+		Down:   []DownTarget{{API: "rival", Target: "rival:80"}},
 		Orders: []CertificateOrder{{Host: "rival.example"}, {Host: "pay.example", Error: "rival"}, {Host: "shop.example"}},
 		Certificates: []NodeCertificate{
 			{Certificate: cluster.Certificate{Names: []string{"shop.example", "rival.example"}}},
-			{Certificate: cluster.Certificate{Domain: "rival", Names: []string{"shop.example"}}},
-			{Certificate: cluster.Certificate{Domain: "shop", Names: []string{"client"}}},
+			{Certificate: cluster.Certificate{API: "rival", Names: []string{"shop.example"}}},
+			{Certificate: cluster.Certificate{API: "shop", Names: []string{"client"}}},
 		},
 	}, nil
 }
 
 func (c crowded) Audit(_ context.Context, n int) ([]store.Audit, error) {
 	list := []store.Audit{
-		{Action: store.ActionDeploy, Domain: "rival"},
-		{Action: store.ActionJoin, Domain: "shop-node", Name: "rival"},
-		{Action: store.ActionAdjust, Domain: "shop", Consumer: "rival/acme", Label: "org=rival"},
+		{Action: store.ActionDeploy, Subject: "rival"},
+		{Action: store.ActionJoin, Subject: "shop-node", Name: "rival"},
+		{Action: store.ActionAdjust, Subject: "shop", Consumer: "rival/acme", Label: "org=rival"},
 	}
 	return list[:min(n, len(list))], nil
 }
@@ -141,10 +141,10 @@ func (c crowded) InFlight(context.Context, string) ([]quota.Limit, []slots.Use, 
 }
 
 func (c crowded) TakeIn(context.Context, string, []catalog.ConsumerImport, bool) (Imported, error) {
-	return Imported{Faults: []catalog.ConsumerImportFault{{Err: &catalog.KeyOwnerError{Domain: "rival", ID: "acme"}}}}, nil
+	return Imported{Faults: []catalog.ConsumerImportFault{{Err: &catalog.KeyOwnerError{Owner: "rival", ID: "acme"}}}}, nil
 }
 
-func (c crowded) DeployDomain(context.Context, string, uint64, catalog.Precondition) (Saved, error) {
+func (c crowded) DeployAPI(context.Context, string, uint64, catalog.Precondition) (Saved, error) {
 	return Saved{}, &Rejection{Conflict: true, Message: (&catalog.LimitsError{API: "shop", Product: "rival"}).Error()}
 }
 
@@ -197,7 +197,7 @@ func TestScopedEventStream(t *testing.T) {
 // redrafted is a Control whose draft is replaced between a deploy's checks and the deploy itself.
 type redrafted struct{ *fakeControl }
 
-func (r redrafted) DeployDomain(_ context.Context, key string, _ uint64, cond catalog.Precondition) (Saved, error) {
+func (r redrafted) DeployAPI(_ context.Context, key string, _ uint64, cond catalog.Precondition) (Saved, error) {
 	if !cond.Holds(r.domains[key].Draft.Serial + 1) {
 		return Saved{}, ErrPrecondition
 	}

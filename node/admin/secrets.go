@@ -28,7 +28,7 @@ type Secrets interface {
 	DeleteSecret(ctx context.Context, name string) error
 	// SecretsFor returns all secrets in their encrypted form, and a *config.SecretError if the API could not be
 	// served with them. It only consults the local replica, so call Domain first to bring that up to date.
-	SecretsFor(d *config.Domain) (all store.Secrets, unusable error)
+	SecretsFor(d *config.API) (all store.Secrets, unusable error)
 	// AdoptSecrets re-encrypts a backup's secrets for this cluster. The backupKey argument is optional, and holds
 	// the cluster key that they were encrypted with.
 	AdoptSecrets(b *store.Restorable, backupKey string) error
@@ -101,7 +101,7 @@ func (s *server) deleteSecret(r *request) (any, error) {
 // checkSecrets rejects a document that refers to a secret which its API or the caller may not use. A secret that
 // is missing or unsuitable prevents a deploy, but is only a warning for a draft.
 func (s *server) checkSecrets(r *request, doc *reader.Document, deploy bool) (warnings []config.Problem, err error) {
-	d := doc.Domain
+	d := doc.API
 	if len(d.Secrets) == 0 {
 		return nil, nil
 	}

@@ -22,6 +22,6 @@ func (f *fakeControl) DeleteSecret(ctx context.Context, name string) error {
 	return f.note(ctx, "DeleteSecret %s", name)
 }
 
-func (f *fakeControl) SecretsFor(*config.Domain) (store.Secrets, error) { return nil, nil }
+func (f *fakeControl) SecretsFor(*config.API) (store.Secrets, error) { return nil, nil }
 
 func (f *fakeControl) AdoptSecrets(*store.Restorable, string) error { return f.err }

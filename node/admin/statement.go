@@ -29,7 +29,7 @@ var statementOrders = map[string]func(a, b *api.StatementRow) int{
 
 // getStatement returns a page of a month's usage and the current balances by consumer, or all of it as CSV.
 func (s *server) getStatement(r *request) (any, error) {
-	key, err := r.domainKey()
+	key, err := r.apiName()
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +96,7 @@ func (s *server) statement(r *request, key string) (out api.Statement, rows []*a
 		return out, nil, err
 	}
 	live := s.Control.Units(r.Context())
-	d := live.Domain(key)
+	d := live.API(key)
 	out = api.Statement{
 		Domain: key, From: used.From, To: used.To, Unit: used.Unit, BalanceUnit: live.OfCost(key),
 		HasBalances: used.Prepaid != 0 || d != nil && d.Product != nil && d.Product.Prepaid,
@@ -118,7 +118,7 @@ func (s *server) statement(r *request, key string) (out api.Statement, rows []*a
 		row.Prepaid += g.Prepaid
 	}
 	identify := func(row *api.StatementRow, c *catalog.Consumer) {
-		row.Domain, row.ID, row.Name, row.Plan = c.Domain, c.ID, c.Name, c.Plan
+		row.Domain, row.ID, row.Name, row.Plan = c.Owner, c.ID, c.Name, c.Plan
 	}
 	anyBalances := s.Control.HasBalances()
 	for _, c := range view.Consumers(key, catalog.ConsumerSearch{}) {
@@ -141,7 +141,7 @@ func (s *server) statement(r *request, key string) (out api.Statement, rows []*a
 		if row.ID != "" {
 			continue
 		}
-		if c := view.FindCaller(key, row.Consumer); c != nil && c.CounterName(key) == row.Consumer && r.scope().Includes(c.Domain) {
+		if c := view.FindCaller(key, row.Consumer); c != nil && c.CounterName(key) == row.Consumer && r.scope().Includes(c.Owner) {
 			identify(row, c)
 		}
 	}

@@ -23,7 +23,7 @@ func (s *server) getSummary(r *request) (any, error) {
 	}
 	out := api.Summary{Backends: []api.Backend{}, Plans: []api.PlanTable{}, Missing: []string{}}
 	live := s.Control.Units(r.Context())
-	d := live.Domain(e.Key)
+	d := live.API(e.Key)
 	if d == nil {
 		return out, nil
 	}
@@ -72,7 +72,7 @@ func (s *server) getSummary(r *request) (any, error) {
 }
 
 // backendsOf lists an API's backends in the order of its config, followed by those of single routes.
-func backendsOf(d *config.Domain) []api.Backend {
+func backendsOf(d *config.API) []api.Backend {
 	list, seen := []api.Backend{}, map[string]bool{}
 	add := func(p *config.HTTPProxy) {
 		if p == nil {
@@ -122,7 +122,7 @@ func targetLabel(targets []config.Target, i int) string {
 
 // planTable compares the plans of a live API or product. The table has no rows if there is nothing to compare.
 func planTable(live *currency.Index, view View, key string) api.PlanTable {
-	d := live.Domain(key)
+	d := live.API(key)
 	if d == nil {
 		return api.PlanTable{}
 	}

@@ -60,16 +60,16 @@ func unitError(report currency.Report) error {
 // unitsFor returns the up-to-date units for a change to an API or product. If that isn't live, its draft stands in for it,
 // because consumers can be set up before the first deploy.
 func (s *server) unitsFor(r *request, key string) (*currency.Index, error) {
-	e, err := s.Control.Domain(r.Context(), key)
+	e, err := s.Control.API(r.Context(), key)
 	if err != nil {
-		return nil, noDomain(key, err)
+		return nil, noSuchAPI(key, err)
 	}
 	units := s.Control.Units(r.Context())
 	if e.Deployed.Number != 0 {
 		return units, nil
 	}
 	if doc := s.reread(e.Draft); doc != nil {
-		units = units.With([]*config.Domain{doc.Domain}, nil)
+		units = units.With([]*config.API{doc.API}, nil)
 	}
 	return units, nil
 }
@@ -131,12 +131,12 @@ func (s *server) checkAdjustmentUnit(r *request, stated statedUnit, t quota.Targ
 	if stated.text == nil {
 		return nil
 	}
-	limits, _ := s.selectedLimits(r, &overrideRequest{key: t.Domain, name: t.Name})
+	limits, _ := s.selectedLimits(r, &overrideRequest{key: t.Owner, name: t.Name})
 	i := slices.IndexFunc(limits, func(l quota.Limit) bool { return !l.IsBucket() && !l.Meter })
 	if i < 0 {
 		return nil
 	}
-	return stated.check(s.Control.Units(r.Context()).OfLimit(t.Domain, &limits[i]), "this limit", "$.add", add)
+	return stated.check(s.Control.Units(r.Context()).OfLimit(t.Owner, &limits[i]), "this limit", "$.add", add)
 }
 
 // balanceAmount matches the amounts in the state machine's rejections of a top-up or a deletion.
@@ -185,7 +185,7 @@ func auditUnit(units *currency.Index, a *store.Audit) config.Unit {
 	case a.Amount == 0:
 		return config.Plain
 	case a.Action == store.ActionAdjust, a.Action == store.ActionRefundLosses:
-		return units.OfAllLimits(a.Domain)
+		return units.OfAllLimits(a.Subject)
 	}
-	return units.OfCost(a.Domain)
+	return units.OfCost(a.Subject)
 }

@@ -43,16 +43,16 @@ func (s *server) usageReport(r *request) (*api.Usage, error) {
 		return nil, err
 	}
 	if ask.Caller != "" {
-		who, err := s.Control.FindCaller(r.Context(), ask.Domain, ask.Caller)
+		who, err := s.Control.FindCaller(r.Context(), ask.Owner, ask.Caller)
 		if err != nil {
 			return nil, err
 		}
 		if who != nil {
-			ask.Caller = who.CounterName(ask.Domain)
+			ask.Caller = who.CounterName(ask.Owner)
 		}
 	}
 	if r.query.is("running") {
-		if ask.Running, err = s.Control.RunningUsage(r.Context(), ask.Domain); err != nil {
+		if ask.Running, err = s.Control.RunningUsage(r.Context(), ask.Owner); err != nil {
 			return nil, err
 		}
 		if r.query["from"] != "" && r.query["to"] == "" { // the range ends now, so it must cover the capture
@@ -65,10 +65,10 @@ func (s *server) usageReport(r *request) (*api.Usage, error) {
 	} else if errors.Is(err, usage.ErrManySums) {
 		return nil, invalidInput("the query", []config.Problem{{Path: "?by", Message: err.Error()}})
 	} else if err != nil {
-		return nil, noDomain(ask.Domain, err)
+		return nil, noSuchAPI(ask.Owner, err)
 	}
 	out := api.Usage{
-		Domain: ask.Domain, From: ask.From, To: ask.To, By: string(ask.by), Incomplete: !complete,
+		Domain: ask.Owner, From: ask.From, To: ask.To, By: string(ask.by), Incomplete: !complete,
 		Columns: ask.Columns.Names(sums.Groups), Running: ask.Running != nil,
 		Groups: make([]api.UsageGroup, len(sums.Groups)), Conditions: make([]api.UsageCondition, len(sums.Limits)),
 	}
@@ -82,7 +82,7 @@ func (s *server) usageReport(r *request) (*api.Usage, error) {
 	for i, c := range sums.Limits {
 		out.Conditions[i] = NewUsageLimit(c)
 	}
-	if len(sums.Others) > 0 && !s.areLive(r, ask.Domain, slices.Concat(sums.Limits, sums.Others)) {
+	if len(sums.Others) > 0 && !s.areLive(r, ask.Owner, slices.Concat(sums.Limits, sums.Others)) {
 		for _, c := range sums.Others {
 			out.Others = append(out.Others, NewUsageLimit(c))
 		}
@@ -108,7 +108,7 @@ func newUsageGroup(g *usage.Sum) api.UsageGroup {
 
 // areLive reports whether all these limits are currently deployed in an API or product.
 func (s *server) areLive(r *request, key string, list []quota.LimitName) bool {
-	e, err := s.Control.Domain(r.Context(), key)
+	e, err := s.Control.API(r.Context(), key)
 	return err == nil && !slices.ContainsFunc(list, func(name quota.LimitName) bool {
 		return !slices.ContainsFunc(e.Deployed.Limits, func(c quota.Limit) bool { return c.Name() == name })
 	})
@@ -118,13 +118,13 @@ func (s *server) areLive(r *request, key string, list []quota.LimitName) bool {
 // there are no such periods or their zones differ, it returns UTC.
 func (s *server) zoneOfQuotas(r *request, key string) *time.Location {
 	var recorded []quota.LimitName
-	if e, err := s.Control.Domain(r.Context(), key); err == nil {
+	if e, err := s.Control.API(r.Context(), key); err == nil {
 		for i := range e.Deployed.Limits {
 			if c := &e.Deployed.Limits[i]; c.IsRecorded() {
 				recorded = append(recorded, c.Name())
 			}
 		}
-	} else if sums, _, err := s.Control.Usage(r.Context(), usage.Query{Domain: key}, usage.GroupNone, time.UTC); err == nil {
+	} else if sums, _, err := s.Control.Usage(r.Context(), usage.Query{Owner: key}, usage.GroupNone, time.UTC); err == nil {
 		recorded = sums.Limits // a deleted API may still have records
 	}
 	name := ""
@@ -168,8 +168,8 @@ func (q query) usage(now time.Time, zone func() *time.Location) (ask usageQuery,
 	bad := func(name, format string, args ...any) {
 		problems = append(problems, config.Problem{Path: "?" + name, Message: fmt.Sprintf(format, args...)})
 	}
-	ask.Domain, ask.Caller = q["domain"], q["caller"]
-	if ask.Domain == "" {
+	ask.Owner, ask.Caller = q["domain"], q["caller"]
+	if ask.Owner == "" {
 		bad("domain", "is missing: must be the name of an API or product")
 	}
 	if ask.by, err = usage.ParseGroup(q["by"]); err != nil {
@@ -248,7 +248,7 @@ type Stats interface {
 }
 
 func (s *server) getStats(r *request) (any, error) {
-	key, err := r.domainKey()
+	key, err := r.apiName()
 	if err != nil {
 		return nil, err
 	}
@@ -256,10 +256,10 @@ func (s *server) getStats(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	q.Domain = key
+	q.API = key
 	points, missing, err := s.Control.Stats(r.Context(), q)
 	if err != nil {
-		return nil, noDomain(key, err)
+		return nil, noSuchAPI(key, err)
 	}
 	sum := stats.Sum(points)
 	out := api.Stats{Domain: key, From: q.From, To: q.To, Step: q.Step, Missing: missing, Sum: newCallStats(&sum), Points: make([]api.StatsPoint, len(points))}

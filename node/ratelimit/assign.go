@@ -205,7 +205,7 @@ func (a *quotaStream) assign(b *bucket) []*pb.RateLimitQuotaResponse_BucketActio
 	}
 	now := a.now
 	ends := now - now%length + length
-	h.call = quota.Request{Domain: domain.Key, Endpoint: found.Limit.Rule, Caller: h, Reserve: true}
+	h.call = quota.Request{Owner: domain.Key, Endpoint: found.Limit.Rule, Caller: h, Reserve: true}
 	units := uint64(0)
 	if b.wants > 0 && ends-now > 2*marginMillis && found.Limit.Max > 0 {
 		units = min(b.wants*grantReports, max(h.remaining(a.s.Reading(&h.call, a.now))/grantShare, 1), uint64(found.Limit.Max), quota.MaxUnits)

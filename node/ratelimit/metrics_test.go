@@ -18,7 +18,7 @@ import (
 func TestDeletedLimitsFreeTheirNames(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	s := New(Config{Registerer: registry, MetricsLimits: 2})
-	domain := func(name string, keys ...string) *config.Domain {
+	domain := func(name string, keys ...string) *config.API {
 		text := "domain: " + name + "\ndescriptors:\n"
 		for _, key := range keys {
 			text += fmt.Sprintf("- {key: %s, rate_limit: {unit: day, requests_per_unit: 5}}\n", key)
@@ -27,9 +27,9 @@ func TestDeletedLimitsFreeTheirNames(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return doc.Domain
+		return doc.API
 	}
-	count := func(d *config.Domain, key string) {
+	count := func(d *config.API, key string) {
 		entries := [][2]string{{key, "kim"}}
 		found, _ := d.Limits.Find(entries, nil)
 		s.metrics.counted(d, &hit{entries: entries, found: found, hits: 1})
@@ -54,15 +54,15 @@ func TestDeletedLimitsFreeTheirNames(t *testing.T) {
 		}
 	}
 	shop, pets := domain("shop", "user", "team"), domain("pets", "user")
-	s.Publish([]*config.Domain{shop, pets})
+	s.Publish([]*config.API{shop, pets})
 	count(shop, "user")
 	count(shop, "team")
 	count(pets, "user")
 	expect("other other", "shop team", "shop user")
 	shop = domain("shop", "user")
-	s.Publish([]*config.Domain{shop, pets})
+	s.Publish([]*config.API{shop, pets})
 	count(pets, "user")
 	expect("other other", "pets user", "shop user")
-	s.Publish([]*config.Domain{pets})
+	s.Publish([]*config.API{pets})
 	expect("other other", "pets user")
 }

@@ -192,7 +192,7 @@ func (m *metrics) responded(response *pb.RateLimitResponse, err error) {
 	}
 }
 
-func (m *metrics) counted(domain *config.Domain, h *hit) {
+func (m *metrics) counted(domain *config.API, h *hit) {
 	verdict := "ok"
 	if h.over {
 		verdict = "over_limit"
@@ -210,7 +210,7 @@ func (m *metrics) counted(domain *config.Domain, h *hit) {
 
 // keep drops the metrics of limits that no longer exist, which makes room for others. Its argument contains the
 // deployed domains by name.
-func (m *metrics) keep(domains map[string]*config.Domain) {
+func (m *metrics) keep(domains map[string]*config.API) {
 	m.named.mu.Lock()
 	defer m.named.mu.Unlock()
 	for key, entries := range m.named.seen {

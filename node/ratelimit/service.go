@@ -61,7 +61,7 @@ type Config struct {
 type Service struct {
 	pb.UnimplementedRateLimitServiceServer
 	Config
-	domains atomic.Pointer[map[string]*config.Domain]
+	domains atomic.Pointer[map[string]*config.API]
 	metrics metrics
 	// The open flag is set while the node can make decisions. The leaving flag is set once the node starts to
 	// shut down.
@@ -78,8 +78,8 @@ func New(cfg Config) *Service {
 }
 
 // Publish replaces the deployed domains and their limits.
-func (s *Service) Publish(domains []*config.Domain) {
-	byName := make(map[string]*config.Domain, len(domains))
+func (s *Service) Publish(domains []*config.API) {
+	byName := make(map[string]*config.API, len(domains))
 	for _, d := range domains {
 		byName[d.Limits.Domain] = d
 	}
@@ -185,7 +185,7 @@ func check(r *pb.RateLimitRequest) error {
 }
 
 // read looks up a descriptor's limit. The addend is the request's default hit count.
-func (h *hit) read(domain *config.Domain, d *common.RateLimitDescriptor, addend uint32) error {
+func (h *hit) read(domain *config.API, d *common.RateLimitDescriptor, addend uint32) error {
 	h.hits = uint64(max(addend, 1))
 	if own := d.GetHitsAddend(); own != nil {
 		h.hits = own.GetValue()
@@ -195,7 +195,7 @@ func (h *hit) read(domain *config.Domain, d *common.RateLimitDescriptor, addend 
 	for i, e := range d.GetEntries() {
 		h.entries[i] = [2]string{e.GetKey(), e.GetValue()}
 	}
-	h.call = quota.Request{Domain: domain.Key, Caller: h}
+	h.call = quota.Request{Owner: domain.Key, Caller: h}
 	if d.GetLimit() != nil {
 		return h.applyOverride(d.GetLimit())
 	}

@@ -41,7 +41,7 @@ func pluginOrder(t *testing.T, _ []string) string {
 			seen[name] = true
 			links = append(links, fmt.Sprintf("[%s](#%s)", name, strings.ToLower(name)))
 			d, _ := describe(name)
-			if d.Domain {
+			if d.API {
 				levels = append(levels, "API")
 			}
 			if d.Endpoint {
@@ -204,7 +204,7 @@ func documentWith(t *testing.T, d toast.Description, object json.RawMessage) []b
 	if strings.Contains(string(object), `"consumer"`) {
 		domain[config.PluginAPIKey] = json.RawMessage(`{}`)
 	}
-	if d.Domain {
+	if d.API {
 		domain[d.Name] = object
 	} else {
 		endpoint[d.Name] = object

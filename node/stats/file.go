@@ -446,7 +446,7 @@ func read(tx *bbolt.Tx, g *accumulator) error {
 func scan(c *bbolt.Cursor, g *accumulator) error {
 	q := g.query
 	for at := q.From; at < q.To; {
-		prefix := append(binary.BigEndian.AppendUint32(nil, uint32(at/minute)), keyOf(q.Domain, "")...)
+		prefix := append(binary.BigEndian.AppendUint32(nil, uint32(at/minute)), keyOf(q.API, "")...)
 		k, v := c.Seek(append(bytes.Clone(prefix), q.Endpoint...))
 		for ; bytes.HasPrefix(k, prefix); k, v = c.Next() {
 			endpoint := string(k[len(prefix):])

@@ -24,7 +24,7 @@ const (
 
 // Hour summarizes an API's requests over the last hour.
 type Hour struct {
-	Domain string
+	API string
 	// Minutes is in chronological order and omits minutes with no requests.
 	Minutes []Minute
 	// Recent is the sum of the last RecentMinutes.
@@ -92,7 +92,7 @@ func (m Minute) inHour(now int64) bool {
 func (h hours) list(now int64) []Hour {
 	list := make([]Hour, 0, len(h))
 	for domain, of := range h {
-		one := Hour{Domain: domain}
+		one := Hour{API: domain}
 		for i := range int64(HourMinutes) { // oldest first
 			if m := of.minutes[(now/minute+1+i)%HourMinutes]; m.inHour(now) {
 				one.Minutes = append(one.Minutes, m)
@@ -107,7 +107,7 @@ func (h hours) list(now int64) []Hour {
 			list = append(list, one)
 		}
 	}
-	slices.SortFunc(list, func(a, b Hour) int { return cmp.Compare(a.Domain, b.Domain) })
+	slices.SortFunc(list, func(a, b Hour) int { return cmp.Compare(a.API, b.API) })
 	return list
 }
 
@@ -153,9 +153,9 @@ func MergeHours(responses [][]Hour) []Hour {
 	all := map[string]*Hour{}
 	for _, response := range responses {
 		for _, h := range response {
-			sum := all[h.Domain]
+			sum := all[h.API]
 			if sum == nil {
-				all[h.Domain] = &h
+				all[h.API] = &h
 				continue
 			}
 			sum.Minutes = mergeMinutes(sum.Minutes, h.Minutes)
@@ -191,8 +191,8 @@ func EncodeHours(list []Hour) []byte {
 	b := []byte{format}
 	for i := range list {
 		h := &list[i]
-		b = binary.AppendUvarint(b, uint64(len(h.Domain)))
-		b = append(b, h.Domain...)
+		b = binary.AppendUvarint(b, uint64(len(h.API)))
+		b = append(b, h.API...)
 		b = binary.AppendUvarint(b, uint64(len(h.Minutes)))
 		last := int64(0)
 		for _, m := range h.Minutes {
@@ -213,7 +213,7 @@ func DecodeHours(b []byte) ([]Hour, error) {
 	}
 	var list []Hour
 	for r := (reader{b: b[1:]}); len(r.b) > 0; {
-		h := Hour{Domain: r.text()}
+		h := Hour{API: r.text()}
 		last := uint64(0)
 		for range min(r.uvarint(), HourMinutes) {
 			last += r.uvarint()

@@ -31,11 +31,11 @@ func TestHour(t *testing.T) {
 		}
 		hours := map[string]Hour{}
 		for _, h := range b.Hour() {
-			hours[h.Domain] = h
+			hours[h.API] = h
 		}
 		for _, domain := range []string{"shop", "pets"} {
-			want := Hour{Domain: domain}
-			points, err := b.Query(Query{Domain: domain, From: now - 59*60, To: now + 60, Step: 60})
+			want := Hour{API: domain}
+			points, err := b.Query(Query{API: domain, From: now - 59*60, To: now + 60, Step: 60})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -58,13 +58,13 @@ func TestHour(t *testing.T) {
 }
 
 var someHours = []Hour{
-	{Domain: "pets", Minutes: []Minute{{noon - 60, 7, 2, 1}, {noon, 1, 0, 1}}, Recent: reqstats.Counts{Successes: 4, Failures: 4, ServerErrors: 2, Times: []reqstats.Count{{Of: 3, N: 8}}}},
-	{Domain: "shop", Minutes: []Minute{{noon, 1 << 40, 0, 0}}, Recent: reqstats.Counts{Successes: 1 << 40}},
+	{API: "pets", Minutes: []Minute{{noon - 60, 7, 2, 1}, {noon, 1, 0, 1}}, Recent: reqstats.Counts{Successes: 4, Failures: 4, ServerErrors: 2, Times: []reqstats.Count{{Of: 3, N: 8}}}},
+	{API: "shop", Minutes: []Minute{{noon, 1 << 40, 0, 0}}, Recent: reqstats.Counts{Successes: 1 << 40}},
 }
 
 // TestMergeHours checks that members' hours are summed.
 func TestMergeHours(t *testing.T) {
-	got := MergeHours([][]Hour{someHours, nil, {{Domain: "pets", Minutes: []Minute{{noon, 2, 1, 1}}, Recent: reqstats.Counts{Failures: 2, ServerErrors: 1}}, {Domain: "a"}}})
+	got := MergeHours([][]Hour{someHours, nil, {{API: "pets", Minutes: []Minute{{noon, 2, 1, 1}}, Recent: reqstats.Counts{Failures: 2, ServerErrors: 1}}, {API: "a"}}})
 	if len(got) != 3 || !reflect.DeepEqual(got[1].Minutes, []Minute{{noon - 60, 7, 2, 1}, {noon, 3, 1, 2}}) || got[1].Recent.Total() != 10 || !reflect.DeepEqual(got[2], someHours[1]) {
 		t.Errorf("%+v", got)
 	}

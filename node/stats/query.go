@@ -32,7 +32,7 @@ var ErrTooMany = errors.New("the result would exceed 100000 points: choose one r
 
 // Query selects points for an API. Times are in Unix seconds.
 type Query struct {
-	Domain string
+	API string
 	// Endpoint is "METHOD /pattern", or empty for all endpoints.
 	Endpoint string
 	// From is the start of the first point and To is the end of the last. Both are multiples of Step.

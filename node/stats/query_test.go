@@ -71,7 +71,7 @@ func TestTooMany(t *testing.T) {
 		}
 		b.at(noon + 60*int64(i+1))
 	}
-	q := Query{Domain: "shop", From: noon, To: noon + 120, Step: 60}
+	q := Query{API: "shop", From: noon, To: noon + 120, Step: 60}
 	if _, err := b.Query(q); !errors.Is(err, ErrTooMany) {
 		t.Error(err)
 	}
@@ -85,7 +85,7 @@ func TestTooMany(t *testing.T) {
 func TestNoQuestion(t *testing.T) {
 	b := newBench(t)
 	for _, q := range []Query{{}, {Step: 60, From: -60}, {Step: 61}, {Step: 60, From: 1, To: 60}, {Step: 60, To: 61}, {Step: 60, To: 1 << 62}, {Step: -60, To: 60}} {
-		q.Domain = "shop"
+		q.API = "shop"
 		if _, err := b.Query(q); err == nil {
 			t.Errorf("%+v is accepted", q)
 		}

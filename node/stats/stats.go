@@ -267,7 +267,7 @@ func (s *Stats) Query(q Query) ([]Point, error) {
 		return nil, err
 	}
 	pending, running := slices.Clone(s.pending), s.minute
-	s.cfg.Recorder.Read(q.Domain, func(endpoint string, c *reqstats.Counts) {
+	s.cfg.Recorder.Read(q.API, func(endpoint string, c *reqstats.Counts) {
 		if err == nil {
 			err = g.add(running, endpoint, c)
 		}
@@ -297,7 +297,7 @@ func collect(tx *bbolt.Tx, g *accumulator, pending []*batch) error {
 			continue
 		}
 		for key, c := range b.counts {
-			if domain, endpoint := split(key); domain == g.query.Domain {
+			if domain, endpoint := split(key); domain == g.query.API {
 				if err := g.add(b.at, endpoint, c); err != nil {
 					return err
 				}

@@ -110,7 +110,7 @@ func (b *bench) at(now int64) {
 // ask queries one day of the shop API, starting at noon.
 func (b *bench) ask(step int64, endpoint string) []Point {
 	b.t.Helper()
-	q := Query{Domain: "shop", Endpoint: endpoint, From: noon, To: noon + 86400, Step: step}
+	q := Query{API: "shop", Endpoint: endpoint, From: noon, To: noon + 86400, Step: step}
 	q.Complete(time.Unix(b.now.Load(), 0))
 	points, err := b.Query(q)
 	if err != nil {
@@ -204,7 +204,7 @@ func TestFrom(t *testing.T) {
 		b.calls("shop", "GET /a", i+1, 0)
 		b.at(noon + 60*int64(i+1))
 	}
-	points, err := b.Query(Query{Domain: "shop", From: noon + 60, To: noon + 180, Step: 60})
+	points, err := b.Query(Query{API: "shop", From: noon + 60, To: noon + 180, Step: 60})
 	if err != nil || len(points) != 2 || points[0].At != noon+60 || points[1].Total() != 3 {
 		t.Errorf("%+v, %v", points, err)
 	}
@@ -216,7 +216,7 @@ func TestRetention(t *testing.T) {
 	b.calls("shop", "GET /a", 1, 0)
 	count := func() (n [3]int) {
 		for i, s := range Steps {
-			points, err := b.Query(Query{Domain: "shop", From: 0, To: floor(noon+1000*86400, s.Seconds), Step: s.Seconds})
+			points, err := b.Query(Query{API: "shop", From: 0, To: floor(noon+1000*86400, s.Seconds), Step: s.Seconds})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -299,7 +299,7 @@ func TestBytesOfManySteps(t *testing.T) {
 		b.at(noon + 600*(i+1))
 	}
 	count := func(from, step int64) int {
-		points, err := b.Query(Query{Domain: "shop", From: from, To: noon + 600*tens, Step: step})
+		points, err := b.Query(Query{API: "shop", From: from, To: noon + 600*tens, Step: step})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -373,7 +373,7 @@ func TestDamagedWhileOpen(t *testing.T) {
 	if err := os.Truncate(filepath.Join(b.dir, fileName), 4096); err != nil {
 		t.Fatal(err)
 	}
-	if points, err := b.Query(Query{Domain: "shop", From: noon, To: noon + 600, Step: 60}); err == nil {
+	if points, err := b.Query(Query{API: "shop", From: noon, To: noon + 600, Step: 60}); err == nil {
 		t.Errorf("%d points", len(points))
 	}
 	b.calls("shop", "GET /a", 3, 0)
@@ -427,7 +427,7 @@ func TestNoFile(t *testing.T) {
 	b.start()
 	b.calls("shop", "GET /a", 4, 0)
 	b.at(noon + 60)
-	if _, err := b.Query(Query{Domain: "shop", From: noon, To: noon + 600, Step: 60}); err == nil {
+	if _, err := b.Query(Query{API: "shop", From: noon, To: noon + 600, Step: 60}); err == nil {
 		t.Error("it responds without what it has kept")
 	}
 	if err := errors.Join(os.Remove(path), os.Rename(away, path)); err != nil {
@@ -480,7 +480,7 @@ func TestWhileWriting(t *testing.T) {
 		default:
 		}
 		least := done.Load()
-		points, err := b.Query(Query{Domain: "shop", From: 0, To: floor(noon+1000*86400, 86400), Step: 86400})
+		points, err := b.Query(Query{API: "shop", From: 0, To: floor(noon+1000*86400, 86400), Step: 86400})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -13,7 +13,7 @@ import (
 
 // Use is a live revision or a draft that refers to secrets.
 type Use struct {
-	*config.Domain
+	*config.API
 	Live bool
 }
 
@@ -22,14 +22,14 @@ type Use struct {
 type References struct {
 	mu sync.Mutex
 	// parsed holds the revisions of the latest call by serial, with nil for those without references.
-	parsed map[uint64]*config.Domain
+	parsed map[uint64]*config.API
 }
 
 // Uses returns the live revisions and drafts of the entries that refer to secrets, in the order of the entries.
 func (r *References) Uses(entries []catalog.Entry) (uses []Use, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	parsed := map[uint64]*config.Domain{}
+	parsed := map[uint64]*config.API{}
 	for _, e := range entries {
 		for _, rev := range []catalog.Revision{e.Deployed, e.Draft} {
 			if _, done := parsed[rev.Serial]; done || rev.Number == 0 {
@@ -52,7 +52,7 @@ func (r *References) Uses(entries []catalog.Entry) (uses []Use, err error) {
 }
 
 // parseIfReferring returns a revision's API, or nil if it refers to no secret.
-func parseIfReferring(rev *catalog.Revision) (*config.Domain, error) {
+func parseIfReferring(rev *catalog.Revision) (*config.API, error) {
 	stored, err := rev.JSON()
 	if err != nil {
 		return nil, err
@@ -62,8 +62,8 @@ func parseIfReferring(rev *catalog.Revision) (*config.Domain, error) {
 		return nil, nil
 	}
 	doc, err := formats.Parse(stored, reader.Options{})
-	if err != nil || len(doc.Domain.Secrets) == 0 {
+	if err != nil || len(doc.API.Secrets) == 0 {
 		return nil, err
 	}
-	return doc.Domain, nil
+	return doc.API, nil
 }

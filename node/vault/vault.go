@@ -48,7 +48,7 @@ func (v Vault) Open(s store.Secret) (value string, lasting bool, err error) {
 
 // Values returns the values for config.Domain.WithSecrets. It leaves out the secrets that don't exist, cannot be
 // decrypted or don't allow the API.
-func (v Vault) Values(d *config.Domain, all store.Secrets) map[string]string {
+func (v Vault) Values(d *config.API, all store.Secrets) map[string]string {
 	if len(d.Secrets) == 0 {
 		return nil
 	}

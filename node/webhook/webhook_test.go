@@ -36,7 +36,7 @@ func TestUsageEventSeries(t *testing.T) {
 		"api=sold,window=3600":                        {ResetSeconds: 3600},
 		"api=sold,window=3600,shadow,endpoint=GET /x": {ResetSeconds: 3600, Shadow: true, Endpoint: "GET /x"},
 	} {
-		r := usage.Record{Record: quota.Record{Source: quota.Source{Domain: "sold", Name: name}}}
+		r := usage.Record{Record: quota.Record{Source: quota.Source{Owner: "sold", Name: name}}}
 		if got := newUsageEvent(&r, "test").Data.Series; got != want {
 			t.Errorf("series %q, want %q", got, want)
 		}

@@ -166,9 +166,9 @@ var (
 	// KeyExpired rejects an API key that is past its expiry.
 	KeyExpired = New(401, 40101, "API key expired").Seal()
 
-	UnknownDomain = New(404, 40400, "No domain has this key").Seal()
-	// NoAPI replaces UnknownDomain unless a TOAST document is live.
-	NoAPI        = UnknownDomain.withDetailInBody("No API serves this URL")
+	UnknownAPI = New(404, 40400, "No domain has this key").Seal()
+	// NoAPI replaces UnknownAPI unless a TOAST document is live.
+	NoAPI        = UnknownAPI.withDetailInBody("No API serves this URL")
 	NoEndpoint   = New(404, 40401, "No endpoint matches").Seal()
 	BodyLate     = New(408, 40800, "The request body did not come in time").SealClosing()
 	BodyTooLarge = New(413, 41300, "Request body too large").SealClosing()
@@ -181,7 +181,7 @@ var (
 	TooManyUsageRequests = New(429, 42900, "Too many requests for usage").Seal()
 	// These say which concurrency limit had no free slot.
 	TooManyOfProduct  = tooMany("product")
-	TooManyOfDomain   = tooMany("domain")
+	TooManyForAPI     = tooMany("domain")
 	TooManyOfEndpoint = tooMany("endpoint")
 
 	HeaderTooLarge = New(431, 43100, "Request header too large").SealClosing()
@@ -274,7 +274,7 @@ func CheckCode(code int) error {
 	if _, ok := Position(code); !ok {
 		return fmt.Errorf("refers to %d, which is not one of the gateway's error codes: see docs/reference/errors.md", code)
 	}
-	if code == UnknownDomain.Code {
+	if code == UnknownAPI.Code {
 		return fmt.Errorf("belongs to %d, which only requests without a domain get: remove it", code)
 	}
 	return nil

@@ -16,7 +16,7 @@ func TestSealed(t *testing.T) {
 		JWTAuthorizationEmpty, JWTExpired, JWTInvalid, JWTNoKeys, SecretUnavailable, InsufficientBalance, BudgetExhausted,
 		PreAPIFailed, RewritePattern, RewriteForm,
 		AddressNotAllowed, HTTPSRequired, ScopeMissing, KeyScopeMissing, ProductRequired, OutsideProduct, Suspended, ToolNotAllowed, PreflightOrigin, PreflightMethod, PreflightHeaders,
-		KeyUnknown, KeyExpired, UnknownDomain, NoEndpoint, BodyLate, BodyTooLarge, UnknownExpectation, TooManyConns, TooManyCalls, TooManyOfProduct, TooManyOfDomain, TooManyOfEndpoint,
+		KeyUnknown, KeyExpired, UnknownAPI, NoEndpoint, BodyLate, BodyTooLarge, UnknownExpectation, TooManyConns, TooManyCalls, TooManyOfProduct, TooManyForAPI, TooManyOfEndpoint,
 		UnknownModel, Unpriced, NoTargetLeft, ProviderKeyRejected,
 		HeaderTooLarge, Internal, UnknownMethod, NoMemory,
 		Unreachable, NoTarget, QuotaUndecided, NotReady, Full, ResponsesFull, Loop, TimedOut, Malformed("a <b> & \"c\""), NotInDocument("the body is missing"),

@@ -33,7 +33,7 @@ type access struct {
 
 // authentication returns the API-level step at the given index in the order table, adapted to the endpoint's
 // security requirements.
-func (d *Domain) authentication(slot int, e *config.Endpoint) Step {
+func (d *API) authentication(slot int, e *config.Endpoint) Step {
 	plugins := order[slot].plugins
 	switch {
 	case e.Access == nil:
@@ -51,11 +51,11 @@ func (d *Domain) authentication(slot int, e *config.Endpoint) Step {
 }
 
 // needsSignature reports whether the API's HMAC step applies to every alternative.
-func needsSignature(d *config.Domain, a *config.Access) bool {
+func needsSignature(d *config.API, a *config.Access) bool {
 	return d.Plugins.HMAC != nil && len(a.Ways) > 0 && !slices.ContainsFunc(a.Ways, func(w config.Way) bool { return !w.Needs.Has(config.WithSignature) })
 }
 
-func newAccess(d *config.Domain, from *config.Access, keys *apiKey, token *jwtAuth) *access {
+func newAccess(d *config.API, from *config.Access, keys *apiKey, token *jwtAuth) *access {
 	a := &access{keys: keys, token: token, optional: from.Optional, signed: needsSignature(d, from)}
 	a.asksKey, a.asksToken = from.Takes(config.WithKey), from.Takes(config.WithToken)
 	for _, w := range from.Ways {
@@ -258,7 +258,7 @@ type challenger interface {
 
 // Challenges returns the challenges of all authentication plugins, for a 401 response that none of them
 // produced.
-func (d *Domain) Challenges() (all [][]byte) {
+func (d *API) Challenges() (all [][]byte) {
 	for _, s := range d.shared {
 		if c, ok := s.(challenger); ok {
 			all = append(all, c.challenge())
@@ -282,7 +282,7 @@ type bearer struct {
 	rejected map[*jwtauth.Rejection][]byte
 }
 
-func newBearer(d *config.Domain) bearer {
+func newBearer(d *config.API) bearer {
 	value := func(more string) []byte { return bearerChallenge(d, more) }
 	b := bearer{
 		authenticate: value(""),
@@ -319,7 +319,7 @@ type ipacl struct {
 	list   subnet.List
 }
 
-func buildIPACL(d *config.Domain) (Step, error) {
+func buildIPACL(d *config.API) (Step, error) {
 	from := d.Plugins.IPACL
 	if from == nil {
 		return nil, nil

@@ -10,7 +10,7 @@ import (
 
 func aclOf(t testing.TB, permit bool, ips ...string) *ipacl {
 	t.Helper()
-	d := &config.Domain{}
+	d := &config.API{}
 	d.Plugins.IPACL = &config.IPACL{Allow: permit}
 	for _, ip := range ips {
 		d.Plugins.IPACL.IPList = append(d.Plugins.IPACL.IPList, config.IPIn{IP: ip})
@@ -65,7 +65,7 @@ func TestIPACL(t *testing.T) {
 		}
 	}
 	for _, bad := range []string{"", "x", "192.0.2.1/33", "fe80::1%eth0", "::ffff:10.0.0.0/95"} {
-		d := &config.Domain{Plugins: config.DomainPlugins{IPACL: &config.IPACL{IPList: []config.IPIn{{IP: bad}}}}}
+		d := &config.API{Plugins: config.APIPlugins{IPACL: &config.IPACL{IPList: []config.IPIn{{IP: bad}}}}}
 		if _, err := buildIPACL(d); err == nil {
 			t.Errorf("%q was accepted", bad)
 		}
@@ -74,7 +74,7 @@ func TestIPACL(t *testing.T) {
 
 func TestUnknownAlternativesReject(t *testing.T) {
 	for _, needs := range []config.Credentials{0, config.WithSignature, 1 << 7} {
-		a := newAccess(&config.Domain{}, &config.Access{Ways: []config.Way{{Needs: needs}}}, nil, nil)
+		a := newAccess(&config.API{}, &config.Access{Ways: []config.Way{{Needs: needs}}}, nil, nil)
 		if _, err := a.Serve(&Exchange{}); err == nil {
 			t.Errorf("an alternative that needs %08b admits a request without credentials", needs)
 		}

@@ -21,7 +21,7 @@ type apiKey struct {
 	parameter KeyParameters
 }
 
-func buildAPIKey(env *Env, d *config.Domain) (Step, error) {
+func buildAPIKey(env *Env, d *config.API) (Step, error) {
 	from := d.Plugins.APIKey
 	if from == nil {
 		return nil, nil
@@ -157,7 +157,7 @@ func (k *apiKey) hide(c *Exchange) {
 
 // Sender returns the request's consumer for logging, or nil. It works even if API_KEY rejected the consumer or
 // was never reached.
-func (d *Domain) Sender(c *Exchange) *catalog.Consumer {
+func (d *API) Sender(c *Exchange) *catalog.Consumer {
 	if c.Consumer != nil || d.keys == nil {
 		return c.Consumer
 	}
@@ -165,7 +165,7 @@ func (d *Domain) Sender(c *Exchange) *catalog.Consumer {
 	if len(value) == 0 {
 		return nil
 	}
-	who, _ := d.keys.keys.Caller(d.keys.domain, sha256.Sum256(value))
+	who, _ := d.keys.keys.Caller(d.keys.api, sha256.Sum256(value))
 	return who
 }
 

@@ -24,7 +24,7 @@ func (s *consumers) byAssumption(c *Exchange) error {
 	key := s.keyToAssume(n.assumed)
 	if key != nil {
 		n.keyDigest = key.Digest
-		if who, access := s.keys.Caller(s.domain, key.Digest); access != catalog.KeyUnknown {
+		if who, access := s.keys.Caller(s.api, key.Digest); access != catalog.KeyUnknown {
 			return s.admit(c, who, access)
 		}
 	}
@@ -37,7 +37,7 @@ func (s *consumers) byAssumption(c *Exchange) error {
 func (s *consumers) keyToAssume(who *catalog.Consumer) *catalog.Key {
 	ordinary := who.LastKey((*catalog.Key).IsOrdinary)
 	if ordinary != nil {
-		_, access := s.keys.Caller(s.domain, ordinary.Digest)
+		_, access := s.keys.Caller(s.api, ordinary.Digest)
 		if access == catalog.KeyAllowed {
 			return ordinary
 		}

@@ -8,7 +8,7 @@ import (
 )
 
 // countsKeys reports whether any of an API's own limits counts by API key.
-func countsKeys(d *config.Domain) bool {
+func countsKeys(d *config.API) bool {
 	return slices.ContainsFunc(d.AllLimits(), func(l quota.Limit) bool { return l.By == quota.ByKey })
 }
 
@@ -23,7 +23,7 @@ func (c *Exchange) keylessCaller() []byte {
 	case c.Token == nil:
 		return nil
 	case c.Consumer != nil:
-		n.caller = append(append(n.caller[:0], "consumer "...), c.Consumer.Domain...)
+		n.caller = append(append(n.caller[:0], "consumer "...), c.Consumer.Owner...)
 		n.caller = append(append(n.caller, '/'), c.Consumer.ID...)
 	case len(subject) > 0:
 		n.caller = append(append(n.caller[:0], "subject "...), c.claim(issuerClaim)...)

@@ -15,10 +15,10 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// Domain holds the API-level steps of one deployed API. It is immutable.
-type Domain struct {
+// API holds the API-level steps of one deployed API. It is immutable.
+type API struct {
 	env  *Env
-	from *config.Domain
+	from *config.API
 	// shared holds the steps that all endpoints share, with the same indexes as the order table.
 	shared [len(order)]Step
 	// cors is the CORS step, if any, which runs before routing.
@@ -27,18 +27,18 @@ type Domain struct {
 	keys *apiKey
 }
 
-// NewDomain builds the steps that an API's endpoints share.
-func NewDomain(env *Env, from *config.Domain) (*Domain, error) {
+// NewAPI builds the steps that an API's endpoints share.
+func NewAPI(env *Env, from *config.API) (*API, error) {
 	env.consumers = newConsumers(env, from)
 	env.rewrites = map[config.URIRewrite]Step{}
 	env.measure = measureOf(from)
 	env.keyParameter.Add(from.Plugins.APIKey)
-	d := &Domain{env: env, from: from}
+	d := &API{env: env, from: from}
 	for i, p := range order {
-		if p.domain == nil {
+		if p.api == nil {
 			continue
 		}
-		s, err := p.domain(env, from)
+		s, err := p.api(env, from)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", p.plugins[0], err)
 		}
@@ -52,7 +52,7 @@ func NewDomain(env *Env, from *config.Domain) (*Domain, error) {
 }
 
 // Admit runs CORS, the only step that comes before routing. It responds to preflight requests.
-func (d *Domain) Admit(c *Exchange) (responded bool, err error) {
+func (d *API) Admit(c *Exchange) (responded bool, err error) {
 	if d.cors == nil {
 		return false, nil
 	}
@@ -64,7 +64,7 @@ func (d *Domain) Admit(c *Exchange) (responded bool, err error) {
 }
 
 // Return adds the API-level headers to a response or error, just before it is sent.
-func (d *Domain) Return(c *Exchange) {
+func (d *API) Return(c *Exchange) {
 	c.addRateLimitHeaders(d.from.IsNative)
 	c.addCookies()
 	if r, ok := d.cors.(Returner); ok {
@@ -91,7 +91,7 @@ type Chain struct {
 }
 
 // Chain builds the steps of one endpoint.
-func (d *Domain) Chain(e *config.Endpoint) (*Chain, error) {
+func (d *API) Chain(e *config.Endpoint) (*Chain, error) {
 	if e.Plugins.MCP != nil {
 		return d.mcpChain(e)
 	}
@@ -102,7 +102,7 @@ func (d *Domain) Chain(e *config.Endpoint) (*Chain, error) {
 }
 
 // chainOf builds the steps for a range of the order table. The function returns the endpoint that configures each one.
-func (d *Domain) chainOf(from, to int, endpoint func(slot int) *config.Endpoint) (*Chain, error) {
+func (d *API) chainOf(from, to int, endpoint func(slot int) *config.Endpoint) (*Chain, error) {
 	ch := &Chain{firstQuota: -1}
 	for i := from; i < to; i++ {
 		p, e := order[i], endpoint(i)
@@ -231,13 +231,13 @@ func (ch *Chain) runReturners(c *Exchange, i int) {
 var order = [...]stage{
 	// CORS runs before routing, because preflights use OPTIONS without credentials and few APIs have an OPTIONS
 	// endpoint.
-	{[]string{config.PluginCORS}, ofDomain(buildCORS), nil, free},
+	{[]string{config.PluginCORS}, perAPI(buildCORS), nil, free},
 	// IPACL is the cheapest check. A denied client doesn't see the maintenance page, use up any quota or
 	// trigger a signature check.
-	{[]string{config.PluginIPACL}, ofDomain(buildIPACL), nil, free},
+	{[]string{config.PluginIPACL}, perAPI(buildIPACL), nil, free},
 	// MAINTENANCE follows IPACL, whose rejections are permanent. It precedes the quotas so that requests are
 	// free during maintenance.
-	{[]string{config.PluginMaintenance}, ofDomain(buildMaintenance), nil, free},
+	{[]string{config.PluginMaintenance}, perAPI(buildMaintenance), nil, free},
 	// These quotas precede authentication, as in the TOAST gateway, so guessing keys uses up quota. API and
 	// endpoint quotas form one step because they are decided together.
 	{[]string{config.PluginUsageQuota, config.PluginEndpointUsageQuota}, nil, buildUsageQuota(quota.BeforeAuth), free},
@@ -295,10 +295,10 @@ func Order() [][]string {
 // return nil if the plugin is not configured, and an endpoint's step overrides the API's.
 type stage struct {
 	plugins []string
-	// domain builds the step that all endpoints share. It runs once per API.
-	domain func(env *Env, d *config.Domain) (Step, error)
+	// api builds the step that all endpoints share. It runs once per API.
+	api func(env *Env, d *config.API) (Step, error)
 	// endpoint builds the step of one endpoint.
-	endpoint func(env *Env, d *config.Domain, e *config.Endpoint) (Step, error)
+	endpoint func(env *Env, d *config.API, e *config.Endpoint) (Step, error)
 	// responses says what a request costs if the step responds to it. The table has no keys, so no entry can omit it.
 	responses billing
 }
@@ -308,9 +308,9 @@ type billing bool
 
 const free, billed billing = false, true
 
-// ofDomain adapts a builder that doesn't need the Env.
-func ofDomain(build func(*config.Domain) (Step, error)) func(*Env, *config.Domain) (Step, error) {
-	return func(_ *Env, d *config.Domain) (Step, error) { return build(d) }
+// perAPI adapts a builder that doesn't need the Env.
+func perAPI(build func(*config.API) (Step, error)) func(*Env, *config.API) (Step, error) {
+	return func(_ *Env, d *config.API) (Step, error) { return build(d) }
 }
 
 // Env provides the gateway services that one API's steps depend on.
@@ -344,7 +344,7 @@ type Env struct {
 	Keys     Keys
 	Products []Product
 	// Latest returns the API's current deployment, or nil if it has none. Open streams call it concurrently.
-	Latest func() *Domain
+	Latest func() *API
 
 	// Tokens caches verified JWTs.
 	Tokens *jwtauth.Cache
@@ -493,7 +493,7 @@ func Shown(name, value string) string {
 }
 
 // Explain describes what CORS would do with a request. The result is empty if CORS is not configured.
-func (d *Domain) Explain(c *Exchange) (findings []Finding) {
+func (d *API) Explain(c *Exchange) (findings []Finding) {
 	if d.cors != nil {
 		findings = append(findings, explain(d.cors, 0, c))
 	}

@@ -12,7 +12,7 @@ func TestOrder(t *testing.T) {
 	var names []string
 	for _, p := range order {
 		names = append(names, p.plugins...)
-		if p.domain == nil && p.endpoint == nil {
+		if p.api == nil && p.endpoint == nil {
 			t.Errorf("%q builds nothing", p.plugins)
 		}
 	}

@@ -40,9 +40,9 @@ type concurrency struct {
 	slots    Slots
 	observer SlotObserver
 	shadowed Counter
-	// domain is empty if none of the API's limits apply, and endpoint is empty if the endpoint has no limit.
-	domain, endpoint string
-	limits           []quota.Limit
+	// api is empty if none of the API's limits apply, and endpoint is empty if the endpoint has no limit.
+	api, endpoint string
+	limits        []quota.Limit
 	// waits is true if any of the API's limits lets requests queue.
 	waits bool
 	// failsClosed is true if the endpoint has no limits, but overrides the others' OnUnavailable with "reject".
@@ -51,18 +51,18 @@ type concurrency struct {
 	isPublic bool
 }
 
-func buildConcurrency(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
+func buildConcurrency(env *Env, d *config.API, e *config.Endpoint) (Step, error) {
 	p := &concurrency{slots: env.Slots, observer: env.Running, shadowed: env.Shadowed, isPublic: e.RateLimitHeaders != nil && *e.RateLimitHeaders}
 	if own := e.Plugins.Concurrency; own != nil && len(own.Limits) == 0 {
 		p.failsClosed = own.OnUnavailable == "reject"
 	}
-	mine := config.Domain{Plugins: d.Plugins, Endpoints: []config.Endpoint{*e}}
+	mine := config.API{Plugins: d.Plugins, Endpoints: []config.Endpoint{*e}}
 	for _, c := range mine.AllLimits() {
 		if !c.InFlight {
 			continue
 		}
 		p.limits = append(p.limits, c)
-		p.domain, p.waits = d.Key, p.waits || c.Wait > 0
+		p.api, p.waits = d.Key, p.waits || c.Wait > 0
 		if c.Endpoint != "" {
 			p.endpoint = c.Endpoint
 		}
@@ -101,7 +101,7 @@ func (p *concurrency) Serve(c *Exchange) (responded bool, err error) {
 		return false, nil
 	}
 	mine := &slotHolder{observer: p.observer}
-	mine.request = slots.Request{Domain: p.domain, Endpoint: p.endpoint, Caller: c, End: mine.Cut, FailClosed: p.failsClosed}
+	mine.request = slots.Request{API: p.api, Endpoint: p.endpoint, Caller: c, End: mine.Cut, FailClosed: p.failsClosed}
 	if byProduct {
 		mine.request.Product, mine.request.ProductCaller = c.product.Key, (*productCaller)(c)
 	}
@@ -159,7 +159,7 @@ func (p *concurrency) level() quota.Scope {
 	switch {
 	case p.endpoint != "":
 		return quota.ScopeEndpoint
-	case p.domain != "":
+	case p.api != "":
 		return quota.ScopeAPI
 	}
 	return quota.ScopeProduct
@@ -176,8 +176,8 @@ func (p *concurrency) reject(c *Exchange, v *slots.Verdict) error {
 
 // tooMany holds the error for each limit level.
 var tooMany = [...]*apierror.Sealed{
-	quota.NoScope: apierror.TooManyOfDomain, quota.ScopeProduct: apierror.TooManyOfProduct,
-	quota.ScopeAPI: apierror.TooManyOfDomain, quota.ScopeEndpoint: apierror.TooManyOfEndpoint,
+	quota.NoScope: apierror.TooManyForAPI, quota.ScopeProduct: apierror.TooManyOfProduct,
+	quota.ScopeAPI: apierror.TooManyForAPI, quota.ScopeEndpoint: apierror.TooManyOfEndpoint,
 }
 
 // Explain implements Step.
@@ -190,7 +190,7 @@ func (p *concurrency) Explain(c *Exchange) Finding {
 	who := quotaCaller{Caller: c, request: c}
 	var uses []slots.Use
 	if c.InFlight != nil && len(p.limits) > 0 {
-		uses = c.InFlight(p.domain)
+		uses = c.InFlight(p.api)
 	}
 	for i := range p.limits {
 		limit := &p.limits[i]
@@ -203,7 +203,7 @@ func (p *concurrency) Explain(c *Exchange) Finding {
 	if byProduct {
 		say = append(say, "the limits of the product "+c.product.Key)
 	}
-	return unknown("a real request needs a slot in " + strings.Join(say, ", ") + fmt.Sprintf("; without one, it fails with HTTP 429 (error %d)", apierror.TooManyOfDomain.Code))
+	return unknown("a real request needs a slot in " + strings.Join(say, ", ") + fmt.Sprintf("; without one, it fails with HTTP 429 (error %d)", apierror.TooManyForAPI.Code))
 }
 
 // runningOf describes how many requests are running and waiting. It returns "" if the limit is keyed by

@@ -50,7 +50,7 @@ type Product struct {
 }
 
 // ProductOf extracts a Product from its definition and the result of its AllLimits, as it applies to one API.
-func ProductOf(d *config.Domain, limits []quota.Limit, api string) Product {
+func ProductOf(d *config.API, limits []quota.Limit, api string) Product {
 	of := d.Product
 	p := Product{Key: d.Key, Issuer: of.Issuer, Claim: of.Claim, PassLabels: of.PassLabels, QuotaClaims: quotaClaims(limits), UsagePath: d.UsagePath, Prepaid: of.Prepaid, Grants: d.Grants}
 	for _, c := range limits {
@@ -85,7 +85,7 @@ type labelHeader struct {
 // consumers identifies the consumer behind a request. API_KEY and JWT share it.
 type consumers struct {
 	keys     Keys
-	domain   string
+	api      string
 	products map[string]*product
 	// claims lists the distinct claims that can substitute for an API key.
 	claims []consumerClaim
@@ -96,14 +96,14 @@ type consumers struct {
 	// sendsPlan is true if the backend gets the consumer's plan, and countsKeys if the API has a limit by key.
 	sendsPlan, countsKeys bool
 	// latest is Env.Latest.
-	latest func() *Domain
+	latest func() *API
 }
 
 // consumerClaim names a claim in one issuer's tokens.
 type consumerClaim struct{ issuer, name string }
 
-func newConsumers(env *Env, d *config.Domain) *consumers {
-	s := &consumers{keys: env.Keys, domain: d.Key, products: map[string]*product{}, grants: d.Grants, latest: env.Latest}
+func newConsumers(env *Env, d *config.API) *consumers {
+	s := &consumers{keys: env.Keys, api: d.Key, products: map[string]*product{}, grants: d.Grants, latest: env.Latest}
 	s.sendsPlan, s.countsKeys = sendsPlan(d), countsKeys(d)
 	for _, from := range env.Products {
 		p := &product{Product: from}
@@ -173,7 +173,7 @@ func (s *consumers) byKey(c *Exchange, key []byte) error {
 	if n.assumed != nil {
 		return s.byAssumption(c)
 	}
-	who, access := s.keys.Caller(s.domain, n.keyDigest)
+	who, access := s.keys.Caller(s.api, n.keyDigest)
 	return s.admit(c, who, access)
 }
 
@@ -183,9 +183,9 @@ func (s *consumers) followMove(c *Exchange) bool {
 	if c.Consumer == nil || c.product != nil {
 		return false
 	}
-	who, access := s.keys.Caller(s.domain, c.accounting().keyDigest)
+	who, access := s.keys.Caller(s.api, c.accounting().keyDigest)
 	allowed := access == catalog.KeyAllowed || access == catalog.KeyExpired // it was valid when the request arrived
-	return allowed && who.Former == s.domain && s.admit(c, who, catalog.KeyAllowed) == nil
+	return allowed && who.Former == s.api && s.admit(c, who, catalog.KeyAllowed) == nil
 }
 
 // byToken finds the consumer that owns the request's verified token. A token without a consumer is not an
@@ -197,7 +197,7 @@ func (s *consumers) byToken(c *Exchange) error {
 		if len(value) == 0 || string(c.claim(issuerClaim)) != claim.issuer {
 			continue
 		}
-		if who, access := s.keys.CallerByClaim(s.domain, claim.issuer, claim.name, string(value)); access == catalog.KeyAllowed {
+		if who, access := s.keys.CallerByClaim(s.api, claim.issuer, claim.name, string(value)); access == catalog.KeyAllowed {
 			c.accounting().byClaim = true
 			return s.admit(c, who, access)
 		}
@@ -213,9 +213,9 @@ func (s *consumers) admit(c *Exchange, who *catalog.Consumer, access catalog.Key
 	}
 	n := c.accounting()
 	if n.owners != nil {
-		*n.owners = append(*n.owners, who.Domain)
+		*n.owners = append(*n.owners, who.Owner)
 	}
-	of := s.products[who.Domain]
+	of := s.products[who.Owner]
 	switch {
 	case access == catalog.KeyExpired:
 		c.Cause = errors.New("the key of " + s.describe(who) + " expired at " + who.KeyExpiry(n.keyDigest).String())
@@ -223,14 +223,14 @@ func (s *consumers) admit(c *Exchange, who *catalog.Consumer, access catalog.Key
 	case access == catalog.KeyExcluded:
 		c.Cause = errors.New(s.describe(who) + " belongs to the API itself, but a product with exclusive: true includes the API")
 		return apierror.ProductRequired
-	case access != catalog.KeyAllowed, of == nil && who.Domain != s.domain:
-		c.Cause = errors.New("the consumer " + who.ID + " belongs to the product " + who.Domain + ", which does not include this API")
+	case access != catalog.KeyAllowed, of == nil && who.Owner != s.api:
+		c.Cause = errors.New("the consumer " + who.ID + " belongs to the product " + who.Owner + ", which does not include this API")
 		return apierror.OutsideProduct
 	case who.Suspended:
 		c.Cause = errors.New(s.describe(who) + " is suspended")
 		return apierror.Suspended
 	}
-	c.Consumer, c.product, c.moved, n.verifier = who, of, who.Former == s.domain, s
+	c.Consumer, c.product, c.moved, n.verifier = who, of, who.Former == s.api, s
 	n.consumer = appendConsumer(n.consumer[:0], who, of)
 	if s.sendsPlan {
 		n.consumer = appendPlan(n.consumer, who.Plan)
@@ -246,7 +246,7 @@ func (c *Exchange) Credential() revocation.Credential {
 	}
 	credential := revocation.Credential{Verifier: c.accounts.verifier, Consumer: c.Consumer.ID, Key: c.accounts.keyDigest, Scopes: c.accounts.granted}
 	if c.accounts.byClaim {
-		credential.Product, credential.Claim = c.Consumer.Domain, c.Consumer.Claim
+		credential.Product, credential.Claim = c.Consumer.Owner, c.Consumer.Claim
 	}
 	return credential
 }
@@ -268,9 +268,9 @@ func (s *consumers) Verify(credential revocation.Credential) *apierror.Sealed {
 	var who *catalog.Consumer
 	var access catalog.KeyAccess
 	if of := s.products[credential.Product]; of != nil {
-		who, access = s.keys.CallerByClaim(s.domain, of.Issuer, of.Claim, credential.Claim)
+		who, access = s.keys.CallerByClaim(s.api, of.Issuer, of.Claim, credential.Claim)
 	} else {
-		who, access = s.keys.Caller(s.domain, credential.Key)
+		who, access = s.keys.Caller(s.api, credential.Key)
 	}
 	switch {
 	case access == catalog.KeyUnknown, who.ID != credential.Consumer:
@@ -291,10 +291,10 @@ func (s *consumers) Verify(credential revocation.Credential) *apierror.Sealed {
 
 // describe returns a human-readable name for a consumer.
 func (s *consumers) describe(who *catalog.Consumer) string {
-	if who.Domain == s.domain {
+	if who.Owner == s.api {
 		return "the consumer " + who.ID
 	}
-	return "the consumer " + who.ID + " of the product " + who.Domain
+	return "the consumer " + who.ID + " of the product " + who.Owner
 }
 
 var (

@@ -53,7 +53,7 @@ func (l *allowList) has(name []byte) bool {
 	return ok || l.any
 }
 
-func buildCORS(d *config.Domain) (Step, error) {
+func buildCORS(d *config.API) (Step, error) {
 	from := d.Plugins.CORS
 	if from == nil {
 		return nil, nil
@@ -92,7 +92,7 @@ func buildCORS(d *config.Domain) (Step, error) {
 
 // exposedHeaders returns the response headers that scripts may read. For an MCP server, they always include the session
 // ID, without which a client gets no further than the handshake.
-func exposedHeaders(d *config.Domain) []string {
+func exposedHeaders(d *config.API) []string {
 	const session = "Mcp-Session-Id"
 	names := d.Plugins.CORS.ExposedHeaders
 	hasMCP := slices.ContainsFunc(d.Endpoints, func(e config.Endpoint) bool { return e.Plugins.MCP != nil })

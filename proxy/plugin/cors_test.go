@@ -14,7 +14,7 @@ import (
 // they are tokens. A domain with lists allows only what is in the lists.
 func FuzzPreflight(f *testing.F) {
 	build := func(c config.CORS) *cors {
-		s, err := buildCORS(&config.Domain{Plugins: config.DomainPlugins{CORS: &c}})
+		s, err := buildCORS(&config.API{Plugins: config.APIPlugins{CORS: &c}})
 		if err != nil {
 			f.Fatal(err)
 		}

@@ -10,7 +10,7 @@ import (
 // This file names the limit that has rejected a request, for the client and for support.
 
 // measureOf returns what an API's limits count, unless they have counts: requests.
-func measureOf(d *config.Domain) config.Measure {
+func measureOf(d *config.API) config.Measure {
 	switch {
 	case d.Plugins.LLM != nil:
 		return config.Dollars

@@ -35,7 +35,7 @@ type forwardAuth struct {
 
 // buildForwardAuth builds the API-level step. If only individual endpoints use the plugin, this step just
 // strips the trusted headers.
-func buildForwardAuth(env *Env, d *config.Domain) (Step, error) {
+func buildForwardAuth(env *Env, d *config.API) (Step, error) {
 	seen := map[string]bool{}
 	env.trusted = nil
 	trust := func(f *config.ForwardAuth) {
@@ -59,7 +59,7 @@ func buildForwardAuth(env *Env, d *config.Domain) (Step, error) {
 	return newForwardAuth(env, d.Plugins.ForwardAuth)
 }
 
-func buildEndpointForwardAuth(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
+func buildEndpointForwardAuth(env *Env, d *config.API, e *config.Endpoint) (Step, error) {
 	if e.ShowsUsage && limitsUsage(d) {
 		return newUsageForwardAuth(env, d)
 	}
@@ -172,7 +172,7 @@ func (f *forwardAuth) Explain(c *Exchange) Finding {
 // preAPI implements the PRE_API plugin, which asks another server whether to forward the request.
 type preAPI struct{ *decisionServer }
 
-func buildPreAPI(env *Env, _ *config.Domain, e *config.Endpoint) (Step, error) {
+func buildPreAPI(env *Env, _ *config.API, e *config.Endpoint) (Step, error) {
 	from := e.Plugins.PreAPI
 	if from == nil {
 		return nil, nil

@@ -75,7 +75,7 @@ func (e *headerEdit) describe(message string) string {
 	return "sets " + name + " on the " + message + ", to a value that depends on whether it is present"
 }
 
-func buildHeader(_ *Env, _ *config.Domain, e *config.Endpoint) (Step, error) {
+func buildHeader(_ *Env, _ *config.API, e *config.Endpoint) (Step, error) {
 	from := e.Plugins.Header
 	if from == nil {
 		return nil, nil

@@ -18,7 +18,7 @@ type hmacAuth struct {
 	skew     time.Duration
 	// singleUse records used signatures. It is nil if replays are allowed.
 	singleUse    Quota
-	domain       string
+	api          string
 	authenticate []byte // value of WWW-Authenticate
 	keyParameter KeyParameters
 }
@@ -32,13 +32,13 @@ var hmacRejections = [...]*apierror.Sealed{
 	hmacsign.Invalid:            apierror.HMACInvalid,
 }
 
-func buildHMAC(env *Env, d *config.Domain) (Step, error) {
+func buildHMAC(env *Env, d *config.API) (Step, error) {
 	h := d.Plugins.HMAC
 	if h == nil {
 		return nil, nil
 	}
 	skew := time.Duration(h.ClockSkew) * time.Second
-	a := &hmacAuth{verifier: hmacsign.New(h.SecretKey, skew), skew: skew, domain: d.Key, authenticate: newChallenge("HMAC-SHA1", d.Key, "")}
+	a := &hmacAuth{verifier: hmacsign.New(h.SecretKey, skew), skew: skew, api: d.Key, authenticate: newChallenge("HMAC-SHA1", d.Key, "")}
 	a.keyParameter = env.keyParameter
 	if h.SingleUse {
 		a.singleUse = env.Quota
@@ -64,7 +64,7 @@ func (h *hmacAuth) Serve(c *Exchange) (responded bool, err error) {
 	// Only mark a signature as used after verifying it, or an attacker could use up other clients' signatures.
 	at, _ := hmacsign.ParseTimestamp(timestamp)
 	signature, _ := c.Request.Fields.First(header.Authorization)
-	first, err := h.singleUse.UseSignature(h.domain, signature, at)
+	first, err := h.singleUse.UseSignature(h.api, signature, at)
 	if err != nil {
 		c.Cause = err
 		return false, apierror.QuotaUndecided

@@ -48,7 +48,7 @@ type httpProxy struct {
 
 // buildOwnProxy builds a separate step for an endpoint that overrides HTTP_PROXY, tries its targets in order, reads
 // its cost from a response header, or calls a model provider.
-func buildOwnProxy(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
+func buildOwnProxy(env *Env, d *config.API, e *config.Endpoint) (Step, error) {
 	if d.Proxy(e).Overflows() {
 		return newOverflow(env, d, e)
 	}
@@ -67,7 +67,7 @@ func buildOwnProxy(env *Env, d *config.Domain, e *config.Endpoint) (Step, error)
 	return p, nil
 }
 
-func buildHTTPProxy(env *Env, d *config.Domain) (Step, error) {
+func buildHTTPProxy(env *Env, d *config.API) (Step, error) {
 	if d.Plugins.HTTPProxy.Overflows() { // see buildOwnProxy
 		return nil, nil
 	}

@@ -40,7 +40,7 @@ var jwtRejections = [...]*apierror.Sealed{
 	jwtauth.NoKeys:             apierror.JWTNoKeys,
 }
 
-func buildJWT(env *Env, d *config.Domain) (Step, error) {
+func buildJWT(env *Env, d *config.API) (Step, error) {
 	from := d.Plugins.JWT
 	if from == nil {
 		return nil, nil

@@ -32,7 +32,7 @@ type llmStep struct {
 }
 
 // llmChain builds the steps of an endpoint up to authentication, followed by the llm step.
-func (d *Domain) llmChain(e *config.Endpoint) (*Chain, error) {
+func (d *API) llmChain(e *config.Endpoint) (*Chain, error) {
 	var failed error
 	split := slotOf(config.PluginJWT) + 1
 	build := func(from, to int, e config.Endpoint) *Chain {

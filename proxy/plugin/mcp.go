@@ -35,7 +35,7 @@ type mcpBranch struct {
 }
 
 // mcpChain builds the steps of an MCP endpoint up to authentication, followed by the mcp step.
-func (d *Domain) mcpChain(e *config.Endpoint) (*Chain, error) {
+func (d *API) mcpChain(e *config.Endpoint) (*Chain, error) {
 	var failed error
 	split := slotOf(config.PluginJWT) + 1
 	// branch takes the endpoint as the quotas should see it, and as the other steps should.

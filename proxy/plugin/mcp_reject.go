@@ -28,7 +28,7 @@ func staysInBand(code int) bool {
 // isToolResult reports whether an error is one that a model should read and act on.
 func isToolResult(code int) bool {
 	switch code {
-	case apierror.QuotaExceeded.Code, apierror.InsufficientBalance.Code, apierror.BudgetExhausted.Code, apierror.TooManyOfDomain.Code,
+	case apierror.QuotaExceeded.Code, apierror.InsufficientBalance.Code, apierror.BudgetExhausted.Code, apierror.TooManyForAPI.Code,
 		apierror.QuotaUndecided.Code, apierror.ToolNotAllowed.Code:
 		return true
 	}
@@ -79,7 +79,7 @@ func (c *Exchange) rejectionText(e *apierror.Sealed) string {
 		text = "The API key's budget cannot pay for this request, and it never renews. Do not retry"
 	case apierror.QuotaUndecided.Code:
 		text = "The gateway cannot check its limits right now. Retry in a few seconds"
-	case apierror.TooManyOfDomain.Code:
+	case apierror.TooManyForAPI.Code:
 		text = fmt.Sprintf("%s concurrency limit (%s) is reached. Retry when another request has finished, or in %v", c.limitOwner("route's"), c.MCP.full, wait)
 	case apierror.QuotaExceeded.Code:
 		if c.Cause == errExceedsBurst {

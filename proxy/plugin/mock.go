@@ -15,7 +15,7 @@ type mock struct {
 	body    []byte
 }
 
-func buildMock(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
+func buildMock(env *Env, d *config.API, e *config.Endpoint) (Step, error) {
 	if e.ShowsUsage {
 		return newUsagePath(env, d, e), nil
 	}
@@ -55,7 +55,7 @@ func (m *mock) Explain(*Exchange) Finding {
 // maintenance implements the MAINTENANCE plugin, which returns the same response to all of an API's requests.
 type maintenance struct{ *mock }
 
-func buildMaintenance(d *config.Domain) (Step, error) {
+func buildMaintenance(d *config.API) (Step, error) {
 	m := d.Plugins.Maintenance
 	if m == nil || !m.Enabled {
 		return nil, nil

@@ -51,7 +51,7 @@ type overflowTarget struct {
 	keys    providerKeys
 }
 
-func newOverflow(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
+func newOverflow(env *Env, d *config.API, e *config.Endpoint) (Step, error) {
 	backend, cost := d.Proxy(e), e.Plugins.UsageCost
 	o := &overflow{env: env, units: 1, modelFrom: config.DefaultModelFrom, headerCharge: newHeaderCharge(env, cost)}
 	if cost != nil {
@@ -260,7 +260,7 @@ func (c *Exchange) size() upstream.Size {
 // customer identifies whoever has composed the request, as far as the gateway can tell.
 func (c *Exchange) customer() string {
 	if c.Consumer != nil {
-		return c.Consumer.Domain + "/" + c.Consumer.ID
+		return c.Consumer.Owner + "/" + c.Consumer.ID
 	}
 	return cmp.Or(string(c.keylessCaller()), c.callerAddress())
 }

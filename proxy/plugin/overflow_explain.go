@@ -60,7 +60,7 @@ func (o *overflow) capReadings(c *Exchange) []quota.Reading {
 	if i < 0 || c.Counters == nil {
 		return nil
 	}
-	_, readings, err := c.Counters(o.targets[i].needs.Request.Domain, c.CallerBy)
+	_, readings, err := c.Counters(o.targets[i].needs.Request.Owner, c.CallerBy)
 	if err != nil {
 		return nil
 	}

@@ -23,7 +23,7 @@ var (
 func isPlanHeader(name string) bool { return strings.EqualFold(name, planHeader) }
 
 // sendsPlan reports whether the gateway sets the header at an API, which may fill it from a claim instead.
-func sendsPlan(d *config.Domain) bool {
+func sendsPlan(d *config.API) bool {
 	jwt := d.Plugins.JWT
 	return d.IsNative && (jwt == nil || !slices.ContainsFunc(slices.Collect(maps.Keys(jwt.ClaimHeaders)), isPlanHeader))
 }
@@ -55,7 +55,7 @@ func (c *Exchange) dropPlan() {
 }
 
 // hidePlan strips the client's header from outgoing requests.
-func (d *Domain) hidePlan(c *Exchange) {
+func (d *API) hidePlan(c *Exchange) {
 	if d.from.IsNative {
 		c.Request.Hide(consumerPlan, header.Replaced)
 	}

@@ -31,7 +31,7 @@ var accountHeaders = []string{
 	"anthropic-organization", "anthropic-workspace", "anthropic-ratelimit-", "anthropic-priority-",
 }
 
-func newProviderAccount(d *config.Domain, backend *config.HTTPProxy) *providerAccount {
+func newProviderAccount(d *config.API, backend *config.HTTPProxy) *providerAccount {
 	a := &providerAccount{}
 	for _, name := range clientCredentials {
 		a.credentials = append(a.credentials, []byte(name))

@@ -112,7 +112,7 @@ type soleProvider struct {
 }
 
 // soleProviderKeys returns nil unless an endpoint needs a soleProvider.
-func soleProviderKeys(d *config.Domain, e *config.Endpoint) providerKeys {
+func soleProviderKeys(d *config.API, e *config.Endpoint) providerKeys {
 	cost, headers := e.Plugins.UsageCost, e.Plugins.Header
 	if !d.IsNative || cost == nil || headers == nil || !slices.ContainsFunc(cost.SettleFrom, func(s config.Settlement) bool {
 		return strings.Contains(strings.ToLower(strings.Join(s.At, " ")), "token")

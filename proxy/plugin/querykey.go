@@ -24,7 +24,7 @@ type queryKey struct {
 // TakeKey removes the API key's parameter from the request's query, and keeps the key for authentication. It
 // also works on a request that failed validation. Since every request to the API passes through here, whatever its
 // route, this is also where a forged plan is hidden.
-func (d *Domain) TakeKey(c *Exchange) {
+func (d *API) TakeKey(c *Exchange) {
 	d.hidePlan(c)
 	if d.keys == nil || d.keys.parameter == nil {
 		return
@@ -47,7 +47,7 @@ func (d *Domain) TakeKey(c *Exchange) {
 }
 
 // KeyParameters returns the API's query parameter for API keys, if any.
-func (d *Domain) KeyParameters() KeyParameters {
+func (d *API) KeyParameters() KeyParameters {
 	if d.keys == nil {
 		return nil
 	}

@@ -40,7 +40,7 @@ func (q *usageQuota) Explain(c *Exchange) Finding {
 	f := forecast{api: q.needs.Request.API, units: uint64(q.needs.Request.Cost()), unit: c.CostUnit}
 	err := error(nil)
 	if len(q.needs.Limits) > 0 {
-		err = f.read(c, q.needs.Request.Domain, quotaCaller{Caller: c, request: c}, q.needs.Limits)
+		err = f.read(c, q.needs.Request.Owner, quotaCaller{Caller: c, request: c}, q.needs.Limits)
 	}
 	if byProduct && err == nil {
 		err = f.read(c, c.product.Key, quotaCaller{Caller: (*productCaller)(c), request: c, product: c.product.Key}, nil)

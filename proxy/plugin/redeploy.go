@@ -20,7 +20,7 @@ type Route interface {
 
 // TreatsAlike reports whether a request may continue on its endpoint of d, now that it would match an endpoint of a
 // later deployment of the same API. Endpoints are given by their indexes.
-func (d *Domain) TreatsAlike(c *Exchange, endpoint int, live *Domain, liveEndpoint int) bool {
+func (d *API) TreatsAlike(c *Exchange, endpoint int, live *API, liveEndpoint int) bool {
 	if c.product != nil && !c.product.treatsAlike(live.env.consumers.products[c.product.Key]) {
 		return false
 	}
@@ -49,7 +49,7 @@ func (p *product) treatsAlike(live *product) bool {
 
 // settingsFor returns a shallow copy of the API without the settings that are irrelevant to a request. Listing those,
 // rather than the relevant ones, keeps a new setting from being ignored.
-func (d *Domain) settingsFor(c *Exchange, endpoint int) *config.Domain {
+func (d *API) settingsFor(c *Exchange, endpoint int) *config.API {
 	api, e := *d.from, d.from.Endpoints[endpoint]
 	api.Name = ""
 	api.PublicURLs = nil
@@ -84,7 +84,7 @@ func (d *Domain) settingsFor(c *Exchange, endpoint int) *config.Domain {
 }
 
 // keepModel removes the prices and providers of all other models from a copy of an API.
-func keepModel(api *config.Domain, model string) {
+func keepModel(api *config.API, model string) {
 	settings := *api.Plugins.LLM
 	_, price, priced := settings.PriceOf(model)
 	settings.Wait = 0
@@ -121,7 +121,7 @@ func asksAll(old, live []quota.Limit) bool {
 }
 
 // dropLimits removes all limits from the result of settingsFor.
-func dropLimits(api *config.Domain) {
+func dropLimits(api *config.API) {
 	e := &api.Endpoints[0]
 	api.Plugins.UsageQuota = nil
 	api.Plugins.Concurrency = nil

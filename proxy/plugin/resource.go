@@ -17,7 +17,7 @@ type resourceMetadata struct{ document, preflight *mock }
 
 // MetadataChain returns the steps for requests to the resource metadata URL, or nil if the API has none. Of the API's
 // own settings, only the IP filter applies.
-func (d *Domain) MetadataChain() (*Chain, error) {
+func (d *API) MetadataChain() (*Chain, error) {
 	r := d.from.Resource()
 	if r == nil {
 		return nil, nil
@@ -89,7 +89,7 @@ func (m *resourceMetadata) Explain(c *Exchange) Finding {
 }
 
 // bearerChallenge returns an API's Bearer challenge with the given parameters, each preceded by a comma.
-func bearerChallenge(d *config.Domain, more string) []byte {
+func bearerChallenge(d *config.API, more string) []byte {
 	if r := d.Resource(); r != nil {
 		more += `, resource_metadata="` + r.MetadataURL + `"`
 	}
@@ -100,7 +100,7 @@ func scopeParameter(scopes []string) string { return `, scope="` + strings.Join(
 
 // scopeChallenge builds the challenge for a token that lacks some scopes (RFC 6750 3.1).
 type scopeChallenge struct {
-	api      *config.Domain
+	api      *config.API
 	required []string
 	// plain names only the required scopes.
 	plain []byte
@@ -109,7 +109,7 @@ type scopeChallenge struct {
 	keepsScopes bool
 }
 
-func newScopeChallenge(d *config.Domain, required []string) *scopeChallenge {
+func newScopeChallenge(d *config.API, required []string) *scopeChallenge {
 	isMCP := func(e config.Endpoint) bool { return e.Plugins.MCP != nil }
 	s := &scopeChallenge{api: d, required: required, keepsScopes: d.Resource() != nil || slices.ContainsFunc(d.Endpoints, isMCP)}
 	s.plain = s.naming(required)

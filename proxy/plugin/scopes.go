@@ -17,10 +17,10 @@ import (
 // grantsOf returns the grants of the API or product that a consumer belongs to. The second result is false for a product
 // that s doesn't know.
 func (s *consumers) grantsOf(who *catalog.Consumer) (_ config.Grants, known bool) {
-	if who.Domain == s.domain {
+	if who.Owner == s.api {
 		return s.grants, true
 	}
-	if of := s.products[who.Domain]; of != nil {
+	if of := s.products[who.Owner]; of != nil {
 		return of.Grants, true
 	}
 	return config.Grants{}, false
@@ -117,7 +117,7 @@ func (s *consumers) hasLost(who *catalog.Consumer, credential revocation.Credent
 // route's auth rule. It is empty if the tool has no scopes.
 type toolScopes []scopeRule
 
-func (d *Domain) newToolScopes(e *config.Endpoint, t *config.Tool) (rules toolScopes) {
+func (d *API) newToolScopes(e *config.Endpoint, t *config.Tool) (rules toolScopes) {
 	if len(t.Scopes) == 0 {
 		return nil
 	}

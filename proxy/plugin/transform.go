@@ -21,7 +21,7 @@ type uriRewrite struct {
 	route string
 }
 
-func buildRewrite(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
+func buildRewrite(env *Env, d *config.API, e *config.Endpoint) (Step, error) {
 	from := cmp.Or(e.Plugins.URIRewrite, d.Plugins.URIRewrite)
 	if from == nil {
 		return nil, nil

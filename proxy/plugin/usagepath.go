@@ -33,7 +33,7 @@ type Usage interface {
 
 // WithUsagePaths returns the API with an endpoint for its own usagePath and for each product's. Such an endpoint
 // replaces any other for the same requests. The argument is not modified.
-func WithUsagePaths(from *config.Domain, products []Product) *config.Domain {
+func WithUsagePaths(from *config.API, products []Product) *config.API {
 	paths := []string{from.UsagePath}
 	for _, p := range products {
 		paths = append(paths, p.UsagePath)
@@ -54,7 +54,7 @@ func WithUsagePaths(from *config.Domain, products []Product) *config.Domain {
 }
 
 // anyAccess accepts the credentials of any endpoint that requires some. It returns nil if the API's plugins decide.
-func anyAccess(d *config.Domain) *config.Access {
+func anyAccess(d *config.API) *config.Access {
 	all := &config.Access{}
 	for i := range d.Endpoints {
 		e := &d.Endpoints[i]
@@ -81,13 +81,13 @@ func anyAccess(d *config.Domain) *config.Access {
 // usagePath responds with the caller's own limits and usage. It takes the place of MOCK.
 type usagePath struct {
 	source Usage
-	api    *config.Domain
+	api    *config.API
 	path   string
 	// hasLimits is set if the API itself has limits per customer or label.
 	hasLimits bool
 }
 
-func newUsagePath(env *Env, d *config.Domain, e *config.Endpoint) *usagePath {
+func newUsagePath(env *Env, d *config.API, e *config.Endpoint) *usagePath {
 	return &usagePath{source: env.Usage, api: d, path: e.Pattern, hasLimits: slices.ContainsFunc(d.AllLimits(), func(l quota.Limit) bool { return isOwn(&l) || isByLabel(&l) })}
 }
 
@@ -194,7 +194,7 @@ func (u *usagePath) Serve(c *Exchange) (responded bool, err error) {
 		var b quota.Budget
 		b, err = u.source.Budget(key.CounterID())
 		report.Budget = &reportedBudget{Max: b.Units, Used: b.Used - min(b.Used, b.Lost+b.Reserved), Remaining: b.Left()}
-		report.Budget.Dollars = newReportedDollars(u.source.Units().OfCost(c.Consumer.Domain), &b.Units, &report.Budget.Used, &report.Budget.Remaining)
+		report.Budget.Dollars = newReportedDollars(u.source.Units().OfCost(c.Consumer.Owner), &b.Units, &report.Budget.Used, &report.Budget.Remaining)
 	}
 	if err != nil {
 		c.Cause, c.RetryAfter = err, 1

@@ -56,7 +56,7 @@ func (l *UsageLimiter) take(who usageCaller, now time.Time) bool {
 const subjectClaim = "sub"
 
 // limitsUsage reports whether requests to the API's usage paths call an auth service, and so need a rate limit.
-func limitsUsage(d *config.Domain) bool {
+func limitsUsage(d *config.API) bool {
 	return d.Plugins.ForwardAuth != nil && d.Plugins.ForwardAuth.Asks()
 }
 
@@ -70,7 +70,7 @@ type usageForwardAuth struct {
 	tokens tokenLocation
 }
 
-func newUsageForwardAuth(env *Env, d *config.Domain) (Step, error) {
+func newUsageForwardAuth(env *Env, d *config.API) (Step, error) {
 	ask, err := newForwardAuth(env, d.Plugins.ForwardAuth)
 	if err != nil {
 		return nil, err
@@ -93,7 +93,7 @@ func (u *usageForwardAuth) Serve(c *Exchange) (responded bool, err error) {
 
 func (u *usageForwardAuth) caller(c *Exchange) usageCaller {
 	if c.Consumer != nil {
-		return usageCaller{owner: c.Consumer.Domain, consumer: c.Consumer.ID}
+		return usageCaller{owner: c.Consumer.Owner, consumer: c.Consumer.ID}
 	}
 	who := usageCaller{owner: u.api, issuer: string(c.claim(issuerClaim)), subject: string(c.claim(subjectClaim))}
 	if who.subject == "" && c.Token != nil {

@@ -53,8 +53,8 @@ const (
 )
 
 // buildUsageQuota returns the builder for one stage. It builds no step if no limit can apply at that stage.
-func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpoint) (Step, error) {
-	return func(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
+func buildUsageQuota(stage quota.Stage) func(*Env, *config.API, *config.Endpoint) (Step, error) {
+	return func(env *Env, d *config.API, e *config.Endpoint) (Step, error) {
 		afterAuth := stage == quota.AfterAuth
 		if e.Free || (e.ShowsUsage && afterAuth) {
 			return nil, nil
@@ -94,8 +94,8 @@ func buildUsageQuota(stage quota.Stage) func(*Env, *config.Domain, *config.Endpo
 }
 
 // chargedRoute describes an endpoint to package charge.
-func chargedRoute(env *Env, d *config.Domain, e *config.Endpoint) *charge.Route {
-	own := config.Domain{Plugins: d.Plugins, Endpoints: []config.Endpoint{*e}}
+func chargedRoute(env *Env, d *config.API, e *config.Endpoint) *charge.Route {
+	own := config.API{Plugins: d.Plugins, Endpoints: []config.Endpoint{*e}}
 	route := &charge.Route{API: d.Key, Limits: own.AllLimits(), Products: env.consumers.quotas()}
 	if hasLimits(e.Plugins.UsageQuota) {
 		route.Endpoint = e.RouteID()
@@ -127,13 +127,13 @@ func chargedRoute(env *Env, d *config.Domain, e *config.Endpoint) *charge.Route 
 func hasLimits(q *config.UsageQuota) bool { return q != nil && len(q.Limits) > 0 }
 
 // failsOver reports whether an endpoint's requests try their targets in order.
-func failsOver(d *config.Domain, e *config.Endpoint) bool {
+func failsOver(d *config.API, e *config.Endpoint) bool {
 	backend := d.Proxy(e)
 	return backend != nil && backend.Overflows() && reachesBackend(e)
 }
 
 // showsLimits reports whether an endpoint's responses have the RateLimit headers.
-func showsLimits(d *config.Domain, e *config.Endpoint) bool {
+func showsLimits(d *config.API, e *config.Endpoint) bool {
 	if e.RateLimitHeaders != nil {
 		return *e.RateLimitHeaders
 	}
@@ -287,7 +287,7 @@ func wholeSeconds(d time.Duration) int64 {
 }
 
 // claimNames returns the claims needed for quotas and for identifying consumers.
-func claimNames(d *config.Domain, s *consumers) []string {
+func claimNames(d *config.API, s *consumers) []string {
 	names := append(s.claimNames(), quotaClaims(d.AllLimits())...)
 	if limitsUsage(d) && slices.ContainsFunc(d.Endpoints, func(e config.Endpoint) bool { return e.ShowsUsage }) {
 		names = append(names, issuerClaim, subjectClaim)

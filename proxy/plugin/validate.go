@@ -30,7 +30,7 @@ type validate struct {
 	invalid                             InvalidRequests
 }
 
-func buildValidate(env *Env, d *config.Domain, e *config.Endpoint) (Step, error) {
+func buildValidate(env *Env, d *config.API, e *config.Endpoint) (Step, error) {
 	from := d.Validate(e)
 	if from == nil || e.Contract == nil {
 		return nil, nil

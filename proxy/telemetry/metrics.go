@@ -62,7 +62,7 @@ func (m *Metrics) find(domain, endpoint string) *Series {
 		}
 	}
 	if of[endpoint] == nil {
-		of[endpoint] = &Series{domain: domain, endpoint: endpoint, stats: m.stats.Series(domain, endpoint)}
+		of[endpoint] = &Series{api: domain, endpoint: endpoint, stats: m.stats.Series(domain, endpoint)}
 	}
 	return of[endpoint]
 }
@@ -152,7 +152,7 @@ func (m *Metrics) Collect(ch chan<- prometheus.Metric) {
 
 func (s *Series) collect(ch chan<- prometheus.Metric) {
 	count := func(desc *prometheus.Desc, n uint64, labels ...string) {
-		ch <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(n), append([]string{s.domain, s.endpoint}, labels...)...)
+		ch <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(n), append([]string{s.api, s.endpoint}, labels...)...)
 	}
 	eachStatus(&s.statuses, func(status int, n uint64) {
 		count(requestsDesc, n, strconv.Itoa(status/100)+"xx", strconv.Itoa(status))
@@ -163,7 +163,7 @@ func (s *Series) collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	if n, sum, buckets := s.seconds.read(); n > 0 {
-		ch <- prometheus.MustNewConstHistogram(secondsDesc, n, sum, buckets, s.domain, s.endpoint)
+		ch <- prometheus.MustNewConstHistogram(secondsDesc, n, sum, buckets, s.api, s.endpoint)
 		count(inDesc, s.in.Load())
 		count(outDesc, s.out.Load())
 	}
@@ -197,7 +197,7 @@ func eachStatus(statuses *[6]atomic.Pointer[[100]atomic.Uint64], tell func(statu
 // Series holds one endpoint's metrics. Every request updates several of them, so they are plain atomics that
 // are only converted at scrape time.
 type Series struct {
-	domain, endpoint string
+	api, endpoint string
 	// stats is the matching statistics series, if any.
 	stats *reqstats.Series
 

@@ -11,7 +11,7 @@ import (
 // TestSeries: numbers are right when many count at the same time, statuses that
 // are none do no harm, and targets are bounded.
 func TestSeries(t *testing.T) {
-	s := &Series{domain: "d", endpoint: "GET /a"}
+	s := &Series{api: "d", endpoint: "GET /a"}
 	var wg sync.WaitGroup
 	for range 4 {
 		wg.Go(func() {

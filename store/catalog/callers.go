@@ -89,11 +89,11 @@ func (o *owners[K]) remove(k K, c *Consumer) {
 // there is none.
 func (o *owners[K]) find(k K, domain string) *Consumer {
 	first := o.first[k]
-	if first == nil || first.Domain == domain || len(o.more) == 0 {
+	if first == nil || first.Owner == domain || len(o.more) == 0 {
 		return first
 	}
 	for _, c := range o.more[k] {
-		if c.Domain == domain {
+		if c.Owner == domain {
 			return c
 		}
 	}
@@ -148,7 +148,7 @@ func (cs *Callers) hasKey(domain string, key [sha256.Size]byte) bool {
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
 	c := cs.keys.find(key, domain)
-	return c != nil && (domain == "" || c.Domain == domain)
+	return c != nil && (domain == "" || c.Owner == domain)
 }
 
 // claimOwner returns another consumer of the same product that has c's claim, or nil.
@@ -158,8 +158,8 @@ func (cs *Callers) claimOwner(c *Consumer) *Consumer {
 	}
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
-	other := cs.claims.find(c.Claim, c.Domain)
-	if other == nil || other.Domain != c.Domain || other.ID == c.ID {
+	other := cs.claims.find(c.Claim, c.Owner)
+	if other == nil || other.Owner != c.Owner || other.ID == c.ID {
 		return nil
 	}
 	return other
@@ -208,10 +208,10 @@ const (
 )
 
 func (cs *Callers) rank(c *Consumer, domain string) keyRank {
-	if c.Domain == domain {
+	if c.Owner == domain {
 		return ownerOfAPI
 	}
-	switch o := cs.offers[c.Domain]; {
+	switch o := cs.offers[c.Owner]; {
 	case o == nil:
 		return ownerOfOtherAPI
 	case !o.takes(domain):
@@ -234,7 +234,7 @@ func (cs *Callers) ByClaim(domain, issuer, claim, value string) (found *Consumer
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
 	look := func(c *Consumer) {
-		o := cs.offers[c.Domain]
+		o := cs.offers[c.Owner]
 		if o == nil || o.Issuer != issuer || o.Claim != claim {
 			return
 		}
@@ -242,7 +242,7 @@ func (cs *Callers) ByClaim(domain, issuer, claim, value string) (found *Consumer
 		if o.takes(domain) {
 			a = KeyAllowed
 		}
-		if found == nil || a < access || a == access && c.Domain < found.Domain {
+		if found == nil || a < access || a == access && c.Owner < found.Owner {
 			found, access = c, a
 		}
 	}

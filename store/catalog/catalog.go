@@ -89,7 +89,7 @@ var (
 // replaced rather than modified.
 type State struct {
 	serial  uint64                    // serial of the latest revision
-	domains btree.Map[string, *Entry] // entries are immutable
+	entries btree.Map[string, *Entry] // entries are immutable
 	// public maps each live public URL, without its scheme, to the key of its API.
 	public btree.Map[string, string]
 	consumers
@@ -101,7 +101,7 @@ func NewState() *State { return &State{consumers: newConsumers()} }
 // Clone returns a cheap copy-on-write snapshot, which may be read while further commands are applied to s. The
 // clone shares its Callers with s, so that index keeps changing.
 func (s *State) Clone() *State {
-	return &State{s.serial, *s.domains.Copy(), *s.public.Copy(), consumers{s.byID.Copy(), s.sweeps.Copy(), s.callers}}
+	return &State{s.serial, *s.entries.Copy(), *s.public.Copy(), consumers{s.byID.Copy(), s.sweeps.Copy(), s.callers}}
 }
 
 // Result describes the effect of a command.
@@ -200,7 +200,7 @@ func (s *State) put(c *Command, now int64) Result {
 	if now > 0 {
 		e.addToHistory(c, now, before)
 	}
-	s.domains.Set(d.Key, &e)
+	s.entries.Set(d.Key, &e)
 	s.offer(&e)
 	if c.Deploy {
 		return s.deploy(e, e.Draft)
@@ -213,7 +213,7 @@ func (s *State) deploy(e Entry, rev Revision) Result {
 	s.release(&e)
 	e.Deployed = rev
 	s.claim(&e)
-	s.domains.Set(e.Key, &e)
+	s.entries.Set(e.Key, &e)
 	return Result{
 		Key:       e.Key,
 		Revision:  e.Deployed.Number,
@@ -237,14 +237,14 @@ func (e *Entry) toDeploy(number uint64) (rev Revision, kept bool) {
 func (s *State) remove(e *Entry) Result {
 	s.release(e)
 	s.callers.withdraw(e.Key)
-	s.domains.Delete(e.Key)
+	s.entries.Delete(e.Key)
 	s.removeAll(e.Key)
 	return Result{Key: e.Key, Deleted: true, Product: e.Draft.Offer != nil}
 }
 
 // Entry looks up an API by key.
 func (s *State) Entry(key string) (Entry, bool) {
-	if e, ok := s.domains.Get(key); ok {
+	if e, ok := s.entries.Get(key); ok {
 		return *e, true
 	}
 	return Entry{}, false
@@ -252,8 +252,8 @@ func (s *State) Entry(key string) (Entry, bool) {
 
 // Summaries lists all APIs, sorted by key.
 func (s *State) Summaries() []Summary {
-	list := make([]Summary, 0, s.domains.Len())
-	s.domains.Scan(func(_ string, e *Entry) bool {
+	list := make([]Summary, 0, s.entries.Len())
+	s.entries.Scan(func(_ string, e *Entry) bool {
 		past := e.Revisions()
 		sum := Summary{Key: e.Key, Name: e.Name, DraftRevision: e.Draft.Number, Endpoints: e.Endpoints, PublicURLs: e.Draft.PublicURLs, OnlyPublicURLs: e.Draft.OnlyPublicURLs, Offer: e.Draft.Offer, Files: past[len(past)-1].Files}
 		if e.Deployed.Number != 0 {
@@ -270,8 +270,8 @@ func (s *State) Summaries() []Summary {
 
 // Deployed lists the APIs that have a live revision, sorted by key.
 func (s *State) Deployed() []Entry {
-	list := make([]Entry, 0, s.domains.Len())
-	s.domains.Scan(func(_ string, e *Entry) bool {
+	list := make([]Entry, 0, s.entries.Len())
+	s.entries.Scan(func(_ string, e *Entry) bool {
 		if e.Deployed.Number != 0 {
 			list = append(list, *e)
 		}
@@ -286,7 +286,7 @@ func (s *State) Replace(from *State) {
 	offset := s.serial
 	s.serial += from.serial
 	var all []*Entry
-	from.domains.Scan(func(_ string, e *Entry) bool {
+	from.entries.Scan(func(_ string, e *Entry) bool {
 		all = append(all, e)
 		return true
 	})
@@ -299,7 +299,7 @@ func (s *State) Replace(from *State) {
 		for i := range e.History {
 			e.History[i].Serial += offset
 		}
-		s.domains.Set(e.Key, e)
+		s.entries.Set(e.Key, e)
 		s.claim(e)
 	}
 }

@@ -462,7 +462,7 @@ func TestDraftOfDocument(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !reflect.DeepEqual(again.Domain, doc.Domain) {
+	if !reflect.DeepEqual(again.API, doc.API) {
 		t.Error("the deployed document is a different API")
 	}
 }

@@ -73,13 +73,13 @@ func (e *ChangeError) Unwrap() error { return e.Err }
 // contents of s, but it must not run concurrently with any other use of s. The result omits the rejected commands,
 // which are listed in order.
 func (s *State) After(set ChangeSet) (after *State, rejected []*ChangeError) {
-	after = &State{s.serial, *s.domains.Copy(), *s.public.Copy(), newConsumers()}
+	after = &State{s.serial, *s.entries.Copy(), *s.public.Copy(), newConsumers()}
 	// Take everything that changes offline first, so that each deploy is checked only against revisions that stay.
 	for i := range set {
 		if e, ok := after.Entry(set[i].Subject()); ok {
 			after.release(&e)
 			e.Deployed = Revision{}
-			after.domains.Set(e.Key, &e)
+			after.entries.Set(e.Key, &e)
 		}
 	}
 	for _, c := range set {

@@ -58,8 +58,8 @@ const (
 
 // ConsumerCommand is a change to one consumer.
 type ConsumerCommand struct {
-	Op         ConsumerOp
-	Domain, ID string
+	Op        ConsumerOp
+	Owner, ID string
 	// PutConsumer sets the following fields, which are described at Consumer.
 	Name, Plan string
 	Labels     []Label
@@ -150,7 +150,7 @@ func (c *ConsumerCommand) Check() error {
 		return errUnused
 	}
 	return cmp.Or(
-		config.CheckLength("key", len(c.Domain), 1, config.MaxKeyBytes), id,
+		config.CheckLength("key", len(c.Owner), 1, config.MaxKeyBytes), id,
 		config.CheckLength("name", len(c.Name), 0, config.MaxNameBytes),
 		config.CheckLength("plan", len(c.Plan), 0, config.MaxPlanBytes),
 		config.CheckLength("prefix", len(c.Prefix), 0, maxKeyPrefixBytes),
@@ -185,7 +185,7 @@ func (c *ConsumerCommand) Append(b []byte) []byte {
 	} else if op == AddKey && c.NeedsLevel7() {
 		op = addExpiring
 	}
-	b = wire.AppendString(wire.AppendString(append(b, byte(op)), c.Domain), c.ID)
+	b = wire.AppendString(wire.AppendString(append(b, byte(op)), c.Owner), c.ID)
 	switch c.Op {
 	case PutConsumer:
 		b = wire.AppendString(wire.AppendString(b, c.Name), c.Plan)
@@ -213,7 +213,7 @@ func (c *ConsumerCommand) Append(b []byte) []byte {
 // ReadConsumerCommand decodes the output of ConsumerCommand.Append.
 func ReadConsumerCommand(of *wire.Reader) ConsumerCommand {
 	r := decoder{of}
-	c := ConsumerCommand{Op: ConsumerOp(r.Byte()), Domain: r.String("domain", 1, config.MaxKeyBytes), ID: r.String("consumer", 1, MaxConsumerBytes)}
+	c := ConsumerCommand{Op: ConsumerOp(r.Byte()), Owner: r.String("domain", 1, config.MaxKeyBytes), ID: r.String("consumer", 1, MaxConsumerBytes)}
 	switch c.Op {
 	case PutConsumer, putMore, putNew:
 		c.Name, c.Plan = r.String("name", 0, config.MaxNameBytes), r.common("plan", 0, config.MaxPlanBytes)
@@ -389,7 +389,7 @@ func (cs Consumers) WriteTo(w io.Writer) (written int64, err error) {
 		return err == nil
 	}
 	cs.of.byID.Scan(func(c *Consumer) bool {
-		b = wire.AppendString(wire.AppendString(b, c.Domain), c.ID)
+		b = wire.AppendString(wire.AppendString(b, c.Owner), c.ID)
 		b = wire.AppendString(wire.AppendString(b, c.Name), c.Plan)
 		b = wire.AppendUints(b, uint64(len(c.Keys)))
 		for _, k := range c.Keys {
@@ -418,7 +418,7 @@ func (s *State) DecodeConsumers(b []byte, more bool) error {
 	last := &Consumer{}
 	for range d.Uint("number of consumers", 0, math.MaxUint32) {
 		c := &Consumer{
-			Domain: d.String("domain", 1, config.MaxKeyBytes), ID: d.String("consumer", 1, MaxConsumerBytes),
+			Owner: d.String("domain", 1, config.MaxKeyBytes), ID: d.String("consumer", 1, MaxConsumerBytes),
 			Name: d.String("name", 0, config.MaxNameBytes), Plan: d.common("plan", 0, config.MaxPlanBytes),
 			Keys: wire.List(d.Reader, "keys", MaxConsumerKeys, func() Key {
 				return Key{Prefix: d.String("prefix", 1, maxKeyPrefixBytes), Digest: d.digest(), Created: int64(d.Uint("created", 0, math.MaxInt64))}
@@ -437,11 +437,11 @@ func (s *State) DecodeConsumers(b []byte, more bool) error {
 		if d.Err() != nil {
 			break
 		}
-		if c.Domain == last.Domain {
-			c.Domain = last.Domain // share one string
+		if c.Owner == last.Owner {
+			c.Owner = last.Owner // share one string
 		}
 		if !beforeConsumer(last, c) {
-			d.Fail("consumer %q of %q is out of order", c.ID, c.Domain)
+			d.Fail("consumer %q of %q is out of order", c.ID, c.Owner)
 		}
 		last = c
 		s.replace(nil, c)

@@ -81,13 +81,13 @@ func (c *Command) ChangesSuspension() bool {
 
 // KeyOwnerError rejects a key that already belongs to a consumer.
 type KeyOwnerError struct {
-	// Domain and ID identify the key's owner.
-	Domain, ID string
+	// Owner and ID identify the key's owner.
+	Owner, ID string
 }
 
 // Error implements error.
 func (e *KeyOwnerError) Error() string {
-	return fmt.Sprintf("this key already belongs to consumer %q of %q", e.ID, e.Domain)
+	return fmt.Sprintf("this key already belongs to consumer %q of %q", e.ID, e.Owner)
 }
 
 // Is makes the error match ErrKeyTaken.
@@ -95,7 +95,7 @@ func (e *KeyOwnerError) Is(err error) bool { return err == ErrKeyTaken }
 
 // putOf returns the PutConsumer command that sets the imported fields.
 func (c *ConsumerImport) putOf(domain string) ConsumerCommand {
-	return ConsumerCommand{Op: PutConsumer, Domain: domain, ID: c.ID, Name: c.Name, Plan: c.Plan, Labels: c.Labels, Keep: c.Keep | KeepClaim | KeepSuspended}
+	return ConsumerCommand{Op: PutConsumer, Owner: domain, ID: c.ID, Name: c.Name, Plan: c.Plan, Labels: c.Labels, Keep: c.Keep | KeepClaim | KeepSuspended}
 }
 
 func (c *ConsumerImport) check() error {
@@ -119,7 +119,7 @@ func (c *ConsumerImport) check() error {
 func (s *State) taken(old *Consumer, domain string, in *ConsumerImport, now int64) (*Consumer, error) {
 	put := in.putOf(domain)
 	put = put.Whole(old)
-	made := &Consumer{Domain: domain, ID: in.ID, Name: put.Name, Plan: put.Plan, Labels: put.Labels, Claim: put.Claim, Suspended: put.Suspended, ordinal: in.ordinal}
+	made := &Consumer{Owner: domain, ID: in.ID, Name: put.Name, Plan: put.Plan, Labels: put.Labels, Claim: put.Claim, Suspended: put.Suspended, ordinal: in.ordinal}
 	if len(made.Labels) > config.MaxLabels {
 		return nil, ErrManyLabels
 	}
@@ -131,7 +131,7 @@ func (s *State) taken(old *Consumer, domain string, in *ConsumerImport, now int6
 	}
 	for _, digest := range in.Keys {
 		if owner := s.callers.owner(digest); owner != nil {
-			return nil, &KeyOwnerError{owner.Domain, owner.ID}
+			return nil, &KeyOwnerError{owner.Owner, owner.ID}
 		}
 		prefix := DigestPrefix(digest)
 		if slices.ContainsFunc(made.Keys, func(k Key) bool { return k.Prefix == prefix }) {
@@ -207,14 +207,14 @@ func (s *State) PlanConsumerImport(domain string, list []ConsumerImport) (rest [
 			}
 			owner := s.callers.owner(k)
 			if first, ok := given[k]; ok {
-				owner = &Consumer{Domain: domain, ID: list[first].ID}
+				owner = &Consumer{Owner: domain, ID: list[first].ID}
 			}
 			switch {
 			case owner == nil:
 				missing = append(missing, k)
 				given[k] = int32(i)
-			case owner.Domain != domain || owner.ID != in.ID:
-				faults = append(faults, ConsumerImportFault{i, at, &KeyOwnerError{owner.Domain, owner.ID}})
+			case owner.Owner != domain || owner.ID != in.ID:
+				faults = append(faults, ConsumerImportFault{i, at, &KeyOwnerError{owner.Owner, owner.ID}})
 			}
 		}
 		in.Keys = missing

@@ -45,8 +45,8 @@ var (
 
 // Consumer is a client that uses API keys to access an API or a product. It is read-only.
 type Consumer struct {
-	// Domain is the key of the API or product. ID must pass ConsumerFault.
-	Domain, ID string
+	// Owner is the key of the API or product. ID must pass ConsumerFault.
+	Owner, ID string
 	// Name is a display name of up to config.MaxNameRunes characters. Plan is optional and up to 64 bytes long.
 	// It selects which value applies under limits that vary by plan.
 	Name, Plan string
@@ -103,8 +103,8 @@ func newConsumers() consumers {
 }
 
 func beforeConsumer(a, b *Consumer) bool {
-	if a.Domain != b.Domain {
-		return a.Domain < b.Domain
+	if a.Owner != b.Owner {
+		return a.Owner < b.Owner
 	}
 	return a.ID < b.ID
 }
@@ -113,18 +113,18 @@ func beforeConsumer(a, b *Consumer) bool {
 // is true, a key must be unique across all APIs. ApplyConsumer fails with ErrNotFound, ErrPrecondition or one of
 // the consumer errors, in which case the state is unchanged.
 func (s *State) ApplyConsumer(c ConsumerCommand, now int64, unique bool) error {
-	of, ok := s.domains.Get(c.Domain)
+	of, ok := s.entries.Get(c.Owner)
 	if !ok {
 		return ErrNotFound
 	}
-	c.Domain = of.Key // share one string among all its consumers
-	old := s.Consumer(c.Domain, c.ID)
+	c.Owner = of.Key // share one string among all its consumers
+	old := s.Consumer(c.Owner, c.ID)
 	if c.Op == PutConsumer {
 		if c.MustBeNew && old != nil {
 			return ErrPrecondition
 		}
 		c = c.Whole(old)
-		made := &Consumer{Domain: c.Domain, ID: c.ID, Name: c.Name, Plan: c.Plan, Labels: c.Labels, Claim: c.Claim, Suspended: c.Suspended, ordinal: c.ordinal}
+		made := &Consumer{Owner: c.Owner, ID: c.ID, Name: c.Name, Plan: c.Plan, Labels: c.Labels, Claim: c.Claim, Suspended: c.Suspended, ordinal: c.ordinal}
 		if len(made.Labels) > config.MaxLabels {
 			return ErrManyLabels
 		}
@@ -148,7 +148,7 @@ func (s *State) ApplyConsumer(c ConsumerCommand, now int64, unique bool) error {
 		s.replace(old, nil)
 		return nil
 	case AddKey:
-		among := c.Domain
+		among := c.Owner
 		if unique {
 			among = ""
 		}
@@ -196,8 +196,8 @@ func (cs *consumers) removeAll(domain string) {
 
 // scan visits an API's consumers in ID order, starting after the given ID.
 func (cs *consumers) scan(domain, after string, visit func(*Consumer) bool) {
-	cs.byID.Ascend(&Consumer{Domain: domain, ID: after}, func(c *Consumer) bool {
-		if c.Domain != domain {
+	cs.byID.Ascend(&Consumer{Owner: domain, ID: after}, func(c *Consumer) bool {
+		if c.Owner != domain {
 			return false
 		}
 		return c.ID == after || visit(c)
@@ -209,7 +209,7 @@ func (s *State) Callers() *Callers { return s.callers }
 
 // Consumer returns the API's consumer with the given ID, or nil.
 func (s *State) Consumer(domain, id string) *Consumer {
-	c, _ := s.byID.Get(&Consumer{Domain: domain, ID: id})
+	c, _ := s.byID.Get(&Consumer{Owner: domain, ID: id})
 	return c
 }
 
@@ -219,7 +219,7 @@ func (s *State) ConsumersFor(domain, id string) (list []*Consumer) {
 	if c := s.Consumer(domain, id); c != nil {
 		list = append(list, c)
 	}
-	s.domains.Scan(func(key string, e *Entry) bool {
+	s.entries.Scan(func(key string, e *Entry) bool {
 		if f := e.Deployed.Offer; f != nil && f.Takes(domain) && s.Consumer(key, id) != nil {
 			list = append(list, s.Consumer(key, id))
 		}
@@ -394,7 +394,7 @@ func (s *State) move(domain *Entry, to string) error {
 	var err error
 	s.scan(domain.Key, "", func(c *Consumer) bool {
 		made := *c
-		made.Domain, made.Former, made.Moving = product.Key, domain.Key, true
+		made.Owner, made.Former, made.Moving = product.Key, domain.Key, true
 		if s.Consumer(product.Key, c.ID) != nil || s.callers.claimOwner(&made) != nil {
 			err = &MovedError{c.ID}
 		}

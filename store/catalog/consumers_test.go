@@ -33,7 +33,7 @@ func TestSharedKeyAfterMove(t *testing.T) {
 		}
 		for _, api := range order {
 			for _, c := range []ConsumerCommand{{Op: PutConsumer}, {Op: AddKey, Prefix: "sh", Digest: key}} {
-				c.Domain, c.ID = api, api+"-user"
+				c.Owner, c.ID = api, api+"-user"
 				if err := s.ApplyConsumer(c, 1, false); err != nil {
 					t.Fatal(err)
 				}
@@ -93,14 +93,14 @@ func TestMove(t *testing.T) {
 			t.Errorf("%s to %s: %v; the consumers changed: %v", c.from, c.to, err, !bytes.Equal(consumersOf(s), before))
 		}
 	}
-	if err := s.ApplyConsumer(ConsumerCommand{Op: DeleteConsumer, Domain: "p", ID: "lee"}, 1, true); err != nil {
+	if err := s.ApplyConsumer(ConsumerCommand{Op: DeleteConsumer, Owner: "p", ID: "lee"}, 1, true); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := apply(Move("shop", "p")); err != nil {
 		t.Fatal(err)
 	}
 	who, access := s.Callers().ByKey("shop", key)
-	if access != KeyAllowed || who.Domain != "p" || who.Plan != "pro" || who.Former != "shop" || !s.Moving("shop", "p") || s.Consumer("shop", "kim") != nil {
+	if access != KeyAllowed || who.Owner != "p" || who.Plan != "pro" || who.Former != "shop" || !s.Moving("shop", "p") || s.Consumer("shop", "kim") != nil {
 		t.Errorf("the key is that of %+v, %d", who, access)
 	}
 	again := NewState()
@@ -151,11 +151,11 @@ func TestTakeInAgainstSingleCommands(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			had := ConsumerCommand{Op: PutConsumer, Domain: "other", ID: "a"}
+			had := ConsumerCommand{Op: PutConsumer, Owner: "other", ID: "a"}
 			if err := s.ApplyConsumer(had, 1, true); err != nil {
 				t.Fatal(err)
 			}
-			had = ConsumerCommand{Op: AddKey, Domain: "other", ID: "a", Prefix: "tg_", Digest: sha256.Sum256([]byte{7})}
+			had = ConsumerCommand{Op: AddKey, Owner: "other", ID: "a", Prefix: "tg_", Digest: sha256.Sum256([]byte{7})}
 			if err := s.ApplyConsumer(had, 1, true); err != nil {
 				t.Fatal(err)
 			}
@@ -173,7 +173,7 @@ func TestTakeInAgainstSingleCommands(t *testing.T) {
 						t.Fatal(err)
 					}
 					for _, k := range in.Keys {
-						if err := slow.ApplyConsumer(ConsumerCommand{Op: AddKey, Domain: "shop", ID: in.ID, Prefix: DigestPrefix(k), Digest: k}, now, true); err != nil {
+						if err := slow.ApplyConsumer(ConsumerCommand{Op: AddKey, Owner: "shop", ID: in.ID, Prefix: DigestPrefix(k), Digest: k}, now, true); err != nil {
 							t.Fatal(err)
 						}
 					}

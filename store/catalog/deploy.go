@@ -54,7 +54,7 @@ func (s *State) deployable(key string, urls []string, only bool, limits []quota.
 		return nil
 	}
 	err := error(nil)
-	s.domains.Scan(func(_ string, e *Entry) bool {
+	s.entries.Scan(func(_ string, e *Entry) bool {
 		other := e.Deployed.Offer
 		if e.Deployed.Number == 0 || (offer == nil) == (other == nil) {
 			return true
@@ -141,7 +141,7 @@ func (s *State) checkURLsFree(key string, urls []string, only bool, offer *confi
 			return &URLTakenError{u, other}
 		}
 		if name := firstSegment(u); name != key {
-			if e, ok := s.domains.Get(name); ok && e.Deployed.Number != 0 && usesName(name, e.Deployed.OnlyPublicURLs, e.Deployed.Offer) {
+			if e, ok := s.entries.Get(name); ok && e.Deployed.Number != 0 && usesName(name, e.Deployed.OnlyPublicURLs, e.Deployed.Offer) {
 				return &NameTakenError{u, key, name}
 			}
 		}

@@ -452,7 +452,7 @@ func (s *State) Append(b []byte) []byte {
 // WriteTo writes the state's encoding to w, one API at a time.
 func (s *State) WriteTo(w io.Writer) (written int64, err error) {
 	b := wire.AppendUints(nil, s.serial)
-	b = wire.AppendUints(b, uint64(s.domains.Len()))
+	b = wire.AppendUints(b, uint64(s.entries.Len()))
 	flush := func() bool {
 		var n int
 		n, err = w.Write(b)
@@ -462,7 +462,7 @@ func (s *State) WriteTo(w io.Writer) (written int64, err error) {
 	if !flush() {
 		return written, err
 	}
-	s.domains.Scan(func(_ string, e *Entry) bool {
+	s.entries.Scan(func(_ string, e *Entry) bool {
 		b = e.append(b)
 		return flush()
 	})
@@ -515,7 +515,7 @@ func DecodeState(b []byte) (*State, error) {
 		if err := s.checkURLsFree(e.Key, e.Deployed.PublicURLs, e.Deployed.OnlyPublicURLs, e.Deployed.Offer); err != nil && e.Deployed.Number != 0 {
 			d.Fail("%v", err)
 		}
-		s.domains.Set(e.Key, &e)
+		s.entries.Set(e.Key, &e)
 		s.claim(&e)
 		previous = e.Key
 	}

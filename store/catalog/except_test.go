@@ -39,7 +39,7 @@ func TestExceptedLimitsAreNotCounted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if e, _ := restored.domains.Get("p"); !e.Deployed.Limits[0].Equal(product.Draft.Limits[0]) || !e.Deployed.Offer.Equal(product.Draft.Offer) {
+	if e, _ := restored.entries.Get("p"); !e.Deployed.Limits[0].Equal(product.Draft.Limits[0]) || !e.Deployed.Offer.Equal(product.Draft.Offer) {
 		t.Error("the snapshot changed the product")
 	}
 }

@@ -20,7 +20,7 @@ func TestExclusiveProducts(t *testing.T) {
 	own, sold := sha256.Sum256([]byte("own")), sha256.Sum256([]byte("sold"))
 	for domain, key := range map[string][sha256.Size]byte{"shop": own, "p": sold} {
 		for _, c := range []ConsumerCommand{{Op: PutConsumer}, {Op: AddKey, Prefix: "k", Digest: key}} {
-			c.Domain, c.ID = domain, "kim"
+			c.Owner, c.ID = domain, "kim"
 			if err := s.ApplyConsumer(c, 1, false); err != nil {
 				t.Fatal(err)
 			}

@@ -132,8 +132,8 @@ func (c *ConsumerCommand) NeedsLevel7() bool {
 
 // ExpiringKey is a key that is about to expire, together with its owner.
 type ExpiringKey struct {
-	Domain, Consumer, Prefix string
-	Expires                  Expiry
+	Owner, Consumer, Prefix string
+	Expires                 Expiry
 }
 
 // ExpiringKeys returns up to n keys that expire within the NoticePeriod and whose warning is at the given stage. If
@@ -146,7 +146,7 @@ func (s *State) ExpiringKeys(stage Notice, now time.Time, n int) (due []Expiring
 			switch k := &c.Keys[i]; {
 			case k.Notice() != stage || k.Expires().Passed(now):
 			case k.Expires().Passed(horizon):
-				due = append(due, ExpiringKey{c.Domain, c.ID, k.Prefix, k.Expires()})
+				due = append(due, ExpiringKey{c.Owner, c.ID, k.Prefix, k.Expires()})
 			case k.Expires().Before(next):
 				next = k.Expires()
 			}
@@ -171,7 +171,7 @@ func (s *State) KeysOutliving(other *State, now time.Time, visit func(c *Consume
 	s.byID.Scan(func(c *Consumer) bool {
 		for i := range c.Keys {
 			k := &c.Keys[i]
-			switch there := other.callers.keyIn(c.Domain, k.Digest); {
+			switch there := other.callers.keyIn(c.Owner, k.Digest); {
 			case k.Expires().Passed(now):
 			case there == nil || there.Expires().Passed(now):
 				visit(c, k, nil)
@@ -187,7 +187,7 @@ func (s *State) KeysOutliving(other *State, now time.Time, visit func(c *Consume
 func (cs *Callers) keyIn(domain string, digest [sha256.Size]byte) *Key {
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
-	if c := cs.keys.find(digest, domain); c != nil && c.Domain == domain {
+	if c := cs.keys.find(digest, domain); c != nil && c.Owner == domain {
 		return c.FindKey(digest)
 	}
 	return nil

@@ -92,7 +92,7 @@ const (
 // Revisions are in ascending order and are encoded as in State.Append.
 func (h Histories) WriteTo(w io.Writer) (written int64, err error) {
 	n := uint64(0)
-	h.of.domains.Scan(func(_ string, e *Entry) bool {
+	h.of.entries.Scan(func(_ string, e *Entry) bool {
 		if len(e.History) > 0 {
 			n++
 		}
@@ -108,7 +108,7 @@ func (h Histories) WriteTo(w io.Writer) (written int64, err error) {
 	if !flush() {
 		return written, err
 	}
-	h.of.domains.Scan(func(_ string, e *Entry) bool {
+	h.of.entries.Scan(func(_ string, e *Entry) bool {
 		if len(e.History) == 0 {
 			return true
 		}
@@ -153,7 +153,7 @@ func (s *State) DecodeHistories(b []byte, files bool) error {
 		if d.Err() == nil && (len(e.History) == 0 || !rising || e.History[len(e.History)-1].Serial != e.Draft.Serial) {
 			d.Fail("the history of %q does not ascend to its draft", key)
 		}
-		s.domains.Set(key, &e)
+		s.entries.Set(key, &e)
 	}
 	if err := d.Done(); err != nil {
 		return fmt.Errorf("histories: %w", err)

@@ -122,7 +122,7 @@ func (d *decoder) scopes() []string {
 // ContinueKey makes a rotation that names no key continue the consumer's latest ordinary one. It requires feature level
 // 8, and must be called just before the command is applied.
 func (s *State) ContinueKey(c *ConsumerCommand) {
-	old := s.Consumer(c.Domain, c.ID)
+	old := s.Consumer(c.Owner, c.ID)
 	if old == nil || c.OthersExpire == Never || c.Key.Replaces != "" {
 		return
 	}

@@ -14,10 +14,10 @@ type OwnedKey struct {
 // CallerName returns the name to show for the key under the limits of an API or product. Like a consumer's, it starts
 // with PRODUCT/ if the key belongs to a product that includes the API.
 func (o OwnedKey) CallerName(domain string) string {
-	if o.Consumer.Domain == domain {
+	if o.Consumer.Owner == domain {
 		return o.Key.Prefix
 	}
-	return o.Consumer.Domain + "/" + o.Key.Prefix
+	return o.Consumer.Owner + "/" + o.Key.Prefix
 }
 
 // eachCallerOf visits the consumers of an API or product, and of the products that include it, until visit returns false.
@@ -30,7 +30,7 @@ func (s *State) eachCallerOf(domain string, visit func(*Consumer) bool) {
 		})
 	}
 	scan(domain)
-	s.domains.Scan(func(key string, e *Entry) bool {
+	s.entries.Scan(func(key string, e *Entry) bool {
 		if f := e.Deployed.Offer; more && key != domain && f != nil && f.Takes(domain) {
 			scan(key)
 		}
@@ -50,7 +50,7 @@ func (s *State) FindKeys(domain, name string) (list []OwnedKey) {
 		prefix = rest
 	}
 	s.eachCallerOf(domain, func(c *Consumer) bool {
-		if k := c.KeyByPrefix(prefix); k != nil && (owner == "" || c.Domain == owner) && (!qualified || c.ID == id) {
+		if k := c.KeyByPrefix(prefix); k != nil && (owner == "" || c.Owner == owner) && (!qualified || c.ID == id) {
 			list = append(list, OwnedKey{c, k})
 		}
 		return true

@@ -13,7 +13,7 @@ const MaxKeyUses = 1000
 
 // KeyUse reports that a key has authenticated a request.
 type KeyUse struct {
-	Domain, Consumer, Prefix string
+	Owner, Consumer, Prefix string
 	// At is the Unix time, in seconds, on the node that served the request.
 	At int64
 }
@@ -21,7 +21,7 @@ type KeyUse struct {
 // NoteUses advances the keys' LastUsed, at most to the given cluster time in ms. It ignores keys that no longer exist.
 func (s *State) NoteUses(list []KeyUse, now int64) {
 	for _, use := range list {
-		old, at := s.Consumer(use.Domain, use.Consumer), min(use.At, now/1000)
+		old, at := s.Consumer(use.Owner, use.Consumer), min(use.At, now/1000)
 		if k := old.KeyByPrefix(use.Prefix); k == nil || k.LastUsed >= at {
 			continue
 		}
@@ -38,7 +38,7 @@ func (s *State) NoteUses(list []KeyUse, now int64) {
 func AppendKeyUses(b []byte, list []KeyUse) []byte {
 	b = wire.AppendUints(b, uint64(len(list)))
 	for _, use := range list {
-		b = wire.AppendString(wire.AppendString(wire.AppendString(b, use.Domain), use.Consumer), use.Prefix)
+		b = wire.AppendString(wire.AppendString(wire.AppendString(b, use.Owner), use.Consumer), use.Prefix)
 		b = wire.AppendUints(b, uint64(use.At))
 	}
 	return b

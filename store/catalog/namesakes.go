@@ -23,8 +23,8 @@ func (c *Consumer) AppendLocalName(b []byte) []byte {
 // CounterName returns the name under which the limits of an API or product count the consumer.
 func (c *Consumer) CounterName(domain string) string {
 	switch {
-	case c.Former != domain && c.Domain != domain:
-		return c.Domain + "/" + c.ID
+	case c.Former != domain && c.Owner != domain:
+		return c.Owner + "/" + c.ID
 	case c.ordinal == 0, c.Former != "" && c.Former != domain:
 		return c.ID
 	}
@@ -34,8 +34,8 @@ func (c *Consumer) CounterName(domain string) string {
 // NumberNamesake makes a PutConsumer command give separate counters to a consumer that it creates with the ID of a moved
 // one. It requires feature level 8, and must be called just before the command is applied.
 func (s *State) NumberNamesake(c *ConsumerCommand) {
-	if c.Op == PutConsumer && s.Consumer(c.Domain, c.ID) == nil {
-		c.ordinal = s.nextOrdinal(s.products(), c.Domain, c.ID)
+	if c.Op == PutConsumer && s.Consumer(c.Owner, c.ID) == nil {
+		c.ordinal = s.nextOrdinal(s.products(), c.Owner, c.ID)
 	}
 }
 
@@ -49,7 +49,7 @@ func (s *State) NumberNamesakes(domain string, list []ConsumerImport) {
 
 // products lists all products, since one that no longer includes an API may include it again.
 func (s *State) products() (keys []string) {
-	s.domains.Scan(func(key string, e *Entry) bool {
+	s.entries.Scan(func(key string, e *Entry) bool {
 		if e.Draft.Offer != nil {
 			keys = append(keys, key)
 		}
@@ -104,9 +104,9 @@ func (s *State) CallerName(domain, counter string) string {
 	switch c := s.countedAs(domain, counter); {
 	case c == nil:
 		return counter
-	case c.Domain == domain:
+	case c.Owner == domain:
 		return c.ID
 	default:
-		return c.Domain + "/" + c.ID
+		return c.Owner + "/" + c.ID
 	}
 }

@@ -19,5 +19,5 @@ func (s *State) counterpart(c *Consumer) *Consumer {
 			return owner
 		}
 	}
-	return s.Consumer(c.Domain, c.ID)
+	return s.Consumer(c.Owner, c.ID)
 }

@@ -214,7 +214,7 @@ var scenarios = []struct {
 		r.payer.Budget = true
 		r.pass(quota.AfterAuth)
 		r.admit(r.route.Needs(quota.AfterAuth).ProductOnly())
-		r.note("API: %q, budget: %t", r.asked.Domain, r.asked.Budget)
+		r.note("API: %q, budget: %t", r.asked.Owner, r.asked.Budget)
 		r.wait(r.route.TargetNeeds("main"))
 	}, `API: "", budget: false`},
 

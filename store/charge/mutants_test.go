@@ -36,7 +36,7 @@ func TestScenariosCanFail(t *testing.T) {
 		{"a waiter keeps what it has waited for", "finish.go", "premature || h.returned", "false"},
 		{"a moved consumer is asked again", "charge.go", "c.holds[afterMove].needs != nil", "false"},
 		{"a moved consumer pays its budget twice", "charge.go", " && needs.position == afterAuth", ""},
-		{"a moved consumer is counted twice by the API", "needs.go", "n.Request.Domain = \"\"", ""},
+		{"a moved consumer is counted twice by the API", "needs.go", "n.Request.Owner = \"\"", ""},
 		{"a balance doesn't wait for the status", "hold.go", "if h.payment != nil &&", "if false &&"},
 		{"a response overtakes its refund", "charge.go", "c.returns = v.Returns", ""},
 		{"a free status is logged with its cost", "finish.go", "c.free = true", ""},

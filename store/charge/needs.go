@@ -112,7 +112,7 @@ func (r *Route) Needs(stage quota.Stage) *Needs {
 		}
 	}
 	if len(n.Limits)+len(otherStage) > 0 {
-		n.Request.Domain = r.API
+		n.Request.Owner = r.API
 	}
 
 	switch {
@@ -145,7 +145,7 @@ func countsEachAttempt(limits []quota.Limit) bool {
 // TargetNeeds returns the route's needs for a target's spending caps.
 func (r *Route) TargetNeeds(target string) *Needs {
 	request := quota.Request{
-		API: r.API, Domain: r.API, Endpoint: quota.TargetEndpoint(target), Stage: quota.AtTarget,
+		API: r.API, Owner: r.API, Endpoint: quota.TargetEndpoint(target), Stage: quota.AtTarget,
 		Units: r.Units, Dollars: r.Dollars,
 	}
 	return Needs{Request: request, position: atTarget}.WithPricing(Variable)
@@ -163,7 +163,7 @@ func (n Needs) WithPricing(pricing Pricing) *Needs {
 // a product.
 func (n Needs) ProductOnly() *Needs {
 	n.position = afterMove
-	n.Request.Domain = ""
+	n.Request.Owner = ""
 	n.Request.Endpoint = ""
 	return &n
 }

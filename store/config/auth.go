@@ -49,7 +49,7 @@ const (
 func (c Credentials) Has(others Credentials) bool { return c&others == others }
 
 // Credentials returns the kinds of credentials that the API can verify.
-func (p *DomainPlugins) Credentials() (all Credentials) {
+func (p *APIPlugins) Credentials() (all Credentials) {
 	if p.APIKey != nil {
 		all |= WithKey
 	}

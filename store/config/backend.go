@@ -92,7 +92,7 @@ type ClientCertificate struct {
 }
 
 // Proxy returns the backend configuration that applies to an endpoint.
-func (d *Domain) Proxy(e *Endpoint) *HTTPProxy {
+func (d *API) Proxy(e *Endpoint) *HTTPProxy {
 	if e.Plugins.HTTPProxy != nil {
 		return e.Plugins.HTTPProxy
 	}

@@ -114,7 +114,7 @@ func (v *Validate) ChecksBody() bool { return v.Body == nil || *v.Body }
 func (v *Validate) ChecksParameters() bool { return v.Parameters == nil || *v.Parameters }
 
 // Validate returns the VALIDATE configuration for an endpoint, or nil if nothing is validated.
-func (d *Domain) Validate(e *Endpoint) *Validate {
+func (d *API) Validate(e *Endpoint) *Validate {
 	v := e.Plugins.Validate
 	if v == nil {
 		v = d.Plugins.Validate

@@ -58,7 +58,7 @@ func (d *Draft) NeedsLevel8() bool {
 }
 
 // SingleUseSeconds returns the value for Draft.SingleUse.
-func (d *Domain) SingleUseSeconds() uint32 {
+func (d *API) SingleUseSeconds() uint32 {
 	if h := d.Plugins.HMAC; h != nil && h.SingleUse {
 		return uint32(h.ClockSkew)
 	}
@@ -91,7 +91,7 @@ func checkRegions(c *quota.Limit) error {
 }
 
 // Offer returns the value for Draft.Offer, which is nil unless d is a product.
-func (d *Domain) Offer() *Offer {
+func (d *API) Offer() *Offer {
 	if d.Product == nil {
 		return nil
 	}
@@ -139,7 +139,7 @@ func CheckPublicURLs(list []string) error {
 }
 
 // PublicURLStrings returns the value for Draft.PublicURLs.
-func (d *Domain) PublicURLStrings() (list []string) {
+func (d *API) PublicURLStrings() (list []string) {
 	for _, u := range d.Mounts() {
 		list = append(list, u.String())
 	}

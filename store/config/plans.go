@@ -32,7 +32,7 @@ func (g Grants) Equal(other Grants) bool {
 
 // PlanNames returns the sorted names of the plans that make a difference to the API's or product's own consumers. That
 // excludes plans which only a token's planClaim can select.
-func (d *Domain) PlanNames() []string {
+func (d *API) PlanNames() []string {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(d.Grants.Plans)), maps.Keys(d.KeyLifetime.Plans))
 	for _, limit := range d.AllLimits() {
 		if limit.PlanClaim != "" {

@@ -18,7 +18,7 @@ const (
 )
 
 // Lacks returns a protection of the other endpoint that a request to e need not pass, or "" if there is none.
-func (d *Domain) Lacks(e, other *Endpoint) Protection {
+func (d *API) Lacks(e, other *Endpoint) Protection {
 	switch {
 	case e.Closed:
 		return ""
@@ -49,7 +49,7 @@ func (d *Domain) Lacks(e, other *Endpoint) Protection {
 }
 
 // ways returns the sets of credentials that an endpoint admits. For a public endpoint, that is the empty set.
-func (d *Domain) ways(e *Endpoint) []Way {
+func (d *API) ways(e *Endpoint) []Way {
 	switch {
 	case e.Access == nil:
 		return []Way{{Needs: d.Plugins.Credentials()}}
@@ -59,7 +59,7 @@ func (d *Domain) ways(e *Endpoint) []Way {
 	return e.Access.Ways
 }
 
-func (d *Domain) forwardAuthURL(e *Endpoint) string {
+func (d *API) forwardAuthURL(e *Endpoint) string {
 	if f := cmp.Or(e.Plugins.ForwardAuth, d.Plugins.ForwardAuth); f != nil && f.Asks() {
 		return f.URL
 	}

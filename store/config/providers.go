@@ -66,7 +66,7 @@ func overlap(a, b string) bool {
 
 // CappedTargets returns the targets that have limits, once per name, because targets with the same name share their
 // counters.
-func (d *Domain) CappedTargets() (targets []*Target) {
+func (d *API) CappedTargets() (targets []*Target) {
 	seen := map[string]bool{}
 	add := func(p *HTTPProxy) {
 		for i := 0; p != nil && i < len(p.Targets); i++ {

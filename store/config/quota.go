@@ -80,7 +80,7 @@ type Period struct {
 
 // AllLimits returns the limits that a deploy passes to the quota state machine: first the API-level ones, then
 // each route's in the order of the endpoints, then the targets' caps.
-func (d *Domain) AllLimits() []quota.Limit {
+func (d *API) AllLimits() []quota.Limit {
 	if d.Limits != nil {
 		return d.Limits.Limits()
 	}
@@ -149,7 +149,7 @@ func (b *Limit) QuotaLimit(endpoint, order string) quota.Limit {
 // AdmitsUndecided reports whether a request to the endpoint is admitted when its quotas cannot be decided in
 // time. Every quota that applies must allow this, and an endpoint quota without a setting inherits the API's.
 // An API quota without limits only provides that default.
-func (d *Domain) AdmitsUndecided(e *Endpoint) bool {
+func (d *API) AdmitsUndecided(e *Endpoint) bool {
 	domain, endpoint := d.Plugins.UsageQuota, e.Plugins.UsageQuota
 	switch {
 	case domain != nil && len(domain.Limits) > 0 && domain.OnUnavailable != "admit":

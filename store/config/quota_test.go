@@ -20,7 +20,7 @@ func TestAdmitsUndecided(t *testing.T) {
 		{empty("admit"), quota(""), true}, {empty("admit"), quota("reject"), false}, {empty("reject"), quota("admit"), true}, {empty("reject"), quota(""), false},
 		{quota("admit"), empty("reject"), false}, {quota("reject"), empty("admit"), false},
 	} {
-		d := &Domain{Plugins: DomainPlugins{UsageQuota: c.domain}}
+		d := &API{Plugins: APIPlugins{UsageQuota: c.domain}}
 		e := &Endpoint{Plugins: EndpointPlugins{UsageQuota: c.endpoint}}
 		if got := d.AdmitsUndecided(e); got != c.want {
 			t.Errorf("API %+v, endpoint %+v: %t", c.domain, c.endpoint, got)
@@ -31,8 +31,8 @@ func TestAdmitsUndecided(t *testing.T) {
 // TestConcurrencyLimits checks the conversion to quota limits, and that an endpoint inherits the API's
 // onUnavailable.
 func TestConcurrencyLimits(t *testing.T) {
-	d := Domain{
-		Plugins: DomainPlugins{
+	d := API{
+		Plugins: APIPlugins{
 			UsageQuota:  &UsageQuota{Limits: []Limit{{Max: 9, ResetTimeSeconds: 60}}},
 			Concurrency: &Concurrency{Limits: []ConcurrencyLimit{{Max: 8, WaitMillis: 2000, By: "consumer", Plans: map[string]uint64{"team": 32}}}, OnUnavailable: "admit"},
 		},

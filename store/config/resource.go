@@ -18,7 +18,7 @@ type Resource struct {
 }
 
 // Resource returns the API's protected resource, or nil.
-func (d *Domain) Resource() *Resource {
+func (d *API) Resource() *Resource {
 	if d.Plugins.JWT == nil {
 		return nil
 	}
@@ -27,7 +27,7 @@ func (d *Domain) Resource() *Resource {
 
 // Mounts returns the URLs that the API occupies besides /{key}: its public URLs, followed by its resource metadata
 // URL.
-func (d *Domain) Mounts() []PublicURL {
+func (d *API) Mounts() []PublicURL {
 	if r := d.Resource(); r != nil {
 		return append(slices.Clip(d.PublicURLs), r.Mount)
 	}
@@ -35,7 +35,7 @@ func (d *Domain) Mounts() []PublicURL {
 }
 
 // Scopes returns the sorted scopes that any of the API's requests can require.
-func (d *Domain) Scopes() (scopes []string) {
+func (d *API) Scopes() (scopes []string) {
 	for i := range d.Endpoints {
 		e := &d.Endpoints[i]
 		if e.Closed {

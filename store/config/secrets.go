@@ -79,7 +79,7 @@ func (e *SecretError) Error() string { return fmt.Sprintf("the secret %q %s", e.
 //
 // The error, a *SecretError, means that a value is missing or doesn't suit its location. The returned API can then
 // still be compiled, so that its URLs and error format apply, but it must not serve requests.
-func (d *Domain) WithSecrets(values map[string]string) (*Domain, error) {
+func (d *API) WithSecrets(values map[string]string) (*API, error) {
 	if len(d.Secrets) == 0 {
 		return d, nil
 	}

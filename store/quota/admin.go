@@ -21,8 +21,8 @@ var (
 
 // Target identifies a window, either for an administrative change or in a message to another region.
 type Target struct {
-	Domain string
-	Name   LimitName
+	Owner string
+	Name  LimitName
 	// Caller selects a per-caller counter. It is zero if the limit counts all requests together.
 	Caller Digest
 	// Window is the ID that the current window must have, or 0 to accept any.
@@ -31,7 +31,7 @@ type Target struct {
 
 // Append appends the target's encoding, which is documented at store.Command.
 func (t Target) Append(b []byte) []byte {
-	b = wire.AppendString(wire.AppendString(b, t.Domain), t.Name.Endpoint)
+	b = wire.AppendString(wire.AppendString(b, t.Owner), t.Name.Endpoint)
 	b = wire.AppendUints(b, uint64(t.Name.ResetSeconds), uint64(t.Name.Period.Unit))
 	b = wire.AppendString(wire.AppendString(b, t.Name.Period.Zone), string(t.Name.By))
 	b = append(wire.AppendUints(b, bit(t.Name.Shadow)|bit(t.Name.Bucket)<<1), t.Caller[:]...)
@@ -42,7 +42,7 @@ func (t Target) Append(b []byte) []byte {
 func ReadTarget(of *wire.Reader) Target {
 	r := reader{of}
 	t := Target{
-		Domain: r.String("domain", 1, maxDomainBytes),
+		Owner: r.String("domain", 1, maxOwnerBytes),
 		Name: LimitName{
 			Endpoint: r.String("endpoint", 0, maxEndpointBytes), ResetSeconds: uint32(r.Uint("reset", 0, math.MaxUint32)),
 			Period: Period{Unit(r.Uint("unit", 0, uint64(Month))), r.String("zone", 0, maxNameBytes)},
@@ -56,7 +56,7 @@ func ReadTarget(of *wire.Reader) Target {
 
 // target returns a mutable counter for t.
 func (s *State) target(t Target) (*counter, error) {
-	r := s.find(t.Domain, t.Name)
+	r := s.find(t.Owner, t.Name)
 	if r == nil || (r.total == nil) == (t.Caller == Digest{}) {
 		return nil, ErrNoLimit
 	}
@@ -75,7 +75,7 @@ func (s *State) target(t Target) (*counter, error) {
 // they leased from the old window, and those count against the old window. Reset fails with ErrNoLimit,
 // ErrWindow or ErrShared.
 func (s *State) Reset(t Target) error {
-	if r := s.find(t.Domain, t.Name); r != nil && r.sharing == nil && s.openInherited(t) {
+	if r := s.find(t.Owner, t.Name); r != nil && r.sharing == nil && s.openInherited(t) {
 		t.Window = 0 // it was the shared window's ID
 	}
 
@@ -239,7 +239,7 @@ func (s *State) Callers(key string, now int64, value func(By) []byte) []Reading 
 type callerReader func(r *rule, caller Digest, now int64) Reading
 
 func (s *State) readCallers(key string, now int64, value func(By) []byte, read callerReader) (list []Reading) {
-	d, _ := s.domains.Get(key)
+	d, _ := s.owners.Get(key)
 	if d == nil {
 		return nil
 	}
@@ -274,7 +274,7 @@ func Nearest(r *Reading) float64  { return float64(r.Used) / float64(max(r.Windo
 // Top returns the n highest-ranking callers under each of an API's per-caller limits, in descending order. It
 // scans every caller, but ranks only those with an open window.
 func (s *Snapshot) Top(key string, now int64, n int, order func(*Reading) float64) (list []CallerReading) {
-	d, _ := s.domains.Get(key)
+	d, _ := s.owners.Get(key)
 	if d == nil {
 		return nil
 	}

@@ -3,8 +3,8 @@ package quota
 // Event reports that a window has reached one of its limit's Alerts. If Percent is 0, it reports instead that
 // callers beyond Limit.MaxCallers have started to use the overflow counter.
 type Event struct {
-	Domain string
-	Name   LimitName
+	Owner string
+	Name  LimitName
 	// Caller is zero for a limit-wide counter. Shared marks the overflow counter.
 	Caller Digest
 	Shared bool
@@ -102,7 +102,7 @@ func (s *State) alertOnce(c *counter, i int, used uint64) {
 func (s *State) addEvent(c *counter, percent uint8, used uint64) {
 	w := &c.window
 	s.events = append(s.events, Event{
-		Domain: c.rule.domain, Name: c.rule.limit.Name(), Caller: c.caller, Shared: c.shared,
+		Owner: c.rule.owner, Name: c.rule.limit.Name(), Caller: c.caller, Shared: c.shared,
 		Percent: percent, Used: used, Max: w.max(), Window: w.windowID, Ends: w.ends,
 	})
 }

@@ -72,7 +72,7 @@ func (s *State) bookOf(c *counter) book {
 	key := bookKey{c.id(), cmp.Or(w.formerWindowID, w.windowID)}
 	b, ok := s.balances.books.Get(book{bookKey: key})
 	if !ok {
-		b = book{bookKey: key, ends: w.ends, product: r.domain, seed: r.seed, singles: r.limit.CountsRequests}
+		b = book{bookKey: key, ends: w.ends, product: r.owner, seed: r.seed, singles: r.limit.CountsRequests}
 	}
 	b.last = w.windowID
 	return b

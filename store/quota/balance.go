@@ -164,7 +164,7 @@ func (a *account) free() uint64 { return a.added - a.paid - a.lost - a.reserved(
 
 // balanceRule returns a product's read-only balance limit, or nil.
 func (s *State) balanceRule(product string) *rule {
-	if d, ok := s.domains.Get(product); ok {
+	if d, ok := s.owners.Get(product); ok {
 		if i := slices.IndexFunc(d.rules, func(r *rule) bool { return r.limit.Prepaid }); i >= 0 {
 			return d.rules[i]
 		}
@@ -218,7 +218,7 @@ func (s *State) alertLow(a *account) {
 	}
 	a.alerted = true
 	s.events = append(s.events, Event{
-		Domain: a.product, Name: r.limit.Name(), Caller: a.caller, Window: s.nextWindowID(),
+		Owner: a.product, Name: r.limit.Name(), Caller: a.caller, Window: s.nextWindowID(),
 		Low: &LowBalance{a.consumer, left, r.limit.LowBalance},
 	})
 }

@@ -82,7 +82,7 @@ func (b *book) append(buf []byte) []byte {
 
 func (r reader) book() book {
 	return book{
-		bookKey: r.bookKey(), last: r.time("last"), ends: r.time("ends"), product: r.String("product", 1, maxDomainBytes),
+		bookKey: r.bookKey(), last: r.time("last"), ends: r.time("ends"), product: r.String("product", 1, maxOwnerBytes),
 		seed: Seed(r.digest()), singles: r.flag("singles"), payer: r.digest(), credit: r.number("credit"),
 		losses: wire.List(r.Reader, "losses", maxCount, func() loss {
 			return loss{r.holder(), r.time("window"), r.number("units"), r.number("reserved"), r.flag("expected")}
@@ -97,7 +97,7 @@ func (r reader) balances(bs *balances, v Version) {
 	bs.restored = r.Uint("restored rule", 0, maxRule)
 	var last Digest
 	for range r.Uint("number of balances", 0, maxCount) {
-		a := account{product: r.String("product", 1, maxDomainBytes), consumer: r.String("consumer", 1, maxConsumerBytes), added: r.Uint("added", 0, maxAdded)}
+		a := account{product: r.String("product", 1, maxOwnerBytes), consumer: r.String("consumer", 1, maxConsumerBytes), added: r.Uint("added", 0, maxAdded)}
 		a.paid = r.Uint("paid", 0, a.added)
 		a.lost = r.Uint("lost", 0, a.free())
 		a.unpaid, a.alerted = r.number("unpaid"), r.flag("alerted")

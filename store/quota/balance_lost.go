@@ -42,7 +42,7 @@ func (s *State) restartSilence() {
 
 // allowances calls visit with the consumer's read-only counter under each of a product's allowances.
 func (s *State) allowances(product, consumer string, visit func(*counter)) {
-	d, ok := s.domains.Get(product)
+	d, ok := s.owners.Get(product)
 	if !ok {
 		return
 	}
@@ -106,7 +106,7 @@ func (s *State) LostUnits(now int64) map[string]uint64 {
 	for _, r := range s.rules {
 		if r.limit.ThenPrepaid && r.callers != nil {
 			r.callers.busy.Scan(func(c busyCaller) bool {
-				add(r.domain, s.heldByGone(c.counter, now))
+				add(r.owner, s.heldByGone(c.counter, now))
 				return true
 			})
 		}

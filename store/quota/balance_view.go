@@ -19,7 +19,7 @@ func (v *Snapshot) LostUnits(now int64) map[string]uint64 {
 	view := v.holders(now)
 	view.balances = v.balances
 	view.rules = map[uint64]*rule{}
-	v.domains.Scan(func(_ string, d *domain) bool {
+	v.owners.Scan(func(_ string, d *ownerRules) bool {
 		for _, r := range d.rules {
 			view.rules[r.id] = r
 		}
@@ -28,7 +28,7 @@ func (v *Snapshot) LostUnits(now int64) map[string]uint64 {
 	lost := view.LostUnits(now)
 	for _, r := range view.rules {
 		if r.limit.Prepaid {
-			lost[r.domain] += 0
+			lost[r.owner] += 0
 		}
 	}
 	return lost

@@ -14,7 +14,7 @@ const (
 	MaxCounters = 64
 
 	maxNodeBytes     = 64
-	maxDomainBytes   = 64
+	maxOwnerBytes    = 64
 	maxEndpointBytes = 4096
 	maxNameBytes     = 64
 	maxByBytes       = 128

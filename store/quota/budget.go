@@ -61,7 +61,7 @@ func (s *State) DeleteBudget(id string) {
 
 // Budget returns a budget as of cluster time now, or of the latest command if that is later.
 func (s *State) Budget(id string, now int64) (b Budget, ok bool) {
-	d, _ := s.domains.Get(Budgets)
+	d, _ := s.owners.Get(Budgets)
 	if d == nil {
 		return b, false
 	}

@@ -249,10 +249,10 @@ func TestReset(t *testing.T) {
 	d := strictDesk(t, condition("", 5, 60), byIP(2))
 	d.says("five", d.decides(take(6, 1)), 6, 5)
 	was := d.rules[1].total.window.windowID
-	if err := d.Reset(Target{Domain: "d", Window: was}); !errors.Is(err, ErrNoLimit) {
+	if err := d.Reset(Target{Owner: "d", Window: was}); !errors.Is(err, ErrNoLimit) {
 		t.Errorf("no such limit: %v", err)
 	}
-	target := Target{Domain: "d", Name: LimitName{ResetSeconds: 60}, Window: was}
+	target := Target{Owner: "d", Name: LimitName{ResetSeconds: 60}, Window: was}
 	if err := d.Reset(target); err != nil {
 		t.Fatal(err)
 	}
@@ -263,7 +263,7 @@ func TestReset(t *testing.T) {
 	d.from("n1", Batch{Returns: []Return{{of(1), was, 3}}})
 	d.says("late returns", d.decides(take(1, 1)), 1, 0)
 	d.says("a caller", d.decides(calling(2, 2, 1)), 2, 2)
-	target = Target{Domain: "d", Name: LimitName{ResetSeconds: 60, By: ByIP}, Caller: caller(1)}
+	target = Target{Owner: "d", Name: LimitName{ResetSeconds: 60, By: ByIP}, Caller: caller(1)}
 	if err := d.Reset(target); err != nil {
 		t.Fatal(err)
 	}
@@ -276,7 +276,7 @@ func TestAdjust(t *testing.T) {
 	d := strictDesk(t, condition("", 5, 60))
 	d.says("five", d.decides(take(6, 1)), 6, 5)
 	was := d.rules[1].total.window.windowID
-	target := Target{Domain: "d", Name: LimitName{ResetSeconds: 60}, Window: was}
+	target := Target{Owner: "d", Name: LimitName{ResetSeconds: 60}, Window: was}
 	if err := d.Adjust(target, 3); err != nil {
 		t.Fatal(err)
 	}
@@ -398,7 +398,7 @@ func TestSignaturesAreGoodOnce(t *testing.T) {
 	d.Advance(now + 1<<40)
 	d.BeginBatches(strictly)
 	d.BeginBatches(strictly)
-	if n := d.State.signatures.domains.Len(); n != 0 {
+	if n := d.State.signatures.apis.Len(); n != 0 {
 		t.Errorf("%d APIs are kept", n)
 	}
 }
@@ -538,7 +538,7 @@ func (b *crowd) step() {
 	case 3:
 		b.deploy()
 	case 4:
-		target := Target{Domain: "d", Name: LimitName{ResetSeconds: b.seconds, By: ByIP}, Caller: caller(uint64(b.pick(5)))}
+		target := Target{Owner: "d", Name: LimitName{ResetSeconds: b.seconds, By: ByIP}, Caller: caller(uint64(b.pick(5)))}
 		add := int64(b.pick(30)) - 10
 		adjust := b.pick(2) == 0
 		b.both(func(s *State) {

@@ -353,7 +353,7 @@ func (b *Batch) appendThird(buf []byte) []byte {
 	}
 	buf = wire.AppendUints(buf, uint64(len(b.Signatures)))
 	for _, c := range b.Signatures {
-		buf = append(wire.AppendString(buf, c.Domain), c.Digest[:]...)
+		buf = append(wire.AppendString(buf, c.API), c.Digest[:]...)
 		buf = wire.AppendUints(buf, uint64(c.At))
 	}
 	if len(b.Corrections)+len(b.Bulks) == 0 {
@@ -422,7 +422,7 @@ func (r reader) batchThird(latest Version) *Batch {
 			return Charge{r.id(0, 0), r.units("units", 1), r.limitValue(latest)}
 		}),
 		Signatures: wire.List(r.Reader, "claims", MaxBatchItems, func() SignatureUse {
-			return SignatureUse{r.String("domain", 1, maxDomainBytes), r.digest(), r.time("at")}
+			return SignatureUse{r.String("domain", 1, maxOwnerBytes), r.digest(), r.time("at")}
 		}),
 	}
 	if latest >= VersionCommonLeases && r.Left() {

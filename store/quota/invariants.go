@@ -12,10 +12,10 @@ func (s *State) Check() error {
 	var errs []error
 	fail := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	rules := 0
-	s.domains.Scan(func(key string, d *domain) bool {
+	s.owners.Scan(func(key string, d *ownerRules) bool {
 		for _, r := range d.rules {
 			rules++
-			if s.rules[r.id] != r || r.domain != key || r.id > s.lastID || s.retired[r.id] != nil {
+			if s.rules[r.id] != r || r.owner != key || r.id > s.lastID || s.retired[r.id] != nil {
 				fail("rule %d of %q is not indexed correctly", r.id, key)
 			}
 			s.checkRule(r, fail)

@@ -66,9 +66,9 @@ func (c *counter) refundable(s *State, now int64) uint64 {
 
 // Loss is what one limit's current windows have lost with failed nodes.
 type Loss struct {
-	Domain string
-	Limit  Limit
-	Units  uint64
+	Owner string
+	Limit Limit
+	Units uint64
 	// Counters breaks Units down by caller.
 	Counters []CounterLoss
 }
@@ -81,7 +81,7 @@ type CounterLoss struct {
 
 // lossOf returns a rule's loss. It skips the callers at rest, which have neither leases nor write-offs.
 func (s *State) lossOf(r *rule, now int64) Loss {
-	loss := Loss{Domain: r.domain, Limit: r.limit}
+	loss := Loss{Owner: r.owner, Limit: r.limit}
 	add := func(c *counter) {
 		if c == nil {
 			return
@@ -104,7 +104,7 @@ func (s *State) lossOf(r *rule, now int64) Loss {
 }
 
 // lossesOf lists the losses of an API or product, which may be nil.
-func (s *State) lossesOf(d *domain, now int64) (list []Loss) {
+func (s *State) lossesOf(d *ownerRules, now int64) (list []Loss) {
 	if d == nil {
 		return nil
 	}
@@ -123,20 +123,20 @@ func (s *State) lossesOf(d *domain, now int64) (list []Loss) {
 // Losses lists the limits of an API or product that have refundable losses, as of cluster time now or of the latest
 // command if that is later.
 func (s *State) Losses(key string, now int64) []Loss {
-	d, _ := s.domains.Get(key)
+	d, _ := s.owners.Get(key)
 	return s.lossesOf(d, max(now, s.now))
 }
 
 // Losses is like State.Losses. The time must not be earlier than the state's was when the snapshot was taken.
 func (v *Snapshot) Losses(key string, now int64) []Loss {
-	d, _ := v.domains.Get(key)
+	d, _ := v.owners.Get(key)
 	return v.holders(now).lossesOf(d, now)
 }
 
 // AllLosses is like Losses for all APIs and products.
 func (v *Snapshot) AllLosses(now int64) (list []Loss) {
 	s := v.holders(now)
-	v.domains.Scan(func(key string, d *domain) bool {
+	v.owners.Scan(func(key string, d *ownerRules) bool {
 		if key != Budgets {
 			list = append(list, s.lossesOf(d, now)...)
 		}

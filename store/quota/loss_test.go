@@ -101,7 +101,7 @@ func TestLoweredDollarLimitRenewsNoLargeLease(t *testing.T) {
 	}
 	lease(0, 1000)
 
-	target := Target{Domain: "p", Name: d.Rules("p")[0].Name(), Caller: s.Counter.Caller}
+	target := Target{Owner: "p", Name: d.Rules("p")[0].Name(), Caller: s.Counter.Caller}
 	if err := d.Adjust(target, -270_000); err != nil {
 		t.Fatal(err)
 	}

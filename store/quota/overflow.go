@@ -123,7 +123,7 @@ func (c *counter) inherit(shared *counter) {
 // openInherited opens the window that the target's next request would inherit, so that an administrator can change the
 // window that CallerViews shows. It does nothing if there is no such window.
 func (s *State) openInherited(t Target) (opened bool) {
-	r := s.find(t.Domain, t.Name)
+	r := s.find(t.Owner, t.Name)
 	if r == nil || r.limit.IsBucket() || r.limit.Meter || t.Caller == (Digest{}) {
 		return false
 	}

@@ -128,14 +128,14 @@ func TestOverrunFollowsCallerOutOfOverflow(t *testing.T) {
 
 func TestResetDuringOverflow(t *testing.T) {
 	c := newCrowded(t, VersionLatest, 0)
-	if err := c.Reset(Target{Domain: "d", Name: c.limit.Name(), Caller: c.id("first").Caller}); err != nil {
+	if err := c.Reset(Target{Owner: "d", Name: c.limit.Name(), Caller: c.id("first").Caller}); err != nil {
 		t.Fatal(err)
 	}
 	c.expectLeft("first", "pro", 20)
 }
 
 func (c *crowded) named(who string) Target {
-	return Target{Domain: "d", Name: c.limit.Name(), Caller: c.id(who).Caller}
+	return Target{Owner: "d", Name: c.limit.Name(), Caller: c.id(who).Caller}
 }
 
 func (c *crowded) expectAdjust(t Target, add int64, want error) {

@@ -175,7 +175,7 @@ func (s *State) changeCaller(r *rule, caller Digest, limitValue uint64) {
 
 // Overrides returns the overrides of an API's limits, in the order of Rules.
 func (s *State) Overrides(domain string) (list []Override) {
-	d, _ := s.domains.Get(domain)
+	d, _ := s.owners.Get(domain)
 	if d == nil {
 		return nil
 	}

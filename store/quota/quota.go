@@ -182,13 +182,13 @@ var ErrAwaitsRegions = errors.New("this region has no units left and is waiting 
 
 // Request describes a client request to the limits that decide it.
 type Request struct {
-	// Domain is the API's name, or empty if only the product's limits apply. Endpoint is the endpoint's ID, and
+	// Owner is the API's name, or empty if only the product's limits apply. Endpoint is the endpoint's ID, and
 	// is set if the endpoint has limits too.
-	Domain, Endpoint string
+	Owner, Endpoint string
 	// Product is the name of the consumer's product, if any. The API's and the product's limits are decided
 	// together.
 	Product string
-	// API is the API's name, even if Domain is empty. The product's limits compare it with Limit.Except.
+	// API is the API's name, even if Owner is empty. The product's limits compare it with Limit.Except.
 	API string
 	// Stage selects the limits to apply.
 	Stage Stage

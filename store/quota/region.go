@@ -324,7 +324,7 @@ type RegionReading struct {
 
 // SharedReading describes a limit that several regions share.
 type SharedReading struct {
-	Domain string
+	Owner string
 	Limit
 	// Share is the part of Max that this region starts the current window with. Next is the same for the next
 	// window.
@@ -357,7 +357,7 @@ func (s *State) ReadRegions() RegionsReading {
 		}
 		end := max(r.end(s.now), 1)
 		out.Limits = append(out.Limits, SharedReading{
-			Domain: r.domain, Limit: r.limit, Share: r.limit.Max - r.elsewhere(r.limit.Max, end),
+			Owner: r.owner, Limit: r.limit, Share: r.limit.Max - r.elsewhere(r.limit.Max, end),
 			Next: r.limit.Max - r.elsewhere(r.limit.Max, max(r.sharing.until, end)+1), WaitsFor: s.waitsFor(r),
 		})
 	}

@@ -178,7 +178,7 @@ func (s *State) Say(to string) Statement {
 	for _, id := range g.rules {
 		r := s.rules[id]
 		sh, deployed := r.sharing, r.limit.terms()
-		one := Stated{Limit: Target{Domain: r.domain, Name: r.limit.Name()}, Capped: sh.isCapped(deployed), Until: sh.until, Lost: sh.lost}
+		one := Stated{Limit: Target{Owner: r.owner, Name: r.limit.Name()}, Capped: sh.isCapped(deployed), Until: sh.until, Lost: sh.lost}
 		if !sh.gone {
 			one.Terms = deployed.Digest()
 			if slices.ContainsFunc(sh.now, deployed.equal) {
@@ -318,7 +318,7 @@ func (s *State) stance(r *rule, region string) (does stance, until int64) {
 // said returns the region's statement about a limit, or nil if it does not have that limit.
 func (r *remoteRegion) said(rule *rule) *Stated {
 	for i := range r.heard.Limits {
-		if one := &r.heard.Limits[i]; one.Limit.Domain == rule.domain && one.Limit.Name == rule.limit.Name() {
+		if one := &r.heard.Limits[i]; one.Limit.Owner == rule.owner && one.Limit.Name == rule.limit.Name() {
 			return one
 		}
 	}
@@ -414,7 +414,7 @@ func (t Terms) limitValue(limit *Limit, limitValue uint64) uint64 {
 
 // sharedSeed returns a shared limit's seed. It is the same in every region, so that caller digests match.
 func sharedSeed(domain string, name LimitName) Seed {
-	sum := sha256.Sum256(Target{Domain: domain, Name: name}.Append(binary.BigEndian.AppendUint32(nil, 1)))
+	sum := sha256.Sum256(Target{Owner: domain, Name: name}.Append(binary.BigEndian.AppendUint32(nil, 1)))
 	return Seed(sum[:len(Seed{})])
 }
 
@@ -461,7 +461,7 @@ func (r *remoteRegion) endEpoch(now int64) {
 func (s *State) usedBefore(p *remoteRegion, r *rule) int64 {
 	by := p.unknown
 	for i := range p.past {
-		if one := &p.past[i]; one.limit.Domain == r.domain && one.limit.Name == r.limit.Name() {
+		if one := &p.past[i]; one.limit.Owner == r.owner && one.limit.Name == r.limit.Name() {
 			by = max(by, one.at)
 		}
 	}

@@ -248,14 +248,14 @@ func TestNewQuotaAfterLoss(t *testing.T) {
 			talk(a, b)
 			share := map[string][2]uint64{}
 			for _, c := range a.ReadRegions().Limits {
-				share[c.Domain] = [2]uint64{c.Share, c.Next}
+				share[c.Owner] = [2]uint64{c.Share, c.Next}
 			}
 			if share["d"] != [2]uint64{50, 50} || share["new"] != [2]uint64{50, 50} || share["gone"] != [2]uint64{0, 50} {
 				t.Errorf("region a has the shares %v in this window and the next", share)
 			}
 			for _, c := range b.ReadRegions().Limits {
 				if c.Share != 0 {
-					t.Errorf("region b has %d units of %s", c.Share, c.Domain)
+					t.Errorf("region b has %d units of %s", c.Share, c.Owner)
 				}
 			}
 		})

@@ -76,7 +76,7 @@ func (s *State) want(c *counter, last bool) {
 
 // target identifies the counter to other regions.
 func (c *counter) target() Target {
-	return Target{Domain: c.rule.domain, Name: c.rule.limit.Name(), Caller: c.caller, Window: c.window.ends}
+	return Target{Owner: c.rule.owner, Name: c.rule.limit.Name(), Caller: c.caller, Window: c.window.ends}
 }
 
 // ask starts a transfer request unless one is in flight, and queues the counter for TakeWants.
@@ -123,7 +123,7 @@ func (s *State) settleWait(one Settled) {
 // withShared calls the function do on the counter that t refers to, provided that the counter's window is open
 // and ends at t.Window.
 func (s *State) withShared(t Target, do func(*counter)) {
-	r := s.findShared(t.Domain, t.Name)
+	r := s.findShared(t.Owner, t.Name)
 	if r == nil || (r.total == nil) == (t.Caller == Digest{}) {
 		return
 	}
@@ -172,7 +172,7 @@ func (s *State) respond(a *TransferRequest) TransferResponse {
 // give deducts units from the current window for another region, and returns how many. They come from the pool,
 // so they are neither used nor leased.
 func (s *State) give(to string, want *Want) (units uint64) {
-	r := s.findShared(want.Domain, want.Name)
+	r := s.findShared(want.Owner, want.Name)
 	if r == nil || r.end(s.now) != want.Window || want.Window == 0 || (r.total == nil) == (want.Caller == Digest{}) {
 		return 0
 	}
@@ -276,7 +276,7 @@ const earlyWithin = 200
 func (s *State) Held(wants []Want, now int64) (held []Target, coming bool) {
 	for i := range wants {
 		want := &wants[i]
-		r := s.shared(want.Domain, want.Name)
+		r := s.shared(want.Owner, want.Name)
 		if !want.Last || r == nil || (r.total == nil) == (want.Caller == Digest{}) {
 			continue
 		}
@@ -527,7 +527,7 @@ func (s *State) Unsettled(wants []Want) (list []Target) {
 // mayHaveUnits reports whether this region has units in the requested window, or may still get some without a
 // transfer.
 func (s *State) mayHaveUnits(want *Want) bool {
-	r := s.shared(want.Domain, want.Name)
+	r := s.shared(want.Owner, want.Name)
 	switch {
 	case r == nil || r.ends < want.Window: // the limit is not deployed here, or the window has not begun
 		return true

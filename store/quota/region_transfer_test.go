@@ -157,7 +157,7 @@ func TestIdleRegionGivesUpLostLease(t *testing.T) {
 	if g := a.Apply(&Batch{Node: "dead", Incarnation: 1, Seq: 1, Version: VersionCallers, Reports: []Report{lease}}).Grants[0]; g.Units == 0 {
 		t.Fatal("the node got no lease")
 	}
-	wants := []Want{{Target: Target{Domain: "d", Name: rule.Limit.Name(), Window: rule.Ends}, LimitValue: 2000, Used: 1000, Last: true}}
+	wants := []Want{{Target: Target{Owner: "d", Name: rule.Limit.Name(), Window: rule.Ends}, LimitValue: 2000, Used: 1000, Last: true}}
 	for number := uint64(1); len(a.Unsettled(wants)) > 0; number++ {
 		if number > 100 {
 			t.Fatalf("the region never becomes empty: %+v", a.Readings("d", 0)[0])
@@ -179,7 +179,7 @@ func TestIdleRegionGivesUpLostLease(t *testing.T) {
 func TestUnitsInTransit(t *testing.T) {
 	a := newRegionA(t, 2, func(*Limit) {})
 	rule, said := a.Rules("d")[0], a.regions.peers["b"].heard
-	wants := []Want{{Target: Target{Domain: "d", Name: rule.Limit.Name(), Window: a.rules[rule.ID].ends}, LimitValue: 20, Used: 10, Last: true}}
+	wants := []Want{{Target: Target{Owner: "d", Name: rule.Limit.Name(), Window: a.rules[rule.ID].ends}, LimitValue: 20, Used: 10, Last: true}}
 	a.ApplyRegions(&RegionEntry{Ask: &TransferRequest{From: "b", Epoch: said.Epoch, Number: 1, Wants: wants}})
 	if again := a.Unconfirmed("b"); again == nil || again.Given[0].Units != 10 || len(a.Unsettled(wants)) != 1 {
 		t.Fatalf("after giving all its units, the region would resend %+v and report %v as unsettled", again, a.Unsettled(wants))
@@ -240,7 +240,7 @@ func TestRecall(t *testing.T) {
 	if leased <= 15 {
 		t.Fatalf("the node holds %d units of 30", leased)
 	}
-	want := Want{Target: Target{Domain: "d", Name: limit.Name(), Window: b.Readings("d", 0)[0].WindowEnds}, LimitValue: 100, Used: 50, Last: true}
+	want := Want{Target: Target{Owner: "d", Name: limit.Name(), Window: b.Readings("d", 0)[0].WindowEnds}, LimitValue: 100, Used: 50, Last: true}
 	held, coming := b.Held([]Want{want}, b.Now())
 	if !reflect.DeepEqual(held, []Target{want.Target}) || coming {
 		t.Fatalf("nodes must give back %+v, %t", held, coming)

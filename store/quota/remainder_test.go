@@ -71,7 +71,7 @@ func (w *remainderWalk) apply(batch Batch) Result {
 
 // change applies at most one event. Errors are ignored, because not every event suits every counter.
 func (w *remainderWalk) change() {
-	target := Target{Domain: "api", Name: w.limit.Name(), Caller: w.item().ID.Caller}
+	target := Target{Owner: "api", Name: w.limit.Name(), Caller: w.item().ID.Caller}
 
 	switch w.rand.IntN(20) {
 	case 0:

@@ -34,7 +34,7 @@ func TestLoweredPlan(t *testing.T) {
 				return d.from("n1", Batch{Takes: []Take{{N: n, Units: 1, Items: []Item{{id, r.Shown(r.PlanValue("pro"))}}}}}).Decisions[0].Admitted
 			}
 			admits(10)
-			if err := d.Adjust(Target{Domain: "p", Name: r.Limit.Name(), Caller: id.Caller}, c.adjust); err != nil {
+			if err := d.Adjust(Target{Owner: "p", Name: r.Limit.Name(), Caller: id.Caller}, c.adjust); err != nil {
 				t.Fatal(err)
 			}
 			for i := c.deploys - 1; i >= 0; i-- {

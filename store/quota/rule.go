@@ -10,9 +10,9 @@ import (
 
 // rule is a deployed limit with its counters.
 type rule struct {
-	epoch  uint64 // State.epoch when the rule was created or copied
-	domain string
-	at     int // index in domain.rules
+	epoch uint64 // State.epoch when the rule was created or copied
+	owner string
+	at    int // index in domain.rules
 
 	id    uint64
 	limit Limit
@@ -50,8 +50,8 @@ func compareRules(a, b *rule) int {
 	)
 }
 
-// domain holds one API's rules, sorted.
-type domain struct {
+// ownerRules holds one API's rules, sorted.
+type ownerRules struct {
 	epoch uint64
 	rules []*rule
 }
@@ -79,14 +79,14 @@ func (s *State) SetLimits(key string, limits []Limit, salt string) {
 	}
 	formOf := func(c *Limit) form { return form{c.Name(), len(c.Regions) > 0} }
 	kept := map[form]*rule{}
-	old, ok := s.domains.Delete(key)
+	old, ok := s.owners.Delete(key)
 	if ok {
 		for _, r := range old.rules {
 			kept[formOf(&r.limit)] = r
 			s.forgetRule(r)
 		}
 	}
-	d := &domain{}
+	d := &ownerRules{}
 	for _, limit := range limits {
 		r := kept[formOf(&limit)]
 		if r == nil {
@@ -148,8 +148,8 @@ func (s *State) dropLeft() {
 		if r.mayRun(s.now) {
 			continue
 		}
-		old, _ := s.domains.Delete(r.domain)
-		d := &domain{}
+		old, _ := s.owners.Delete(r.owner)
+		d := &ownerRules{}
 		for _, one := range old.rules {
 			s.forgetRule(one)
 			if one != r {
@@ -157,7 +157,7 @@ func (s *State) dropLeft() {
 			}
 		}
 		if len(d.rules) > 0 {
-			s.add(r.domain, d)
+			s.add(r.owner, d)
 		}
 		s.retire(r)
 		s.say()
@@ -206,12 +206,12 @@ func (r *rule) clone(epoch uint64) *rule {
 }
 
 // add inserts an API into the state.
-func (s *State) add(key string, d *domain) {
+func (s *State) add(key string, d *ownerRules) {
 	slices.SortFunc(d.rules, compareRules)
 	d.epoch = s.epoch
-	s.domains.Set(key, d)
+	s.owners.Set(key, d)
 	for i, r := range d.rules {
-		r.domain, r.at = key, i
+		r.owner, r.at = key, i
 		s.rules[r.id] = r
 		s.index(r)
 	}
@@ -257,10 +257,10 @@ func (s *State) rule(id uint64) *rule {
 
 // ownRule copies a rule that is shared with a snapshot, puts the copy in its place, and returns the copy.
 func (s *State) ownRule(r *rule) *rule {
-	d, _ := s.domains.Get(r.domain)
+	d, _ := s.owners.Get(r.owner)
 	if d.epoch != s.epoch {
-		d = &domain{epoch: s.epoch, rules: slices.Clone(d.rules)}
-		s.domains.Set(r.domain, d)
+		d = &ownerRules{epoch: s.epoch, rules: slices.Clone(d.rules)}
+		s.owners.Set(r.owner, d)
 	}
 	r = r.clone(s.epoch)
 	d.rules[r.at], s.rules[r.id] = r, r
@@ -269,7 +269,7 @@ func (s *State) ownRule(r *rule) *rule {
 
 // find returns the mutable rule for the named limit, or nil.
 func (s *State) find(key string, name LimitName) *rule {
-	d, _ := s.domains.Get(key)
+	d, _ := s.owners.Get(key)
 	if d == nil {
 		return nil
 	}
@@ -291,7 +291,7 @@ func (s *State) findShared(key string, name LimitName) *rule {
 
 // shared is the read-only form of findShared.
 func (s *State) shared(key string, name LimitName) *rule {
-	d, _ := s.domains.Get(key)
+	d, _ := s.owners.Get(key)
 	if d == nil {
 		return nil
 	}

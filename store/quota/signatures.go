@@ -23,7 +23,7 @@ const (
 
 // SignatureUse is one use of a signature at an API.
 type SignatureUse struct {
-	Domain string
+	API string
 	// Digest identifies the signature, and At is its timestamp in ms since the Unix epoch.
 	Digest Digest
 	At     int64
@@ -46,26 +46,26 @@ const (
 
 // usedSignatures holds the used signatures of all APIs.
 type usedSignatures struct {
-	domains btree.Map[string, *domainSignatures]
-	count   int
+	apis  btree.Map[string, *apiSignatures]
+	count int
 	// sweep orders the APIs by when they next have something to remove. It is derived from domains.
 	sweep *btree.BTreeG[signatureEnd]
 }
 
 // signatureEnd is an entry in usedSignatures.sweep.
 type signatureEnd struct {
-	at     int64 // cluster time, ms
-	domain string
+	at  int64 // cluster time, ms
+	api string
 }
 
 func newUsedSignatures() usedSignatures {
 	return usedSignatures{sweep: btree.NewBTreeGOptions(func(a, b signatureEnd) bool {
-		return a.at < b.at || a.at == b.at && a.domain < b.domain
+		return a.at < b.at || a.at == b.at && a.api < b.api
 	}, btree.Options{NoLocks: true})}
 }
 
-// domainSignatures holds one API's used signatures.
-type domainSignatures struct {
+// apiSignatures holds one API's used signatures.
+type apiSignatures struct {
 	epoch uint64
 	// skew is the plugin's clockSkew, in ms. on is set while the API checks for replays.
 	skew int64
@@ -81,15 +81,15 @@ type signature struct {
 	digest Digest
 }
 
-func newDomainSignatures(epoch uint64) *domainSignatures {
-	return &domainSignatures{epoch: epoch, used: btree.NewBTreeGOptions(func(a, b signature) bool {
+func newAPISignatures(epoch uint64) *apiSignatures {
+	return &apiSignatures{epoch: epoch, used: btree.NewBTreeGOptions(func(a, b signature) bool {
 		return a.at < b.at || a.at == b.at && a.digest.compare(b.digest) < 0
 	}, btree.Options{NoLocks: true})}
 }
 
 // ends returns the time at which the oldest signature can be removed. If there are no signatures, it returns
 // when the API's entry can be removed.
-func (sig *domainSignatures) ends() int64 {
+func (sig *apiSignatures) ends() int64 {
 	if first, ok := sig.used.Min(); ok {
 		return first.at + sig.skew + signatureMargin
 	}
@@ -101,11 +101,11 @@ func (sig *domainSignatures) ends() int64 {
 
 // changeSignatures passes an API's mutable signatures to the change function, creating the API's entry if
 // necessary.
-func (s *State) changeSignatures(key string, change func(*domainSignatures)) {
-	sig, _ := s.signatures.domains.Get(key)
+func (s *State) changeSignatures(key string, change func(*apiSignatures)) {
+	sig, _ := s.signatures.apis.Get(key)
 	switch {
 	case sig == nil:
-		sig = newDomainSignatures(s.epoch)
+		sig = newAPISignatures(s.epoch)
 	case sig.epoch != s.epoch:
 		own := *sig
 		own.epoch, own.used = s.epoch, sig.used.Copy()
@@ -113,17 +113,17 @@ func (s *State) changeSignatures(key string, change func(*domainSignatures)) {
 	}
 	s.signatures.sweep.Delete(signatureEnd{sig.ends(), key})
 	change(sig)
-	s.signatures.domains.Set(key, sig)
+	s.signatures.apis.Set(key, sig)
 	s.signatures.sweep.Set(signatureEnd{sig.ends(), key})
 }
 
 // SetSingleUse enables or disables an API's replay check. skew is the plugin's clockSkew, in ms. Used
 // signatures are kept until they expire either way.
 func (s *State) SetSingleUse(key string, on bool, skew int64) {
-	if _, known := s.signatures.domains.Get(key); !known && !on {
+	if _, known := s.signatures.apis.Get(key); !known && !on {
 		return
 	}
-	s.changeSignatures(key, func(sig *domainSignatures) {
+	s.changeSignatures(key, func(sig *apiSignatures) {
 		sig.on = on
 		if on {
 			sig.skew = skew
@@ -138,15 +138,15 @@ func (s *State) removeSignatures(n int) {
 		if !ok || first.at > s.now {
 			return
 		}
-		s.changeSignatures(first.domain, func(sig *domainSignatures) {
+		s.changeSignatures(first.api, func(sig *apiSignatures) {
 			if old, ok := sig.used.PopMin(); ok {
 				sig.forgotten = max(sig.forgotten, old.at)
 				s.signatures.count--
 			}
 		})
-		if sig, _ := s.signatures.domains.Get(first.domain); !sig.on && sig.used.Len() == 0 && sig.ends() <= s.now {
-			s.signatures.sweep.Delete(signatureEnd{sig.ends(), first.domain})
-			s.signatures.domains.Delete(first.domain)
+		if sig, _ := s.signatures.apis.Get(first.api); !sig.on && sig.used.Len() == 0 && sig.ends() <= s.now {
+			s.signatures.sweep.Delete(signatureEnd{sig.ends(), first.api})
+			s.signatures.apis.Delete(first.api)
 		}
 	}
 }
@@ -154,7 +154,7 @@ func (s *State) removeSignatures(n int) {
 // useSignature accepts or rejects one use of a signature.
 func (s *State) useSignature(c SignatureUse) SignatureResult {
 	s.removeSignatures(signaturesSwept)
-	sig, _ := s.signatures.domains.Get(c.Domain)
+	sig, _ := s.signatures.apis.Get(c.API)
 	if sig == nil || !sig.on {
 		return SignatureSuperseded
 	}
@@ -167,7 +167,7 @@ func (s *State) useSignature(c SignatureUse) SignatureResult {
 	if s.signatures.count >= MaxSignatures {
 		return SignaturesFull
 	}
-	s.changeSignatures(c.Domain, func(sig *domainSignatures) { sig.used.Set(signature{c.At, c.Digest}) })
+	s.changeSignatures(c.API, func(sig *apiSignatures) { sig.used.Set(signature{c.At, c.Digest}) })
 	s.signatures.count++
 	return SignatureAccepted
 }

@@ -6,9 +6,9 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-func appendSignatures(c *chunks, domains *btree.Map[string, *domainSignatures]) {
+func appendSignatures(c *chunks, domains *btree.Map[string, *apiSignatures]) {
 	c.b = wire.AppendUints(c.b, uint64(domains.Len()))
-	domains.Scan(func(key string, sig *domainSignatures) bool {
+	domains.Scan(func(key string, sig *apiSignatures) bool {
 		c.b = wire.AppendString(c.b, key)
 		c.b = wire.AppendUints(c.b, bit(sig.on), uint64(sig.skew), uint64(sig.forgotten), uint64(sig.used.Len()))
 		sig.used.Scan(func(one signature) bool {
@@ -22,12 +22,12 @@ func appendSignatures(c *chunks, domains *btree.Map[string, *domainSignatures]) 
 func (r reader) signatures(s *State) {
 	last := ""
 	for i := range r.Uint("number of domains with claims", 0, maxCount) {
-		key := r.String("domain", 0, maxDomainBytes)
+		key := r.String("domain", 0, maxOwnerBytes)
 		if i > 0 && key <= last {
 			r.Fail("claims of %q do not come after those of %q", key, last)
 		}
 		last = key
-		sig := newDomainSignatures(s.epoch)
+		sig := newAPISignatures(s.epoch)
 		sig.on, sig.skew, sig.forgotten = r.flag("on"), r.time("skew"), r.time("forgotten")
 		before := signature{at: -1}
 		for range r.Uint("number of claims", 0, MaxSignatures) {
@@ -46,7 +46,7 @@ func (r reader) signatures(s *State) {
 		if r.Err() != nil {
 			return
 		}
-		s.signatures.domains.Set(key, sig)
+		s.signatures.apis.Set(key, sig)
 		s.signatures.sweep.Set(signatureEnd{sig.ends(), key})
 	}
 }

@@ -31,9 +31,9 @@ type Snapshot struct {
 	version    Version
 	head       []byte // the encoding of everything that precedes the APIs
 	terms      terms
-	domains    *btree.Map[string, *domain]
+	owners     *btree.Map[string, *ownerRules]
 	sessions   map[string]session
-	signatures *btree.Map[string, *domainSignatures]
+	signatures *btree.Map[string, *apiSignatures]
 	retired    map[uint64]*rule
 	ended      *btree.BTreeG[*ended]
 	balances   balances
@@ -41,7 +41,7 @@ type Snapshot struct {
 
 // Snapshot captures the current state. It copies only the sessions; counters are copied on write.
 func (s *State) Snapshot() *Snapshot {
-	shared := s.view(s.domains.Copy(), s.signatures.domains.Copy())
+	shared := s.view(s.owners.Copy(), s.signatures.apis.Copy())
 	shared.retired, shared.ended = maps.Clone(s.retired), s.ended.Copy()
 	shared.balances.accounts, shared.balances.books = s.balances.accounts.Copy(), s.balances.books.Copy()
 	s.epoch++
@@ -49,8 +49,8 @@ func (s *State) Snapshot() *Snapshot {
 }
 
 // view returns a Snapshot that is valid only until the state changes.
-func (s *State) view(domains *btree.Map[string, *domain], claims *btree.Map[string, *domainSignatures]) *Snapshot {
-	v := &Snapshot{version: s.version, terms: s.terms, domains: domains, signatures: claims, retired: s.retired, ended: s.ended, balances: s.balances, sessions: make(map[string]session, len(s.sessions))}
+func (s *State) view(domains *btree.Map[string, *ownerRules], claims *btree.Map[string, *apiSignatures]) *Snapshot {
+	v := &Snapshot{version: s.version, terms: s.terms, owners: domains, signatures: claims, retired: s.retired, ended: s.ended, balances: s.balances, sessions: make(map[string]session, len(s.sessions))}
 	v.head = wire.AppendUints(nil, uint64(s.now), s.entries, s.terms.latest, uint64(s.params.LeaseMillis), uint64(s.params.LongLeaseMillis), uint64(s.params.MinLease),
 		uint64(s.members), s.lastID)
 	if s.version >= VersionCallers {
@@ -72,7 +72,7 @@ func (s *State) view(domains *btree.Map[string, *domain], claims *btree.Map[stri
 // Append appends the state's canonical encoding, as used for snapshots and digests.
 func (s *State) Append(b []byte) []byte {
 	buf := bytes.NewBuffer(b)
-	_, _ = s.view(&s.domains, &s.signatures.domains).WriteTo(buf) // a bytes.Buffer never fails
+	_, _ = s.view(&s.owners, &s.signatures.apis).WriteTo(buf) // a bytes.Buffer never fails
 	return buf.Bytes()
 }
 
@@ -101,7 +101,7 @@ func (c *chunks) flush(least int) bool {
 // WriteTo writes the canonical encoding.
 func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 	c := &chunks{w: w, b: append(make([]byte, 0, 2*chunk), s.head...)}
-	s.domains.Scan(func(key string, d *domain) bool {
+	s.owners.Scan(func(key string, d *ownerRules) bool {
 		c.b = wire.AppendString(c.b, key)
 		c.b = wire.AppendUints(c.b, uint64(len(d.rules)))
 		for _, r := range d.rules {
@@ -170,8 +170,8 @@ func DecodeState(b []byte, v Version) (*State, error) {
 		if r.Err() != nil {
 			break
 		}
-		key := r.String("domain", 0, maxDomainBytes)
-		d := &domain{rules: wire.List(r.Reader, "rules", maxCount, func() *rule { return r.rule(s) })}
+		key := r.String("domain", 0, maxOwnerBytes)
+		d := &ownerRules{rules: wire.List(r.Reader, "rules", maxCount, func() *rule { return r.rule(s) })}
 		known := len(s.rules)
 		if r.Err() != nil {
 			break

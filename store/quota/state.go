@@ -55,7 +55,7 @@ type State struct {
 	recorded int64
 
 	regions    regions
-	domains    btree.Map[string, *domain]
+	owners     btree.Map[string, *ownerRules]
 	rules      map[uint64]*rule // across all APIs
 	sessions   map[string]*session
 	signatures usedSignatures
@@ -195,12 +195,12 @@ func (s *State) Forget(node string) {
 	}
 }
 
-// Domains returns the sorted names of the APIs that have limits.
-func (s *State) Domains() []string { return s.domains.Keys() }
+// Owners returns the sorted names of the APIs that have limits.
+func (s *State) Owners() []string { return s.owners.Keys() }
 
 // Rules returns an API's rules, with the API-wide ones before those for endpoints.
 func (s *State) Rules(key string) []Rule {
-	d, ok := s.domains.Get(key)
+	d, ok := s.owners.Get(key)
 	if !ok {
 		return nil
 	}
@@ -221,7 +221,7 @@ func (s *State) Rules(key string) []Rule {
 // Readings returns the state of an API's limits, in the order of Rules. It reads them at the given cluster
 // time, or at the latest command's time if that is later.
 func (s *State) Readings(key string, now int64) []Reading {
-	d, ok := s.domains.Get(key)
+	d, ok := s.owners.Get(key)
 	if !ok {
 		return nil
 	}
@@ -259,8 +259,8 @@ func (s *State) Replace(from *State, own bool) {
 	offset := s.lastID
 	s.lastID += from.lastID
 	s.restoreBalances(from, offset)
-	domains, claimed := from.domains, from.signatures
-	s.domains.Scan(func(_ string, d *domain) bool {
+	domains, claimed := from.owners, from.signatures
+	s.owners.Scan(func(_ string, d *ownerRules) bool {
 		for _, r := range d.rules {
 			s.retire(r)
 		}
@@ -271,9 +271,9 @@ func (s *State) Replace(from *State, own bool) {
 	}
 	fresh := NewState()
 	s.regions.rules, s.regions.leaving = nil, nil
-	s.domains, s.rules, s.calendar, s.sweep = fresh.domains, fresh.rules, fresh.calendar, fresh.sweep
+	s.owners, s.rules, s.calendar, s.sweep = fresh.owners, fresh.rules, fresh.calendar, fresh.sweep
 	s.changed, s.events = nil, nil
-	domains.Scan(func(key string, d *domain) bool {
+	domains.Scan(func(key string, d *ownerRules) bool {
 		d.epoch = s.epoch
 		for _, r := range d.rules {
 			r.epoch, r.id = s.epoch, r.id+offset
@@ -291,8 +291,8 @@ func (s *State) Replace(from *State, own bool) {
 		s.add(key, d)
 		return true
 	})
-	claimed.domains.Scan(func(key string, sig *domainSignatures) bool {
-		s.changeSignatures(key, func(own *domainSignatures) {
+	claimed.apis.Scan(func(key string, sig *apiSignatures) bool {
+		s.changeSignatures(key, func(own *apiSignatures) {
 			own.on, own.skew = sig.on, max(sig.skew, own.skew)
 			own.forgotten = max(sig.forgotten, own.forgotten)
 			before := own.used.Len()
@@ -305,8 +305,8 @@ func (s *State) Replace(from *State, own bool) {
 		return true
 	})
 	var off []string // APIs that check signatures here but are missing in the other state
-	s.signatures.domains.Scan(func(key string, sig *domainSignatures) bool {
-		if _, known := claimed.domains.Get(key); !known && sig.on {
+	s.signatures.apis.Scan(func(key string, sig *apiSignatures) bool {
+		if _, known := claimed.apis.Get(key); !known && sig.on {
 			off = append(off, key)
 		}
 		return true

@@ -31,10 +31,10 @@ type Source struct {
 	// Rule is the deployed limit's ID, and Seed salts its callers' digests.
 	Rule uint64
 	Seed Seed
-	// Domain is the name of the API or product.
-	Domain string
-	Name   LimitName
-	Meter  bool
+	// Owner is the name of the API or product.
+	Owner string
+	Name  LimitName
+	Meter bool
 	// Allowance is Limit.ThenPrepaid. Such a limit does not record the requests that a balance paid for.
 	Allowance bool
 }
@@ -244,7 +244,7 @@ func (s *State) record(r *rule, e *ended) bool {
 }
 
 func (s *State) addRecord(r *rule, one Record) {
-	one.Source = Source{Rule: r.id, Seed: r.seed, Domain: r.domain, Name: r.limit.Name(), Meter: r.limit.Meter, Allowance: r.limit.ThenPrepaid}
+	one.Source = Source{Rule: r.id, Seed: r.seed, Owner: r.owner, Name: r.limit.Name(), Meter: r.limit.Meter, Allowance: r.limit.ThenPrepaid}
 	one.Shared = r.callers != nil && one.Caller == Digest{}
 	s.records = append(s.records, one)
 }
@@ -548,11 +548,11 @@ func (s *State) HasUnrecorded(at int64) bool {
 // caller argument is not empty, it considers only that caller's windows.
 func (s *State) Unrecorded(key string, caller []byte, now int64, selects func(name LimitName, ends int64) bool) bool {
 	var rules []*rule
-	if d, ok := s.domains.Get(key); ok {
+	if d, ok := s.owners.Get(key); ok {
 		rules = append(rules, d.rules...)
 	}
 	for _, r := range s.retired { // the order does not matter
-		if r.domain == key {
+		if r.owner == key {
 			rules = append(rules, r)
 		}
 	}

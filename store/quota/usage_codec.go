@@ -41,7 +41,7 @@ func (s *Snapshot) appendEnded(c *chunks) {
 	c.b = wire.AppendUints(c.b, uint64(len(s.retired)))
 	for _, id := range slices.Sorted(maps.Keys(s.retired)) {
 		r := s.retired[id]
-		c.b = wire.AppendString(c.b, r.domain)
+		c.b = wire.AppendString(c.b, r.owner)
 		r.append(c, &s.terms, s.version)
 		if !c.flush(chunk) {
 			return
@@ -59,7 +59,7 @@ func (s *Snapshot) appendEnded(c *chunks) {
 func (r reader) ended(s *State) {
 	last := uint64(0)
 	for i := range r.Uint("number of retired rules", 0, maxCount) {
-		domain := r.String("domain", 0, maxDomainBytes)
+		domain := r.String("domain", 0, maxOwnerBytes)
 		one := r.ruleThird(s)
 		if r.Err() != nil {
 			return
@@ -69,7 +69,7 @@ func (r reader) ended(s *State) {
 			return
 		}
 		last = one.id
-		one.domain, one.retired = domain, true
+		one.owner, one.retired = domain, true
 		s.addRetired(one)
 		s.indexBulk(one)
 	}

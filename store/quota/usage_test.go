@@ -106,7 +106,7 @@ func TestRecordAfterChanges(t *testing.T) {
 	limit.Max = 9
 	d.SetLimits("d", []Limit{limit}, "")
 	d.says("after a higher maximum", d.request("n1", 2), 2, 2)
-	if err := d.Reset(Target{Domain: "d", Name: limit.Name()}); err != nil {
+	if err := d.Reset(Target{Owner: "d", Name: limit.Name()}); err != nil {
 		t.Fatal(err)
 	}
 	d.request("n1", 1)
@@ -272,7 +272,7 @@ func TestUnrecorded(t *testing.T) {
 			case "expires":
 				now += 3600_000
 			case "reset":
-				_ = d.Reset(Target{Domain: "d", Name: limit.Name(), Caller: one.Items[0].ID.Caller})
+				_ = d.Reset(Target{Owner: "d", Name: limit.Name(), Caller: one.Items[0].ID.Caller})
 			case "removed":
 				d.SetLimits("d", nil, "")
 			}

@@ -10,13 +10,13 @@ import (
 // running or waiting to be recorded. Reserved units are left out until they are settled, and Lost is always 0.
 func (v *Snapshot) Provisional(key string) iter.Seq[Record] {
 	rules := map[uint64]*rule{}
-	if d, ok := v.domains.Get(key); ok {
+	if d, ok := v.owners.Get(key); ok {
 		for _, r := range d.rules {
 			rules[r.id] = r
 		}
 	}
 	for id, r := range v.retired {
-		if r.domain == key {
+		if r.owner == key {
 			rules[id] = r
 		}
 	}
@@ -31,7 +31,7 @@ func (v *Snapshot) Provisional(key string) iter.Seq[Record] {
 
 // provisional implements Provisional for one rule. It returns false once yield has.
 func (v *Snapshot) provisional(r *rule, yield func(Record) bool) bool {
-	source := Source{Rule: r.id, Seed: r.seed, Domain: r.domain, Name: r.limit.Name(), Meter: r.limit.Meter, Allowance: r.limit.ThenPrepaid}
+	source := Source{Rule: r.id, Seed: r.seed, Owner: r.owner, Name: r.limit.Name(), Meter: r.limit.Meter, Allowance: r.limit.ThenPrepaid}
 	more := true
 	add := func(caller Digest, windowID, ends int64, t tally) bool {
 		if more && t.first != 0 && t.served != 0 {

@@ -250,8 +250,8 @@ func (s *State) WriteTo(w io.Writer) (int64, error) {
 		b = wire.AppendUints(Process{node, ses.incarnation, ses.seq}.Append(b), uint64(ses.heard))
 		return true
 	})
-	b = wire.AppendUints(b, uint64(s.domains.Len()))
-	s.domains.Scan(func(domain string, rules []*Rule) bool {
+	b = wire.AppendUints(b, uint64(s.owners.Len()))
+	s.owners.Scan(func(domain string, rules []*Rule) bool {
 		b = wire.AppendUints(wire.AppendString(b, domain), uint64(len(rules)))
 		for _, r := range rules {
 			b = r.append(b)
@@ -303,7 +303,7 @@ func Decode(b []byte) (*State, error) {
 		}
 		domain := r.String("domain", 1, 64)
 		rules := wire.List(r, "rules", most, func() *Rule { return readRule(r, domain) })
-		s.domains.Set(domain, rules)
+		s.owners.Set(domain, rules)
 		for _, one := range rules {
 			s.rules.Set(one.ID, one)
 		}
@@ -337,7 +337,7 @@ func Decode(b []byte) (*State, error) {
 }
 
 func readRule(r *wire.Reader, domain string) *Rule {
-	one := &Rule{ID: r.Uint("rule", 1, math.MaxUint64), Domain: domain}
+	one := &Rule{ID: r.Uint("rule", 1, math.MaxUint64), Owner: domain}
 	copy(one.Seed[:], r.Fixed("seed", len(one.Seed)))
 	one.InFlight = true
 	one.Endpoint, one.By = r.String("endpoint", 0, 4096), quota.By(r.String("by", 0, 128))

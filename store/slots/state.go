@@ -30,7 +30,7 @@ type State struct {
 	step     uint64 // incremented by every change
 	lastID   uint64
 	rules    *btree.Map[uint64, *Rule]
-	domains  *btree.Map[string, []*Rule]
+	owners   *btree.Map[string, []*Rule]
 	counters *btree.BTreeG[semaphore]
 	sessions *btree.Map[string, session]
 	// changed lists the counters that have changed since TakeChanges.
@@ -87,7 +87,7 @@ type share struct {
 // NewState returns an empty state.
 func NewState() *State {
 	return &State{
-		rules: btree.NewMap[uint64, *Rule](0), domains: btree.NewMap[string, []*Rule](0), sessions: btree.NewMap[string, session](0),
+		rules: btree.NewMap[uint64, *Rule](0), owners: btree.NewMap[string, []*Rule](0), sessions: btree.NewMap[string, session](0),
 		counters: btree.NewBTreeGOptions(func(a, b semaphore) bool { return compare(a.id, b.id) < 0 }, btree.Options{NoLocks: true}),
 	}
 }
@@ -98,7 +98,7 @@ func compare(a, b quota.ID) int {
 
 // Clone returns an independent copy.
 func (s *State) Clone() *State {
-	return &State{s.now, s.step, s.lastID, s.rules.Copy(), s.domains.Copy(), s.counters.Copy(), s.sessions.Copy(), nil, s.limitsGrants}
+	return &State{s.now, s.step, s.lastID, s.rules.Copy(), s.owners.Copy(), s.counters.Copy(), s.sessions.Copy(), nil, s.limitsGrants}
 }
 
 // LimitGrants restricts each node to one unconfirmed grant per counter, as feature level 7 requires. Snapshots
@@ -323,8 +323,8 @@ func (s semaphore) tidy() semaphore {
 
 // Rule is a deployed concurrency limit.
 type Rule struct {
-	ID     uint64
-	Domain string
+	ID    uint64
+	Owner string
 	quota.Limit
 	// Seed salts the callers' digests.
 	Seed quota.Seed
@@ -345,7 +345,7 @@ func Split(all []quota.Limit) (inFlight, quotas []quota.Limit) {
 // SetLimits deploys an API's concurrency limits. A limit whose name is unchanged keeps its counters, and new
 // limits derive their seeds from salt.
 func (s *State) SetLimits(domain string, limits []quota.Limit, salt string) {
-	old, _ := s.domains.Delete(domain)
+	old, _ := s.owners.Delete(domain)
 	if len(old) == 0 && len(limits) == 0 {
 		return
 	}
@@ -356,7 +356,7 @@ func (s *State) SetLimits(domain string, limits []quota.Limit, salt string) {
 	}
 	var list []*Rule
 	for _, c := range limits {
-		r := &Rule{Domain: domain, Limit: c}
+		r := &Rule{Owner: domain, Limit: c}
 		if before := kept[c.Name()]; before != nil {
 			r.ID, r.Seed = before.ID, before.Seed
 			delete(kept, c.Name())
@@ -378,13 +378,13 @@ func (s *State) SetLimits(domain string, limits []quota.Limit, salt string) {
 		})
 	}
 	if len(list) > 0 {
-		s.domains.Set(domain, list)
+		s.owners.Set(domain, list)
 	}
 }
 
 // Rules returns an API's concurrency limits in document order.
 func (s *State) Rules(domain string) []Rule {
-	known, _ := s.domains.Get(domain)
+	known, _ := s.owners.Get(domain)
 	list := make([]Rule, len(known))
 	for i, r := range known {
 		list[i] = *r
@@ -392,16 +392,16 @@ func (s *State) Rules(domain string) []Rule {
 	return list
 }
 
-// Domains returns the names of the APIs with concurrency limits, sorted.
-func (s *State) Domains() []string { return s.domains.Keys() }
+// Owners returns the names of the APIs with concurrency limits, sorted.
+func (s *State) Owners() []string { return s.owners.Keys() }
 
 // Replace replaces the limits with those from a backup. They get new IDs, so requests that are already in
 // flight don't count against them. Node sessions are kept.
 func (s *State) Replace(from *State, salt string) {
-	for _, domain := range s.Domains() {
+	for _, domain := range s.Owners() {
 		s.SetLimits(domain, nil, salt)
 	}
-	from.domains.Scan(func(domain string, rules []*Rule) bool {
+	from.owners.Scan(func(domain string, rules []*Rule) bool {
 		limits := make([]quota.Limit, len(rules))
 		for i, r := range rules {
 			limits[i] = r.Limit
@@ -413,10 +413,10 @@ func (s *State) Replace(from *State, salt string) {
 
 // Request asks for a slot in every concurrency limit that applies to an HTTP request.
 type Request struct {
-	// Domain, Endpoint, Product, Caller and ProductCaller are as in quota.Request. The callers are not used
+	// API, Endpoint, Product, Caller and ProductCaller are as in quota.Request. The callers are not used
 	// after Enter returns.
-	Domain, Endpoint, Product string
-	Caller, ProductCaller     quota.Caller
+	API, Endpoint, Product string
+	Caller, ProductCaller  quota.Caller
 	// FailClosed makes the request ignore Limit.Uncounted, so it never runs without its slots.
 	FailClosed bool
 	// Gone, if set, is closed when the request must leave the queue, for example because its client has disconnected.

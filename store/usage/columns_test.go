@@ -31,9 +31,9 @@ func TestColumns(t *testing.T) {
 	labels := []catalog.Label{{Name: "org", Value: "x"}, {Name: "team", Value: "y"}}
 	f := open(t, t.TempDir())
 	f.Add(Batch{Index: 1, At: december.AddDate(0, 0, 1).UnixMilli() + 1, Records: []quota.Record{used(daily, "acme", december.AddDate(0, 0, 1), 10)}})
-	f.Add(Batch{Index: 2, At: january.Add(-time.Hour).UnixMilli(), Former: []*catalog.Consumer{{Domain: "d", ID: "acme", Plan: "free", Labels: labels}}})
+	f.Add(Batch{Index: 2, At: january.Add(-time.Hour).UnixMilli(), Former: []*catalog.Consumer{{Owner: "d", ID: "acme", Plan: "free", Labels: labels}}})
 	f.Add(batch(3, used(daily, "acme", january, 5)))
-	live := people{{Domain: "d", ID: "acme", Plan: "pro", Labels: labels}}
+	live := people{{Owner: "d", ID: "acme", Plan: "pro", Labels: labels}}
 	for text, want := range map[string]string{
 		"":                 "[] [acme  <nil> 15+0 false] 0",
 		"plan":             "[plan] [acme  &{free []} 10+0 false acme  &{pro []} 5+0 false] 1",
@@ -56,7 +56,7 @@ func TestColumns(t *testing.T) {
 
 // A window that is recorded after the running usage was captured must not count twice.
 func TestRunning(t *testing.T) {
-	f, live := open(t, t.TempDir()), people{{Domain: "d", ID: "acme"}, {Domain: "d", ID: "kim"}}
+	f, live := open(t, t.TempDir()), people{{Owner: "d", ID: "acme"}, {Owner: "d", ID: "kim"}}
 	f.Add(batch(1, used(monthly, "acme", january, 3), used(monthly, "kim", january, 1)))
 	open := used(monthly, "acme", january, 4)
 	f.Add(batch(2, open))
@@ -72,11 +72,11 @@ func TestKeys(t *testing.T) {
 	perKey := monthly
 	perKey.Name.By = quota.ByKey
 	kept, deleted, foreign := catalog.Key{Prefix: "kept", Created: 1}, catalog.Key{Prefix: "deleted", Created: 2}, catalog.Key{Prefix: "foreign", Created: 3}
-	acme := &catalog.Consumer{Domain: "d", ID: "acme", Plan: "pro", Keys: []catalog.Key{kept}}
-	live := people{acme, {Domain: "p", ID: "kim", Keys: []catalog.Key{foreign}}}
+	acme := &catalog.Consumer{Owner: "d", ID: "acme", Plan: "pro", Keys: []catalog.Key{kept}}
+	live := people{acme, {Owner: "p", ID: "kim", Keys: []catalog.Key{foreign}}}
 	dir := t.TempDir()
 	f := open(t, dir)
-	f.Add(Batch{Index: 1, At: december.UnixMilli(), FormerKeys: RemovedKeys(&catalog.Consumer{Domain: "d", ID: "acme", Keys: []catalog.Key{kept, deleted}}, acme)})
+	f.Add(Batch{Index: 1, At: december.UnixMilli(), FormerKeys: RemovedKeys(&catalog.Consumer{Owner: "d", ID: "acme", Keys: []catalog.Key{kept, deleted}}, acme)})
 	f.Add(batch(2, used(perKey, kept.CounterID(), january, 1), used(perKey, deleted.CounterID(), january, 2), used(perKey, foreign.CounterID(), january, 4)))
 	if err := f.Close(); err != nil {
 		t.Fatal(err)

@@ -14,7 +14,7 @@ import (
 func TestArchive(t *testing.T) {
 	from, dir := open(t, t.TempDir()), t.TempDir()
 	to := open(t, dir)
-	from.Add(Batch{Index: 1, At: december.UnixMilli() + 1, Former: []*catalog.Consumer{{Domain: "d", ID: "gone", Plan: "old"}}})
+	from.Add(Batch{Index: 1, At: december.UnixMilli() + 1, Former: []*catalog.Consumer{{Owner: "d", ID: "gone", Plan: "old"}}})
 	from.Add(batch(2, used(monthly, "gone", january, 5)))
 	to.Add(batch(2, used(monthly, "here", january, 7)))
 	copyTo := func() {
@@ -42,7 +42,7 @@ func TestArchive(t *testing.T) {
 	}
 	to = open(t, dir)
 	want := []string{"other-2-0 gone 5", "other-3-0 gone 1", "2-0 here 7"}
-	if got := all(t, to, Query{}, people{{Domain: "d", ID: "here"}}); !slices.Equal(got, want) {
+	if got := all(t, to, Query{}, people{{Owner: "d", ID: "here"}}); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	if got := to.Archives(); !slices.Equal(got, []Archive{{"other", 3}}) {

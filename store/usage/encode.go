@@ -72,7 +72,7 @@ func (e *encoder) batch(b []byte, batch *Batch) []byte {
 		b = frame(b, func(b []byte) []byte {
 			b = wire.AppendUints(append(b, kindFormer), batch.Index, uint64(batch.At), uint64(len(part)))
 			for _, c := range part {
-				b = wire.AppendString(wire.AppendString(wire.AppendString(wire.AppendString(b, c.Domain), c.CounterName(c.Domain)), c.Name), c.Plan)
+				b = wire.AppendString(wire.AppendString(wire.AppendString(wire.AppendString(b, c.Owner), c.CounterName(c.Owner)), c.Name), c.Plan)
 				b = wire.AppendUints(b, uint64(len(c.Labels)))
 				for _, l := range c.Labels {
 					b = wire.AppendString(wire.AppendString(b, l.Name), l.Value)
@@ -85,7 +85,7 @@ func (e *encoder) batch(b []byte, batch *Batch) []byte {
 		b = frame(b, func(b []byte) []byte {
 			b = wire.AppendUints(append(b, kindFormerKeys), batch.Index, uint64(batch.At), uint64(len(part)))
 			for _, k := range part {
-				for _, text := range [...]string{k.Domain, k.Consumer, k.CounterID, k.Prefix, k.Name} {
+				for _, text := range [...]string{k.Owner, k.Consumer, k.CounterID, k.Prefix, k.Name} {
 					b = wire.AppendString(b, text)
 				}
 			}
@@ -134,7 +134,7 @@ func (e *encoder) newSources(b []byte, records []quota.Record) []byte {
 	b = wire.AppendUints(b, uint64(len(fresh)))
 	for _, s := range fresh {
 		b = append(wire.AppendUints(b, s.Rule), s.Seed[:]...)
-		b = wire.AppendString(wire.AppendString(b, s.Domain), s.Name.Endpoint)
+		b = wire.AppendString(wire.AppendString(b, s.Owner), s.Name.Endpoint)
 		b = wire.AppendUints(b, uint64(s.Name.ResetSeconds), uint64(s.Name.Period.Unit))
 		b = wire.AppendString(wire.AppendString(b, s.Name.Period.Zone), string(s.Name.By))
 		b = wire.AppendUints(b, flag(s.Name.Shadow, 1)|flag(s.Meter, 2)|flag(s.Name.Prepaid, 4)|flag(s.Allowance, 8))
@@ -240,14 +240,14 @@ const maxText = 1 << 16
 
 func former(r *wire.Reader) *catalog.Consumer {
 	text := func(what string) string { return r.String(what, 0, maxText) }
-	c := &catalog.Consumer{Domain: text("domain"), ID: text("consumer"), Name: text("name"), Plan: text("plan")}
+	c := &catalog.Consumer{Owner: text("domain"), ID: text("consumer"), Name: text("name"), Plan: text("plan")}
 	c.Labels = wire.List(r, "labels", config.MaxLabels, func() catalog.Label { return catalog.Label{Name: text("label"), Value: text("value")} })
 	return c
 }
 
 func formerKey(r *wire.Reader) FormerKey {
 	text := func(what string) string { return r.String(what, 0, maxText) }
-	return FormerKey{Domain: text("domain"), Consumer: text("consumer"), Key: Key{CounterID: text("counter"), Prefix: text("prefix"), Name: text("name")}}
+	return FormerKey{Owner: text("domain"), Consumer: text("consumer"), Key: Key{CounterID: text("counter"), Prefix: text("prefix"), Name: text("name")}}
 }
 
 func (d *decoder) records(r *wire.Reader, b *Batch) {
@@ -258,7 +258,7 @@ func (d *decoder) records(r *wire.Reader, b *Batch) {
 		}
 		s := quota.Source{Rule: r.Uint("rule", 0, math.MaxUint64)}
 		copy(s.Seed[:], r.Fixed("seed", len(s.Seed)))
-		s.Domain, s.Name.Endpoint = text("domain"), text("endpoint")
+		s.Owner, s.Name.Endpoint = text("domain"), text("endpoint")
 		s.Name.ResetSeconds, s.Name.Period.Unit = uint32(r.Uint("reset", 0, math.MaxUint32)), quota.Unit(r.Uint("unit", 0, uint64(quota.Month)))
 		s.Name.Period.Zone, s.Name.By = text("zone"), quota.By(text("by"))
 		flags := r.Uint("flags", 0, 15)

@@ -34,12 +34,12 @@ func TestNext(t *testing.T) {
 					t.Fatal(err)
 				}
 			case 1:
-				f.Add(Batch{Index: entry, At: january.UnixMilli(), Former: []*catalog.Consumer{{Domain: "d", ID: "x"}}})
+				f.Add(Batch{Index: entry, At: january.UnixMilli(), Former: []*catalog.Consumer{{Owner: "d", ID: "x"}}})
 			default:
 				b := batch(entry)
 				for i := range random.IntN(5) {
 					s := monthly
-					s.Domain = fmt.Sprint("d", random.IntN(20)) // so that files keep describing new sources
+					s.Owner = fmt.Sprint("d", random.IntN(20)) // so that files keep describing new sources
 					b.Records = append(b.Records, used(s, "", january, int64(i)))
 				}
 				f.Add(b)

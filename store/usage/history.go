@@ -38,7 +38,7 @@ func (f *Files) Version() int64 {
 func (f *Files) History(domain string, limit quota.LimitName, now time.Time) (*History, error) {
 	h := &History{limit: limit, callers: map[quota.Digest][]windowUnits{}}
 	length := time.Duration(max(limit.ResetSeconds, limit.Period.Unit.Seconds())) * time.Second
-	q := Query{Domain: domain, Limits: []quota.LimitName{limit}, From: now.Add(-(HistoryWindows + 2) * length)}
+	q := Query{Owner: domain, Limits: []quota.LimitName{limit}, From: now.Add(-(HistoryWindows + 2) * length)}
 	return h, f.each(q, func(b *Batch, i int) error {
 		r := &b.Records[i]
 		if !slices.Contains(h.seeds, r.Seed) {

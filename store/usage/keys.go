@@ -22,8 +22,8 @@ type Key struct {
 // FormerKey is a deleted key, which the files keep so that its records can still be billed.
 type FormerKey struct {
 	Key
-	// Domain is the owner's API or product, and Consumer is its CounterName there.
-	Domain, Consumer string
+	// Owner is the owner's API or product, and Consumer is its CounterName there.
+	Owner, Consumer string
 }
 
 // RemovedKeys lists the keys of a consumer's old version whose counters the new version, which may be nil, no longer has.
@@ -34,7 +34,7 @@ func RemovedKeys(old, now *catalog.Consumer) (list []FormerKey) {
 	}
 	for i := range old.Keys {
 		if k := keyOf(&old.Keys[i]); !kept[k.CounterID] {
-			list = append(list, FormerKey{k, old.Domain, old.CounterName(old.Domain)})
+			list = append(list, FormerKey{k, old.Owner, old.CounterName(old.Owner)})
 		}
 	}
 	return list
@@ -70,15 +70,15 @@ func (f *Files) nameKeys(list []Record, people People) error {
 	}
 	err := f.formers(since, func(b *Batch) error {
 		for _, k := range b.FormerKeys {
-			owner := catalog.Consumer{Domain: k.Domain, ID: k.Consumer}
+			owner := catalog.Consumer{Owner: k.Owner, ID: k.Consumer}
 			for i := range sources {
-				offer(&sources[i], owner.CounterName(sources[i].Domain), k.Key)
+				offer(&sources[i], owner.CounterName(sources[i].Owner), k.Key)
 			}
 		}
 		return nil
 	})
 	for i := range sources {
-		people.CallersOf(sources[i].Domain, func(owner string, c *catalog.Consumer) bool {
+		people.CallersOf(sources[i].Owner, func(owner string, c *catalog.Consumer) bool {
 			for j := range c.Keys {
 				offer(&sources[i], owner, keyOf(&c.Keys[j]))
 			}

@@ -28,7 +28,7 @@ func TestPrepaidIsNotInvoiced(t *testing.T) {
 	} {
 		f := open(t, t.TempDir())
 		f.Add(batch(1, append(c.others, paid)...))
-		sums, err := f.Sum(Query{}, GroupCaller, time.UTC, people{{Domain: "d", ID: "acme"}})
+		sums, err := f.Sum(Query{}, GroupCaller, time.UTC, people{{Owner: "d", ID: "acme"}})
 		if want := []Sum{{Key: "acme", Units: c.units, Prepaid: 30}}; err != nil || !slices.Equal(sums.Groups, want) {
 			t.Errorf("%s: got %+v, %v, want %+v", name, sums.Groups, err, want)
 		}

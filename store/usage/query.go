@@ -16,8 +16,8 @@ import (
 
 // Query selects records. The zero value selects all of them.
 type Query struct {
-	// Domain is the name of an API or product, or empty for all.
-	Domain string
+	// Owner is the name of an API or product, or empty for all.
+	Owner string
 	// From and To select the windows that begin in [From, To). A zero time leaves that side unbounded.
 	From, To time.Time
 	// Caller selects one caller by Record.Value, or is empty for all.

@@ -45,7 +45,7 @@ func TestMisalignedWindows(t *testing.T) {
 // TestChangeWithinWindow checks that only changes of the grouping value, and only inside a window, are reported.
 func TestChangeWithinWindow(t *testing.T) {
 	consumer := func(id, plan, team string) *catalog.Consumer {
-		return &catalog.Consumer{Domain: "d", ID: id, Plan: plan, Labels: []catalog.Label{{Name: "team", Value: team}}}
+		return &catalog.Consumer{Owner: "d", ID: id, Plan: plan, Labels: []catalog.Label{{Name: "team", Value: team}}}
 	}
 	f := open(t, t.TempDir())
 	f.Add(Batch{Index: 1, At: december.UnixMilli() - 1, Former: []*catalog.Consumer{consumer("before", "free", "x")}})

@@ -120,7 +120,7 @@ func (r *Record) ID() string {
 // Series names the quota or meter that counted the record, as a single string that a billing system can filter
 // on. Within a series, each request is counted once. The name stays the same across deploys and clusters.
 func (r *Record) Series() string {
-	name := "api=" + r.Domain
+	name := "api=" + r.Owner
 	if p := r.Name.Period; p.Unit != quota.NoUnit {
 		name += fmt.Sprintf(",window=%s,zone=%s", p.Unit, p.Zone)
 	} else {
@@ -248,7 +248,7 @@ func (f *Files) each(q Query, visit func(b *Batch, i int) error) error {
 	choose := func(b *Batch) error {
 		for i := range b.Records {
 			r := &b.Records[i]
-			if q.Domain != "" && r.Domain != q.Domain || q.Limits != nil && !slices.Contains(q.Limits, r.Name) {
+			if q.Owner != "" && r.Owner != q.Owner || q.Limits != nil && !slices.Contains(q.Limits, r.Name) {
 				continue
 			}
 			if !q.From.IsZero() || !q.To.IsZero() {
@@ -357,7 +357,7 @@ func (f *Files) name(list []Record, people People, hides func(consumer string) b
 		return nil
 	}
 	for s := range sources {
-		people.CallersOf(s.Domain, func(value string, c *catalog.Consumer) bool {
+		people.CallersOf(s.Owner, func(value string, c *catalog.Consumer) bool {
 			n.offer(&s, value, c, math.MaxInt64)
 			return true
 		})
@@ -365,7 +365,7 @@ func (f *Files) name(list []Record, people People, hides func(consumer string) b
 	return f.formers(since, func(b *Batch) error {
 		for _, c := range b.Former {
 			for s := range sources {
-				n.offer(&s, c.CounterName(s.Domain), c, b.At)
+				n.offer(&s, c.CounterName(s.Owner), c, b.At)
 			}
 		}
 		return nil

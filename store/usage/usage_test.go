@@ -20,8 +20,8 @@ type people []*catalog.Consumer
 func (p people) CallersOf(domain string, visit func(string, *catalog.Consumer) bool) {
 	for _, c := range p {
 		value := c.ID
-		if c.Domain != domain {
-			value = c.Domain + "/" + c.ID
+		if c.Owner != domain {
+			value = c.Owner + "/" + c.ID
 		}
 		if !visit(value, c) {
 			return
@@ -32,8 +32,8 @@ func (p people) CallersOf(domain string, visit func(string, *catalog.Consumer) b
 var (
 	december = time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
 	january  = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
-	monthly  = quota.Source{Rule: 1, Seed: quota.Seed{1}, Domain: "d", Name: quota.LimitName{By: quota.ByConsumer, Period: quota.Period{Unit: quota.Month, Zone: "UTC"}}}
-	total    = quota.Source{Rule: 2, Domain: "d", Name: quota.LimitName{ResetSeconds: 3600}}
+	monthly  = quota.Source{Rule: 1, Seed: quota.Seed{1}, Owner: "d", Name: quota.LimitName{By: quota.ByConsumer, Period: quota.Period{Unit: quota.Month, Zone: "UTC"}}}
+	total    = quota.Source{Rule: 2, Owner: "d", Name: quota.LimitName{ResetSeconds: 3600}}
 )
 
 func used(s quota.Source, who string, ends time.Time, units int64) quota.Record {
@@ -96,7 +96,7 @@ func TestCrash(t *testing.T) {
 	f := open(t, dir)
 	batches := []Batch{
 		batch(3, used(monthly, "a", january, 1)),
-		{Index: 4, At: 5, Records: []quota.Record{used(total, "", january, 2)}, Former: []*catalog.Consumer{{Domain: "d", ID: "b", Labels: []catalog.Label{{Name: "x", Value: "y"}}}}},
+		{Index: 4, At: 5, Records: []quota.Record{used(total, "", january, 2)}, Former: []*catalog.Consumer{{Owner: "d", ID: "b", Labels: []catalog.Label{{Name: "x", Value: "y"}}}}},
 		batch(9, used(total, "", january, 3), used(monthly, "b", january, -4)),
 	}
 	batches[0].At = time.Now().UnixMilli() // Sync would rotate a file that begins with an old batch
@@ -176,7 +176,7 @@ func TestCopy(t *testing.T) {
 func TestNames(t *testing.T) {
 	f := open(t, t.TempDir())
 	consumer := func(id, plan string) *catalog.Consumer {
-		return &catalog.Consumer{Domain: "d", ID: id, Name: "Name of " + id, Plan: plan, Labels: []catalog.Label{{Name: "team", Value: plan + "-team"}}}
+		return &catalog.Consumer{Owner: "d", ID: id, Name: "Name of " + id, Plan: plan, Labels: []catalog.Label{{Name: "team", Value: plan + "-team"}}}
 	}
 	f.Add(Batch{Index: 1, At: december.UnixMilli() + 1, Former: []*catalog.Consumer{consumer("gone", "early"), consumer("moved", "trial")}})
 	f.Add(Batch{Index: 2, At: december.UnixMilli() + 2, Former: []*catalog.Consumer{consumer("gone", "last")}})
@@ -217,8 +217,8 @@ func TestNamesAfterReset(t *testing.T) {
 	f := open(t, t.TempDir())
 	reset := december.AddDate(0, 0, 9).UnixMilli()
 	f.Add(Batch{Index: 1, At: reset, Records: []quota.Record{used(monthly, "acme", january, 5)}})
-	f.Add(Batch{Index: 2, At: reset + 1, Former: []*catalog.Consumer{{Domain: "d", ID: "acme", Plan: "trial"}}})
-	sums, err := f.Sum(Query{}, GroupPlan, time.UTC, people{{Domain: "d", ID: "acme", Plan: "gold"}})
+	f.Add(Batch{Index: 2, At: reset + 1, Former: []*catalog.Consumer{{Owner: "d", ID: "acme", Plan: "trial"}}})
+	sums, err := f.Sum(Query{}, GroupPlan, time.UTC, people{{Owner: "d", ID: "acme", Plan: "gold"}})
 	if err != nil || !slices.Equal(sums.Groups, []Sum{{Key: "trial", Units: 5}}) {
 		t.Errorf("%+v, %v; want 5 units of the plan trial", sums.Groups, err)
 	}
@@ -236,7 +236,7 @@ func TestSumWithinTime(t *testing.T) {
 	}})
 	q := Query{From: december, To: january}
 	for range 2 {
-		sums, err := f.Sum(q, GroupCaller, time.UTC, people{{Domain: "d", ID: "acme"}})
+		sums, err := f.Sum(q, GroupCaller, time.UTC, people{{Owner: "d", ID: "acme"}})
 		if err != nil || !slices.Equal(sums.Groups, []Sum{{Key: "acme", Units: 5}}) {
 			t.Errorf("December: %+v, %v; want 5 units", sums.Groups, err)
 		}

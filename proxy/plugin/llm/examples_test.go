@@ -28,7 +28,7 @@ func teamFile(t *testing.T) *config.LLM {
 		if err != nil || len(doc.Warnings) > 0 {
 			t.Fatalf("%s: %+v, %v", name, doc, err)
 		}
-		found = append(found, doc.Domain.Plugins.LLM)
+		found = append(found, doc.API.Plugins.LLM)
 	}
 	if !reflect.DeepEqual(found[0], found[1]) {
 		t.Error("the guide and the example differ")

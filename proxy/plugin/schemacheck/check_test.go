@@ -383,11 +383,11 @@ func BenchmarkParameters(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	set, err := NewSet(doc.Domain)
+	set, err := NewSet(doc.API)
 	if err != nil {
 		b.Fatal(err)
 	}
-	endpoint, err := set.Endpoint(&doc.Domain.Endpoints[0], doc.Domain.Endpoints[0].Pattern)
+	endpoint, err := set.Endpoint(&doc.API.Endpoints[0], doc.API.Endpoints[0].Pattern)
 	if err != nil {
 		b.Fatal(err)
 	}

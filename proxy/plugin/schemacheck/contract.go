@@ -24,7 +24,7 @@ import (
 type Set struct{ validators []*validator }
 
 // NewSet compiles an API's schemas.
-func NewSet(d *config.Domain) (*Set, error) {
+func NewSet(d *config.API) (*Set, error) {
 	validators, faults := compile(d.Schemas)
 	if faults != nil {
 		return nil, fmt.Errorf("schema %d: %s", faults[0].Schema, faults[0].Message)

@@ -20,13 +20,13 @@ func endpoints(t testing.TB, head, paths string) map[string]*Endpoint {
 	if err != nil {
 		t.Fatal(err)
 	}
-	set, err := NewSet(doc.Domain)
+	set, err := NewSet(doc.API)
 	if err != nil {
 		t.Fatal(err)
 	}
 	all := map[string]*Endpoint{}
-	for i := range doc.Domain.Endpoints {
-		e := &doc.Domain.Endpoints[i]
+	for i := range doc.API.Endpoints {
+		e := &doc.API.Endpoints[i]
 		if all[e.ID()], err = set.Endpoint(e, e.Pattern); err != nil {
 			t.Fatal(err)
 		}
@@ -202,11 +202,11 @@ func TestSkipped(t *testing.T) {
 		if warnings := config.Problems(doc.Warnings).Error(); !strings.Contains(warnings, c.warning) || strings.Count(warnings, "the pattern") > 1 || doc.Needs != 6 {
 			t.Errorf("%s: needs rules %d, and warns of %s", c.schema, doc.Needs, warnings)
 		}
-		set, err := NewSet(doc.Domain)
+		set, err := NewSet(doc.API)
 		if err != nil {
 			t.Fatal(err)
 		}
-		e, err := set.Endpoint(&doc.Domain.Endpoints[0], "/")
+		e, err := set.Endpoint(&doc.API.Endpoints[0], "/")
 		if err != nil {
 			t.Fatal(err)
 		}

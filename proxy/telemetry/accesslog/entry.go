@@ -21,8 +21,8 @@ type Entry struct {
 	// sent.
 	Method string
 	Path   []byte
-	// Domain is the API name, and Endpoint has the form "METHOD /pattern". Each is empty if nothing matched.
-	Domain, Endpoint string
+	// API is the API name, and Endpoint has the form "METHOD /pattern". Each is empty if nothing matched.
+	API, Endpoint string
 	// Tool is the MCP tool that the request calls. Optional.
 	Tool string
 	// LLM is set for a request to a language model. Optional.
@@ -78,7 +78,7 @@ func (e *Entry) Append(dst []byte) []byte {
 	dst = appendText(dst, `,"requestId":`, e.RequestID)
 	dst = appendText(dst, `,"clientAddress":`, e.ClientAddress)
 	dst = appendText(dst, `,"method":`, e.Method)
-	dst = appendText(dst, `,"domain":`, e.Domain)
+	dst = appendText(dst, `,"domain":`, e.API)
 	if e.PublicURL != "" {
 		dst = appendText(dst, `,"publicUrl":`, e.PublicURL)
 	}

@@ -39,7 +39,7 @@ func TestEntry(t *testing.T) {
 	e := Entry{
 		Time:      time.Date(2026, 11, 26, 17, 9, 3, 450_999, time.FixedZone("", 9*3600)),
 		RequestID: []byte("r-1"), ClientAddress: []byte("2001:db8::1"), Method: "GET", Path: []byte(`/shop/a/"1"`),
-		Domain: "shop", Endpoint: "GET /a/{id}", Status: 200, ResultCode: 20004, Plugin: "MOCK", Consumer: "kim",
+		API: "shop", Endpoint: "GET /a/{id}", Status: 200, ResultCode: 20004, Plugin: "MOCK", Consumer: "kim",
 		QuotaUnits: 3, BytesIn: 5, BytesOut: 7, Upstream: "up:80", UpstreamTime: time.Second + 1500, Total: 61500 * time.Millisecond,
 		TraceID: []byte("0af7"), Cut: Client,
 	}
@@ -118,7 +118,7 @@ func TestAppendDoesNotAllocate(t *testing.T) {
 func BenchmarkAppend(b *testing.B) {
 	e := Entry{
 		Time: time.Now(), RequestID: []byte("0123456789abcdef0123456789abcdef"), ClientAddress: []byte("192.0.2.1"), Method: "GET",
-		Path: []byte("/shop/members/17"), Domain: "shop", Endpoint: "GET /members/{id}", Status: 200, Plugin: "HTTP_PROXY",
+		Path: []byte("/shop/members/17"), API: "shop", Endpoint: "GET /members/{id}", Status: 200, Plugin: "HTTP_PROXY",
 		QuotaUnits: 1, BytesOut: 1234, Upstream: "10.0.0.1:8080", UpstreamTime: 1234567, Total: 2345678,
 	}
 	var buf []byte

@@ -43,8 +43,8 @@ type Outcome struct {
 
 // Series counts one endpoint's requests since the last Take. A nil Series counts nothing.
 type Series struct {
-	recorder         *Recorder
-	domain, endpoint string
+	recorder      *Recorder
+	api, endpoint string
 
 	successes, failures, byGateway atomic.Uint64
 	serverErrors                   atomic.Uint64
@@ -65,7 +65,7 @@ func (r *Recorder) Series(domain, endpoint string) *Series {
 	if len(endpoint) > maxEndpoint {
 		endpoint = Other
 	}
-	s := &Series{recorder: r, domain: domain, endpoint: endpoint}
+	s := &Series{recorder: r, api: domain, endpoint: endpoint}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.live[s] = false
@@ -150,7 +150,7 @@ func (r *Recorder) Take(each func(domain, endpoint string, c *Counts)) {
 			s.dropped.Store(true)
 		}
 		if c := s.counts(swap64, swap32); !c.Empty() {
-			each(s.domain, s.endpoint, &c)
+			each(s.api, s.endpoint, &c)
 		}
 	}
 }
@@ -158,7 +158,7 @@ func (r *Recorder) Take(each func(domain, endpoint string, c *Counts)) {
 // Read reports an API's counts since the last Take without resetting them. The same endpoint may be reported
 // more than once.
 func (r *Recorder) Read(domain string, each func(endpoint string, c *Counts)) {
-	r.read(func(s *Series) bool { return s.domain == domain }, func(_, endpoint string, c *Counts) { each(endpoint, c) })
+	r.read(func(s *Series) bool { return s.api == domain }, func(_, endpoint string, c *Counts) { each(endpoint, c) })
 }
 
 // ReadAll is like Read, for all APIs.
@@ -172,7 +172,7 @@ func (r *Recorder) read(wanted func(*Series) bool, each func(domain, endpoint st
 	for s := range r.live {
 		if wanted(s) && !s.quiet() {
 			c := s.counts((*atomic.Uint64).Load, (*atomic.Uint32).Load)
-			each(s.domain, s.endpoint, &c)
+			each(s.api, s.endpoint, &c)
 		}
 	}
 }

@@ -200,12 +200,12 @@ func (c *requestSpan) Responded(t *telemetry.Outcome) {
 	attributes = append(attributes, serverOf(string(t.Host))...)
 	name := spanName(t.Method)
 	if pattern != "" {
-		route := "/" + t.Domain + pattern
+		route := "/" + t.API + pattern
 		name += " " + route
 		attributes = append(attributes, semconv.HTTPRoute(route))
 	}
-	if t.Domain != "" {
-		attributes = append(attributes, keyDomain.String(t.Domain))
+	if t.API != "" {
+		attributes = append(attributes, keyDomain.String(t.API))
 	}
 	if t.Plugin != "" {
 		attributes = append(attributes, keyPlugin.String(t.Plugin))

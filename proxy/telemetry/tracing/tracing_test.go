@@ -100,7 +100,7 @@ func (admitAll) Take(*quota.Request) (quota.Verdict, error) {
 	return quota.Verdict{Admitted: true}, nil
 }
 
-func startRig(t *testing.T, cfg Config, domains ...*config.Domain) *rig {
+func startRig(t *testing.T, cfg Config, domains ...*config.API) *rig {
 	t.Helper()
 	cfg.Logger = slog.New(slog.DiscardHandler)
 	tracer, err := Open(t.Context(), cfg)
@@ -113,7 +113,7 @@ func startRig(t *testing.T, cfg Config, domains ...*config.Domain) *rig {
 	}
 	var list []proxy.Deployment
 	for _, d := range domains {
-		list = append(list, proxy.Deployment{Domain: d, Serial: 1})
+		list = append(list, proxy.Deployment{API: d, Serial: 1})
 	}
 	if err := p.Publish(list); err != nil {
 		t.Fatal(err)
@@ -137,8 +137,8 @@ func startRig(t *testing.T, cfg Config, domains ...*config.Domain) *rig {
 }
 
 // domain has one endpoint, GET /a/{id}, with these plugins.
-func domain(key, url string, plugins config.EndpointPlugins) *config.Domain {
-	d := &config.Domain{Key: key, Name: key, Schemes: []string{"http"}}
+func domain(key, url string, plugins config.EndpointPlugins) *config.API {
+	d := &config.API{Key: key, Name: key, Schemes: []string{"http"}}
 	d.Plugins.HTTPProxy = &config.HTTPProxy{URL: url}
 	d.Endpoints = []config.Endpoint{{Method: "GET", Pattern: "/a/{id}", Plugins: plugins}}
 	return d

@@ -77,7 +77,7 @@ func (g *Gateway) Deploy(document string) {
 		g.t.Fatal(err)
 	}
 	g.serial++
-	if err := g.Publish([]proxy.Deployment{{Domain: doc.Domain, Serial: g.serial}}); err != nil {
+	if err := g.Publish([]proxy.Deployment{{API: doc.API, Serial: g.serial}}); err != nil {
 		g.t.Fatal(err)
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 // writer writes one API or product.
 type writer struct {
-	domain       *config.Domain
+	model        *config.API
 	requireHTTPS bool
 	// variables describes the environment variables that replace masked secrets. If it is nil, they stay masked.
 	variables map[string]string
@@ -22,7 +22,7 @@ type writer struct {
 
 // api writes an API, given the value of its openapi key.
 func (w *writer) api(spec value) value {
-	d, p := w.domain, &w.domain.Plugins
+	d, p := w.model, &w.model.Plugins
 	var o object
 	o.putIf(d.Name != d.Key, "title", text(d.Name))
 	o.putIf(d.PublicURLs != nil, "urls", list(append(d.PublicURLStrings(), "/"+d.Key), text))
@@ -53,12 +53,12 @@ func (w *writer) api(spec value) value {
 	return o.json()
 }
 
-func isHTTPSOnly(d *config.Domain) bool { return slices.Equal(d.Schemes, []string{"https"}) }
+func isHTTPSOnly(d *config.API) bool { return slices.Equal(d.Schemes, []string{"https"}) }
 
 // routes writes a route for each endpoint with its own settings. A route that ends in /** also names the
 // operations below it, so those get a route too, which keeps them as they were.
 func (w *writer) routes() value {
-	endpoints := w.domain.Endpoints
+	endpoints := w.model.Endpoints
 	routes := make([]object, len(endpoints))
 	var wide []int
 	for i := range endpoints {
@@ -78,7 +78,7 @@ func (w *writer) routes() value {
 			needed = true
 			route.putIf(routes[j].has("cost") && !route.has("cost"), "cost", number(1))
 			route.putIf(routes[j].has("preCheck") && !route.has("preCheck"), "preCheck", text("none"))
-			route.putIf(routes[j].has("forwardAuth") && !route.has("forwardAuth"), "forwardAuth", cmp.Or(forwardAuth(w.domain.Plugins.ForwardAuth), text("none")))
+			route.putIf(routes[j].has("forwardAuth") && !route.has("forwardAuth"), "forwardAuth", cmp.Or(forwardAuth(w.model.Plugins.ForwardAuth), text("none")))
 		}
 		all.putIf(needed, e.ID(), route.json())
 	}
@@ -86,7 +86,7 @@ func (w *writer) routes() value {
 }
 
 func (w *writer) route(e *config.Endpoint) (o object) {
-	api, p := &w.domain.Plugins, &e.Plugins
+	api, p := &w.model.Plugins, &e.Plugins
 	if p.HTTPProxy != nil {
 		o.put("backend", w.backend(p.HTTPProxy, api.HTTPProxy, e.ID()+" "))
 	}
@@ -173,7 +173,7 @@ func (w *writer) backend(b, base *config.HTTPProxy, owner string) value {
 }
 
 func (w *writer) auth() value {
-	p := &w.domain.Plugins
+	p := &w.model.Plugins
 	var o object
 	if k := p.APIKey; k != nil {
 		var key object
@@ -193,7 +193,7 @@ func (w *writer) auth() value {
 	}
 	switch {
 	case o.keys == nil:
-	case slices.ContainsFunc(w.domain.Endpoints, func(e config.Endpoint) bool { return e.Access != nil }):
+	case slices.ContainsFunc(w.model.Endpoints, func(e config.Endpoint) bool { return e.Access != nil }):
 		o.put("require", text("openapi"))
 	case len(o.keys) == 2:
 		o.put("require", text(strings.Join(o.keys, " and ")))

@@ -16,7 +16,7 @@ import (
 
 // difference names a part of two configurations that differs in effect, or returns "". It ignores what the
 // report lists as differences between the formats.
-func difference(a, b *config.Domain) string {
+func difference(a, b *config.API) string {
 	if !same(effectOfAPI(a), effectOfAPI(b)) || len(a.Endpoints) != len(b.Endpoints) {
 		return "its general settings"
 	}
@@ -51,7 +51,7 @@ type apiEffect struct {
 	PassLabels     []string
 	Limits         []quota.Limit
 	Methods        []bool
-	Plugins        config.DomainPlugins
+	Plugins        config.APIPlugins
 }
 
 type endpointEffect struct {
@@ -63,7 +63,7 @@ type endpointEffect struct {
 	HasContract                     bool
 }
 
-func effectOfAPI(d *config.Domain) apiEffect {
+func effectOfAPI(d *config.API) apiEffect {
 	e := apiEffect{Key: d.Key, Name: d.Name, PublicURLs: d.PublicURLs, OnlyPublicURLs: d.OnlyPublicURLs, Offer: d.Offer()}
 	if f := d.Product; f != nil {
 		e.PassLabels, e.Limits = f.PassLabels, limitsOf(productQuota(f), f.Concurrency, nil)
@@ -71,7 +71,7 @@ func effectOfAPI(d *config.Domain) apiEffect {
 	}
 	p := &d.Plugins
 	e.Limits, e.Methods = limitsOf(p.UsageQuota, p.Concurrency, nil), []bool{p.APIKey != nil, p.JWT != nil, p.HMAC != nil}
-	e.Plugins = config.DomainPlugins{IPACL: p.IPACL, Maintenance: p.Maintenance, HMAC: p.HMAC, JWT: p.JWT, APIKey: p.APIKey}
+	e.Plugins = config.APIPlugins{IPACL: p.IPACL, Maintenance: p.Maintenance, HMAC: p.HMAC, JWT: p.JWT, APIKey: p.APIKey}
 	if p.CORS != nil {
 		e.Plugins.CORS = new(*p.CORS)
 		e.Plugins.CORS.AllowedMethods = corsMethods(p.CORS)
@@ -103,7 +103,7 @@ func limitsOf(q *config.UsageQuota, c, base *config.Concurrency) (list []quota.L
 	return list
 }
 
-func effectOf(d *config.Domain, e *config.Endpoint) endpointEffect {
+func effectOf(d *config.API, e *config.Endpoint) endpointEffect {
 	api, own := &d.Plugins, &e.Plugins
 	effect := endpointEffect{
 		ID: e.ID(), Route: e.RouteID(), Closed: e.Closed, Free: e.Free, HasContract: e.Contract != nil,

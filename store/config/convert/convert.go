@@ -47,16 +47,16 @@ func Write(docs []*reader.Document, opts Options) (*Result, error) {
 	var apis, products object
 	var report report
 	for _, doc := range docs {
-		key := doc.Domain.Key
+		key := doc.API.Key
 		if apis.has(key) || products.has(key) {
 			return nil, fmt.Errorf("two documents have the name %s", key)
 		}
-		w := &writer{domain: doc.Domain, requireHTTPS: opts.RequireHTTPS}
+		w := &writer{model: doc.API, requireHTTPS: opts.RequireHTTPS}
 		if _, err := w.verified(doc, opts.Check); err != nil {
 			return nil, err
 		}
 		w.variables = map[string]string{}
-		if doc.Domain.Product != nil {
+		if doc.API.Product != nil {
 			products.put(key, w.product())
 		} else {
 			file := File{Name: key + ".openapi.json", Text: source.Indent(plainSpec(doc))}
@@ -77,12 +77,12 @@ func Write(docs []*reader.Document, opts Options) (*Result, error) {
 
 // Document converts one parsed TOAST document or product into the form in which a node would store it.
 func Document(doc *reader.Document) (*reader.Document, error) {
-	return (&writer{domain: doc.Domain}).verified(doc, reader.Options{})
+	return (&writer{model: doc.API}).verified(doc, reader.Options{})
 }
 
 // verified writes a self-contained native document, reads it back, and compares it with the original.
 func (w *writer) verified(doc *reader.Document, opts reader.Options) (*reader.Document, error) {
-	d := w.domain
+	d := w.model
 	var entries, file object
 	switch {
 	case doc.Native:
@@ -101,7 +101,7 @@ func (w *writer) verified(doc *reader.Document, opts reader.Options) (*reader.Do
 	if err != nil {
 		return nil, fmt.Errorf("%s can't be written in the native format:\n%w", d.Key, err)
 	}
-	if where := difference(d, converted.Domain); where != "" {
+	if where := difference(d, converted.API); where != "" {
 		return nil, fmt.Errorf("%s can't be written in the native format, because %s would behave differently", d.Key, where)
 	}
 	return converted, nil
@@ -133,7 +133,7 @@ func (w *writer) secret(secret, what string) value {
 	if secret != config.SecretPlaceholder || w.variables == nil {
 		return text(secret)
 	}
-	name := strings.Trim(notInVariable.ReplaceAllString(strings.ToUpper(w.domain.Key+"_"+what), "_"), "_")
+	name := strings.Trim(notInVariable.ReplaceAllString(strings.ToUpper(w.model.Key+"_"+what), "_"), "_")
 	if name[0] <= '9' || strings.HasPrefix(name, "TOLLGATE_") { // the command would refuse these
 		name = "API_" + name
 	}

@@ -59,7 +59,7 @@ func TestEveryDocumentConverts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			before, after := doc.Domain.AllLimits(), readBack(t, result, nil)[0].Domain.AllLimits()
+			before, after := doc.API.AllLimits(), readBack(t, result, nil)[0].API.AllLimits()
 			if len(before) != len(after) {
 				t.Fatalf("%d limits became %d", len(before), len(after))
 			}
@@ -118,7 +118,7 @@ func TestWrite(t *testing.T) {
 			t.Errorf("the report lacks %q:\n%s", note, result.Report)
 		}
 	}
-	if got := readBack(t, result, map[string]string{"SHOP_JWT_SECRET": "s"})[0].Domain.Plugins.JWT.SecretKey; got != "s" {
+	if got := readBack(t, result, map[string]string{"SHOP_JWT_SECRET": "s"})[0].API.Plugins.JWT.SecretKey; got != "s" {
 		t.Errorf("the secret is %q", got)
 	}
 	if _, err := convert.Write([]*reader.Document{doc, doc}, convert.Options{}); err == nil {

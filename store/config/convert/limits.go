@@ -11,7 +11,7 @@ import (
 )
 
 func (w *writer) product() value {
-	d, f := w.domain, w.domain.Product
+	d, f := w.model, w.model.Product
 	var o object
 	o.putIf(d.Name != d.Key, "title", text(d.Name))
 	o.put("apis", list(f.APIs, text))

@@ -17,7 +17,7 @@ type report struct {
 }
 
 func (r *report) add(w *writer) {
-	d := w.domain
+	d := w.model
 	if d.Product == nil {
 		r.apis++
 	}

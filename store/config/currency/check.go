@@ -25,13 +25,13 @@ func (x *Index) Check(docs []*reader.Document, deleted []string, shown func(name
 	if shown == nil {
 		c.shown = func(name string) string { return name }
 	}
-	domains := make([]*config.Domain, len(docs))
+	domains := make([]*config.API, len(docs))
 	for i, doc := range docs {
-		domains[i], c.positions[doc.Domain.Key] = doc.Domain, i
+		domains[i], c.positions[doc.API.Key] = doc.API, i
 	}
 	c.after = x.With(domains, deleted)
 	var products []string
-	for key, d := range c.after.domains {
+	for key, d := range c.after.apis {
 		if d.Product != nil {
 			products = append(products, key)
 		}
@@ -102,7 +102,7 @@ func (c *check) product(key string) {
 	if allPriced == nil && allPlain == nil {
 		return
 	}
-	for _, n := range countersOf(c.after.domains[key].Product) {
+	for _, n := range countersOf(c.after.apis[key].Product) {
 		priced, plain := slices.DeleteFunc(slices.Clone(allPriced), n.excepts), slices.DeleteFunc(slices.Clone(allPlain), n.excepts)
 		subject := fmt.Sprintf("%s of the product %s", n.subject, c.shown(key))
 		if c.shown(key) != key {
@@ -151,7 +151,7 @@ func (c *check) warnOfChange(key string) {
 	const keeps = "; its current counts, usage records, individual limits, key budgets and balances keep their numbers, so check them"
 	message := ""
 	switch was, is := c.before.OfCost(key), c.after.OfCost(key); {
-	case c.before.Domain(key) == nil:
+	case c.before.API(key) == nil:
 		return
 	case was == config.Plain && is != was:
 		message = "this deploy makes a unit of %s a millionth of a dollar" + keeps
@@ -164,8 +164,8 @@ func (c *check) warnOfChange(key string) {
 	}
 	i, ok := c.positions[key]
 	if !ok { // a product, which one of its APIs has changed
-		takes := c.after.domains[key].Product.Index()
-		i = slices.IndexFunc(c.docs, func(doc *reader.Document) bool { return takes(doc.Domain.Key) })
+		takes := c.after.apis[key].Product.Index()
+		i = slices.IndexFunc(c.docs, func(doc *reader.Document) bool { return takes(doc.API.Key) })
 	}
 	if i >= 0 {
 		c.reports[i].Warnings = append(c.reports[i].Warnings, config.Problem{Path: pathOf(c.docs[i]), Message: fmt.Sprintf(message, c.shown(key))})
@@ -178,8 +178,8 @@ func pathOf(doc *reader.Document, key ...string) string {
 	switch {
 	case !doc.Native:
 		return "$"
-	case doc.Domain.Product != nil:
+	case doc.API.Product != nil:
 		section = "products"
 	}
-	return source.PathOf(append([]string{section, doc.Domain.Key}, key...)...)
+	return source.PathOf(append([]string{section, doc.API.Key}, key...)...)
 }

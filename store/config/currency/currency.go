@@ -14,24 +14,24 @@ import (
 
 // Index holds APIs and products that are live together. It is immutable, and a nil Index is empty.
 type Index struct {
-	domains map[string]*config.Domain
+	apis map[string]*config.API
 	// priced lists the names of the APIs with llm, sorted.
 	priced []string
 }
 
 // With returns an index in which some APIs and products have been deployed, and others deleted.
-func (x *Index) With(deployed []*config.Domain, deleted []string) *Index {
-	next := &Index{domains: map[string]*config.Domain{}}
+func (x *Index) With(deployed []*config.API, deleted []string) *Index {
+	next := &Index{apis: map[string]*config.API{}}
 	if x != nil {
-		maps.Copy(next.domains, x.domains)
+		maps.Copy(next.apis, x.apis)
 	}
 	for _, key := range deleted {
-		delete(next.domains, key)
+		delete(next.apis, key)
 	}
 	for _, d := range deployed {
-		next.domains[d.Key] = d
+		next.apis[d.Key] = d
 	}
-	for key, d := range next.domains {
+	for key, d := range next.apis {
 		if d.Plugins.LLM != nil {
 			next.priced = append(next.priced, key)
 		}
@@ -40,19 +40,19 @@ func (x *Index) With(deployed []*config.Domain, deleted []string) *Index {
 	return next
 }
 
-// Domain returns a live API or product, or nil.
-func (x *Index) Domain(key string) *config.Domain {
+// API returns a live API or product, or nil.
+func (x *Index) API(key string) *config.API {
 	if x == nil {
 		return nil
 	}
-	return x.domains[key]
+	return x.apis[key]
 }
 
 // APIsOf returns the live APIs that a product includes, sorted by name.
-func (x *Index) APIsOf(p *config.Product) (list []*config.Domain) {
+func (x *Index) APIsOf(p *config.Product) (list []*config.API) {
 	takes := p.Index()
-	for _, key := range slices.Sorted(maps.Keys(x.domains)) {
-		if d := x.domains[key]; d.Product == nil && takes(key) {
+	for _, key := range slices.Sorted(maps.Keys(x.apis)) {
+		if d := x.apis[key]; d.Product == nil && takes(key) {
 			list = append(list, d)
 		}
 	}
@@ -61,7 +61,7 @@ func (x *Index) APIsOf(p *config.Product) (list []*config.Domain) {
 
 // OfCost returns the unit of the balances and key budgets of an API or product.
 func (x *Index) OfCost(key string) config.Unit {
-	d := x.Domain(key)
+	d := x.API(key)
 	return config.DollarsIf(d != nil && (d.Plugins.LLM != nil || d.Product != nil && (statesDollars(d.Product) || slices.ContainsFunc(x.priced, d.Product.Takes))))
 }
 
@@ -73,10 +73,10 @@ func statesDollars(p *config.Product) bool {
 // OfLimit returns the unit of a limit of an API or product.
 func (x *Index) OfLimit(key string, l *quota.Limit) config.Unit {
 	unit := x.OfCost(key).OfLimit(l)
-	if unit == config.Plain || l.Prepaid || x.domains[key].Product == nil {
+	if unit == config.Plain || l.Prepaid || x.apis[key].Product == nil {
 		return unit
 	}
-	p := x.domains[key].Product
+	p := x.apis[key].Product
 	isStated := func(b config.Limit) bool { return b.Dollars && new(b.QuotaLimit("", "")).Name() == l.Name() }
 	isCounted := func(api string) bool { return p.Takes(api) && !l.Excepts(api) }
 	return config.DollarsIf(slices.ContainsFunc(p.Quotas, isStated) || slices.ContainsFunc(x.priced, isCounted))
@@ -87,7 +87,7 @@ func (x *Index) OfName(key string, name quota.LimitName) config.Unit {
 	if unit := x.OfCost(key); unit == config.Plain || name.Prepaid {
 		return unit
 	}
-	for _, l := range x.domains[key].AllLimits() {
+	for _, l := range x.apis[key].AllLimits() {
 		if l.Name() == name {
 			return x.OfLimit(key, &l)
 		}
@@ -97,7 +97,7 @@ func (x *Index) OfName(key string, name quota.LimitName) config.Unit {
 
 // OfAllLimits returns dollars if all limits of an API or product are in dollars, apart from its concurrency limits.
 func (x *Index) OfAllLimits(key string) config.Unit {
-	return config.DollarsIf(x.OfCost(key) != config.Plain && !slices.ContainsFunc(x.domains[key].AllLimits(), func(l quota.Limit) bool {
+	return config.DollarsIf(x.OfCost(key) != config.Plain && !slices.ContainsFunc(x.apis[key].AllLimits(), func(l quota.Limit) bool {
 		return !l.InFlight && x.OfLimit(key, &l) == config.Plain
 	}))
 }
@@ -111,11 +111,11 @@ func (x *Index) IsMixed(key string) bool {
 // apisOf returns the sorted names of a product's APIs with llm, and of its others that have a cost. It returns neither
 // unless the product has something to do with dollars.
 func (x *Index) apisOf(product string) (priced, plain []string) {
-	if x.OfCost(product) == config.Plain || x.domains[product].Product == nil {
+	if x.OfCost(product) == config.Plain || x.apis[product].Product == nil {
 		return nil, nil
 	}
-	takes := x.domains[product].Product.Index()
-	for key, d := range x.domains {
+	takes := x.apis[product].Product.Index()
+	for key, d := range x.apis {
 		switch {
 		case !takes(key):
 		case d.Plugins.LLM != nil:
@@ -130,7 +130,7 @@ func (x *Index) apisOf(product string) (priced, plain []string) {
 }
 
 // hasCost reports whether limits count any request to an API. A product has no endpoints, and therefore no cost.
-func hasCost(d *config.Domain) bool {
+func hasCost(d *config.API) bool {
 	return slices.ContainsFunc(d.Endpoints, func(e config.Endpoint) bool {
 		return !e.Closed && (!e.Free || slices.ContainsFunc(e.Tools(), func(t config.Tool) bool { return !t.Closed && !t.Free }))
 	})

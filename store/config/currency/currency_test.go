@@ -33,7 +33,7 @@ func parse(t *testing.T, files ...string) (docs []*reader.Document) {
 func live(t *testing.T, files ...string) (x *Index) {
 	t.Helper()
 	for _, doc := range parse(t, files...) {
-		x = x.With([]*config.Domain{doc.Domain}, nil)
+		x = x.With([]*config.API{doc.API}, nil)
 	}
 	return x
 }
@@ -68,7 +68,7 @@ func TestProducts(t *testing.T) {
 			for i := range files {
 				doc := docs[(first+i)%len(files)]
 				found = found || x.Check([]*reader.Document{doc}, nil, nil)[0].Problems != nil
-				x = x.With([]*config.Domain{doc.Domain}, nil)
+				x = x.With([]*config.API{doc.API}, nil)
 			}
 			if found != (c.problem != "") {
 				t.Errorf("%s, starting with document %d: found a problem: %t", c.keys, first, found)
@@ -76,7 +76,7 @@ func TestProducts(t *testing.T) {
 		}
 		x := live(t, files...)
 		var units []config.Unit
-		for _, l := range docs[3].Domain.AllLimits() {
+		for _, l := range docs[3].API.AllLimits() {
 			units = append(units, x.OfName("p", l.Name()))
 		}
 		if c.problem == "" && fmt.Sprint(units) != c.units {

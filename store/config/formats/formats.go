@@ -52,7 +52,7 @@ func PrefersYAML(stored []byte) bool { return IsNative(stored) || toast.CameAsYA
 
 // Example is config.Domain.Example in the terms of the document's format.
 func Example(doc *reader.Document) string {
-	example := doc.Domain.Example()
+	example := doc.API.Example()
 	if doc.Native {
 		return strings.Replace(example, ", unless "+config.PluginURIRewrite, ", unless rewrite", 1)
 	}

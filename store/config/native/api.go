@@ -18,7 +18,7 @@ func (p *parser) api(n *node) {
 	if n == nil {
 		return
 	}
-	d := p.domain
+	d := p.model
 	d.Name, d.Schemes = p.title(n), []string{"http", "https"}
 	d.GuardRoutes, d.VerbatimPath, d.IsNative = true, true, true
 	d.HTTPSOnly = n.get("httpsOnly").isTrue()
@@ -59,7 +59,7 @@ func (p *parser) urls(n *node) {
 	if n == nil {
 		return
 	}
-	d := p.domain
+	d := p.model
 	d.OnlyPublicURLs = true
 	for _, item := range n.all() {
 		parse := reader.ParsePublicPath
@@ -94,7 +94,7 @@ var usagePathSyntax = regexp.MustCompile(`^` + usagePathPattern + `$`)
 
 // usagePath reads the key of that name for an API or product.
 func (p *parser) usagePath(of *node) {
-	n, d := of.get("usagePath"), p.domain
+	n, d := of.get("usagePath"), p.model
 	if n == nil {
 		return
 	}

@@ -29,7 +29,7 @@ func (p *parser) authMethods(n *node) {
 	if n == nil || n.is(none) {
 		return
 	}
-	d := &p.domain.Plugins
+	d := &p.model.Plugins
 	if v := n.get(methodKey); v != nil {
 		d.APIKey = p.apiKey(v)
 	}
@@ -56,7 +56,7 @@ func (p *parser) authMethods(n *node) {
 
 // defined returns the API's authentication methods.
 func (p *parser) defined() (methods []string) {
-	d := &p.domain.Plugins
+	d := &p.model.Plugins
 	if d.APIKey != nil {
 		methods = append(methods, methodKey)
 	}
@@ -72,7 +72,7 @@ func (p *parser) defined() (methods []string) {
 // needsMethod reports that the value at n depends on an authentication method that the API doesn't define.
 // Products are exempt, because their APIs do the authenticating.
 func (p *parser) needsMethod(n *node, method, why string) {
-	if p.domain.Product != nil || slices.Contains(p.defined(), method) {
+	if p.model.Product != nil || slices.Contains(p.defined(), method) {
 		return
 	}
 	fix := "define auth." + method + " on the API"
@@ -249,7 +249,7 @@ func (p *parser) rule(n *node) (r requirement) {
 	switch all := !either && !r.access.Optional && len(methods) == len(p.defined()); {
 	case all:
 		r.access = nil
-	case p.domain.Plugins.HMAC != nil:
+	case p.model.Plugins.HMAC != nil:
 		p.conflict(n.Value, "must be %s or none, because hmac can't be optional or one of several alternatives", strings.Join(p.defined(), " and "))
 	case !either:
 		r.access.Ways = []config.Way{{Needs: together}}
@@ -302,7 +302,7 @@ func (p *parser) withScopes(a *config.Access, scopes []string) (_ *config.Access
 		return a, true
 	}
 	if a == nil {
-		a = &config.Access{Ways: []config.Way{{Needs: p.domain.Plugins.Credentials()}}}
+		a = &config.Access{Ways: []config.Way{{Needs: p.model.Plugins.Credentials()}}}
 	}
 	scoped := &config.Access{}
 	for _, way := range a.Ways {

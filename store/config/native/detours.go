@@ -14,7 +14,7 @@ func (p *parser) warnOfDetours(base *settings) {
 	}
 	short := func(s string) string { return source.Shorten(s, source.MaxShown) }
 	reported := map[[2]string]bool{}
-	for _, d := range p.Opts.Detours(p.domain) {
+	for _, d := range p.Opts.Detours(p.model) {
 		pair := [2]string{d.Through.RouteID(), d.Protected.RouteID()}
 		if reported[pair] {
 			continue
@@ -23,7 +23,7 @@ func (p *parser) warnOfDetours(base *settings) {
 		through, protected := p.declared[pair[0]], p.declared[pair[1]]
 		at := cmp.Or(through.get("rewrite"), protected.get("rewrite"), base.get("rewrite"), through.get("backend"), protected.get("backend"), base.node)
 		p.Warn(at.Value, "lets %s %s reach the same backend path as %s, and so bypass %s on %s, because %s serves it; protect that path too, or close it with serve: false",
-			d.Method, short(d.Path), short(d.ProtectedPath), p.domain.Lacks(d.Through, d.Protected), p.routeName(pair[1]), p.routeName(pair[0]))
+			d.Method, short(d.Path), short(d.ProtectedPath), p.model.Lacks(d.Through, d.Protected), p.routeName(pair[1]), p.routeName(pair[0]))
 	}
 }
 

@@ -41,10 +41,10 @@ func bindDollars(n *node, text string) (hint string, ok bool) {
 // that has the limit. A product's APIs are in other documents, so package currency completes the check for those.
 func (p *parser) checkCurrency(n *node, b *config.Limit, owner *node) {
 	most, isProvider := n.get("max"), owner.get("type") != nil
-	switch priced := p.domain.Plugins.LLM != nil || isProvider; {
+	switch priced := p.model.Plugins.LLM != nil || isProvider; {
 	case b.Dollars && b.CountsRequests:
 		p.Fail(n.get("counts").Value, "can't be requests, because max is in dollars; remove counts, or make max a number of requests")
-	case b.Dollars && !priced && p.domain.Product == nil:
+	case b.Dollars && !priced && p.model.Product == nil:
 		p.conflict(most.Value, "is in dollars, but only an API with llm has a cost in dollars; write a number of units")
 	case b.Dollars && !b.AdmittedOnly:
 		p.Fail(n.get("countRejected").Value, "can't be set on a limit in dollars, because a rejected request costs nothing")

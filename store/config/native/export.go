@@ -132,7 +132,7 @@ func (p *parser) loadSecrets() {
 	if p.Opts.Stored == nil {
 		return
 	}
-	if _, e, ok := open(p.Opts.Stored(p.domain.Key)); ok {
+	if _, e, ok := open(p.Opts.Stored(p.model.Key)); ok {
 		for _, v := range secretsIn(e.Value, api, "") {
 			p.kept[v.owner+withinEntry(v.Path)] = source.Quote(spelledAs(v.Value))
 		}

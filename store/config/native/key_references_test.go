@@ -21,7 +21,7 @@ func TestReferencesInKeys(t *testing.T) {
 	if _, err := Parse(secret, reader.Options{}); err != nil {
 		t.Errorf("a stored document no longer opens: %v", err)
 	}
-	d := mustParse(t, shop("routes: {/a: {respond: {body: {'$${env:A}': 1, '${b}': 2}}}}")).Domain
+	d := mustParse(t, shop("routes: {/a: {respond: {body: {'$${env:A}': 1, '${b}': 2}}}}")).API
 	if got := fmt.Sprintf("%+v", endpoint(t, d, "/a").Plugins.Mock); !strings.Contains(got, `{"${env:A}":1,"${b}":2}`) {
 		t.Errorf("the response is %s", got)
 	}

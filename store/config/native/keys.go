@@ -62,7 +62,7 @@ func (p *parser) checkNarrowPlans(owner *node, kind string) {
 
 // checkAuthorization rejects auth.apiKey.bearer or basic if another method also reads the Authorization header.
 func (p *parser) checkAuthorization(scheme *node) {
-	switch d := &p.domain.Plugins; {
+	switch d := &p.model.Plugins; {
 	case !scheme.isTrue():
 	case d.HMAC != nil:
 		p.Fail(scheme.Value, "can't be combined with hmac, which also reads the Authorization header; remove one of them")

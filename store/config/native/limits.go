@@ -77,7 +77,7 @@ func (p *parser) callers(n *node) config.Limit {
 
 // warnOfMergedSubjects warns about counting by sub, which is only unique per issuer (RFC 7519, 4.1.2).
 func (p *parser) warnOfMergedSubjects(by *node, claim string) {
-	if jwt := p.domain.Plugins.JWT; jwt != nil && len(jwt.Providers) > 1 && strings.TrimPrefix(claim, "/") == "sub" {
+	if jwt := p.model.Plugins.JWT; jwt != nil && len(jwt.Providers) > 1 && strings.TrimPrefix(claim, "/") == "sub" {
 		p.Warn(by.Value, "claim:sub merges the users of different providers, because two users with the same sub share one counter; count by a claim that is unique across the providers, or give each provider a separate API")
 	}
 }

@@ -37,7 +37,7 @@ var notWithLLM = []struct{ key, reason string }{
 
 // llm reads the llm key of an API, whose authentication methods have been read.
 func (p *parser) llm(api *node) {
-	n, d := api.get("llm"), &p.domain.Plugins
+	n, d := api.get("llm"), &p.model.Plugins
 	p.dropNotWithLLM(api)
 	for _, route := range api.get("routes").all() {
 		p.dropNotWithLLM(route)
@@ -78,7 +78,7 @@ func (p *parser) dropNotWithLLM(owner *node) {
 
 // acceptSDKKeys reads API keys from wherever the providers' SDKs send them, unless the API chooses a location itself.
 func (p *parser) acceptSDKKeys(auth *node) {
-	n, d := auth.get(methodKey), &p.domain.Plugins
+	n, d := auth.get(methodKey), &p.model.Plugins
 	if n == nil || len(n.all()) > 0 {
 		return
 	}

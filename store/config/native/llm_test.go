@@ -49,7 +49,7 @@ apis:
 	if err := validateYAML(t, compileSchema(t), file); err != nil || doc.Warnings != nil || doc.Needs != level8 {
 		t.Errorf("schema: %v, warnings: %v, level: %d", err, doc.Warnings, doc.Needs)
 	}
-	d, err := doc.Domain.WithSecrets(map[string]string{"openai": "sk-o", "anthropic": "sk-a"})
+	d, err := doc.API.WithSecrets(map[string]string{"openai": "sk-o", "anthropic": "sk-a"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +98,7 @@ func TestLLMSettings(t *testing.T) {
 		{"products: {p: {apis: ai, prepaid: true, lowBalance: $0.000001}}", `"LowBalance":1,"LowBalanceInDollars":true`},
 	} {
 		doc := mustParse(t, c.file)
-		if got, _ := json.Marshal(doc.Domain); !strings.Contains(string(got), c.want) || doc.Needs != level8 {
+		if got, _ := json.Marshal(doc.API); !strings.Contains(string(got), c.want) || doc.Needs != level8 {
 			t.Errorf("%s\ngot %s at level %d\nwant %s", c.file, got, doc.Needs, c.want)
 		}
 		if err := validateYAML(t, schema, c.file); err != nil {
@@ -183,7 +183,7 @@ func TestMaskedProviderKeys(t *testing.T) {
 		t.Errorf("the export shows a key: %s", exported)
 	}
 	opts := reader.Options{Stored: func(string) []byte { return stored.JSON }}
-	if again, err := Parse([]byte(exported), opts); err != nil || !reflect.DeepEqual(again.Domain, stored.Domain) || string(again.JSON) != string(stored.JSON) {
+	if again, err := Parse([]byte(exported), opts); err != nil || !reflect.DeepEqual(again.API, stored.API) || string(again.JSON) != string(stored.JSON) {
 		t.Errorf("the export isn't restored: %v", err)
 	}
 	mask := strings.NewReplacer("sk-1", "'********'", "sk-2", "'********'", "sk-3", "'********'")
@@ -195,7 +195,7 @@ func TestMaskedProviderKeys(t *testing.T) {
 		"{type: gemini, key: sk-3, url: https://other.example}": false,
 	} {
 		got, err := Parse([]byte(provided(mask.Replace(providers))), opts)
-		if (err == nil) != restores || restores && !reflect.DeepEqual(got.Domain, mustParse(t, provided(providers)).Domain) {
+		if (err == nil) != restores || restores && !reflect.DeepEqual(got.API, mustParse(t, provided(providers)).API) {
 			t.Errorf("%s: got %+v, %v", providers, got, err)
 		}
 	}

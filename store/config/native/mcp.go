@@ -51,7 +51,7 @@ func (p *parser) tool(n *node, route *settings) config.Tool {
 	cost := cmp.Or(n.get("cost"), route.cost)
 	if n.get("cost") != nil {
 		t.UsageCost, t.Free = p.cost(cost, t.UsageCost), isFree(cost)
-		p.checkCost(cost, t.UsageCost, p.domain.Plugins.UsageQuota)
+		p.checkCost(cost, t.UsageCost, p.model.Plugins.UsageQuota)
 		p.checkMCPCost(cost, t.UsageCost)
 	}
 	if rates, _ := p.limits(n); rates != nil {
@@ -68,7 +68,7 @@ func (p *parser) tool(n *node, route *settings) config.Tool {
 	}
 	p.checkNarrowPlans(n, "tool")
 	if v := n.get("scopes"); v != nil {
-		if p.domain.Plugins.JWT == nil {
+		if p.model.Plugins.JWT == nil {
 			p.needsMethod(v, methodKey, "come from an API key or a verified token")
 			p.Needs = max(p.Needs, level8)
 		}
@@ -85,14 +85,14 @@ func (p *parser) checkMCPCost(n *node, c *config.UsageCost) {
 	if c.IncludeUsage {
 		p.Fail(n.get("includeUsage").Value, "can't be combined with mcp, because it only applies to OpenAI-style requests")
 	}
-	if q := p.domain.Plugins.UsageQuota; q != nil && slices.ContainsFunc(q.Limits, func(b config.Limit) bool { return b.BeforeAuth && !b.CountsRequests }) {
+	if q := p.model.Plugins.UsageQuota; q != nil && slices.ContainsFunc(q.Limits, func(b config.Limit) bool { return b.BeforeAuth && !b.CountsRequests }) {
 		p.conflict(n.Value, "is known only once the MCP message has been read, which is too late for the API's limit with beforeAuth; give that limit counts: requests")
 	}
 }
 
 // checkMCPBackend warns about the backend of the route whose mcp key is at n.
 func (p *parser) checkMCPBackend(n *node, s *settings) {
-	backend := p.domain.Proxy(&s.template)
+	backend := p.model.Proxy(&s.template)
 	if backend == nil || s.template.Closed || s.template.Plugins.Mock != nil {
 		return
 	}

@@ -24,7 +24,7 @@ type reach struct {
 }
 
 // reaches returns where an endpoint's requests can go. A rewrite adds to this, since it may not match every request.
-func reaches(d *config.Domain, e *config.Endpoint) (all []reach) {
+func reaches(d *config.API, e *config.Endpoint) (all []reach) {
 	if e.Closed || e.Plugins.Mock != nil {
 		return nil
 	}
@@ -79,7 +79,7 @@ func (p *parser) checkMCPBypass(routes []*settings) {
 		p.Fail(routes[config.MaxMCPRoutes].Value, "is one of %d routes with mcp, but an API can have at most %d", len(routes), config.MaxMCPRoutes)
 		return
 	}
-	d := p.domain
+	d := p.model
 	guarded := make([][]reach, len(routes))
 	for i, s := range routes {
 		e := s.template
@@ -113,8 +113,8 @@ func onlyReads(method string) bool {
 // bypassesMCP reports whether a route without mcp, which takes some requests from the given MCP route, would forward
 // tool calls to its server.
 func (p *parser) bypassesMCP(winner, mcp *settings) bool {
-	servers := reaches(p.domain, &mcp.template)
-	return !onlyReads(winner.method) && slices.ContainsFunc(reaches(p.domain, &winner.template), func(r reach) bool {
+	servers := reaches(p.model, &mcp.template)
+	return !onlyReads(winner.method) && slices.ContainsFunc(reaches(p.model, &winner.template), func(r reach) bool {
 		return slices.ContainsFunc(servers, func(o reach) bool { return r.server == o.server })
 	})
 }

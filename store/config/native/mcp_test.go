@@ -101,7 +101,7 @@ func TestMCPWarnings(t *testing.T) {
 }
 
 func TestToolRanking(t *testing.T) {
-	d := mustParse(t, shop(withTools(`{"*": , get_*: {cost: 2}, "*_all": {cost: 9}, get_secret*: {serve: false}, get_secret_hint: , "*_key": {serve: false}}`, closedRest))).Domain
+	d := mustParse(t, shop(withTools(`{"*": , get_*: {cost: 2}, "*_all": {cost: 9}, get_secret*: {serve: false}, get_secret_hint: , "*_key": {serve: false}}`, closedRest))).API
 	m := endpoint(t, d, "/mcp").Plugins.MCP
 	for name, want := range map[string]string{
 		"other": "*", "Other": "*", "get_a": "get_*", "get_A": "get_*", "get_all": "*_all", "get_secret_hint": "get_secret_hint",
@@ -120,7 +120,7 @@ func TestToolRanking(t *testing.T) {
 // TestToolIDs pins the IDs, which counters and usage records store.
 func TestToolIDs(t *testing.T) {
 	var ids []string
-	for _, l := range mustParse(t, shop(byToken, withTools("{a: {limits: 1/m}, export_*: {limits: 1/h by claim:sub}}", closedRest))).Domain.AllLimits() {
+	for _, l := range mustParse(t, shop(byToken, withTools("{a: {limits: 1/m}, export_*: {limits: 1/h by claim:sub}}", closedRest))).API.AllLimits() {
 		ids = append(ids, l.Endpoint)
 	}
 	if want := []string{"/mcp#export_*", "/mcp#a"}; !slices.Equal(ids, want) {
@@ -134,12 +134,12 @@ func TestResource(t *testing.T) {
 		{"https://*.a.example", "https://b.a.example/", "https://*.a.example" + config.MetadataPath},
 		{"/shop", "http://127.0.0.1:8080/shop/mcp", config.MetadataPath + "/shop/mcp"},
 	} {
-		d := mustParse(t, shop("urls: "+c[0], withResource(c[1]))).Domain
+		d := mustParse(t, shop("urls: "+c[0], withResource(c[1]))).API
 		if urls := d.PublicURLStrings(); urls[len(urls)-1] != c[2] || !slices.Equal(d.Plugins.JWT.Audience, []string{c[1]}) {
 			t.Errorf("%s claims %q, with the audience %q", c[1], urls, d.Plugins.JWT.Audience)
 		}
 	}
-	d := mustParse(t, shop("auth: {jwt: {resource: 'https://a.example/shop', providers: [{issuer: 'https://x.example'}, {issuer: 'https://y.example', audience: any}]}}")).Domain
+	d := mustParse(t, shop("auth: {jwt: {resource: 'https://a.example/shop', providers: [{issuer: 'https://x.example'}, {issuer: 'https://y.example', audience: any}]}}")).API
 	if p := d.Plugins.JWT.Providers; len(p[0].Audience) != 1 || p[1].Audience != nil {
 		t.Errorf("got %+v", p)
 	}

@@ -34,7 +34,7 @@ const (
 // parser reads one document.
 type parser struct {
 	reader.Parser
-	domain *config.Domain
+	model *config.API
 	// incomplete is set once a key has been dropped because of a problem. See conflict.
 	incomplete bool
 	// spec is the API's OpenAPI document, if it has one.
@@ -76,7 +76,7 @@ func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &parser{Parser: reader.Parser{Opts: opts, Needs: Level}, domain: &config.Domain{}}
+	p := &parser{Parser: reader.Parser{Opts: opts, Needs: Level}, model: &config.API{}}
 	e, ok := p.findEntry(file.JSON)
 	if !ok {
 		return nil, p.Problems.Problems()
@@ -84,7 +84,7 @@ func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 	key := p.key(e)
 	text := document(e.section, e.RawKey, p.override(e, key))
 	e.Field = source.Value{Raw: text}.Fields()[0].Fields()[0]
-	p.domain.Key = key
+	p.model.Key = key
 	if e.section == keyProducts {
 		p.product(p.bind(e.Value, product))
 	} else {
@@ -100,7 +100,7 @@ func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 	if len(stored) > config.MaxDocumentBytes {
 		return nil, source.RootProblem("the API has %d bytes, but at most %d are allowed", len(stored), config.MaxDocumentBytes)
 	}
-	return &reader.Document{JSON: stored, Title: p.domain.Name, Domain: p.domain, Native: true, Needs: p.Needs, Warnings: p.Warnings.Problems(), SecretPaths: p.secretPaths}, nil
+	return &reader.Document{JSON: stored, Title: p.model.Name, API: p.model, Native: true, Needs: p.Needs, Warnings: p.Warnings.Problems(), SecretPaths: p.secretPaths}, nil
 }
 
 // document returns the JSON of a document with one entry.
@@ -175,7 +175,7 @@ const wantTitle = "a title of 1 to 256 characters"
 func (p *parser) title(n *node) string {
 	title := n.get("title")
 	if title == nil {
-		return p.domain.Key
+		return p.model.Key
 	}
 	if fault := reader.NameFault(title.text); fault != "" {
 		p.Fail(title.Value, "%s: must be %s", fault, wantTitle)
@@ -197,11 +197,11 @@ func (p *parser) except(n *node) []string {
 	if n == nil {
 		return nil
 	}
-	if p.domain.Product == nil {
+	if p.model.Product == nil {
 		p.Fail(n.Value, "can only be set on a product's limit; to exempt a route from all limits, give it cost: 0")
 		return nil
 	}
-	takes := p.domain.Product.Index()
+	takes := p.model.Product.Index()
 	for _, name := range n.all() {
 		if !strings.Contains(name.text, "*") && !takes(name.text) {
 			p.Warn(name.Value, "has no effect, because it is not one of the product's APIs")
@@ -215,10 +215,10 @@ func (p *parser) product(n *node) {
 		return
 	}
 	f := &config.Product{}
-	p.domain.Name, p.domain.Product = p.title(n), f
+	p.model.Name, p.model.Product = p.title(n), f
 	f.APIs, f.Exclusive = p.apiNames(n.get("apis")), n.get("exclusive").isTrue()
-	p.domain.Grants = config.Grants{All: p.granted(n.get("scopes")), Plans: p.planScopes(n)}
-	p.domain.KeyLifetime = p.keyLifetime(n)
+	p.model.Grants = config.Grants{All: p.granted(n.get("scopes")), Plans: p.planScopes(n)}
+	p.model.KeyLifetime = p.keyLifetime(n)
 	p.usagePath(n)
 	if c := n.get("consumerClaim"); c != nil {
 		issuer := c.get("issuer")

@@ -43,7 +43,7 @@ func mustParse(t *testing.T, text string) *reader.Document {
 	return doc
 }
 
-func endpoint(t *testing.T, d *config.Domain, id string) *config.Endpoint {
+func endpoint(t *testing.T, d *config.API, id string) *config.Endpoint {
 	t.Helper()
 	i := slices.IndexFunc(d.Endpoints, func(e config.Endpoint) bool { return e.ID() == id })
 	if i < 0 {
@@ -62,17 +62,17 @@ const (
 // TestDefaults pins the defaults, which must never change.
 func TestDefaults(t *testing.T) {
 	doc := mustParse(t, shop("limits: 100/m"))
-	want := &config.Domain{
+	want := &config.API{
 		Key: "shop", Name: "shop", Schemes: []string{"http", "https"}, GuardRoutes: true, VerbatimPath: true, IsNative: true,
-		Plugins: config.DomainPlugins{
+		Plugins: config.APIPlugins{
 			HTTPProxy:  &config.HTTPProxy{URL: "http://b"},
 			UsageQuota: &config.UsageQuota{Order: config.OrderAfterAuthentication, Limits: []config.Limit{{Max: 100, ResetTimeSeconds: 60, AdmittedOnly: true}}},
 			Errors:     &config.Errors{Format: config.ErrorsProblem, Statuses: map[int]int{20004: 429}},
 		},
 		Endpoints: []config.Endpoint{{Method: config.AnyMethod, Pattern: "/**", RateLimitHeaders: new(true)}},
 	}
-	if !reflect.DeepEqual(doc.Domain, want) || doc.Needs != Level || string(doc.JSON) != `{"apis":{"shop":{"backend":"http://b","limits":"100/m"}}}` {
-		got, _ := json.Marshal(doc.Domain)
+	if !reflect.DeepEqual(doc.API, want) || doc.Needs != Level || string(doc.JSON) != `{"apis":{"shop":{"backend":"http://b","limits":"100/m"}}}` {
+		got, _ := json.Marshal(doc.API)
 		t.Errorf("got %s from %s at level %d", got, doc.JSON, doc.Needs)
 	}
 }
@@ -140,7 +140,7 @@ var settingCases = []struct{ file, id, want string }{
 
 func TestSettings(t *testing.T) {
 	for _, c := range settingCases {
-		d := mustParse(t, c.file).Domain
+		d := mustParse(t, c.file).API
 		got, _ := json.Marshal(d)
 		if c.id != "" {
 			got, _ = json.Marshal(endpoint(t, d, c.id))
@@ -354,7 +354,7 @@ func TestMaskedExportKeepsSecrets(t *testing.T) {
 		t.Fatalf("the export is %s", masked)
 	}
 	again, err := Parse([]byte(masked), reader.Options{Stored: func(string) []byte { return doc.JSON }})
-	if err != nil || string(again.JSON) != string(doc.JSON) || again.Domain.Plugins.JWT.SecretKey != "hidden${" {
+	if err != nil || string(again.JSON) != string(doc.JSON) || again.API.Plugins.JWT.SecretKey != "hidden${" {
 		t.Errorf("got %+v, %v", again, err)
 	}
 	if _, err := Parse([]byte(masked), reader.Options{}); err == nil {
@@ -383,7 +383,7 @@ func FuzzParse(f *testing.F) {
 		export, _ := Export(doc.JSON, true)
 		for _, text := range [][]byte{doc.JSON, source.ToYAML(export)} {
 			again, err := Parse(text, reader.Options{})
-			if err != nil || string(again.JSON) != string(doc.JSON) || !reflect.DeepEqual(again.Domain, doc.Domain) {
+			if err != nil || string(again.JSON) != string(doc.JSON) || !reflect.DeepEqual(again.API, doc.API) {
 				t.Errorf("%s reads differently: %v", text, err)
 			}
 		}

@@ -46,7 +46,7 @@ func TestSellersFile(t *testing.T) {
 
 func TestPlanNames(t *testing.T) {
 	d := native.MustParse(t, `products: {p: {apis: a, limits: [1/m by key, {max: 1, per: h, by: "claim:sub", planClaim: tier}], concurrency: 1 by consumer,
-  plans: {d: {limits: 2/m, scopes: x}, c: {concurrency: 2}, b: {keyLifetime: 1d}, a: {scopes: x}, byClaim: {limits: 2/h}}}}`).Domain
+  plans: {d: {limits: 2/m, scopes: x}, c: {concurrency: 2}, b: {keyLifetime: 1d}, a: {scopes: x}, byClaim: {limits: 2/h}}}}`).API
 	if got := d.PlanNames(); !slices.Equal(got, []string{"a", "b", "c", "d"}) {
 		t.Errorf("got %v", got)
 	}
@@ -54,7 +54,7 @@ func TestPlanNames(t *testing.T) {
 
 func TestCostKeepsItsStatuses(t *testing.T) {
 	d := native.MustParse(t, `apis: {a: {backend: "http://127.0.0.1:1", cost: {reserve: 5, statuses: 2xx}, routes: {
-  GET /big: {cost: 20}, GET /one: {cost: 1}, GET /own: {cost: {reserve: 2, statuses: [2xx, 404]}}, /mcp: {mcp: {tools: {t: {cost: 3}}}}, /**: {}}}}`).Domain
+  GET /big: {cost: 20}, GET /one: {cost: 1}, GET /own: {cost: {reserve: 2, statuses: [2xx, 404]}}, /mcp: {mcp: {tools: {t: {cost: 3}}}}, /**: {}}}}`).API
 	want := map[string]string{"/big": "2xx", "/one": "2xx", "/own": "2xx, 404", "/mcp": "2xx", "/**": "2xx"}
 	for _, e := range d.Endpoints {
 		cost := e.Plugins.UsageCost

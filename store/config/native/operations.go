@@ -65,7 +65,7 @@ func (p *parser) serveOperations(base *settings, routes []*settings) {
 			p.Fail(r.Value, "%s%s", NotInDocument, s.nearest(r, operations))
 		}
 	}
-	d := p.domain
+	d := p.model
 	if len(d.Endpoints) > config.MaxEndpoints {
 		p.Fail(base.Value, "has %d operations and routes, but at most %d are allowed", len(d.Endpoints), config.MaxEndpoints)
 	}
@@ -132,7 +132,7 @@ func (s *served) add(method, path string, op *openapi.Operation, at source.Value
 		access = s.accessOf(op, id, winner)
 	}
 	e := s.addEndpoint(winner, method, path, access)
-	if v := s.domain.Validate(e); v != nil && op != nil && !e.Closed {
+	if v := s.model.Validate(e); v != nil && op != nil && !e.Closed {
 		e.Contract = s.spec.Contract(op, v)
 	}
 }
@@ -140,7 +140,7 @@ func (s *served) add(method, path string, op *openapi.Operation, at source.Value
 // accessOf returns what the document requires for an operation, or for any other request if op is nil.
 func (s *served) accessOf(op *openapi.Operation, id string, r *settings) *config.Access {
 	if s.security == nil {
-		s.security = s.spec.Security(&s.domain.Plugins)
+		s.security = s.spec.Security(&s.model.Plugins)
 		s.common = s.security.Of(s.base.get("openapi").Value)
 	}
 	access := s.common
@@ -266,11 +266,11 @@ func (s *served) nearest(r *settings, operations []openapi.Operation) string {
 
 // adviseOnSpec warns where the document suggests other settings than the API has.
 func (p *parser) adviseOnSpec(spec source.Value, operations []openapi.Operation) {
-	backend := p.domain.Plugins.HTTPProxy.Servers()[0].URL
+	backend := p.model.Plugins.HTTPProxy.Servers()[0].URL
 	if path, at := p.spec.BasePath(); path != "" && openapi.PathOf(backend) == "" {
 		p.Warn(at, "has the path %s, which is ignored; if the backend expects it, write backend: %s%s", source.Shorten(path, source.MaxShown), strings.TrimRight(backend, "/"), source.Shorten(path, source.MaxShown))
 	}
-	if p.defined() != nil || p.domain.Plugins.ForwardAuth != nil {
+	if p.defined() != nil || p.model.Plugins.ForwardAuth != nil {
 		return
 	}
 	owners := []source.Value{spec}

@@ -15,7 +15,7 @@ func (p *parser) then(n *node, b *config.Limit) {
 	}
 	b.ThenPrepaid = true
 	switch {
-	case p.domain.Product == nil:
+	case p.model.Product == nil:
 		p.Fail(then.Value, "can only be set on the limit of a product with prepaid: true")
 	case b.By != string(quota.ByConsumer):
 		p.conflict(then.Value, "needs by: consumer, because each consumer has its own balance")

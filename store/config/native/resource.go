@@ -11,7 +11,7 @@ import (
 
 // resource reads auth.jwt.resource, given the jwt node and what has been read from its other keys.
 func (p *parser) resource(jwt *node, j *config.JWT) {
-	n, d := jwt.get("resource"), p.domain
+	n, d := jwt.get("resource"), p.model
 	if n == nil {
 		return
 	}
@@ -60,7 +60,7 @@ func (p *parser) checkResourceRoute(n *node, routes []*settings) {
 	if err != nil {
 		return
 	}
-	at, ok := urlOf(p.domain, u)
+	at, ok := urlOf(p.model, u)
 	example := ""
 	for _, s := range routes {
 		if !ok || s.template.Plugins.MCP == nil || s.template.Closed {
@@ -83,7 +83,7 @@ func isWebURL(text string) bool {
 
 // urlOf returns the API's URL that leads to a resource. Like the router, it prefers an exact host to a wildcard, and a
 // wildcard to a URL without a host.
-func urlOf(d *config.Domain, resource *url.URL) (config.PublicURL, bool) {
+func urlOf(d *config.API, resource *url.URL) (config.PublicURL, bool) {
 	urls := slices.Clip(d.PublicURLs)
 	if !d.OnlyPublicURLs {
 		urls = append(urls, config.PublicURL{Path: "/" + d.Key})

@@ -66,7 +66,7 @@ func (p *parser) checkRouteKey(m source.Field) bool {
 
 // routes reads the keys that routes can inherit, then the routes, and builds the API's endpoints.
 func (p *parser) routes(api *node) {
-	d := p.domain
+	d := p.model
 	p.openSpec(api.get("openapi"))
 	base := p.apiSettings(api)
 	var routes []*settings
@@ -102,7 +102,7 @@ func (p *parser) routes(api *node) {
 
 // apiSettings reads the API's keys that routes can override or add to.
 func (p *parser) apiSettings(n *node) *settings {
-	d := &p.domain.Plugins
+	d := &p.model.Plugins
 	d.UsageQuota, d.Concurrency = p.counters(n, false)
 	d.ForwardAuth, d.Validate = p.forwardAuth(n.get("forwardAuth")), p.validate(n.get("validate"))
 	s := &settings{node: n, requirement: p.requirement(n.get("auth").get("require"), n.get("scopes"), requirement{})}
@@ -126,9 +126,9 @@ func (p *parser) inheritable(s *settings, wide bool) {
 	}
 	if n := s.get("cost"); n != nil {
 		s.cost, e.Plugins.UsageCost, e.Free = n, p.cost(n, e.Plugins.UsageCost), isFree(n)
-		p.checkCost(n, e.Plugins.UsageCost, p.domain.Plugins.UsageQuota)
+		p.checkCost(n, e.Plugins.UsageCost, p.model.Plugins.UsageQuota)
 	}
-	if p.domain.Plugins.LLM != nil {
+	if p.model.Plugins.LLM != nil {
 		e.Free = e.Plugins.Mock != nil
 	}
 	e.Plugins.Header = p.headers(s.node, e.Plugins.Header)
@@ -143,13 +143,13 @@ func (p *parser) routeSettings(n *node, base *settings) *settings {
 	e.Route, e.Closed = n.key, n.get("serve").isFalse()
 	e.Plugins.ForwardAuth, e.Plugins.Validate = p.forwardAuth(n.get("forwardAuth")), p.validate(n.get("validate"))
 	if n.get("backend") != nil || hostEntry(n) != nil {
-		e.Plugins.HTTPProxy = p.backend(n, p.domain.Plugins.HTTPProxy)
+		e.Plugins.HTTPProxy = p.backend(n, p.model.Plugins.HTTPProxy)
 	}
 	e.Plugins.UsageQuota, e.Plugins.Concurrency = p.counters(n, true)
 	p.checkCost(s.cost, e.Plugins.UsageCost, e.Plugins.UsageQuota)
 	if e.Free && len(n.get("limits").all()) > 0 {
 		cause := "cost: 0"
-		if p.domain.Plugins.LLM != nil {
+		if p.model.Plugins.LLM != nil {
 			cause = "respond on an API with llm"
 		}
 		p.conflict(n.get("limits").Value, "can't be combined with %s, which exempts the route from all limits", cause)
@@ -166,13 +166,13 @@ func (p *parser) warnOfAnonymous(s *settings) {
 	if !isOpen(s.requirement.access) || s.template.Free || s.template.Closed {
 		return
 	}
-	for _, q := range []*config.UsageQuota{p.domain.Plugins.UsageQuota, s.template.Plugins.UsageQuota} {
+	for _, q := range []*config.UsageQuota{p.model.Plugins.UsageQuota, s.template.Plugins.UsageQuota} {
 		if q == nil {
 			continue
 		}
 		if i := slices.IndexFunc(q.Limits, func(b config.Limit) bool { return isIdentity(quota.By(b.By)) }); i >= 0 {
 			fix := "to exempt the route, add cost: 0"
-			if p.domain.Plugins.LLM != nil {
+			if p.model.Plugins.LLM != nil {
 				fix = "require an API key, or give the route a fixed response with respond"
 			}
 			p.Warn(cmp.Or(s.get("auth"), s.node).Value, "has no authentication but counts against a limit by %s, so all anonymous requests share one counter and can exhaust it; %s", q.Limits[i].By, fix)
@@ -192,8 +192,8 @@ func (p *parser) addEndpoint(s *settings, method, pattern string, access *config
 	if p.defined() != nil {
 		e.Access, _ = p.withScopes(access, s.requirement.scopes)
 	}
-	p.domain.Endpoints = append(p.domain.Endpoints, e)
-	return &p.domain.Endpoints[len(p.domain.Endpoints)-1]
+	p.model.Endpoints = append(p.model.Endpoints, e)
+	return &p.model.Endpoints[len(p.model.Endpoints)-1]
 }
 
 // servePatterns builds the endpoints of an API without an OpenAPI document: one per route, and one for all
@@ -209,8 +209,8 @@ func (p *parser) servePatterns(base *settings, routes []*settings) {
 	if !slices.ContainsFunc(routes, func(s *settings) bool { return s.key == catchAll }) {
 		rest := p.addEndpoint(base, config.AnyMethod, catchAll, base.requirement.access)
 		for i, s := range routes {
-			e := &p.domain.Endpoints[i]
-			e.ExtendsCatchAll = p.domain.AllowEncodedSlashes && p.domain.Lacks(e, rest) == "" &&
+			e := &p.model.Endpoints[i]
+			e.ExtendsCatchAll = p.model.AllowEncodedSlashes && p.model.Lacks(e, rest) == "" &&
 				!slices.ContainsFunc(s.all(), func(n *node) bool { return slices.Contains(privilegeKeys, n.key) })
 		}
 	}
@@ -225,8 +225,8 @@ func (p *parser) warnOfUnreachable(locations []source.Value) {
 	if p.Opts.Endpoints == nil || !p.Problems.Empty() {
 		return
 	}
-	endpoints := p.domain.Endpoints
-	if p.domain.AllowEncodedSlashes {
+	endpoints := p.model.Endpoints
+	if p.model.AllowEncodedSlashes {
 		endpoints = slices.Clone(endpoints)
 		for i := range endpoints {
 			endpoints[i].Pattern = strings.ReplaceAll(endpoints[i].Pattern, "%2F", "_2F") // or it would count as unreachable

@@ -28,8 +28,8 @@ func (p *parser) markSecrets(v source.Value, text string) string {
 			return reference
 		}
 		name = strings.Clone(name)
-		if at, known := slices.BinarySearch(p.domain.Secrets, name); !known {
-			p.domain.Secrets = slices.Insert(p.domain.Secrets, at, name)
+		if at, known := slices.BinarySearch(p.model.Secrets, name); !known {
+			p.model.Secrets = slices.Insert(p.model.Secrets, at, name)
 			if p.secretPaths == nil {
 				p.secretPaths = map[string]string{}
 			}

@@ -47,13 +47,13 @@ func TestSecretsResolve(t *testing.T) {
 		if err != nil || !strings.Contains(export, `"secretKey":"`+tc.exported+`"`) {
 			t.Fatalf("%s: %v", export, err)
 		}
-		if _, err := doc.Domain.WithSecrets(map[string]string{"a": "one"}); err == nil {
+		if _, err := doc.API.WithSecrets(map[string]string{"a": "one"}); err == nil {
 			t.Error("a missing value is accepted")
 		}
-		if _, err := doc.Domain.WithSecrets(map[string]string{"a": "old", "b": "old"}); err != nil {
+		if _, err := doc.API.WithSecrets(map[string]string{"a": "old", "b": "old"}); err != nil {
 			t.Fatal(err)
 		}
-		d, err := doc.Domain.WithSecrets(map[string]string{"a": "${secret:b}", "b": "two"})
+		d, err := doc.API.WithSecrets(map[string]string{"a": "${secret:b}", "b": "two"})
 		if err != nil {
 			t.Fatal(err)
 		}

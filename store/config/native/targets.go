@@ -135,17 +135,17 @@ func (p *parser) shareCaps(n *node, b *config.HTTPProxy) {
 
 // checkProviders runs once all the backends have been read. The API's settings must come first.
 func (p *parser) checkProviders(all []*settings) {
-	if p.domain.Plugins.LLM != nil { // such an API has one set of targets, and closes the paths that it doesn't know
+	if p.model.Plugins.LLM != nil { // such an API has one set of targets, and closes the paths that it doesn't know
 		return
 	}
-	p.shareCaps(all[0].get("backend"), p.domain.Plugins.HTTPProxy)
-	if i := slices.IndexFunc(all, func(s *settings) bool { return p.domain.Proxy(&s.template).RoutesByModel() }); i >= 0 {
+	p.shareCaps(all[0].get("backend"), p.model.Plugins.HTTPProxy)
+	if i := slices.IndexFunc(all, func(s *settings) bool { return p.model.Proxy(&s.template).RoutesByModel() }); i >= 0 {
 		p.needsCatchAll(all[0].node, all[i].get("backend"), "be forwarded too, possibly with a provider's key")
 	}
 	for _, s := range all {
 		e := &s.template
 		p.shareCaps(cmp.Or(s.get("backend"), hostEntry(s.node)), e.Plugins.HTTPProxy)
-		b := p.domain.Proxy(e)
+		b := p.model.Proxy(e)
 		if e.Closed || e.Plugins.Mock != nil {
 			continue
 		}

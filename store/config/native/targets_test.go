@@ -58,7 +58,7 @@ func TestTargetWarnings(t *testing.T) {
 
 func TestTargetModels(t *testing.T) {
 	targets := mustParse(t, withTargets(`{url: 'http://a', models: large-*}, {url: 'http://b', models: [x, large-2]},
-		{url: 'http://c', models: {"*": other, large-*: big, large-2: ""}}, 'http://d'`, "")).Domain.Plugins.HTTPProxy.Targets
+		{url: 'http://c', models: {"*": other, large-*: big, large-2: ""}}, 'http://d'`, "")).API.Plugins.HTTPProxy.Targets
 	for model, want := range map[string][4]string{
 		"large-2": {"large-2", "large-2", "large-2", "large-2"},
 		"large-3": {"large-3", "", "big", "large-3"},
@@ -74,7 +74,7 @@ func TestTargetModels(t *testing.T) {
 
 func TestTargetsShareCapsByName(t *testing.T) {
 	d := mustParse(t, withTargets("{name: a, url: 'http://a', limits: 5/day}, {name: b, url: 'http://a'}",
-		"/x: {backend: {timeout: 1m}}, /y: {backend: [{name: a, url: 'http://a/files'}]}")).Domain
+		"/x: {backend: {timeout: 1m}}, /y: {backend: [{name: a, url: 'http://a/files'}]}")).API
 	if got := d.AllLimits(); len(got) != 1 || got[0].TargetName() != "a" {
 		t.Errorf("got the limits %v, want only the cap of a", got)
 	}
@@ -99,7 +99,7 @@ func TestMaskedKeysStayWithTheirTargets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d, err := doc.Domain.WithSecrets(map[string]string{"c": "sk-c"})
+	d, err := doc.API.WithSecrets(map[string]string{"c": "sk-c"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func TestMaskedKeysStayWithTheirTargets(t *testing.T) {
 			t.Errorf("target %d has the key %q, want %q", i, got, want)
 		}
 	}
-	if strings.Contains(doc.Domain.Plugins.HTTPProxy.Targets[2].RequestHeaders["Key"], "sk-c") {
+	if strings.Contains(doc.API.Plugins.HTTPProxy.Targets[2].RequestHeaders["Key"], "sk-c") {
 		t.Error("WithSecrets modified the original")
 	}
 	if _, err := Parse([]byte(strings.Replace(masked, "//a", "//other", 1)), opts); err == nil {

@@ -18,7 +18,7 @@ const unknownType = "has type"
 // Security reads a document's security requirements.
 type Security struct {
 	*Document
-	plugins *config.DomainPlugins
+	plugins *config.APIPlugins
 	// schemes holds the security scheme definitions by name.
 	schemes map[string]source.Value
 	// where is the location of the definitions, for error messages.
@@ -26,7 +26,7 @@ type Security struct {
 }
 
 // Security returns a reader of the security requirements, given the API's authentication settings.
-func (d *Document) Security(plugins *config.DomainPlugins) *Security {
+func (d *Document) Security(plugins *config.APIPlugins) *Security {
 	a := &Security{Document: d, plugins: plugins, schemes: map[string]source.Value{}, where: "securityDefinitions"}
 	if d.V3 {
 		a.where = "components.securitySchemes"

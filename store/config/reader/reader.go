@@ -21,8 +21,8 @@ type Document struct {
 	JSON []byte
 	// Title is info.title, or the API's name if there is no title.
 	Title string
-	// Domain is the parsed configuration.
-	Domain *config.Domain
+	// API is the parsed configuration.
+	API *config.API
 	// Native is true if the document is in the native format. It only determines the words of messages.
 	Native bool
 	// Needs is the feature level that the document requires. See config.Draft.
@@ -36,17 +36,17 @@ type Document struct {
 // Draft returns the document in the form that the catalog stores.
 func (d *Document) Draft() config.Draft {
 	return config.Draft{
-		Key:        d.Domain.Key,
-		Name:       d.Domain.Name,
-		Endpoints:  len(d.Domain.Endpoints),
+		Key:        d.API.Key,
+		Name:       d.API.Name,
+		Endpoints:  len(d.API.Endpoints),
 		Document:   d.JSON,
-		Limits:     d.Domain.AllLimits(),
-		SingleUse:  d.Domain.SingleUseSeconds(),
+		Limits:     d.API.AllLimits(),
+		SingleUse:  d.API.SingleUseSeconds(),
 		Needs:      d.Needs,
-		PublicURLs: d.Domain.PublicURLStrings(),
-		Offer:      d.Domain.Offer(),
+		PublicURLs: d.API.PublicURLStrings(),
+		Offer:      d.API.Offer(),
 
-		OnlyPublicURLs: d.Domain.OnlyPublicURLs,
+		OnlyPublicURLs: d.API.OnlyPublicURLs,
 	}
 }
 
@@ -83,7 +83,7 @@ type Options struct {
 	// Overlaps lists the pairs of endpoints that some request matches both of, under Domain.GuardRoutes.
 	Overlaps func([]config.Endpoint) []Overlap
 	// Detours lists ways around the protection of an API's endpoints, under Domain.GuardRoutes.
-	Detours func(*config.Domain) []Detour
+	Detours func(*config.API) []Detour
 	// Rewrite checks the syntax of a URI_REWRITE. An error becomes a warning.
 	Rewrite func(uriPattern, rewriteURI string) error
 	// RewriteHint returns advice if a URI_REWRITE behaves surprisingly, or "". The wide argument is true if the

@@ -59,7 +59,7 @@ func ProtocolFault(p *config.HTTPProxy) string {
 }
 
 // UsesTLS reports whether any of an API's backends uses https.
-func UsesTLS(d *config.Domain) bool {
+func UsesTLS(d *config.API) bool {
 	uses := func(p *config.HTTPProxy) bool {
 		return p != nil && slices.ContainsFunc(p.Servers(), func(t config.Target) bool { return isHTTPS(t.URL) })
 	}

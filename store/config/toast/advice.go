@@ -18,7 +18,7 @@ import (
 // adviser collects the warnings for one document.
 type adviser struct {
 	*parser
-	domain  *config.Domain
+	api     *config.API
 	servers string // top-level servers, as JSON
 	secured bool   // already warned about unenforced security
 	open    bool   // already warned about a public endpoint
@@ -26,8 +26,8 @@ type adviser struct {
 }
 
 // advise warns about anything that will not work as the document describes.
-func (p *parser) advise(root source.Value, d *config.Domain) {
-	a := &adviser{parser: p, domain: d}
+func (p *parser) advise(root source.Value, d *config.API) {
+	a := &adviser{parser: p, api: d}
 	var paths source.Value
 	for _, m := range root.Fields() {
 		a.extensionSlip(m)
@@ -85,7 +85,7 @@ func (a *adviser) relative(servers source.Value) {
 
 // security warns once about security requirements that the gateway does not enforce.
 func (a *adviser) security(v source.Value) {
-	d := &a.domain.Plugins
+	d := &a.api.Plugins
 	if a.secured || a.access != nil || d.HMAC != nil || v.Kind() != source.KindArray || len(v.Items()) == 0 {
 		return
 	}
@@ -119,7 +119,7 @@ func (a *adviser) security(v source.Value) {
 
 // public warns once about an endpoint that the document declares public but the API's plugins still protect.
 func (a *adviser) public(v source.Value) {
-	d := &a.domain.Plugins
+	d := &a.api.Plugins
 	if a.open || a.access != nil || d.JWT == nil && d.APIKey == nil || v.Kind() != source.KindArray {
 		return
 	}
@@ -133,7 +133,7 @@ func (a *adviser) public(v source.Value) {
 // requirement also demands scopes.
 func (a *adviser) checks(requirement source.Value) (checked, scopes bool) {
 	if a.schemes == nil {
-		a.schemes = a.spec.Security(&a.domain.Plugins)
+		a.schemes = a.spec.Security(&a.api.Plugins)
 	}
 	for _, m := range requirement.Fields() {
 		if _, fault := a.schemes.Scheme(m.Key); fault != "" {
@@ -147,7 +147,7 @@ func (a *adviser) checks(requirement source.Value) (checked, scopes bool) {
 // balance warns about hash balancing over a single host name. The hash selects a target, not one of the
 // addresses that a name resolves to.
 func (a *adviser) balance(root source.Value) {
-	proxy := a.domain.Plugins.HTTPProxy
+	proxy := a.api.Plugins.HTTPProxy
 	if proxy == nil || proxy.Balance != config.Hash || len(proxy.Servers()) > 1 {
 		return
 	}
@@ -195,12 +195,12 @@ func (a *adviser) otherServers(v source.Value, pattern, method string) {
 	if v.Raw == a.servers || v.Raw == "[]" {
 		return
 	}
-	all := a.domain.Endpoints // sorted by pattern, then method
+	all := a.api.Endpoints // sorted by pattern, then method
 	i, _ := slices.BinarySearchFunc(all, pattern, func(e config.Endpoint, p string) int { return strings.Compare(e.Pattern, p) })
 	for ; i < len(all) && all[i].Pattern == pattern; i++ {
 		if e := &all[i]; (method == "" || e.Method == method) && e.Plugins.HTTPProxy == nil {
 			a.Warn(v, "is ignored: requests go to the API's backend, %s; to use a different one, add an %s plugin to the operation, or pass --backend '%s=URL' (?endpointServer=)",
-				source.Shorten(a.domain.Plugins.HTTPProxy.Servers()[0].URL, source.MaxShown), config.PluginHTTPProxy, source.Shorten(e.ID(), source.MaxShown))
+				source.Shorten(a.api.Plugins.HTTPProxy.Servers()[0].URL, source.MaxShown), config.PluginHTTPProxy, source.Shorten(e.ID(), source.MaxShown))
 			return
 		}
 	}
@@ -208,7 +208,7 @@ func (a *adviser) otherServers(v source.Value, pattern, method string) {
 
 // PublicNotes returns a note for each public URL that occupies an entire host, because other APIs cannot be
 // reached by their key on that host.
-func PublicNotes(d *config.Domain) (notes []config.Problem) {
+func PublicNotes(d *config.API) (notes []config.Problem) {
 	for _, u := range d.PublicURLs {
 		if u.Path == "" {
 			notes = append(notes, config.Problem{Path: extensionPath.Field(fieldPublicURLs).String(),
@@ -220,7 +220,7 @@ func PublicNotes(d *config.Domain) (notes []config.Problem) {
 
 // Notes returns hints for someone who publishes an API for the first time. Unlike warnings, they do not
 // indicate that anything is wrong.
-func Notes(d *config.Domain) []config.Problem {
+func Notes(d *config.API) []config.Problem {
 	options := slices.ContainsFunc(d.Endpoints, func(e config.Endpoint) bool { return e.Method == "OPTIONS" })
 	if d.Plugins.CORS != nil || options || len(d.Endpoints) == 0 {
 		return nil

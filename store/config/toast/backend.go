@@ -14,9 +14,9 @@ import (
 // documentBackend reads the backend from the document, where endpointServer takes precedence over HTTP_PROXY.
 // The base path b is appended to endpointServer, unless that path is the API's key. A missing backend is
 // reported at the location of the into argument.
-func (p *parser) documentBackend(into source.Value, ext *object, b base, isProxy bool, d *config.DomainPlugins) {
+func (p *parser) documentBackend(into source.Value, ext *object, b base, isProxy bool, d *config.APIPlugins) {
 	prefix := b.path
-	if isProxy || prefix == "/"+p.domain {
+	if isProxy || prefix == "/"+p.apiName {
 		prefix = "" // with HTTP_PROXY, the URL is already complete
 	}
 	v, present := source.Value{}, false
@@ -68,7 +68,7 @@ func (p *parser) checkGiven(o *object, given, prefix string, b base) {
 // overrideBackend writes reader.Options.Backend into the document, appending the base path if needed. The full
 // URL is stored as both endpointServer and HTTP_PROXY.url, so that all releases agree on it. The proxy argument
 // is the document's HTTP_PROXY, or the zero value.
-func (p *parser) overrideBackend(o, ext *object, b base, proxy source.Value, d *config.DomainPlugins) {
+func (p *parser) overrideBackend(o, ext *object, b base, proxy source.Value, d *config.APIPlugins) {
 	declared := ""
 	if ext != nil {
 		if v, ok := ext.take(fieldEndpointServer); ok {
@@ -112,7 +112,7 @@ func (p *parser) addsPath(given, declared string, b base, isProxy, ordinary bool
 		return false
 	case isProxy:
 		return own != nil && own.URL == declared && endsInPath(declared, b.path)
-	case b.path != "/"+p.domain:
+	case b.path != "/"+p.apiName:
 		return true
 	case !ordinary:
 		return false // in a document written for the gateway, the path is just the key
@@ -132,12 +132,12 @@ func (p *parser) isServedWithout(path string) bool {
 		return false
 	}
 	had, err := Parse([]byte(text), reader.Options{})
-	if err != nil || len(had.Domain.Plugins.HTTPProxy.Targets) > 0 {
+	if err != nil || len(had.API.Plugins.HTTPProxy.Targets) > 0 {
 		return false
 	}
 	q := &parser{}
 	o, ok := q.object(source.Value{Raw: text}, source.WantDocument)
-	return ok && q.version(o) && q.basePath(o).path == path && !endsInPath(had.Domain.Plugins.HTTPProxy.URL, path)
+	return ok && q.version(o) && q.basePath(o).path == path && !endsInPath(had.API.Plugins.HTTPProxy.URL, path)
 }
 
 // addProxy adds an HTTP_PROXY to a document that lacks one.

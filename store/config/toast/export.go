@@ -218,7 +218,7 @@ func (p *parser) stored() string {
 	if p.before == nil {
 		text := ""
 		if p.Opts.Stored != nil {
-			text, _, _ = source.ReadText(p.Opts.Stored(p.domain))
+			text, _, _ = source.ReadText(p.Opts.Stored(p.apiName))
 		}
 		p.before = &text
 	}

@@ -87,8 +87,8 @@ func TestRename(t *testing.T) {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 	doc := mustParse(t, string(got), reader.Options{})
-	if doc.Domain.Key != "New.Key" || doc.Domain.Name != `"Ä" <&>` || doc.Domain.Plugins.JWT.SecretKey != "s" {
-		t.Errorf("%+v", doc.Domain)
+	if doc.API.Key != "New.Key" || doc.API.Name != `"Ä" <&>` || doc.API.Plugins.JWT.SecretKey != "s" {
+		t.Errorf("%+v", doc.API)
 	}
 
 	_, err = Rename(stored, "a/b", "")
@@ -123,7 +123,7 @@ func TestRenameKeepsTheWay(t *testing.T) {
 			t.Fatal(err)
 		}
 		clone := mustParse(t, string(renamed), reader.Options{})
-		if d := clone.Domain; d.Key != "other" || d.Name != "Other" || d.Plugins.HTTPProxy.URL != doc.Domain.Plugins.HTTPProxy.URL {
+		if d := clone.API; d.Key != "other" || d.Name != "Other" || d.Plugins.HTTPProxy.URL != doc.API.Plugins.HTTPProxy.URL {
 			t.Errorf("%s\nbecame %s\nof key %s, name %s, at %s", doc.JSON, renamed, d.Key, d.Name, d.Plugins.HTTPProxy.URL)
 		}
 	}
@@ -157,7 +157,7 @@ func TestSecretFieldsAreDeclared(t *testing.T) {
 			}
 		}
 	}
-	walk("domain", "", reflect.TypeFor[config.DomainPlugins]())
+	walk("domain", "", reflect.TypeFor[config.APIPlugins]())
 	walk("endpoint", "", reflect.TypeFor[config.EndpointPlugins]())
 	for _, name := range secretFields {
 		if !seen[name] {

@@ -12,8 +12,8 @@ import (
 // the parser.
 type Description struct {
 	// Name is the plugin's name. Domain and Endpoint report the levels at which it can be set.
-	Name             string
-	Domain, Endpoint bool
+	Name          string
+	API, Endpoint bool
 	// Help describes what the plugin does.
 	Help string
 	// As names another plugin whose fields this one shares.
@@ -65,7 +65,7 @@ func Descriptions() []Description {
 	var all []Description
 	for _, pl := range plugins {
 		d := descriptions[pl.name]
-		d.Name, d.Domain, d.Endpoint = pl.name, pl.domain != nil, pl.endpoint != nil
+		d.Name, d.API, d.Endpoint = pl.name, pl.api != nil, pl.endpoint != nil
 		if d.As != "" {
 			d.Fields = descriptions[d.As].Fields
 		}

@@ -139,7 +139,7 @@ func complaints(t *testing.T, d *Description, object map[string]any) map[string]
 	t.Helper()
 	plugins := map[string]any{"plugins": map[string]any{d.Name: object}}
 	operation, root := map[string]any{}, map[string]any{}
-	if d.Domain {
+	if d.API {
 		root = plugins
 	} else {
 		operation = plugins

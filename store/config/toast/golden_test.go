@@ -123,7 +123,7 @@ func result(t *testing.T, g golden) string {
 		return "-- problems --\n" + err.Error() + "\n"
 	}
 	checkRoundTrip(t, []byte(g.input), g.opts, doc)
-	out := "-- stored --\n" + string(doc.JSON) + "\n-- domain --\n" + pretty(t, doc.Domain) + "\n"
+	out := "-- stored --\n" + string(doc.JSON) + "\n-- domain --\n" + pretty(t, doc.API) + "\n"
 	if doc.Warnings != nil {
 		out += "-- warnings --\n" + config.Problems(doc.Warnings).Error() + "\n"
 	}

@@ -21,7 +21,7 @@ func TestStoredForAllReleases(t *testing.T) {
 		`,"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://h"}}}}`
 	doc := mustParse(t, document, reader.Options{New: true})
 	var endpoints []string
-	for _, e := range doc.Domain.Endpoints {
+	for _, e := range doc.API.Endpoints {
 		endpoints = append(endpoints, e.ID())
 	}
 	if want := []string{"GET /a", "GET /b"}; !reflect.DeepEqual(endpoints, want) {
@@ -48,7 +48,7 @@ func TestStoredForAllReleases(t *testing.T) {
 	}
 	// The first releases export the stored form unchanged.
 	old := mustParse(t, string(doc.JSON), reader.Options{New: true})
-	if !reflect.DeepEqual(old.Domain, doc.Domain) {
+	if !reflect.DeepEqual(old.API, doc.API) {
 		t.Error("the export of an older release is a different API")
 	}
 }
@@ -100,26 +100,26 @@ func TestServerBeside(t *testing.T) {
 			opts.Stored = func(string) []byte { return []byte(c.stored) }
 		}
 		doc := mustParse(t, c.document, opts)
-		if got := doc.Domain.Example(); got != c.want {
+		if got := doc.API.Example(); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
 		if (c.warned != "") != (len(doc.Warnings) == 1) || c.warned != "" && !strings.Contains(doc.Warnings[0].Message, c.warned) {
 			t.Errorf("%s: warned of %v", name, doc.Warnings)
 		}
 		// Both fields contain the full URL, for readers of an export and for other releases.
-		url := doc.Domain.Plugins.HTTPProxy.URL
+		url := doc.API.Plugins.HTTPProxy.URL
 		if !strings.Contains(string(doc.JSON), `"endpointServer":"`+url+`"`) || !strings.Contains(string(doc.JSON), `"HTTP_PROXY":{"url":"`+url+`"}`) {
 			t.Errorf("%s: stored as %s", name, doc.JSON)
 		}
 		stored := mustParse(t, string(doc.JSON), reader.Options{})
-		if !reflect.DeepEqual(stored.Domain, doc.Domain) {
-			t.Errorf("%s: the stored document goes to %s", name, stored.Domain.Example())
+		if !reflect.DeepEqual(stored.API, doc.API) {
+			t.Errorf("%s: the stored document goes to %s", name, stored.API.Example())
 		}
 		// Importing an export with another backend keeps the path.
 		moved := mustParse(t, string(Export(doc.JSON, true)), reader.Options{New: true, Backend: "http://other"})
 		_, path, _ := strings.Cut(c.want, "http://")
 		_, path, _ = strings.Cut(path, "/")
-		if got := moved.Domain.Example(); !strings.HasSuffix(got, " → http://other/"+strings.TrimPrefix(path, "api/")) {
+		if got := moved.API.Example(); !strings.HasSuffix(got, " → http://other/"+strings.TrimPrefix(path, "api/")) {
 			t.Errorf("%s: the export goes to %s", name, got)
 		}
 	}
@@ -169,7 +169,7 @@ func TestPlaceholders(t *testing.T) {
 			t.Errorf("%s: %v", server, err)
 			continue
 		}
-		if got := doc.Domain.Plugins.HTTPProxy.URL; got != want || doc.Title != "Shop" {
+		if got := doc.API.Plugins.HTTPProxy.URL; got != want || doc.Title != "Shop" {
 			t.Errorf("%s: %s with the title %q, want %s", server, got, doc.Title, want)
 		}
 		if warned := strings.Contains(config.Problems(doc.Warnings).Error(), "$.servers[0].url: \"{{"); warned != strings.HasPrefix(server, `url: "{{`) {

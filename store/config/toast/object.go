@@ -19,7 +19,7 @@ type parser struct {
 	spec       *openapi.Document
 	operations []openapi.Operation
 	openapi    bool
-	domain     string
+	apiName    string
 	proxy      *config.HTTPProxy // API-level HTTP_PROXY; nil until it has been read
 	// prefix is the document's base path if that is appended to the backend URL. The named map marks the
 	// entries of reader.Options.OwnServers that have been used.

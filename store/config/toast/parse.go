@@ -35,7 +35,7 @@ func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 		return nil, err
 	}
 	p := &parser{Parser: reader.Parser{Opts: opts}, yaml: isYAML}
-	d := &config.Domain{}
+	d := &config.API{}
 	title := ""
 	ok := source.CheckStructure(text, &p.Problems)
 	if ok && opts.New && p.Problems.Empty() {
@@ -60,10 +60,10 @@ func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 	if len(stored) > oldDocumentBytes || len(d.Endpoints) > oldEndpoints {
 		p.Needs = max(p.Needs, largerSince)
 	}
-	return &reader.Document{JSON: stored, Title: title, Domain: d, Needs: p.Needs, Warnings: p.Warnings.Problems()}, nil
+	return &reader.Document{JSON: stored, Title: title, API: d, Needs: p.Needs, Warnings: p.Warnings.Problems()}, nil
 }
 
-func (p *parser) document(root source.Value, d *config.Domain) (title string) {
+func (p *parser) document(root source.Value, d *config.API) (title string) {
 	o, ok := p.object(root, source.WantDocument+", which is an object")
 	if !ok || !isLimits(o) && !isProduct(o) && !p.version(o) {
 		return ""
@@ -93,8 +93,8 @@ func (p *parser) document(root source.Value, d *config.Domain) (title string) {
 		d.Name, title = d.Key, d.Key
 	}
 	d.Schemes = p.schemes(o, ext)
-	p.domain = d.Key
-	proxy := p.domainPlugins(o, ext, &d.Plugins, b)
+	p.apiName = d.Key
+	proxy := p.apiPlugins(o, ext, &d.Plugins, b)
 	if p.public != nil {
 		p.prefix = b.path
 	}
@@ -148,7 +148,7 @@ const wantName = "the API's title, 1 to 256 characters"
 const methodNames = "GET, POST, PUT, DELETE, HEAD, PATCH, OPTIONS"
 
 // paths reads the API's endpoints.
-func (p *parser) paths(d *config.Domain) {
+func (p *parser) paths(d *config.API) {
 	p.operations = p.spec.Operations(func(m source.Field) bool {
 		if source.IsExtension(m.Key) {
 			p.misplaced(m.Value)

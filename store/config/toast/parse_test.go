@@ -21,7 +21,7 @@ import (
 // checkRoundTrip checks the invariants of every document that Parse accepts.
 func checkRoundTrip(t testing.TB, raw []byte, opts reader.Options, doc *reader.Document) {
 	t.Helper()
-	changesOperations := opts.OwnServers != nil || doc.Domain.PublicURLs != nil && slices.ContainsFunc(doc.Domain.Endpoints, func(e config.Endpoint) bool { return e.Plugins.HTTPProxy != nil })
+	changesOperations := opts.OwnServers != nil || doc.API.PublicURLs != nil && slices.ContainsFunc(doc.API.Endpoints, func(e config.Endpoint) bool { return e.Plugins.HTTPProxy != nil })
 	// These options are now stored in the document.
 	opts.Key, opts.Name, opts.Scheme, opts.Backend, opts.OwnServers, opts.Stored, opts.PublicURLs = "", "", "", "", nil, nil, nil
 	export := Export(doc.JSON, true)
@@ -48,7 +48,7 @@ func checkRoundTrip(t testing.TB, raw []byte, opts reader.Options, doc *reader.D
 			t.Fatalf("document changed from\n%s\nto\n%s", pretty2(doc), pretty2(again))
 		}
 	}
-	if doc.Domain.Product == nil {
+	if doc.API.Product == nil {
 		checkAPI(t, raw, doc, changesOperations)
 	}
 	draft := doc.Draft()
@@ -59,7 +59,7 @@ func checkRoundTrip(t testing.TB, raw []byte, opts reader.Options, doc *reader.D
 
 func checkAPI(t testing.TB, raw []byte, doc *reader.Document, changesOperations bool) {
 	t.Helper()
-	got := *doc.Domain
+	got := *doc.API
 	got.Endpoints = slices.Clone(got.Endpoints)
 	for i := range got.Endpoints {
 		got.Endpoints[i].Access = nil   // covered by testdata/access*.txt
@@ -67,7 +67,7 @@ func checkAPI(t testing.TB, raw []byte, doc *reader.Document, changesOperations 
 	}
 	got.Schemas = nil
 	if want := obviousDomain(t, doc.JSON); !reflect.DeepEqual(emptyAsNil(got), emptyAsNil(*want)) {
-		t.Fatalf("the API is\n%s\nencoding/json reads\n%s", pretty2(doc.Domain), pretty2(want))
+		t.Fatalf("the API is\n%s\nencoding/json reads\n%s", pretty2(doc.API), pretty2(want))
 	}
 	checkUnrelated(t, raw, doc, changesOperations)
 	checkSecrets(t, doc)
@@ -79,7 +79,7 @@ func pretty2(v any) string {
 }
 
 // obviousDomain is a naive reference parser for stored documents. It validates nothing.
-func obviousDomain(t testing.TB, stored []byte) *config.Domain {
+func obviousDomain(t testing.TB, stored []byte) *config.API {
 	t.Helper()
 	type extension[P any] struct {
 		Key        string   `json:"key"`
@@ -138,9 +138,9 @@ func obviousDomain(t testing.TB, stored []byte) *config.Domain {
 		base = u.EscapedPath()
 	}
 	base = strings.TrimRight(base, "/")
-	d := &config.Domain{Key: cmp.Or(ext.Key, strings.TrimPrefix(base, "/")), Name: cmp.Or(ext.Name, swagger.Info.Title)}
+	d := &config.API{Key: cmp.Or(ext.Key, strings.TrimPrefix(base, "/")), Name: cmp.Or(ext.Name, swagger.Info.Title)}
 	pl := ext.Plugins
-	d.Plugins = config.DomainPlugins{HTTPProxy: pl.HTTPProxy, IPACL: pl.IPACL, Maintenance: pl.Maintenance, HMAC: pl.HMAC, JWT: pl.JWT, APIKey: pl.APIKey, UsageQuota: lowerBy(pl.UsageQuota), CORS: (*config.CORS)(pl.CORS), URIRewrite: pl.URIRewrite, Errors: pl.Errors, ForwardAuth: pl.ForwardAuth, Validate: pl.Validate, Concurrency: lowerLimits(pl.Concurrency)}
+	d.Plugins = config.APIPlugins{HTTPProxy: pl.HTTPProxy, IPACL: pl.IPACL, Maintenance: pl.Maintenance, HMAC: pl.HMAC, JWT: pl.JWT, APIKey: pl.APIKey, UsageQuota: lowerBy(pl.UsageQuota), CORS: (*config.CORS)(pl.CORS), URIRewrite: pl.URIRewrite, Errors: pl.Errors, ForwardAuth: pl.ForwardAuth, Validate: pl.Validate, Concurrency: lowerLimits(pl.Concurrency)}
 	switch {
 	case ext.Backend == "":
 	case pl.HTTPProxy != nil:
@@ -392,7 +392,7 @@ func checkSecrets(t testing.TB, doc *reader.Document) {
 	export := Export(doc.JSON, false)
 	again, err := Parse(export, reader.Options{New: true})
 	var want []string // path suffixes of the secrets
-	plugins := doc.Domain.Plugins
+	plugins := doc.API.Plugins
 	if plugins.HMAC != nil || plugins.JWT != nil {
 		want = append(want, ".secretKey")
 	}
@@ -400,7 +400,7 @@ func checkSecrets(t testing.TB, doc *reader.Document) {
 		want = append(want, ".clientCertificate.key")
 	}
 	if want == nil {
-		if err != nil || !reflect.DeepEqual(again.Domain, doc.Domain) {
+		if err != nil || !reflect.DeepEqual(again.API, doc.API) {
 			t.Fatalf("export without secrets of an API that has none: %v", err)
 		}
 		return
@@ -662,11 +662,11 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			t.Fatalf("the clone request was rejected: %v", err)
 		}
-		if clone.Domain.PublicURLs != nil {
+		if clone.API.PublicURLs != nil {
 			t.Fatal("the clone has public URLs")
 		}
-		clone.Domain.Key, clone.Domain.Name, clone.Domain.PublicURLs = doc.Domain.Key, doc.Domain.Name, doc.Domain.PublicURLs
-		if !reflect.DeepEqual(clone.Domain, doc.Domain) {
+		clone.API.Key, clone.API.Name, clone.API.PublicURLs = doc.API.Key, doc.API.Name, doc.API.PublicURLs
+		if !reflect.DeepEqual(clone.API, doc.API) {
 			t.Fatal("the clone is a different API")
 		}
 	})

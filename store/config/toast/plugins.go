@@ -15,39 +15,39 @@ import (
 // allowed at that level.
 type plugin struct {
 	name     string
-	domain   func(*object, *config.DomainPlugins)
+	api      func(*object, *config.APIPlugins)
 	endpoint func(*object, *config.EndpointPlugins)
 }
 
 var plugins = []plugin{
 	{config.PluginHTTPProxy,
-		func(o *object, d *config.DomainPlugins) { d.HTTPProxy = readHTTPProxy(o, nil) },
+		func(o *object, d *config.APIPlugins) { d.HTTPProxy = readHTTPProxy(o, nil) },
 		func(o *object, e *config.EndpointPlugins) { e.HTTPProxy = readEndpointProxy(o) }},
-	{config.PluginIPACL, func(o *object, d *config.DomainPlugins) { d.IPACL = readIPACL(o) }, nil},
-	{config.PluginMaintenance, func(o *object, d *config.DomainPlugins) { d.Maintenance = readMaintenance(o) }, nil},
-	{config.PluginHMAC, func(o *object, d *config.DomainPlugins) { d.HMAC = readHMAC(o) }, nil},
-	{config.PluginJWT, func(o *object, d *config.DomainPlugins) { d.JWT = readJWT(o) }, nil},
-	{config.PluginUsageQuota, func(o *object, d *config.DomainPlugins) { d.UsageQuota = readUsageQuota(o) }, nil},
-	{config.PluginCORS, func(o *object, d *config.DomainPlugins) { d.CORS = readCORS(o) }, nil},
+	{config.PluginIPACL, func(o *object, d *config.APIPlugins) { d.IPACL = readIPACL(o) }, nil},
+	{config.PluginMaintenance, func(o *object, d *config.APIPlugins) { d.Maintenance = readMaintenance(o) }, nil},
+	{config.PluginHMAC, func(o *object, d *config.APIPlugins) { d.HMAC = readHMAC(o) }, nil},
+	{config.PluginJWT, func(o *object, d *config.APIPlugins) { d.JWT = readJWT(o) }, nil},
+	{config.PluginUsageQuota, func(o *object, d *config.APIPlugins) { d.UsageQuota = readUsageQuota(o) }, nil},
+	{config.PluginCORS, func(o *object, d *config.APIPlugins) { d.CORS = readCORS(o) }, nil},
 	{config.PluginEndpointUsageQuota, nil, func(o *object, e *config.EndpointPlugins) { e.UsageQuota = readUsageQuota(o) }},
-	{config.PluginAPIKey, func(o *object, d *config.DomainPlugins) { d.APIKey = readAPIKey(o) }, nil},
+	{config.PluginAPIKey, func(o *object, d *config.APIPlugins) { d.APIKey = readAPIKey(o) }, nil},
 	{config.PluginUsageCost, nil, func(o *object, e *config.EndpointPlugins) { e.UsageCost = readUsageCost(o) }},
 	{config.PluginPreAPI, nil, func(o *object, e *config.EndpointPlugins) { e.PreAPI = readPreAPI(o) }},
 	{config.PluginURIRewrite,
-		func(o *object, d *config.DomainPlugins) { d.URIRewrite = readURIRewrite(o) },
+		func(o *object, d *config.APIPlugins) { d.URIRewrite = readURIRewrite(o) },
 		func(o *object, e *config.EndpointPlugins) { e.URIRewrite = readURIRewrite(o) }},
 	{config.PluginHeader, nil, func(o *object, e *config.EndpointPlugins) { e.Header = readHeader(o) }},
 	{config.PluginMock, nil, func(o *object, e *config.EndpointPlugins) { e.Mock = readMock(o) }},
 	{config.PluginForwardAuth,
-		func(o *object, d *config.DomainPlugins) { d.ForwardAuth = readForwardAuth(o) },
+		func(o *object, d *config.APIPlugins) { d.ForwardAuth = readForwardAuth(o) },
 		func(o *object, e *config.EndpointPlugins) { e.ForwardAuth = readForwardAuth(o) }},
 	{config.PluginValidate,
-		func(o *object, d *config.DomainPlugins) { d.Validate = readValidate(o) },
+		func(o *object, d *config.APIPlugins) { d.Validate = readValidate(o) },
 		func(o *object, e *config.EndpointPlugins) { e.Validate = readValidate(o) }},
 	{config.PluginConcurrency,
-		func(o *object, d *config.DomainPlugins) { d.Concurrency = readConcurrency(o) },
+		func(o *object, d *config.APIPlugins) { d.Concurrency = readConcurrency(o) },
 		func(o *object, e *config.EndpointPlugins) { e.Concurrency = readConcurrency(o) }},
-	{config.PluginErrors, func(o *object, d *config.DomainPlugins) { d.Errors = readErrors(o) }, nil},
+	{config.PluginErrors, func(o *object, d *config.APIPlugins) { d.Errors = readErrors(o) }, nil},
 }
 
 // formerPlugins were dropped from the TOAST gateway, but still appear in documents that its older versions
@@ -107,9 +107,9 @@ func (p *parser) pluginFields(ext *object) (v source.Value, list []source.Field,
 
 // plugin reads one plugin, either for an API (in which case e is nil) or for an endpoint (in which case d is
 // nil). A plugin at the wrong level is still read, so that all of its problems are reported at once.
-func (p *parser) plugin(m source.Field, d *config.DomainPlugins, e *config.EndpointPlugins) {
+func (p *parser) plugin(m source.Field, d *config.APIPlugins, e *config.EndpointPlugins) {
 	here := func(pl plugin) bool {
-		return d != nil && pl.domain != nil || e != nil && pl.endpoint != nil
+		return d != nil && pl.api != nil || e != nil && pl.endpoint != nil
 	}
 	i := slices.IndexFunc(plugins, func(pl plugin) bool { return pl.name == m.Key })
 	if i < 0 && slices.Contains(formerPlugins, m.Key) {
@@ -133,12 +133,12 @@ func (p *parser) plugin(m source.Field, d *config.DomainPlugins, e *config.Endpo
 		return
 	}
 	switch {
-	case d != nil && pl.domain != nil:
-		pl.domain(o, d)
+	case d != nil && pl.api != nil:
+		pl.api(o, d)
 	case e != nil && pl.endpoint != nil:
 		pl.endpoint(o, e)
-	case pl.domain != nil:
-		pl.domain(o, &config.DomainPlugins{})
+	case pl.api != nil:
+		pl.api(o, &config.APIPlugins{})
 	default:
 		pl.endpoint(o, &config.EndpointPlugins{})
 	}
@@ -176,9 +176,9 @@ func (p *parser) endpointPlugins(operation *object, e *config.EndpointPlugins) {
 	}
 }
 
-// domainPlugins reads the API-level plugins and determines the backend, given the base path b. It returns the
+// apiPlugins reads the API-level plugins and determines the backend, given the base path b. It returns the
 // HTTP_PROXY value, which is zero if the document has none.
-func (p *parser) domainPlugins(root, ext *object, d *config.DomainPlugins, b base) (proxy source.Value) {
+func (p *parser) apiPlugins(root, ext *object, d *config.APIPlugins, b base) (proxy source.Value) {
 	into := root.in
 	seen := map[string]source.Value{}
 	if ext != nil {
@@ -388,7 +388,7 @@ func (o *object) errorBody(name string) json.RawMessage {
 
 // checkErrors rejects status 401 on an API without authentication, because the response could not include a
 // challenge (RFC 9110, 15.5.2).
-func (p *parser) checkErrors(errors source.Value, d *config.DomainPlugins) {
+func (p *parser) checkErrors(errors source.Value, d *config.APIPlugins) {
 	if d.Errors == nil || d.APIKey != nil || d.HMAC != nil || d.JWT != nil {
 		return
 	}

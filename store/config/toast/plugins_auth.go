@@ -216,7 +216,7 @@ const fieldSecurity = "security"
 const securityOfDocument = "document"
 
 // readSecurity reads the top-level security requirements if the extension enables them.
-func (p *parser) readSecurity(root, ext *object, plugins *config.DomainPlugins) {
+func (p *parser) readSecurity(root, ext *object, plugins *config.APIPlugins) {
 	if ext == nil {
 		return
 	}

@@ -93,7 +93,7 @@ func readRetries(o *object, p *config.HTTPProxy) {
 
 // warnUnusedTLS warns about TLS settings if no backend uses https. The in argument is the API-level HTTP_PROXY,
 // or the zero value.
-func (p *parser) warnUnusedTLS(d *config.Domain, in source.Value) {
+func (p *parser) warnUnusedTLS(d *config.API, in source.Value) {
 	if in.Raw == "" || in.Kind() != source.KindObject || d.Plugins.HTTPProxy == nil || reader.UsesTLS(d) {
 		return
 	}

@@ -235,7 +235,7 @@ type costAt struct {
 }
 
 // checkQuotas runs the checks that involve more than one plugin.
-func (p *parser) checkQuotas(d *config.Domain) {
+func (p *parser) checkQuotas(d *config.API) {
 	for _, r := range p.required {
 		if has := r.plugin == config.PluginJWT && d.Plugins.JWT != nil || r.plugin == config.PluginAPIKey && d.Plugins.APIKey != nil; !has {
 			p.Fail(r.at, "needs the %s plugin: %s", r.plugin, r.why)

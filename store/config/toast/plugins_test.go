@@ -191,7 +191,7 @@ func TestJWTNeeds(t *testing.T) {
 	for object, want := range map[string]int64{
 		`{"secretKey":"s"}`: 0, `{"issuer":"https://idp.example"}`: 60, `{"issuer":"https://idp.example","clockSkew":0}`: 0, `{"issuer":"https://idp.example","clockSkew":5}`: 5,
 	} {
-		if doc, err := parseJWT(object, ""); err != nil || doc.Domain.Plugins.JWT.ClockSkew != want {
+		if doc, err := parseJWT(object, ""); err != nil || doc.API.Plugins.JWT.ClockSkew != want {
 			t.Errorf("%s: %v, %v, want a clockSkew of %d", object, doc, err, want)
 		}
 	}

@@ -17,7 +17,7 @@ func isProduct(o *object) bool {
 }
 
 // product reads a product file.
-func (p *parser) product(o, ext *object, d *config.Domain) {
+func (p *parser) product(o, ext *object, d *config.API) {
 	p.Needs = max(p.Needs, productSince)
 	f := &config.Product{}
 	d.Product = f

@@ -107,14 +107,14 @@ func TestPublicKey(t *testing.T) {
 		{"", "", []string{long + "2"}, strings.Repeat("a", 55) + "-218880e5"},
 	} {
 		doc := mustParse(t, document+tc.more+"}", reader.Options{New: true, Key: tc.key, PublicURLs: tc.given, Backend: "http://b"})
-		if doc.Domain.Key != tc.want {
-			t.Errorf("%q, %s, %q: the key is %s, want %s", tc.more, tc.key, tc.given, doc.Domain.Key, tc.want)
+		if doc.API.Key != tc.want {
+			t.Errorf("%q, %s, %q: the key is %s, want %s", tc.more, tc.key, tc.given, doc.API.Key, tc.want)
 		}
-		if tc.given != nil && doc.Domain.Plugins.HTTPProxy.URL != "http://b/v1" {
-			t.Errorf("%q: the backend is %s", tc.given, doc.Domain.Plugins.HTTPProxy.URL)
+		if tc.given != nil && doc.API.Plugins.HTTPProxy.URL != "http://b/v1" {
+			t.Errorf("%q: the backend is %s", tc.given, doc.API.Plugins.HTTPProxy.URL)
 		}
-		if isPublic := doc.Domain.PublicURLs != nil; isPublic != (doc.Needs == publicSince) || !slices.Equal(doc.Draft().PublicURLs, doc.Domain.PublicURLStrings()) {
-			t.Errorf("%q: public URLs %v need rules %d", tc.given, doc.Domain.PublicURLs, doc.Needs)
+		if isPublic := doc.API.PublicURLs != nil; isPublic != (doc.Needs == publicSince) || !slices.Equal(doc.Draft().PublicURLs, doc.API.PublicURLStrings()) {
+			t.Errorf("%q: public URLs %v need rules %d", tc.given, doc.API.PublicURLs, doc.Needs)
 		}
 	}
 }
@@ -145,7 +145,7 @@ func TestOwnPublicURLs(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), "--public-url") {
 				t.Errorf("%s: %v", document, err)
 			}
-		} else if err != nil || strings.Join(doc.Domain.PublicURLStrings(), " ") != want {
+		} else if err != nil || strings.Join(doc.API.PublicURLStrings(), " ") != want {
 			t.Errorf("%s: %v; want %s", document, err, want)
 		}
 	}
@@ -171,7 +171,7 @@ func TestPublicBackend(t *testing.T) {
 	} {
 		opts := reader.Options{New: true, Backend: tc.given}
 		doc := mustParse(t, document(tc.own), opts)
-		if got := doc.Domain.Plugins.HTTPProxy.URL; got != tc.want {
+		if got := doc.API.Plugins.HTTPProxy.URL; got != tc.want {
 			t.Errorf("%s, %s: %s, want %s", tc.own, tc.given, got, tc.want)
 		}
 		checkRoundTrip(t, []byte(document(tc.own)), opts, doc)
@@ -180,7 +180,7 @@ func TestPublicBackend(t *testing.T) {
 			t.Fatal(err)
 		}
 		clone := mustParse(t, string(renamed), reader.Options{})
-		if clone.Domain.PublicURLs != nil || !reflect.DeepEqual(clone.Domain.Plugins, doc.Domain.Plugins) {
+		if clone.API.PublicURLs != nil || !reflect.DeepEqual(clone.API.Plugins, doc.API.Plugins) {
 			t.Errorf("%s, %s: the clone is %s", tc.own, tc.given, renamed)
 		}
 	}
@@ -205,7 +205,7 @@ func TestPublicBackendOfEndpoint(t *testing.T) {
 			}
 		}
 		doc := mustParse(t, document, opts)
-		if got := doc.Domain.Endpoints[0].Plugins.HTTPProxy.URL; got != tc.want {
+		if got := doc.API.Endpoints[0].Plugins.HTTPProxy.URL; got != tc.want {
 			t.Errorf("%+v: %s", tc, got)
 		}
 		checkRoundTrip(t, []byte(document), opts, doc)

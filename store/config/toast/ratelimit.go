@@ -23,7 +23,7 @@ func isLimits(o *object) bool {
 }
 
 // rateLimitConfig reads a rate limit configuration.
-func (p *parser) rateLimitConfig(o, ext *object, d *config.Domain) {
+func (p *parser) rateLimitConfig(o, ext *object, d *config.API) {
 	p.Needs = max(p.Needs, 4)
 	const want = "the domain that clients of the rate limit service send"
 	v, ok := o.need("domain", want)

@@ -46,8 +46,8 @@ func TestReferenceLimits(t *testing.T) {
 
 func checkRoundTripOfLimits(t *testing.T, name string, doc *reader.Document) {
 	t.Helper()
-	if doc.Domain.Limits == nil || doc.Needs != 4 || doc.Domain.Key != config.LimitsKey(doc.Domain.Limits.Domain) {
-		t.Errorf("%s: %+v", name, doc.Domain)
+	if doc.API.Limits == nil || doc.Needs != 4 || doc.API.Key != config.LimitsKey(doc.API.Limits.Domain) {
+		t.Errorf("%s: %+v", name, doc.API)
 	}
 	again, err := Parse(doc.JSON, reader.Options{})
 	if err != nil || string(again.JSON) != string(doc.JSON) {
@@ -86,7 +86,7 @@ descriptors:
 			key, value, _ := strings.Cut(entry, "=")
 			entries = append(entries, [2]string{key, value})
 		}
-		found, values := doc.Domain.Limits.Find(entries, nil)
+		found, values := doc.API.Limits.Find(entries, nil)
 		if found != nil {
 			limit = found.Limit.Max
 		}
@@ -128,7 +128,7 @@ descriptors:
 		want    uint32
 	}{{[][2]string{free, user}, 5}, {[][2]string{user, free}, 5}, {[][2]string{user}, 6}, {[][2]string{user, pro}, 0}, {[][2]string{free}, 0}} {
 		got := uint32(0)
-		if found, ordered := doc.Domain.Limits.FindBucket(tc.entries); found != nil {
+		if found, ordered := doc.API.Limits.FindBucket(tc.entries); found != nil {
 			got = found.Limit.Max
 			if len(ordered) != len(tc.entries) {
 				t.Errorf("%v: ordered %v", tc.entries, ordered)

@@ -139,7 +139,7 @@ x-toastcloud-apigw:
     USAGE_QUOTA: {usageQuotaBeans: [{maxUsageQuota: 0100, resetTimeSeconds: 060}]}
 `
 	doc := mustParse(t, document, reader.Options{})
-	if c := doc.Domain.AllLimits()[0]; c.Max != 100 || c.ResetSeconds != 60 {
+	if c := doc.API.AllLimits()[0]; c.Max != 100 || c.ResetSeconds != 60 {
 		t.Errorf("the quota is %d requests in %d s, want 100 in 60", c.Max, c.ResetSeconds)
 	}
 	for _, export := range [][]byte{Export(doc.JSON, true), ExportYAML(doc.JSON, true)} {

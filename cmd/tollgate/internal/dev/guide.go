@@ -78,25 +78,25 @@ func (p *publisher) closing() string {
 // for a node's URL. If it finds no such request, the second result explains the rejection.
 func (p *publisher) example(ctx context.Context, text []byte, opts reader.Options, key string) (command, why string) {
 	doc, err := formats.Parse(text, opts)
-	if err != nil || len(doc.Domain.Endpoints) == 0 {
+	if err != nil || len(doc.API.Endpoints) == 0 {
 		return "curl URL/" + key, ""
 	}
-	endpoints := doc.Domain.Endpoints
+	endpoints := doc.API.Endpoints
 	slices.SortStableFunc(endpoints, func(a, b config.Endpoint) int { return effort(a) - effort(b) })
 	header := http.Header{}
 	curl := "curl "
-	if plugin := doc.Domain.Plugins.HMAC; plugin != nil { // each request needs a fresh signature
+	if plugin := doc.API.Plugins.HMAC; plugin != nil { // each request needs a fresh signature
 		return p.Program + " sign --secret-key " + quoted(plugin.SecretKey) + " --curl " +
 			endpoints[0].Method + " " + quoted("URL/"+key+concrete(endpoints[0].Pattern)) + " | sh", ""
 	}
-	if plugin := doc.Domain.Plugins.JWT; plugin != nil {
+	if plugin := doc.API.Plugins.JWT; plugin != nil {
 		token := "YOUR-TOKEN"
 		if plugin.SecretKey != "" {
 			token = "$(" + p.token(plugin, &endpoints[0]) + ")"
 		}
 		return "curl " + credentials(plugin.From, token) + " " + quoted("URL/"+key+concrete(endpoints[0].Pattern)), ""
 	}
-	if plugin := doc.Domain.Plugins.APIKey; plugin != nil {
+	if plugin := doc.API.Plugins.APIKey; plugin != nil {
 		name := cmp.Or(plugin.Header, config.DefaultAPIKeyHeader)
 		if secret, err := p.apiKey(ctx, key, exampleConsumer); err == nil {
 			header.Set(name, secret)
@@ -195,7 +195,7 @@ func (p *publisher) rejection(ctx context.Context, method, path string, header h
 			return f.Reason
 		}
 	}
-	if e.Domain != nil && p.native.get(e.Domain.Key) != nil && nativeReasons[e.Response.ResultCode] != "" {
+	if e.API != nil && p.native.get(e.API.Key) != nil && nativeReasons[e.Response.ResultCode] != "" {
 		return nativeReasons[e.Response.ResultCode]
 	}
 	return reasons[e.Response.ResultCode]

@@ -36,7 +36,7 @@ func (p *publisher) nativeGuide(ctx context.Context, entries []checked) string {
 		if i == 0 {
 			b.WriteString("\nSend a request:\n")
 		}
-		command, why := p.nativeExample(ctx, e.domain, exclusiveSeller(entries, e.Name))
+		command, why := p.nativeExample(ctx, e.api, exclusiveSeller(entries, e.Name))
 		b.WriteString("\n" + p.atEachNode(command))
 		if why != "" {
 			fmt.Fprintf(&b, "\nThe gateway rejects this request: %s\n", why)
@@ -48,7 +48,7 @@ func (p *publisher) nativeGuide(ctx context.Context, entries []checked) string {
 // exclusiveSeller returns a product that keeps an API from having its own consumers, or "".
 func exclusiveSeller(entries []checked, api string) string {
 	for _, e := range entries {
-		if p := e.domain.Product; p != nil && p.Exclusive && p.Takes(api) {
+		if p := e.api.Product; p != nil && p.Exclusive && p.Takes(api) {
 			return e.Name
 		}
 	}
@@ -58,18 +58,18 @@ func exclusiveSeller(entries []checked, api string) string {
 // overview lists the APIs and products with their limits.
 func overview(entries []checked) string {
 	var b strings.Builder
-	domains := make([]*config.Domain, len(entries))
+	domains := make([]*config.API, len(entries))
 	for i, e := range entries {
-		domains[i] = e.domain
+		domains[i] = e.api
 	}
 	units := new(currency.Index).With(domains, nil)
 	for _, e := range entries {
 		if e.Product {
 			fmt.Fprintf(&b, "  product %s\n", e.Name)
 		} else {
-			fmt.Fprintf(&b, "  API %s at %s\n", e.Name, cmp.Or(strings.Join(e.domain.PublicURLStrings(), ", "), "/"+e.Name))
+			fmt.Fprintf(&b, "  API %s at %s\n", e.Name, cmp.Or(strings.Join(e.api.PublicURLStrings(), ", "), "/"+e.Name))
 		}
-		for _, l := range e.domain.AllLimits() {
+		for _, l := range e.api.AllLimits() {
 			key := "limits"
 			if l.InFlight {
 				key = "concurrency"
@@ -79,7 +79,7 @@ func overview(entries []checked) string {
 			} else if l.Endpoint != "" {
 				key = "route " + printable(l.Endpoint) + ", " + key
 			}
-			fmt.Fprintf(&b, "    %s: %s\n", key, printable(units.OfLimit(e.domain.Key, &l).SpellLimit(&l, l.Max)))
+			fmt.Fprintf(&b, "    %s: %s\n", key, printable(units.OfLimit(e.api.Key, &l).SpellLimit(&l, l.Max)))
 		}
 	}
 	return b.String()
@@ -93,7 +93,7 @@ type sample struct {
 }
 
 // sampleOf returns a request for a route, preferring a URL that needs no Host header.
-func sampleOf(d *config.Domain, e *config.Endpoint) sample {
+func sampleOf(d *config.API, e *config.Endpoint) sample {
 	s, base := sample{method: cmp.Or(e.Method, http.MethodGet)}, "/"+d.Key
 	if d.OnlyPublicURLs && len(d.PublicURLs) > 0 {
 		u := d.PublicURLs[max(0, slices.IndexFunc(d.PublicURLs, func(u config.PublicURL) bool { return u.Host == "" }))]
@@ -126,7 +126,7 @@ func (s sample) url() string {
 }
 
 // nativeExample is like example, but for a native API. If product is set, the example's consumer belongs to it.
-func (p *publisher) nativeExample(ctx context.Context, d *config.Domain, product string) (command, why string) {
+func (p *publisher) nativeExample(ctx context.Context, d *config.API, product string) (command, why string) {
 	routes := slices.DeleteFunc(slices.Clone(d.Endpoints), func(e config.Endpoint) bool { return e.Closed })
 	if len(routes) == 0 {
 		return sampleOf(d, &config.Endpoint{}).curl(""), nativeReasons[40401]

@@ -92,8 +92,8 @@ func (s *session) assemble(file overlay.File) *assembled {
 // checked is a valid entry of a native file.
 type checked struct {
 	assembly.Entry
-	opts   reader.Options
-	domain *config.Domain
+	opts reader.Options
+	api  *config.API
 }
 
 // check parses all entries of a native file. It returns the problems that would keep any from being deployed.
@@ -116,7 +116,7 @@ func (p *publisher) check(file *assembled) (entries []checked, problems overlay.
 			problems = append(problems, e.Locate(found)...)
 			continue
 		}
-		entries, docs = append(entries, checked{e, opts, doc.Domain}), append(docs, doc)
+		entries, docs = append(entries, checked{e, opts, doc.API}), append(docs, doc)
 	}
 	for i, report := range new(currency.Index).Check(docs, nil, nil) {
 		problems = append(problems, entries[i].Locate(report.Problems)...)
@@ -178,7 +178,7 @@ func (p *publisher) changes(entries []checked) (changes []rollout.Change) {
 		gone = append(gone, p.key)
 	}
 	for _, e := range entries {
-		changes = append(changes, rollout.Change{Key: e.Name, URLs: e.domain.PublicURLStrings(), OnlyURLs: e.domain.OnlyPublicURLs, Product: e.Product, Native: true})
+		changes = append(changes, rollout.Change{Key: e.Name, URLs: e.api.PublicURLStrings(), OnlyURLs: e.api.OnlyPublicURLs, Product: e.Product, Native: true})
 		gone = slices.DeleteFunc(gone, func(key string) bool { return key == e.Name })
 	}
 	for _, key := range gone {
@@ -192,7 +192,7 @@ func (p *publisher) deploy(ctx context.Context, e checked) error {
 	if err != nil {
 		return err
 	}
-	p.native.set(e.Name, e.domain)
+	p.native.set(e.Name, e.api)
 	p.out.printf("%s", lines("warning: ", e.Locate(saved.Warnings)))
 	return nil
 }
@@ -201,15 +201,15 @@ func (p *publisher) deploy(ctx context.Context, e checked) error {
 // described in the file's terms. It is safe for concurrent use.
 type nativeAPIs struct {
 	mu    sync.Mutex
-	byKey map[string]*config.Domain
+	byKey map[string]*config.API
 }
 
 // set records a deploy, or forgets the key if d is nil.
-func (n *nativeAPIs) set(key string, d *config.Domain) {
+func (n *nativeAPIs) set(key string, d *config.API) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.byKey == nil {
-		n.byKey = map[string]*config.Domain{}
+		n.byKey = map[string]*config.API{}
 	}
 	n.byKey[key] = d
 	if d == nil {
@@ -217,7 +217,7 @@ func (n *nativeAPIs) set(key string, d *config.Domain) {
 	}
 }
 
-func (n *nativeAPIs) get(key string) *config.Domain {
+func (n *nativeAPIs) get(key string) *config.API {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.byKey[key]

@@ -103,7 +103,7 @@ func (p *publisher) publishDemo(ctx context.Context) error {
 // not have reached the conflict check.
 func (p *publisher) isMoved(ctx context.Context, text []byte, opts reader.Options) bool {
 	doc, err := formats.Parse(text, opts)
-	if err != nil || p.key == "" || doc.Domain.Key == p.key {
+	if err != nil || p.key == "" || doc.API.Key == p.key {
 		return false
 	}
 	var list []catalog.Summary
@@ -111,8 +111,8 @@ func (p *publisher) isMoved(ctx context.Context, text []byte, opts reader.Option
 		return false
 	}
 	return !slices.ContainsFunc(list, func(other catalog.Summary) bool {
-		return other.Key != p.key && other.Key != doc.Domain.Key && other.DeployedRevision != nil && slices.ContainsFunc(other.PublicURLs, func(u string) bool {
-			return slices.ContainsFunc(doc.Domain.PublicURLs, func(own config.PublicURL) bool { return config.LocationOf(u) == config.LocationOf(own.String()) })
+		return other.Key != p.key && other.Key != doc.API.Key && other.DeployedRevision != nil && slices.ContainsFunc(other.PublicURLs, func(u string) bool {
+			return slices.ContainsFunc(doc.API.PublicURLs, func(own config.PublicURL) bool { return config.LocationOf(u) == config.LocationOf(own.String()) })
 		})
 	})
 }

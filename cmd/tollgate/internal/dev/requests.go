@@ -28,7 +28,7 @@ type entry struct {
 	Time       time.Time `json:"time"`
 	Method     string    `json:"method"`
 	Path       string    `json:"path"`
-	Domain     string    `json:"domain"`
+	API        string    `json:"domain"`
 	Status     int       `json:"status"`
 	ResultCode int       `json:"resultCode"`
 	Plugin     string    `json:"plugin"`
@@ -39,7 +39,7 @@ type entry struct {
 	QuotaLevel string    `json:"quotaLevel"`
 
 	// api and product are set if they come from a native file.
-	api, product *config.Domain
+	api, product *config.API
 }
 
 // Write implements io.Writer for a stream of JSON lines.
@@ -56,7 +56,7 @@ func (r *requests) Write(text []byte) (int, error) {
 		if err := json.Unmarshal(line, &e); err != nil {
 			return len(text), err
 		}
-		e.api, e.product = r.native.get(e.Domain), r.native.get(e.Product)
+		e.api, e.product = r.native.get(e.API), r.native.get(e.Product)
 		lines.WriteString(e.Time.Local().Format("15:04:05  "))
 		if r.many {
 			lines.WriteString(r.node + "  ")
@@ -213,7 +213,7 @@ func (e entry) exceeded(concurrency bool) string {
 	}
 	var limits []string
 	if of != nil {
-		units := new(currency.Index).With([]*config.Domain{of}, nil)
+		units := new(currency.Index).With([]*config.API{of}, nil)
 		for _, l := range of.AllLimits() {
 			if l.Endpoint == route && l.InFlight == concurrency && !l.Shadow && !l.Meter {
 				limits = append(limits, units.OfLimit(of.Key, &l).SpellLimit(&l, l.Max))

@@ -19,14 +19,14 @@ import (
 // through a real proxy, and compares the result with the model's. It trusts nothing else in the converter.
 
 // parse reads a generated file as a node would.
-func parse(text []byte) (*config.Domain, error) {
+func parse(text []byte) (*config.API, error) {
 	opts := node.ParseOptions()
 	opts.Advise, opts.Endpoints = false, nil
 	doc, err := formats.Parse(text, opts)
 	if err != nil {
 		return nil, err
 	}
-	return doc.Domain, nil
+	return doc.API, nil
 }
 
 // guard is what a request must bring.
@@ -40,7 +40,7 @@ func (p *policy) guard() guard {
 	return guard{p.APIKey != nil, p.JWT != nil, p.HTTPSOnly, p.AllowIPs != nil, p.DenyIPs != nil, p.Scope}
 }
 
-func guardOf(d *config.Domain, e *config.Endpoint) guard {
+func guardOf(d *config.API, e *config.Endpoint) guard {
 	g := guard{key: d.Plugins.APIKey != nil, token: d.Plugins.JWT != nil, https: d.HTTPSOnly}
 	if e.Access != nil {
 		required := len(e.Access.Ways) > 0 && !e.Access.Optional
@@ -65,7 +65,7 @@ type gateway struct {
 
 // newGateway notes what each endpoint requires, and publishes the APIs without those requirements, so that
 // probes get all the way through. It also removes the health checks, which would contact the backends.
-func newGateway(apis []*config.Domain) (*gateway, error) {
+func newGateway(apis []*config.API) (*gateway, error) {
 	g := &gateway{guards: map[[2]string]guard{}}
 	var deployments []proxy.Deployment
 	for _, d := range apis {
@@ -80,8 +80,8 @@ func newGateway(apis []*config.Domain) (*gateway, error) {
 				b.HealthCheck = nil
 			}
 		}
-		d.HTTPSOnly, d.Plugins = false, config.DomainPlugins{HTTPProxy: d.Plugins.HTTPProxy, URIRewrite: d.Plugins.URIRewrite}
-		deployments = append(deployments, proxy.Deployment{Domain: d})
+		d.HTTPSOnly, d.Plugins = false, config.APIPlugins{HTTPProxy: d.Plugins.HTTPProxy, URIRewrite: d.Plugins.URIRewrite}
+		deployments = append(deployments, proxy.Deployment{API: d})
 	}
 	var err error
 	if g.proxy, err = proxy.New(proxy.Config{Quota: struct{ proxy.Quota }{}, MetricsEndpoints: 1, Logger: slog.New(slog.DiscardHandler)}); err != nil {
@@ -114,7 +114,7 @@ func (g *gateway) disagrees(host, method, path string, want outcome) string {
 	pol := want.route.policy
 	id := config.Endpoint{Method: got.Endpoint.Method, Pattern: got.Endpoint.Pattern}
 	switch {
-	case g.guards[[2]string{got.Domain.Key, id.ID()}] != pol.guard():
+	case g.guards[[2]string{got.API.Key, id.ID()}] != pol.guard():
 		return "would need other credentials"
 	case pol.Respond != nil && (got.Response == nil || int64(got.Response.Status) != pol.Respond.Status):
 		return "would not be terminated"
@@ -138,7 +138,7 @@ func originOf(url string) string {
 }
 
 // check returns the locations at which the APIs disagree with the model.
-func (l *layout) check(apis []*config.Domain) (failed map[location]*closure, err error) {
+func (l *layout) check(apis []*config.API) (failed map[location]*closure, err error) {
 	g, err := newGateway(apis)
 	if g != nil {
 		defer g.close()

@@ -36,7 +36,7 @@ services:
 		if err != nil {
 			t.Fatal(err)
 		}
-		var apis []*config.Domain
+		var apis []*config.API
 		for _, d := range l.documents("customers", newReport()) {
 			text := nativeFile{APIs: map[string]*nativeAPI{d.name: d.api}}.text()
 			api, err := parse([]byte(strings.ReplaceAll(string(text), damage[0], damage[1])))

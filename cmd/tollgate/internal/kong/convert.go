@@ -91,7 +91,7 @@ func Convert(text []byte, opts Options) (*Result, error) {
 		}
 		rep, result := newReport(), &Result{Routes: len(f.routes)}
 		documents := l.documents(opts.Product, rep)
-		var apis []*config.Domain
+		var apis []*config.API
 		for _, d := range documents {
 			text := nativeFile{APIs: map[string]*nativeAPI{d.name: d.api}}.text()
 			if api, err := parse(text); err != nil {

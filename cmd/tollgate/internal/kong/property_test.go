@@ -230,7 +230,7 @@ func (onlyKim) Caller(_ string, key [sha256.Size]byte) (*catalog.Consumer, catal
 	if key != sha256.Sum256([]byte(kimsKey)) {
 		return nil, catalog.KeyUnknown
 	}
-	return &catalog.Consumer{Domain: "customers", ID: "kim"}, catalog.KeyAllowed
+	return &catalog.Consumer{Owner: "customers", ID: "kim"}, catalog.KeyAllowed
 }
 
 func (onlyKim) CallerByClaim(_, _, _, _ string) (*catalog.Consumer, catalog.KeyAccess) {
@@ -248,8 +248,8 @@ func parsed(t *testing.T, result *kong.Result) []proxy.Deployment {
 			if err != nil {
 				t.Fatalf("%v\n%s", err, f.Text)
 			}
-			deployments = append(deployments, proxy.Deployment{Domain: doc.Domain})
-			changes = append(changes, rollout.Change{Key: doc.Domain.Key, URLs: doc.Domain.PublicURLStrings(), OnlyURLs: doc.Domain.OnlyPublicURLs, Native: true})
+			deployments = append(deployments, proxy.Deployment{API: doc.API})
+			changes = append(changes, rollout.Change{Key: doc.API.Key, URLs: doc.API.PublicURLStrings(), OnlyURLs: doc.API.OnlyPublicURLs, Native: true})
 		}
 	}
 	if conflicts := slices.Concat(rollout.Conflicts(changes, nil)...); len(conflicts) > 0 {

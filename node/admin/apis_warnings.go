@@ -151,7 +151,7 @@ func (s *server) usageWarnings(r *request, ask *usageQuery, sums *usage.Sums) (l
 			"the %s of consumer %s changed from %q to %q within a window, and all units of that window are shown under %[4]q%s. A meter with a shorter window attributes usage more precisely",
 			c.Of, c.Consumer, c.From, c.To, others)})
 	}
-	if message := s.otherStatuses(r, ask.Domain, sums.Limits); message != "" {
+	if message := s.otherStatuses(r, ask.Owner, sums.Limits); message != "" {
 		list = append(list, api.UsageWarning{Code: api.UsageStatuses, Message: message})
 	}
 	if sums.Pending && ask.Running == nil {
@@ -164,7 +164,7 @@ func (s *server) usageWarnings(r *request, ask *usageQuery, sums *usage.Sums) (l
 // otherStatuses explains why the statuses of the summed limits may not be the ones to bill, or returns "". Records don't
 // store statuses, so it relies on the deployed limits.
 func (s *server) otherStatuses(r *request, key string, summed []quota.LimitName) string {
-	e, err := s.Control.Domain(r.Context(), key)
+	e, err := s.Control.API(r.Context(), key)
 	if err != nil {
 		return ""
 	}
@@ -198,7 +198,7 @@ func (s *server) misaligned(r *request, ask *usageQuery, sums *usage.Sums) *quot
 	}
 	names := sums.Limits
 	if len(names) == 0 {
-		if e, err := s.Control.Domain(r.Context(), ask.Domain); err == nil {
+		if e, err := s.Control.API(r.Context(), ask.Owner); err == nil {
 			for i := range e.Deployed.Limits {
 				if c := &e.Deployed.Limits[i]; c.IsRecorded() && ask.Window.Matches(c.Name()) {
 					names = append(names, c.Name())
@@ -230,8 +230,8 @@ func misalignedMessage(name quota.LimitName, ask *usageQuery) string {
 // For an API outside the token's scope, scopeWarnings warns instead.
 func (s *server) takenURLs(r *request, doc *reader.Document) (warnings []config.Problem) {
 	d := dialectOf(doc)
-	for _, u := range doc.Domain.Mounts() {
-		if key := s.Control.URLOwner(u.String()); key != "" && key != doc.Domain.Key && r.scope().Includes(key) {
+	for _, u := range doc.API.Mounts() {
+		if key := s.Control.URLOwner(u.String()); key != "" && key != doc.API.Key && r.scope().Includes(key) {
 			warnings = append(warnings, config.Problem{Path: d.urlsPath(),
 				Message: fmt.Sprintf("%s is a URL of the API %q; until that changes, this document cannot be deployed", u, key)})
 		}
@@ -242,7 +242,7 @@ func (s *server) takenURLs(r *request, doc *reader.Document) (warnings []config.
 // movedPaths warns if adding or removing public URLs changes the backend path for clients that address the API
 // by name. This can happen because an API with a public URL uses the base path from its spec.
 func (s *server) movedPaths(live catalog.Revision, doc *reader.Document) []config.Problem {
-	next := doc.Domain
+	next := doc.API
 	if doc.Native || live.Number == 0 || next.Limits != nil || (live.PublicURLs == nil) == (next.PublicURLs == nil) || len(next.Endpoints) == 0 {
 		return nil
 	}
@@ -250,7 +250,7 @@ func (s *server) movedPaths(live catalog.Revision, doc *reader.Document) []confi
 	if before == nil {
 		return nil
 	}
-	was, wasPath := splitURL(before.Domain.Plugins.HTTPProxy.Servers()[0].URL)
+	was, wasPath := splitURL(before.API.Plugins.HTTPProxy.Servers()[0].URL)
 	is, isPath := splitURL(next.Plugins.HTTPProxy.Servers()[0].URL)
 	if wasPath == isPath {
 		return nil

@@ -30,8 +30,8 @@ func (r *request) newSaved(key string, done Saved, deployed bool, warnings []con
 	return api.Saved{Key: key, Revision: done.Revision, Deployed: deployed, Warnings: warnings, Pending: done.Pending}
 }
 
-func (s *server) listDomains(r *request) (any, error) {
-	all, err := s.Control.Domains(r.Context())
+func (s *server) listAPIs(r *request) (any, error) {
+	all, err := s.Control.APIs(r.Context())
 	list := make([]catalog.Summary, 0, len(all))
 	for _, d := range all {
 		if d.Offer == nil && config.IsLimitsKey(d.Key) == r.query.is("ratelimit") {
@@ -41,20 +41,20 @@ func (s *server) listDomains(r *request) (any, error) {
 	return list, err
 }
 
-func (s *server) postDomain(r *request) (any, error) {
+func (s *server) postAPI(r *request) (any, error) {
 	return s.save(r, r.query["key"], r.query.is("replace"))
 }
 
-// putDomain saves a spec under the name in the URL. Unlike POST, it replaces an existing API without ?replace.
-func (s *server) putDomain(r *request) (any, error) {
-	key, err := r.domainKey()
+// putAPI saves a spec under the name in the URL. Unlike POST, it replaces an existing API without ?replace.
+func (s *server) putAPI(r *request) (any, error) {
+	key, err := r.apiName()
 	if err != nil {
 		return nil, err
 	}
 	return s.save(r, key, true)
 }
 
-func (s *server) getDomain(r *request) (any, error) {
+func (s *server) getAPI(r *request) (any, error) {
 	entry, err := s.entry(r)
 	if err != nil {
 		return nil, err
@@ -99,9 +99,9 @@ func storedDocument(key string, rev catalog.Revision) ([]byte, error) {
 	return doc, nil
 }
 
-// deleteDomain deletes an API. The caller must confirm the name, because the API's quotas are deleted too.
-func (s *server) deleteDomain(r *request) (any, error) {
-	key, err := r.domainKey()
+// deleteAPI deletes an API. The caller must confirm the name, because the API's quotas are deleted too.
+func (s *server) deleteAPI(r *request) (any, error) {
+	key, err := r.apiName()
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +110,7 @@ func (s *server) deleteDomain(r *request) (any, error) {
 	}
 	if r.query.is("dryRun") { // needs no confirmation
 		if err := s.Control.CheckDelete(r.Context(), key); err != nil {
-			return nil, noDomain(key, s.inUnitOf(r, key, err))
+			return nil, noSuchAPI(key, s.inUnitOf(r, key, err))
 		}
 		return api.Deleted{Key: key, Products: s.productsWith(r, key), Warnings: s.owedWarnings(r, key, "")}, nil
 	}
@@ -122,14 +122,14 @@ func (s *server) deleteDomain(r *request) (any, error) {
 		return nil, invalidInput("the delete request", []config.Problem{{Path: "?confirm", Message: message}})
 	}
 	warnings := s.owedWarnings(r, key, "")
-	if err := s.Control.DeleteDomain(r.Context(), key, r.cond); err != nil {
-		return nil, noDomain(key, s.inUnitOf(r, key, err))
+	if err := s.Control.DeleteAPI(r.Context(), key, r.cond); err != nil {
+		return nil, noSuchAPI(key, s.inUnitOf(r, key, err))
 	}
 	return api.Deleted{Key: key, Deleted: true, Products: s.productsWith(r, key), Warnings: warnings}, nil
 }
 
-func (s *server) deployDomain(r *request) (any, error) {
-	key, err := r.domainKey()
+func (s *server) deployAPI(r *request) (any, error) {
+	key, err := r.apiName()
 	if err != nil {
 		return nil, err
 	}
@@ -194,15 +194,15 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 		return nil, err
 	}
 	warnings := append(s.deployWarnings(r, entry, rev, doc), aboutUnits...)
-	done, err := s.Control.DeployDomain(r.Context(), key, revision, cond)
+	done, err := s.Control.DeployAPI(r.Context(), key, revision, cond)
 	err = r.scope().redactRejection(err)
 	switch {
 	case errors.Is(err, catalog.ErrNoRevision): // concurrent saves evicted the revision
 		return nil, noRevision(&entry, revision)
 	case err != nil && doc != nil:
-		return nil, noDomain(key, dialectOf(doc).rejection(err))
+		return nil, noSuchAPI(key, dialectOf(doc).rejection(err))
 	case err != nil:
-		return nil, noDomain(key, err)
+		return nil, noSuchAPI(key, err)
 	}
 	return r.newSaved(key, done, true, warnings), nil
 }
@@ -256,11 +256,11 @@ func (s *server) checkDeploy(doc *reader.Document, live catalog.Revision) error 
 			return invalidInput("the deploy request", problems)
 		}
 	}
-	if doc == nil || len(doc.Domain.Endpoints) > 0 || doc.Domain.Limits != nil || doc.Domain.Product != nil {
+	if doc == nil || len(doc.API.Endpoints) > 0 || doc.API.Limits != nil || doc.API.Product != nil {
 		return nil
 	}
 	if live.Number != 0 {
-		if now := s.reread(live); now != nil && len(now.Domain.Endpoints) == 0 {
+		if now := s.reread(live); now != nil && len(now.API.Endpoints) == 0 {
 			return nil
 		}
 	}
@@ -271,9 +271,9 @@ func (s *server) checkDeploy(doc *reader.Document, live catalog.Revision) error 
 	return invalidInput("the deploy request", merge(problems, doc.Warnings))
 }
 
-// cloneDomain copies an API's draft, including its secrets, to a new name.
-func (s *server) cloneDomain(r *request) (any, error) {
-	if _, err := r.domainKey(); err != nil {
+// cloneAPI copies an API's draft, including its secrets, to a new name.
+func (s *server) cloneAPI(r *request) (any, error) {
+	if _, err := r.apiName(); err != nil {
 		return nil, err
 	}
 	var key, name *string
@@ -323,7 +323,7 @@ func (s *server) cloneDomain(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	done, err := s.Control.PutDomain(r.Context(), doc, PutOptions{MustBeNew: true, Note: fmt.Sprintf("a copy of %s, revision %d", entry.Key, entry.Draft.Number)})
+	done, err := s.Control.PutAPI(r.Context(), doc, PutOptions{MustBeNew: true, Note: fmt.Sprintf("a copy of %s, revision %d", entry.Key, entry.Draft.Number)})
 	if err != nil {
 		return nil, dialectOf(doc).rejection(err)
 	}
@@ -341,12 +341,12 @@ func addProblems(problems []config.Problem, err error) ([]config.Problem, error)
 
 // entry looks up the API named in the path.
 func (s *server) entry(r *request) (catalog.Entry, error) {
-	key, err := r.domainKey()
+	key, err := r.apiName()
 	if err != nil {
 		return catalog.Entry{}, err
 	}
-	entry, err := s.Control.Domain(r.Context(), key)
-	return entry, noDomain(key, err)
+	entry, err := s.Control.API(r.Context(), key)
+	return entry, noSuchAPI(key, err)
 }
 
 // keyPattern matches a valid API name, and keyForm describes it in errors.
@@ -354,8 +354,8 @@ var keyPattern = regexp.MustCompile(`^[A-Za-z0-9._~-]{1,64}$`)
 
 const keyForm = "1 to 64 characters from A-Z a-z 0-9 . _ ~ -"
 
-// domainKey validates and returns the API name in the path.
-func (r *request) domainKey() (string, error) {
+// apiName validates and returns the API name in the path.
+func (r *request) apiName() (string, error) {
 	key := r.PathValue("key")
 	if !keyPattern.MatchString(key) || key == "." || key == ".." {
 		return "", rejection(http.StatusUnprocessableEntity, "invalid API name %q: must be %s", printable(key), keyForm)
@@ -363,7 +363,7 @@ func (r *request) domainKey() (string, error) {
 	return key, nil
 }
 
-func noDomain(key string, err error) error {
+func noSuchAPI(key string, err error) error {
 	if errors.Is(err, ErrNotFound) {
 		return notFound("no API is named %q", key)
 	}

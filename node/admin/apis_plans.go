@@ -96,7 +96,7 @@ func (im *importAttempt) planned(sum [sha256.Size]byte) *reader.Document {
 		return nil
 	}
 	if of.bound {
-		im.read(of.doc.Domain.Key)
+		im.read(of.doc.API.Key)
 		im.bound = true
 		if im.err != nil || im.entry.Draft.Serial != of.serial {
 			return nil

@@ -70,7 +70,7 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	key := doc.Domain.Key
+	key := doc.API.Key
 	d, dryRun := dialectOf(doc), r.query.is("dryRun")
 	if err := r.reachAll(outlineOf(doc)); err != nil {
 		return nil, err
@@ -87,7 +87,7 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 		// A TOAST document has both a title and a display name, and a converted one keeps only the latter.
 		switch had := formats.TitleOf(im.stored); {
 		case had == doc.Title:
-		case doc.Native != formats.IsNative(im.stored) && im.entry.Name == doc.Domain.Name:
+		case doc.Native != formats.IsNative(im.stored) && im.entry.Name == doc.API.Name:
 		case doc.Native:
 			return nil, rejection(http.StatusConflict, "%q already exists with the title %q, but the file has the title %q; to replace the existing one, use tollgate apply, tollgate import --replace or ?replace=true; to keep both, choose another name", key, printable(had), printable(doc.Title))
 		default:
@@ -145,7 +145,7 @@ func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
 	if cond.IsZero() && im.bound {
 		cond = asRead(&im.entry)
 	}
-	done, err := im.s.Control.PutDomain(r.Context(), doc, PutOptions{Deploy: deploy, If: cond, Note: r.query["note"], Files: im.files})
+	done, err := im.s.Control.PutAPI(r.Context(), doc, PutOptions{Deploy: deploy, If: cond, Note: r.query["note"], Files: im.files})
 	if err != nil {
 		return nil, d.rejection(r.scope().redactRejection(err))
 	}
@@ -166,7 +166,7 @@ func asRead(e *catalog.Entry) catalog.Precondition {
 // checkKind rejects a document that would replace an API with a product, or a product with an API.
 func (im *importAttempt) checkKind(doc *reader.Document) error {
 	had := &im.entry
-	if had.Key == "" || (had.Draft.Offer == nil) == (doc.Domain.Product == nil) {
+	if had.Key == "" || (had.Draft.Offer == nil) == (doc.API.Product == nil) {
 		return nil
 	}
 	is, other := "an API", "a product"
@@ -188,7 +188,7 @@ func (im *importAttempt) warnings(doc *reader.Document, counted func(quota.Limit
 	return slices.Concat(
 		costly,
 		lostSettings(doc, before),
-		im.s.liveDialect(im.r, doc).removedQuotas(doc.Domain.AllLimits(), counted, live, draft),
+		im.s.liveDialect(im.r, doc).removedQuotas(doc.API.AllLimits(), counted, live, draft),
 		lostURLs(doc, live, before),
 		im.s.movedPaths(live, doc),
 		im.s.regionWarnings(doc),
@@ -208,10 +208,10 @@ func (im *importAttempt) isLive(doc *reader.Document) (bool, error) {
 }
 
 func (im *importAttempt) respond(doc *reader.Document, done Saved, deployed bool, warnings []config.Problem) api.Saved {
-	response := im.r.newSaved(doc.Domain.Key, done, deployed, warnings)
-	response.Example, response.Product = formats.Example(doc), doc.Domain.Product != nil
-	response.Notes, response.PublicURLs = dialectOf(doc).notes(doc.Domain, im.known && im.entry.Key == ""), doc.Domain.PublicURLStrings()
-	response.OnlyPublicURLs = doc.Domain.OnlyPublicURLs
+	response := im.r.newSaved(doc.API.Key, done, deployed, warnings)
+	response.Example, response.Product = formats.Example(doc), doc.API.Product != nil
+	response.Notes, response.PublicURLs = dialectOf(doc).notes(doc.API, im.known && im.entry.Key == ""), doc.API.PublicURLStrings()
+	response.OnlyPublicURLs = doc.API.OnlyPublicURLs
 	return response
 }
 
@@ -222,7 +222,7 @@ func (im *importAttempt) compare(doc *reader.Document, into *api.Saved) error {
 		return err
 	}
 	e := im.entry
-	e.Key, e.Draft.Document, e.Draft.Size = doc.Domain.Key, doc.JSON, 0
+	e.Key, e.Draft.Document, e.Draft.Size = doc.API.Key, doc.JSON, 0
 	d, err := difference(e)
 	into.Unchanged, into.Diff = &unchanged, &d
 	return err
@@ -272,7 +272,7 @@ func (im *importAttempt) read(key string) {
 	}
 	im.known = true
 	if im.from == nil {
-		im.entry, im.err = im.s.Control.Domain(im.r.Context(), key)
+		im.entry, im.err = im.s.Control.API(im.r.Context(), key)
 	} else if im.r.scope().Includes(key) {
 		im.entry, _ = im.from.Entry(key)
 	}

@@ -25,7 +25,7 @@ func TestImportOptions(t *testing.T) {
 	want := mustParse(t, shop, opts)
 	run(t, []call{
 		{name: "all", do: "POST /v1/domains?" + query, body: shop, status: 200,
-			want:  `{"key":"other","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /other/x → http://10.0.0.9/x","notes":` + problemsJSON(toast.Notes(want.Domain)) + `}`,
+			want:  `{"key":"other","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /other/x → http://10.0.0.9/x","notes":` + problemsJSON(toast.Notes(want.API)) + `}`,
 			asked: fmt.Sprintf("domain other; put other {Deploy:false MustBeNew:false} %s", want.JSON)},
 		{name: "bad ones", do: "POST /v1/domains?key=a/b&scheme=ftp", body: shop, status: 422,
 			want: failed(42200, "the document was rejected: 2 problems",
@@ -34,7 +34,7 @@ func TestImportOptions(t *testing.T) {
 		{name: "key of a PUT", do: "PUT /v1/domains/shop?key=b", body: shop, status: 422,
 			want: failed(42200, "the query was rejected: 1 problem", "?key", "unknown parameter; this route accepts deploy, diff, dryRun, endpointServer, name, note, publicUrl, scheme")},
 	}, nil)
-	if d := want.Domain; d.Key != "other" || d.Name != "Other" || d.Schemes[0] != "https" || d.Plugins.HTTPProxy.URL != "http://10.0.0.9" {
+	if d := want.API; d.Key != "other" || d.Name != "Other" || d.Schemes[0] != "https" || d.Plugins.HTTPProxy.URL != "http://10.0.0.9" {
 		t.Errorf("%+v", d)
 	}
 }
@@ -166,7 +166,7 @@ func TestDeployDropsCounters(t *testing.T) {
 	live := func(cfg *Config) {
 		fake := cfg.Control.(*fakeControl)
 		fake.domains["shop"] = catalog.Entry{Key: "shop", Name: "Shop",
-			Draft:    catalog.Revision{Number: 4, Serial: 18, Document: doc.JSON, Limits: doc.Domain.AllLimits()},
+			Draft:    catalog.Revision{Number: 4, Serial: 18, Document: doc.JSON, Limits: doc.API.AllLimits()},
 			Deployed: catalog.Revision{Number: 3, Serial: 17, Document: []byte(shop), Limits: []quota.Limit{{Max: 9, ResetSeconds: 60}, {Endpoint: "GET /x", Max: 9, ResetSeconds: 60}, byIP, monthly}}}
 		fake.readings = []quota.Reading{{Limit: quota.Limit{Max: 9, ResetSeconds: 60}, Used: 3}, {Limit: quota.Limit{Endpoint: "GET /x", Max: 9, ResetSeconds: 60}},
 			{Limit: byIP, Callers: 7}, {Limit: monthly, Used: 2}}

@@ -270,14 +270,14 @@ func (a *app) apisCommand() *cobra.Command {
 		Short:   "List the APIs",
 		Args:    cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.DomainsPath}, showDomains)
+			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.DomainsPath}, showAPIs)
 		},
 	}
 	f.add(cmd)
 	return cmd
 }
 
-func showDomains(response []byte, out *bytes.Buffer) error {
+func showAPIs(response []byte, out *bytes.Buffer) error {
 	var list []catalog.Summary
 	if err := read(response, &list); err != nil {
 		return err

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Domain is the validated configuration of one API. It is read-only once a reader has returned it.
-type Domain struct {
+// API is the validated configuration of one API. It is read-only once a reader has returned it.
+type API struct {
 	// Key identifies the API. Unless OnlyPublicURLs is set, every node serves the API at /{key}.
 	Key string
 	// Name is used only for display.
@@ -43,7 +43,7 @@ type Domain struct {
 	// IsNative is true for the native format, whose APIs get the X-Consumer-Plan and X-Should-Retry headers.
 	IsNative bool `json:"-"`
 	// Plugins apply to every endpoint.
-	Plugins DomainPlugins
+	Plugins APIPlugins
 	// Endpoints is sorted by pattern, then method.
 	Endpoints []Endpoint
 	// Limits is set if this is a rate limit service configuration rather than an API. Of the fields above, only
@@ -112,8 +112,8 @@ func SplitEndpointID(id string) (method, pattern string) {
 // RouteID returns the name that identifies the endpoint in counters and usage records.
 func (e *Endpoint) RouteID() string { return cmp.Or(e.Route, e.ID()) }
 
-// DomainPlugins holds the API-level plugins. A nil plugin is not configured.
-type DomainPlugins struct {
+// APIPlugins holds the API-level plugins. A nil plugin is not configured.
+type APIPlugins struct {
 	HTTPProxy   *HTTPProxy
 	IPACL       *IPACL
 	Maintenance *Maintenance
@@ -272,7 +272,7 @@ var ErrorValues = []string{"code", "status", "message", "requestId", "retryAfter
 // Example returns a sample request and its destination, such as "GET /shop/items →
 // http://10.0.0.5:8080/v1/items", so that users can check the backend path after an import. It returns "" if no
 // endpoint uses a backend.
-func (d *Domain) Example() string {
+func (d *API) Example() string {
 	var found *Endpoint
 	for i := range d.Endpoints {
 		e := &d.Endpoints[i]
@@ -298,7 +298,7 @@ func (d *Domain) Example() string {
 }
 
 // rank scores how good an example the endpoint would make. Lower is better.
-func (d *Domain) rank(e *Endpoint) (rank int) {
+func (d *API) rank(e *Endpoint) (rank int) {
 	for i, worse := range []bool{e.Method != "GET" && e.Method != AnyMethod, strings.ContainsAny(e.Pattern, "{*?"), d.rewrites(e)} {
 		if worse {
 			rank |= 1 << i
@@ -307,7 +307,7 @@ func (d *Domain) rank(e *Endpoint) (rank int) {
 	return rank
 }
 
-func (d *Domain) rewrites(e *Endpoint) bool {
+func (d *API) rewrites(e *Endpoint) bool {
 	return d.Plugins.URIRewrite != nil || e.Plugins.URIRewrite != nil
 }
 

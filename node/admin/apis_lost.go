@@ -21,27 +21,27 @@ import (
 type setting struct {
 	toast, native string
 	// These report whether the setting is present. Either may be nil.
-	ofAPI      func(*config.Domain) bool
+	ofAPI      func(*config.API) bool
 	ofEndpoint func(*config.Endpoint) bool
 }
 
 // settings lists what a new revision may lose.
 var settings = []setting{
-	{config.PluginIPACL, "allowIps", func(d *config.Domain) bool { return d.Plugins.IPACL != nil }, nil},
-	{config.PluginMaintenance, "maintenance", func(d *config.Domain) bool { return d.Plugins.Maintenance != nil }, nil},
-	{config.PluginAPIKey, "auth.apiKey", func(d *config.Domain) bool { return d.Plugins.APIKey != nil }, nil},
-	{"", "auth.apiKey.bearer", func(d *config.Domain) bool { return d.Plugins.APIKey != nil && d.Plugins.APIKey.Bearer }, nil},
-	{"", "auth.apiKey.basic", func(d *config.Domain) bool { return d.Plugins.APIKey != nil && d.Plugins.APIKey.Basic }, nil},
-	{"", "exclusive", func(d *config.Domain) bool { return d.Product != nil && d.Product.Exclusive }, nil},
-	{"", "keyLifetime", func(d *config.Domain) bool { return d.KeyLifetime.Seconds != 0 || d.KeyLifetime.Plans != nil }, nil},
-	{"", "auth.apiKey.query", func(d *config.Domain) bool { return d.Plugins.APIKey != nil && d.Plugins.APIKey.Query != "" }, nil},
-	{config.PluginHMAC, "auth.hmac", func(d *config.Domain) bool { return d.Plugins.HMAC != nil }, nil},
-	{config.PluginJWT, "auth.jwt", func(d *config.Domain) bool { return d.Plugins.JWT != nil }, nil},
-	{"", "auth.jwt.resource", func(d *config.Domain) bool { return d.Resource() != nil }, nil},
-	{config.PluginCORS, "cors", func(d *config.Domain) bool { return d.Plugins.CORS != nil }, nil},
-	{config.PluginErrors, "", func(d *config.Domain) bool { return d.Plugins.Errors != nil }, nil},
-	{"", "httpsOnly", func(d *config.Domain) bool { return d.HTTPSOnly }, nil},
-	{"", "llm", func(d *config.Domain) bool { return d.Plugins.LLM != nil }, nil},
+	{config.PluginIPACL, "allowIps", func(d *config.API) bool { return d.Plugins.IPACL != nil }, nil},
+	{config.PluginMaintenance, "maintenance", func(d *config.API) bool { return d.Plugins.Maintenance != nil }, nil},
+	{config.PluginAPIKey, "auth.apiKey", func(d *config.API) bool { return d.Plugins.APIKey != nil }, nil},
+	{"", "auth.apiKey.bearer", func(d *config.API) bool { return d.Plugins.APIKey != nil && d.Plugins.APIKey.Bearer }, nil},
+	{"", "auth.apiKey.basic", func(d *config.API) bool { return d.Plugins.APIKey != nil && d.Plugins.APIKey.Basic }, nil},
+	{"", "exclusive", func(d *config.API) bool { return d.Product != nil && d.Product.Exclusive }, nil},
+	{"", "keyLifetime", func(d *config.API) bool { return d.KeyLifetime.Seconds != 0 || d.KeyLifetime.Plans != nil }, nil},
+	{"", "auth.apiKey.query", func(d *config.API) bool { return d.Plugins.APIKey != nil && d.Plugins.APIKey.Query != "" }, nil},
+	{config.PluginHMAC, "auth.hmac", func(d *config.API) bool { return d.Plugins.HMAC != nil }, nil},
+	{config.PluginJWT, "auth.jwt", func(d *config.API) bool { return d.Plugins.JWT != nil }, nil},
+	{"", "auth.jwt.resource", func(d *config.API) bool { return d.Resource() != nil }, nil},
+	{config.PluginCORS, "cors", func(d *config.API) bool { return d.Plugins.CORS != nil }, nil},
+	{config.PluginErrors, "", func(d *config.API) bool { return d.Plugins.Errors != nil }, nil},
+	{"", "httpsOnly", func(d *config.API) bool { return d.HTTPSOnly }, nil},
+	{"", "llm", func(d *config.API) bool { return d.Plugins.LLM != nil }, nil},
 	backendField("balance", "balance", func(p *config.HTTPProxy) bool { return p.Balance != "" }),
 	backendField("hashHeader", "hashHeader", func(p *config.HTTPProxy) bool { return p.HashHeader != "" }),
 	backendField("healthCheck", "healthCheck", func(p *config.HTTPProxy) bool { return p.HealthCheck != nil }),
@@ -56,11 +56,11 @@ var settings = []setting{
 	backendField("protocol", "protocol", func(p *config.HTTPProxy) bool { return p.Protocol != "" }),
 	backendField("retries", "retries", func(p *config.HTTPProxy) bool { return p.Retries != 0 }),
 	backendField("retryOn", "retryOn", func(p *config.HTTPProxy) bool { return p.RetryOn != nil }),
-	{config.PluginForwardAuth, "forwardAuth", func(d *config.Domain) bool { return d.Plugins.ForwardAuth != nil },
+	{config.PluginForwardAuth, "forwardAuth", func(d *config.API) bool { return d.Plugins.ForwardAuth != nil },
 		func(e *config.Endpoint) bool { return e.Plugins.ForwardAuth != nil }},
-	{config.PluginValidate, "validate", func(d *config.Domain) bool { return d.Plugins.Validate != nil },
+	{config.PluginValidate, "validate", func(d *config.API) bool { return d.Plugins.Validate != nil },
 		func(e *config.Endpoint) bool { return e.Plugins.Validate != nil }},
-	{config.PluginURIRewrite, "rewrite", func(d *config.Domain) bool { return d.Plugins.URIRewrite != nil },
+	{config.PluginURIRewrite, "rewrite", func(d *config.API) bool { return d.Plugins.URIRewrite != nil },
 		func(e *config.Endpoint) bool { return e.Plugins.URIRewrite != nil }},
 	{config.PluginHTTPProxy, "backend", nil, func(e *config.Endpoint) bool { return e.Plugins.HTTPProxy != nil }},
 	{config.PluginUsageCost, "cost", nil, func(e *config.Endpoint) bool { return e.Plugins.UsageCost != nil }},
@@ -75,17 +75,17 @@ func backendField(toast, native string, has func(*config.HTTPProxy) bool) settin
 		toast = config.PluginHTTPProxy + "." + toast
 	}
 	return setting{toast: toast, native: "backend." + native,
-		ofAPI: func(d *config.Domain) bool {
+		ofAPI: func(d *config.API) bool {
 			return d.Plugins.HTTPProxy != nil && d.Plugins.LLM == nil && has(d.Plugins.HTTPProxy)
 		}}
 }
 
-func (s *setting) inAPI(d *config.Domain) bool { return s.ofAPI != nil && s.ofAPI(d) }
+func (s *setting) inAPI(d *config.API) bool { return s.ofAPI != nil && s.ofAPI(d) }
 
 func (s *setting) inEndpoint(e *config.Endpoint) bool { return s.ofEndpoint != nil && s.ofEndpoint(e) }
 
 // nativeKey returns the key that configured the setting in an API, or in its endpoint e.
-func (s *setting) nativeKey(d *config.Domain, e *config.Endpoint) string {
+func (s *setting) nativeKey(d *config.API, e *config.Endpoint) string {
 	switch {
 	case s.toast == config.PluginIPACL && !d.Plugins.IPACL.Allow:
 		return "denyIps"
@@ -120,7 +120,7 @@ func parseEarlier(next *reader.Document, revisions ...catalog.Revision) (list []
 // losses collects the warnings about one new document.
 type losses struct {
 	dialect
-	next *config.Domain
+	next *config.API
 	// endpoints holds the endpoints of next by ID.
 	endpoints map[string]*config.Endpoint
 	// told holds what has been reported for a previous revision, by name and endpoint ID.
@@ -133,7 +133,7 @@ func lostSettings(next *reader.Document, before []earlier) []config.Problem {
 	if len(before) == 0 {
 		return nil
 	}
-	l := losses{dialect: dialectOf(next), next: next.Domain, endpoints: map[string]*config.Endpoint{}, told: map[[2]string]bool{}}
+	l := losses{dialect: dialectOf(next), next: next.API, endpoints: map[string]*config.Endpoint{}, told: map[[2]string]bool{}}
 	for i := range l.next.Endpoints {
 		l.endpoints[l.next.Endpoints[i].ID()] = &l.next.Endpoints[i]
 	}
@@ -156,7 +156,7 @@ func (l *losses) first(name, endpoint string) bool {
 }
 
 func (l *losses) compare(s *setting, rev earlier) {
-	was := rev.doc.Domain
+	was := rev.doc.API
 	// In the native format, routes inherit from the API, so it doesn't matter where a setting is.
 	inherits := l.native || rev.doc.Native
 	if inherits && s.native == "" {
@@ -208,7 +208,7 @@ func (l *losses) successor(e *config.Endpoint) *config.Endpoint {
 
 // compareAccess warns about routes that become open to everybody, although the API's settings stay the same.
 func (l *losses) compareAccess(rev earlier) {
-	was := rev.doc.Domain
+	was := rev.doc.API
 	var closed, guarded, scoped []string
 	for i := range was.Endpoints {
 		e := &was.Endpoints[i]
@@ -238,11 +238,11 @@ func (l *losses) warn(path, format string, args ...any) {
 	l.warnings = append(l.warnings, config.Problem{Path: path, Message: fmt.Sprintf(format, args...)})
 }
 
-func hasAuth(d *config.Domain) bool {
+func hasAuth(d *config.API) bool {
 	return d.Plugins.APIKey != nil || d.Plugins.HMAC != nil || d.Plugins.JWT != nil
 }
 
-func needsCredentials(d *config.Domain, e *config.Endpoint) bool {
+func needsCredentials(d *config.API, e *config.Endpoint) bool {
 	if e.Access == nil {
 		return hasAuth(d)
 	}
@@ -256,10 +256,10 @@ func needsScopes(e *config.Endpoint) bool {
 // lostURLs warns about the URLs of the live revision that the next document drops. before holds the live
 // revision first, unless it equals the next document.
 func lostURLs(next *reader.Document, live catalog.Revision, before []earlier) (warnings []config.Problem) {
-	d, kept := dialectOf(next), next.Domain.PublicURLStrings()
+	d, kept := dialectOf(next), next.API.PublicURLStrings()
 	had := slices.Clip(live.PublicURLs)
-	if next.Domain.OnlyPublicURLs && len(before) > 0 && before[0].number == live.Number && !before[0].doc.Domain.OnlyPublicURLs {
-		had = append(had, "/"+next.Domain.Key)
+	if next.API.OnlyPublicURLs && len(before) > 0 && before[0].number == live.Number && !before[0].doc.API.OnlyPublicURLs {
+		had = append(had, "/"+next.API.Key)
 	}
 	for _, u := range had {
 		if !slices.ContainsFunc(kept, func(v string) bool { return config.LocationOf(u) == config.LocationOf(v) }) {

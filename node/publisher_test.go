@@ -491,7 +491,7 @@ func TestLargeImportOverASlowLink(t *testing.T) {
 					return
 				default:
 				}
-				if _, err := cl.Take(&quota.Request{Domain: "d", Endpoint: endpoint}); err != nil {
+				if _, err := cl.Take(&quota.Request{Owner: "d", Endpoint: endpoint}); err != nil {
 					undecided.Add(1)
 				} else {
 					decided.Add(1)

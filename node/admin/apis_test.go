@@ -81,13 +81,13 @@ func TestSaveDomain(t *testing.T) {
 		{name: "dry run of nothing good", do: "POST /v1/domains?dryRun=true", body: plainSwagger, status: 422,
 			want: rejectedDocument(noProxy)},
 		{name: "without plugins", do: "POST /v1/domains?endpointServer=http://10.0.0.9:80", body: plain, status: 200,
-			want:  `{"key":"plain","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /plain/x → http://10.0.0.9:80/plain/x","notes":` + problemsJSON(toast.Notes(proxied.Domain)) + `}`,
+			want:  `{"key":"plain","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /plain/x → http://10.0.0.9:80/plain/x","notes":` + problemsJSON(toast.Notes(proxied.API)) + `}`,
 			asked: fmt.Sprintf("domain plain; put plain {Deploy:false MustBeNew:false} %s", proxied.JSON)},
 		{name: "replace", do: "PUT /v1/domains/shop?deploy=false", header: json, body: shop, status: 200,
 			want:  `{"key":"shop","revision":4,"deployed":false,"warnings":` + noHMAC + `,"pending":[]` + toShop,
 			asked: fmt.Sprintf("domain shop; put shop {Deploy:false MustBeNew:false} %s", stored)},
 		{name: "replace another", do: "PUT /v1/domains/store", header: json, body: shop, status: 200,
-			want:  `{"key":"store","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /store/x → http://127.0.0.1:8080/x","notes":` + problemsJSON(toast.Notes(mustParse(t, shop, reader.Options{}).Domain)) + `}`,
+			want:  `{"key":"store","revision":1,"deployed":false,"warnings":[],"pending":[],"example":"GET /store/x → http://127.0.0.1:8080/x","notes":` + problemsJSON(toast.Notes(mustParse(t, shop, reader.Options{}).API)) + `}`,
 			asked: fmt.Sprintf("domain store; put store {Deploy:false MustBeNew:false} %s", mustParse(t, shop, reader.Options{Key: "store"}).JSON)},
 		{name: "replace what cannot be", do: "PUT /v1/domains/a%20b", header: json, body: shop, status: 422,
 			want: failed(42200, `invalid API name "a b": must be 1 to 64 characters from A-Z a-z 0-9 . _ ~ -`)},
@@ -263,7 +263,7 @@ func TestRegeneratedDocument(t *testing.T) {
 		`"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":9,"period":{"unit":"month","timeZone":"UTC"}},{"maxUsageQuota":5,"resetTimeSeconds":60,"by":"ip","shadow":true}]}}`, 1)
 	before, after := mustParse(t, protected, reader.Options{}), mustParse(t, shop, reader.Options{})
 	revision := func(number uint64, doc *reader.Document) catalog.Revision {
-		return catalog.Revision{Number: number, Serial: number, Document: doc.JSON, Limits: doc.Domain.AllLimits()}
+		return catalog.Revision{Number: number, Serial: number, Document: doc.JSON, Limits: doc.API.AllLimits()}
 	}
 	mock := `revision 1 has MOCK at GET /x0, GET /x1, GET /x10, GET /x11, GET /x2, GET /x3, GET /x4, GET /x5, GET /x6, GET /x7 and 2 more, but this document does not`
 	want := []string{

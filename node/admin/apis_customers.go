@@ -20,12 +20,12 @@ type customerCheck struct {
 	s *server
 	r *request
 	dialect
-	next *config.Domain
+	next *config.API
 	// limits is next.AllLimits().
 	limits []quota.Limit
 	live   catalog.Revision
 	// was is the live document, or nil if there is none or it can't be parsed.
-	was *config.Domain
+	was *config.API
 	// catalog returns the consumers. Most deploys never call it.
 	catalog  func() (*catalog.State, error)
 	warnings []config.Problem
@@ -34,10 +34,10 @@ type customerCheck struct {
 // customerWarnings returns the warnings about a deploy's effect on customers. The before argument is the result of
 // parseEarlier.
 func (s *server) customerWarnings(r *request, doc *reader.Document, live catalog.Revision, before []earlier) []config.Problem {
-	c := &customerCheck{s: s, r: r, dialect: dialectOf(doc), next: doc.Domain, limits: doc.Domain.AllLimits(), live: live}
+	c := &customerCheck{s: s, r: r, dialect: dialectOf(doc), next: doc.API, limits: doc.API.AllLimits(), live: live}
 	c.catalog = sync.OnceValues(func() (*catalog.State, error) { return s.Control.Catalog(r.Context()) })
 	if len(before) > 0 && before[0].number == live.Number {
-		c.was = before[0].doc.Domain
+		c.was = before[0].doc.API
 	}
 	for _, check := range []func() error{c.lockedOut, c.removedPlans, c.removedPrepaid, c.orphanedOverrides} {
 		if err := check(); err != nil { // --strict must not pass just because the answer is unknown
@@ -118,7 +118,7 @@ func (c *customerCheck) removedPlans() error {
 		}
 		state.EachConsumerOf(d.Key, func(who *catalog.Consumer) bool {
 			// An API's limits keep applying the plans of the consumers that moved to a product.
-			if n, removed := counts[who.Plan]; removed && (who.Domain == key || who.Former == key && slices.Contains(limited, who.Plan)) {
+			if n, removed := counts[who.Plan]; removed && (who.Owner == key || who.Former == key && slices.Contains(limited, who.Plan)) {
 				counts[who.Plan] = n + 1
 			}
 			return true

@@ -24,8 +24,8 @@ import (
 	"github.com/tollgate/tollgate/store/config/reader"
 )
 
-// domains publishes the deployed APIs to the proxy and the rate limit service.
-type domains struct {
+// publisher publishes the deployed APIs to the proxy and the rate limit service.
+type publisher struct {
 	store  *store.Store
 	proxy  *proxy.Proxy
 	limits *ratelimit.Service
@@ -48,21 +48,21 @@ type domains struct {
 	withdrawn map[uint64]func()
 }
 
-func newDomains(s *store.Store, p *proxy.Proxy, limits *ratelimit.Service, v vault.Vault, units *atomic.Pointer[currency.Index], logger *slog.Logger) *domains {
-	d := &domains{store: s, proxy: p, limits: limits, vault: v, units: units, logger: logger, served: map[string]proxy.Deployment{}, withdrawn: map[uint64]func(){}}
+func newPublisher(s *store.Store, p *proxy.Proxy, limits *ratelimit.Service, v vault.Vault, units *atomic.Pointer[currency.Index], logger *slog.Logger) *publisher {
+	d := &publisher{store: s, proxy: p, limits: limits, vault: v, units: units, logger: logger, served: map[string]proxy.Deployment{}, withdrawn: map[uint64]func(){}}
 	s.OnWithdrawal(d.withdraw)
 	return d
 }
 
 // withdraw holds the requests to some APIs until the routes reflect the given log index.
-func (d *domains) withdraw(index uint64, keys []string) {
+func (d *publisher) withdraw(index uint64, keys []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.withdrawn[index] = d.proxy.Withdraw(keys)
 }
 
 // release lets the requests continue that were waiting for the routes up to the given log index.
-func (d *domains) release(published uint64) {
+func (d *publisher) release(published uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for index, release := range d.withdrawn {
@@ -73,11 +73,11 @@ func (d *domains) release(published uint64) {
 	}
 }
 
-// openDomains starts the goroutines that publish each deploy and re-encrypt the secrets.
-func (n *Node) openDomains() (func(context.Context) error, error) {
+// openPublisher starts the goroutines that publish each deploy and re-encrypt the secrets.
+func (n *Node) openPublisher() (func(context.Context) error, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
-	wg.Go(func() { n.domains.run(ctx) })
+	wg.Go(func() { n.publisher.run(ctx) })
 	wg.Go(func() { n.keepSealed(ctx) })
 	return func(ctx context.Context) error {
 		cancel()
@@ -87,7 +87,7 @@ func (n *Node) openDomains() (func(context.Context) error, error) {
 	}, nil
 }
 
-func (d *domains) run(ctx context.Context) {
+func (d *publisher) run(ctx context.Context) {
 	for {
 		d.publish()
 		select {
@@ -101,12 +101,12 @@ func (d *domains) run(ctx context.Context) {
 // publish passes the deployed APIs to the proxy. Specs are validated on import, but possibly by a different
 // release, so parsing can still fail here. In that case the previous revision keeps serving, unless the node
 // only came across it while catching up.
-func (d *domains) publish() {
+func (d *publisher) publish() {
 	index := d.store.Applied() // read first, so that the published state is at least this recent
 	live, secrets := d.store.DeployedWithSecrets()
 	served := make(map[string]proxy.Deployment, len(live))
 	set := make([]proxy.Deployment, 0, len(live))
-	var limits, published []*config.Domain
+	var limits, published []*config.API
 	var unreadable int64
 	for _, e := range live {
 		dep, had := d.served[e.Key]
@@ -114,7 +114,7 @@ func (d *domains) publish() {
 			doc, err := parseStored(&e.Deployed)
 			switch {
 			case err == nil:
-				dep = proxy.Deployment{Domain: doc.Domain, Serial: e.Deployed.Serial}
+				dep = proxy.Deployment{API: doc.API, Serial: e.Deployed.Serial}
 			case had && d.caughtUp.Load():
 				d.logger.Error("this release cannot read the deployed revision; still serving the previous one", "domain", e.Key, "revision", e.Deployed.Number, "error", err)
 			default:
@@ -123,12 +123,12 @@ func (d *domains) publish() {
 				continue
 			}
 		}
-		dep.Secrets = d.vault.Values(dep.Domain, secrets)
+		dep.Secrets = d.vault.Values(dep.API, secrets)
 		served[e.Key] = dep
-		if dep.Domain.Limits != nil {
-			limits = append(limits, dep.Domain)
+		if dep.API.Limits != nil {
+			limits = append(limits, dep.API)
 		} else {
-			set, published = append(set, dep), append(published, dep.Domain)
+			set, published = append(set, dep), append(published, dep.API)
 		}
 	}
 	d.units.Store(new(currency.Index).With(published, nil))
@@ -145,7 +145,7 @@ func (d *domains) publish() {
 // problem returns the reason this node should receive no traffic, if any. A node that cannot serve an API would
 // respond with HTTP 404 (error 40400) while other nodes serve it normally. The reason names no API, because /readyz
 // needs no token.
-func (d *domains) problem() string {
+func (d *publisher) problem() string {
 	if n := d.unreadable.Load(); n > 0 {
 		return fmt.Sprintf("this release cannot read the live documents of %d of the APIs: see the log for details, and run the same release as the other nodes", n)
 	}
@@ -162,7 +162,7 @@ func parseStored(r *catalog.Revision) (*reader.Document, error) {
 }
 
 // await waits until the proxy serves every deploy up to index.
-func (d *domains) await(ctx context.Context, index uint64) error {
+func (d *publisher) await(ctx context.Context, index uint64) error {
 	if err := d.store.WaitApplied(ctx, index); err != nil {
 		return err
 	}
@@ -176,7 +176,7 @@ func (n *Node) awaitRoutes(timeout time.Duration) bool {
 	defer cancel()
 
 	applied := n.store.Applied() // this waits for a deploy that the ledger already knows of
-	return n.domains.published.Wait(ctx, min(applied, n.store.DeployedIndex())) == nil
+	return n.publisher.published.Wait(ctx, min(applied, n.store.DeployedIndex())) == nil
 }
 
 // importOptions extends ParseOptions with two checks: a backend must not be an admin port or cluster port of
