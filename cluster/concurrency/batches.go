@@ -13,22 +13,27 @@ import (
 // collect returns the next batch, or nil if there is nothing to send.
 func (l *Limiter) collect() *slots.Batch {
 	now := l.cfg.Now()
-	l.check()
-	if l.process.Incarnation == 0 || len(l.marked) == 0 && !l.isDue(now) {
+	l.checkLease()
+	if l.process.Incarnation == 0 {
 		return nil
 	}
+	if len(l.marked) == 0 && !l.isDue(now) {
+		return nil
+	}
+
 	l.process.Seq++
 	l.sent = now
-	f := &slots.Batch{Process: l.process}
+	batch := &slots.Batch{Process: l.process}
+
 	n := min(len(l.marked), slots.MaxItems)
 	for _, c := range l.marked[:n] {
 		c.marked = false
 		if l.counters[c.id] == c { // otherwise the limit has been removed
-			f.Items = append(f.Items, l.item(c))
+			batch.Items = append(batch.Items, l.item(c))
 		}
 	}
 	l.marked = append(l.marked[:0], l.marked[n:]...)
-	return f
+	return batch
 }
 
 // isDue reports whether the node must send a batch even though nothing has changed. A new process must release
@@ -40,43 +45,54 @@ func (l *Limiter) isDue(now time.Duration) bool {
 	if l.waiting > 0 {
 		return now-l.sent >= waitingRenewal
 	}
-	return l.until > 0 && now-l.sent >= renewal && len(l.counters) > 0
+	return l.leaseExpiry > 0 && now-l.sent >= renewal && len(l.counters) > 0
 }
 
 // item builds the batch item for a counter. The node immediately stops using the slots that the item releases.
 func (l *Limiter) item(c *localSlots) slots.Item {
-	if c.others {
+	if c.othersWaiting {
 		c.held = min(c.held, c.running)
 	}
+
 	c.seq = l.process.Seq
-	i := slots.Item{Counter: c.id, LimitValue: c.limitValue, Keep: c.held, Want: uint32(len(c.queue)), Ask: c.asks, Step: c.step}
-	c.asks = false
-	if i.Want > 0 {
-		waited := func(w *waiter) uint32 { return uint32((l.cfg.Now() - w.since) / time.Millisecond) }
-		i.Waited = waited(c.queue[0])
-		if i.Want > 1 {
-			i.Next = waited(c.queue[1])
-		}
-		i.Spare = min(c.running+i.Want, slots.MaxSlots)
+	item := slots.Item{
+		Counter:    c.id,
+		LimitValue: c.limitValue,
+		Keep:       c.held,
+		Want:       uint32(len(c.queue)),
+		Ask:        c.asks,
+		Step:       c.step,
 	}
+	c.asks = false
+
+	if item.Want > 0 {
+		waited := func(w *waiter) uint32 { return uint32((l.cfg.Now() - w.since) / time.Millisecond) }
+		item.Waited = waited(c.queue[0])
+		if item.Want > 1 {
+			item.Next = waited(c.queue[1])
+		}
+		item.Spare = min(c.running+item.Want, slots.MaxSlots)
+	}
+
 	for _, w := range slices.Backward(c.queue) {
 		if w.seq != 0 { // all earlier waiters have been reported too
 			break
 		}
 		w.seq = l.process.Seq
 	}
-	return i
+	return item
 }
 
-// respond applies the result of a batch.
-func (l *Limiter) respond(f *slots.Batch, res slots.Result) {
-	l.check()
+// applyResult applies the result of a batch.
+func (l *Limiter) applyResult(batch *slots.Batch, res slots.Result) {
+	l.checkLease()
 	if res.Stale { // another process is using this node's ID
 		l.expireLease()
 		return
 	}
-	l.responded = f.Seq
-	l.until = l.sent + Lease
+
+	l.responded = batch.Seq
+	l.leaseExpiry = l.sent + Lease
 	for _, info := range res.Infos {
 		l.learn(info)
 	}
@@ -85,85 +101,99 @@ func (l *Limiter) respond(f *slots.Batch, res slots.Result) {
 // learn applies an update to a counter. Updates come from both batch results and the local replica, so they may
 // arrive out of order.
 func (l *Limiter) learn(info slots.Info) {
-	l.check()
+	l.checkLease()
 	c := l.counters[info.Counter]
 	if c == nil || info.Incarnation != l.process.Incarnation || info.Seq < c.seq || info.Step < c.step {
 		return
 	}
+
 	c.step = info.Step
 	if info.Gone {
 		l.drop(c)
 		return
 	}
+
 	c.held = info.Held
 	if info.SetAside {
 		l.blocked[c] = struct{}{}
 	} else {
 		delete(l.blocked, c)
 	}
-	c.others = info.Others >= 0
-	c.othersSince = l.cfg.Now() - time.Duration(min(info.Others, int64(time.Hour/time.Millisecond)))*time.Millisecond
+
+	c.othersWaiting = info.Others >= 0
+	othersWaited := time.Duration(min(info.Others, time.Hour.Milliseconds())) * time.Millisecond
+	c.othersSince = l.cfg.Now() - othersWaited
 	if info.Asked {
 		l.mark(c)
 	}
-	l.seat(c)
+
+	l.assignSlots(c)
 	if info.Full {
-		for i := 0; i < len(c.queue); {
-			w := c.queue[i]
-			if w.patient || w.seq == 0 || w.seq > info.Seq {
-				i++
-				continue
-			}
-			l.unqueue(w)
-			l.mark(c)
-			w.end(rejected)
+		l.rejectReported(c, info.Seq)
+	}
+}
+
+// rejectReported rejects the requests that batches up to seq have reported, unless they may wait for a slot.
+func (l *Limiter) rejectReported(c *localSlots, seq uint64) {
+	for i := 0; i < len(c.queue); {
+		w := c.queue[i]
+		if w.mayWait || w.seq == 0 || w.seq > seq {
+			i++
+			continue
 		}
+
+		l.dequeue(w)
+		l.mark(c)
+		w.finish(rejected)
 	}
 }
 
 // drop removes a counter whose limit no longer exists, and lets its waiting requests through.
 func (l *Limiter) drop(c *localSlots) {
-	for _, w := range append([]*waiter(nil), c.queue...) {
-		l.unqueue(w)
-		w.end(free)
+	for _, w := range slices.Clone(c.queue) {
+		l.dequeue(w)
+		w.finish(limitRemoved)
 	}
 	delete(l.counters, c.id)
 }
 
-// look runs on every tick and releases slots that have been idle for a while.
-func (l *Limiter) look() {
-	l.check()
+// releaseIdle runs on every tick and releases slots that have been idle for a while.
+func (l *Limiter) releaseIdle() {
+	l.checkLease()
 	for c := range l.blocked {
 		l.mark(c)
 	}
 	clear(l.blocked)
+
 	l.ticks++
-	if l.ticks%restTicks != 0 {
+	if l.ticks%idleTicks != 0 {
 		return
 	}
+
 	for id, c := range l.counters {
 		switch {
-		case c.held > c.most:
-			c.held = c.most
+		case c.held > c.peak:
+			c.held = c.peak
 			l.mark(c)
 		case c.held == 0 && len(c.queue) == 0 && !c.marked && c.seq <= l.responded:
 			delete(l.counters, id)
 		}
-		c.most = c.running
+		c.peak = c.running
 	}
 }
 
-// check cancels the in-flight requests if the node's lease has expired.
-func (l *Limiter) check() {
-	if l.until > 0 && !l.isValid() {
+// checkLease cancels the in-flight requests if the node's lease has expired.
+func (l *Limiter) checkLease() {
+	if l.leaseExpiry > 0 && !l.isValid() {
 		l.expireLease()
 	}
 }
 
 // expireLease gives up all slots and cancels the requests that depend on them.
 func (l *Limiter) expireLease() {
-	l.until = 0
-	l.life++
+	l.leaseExpiry = 0
+	l.generation++
+
 	for p := l.passes.next; p != &l.passes; p = l.passes.next {
 		p.unlink()
 		if !p.uncounted {
@@ -171,8 +201,11 @@ func (l *Limiter) expireLease() {
 			l.cfg.Ended()
 		}
 	}
+
 	for _, c := range l.counters {
-		c.held, c.running, c.most = 0, 0, 0
+		c.held = 0
+		c.running = 0
+		c.peak = 0
 		l.mark(c)
 	}
 }
@@ -200,7 +233,14 @@ type Sender interface {
 
 // newLimiter returns a Limiter without starting any goroutines.
 func newLimiter(cfg Config) *Limiter {
-	l := &Limiter{cfg: cfg, wake: make(chan struct{}, 1), inUse: make(chan struct{}), counters: map[quota.ID]*localSlots{}, blocked: map[*localSlots]struct{}{}, process: slots.Process{Node: cfg.Node}}
+	l := &Limiter{
+		cfg:      cfg,
+		wake:     make(chan struct{}, 1),
+		inUse:    make(chan struct{}),
+		counters: map[quota.ID]*localSlots{},
+		blocked:  map[*localSlots]struct{}{},
+		process:  slots.Process{Node: cfg.Node},
+	}
 	l.passes.prev, l.passes.next = &l.passes, &l.passes
 	l.rules.Store(&map[string]*ownerLimits{})
 	return l
@@ -228,10 +268,10 @@ func (l *Limiter) Resume(incarnation uint64) {
 	l.mu.Lock()
 	l.process.Incarnation = incarnation
 	l.mu.Unlock()
-	l.poke()
+	l.wakeSender()
 }
 
-func (l *Limiter) poke() {
+func (l *Limiter) wakeSender() {
 	select {
 	case l.wake <- struct{}{}:
 	default:
@@ -243,11 +283,12 @@ func (l *Limiter) poke() {
 func (r *Runner) Close(ctx context.Context) {
 	r.stop()
 	r.wg.Wait()
+
 	r.mu.Lock()
 	for _, c := range r.counters {
 		for _, w := range slices.Clone(c.queue) {
-			r.unqueue(w)
-			w.end(rejected)
+			r.dequeue(w)
+			w.finish(rejected)
 		}
 	}
 	for p := r.passes.next; p != &r.passes; p = p.next {
@@ -255,34 +296,37 @@ func (r *Runner) Close(ctx context.Context) {
 			p.end()
 		}
 	}
+
 	for _, c := range r.counters {
 		c.held = 0
 		r.mark(c)
 	}
-	f := r.collect()
+	batch := r.collect()
 	r.mu.Unlock()
-	if f != nil {
-		_, _ = r.cfg.Sender.SendSlots(ctx, f) // on failure, the slots are freed once the cluster notices the exit
+
+	if batch != nil {
+		_, _ = r.cfg.Sender.SendSlots(ctx, batch) // on failure, the slots are freed once the cluster notices the exit
 	}
 }
 
 // send submits one batch at a time, retrying each until it succeeds.
 func (r *Runner) send(ctx context.Context) {
-	var f *slots.Batch
+	var batch *slots.Batch
 	for ctx.Err() == nil {
-		if f == nil {
+		if batch == nil {
 			r.mu.Lock()
-			f = r.collect()
+			batch = r.collect()
 			r.mu.Unlock()
 		}
-		if f == nil {
+		if batch == nil {
 			select {
 			case <-r.wake:
 			case <-ctx.Done():
 			}
 			continue
 		}
-		res, err := r.cfg.Sender.SendSlots(ctx, f)
+
+		res, err := r.cfg.Sender.SendSlots(ctx, batch)
 		if err != nil { // this node is not a member, or ctx was canceled
 			select {
 			case <-time.After(tick):
@@ -290,10 +334,11 @@ func (r *Runner) send(ctx context.Context) {
 			}
 			continue
 		}
+
 		r.mu.Lock()
-		r.respond(f, res)
+		r.applyResult(batch, res)
 		r.mu.Unlock()
-		f = nil
+		batch = nil
 	}
 }
 
@@ -305,11 +350,11 @@ func (r *Runner) tick(ctx context.Context) {
 		select {
 		case <-t.C:
 			r.mu.Lock()
-			r.look()
+			r.releaseIdle()
 			due := r.isDue(r.cfg.Now())
 			r.mu.Unlock()
 			if due {
-				r.poke()
+				r.wakeSender()
 			}
 		case <-ctx.Done():
 			return
@@ -321,6 +366,7 @@ func (r *Runner) tick(ctx context.Context) {
 func (l *Limiter) SlotsChanged(changed []quota.ID, info func(node string, id quota.ID) slots.Info) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if changed == nil {
 		for id := range l.counters {
 			l.learn(info(l.cfg.Node, id))

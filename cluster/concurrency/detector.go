@@ -40,15 +40,19 @@ func NewFailureDetector() *FailureDetector { return &FailureDetector{map[string]
 //
 // A process that has exited has no requests, and a partitioned one cancels its requests once its Lease expires.
 // A paused process keeps its slots, because its requests could resume at any time.
-func (d *FailureDetector) Lost(now time.Duration, holders []slots.Process, reach func(node string) Reach) (lost []slots.Process) {
+func (d *FailureDetector) Lost(
+	now time.Duration, holders []slots.Process, reach func(node string) Reach,
+) (lost []slots.Process) {
 	last := d.heard
 	d.heard = make(map[string]heard, len(holders))
+
 	for _, p := range holders {
 		h, ok := last[p.Node]
 		if !ok || h.process != p {
 			h = heard{p, now}
 		}
 		d.heard[p.Node] = h
+
 		switch r := reach(p.Node); {
 		case r == Ended, r != Paused && now-h.at >= Silence:
 			lost = append(lost, p)
@@ -71,7 +75,10 @@ type Witness struct {
 }
 
 // Open records that the connection was still open after the peer's incarnation had been looked up.
-func (w *Witness) Open(incarnation uint64) { w.seen, w.closed = incarnation, false }
+func (w *Witness) Open(incarnation uint64) {
+	w.seen = incarnation
+	w.closed = false
+}
 
 // Closed records the end of the connection. byPeer is false for a reset or a timeout.
 func (w *Witness) Closed(byPeer bool) { w.closed = byPeer }

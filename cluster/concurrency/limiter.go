@@ -28,8 +28,8 @@ const (
 	waitingRenewal = time.Second
 	// tick is how often the lease is checked.
 	tick = 250 * time.Millisecond
-	// restTicks is how many ticks a node keeps unused slots.
-	restTicks = 4
+	// idleTicks is how many ticks a node keeps unused slots.
+	idleTicks = 4
 )
 
 // maxWaiting limits the number of waiting requests per node.
@@ -55,14 +55,14 @@ type Limiter struct {
 	process slots.Process
 	// responded is the sequence number of the latest acknowledged batch.
 	responded uint64
-	// sent is when the latest batch was first sent, and until is when the lease expires.
-	sent, until time.Duration
+	// sent is when the latest batch was first sent, and leaseExpiry is when the lease expires.
+	sent, leaseExpiry time.Duration
 	// passes is the head of the list of in-flight requests.
 	passes pass
-	// life is incremented whenever the node loses its slots.
-	life    uint32
-	waiting int
-	ticks   int
+	// generation is incremented whenever the node loses its slots.
+	generation uint32
+	waiting    int
+	ticks      int
 }
 
 // localSlots is this node's share of a counter.
@@ -71,17 +71,17 @@ type localSlots struct {
 	rule       *rule
 	name       string // the caller's display name
 	limitValue uint32 // from the caller's plan, or 0 without plans
-	// held is the number of slots allocated to this node, and running is how many of them are in use. The most
+	// held is the number of slots allocated to this node, and running is how many of them are in use. The peak
 	// field is the recent peak of slots in use.
-	held, running, most uint32
+	held, running, peak uint32
 	queue               []*waiter
 	// seq is the latest batch that included this counter, and step is the latest change that the node has seen.
 	// Older updates are ignored.
 	seq, step uint64
-	// others is true while requests are waiting on other nodes, and othersSince is when the oldest one started
+	// othersWaiting is true while requests are waiting on other nodes, and othersSince is when the oldest one started
 	// waiting.
-	others      bool
-	othersSince time.Duration
+	othersWaiting bool
+	othersSince   time.Duration
 	// asks is true if the next batch should ask whether all slots are taken.
 	asks   bool
 	marked bool
@@ -89,11 +89,11 @@ type localSlots struct {
 
 // waiter is a request that is waiting for a slot.
 type waiter struct {
-	seat    // set once the request has a slot
+	slot    // set once the request has a slot
 	request *slots.Request
 	since   time.Duration
-	// patient is true if the request keeps waiting even when all slots are taken.
-	patient bool
+	// mayWait is true if the request keeps waiting even when all slots are taken.
+	mayWait bool
 	// seq is the first batch that reported the request.
 	seq   uint64
 	state outcome
@@ -103,20 +103,20 @@ type waiter struct {
 type outcome uint8
 
 const (
-	waits outcome = iota
-	seated
+	queued outcome = iota
+	acquired
 	rejected
-	free // the limit no longer exists
+	limitRemoved // the limit no longer exists
 	undecided
 )
 
-func (w *waiter) end(o outcome) {
+func (w *waiter) finish(o outcome) {
 	w.state = o
 	close(w.ready)
 }
 
 // mark adds the counter to the next batch. The caller must hold l.mu, as it must for all the methods from here
-// to Limiter.leave.
+// to Limiter.freeSlot.
 func (l *Limiter) mark(c *localSlots) {
 	if !c.marked {
 		c.marked = true
@@ -129,12 +129,12 @@ func (l *Limiter) mark(c *localSlots) {
 }
 
 // isValid reports whether the node's lease on its slots is still valid.
-func (l *Limiter) isValid() bool { return l.cfg.Now() < l.until }
+func (l *Limiter) isValid() bool { return l.cfg.Now() < l.leaseExpiry }
 
 // othersFirst reports whether a free slot should go to another node rather than to a local request that started
 // waiting at the given time.
 func (s *localSlots) othersFirst(since time.Duration) bool {
-	return s.others && s.othersSince <= since+s.slack()
+	return s.othersWaiting && s.othersSince <= since+s.slack()
 }
 
 // slack is the head start that local requests get over those on other nodes. A node with many slots favors its
@@ -149,32 +149,33 @@ func (s *localSlots) slack() time.Duration {
 // leasedSlots is the allocation at which a node starts to favor its own requests.
 const leasedSlots = 32
 
-// seat hands free slots to waiting requests.
-func (l *Limiter) seat(c *localSlots) {
+// assignSlots hands free slots to waiting requests.
+func (l *Limiter) assignSlots(c *localSlots) {
 	for len(c.queue) > 0 && c.running < c.held && l.isValid() && !c.othersFirst(c.queue[0].since) {
 		w := c.queue[0]
-		l.unqueue(w)
-		w.seat = l.use(c)
-		w.end(seated)
+		l.dequeue(w)
+		w.slot = l.takeSlot(c)
+		w.finish(acquired)
 		if len(c.queue) > 0 {
 			l.mark(c) // report how long the next request has waited
 		}
 	}
-	if c.others && c.running < c.held {
+
+	if c.othersWaiting && c.running < c.held {
 		l.mark(c) // release the remaining slots
 	}
 }
 
-// use takes a slot for a request.
-func (l *Limiter) use(c *localSlots) seat {
+// takeSlot takes a slot for a request.
+func (l *Limiter) takeSlot(c *localSlots) slot {
 	c.running++
-	c.most = max(c.most, c.running)
-	return seat{c, l.life}
+	c.peak = max(c.peak, c.running)
+	return slot{c, l.generation}
 }
 
-// queue adds a request to the end of the queue.
-func (l *Limiter) queue(c *localSlots, patient bool) *waiter {
-	w := &waiter{seat: seat{counter: c}, since: l.cfg.Now(), patient: patient, ready: make(chan struct{})}
+// enqueue adds a request to the end of the queue.
+func (l *Limiter) enqueue(c *localSlots, mayWait bool) *waiter {
+	w := &waiter{slot: slot{counter: c}, since: l.cfg.Now(), mayWait: mayWait, ready: make(chan struct{})}
 	c.queue = append(c.queue, w)
 	l.waiting++
 	c.asks = true
@@ -182,13 +183,14 @@ func (l *Limiter) queue(c *localSlots, patient bool) *waiter {
 	return w
 }
 
-// unqueue removes a request from the queue.
-func (l *Limiter) unqueue(w *waiter) {
+// dequeue removes a request from the queue.
+func (l *Limiter) dequeue(w *waiter) {
 	c := w.counter
 	for i := range c.queue {
 		if c.queue[i] == w {
 			if i == 0 { // the common case, which must not copy a long queue
-				c.queue[0], c.queue = nil, c.queue[1:]
+				c.queue[0] = nil
+				c.queue = c.queue[1:]
 			} else {
 				c.queue = slices.Delete(c.queue, i, i+1)
 			}
@@ -200,30 +202,30 @@ func (l *Limiter) unqueue(w *waiter) {
 
 // stopWaiting implements giveUp.
 func (l *Limiter) stopWaiting(w *waiter) {
-	if w.state != waits {
+	if w.state != queued {
 		return
 	}
 
 	heard := w.seq > 0 && w.seq <= l.responded
 	if !heard && l.cfg.Now()-w.since < l.cfg.Wait {
-		w.patient = false
+		w.mayWait = false
 		return
 	}
 
-	l.unqueue(w)
+	l.dequeue(w)
 	l.mark(w.counter)
 	if heard {
-		w.end(rejected)
+		w.finish(rejected)
 	} else {
-		w.end(undecided)
+		w.finish(undecided)
 	}
 }
 
-// leave frees a slot.
-func (l *Limiter) leave(c *localSlots) {
+// freeSlot frees a slot.
+func (l *Limiter) freeSlot(c *localSlots) {
 	c.running--
-	if c.others || len(c.queue) > 0 {
-		l.seat(c)
+	if c.othersWaiting || len(c.queue) > 0 {
+		l.assignSlots(c)
 	}
 }
 
@@ -238,29 +240,30 @@ const retryAfter = time.Second
 type pass struct {
 	limiter    *Limiter
 	prev, next *pass
-	seats      []seat
-	few        [2]seat // backing array for the seats slice, to avoid an allocation
+	slots      []slot
+	slotBuf    [2]slot // backing array for the slots slice, to avoid an allocation
 	end        func()
 	// uncounted is true if the request may continue after losing its slots.
 	uncounted bool
 }
 
-// seat is a slot in use. It is valid only while its life field matches Limiter.life.
-type seat struct {
-	counter *localSlots
-	life    uint32
+// slot is a slot in use. It is valid only while its generation matches Limiter.generation.
+type slot struct {
+	counter    *localSlots
+	generation uint32
 }
 
 // Enter blocks until the request has a slot in every limit that applies, or until one limit rejects it. It
 // returns an error if the cluster can't decide.
 func (l *Limiter) Enter(request *slots.Request) (slots.Verdict, error) {
-	var few [8]*rule
-	rules := l.rulesFor(request, few[:0])
+	var buf [8]*rule
+	rules := l.rulesFor(request, buf[:0])
 	if len(rules) == 0 {
 		return slots.Verdict{Admitted: true}, nil
 	}
-	e := l.entry(request, rules)
-	for e.goOn() {
+
+	e := l.newEntry(request, rules)
+	for e.advance() {
 		e.verdict.Waited += l.wait(e.waiter, e.rules[0], request.Gone)
 	}
 	return e.verdict, e.err
@@ -278,46 +281,52 @@ type entry struct {
 	err     error
 }
 
-func (l *Limiter) entry(request *slots.Request, rules []*rule) *entry {
+func (l *Limiter) newEntry(request *slots.Request, rules []*rule) *entry {
 	p := &pass{limiter: l, end: request.End, uncounted: !request.FailClosed}
-	p.seats = p.few[:0]
+	p.slots = p.slotBuf[:0]
 	return &entry{request: request, pass: p, rules: rules}
 }
 
-// goOn acquires slots until the request has to wait, and returns false once the request is admitted or
+// advance acquires slots until the request has to wait, and returns false once the request is admitted or
 // rejected. All requests acquire slots in the same order, which prevents deadlocks.
-func (e *entry) goOn() (waiting bool) {
+func (e *entry) advance() (waiting bool) {
 	l := e.pass.limiter
 	for ; len(e.rules) > 0; e.rules = e.rules[1:] {
 		r := e.rules[0]
-		var o outcome
-		var s seat
+		var result outcome
+		var s slot
 		if e.waiter != nil {
-			o, s, e.waiter = e.waiter.state, e.waiter.seat, nil
+			result = e.waiter.state
+			s = e.waiter.slot
+			e.waiter = nil
 		} else {
-			o, s, e.waiter = l.request(e.request, r)
+			result, s, e.waiter = l.tryAcquire(e.request, r)
 		}
 		if e.waiter != nil {
 			return true
 		}
+
 		switch {
-		case o == seated:
-			e.pass.seats = append(e.pass.seats, s)
+		case result == acquired:
+			e.pass.slots = append(e.pass.slots, s)
 			e.pass.uncounted = e.pass.uncounted && r.Uncounted
-		case o == free, o == undecided && r.Uncounted && !e.request.FailClosed:
+		case result == limitRemoved, result == undecided && r.Uncounted && !e.request.FailClosed:
 		case r.Shadow:
-			e.verdict.Shadowed = e.verdict.Shadowed || o == rejected
-		case o == undecided:
-			l.vacate(e.pass)
+			e.verdict.Shadowed = e.verdict.Shadowed || result == rejected
+		case result == undecided:
+			l.release(e.pass)
 			e.err = ErrUndecided
 			return false
 		default:
-			l.vacate(e.pass)
-			e.verdict.Rejected, e.verdict.Scope, e.verdict.RetryAfter = &r.Limit, r.level, retryAfter
+			l.release(e.pass)
+			e.verdict.Rejected = &r.Limit
+			e.verdict.Scope = r.scope
+			e.verdict.RetryAfter = retryAfter
 			return false
 		}
 	}
-	if len(e.pass.seats) > 0 {
+
+	if len(e.pass.slots) > 0 {
 		if !l.start(e.pass) { // one slot was lost while waiting for another
 			e.err = ErrUndecided
 			return false
@@ -328,13 +337,14 @@ func (e *entry) goOn() (waiting bool) {
 	return false
 }
 
-// request tries to acquire a slot for one limit. If the request must wait, it is queued and its waiter is
+// tryAcquire tries to acquire a slot for one limit. If the request must wait, it is queued and its waiter is
 // returned.
-func (l *Limiter) request(request *slots.Request, r *rule) (o outcome, s seat, w *waiter) {
+func (l *Limiter) tryAcquire(request *slots.Request, r *rule) (o outcome, s slot, w *waiter) {
 	id, limitValue, name := r.counter(request)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.check()
+	l.checkLease()
+
 	c := l.counters[id]
 	if c == nil {
 		// The Limiter may have dropped this counter earlier. Ignore updates from before that, or the node would
@@ -342,27 +352,30 @@ func (l *Limiter) request(request *slots.Request, r *rule) (o outcome, s seat, w
 		c = &localSlots{id: id, name: name, seq: l.responded}
 		l.counters[id] = c
 	}
+
 	c.rule = r
 	if c.limitValue != limitValue { // the caller's plan has changed
 		c.limitValue = limitValue
 		l.mark(c)
 	}
+
 	switch {
-	case len(c.queue) == 0 && c.running < c.held && !c.others && l.isValid():
-		return seated, l.use(c), nil
+	case len(c.queue) == 0 && c.running < c.held && !c.othersWaiting && l.isValid():
+		return acquired, l.takeSlot(c), nil
 	case l.waiting >= maxWaiting:
-		return rejected, seat{}, nil
+		return rejected, slot{}, nil
 	}
-	w = l.queue(c, r.Wait > 0 && !r.Shadow)
+
+	w = l.enqueue(c, r.Wait > 0 && !r.Shadow)
 	w.request = request
-	return waits, seat{}, w
+	return queued, slot{}, w
 }
 
 // wait blocks until the request has a slot or times out.
 func (l *Limiter) wait(w *waiter, r *rule, gone <-chan struct{}) (waited time.Duration) {
 	begin := l.cfg.Now()
 	timeout := l.cfg.Wait
-	if w.patient {
+	if w.mayWait {
 		timeout = time.Duration(r.Wait) * time.Millisecond
 	}
 	timer := time.NewTimer(timeout)
@@ -395,12 +408,14 @@ func (l *Limiter) giveUp(w *waiter) {
 func (l *Limiter) start(p *pass) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, s := range p.seats {
-		if s.life != l.life && !p.uncounted {
-			l.returnAll(p)
+
+	for _, s := range p.slots {
+		if s.generation != l.generation && !p.uncounted {
+			l.releaseLocked(p)
 			return false
 		}
 	}
+
 	p.prev, p.next = l.passes.prev, &l.passes
 	p.prev.next, p.next.prev = p, p
 	return true
@@ -415,22 +430,22 @@ func (p *pass) unlink() {
 
 // Leave implements slots.Pass.
 func (p *pass) Leave() {
-	p.limiter.vacate(p)
+	p.limiter.release(p)
 }
 
-// vacate releases a request's slots.
-func (l *Limiter) vacate(p *pass) {
+// release releases a request's slots.
+func (l *Limiter) release(p *pass) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p.unlink()
-	l.returnAll(p)
+	l.releaseLocked(p)
 }
 
-func (l *Limiter) returnAll(p *pass) {
-	for _, s := range p.seats {
-		if s.life == l.life {
-			l.leave(s.counter)
+func (l *Limiter) releaseLocked(p *pass) {
+	for _, s := range p.slots {
+		if s.generation == l.generation {
+			l.freeSlot(s.counter)
 		}
 	}
-	p.seats = nil
+	p.slots = nil
 }

@@ -116,7 +116,7 @@ func TestSlowCommitIsNotAnOutage(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r, log := open(t, tc.limit)
 				enter(t, r, slots.Request{})
-				time.Sleep(3 * restTicks * tick) // the node releases its spare slots
+				time.Sleep(3 * idleTicks * tick) // the node releases its spare slots
 
 				log.setDown(true)
 				time.AfterFunc(commitTime, func() { log.setDown(false) })
@@ -263,29 +263,29 @@ func TestNewsFromBefore(t *testing.T) {
 	d.Resume(1)
 	request := &slots.Request{API: "d"}
 	r := d.rulesFor(request, nil)[0]
-	_, _, w := d.request(request, r)
+	_, _, w := d.tryAcquire(request, r)
 	id := w.counter.id
 	news := func(f *slots.Batch, step uint64, held uint32) slots.Info {
 		return slots.Info{Counter: id, Incarnation: 1, Seq: f.Seq, Step: step, Held: held, Others: -1}
 	}
 	asks := d.collect()
-	d.respond(asks, slots.Result{Infos: []slots.Info{news(asks, 1, 0)}})
+	d.applyResult(asks, slots.Result{Infos: []slots.Info{news(asks, 1, 0)}})
 	d.giveUp(w)
 	gone := d.collect()
-	d.respond(gone, slots.Result{Infos: []slots.Info{news(gone, 3, 0)}})
-	for range 2 * restTicks {
-		d.look()
+	d.applyResult(gone, slots.Result{Infos: []slots.Info{news(gone, 3, 0)}})
+	for range 2 * idleTicks {
+		d.releaseIdle()
 	}
 	if len(d.counters) != 0 {
 		t.Fatalf("the desk still knows %+v", d.counters)
 	}
-	_, _, w = d.request(request, r)
+	_, _, w = d.tryAcquire(request, r)
 	d.learn(news(asks, 2, 1))
-	if w.state != waits {
+	if w.state != queued {
 		t.Error("a request runs with a slot that the node has returned")
 	}
 	d.learn(news(gone, 4, 1))
-	if w.state != seated {
+	if w.state != acquired {
 		t.Error("a request does not get its slot")
 	}
 }

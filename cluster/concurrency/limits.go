@@ -11,36 +11,38 @@ import (
 
 // ownerLimits holds the concurrency limits of an API or product. Each endpoint's list includes the API-level limits.
 type ownerLimits struct {
-	own       []*rule
-	product   []*rule // the same limits as the own field, at the product level
+	api       []*rule
+	product   []*rule // the same limits as the api field, at the product level
 	endpoints map[string][]*rule
 }
 
 // rule is a deployed concurrency limit.
 type rule struct {
 	slots.Rule
-	level quota.Scope
+	scope quota.Scope
 }
 
 // RulesChanged implements store.SlotsObserver.
 func (l *Limiter) RulesChanged(changed map[string][]slots.Rule) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	all := map[string]*ownerLimits{}
-	for key, of := range *l.rules.Load() {
-		all[key] = of
+	for owner, limits := range *l.rules.Load() {
+		all[owner] = limits
 	}
-	for key, list := range changed {
-		delete(all, key)
+	for owner, list := range changed {
+		delete(all, owner)
 		if len(list) > 0 {
-			all[key] = arrange(list)
+			all[owner] = groupByEndpoint(list)
 			l.inUseOnce.Do(func() { close(l.inUse) })
 		}
 	}
 	l.rules.Store(&all)
+
 	for _, c := range l.counters {
-		if of := all[c.rule.Owner]; of != nil {
-			l.adjust(c, of)
+		if limits := all[c.rule.Owner]; limits != nil {
+			l.adjust(c, limits)
 		}
 	}
 }
@@ -50,19 +52,21 @@ func (l *Limiter) InUse() <-chan struct{} { return l.inUse }
 
 // adjust updates a counter after its limit was redeployed. Otherwise, waiting requests would keep using their
 // plan's old value.
-func (l *Limiter) adjust(c *localSlots, of *ownerLimits) {
-	list := of.own
-	switch c.rule.level {
+func (l *Limiter) adjust(c *localSlots, limits *ownerLimits) {
+	list := limits.api
+	switch c.rule.scope {
 	case quota.ScopeProduct:
-		list = of.product
+		list = limits.product
 	case quota.ScopeEndpoint:
-		list = of.endpoints[c.rule.Endpoint]
+		list = limits.endpoints[c.rule.Endpoint]
 	}
+
 	i := slices.IndexFunc(list, func(r *rule) bool { return r.ID == c.rule.ID })
 	if i < 0 {
 		return
 	}
 	c.rule = list[i]
+
 	if len(c.queue) == 0 {
 		return
 	}
@@ -72,33 +76,35 @@ func (l *Limiter) adjust(c *localSlots, of *ownerLimits) {
 	}
 }
 
-// arrange groups an API's limits by endpoint.
-func arrange(list []slots.Rule) *ownerLimits {
-	of := &ownerLimits{endpoints: map[string][]*rule{}}
-	for _, one := range list {
-		if one.Endpoint == "" {
-			of.own = append(of.own, &rule{one, quota.ScopeAPI})
-			of.product = append(of.product, &rule{one, quota.ScopeProduct})
+// groupByEndpoint groups an API's limits by endpoint.
+func groupByEndpoint(list []slots.Rule) *ownerLimits {
+	limits := &ownerLimits{endpoints: map[string][]*rule{}}
+	for _, r := range list {
+		if r.Endpoint == "" {
+			limits.api = append(limits.api, &rule{r, quota.ScopeAPI})
+			limits.product = append(limits.product, &rule{r, quota.ScopeProduct})
 		}
 	}
-	for _, one := range list {
-		if one.Endpoint != "" {
-			if of.endpoints[one.Endpoint] == nil {
-				of.endpoints[one.Endpoint] = slices.Clone(of.own)
+
+	for _, r := range list {
+		if r.Endpoint != "" {
+			if limits.endpoints[r.Endpoint] == nil {
+				limits.endpoints[r.Endpoint] = slices.Clone(limits.api)
 			}
-			of.endpoints[one.Endpoint] = append(of.endpoints[one.Endpoint], &rule{one, quota.ScopeEndpoint})
+			limits.endpoints[r.Endpoint] = append(limits.endpoints[r.Endpoint], &rule{r, quota.ScopeEndpoint})
 		}
 	}
-	slices.SortFunc(of.own, inOrder)
-	for _, rules := range of.endpoints {
-		slices.SortFunc(rules, inOrder)
+
+	slices.SortFunc(limits.api, acquisitionOrder)
+	for _, rules := range limits.endpoints {
+		slices.SortFunc(rules, acquisitionOrder)
 	}
-	return of
+	return limits
 }
 
-// inOrder defines the order in which requests acquire slots. Shared limits come last, so that a request never
+// acquisitionOrder defines the order in which requests acquire slots. Shared limits come last, so that a request never
 // occupies a shared slot while it waits for a per-caller one.
-func inOrder(a, b *rule) int {
+func acquisitionOrder(a, b *rule) int {
 	forAll := func(r *rule) int {
 		if r.By == quota.ByAll {
 			return 1
@@ -109,20 +115,21 @@ func inOrder(a, b *rule) int {
 }
 
 // rulesFor appends the limits that apply to a request.
-func (l *Limiter) rulesFor(request *slots.Request, few []*rule) []*rule {
+func (l *Limiter) rulesFor(request *slots.Request, buf []*rule) []*rule {
 	all := *l.rules.Load()
-	if of := all[request.API]; of != nil {
-		if own, ok := of.endpoints[request.Endpoint]; ok {
-			few = append(few, own...)
+	if limits := all[request.API]; limits != nil {
+		if rules, ok := limits.endpoints[request.Endpoint]; ok {
+			buf = append(buf, rules...)
 		} else {
-			few = append(few, of.own...)
+			buf = append(buf, limits.api...)
 		}
 	}
-	if of := all[request.Product]; of != nil && request.Product != "" {
-		few = append(few, of.product...)
-		slices.SortFunc(few, inOrder)
+
+	if limits := all[request.Product]; limits != nil && request.Product != "" {
+		buf = append(buf, limits.product...)
+		slices.SortFunc(buf, acquisitionOrder)
 	}
-	return few
+	return buf
 }
 
 // counter returns the request's counter ID, the limit value from the caller's plan, and the caller's display
@@ -132,6 +139,7 @@ func (r *rule) counter(request *slots.Request) (id quota.ID, limitValue uint32, 
 	if r.By == quota.ByAll {
 		return id, 0, ""
 	}
+
 	value := r.callerOf(request).CallerBy(r.By)
 	id.Caller = quota.DigestOf(r.Seed, value)
 	if _, label := r.By.Label(); label || r.By == quota.ByConsumer {
@@ -144,7 +152,7 @@ func (r *rule) counter(request *slots.Request) (id quota.ID, limitValue uint32, 
 
 // callerOf returns the caller that the limit is keyed by.
 func (r *rule) callerOf(request *slots.Request) quota.Caller {
-	if r.level == quota.ScopeProduct {
+	if r.scope == quota.ScopeProduct {
 		return request.ProductCaller
 	}
 	return request.Caller
@@ -159,14 +167,17 @@ func (r *rule) limitOf(request *slots.Request) uint32 {
 }
 
 // Slots returns this node's usage of an API's or product's concurrency limits.
-func (l *Limiter) Slots(key string) []slots.Use {
+func (l *Limiter) Slots(owner string) []slots.Use {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	var list []slots.Use
 	for _, c := range l.counters {
-		if c.rule.Owner != key || c.running == 0 && len(c.queue) == 0 {
+		idle := c.running == 0 && len(c.queue) == 0
+		if c.rule.Owner != owner || idle {
 			continue
 		}
+
 		u := slots.Use{Limit: c.rule.Name(), Caller: c.name, Max: c.rule.Max, Running: int(c.running), Waiting: len(c.queue)}
 		if c.limitValue > 0 {
 			u.Max = uint64(c.limitValue)
@@ -174,6 +185,7 @@ func (l *Limiter) Slots(key string) []slots.Use {
 		if len(c.queue) > 0 {
 			u.Waited = l.cfg.Now() - c.queue[0].since
 		}
+
 		list = append(list, u)
 		if len(list) == maxUses {
 			break

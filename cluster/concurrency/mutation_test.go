@@ -13,19 +13,19 @@ const simDefault = 500
 
 // missingRules are the safeguards whose removal the simulation must detect.
 var missingRules = map[string]mutate.Change{
-	"a partitioned node ends its requests":                 lacks("batches.go", "if l.until > 0 && !l.isValid() {", "if false {"),
+	"a partitioned node ends its requests":                 lacks("batches.go", "if l.leaseExpiry > 0 && !l.isValid() {", "if false {"),
 	"old frames give no places":                            lacks("batches.go", "info.Seq < c.seq || info.Step", "info.Step"),
 	"a new process takes over no places":                   lacks("batches.go", "info.Incarnation != l.process.Incarnation || ", ""),
 	"the newest change counts":                             lacks("batches.go", " || info.Step < c.step", ""),
-	"a place that goes back is not used":                   lacks("batches.go", "Keep: c.held", "Keep: c.running"),
-	"a call returns a lost place to nobody":                lacks("limiter.go", "if s.life == l.life {", "if true {"),
+	"a place that goes back is not used":                   lacks("batches.go", " c.held,", " c.running,"),
+	"a call returns a lost place to nobody":                lacks("limiter.go", "if s.generation == l.generation {", "if true {"),
 	"a process that was heard keeps its places":            lacks("../../store/slots/state.go", " || ses.seq != p.Seq {", " {"),
 	"a new process has none of the places before":          lacks("../../store/slots/state.go", "\t\ts.free(f.Node)\n\tcase", "\tcase"),
 	"a process that stands still gets no more places":      lacks("../../store/slots/state.go", "<= silent", "<= 1000*silent"),
 	"an answer must be newer than the question":            lacks("../../store/slots/state.go", "if item.Step >= own.asked {", "if true {"),
 	"the first call gets the first place":                  lacks("../../store/slots/state.go", " || sh.turn() < first.turn())", ")"),
 	"a forgotten counter takes no older news":              lacks("limiter.go", ", seq: l.responded}", "}"),
-	"a free place goes to another node if its call waited": lacks("limiter.go", "return s.others && s.othersSince <= since+s.slack()", "return false"),
+	"a free place goes to another node if its call waited": lacks("limiter.go", "return s.othersWaiting && s.othersSince <= since+s.slack()", "return false"),
 	"the leader waits until a lost node has ended calls":   lacks("detector.go", "now-h.at >= Silence", "now-h.at >= Silence/2"),
 	"a new frame shows that a node lives":                  lacks("detector.go", "if !ok || h.process != p {", "if !ok {"),
 	"a process that stands still keeps its places":         lacks("detector.go", "r != Paused && ", ""),

@@ -281,7 +281,7 @@ func (w *world) stuck() {
 	}
 	for _, n := range w.nodes {
 		for _, c := range n.requests {
-			if wait := c.entry.waiter; wait != nil && wait.state == waits && n.clock()-wait.since > 500*ms {
+			if wait := c.entry.waiter; wait != nil && wait.state == queued && n.clock()-wait.since > 500*ms {
 				if j := w.of(wait.counter.id); j.taken < int(w.max) && w.now-j.low > 300*ms {
 					w.fail("a request waits for %v with %d of %d slots taken", n.clock()-wait.since, j.taken, w.max)
 				}
@@ -456,7 +456,7 @@ func (n *simNode) step() {
 	}
 	if w.now-n.looked >= tick {
 		n.looked = w.now
-		n.limiter.look()
+		n.limiter.releaseIdle()
 	}
 	n.send()
 	for _, c := range n.requests {
@@ -466,7 +466,7 @@ func (n *simNode) step() {
 	if rules := n.limiter.rulesFor(&slots.Request{API: "d"}, nil); len(rules) > 0 && w.arrives() && w.now < simLength-7*time.Second {
 		who := caller(fmt.Sprint(w.rand.IntN(w.callers)))
 		c := &simRequest{who: who, wait: time.Duration(rules[0].Wait) * ms, began: w.now}
-		c.entry = n.limiter.entry(&slots.Request{API: "d", Caller: who, End: func() { w.closed(c); c.ended = true }}, rules)
+		c.entry = n.limiter.newEntry(&slots.Request{API: "d", Caller: who, End: func() { w.closed(c); c.ended = true }}, rules)
 		c.until = w.now + max(c.wait, 200*ms)
 		n.requests = append(n.requests, c)
 		n.enter(c)
@@ -476,11 +476,11 @@ func (n *simNode) step() {
 // enter advances a request to its next slot.
 func (n *simNode) enter(c *simRequest) {
 	before := len(c.entry.rules)
-	waiting := c.entry.goOn()
+	waiting := c.entry.advance()
 	if waiting || len(c.entry.rules)+1 < before { // the slot belongs to a different limit than the one it waited for
 		c.asked = n.w.now
 	}
-	n.w.take(c, c.entry.pass.seats)
+	n.w.take(c, c.entry.pass.slots)
 	if !waiting {
 		n.decided(c)
 	} else if n.w.evicts && c.began%(4*ms) == 0 {
@@ -554,7 +554,7 @@ func (n *simNode) send() {
 		of := n.incarnation
 		n.mail = append(n.mail, mail{back, func() {
 			if n.batch != nil && n.batch.Process == f.Process && n.incarnation == of && w.now >= n.cut {
-				n.limiter.respond(n.batch, res)
+				n.limiter.applyResult(n.batch, res)
 				n.batch = nil
 			}
 		}})
@@ -571,7 +571,7 @@ func (w *world) delay() time.Duration {
 	return d
 }
 
-// goOn advances a request.
+// advance advances a request.
 func (n *simNode) goOn(c *simRequest) {
 	w := n.w
 	switch {
@@ -583,7 +583,7 @@ func (n *simNode) goOn(c *simRequest) {
 		c.until = 0
 		c.entry.pass.Leave()
 	case c.running:
-	case c.entry.waiter.state != waits:
+	case c.entry.waiter.state != queued:
 		n.enter(c)
 	case w.now >= c.until:
 		n.limiter.giveUp(c.entry.waiter)
@@ -636,7 +636,7 @@ func (w *world) opened(c *simRequest) {
 		w.before = 0
 	}
 	w.turn(c)
-	for _, s := range c.entry.pass.seats {
+	for _, s := range c.entry.pass.slots {
 		c.slots = append(c.slots, s.counter.id)
 		j := w.of(s.counter.id)
 		j.open++
@@ -651,7 +651,7 @@ func (w *world) turn(c *simRequest) {
 	if w.now < w.calm+15*time.Second || w.now < w.changed+time.Second || w.max > 12 {
 		return
 	}
-	last := c.entry.pass.seats[len(c.entry.pass.seats)-1].counter.id
+	last := c.entry.pass.slots[len(c.entry.pass.slots)-1].counter.id
 	for _, n := range w.nodes {
 		of := n.limiter.counters[last]
 		if of == nil || len(of.queue) == 0 || w.leader == nil || w.leader.state.Info(n.id, last).Held > of.held { // a slot is in transit
@@ -672,7 +672,7 @@ func (w *world) closed(c *simRequest) {
 }
 
 // take records which slots a request now holds.
-func (w *world) take(c *simRequest, seats []seat) {
+func (w *world) take(c *simRequest, seats []slot) {
 	for i, id := range c.taken {
 		j := w.of(id)
 		j.taken--
@@ -699,7 +699,7 @@ func (w *world) rejected(c *simRequest) {
 	for _, n := range w.nodes {
 		for _, o := range n.requests {
 			other := o.entry.waiter
-			if other != nil && other.counter.id == id && (other.state == waits || other.state == seated) {
+			if other != nil && other.counter.id == id && (other.state == queued || other.state == acquired) {
 				ahead++
 			}
 		}

@@ -9,8 +9,8 @@ import (
 )
 
 var (
-	errStale  = fmt.Errorf("%w: a newer process is running with this node's ID", ErrUndecided)
-	errMisfit = errors.New("the leader's response does not match the batch")
+	errStale          = fmt.Errorf("%w: a newer process is running with this node's ID", ErrUndecided)
+	errResultMismatch = errors.New("the leader's response does not match the batch")
 )
 
 // applier applies a batch's result to the pending state and delivers the verdicts.
@@ -27,45 +27,62 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 	a.metrics.batches.Inc()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.done(fl.batch.Seq)
+	a.completeBatch(fl.batch.Seq)
+
 	switch {
 	case err == nil && res.Stale:
 		err = errStale
-	case err == nil && !fits(&fl.batch, &res):
-		err = fmt.Errorf("%w: %w", ErrUndecided, errMisfit)
+	case err == nil && !resultMatches(&fl.batch, &res):
+		err = fmt.Errorf("%w: %w", ErrUndecided, errResultMismatch)
 	}
 	if err != nil {
-		answerHolds(fl, nil)
-		for i := range fl.batch.Takes {
-			a.fail(fl.groups[i], err)
-		}
-		for _, c := range fl.signatures {
-			c.response <- signatureResponse{err: err}
-		}
-		for _, lc := range fl.reported {
-			lc.asking = false
-		}
-		for _, b := range fl.bulks { // the log may not have the report, so the lease must be left to expire
-			a.dropBulk(b, fl.sent.mono+a.bulkPolicy.interval)
-		}
+		a.failBatch(fl, err)
 		return
 	}
-	for i, c := range fl.signatures {
-		c.response <- signatureResponse{result: res.Signatures[i]}
+
+	for i, use := range fl.signatures {
+		use.response <- signatureResponse{result: res.Signatures[i]}
 	}
+
 	a.cluster.set(res.Now, fl.sent)
 	for i, g := range res.Grants {
-		fl.reported[i].asking = false
+		lc := fl.reported[i]
+		lc.asking = false
 		if fl.batch.Reports[i].Next {
-			a.grantedNext(fl.reported[i], fl.reported[i].usable(g), fl.sent)
-			continue
+			a.applyNextGrant(lc, lc.usable(g), fl.sent)
+		} else {
+			a.applyGrant(lc, lc.usable(g), res.Now, fl.sent)
 		}
-		a.granted(fl.reported[i], fl.reported[i].usable(g), res.Now, fl.sent)
 	}
-	answerHolds(fl, res.BulkWindows)
+
+	resolveHolds(fl, res.BulkWindows)
 	for i, g := range res.Bulks {
-		a.grantedBulk(fl, i, g)
+		a.applyBulkGrant(fl, i, g)
 	}
+
+	a.applyDecisions(fl, &res)
+}
+
+// failBatch fails everything that was waiting for the batch's result.
+func (a *applier) failBatch(fl *inFlight, err error) {
+	resolveHolds(fl, nil)
+	for i := range fl.batch.Takes {
+		a.fail(fl.groups[i], err)
+	}
+	for _, use := range fl.signatures {
+		use.response <- signatureResponse{err: err}
+	}
+
+	for _, lc := range fl.reported {
+		lc.asking = false
+	}
+	for _, b := range fl.bulks { // the log may not have the report, so the lease must be left to expire
+		a.dropBulk(b, fl.sent.mono+a.bulkPolicy.interval)
+	}
+}
+
+// applyDecisions responds to the requests that the log has decided, and queues the others again.
+func (a *applier) applyDecisions(fl *inFlight, res *quota.Result) {
 	var again []*request
 	for i, d := range res.Decisions {
 		a.learnRejectedCost(&fl.batch.Takes[i], fl.groups[i], d, res.Now)
@@ -73,32 +90,35 @@ func (a *applier) apply(fl *inFlight, res quota.Result, err error) {
 		if d.AwaitsRegions {
 			noteRegionWait(fl.groups[i][0], d, fl.sent)
 		}
-		left := a.respond(fl, i, d)
+
+		undecided := a.respond(fl, i, d)
 		switch {
-		case len(left) == 0:
+		case len(undecided) == 0:
 		case d.Unreachable:
-			a.fail(left, quota.ErrAwaitsRegions)
+			a.fail(undecided, quota.ErrAwaitsRegions)
 		case d.Held:
-			a.ledger.askHolder(fl.key(left[0]), left)
+			a.ledger.askHolder(fl.key(undecided[0]), undecided)
 		case d.Decided > 0:
-			again = append(again, left...)
+			again = append(again, undecided...)
 		default:
-			a.park(fl.key(left[0]), left, a.ledger.clock().mono)
+			a.park(fl.key(undecided[0]), undecided, a.ledger.clock().mono)
 		}
 	}
+
 	a.putBehind(again)
 	if len(a.parked.requests) == 0 {
 		a.parked.backoff = 0
 	}
 }
 
-// granted processes one grant.
-func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent instant) {
+// applyGrant processes one grant.
+func (a *applier) applyGrant(lc *localCounter, g quota.Grant, now int64, sent instant) {
 	lc.learn(g.Phase, grantedSpan(g, now))
 	current := lc.lease.Load()                           // nil if the report returned the lease
 	if g.Units > 0 && a.recalled.has(lc.id, sent.mono) { // the recall arrived while the batch was in flight
 		a.markLocked(lc, 0)
 	}
+
 	switch {
 	case lc.next != nil && lc.next.window == g.Window: // the window changed while the report was in flight
 	case g.Units == 0:
@@ -109,19 +129,21 @@ func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent insta
 			a.markLocked(lc, 0)
 		}
 	case current != nil && current.window == g.Window:
-		before := current.out
+		before := current.outstanding
 		current.extend(g, sent)
 		a.leased.add(lc, current.remains(2))
 		a.metrics.leased.Add(float64(g.Units - min(before, g.Units)))
 	default:
 		fresh := newLease(lc.id, g.Window, a.stripes)
-		fresh.reported, fresh.common = sent.mono, lc.common
+		fresh.reported = sent.mono
+		fresh.common = lc.common
 		fresh.recorded = a.version >= quota.VersionCommonLeases && lc.recorded
 		if r := a.commonRules[lc.id.Rule]; r != nil && r.IsBucket() { // the debt is counted from now, so it is never too low
 			fresh.pace = &pacer{Pace: r.Pace(g.Max), full: a.ledger.clock().mono + g.Debt}
 		} else if lc.paced { // the rule is gone
 			return
 		}
+
 		fresh.extend(g, sent)
 		lc.lease.Store(fresh)
 		a.leased.add(lc, fresh.remains(2))
@@ -129,7 +151,7 @@ func (a *applier) granted(lc *localCounter, g quota.Grant, now int64, sent insta
 
 		// While the result was in flight, the lease may have been recalled, or its limit removed. A removed limit's usage
 		// record waits for the lease, and nothing else would return it.
-		recalled := lc.phase != quota.Leasing && lc.phaseWindow.window == g.Window
+		recalled := lc.isRecalled(g.Window)
 		orphaned := fresh.recorded && a.ledger.isRemoved(lc)
 		if a.closing || recalled || orphaned {
 			lc.returnLease = true
@@ -147,38 +169,41 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*reque
 		a.fail(group, errSuperseded)
 		return nil
 	}
+
 	if d.Decided > 0 {
 		learnDecision(group[0], group[0].missing, d, fl.sent)
 	}
-	left, reject := d.Admitted, d.Decided-d.Admitted
+
+	toAdmit, toReject := d.Admitted, d.Decided-d.Admitted
 	balance := group[0].class.balance // a request may be reused as soon as it has its response
-	for _, c := range group {
+	for _, req := range group {
 		switch {
-		case left == 0 && reject == 0:
-			again = append(again, c)
+		case toAdmit == 0 && toReject == 0:
+			again = append(again, req)
 			continue
-		case !c.state.CompareAndSwap(requestWaiting, requestDecided):
-			a.refund(c)
+		case !req.state.CompareAndSwap(requestWaiting, requestDecided):
+			a.refund(req)
 			continue
-		case left > 0:
-			left--
-			a.decides(c)
-			a.ledger.fillReceipt(c.receipt, c.class, c.targets, c.paid, c.missing, d.Taken)
-			v := quota.Verdict{Admitted: true, Payment: a.ledger.payment(c, d.Taken)}
-			if c.reserves() {
-				v.Reservation = a.ledger.reserved(c.class, c.targets, c.paid, c.missing, c.price, d.Taken)
+		case toAdmit > 0:
+			toAdmit--
+			a.removeUndecided(req)
+			a.ledger.fillReceipt(req.receipt, req.class, req.targets, req.paid, req.missing, d.Taken)
+			v := quota.Verdict{Admitted: true, Payment: a.ledger.payment(req, d.Taken)}
+			if req.reserves() {
+				v.Reservation = a.ledger.newReservation(req.class, req.targets, req.paid, req.missing, req.price, d.Taken)
 			}
-			c.response <- response{verdict: v}
+			req.response <- response{verdict: v}
 		default:
-			reject--
-			a.decides(c)
-			v := c.rejection(d)
-			a.reject(c, v.ByCaller)
-			c.response <- response{verdict: v}
+			toReject--
+			a.removeUndecided(req)
+			v := req.rejection(d)
+			a.settleRejected(req, v.ByCaller)
+			req.response <- response{verdict: v}
 		}
 	}
-	if left > 0 {
-		a.giveUp(t, d, uint64(left), balance)
+
+	if toAdmit > 0 {
+		a.returnAbandoned(t, d, uint64(toAdmit), balance)
 	}
 	return again
 }
@@ -186,73 +211,81 @@ func (a *applier) respond(fl *inFlight, i int, d quota.Decision) (again []*reque
 // rejection returns the verdict on a request that the log or the leader has rejected. It names the counters that had too few
 // units, among those that were asked. If all had enough, then one of them must be exhausted, but there is no telling which.
 func (r *request) rejection(d quota.Decision) quota.Verdict {
-	var by, asked quota.Verdict
-	t := 0
+	var verdict, fallback quota.Verdict
+	next := 0
 	for i, rule := range r.class.rules {
 		if r.missing&(1<<i) == 0 {
 			continue
 		}
+
 		units, _ := r.cost(i)
-		taken := d.Taken[t]
-		t++
+		taken := d.Taken[next]
+		next++
 		if rule.IsBudget() && d.Insufficient { // the decision doesn't say when the budget could pay
 			continue
 		}
-		if taken.Max > 0 && taken.Left < uint64(units) || rule.IsBudget() && d.RetryAfter > longestWindowMillis {
-			rejectBy(&by, rule)
+
+		tooFewLeft := taken.Max > 0 && taken.Left < uint64(units)
+		budgetSpent := rule.IsBudget() && d.RetryAfter > longestWindowMillis
+		if tooFewLeft || budgetSpent {
+			rejectBy(&verdict, rule)
 		}
 		if !rule.IsBudget() {
-			rejectBy(&asked, rule)
+			rejectBy(&fallback, rule)
 		}
 	}
-	if by.By == nil {
-		by = asked
+
+	if verdict.By == nil {
+		verdict = fallback
 	}
-	by.RetryAfter, by.Insufficient = time.Duration(d.RetryAfter)*time.Millisecond, d.Insufficient
-	by.ByCaller = d.ByCaller || by.By != nil && by.By.Wait > 0
+	verdict.RetryAfter = time.Duration(d.RetryAfter) * time.Millisecond
+	verdict.Insufficient = d.Insufficient
+	mayWait := verdict.By != nil && verdict.By.Wait > 0
+	verdict.ByCaller = d.ByCaller || mayWait
 	if d.Insufficient {
-		by.Scope = quota.ScopeProduct
+		verdict.Scope = quota.ScopeProduct
 	}
-	return by
+	return verdict
 }
 
 // longestWindowMillis is more than any limit but a budget can make a request wait.
 const longestWindowMillis = 10 * 365 * 24 * 3600 * 1000
 
-// reject disposes of the units that a rejected request has taken from leases. If a per-caller limit rejected
+// settleRejected disposes of the units that a rejected request has taken from leases. If a per-caller limit rejected
 // the request, it counts against no other limit, so all the units go back. Otherwise only the per-caller units
 // go back, because rejected requests still count against limit-wide counters.
-func (a *applier) reject(c *request, byCaller bool) {
-	for i, le := range c.payments() {
-		units, reserve := c.cost(i)
-		back := !c.class.rules[i].countsRejected(byCaller)
+func (a *applier) settleRejected(req *request, byCaller bool) {
+	for i, le := range req.payments() {
+		units, reserve := req.cost(i)
+		back := !req.class.rules[i].countsRejected(byCaller)
 		switch {
 		case reserve:
 			s := quota.Settle{Counter: le.counter, Window: le.window, Reserved: uint64(units)}
 			if back {
 				s.Back = s.Reserved
 			} else {
-				a.unserve(le, s.Reserved)
+				a.markUnserved(le, s.Reserved)
 			}
 			a.settleLocked(le, s)
 		case back:
 			a.unspend(le, uint64(units))
 		default:
-			a.unserve(le, uint64(units))
+			a.markUnserved(le, uint64(units))
 		}
 	}
 }
 
-// giveUp returns units that the log granted to n requests that have since timed out. The balance argument is
+// returnAbandoned returns units that the log granted to n requests that have since timed out. The balance argument is
 // class.balance.
-func (a *applier) giveUp(t *quota.Take, d quota.Decision, n uint64, balance uint64) {
+func (a *applier) returnAbandoned(t *quota.Take, d quota.Decision, n uint64, balance uint64) {
 	for i, item := range t.Items {
-		each, reserve := t.Cost(i)
-		window, units := d.Taken[i].Window, n*uint64(each)
+		cost, reserve := t.Cost(i)
+		window, units := d.Taken[i].Window, n*uint64(cost)
 		// A bucket may have refilled since, and a client that never got a verdict must not raise its rate.
-		if r := a.commonRules[item.ID.Rule]; window == 0 || r != nil && r.IsBucket() {
+		if window == 0 || a.isCommonBucket(item.ID) {
 			continue
 		}
+
 		if reserve || balance&(1<<i) != 0 {
 			a.settles = append(a.settles, quota.Settle{Counter: item.ID, Window: window, Reserved: units, Back: units})
 		} else {
@@ -266,9 +299,13 @@ func (a *applier) giveUp(t *quota.Take, d quota.Decision, n uint64, balance uint
 // skipped, because their rejection may come from the overflow counter, which nodes do not track. So are
 // caps, which keep their window ID when they are raised.
 func (a *applier) learnRejectedCost(t *quota.Take, group []*request, d quota.Decision, now int64) {
-	if t.Units < 2 || t.Singles != 0 || d.Superseded || d.Decided == d.Admitted || d.RetryAfter <= rejectedForNowMillis || len(d.Taken) != 1 || d.Taken[0].Window == 0 {
+	sameCostAboveOne := t.Units >= 2 && t.Singles == 0
+	rejectedForGood := !d.Superseded && d.Decided != d.Admitted && d.RetryAfter > rejectedForNowMillis
+	oneWindow := len(d.Taken) == 1 && d.Taken[0].Window != 0
+	if !sameCostAboveOne || !rejectedForGood || !oneWindow {
 		return
 	}
+
 	targets := group[0].targets
 	if len(targets) != 1 || targets[0].id.Caller != (quota.Digest{}) || !group[0].class.rules[0].traits.NodesReject {
 		return
@@ -277,8 +314,10 @@ func (a *applier) learnRejectedCost(t *quota.Take, group []*request, d quota.Dec
 	if taken.Window < lc.phaseWindow.window { // the window has been reset since
 		return
 	}
+
 	if known := lc.rejectedCost.Load(); known == nil || known.window != taken.Window || t.Units < known.units {
-		lc.rejectedCost.Store(&costRejection{span{window: taken.Window, ends: now + taken.EndsIn, max: taken.Max}, t.Units})
+		window := span{window: taken.Window, ends: now + taken.EndsIn, max: taken.Max}
+		lc.rejectedCost.Store(&costRejection{span: window, units: t.Units})
 	}
 }
 
@@ -286,40 +325,50 @@ func (a *applier) learnRejectedCost(t *quota.Take, group []*request, d quota.Dec
 const rejectedForNowMillis = int64(time.Second / time.Millisecond)
 
 // learnDecision caches the state of a request's counters, as reported in a decision from the log or the leader.
-func learnDecision(c *request, counters uint64, d quota.Decision, sent instant) {
+func learnDecision(req *request, counters uint64, d quota.Decision, sent instant) {
 	if d.Taken == nil {
 		return
 	}
-	t := 0
-	for i, one := range c.targets {
+
+	next := 0
+	for i, tgt := range req.targets {
 		if counters&(1<<i) == 0 {
 			continue
 		}
-		if d.Insufficient && c.class.balance&(1<<i) != 0 {
-			one.insufficientUntil.Store(sent.mono + insufficientFor)
+
+		if d.Insufficient && req.class.balance&(1<<i) != 0 {
+			tgt.insufficientUntil.Store(sent.mono + insufficientFor)
 		}
-		if taken := d.Taken[t]; taken.Max > 0 && c.class.buckets&(1<<i) != 0 {
-			units, _ := c.cost(i)
-			one.learnBucket(taken, units, d.Decided > d.Admitted, sent)
+		if taken := d.Taken[next]; taken.Max > 0 && req.class.buckets&(1<<i) != 0 {
+			units, _ := req.cost(i)
+			tgt.learnBucket(taken, units, d.Decided > d.Admitted, sent)
 		} else if taken.Max > 0 {
 			// After a temporary rejection, units may be back within a second.
-			out := d.Decided > d.Admitted && taken.Left == 0 && d.RetryAfter > rejectedForNowMillis
-			one.lastDecision.Store(&decision{ends: sent.mono + taken.EndsIn*int64(time.Millisecond), max: taken.Max, left: taken.Left, used: taken.Used, usedUp: out})
-			if le := one.lease.Load(); le != nil && le.window == taken.Window && taken.Used > 0 {
+			usedUp := d.Decided > d.Admitted && taken.Left == 0 && d.RetryAfter > rejectedForNowMillis
+			tgt.lastDecision.Store(&decision{
+				ends:   sent.mono + taken.EndsIn*int64(time.Millisecond),
+				max:    taken.Max,
+				left:   taken.Left,
+				used:   taken.Used,
+				usedUp: usedUp,
+			})
+			if le := tgt.lease.Load(); le != nil && le.window == taken.Window && taken.Used > 0 {
 				le.topUp(0, taken.Used)
 			}
 		}
-		t++
+		next++
 	}
 }
 
-// fits reports whether the result has an entry for every item in the batch.
-func fits(f *quota.Batch, res *quota.Result) bool {
+// resultMatches reports whether the result has an entry for every item in the batch.
+func resultMatches(batch *quota.Batch, res *quota.Result) bool {
 	for i, d := range res.Decisions {
-		if i < len(f.Takes) && !d.Superseded && len(d.Taken) != len(f.Takes[i].Items) {
+		if i < len(batch.Takes) && !d.Superseded && len(d.Taken) != len(batch.Takes[i].Items) {
 			return false
 		}
 	}
-	return len(res.Decisions) == len(f.Takes) && len(res.Grants) == len(f.Reports) && len(res.Signatures) == len(f.Signatures) &&
-		len(res.Bulks) == len(f.Bulks)
+	return len(res.Decisions) == len(batch.Takes) &&
+		len(res.Grants) == len(batch.Reports) &&
+		len(res.Signatures) == len(batch.Signatures) &&
+		len(res.Bulks) == len(batch.Bulks)
 }

@@ -51,7 +51,7 @@ type unansweredHold struct {
 	Unserved uint64 `json:"unserved"`
 }
 
-// describeTakes returns unanswered.Takes, by the same rules as applier.giveUp. The caller holds the lock.
+// describeTakes returns unanswered.Takes, by the same rules as applier.returnAbandoned. The caller holds the lock.
 func describeTakes(fl *inFlight) [][]unansweredCost {
 	takes := make([][]unansweredCost, len(fl.batch.Takes))
 	for i := range takes {
@@ -66,7 +66,11 @@ func describeTakes(fl *inFlight) [][]unansweredCost {
 			if kind == quota.KindBucket { // it may have refilled since
 				units = 0
 			}
-			takes[i] = append(takes[i], unansweredCost{savedID(target.id), units, reserved || kind == quota.KindBalance})
+			takes[i] = append(takes[i], unansweredCost{
+				Counter:  savedID(target.id),
+				Units:    units,
+				Reserved: reserved || kind == quota.KindBalance,
+			})
 		}
 	}
 	return takes
@@ -79,7 +83,7 @@ func (p *pending) describeLeases(fl *inFlight, u *unanswered) {
 		grant := unansweredGrant{Bucket: lc.paced}
 		switch le := lc.lease.Load(); {
 		case le != nil && le.window == report.Window:
-			grant.Held = le.out
+			grant.Held = le.outstanding
 		case report.Renew: // the lease is gone, so any unit may have been spent
 			grant.Held = math.MaxUint64
 		}

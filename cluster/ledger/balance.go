@@ -19,6 +19,7 @@ func (cl *class) findBalance() {
 	if i < 0 {
 		return
 	}
+
 	cl.balance = 1 << i
 	if slices.ContainsFunc(cl.rules, func(r *rule) bool { return r.Kind() == quota.KindAllowance }) {
 		cl.standby = cl.balance
@@ -29,9 +30,10 @@ func (cl *class) findBalance() {
 func (l *Ledger) admitByAllowance(cl *class, targets []target, paid []*lease, price price, r *quota.Receipt) quota.Verdict {
 	var unused [1]quota.Taken
 	l.fillReceipt(r, cl, targets, paid, cl.balance, unused[:])
+
 	v := quota.Verdict{Admitted: true}
 	if price.reserves() {
-		v.Reservation = l.reserved(cl, targets, paid, cl.balance, price, unused[:])
+		v.Reservation = l.newReservation(cl, targets, paid, cl.balance, price, unused[:])
 	}
 	return v
 }
@@ -43,13 +45,19 @@ func (l *Ledger) payment(r *request, taken []quota.Taken) quota.Reservation {
 	if r.class.balance == 0 || taken[i].Window == 0 {
 		return nil
 	}
+
 	l.unsettled.Add(1)
-	return &reservation{l: l, parts: []reservedPart{{rule: r.class.rules[i], target: r.targets[i], units: uint64(r.units), window: taken[i].Window}}}
+	return &reservation{l: l, parts: []reservedPart{{
+		rule:   r.class.rules[i],
+		target: r.targets[i],
+		units:  uint64(r.units),
+		window: taken[i].Window,
+	}}}
 }
 
 // isWrittenOff reports whether the log has written off a lease for which it has just granted no units.
 func (a *applier) isWrittenOff(le *lease) bool {
-	return a.version >= quota.VersionBudgets && le.recorded && le.out > 0 && !le.closed
+	return a.version >= quota.VersionBudgets && le.recorded && le.outstanding > 0 && !le.closed
 }
 
 // heartbeat is how long a node with unsettled reservations on balances, allowances or budgets goes without a batch, in ns.

@@ -20,14 +20,15 @@ type pacer struct {
 	reported int64
 	// leasable caches Leasable.
 	leasable uint64
-	// told is set if a request was rejected after the latest one was admitted.
-	told bool
+	// rejectedSince is set if a request was rejected after the latest one was admitted.
+	rejectedSince bool
 }
 
 func (p *pacer) debt(now int64) int64 { return max(p.full-now, 0) }
 
 func (p *pacer) take(now int64, units uint64) {
-	p.full, p.told = now+p.debt(now)+p.Refill(units), false
+	p.full = now + p.debt(now) + p.Refill(units)
+	p.rejectedSince = false
 }
 
 // isSlow reports whether the lease covers less than the whole burst.
@@ -40,7 +41,8 @@ func (p *pacer) headroom(now int64) int64 {
 
 // confirm notes the debt that the log has stored, according to a grant.
 func (p *pacer) confirm(debt int64, sent instant, renewed bool) {
-	p.reported, p.leasable = p.full, p.Leasable()
+	p.reported = p.full
+	p.leasable = p.Leasable()
 	if renewed { // more units may have been taken since the report
 		p.reported = min(sent.mono+debt, p.full)
 	}
@@ -50,7 +52,8 @@ func (p *pacer) confirm(debt int64, sent instant, renewed bool) {
 // headroom is gone while the bucket has more units than the rest, or if other nodes need the debt for a long Retry-After.
 func (p *pacer) needsReport(units uint64, now int64) bool {
 	room, debt := p.headroom(now), p.debt(now)
-	return room <= p.Refill(p.leasable)/2 && room < p.Refill(p.Burst)-debt || p.Wait(debt, uint32(units)) > int64(time.Second)
+	runningOut := room <= p.Refill(p.leasable)/2 && room < p.Refill(p.Burst)-debt
+	return runningOut || p.Wait(debt, uint32(units)) > int64(time.Second)
 }
 
 // paceMark holds pacer.full from before and after some units were taken.
@@ -58,9 +61,16 @@ type paceMark struct{ before, after int64 }
 
 // undo returns units whose requests never heard of them, unless a later decision has relied on their absence.
 func (p *pacer) undo(m paceMark) {
-	if p.full == m.after && !p.told {
-		p.full, p.reported = m.before, min(p.reported, m.before)
+	if p.full == m.after && !p.rejectedSince {
+		p.full = m.before
+		p.reported = min(p.reported, m.before)
 	}
+}
+
+// isCommonBucket reports whether the counter is a token bucket that the leader may lease. The caller holds the lock.
+func (p *pending) isCommonBucket(id quota.ID) bool {
+	r := p.commonRules[id.Rule]
+	return r != nil && r.IsBucket()
 }
 
 // serves reports whether the lease may pay for a caller with that limit value. Otherwise the log has to change the limit
@@ -74,6 +84,7 @@ func (l *lease) servesItem(r *rule, item quota.Item) bool {
 	if r == nil {
 		return false
 	}
+
 	value := item.Value()
 	if l.pace != nil {
 		value = item.LimitValue
@@ -107,7 +118,7 @@ func beyondLease(parts []promise, now int64) *localCounter {
 func (p *pending) handBack(lc *localCounter) {
 	lc.returnLease = true
 	p.markLocked(lc, 0)
-	p.due()
+	p.wakeBatchLoop()
 }
 
 // takePaced takes units from a leased bucket. The caller holds the lock.
@@ -115,14 +126,14 @@ func (p *pending) takePaced(part promise, now int64) {
 	part.lease.pace.take(now, part.units)
 	if part.lease.pace.isSlow() && part.lease.pace.needsReport(part.units, now) {
 		p.markLocked(part.lc, 0)
-		p.due()
+		p.wakeBatchLoop()
 	}
 }
 
-// paced describes a leased bucket to a request of that cost. If rejects is set, the request is about to be rejected. The
-// caller holds the lock.
-func (l *lease) paced(at instant, units uint32, rejects bool) quota.Taken {
-	l.pace.told = l.pace.told || rejects
+// describeBucket describes a leased bucket to a request of that cost. If rejects is set, the request is about to be
+// rejected. The caller holds the lock.
+func (l *lease) describeBucket(at instant, units uint32, rejects bool) quota.Taken {
+	l.pace.rejectedSince = l.pace.rejectedSince || rejects
 	return l.pace.Taken(l.window, l.pace.debt(at.mono), units)
 }
 
@@ -133,35 +144,42 @@ func (l *lease) rejectsPaced(at instant, units uint32) bool {
 
 // rejectPaced rejects a request if this node holds one of its buckets, and that lacks the units. The caller holds the
 // lock.
-func (l *Ledger) rejectPaced(c *request) bool {
-	if c.class.buckets == 0 {
+func (l *Ledger) rejectPaced(req *request) bool {
+	if req.class.buckets == 0 {
 		return false
 	}
-	at, v, spent := l.clock(), quota.Verdict{}, time.Duration(0)
-	for i, a := range c.targets {
-		units, _ := c.cost(i)
-		le := a.lease.Load()
-		if le == nil || !le.serves(a.limitValue) {
+
+	var v quota.Verdict
+	var spent time.Duration
+	at := l.clock()
+	for i, tgt := range req.targets {
+		units, _ := req.cost(i)
+		le := tgt.lease.Load()
+		if le == nil || !le.serves(tgt.limitValue) {
 			continue
 		}
+
 		spent = max(spent, le.spentFor(at, units))
 		if le.rejectsPaced(at, units) {
-			a.learnBucket(le.paced(at, units, true), units, true, at).addTo(&v, c.class.rules[i], at)
+			taken := le.describeBucket(at, units, true)
+			state := tgt.learnBucket(taken, units, true, at)
+			state.addTo(&v, req.class.rules[i], at)
 		}
 	}
+
 	if v.RetryAfter > 0 {
 		v.RetryAfter = max(v.RetryAfter, spent)
-		l.rejected(c, v)
+		l.rejectByBucket(req, v)
 	}
 	return v.RetryAfter > 0
 }
 
-// rejected rejects a request on behalf of a bucket, which leaves all its other limits untouched. The caller holds the
-// lock.
-func (l *Ledger) rejected(c *request, v quota.Verdict) {
-	l.refund(c)
-	if c.state.CompareAndSwap(requestWaiting, requestDecided) {
-		c.response <- response{verdict: v, relayed: true}
+// rejectByBucket rejects a request on behalf of a bucket, which leaves all its other limits untouched. The caller
+// holds the lock.
+func (l *Ledger) rejectByBucket(req *request, v quota.Verdict) {
+	l.refund(req)
+	if req.state.CompareAndSwap(requestWaiting, requestDecided) {
+		req.response <- response{verdict: v, relayed: true}
 	}
 }
 
@@ -197,6 +215,7 @@ func (lc *localCounter) learnBucket(t quota.Taken, cost uint32, rejected bool, s
 	if rejected {
 		b.until = min(b.due, sent.mono+bucketTrust)
 	}
+
 	lc.bucket.Store(b)
 	return b
 }
@@ -210,9 +229,9 @@ func (b *bucketState) addTo(v *quota.Verdict, r *rule, at instant) {
 // rejectUndue rejects a request locally if one of its buckets has just rejected one like it.
 func (l *Ledger) rejectUndue(cl *class, targets []target, price price) (v quota.Verdict, ok bool) {
 	at := l.clock()
-	for i, a := range targets {
+	for i, tgt := range targets {
 		units, _ := price.cost(i)
-		if b := a.bucket.Load(); b != nil && b.rejects(at, l.followed.Load(), units, a.limitValue) {
+		if b := tgt.bucket.Load(); b != nil && b.rejects(at, l.leaderChangedAt.Load(), units, tgt.limitValue) {
 			b.addTo(&v, cl.rules[i], at)
 		}
 	}
@@ -220,14 +239,15 @@ func (l *Ledger) rejectUndue(cl *class, targets []target, price price) (v quota.
 }
 
 // exceedsBurst reports whether a request costs more than the burst of one of its buckets, on the caller's plan.
-func (l *Ledger) exceedsBurst(cl *class, c *quota.Request) bool {
+func (l *Ledger) exceedsBurst(cl *class, req *quota.Request) bool {
 	costed := cl.buckets &^ cl.singles
-	if costed == 0 || c.Cost() == 1 {
+	if costed == 0 || req.Cost() == 1 {
 		return false
 	}
-	var few [8]target
-	for i, a := range l.targets(cl.rules, cl.fixed, c, few[:0]) {
-		if costed&(1<<i) != 0 && uint64(c.Cost()) > cl.rules[i].Pace(a.limitValue).Burst {
+
+	var buf [8]target
+	for i, tgt := range l.targets(cl.rules, cl.fixed, req, buf[:0]) {
+		if costed&(1<<i) != 0 && uint64(req.Cost()) > cl.rules[i].Pace(tgt.limitValue).Burst {
 			return true
 		}
 	}
@@ -235,10 +255,11 @@ func (l *Ledger) exceedsBurst(cl *class, c *quota.Request) bool {
 }
 
 // bucketStanding is Ledger.standing for a bucket. The reset time says when the next request will pass.
-func bucketStanding(r *rule, a target, at instant) quota.Standing {
-	s := quota.Standing{Name: r.Limit.Name(), Scope: r.level, Max: r.Pace(a.limitValue).Max}
-	if b := a.bucket.Load(); b != nil && b.value == a.limitValue {
-		s.Remaining, s.ResetMillis = b.left, max(b.latest-at.mono+int64(time.Millisecond)-1, 0)/int64(time.Millisecond)
+func bucketStanding(r *rule, tgt target, at instant) quota.Standing {
+	s := quota.Standing{Name: r.Limit.Name(), Scope: r.scope, Max: r.Pace(tgt.limitValue).Max}
+	if b := tgt.bucket.Load(); b != nil && b.value == tgt.limitValue {
+		s.Remaining = b.left
+		s.ResetMillis = max(b.latest-at.mono+int64(time.Millisecond)-1, 0) / int64(time.Millisecond) // rounded up
 		s.Known = b.left > 0 || s.ResetMillis > 0
 	}
 	return s

@@ -8,37 +8,43 @@ import "time"
 // they are rare on this node or frequent for their caller.
 
 const (
-	// mostReportWait is the longest that a request waits for a report, in ns.
-	mostReportWait = renewalTick / 2
+	// maxReportWait is the longest that a request waits for a report, in ns.
+	maxReportWait = renewalTick / 2
 	// Such requests are rare on a node if they are rareGap ns apart, and frequent for a caller if they are less than
 	// frequentGap ns apart.
-	rareGap, frequentGap = int64(250 * time.Millisecond), renewalTick
+	rareGap     = int64(250 * time.Millisecond)
+	frequentGap = renewalTick
 )
 
 // awaitsReport reports whether a request whose share of a bulk lease was full should wait for that lease's next report. If
 // so, it sets the request's time. The caller holds the lock.
-func (l *Ledger) awaitsReport(c *request) bool {
-	b, lc := c.full.bulk, c.full.lc
+func (l *Ledger) awaitsReport(req *request) bool {
+	b, lc := req.full.bulk, req.full.lc
 	if b == nil {
 		return false
 	}
+
 	now := l.clock().mono
-	rare, frequent := now-b.lastFull >= rareGap, now-lc.lastFull < frequentGap
-	c.full, b.lastFull, lc.lastFull = bulkSpender{}, now, now
-	if rare || frequent || b.lease == 0 || b.every > mostReportWait {
+	rare := now-b.lastFull >= rareGap
+	frequent := now-lc.lastFull < frequentGap
+	req.full = bulkSpender{}
+	b.lastFull = now
+	lc.lastFull = now
+	if rare || frequent || b.lease == 0 || b.reportInterval > maxReportWait {
 		return false
 	}
-	c.notBefore = b.due
+
+	req.notBefore = b.due
 	if l.sending && now >= b.due { // that report is in flight
-		c.notBefore += b.every - b.every/16 // its response may move the next one a little
+		req.notBefore += b.reportInterval - b.reportInterval/16 // its response may move the next one a little
 	}
 	return true
 }
 
 // allAwaitReports reports whether none of the waiting requests needs a batch yet. The caller holds the lock.
 func (p *pending) allAwaitReports(now int64) bool {
-	for _, c := range p.waiting {
-		if now >= c.notBefore {
+	for _, req := range p.waiting {
+		if now >= req.notBefore {
 			return false
 		}
 	}

@@ -2,10 +2,8 @@ package ledger
 
 import (
 	"cmp"
-	"encoding/binary"
 	"maps"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/tollgate/tollgate/store/quota"
@@ -68,6 +66,7 @@ func (cls *classes) add(r *rule) {
 		cls[capIndex].add(r)
 		return
 	}
+
 	stage := quota.BeforeAuth
 	if r.AfterAuth {
 		stage = quota.AfterAuth
@@ -95,9 +94,16 @@ type price struct {
 	singles, conditional uint64
 }
 
-func (cl *class) price(c *quota.Request) price {
-	p := price{c.Cost(), c.Reserve, c.Reserve && c.Provisional, c.Dollars, cl.singles, cl.conditional}
-	if len(c.Statuses) > 0 {
+func (cl *class) price(req *quota.Request) price {
+	p := price{
+		units:       req.Cost(),
+		reserve:     req.Reserve,
+		provisional: req.Reserve && req.Provisional,
+		dollars:     req.Dollars,
+		singles:     cl.singles,
+		conditional: cl.conditional,
+	}
+	if len(req.Statuses) > 0 {
 		p.conditional |= cl.followsCost
 	}
 	return p
@@ -120,14 +126,17 @@ func (p price) needsLog(counters uint64) bool { return p.reserve || p.conditiona
 
 // suitsBulk reports whether bulk leases could pay for a request's missing counters.
 func (cl *class) suitsBulk(missing uint64, p price) bool {
-	return missing&^cl.bulk == 0 && !p.needsLog(missing&cl.buckets) && (p.units <= quota.MaxBulkUnits || missing&^cl.singles == 0)
+	if missing&^cl.bulk != 0 || p.needsLog(missing&cl.buckets) {
+		return false
+	}
+	return p.units <= quota.MaxBulkUnits || missing&^cl.singles == 0
 }
 
 // rule is a deployed limit.
 type rule struct {
 	quota.Rule
 	total  *localCounter // nil for a per-caller limit
-	level  quota.Scope
+	scope  quota.Scope
 	traits quota.Traits
 	// isCommon is set if only the leader leases the rule's units.
 	isCommon bool
@@ -157,56 +166,60 @@ type target struct {
 func (r *rule) totalTarget() target {
 	if r.IsBucket() {
 		value := r.PlanValue("")
-		return target{r.total, value, value}
+		return target{localCounter: r.total, limitValue: value, planValue: value}
 	}
 	return target{localCounter: r.total}
 }
 
 // targets returns the counters that a request uses under these rules. If the fixed argument is set, it is
-// returned as is. Otherwise the counters are appended to the few slice.
-func (l *Ledger) targets(rules []*rule, fixed []target, c *quota.Request, few []target) []target {
+// returned as is. Otherwise the counters are appended to buf.
+func (l *Ledger) targets(rules []*rule, fixed []target, req *quota.Request, buf []target) []target {
 	if fixed != nil {
 		return fixed
 	}
+
 	for _, r := range rules {
-		a := r.totalTarget()
+		tgt := r.totalTarget()
 		if r.total == nil {
-			who := c.Caller
-			if r.level == quota.ScopeProduct {
-				who = c.ProductCaller
+			caller := req.Caller
+			if r.scope == quota.ScopeProduct {
+				caller = req.ProductCaller
 			}
-			a.localCounter = l.callers.get(quota.ID{Rule: r.ID, Caller: quota.DigestOf(r.Seed, who.CallerBy(r.By))})
+			tgt.localCounter = l.callers.get(quota.ID{Rule: r.ID, Caller: quota.DigestOf(r.Seed, caller.CallerBy(r.By))})
+
 			switch {
 			case len(r.Plans) > 0:
-				a.planValue = r.PlanValue(who.CallerPlan(r.PlanClaim))
+				tgt.planValue = r.PlanValue(caller.CallerPlan(r.PlanClaim))
 			case !r.Meter:
-				a.planValue = r.PlanValue("")
+				tgt.planValue = r.PlanValue("")
 			}
-			a.limitValue = r.CallerValue(a.id.Caller, a.planValue)
+			tgt.limitValue = r.CallerValue(tgt.id.Caller, tgt.planValue)
 		}
-		few = append(few, a)
+		buf = append(buf, tgt)
 	}
-	return few
+	return buf
 }
 
 // classify groups an API's rules into classes by endpoint. API-wide rules apply to every endpoint, but not to
 // targets. Local counters that remain in use are deleted from the gone map.
 func (l *Ledger) classify(rules []quota.Rule, gone map[*localCounter]bool) map[string]*classes {
-	own := &classes{}
-	all := map[string]*classes{"": own}
-	for _, one := range rules { // API-wide rules come first
-		cls := all[one.Endpoint]
+	apiWide := &classes{}
+	all := map[string]*classes{"": apiWide}
+	for _, deployed := range rules { // API-wide rules come first
+		cls := all[deployed.Endpoint]
 		if cls == nil {
 			cls = &classes{}
-			if !one.IsCap() {
-				for i := range own {
-					cls[i].rules, cls[i].shadows = slices.Clone(own[i].rules), slices.Clone(own[i].shadows)
+			if !deployed.IsCap() {
+				for i := range apiWide {
+					cls[i].rules = slices.Clone(apiWide[i].rules)
+					cls[i].shadows = slices.Clone(apiWide[i].shadows)
 				}
 			}
-			all[one.Endpoint] = cls
+			all[deployed.Endpoint] = cls
 		}
-		cls.add(l.rule(one, gone))
+		cls.add(l.buildRule(deployed, gone))
 	}
+
 	for _, cls := range all {
 		for i := range cls {
 			cls[i].finish()
@@ -219,15 +232,18 @@ func (cl *class) finish() {
 	byID := func(a, b *rule) int { return cmp.Compare(a.ID, b.ID) }
 	slices.SortFunc(cl.rules, byID)
 	slices.SortFunc(cl.shadows, byID)
+
 	hasExcept := func(r *rule) bool { return len(r.Except) > 0 }
 	cl.excepts = slices.ContainsFunc(cl.rules, hasExcept) || slices.ContainsFunc(cl.shadows, hasExcept)
 	cl.findBalance()
+
 	for i, r := range cl.rules {
 		if r.isCommon {
 			cl.common |= 1 << i
 		}
 		// A balance records only what its payments settle, and an allowance of any length takes back unserved units.
-		if r.IsRecorded() && r.Kind() != quota.KindBalance || r.Kind() == quota.KindAllowance {
+		hasRecords := r.IsRecorded() && r.Kind() != quota.KindBalance
+		if hasRecords || r.Kind() == quota.KindAllowance {
 			cl.recorded |= 1 << i
 		}
 		if r.bulk != nil {
@@ -245,9 +261,14 @@ func (cl *class) finish() {
 		if r.followsCost() {
 			cl.followsCost |= 1 << i
 		}
-		cl.waits = cl.waits || r.Wait > 0
-		cl.together = cl.together || r.AdmittedOnly && len(cl.rules) > 1
+		if r.Wait > 0 {
+			cl.waits = true
+		}
+		if r.AdmittedOnly && len(cl.rules) > 1 {
+			cl.together = true
+		}
 	}
+
 	if slices.ContainsFunc(cl.rules, func(r *rule) bool { return r.total == nil }) {
 		return
 	}
@@ -257,30 +278,38 @@ func (cl *class) finish() {
 	}
 }
 
-// rule builds a rule, reusing its local counter if there is one. The caller holds the ledger's lock.
-func (l *Ledger) rule(one quota.Rule, gone map[*localCounter]bool) *rule {
-	r := &rule{Rule: one, level: quota.ScopeAPI, traits: one.Kind().Traits(), isCommon: !one.Shadow && one.IsCommon(l.collector.leases), bulk: l.bulkFor(&one)}
-	r.isRate = one.IsRate(l.version)
-	if one.Endpoint != "" && !one.IsBudget() {
-		r.level = quota.ScopeEndpoint
+// buildRule builds a rule, reusing its local counter if there is one. The caller holds the ledger's lock.
+func (l *Ledger) buildRule(deployed quota.Rule, gone map[*localCounter]bool) *rule {
+	r := &rule{
+		Rule:     deployed,
+		scope:    quota.ScopeAPI,
+		traits:   deployed.Kind().Traits(),
+		isCommon: !deployed.Shadow && deployed.IsCommon(l.collector.leases),
+		bulk:     l.bulkFor(&deployed),
 	}
+	r.isRate = deployed.IsRate(l.version)
+	if deployed.Endpoint != "" && !deployed.IsBudget() {
+		r.scope = quota.ScopeEndpoint
+	}
+
 	if r.isCommon {
-		l.commonRules[one.ID] = r
+		l.commonRules[deployed.ID] = r
 	}
-	if one.IsRecorded() || one.Kind() == quota.KindAllowance {
-		l.recorded[one.ID] = true
+	if deployed.IsRecorded() || deployed.Kind() == quota.KindAllowance {
+		l.recorded[deployed.ID] = true
 	}
-	if one.By != quota.ByAll {
+	if deployed.By != quota.ByAll {
 		return r
 	}
-	id := quota.ID{Rule: one.ID}
+
+	id := quota.ID{Rule: deployed.ID}
 	r.total = l.counters[id]
 	if r.total == nil {
 		r.total = &localCounter{id: id}
 		l.counters[id] = r.total
 	}
 	delete(gone, r.total)
-	r.total.learn(one.Phase, announcedSpan(one.Info))
+	r.total.learn(deployed.Phase, announcedSpan(deployed.Info))
 	return r
 }
 
@@ -311,18 +340,20 @@ type joint struct {
 // class returns a request's class, falling back to the API's class if the endpoint has no limits. It returns
 // nil if this node's replica has no limits for the API. The API may then have been deleted or not replicated
 // yet, so the request cannot be decided.
-func (l *Ledger) class(c *quota.Request) *class {
+func (l *Ledger) class(req *quota.Request) *class {
 	all := *l.classes.Load()
-	if c.Stage == quota.AtTarget && c.Waited && all[c.Owner] == nil {
+	if req.Stage == quota.AtTarget && req.Waited && all[req.Owner] == nil {
 		return &l.noRules
 	}
-	if c.Stage == quota.AtTarget {
-		return l.capClass(all[c.Owner], c.Endpoint)
+	if req.Stage == quota.AtTarget {
+		return l.capClass(all[req.Owner], req.Endpoint)
 	}
-	cl := l.limitClass(all, c)
-	if cl == nil || !c.Budget {
+
+	cl := l.limitClass(all, req)
+	if cl == nil || !req.Budget {
 		return cl
 	}
+
 	budgets := all[quota.Budgets][quota.BudgetEndpoint]
 	if budgets == nil {
 		return nil
@@ -331,32 +362,37 @@ func (l *Ledger) class(c *quota.Request) *class {
 }
 
 // limitClass is class without the key's budget.
-func (l *Ledger) limitClass(all map[string]map[string]*classes, c *quota.Request) *class {
-	own := &l.noRules
-	if c.Owner != "" || c.Product == "" && !c.Budget {
-		d := all[c.Owner]
-		cls, ok := d[c.Endpoint]
+func (l *Ledger) limitClass(all map[string]map[string]*classes, req *quota.Request) *class {
+	apiClass := &l.noRules
+	skipsAPI := req.Owner == "" && (req.Product != "" || req.Budget)
+	if !skipsAPI {
+		endpoints := all[req.Owner]
+		cls, ok := endpoints[req.Endpoint]
 		if !ok {
-			cls = d[""]
+			cls = endpoints[""]
 		}
 		if cls != nil {
-			own = &cls[classIndex(c.Stage, c.OnlyStage)]
-		} else if !c.Waited {
+			apiClass = &cls[classIndex(req.Stage, req.OnlyStage)]
+		} else if !req.Waited {
 			return nil
 		}
 	}
-	if c.Product == "" {
-		return own
+
+	if req.Product == "" {
+		return apiClass
 	}
-	product := all[c.Product][""]
+	product := all[req.Product][""]
 	if product == nil { // the product has no limits; the store would have announced them before its keys
-		return own
+		return apiClass
 	}
-	of, key := &product[c.Stage], jointKey{product: c.Product}
-	if of.excepts {
-		key.rules, key.shadows = excepting(of.rules, c.API), excepting(of.shadows, c.API)
+
+	productClass := &product[req.Stage]
+	key := jointKey{product: req.Product}
+	if productClass.excepts {
+		key.rules = excepting(productClass.rules, req.API)
+		key.shadows = excepting(productClass.shadows, req.API)
 	}
-	return own.with(key, of)
+	return apiClass.with(key, productClass)
 }
 
 // capClass returns the class with a target's spending caps, or nil if the API is unknown. A deploy reaches the ledger
@@ -374,20 +410,21 @@ func (l *Ledger) capClass(api map[string]*classes, endpoint string) *class {
 // with returns the class that combines cl with a product's limits, or with the budgets. It is built on first use and rebuilt when
 // the product's limits change. Concurrent requests may each build one, which is harmless because the counters
 // are the same.
-func (cl *class) with(key jointKey, of *class) *class {
+func (cl *class) with(key jointKey, product *class) *class {
 	known := cl.joined.Load()
 	if known != nil {
-		if j := (*known)[key]; j.product == of {
+		if j := (*known)[key]; j.product == product {
 			return j.both
 		}
 	}
-	more := map[jointKey]joint{}
+
+	updated := map[jointKey]joint{}
 	if known != nil {
-		more = maps.Clone(*known)
+		updated = maps.Clone(*known)
 	}
-	both := cl.join(of, key)
-	more[key] = joint{of, both}
-	cl.joined.CompareAndSwap(known, &more)
+	both := cl.join(product, key)
+	updated[key] = joint{product, both}
+	cl.joined.CompareAndSwap(known, &updated)
 	return both
 }
 
@@ -398,146 +435,26 @@ func (cl *class) join(product *class, key jointKey) *class {
 	if key.product == quota.Budgets {
 		both.rules = append(both.rules, product.rules...)
 	} else {
-		both.rules = appendOfProduct(both.rules, product.rules, key.rules)
+		both.rules = appendProductRules(both.rules, product.rules, key.rules)
 	}
-	both.shadows = appendOfProduct(both.shadows, product.shadows, key.shadows)
+	both.shadows = appendProductRules(both.shadows, product.shadows, key.shadows)
 	if len(both.rules) > quota.MaxCounters {
 		return nil
 	}
+
 	both.finish()
 	return both
 }
 
-// appendOfProduct appends copies of the rules that identify callers as the product's consumers. It skips the ith
+// appendProductRules appends copies of the rules that identify callers as the product's consumers. It skips the ith
 // rule if bit i of excepted is set.
-func appendOfProduct(dst, rules []*rule, excepted uint64) []*rule {
+func appendProductRules(dst, rules []*rule, excepted uint64) []*rule {
 	for i, r := range rules {
 		if excepted&(1<<i) == 0 {
-			own := *r
-			own.level = quota.ScopeProduct
-			dst = append(dst, &own)
+			scoped := *r
+			scoped.scope = quota.ScopeProduct
+			dst = append(dst, &scoped)
 		}
 	}
 	return dst
-}
-
-// maxCallers is the maximum number of callers that a node tracks. Requests from any others are decided
-// individually in the log.
-const maxCallers = 1 << 18
-
-// Each tick sweeps one of the callerShards shards for idle callers.
-const callerShards = 64
-
-// callerIdleTicks is how many ticks a caller is tracked after its last request.
-const callerIdleTicks = 4 * callerShards
-
-// longPause stands for the ticks before a caller's first request.
-const longPause = 1 << 20
-
-// callers holds the local counters of recently active callers.
-type callers struct {
-	shards [callerShards]callerShard
-	// shardLimit is the maximum number of callers per shard, and maxIdleTicks is how long an idle one is kept.
-	shardLimit   int
-	maxIdleTicks int64
-	tick         atomic.Int64
-	// cache is a direct-mapped cache in front of the shards, which lets frequent callers avoid a shard's lock.
-	cache [cachedCallers]atomic.Pointer[localCounter]
-}
-
-// cachedCallers is the cache's size in entries, which comes to 64 KiB.
-const cachedCallers = 1 << 13
-
-type callerShard struct {
-	mu       sync.RWMutex
-	counters map[quota.ID]*localCounter
-}
-
-func newCallers() *callers {
-	cs := &callers{shardLimit: maxCallers / callerShards, maxIdleTicks: callerIdleTicks}
-	for i := range cs.shards {
-		cs.shards[i].counters = map[quota.ID]*localCounter{}
-	}
-	return cs
-}
-
-func (cs *callers) shard(id quota.ID) *callerShard {
-	return &cs.shards[binary.LittleEndian.Uint64(id.Caller[:])%callerShards]
-}
-
-func (cs *callers) slot(id quota.ID) *atomic.Pointer[localCounter] {
-	return &cs.cache[binary.LittleEndian.Uint64(id.Caller[8:])%cachedCallers]
-}
-
-// find returns a caller's local counter, or nil if the caller is not tracked.
-func (cs *callers) find(id quota.ID) *localCounter {
-	near := cs.slot(id)
-	if lc := near.Load(); lc != nil && lc.id == id {
-		return lc
-	}
-	s := cs.shard(id)
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	lc := s.counters[id]
-	if lc != nil {
-		near.Store(lc) // under the lock, so that callers.forget cannot intervene
-	}
-	return lc
-}
-
-// get returns a caller's local counter, creating it if necessary. If the shard is full, the counter is used for
-// this request only.
-func (cs *callers) get(id quota.ID) *localCounter {
-	lc := cs.find(id)
-	if lc == nil {
-		lc = cs.make(id)
-	}
-	if tick, seen := cs.tick.Load(), lc.seen.Load(); seen != tick {
-		lc.seen.Store(tick)
-		lc.pause.Store(tick - seen)
-	}
-	return lc
-}
-
-func (cs *callers) make(id quota.ID) *localCounter {
-	s := cs.shard(id)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	lc := s.counters[id]
-	if lc == nil {
-		lc = &localCounter{id: id}
-		lc.seen.Store(-longPause)
-		if len(s.counters) < cs.shardLimit {
-			s.counters[id], lc.share.tracked = lc, true
-		}
-	}
-	return lc
-}
-
-// forget removes one shard's idle callers, provided that the node has nothing outstanding for them. The ledger
-// calls it on every tick, under its lock, with pending.applied.
-func (cs *callers) forget(applied uint64) {
-	tick := cs.tick.Add(1)
-	s := &cs.shards[tick%callerShards]
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for id, lc := range s.counters {
-		if tick-lc.seen.Load() > cs.maxIdleTicks && lc.lease.Load() == nil && lc.next == nil && lc.owed.Load() == 0 && !lc.marked && !lc.deferred && !lc.asking &&
-			lc.share.untrack(applied) {
-			delete(s.counters, id)
-			cs.slot(id).CompareAndSwap(lc, nil)
-		}
-	}
-}
-
-// each visits every caller's local counter.
-func (cs *callers) each(visit func(*localCounter)) {
-	for i := range cs.shards {
-		s := &cs.shards[i]
-		s.mu.RLock()
-		for _, lc := range s.counters {
-			visit(lc)
-		}
-		s.mu.RUnlock()
-	}
 }

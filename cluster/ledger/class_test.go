@@ -333,7 +333,7 @@ func TestCallersAreFound(t *testing.T) {
 		}
 	}
 	for range callerIdleTicks + 2*callerShards {
-		cs.forget(0)
+		cs.evictIdle(0)
 	}
 	for _, id := range ids {
 		if cs.find(id) != nil {
@@ -361,7 +361,7 @@ func TestForgottenWhileCalling(t *testing.T) {
 	s := cs.shard(id)
 	for range 100_000 {
 		cs.tick.Store(callerShards - 2) // so that the next tick checks this caller's shard
-		cs.forget(0)
+		cs.evictIdle(0)
 		s.mu.RLock()
 		near, held := cs.slot(id).Load(), s.counters[id]
 		s.mu.RUnlock()

@@ -41,13 +41,13 @@ func (l *Ledger) beginClose() {
 	defer l.mu.Unlock()
 
 	l.closing = true
-	for _, h := range l.leased {
-		if h.lease.Load() != nil {
-			h.returnLease = true
-			l.markLocked(h.localCounter, 0)
+	for _, check := range l.leased {
+		if check.lease.Load() != nil {
+			check.returnLease = true
+			l.markLocked(check.localCounter, 0)
 		}
 	}
-	l.due()
+	l.wakeBatchLoop()
 }
 
 // awaitIdle waits for up to giveBackWait until nothing is left to send.
@@ -84,8 +84,8 @@ func (l *Ledger) abandon(latest *inFlight) (u *unanswered, requests int) {
 	}
 
 	l.fail(waiting, ErrUndecided)
-	for _, c := range signatures {
-		c.response <- signatureResponse{err: ErrUndecided}
+	for _, use := range signatures {
+		use.response <- signatureResponse{err: ErrUndecided}
 	}
 	return u, len(waiting) + len(signatures)
 }
@@ -135,7 +135,7 @@ func (l *Ledger) endRelays() {
 	defer l.mu.Unlock()
 
 	for _, node := range slices.Sorted(maps.Keys(l.served)) {
-		l.keepPromises(l.served[node], true) // its clients may have been served
+		l.endPromises(l.served[node], true) // its clients may have been served
 	}
 	l.returns = append(l.returns, l.relay.returns...)
 	l.relay.returns = nil

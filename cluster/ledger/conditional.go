@@ -24,8 +24,8 @@ const (
 func (r *rule) followsCost() bool { return !r.Prepaid && (!r.CountsRequests || r.ThenPrepaid) }
 
 // isConditional reports whether a request's units depend on its outcome.
-func (r *rule) isConditional(c *quota.Request) bool {
-	return len(r.Statuses) > 0 || r.IsBudget() || len(c.Statuses) > 0 && r.followsCost()
+func (r *rule) isConditional(req *quota.Request) bool {
+	return len(r.Statuses) > 0 || r.IsBudget() || (len(req.Statuses) > 0 && r.followsCost())
 }
 
 // reserveLeased marks the conditional units that leases have paid as reserved. The request still holds its gate, so no report
@@ -34,6 +34,7 @@ func (l *Ledger) reserveLeased(paid []*lease, missing uint64, p price) {
 	if p.conditional&^missing == 0 {
 		return
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := 0; len(paid) > 0; i++ {
@@ -54,26 +55,31 @@ type conditional struct {
 	statuses quota.Statuses
 }
 
-// separate moves an admitted request's conditional counters from its Reservation and Receipt to a Conditional.
-func (l *Ledger) separate(all *reservation, c *quota.Request, v *quota.Verdict) {
-	var own []reservedPart
-	if c.Reserve {
+// separateConditional moves an admitted request's conditional counters from its Reservation and Receipt to a Conditional.
+func (l *Ledger) separateConditional(all *reservation, req *quota.Request, v *quota.Verdict) {
+	var parts []reservedPart
+	if req.Reserve {
 		all.parts = slices.DeleteFunc(all.parts, func(p reservedPart) bool {
-			if p.rule.isConditional(c) {
-				own = append(own, p)
+			if p.rule.isConditional(req) {
+				parts = append(parts, p)
 			}
-			return p.rule.isConditional(c)
+			return p.rule.isConditional(req)
 		})
 	} else {
-		own, v.Reservation = all.parts, nil
+		parts = all.parts
+		v.Reservation = nil
 	}
-	if len(own) == 0 {
+	if len(parts) == 0 {
 		return
 	}
-	v.Conditional = &conditional{reservation{l: l, parts: own, conditional: true}, c.Statuses}
-	if c.Receipt != nil {
-		c.Receipt.Items = slices.DeleteFunc(c.Receipt.Items, func(item quota.ReceiptItem) bool {
-			return slices.ContainsFunc(own, func(p reservedPart) bool { return p.id == item.Counter })
+
+	v.Conditional = &conditional{
+		reservation: reservation{l: l, parts: parts, conditional: true},
+		statuses:    req.Statuses,
+	}
+	if req.Receipt != nil {
+		req.Receipt.Items = slices.DeleteFunc(req.Receipt.Items, func(item quota.ReceiptItem) bool {
+			return slices.ContainsFunc(parts, func(p reservedPart) bool { return p.id == item.Counter })
 		})
 	}
 }
@@ -86,7 +92,10 @@ func (c *conditional) AwaitsStatus() bool {
 
 // Release implements quota.Conditional.
 func (c *conditional) Release(status int, standings []quota.Standing) {
-	isFree := func(r *rule) bool { return !r.Statuses.Counts(status) || r.followsCost() && !c.statuses.Counts(status) }
+	isFree := func(r *rule) bool {
+		return !r.Statuses.Counts(status) || (r.followsCost() && !c.statuses.Counts(status))
+	}
+
 	for i := range c.parts {
 		if p := &c.parts[i]; isFree(p.rule) {
 			p.addTo(standings)
@@ -99,7 +108,7 @@ func (c *conditional) Release(status int, standings []quota.Standing) {
 func (p *reservedPart) addTo(standings []quota.Standing) {
 	for i := range standings {
 		s := &standings[i]
-		if s.Scope != p.rule.level || s.Name != p.rule.Name() {
+		if s.Scope != p.rule.scope || s.Name != p.rule.Name() {
 			continue
 		}
 
@@ -120,19 +129,19 @@ func (c *conditional) Settle(units uint64, served bool) {
 	if !served {
 		c.free(func(r *rule) bool { return r.traits.Money })
 	}
-	c.each(served, worth(units))
+	c.settleAll(served, finalCost(units))
 }
 
 // free returns the units of some rules.
-func (c *conditional) free(is func(*rule) bool) {
+func (c *conditional) free(isFree func(*rule) bool) {
 	freed := reservation{l: c.l, conditional: true}
 	c.parts = slices.DeleteFunc(c.parts, func(p reservedPart) bool {
-		if is(p.rule) {
+		if isFree(p.rule) {
 			freed.parts = append(freed.parts, p)
 		}
-		return is(p.rule)
+		return isFree(p.rule)
 	})
-	freed.each(true, func(*reservedPart) uint64 { return 0 })
+	freed.settleAll(true, func(*reservedPart) uint64 { return 0 })
 }
 
 // mayWait reports whether a settlement can wait for another batch. The caller holds the lock.
@@ -157,9 +166,11 @@ func (p *pending) keep(s quota.Settle, now int64) {
 
 // collectKept adds the waiting settlements to those for the batch, if that is sent anyway or they are due.
 func (c *collector) collectKept(fl *inFlight) {
-	f := &fl.batch
-	if len(f.Takes)+len(f.Reports)+len(f.Bulks)+len(c.settles) > 0 || c.closing || fl.sent.mono >= c.keptUntil {
-		c.settles, c.kept = append(c.settles, c.kept...), c.kept[:0]
+	batch := &fl.batch
+	sentAnyway := len(batch.Takes)+len(batch.Reports)+len(batch.Bulks)+len(c.settles) > 0
+	if sentAnyway || c.closing || fl.sent.mono >= c.keptUntil {
+		c.settles = append(c.settles, c.kept...)
+		c.kept = c.kept[:0]
 	}
 }
 
@@ -181,7 +192,8 @@ type bulkHold struct {
 // settleBulk settles a reservation that a bulk lease has paid, whose cost is either its units or 0. It returns false if
 // the log has the reservation, so that it can be settled like any other. The caller holds the lock.
 func (l *Ledger) settleBulk(p *reservedPart, units uint64, served bool) (done bool) {
-	h, kept := p.hold, units > 0
+	h := p.hold
+	kept := units > 0
 	switch {
 	case h.window != 0:
 		p.window = h.window
@@ -193,6 +205,7 @@ func (l *Ledger) settleBulk(p *reservedPart, units uint64, served bool) (done bo
 	case !h.reported:
 		h.lc.share.settle(h, kept)
 	}
+
 	countsAsServed := kept || h.reported
 	if countsAsServed && !(kept && served) && p.rule.IsRecorded() {
 		l.voidBulk(quota.ReceiptItem{Counter: p.id, Window: h.ends}, p.units)
@@ -200,15 +213,19 @@ func (l *Ledger) settleBulk(p *reservedPart, units uint64, served bool) (done bo
 	return true
 }
 
-// reservedInBulk is like Ledger.reserved for a request whose missing counters bulk leases have paid.
-func (l *Ledger) reservedInBulk(cl *class, targets []target, paid []*lease, missing uint64, price price, spends []bulkSpend) *reservation {
+// newBulkReservation is like Ledger.newReservation for a request whose missing counters bulk leases have paid.
+func (l *Ledger) newBulkReservation(
+	cl *class, targets []target, paid []*lease, missing uint64, price price, spends []bulkSpend,
+) *reservation {
 	r := &reservation{l: l, parts: make([]reservedPart, 0, bits.OnesCount64(price.conditional))}
-	for i, a := range targets {
+	for i, tgt := range targets {
 		units, reserve := price.cost(i)
-		part := reservedPart{rule: cl.rules[i], target: a, units: uint64(units)}
+		part := reservedPart{rule: cl.rules[i], target: tgt, units: uint64(units)}
 		switch {
 		case missing&(1<<i) == 0:
-			part.lease, part.window, paid = paid[0], paid[0].window, paid[1:]
+			part.lease = paid[0]
+			part.window = paid[0].window
+			paid = paid[1:]
 		case reserve:
 			part.hold, spends = spends[0].hold(), spends[1:]
 		default:
@@ -245,15 +262,18 @@ func (s *bulkShare) reportHolds(fl *inFlight) (units uint32) {
 	if len(s.holds) == 0 {
 		return 0
 	}
+
 	for _, h := range s.holds {
-		h.reported, units = true, units+h.units
+		h.reported = true
+		units += h.units
 	}
-	fl.holds, s.holds = append(fl.holds, s.holds), nil
+	fl.holds = append(fl.holds, s.holds)
+	s.holds = nil
 	return units
 }
 
-// answerHolds gives a batch's reservations their windows, which are missing if it has failed. The caller holds the lock.
-func answerHolds(fl *inFlight, windows []int64) {
+// resolveHolds gives a batch's reservations their windows, which are missing if it has failed. The caller holds the lock.
+func resolveHolds(fl *inFlight, windows []int64) {
 	for i, holds := range fl.holds {
 		for _, h := range holds {
 			h.answered = true

@@ -17,8 +17,8 @@ const correctionInterval = int64(time.Second)
 
 // corrections holds the corrections for the next batch. It is protected by pending.mu.
 type corrections struct {
-	list []quota.Correction
-	at   map[windowKey]int // index into list
+	list  []quota.Correction
+	index map[windowKey]int // index into list
 	// due is when to send a batch just for them, in monotonic ns, or 0 if that is not scheduled.
 	due int64
 	// voided lists the leased counters that were used by requests passed to Void or Postpone.
@@ -31,21 +31,23 @@ type windowKey struct {
 	windowID int64
 }
 
-// mostCorrected is the largest correction that the encoding can safely hold.
-const mostCorrected = quota.MaxRequests * quota.MaxUnits / 4
+// maxCorrection is the largest correction that the encoding can safely hold.
+const maxCorrection = quota.MaxRequests * quota.MaxUnits / 4
 
 // add queues a correction to a window's tally.
 func (cs *corrections) add(id quota.ID, window, served, waits int64) {
 	key := windowKey{id, window}
-	if i, ok := cs.at[key]; ok {
-		one := &cs.list[i]
-		one.Served, one.Waits = one.Served+served, one.Waits+waits
+	if i, ok := cs.index[key]; ok {
+		correction := &cs.list[i]
+		correction.Served += served
+		correction.Waits += waits
 		return
 	}
-	if cs.at == nil {
-		cs.at = map[windowKey]int{}
+
+	if cs.index == nil {
+		cs.index = map[windowKey]int{}
 	}
-	cs.at[key] = len(cs.list)
+	cs.index[key] = len(cs.list)
 	cs.list = append(cs.list, quota.Correction{Counter: id, Window: window, Served: served, Waits: waits})
 }
 
@@ -56,48 +58,48 @@ func (cs *corrections) sendBy(at int64) {
 	}
 }
 
-// unserve records that a rejected request has consumed units from a lease. The caller holds the lock.
-func (p *pending) unserve(le *lease, units uint64) {
+// markUnserved records that a rejected request has consumed units from a lease. The caller holds the lock.
+func (p *pending) markUnserved(le *lease, units uint64) {
 	if le.recorded && units > 0 {
 		p.corrected.add(le.counter, le.window, -int64(units), 0)
 	}
 }
 
-// waits records that a request has paid from leases but is still undecided. The caller holds the lock.
-func (p *pending) waits(c *request) {
-	if c.class.together { // held units are not reported at all
+// addUndecided records that a request has paid from leases but is still undecided. The caller holds the lock.
+func (p *pending) addUndecided(req *request) {
+	if req.class.together { // held units are not reported at all
 		return
 	}
-	for i, le := range c.payments() {
-		if units, reserve := c.cost(i); le.recorded && !reserve { // reserved units are settled later anyway
-			le.waits += int64(units)
+	for i, le := range req.payments() {
+		if units, reserve := req.cost(i); le.recorded && !reserve { // reserved units are settled later anyway
+			le.undecided += int64(units)
 		}
 	}
 }
 
-// decides reverses pending.waits once the request is decided. The caller holds the lock.
-func (p *pending) decides(c *request) {
-	if c.class.together {
+// removeUndecided reverses pending.addUndecided once the request is decided. The caller holds the lock.
+func (p *pending) removeUndecided(req *request) {
+	if req.class.together {
 		return
 	}
-	for i, le := range c.payments() {
-		if units, reserve := c.cost(i); le.recorded && !reserve {
-			le.waits -= int64(units)
-			if le.waits < le.toldWaits {
-				p.tellWaits(le)
+	for i, le := range req.payments() {
+		if units, reserve := req.cost(i); le.recorded && !reserve {
+			le.undecided -= int64(units)
+			if le.undecided < le.reportedUndecided {
+				p.reportUndecided(le)
 			}
 		}
 	}
 }
 
-// tellWaits tells the log how many of a lease's units belong to undecided requests. The caller holds the lock.
-func (p *pending) tellWaits(le *lease) {
-	if le == nil || le.waits == le.toldWaits {
+// reportUndecided tells the log how many of a lease's units belong to undecided requests. The caller holds the lock.
+func (p *pending) reportUndecided(le *lease) {
+	if le == nil || le.undecided == le.reportedUndecided {
 		return
 	}
-	more := le.waits - le.toldWaits
+	more := le.undecided - le.reportedUndecided
 	p.corrected.add(le.counter, le.window, -more, more)
-	le.toldWaits = le.waits
+	le.reportedUndecided = le.undecided
 }
 
 // payOwed pays the units that rejected requests owe to a recorded counter, taking them from its lease if that
@@ -107,18 +109,19 @@ func (c *collector) payOwed(lc *localCounter, at instant) bool {
 	if le == nil || !le.recorded || at.mono >= le.windowEnds.Load() {
 		return false
 	}
+
 	owed := lc.owed.Swap(0)
 	if owed > 0 && !le.take(0, owed) {
 		lc.owed.Add(owed)
 		return false
 	}
-	c.unserve(le, uint64(owed))
+	c.markUnserved(le, uint64(owed))
 	return true
 }
 
 // collectCorrections adds corrections to a batch that is being sent anyway, or to an empty one once they are
 // due.
-func (c *collector) collectCorrections(fl *inFlight, size int, others bool) {
+func (c *collector) collectCorrections(fl *inFlight, size int, sentAnyway bool) {
 	cs := &c.corrected
 	if len(cs.list) == 0 {
 		return
@@ -126,30 +129,35 @@ func (c *collector) collectCorrections(fl *inFlight, size int, others bool) {
 	if cs.due == 0 {
 		cs.due = fl.sent.mono + correctionInterval
 	}
-	if !others && !c.closing && fl.sent.mono < cs.due {
+	if !sentAnyway && !c.closing && fl.sent.mono < cs.due {
 		return
 	}
+
 	size = c.reportVoided(fl, size)
 	left := cs.list[:0]
-	for _, one := range cs.list {
+	for _, correction := range cs.list {
 		switch {
-		case c.version < quota.VersionCommonLeases || one.Served == 0 && one.Waits == 0: // earlier versions record nothing
+		case c.version < quota.VersionCommonLeases: // earlier versions record nothing
+		case correction.Served == 0 && correction.Waits == 0:
 		case len(fl.batch.Corrections) == maxOthers || size+itemBytes > batchBudget:
-			left = append(left, one)
+			left = append(left, correction)
 		default:
-			part := one
-			part.Served = max(min(one.Served, mostCorrected), -mostCorrected)
-			part.Waits = max(min(one.Waits, mostCorrected), -mostCorrected)
+			part := correction
+			part.Served = max(min(correction.Served, maxCorrection), -maxCorrection)
+			part.Waits = max(min(correction.Waits, maxCorrection), -maxCorrection)
 			fl.batch.Corrections = append(fl.batch.Corrections, part)
 			size += itemBytes
-			if part != one {
-				one.Served, one.Waits = one.Served-part.Served, one.Waits-part.Waits
-				left = append(left, one)
+			if part != correction {
+				correction.Served -= part.Served
+				correction.Waits -= part.Waits
+				left = append(left, correction)
 			}
 		}
 	}
-	cs.list, cs.due = left, 0
-	clear(cs.at)
+
+	cs.list = left
+	cs.due = 0
+	clear(cs.index)
 }
 
 // voidDelay is how long a rejected request's correction waits to ride along with another batch, in ns. A longer
@@ -159,12 +167,15 @@ const voidDelay = int64(200 * time.Millisecond)
 // fillReceipt adds the recorded windows that counted an admitted request to the receipt r, which may be nil.
 // The paid argument lists the leases that supplied units. For the other counters, which have a bit set in
 // missing, taken says what the log supplied.
-func (l *Ledger) fillReceipt(r *quota.Receipt, cl *class, targets []target, paid []*lease, missing uint64, taken []quota.Taken) {
+func (l *Ledger) fillReceipt(
+	r *quota.Receipt, cl *class, targets []target, paid []*lease, missing uint64, taken []quota.Taken,
+) {
 	if r == nil || cl.recorded == 0 {
 		return
 	}
+
 	r.Issuer = l
-	for i, a := range targets {
+	for i, tgt := range targets {
 		var window int64
 		if missing&(1<<i) == 0 {
 			window, paid = paid[0].window, paid[1:]
@@ -172,7 +183,7 @@ func (l *Ledger) fillReceipt(r *quota.Receipt, cl *class, targets []target, paid
 			window, taken = taken[0].Window, taken[1:]
 		}
 		if cl.recorded&(1<<i) != 0 && window != 0 { // an allowance has none if the balance pays
-			r.Items = append(r.Items, quota.ReceiptItem{Counter: a.id, Window: window, Single: cl.rules[i].CountsRequests})
+			r.Items = append(r.Items, quota.ReceiptItem{Counter: tgt.id, Window: window, Single: cl.rules[i].CountsRequests})
 		}
 	}
 }
@@ -185,16 +196,20 @@ func (l *Ledger) fillFromLeases(r *quota.Receipt, cl *class, targets []target, p
 		i := bits.TrailingZeros64(recorded)
 		items = append(items, quota.ReceiptItem{})
 		item := &items[len(items)-1]
-		item.Counter, item.Window, item.Single = targets[i].id, paid[i].window, cl.singles&(1<<i) != 0
+		item.Counter = targets[i].id
+		item.Window = paid[i].window
+		item.Single = cl.singles&(1<<i) != 0
 	}
-	r.Issuer, r.Items = l, items
+	r.Issuer = l
+	r.Items = items
 }
 
 // fillShadows adds an admitted request's recorded shadow limits to the receipt r, which may be nil.
 func (l *Ledger) fillShadows(r *quota.Receipt, rules []*rule, targets []target) {
-	for i, a := range targets {
+	for i, tgt := range targets {
 		if r != nil && rules[i].IsRecorded() {
-			r.Issuer, r.Items = l, append(r.Items, quota.ReceiptItem{Counter: a.id, Single: rules[i].CountsRequests})
+			r.Issuer = l
+			r.Items = append(r.Items, quota.ReceiptItem{Counter: tgt.id, Single: rules[i].CountsRequests})
 		}
 	}
 }
@@ -204,8 +219,10 @@ func (l *Ledger) Void(items []quota.ReceiptItem, cost uint64) {
 	now := l.clock().mono
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for _, item := range items {
-		lc, delay := l.counter(item.Counter), voidDelay
+		lc := l.counter(item.Counter)
+		delay := voidDelay
 		units := item.Units(cost)
 		switch {
 		case units == 0:
@@ -219,6 +236,7 @@ func (l *Ledger) Void(items []quota.ReceiptItem, cost uint64) {
 		case item.Window == 0: // it applies to the current window, so it must not lag behind a charge
 			delay = int64(tick)
 		}
+
 		l.corrected.add(item.Counter, item.Window, -int64(units), 0)
 		l.corrected.sendBy(now + delay)
 		l.corrected.reportFirst(lc)
@@ -238,10 +256,13 @@ func (cs *corrections) reportFirst(lc *localCounter) {
 func (l *Ledger) Postpone(items []quota.ReceiptItem, cost uint64) (resume func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	items = slices.DeleteFunc(slices.Clone(items), func(item quota.ReceiptItem) bool {
 		isShadow := !item.Bulk && item.Window == 0 // its correction could land in another window
-		return item.Units(cost) == 0 || isShadow || item.Bulk && l.version < quota.VersionBudgets
+		cannotResume := item.Bulk && l.version < quota.VersionBudgets
+		return item.Units(cost) == 0 || isShadow || cannotResume
 	})
+
 	for _, item := range items {
 		if item.Bulk {
 			l.voidBulk(item, item.Units(cost))
@@ -272,19 +293,23 @@ func (l *Ledger) correctWaits(item quota.ReceiptItem, units int64) {
 	l.corrected.sendBy(l.clock().mono + voidDelay)
 }
 
-// appendVoids adds corrections to the uses of a bulk report, which begin at first. A correction joins the use that it corrects, if
-// that is among them. Below feature level 8, the log would otherwise record both separately if they name no window.
+// appendVoids adds corrections to the uses of a bulk report, which begin at first. A correction joins the use that it
+// corrects, if that is among them. Below feature level 8, the log would otherwise record both separately if they name
+// no window.
 func appendVoids(uses []quota.BulkUse, first int, voids []quota.BulkUse) []quota.BulkUse {
 	if len(voids) == 0 {
 		return uses
 	}
+
 	index := map[quota.Digest]int{}
 	for i := first; i < len(uses); i++ {
 		index[uses[i].Caller] = i
 	}
+
 	for _, void := range voids {
 		i, ok := index[void.Caller]
-		if ok && void.Resumed == 0 && uses[i].Ends == void.Ends && uses[i].Unserved+void.Unserved <= uses[i].Units-uses[i].Reserved {
+		matches := ok && void.Resumed == 0 && uses[i].Ends == void.Ends
+		if matches && uses[i].Unserved+void.Unserved <= uses[i].Units-uses[i].Reserved {
 			uses[i].Unserved += void.Unserved
 		} else {
 			uses = append(uses, void)
@@ -300,12 +325,14 @@ func (c *collector) reportVoided(fl *inFlight, size int) int {
 	if len(c.corrected.voided) == 0 {
 		return size
 	}
+
 	for _, lc := range c.corrected.voided {
 		lc.voided = false
-		if le := lc.lease.Load(); le != nil && !lc.asking && le.left()+le.promised < le.out {
+		if le := lc.lease.Load(); le != nil && !lc.asking && le.left()+le.promised < le.outstanding {
 			c.markLocked(lc, 0)
 		}
 	}
+
 	clear(c.corrected.voided)
 	c.corrected.voided = c.corrected.voided[:0]
 	return c.collectReports(fl, size)

@@ -18,11 +18,11 @@ const leasedRequests = 4
 func (p price) paysDollars(i int) bool { return p.dollars && p.singles&(1<<i) == 0 }
 
 // leasesDollars reports whether to lease a counter in dollars, for requests that reserve this many units each.
-func (c *collector) leasesDollars(r *rule, a target, units uint32) bool {
+func (c *collector) leasesDollars(r *rule, tgt target, units uint32) bool {
 	if c.version < quota.VersionRefunds { // the log would not bound the lease
 		return false
 	}
 
-	leasable := cmp.Or(a.limitValue, r.Limit.Max) / quota.DollarLeaseParts
+	leasable := cmp.Or(tgt.limitValue, r.Limit.Max) / quota.DollarLeaseParts
 	return leasable >= leasedRequests*uint64(units)
 }

@@ -20,15 +20,18 @@ var (
 
 // begin tries to decide a request locally. If it cannot, it returns a request that is ready for the log. The
 // core argument selects the lease stripe.
-func (l *Ledger) begin(cl *class, c *quota.Request, core int) (quota.Verdict, *request) {
+func (l *Ledger) begin(cl *class, req *quota.Request, core int) (quota.Verdict, *request) {
 	if len(cl.rules) == 0 {
 		return quota.Verdict{Admitted: true}, nil
 	}
-	targets, price := cl.fixed, cl.price(c)
+
+	targets := cl.fixed
+	price := cl.price(req)
 	if targets == nil {
-		var few [8]target // declared here so that other requests do not pay to zero it
-		targets = l.targets(cl.rules, nil, c, few[:0])
+		var buf [8]target // declared here so that other requests do not pay to zero it
+		targets = l.targets(cl.rules, nil, req, buf[:0])
 	}
+
 	if v, ok := l.reject(cl.rules, targets, price, core); ok {
 		l.metrics.replica.add(core)
 		l.extendRetry(&v, cl, targets, price)
@@ -41,63 +44,78 @@ func (l *Ledger) begin(cl *class, c *quota.Request, core int) (quota.Verdict, *r
 			return v, nil
 		}
 	}
-	var few [8]*lease
+
+	var buf [8]*lease
 	var gate *gate
 	if cl.together {
 		gate = l.gates.enter(core)
 		defer gate.Unlock()
 	}
+
 	// If the request may have to hold its units, they are reserved only once it is admitted; see pending.endHold.
-	leased, reservesLater := price, cl.together && !price.reserve && price.conditional != 0
+	leased := price
+	reservesLater := cl.together && !price.reserve && price.conditional != 0
 	if reservesLater {
 		leased.conditional = 0
 	}
-	paid, missing := l.spend(targets, leased, core, few[:0])
+	paid, missing := l.spend(targets, leased, core, buf[:0])
+
 	if missing == 0 {
 		if reservesLater {
 			l.reserveLeased(paid, missing, price)
 		}
 		l.metrics.local.add(core)
-		if cl.recorded != 0 && c.Receipt != nil {
-			l.fillFromLeases(c.Receipt, cl, targets, paid)
+		if cl.recorded != 0 && req.Receipt != nil {
+			l.fillFromLeases(req.Receipt, cl, targets, paid)
 		}
 		v := quota.Verdict{Admitted: true}
 		if price.reserves() {
-			v.Reservation = l.reserved(cl, targets, paid, 0, price, nil)
+			v.Reservation = l.newReservation(cl, targets, paid, 0, price, nil)
 		}
 		return v, nil
 	}
+
 	if missing == cl.standby {
 		if reservesLater {
 			l.reserveLeased(paid, missing, price)
 		}
 		l.metrics.local.add(core)
-		return l.admitByAllowance(cl, targets, paid, price, c.Receipt), nil
+		return l.admitByAllowance(cl, targets, paid, price, req.Receipt), nil
 	}
+
 	var full bulkSpender
 	if cl.suitsBulk(missing, price) {
 		var v quota.Verdict
-		full, v = l.admitInBulk(gate, core, cl, targets, paid, missing, c)
-		if v.Admitted && reservesLater {
-			l.reserveLeased(paid, missing, price)
-		}
+		full, v = l.admitInBulk(gate, core, cl, targets, paid, missing, req)
 		if v.Admitted {
+			if reservesLater {
+				l.reserveLeased(paid, missing, price)
+			}
 			l.metrics.local.add(core)
 			return v, nil
 		}
 	}
-	w := requests.Get().(*request)
-	w.class, w.missing, w.price, w.relayed, w.relays, w.released = cl, missing, price, 0, 0, 0
-	w.receipt, w.full, w.notBefore = c.Receipt, full, 0
-	w.targets = append(w.targets[:0], targets...)
-	w.paid = append(w.paid[:0], paid...)
-	w.state.Store(requestWaiting)
+
+	queued := requests.Get().(*request)
+	queued.class = cl
+	queued.missing = missing
+	queued.price = price
+	queued.relayed = 0
+	queued.relays = 0
+	queued.released = 0
+	queued.receipt = req.Receipt
+	queued.full = full
+	queued.notBefore = 0
+	queued.targets = append(queued.targets[:0], targets...)
+	queued.paid = append(queued.paid[:0], paid...)
+	queued.state.Store(requestWaiting)
+
 	if cl.together && len(paid) > 0 {
 		l.mu.Lock()
-		l.hold(w)
+		l.hold(queued)
 		l.mu.Unlock()
 	}
-	return quota.Verdict{}, w
+	return quota.Verdict{}, queued
 }
 
 // spend takes units from every counter that the node has leased. It returns the leases that supplied units, and
@@ -108,14 +126,17 @@ func (l *Ledger) spend(targets []target, price price, core int, paid []*lease) (
 		l.mu.Lock()
 		defer l.mu.Unlock()
 	}
+
 	missing := uint64(0)
-	for i, a := range targets {
+	for i, tgt := range targets {
 		units, reserve := price.cost(i)
-		le := a.lease.Load()
-		if le == nil || le.pace != nil || a.limitValue != 0 && a.limitValue > le.base.Load() || !le.take(core, int64(units)) {
+		le := tgt.lease.Load()
+		usable := le != nil && le.pace == nil && (tgt.limitValue == 0 || tgt.limitValue <= le.base.Load())
+		if !usable || !le.take(core, int64(units)) {
 			missing |= 1 << i
 			continue
 		}
+
 		if reserve {
 			le.reserved += uint64(units)
 		}
@@ -123,23 +144,26 @@ func (l *Ledger) spend(targets []target, price price, core int, paid []*lease) (
 			if !locked {
 				l.mu.Lock()
 			}
-			l.runsLow(a.localCounter, le)
+			l.requestTopUp(tgt.localCounter, le)
 			if !locked {
 				l.mu.Unlock()
 			}
 		}
 		paid = append(paid, le)
 	}
+
 	if len(paid) == 0 {
 		return paid, missing
 	}
 	if allAlive(paid, l.clock()) { // the clock must be read after taking the units
 		return paid, missing
 	}
+
 	// Being preempted between the two clock readings looks like drift, so read them again to see whether the
 	// machine was really suspended.
 	at := l.clock()
-	alive, n := paid[:0], 0
+	alive := paid[:0]
+	n := 0
 	for i := range targets {
 		if missing&(1<<i) != 0 {
 			continue
@@ -151,7 +175,7 @@ func (l *Ledger) spend(targets []target, price price, core int, paid []*lease) (
 			if !locked {
 				l.mu.Lock()
 			}
-			l.unpay(le, price, i)
+			l.refundCounter(le, price, i)
 			if !locked {
 				l.mu.Unlock()
 			}
@@ -170,11 +194,12 @@ func allAlive(paid []*lease, at instant) bool {
 	return true
 }
 
-// runsLow asks for more units for a lease that is nearly empty. The caller holds the ledger's lock.
-func (l *Ledger) runsLow(lc *localCounter, le *lease) {
+// requestTopUp asks for more units for a lease that is nearly empty. The caller holds the ledger's lock.
+func (l *Ledger) requestTopUp(lc *localCounter, le *lease) {
 	if lc.asking { // a report is in flight; if it yields too few units, a later request asks again
 		return
 	}
+
 	if le.canWait() {
 		at := l.clock()
 		for every := le.renewalInterval(); every >= renewalTick; every /= 2 {
@@ -184,8 +209,9 @@ func (l *Ledger) runsLow(lc *localCounter, le *lease) {
 			}
 		}
 	}
+
 	l.markLocked(lc, 0)
-	l.due()
+	l.wakeBatchLoop()
 }
 
 // reject rejects a request locally if the replica shows that a counter is exhausted and its window is certainly
@@ -193,15 +219,15 @@ func (l *Ledger) runsLow(lc *localCounter, le *lease) {
 // per caller or they are AdmittedOnly.
 func (l *Ledger) reject(rules []*rule, targets []target, price price, core int) (v quota.Verdict, ok bool) {
 	at := instant{}
-	for i, a := range targets {
+	for i, tgt := range targets {
 		units, _ := price.cost(i)
-		if !a.mayReject(units) || !rules[i].traits.NodesReject {
+		if !tgt.mayReject(units) || !rules[i].traits.NodesReject {
 			continue
 		}
 		if at == (instant{}) {
 			at = l.clock()
 		}
-		if left := a.rejectedFor(l, at, a.limitValue, units); left > 0 {
+		if left := tgt.rejectedFor(l, at, tgt.limitValue, units); left > 0 {
 			v.RetryAfter = max(v.RetryAfter, time.Duration(left)*time.Millisecond)
 			rejectBy(&v, rules[i])
 		}
@@ -209,13 +235,14 @@ func (l *Ledger) reject(rules []*rule, targets []target, price price, core int) 
 	if v.By == nil {
 		return v, false
 	}
-	for i, a := range targets {
+
+	for i, tgt := range targets {
 		units, _ := price.cost(i)
-		if !rules[i].countsRejected(v.ByCaller) || a.mayReject(units) {
+		if !rules[i].countsRejected(v.ByCaller) || tgt.mayReject(units) {
 			continue
 		}
-		if le := a.lease.Load(); le == nil || le.recorded || !le.take(core, int64(units)) {
-			l.owe(a, uint64(units)) // a recorded lease pays later, under the lock; see payOwed
+		if le := tgt.lease.Load(); le == nil || le.recorded || !le.take(core, int64(units)) {
+			l.owe(tgt, uint64(units)) // a recorded lease pays later, under the lock; see payOwed
 		}
 	}
 	return v, true
@@ -230,8 +257,8 @@ func (lc *localCounter) mayReject(units uint32) bool {
 }
 
 func (lc *localCounter) rejectsCost(units uint32) bool {
-	d := lc.rejectedCost.Load()
-	return d != nil && units >= d.units
+	rejected := lc.rejectedCost.Load()
+	return rejected != nil && units >= rejected.units
 }
 
 // rejectedFor returns how long the counter is certain to reject this cost, in ms, or 0 if it might admit it.
@@ -240,21 +267,22 @@ func (lc *localCounter) rejectedFor(l *Ledger, at instant, limitValue uint64, un
 	if left := lc.usedUpFor(l, at, limitValue); left > 0 {
 		return left
 	}
-	d := lc.rejectedCost.Load()
-	if d == nil || units < d.units || limitValue > d.max {
+
+	rejected := lc.rejectedCost.Load()
+	if rejected == nil || units < rejected.units || limitValue > rejected.max {
 		return 0
 	}
-	left, over := l.leftOf(at, d.ends)
+	left, over := l.timeLeft(at, rejected.ends)
 	if over {
-		lc.rejectedCost.CompareAndSwap(d, nil)
+		lc.rejectedCost.CompareAndSwap(rejected, nil)
 	}
 	return left
 }
 
-// leftOf takes a window's end in cluster time. It returns how long the window is certain to stay open, in ms,
+// timeLeft takes a window's end in cluster time. It returns how long the window is certain to stay open, in ms,
 // and whether it may already be over. Without a recent timestamp, it returns 0 and false.
-func (l *Ledger) leftOf(at instant, ends int64) (left int64, over bool) {
-	now, known := l.cluster.atMost(at)
+func (l *Ledger) timeLeft(at instant, ends int64) (left int64, over bool) {
+	now, known := l.cluster.upperBound(at)
 	if !known {
 		return 0, false
 	}
@@ -264,13 +292,13 @@ func (l *Ledger) leftOf(at instant, ends int64) (left int64, over bool) {
 // usedUpFor returns how long the counter is certain to stay exhausted, in ms, or 0. limitValue is the limit
 // under the caller's plan.
 func (lc *localCounter) usedUpFor(l *Ledger, at instant, limitValue uint64) int64 {
-	ex := lc.exhausted.Load()
-	if ex == nil || limitValue > ex.base() {
+	exhausted := lc.exhausted.Load()
+	if exhausted == nil || limitValue > exhausted.base() {
 		return 0
 	}
-	left, over := l.leftOf(at, ex.ends)
+	left, over := l.timeLeft(at, exhausted.ends)
 	if over {
-		lc.exhausted.CompareAndSwap(ex, nil)
+		lc.exhausted.CompareAndSwap(exhausted, nil)
 	}
 	return left
 }

@@ -200,7 +200,7 @@ func TestRejectedCounterSpendsNothing(t *testing.T) {
 // In between, the estimate is ahead of every possible clock.
 func TestClusterClock(t *testing.T) {
 	var c clusterClock
-	if _, known := c.atMost(instant{mono: 5}); known {
+	if _, known := c.upperBound(instant{mono: 5}); known {
 		t.Error("a time is known before the first stamp")
 	}
 	sent := int64(3 * time.Second)
@@ -209,11 +209,11 @@ func TestClusterClock(t *testing.T) {
 		0: 1_000_001, time.Millisecond: 1_000_002, 99 * time.Millisecond: 1_000_100,
 		100 * time.Millisecond: 1_000_102, 9 * time.Second: 1_009_091,
 	} {
-		if got, known := c.atMost(instant{mono: sent + int64(passed)}); got != want || !known {
+		if got, known := c.upperBound(instant{mono: sent + int64(passed)}); got != want || !known {
 			t.Errorf("after %v: %d, known %t; want %d", passed, got, known, want)
 		}
 	}
-	if _, known := c.atMost(instant{mono: sent + maxStampAge}); known {
+	if _, known := c.upperBound(instant{mono: sent + maxStampAge}); known {
 		t.Error("a stamp is trusted past its age")
 	}
 }

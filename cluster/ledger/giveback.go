@@ -8,21 +8,24 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// GiveBack returns units that requests like c have used in the given window. The log takes back only units that
+// GiveBack returns units that requests like req have used in the given window. The log takes back only units that
 // it knows were used, so GiveBack first reports what this node has spent. Other nodes may still have unreported
 // units, and an exhausted window takes nothing back. GiveBack blocks until the log has applied the change, or
 // fails with ErrUndecided when ctx ends.
-func (l *Ledger) GiveBack(ctx context.Context, c *quota.Request, window int64, units uint64) error {
-	cl := l.class(c)
+func (l *Ledger) GiveBack(ctx context.Context, req *quota.Request, window int64, units uint64) error {
+	cl := l.class(req)
 	if cl == nil {
 		return ErrUndecided
 	}
-	targets := l.targets(cl.rules, cl.fixed, c, nil)
+
+	targets := l.targets(cl.rules, cl.fixed, req, nil)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.reportLocked(targets) && !l.await(ctx, l.collector.seq+1) {
 		return ErrUndecided
 	}
+
 	for last := l.returnLocked(targets, window, units); l.returned < last; {
 		if !l.await(ctx, l.responded+1) {
 			return ErrUndecided
@@ -37,14 +40,14 @@ func (l *Ledger) GiveBack(ctx context.Context, c *quota.Request, window int64, u
 // reportLocked schedules a report for each counter whose lease has unreported spending. It returns true if
 // there was such a counter. The caller holds the lock.
 func (l *Ledger) reportLocked(targets []target) (spent bool) {
-	for _, a := range targets {
-		if le := a.lease.Load(); le != nil && le.left() != le.out {
-			l.markLocked(a.localCounter, 0)
+	for _, tgt := range targets {
+		if le := tgt.lease.Load(); le != nil && le.left() != le.outstanding {
+			l.markLocked(tgt.localCounter, 0)
 			spent = true
 		}
 	}
 	if spent {
-		l.due()
+		l.wakeBatchLoop()
 	}
 	return spent
 }
@@ -52,10 +55,14 @@ func (l *Ledger) reportLocked(targets []target) (spent bool) {
 // returnLocked queues units to be returned. They have been sent once l.returned reaches the result, last. The
 // caller holds the lock.
 func (l *Ledger) returnLocked(targets []target, window int64, units uint64) (last uint64) {
-	for _, a := range targets {
-		l.returns = append(l.returns, quota.Return{Counter: a.id, Window: window, N: min(units, quota.MaxUnits*quota.MaxRequests)})
+	for _, tgt := range targets {
+		l.returns = append(l.returns, quota.Return{
+			Counter: tgt.id,
+			Window:  window,
+			N:       min(units, quota.MaxUnits*quota.MaxRequests),
+		})
 	}
-	l.due()
+	l.wakeBatchLoop()
 	return l.returned + uint64(len(l.returns))
 }
 
@@ -66,10 +73,11 @@ func (l *Ledger) await(ctx context.Context, seq uint64) bool {
 		if ctx.Err() != nil {
 			return false
 		}
-		moved := l.batchResponded
+
+		responded := l.batchResponded
 		l.mu.Unlock()
 		select {
-		case <-moved:
+		case <-responded:
 		case <-ctx.Done():
 		}
 		l.mu.Lock()
@@ -93,7 +101,10 @@ func (l *Ledger) Recall(ctx context.Context, keys ...string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.recallLocked(keys)
-	for l.returnsLeases() && l.await(ctx, l.responded+1) {
+	for l.returnsLeases() {
+		if !l.await(ctx, l.responded+1) {
+			return
+		}
 	}
 }
 
@@ -101,12 +112,15 @@ func (l *Ledger) Recall(ctx context.Context, keys ...string) {
 func (l *Ledger) recallLocked(keys []string) {
 	now := l.clock().mono
 	if l.recalled.rules == nil || now >= l.recalled.until {
-		l.recalled.rules, l.recalled.allBulk = map[uint64]bool{}, false
+		l.recalled.rules = map[uint64]bool{}
+		l.recalled.allBulk = false
 		l.recalled.allLeases = false
 	}
 	l.recalled.allLeases = l.recalled.allLeases || slices.Contains(keys, AllLeases)
 	l.recalled.allBulk = l.recalled.allBulk || slices.Contains(keys, AllBulk)
-	l.recalled.until, l.recalled.batch = now+recallInterval, l.collector.seq
+	l.recalled.until = now + recallInterval
+	l.recalled.batch = l.collector.seq
+
 	for _, key := range keys {
 		for _, cls := range (*l.classes.Load())[key] {
 			for i := range cls {
@@ -118,12 +132,13 @@ func (l *Ledger) recallLocked(keys []string) {
 			}
 		}
 	}
-	for _, v := range l.leased {
-		if v.lease.Load() != nil && l.recalled.has(v.id, now) {
-			l.markLocked(v.localCounter, 0)
+
+	for _, check := range l.leased {
+		if check.lease.Load() != nil && l.recalled.has(check.id, now) {
+			l.markLocked(check.localCounter, 0)
 		}
 	}
-	l.due()
+	l.wakeBatchLoop()
 }
 
 // returnsLeases reports whether recalled leases are still being returned: the log may still count their units

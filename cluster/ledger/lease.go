@@ -45,8 +45,8 @@ type localCounter struct {
 	// phase is the latest known phase, and phaseWindow is the window that it belongs to.
 	phase       quota.Phase
 	phaseWindow span
-	// visit is the time of the next check in monotonic ns, or 0 if none is scheduled.
-	visit int64
+	// nextCheck is the time of the next check in monotonic ns, or 0 if none is scheduled.
+	nextCheck int64
 	// These flags track the counter's report: marked means that it goes into the next batch, deferred that it
 	// is waiting for a renewal tick, and asking that it is in flight.
 	marked, deferred, asking bool
@@ -59,8 +59,8 @@ type localCounter struct {
 	dollars bool
 	// voided is set while the counter is in corrections.voided.
 	voided bool
-	// asked is when this counter's requests were last sent or reported to the log, in monotonic ns.
-	asked int64
+	// lastSent is when this counter's requests were last sent or reported to the log, in monotonic ns.
+	lastSent int64
 	// want is the minimum number of units that the next report asks for.
 	want uint32
 	// returnLease makes the next report return the lease.
@@ -110,20 +110,29 @@ type costRejection struct {
 }
 
 // learn updates the counter's known phase.
-func (lc *localCounter) learn(p quota.Phase, of span) {
-	if of.window > lc.phaseWindow.window || of.window == lc.phaseWindow.window && p > lc.phase {
-		lc.phase, lc.phaseWindow = p, of
+func (lc *localCounter) learn(phase quota.Phase, s span) {
+	laterPhase := s.window == lc.phaseWindow.window && phase > lc.phase
+	if s.window > lc.phaseWindow.window || laterPhase {
+		lc.phase = phase
+		lc.phaseWindow = s
 	}
-	switch ex := lc.exhausted.Load(); {
-	case of.window < lc.phaseWindow.window: // a late result describes a window that has been raised or replaced since
-	case p == quota.Exhausted && (ex == nil || of.window >= ex.window):
-		lc.exhausted.Store(&of)
-	case ex != nil && of.window > ex.window: // a new window has opened
+
+	switch exhausted := lc.exhausted.Load(); {
+	case s.window < lc.phaseWindow.window: // a late result describes a window that has been raised or replaced since
+	case phase == quota.Exhausted && (exhausted == nil || s.window >= exhausted.window):
+		lc.exhausted.Store(&s)
+	case exhausted != nil && s.window > exhausted.window: // a new window has opened
 		lc.exhausted.Store(nil)
 	}
-	if d := lc.rejectedCost.Load(); d != nil && of.window > d.window {
+
+	if rejected := lc.rejectedCost.Load(); rejected != nil && s.window > rejected.window {
 		lc.rejectedCost.Store(nil)
 	}
+}
+
+// isRecalled reports whether the window is known to be past its leasing phase. The caller holds the ledger's lock.
+func (lc *localCounter) isRecalled(window int64) bool {
+	return lc.phase != quota.Leasing && lc.phaseWindow.window == window
 }
 
 // lease is a block of units that this node may spend. The fields that every request reads come first, so that
@@ -155,9 +164,9 @@ type lease struct {
 	// pace is set if the lease is on a bucket. The pointer never changes.
 	pace *pacer
 
-	// The remaining fields are protected by the ledger's lock. Of these two, out is the lease's size according
-	// to the log, and last is the size of the latest top-up.
-	out, last uint64
+	// The remaining fields are protected by the ledger's lock. Of these two, outstanding is the lease's size according
+	// to the log, and lastTopUp is the size of the latest top-up.
+	outstanding, lastTopUp uint64
 	// reserved counts the units that are reserved but neither settled nor reported.
 	reserved uint64
 	// promised counts the units given to other nodes' requests, which stay leased until those nodes confirm
@@ -170,17 +179,17 @@ type lease struct {
 	// recorded is set if the window produces a usage record, so the node must account for every unit. It never
 	// changes, so it can be read without the lock.
 	recorded bool
-	// waits counts the units paid by requests that are waiting for other counters, and toldWaits is the value
+	// undecided counts the units paid by requests that are waiting for other counters, and reportedUndecided is the value
 	// last sent to the log. They are kept only for recorded leases.
-	waits, toldWaits int64
+	undecided, reportedUndecided int64
 	// closed is set once the lease has been returned, apart from its promised units. The short flag is set if
 	// the lease had too few units for a request that is now waiting for the log.
 	closed, short bool
 	// starts is the window's start in monotonic ns. It is set only for localCounter.next.
 	starts int64
-	// theirs marks a placeholder for units that the leader paid from its lease. Only counter and window are
+	// paidByLeader marks a placeholder for units that the leader paid from its lease. Only counter and window are
 	// set.
-	theirs bool
+	paidByLeader bool
 	// windowEnds is the window's end, which can be read without the lock, and reported is the time of the last
 	// report. Both are in monotonic ns. The length field is the lease's duration in ns.
 	windowEnds       atomic.Int64
@@ -210,10 +219,10 @@ const (
 	closedUnits = math.MinInt64 / 2
 	// stripeUnits is the maximum number of units that lease.fill moves to a stripe.
 	stripeUnits = 64
-	// leastSupply is the minimum time that a lease's units should last, in ns. For a long lease, the target is
+	// minSupply is the minimum time that a lease's units should last, in ns. For a long lease, the target is
 	// a quarter of its duration. A smaller supply would often stall requests for a round trip, and a larger one
 	// would lose more units if the node dies.
-	leastSupply = int64(quota.DefaultLeaseMillis * time.Millisecond)
+	minSupply = int64(quota.DefaultLeaseMillis * time.Millisecond)
 )
 
 func newLease(counter quota.ID, window int64, stripes int) *lease {
@@ -238,10 +247,17 @@ func takeFrom(units *atomic.Int64, n int64) bool {
 // the clocks and call lease.alive. This order ensures that a pause between the two steps cannot admit a request
 // after the deadline.
 func (l *lease) take(core int, n int64) bool {
-	own := &l.stripes[core%len(l.stripes)].units
-	if l.striped.Load() && takeFrom(own, n) || n == 1 && l.share() >= 2 && l.fill(own) || takeFrom(&l.units, n) {
+	stripe := &l.stripes[core%len(l.stripes)].units
+	if l.striped.Load() && takeFrom(stripe, n) {
 		return true
 	}
+	if n == 1 && l.share() >= 2 && l.fill(stripe) {
+		return true
+	}
+	if takeFrom(&l.units, n) {
+		return true
+	}
+
 	if !l.striped.Load() {
 		return false
 	}
@@ -257,9 +273,10 @@ func (l *lease) take(core int, n int64) bool {
 func (l *lease) gather(n int64) bool {
 	l.moving.Lock()
 	defer l.moving.Unlock()
+
 	for i := range l.stripes {
-		own := &l.stripes[i].units
-		if have := own.Load(); have > 0 && takeFrom(own, have) {
+		stripe := &l.stripes[i].units
+		if have := stripe.Load(); have > 0 && takeFrom(stripe, have) {
 			l.units.Add(have)
 		}
 	}
@@ -274,6 +291,7 @@ func (l *lease) share() int64 { return min(l.units.Load()/int64(4*len(l.stripes)
 func (l *lease) fill(stripe *atomic.Int64) bool {
 	l.moving.Lock()
 	defer l.moving.Unlock()
+
 	l.striped.Store(true) // set first, so that a request that finds no units searches the stripes
 	n := l.share()
 	if n < 2 || !takeFrom(&l.units, n) {
@@ -316,13 +334,13 @@ func (l *lease) unused() (left, outside uint64) {
 }
 
 // topUp adds units, and notes the usage that the log has seen. Both change together, so that clients never see the units twice.
-// The caller holds the ledger's lock, and has updated l.out.
+// The caller holds the ledger's lock, and has updated l.outstanding.
 func (l *lease) topUp(units, used uint64) {
 	l.moving.Lock()
 	defer l.moving.Unlock()
 	l.units.Add(int64(units))
-	most := l.max.Load()
-	l.outside = most - min(most, used+l.out)
+	limit := l.max.Load()
+	l.outside = limit - min(limit, used+l.outstanding)
 }
 
 // close stops all spending and returns the number of unspent units.
@@ -344,22 +362,28 @@ func (l *lease) extend(g quota.Grant, sent instant) {
 	l.max.Store(g.Max)
 	l.base.Store(g.Max - g.Added)
 	l.length = g.LeaseMillis * int64(time.Millisecond)
+
 	// Allow for clock rates that differ by 1%.
 	l.deadline.Store(min(sent.mono+l.length-l.length/100, windowEnds))
 	l.drift.Store(sent.drift)
 	if l.pace != nil {
-		l.pace.confirm(g.Debt, sent, l.out > 0)
+		l.pace.confirm(g.Debt, sent, l.outstanding > 0)
 	}
-	added := g.Units - min(g.Units, l.out)
+
+	added := g.Units - min(g.Units, l.outstanding)
 	if added > 0 {
-		l.last, l.short = added, false
+		l.lastTopUp = added
+		l.short = false
 	}
-	l.out = g.Units
+	l.outstanding = g.Units
 	l.topUp(added, g.Used)
 	l.granted = int64(l.left())
+
 	low := l.granted / 4
 	if l.canWait() {
-		low = max(low, min(int64(math.Ceil(enough(l.rate*float64(l.renewalInterval()+usualRoundTrip)))), l.granted/2))
+		untilRenewal := float64(l.renewalInterval() + usualRoundTrip)
+		needed := int64(math.Ceil(withMargin(l.rate * untilRenewal)))
+		low = max(low, min(needed, l.granted/2))
 	}
 	if l.isWhole() { // there are no more units to ask for
 		low = -1
@@ -373,7 +397,12 @@ func (l *lease) isWhole() bool { return l.common && l.deadline.Load() == l.windo
 
 // awaitsPromises reports whether the node must keep a returned lease in order to report on its promised units. Once
 // the window is over, it stops waiting for other nodes, which may have failed.
-func (l *lease) awaitsPromises(over bool) bool { return l.held > 0 || l.promised > 0 && !over }
+func (l *lease) awaitsPromises(over bool) bool { return l.held > 0 || (l.promised > 0 && !over) }
+
+// needsFinalReport reports whether the log must hear of the lease even though its window has ended.
+func (l *lease) needsFinalReport() bool {
+	return l.left() < l.outstanding || (l.recorded && l.outstanding > 0)
+}
 
 // remains returns the time at which 1/n of the lease's duration is left, in monotonic ns, or the window's end
 // if that is earlier.
@@ -382,35 +411,38 @@ func (l *lease) remains(n int64) int64 { return min(l.deadline.Load()-l.length/n
 // lasts reports whether l.low units are enough for the given wait, in ns. To smooth out random arrivals, it
 // takes a time-weighted average of the spending rates before and after the latest report.
 func (l *lease) lasts(wait, now int64) bool {
-	low, before := l.low.Load(), float64(l.supply())
+	low := l.low.Load()
+	before := float64(l.supply())
 	spent := l.rate*before + float64(l.granted-low)
 	return float64(low)*(before+float64(now-l.reported)) >= spent*float64(wait)
 }
 
 // supply returns how long the lease's units should last, in ns.
-func (l *lease) supply() int64 { return min(l.length, max(leastSupply, l.length/4)) }
+func (l *lease) supply() int64 { return min(l.length, max(minSupply, l.length/4)) }
 
 // demand returns how many more units the lease needs at the recent rate. The spent argument is the number of
 // units used since the last report.
 func (l *lease) demand(spent uint64, now int64) uint32 {
 	rate := float64(spent) / float64(max(now-l.reported, int64(time.Millisecond)))
 	l.rate = max(rate, (l.rate+rate)/2)
-	target := enough(2 * l.rate * float64(l.supply()))
+	target := withMargin(2 * l.rate * float64(l.supply()))
+
 	// The lease grows at most fourfold each time. This finds the right size in a few round trips, without
 	// letting one burst take units that other nodes need.
-	target = min(target, 4*float64(max(l.last, l.out)))
-	return uint32(min(max(target-float64(l.left()), 0), math.MaxUint32/2))
+	target = min(target, 4*float64(max(l.lastTopUp, l.outstanding)))
+	missing := max(target-float64(l.left()), 0)
+	return uint32(min(missing, math.MaxUint32/2))
 }
 
-// enough adds three standard deviations to an expected number of units, because requests arrive at random.
-func enough(expected float64) float64 { return expected + 3*math.Sqrt(expected) }
+// withMargin adds three standard deviations to an expected number of units, because requests arrive at random.
+func withMargin(expected float64) float64 { return expected + 3*math.Sqrt(expected) }
 
 // leaseQueue is a heap of leased counters, ordered by the time of their next check. Rescheduling a check to an
 // earlier time leaves a stale entry behind, which leaseQueue.next skips.
-type leaseQueue []visit
+type leaseQueue []leaseCheck
 
-// visit schedules a check of a counter, in monotonic ns.
-type visit struct {
+// leaseCheck schedules a check of a counter, in monotonic ns.
+type leaseCheck struct {
 	at int64
 	*localCounter
 }
@@ -418,30 +450,31 @@ type visit struct {
 func (q leaseQueue) Len() int           { return len(q) }
 func (q leaseQueue) Less(i, j int) bool { return q[i].at < q[j].at }
 func (q leaseQueue) Swap(i, j int)      { q[i], q[j] = q[j], q[i] }
-func (q *leaseQueue) Push(v any)        { *q = append(*q, v.(visit)) }
+func (q *leaseQueue) Push(v any)        { *q = append(*q, v.(leaseCheck)) }
 
 func (q *leaseQueue) Pop() any {
 	last := len(*q) - 1
-	v := (*q)[last]
-	(*q)[last] = visit{}
+	check := (*q)[last]
+	(*q)[last] = leaseCheck{}
 	*q = (*q)[:last]
-	return v
+	return check
 }
 
 // add schedules a check at the given time, unless an earlier one is already scheduled.
 func (q *leaseQueue) add(lc *localCounter, at int64) {
-	if lc.visit == 0 || at < lc.visit {
-		lc.visit = at
-		heap.Push(q, visit{at, lc})
+	if lc.nextCheck == 0 || at < lc.nextCheck {
+		lc.nextCheck = at
+		heap.Push(q, leaseCheck{at, lc})
 	}
 }
 
 // next removes and returns a counter whose check is due, or nil if there is none.
 func (q *leaseQueue) next(now int64) *localCounter {
 	for len(*q) > 0 && (*q)[0].at <= now {
-		if v := heap.Pop(q).(visit); v.at == v.localCounter.visit {
-			v.localCounter.visit = 0
-			return v.localCounter
+		check := heap.Pop(q).(leaseCheck)
+		if check.at == check.localCounter.nextCheck {
+			check.localCounter.nextCheck = 0
+			return check.localCounter
 		}
 	}
 	return nil

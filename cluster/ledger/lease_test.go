@@ -314,8 +314,8 @@ func TestLeaseFollowsTheUse(t *testing.T) {
 	if batches > 40 {
 		t.Errorf("%d batches for %d ms of steady requests", batches, millis)
 	}
-	if le := g.counters[of(1)].lease.Load(); le.out > 4*perMilli*1000 {
-		t.Errorf("%d units are held at %d a second", le.out, perMilli*1000)
+	if le := g.counters[of(1)].lease.Load(); le.outstanding > 4*perMilli*1000 {
+		t.Errorf("%d units are held at %d a second", le.outstanding, perMilli*1000)
 	}
 	g.steps()
 	for range 4 {
@@ -431,7 +431,7 @@ func TestExpiredHere(t *testing.T) {
 	}
 	g.respond(f)
 	are(t, "then", append(late, g.request("")), logged, logged, local)
-	g.reads("one was admitted here, two logged", 1, 4, g.counters[of(1)].lease.Load().out, quota.Leasing)
+	g.reads("one was admitted here, two logged", 1, 4, g.counters[of(1)].lease.Load().outstanding, quota.Leasing)
 }
 
 // TestNewWindowNewLease checks that a new window gets a new lease rather than an extension of the old one.
@@ -448,7 +448,7 @@ func TestNewWindowNewLease(t *testing.T) {
 	two := g.request("")
 	g.steps()
 	now := g.counters[of(1)].lease.Load()
-	if now == nil || now == old || now.window == old.window || uint64(g.left(1)) > now.out {
+	if now == nil || now == old || now.window == old.window || uint64(g.left(1)) > now.outstanding {
 		t.Errorf("the lease is %+v, was %+v", now, old)
 	}
 	if got := two.is(); got != local && got != logged {

@@ -61,20 +61,20 @@ type Config struct {
 // batch is in flight at a time. Everything that arrives in the meantime goes into the next one, so many
 // requests share the cost of a round trip.
 type Ledger struct {
-	budget  time.Duration
-	sender  BatchSender
-	by      Relay
-	counts  Counts
-	metrics *metrics
-	clock   clock
+	maxWait     time.Duration
+	sender      BatchSender
+	relaySender Relay
+	counts      Counts
+	metrics     *metrics
+	clock       clock
 
 	// classes maps API and endpoint to their classes. Requests read it without locking.
 	classes atomic.Pointer[map[string]map[string]*classes]
 	// noRules stands in for an API without limits when only a product's limits apply.
 	noRules class
 	cluster clusterClock
-	// followed is when the node learned of the current leader, in monotonic ns.
-	followed atomic.Int64
+	// leaderChangedAt is when the node learned of the current leader, in monotonic ns.
+	leaderChangedAt atomic.Int64
 	// rulesChanged is closed and replaced whenever the rules change.
 	rulesChanged atomic.Pointer[chan struct{}]
 
@@ -100,20 +100,34 @@ func Open(cfg Config) *Ledger {
 // newLedger returns a ledger that does nothing until start is called.
 func newLedger(cfg Config, m *metrics, c clock) *Ledger {
 	l := &Ledger{
-		budget: cfg.Wait, sender: cfg.Sender, by: cfg.Relay, counts: cfg.Counts, metrics: m, clock: c,
-		pending: newPending(), stop: func() {},
+		maxWait:     cfg.Wait,
+		sender:      cfg.Sender,
+		relaySender: cfg.Relay,
+		counts:      cfg.Counts,
+		metrics:     m,
+		clock:       c,
+		pending:     newPending(),
+		stop:        func() {},
 	}
-	l.node, l.leastCommon, l.replica = cfg.Node, max(cfg.Leases.MinLease, 1), cfg.Replica
+	l.node = cfg.Node
+	l.minCommonLease = max(cfg.Leases.MinLease, 1)
+	l.replica = cfg.Replica
 	l.paused = cfg.Paused
+
 	l.collector = collector{
-		pending: &l.pending, incarnation: cfg.Incarnation, leases: cfg.Leases,
-		clock: c, cluster: &l.cluster, metrics: m,
+		pending:     &l.pending,
+		incarnation: cfg.Incarnation,
+		leases:      cfg.Leases,
+		clock:       c,
+		cluster:     &l.cluster,
+		metrics:     m,
 	}
 	l.applier = applier{pending: &l.pending, ledger: l, stripes: runtime.GOMAXPROCS(0), cluster: &l.cluster, metrics: m}
+
 	l.classes.Store(&map[string]map[string]*classes{})
 	l.noRules.finish()
-	moved := make(chan struct{})
-	l.rulesChanged.Store(&moved)
+	rulesChanged := make(chan struct{})
+	l.rulesChanged.Store(&rulesChanged)
 	return l
 }
 
@@ -139,42 +153,46 @@ func (l *Ledger) Announce() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.collector.announces = true
-	l.due()
+	l.wakeBatchLoop()
 }
 
 // ReportSpent reports what the node has spent from an API's or product's leases, along with any pending
 // charges. It returns once the log has applied the report, or when ctx ends.
-func (l *Ledger) ReportSpent(ctx context.Context, domain string) {
+func (l *Ledger) ReportSpent(ctx context.Context, owner string) {
 	l.mu.Lock()
 	owing := len(l.owing) > 0
 	for _, b := range l.activeBulks {
 		if b.lease != 0 {
-			b.urgent, owing = true, true
+			b.urgent = true
+			owing = true
 		}
 	}
+
 	rules := map[uint64]bool{}
-	for _, cls := range (*l.classes.Load())[domain] {
+	for _, cls := range (*l.classes.Load())[owner] {
 		for i := range cls {
 			for _, r := range cls[i].rules {
 				rules[r.ID] = true
 			}
 		}
 	}
-	for _, h := range l.leased {
-		if le := h.lease.Load(); rules[h.id.Rule] && le != nil && le.left() != le.out {
-			l.markLocked(h.localCounter, 0)
+	for _, check := range l.leased {
+		if le := check.lease.Load(); rules[check.id.Rule] && le != nil && le.left() != le.outstanding {
+			l.markLocked(check.localCounter, 0)
 		}
 	}
+
 	if !l.sending && !owing && len(l.marked) == 0 {
 		l.mu.Unlock()
 		return
 	}
+
 	l.collector.flushNow()
 	next := l.collector.seq + 1 // the batch in flight may predate these reports
 	if len(l.marked) == 0 && !owing {
 		next = l.collector.seq
 	}
-	l.due()
+	l.wakeBatchLoop()
 	l.await(ctx, next)
 	l.mu.Unlock()
 }
@@ -185,6 +203,7 @@ func (l *Ledger) run(ctx context.Context) {
 	defer ticker.Stop()
 	retry := time.NewTimer(time.Hour)
 	defer retry.Stop()
+
 	fl := &l.latest
 	for {
 		select {
@@ -195,6 +214,7 @@ func (l *Ledger) run(ctx context.Context) {
 			l.checkLeases()
 		case <-retry.C:
 		}
+
 		for l.collector.collect(fl) {
 			res, err := l.sender.Send(ctx, fl.buf, fl.periodic)
 			if err != nil && ctx.Err() != nil { // the batch stays in flight, for Close
@@ -226,9 +246,11 @@ func sleep(ctx context.Context, d time.Duration) {
 func (l *Ledger) checkLeases() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.callers.forget(l.applied)
+
+	l.callers.evictIdle(l.applied)
 	at := l.clock()
-	l.relay.tell(at.mono)
+	l.relay.wakeIfAckDue(at.mono)
+
 	for lc := l.leased.next(at.mono); lc != nil; lc = l.leased.next(at.mono) {
 		if next := l.checkLease(lc, at); next > 0 {
 			l.leased.add(lc, max(next, at.mono+1))
@@ -244,46 +266,48 @@ func (l *Ledger) isRemoved(lc *localCounter) bool {
 // checkLease checks one counter's lease. It returns the time of the next check in monotonic ns, or 0 if none is
 // needed.
 func (l *Ledger) checkLease(lc *localCounter, at instant) (next int64) {
-	le, turned := lc.lease.Load(), l.turn(lc, at)
+	le := lc.lease.Load()
+	advanced := l.advanceWindow(lc, at)
 	switch {
 	case l.isRemoved(lc):
 		return 0
-	case turned:
+	case advanced:
 		return lc.lease.Load().windowEnds.Load() - nextAhead
 	case le == nil && lc.next != nil:
 		return lc.next.starts
 	case le == nil:
 		return 0
 	}
-	switch left := le.deadline.Load() - at.mono; {
+
+	switch timeLeft := le.deadline.Load() - at.mono; {
 	case lc.asking:
 		// A report is in flight, and its grant will include the units that the lease had when it was sent. Keep
 		// the lease, because nothing else knows what has been spent since.
-	case at.mono >= le.windowEnds.Load() && (le.left() < le.out || le.recorded && le.out > 0):
+	case at.mono >= le.windowEnds.Load() && le.needsFinalReport():
 		// The window has ended by this node's clock, but it may still be open if a new leader's clock is
 		// behind. Report the spent units before asking for more. The log also needs this report to record the
 		// window.
 		lc.returnLease = true
 		l.reportLater(lc, at, l.collector.untilRenewalTick(at, renewalTick))
-	case at.mono >= le.windowEnds.Load(), left <= 0 && le.out == 0:
+	case at.mono >= le.windowEnds.Load(), timeLeft <= 0 && le.outstanding == 0:
 		lc.lease.Store(nil)
 		le.close()
 		return 0
 	case le.isWhole():
-		if asks := le.windowEnds.Load() - nextAhead; at.mono < asks {
-			return asks
+		if askAt := le.windowEnds.Load() - nextAhead; at.mono < askAt {
+			return askAt
 		}
 		l.wantNext(lc, le, at)
 		return le.windowEnds.Load()
-	case left > le.length/2:
+	case timeLeft > le.length/2:
 		return le.remains(2)
 	case lc.marked:
-	case le.left() == le.out && !lc.renewsIdle(le): // unused, but keep it available until shortly before it expires
-		if left < le.length/8 {
+	case le.left() == le.outstanding && !lc.renewsIdle(le): // unused, but keep it available until shortly before it expires
+		if timeLeft < le.length/8 {
 			lc.returnLease = true
 			l.markLocked(lc, 0)
 		}
-	case left > le.length/4 && le.canWait():
+	case timeLeft > le.length/4 && le.canWait():
 		l.reportLater(lc, at, l.collector.untilRenewalTick(at, le.renewalInterval()))
 		return le.remains(4)
 	default:
@@ -298,48 +322,59 @@ func (l *Ledger) checkLease(lc *localCounter, at instant) (next int64) {
 func (l *Ledger) RulesChanged(changed map[string][]quota.Rule, v quota.Version) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.version = max(l.version, v)
 	l.unpark() // retry under the new rules
 	all := maps.Clone(*l.classes.Load())
-	l.voidLeases(l.outdated(all, changed))
+	l.voidLeases(l.outdatedCounters(all, changed))
+
 	gone := map[*localCounter]bool{}
-	for domain, rules := range changed {
-		for _, cls := range all[domain] {
-			for i := range cls {
-				for _, r := range append(cls[i].rules, cls[i].shadows...) {
-					delete(l.commonRules, r.ID)
-					delete(l.recorded, r.ID)
-					if r.bulk != nil {
-						r.bulk.mostBudget = 0
-						delete(l.bulks, r.ID)
-					}
-					if r.total != nil {
-						gone[r.total] = true
-					}
-				}
-			}
-		}
-		delete(all, domain)
+	for owner, rules := range changed {
+		l.retireRules(all[owner], gone)
+		delete(all, owner)
 		if len(rules) > 0 {
-			all[domain] = l.classify(rules, gone)
+			all[owner] = l.classify(rules, gone)
 		}
 	}
-	for _, lc := range slices.SortedFunc(maps.Keys(gone), func(a, b *localCounter) int { return cmp.Compare(a.id.Rule, b.id.Rule) }) {
+
+	byRule := func(a, b *localCounter) int { return cmp.Compare(a.id.Rule, b.id.Rule) }
+	for _, lc := range slices.SortedFunc(maps.Keys(gone), byRule) {
 		delete(l.counters, lc.id)
 		if le := lc.lease.Load(); le != nil && le.recorded { // nothing else would return it
 			lc.returnLease = true
 			l.markLocked(lc, 0)
 		}
 	}
+
 	l.classes.Store(&all)
-	moved := make(chan struct{})
-	close(*l.rulesChanged.Swap(&moved))
+	rulesChanged := make(chan struct{})
+	close(*l.rulesChanged.Swap(&rulesChanged))
+}
+
+// retireRules forgets an owner's former rules, and adds their limit-wide counters to gone. The caller holds the lock.
+func (l *Ledger) retireRules(endpoints map[string]*classes, gone map[*localCounter]bool) {
+	for _, cls := range endpoints {
+		for i := range cls {
+			for _, r := range append(cls[i].rules, cls[i].shadows...) {
+				delete(l.commonRules, r.ID)
+				delete(l.recorded, r.ID)
+				if r.bulk != nil {
+					r.bulk.maxBudget = 0
+					delete(l.bulks, r.ID)
+				}
+				if r.total != nil {
+					gone[r.total] = true
+				}
+			}
+		}
+	}
 }
 
 // Restored implements store.QuotaObserver. It forgets cached rejections, which a restore invalidates.
 func (l *Ledger) Restored() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	forget := func(lc *localCounter) {
 		lc.exhausted.Store(nil)
 		lc.rejectedCost.Store(nil)
@@ -355,12 +390,14 @@ func (l *Ledger) Restored() {
 func (l *Ledger) PhasesChanged(changed []quota.Info) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for _, info := range changed {
 		l.hurryBulk(info.ID.Rule, info.BulkRecalled)
 		lc := l.counter(info.ID)
 		if lc == nil {
 			continue
 		}
+
 		l.unpark() // parked requests may have been waiting for this
 		l.parked.backoff = 0
 		lc.askLogAgain()
@@ -369,6 +406,7 @@ func (l *Ledger) PhasesChanged(changed []quota.Info) {
 		if lc.next != nil && lc.next.window < info.Window { // the log has discarded it
 			lc.next = nil
 		}
+
 		le := lc.lease.Load()
 		switch {
 		case le == nil:
@@ -378,16 +416,17 @@ func (l *Ledger) PhasesChanged(changed []quota.Info) {
 				lc.inLogUntil = l.clock().mono + recallCooldown
 			}
 			l.markLocked(lc, 0)
-		case le.window == info.Window && info.Phase == quota.Leasing && info.BulkRecalled != 0: // only bulk leases are recalled
+		case le.window == info.Window && info.Phase == quota.Leasing && info.BulkRecalled != 0:
+			// Only bulk leases are recalled.
 		case le.window == info.Window: // the cluster has written this lease off
-			l.metrics.lost.Add(float64(le.out))
+			l.metrics.lost.Add(float64(le.outstanding))
 			l.markLocked(lc, 0)
 		case le.window < info.Window: // the window was reset or raised
 			lc.returnLease = true
 			l.markLocked(lc, 0)
 		}
 	}
-	l.due()
+	l.wakeBatchLoop()
 }
 
 // counter returns the local counter for id, or nil. The caller holds the lock.
@@ -398,157 +437,10 @@ func (p *pending) counter(id quota.ID) *localCounter {
 	return p.counters[id]
 }
 
-// instant is a reading of the node's monotonic and wall clocks.
-type instant struct {
-	// mono is the monotonic time since some point before the node started, in ns.
-	mono int64
-	// drift is how far the wall clock has diverged from the monotonic clock since then, in ns. It grows while
-	// the machine is suspended, because only the wall clock keeps running.
-	drift int64
-}
-
-// clock reads the node's clocks. Simulations supply their own.
-type clock func() instant
-
-// maxDrift is the most that the clocks may diverge before a lease becomes invalid. Shorter suspensions go
-// unnoticed, so the cluster's margin for a lost lease is longer than this (see quota.WaitMillis).
-const maxDrift = (quota.WaitMillis - 10) * int64(time.Millisecond)
-
-func systemClock() clock {
-	// A zero timestamp stands for something that has never happened, so it must not look recent. A node that has just
-	// started would otherwise take every new caller for a busy one.
-	begin := time.Now().Add(-2 * quota.MaxLeaseMillis * time.Millisecond)
-	wall := begin.UnixNano()
-	return func() instant {
-		now := time.Now()
-		mono := now.Sub(begin).Nanoseconds()
-		return instant{mono, now.UnixNano() - wall - mono}
-	}
-}
-
-// clusterClock provides an upper bound on cluster time: the latest batch's timestamp, plus the time since just
-// before that batch was sent.
-type clusterClock struct{ sample atomic.Pointer[stamp] }
-
-type stamp struct {
-	now  int64 // cluster time, ms
-	sent int64 // monotonic ns, read before the batch was sent
-}
-
-// steady rereads the clocks until it gets a reading with no interruption between the monotonic clock and the
-// wall clock. It gives up after eight retries. Leases start at this reading.
-func (c clock) steady() instant {
-	at := c()
-	for range 8 {
-		again := c()
-		if d := again.drift - at.drift; d < int64(time.Millisecond) && d > -int64(time.Millisecond) {
-			return at
-		}
-		at = again
-	}
-	return at
-}
-
-// maxStampAge is how long a timestamp stays usable, in ns.
-const maxStampAge = int64(10 * time.Second)
-
-func (c *clusterClock) set(now int64, sent instant) { c.sample.Store(&stamp{now, sent.mono}) }
-
-// atMost returns an upper bound on the current cluster time in ms, allowing for clock rates that differ by 1%.
-// It returns false if there is no recent timestamp.
-func (c *clusterClock) atMost(at instant) (int64, bool) {
-	s := c.sample.Load()
-	if s == nil {
-		return 0, false
-	}
-	age := at.mono - s.sent
-	return s.now + (age+age/100)/int64(time.Millisecond) + 1, age < maxStampAge
-}
-
 // Gather yields to other goroutines so that they can join the next batch. Without it, the first client to get a
 // verdict would get a batch to itself, and the others would wait two round trips instead of one.
 func Gather() {
 	for range 16 {
 		runtime.Gosched()
-	}
-}
-
-type metrics struct {
-	local, replica                  *tally
-	strict, relayed, unavailable    prometheus.Counter
-	leased, givenBack, lost, drains prometheus.Counter
-	batches, signaturesFull         prometheus.Counter
-	bulkLeases                      prometheus.Gauge
-	waiting                         prometheus.Histogram
-}
-
-func newMetrics(reg prometheus.Registerer) *metrics {
-	counter := func(name, help string) prometheus.Counter {
-		c := prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
-		reg.MustRegister(c)
-		return c
-	}
-	decisions := func(way string) prometheus.CounterOpts {
-		return prometheus.CounterOpts{
-			Name:        "tollgate_quota_decisions_total",
-			Help:        "Requests by how their quota was decided: local (from leased units), relayed (from units that the leader leased for all nodes), strict (through the log), replica (already known to be exhausted) or unavailable (no decision within --quota-wait).",
-			ConstLabels: prometheus.Labels{"way": way},
-		}
-	}
-	m := &metrics{
-		local:          newTally(),
-		replica:        newTally(),
-		strict:         prometheus.NewCounter(decisions("strict")),
-		relayed:        prometheus.NewCounter(decisions("relayed")),
-		unavailable:    prometheus.NewCounter(decisions("unavailable")),
-		leased:         counter("tollgate_quota_units_leased_total", "Units that the node has leased."),
-		givenBack:      counter("tollgate_quota_units_given_back_total", "Leased units that the node returned unused."),
-		lost:           counter("tollgate_quota_units_lost_total", "Leased units that count as used because the node stalled or was partitioned and did not report them in time."),
-		drains:         counter("tollgate_quota_drains_total", "Leases that the leader recalled because a quota was nearly exhausted."),
-		signaturesFull: counter("tollgate_quota_claims_full_total", "Requests rejected because the cluster cannot remember any more signatures for singleUse."),
-		batches:        counter("tollgate_quota_frames_total", "Quota batches from this node that the leader has decided."),
-		bulkLeases: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "tollgate_quota_bulk_leases",
-			Help: "Limits on which the node holds a bulk lease, because many rare callers are using them.",
-		}),
-		waiting: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name:    "tollgate_quota_wait_seconds",
-			Help:    "Time that requests waited for the leader to decide their quota.",
-			Buckets: prometheus.ExponentialBuckets(0.0005, 2, 13),
-		}),
-	}
-	reg.MustRegister(
-		prometheus.NewCounterFunc(decisions("local"), m.local.sum),
-		prometheus.NewCounterFunc(decisions("replica"), m.replica.sum),
-		m.strict, m.relayed, m.unavailable, m.waiting, m.bulkLeases,
-	)
-	return m
-}
-
-// tally is a counter that is striped across cores to avoid contention.
-type tally struct{ stripes []stripe }
-
-func newTally() *tally { return &tally{make([]stripe, runtime.GOMAXPROCS(0))} }
-
-func (t *tally) add(core int) { t.stripes[core%len(t.stripes)].units.Add(1) }
-
-func (t *tally) sum() float64 {
-	n := int64(0)
-	for i := range t.stripes {
-		n += t.stripes[i].units.Load()
-	}
-	return float64(n)
-}
-
-// waited counts a request that waited for the log, whatever the outcome.
-func (m *metrics) waited(a response, d time.Duration) {
-	m.waiting.Observe(d.Seconds())
-	switch {
-	case a.err != nil:
-		m.unavailable.Inc()
-	case a.relayed:
-		m.relayed.Inc()
-	default:
-		m.strict.Inc()
 	}
 }

@@ -87,7 +87,7 @@ func TestBudget(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 	g.params = strictly
 	g.hold = make(chan struct{})
-	g.budget = budget
+	g.maxWait = budget
 	g.start()
 	defer g.Close(t.Context())
 	begin := time.Now()
@@ -107,7 +107,7 @@ func TestBudget(t *testing.T) {
 			poll.Equal(g.usage().Used, 0),
 		)
 	})
-	g.budget = timeout
+	g.maxWait = timeout
 	if admitted, _, _ := count(t, g.takers(3, ""), 3); admitted != 3 {
 		t.Errorf("%d of 3 callers are admitted afterwards", admitted)
 	}
@@ -288,7 +288,7 @@ func crowd(t *testing.T, budget time.Duration, delay func(), limits ...quota.Lim
 	g.delay = delay
 	g.state.SetMembers(2)
 	g.applier.stripes = 2
-	g.budget = budget
+	g.maxWait = budget
 	other := newLedger(Config{Node: "n2", Incarnation: 1, Wait: budget, Leases: g.params, Sender: g}, newMetrics(prometheus.NewRegistry()), g.clocks)
 	g.others = []*Ledger{other}
 	g.deploy(limits...)

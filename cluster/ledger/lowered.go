@@ -12,28 +12,33 @@ import (
 // a deploy therefore stops spending the rule's leases, which sends each caller's next request to the log. The
 // same goes for a caller whose override has changed.
 
-// outdated returns the local counters whose leases a change of the rules makes void. The argument before holds the former
-// classes. The caller holds the lock.
-func (l *Ledger) outdated(before map[string]map[string]*classes, changed map[string][]quota.Rule) (counters []*localCounter) {
+// outdatedCounters returns the local counters whose leases a change of the rules makes void. The argument before holds
+// the former classes. The caller holds the lock.
+func (l *Ledger) outdatedCounters(
+	before map[string]map[string]*classes, changed map[string][]quota.Rule,
+) (counters []*localCounter) {
 	lowered := map[uint64]bool{}
-	for domain, rules := range changed {
+	for owner, rules := range changed {
 		former := map[uint64]*rule{}
-		for _, cls := range before[domain] {
+		for _, cls := range before[owner] {
 			for i := range cls {
 				for _, r := range cls[i].rules {
 					former[r.ID] = r
 				}
 			}
 		}
+
 		for i := range rules {
-			r, was := &rules[i], former[rules[i].ID]
-			if was == nil {
+			r := &rules[i]
+			old := former[rules[i].ID]
+			if old == nil {
 				continue
 			}
-			if r.Revision != was.Revision && r.Lowers(&was.Limit) {
+
+			if r.Revision != old.Revision && r.Lowers(&old.Limit) {
 				lowered[r.ID] = true
 			}
-			for _, caller := range r.Overrides.Changed(was.Overrides) {
+			for _, caller := range r.Overrides.Changed(old.Overrides) {
 				if lc := l.callers.find(quota.ID{Rule: r.ID, Caller: caller}); lc != nil {
 					lc.next = nil // the log has discarded it
 					counters = append(counters, lc)
@@ -41,6 +46,7 @@ func (l *Ledger) outdated(before map[string]map[string]*classes, changed map[str
 			}
 		}
 	}
+
 	if len(lowered) > 0 {
 		l.callers.each(func(lc *localCounter) {
 			if lowered[lc.id.Rule] {
@@ -58,6 +64,7 @@ func (l *Ledger) voidLeases(counters []*localCounter) {
 	slices.SortFunc(held, func(a, b *localCounter) int { // keeps the simulation deterministic
 		return cmp.Or(cmp.Compare(a.id.Rule, b.id.Rule), bytes.Compare(a.id.Caller[:], b.id.Caller[:]))
 	})
+
 	for _, lc := range held {
 		lc.outdatedGrant = lc.asking
 		if le := lc.lease.Load(); le != nil {

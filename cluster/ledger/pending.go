@@ -49,10 +49,10 @@ type pending struct {
 	// decided for other nodes.
 	relay  relay
 	served map[string]*served
-	// commonRules holds the rules that use common leases, and leastCommon is the smallest such lease to ask
+	// commonRules holds the rules that use common leases, and minCommonLease is the smallest such lease to ask
 	// for.
-	commonRules map[uint64]*rule
-	leastCommon uint32
+	commonRules    map[uint64]*rule
+	minCommonLease uint32
 	// recorded is the set of rules whose leases the log waits for even after their window has ended, because it writes usage
 	// records or keeps books on them.
 	recorded map[uint64]bool
@@ -81,32 +81,50 @@ type pending struct {
 
 func newPending() pending {
 	return pending{
-		gates: newGates(), version: quota.VersionInitial, counters: map[quota.ID]*localCounter{}, callers: newCallers(), relay: newRelay(), served: map[string]*served{},
-		commonRules: map[uint64]*rule{}, recorded: map[uint64]bool{}, bulks: map[uint64]*bulk{}, bulkPolicy: defaultBulkPolicy,
-		batchResponded: make(chan struct{}), wake: make(chan struct{}, 1),
+		gates:          newGates(),
+		version:        quota.VersionInitial,
+		counters:       map[quota.ID]*localCounter{},
+		callers:        newCallers(),
+		relay:          newRelay(),
+		served:         map[string]*served{},
+		commonRules:    map[uint64]*rule{},
+		recorded:       map[uint64]bool{},
+		bulks:          map[uint64]*bulk{},
+		bulkPolicy:     defaultBulkPolicy,
+		batchResponded: make(chan struct{}),
+		wake:           make(chan struct{}, 1),
 	}
 }
 
 // enqueue queues a request for the leader or for the next batch. It fails if the request cannot wait, or
 // depends on an unreachable region.
-func (l *Ledger) enqueue(c *request) error {
-	awaits, unreachable := l.awaitsRegions(c, 0)
+func (l *Ledger) enqueue(req *request) error {
+	awaits, unreachable := l.awaitsRegions(req, 0)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.waits(c)
-	if unreachable || l.closing || len(l.waiting)+len(l.parked.requests)+len(l.relay.requests) >= maxWaiting || l.version < quota.VersionCallers && (c.units > 1 || c.reserves()) {
+
+	l.addUndecided(req)
+	full := l.queuedRequests() >= maxWaiting
+	unsupported := l.version < quota.VersionCallers && (req.units > 1 || req.reserves())
+	if unreachable || l.closing || full || unsupported {
 		return undecidedError(awaits)
 	}
-	if l.awaitsReport(c) {
-		l.waiting = append(l.waiting, c)
+
+	if l.awaitsReport(req) {
+		l.waiting = append(l.waiting, req)
 		return nil
 	}
-	l.route(c)
+	l.route(req)
 	return nil
 }
 
-// due wakes the batch loop.
-func (p *pending) due() {
+// queuedRequests returns the number of requests that are waiting to be sent. The caller holds the lock.
+func (p *pending) queuedRequests() int {
+	return len(p.waiting) + len(p.parked.requests) + len(p.relay.requests)
+}
+
+// wakeBatchLoop wakes the batch loop.
+func (p *pending) wakeBatchLoop() {
 	select {
 	case p.wake <- struct{}{}:
 	default:
@@ -124,20 +142,20 @@ func (p *pending) markLocked(lc *localCounter, want uint32) {
 }
 
 // refund returns the units that a request has paid without being admitted. The caller holds the lock.
-func (p *pending) refund(c *request) {
-	p.decides(c)
-	if c.held {
-		p.endHold(c, false)
+func (p *pending) refund(req *request) {
+	p.removeUndecided(req)
+	if req.held {
+		p.endHold(req, false)
 	} else {
-		for i, le := range c.payments() {
-			p.unpay(le, c.price, i)
+		for i, le := range req.payments() {
+			p.refundCounter(le, req.price, i)
 		}
 	}
-	c.paid = c.paid[:0]
+	req.paid = req.paid[:0]
 }
 
-// unpay returns what a request has taken from the lease of its ith counter. The caller holds the lock.
-func (p *pending) unpay(le *lease, price price, i int) {
+// refundCounter returns what a request has taken from the lease of its ith counter. The caller holds the lock.
+func (p *pending) refundCounter(le *lease, price price, i int) {
 	if units, reserve := price.cost(i); reserve {
 		p.unreserve(le, units)
 	} else {
@@ -150,11 +168,14 @@ func (p *pending) unpay(le *lease, price price, i int) {
 // since. Spending them again could then admit a request after that rejection. Units are interchangeable, so it
 // does not matter which request took which. The caller holds the lock.
 func (p *pending) unspend(le *lease, n uint64) {
-	switch {
-	case le.theirs:
+	if le.paidByLeader {
 		p.relay.returns = append(p.relay.returns, quota.Return{Counter: le.counter, Window: le.window, N: n})
-		p.relay.due()
-	case le.left()+le.reserved+le.promised+n > le.out || !le.putBack(int64(n)):
+		p.relay.wakeLoop()
+		return
+	}
+
+	reported := le.left()+le.reserved+le.promised+n > le.outstanding
+	if reported || !le.putBack(int64(n)) {
 		p.giveBack(le, n)
 	}
 }
@@ -163,11 +184,11 @@ func (p *pending) unspend(le *lease, n uint64) {
 // window is exhausted. The caller holds the lock.
 func (p *pending) giveBack(le *lease, n uint64) {
 	p.returns = append(p.returns, quota.Return{Counter: le.counter, Window: le.window, N: n})
-	p.due()
+	p.wakeBatchLoop()
 }
 
-// done marks the batch in flight as complete. The caller holds the lock.
-func (p *pending) done(seq uint64) {
+// completeBatch marks the batch in flight as complete. The caller holds the lock.
+func (p *pending) completeBatch(seq uint64) {
 	p.sending = false
 	p.responded = seq
 	close(p.batchResponded)
@@ -176,10 +197,10 @@ func (p *pending) done(seq uint64) {
 
 // fail fails a group of requests and refunds what they have paid. The caller holds the lock.
 func (p *pending) fail(group []*request, err error) {
-	for _, c := range group {
-		p.refund(c)
-		if c.state.CompareAndSwap(requestWaiting, requestDecided) {
-			c.response <- response{err: err}
+	for _, req := range group {
+		p.refund(req)
+		if req.state.CompareAndSwap(requestWaiting, requestDecided) {
+			req.response <- response{err: err}
 		}
 	}
 }
@@ -189,18 +210,22 @@ func (p *pending) fail(group []*request, err error) {
 func (p *pending) busy() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, to := range p.served {
-		if len(to.promised) > 0 {
+
+	for _, peer := range p.served {
+		if len(peer.promised) > 0 {
 			return true
 		}
 	}
-	for _, leader := range p.relay.asked {
-		if leader.open {
+	for _, leader := range p.relay.leaders {
+		if leader.needsAck {
 			return true
 		}
 	}
-	return p.sending || p.relay.running ||
-		len(p.waiting)+len(p.parked.requests)+len(p.relay.requests)+len(p.marked)+len(p.returns)+len(p.settles)+len(p.kept)+len(p.signatures)+len(p.owing)+len(p.corrected.list)+len(p.activeBulks) > 0
+
+	requests := p.queuedRequests() + len(p.signatures)
+	reports := len(p.marked) + len(p.activeBulks)
+	updates := len(p.returns) + len(p.settles) + len(p.kept) + len(p.owing) + len(p.corrected.list)
+	return p.sending || p.relay.running || requests+reports+updates > 0
 }
 
 // The backoff before undecided requests are retried doubles from minBackoff to maxBackoff.
@@ -247,21 +272,25 @@ func (p *pending) putBehind(again []*request) {
 	if len(again) == 0 {
 		return
 	}
-	for _, c := range again {
-		c.class.askAgain = true
+
+	for _, req := range again {
+		req.class.askAgain = true
 	}
-	sorted, later := make([]*request, 0, len(p.waiting)+len(again)), []*request(nil)
-	for _, c := range p.waiting {
-		if c.class.askAgain {
-			later = append(later, c)
+	sorted := make([]*request, 0, len(p.waiting)+len(again))
+	var later []*request
+	for _, req := range p.waiting {
+		if req.class.askAgain {
+			later = append(later, req)
 		} else {
-			sorted = append(sorted, c)
+			sorted = append(sorted, req)
 		}
 	}
-	for _, c := range again {
-		c.class.askAgain = false
+	for _, req := range again {
+		req.class.askAgain = false
 	}
-	p.waiting = append(append(sorted, again...), later...)
+
+	sorted = append(sorted, again...)
+	p.waiting = append(sorted, later...)
 }
 
 // regionWaitLasts is how long a regionWait stays valid, in ns. When it expires, the next request asks the log
@@ -282,16 +311,21 @@ type regionWait struct {
 }
 
 // noteRegionWait remembers the counters that keep a request undecided. The caller holds the lock.
-func noteRegionWait(c *request, d quota.Decision, sent instant) {
+func noteRegionWait(req *request, d quota.Decision, sent instant) {
 	taken := d.Taken
-	for i, one := range c.targets {
-		if c.missing&(1<<i) == 0 {
+	for i, tgt := range req.targets {
+		if req.missing&(1<<i) == 0 {
 			continue
 		}
 		if t := taken[0]; t.EndsIn > 0 {
-			until := sent.mono + min(regionWaitLasts, t.EndsIn*int64(time.Millisecond))
-			// An adjustment can lower the window's limit below the plan that the log has just seen.
-			one.regionWait.Store(&regionWait{until, t.Left, max(t.Max, one.limitValue), d.Unreachable, c.rules})
+			tgt.regionWait.Store(&regionWait{
+				until: sent.mono + min(regionWaitLasts, t.EndsIn*int64(time.Millisecond)),
+				left:  t.Left,
+				// An adjustment can lower the window's limit below the plan that the log has just seen.
+				max:         max(t.Max, tgt.limitValue),
+				unreachable: d.Unreachable,
+				rules:       req.rules,
+			})
 		}
 		taken = taken[1:]
 	}
@@ -308,13 +342,15 @@ func (lc *localCounter) askLogAgain() {
 
 // awaitsRegions reports whether the request's outcome has depended on other regions at any time while it waited,
 // and whether one of those is unreachable.
-func (l *Ledger) awaitsRegions(c *request, waited time.Duration) (awaits, unreachable bool) {
-	for i, one := range c.targets {
-		units, _ := c.cost(i)
-		w := one.regionWait.Load()
-		if w == nil || uint64(units) <= w.left || one.limitValue > w.max || l.clock().mono-int64(waited) >= w.until {
+func (l *Ledger) awaitsRegions(req *request, waited time.Duration) (awaits, unreachable bool) {
+	for i, tgt := range req.targets {
+		units, _ := req.cost(i)
+		w := tgt.regionWait.Load()
+		applies := w != nil && uint64(units) > w.left && tgt.limitValue <= w.max
+		if !applies || l.clock().mono-int64(waited) >= w.until {
 			continue
 		}
+
 		awaits = true
 		select {
 		case <-w.rules:

@@ -25,9 +25,9 @@ const (
 	minRelayBatch = 4
 )
 
-// mostRelays is how many times a request is relayed to a leader that holds the units but cannot spend them.
+// maxRelays is how many times a request is relayed to a leader that holds the units but cannot spend them.
 // After that, the log recalls the lease.
-const mostRelays = 5
+const maxRelays = 5
 
 // relay holds what is waiting for the next message to the leader. It is protected by pending.mu.
 type relay struct {
@@ -39,30 +39,32 @@ type relay struct {
 	// seq numbers the messages, and running is set while one is in flight.
 	seq     uint64
 	running bool
-	asked   map[string]*asked
+	leaders map[string]*leaderSession
 	// wake signals that a message may be due.
 	wake chan struct{}
 }
 
-// asked is the state of the exchange with one current or former leader.
-type asked struct {
+// leaderSession is the state of the exchange with one current or former leader.
+type leaderSession struct {
 	// responded is the number of the latest message that got a response.
 	responded uint64
-	// open is set while that node's latest response is unacknowledged, which means that it may still be holding
+	// needsAck is set while that node's latest response is unacknowledged, which means that it may still be holding
 	// units. The tries field counts the messages sent only to acknowledge that response.
-	open  bool
-	tries int
+	needsAck bool
+	tries    int
 	// due is when to send an acknowledgment if no request comes first, in monotonic ns.
 	due int64
 }
 
-// mostTells is how many times a node tries to send an acknowledgment to a former leader.
-const mostTells = 3
+// maxAckAttempts is how many times a node tries to send an acknowledgment to a former leader.
+const maxAckAttempts = 3
 
-func newRelay() relay { return relay{asked: map[string]*asked{}, wake: make(chan struct{}, 1)} }
+func newRelay() relay {
+	return relay{leaders: map[string]*leaderSession{}, wake: make(chan struct{}, 1)}
+}
 
-// due wakes the relay loop.
-func (r *relay) due() {
+// wakeLoop wakes the relay loop.
+func (r *relay) wakeLoop() {
 	select {
 	case r.wake <- struct{}{}:
 	default:
@@ -74,85 +76,101 @@ func (r *relay) due() {
 func (l *Ledger) Follow(leader string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	former := l.relay.leader
 	l.relay.leader = leader
 	if former == leader {
 		return
 	}
-	l.followed.Store(l.clock().mono)
+
+	l.leaderChangedAt.Store(l.clock().mono)
 	l.waiting = append(l.waiting, l.relay.requests...) // batches find the new leader by themselves
 	clear(l.relay.requests)
 	l.relay.requests = l.relay.requests[:0]
-	for _, v := range l.leased {
-		if lc := v.localCounter; former == l.node && lc.common && lc.lease.Load() != nil {
+
+	for _, check := range l.leased {
+		if lc := check.localCounter; former == l.node && lc.common && lc.lease.Load() != nil {
 			lc.returnLease = true
 			l.markLocked(lc, 0)
 		}
 	}
-	l.due()
-	l.relay.due()
+
+	l.wakeBatchLoop()
+	l.relay.wakeLoop()
 }
 
 // leads reports whether this node is the leader. The caller holds the lock.
 func (l *Ledger) leads() bool { return l.relay.leader == l.node }
 
-// relayed returns the bits of c.missing for the counters on which the leader may hold a common lease, or 0 if
+// suitsCommon reports whether common leases could pay some of the request's missing counters.
+func (r *request) suitsCommon() bool {
+	return r.missing&r.class.common != 0 && !r.needsLog(r.class.common)
+}
+
+// relayableCounters returns the bits of req.missing for the counters on which the leader may hold a common lease, or 0 if
 // the log should decide the request. The caller holds the lock.
-func (l *Ledger) relayed(c *request) (counters uint64) {
-	if c.needsLog(c.class.common) || c.missing&c.class.common == 0 || l.version < quota.VersionCommonLeases || l.relay.leader == "" || l.leads() || c.relays >= mostRelays {
+func (l *Ledger) relayableCounters(req *request) (counters uint64) {
+	if !req.suitsCommon() || req.relays >= maxRelays {
 		return 0
 	}
+	if l.version < quota.VersionCommonLeases || l.relay.leader == "" || l.leads() {
+		return 0
+	}
+
 	at := l.clock()
-	for i, a := range c.targets {
-		if bit := uint64(1) << i; c.missing&c.class.common&bit != 0 && l.collector.mayLease(a.localCounter, at) {
+	for i, tgt := range req.targets {
+		if bit := uint64(1) << i; req.missing&req.class.common&bit != 0 && l.collector.mayLease(tgt.localCounter, at) {
 			counters |= bit
 		}
 	}
-	if c.class.together && counters != c.missing { // the leader's units would be spent before the log decides
+	if req.class.together && counters != req.missing { // the leader's units would be spent before the log decides
 		return 0
 	}
 	return counters
 }
 
 // route queues a request for either the leader's ledger or the log. The caller holds the lock.
-func (l *Ledger) route(c *request) {
-	if l.leads() && c.missing&c.class.common != 0 && !c.needsLog(c.class.common) && l.payCommon(c) { // the next window has started
-		l.decided(c)
+func (l *Ledger) route(req *request) {
+	if l.leads() && req.suitsCommon() && l.payCommon(req) { // the next window has started
+		l.admitOrForward(req)
 		return
 	}
-	if l.leads() && l.rejectPaced(c) {
+	if l.leads() && l.rejectPaced(req) {
 		return
 	}
-	c.relayed = l.relayed(c)
-	if c.relayed == 0 {
-		l.waiting = append(l.waiting, c)
-		l.due()
+
+	req.relayed = l.relayableCounters(req)
+	if req.relayed == 0 {
+		l.waiting = append(l.waiting, req)
+		l.wakeBatchLoop()
 		return
 	}
-	l.relay.requests = append(l.relay.requests, c)
-	l.relay.due()
+	l.relay.requests = append(l.relay.requests, req)
+	l.relay.wakeLoop()
 }
 
 // askHolder sends a group of undecided requests to the ledger that holds their units. The caller holds the
 // lock.
 func (l *Ledger) askHolder(kind groupKey, undecided []*request) {
 	var again []*request
-	for _, c := range undecided {
-		c.relays++
+	for _, req := range undecided {
+		req.relays++
 		switch {
-		case l.leads() && l.rejectPaced(c):
-		case c.needsLog(c.class.common) || c.class.together && !l.holdAgain(c): // only the log can decide, so it must recall the common lease
-			c.relays = mostRelays
-			l.waiting = append(l.waiting, c)
+		case l.leads() && l.rejectPaced(req):
+		case req.needsLog(req.class.common), req.class.together && !l.holdAgain(req):
+			// Only the log can decide, so it must recall the common lease.
+			req.relays = maxRelays
+			l.waiting = append(l.waiting, req)
 		case !l.leads():
-			l.route(c)
-		case !c.needsLog(c.class.common) && l.payCommon(c):
-			l.decided(c)
+			l.route(req)
+		case !req.needsLog(req.class.common) && l.payCommon(req):
+			l.admitOrForward(req)
 		default: // other nodes have unconfirmed units, or the next window has not started
-			l.release(c)
-			again = append(again, c)
+			l.release(req)
+			again = append(again, req)
 		}
 	}
+
 	if len(again) > 0 {
 		l.park(kind, again, l.clock().mono)
 	}
@@ -160,56 +178,61 @@ func (l *Ledger) askHolder(kind groupKey, undecided []*request) {
 
 // payCommon pays a request's common counters from this node's leases. It returns false if they have too few
 // units. The caller holds the lock.
-func (l *Ledger) payCommon(c *request) bool {
-	var few [8]promise
-	parts, common := few[:0], c.missing&c.class.common
-	if c.class.together && common != c.missing {
+func (l *Ledger) payCommon(req *request) bool {
+	var buf [8]promise
+	parts := buf[:0]
+	common := req.missing & req.class.common
+	if req.class.together && common != req.missing {
 		return false
 	}
-	for i, a := range c.targets {
+
+	for i, tgt := range req.targets {
 		if common&(1<<i) == 0 {
 			continue
 		}
-		l.turn(a.localCounter, l.clock())
-		le := a.lease.Load()
-		if le == nil || !le.serves(a.limitValue) {
+		l.advanceWindow(tgt.localCounter, l.clock())
+		le := tgt.lease.Load()
+		if le == nil || !le.serves(tgt.limitValue) {
 			return false
 		}
-		units, _ := c.cost(i)
-		parts = append(parts, promise{lease: le, lc: a.localCounter, units: uint64(units)})
+		units, _ := req.cost(i)
+		parts = append(parts, promise{lease: le, lc: tgt.localCounter, units: uint64(units)})
 	}
 	if len(parts) == 0 || !l.spendAll(parts) {
 		return false
 	}
+
 	for _, p := range parts {
 		if p.lease.pace != nil {
 			at := l.clock()
-			p.lc.learnBucket(p.lease.paced(at, uint32(p.units), false), uint32(p.units), false, at)
+			p.lc.learnBucket(p.lease.describeBucket(at, uint32(p.units), false), uint32(p.units), false, at)
 		}
 	}
-	c.relayed = common
-	l.pay(c, func(n int) *lease { return parts[n].lease })
+
+	req.relayed = common
+	l.pay(req, func(n int) *lease { return parts[n].lease })
 	return true
 }
 
-// decided admits a request if all its counters are paid, and otherwise sends the rest to the log. The caller
+// admitOrForward admits a request if all its counters are paid, and otherwise sends the rest to the log. The caller
 // holds the lock.
-func (l *Ledger) decided(c *request) {
-	if c.missing != 0 {
-		l.waiting = append(l.waiting, c)
-		l.due()
+func (l *Ledger) admitOrForward(req *request) {
+	if req.missing != 0 {
+		l.waiting = append(l.waiting, req)
+		l.wakeBatchLoop()
 		return
 	}
-	if c.state.CompareAndSwap(requestWaiting, requestDecided) {
-		l.decides(c)
-		l.fillReceipt(c.receipt, c.class, c.targets, c.paid, 0, nil)
+
+	if req.state.CompareAndSwap(requestWaiting, requestDecided) {
+		l.removeUndecided(req)
+		l.fillReceipt(req.receipt, req.class, req.targets, req.paid, 0, nil)
 		v := quota.Verdict{Admitted: true}
-		if c.reserves() {
-			v.Reservation = l.reserved(c.class, c.targets, c.paid, 0, c.price, nil)
+		if req.reserves() {
+			v.Reservation = l.newReservation(req.class, req.targets, req.paid, 0, req.price, nil)
 		}
-		c.response <- response{verdict: v, relayed: true}
+		req.response <- response{verdict: v, relayed: true}
 	} else {
-		l.refund(c)
+		l.refund(req)
 	}
 }
 
@@ -223,6 +246,7 @@ func (l *Ledger) runRelay(ctx context.Context) {
 			return
 		case <-l.relay.wake:
 		}
+
 		for {
 			if pause := relayInterval - time.Since(last); pause > 0 && fl.requests() < minRelayBatch {
 				sleep(ctx, pause)
@@ -232,8 +256,9 @@ func (l *Ledger) runRelay(ctx context.Context) {
 			if !ok {
 				break
 			}
+
 			attempt, cancel := context.WithTimeout(ctx, relayWait)
-			res, err := l.by.Relay(attempt, to, fl.buf, responded)
+			res, err := l.relaySender.Relay(attempt, to, fl.buf, responded)
 			cancel()
 			l.applyRelay(&fl, to, res, err)
 			Gather()
@@ -246,65 +271,73 @@ func (l *Ledger) runRelay(ctx context.Context) {
 func (l *Ledger) collectRelay(fl *inFlight) (to string, responded uint64, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	fl.reset()
 	fl.sent = l.clock()
 	r := &l.relay
 	if l.closing || r.leader == "" || l.leads() {
 		l.waiting = append(l.waiting, r.requests...)
 		if len(r.requests) > 0 {
-			l.due()
+			l.wakeBatchLoop()
 		}
 		clear(r.requests)
 		r.requests = r.requests[:0]
 	}
+
 	l.collectRelayed(fl)
 	to = r.leader
 	if len(fl.batch.Takes)+len(r.returns) == 0 {
-		to = r.untold(fl.sent.mono)
+		to = r.nextToAck(fl.sent.mono)
 		if to == "" {
 			return "", 0, false
 		}
 	} else if to == "" || l.leads() { // the units came from a former leader's lease
 		l.returns = append(l.returns, r.returns...)
 		r.returns = r.returns[:0]
-		l.due()
+		l.wakeBatchLoop()
 		return "", 0, false
 	}
+
 	n := min(len(r.returns), maxOthers)
 	fl.batch.Returns = append(fl.batch.Returns, r.returns[:n]...)
 	r.returns = append(r.returns[:0], r.returns[n:]...)
-	if r.asked[to] == nil {
-		r.asked[to] = &asked{}
+	if r.leaders[to] == nil {
+		r.leaders[to] = &leaderSession{}
 	}
+
 	r.seq++
 	r.running = true
-	f := &fl.batch
-	f.Node, f.Incarnation, f.Seq, f.Version = l.node, l.collector.incarnation, r.seq, l.version
-	fl.buf = f.Append(fl.buf[:0])
-	return to, r.asked[to].responded, true
+	batch := &fl.batch
+	batch.Node = l.node
+	batch.Incarnation = l.collector.incarnation
+	batch.Seq = r.seq
+	batch.Version = l.version
+	fl.buf = batch.Append(fl.buf[:0])
+	return to, r.leaders[to].responded, true
 }
 
-// tell wakes the relay loop if an acknowledgment is due.
-func (r *relay) tell(now int64) {
-	for _, a := range r.asked {
-		if a.open && now >= a.due {
-			r.due()
+// wakeIfAckDue wakes the relay loop if an acknowledgment is due.
+func (r *relay) wakeIfAckDue(now int64) {
+	for _, leader := range r.leaders {
+		if leader.needsAck && now >= leader.due {
+			r.wakeLoop()
 		}
 	}
 }
 
-// untold returns a node that is owed an acknowledgment, or "".
-func (r *relay) untold(now int64) (node string) {
-	for id, a := range r.asked {
-		if a.open && now >= a.due && (node == "" || id < node) {
+// nextToAck returns a node that is owed an acknowledgment, or "".
+func (r *relay) nextToAck(now int64) (node string) {
+	for id, leader := range r.leaders {
+		if leader.needsAck && now >= leader.due && (node == "" || id < node) {
 			node = id
 		}
 	}
+
 	if node != "" {
-		a := r.asked[node]
-		a.tries++
-		if a.tries >= mostTells { // give up and let its leases expire
-			a.open = false
+		leader := r.leaders[node]
+		leader.tries++
+		if leader.tries >= maxAckAttempts { // give up and let its leases expire
+			leader.needsAck = false
 		}
 	}
 	return node
@@ -314,26 +347,28 @@ func (r *relay) untold(now int64) (node string) {
 func (l *Ledger) collectRelayed(fl *inFlight) {
 	size, taken := 0, 0
 	requests := l.relay.requests
-	for _, one := range requests {
-		if one.state.Load() == requestGone {
-			l.refund(one)
+	for _, req := range requests {
+		if req.state.Load() == requestGone {
+			l.refund(req)
 			taken++
 			continue
 		}
-		key := fl.key(one)
-		key.missing = one.relayed
+
+		key := fl.key(req)
+		key.missing = req.relayed
 		i, ok := fl.index[key]
 		if !ok {
-			size += takeBytes + callerBytes*len(one.targets)
+			size += takeBytes + callerBytes*len(req.targets)
 			if len(fl.batch.Takes) == maxTakes || size > batchBudget/2 {
 				break
 			}
-			i = fl.addTake(key, one)
+			i = fl.addTake(key, req)
 		}
 		fl.batch.Takes[i].N++
-		fl.groups[i] = append(fl.groups[i], one)
+		fl.groups[i] = append(fl.groups[i], req)
 		taken++
 	}
+
 	rest := copy(requests, requests[taken:])
 	clear(requests[rest:])
 	l.relay.requests = requests[:rest]
@@ -343,28 +378,33 @@ func (l *Ledger) collectRelayed(fl *inFlight) {
 func (l *Ledger) applyRelay(fl *inFlight, to string, res quota.Result, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.relay.running = false
 	if err == nil && (res.Stale || !consistent(&fl.batch, &res)) {
-		err = errMisfit
+		err = errResultMismatch
 	}
-	at := l.relay.asked[to]
-	at.due = l.clock().mono + int64(tick)
+
+	leader := l.relay.leaders[to]
+	leader.due = l.clock().mono + int64(tick)
 	if err != nil {
-		at.open = true
+		leader.needsAck = true
 		for i := range fl.batch.Takes {
 			l.waiting = append(l.waiting, fl.groups[i]...)
 		}
-		l.due()
+		l.wakeBatchLoop()
 		return
 	}
-	at.responded, at.open, at.tries = fl.batch.Seq, false, 0
+
+	leader.responded = fl.batch.Seq
+	leader.needsAck = false
+	leader.tries = 0
 	before := len(l.waiting)
 	for i, d := range res.Decisions {
-		at.open = at.open || d.Admitted > 0
+		leader.needsAck = leader.needsAck || d.Admitted > 0
 		l.applyRelayed(fl.groups[i], &fl.batch.Takes[i], d, fl.sent)
 	}
 	if len(l.waiting) > before {
-		l.due()
+		l.wakeBatchLoop()
 	}
 }
 
@@ -377,12 +417,15 @@ func (fl *inFlight) requests() (n int) {
 }
 
 // consistent reports whether the leader's response is consistent with the message.
-func consistent(f *quota.Batch, res *quota.Result) bool {
-	if len(res.Decisions) != len(f.Takes) {
+func consistent(batch *quota.Batch, res *quota.Result) bool {
+	if len(res.Decisions) != len(batch.Takes) {
 		return false
 	}
 	for i, d := range res.Decisions {
-		if d.Admitted > d.Decided || d.Decided > f.Takes[i].N || d.Decided > 0 && len(d.Taken) != len(f.Takes[i].Items) {
+		if d.Admitted > d.Decided || d.Decided > batch.Takes[i].N {
+			return false
+		}
+		if d.Decided > 0 && len(d.Taken) != len(batch.Takes[i].Items) {
 			return false
 		}
 	}
@@ -394,39 +437,44 @@ func (l *Ledger) applyRelayed(group []*request, t *quota.Take, d quota.Decision,
 	if d.Decided > 0 {
 		learnDecision(group[0], group[0].relayed, d, sent)
 	}
-	for i, c := range group {
+	for i, req := range group {
 		if i >= int(d.Decided) {
-			l.waiting = append(l.waiting, c)
+			l.waiting = append(l.waiting, req)
 			continue
 		}
 		if i >= int(d.Admitted) {
-			l.rejected(c, c.rejection(d))
+			l.rejectByBucket(req, req.rejection(d))
 			continue
 		}
-		l.pay(c, func(n int) *lease { return &lease{counter: t.Items[n].ID, window: d.Taken[n].Window, theirs: true} })
-		l.decided(c)
+
+		l.pay(req, func(n int) *lease {
+			return &lease{counter: t.Items[n].ID, window: d.Taken[n].Window, paidByLeader: true}
+		})
+		l.admitOrForward(req)
 	}
 }
 
-// pay records that common leases have paid the counters in c.relayed. The by function returns the lease that
+// pay records that common leases have paid the counters in req.relayed. The payer function returns the lease that
 // paid the nth of those counters. The caller holds the lock.
-func (p *pending) pay(c *request, by func(n int) *lease) {
-	if c.held { // nothing else is missing
-		p.endHold(c, true)
+func (p *pending) pay(req *request, payer func(n int) *lease) {
+	if req.held { // nothing else is missing
+		p.endHold(req, true)
 	}
-	paid := make([]*lease, 0, len(c.targets))
-	own, common := 0, 0
-	for i := range c.targets {
+
+	paid := make([]*lease, 0, len(req.targets))
+	local, common := 0, 0
+	for i := range req.targets {
 		switch bit := uint64(1) << i; {
-		case c.relayed&bit != 0:
-			paid = append(paid, by(common))
+		case req.relayed&bit != 0:
+			paid = append(paid, payer(common))
 			common++
-		case c.missing&bit == 0:
-			paid = append(paid, c.paid[own])
-			own++
+		case req.missing&bit == 0:
+			paid = append(paid, req.paid[local])
+			local++
 		}
 	}
-	c.paid = append(c.paid[:0], paid...)
-	c.missing &^= c.relayed
-	c.relayed = 0
+
+	req.paid = append(req.paid[:0], paid...)
+	req.missing &^= req.relayed
+	req.relayed = 0
 }

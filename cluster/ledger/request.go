@@ -36,7 +36,7 @@ type request struct {
 	// state changes exactly once: either the ledger sets requestDecided, or the caller sets requestGone.
 	state    atomic.Int32
 	response chan response // buffered for one response
-	budget   *time.Timer
+	timer    *time.Timer
 	// begun is when the request was queued. The rules channel is closed when the request's original rules
 	// change.
 	begun time.Time
@@ -74,44 +74,47 @@ const (
 var errSuperseded = errors.New("the limits have changed")
 
 var requests = sync.Pool{New: func() any {
-	c := &request{response: make(chan response, 1), budget: time.NewTimer(time.Hour)}
-	c.budget.Stop()
+	c := &request{response: make(chan response, 1), timer: time.NewTimer(time.Hour)}
+	c.timer.Stop()
 	return c
 }}
 
 // Take decides a request against the limits of its stage, including the endpoint's if Endpoint is set. It
 // returns within Config.Wait. After ErrUndecided the request may or may not have been counted, although any
 // units granted to it are returned.
-func (l *Ledger) Take(c *quota.Request) (quota.Verdict, error) {
+func (l *Ledger) Take(req *quota.Request) (quota.Verdict, error) {
 	// This is Ledger.ask, inlined by hand. Most requests end here, and that method's extra results would make
 	// them about 12% slower.
 	rules := l.rulesChanged.Load()
-	cl := l.class(c)
+	cl := l.class(req)
 	if cl == nil {
 		return l.undecided()
 	}
+
 	core := cores.Get().(*int)
-	v, w := l.begin(cl, c, *core)
+	v, queued := l.begin(cl, req, *core)
 	cores.Put(core)
-	if w == nil {
-		l.complete(cl, c, &v)
+	if queued == nil {
+		l.complete(cl, req, &v)
 		return v, nil
 	}
-	if err := l.file(w, *rules); err != nil {
+
+	if err := l.submit(queued, *rules); err != nil {
 		return quota.Verdict{}, err
 	}
-	return l.finish(c, w)
+	return l.finish(req, queued)
 }
 
 // TakeEach decides several requests concurrently, as Take does, and passes each result to the decided callback.
 // The requests count independently: if one is rejected, the others are not rejected, skipped or refunded.
-func (l *Ledger) TakeEach(all []*quota.Request, decided func(i int, v quota.Verdict, err error)) {
+func (l *Ledger) TakeEach(reqs []*quota.Request, decided func(i int, v quota.Verdict, err error)) {
 	core := cores.Get().(*int)
-	sent := l.askEach(all, *core, decided)
+	sent := l.askEach(reqs, *core, decided)
 	cores.Put(core)
-	for i, w := range sent {
-		if w != nil {
-			v, err := l.finish(all[i], w)
+
+	for i, queued := range sent {
+		if queued != nil {
+			v, err := l.finish(reqs[i], queued)
 			decided(i, v, err)
 		}
 	}
@@ -119,12 +122,12 @@ func (l *Ledger) TakeEach(all []*quota.Request, decided func(i int, v quota.Verd
 
 // askEach calls Ledger.ask for each request. In the result, element i is non-nil if request i is waiting for
 // the log.
-func (l *Ledger) askEach(all []*quota.Request, core int, decided func(i int, v quota.Verdict, err error)) []*request {
-	sent := make([]*request, len(all))
-	for i, c := range all {
-		v, w, err := l.ask(c, core)
-		sent[i] = w
-		if w == nil {
+func (l *Ledger) askEach(reqs []*quota.Request, core int, decided func(i int, v quota.Verdict, err error)) []*request {
+	sent := make([]*request, len(reqs))
+	for i, req := range reqs {
+		v, queued, err := l.ask(req, core)
+		sent[i] = queued
+		if queued == nil {
 			decided(i, v, err)
 		}
 	}
@@ -133,61 +136,66 @@ func (l *Ledger) askEach(all []*quota.Request, core int, decided func(i int, v q
 
 // ask tries to decide a request locally. If it cannot, it queues the request for the log and returns it, to be
 // passed to Ledger.finish. The core argument selects the lease stripe.
-func (l *Ledger) ask(c *quota.Request, core int) (quota.Verdict, *request, error) {
+func (l *Ledger) ask(req *quota.Request, core int) (quota.Verdict, *request, error) {
 	rules := l.rulesChanged.Load()
-	cl := l.class(c)
+	cl := l.class(req)
 	if cl == nil {
 		v, err := l.undecided()
 		return v, nil, err
 	}
-	v, w := l.begin(cl, c, core)
-	if w == nil {
-		l.complete(cl, c, &v)
+
+	v, queued := l.begin(cl, req, core)
+	if queued == nil {
+		l.complete(cl, req, &v)
 		return v, nil, nil
 	}
-	if err := l.file(w, *rules); err != nil {
+
+	if err := l.submit(queued, *rules); err != nil {
 		return quota.Verdict{}, nil, err
 	}
-	return v, w, nil
+	return v, queued, nil
 }
 
-// file queues a request for the log. If that fails, it refunds what the request has paid. The rules channel is
+// submit queues a request for the log. If that fails, it refunds what the request has paid. The rules channel is
 // closed when the request's original rules change.
-func (l *Ledger) file(w *request, rules <-chan struct{}) error {
-	w.begun, w.rules = time.Now(), rules
-	err := l.enqueue(w)
+func (l *Ledger) submit(queued *request, rules <-chan struct{}) error {
+	queued.begun = time.Now()
+	queued.rules = rules
+	err := l.enqueue(queued)
 	if err == nil {
 		return nil
 	}
+
 	l.metrics.unavailable.Inc()
 	l.mu.Lock()
-	l.refund(w)
+	l.refund(queued)
 	l.mu.Unlock()
-	requests.Put(w)
+	requests.Put(queued)
 	return err
 }
 
 // finish waits for the decision on a request that Ledger.ask has queued, and retries the request if its rules
 // were superseded.
-func (l *Ledger) finish(c *quota.Request, w *request) (quota.Verdict, error) {
-	begin := w.begun
+func (l *Ledger) finish(req *quota.Request, queued *request) (quota.Verdict, error) {
+	begin := queued.begun
 	for {
-		cl, rules := w.class, w.rules
-		a := l.wait(w, begin)
-		if a.err == nil {
-			l.extendRelayedRetry(&a, cl, c)
-			l.complete(cl, c, &a.verdict)
+		cl, rules := queued.class, queued.rules
+		resp := l.wait(queued, begin)
+		if resp.err == nil {
+			l.extendRelayedRetry(&resp, cl, req)
+			l.complete(cl, req, &resp.verdict)
 		}
-		if a.err != errSuperseded {
-			return a.verdict, a.err
+		if resp.err != errSuperseded {
+			return resp.verdict, resp.err
 		}
+
 		if !l.waitForRules(rules, begin) {
 			return l.undecided()
 		}
 		var v quota.Verdict
 		var err error
-		v, w, err = l.ask(c, 0)
-		if w == nil {
+		v, queued, err = l.ask(req, 0)
+		if queued == nil {
 			return v, err
 		}
 	}
@@ -199,25 +207,26 @@ func (l *Ledger) undecided() (quota.Verdict, error) {
 }
 
 // wait blocks until the request is decided, or until Config.Wait has passed since the given start time.
-func (l *Ledger) wait(c *request, begin time.Time) (a response) {
-	c.budget.Reset(l.budget - time.Since(begin))
+func (l *Ledger) wait(req *request, begin time.Time) (resp response) {
+	req.timer.Reset(l.maxWait - time.Since(begin))
 	select {
-	case a = <-c.response:
-	case <-c.budget.C:
-		if c.state.CompareAndSwap(requestWaiting, requestGone) {
+	case resp = <-req.response:
+	case <-req.timer.C:
+		if req.state.CompareAndSwap(requestWaiting, requestGone) {
 			l.metrics.unavailable.Inc()
-			awaits, _ := l.awaitsRegions(c, time.Since(begin))
-			a.err = undecidedError(awaits)
-			return a // the ledger still references c, so it cannot return to the pool
+			awaits, _ := l.awaitsRegions(req, time.Since(begin))
+			resp.err = undecidedError(awaits)
+			return resp // the ledger still references req, so it cannot return to the pool
 		}
-		a = <-c.response
+		resp = <-req.response
 	}
-	c.budget.Stop()
-	requests.Put(c)
-	if a.err != errSuperseded {
-		l.metrics.waited(a, time.Since(begin))
+
+	req.timer.Stop()
+	requests.Put(req)
+	if resp.err != errSuperseded {
+		l.metrics.observeWait(resp, time.Since(begin))
 	}
-	return a
+	return resp
 }
 
 // rulesTimeout is the longest that a superseded request waits for new rules before it retries.
@@ -225,15 +234,16 @@ const rulesTimeout = 50 * time.Millisecond
 
 // waitForRules waits until this node's replica has new rules, or for rulesTimeout. It returns false if the
 // request has already timed out.
-func (l *Ledger) waitForRules(moved <-chan struct{}, begin time.Time) bool {
-	left := l.budget - time.Since(begin)
+func (l *Ledger) waitForRules(rulesChanged <-chan struct{}, begin time.Time) bool {
+	left := l.maxWait - time.Since(begin)
 	if left <= 0 {
 		return false
 	}
+
 	t := time.NewTimer(min(left, rulesTimeout))
 	defer t.Stop()
 	select {
-	case <-moved:
+	case <-rulesChanged:
 	case <-t.C:
 	}
 	return true
@@ -252,50 +262,54 @@ type signatureResponse struct {
 
 // UseSignature reports whether this is the first use of a signature with timestamp at on that API. It returns
 // within Config.Wait. After ErrUndecided, the signature may or may not count as used.
-func (l *Ledger) UseSignature(domain string, signature []byte, at time.Time) (bool, error) {
+func (l *Ledger) UseSignature(api string, signature []byte, at time.Time) (bool, error) {
 	begin := time.Now()
-	one := quota.SignatureUse{API: domain, Digest: quota.DigestOf(quota.Seed{}, signature), At: max(at.UnixMilli(), 0)}
-	timer := time.NewTimer(l.budget)
+	signed := quota.SignatureUse{API: api, Digest: quota.DigestOf(quota.Seed{}, signature), At: max(at.UnixMilli(), 0)}
+	timer := time.NewTimer(l.maxWait)
 	defer timer.Stop()
+
 	for {
-		moved := *l.rulesChanged.Load()
-		c := &signatureUse{one, make(chan signatureResponse, 1)}
-		if !l.enqueueSignature(c) {
+		rulesChanged := *l.rulesChanged.Load()
+		use := &signatureUse{signed, make(chan signatureResponse, 1)}
+		if !l.enqueueSignature(use) {
 			_, err := l.undecided()
 			return false, err
 		}
-		var a signatureResponse
+
+		var resp signatureResponse
 		select {
-		case a = <-c.response:
+		case resp = <-use.response:
 		case <-timer.C:
 			_, err := l.undecided()
 			return false, err
 		}
+
 		switch {
-		case a.err != nil:
-			return false, a.err
-		case a.result == quota.SignatureSuperseded:
-			if !l.waitForRules(moved, begin) {
+		case resp.err != nil:
+			return false, resp.err
+		case resp.result == quota.SignatureSuperseded:
+			if !l.waitForRules(rulesChanged, begin) {
 				_, err := l.undecided()
 				return false, err
 			}
-		case a.result == quota.SignaturesFull:
+		case resp.result == quota.SignaturesFull:
 			l.metrics.signaturesFull.Inc()
 			return false, nil
 		default:
-			return a.result == quota.SignatureAccepted, nil
+			return resp.result == quota.SignatureAccepted, nil
 		}
 	}
 }
 
 // enqueueSignature queues a signature check for the next batch, and returns false if it cannot.
-func (p *pending) enqueueSignature(c *signatureUse) bool {
+func (p *pending) enqueueSignature(use *signatureUse) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closing || p.version < quota.VersionCallers || len(p.signatures) >= maxWaiting {
 		return false
 	}
-	p.signatures = append(p.signatures, c)
-	p.due()
+
+	p.signatures = append(p.signatures, use)
+	p.wakeBatchLoop()
 	return true
 }

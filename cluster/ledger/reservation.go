@@ -8,26 +8,29 @@ import (
 )
 
 // complete adds to a verdict what doesn't depend on who has decided it.
-func (l *Ledger) complete(cl *class, c *quota.Request, v *quota.Verdict) {
+func (l *Ledger) complete(cl *class, req *quota.Request, v *quota.Verdict) {
 	if !v.Admitted {
-		v.Reason = l.reason(cl, c, v)
+		v.Reason = l.reason(cl, req, v)
 	}
-	l.shadow(cl, c, v)
+	l.chargeShadows(cl, req, v)
+
 	r, reserves := v.Reservation.(*reservation)
-	if reserves && slices.ContainsFunc(r.parts, reservedPart.hasLastUnits) || v.Payment != nil && (len(c.Statuses) > 0 || c.Refundable) {
+	holdsLastUnits := reserves && slices.ContainsFunc(r.parts, reservedPart.hasLastUnits)
+	mayRefundPayment := v.Payment != nil && (len(req.Statuses) > 0 || req.Refundable)
+	if holdsLastUnits || mayRefundPayment {
 		v.Returns = l
 	}
 	if reserves {
 		r.keepAlive()
-		l.separate(r, c, v)
+		l.separateConditional(r, req, v)
 	}
 }
 
 // reason returns the reason for a rejection. The log's released encoding has no field for it, and marks a temporary
 // rejection by its RetryAfter instead.
-func (l *Ledger) reason(cl *class, c *quota.Request, v *quota.Verdict) quota.Reason {
+func (l *Ledger) reason(cl *class, req *quota.Request, v *quota.Verdict) quota.Reason {
 	switch {
-	case l.exceedsBurst(cl, c):
+	case l.exceedsBurst(cl, req):
 		return quota.ExceedsBurst
 	case v.Insufficient, v.By == nil, v.By.IsBucket():
 		return quota.UsedUp
@@ -54,6 +57,7 @@ func (l *Ledger) AwaitReturns() {
 	l.mu.Lock()
 	batch := l.returnedIn
 	l.mu.Unlock()
+
 	var timeout <-chan time.Time
 	for {
 		l.mu.Lock()
@@ -62,6 +66,7 @@ func (l *Ledger) AwaitReturns() {
 		if responded >= batch {
 			return
 		}
+
 		if timeout == nil {
 			timeout = time.After(returnsWait)
 		}
@@ -73,44 +78,48 @@ func (l *Ledger) AwaitReturns() {
 	}
 }
 
-// shadow counts a request against its shadow limits, unless a per-caller limit rejected it. AdmittedOnly
+// chargeShadows counts a request against its shadow limits, unless a per-caller limit rejected it. AdmittedOnly
 // limits skip all rejected requests.
-func (l *Ledger) shadow(cl *class, c *quota.Request, v *quota.Verdict) {
+func (l *Ledger) chargeShadows(cl *class, req *quota.Request, v *quota.Verdict) {
 	if len(cl.shadows) == 0 || v.ByCaller {
 		return
 	}
-	var few [8]target
+
+	var buf [8]target
 	at := l.clock()
-	targets := l.targets(cl.shadows, nil, c, few[:0])
-	for _, a := range targets {
-		if ends := a.usedUpFor(l, at, a.limitValue); ends > 0 {
+	targets := l.targets(cl.shadows, nil, req, buf[:0])
+	for _, tgt := range targets {
+		if ends := tgt.usedUpFor(l, at, tgt.limitValue); ends > 0 {
 			v.Shadowed = true
 		}
 	}
 	if v.Admitted {
-		l.fillShadows(c.Receipt, cl.shadows, targets)
+		l.fillShadows(req.Receipt, cl.shadows, targets)
 	}
-	for i, a := range targets {
+
+	for i, tgt := range targets {
 		r := cl.shadows[i]
-		units, reserve := c.Cost(), c.Reserve
+		units := req.Cost()
+		reserve := req.Reserve
 		if r.CountsRequests {
-			units, reserve = 1, c.Reserve && c.Provisional
+			units = 1
+			reserve = req.Reserve && req.Provisional
 		}
 		switch {
-		case v.Admitted && (reserve || r.isConditional(c)):
-			l.shadowLater(reservedPart{rule: r, target: a, units: uint64(units)}, v)
+		case v.Admitted && (reserve || r.isConditional(req)):
+			l.shadowLater(reservedPart{rule: r, target: tgt, units: uint64(units)}, v)
 		case v.Admitted || !r.AdmittedOnly:
-			l.oweShadow(a, uint64(units), v.Admitted)
+			l.oweShadow(tgt, uint64(units), v.Admitted)
 		}
 	}
 }
 
 // oweShadow charges a shadow limit and records whether the request was served.
-func (l *Ledger) oweShadow(a target, units uint64, served bool) {
+func (l *Ledger) oweShadow(tgt target, units uint64, served bool) {
 	if !served {
-		a.owedUnserved.Add(int64(units)) // before calling l.owe, so that both counts go into the same batch
+		tgt.owedUnserved.Add(int64(units)) // before calling l.owe, so that both counts go into the same batch
 	}
-	l.owe(a, units)
+	l.owe(tgt, units)
 }
 
 // shadowLater defers an admitted request's shadow charge until its final cost is known.
@@ -124,13 +133,15 @@ func (l *Ledger) shadowLater(p reservedPart, v *quota.Verdict) {
 }
 
 // owe queues a charge for a request that is already decided.
-func (l *Ledger) owe(a target, units uint64) {
-	if a.planValue > a.owedLimit.Load() {
-		a.owedLimit.Store(a.planValue)
+func (l *Ledger) owe(tgt target, units uint64) {
+	if tgt.planValue > tgt.owedLimit.Load() {
+		tgt.owedLimit.Store(tgt.planValue)
 	}
-	if before := a.owed.Add(int64(units)) - int64(units); before == 0 {
+
+	owed := tgt.owed.Add(int64(units))
+	if owed == int64(units) { // nothing was owed before
 		l.mu.Lock()
-		l.owing = append(l.owing, a.localCounter)
+		l.owing = append(l.owing, tgt.localCounter)
 		l.mu.Unlock()
 	}
 }
@@ -175,18 +186,23 @@ func (r *reservation) keepAlive() {
 	}
 }
 
-// reserved builds an admitted request's reservation. The paid argument lists the leases that supplied units.
+// newReservation builds an admitted request's reservation. The paid argument lists the leases that supplied units.
 // For the other counters, which have a bit set in missing, taken says what the log supplied.
-func (l *Ledger) reserved(cl *class, targets []target, paid []*lease, missing uint64, price price, taken []quota.Taken) *reservation {
+func (l *Ledger) newReservation(
+	cl *class, targets []target, paid []*lease, missing uint64, price price, taken []quota.Taken,
+) *reservation {
 	r := &reservation{l: l, parts: make([]reservedPart, 0, len(targets)+len(cl.shadows))}
-	for i, a := range targets {
+	for i, tgt := range targets {
 		units, reserve := price.cost(i)
-		part := reservedPart{rule: cl.rules[i], target: a, units: uint64(units)}
+		part := reservedPart{rule: cl.rules[i], target: tgt, units: uint64(units)}
 		if missing&(1<<i) == 0 {
-			part.lease, part.window, paid = paid[0], paid[0].window, paid[1:]
+			part.lease = paid[0]
+			part.window = paid[0].window
+			paid = paid[1:]
 		} else {
 			part.window, taken = taken[0].Window, taken[1:]
 		}
+
 		if !reserve || part.window == 0 || cl.balance&(1<<i) != 0 { // a balance that pays has a separate reservation
 			continue
 		}
@@ -196,10 +212,10 @@ func (l *Ledger) reserved(cl *class, targets []target, paid []*lease, missing ui
 }
 
 // Settle implements quota.Reservation.
-func (r *reservation) Settle(units uint64) { r.each(true, worth(units)) }
+func (r *reservation) Settle(units uint64) { r.settleAll(true, finalCost(units)) }
 
-// worth returns the function that gives each counter's share of a final cost.
-func worth(units uint64) func(*reservedPart) uint64 {
+// finalCost returns the function that gives each counter's share of a final cost.
+func finalCost(units uint64) func(*reservedPart) uint64 {
 	return func(p *reservedPart) uint64 {
 		if p.rule.CountsRequests {
 			return 1
@@ -210,7 +226,7 @@ func worth(units uint64) func(*reservedPart) uint64 {
 
 // Refund implements quota.Reservation.
 func (r *reservation) Refund(byCaller bool) {
-	r.each(false, func(p *reservedPart) uint64 {
+	r.settleAll(false, func(p *reservedPart) uint64 {
 		if p.rule.countsRejected(byCaller) {
 			return p.units
 		}
@@ -233,18 +249,20 @@ func (r *reservation) Split() quota.Reservation {
 	return &reservation{l: r.l, parts: singles}
 }
 
-// each settles every counter, calling the worth function to get its final cost. The served argument is false if
+// settleAll settles every counter, calling the cost function to get its final cost. The served argument is false if
 // those units are charged for a rejected request.
-func (r *reservation) each(served bool, worth func(*reservedPart) uint64) {
+func (r *reservation) settleAll(served bool, cost func(*reservedPart) uint64) {
 	if len(r.parts) == 0 {
 		return
 	}
+
 	l := r.l
 	for i := range r.parts {
-		if p := &r.parts[i]; p.rule.Shadow && worth(p) > 0 {
-			l.oweShadow(p.target, worth(p), served)
+		if p := &r.parts[i]; p.rule.Shadow && cost(p) > 0 {
+			l.oweShadow(p.target, cost(p), served)
 		}
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range r.parts {
@@ -255,7 +273,7 @@ func (r *reservation) each(served bool, worth func(*reservedPart) uint64) {
 		if p.rule.traits.Money || p.lasting {
 			l.unsettled.Add(-1)
 		}
-		l.settlePart(p, worth(p), served, r.conditional)
+		l.settlePart(p, cost(p), served, r.conditional)
 	}
 	r.parts = nil
 }
@@ -265,18 +283,21 @@ func (l *Ledger) settlePart(p *reservedPart, units uint64, served, conditional b
 	if p.hold != nil && l.settleBulk(p, units, served) {
 		return
 	}
+
 	s := quota.Settle{Counter: p.id, Window: p.window, Reserved: p.units}
 	if units < p.units {
 		s.Back = p.units - units
 	} else {
 		s.Over = min(units-p.units, quota.MaxUnits*quota.MaxRequests)
 	}
+
 	if conditional && served && p.mayWait(s) {
 		if rest, ok := l.settleInLease(p.lease, s); ok {
 			l.keep(rest, l.clock().mono)
 		}
 		return
 	}
+
 	l.settleLocked(p.lease, s)
 	if !served && p.rule.IsRecorded() { // even if the rule has been replaced since
 		l.corrected.add(p.id, p.window, -int64(units), 0)
@@ -290,8 +311,9 @@ func (p *pending) settleLocked(le *lease, s quota.Settle) {
 	if !ok {
 		return
 	}
+
 	p.settles = append(p.settles, rest)
-	p.due()
+	p.wakeBatchLoop()
 	if rest.Back > 0 {
 		p.returnedIn = p.responded + 1
 	}
@@ -308,7 +330,8 @@ func (p *pending) settleInLease(le *lease, s quota.Settle) (rest quota.Settle, o
 		unreported := min(le.reserved, s.Reserved)
 		back := min(s.Back, unreported)
 		le.reserved -= unreported
-		s.Reserved, s.Back = s.Reserved-unreported, s.Back-back
+		s.Reserved -= unreported
+		s.Back -= back
 		if back > 0 && !le.putBack(int64(back)) {
 			p.giveBack(le, back)
 		}

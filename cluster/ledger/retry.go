@@ -25,17 +25,21 @@ type shortfall struct {
 }
 
 // learnShortfalls remembers the counters that have determined the RetryAfter of a decision from the log.
-func learnShortfalls(c *request, d quota.Decision, now int64) {
-	if d.Decided == d.Admitted || len(c.targets) == 1 {
+func learnShortfalls(req *request, d quota.Decision, now int64) {
+	if d.Decided == d.Admitted || len(req.targets) == 1 {
 		return
 	}
+
 	taken := d.Taken
-	for i, a := range c.targets {
-		if c.missing&(1<<i) == 0 {
+	for i, tgt := range req.targets {
+		if req.missing&(1<<i) == 0 {
 			continue
 		}
-		if units, _ := c.cost(i); taken[0].EndsIn == d.RetryAfter && taken[0].Left < uint64(units) && d.RetryAfter > rejectedForNowMillis {
-			a.shortfall.Store(&shortfall{units, a.limitValue, now, now + d.RetryAfter})
+
+		units, _ := req.cost(i)
+		causedRetry := taken[0].EndsIn == d.RetryAfter && taken[0].Left < uint64(units)
+		if causedRetry && d.RetryAfter > rejectedForNowMillis {
+			tgt.shortfall.Store(&shortfall{units: units, limitValue: tgt.limitValue, decided: now, until: now + d.RetryAfter})
 		}
 		taken = taken[1:]
 	}
@@ -47,14 +51,15 @@ func (l *Ledger) extendRetry(v *quota.Verdict, cl *class, targets []target, pric
 	if len(targets) == 1 || l.counts == nil {
 		return
 	}
+
 	at := l.clock()
-	for i, a := range targets {
+	for i, tgt := range targets {
 		r := cl.rules[i]
 		units, _ := price.cost(i)
 		if r.Meter || r.ThenPrepaid { // neither ever rejects a request
 			continue
 		}
-		if lacks := l.lacksFor(r, a, units, at); lacks > 0 {
+		if lacks := l.lacksFor(r, tgt, units, at); lacks > 0 {
 			v.RetryAfter = max(v.RetryAfter, lacks)
 			blame(v, r)
 		}
@@ -62,31 +67,32 @@ func (l *Ledger) extendRetry(v *quota.Verdict, cl *class, targets []target, pric
 }
 
 // lacksFor returns how long a counter lacks the units, or 0. It reads the replica only if the local counter can't tell.
-func (l *Ledger) lacksFor(r *rule, a target, units uint32, at instant) time.Duration {
-	if b := a.bucket.Load(); b != nil && b.rejects(at, l.followed.Load(), units, a.limitValue) {
+func (l *Ledger) lacksFor(r *rule, tgt target, units uint32, at instant) time.Duration {
+	if b := tgt.bucket.Load(); b != nil && b.rejects(at, l.leaderChangedAt.Load(), units, tgt.limitValue) {
 		return time.Duration(b.latest - at.mono)
 	}
-	if left := a.rejectedFor(l, at, a.limitValue, units); left > 0 && r.traits.NodesReject {
+	if left := tgt.rejectedFor(l, at, tgt.limitValue, units); left > 0 && r.traits.NodesReject {
 		return time.Duration(left) * time.Millisecond
 	}
-	if le := a.lease.Load(); le != nil && le.pace == nil && le.alive(at) && le.units.Load() >= int64(units) {
+	if le := tgt.lease.Load(); le != nil && le.pace == nil && le.alive(at) && le.units.Load() >= int64(units) {
 		return 0
 	}
-	until, now := l.counts.LacksUntil(quota.Item{ID: a.id, LimitValue: r.Shown(a.planValue)}, units)
-	if s := a.shortfall.Load(); s != nil && now <= s.decided && units >= s.units && a.limitValue == s.limitValue {
+
+	until, now := l.counts.LacksUntil(quota.Item{ID: tgt.id, LimitValue: r.Shown(tgt.planValue)}, units)
+	if s := tgt.shortfall.Load(); s != nil && now <= s.decided && units >= s.units && tgt.limitValue == s.limitValue {
 		until = max(until, s.until)
 	}
-	if latest, known := l.cluster.atMost(at); known {
+	if latest, known := l.cluster.upperBound(at); known {
 		now = max(now, latest)
 	}
 	return time.Duration(max(until-now, 0)) * time.Millisecond
 }
 
 // extendRelayedRetry calls extendRetry if a bucket's holder has rejected the request.
-func (l *Ledger) extendRelayedRetry(a *response, cl *class, c *quota.Request) {
-	if a.relayed && !a.verdict.Admitted {
-		var few [8]target
-		l.extendRetry(&a.verdict, cl, l.targets(cl.rules, cl.fixed, c, few[:0]), cl.price(c))
+func (l *Ledger) extendRelayedRetry(resp *response, cl *class, req *quota.Request) {
+	if resp.relayed && !resp.verdict.Admitted {
+		var buf [8]target
+		l.extendRetry(&resp.verdict, cl, l.targets(cl.rules, cl.fixed, req, buf[:0]), cl.price(req))
 	}
 }
 
@@ -100,25 +106,39 @@ func (l *lease) spentFor(at instant, units uint32) time.Duration {
 }
 
 // Queues appends the counters of a request whose limits let it wait. It does not block.
-func (l *Ledger) Queues(c *quota.Request, into []quota.Queue) []quota.Queue {
-	cl := l.class(c)
+func (l *Ledger) Queues(req *quota.Request, into []quota.Queue) []quota.Queue {
+	cl := l.class(req)
 	if cl == nil || !cl.waits {
 		return into
 	}
-	var few [8]target
-	at, price := l.clock(), cl.price(c)
-	targets := l.targets(cl.rules, cl.fixed, c, few[:0])
+
+	var buf [8]target
+	at := l.clock()
+	price := cl.price(req)
+	targets := l.targets(cl.rules, cl.fixed, req, buf[:0])
 	inVain := l.waitsInVain(cl, targets, price, at)
-	for i, a := range targets {
+
+	for i, tgt := range targets {
 		r := cl.rules[i]
 		if r.Wait == 0 {
 			continue
 		}
+
 		units, _ := price.cost(i)
-		s := l.standing(r, a, at)
-		q := quota.Queue{Counter: a.id, Limit: &r.Limit, Scope: r.level, InVain: inVain, Units: uint64(units), Left: s.Remaining, Step: max(s.Max, 1), Interval: time.Duration(r.Seconds()) * time.Second}
+		s := l.standing(r, tgt, at)
+		q := quota.Queue{
+			Counter:  tgt.id,
+			Limit:    &r.Limit,
+			Scope:    r.scope,
+			InVain:   inVain,
+			Units:    uint64(units),
+			Left:     s.Remaining,
+			Step:     max(s.Max, 1),
+			Interval: time.Duration(r.Seconds()) * time.Second,
+		}
 		if r.IsBucket() {
-			q.Step, q.Interval = 1, time.Duration(r.Pace(a.limitValue).Refill(1))
+			q.Step = 1
+			q.Interval = time.Duration(r.Pace(tgt.limitValue).Refill(1))
 		}
 		into = append(into, q)
 	}
@@ -130,10 +150,15 @@ func (l *Ledger) waitsInVain(cl *class, targets []target, price price, at instan
 	if len(targets) == 1 || l.counts == nil {
 		return false
 	}
-	for i, a := range targets {
+
+	for i, tgt := range targets {
 		r := cl.rules[i]
 		units, _ := price.cost(i)
-		if r.Prepaid && at.mono < a.insufficientUntil.Load() || l.lacksFor(r, a, units, at) > time.Duration(r.Wait)*time.Millisecond && !r.ThenPrepaid {
+		if r.Prepaid && at.mono < tgt.insufficientUntil.Load() {
+			return true
+		}
+		maxWait := time.Duration(r.Wait) * time.Millisecond
+		if l.lacksFor(r, tgt, units, at) > maxWait && !r.ThenPrepaid {
 			return true
 		}
 	}
@@ -145,7 +170,8 @@ const insufficientFor = int64(time.Second)
 
 // blame makes a rule one of the reasons for a rejection.
 func blame(v *quota.Verdict, r *rule) {
-	if v.By == nil || r.IsBudget() || r.Wait < v.By.Wait && !v.By.IsBudget() {
+	waitsLess := v.By != nil && !v.By.IsBudget() && r.Wait < v.By.Wait
+	if v.By == nil || r.IsBudget() || waitsLess {
 		v.By = &r.Limit
 	}
 }
@@ -153,5 +179,6 @@ func blame(v *quota.Verdict, r *rule) {
 // rejectBy is like blame for a rule that has rejected the request itself.
 func rejectBy(v *quota.Verdict, r *rule) {
 	blame(v, r)
-	v.ByCaller, v.Scope = v.ByCaller || r.total == nil || r.Wait > 0, v.Scope.Widest(r.level)
+	v.ByCaller = v.ByCaller || r.total == nil || r.Wait > 0
+	v.Scope = v.Scope.Widest(r.scope)
 }

@@ -154,7 +154,7 @@ func ledgerCost(b *testing.B, counters int) {
 	fl := inFlight{sent: l.clock()}
 	for _, lc := range l.counters {
 		g := quota.Grant{Units: 16, LeaseMillis: 1 << 40, Window: scaleEpoch, EndsIn: 1 << 40}
-		l.applier.granted(lc, g, scaleEpoch, fl.sent)
+		l.applier.applyGrant(lc, g, scaleEpoch, fl.sent)
 	}
 	b.ReportMetric((inUse()-known)/float64(counters), "B/lease")
 	b.ReportMetric(took(l.checkLeases), "look-leased-ms")

@@ -18,19 +18,19 @@ var bucketMutations = map[string]seededMutation{
 	"a leased bucket starts full": {0, sourceChange{
 		"applier.go", "a.ledger.clock().mono + g.Debt", "0"}},
 	"the holder ignores the pace": {0, sourceChange{
-		"serve.go", "all && isDue(parts, at.mono)", "all || false"}},
+		"serve.go", "ok && isDue(parts, at.mono)", "ok || false"}},
 	"the fast path ignores the pace": {0, sourceChange{
-		"fastpath.go", "le == nil || le.pace != nil || ", "le == nil || "}},
+		"fastpath.go", "le != nil && le.pace == nil && ", "le != nil && "}},
 	"a deposed leader keeps admitting": {0, sourceChange{
-		"serve.go", "all = all && parts[i].lease.alive(at)", "_ = i"}},
+		"serve.go", "ok = ok && parts[i].lease.alive(at)", "_ = i"}},
 	"a lost response refunds what a rejection relied on": {0, sourceChange{
-		"bucket.go", "if p.full == m.after && !p.told {", "if true {"}},
+		"bucket.go", "if p.full == m.after && !p.rejectedSince {", "if true {"}},
 	"a lost lease empties a slow bucket": {0, sourceChange{
 		quotaBucket, "if l.units == wholeBucket {", "if true {"}},
 	"a lost lease costs a tenth of the burst": {0, sourceChange{
 		quotaBucket, "leasableParts = 20", "leasableParts = 10"}},
 	"the holder takes more than the log assumes": {0, sourceChange{
-		"serve.go", "all && lc != nil {", "false {"}},
+		"serve.go", "ok && lc != nil {", "false {"}},
 	"a node rejects for longer than the bucket": {0, sourceChange{
 		"bucket.go", "b.until = min(b.due, sent.mono+bucketTrust)", "b.until = sent.mono + bucketTrust"}},
 }

@@ -56,19 +56,19 @@ var bulkMutations = map[string]seededMutation{
 	"a share is free once its report is sent": {0, sourceChange{
 		"bulk.go", "if v.Applied >= s.sentIn {", "if true {"}},
 	"a node forgets a caller that its replica doesn't show yet": {615, sourceChange{
-		"bulk.go", "s.open > 0 || s.sent > 0 && applied < s.sentIn", "s.open > 0"}},
+		"bulk.go", "s.sent > 0 && applied < s.sentIn", "false"}},
 	"a grant applies before the replica has it": {96, sourceChange{
-		"bulk.go", "if (*grants)[i].seq <= v.Applied {", "if true {"}},
+		"bulk.go", "if (*grants)[i].seq <= view.Applied {", "if true {"}},
 	"a node spends an expired lease": {162, sourceChange{
-		"bulk.go", "if !isBefore(at, g.deadline, g.drift) || rest == 0 {", "if rest == 0 {"}},
+		"bulk.go", "if !isBefore(at, grant.deadline, grant.drift) || millisLeft == 0 {", "if millisLeft == 0 {"}},
 	"a node spends after the window has ended": {115, sourceChange{
-		"bulk.go", "g.drift) || rest == 0 {", "g.drift) {"}},
+		"bulk.go", "grant.drift) || millisLeft == 0 {", "grant.drift) {"}},
 	"a node exceeds its budget": {16, sourceChange{
-		"bulk.go", " || !takeFrom(&r.bulk.left, int64(units)) {", " {"}},
+		"bulk.go", "if !takeFrom(&r.bulk.left, int64(units)) {", "if false {"}},
 	"a node spends a lease that it has returned": {3, sourceChange{
-		"bulk.go", "\t\tb.grants.Store(nil)\n\t\tb.refused", "\t\tdefer b.left.Store(64)\n\t\tb.refused"}},
+		"bulk_report.go", "\t\tb.grants.Store(nil)\n\t\tb.mustReturn", "\t\tdefer b.left.Store(64)\n\t\tb.mustReturn"}},
 	"a graceful stop keeps the lease": {7, sourceChange{
-		"bulk.go", "if c.closing || b.refused", "if b.refused"}},
+		"bulk_report.go", "if c.closing || b.mustReturn", "if b.mustReturn"}},
 	"a rejected request stays in the usage record": {0, sourceChange{
 		"corrections.go", "l.voidBulk(item, units)", ""}},
 	"a move ignores what is set aside": {116, sourceChange{

@@ -5,11 +5,11 @@ package ledger
 // capMutations remove the safeguards of spending caps.
 var capMutations = map[string]seededMutation{
 	"a target counts the API's limits again": {0, sourceChange{
-		"class.go", "if !one.IsCap() {", "if true {"}},
+		"class.go", "if !deployed.IsCap() {", "if true {"}},
 	"a target counts the product's limits again": {0, sourceChange{
-		"class.go", "return l.capClass(all[c.Owner], c.Endpoint)", `own := l.capClass(all[c.Owner], c.Endpoint)
-		if product := all[c.Product][""]; own != nil && product != nil {
-			return own.with(jointKey{product: c.Product}, &product[quota.AfterAuth])
+		"class.go", "return l.capClass(all[req.Owner], req.Endpoint)", `own := l.capClass(all[req.Owner], req.Endpoint)
+		if product := all[req.Product][""]; own != nil && product != nil {
+			return own.with(jointKey{product: req.Product}, &product[quota.AfterAuth])
 		}
 		return own`}},
 	"a target without caps falls back to the API's limits": {0, sourceChange{
@@ -31,5 +31,6 @@ var capMutations = map[string]seededMutation{
 	"the log settles units that it has not heard of": {592, sourceChange{
 		"reservation.go", "if le != nil {\n\t\tunreported", "if le != nil && le.reserved >= s.Reserved {\n\t\tunreported"}},
 	"an abandoned request keeps its reservation": {0, sourceChange{
-		"applier.go", "if left > 0 {\n\t\ta.giveUp(", "if left > 0 && !group[0].class.rules[0].IsCap() {\n\t\ta.giveUp("}},
+		"applier.go", "if toAdmit > 0 {\n\t\ta.returnAbandoned(",
+		"if toAdmit > 0 && !group[0].class.rules[0].IsCap() {\n\t\ta.returnAbandoned("}},
 }

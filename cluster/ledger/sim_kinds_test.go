@@ -368,6 +368,6 @@ func (w *world) forget(n *simNode) {
 	n.ledger.mu.Lock()
 	defer n.ledger.mu.Unlock()
 	for range callerShards {
-		n.ledger.callers.forget(n.ledger.applied)
+		n.ledger.callers.evictIdle(n.ledger.applied)
 	}
 }

@@ -56,7 +56,7 @@ var mixedMutations = map[string]seededMutation{
 	"a resumed use is merged into the use before it": {6, sourceChange{
 		"corrections.go", "void.Resumed == 0 && ", ""}},
 	"an abandoned reservation refills a bucket": {0, sourceChange{
-		"applier.go", "r != nil && r.IsBucket() {\n\t\t\tcontinue", "r != nil && false {\n\t\t\tcontinue"}},
+		"applier.go", " || a.isCommonBucket(item.ID)", ""}},
 	"a node that stops forgets its batch in flight": {7, sourceChange{
 		"close.go", "if l.sending {", "if false {"}},
 	"a node that stops saves only its batch in flight": {7, sourceChange{

@@ -182,7 +182,7 @@ func (a *mixedAsk) send() {
 	m.collect()
 }
 
-// giveUp abandons a request that is still waiting for its verdict.
+// returnAbandoned abandons a request that is still waiting for its verdict.
 func (a *mixedAsk) giveUp() {
 	if !a.done && a.waiting.state.CompareAndSwap(requestWaiting, requestGone) {
 		a.decided(quota.Verdict{}, ErrUndecided)

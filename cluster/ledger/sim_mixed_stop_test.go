@@ -70,7 +70,7 @@ func (m *simMixed) terminate(n *simNode, restartAt int64) {
 
 	m.on(n, m.between(0, 20)*int64(m.rng.IntN(2)), func() {
 		if n.ledger.relay.running { // the node sends nothing more, so it doesn't matter whom it was asking
-			to := slices.Sorted(maps.Keys(n.ledger.relay.asked))[0]
+			to := slices.Sorted(maps.Keys(n.ledger.relay.leaders))[0]
 			n.ledger.applyRelay(&n.relayRequest, to, quota.Result{}, errNoResponse)
 		}
 

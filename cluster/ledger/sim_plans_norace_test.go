@@ -25,7 +25,7 @@ var planMutations = map[string]seededMutation{
 	"a node spends a grant from before the deploy": {0, sourceChange{
 		"lowered.go", "g.LeaseMillis = 0", ""}},
 	"a late result exhausts an adjusted window": {128, sourceChange{
-		"lease.go", "case of.window < lc.phaseWindow.window:", "case false:"}},
+		"lease.go", "case s.window < lc.phaseWindow.window:", "case false:"}},
 	"a bulk lease ignores a lowered plan": {0, sourceChange{
 		"../../store/quota/bulk.go", "max(r.keptLimit(w.limitValue, w.revision), min(", "max(w.limitValue, min("}},
 }
@@ -39,7 +39,7 @@ var retryMutations = map[string]seededMutation{
 	"a repeated rejection ignores the other limits": {0, sourceChange{
 		"fastpath.go", "\t\t\tl.extendRetry(&v, cl, targets, price)\n", ""}},
 	"the holder's rejection ignores the other limits": {0, sourceChange{
-		"retry.go", "if a.relayed && !a.verdict.Admitted {", "if false {"}},
+		"retry.go", "if resp.relayed && !resp.verdict.Admitted {", "if false {"}},
 	"a lagging replica overrides the log's decision": {0, sourceChange{
 		"retry.go", "until = max(until, s.until)", ""}},
 	"a limit counts only once it has rejected a request": {0, sourceChange{

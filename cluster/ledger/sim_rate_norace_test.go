@@ -22,7 +22,7 @@ var rateMutations = map[string]seededMutation{
 	"abandoned promises are leased again": {676, sourceChange{
 		"collector.go", " || le.promised > 0 || !c.mayLease", " || !c.mayLease"}},
 	"a node stops before it has confirmed the leader's response": {93, sourceChange{
-		"pending.go", "if leader.open {", "if leader.open && false {"}},
+		"pending.go", "if leader.needsAck {", "if leader.needsAck && false {"}},
 }
 
 // bulkBucketMutations remove the safeguards of bulk leases on token buckets.
@@ -46,7 +46,7 @@ var bulkBucketMutations = map[string]seededMutation{
 	"a report takes nothing": {0, sourceChange{
 		quotaBulkBucket, "Refill(uint64(use.Units))", "Refill(0)"}},
 	"a report is dated too early": {0, sourceChange{
-		"bulk.go", "now -= int64(s.open) * each", "now -= int64(s.open+1) * each"}},
+		"bulk.go", "now -= int64(s.open) * refill", "now -= int64(s.open+1) * refill"}},
 	"a report is dated before the bucket was full": {0, sourceChange{
 		quotaBulkBucket, "since = max(since, int64(c.window.used))", ""}},
 	"a lost lease takes nothing": {5, sourceChange{

@@ -213,7 +213,7 @@ func (r *simRegion) collectMixed() {
 		select {
 		case a := <-q.waiting.response:
 			if a.err == nil {
-				q.node.ledger.shadow(q.waiting.class, q.Request, &a.verdict) // as Ledger.finish does
+				q.node.ledger.chargeShadows(q.waiting.class, q.Request, &a.verdict) // as Ledger.finish does
 			}
 			q.answer(a.verdict, a.err)
 		default:

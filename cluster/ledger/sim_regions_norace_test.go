@@ -47,7 +47,7 @@ func TestRegionsCanFail(t *testing.T) {
 			"region_transfer.go", "r.ends-now <= earlyWithin", "false", few,
 		},
 		"a repeated answer settles other questions": {
-			"../../cluster/regions/coordinator.go", "e.Response.Sum != q.sum", "false", few,
+			"../../cluster/regions/coordinator.go", "entry.Response.Sum != out.sum", "false", few,
 		},
 		"a region has its share again after a restore": {
 			"state.go", "	s.LoseUnits(s.now)\n", "", many,

@@ -128,9 +128,9 @@ var admittedOnlyChanges = map[string]sourceChange{
 	"admitted only: held units are reported as spent": {
 		"fastpath.go", "if cl.together && len(paid) > 0 {", "if false {"},
 	"admitted only: a request keeps its units while the log decides": {
-		"collector.go", "c.release(one)", ""},
+		"collector.go", "c.release(req)", ""},
 	"admitted only: the leader pays before the log decides": {
-		"relay.go", "if c.class.together && counters != c.missing {", "if false {"},
+		"relay.go", "if req.class.together && counters != req.missing {", "if false {"},
 	"admitted only: a limit that counts requests is charged the cost": {
 		"../../store/quota/batch.go", "return 1, t.Provisional", "return t.Units, t.Provisional"},
 }
@@ -159,13 +159,13 @@ const (
 var sourceChanges = map[string][]sourceChange{
 	reportedUnits: {{
 		file:    "pending.go",
-		is:      "case le.left()+le.reserved+le.promised+n > le.out || !le",
-		becomes: "case !le",
+		is:      "reported := le.left()+le.reserved+le.promised+n > le.outstanding",
+		becomes: "reported := false",
 	}},
 	"a unit is reported as spent before its answer has arrived": {{
 		file:    "collector.go",
-		is:      "rep.Window, rep.Spent, rep.Renew = le.window, le.out-le.left()-le.promised, true",
-		becomes: "rep.Window, rep.Spent, rep.Renew = le.window, le.out-le.left(), true",
+		is:      "rep.Spent = le.outstanding - le.left() - le.promised",
+		becomes: "rep.Spent = le.outstanding - le.left()",
 	}},
 	"the leader takes units back whose answer has arrived": {{
 		file:    "serve.go",
@@ -179,12 +179,12 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"the leader serves a request twice": {{
 		file:    "serve.go",
-		is:      "f.Incarnation < to.incarnation || f.Seq <= to.seq {",
-		becomes: "f.Incarnation < to.incarnation {",
+		is:      "batch.Incarnation < peer.incarnation || batch.Seq <= peer.seq {",
+		becomes: "batch.Incarnation < peer.incarnation {",
 	}},
 	"the leader serves from a lease that has ended": {{
 		file:    "serve.go",
-		is:      "all = all && parts[i].lease.alive(at)",
+		is:      "ok = ok && parts[i].lease.alive(at)",
 		becomes: "_, _ = at, i",
 	}},
 	"the next window begins before the running one ends": {{
@@ -192,26 +192,26 @@ var sourceChanges = map[string][]sourceChange{
 		is:      "next == nil || at.mono < next.starts {",
 		becomes: "next == nil {",
 	}},
-	exceptedAPIs: {{file: "class.go", is: "if of.excepts {", becomes: "if false {"}},
+	exceptedAPIs: {{file: "class.go", is: "if productClass.excepts {", becomes: "if false {"}},
 	bothOwners: {{
 		file:    "class.go",
-		is:      "\tboth.rules = appendOfProduct(both.rules, product.rules, key.rules)\n",
+		is:      "\tboth.rules = appendProductRules(both.rules, product.rules, key.rules)\n",
 		becomes: "",
 	}},
 	"a refused call of a request refuses those after it": {{
 		file:    "request.go",
-		is:      "\tfor i, c := range all {\n\t\tv, w, err := l.ask(c, core)\n",
-		becomes: "\tv, w, err := quota.Verdict{Admitted: true}, (*request)(nil), error(nil)\n\tfor i, c := range all {\n\t\tif w != nil || v.Admitted {\n\t\t\tv, w, err = l.ask(c, core)\n\t\t}\n",
+		is:      "\tfor i, req := range reqs {\n\t\tv, queued, err := l.ask(req, core)\n",
+		becomes: "\tv, queued, err := quota.Verdict{Admitted: true}, (*request)(nil), error(nil)\n\tfor i, req := range reqs {\n\t\tif queued != nil || v.Admitted {\n\t\t\tv, queued, err = l.ask(req, core)\n\t\t}\n",
 	}},
 	"a refused call of a request gives back what those before it took": {{
 		file:    "request.go",
 		is:      "\t\t\tdecided(i, v, err)\n\t\t}\n\t}\n\treturn sent\n",
-		becomes: "\t\t\tdecided(i, v, err)\n\t\t\tfor j := 0; j < i && err == nil && !v.Admitted; j++ {\n\t\t\t\tfor _, a := range l.class(all[j]).fixed {\n\t\t\t\t\tif le := a.lease.Load(); le != nil {\n\t\t\t\t\t\tle.putBack(int64(all[j].Cost()))\n\t\t\t\t\t}\n\t\t\t\t}\n\t\t\t}\n\t\t}\n\t}\n\treturn sent\n",
+		becomes: "\t\t\tdecided(i, v, err)\n\t\t\tfor j := 0; j < i && err == nil && !v.Admitted; j++ {\n\t\t\t\tfor _, a := range l.class(reqs[j]).fixed {\n\t\t\t\t\tif le := a.lease.Load(); le != nil {\n\t\t\t\t\t\tle.putBack(int64(reqs[j].Cost()))\n\t\t\t\t\t}\n\t\t\t\t}\n\t\t\t}\n\t\t}\n\t}\n\treturn sent\n",
 	}},
 	"the calls of a request share their limits": {{
 		file:    "class.go",
-		is:      "\t\tcls := all[one.Endpoint]\n",
-		becomes: "\t\tall[one.Endpoint] = own\n\t\tcls := own\n",
+		is:      "\t\tcls := all[deployed.Endpoint]\n",
+		becomes: "\t\tall[deployed.Endpoint] = apiWide\n\t\tcls := apiWide\n",
 	}},
 	"a caller is removed before its window's end": {{
 		file:    "../../store/quota/callers.go",
@@ -225,7 +225,7 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"a caller that the node does not remember gets a lease": {{
 		file:    "collector.go",
-		is:      "(seldom || c.callers.find(a.id) != a.localCounter) {",
+		is:      "(seldom || c.callers.find(tgt.id) != tgt.localCounter) {",
 		becomes: "seldom {",
 	}, {
 		file:    "../../store/quota/lease.go",
@@ -284,7 +284,7 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"a request that the log admits gets no receipt": {{
 		file:    "applier.go",
-		is:      "a.ledger.fillReceipt(c.receipt,",
+		is:      "a.ledger.fillReceipt(req.receipt,",
 		becomes: "a.ledger.fillReceipt(nil,",
 	}},
 	"a correction is sent before the report of its units": {{
@@ -294,12 +294,12 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	recallReturns: {{
 		file:    "giveback.go",
-		is:      "l.markLocked(v.localCounter, 0)",
+		is:      "l.markLocked(check.localCounter, 0)",
 		becomes: "",
 	}},
 	recallPauses: {{
 		file:    "collector.go",
-		is:      "lc.returnLease, lc.want = true, 0",
+		is:      "lc.returnLease = true\n\t\tlc.want = 0",
 		becomes: "lc.returnLease = true",
 	}},
 	recallInFlight: {{
@@ -309,13 +309,13 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"a call counts as served before its decision": {{
 		file:    "corrections.go",
-		is:      "if le == nil || le.waits == le.toldWaits {",
+		is:      "if le == nil || le.undecided == le.reportedUndecided {",
 		becomes: "if true {",
 	}},
 	"a node forgets an unused lease when the window ends": {{
-		file:    "ledger.go",
-		is:      " || le.recorded && le.out > 0):",
-		becomes: "):",
+		file:    "lease.go",
+		is:      " || (l.recorded && l.outstanding > 0)",
+		becomes: "",
 	}},
 	"a window is recorded before its holders have reported": {{
 		file:    "../../store/quota/usage.go",

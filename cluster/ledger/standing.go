@@ -9,20 +9,23 @@ import (
 // This file tells clients what is left of their limits. Nothing in it affects a decision.
 
 // Standings appends the caller's remaining quota under each limit of the request's stage. It does not block.
-func (l *Ledger) Standings(c *quota.Request, into []quota.Standing) []quota.Standing {
-	cl := l.class(c)
+func (l *Ledger) Standings(req *quota.Request, into []quota.Standing) []quota.Standing {
+	cl := l.class(req)
 	if cl == nil {
 		return into
 	}
-	var few [8]target
+
+	var buf [8]target
 	at := l.clock()
-	for i, a := range l.targets(cl.rules, cl.fixed, c, few[:0]) {
+	for i, tgt := range l.targets(cl.rules, cl.fixed, req, buf[:0]) {
 		r := cl.rules[i]
 		if r.Meter || r.IsBudget() { // neither is a limit per window
 			continue
 		}
-		s := l.standing(r, a, at)
-		mayReturnUnits := len(r.Statuses) > 0 || !r.CountsRequests && (c.Reserve || len(c.Statuses) > 0)
+
+		s := l.standing(r, tgt, at)
+		costMayChange := !r.CountsRequests && (req.Reserve || len(req.Statuses) > 0)
+		mayReturnUnits := len(r.Statuses) > 0 || costMayChange
 		if s.Estimate.Remaining == 0 && mayReturnUnits {
 			s.Estimate.Known = s.Known
 		}
@@ -38,38 +41,52 @@ func (l *Ledger) Standings(c *quota.Request, into []quota.Standing) []quota.Stan
 // window, even though the quota has more.
 const renewalMillis = 1000
 
-func (l *Ledger) standing(r *rule, a target, at instant) quota.Standing {
+func (l *Ledger) standing(r *rule, tgt target, at instant) quota.Standing {
 	if r.IsBucket() {
-		s := bucketStanding(r, a, at)
+		s := bucketStanding(r, tgt, at)
 		s.Estimate = quota.Estimate{Remaining: s.Remaining, ResetMillis: s.ResetMillis, Known: s.Known}
 		return s
 	}
-	s := quota.Standing{Name: r.Limit.Name(), Scope: r.level, Max: cmp.Or(a.limitValue, r.Limit.Max)}
-	if left := a.usedUpFor(l, at, a.limitValue); left > 0 {
-		if ex := a.exhausted.Load(); ex != nil { // the window may have been adjusted, or opened under a larger plan
-			s.Max = ex.max
+
+	s := quota.Standing{Name: r.Limit.Name(), Scope: r.scope, Max: cmp.Or(tgt.limitValue, r.Limit.Max)}
+	if left := tgt.usedUpFor(l, at, tgt.limitValue); left > 0 {
+		if exhausted := tgt.exhausted.Load(); exhausted != nil { // the window may have been adjusted, or opened under a larger plan
+			s.Max = exhausted.max
 		}
-		s.Known, s.ResetMillis, s.Estimate = true, left, quota.Estimate{ResetMillis: left, Known: true}
+		s.Known = true
+		s.ResetMillis = left
+		s.Estimate = quota.Estimate{ResetMillis: left, Known: true}
 		return s
 	}
-	if le := a.lease.Load(); le != nil && at.mono < le.windowEnds.Load() {
+
+	if le := tgt.lease.Load(); le != nil && at.mono < le.windowEnds.Load() {
 		left, outside := le.unused()
 		if le.units.Load() >= 0 { // a lease that has been closed no longer knows its unspent units
-			s.Estimate = quota.Estimate{Remaining: left + outside, ResetMillis: max(le.windowEnds.Load()-at.mono, 0) / 1e6, Known: true}
+			s.Estimate = quota.Estimate{
+				Remaining:   left + outside,
+				ResetMillis: max(le.windowEnds.Load()-at.mono, 0) / 1e6,
+				Known:       true,
+			}
 		}
 		if left > 0 && le.alive(at) { // no other node can spend these units
-			s.Known, s.Remaining, s.Max = true, left, le.max.Load()
+			s.Known = true
+			s.Remaining = left
+			s.Max = le.max.Load()
 			s.ResetMillis = min(s.Estimate.ResetMillis, renewalMillis)
 			return s
 		}
 	}
-	if st := a.lastDecision.Load(); st != nil && at.mono < st.ends {
-		s.Max, s.ResetMillis = st.max, (st.ends-at.mono)/1e6
-		s.Known, s.Remaining = st.left > 0 || st.usedUp, st.left
+
+	if last := tgt.lastDecision.Load(); last != nil && at.mono < last.ends {
+		s.Max = last.max
+		s.ResetMillis = (last.ends - at.mono) / 1e6
+		s.Known = last.left > 0 || last.usedUp
+		s.Remaining = last.left
 		if !s.Estimate.Known {
 			s.Estimate = quota.Estimate{Remaining: s.Remaining, ResetMillis: s.ResetMillis, Known: s.Known}
-			if st.used > 0 && !st.usedUp {
-				s.Estimate.Remaining, s.Estimate.Known = st.max-min(st.used, st.max), true
+			if last.used > 0 && !last.usedUp {
+				s.Estimate.Remaining = last.max - min(last.used, last.max)
+				s.Estimate.Known = true
 			}
 		}
 	}
@@ -82,6 +99,7 @@ func (lc *localCounter) keepEstimate(le *lease) {
 	if le.pace != nil {
 		return
 	}
+
 	left, outside := le.unused()
 	kept := decision{ends: le.windowEnds.Load(), max: le.max.Load()}
 	kept.used = kept.max - min(kept.max, left+outside)

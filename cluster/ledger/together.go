@@ -14,8 +14,8 @@ import (
 //     each wait for the other's units.
 
 // gates keeps reports from seeing units that a request has taken from some leases, but has neither spent nor
-// marked as held. They do the same for bulk leases. A request locks one gate for that time, and the collector locks them all. There is one gate per
-// core, so that requests do not contend.
+// marked as held. They do the same for bulk leases. A request locks one gate for that time, and the collector locks
+// them all. There is one gate per core, so that requests do not contend.
 type gates []gate
 
 // gate fills a whole cache line.
@@ -49,14 +49,15 @@ func (gs gates) unlock() {
 
 // hold keeps the units that a request has taken from being reported as spent. A request that reserves its units
 // releases them instead, because it always goes to the log. The caller holds the lock.
-func (p *pending) hold(c *request) {
-	if c.reserve {
-		p.release(c)
+func (p *pending) hold(req *request) {
+	if req.reserve {
+		p.release(req)
 		return
 	}
-	c.held = true
-	for i, le := range c.payments() {
-		units, _ := c.cost(i)
+
+	req.held = true
+	for i, le := range req.payments() {
+		units, _ := req.cost(i)
 		le.promised += uint64(units)
 		le.held += uint64(units)
 	}
@@ -64,51 +65,55 @@ func (p *pending) hold(c *request) {
 
 // endHold spends the units that a request holds, or returns them to their leases. Conditional units are reserved instead of
 // spent. The caller holds the lock.
-func (p *pending) endHold(c *request, spent bool) {
-	c.held = false
-	for i, le := range c.payments() {
-		units, reserve := c.cost(i)
+func (p *pending) endHold(req *request, spent bool) {
+	req.held = false
+	for i, le := range req.payments() {
+		units, reserve := req.cost(i)
 		le.held -= uint64(units)
 		if spent && reserve {
 			le.reserved += uint64(units)
 		}
-		p.endPromise(promise{lease: le, lc: c.targets[i].localCounter, units: uint64(units)}, spent)
+		p.endPromise(promise{lease: le, lc: req.targets[i].localCounter, units: uint64(units)}, spent)
 	}
 }
 
 // release leaves all of a request's counters to the log, if they must be paid together. The caller holds the lock.
-func (p *pending) release(c *request) {
-	if !c.class.together || len(c.paid) == 0 {
+func (p *pending) release(req *request) {
+	if !req.class.together || len(req.paid) == 0 {
 		return
 	}
-	p.refund(c)
-	all := uint64(1)<<len(c.targets) - 1
-	c.missing, c.released = all, all&^c.missing
+
+	p.refund(req)
+	all := uint64(1)<<len(req.targets) - 1
+	req.released = all &^ req.missing
+	req.missing = all
 }
 
 // holdAgain prepares a released request for the leader, by holding units for every counter that is not common. It
 // holds nothing and returns false if a lease cannot supply them. The caller holds the lock.
-func (l *Ledger) holdAgain(c *request) bool {
-	var few [8]promise
-	parts := few[:0]
-	for i, a := range c.targets {
-		if c.class.common&(1<<i) != 0 {
+func (l *Ledger) holdAgain(req *request) bool {
+	var buf [8]promise
+	parts := buf[:0]
+	for i, tgt := range req.targets {
+		if req.class.common&(1<<i) != 0 {
 			continue
 		}
-		le := a.lease.Load()
-		if le == nil || a.limitValue > le.base.Load() {
+		le := tgt.lease.Load()
+		if le == nil || tgt.limitValue > le.base.Load() {
 			return false
 		}
-		units, _ := c.cost(i)
+		units, _ := req.cost(i)
 		parts = append(parts, promise{lease: le, units: uint64(units)})
 	}
-	if c.class.common == 0 || !l.spendAll(parts) {
+
+	if req.class.common == 0 || !l.spendAll(parts) {
 		return false
 	}
+
 	for _, p := range parts {
-		c.paid = append(c.paid, p.lease)
+		req.paid = append(req.paid, p.lease)
 	}
-	c.missing = c.class.common
-	l.hold(c)
+	req.missing = req.class.common
+	l.hold(req)
 	return true
 }

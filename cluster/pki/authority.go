@@ -60,9 +60,11 @@ func CheckKeys(text string) error {
 	if len(keys) == 2 && keys[0] == keys[1] {
 		return errors.New("has the same key twice")
 	}
+
 	for _, key := range keys {
 		if len(key) < MinKeyLength {
-			return fmt.Errorf("the key has %d characters, but needs at least %d; generate one with `tollgate keygen`", len(key), MinKeyLength)
+			return fmt.Errorf("the key has %d characters, but needs at least %d; generate one with `tollgate keygen`",
+				len(key), MinKeyLength)
 		}
 	}
 	return nil
@@ -76,8 +78,8 @@ type Authority struct {
 	cert *x509.Certificate
 	// former is the previous key's authority, or nil.
 	former *Authority
-	// voucher is this authority's certificate, cross-signed by the previous key's authority.
-	voucher []byte
+	// crossCert is this authority's certificate, cross-signed by the previous key's authority.
+	crossCert []byte
 }
 
 // kind is the purpose of a key. Each kind has a different salt, which separates their authorities.
@@ -122,6 +124,7 @@ func (k kind) derive(text string) (*Authority, error) {
 	if len(keys) == 0 {
 		return nil, fmt.Errorf("the %s is empty; generate one with `tollgate keygen`", k.name)
 	}
+
 	a, err := k.deriveOne(keys[0])
 	if err != nil || len(keys) == 1 {
 		return a, err
@@ -130,14 +133,18 @@ func (k kind) derive(text string) (*Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	return a.after(former)
+	return a.crossSignedBy(former)
 }
 
 // deriveOne derives the authority for a single key.
 func (k kind) deriveOne(key string) (*Authority, error) {
-	once, _ := derived.LoadOrStore(derivedKey{k, sha256.Sum256([]byte(key))}, sync.OnceValues(func() (*Authority, error) {
-		return k.authority(argon2.IDKey([]byte(key), []byte(k.salt), deriveTime, deriveKiB, deriveLanes, derivedBytes))
-	}))
+	derive := sync.OnceValues(func() (*Authority, error) {
+		seed := argon2.IDKey([]byte(key), []byte(k.salt), deriveTime, deriveKiB, deriveLanes, derivedBytes)
+		return k.authority(seed)
+	})
+
+	cacheKey := derivedKey{kind: k, hash: sha256.Sum256([]byte(key))}
+	once, _ := derived.LoadOrStore(cacheKey, derive)
 	return once.(func() (*Authority, error))()
 }
 
@@ -149,6 +156,7 @@ func (k kind) authority(seed []byte) (*Authority, error) {
 		seed = next[:]
 		key, err = ecdsa.ParseRawPrivateKey(elliptic.P256(), seed)
 	}
+
 	template := k.template()
 	der, err := x509.CreateCertificate(zeros{}, template, template, key.Public(), deterministic{key})
 	if err != nil {
@@ -171,18 +179,18 @@ func (k kind) template() *x509.Certificate {
 	}
 }
 
-// after returns a copy of the authority that is cross-signed by its predecessor, so that nodes that have only
+// crossSignedBy returns a copy of the authority that is cross-signed by its predecessor, so that nodes that have only
 // the previous key accept its certificates.
-func (a *Authority) after(former *Authority) (*Authority, error) {
-	voucher, err := x509.CreateCertificate(zeros{}, a.kind.template(), former.cert, a.key.Public(), deterministic{former.key})
+func (a *Authority) crossSignedBy(former *Authority) (*Authority, error) {
+	crossCert, err := x509.CreateCertificate(zeros{}, a.kind.template(), former.cert, a.key.Public(), deterministic{former.key})
 	if err != nil {
 		return nil, fmt.Errorf("voucher from the previous %s: %w", a.kind.name, err)
 	}
-	return &Authority{kind: a.kind, key: a.key, cert: a.cert, former: former, voucher: voucher}, nil
+	return &Authority{kind: a.kind, key: a.key, cert: a.cert, former: former, crossCert: crossCert}, nil
 }
 
-// all returns the trusted authorities, starting with the current one.
-func (a *Authority) all() []*Authority {
+// trusted returns the trusted authorities, starting with the current one.
+func (a *Authority) trusted() []*Authority {
 	if a.former == nil {
 		return []*Authority{a}
 	}
@@ -199,8 +207,8 @@ var (
 // Pool returns a pool with the root certificates of the current and previous keys.
 func (a *Authority) Pool() *x509.CertPool {
 	pool := x509.NewCertPool()
-	for _, one := range a.all() {
-		pool.AddCert(one.cert)
+	for _, ca := range a.trusted() {
+		pool.AddCert(ca.cert)
 	}
 	return pool
 }
@@ -208,8 +216,8 @@ func (a *Authority) Pool() *x509.CertPool {
 // CertificatePEM returns the root certificates of the current and previous keys, for use by other programs such
 // as curl.
 func (a *Authority) CertificatePEM() (text []byte) {
-	for _, one := range a.all() {
-		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: one.cert.Raw})...)
+	for _, ca := range a.trusted() {
+		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.cert.Raw})...)
 	}
 	return text
 }
@@ -246,6 +254,7 @@ func (a *Authority) Member(clusterID, nodeID string, names ...string) (tls.Certi
 	if err != nil {
 		return tls.Certificate{}, fmt.Errorf("serial number of a member's certificate: %w", err)
 	}
+
 	template := &x509.Certificate{
 		SerialNumber: serial,
 		Subject:      pkix.Name{CommonName: nodeID},
@@ -262,14 +271,15 @@ func (a *Authority) Member(clusterID, nodeID string, names ...string) (tls.Certi
 			template.DNSNames = append(template.DNSNames, name)
 		}
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, key.Public(), a.key)
 	if err != nil {
 		return tls.Certificate{}, fmt.Errorf("certificate of member %s: %w", nodeID, err)
 	}
 	leaf, err := x509.ParseCertificate(der)
 	cert := tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}
-	if a.voucher != nil {
-		cert.Certificate = append(cert.Certificate, a.voucher)
+	if a.crossCert != nil {
+		cert.Certificate = append(cert.Certificate, a.crossCert)
 	}
 	return cert, err
 }
@@ -280,14 +290,16 @@ func (a *Authority) Verify(chain []*x509.Certificate) (clusterID, nodeID string,
 	if len(chain) == 0 {
 		return "", "", fmt.Errorf("the peer presented no certificate")
 	}
+
 	roots := a.Pool()
-	if len(chain) > 1 && a.vouchesFor(chain[1]) {
+	if len(chain) > 1 && a.hasCrossSigned(chain[1]) {
 		roots.AddCert(chain[1])
 	}
 	_, err = chain[0].Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
 	if err != nil {
 		return "", "", fmt.Errorf("the peer has a different %s: %w", a.kind.name, err)
 	}
+
 	clusterID, nodeID, ok := PeerOf(chain[0])
 	if !ok {
 		return "", "", fmt.Errorf("the peer's certificate has no node ID")
@@ -295,10 +307,10 @@ func (a *Authority) Verify(chain []*x509.Certificate) (clusterID, nodeID string,
 	return clusterID, nodeID, nil
 }
 
-// vouchesFor reports whether cert is another authority's certificate, cross-signed by this one.
-func (a *Authority) vouchesFor(cert *x509.Certificate) bool {
-	for _, one := range a.all() {
-		if cert.IsCA && cert.CheckSignatureFrom(one.cert) == nil {
+// hasCrossSigned reports whether cert is another authority's certificate, cross-signed by this one.
+func (a *Authority) hasCrossSigned(cert *x509.Certificate) bool {
+	for _, ca := range a.trusted() {
+		if cert.IsCA && cert.CheckSignatureFrom(ca.cert) == nil {
 			return true
 		}
 	}

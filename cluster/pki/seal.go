@@ -31,15 +31,17 @@ var ErrSealed = errors.New("the value is damaged or was encrypted with a differe
 func (a *Authority) Seal(name string, value []byte) ([]byte, error) {
 	var key [sealKeySize]byte
 	_, _ = rand.Read(key[:]) // never fails
-	authorities := a.all()
+
+	authorities := a.trusted()
 	sealed := []byte{sealVersion, byte(len(authorities))}
-	for _, one := range authorities {
-		aead, err := one.sealer()
+	for _, ca := range authorities {
+		aead, err := ca.sealer()
 		if err != nil {
 			return nil, err
 		}
 		sealed = aead.Seal(sealed, nil, key[:], []byte(name))
 	}
+
 	aead, err := gcm(key[:])
 	if err != nil {
 		return nil, err
@@ -47,23 +49,25 @@ func (a *Authority) Seal(name string, value []byte) ([]byte, error) {
 	return aead.Seal(sealed, nil, value, []byte(name)), nil
 }
 
-// Open decrypts a value that was sealed under the given name. The lasting result reports whether the value was
+// Open decrypts a value that was sealed under the given name. The current result reports whether the value was
 // sealed with exactly the current set of keys. If not, seal it again before retiring a key.
-func (a *Authority) Open(name string, sealed []byte) (value []byte, lasting bool, err error) {
+func (a *Authority) Open(name string, sealed []byte) (value []byte, current bool, err error) {
 	if len(sealed) < 2 || sealed[0] != sealVersion || len(sealed) < 2+int(sealed[1])*sealWrapped {
 		return nil, false, ErrSealed
 	}
-	n, rest := int(sealed[1]), sealed[2:]
-	authorities := a.all()
+	keyCount, rest := int(sealed[1]), sealed[2:]
+
+	authorities := a.trusted()
 	var key []byte
 	readers := 0
-	for _, one := range authorities {
-		aead, err := one.sealer()
+	for _, ca := range authorities {
+		aead, err := ca.sealer()
 		if err != nil {
 			return nil, false, err
 		}
-		for i := range n {
-			if got, err := aead.Open(nil, nil, rest[i*sealWrapped:(i+1)*sealWrapped], []byte(name)); err == nil {
+		for i := range keyCount {
+			wrapped := rest[i*sealWrapped : (i+1)*sealWrapped]
+			if got, err := aead.Open(nil, nil, wrapped, []byte(name)); err == nil {
 				key = got
 				readers++
 				break
@@ -73,14 +77,16 @@ func (a *Authority) Open(name string, sealed []byte) (value []byte, lasting bool
 	if key == nil {
 		return nil, false, ErrSealed
 	}
+
 	aead, err := gcm(key)
 	if err != nil {
 		return nil, false, ErrSealed
 	}
-	if value, err = aead.Open(nil, nil, rest[n*sealWrapped:], []byte(name)); err != nil {
+	value, err = aead.Open(nil, nil, rest[keyCount*sealWrapped:], []byte(name))
+	if err != nil {
 		return nil, false, ErrSealed
 	}
-	return value, readers == len(authorities) && readers == n, nil
+	return value, readers == len(authorities) && readers == keyCount, nil
 }
 
 // sealer returns the cipher that wraps data keys. Its key is derived from the authority's key, and so is just

@@ -18,9 +18,9 @@ const (
 	// settleDelay is how long to hold off new transfer requests for a counter after the responses have
 	// arrived, which gives the log time to apply them.
 	settleDelay = 50 * time.Millisecond
-	// helloInterval is the interval between messages to a region when there is nothing to report.
-	helloInterval = 2 * time.Second
-	// downInterval replaces helloInterval while a region is not responding, so that its new leader is found
+	// heartbeatInterval is the interval between messages to a region when there is nothing to report.
+	heartbeatInterval = 2 * time.Second
+	// downInterval replaces heartbeatInterval while a region is not responding, so that its new leader is found
 	// quickly.
 	downInterval = 300 * time.Millisecond
 )
@@ -52,8 +52,8 @@ type Coordinator struct {
 	state State
 
 	mu sync.Mutex
-	// others holds the other regions by name.
-	others map[string]*other
+	// peers holds the other regions by name.
+	peers map[string]*peerState
 	// transferRequests holds the counters that need units, and settled holds those that got their responses
 	// recently.
 	transferRequests map[quota.Target]*transferRequest
@@ -61,17 +61,17 @@ type Coordinator struct {
 	order            []quota.Target // keys of transferRequests, oldest first
 }
 
-// other is the state of the link to another region.
-type other struct {
+// peerState is the state of the link to another region.
+type peerState struct {
 	// busy is true while a message is in flight.
 	busy bool
 	// down is true if the latest message failed.
 	down bool
 	// contacted is set once a message has succeeded or failed. Until then, the log's view of the region applies.
 	contacted bool
-	// told is the latest statement that the region has received, and hello is when the latest message was sent.
-	told  quota.Statement
-	hello time.Time
+	// delivered is the latest statement that the region has received, and lastSent is when the latest message was sent.
+	delivered quota.Statement
+	lastSent  time.Time
 }
 
 // transferRequest tracks a counter that needs units.
@@ -92,48 +92,59 @@ type settlement struct {
 type Outgoing struct {
 	To string
 	// Message is the encoded message.
-	Message []byte
-	said    quota.Statement
-	wants   []quota.Want
+	Message   []byte
+	statement quota.Statement
+	wants     []quota.Want
 	// sum is the checksum of wants.
 	sum uint64
 }
 
 // NewCoordinator returns a Coordinator for the region self.
 func NewCoordinator(self string, others []string, state State) *Coordinator {
-	d := &Coordinator{self: self, state: state, others: map[string]*other{}, transferRequests: map[quota.Target]*transferRequest{}, settled: map[quota.Target]settlement{}}
-	for _, name := range others {
-		d.others[name] = &other{}
+	c := &Coordinator{
+		self:             self,
+		state:            state,
+		peers:            map[string]*peerState{},
+		transferRequests: map[quota.Target]*transferRequest{},
+		settled:          map[quota.Target]settlement{},
 	}
-	return d
+	for _, name := range others {
+		c.peers[name] = &peerState{}
+	}
+	return c
 }
 
 // Want registers counters that need units.
 func (c *Coordinator) Want(list []quota.Want, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for _, w := range list {
-		i := c.transferRequests[w.Target]
-		switch done := c.settled[w.Target]; {
-		case i != nil && (!w.Last || i.want.Last && i.want.Asked == w.Asked):
-			i.want.Asked = w.Asked
+		req := c.transferRequests[w.Target]
+		done := c.settled[w.Target]
+		sameLastRequest := req != nil && req.want.Last && req.want.Asked == w.Asked
+		switch {
+		case req != nil && !w.Last, sameLastRequest:
+			req.want.Asked = w.Asked
 			continue
-		case i == nil && (!w.Last || done.asked == w.Asked) && now.Sub(done.at) < settleDelay:
+		case req == nil && (!w.Last || done.asked == w.Asked) && now.Sub(done.at) < settleDelay:
 			continue
-		case i == nil:
-			i = &transferRequest{}
-			c.transferRequests[w.Target] = i
+		case req == nil:
+			req = &transferRequest{}
+			c.transferRequests[w.Target] = req
 			c.order = append(c.order, w.Target)
 		}
+
 		// Ask every region again. Now that this region has run out, they may give more.
-		i.want, i.open = w, c.reachable()
+		req.want = w
+		req.open = c.reachable()
 	}
 }
 
 // reachable returns the regions whose latest message did not fail.
 func (c *Coordinator) reachable() (names []string) {
-	for name, o := range c.others {
-		if !o.down {
+	for name, peer := range c.peers {
+		if !peer.down {
 			names = append(names, name)
 		}
 	}
@@ -147,35 +158,41 @@ func (c *Coordinator) Next(to string, now time.Time) *Outgoing {
 	if c.isBusy(to) { // avoids reading the state
 		return nil
 	}
-	st, epoch, number := c.state.Say(to)
+
+	statement, epoch, number := c.state.Say(to)
 	unconfirmed := c.state.Unconfirmed(to)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	o := c.others[to]
-	q := &Outgoing{To: to, said: st}
+
+	peer := c.peers[to]
+	out := &Outgoing{To: to, statement: statement}
 	for _, target := range c.order {
-		if i := c.transferRequests[target]; len(q.wants) < quota.MaxWants && slices.Contains(i.open, to) {
-			q.wants = append(q.wants, i.want)
+		if req := c.transferRequests[target]; len(out.wants) < quota.MaxWants && slices.Contains(req.open, to) {
+			out.wants = append(out.wants, req.want)
 		}
 	}
-	news, pause := !st.Says(&o.told), helloInterval
-	if o.down {
-		pause = downInterval
+
+	news := !statement.Says(&peer.delivered)
+	interval := heartbeatInterval
+	if peer.down {
+		interval = downInterval
 	}
-	if len(q.wants) == 0 && (!news || o.down) && now.Sub(o.hello) < pause {
+	if len(out.wants) == 0 && (!news || peer.down) && now.Sub(peer.lastSent) < interval {
 		return nil
 	}
-	o.busy, o.hello = true, now
-	m := quota.RegionEntry{Self: c.self, Response: unconfirmed}
+
+	peer.busy = true
+	peer.lastSent = now
+	msg := quota.RegionEntry{Self: c.self, Response: unconfirmed}
 	if news {
-		m.Heard = &st
+		msg.Heard = &statement
 	}
-	if len(q.wants) > 0 {
-		m.Ask = &quota.TransferRequest{From: c.self, Epoch: epoch, Number: number, Wants: q.wants}
-		q.sum = m.Ask.Sum()
+	if len(out.wants) > 0 {
+		msg.Ask = &quota.TransferRequest{From: c.self, Epoch: epoch, Number: number, Wants: out.wants}
+		out.sum = msg.Ask.Sum()
 	}
-	q.Message = m.Append(nil)
-	return q
+	out.Message = msg.Append(nil)
+	return out
 }
 
 // isBusy reports whether a message to the region is in flight. The result can't go stale, because only one
@@ -183,64 +200,73 @@ func (c *Coordinator) Next(to string, now time.Time) *Outgoing {
 func (c *Coordinator) isBusy(region string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.others[region].busy
+	return c.peers[region].busy
 }
 
 // Responded handles the reply to a message, or the error from sending it. It returns the entry to write to the
 // log, or nil if none is needed.
-func (c *Coordinator) Responded(q *Outgoing, reply []byte, err error, now time.Time) (*quota.RegionEntry, error) {
-	var m *quota.RegionEntry
+func (c *Coordinator) Responded(out *Outgoing, reply []byte, err error, now time.Time) (*quota.RegionEntry, error) {
+	var msg *quota.RegionEntry
 	if err == nil {
-		m, err = c.read(q.To, reply)
+		msg, err = c.read(out.To, reply)
 	}
-	if err == nil && len(q.wants) > 0 && m.Response == nil {
-		err = fmt.Errorf("region %s sent an empty response", q.To)
+	if err == nil && len(out.wants) > 0 && msg.Response == nil {
+		err = fmt.Errorf("region %s sent an empty response", out.To)
 	}
-	e := &quota.RegionEntry{}
+
+	entry := &quota.RegionEntry{}
 	if err == nil {
-		e.Response = m.Response
-		if m.Heard != nil && c.state.IsNews(m.Heard) {
-			e.Heard = m.Heard
+		entry.Response = msg.Response
+		if msg.Heard != nil && c.state.IsNews(msg.Heard) {
+			entry.Heard = msg.Heard
 		}
 	}
+
 	logged, tracked := c.state.Reachable()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	o := c.others[q.To]
-	o.busy, o.down, o.contacted = false, err != nil, true
+
+	peer := c.peers[out.To]
+	peer.busy = false
+	peer.down = err != nil
+	peer.contacted = true
 	if err == nil {
-		o.told = q.said
+		peer.delivered = out.statement
 	}
+
 	// After a lost response, the next request reuses the old request's number but may list different counters.
 	// It receives the lost response, so its own counters remain open.
-	if repeated := e.Response != nil && !e.Response.Rejected && e.Response.Sum != q.sum; !repeated {
-		for _, w := range q.wants {
-			if i := c.transferRequests[w.Target]; i != nil && i.want.Last == w.Last {
-				i.close(q.To)
+	accepted := entry.Response != nil && !entry.Response.Rejected
+	repeated := accepted && entry.Response.Sum != out.sum
+	if !repeated {
+		for _, w := range out.wants {
+			if req := c.transferRequests[w.Target]; req != nil && req.want.Last == w.Last {
+				req.close(out.To)
 			}
 		}
-		if tracked && e.Response != nil && !e.Response.Rejected && m.Heard != nil {
-			e.Stock = stock(q, m)
+		if tracked && accepted && msg.Heard != nil {
+			entry.Stock = stock(out, msg)
 		}
 	}
 	if err != nil { // don't wait for a region that isn't responding
-		for _, i := range c.transferRequests {
-			i.close(q.To)
+		for _, req := range c.transferRequests {
+			req.close(out.To)
 		}
 	}
-	e.Settled = c.settle(now)
+
+	entry.Settled = c.settle(now)
 	if tracked {
-		e.Reachable = c.reachability(logged)
+		entry.Reachable = c.reachability(logged)
 	}
-	if e.Heard == nil && e.Response == nil && e.Reachable == nil && len(e.Settled) == 0 {
-		e = nil
+	if entry.Heard == nil && entry.Response == nil && entry.Reachable == nil && len(entry.Settled) == 0 {
+		entry = nil
 	}
-	return e, err
+	return entry, err
 }
 
 // stock returns what a reply says about the counters for which this region has no units and got none.
-func stock(q *Outgoing, reply *quota.RegionEntry) *quota.Stock {
-	st := &quota.Stock{From: q.To, Taken: reply.Heard.Taken, Unsettled: reply.Recall}
+func stock(out *Outgoing, reply *quota.RegionEntry) *quota.Stock {
+	st := &quota.Stock{From: out.To, Taken: reply.Heard.Taken, Unsettled: reply.Recall}
 	mayHaveMore := map[quota.Target]bool{}
 	for _, t := range st.Unsettled {
 		mayHaveMore[t] = true
@@ -248,7 +274,8 @@ func stock(q *Outgoing, reply *quota.RegionEntry) *quota.Stock {
 	for _, g := range reply.Response.Given {
 		mayHaveMore[g.Target] = true
 	}
-	for _, w := range q.wants {
+
+	for _, w := range out.wants {
 		if w.Last && !mayHaveMore[w.Target] {
 			st.Empty = append(st.Empty, w.Target)
 		}
@@ -259,7 +286,7 @@ func stock(q *Outgoing, reply *quota.RegionEntry) *quota.Stock {
 // reachability returns the regions that respond, or nil if the log already lists exactly those.
 func (c *Coordinator) reachability(logged []string) *quota.Reachability {
 	names := slices.DeleteFunc(c.reachable(), func(name string) bool {
-		return !c.others[name].contacted && !slices.Contains(logged, name)
+		return !c.peers[name].contacted && !slices.Contains(logged, name)
 	})
 	if slices.Equal(names, logged) {
 		return nil
@@ -278,6 +305,7 @@ func (c *Coordinator) Settled(now time.Time) *quota.RegionEntry {
 	logged, tracked := c.state.Reachable()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	e := &quota.RegionEntry{Settled: c.settle(now)}
 	if tracked {
 		e.Reachable = c.reachability(logged)
@@ -291,15 +319,17 @@ func (c *Coordinator) Settled(now time.Time) *quota.RegionEntry {
 // settle completes the transfer requests that no longer wait for any region, up to the limit for one entry.
 func (c *Coordinator) settle(now time.Time) (list []quota.Settled) {
 	c.order = slices.DeleteFunc(c.order, func(t quota.Target) bool {
-		i := c.transferRequests[t]
-		if len(i.open) > 0 || len(list) == quota.MaxWants {
+		req := c.transferRequests[t]
+		if len(req.open) > 0 || len(list) == quota.MaxWants {
 			return false
 		}
-		list = append(list, quota.Settled{Target: t, Asked: i.want.Asked})
+
+		list = append(list, quota.Settled{Target: t, Asked: req.want.Asked})
 		delete(c.transferRequests, t)
-		c.settled[t] = settlement{now, i.want.Asked}
+		c.settled[t] = settlement{now, req.want.Asked}
 		return true
 	})
+
 	if len(c.settled) > 2*quota.MaxWants {
 		for t, done := range c.settled {
 			if now.Sub(done.at) >= settleDelay {
@@ -313,18 +343,19 @@ func (c *Coordinator) settle(now time.Time) (list []quota.Settled) {
 // Asked handles a message from another region. It returns the entry to apply before replying, or nil if none is
 // needed.
 func (c *Coordinator) Asked(from string, message []byte) (*quota.RegionEntry, error) {
-	m, err := c.read(from, message)
+	msg, err := c.read(from, message)
 	if err != nil {
 		return nil, err
 	}
-	e := &quota.RegionEntry{Ask: m.Ask, Response: m.Response}
-	if m.Heard != nil && c.state.IsNews(m.Heard) {
-		e.Heard = m.Heard
+
+	entry := &quota.RegionEntry{Ask: msg.Ask, Response: msg.Response}
+	if msg.Heard != nil && c.state.IsNews(msg.Heard) {
+		entry.Heard = msg.Heard
 	}
-	if e.Ask == nil && e.Response == nil && e.Heard == nil {
-		e = nil
+	if entry.Ask == nil && entry.Response == nil && entry.Heard == nil {
+		entry = nil
 	}
-	return e, nil
+	return entry, nil
 }
 
 // Recall returns an entry that recalls leases if the other region has run out while nodes here still hold
@@ -352,13 +383,14 @@ func (c *Coordinator) Waits(e *quota.RegionEntry) bool {
 
 // Reply builds the reply to a message. If the message contained a transfer request, pass that request along
 // with the log's response to it.
-func (c *Coordinator) Reply(to string, ask *quota.TransferRequest, a quota.TransferResponse) []byte {
-	st, _, _ := c.state.Say(to)
-	m := quota.RegionEntry{Self: c.self, Heard: &st}
+func (c *Coordinator) Reply(to string, ask *quota.TransferRequest, response quota.TransferResponse) []byte {
+	statement, _, _ := c.state.Say(to)
+	msg := quota.RegionEntry{Self: c.self, Heard: &statement}
 	if ask != nil {
-		m.Response, m.Recall = &a, c.state.Unsettled(ask.Wants)
+		msg.Response = &response
+		msg.Recall = c.state.Unsettled(ask.Wants)
 	}
-	return m.Append(nil)
+	return msg.Append(nil)
 }
 
 var errSender = errors.New("the message names a different sender")
@@ -366,10 +398,15 @@ var errSender = errors.New("the message names a different sender")
 // read decodes a region's message and checks that every part of it names that region as the sender.
 func (c *Coordinator) read(from string, message []byte) (*quota.RegionEntry, error) {
 	m, err := quota.DecodeRegionEntry(message)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, fmt.Errorf("region %s: %w", from, err)
-	case m.Self != from || m.Heard != nil && m.Heard.From != from || m.Ask != nil && m.Ask.From != from || m.Response != nil && m.Response.From != from:
+	}
+
+	switch {
+	case m.Self != from,
+		m.Heard != nil && m.Heard.From != from,
+		m.Ask != nil && m.Ask.From != from,
+		m.Response != nil && m.Response.From != from:
 		return nil, fmt.Errorf("region %s: %w", from, errSender)
 	}
 	return m, nil

@@ -11,14 +11,14 @@ import (
 )
 
 const (
-	// lookInterval is how often the service checks for something to send.
-	lookInterval = 100 * time.Millisecond
+	// pollInterval is how often the service checks for something to send.
+	pollInterval = 100 * time.Millisecond
 	// responseTimeout is how long to wait for another region's response.
 	responseTimeout = 2 * time.Second
-	// recallWithin limits how long a response waits for recalled leases or for a window to begin. Nodes return
+	// recallTimeout limits how long a response waits for recalled leases or for a window to begin. Nodes return
 	// their leases within milliseconds unless one has failed.
-	recallWithin = 200 * time.Millisecond
-	recallLook   = 2 * time.Millisecond
+	recallTimeout      = 200 * time.Millisecond
+	recallPollInterval = 2 * time.Millisecond
 )
 
 // Log is this region's replicated log.
@@ -61,14 +61,22 @@ type Service struct {
 
 // Open starts a Service for the region self.
 func Open(self string, log Log, links Links, logger *slog.Logger) *Service {
-	s := &Service{coordinator: NewCoordinator(self, links.Regions(), log), log: log, links: links, self: self, logger: logger, wake: map[string]chan struct{}{}}
+	s := &Service{
+		coordinator: NewCoordinator(self, links.Regions(), log),
+		log:         log,
+		links:       links,
+		self:        self,
+		logger:      logger,
+		wake:        map[string]chan struct{}{},
+	}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	for _, name := range links.Regions() {
 		s.wake[name] = make(chan struct{}, 1)
 	}
+
 	s.wg.Go(s.run)
 	for _, name := range links.Regions() {
-		s.wg.Go(func() { s.talk(name) })
+		s.wg.Go(func() { s.sendLoop(name) })
 	}
 	return s
 }
@@ -85,6 +93,7 @@ func (s *Service) Want(list []quota.Want) {
 	if !s.log.Leads() {
 		return
 	}
+
 	s.coordinator.Want(list, time.Now())
 	for _, ch := range s.wake {
 		wakeUp(ch)
@@ -100,7 +109,7 @@ func wakeUp(ch chan struct{}) {
 
 // run records the region's name in the log, and settles the transfer requests that have no region left to ask.
 func (s *Service) run() {
-	tick := time.NewTicker(lookInterval)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for s.ctx.Err() == nil {
 		if s.log.Leads() && s.log.Known() {
@@ -109,6 +118,7 @@ func (s *Service) run() {
 			}
 			s.apply(s.coordinator.Settled(time.Now()))
 		}
+
 		select {
 		case <-tick.C:
 		case <-s.ctx.Done():
@@ -125,6 +135,7 @@ func (s *Service) apply(e *quota.RegionEntry) {
 	if e == nil {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(s.ctx, responseTimeout)
 	defer cancel()
 	if _, err := s.log.Apply(ctx, *e); err != nil && s.ctx.Err() == nil {
@@ -132,15 +143,16 @@ func (s *Service) apply(e *quota.RegionEntry) {
 	}
 }
 
-// talk sends messages to one region until the service closes.
-func (s *Service) talk(to string) {
-	tick := time.NewTicker(lookInterval)
+// sendLoop sends messages to one region until the service closes.
+func (s *Service) sendLoop(to string) {
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
+
 	failing := false
 	for s.ctx.Err() == nil {
 		if s.log.Leads() && s.isNamed() {
-			if q := s.coordinator.Next(to, time.Now()); q != nil {
-				err := s.ask(q)
+			if out := s.coordinator.Next(to, time.Now()); out != nil {
+				err := s.exchange(out)
 				if failed := err != nil; failed != failing && s.ctx.Err() == nil {
 					failing = failed
 					if failed {
@@ -152,6 +164,7 @@ func (s *Service) talk(to string) {
 				continue
 			}
 		}
+
 		select {
 		case <-tick.C:
 		case <-s.wake[to]:
@@ -160,12 +173,13 @@ func (s *Service) talk(to string) {
 	}
 }
 
-func (s *Service) ask(q *Outgoing) error {
+func (s *Service) exchange(out *Outgoing) error {
 	ctx, cancel := context.WithTimeout(s.ctx, responseTimeout)
 	defer cancel()
-	reply, err := s.links.Send(ctx, q.To, q.Message)
-	e, err := s.coordinator.Responded(q, reply, err, time.Now())
-	s.apply(e)
+
+	reply, err := s.links.Send(ctx, out.To, out.Message)
+	entry, err := s.coordinator.Responded(out, reply, err, time.Now())
+	s.apply(entry)
 	return err
 }
 
@@ -177,18 +191,20 @@ func (s *Service) Respond(ctx context.Context, from string, message []byte) ([]b
 	if !s.isNamed() {
 		return nil, ErrNotReady
 	}
-	e, err := s.coordinator.Asked(from, message)
-	if err != nil || e == nil {
+
+	entry, err := s.coordinator.Asked(from, message)
+	if err != nil || entry == nil {
 		return s.coordinator.Reply(from, nil, quota.TransferResponse{}), err
 	}
-	if err := s.recall(ctx, e); err != nil {
+
+	if err := s.recall(ctx, entry); err != nil {
 		return nil, err
 	}
-	a, err := s.log.Apply(ctx, *e)
+	response, err := s.log.Apply(ctx, *entry)
 	if err != nil {
 		return nil, err
 	}
-	return s.coordinator.Reply(from, e.Ask, a), nil
+	return s.coordinator.Reply(from, entry.Ask, response), nil
 }
 
 // recall recalls the leases that e's transfer request needs, and waits for them to be returned.
@@ -198,11 +214,12 @@ func (s *Service) recall(ctx context.Context, e *quota.RegionEntry) error {
 			return err
 		}
 	}
-	look := time.NewTicker(recallLook)
-	defer look.Stop()
-	for end := time.Now().Add(recallWithin); s.coordinator.Waits(e) && time.Now().Before(end); {
+
+	poll := time.NewTicker(recallPollInterval)
+	defer poll.Stop()
+	for end := time.Now().Add(recallTimeout); s.coordinator.Waits(e) && time.Now().Before(end); {
 		select {
-		case <-look.C:
+		case <-poll.C:
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -59,11 +59,11 @@ type Links struct {
 	cfg   Config
 	peers map[string]*remoteRegion
 
-	ctx        context.Context
-	stop       context.CancelFunc
-	server     *http.Server
-	responding responding
-	wg         sync.WaitGroup
+	ctx      context.Context
+	stop     context.CancelFunc
+	server   *http.Server
+	requests requestTracker
+	wg       sync.WaitGroup
 }
 
 // Contact is the state of the link to a region.
@@ -94,6 +94,7 @@ func Open(cfg Config) (*Links, error) {
 			}
 		}
 	}
+
 	authority, err := pki.DeriveLink(cfg.Key)
 	if err != nil {
 		return nil, err
@@ -103,7 +104,8 @@ func Open(cfg Config) (*Links, error) {
 	if err != nil {
 		return nil, err
 	}
-	secure := &tls.Config{
+
+	tlsConfig := &tls.Config{
 		MinVersion:         tls.VersionTLS13,
 		Certificates:       []tls.Certificate{cert},
 		ClientAuth:         tls.RequireAnyClientCert,
@@ -116,18 +118,19 @@ func Open(cfg Config) (*Links, error) {
 			return err
 		},
 	}
+
 	if cfg.Cluster == nil {
 		cfg.Cluster = func() string { return "" }
 	}
 	l := &Links{cfg: cfg, peers: map[string]*remoteRegion{}}
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	for region, urls := range cfg.Peers {
-		p := newPeer(region, urls, secure, &cfg)
+		p := newPeer(region, urls, tlsConfig, &cfg)
 		l.peers[region] = p
 		l.wg.Go(func() { p.run(l.ctx) })
 	}
 	if cfg.Listener != nil {
-		l.serve(secure)
+		l.serve(tlsConfig)
 	}
 	return l, nil
 }
@@ -135,7 +138,10 @@ func Open(cfg Config) (*Links, error) {
 // CheckURL returns an error unless text is a valid URL for a node in another region.
 func CheckURL(text string) error {
 	u, err := url.Parse(text)
-	if err != nil || u.Scheme != "https" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" || u.Path != "" && u.Path != "/" {
+	valid := err == nil && u.Scheme == "https" && u.Hostname() != "" &&
+		u.User == nil && u.RawQuery == "" && u.Fragment == "" &&
+		(u.Path == "" || u.Path == "/")
+	if !valid {
 		return errors.New("must be https:// with a host and a port, such as https://gw1.us.example:9443")
 	}
 	return nil
@@ -150,15 +156,19 @@ func (l *Links) Regions() []string { return slices.Sorted(maps.Keys(l.peers)) }
 func (l *Links) Send(ctx context.Context, region string, message []byte) ([]byte, error) {
 	p := l.peers[region]
 	if p == nil {
-		return nil, fmt.Errorf("region %s is unknown here: start the nodes of region %s with --link %s=URL", region, l.cfg.Region, region)
+		return nil, fmt.Errorf("region %s is unknown here: start the nodes of region %s with --link %s=URL",
+			region, l.cfg.Region, region)
 	}
 	if len(message) > MaxMessageBytes {
-		return nil, fmt.Errorf("region %s: the message has %d bytes, but the limit is %d", region, len(message), MaxMessageBytes)
+		return nil, fmt.Errorf("region %s: the message has %d bytes, but the limit is %d",
+			region, len(message), MaxMessageBytes)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	defer context.AfterFunc(l.ctx, cancel)()
 	response, err := p.send(ctx, message)
+
 	if l.ctx.Err() != nil {
 		err = errors.New("this node is stopping")
 	}
@@ -182,7 +192,7 @@ func (l *Links) Close() {
 	l.stop()
 	if l.server != nil {
 		_ = l.server.Close() // peers notice the closed connections
-		l.responding.close()
+		l.requests.close()
 	}
 	l.wg.Wait()
 }
@@ -203,27 +213,35 @@ const (
 	idleTimeout = 30 * time.Second
 	// maxHeaderBytes limits the size of request headers.
 	maxHeaderBytes = 8 << 10
-	// maxStrangers limits the number of connections that have not completed the TLS handshake. A new connection
+	// maxHandshaking limits the number of connections that have not completed the TLS handshake. A new connection
 	// evicts the oldest, so that idle unauthenticated clients can't lock out the other regions.
-	maxStrangers = 256
+	maxHandshaking = 256
 )
 
 // serve starts serving requests from other regions.
-func (l *Links) serve(secure *tls.Config) {
+func (l *Links) serve(tlsConfig *tls.Config) {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET "+pathPrefix+"{region}", l.responding.wrap(func(w http.ResponseWriter, r *http.Request) {
-		_ = l.from(w, r) // l.from writes the error response, if any
+	mux.HandleFunc("GET "+pathPrefix+"{region}", l.requests.wrap(func(w http.ResponseWriter, r *http.Request) {
+		_ = l.identifySender(w, r) // this writes the error response, if any
 	}))
-	mux.HandleFunc("POST "+pathPrefix+"{region}", l.responding.wrap(l.respond))
+	mux.HandleFunc("POST "+pathPrefix+"{region}", l.requests.wrap(l.respond))
+
 	l.server = &http.Server{
-		Handler: mux, TLSConfig: secure.Clone(), Protocols: new(http.Protocols), MaxHeaderBytes: maxHeaderBytes,
-		ReadHeaderTimeout: heartbeatTimeout, ReadTimeout: sendTimeout, WriteTimeout: sendTimeout + responseTimeout, IdleTimeout: idleTimeout,
-		HTTP2:       &http.HTTP2Config{MaxConcurrentStreams: 2 * maxMessages, WriteByteTimeout: idleTimeout},
-		ConnState:   new(strangers).note,
-		BaseContext: func(net.Listener) context.Context { return l.ctx },
-		ErrorLog:    slog.NewLogLogger(l.cfg.Logger.Handler(), slog.LevelDebug),
+		Handler:           mux,
+		TLSConfig:         tlsConfig.Clone(),
+		Protocols:         new(http.Protocols),
+		MaxHeaderBytes:    maxHeaderBytes,
+		ReadHeaderTimeout: heartbeatTimeout,
+		ReadTimeout:       sendTimeout,
+		WriteTimeout:      sendTimeout + responseTimeout,
+		IdleTimeout:       idleTimeout,
+		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: 2 * maxMessages, WriteByteTimeout: idleTimeout},
+		ConnState:         new(handshakingConns).onStateChange,
+		BaseContext:       func(net.Listener) context.Context { return l.ctx },
+		ErrorLog:          slog.NewLogLogger(l.cfg.Logger.Handler(), slog.LevelDebug),
 	}
 	l.server.Protocols.SetHTTP2(true)
+
 	l.wg.Go(func() {
 		if err := l.server.ServeTLS(l.cfg.Listener, "", ""); !errors.Is(err, http.ErrServerClosed) {
 			l.cfg.Logger.Error("the region link listener failed", "address", l.cfg.Listener.Addr(), "error", err)
@@ -231,32 +249,39 @@ func (l *Links) serve(secure *tls.Config) {
 	})
 }
 
-// from returns the region that sent a request. If the two sides' configurations don't match, it returns nil
+// identifySender returns the region that sent a request. If the two sides' configurations don't match, it returns nil
 // after writing an error that names the setting to fix.
-func (l *Links) from(w http.ResponseWriter, r *http.Request) *remoteRegion {
+func (l *Links) identifySender(w http.ResponseWriter, r *http.Request) *remoteRegion {
 	_, from, _ := pki.PeerOf(r.TLS.PeerCertificates[0]) // verified during the TLS handshake
-	to, own := r.PathValue("region"), l.cfg.Region
+	to := r.PathValue("region")
+	self := l.cfg.Region
 	p := l.peers[from]
-	asking, linked := r.Header.Get(clusterHeader), ""
+	asking := r.Header.Get(clusterHeader)
+	linked := ""
 	if p != nil {
 		linked = p.cluster()
 	}
+
 	w.Header().Set(clusterHeader, l.cfg.Cluster())
 	switch {
-	case from == own:
-		fail(w, http.StatusMisdirectedRequest, "both ends belong to region %s: give each region its own --region, and correct --link %s", own, to)
-	case to != own:
-		fail(w, http.StatusMisdirectedRequest, "the node belongs to region %s, not to %s: correct --link %s", own, to, to)
+	case from == self:
+		fail(w, http.StatusMisdirectedRequest,
+			"both ends belong to region %s: give each region its own --region, and correct --link %s", self, to)
+	case to != self:
+		fail(w, http.StatusMisdirectedRequest, "the node belongs to region %s, not to %s: correct --link %s", self, to, to)
 	case p == nil:
-		fail(w, http.StatusForbidden, "region %s does not know region %s: start its nodes with --link %s=URL", own, from, from)
+		fail(w, http.StatusForbidden,
+			"region %s does not know region %s: start its nodes with --link %s=URL", self, from, from)
 	case asking != "" && linked != "" && asking != linked:
 		// Two regions with the same name would send contradictory statements, and this region would end up
 		// revoking the shares of both.
-		p.meet(asking, linked)
-		fail(w, http.StatusForbidden, "two clusters are named region %s: %s, which sent this request, and %s, to which region %s is linked: give each its own --region, or stop the one that was replaced",
-			from, asking, linked, own)
+		p.warnDuplicate(asking, linked)
+		fail(w, http.StatusForbidden,
+			"two clusters are named region %s: %s, which sent this request, and %s, to which region %s is linked: "+
+				"give each its own --region, or stop the one that was replaced",
+			from, asking, linked, self)
 	default:
-		p.asked()
+		p.recordRequest()
 		return p
 	}
 	return nil
@@ -264,10 +289,11 @@ func (l *Links) from(w http.ResponseWriter, r *http.Request) *remoteRegion {
 
 // respond handles a message.
 func (l *Links) respond(w http.ResponseWriter, r *http.Request) {
-	p := l.from(w, r)
+	p := l.identifySender(w, r)
 	if p == nil {
 		return
 	}
+
 	// Apply backpressure: don't read the message until there is capacity for it.
 	select {
 	case p.responding <- struct{}{}:
@@ -275,6 +301,7 @@ func (l *Links) respond(w http.ResponseWriter, r *http.Request) {
 	case <-r.Context().Done():
 		return
 	}
+
 	message, err := io.ReadAll(http.MaxBytesReader(w, r.Body, MaxMessageBytes))
 	var large *http.MaxBytesError
 	if errors.As(err, &large) {
@@ -284,6 +311,7 @@ func (l *Links) respond(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusRequestTimeout, "the message did not arrive: %v", err)
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), responseTimeout)
 	defer cancel()
 	response, err := l.cfg.Respond(ctx, p.region, message)
@@ -303,51 +331,53 @@ func fail(w http.ResponseWriter, status int, format string, args ...any) {
 	http.Error(w, fmt.Sprintf(format, args...), status)
 }
 
-// responding tracks in-flight requests.
-type responding struct {
+// requestTracker tracks in-flight requests.
+type requestTracker struct {
 	mu     sync.Mutex
 	closed bool
 	wg     sync.WaitGroup
 }
 
-// wrap tracks a handler's requests so that responding.close can wait for them.
-func (a *responding) wrap(h http.HandlerFunc) http.HandlerFunc {
+// wrap tracks a handler's requests so that requestTracker.close can wait for them.
+func (t *requestTracker) wrap(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		a.mu.Lock()
-		if a.closed {
-			a.mu.Unlock()
+		t.mu.Lock()
+		if t.closed {
+			t.mu.Unlock()
 			fail(w, http.StatusServiceUnavailable, "the node is stopping")
 			return
 		}
-		a.wg.Add(1)
-		a.mu.Unlock()
-		defer a.wg.Done()
+		t.wg.Add(1)
+		t.mu.Unlock()
+		defer t.wg.Done()
+
 		h(w, r)
 	}
 }
 
-func (a *responding) close() {
-	a.mu.Lock()
-	a.closed = true
-	a.mu.Unlock()
-	a.wg.Wait()
+func (t *requestTracker) close() {
+	t.mu.Lock()
+	t.closed = true
+	t.mu.Unlock()
+	t.wg.Wait()
 }
 
-// strangers holds the connections that have not presented a certificate yet, oldest first.
-type strangers struct {
+// handshakingConns holds the connections that have not presented a certificate yet, oldest first.
+type handshakingConns struct {
 	mu   sync.Mutex
 	list []net.Conn
 }
 
-// note is the http.Server.ConnState hook.
-func (s *strangers) note(c net.Conn, state http.ConnState) {
+// onStateChange is the http.Server.ConnState hook.
+func (s *handshakingConns) onStateChange(c net.Conn, state http.ConnState) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if state != http.StateNew {
 		s.list = slices.DeleteFunc(s.list, func(other net.Conn) bool { return other == c })
 		return
 	}
-	if len(s.list) == maxStrangers {
+
+	if len(s.list) == maxHandshaking {
 		_ = s.list[0].Close()
 		s.list = slices.Delete(s.list, 0, 1)
 	}
@@ -377,11 +407,15 @@ func (l *Links) Describe(ch chan<- *prometheus.Desc) {
 func (l *Links) Collect(ch chan<- prometheus.Metric) {
 	for region, p := range l.peers {
 		p.mu.Lock()
-		sent, failures, roundTrip, last := p.sent, p.failures, p.roundTrip, 0.0
+		sent := p.sent
+		failures := p.failures
+		roundTrip := p.roundTrip
+		last := 0.0
 		if !p.last.IsZero() {
 			last = float64(p.last.UnixMilli()) / 1000
 		}
 		p.mu.Unlock()
+
 		ch <- prometheus.MustNewConstMetric(messagesDesc, prometheus.CounterValue, float64(sent), region)
 		ch <- prometheus.MustNewConstMetric(failuresDesc, prometheus.CounterValue, float64(failures), region)
 		ch <- prometheus.MustNewConstMetric(roundTripDesc, prometheus.GaugeValue, roundTrip.Seconds(), region)

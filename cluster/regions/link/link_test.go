@@ -346,15 +346,15 @@ func TestKeyChange(t *testing.T) {
 // Authenticated connections stay open.
 func TestStrangers(t *testing.T) {
 	t.Parallel()
-	var s strangers
+	var s handshakingConns
 	var ends []net.Conn
-	for range maxStrangers + 2 {
+	for range maxHandshaking + 2 {
 		here, there := net.Pipe()
 		defer here.Close()
 		ends = append(ends, there)
-		s.note(here, http.StateNew)
+		s.onStateChange(here, http.StateNew)
 		if len(ends) == 1 {
-			s.note(here, http.StateActive)
+			s.onStateChange(here, http.StateActive)
 		}
 	}
 	for i, wantClosed := range []bool{false, true, false} {

@@ -32,7 +32,7 @@ func TestDeadAddress(t *testing.T) {
 			t.Fatalf("%q, %v", got, err)
 		}
 	}
-	if n := dead.conns.Load(); n < 1 || n > int64(silence/redialEvery)+2 { // the overlapping attempts of one round
+	if n := dead.conns.Load(); n < 1 || n > int64(maxSilence/redialEvery)+2 { // the overlapping attempts of one round
 		t.Errorf("the dead address was tried %d times", n)
 	}
 	if c := l.Contacts()[0]; c.Err != "" {
@@ -44,7 +44,7 @@ func TestDeadAddress(t *testing.T) {
 func TestProblemsTogether(t *testing.T) {
 	t.Parallel()
 	rejected := errors.New("refused")
-	if got := all([]string{"a", "b", "c"}, []error{rejected, errors.New("no route"), rejected}).Error(); got != "a, c: refused; b: no route" {
+	if got := joinErrors([]string{"a", "b", "c"}, []error{rejected, errors.New("no route"), rejected}).Error(); got != "a, c: refused; b: no route" {
 		t.Error(got)
 	}
 }
@@ -130,7 +130,7 @@ func TestLateNode(t *testing.T) {
 	})
 	l := open(t, Config{Region: "eu", Peers: map[string][]string{"us": {urlOf(hangs), urlOf(node(t, "us", nil))}}})
 	poll.Until(t, "a node has greeted", func() error { return poll.Above(l.Contacts()[0].RoundTrip, 0) }) // otherwise the message may start too late
-	ctx, cancel := context.WithTimeout(t.Context(), 2*late)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*slowAfter)
 	defer cancel()
 	if _, err := l.Send(ctx, "us", []byte("m")); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("%v", err)
