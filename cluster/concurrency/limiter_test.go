@@ -38,8 +38,8 @@ func (l *memoryLog) setDown(down bool) {
 	l.down = down
 }
 
-// open starts a limiter with the given limits on API d.
-func open(t testing.TB, limits ...quota.Limit) (*Runner, *memoryLog) {
+// openLimiter starts a limiter with the given limits on API d.
+func openLimiter(t testing.TB, limits ...quota.Limit) (*Runner, *memoryLog) {
 	l := &memoryLog{state: slots.NewState()}
 	for i := range limits {
 		limits[i].InFlight = true
@@ -66,7 +66,7 @@ func enter(t *testing.T, r *Runner, request slots.Request) slots.Verdict {
 func TestEnter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r, _ := open(t, quota.Limit{Max: 2, Wait: 1000})
+		r, _ := openLimiter(t, quota.Limit{Max: 2, Wait: 1000})
 		a, b := enter(t, r, slots.Request{}), enter(t, r, slots.Request{})
 		if !a.Admitted || !b.Admitted {
 			t.Fatalf("%+v and %+v, two may run", a, b)
@@ -114,7 +114,7 @@ func TestSlowCommitIsNotAnOutage(t *testing.T) {
 	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r, log := open(t, tc.limit)
+				r, log := openLimiter(t, tc.limit)
 				enter(t, r, slots.Request{})
 				time.Sleep(3 * idleTicks * tick) // the node releases its spare slots
 
@@ -137,7 +137,7 @@ func TestSlowCommitIsNotAnOutage(t *testing.T) {
 func TestEvictionDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r, log := open(t, quota.Limit{Max: 1, Wait: 60_000})
+		r, log := openLimiter(t, quota.Limit{Max: 1, Wait: 60_000})
 		log.setDown(true)
 		defer log.setDown(false)
 
@@ -156,7 +156,7 @@ func TestEvictionDuringAnOutage(t *testing.T) {
 func TestLevels(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r, _ := open(t, quota.Limit{Max: 1}, quota.Limit{Max: 9, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "1", Max: 1}}}, quota.Limit{Max: 1, Endpoint: "GET /", Shadow: true})
+		r, _ := openLimiter(t, quota.Limit{Max: 1}, quota.Limit{Max: 9, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "1", Max: 1}}}, quota.Limit{Max: 1, Endpoint: "GET /", Shadow: true})
 		a := enter(t, r, slots.Request{Caller: caller("a")})
 		for range 20 { // more requests than a has slots
 			if b := enter(t, r, slots.Request{Caller: caller("a")}); b.Admitted || b.Rejected.By != quota.ByAll {
@@ -172,10 +172,10 @@ func TestLevels(t *testing.T) {
 	})
 }
 
-// member is a caller with the plan "team".
-type member struct{ caller }
+// productCaller is a caller with the plan "team".
+type productCaller struct{ caller }
 
-func (member) CallerPlan(string) string { return "team" }
+func (productCaller) CallerPlan(string) string { return "team" }
 
 // TestRaisedPlan checks that waiting requests get the new slots when a limit is raised, even if only for their
 // plan, and that the slot list shows the new limit.
@@ -185,11 +185,11 @@ func TestRaisedPlan(t *testing.T) {
 		withPlan := func(most, team uint64) quota.Limit {
 			return quota.Limit{InFlight: true, Max: most, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "team", Max: team}}, Wait: 60_000}
 		}
-		r, l := open(t, withPlan(9, 1))
+		r, l := openLimiter(t, withPlan(9, 1))
 		var all sync.WaitGroup
 		for range 3 {
 			all.Go(func() {
-				request := slots.Request{API: "d", Caller: member{"a"}}
+				request := slots.Request{API: "d", Caller: productCaller{"a"}}
 				if v, err := r.Enter(&request); err != nil || !v.Admitted || v.Waited > 10*time.Second {
 					t.Errorf("%+v, %v", v, err)
 				}
@@ -217,7 +217,7 @@ func TestSilence(t *testing.T) {
 	t.Parallel()
 	for _, uncounted := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			r, l := open(t, quota.Limit{Max: 2, Uncounted: uncounted})
+			r, l := openLimiter(t, quota.Limit{Max: 2, Uncounted: uncounted})
 			ended := make(chan time.Time, 1)
 			a := enter(t, r, slots.Request{End: func() { ended <- time.Now() }})
 			time.Sleep(time.Minute)
@@ -277,7 +277,7 @@ func TestNewsFromBefore(t *testing.T) {
 		d.releaseIdle()
 	}
 	if len(d.counters) != 0 {
-		t.Fatalf("the desk still knows %+v", d.counters)
+		t.Fatalf("the limiter still knows %+v", d.counters)
 	}
 	_, _, w = d.tryAcquire(request, r)
 	d.learn(news(asks, 2, 1))
@@ -292,7 +292,7 @@ func TestNewsFromBefore(t *testing.T) {
 
 // BenchmarkEnter measures a request under a large limit.
 func BenchmarkEnter(b *testing.B) {
-	r, _ := open(b, quota.Limit{Max: 10_000})
+	r, _ := openLimiter(b, quota.Limit{Max: 10_000})
 	end := func() {}
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {

@@ -13,30 +13,30 @@ const simDefault = 500
 
 // missingRules are the safeguards whose removal the simulation must detect.
 var missingRules = map[string]mutate.Change{
-	"a partitioned node ends its requests":                 lacks("batches.go", "if l.leaseExpiry > 0 && !l.isValid() {", "if false {"),
-	"old frames give no places":                            lacks("batches.go", "info.Seq < c.seq || info.Step", "info.Step"),
-	"a new process takes over no places":                   lacks("batches.go", "info.Incarnation != l.process.Incarnation || ", ""),
-	"the newest change counts":                             lacks("batches.go", " || info.Step < c.step", ""),
-	"a place that goes back is not used":                   lacks("batches.go", " c.held,", " c.running,"),
-	"a call returns a lost place to nobody":                lacks("limiter.go", "if s.generation == l.generation {", "if true {"),
-	"a process that was heard keeps its places":            lacks("../../store/slots/state.go", " || ses.seq != p.Seq {", " {"),
-	"a new process has none of the places before":          lacks("../../store/slots/state.go", "\t\ts.free(f.Node)\n\tcase", "\tcase"),
-	"a process that stands still gets no more places":      lacks("../../store/slots/state.go", "<= silent", "<= 1000*silent"),
-	"an answer must be newer than the question":            lacks("../../store/slots/state.go", "if item.Step >= own.asked {", "if true {"),
-	"the first call gets the first place":                  lacks("../../store/slots/state.go", " || sh.turn() < first.turn())", ")"),
-	"a forgotten counter takes no older news":              lacks("limiter.go", ", seq: l.responded}", "}"),
-	"a free place goes to another node if its call waited": lacks("limiter.go", "return s.othersWaiting && s.othersSince <= since+s.slack()", "return false"),
-	"the leader waits until a lost node has ended calls":   lacks("detector.go", "now-h.at >= Silence", "now-h.at >= Silence/2"),
-	"a new frame shows that a node lives":                  lacks("detector.go", "if !ok || h.process != p {", "if !ok {"),
-	"a process that stands still keeps its places":         lacks("detector.go", "r != Paused && ", ""),
-	"a process that has ended has no places":               lacks("detector.go", "r == Ended, ", ""),
-	"a node has at most one unconfirmed grant":             lacks("../../store/slots/state.go", "first == nil || first.unconfirmed", "first == nil"),
-	"a paused node loses its turn":                         lacks("../../store/slots/state.go", " && !overdue", " && (overdue || true)"),
-	"a node reports while slots are set aside":             lacks("batches.go", "if info.SetAside {", "if false {"),
-	"a refused connection alone proves nothing":            lacks("detector.go", "w.closed && refused", "refused"),
-	"an eviction is not an outage":                         lacks("limiter.go", "l.cfg.Now()-w.since < l.cfg.Wait", "false"),
-	"a reset connection proves nothing":                    lacks("detector.go", "w.closed = byPeer", "w.closed = true"),
-	"the end of one process says nothing about the next":   lacks("detector.go", "incarnation == w.ended", "w.ended > 0"),
+	"a partitioned node ends its requests":                 sourceChange("batches.go", "if l.leaseExpiry > 0 && !l.isValid() {", "if false {"),
+	"old frames give no places":                            sourceChange("batches.go", "info.Seq < c.seq || info.Step", "info.Step"),
+	"a new process takes over no places":                   sourceChange("batches.go", "info.Incarnation != l.process.Incarnation || ", ""),
+	"the newest change counts":                             sourceChange("batches.go", " || info.Step < c.step", ""),
+	"a place that goes back is not used":                   sourceChange("batches.go", " c.held,", " c.running,"),
+	"a call returns a lost place to nobody":                sourceChange("limiter.go", "if s.generation == l.generation {", "if true {"),
+	"a process that was heard keeps its places":            sourceChange("../../store/slots/state.go", " || ses.seq != p.Seq {", " {"),
+	"a new process has none of the places before":          sourceChange("../../store/slots/state.go", "\t\ts.free(f.Node)\n\tcase", "\tcase"),
+	"a process that stands still gets no more places":      sourceChange("../../store/slots/state.go", "<= silent", "<= 1000*silent"),
+	"an answer must be newer than the question":            sourceChange("../../store/slots/state.go", "if item.Step >= own.asked {", "if true {"),
+	"the first call gets the first place":                  sourceChange("../../store/slots/state.go", " || sh.turn() < first.turn())", ")"),
+	"a forgotten counter takes no older news":              sourceChange("limiter.go", ", seq: l.responded}", "}"),
+	"a free place goes to another node if its call waited": sourceChange("limiter.go", "return s.othersWaiting && s.othersSince <= since+s.slack()", "return false"),
+	"the leader waits until a lost node has ended calls":   sourceChange("detector.go", "now-h.at >= Silence", "now-h.at >= Silence/2"),
+	"a new frame shows that a node lives":                  sourceChange("detector.go", "if !ok || h.process != p {", "if !ok {"),
+	"a process that stands still keeps its places":         sourceChange("detector.go", "r != Paused && ", ""),
+	"a process that has ended has no places":               sourceChange("detector.go", "r == Ended, ", ""),
+	"a node has at most one unconfirmed grant":             sourceChange("../../store/slots/state.go", "first == nil || first.unconfirmed", "first == nil"),
+	"a paused node loses its turn":                         sourceChange("../../store/slots/state.go", " && !overdue", " && (overdue || true)"),
+	"a node reports while slots are set aside":             sourceChange("batches.go", "if info.SetAside {", "if false {"),
+	"a refused connection alone proves nothing":            sourceChange("detector.go", "w.closed && refused", "refused"),
+	"an eviction is not an outage":                         sourceChange("limiter.go", "l.cfg.Now()-w.since < l.cfg.Wait", "false"),
+	"a reset connection proves nothing":                    sourceChange("detector.go", "w.closed = byPeer", "w.closed = true"),
+	"the end of one process says nothing about the next":   sourceChange("detector.go", "incarnation == w.ended", "w.ended > 0"),
 }
 
 // showsAt gives the starting seed for mutations that few schedules detect. If the simulation changes, the
@@ -54,7 +54,7 @@ var showsAt = map[string]uint64{
 	"a forgotten counter takes no older news":            18_783,
 }
 
-func lacks(file, is, becomes string) mutate.Change {
+func sourceChange(file, is, becomes string) mutate.Change {
 	return mutate.Change{File: file, Is: is, Becomes: becomes}
 }
 

@@ -69,11 +69,11 @@ type world struct {
 	rand            *rand.Rand
 	now             time.Duration
 	nodes           []*simNode
-	log             []logged
+	log             []logEntry
 	leader          *simNode // nil during an election
-	elects          time.Duration
+	electionAt      time.Duration
 	failureDetector *FailureDetector
-	judge           map[quota.ID]*judged
+	loads           map[quota.ID]*backendLoad
 	max             uint64
 	// changed is when the limit was lowered, and before is its previous value.
 	changed time.Duration
@@ -81,13 +81,13 @@ type world struct {
 	// longest is the maximum duration of a request.
 	longest time.Duration
 	callers int
-	// only restricts faults to one kind, or is -1 to allow all.
-	only int
-	// calm is when the last fault ended.
-	calm   time.Duration
-	faults bool
-	late   bool          // some messages are delayed
-	led    time.Duration // when the current leader took over
+	// faultKind restricts faults to one kind, or is -1 to allow all.
+	faultKind int
+	// lastFaultEnd is when the last fault ended.
+	lastFaultEnd time.Duration
+	faults       bool
+	late         bool          // some messages are delayed
+	leaderSince  time.Duration // when the current leader took over
 	// upgradeAt is when the cluster reaches feature level 7.
 	upgradeAt time.Duration
 	upgraded  bool
@@ -103,15 +103,15 @@ type world struct {
 	tally
 }
 
-// logged is an entry of the log.
-type logged struct {
+// logEntry is an entry of the log.
+type logEntry struct {
 	at    int64
 	rules bool // the entry changes the limits
 	apply func(*slots.State) slots.Result
 }
 
-// judged is the backends' view of a counter: the number of in-flight requests.
-type judged struct {
+// backendLoad is the backends' view of a counter: the number of in-flight requests.
+type backendLoad struct {
 	open int
 	// taken also counts the requests that hold this slot while waiting for one under another limit. low is when
 	// such a slot was last freed.
@@ -130,15 +130,15 @@ type simNode struct {
 	lag         time.Duration // of the replica
 	rate        float64
 	// down, stopped and cut are the times until which the process is dead, paused or partitioned.
-	down, stopped, cut time.Duration
-	batch              *slots.Batch
-	resend             time.Duration
-	mail               []mail
-	requests           []*simRequest
-	looked             time.Duration
-	// stands is when the process was paused and fell silent, and kept is what it held a few seconds later.
-	stands time.Duration
-	kept   map[quota.ID]uint32
+	down, stopped, partitioned time.Duration
+	batch                      *slots.Batch
+	resend                     time.Duration
+	inbox                      []message
+	requests                   []*simRequest
+	lastTick                   time.Duration
+	// pausedAt is when the process was paused and fell silent, and kept is what it held a few seconds later.
+	pausedAt time.Duration
+	kept     map[quota.ID]uint32
 	// ended is when the process last crashed.
 	ended time.Duration
 	// lastReport is the node's latest batch in the log, and allowed is how many slots it may hold until the
@@ -148,8 +148,8 @@ type simNode struct {
 	links      map[*simNode]*simLink
 }
 
-// mail is a message in transit to a node.
-type mail struct {
+// message is a message in transit to a node.
+type message struct {
 	at   time.Duration
 	read func()
 }
@@ -169,12 +169,12 @@ type simRequest struct {
 
 func newWorld(seed uint64) *world {
 	r := rand.New(rand.NewPCG(seed, 42))
-	w := &world{rand: r, judge: map[quota.ID]*judged{}, max: uint64(1 + r.IntN(12)), faults: r.IntN(4) > 0, late: r.IntN(2) == 0, callers: 3}
+	w := &world{rand: r, loads: map[quota.ID]*backendLoad{}, max: uint64(1 + r.IntN(12)), faults: r.IntN(4) > 0, late: r.IntN(2) == 0, callers: 3}
 	if r.IntN(4) == 0 {
 		w.callers = 50
 	}
-	w.only = r.IntN(8) - 4
-	w.only = max(w.only, -1)
+	w.faultKind = r.IntN(8) - 4
+	w.faultKind = max(w.faultKind, -1)
 	w.longest = []time.Duration{900 * ms, 900 * ms, 4 * time.Second, 25 * time.Second}[r.IntN(4)]
 	if r.IntN(8) == 0 {
 		w.max = 200 // nodes have leases
@@ -187,7 +187,7 @@ func newWorld(seed uint64) *world {
 	w.refuses, w.bursts = seed%3 == 0, seed%16 == 2
 	w.evicts = seed%10 == 7
 	if w.bursts { // pauses are the only faults
-		w.faults, w.late, w.only, w.longest = true, false, 1, 900*ms
+		w.faults, w.late, w.faultKind, w.longest = true, false, 1, 900*ms
 	}
 	w.upgradeAt = ms
 	if seed%9 < 3 { // a third of the schedules run mostly at level 6
@@ -213,7 +213,7 @@ func (w *world) deploy(most uint64) {
 }
 
 func (w *world) append(apply func(*slots.State) slots.Result) {
-	w.log = append(w.log, logged{int64(w.now / ms), false, apply})
+	w.log = append(w.log, logEntry{int64(w.now / ms), false, apply})
 	w.Entries++
 }
 
@@ -221,27 +221,27 @@ func (w *world) elect() {
 	w.leader, w.failureDetector = nil, nil
 	for _, i := range w.rand.Perm(len(w.nodes)) {
 		if n := w.nodes[i]; n.reachable() {
-			w.leader, w.failureDetector, w.led = n, NewFailureDetector(), w.now
+			w.leader, w.failureDetector, w.leaderSince = n, NewFailureDetector(), w.now
 			return
 		}
 	}
 }
 
-func (n *simNode) runs() bool      { return n.w.now >= n.down && n.w.now >= n.stopped }
-func (n *simNode) reachable() bool { return n.runs() && n.w.now >= n.cut }
+func (n *simNode) isRunning() bool { return n.w.now >= n.down && n.w.now >= n.stopped }
+func (n *simNode) reachable() bool { return n.isRunning() && n.w.now >= n.partitioned }
 
 // start starts a process. Its connections to the backends are new.
 func (n *simNode) start() {
 	n.incarnation++
 	n.limiter = newLimiter(Config{Node: n.id, Wait: 200 * ms, Now: n.clock, Ended: func() { n.w.Lost++ }})
 	n.limiter.Resume(n.incarnation)
-	n.batch, n.mail, n.requests, n.links = nil, nil, nil, map[*simNode]*simLink{}
-	n.tell()
+	n.batch, n.inbox, n.requests, n.links = nil, nil, nil, map[*simNode]*simLink{}
+	n.notifyLimiter()
 }
 
 func (n *simNode) clock() time.Duration { return time.Duration(float64(n.w.now)*n.rate) + time.Hour }
 
-func (n *simNode) tell() {
+func (n *simNode) notifyLimiter() {
 	all := map[string][]slots.Rule{"d": nil}
 	for _, d := range n.state.Owners() {
 		all[d] = n.state.Rules(d)
@@ -257,15 +257,15 @@ func (w *world) run() {
 		if w.now == w.upgradeAt {
 			w.upgrade()
 		}
-		w.fault()
+		w.injectFault()
 		w.lead()
 		for _, n := range w.nodes {
-			if n.runs() {
+			if n.isRunning() {
 				n.step()
 			}
 		}
 		if w.now%(100*ms) == 0 {
-			w.stuck()
+			w.checkNotStuck()
 			w.checkGrants()
 		}
 	}
@@ -274,15 +274,15 @@ func (w *world) run() {
 	}
 }
 
-// stuck checks that no request waits while slots are free.
-func (w *world) stuck() {
-	if w.now < w.calm+15*time.Second || w.now < w.changed+12*time.Second {
+// checkNotStuck checks that no request waits while slots are free.
+func (w *world) checkNotStuck() {
+	if w.now < w.lastFaultEnd+15*time.Second || w.now < w.changed+12*time.Second {
 		return
 	}
 	for _, n := range w.nodes {
 		for _, c := range n.requests {
 			if wait := c.entry.waiter; wait != nil && wait.state == queued && n.clock()-wait.since > 500*ms {
-				if j := w.of(wait.counter.id); j.taken < int(w.max) && w.now-j.low > 300*ms {
+				if j := w.loadOf(wait.counter.id); j.taken < int(w.max) && w.now-j.low > 300*ms {
 					w.fail("a request waits for %v with %d of %d slots taken", n.clock()-wait.since, j.taken, w.max)
 				}
 			}
@@ -290,8 +290,8 @@ func (w *world) stuck() {
 	}
 }
 
-// fault injects faults during the first half of a schedule.
-func (w *world) fault() {
+// injectFault injects faults during the first half of a schedule.
+func (w *world) injectFault() {
 	if w.rand.IntN(4000) == 0 && w.max < 200 {
 		w.before = max(w.max, w.before)
 		w.max = uint64(1 + w.rand.IntN(12))
@@ -299,34 +299,34 @@ func (w *world) fault() {
 		w.deploy(w.max)
 	}
 	seldom := 1500
-	if w.only >= 0 {
+	if w.faultKind >= 0 {
 		seldom = 700
 	}
 	if !w.faults || w.now > simLength/2 || w.rand.IntN(seldom) > 0 {
 		return
 	}
 	n := w.nodes[w.rand.IntN(len(w.nodes))]
-	if w.now < max(n.cut, n.stopped) { // nothing can protect against a process that is both paused and partitioned
+	if w.now < max(n.partitioned, n.stopped) { // nothing can protect against a process that is both paused and partitioned
 		return
 	}
 	long := time.Duration(w.rand.IntN(15000)) * ms
-	kind := w.only
+	kind := w.faultKind
 	if kind < 0 {
 		kind = w.rand.IntN(4)
 	}
 	switch kind {
 	case 0:
-		if w.only == 0 { // close to the cluster's timeout
+		if w.faultKind == 0 { // close to the cluster's timeout
 			long = Silence - 2*time.Second + long/4
 		}
-		n.cut = w.now + long
+		n.partitioned = w.now + long
 		w.Cut++
 	case 1:
-		n.stopped, n.stands, n.kept = w.now+long, w.now, map[quota.ID]uint32{}
+		n.stopped, n.pausedAt, n.kept = w.now+long, w.now, map[quota.ID]uint32{}
 		w.Stopped++
 	case 2: // the process exits, which closes its backend connections
 		for _, c := range n.requests {
-			w.closed(c)
+			w.recordFinished(c)
 		}
 		n.requests = nil
 		n.down = w.now + long/4
@@ -338,7 +338,7 @@ func (w *world) fault() {
 	case 3:
 		w.leader = nil
 	}
-	w.calm = max(w.calm, w.now+long)
+	w.lastFaultEnd = max(w.lastFaultEnd, w.now+long)
 }
 
 // lead elects a leader and makes it look for lost processes.
@@ -347,11 +347,11 @@ func (w *world) lead() {
 		w.leader = nil
 	}
 	if w.leader == nil {
-		if w.elects == 0 {
-			w.elects = w.now + time.Duration(300+w.rand.IntN(1500))*ms
+		if w.electionAt == 0 {
+			w.electionAt = w.now + time.Duration(300+w.rand.IntN(1500))*ms
 		}
-		if w.now >= w.elects {
-			w.elects = 0
+		if w.now >= w.electionAt {
+			w.electionAt = 0
 			w.elect()
 		}
 		return
@@ -363,9 +363,9 @@ func (w *world) lead() {
 	if l.applied < len(w.log) { // it has just become leader
 		return
 	}
-	w.standing(l.state)
+	w.checkPausedProcess(l.state)
 	for _, p := range w.failureDetector.Lost(l.clock(), l.state.Holders(), w.reach) {
-		free := mail{w.now + w.delay(), func() {
+		free := message{w.now + w.delay(), func() {
 			if l == w.leader {
 				w.append(func(s *slots.State) slots.Result {
 					s.Free(p)
@@ -373,25 +373,25 @@ func (w *world) lead() {
 				})
 			}
 		}}
-		l.mail = append(l.mail, free)
+		l.inbox = append(l.inbox, free)
 		if w.late { // and once more, when the node may have come back
 			free.at += time.Duration(w.rand.IntN(8000)) * ms
-			l.mail = append(l.mail, free)
+			l.inbox = append(l.inbox, free)
 		}
 	}
-	w.ended(l.state)
+	w.checkEndedProcesses(l.state)
 }
 
-// ended checks that a process that has ended keeps its slots for no longer than 3 s, unless messages are delayed.
-// If the leader was not connected to it at the time, the process counts as partitioned and Silence is added.
-func (w *world) ended(s *slots.State) {
+// checkEndedProcesses checks that a process that has ended keeps its slots for no longer than 3 s, unless messages are
+// delayed. If the leader was not connected to it at the time, the process counts as partitioned and Silence is added.
+func (w *world) checkEndedProcesses(s *slots.State) {
 	for _, p := range s.Holders() {
 		n := w.node(p.Node)
 		limit := 3 * time.Second
 		if link := w.leader.links[n]; link == nil || link.sawExit != p.Incarnation {
 			limit += Silence
 		}
-		if p.Incarnation == n.incarnation && w.now < n.down && w.now >= n.cut && w.now > max(n.ended, w.led)+limit && !w.late {
+		if p.Incarnation == n.incarnation && w.now < n.down && w.now >= n.partitioned && w.now > max(n.ended, w.leaderSince)+limit && !w.late {
 			w.fail("%s has ended %v ago, and has slots", n.id, w.now-n.ended)
 		}
 	}
@@ -401,16 +401,16 @@ func (w *world) node(id string) *simNode {
 	return w.nodes[slices.IndexFunc(w.nodes, func(n *simNode) bool { return n.id == id })]
 }
 
-// standing checks that a paused process gets no more slots.
-func (w *world) standing(s *slots.State) {
+// checkPausedProcess checks that a paused process gets no more slots.
+func (w *world) checkPausedProcess(s *slots.State) {
 	for _, n := range w.nodes {
-		if w.now >= n.stopped || w.now < n.stands+5*time.Second {
+		if w.now >= n.stopped || w.now < n.pausedAt+5*time.Second {
 			continue
 		}
-		for id := range w.judge {
+		for id := range w.loads {
 			held := s.Info(n.id, id).Held
 			if kept, ok := n.kept[id]; ok && held > kept {
-				w.fail("%s has been paused for %v and gets more slots", n.id, w.now-n.stands)
+				w.fail("%s has been paused for %v and gets more slots", n.id, w.now-n.pausedAt)
 			}
 			n.kept[id] = held
 		}
@@ -424,7 +424,7 @@ func (w *world) reach(id string) Reach {
 		return Responsive
 	case w.leader.links[n] != nil && w.leader.links[n].Ended(w.leader.state.Incarnation(id)):
 		return Ended
-	case w.now < n.cut, w.now < n.down:
+	case w.now < n.partitioned, w.now < n.down:
 		return Unreachable
 	case w.now < n.stopped:
 		return Paused
@@ -439,34 +439,34 @@ func (n *simNode) step() {
 		n.down = 0
 		n.start()
 	}
-	if w.now >= n.cut {
+	if w.now >= n.partitioned {
 		n.replicate()
 	}
 	if w.now%(100*ms) == 0 {
 		n.watch()
 	}
-	all := n.mail
-	n.mail = nil
+	all := n.inbox
+	n.inbox = nil
 	for _, m := range all {
 		if w.now >= m.at {
 			m.read()
 		} else {
-			n.mail = append(n.mail, m)
+			n.inbox = append(n.inbox, m)
 		}
 	}
-	if w.now-n.looked >= tick {
-		n.looked = w.now
+	if w.now-n.lastTick >= tick {
+		n.lastTick = w.now
 		n.limiter.releaseIdle()
 	}
 	n.send()
 	for _, c := range n.requests {
-		n.goOn(c)
+		n.advance(c)
 	}
 	n.requests = slices.DeleteFunc(n.requests, func(c *simRequest) bool { return c.until == 0 })
 	if rules := n.limiter.rulesFor(&slots.Request{API: "d"}, nil); len(rules) > 0 && w.arrives() && w.now < simLength-7*time.Second {
 		who := caller(fmt.Sprint(w.rand.IntN(w.callers)))
 		c := &simRequest{who: who, wait: time.Duration(rules[0].Wait) * ms, began: w.now}
-		c.entry = n.limiter.newEntry(&slots.Request{API: "d", Caller: who, End: func() { w.closed(c); c.ended = true }}, rules)
+		c.entry = n.limiter.newEntry(&slots.Request{API: "d", Caller: who, End: func() { w.recordFinished(c); c.ended = true }}, rules)
 		c.until = w.now + max(c.wait, 200*ms)
 		n.requests = append(n.requests, c)
 		n.enter(c)
@@ -480,7 +480,7 @@ func (n *simNode) enter(c *simRequest) {
 	if waiting || len(c.entry.rules)+1 < before { // the slot belongs to a different limit than the one it waited for
 		c.asked = n.w.now
 	}
-	n.w.take(c, c.entry.pass.slots)
+	n.w.recordSlots(c, c.entry.pass.slots)
 	if !waiting {
 		n.decided(c)
 	} else if n.w.evicts && c.began%(4*ms) == 0 {
@@ -509,7 +509,7 @@ func (n *simNode) apply() slots.Result {
 	n.state.Advance(e.at)
 	res := e.apply(n.state)
 	if e.rules {
-		n.tell()
+		n.notifyLimiter()
 	}
 	n.limiter.SlotsChanged(n.state.TakeChanges(), n.state.Info)
 	return res
@@ -536,10 +536,10 @@ func (n *simNode) send() {
 	}
 	there := w.now + w.delay()
 	l := w.leader
-	if l == nil || w.now < n.cut {
+	if l == nil || w.now < n.partitioned {
 		return
 	}
-	l.mail = append(l.mail, mail{there, func() {
+	l.inbox = append(l.inbox, message{there, func() {
 		if l != w.leader || !l.reachable() { // the leader cannot commit
 			return
 		}
@@ -547,13 +547,13 @@ func (n *simNode) send() {
 			l.apply()
 		}
 		w.append(func(s *slots.State) slots.Result { return s.Apply(f) })
-		n.stands, n.kept = w.now, map[quota.ID]uint32{} // the cluster has heard from it, perhaps late
+		n.pausedAt, n.kept = w.now, map[quota.ID]uint32{} // the cluster has heard from it, perhaps late
 		res := l.apply()
 		n.reported(f, res)
 		back := w.now + w.delay()
 		of := n.incarnation
-		n.mail = append(n.mail, mail{back, func() {
-			if n.batch != nil && n.batch.Process == f.Process && n.incarnation == of && w.now >= n.cut {
+		n.inbox = append(n.inbox, message{back, func() {
+			if n.batch != nil && n.batch.Process == f.Process && n.incarnation == of && w.now >= n.partitioned {
 				n.limiter.applyResult(n.batch, res)
 				n.batch = nil
 			}
@@ -566,19 +566,19 @@ func (w *world) delay() time.Duration {
 	d := time.Duration(w.rand.IntN(3)) * ms
 	if w.faults && w.late && w.now < simLength/2 && w.rand.IntN(20) == 0 {
 		d += time.Duration(w.rand.IntN(12000)) * ms
-		w.calm = max(w.calm, w.now+d)
+		w.lastFaultEnd = max(w.lastFaultEnd, w.now+d)
 	}
 	return d
 }
 
 // advance advances a request.
-func (n *simNode) goOn(c *simRequest) {
+func (n *simNode) advance(c *simRequest) {
 	w := n.w
 	switch {
 	case c.until == 0:
 	case c.running && (c.ended || w.now >= c.until): // the response has ended, or the connection is closed
 		if !c.ended {
-			w.closed(c)
+			w.recordFinished(c)
 		}
 		c.until = 0
 		c.entry.pass.Leave()
@@ -597,12 +597,12 @@ func (n *simNode) decided(c *simRequest) {
 	switch {
 	case c.entry.err != nil:
 		w.Undecided++
-		if w.now > w.calm+15*time.Second && w.now > 3*time.Second {
-			w.fail("%s cannot decide, %v after the last fault", n.id, w.now-w.calm)
+		if w.now > w.lastFaultEnd+15*time.Second && w.now > 3*time.Second {
+			w.fail("%s cannot decide, %v after the last fault", n.id, w.now-w.lastFaultEnd)
 		}
 	case !c.entry.verdict.Admitted:
 		w.Refused++
-		w.rejected(c)
+		w.checkRejection(c)
 	default:
 		w.Ran++
 		c.running = true
@@ -610,7 +610,7 @@ func (n *simNode) decided(c *simRequest) {
 		if w.bursts {
 			c.until = c.until.Truncate(time.Second) + time.Second + 200*ms
 		}
-		w.opened(c)
+		w.recordStarted(c)
 	}
 }
 
@@ -620,25 +620,25 @@ func (w *world) fail(format string, args ...any) {
 	}
 }
 
-func (w *world) of(id quota.ID) *judged {
-	if w.judge[id] == nil {
-		w.judge[id] = &judged{}
+func (w *world) loadOf(id quota.ID) *backendLoad {
+	if w.loads[id] == nil {
+		w.loads[id] = &backendLoad{}
 	}
-	return w.judge[id]
+	return w.loads[id]
 }
 
-// opened checks the main guarantee: in-flight requests never outnumber slots.
-func (w *world) opened(c *simRequest) {
+// recordStarted checks the main guarantee: in-flight requests never outnumber slots.
+func (w *world) recordStarted(c *simRequest) {
 	most := w.max
 	if w.now-w.changed < 12*time.Second { // partitioned nodes do not know yet
 		most = max(most, w.before)
 	} else {
 		w.before = 0
 	}
-	w.turn(c)
+	w.checkFairness(c)
 	for _, s := range c.entry.pass.slots {
 		c.slots = append(c.slots, s.counter.id)
-		j := w.of(s.counter.id)
+		j := w.loadOf(s.counter.id)
 		j.open++
 		if j.open > int(most) {
 			w.fail("%d open requests, at most %d may run", j.open, most)
@@ -646,9 +646,9 @@ func (w *world) opened(c *simRequest) {
 	}
 }
 
-// turn checks that a slot went to the node whose request has waited longest.
-func (w *world) turn(c *simRequest) {
-	if w.now < w.calm+15*time.Second || w.now < w.changed+time.Second || w.max > 12 {
+// checkFairness checks that a slot went to the node whose request has waited longest.
+func (w *world) checkFairness(c *simRequest) {
+	if w.now < w.lastFaultEnd+15*time.Second || w.now < w.changed+time.Second || w.max > 12 {
 		return
 	}
 	last := c.entry.pass.slots[len(c.entry.pass.slots)-1].counter.id
@@ -663,18 +663,18 @@ func (w *world) turn(c *simRequest) {
 	}
 }
 
-func (w *world) closed(c *simRequest) {
+func (w *world) recordFinished(c *simRequest) {
 	for _, id := range c.slots {
-		w.of(id).open--
+		w.loadOf(id).open--
 	}
 	c.slots = nil
-	w.take(c, nil)
+	w.recordSlots(c, nil)
 }
 
-// take records which slots a request now holds.
-func (w *world) take(c *simRequest, seats []slot) {
+// recordSlots records which slots a request now holds.
+func (w *world) recordSlots(c *simRequest, seats []slot) {
 	for i, id := range c.taken {
-		j := w.of(id)
+		j := w.loadOf(id)
 		j.taken--
 		if i >= len(seats) {
 			j.low = w.now
@@ -683,15 +683,15 @@ func (w *world) take(c *simRequest, seats []slot) {
 	c.taken = nil
 	for _, s := range seats {
 		c.taken = append(c.taken, s.counter.id)
-		w.of(s.counter.id).taken++
+		w.loadOf(s.counter.id).taken++
 	}
 }
 
-// rejected checks that requests are rejected only if all slots were taken. After a fault, a lost node may still
+// checkRejection checks that requests are rejected only if all slots were taken. After a fault, a lost node may still
 // hold slots.
-func (w *world) rejected(c *simRequest) {
+func (w *world) checkRejection(c *simRequest) {
 	id, _, _ := c.entry.rules[0].counter(&slots.Request{Caller: c.who})
-	j := w.of(id)
+	j := w.loadOf(id)
 
 	// Other requests may be ahead of this one without being counted in j.taken. Either a free slot is in transit to
 	// them, or the limiter has just handed them one and they have yet to wake up.
@@ -705,7 +705,7 @@ func (w *world) rejected(c *simRequest) {
 		}
 	}
 
-	if w.now > w.calm+15*time.Second && w.now-w.changed > 12*time.Second && j.taken+ahead < int(w.max) && j.low < c.began {
+	if w.now > w.lastFaultEnd+15*time.Second && w.now-w.changed > 12*time.Second && j.taken+ahead < int(w.max) && j.low < c.began {
 		w.fail("rejected with %d of %d slots taken since %v", j.taken, w.max, j.low)
 	}
 }
@@ -748,7 +748,7 @@ func (w *world) checkGrants() {
 			}
 		}
 		// After a fault, the node may need a retry to reach the leader.
-		if w.late || w.now < max(n.cut, n.stopped, n.down, w.led)+time.Second {
+		if w.late || w.now < max(n.partitioned, n.stopped, n.down, w.leaderSince)+time.Second {
 			continue
 		}
 		for id, c := range n.limiter.counters {
@@ -810,7 +810,7 @@ func (n *simNode) watch() {
 			l = &simLink{}
 			n.links[peer] = l
 		}
-		partitioned, down := w.now < max(n.cut, peer.cut), peer.down > 0
+		partitioned, down := w.now < max(n.partitioned, peer.partitioned), peer.down > 0
 		exiting := l.exiting
 		l.exiting = 0
 		switch {

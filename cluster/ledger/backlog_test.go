@@ -21,7 +21,7 @@ func (g *rig) stopAndSave() *Backlog {
 	return backlog
 }
 
-func (g *rig) submit(backlog *Backlog) {
+func (g *rig) submitBacklog(backlog *Backlog) {
 	g.t.Helper()
 	if err := backlog.Submit(g.t.Context(), g, func([]byte) error { return nil }); err != nil {
 		g.t.Fatal(err)
@@ -32,7 +32,7 @@ func (g *rig) submit(backlog *Backlog) {
 func (g *rig) outlastWindows() {
 	for range 20 {
 		g.now.mono += int64(time.Hour)
-		g.other("n2", quota.Batch{})
+		g.decideForNode("n2", quota.Batch{})
 	}
 }
 
@@ -52,7 +52,7 @@ func TestBacklogBillsWhatWasServed(t *testing.T) {
 		"a lease is being renewed": func(g *rig) (served int64) {
 			g.requestAs("busy")
 			g.requestAs("busy")
-			g.steps()
+			g.sendAllBatches()
 			for served = 2; len(g.marked)+len(g.deferred) == 0; served++ {
 				g.requestAs("busy")
 			}
@@ -60,14 +60,14 @@ func TestBacklogBillsWhatWasServed(t *testing.T) {
 			return served
 		},
 		"many requests ask for a bulk lease": func(g *rig) int64 {
-			g.strangers("late", 2*maxOthers)
+			g.requestAsNewCallers("late", 2*maxOthers)
 			return 0
 		},
 		"a bulk lease is being renewed": func(g *rig) int64 {
-			g.strangers("first", 100)
-			g.steps()
-			g.strangers("second", 50)
-			g.after(200 * time.Millisecond)
+			g.requestAsNewCallers("first", 100)
+			g.sendAllBatches()
+			g.requestAsNewCallers("second", 50)
+			g.advance(200 * time.Millisecond)
 			return 150
 		},
 	}
@@ -93,7 +93,7 @@ func TestBacklogBillsWhatWasServed(t *testing.T) {
 
 					backlog := g.stopAndSave()
 					pass(g)
-					g.submit(backlog)
+					g.submitBacklog(backlog)
 					g.outlastWindows()
 
 					var billed, lost int64
@@ -116,20 +116,20 @@ func TestBacklogAfterARefund(t *testing.T) {
 	g.version = quota.VersionLatest
 	g.state.Upgrade(g.version)
 	g.deploy(quota.Limit{Max: 50_000, ResetSeconds: 3600})
-	g.take(10_000) // a second refund would come out of these
+	g.takeOnOtherNode(10_000) // a second refund would come out of these
 
-	request := g.makes(&quota.Request{Units: 3850, Reserve: true})
-	g.steps()
-	are(t, "the request", []*caller{request}, logged)
+	request := g.startRequest(&quota.Request{Units: 3850, Reserve: true})
+	g.sendAllBatches()
+	wantOutcomes(t, "the request", []*testRequest{request}, admittedByLog)
 	request.verdict.Reservation.Settle(35)
 	backlog := g.stopAndSave()
 
 	g.now.mono += int64(time.Minute)
-	g.other("n2", quota.Batch{})
+	g.decideForNode("n2", quota.Batch{})
 	if len(g.state.RefundLosses("d", false)) == 0 {
 		t.Fatal("nothing was listed as lost")
 	}
-	g.submit(backlog)
+	g.submitBacklog(backlog)
 
 	if r := g.state.Readings("d", 0)[0]; r.Used != 10_035 || r.Lost+r.Reserved+r.Leased != 0 {
 		t.Errorf("got %+v, want 10035 units used and nothing open", r)
@@ -140,7 +140,7 @@ func TestBacklogNeedsItsSession(t *testing.T) {
 	t.Parallel()
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 	g.request("")
-	g.steps()
+	g.sendAllBatches()
 	backlog := g.stopAndSave()
 
 	if !backlog.Continues(g.state) {

@@ -33,8 +33,8 @@ func newBulkRig(t *testing.T, most uint64) *rig {
 	return g
 }
 
-// strangers makes one request each for n new callers, and returns how many of them needed the log.
-func (g *rig) strangers(prefix string, n int) (inLog int) {
+// requestAsNewCallers makes one request each for n new callers, and returns how many of them needed the log.
+func (g *rig) requestAsNewCallers(prefix string, n int) (inLog int) {
 	for i := range n {
 		if g.requestAs(fmt.Sprint(prefix, i)).request != nil {
 			inLog++
@@ -49,30 +49,30 @@ func TestBulkLeaseFollowsTraffic(t *testing.T) {
 	t.Parallel()
 	g := newBulkRig(t, 1000)
 	for second := range 3 {
-		g.strangers(fmt.Sprint("quiet", second, "-"), defaultBulkPolicy.requests-1)
-		g.steps()
-		g.after(time.Second)
+		g.requestAsNewCallers(fmt.Sprint("quiet", second, "-"), defaultBulkPolicy.requests-1)
+		g.sendAllBatches()
+		g.advance(time.Second)
 	}
 	for range 500 { // a busy caller gets an ordinary lease instead
 		g.requestAs("busy")
-		g.steps()
+		g.sendAllBatches()
 	}
 	if g.hasBulkLease() {
 		t.Fatal("the node has a bulk lease without much traffic from rare callers")
 	}
-	g.strangers("first", defaultBulkPolicy.requests)
-	g.steps()
-	if n := g.strangers("second", 50); n != 0 {
+	g.requestAsNewCallers("first", defaultBulkPolicy.requests)
+	g.sendAllBatches()
+	if n := g.requestAsNewCallers("second", 50); n != 0 {
 		t.Errorf("%d of 50 new callers needed the log under a bulk lease", n)
 	}
 	for range 30 {
-		g.after(100 * time.Millisecond)
-		g.steps()
+		g.advance(100 * time.Millisecond)
+		g.sendAllBatches()
 	}
 	if g.hasBulkLease() {
 		t.Error("the node has kept its bulk lease for three quiet seconds")
 	}
-	g.quiet("without a lease")
+	g.wantNoBatch("without a lease")
 }
 
 // TestBusyCallersGetNoBulkLease has callers whose other requests never reach the log, as if the leader had served them.
@@ -84,8 +84,8 @@ func TestBusyCallersGetNoBulkLease(t *testing.T) {
 		g.callers.get(quota.ID{Rule: rule.ID, Caller: quota.DigestOf(rule.Seed, fmt.Append(nil, "busy", i))})
 	}
 	g.callers.tick.Add(1)
-	g.strangers("busy", 2*defaultBulkPolicy.requests)
-	g.steps()
+	g.requestAsNewCallers("busy", 2*defaultBulkPolicy.requests)
+	g.sendAllBatches()
 	if g.hasBulkLease() {
 		t.Error("the node has a bulk lease for callers that send a request in every tick")
 	}
@@ -96,8 +96,8 @@ func TestBulkLeaseNeedsFeatureLevel(t *testing.T) {
 	g := newRig(t)
 	g.version, g.replica = quota.VersionCommonLeases, g
 	g.deploy(quota.Limit{Max: 1000, ResetSeconds: 3600, By: quota.ByIP, MaxCallers: quota.DefaultMaxCallers})
-	g.strangers("c", 3*defaultBulkPolicy.requests)
-	g.steps()
+	g.requestAsNewCallers("c", 3*defaultBulkPolicy.requests)
+	g.sendAllBatches()
 	if g.hasBulkLease() {
 		t.Error("the node has a bulk lease before feature level 7")
 	}
@@ -108,19 +108,19 @@ func TestBulkReportInParts(t *testing.T) {
 	t.Parallel()
 	g := newBulkRig(t, 1000)
 	for round := range 30 { // the budget grows with the traffic
-		g.strangers(fmt.Sprint("warm", round, "-"), 1000)
-		g.after(time.Millisecond)
-		g.steps()
+		g.requestAsNewCallers(fmt.Sprint("warm", round, "-"), 1000)
+		g.advance(time.Millisecond)
+		g.sendAllBatches()
 	}
-	g.after(200 * time.Millisecond)
-	g.steps()
+	g.advance(200 * time.Millisecond)
+	g.sendAllBatches()
 	const callers = 5000
-	if n := g.strangers("c", callers); n != 0 {
+	if n := g.requestAsNewCallers("c", callers); n != 0 {
 		t.Fatalf("%d callers needed the log", n)
 	}
 	g.beginClose()
 	parts, uses := 0, 0
-	for f := g.step(); f != nil; f = g.step() {
+	for f := g.sendBatch(); f != nil; f = g.sendBatch() {
 		parts, uses = parts+1, uses+len(f.Bulks[0].Uses)
 		if f.Bulks[0].Partial != g.hasBulkLease() {
 			t.Errorf("part %d: partial is %v, and the lease is held: %v", parts, f.Bulks[0].Partial, g.hasBulkLease())
@@ -162,7 +162,7 @@ func TestBulkLeaseUnderConcurrency(t *testing.T) {
 	}
 	stop := make(chan struct{})
 	go func() { // parked requests wait for the clock
-		for tick := time.Tick(time.Millisecond); ; g.after(time.Millisecond) {
+		for tick := time.Tick(time.Millisecond); ; g.advance(time.Millisecond) {
 			select {
 			case <-stop:
 				return
@@ -198,10 +198,10 @@ func newRateRig(t *testing.T) *rig {
 	g.version, g.replica, g.collector.leases.LongLeaseMillis = quota.VersionBudgets, g, 2000
 	g.deploy(quota.Limit{Max: 20, ResetSeconds: 1, By: quota.ByIP, MaxCallers: quota.DefaultMaxCallers})
 	g.Follow("n1")
-	g.after(10 * time.Second)
-	g.strangers("first", defaultBulkPolicy.requests)
-	g.steps()
-	if n := g.strangers("second", 50); n != 0 {
+	g.advance(10 * time.Second)
+	g.requestAsNewCallers("first", defaultBulkPolicy.requests)
+	g.sendAllBatches()
+	if n := g.requestAsNewCallers("second", 50); n != 0 {
 		t.Fatalf("%d of 50 new callers needed the log under a bulk lease", n)
 	}
 	return g
@@ -219,7 +219,7 @@ func TestBulkLeaseLeavesOnlyBusyCallersToTheLeader(t *testing.T) {
 		}
 		g.requestAs("ann")
 		g.requestAs("ann") // the lease covers only one unit between two reports
-		g.steps()
+		g.sendAllBatches()
 	}
 	if ann.lease.Load() == nil {
 		t.Error("the leader has not leased the counter of a busy caller")
@@ -233,9 +233,9 @@ func TestFullShareWaitsForReport(t *testing.T) {
 	causesBatch := func(who string) bool {
 		g.requestAs(who)
 		second := g.requestAs(who)
-		f := g.step()
+		f := g.sendBatch()
 		if f != nil {
-			are(t, who+"'s second request", []*caller{second}, logged)
+			wantOutcomes(t, who+"'s second request", []*testRequest{second}, admittedByLog)
 		}
 		return f != nil
 	}
@@ -245,8 +245,8 @@ func TestFullShareWaitsForReport(t *testing.T) {
 	if causesBatch("bob") {
 		t.Error("a request causes a batch although a report is due soon")
 	}
-	g.after(25 * time.Millisecond)
-	if f := g.step(); f == nil || len(f.Takes) != 1 || len(f.Reports) != 0 {
+	g.advance(25 * time.Millisecond)
+	if f := g.sendBatch(); f == nil || len(f.Takes) != 1 || len(f.Reports) != 0 {
 		t.Errorf("the report's batch should decide the request without asking for a lease, but is %+v", f)
 	}
 	if !causesBatch("bob") {

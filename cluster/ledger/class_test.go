@@ -20,7 +20,7 @@ func (g *rig) deployProduct(limits ...quota.Limit) {
 		limits[i].AfterAuth = true
 	}
 	g.mu.Lock()
-	g.state.Advance(g.stamp())
+	g.state.Advance(g.clusterTime())
 	g.state.BeginBatches(g.params)
 	g.state.SetLimits("partners", limits, "")
 	rules, changed := g.state.Rules("partners"), g.state.TakeChanges()
@@ -29,46 +29,46 @@ func (g *rig) deployProduct(limits ...quota.Limit) {
 	g.PhasesChanged(changed)
 }
 
-// member returns a request from a consumer of "partners", whose plan exists only in that product.
-func member(id, plan string) *quota.Request {
+// productRequest returns a request from a consumer of "partners", whose plan exists only in that product.
+func productRequest(id, plan string) *quota.Request {
 	return &quota.Request{
 		Owner: "d", Stage: quota.AfterAuth, Caller: simCaller{name: "partners/" + id},
 		Product: "partners", ProductCaller: simCaller{name: id, plan: plan},
 	}
 }
 
-// asks starts a request without waiting for it.
-func (g *rig) asks(c *quota.Request) *caller {
+// startWithOwner starts a request without waiting for it.
+func (g *rig) startWithOwner(c *quota.Request) *testRequest {
 	g.t.Helper()
 	cl := g.class(c)
 	if cl == nil {
-		return &caller{outcome: failed}
+		return &testRequest{outcome: failedUndecided}
 	}
 	v, w := g.begin(cl, c, 0)
 	switch {
 	case w != nil && g.enqueue(w) == nil:
-		return &caller{request: w, outcome: waits}
+		return &testRequest{request: w, outcome: stillWaiting}
 	case w != nil:
-		return &caller{outcome: failed}
+		return &testRequest{outcome: failedUndecided}
 	case v.Admitted:
-		return &caller{outcome: local, verdict: v}
+		return &testRequest{outcome: admittedLocally, verdict: v}
 	}
-	return &caller{outcome: replica, verdict: v}
+	return &testRequest{outcome: rejectedLocally, verdict: v}
 }
 
-// decided makes a request and returns its verdict.
-func (g *rig) decided(c *quota.Request) quota.Verdict {
+// verdictFor makes a request and returns its verdict.
+func (g *rig) verdictFor(c *quota.Request) quota.Verdict {
 	g.t.Helper()
-	one := g.asks(c)
+	one := g.startWithOwner(c)
 	for range 100 {
-		if one.is() != waits {
+		if one.poll() != stillWaiting {
 			break
 		}
-		g.after(time.Duration(maxBackoff))
-		g.step()
+		g.advance(time.Duration(maxBackoff))
+		g.sendBatch()
 	}
-	if one.is() == waits || one.is() == failed {
-		g.t.Fatalf("the request is %s: %v", one.is(), one.err)
+	if one.poll() == stillWaiting || one.poll() == failedUndecided {
+		g.t.Fatalf("the request is %s: %v", one.poll(), one.err)
 	}
 	return one.verdict
 }
@@ -76,16 +76,16 @@ func (g *rig) decided(c *quota.Request) quota.Verdict {
 // used returns a limit's usage according to the log.
 func (g *rig) used(key string, at int, who string) uint64 {
 	g.t.Helper()
-	g.steps()
+	g.sendAllBatches()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if who != "" {
-		return g.state.Callers(key, g.stamp(), func(quota.By) []byte { return []byte(who) })[at].Used
+		return g.state.Callers(key, g.clusterTime(), func(quota.By) []byte { return []byte(who) })[at].Used
 	}
-	return g.state.Readings(key, g.stamp())[at].Used
+	return g.state.Readings(key, g.clusterTime())[at].Used
 }
 
-func later(c quota.Limit) quota.Limit {
+func hourlyAfterAuth(c quota.Limit) quota.Limit {
 	c.AfterAuth, c.ResetSeconds = true, 3600
 	return c
 }
@@ -102,19 +102,19 @@ func TestProductAndDomainDecideTogether(t *testing.T) {
 	}{
 		"the consumer's plan": {product: []quota.Limit{perConsumer}, want: 5, level: quota.ScopeProduct},
 		"the product's budget": {
-			domain:  []quota.Limit{later(quota.Limit{Max: 9})},
+			domain:  []quota.Limit{hourlyAfterAuth(quota.Limit{Max: 9})},
 			product: []quota.Limit{perConsumer, {Max: 4, ResetSeconds: 60}}, want: 4, level: quota.ScopeProduct,
 		},
 		"the domain": {
-			domain:  []quota.Limit{later(quota.Limit{Max: 2})},
+			domain:  []quota.Limit{hourlyAfterAuth(quota.Limit{Max: 2})},
 			product: []quota.Limit{{Max: 9, ResetSeconds: 60}}, want: 2, level: quota.ScopeAPI,
 		},
 		"the endpoint": {
-			domain:  []quota.Limit{later(quota.Limit{Max: 9}), later(quota.Limit{Endpoint: "e", Max: 1})},
+			domain:  []quota.Limit{hourlyAfterAuth(quota.Limit{Max: 9}), hourlyAfterAuth(quota.Limit{Endpoint: "e", Max: 1})},
 			product: []quota.Limit{{Max: 9, ResetSeconds: 60}}, want: 1, level: quota.ScopeEndpoint,
 		},
 		"the domain, where plans of products count for nothing": {
-			domain:  []quota.Limit{later(quota.Limit{By: quota.ByConsumer, Max: 2, MaxCallers: 9, Plans: []quota.Plan{{Name: "team", Max: 8}}})},
+			domain:  []quota.Limit{hourlyAfterAuth(quota.Limit{By: quota.ByConsumer, Max: 2, MaxCallers: 9, Plans: []quota.Plan{{Name: "team", Max: 8}}})},
 			product: []quota.Limit{perConsumer}, want: 2, level: quota.ScopeAPI,
 		},
 		"a domain whose conditions came before authentication": {
@@ -125,23 +125,23 @@ func TestProductAndDomainDecideTogether(t *testing.T) {
 		for _, slow := range []bool{false, true} { // if slow, the log decides each request
 			g := newRig(t, c.domain...)
 			if slow {
-				g.params = strictly
+				g.params = strictParams
 			}
 			g.deployProduct(c.product...)
-			request := member("acme", "team")
+			request := productRequest("acme", "team")
 			request.Endpoint = "e"
 			if len(c.domain) == 0 {
 				request.Owner = ""
 			}
 			got := uint64(0)
-			v := g.decided(request)
-			for ; v.Admitted && got < 20; v = g.decided(request) {
+			v := g.verdictFor(request)
+			for ; v.Admitted && got < 20; v = g.verdictFor(request) {
 				got++
 			}
 			if got != c.want || v.Scope != c.level {
 				t.Errorf("%s: %d requests are admitted, then level %d rejects; want %d and %d", name, got, v.Scope, c.want, c.level)
 			}
-			if again := g.decided(request); again.Scope != c.level {
+			if again := g.verdictFor(request); again.Scope != c.level {
 				t.Errorf("%s: the replica names level %d, want %d", name, again.Scope, c.level)
 			}
 		}
@@ -151,12 +151,12 @@ func TestProductAndDomainDecideTogether(t *testing.T) {
 // TestConsumersOfTwoOwners checks that the product's consumer acme is distinct from the API's.
 func TestConsumersOfTwoOwners(t *testing.T) {
 	by := quota.Limit{By: quota.ByConsumer, Max: 100, MaxCallers: 10, ResetSeconds: 3600}
-	g := newRig(t, later(by))
+	g := newRig(t, hourlyAfterAuth(by))
 	g.deployProduct(by)
 	for range 3 {
-		g.decided(member("acme", ""))
+		g.verdictFor(productRequest("acme", ""))
 	}
-	g.decided(&quota.Request{Owner: "d", Stage: quota.AfterAuth, Caller: simCaller{name: "acme"}})
+	g.verdictFor(&quota.Request{Owner: "d", Stage: quota.AfterAuth, Caller: simCaller{name: "acme"}})
 	ended, cancel := context.WithCancel(t.Context())
 	cancel() // the test sends the batches itself, so ReportSpent must not wait
 	g.ReportSpent(ended, "d")
@@ -174,11 +174,11 @@ func TestConsumersOfTwoOwners(t *testing.T) {
 // TestReservationOfBothOwners checks that settlements and refunds reach the limits of both owners, including
 // shadow limits.
 func TestReservationOfBothOwners(t *testing.T) {
-	g := newRig(t, later(quota.Limit{Max: 100}), later(quota.Limit{Max: 100, Shadow: true}))
+	g := newRig(t, hourlyAfterAuth(quota.Limit{Max: 100}), hourlyAfterAuth(quota.Limit{Max: 100, Shadow: true}))
 	g.deployProduct(quota.Limit{Max: 100, ResetSeconds: 60}, quota.Limit{Max: 6, ResetSeconds: 60, Shadow: true})
 	g.start()
 	defer g.Close(t.Context())
-	request := member("acme", "")
+	request := productRequest("acme", "")
 	request.Units, request.Reserve = 10, true
 	take := func() quota.Verdict {
 		t.Helper()
@@ -197,7 +197,7 @@ func TestReservationOfBothOwners(t *testing.T) {
 	}
 	g.mu.Lock()
 	for _, key := range []string{"d", "partners"} {
-		for i, r := range g.state.Readings(key, g.stamp()) {
+		for i, r := range g.state.Readings(key, g.clusterTime()) {
 			if r.Used != 8 || r.Reserved != 0 {
 				t.Errorf("limit %d of %s has counted %d units and reserved %d, want 8 and 0", i, key, r.Used, r.Reserved)
 			}
@@ -211,11 +211,11 @@ func TestReservationOfBothOwners(t *testing.T) {
 
 // TestGiveBackToProduct checks that a refund goes to the counter whose window it names.
 func TestGiveBackToProduct(t *testing.T) {
-	g := newRig(t, later(quota.Limit{Max: 100}))
+	g := newRig(t, hourlyAfterAuth(quota.Limit{Max: 100}))
 	g.deployProduct(quota.Limit{Max: 100, ResetSeconds: 60})
 	g.start()
 	defer g.Close(t.Context())
-	request := member("acme", "")
+	request := productRequest("acme", "")
 	request.Units = 10
 	if v, err := g.Take(request); err != nil || !v.Admitted {
 		t.Fatalf("%+v, %v", v, err)
@@ -229,7 +229,7 @@ func TestGiveBackToProduct(t *testing.T) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for key, want := range map[string]uint64{"d": 10, "partners": 6} {
-		if got := g.state.Readings(key, g.stamp())[0].Used; got != want {
+		if got := g.state.Readings(key, g.clusterTime())[0].Used; got != want {
 			t.Errorf("%s has counted %d units, want %d", key, got, want)
 		}
 	}
@@ -237,11 +237,11 @@ func TestGiveBackToProduct(t *testing.T) {
 
 // TestStandingsOfBothOwners checks that a client sees each limit with its level.
 func TestStandingsOfBothOwners(t *testing.T) {
-	g := newRig(t, later(quota.Limit{Max: 10}), later(quota.Limit{Endpoint: "e", Max: 20}))
+	g := newRig(t, hourlyAfterAuth(quota.Limit{Max: 10}), hourlyAfterAuth(quota.Limit{Endpoint: "e", Max: 20}))
 	g.deployProduct(quota.Limit{Max: 30, ResetSeconds: 60})
-	request := member("acme", "")
+	request := productRequest("acme", "")
 	request.Endpoint = "e"
-	g.decided(request)
+	g.verdictFor(request)
 	got := map[quota.Scope]uint64{}
 	for _, s := range g.Standings(request, nil) {
 		got[s.Scope] = s.Max
@@ -257,8 +257,8 @@ func TestStandingsOfBothOwners(t *testing.T) {
 // TestProductChanges checks that requests use the latest API and product limits, and that their class is built
 // only once.
 func TestProductChanges(t *testing.T) {
-	g := newRig(t, later(quota.Limit{Max: 100}))
-	request := member("acme", "")
+	g := newRig(t, hourlyAfterAuth(quota.Limit{Max: 100}))
+	request := productRequest("acme", "")
 	ids := func() (ids []uint64) {
 		cl := g.class(request)
 		if cl != g.class(request) {
@@ -280,7 +280,7 @@ func TestProductChanges(t *testing.T) {
 	check("with one", 1, 2)
 	g.deployProduct(quota.Limit{Max: 10, ResetSeconds: 60}, quota.Limit{Max: 10, ResetSeconds: 30})
 	check("with two", 1, 2, 3)
-	g.deploy(later(quota.Limit{Max: 100}), later(quota.Limit{Max: 9, By: quota.ByIP, MaxCallers: 5}))
+	g.deploy(hourlyAfterAuth(quota.Limit{Max: 100}), hourlyAfterAuth(quota.Limit{Max: 9, By: quota.ByIP, MaxCallers: 5}))
 	check("with two of the domain", 1, 2, 3, 4)
 	g.deployProduct()
 	check("after the product has gone", 1, 4)
@@ -300,12 +300,12 @@ func TestMostLimitsOfTwoOwners(t *testing.T) {
 	}
 	g := newRig(t, many(32)...)
 	g.deployProduct(many(32)...)
-	if v := g.decided(member("acme", "")); !v.Admitted {
+	if v := g.verdictFor(productRequest("acme", "")); !v.Admitted {
 		t.Errorf("with 64 limits the verdict is %+v", v)
 	}
 	g.deployProduct(many(33)...)
-	if got := g.asks(member("acme", "")).is(); got != failed {
-		t.Errorf("with 65 limits the request is %s, want %s", got, failed)
+	if got := g.startWithOwner(productRequest("acme", "")).poll(); got != failedUndecided {
+		t.Errorf("with 65 limits the request is %s, want %s", got, failedUndecided)
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 // withReceipt returns a function that takes a unit from the leases of four limits, with a receipt. The first
 // n limits are recorded.
 func withReceipt(tb testing.TB, n int) func() {
-	l := rich(1 << 50)
+	l := newBenchLedger(1 << 50)
 	l.classOf("d", "e").recorded = 1<<n - 1
 	c := &quota.Request{Owner: "d", Endpoint: "e", Receipt: new(quota.Receipt)}
 	return func() {

@@ -8,41 +8,41 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// usedUp returns a rig whose API quota of two requests is exhausted for the given time. The node has a lease
+// newExhaustedRig returns a rig whose API quota of two requests is exhausted for the given time. The node has a lease
 // for "e" but not for "f".
-func usedUp(t *testing.T, seconds uint32) *rig {
+func newExhaustedRig(t *testing.T, seconds uint32) *rig {
 	t.Helper()
 	g := newRig(t,
 		quota.Limit{Max: 2, ResetSeconds: seconds},
 		quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 3600},
 		quota.Limit{Endpoint: "f", Max: 1000, ResetSeconds: 3600},
 	)
-	list := []*caller{g.request("e")}
-	g.steps()
+	list := []*testRequest{g.request("e")}
+	g.sendAllBatches()
 	list = append(list, g.request(""))
-	g.steps()
+	g.sendAllBatches()
 	list = append(list, g.request(""))
-	g.steps()
-	are(t, "two of three", list, logged, logged, rejected)
-	g.reads("the domain", 1, 2, 0, quota.Exhausted)
-	g.reads("e", 2, 1, 4, quota.Leasing)
+	g.sendAllBatches()
+	wantOutcomes(t, "two of three", list, admittedByLog, admittedByLog, rejectedByLog)
+	g.wantCounter("the domain", 1, 2, 0, quota.Exhausted)
+	g.wantCounter("e", 2, 1, 4, quota.Leasing)
 	return g
 }
 
 // TestReplicaRejects checks that once the log has exhausted a window, the node rejects requests without sending
 // a batch, and knows for how long.
 func TestReplicaRejects(t *testing.T) {
-	g := usedUp(t, 60)
-	g.after(500 * time.Millisecond)
+	g := newExhaustedRig(t, 60)
+	g.advance(500 * time.Millisecond)
 	for range 10 {
 		one := g.request("")
-		are(t, "a call", []*caller{one}, replica)
+		wantOutcomes(t, "a call", []*testRequest{one}, rejectedLocally)
 		if got := one.verdict.RetryAfter; got > 59500*time.Millisecond || got < 59400*time.Millisecond {
 			t.Errorf("to be tried again after %v, the window goes on for 59.5s", got)
 		}
 	}
-	g.quiet("for calls that the replica refuses")
-	if got := g.ways(); got["replica"] != 10 || got["local"] != 0 {
+	g.wantNoBatch("for calls that the replica refuses")
+	if got := g.decisionCounts(); got["replica"] != 10 || got["local"] != 0 {
 		t.Errorf("the metrics count %v", got)
 	}
 }
@@ -52,77 +52,77 @@ func TestReplicaRejects(t *testing.T) {
 func TestReplicaRejectsWhatOthersExhaust(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
 	one := g.request("")
-	g.steps()
-	g.take(96)
-	g.step() // returns the lease
-	g.take(5)
-	g.reads("without this node", 1, 100, 0, quota.Exhausted)
-	are(t, "the first and the next", []*caller{one, g.request("")}, logged, replica)
+	g.sendAllBatches()
+	g.takeOnOtherNode(96)
+	g.sendBatch() // returns the lease
+	g.takeOnOtherNode(5)
+	g.wantCounter("without this node", 1, 100, 0, quota.Exhausted)
+	wantOutcomes(t, "the first and the next", []*testRequest{one, g.request("")}, admittedByLog, rejectedLocally)
 
 	// A node does not know the cluster time until a batch is acknowledged, so it asks the log.
 	g = newRig(t, quota.Limit{Max: 1, ResetSeconds: 60})
-	g.take(2)
+	g.takeOnOtherNode(2)
 	one = g.request("")
-	are(t, "a node that knows no time", []*caller{one}, waits)
-	g.steps()
-	are(t, "it is refused in the log, the next one here", []*caller{one, g.request("")}, rejected, replica)
+	wantOutcomes(t, "a node that knows no time", []*testRequest{one}, stillWaiting)
+	g.sendAllBatches()
+	wantOutcomes(t, "it is refused in the log, the next one here", []*testRequest{one, g.request("")}, rejectedByLog, rejectedLocally)
 }
 
 // TestRejectionChargesTheOthers checks that a request rejected by the replica still counts against the other
 // limits. A lease pays if there is one; otherwise the next tick sends a charge.
 func TestRejectionChargesTheOthers(t *testing.T) {
-	g := usedUp(t, 60)
-	are(t, "calls of e", g.requests(3, "e"), all(3, replica)...)
-	if got := g.left(2); got != 1 {
+	g := newExhaustedRig(t, 60)
+	wantOutcomes(t, "calls of e", g.requests(3, "e"), repeatOutcome(3, rejectedLocally)...)
+	if got := g.leasedUnits(2); got != 1 {
 		t.Errorf("%d units of e are left, want 1", got)
 	}
-	g.quiet("for what leases have paid")
-	are(t, "more calls", append(g.requests(3, "e"), g.requests(5, "f")...), all(8, replica)...)
+	g.wantNoBatch("for what leases have paid")
+	wantOutcomes(t, "more calls", append(g.requests(3, "e"), g.requests(5, "f")...), repeatOutcome(8, rejectedLocally)...)
 	f := g.collect()
-	want := []quota.Charge{{Counter: of(2), N: 2}, {Counter: of(3), N: 5}}
+	want := []quota.Charge{{Counter: counterID(2), N: 2}, {Counter: counterID(3), N: 5}}
 	if f == nil || !slices.Equal(f.Charges, want) || len(f.Takes)+len(f.Reports) != 0 {
 		t.Fatalf("for what they owe there is %+v, want charges %v", f, want)
 	}
 	g.respond(f)
-	g.reads("f", 3, 5, 0, quota.Leasing)
-	g.reads("e, whose four have not been reported", 2, 3, 4, quota.Leasing)
+	g.wantCounter("f", 3, 5, 0, quota.Leasing)
+	g.wantCounter("e, whose four have not been reported", 2, 3, 4, quota.Leasing)
 
 	// Charges wait for the next tick unless they can piggyback on another batch.
 	g.requests(2, "f")
-	g.quiet("before the tick")
-	g.after(tick - 1)
-	g.quiet("just before the tick")
-	g.after(1)
-	if f := g.step(); f == nil || !slices.Equal(f.Charges, []quota.Charge{{Counter: of(3), N: 2}}) {
+	g.wantNoBatch("before the tick")
+	g.advance(tick - 1)
+	g.wantNoBatch("just before the tick")
+	g.advance(1)
+	if f := g.sendBatch(); f == nil || !slices.Equal(f.Charges, []quota.Charge{{Counter: counterID(3), N: 2}}) {
 		t.Errorf("with the tick there is %+v", f)
 	}
 	g.requests(2, "f")
 	g.mu.Lock()
-	g.markLocked(g.counters[of(2)], 0)
+	g.markLocked(g.counters[counterID(2)], 0)
 	g.mu.Unlock()
-	if f := g.step(); f == nil || len(f.Reports) != 1 || !slices.Equal(f.Charges, []quota.Charge{{Counter: of(3), N: 2}}) {
+	if f := g.sendBatch(); f == nil || len(f.Reports) != 1 || !slices.Equal(f.Charges, []quota.Charge{{Counter: counterID(3), N: 2}}) {
 		t.Errorf("with a report there is %+v", f)
 	}
-	g.reads("f", 3, 9, 0, quota.Leasing)
-	g.quiet("with all said")
+	g.wantCounter("f", 3, 9, 0, quota.Leasing)
+	g.wantNoBatch("with all said")
 }
 
 // TestRejectingEndsBeforeTheWindow checks that the node stops rejecting locally before the window can have
 // ended, given that cluster time may run 1% faster than its clock.
 func TestRejectingEndsBeforeTheWindow(t *testing.T) {
-	g := usedUp(t, 4)
+	g := newExhaustedRig(t, 4)
 	info := g.state.Rules("d")[0]
-	begun, sent := g.stamp(), g.now.mono // as of the latest batch
+	begun, sent := g.clusterTime(), g.now.mono // as of the latest batch
 	rejecting := time.Duration(0)
 	for ; rejecting < 5*time.Second; rejecting += time.Millisecond {
-		if g.request("").outcome != replica {
+		if g.request("").outcome != rejectedLocally {
 			break
 		}
 		passed := (g.now.mono - sent) / ms
 		if fastest := begun + passed + passed/100; fastest >= info.Ends {
 			t.Fatalf("rejected after %d ms, the window may have ended", passed)
 		}
-		g.after(time.Millisecond)
+		g.advance(time.Millisecond)
 	}
 	if rejecting < 3900*time.Millisecond {
 		t.Errorf("rejected for %v only, of 4s", rejecting)
@@ -130,70 +130,70 @@ func TestRejectingEndsBeforeTheWindow(t *testing.T) {
 	// From now on, the node asks the log.
 	g.waiting = nil
 	one := g.request("")
-	are(t, "then", []*caller{one}, waits)
-	g.steps()
-	are(t, "before the end", []*caller{one}, rejected)
-	are(t, "refused once more, it knows better", []*caller{g.request("")}, replica)
-	g.after(time.Duration(info.Ends-g.stamp()) * time.Millisecond)
+	wantOutcomes(t, "then", []*testRequest{one}, stillWaiting)
+	g.sendAllBatches()
+	wantOutcomes(t, "before the end", []*testRequest{one}, rejectedByLog)
+	wantOutcomes(t, "refused once more, it knows better", []*testRequest{g.request("")}, rejectedLocally)
+	g.advance(time.Duration(info.Ends-g.clusterTime()) * time.Millisecond)
 	one = g.request("")
-	g.steps()
-	are(t, "at the end", []*caller{one}, logged)
+	g.sendAllBatches()
+	wantOutcomes(t, "at the end", []*testRequest{one}, admittedByLog)
 }
 
 // TestRejectingEndsWithItsStamp checks that the node stops trusting its bound on cluster time after a long
 // period without a batch.
 func TestRejectingEndsWithItsStamp(t *testing.T) {
-	g := usedUp(t, 3600)
-	g.after(time.Duration(maxStampAge) - 1)
-	are(t, "within the age of a stamp", []*caller{g.request("")}, replica)
-	g.after(1)
+	g := newExhaustedRig(t, 3600)
+	g.advance(time.Duration(maxStampAge) - 1)
+	wantOutcomes(t, "within the age of a stamp", []*testRequest{g.request("")}, rejectedLocally)
+	g.advance(1)
 	one := g.request("")
-	are(t, "past it", []*caller{one}, waits)
-	g.steps()
-	are(t, "asked", []*caller{one, g.request("")}, rejected, replica)
+	wantOutcomes(t, "past it", []*testRequest{one}, stillWaiting)
+	g.sendAllBatches()
+	wantOutcomes(t, "asked", []*testRequest{one, g.request("")}, rejectedByLog, rejectedLocally)
 }
 
 // TestRejectionIsOfItsWindow checks that a late update about an ended window causes no rejections in the next
 // one.
 func TestRejectionIsOfItsWindow(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 1})
-	g.deaf = true
-	g.take(101)
+	g.withholdUpdates = true
+	g.takeOnOtherNode(101)
 	late := g.state.TakeChanges()
-	g.after(time.Second)
+	g.advance(time.Second)
 	one := g.request("")
-	g.steps()
-	are(t, "in the next window", []*caller{one}, logged)
+	g.sendAllBatches()
+	wantOutcomes(t, "in the next window", []*testRequest{one}, admittedByLog)
 	g.PhasesChanged(late)
-	are(t, "told of the one before", []*caller{g.request("")}, local)
-	if lc := g.counters[of(1)]; lc.phase != quota.Leasing {
+	wantOutcomes(t, "told of the one before", []*testRequest{g.request("")}, admittedLocally)
+	if lc := g.counters[counterID(1)]; lc.phase != quota.Leasing {
 		t.Errorf("the window that runs is %v", lc.phase)
 	}
-	g.quiet("for the window before")
+	g.wantNoBatch("for the window before")
 }
 
 // TestRejectedCounterSpendsNothing checks that by the time the cluster writes off a lease and exhausts the
 // window, the lease has also expired at its node.
 func TestRejectedCounterSpendsNothing(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
-	g.deaf = true
+	g.withholdUpdates = true
 	g.request("")
-	g.steps()
-	g.after(spends + 100*time.Millisecond) // the cluster waits for 1080 ms
-	g.take(96)
+	g.sendAllBatches()
+	g.advance(usableLeaseTime + 100*time.Millisecond) // the cluster waits for 1080 ms
+	g.takeOnOtherNode(96)
 	for range 10 { // these requests wait until the cluster writes off the lease
-		g.take(1)
+		g.takeOnOtherNode(1)
 	}
-	g.reads("without this node", 1, 100, 0, quota.Exhausted)
-	g.deaf = false
-	has := g.left(1)
+	g.wantCounter("without this node", 1, 100, 0, quota.Exhausted)
+	g.withholdUpdates = false
+	has := g.leasedUnits(1)
 	if has != 4 {
 		t.Fatalf("%d units are here, want 4", has)
 	}
 	one := g.request("")
-	are(t, "unheard, with an ended lease", []*caller{one}, waits)
-	g.steps()
-	are(t, "then", []*caller{one, g.request("")}, rejected, replica)
+	wantOutcomes(t, "unheard, with an ended lease", []*testRequest{one}, stillWaiting)
+	g.sendAllBatches()
+	wantOutcomes(t, "then", []*testRequest{one, g.request("")}, rejectedByLog, rejectedLocally)
 }
 
 // TestClusterClock checks that the cluster time is unknown before the first stamp and after the stamp expires.
@@ -250,7 +250,7 @@ func TestRejectedCost(t *testing.T) {
 		if g.enqueue(w) != nil {
 			t.Fatal("nothing may wait")
 		}
-		g.steps()
+		g.sendAllBatches()
 		a := <-w.response
 		if a.err != nil {
 			t.Fatal(a.err)
@@ -263,7 +263,7 @@ func TestRejectedCost(t *testing.T) {
 			t.Errorf("%s: a request of %d units: %+v, asked %v; want admitted %v, asked %v", what, units, v, asked, admitted, asks)
 		}
 	}
-	g.take(7)
+	g.takeOnOtherNode(7)
 	want("three units are left", 5, false, true)
 	want("again", 5, false, false)
 	want("more", 9, false, false)
@@ -279,6 +279,6 @@ func TestRejectedCost(t *testing.T) {
 	g.PhasesChanged(changed)
 	want("after a reset", 5, true, true)
 	want("five are left", 6, false, true)
-	g.after(61 * time.Second)
+	g.advance(61 * time.Second)
 	want("in the next window", 6, true, true)
 }

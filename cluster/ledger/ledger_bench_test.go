@@ -7,9 +7,9 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// rich returns a ledger with one-hour leases on four counters: two for API "d" and two for its endpoint "e".
-func rich(units int64) *Ledger {
-	l := newLedger(Config{Node: "n1", Incarnation: 1, Wait: time.Second, Leases: strictly}, simMetrics, systemClock())
+// newBenchLedger returns a ledger with one-hour leases on four counters: two for API "d" and two for its endpoint "e".
+func newBenchLedger(units int64) *Ledger {
+	l := newLedger(Config{Node: "n1", Incarnation: 1, Wait: time.Second, Leases: strictParams}, simMetrics, systemClock())
 	l.RulesChanged(map[string][]quota.Rule{"d": {{ID: 1}, {ID: 2}, ruleOf(3, "e"), ruleOf(4, "e")}}, quota.VersionCallers)
 	for _, lc := range l.counters {
 		le := newLease(lc.id, 1, l.applier.stripes)
@@ -22,7 +22,7 @@ func rich(units int64) *Ledger {
 
 // BenchmarkLocal measures a decision from leases, with four limits. Run it with -cpu 1,2 to see how it scales.
 func BenchmarkLocal(b *testing.B) {
-	l := rich(1 << 50)
+	l := newBenchLedger(1 << 50)
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
 		for pb.Next() {
@@ -35,9 +35,9 @@ func BenchmarkLocal(b *testing.B) {
 
 // BenchmarkReplica measures a rejection by the replica, with four limits.
 func BenchmarkReplica(b *testing.B) {
-	l := rich(1 << 50)
+	l := newBenchLedger(1 << 50)
 	l.cluster.set(1000, l.clock())
-	l.PhasesChanged([]quota.Info{{ID: of(1), Phase: quota.Exhausted, Window: 1, Ends: 1 << 40}})
+	l.PhasesChanged([]quota.Info{{ID: counterID(1), Phase: quota.Exhausted, Window: 1, Ends: 1 << 40}})
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
 		for pb.Next() {
@@ -49,12 +49,12 @@ func BenchmarkReplica(b *testing.B) {
 }
 
 func TestLocalDecisionsDoNotAllocate(t *testing.T) {
-	l := rich(1 << 50)
+	l := newBenchLedger(1 << 50)
 	if n := testing.AllocsPerRun(1000, func() { _, _ = l.takeOne("d", "e") }); n != 0 {
 		t.Errorf("%v allocations a local decision", n)
 	}
 	l.cluster.set(1000, l.clock())
-	l.PhasesChanged([]quota.Info{{ID: of(1), Phase: quota.Exhausted, Window: 1, Ends: 1 << 40}})
+	l.PhasesChanged([]quota.Info{{ID: counterID(1), Phase: quota.Exhausted, Window: 1, Ends: 1 << 40}})
 	if n := testing.AllocsPerRun(1000, func() { _, _ = l.takeOne("d", "e") }); n != 0 {
 		t.Errorf("%v allocations per rejection by the replica", n)
 	}
@@ -69,7 +69,7 @@ func (c *benchCaller) CallerPlan(string) string { return "" }
 // hotCaller returns a ledger with one-hour leases for one caller, and a request from that caller. The request
 // counts against the limit of API "d" and, if product is set, two product limits.
 func hotCaller(product bool) (*Ledger, *quota.Request) {
-	l := newLedger(Config{Node: "n1", Incarnation: 1, Wait: time.Second, Leases: strictly}, simMetrics, systemClock())
+	l := newLedger(Config{Node: "n1", Incarnation: 1, Wait: time.Second, Leases: strictParams}, simMetrics, systemClock())
 	by := func(id uint64, by quota.By) quota.Rule {
 		return quota.Rule{ID: id, Seed: quota.Seed{byte(id)}, Limit: quota.Limit{By: by}}
 	}

@@ -25,8 +25,8 @@ func (l *Ledger) queued() int {
 	return len(l.waiting)
 }
 
-// underWay reports whether a batch is in flight.
-func (l *Ledger) underWay() bool {
+// hasBatchInFlight reports whether a batch is in flight.
+func (l *Ledger) hasBatchInFlight() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.sending
@@ -39,26 +39,26 @@ func (g *rig) usage() quota.Reading {
 	return g.state.Readings("d", 0)[0]
 }
 
-// taken is a result of Take.
-type taken struct {
+// takeResult is a result of Take.
+type takeResult struct {
 	quota.Verdict
 	err error
 }
 
-// takers starts n concurrent requests.
-func (l *Ledger) takers(n int, endpoint string) <-chan taken {
-	got := make(chan taken, n)
+// takeConcurrently starts n concurrent requests.
+func (l *Ledger) takeConcurrently(n int, endpoint string) <-chan takeResult {
+	got := make(chan takeResult, n)
 	for range n {
 		go func() {
 			v, err := l.takeOne("d", endpoint)
-			got <- taken{v, err}
+			got <- takeResult{v, err}
 		}()
 	}
 	return got
 }
 
-// count tallies the results of n takers.
-func count(t *testing.T, got <-chan taken, n int) (admitted, rejected, undecided int) {
+// countResults tallies the results of n concurrent requests.
+func countResults(t *testing.T, got <-chan takeResult, n int) (admitted, rejected, undecided int) {
 	t.Helper()
 	for range n {
 		select {
@@ -85,19 +85,19 @@ func count(t *testing.T, got <-chan taken, n int) (admitted, rejected, undecided
 func TestBudget(t *testing.T) {
 	const budget = 30 * time.Millisecond
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
-	g.params = strictly
+	g.params = strictParams
 	g.hold = make(chan struct{})
 	g.maxWait = budget
 	g.start()
 	defer g.Close(t.Context())
 	begin := time.Now()
-	if _, _, undecided := count(t, g.takers(3, ""), 3); undecided != 3 {
+	if _, _, undecided := countResults(t, g.takeConcurrently(3, ""), 3); undecided != 3 {
 		t.Fatalf("%d of 3 callers are undecided", undecided)
 	}
 	if took := time.Since(begin); took < budget {
 		t.Errorf("given up after %v, the budget is %v", took, budget)
 	}
-	if got := g.ways(); got["unavailable"] != 3 || got["strict"] != 0 {
+	if got := g.decisionCounts(); got["unavailable"] != 3 || got["strict"] != 0 {
 		t.Errorf("the metrics count %v", got)
 	}
 	close(g.hold)
@@ -108,10 +108,10 @@ func TestBudget(t *testing.T) {
 		)
 	})
 	g.maxWait = timeout
-	if admitted, _, _ := count(t, g.takers(3, ""), 3); admitted != 3 {
+	if admitted, _, _ := countResults(t, g.takeConcurrently(3, ""), 3); admitted != 3 {
 		t.Errorf("%d of 3 callers are admitted afterwards", admitted)
 	}
-	if got := g.ways(); got["strict"] != 3 {
+	if got := g.decisionCounts(); got["strict"] != 3 {
 		t.Errorf("the metrics count %v", got)
 	}
 }
@@ -121,11 +121,11 @@ func TestLoopLooksAfterLeases(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 	g.start()
 	defer g.Close(t.Context())
-	if admitted, _, _ := count(t, g.takers(1, ""), 1); admitted != 1 {
+	if admitted, _, _ := countResults(t, g.takeConcurrently(1, ""), 1); admitted != 1 {
 		t.Fatal("the first request is not admitted")
 	}
 	poll.Until(t, "a lease is here", func() error { return poll.Above(g.usage().Leased, 0) })
-	g.after(spends - 50*time.Millisecond)
+	g.advance(usableLeaseTime - 50*time.Millisecond)
 	poll.Until(t, "it is back", func() error { return poll.Equal(g.usage().Leased, 0) })
 	if got := g.usage().Used; got != 1 {
 		t.Errorf("%d units are used, want 1", got)
@@ -146,20 +146,20 @@ func TestCloseGivesBack(t *testing.T) {
 		t.Fatal("nothing is leased")
 	}
 	g.Close(t.Context())
-	g.reads("the domain", 1, 100, 0, quota.Leasing)
-	g.reads("e", 2, 100, 0, quota.Leasing)
+	g.wantCounter("the domain", 1, 100, 0, quota.Leasing)
+	g.wantCounter("e", 2, 100, 0, quota.Leasing)
 	if _, err := g.takeOne("d", "e"); err != ErrUndecided {
 		t.Errorf("a request on a closed ledger: %v", err)
 	}
-	soon(t, func() time.Duration {
+	wantQuickClose(t, func() time.Duration {
 		begin := time.Now()
 		g.Close(t.Context()) // Close is idempotent
 		return time.Since(begin)
 	})
 }
 
-// soon retries closes until it takes less than giveBackWait, since a busy machine can stall for that long.
-func soon(t *testing.T, closes func() time.Duration) {
+// wantQuickClose retries closes until it takes less than giveBackWait, since a busy machine can stall for that long.
+func wantQuickClose(t *testing.T, closes func() time.Duration) {
 	t.Helper()
 	var took time.Duration
 	for range 20 {
@@ -177,9 +177,9 @@ func TestCloseWithABatchUnderWay(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 	g.hold = make(chan struct{})
 	g.start()
-	got := g.takers(1, "")
-	poll.Until(t, "a frame is under way", func() error { return poll.That(g.underWay()) })
-	late := g.takers(2, "")
+	got := g.takeConcurrently(1, "")
+	poll.Until(t, "a frame is under way", func() error { return poll.That(g.hasBatchInFlight()) })
+	late := g.takeConcurrently(2, "")
 	poll.Until(t, "two calls wait", func() error { return poll.Equal(g.queued(), 2) })
 	closed := make(chan struct{})
 	go func() {
@@ -196,19 +196,19 @@ func TestCloseWithABatchUnderWay(t *testing.T) {
 	}
 	close(g.hold)
 	<-closed
-	if admitted, _, _ := count(t, got, 1); admitted != 1 {
+	if admitted, _, _ := countResults(t, got, 1); admitted != 1 {
 		t.Error("the request that was under way is not admitted")
 	}
-	if admitted, _, _ := count(t, late, 2); admitted != 2 {
+	if admitted, _, _ := countResults(t, late, 2); admitted != 2 {
 		t.Errorf("%d of the 2 requests that waited are admitted", admitted)
 	}
-	g.reads("then", 1, 3, 0, quota.Leasing)
+	g.wantCounter("then", 1, 3, 0, quota.Leasing)
 }
 
 // TestCloseWithoutALeader checks that Close returns in time and that every request gets a response, whether it
 // is in flight or still queued.
 func TestCloseWithoutALeader(t *testing.T) {
-	soon(t, func() time.Duration { return closeWithoutALeader(t) })
+	wantQuickClose(t, func() time.Duration { return closeWithoutALeader(t) })
 }
 
 // closeWithoutALeader returns how long Close takes with a context that is already done.
@@ -216,9 +216,9 @@ func closeWithoutALeader(t *testing.T) (took time.Duration) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
 	g.hold = make(chan struct{})
 	g.start()
-	under := g.takers(1, "")
-	poll.Until(t, "a frame is under way", func() error { return poll.That(g.underWay()) })
-	waiting := g.takers(20, "")
+	under := g.takeConcurrently(1, "")
+	poll.Until(t, "a frame is under way", func() error { return poll.That(g.hasBatchInFlight()) })
+	waiting := g.takeConcurrently(20, "")
 	poll.Until(t, "all wait", func() error { return poll.Equal(g.queued(), 20) })
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -282,8 +282,8 @@ func TestReportSpent(t *testing.T) {
 	g.ReportSpent(t.Context(), "none")
 }
 
-// crowd returns a rig with a second running ledger, n2, on the same state.
-func crowd(t *testing.T, budget time.Duration, delay func(), limits ...quota.Limit) (*rig, []*Ledger) {
+// newTwoNodeRig returns a rig with a second running ledger, n2, on the same state.
+func newTwoNodeRig(t *testing.T, budget time.Duration, delay func(), limits ...quota.Limit) (*rig, []*Ledger) {
 	g := newRig(t)
 	g.delay = delay
 	g.state.SetMembers(2)
@@ -302,7 +302,7 @@ func crowd(t *testing.T, budget time.Duration, delay func(), limits ...quota.Lim
 func TestExactUnderLoad(t *testing.T) {
 	for range 5 {
 		const limit, callers, each = 4000, 16, 500
-		g, ledgers := crowd(t, timeout, nil, quota.Limit{Max: limit, ResetSeconds: 3600})
+		g, ledgers := newTwoNodeRig(t, timeout, nil, quota.Limit{Max: limit, ResetSeconds: 3600})
 		var admitted, rejected atomic.Int64
 		var over atomic.Bool
 		var wg sync.WaitGroup
@@ -345,9 +345,9 @@ func TestEveryUnitIsSomewhere(t *testing.T) {
 	// A batch takes about as long as the callers wait.
 	const budget = time.Millisecond
 	slow := func() { time.Sleep(rand.N(2 * budget)) }
-	g, ledgers := crowd(t, budget, slow,
+	g, ledgers := newTwoNodeRig(t, budget, slow,
 		quota.Limit{Max: 1 << 30, ResetSeconds: 3600}, quota.Limit{Endpoint: "e", Max: 1, ResetSeconds: 3600})
-	g.other("n3", quota.Batch{Takes: []quota.Take{takeOf(1, 2)}}) // makes the window strict from its start
+	g.decideForNode("n3", quota.Batch{Takes: []quota.Take{takeOf(1, 2)}}) // makes the window strict from its start
 	g.deploy(quota.Limit{Max: 1 << 30, ResetSeconds: 3600}, quota.Limit{Endpoint: "e", Max: 1 << 20, ResetSeconds: 3600})
 	var admitted, undecided atomic.Int64
 	var wg sync.WaitGroup
@@ -373,13 +373,13 @@ func TestEveryUnitIsSomewhere(t *testing.T) {
 	if admitted.Load() == 0 || undecided.Load() == 0 {
 		t.Errorf("the load was none: %d admitted, %d undecided", admitted.Load(), undecided.Load())
 	}
-	g.reads("the domain", 1, uint64(admitted.Load()), 0, quota.Leasing)
-	g.reads("e", 2, uint64(admitted.Load())+1, 0, quota.Strict)
+	g.wantCounter("the domain", 1, uint64(admitted.Load()), 0, quota.Leasing)
+	g.wantCounter("e", 2, uint64(admitted.Load())+1, 0, quota.Strict)
 }
 
-// machine is a state machine that locks like the store: it calls the ledger under its own
+// lockingSender is a state machine that locks like the store: it calls the ledger under its own
 // lock, and every reader needs that lock.
-type machine struct {
+type lockingSender struct {
 	mu     sync.RWMutex
 	state  *quota.State
 	ledger *Ledger
@@ -387,27 +387,27 @@ type machine struct {
 }
 
 // Send implements BatchSender.
-func (m *machine) Send(_ context.Context, batch []byte, _ bool) (quota.Result, error) {
-	m.mu.RLock() // the cluster reads the store for each batch
-	began := m.state.Now()
-	m.mu.RUnlock()
+func (s *lockingSender) Send(_ context.Context, batch []byte, _ bool) (quota.Result, error) {
+	s.mu.RLock() // the cluster reads the store for each batch
+	began := s.state.Now()
+	s.mu.RUnlock()
 	f, err := quota.DecodeBatch(slices.Clone(batch), quota.VersionCallers)
 	if err != nil {
 		return quota.Result{}, err
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.state.Advance(max(began, time.Now().UnixMilli()))
-	m.state.BeginBatches(m.params)
-	res := m.state.Apply(f)
-	m.ledger.PhasesChanged(m.state.TakeChanges())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.state.Advance(max(began, time.Now().UnixMilli()))
+	s.state.BeginBatches(s.params)
+	res := s.state.Apply(f)
+	s.ledger.PhasesChanged(s.state.TakeChanges())
 	return res, nil
 }
 
 // TestLockOrder checks that the state machine's lock is taken before the ledger's. A ledger that held its lock
 // while sending a batch would deadlock.
 func TestLockOrder(t *testing.T) {
-	m := &machine{state: newState(), params: rigLeases}
+	m := &lockingSender{state: newState(), params: rigLeases}
 	m.ledger = newLedger(Config{Node: "n1", Incarnation: 1, Wait: timeout, Leases: rigLeases, Sender: m}, newMetrics(prometheus.NewRegistry()), systemClock())
 	m.state.SetMembers(1)
 	deploy := func(limit uint64) {
@@ -451,7 +451,7 @@ func TestLockOrder(t *testing.T) {
 func TestTicksUnderSteadyTraffic(t *testing.T) {
 	t.Parallel()
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 3600})
-	g.params = strictly
+	g.params = strictParams
 	const batches = 20
 	sent, first, ticks := 0, int64(0), make(chan int64, 1)
 	g.delay = func() {

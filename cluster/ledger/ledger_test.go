@@ -14,81 +14,81 @@ import (
 // asks for a lease, so later requests need no batch.
 func TestFirstRequestAsksTheRestIsLocal(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60})
-	g.quiet("before the first call")
+	g.wantNoBatch("before the first call")
 	first := g.request("")
 	f := g.collect()
 	if f.Node != "n1" || f.Incarnation != 7 || f.Seq != 1 || len(f.Returns)+len(f.Charges) != 0 ||
 		len(f.Takes) != 1 || f.Takes[0].N != 1 || !slices.Equal(f.Takes[0].Items, takeOf(1, 1).Items) ||
-		!slices.Equal(f.Reports, []quota.Report{{Counter: of(1), Want: 4}}) {
+		!slices.Equal(f.Reports, []quota.Report{{Counter: counterID(1), Want: 4}}) {
 		t.Fatalf("the first batch is %+v", f)
 	}
-	are(t, "under way", []*caller{first}, waits)
+	wantOutcomes(t, "under way", []*testRequest{first}, stillWaiting)
 	g.respond(f)
-	are(t, "answered", []*caller{first}, logged)
-	g.quiet("with a lease")
-	are(t, "of the lease", g.requests(3, ""), all(3, local)...)
-	g.reads("nobody has heard of them", 1, 1, 4, quota.Leasing)
-	if f := g.step(); f == nil || f.Seq != 2 || len(f.Takes) != 0 || f.Reports[0].Spent != 3 || !f.Reports[0].Renew {
+	wantOutcomes(t, "answered", []*testRequest{first}, admittedByLog)
+	g.wantNoBatch("with a lease")
+	wantOutcomes(t, "of the lease", g.requests(3, ""), repeatOutcome(3, admittedLocally)...)
+	g.wantCounter("nobody has heard of them", 1, 1, 4, quota.Leasing)
+	if f := g.sendBatch(); f == nil || f.Seq != 2 || len(f.Takes) != 0 || f.Reports[0].Spent != 3 || !f.Reports[0].Renew {
 		t.Errorf("ahead of need there is %+v, want a report of three spent", f)
 	}
-	g.reads("then", 1, 4, 16, quota.Leasing)
+	g.wantCounter("then", 1, 4, 16, quota.Leasing)
 }
 
 // TestRequestsOfAKindGoTogether checks that requests arriving while a batch is in flight go into the next one,
 // with one Take per set of counters.
 func TestRequestsOfAKindGoTogether(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 9, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 5, ResetSeconds: 60}, quota.Limit{Endpoint: "f", Max: 1, ResetSeconds: 60})
-	g.params = strictly
+	g.params = strictParams
 	first := g.request("")
 	f := g.collect()
 	e, plain, other := g.requests(4, "e"), g.requests(3, "no conditions of its own"), g.requests(2, "f")
 	e = append(e, g.request("e"))
 	g.respond(f)
-	are(t, "the first", []*caller{first}, logged)
+	wantOutcomes(t, "the first", []*testRequest{first}, admittedByLog)
 	f = g.collect()
 	want := []quota.Take{takeOf(5, 1, 2), takeOf(3, 1), takeOf(2, 1, 3)}
 	if !slices.EqualFunc(f.Takes, want, func(a, b quota.Take) bool { return a.N == b.N && slices.Equal(a.Items, b.Items) }) {
 		t.Fatalf("the second batch takes %+v, want %+v", f.Takes, want)
 	}
 	g.respond(f)
-	are(t, "e", e, all(5, logged)...)
-	are(t, "the domain's", plain, all(3, logged)...)
-	are(t, "f", other, rejected, rejected) // nine units are used, of both the API's quota and the endpoint's
+	wantOutcomes(t, "e", e, repeatOutcome(5, admittedByLog)...)
+	wantOutcomes(t, "the domain's", plain, repeatOutcome(3, admittedByLog)...)
+	wantOutcomes(t, "f", other, rejectedByLog, rejectedByLog) // nine units are used, of both the API's quota and the endpoint's
 	for _, c := range other {
 		if c.verdict.RetryAfter != time.Minute {
 			t.Errorf("to be tried again after %v, want a minute", c.verdict.RetryAfter)
 		}
 	}
-	g.quiet("in strict windows")
+	g.wantNoBatch("in strict windows")
 }
 
 // TestWaitingGoesFirst checks that undecided requests are retried in order, ahead of later requests.
 func TestWaitingGoesFirst(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100, ResetSeconds: 60})
-	g.other("n2", quota.Batch{Takes: []quota.Take{takeOf(1, 1)}, Reports: []quota.Report{{Counter: of(1), Want: 40}}})
-	g.take(57)
+	g.decideForNode("n2", quota.Batch{Takes: []quota.Take{takeOf(1, 1)}, Reports: []quota.Report{{Counter: counterID(1), Want: 40}}})
+	g.takeOnOtherNode(57)
 	window := g.state.Rules("d")[0].Window
 	early := g.requests(5, "")
 	f := g.collect()
 	late := g.requests(2, "")
 	g.respond(f)
-	are(t, "two are left", early, logged, logged, waits, waits, waits)
+	wantOutcomes(t, "two are left", early, admittedByLog, admittedByLog, stillWaiting, stillWaiting, stillWaiting)
 	f = g.collect()
 	if len(f.Takes) != 1 || f.Takes[0].N != 5 {
 		t.Fatalf("then there is %+v, want three and two requests", f.Takes)
 	}
 	g.respond(f)
 	later := g.requests(1, "")
-	g.quiet("after a frame that decided nothing")
-	g.other("n2", quota.Batch{Reports: []quota.Report{{Counter: of(1), Window: window, Spent: 37, Back: 3}}})
+	g.wantNoBatch("after a frame that decided nothing")
+	g.decideForNode("n2", quota.Batch{Reports: []quota.Report{{Counter: counterID(1), Window: window, Spent: 37, Back: 3}}})
 	f = g.collect()
 	g.respond(f)
 	if f.Takes[0].N != 6 {
 		t.Errorf("then there is %+v, want six requests", f.Takes)
 	}
-	are(t, "three are back: the first three", early, all(5, logged)...)
-	are(t, "and no more", append(late, later...), rejected, rejected, rejected)
-	g.reads("at the end", 1, 100, 0, quota.Exhausted)
+	wantOutcomes(t, "three are back: the first three", early, repeatOutcome(5, admittedByLog)...)
+	wantOutcomes(t, "and no more", append(late, later...), rejectedByLog, rejectedByLog, rejectedByLog)
+	g.wantCounter("at the end", 1, 100, 0, quota.Exhausted)
 }
 
 // TestCallerThatGivesUpHasItsUnitsBack checks that a request's units are returned exactly once, whenever its
@@ -114,48 +114,48 @@ func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			e := quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60}
 			g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60}, e)
-			are(t, "to begin with", []*caller{g.request("e")}, waits)
-			g.steps()
+			wantOutcomes(t, "to begin with", []*testRequest{g.request("e")}, stillWaiting)
+			g.sendAllBatches()
 			n2 := func(r quota.Report) {
-				r.Counter, r.Window = of(1), g.state.Rules("d")[0].Window
-				g.other("n2", quota.Batch{Reports: []quota.Report{r}})
+				r.Counter, r.Window = counterID(1), g.state.Rules("d")[0].Window
+				g.decideForNode("n2", quota.Batch{Reports: []quota.Report{r}})
 			}
 			n2(quota.Report{Want: 4})
 			g.deploy(quota.Limit{Max: c.limit, ResetSeconds: 60}, e)
-			g.steps() // returns this node's lease on the API's counter
+			g.sendAllBatches() // returns this node's lease on the API's counter
 			n2(c.says)
-			has := g.left(2)
+			has := g.leasedUnits(2)
 			one := g.request("e")
-			are(t, "then", []*caller{one}, waits)
-			if got := g.left(2); got != has-1 {
+			wantOutcomes(t, "then", []*testRequest{one}, stillWaiting)
+			if got := g.leasedUnits(2); got != has-1 {
 				t.Fatalf("%d units of %d are left, want that one is paid", got, has)
 			}
 			if c.goes == early {
-				one.goes()
-				g.quiet("for nobody")
+				one.abandon()
+				g.wantNoBatch("for nobody")
 			} else {
 				f := g.collect()
 				if c.goes == underWay {
-					one.goes()
+					one.abandon()
 				}
 				g.respond(f)
 			}
 			if c.goes == asked {
-				g.quiet("before the pause is over")
-				g.after(time.Duration(maxBackoff))
+				g.wantNoBatch("before the pause is over")
+				g.advance(time.Duration(maxBackoff))
 				f := g.collect()
 				if f == nil || len(f.Takes) != 1 {
 					t.Fatalf("it is asked again as %+v", f)
 				}
 				n2(c.then)
-				one.goes()
+				one.abandon()
 				g.respond(f)
 			}
-			g.after(time.Duration(maxBackoff))
+			g.advance(time.Duration(maxBackoff))
 			back := uint32(0)
-			for f := g.step(); f != nil; f = g.step() {
+			for f := g.sendBatch(); f != nil; f = g.sendBatch() {
 				for _, r := range f.Returns {
-					if r.Counter != of(1) {
+					if r.Counter != counterID(1) {
 						t.Errorf("%+v goes back", r)
 					}
 					back += uint32(r.N)
@@ -164,13 +164,13 @@ func TestCallerThatGivesUpHasItsUnitsBack(t *testing.T) {
 			if back != c.back {
 				t.Errorf("%d units go back, want %d", back, c.back)
 			}
-			if got := g.left(2); got != has {
+			if got := g.leasedUnits(2); got != has {
 				t.Errorf("of e the node has %d units, had %d", got, has)
 			}
 			if used, want := g.state.Readings("d", 0)[0].Used, 1+c.says.Spent+c.then.Spent; used != want {
 				t.Errorf("the API has used %d units, want %d", used, want)
 			}
-			are(t, "in the end", []*caller{one}, waits)
+			wantOutcomes(t, "in the end", []*testRequest{one}, stillWaiting)
 		})
 	}
 }
@@ -183,20 +183,20 @@ func TestCallerThatGivesUpAfterItsLeaseWasCalledBack(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
 			g.request("e")
-			g.steps()
+			g.sendAllBatches()
 			domain := g.state.Rules("d")[0]
-			g.other("n2", quota.Batch{Reports: []quota.Report{{Counter: of(1), Window: domain.Window, Want: 4}}})
+			g.decideForNode("n2", quota.Batch{Reports: []quota.Report{{Counter: counterID(1), Window: domain.Window, Want: 4}}})
 			g.deploy(quota.Limit{Max: 5, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
-			g.steps() // this node no longer has a lease on the API's counter, and n2 holds the remainder
+			g.sendAllBatches() // this node no longer has a lease on the API's counter, and n2 holds the remainder
 			four := g.requests(4, "e")
-			are(t, "then", four, all(4, waits)...)
-			if got := g.left(2); got != 0 {
+			wantOutcomes(t, "then", four, repeatOutcome(4, stillWaiting)...)
+			if got := g.leasedUnits(2); got != 0 {
 				t.Fatalf("%d units of e are left, want none", got)
 			}
 			g.deploy(quota.Limit{Max: 5, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 4, ResetSeconds: 60})
 			go4 := func() {
 				for _, one := range four {
-					one.goes()
+					one.abandon()
 				}
 			}
 			f := g.collect()
@@ -204,15 +204,15 @@ func TestCallerThatGivesUpAfterItsLeaseWasCalledBack(t *testing.T) {
 				go4()
 			}
 			g.respond(f)
-			g.reads("e, called back", 2, 5, 0, quota.Strict)
+			g.wantCounter("e, called back", 2, 5, 0, quota.Strict)
 			if !underWay {
 				go4()
 			}
-			g.other("n2", quota.Batch{Reports: []quota.Report{{Counter: of(1), Window: domain.Window, Back: 4}}})
-			g.steps()
-			g.reads("e, in the end", 2, 1, 0, quota.Strict)
-			g.reads("the domain, in the end", 1, 1, 0, quota.Strict)
-			are(t, "in the end", four, all(4, waits)...)
+			g.decideForNode("n2", quota.Batch{Reports: []quota.Report{{Counter: counterID(1), Window: domain.Window, Back: 4}}})
+			g.sendAllBatches()
+			g.wantCounter("e, in the end", 2, 1, 0, quota.Strict)
+			g.wantCounter("the domain, in the end", 1, 1, 0, quota.Strict)
+			wantOutcomes(t, "in the end", four, repeatOutcome(4, stillWaiting)...)
 		})
 	}
 }
@@ -234,17 +234,17 @@ func TestUnitsGoToWhoIsThere(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			g := newRig(t, quota.Limit{Max: c.limit, ResetSeconds: 60})
-			g.params = strictly
+			g.params = strictParams
 			gone := g.requests(c.gone, "")
 			there := g.requests(c.there, "")
 			f := g.collect()
 			for _, one := range gone {
-				one.goes()
+				one.abandon()
 			}
 			g.respond(f)
-			are(t, "those there", there, append(all(c.want, logged), all(c.there-c.want, rejected)...)...)
+			wantOutcomes(t, "those there", there, append(repeatOutcome(c.want, admittedByLog), repeatOutcome(c.there-c.want, rejectedByLog)...)...)
 			back := uint32(0)
-			for f := g.step(); f != nil; f = g.step() {
+			for f := g.sendBatch(); f != nil; f = g.sendBatch() {
 				for _, r := range f.Returns {
 					back += uint32(r.N)
 				}
@@ -261,45 +261,45 @@ func TestUnitsGoToWhoIsThere(t *testing.T) {
 func TestUndecidedRequestBurnsNothing(t *testing.T) {
 	start := func(t *testing.T) *rig {
 		g := newRig(t, quota.Limit{Max: 1, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
-		g.deaf = true // the node does not learn that the API's quota is exhausted, so the request waits for the log
+		g.withholdUpdates = true // the node does not learn that the API's quota is exhausted, so the request waits for the log
 		g.request("e")
-		g.steps()
+		g.sendAllBatches()
 		return g
 	}
 	t.Run("no room", func(t *testing.T) {
 		g := start(t)
-		has := g.left(2)
+		has := g.leasedUnits(2)
 		g.waiting = slices.Repeat([]*request{{}}, maxWaiting)
 		if v, err := g.takeOne("d", "e"); err != ErrUndecided || v.Admitted {
 			t.Errorf("request %d: %+v, %v", maxWaiting+1, v, err)
 		}
-		if got := g.left(2); got != has {
+		if got := g.leasedUnits(2); got != has {
 			t.Errorf("of e the node has %d units, had %d", got, has)
 		}
-		if got := g.ways(); got["unavailable"] != 1 {
+		if got := g.decisionCounts(); got["unavailable"] != 1 {
 			t.Errorf("the metrics count %v", got)
 		}
 		g.waiting = nil
-		are(t, "with room again", g.requests(1, "e"), waits)
+		wantOutcomes(t, "with room again", g.requests(1, "e"), stillWaiting)
 	})
 	t.Run("no answer", func(t *testing.T) {
 		g := start(t)
-		has := g.left(2)
+		has := g.leasedUnits(2)
 		one := g.request("e")
 		g.collect()
 		g.applier.apply(&g.inFlight, quota.Result{}, errors.New("the node is no member"))
-		are(t, "then", []*caller{one}, failed)
-		if got := g.left(2); got != has {
+		wantOutcomes(t, "then", []*testRequest{one}, failedUndecided)
+		if got := g.leasedUnits(2); got != has {
 			t.Errorf("of e the node has %d units, had %d", got, has)
 		}
 	})
 	t.Run("closed", func(t *testing.T) {
 		g := start(t)
-		has := g.left(2)
+		has := g.leasedUnits(2)
 		one := g.request("e")
 		g.abandon(&g.latest)
-		are(t, "then", []*caller{one}, failed)
-		if got := g.left(2); got != has {
+		wantOutcomes(t, "then", []*testRequest{one}, failedUndecided)
+		if got := g.leasedUnits(2); got != has {
 			t.Errorf("of e the node has %d units, had %d", got, has)
 		}
 	})
@@ -331,22 +331,22 @@ func TestResponsesThatDoNotFit(t *testing.T) {
 				c.change(&res)
 			}
 			g.applier.apply(&g.inFlight, res, c.err)
-			are(t, "then", list, failed, failed)
+			wantOutcomes(t, "then", list, failedUndecided, failedUndecided)
 			for _, one := range list {
 				if !errors.Is(one.err, c.want) || one.verdict.Admitted {
 					t.Errorf("a caller gets %+v, %v; want %v", one.verdict, one.err, c.want)
 				}
 			}
-			if g.left(1) != 0 {
-				t.Errorf("it has granted %d units", g.left(1))
+			if g.leasedUnits(1) != 0 {
+				t.Errorf("it has granted %d units", g.leasedUnits(1))
 			}
-			g.quiet("afterwards")
+			g.wantNoBatch("afterwards")
 			next := g.request("")
-			f := g.step()
+			f := g.sendBatch()
 			if f.Seq != 2 || len(f.Returns) != 0 {
 				t.Errorf("the next batch is %+v", f)
 			}
-			are(t, "the next one", []*caller{next}, logged)
+			wantOutcomes(t, "the next one", []*testRequest{next}, admittedByLog)
 		})
 	}
 }
@@ -361,7 +361,7 @@ func TestBatchBounds(t *testing.T) {
 	}
 	g := newRig(t, limits...)
 	name := func(i int) string { return fmt.Sprintf("GET /%04d", i) }
-	var list []*caller
+	var list []*testRequest
 	for i := range endpoints {
 		list = append(list, g.request(name(i)), g.request(name(i)))
 	}
@@ -382,7 +382,7 @@ func TestBatchBounds(t *testing.T) {
 			if take.N != 2 || !slices.Equal(take.Items, takeOf(1, 1, next).Items) {
 				t.Fatalf("%+v comes where two requests of counter %d are next", take, next)
 			}
-			list[2*(next-2)].goes() // one of the two callers gives up
+			list[2*(next-2)].abandon() // one of the two callers gives up
 			next++
 		}
 		g.respond(f)
@@ -391,7 +391,7 @@ func TestBatchBounds(t *testing.T) {
 		t.Errorf("requests of %d counters were sent, reports on %d", next-2, len(said))
 	}
 	for i, c := range list {
-		if got := c.is(); (i%2 == 1) != (got == logged) || i%2 == 0 && got != waits {
+		if got := c.poll(); (i%2 == 1) != (got == admittedByLog) || i%2 == 0 && got != stillWaiting {
 			t.Fatalf("request %d is %s", i, got)
 		}
 	}
@@ -401,8 +401,8 @@ func TestBatchBounds(t *testing.T) {
 		}
 	}
 	// The node has all leases and returns them together.
-	are(t, "with leases", []*caller{g.request(name(0)), g.request(name(endpoints - 1))}, local, local)
-	g.after(spends - 100*time.Millisecond)
+	wantOutcomes(t, "with leases", []*testRequest{g.request(name(0)), g.request(name(endpoints - 1))}, admittedLocally, admittedLocally)
+	g.advance(usableLeaseTime - 100*time.Millisecond)
 	g.checkLeases()
 	clear(said)
 	for f := g.collect(); f != nil; f = g.collect() {
@@ -414,22 +414,22 @@ func TestBatchBounds(t *testing.T) {
 	}
 	// A request rejected by the API's limit is charged to its endpoint.
 	g.deploy(append([]quota.Limit{{Max: 1, ResetSeconds: 60}}, limits[1:]...)...)
-	g.steps()
+	g.sendAllBatches()
 	one := g.request("")
-	g.steps()
-	are(t, "the domain is used up", []*caller{one}, rejected)
+	g.sendAllBatches()
+	wantOutcomes(t, "the domain is used up", []*testRequest{one}, rejectedByLog)
 	for i := range endpoints {
-		if got := g.request(name(i)).outcome; got != replica {
+		if got := g.request(name(i)).outcome; got != rejectedLocally {
 			t.Fatalf("request %d is %s", i, got)
 		}
 	}
 	charged := 0
-	g.after(tick)
+	g.advance(tick)
 	for f := g.collect(); f != nil; f = g.collect() {
 		check(f)
 		charged += len(f.Charges)
 		g.respond(f)
-		g.after(tick)
+		g.advance(tick)
 	}
 	if charged < endpoints-2 {
 		t.Errorf("%d counters were charged, want all that no lease paid for", charged)
@@ -447,16 +447,16 @@ func TestWideRequests(t *testing.T) {
 		limits = append(limits, quota.Limit{Endpoint: fmt.Sprint(i), Max: 1 << 30, ResetSeconds: 60})
 	}
 	g := newRig(t, limits...)
-	g.params = strictly
-	var list []*caller
+	g.params = strictParams
+	var list []*testRequest
 	for i := range 300 {
 		list = append(list, g.request(fmt.Sprint(i)))
 	}
 	batches := 0
-	for f := g.step(); f != nil; f = g.step() {
+	for f := g.sendBatch(); f != nil; f = g.sendBatch() {
 		batches++
 	}
-	are(t, "all", list, all(300, logged)...)
+	wantOutcomes(t, "all", list, repeatOutcome(300, admittedByLog)...)
 	if batches < 2 || batches > 10 {
 		t.Errorf("it took %d batches", batches)
 	}
@@ -472,7 +472,7 @@ func TestWideRequests(t *testing.T) {
 func TestRedeployKeepsLeases(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 1000, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 60})
 	g.request("e")
-	g.steps()
+	g.sendAllBatches()
 	g.deploy(quota.Limit{Max: 900, ResetSeconds: 60}, quota.Limit{Endpoint: "e", Max: 1000, ResetSeconds: 61})
 	one := g.request("e")
 	f := g.collect()
@@ -483,11 +483,11 @@ func TestRedeployKeepsLeases(t *testing.T) {
 	// new rules.
 	g.deploy(quota.Limit{Max: 900, ResetSeconds: 60})
 	g.respond(f)
-	are(t, "then", []*caller{one, g.request("e")}, failed, local)
+	wantOutcomes(t, "then", []*testRequest{one, g.request("e")}, failedUndecided, admittedLocally)
 	if one.err != errSuperseded {
 		t.Errorf("the request failed with %v", one.err)
 	}
-	g.steps()
+	g.sendAllBatches()
 	if len(g.counters) != 1 {
 		t.Errorf("%d counters are known, want 1", len(g.counters))
 	}
@@ -509,27 +509,27 @@ func TestOneDomainStopsNoOther(t *testing.T) {
 		limits = append(limits, quota.Limit{Endpoint: fmt.Sprintf("stuck%03d", i), Max: 10, ResetSeconds: 60})
 	}
 	g := newRig(t, append(limits, quota.Limit{Endpoint: "free", Max: 1, ResetSeconds: 60})...)
-	var waiting []*caller
+	var waiting []*testRequest
 	for i, info := range g.state.Rules("d")[1:] {
-		g.other("n2", quota.Batch{Takes: []quota.Take{takeOf(1, info.ID)}, Reports: []quota.Report{{Counter: of(info.ID), Want: 4}}})
+		g.decideForNode("n2", quota.Batch{Takes: []quota.Take{takeOf(1, info.ID)}, Reports: []quota.Report{{Counter: counterID(info.ID), Want: 4}}})
 		waiting = append(waiting, g.requests(6, limits[i].Endpoint)...)
 	}
 	for range 10 {
-		g.step()
-		g.after(tick)
+		g.sendBatch()
+		g.advance(tick)
 	}
 	left := map[outcome]int{}
 	for _, c := range waiting {
-		left[c.is()]++
+		left[c.poll()]++
 	}
-	if left[waits] < stuck {
-		t.Fatalf("only %d requests wait for n2", left[waits])
+	if left[stillWaiting] < stuck {
+		t.Fatalf("only %d requests wait for n2", left[stillWaiting])
 	}
 	request := g.request("free")
 	for range 3 { // the waiting requests fill slightly more than one batch
-		g.step()
+		g.sendBatch()
 	}
-	if got := request.is(); got != logged {
+	if got := request.poll(); got != admittedByLog {
 		t.Errorf("the request of another kind is %v", got)
 	}
 }
@@ -541,28 +541,28 @@ func TestUndecidedRequestsPause(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 10, ResetSeconds: 60, By: quota.ByHeader("x"), MaxCallers: 10})
 	kim := quota.ID{Rule: 1, Caller: quota.DigestOf(g.state.Rules("d")[0].Seed, []byte("kim"))}
 	takes := func(n uint32) quota.Take { return quota.Take{N: n, Units: 1, Items: []quota.Item{{ID: kim}}} }
-	g.other("n2", quota.Batch{Takes: []quota.Take{takes(1)}, Reports: []quota.Report{{Counter: kim, Want: 4}}})
-	g.other("n2", quota.Batch{Takes: []quota.Take{takes(5)}})
+	g.decideForNode("n2", quota.Batch{Takes: []quota.Take{takes(1)}, Reports: []quota.Report{{Counter: kim, Want: 4}}})
+	g.decideForNode("n2", quota.Batch{Takes: []quota.Take{takes(5)}})
 	one := g.requestAs("kim")
 	batches := 0
 	for range 200 {
-		if g.step() != nil {
+		if g.sendBatch() != nil {
 			batches++
 		}
-		g.after(time.Millisecond)
+		g.advance(time.Millisecond)
 	}
 	if batches != 8 { // at 0, 2, 6, 14, 30, 62, 112 and 162 ms
 		t.Errorf("in 200 ms it was asked about %d times, want 8", batches)
 	}
 	two, lee := g.requestAs("kim"), g.requestAs("lee")
-	if f := g.step(); f == nil || len(f.Takes) != 1 || f.Takes[0].Items[0].ID == kim {
+	if f := g.sendBatch(); f == nil || len(f.Takes) != 1 || f.Takes[0].Items[0].ID == kim {
 		t.Errorf("then %+v is sent, want the other caller's request", f)
 	}
-	are(t, "in the pause", []*caller{one, two, lee}, waits, waits, logged)
+	wantOutcomes(t, "in the pause", []*testRequest{one, two, lee}, stillWaiting, stillWaiting, admittedByLog)
 	window := g.phaseWindow(kim)
-	g.other("n2", quota.Batch{Reports: []quota.Report{{Counter: kim, Window: window, Spent: 3, Back: 1}}})
-	g.step()
-	are(t, "one unit is back", []*caller{one, two}, logged, rejected)
+	g.decideForNode("n2", quota.Batch{Reports: []quota.Report{{Counter: kim, Window: window, Spent: 3, Back: 1}}})
+	g.sendBatch()
+	wantOutcomes(t, "one unit is back", []*testRequest{one, two}, admittedByLog, rejectedByLog)
 }
 
 // phaseWindow returns the window of a caller whose phase the node knows.

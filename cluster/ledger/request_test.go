@@ -10,14 +10,14 @@ import (
 // for a strict limit. A report counts the unit as spent, and the log then definitively rejects another node's
 // request. When the first request gives up, its unit must not admit a later one.
 
-func lastUnit(t *testing.T) *rig {
+func newLastUnitRig(t *testing.T) *rig {
 	t.Helper()
 	g := newRig(t, quota.Limit{Max: 200, ResetSeconds: 3600}, quota.Limit{Endpoint: "e", Max: 3, ResetSeconds: 3600})
 	g.request("")
-	g.steps()
-	g.take(uint32(199 - g.left(1))) // the pool is empty
-	for g.left(1) > 1 {
-		are(t, "from the lease", []*caller{g.request("")}, local)
+	g.sendAllBatches()
+	g.takeOnOtherNode(uint32(199 - g.leasedUnits(1))) // the pool is empty
+	for g.leasedUnits(1) > 1 {
+		wantOutcomes(t, "from the lease", []*testRequest{g.request("")}, admittedLocally)
 	}
 	return g
 }
@@ -25,8 +25,8 @@ func lastUnit(t *testing.T) *rig {
 // exhaust makes the log definitively reject another node's request, without this node's knowledge.
 func (g *rig) exhaust() {
 	g.t.Helper()
-	g.deaf = true
-	if d := g.take(1); d.Decided != 1 || d.Admitted != 0 {
+	g.withholdUpdates = true
+	if d := g.takeOnOtherNode(1); d.Decided != 1 || d.Admitted != 0 {
 		g.t.Fatalf("another node's request is decided as %+v, want a rejection", d)
 	}
 }
@@ -35,19 +35,19 @@ func (g *rig) exhaust() {
 func (g *rig) report(id uint64) {
 	g.Ledger.mu.Lock()
 	defer g.Ledger.mu.Unlock()
-	g.markLocked(g.counters[of(id)], 0)
+	g.markLocked(g.counters[counterID(id)], 0)
 }
 
 func TestReportedUnitOfRequestThatGivesUp(t *testing.T) {
-	g := lastUnit(t)
+	g := newLastUnitRig(t)
 	waiting := g.request("e")
 	f := g.collect()
-	waiting.goes()
-	g.deaf = true
+	waiting.abandon()
+	g.withholdUpdates = true
 	result := g.decide(f)
 	g.exhaust()
 	g.applier.apply(&g.inFlight, result, nil)
-	are(t, "after the refusal", []*caller{g.request("")}, waits)
+	wantOutcomes(t, "after the refusal", []*testRequest{g.request("")}, stillWaiting)
 }
 
 // A reservation that no report contains yet leaves the lease with fewer units than the cluster
@@ -55,33 +55,33 @@ func TestReportedUnitOfRequestThatGivesUp(t *testing.T) {
 func TestReportedUnitBesideReservation(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 200, ResetSeconds: 3600}, quota.Limit{Endpoint: "e", Max: 3, ResetSeconds: 3600})
 	g.request("")
-	g.steps()
+	g.sendAllBatches()
 	waiting := g.request("e")
 	g.report(1)
 	g.collect()
-	are(t, "reserved from the lease", []*caller{g.makes(&quota.Request{Reserve: true, Units: 1})}, local)
-	before := g.left(1)
+	wantOutcomes(t, "reserved from the lease", []*testRequest{g.startRequest(&quota.Request{Reserve: true, Units: 1})}, admittedLocally)
+	before := g.leasedUnits(1)
 	g.Ledger.mu.Lock()
 	g.refund(waiting.request)
 	g.Ledger.mu.Unlock()
-	if left := g.left(1); left != before {
+	if left := g.leasedUnits(1); left != before {
 		t.Errorf("the lease has %d units, before %d: the reported unit came back", left, before)
 	}
 }
 
 func TestReportedUnitOfExpiredLease(t *testing.T) {
-	g := lastUnit(t)
-	le := g.counters[of(1)].lease.Load()
+	g := newLastUnitRig(t)
+	le := g.counters[counterID(1)].lease.Load()
 	if !le.take(0, 1) { // a request takes the unit and is interrupted before it reads the clock
 		t.Fatal("the lease has no unit")
 	}
 	g.report(1)
-	g.step()
+	g.sendBatch()
 	g.exhaust()
 	g.Ledger.mu.Lock()
 	g.unspend(le, 1)
 	g.Ledger.mu.Unlock()
-	are(t, "after the refusal", []*caller{g.request("")}, waits)
+	wantOutcomes(t, "after the refusal", []*testRequest{g.request("")}, stillWaiting)
 }
 
 // A small reservation that was reported can settle against a large one that was not. The large one must then not ask the
@@ -89,16 +89,16 @@ func TestReportedUnitOfExpiredLease(t *testing.T) {
 func TestReservationsSettleAcrossAReport(t *testing.T) {
 	g := newRig(t, quota.Limit{Max: 100_000, ResetSeconds: 3600})
 	g.request("")
-	g.steps()
-	small := g.makes(&quota.Request{Reserve: true, Units: 1})
+	g.sendAllBatches()
+	small := g.startRequest(&quota.Request{Reserve: true, Units: 1})
 	g.report(1)
-	g.steps()
-	large := g.makes(&quota.Request{Reserve: true, Units: 8})
-	are(t, "reserved from the lease", []*caller{small, large}, local, local)
+	g.sendAllBatches()
+	large := g.startRequest(&quota.Request{Reserve: true, Units: 8})
+	wantOutcomes(t, "reserved from the lease", []*testRequest{small, large}, admittedLocally, admittedLocally)
 	small.verdict.Reservation.Settle(0)
 	large.verdict.Reservation.Settle(0)
 	g.report(1)
-	g.steps()
+	g.sendAllBatches()
 	if r := g.usage(); r.Used != 1 || r.Reserved != 0 {
 		t.Errorf("%d units are used and %d reserved, want 1 and 0", r.Used, r.Reserved)
 	}

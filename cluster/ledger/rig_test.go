@@ -16,8 +16,8 @@ import (
 // timeout is how long a test waits for a state before it fails.
 const timeout = 3 * time.Minute
 
-// strictly makes every window strict from the start, so that every request needs a batch.
-var strictly = quota.Params{LeaseMillis: quota.DefaultLeaseMillis, MinLease: quota.MaxMinLease}
+// strictParams makes every window strict from the start, so that every request needs a batch.
+var strictParams = quota.Params{LeaseMillis: quota.DefaultLeaseMillis, MinLease: quota.MaxMinLease}
 
 // rig is a ledger with fake clocks and a state machine that decides its batches. The test sends batches one
 // step at a time, until start hands that job to the ledger's loop.
@@ -30,16 +30,16 @@ type rig struct {
 	version quota.Version
 	begun   int64 // cluster time when mono is 0, ms
 
-	mu    sync.Mutex
-	now   instant
-	odd   []instant // readings that the clocks return first, before they return now
-	state *quota.State
-	seqs  map[string]uint64 // each other node's latest batch
+	mu             sync.Mutex
+	now            instant
+	queuedReadings []instant // readings that the clocks return first, before they return now
+	state          *quota.State
+	seqs           map[string]uint64 // each other node's latest batch
 	// others are the ledgers of other nodes.
 	others []*Ledger
-	// deaf withholds the log's updates from all ledgers.
-	deaf    bool
-	batches []quota.Batch // all decided batches
+	// withholdUpdates withholds the log's updates from all ledgers.
+	withholdUpdates bool
+	batches         []quota.Batch // all decided batches
 	// If hold is set, each batch waits for a value from it before being decided.
 	hold chan struct{}
 	// If delay is set, it is called before each batch is decided.
@@ -56,14 +56,14 @@ func newState() *quota.State {
 	return s
 }
 
-// of returns the ID of a rule's global counter.
-func of(rule uint64) quota.ID { return quota.ID{Rule: rule} }
+// counterID returns the ID of a rule's global counter.
+func counterID(rule uint64) quota.ID { return quota.ID{Rule: rule} }
 
 // takeOf returns n requests on global counters.
 func takeOf(n uint32, rules ...uint64) quota.Take {
 	t := quota.Take{N: n, Units: 1}
 	for _, id := range rules {
-		t.Items = append(t.Items, quota.Item{ID: of(id)})
+		t.Items = append(t.Items, quota.Item{ID: counterID(id)})
 	}
 	return t
 }
@@ -103,7 +103,7 @@ func newRig(t *testing.T, limits ...quota.Limit) *rig {
 // deploy deploys the limits of "d".
 func (g *rig) deploy(limits ...quota.Limit) {
 	g.mu.Lock()
-	g.state.Advance(g.stamp())
+	g.state.Advance(g.clusterTime())
 	g.state.BeginBatches(g.params)
 	g.state.SetLimits("d", limits, "")
 	counters, changed := g.state.Rules("d"), g.state.TakeChanges()
@@ -117,19 +117,19 @@ func (g *rig) deploy(limits ...quota.Limit) {
 func (g *rig) clocks() instant {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.odd) > 0 {
-		at := g.odd[0]
-		g.odd = g.odd[1:]
+	if len(g.queuedReadings) > 0 {
+		at := g.queuedReadings[0]
+		g.queuedReadings = g.queuedReadings[1:]
 		return at
 	}
 	return g.now
 }
 
-// stamp returns the leader's clock, which runs like the node's.
-func (g *rig) stamp() int64 { return g.begun + g.now.mono/ms }
+// clusterTime returns the leader's clock, which runs like the node's.
+func (g *rig) clusterTime() int64 { return g.begun + g.now.mono/ms }
 
-// after moves both clocks forward.
-func (g *rig) after(d time.Duration) {
+// advance moves both clocks forward.
+func (g *rig) advance(d time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.now.mono += int64(d)
@@ -137,7 +137,7 @@ func (g *rig) after(d time.Duration) {
 
 // toRenewalTick moves both clocks forward to the renewal tick at which deferred reports are
 // sent.
-func (g *rig) toRenewalTick() { g.after(time.Duration(g.collector.deferredUntil - g.now.mono)) }
+func (g *rig) toRenewalTick() { g.advance(time.Duration(g.collector.deferredUntil - g.now.mono)) }
 
 // Send implements BatchSender.
 func (g *rig) Send(ctx context.Context, batch []byte, _ bool) (quota.Result, error) {
@@ -161,12 +161,12 @@ func (g *rig) Send(ctx context.Context, batch []byte, _ bool) (quota.Result, err
 // decide has the log decide a batch.
 func (g *rig) decide(f *quota.Batch) quota.Result {
 	g.mu.Lock()
-	g.state.Advance(g.stamp())
+	g.state.Advance(g.clusterTime())
 	g.state.BeginBatches(g.params)
 	res := g.state.Apply(f)
 	g.batches = append(g.batches, *f)
 	var changed []quota.Info
-	if !g.deaf {
+	if !g.withholdUpdates {
 		changed = g.state.TakeChanges()
 	}
 	g.mu.Unlock()
@@ -178,16 +178,16 @@ func (g *rig) decide(f *quota.Batch) quota.Result {
 	return res
 }
 
-// other has the log decide another node's batch.
-func (g *rig) other(node string, f quota.Batch) quota.Result {
+// decideForNode has the log decide another node's batch.
+func (g *rig) decideForNode(node string, f quota.Batch) quota.Result {
 	g.seqs[node]++
 	f.Node, f.Incarnation, f.Seq = node, 1, g.seqs[node]
 	return g.decide(&f)
 }
 
-// take makes n2 take units of the first counter.
-func (g *rig) take(n uint32) quota.Decision {
-	return g.other("n2", quota.Batch{Takes: []quota.Take{takeOf(n, 1)}}).Decisions[0]
+// takeOnOtherNode makes n2 take units of the first counter.
+func (g *rig) takeOnOtherNode(n uint32) quota.Decision {
+	return g.decideForNode("n2", quota.Batch{Takes: []quota.Take{takeOf(n, 1)}}).Decisions[0]
 }
 
 // collect returns the next batch, or nil if there is nothing to send.
@@ -212,8 +212,8 @@ func (g *rig) respond(f *quota.Batch) {
 	g.applier.apply(&g.inFlight, g.result, nil)
 }
 
-// step sends one batch, if there is anything to send.
-func (g *rig) step() *quota.Batch {
+// sendBatch sends one batch, if there is anything to send.
+func (g *rig) sendBatch() *quota.Batch {
 	g.t.Helper()
 	f := g.collect()
 	if f != nil {
@@ -222,19 +222,19 @@ func (g *rig) step() *quota.Batch {
 	return f
 }
 
-// steps sends batches until there is nothing left to send.
-func (g *rig) steps() {
+// sendAllBatches sends batches until there is nothing left to send.
+func (g *rig) sendAllBatches() {
 	g.t.Helper()
 	for range 1000 {
-		if g.step() == nil {
+		if g.sendBatch() == nil {
 			return
 		}
 	}
 	g.t.Fatal("the ledger has ever more to send")
 }
 
-// quiet fails if there is something to send.
-func (g *rig) quiet(when string) {
+// wantNoBatch fails if there is something to send.
+func (g *rig) wantNoBatch(when string) {
 	g.t.Helper()
 	if f := g.collect(); f != nil {
 		g.t.Errorf("%s there is a batch: %+v", when, f)
@@ -246,115 +246,119 @@ func (g *rig) quiet(when string) {
 type outcome string
 
 const (
-	local    outcome = "admitted here"
-	replica  outcome = "refused here"
-	waits    outcome = "waiting"
-	logged   outcome = "admitted in the log"
-	rejected outcome = "refused in the log"
-	failed   outcome = "undecided"
+	admittedLocally outcome = "admitted here"
+	rejectedLocally outcome = "refused here"
+	stillWaiting    outcome = "waiting"
+	admittedByLog   outcome = "admitted in the log"
+	rejectedByLog   outcome = "refused in the log"
+	failedUndecided outcome = "undecided"
 )
 
-// caller is a request that the test does not wait for.
-type caller struct {
+// testRequest is a request that the test does not wait for.
+type testRequest struct {
 	request *request
 	outcome outcome
 	verdict quota.Verdict
 	err     error
 }
 
-func (g *rig) request(endpoint string) *caller { return g.makes(&quota.Request{Endpoint: endpoint}) }
-
-// requestAs makes a request as the given caller.
-func (g *rig) requestAs(who string) *caller {
-	return g.makes(&quota.Request{Caller: simCaller{name: who}})
+func (g *rig) request(endpoint string) *testRequest {
+	return g.startRequest(&quota.Request{Endpoint: endpoint})
 }
 
-func (g *rig) makes(request *quota.Request) *caller {
+// requestAs makes a request as the given caller.
+func (g *rig) requestAs(who string) *testRequest {
+	return g.startRequest(&quota.Request{Caller: simCaller{name: who}})
+}
+
+func (g *rig) startRequest(request *quota.Request) *testRequest {
 	v, c := g.begin(g.classOf("d", request.Endpoint), request, 0)
 	switch {
 	case c != nil && g.enqueue(c) == nil:
-		return &caller{request: c, outcome: waits}
+		return &testRequest{request: c, outcome: stillWaiting}
 	case c != nil:
-		return &caller{outcome: failed}
+		return &testRequest{outcome: failedUndecided}
 	case v.Admitted:
-		return &caller{outcome: local, verdict: v}
+		return &testRequest{outcome: admittedLocally, verdict: v}
 	}
-	return &caller{outcome: replica, verdict: v}
+	return &testRequest{outcome: rejectedLocally, verdict: v}
 }
 
 // requests makes n requests.
-func (g *rig) requests(n int, endpoint string) (list []*caller) {
+func (g *rig) requests(n int, endpoint string) (list []*testRequest) {
 	for range n {
 		list = append(list, g.request(endpoint))
 	}
 	return list
 }
 
-// is returns the request's current state.
-func (c *caller) is() outcome {
-	if c.outcome != waits {
-		return c.outcome
+// poll returns the request's current state.
+func (r *testRequest) poll() outcome {
+	if r.outcome != stillWaiting {
+		return r.outcome
 	}
 	select {
-	case a := <-c.request.response:
-		c.verdict, c.err = a.verdict, a.err
+	case a := <-r.request.response:
+		r.verdict, r.err = a.verdict, a.err
 		switch {
 		case a.err != nil:
-			c.outcome = failed
+			r.outcome = failedUndecided
 		case a.verdict.Admitted:
-			c.outcome = logged
+			r.outcome = admittedByLog
 		default:
-			c.outcome = rejected
+			r.outcome = rejectedByLog
 		}
 	default:
 	}
-	return c.outcome
+	return r.outcome
 }
 
-// goes makes the caller give up.
-func (c *caller) goes() bool { return c.request.state.CompareAndSwap(requestWaiting, requestGone) }
+// abandon makes the caller give up.
+func (r *testRequest) abandon() bool {
+	return r.request.state.CompareAndSwap(requestWaiting, requestGone)
+}
 
-// are checks the states of several requests.
-func are(t *testing.T, name string, list []*caller, want ...outcome) {
+// wantOutcomes checks the states of several requests.
+func wantOutcomes(t *testing.T, name string, list []*testRequest, want ...outcome) {
 	t.Helper()
 	var got []outcome
 	for _, c := range list {
-		got = append(got, c.is())
+		got = append(got, c.poll())
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("%s: the requests are %q, want %q", name, got, want)
 	}
 }
 
-// all returns the same outcome n times.
-func all(n int, o outcome) []outcome { return slices.Repeat([]outcome{o}, n) }
+// repeatOutcome returns the same outcome n times.
+func repeatOutcome(n int, o outcome) []outcome { return slices.Repeat([]outcome{o}, n) }
 
-// reads checks a counter's state in the log.
-func (g *rig) reads(name string, id uint64, used, leased uint64, phase quota.Phase) {
+// wantCounter checks a counter's state in the log.
+func (g *rig) wantCounter(name string, id uint64, used, leased uint64, phase quota.Phase) {
 	g.t.Helper()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	r := g.state.Readings("d", g.stamp())[g.place(id)]
+	r := g.state.Readings("d", g.clusterTime())[g.counterIndex(id)]
 	if r.Used != used || r.Leased != leased || r.Phase != phase {
 		g.t.Errorf("%s: counter %d is used %d, leased %d, %v; want %d, %d, %v", name, id, r.Used, r.Leased, r.Phase, used, leased, phase)
 	}
 }
 
-// place returns a counter's index among the API's counters.
-func (g *rig) place(id uint64) int {
+// counterIndex returns a counter's index among the API's counters.
+func (g *rig) counterIndex(id uint64) int {
 	return slices.IndexFunc(g.state.Rules("d"), func(r quota.Rule) bool { return r.ID == id })
 }
 
-// left returns how many of a counter's units the node holds.
-func (g *rig) left(id uint64) uint64 {
-	if le := g.counters[of(id)].lease.Load(); le != nil {
+// leasedUnits returns how many of a counter's units the node holds.
+func (g *rig) leasedUnits(id uint64) uint64 {
+	if le := g.counters[counterID(id)].lease.Load(); le != nil {
 		return le.left()
 	}
 	return 0
 }
 
-// ways returns the request counts from the metrics, by how the requests were decided.
-func (g *rig) ways() map[string]int {
+// decisionCounts returns the request counts from the metrics, by how the requests were decided.
+func (g *rig) decisionCounts() map[string]int {
 	families, err := g.registry.Gather()
 	if err != nil {
 		g.t.Fatal(err)

@@ -33,22 +33,22 @@ func BenchmarkScaleCost(b *testing.B) {
 	for _, domains := range []int{1_000, 3_000, 10_000} {
 		b.Run(fmt.Sprintf("domains=%d", domains), func(b *testing.B) {
 			for b.Loop() {
-				domainsCost(b, domains)
+				apisCost(b, domains)
 			}
 		})
 	}
 }
 
-// inUse returns the number of bytes of memory in use.
-func inUse() float64 {
+// memoryInUse returns the number of bytes of memory in use.
+func memoryInUse() float64 {
 	var m runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&m)
 	return float64(m.HeapAlloc)
 }
 
-// took returns the CPU time of f in ms, including garbage collection.
-func took(f func()) float64 {
+// measureCPU returns the CPU time of f in ms, including garbage collection.
+func measureCPU(f func()) float64 {
 	began := cpuTime()
 	f()
 	return float64(cpuTime()-began) / float64(ms)
@@ -66,34 +66,34 @@ func cpuTime() int64 {
 // stateCost measures a state with that many counters, each leased to that many nodes.
 func stateCost(b *testing.B, counters, holders int) {
 	spec := scaleSpec{counters: counters, nodes: holders}
-	before := inUse()
+	before := memoryInUse()
 	s := newState()
 	s.Advance(scaleEpoch)
 	s.SetMembers(holders)
-	spec.limits(nil, setting(s))
-	empty := inUse()
+	spec.limits(nil, limitSetter(s))
+	empty := memoryInUse()
 	apply := 0.0 // measured on the renewal batches, which are each node's last
 	for round := range 2 {
-		apply = took(func() { leaseAll(s, counters, holders, round) })
+		apply = measureCPU(func() { leaseAll(s, counters, holders, round) })
 	}
-	leased := inUse()
+	leased := memoryInUse()
 	b.ReportMetric((empty-before)/float64(counters), "B/counter")
 	b.ReportMetric((leased-empty)/float64(counters*holders), "B/lease")
 	b.ReportMetric(apply*1e6/float64(counters*holders), "renew-ns")
 	var snapshot []byte
-	b.ReportMetric(took(func() { snapshot = s.Append(nil) }), "snapshot-ms")
+	b.ReportMetric(measureCPU(func() { snapshot = s.Append(nil) }), "snapshot-ms")
 	b.ReportMetric(float64(len(snapshot))/1e6, "snapshot-MB")
-	b.ReportMetric(took(func() {
+	b.ReportMetric(measureCPU(func() {
 		if _, err := quota.DecodeState(snapshot, quota.VersionCallers); err != nil {
 			b.Fatal(err)
 		}
 	}), "restore-ms")
-	b.ReportMetric(took(func() { s.BeginTerm(2) }), "term-ms")
-	b.ReportMetric(took(func() { s.Forget("n001") }), "forget-ms")
+	b.ReportMetric(measureCPU(func() { s.BeginTerm(2) }), "term-ms")
+	b.ReportMetric(measureCPU(func() { s.Forget("n001") }), "forget-ms")
 }
 
-// setting returns a function that sets an API's limits.
-func setting(s *quota.State) func(string, []quota.Limit) {
+// limitSetter returns a function that sets an API's limits.
+func limitSetter(s *quota.State) func(string, []quota.Limit) {
 	return func(key string, list []quota.Limit) { s.SetLimits(key, list, "") }
 }
 
@@ -114,9 +114,9 @@ func leaseAll(s *quota.State, counters, holders, round int) {
 			batch.Node, batch.Seq = fmt.Sprintf("n%03d", n+1), batch.Seq+1
 			batch.Reports, batch.Takes = batch.Reports[:0], batch.Takes[:0]
 			for id := first + 1; id <= min(first+maxReports, counters); id++ {
-				rep := quota.Report{Counter: of(uint64(id)), Want: quota.DefaultMinLease}
+				rep := quota.Report{Counter: counterID(uint64(id)), Want: quota.DefaultMinLease}
 				if round > 0 {
-					rep = quota.Report{Counter: of(uint64(id)), Window: windows[id-1], Spent: 1, Want: 1, Renew: true}
+					rep = quota.Report{Counter: counterID(uint64(id)), Window: windows[id-1], Spent: 1, Want: 1, Renew: true}
 				} else if n == 0 { // opens the window
 					batch.Takes = append(batch.Takes, takeOf(1, uint64(id)))
 				}
@@ -136,7 +136,7 @@ func leaseAll(s *quota.State, counters, holders, round int) {
 func ledgerCost(b *testing.B, counters int) {
 	s := newState()
 	spec := scaleSpec{counters: counters}
-	spec.limits(nil, setting(s))
+	spec.limits(nil, limitSetter(s))
 	domains := s.Owners()
 	infos := make(map[string][]quota.Rule, len(domains))
 	for _, key := range domains {
@@ -144,31 +144,31 @@ func ledgerCost(b *testing.B, counters int) {
 	}
 	l := newLedger(Config{Node: "n001", Incarnation: 1, Wait: scaleWait, Leases: quota.Params{MinLease: quota.DefaultMinLease}}, simMetrics, systemClock())
 	l.applier.stripes = 2
-	before := inUse()
-	b.ReportMetric(took(func() {
+	before := memoryInUse()
+	b.ReportMetric(measureCPU(func() {
 		l.RulesChanged(infos, quota.VersionCallers)
 	}), "learn-ms")
-	known := inUse()
+	known := memoryInUse()
 	b.ReportMetric((known-before)/float64(counters), "B/counter")
-	b.ReportMetric(took(l.checkLeases), "look-idle-ms")
+	b.ReportMetric(measureCPU(l.checkLeases), "look-idle-ms")
 	fl := inFlight{sent: l.clock()}
 	for _, lc := range l.counters {
 		g := quota.Grant{Units: 16, LeaseMillis: 1 << 40, Window: scaleEpoch, EndsIn: 1 << 40}
 		l.applier.applyGrant(lc, g, scaleEpoch, fl.sent)
 	}
-	b.ReportMetric((inUse()-known)/float64(counters), "B/lease")
-	b.ReportMetric(took(l.checkLeases), "look-leased-ms")
+	b.ReportMetric((memoryInUse()-known)/float64(counters), "B/lease")
+	b.ReportMetric(measureCPU(l.checkLeases), "look-leased-ms")
 }
 
-// domainsCost measures loading that many APIs at once, as a node does at startup, and then adding one more.
-func domainsCost(b *testing.B, domains int) {
+// apisCost measures loading that many APIs at once, as a node does at startup, and then adding one more.
+func apisCost(b *testing.B, domains int) {
 	l := newLedger(Config{Node: "n001", Incarnation: 1, Wait: scaleWait, Leases: quota.Params{MinLease: quota.DefaultMinLease}}, simMetrics, systemClock())
 	infos := map[string][]quota.Rule{}
 	for i := range domains {
 		infos[fmt.Sprintf("d%05d", i)] = []quota.Rule{{ID: uint64(i + 1)}}
 	}
-	b.ReportMetric(took(func() { l.RulesChanged(infos, quota.VersionCallers) }), "learn-ms")
-	b.ReportMetric(took(func() {
+	b.ReportMetric(measureCPU(func() { l.RulesChanged(infos, quota.VersionCallers) }), "learn-ms")
+	b.ReportMetric(measureCPU(func() {
 		l.RulesChanged(map[string][]quota.Rule{"one": {{ID: uint64(domains + 1)}}}, quota.VersionCallers)
 	}), "one-more-ms")
 }

@@ -126,8 +126,8 @@ func (f *fleet) after(d int64, g func()) {
 	heap.Push(&f.events, event{f.now + max(d, 0), f.order, g})
 }
 
-// way returns the latency of a message between two nodes, which is the delay with up to 10% jitter.
-func (f *fleet) way(from, to *scaleNode) int64 {
+// latency returns the latency of a message between two nodes, which is the delay with up to 10% jitter.
+func (f *fleet) latency(from, to *scaleNode) int64 {
 	if from == to {
 		return 0
 	}
@@ -184,8 +184,8 @@ func (f *fleet) idle() bool {
 	return true
 }
 
-// counter chooses the counter for a request.
-func (f *fleet) counter() uint64 {
+// pickCounter chooses the counter for a request.
+func (f *fleet) pickCounter() uint64 {
 	s := &f.spec
 	ending := float64(s.endings) * s.endingRate
 	if ending > 0 && f.rng.Float64()*(s.rate+ending) < ending {
@@ -201,16 +201,16 @@ func (f *fleet) counter() uint64 {
 	return rank*7919%uint64(s.counters) + 1
 }
 
-// decided records a decided request. local is true if the node decided it without the log.
-func (f *fleet) decided(c scaleRequest, admitted, local bool) {
+// recordDecided records a decided request. local is true if the node decided it without the log.
+func (f *fleet) recordDecided(c scaleRequest, admitted, local bool) {
 	if admitted {
 		f.windows.admitted(c.counter, c.begun)
 	} else {
 		f.windows.rejected(f.now, c.counter)
 	}
-	record(f.requests, f.now-c.begun)
+	recordDuration(f.requests, f.now-c.begun)
 	if !local {
-		record(f.waits, f.now-c.begun)
+		recordDuration(f.waits, f.now-c.begun)
 		f.windows.waited(f.now, c.counter, c.begun)
 	}
 	switch {
@@ -222,8 +222,8 @@ func (f *fleet) decided(c scaleRequest, admitted, local bool) {
 	}
 }
 
-// givenUp records an undecided request.
-func (f *fleet) givenUp(counter uint64) {
+// recordUndecided records an undecided request.
+func (f *fleet) recordUndecided(counter uint64) {
 	if f.windows.ending(counter) == nil {
 		f.undecided++
 	}
@@ -283,7 +283,7 @@ func (l *scaleLeader) init(f *fleet) {
 	l.state.Advance(scaleEpoch)
 	l.state.BeginBatches(f.params())
 	l.state.SetMembers(f.spec.nodes)
-	f.spec.limits(f.windows.limits(), setting(l.state))
+	f.spec.limits(f.windows.limits(), limitSetter(l.state))
 }
 
 // node returns the leading node.
@@ -312,7 +312,7 @@ func (l *scaleLeader) propose() {
 		e.bytes += len(batch.bytes) + batchHead
 	}
 	follower := l.f.nodes[len(l.f.nodes)-1]
-	e.commit = l.f.now + 2*e.diskTime() + appendTime + l.f.way(l.node(), follower) + l.f.way(follower, l.node())
+	e.commit = l.f.now + 2*e.diskTime() + appendTime + l.f.latency(l.node(), follower) + l.f.latency(follower, l.node())
 	l.f.after(e.commit-l.f.now, func() { l.commit(e) })
 }
 
@@ -336,7 +336,7 @@ func (l *scaleLeader) announce() {
 	l.told = len(l.changes)
 	for _, n := range l.f.nodes[1:] {
 		changes := l.told
-		l.f.after(l.f.way(l.node(), n), func() { n.hear(changes) })
+		l.f.after(l.f.latency(l.node(), n), func() { n.applyChanges(changes) })
 	}
 }
 
@@ -356,7 +356,7 @@ func (l *scaleLeader) commit(e scaleEntry) {
 		results[i] = l.state.Apply(batch)
 	}
 	l.f.applied(time.Since(began), &e)
-	l.heed(e)
+	l.recordPhaseChanges(e)
 	for i := range results {
 		e.batchBytes += len(e.batches[i].bytes)
 		if e.batches[i].from != l.node() {
@@ -369,22 +369,22 @@ func (l *scaleLeader) commit(e scaleEntry) {
 		l.busy = false
 		for i := range e.batches {
 			from := e.batches[i].from
-			l.f.after(l.f.way(l.node(), from), func() { e.batches[i].response(results[i]) })
+			l.f.after(l.f.latency(l.node(), from), func() { e.batches[i].response(results[i]) })
 		}
 		l.propose()
 	})
 }
 
-// heed records an entry's phase changes. The followers learn of them with the next entry, or after a delay if
-// none follows.
-func (l *scaleLeader) heed(e scaleEntry) {
+// recordPhaseChanges records an entry's phase changes. The followers learn of them with the next entry, or after a
+// delay if none follows.
+func (l *scaleLeader) recordPhaseChanges(e scaleEntry) {
 	news := l.state.TakeChanges()
 	if len(news) == 0 {
 		return
 	}
-	l.f.windows.entered(e.commit, news)
+	l.f.windows.recordPhases(e.commit, news)
 	l.changes = append(l.changes, news...)
-	l.node().hear(len(l.changes))
+	l.node().applyChanges(len(l.changes))
 	idle := 20*ms + l.f.rng.Int64N(20*ms) // one to two times Raft's commit timeout
 	l.f.after(idle, l.announce)
 }
@@ -406,8 +406,8 @@ func (e *scaleEntry) applyTime() int64 {
 	return applyBatchTime*int64(len(e.batches)) + applyItemTime*int64(e.items)
 }
 
-// out returns the number of bytes that the leader sends for the entry.
-func (e *scaleEntry) out() int { return e.followers*(e.bytes+messageBytes) + e.resultBytes }
+// bytesSent returns the number of bytes that the leader sends for the entry.
+func (e *scaleEntry) bytesSent() int { return e.followers*(e.bytes+messageBytes) + e.resultBytes }
 
 // cpu returns the leader's CPU time for the entry, in ns.
 func (e *scaleEntry) cpu() int64 {
@@ -420,7 +420,7 @@ func (e *scaleEntry) cpu() int64 {
 // and by the leader's network. Only one entry is in flight, so the latest of the three
 // starts the next entry.
 func (e *scaleEntry) bounds() (path, cores, wire int64) {
-	return e.commit + e.applyTime(), e.begun + e.cpu()/leaderCores, e.begun + int64(float64(e.out())/leaderWire)
+	return e.commit + e.applyTime(), e.begun + e.cpu()/leaderCores, e.begun + int64(float64(e.bytesSent())/leaderWire)
 }
 
 func (e *scaleEntry) done() int64 {
@@ -477,7 +477,7 @@ func newScaleNode(f *fleet, i int) *scaleNode {
 	n.ledger = newLedger(Config{Node: fmt.Sprintf("n%03d", i+1), Incarnation: 1, Wait: scaleWait, Leases: f.params()}, simMetrics, n.clock)
 	n.ledger.applier.stripes = 2 // fixed, so that a seed gives the same result with any number of cores
 	n.nextAt = n.gap()
-	f.after(scaleGroup*int64(i)/int64(f.spec.nodes), n.group) // stagger the nodes
+	f.after(scaleGroup*int64(i)/int64(f.spec.nodes), n.issueDueRequests) // stagger the nodes
 	return n
 }
 
@@ -490,12 +490,12 @@ func (n *scaleNode) gap() int64 {
 	return int64(n.f.rng.ExpFloat64() / rate * float64(time.Second))
 }
 
-// group issues the requests that are due, and does the work of the ledger's ticker.
-func (n *scaleNode) group() {
-	n.f.after(scaleGroup, n.group)
+// issueDueRequests issues the requests that are due, and does the work of the ledger's ticker.
+func (n *scaleNode) issueDueRequests() {
+	n.f.after(scaleGroup, n.issueDueRequests)
 	n.expire()
 	for n.calling && n.nextAt <= n.f.now {
-		n.request(n.f.counter())
+		n.request(n.f.pickCounter())
 		n.nextAt += n.gap()
 	}
 	n.ticks++
@@ -513,13 +513,13 @@ func (n *scaleNode) request(id uint64) {
 	l, f := n.ledger, n.f
 	cl := n.class(id)
 	if _, ok := l.reject(cl.rules, cl.fixed, price{units: 1}, 0); ok {
-		f.decided(scaleRequest{id, f.now}, false, true)
+		f.recordDecided(scaleRequest{id, f.now}, false, true)
 		return
 	}
 	var few [8]*lease
 	paid, missing := l.spend(cl.fixed, price{units: 1}, 0, few[:0])
 	if missing == 0 {
-		f.decided(scaleRequest{id, f.now}, true, true)
+		f.recordDecided(scaleRequest{id, f.now}, true, true)
 		return
 	}
 	c := n.newRequest()
@@ -529,7 +529,7 @@ func (n *scaleNode) request(id uint64) {
 	if l.enqueue(c) != nil {
 		l.refund(c)
 		n.free = append(n.free, c)
-		f.givenUp(id)
+		f.recordUndecided(id)
 		return
 	}
 	n.waiting[c] = scaleRequest{id, f.now}
@@ -549,13 +549,13 @@ func (n *scaleNode) newRequest() *request {
 func (n *scaleNode) class(id uint64) *class {
 	cl := n.classes[id]
 	if cl == nil {
-		lc := &localCounter{id: of(id)}
+		lc := &localCounter{id: counterID(id)}
 		for _, info := range n.f.leader.changes[:n.heard] {
-			if info.ID == of(id) {
+			if info.ID == counterID(id) {
 				lc.learn(info.Phase, announcedSpan(info))
 			}
 		}
-		n.ledger.counters[of(id)] = lc
+		n.ledger.counters[counterID(id)] = lc
 		cl = &class{rules: []*rule{{}}, fixed: []target{{localCounter: lc}}}
 		n.classes[id] = cl
 	}
@@ -571,7 +571,7 @@ func (n *scaleNode) expire() {
 		}
 		if w, ok := n.waiting[q.request]; ok && w.begun == q.begun && q.request.state.CompareAndSwap(requestWaiting, requestGone) {
 			delete(n.waiting, q.request) // the ledger still uses the request
-			n.f.givenUp(w.counter)
+			n.f.recordUndecided(w.counter)
 		}
 	}
 	if n.gone > len(n.queue)/2 {
@@ -606,7 +606,7 @@ func (n *scaleNode) send() {
 			n.responded(res)
 		}
 	}}
-	n.f.after(n.f.way(n, leader.node()), func() { leader.receive(batch) })
+	n.f.after(n.f.latency(n, leader.node()), func() { leader.receive(batch) })
 }
 
 // retry starts a new attempt after a backoff, as package cluster does. The response to the old attempt is
@@ -647,22 +647,22 @@ func (n *scaleNode) decided(c *request, a response) {
 	w := n.waiting[c]
 	delete(n.waiting, c)
 	if a.err != nil {
-		n.f.givenUp(w.counter)
+		n.f.recordUndecided(w.counter)
 	} else {
-		n.f.decided(w, a.verdict.Admitted, false)
+		n.f.recordDecided(w, a.verdict.Admitted, false)
 	}
 	n.free = append(n.free, c)
 }
 
-// hear applies the leader's changes, up to the given count, to the node's replica.
-func (n *scaleNode) hear(changes int) {
+// applyChanges applies the leader's changes, up to the given count, to the node's replica.
+func (n *scaleNode) applyChanges(changes int) {
 	if changes <= n.heard {
 		return
 	}
 	news := n.f.leader.changes[n.heard:changes]
 	n.heard = changes
 	n.ledger.PhasesChanged(news)
-	n.f.windows.told(n.f.now, news, n.f.spec.nodes)
+	n.f.windows.recordInformed(n.f.now, news, n.f.spec.nodes)
 	n.step()
 }
 

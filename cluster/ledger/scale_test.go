@@ -181,21 +181,21 @@ type scaleColumn struct {
 
 var scaleColumns = []scaleColumn{
 	{"nodes", func(r *scaleRow) string { return fmt.Sprint(r.spec.nodes) }},
-	{"counters", func(r *scaleRow) string { return digits(float64(r.spec.counters)) }},
-	{"way, ms", func(r *scaleRow) string { return digits(r.spec.delay.Seconds() * 1000) }},
+	{"counters", func(r *scaleRow) string { return formatNumber(float64(r.spec.counters)) }},
+	{"way, ms", func(r *scaleRow) string { return formatNumber(r.spec.delay.Seconds() * 1000) }},
 	{"leases, s", func(r *scaleRow) string { return fmt.Sprintf("%v–%v", r.spec.lease.Seconds(), r.spec.long.Seconds()) }},
-	{"calls/s", func(r *scaleRow) string { return digits(r.spec.rate) }},
-	{"local %", func(r *scaleRow) string { return r.share(r.x.local) }},
-	{"undecided %", func(r *scaleRow) string { return r.share(r.x.undecided) }},
+	{"calls/s", func(r *scaleRow) string { return formatNumber(r.spec.rate) }},
+	{"local %", func(r *scaleRow) string { return r.percentage(r.x.local) }},
+	{"undecided %", func(r *scaleRow) string { return r.percentage(r.x.undecided) }},
 	{"waits p50 / p99, ms", func(r *scaleRow) string { return r.x.waits.String() }},
-	{"entries/s", func(r *scaleRow) string { return r.second(r.x.entries) }},
-	{"frames/s", func(r *scaleRow) string { return r.second(r.x.batches) }},
-	{"items/s", func(r *scaleRow) string { return r.second(r.x.takes + r.x.reports) }},
+	{"entries/s", func(r *scaleRow) string { return r.perSecond(r.x.entries) }},
+	{"frames/s", func(r *scaleRow) string { return r.perSecond(r.x.batches) }},
+	{"items/s", func(r *scaleRow) string { return r.perSecond(r.x.takes + r.x.reports) }},
 	{"in vain %", func(r *scaleRow) string {
 		return fmt.Sprintf("%.0f", 200*float64(min(r.x.asks, r.x.idle))/float64(max(r.x.takes+r.x.reports, 1)))
 	}},
-	{"leader in / out, MB/s", func(r *scaleRow) string { return r.mega(r.x.in) + " / " + r.mega(r.x.out) }},
-	{"log, MB/s", func(r *scaleRow) string { return r.mega(r.x.written) }},
+	{"leader in / out, MB/s", func(r *scaleRow) string { return r.millionsPerSecond(r.x.in) + " / " + r.millionsPerSecond(r.x.out) }},
+	{"log, MB/s", func(r *scaleRow) string { return r.millionsPerSecond(r.x.written) }},
 	{"leader cores", func(r *scaleRow) string { return r.cores(r.x.cpu) }},
 	{"applying", func(r *scaleRow) string { return r.cores(r.x.applying) }},
 	{"leases back, ms", func(r *scaleRow) string { return r.ended(r.x.ends.back) }},
@@ -204,15 +204,17 @@ var scaleColumns = []scaleColumn{
 	{"unused", func(r *scaleRow) string { return fmt.Sprint(r.x.exactness.lost + r.x.exactness.unused) }},
 }
 
-// share returns n as a percentage of the requests.
-func (r *scaleRow) share(n uint64) string {
+// percentage returns n as a percentage of the requests.
+func (r *scaleRow) percentage(n uint64) string {
 	return fmt.Sprintf("%.1f", 100*float64(n)/float64(max(r.x.local+r.x.logged+r.x.undecided, 1)))
 }
 
-// second returns n per measured second. mega returns the same in millions.
-func (r *scaleRow) second(n uint64) string { return digits(float64(n) / r.spec.measured.Seconds()) }
-func (r *scaleRow) mega(n uint64) string {
-	return digits(float64(n) / r.spec.measured.Seconds() / 1e6)
+// perSecond returns n per measured second. millionsPerSecond returns the same in millions.
+func (r *scaleRow) perSecond(n uint64) string {
+	return formatNumber(float64(n) / r.spec.measured.Seconds())
+}
+func (r *scaleRow) millionsPerSecond(n uint64) string {
+	return formatNumber(float64(n) / r.spec.measured.Seconds() / 1e6)
 }
 
 // cores returns how many cores d ns of work keep busy.
@@ -225,7 +227,7 @@ func (r *scaleRow) ended(d float64) string {
 	if r.x.ends.n < r.spec.endings {
 		return "-"
 	}
-	return digits(d)
+	return formatNumber(d)
 }
 
 // String returns the waits in ms.
@@ -233,12 +235,12 @@ func (w scaleWaits) String() string {
 	if w.n == 0 {
 		return "-"
 	}
-	return digits(w.p50) + " / " + digits(w.p99)
+	return formatNumber(w.p50) + " / " + formatNumber(w.p99)
 }
 
-// digits formats a number with thousands separators and three significant digits, but never shortens its
+// formatNumber formats a number with thousands separators and three significant digits, but never shortens its
 // integer part.
-func digits(v float64) string {
+func formatNumber(v float64) string {
 	if v < 1000 {
 		return fmt.Sprintf("%.3g", v)
 	}
@@ -257,7 +259,7 @@ func writeScale(b *testing.B, path string, rows []scaleRow) {
 		for n < len(rows) && rows[n].spec.group == rows[0].spec.group {
 			n++
 		}
-		table(&s, rows[:n])
+		writeTable(&s, rows[:n])
 		rows = rows[n:]
 	}
 	if err := os.WriteFile(path, []byte(s.String()), 0o644); err != nil {
@@ -265,8 +267,8 @@ func writeScale(b *testing.B, path string, rows []scaleRow) {
 	}
 }
 
-// table writes the table for one group. Values shared by all rows are printed above it.
-func table(s *strings.Builder, rows []scaleRow) {
+// writeTable writes the table for one group. Values shared by all rows are printed above it.
+func writeTable(s *strings.Builder, rows []scaleRow) {
 	fmt.Fprintf(s, "### %s\n\n", rows[0].spec.group)
 	var same []string
 	var columns []scaleColumn
@@ -330,7 +332,7 @@ func (t *scaleTally) sent(fl *inFlight) {
 func (t *scaleTally) count(e *scaleEntry) {
 	t.entries++
 	t.written += uint64(e.bytes)
-	t.out += uint64(e.out())
+	t.out += uint64(e.bytesSent())
 	t.in += uint64(e.followers) * messageBytes
 	t.cpu += e.cpu()
 	t.applying += e.applyTime()
@@ -405,7 +407,7 @@ type scaleWindow struct {
 	limit                       uint64
 	draining, strict, exhausted int64
 	rejected, heard             int64
-	ears                        int
+	nodesInformed               int
 }
 
 // scaleEnds describes how n windows ended. It holds the mean times in ms from the start of draining until the
@@ -463,8 +465,8 @@ func (w *scaleWindows) ended() bool {
 	return true
 }
 
-// entered notes that counters have entered a phase.
-func (w *scaleWindows) entered(now int64, news []quota.Info) {
+// recordPhases notes that counters have entered a phase.
+func (w *scaleWindows) recordPhases(now int64, news []quota.Info) {
 	for _, info := range news {
 		if e := w.ending(info.ID.Rule); e != nil {
 			switch info.Phase {
@@ -479,12 +481,12 @@ func (w *scaleWindows) entered(now int64, news []quota.Info) {
 	}
 }
 
-// told notes that one more of the nodes has learned of these phases.
-func (w *scaleWindows) told(now int64, news []quota.Info, nodes int) {
+// recordInformed notes that one more of the nodes has learned of these phases.
+func (w *scaleWindows) recordInformed(now int64, news []quota.Info, nodes int) {
 	for _, info := range news {
 		if e := w.ending(info.ID.Rule); e != nil && info.Phase == quota.Exhausted {
-			e.ears++
-			if e.ears == nodes {
+			e.nodesInformed++
+			if e.nodesInformed == nodes {
 				e.heard = now
 			}
 		}
@@ -512,7 +514,7 @@ func (w *scaleWindows) rejected(now int64, id uint64) {
 // waited records how long a request waited. Requests that began after draining started form the tail.
 func (w *scaleWindows) waited(now int64, id uint64, begun int64) {
 	if e := w.ending(id); e != nil && e.draining > 0 && begun >= e.draining {
-		record(w.tail, now-begun)
+		recordDuration(w.tail, now-begun)
 	}
 }
 
@@ -552,7 +554,7 @@ func (w *scaleWindows) check(s *quota.State) (x scaleExactness) {
 	return x
 }
 
-// record adds a time in ns to a histogram in µs.
-func record(h *hdrhistogram.Histogram, d int64) {
+// recordDuration adds a time in ns to a histogram in µs.
+func recordDuration(h *hdrhistogram.Histogram, d int64) {
 	_ = h.RecordValue(min(d/1000, h.HighestTrackableValue()))
 }

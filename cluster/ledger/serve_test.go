@@ -15,15 +15,15 @@ func newLeader(t *testing.T, limit quota.Limit) *rig {
 	g.deploy(limit)
 	g.Follow("n1")
 	g.requests(2, "")
-	g.steps()
-	if got := g.left(1); got != limit.Max-2 {
+	g.sendAllBatches()
+	if got := g.leasedUnits(1); got != limit.Max-2 {
 		t.Fatalf("the leader has leased %d units, want %d", got, limit.Max-2)
 	}
 	return g
 }
 
-// ask has the leader decide n requests from n2, and returns how many it admits.
-func (g *rig) ask(n uint32, seq, responded uint64) uint32 {
+// serveRelayed has the leader decide n requests from n2, and returns how many it admits.
+func (g *rig) serveRelayed(n uint32, seq, responded uint64) uint32 {
 	g.t.Helper()
 	f := &quota.Batch{Node: "n2", Incarnation: 1, Seq: seq}
 	if n > 0 {
@@ -54,25 +54,25 @@ func TestServe(t *testing.T) {
 		{"a request that its node has given up", 4, 1, 1, 0, 42},
 		{"more calls than units", 6, 5, 60, 42, 0},
 	} {
-		if admitted := g.ask(c.n, c.seq, c.responded); admitted != c.admitted || g.left(1) != c.left {
-			t.Errorf("%s: %d requests admitted and %d units left, want %d and %d", c.name, admitted, g.left(1), c.admitted, c.left)
+		if admitted := g.serveRelayed(c.n, c.seq, c.responded); admitted != c.admitted || g.leasedUnits(1) != c.left {
+			t.Errorf("%s: %d requests admitted and %d units left, want %d and %d", c.name, admitted, g.leasedUnits(1), c.admitted, c.left)
 		}
 	}
-	g.step()
-	g.reads("before the answer has arrived", 1, 8, 42, quota.Leasing)
-	g.ask(0, 7, 6)
-	g.steps()
-	g.reads("when the answer has arrived", 1, 50, 0, quota.Leasing)
+	g.sendBatch()
+	g.wantCounter("before the answer has arrived", 1, 8, 42, quota.Leasing)
+	g.serveRelayed(0, 7, 6)
+	g.sendAllBatches()
+	g.wantCounter("when the answer has arrived", 1, 50, 0, quota.Leasing)
 	one := g.request("")
-	g.steps()
-	are(t, "the next call", []*caller{one}, rejected)
+	g.sendAllBatches()
+	wantOutcomes(t, "the next call", []*testRequest{one}, rejectedByLog)
 }
 
 // TestServeNothingLate checks that the leader admits nothing from an expired lease.
 func TestServeNothingLate(t *testing.T) {
 	g := newLeader(t, quota.Limit{Max: 50, ResetSeconds: 1})
-	g.after(time.Second)
-	if n := g.ask(1, 1, 0); n != 0 {
+	g.advance(time.Second)
+	if n := g.serveRelayed(1, 1, 0); n != 0 {
 		t.Errorf("%d requests admitted after the end of the window", n)
 	}
 }
@@ -80,13 +80,13 @@ func TestServeNothingLate(t *testing.T) {
 // TestStepDown checks that a former leader returns the units it leased on behalf of all nodes.
 func TestStepDown(t *testing.T) {
 	g := newLeader(t, quota.Limit{Max: 50, ResetSeconds: 1})
-	g.ask(3, 1, 0)
+	g.serveRelayed(3, 1, 0)
 	g.Follow("n2")
-	g.steps()
-	g.reads("until n2 has told what it has used", 1, 2, 3, quota.Leasing)
-	g.ask(0, 2, 1)
-	g.steps()
-	g.reads("after that", 1, 5, 0, quota.Leasing)
+	g.sendAllBatches()
+	g.wantCounter("until n2 has told what it has used", 1, 2, 3, quota.Leasing)
+	g.serveRelayed(0, 2, 1)
+	g.sendAllBatches()
+	g.wantCounter("after that", 1, 5, 0, quota.Leasing)
 }
 
 // TestNextWindow checks that under continuous load, the leader opens the next window before the current one
@@ -97,12 +97,12 @@ func TestNextWindow(t *testing.T) {
 	for window := range 3 {
 		for i := range 10 {
 			seq++
-			if n := g.ask(4, seq, seq-1); n != 4 {
+			if n := g.serveRelayed(4, seq, seq-1); n != 4 {
 				t.Fatalf("window %d: %d requests admitted at %d ms, want 4", window+1, n, i*100)
 			}
-			g.after(100 * time.Millisecond)
+			g.advance(100 * time.Millisecond)
 			g.checkLeases()
-			if f := g.step(); f != nil && len(f.Takes) > 0 {
+			if f := g.sendBatch(); f != nil && len(f.Takes) > 0 {
 				t.Errorf("window %d: a request waits for the log: %+v", window+1, f)
 			}
 		}
@@ -119,7 +119,7 @@ func TestHolderCoversSpentWindow(t *testing.T) {
 	g.deploy(bucket, quota.Limit{Max: 10, ResetSeconds: 2, AdmittedOnly: true})
 	g.Follow("n1")
 	g.requests(2, "")
-	g.steps()
+	g.sendAllBatches()
 	g.requests(8, "")
 	_, own, _ := g.Ledger.ask(&quota.Request{Owner: "d"}, 0)
 	if wait := (<-own.response).verdict.RetryAfter; wait < 1900*time.Millisecond {
@@ -142,7 +142,7 @@ func TestSlowBucketKeepsItsBound(t *testing.T) {
 	g.deploy(bucket)
 	g.Follow("n1")
 	g.requests(2, "")
-	g.steps()
+	g.sendAllBatches()
 	seq := uint64(0)
 	relay := func(n uint32) uint32 {
 		take := takeOf(n, 1)
@@ -159,8 +159,8 @@ func TestSlowBucketKeepsItsBound(t *testing.T) {
 	}
 	recall := takeOf(1, 1)
 	recall.Items[0].LimitValue, recall.Recall = bucket.PlanValue(""), true
-	g.other("n2", quota.Batch{Takes: []quota.Take{recall}})
-	if until := g.counters[of(1)].inLogUntil; until != 0 {
+	g.decideForNode("n2", quota.Batch{Takes: []quota.Take{recall}})
+	if until := g.counters[counterID(1)].inLogUntil; until != 0 {
 		t.Errorf("the bucket stays in the log for %v", time.Duration(until-g.now.mono))
 	}
 }

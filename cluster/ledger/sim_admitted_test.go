@@ -13,11 +13,11 @@ import (
 // admittedOnlySeeds is the first seed of these schedules.
 const admittedOnlySeeds = 1_000_000_000
 
-// admitOnly mixes shared and per-caller limits of an API and either an endpoint or a product. They are large
+// setUpAdmittedOnly mixes shared and per-caller limits of an API and either an endpoint or a product. They are large
 // enough to be leased, small enough for a common lease, or so small that the log decides every request.
-func (w *world) admitOnly() {
+func (w *world) setUpAdmittedOnly() {
 	w.version = w.latestVersion()
-	w.kinds = simKinds{admittedOnly: true, callers: 1 + w.rng.IntN(4), forgetful: w.chance(2), costs: w.chance(3), settles: w.chance(4), products: w.chance(4)}
+	w.kinds = simKinds{admittedOnly: true, callers: 1 + w.rng.IntN(4), evictsCallers: w.chance(2), costs: w.chance(3), settles: w.chance(4), products: w.chance(4)}
 	w.params.MinLease = []uint32{2, 8}[w.rng.IntN(2)]
 	narrow := quota.Limit{Endpoint: "e", ResetSeconds: longSeconds}
 	if w.kinds.products {
@@ -40,7 +40,8 @@ func (w *world) admitOnly() {
 	}
 }
 
-// hasRate reports whether admitOnly has added a limit with a short window, which leaseForAll could duplicate.
+// hasRate reports whether setUpAdmittedOnly has added a limit with a short window, which setUpCommonLeases could
+// duplicate.
 func (w *world) hasRate() bool { return w.kinds.admittedOnly && len(w.limits) > 2 }
 
 // costOn returns what a request of the given cost pays to a counter.
@@ -50,7 +51,7 @@ func (w *world) costOn(k counterWindow, cost uint64) uint64 {
 	}
 	if w.singles == nil {
 		w.singles = map[uint64]bool{}
-		for _, r := range slices.AppendSeq(rulesOf(w.truth), maps.Values(w.bulk.rules)) {
+		for _, r := range slices.AppendSeq(rulesOf(w.logState), maps.Values(w.bulk.rules)) {
 			w.singles[r.ID] = r.CountsRequests
 		}
 	}
@@ -63,40 +64,40 @@ func (w *world) costOn(k counterWindow, cost uint64) uint64 {
 // rejectLater refunds a request that a limit after authentication has rejected.
 func (w *world) rejectLater(n *simNode, r quota.Reservation, rec *simRequest) {
 	for _, k := range rec.units {
-		w.check.settlesBack(n, k, w.costOn(k, rec.cost))
+		w.check.recordSettledBack(n, k, w.costOn(k, rec.cost))
 	}
 	r.Refund(w.chance(2))
 	rec.voided = true
 	w.balances.settled(rec, 0)
 	w.pay(n, rec, 0)
-	w.on(n, 0, n.step)
+	w.afterOnNode(n, 0, n.step)
 }
 
 // settlement is a number of reserved units that a node gives back with the batch seq.
 type settlement struct{ counter, units, seq uint64 }
 
-// settlesBack records that an admitted request did not need some of its reserved units.
-func (c *checker) settlesBack(n *simNode, k counterWindow, units uint64) {
-	c.log(k).admitted -= units
+// recordSettledBack records that an admitted request did not need some of its reserved units.
+func (c *checker) recordSettledBack(n *simNode, k counterWindow, units uint64) {
+	c.windowHistory(k).admitted -= units
 	if process := processOf(n.id, n.incarnation); c.w.kinds.admittedOnly {
 		c.unsettled[process] = append(c.unsettled[process], settlement{k.counter, units, n.ledger.collector.seq + 1})
 	}
 }
 
-// consumes records the usage of the AdmittedOnly limits after a batch. Per-caller counters are slow to read, so
+// recordConsumed records the usage of the AdmittedOnly limits after a batch. Per-caller counters are slow to read, so
 // they are read only when the log rejects a request.
-func (c *checker) consumes(s *quota.State, f *quota.Batch, res quota.Result) {
+func (c *checker) recordConsumed(s *quota.State, f *quota.Batch, res quota.Result) {
 	if !c.w.kinds.admittedOnly {
 		return
 	}
 	process := processOf(f.Node, f.Incarnation)
 	c.unsettled[process] = slices.DeleteFunc(c.unsettled[process], func(one settlement) bool { return one.seq <= f.Seq })
 	note := func(id quota.ID, window int64) {
-		r := c.reads(s, id)
+		r := c.readCounter(s, id)
 		if !r.AdmittedOnly || r.Window == 0 || r.Window != window {
 			return
 		}
-		wl := c.log(counterWindow{id.Rule, r.Window})
+		wl := c.windowHistory(counterWindow{id.Rule, r.Window})
 		wl.consumed = max(wl.consumed, r.Used-min(r.Used, r.Lost+r.Reserved))
 		if r.Lost > 0 && !c.w.faults && wl.former == nil { // raising a window writes off its leases
 			c.fail("never early: counter %d has lost %d units without a fault", id.Rule, r.Lost)
@@ -116,10 +117,10 @@ func (c *checker) consumes(s *quota.State, f *quota.Batch, res quota.Result) {
 	}
 }
 
-// onlyAdmittedCount checks that every unit that an AdmittedOnly limit has ever counted as used went to an admitted
+// checkOnlyAdmittedCount checks that every unit that an AdmittedOnly limit has ever counted as used went to an admitted
 // request. The exceptions are a request that got no decision, because it timed out or its node crashed, and a
 // reservation whose node crashed before the log heard of the settlement.
-func (c *checker) onlyAdmittedCount() {
+func (c *checker) checkOnlyAdmittedCount() {
 	if !c.w.kinds.admittedOnly {
 		return
 	}
@@ -140,7 +141,7 @@ func (c *checker) onlyAdmittedCount() {
 		}
 	}
 	for k, wl := range c.windows {
-		if admitted := wl.all().admitted; wl.consumed > admitted+undecided[k.counter] {
+		if admitted := wl.total().admitted; wl.consumed > admitted+undecided[k.counter] {
 			c.fail("never early: counter %d used %d units in window %d, but admitted only %d, and %d went to requests without a decision",
 				k.counter, wl.consumed, k.window, admitted, undecided[k.counter])
 		}

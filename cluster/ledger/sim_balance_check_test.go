@@ -18,9 +18,9 @@ type simPayment struct {
 
 func consumerOf(r *simRequest) string { return r.request.Caller.(simCaller).name }
 
-// paidOnce checks that exactly one source pays for an admitted request, that every other limit counts it, and that the
-// requests of a balance never need more than was added to it.
-func (c *checker) paidOnce(r *simRequest) {
+// checkPaidOnce checks that exactly one source pays for an admitted request, that every other limit counts it, and
+// that the requests of a balance never need more than was added to it.
+func (c *checker) checkPaidOnce(r *simRequest) {
 	b, sources, others := &c.w.balances, 0, 0
 	for _, k := range r.units {
 		switch rule := c.w.bulk.rules[k.counter]; {
@@ -29,7 +29,7 @@ func (c *checker) paidOnce(r *simRequest) {
 			b.byAllowance++
 		case rule.Prepaid:
 			sources++
-			p := &simPayment{book: b.byRule[k.counter].of(consumerOf(r)), settled: !r.request.Reserve, units: r.cost}
+			p := &simPayment{book: b.byRule[k.counter].forConsumer(consumerOf(r)), settled: !r.request.Reserve, units: r.cost}
 			b.payments[r] = p
 			p.book.committed += r.cost
 			if was := p.book.restored; int64(p.book.committed+was.Paid+was.Reserved+was.Lost) > p.book.added {
@@ -61,38 +61,38 @@ func (b *simBalances) voided(r *simRequest) {
 	}
 }
 
-// namesPayer checks that a verdict from the log says whether the balance pays.
-func (c *checker) namesPayer(r *simRequest, v quota.Verdict) {
+// checkVerdictPayer checks that a verdict from the log says whether the balance pays.
+func (c *checker) checkVerdictPayer(r *simRequest, v quota.Verdict) {
 	if (v.Payment != nil) != (c.w.balances.payments[r] != nil) {
 		c.fail("the verdict %+v is for a request that counts on %v", v, r.units)
 	}
 }
 
-// rejectedWithoutBalance checks that a node rejects a request only for a limit that is not an allowance.
-func (c *checker) rejectedWithoutBalance(by []counterWindow) {
+// checkLocalRejection checks that a node rejects a request only for a limit that is not an allowance.
+func (c *checker) checkLocalRejection(by []counterWindow) {
 	if c.w.balances.on && !slices.ContainsFunc(by, func(k counterWindow) bool { return !c.w.bulk.rules[k.counter].ThenPrepaid }) {
 		c.fail("a node rejects a request that the balance might pay for")
 	}
 }
 
-// booksBalance checks each balance's terms against each other and against the top-ups.
-func (c *checker) booksBalance(s *quota.State) {
+// checkBooks checks each balance's terms against each other and against the top-ups.
+func (c *checker) checkBooks(s *quota.State) {
 	for who := range c.w.kinds.callers {
 		b := s.Balance("p", fmt.Sprint("c", who))
-		added := c.w.balances.books.of(b.Consumer).added
+		added := c.w.balances.books.forConsumer(b.Consumer).added
 		if free := added - int64(b.Paid) - int64(b.Reserved) - int64(b.Lost); free < 0 || int64(b.Free) != free || int64(b.Added) != added || int64(b.Paid) < 0 {
 			c.fail("never below zero: the top-ups add up to %d, and the balance is %+v", added, b)
 		}
 	}
 }
 
-// chosePayer checks a batch's decisions against the state after it. Within a batch, decisions only take units away.
-func (c *checker) chosePayer(s *quota.State, f *quota.Batch, res quota.Result) {
+// checkChosenPayer checks a batch's decisions against the state after it. Within a batch, decisions only take units away.
+func (c *checker) checkChosenPayer(s *quota.State, f *quota.Batch, res quota.Result) {
 	b := &c.w.balances
-	c.booksBalance(s)
+	c.checkBooks(s)
 	process := processOf(f.Node, f.Incarnation)
 	for list := b.overruns[process]; len(list) > 0 && list[0].seq <= f.Seq; list = list[1:] {
-		c.log(list[0].counterWindow).rejected -= list[0].units
+		c.windowHistory(list[0].counterWindow).rejected -= list[0].units
 		b.overruns[process] = list[1:]
 	}
 	for i, t := range f.Takes {
@@ -108,7 +108,7 @@ func (c *checker) chosePayer(s *quota.State, f *quota.Batch, res quota.Result) {
 			case rule.Prepaid:
 				free, byBalance = c.freeOf(s, rule, item.ID.Caller), d.Taken[j].Window != 0
 			case rule.ThenPrepaid:
-				allowance = c.reads(s, item.ID)
+				allowance = c.readCounter(s, item.ID)
 				k, units := counterWindow{rule.ID, allowance.Window}, c.w.costOn(counterWindow{counter: rule.ID}, uint64(t.Units))
 				from := b.rejectsFrom[k]
 				spent = from != 0 && units >= from
@@ -152,10 +152,10 @@ func (c *checker) restoredBalances(s *quota.State) {
 			} else if who > 0 {
 				break
 			}
-			r := c.reads(s, id)
+			r := c.readCounter(s, id)
 			c.straddles[rule.ID] += r.Used
 			if rule.ThenPrepaid { // the window remembers its rejections
-				c.w.balances.rejectsFrom[counterWindow{rule.ID, r.Window}] = c.w.balances.books.of(fmt.Sprint("c", who)).rejectsFrom
+				c.w.balances.rejectsFrom[counterWindow{rule.ID, r.Window}] = c.w.balances.books.forConsumer(fmt.Sprint("c", who)).rejectsFrom
 			}
 		}
 	}
@@ -166,8 +166,8 @@ func (c *checker) restoredBalances(s *quota.State) {
 func (w *world) auditBalances() {
 	c := &w.check
 	for who := range w.kinds.callers {
-		b := w.truth.Balance("p", fmt.Sprint("c", who))
-		book := w.balances.books.of(b.Consumer)
+		b := w.logState.Balance("p", fmt.Sprint("c", who))
+		book := w.balances.books.forConsumer(b.Consumer)
 		var certain, doubtful, committed, open uint64
 		for r, p := range w.balances.payments {
 			switch {
@@ -193,7 +193,7 @@ func (w *world) auditBalances() {
 			c.fail("books: %s has %d units charged and %d lost, but %d were served, %d more perhaps, and %d died with a node: %+v", b.Consumer, charged, lost, certain, doubtful, open, b)
 		}
 		for _, h := range b.Holders {
-			if n := w.nodes[slices.IndexFunc(w.nodes, func(n *simNode) bool { return n.id == h.Node })]; w.truth.Incarnation(n.id) == n.incarnation {
+			if n := w.nodes[slices.IndexFunc(w.nodes, func(n *simNode) bool { return n.id == h.Node })]; w.logState.Incarnation(n.id) == n.incarnation {
 				c.fail("books: %s still has %d units reserved for %s", n.id, h.Units, b.Consumer)
 			}
 		}

@@ -44,10 +44,10 @@ type simTopUp struct {
 	quota.TopUp
 }
 
-// prepay deploys a balance, usually with an allowance, and sometimes with another limit.
-func (w *world) prepay() {
+// setUpBalances deploys a balance, usually with an allowance, and sometimes with another limit.
+func (w *world) setUpBalances() {
 	w.version = quota.VersionCaps
-	w.kinds = simKinds{admittedOnly: true, products: true, callers: 1 + w.rng.IntN(3), forgetful: w.chance(2), costs: !w.chance(3), settles: !w.chance(3)}
+	w.kinds = simKinds{admittedOnly: true, products: true, callers: 1 + w.rng.IntN(3), evictsCallers: w.chance(2), costs: !w.chance(3), settles: !w.chance(3)}
 	w.balances = simBalances{
 		on: true, books: simBooks{}, byRule: map[uint64]simBooks{}, payments: map[*simRequest]*simPayment{},
 		rejectsFrom: map[counterWindow]uint64{}, overruns: map[string][]simRejection{},
@@ -86,12 +86,12 @@ func (w *world) drawPrepaid(c *quota.Request) {
 
 // manageBalances performs a random administrative action and schedules the next one.
 func (w *world) manageBalances() {
-	if w.resting {
+	if w.trafficStopped {
 		return
 	}
 	b, wait := &w.balances, w.between(0.5, 2)
 	defer func() { w.after(wait, w.manageBalances) }()
-	if !w.leads() || w.inFlight != nil {
+	if !w.canCommit() || w.inFlight != nil {
 		return
 	}
 	e := simEntry{term: w.term, stamp: w.stamp()}
@@ -100,14 +100,14 @@ func (w *world) manageBalances() {
 	switch w.rng.IntN(12) {
 	case 0:
 		if restores {
-			b.backup, b.backedUp = w.truth.Append(nil), b.backUp(w.truth)
+			b.backup, b.backedUp = w.logState.Append(nil), b.backUp(w.logState)
 		}
 	case 1:
 		e.backup = b.backup
 		if e.backup != nil {
 			w.commit(e)
 			w.limits = nil
-			for _, r := range rulesOf(w.truth) {
+			for _, r := range rulesOf(w.logState) {
 				w.limits = append(w.limits, r.Limit)
 			}
 		}
@@ -129,7 +129,7 @@ func (w *world) manageBalances() {
 }
 
 // applyBalances applies an entry's top-up or restore.
-func (w *world) applyBalances(s *quota.State, e simEntry, truth bool) {
+func (w *world) applyBalances(s *quota.State, e simEntry, isLog bool) {
 	b := &w.balances
 	if e.backup != nil {
 		old, err := quota.DecodeState(e.backup, w.version)
@@ -138,18 +138,18 @@ func (w *world) applyBalances(s *quota.State, e simEntry, truth bool) {
 			return
 		}
 		s.Replace(old, true)
-		if truth {
+		if isLog {
 			b.books = b.backedUp.clone()
 			w.check.restoredBalances(s)
 		}
 	}
 	if t := e.topUp; t != nil {
 		free := s.Balance("p", t.consumer).Free
-		if repeated, err := s.TopUp("p", t.consumer, t.TopUp); truth {
-			w.check.toppedUp(t, free, repeated, err)
+		if repeated, err := s.TopUp("p", t.consumer, t.TopUp); isLog {
+			w.check.checkTopUp(t, free, repeated, err)
 		}
 	}
-	if !truth {
+	if !isLog {
 		return
 	}
 	for _, r := range rulesOf(s) {
@@ -157,16 +157,16 @@ func (w *world) applyBalances(s *quota.State, e simEntry, truth bool) {
 			w.bulk.rules[r.ID], w.singles, b.byRule[r.ID] = r, nil, b.books
 		}
 	}
-	if replaced := len(w.bulk.rules) > len(rulesOf(s)); replaced && s.Now() > b.now+5000 && !w.calm {
+	if replaced := len(w.bulk.rules) > len(rulesOf(s)); replaced && s.Now() > b.now+5000 && !w.faultsStopped {
 		w.check.mayBeLate = true // a new leader's clock is so far ahead that the records of a replaced rule cannot wait
 	}
 	b.now = s.Now()
-	w.check.booksBalance(s)
+	w.check.checkBooks(s)
 }
 
-// toppedUp compares the outcome of a top-up with the books. The free argument is the balance before it.
-func (c *checker) toppedUp(t *simTopUp, free uint64, repeated bool, err error) {
-	book := c.w.balances.books.of(t.consumer)
+// checkTopUp compares the outcome of a top-up with the books. The free argument is the balance before it.
+func (c *checker) checkTopUp(t *simTopUp, free uint64, repeated bool, err error) {
+	book := c.w.balances.books.forConsumer(t.consumer)
 	amount, known := book.topUps[t.ID]
 	var want error
 	switch {
@@ -191,7 +191,7 @@ func (w *world) overrun(n *simNode, r quota.Reservation, rec *simRequest) bool {
 	}
 	units := rec.cost + uint64(1+w.rng.IntN(8))
 	for _, k := range rec.units { // the other limits are charged the excess even if that exceeds them
-		wl, over := w.check.log(k), w.costOn(k, units)-w.costOn(k, rec.cost)
+		wl, over := w.check.windowHistory(k), w.costOn(k, units)-w.costOn(k, rec.cost)
 		wl.admitted, wl.returned = wl.admitted+over, wl.returned+over
 		wl.rejected += over // no record can show it until the log has the settlement
 		process := processOf(n.id, n.incarnation)
@@ -207,7 +207,7 @@ func (w *world) overrun(n *simNode, r quota.Reservation, rec *simRequest) bool {
 func (w *world) pay(n *simNode, rec *simRequest, units uint64) {
 	if rec.payment != nil {
 		rec.payment.Settle(units)
-		w.on(n, 0, n.step)
+		w.afterOnNode(n, 0, n.step)
 	}
 }
 
@@ -225,7 +225,7 @@ type simBook struct {
 	rejectsFrom uint64
 }
 
-func (bs simBooks) of(consumer string) *simBook {
+func (bs simBooks) forConsumer(consumer string) *simBook {
 	if bs[consumer] == nil {
 		bs[consumer] = &simBook{topUps: map[string]int64{}}
 	}

@@ -23,8 +23,8 @@ type simBucket struct {
 	// fastest is the highest rate that was deployed, in units per second. If deploys is not set, it never changes.
 	fastest uint64
 	deploys bool
-	// gifts lists what leader changes and restores may have added.
-	gifts []bucketGift
+	// credits lists what leader changes and restores may have added.
+	credits []bucketCredit
 	// latest describes the latest entry.
 	latest struct {
 		term      uint64
@@ -47,7 +47,7 @@ type pacedRequest struct {
 	withWindow      bool
 	begun, answered int64
 	verdict         quota.Verdict
-	// The remaining fields describe the request, the node and the log as of when it began; see namesLongestWait.
+	// The remaining fields describe the request, the node and the log as of when it began; see checkRetryAfter.
 	asked           *quota.Request
 	node            *simNode
 	applied, logged int
@@ -55,27 +55,27 @@ type pacedRequest struct {
 	told            bool
 }
 
-// bucketGift is a jump of cluster time, or a restore, between two real times.
-type bucketGift struct {
+// bucketCredit is a jump of cluster time, or a restore, between two real times.
+type bucketCredit struct {
 	from, to, jump int64
 	restore        bool
 }
 
-// pace deploys the bucket, and in half of the schedules the window.
-func (w *world) pace() {
+// setUpBucket deploys the bucket, and in half of the schedules the window.
+func (w *world) setUpBucket() {
 	if w.seed >= retrySeeds {
 		w.combineLimits()
 		return
 	}
 	if w.seed >= planSeeds {
-		w.sellPlans()
+		w.setUpPlans()
 		return
 	}
 	if w.hasBulkBucket() {
 		w.limitRateByBucket()
 		return
 	}
-	w.version, w.kinds = w.latestVersion(), simKinds{callers: 1 + w.rng.IntN(3), forgetful: w.chance(2), costs: w.chance(3)}
+	w.version, w.kinds = w.latestVersion(), simKinds{callers: 1 + w.rng.IntN(3), evictsCallers: w.chance(2), costs: w.chance(3)}
 	bucket := quota.Limit{Max: uint64(20 + w.rng.IntN(300)), ResetSeconds: 1, Burst: uint32(3 + w.rng.IntN(40)), AdmittedOnly: true}
 	slow := w.seed%5 >= 3
 	if slow { // the loss bound may be zero, less than a request's cost, or many units
@@ -97,12 +97,12 @@ func (w *world) pace() {
 
 // operateBucket transfers leadership, isolates or pauses the leader, or takes or restores a backup.
 func (w *world) operateBucket() {
-	if w.resting {
+	if w.trafficStopped {
 		return
 	}
 	w.after(w.between(200, 900), w.operateBucket)
 	switch b := &w.bucket; {
-	case !w.leads() || w.inFlight != nil || b.isolated != nil:
+	case !w.canCommit() || w.inFlight != nil || b.isolated != nil:
 	case !w.faults:
 		w.leaderLost()
 	case !b.deploys && b.slow && w.chance(3):
@@ -111,7 +111,7 @@ func (w *world) operateBucket() {
 	case !b.deploys:
 		w.isolateLeader()
 	case b.backup == nil:
-		b.backup = w.truth.Append(nil)
+		b.backup = w.logState.Append(nil)
 	default:
 		w.commit(simEntry{term: w.term, stamp: w.stamp(), backup: b.backup})
 	}
@@ -120,17 +120,17 @@ func (w *world) operateBucket() {
 // isolateLeader partitions the leader for longer than its leases last. It doesn't learn that it has been deposed.
 func (w *world) isolateLeader() {
 	n := w.leader
-	n.cut, w.bucket.isolated = true, n
+	n.partitioned, w.bucket.isolated = true, n
 	w.after(w.between(20, 60), w.leaderLost)
 	w.after(w.between(600, 900), func() {
-		n.cut, w.bucket.isolated = false, nil
-		w.on(n, 0, n.heartbeat)
-		w.on(n, 0, n.follow)
+		n.partitioned, w.bucket.isolated = false, nil
+		w.afterOnNode(n, 0, n.heartbeat)
+		w.afterOnNode(n, 0, n.follow)
 	})
 }
 
 // applyPaced applies an entry's adjustment or restore, and notes how the entry moves cluster time.
-func (w *world) applyPaced(s *quota.State, e simEntry, truth bool) {
+func (w *world) applyPaced(s *quota.State, e simEntry, isLog bool) {
 	b := &w.bucket
 	if e.adjust != nil {
 		_ = s.Adjust(*e.adjust, simAdjustment) // the window exists
@@ -142,46 +142,46 @@ func (w *world) applyPaced(s *quota.State, e simEntry, truth bool) {
 		}
 		s.Replace(old, true)
 	}
-	if !truth {
+	if !isLog {
 		return
 	}
 	b.fastest = max(b.fastest, w.limits[0].Max)
 	if e.backup != nil || e.limits != nil && len(w.log) > 1 {
-		b.gifts = append(b.gifts, bucketGift{from: w.now, to: w.now + 600*ms, restore: true})
+		b.credits = append(b.credits, bucketCredit{from: w.now, to: w.now + 600*ms, restore: true})
 	}
 	if jump := (s.Now()-b.latest.now)*ms - (w.now - b.latest.real); b.latest.term != 0 && e.term != b.latest.term && jump > 0 {
-		b.gifts = append(b.gifts, bucketGift{from: b.latest.real, to: w.now + 600*ms, jump: jump})
+		b.credits = append(b.credits, bucketCredit{from: b.latest.real, to: w.now + 600*ms, jump: jump})
 	}
 	b.latest.term, b.latest.now, b.latest.real = e.term, s.Now(), w.now
 }
 
 // applyBatch applies a batch, and checks its grants against the plans, or what it costs a bucket whose holder is lost.
 func (w *world) applyBatch(s *quota.State, f *quota.Batch) quota.Result {
-	if w.plans.on && s == w.truth {
+	if w.plans.on && s == w.logState {
 		_, latest := s.Progress(f.Node, f.Incarnation)
 		res := s.Apply(f)
 		if f.Seq > latest { // a retried batch gets its original grants
-			w.check.grantsCurrent(f, res)
+			w.check.checkGrantsCurrent(f, res)
 		}
 		if w.hasAlerts() {
-			w.check.alertsFollowSpending()
+			w.check.checkAlerts()
 		}
 		if w.hasOverflow() {
-			w.check.alertsIgnoreSharedCount()
+			w.check.checkOverflowAlerts()
 		}
 		return res
 	}
-	if w.hasBulkBucket() && s == w.truth {
+	if w.hasBulkBucket() && s == w.logState {
 		return w.applyBulkBatch(s, f)
 	}
-	if !w.bucket.on || w.seed >= planSeeds || s != w.truth || w.version < quota.VersionBudgets || w.bucket.deploys || !w.faults {
+	if !w.bucket.on || w.seed >= planSeeds || s != w.logState || w.version < quota.VersionBudgets || w.bucket.deploys || !w.faults {
 		return s.Apply(f)
 	}
 	before := w.readCallers(w.limits[0])
 	res := s.Apply(f)
 	for i, after := range w.readCallers(w.limits[0]) {
 		if was := before[i]; was.Window != 0 && was.Phase != quota.Strict && after.Window != was.Window {
-			w.check.boundsLoss(was, after, f, res)
+			w.check.checkLossBound(was, after, f, res)
 		}
 	}
 	return res
@@ -196,22 +196,22 @@ type callerReading struct {
 
 // readCallers returns each caller's counter under a limit, according to the log.
 func (w *world) readCallers(limit quota.Limit) (list []callerReading) {
-	for _, r := range w.truth.Rules("d") {
+	for _, r := range w.logState.Rules("d") {
 		for i := 0; i < w.kinds.callers && r.Limit.Name() == limit.Name(); i++ {
 			one := callerReading{id: quota.ID{Rule: r.ID}, who: w.onPlan(fmt.Sprint("c", i))}
 			if r.By != quota.ByAll {
 				one.id.Caller = quota.DigestOf(r.Seed, []byte(one.who.name))
 			}
-			one.Reading = w.check.reads(w.truth, one.id)
+			one.Reading = w.check.readCounter(w.logState, one.id)
 			list = append(list, one)
 		}
 	}
 	return list
 }
 
-// boundsLoss checks a batch that has ended a bucket's lease. Unless the holder returned it, the bucket may have lost a
-// second's refill or 5% of its burst, in whole units, but it must lack all that the holder has admitted.
-func (c *checker) boundsLoss(before, after callerReading, f *quota.Batch, res quota.Result) {
+// checkLossBound checks a batch that has ended a bucket's lease. Unless the holder returned it, the bucket may have
+// lost a second's refill or 5% of its burst, in whole units, but it must lack all that the holder has admitted.
+func (c *checker) checkLossBound(before, after callerReading, f *quota.Batch, res quota.Result) {
 	if slices.ContainsFunc(f.Reports, func(r quota.Report) bool { return r.Paced && !r.Renew && r.Window == before.Window }) {
 		return
 	}
@@ -234,22 +234,22 @@ func (c *checker) boundsLoss(before, after callerReading, f *quota.Batch, res qu
 			admitted += r.cost
 		}
 	}
-	jump, _ := c.w.bucket.given(0, c.w.now)
+	jump, _ := c.w.bucket.creditsBetween(0, c.w.now)
 	if left := pace.Left(is); float64(admitted+left) > float64(pace.Burst)+c.refilled(pace, c.w.now+c.w.now/100+jump+4*ms) {
 		c.fail("never over: a bucket of %d units has %d left after a lost lease, although it has admitted %d", pace.Burst, left, admitted)
 	}
 }
 
-// withinLease checks that the log would assume at least what a bucket's holder has taken, if it lost the holder now. It
-// skips the buckets that refill noticeably during a schedule.
-func (c *checker) withinLease(n *simNode, one *quota.Request) {
+// checkWithinLease checks that the log would assume at least what a bucket's holder has taken, if it lost the holder
+// now. It skips the buckets that refill noticeably during a schedule.
+func (c *checker) checkWithinLease(n *simNode, one *quota.Request) {
 	cl := n.ledger.class(one)
 	if cl == nil || c.w.limits[0].ResetSeconds == 1 {
 		return
 	}
 	a := n.ledger.targets(cl.rules, cl.fixed, one, nil)[0]
 	if le := a.lease.Load(); le != nil && le.alive(n.clock()) {
-		r, left := c.reads(c.w.truth, a.id), le.pace.Left(le.pace.debt(n.mono()))
+		r, left := c.readCounter(c.w.logState, a.id), le.pace.Left(le.pace.debt(n.mono()))
 		if r.Window == le.window && r.Pool > left+le.pace.Burst*5/100+1 {
 			c.fail("never over: the holder has %d of a bucket's %d units left, but has reported %d", left, le.pace.Burst, r.Pool)
 		}
@@ -275,7 +275,7 @@ func (w *world) askPaced(n *simNode, one *quota.Request) {
 	}
 	one.Caller = who
 	if w.hasAlerts() {
-		w.reserveMuch(one)
+		w.drawReservation(one)
 	}
 	if w.bucket.slow && w.kinds.costs && w.chance(40) {
 		one.Units = 1 + w.rng.Uint32N(w.limits[0].Burst/8+1)
@@ -295,13 +295,13 @@ func (w *world) askPaced(n *simNode, one *quota.Request) {
 		w.admittedRare(n)
 	}
 	if w.bucket.slow && !w.bucket.deploys && n == w.leader {
-		w.check.withinLease(n, one)
+		w.check.checkWithinLease(n, one)
 	}
 	r.request = waits
 	switch {
 	case waits != nil:
 		w.bucket.waiting = append(w.bucket.waiting, r)
-		w.on(n, 0, n.step)
+		w.afterOnNode(n, 0, n.step)
 		w.after(int64(w.timeout)*ms, func() { waits.state.CompareAndSwap(requestWaiting, requestGone) })
 		w.collectPaced()
 	case err == nil:
@@ -331,25 +331,25 @@ func (w *world) collectPaced() {
 func (w *world) decidedPaced(r *pacedRequest, v quota.Verdict, byLog bool) {
 	r.answered, r.verdict = w.now, v
 	if w.hasAlerts() {
-		w.settleLittle(r)
+		w.settleSoon(r)
 	}
 	if w.retries.on && !v.Admitted {
 		w.check.rejectedRequests++
-		w.check.namesLongestWait(r, byLog)
+		w.check.checkRetryAfter(r, byLog)
 	}
 	w.bucket.decided[r.caller.name] = append(w.bucket.decided[r.caller.name], r)
 }
 
-// paced checks the guarantees of the bucket, and that the window and the bucket never take units for each other's
+// checkBucket checks the guarantees of the bucket, and that the window and the bucket never take units for each other's
 // rejections.
-func (c *checker) paced() {
+func (c *checker) checkBucket() {
 	w, b, windowed := c.w, &c.w.bucket, uint64(0)
 	switch {
 	case w.hasAlerts(): // checked as they happen
 	case w.hasOverflow():
-		c.leavesOverflow()
+		c.checkOverflowExit()
 	case w.plans.on:
-		c.followsPlans()
+		c.checkPlans()
 	}
 	if w.plans.on || w.retries.on {
 		return
@@ -362,14 +362,14 @@ func (c *checker) paced() {
 		admitted := slices.DeleteFunc(slices.Clone(all), func(r *pacedRequest) bool { return !r.verdict.Admitted })
 		c.admittedRequests += len(admitted)
 		c.rejectedRequests += len(all) - len(admitted)
-		c.neverOverPace(admitted, pace)
+		c.checkNeverOverPace(admitted, pace)
 		for _, r := range all {
 			switch {
 			case r.verdict.Admitted && r.withWindow:
 				windowed += r.cost
 			case !r.verdict.Admitted && !r.withWindow && !b.deploys:
-				c.notBeforeDue(r, admitted)
-				c.explainedByPace(r, admitted, pace)
+				c.checkNotBeforeDue(r, admitted)
+				c.checkBucketRejections(r, admitted, pace)
 			}
 		}
 	}
@@ -378,10 +378,10 @@ func (c *checker) paced() {
 		return
 	}
 	if w.hasBulkBucket() {
-		c.withinQuotas()
+		c.checkWithinQuotas()
 		return
 	}
-	if r := w.truth.Readings("d", 0)[1]; windowed > r.Max || !w.faults && r.Used > windowed+c.pendingUnits() {
+	if r := w.logState.Readings("d", 0)[1]; windowed > r.Max || !w.faults && r.Used > windowed+c.pendingUnits() {
 		c.fail("the window has admitted %d of %d units, and counts %d", windowed, r.Max, r.Used)
 	}
 }
@@ -402,8 +402,9 @@ func (c *checker) refilled(p quota.Pace, d int64) float64 {
 	return float64(p.Max) * float64(d) / float64(time.Second) / float64(c.w.limits[0].ResetSeconds)
 }
 
-// neverOverPace checks every interval that begins with a request. The admitted ones are sorted by when they were answered.
-func (c *checker) neverOverPace(admitted []*pacedRequest, p quota.Pace) {
+// checkNeverOverPace checks every interval that begins with a request. The admitted ones are sorted by when they were
+// answered.
+func (c *checker) checkNeverOverPace(admitted []*pacedRequest, p quota.Pace) {
 	for _, first := range admitted {
 		units := uint64(0)
 		for _, last := range admitted {
@@ -411,7 +412,7 @@ func (c *checker) neverOverPace(admitted []*pacedRequest, p quota.Pace) {
 				continue
 			}
 			units += last.cost
-			jump, restores := c.w.bucket.given(first.begun, last.answered)
+			jump, restores := c.w.bucket.creditsBetween(first.begun, last.answered)
 			d := last.answered - first.begun
 			if most := float64(p.Burst*(1+2*restores)) + c.refilled(p, d+d/100+jump+4*ms); float64(units) > most {
 				c.fail("never over: a bucket admitted %d units in the %d ms from %d ms, but may admit %.1f", units, d/ms, first.begun/ms, most)
@@ -421,9 +422,9 @@ func (c *checker) neverOverPace(admitted []*pacedRequest, p quota.Pace) {
 	}
 }
 
-// given returns the jumps of cluster time and the number of restores and deploys that affect an interval.
-func (b *simBucket) given(from, to int64) (jump int64, restores uint64) {
-	for _, g := range b.gifts {
+// creditsBetween returns the jumps of cluster time and the number of restores and deploys that affect an interval.
+func (b *simBucket) creditsBetween(from, to int64) (jump int64, restores uint64) {
+	for _, g := range b.credits {
 		if g.from <= to && from <= g.to {
 			jump += g.jump
 			if g.restore {
@@ -434,8 +435,8 @@ func (b *simBucket) given(from, to int64) (jump int64, restores uint64) {
 	return jump, restores
 }
 
-// notBeforeDue checks that no later request of the same cost passed before the time that a rejection named.
-func (c *checker) notBeforeDue(r *pacedRequest, admitted []*pacedRequest) {
+// checkNotBeforeDue checks that no later request of the same cost passed before the time that a rejection named.
+func (c *checker) checkNotBeforeDue(r *pacedRequest, admitted []*pacedRequest) {
 	wait := int64(r.verdict.RetryAfter)
 	if wait == 0 {
 		c.fail("never early: a request was rejected at %d ms, but told that it is due", r.answered/ms)
@@ -444,15 +445,15 @@ func (c *checker) notBeforeDue(r *pacedRequest, admitted []*pacedRequest) {
 		if a.begun <= r.answered || a.cost < r.cost || a.answered >= r.begun+wait {
 			continue
 		}
-		if jump, _ := c.w.bucket.given(r.begun, a.answered); a.answered < r.begun+wait-wait/50-jump-4*ms {
+		if jump, _ := c.w.bucket.creditsBetween(r.begun, a.answered); a.answered < r.begun+wait-wait/50-jump-4*ms {
 			c.fail("consistent: a request passed at %d ms, but one at %d ms was told to wait %d ms", a.answered/ms, r.begun/ms, wait/ms)
 		}
 	}
 }
 
-// explainedByPace checks that, without faults, a request is rejected only if its caller has exceeded the rate. Each lease
-// and leader may withhold a few ms of refill, and a bulk lease what refills until its report.
-func (c *checker) explainedByPace(r *pacedRequest, admitted []*pacedRequest, p quota.Pace) {
+// checkBucketRejections checks that, without faults, a request is rejected only if its caller has exceeded the rate.
+// Each lease and leader may withhold a few ms of refill, and a bulk lease what refills until its report.
+func (c *checker) checkBucketRejections(r *pacedRequest, admitted []*pacedRequest, p quota.Pace) {
 	if c.w.faults {
 		return
 	}

@@ -76,8 +76,8 @@ type bulkLeaseLog struct {
 	silent bool
 }
 
-// callerOf identifies a caller's counter across restores, which change rule IDs.
-type callerOf struct {
+// limitCaller identifies a caller's counter across restores, which change rule IDs.
+type limitCaller struct {
 	limit quota.LimitName
 	name  string
 }
@@ -108,7 +108,7 @@ func (c *checker) eachCaller(s *quota.State, visit func(quota.Rule, quota.ID, st
 func (c *checker) admittedInBulk(n *simNode, r *simRequest, lc *localCounter) {
 	c.w.bulk.admitted++
 	h, ends, window := c.callerLog(lc.id), lc.share.ends, int64(0)
-	one := earlyRequest{r, c.w.truth.Now(), ends, len(r.units), n.ledger.collector.seq + 1}
+	one := earlyRequest{r, c.w.logState.Now(), ends, len(r.units), n.ledger.collector.seq + 1}
 	r.process = processOf(n.id, n.incarnation)
 	if r.bulkEnds == nil {
 		r.bulkEnds = map[uint64]int64{}
@@ -117,7 +117,7 @@ func (c *checker) admittedInBulk(n *simNode, r *simRequest, lc *localCounter) {
 	calendar := c.w.bulk.rules[lc.id.Rule].Period.Unit != quota.NoUnit
 	for i, w := range h.windows {
 		open := i == len(h.windows)-1 && !h.ended
-		if ends == 0 && open || ends == w.ends && (open || !calendar || w.ends <= c.w.truth.Now()) {
+		if ends == 0 && open || ends == w.ends && (open || !calendar || w.ends <= c.w.logState.Now()) {
 			window = w.id
 		}
 		if ends == 0 && open && c.w.endsBeforeReport(lc.id.Rule, w.ends) {
@@ -129,20 +129,20 @@ func (c *checker) admittedInBulk(n *simNode, r *simRequest, lc *localCounter) {
 		h.early = append(h.early, one)
 		c.w.loseRequest(n, r)
 	}
-	if ends != 0 && c.w.leads() && c.w.term == n.stampedIn && c.w.stamp() > ends+quota.WaitMillis {
+	if ends != 0 && c.w.canCommit() && c.w.term == n.stampedIn && c.w.stamp() > ends+quota.WaitMillis {
 		c.fail("never over: counter %d admitted a request %d ms after its window ended", lc.id.Rule, c.w.stamp()-ends)
 	}
 	r.units = append(r.units, counterWindow{lc.id.Rule, window})
 }
 
-// byCaller checks a caller's total, which includes what the overflow counter has admitted.
-func (c *checker) byCaller(r *simRequest) {
+// checkCallerTotal checks a caller's total, which includes what the overflow counter has admitted.
+func (c *checker) checkCallerTotal(r *simRequest) {
 	b := &c.w.bulk
 	if !b.on {
 		return
 	}
 	b.served, r.served = append(b.served, r), r.cost
-	if c.w.moves.on || c.w.calm {
+	if c.w.moves.on || c.w.faultsStopped {
 		return
 	}
 	for _, k := range r.units {
@@ -162,7 +162,7 @@ func (c *checker) byCaller(r *simRequest) {
 // windows early.
 func (c *checker) observe(s *quota.State, reset bool) {
 	b := &c.w.bulk
-	if b.now != 0 && s.Now() > b.now+5000 && !c.w.calm { // a new leader's clock is so far ahead that records cannot wait
+	if b.now != 0 && s.Now() > b.now+5000 && !c.w.faultsStopped { // a new leader's clock is so far ahead that records cannot wait
 		c.mayBeLate = true
 	}
 	b.now = s.Now()
@@ -192,20 +192,20 @@ func (c *checker) observe(s *quota.State, reset bool) {
 			return
 		}
 		k := counterWindow{id.Rule, r.Window}
-		wl := c.log(k)
+		wl := c.windowHistory(k)
 		wl.limit, b.ends[k] = max(wl.limit, r.WindowMax), r.WindowEnds
 		c.closes[k] = max(c.closes[k], c.w.now+(r.WindowEnds-s.Now())*ms)
 		switch {
 		case last == nil || replaced || last.ends != r.WindowEnds:
 			last = &seenWindow{id: r.Window, ends: r.WindowEnds}
 			h.windows = append(h.windows, last)
-			c.opens(rule, h, last)
+			c.recordWindowOpened(rule, h, last)
 		case last.id != r.Window:
-			wl.former, last.id = c.log(counterWindow{id.Rule, last.id}), r.Window
+			wl.former, last.id = c.windowHistory(counterWindow{id.Rule, last.id}), r.Window
 		}
 		if r.Lost > last.lost {
 			last.lost = r.Lost
-			c.loses(rule, id, h)
+			c.checkCallerLoss(rule, id, h)
 		}
 	})
 }
@@ -219,9 +219,9 @@ func (b *bulkChecker) latest(s *quota.State, process string) uint64 {
 	return seq
 }
 
-// opens assigns early requests to a new window. To a client, the window began with the first of them, even if the log
-// never hears of it.
-func (c *checker) opens(rule quota.Rule, h *callerLog, w *seenWindow) {
+// recordWindowOpened assigns early requests to a new window. To a client, the window began with the first of them,
+// even if the log never hears of it.
+func (c *checker) recordWindowOpened(rule quota.Rule, h *callerLog, w *seenWindow) {
 	length := rule.Seconds() * 1000
 	for _, one := range h.early {
 		if one.ends != 0 && one.ends != w.ends {
@@ -233,16 +233,16 @@ func (c *checker) opens(rule quota.Rule, h *callerLog, w *seenWindow) {
 			c.straddles[rule.ID] += cost
 			continue
 		}
-		c.log(one.units[one.unit]).admitted -= cost
+		c.windowHistory(one.units[one.unit]).admitted -= cost
 		one.units[one.unit] = k
-		c.log(k).admitted += cost
+		c.windowHistory(k).admitted += cost
 	}
 	h.early = nil
 }
 
-// loses checks the units that a caller has lost. Apart from ordinary leases, it may lose the units of each silent bulk
-// lease once, and only in the calendar window of that lease.
-func (c *checker) loses(rule quota.Rule, id quota.ID, h *callerLog) {
+// checkCallerLoss checks the units that a caller has lost. Apart from ordinary leases, it may lose the units of each
+// silent bulk lease once, and only in the calendar window of that lease.
+func (c *checker) checkCallerLoss(rule quota.Rule, id quota.ID, h *callerLog) {
 	b, last := &c.w.bulk, h.windows[len(h.windows)-1]
 	b.lost++
 	if b.restores > 0 { // the backup has lost its own leases
@@ -268,8 +268,8 @@ func (c *checker) loses(rule quota.Rule, id quota.ID, h *callerLog) {
 	}
 }
 
-// leasesInBulk follows the leases that a batch was granted or has returned.
-func (c *checker) leasesInBulk(s *quota.State, f *quota.Batch, res quota.Result) {
+// recordBulkLeases follows the leases that a batch was granted or has returned.
+func (c *checker) recordBulkLeases(s *quota.State, f *quota.Batch, res quota.Result) {
 	b := &c.w.bulk
 	if !b.on {
 		return
@@ -323,17 +323,17 @@ func (c *checker) leasesInBulk(s *quota.State, f *quota.Batch, res quota.Result)
 
 // usage returns the lowest cost that each open window has rejected and, for a caller's window, the units that it has
 // admitted for good.
-func (c *checker) usage() map[callerOf]windowLog {
-	all := map[callerOf]windowLog{}
-	c.eachCaller(c.w.truth, func(rule quota.Rule, id quota.ID, name string, r quota.Reading) {
+func (c *checker) usage() map[limitCaller]windowLog {
+	all := map[limitCaller]windowLog{}
+	c.eachCaller(c.w.logState, func(rule quota.Rule, id quota.ID, name string, r quota.Reading) {
 		if r.Window != 0 {
-			wl := c.log(counterWindow{id.Rule, r.Window})
-			all[callerOf{rule.Limit.Name(), name}] = windowLog{admitted: wl.all().admitted, rejectedCost: wl.rejectedCost}
+			wl := c.windowHistory(counterWindow{id.Rule, r.Window})
+			all[limitCaller{rule.Limit.Name(), name}] = windowLog{admitted: wl.total().admitted, rejectedCost: wl.rejectedCost}
 		}
 	})
-	for _, rule := range rulesOf(c.w.truth) {
-		if wl := c.sharedWindow(c.w.truth, rule); wl != nil {
-			all[callerOf{limit: rule.Limit.Name()}] = windowLog{rejectedCost: wl.rejectedCost}
+	for _, rule := range rulesOf(c.w.logState) {
+		if wl := c.sharedWindow(c.w.logState, rule); wl != nil {
+			all[limitCaller{limit: rule.Limit.Name()}] = windowLog{rejectedCost: wl.rejectedCost}
 		}
 	}
 	return all
@@ -343,9 +343,9 @@ func (c *checker) usage() map[callerOf]windowLog {
 // overflow counter's window, or nil if that counter is not in use.
 func (c *checker) sharedWindow(s *quota.State, rule quota.Rule) *windowLog {
 	if rule.By == quota.ByAll {
-		return c.log(counterWindow{rule.ID, rule.Window})
+		return c.windowHistory(counterWindow{rule.ID, rule.Window})
 	}
-	if !c.reads(s, quota.ID{Rule: rule.ID}).Shared {
+	if !c.readCounter(s, quota.ID{Rule: rule.ID}).Shared {
 		return nil
 	}
 
@@ -358,7 +358,7 @@ func (c *checker) sharedWindow(s *quota.State, rule quota.Rule) *windowLog {
 	take := quota.Take{Items: []quota.Item{{ID: stranger, LimitValue: rule.Least()}}, N: 1, Units: 1}
 	res := scratch.Apply(&quota.Batch{Node: "checker", Incarnation: 1, Seq: 1, Takes: []quota.Take{take}})
 
-	return c.log(counterWindow{rule.ID, res.Decisions[0].Taken[0].Window})
+	return c.windowHistory(counterWindow{rule.ID, res.Decisions[0].Taken[0].Window})
 }
 
 // restored makes the restored windows continue from what they had admitted and rejected when the backup was taken.
@@ -367,17 +367,17 @@ func (c *checker) restored(s *quota.State) {
 	c.w.singles, c.mayRaise = nil, true
 	c.eachCaller(s, func(rule quota.Rule, id quota.ID, name string, r quota.Reading) {
 		if r.Window != 0 {
-			wl, before := c.log(counterWindow{id.Rule, r.Window}), c.w.bulk.backedUp[callerOf{rule.Limit.Name(), name}]
+			wl, before := c.windowHistory(counterWindow{id.Rule, r.Window}), c.w.bulk.backedUp[limitCaller{rule.Limit.Name(), name}]
 			wl.former, wl.rejectedCost = &before, before.rejectedCost
 			c.straddles[id.Rule] += r.Used - min(r.Used, before.admitted)
 		}
 	})
 	for _, rule := range rulesOf(s) {
 		if wl := c.sharedWindow(s, rule); wl != nil {
-			wl.rejectedCost = c.w.bulk.backedUp[callerOf{limit: rule.Limit.Name()}].rejectedCost
+			wl.rejectedCost = c.w.bulk.backedUp[limitCaller{limit: rule.Limit.Name()}].rejectedCost
 		}
 		if rule.By == quota.ByAll {
-			c.straddles[rule.ID] += c.reads(s, quota.ID{Rule: rule.ID}).Used
+			c.straddles[rule.ID] += c.readCounter(s, quota.ID{Rule: rule.ID}).Used
 		}
 	}
 }
@@ -389,9 +389,9 @@ type invoice struct {
 	ends int64
 }
 
-// billsCallers compares each invoice with what was served. The record of a lost bulk lease has no caller, so it counts
+// checkInvoices compares each invoice with what was served. The record of a lost bulk lease has no caller, so it counts
 // for all of them.
-func (c *checker) billsCallers(unacknowledged int64) {
+func (c *checker) checkInvoices(unacknowledged int64) {
 	b, bills := &c.w.bulk, map[invoice]*bill{}
 	of := func(id quota.ID, ends int64) *bill {
 		if b.rules[id.Rule].Period.Unit == quota.NoUnit || c.mayBeLate { // a late record has the time of its correction

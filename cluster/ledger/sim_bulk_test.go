@@ -27,7 +27,7 @@ type simBulk struct {
 	away    map[string]int64
 	// backup is the latest backup, and backedUp has the history of each open window as of then.
 	backup   []byte
-	backedUp map[callerOf]windowLog
+	backedUp map[limitCaller]windowLog
 	// stopping is the node that is shutting down, if any.
 	stopping *simNode
 	bulkChecker
@@ -43,8 +43,8 @@ func (n *simNode) ViewBulk(node string, incarnation uint64, item quota.Item) quo
 	return n.state.ViewBulk(node, incarnation, item)
 }
 
-// leaseInBulk gives requests one or two per-caller limits, and sometimes a shared one.
-func (w *world) leaseInBulk() {
+// setUpBulkLeases gives requests one or two per-caller limits, and sometimes a shared one.
+func (w *world) setUpBulkLeases() {
 	w.bulk = simBulk{on: true, policy: bulkPolicy{w.rng.IntN(2) * 4, w.between(100, 400)}, gradual: w.chance(2), away: map[string]int64{}, bulkChecker: newBulkChecker()}
 	w.params.LongLeaseMillis = uint32(w.rng.IntN(2) * w.rng.IntN(30)) // most callers count as rare
 	w.params.LeaseMillis = []uint32{30, 60, 200}[w.rng.IntN(3)]
@@ -58,7 +58,7 @@ func (w *world) leaseInBulk() {
 		return
 	}
 	w.version = w.latestVersion()
-	w.kinds = simKinds{admittedOnly: true, callers: 2 + w.rng.IntN(10), forgetful: w.chance(2), costs: w.chance(2), settles: w.chance(5), resets: w.chance(4)}
+	w.kinds = simKinds{admittedOnly: true, callers: 2 + w.rng.IntN(10), evictsCallers: w.chance(2), costs: w.chance(2), settles: w.chance(5), resets: w.chance(4)}
 	own := quota.Limit{Max: w.bulkLimit(), ResetSeconds: longSeconds, By: quota.ByIP, MaxCallers: 1000, AdmittedOnly: true}
 	if w.chance(4) {
 		own.MaxCallers = 60 // which leaves a small budget
@@ -119,7 +119,7 @@ func (w *world) drawBulk(c *quota.Request) {
 	case b.filled == nil:
 		c.Units = uint32(20 + w.rng.IntN(150))
 	case w.now > b.filled[who.name]+100*ms:
-		if r := w.truth.Callers("d", 0, who.CallerBy); len(r) > 0 && r[0].Pool > 50 {
+		if r := w.logState.Callers("d", 0, who.CallerBy); len(r) > 0 && r[0].Pool > 50 {
 			c.Units, b.filled[who.name] = uint32(r[0].Pool)-uint32(w.rng.IntN(30)), w.now
 		}
 	}
@@ -127,17 +127,17 @@ func (w *world) drawBulk(c *quota.Request) {
 
 // operate performs a random administrative action and schedules the next one.
 func (w *world) operate() {
-	if w.resting {
+	if w.trafficStopped {
 		return
 	}
 	w.after(w.between(20, 200), w.operate)
-	if !w.leads() || w.inFlight != nil {
+	if !w.canCommit() || w.inFlight != nil {
 		return
 	}
 	e := simEntry{term: w.term, stamp: w.stamp()}
 	switch b := &w.bulk; w.rng.IntN(6) {
 	case 0:
-		r := w.truth.Rules("d")[0]
+		r := w.logState.Rules("d")[0]
 		e.adjust = &quota.Target{Owner: "d", Name: r.Limit.Name(), Caller: quota.DigestOf(r.Seed, fmt.Append(nil, "c", w.rng.IntN(3)))}
 		w.commit(e)
 	case 1:
@@ -148,14 +148,14 @@ func (w *world) operate() {
 		}
 	case 2:
 		if w.seed%2 == 0 && w.seed/3%3 != 2 && w.faults { // a replaced rule takes reports for an hour; see recordAll
-			b.backup, b.backedUp = w.truth.Append(nil), w.check.usage()
+			b.backup, b.backedUp = w.logState.Append(nil), w.check.usage()
 		}
 	case 3, 4:
 		e.backup = b.backup
 		if e.backup != nil {
 			w.commit(e)
 			w.limits = nil
-			for _, r := range rulesOf(w.truth) {
+			for _, r := range rulesOf(w.logState) {
 				w.limits = append(w.limits, r.Limit)
 			}
 		}
@@ -165,9 +165,9 @@ func (w *world) operate() {
 // loseRequest sometimes crashes a node right after it has admitted the first request of a caller's window. The caller
 // then stays away until the lease has expired.
 func (w *world) loseRequest(n *simNode, r *simRequest) {
-	if w.faults && !w.calm && w.losesNodes() && w.chance(6) {
+	if w.faults && !w.faultsStopped && w.losesNodes() && w.chance(6) {
 		w.bulk.away[r.request.Caller.(simCaller).name] = w.now + w.between(100, 700)
-		w.on(n, 0, func() {
+		w.afterOnNode(n, 0, func() {
 			w.crash(n)
 			w.after(w.between(20, 60), w.leaderLost)
 		})
@@ -188,7 +188,7 @@ func (w *world) pauseBulk(n *simNode) {
 const simAdjustment = 30
 
 // administer applies an entry's adjustment or restore.
-func (w *world) administer(s *quota.State, e simEntry, truth bool) {
+func (w *world) administer(s *quota.State, e simEntry, isLog bool) {
 	if e.adjust != nil {
 		_ = s.Adjust(*e.adjust, simAdjustment) // the window may not exist
 	}
@@ -198,11 +198,11 @@ func (w *world) administer(s *quota.State, e simEntry, truth bool) {
 			panic(err)
 		}
 		s.Replace(old, true)
-		if truth {
+		if isLog {
 			w.check.restored(s)
 		}
 	}
-	if truth {
+	if isLog {
 		w.check.observe(s, e.reset != nil || e.carry)
 	}
 }

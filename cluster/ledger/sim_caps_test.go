@@ -37,8 +37,8 @@ type simAttempt struct {
 	at          int // index in targets
 }
 
-// capTargets deploys limits for the API and a product, and up to two caps on each of two or three targets.
-func (w *world) capTargets() {
+// setUpCaps deploys limits for the API and a product, and up to two caps on each of two or three targets.
+func (w *world) setUpCaps() {
 	w.version = w.latestVersion()
 	w.kinds = simKinds{admittedOnly: true, products: true, callers: 1 + w.rng.IntN(3), costs: true, settles: true, resets: true}
 	w.caps = simCaps{on: true, attempts: map[*quota.Request]*simAttempt{}}
@@ -66,11 +66,11 @@ func (w *world) drawCaps(target string) []quota.Limit {
 
 // manageCaps removes, renames or replaces a random target's caps, and schedules the next change.
 func (w *world) manageCaps() {
-	if w.resting {
+	if w.trafficStopped {
 		return
 	}
 	w.after(w.between(20, 200), w.manageCaps)
-	if !w.leads() || w.inFlight != nil {
+	if !w.canCommit() || w.inFlight != nil {
 		return
 	}
 	i := w.rng.IntN(len(w.caps.targets))
@@ -108,7 +108,7 @@ func (w *world) forward(n *simNode, r quota.Reservation, rec *simRequest) {
 		return
 	}
 	delete(w.caps.attempts, rec.request)
-	w.on(n, w.between(0.1, 60), func() {
+	w.afterOnNode(n, w.between(0.1, 60), func() {
 		if w.chance(4) { // the provider declines
 			w.settleAt(n, r, rec, 0)
 			a.at++
@@ -125,7 +125,7 @@ func (w *world) forward(n *simNode, r quota.Reservation, rec *simRequest) {
 
 // tryTarget asks the caps of the request's next target. If there is none, the customer pays nothing.
 func (w *world) tryTarget(a *simAttempt) {
-	w.on(a.node, w.between(0, 0.2), func() {
+	w.afterOnNode(a.node, w.between(0, 0.2), func() {
 		if a.at == len(a.targets) {
 			w.caps.unserved++
 			w.settleAt(a.node, a.reservation, a.customer, 0)
@@ -160,15 +160,15 @@ func (w *world) settleAt(n *simNode, r quota.Reservation, rec *simRequest, units
 		return
 	}
 	for _, k := range rec.units {
-		w.check.settlesBack(n, k, rec.cost-units)
+		w.check.recordSettledBack(n, k, rec.cost-units)
 	}
 	r.Settle(units)
-	w.on(n, 0, n.step)
+	w.afterOnNode(n, 0, n.step)
 }
 
-// onlyOwnCaps checks that a request at a target counts against that target's caps and nothing else, so that the
+// checkOnlyOwnCaps checks that a request at a target counts against that target's caps and nothing else, so that the
 // customer pays once.
-func (c *checker) onlyOwnCaps(r *simRequest) {
+func (c *checker) checkOnlyOwnCaps(r *simRequest) {
 	for _, k := range r.units {
 		if rule := c.w.bulk.rules[k.counter]; rule.Endpoint != r.request.Endpoint {
 			c.fail("pays once: a request at %s counts against limit %d of %q", r.request.Endpoint, k.counter, rule.Endpoint)
@@ -176,8 +176,8 @@ func (c *checker) onlyOwnCaps(r *simRequest) {
 	}
 }
 
-// askedCaps checks that a request is about to be decided by every cap that its node knows for the target.
-func (c *checker) askedCaps(n *simNode, r *quota.Request) {
+// checkAllCapsAsked checks that a request is about to be decided by every cap that its node knows for the target.
+func (c *checker) checkAllCapsAsked(n *simNode, r *quota.Request) {
 	want := slices.DeleteFunc(n.state.Rules("d"), func(one quota.Rule) bool { return one.Endpoint != r.Endpoint })
 	if cl := n.ledger.class(r); cl != nil && len(cl.rules) < len(want) {
 		c.fail("a request at %s is decided by %d of its %d caps", r.Endpoint, len(cl.rules), len(want))
@@ -196,9 +196,9 @@ func lacksRoom(s *quota.State, endpoint string, units uint32, evenLater bool) bo
 	})
 }
 
-// rejectedByCaps checks that the log rejects only requests that do not fit, whatever it has rejected before, and that
+// checkCapRejections checks that the log rejects only requests that do not fit, whatever it has rejected before, and that
 // it asks for a long wait only if no settlement can make room.
-func (c *checker) rejectedByCaps(s *quota.State, f *quota.Batch, res quota.Result) {
+func (c *checker) checkCapRejections(s *quota.State, f *quota.Batch, res quota.Result) {
 	for i, d := range res.Decisions {
 		t := &f.Takes[i]
 		if rule := c.w.bulk.rules[t.Items[0].ID.Rule]; rule.IsCap() && d.Decided > d.Admitted && !lacksRoom(s, rule.Endpoint, t.Units, d.RetryAfter > 1000) {
@@ -210,7 +210,7 @@ func (c *checker) rejectedByCaps(s *quota.State, f *quota.Batch, res quota.Resul
 // auditCaps lets all requests finish. Each cap must then have counted exactly what its target has served, apart from the
 // reservations of crashed processes.
 func (w *world) auditCaps() {
-	w.calm = true
+	w.faultsStopped = true
 	busy := func(n *simNode) bool { return !n.up || n.sending || len(n.ledger.settles) > 0 }
 	for quiet, rounds := 0, 0; quiet < 3; rounds++ {
 		if rounds == 1000 {
@@ -239,19 +239,19 @@ func (w *world) auditCaps() {
 			}
 		}
 	}
-	for _, rule := range w.truth.Rules("d") {
-		r := c.reads(w.truth, quota.ID{Rule: rule.ID})
+	for _, rule := range w.logState.Rules("d") {
+		r := c.readCounter(w.logState, quota.ID{Rule: rule.ID})
 		if !rule.IsCap() || r.Window == 0 {
 			continue
 		}
-		if served := c.log(counterWindow{rule.ID, r.Window}).all().admitted; r.Used+r.Leased < served || r.Used+r.Leased > served+lost[rule.ID] {
+		if served := c.windowHistory(counterWindow{rule.ID, r.Window}).total().admitted; r.Used+r.Leased < served || r.Used+r.Leased > served+lost[rule.ID] {
 			c.fail("keeps nothing: %s has %d units used and %d leased, but served %d and lost at most %d", rule.Endpoint, r.Used, r.Leased, served, lost[rule.ID])
 		}
 	}
 }
 
-// billsNoCaps checks that no cap has produced a usage record.
-func (c *checker) billsNoCaps() {
+// checkCapsUnbilled checks that no cap has produced a usage record.
+func (c *checker) checkCapsUnbilled() {
 	for _, r := range slices.Concat(c.w.records...) {
 		if rule := c.w.bulk.rules[r.Rule]; rule.IsCap() {
 			c.fail("pays once: %s has a usage record of %d units", rule.Endpoint, r.Units)

@@ -16,8 +16,8 @@ type checker struct {
 	// asked counts the requests that each process has sent to the log, and decided those that the log has
 	// decided.
 	asked, decided map[string]uint64
-	// own is each caller's latest window, according to the log's decisions.
-	own map[quota.ID]callerWindow
+	// latestWindows is each caller's latest window, according to the log's decisions.
+	latestWindows map[quota.ID]callerWindow
 	// ends holds the end times of the callers' windows.
 	ends map[counterWindow]int64
 	// lost is the number of units that the state has written off, for each window.
@@ -26,8 +26,8 @@ type checker struct {
 	opened map[counterWindow]moment
 	// closes holds each window's latest possible end according to the log, in real ns.
 	closes map[counterWindow]int64
-	// given counts the refunded units that have not reached the log yet.
-	given map[gift]int
+	// pendingRefunds counts the refunded units that have not reached the log yet.
+	pendingRefunds map[clientRefund]int
 	// unsettled holds each process's settlements that have not reached the log yet.
 	unsettled map[string][]settlement
 	// straddles counts, per rule, the units that a window may count without having admitted them: those admitted in
@@ -60,14 +60,14 @@ type callerWindow struct {
 
 // windowLog is the history of a window.
 type windowLog struct {
-	limit      uint64 // the highest limit during the window
-	least      uint64 // the lowest limit during the window
-	admitted   uint64
-	rejected   uint64 // units of admitted requests that the gateway later rejected
-	returned   uint64 // units of admitted requests that clients refunded
-	charged    uint64 // requests that another counter rejected
-	either     uint64 // rejected requests that this counter may have counted; see applied
-	rejectedAt int64  // time of the first rejection (error 20004) in real ns, or 0
+	limit        uint64 // the highest limit during the window
+	lowestLimit  uint64 // the lowest limit during the window
+	admitted     uint64
+	rejected     uint64 // units of admitted requests that the gateway later rejected
+	returned     uint64 // units of admitted requests that clients refunded
+	charged      uint64 // requests that another counter rejected
+	maybeCharged uint64 // rejected requests that this counter may have counted; see recordApplied
+	rejectedAt   int64  // time of the first rejection (error 20004) in real ns, or 0
 	// rejectedCost is the smallest cost that the log has definitively rejected, or 0.
 	rejectedCost uint64
 	// former is the window, if any, that this one continues under a higher limit.
@@ -77,8 +77,8 @@ type windowLog struct {
 	consumed uint64
 }
 
-// all sums the history of a window and the windows it continues. The sum's limit is the highest among them.
-func (wl *windowLog) all() (sum windowLog) {
+// total sums the history of a window and the windows it continues. The sum's limit is the highest among them.
+func (wl *windowLog) total() (sum windowLog) {
 	for w := wl; w != nil; w = w.former {
 		sum.admitted += w.admitted
 		sum.returned += w.returned
@@ -105,8 +105,8 @@ type simRequest struct {
 	bulkEnds map[uint64]int64
 }
 
-// gift identifies a client's refund at a node.
-type gift struct {
+// clientRefund identifies a client's refund at a node.
+type clientRefund struct {
 	node        string
 	incarnation uint64
 	quota.Return
@@ -126,12 +126,12 @@ func (r *simRequest) take(targets []target, paid []*lease, missing uint64) {
 func newChecker(w *world) checker {
 	return checker{
 		w: w, straddles: map[uint64]uint64{}, unsettled: map[string][]settlement{}, waiting: map[*request]*simRequest{}, windows: map[counterWindow]*windowLog{}, rejections: map[string][][]counterWindow{},
-		asked: map[string]uint64{}, decided: map[string]uint64{}, lost: map[counterWindow]uint64{}, opened: map[counterWindow]moment{}, closes: map[counterWindow]int64{}, given: map[gift]int{}, ends: map[counterWindow]int64{}, own: map[quota.ID]callerWindow{},
+		asked: map[string]uint64{}, decided: map[string]uint64{}, lost: map[counterWindow]uint64{}, opened: map[counterWindow]moment{}, closes: map[counterWindow]int64{}, pendingRefunds: map[clientRefund]int{}, ends: map[counterWindow]int64{}, latestWindows: map[quota.ID]callerWindow{},
 	}
 }
 
-// asks records that a node could not decide a request locally.
-func (c *checker) asks(n *simNode, cl *request, r *simRequest) {
+// recordQueued records that a node could not decide a request locally.
+func (c *checker) recordQueued(n *simNode, cl *request, r *simRequest) {
 	c.waiting[cl] = r
 	r.process = processOf(n.id, n.incarnation)
 	c.asked[r.process]++
@@ -145,29 +145,29 @@ func (c *checker) fail(format string, args ...any) {
 	c.failed = append(c.failed, fmt.Sprintf("at %.3f ms: ", float64(c.w.now)/float64(ms))+fmt.Sprintf(format, args...))
 }
 
-func (c *checker) log(k counterWindow) *windowLog {
+func (c *checker) windowHistory(k counterWindow) *windowLog {
 	if c.windows[k] == nil {
 		c.windows[k] = &windowLog{}
 	}
 	return c.windows[k]
 }
 
-// admitted records that a request was admitted.
-func (c *checker) admitted(r *simRequest) {
+// recordAdmitted records that a request was admitted.
+func (c *checker) recordAdmitted(r *simRequest) {
 	c.admittedRequests++
-	c.byOwnLimit(r, r.units)
-	c.byOwners(r)
-	c.byCaller(r)
+	c.checkPartsIndependent(r, r.units)
+	c.checkBothOwners(r)
+	c.checkCallerTotal(r)
 	c.w.moves.admitted(c, r)
-	c.w.region.admitted(r)
+	c.w.region.checkAdmitted(r)
 	for _, k := range r.units {
-		wl := c.log(k)
+		wl := c.windowHistory(k)
 		wl.admitted += c.w.costOn(k, r.cost)
 		if k.window == 0 && c.w.bulk.on { // see admittedInBulk
 			continue
 		}
-		c.runsFor(r, k)
-		if sum := wl.all(); wl.limit > 0 && c.w.region == nil && sum.admitted > sum.limit+sum.returned {
+		c.checkWindowCurrent(r, k)
+		if sum := wl.total(); wl.limit > 0 && c.w.region == nil && sum.admitted > sum.limit+sum.returned {
 			c.fail("guarantee 1: %d requests admitted by counter %d in window %d and %d given back, its limit is %d", sum.admitted, k.counter, k.window, sum.returned, sum.limit)
 		}
 		if wl.rejectedAt > 0 && r.begun > wl.rejectedAt {
@@ -177,42 +177,42 @@ func (c *checker) admitted(r *simRequest) {
 	}
 }
 
-// rejected records that the window rejected a request with error 20004.
-func (c *checker) rejected(counter uint64, window int64) {
+// recordRejected records that the window rejected a request with error 20004.
+func (c *checker) recordRejected(counter uint64, window int64) {
 	c.rejectedRequests++
-	if wl := c.log(counterWindow{counter, window}); wl.rejectedAt == 0 {
+	if wl := c.windowHistory(counterWindow{counter, window}); wl.rejectedAt == 0 {
 		wl.rejectedAt = c.w.now
-		c.w.region.refused(counterWindow{counter, window})
+		c.w.region.recordRejected(counterWindow{counter, window})
 	}
 }
 
-// rejectedByReplica records a request that the node's replica rejected.
-func (c *checker) rejectedByReplica(n *simNode, r *simRequest, v quota.Verdict) {
+// recordLocalRejection records a request that the node's replica rejected.
+func (c *checker) recordLocalRejection(n *simNode, r *simRequest, v quota.Verdict) {
 	cl := n.ledger.class(r.request)
-	if one := r.request; one.Stage == quota.AtTarget && !lacksRoom(c.w.truth, one.Endpoint, one.Units, false) {
+	if one := r.request; one.Stage == quota.AtTarget && !lacksRoom(c.w.logState, one.Endpoint, one.Units, false) {
 		c.fail("never closed: %s rejects %d units at %s although it has room", n.id, one.Units, one.Endpoint)
 	}
 	var by []counterWindow
 	for _, a := range n.ledger.targets(cl.rules, cl.fixed, r.request, nil) {
 		if ex := a.exhausted.Load(); ex != nil && a.limitValue <= ex.max {
 			by = append(by, counterWindow{a.id.Rule, ex.window})
-			c.rejected(a.id.Rule, ex.window)
+			c.recordRejected(a.id.Rule, ex.window)
 		} else if a.mayReject(r.request.Units) { // the counter already rejected this cost, so it does not count the request
 			by = append(by, counterWindow{counter: a.id.Rule})
 		} else if !v.ByCaller && a.id.Caller == (quota.Digest{}) {
-			c.charged(n, a)
+			c.recordCharged(n, a)
 		}
 	}
-	c.byOwnLimit(r, by)
-	c.rejectedWithoutBalance(by)
+	c.checkPartsIndependent(r, by)
+	c.checkLocalRejection(by)
 }
 
-// byOwnLimit checks that each part of a multi-part request was decided only by its own limit.
-func (c *checker) byOwnLimit(r *simRequest, by []counterWindow) {
+// checkPartsIndependent checks that each part of a multi-part request was decided only by its own limit.
+func (c *checker) checkPartsIndependent(r *simRequest, by []counterWindow) {
 	if !c.w.kinds.several {
 		return
 	}
-	for _, rule := range rulesOf(c.w.truth) {
+	for _, rule := range rulesOf(c.w.logState) {
 		if rule.Endpoint == r.request.Endpoint && len(by) == 1 && by[0].counter == rule.ID {
 			return
 		}
@@ -220,21 +220,21 @@ func (c *checker) byOwnLimit(r *simRequest, by []counterWindow) {
 	c.fail("a request on limit %s was decided by the counters %v, not by its own alone", r.request.Endpoint, by)
 }
 
-// charged records that this counter counts a request that another counter rejected. The node either pays from
+// recordCharged records that this counter counts a request that another counter rejected. The node either pays from
 // its lease or owes the unit.
-func (c *checker) charged(n *simNode, a target) {
+func (c *checker) recordCharged(n *simNode, a target) {
 	if owed := a.owed.Load(); owed > n.owes[a.localCounter] {
 		n.owes[a.localCounter] = owed
 		return
 	}
 	if le := a.lease.Load(); le != nil { // otherwise nothing was paid, because a safeguard is disabled
-		c.log(counterWindow{a.id.Rule, le.window}).charged++
+		c.windowHistory(counterWindow{a.id.Rule, le.window}).charged++
 	}
 }
 
-// collected records which window counts the units that a node owed before its next batch. That is the window of
+// recordCollected records which window counts the units that a node owed before its next batch. That is the window of
 // its lease, or the one that is current when the batch reaches the log.
-func (c *checker) collected(n *simNode) {
+func (c *checker) recordCollected(n *simNode) {
 	c.w.rejections.collected(n)
 	for lc, owed := range n.owes {
 		n.owes[lc] = lc.owed.Load()
@@ -252,39 +252,39 @@ func (c *checker) collected(n *simNode) {
 		if le := lc.lease.Load(); window == 0 && le != nil {
 			window = le.window
 		}
-		c.log(counterWindow{lc.id.Rule, window}).charged += uint64(paid)
+		c.windowHistory(counterWindow{lc.id.Rule, window}).charged += uint64(paid)
 	}
 }
 
-// receives records how many units the next batch refunds, which is at most the number used. Callers beyond the
+// recordRefunds records how many units the next batch refunds, which is at most the number used. Callers beyond the
 // caller limit share a counter, which does not reveal their usage.
-func (c *checker) receives(s *quota.State, f *quota.Batch) {
+func (c *checker) recordRefunds(s *quota.State, f *quota.Batch) {
 	if c.rejections[string(f.Append(nil))] != nil {
 		return // a retried batch refunds nothing
 	}
 	for _, r := range f.Returns {
-		g := gift{f.Node, f.Incarnation, r}
-		if c.given[g] == 0 {
+		g := clientRefund{f.Node, f.Incarnation, r}
+		if c.pendingRefunds[g] == 0 {
 			continue
 		}
-		c.given[g]--
+		c.pendingRefunds[g]--
 		n := r.N
 		if r.Counter.Caller == (quota.Digest{}) {
-			n = min(n, c.reads(s, r.Counter).Used)
+			n = min(n, c.readCounter(s, r.Counter).Used)
 		}
-		c.log(counterWindow{r.Counter.Rule, r.Window}).returned += n
+		c.windowHistory(counterWindow{r.Counter.Rule, r.Window}).returned += n
 		// A window whose limit was raised continues under another ID, with the same end.
 		ends := c.ends[counterWindow{r.Counter.Rule, r.Window}]
-		if now := c.reads(s, r.Counter); now.Window != r.Window && ends != 0 && now.WindowEnds == ends {
-			c.log(counterWindow{r.Counter.Rule, now.Window}).returned += n
+		if now := c.readCounter(s, r.Counter); now.Window != r.Window && ends != 0 && now.WindowEnds == ends {
+			c.windowHistory(counterWindow{r.Counter.Rule, now.Window}).returned += n
 		}
 	}
 }
 
-// looked checks a replica's reading of a counter. If the window rejected a request before the read began, the
+// checkReading checks a replica's reading of a counter. If the window rejected a request before the read began, the
 // reading must show it.
-func (c *checker) looked(s *quota.State, id quota.ID, begun int64) {
-	r := c.reads(s, id)
+func (c *checker) checkReading(s *quota.State, id quota.ID, begun int64) {
+	r := c.readCounter(s, id)
 	wl := c.windows[counterWindow{id.Rule, r.Window}]
 	if r.Window != 0 && wl != nil && wl.rejectedAt > 0 && wl.rejectedAt < begun && r.Phase != quota.Exhausted {
 		c.fail("guarantee 3: a look begun at %.3f ms finds window %d of counter %d open, which returned 20004 at %.3f ms",
@@ -292,8 +292,8 @@ func (c *checker) looked(s *quota.State, id quota.ID, begun int64) {
 	}
 }
 
-// reads returns the state of a global or per-caller counter.
-func (c *checker) reads(s *quota.State, id quota.ID) (r quota.Reading) {
+// readCounter returns the state of a global or per-caller counter.
+func (c *checker) readCounter(s *quota.State, id quota.ID) (r quota.Reading) {
 	if id.Caller != (quota.Digest{}) {
 		return c.reading(s, id)
 	}
@@ -307,33 +307,35 @@ func (c *checker) reads(s *quota.State, id quota.ID) (r quota.Reading) {
 	return r
 }
 
-// runs returns a counter's current window in the given state.
-func (c *checker) runs(s *quota.State, id quota.ID) int64 { return c.reads(s, id).Window }
+// currentWindow returns a counter's current window in the given state.
+func (c *checker) currentWindow(s *quota.State, id quota.ID) int64 {
+	return c.readCounter(s, id).Window
+}
 
-// applied records that the log applied a batch with the given result.
-func (c *checker) applied(s *quota.State, f *quota.Batch, res quota.Result) {
+// recordApplied records that the log applied a batch with the given result.
+func (c *checker) recordApplied(s *quota.State, f *quota.Batch, res quota.Result) {
 	infos := map[uint64]quota.Rule{}
 	for _, info := range rulesOf(s) {
 		infos[info.ID] = info
 		if info.By != quota.ByAll {
 			continue
 		}
-		wl := c.log(counterWindow{info.ID, info.Window})
+		wl := c.windowHistory(counterWindow{info.ID, info.Window})
 		for _, limit := range c.w.limits {
 			if limit.Name() == info.Limit.Name() {
 				wl.limit = max(wl.limit, limit.Max)
-				if wl.least == 0 || limit.Max < wl.least {
-					wl.least = limit.Max
+				if wl.lowestLimit == 0 || limit.Max < wl.lowestLimit {
+					wl.lowestLimit = limit.Max
 				}
 			}
 		}
 	}
-	c.w.region.learns(f, res)
+	c.w.region.recordWindowEnds(f, res)
 	if res.Stale {
 		return
 	}
 	c.w.rejections.applied(f)
-	c.leasesInBulk(s, f, res)
+	c.recordBulkLeases(s, f, res)
 	for _, r := range readingsOf(s) {
 		if r.Fixed && r.WindowEnds%(r.Seconds()*1000) != 0 {
 			c.fail("a fixed window ends at %d", r.WindowEnds)
@@ -347,7 +349,7 @@ func (c *checker) applied(s *quota.State, f *quota.Batch, res quota.Result) {
 	for i, g := range res.Grants {
 		if g.Units > 0 {
 			k := counterWindow{f.Reports[i].Counter.Rule, g.Window}
-			wl := c.log(k)
+			wl := c.windowHistory(k)
 			wl.limit = max(wl.limit, g.Max)
 			c.closes[k] = max(c.closes[k], c.w.now+g.EndsIn*ms)
 			if rule := infos[k.counter]; f.Reports[i].Next && res.Now <= c.w.stamp() { // otherwise cluster time does not advance
@@ -358,17 +360,17 @@ func (c *checker) applied(s *quota.State, f *quota.Batch, res quota.Result) {
 	lists := make([][]counterWindow, len(f.Takes))
 	process, again := processOf(f.Node, f.Incarnation), c.rejections[string(f.Append(nil))] != nil
 	if !again {
-		c.staysPositive(f, res)
+		c.checkCorrections(f, res)
 	}
 	if !again && c.w.balances.on {
-		c.chosePayer(s, f, res)
+		c.checkChosenPayer(s, f, res)
 	}
 	if !again && c.w.caps.on {
-		c.rejectedByCaps(s, f, res)
+		c.checkCapRejections(s, f, res)
 	}
 	for _, charge := range f.Charges {
 		if !again {
-			c.log(counterWindow{charge.Counter.Rule, infos[charge.Counter.Rule].Window}).charged += charge.N
+			c.windowHistory(counterWindow{charge.Counter.Rule, infos[charge.Counter.Rule].Window}).charged += charge.N
 		}
 	}
 	for i, t := range f.Takes {
@@ -378,8 +380,8 @@ func (c *checker) applied(s *quota.State, f *quota.Batch, res quota.Result) {
 		}
 		if !again { // a retried batch has the same result
 			c.decided[process] += uint64(res.Decisions[i].Decided)
-			c.follows(t, res.Decisions[i], res.Now)
-			c.explained(t, res.Decisions[i])
+			c.checkWindowOrder(t, res.Decisions[i], res.Now)
+			c.checkRejectionsJustified(t, res.Decisions[i])
 		}
 		for j, item := range t.Items {
 			d, id := res.Decisions[i], item.ID.Rule
@@ -387,72 +389,72 @@ func (c *checker) applied(s *quota.State, f *quota.Batch, res quota.Result) {
 			if item.ID.Caller != (quota.Digest{}) {
 				k.window = c.caller(s, item.ID)
 				if taken := d.Taken; len(taken) > j && taken[j].Window != 0 {
-					wl := c.log(counterWindow{id, taken[j].Window})
+					wl := c.windowHistory(counterWindow{id, taken[j].Window})
 					wl.limit = max(wl.limit, taken[j].Max)
 				}
 			}
 			switch {
 			case d.Decided == d.Admitted || item.ID.Caller != (quota.Digest{}) && !d.ByCaller:
-			case c.exhausted(s, infos[id], item.ID, d.Taken[j].Window, t.Reserve):
+			case c.isExhausted(s, infos[id], item.ID, d.Taken[j].Window, t.Reserve):
 				lists[i] = append(lists[i], k)
 				if len(lists[i]) > 1 { // one counter may have rejected before the other was exhausted
 					for _, one := range lists[i] {
-						c.log(one).either += uint64(d.Decided - d.Admitted)
+						c.windowHistory(one).maybeCharged += uint64(d.Decided - d.Admitted)
 					}
 				}
 			case !d.ByCaller:
-				c.log(k).charged += uint64(d.Decided - d.Admitted)
+				c.windowHistory(k).charged += uint64(d.Decided - d.Admitted)
 			}
 		}
 	}
-	c.consumes(s, f, res)
+	c.recordConsumed(s, f, res)
 	c.rejections[string(f.Append(nil))] = lists
 	if decided, asked := c.decided[process], c.asked[process]; decided > asked {
 		c.fail("exactly once: %s has asked for %d requests, and the log has decided %d", process, asked, decided)
 	}
 }
 
-// follows checks that a caller's new window starts only after the old one has ended, been reset, or been raised
+// checkWindowOrder checks that a caller's new window starts only after the old one has ended, been reset, or been raised
 // while keeping its end. This applies to both per-caller counters and the shared one.
-func (c *checker) follows(t quota.Take, d quota.Decision, now int64) {
+func (c *checker) checkWindowOrder(t quota.Take, d quota.Decision, now int64) {
 	for j, item := range t.Items {
 		if item.ID.Caller == (quota.Digest{}) || len(d.Taken) <= j || d.Taken[j].Window == 0 {
 			continue
 		}
-		before, is := c.own[item.ID], callerWindow{window: d.Taken[j].Window, ends: now + d.Taken[j].EndsIn}
+		before, is := c.latestWindows[item.ID], callerWindow{window: d.Taken[j].Window, ends: now + d.Taken[j].EndsIn}
 		c.ends[counterWindow{item.ID.Rule, is.window}] = is.ends
 		if is.window != before.window && now < before.ends && is.ends != before.ends && !before.reset {
 			c.fail("a caller's window %d was to end in %d ms, and the log has window %d after it", before.window, before.ends-now, is.window)
 		}
 		if is.window != before.window {
-			c.own[item.ID] = is
+			c.latestWindows[item.ID] = is
 			if is.ends == before.ends && !before.reset {
-				c.continues(item.ID.Rule, before.window, is.window)
+				c.recordContinuation(item.ID.Rule, before.window, is.window)
 			}
 		}
 	}
 }
 
-// continues records that a window continues another under a higher limit.
-func (c *checker) continues(counter uint64, former, now int64) {
-	c.log(counterWindow{counter, now}).former = c.log(counterWindow{counter, former})
+// recordContinuation records that a window continues another under a higher limit.
+func (c *checker) recordContinuation(counter uint64, former, now int64) {
+	c.windowHistory(counterWindow{counter, now}).former = c.windowHistory(counterWindow{counter, former})
 	c.raised++
 }
 
-// deploys records which global windows a deployment continues, given the rules before and after it.
-func (c *checker) deploys(before, after []quota.Rule) {
+// recordDeploy records which global windows a deployment continues, given the rules before and after it.
+func (c *checker) recordDeploy(before, after []quota.Rule) {
 	for _, is := range after {
 		for _, was := range before {
 			if is.ID == was.ID && was.Window != 0 && is.Window != was.Window && is.Ends == was.Ends {
-				c.continues(is.ID, was.Window, is.Window)
+				c.recordContinuation(is.ID, was.Window, is.Window)
 			}
 		}
 	}
 }
 
-// explained checks that each definitively rejected request either did not fit into a window, or cost at least
-// as much as one that the window had already rejected.
-func (c *checker) explained(t quota.Take, d quota.Decision) {
+// checkRejectionsJustified checks that each definitively rejected request either did not fit into a window, or cost at
+// least as much as one that the window had already rejected.
+func (c *checker) checkRejectionsJustified(t quota.Take, d quota.Decision) {
 	if d.Decided == d.Admitted || d.RetryAfter <= 1000 {
 		return
 	}
@@ -463,7 +465,7 @@ func (c *checker) explained(t quota.Take, d quota.Decision) {
 			why = true // the decision did not open a window
 			continue
 		}
-		wl := c.log(counterWindow{item.ID.Rule, d.Taken[j].Window})
+		wl := c.windowHistory(counterWindow{item.ID.Rule, d.Taken[j].Window})
 		fits := d.Taken[j].Left >= units && (wl.rejectedCost == 0 || units < wl.rejectedCost)
 		why = why || !fits
 		if !fits && (wl.rejectedCost == 0 || units < wl.rejectedCost) {
@@ -497,9 +499,9 @@ func (c *checker) reading(s *quota.State, id quota.ID) (r quota.Reading) {
 // caller returns the current window of a caller's counter.
 func (c *checker) caller(s *quota.State, id quota.ID) int64 { return c.reading(s, id).Window }
 
-// exhausted reports whether a counter's window is exhausted. A rejection must exhaust a fixed window, unless
+// isExhausted reports whether a counter's window is exhausted. A rejection must exhaust a fixed window, unless
 // the request would only have reserved its units.
-func (c *checker) exhausted(s *quota.State, rule quota.Rule, id quota.ID, rejectedIn int64, reserves bool) bool {
+func (c *checker) isExhausted(s *quota.State, rule quota.Rule, id quota.ID, rejectedIn int64, reserves bool) bool {
 	fixed := c.w.kinds.fixed && !reserves
 	if id.Caller != (quota.Digest{}) {
 		r := c.reading(s, id)
@@ -508,8 +510,8 @@ func (c *checker) exhausted(s *quota.State, rule quota.Rule, id quota.ID, reject
 	return fixed && rule.Window == rejectedIn || rule.Phase == quota.Exhausted
 }
 
-// responded checks the responses that a node gave after applying a result.
-func (c *checker) responded(n *simNode, f simBatch, res quota.Result) {
+// checkResponses checks the responses that a node gave after applying a result.
+func (c *checker) checkResponses(n *simNode, f simBatch, res quota.Result) {
 	if c.w.mixed != nil {
 		c.w.mixed.collect()
 		return
@@ -536,36 +538,36 @@ func (c *checker) responded(n *simNode, f simBatch, res quota.Result) {
 				rec.paidBy(request)
 				switch {
 				case a.err != nil:
-					c.w.region.undecided(a.err)
+					c.w.region.checkUndecided(a.err)
 					c.w.notAdmitted(rec.request, a.err)
 				case a.relayed:
 					c.relays++
 					c.decided[processOf(n.id, n.incarnation)]++
-					c.admitted(rec)
+					c.recordAdmitted(rec)
 					c.w.giveBack(n, rec.request, rec)
 					c.w.mayReject(n, rec, rec.cost)
 				case a.verdict.Admitted:
 					for j, item := range n.inFlight.batch.Takes[i].Items {
-						if c.w.balances.on && res.Decisions[i].Taken[j].Window == 0 { // not the payer; see paidOnce
+						if c.w.balances.on && res.Decisions[i].Taken[j].Window == 0 { // not the payer; see checkPaidOnce
 							continue
 						}
 						rec.units = append(rec.units, counterWindow{item.ID.Rule, res.Decisions[i].Taken[j].Window})
 					}
-					c.admitted(rec)
-					c.namesPayer(rec, a.verdict)
+					c.recordAdmitted(rec)
+					c.checkVerdictPayer(rec, a.verdict)
 					rec.payment = a.verdict.Payment
 					c.w.giveBack(n, rec.request, rec)
 					c.w.settle(n, a.verdict.Reservation, rec)
 				default:
 					c.w.notAdmitted(rec.request, nil)
 					if len(lists[i]) > 0 {
-						c.byOwnLimit(rec, lists[i])
+						c.checkPartsIndependent(rec, lists[i])
 					}
 					for _, k := range lists[i] {
-						c.rejected(k.counter, k.window)
+						c.recordRejected(k.counter, k.window)
 					}
 					for _, k := range rec.units { // rejected requests still count on the counters that leases paid for
-						c.log(k).charged++
+						c.windowHistory(k).charged++
 					}
 				}
 			default:
@@ -574,19 +576,19 @@ func (c *checker) responded(n *simNode, f simBatch, res quota.Result) {
 	}
 }
 
-// end runs the checks that need the complete schedule.
-func (c *checker) end() {
-	if err := c.w.equal(); err != nil {
+// checkSchedule runs the checks that need the complete schedule.
+func (c *checker) checkSchedule() {
+	if err := c.w.checkReplicasEqual(); err != nil {
 		c.fail("%v", err)
 	}
 	c.closeAccounts()
-	c.onlyAdmittedCount()
+	c.checkOnlyAdmittedCount()
 	if c.w.faults || !c.w.kinds.plain() {
 		return
 	}
 	for k, wl := range c.windows {
-		sum := wl.all()
-		if counted := sum.admitted + sum.charged + wl.either; wl.rejectedAt > 0 && counted*1000 < wl.limit*999 {
+		sum := wl.total()
+		if counted := sum.admitted + sum.charged + wl.maybeCharged; wl.rejectedAt > 0 && counted*1000 < wl.limit*999 {
 			c.fail("guarantee 2: counter %d returned 20004 in window %d after %d of %d requests", k.counter, k.window, counted, wl.limit)
 		}
 	}
@@ -600,11 +602,11 @@ func (c *checker) closeAccounts() {
 		return // a rejection may be attributed to the wrong one of two counters
 	}
 	for k, wl := range c.windows {
-		sum := wl.all()
+		sum := wl.total()
 		counted := sum.admitted + sum.charged + c.lost[k] + uint64(len(c.waiting))
-		if wl.rejectedAt > 0 && wl.least > counted {
+		if wl.rejectedAt > 0 && wl.lowestLimit > counted {
 			c.fail("guarantee 2: counter %d returned 20004 in window %d with %d requests counted, %d lost, %d without a response, of %d",
-				k.counter, k.window, sum.admitted+sum.charged, c.lost[k], len(c.waiting), wl.least)
+				k.counter, k.window, sum.admitted+sum.charged, c.lost[k], len(c.waiting), wl.lowestLimit)
 		}
 	}
 }

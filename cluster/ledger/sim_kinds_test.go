@@ -10,8 +10,8 @@ import (
 type simKinds struct {
 	// callers is the number of callers, or 0 if all requests count together.
 	callers int
-	// forgetful makes nodes evict callers after a short idle time.
-	forgetful bool
+	// evictsCallers makes nodes evict callers after a short idle time.
+	evictsCallers bool
 	// costs makes requests cost up to three units. settles makes some requests reserve and settle their units.
 	costs, settles bool
 	// extraCost is added to every cost, so that a remainder can be too small for any request.
@@ -23,37 +23,37 @@ type simKinds struct {
 	// several gives a request up to four parts that each count against one limit, like the descriptors of the
 	// rate limit service.
 	several bool
-	// gives makes clients refund the units they used, or more.
-	gives bool
+	// refunds makes clients refund the units they used, or more.
+	refunds bool
 	// halfPaid makes an endpoint's requests pay from a lease and then wait for the log. Their callers often
 	// give up.
 	halfPaid bool
 	// products makes a product's consumers call the API; see sell.
 	products bool
-	// admittedOnly gives requests several limits, most of which ignore rejected requests; see admitOnly.
+	// admittedOnly gives requests several limits, most of which ignore rejected requests; see setUpAdmittedOnly.
 	admittedOnly bool
 }
 
 // drawKinds chooses a schedule's requests, windows and version. VersionInitial has only plain requests.
 func (w *world) drawKinds() {
 	if w.seed >= capSeeds {
-		w.capTargets()
+		w.setUpCaps()
 		return
 	}
 	if w.seed >= balanceSeeds {
-		w.prepay()
+		w.setUpBalances()
 		return
 	}
 	if w.seed >= bucketSeeds {
-		w.pace()
+		w.setUpBucket()
 		return
 	}
 	if w.seed >= bulkSeeds {
-		w.leaseInBulk()
+		w.setUpBulkLeases()
 		return
 	}
 	if w.seed >= admittedOnlySeeds {
-		w.admitOnly()
+		w.setUpAdmittedOnly()
 		return
 	}
 	w.version = w.recentVersion()
@@ -61,11 +61,11 @@ func (w *world) drawKinds() {
 		w.version = quota.VersionCallers
 	}
 	if w.broken == sourceChangedHalfPaid || w.faults && w.chance(20) {
-		w.payHalf()
+		w.setUpPartlyPaid()
 		return
 	}
 	if w.broken == sourceChangedSold || w.broken == intact && w.seed%20 == 0 {
-		w.sell()
+		w.setUpProduct()
 		return
 	}
 	if w.broken == sourceChangedMoved || w.broken == intact && w.seed%20 == 10 {
@@ -81,7 +81,7 @@ func (w *world) drawKinds() {
 	}
 	k := &w.kinds
 	k.callers = w.rng.IntN(2) * (1 + w.rng.IntN(12))
-	k.forgetful = w.chance(2)
+	k.evictsCallers = w.chance(2)
 	k.costs = w.chance(3)
 	k.settles = w.chance(3)
 	k.resets = w.chance(3)
@@ -89,7 +89,7 @@ func (w *world) drawKinds() {
 	if k.calendar {
 		w.limits[0].ResetSeconds, w.limits[0].Period = 0, quota.Period{Unit: quota.Hour, Zone: "UTC"}
 	}
-	k.gives = w.chance(3)
+	k.refunds = w.chance(3)
 	k.fixed = w.chance(4)
 	if k.fixed {
 		k.calendar, k.costs = false, true
@@ -143,11 +143,11 @@ func (w *world) latestVersion() quota.Version {
 	return quota.VersionLatest
 }
 
-// payHalf makes an endpoint's requests pay from a lease and then wait for the callers' shared counter, which is
+// setUpPartlyPaid makes an endpoint's requests pay from a lease and then wait for the callers' shared counter, which is
 // never leased. The leased counter has short windows and some nodes get little traffic, so a unit returned to a
 // lease stays there for a while.
-func (w *world) payHalf() {
-	w.kinds = simKinds{halfPaid: true, callers: 5 + w.rng.IntN(12), forgetful: w.chance(2), settles: w.chance(3)}
+func (w *world) setUpPartlyPaid() {
+	w.kinds = simKinds{halfPaid: true, callers: 5 + w.rng.IntN(12), evictsCallers: w.chance(2), settles: w.chance(3)}
 	w.timeout = 0.5 + 4*w.rng.Float64()
 	w.limits = []quota.Limit{
 		{Max: uint64(20 + w.rng.IntN(200)), ResetSeconds: longSeconds},
@@ -212,7 +212,7 @@ func (w *world) draw(endpoint string) *quota.Request {
 	c.Reserve = w.kinds.settles && w.chance(3)
 	c.Provisional = c.Reserve && w.kinds.admittedOnly && w.chance(2)
 	if w.kinds.products {
-		w.sold(c)
+		w.assignConsumer(c)
 	}
 	if w.balances.on {
 		w.drawPrepaid(c)
@@ -234,7 +234,7 @@ func (w *world) settle(n *simNode, r quota.Reservation, rec *simRequest) {
 		w.mayReject(n, rec, rec.cost)
 		return
 	}
-	w.on(n, w.between(0.1, 60), func() {
+	w.afterOnNode(n, w.between(0.1, 60), func() {
 		if rec.request.Provisional && w.chance(2) {
 			w.rejectLater(n, r, rec)
 			return
@@ -244,26 +244,26 @@ func (w *world) settle(n *simNode, r quota.Reservation, rec *simRequest) {
 		}
 		units := uint64(w.rng.IntN(int(rec.cost) + 1))
 		for _, k := range rec.units {
-			w.check.settlesBack(n, k, w.costOn(k, rec.cost)-w.costOn(k, units))
+			w.check.recordSettledBack(n, k, w.costOn(k, rec.cost)-w.costOn(k, units))
 		}
 		r.Settle(units)
 		rec.served = units
 		w.balances.settled(rec, units)
 		w.mayReject(n, rec, units)
-		w.on(n, 0, n.step)
+		w.afterOnNode(n, 0, n.step)
 	})
 }
 
 // giveBack refunds units after a delay, either to the window that is current by then or to the request's own.
 func (w *world) giveBack(n *simNode, one *quota.Request, rec *simRequest) {
-	if !w.kinds.gives || !w.chance(4) {
+	if !w.kinds.refunds || !w.chance(4) {
 		return
 	}
 	units := uint64(1 + w.rng.IntN(9))
 	if w.chance(4) {
 		units = 5000 // more than any window has
 	}
-	w.on(n, w.between(0.1, 1200), func() {
+	w.afterOnNode(n, w.between(0.1, 1200), func() {
 		cl := n.ledger.class(one)
 		if cl == nil {
 			return
@@ -272,59 +272,59 @@ func (w *world) giveBack(n *simNode, one *quota.Request, rec *simRequest) {
 		n.ledger.mu.Lock()
 		n.ledger.reportLocked(targets)
 		for _, a := range targets {
-			window := w.check.runs(n.state, a.id)
+			window := w.check.currentWindow(n.state, a.id)
 			for _, k := range rec.units {
 				if k.counter == a.id.Rule && w.chance(2) {
 					window = k.window
 				}
 			}
 			if window != 0 {
-				w.check.given[gift{n.id, n.incarnation, quota.Return{Counter: a.id, Window: window, N: units}}]++
+				w.check.pendingRefunds[clientRefund{n.id, n.incarnation, quota.Return{Counter: a.id, Window: window, N: units}}]++
 				n.ledger.returnLocked([]target{a}, window, units)
 			}
 		}
 		n.ledger.mu.Unlock()
-		w.on(n, 0, n.step)
+		w.afterOnNode(n, 0, n.step)
 	})
 }
 
-// looks makes clients read a random limit's status without using it. The node first gets the log's length from
+// readStatuses makes clients read a random limit's status without using it. The node first gets the log's length from
 // the leader.
-func (w *world) looks(n *simNode) {
+func (w *world) readStatuses(n *simNode) {
 	w.after(w.between(5, 60), func() {
-		w.looks(n)
-		if !n.up || w.now < n.pausedUntil || !w.leads() {
+		w.readStatuses(n)
+		if !n.up || w.now < n.pausedUntil || !w.canCommit() {
 			return
 		}
 		one, begun, index := w.draw(w.limits[w.rng.IntN(len(w.limits))].Endpoint), w.now, len(w.log)
 		if w.broken == lookAtOnce {
 			index = n.applied
 		}
-		w.on(n, w.between(0.2, 2), func() {
+		w.afterOnNode(n, w.between(0.2, 2), func() {
 			cl := n.ledger.class(one)
 			n.catchUp(index)
 			if cl == nil || n.applied < index {
 				return
 			}
 			for _, a := range n.ledger.targets(cl.rules, cl.fixed, one, nil) {
-				w.check.looked(n.state, a.id, begun)
+				w.check.checkReading(n.state, a.id, begun)
 			}
 		})
 	})
 }
 
-// ends returns new ends for the calendar windows that are over.
-func (w *world) ends(stamp int64) []quota.CalendarEnd {
+// nextWindowEnds returns new ends for the calendar windows that are over.
+func (w *world) nextWindowEnds(stamp int64) []quota.CalendarEnd {
 	if !w.kinds.calendar {
 		return nil
 	}
-	due, _ := w.truth.CalendarDue(max(stamp, w.truth.Now()), 10)
+	due, _ := w.logState.CalendarDue(max(stamp, w.logState.Now()), 10)
 	if w.region != nil {
-		w.region.ends(due, max(stamp, w.truth.Now()))
+		w.region.setWindowEnds(due, max(stamp, w.logState.Now()))
 		return due
 	}
 	for i := range due {
-		due[i].End = max(stamp, w.truth.Now()) + 200 + int64(w.rng.IntN(1500))
+		due[i].End = max(stamp, w.logState.Now()) + 200 + int64(w.rng.IntN(1500))
 	}
 	return due
 }
@@ -339,30 +339,30 @@ func (w *world) resetOften() {
 
 // resetOne resets the window of a random limit. For a per-caller limit, it resets one caller's window.
 func (w *world) resetOne() {
-	if !w.leads() || w.inFlight != nil {
+	if !w.canCommit() || w.inFlight != nil {
 		return
 	}
 	limit := w.limits[w.rng.IntN(len(w.limits))]
 	t := &quota.Target{Owner: simOwner(limit), Name: limit.Name()}
 	if limit.By != quota.ByAll {
-		for _, r := range rulesOf(w.truth) {
+		for _, r := range rulesOf(w.logState) {
 			if r.By == limit.By {
 				t.Caller = quota.DigestOf(r.Seed, fmt.Appendf(nil, "c%d", w.rng.IntN(w.kinds.callers)))
 			}
 		}
 	}
-	for id, own := range w.check.own {
+	for id, own := range w.check.latestWindows {
 		if id.Caller == t.Caller {
 			own.reset = true
-			w.check.own[id] = own
+			w.check.latestWindows[id] = own
 		}
 	}
 	w.commit(simEntry{term: w.term, stamp: w.stamp(), reset: t})
 }
 
-// forget makes a forgetful node check all its callers at once.
-func (w *world) forget(n *simNode) {
-	if !w.kinds.forgetful {
+// evictCallers makes a forgetful node check all its callers at once.
+func (w *world) evictCallers(n *simNode) {
+	if !w.kinds.evictsCallers {
 		return
 	}
 	n.ledger.mu.Lock()

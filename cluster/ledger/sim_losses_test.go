@@ -83,7 +83,7 @@ func newLossWorld(seed uint64, outcomes *lossOutcomes) *simLosses {
 	w.check = newChecker(w)
 	w.faults = !w.chance(6)
 	w.params = quota.Params{LeaseMillis: 200, LongLeaseMillis: []uint32{200, 2000, 30_000}[w.rng.IntN(3)], MinLease: 2}
-	w.truth = w.newState()
+	w.logState = w.newState()
 
 	s := &simLosses{world: w, dollars: w.chance(2), outcomes: outcomes}
 	w.losses = s
@@ -132,7 +132,7 @@ func (s *simLosses) drawLimit() {
 
 // submit commits an administrator's entry, if the leader can.
 func (s *simLosses) submit(e simEntry) {
-	if s.leads() && s.inFlight == nil {
+	if s.canCommit() && s.inFlight == nil {
 		e.term, e.stamp = s.term, s.stamp()
 		s.commit(e)
 	}
@@ -141,23 +141,23 @@ func (s *simLosses) submit(e simEntry) {
 // burst sends a node some requests, may fail it in their midst, and schedules the next burst. The gaps are long enough
 // for a healthy node to fall silent.
 func (s *simLosses) burst(n *simNode) {
-	if s.calm {
+	if s.faultsStopped {
 		return
 	}
 
 	for range 1 + s.rng.IntN(150) {
-		s.on(n, s.between(0, 400), func() { s.begin(n, s.callers[s.rng.IntN(len(s.callers))], 2+s.rng.Uint32N(11)) })
+		s.afterOnNode(n, s.between(0, 400), func() { s.begin(n, s.callers[s.rng.IntN(len(s.callers))], 2+s.rng.Uint32N(11)) })
 	}
 	if s.faults && s.chance(2) {
-		s.on(n, s.between(50, 500), func() { s.failNode(n) })
+		s.afterOnNode(n, s.between(50, 500), func() { s.failNode(n) })
 	}
 	s.after(s.between(500, 12_000), func() { s.burst(n) })
 }
 
 // failNode pauses, partitions or kills a node, unless another one has failed.
 func (s *simLosses) failNode(n *simNode) {
-	hasFailed := func(n *simNode) bool { return !n.up || n.cut || s.now < n.pausedUntil }
-	if s.calm || slices.ContainsFunc(s.nodes, hasFailed) {
+	hasFailed := func(n *simNode) bool { return !n.up || n.partitioned || s.now < n.pausedUntil }
+	if s.faultsStopped || slices.ContainsFunc(s.nodes, hasFailed) {
 		return
 	}
 
@@ -166,13 +166,13 @@ func (s *simLosses) failNode(n *simNode) {
 	case 0:
 		s.crashFor(n, d)
 	case 1:
-		n.cut = true
-		s.after(d, func() { n.cut = false })
+		n.partitioned = true
+		s.after(d, func() { n.partitioned = false })
 	default:
 		n.pausedUntil = s.now + d
 	}
 
-	s.on(n, d, n.heartbeat)
+	s.afterOnNode(n, d, n.heartbeat)
 	if n == s.leader {
 		s.after(s.between(20, 300), s.leaderLost)
 	}
@@ -180,7 +180,7 @@ func (s *simLosses) failNode(n *simNode) {
 
 // operate refunds the losses from time to time.
 func (s *simLosses) operate() {
-	if !s.resting {
+	if !s.trafficStopped {
 		s.submit(simEntry{refund: &simRefund{caps: s.chance(2)}})
 		s.after(s.between(100, 6000), s.operate)
 	}
@@ -199,7 +199,7 @@ func (s *simLosses) begin(n *simNode, who *lossCaller, units uint32) {
 	s.requests = append(s.requests, r)
 
 	verdict, waiting, _ := n.ledger.ask(&r.Request, 0)
-	s.on(n, 0, n.step)
+	s.afterOnNode(n, 0, n.step)
 	if waiting == nil {
 		s.outcomes.leasedDollars += bit(s.dollars && verdict.Admitted)
 		s.decided(r, verdict)
@@ -208,7 +208,7 @@ func (s *simLosses) begin(n *simNode, who *lossCaller, units uint32) {
 
 	r.waiting = waiting
 	s.asking = append(s.asking, r)
-	s.on(n, 1000*ms, func() { waiting.state.CompareAndSwap(requestWaiting, requestGone) })
+	s.afterOnNode(n, 1000*ms, func() { waiting.state.CompareAndSwap(requestWaiting, requestGone) })
 }
 
 // collect continues the requests whose verdicts have arrived.
@@ -240,12 +240,12 @@ func (s *simLosses) decided(r *lossRequest, v quota.Verdict) {
 	}
 
 	duration := s.between(1, 80)
-	if !s.calm && s.chance(100) {
+	if !s.faultsStopped && s.chance(100) {
 		duration = s.between(1000, 2*quota.SilenceMillis)
 	}
 
 	refundedBefore := who.refunded
-	s.on(r.node, duration, func() {
+	s.afterOnNode(r.node, duration, func() {
 		r.settled = true
 		r.cost = s.rng.Uint64N(uint64(r.Units) + 1)
 		who.admitted -= uint64(r.Units) - r.cost
@@ -259,17 +259,17 @@ func (s *simLosses) decided(r *lossRequest, v quota.Verdict) {
 // shown returns a caller's counter as an operator sees it.
 func (s *simLosses) shown(who *lossCaller) quota.Reading {
 	if s.limit.By == quota.ByAll {
-		return s.truth.Readings("d", 0)[0].WithAbandonedAsLost()
+		return s.logState.Readings("d", 0)[0].WithAbandonedAsLost()
 	}
-	return s.truth.Callers("d", 0, who.CallerBy)[0].WithAbandonedAsLost()
+	return s.logState.Callers("d", 0, who.CallerBy)[0].WithAbandonedAsLost()
 }
 
 // apply applies the rest of an entry, after its time and term.
-func (s *simLosses) apply(state *quota.State, e simEntry, truth bool) (results []quota.Result) {
+func (s *simLosses) apply(state *quota.State, e simEntry, isLog bool) (results []quota.Result) {
 	switch {
 	case e.limits != nil:
 		state.SetLimits("d", e.limits, "")
-	case e.refund != nil && truth:
+	case e.refund != nil && isLog:
 		s.checkRefund(e.refund.caps)
 	case e.refund != nil:
 		state.RefundLosses("d", e.refund.caps)
@@ -283,7 +283,7 @@ func (s *simLosses) apply(state *quota.State, e simEntry, truth bool) (results [
 		results = append(results, state.Apply(batch))
 	}
 
-	if truth {
+	if isLog {
 		s.checkExposure()
 	}
 	return results
@@ -298,7 +298,7 @@ func (s *simLosses) checkExposure() {
 				s.check.fail("costs little: %s has leased %d units of %d", h.Node, h.Units, s.limit.Max)
 			}
 		}
-		if r.Lost > 0 && !s.faults && !s.calm {
+		if r.Lost > 0 && !s.faults && !s.faultsStopped {
 			s.check.fail("listed: %d units are lost, although no node has failed", r.Lost)
 		}
 	}
@@ -312,7 +312,7 @@ func (s *simLosses) checkRefund(caps bool) {
 	}
 
 	var reported, listed uint64
-	for _, loss := range s.truth.RefundLosses("d", caps) {
+	for _, loss := range s.logState.RefundLosses("d", caps) {
 		reported += loss.Units
 		s.outcomes.refunds++
 	}
@@ -336,7 +336,7 @@ func (s *simLosses) checkRefund(caps bool) {
 
 // rejects reports whether the log would reject a request, by asking a copy of the state.
 func (s *simLosses) rejects(who *lossCaller, units uint64) bool {
-	state, err := quota.DecodeState(s.truth.Append(nil), s.version)
+	state, err := quota.DecodeState(s.logState.Append(nil), s.version)
 	if err != nil {
 		s.check.fail("the snapshot is unreadable: %v", err)
 		return false
@@ -354,9 +354,9 @@ func (s *simLosses) rejects(who *lossCaller, units uint64) bool {
 
 func (s *simLosses) run() {
 	s.runUntil(lossStormLength)
-	s.calm = true
+	s.faultsStopped = true
 	s.runUntil(s.now + (2*quota.SilenceMillis+2000)*ms) // all nodes return, and all requests end
-	s.resting = true
+	s.trafficStopped = true
 	s.faults = false
 	for _, n := range s.nodes {
 		n.heartbeat()
@@ -374,7 +374,7 @@ func (s *simLosses) run() {
 	for _, who := range s.callers {
 		s.checkCount(who)
 	}
-	if err := s.equal(); err != nil {
+	if err := s.checkReplicasEqual(); err != nil {
 		s.check.fail("%v", err)
 	}
 }

@@ -37,9 +37,9 @@ func (m *simMixed) book(consumer string) *mixedBook {
 }
 
 // lacked reports whether the free balance was too low for a request at any time while it was decided.
-func (b *mixedBook) lacked(a *mixedAsk) bool {
+func (b *mixedBook) lacked(a *mixedStage) bool {
 	for i, f := range b.free {
-		if f.units < a.of.cost && f.at <= a.answered && (i == len(b.free)-1 || b.free[i+1].at >= a.begun) {
+		if f.units < a.parent.cost && f.at <= a.answered && (i == len(b.free)-1 || b.free[i+1].at >= a.begun) {
 			return true
 		}
 	}
@@ -75,7 +75,7 @@ func (m *simMixed) observeBalances(s *quota.State) {
 		m.outcomes.reversed += book.paid - min(book.paid, b.Paid)
 		book.everLost += b.Lost - min(b.Lost, book.lost)
 		book.paid, book.lost = b.Paid, b.Lost
-		m.nothingPaidEarly(s, who, b)
+		m.checkNothingPaidEarly(s, who, b)
 	}
 }
 
@@ -88,9 +88,10 @@ func (m *simMixed) lastingAllowance() *mixedRule {
 	return m.rules[i]
 }
 
-// nothingPaidEarly checks that units return to an allowance's pool only once they have replaced all of its payments, even
-// those that were still reserved. That is all that the balance can have paid if the limit is fixed and every request fits.
-func (m *simMixed) nothingPaidEarly(s *quota.State, who simCaller, b quota.Balance) {
+// checkNothingPaidEarly checks that units return to an allowance's pool only once they have replaced all of its
+// payments, even those that were still reserved. That is all that the balance can have paid if the limit is fixed and
+// every request fits.
+func (m *simMixed) checkNothingPaidEarly(s *quota.State, who simCaller, b quota.Balance) {
 	allowance, book := m.lastingAllowance(), m.book(who.name)
 	if allowance == nil || allowance.has[withExcept] || m.has[withCosts] && !allowance.CountsRequests || m.version < quota.VersionBudgets || m.moved {
 		return
@@ -107,10 +108,10 @@ func (m *simMixed) nothingPaidEarly(s *quota.State, who simCaller, b quota.Balan
 }
 
 // refund refunds a consumer's lost units, and checks that it gets what was listed, once.
-func (m *simMixed) refund(s *quota.State, consumer string, truth bool) {
+func (m *simMixed) refund(s *quota.State, consumer string, isLog bool) {
 	before := s.Balance("p", consumer)
 	got, err := s.RefundLost("p", consumer, uint64(len(before.TopUps)))
-	if !truth {
+	if !isLog {
 		return
 	}
 	after, book := s.Balance("p", consumer), m.book(consumer)
@@ -132,7 +133,7 @@ func (m *simMixed) checkBooks() {
 	}
 	listed := uint64(0)
 	for _, who := range m.callers {
-		b := m.truth.Balance("p", who.name)
+		b := m.logState.Balance("p", who.name)
 		var settled, doubtful, open uint64
 		for _, r := range m.requests {
 			switch {
@@ -150,20 +151,20 @@ func (m *simMixed) checkBooks() {
 		if b.LostAllowance > 0 && m.check.crashes == 0 {
 			m.check.fail("books: %s has lost %d units of its allowance, although every node has returned", who.name, b.LostAllowance)
 		}
-		m.allowanceFirst(who, b)
-		m.staysListed(who, b)
+		m.checkAllowanceFirst(who, b)
+		m.checkLossesListed(who, b)
 		listed += b.Lost + b.LostAllowance
 		m.outcomes.lost += b.Lost
 		m.outcomes.lostAllowance += b.LostAllowance
 	}
-	if all := m.truth.LostUnits(0)["p"]; all != listed && m.version >= quota.VersionBudgets {
+	if all := m.logState.LostUnits(0)["p"]; all != listed && m.version >= quota.VersionBudgets {
 		m.check.fail("books: the product has lost %d units, but its consumers have lost %d", all, listed)
 	}
 }
 
-// staysListed checks that whatever running requests had reserved when their node died is listed as lost, unless it has been
-// refunded.
-func (m *simMixed) staysListed(who simCaller, b quota.Balance) {
+// checkLossesListed checks that whatever running requests had reserved when their node died is listed as lost, unless
+// it has been refunded.
+func (m *simMixed) checkLossesListed(who simCaller, b quota.Balance) {
 	var onBalance, onAllowance uint64
 	for _, r := range m.requests {
 		if r.caller != who || r.ended != 0 || !r.isCrashed() {
@@ -181,9 +182,9 @@ func (m *simMixed) staysListed(who simCaller, b quota.Balance) {
 	}
 }
 
-// allowanceFirst checks that a balance has paid only for what the allowance could not, apart from the units that are
+// checkAllowanceFirst checks that a balance has paid only for what the allowance could not, apart from the units that are
 // listed as lost or have been refunded. It needs a window that lasts for the whole schedule.
-func (m *simMixed) allowanceFirst(who simCaller, b quota.Balance) {
+func (m *simMixed) checkAllowanceFirst(who simCaller, b quota.Balance) {
 	allowance := m.lastingAllowance()
 	if allowance == nil || len(allowance.windows[who.name]) == 0 {
 		return
@@ -229,7 +230,7 @@ func (m *simMixed) checkRecords() {
 	}
 	var charged, reversed int64
 	for _, who := range m.callers {
-		b := m.truth.Balance("p", who.name)
+		b := m.logState.Balance("p", who.name)
 		charged += int64(b.Paid + b.Unpaid)
 		reversed += int64(m.book(who.name).forwarded - b.Paid - b.Unpaid)
 	}
@@ -253,9 +254,9 @@ func (m *simMixed) checkRecords() {
 	}
 }
 
-// billsNothingQueued checks that the usage records would leave out the parked requests if all nodes crashed now.
-func (m *simMixed) billsNothingQueued() {
-	billed, view := map[uint64]int64{}, m.truth.Snapshot()
+// checkQueuedUnbilled checks that the usage records would leave out the parked requests if all nodes crashed now.
+func (m *simMixed) checkQueuedUnbilled() {
+	billed, view := map[uint64]int64{}, m.logState.Snapshot()
 	for _, owner := range simOwners {
 		for record := range view.Provisional(owner) {
 			billed[record.Rule] += record.Units

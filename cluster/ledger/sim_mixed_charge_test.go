@@ -10,30 +10,30 @@ import (
 // This file states what each request of a mixed schedule should cost, without asking its Charge, and checks that.
 
 // noteAdmission records what a verdict has taken.
-func (a *mixedAsk) noteAdmission(v *quota.Verdict) {
-	a.counted = slices.Concat(a.Receipt.Items, conditionalItems(*v))
-	a.Receipt.Items = slices.DeleteFunc(a.Receipt.Items, func(item quota.ReceiptItem) bool {
-		rule := a.of.m.byID[item.Counter.Rule]
+func (stage *mixedStage) noteAdmission(v *quota.Verdict) {
+	stage.counted = slices.Concat(stage.Receipt.Items, conditionalItems(*v))
+	stage.Receipt.Items = slices.DeleteFunc(stage.Receipt.Items, func(item quota.ReceiptItem) bool {
+		rule := stage.parent.m.byID[item.Counter.Rule]
 		return !rule.IsRecorded() && !rule.ThenPrepaid
 	})
 
 	if v.Payment != nil {
-		a.of.payment = v.Payment
-		a.reservations = append(a.reservations, v.Payment.(*reservation))
+		stage.parent.payment = v.Payment
+		stage.reservations = append(stage.reservations, v.Payment.(*reservation))
 	}
 	if v.Conditional != nil {
-		a.reservations = append(a.reservations, &v.Conditional.(*conditional).reservation)
+		stage.reservations = append(stage.reservations, &v.Conditional.(*conditional).reservation)
 	}
 	if v.Reservation != nil {
-		a.reservations = append(a.reservations, v.Reservation.(*reservation))
-		v.Reservation = splitWatcher{v.Reservation, a}
+		stage.reservations = append(stage.reservations, v.Reservation.(*reservation))
+		v.Reservation = splitWatcher{v.Reservation, stage}
 	}
 }
 
 // splitWatcher adds the result of Split to an ask's reservations.
 type splitWatcher struct {
 	quota.Reservation
-	ask *mixedAsk
+	ask *mixedStage
 }
 
 func (w splitWatcher) Split() quota.Reservation {
@@ -45,10 +45,10 @@ func (w splitWatcher) Split() quota.Reservation {
 }
 
 // counts reports whether the ask was admitted and should not have been refunded.
-func (a *mixedAsk) counts() bool { return a.verdict.Admitted && !a.refunded }
+func (stage *mixedStage) counts() bool { return stage.verdict.Admitted && !stage.refunded }
 
-func (a *mixedAsk) holdsUnits() bool {
-	return slices.ContainsFunc(a.reservations, func(r *reservation) bool { return len(r.parts) > 0 })
+func (stage *mixedStage) holdsUnits() bool {
+	return slices.ContainsFunc(stage.reservations, func(r *reservation) bool { return len(r.parts) > 0 })
 }
 
 // reservesAllowance reports whether a running request's cost should still be reserved on its allowance.
@@ -56,11 +56,11 @@ func (r *mixedRequest) reservesAllowance() bool {
 	return r.route.Pricing == charge.Variable || (r.m.has[withQueue] && r.hasAllowance() && !r.hasSlot)
 }
 
-func (a *mixedAsk) noteRefund() {
-	a.settled = a.of.m.now
-	a.refunded = true
-	if a.verdict.Payment != nil {
-		a.of.payment = nil
+func (stage *mixedStage) noteRefund() {
+	stage.settled = stage.parent.m.now
+	stage.refunded = true
+	if stage.verdict.Payment != nil {
+		stage.parent.payment = nil
 	}
 }
 
@@ -79,8 +79,8 @@ func (r *mixedRequest) noteWait(stage quota.Stage) {
 
 // hasPassed reports whether a stage counts the request, or has nothing to count.
 func (r *mixedRequest) hasPassed(stage quota.Stage) bool {
-	asked := slices.ContainsFunc(r.asks, func(a *mixedAsk) bool { return a.Stage == stage })
-	return !asked || slices.ContainsFunc(r.asks, func(a *mixedAsk) bool { return a.Stage == stage && a.counts() })
+	asked := slices.ContainsFunc(r.asks, func(a *mixedStage) bool { return a.Stage == stage })
+	return !asked || slices.ContainsFunc(r.asks, func(a *mixedStage) bool { return a.Stage == stage && a.counts() })
 }
 
 // checkStages checks that every stage counts a request that is about to be forwarded.
@@ -157,7 +157,7 @@ func (m *simMixed) checkCount(rule *mixedRule, who simCaller) {
 		}
 	}
 
-	for _, got := range slices.Concat(m.truth.Readings(rule.owner(), 0), m.truth.Callers(rule.owner(), 0, who.CallerBy)) {
+	for _, got := range slices.Concat(m.logState.Readings(rule.owner(), 0), m.logState.Callers(rule.owner(), 0, who.CallerBy)) {
 		if got.Name() == rule.Name() && got.Window != 0 && got.Used != want {
 			m.check.fail("charge: rule %d counts %d units for %s, but its requests cost %d", rule.id, got.Used, who.name, want)
 		}

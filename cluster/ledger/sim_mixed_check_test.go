@@ -44,8 +44,8 @@ type clockJump struct{ from, to, by int64 }
 type mixedRule struct {
 	mixedLimit
 	id uint64
-	// least and most are the extremes of Max over all deploys.
-	least, most uint64
+	// lowestLimit and highestLimit are the extremes of Max over all deploys.
+	lowestLimit, highestLimit uint64
 	// windows lists each caller's windows in order. A limit-wide counter has the caller "".
 	windows map[string][]*mixedWindow
 }
@@ -80,7 +80,7 @@ type mixedWindow struct {
 	// unseen is set if the log never showed the window.
 	unseen bool
 	// admitted lists the requests that it has counted.
-	admitted []*mixedAsk
+	admitted []*mixedStage
 }
 
 // mixedOutcomes counts what the schedules have reached.
@@ -106,8 +106,8 @@ func newMixedChecker() mixedChecker {
 	}
 }
 
-// entered notes an entry's deployment and time, before its batches are applied.
-func (m *simMixed) entered(s *quota.State, e simEntry) {
+// recordEntry notes an entry's deployment and time, before its batches are applied.
+func (m *simMixed) recordEntry(s *quota.State, e simEntry) {
 	if jump := (s.Now()-m.latest.now)*ms - (m.now - m.latest.real); m.latest.term != 0 && e.term != m.latest.term && jump > 0 {
 		m.jumps = append(m.jumps, clockJump{m.latest.real, m.now + 600*ms, jump})
 	}
@@ -117,11 +117,11 @@ func (m *simMixed) entered(s *quota.State, e simEntry) {
 		for _, l := range m.plan {
 			rule, _ := s.Lookup(l.owner(), l.Name())
 			if m.byID[rule.ID] == nil {
-				m.byID[rule.ID] = &mixedRule{mixedLimit: l, id: rule.ID, least: l.Least(), windows: map[string][]*mixedWindow{}}
+				m.byID[rule.ID] = &mixedRule{mixedLimit: l, id: rule.ID, lowestLimit: l.Least(), windows: map[string][]*mixedWindow{}}
 				m.rules = append(m.rules, m.byID[rule.ID])
 			}
 			r := m.byID[rule.ID]
-			r.least, r.most = min(r.least, l.Least()), max(r.most, l.Most())
+			r.lowestLimit, r.highestLimit = min(r.lowestLimit, l.Least()), max(r.highestLimit, l.Most())
 		}
 	}
 	if len(e.batches) == 0 {
@@ -139,7 +139,7 @@ func (m *simMixed) observe(s *quota.State) {
 			}
 			at := slices.IndexFunc(m.rules, func(r *mixedRule) bool { return r.owner() == owner && r.Name() == reading.Name() })
 			m.noteWindow(m.rules[at], caller, reading, s.Now())
-			m.followsOverride(m.rules[at], caller, reading)
+			m.checkOverride(m.rules[at], caller, reading)
 		}
 	}
 	for _, owner := range simOwners {
@@ -183,33 +183,35 @@ func (r *mixedRequest) isCrashed() bool {
 }
 
 // held returns the most units that a request can have had on a limit, and kept those that it had after settling.
-func (a *mixedAsk) held(r *mixedRule) uint64 { return r.costOf(max(a.of.cost, a.units)) }
+func (stage *mixedStage) held(r *mixedRule) uint64 {
+	return r.costOf(max(stage.parent.cost, stage.units))
+}
 
-func (a *mixedAsk) kept(r *mixedRule) uint64 {
+func (stage *mixedStage) kept(r *mixedRule) uint64 {
 	switch {
-	case a.refunded || a.isVoided(r) || a.settled != 0 && a.of.isReleased(r):
+	case stage.refunded || stage.isVoided(r) || stage.settled != 0 && stage.parent.isReleased(r):
 		return 0
-	case a.settled == 0:
-		return r.costOf(a.of.cost)
+	case stage.settled == 0:
+		return r.costOf(stage.parent.cost)
 	}
-	return r.costOf(a.units)
+	return r.costOf(stage.units)
 }
 
 // isVoided reports whether a limit gets a request's units back because the request was never served.
-func (a *mixedAsk) isVoided(r *mixedRule) bool {
-	return r.ThenPrepaid && a.of.ended != 0 && !a.of.forwarded && a.of.m.version >= quota.VersionBudgets
+func (stage *mixedStage) isVoided(r *mixedRule) bool {
+	return r.ThenPrepaid && stage.parent.ended != 0 && !stage.parent.forwarded && stage.parent.m.version >= quota.VersionBudgets
 }
 
 // checkRequests checks every verdict.
 func (m *simMixed) checkRequests() {
-	var all []*mixedAsk
+	var all []*mixedStage
 	for _, r := range m.requests {
 		all = append(all, r.asks...)
 		m.outcomes.served += bit(r.forwarded)
 	}
 	for _, a := range all {
 		if a.verdict.Admitted {
-			m.countedByAll(a)
+			m.checkCountedByAll(a)
 		}
 	}
 	for _, a := range all {
@@ -219,39 +221,39 @@ func (m *simMixed) checkRequests() {
 			m.check.fail("bounded: a request that began at %d ms got no decision, long after the last fault", a.begun/ms)
 		case a.done && !a.undecided:
 			m.outcomes.rejected++
-			m.explain(a, all)
+			m.checkRejectionJustified(a, all)
 		}
 	}
 	for _, r := range m.rules {
 		if r.IsBucket() {
-			m.refillsOnlyByRefunds(r, all)
+			m.checkRefills(r, all)
 		}
 		for _, who := range m.callers[:1+(len(m.callers)-1)*int(bit(r.By != quota.ByAll))] {
-			own := slices.DeleteFunc(slices.Clone(all), func(a *mixedAsk) bool { return !a.appliesTo(r, who) })
+			own := slices.DeleteFunc(slices.Clone(all), func(a *mixedStage) bool { return !a.appliesTo(r, who) })
 			switch {
 			case r.Shadow || r.Meter:
 			case r.IsBucket():
-				m.withinPace(r, who, own)
+				m.checkWithinPace(r, who, own)
 			default:
 				for _, w := range r.windows[r.counterOf(who)] {
-					m.countsOnlyRequests(r, w, own)
+					m.checkCountsOnlyRequests(r, w, own)
 				}
 			}
 		}
 	}
 	for k, w := range m.byWindowID {
-		m.withinLimit(m.byID[k.counter], w)
+		m.checkWithinLimit(m.byID[k.counter], w)
 	}
 }
 
 // appliesTo reports whether a request needs units from a caller's counter.
-func (a *mixedAsk) appliesTo(r *mixedRule, who simCaller) bool {
-	return slices.Contains(a.rules, r) && r.counterOf(a.of.caller) == r.counterOf(who)
+func (stage *mixedStage) appliesTo(r *mixedRule, who simCaller) bool {
+	return slices.Contains(stage.rules, r) && r.counterOf(stage.parent.caller) == r.counterOf(who)
 }
 
-// countedByAll checks that every limit that applies has counted an admitted request, that it has exactly one payer, and
-// that none of its windows was exhausted when it began (guarantee 3). It adds the request to those windows.
-func (m *simMixed) countedByAll(a *mixedAsk) {
+// checkCountedByAll checks that every limit that applies has counted an admitted request, that it has exactly one
+// payer, and that none of its windows was exhausted when it began (guarantee 3). It adds the request to those windows.
+func (m *simMixed) checkCountedByAll(a *mixedStage) {
 	payers, prepaid := bit(a.verdict.Payment != nil), false
 	for _, r := range a.rules {
 		i := slices.IndexFunc(a.counted, func(item quota.ReceiptItem) bool { return item.Counter.Rule == r.id })
@@ -274,10 +276,10 @@ func (m *simMixed) countedByAll(a *mixedAsk) {
 }
 
 // windowOf returns the window that a receipt names, or nil if a bulk lease paid before the window was opened.
-func (m *simMixed) windowOf(r *mixedRule, a *mixedAsk, item quota.ReceiptItem) *mixedWindow {
+func (m *simMixed) windowOf(r *mixedRule, a *mixedStage, item quota.ReceiptItem) *mixedWindow {
 	if item.Bulk {
 		m.outcomes.inBulk++
-		list := r.windows[a.of.caller.name]
+		list := r.windows[a.parent.caller.name]
 		if i := slices.IndexFunc(list, func(w *mixedWindow) bool { return w.ends == item.Window }); i >= 0 {
 			return list[i]
 		}
@@ -293,19 +295,19 @@ func (m *simMixed) windowOf(r *mixedRule, a *mixedAsk, item quota.ReceiptItem) *
 	return m.byWindowID[k]
 }
 
-// withinLimit checks that a window's requests never had more units than its limit at the same time (guarantee 1). A cost
-// above the reservation is charged regardless, so it is left out.
-func (m *simMixed) withinLimit(r *mixedRule, w *mixedWindow) {
+// checkWithinLimit checks that a window's requests never had more units than its limit at the same time (guarantee 1).
+// A cost above the reservation is charged regardless, so it is left out.
+func (m *simMixed) checkWithinLimit(r *mixedRule, w *mixedWindow) {
 	type change struct {
 		at, units int64
 		limit     uint64
 	}
 	var changes []change
 	for _, a := range w.admitted {
-		taken := r.costOf(a.of.cost)
+		taken := r.costOf(a.parent.cost)
 		changes = append(changes, change{a.answered, int64(taken), m.limitFor(r, w, a)})
 		if a.settled != 0 || a.isVoided(r) {
-			changes = append(changes, change{at: cmp.Or(a.settled, a.of.ended), units: -int64(taken - min(taken, a.kept(r)))})
+			changes = append(changes, change{at: cmp.Or(a.settled, a.parent.ended), units: -int64(taken - min(taken, a.kept(r)))})
 		}
 	}
 	slices.SortFunc(changes, func(a, b change) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.units, b.units)) })
@@ -319,22 +321,22 @@ func (m *simMixed) withinLimit(r *mixedRule, w *mixedWindow) {
 	}
 }
 
-// countsOnlyRequests checks that a window has counted nothing but its requests, apart from the units that it lists as lost.
-// Together with explain, this is guarantee 2.
-func (m *simMixed) countsOnlyRequests(r *mixedRule, w *mixedWindow, own []*mixedAsk) {
+// checkCountsOnlyRequests checks that a window has counted nothing but its requests, apart from the units that it
+// lists as lost. Together with explain, this is guarantee 2.
+func (m *simMixed) checkCountsOnlyRequests(r *mixedRule, w *mixedWindow, own []*mixedStage) {
 	most := uint64(0)
 	for _, a := range own {
 		// An admitted request that names no window was paid in bulk, or by a balance that the allowance may have replaced.
 		named := slices.ContainsFunc(a.counted, func(item quota.ReceiptItem) bool { return item.Counter.Rule == r.id && !item.Bulk })
 		rejected := a.done && !a.undecided && !a.verdict.Admitted
-		if a.verdict.Admitted && !a.refunded && a.of.isReleased(r) && !m.hadFaults && m.check.crashes == 0 {
+		if a.verdict.Admitted && !a.refunded && a.parent.isReleased(r) && !m.hadFaults && m.check.crashes == 0 {
 			m.outcomes.released++
 			continue
 		}
 		// A limit with a wait rejects a request many times, so that must not count.
 		waits := rejected && a.verdict.By.Wait > 0 && !m.hadFaults
 		if slices.Contains(w.admitted, a) || !named && !(rejected && r.AdmittedOnly) && !waits {
-			most += max(a.held(r), r.costOf(a.of.reported))
+			most += max(a.held(r), r.costOf(a.parent.reported))
 		}
 	}
 	if w.consumed > most {
@@ -342,15 +344,15 @@ func (m *simMixed) countsOnlyRequests(r *mixedRule, w *mixedWindow, own []*mixed
 	}
 }
 
-// withinPace checks that a bucket admitted at most its burst and its refill in every interval.
-func (m *simMixed) withinPace(r *mixedRule, who simCaller, own []*mixedAsk) {
+// checkWithinPace checks that a bucket admitted at most its burst and its refill in every interval.
+func (m *simMixed) checkWithinPace(r *mixedRule, who simCaller, own []*mixedStage) {
 	pace := m.paces(r, who).fastest
-	admitted := slices.DeleteFunc(slices.Clone(own), func(a *mixedAsk) bool { return !a.verdict.Admitted })
-	slices.SortFunc(admitted, func(a, b *mixedAsk) int { return cmp.Compare(a.answered, b.answered) })
+	admitted := slices.DeleteFunc(slices.Clone(own), func(a *mixedStage) bool { return !a.verdict.Admitted })
+	slices.SortFunc(admitted, func(a, b *mixedStage) int { return cmp.Compare(a.answered, b.answered) })
 	for _, first := range admitted {
 		units, refunded := uint64(0), uint64(0)
 		for _, a := range admitted {
-			taken := r.costOf(a.of.cost)
+			taken := r.costOf(a.parent.cost)
 			if a.begun < first.begun { // a refund can add what refilled while the reservation was held
 				refunded += (taken - min(taken, a.kept(r))) * bit(a.settled != 0 && (m.hadFaults || a.settled >= first.begun-20*ms))
 				continue
@@ -372,12 +374,12 @@ func (m *simMixed) withinPace(r *mixedRule, who simCaller, own []*mixedAsk) {
 	}
 }
 
-// refillsOnlyByRefunds checks that a bucket gets back only units that admitted requests didn't need. withinPace allows
+// checkRefills checks that a bucket gets back only units that admitted requests didn't need. checkWithinPace allows
 // for those, and any others could raise the rate.
-func (m *simMixed) refillsOnlyByRefunds(r *mixedRule, all []*mixedAsk) {
+func (m *simMixed) checkRefills(r *mixedRule, all []*mixedStage) {
 	var unneeded, returned uint64
 	for _, a := range all {
-		if taken := r.costOf(a.of.cost); a.verdict.Admitted && slices.Contains(a.rules, r) {
+		if taken := r.costOf(a.parent.cost); a.verdict.Admitted && slices.Contains(a.rules, r) {
 			unneeded += taken - min(taken, a.kept(r))
 		}
 	}
@@ -394,9 +396,9 @@ func (m *simMixed) refillsOnlyByRefunds(r *mixedRule, all []*mixedAsk) {
 	}
 }
 
-// explain checks that some limit had a reason to reject a request (guarantee 2), and in particular that a customer who
-// can pay is not locked out.
-func (m *simMixed) explain(a *mixedAsk, all []*mixedAsk) {
+// checkRejectionJustified checks that some limit had a reason to reject a request (guarantee 2), and in particular
+// that a customer who can pay is not locked out.
+func (m *simMixed) checkRejectionJustified(a *mixedStage, all []*mixedStage) {
 	if m.exceedsBudget(a, all) {
 		return
 	}
@@ -420,22 +422,22 @@ func (m *simMixed) explain(a *mixedAsk, all []*mixedAsk) {
 	}
 	spent := allowance == nil || m.lackedRoom(allowance, a)
 	switch {
-	case prepaid && spent && m.book(a.of.caller.name).lacked(a):
+	case prepaid && spent && m.book(a.parent.caller.name).lacked(a):
 	case allowance == nil || !spent:
-		m.check.fail("never early: no limit had a reason to reject %d units of %s at %d ms: %+v", a.of.cost, a.of.caller.name, a.begun/ms, a.verdict)
-	case a.begun >= m.recovered && !slices.ContainsFunc(all, func(other *mixedAsk) bool { return other.mayReturn(allowance, a) }):
-		m.check.fail("locked out: %s can pay, but was rejected at %d ms, long after the last fault: %+v", a.of.caller.name, a.begun/ms, a.verdict)
+		m.check.fail("never early: no limit had a reason to reject %d units of %s at %d ms: %+v", a.parent.cost, a.parent.caller.name, a.begun/ms, a.verdict)
+	case a.begun >= m.recovered && !slices.ContainsFunc(all, func(other *mixedStage) bool { return other.mayReturn(allowance, a) }):
+		m.check.fail("locked out: %s can pay, but was rejected at %d ms, long after the last fault: %+v", a.parent.caller.name, a.begun/ms, a.verdict)
 	}
 }
 
 // mayReturn reports whether a running request had units of an allowance reserved while another one was decided.
-func (a *mixedAsk) mayReturn(allowance *mixedRule, other *mixedAsk) bool {
-	shares := a.appliesTo(allowance, other.of.caller) || allowance.has[withOverflow] && slices.Contains(a.rules, allowance)
-	return a != other && shares && (a.Reserve || a.Statuses != nil) && a.begun <= other.answered && a.of.ended+20*ms >= other.begun && a.verdict.Admitted
+func (stage *mixedStage) mayReturn(allowance *mixedRule, other *mixedStage) bool {
+	shares := stage.appliesTo(allowance, other.parent.caller) || allowance.has[withOverflow] && slices.Contains(stage.rules, allowance)
+	return stage != other && shares && (stage.Reserve || stage.Statuses != nil) && stage.begun <= other.answered && stage.parent.ended+20*ms >= other.begun && stage.verdict.Admitted
 }
 
 // lackedRoom reports whether a window that was open during a request ever had too little left for it.
-func (m *simMixed) lackedRoom(r *mixedRule, a *mixedAsk) bool {
+func (m *simMixed) lackedRoom(r *mixedRule, a *mixedStage) bool {
 	if r.has[withOverflow] && len(m.callers) > 1 { // callers who share a counter can be rejected early
 		return true
 	}
@@ -443,18 +445,18 @@ func (m *simMixed) lackedRoom(r *mixedRule, a *mixedAsk) bool {
 	if m.hadFaults && a.begun < m.recovered { // a node may lag, and cluster time may stop advancing
 		slack = 1500 * ms
 	}
-	return slices.ContainsFunc(r.windows[r.counterOf(a.of.caller)], func(w *mixedWindow) bool {
-		return w.from <= a.answered && a.begun <= w.to+slack && w.room < r.costOf(a.of.cost)
+	return slices.ContainsFunc(r.windows[r.counterOf(a.parent.caller)], func(w *mixedWindow) bool {
+		return w.from <= a.answered && a.begun <= w.to+slack && w.room < r.costOf(a.parent.cost)
 	})
 }
 
 // exceedsPace reports whether the caller may have exceeded a bucket's rate with a request. While there are faults, a lost
 // lease or a leader's clock can empty the bucket too.
-func (m *simMixed) exceedsPace(r *mixedRule, a *mixedAsk, all []*mixedAsk) bool {
+func (m *simMixed) exceedsPace(r *mixedRule, a *mixedStage, all []*mixedStage) bool {
 	if m.hadFaults && a.begun < m.recovered || r.has[withOverflow] && len(m.callers) > 1 {
 		return true
 	}
-	pace := m.paces(r, a.of.caller).slowest
+	pace := m.paces(r, a.parent.caller).slowest
 	if r.has[withOverflow] {
 		pace = quota.Plan{Max: r.Max, Burst: r.Burst}
 	}
@@ -464,12 +466,12 @@ func (m *simMixed) exceedsPace(r *mixedRule, a *mixedAsk, all []*mixedAsk) bool 
 	}
 	var uses []use
 	for _, other := range all {
-		if other != a && other.appliesTo(r, a.of.caller) && other.begun <= a.answered && (other.verdict.Admitted || other.undecided || !other.done) {
+		if other != a && other.appliesTo(r, a.parent.caller) && other.begun <= a.answered && (other.verdict.Admitted || other.undecided || !other.done) {
 			uses = append(uses, use{max(other.answered, other.settled) + 20*ms, other.held(r)})
 		}
 	}
 	slices.SortFunc(uses, func(a, b use) int { return cmp.Compare(b.until, a.until) })
-	units := r.costOf(a.of.cost)
+	units := r.costOf(a.parent.cost)
 	for _, u := range uses {
 		units += u.units
 		d := max(a.begun-u.until, 0)

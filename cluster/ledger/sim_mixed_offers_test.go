@@ -82,7 +82,7 @@ func (m *simMixed) drawOverride(who simCaller) *mixedOverride {
 		return o
 	}
 	o.Max = max(r.Max*uint64(1+m.rng.IntN(24))/8, 1)
-	for _, reading := range m.truth.Callers(r.owner(), 0, who.CallerBy) {
+	for _, reading := range m.logState.Callers(r.owner(), 0, who.CallerBy) {
 		if reading.Name() == r.Name() && !r.IsBucket() && m.chance(2) { // the leases then have more than is left
 			o.Max = reading.Used + 1 + uint64(m.rng.IntN(6))
 		}
@@ -103,7 +103,7 @@ func (m *simMixed) override(r *mixedRule, who simCaller) *mixedOverride {
 	return nil
 }
 
-func (m *simMixed) applyOverride(s *quota.State, o *mixedOverride, truth bool) {
+func (m *simMixed) applyOverride(s *quota.State, o *mixedOverride, isLog bool) {
 	var err error
 	if o.Max == 0 {
 		err = s.UnsetOverride(o.rule.owner(), o.Name, o.Caller, o.who.plan)
@@ -113,7 +113,7 @@ func (m *simMixed) applyOverride(s *quota.State, o *mixedOverride, truth bool) {
 	if err != nil {
 		m.check.fail("an override failed: %v", err)
 	}
-	if !truth {
+	if !isLog {
 		return
 	}
 	if former := m.override(o.rule, o.who); former != nil {
@@ -123,27 +123,27 @@ func (m *simMixed) applyOverride(s *quota.State, o *mixedOverride, truth bool) {
 	m.outcomes.overridden++
 }
 
-// followsOverride checks that a window has its caller's override as its limit, and no more than some plan allows otherwise.
-func (m *simMixed) followsOverride(r *mixedRule, caller string, reading *quota.Reading) {
+// checkOverride checks that a window has its caller's override as its limit, and no more than some plan allows otherwise.
+func (m *simMixed) checkOverride(r *mixedRule, caller string, reading *quota.Reading) {
 	i := slices.IndexFunc(m.callers, func(who simCaller) bool { return who.name == caller })
 	if i < 0 {
 		return
 	}
-	if o := m.override(r, m.callers[i]); o != nil && reading.WindowMax != o.Max || o == nil && reading.WindowMax > r.most {
+	if o := m.override(r, m.callers[i]); o != nil && reading.WindowMax != o.Max || o == nil && reading.WindowMax > r.highestLimit {
 		m.check.fail("override: rule %d gives %s a limit of %d, but its override is %+v", r.id, caller, reading.WindowMax, o)
 	}
 }
 
 // limitFor returns the most units that a window may have once it has admitted a request. That is the caller's override if the
 // node knew of it, unless a former leader may have decided.
-func (m *simMixed) limitFor(r *mixedRule, w *mixedWindow, a *mixedAsk) uint64 {
+func (m *simMixed) limitFor(r *mixedRule, w *mixedWindow, a *mixedStage) uint64 {
 	for _, o := range m.overrides {
-		if o.rule == r && o.who == a.of.caller && o.Max != 0 && a.applied >= o.index && a.answered < o.until && !(a.relayed && m.hadFaults) {
+		if o.rule == r && o.who == a.parent.caller && o.Max != 0 && a.applied >= o.index && a.answered < o.until && !(a.relayed && m.hadFaults) {
 			return o.Max
 		}
 	}
 	if w.unseen {
-		return m.paces(r, a.of.caller).fastest.Max
+		return m.paces(r, a.parent.caller).fastest.Max
 	}
 	return w.most
 }
@@ -156,7 +156,7 @@ func (m *simMixed) paces(r *mixedRule, who simCaller) paceRange {
 	plan := quota.Plan{Max: r.PlanLimit(who.plan), Burst: r.PlanBurst(who.plan)}
 	all := paceRange{plan, plan}
 	if !r.IsBucket() {
-		all.fastest.Max = r.most
+		all.fastest.Max = r.highestLimit
 	}
 	for _, o := range m.overrides {
 		if burst := cmp.Or(o.Burst, plan.Burst); o.rule == r && o.who == who && o.Max != 0 {
@@ -180,7 +180,7 @@ func (m *simMixed) hasBudget(who simCaller) bool { return m.has[withBudgets] && 
 func (m *simMixed) raiseBudgets() (list []mixedBudget) {
 	for _, who := range m.callers {
 		if m.hasBudget(who) {
-			b, _ := m.truth.Budget(who.name, 0)
+			b, _ := m.logState.Budget(who.name, 0)
 			list = append(list, mixedBudget{who.name, b.Units + uint64(1+m.rng.IntN(120))})
 		}
 	}
@@ -204,19 +204,19 @@ func (m *simMixed) observeBudgets(s *quota.State) {
 
 // exceedsBudget reports whether the caller's budget was too low for a request. It checks that a rejection names the budget only
 // then, and that it is final unless a running request may return units.
-func (m *simMixed) exceedsBudget(a *mixedAsk, all []*mixedAsk) bool {
-	lacked := a.Budget && m.budgetBook(a.of.caller).lacked(a)
+func (m *simMixed) exceedsBudget(a *mixedStage, all []*mixedStage) bool {
+	lacked := a.Budget && m.budgetBook(a.parent.caller).lacked(a)
 	if !a.verdict.By.IsBudget() {
 		return false
 	}
 	if !lacked && !m.hadFaults {
-		m.check.fail("budget: a request of %s was rejected at %d ms by a budget that had its units", a.of.caller.name, a.begun/ms)
+		m.check.fail("budget: a request of %s was rejected at %d ms by a budget that had its units", a.parent.caller.name, a.begun/ms)
 	}
-	running := func(o *mixedAsk) bool {
-		return o != a && o.Budget && o.of.caller == a.of.caller && o.begun <= a.answered && o.of.ended+20*ms >= a.begun
+	running := func(o *mixedStage) bool {
+		return o != a && o.Budget && o.parent.caller == a.parent.caller && o.begun <= a.answered && o.parent.ended+20*ms >= a.begun
 	}
 	if a.begun >= m.writtenOff && a.verdict.RetryAfter <= quota.RejectedForNow && !slices.ContainsFunc(all, running) {
-		m.check.fail("budget: %s is told to retry at %d ms, but no request can return any units", a.of.caller.name, a.begun/ms)
+		m.check.fail("budget: %s is told to retry at %d ms, but no request can return any units", a.parent.caller.name, a.begun/ms)
 	}
 	m.outcomes.overBudget++
 	return lacked || m.hadFaults && a.begun < m.recovered // a lagging node may not know of an increase
@@ -231,7 +231,7 @@ func (m *simMixed) checkBudgets() {
 		}
 		var served, admitted, doubtful, died uint64
 		for _, r := range m.requests {
-			if r.caller != who || !slices.ContainsFunc(r.asks, func(a *mixedAsk) bool { return a.Budget && a.counts() }) {
+			if r.caller != who || !slices.ContainsFunc(r.asks, func(a *mixedStage) bool { return a.Budget && a.counts() }) {
 				continue
 			}
 			admitted += min(r.cost, r.final)
@@ -244,7 +244,7 @@ func (m *simMixed) checkBudgets() {
 				doubtful += r.final
 			}
 		}
-		b, _ := m.truth.Budget(who.name, 0)
+		b, _ := m.logState.Budget(who.name, 0)
 		if paid := b.Used - b.Lost; b.Reserved > 0 || paid < served || paid > served+doubtful || b.Lost < died || admitted > b.Units {
 			m.check.fail("budget: %s was admitted %d units and served %d, %d more perhaps, and %d died with a node, but has %+v", who.name, admitted, served, doubtful, died, b)
 		}

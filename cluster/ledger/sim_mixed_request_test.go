@@ -19,7 +19,7 @@ type mixedRequest struct {
 	// cost is what the request takes or reserves, and metered is set if the response reports the final cost.
 	cost    uint64
 	metered bool
-	asks    []*mixedAsk
+	asks    []*mixedStage
 	route   charge.Route
 	charge  charge.Charge
 	outcome charge.Outcome
@@ -37,9 +37,9 @@ type mixedRequest struct {
 	ended int64
 }
 
-// mixedAsk is one call to the ledger.
-type mixedAsk struct {
-	of *mixedRequest
+// mixedStage is one call to the ledger.
+type mixedStage struct {
+	parent *mixedRequest
 	quota.Request
 	needs *charge.Needs
 	// attempts counts the earlier asks of the same wait.
@@ -135,7 +135,7 @@ func (r *mixedRequest) rules(stage quota.Stage) []*mixedRule {
 // ask tells the ledger to decide one stage, and calls next if the request is admitted.
 func (r *mixedRequest) ask(needs *charge.Needs, next func()) {
 	stage := needs.Request.Stage
-	a := &mixedAsk{of: r, needs: needs, rules: r.rules(stage), next: next}
+	a := &mixedStage{parent: r, needs: needs, rules: r.rules(stage), next: next}
 	payer := charge.Payer{Caller: r.caller, Budget: stage == quota.AfterAuth && r.m.hasBudget(r.caller)}
 	if len(a.rules) == 0 && !payer.Budget {
 		next()
@@ -159,41 +159,41 @@ func (r *mixedRequest) hasAllowance() bool {
 }
 
 // send passes the request to the ledger.
-func (a *mixedAsk) send() {
-	r, m, l := a.of, a.of.m, a.of.ledger
-	a.begun = m.now
-	a.applied = r.node.applied
+func (stage *mixedStage) send() {
+	r, m, l := stage.parent, stage.parent.m, stage.parent.ledger
+	stage.begun = m.now
+	stage.applied = r.node.applied
 
-	cl := l.class(&a.Request)
+	cl := l.class(&stage.Request)
 	cl.recorded = (1<<len(cl.rules) - 1) &^ cl.balance // so that the receipt names every window
-	r.asks = append(r.asks, a)
-	v, waiting, err := l.ask(&a.Request, 0)
+	r.asks = append(r.asks, stage)
+	v, waiting, err := l.ask(&stage.Request, 0)
 	if waiting == nil {
-		a.decided(v, err)
+		stage.decided(v, err)
 		return
 	}
-	a.waiting, m.asking = waiting, append(m.asking, a)
+	stage.waiting, m.asking = waiting, append(m.asking, stage)
 	timeout := m.between(m.timeout, 2*m.timeout)
-	if m.calm {
+	if m.faultsStopped {
 		timeout = 1500 * ms
 	}
-	m.on(r.node, timeout, a.giveUp)
-	m.on(r.node, 0, r.node.step)
+	m.afterOnNode(r.node, timeout, stage.giveUp)
+	m.afterOnNode(r.node, 0, r.node.step)
 	m.collect()
 }
 
 // returnAbandoned abandons a request that is still waiting for its verdict.
-func (a *mixedAsk) giveUp() {
-	if !a.done && a.waiting.state.CompareAndSwap(requestWaiting, requestGone) {
-		a.decided(quota.Verdict{}, ErrUndecided)
+func (stage *mixedStage) giveUp() {
+	if !stage.done && stage.waiting.state.CompareAndSwap(requestWaiting, requestGone) {
+		stage.decided(quota.Verdict{}, ErrUndecided)
 	}
 }
 
 // collect continues the requests whose verdicts have arrived.
 func (m *simMixed) collect() {
 	var arrived []func()
-	m.asking = slices.DeleteFunc(m.asking, func(a *mixedAsk) bool {
-		if a.done || !a.of.isRunning() {
+	m.asking = slices.DeleteFunc(m.asking, func(a *mixedStage) bool {
+		if a.done || !a.parent.isRunning() {
 			return true
 		}
 		select {
@@ -203,7 +203,7 @@ func (m *simMixed) collect() {
 			m.outcomes.relayed += bit(response.relayed)
 			arrived = append(arrived, func() {
 				if response.err == nil {
-					a.of.ledger.complete(a.waiting.class, &a.Request, &response.verdict)
+					a.parent.ledger.complete(a.waiting.class, &a.Request, &response.verdict)
 				}
 				a.decided(response.verdict, response.err)
 			})
@@ -217,26 +217,26 @@ func (m *simMixed) collect() {
 	}
 }
 
-func (a *mixedAsk) decided(v quota.Verdict, err error) {
-	r := a.of
-	a.done, a.answered, a.verdict, a.undecided = true, r.m.now, v, err != nil
+func (stage *mixedStage) decided(v quota.Verdict, err error) {
+	r := stage.parent
+	stage.done, stage.answered, stage.verdict, stage.undecided = true, r.m.now, v, err != nil
 	mayWait := !v.Admitted && v.By != nil && v.By.Wait > 0 && !v.Insufficient
 	switch {
-	case err != nil && a.Stage == quota.AtTarget:
+	case err != nil && stage.Stage == quota.AtTarget:
 		r.finish(charge.Undelivered)
 	case err != nil:
 		r.finish(charge.Completed)
-	case mayWait && a.attempts < maxAttempts && !r.m.chance(4):
-		a.wait()
+	case mayWait && stage.attempts < maxAttempts && !r.m.chance(4):
+		stage.wait()
 	case v.Admitted:
-		a.noteAdmission(&v)
-		r.charge.Add(&a.Request, a.needs, &v)
-		a.proceed()
-	case a.Stage == quota.AtTarget:
-		r.charge.Add(&a.Request, a.needs, &v)
+		stage.noteAdmission(&v)
+		r.charge.Add(&stage.Request, stage.needs, &v)
+		stage.proceed()
+	case stage.Stage == quota.AtTarget:
+		r.charge.Add(&stage.Request, stage.needs, &v)
 		r.finish(charge.NoCapacity)
 	default:
-		r.charge.Add(&a.Request, a.needs, &v)
+		r.charge.Add(&stage.Request, stage.needs, &v)
 		r.finish(charge.RejectedBy(&v))
 	}
 }
@@ -245,19 +245,19 @@ func (a *mixedAsk) decided(v quota.Verdict, err error) {
 const maxAttempts = 2
 
 // wait makes a rejected request ask again after a while, unless its client leaves or a deploy dismisses it.
-func (a *mixedAsk) wait() {
-	r, m := a.of, a.of.m
-	again := &mixedAsk{of: r, Request: a.Request, needs: a.needs, rules: a.rules, attempts: a.attempts + 1, next: a.next}
+func (stage *mixedStage) wait() {
+	r, m := stage.parent, stage.parent.m
+	again := &mixedStage{parent: r, Request: stage.Request, needs: stage.needs, rules: stage.rules, attempts: stage.attempts + 1, next: stage.next}
 	if !again.Waited {
 		again.Waited = true
-		r.charge.BeginWait(&again.Request, a.needs)
-		r.noteWait(a.Stage)
+		r.charge.BeginWait(&again.Request, stage.needs)
+		r.noteWait(stage.Stage)
 	}
 
-	m.on(r.node, m.between(10, 400), func() {
+	m.afterOnNode(r.node, m.between(10, 400), func() {
 		switch {
 		case r.ended != 0:
-		case a.sawDeploy() && m.chance(2):
+		case stage.sawDeploy() && m.chance(2):
 			m.outcomes.dismissed++
 			r.finish(charge.OverOwnLimit)
 		case m.chance(10):
@@ -269,20 +269,20 @@ func (a *mixedAsk) wait() {
 }
 
 // sawDeploy reports whether the node has applied a deploy since it asked.
-func (a *mixedAsk) sawDeploy() bool {
-	since := a.of.m.log[min(a.applied, a.of.node.applied):a.of.node.applied]
+func (stage *mixedStage) sawDeploy() bool {
+	since := stage.parent.m.log[min(stage.applied, stage.parent.node.applied):stage.parent.node.applied]
 	return slices.ContainsFunc(since, func(e simEntry) bool { return e.mixed.deploys() })
 }
 
 // proceed continues an admitted request, first with the stages whose units it has returned for a wait.
-func (a *mixedAsk) proceed() {
-	r := a.of
-	if needs := r.charge.Returned(a.Stage); needs != nil {
+func (stage *mixedStage) proceed() {
+	r := stage.parent
+	if needs := r.charge.Returned(stage.Stage); needs != nil {
 		r.m.outcomes.retaken++
-		r.ask(needs, a.proceed)
+		r.ask(needs, stage.proceed)
 		return
 	}
-	a.next()
+	stage.next()
 }
 
 func (r *mixedRequest) authenticated() { r.ask(r.route.Needs(quota.AfterAuth), r.admitted) }
@@ -304,13 +304,13 @@ func (r *mixedRequest) admitted() {
 	}
 	wait := m.between(0, 300)
 	if wait > queuedAfter {
-		m.on(r.node, queuedAfter, r.queue)
+		m.afterOnNode(r.node, queuedAfter, r.queue)
 	}
 	switch {
 	case wait < 290*ms:
-		m.on(r.node, wait, r.leaveQueue)
+		m.afterOnNode(r.node, wait, r.leaveQueue)
 	case m.faults || m.hadFaults || m.has[withBalance] || m.has[withBudgets]: // their checks need all reservations to end
-		m.on(r.node, longQueue, r.leaveQueue)
+		m.afterOnNode(r.node, longQueue, r.leaveQueue)
 	default:
 		m.parked = append(m.parked, r)
 	}
@@ -365,12 +365,12 @@ func (r *mixedRequest) forward() {
 	}
 	m.forwarded(r)
 	d := m.between(0.1, 80)
-	if r.metered && !m.calm && m.chance(150) {
+	if r.metered && !m.faultsStopped && m.chance(150) {
 		d = m.between(500, quota.SilenceMillis+3000)
 	} else if (r.metered || r.payment != nil) && m.now >= m.recovered && !m.hadFaults && m.chance(20) { // it outlasts its node's other traffic
 		d = (quota.SilenceMillis + 1500) * ms
 	}
-	m.on(r.node, d, r.conclude)
+	m.afterOnNode(r.node, d, r.conclude)
 }
 
 // interrupt ends a request because its node is stopping.
@@ -401,7 +401,7 @@ func (r *mixedRequest) finish(outcome charge.Outcome) {
 	}
 
 	r.noteEnd()
-	m.on(r.node, 0, r.node.step)
+	m.afterOnNode(r.node, 0, r.node.step)
 }
 
 // respond finishes the charge of a forwarded request, in one of the ways that must all cost the same.

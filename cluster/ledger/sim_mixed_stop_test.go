@@ -35,7 +35,7 @@ func (m *simMixed) planClusterStops() {
 
 // stopCluster stops all nodes at nearly the same time, starts them again one by one, and schedules the next stop.
 func (m *simMixed) stopCluster() {
-	if m.calm {
+	if m.faultsStopped {
 		return
 	}
 	m.after(m.between(50, 400), m.stopCluster)
@@ -55,7 +55,7 @@ func (m *simMixed) stopCluster() {
 		m.healed = max(m.healed, m.now+restart+300*ms)
 
 		restartAt := m.now + restart
-		m.on(n, m.between(0, 120), func() { m.terminate(n, restartAt) })
+		m.afterOnNode(n, m.between(0, 120), func() { m.terminate(n, restartAt) })
 	}
 	m.after(m.healed-m.now, m.resumeAll) // another fault may have kept a node from stopping
 }
@@ -68,7 +68,7 @@ func (m *simMixed) terminate(n *simNode, restartAt int64) {
 	m.interruptAll(n)
 	n.ledger.beginClose()
 
-	m.on(n, m.between(0, 20)*int64(m.rng.IntN(2)), func() {
+	m.afterOnNode(n, m.between(0, 20)*int64(m.rng.IntN(2)), func() {
 		if n.ledger.relay.running { // the node sends nothing more, so it doesn't matter whom it was asking
 			to := slices.Sorted(maps.Keys(n.ledger.relay.leaders))[0]
 			n.ledger.applyRelay(&n.relayRequest, to, quota.Result{}, errNoResponse)
@@ -107,7 +107,7 @@ func (m *simMixed) submitBacklog(n *simNode) {
 	}
 
 	backlog, err := DecodeBacklog(m.stops.disks[n])
-	if err != nil || !backlog.Continues(m.truth) {
+	if err != nil || !backlog.Continues(m.logState) {
 		m.check.fail("graceful stop: %s cannot use its backlog: %v", n.id, err)
 		return
 	}
@@ -120,7 +120,7 @@ func (m *simMixed) submitBacklog(n *simNode) {
 		if sent.inc != n.incarnation || !slices.Equal(sent.batch, backlog.batches[0].Append(nil)) {
 			return
 		}
-		if !m.calm && m.chance(6) { // the process crashes
+		if !m.faultsStopped && m.chance(6) { // the process crashes
 			m.exit(n, m.between(1, 20))
 			return
 		}
@@ -143,7 +143,7 @@ func (m *simMixed) sendBacklog(n *simNode, backlog *Backlog) {
 	leader := m.leader
 	sent := simBatch{n, n.incarnation, backlog.batches[0].Append(nil)}
 	m.deliver(n, leader, func() { m.receive(leader, sent) })
-	m.on(n, m.between(3, 15), func() { m.sendBacklog(n, backlog) })
+	m.afterOnNode(n, m.between(3, 15), func() { m.sendBacklog(n, backlog) })
 }
 
 // resumeNode lets a node without a backlog serve requests, unless it has to wait for the others.
@@ -159,7 +159,7 @@ func (m *simMixed) resumeNode(n *simNode) {
 	}
 
 	if m.check.crashes == 0 {
-		m.holdsNothing()
+		m.checkNothingHeld()
 	}
 	m.resumeAll()
 }
@@ -174,19 +174,19 @@ func (m *simMixed) resumeAll() {
 	}
 }
 
-// holdsNothing checks that the stopped processes have accounted for every lease and reservation.
-func (m *simMixed) holdsNothing() {
-	if m.truth.HasBulkHolders() {
+// checkNothingHeld checks that the stopped processes have accounted for every lease and reservation.
+func (m *simMixed) checkNothingHeld() {
+	if m.logState.HasBulkHolders() {
 		m.check.fail("graceful stop: a bulk lease is still open")
 	}
 
 	for _, who := range m.callers {
-		if b := m.truth.Balance("p", who.name); b.Reserved+b.Lost > 0 {
+		if b := m.logState.Balance("p", who.name); b.Reserved+b.Lost > 0 {
 			m.check.fail("graceful stop: %s has an unsettled balance: %+v", who.name, b)
 		}
 
 		for _, owner := range simOwners {
-			for _, r := range append(m.truth.Readings(owner, 0), m.truth.Callers(owner, 0, who.CallerBy)...) {
+			for _, r := range append(m.logState.Readings(owner, 0), m.logState.Callers(owner, 0, who.CallerBy)...) {
 				if r.Leased+r.Reserved > 0 {
 					m.check.fail("graceful stop: %+v still has %d units leased and %d reserved", r.Name(), r.Leased, r.Reserved)
 				}

@@ -44,7 +44,7 @@ type simMixed struct {
 	// dead is set once a node has failed permanently, and moved once the long windows are about to end.
 	dead, moved bool
 	requests    []*mixedRequest
-	asking      []*mixedAsk
+	asking      []*mixedStage
 	// parked lists the requests that wait for a concurrency slot until all others have ended.
 	parked []*mixedRequest
 	// overrides lists all changes of overrides so far.
@@ -65,8 +65,8 @@ func (e *mixedEntry) deploys() bool { return e != nil && e.plan != nil }
 
 func (e *mixedEntry) changesRules() bool { return e.deploys() || e != nil && e.override != nil }
 
-// mix draws a mixed schedule and starts its nodes.
-func (w *world) mix() {
+// setUpMixed draws a mixed schedule and starts its nodes.
+func (w *world) setUpMixed() {
 	m := &simMixed{world: w, recovered: 1 << 62, writtenOff: 1 << 62, mixedChecker: newMixedChecker()}
 	w.mixed = m
 	m.plan, m.has = drawPlan(w.seed)
@@ -75,7 +75,7 @@ func (w *world) mix() {
 	if w.broken == beforeBooks {
 		w.version = quota.VersionCaps // TestMixedFindsFaultsWithoutBooks skips the plans that need more
 	}
-	w.kinds.forgetful, w.kinds.calendar = w.chance(4), m.has[withCalendar]
+	w.kinds.evictsCallers, w.kinds.calendar = w.chance(4), m.has[withCalendar]
 	w.params = quota.Params{LeaseMillis: simLeases[w.rng.IntN(len(simLeases))], LongLeaseMillis: uint32(w.rng.IntN(600)), MinLease: []uint32{1, 2, 8}[w.rng.IntN(3)]}
 	if m.has[withBulkLeases] {
 		w.bulk.policy = bulkPolicy{w.rng.IntN(2) * 4, w.between(100, 400)}
@@ -83,7 +83,7 @@ func (w *world) mix() {
 	}
 	w.timeout = []float64{5, 100, 1000}[w.rng.IntN(3)]
 	m.planClusterStops()
-	w.truth = w.newState()
+	w.logState = w.newState()
 	for i := range 2 + w.rng.IntN(3) {
 		n := &simNode{id: fmt.Sprintf("n%d", i+1), w: w, up: true, rate: 1 + (w.rng.Float64()-0.5)*0.004, state: w.newState()}
 		if w.faults {
@@ -99,7 +99,7 @@ func (w *world) mix() {
 		m.traffic(n, w.between(3, 30))
 	}
 	if w.faults {
-		w.after(w.between(5, 300), w.fault)
+		w.after(w.between(5, 300), w.injectFault)
 		w.after(w.between(50, 1000), m.longFault)
 	}
 	w.after(w.between(0, 20), m.operate)
@@ -107,7 +107,7 @@ func (w *world) mix() {
 
 // submit commits an administrator's entry, if the leader can.
 func (m *simMixed) submit(e simEntry) {
-	if m.leads() && m.inFlight == nil {
+	if m.canCommit() && m.inFlight == nil {
 		e.term, e.stamp = m.term, m.stamp()
 		m.commit(e)
 	}
@@ -116,11 +116,11 @@ func (m *simMixed) submit(e simEntry) {
 // traffic sends a node a request every gap ns on average, and far fewer once the faults have stopped.
 func (m *simMixed) traffic(n *simNode, gap int64) {
 	wait := gap
-	if m.calm {
+	if m.faultsStopped {
 		wait = 700 * ms
 	}
 	m.after(int64(m.rng.ExpFloat64()*float64(wait)), func() {
-		if m.resting {
+		if m.trafficStopped {
 			return
 		}
 		m.begin(n, m.callers[m.rng.IntN(len(m.callers))])
@@ -130,12 +130,12 @@ func (m *simMixed) traffic(n *simNode, gap int64) {
 
 // longFault fails a node for longer than the cluster waits for it, and schedules the next such fault.
 func (m *simMixed) longFault() {
-	if m.calm {
+	if m.faultsStopped {
 		return
 	}
 	m.after(m.between(300, 2500), m.longFault)
 	n, d := m.nodes[m.rng.IntN(len(m.nodes))], m.between(400, 2000)
-	if m.now < m.healed || m.dead || !n.up || n.cut || m.now < n.pausedUntil {
+	if m.now < m.healed || m.dead || !n.up || n.partitioned || m.now < n.pausedUntil {
 		return
 	}
 	if m.chance(3) {
@@ -144,12 +144,12 @@ func (m *simMixed) longFault() {
 	switch m.rng.IntN(4) {
 	case 0, 1:
 		n.pausedUntil = m.now + d
-		m.on(n, d, n.heartbeat)
+		m.afterOnNode(n, d, n.heartbeat)
 	case 2:
-		n.cut = true
+		n.partitioned = true
 		m.after(d, func() {
-			n.cut = false
-			m.on(n, 0, n.heartbeat)
+			n.partitioned = false
+			m.afterOnNode(n, 0, n.heartbeat)
 		})
 	case 3:
 		m.dead = len(m.nodes) > 2 && m.chance(2)
@@ -171,37 +171,37 @@ func (m *simMixed) longFault() {
 func (m *simMixed) pauseHolder(holders []quota.Holding) {
 	id := holders[m.rng.IntN(len(holders))].Node
 	i := slices.IndexFunc(m.nodes, func(n *simNode) bool { return n.id == id })
-	if i < 0 || !m.faults || m.calm || m.chance(2) {
+	if i < 0 || !m.faults || m.faultsStopped || m.chance(2) {
 		return
 	}
 	if n, d := m.nodes[i], m.between(150, 600); n != m.leader && n.up && m.now >= n.pausedUntil {
 		n.pausedUntil = m.now + d
-		m.on(n, d, n.heartbeat)
+		m.afterOnNode(n, d, n.heartbeat)
 	}
 }
 
 // operate performs a random administrative action and schedules the next one.
 func (m *simMixed) operate() {
-	if m.resting {
+	if m.trafficStopped {
 		return
 	}
-	m.after(m.between(10, 120)*(1+10*int64(bit(m.calm))), m.operate)
+	m.after(m.between(10, 120)*(1+10*int64(bit(m.faultsStopped))), m.operate)
 	caller := m.callers[m.rng.IntN(len(m.callers))]
 	who := caller.name
 	switch action := m.rng.IntN(20); {
-	case action == 0 && !m.calm:
+	case action == 0 && !m.faultsStopped:
 		m.stopGracefully(m.nodes[m.rng.IntN(len(m.nodes))])
-	case action == 1 && !m.calm && m.has[withDeploys]:
+	case action == 1 && !m.faultsStopped && m.has[withDeploys]:
 		plan := slices.Clone(m.plan)
 		if l := &plan[m.rng.IntN(len(plan))]; !l.Meter && !l.IsBucket() {
 			l.Max = max(l.Max*uint64(1+m.rng.IntN(4))/2, 1)
 			m.submit(simEntry{mixed: &mixedEntry{plan: plan}})
 		}
-	case (action == 2 || action < 6 && m.calm) && m.has[withBalance] && m.version >= quota.VersionBudgets && m.seed%2 == 0:
+	case (action == 2 || action < 6 && m.faultsStopped) && m.has[withBalance] && m.version >= quota.VersionBudgets && m.seed%2 == 0:
 		m.submit(simEntry{mixed: &mixedEntry{refund: who}})
 	case action == 6 && m.has[withBudgets]:
 		m.submit(simEntry{mixed: &mixedEntry{budgets: m.raiseBudgets()}})
-	case action > 6 && action <= 10 && !m.calm && m.has[withOverrides]:
+	case action > 6 && action <= 10 && !m.faultsStopped && m.has[withOverrides]:
 		m.submit(simEntry{mixed: &mixedEntry{override: m.drawOverride(caller)}})
 	case action > 10 && m.has[withBalance]:
 		m.submit(simEntry{topUp: &simTopUp{who, quota.TopUp{ID: fmt.Sprint(len(m.log)), Amount: int64(1 + m.rng.IntN(150))}}})
@@ -239,14 +239,14 @@ func (m *simMixed) stopGracefully(n *simNode) {
 			m.crash(n)
 			m.after(m.between(20, 60), m.leaderLost)
 		default:
-			m.on(n, ms, wait)
+			m.afterOnNode(n, ms, wait)
 		}
 	}
 	wait()
 }
 
 // apply applies the rest of an entry, after its time and term.
-func (m *simMixed) apply(s *quota.State, e simEntry, truth bool) (results []quota.Result) {
+func (m *simMixed) apply(s *quota.State, e simEntry, isLog bool) (results []quota.Result) {
 	switch x := e.mixed; {
 	case x.deploys():
 		for _, owner := range simOwners {
@@ -259,9 +259,9 @@ func (m *simMixed) apply(s *quota.State, e simEntry, truth bool) (results []quot
 			s.SetLimits(owner, limits, "")
 		}
 	case x != nil && x.refund != "":
-		m.refund(s, x.refund, truth)
+		m.refund(s, x.refund, isLog)
 	case x != nil && x.override != nil:
-		m.applyOverride(s, x.override, truth)
+		m.applyOverride(s, x.override, isLog)
 	case e.topUp != nil:
 		if _, err := s.TopUp("p", e.topUp.consumer, e.topUp.TopUp); err != nil {
 			m.check.fail("a top-up failed: %v", err)
@@ -272,8 +272,8 @@ func (m *simMixed) apply(s *quota.State, e simEntry, truth bool) (results []quot
 			s.SetBudget(b.key, b.units)
 		}
 	}
-	if truth {
-		m.entered(s, e)
+	if isLog {
+		m.recordEntry(s, e)
 	}
 	for _, sent := range e.batches {
 		b, err := quota.DecodeBatch(sent.batch, m.version)
@@ -284,7 +284,7 @@ func (m *simMixed) apply(s *quota.State, e simEntry, truth bool) (results []quot
 			m.check.fail("books: %s has spent more than it knows of: %+v", b.Node, b.Reports)
 		}
 		results = append(results, s.Apply(b))
-		if truth {
+		if isLog {
 			m.settles[batchID{b.Node, b.Incarnation, b.Seq}] = b.Settles
 			m.observe(s)
 		}
@@ -295,11 +295,11 @@ func (m *simMixed) apply(s *quota.State, e simEntry, truth bool) (results []quot
 // run runs the three parts of the schedule, and then ends all windows.
 func (m *simMixed) run() {
 	m.runUntil(stormLength)
-	m.calm = true
+	m.faultsStopped = true
 	m.runUntil(max(m.now, m.healed) + 700*ms) // the short faults have ended too
 	m.hadFaults, m.faults = m.faults, false
 	for _, n := range m.nodes {
-		m.on(n, 0, n.heartbeat)
+		m.afterOnNode(n, 0, n.heartbeat)
 	}
 	m.leaderLost()
 	wait := 1000 * ms
@@ -316,17 +316,17 @@ func (m *simMixed) run() {
 	}
 	m.writtenOff = m.now
 	m.lastRound()
-	m.resting = true
+	m.trafficStopped = true
 	m.endRequests()
 	m.returnAll()
-	if err := m.equal(); err != nil {
+	if err := m.checkReplicasEqual(); err != nil {
 		m.check.fail("%v", err)
 	}
 	m.checkRequests()
 	m.checkCounts()
 	m.moved = true
 	m.moveTime(longSeconds, longSeconds, longSeconds)
-	for m.truth.HasUnrecorded(m.truth.Now()) {
+	for m.logState.HasUnrecorded(m.logState.Now()) {
 		m.moveTime(longSeconds)
 	}
 	m.checkRecords()
@@ -346,9 +346,9 @@ func (m *simMixed) endRequests() {
 			return
 		}
 		m.runUntil(m.now + correctionInterval + 500*ms)
-		m.billsNothingQueued()
+		m.checkQueuedUnbilled()
 		for _, r := range m.parked {
-			m.on(r.node, 0, r.leaveQueue)
+			m.afterOnNode(r.node, 0, r.leaveQueue)
 		}
 		m.parked = nil
 	}

@@ -31,7 +31,7 @@ type simMoves struct {
 
 func (w *world) moveConsumers() {
 	w.version = w.recentVersion()
-	w.kinds = simKinds{products: true, callers: 1 + w.rng.IntN(12), forgetful: w.chance(2)}
+	w.kinds = simKinds{products: true, callers: 1 + w.rng.IntN(12), evictsCallers: w.chance(2)}
 	byConsumer := quota.Limit{Max: 100_000, ResetSeconds: longSeconds, AfterAuth: true, By: quota.ByConsumer, MaxCallers: 100}
 	ofProduct := byConsumer
 	ofProduct.Max, ofProduct.ResetSeconds = uint64(100+w.rng.IntN(1500)), productSeconds
@@ -45,7 +45,7 @@ func (w *world) moveConsumers() {
 func (w *world) move() {
 	m := &w.moves
 	switch {
-	case !w.leads() || w.inFlight != nil:
+	case !w.canCommit() || w.inFlight != nil:
 	case m.at == 0:
 		w.commit(simEntry{term: w.term, stamp: w.stamp()})
 		m.at = len(w.log)
@@ -54,19 +54,19 @@ func (w *world) move() {
 			w.recall()
 		}
 	case w.allReturned() || w.now > m.recalledAt+300*ms:
-		w.check.returnedLeases()
-		for id, own := range w.check.own { // other windows follow, as after a reset
+		w.check.checkLeasesReturned()
+		for id, own := range w.check.latestWindows { // other windows follow, as after a reset
 			own.reset = true
-			w.check.own[id] = own
+			w.check.latestWindows[id] = own
 		}
 		w.commit(simEntry{term: w.term, stamp: w.stamp(), carry: true})
 		m.carriedAt = w.now
 		for i := range w.kinds.callers {
 			name := fmt.Sprint("c", i)
-			for _, r := range w.truth.Callers("p", 0, func(quota.By) []byte { return []byte(name) }) {
+			for _, r := range w.logState.Callers("p", 0, func(quota.By) []byte { return []byte(name) }) {
 				m.carried[name] = r.Used
 			}
-			if w.bulk.on && !w.calm && m.carried[name] < m.requests[name] {
+			if w.bulk.on && !w.faultsStopped && m.carried[name] < m.requests[name] {
 				w.check.fail("move: consumer %s has made %d requests, but only %d are carried over", name, m.requests[name], m.carried[name])
 			}
 		}
@@ -107,16 +107,16 @@ func (w *world) allReturned() bool {
 	return !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return !w.hasReturned(n) })
 }
 
-// returnedLeases checks that a move loses no units at a node that has confirmed the recall. Only the leases of
+// checkLeasesReturned checks that a move loses no units at a node that has confirmed the recall. Only the leases of
 // a crashed process remain, and count as used.
-func (c *checker) returnedLeases() {
+func (c *checker) checkLeasesReturned() {
 	for _, n := range c.w.nodes {
 		if n.incarnation > 1 || !c.w.hasReturned(n) || n.mono() >= n.ledger.recalled.until {
 			continue
 		}
 		for i := range c.w.kinds.callers {
 			for _, owner := range simOwners {
-				for _, r := range c.w.truth.Callers(owner, 0, func(quota.By) []byte { return fmt.Append(nil, "c", i) }) {
+				for _, r := range c.w.logState.Callers(owner, 0, func(quota.By) []byte { return fmt.Append(nil, "c", i) }) {
 					if slices.ContainsFunc(r.Holders, func(h quota.Holding) bool { return h.Node == n.id }) {
 						c.fail("move: %s has confirmed the recall, but consumer c%d has leases in %s: %v", n.id, i, owner, r.Holders)
 					}
@@ -136,8 +136,8 @@ func (w *world) carry(s *quota.State) {
 	s.Carry("d", w.limits[0].Name(), "p", w.limits[1].Name(), list)
 }
 
-// moved assigns requests to the API or the product, according to the node's view of the consumers.
-func (w *world) moved(n *simNode, all []*quota.Request) []*quota.Request {
+// assignMovedOwner assigns requests to the API or the product, according to the node's view of the consumers.
+func (w *world) assignMovedOwner(n *simNode, all []*quota.Request) []*quota.Request {
 	if !w.moves.on {
 		return all
 	}

@@ -36,21 +36,21 @@ func (n *simNode) boot() {
 	if r := n.w.region; r.isMixed() && r.mix.has[usingBulk] {
 		n.ledger.replica, n.ledger.bulkPolicy = n, bulkPolicy{interval: 200 * ms}
 	}
-	if n.w.kinds.forgetful {
+	if n.w.kinds.evictsCallers {
 		n.ledger.callers.maxIdleTicks = callerShards // one tick here, because forget checks all shards in each tick
 	}
 	n.inFlight, n.relayRequest, n.sending, n.retry, n.leases = inFlight{}, inFlight{}, false, 0, map[*localCounter]*lease{}
 	n.owes = map[*localCounter]int64{}
 	n.ledger.RulesChanged(rulesByOwner(n.state), n.w.version)
 	// A node announces itself as in Cluster.Resume. The other schedules must recover even without that.
-	if m := n.w.mixed; m != nil && m.has[withBudgets] && n.w.truth.HoldsUnits(n.id) {
+	if m := n.w.mixed; m != nil && m.has[withBudgets] && n.w.logState.HoldsUnits(n.id) {
 		n.ledger.Announce()
 	}
 	if n.w.mixed != nil {
 		n.w.mixed.submitBacklog(n)
 	}
 	if n.w.leader != nil {
-		n.w.on(n, n.w.followDelay(n), n.follow)
+		n.w.afterOnNode(n, n.w.followDelay(n), n.follow)
 	}
 }
 
@@ -62,14 +62,14 @@ func (n *simNode) LacksUntil(item quota.Item, units uint32) (until, now int64) {
 // catchUp applies the committed entries up to an index.
 func (n *simNode) catchUp(to int) {
 	if wait := n.behind - n.w.now; wait > 0 {
-		n.w.on(n, wait, func() { n.catchUp(to) })
+		n.w.afterOnNode(n, wait, func() { n.catchUp(to) })
 		return
 	}
 	for n.applied < to {
 		e := n.w.log[n.applied]
 		n.applied++
 		n.w.apply(n.state, e, false)
-		n.w.check.sameRecords(n.id, n.applied-1, n.state.TakeRecords())
+		n.w.check.checkSameRecords(n.id, n.applied-1, n.state.TakeRecords())
 		if e.backup != nil {
 			n.ledger.Restored()
 		}
@@ -80,12 +80,12 @@ func (n *simNode) catchUp(to int) {
 			n.ledger.PhasesChanged(changed)
 		}
 	}
-	n.w.on(n, 0, n.step)
+	n.w.afterOnNode(n, 0, n.step)
 }
 
 // heartbeat delivers the entries whose messages were lost.
 func (n *simNode) heartbeat() {
-	if !n.cut && !n.w.leader.cut && n.w.leader.up {
+	if !n.partitioned && !n.w.leader.partitioned && n.w.leader.up {
 		n.catchUp(len(n.w.log))
 	}
 }
@@ -95,7 +95,7 @@ func (w *world) tick(n *simNode) {
 	w.after(int64(tick), func() {
 		if n.up && w.now >= n.pausedUntil {
 			n.ledger.checkLeases()
-			w.forget(n)
+			w.evictCallers(n)
 			n.step()
 		}
 		w.tick(n)
@@ -117,7 +117,7 @@ func (n *simNode) step() {
 		n.stepLater()
 		return
 	}
-	n.w.check.collected(n)
+	n.w.check.recordCollected(n)
 	n.sending = true
 	if n.w.broken == stopAfterReport {
 		n.eachGivenBack(func(lc *localCounter, units uint64) {
@@ -146,7 +146,7 @@ func (n *simNode) send(batch []byte, seq uint64) {
 		f := simBatch{n, n.incarnation, batch}
 		n.w.deliver(n, leader, func() { n.w.receive(leader, f) })
 	}
-	n.w.on(n, n.w.between(15, 40), func() {
+	n.w.afterOnNode(n, n.w.between(15, 40), func() {
 		if n.w.broken == retryUnderNewID && n.sending && n.inFlight.batch.Seq == seq {
 			n.inFlight.batch.Seq++
 			n.ledger.collector.seq++
@@ -185,11 +185,11 @@ func (n *simNode) responded(f simBatch, res quota.Result, term uint64) {
 	}
 	n.ledger.applier.apply(&n.inFlight, res, nil)
 	if w.plans.on && len(res.Grants) > 0 {
-		w.check.holdsCurrent(n)
+		w.check.checkLeasesCurrent(n)
 	}
-	w.check.responded(n, f, res)
+	w.check.checkResponses(n, f, res)
 	n.loops = w.now + w.loopDelay()
-	w.on(n, n.loops-w.now, n.step)
+	w.afterOnNode(n, n.loops-w.now, n.step)
 }
 
 // loopDelay returns how long a node's loop waits for a CPU while requests keep arriving.
@@ -210,24 +210,24 @@ func (n *simNode) stepLater() {
 		return
 	}
 	n.retry = parked.until
-	n.w.on(n, int64(float64(parked.until-n.mono())/n.rate)+1, n.step)
+	n.w.afterOnNode(n, int64(float64(parked.until-n.mono())/n.rate)+1, n.step)
 }
 
-// requests sends the node an average of rate requests per millisecond. The delay before the first one is drawn
+// generateRequests sends the node an average of rate requests per millisecond. The delay before the first one is drawn
 // from the rate next.
-func (w *world) requests(n *simNode, rate, next float64) {
-	if w.resting {
+func (w *world) generateRequests(n *simNode, rate, next float64) {
+	if w.trafficStopped {
 		return
 	}
 	w.after(int64(w.rng.ExpFloat64()/next*float64(ms)), func() {
 		next := rate
-		if n.up && !w.resting && w.now >= n.pausedUntil && w.ask(n, w.moved(n, w.request())) { // after a rejection, a few requests are enough
+		if n.up && !w.trafficStopped && w.now >= n.pausedUntil && w.ask(n, w.assignMovedOwner(n, w.request())) { // after a rejection, a few requests are enough
 			next = 0.5
 			if w.hasRateWindow() {
 				next = rate
 			}
 		}
-		w.requests(n, rate, next)
+		w.generateRequests(n, rate, next)
 	})
 }
 
@@ -246,14 +246,14 @@ func (w *world) ask(n *simNode, all []*quota.Request) bool {
 	for i, one := range all {
 		recs[i] = &simRequest{begun: w.now, cost: uint64(one.Units), request: one}
 		if one.Stage == quota.AtTarget {
-			w.check.askedCaps(n, one)
+			w.check.checkAllCapsAsked(n, one)
 		}
 	}
 	rejected, spent := 0, len(n.ledger.gates[0].spent)
 	sent := n.ledger.askEach(all, 0, func(i int, v quota.Verdict, err error) {
 		decided[i]++
 		if err != nil {
-			w.region.undecided(err)
+			w.region.checkUndecided(err)
 			w.notAdmitted(all[i], err)
 			return
 		}
@@ -262,16 +262,16 @@ func (w *world) ask(n *simNode, all []*quota.Request) bool {
 			return
 		}
 		rejected++
-		w.check.rejectedByReplica(n, recs[i], v)
+		w.check.recordLocalRejection(n, recs[i], v)
 		w.notAdmitted(all[i], nil)
 	})
 	for i, c := range sent {
 		if c != nil {
 			decided[i]++
 			recs[i].take(c.targets, c.paid, c.missing)
-			w.check.asks(n, c, recs[i])
-			w.check.byLeader(n, c) // the leader may have paid for its own request from the next window
-			w.on(n, 0, n.step)
+			w.check.recordQueued(n, c, recs[i])
+			w.check.recordAdmittedByLeader(n, c) // the leader may have paid for its own request from the next window
+			w.afterOnNode(n, 0, n.step)
 			w.after(w.between(w.timeout, 2.5*w.timeout), func() {
 				if c.state.CompareAndSwap(requestWaiting, requestGone) && w.caps.on && !w.check.isLost(recs[i].process) {
 					w.notAdmitted(all[i], ErrUndecided)
@@ -298,14 +298,14 @@ func (w *world) admitted(n *simNode, rec *simRequest, r quota.Reservation, bulk 
 		}
 		rec.units = append(rec.units, counterWindow{a.id.Rule, a.lease.Load().window})
 	}
-	w.check.admitted(rec)
+	w.check.recordAdmitted(rec)
 	w.giveBack(n, rec.request, rec)
 	w.settle(n, r, rec)
 }
 
-// fault injects a random fault and schedules the next one.
-func (w *world) fault() {
-	if w.calm || w.bucket.on && w.seed%4 < 2 { // frequent elections would keep extending the wait for a lost bucket
+// injectFault injects a random fault and schedules the next one.
+func (w *world) injectFault() {
+	if w.faultsStopped || w.bucket.on && w.seed%4 < 2 { // frequent elections would keep extending the wait for a lost bucket
 		return
 	}
 	n := w.nodes[w.rng.IntN(len(w.nodes))]
@@ -342,17 +342,17 @@ func (w *world) fault() {
 		n.pausedUntil = max(n.pausedUntil, w.now) + d
 		n.suspended += d // the node reads no clock until it resumes
 	case 5:
-		n.cut = true
+		n.partitioned = true
 		d := w.between(20, 300)
 		if w.bucket.on { // long enough for a lease to be lost
 			d *= 4
 		}
 		w.after(d, func() {
-			n.cut = false
-			w.on(n, w.between(0, 60), n.heartbeat) // responses may arrive before the log does
+			n.partitioned = false
+			w.afterOnNode(n, w.between(0, 60), n.heartbeat) // responses may arrive before the log does
 		})
 	case 6:
-		if !w.leads() || w.inFlight != nil || w.region != nil || w.mixed != nil || w.bucket.on && !w.bucket.deploys {
+		if !w.canCommit() || w.inFlight != nil || w.region != nil || w.mixed != nil || w.bucket.on && !w.bucket.deploys {
 			break
 		}
 		w.limits = append([]quota.Limit(nil), w.limits...)
@@ -390,10 +390,10 @@ func (w *world) fault() {
 	case 11:
 		w.resetOne()
 	}
-	if !w.leads() {
+	if !w.canCommit() {
 		w.after(w.between(20, 60), w.leaderLost)
 	}
-	w.after(w.between(5, 120), w.fault)
+	w.after(w.between(5, 120), w.injectFault)
 }
 
 // leaderLost elects a reachable node, if there is a majority.
@@ -401,7 +401,7 @@ func (w *world) leaderLost() {
 	var able []*simNode
 	up := 0
 	for _, n := range w.nodes {
-		if n.up && !n.cut {
+		if n.up && !n.partitioned {
 			up++
 			if w.now >= n.pausedUntil {
 				able = append(able, n)

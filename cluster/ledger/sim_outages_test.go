@@ -22,11 +22,11 @@ type callerWindowEnd struct {
 
 // reading returns the state of a caller's counter, and false if the limit is not deployed.
 func (r *simRegion) reading(caller quota.Digest) (quota.Reading, bool) {
-	rules := r.w.truth.Rules("d")
+	rules := r.w.logState.Rules("d")
 	if len(rules) == 0 {
 		return quota.Reading{}, false
 	}
-	return r.w.check.reads(r.w.truth, quota.ID{Rule: rules[0].ID, Caller: caller}), true
+	return r.w.check.readCounter(r.w.logState, quota.ID{Rule: rules[0].ID, Caller: caller}), true
 }
 
 // noteDrained notes the windows of a transfer request in which this region has no units at this moment.
@@ -55,7 +55,7 @@ func (r *simRegion) checkRejection(limit quota.Limit, k callerWindowEnd) {
 		if other == r {
 			continue
 		}
-		if other.w.truth.Now() >= k.ends {
+		if other.w.logState.Now() >= k.ends {
 			return
 		}
 		if !other.drained[k] {
@@ -71,8 +71,8 @@ func (r *simRegion) checkRejection(limit quota.Limit, k callerWindowEnd) {
 	}
 }
 
-// undecided checks a request that has failed without a decision.
-func (r *simRegion) undecided(err error) {
+// checkUndecided checks a request that has failed without a decision.
+func (r *simRegion) checkUndecided(err error) {
 	if r == nil || !errors.Is(err, quota.ErrAwaitsRegions) {
 		return
 	}
@@ -98,25 +98,25 @@ func (r *simRegion) watchWaiting() {
 }
 
 // outage temporarily partitions a region or pauses one of its followers, and schedules the next outage.
-func (l *land) outage() {
-	r := l.regions[l.rng.IntN(len(l.regions))]
+func (fed *federation) outage() {
+	r := fed.regions[fed.rng.IntN(len(fed.regions))]
 	d, pause := r.w.between(10, 900), r.w.between(100, 3000)
-	if l.flapping && l.now%(simPeriod*ms) < recoveryTime { // drop individual messages while the regions trade units
+	if fed.flapping && fed.now%(simPeriod*ms) < recoveryTime { // drop individual messages while the regions trade units
 		d, pause = r.w.between(5, 30), r.w.between(10, 150)
 	}
-	if n := r.w.nodes[1]; !l.flapping && l.rng.IntN(2) == 0 { // the node cannot return its lease when asked
-		n.pausedUntil = l.now + d
+	if n := r.w.nodes[1]; !fed.flapping && fed.rng.IntN(2) == 0 { // the node cannot return its lease when asked
+		n.pausedUntil = fed.now + d
 	} else {
-		r.cut = true
+		r.partitioned = true
 	}
-	l.healthyFrom = max(l.healthyFrom, l.now+d)
-	r.at(d, func() { r.cut = false })
-	r.at(d+pause, l.outage)
+	fed.healthyFrom = max(fed.healthyFrom, fed.now+d)
+	r.at(d, func() { r.partitioned = false })
+	r.at(d+pause, fed.outage)
 }
 
 // newOutages returns a schedule whose only faults are outages and a region that deploys the limit late.
-func newOutages(seed uint64, broken mutation) *land {
-	l := drawLand(seed, broken, false)
+func newOutages(seed uint64, broken mutation) *federation {
+	l := drawFederation(seed, broken, false)
 	l.outages, l.flapping = true, l.rng.IntN(2) == 0
 	l.choices[0].RejectAtEnd = false
 	if seed%4 == 0 { // all regions are busy, and none can use the last units

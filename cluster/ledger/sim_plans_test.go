@@ -42,9 +42,9 @@ type planCaller struct {
 
 var simPlanNames = []string{"", "a", "b"}
 
-// sellPlans deploys the limit, which has no plans at first in some schedules.
-func (w *world) sellPlans() {
-	w.version, w.kinds, w.timeout = quota.VersionLatest, simKinds{callers: 2 + w.rng.IntN(5), forgetful: w.chance(2)}, 1500
+// setUpPlans deploys the limit, which has no plans at first in some schedules.
+func (w *world) setUpPlans() {
+	w.version, w.kinds, w.timeout = quota.VersionLatest, simKinds{callers: 2 + w.rng.IntN(5), evictsCallers: w.chance(2)}, 1500
 	w.faults = w.faults && w.chance(2)
 	w.bucket = simBucket{on: true, decided: map[string][]*pacedRequest{}}
 	w.plans = simPlans{on: true, bulk: w.chance(3), callers: map[string]*planCaller{}}
@@ -88,11 +88,11 @@ func (w *world) planValue(plan int) uint64 {
 
 // operatePlans moves a caller, adjusts its window, or deploys other values.
 func (w *world) operatePlans() {
-	if w.resting {
+	if w.trafficStopped {
 		return
 	}
 	w.after(w.between(20, 300), w.operatePlans)
-	if !w.leads() || w.inFlight != nil {
+	if !w.canCommit() || w.inFlight != nil {
 		return
 	}
 	p, e := &w.plans, simEntry{term: w.term, stamp: w.stamp()}
@@ -104,9 +104,9 @@ func (w *world) operatePlans() {
 		}
 		return
 	case 2:
-		r := w.truth.Rules("d")[0]
+		r := w.logState.Rules("d")[0]
 		id := quota.ID{Rule: r.ID, Caller: quota.DigestOf(r.Seed, []byte(name))}
-		if reading := w.check.reads(w.truth, id); reading.Window == 0 || reading.Adjusted != 0 {
+		if reading := w.check.readCounter(w.logState, id); reading.Window == 0 || reading.Adjusted != 0 {
 			return
 		}
 		change.adjusted, e.adjust = name, &quota.Target{Owner: "d", Name: r.Limit.Name(), Caller: id.Caller}
@@ -163,8 +163,8 @@ func adjustment(changes []*planChange, name string) uint64 {
 	return 0
 }
 
-// mostFor returns the highest limit that may have applied to a request. A caller's former plan still counts.
-func (p *simPlans) mostFor(r *pacedRequest) (most uint64) {
+// highestLimit returns the highest limit that may have applied to a request. A caller's former plan still counts.
+func (p *simPlans) highestLimit(r *pacedRequest) (most uint64) {
 	changes, settled := p.changesFor(r)
 	c := p.callers[r.caller.name]
 	for _, change := range changes[settled:] {
@@ -191,21 +191,21 @@ func (c *checker) checkLease(name string, limit uint64, applied int, what string
 	}
 }
 
-// grantsCurrent checks that the log grants no lease under a limit that has been lowered.
-func (c *checker) grantsCurrent(f *quota.Batch, res quota.Result) {
+// checkGrantsCurrent checks that the log grants no lease under a limit that has been lowered.
+func (c *checker) checkGrantsCurrent(f *quota.Batch, res quota.Result) {
 	for i, g := range res.Grants {
 		for who := 0; g.Units > 0 && who < c.w.kinds.callers; who++ {
 			name := fmt.Sprint("c", who)
-			if quota.DigestOf(c.w.truth.Rules("d")[0].Seed, []byte(name)) == f.Reports[i].Counter.Caller {
+			if quota.DigestOf(c.w.logState.Rules("d")[0].Seed, []byte(name)) == f.Reports[i].Counter.Caller {
 				c.checkLease(name, g.Max, len(c.w.log), "granted")
 			}
 		}
 	}
 }
 
-// holdsCurrent checks that a node has no usable lease under a limit that it knows to be lowered.
-func (c *checker) holdsCurrent(n *simNode) {
-	r := c.w.truth.Rules("d")[0]
+// checkLeasesCurrent checks that a node has no usable lease under a limit that it knows to be lowered.
+func (c *checker) checkLeasesCurrent(n *simNode) {
+	r := c.w.logState.Rules("d")[0]
 	for who := range c.w.kinds.callers {
 		name := fmt.Sprint("c", who)
 		lc := n.ledger.callers.find(quota.ID{Rule: r.ID, Caller: quota.DigestOf(r.Seed, []byte(name))})
@@ -218,9 +218,10 @@ func (c *checker) holdsCurrent(n *simNode) {
 	}
 }
 
-// leastFor returns the lowest limit that may have applied to a request. If the caller had used its former plan, it keeps
-// that plan's lowest limit, provided that no other plan has had the same value and its new plan has always been smaller.
-func (p *simPlans) leastFor(r *pacedRequest, usedFormer bool) uint64 {
+// lowestLimit returns the lowest limit that may have applied to a request. If the caller had used its former plan, it
+// keeps that plan's lowest limit, provided that no other plan has had the same value and its new plan has always been
+// smaller.
+func (p *simPlans) lowestLimit(r *pacedRequest, usedFormer bool) uint64 {
 	changes, settled := p.changesFor(r)
 	c := p.callers[r.caller.name]
 	least, kept := changes[settled].limit.PlanLimit(r.caller.plan), changes[0].limit.PlanLimit(c.first)
@@ -242,9 +243,9 @@ func (p *simPlans) leastFor(r *pacedRequest, usedFormer bool) uint64 {
 	return least + adjustment(changes[:settled+1], r.caller.name)
 }
 
-// followsPlans checks that a lowered limit binds once all nodes have applied it, and that without faults, a caller is
+// checkPlans checks that a lowered limit binds once all nodes have applied it, and that without faults, a caller is
 // rejected only when it has used its limit, including its adjustment and what it keeps from a former plan.
-func (c *checker) followsPlans() {
+func (c *checker) checkPlans() {
 	p := &c.w.plans
 	for i := range c.w.kinds.callers {
 		name := fmt.Sprint("c", i)
@@ -258,10 +259,10 @@ func (c *checker) followsPlans() {
 		usedFormer := len(admitted) > 0 && admitted[0].answered+200*ms < p.callers[name].moved
 		for _, r := range all {
 			if r.verdict.Admitted {
-				if used, most := answeredBy(r.begun), p.mostFor(r); used >= most {
+				if used, most := answeredBy(r.begun), p.highestLimit(r); used >= most {
 					c.fail("never over: %s was admitted at %d ms after %d requests, but its limit is %d", name, r.begun/ms, used, most)
 				}
-			} else if used, least := answeredBy(r.answered+10*ms), p.leastFor(r, usedFormer); !c.w.faults && used < least {
+			} else if used, least := answeredBy(r.answered+10*ms), p.lowestLimit(r, usedFormer); !c.w.faults && used < least {
 				c.fail("never early: %s was rejected at %d ms after %d requests, but its limit is %d", name, r.begun/ms, used, least)
 			}
 		}

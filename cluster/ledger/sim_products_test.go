@@ -22,9 +22,9 @@ func simOwner(limit quota.Limit) string {
 	return "d"
 }
 
-// sell makes half of the requests come from the product's consumers.
-func (w *world) sell() {
-	w.kinds = simKinds{products: true, callers: 1 + w.rng.IntN(12), forgetful: w.chance(2), settles: w.chance(3)}
+// setUpProduct makes half of the requests come from the product's consumers.
+func (w *world) setUpProduct() {
+	w.kinds = simKinds{products: true, callers: 1 + w.rng.IntN(12), evictsCallers: w.chance(2), settles: w.chance(3)}
 	w.limits = []quota.Limit{
 		{Max: w.limit(), ResetSeconds: longSeconds, AfterAuth: true},
 		{Max: w.limit(), ResetSeconds: productSeconds, AfterAuth: true},
@@ -35,8 +35,8 @@ func (w *world) sell() {
 	}
 }
 
-// sold assigns a request to a consumer, who may belong to the product.
-func (w *world) sold(c *quota.Request) {
+// assignConsumer assigns a request to a consumer, who may belong to the product.
+func (w *world) assignConsumer(c *quota.Request) {
 	c.Stage = quota.AfterAuth
 	if w.chance(2) {
 		c.Product, c.API, c.ProductCaller = "p", "d", c.Caller
@@ -62,23 +62,23 @@ func readingsOf(s *quota.State) []quota.Reading {
 	return slices.Concat(s.Readings("d", 0), s.Readings("p", 0))
 }
 
-// byOwners checks that an admitted request counts against every limit of its API and its product, and against
+// checkBothOwners checks that an admitted request counts against every limit of its API and its product, and against
 // none that excepts the API.
-func (c *checker) byOwners(r *simRequest) {
+func (c *checker) checkBothOwners(r *simRequest) {
 	if c.w.balances.on {
-		c.paidOnce(r)
+		c.checkPaidOnce(r)
 		return
 	}
 	if r.request.Stage == quota.AtTarget {
-		c.onlyOwnCaps(r)
+		c.checkOnlyOwnCaps(r)
 		return
 	}
 	if !c.w.kinds.products {
 		return
 	}
-	want := c.w.truth.Rules("d")
+	want := c.w.logState.Rules("d")
 	if r.request.Product != "" {
-		want = slices.DeleteFunc(rulesOf(c.w.truth), func(r quota.Rule) bool {
+		want = slices.DeleteFunc(rulesOf(c.w.logState), func(r quota.Rule) bool {
 			return slices.Contains(r.Except, "d") || slices.Contains(r.Except, "d*")
 		})
 	}

@@ -26,7 +26,7 @@ func (w *world) rateLimit() uint64 { return uint64(20 + w.rng.IntN(1+w.rng.IntN(
 // limitRateByWindow deploys a window of one or two seconds, which is small enough for common leases.
 func (w *world) limitRateByWindow() {
 	w.version, w.params.MinLease = quota.VersionLatest, 16
-	w.kinds = simKinds{admittedOnly: true, callers: 2 + w.rng.IntN(10), forgetful: w.chance(2), costs: w.chance(4), resets: w.chance(6)}
+	w.kinds = simKinds{admittedOnly: true, callers: 2 + w.rng.IntN(10), evictsCallers: w.chance(2), costs: w.chance(4), resets: w.chance(6)}
 	rate := quota.Limit{Max: w.rateLimit(), ResetSeconds: uint32(1 + w.rng.IntN(4)/3), By: quota.ByIP, MaxCallers: 1000, AdmittedOnly: true}
 	if w.chance(4) {
 		rate.Plans = []quota.Plan{{Name: "high", Max: 2 * rate.Max}}
@@ -64,7 +64,7 @@ type simBulkBucket struct {
 
 // limitRateByBucket deploys a bucket that fills within a second, a few seconds or a minute.
 func (w *world) limitRateByBucket() {
-	w.version, w.kinds = quota.VersionLatest, simKinds{callers: 2 + w.rng.IntN(12), forgetful: w.chance(2), costs: w.chance(4)}
+	w.version, w.kinds = quota.VersionLatest, simKinds{callers: 2 + w.rng.IntN(12), evictsCallers: w.chance(2), costs: w.chance(4)}
 	burst := w.rateLimit()
 	bucket := quota.Limit{Max: burst, ResetSeconds: []uint32{1, 4, 60, 60}[w.rng.IntN(4)], Burst: uint32(burst), By: quota.ByIP, MaxCallers: 1000, AdmittedOnly: true}
 	if w.chance(3) {
@@ -85,7 +85,7 @@ func (w *world) limitRateByBucket() {
 func (w *world) pauseAllBulk() {
 	d := w.between(50, 400)
 	for _, n := range w.nodes {
-		w.on(n, 0, func() {
+		w.afterOnNode(n, 0, func() {
 			n.ledger.recallLocked([]string{AllBulk})
 			n.ledger.recalled.until = n.mono() + d
 		})
@@ -94,7 +94,7 @@ func (w *world) pauseAllBulk() {
 
 // readBucket returns a caller's bucket according to the log.
 func (w *world) readBucket(who simCaller) quota.Reading {
-	return w.truth.Callers("d", 0, who.CallerBy)[0]
+	return w.logState.Callers("d", 0, who.CallerBy)[0]
 }
 
 // drawRare makes a few callers busy and lets the others arrive one by one. Some requests take nearly all that is left.
@@ -115,7 +115,7 @@ func (w *world) admittedRare(n *simNode) {
 	switch {
 	case !w.faults || n == w.leader || len(w.nodes) < 3 || !w.chance(25):
 	case w.chance(2):
-		w.on(n, 0, func() { w.crash(n) })
+		w.afterOnNode(n, 0, func() { w.crash(n) })
 	default:
 		n.pausedUntil = max(n.pausedUntil, w.now+w.between(200, 900))
 	}
@@ -202,14 +202,14 @@ func (w *world) reportDelay() int64 {
 	return min(renewalTick, w.limits[0].Seconds()*1000*ms/40)
 }
 
-// withinQuotas checks each caller's quota, which must count only the requests that the bucket has admitted.
-func (c *checker) withinQuotas() {
+// checkWithinQuotas checks each caller's quota, which must count only the requests that the bucket has admitted.
+func (c *checker) checkWithinQuotas() {
 	for name, all := range c.w.bucket.decided {
 		admitted := uint64(0)
 		for _, r := range all {
 			admitted += r.cost * bit(r.verdict.Admitted && r.withWindow)
 		}
-		r := c.w.truth.Callers("d", 0, simCaller{name: name}.CallerBy)[1]
+		r := c.w.logState.Callers("d", 0, simCaller{name: name}.CallerBy)[1]
 		if admitted > r.Max || !c.w.faults && r.Used > admitted+c.pendingUnits() {
 			c.fail("the quota of %s has admitted %d of %d units, and counts %d", name, admitted, r.Max, r.Used)
 		}

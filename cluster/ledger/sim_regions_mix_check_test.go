@@ -48,29 +48,29 @@ func (r *simRegion) countShared(q *regionRequest, sign int64) {
 }
 
 // checkMix runs the checks that need the complete schedule.
-func (l *land) checkMix() {
-	for _, r := range l.regions {
-		for i := range l.mix.others {
-			for caller, admitted := range r.admittedUnder(&l.mix.others[i]) {
-				r.checkLimit(&l.mix.others[i], caller, admitted)
+func (fed *federation) checkMix() {
+	for _, r := range fed.regions {
+		for i := range fed.mix.others {
+			for caller, admitted := range r.admittedUnder(&fed.mix.others[i]) {
+				r.checkLimit(&fed.mix.others[i], caller, admitted)
 			}
 		}
 	}
-	if l.faults {
+	if fed.faults {
 		return
 	}
-	for _, q := range l.mix.requests {
+	for _, q := range fed.mix.requests {
 		switch {
 		case q.verdict.Admitted:
 			q.checkAdmission()
 		case q.decided && !q.isExplained(false):
-			l.fail("never early: %s rejects %d units for %s at %d ms although every limit has room: %+v", q.region.name, q.Units, q.consumer(), q.answered.real/ms, q.verdict)
-		case l.outages && errors.Is(q.err, quota.ErrAwaitsRegions): // see simRegion.undecided
+			fed.fail("never early: %s rejects %d units for %s at %d ms although every limit has room: %+v", q.region.name, q.Units, q.consumer(), q.answered.real/ms, q.verdict)
+		case fed.outages && errors.Is(q.err, quota.ErrAwaitsRegions): // see simRegion.checkUndecided
 		case !q.decided && q.begun.real > recoveryTime:
-			l.fail("bounded: %s leaves a request from %d ms undecided: %v", q.region.name, q.begun.real/ms, q.err)
+			fed.fail("bounded: %s leaves a request from %d ms undecided: %v", q.region.name, q.begun.real/ms, q.err)
 		}
 		if q.verdict.Shadowed && !q.isExplained(true) {
-			l.fail("never early: %s reports %s at %d ms although every shadow limit has room", q.region.name, q.consumer(), q.answered.real/ms)
+			fed.fail("never early: %s reports %s at %d ms although every shadow limit has room", q.region.name, q.consumer(), q.answered.real/ms)
 		}
 	}
 }
@@ -118,9 +118,9 @@ func (r *simRegion) checkLimit(limit *quota.Limit, caller string, admitted []*re
 
 // readingOf returns the state of a limit's counter.
 func (r *simRegion) readingOf(limit *quota.Limit, caller string) quota.Reading {
-	all := r.w.truth.Readings(simOwner(*limit), 0)
+	all := r.w.logState.Readings(simOwner(*limit), 0)
 	if limit.By != quota.ByAll {
-		all = r.w.truth.Callers(simOwner(*limit), 0, simCaller{name: caller}.CallerBy)
+		all = r.w.logState.Callers(simOwner(*limit), 0, simCaller{name: caller}.CallerBy)
 	}
 	return all[slices.IndexFunc(all, func(one quota.Reading) bool { return one.Limit.Name() == limit.Name() })]
 }
@@ -136,7 +136,7 @@ func (m *regionMix) allowance() *quota.Limit {
 // checkPayments checks that a consumer was served no more than it could pay for and, unless nodes failed, that it paid
 // for exactly what it was served.
 func (r *simRegion) checkPayments(consumer string, served uint64) {
-	balance := r.w.truth.Balance("p", consumer)
+	balance := r.w.logState.Balance("p", consumer)
 	paid, funds := balance.Paid, r.mix.credit
 	if allowance := r.mix.allowance(); allowance != nil {
 		paid, funds = paid+r.readingOf(allowance, consumer).Used, funds+allowance.Max
@@ -182,7 +182,7 @@ func (q *regionRequest) checkAdmission() {
 			r.fail("never over: %s admits a request at %d ms without counting it against %+v", r.name, q.answered.real/ms, limit.Name())
 		}
 	}
-	if allowance := r.mix.allowance(); allowance != nil && q.paidByBalance() && !q.mayExceed(allowance, allowance.Max, always) {
+	if allowance := r.mix.allowance(); allowance != nil && q.paidByBalance() && !q.mayExceed(allowance, allowance.Max, anyRequest) {
 		r.fail("allowance first: %s charges the balance of %s at %d ms", r.name, q.consumer(), q.answered.real/ms)
 	}
 }
@@ -195,7 +195,7 @@ func (q *regionRequest) isExplained(shadow bool) bool {
 		case limit.Shadow != shadow || kind == quota.KindMeter:
 			return false
 		case kind == quota.KindAllowance:
-			return q.verdict.RetryAfter <= time.Second && q.mayExceed(&limit, limit.Max, always) && q.awaitsSettlement(&limit)
+			return q.verdict.RetryAfter <= time.Second && q.mayExceed(&limit, limit.Max, anyRequest) && q.awaitsSettlement(&limit)
 		case len(limit.Regions) > 0:
 			return q.mayExceedShared(&limit)
 		case kind == quota.KindBalance:
@@ -205,11 +205,11 @@ func (q *regionRequest) isExplained(shadow bool) bool {
 		case limit.ResetSeconds == 1:
 			return q.mayExceed(&limit, limit.Max, func(o *regionRequest) bool { return o.answered.real > q.begun.real-1100*ms })
 		}
-		return q.mayExceed(&limit, limit.Max, always)
+		return q.mayExceed(&limit, limit.Max, anyRequest)
 	})
 }
 
-func always(*regionRequest) bool { return true }
+func anyRequest(*regionRequest) bool { return true }
 
 // awaitsSettlement reports whether another request may have had a reservation on the allowance. Until the log has its
 // settlement, it can't tell which source must pay, and rejects requests temporarily.

@@ -75,9 +75,9 @@ type regionTime struct {
 }
 
 func (r *simRegion) moment() regionTime {
-	now := regionTime{real: r.w.now, cluster: max(r.w.truth.Now(), r.w.stamp()), term: r.w.term}
+	now := regionTime{real: r.w.now, cluster: max(r.w.logState.Now(), r.w.stamp()), term: r.w.term}
 	for _, one := range r.regions {
-		now.latest = max(now.latest, one.w.truth.Now())
+		now.latest = max(now.latest, one.w.logState.Now())
 	}
 	return now
 }
@@ -86,8 +86,8 @@ func (r *simRegion) isMixed() bool { return r != nil && r.mix != nil }
 
 // newRegionMix returns a schedule that has no faults, only link outages, or faults of links and nodes along with
 // changes to the shared limit.
-func newRegionMix(seed uint64, broken mutation) *land {
-	l := drawLand(seed, broken, seed%3 == 2)
+func newRegionMix(seed uint64, broken mutation) *federation {
+	l := drawFederation(seed, broken, seed%3 == 2)
 	l.outages, l.flapping = seed%3 == 1, true
 	l.drawMix()
 	m := l.mix
@@ -98,7 +98,7 @@ func newRegionMix(seed uint64, broken mutation) *land {
 		if m.has[usingBulk] {
 			w.params.LongLeaseMillis = uint32(l.rng.IntN(30)) // most callers count as rare
 		}
-		w.kinds = simKinds{calendar: true, callers: m.callers, costs: m.has[usingCosts], settles: m.has[usingReserves], forgetful: l.rng.IntN(2) == 0}
+		w.kinds = simKinds{calendar: true, callers: m.callers, costs: m.has[usingCosts], settles: m.has[usingReserves], evictsCallers: l.rng.IntN(2) == 0}
 		w.limits = slices.Concat(l.choices[:1], m.others)
 		r.idle = []float64{25, 25, 100}[l.rng.IntN(3)]
 	}
@@ -120,10 +120,10 @@ func newRegionMix(seed uint64, broken mutation) *land {
 
 // drawMix draws the features and their limits. Each limit is about as large as the demand, so that any of them may
 // be the one that rejects.
-func (l *land) drawMix() {
-	m := &regionMix{has: map[regionFeature]bool{}, callers: 1 + l.rng.IntN(5)}
-	l.mix = m
-	coin := func() bool { return l.rng.IntN(2) == 0 }
+func (fed *federation) drawMix() {
+	m := &regionMix{has: map[regionFeature]bool{}, callers: 1 + fed.rng.IntN(5)}
+	fed.mix = m
+	coin := func() bool { return fed.rng.IntN(2) == 0 }
 	for _, f := range regionFeatures {
 		m.has[f] = coin()
 	}
@@ -131,21 +131,21 @@ func (l *land) drawMix() {
 	m.has[sharedAtEnd] = m.has[sharedAtEnd] && coin()
 	// draw completes a limit with random options and a value of least to most units for all callers together.
 	draw := func(limit quota.Limit, byCaller bool, least, most int) quota.Limit {
-		limit.Max = uint64(least + l.rng.IntN(most-least))
+		limit.Max = uint64(least + fed.rng.IntN(most-least))
 		if byCaller {
 			limit.By, limit.MaxCallers, limit.Max = quota.ByConsumer, 100, limit.Max/uint64(m.callers)
 		}
-		limit.AfterAuth, limit.AdmittedOnly, limit.CountsRequests = true, l.rng.IntN(3) > 0, l.rng.IntN(4) == 0
+		limit.AfterAuth, limit.AdmittedOnly, limit.CountsRequests = true, fed.rng.IntN(3) > 0, fed.rng.IntN(4) == 0
 		return limit
 	}
-	shared := draw(l.choices[0], m.has[sharedByCaller], 100, 1500)
+	shared := draw(fed.choices[0], m.has[sharedByCaller], 100, 1500)
 	if !m.has[sharedByCaller] {
 		shared.By, shared.MaxCallers = quota.ByAll, 0
 	}
-	shared.RejectAtEnd, l.most = m.has[sharedAtEnd], shared.Max
-	for i := range l.choices {
-		shared.Regions = l.choices[i].Regions
-		l.choices[i] = shared
+	shared.RejectAtEnd, fed.most = m.has[sharedAtEnd], shared.Max
+	for i := range fed.choices {
+		shared.Regions = fed.choices[i].Regions
+		fed.choices[i] = shared
 	}
 	add := func(f regionFeature, limit quota.Limit) {
 		if m.has[f] {
@@ -155,7 +155,7 @@ func (l *land) drawMix() {
 	add(besideRate, draw(quota.Limit{ResetSeconds: 1}, coin(), 100, 700))
 	add(besideQuota, draw(quota.Limit{ResetSeconds: longSeconds}, true, 500, 4000))
 	add(besideShadow, draw(quota.Limit{ResetSeconds: longSeconds, Shadow: true}, coin(), 20, 500))
-	bucket := draw(quota.Limit{ResetSeconds: 1, Burst: uint32(5 + l.rng.IntN(60))}, coin(), 100, 700)
+	bucket := draw(quota.Limit{ResetSeconds: 1, Burst: uint32(5 + fed.rng.IntN(60))}, coin(), 100, 700)
 	bucket.AdmittedOnly = true
 	add(besideBucket, bucket)
 	meter := draw(quota.Limit{ResetSeconds: 2 * longSeconds, Meter: true}, coin(), 0, 1)
@@ -165,16 +165,16 @@ func (l *land) drawMix() {
 	allowance.AdmittedOnly, allowance.CountsRequests = true, false
 	add(besideAllowance, allowance)
 	balance := quota.BalanceLimit(quota.Period{}, 0)
-	balance.ResetSeconds, m.credit = productSeconds+1, uint64((200+l.rng.IntN(3000))/m.callers)
+	balance.ResetSeconds, m.credit = productSeconds+1, uint64((200+fed.rng.IntN(3000))/m.callers)
 	add(besideBalance, balance)
-	second := quota.Limit{Period: quota.Period{Unit: quota.Hour, Zone: "Asia/Seoul"}, Regions: l.choices[1].Regions, Shadow: l.rng.IntN(4) == 0}
+	second := quota.Limit{Period: quota.Period{Unit: quota.Hour, Zone: "Asia/Seoul"}, Regions: fed.choices[1].Regions, Shadow: fed.rng.IntN(4) == 0}
 	add(besideShared, draw(second, coin(), 100, 1500))
 }
 
 // describeMix lists the schedule's limits, one per line.
-func (l *land) describeMix() string {
-	text := fmt.Sprintf("%d regions, %d consumers with %d units of credit, bulk leases: %t", len(l.regions), l.mix.callers, l.mix.credit, l.mix.has[usingBulk])
-	for _, one := range slices.Concat(l.choices[:1], l.mix.others) {
+func (fed *federation) describeMix() string {
+	text := fmt.Sprintf("%d regions, %d consumers with %d units of credit, bulk leases: %t", len(fed.regions), fed.mix.callers, fed.mix.credit, fed.mix.has[usingBulk])
+	for _, one := range slices.Concat(fed.choices[:1], fed.mix.others) {
 		text += fmt.Sprintf("\n%v: %d per %d s by %q, burst %d, regions %v, RejectAtEnd %t, Shadow %t, AdmittedOnly %t, CountsRequests %t",
 			one.Kind(), one.Max, one.Seconds(), one.By, one.Burst, one.Regions, one.RejectAtEnd, one.Shadow, one.AdmittedOnly, one.CountsRequests)
 	}
@@ -197,7 +197,7 @@ func (r *simRegion) askMixed(n *simNode, one *quota.Request) {
 		return
 	}
 	q.waiting, r.waiting = waiting, append(r.waiting, q)
-	r.w.on(n, 0, n.step)
+	r.w.afterOnNode(n, 0, n.step)
 	r.w.after(int64(r.w.timeout)*ms, func() {
 		gaveUp := waiting.state.CompareAndSwap(requestWaiting, requestGone)
 		if gaveUp {
@@ -226,7 +226,7 @@ func (r *simRegion) collectMixed() {
 func (q *regionRequest) answer(v quota.Verdict, err error) {
 	r, w := q.region, q.region.w
 	q.answered, q.decided, q.err, q.verdict = r.moment(), err == nil, err, v
-	r.undecided(err)
+	r.checkUndecided(err)
 	if !v.Admitted {
 		return
 	}
@@ -234,7 +234,7 @@ func (q *regionRequest) answer(v quota.Verdict, err error) {
 	if v.Reservation == nil && v.Payment == nil {
 		return
 	}
-	w.on(q.node, w.between(0.1, 60), func() {
+	w.afterOnNode(q.node, w.between(0.1, 60), func() {
 		if q.Reserve {
 			r.countShared(q, -1)
 			q.units = uint64(w.rng.IntN(int(q.Units) + 1))
@@ -245,19 +245,19 @@ func (q *regionRequest) answer(v quota.Verdict, err error) {
 				open.Settle(q.units)
 			}
 		}
-		w.on(q.node, 0, q.node.step)
+		w.afterOnNode(q.node, 0, q.node.step)
 	})
 }
 
 // runMix runs the schedule, lets the requests finish and the nodes report, and checks the outcome.
-func (l *land) runMix() {
+func (fed *federation) runMix() {
 	const length = 5500 * ms
-	l.runUntil(length)
-	for _, r := range l.regions {
-		r.w.resting, r.w.calm = true, true
+	fed.runUntil(length)
+	for _, r := range fed.regions {
+		r.w.trafficStopped, r.w.faultsStopped = true, true
 	}
-	l.run(length + 4000*ms)
-	l.checkMix()
+	fed.run(length + 4000*ms)
+	fed.checkMix()
 }
 
 // TestRegionMixes runs multi-region schedules with several limits.

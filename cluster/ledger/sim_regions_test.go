@@ -28,8 +28,8 @@ var (
 // simPeriod is the length of the windows that regions share, in ms.
 const simPeriod = 2500
 
-// land is a schedule with several regions.
-type land struct {
+// federation is a schedule with several regions.
+type federation struct {
 	rng     *rand.Rand
 	now     int64
 	faults  bool
@@ -59,11 +59,11 @@ type sharedWindow struct {
 
 // simRegion is one region.
 type simRegion struct {
-	*land
+	*federation
 	w           *world
 	name        string
 	coordinator *regions.Coordinator
-	cut         bool
+	partitioned bool
 	// limits has the latest deployed limit of each rule, even after its removal. windows holds the windows' end times.
 	limits   map[uint64]quota.Limit
 	windows  map[counterWindow]int64
@@ -81,19 +81,19 @@ type simRegion struct {
 }
 
 // terms returns a limit with random shares.
-func (l *land) terms(most uint64, by quota.By) quota.Limit {
-	c := quota.Limit{Max: most, Period: quota.Period{Unit: quota.Hour, Zone: "UTC"}, By: by, RejectAtEnd: l.rng.IntN(8) == 0}
+func (fed *federation) terms(most uint64, by quota.By) quota.Limit {
+	c := quota.Limit{Max: most, Period: quota.Period{Unit: quota.Hour, Zone: "UTC"}, By: by, RejectAtEnd: fed.rng.IntN(8) == 0}
 	if by != quota.ByAll {
 		c.MaxCallers = 100
 	}
-	for i := range l.regions {
-		c.Regions = append(c.Regions, quota.RegionShare{Name: fmt.Sprint("r", i+1), Weight: uint32(1 + l.rng.IntN(4))})
+	for i := range fed.regions {
+		c.Regions = append(c.Regions, quota.RegionShare{Name: fmt.Sprint("r", i+1), Weight: uint32(1 + fed.rng.IntN(4))})
 	}
 	return c
 }
 
-func newLand(seed uint64, broken mutation) *land {
-	l := drawLand(seed, broken, seed%3 != 0)
+func newFederation(seed uint64, broken mutation) *federation {
+	l := drawFederation(seed, broken, seed%3 != 0)
 	for i, r := range l.regions {
 		if *regionOld || (seed>>i)%4 == 0 { // regions are upgraded one by one
 			r.w.version = quota.VersionCommonLeases
@@ -106,9 +106,9 @@ func newLand(seed uint64, broken mutation) *land {
 	return l
 }
 
-// drawLand returns random regions that have not started yet.
-func drawLand(seed uint64, broken mutation, faults bool) *land {
-	l := &land{rng: rand.New(rand.NewPCG(seed, 7)), used: map[sharedWindow]uint64{}, faults: faults}
+// drawFederation returns random regions that have not started yet.
+func drawFederation(seed uint64, broken mutation, faults bool) *federation {
+	l := &federation{rng: rand.New(rand.NewPCG(seed, 7)), used: map[sharedWindow]uint64{}, faults: faults}
 	l.regions = make([]*simRegion, 2+l.rng.IntN(2))
 	by, callers := quota.ByAll, 0
 	l.most = uint64(20 + l.rng.IntN(3000))
@@ -123,7 +123,7 @@ func drawLand(seed uint64, broken mutation, faults bool) *land {
 		l.choices[2].Max = max(5, l.most/2)
 	}
 	for i := range l.regions {
-		r := &simRegion{land: l, name: fmt.Sprint("r", i+1), limits: map[uint64]quota.Limit{}, windows: map[counterWindow]int64{}, by: by, idle: math.Pow(5, float64(l.rng.IntN(4)))}
+		r := &simRegion{federation: l, name: fmt.Sprint("r", i+1), limits: map[uint64]quota.Limit{}, windows: map[counterWindow]int64{}, by: by, idle: math.Pow(5, float64(l.rng.IntN(4)))}
 		w := &world{rng: rand.New(rand.NewPCG(seed, uint64(10+i))), seed: seed*3 + 2, broken: broken, region: r, version: quota.VersionCaps, timeout: 2500}
 		r.w, r.drained, r.rejected = w, map[callerWindowEnd]bool{}, map[callerWindowEnd]bool{}
 		w.check = newChecker(w)
@@ -137,46 +137,46 @@ func drawLand(seed uint64, broken mutation, faults bool) *land {
 }
 
 // start starts the regions and their links.
-func (l *land) start() {
-	for _, r := range l.regions {
+func (fed *federation) start() {
+	for _, r := range fed.regions {
 		r.w.start()
-		for _, to := range l.regions {
+		for _, to := range fed.regions {
 			if to != r {
-				r.talk(to)
+				r.exchangeMessages(to)
 			}
 		}
 	}
 }
 
 // runUntil runs all worlds, the one with the earliest event first.
-func (l *land) runUntil(d int64) {
-	for l.now < d {
-		next := l.regions[0]
-		for _, r := range l.regions {
+func (fed *federation) runUntil(d int64) {
+	for fed.now < d {
+		next := fed.regions[0]
+		for _, r := range fed.regions {
 			if r.w.events[0].at < next.w.events[0].at {
 				next = r
 			}
 		}
-		l.now = next.w.events[0].at
+		fed.now = next.w.events[0].at
 		next.w.next()
 	}
 }
 
 // run runs the rest of the schedule, and collects the failures of all worlds.
-func (l *land) run(d int64) {
-	l.runUntil(d)
-	for _, r := range l.regions {
-		if err := r.w.equal(); err != nil {
-			l.fail("%s: %v", r.name, err)
+func (fed *federation) run(d int64) {
+	fed.runUntil(d)
+	for _, r := range fed.regions {
+		if err := r.w.checkReplicasEqual(); err != nil {
+			fed.fail("%s: %v", r.name, err)
 		}
 		for _, text := range r.w.check.failed {
-			l.fail("%s: %s", r.name, text)
+			fed.fail("%s: %s", r.name, text)
 		}
 	}
 }
 
-func (l *land) fail(format string, args ...any) {
-	l.failed = append(l.failed, fmt.Sprintf("at %.3f ms: ", float64(l.now)/float64(ms))+fmt.Sprintf(format, args...))
+func (fed *federation) fail(format string, args ...any) {
+	fed.failed = append(fed.failed, fmt.Sprintf("at %.3f ms: ", float64(fed.now)/float64(ms))+fmt.Sprintf(format, args...))
 }
 
 // at runs f in the world of the region, in d ns.
@@ -197,7 +197,7 @@ func (r *simRegion) send(to *simRegion, f func()) {
 			d = r.w.between(5, 600)
 		}
 		to.at(d, func() {
-			if !r.cut && !to.cut {
+			if !r.partitioned && !to.partitioned {
 				f()
 			}
 		})
@@ -246,11 +246,11 @@ func (r *simRegion) isNamed() bool { return r.w.leader.state.Region(r.others()) 
 
 func (r *simRegion) time() time.Time { return time.Unix(0, r.now) }
 
-// talk makes the leader periodically exchange messages with another region.
-func (r *simRegion) talk(to *simRegion) {
+// exchangeMessages makes the leader periodically exchange messages with another region.
+func (r *simRegion) exchangeMessages(to *simRegion) {
 	r.at(r.w.between(2, 10), func() {
-		r.talk(to)
-		if !r.w.leads() {
+		r.exchangeMessages(to)
+		if !r.w.canCommit() {
 			return
 		}
 		if !r.isNamed() {
@@ -265,7 +265,7 @@ func (r *simRegion) talk(to *simRegion) {
 		}
 		done := false
 		got := func(reply []byte, err error) {
-			if r.coordinator != coordinator || !r.w.leads() {
+			if r.coordinator != coordinator || !r.w.canCommit() {
 				return
 			}
 			if !done || r.rng.IntN(2) == 0 { // some replies are duplicated, and some arrive after the timeout
@@ -274,7 +274,7 @@ func (r *simRegion) talk(to *simRegion) {
 			}
 			done = true
 		}
-		r.send(to, func() { to.asked(r, q.Message, func(reply []byte) { got(reply, nil) }) })
+		r.send(to, func() { to.handleMessage(r, q.Message, func(reply []byte) { got(reply, nil) }) })
 		r.at(400*ms, func() {
 			if !done {
 				got(nil, errors.New("no answer"))
@@ -283,9 +283,9 @@ func (r *simRegion) talk(to *simRegion) {
 	})
 }
 
-// asked responds to a message from another region.
-func (r *simRegion) asked(from *simRegion, message []byte, reply func([]byte)) {
-	if !r.w.leads() || !r.isNamed() {
+// handleMessage responds to a message from another region.
+func (r *simRegion) handleMessage(from *simRegion, message []byte, reply func([]byte)) {
+	if !r.w.canCommit() || !r.isNamed() {
 		return
 	}
 	e, err := r.coordinator.Asked(from.name, message)
@@ -308,7 +308,7 @@ func (r *simRegion) asked(from *simRegion, message []byte, reply func([]byte)) {
 // respondLater responds once nodes have returned the units that the transfer request needs, or when the wait
 // times out.
 func (r *simRegion) respondLater(e *quota.RegionEntry, end int64, from *simRegion, reply func([]byte)) {
-	if !r.w.leads() {
+	if !r.w.canCommit() {
 		return
 	}
 	if r.coordinator.Waits(e) && r.now < end {
@@ -331,11 +331,11 @@ func (r *simRegion) propose(e *quota.RegionEntry, done func(quota.TransferRespon
 	}
 	w, term := r.w, r.w.term
 	r.at(w.between(0.5, 3), func() {
-		if !w.leads() || w.term != term {
+		if !w.canCommit() || w.term != term {
 			return
 		}
 		stamp := w.stamp()
-		w.commit(simEntry{term: term, stamp: stamp, ends: w.ends(stamp), region: e})
+		w.commit(simEntry{term: term, stamp: stamp, ends: w.nextWindowEnds(stamp), region: e})
 		if response := r.response; !w.faults || !w.chance(20) { // otherwise the leader is lost before it responds
 			done(response)
 		}
@@ -343,7 +343,7 @@ func (r *simRegion) propose(e *quota.RegionEntry, done func(quota.TransferRespon
 }
 
 // apply applies the parts of an entry that concern regions.
-func (r *simRegion) apply(s *quota.State, e simEntry, truth bool) {
+func (r *simRegion) apply(s *quota.State, e simEntry, isLog bool) {
 	if e.backup != nil {
 		old, err := quota.DecodeState(e.backup, r.w.version)
 		if err != nil {
@@ -358,12 +358,12 @@ func (r *simRegion) apply(s *quota.State, e simEntry, truth bool) {
 	}
 	if e.region != nil {
 		a := s.ApplyRegions(e.region)
-		if truth {
+		if isLog {
 			r.response = a
 		}
 	}
 	wants := s.TakeWants()
-	if !truth {
+	if !isLog {
 		return
 	}
 	if r.coordinator != nil {
@@ -374,15 +374,15 @@ func (r *simRegion) apply(s *quota.State, e simEntry, truth bool) {
 	}
 }
 
-// ends sets the ends of windows, which are the same for all regions.
-func (r *simRegion) ends(due []quota.CalendarEnd, now int64) {
+// setWindowEnds sets the ends of windows, which are the same for all regions.
+func (r *simRegion) setWindowEnds(due []quota.CalendarEnd, now int64) {
 	for i := range due {
 		due[i].End = (now/simPeriod + 1) * simPeriod
 	}
 }
 
-// learns records the end times of the windows that requests take units from.
-func (r *simRegion) learns(f *quota.Batch, res quota.Result) {
+// recordWindowEnds records the end times of the windows that requests take units from.
+func (r *simRegion) recordWindowEnds(f *quota.Batch, res quota.Result) {
 	if r == nil || res.Stale {
 		return
 	}
@@ -399,8 +399,8 @@ func (r *simRegion) learns(f *quota.Batch, res quota.Result) {
 	}
 }
 
-// admitted checks that the regions together stay within the limit.
-func (r *simRegion) admitted(request *simRequest) {
+// checkAdmitted checks that the regions together stay within the limit.
+func (r *simRegion) checkAdmitted(request *simRequest) {
 	if r == nil {
 		return
 	}
@@ -418,14 +418,14 @@ func (r *simRegion) admitted(request *simRequest) {
 	}
 }
 
-// refused records how many free units the other regions have at this region's first rejection in a window.
-func (r *simRegion) refused(k counterWindow) {
+// recordRejected records how many free units the other regions have at this region's first rejection in a window.
+func (r *simRegion) recordRejected(k counterWindow) {
 	if r == nil || r.by != quota.ByAll || r.faults || r.windows[k] == 0 {
 		return
 	}
 	r.all += r.most
 	for _, other := range r.regions {
-		for _, one := range other.w.truth.Readings("d", 0) {
+		for _, one := range other.w.logState.Readings("d", 0) {
 			if other != r && one.WindowEnds == r.windows[k] && !one.RejectAtEnd {
 				r.left += one.Pool + one.Leased
 			}
@@ -434,41 +434,41 @@ func (r *simRegion) refused(k counterWindow) {
 }
 
 // fault injects a random fault between the regions and schedules the next one.
-func (l *land) fault() {
-	r := l.regions[l.rng.IntN(len(l.regions))]
-	switch l.rng.IntN(6) {
+func (fed *federation) fault() {
+	r := fed.regions[fed.rng.IntN(len(fed.regions))]
+	switch fed.rng.IntN(6) {
 	case 0, 1: // partition a region
-		r.cut = true
-		r.at(r.w.between(50, 4000), func() { r.cut = false })
+		r.partitioned = true
+		r.at(r.w.between(50, 4000), func() { r.partitioned = false })
 	case 2:
-		if l.mix == nil { // a restore would roll back the counts of the other limits
-			r.backup = r.w.truth.Append(nil)
+		if fed.mix == nil { // a restore would roll back the counts of the other limits
+			r.backup = r.w.logState.Append(nil)
 		}
 	case 3:
-		if r.backup != nil && r.w.leads() && r.w.inFlight == nil && l.rng.IntN(2) == 0 {
+		if r.backup != nil && r.w.canCommit() && r.w.inFlight == nil && fed.rng.IntN(2) == 0 {
 			r.at(0, func() {
-				if r.w.leads() && r.w.inFlight == nil {
+				if r.w.canCommit() && r.w.inFlight == nil {
 					r.w.commit(simEntry{term: r.w.term, stamp: r.w.stamp(), backup: r.backup})
 				}
 			})
 		}
 	case 4:
-		l.change()
+		fed.change()
 	}
-	r.at(r.w.between(50, 900), l.fault)
+	r.at(r.w.between(50, 900), fed.fault)
 }
 
 // change simulates operators changing the limit or the shares one region at a time, skipping some regions.
-func (l *land) change() {
-	limits := []quota.Limit{l.choices[l.rng.IntN(len(l.choices))]}
-	if l.rng.IntN(4) == 0 {
+func (fed *federation) change() {
+	limits := []quota.Limit{fed.choices[fed.rng.IntN(len(fed.choices))]}
+	if fed.rng.IntN(4) == 0 {
 		limits = []quota.Limit{}
 	}
-	if l.mix != nil {
-		limits = append(limits, l.mix.others...)
+	if fed.mix != nil {
+		limits = append(limits, fed.mix.others...)
 	}
-	for _, r := range l.regions {
-		if l.rng.IntN(6) == 0 {
+	for _, r := range fed.regions {
+		if fed.rng.IntN(6) == 0 {
 			continue
 		}
 		r.at(r.w.between(1, 300), func() { r.deploy(limits) })
@@ -477,7 +477,7 @@ func (l *land) change() {
 
 // deploy replaces the region's limits as soon as its leader can.
 func (r *simRegion) deploy(limits []quota.Limit) {
-	if !r.w.leads() || r.w.inFlight != nil {
+	if !r.w.canCommit() || r.w.inFlight != nil {
 		r.at(r.w.between(1, 20), func() { r.deploy(limits) })
 		return
 	}
@@ -497,7 +497,7 @@ func TestRegions(t *testing.T) {
 	}
 	admitted, rejected, left, all := 0, 0, uint64(0), uint64(0)
 	for seed := *simFrom; seed < *simFrom+seeds; seed++ {
-		l := newLand(seed, mutation(*simBroken))
+		l := newFederation(seed, mutation(*simBroken))
 		l.run(9000 * ms)
 		for _, r := range l.regions {
 			admitted += r.w.check.admittedRequests
@@ -520,7 +520,7 @@ func TestRegions(t *testing.T) {
 func TestRegionsAfterRemoval(t *testing.T) {
 	t.Parallel()
 	for _, seed := range []uint64{382, 7710061, 7720036} {
-		l := newLand(seed, intact)
+		l := newFederation(seed, intact)
 		l.run(1000 * ms)
 		if len(l.failed) > 0 {
 			t.Errorf("seed %d: %s", seed, l.failed[0])

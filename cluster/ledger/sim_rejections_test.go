@@ -45,14 +45,14 @@ func (w *world) mayReject(n *simNode, rec *simRequest, units uint64) {
 		w.pay(n, rec, units)
 		return
 	}
-	w.on(n, r.rng.Int64N(2)*r.rng.Int64N(60*ms), func() {
+	w.afterOnNode(n, r.rng.Int64N(2)*r.rng.Int64N(60*ms), func() {
 		r.count++
 		rec.voided = true
 		w.balances.voided(rec)
 		process := processOf(n.id, n.incarnation)
 		for _, k := range rec.units {
 			units := w.costOn(k, units)
-			w.check.log(k).rejected += units
+			w.check.windowHistory(k).rejected += units
 			r.unlogged[process] = append(r.unlogged[process], simRejection{counterWindow: k, units: units})
 		}
 		rec.request.Receipt.Void(units)
@@ -72,12 +72,12 @@ func (r *simRejections) collected(n *simNode) {
 	}
 }
 
-// staysPositive checks that a batch corrects only units that are already in the log, so that a crash cannot
+// checkCorrections checks that a batch corrects only units that are already in the log, so that a crash cannot
 // leave a negative record. With several limits or common leases, other nodes or later batches may report the
 // units.
-func (c *checker) staysPositive(f *quota.Batch, res quota.Result) {
+func (c *checker) checkCorrections(f *quota.Batch, res quota.Result) {
 	w, process := c.w, processOf(f.Node, f.Incarnation)
-	if w.rejections.rng == nil || len(w.limits) > 1 || w.forAll || !w.kinds.plain() {
+	if w.rejections.rng == nil || len(w.limits) > 1 || w.commonLeases || !w.kinds.plain() {
 		return
 	}
 	units := w.rejections.balance[process]

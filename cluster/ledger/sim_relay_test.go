@@ -8,10 +8,10 @@ import (
 
 var errNoResponse = errors.New("no answer in time")
 
-// leaseForAll makes the limits so small, and their windows so short, that the leader leases them on behalf of
+// setUpCommonLeases makes the limits so small, and their windows so short, that the leader leases them on behalf of
 // all nodes.
-func (w *world) leaseForAll() {
-	w.forAll, w.params.MinLease = true, 40
+func (w *world) setUpCommonLeases() {
+	w.commonLeases, w.params.MinLease = true, 40
 	w.limits = append([]quota.Limit(nil), w.limits...)
 	for i := range w.limits {
 		if one := &w.limits[i]; one.ResetSeconds == longSeconds {
@@ -26,7 +26,7 @@ func (w *world) leaseForAll() {
 
 // length returns the schedule's duration, which must let several short windows pass.
 func (w *world) length() int64 {
-	if w.forAll || w.bucket.on || w.hasRateWindow() {
+	if w.commonLeases || w.bucket.on || w.hasRateWindow() {
 		return 2 * simLength
 	}
 	return simLength
@@ -36,7 +36,7 @@ func (w *world) length() int64 {
 func (n *simNode) follow() {
 	if n.w.relays && n.up && n != n.w.bucket.isolated {
 		n.ledger.Follow(n.w.leader.id)
-		n.w.on(n, 0, n.step)
+		n.w.afterOnNode(n, 0, n.step)
 	}
 }
 
@@ -62,25 +62,25 @@ func (n *simNode) stepRelay() {
 		}
 		if l := n.ledger; n.incarnation == inc && l.relay.running && n.relayRequest.batch.Seq == seq {
 			l.applyRelay(&n.relayRequest, to, res, err)
-			w.check.relayed(n, err)
-			w.on(n, 0, n.step)
+			w.check.checkRelayed(n, err)
+			w.afterOnNode(n, 0, n.step)
 		}
 	}
-	w.on(n, w.between(5, 60), func() { response(quota.Result{}, errNoResponse) })
+	w.afterOnNode(n, w.between(5, 60), func() { response(quota.Result{}, errNoResponse) })
 	for _, leader := range w.nodes {
 		if leader.id != to || !leader.up {
 			continue
 		}
 		w.deliver(n, leader, func() {
 			res := leader.ledger.Serve(relayRequest, responded)
-			w.on(leader, 0, leader.step)
+			w.afterOnNode(leader, 0, leader.step)
 			w.deliver(leader, n, func() { response(res, nil) })
 		})
 	}
 }
 
-// relayed checks the requests that the leader admitted from its leases.
-func (c *checker) relayed(n *simNode, err error) {
+// checkRelayed checks the requests that the leader admitted from its leases.
+func (c *checker) checkRelayed(n *simNode, err error) {
 	if c.w.mixed != nil {
 		c.w.mixed.collect()
 		return
@@ -95,16 +95,16 @@ func (c *checker) relayed(n *simNode, err error) {
 	}
 	for _, group := range n.relayRequest.groups[:len(n.relayRequest.batch.Takes)] {
 		for _, request := range group {
-			if c.byLeader(n, request) && err != nil {
+			if c.recordAdmittedByLeader(n, request) && err != nil {
 				c.fail("a request was admitted without a response from the leader")
 			}
 		}
 	}
 }
 
-// byLeader records that the leader admitted a request from its leases. It returns false if the request is still
-// undecided.
-func (c *checker) byLeader(n *simNode, request *request) bool {
+// recordAdmittedByLeader records that the leader admitted a request from its leases. It returns false if the request
+// is still undecided.
+func (c *checker) recordAdmittedByLeader(n *simNode, request *request) bool {
 	select {
 	case a := <-request.response:
 		rec := c.waiting[request]
@@ -116,7 +116,7 @@ func (c *checker) byLeader(n *simNode, request *request) bool {
 		c.relays++
 		c.decided[processOf(n.id, n.incarnation)]++
 		rec.paidBy(request)
-		c.admitted(rec)
+		c.recordAdmitted(rec)
 		c.w.giveBack(n, rec.request, rec)
 		c.w.mayReject(n, rec, rec.cost)
 		return true
@@ -131,9 +131,9 @@ type moment struct {
 	term uint64
 }
 
-// runsFor checks that a request counts in a current window: it must not be admitted before the window starts,
+// checkWindowCurrent checks that a request counts in a current window: it must not be admitted before the window starts,
 // or begin after the window ends. Leaders' clocks may differ, so the start is checked only within a term.
-func (c *checker) runsFor(r *simRequest, k counterWindow) {
+func (c *checker) checkWindowCurrent(r *simRequest, k counterWindow) {
 	const early, late = 5, 150 * ms // clocks drift, and machines are suspended without notice
 	if start, ok := c.opened[k]; ok && start.term == c.w.term && c.w.stamp() < start.at-early {
 		c.fail("guarantee 1: a request was admitted by counter %d in window %d, %d ms before the window began", k.counter, k.window, start.at-c.w.stamp())

@@ -50,7 +50,7 @@ func (w *world) delayReplica() {
 	if n := w.nodes[w.rng.IntN(len(w.nodes))]; n != w.leader {
 		n.behind = w.now + w.between(50, 400)
 	}
-	if !w.resting {
+	if !w.trafficStopped {
 		w.after(w.between(100, 500), w.delayReplica)
 	}
 }
@@ -67,9 +67,9 @@ func (w *world) noteUsedUp() {
 	}
 }
 
-// namesLongestWait checks a rejection. A node can know that the long limit is used up if the log has decided the request, if
-// its replica shows it, or if the log has said so in an earlier decision.
-func (c *checker) namesLongestWait(r *pacedRequest, byLog bool) {
+// checkRetryAfter checks a rejection. A node can know that the long limit is used up if the log has decided the
+// request, if its replica shows it, or if the log has said so in an earlier decision.
+func (c *checker) checkRetryAfter(r *pacedRequest, byLog bool) {
 	w, long := c.w, r.verdict.RetryAfter > time.Minute
 	since := w.retries.usedUp[r.asked.Caller.(simCaller).name]
 	switch {

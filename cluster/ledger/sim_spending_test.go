@@ -39,11 +39,11 @@ func (w *world) hasAlerts() bool   { return w.seed >= alertSeeds && w.seed < ret
 // raiseMaxCallers deploys higher bounds until every caller has room.
 func (w *world) raiseMaxCallers() {
 	limit := w.limits[0]
-	if w.resting || int(limit.MaxCallers) >= w.kinds.callers {
+	if w.trafficStopped || int(limit.MaxCallers) >= w.kinds.callers {
 		return
 	}
 	w.after(w.between(20, 300), w.raiseMaxCallers)
-	if !w.leads() || w.inFlight != nil {
+	if !w.canCommit() || w.inFlight != nil {
 		return
 	}
 
@@ -53,9 +53,9 @@ func (w *world) raiseMaxCallers() {
 	w.commit(simEntry{term: w.term, stamp: w.stamp(), limits: w.limits})
 }
 
-// leavesOverflow checks that no caller exceeds its plan across both counters. Without faults, a caller that has room
+// checkOverflowExit checks that no caller exceeds its plan across both counters. Without faults, a caller that has room
 // lacks no more than the shared count, and no request is billed twice.
-func (c *checker) leavesOverflow() {
+func (c *checker) checkOverflowExit() {
 	w := c.w
 	latest := w.plans.changes[len(w.plans.changes)-1]
 	hasRoom := int(latest.limit.MaxCallers) >= w.kinds.callers
@@ -82,7 +82,7 @@ func (c *checker) leavesOverflow() {
 	}
 
 	billed := 0
-	for record := range w.truth.Snapshot().Provisional("d") {
+	for record := range w.logState.Snapshot().Provisional("d") {
 		billed += int(record.Units)
 	}
 	if !w.faults && billed > c.admittedRequests+undecided {
@@ -90,10 +90,10 @@ func (c *checker) leavesOverflow() {
 	}
 }
 
-// alertsIgnoreSharedCount checks that no alert states more than its caller's own requests can have spent.
-func (c *checker) alertsIgnoreSharedCount() {
+// checkOverflowAlerts checks that no alert states more than its caller's own requests can have spent.
+func (c *checker) checkOverflowAlerts() {
 	w := c.w
-	for _, e := range w.truth.TakeEvents() {
+	for _, e := range w.logState.TakeEvents() {
 		for _, reading := range w.readCallers(w.limits[0]) {
 			name := reading.who.name
 			sent := uint64(len(w.bucket.decided[name]) + len(w.bucket.waiting))
@@ -104,8 +104,8 @@ func (c *checker) alertsIgnoreSharedCount() {
 	}
 }
 
-// reserveMuch makes a request reserve its cost, which is occasionally more than any plan allows.
-func (w *world) reserveMuch(one *quota.Request) {
+// drawReservation makes a request reserve its cost, which is occasionally more than any plan allows.
+func (w *world) drawReservation(one *quota.Request) {
 	one.Reserve = true
 	switch {
 	case w.chance(50):
@@ -117,8 +117,8 @@ func (w *world) reserveMuch(one *quota.Request) {
 	}
 }
 
-// settleLittle settles an admitted request a little later, or checks that a lasting rejection has caused an alert.
-func (w *world) settleLittle(r *pacedRequest) {
+// settleSoon settles an admitted request a little later, or checks that a lasting rejection has caused an alert.
+func (w *world) settleSoon(r *pacedRequest) {
 	caller := w.plans.callers[r.caller.name]
 	if !r.verdict.Admitted {
 		isLasting := r.verdict.RetryAfter > time.Minute && r.cost <= largeReservation
@@ -129,7 +129,7 @@ func (w *world) settleLittle(r *pacedRequest) {
 	}
 
 	w.check.admittedRequests++
-	w.on(r.node, w.between(1, 60), func() {
+	w.afterOnNode(r.node, w.between(1, 60), func() {
 		cost := w.rng.Uint64N(5)
 		caller.spent += cost
 		r.verdict.Reservation.Settle(cost)
@@ -137,10 +137,10 @@ func (w *world) settleLittle(r *pacedRequest) {
 	})
 }
 
-// alertsFollowSpending checks the alerts that the latest batch has caused, and those that it should have caused.
-func (c *checker) alertsFollowSpending() {
+// checkAlerts checks the alerts that the latest batch has caused, and those that it should have caused.
+func (c *checker) checkAlerts() {
 	w := c.w
-	events := w.truth.TakeEvents()
+	events := w.logState.TakeEvents()
 
 	for _, reading := range w.readCallers(w.limits[0]) {
 		name := reading.who.name

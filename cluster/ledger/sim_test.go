@@ -50,8 +50,8 @@ type world struct {
 	seed   uint64
 	broken mutation
 	faults bool
-	// resting is set once clients stop sending requests.
-	resting bool
+	// trafficStopped is set once clients stop sending requests.
+	trafficStopped bool
 
 	now    int64 // real time, ns
 	events eventQueue
@@ -64,8 +64,8 @@ type world struct {
 	timeout float64
 	// relays makes the leader lease small counters on behalf of all nodes.
 	relays bool
-	// forAll is set if the limits are small enough for that.
-	forAll bool
+	// commonLeases is set if the limits are small enough for that.
+	commonLeases bool
 	// version applies to the state and all batches. kinds describes the requests.
 	version quota.Version
 	kinds   simKinds
@@ -78,20 +78,20 @@ type world struct {
 	inFlight *simEntry
 	log      []simEntry
 
-	truth *quota.State // the state as of the latest committed entry
-	// records holds the usage records that truth produced for each entry.
+	logState *quota.State // the state as of the latest committed entry
+	// records holds the usage records that logState produced for each entry.
 	records [][]quota.Record
-	// calm is set once faults have stopped.
-	calm       bool
-	check      checker
-	moves      simMoves
-	rejections simRejections
-	bulk       simBulk
-	bucket     simBucket
-	plans      simPlans
-	retries    simRetries
-	balances   simBalances
-	caps       simCaps
+	// faultsStopped is set once faults have stopped.
+	faultsStopped bool
+	check         checker
+	moves         simMoves
+	rejections    simRejections
+	bulk          simBulk
+	bucket        simBucket
+	plans         simPlans
+	retries       simRetries
+	balances      simBalances
+	caps          simCaps
 	// mixed is set if the schedule combines features at random; see sim_mixed_test.go.
 	mixed *simMixed
 	// losses is set if the schedule refunds what failed nodes lose; see sim_losses_test.go.
@@ -128,14 +128,14 @@ type simEntry struct {
 
 // simNode is one node.
 type simNode struct {
-	id          string
-	w           *world
-	up, cut     bool
-	pausedUntil int64
-	rate        float64
-	offset      int64 // of the wall clock, ns
-	suspended   int64 // how long the monotonic clock was stopped, ns
-	lag         int64 // delay of all messages to the node, ns
+	id              string
+	w               *world
+	up, partitioned bool
+	pausedUntil     int64
+	rate            float64
+	offset          int64 // of the wall clock, ns
+	suspended       int64 // how long the monotonic clock was stopped, ns
+	lag             int64 // delay of all messages to the node, ns
 	// behind is the time until which a slow disk keeps the node from applying entries. Its batches still get
 	// responses.
 	behind int64
@@ -169,7 +169,7 @@ func newWorld(seed uint64, broken mutation) *world {
 	w := &world{rng: rand.New(rand.NewPCG(seed, 1)), seed: seed, broken: broken}
 	w.check = newChecker(w)
 	if seed >= mixedSeeds {
-		w.mix()
+		w.setUpMixed()
 		return w
 	}
 	w.faults = w.rng.IntN(4) > 0 || broken != intact
@@ -192,7 +192,7 @@ func newWorld(seed uint64, broken mutation) *world {
 	w.drawRejections()
 	w.relays = w.version >= quota.VersionCommonLeases && !w.chance(4) || w.bucket.on || w.hasRateWindow()
 	if w.relays && !w.bucket.on && !w.moves.on && !w.hasRate() && !w.balances.on && !w.caps.on && !w.bulk.on && w.chance(2) {
-		w.leaseForAll()
+		w.setUpCommonLeases()
 	}
 	w.start()
 	return w
@@ -200,7 +200,7 @@ func newWorld(seed uint64, broken mutation) *world {
 
 // start starts the nodes, the clients and the faults.
 func (w *world) start() {
-	w.truth = w.newState()
+	w.logState = w.newState()
 	for i := range 2 + w.rng.IntN(3) {
 		n := &simNode{id: fmt.Sprintf("n%d", i+1), w: w, up: true, rate: 1 + (w.rng.Float64()-0.5)*0.018}
 		n.offset = w.rng.Int64N(400*ms) - 200*ms
@@ -223,7 +223,7 @@ func (w *world) start() {
 		if w.kinds.halfPaid && w.chance(2) {
 			rate /= 10 // returned units stay unused for a while
 		}
-		if w.forAll && !w.chance(3) {
+		if w.commonLeases && !w.chance(3) {
 			rate /= 20 // windows are not used up at once
 		}
 		if w.region != nil {
@@ -241,12 +241,12 @@ func (w *world) start() {
 		if w.balances.on || w.caps.on {
 			rate /= 8 // most requests need the log, which makes them slow to check
 		}
-		w.requests(n, rate, rate)
+		w.generateRequests(n, rate, rate)
 		w.tick(n)
-		w.looks(n)
+		w.readStatuses(n)
 	}
 	if w.faults {
-		w.after(w.between(5, 60), w.fault)
+		w.after(w.between(5, 60), w.injectFault)
 	}
 	if w.kinds.halfPaid {
 		w.resetOften()
@@ -267,15 +267,15 @@ func (w *world) after(d int64, f func()) {
 	heap.Push(&w.events, event{w.now + max(d, 0), w.order, f})
 }
 
-// on schedules f at a node. If the node pauses, f waits until it continues. If the node
+// afterOnNode schedules f at a node. If the node pauses, f waits until it continues. If the node
 // crashes, f never runs.
-func (w *world) on(n *simNode, d int64, f func()) {
+func (w *world) afterOnNode(n *simNode, d int64, f func()) {
 	inc := n.incarnation
 	w.after(d, func() {
 		switch {
 		case !n.up || n.incarnation != inc:
 		case w.now < n.pausedUntil:
-			w.on(n, n.pausedUntil-w.now, f)
+			w.afterOnNode(n, n.pausedUntil-w.now, f)
 		default:
 			f()
 		}
@@ -297,16 +297,16 @@ func (w *world) run(d int64) {
 		return
 	}
 	w.runUntil(d)
-	w.resting = true
+	w.trafficStopped = true
 	w.runUntil(d + 30*ms)
-	w.check.end()
+	w.check.checkSchedule()
 	if w.bucket.on {
-		w.check.paced()
+		w.check.checkBucket()
 		return
 	}
 	if w.caps.on {
 		w.auditCaps()
-		defer w.check.billsNoCaps()
+		defer w.check.checkCapsUnbilled()
 	}
 	w.recordAll()
 	if w.balances.on {
@@ -343,7 +343,7 @@ func (w *world) elect(n *simNode) {
 	}
 	w.base, w.begun = n.wall()/ms, n.clock().mono
 	for _, one := range w.nodes {
-		w.on(one, w.followDelay(one), one.follow)
+		w.afterOnNode(one, w.followDelay(one), one.follow)
 	}
 }
 
@@ -361,16 +361,16 @@ func (w *world) followDelay(n *simNode) int64 {
 // stamp returns the cluster time by the leader's clock.
 func (w *world) stamp() int64 { return w.base + (w.leader.clock().mono-w.begun)/ms }
 
-// leads reports whether the leader can commit entries.
-func (w *world) leads() bool {
+// canCommit reports whether the leader can commit entries.
+func (w *world) canCommit() bool {
 	reached := 0
 	for _, n := range w.nodes {
-		if n.up && !n.cut {
+		if n.up && !n.partitioned {
 			reached++
 		}
 	}
 	l := w.leader
-	return l.up && !l.cut && w.now >= l.pausedUntil && reached > len(w.nodes)/2
+	return l.up && !l.partitioned && w.now >= l.pausedUntil && reached > len(w.nodes)/2
 }
 
 // receive accepts a batch at the leader.
@@ -385,24 +385,24 @@ func (w *world) receive(to *simNode, f simBatch) {
 			panic(err)
 		}
 		to.ledger.Notice(batch)
-		w.on(to, 0, to.step)
+		w.afterOnNode(to, 0, to.step)
 	}
 	w.propose()
 }
 
 // propose combines all waiting batches into one entry, unless an entry is already in flight.
 func (w *world) propose() {
-	if w.inFlight != nil || len(w.pending) == 0 || !w.leads() {
+	if w.inFlight != nil || len(w.pending) == 0 || !w.canCommit() {
 		return
 	}
 	e := &simEntry{term: w.term, stamp: w.stamp(), batches: w.pending}
-	e.ends = w.ends(e.stamp)
+	e.ends = w.nextWindowEnds(e.stamp)
 	w.inFlight, w.pending = e, nil
 	w.after(w.between(0.5, 3), func() {
 		if w.inFlight != e {
 			return
 		}
-		if !w.leads() { // stays in flight until another node leads
+		if !w.canCommit() { // stays in flight until another node leads
 			return
 		}
 		w.inFlight = nil
@@ -411,16 +411,16 @@ func (w *world) propose() {
 	})
 }
 
-// commit adds an entry to the log. truth applies it now, and the nodes apply it later.
+// commit adds an entry to the log. logState applies it now, and the nodes apply it later.
 func (w *world) commit(e simEntry) {
 	w.log = append(w.log, e)
 	at := len(w.log)
-	results := w.apply(w.truth, e, true)
-	w.records = append(w.records, w.truth.TakeRecords())
+	results := w.apply(w.logState, e, true)
+	w.records = append(w.records, w.logState.TakeRecords())
 	if w.retries.on {
 		w.noteUsedUp()
 	}
-	if err := w.truth.Check(); err != nil {
+	if err := w.logState.Check(); err != nil {
 		w.check.fail("invariant: %v", err)
 	}
 	for i, f := range e.batches {
@@ -436,13 +436,13 @@ func (w *world) commit(e simEntry) {
 	for _, n := range w.nodes {
 		if n != w.leader {
 			w.deliver(w.leader, n, func() { n.catchUp(at) })
-			w.on(n, w.between(20, 80)+n.lag, func() { n.catchUp(at) })
+			w.afterOnNode(n, w.between(20, 80)+n.lag, func() { n.catchUp(at) })
 		}
 	}
 }
 
 // apply applies an entry to the state of a replica.
-func (w *world) apply(s *quota.State, e simEntry, truth bool) (results []quota.Result) {
+func (w *world) apply(s *quota.State, e simEntry, isLog bool) (results []quota.Result) {
 	s.Advance(e.stamp)
 	if w.broken != trustStoredExpiry {
 		s.BeginTerm(e.term)
@@ -453,10 +453,10 @@ func (w *world) apply(s *quota.State, e simEntry, truth bool) (results []quota.R
 		s.SetEnd(end)
 	}
 	if w.mixed != nil {
-		return w.mixed.apply(s, e, truth)
+		return w.mixed.apply(s, e, isLog)
 	}
 	if w.losses != nil {
-		return w.losses.apply(s, e, truth)
+		return w.losses.apply(s, e, isLog)
 	}
 	if e.reset != nil {
 		_ = s.Reset(*e.reset) // the window may not exist
@@ -465,42 +465,42 @@ func (w *world) apply(s *quota.State, e simEntry, truth bool) (results []quota.R
 		w.carry(s)
 	}
 	if w.region != nil {
-		w.region.apply(s, e, truth)
+		w.region.apply(s, e, isLog)
 	}
 	if e.limits != nil {
 		before := rulesOf(s)
 		w.deploy(s, e.limits)
-		if truth {
-			w.check.deploys(before, rulesOf(s))
+		if isLog {
+			w.check.recordDeploy(before, rulesOf(s))
 		}
-		if truth && w.caps.on {
+		if isLog && w.caps.on {
 			w.rememberRules(s)
 		}
 	}
 	if w.bulk.on {
-		w.administer(s, e, truth)
+		w.administer(s, e, isLog)
 	}
 	if w.bucket.on {
-		w.applyPaced(s, e, truth)
-		truth = false // the checker knows only windows
+		w.applyPaced(s, e, isLog)
+		isLog = false // the checker knows only windows
 	}
 	if w.balances.on {
-		w.applyBalances(s, e, truth)
+		w.applyBalances(s, e, isLog)
 	}
 	for _, sf := range e.batches {
 		f, err := quota.DecodeBatch(sf.batch, w.version)
 		if err != nil {
 			panic(err)
 		}
-		if truth && !w.region.isMixed() {
-			w.check.receives(s, f)
+		if isLog && !w.region.isMixed() {
+			w.check.recordRefunds(s, f)
 		}
 		res := w.applyBatch(s, f)
 		switch {
-		case truth && w.region.isMixed():
-			w.region.learns(f, res)
-		case truth:
-			w.check.applied(s, f, res)
+		case isLog && w.region.isMixed():
+			w.region.recordWindowEnds(f, res)
+		case isLog:
+			w.check.recordApplied(s, f, res)
 		}
 		results = append(results, res)
 	}
@@ -524,8 +524,8 @@ func (w *world) deliver(from, to *simNode, f func()) {
 		if from == to {
 			d = -to.lag
 		}
-		w.on(to, d+to.lag, func() {
-			if from == to || !from.cut && !to.cut {
+		w.afterOnNode(to, d+to.lag, func() {
+			if from == to || !from.partitioned && !to.partitioned {
 				f()
 			}
 		})
@@ -539,14 +539,14 @@ func (w *world) copies(lossy bool) int {
 	return 0
 }
 
-// equal compares every replica with a new one that applies the same log. A replica may have
+// checkReplicasEqual compares every replica with a new one that applies the same log. A replica may have
 // been restored from a snapshot after a crash.
-func (w *world) equal() error {
+func (w *world) checkReplicasEqual() error {
 	for _, n := range w.nodes {
 		s := w.newState()
 		for i, e := range w.log[:n.applied] {
 			w.apply(s, e, false)
-			w.check.sameRecords(n.id, i, s.TakeRecords())
+			w.check.checkSameRecords(n.id, i, s.TakeRecords())
 		}
 		if !bytes.Equal(s.Append(nil), n.state.Append(nil)) {
 			return fmt.Errorf("%s differs from the log at %d", n.id, n.applied)

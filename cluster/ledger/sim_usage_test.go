@@ -24,13 +24,13 @@ func (w *world) losesNodes() bool {
 // third, they do so soon after each window ends, and the records wait for them. In the rest, the nodes come
 // back only after all windows have been recorded.
 func (w *world) recordAll() {
-	if w.kinds.gives { // only other gateways' clients refund units, and their requests are not recorded
+	if w.kinds.refunds { // only other gateways' clients refund units, and their requests are not recorded
 		return
 	}
 	if w.version < quota.VersionCommonLeases || w.broken != intact && w.broken != sourceChanged {
 		return
 	}
-	w.calm = true
+	w.faultsStopped = true
 	switch w.seed / 3 % 3 {
 	case 0:
 		w.returnAll()
@@ -49,14 +49,14 @@ func (w *world) recordAll() {
 		w.returnAll()
 	}
 	w.moveTime(longSeconds, longSeconds, longSeconds)
-	w.check.bills()
+	w.check.checkBills()
 }
 
 // returnAll lets all nodes return their units.
 func (w *world) returnAll() {
 	for range 3 {
 		for _, n := range w.nodes {
-			w.on(n, 0, func() {
+			w.afterOnNode(n, 0, func() {
 				l := n.ledger
 				l.mu.Lock()
 				l.bulkPolicy.requests = math.MaxInt
@@ -77,24 +77,24 @@ func (w *world) returnAll() {
 // moveTime advances cluster time by each number of seconds in turn. Windows wait an hour for reports, so
 // longSeconds is enough to end the wait.
 func (w *world) moveTime(seconds ...int64) {
-	for !w.leads() || w.inFlight != nil {
-		if !w.leads() {
+	for !w.canCommit() || w.inFlight != nil {
+		if !w.canCommit() {
 			w.leaderLost()
 		}
 		w.runUntil(w.now + 20*ms)
 	}
-	at := max(w.truth.Now(), w.stamp())
+	at := max(w.logState.Now(), w.stamp())
 	for _, wait := range seconds {
 		at += wait*1000 + 20_000
 		w.commit(simEntry{term: w.term, stamp: at})
-		for w.bulk.on && w.truth.HasUnrecorded(at) { // as the leader does in an idle cluster
+		for w.bulk.on && w.logState.HasUnrecorded(at) { // as the leader does in an idle cluster
 			w.commit(simEntry{term: w.term, stamp: at})
 		}
 	}
 }
 
-// sameRecords checks that a replica records the same as the log.
-func (c *checker) sameRecords(node string, entry int, got []quota.Record) {
+// checkSameRecords checks that a replica records the same as the log.
+func (c *checker) checkSameRecords(node string, entry int, got []quota.Record) {
 	if want := c.w.records[entry]; !slices.Equal(got, want) {
 		c.fail("%s records %+v with entry %d, the log has %+v", node, got, entry+1, want)
 	}
@@ -104,8 +104,8 @@ func (c *checker) sameRecords(node string, entry int, got []quota.Record) {
 // units of rejected requests whose corrections were lost in a crash.
 type bill struct{ units, lost, served, uncorrected int64 }
 
-// bills compares the records with the requests that were served.
-func (c *checker) bills() {
+// checkBills compares the records with the requests that were served.
+func (c *checker) checkBills() {
 	windows, rules := map[counterWindow]*bill{}, map[uint64]*bill{}
 	of := func(k counterWindow) (*bill, *bill) {
 		if windows[k] == nil {
@@ -134,7 +134,7 @@ func (c *checker) bills() {
 		}
 	}
 	recorded := map[uint64]bool{}
-	for _, r := range slices.AppendSeq(rulesOf(c.w.truth), maps.Values(c.w.bulk.rules)) {
+	for _, r := range slices.AppendSeq(rulesOf(c.w.logState), maps.Values(c.w.bulk.rules)) {
 		recorded[r.ID] = r.IsRecorded()
 		c.mayRaise = c.mayRaise || len(r.Plans) > 0
 	}
@@ -163,7 +163,7 @@ func (c *checker) bills() {
 		c.agrees(fmt.Sprint("counter ", rule), b, unacknowledged)
 	}
 	if c.w.bulk.on {
-		c.billsCallers(unacknowledged)
+		c.checkInvoices(unacknowledged)
 		return
 	}
 	if c.mayRaise {
@@ -187,7 +187,7 @@ func (c *checker) agrees(what string, b *bill, unacknowledged int64) {
 	switch {
 	case c.crashes == 0 && (b.units != b.served || b.lost != 0):
 		c.fail("records: %s has %d units and %d lost ones, %d were served, and no node was lost", what, b.units, b.lost, b.served)
-	case b.units < 0 && len(c.w.limits) == 1 && !c.w.forAll: // the node that rejects a request also reports its units
+	case b.units < 0 && len(c.w.limits) == 1 && !c.w.commonLeases: // the node that rejects a request also reports its units
 		c.fail("records: %s has %d units", what, b.units)
 	case b.units > b.served+unacknowledged+b.uncorrected:
 		c.fail("records: %s has %d units, %d were served, and %d requests got no response", what, b.units, b.served, unacknowledged)

@@ -117,7 +117,7 @@ func simMutant(name string, with mutation, from uint64, changes ...sourceChange)
 	return m
 }
 
-// admittedOnlyChanges remove the safeguards that matter only in the schedules of admitOnly.
+// admittedOnlyChanges remove the safeguards that matter only in the schedules of setUpAdmittedOnly.
 var admittedOnlyChanges = map[string]sourceChange{
 	"admitted only: the log charges rejected requests": {
 		"../../store/quota/decide.go", "case !callers && !p.c.rule.limit.AdmittedOnly:", "case !callers:"},

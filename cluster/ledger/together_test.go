@@ -9,8 +9,8 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// runningRig returns a rig at the latest version whose ledger sends its own batches.
-func runningRig(t *testing.T, limits ...quota.Limit) *rig {
+// newRunningRig returns a rig at the latest version whose ledger sends its own batches.
+func newRunningRig(t *testing.T, limits ...quota.Limit) *rig {
 	g := newRig(t)
 	g.version = quota.VersionCaps
 	g.state.Upgrade(quota.VersionCaps)
@@ -20,8 +20,8 @@ func runningRig(t *testing.T, limits ...quota.Limit) *rig {
 	return g
 }
 
-// decides returns the verdict on a request to "d".
-func (g *rig) decides(request quota.Request) quota.Verdict {
+// takeVerdict returns the verdict on a request to "d".
+func (g *rig) takeVerdict(request quota.Request) quota.Verdict {
 	request.Owner = "d"
 	v, err := g.Take(&request)
 	if err != nil {
@@ -35,7 +35,7 @@ func (g *rig) wantUsed(want ...uint64) {
 	g.t.Helper()
 	g.Close(g.t.Context()) // sends everything that is pending
 	var used []uint64
-	for _, r := range g.state.Readings("d", g.stamp()) {
+	for _, r := range g.state.Readings("d", g.clusterTime()) {
 		used = append(used, r.Used-r.Reserved)
 	}
 	if !slices.Equal(used, want) {
@@ -48,19 +48,19 @@ func (g *rig) wantUsed(want ...uint64) {
 func TestRejectedRequestsNeverExhaust(t *testing.T) {
 	t.Parallel()
 	for range 30 {
-		g := runningRig(t, quota.Limit{Max: 300, ResetSeconds: 3600, AdmittedOnly: true},
+		g := newRunningRig(t, quota.Limit{Max: 300, ResetSeconds: 3600, AdmittedOnly: true},
 			quota.Limit{Endpoint: "e", Max: 1, ResetSeconds: 3600, AdmittedOnly: true})
 		var done atomic.Bool
 		var wg sync.WaitGroup
 		for range 4 {
 			wg.Go(func() {
 				for !done.Load() { // a cost of 2 never fits, but isn't cached as exhaustion either
-					g.decides(quota.Request{Endpoint: "e", Units: 2})
+					g.takeVerdict(quota.Request{Endpoint: "e", Units: 2})
 				}
 			})
 		}
 		admitted := 0
-		for g.decides(quota.Request{}).Admitted {
+		for g.takeVerdict(quota.Request{}).Admitted {
 			admitted++
 		}
 		done.Store(true)
@@ -72,25 +72,25 @@ func TestRejectedRequestsNeverExhaust(t *testing.T) {
 }
 
 func TestShadowsIgnoreRejectedRequests(t *testing.T) {
-	g := runningRig(t, quota.Limit{Max: 4, ResetSeconds: 10, AdmittedOnly: true},
+	g := newRunningRig(t, quota.Limit{Max: 4, ResetSeconds: 10, AdmittedOnly: true},
 		quota.Limit{Max: 99, ResetSeconds: 20, Shadow: true, AdmittedOnly: true},
 		quota.Limit{Max: 99, ResetSeconds: 30, Shadow: true, AdmittedOnly: true, CountsRequests: true},
 		quota.Limit{Max: 99, ResetSeconds: 40, Shadow: true})
 	for range 5 {
-		g.decides(quota.Request{Units: 2})
+		g.takeVerdict(quota.Request{Units: 2})
 	}
 	g.wantUsed(4, 4, 2, 10)
 }
 
 func TestRequestLimitsIgnoreReservations(t *testing.T) {
-	g := runningRig(t, quota.Limit{Max: 3, ResetSeconds: 60, AdmittedOnly: true, CountsRequests: true},
+	g := newRunningRig(t, quota.Limit{Max: 3, ResetSeconds: 60, AdmittedOnly: true, CountsRequests: true},
 		quota.Limit{Max: 1000, ResetSeconds: 3600, AdmittedOnly: true})
-	g.decides(quota.Request{Units: 50, Reserve: true, Provisional: true}).Reservation.Refund(false)
-	early := g.decides(quota.Request{Units: 50, Reserve: true, Provisional: true}).Reservation
+	g.takeVerdict(quota.Request{Units: 50, Reserve: true, Provisional: true}).Reservation.Refund(false)
+	early := g.takeVerdict(quota.Request{Units: 50, Reserve: true, Provisional: true}).Reservation
 	early.Split().Settle(1)
-	g.decides(quota.Request{Units: 50, Reserve: true}).Reservation.Settle(0)
-	running := g.decides(quota.Request{Units: 50, Reserve: true}).Reservation
-	if v := g.decides(quota.Request{Units: 50, Reserve: true}); v.Admitted || v.RetryAfter.Seconds() != 60 {
+	g.takeVerdict(quota.Request{Units: 50, Reserve: true}).Reservation.Settle(0)
+	running := g.takeVerdict(quota.Request{Units: 50, Reserve: true}).Reservation
+	if v := g.takeVerdict(quota.Request{Units: 50, Reserve: true}); v.Admitted || v.RetryAfter.Seconds() != 60 {
 		t.Errorf("got %+v, want a rejection for the whole minute although two requests are running", v)
 	}
 	early.Settle(70)
@@ -100,9 +100,9 @@ func TestRequestLimitsIgnoreReservations(t *testing.T) {
 
 // TestMovedLimitStillCounts sends requests as a proxy does that has not seen the latest deploy.
 func TestMovedLimitStillCounts(t *testing.T) {
-	g := runningRig(t, quota.Limit{Max: 9, ResetSeconds: 60}, quota.Limit{Max: 9, ResetSeconds: 120, AfterAuth: true})
-	g.decides(quota.Request{Stage: quota.BeforeAuth, OnlyStage: true})
-	g.decides(quota.Request{Stage: quota.AfterAuth, OnlyStage: true})
-	g.decides(quota.Request{Stage: quota.AfterAuth})
+	g := newRunningRig(t, quota.Limit{Max: 9, ResetSeconds: 60}, quota.Limit{Max: 9, ResetSeconds: 120, AfterAuth: true})
+	g.takeVerdict(quota.Request{Stage: quota.BeforeAuth, OnlyStage: true})
+	g.takeVerdict(quota.Request{Stage: quota.AfterAuth, OnlyStage: true})
+	g.takeVerdict(quota.Request{Stage: quota.AfterAuth})
 	g.wantUsed(2, 3)
 }

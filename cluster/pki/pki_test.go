@@ -92,7 +92,7 @@ func TestOrdinaryClient(t *testing.T) {
 		t.Fatal("the certificate is not in PEM format")
 	}
 	for name, good := range map[string]bool{"localhost": true, "127.0.0.1": true, "example.org": false} {
-		client := responding(t, &tls.Config{Certificates: []tls.Certificate{cert}})
+		client := handshakingPeer(t, &tls.Config{Certificates: []tls.Certificate{cert}})
 		err := tls.Client(client, &tls.Config{RootCAs: roots, ServerName: name}).Handshake()
 		if (err == nil) != good {
 			t.Errorf("%s: %v", name, err)
@@ -125,7 +125,7 @@ func TestLinkKey(t *testing.T) {
 		{"a link sees a cluster that changes its key", link, both, false},
 		{"a link sees links that change their key", link, bothLinks, true},
 	} {
-		if _, _, err := c.sees.Verify(shown(t, c.shows)); (err == nil) != c.accepted {
+		if _, _, err := c.sees.Verify(presentedChain(t, c.shows)); (err == nil) != c.accepted {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}
@@ -134,8 +134,8 @@ func TestLinkKey(t *testing.T) {
 	}
 }
 
-// responding returns a connection whose other end is running a TLS handshake.
-func responding(t *testing.T, cfg *tls.Config) net.Conn {
+// handshakingPeer returns a connection whose other end is running a TLS handshake.
+func handshakingPeer(t *testing.T, cfg *tls.Config) net.Conn {
 	t.Helper()
 	ln, err := tls.Listen("tcp", "127.0.0.1:0", cfg)
 	if err != nil {

@@ -15,8 +15,8 @@ const (
 	oldKey = "old-456789abcdef0123456789abcdef"
 )
 
-// shown returns the certificate chain that a node presents.
-func shown(t *testing.T, a *Authority) (chain []*x509.Certificate) {
+// presentedChain returns the certificate chain that a node presents.
+func presentedChain(t *testing.T, a *Authority) (chain []*x509.Certificate) {
 	t.Helper()
 	cert, err := a.Member("c", "n1", "localhost")
 	if err != nil {
@@ -51,14 +51,14 @@ func TestKeyChange(t *testing.T) {
 		{"the new key sees the old one", after, before, false},
 		{"the old key sees the new one", before, after, false},
 	} {
-		_, id, err := c.sees.Verify(shown(t, c.shows))
+		_, id, err := c.sees.Verify(presentedChain(t, c.shows))
 		if (err == nil) != c.accepted || c.accepted && id != "n1" {
 			t.Errorf("%s: %q, %v", c.name, id, err)
 		}
 	}
 	// A voucher is valid only for its own CA.
-	stranger := shown(t, authority(t, key))
-	if _, _, err := before.Verify([]*x509.Certificate{stranger[0], shown(t, during)[1]}); err == nil {
+	stranger := presentedChain(t, authority(t, key))
+	if _, _, err := before.Verify([]*x509.Certificate{stranger[0], presentedChain(t, during)[1]}); err == nil {
 		t.Error("an unknown node was accepted with another node's voucher")
 	}
 	if _, _, err := before.Verify([]*x509.Certificate{stranger[0], authority(t, key).cert}); err == nil {
@@ -78,7 +78,7 @@ func TestOrdinaryClientDuringKeyChange(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		client := responding(t, &tls.Config{Certificates: []tls.Certificate{cert}})
+		client := handshakingPeer(t, &tls.Config{Certificates: []tls.Certificate{cert}})
 		if err := tls.Client(client, &tls.Config{RootCAs: roots, ServerName: "localhost"}).Handshake(); err != nil {
 			t.Error(err)
 		}

@@ -61,8 +61,8 @@ func open(t *testing.T, cfg Config) *Links {
 	return l
 }
 
-// node starts a node of a region that accepts messages from eu.
-func node(t *testing.T, region string, response func(context.Context, string, []byte) ([]byte, error)) net.Listener {
+// startNode starts a node of a region that accepts messages from eu.
+func startNode(t *testing.T, region string, response func(context.Context, string, []byte) ([]byte, error)) net.Listener {
 	t.Helper()
 	ln, asker := listen(t), "eu"
 	if region == asker {
@@ -80,9 +80,9 @@ func send(t *testing.T, l *Links, region, message string) (string, error) {
 	return string(response), err
 }
 
-// again retries do until it succeeds, because a process stall longer than the silence timeout closes a
+// retry retries do until it succeeds, because a process stall longer than the silence timeout closes a
 // connection.
-func again(t *testing.T, do func() error) {
+func retry(t *testing.T, do func() error) {
 	t.Helper()
 	var err error
 	for range 10 {
@@ -135,7 +135,7 @@ func TestThreeRegions(t *testing.T) {
 		}
 		return err
 	}
-	again(t, func() error {
+	retry(t, func() error {
 		for from, l := range links {
 			for _, to := range l.Regions() {
 				poll.Until(t, from+" is linked with "+to, func() error { return ask(from, to) })
@@ -178,7 +178,7 @@ func TestThreeRegions(t *testing.T) {
 // TestWrongLinks checks that a misconfiguration and its remedy appear in both the send error and the contacts.
 func TestWrongLinks(t *testing.T) {
 	t.Parallel()
-	ap, same := node(t, "ap", nil), node(t, "eu", nil)
+	ap, same := startNode(t, "ap", nil), startNode(t, "eu", nil)
 	us := listen(t)
 	open(t, Config{Region: "us", Listener: us, Peers: map[string][]string{"ap": {urlOf(ap)}}})
 	other := listen(t)
@@ -228,7 +228,7 @@ func TestTwoClustersOfOneName(t *testing.T) {
 	id := func(name string) func() string { return func() string { return name } }
 	us, eu := listen(t), listen(t)
 	way := newRelay(t, eu.Addr().String(), 0, 0)
-	var log lines
+	var log logBuffer
 	asked := open(t, Config{Region: "us", Cluster: id("c-us"), Listener: us, Peers: map[string][]string{"eu": {urlOf(way)}}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	first := open(t, Config{Region: "eu", Cluster: id("c-old"), Listener: eu, Peers: map[string][]string{"us": {urlOf(us)}}})
 	poll.Until(t, "us is linked", func() error { return poll.Above(asked.Contacts()[0].RoundTrip, 0) })
@@ -258,7 +258,7 @@ func TestTwoClustersOfOneName(t *testing.T) {
 // delay heartbeats, and that larger ones are rejected.
 func TestLargeMessages(t *testing.T) {
 	t.Parallel()
-	slow := newRelay(t, node(t, "us", func(_ context.Context, _ string, message []byte) ([]byte, error) {
+	slow := newRelay(t, startNode(t, "us", func(_ context.Context, _ string, message []byte) ([]byte, error) {
 		if string(message) == "more" {
 			return make([]byte, MaxMessageBytes+1), nil
 		}
@@ -292,7 +292,7 @@ func TestMessagesAtATime(t *testing.T) {
 		most = max(most, now)
 	}
 	release := make(chan struct{})
-	l := open(t, Config{Region: "eu", Peers: map[string][]string{"us": {urlOf(node(t, "us", func(ctx context.Context, _ string, message []byte) ([]byte, error) {
+	l := open(t, Config{Region: "eu", Peers: map[string][]string{"us": {urlOf(startNode(t, "us", func(ctx context.Context, _ string, message []byte) ([]byte, error) {
 		count(1)
 		defer count(-1)
 		<-release

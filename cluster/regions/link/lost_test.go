@@ -26,7 +26,7 @@ func TestDeadAddress(t *testing.T) {
 	t.Cleanup(func() { _ = silent.Close() })
 	dead := newRelay(t, silent.Addr().String(), 0, 0)
 	dead.cut.Store(true)
-	l := open(t, Config{Region: "eu", Peers: map[string][]string{"us": {urlOf(dead), urlOf(node(t, "us", nil))}}})
+	l := open(t, Config{Region: "eu", Peers: map[string][]string{"us": {urlOf(dead), urlOf(startNode(t, "us", nil))}}})
 	for range 20 {
 		if got, err := send(t, l, "us", "m"); err != nil || got != "eu asks m" {
 			t.Fatalf("%q, %v", got, err)
@@ -56,14 +56,14 @@ func TestVanishingNode(t *testing.T) {
 	asked := make(chan struct{}, 100)
 	var hang atomic.Bool
 	hang.Store(true)
-	first := newRelay(t, node(t, "us", func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
+	first := newRelay(t, startNode(t, "us", func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
 		if hang.Load() {
 			asked <- struct{}{}
 			<-ctx.Done()
 		}
 		return []byte("the first"), ctx.Err()
 	}).Addr().String(), 0, 0)
-	second := newRelay(t, node(t, "us", func(context.Context, string, []byte) ([]byte, error) { return []byte("the second"), nil }).Addr().String(), 0, 0)
+	second := newRelay(t, startNode(t, "us", func(context.Context, string, []byte) ([]byte, error) { return []byte("the second"), nil }).Addr().String(), 0, 0)
 	l := open(t, Config{Region: "eu", Peers: map[string][]string{"us": {urlOf(first), urlOf(second)}}})
 	go func() {
 		<-asked
@@ -91,11 +91,11 @@ func TestVanishingNode(t *testing.T) {
 func TestAskAnother(t *testing.T) {
 	t.Parallel()
 	var first, second atomic.Int64
-	a := node(t, "us", func(context.Context, string, []byte) ([]byte, error) {
+	a := startNode(t, "us", func(context.Context, string, []byte) ([]byte, error) {
 		first.Add(1)
 		return nil, fmt.Errorf("no leader: %w", ErrAskAnother)
 	})
-	b := node(t, "us", func(_ context.Context, _ string, message []byte) ([]byte, error) {
+	b := startNode(t, "us", func(_ context.Context, _ string, message []byte) ([]byte, error) {
 		second.Add(1)
 		if string(message) == "bad" {
 			return nil, errors.New("it is bad")
@@ -124,11 +124,11 @@ func TestAskAnother(t *testing.T) {
 // another node.
 func TestLateNode(t *testing.T) {
 	t.Parallel()
-	hangs := node(t, "us", func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
+	hangs := startNode(t, "us", func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	})
-	l := open(t, Config{Region: "eu", Peers: map[string][]string{"us": {urlOf(hangs), urlOf(node(t, "us", nil))}}})
+	l := open(t, Config{Region: "eu", Peers: map[string][]string{"us": {urlOf(hangs), urlOf(startNode(t, "us", nil))}}})
 	poll.Until(t, "a node has greeted", func() error { return poll.Above(l.Contacts()[0].RoundTrip, 0) }) // otherwise the message may start too late
 	ctx, cancel := context.WithTimeout(t.Context(), 2*slowAfter)
 	defer cancel()
@@ -173,9 +173,9 @@ func TestClose(t *testing.T) {
 // TestLostConnection checks that the link reconnects to a single-address region when its connection closes.
 func TestLostConnection(t *testing.T) {
 	t.Parallel()
-	way := newRelay(t, node(t, "us", nil).Addr().String(), 0, 0)
+	way := newRelay(t, startNode(t, "us", nil).Addr().String(), 0, 0)
 	l := open(t, Config{Region: "eu", Peers: map[string][]string{"us": {urlOf(way)}}})
-	again(t, func() error {
+	retry(t, func() error {
 		began := time.Now()
 		poll.Until(t, "the connection lasts", func() error {
 			return poll.That(l.Contacts()[0].Last.After(began.Add(retryInterval + heartbeatInterval)))
@@ -189,9 +189,9 @@ func TestLostConnection(t *testing.T) {
 // TestLogOfLoss checks that a dead address is logged once, as is its recovery.
 func TestLogOfLoss(t *testing.T) {
 	t.Parallel()
-	way := newRelay(t, node(t, "us", nil).Addr().String(), 0, 0)
+	way := newRelay(t, startNode(t, "us", nil).Addr().String(), 0, 0)
 	way.closed.Store(true)
-	var log lines
+	var log logBuffer
 	l := open(t, Config{Region: "eu", Logger: slog.New(slog.NewTextHandler(&log, nil)), Peers: map[string][]string{"us": {urlOf(way)}}})
 	poll.Until(t, "the address was tried some times", func() error { return poll.Above(way.conns.Load(), 2) })
 	way.closed.Store(false)
@@ -204,28 +204,28 @@ func TestLogOfLoss(t *testing.T) {
 // TestLogOfAnotherReason checks that an address is logged again if it fails for a different reason.
 func TestLogOfAnotherReason(t *testing.T) {
 	t.Parallel()
-	way := newRelay(t, node(t, "ap", nil).Addr().String(), 0, 0)
+	way := newRelay(t, startNode(t, "ap", nil).Addr().String(), 0, 0)
 	way.closed.Store(true)
-	var log lines
+	var log logBuffer
 	open(t, Config{Region: "eu", Logger: slog.New(slog.NewTextHandler(&log, nil)), Peers: map[string][]string{"us": {urlOf(way)}}})
 	poll.Until(t, "the address was tried", func() error { return poll.Above(way.conns.Load(), 1) })
 	way.closed.Store(false)
 	poll.Until(t, "the reason is in the log", func() error { return poll.Contains(log.String(), "correct --link us") })
 }
 
-// lines is a buffer that is safe for concurrent use.
-type lines struct {
+// logBuffer is a buffer that is safe for concurrent use.
+type logBuffer struct {
 	mu sync.Mutex
 	strings.Builder
 }
 
-func (l *lines) Write(b []byte) (int, error) {
+func (l *logBuffer) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.Builder.Write(b)
 }
 
-func (l *lines) String() string {
+func (l *logBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.Builder.String()

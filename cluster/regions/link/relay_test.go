@@ -49,8 +49,8 @@ func newRelay(t *testing.T, to string, delay time.Duration, rate int) *relay {
 			r.mu.Lock()
 			r.open = append(r.open, c, there)
 			r.mu.Unlock()
-			r.wg.Go(func() { r.carry(c, there) })
-			r.wg.Go(func() { r.carry(there, c) })
+			r.wg.Go(func() { r.forward(c, there) })
+			r.wg.Go(func() { r.forward(there, c) })
 		}
 	})
 	t.Cleanup(func() {
@@ -71,8 +71,8 @@ func (r *relay) drop() {
 	r.open = nil
 }
 
-// carry forwards data from one end to the other.
-func (r *relay) carry(from, to net.Conn) {
+// forward forwards data from one end to the other.
+func (r *relay) forward(from, to net.Conn) {
 	type part struct {
 		bytes []byte
 		due   time.Time
