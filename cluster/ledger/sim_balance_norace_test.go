@@ -25,7 +25,7 @@ var balanceMutations = map[string]seededMutation{
 	"an abandoned request keeps its reservation": {0, sourceChange{
 		"applier.go", "if reserve || balance&(1<<i) != 0 {", "if reserve {"}},
 	"a repeated top-up counts again": {0, sourceChange{
-		quotaBalance, "t.ID == one.ID }); i >= 0 {", "t.ID == one.ID }); i >= 0 && a.topUps[i].Amount != amount {"}},
+		quotaBalance, "t.ID == topUp.ID }); i >= 0 {", "t.ID == topUp.ID }); i >= 0 && a.topUps[i].Amount != amount {"}},
 	"a correction takes reserved units": {10, sourceChange{
 		quotaBalance, "uint64(-amount) > a.free():", "uint64(-amount) > a.free()+a.reserved():"}},
 	"a dead node's reservations return to the balance": {0, sourceChange{

@@ -8,7 +8,7 @@ var bucketMutations = map[string]seededMutation{
 	"the log decides while the bucket is leased": {0, sourceChange{
 		quotaBucket, "if len(p.c.window.leases) > 0 {", "if false {"}},
 	"a lost lease leaves the bucket as it was": {0, sourceChange{
-		quotaBucket, "for _, l := range c.window.leases {\n\t\tdebt", "for _, l := range c.window.leases[:0] {\n\t\tdebt"}},
+		quotaBucket, "range c.window.leases {\n\t\texpiry", "range c.window.leases[:0] {\n\t\texpiry"}},
 	"a returned bucket is full": {0, sourceChange{
 		quotaBucket, "c.releaseBucket(s, r.Debt)", "c.releaseBucket(s, 0)"}},
 	"a returned bucket is empty": {0, sourceChange{

@@ -24,7 +24,7 @@ var bulkMutations = map[string]seededMutation{
 	"a lease outlives its calendar window": {0, sourceChange{
 		quotaBulk, " || r.bulk[at].ends != r.ends {", " {"}},
 	"a lost lease costs later calendar windows": {2, sourceChange{
-		quotaBulk, "l.lost, l.spared, l.expires = true,", "l.ends, l.lost, l.spared, l.expires = 0, true,"}},
+		quotaBulk, "l.lost = true", "l.ends, l.lost = 0, true"}},
 	"a lost lease ignores windows that begin after it": {859, sourceChange{
 		quotaBulk, "l.expires + 2*r.limit.recoveryMillis()", "l.expires + r.limit.recoveryMillis()"}},
 	"a lost lease costs a caller twice": {316, sourceChange{
@@ -32,7 +32,7 @@ var bulkMutations = map[string]seededMutation{
 	"lost leases may exceed a hundredth of the limit": {0, sourceChange{
 		quotaBulkSize, "units / quotaParts}", "units / 10}"}},
 	"a lost lease leaves no usage record": {3, sourceChange{
-		quotaBulk, "if r.since == math.MaxInt64 || l.id == 0 {", "if true {"}},
+		quotaBulk, "if !r.isRecorded() || l.id == 0 {", "if true {"}},
 	"a lease that is returned late stays lost in the records": {3, sourceChange{
 		quotaBulk, "if l == nil || l.lost {", "if false {"}},
 	"a late report counts in the next window": {156, sourceChange{
@@ -42,7 +42,7 @@ var bulkMutations = map[string]seededMutation{
 	"an older log gets a correction that names no window": {1242, sourceChange{
 		quotaBulk, "s.version < VersionBudgets && v.Ends == 0", "false && v.Ends == 0"}},
 	"a restore forgets the leases in the backup": {350, sourceChange{
-		"../../store/quota/state.go", "s.restoreBulk(r, &from.terms, own)", "r.bulk = nil"}},
+		"../../store/quota/state.go", "s.restoreBulk(r, &from.terms, sameCluster)", "r.bulk = nil"}},
 	"a replaced limit takes no late corrections": {12996, sourceChange{
 		"../../store/quota/usage.go", "s.beginGracePeriod(r)", ""}},
 	"a node keeps a late lease on a replaced limit": {40086, sourceChange{
@@ -50,7 +50,7 @@ var bulkMutations = map[string]seededMutation{
 	"a node ignores a recall": {0, sourceChange{
 		quotaBulk, " && w.bulkRecalled == 0 && w.rejectedCost", " && w.rejectedCost"}},
 	"a node ignores a rejection": {555, sourceChange{
-		quotaBulk, " && w.rejectedCost == 0 && ", " && "}},
+		quotaBulk, " && w.rejectedCost == 0", ""}},
 	"a node ignores the size of the pool": {269, sourceChange{
 		quotaBulk, "aside > 0 && w.pool() >= aside", "aside > 0"}},
 	"a share is free once its report is sent": {0, sourceChange{

@@ -10,7 +10,7 @@ const (
 // mixedMutations remove the safeguards of guarantees 6 and 7, and others that only mixed plans need.
 var mixedMutations = map[string]seededMutation{
 	"a silent node never counts as gone": {213, sourceChange{
-		quotaLost, " || s.version >= VersionBudgets && s.sessions[h.node].isSilent(now)", ""}},
+		quotaLost, " || (s.version >= VersionBudgets && s.sessions[h.node].isSilent(now))", ""}},
 	"a node with long requests sends no heartbeat": {33, sourceChange{
 		"balance.go", "c.unsettled.Load() > 0", "false"}},
 	"an allowance waits for a node that is gone": {404, sourceChange{
@@ -40,9 +40,9 @@ var mixedMutations = map[string]seededMutation{
 	"a reversed payment is missing from the allowance's record": {10, sourceChange{
 		quotaBooks, "served: int64(replaced)", "served: 0 * int64(replaced)"}},
 	"a refund leaves the allowance's units listed": {22, sourceChange{
-		quotaLost, "s.forgetLosses(b)\n\t}\n\ta :=", "_ = b\n\t}\n\ta :="}},
+		quotaLost, "s.forgetLosses(b)\n\t}\n\n\ta :=", "_ = b\n\t}\n\n\ta :="}},
 	"a refund leaves the reservations listed": {332, sourceChange{
-		quotaLost, "h.units, h.refunded = 0, h.refunded+h.units", ""}},
+		quotaLost, "h.refunded += h.units\n\t\t\th.units = 0", ""}},
 	"an unserved request uses up the allowance": {35, sourceChange{
 		"../../store/quota/batch.go", "r.Served < 0 && r.Waits == 0", "false"}},
 	"a queued request stays in the record": {249, sourceChange{

@@ -26,11 +26,11 @@ var offerMutations = map[string]seededMutation{
 	"an unserved request pays from its budget": {33, sourceChange{
 		ledgerOutcome, "return r.traits.Money", "return r.ThenPrepaid"}},
 	"a budget waits for a node that is silent": {2100, sourceChange{
-		"../../store/quota/budget.go", "bit(!s.isGone(l.holder, s.now))", "bit(s.isLatest(l.holder))"}},
+		"../../store/quota/budget.go", "!s.isGone(l.holder, s.now)", "s.isLatest(l.holder)"}},
 	"a budget is blamed for a balance's rejection": {44286, sourceChange{
 		"applier.go", "rule.IsBudget() && d.Insufficient", "false"}},
 	"the log charges other limits for a request that may wait": {159, sourceChange{
-		"../../store/quota/decide.go", "case by.c.rule.limit.Wait > 0:", "case false:"}},
+		"../../store/quota/decide.go", "case rejectedBy.c.rule.limit.Wait > 0:", "case false:"}},
 	"a node charges other limits for a request that may wait": {159, sourceChange{
 		"retry.go", " || r.Wait > 0", ""}},
 	"an override waits for the next request": {9, sourceChange{

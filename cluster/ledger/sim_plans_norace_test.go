@@ -7,7 +7,7 @@ const quotaRevision = "../../store/quota/revision.go"
 // planMutations start at planSeeds.
 var planMutations = map[string]seededMutation{
 	"a deploy doesn't lower a window with plans": {0, sourceChange{
-		quotaRevision, "return min(value, least)", "return max(value, least)"}},
+		quotaRevision, "return min(value, lowest)", "return max(value, lowest)"}},
 	"a smaller plan applies at once": {0, sourceChange{
 		quotaRevision, "next := max(c.rule.keptLimit(w.limitValue, w.revision), limitValue)\n\tif next != w", "next := limitValue\n\tif next != w"}},
 	"a lowered window loses its adjustment": {0, sourceChange{
@@ -17,7 +17,7 @@ var planMutations = map[string]seededMutation{
 	"a request from before the deploy raises the window again": {0, sourceChange{
 		"../../store/quota/decide.go", "limitValue, _ = c.rule.current(shown)", "limitValue = Item{LimitValue: shown}.Value()"}},
 	"the log guesses the plan of a request from before the deploy": {0, sourceChange{
-		quotaRevision, "return least, least == most", "return max(least, most), true"}},
+		quotaRevision, "return lowest, lowest == highest", "return max(lowest, highest), true"}},
 	"an outdated window grants leases": {0, sourceChange{
 		"../../store/quota/lease.go", " || c.isOutdated() {", " {"}},
 	"a node keeps its leases on a lowered limit": {0, sourceChange{
@@ -33,7 +33,7 @@ var planMutations = map[string]seededMutation{
 // retryMutations start at retrySeeds.
 var retryMutations = map[string]seededMutation{
 	"the log ignores the limits that don't reject": {0, sourceChange{
-		"../../store/quota/decide.go", "by != nil && s.version >= VersionBudgets", "false"}},
+		"../../store/quota/decide.go", "rejectedBy != nil && s.version >= VersionBudgets", "false"}},
 	"the replica's rejection ignores the other limits": {0, sourceChange{
 		"fastpath.go", "l.extendRetry(&v, cl, targets, price)\n\t\treturn v, nil\n\t}\n\tif cl.b", "return v, nil\n\t}\n\tif cl.b"}},
 	"a repeated rejection ignores the other limits": {0, sourceChange{
@@ -43,7 +43,7 @@ var retryMutations = map[string]seededMutation{
 	"a lagging replica overrides the log's decision": {0, sourceChange{
 		"retry.go", "until = max(until, s.until)", ""}},
 	"a limit counts only once it has rejected a request": {0, sourceChange{
-		"../../store/quota/retry.go", "uint64(units) > w.max()-min(w.used, w.max())+c.mayReturn(s) &&", "false &&"}},
+		"../../store/quota/retry.go", "uint64(units) > w.free()+c.mayReturn(s) &&", "false &&"}},
 	"a limit with one unit left counts as used up": {0, sourceChange{
-		"../../store/quota/retry.go", "uint64(units) > w.max()", "uint64(units) >= w.max()"}},
+		"../../store/quota/retry.go", "uint64(units) > w.free()", "uint64(units) >= w.free()"}},
 }

@@ -34,7 +34,7 @@ var bulkBucketMutations = map[string]seededMutation{
 	"a recall needs no confirmation": {2, sourceChange{
 		quotaBulkBucket, "c.window.bulkRecalled = s.entries", "c.window.bulkRecalled = 1"}},
 	"the leader leases what is set aside": {4, sourceChange{
-		quotaBucket, "asks && c.recallBucket(s)", "asks"}},
+		quotaBucket, "mayGrant = c.recallBucket(s)", ""}},
 	"the leader leases what a lost lease may have taken": {196, sourceChange{
 		quotaBucket, "\t\tc.takeFromBucket(s, 0)\n", ""}},
 	"a node ignores a recall": {2, sourceChange{

@@ -23,7 +23,7 @@ func TestRegionsCanFail(t *testing.T) {
 		search            mutate.Search
 	}{
 		"an answer is taken in twice": {
-			"region_transfer.go", "if a.Epoch != g.epoch || a.Number != p.accepted+1 {", "if a.Epoch != g.epoch {", many,
+			"region_transfer.go", " || resp.Number != p.accepted+1 {", " {", many,
 		},
 		"a region gives units that its nodes hold": {
 			"region_transfer.go", "	pool := w.pool()\n", "	pool := w.free()\n", many,
@@ -35,7 +35,7 @@ func TestRegionsCanFail(t *testing.T) {
 			"region_transfer.go", "		if s.mayAsk(c) {\n", "		if false {\n", few,
 		},
 		"a region asks once, although it has got units": {
-			"region_transfer.go", ", c.window.last = max(c.window.free(), 1), false", " = max(c.window.free(), 1)", few,
+			"region_transfer.go", "c.window.last = false", "", few,
 		},
 		"regions give each other all they have": {
 			"region_transfer.go", "return max(part, pool-pool/2)", "return pool", few,
@@ -53,7 +53,7 @@ func TestRegionsCanFail(t *testing.T) {
 			"state.go", "	s.LoseUnits(s.now)\n", "", many,
 		},
 		"new terms hold before the others keep within them": {
-			"region_agreement.go", "	if !all || r.sharing.until", "	if r.sharing.until", many,
+			"region_agreement.go", "	if !allComply || otherEndsLater", "	if otherEndsLater", many,
 		},
 		"new terms hold in the running window": {
 			"region_agreement.go", "	if sh.until < end {\n", "	if false {\n", many,
@@ -98,7 +98,7 @@ func TestRegionOutagesCanFail(t *testing.T) {
 func TestRegionMixesCanFail(t *testing.T) {
 	var mutants []mutate.Mutant
 	for name, change := range map[string]mutate.Change{
-		"a shadow limit reports before it has asked": {File: "decide.go", Is: "s.requestUnits(c) == rejectShort) {", Becomes: "true) {"},
+		"a shadow limit reports before it has asked": {File: "decide.go", Is: "outcome = s.requestUnits(c)", Becomes: ""},
 	} {
 		mutants = append(mutants, regionMutant(name, change, regionSearch("TestRegionMixes", 100)))
 	}

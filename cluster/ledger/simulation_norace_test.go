@@ -120,7 +120,7 @@ func simMutant(name string, with mutation, from uint64, changes ...sourceChange)
 // admittedOnlyChanges remove the safeguards that matter only in the schedules of setUpAdmittedOnly.
 var admittedOnlyChanges = map[string]sourceChange{
 	"admitted only: the log charges rejected requests": {
-		"../../store/quota/decide.go", "case !callers && !p.c.rule.limit.AdmittedOnly:", "case !callers:"},
+		"../../store/quota/decide.go", "case !byCaller && !p.c.rule.limit.AdmittedOnly:", "case !byCaller:"},
 	"admitted only: a node charges rejected requests": {
 		"class.go", "r.total != nil && !r.AdmittedOnly", "r.total != nil"},
 	"admitted only: a rejection ignores the reservations of its own batch": {
@@ -264,8 +264,8 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"a raised window forgets what was used": {{
 		file:    "../../store/quota/counter.go",
-		is:      "\tw.rejectedCost, w.phase, w.drained = 0, Leasing, 0\n",
-		becomes: "\tw.rejectedCost, w.phase, w.drained, w.used = 0, Leasing, 0, 0\n",
+		is:      "\tw.rejectedCost = 0\n",
+		becomes: "\tw.rejectedCost, w.used = 0, 0\n",
 	}},
 	"a refused call counts as served": {{
 		file:    "corrections.go",
@@ -334,7 +334,7 @@ var sourceChanges = map[string][]sourceChange{
 	}},
 	"a caller's window is not recorded": {{
 		file:    "../../store/quota/callers.go",
-		is:      "if r.records(math.MaxInt64) {",
+		is:      "if r.isRecorded() {",
 		becomes: "if false {",
 	}},
 	"a window is recorded twice": {{

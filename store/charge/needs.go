@@ -62,7 +62,7 @@ const (
 
 // Needs is what a route's requests need at one stage. It is computed at deploy, and is read-only.
 type Needs struct {
-	// Request lacks only what depends on the caller. Its Domain is empty if none of the API's limits apply.
+	// Request lacks only what depends on the caller. Its Owner is empty if none of the API's limits apply.
 	Request quota.Request
 	// Limits lists the API's and the route's limits at this stage.
 	Limits []quota.Limit
@@ -92,7 +92,12 @@ const (
 // Needs returns the route's needs before or after authentication.
 func (r *Route) Needs(stage quota.Stage) *Needs {
 	n := &Needs{Request: quota.Request{
-		API: r.API, Endpoint: r.Endpoint, Stage: stage, Units: r.Units, Statuses: r.Statuses, Dollars: r.Dollars,
+		API:      r.API,
+		Endpoint: r.Endpoint,
+		Stage:    stage,
+		Units:    r.Units,
+		Statuses: r.Statuses,
+		Dollars:  r.Dollars,
 	}}
 
 	var otherStage []quota.Limit
@@ -145,8 +150,12 @@ func countsEachAttempt(limits []quota.Limit) bool {
 // TargetNeeds returns the route's needs for a target's spending caps.
 func (r *Route) TargetNeeds(target string) *Needs {
 	request := quota.Request{
-		API: r.API, Owner: r.API, Endpoint: quota.TargetEndpoint(target), Stage: quota.AtTarget,
-		Units: r.Units, Dollars: r.Dollars,
+		API:      r.API,
+		Owner:    r.API,
+		Endpoint: quota.TargetEndpoint(target),
+		Stage:    quota.AtTarget,
+		Units:    r.Units,
+		Dollars:  r.Dollars,
 	}
 	return Needs{Request: request, position: atTarget}.WithPricing(Variable)
 }

@@ -29,43 +29,60 @@ type Target struct {
 	Window int64
 }
 
+// Flags in the encoding of a Target.
+const (
+	targetShadow = 1 << iota
+	targetBucket
+)
+
 // Append appends the target's encoding, which is documented at store.Command.
 func (t Target) Append(b []byte) []byte {
 	b = wire.AppendString(wire.AppendString(b, t.Owner), t.Name.Endpoint)
 	b = wire.AppendUints(b, uint64(t.Name.ResetSeconds), uint64(t.Name.Period.Unit))
 	b = wire.AppendString(wire.AppendString(b, t.Name.Period.Zone), string(t.Name.By))
-	b = append(wire.AppendUints(b, bit(t.Name.Shadow)|bit(t.Name.Bucket)<<1), t.Caller[:]...)
+	b = wire.AppendUints(b, flagIf(t.Name.Shadow, targetShadow)|flagIf(t.Name.Bucket, targetBucket))
+	b = append(b, t.Caller[:]...)
 	return wire.AppendUints(b, uint64(t.Window))
 }
 
 // ReadTarget decodes the output of Target.Append.
-func ReadTarget(of *wire.Reader) Target {
-	r := reader{of}
+func ReadTarget(src *wire.Reader) Target {
+	r := reader{src}
 	t := Target{
 		Owner: r.String("domain", 1, maxOwnerBytes),
 		Name: LimitName{
-			Endpoint: r.String("endpoint", 0, maxEndpointBytes), ResetSeconds: uint32(r.Uint("reset", 0, math.MaxUint32)),
-			Period: Period{Unit(r.Uint("unit", 0, uint64(Month))), r.String("zone", 0, maxNameBytes)},
-			By:     By(r.String("by", 0, maxByBytes)),
+			Endpoint:     r.String("endpoint", 0, maxEndpointBytes),
+			ResetSeconds: uint32(r.Uint("reset", 0, math.MaxUint32)),
+			Period:       Period{Unit(r.Uint("unit", 0, uint64(Month))), r.String("zone", 0, maxNameBytes)},
+			By:           By(r.String("by", 0, maxByBytes)),
 		},
 	}
-	flags := r.Uint("shadow and bucket", 0, 3)
-	t.Name.Shadow, t.Name.Bucket, t.Caller, t.Window = flags&1 != 0, flags&2 != 0, r.digest(), r.time("window")
+
+	flags := r.Uint("shadow and bucket", 0, targetShadow|targetBucket)
+	t.Name.Shadow = flags&targetShadow != 0
+	t.Name.Bucket = flags&targetBucket != 0
+	t.Caller = r.digest()
+	t.Window = r.time("window")
 	return t
 }
 
 // target returns a mutable counter for t.
 func (s *State) target(t Target) (*counter, error) {
 	r := s.find(t.Owner, t.Name)
-	if r == nil || (r.total == nil) == (t.Caller == Digest{}) {
+	if r == nil || !r.hasCounterFor(t.Caller) {
 		return nil, ErrNoLimit
 	}
+
 	c := r.total
 	if c == nil {
 		s.spares.free()
 		c = s.get(r, t.Caller)
 	}
-	if c == nil || !c.running(s.now) || t.Window != 0 && t.Window != c.window.windowID {
+
+	if c == nil || !c.running(s.now) {
+		return nil, ErrWindow
+	}
+	if t.Window != 0 && t.Window != c.window.windowID {
 		return nil, ErrWindow
 	}
 	return c, nil
@@ -86,17 +103,27 @@ func (s *State) Reset(t Target) error {
 	if c.rule.sharing != nil {
 		return ErrShared
 	}
-	info := c.info()
-	info.Phase, info.Window, info.Ends = Leasing, s.nextWindowID(), s.now // a new ID makes nodes forget the old window
-	s.changed = append(s.changed, info)
+
+	s.announceReset(c)
+
 	if c.rule.total != nil {
 		s.close(c.rule, c, &c.window)
-		c.window, c.next = window{}, nil
+		c.window = window{}
+		c.next = nil
 	} else {
 		s.remove(c.rule, callerEnd{c.indexed, c.caller})
 		s.reopenAfterReset(c.rule, c.caller)
 	}
 	return nil
+}
+
+// announceReset tells the ledgers that the counter's window has ended early.
+func (s *State) announceReset(c *counter) {
+	info := c.info()
+	info.Phase = Leasing
+	info.Window = s.nextWindowID() // a new ID makes nodes forget the old window
+	info.Ends = s.now
+	s.changed = append(s.changed, info)
 }
 
 // Adjust raises the current window's limit by the given number of units, even if the window is exhausted. The
@@ -113,9 +140,12 @@ func (s *State) Adjust(t Target, add int64) error {
 	if c.isBucket() {
 		return ErrNoLimit
 	}
-	const most = 1 << 50 // keeps every sum far from overflow
-	adjust := max(min(c.window.adjust+max(min(add, most), -most), most), -most)
+
+	const maxAdjust = 1 << 50 // keeps every sum far from overflow
+	clamp := func(n int64) int64 { return max(min(n, maxAdjust), -maxAdjust) }
+	adjust := clamp(c.window.adjust + clamp(add))
 	c.raise(s, c.window.limitValue, adjust)
+
 	s.alert(c)
 	if c.rule.callers != nil {
 		s.keep(c)
@@ -125,21 +155,22 @@ func (s *State) Adjust(t Target, add int64) error {
 
 // Lookup finds a limit by name. The name's Period may omit the time zone if only one limit matches. A name
 // that matches no window selects the bucket that is otherwise the same.
-func (s *State) Lookup(key string, name LimitName) (rule Rule, ok bool) {
+func (s *State) Lookup(owner string, name LimitName) (rule Rule, ok bool) {
 	found := 0
-	for _, r := range s.Rules(key) {
-		like := r.Limit.Name()
+	for _, r := range s.Rules(owner) {
+		candidate := r.Limit.Name()
 		if name.Period.Zone == "" {
-			like.Period.Zone = ""
+			candidate.Period.Zone = ""
 		}
-		if like == name {
+		if candidate == name {
 			rule = r
 			found++
 		}
 	}
+
 	if found == 0 && !name.Bucket {
 		name.Bucket = true
-		return s.Lookup(key, name)
+		return s.Lookup(owner, name)
 	}
 	return rule, found == 1
 }
@@ -156,51 +187,70 @@ type Carried struct {
 //
 // Leased units count as used, because the log cannot know whether they were spent. The new limit is therefore
 // never exceeded, as long as no request is decided against the old limit alone after the carry.
-func (s *State) Carry(domain string, name LimitName, other string, otherName LimitName, list []Carried) {
-	from, to := s.find(domain, name), s.find(other, otherName)
-	if from == nil || to == nil || from.callers == nil || to.callers == nil || name.Bucket || to.limit.Excepts(domain) {
+func (s *State) Carry(fromOwner string, fromName LimitName, toOwner string, toName LimitName, list []Carried) {
+	from := s.find(fromOwner, fromName)
+	to := s.find(toOwner, toName)
+	bothPerCaller := from != nil && to != nil && from.callers != nil && to.callers != nil
+	if !bothPerCaller || fromName.Bucket || to.limit.Excepts(fromOwner) {
 		return
 	}
-	for _, one := range list {
-		source := DigestOf(from.seed, []byte(one.From))
-		c := from.peek(source)
-		if c == nil || !c.running(s.now) {
-			c = from.unopened(source, s.now)
-			if c.mayHaveUsed() == 0 {
-				continue
-			}
-		}
-		s.spares.free()
-		caller := DigestOf(to.seed, []byte(one.To))
-		w := window{start: c.window.start, ends: c.window.ends, limitValue: to.limit.PlanLimit(one.Plan), revision: to.revision, used: c.mayHaveUsed(), moves: c.window.moves}
-		w.inherited = c.window.inherited
-		if before := s.get(to, caller); before != nil {
-			// As with Reset, nodes may still spend their leases on the replaced window.
-			if before.running(s.now) {
-				w.used += before.mayHaveUsed()
-				w.inherited += before.window.inherited
-				for _, m := range before.window.moves {
-					w.addMove(m.region, m.units)
-				}
-			}
-			s.remove(to, callerEnd{before.indexed, caller})
-		} else if s.isFull(to) {
-			continue // the caller uses the overflow counter
-		}
-		if own := to.overrides.find(caller); own != nil {
-			w.limitValue = own.max
-		}
-		w.elsewhere = to.elsewhere(w.limitValue, w.ends)
-		w.windowID = s.nextWindowID()
-		made := s.spares.next()
-		*made = counter{epoch: to.epoch, rule: to, caller: caller, window: w}
-		if made.startsStrict(s) {
-			made.window.phase = Strict
-		}
-		s.openTally(made) // earlier usage is billed under the old limit
-		s.announce(made)
-		s.keep(made)
+
+	for _, item := range list {
+		s.carryCaller(from, to, item)
 	}
+}
+
+// carryCaller implements Carry for one caller.
+func (s *State) carryCaller(from, to *rule, item Carried) {
+	source := DigestOf(from.seed, []byte(item.From))
+	c := from.peek(source)
+	if c == nil || !c.running(s.now) {
+		c = from.unopened(source, s.now)
+		if c.mayHaveUsed() == 0 {
+			return
+		}
+	}
+
+	s.spares.free()
+	caller := DigestOf(to.seed, []byte(item.To))
+	w := window{
+		start:      c.window.start,
+		ends:       c.window.ends,
+		limitValue: to.limit.PlanLimit(item.Plan),
+		revision:   to.revision,
+		used:       c.mayHaveUsed(),
+		moves:      c.window.moves,
+		inherited:  c.window.inherited,
+	}
+
+	if existing := s.get(to, caller); existing != nil {
+		// As with Reset, nodes may still spend their leases on the replaced window.
+		if existing.running(s.now) {
+			w.used += existing.mayHaveUsed()
+			w.inherited += existing.window.inherited
+			for _, m := range existing.window.moves {
+				w.addMove(m.region, m.units)
+			}
+		}
+		s.remove(to, callerEnd{existing.indexed, caller})
+	} else if s.isFull(to) {
+		return // the caller uses the overflow counter
+	}
+
+	if custom := to.overrides.find(caller); custom != nil {
+		w.limitValue = custom.max
+	}
+	w.elsewhere = to.elsewhere(w.limitValue, w.ends)
+	w.windowID = s.nextWindowID()
+
+	carried := s.spares.next()
+	*carried = counter{epoch: to.epoch, rule: to, caller: caller, window: w}
+	if carried.startsStrict(s) {
+		carried.window.phase = Strict
+	}
+	s.openTally(carried) // earlier usage is billed under the old limit
+	s.announce(carried)
+	s.keep(carried)
 }
 
 // mayHaveUsed returns the window's usage if all leased units were spent.
@@ -231,20 +281,21 @@ type CallerReading struct {
 
 // Callers returns one caller's state under each of an API's per-caller limits. It calls the value function to
 // get the caller's identifying value for each By; that function may return nothing.
-func (s *State) Callers(key string, now int64, value func(By) []byte) []Reading {
-	return s.readCallers(key, now, value, s.readOwn)
+func (s *State) Callers(owner string, now int64, value func(By) []byte) []Reading {
+	return s.readCallers(owner, now, value, s.readOwn)
 }
 
 // callerReader reads one caller's state under a rule, at a cluster time.
 type callerReader func(r *rule, caller Digest, now int64) Reading
 
-func (s *State) readCallers(key string, now int64, value func(By) []byte, read callerReader) (list []Reading) {
-	d, _ := s.owners.Get(key)
-	if d == nil {
+func (s *State) readCallers(owner string, now int64, value func(By) []byte, read callerReader) (list []Reading) {
+	deployed, _ := s.owners.Get(owner)
+	if deployed == nil {
 		return nil
 	}
+
 	now = max(now, s.now)
-	for _, r := range d.rules {
+	for _, r := range deployed.rules {
 		if r.callers == nil || r.isGone() {
 			continue
 		}
@@ -255,15 +306,15 @@ func (s *State) readCallers(key string, now int64, value func(By) []byte, read c
 
 // readOwn reads a caller's own counter, which is unused if the caller has none.
 func (s *State) readOwn(r *rule, caller Digest, now int64) Reading {
-	one := r.unopened(caller, now).unused()
+	reading := r.unopened(caller, now).unused()
 	if c := r.peek(caller); c != nil {
 		c.preview(0)
-		one = c.read(s, now)
+		reading = c.read(s, now)
 	}
-	if one.Window == 0 {
-		one.addLostBulk(r.unopened(caller, now))
+	if reading.Window == 0 {
+		reading.addLostBulk(r.unopened(caller, now))
 	}
-	return one
+	return reading
 }
 
 // MostUsed and Nearest are sort keys for Top. MostUsed ranks callers by the units they have used, and Nearest
@@ -273,36 +324,30 @@ func Nearest(r *Reading) float64  { return float64(r.Used) / float64(max(r.Windo
 
 // Top returns the n highest-ranking callers under each of an API's per-caller limits, in descending order. It
 // scans every caller, but ranks only those with an open window.
-func (s *Snapshot) Top(key string, now int64, n int, order func(*Reading) float64) (list []CallerReading) {
-	d, _ := s.owners.Get(key)
-	if d == nil {
+func (s *Snapshot) Top(owner string, now int64, n int, order func(*Reading) float64) (list []CallerReading) {
+	deployed, _ := s.owners.Get(owner)
+	if deployed == nil {
 		return nil
 	}
-	for _, r := range d.rules {
+
+	for _, r := range deployed.rules {
 		if r.callers == nil || r.isGone() {
 			continue
 		}
+
 		var top []CallerReading
 		r.callers.each(func(rec record, busy *counter) bool {
-			c := CallerReading{Digest: rec.caller, Reading: Reading{Limit: r.limit, Used: rec.used, WindowMax: r.keptLimit(rec.limitValue, rec.revision), Window: rec.windowID, WindowEnds: rec.ends, Phase: rec.phase}}
-			if r.overrides.Has(rec.caller) {
-				c.WindowMax = rec.limitValue
-			}
-			if busy != nil {
-				own := *busy
-				own.rule = r
-				own.preview(0)
-				w := &own.window
-				c = CallerReading{Digest: busy.caller, Reading: Reading{Limit: r.limit, Used: w.used, Leased: w.leased(), WindowMax: w.whole(), Window: w.windowID, WindowEnds: w.ends, Phase: w.phase}}
-			}
-			if r.limit.IsBucket() {
-				own := rec.counter(r)
-				c.Reading = cmp.Or(busy, &own).readBucket(now)
-			}
-			if c.WindowEnds <= now || len(top) == n && order(&c.Reading) <= order(&top[n-1].Reading) {
+			c := r.readForRanking(rec, busy, now)
+			if c.WindowEnds <= now {
 				return true
 			}
-			i, _ := slices.BinarySearchFunc(top, c, func(a, b CallerReading) int { return cmp.Compare(order(&b.Reading), order(&a.Reading)) })
+			if len(top) == n && order(&c.Reading) <= order(&top[n-1].Reading) {
+				return true
+			}
+
+			i, _ := slices.BinarySearchFunc(top, c, func(a, b CallerReading) int {
+				return cmp.Compare(order(&b.Reading), order(&a.Reading))
+			})
 			top = slices.Insert(top, i, c)
 			top = top[:min(len(top), n)]
 			return true
@@ -310,4 +355,41 @@ func (s *Snapshot) Top(key string, now int64, n int, order func(*Reading) float6
 		list = append(list, top...)
 	}
 	return list
+}
+
+// readForRanking returns the fields that Top needs, for a caller from callers.each.
+func (r *rule) readForRanking(rec record, busy *counter, now int64) CallerReading {
+	c := CallerReading{Digest: rec.caller, Reading: Reading{
+		Limit:      r.limit,
+		Used:       rec.used,
+		WindowMax:  r.keptLimit(rec.limitValue, rec.revision),
+		Window:     rec.windowID,
+		WindowEnds: rec.ends,
+		Phase:      rec.phase,
+	}}
+	if r.overrides.Has(rec.caller) {
+		c.WindowMax = rec.limitValue
+	}
+
+	if busy != nil {
+		view := *busy
+		view.rule = r
+		view.preview(0)
+		w := &view.window
+		c = CallerReading{Digest: busy.caller, Reading: Reading{
+			Limit:      r.limit,
+			Used:       w.used,
+			Leased:     w.leased(),
+			WindowMax:  w.whole(),
+			Window:     w.windowID,
+			WindowEnds: w.ends,
+			Phase:      w.phase,
+		}}
+	}
+
+	if r.limit.IsBucket() {
+		resting := rec.counter(r)
+		c.Reading = cmp.Or(busy, &resting).readBucket(now)
+	}
+	return c
 }

@@ -102,14 +102,21 @@ func (s *State) alertOnce(c *counter, i int, used uint64) {
 func (s *State) addEvent(c *counter, percent uint8, used uint64) {
 	w := &c.window
 	s.events = append(s.events, Event{
-		Owner: c.rule.owner, Name: c.rule.limit.Name(), Caller: c.caller, Shared: c.shared,
-		Percent: percent, Used: used, Max: w.max(), Window: w.windowID, Ends: w.ends,
+		Owner:   c.rule.owner,
+		Name:    c.rule.limit.Name(),
+		Caller:  c.caller,
+		Shared:  c.shared,
+		Percent: percent,
+		Used:    used,
+		Max:     w.max(),
+		Window:  w.windowID,
+		Ends:    w.ends,
 	})
 }
 
-// reached reports whether usage has reached the given percentage of the limit, most.
-func reached(used, most uint64, percent uint8) bool {
-	return used/100 >= most || used*100 >= most*uint64(percent) // the first test guards against overflow
+// reached reports whether usage has reached the given percentage of the limit.
+func reached(used, limit uint64, percent uint8) bool {
+	return used/100 >= limit || used*100 >= limit*uint64(percent) // the first test guards against overflow
 }
 
 // TakeEvents returns and clears the pending events.

@@ -68,7 +68,8 @@ func (s *State) keepsBook(c *counter) bool {
 
 // bookOf returns a copy of the book of a counter's window, which is empty if there is none yet.
 func (s *State) bookOf(c *counter) book {
-	w, r := &c.window, c.rule
+	w := &c.window
+	r := c.rule
 	key := bookKey{c.id(), cmp.Or(w.formerWindowID, w.windowID)}
 	b, ok := s.balances.books.Get(book{bookKey: key})
 	if !ok {
@@ -83,6 +84,7 @@ func (s *State) findBook(id ID, window int64) (found book, ok bool) {
 	if s.balances.books.Len() == 0 {
 		return found, false
 	}
+
 	s.balances.books.Descend(book{bookKey: bookKey{id, window}}, func(b book) bool {
 		ok = b.ID == id && window <= b.last
 		if ok {
@@ -95,7 +97,8 @@ func (s *State) findBook(id ID, window int64) (found book, ok bool) {
 
 // keepBook stores a book, or deletes it if nothing more can be entered in it.
 func (s *State) keepBook(b book) {
-	if len(b.losses) == 0 && (b.payer == Digest{} || s.now >= b.ends && !s.pays(b.payer, b.bookKey)) {
+	paymentsOver := func() bool { return s.now >= b.ends && !s.pays(b.payer, b.bookKey) }
+	if len(b.losses) == 0 && (b.payer == Digest{} || paymentsOver()) {
 		s.balances.books.Delete(b)
 		return
 	}
@@ -113,8 +116,11 @@ func (b *book) addLoss(l loss) {
 	if l.units+l.reserved == 0 {
 		return
 	}
+
 	b.losses = slices.Clone(b.losses)
-	i := slices.IndexFunc(b.losses, func(o loss) bool { return o.holder == l.holder && o.window == l.window && o.expected == l.expected })
+	i := slices.IndexFunc(b.losses, func(o loss) bool {
+		return o.holder == l.holder && o.window == l.window && o.expected == l.expected
+	})
 	if i < 0 {
 		b.losses = append(b.losses, l)
 		return
@@ -128,6 +134,7 @@ func (s *State) noteLoss(c *counter, l loss) {
 	if !s.keepsBook(c) || l.units+l.reserved == 0 {
 		return
 	}
+
 	b := s.bookOf(c)
 	l.window = c.window.windowID
 	b.addLoss(l)
@@ -151,6 +158,7 @@ func (s *State) bookEnded(id ID) {
 	if c := r.peek(id.Caller); c == nil || !s.keepsBook(c) || c.running(s.now) || len(c.window.leases) == 0 {
 		return
 	}
+
 	s.spares.free()
 	c := s.get(s.rule(id.Rule), id.Caller)
 	s.noteUnaccounted(c)
@@ -165,6 +173,7 @@ func (c *counter) writeOffGone(s *State) {
 	if s.version < VersionBudgets {
 		return
 	}
+
 	for _, l := range slices.Clone(w.leases) {
 		if !s.isGone(l.holder, s.now) {
 			continue
@@ -172,13 +181,17 @@ func (c *counter) writeOffGone(s *State) {
 		if l.waitedUntil(&s.terms) > s.now { // a process that has been replaced may still be spending them
 			l.units = 0
 		}
+
 		s.noteLoss(c, loss{holder: l.holder, units: l.units, reserved: l.reserved})
 		w.used += l.units
 		w.lost += l.units + l.reserved
-		own := w.leaseOf(l.holder)
-		own.units, own.reserved = own.units-l.units, 0
+
+		stored := w.leaseOf(l.holder)
+		stored.units = stored.units - l.units
+		stored.reserved = 0
 		w.prune(l.holder)
 	}
+
 	if w.leased() == 0 { // other leases are left to the next request, so that a refund covers only what was listed
 		c.endDraining(s)
 	}
@@ -203,17 +216,21 @@ func (s *State) cover(c *counter, payer Digest) {
 	if !ok || !s.keepsBook(c) {
 		return
 	}
-	b, before := s.bookOf(c), a.covers
-	b.payer, a.covers = payer, b.bookKey
+
+	b := s.bookOf(c)
+	formerKey := a.covers
+	b.payer = payer
+	a.covers = b.bookKey
 	s.balances.books.Set(b)
-	if before == b.bookKey {
+	if formerKey == b.bookKey {
 		return
 	}
+
 	s.balances.accounts.Set(a)
 	for _, other := range s.booksOf(b.ID) {
 		s.keepBook(other) // which deletes the finished ones
 	}
-	if former, ok := s.balances.books.Get(book{bookKey: before}); ok {
+	if former, ok := s.balances.books.Get(book{bookKey: formerKey}); ok {
 		s.regained(former, 0, 0) // which releases its credit
 	}
 }
@@ -245,11 +262,14 @@ func (s *State) notePayment(a *account, r Settle, units uint64) {
 	if !ok || units == 0 {
 		return
 	}
+
 	b.payments = slices.Clone(b.payments)
 	i := slices.IndexFunc(b.payments, func(p payment) bool { return p.rule == r.Counter.Rule && p.window == r.Window })
 	if i < 0 {
-		i, b.payments = len(b.payments), append(b.payments, payment{rule: r.Counter.Rule, window: r.Window})
+		i = len(b.payments)
+		b.payments = append(b.payments, payment{rule: r.Counter.Rule, window: r.Window})
 	}
+
 	b.payments[i].requests++
 	b.payments[i].units += units
 	s.balances.books.Set(b)
@@ -274,41 +294,54 @@ func (s *State) regainLease(h holder, r *Report) {
 	if !ok {
 		return
 	}
+
 	b.losses = slices.Clone(b.losses)
-	var found, back uint64
+	var accounted, back uint64
 	for i := range b.losses {
 		l := &b.losses[i]
 		if l.holder != h || l.window != r.Window {
 			continue
 		}
+
 		spent := min(r.Spent, l.units)
-		unspent, reserved := min(r.Back, l.units-spent), min(r.Reserved, spent)
-		r.Spent, r.Back, r.Reserved = r.Spent-spent, r.Back-unspent, r.Reserved-reserved
-		l.units, l.reserved = l.units-spent-unspent, l.reserved+reserved
-		found, back = found+spent-reserved+unspent, back+unspent
+		unspent := min(r.Back, l.units-spent)
+		reserved := min(r.Reserved, spent)
+		r.Spent -= spent
+		r.Back -= unspent
+		r.Reserved -= reserved
+
+		l.units -= spent + unspent
+		l.reserved += reserved
+		accounted += spent - reserved + unspent
+		back += unspent
 	}
-	s.regained(b, found, back)
+
+	s.regained(b, accounted, back)
 }
 
 // settleAllowance applies a settlement to the reservations that a book lists as lost, and then to the open ones.
 func (s *State) settleAllowance(h holder, r Settle) {
 	rest := r
 	rest.Back = 0
+
 	s.bookEnded(r.Counter)
 	b, booked := s.findBook(r.Counter, r.Window)
 	b.losses = slices.Clone(b.losses)
 	for i := range b.losses {
 		if l := &b.losses[i]; l.holder == h {
 			settled := min(l.reserved, rest.Reserved)
-			l.reserved, rest.Reserved = l.reserved-settled, rest.Reserved-settled
+			l.reserved -= settled
+			rest.Reserved -= settled
 		}
 	}
+
 	open := uint64(0)
 	s.with(r.Counter, r.Window, by{}, func(c *counter) {
 		if l := c.window.leaseOf(h); l != nil && c.hasWindowID(s, r.Window) {
 			open = min(l.reserved, rest.Reserved)
 		}
 	})
+
 	back := min(r.Back, r.Reserved-rest.Reserved+open) // the others have been refunded
 	if booked {
 		s.regained(b, r.Reserved-rest.Reserved, back)
@@ -335,21 +368,24 @@ func (s *State) unspend(id ID, window int64, n uint64) {
 
 // regained stores a book in which a holder has accounted for some lost units, and some units have come back unspent. Those
 // replace the window's payments, first the settled ones and then any that are still reserved. The rest returns to the pool.
-func (s *State) regained(b book, found, back uint64) {
+func (s *State) regained(b book, accounted, back uint64) {
 	b.losses = slices.DeleteFunc(slices.Clone(b.losses), func(l loss) bool { return l.units+l.reserved == 0 })
 	b.credit += back
+
 	a, _ := s.account(b.payer)
 	replaced := s.reverse(&b, &a)
+
 	rest := b.credit
 	if a.covers == b.bookKey {
 		rest -= min(rest, s.reservedByPresent(&a))
 	}
 	b.credit -= rest
 	s.keepBook(b)
+
 	s.comeBack(b.ID, b.first, rest) // first, or an alert would take these units for settled usage
 	s.with(b.ID, b.first, by{entry: entry{served: int64(replaced)}}, func(c *counter) {
 		if c.hasWindowID(s, b.first) {
-			c.window.lost -= min(found, c.window.lost)
+			c.window.lost -= min(accounted, c.window.lost)
 		}
 	})
 }
@@ -366,10 +402,14 @@ func (s *State) reverse(b *book, a *account) (spent uint64) {
 			amount = share(p.units, units, p.requests)
 			p.requests -= units
 		}
-		p.units, b.credit, spent = p.units-amount, b.credit-units, spent+units
+
+		p.units -= amount
+		b.credit -= units
+		spent += units
 		a.paid -= min(amount, a.paid)
 		s.balances.accounts.Set(*a)
 		s.with(ID{p.rule, b.payer}, p.window, by{entry: entry{served: -int64(amount)}}, func(*counter) {})
+
 		if p.units == 0 || p.requests == 0 {
 			b.payments = b.payments[:len(b.payments)-1]
 		}
@@ -382,6 +422,7 @@ func (s *State) spendCredit(payer Digest) {
 	if s.balances.books.Len() == 0 {
 		return
 	}
+
 	a, _ := s.balances.accounts.Get(account{caller: payer})
 	if b, _ := s.balances.books.Get(book{bookKey: a.covers}); b.credit > 0 {
 		s.regained(b, 0, 0)
@@ -401,12 +442,14 @@ func (s *State) comeBack(id ID, window int64, n uint64) {
 	if n == 0 {
 		return
 	}
+
 	s.with(id, window, by{}, func(c *counter) {
 		w := &c.window
 		if c.shared || !c.hasWindowID(s, window) {
 			c.giveBack(s, window, n)
 			return
 		}
+
 		w.used -= min(n, w.used)
 		if w.phase == Exhausted {
 			c.reopen(s)
@@ -433,12 +476,16 @@ func (s *State) lostInBook(b *book, now int64) (n uint64) {
 func (b *book) worth(units uint64) uint64 {
 	var all payment
 	for _, p := range b.payments {
-		all.requests, all.units = all.requests+p.requests, all.units+p.units
+		all.requests = all.requests + p.requests
+		all.units = all.units + p.units
 	}
+
 	if !b.singles || all.requests == 0 {
 		return units
 	}
-	return min(units, MaxUnits) * min((all.units+all.requests-1)/all.requests, MaxUnits)
+
+	average := (all.units + all.requests - 1) / all.requests // rounded up
+	return min(units, MaxUnits) * min(average, MaxUnits)
 }
 
 // consumerBooks returns copies of a consumer's books, under every allowance that the product has ever had.

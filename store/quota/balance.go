@@ -19,8 +19,15 @@ import (
 // per period. The low argument is Limit.LowBalance.
 func BalanceLimit(period Period, low uint64) Limit {
 	return Limit{
-		Prepaid: true, LowBalance: low, Period: period, Meter: true, Max: MeterMax,
-		By: ByConsumer, MaxCallers: MaxMaxCallers, AfterAuth: true, AdmittedOnly: true,
+		Prepaid:      true,
+		LowBalance:   low,
+		Period:       period,
+		Meter:        true,
+		Max:          MeterMax,
+		By:           ByConsumer,
+		MaxCallers:   MaxMaxCallers,
+		AfterAuth:    true,
+		AdmittedOnly: true,
 	}
 }
 
@@ -40,7 +47,8 @@ var (
 	ErrNotPrepaid    = errors.New("the product is not prepaid: deploy it with `prepaid: true` first")
 	ErrTopUpConflict = errors.New("a top-up with this ID already has a different amount")
 	ErrOverdraft     = errors.New("a negative amount cannot exceed the free balance")
-	ErrBalanceFull   = fmt.Errorf("a balance can have at most %d top-ups in %d days, and %d units in total", maxTopUps, topUpDays, uint64(maxAdded))
+	ErrBalanceFull   = fmt.Errorf("a balance can have at most %d top-ups in %d days, and %d units in total",
+		maxTopUps, topUpDays, uint64(maxAdded))
 )
 
 // TopUp is an amount that was added to a balance. A negative amount corrects a mistake.
@@ -129,7 +137,9 @@ func balanceSeed(product string) Seed {
 func (s *State) accountOf(product, consumer string) account {
 	caller := DigestOf(balanceSeed(product), []byte(consumer))
 	a, _ := s.account(caller)
-	a.caller, a.product, a.consumer = caller, product, consumer
+	a.caller = caller
+	a.product = product
+	a.consumer = consumer
 	return a
 }
 
@@ -141,11 +151,11 @@ func (s *State) account(caller Digest) (account, bool) {
 }
 
 // loseHolds replaces the list of holds with a copy that has only those of live holders.
-func (a *account) loseHolds(lives func(holder) bool) {
+func (a *account) loseHolds(isAlive func(holder) bool) {
 	all := a.holds
 	a.holds = nil
 	for _, h := range all {
-		if lives(h.holder) {
+		if isAlive(h.holder) {
 			a.holds = append(a.holds, h)
 		} else {
 			a.lost += h.units
@@ -164,9 +174,9 @@ func (a *account) free() uint64 { return a.added - a.paid - a.lost - a.reserved(
 
 // balanceRule returns a product's read-only balance limit, or nil.
 func (s *State) balanceRule(product string) *rule {
-	if d, ok := s.owners.Get(product); ok {
-		if i := slices.IndexFunc(d.rules, func(r *rule) bool { return r.limit.Prepaid }); i >= 0 {
-			return d.rules[i]
+	if deployed, ok := s.owners.Get(product); ok {
+		if i := slices.IndexFunc(deployed.rules, func(r *rule) bool { return r.limit.Prepaid }); i >= 0 {
+			return deployed.rules[i]
 		}
 	}
 	return nil
@@ -177,30 +187,37 @@ func (s *State) IsPrepaid(product string) bool { return s.balanceRule(product) !
 
 // TopUp adds an amount to a balance, unless a top-up with the same ID and amount is already there. A product that is
 // no longer prepaid still accepts negative amounts, so that its balances can be emptied.
-func (s *State) TopUp(product, consumer string, one TopUp) (repeated bool, err error) {
-	a, amount := s.accountOf(product, consumer), one.Amount
-	one.At = s.now
-	if i := slices.IndexFunc(a.topUps, func(t TopUp) bool { return t.ID == one.ID }); i >= 0 {
+func (s *State) TopUp(product, consumer string, topUp TopUp) (repeated bool, err error) {
+	a := s.accountOf(product, consumer)
+	amount := topUp.Amount
+	topUp.At = s.now
+	if i := slices.IndexFunc(a.topUps, func(t TopUp) bool { return t.ID == topUp.ID }); i >= 0 {
 		if a.topUps[i].Amount != amount {
 			return false, fmt.Errorf("%w: %d", ErrTopUpConflict, a.topUps[i].Amount)
 		}
 		return true, nil
 	}
+
 	for len(a.topUps) >= maxTopUps && s.mayForget(a.topUps[0]) {
-		a.topUps, a.former = a.topUps[1:], max(a.former-1, 0)
+		a.topUps = a.topUps[1:]
+		a.former = max(a.former-1, 0)
 	}
+
+	listFull := len(a.topUps) >= maxTopUps
+	emptiesFullList := len(a.topUps) == maxTopUps && uint64(-amount) == a.free() // which is still allowed
 	switch {
 	case amount > 0 && !s.IsPrepaid(product):
 		return false, ErrNotPrepaid
 	case amount < 0 && uint64(-amount) > a.free():
 		return false, fmt.Errorf("%w of %d", ErrOverdraft, a.free())
-	case amount > 0 && (len(a.topUps) >= maxTopUps || a.added+uint64(amount) > maxAdded):
+	case amount > 0 && (listFull || a.added+uint64(amount) > maxAdded):
 		return false, ErrBalanceFull
-	case len(a.topUps) >= maxTopUps && (len(a.topUps) > maxTopUps || uint64(-amount) != a.free()): // it can still be emptied
+	case listFull && !emptiesFullList:
 		return false, ErrBalanceFull
 	}
+
 	a.added += uint64(amount)
-	a.topUps = append(slices.Clip(a.topUps), one)
+	a.topUps = append(slices.Clip(a.topUps), topUp)
 	if amount > 0 {
 		a.alerted = false
 	} else {
@@ -212,14 +229,19 @@ func (s *State) TopUp(product, consumer string, one TopUp) (repeated bool, err e
 
 // alertLow emits an event if a balance that has just shrunk is below its threshold.
 func (s *State) alertLow(a *account) {
-	r, left := s.balanceRule(a.product), a.free()+a.reserved()
+	r := s.balanceRule(a.product)
+	left := a.free() + a.reserved()
 	if a.alerted || r == nil || left >= r.limit.LowBalance {
 		return
 	}
+
 	a.alerted = true
 	s.events = append(s.events, Event{
-		Owner: a.product, Name: r.limit.Name(), Caller: a.caller, Window: s.nextWindowID(),
-		Low: &LowBalance{a.consumer, left, r.limit.LowBalance},
+		Owner:  a.product,
+		Name:   r.limit.Name(),
+		Caller: a.caller,
+		Window: s.nextWindowID(),
+		Low:    &LowBalance{Consumer: a.consumer, Balance: left, Threshold: r.limit.LowBalance},
 	})
 }
 
@@ -228,7 +250,9 @@ func (s *State) mayForget(t TopUp) bool { return s.now-t.At > topUpDays*int64(Da
 
 // IsRepeated reports whether a consumer had a top-up with this ID before the log entry at index.
 func (s *State) IsRepeated(product, consumer, id string, index uint64) bool {
-	return slices.ContainsFunc(s.accountOf(product, consumer).topUps, func(t TopUp) bool { return t.ID == id && t.Index != index })
+	return slices.ContainsFunc(s.accountOf(product, consumer).topUps, func(t TopUp) bool {
+		return t.ID == id && t.Index != index
+	})
 }
 
 // Balance returns a consumer's balance as of the latest command.
@@ -241,9 +265,17 @@ func (s *State) BalanceAt(product, consumer string, now int64) Balance {
 	now = max(now, s.now)
 	a := s.accountOf(product, consumer)
 	b := Balance{
-		Product: product, Consumer: consumer, Free: a.free(), TopUps: slices.Clip(a.topUps[a.former:]),
-		Added: a.added, Paid: a.paid, Lost: a.lost, Unpaid: a.unpaid, LostAllowance: s.lostAllowance(product, consumer, now),
+		Product:       product,
+		Consumer:      consumer,
+		Free:          a.free(),
+		TopUps:        slices.Clip(a.topUps[a.former:]),
+		Added:         a.added,
+		Paid:          a.paid,
+		Lost:          a.lost,
+		Unpaid:        a.unpaid,
+		LostAllowance: s.lostAllowance(product, consumer, now),
 	}
+
 	for _, h := range a.holds {
 		switch {
 		case s.isGone(h.holder, now):
@@ -253,6 +285,7 @@ func (s *State) BalanceAt(product, consumer string, now int64) Balance {
 			b.Holders = append(b.Holders, Holding{h.holder.node, h.units})
 		}
 	}
+
 	if r := s.balanceRule(product); r != nil {
 		b.LowBalance = r.limit.LowBalance
 	}
@@ -270,6 +303,7 @@ func (s *State) Balances(product string) (list []Balance) {
 		}
 		return true
 	})
+
 	slices.SortFunc(list, func(a, b Balance) int {
 		return cmp.Or(strings.Compare(a.Product, b.Product), strings.Compare(a.Consumer, b.Consumer))
 	})
@@ -287,6 +321,7 @@ func (s *State) DropBalance(product, consumer string) {
 	if s.version < VersionBudgets {
 		return
 	}
+
 	for _, b := range s.closeBooks(product, consumer) {
 		s.balances.books.Delete(b)
 	}
@@ -294,11 +329,20 @@ func (s *State) DropBalance(product, consumer string) {
 	if len(a.topUps) == 0 {
 		return
 	}
+
 	for i := range a.holds { // a silent node may still settle them
 		h := &a.holds[i]
-		h.units, h.refunded = 0, h.refunded+h.units
+		h.refunded += h.units
+		h.units = 0
 	}
-	s.balances.accounts.Set(account{caller: a.caller, product: product, consumer: consumer, holds: a.holds, topUps: a.topUps, former: len(a.topUps)})
+	s.balances.accounts.Set(account{
+		caller:   a.caller,
+		product:  product,
+		consumer: consumer,
+		holds:    a.holds,
+		topUps:   a.topUps,
+		former:   len(a.topUps),
+	})
 }
 
 // sweptPerDeletion is how many accounts are checked for expiry when one is deleted.
@@ -311,6 +355,7 @@ func (s *State) sweepDeleted(from Digest) {
 		next = append(next, a)
 		return len(next) < sweptPerDeletion
 	})
+
 	for _, a := range next {
 		if a.isDeleted() && s.mayForget(a.topUps[a.former-1]) {
 			s.balances.accounts.Delete(a)
@@ -326,15 +371,20 @@ func (s *State) restoreBalances(from *State, last uint64) {
 	if from.version == VersionCaps {
 		from.Upgrade(s.version) // which enters what its allowances have lost
 	}
+
 	from.balances.accounts.Scan(func(a account) bool {
 		a.loseHolds(func(holder) bool { return false })
 		a.covers = bookKey{}
 		s.balances.accounts.Load(a)
 		return true
 	})
+
 	from.balances.books.Scan(func(b book) bool {
 		losses := b.losses
-		b.Rule, b.losses, b.payer, b.credit = b.Rule+last, nil, Digest{}, 0
+		b.Rule = b.Rule + last
+		b.losses = nil
+		b.payer = Digest{}
+		b.credit = 0
 		for _, l := range losses {
 			b.addLoss(loss{units: l.units, reserved: l.reserved})
 		}

@@ -22,32 +22,42 @@ const maxConsumerBytes = 1024 // a sanity limit
 func (bs balances) append(c *chunks, v Version) {
 	c.b = wire.AppendUints(c.b, bs.restored, uint64(bs.accounts.Len()))
 	bs.accounts.Scan(func(a account) bool {
-		b := wire.AppendString(wire.AppendString(c.b, a.product), a.consumer)
-		b = wire.AppendUints(b, a.added, a.paid, a.lost, a.unpaid, bit(a.alerted), uint64(len(a.holds)))
-		for _, h := range a.holds {
-			b = wire.AppendUints(h.holder.append(b), h.units)
-			if v >= VersionBudgets {
-				b = wire.AppendUints(b, h.refunded)
-			}
-		}
-		b = wire.AppendUints(b, uint64(len(a.topUps)))
-		for _, t := range a.topUps {
-			b = wire.AppendUints(wire.AppendString(b, t.ID), wire.Zigzag(t.Amount), uint64(t.At), t.Index)
-		}
-		if v >= VersionBudgets {
-			b = a.covers.append(wire.AppendUints(b, uint64(a.former)))
-		}
-		c.b = b
+		c.b = a.append(c.b, v)
 		return c.flush(chunk)
 	})
 	if v < VersionBudgets {
 		return
 	}
+
 	c.b = wire.AppendUints(c.b, uint64(bs.books.Len()))
 	bs.books.Scan(func(b book) bool {
 		c.b = b.append(c.b)
 		return c.flush(chunk)
 	})
+}
+
+func (a *account) append(b []byte, v Version) []byte {
+	b = wire.AppendString(b, a.product)
+	b = wire.AppendString(b, a.consumer)
+	b = wire.AppendUints(b, a.added, a.paid, a.lost, a.unpaid, bit(a.alerted), uint64(len(a.holds)))
+	for _, h := range a.holds {
+		b = wire.AppendUints(h.holder.append(b), h.units)
+		if v >= VersionBudgets {
+			b = wire.AppendUints(b, h.refunded)
+		}
+	}
+
+	b = wire.AppendUints(b, uint64(len(a.topUps)))
+	for _, t := range a.topUps {
+		b = wire.AppendString(b, t.ID)
+		b = wire.AppendUints(b, wire.Zigzag(t.Amount), uint64(t.At), t.Index)
+	}
+
+	if v >= VersionBudgets {
+		b = wire.AppendUints(b, uint64(a.former))
+		b = a.covers.append(b)
+	}
+	return b
 }
 
 func (h holder) append(b []byte) []byte {
@@ -59,7 +69,9 @@ func (r reader) holder() holder {
 }
 
 func (k bookKey) append(b []byte) []byte {
-	return wire.AppendUints(append(wire.AppendUints(b, k.Rule), k.Caller[:]...), uint64(k.first))
+	b = wire.AppendUints(b, k.Rule)
+	b = append(b, k.Caller[:]...)
+	return wire.AppendUints(b, uint64(k.first))
 }
 
 func (r reader) bookKey() bookKey {
@@ -67,12 +79,18 @@ func (r reader) bookKey() bookKey {
 }
 
 func (b *book) append(buf []byte) []byte {
-	buf = wire.AppendString(wire.AppendUints(b.bookKey.append(buf), uint64(b.last), uint64(b.ends)), b.product)
-	buf = append(wire.AppendBool(append(buf, b.seed[:]...), b.singles), b.payer[:]...)
+	buf = b.bookKey.append(buf)
+	buf = wire.AppendUints(buf, uint64(b.last), uint64(b.ends))
+	buf = wire.AppendString(buf, b.product)
+	buf = append(buf, b.seed[:]...)
+	buf = wire.AppendBool(buf, b.singles)
+	buf = append(buf, b.payer[:]...)
+
 	buf = wire.AppendUints(buf, b.credit, uint64(len(b.losses)))
 	for _, l := range b.losses {
 		buf = wire.AppendUints(l.holder.append(buf), uint64(l.window), l.units, l.reserved, bit(l.expected))
 	}
+
 	buf = wire.AppendUints(buf, uint64(len(b.payments)))
 	for _, p := range b.payments {
 		buf = wire.AppendUints(buf, p.rule, uint64(p.window), p.requests, p.units)
@@ -82,43 +100,81 @@ func (b *book) append(buf []byte) []byte {
 
 func (r reader) book() book {
 	return book{
-		bookKey: r.bookKey(), last: r.time("last"), ends: r.time("ends"), product: r.String("product", 1, maxOwnerBytes),
-		seed: Seed(r.digest()), singles: r.flag("singles"), payer: r.digest(), credit: r.number("credit"),
+		bookKey: r.bookKey(),
+		last:    r.time("last"),
+		ends:    r.time("ends"),
+		product: r.String("product", 1, maxOwnerBytes),
+		seed:    Seed(r.digest()),
+		singles: r.flag("singles"),
+		payer:   r.digest(),
+		credit:  r.number("credit"),
 		losses: wire.List(r.Reader, "losses", maxCount, func() loss {
-			return loss{r.holder(), r.time("window"), r.number("units"), r.number("reserved"), r.flag("expected")}
+			return loss{
+				holder:   r.holder(),
+				window:   r.time("window"),
+				units:    r.number("units"),
+				reserved: r.number("reserved"),
+				expected: r.flag("expected"),
+			}
 		}),
 		payments: wire.List(r.Reader, "payments", maxCount, func() payment {
-			return payment{r.number("rule"), r.time("window"), r.Uint("requests", 1, math.MaxUint64), r.Uint("units", 1, maxAdded)}
+			return payment{
+				rule:     r.number("rule"),
+				window:   r.time("window"),
+				requests: r.Uint("requests", 1, math.MaxUint64),
+				units:    r.Uint("units", 1, maxAdded),
+			}
 		}),
 	}
 }
 
+func (r reader) account(v Version) account {
+	a := account{
+		product:  r.String("product", 1, maxOwnerBytes),
+		consumer: r.String("consumer", 1, maxConsumerBytes),
+		added:    r.Uint("added", 0, maxAdded),
+	}
+	a.paid = r.Uint("paid", 0, a.added)
+	a.lost = r.Uint("lost", 0, a.free())
+	a.unpaid = r.number("unpaid")
+	a.alerted = r.flag("alerted")
+
+	free := a.free()
+	a.holds = wire.List(r.Reader, "holds", maxCount, func() hold {
+		h := hold{holder: r.holder(), units: r.Uint("reserved", bit(v < VersionBudgets), free)}
+		if v >= VersionBudgets {
+			h.refunded = r.Uint("refunded", bit(h.units == 0), maxAdded)
+		}
+		free -= h.units
+		return h
+	})
+
+	a.topUps = wire.List(r.Reader, "top-ups", maxTopUps+1, func() TopUp {
+		return TopUp{
+			ID:     r.String("top-up", 1, MaxTopUpIDBytes),
+			Amount: wire.Unzigzag(r.number("amount")),
+			At:     r.time("at"),
+			Index:  r.number("index"),
+		}
+	})
+
+	if v >= VersionBudgets {
+		a.former = int(r.Uint("former top-ups", 0, uint64(len(a.topUps))))
+		a.covers = r.bookKey()
+	}
+	return a
+}
+
 func (r reader) balances(bs *balances, v Version) {
 	bs.restored = r.Uint("restored rule", 0, maxRule)
+
 	var last Digest
 	for range r.Uint("number of balances", 0, maxCount) {
-		a := account{product: r.String("product", 1, maxOwnerBytes), consumer: r.String("consumer", 1, maxConsumerBytes), added: r.Uint("added", 0, maxAdded)}
-		a.paid = r.Uint("paid", 0, a.added)
-		a.lost = r.Uint("lost", 0, a.free())
-		a.unpaid, a.alerted = r.number("unpaid"), r.flag("alerted")
-		free := a.free()
-		a.holds = wire.List(r.Reader, "holds", maxCount, func() hold {
-			h := hold{holder: r.holder(), units: r.Uint("reserved", bit(v < VersionBudgets), free)}
-			if v >= VersionBudgets {
-				h.refunded = r.Uint("refunded", bit(h.units == 0), maxAdded)
-			}
-			free -= h.units
-			return h
-		})
-		a.topUps = wire.List(r.Reader, "top-ups", maxTopUps+1, func() TopUp {
-			return TopUp{r.String("top-up", 1, MaxTopUpIDBytes), wire.Unzigzag(r.Uint("amount", 0, math.MaxUint64)), r.time("at"), r.number("index")}
-		})
-		if v >= VersionBudgets {
-			a.former, a.covers = int(r.Uint("former top-ups", 0, uint64(len(a.topUps)))), r.bookKey()
-		}
+		a := r.account(v)
 		if r.Err() != nil {
 			return
 		}
+
 		a.caller = DigestOf(balanceSeed(a.product), []byte(a.consumer))
 		if a.caller.compare(last) <= 0 {
 			r.Fail("balances are out of order")
@@ -130,16 +186,17 @@ func (r reader) balances(bs *balances, v Version) {
 	if v < VersionBudgets {
 		return
 	}
-	var before bookKey
+
+	var lastKey bookKey
 	for range r.Uint("number of books", 0, maxCount) {
 		b := r.book()
-		if r.Err() == nil && b.compare(before) <= 0 {
+		if r.Err() == nil && b.compare(lastKey) <= 0 {
 			r.Fail("books are out of order")
 		}
 		if r.Err() != nil {
 			return
 		}
-		before = b.bookKey
+		lastKey = b.bookKey
 		bs.books.Load(b)
 	}
 }

@@ -18,49 +18,71 @@ func (s *State) decidePaid(h holder, t *Take, taken []Taken) Decision {
 	if balance < 0 {
 		return s.decide(h, t, taken)
 	}
+
+	payer := t.Items[balance].ID.Caller
 	if allowance < 0 {
-		a, _ := s.account(t.Items[balance].ID.Caller)
+		a, _ := s.account(payer)
 		s.uncover(&a)
-		return s.payFromBalance(h, t, taken, t.Items[balance].ID.Caller)
+		return s.payFromBalance(h, t, taken, payer)
 	}
-	s.spendCredit(t.Items[balance].ID.Caller)
+
+	s.spendCredit(payer)
 	var d Decision
 	unused := balance
-	if n := s.leftToAllowance(t, allowance, t.Items[balance].ID.Caller); n > 0 {
+	if n := s.leftToAllowance(t, allowance, payer); n > 0 {
 		first := t.without(balance)
 		first.N = n // the node sends the others again
 		d = s.decide(h, &first, taken[1:])
 	} else {
 		rest := t.without(allowance)
-		d, unused = s.payFromBalance(h, &rest, taken[1:], t.Items[balance].ID.Caller), allowance
+		d = s.payFromBalance(h, &rest, taken[1:], payer)
+		unused = allowance
 	}
+
+	// Move the results to their items' positions, leaving a gap for the item that was left out.
 	copy(taken[:unused], taken[1:])
-	taken[unused], d.Taken = Taken{}, taken
+	taken[unused] = Taken{}
+	d.Taken = taken
 	return d
 }
 
 // without returns a copy of the Take that lacks the ith item.
 func (t *Take) without(i int) Take {
-	rest, below := *t, uint64(1)<<i-1
+	rest := *t
 	rest.Items = slices.Delete(slices.Clone(t.Items), i, i+1)
-	rest.Singles = t.Singles&below | t.Singles>>1&^below
-	rest.Conditional = t.Conditional&below | t.Conditional>>1&^below
+	rest.Singles = deleteBit(t.Singles, i)
+	rest.Conditional = deleteBit(t.Conditional, i)
 	return rest
+}
+
+// deleteBit removes bit i, and moves the higher bits down by one.
+func deleteBit(set uint64, i int) uint64 {
+	lower := uint64(1)<<i - 1
+	return (set & lower) | ((set >> 1) &^ lower)
 }
 
 // leftToAllowance returns how many of the requests the allowance in the ith item has to decide. That is all of them,
 // except for those that it would reject until its window ends. If it returns 0, it has recorded that rejection.
 func (s *State) leftToAllowance(t *Take, i int, payer Digest) uint32 {
 	s.spares.free()
-	alone := Take{Items: t.Items[i : i+1], N: t.N, Units: t.Units, Reserve: t.Reserve, Singles: t.Singles >> i & 1, Provisional: t.Provisional, Conditional: t.Conditional >> i & 1}
-	var one [1]part
-	parts, ok := s.parts(one[:0], &alone)
+	allowanceOnly := Take{
+		Items:       t.Items[i : i+1],
+		N:           t.N,
+		Units:       t.Units,
+		Reserve:     t.Reserve,
+		Singles:     t.Singles >> i & 1,
+		Provisional: t.Provisional,
+		Conditional: t.Conditional >> i & 1,
+	}
+	var buf [1]part
+	parts, ok := s.parts(buf[:0], &allowanceOnly)
 	if !ok || parts[0].c == nil {
 		return t.N
 	}
+
 	p := &parts[0]
 	p.c.writeOffGone(s)
-	p.judge(s, &alone)
+	p.judge(s, &allowanceOnly)
 	p.counted = p.final && p.fits == 0
 	if p.counted {
 		p.c.rejectCost(s, p.units)
@@ -69,6 +91,7 @@ func (s *State) leftToAllowance(t *Take, i int, payer Digest) uint32 {
 	if p.counted {
 		s.cover(p.c, payer)
 	}
+
 	if p.final {
 		return uint32(p.fits)
 	}
@@ -85,6 +108,7 @@ func (s *State) payFromBalance(h holder, t *Take, taken []Taken, caller Digest) 
 		a.holds[i].units += units
 		s.balances.accounts.Set(a)
 	}
+
 	d.Insufficient = d.Decided > d.Admitted && a.free() < uint64(t.Units)
 	if d.Insufficient {
 		d.RetryAfter = 0
@@ -94,13 +118,17 @@ func (s *State) payFromBalance(h holder, t *Take, taken []Taken, caller Digest) 
 
 // judgeBalance is judge for a balance. Its rejections are never final, because a top-up can arrive at any time.
 func (p *part) judgeBalance(s *State, t *Take) {
-	a, _ := s.account(t.Items[slices.IndexFunc(t.Items, func(i Item) bool { return i.ID.Rule == p.c.rule.id })].ID.Caller)
-	p.fits, p.known, p.reserve = min(uint64(t.N), a.free()/uint64(p.units)), true, true
+	i := slices.IndexFunc(t.Items, func(item Item) bool { return item.ID.Rule == p.c.rule.id })
+	a, _ := s.account(t.Items[i].ID.Caller)
+
+	p.fits = min(uint64(t.N), a.free()/uint64(p.units))
+	p.known = true
+	p.reserve = true
 }
 
 // holdOf returns the index of a holder's hold, which it adds if necessary.
 func (a *account) holdOf(h holder) int {
-	i, ok := slices.BinarySearchFunc(a.holds, h, func(one hold, h holder) int { return one.holder.compare(h) })
+	i, ok := slices.BinarySearchFunc(a.holds, h, func(held hold, h holder) int { return held.holder.compare(h) })
 	if !ok {
 		a.holds = slices.Insert(a.holds, i, hold{holder: h})
 	}
@@ -114,16 +142,20 @@ func (s *State) settleBalance(h holder, r Settle) {
 	if !ok || r.Counter.Rule <= s.balances.restored {
 		return
 	}
+
 	i := a.holdOf(h)
 	held := &a.holds[i]
 	if held.units+held.refunded < r.Reserved { // the node was removed from the cluster, so its reservations are lost
 		return
 	}
+
 	refunded := min(held.refunded, r.Reserved) // the request still pays, if the balance can
-	held.refunded, held.units = held.refunded-refunded, held.units-(r.Reserved-refunded)
+	held.refunded = held.refunded - refunded
+	held.units = held.units - (r.Reserved - refunded)
 	if held.units+held.refunded == 0 {
 		a.holds = slices.Delete(a.holds, i, i+1)
 	}
+
 	if r.Back > r.Reserved {
 		refund := min(r.Back-r.Reserved, a.paid)
 		a.paid -= refund
@@ -135,6 +167,7 @@ func (s *State) settleBalance(h holder, r Settle) {
 		s.notePayment(&a, r, covered)
 		s.alertLow(&a)
 	}
+
 	s.balances.accounts.Set(a)
 	s.spendCredit(a.caller)
 }

@@ -18,7 +18,7 @@ const (
 
 // isGone reports whether a holder has been replaced, removed or silent as of cluster time now. A silent one may return.
 func (s *State) isGone(h holder, now int64) bool {
-	return !s.isLatest(h) || s.version >= VersionBudgets && s.sessions[h.node].isSilent(now)
+	return !s.isLatest(h) || (s.version >= VersionBudgets && s.sessions[h.node].isSilent(now))
 }
 
 func (s *session) isSilent(now int64) bool { return s.silent || now-s.heard > SilenceMillis }
@@ -42,11 +42,12 @@ func (s *State) restartSilence() {
 
 // allowances calls visit with the consumer's read-only counter under each of a product's allowances.
 func (s *State) allowances(product, consumer string, visit func(*counter)) {
-	d, ok := s.owners.Get(product)
+	deployed, ok := s.owners.Get(product)
 	if !ok {
 		return
 	}
-	for _, r := range d.rules {
+
+	for _, r := range deployed.rules {
 		if !r.limit.ThenPrepaid || r.callers == nil {
 			continue
 		}
@@ -66,6 +67,7 @@ func (s *State) lostAllowance(product, consumer string, now int64) (lost uint64)
 			lost += s.heldByGone(c, now) + c.window.lost
 		}
 	})
+
 	for _, b := range s.consumerBooks(product, consumer) {
 		lost += s.lostInBook(&b, now)
 	}
@@ -92,17 +94,22 @@ func (s *State) LostUnits(now int64) map[string]uint64 {
 			lost[product] += n
 		}
 	}
+
 	s.balances.accounts.Scan(func(a account) bool {
 		add(a.product, a.lost)
 		for _, h := range a.holds {
-			add(a.product, h.units*bit(s.isGone(h.holder, now)))
+			if s.isGone(h.holder, now) {
+				add(a.product, h.units)
+			}
 		}
 		return true
 	})
+
 	s.balances.books.Scan(func(b book) bool {
 		add(b.product, s.lostInBook(&b, now))
 		return true
 	})
+
 	for _, r := range s.rules {
 		if r.limit.ThenPrepaid && r.callers != nil {
 			r.callers.busy.Scan(func(c busyCaller) bool {
@@ -128,25 +135,30 @@ func (s *State) RefundLost(product, consumer string, index uint64) (r Refund, er
 	for _, b := range books {
 		r.Allowance += b.worth(s.lostInBook(&b, s.now))
 	}
+
 	if r.Allowance > 0 {
 		r.Allowance = min(r.Allowance, MaxTopUp)
 		// The time tells apart the indexes of different clusters, whose top-ups a restore can bring together.
-		one := TopUp{ID: fmt.Sprintf("lost-allowance-%d-%d", s.now, index), Amount: int64(r.Allowance), Index: index}
-		if _, err := s.TopUp(product, consumer, one); err != nil {
+		topUp := TopUp{ID: fmt.Sprintf("lost-allowance-%d-%d", s.now, index), Amount: int64(r.Allowance), Index: index}
+		if _, err := s.TopUp(product, consumer, topUp); err != nil {
 			return Refund{}, err
 		}
 	}
 	for _, b := range books {
 		s.forgetLosses(b)
 	}
+
 	a := s.accountOf(product, consumer)
-	r.Reserved, a.lost = a.lost, 0
+	r.Reserved = a.lost
+	a.lost = 0
 	for i := range a.holds {
 		if h := &a.holds[i]; s.isGone(h.holder, s.now) {
 			r.Reserved += h.units
-			h.units, h.refunded = 0, h.refunded+h.units
+			h.refunded += h.units
+			h.units = 0
 		}
 	}
+
 	if r.Reserved > 0 {
 		a.alerted = false
 		s.balances.accounts.Set(a)
@@ -158,6 +170,7 @@ func (s *State) RefundLost(product, consumer string, index uint64) (r Refund, er
 func (s *State) closeBooks(product, consumer string) []book {
 	var counters []ID
 	s.allowances(product, consumer, func(c *counter) { counters = append(counters, c.id()) })
+
 	for _, id := range counters {
 		s.spares.free()
 		c := s.get(s.rule(id.Rule), id.Caller)
@@ -183,6 +196,7 @@ func (s *State) ForgetLosses(product string) {
 		}
 		return true
 	})
+
 	for _, b := range books {
 		s.forgetLosses(b)
 	}
@@ -191,7 +205,9 @@ func (s *State) ForgetLosses(product string) {
 // reservedByPresent returns the units that are reserved on an account by holders who are not gone.
 func (s *State) reservedByPresent(a *account) (n uint64) {
 	for _, h := range a.holds {
-		n += h.units * bit(!s.isGone(h.holder, s.now))
+		if !s.isGone(h.holder, s.now) {
+			n += h.units
+		}
 	}
 	return n
 }
@@ -199,7 +215,9 @@ func (s *State) reservedByPresent(a *account) (n uint64) {
 // stranded returns Reading.Stranded.
 func (w *window) stranded(s *State) (n uint64) {
 	for _, l := range w.leases {
-		n += l.reserved * bit(s.isLatest(l.holder) && s.isGone(l.holder, s.now))
+		if s.isLatest(l.holder) && s.isGone(l.holder, s.now) {
+			n += l.reserved
+		}
 	}
 	return n
 }
@@ -209,10 +227,12 @@ func (s *State) HoldsUnits(node string) (found bool) {
 	holds := func(c *counter) bool {
 		return c != nil && slices.ContainsFunc(c.window.leases, func(l lease) bool { return l.holder.node == node })
 	}
+
 	s.balances.accounts.Scan(func(a account) bool {
 		found = slices.ContainsFunc(a.holds, func(h hold) bool { return h.holder.node == node })
 		return !found
 	})
+
 	for _, r := range s.rules { // the order does not matter
 		found = found || holds(r.total)
 		if found || r.callers == nil {

@@ -15,20 +15,21 @@ func (s *State) HasBalances() bool {
 
 // LostUnits is like State.LostUnits, whose scan would keep the state from changing. It also lists the prepaid products
 // that have lost nothing. The time must not be earlier than the state's was when the snapshot was taken.
-func (v *Snapshot) LostUnits(now int64) map[string]uint64 {
-	view := v.holders(now)
-	view.balances = v.balances
+func (s *Snapshot) LostUnits(now int64) map[string]uint64 {
+	view := s.holders(now)
+	view.balances = s.balances
 	view.rules = map[uint64]*rule{}
-	v.owners.Scan(func(_ string, d *ownerRules) bool {
-		for _, r := range d.rules {
+	s.owners.Scan(func(_ string, deployed *ownerRules) bool {
+		for _, r := range deployed.rules {
 			view.rules[r.id] = r
 		}
 		return true
 	})
+
 	lost := view.LostUnits(now)
 	for _, r := range view.rules {
-		if r.limit.Prepaid {
-			lost[r.owner] += 0
+		if _, listed := lost[r.owner]; r.limit.Prepaid && !listed {
+			lost[r.owner] = 0
 		}
 	}
 	return lost

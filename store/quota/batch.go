@@ -207,49 +207,114 @@ type Grant struct {
 }
 
 // Apply applies a batch exactly once. Applying it again counts nothing and returns the original result.
-func (s *State) Apply(f *Batch) Result {
-	ses := s.sessions[f.Node]
+func (s *State) Apply(batch *Batch) Result {
+	ses := s.sessions[batch.Node]
 	switch {
-	case ses == nil || f.Incarnation > ses.incarnation:
-		ses = &session{incarnation: f.Incarnation, forgets: s.forgets}
-		s.sessions[f.Node] = ses
-	case f.Incarnation < ses.incarnation || f.Seq < ses.seq:
+	case ses == nil || batch.Incarnation > ses.incarnation:
+		ses = &session{incarnation: batch.Incarnation, forgets: s.forgets}
+		s.sessions[batch.Node] = ses
+	case batch.Incarnation < ses.incarnation || batch.Seq < ses.seq:
 		return Result{Stale: true, Now: s.now, Version: s.version.encoding()}
-	case f.Seq == ses.seq:
-		ses.heard, ses.silent = s.now, false
+	case batch.Seq == ses.seq:
+		ses.heard = s.now
+		ses.silent = false
 		return ses.result
 	}
-	ses.heard, ses.silent = s.now, false
-	res := s.once(holder{f.Node, f.Incarnation, ses.forgets}, f)
-	ses.seq, ses.result = f.Seq, res
+
+	ses.heard = s.now
+	ses.silent = false
+	res := s.once(holder{batch.Node, batch.Incarnation, ses.forgets}, batch)
+	ses.seq = batch.Seq
+	ses.result = res
 	return res
 }
 
 // once applies a batch that has not been seen before.
-func (s *State) once(h holder, f *Batch) Result {
+func (s *State) once(h holder, batch *Batch) Result {
 	var bulkWindows []int64
-	for i := range f.Bulks {
-		bulkWindows = s.applyBulk(h, &f.Bulks[i], bulkWindows)
+	for i := range batch.Bulks {
+		bulkWindows = s.applyBulk(h, &batch.Bulks[i], bulkWindows)
 	}
-	for _, r := range f.Returns {
+	s.applyReturns(h, batch.Returns)
+	s.applySettles(h, batch.Settles)
+	writtenOff := s.applyReports(h, batch.Reports)
+	s.returnUnserved(batch.Corrections) // before the batch's requests are decided, which may need the units
+
+	res := Result{
+		Now:         s.now,
+		Version:     s.version.encoding(),
+		BulkWindows: bulkWindows,
+		Decisions:   make([]Decision, len(batch.Takes)),
+		Grants:      make([]Grant, len(batch.Reports)),
+	}
+
+	decide := s.decide
+	if s.version < VersionCallers {
+		decide = s.decideFirst
+	} else if s.version >= VersionCaps {
+		decide = s.decidePaid
+	}
+	taken := slab[Taken]{room: batch.items()}
+	for i := range batch.Takes {
+		t := &batch.Takes[i]
+		res.Decisions[i] = decide(h, t, taken.take(len(t.Items)))
+	}
+	for _, ch := range batch.Charges {
+		s.charge(ch)
+	}
+
+	for i, r := range batch.Reports {
+		if slices.Contains(writtenOff, i) {
+			r.Want = 0
+		}
+		res.Grants[i] = Grant{Phase: Strict}
+		s.with(r.Counter, 0, by{}, func(c *counter) { res.Grants[i] = c.respondToReport(s, h, r) })
+	}
+	for i := range batch.Bulks {
+		res.Bulks = append(res.Bulks, s.grantBulk(h, &batch.Bulks[i]))
+	}
+
+	for _, c := range batch.Signatures {
+		res.Signatures = append(res.Signatures, s.useSignature(c))
+	}
+	for _, r := range batch.Corrections {
+		s.with(r.Counter, r.Window, by{h, r.entry()}, func(*counter) {})
+	}
+	return res
+}
+
+func (s *State) applyReturns(h holder, returns []Return) {
+	for _, r := range returns {
 		if s.isAllowance(r.Counter, r.Window) {
 			s.returnToAllowance(h, r)
 			continue
 		}
-		s.with(r.Counter, r.Window, by{h, entry{served: -int64(r.N)}}, func(c *counter) { c.giveBack(s, r.Window, r.N) })
+
+		unserved := by{h, entry{served: -int64(r.N)}}
+		s.with(r.Counter, r.Window, unserved, func(c *counter) { c.giveBack(s, r.Window, r.N) })
 	}
-	for _, r := range f.Settles {
+}
+
+func (s *State) applySettles(h holder, settles []Settle) {
+	for _, r := range settles {
 		s.settleBalance(h, r)
 		s.chargeSuccessor(r)
+
 		switch {
 		case s.isAllowance(r.Counter, r.Window):
 			s.settleAllowance(h, r)
-		case !s.settleBucket(r):
+		case s.isBucket(r.Counter):
+			s.settleBucket(r)
+		default:
 			s.with(r.Counter, r.Window, by{h, r.entry()}, func(c *counter) { c.settleReserved(s, h, r) })
 		}
 	}
-	var writtenOff []int // the reports on leases that no longer exist
-	for i, r := range f.Reports {
+}
+
+// applyReports counts the spent and returned units. It returns the positions of the reports that try to renew a lease
+// which no longer exists.
+func (s *State) applyReports(h holder, reports []Report) (writtenOff []int) {
+	for i, r := range reports {
 		served := by{h, r.entry()}
 		s.regainLease(h, &r)
 		s.with(r.Counter, r.Window, served, func(c *counter) {
@@ -259,46 +324,16 @@ func (s *State) once(h holder, f *Batch) Result {
 			c.applyReport(s, h, r)
 		})
 	}
-	for _, r := range f.Corrections { // before the batch's requests are decided, which may need the units
-		if r.Served < 0 && r.Waits == 0 && s.isAllowance(r.Counter, r.Window) { // unserved requests must not make the balance pay
+	return writtenOff
+}
+
+// returnUnserved gives the units of unserved requests back to their allowances, so that they don't make a balance pay.
+func (s *State) returnUnserved(corrections []Correction) {
+	for _, r := range corrections {
+		if r.Served < 0 && r.Waits == 0 && s.isAllowance(r.Counter, r.Window) {
 			s.unspend(r.Counter, r.Window, uint64(-r.Served))
 		}
 	}
-	res := Result{
-		Now: s.now, Version: s.version.encoding(), BulkWindows: bulkWindows,
-		Decisions: make([]Decision, len(f.Takes)), Grants: make([]Grant, len(f.Reports)),
-	}
-	decide := s.decide
-	if s.version < VersionCallers {
-		decide = s.decideFirst
-	} else if s.version >= VersionCaps {
-		decide = s.decidePaid
-	}
-	taken := slab[Taken]{room: f.items()}
-	for i := range f.Takes {
-		t := &f.Takes[i]
-		res.Decisions[i] = decide(h, t, taken.take(len(t.Items)))
-	}
-	for _, ch := range f.Charges {
-		s.charge(ch)
-	}
-	for i, r := range f.Reports {
-		if slices.Contains(writtenOff, i) {
-			r.Want = 0
-		}
-		res.Grants[i] = Grant{Phase: Strict}
-		s.with(r.Counter, 0, by{}, func(c *counter) { res.Grants[i] = c.respondToReport(s, h, r) })
-	}
-	for i := range f.Bulks {
-		res.Bulks = append(res.Bulks, s.grantBulk(h, &f.Bulks[i]))
-	}
-	for _, c := range f.Signatures {
-		res.Signatures = append(res.Signatures, s.useSignature(c))
-	}
-	for _, r := range f.Corrections {
-		s.with(r.Counter, r.Window, by{h, r.entry()}, func(*counter) {})
-	}
-	return res
 }
 
 // items returns the total number of items in the batch's Takes.
@@ -312,27 +347,28 @@ func (b *Batch) items() (n int) {
 // with calls the function do on the counter that id refers to, or on the overflow counter if the window belongs
 // to that one. For a per-caller counter, it makes the call only while the window is open. Either way, it adds
 // the entry to the window's tally.
-func (s *State) with(id ID, window int64, of by, do func(*counter)) {
+func (s *State) with(id ID, window int64, change by, do func(*counter)) {
 	r := s.rule(id.Rule)
 	switch {
 	case r == nil:
 		r = s.retiredRule(id.Rule)
 		if r != nil {
-			s.settleEnded(r, id.Caller, window, of)
+			s.settleEnded(r, id.Caller, window, change)
 		}
 	case r.total != nil:
 		if id.Caller == (Digest{}) {
-			s.settle(r, r.total, id.Caller, window, of)
+			s.settle(r, r.total, id.Caller, window, change)
 			do(r.total)
 			s.alert(r.total)
 		}
 	default:
 		s.spares.free()
 		c := s.get(r, id.Caller)
-		if shared := r.callers.shared; shared != nil && shared.owns(s, window, c, of) {
+		if shared := r.callers.shared; shared != nil && shared.owns(s, window, c, change) {
 			c = shared.clone(r.epoch, r)
 		}
-		changed := s.settle(r, c, id.Caller, window, of)
+
+		changed := s.settle(r, c, id.Caller, window, change)
 		if c != nil && c.running(s.now) {
 			do(c)
 			s.alert(c)

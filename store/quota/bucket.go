@@ -24,12 +24,14 @@ const (
 	bucketLeaseMillis = 400
 	// A full bucket is kept for bucketLinger ms, so that the leader can lease it, and a leased one for leasedLinger ms
 	// longer than it could take to fill, so that a new leader with a clock that is ahead still finds the lease.
-	bucketLinger, leasedLinger = 2000, 60_000
+	bucketLinger = 2000
+	leasedLinger = 60_000
 	// bucketUnits is the nominal size of a lease on a bucket, which its holder never uses up.
 	bucketUnits = 1 << 40
 	// A bucket's lease stores one of these values instead of its units. Before VersionBudgets, the holder may be a release that
 	// ignores Pace.Leasable.
-	wholeBucket, partOfBucket = 1, 2
+	wholeBucket  = 1
+	partOfBucket = 2
 	// leasableParts is the inverse of the share of a slow bucket's burst that its holder may take.
 	leasableParts = 20
 
@@ -97,8 +99,10 @@ func (p Pace) convert(from Pace, debt int64) int64 {
 	if from == p {
 		return debt
 	}
+
 	credit := big.NewInt(from.Refill(from.Burst) - debt) // negative after an overrun
 	credit.Mul(credit, big.NewInt(p.interval)).Div(credit, big.NewInt(from.interval))
+
 	full := p.Refill(p.Burst)
 	switch {
 	case credit.Cmp(big.NewInt(full)) >= 0:
@@ -112,7 +116,12 @@ func (p Pace) convert(from Pace, debt int64) int64 {
 // Taken describes a bucket with that debt to a node. EndsIn is the wait for another request of the same cost, rounded
 // up, and Max is the limit value.
 func (p Pace) Taken(window, debt int64, units uint32) Taken {
-	return Taken{Window: window, EndsIn: (p.Wait(debt, units) + millisecond - 1) / millisecond, Max: p.Max<<burstBits | p.Burst, Left: p.Left(debt)}
+	return Taken{
+		Window: window,
+		EndsIn: (p.Wait(debt, units) + millisecond - 1) / millisecond,
+		Max:    p.Max<<burstBits | p.Burst,
+		Left:   p.Left(debt),
+	}
 }
 
 func (c *counter) isBucket() bool { return c.rule.limit.IsBucket() }
@@ -126,19 +135,23 @@ func (c *counter) bucketDebt(now int64) int64 { return max(int64(c.window.used)-
 func (c *counter) setBucketDebt(s *State, debt int64) {
 	w := &c.window
 	debt = min(max(debt, 0), maxDebt)
-	w.used, w.ends = uint64(s.now*millisecond+debt), s.now+max(debt/millisecond+1, bucketLinger)
+	w.used = uint64(s.now*millisecond + debt)
+	w.ends = s.now + max(debt/millisecond+1, bucketLinger)
 	if s.version >= VersionBudgets {
 		w.ends = max(w.ends, s.now+debt/millisecond+1+backdatedMillis)
 	}
 	if len(w.leases) > 0 {
-		w.ends = max(w.ends, w.leases[0].waitedUntil(&s.terms)+c.pace().Refill(c.pace().Burst)/millisecond+leasedLinger)
+		pace := c.pace()
+		fillMillis := pace.Refill(pace.Burst) / millisecond
+		w.ends = max(w.ends, w.leases[0].waitedUntil(&s.terms)+fillMillis+leasedLinger)
 	}
 	w.start = w.ends - c.rule.limit.Seconds()*1000 // matches record.counter
 }
 
 // openBucket is openFor for a bucket. A caller that changes its plan keeps its units, up to the new burst.
 func (c *counter) openBucket(s *State, shown uint64) {
-	limit, w := &c.rule.limit, &c.window
+	limit := &c.rule.limit
+	w := &c.window
 	value := limit.PlanValue("")
 	switch {
 	case c.shared:
@@ -148,9 +161,10 @@ func (c *counter) openBucket(s *State, shown uint64) {
 	case len(limit.Plans) > 0 && c.running(s.now):
 		value = w.limitValue
 	}
-	if own := c.override(); own != nil {
-		value = own.replace(limit, value)
+	if custom := c.override(); custom != nil {
+		value = custom.replace(limit, value)
 	}
+
 	shared := c.predecessor(s.now)
 	if !c.running(s.now) {
 		*w = window{windowID: s.nextWindowID(), limitValue: value}
@@ -159,6 +173,7 @@ func (c *counter) openBucket(s *State, shown uint64) {
 	if shared != nil {
 		c.inherit(shared)
 	}
+
 	c.endDraining(s)
 	if len(w.leases) == 0 && value != w.limitValue {
 		former := c.pace()
@@ -173,6 +188,7 @@ func (p *part) judgeBucket(s *State, t *Take) {
 	if len(p.c.window.leases) > 0 {
 		return
 	}
+
 	_, free := p.c.bucketLeft(s.now)
 	p.fits = min(uint64(t.N), free/uint64(p.units))
 	p.known = p.fits == uint64(t.N) || p.c.recallBucket(s)
@@ -190,6 +206,7 @@ func (c *counter) takeFromBucket(s *State, units uint64) {
 		c.drain(s)
 		return
 	}
+
 	c.setBucketDebt(s, c.bucketDebt(s.now)+c.pace().Refill(units))
 	c.liftRecall(s)
 }
@@ -203,6 +220,7 @@ func (c *counter) taken(s *State, units uint32) Taken {
 	if len(w.leases) > 0 { // another counter has rejected the requests
 		return Taken{}
 	}
+
 	t := c.pace().Taken(w.windowID, c.bucketDebt(s.now), units)
 	_, t.Left = c.bucketLeft(s.now)
 	return t
@@ -211,8 +229,14 @@ func (c *counter) taken(s *State, units uint32) Taken {
 // releaseBucket ends the lease. The new ID tells nodes that the bucket may be leased again.
 func (c *counter) releaseBucket(s *State, debt int64) {
 	w := &c.window
-	recalled, owed := w.phase != Leasing, w.debt
-	w.leases, w.windowID, w.phase, w.drained, w.debt = nil, s.nextWindowID(), Leasing, 0, 0
+	recalled := w.phase != Leasing
+	owed := w.debt
+	w.leases = nil
+	w.windowID = s.nextWindowID()
+	w.phase = Leasing
+	w.drained = 0
+	w.debt = 0
+
 	c.setBucketDebt(s, debt+c.pace().Refill(owed))
 	if recalled {
 		s.announce(c)
@@ -223,14 +247,16 @@ func (c *counter) releaseBucket(s *State, debt int64) {
 func (c *counter) loseBucket(s *State) {
 	debt := c.bucketDebt(s.now)
 	for _, l := range c.window.leases {
-		debt = max((l.waitedUntil(&s.terms)-s.now)*millisecond+c.mostDebt(&l, l.waitedUntil(&s.terms)), 0)
+		expiry := l.waitedUntil(&s.terms)
+		debt = max((expiry-s.now)*millisecond+c.mostDebt(&l, expiry), 0)
 	}
 	c.releaseBucket(s, debt)
 }
 
 // mostDebt returns the highest debt that the holder can have caused by the given cluster time.
 func (c *counter) mostDebt(l *lease, at int64) int64 {
-	pace, reported := c.pace(), c.bucketDebt(at)
+	pace := c.pace()
+	reported := c.bucketDebt(at)
 	empty := pace.Refill(pace.Burst)
 	if l.units == wholeBucket {
 		return empty
@@ -252,38 +278,53 @@ func (c *counter) applyBucketReport(s *State, h holder, r Report) {
 // grantBucket leases the bucket to a node that asks for a common lease, or renews that lease. It grants no lease whose
 // holder couldn't admit anything, and none while bulk leases set units aside, which the holder would not know about.
 func (c *counter) grantBucket(s *State, h holder, r Report) Grant {
-	w, extent := &c.window, uint64(wholeBucket)
+	w := &c.window
+	extent := uint64(wholeBucket)
 	if s.version >= VersionBudgets {
 		extent = partOfBucket
 	}
-	asks := r.Common && r.Window == 0 && len(w.leases) == 0 && !c.shared && (extent == wholeBucket || c.pace().Leasable() > 0)
-	if asks && c.recallBucket(s) {
+
+	asks := r.Common && r.Window == 0 && len(w.leases) == 0 && !c.shared
+	mayGrant := asks && (extent == wholeBucket || c.pace().Leasable() > 0)
+	if mayGrant {
+		mayGrant = c.recallBucket(s)
+	}
+	if mayGrant {
 		c.takeFromBucket(s, 0)
 		w.leases = []lease{{holder: h, units: extent, term: s.terms.latest}}
 	} else if !r.Renew || r.Window != w.windowID || w.leaseOf(h) == nil || w.phase != Leasing {
 		return Grant{Phase: w.phase, Window: w.windowID, EndsIn: w.ends - s.now, Max: w.limitValue}
 	}
+
 	w.leases[0].renew(s, bucketLeaseMillis)
 	debt := c.bucketDebt(s.now)
 	c.setBucketDebt(s, debt)
-	return Grant{Units: bucketUnits, LeaseMillis: bucketLeaseMillis, Window: w.windowID, EndsIn: w.ends - s.now, Max: w.limitValue, Debt: debt}
+	return Grant{
+		Units:       bucketUnits,
+		LeaseMillis: bucketLeaseMillis,
+		Window:      w.windowID,
+		EndsIn:      w.ends - s.now,
+		Max:         w.limitValue,
+		Debt:        debt,
+	}
 }
 
-// settleBucket replaces a reservation with the final cost. It returns false if the counter is not a bucket.
-func (s *State) settleBucket(one Settle) bool {
-	r := s.rules[one.Counter.Rule]
-	if r == nil || !r.limit.IsBucket() {
-		return false
-	}
-	s.with(one.Counter, one.Window, by{}, func(c *counter) {
-		if c.window.windowID == one.Window && len(c.window.leases) == 0 {
-			c.setBucketDebt(s, c.bucketDebt(s.now)-c.pace().Refill(min(one.Back, one.Reserved)))
+// isBucket reports whether a counter belongs to a deployed token bucket.
+func (s *State) isBucket(id ID) bool {
+	r := s.rules[id.Rule]
+	return r != nil && r.limit.IsBucket()
+}
+
+// settleBucket replaces a reservation on a bucket with the final cost.
+func (s *State) settleBucket(settle Settle) {
+	s.with(settle.Counter, settle.Window, by{}, func(c *counter) {
+		if c.window.windowID == settle.Window && len(c.window.leases) == 0 {
+			c.setBucketDebt(s, c.bucketDebt(s.now)-c.pace().Refill(min(settle.Back, settle.Reserved)))
 		}
 	})
-	if one.Over > 0 { // the bucket may have been forgotten while the request was running
-		s.charge(Charge{Counter: one.Counter, N: one.Over})
+	if settle.Over > 0 { // the bucket may have been forgotten while the request was running
+		s.charge(Charge{Counter: settle.Counter, N: settle.Over})
 	}
-	return true
 }
 
 // chargeBucket counts requests that are already decided. A shadow limit takes only the units that it has, and tells the
@@ -293,10 +334,17 @@ func (c *counter) chargeBucket(s *State, units uint64) {
 		c.takeFromBucket(s, units)
 		return
 	}
+
 	pace := c.pace()
 	c.takeFromBucket(s, min(units, pace.Left(c.bucketDebt(s.now))))
 	if wait := pace.Wait(c.bucketDebt(s.now), 1) / millisecond; wait > 0 && !c.shared {
-		s.changed = append(s.changed, Info{ID: c.id(), Phase: Exhausted, Window: c.window.windowID, Ends: s.now + wait, Max: c.window.limitValue})
+		s.changed = append(s.changed, Info{
+			ID:     c.id(),
+			Phase:  Exhausted,
+			Window: c.window.windowID,
+			Ends:   s.now + wait,
+			Max:    c.window.limitValue,
+		})
 	}
 }
 
@@ -306,13 +354,22 @@ func (c *counter) readBucket(now int64) Reading {
 	if !c.running(now) {
 		return r
 	}
-	pace, debt := c.pace(), c.bucketDebt(now)
+
+	pace := c.pace()
+	debt := c.bucketDebt(now)
 	if len(r.Plans) == 0 {
 		pace = r.Pace(r.PlanValue(""))
 		debt = pace.convert(c.pace(), debt)
 	}
-	r.Pool, r.WindowMax, r.Debt, r.pace = pace.Left(debt), pace.Burst, debt, pace
-	r.Used, r.Window, r.WindowEnds, r.Phase = pace.Burst-r.Pool, c.window.windowID, now+debt/millisecond+1, Strict
+
+	r.Pool = pace.Left(debt)
+	r.WindowMax = pace.Burst
+	r.Debt = debt
+	r.pace = pace
+	r.Used = pace.Burst - r.Pool
+	r.Window = c.window.windowID
+	r.WindowEnds = now + debt/millisecond + 1
+	r.Phase = Strict
 	if len(c.window.leases) > 0 {
 		r.Phase = c.window.phase
 	}
@@ -332,8 +389,8 @@ func (r *Reading) Bucket(plan string) (pace Pace, debt int64) {
 // unused is like rule.unused, but includes the caller's override.
 func (c *counter) unused() Reading {
 	r := c.rule.unused()
-	if own := c.override(); own != nil {
-		r.Override = own.of(c.rule)
+	if custom := c.override(); custom != nil {
+		r.Override = custom.export(c.rule)
 		r.Pool = r.PlanLimit("")
 		if r.IsBucket() {
 			r.Pool = uint64(r.PlanBurst(""))
@@ -345,9 +402,9 @@ func (c *counter) unused() Reading {
 
 // unused returns the reading of a counter without a window.
 func (r *rule) unused() Reading {
-	most := r.limit.Max
+	capacity := r.limit.Max
 	if r.limit.IsBucket() {
-		most = uint64(r.limit.Burst)
+		capacity = uint64(r.limit.Burst)
 	}
-	return Reading{Limit: r.limit, Pool: most, WindowMax: most}
+	return Reading{Limit: r.limit, Pool: capacity, WindowMax: capacity}
 }

@@ -17,7 +17,14 @@ const (
 )
 
 // budgetLimit has a Max of 0, so a key whose budget was deleted is rejected.
-var budgetLimit = Limit{Endpoint: BudgetEndpoint, ResetSeconds: budgetSeconds, By: ByKey, MaxCallers: MaxMaxCallers, AdmittedOnly: true, AfterAuth: true}
+var budgetLimit = Limit{
+	Endpoint:     BudgetEndpoint,
+	ResetSeconds: budgetSeconds,
+	By:           ByKey,
+	MaxCallers:   MaxMaxCallers,
+	AdmittedOnly: true,
+	AfterAuth:    true,
+}
 
 // IsBudget reports whether the limit is the one that holds the keys' budgets.
 func (l *Limit) IsBudget() bool { return !l.Fixed && l.Endpoint == BudgetEndpoint }
@@ -35,6 +42,7 @@ func (s *State) SetBudget(id string, units uint64) (first bool) {
 	if first {
 		s.SetLimits(Budgets, []Limit{budgetLimit}, Budgets)
 	}
+
 	r := s.find(Budgets, budgetLimit.Name())
 	caller := DigestOf(r.seed, []byte(id))
 	s.spares.free()
@@ -42,6 +50,7 @@ func (s *State) SetBudget(id string, units uint64) (first bool) {
 	if c == nil {
 		c = &counter{epoch: r.epoch, rule: r, caller: caller}
 	}
+
 	c.open(s, 0)
 	c.window.limitValue = units
 	s.keep(c)
@@ -61,16 +70,19 @@ func (s *State) DeleteBudget(id string) {
 
 // Budget returns a budget as of cluster time now, or of the latest command if that is later.
 func (s *State) Budget(id string, now int64) (b Budget, ok bool) {
-	d, _ := s.owners.Get(Budgets)
-	if d == nil {
+	deployed, _ := s.owners.Get(Budgets)
+	if deployed == nil {
 		return b, false
 	}
-	r := d.rules[0]
+
+	r := deployed.rules[0]
 	c := r.peek(DigestOf(r.seed, []byte(id)))
 	if c == nil {
 		return b, false
 	}
-	w, gone := &c.window, s.heldByGone(c, max(now, s.now))
+
+	w := &c.window
+	gone := s.heldByGone(c, max(now, s.now))
 	b = Budget{Units: w.limitValue, Used: w.used, Lost: w.lost + gone}
 	for _, l := range w.leases {
 		b.Reserved += l.reserved
@@ -85,8 +97,11 @@ func (c *counter) mayReturn(s *State) (n uint64) {
 	if c.kind() != KindBudget {
 		return c.window.reserved(s)
 	}
+
 	for _, l := range c.window.leases {
-		n += l.reserved * bit(!s.isGone(l.holder, s.now))
+		if !s.isGone(l.holder, s.now) {
+			n += l.reserved
+		}
 	}
 	return n
 }

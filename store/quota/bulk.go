@@ -1,7 +1,6 @@
 package quota
 
 import (
-	"math"
 	"slices"
 
 	"github.com/tidwall/btree"
@@ -21,7 +20,7 @@ import (
 const maxBulkLeases = 256
 
 // UnknownCaller is the caller in the usage record of a lost bulk lease, which could have served anyone.
-var UnknownCaller = Digest{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
+var UnknownCaller = Digest(slices.Repeat([]byte{0xff}, len(Digest{})))
 
 // BulkReport reports what a node has admitted under a bulk lease. It can also ask for a lease, or renew or return one.
 type BulkReport struct {
@@ -126,8 +125,15 @@ func (s *State) spare(r *rule, e callerEnd) {
 	if r.limit.IsBucket() { // see spareLostBulk
 		return
 	}
+
 	for i := range r.bulk {
-		if l := &r.bulk[i]; l.lost && e.at >= l.expires && (l.ends == 0 || e.at > s.now) && l.covers(r, e.caller, e.at) {
+		l := &r.bulk[i]
+		if !l.lost || e.at < l.expires {
+			continue
+		}
+
+		mayCoverAnother := l.ends == 0 || e.at > s.now
+		if mayCoverAnother && l.covers(r, e.caller, e.at) {
 			l.spared.Set(e.caller)
 		}
 	}
@@ -138,8 +144,10 @@ func (c *counter) setsAside(l *bulkLease) bool {
 	if o := c.override(); o != nil && l.seen >= o.since {
 		return false
 	}
+
 	w := &c.window
-	return !w.bulkClosed && (w.bulkRecalled == 0 || l.seen < w.bulkRecalled) && l.covers(c.rule, c.caller, w.ends)
+	confirmedRecall := w.bulkRecalled != 0 && l.seen >= w.bulkRecalled
+	return !w.bulkClosed && !confirmedRecall && l.covers(c.rule, c.caller, w.ends)
 }
 
 // aside returns the units of the window that are set aside for bulk leases, and how many of those belong to lost leases.
@@ -147,7 +155,9 @@ func (c *counter) aside() (all, lost uint64) {
 	for i := range c.rule.bulk {
 		if l := &c.rule.bulk[i]; c.setsAside(l) {
 			all += l.units
-			lost += l.units * bit(l.lost)
+			if l.lost {
+				lost += l.units
+			}
 		}
 	}
 	return all, lost
@@ -173,7 +183,9 @@ func (r *rule) unopened(caller Digest, now int64) *counter {
 func (r *Reading) addLostBulk(c *counter) {
 	_, lost := c.aside()
 	lost = min(lost, r.Pool)
-	r.Used, r.Lost, r.Pool = r.Used+lost, r.Lost+lost, r.Pool-lost
+	r.Used = r.Used + lost
+	r.Lost = r.Lost + lost
+	r.Pool = r.Pool - lost
 }
 
 // recallBulk stops the holders of bulk leases from spending the window's units. Once all of them have confirmed or
@@ -187,6 +199,7 @@ func (c *counter) recallBulk(s *State) bool {
 	if all > lost {
 		return false
 	}
+
 	lost = min(lost, w.pool()+w.leased())
 	w.used += lost
 	w.lost += lost
@@ -200,8 +213,8 @@ func (c *counter) recallBulk(s *State) bool {
 // isCrowded reports whether a rule is too close to Limit.MaxCallers for bulk leases, whose callers all need their own
 // counters.
 func (s *State) isCrowded(r *rule) bool {
-	most := s.maxCallers(&r.limit)
-	return r.callers.count() >= most-most/10 || r.runningOverflow(s.now) != nil
+	capacity := s.maxCallers(&r.limit)
+	return r.callers.count() >= capacity-capacity/10 || r.runningOverflow(s.now) != nil
 }
 
 // hasBulkHolders reports whether the log is still waiting for reports on any of the rule's bulk leases.
@@ -250,33 +263,42 @@ func (s *State) ViewBulk(node string, incarnation uint64, item Item) (v BulkView
 	if r == nil || r.callers == nil || r.overrides.Has(item.ID.Caller) {
 		return v
 	}
+
 	var c counter
 	if b, ok := r.callers.busy.Get(busyCaller{caller: item.ID.Caller}); ok {
 		c = *b.counter
 	} else if rec, ok := r.callers.resting.Get(record{caller: item.ID.Caller}); ok {
 		c = rec.counter(r)
 	}
-	c.rule, c.caller = r, item.ID.Caller
+	c.rule = r
+	c.caller = item.ID.Caller
 	if c.isBucket() {
 		c.viewBucket(s.now, item.LimitValue, &v)
 		return v
 	}
+
 	w := &c.window
 	if c.running(s.now) {
 		v.Ends = w.ends
 	} else {
-		v.Ends, *w = r.ends, window{ends: r.nextEnd(s.now), limitValue: item.LimitValue, revision: r.revision}
+		v.Ends = r.ends
+		*w = window{ends: r.nextEnd(s.now), limitValue: item.LimitValue, revision: r.revision}
 	}
 	if len(r.limit.Plans) == 0 { // the window adopts a deployed value only when it is next used
 		w.limitValue = r.limit.Max
 	}
 	w.limitValue = max(r.keptLimit(w.limitValue, w.revision), min(w.limitValue, item.LimitValue))
+
 	aside, _ := c.aside()
-	v.Open = c.next == nil && w.ends != 0 && w.bulkRecalled == 0 && w.rejectedCost == 0 && aside > 0 && w.pool() >= aside
+	unrestricted := c.next == nil && w.ends != 0 && w.bulkRecalled == 0 && w.rejectedCost == 0
+	v.Open = unrestricted && aside > 0 && w.pool() >= aside
 	if s.version < VersionBudgets && v.Ends == 0 && r.limit.IsRecorded() {
 		v.Open = false // these versions can't match a correction to a window whose end the node didn't know
 	}
-	v.Max, v.Left, v.Used = w.whole(), c.free(), w.used
+
+	v.Max = w.whole()
+	v.Left = c.free()
+	v.Used = w.used
 	return v
 }
 
@@ -289,6 +311,7 @@ func (s *State) applyBulk(h holder, rep *BulkReport, windows []int64) []int64 {
 	if known && r.findBulk(rep.Lease) >= 0 {
 		l = &r.bulk[r.findBulk(rep.Lease)]
 	}
+
 	for _, use := range rep.Uses {
 		window := int64(0)
 		if known {
@@ -298,6 +321,7 @@ func (s *State) applyBulk(h holder, rep *BulkReport, windows []int64) []int64 {
 			windows = append(windows, window)
 		}
 	}
+
 	switch {
 	case !known || rep.Partial || rep.Lease == 0:
 	case rep.Want == 0:
@@ -332,12 +356,14 @@ func (s *State) countUse(h holder, r *rule, l *bulkLease, use BulkUse) (reserved
 		s.countBucketUse(r, l, use)
 		return 0
 	}
+
 	served := int64(use.Units+use.Resumed) - int64(use.Unserved)
 	c := s.windowOf(r, l, use)
 	if c == nil {
 		s.billEnded(r, use.Caller, use.Ends, served)
 		return 0
 	}
+
 	w := &c.window
 	covered := l != nil && l.covers(r, use.Caller, w.ends) // otherwise an earlier window has paid for the units
 	if covered {
@@ -346,17 +372,20 @@ func (s *State) countUse(h holder, r *rule, l *bulkLease, use BulkUse) (reserved
 	if covered && use.Reserved > 0 {
 		w.reserve(s, h, uint64(use.Reserved))
 		w.take(h, uint64(use.Reserved), true)
-		served, reservedIn = served-int64(use.Reserved), w.windowID
+		served = served - int64(use.Reserved)
+		reservedIn = w.windowID
 	}
 	if w.first != 0 {
 		w.served += served
 	}
+
 	if aside, _ := c.aside(); w.pool() < aside { // holders stop here anyway, so collect their confirmations early
 		c.recallBulk(s)
 	}
 	if s.version >= VersionBudgets { // a report on a lost lease may find the remaining units leased
 		c.drainExcess(s)
 	}
+
 	s.alert(c)
 	s.keep(c)
 	return reservedIn
@@ -368,11 +397,13 @@ func (s *State) windowOf(r *rule, l *bulkLease, use BulkUse) *counter {
 	if r.retired {
 		return nil
 	}
+
 	c := s.get(r, use.Caller)
 	if c != nil && c.running(s.now) {
 		if use.Ends != 0 && use.Ends != c.window.ends {
 			return nil
 		}
+
 		shown := max(use.LimitValue, 1) // a use without a plan must not raise the window to the default
 		if c.isBucket() {               // the caller may have changed its plan since
 			shown = 0
@@ -380,10 +411,14 @@ func (s *State) windowOf(r *rule, l *bulkLease, use BulkUse) *counter {
 		c.openFor(s, shown)
 		return c
 	}
-	ends, overflow := r.nextEnd(s.now), r.callers.shared
-	if l == nil || use.Units == 0 || use.Ends != r.ends || ends == 0 || !l.covers(r, use.Caller, ends) || overflow != nil && overflow.running(s.now) {
+
+	ends := r.nextEnd(s.now)
+	inNextWindow := use.Units > 0 && use.Ends == r.ends && ends != 0
+	covered := inNextWindow && l != nil && l.covers(r, use.Caller, ends)
+	if !covered || r.runningOverflow(s.now) != nil {
 		return nil
 	}
+
 	if c != nil {
 		s.remove(r, callerEnd{c.indexed, use.Caller})
 	}
@@ -391,9 +426,11 @@ func (s *State) windowOf(r *rule, l *bulkLease, use BulkUse) *counter {
 	c = s.spares.next()
 	*c = counter{epoch: r.epoch, rule: r, caller: use.Caller}
 	c.openFor(s, use.LimitValue)
+
 	if !c.isBucket() && r.ends == 0 { // the window began with this use
 		early := s.now - use.takenAt(s.now)
-		c.window.start, c.window.ends = c.window.start-early, c.window.ends-early
+		c.window.start = c.window.start - early
+		c.window.ends = c.window.ends - early
 	}
 	return c
 }
@@ -412,26 +449,30 @@ func (u *BulkUse) takenAt(now int64) int64 {
 // billEnded adds served units to the usage of a caller's window that is over. The window may never have been opened,
 // and its end is 0 if that is unknown too.
 func (s *State) billEnded(r *rule, caller Digest, ends, served int64) {
-	if r.since == math.MaxInt64 || served == 0 {
+	if !r.isRecorded() || served == 0 {
 		return
 	}
 	if r.retired {
 		s.closeCaller(r, caller)
 	}
+
 	if c := s.get(r, caller); c != nil && c.window.ends == ends && c.window.first != 0 {
 		c.window.served += served
 		s.keep(c)
 		return
 	}
+
+	// A correction that names no end belongs to the latest window, which a reset may have ended in the meantime.
+	wantsLatest := ends == 0 && served < 0 && s.version >= VersionBudgets
 	window := int64(0)
 	s.ended.Ascend(&ended{rule: r.id, caller: caller}, func(e *ended) bool {
-		own := e.rule == r.id && e.caller == caller
-		// A correction that names no end belongs to the latest window, which a reset may have ended in the meantime.
-		if own && (e.ends == ends || ends == 0 && served < 0 && s.version >= VersionBudgets) {
+		sameCounter := e.rule == r.id && e.caller == caller
+		if sameCounter && (e.ends == ends || wantsLatest) {
 			window = e.windowID
 		}
-		return own
+		return sameCounter
 	})
+
 	if ends == 0 {
 		ends = s.now
 	}
@@ -461,31 +502,45 @@ func (s *State) grantBulk(h holder, rep *BulkReport) BulkGrant {
 	if size.each == 0 || s.isBelowMinLease(&r.limit) || s.isCrowded(r) || r.nextEnd(s.now) == 0 {
 		return BulkGrant{}
 	}
-	members, most, taken, lost := uint64(max(s.members, 1)), size.all, uint64(0), uint64(0)
+
+	var taken, lost uint64
 	for i := range r.bulk {
 		if l := &r.bulk[i]; l.ends == r.ends {
 			taken += l.units
-			lost += l.units * bit(l.lost)
+			if l.lost {
+				lost += l.units
+			}
 		}
 	}
+
 	at := r.findBulk(rep.Lease)
-	if rep.Lease == 0 && taken < most && len(r.bulk) < maxBulkLeases {
-		units := min(max((most-lost)/members, 1), most-taken, size.each)
-		at, taken = len(r.bulk), taken+units
+	if rep.Lease == 0 && taken < size.all && len(r.bulk) < maxBulkLeases {
+		members := uint64(max(s.members, 1))
+		fairShare := max((size.all-lost)/members, 1)
+		units := min(fairShare, size.all-taken, size.each)
+		at = len(r.bulk)
+		taken = taken + units
 		r.bulk = append(r.bulk, bulkLease{
-			lease: lease{holder: h, units: units, term: s.terms.latest}, id: s.nextWindowID(), ends: r.ends, seen: s.entries,
+			lease: lease{holder: h, units: units, term: s.terms.latest},
+			id:    s.nextWindowID(),
+			ends:  r.ends,
+			seen:  s.entries,
 		})
 		s.indexBulk(r)
 	}
-	if at < 0 || taken > most || r.bulk[at].lost || r.bulk[at].ends != r.ends {
+	if at < 0 || taken > size.all || r.bulk[at].lost || r.bulk[at].ends != r.ends {
 		return BulkGrant{}
 	}
-	l, length := &r.bulk[at], s.bulkLeaseMillis(&r.limit)
+
+	l := &r.bulk[at]
+	length := s.bulkLeaseMillis(&r.limit)
 	if l.units > size.each { // a deploy has lowered the limit
 		return BulkGrant{}
 	}
+
 	l.renew(s, length)
-	l.budget, l.expired = rep.Want, 0
+	l.budget = rep.Want
+	l.expired = 0
 	return BulkGrant{Lease: l.id, Each: uint32(l.units), LeaseMillis: length, Ends: l.ends}
 }
 
@@ -504,6 +559,7 @@ func (s *State) expireBulk() {
 		if r == nil {
 			return true
 		}
+
 		for i := range r.bulk {
 			switch l := &r.bulk[i]; {
 			case l.lost:
@@ -515,6 +571,7 @@ func (s *State) expireBulk() {
 				s.loseBulk(r, l)
 			}
 		}
+
 		r.bulk = slices.DeleteFunc(r.bulk, func(l bulkLease) bool { return l.lost && s.now >= l.coversUntil(r) })
 		return len(r.bulk) == 0
 	})
@@ -522,42 +579,51 @@ func (s *State) expireBulk() {
 
 // loseBulk marks a lease as lost. Unless the holder comes back to return it, its budget is recorded as lost units.
 func (s *State) loseBulk(r *rule, l *bulkLease) {
-	l.lost, l.spared, l.expires = true, newSpared(), l.waitedUntil(&s.terms)
+	l.lost = true
+	l.spared = newSpared()
+	l.expires = l.waitedUntil(&s.terms)
 	if r.limit.IsBucket() { // every bucket must have time to fill after its latest decision
 		l.expires = max(l.expires, s.now)
 	}
-	if r.since == math.MaxInt64 || l.id == 0 {
+
+	if !r.isRecorded() || l.id == 0 {
 		return
 	}
+
 	ends := l.ends
 	if ends == 0 {
 		ends = l.expires + r.limit.Seconds()*1000
 	}
-	s.closeTally(r, UnknownCaller, l.id, ends, tally{holdings: []holding{{holder: l.holder, units: uint64(l.budget)}}})
+	unreported := holding{holder: l.holder, units: uint64(l.budget)}
+	s.closeTally(r, UnknownCaller, l.id, ends, tally{holdings: []holding{unreported}})
 }
 
 // hasExpiredBulk reports whether more entries would let the log give up on the holder of a bulk lease.
 func (s *State) hasExpiredBulk(at int64) bool {
 	return slices.ContainsFunc(s.bulk, func(id uint64) bool {
 		r := s.ruleOf(id)
-		return r != nil && slices.ContainsFunc(r.bulk, func(l bulkLease) bool { return !l.lost && l.waitedUntil(&s.terms) <= at })
+		return r != nil && slices.ContainsFunc(r.bulk, func(l bulkLease) bool {
+			return !l.lost && l.waitedUntil(&s.terms) <= at
+		})
 	})
 }
 
 // restoreBulk turns the bulk leases in a backup into lost ones, because their holders may have spent them. The terms
-// are the backup's, and own has the same meaning as in Replace.
-func (s *State) restoreBulk(r *rule, of *terms, own bool) {
+// are the backup's, and sameCluster has the same meaning as in Replace.
+func (s *State) restoreBulk(r *rule, backupTerms *terms, sameCluster bool) {
 	for i := range r.bulk {
 		l := &r.bulk[i]
 		if !l.lost {
-			l.expires, l.term = l.waitedUntil(of), s.terms.latest
-			if own { // the holder has accounted for its units
+			l.expires = l.waitedUntil(backupTerms)
+			l.term = s.terms.latest
+			if sameCluster { // the holder has accounted for its units
 				l.id = 0
 			} else {
 				l.id = s.nextWindowID()
 			}
 			s.loseBulk(r, l)
 		}
-		l.id, l.seen = 0, 0
+		l.id = 0
+		l.seen = 0
 	}
 }

@@ -30,6 +30,7 @@ func (c *counter) recallBucket(s *State) bool {
 	if !c.awaitsBulk() {
 		return true
 	}
+
 	if c.window.bulkRecalled == 0 {
 		c.window.bulkRecalled = s.entries
 	}
@@ -66,10 +67,12 @@ func (c *counter) viewBucket(now int64, value uint64, v *BulkView) {
 	if !c.running(now) {
 		*w = window{limitValue: value}
 	}
+
 	aside, _ := c.aside()
 	left, free := c.bucketLeft(now)
 	v.Open = w.limitValue == value && len(w.leases) == 0 && w.bulkRecalled == 0 && aside > 0 && left >= aside
-	v.Max, v.Left = value, free
+	v.Max = value
+	v.Left = free
 }
 
 // countBucketUse takes a use from its bucket. A lost lease, whose units include the use, is written off instead.
@@ -78,8 +81,11 @@ func (s *State) countBucketUse(r *rule, l *bulkLease, use BulkUse) {
 	if c == nil {
 		return
 	}
+
 	if l != nil && !l.lost && len(c.window.leases) == 0 {
-		c.setBucketDebt(s, c.bucketDebt(s.now)+c.pace().Refill(uint64(use.Units))-c.fullFor(s.now, use.takenAt(s.now)))
+		cost := c.pace().Refill(uint64(use.Units))
+		refilled := c.fullFor(s.now, use.takenAt(s.now))
+		c.setBucketDebt(s, c.bucketDebt(s.now)+cost-refilled)
 	}
 	c.takeFromBucket(s, 0)
 	s.keep(c)

@@ -18,21 +18,35 @@ import (
 // also include reservedUnit times BulkUse.Reserved, in which case the grants are followed by windows:u { window:u }. A use's
 // unserved units may include resumedUnit times BulkUse.Resumed.
 
-const isTaken, reservedUnit, resumedUnit = 8, 16, 16
+const (
+	isTaken      = 8
+	reservedUnit = 16
+	resumedUnit  = 16
+)
 
 func appendBulkReports(b []byte, list []BulkReport) []byte {
 	b = wire.AppendUints(b, uint64(len(list)))
 	for _, r := range list {
-		b = wire.AppendUints(b, r.Rule, uint64(r.Lease), uint64(r.Budget), bit(r.Partial), r.Seen, uint64(r.Want), uint64(len(r.Uses)))
-		for _, use := range r.Uses {
-			at, units := use.Ends, uint64(use.Units+use.Reserved*reservedUnit)
-			if use.Taken != 0 {
-				at, units = use.Taken, units|isTaken
-			}
-			b = wire.AppendUints(append(b, use.Caller[:]...), uint64(at), units, uint64(use.Unserved+use.Resumed*resumedUnit), use.LimitValue)
+		b = wire.AppendUints(b, r.Rule, uint64(r.Lease), uint64(r.Budget), bit(r.Partial), r.Seen, uint64(r.Want))
+		b = wire.AppendUints(b, uint64(len(r.Uses)))
+		for i := range r.Uses {
+			b = r.Uses[i].append(b)
 		}
 	}
 	return b
+}
+
+func (u *BulkUse) append(b []byte) []byte {
+	at := u.Ends
+	units := uint64(u.Units + u.Reserved*reservedUnit)
+	unserved := uint64(u.Unserved + u.Resumed*resumedUnit)
+	if u.Taken != 0 {
+		at = u.Taken
+		units |= isTaken
+	}
+
+	b = append(b, u.Caller[:]...)
+	return wire.AppendUints(b, uint64(at), units, unserved, u.LimitValue)
 }
 
 func (r reader) budget(name string) uint32 { return uint32(r.Uint(name, 0, math.MaxUint32)) }
@@ -40,23 +54,44 @@ func (r reader) budget(name string) uint32 { return uint32(r.Uint(name, 0, math.
 func (r reader) bulkReports(latest Version) []BulkReport {
 	return wire.List(r.Reader, "bulk reports", MaxBatchItems, func() BulkReport {
 		return BulkReport{
-			Rule: r.Uint("rule", 0, maxRule), Lease: r.time("lease"), Budget: r.budget("budget"),
-			Partial: r.flag("partial"), Seen: r.number("seen"), Want: r.budget("want"),
-			Uses: wire.List(r.Reader, "uses", MaxBatchItems, func() BulkUse { return r.bulkUse(latest) }),
+			Rule:    r.Uint("rule", 0, maxRule),
+			Lease:   r.time("lease"),
+			Budget:  r.budget("budget"),
+			Partial: r.flag("partial"),
+			Seen:    r.number("seen"),
+			Want:    r.budget("want"),
+			Uses:    wire.List(r.Reader, "uses", MaxBatchItems, func() BulkUse { return r.bulkUse(latest) }),
 		}
 	})
 }
 
 func (r reader) bulkUse(latest Version) BulkUse {
+	maxUnits := uint64(MaxBulkUnits)
+	maxUnserved := uint64(MaxBulkUnits)
+	if latest >= VersionBudgets {
+		maxUnits += isTaken + MaxBulkUnits*reservedUnit
+		maxUnserved += MaxBulkUnits * resumedUnit
+	}
+
 	use := BulkUse{
-		Caller: r.digest(), Ends: r.time("ends"), Units: uint32(r.Uint("units", 0, MaxBulkUnits+(isTaken+MaxBulkUnits*reservedUnit)*bit(latest >= VersionBudgets))),
-		Unserved: uint32(r.Uint("unserved", 0, MaxBulkUnits+MaxBulkUnits*resumedUnit*bit(latest >= VersionBudgets))), LimitValue: r.limitValue(latest),
+		Caller:     r.digest(),
+		Ends:       r.time("ends"),
+		Units:      uint32(r.Uint("units", 0, maxUnits)),
+		Unserved:   uint32(r.Uint("unserved", 0, maxUnserved)),
+		LimitValue: r.limitValue(latest),
 	}
-	use.Units, use.Reserved = use.Units%reservedUnit, use.Units/reservedUnit
-	use.Unserved, use.Resumed = use.Unserved%resumedUnit, use.Unserved/resumedUnit
+
+	// Unpack the fields that share a number.
+	use.Reserved = use.Units / reservedUnit
+	use.Units %= reservedUnit
+	use.Resumed = use.Unserved / resumedUnit
+	use.Unserved %= resumedUnit
 	if use.Units >= isTaken && use.Ends != 0 {
-		use.Ends, use.Taken, use.Units = 0, use.Ends, use.Units-isTaken
+		use.Taken = use.Ends
+		use.Ends = 0
+		use.Units -= isTaken
 	}
+
 	if max(use.Units, use.Unserved) > MaxBulkUnits || use.Reserved > use.Units {
 		r.Fail("a use of too many units")
 	}
@@ -76,7 +111,12 @@ func appendBulkGrants(b []byte, list []BulkGrant) []byte {
 
 func (r reader) bulkGrants() []BulkGrant {
 	list := wire.List(r.Reader, "bulk grants", MaxBatchItems, func() BulkGrant {
-		return BulkGrant{r.time("lease"), uint32(r.Uint("each", 0, MaxBulkUnits)), r.time("lease duration"), r.time("ends")}
+		return BulkGrant{
+			Lease:       r.time("lease"),
+			Each:        uint32(r.Uint("each", 0, MaxBulkUnits)),
+			LeaseMillis: r.time("lease duration"),
+			Ends:        r.time("ends"),
+		}
 	})
 	if len(list) == 0 {
 		r.Fail("an empty list of bulk grants")
@@ -108,8 +148,10 @@ func appendBulkLeases(b []byte, list []bulkLease, t *terms) []byte {
 		if !l.lost {
 			l.expires = l.waitedUntil(t)
 		}
-		b = wire.AppendUints(wire.AppendString(b, l.holder.node), l.holder.incarnation, l.holder.forgets, l.units, uint64(l.length), uint64(l.expires))
+		b = l.holder.append(b)
+		b = wire.AppendUints(b, l.units, uint64(l.length), uint64(l.expires))
 		b = wire.AppendUints(b, uint64(l.id), uint64(l.budget), uint64(l.ends), l.seen, l.expired, bit(l.lost))
+
 		if l.lost {
 			b = wire.AppendUints(b, uint64(l.spared.Len()))
 			l.spared.Scan(func(d Digest) bool {
@@ -125,11 +167,20 @@ func (r reader) bulkLeases(term uint64) []bulkLease {
 	list := wire.List(r.Reader, "bulk leases", maxBulkLeases, func() bulkLease {
 		l := bulkLease{
 			lease: lease{
-				holder: holder{r.String("node", 0, maxNodeBytes), r.number("incarnation"), r.number("forgets")},
-				units:  r.Uint("units", 1, MaxBulkUnits), length: r.time("length"), expires: r.time("expires"), term: term,
+				holder:  r.holder(),
+				units:   r.Uint("units", 1, MaxBulkUnits),
+				length:  r.time("length"),
+				expires: r.time("expires"),
+				term:    term,
 			},
-			id: r.time("id"), budget: r.budget("budget"), ends: r.time("ends"), seen: r.number("seen"), expired: r.number("expired"), lost: r.flag("lost"),
+			id:      r.time("id"),
+			budget:  r.budget("budget"),
+			ends:    r.time("ends"),
+			seen:    r.number("seen"),
+			expired: r.number("expired"),
+			lost:    r.flag("lost"),
 		}
+
 		if l.lost {
 			l.spared = newSpared()
 			for _, d := range wire.List(r.Reader, "spared callers", maxCount, r.digest) {
@@ -138,6 +189,7 @@ func (r reader) bulkLeases(term uint64) []bulkLease {
 		}
 		return l
 	})
+
 	if len(list) == 0 {
 		r.Fail("an empty list of bulk leases")
 	}

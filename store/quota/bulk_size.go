@@ -12,7 +12,9 @@ const (
 	quotaParts = 100
 	// From VersionBudgets on, a limit that recovers within rateSeconds is a rate. Each of its leases covers at most one part in
 	// rateParts, and all of them together one part in allRateParts.
-	rateSeconds, rateParts, allRateParts = 60, 20, 4
+	rateSeconds  = 60
+	rateParts    = 20
+	allRateParts = 4
 	// bulkMillis is the usual duration of a bulk lease. It outlasts several reports, but requests near a limit can
 	// still wait for it after an election.
 	bulkMillis = 500
@@ -24,13 +26,16 @@ func (l *Limit) extent() (units uint64, seconds int64) {
 	if !l.IsBucket() {
 		return l.Least(), l.Seconds()
 	}
+
 	refill := func(burst uint32, rate uint64) int64 { return int64((uint64(burst)*uint64(l.Seconds())-1)/rate + 1) }
-	least, seconds := l.Burst, refill(l.Burst, l.Max)
+	minBurst := l.Burst
+	seconds = refill(l.Burst, l.Max)
 	for _, p := range l.Plans {
 		burst := l.PlanBurst(p.Name)
-		least, seconds = min(least, burst), max(seconds, refill(burst, p.Max))
+		minBurst = min(minBurst, burst)
+		seconds = max(seconds, refill(burst, p.Max))
 	}
-	return uint64(least), seconds
+	return uint64(minBurst), seconds
 }
 
 // recoveryMillis returns the time after which a counter has forgotten a request: its window's length, or the time in which
@@ -79,5 +84,6 @@ func (s *State) isBelowMinLease(l *Limit) bool {
 // a report opens begins little later than its first request.
 func (s *State) bulkLeaseMillis(l *Limit) int64 {
 	short := int64(s.params.LeaseMillis)
-	return min(max(min(short*5/2, bulkMillis), short), l.recoveryMillis()/10)
+	usual := max(min(short*5/2, bulkMillis), short)
+	return min(usual, l.recoveryMillis()/10)
 }

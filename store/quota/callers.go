@@ -51,7 +51,7 @@ func newCallers() *callers {
 		resting: btree.NewBTreeGOptions(func(a, b record) bool { return a.caller.compare(b.caller) < 0 }, unlocked),
 		busy:    btree.NewBTreeGOptions(func(a, b busyCaller) bool { return a.caller.compare(b.caller) < 0 }, unlocked),
 		ends: btree.NewBTreeGOptions(func(a, b callerEnd) bool {
-			return a.at < b.at || a.at == b.at && a.caller.compare(b.caller) < 0
+			return a.at < b.at || (a.at == b.at && a.caller.compare(b.caller) < 0)
 		}, unlocked),
 	}
 }
@@ -73,21 +73,23 @@ func (cs *callers) firstEnd() int64 {
 }
 
 // get returns a mutable counter for the caller, or nil if there is none. Call keep to store changes.
-func (s *State) get(r *rule, d Digest) *counter {
+func (s *State) get(r *rule, caller Digest) *counter {
 	cs := r.callers
-	if b, ok := cs.busy.Get(busyCaller{caller: d}); ok {
+	if b, ok := cs.busy.Get(busyCaller{caller: caller}); ok {
 		c := b.clone(r.epoch, r)
 		if c != b.counter {
-			cs.busy.Set(busyCaller{d, c})
+			cs.busy.Set(busyCaller{caller, c})
 		}
+
 		former := c.window.ends
 		c.turn(s.now)
 		if c.window.ends != former && s.version >= VersionBudgets {
-			s.spare(r, callerEnd{former, d})
+			s.spare(r, callerEnd{former, caller})
 		}
 		return c
 	}
-	if rec, ok := cs.resting.Get(record{caller: d}); ok {
+
+	if rec, ok := cs.resting.Get(record{caller: caller}); ok {
 		c := s.spares.next()
 		*c = rec.counter(r)
 		return c
@@ -96,13 +98,13 @@ func (s *State) get(r *rule, d Digest) *counter {
 }
 
 // peek returns a read-only counter for the caller, or nil if there is none.
-func (r *rule) peek(d Digest) *counter {
-	if b, ok := r.callers.busy.Get(busyCaller{caller: d}); ok {
+func (r *rule) peek(caller Digest) *counter {
+	if b, ok := r.callers.busy.Get(busyCaller{caller: caller}); ok {
 		c := *b.counter
 		c.rule = r // the stored counter may still point to a snapshot's copy
 		return &c
 	}
-	if rec, ok := r.callers.resting.Get(record{caller: d}); ok {
+	if rec, ok := r.callers.resting.Get(record{caller: caller}); ok {
 		c := rec.counter(r)
 		return &c
 	}
@@ -111,9 +113,17 @@ func (r *rule) peek(d Digest) *counter {
 
 func (rec record) counter(r *rule) counter {
 	return counter{epoch: r.epoch, rule: r, caller: rec.caller, indexed: rec.ends, kept: atRest, window: window{
-		start: rec.ends - r.limit.Seconds()*1000, windowID: rec.windowID, ends: rec.ends, limitValue: rec.limitValue, used: rec.used,
-		rejectedCost: rec.rejectedCost, phase: rec.phase, alerted: rec.alerted, revision: rec.revision, tally: r.restingTally(rec),
-		elsewhere: r.elsewhere(rec.limitValue, rec.ends),
+		start:        rec.ends - r.limit.Seconds()*1000,
+		windowID:     rec.windowID,
+		ends:         rec.ends,
+		limitValue:   rec.limitValue,
+		used:         rec.used,
+		rejectedCost: rec.rejectedCost,
+		phase:        rec.phase,
+		alerted:      rec.alerted,
+		revision:     rec.revision,
+		tally:        r.restingTally(rec),
+		elsewhere:    r.elsewhere(rec.limitValue, rec.ends),
 	}}
 }
 
@@ -144,14 +154,30 @@ func (sp *spares) free() {
 // rests reports whether the counter fits in a record.
 func (c *counter) rests() bool {
 	w := &c.window
-	return c.next == nil && len(w.leases) == 0 && len(w.holdings) == 0 && w.lost == 0 && w.debt == 0 && w.adjust == 0 && w.formerWindowID == 0 && w.phase != Draining && w.bulkRecalled == 0 &&
-		len(w.writeOffs) == 0 && w.inherited == 0 &&
-		len(w.moves) == 0 && len(w.empty) == 0 && w.had == 0 && w.asked == 0 && w.elsewhere == c.rule.elsewhere(w.limitValue, w.ends)
+	usesLeases := c.next != nil || len(w.leases) > 0 || len(w.holdings) > 0 || w.phase == Draining || w.bulkRecalled != 0
+	hasLosses := w.lost != 0 || w.debt != 0 || len(w.writeOffs) > 0
+	wasChanged := w.adjust != 0 || w.formerWindowID != 0 || w.inherited != 0
+	hasTransfers := len(w.moves) > 0 || len(w.empty) > 0 || w.had != 0 || w.asked != 0
+	if usesLeases || hasLosses || wasChanged || hasTransfers {
+		return false
+	}
+	return w.elsewhere == c.rule.elsewhere(w.limitValue, w.ends)
 }
 
 func (c *counter) record() record {
 	w := &c.window
-	return record{c.caller, w.windowID, w.ends, w.limitValue, w.used, w.rejectedCost, w.phase, w.alerted, w.revision, w.served}
+	return record{
+		caller:       c.caller,
+		windowID:     w.windowID,
+		ends:         w.ends,
+		limitValue:   w.limitValue,
+		used:         w.used,
+		rejectedCost: w.rejectedCost,
+		phase:        w.phase,
+		alerted:      w.alerted,
+		revision:     w.revision,
+		served:       w.served,
+	}
 }
 
 // keep stores a counter that State.get or State.caller returned.
@@ -161,16 +187,10 @@ func (s *State) keep(c *counter) {
 		return
 	}
 	if c.shared {
-		if before := r.callers.shared; before == nil || before.window.windowID != c.window.windowID && before.window.windowID != c.window.formerWindowID {
-			s.addEvent(c, 0, c.window.used)
-			if before != nil {
-				former := before.window
-				s.close(r, before, &former)
-			}
-		}
-		r.callers.shared = c
+		s.storeOverflow(c)
 		return
 	}
+
 	cs := r.callers
 	if ends := c.lastEnd(); c.indexed != ends {
 		s.sweeping(r, func() {
@@ -181,6 +201,7 @@ func (s *State) keep(c *counter) {
 		})
 		c.indexed = ends
 	}
+
 	rests := c.rests()
 	switch {
 	case rests && c.kept == amongBusy:
@@ -192,15 +213,32 @@ func (s *State) keep(c *counter) {
 	case rests:
 		cs.resting.Set(c.record())
 	case c.kept != amongBusy: // c may be a spare, so store a copy
-		own := *c
-		own.kept = amongBusy
-		cs.busy.Set(busyCaller{c.caller, &own})
+		stored := *c
+		stored.kept = amongBusy
+		cs.busy.Set(busyCaller{c.caller, &stored})
 	}
+}
+
+// storeOverflow stores a rule's overflow counter. If its window is new, it emits an event and closes the previous one.
+func (s *State) storeOverflow(c *counter) {
+	r := c.rule
+	previous := r.callers.shared
+	sameWindow := previous != nil &&
+		(previous.window.windowID == c.window.windowID || previous.window.windowID == c.window.formerWindowID)
+
+	if !sameWindow {
+		s.addEvent(c, 0, c.window.used)
+		if previous != nil {
+			former := previous.window
+			s.close(r, previous, &former)
+		}
+	}
+	r.callers.shared = c
 }
 
 // remove deletes a caller's counter and queues its window for recording.
 func (s *State) remove(r *rule, e callerEnd) {
-	if r.records(math.MaxInt64) {
+	if r.isRecorded() {
 		if c := r.peek(e.caller); c != nil {
 			former := c.window
 			s.close(r, c, &former)
@@ -211,9 +249,11 @@ func (s *State) remove(r *rule, e callerEnd) {
 			s.noteUnaccounted(c)
 		}
 	}
+
 	s.spare(r, e)
 	s.sweeping(r, func() { r.callers.ends.Delete(e) })
-	if _, ok := r.callers.resting.Delete(record{caller: e.caller}); !ok {
+	_, wasResting := r.callers.resting.Delete(record{caller: e.caller})
+	if !wasResting {
 		r.callers.busy.Delete(busyCaller{caller: e.caller})
 	}
 }
@@ -240,7 +280,7 @@ func (s *State) sweepNext(r *rule) {
 // usage record, the caller stays until the record can be written, because that is the cheapest way to keep the
 // window.
 func (r *rule) sweptAt(end int64) int64 {
-	if r.since == math.MaxInt64 || end == math.MaxInt64 {
+	if !r.isRecorded() || end == math.MaxInt64 {
 		return end
 	}
 	return end + recordAfter
@@ -271,10 +311,12 @@ func (s *State) caller(r *rule, d Digest) *counter {
 	if c != nil {
 		s.remove(r, callerEnd{c.indexed, d})
 	}
+
 	s.removeEnded(sweptPerCaller)
 	if !s.hasRoom(r, s.now) {
 		return s.overflowCounter(r)
 	}
+
 	if s.isFull(r) {
 		ended, _ := r.callers.ends.Min()
 		s.remove(r, ended)
@@ -287,20 +329,21 @@ func (s *State) caller(r *rule, d Digest) *counter {
 // each calls visit for every caller in digest order, until visit returns false. It passes a counter for a busy
 // caller and a record otherwise.
 func (cs *callers) each(visit func(record, *counter) bool) {
-	rest := cs.busy.Iter()
-	defer rest.Release()
-	more := rest.First()
-	goOn := true
+	busy := cs.busy.Iter()
+	defer busy.Release()
+	moreBusy := busy.First()
+	proceed := true
 	cs.resting.Scan(func(rec record) bool {
-		for more && goOn && rest.Item().caller.compare(rec.caller) < 0 {
-			goOn = visit(record{}, rest.Item().counter)
-			more = rest.Next()
+		for moreBusy && proceed && busy.Item().caller.compare(rec.caller) < 0 {
+			proceed = visit(record{}, busy.Item().counter)
+			moreBusy = busy.Next()
 		}
-		goOn = goOn && visit(rec, nil)
-		return goOn
+		proceed = proceed && visit(rec, nil)
+		return proceed
 	})
-	for more && goOn {
-		goOn = visit(record{}, rest.Item().counter)
-		more = rest.Next()
+
+	for moreBusy && proceed {
+		proceed = visit(record{}, busy.Item().counter)
+		moreBusy = busy.Next()
 	}
 }

@@ -31,15 +31,18 @@ func (b *Batch) Append(buf []byte) []byte {
 	if b.Version >= VersionCallers {
 		return b.appendThird(buf)
 	}
+
 	buf = wire.AppendString(buf, b.Node)
 	buf = wire.AppendUints(buf, b.Incarnation, b.Seq, uint64(len(b.Returns)))
 	for _, r := range b.Returns {
 		buf = wire.AppendUints(buf, r.Counter.Rule, uint64(r.Window), r.N)
 	}
+
 	buf = wire.AppendUints(buf, uint64(len(b.Reports)))
 	for _, r := range b.Reports {
 		buf = wire.AppendUints(buf, r.Counter.Rule, uint64(r.Window), r.Spent, r.Back, uint64(r.Want), bit(r.Renew))
 	}
+
 	buf = wire.AppendUints(buf, uint64(len(b.Takes)))
 	for _, t := range b.Takes {
 		buf = wire.AppendUints(buf, uint64(len(t.Items)))
@@ -50,6 +53,7 @@ func (b *Batch) Append(buf []byte) []byte {
 		}
 		buf = wire.AppendUints(buf, uint64(t.N))
 	}
+
 	buf = wire.AppendUints(buf, uint64(len(b.Charges)))
 	for _, c := range b.Charges {
 		buf = wire.AppendUints(buf, c.Counter.Rule, c.N)
@@ -76,24 +80,26 @@ func BatchNode(b []byte) string {
 	return r.String("node", 0, maxNodeBytes)
 }
 
-func decodeBatch(b []byte, of *wire.Reader, latest Version) (*Batch, error) {
+func decodeBatch(b []byte, src *wire.Reader, latest Version) (*Batch, error) {
 	if len(b) > MaxBatchBytes {
 		return nil, fmt.Errorf("quota batch of %d bytes: must be at most %d", len(b), MaxBatchBytes)
 	}
-	r := reader{of}
-	var f *Batch
-	switch third := r.Next(batchThird); {
-	case third && latest < VersionCallers:
+
+	r := reader{src}
+	var batch *Batch
+	switch isV3 := r.Next(batchThird); {
+	case isV3 && latest < VersionCallers:
 		return nil, errVersion(VersionCallers)
-	case third:
-		f = r.batchThird(latest)
+	case isV3:
+		batch = r.batchThird(latest)
 	default:
-		f = r.batchFirst()
+		batch = r.batchFirst()
 	}
+
 	if err := r.Done(); err != nil {
 		return nil, fmt.Errorf("quota batch: %w", err)
 	}
-	return f, nil
+	return batch, nil
 }
 
 func (r reader) batchFirst() *Batch {
@@ -117,8 +123,12 @@ func (r reader) giveBack() Return {
 
 func (r reader) report() Report {
 	return Report{
-		Counter: r.first("counter"), Window: r.time("window"), Spent: r.number("spent"), Back: r.number("back"),
-		Want: uint32(r.Uint("want", 0, math.MaxUint32)), Renew: r.flag("renew"),
+		Counter: r.first("counter"),
+		Window:  r.time("window"),
+		Spent:   r.number("spent"),
+		Back:    r.number("back"),
+		Want:    uint32(r.Uint("want", 0, math.MaxUint32)),
+		Renew:   r.flag("renew"),
 	}
 }
 
@@ -145,6 +155,7 @@ func (res Result) Append(b []byte) []byte {
 	if res.Version >= VersionCallers {
 		return res.appendThird(b)
 	}
+
 	b = wire.AppendUints(b, bit(res.Stale), uint64(res.Now), uint64(len(res.Decisions)))
 	for _, d := range res.Decisions {
 		b = wire.AppendUints(b, uint64(d.Decided), uint64(d.Admitted), uint64(d.RetryAfter), uint64(len(d.Taken)))
@@ -152,6 +163,7 @@ func (res Result) Append(b []byte) []byte {
 			b = wire.AppendUints(b, uint64(t.Window))
 		}
 	}
+
 	b = wire.AppendUints(b, uint64(len(res.Grants)))
 	for _, g := range res.Grants {
 		b = wire.AppendUints(b, g.Units, uint64(g.LeaseMillis), uint64(g.Window), uint64(g.EndsIn), uint64(g.Phase))
@@ -170,31 +182,40 @@ func DecodeResult(b []byte) (Result, error) {
 }
 
 func (r reader) result() Result {
-	kind := r.Uint("version and stale", 0, resultThird|resultBulks|resultWindows|resultUsage|1)
-	if kind >= resultThird {
-		res := r.resultThird(kind&1 == 1)
-		if kind&resultThird == 0 || kind&(resultBulks|resultWindows) == resultWindows {
-			r.Fail("an unknown kind of result")
-		}
-		if kind&resultBulks != 0 {
-			res.Bulks = r.bulkGrants()
-		}
-		if kind&resultWindows != 0 {
-			res.BulkWindows = r.bulkWindows()
-		}
-		if kind&resultUsage != 0 {
-			for used := range res.usage {
-				*used = r.number("used")
-			}
-			if !res.hasUsage() {
-				r.Fail("a result with empty usage")
-			}
-		}
-		return res
+	kind := r.Uint("version and stale", 0, resultStale|resultThird|resultBulks|resultWindows|resultUsage)
+	stale := kind&resultStale != 0
+	if kind < resultThird {
+		return r.resultV1(stale)
 	}
+
+	res := r.resultThird(stale)
+	hasBulks := kind&resultBulks != 0
+	hasWindows := kind&resultWindows != 0
+	if kind&resultThird == 0 || (hasWindows && !hasBulks) {
+		r.Fail("an unknown kind of result")
+	}
+
+	if hasBulks {
+		res.Bulks = r.bulkGrants()
+	}
+	if hasWindows {
+		res.BulkWindows = r.bulkWindows()
+	}
+	if kind&resultUsage != 0 {
+		for used := range res.usage {
+			*used = r.number("used")
+		}
+		if !res.hasUsage() {
+			r.Fail("a result with empty usage")
+		}
+	}
+	return res
+}
+
+func (r reader) resultV1(stale bool) Result {
 	return Result{
 		Version: VersionInitial,
-		Stale:   kind == 1,
+		Stale:   stale,
 		Now:     r.time("now"),
 		Decisions: wire.List(r.Reader, "decisions", MaxBatchItems, func() Decision {
 			return Decision{
@@ -206,8 +227,11 @@ func (r reader) result() Result {
 		}),
 		Grants: wire.List(r.Reader, "grants", MaxBatchItems, func() Grant {
 			return Grant{
-				Units: r.number("units"), LeaseMillis: r.time("lease"),
-				Window: r.time("window"), EndsIn: r.time("ends in"), Phase: r.phase(),
+				Units:       r.number("units"),
+				LeaseMillis: r.time("lease"),
+				Window:      r.time("window"),
+				EndsIn:      r.time("ends in"),
+				Phase:       r.phase(),
 			}
 		}),
 	}
@@ -218,6 +242,14 @@ func (r reader) phase() Phase { return Phase(r.Uint("phase", 0, uint64(Exhausted
 func bit(b bool) uint64 {
 	if b {
 		return 1
+	}
+	return 0
+}
+
+// flagIf returns the flags if set is true, and otherwise 0.
+func flagIf(set bool, flags uint64) uint64 {
+	if set {
+		return flags
 	}
 	return 0
 }
@@ -239,14 +271,16 @@ func sorted[V any](m map[string]V) []string {
 //	        settles:u { id window:u reserved:u back:u over:u }
 //	        reports:u { id window:u spent:u back:u reserved:u want:u flags:u(1 renew, 2 common, 4 next, 8 paced,
 //	                    16 dollars) [ debt:u ] }
-//	        takes:u   { items:u { id, its rule as the distance from the one before; limit:u } n:u units:u flags:u(1 reserve, 2 recall, 4 singles, 8 provisional,
-//	                    16 conditional) [ singles:u ] [ conditional:u ] }
+//	        takes:u   { items:u { id, its rule as the distance from the one before; limit:u } n:u units:u
+//	                    flags:u(1 reserve, 2 recall, 4 singles, 8 provisional, 16 conditional)
+//	                    [ singles:u ] [ conditional:u ] }
 //	        charges:u { id n:u limit:u }
 //	        signatures:u  { domain:s 16 bytes at:u }
 //	        [ corrections:u { id window:u served:u(zigzag) waits:u(zigzag) }          not written if both are empty
 //	          [ bulk reports ] ]                                                      not written if empty
 //	result  kind:u(2, 1 stale, 4 bulk grants, 8 bulk windows) now:u
-//	        decisions:u { decided:u admitted:u flags:u(1 superseded, 2 byCaller, 4 held, 8 awaitsRegions, 16 unreachable, 32 insufficient) retryAfter:u
+//	        decisions:u { decided:u admitted:u flags:u(1 superseded, 2 byCaller, 4 held, 8 awaitsRegions,
+//	                      16 unreachable, 32 insufficient) retryAfter:u
 //	                      taken:u { window:u endsIn:u max:u left:u } }
 //	        grants:u    { units:u leaseMillis:u window:u endsIn:u max:u phase:u(+4 with debt, +8 with added)
 //	                      [ debt:u ] [ added:u ] }
@@ -260,28 +294,62 @@ func sorted[V any](m map[string]V) []string {
 // The first byte identifies the version. In feature level 1, a batch begins with the length of a name, which is
 // never 0, and a result begins with 0 or 1.
 
-const (
-	batchThird    = 0
-	resultThird   = 2
-	resultBulks   = 4
-	resultWindows = 8
-	resultUsage   = 16
-	grantDebt     = 4
-	grantAdded    = 8
+// batchThird is the first byte of a batch.
+const batchThird = 0
 
-	flagSuperseded = 1
-	flagByCaller   = 2
-	flagHeld       = 4
+// idHasCaller is the lowest bit of an id.
+const idHasCaller = 1
+
+// Flags of a report.
+const (
+	reportRenew = 1 << iota
+	reportCommon
+	reportNext
+	reportPaced
+	reportDollars
+)
+
+// Flags of a take.
+const (
+	takeReserve = 1 << iota
+	takeRecall
+	takeSingles
+	takeProvisional
+	takeConditional
+)
+
+// Flags in a result's kind.
+const (
+	resultStale = 1 << iota
+	resultThird
+	resultBulks
+	resultWindows
+	resultUsage
+)
+
+// Flags of a decision.
+const (
+	decisionSuperseded = 1 << iota
+	decisionByCaller
+	decisionHeld
 	// These flags were added at feature level 7.
-	flagAwaitsRegions = 8
-	flagUnreachable   = 16
-	flagInsufficient  = 32
+	decisionAwaitsRegions
+	decisionUnreachable
+	decisionInsufficient
+
+	allDecisionFlags = 1<<iota - 1
+)
+
+// Flags above the two bits of a grant's phase.
+const (
+	grantDebt = 4 << iota
+	grantAdded
 )
 
 func appendID(b []byte, id ID, last uint64) []byte {
-	own := id.Caller == Digest{}
-	b = wire.AppendUints(b, (id.Rule-last)<<1|bit(!own))
-	if !own {
+	hasCaller := id.Caller != Digest{}
+	b = wire.AppendUints(b, (id.Rule-last)<<1|flagIf(hasCaller, idHasCaller))
+	if hasCaller {
 		b = append(b, id.Caller[:]...)
 	}
 	return b
@@ -290,12 +358,11 @@ func appendID(b []byte, id ID, last uint64) []byte {
 // maxRule is the largest rule ID. It leaves room for the shift in appendID.
 const maxRule = math.MaxUint64 >> 2
 
-// id decodes an ID whose rule is stored as a delta from the previous rule ID, last. The least argument is the
-// smallest valid delta.
-func (r reader) id(last, least uint64) ID {
-	n := r.Uint("rule", least<<1, maxRule<<1|1)
+// id decodes an ID whose rule is stored as a delta from the previous rule ID, last.
+func (r reader) id(last, minDelta uint64) ID {
+	n := r.Uint("rule", minDelta<<1, maxRule<<1|idHasCaller)
 	id := ID{Rule: last + n>>1}
-	if n&1 != 0 {
+	if n&idHasCaller != 0 {
 		id.Caller = r.digest()
 		if id.Caller == (Digest{}) {
 			r.Fail("a caller without a digest")
@@ -318,19 +385,26 @@ func (b *Batch) appendThird(buf []byte) []byte {
 	for _, r := range b.Returns {
 		buf = wire.AppendUints(appendID(buf, r.Counter, 0), uint64(r.Window), r.N)
 	}
+
 	buf = wire.AppendUints(buf, uint64(len(b.Settles)))
 	for _, r := range b.Settles {
 		buf = wire.AppendUints(appendID(buf, r.Counter, 0), uint64(r.Window), r.Reserved, r.Back, r.Over)
 	}
+
 	buf = wire.AppendUints(buf, uint64(len(b.Reports)))
 	for _, r := range b.Reports {
-		flags := bit(r.Renew) | bit(r.Common)<<1 | bit(r.Next)<<2 | bit(r.Paced)<<3 | bit(r.Dollars)<<4
+		flags := flagIf(r.Renew, reportRenew) |
+			flagIf(r.Common, reportCommon) |
+			flagIf(r.Next, reportNext) |
+			flagIf(r.Paced, reportPaced) |
+			flagIf(r.Dollars, reportDollars)
 		buf = appendID(buf, r.Counter, 0)
 		buf = wire.AppendUints(buf, uint64(r.Window), r.Spent, r.Back, r.Reserved, uint64(r.Want), flags)
 		if r.Paced {
 			buf = wire.AppendUints(buf, uint64(r.Debt))
 		}
 	}
+
 	buf = wire.AppendUints(buf, uint64(len(b.Takes)))
 	for _, t := range b.Takes {
 		buf = wire.AppendUints(buf, uint64(len(t.Items)))
@@ -339,7 +413,13 @@ func (b *Batch) appendThird(buf []byte) []byte {
 			buf = wire.AppendUints(appendID(buf, item.ID, last), item.LimitValue)
 			last = item.ID.Rule
 		}
-		buf = wire.AppendUints(buf, uint64(t.N), uint64(t.Units), bit(t.Reserve)|bit(t.Recall)<<1|bit(t.Singles != 0)<<2|bit(t.Provisional)<<3|bit(t.Conditional != 0)<<4)
+
+		flags := flagIf(t.Reserve, takeReserve) |
+			flagIf(t.Recall, takeRecall) |
+			flagIf(t.Singles != 0, takeSingles) |
+			flagIf(t.Provisional, takeProvisional) |
+			flagIf(t.Conditional != 0, takeConditional)
+		buf = wire.AppendUints(buf, uint64(t.N), uint64(t.Units), flags)
 		if t.Singles != 0 {
 			buf = wire.AppendUints(buf, t.Singles)
 		}
@@ -347,15 +427,18 @@ func (b *Batch) appendThird(buf []byte) []byte {
 			buf = wire.AppendUints(buf, t.Conditional)
 		}
 	}
+
 	buf = wire.AppendUints(buf, uint64(len(b.Charges)))
 	for _, c := range b.Charges {
 		buf = wire.AppendUints(appendID(buf, c.Counter, 0), c.N, c.LimitValue)
 	}
+
 	buf = wire.AppendUints(buf, uint64(len(b.Signatures)))
 	for _, c := range b.Signatures {
 		buf = append(wire.AppendString(buf, c.API), c.Digest[:]...)
 		buf = wire.AppendUints(buf, uint64(c.At))
 	}
+
 	if len(b.Corrections)+len(b.Bulks) == 0 {
 		return buf
 	}
@@ -363,6 +446,7 @@ func (b *Batch) appendThird(buf []byte) []byte {
 	for _, r := range b.Corrections {
 		buf = wire.AppendUints(appendID(buf, r.Counter, 0), uint64(r.Window), wire.Zigzag(r.Served), wire.Zigzag(r.Waits))
 	}
+
 	if len(b.Bulks) == 0 {
 		return buf
 	}
@@ -370,8 +454,8 @@ func (b *Batch) appendThird(buf []byte) []byte {
 }
 
 // units decodes one item's number of units.
-func (r reader) units(name string, least uint64) uint64 {
-	return r.Uint(name, least, MaxRequests*MaxUnits)
+func (r reader) units(name string, minimum uint64) uint64 {
+	return r.Uint(name, minimum, MaxRequests*MaxUnits)
 }
 
 // limitValue decodes Item.LimitValue.
@@ -382,17 +466,9 @@ func (r reader) limitValue(latest Version) uint64 {
 	return r.Uint("limit", 0, 1<<(2*burstBits)-1)
 }
 
-// flags decodes up to n flags. Before feature level 6, only the first flag is allowed.
-func (r reader) flags(name string, n int, latest Version) uint64 {
-	if latest < VersionCommonLeases {
-		n = 1
-	}
-	return r.Uint(name, 0, 1<<n-1)
-}
-
 func (r reader) batchThird(latest Version) *Batch {
 	var items slab[Item]
-	f := &Batch{
+	batch := &Batch{
 		Version:     VersionCallers,
 		Node:        r.String("node", 1, maxNodeBytes),
 		Incarnation: r.number("incarnation"),
@@ -401,23 +477,16 @@ func (r reader) batchThird(latest Version) *Batch {
 			return Return{r.id(0, 0), r.time("window"), r.units("units", 1)}
 		}),
 		Settles: wire.List(r.Reader, "settles", MaxBatchItems, func() Settle {
-			return Settle{r.id(0, 0), r.time("window"), r.units("reserved", 0), r.units("back", 0), r.units("over", 0)}
-		}),
-		Reports: wire.List(r.Reader, "reports", MaxBatchItems, func() Report {
-			one := Report{
-				Counter: r.id(0, 0), Window: r.time("window"), Spent: r.number("spent"), Back: r.number("back"),
-				Reserved: r.number("reserved"), Want: uint32(r.Uint("want", 0, math.MaxUint32)),
+			return Settle{
+				Counter:  r.id(0, 0),
+				Window:   r.time("window"),
+				Reserved: r.units("reserved", 0),
+				Back:     r.units("back", 0),
+				Over:     r.units("over", 0),
 			}
-			flags := r.flags("flags", 3+int(bit(latest >= VersionCaps)+bit(latest >= VersionRefunds)), latest)
-			one.Dollars = flags&16 != 0
-			one.Paced = flags&8 != 0
-			if one.Paced {
-				one.Debt = r.time("debt")
-			}
-			one.Renew, one.Common, one.Next = flags&1 != 0, flags&2 != 0, flags&4 != 0
-			return one
 		}),
-		Takes: wire.List(r.Reader, "takes", MaxBatchItems, func() Take { return r.takeThird(&items, latest) }),
+		Reports: wire.List(r.Reader, "reports", MaxBatchItems, func() Report { return r.reportV3(latest) }),
+		Takes:   wire.List(r.Reader, "takes", MaxBatchItems, func() Take { return r.takeThird(&items, latest) }),
 		Charges: wire.List(r.Reader, "charges", MaxBatchItems, func() Charge {
 			return Charge{r.id(0, 0), r.units("units", 1), r.limitValue(latest)}
 		}),
@@ -425,20 +494,53 @@ func (r reader) batchThird(latest Version) *Batch {
 			return SignatureUse{r.String("domain", 1, maxOwnerBytes), r.digest(), r.time("at")}
 		}),
 	}
+
 	if latest >= VersionCommonLeases && r.Left() {
-		f.Corrections = wire.List(r.Reader, "corrections", MaxBatchItems, func() Correction {
-			return Correction{r.id(0, 0), r.time("window"), wire.Unzigzag(r.units("served", 0)), wire.Unzigzag(r.units("waits", 0))}
+		batch.Corrections = wire.List(r.Reader, "corrections", MaxBatchItems, func() Correction {
+			return Correction{
+				Counter: r.id(0, 0),
+				Window:  r.time("window"),
+				Served:  wire.Unzigzag(r.units("served", 0)),
+				Waits:   wire.Unzigzag(r.units("waits", 0)),
+			}
 		})
 		if latest >= VersionCaps && r.Left() {
-			f.Bulks = r.bulkReports(latest)
-			if len(f.Bulks) == 0 {
+			batch.Bulks = r.bulkReports(latest)
+			if len(batch.Bulks) == 0 {
 				r.Fail("an empty list of bulk reports")
 			}
-		} else if len(f.Corrections) == 0 {
+		} else if len(batch.Corrections) == 0 {
 			r.Fail("an empty list of corrections")
 		}
 	}
-	return f
+	return batch
+}
+
+func (r reader) reportV3(latest Version) Report {
+	report := Report{
+		Counter:  r.id(0, 0),
+		Window:   r.time("window"),
+		Spent:    r.number("spent"),
+		Back:     r.number("back"),
+		Reserved: r.number("reserved"),
+		Want:     uint32(r.Uint("want", 0, math.MaxUint32)),
+	}
+
+	known := reportRenew |
+		flagIf(latest >= VersionCommonLeases, reportCommon|reportNext) |
+		flagIf(latest >= VersionCaps, reportPaced) |
+		flagIf(latest >= VersionRefunds, reportDollars)
+	flags := r.Uint("flags", 0, known)
+	report.Renew = flags&reportRenew != 0
+	report.Common = flags&reportCommon != 0
+	report.Next = flags&reportNext != 0
+	report.Paced = flags&reportPaced != 0
+	report.Dollars = flags&reportDollars != 0
+
+	if report.Paced {
+		report.Debt = r.time("debt")
+	}
+	return report
 }
 
 func (r reader) takeThird(items *slab[Item], latest Version) Take {
@@ -453,18 +555,23 @@ func (r reader) takeThird(items *slab[Item], latest Version) Take {
 		last = item.ID.Rule
 		t.Items = append(t.Items, item)
 	}
+
 	t.N = uint32(r.Uint("calls", 1, MaxRequests))
 	t.Units = uint32(r.Uint("units", 1, MaxUnits))
-	known := 2
-	if latest >= VersionCaps {
-		known = 4 + int(bit(latest >= VersionBudgets))
-	}
-	flags := r.flags("flags", known, latest)
-	t.Reserve, t.Recall, t.Provisional = flags&1 != 0, flags&2 != 0, flags&8 != 0
-	if flags&4 != 0 {
+
+	known := takeReserve |
+		flagIf(latest >= VersionCommonLeases, takeRecall) |
+		flagIf(latest >= VersionCaps, takeSingles|takeProvisional) |
+		flagIf(latest >= VersionBudgets, takeConditional)
+	flags := r.Uint("flags", 0, known)
+	t.Reserve = flags&takeReserve != 0
+	t.Recall = flags&takeRecall != 0
+	t.Provisional = flags&takeProvisional != 0
+
+	if flags&takeSingles != 0 {
 		t.Singles = r.Uint("singles", 1, 1<<n-1)
 	}
-	if flags&16 != 0 {
+	if flags&takeConditional != 0 {
 		t.Conditional = r.Uint("conditional", 1, 1<<n-1)
 	}
 	return t
@@ -497,19 +604,30 @@ func (res *Result) hasUsage() bool {
 
 func (res Result) appendThird(b []byte) []byte {
 	hasUsage := res.hasUsage()
-	b = wire.AppendUints(b, resultThird|bit(res.Stale)|resultBulks*bit(len(res.Bulks) > 0)|resultWindows*bit(len(res.BulkWindows) > 0)|resultUsage*bit(hasUsage))
-	b = wire.AppendUints(b, uint64(res.Now), uint64(len(res.Decisions)))
+	kind := resultThird |
+		flagIf(res.Stale, resultStale) |
+		flagIf(len(res.Bulks) > 0, resultBulks) |
+		flagIf(len(res.BulkWindows) > 0, resultWindows) |
+		flagIf(hasUsage, resultUsage)
+	b = wire.AppendUints(b, kind, uint64(res.Now))
+
+	b = wire.AppendUints(b, uint64(len(res.Decisions)))
 	for _, d := range res.Decisions {
-		flags := flagSuperseded*bit(d.Superseded) | flagByCaller*bit(d.ByCaller) | flagHeld*bit(d.Held) |
-			flagAwaitsRegions*bit(d.AwaitsRegions) | flagUnreachable*bit(d.Unreachable) | flagInsufficient*bit(d.Insufficient)
+		flags := flagIf(d.Superseded, decisionSuperseded) |
+			flagIf(d.ByCaller, decisionByCaller) |
+			flagIf(d.Held, decisionHeld) |
+			flagIf(d.AwaitsRegions, decisionAwaitsRegions) |
+			flagIf(d.Unreachable, decisionUnreachable) |
+			flagIf(d.Insufficient, decisionInsufficient)
 		b = wire.AppendUints(b, uint64(d.Decided), uint64(d.Admitted), flags, uint64(d.RetryAfter), uint64(len(d.Taken)))
 		for _, t := range d.Taken {
 			b = wire.AppendUints(b, uint64(t.Window), uint64(t.EndsIn), t.Max, t.Left)
 		}
 	}
+
 	b = wire.AppendUints(b, uint64(len(res.Grants)))
 	for _, g := range res.Grants {
-		phase := uint64(g.Phase) | grantDebt*bit(g.Debt != 0) | grantAdded*bit(g.Added != 0)
+		phase := uint64(g.Phase) | flagIf(g.Debt != 0, grantDebt) | flagIf(g.Added != 0, grantAdded)
 		b = wire.AppendUints(b, g.Units, uint64(g.LeaseMillis), uint64(g.Window), uint64(g.EndsIn), g.Max, phase)
 		if g.Debt != 0 {
 			b = wire.AppendUints(b, uint64(g.Debt))
@@ -518,10 +636,12 @@ func (res Result) appendThird(b []byte) []byte {
 			b = wire.AppendUints(b, g.Added)
 		}
 	}
+
 	b = wire.AppendUints(b, uint64(len(res.Signatures)))
 	for _, c := range res.Signatures {
 		b = wire.AppendUints(b, uint64(c))
 	}
+
 	if len(res.Bulks) > 0 {
 		b = appendBulkWindows(appendBulkGrants(b, res.Bulks), res.BulkWindows)
 	}
@@ -536,38 +656,62 @@ func (res Result) appendThird(b []byte) []byte {
 func (r reader) resultThird(stale bool) Result {
 	var taken slab[Taken]
 	return Result{
-		Version: VersionCallers,
-		Stale:   stale,
-		Now:     r.time("now"),
-		Decisions: wire.List(r.Reader, "decisions", MaxBatchItems, func() Decision {
-			d := Decision{Decided: uint32(r.Uint("decided", 0, MaxRequests)), Admitted: uint32(r.Uint("admitted", 0, MaxRequests))}
-			flags := r.Uint("flags", 0, flagSuperseded|flagByCaller|flagHeld|flagAwaitsRegions|flagUnreachable|flagInsufficient)
-			d.Superseded, d.ByCaller, d.Held = flags&flagSuperseded != 0, flags&flagByCaller != 0, flags&flagHeld != 0
-			d.AwaitsRegions, d.Unreachable = flags&flagAwaitsRegions != 0, flags&flagUnreachable != 0
-			d.Insufficient = flags&flagInsufficient != 0
-			d.RetryAfter = r.time("retry after")
-			d.Taken = taken.take(int(r.Uint("number of counters", 0, MaxCounters)))
-			for i := range d.Taken {
-				d.Taken[i] = Taken{Window: r.time("window"), EndsIn: r.time("ends in"), Max: r.number("max"), Left: r.number("left")}
-			}
-			return d
-		}),
-		Grants: wire.List(r.Reader, "grants", MaxBatchItems, func() Grant {
-			g := Grant{Units: r.number("units"), LeaseMillis: r.time("lease"), Window: r.time("window"), EndsIn: r.time("ends in"), Max: r.number("max")}
-			phase := r.Uint("phase", 0, grantAdded|grantDebt|uint64(Exhausted))
-			g.Phase = Phase(phase &^ (grantDebt | grantAdded))
-			if phase&grantDebt != 0 {
-				g.Debt = int64(r.Uint("debt", 1, math.MaxInt64))
-			}
-			if phase&grantAdded != 0 {
-				g.Added = r.Uint("added", 1, g.Max)
-			}
-			return g
-		}),
+		Version:   VersionCallers,
+		Stale:     stale,
+		Now:       r.time("now"),
+		Decisions: wire.List(r.Reader, "decisions", MaxBatchItems, func() Decision { return r.decisionV3(&taken) }),
+		Grants:    wire.List(r.Reader, "grants", MaxBatchItems, r.grantV3),
 		Signatures: wire.List(r.Reader, "claims", MaxBatchItems, func() SignatureResult {
 			return SignatureResult(r.Uint("claim", 0, uint64(SignatureSuperseded)))
 		}),
 	}
+}
+
+func (r reader) decisionV3(taken *slab[Taken]) Decision {
+	d := Decision{
+		Decided:  uint32(r.Uint("decided", 0, MaxRequests)),
+		Admitted: uint32(r.Uint("admitted", 0, MaxRequests)),
+	}
+
+	flags := r.Uint("flags", 0, allDecisionFlags)
+	d.Superseded = flags&decisionSuperseded != 0
+	d.ByCaller = flags&decisionByCaller != 0
+	d.Held = flags&decisionHeld != 0
+	d.AwaitsRegions = flags&decisionAwaitsRegions != 0
+	d.Unreachable = flags&decisionUnreachable != 0
+	d.Insufficient = flags&decisionInsufficient != 0
+
+	d.RetryAfter = r.time("retry after")
+	d.Taken = taken.take(int(r.Uint("number of counters", 0, MaxCounters)))
+	for i := range d.Taken {
+		d.Taken[i] = Taken{
+			Window: r.time("window"),
+			EndsIn: r.time("ends in"),
+			Max:    r.number("max"),
+			Left:   r.number("left"),
+		}
+	}
+	return d
+}
+
+func (r reader) grantV3() Grant {
+	g := Grant{
+		Units:       r.number("units"),
+		LeaseMillis: r.time("lease"),
+		Window:      r.time("window"),
+		EndsIn:      r.time("ends in"),
+		Max:         r.number("max"),
+	}
+
+	phase := r.Uint("phase", 0, grantAdded|grantDebt|uint64(Exhausted))
+	g.Phase = Phase(phase &^ (grantDebt | grantAdded))
+	if phase&grantDebt != 0 {
+		g.Debt = int64(r.Uint("debt", 1, math.MaxInt64))
+	}
+	if phase&grantAdded != 0 {
+		g.Added = r.Uint("added", 1, g.Max)
+	}
+	return g
 }
 
 // errVersion returns the error for a batch that is too new for its log entry.
@@ -579,18 +723,24 @@ type slab[T any] struct {
 	room int // size of the next allocation, in elements
 }
 
-const leastRoom, mostRoom = 8, 128
+// Bounds on the size of a slab's allocations, in elements.
+const (
+	minSlab = 8
+	maxSlab = 128
+)
 
 // take returns a zeroed slice of length n, or nil if n is 0.
 func (s *slab[T]) take(n int) []T {
 	if n == 0 {
 		return nil
 	}
+
 	if n > len(s.free) {
-		s.room = max(s.room, n, leastRoom)
+		s.room = max(s.room, n, minSlab)
 		s.free = make([]T, s.room)
-		s.room = min(2*s.room, mostRoom)
+		s.room = min(2*s.room, maxSlab)
 	}
+
 	list := s.free[:n:n]
 	s.free = s.free[n:]
 	return list

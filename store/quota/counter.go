@@ -37,19 +37,22 @@ const (
 )
 
 // clone returns a mutable copy of the counter, or the counter itself if it already belongs to the epoch.
-func (c *counter) clone(epoch uint64, of *rule) *counter {
+func (c *counter) clone(epoch uint64, r *rule) *counter {
 	if c.epoch == epoch {
 		return c
 	}
-	own := *c
-	own.epoch, own.rule, own.window.leases = epoch, of, slices.Clone(c.window.leases)
-	own.window.holdings = slices.Clone(c.window.holdings)
+
+	copied := *c
+	copied.epoch = epoch
+	copied.rule = r
+	copied.window.leases = slices.Clone(c.window.leases)
+	copied.window.holdings = slices.Clone(c.window.holdings)
 	if c.next != nil {
 		next := *c.next
 		next.leases = slices.Clone(next.leases)
-		own.next = &next
+		copied.next = &next
 	}
-	return &own
+	return &copied
 }
 
 func (c *counter) id() ID { return ID{c.rule.id, c.caller} }
@@ -131,7 +134,11 @@ type holder struct {
 }
 
 func (a holder) compare(b holder) int {
-	return cmp.Or(cmp.Compare(a.node, b.node), cmp.Compare(a.incarnation, b.incarnation), cmp.Compare(a.forgets, b.forgets))
+	return cmp.Or(
+		cmp.Compare(a.node, b.node),
+		cmp.Compare(a.incarnation, b.incarnation),
+		cmp.Compare(a.forgets, b.forgets),
+	)
 }
 
 // running reports whether the window is open at cluster time now.
@@ -149,7 +156,12 @@ func (w *window) whole() uint64 { return uint64(max(int64(w.limitValue)+w.adjust
 func (w *window) added() uint64 { return uint64(max(w.adjust, 0)) }
 
 // shownUsed returns the usage for a Result, which earlier versions must encode unchanged.
-func (w *window) shownUsed(s *State) uint64 { return w.used * bit(s.version >= VersionBudgets) }
+func (w *window) shownUsed(s *State) uint64 {
+	if s.version < VersionBudgets {
+		return 0
+	}
+	return w.used
+}
 
 // leased returns the number of units that nodes hold.
 func (w *window) leased() (n uint64) {
@@ -172,8 +184,8 @@ func (w *window) reserved(s *State) (n uint64) {
 
 // pool returns the number of units that are neither used nor leased.
 func (w *window) pool() uint64 {
-	most := w.max()
-	return most - min(most, w.used+w.leased())
+	capacity := w.max()
+	return capacity - min(capacity, w.used+w.leased())
 }
 
 // drainEntries is the minimum number of log entries that must follow the start of draining before expired
@@ -184,8 +196,10 @@ const drainEntries = 8
 // awaitsHolders reports whether some holder may still spend its units or has not yet had a chance to return
 // them.
 func (w *window) awaitsHolders(s *State) bool {
-	asked := w.phase > Leasing && s.entries >= w.drained+drainEntries
-	return slices.ContainsFunc(w.leases, func(l lease) bool { return l.units > 0 && (l.waitedUntil(&s.terms) > s.now || !asked) })
+	hadChance := w.phase > Leasing && s.entries >= w.drained+drainEntries
+	return slices.ContainsFunc(w.leases, func(l lease) bool {
+		return l.units > 0 && (l.waitedUntil(&s.terms) > s.now || !hadChance)
+	})
 }
 
 // open opens a window unless one is already open. It returns false if the new window's end is not known yet.
@@ -197,20 +211,31 @@ func (c *counter) open(s *State, limitValue uint64) bool {
 	if ends == 0 {
 		return false
 	}
-	c.window = window{windowID: s.nextWindowID(), start: s.now, ends: ends, limitValue: limitValue, elsewhere: c.rule.elsewhere(limitValue, ends)}
+
+	c.window = window{
+		windowID:   s.nextWindowID(),
+		start:      s.now,
+		ends:       ends,
+		limitValue: limitValue,
+		elsewhere:  c.rule.elsewhere(limitValue, ends),
+	}
 	if c.rule.callers != nil {
 		c.window.start = ends - c.rule.limit.Seconds()*1000 // matches record.counter
 	}
 	if c.startsStrict(s) {
 		c.window.phase = Strict
 	}
+
 	s.openTally(c)
 	return true
 }
 
 // startsStrict reports whether a new window is too small to lease, or is of a kind that is never leased.
 func (c *counter) startsStrict(s *State) bool {
-	return c.shared || !c.kind().Traits().Leases || !c.isCommon(s) && c.share(s) < uint64(s.params.MinLease)
+	if c.shared || !c.kind().Traits().Leases {
+		return true
+	}
+	return !c.isCommon(s) && c.share(s) < uint64(s.params.MinLease)
 }
 
 func (s *State) nextWindowID() int64 {
@@ -259,6 +284,7 @@ func (c *counter) endDraining(s *State) {
 		c.loseBucket(s)
 		return
 	}
+
 	c.writeOff(s)
 	c.payDebt()
 	if s.version >= VersionCallers {
@@ -274,9 +300,11 @@ func (c *counter) writeOff(s *State) {
 	for _, l := range w.leases {
 		s.noteLoss(c, loss{holder: l.holder, units: l.units})
 	}
+
 	w.writeOffs = w.writeOffs.withLeasesOf(s, c)
 	w.used += w.leased()
 	w.lost += w.leased()
+
 	w.leases = slices.DeleteFunc(w.leases, func(l lease) bool { return l.reserved == 0 })
 	for i := range w.leases {
 		w.leases[i].units = 0
@@ -300,13 +328,13 @@ func (c *counter) hasWindowID(s *State, windowID int64) bool {
 	if w.formerWindowID != 0 && c.keepsFirstID(s) {
 		return w.formerWindowID <= windowID && windowID <= w.windowID
 	}
-	return windowID == w.windowID || windowID == w.formerWindowID && windowID != 0
+	return windowID == w.windowID || (windowID == w.formerWindowID && windowID != 0)
 }
 
 // keepsFirstID reports whether formerWindowID is the window's first ID, however often that has changed. The overflow counter
 // remembers only one former ID, because those in between may belong to its callers' own windows.
 func (c *counter) keepsFirstID(s *State) bool {
-	return c.isShared() || s.version >= VersionBudgets && !c.shared
+	return c.isShared() || (s.version >= VersionBudgets && !c.shared)
 }
 
 // giveBack returns n units to the given window. An exhausted window ignores them, because it would otherwise
@@ -319,6 +347,7 @@ func (c *counter) giveBack(s *State, windowID int64, n uint64) {
 	if c.isBucket() { // it may have refilled in the meantime
 		return
 	}
+
 	w.used -= min(n, w.used)
 	c.payDebt()
 }
@@ -350,16 +379,22 @@ func (c *counter) drainExcess(s *State) {
 func (c *counter) raise(s *State, limitValue uint64, adjust int64) {
 	w := &c.window
 	before := w.max()
-	w.limitValue, w.adjust, w.elsewhere = limitValue, adjust, c.rule.elsewhere(limitValue, w.ends)
-	if w.rejectedCost == 0 && w.phase != Exhausted || w.max() <= before {
-		c.drainExcess(s)
-		if w.max() > before && c.isShared() {
-			w.last = false
-			c.refill(s)
-		}
+	w.limitValue = limitValue
+	w.adjust = adjust
+	w.elsewhere = c.rule.elsewhere(limitValue, w.ends)
+
+	grew := w.max() > before
+	hasRejected := w.rejectedCost != 0 || w.phase == Exhausted
+	if grew && hasRejected {
+		c.reopen(s)
 		return
 	}
-	c.reopen(s)
+
+	c.drainExcess(s)
+	if w.max() > before && c.isShared() {
+		w.last = false
+		c.refill(s)
+	}
 }
 
 // reopen continues a window that has rejected requests under a new ID.
@@ -369,7 +404,10 @@ func (c *counter) reopen(s *State) {
 	c.writeOff(s)
 	c.next = nil // window IDs must increase with time
 	c.rename(s)
-	w.rejectedCost, w.phase, w.drained = 0, Leasing, 0
+
+	w.rejectedCost = 0
+	w.phase = Leasing
+	w.drained = 0
 	c.payDebt()
 	if c.startsStrict(s) {
 		w.phase = Strict
@@ -392,7 +430,12 @@ func (c *counter) rename(s *State) {
 func (c *counter) info() Info {
 	w := &c.window
 	return Info{
-		ID: c.id(), Phase: w.phase, Window: w.windowID, Ends: w.ends, Max: w.whole(), Added: w.added(),
+		ID:           c.id(),
+		Phase:        w.phase,
+		Window:       w.windowID,
+		Ends:         w.ends,
+		Max:          w.whole(),
+		Added:        w.added(),
 		BulkRecalled: w.bulkRecalled,
 	}
 }
@@ -402,24 +445,37 @@ func (c *counter) read(s *State, now int64) Reading {
 	if c.isBucket() {
 		return c.readBucket(now)
 	}
+
 	c = c.at(now)
 	r := c.unused()
-	if c.running(now) {
-		w := &c.window
-		r.Used, r.Lost, r.Leased, r.Pool, r.Phase = w.used, w.lost, w.leased(), w.pool(), w.phase
-		r.addLostBulk(c)
-		for _, l := range w.leases {
-			if l.units > 0 {
-				r.Holders = append(r.Holders, Holding{l.holder.node, l.units})
-			}
+	if !c.running(now) {
+		return r
+	}
+
+	w := &c.window
+	r.Used = w.used
+	r.Lost = w.lost
+	r.Leased = w.leased()
+	r.Pool = w.pool()
+	r.Phase = w.phase
+	r.addLostBulk(c)
+
+	for _, l := range w.leases {
+		if l.units > 0 {
+			r.Holders = append(r.Holders, Holding{l.holder.node, l.units})
 		}
-		r.Reserved, r.Window, r.WindowEnds, r.WindowMax = w.reserved(s), w.windowID, w.ends, w.whole()
-		r.RejectedCost = w.rejectedCost
-		r.addFailures(s, c, now)
-		r.Here, r.Adjusted = w.max(), w.adjust
-		for _, m := range w.moves {
-			r.Moves = append(r.Moves, RegionMove{m.region, -m.units})
-		}
+	}
+
+	r.Reserved = w.reserved(s)
+	r.Window = w.windowID
+	r.WindowEnds = w.ends
+	r.WindowMax = w.whole()
+	r.RejectedCost = w.rejectedCost
+	r.addFailures(s, c, now)
+	r.Here = w.max()
+	r.Adjusted = w.adjust
+	for _, m := range w.moves {
+		r.Moves = append(r.Moves, RegionMove{m.region, -m.units})
 	}
 	return r
 }

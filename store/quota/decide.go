@@ -39,12 +39,13 @@ type part struct {
 func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 	d := Decision{Taken: taken}
 	s.spares.free()
-	var few [8]part
-	parts, ok := s.parts(few[:0], t)
+	var buf [8]part
+	parts, ok := s.parts(buf[:0], t)
 	if !ok {
 		d.Superseded = true
 		return d
 	}
+
 	n := uint64(t.N)
 	admitted := n
 	for i := range parts {
@@ -55,26 +56,19 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 		parts[i].judge(s, t)
 		admitted = min(admitted, parts[i].fits)
 	}
-	by := rejecter(parts, admitted, n)
+
+	rejectedBy := rejecter(parts, admitted, n)
 	decided := n
-	if by == nil && admitted < n {
+	if rejectedBy == nil && admitted < n {
 		decided = admitted
-		for i := range parts {
-			switch p := &parts[i]; {
-			case p.fits == n || p.known:
-			case p.c.isBucket() && len(p.c.window.leases) == 0: // it is waiting for bulk leases
-			case p.c.isHeld(s) && !t.Reserve && !p.reserve && !t.Recall:
-				d.Held = true
-			default:
-				p.c.drain(s)
-			}
-		}
+		d.Held = s.recallFor(t, parts)
 	}
 	if decided == 0 {
 		d.awaitRegions(s, parts)
 		undo(parts)
-		by = nil
+		rejectedBy = nil
 	}
+
 	for i := range parts {
 		p := &parts[i]
 		p.counted = admitted > 0
@@ -88,20 +82,40 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 			}
 			p.c.window.take(h, units, p.reserve)
 		}
-		if by != nil {
+
+		if rejectedBy != nil {
 			p.lacks = p.known && p.fits == admitted
-			d.RetryAfter = max(d.RetryAfter, p.reject(s, by, admitted, n, t))
+			d.RetryAfter = max(d.RetryAfter, p.reject(s, rejectedBy, admitted, n, t))
 		}
-		if by != nil && s.version >= VersionBudgets && len(parts) > 1 {
+		if rejectedBy != nil && s.version >= VersionBudgets && len(parts) > 1 {
 			d.RetryAfter = max(d.RetryAfter, p.c.lacksUntil(s, p.units)-s.now)
 		}
+
 		p.done(s)
 		if decided > 0 && p.c.running(s.now) {
 			d.Taken[i] = p.c.taken(s, p.units)
 		}
 	}
-	d.Decided, d.Admitted, d.ByCaller = uint32(decided), uint32(admitted), by != nil && by.c.rule.callers != nil
+
+	d.Decided = uint32(decided)
+	d.Admitted = uint32(admitted)
+	d.ByCaller = rejectedBy != nil && rejectedBy.c.rule.callers != nil
 	return d
+}
+
+// recallFor recalls the leases that keep some of a Take's requests undecided. It returns Decision.Held.
+func (s *State) recallFor(t *Take, parts []part) (held bool) {
+	for i := range parts {
+		switch p := &parts[i]; {
+		case p.fits == uint64(t.N) || p.known: // this counter's outcome is certain
+		case p.c.isBucket() && len(p.c.window.leases) == 0: // it is waiting for bulk leases
+		case p.c.isHeld(s) && !t.Reserve && !p.reserve && !t.Recall:
+			held = true
+		default:
+			p.c.drain(s)
+		}
+	}
+	return held
 }
 
 // awaitRegions marks the counters that are waiting for other regions, so that the node knows why its requests
@@ -111,10 +125,14 @@ func (d *Decision) awaitRegions(s *State, parts []part) {
 		return
 	}
 	for i := range parts {
-		d.Unreachable = d.Unreachable || parts[i].fits == 0 && parts[i].shortage == failUnreachable
+		if parts[i].fits == 0 && parts[i].shortage == failUnreachable {
+			d.Unreachable = true
+		}
 	}
+
 	for i := range parts {
-		p, w := &parts[i], &parts[i].c.window
+		p := &parts[i]
+		w := &parts[i].c.window
 		if p.fits == 0 && p.shortage != rejectShort && d.Unreachable == (p.shortage == failUnreachable) {
 			d.AwaitsRegions = true
 			d.Taken[i] = Taken{EndsIn: w.ends - s.now, Max: w.whole(), Left: w.pool()}
@@ -127,20 +145,22 @@ func (d *Decision) awaitRegions(s *State, parts []part) {
 func (s *State) parts(parts []part, t *Take) ([]part, bool) {
 	for _, item := range t.Items {
 		r := s.rules[item.ID.Rule]
-		if r == nil || (r.total == nil) == (item.ID.Caller == Digest{}) {
+		if r == nil || !r.hasCounterFor(item.ID.Caller) {
 			return nil, false
 		}
 		if _, ok := r.current(item.LimitValue); !ok {
 			return nil, false
 		}
 	}
+
 	for i, item := range t.Items {
 		p := part{c: s.counter(item.ID)}
 		p.units, p.reserve = t.Cost(i)
 		if p.c != nil {
 			p.before = p.c.window
 			p.opened = !p.c.running(s.now)
-			if !p.c.openFor(s, item.LimitValue) {
+			isOpen := p.c.openFor(s, item.LimitValue)
+			if !isOpen {
 				p.c = nil
 			}
 		}
@@ -166,28 +186,33 @@ func (c *counter) openFor(s *State, shown uint64) bool {
 		c.openBucket(s, shown)
 		return true
 	}
-	limit, own := &c.rule.limit, c.override()
+
+	limit := &c.rule.limit
+	custom := c.override()
 	limitValue := limit.Max
 	switch {
 	case limit.IsBudget(): // a budget that exists has an open window with its limit
 		return c.open(s, 0)
-	case own != nil:
-		limitValue = own.max
+	case custom != nil:
+		limitValue = custom.max
 	case c.shared:
 		limitValue = limit.Least()
 	case len(limit.Plans) > 0 && shown > 0:
 		limitValue, _ = c.rule.current(shown)
 	}
+
 	shared := c.predecessor(s.now)
-	if !c.open(s, limitValue) {
+	isOpen := c.open(s, limitValue)
+	if !isOpen {
 		return false
 	}
 	if shared != nil {
 		c.inherit(shared)
 	}
+
 	w := &c.window
 	switch {
-	case len(limit.Plans) > 0 && !c.shared && own == nil:
+	case len(limit.Plans) > 0 && !c.shared && custom == nil:
 		c.followPlan(s, limitValue)
 	case limitValue != w.limitValue && (len(limit.Plans) == 0 || s.version >= VersionBudgets):
 		c.setLimit(s, limitValue) // a deploy changed the limit since the counter was last used
@@ -195,6 +220,7 @@ func (c *counter) openFor(s *State, shown uint64) bool {
 	if len(limit.Plans) == 0 {
 		w.revision = c.rule.revision
 	}
+
 	if w.elsewhere != c.rule.elsewhere(w.limitValue, w.ends) {
 		c.raise(s, w.limitValue, w.adjust) // the regions have agreed on a share
 	}
@@ -212,34 +238,44 @@ func (p *part) judge(s *State, t *Take) {
 		p.judgeBalance(s, t)
 		return
 	}
-	w, n, units := &p.c.window, uint64(t.N), uint64(p.units)
+
+	w := &p.c.window
+	n := uint64(t.N)
+	units := uint64(p.units)
 	if w.rejects(p.units) {
-		p.final, p.known = true, true
+		p.final = true
+		p.known = true
 		return
 	}
-	out := p.outInBulk(s, n*units)
+
+	outstanding := p.outInBulk(s, n*units)
 	p.fits = min(n, p.c.free()/units)
 	rest := w.pool() - p.fits*units
 	if w.awaitsHolders(s) {
-		out += w.leased()
+		outstanding += w.leased()
 	}
 	reserved := p.c.mayReturn(s)
 	if p.reserve && p.c.rule.limit.AdmittedOnly { // the requests that fit may be refunded too
 		reserved += p.fits * units
 	}
-	p.final = rest+out+reserved < units
+
+	p.final = rest+outstanding+reserved < units
 	if p.c.kind() == KindFixed { // once a request is rejected, no node may admit another
-		p.final = out == 0 && rest < units
+		p.final = outstanding == 0 && rest < units
 	}
-	p.known = p.final || out == 0
+	p.known = p.final || outstanding == 0
+
 	// Even a temporary rejection, which lasts only until reservations are settled, must wait for the other
 	// regions.
-	if rejects := p.final || p.known && s.version >= VersionCaps; !rejects || p.fits == n {
+	rejects := p.final || (p.known && s.version >= VersionCaps)
+	if !rejects || p.fits == n {
 		return
 	}
+
 	p.shortage = s.requestUnits(p.c)
 	if p.shortage != rejectShort {
-		p.final, p.known = false, false
+		p.final = false
+		p.known = false
 	}
 	if p.shortage == askForUnits { // the window must remember the transfer request
 		p.stayOpen(s)
@@ -249,10 +285,15 @@ func (p *part) judge(s *State, t *Take) {
 // outInBulk returns the units that are set aside for bulk leases, after recalling them if the need exceeds the rest.
 func (p *part) outInBulk(s *State, need uint64) uint64 {
 	aside, _ := p.c.aside()
-	if aside == 0 || p.c.free() >= need && !p.c.shared { // late reports never count against the overflow counter
+	if aside == 0 {
+		return 0
+	}
+	if p.c.free() >= need && !p.c.shared { // late reports never count against the overflow counter
 		return aside
 	}
-	if p.c.recallBulk(s) {
+
+	released := p.c.recallBulk(s)
+	if released {
 		return 0
 	}
 	p.stayOpen(s) // the window must remember the recall
@@ -271,41 +312,50 @@ func (p *part) stayOpen(s *State) {
 
 // rejects reports whether requests of this cost are rejected until the window ends.
 func (w *window) rejects(units uint32) bool {
-	return w.phase == Exhausted || w.rejectedCost != 0 && units >= w.rejectedCost
+	return w.phase == Exhausted || (w.rejectedCost != 0 && units >= w.rejectedCost)
 }
 
 // rejecter returns the part that rejects the requests that were not admitted, or nil. Per-caller counters take
 // precedence over limit-wide ones, and permanent rejections over temporary ones.
-func rejecter(parts []part, admitted, n uint64) (by *part) {
+func rejecter(parts []part, admitted, n uint64) (chosen *part) {
 	if admitted == n {
 		return nil
 	}
+
 	rank := func(p *part) int {
+		perCaller := p.c.rule.callers != nil
 		switch {
-		case p.fits > admitted || !p.known:
+		case p.fits > admitted || !p.known: // it rejects nothing
 			return 0
-		case p.c.rule.callers != nil:
-			return 3 + int(bit(p.final))
+		case perCaller && p.final:
+			return 4
+		case perCaller:
+			return 3
+		case p.final:
+			return 2
 		}
-		return 1 + int(bit(p.final))
+		return 1
 	}
+
 	best := 0
 	for i := range parts {
 		if r := rank(&parts[i]); r > best {
-			best, by = r, &parts[i]
+			best = r
+			chosen = &parts[i]
 		}
 	}
-	return by
+	return chosen
 }
 
 // rejectedForNowMillis is how long a client should wait after a temporary rejection.
 const rejectedForNowMillis = 1000
 
-// reject updates this counter after the remaining requests were rejected. The by argument is the part that
+// reject updates this counter after the remaining requests were rejected. rejectedBy is the part that
 // rejected them. If this counter rejects them too, reject returns the time in ms until they could be admitted;
 // otherwise it returns 0.
-func (p *part) reject(s *State, by *part, admitted, n uint64, t *Take) int64 {
-	callers := by.c.rule.callers != nil
+func (p *part) reject(s *State, rejectedBy *part, admitted, n uint64, t *Take) int64 {
+	byCaller := rejectedBy.c.rule.callers != nil
+
 	switch {
 	case p.c.isBucket():
 		if _, lost := p.c.aside(); lost > 0 && p.known && p.fits == admitted { // the wait must include the lost units
@@ -313,13 +363,16 @@ func (p *part) reject(s *State, by *part, admitted, n uint64, t *Take) int64 {
 			p.c.takeFromBucket(s, 0)
 		}
 		return p.c.taken(s, p.units).EndsIn
-	case (p.c.rule.callers != nil) != callers:
+
+	case (p.c.rule.callers != nil) != byCaller:
 		if p.c.rule.limit.AdmittedOnly && p.fits == admitted && p.final { // an earlier retry would fail here
 			return p.c.window.ends - s.now
 		}
 		return 0
+
 	case p.fits == admitted && p.final && !p.c.kind().Traits().RemembersRejection:
 		return p.c.window.ends - s.now
+
 	case p.fits == admitted && p.final:
 		p.counted = true
 		cost := p.units
@@ -328,11 +381,12 @@ func (p *part) reject(s *State, by *part, admitted, n uint64, t *Take) int64 {
 		}
 		p.c.rejectCost(s, cost)
 		return p.c.window.ends - s.now
-	case p == by:
+
+	case p == rejectedBy:
 		return min(rejectedForNowMillis, p.c.window.ends-s.now)
-	case by.c.isBucket(): // a bucket's rejection counts against no other limit
-	case by.c.rule.limit.Wait > 0: // the request may be decided many times
-	case !callers && !p.c.rule.limit.AdmittedOnly:
+	case rejectedBy.c.isBucket(): // a bucket's rejection counts against no other limit
+	case rejectedBy.c.rule.limit.Wait > 0: // the request may be decided many times
+	case !byCaller && !p.c.rule.limit.AdmittedOnly:
 		p.counted = true
 		p.c.chargeRejected(s, n-admitted, p.units)
 	}
@@ -345,6 +399,7 @@ func (c *counter) rejectCost(s *State, units uint32) {
 	if w.rejects(units) {
 		return
 	}
+
 	s.alertRejection(c, units) // nodes may reject further requests without asking the log
 	w.rejectedCost = units
 	if units == 1 {
@@ -358,7 +413,8 @@ func (c *counter) exhaust(s *State) {
 	c.writeOff(s)
 	w.debt = 0
 	if s.version >= VersionCallers {
-		w.rejectedCost, w.drained = 1, 0
+		w.rejectedCost = 1
+		w.drained = 0
 	}
 	c.enterPhase(s, Exhausted)
 }
@@ -367,22 +423,25 @@ func (c *counter) exhaust(s *State) {
 // cannot cover becomes a debt, which is paid when units are returned. If no units can come back, this counter
 // would have rejected the requests too, so it records a rejection.
 func (c *counter) chargeRejected(s *State, n uint64, units uint32) {
-	w, each := &c.window, uint64(units)
+	w := &c.window
+	cost := uint64(units)
 	if w.rejects(units) {
 		return
 	}
+
 	if !w.awaitsHolders(s) {
-		fits := min(n, w.pool()/each)
-		w.used += fits * each
-		if fits < n && w.pool()+w.reserved(s) < each && s.shortage(c) == rejectShort {
+		fits := min(n, w.pool()/cost)
+		w.used += fits * cost
+		if fits < n && w.pool()+w.reserved(s) < cost && s.shortage(c) == rejectShort {
 			c.rejectCost(s, units)
 		}
 		return
 	}
-	now := min(n*each, w.pool())
-	w.used += now
-	if now < n*each {
-		w.debt += n*each - now
+
+	covered := min(n*cost, w.pool())
+	w.used += covered
+	if covered < n*cost {
+		w.debt += n*cost - covered
 		c.drain(s)
 	}
 }
@@ -417,7 +476,7 @@ func undo(parts []part) {
 // charge counts requests that the node has already decided.
 func (s *State) charge(ch Charge) {
 	r := s.rule(ch.Counter.Rule)
-	if r == nil || (r.total == nil) == (ch.Counter.Caller == Digest{}) {
+	if r == nil || !r.hasCounterFor(ch.Counter.Caller) {
 		return
 	}
 	if s.version < VersionCallers {
@@ -425,32 +484,53 @@ func (s *State) charge(ch Charge) {
 		r.total.chargeFirst(s, ch.N)
 		return
 	}
+
 	s.spares.free()
 	c := s.counter(ch.Counter)
 	if c == nil {
 		return
 	}
-	before, opened := c.window, !c.running(s.now)
-	if !c.openFor(s, r.guessRevision(ch.LimitValue)) {
+
+	before := c.window
+	opened := !c.running(s.now)
+	isOpen := c.openFor(s, r.guessRevision(ch.LimitValue))
+	if !isOpen {
 		return
 	}
 	if opened {
 		s.close(r, c, &before)
 	}
-	if c.isBucket() {
+
+	switch {
+	case c.isBucket():
 		c.chargeBucket(s, ch.N)
-	} else if r.limit.Shadow {
-		c.window.used += min(ch.N, math.MaxInt64-c.window.used)
-		c.window.take(holder{}, ch.N, false)
-		if c.window.used > c.window.max() && (s.version < VersionCaps || s.requestUnits(c) == rejectShort) {
-			c.rejectCost(s, 1)
-		}
-	} else {
+	case r.limit.Shadow:
+		c.chargeShadow(s, ch.N)
+	default:
 		c.chargeRejected(s, ch.N, 1)
 	}
+
 	s.alert(c)
 	if r.callers != nil {
 		s.keep(c)
+	}
+}
+
+// chargeShadow counts units even beyond a shadow limit, and notes when an enforced limit would have rejected them.
+func (c *counter) chargeShadow(s *State, units uint64) {
+	w := &c.window
+	w.used += min(units, math.MaxInt64-w.used)
+	w.take(holder{}, units, false)
+	if w.used <= w.max() {
+		return
+	}
+
+	outcome := rejectShort
+	if s.version >= VersionCaps {
+		outcome = s.requestUnits(c)
+	}
+	if outcome == rejectShort {
+		c.rejectCost(s, 1)
 	}
 }
 
@@ -460,12 +540,14 @@ func (s *State) charge(ch Charge) {
 // longer exists allows everything.
 func (s *State) decideFirst(_ holder, t *Take, taken []Taken) Decision {
 	d := Decision{Taken: taken}
-	decided, rejected := uint64(t.N), false
+	decided := uint64(t.N)
+	rejected := false
 	for _, item := range t.Items {
 		r := s.rule(item.ID.Rule)
 		if r == nil {
 			continue
 		}
+
 		c := r.total
 		c.open(s, c.rule.limit.Max)
 		c.endDraining(s)
@@ -478,12 +560,14 @@ func (s *State) decideFirst(_ holder, t *Take, taken []Taken) Decision {
 	if rejected {
 		decided = uint64(t.N)
 	}
+
 	admitted := decided
 	for i, item := range t.Items {
 		r := s.rule(item.ID.Rule)
 		if r == nil || decided == 0 {
 			continue
 		}
+
 		c := r.total
 		d.Taken[i].Window = c.window.windowID
 		switch {
@@ -498,7 +582,9 @@ func (s *State) decideFirst(_ holder, t *Take, taken []Taken) Decision {
 			}
 		}
 	}
-	d.Decided, d.Admitted = uint32(decided), uint32(admitted)
+
+	d.Decided = uint32(decided)
+	d.Admitted = uint32(admitted)
 	return d
 }
 
@@ -524,6 +610,7 @@ func (c *counter) takeFirst(s *State, n uint64) uint64 {
 		w.used += n
 		return n
 	}
+
 	w.used += pool
 	c.writeOff(s) // any remaining holders are lost
 	w.debt = 0
@@ -538,10 +625,11 @@ func (c *counter) chargeFirst(s *State, n uint64) {
 		c.takeFirst(s, n)
 		return
 	}
-	now := min(n, w.pool())
-	w.used += now
-	if now < n {
-		w.debt += n - now
+
+	covered := min(n, w.pool())
+	w.used += covered
+	if covered < n {
+		w.debt += n - covered
 		c.drain(s)
 	}
 }

@@ -11,23 +11,26 @@ import (
 func (s *State) Check() error {
 	var errs []error
 	fail := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+
 	rules := 0
-	s.owners.Scan(func(key string, d *ownerRules) bool {
-		for _, r := range d.rules {
+	s.owners.Scan(func(owner string, deployed *ownerRules) bool {
+		for _, r := range deployed.rules {
 			rules++
-			if s.rules[r.id] != r || r.owner != key || r.id > s.lastID || s.retired[r.id] != nil {
-				fail("rule %d of %q is not indexed correctly", r.id, key)
+			if s.rules[r.id] != r || r.owner != owner || r.id > s.lastID || s.retired[r.id] != nil {
+				fail("rule %d of %q is not indexed correctly", r.id, owner)
 			}
 			s.checkRule(r, fail)
 		}
 		return true
 	})
+
 	if rules != len(s.rules) {
 		fail("the APIs have %d rules, but the index has %d", rules, len(s.rules))
 	}
 	if s.ended.Len() != s.looks.Len() {
 		fail("%d windows wait to be recorded, but %d are scheduled", s.ended.Len(), s.looks.Len())
 	}
+
 	s.balances.accounts.Scan(func(a account) bool {
 		if problem := s.accountProblem(&a); problem != "" {
 			fail("the account of %q %s: %+v", a.consumer, problem, a)
@@ -44,16 +47,18 @@ func (s *State) Check() error {
 }
 
 func (s *State) checkRule(r *rule, fail func(string, ...any)) {
-	check := func(of counter) {
-		of.rule = r // the stored counter may still point to a snapshot's copy
-		if problem := s.windowProblem(&of); problem != "" {
-			fail("a %v of rule %d %s: %+v", r.limit.Kind(), r.id, problem, of.window)
+	check := func(c counter) {
+		c.rule = r // the stored counter may still point to a snapshot's copy
+		if problem := s.windowProblem(&c); problem != "" {
+			fail("a %v of rule %d %s: %+v", r.limit.Kind(), r.id, problem, c.window)
 		}
 	}
+
 	if r.total != nil {
 		check(*r.total)
 		return
 	}
+
 	cs := r.callers
 	if cs.shared != nil {
 		check(*cs.shared)
@@ -61,6 +66,7 @@ func (s *State) checkRule(r *rule, fail func(string, ...any)) {
 	if cs.ends.Len() != cs.count() {
 		fail("rule %d has %d callers, but %d are scheduled for removal", r.id, cs.count(), cs.ends.Len())
 	}
+
 	cs.busy.Scan(func(b busyCaller) bool {
 		if _, indexed := cs.ends.Get(callerEnd{b.indexed, b.caller}); !indexed {
 			fail("a caller of rule %d is never removed", r.id)
@@ -79,7 +85,9 @@ func (s *State) checkRule(r *rule, fail func(string, ...any)) {
 
 // windowProblem says what is wrong with a counter's window, or returns "".
 func (s *State) windowProblem(c *counter) string {
-	w, traits := &c.window, c.kind().Traits()
+	w := &c.window
+	traits := c.kind().Traits()
+
 	switch leased := w.leased(); {
 	case s.version < VersionCallers: // a removed node's leases share one anonymous holder
 	case w.windowID > s.windowID || w.formerWindowID > w.windowID || w.first > w.windowID:
@@ -117,6 +125,7 @@ func (s *State) accountProblem(a *account) string {
 		added += t.Amount
 	}
 	_, covers := s.balances.books.Get(book{bookKey: a.covers})
+
 	switch {
 	case a.paid > a.added || a.paid+a.lost+a.reserved() > a.added:
 		return "is below zero"
@@ -139,6 +148,7 @@ func (s *State) bookProblem(b *book) string {
 	for _, p := range b.payments {
 		paid += p.units
 	}
+
 	switch {
 	case b.first > b.last:
 		return "has IDs that are out of order"

@@ -67,14 +67,30 @@ type Traits struct {
 }
 
 var traits = [...]Traits{
-	KindWindow: {Name: "window", Leases: true, CommonLeases: true, BulkLeases: true, Records: true, RemembersRejection: true, NodesReject: true, Overrides: true},
+	KindWindow: {
+		Name:               "window",
+		Leases:             true,
+		CommonLeases:       true,
+		BulkLeases:         true,
+		Records:            true,
+		RemembersRejection: true,
+		NodesReject:        true,
+		Overrides:          true,
+	},
 	// Its clients return units, which only the log can accept, and another gateway serves its requests.
 	KindFixed: {Name: "fixed window", Leases: true, RemembersRejection: true, NodesReject: true},
 	// A bucket cannot be split between nodes. Its rejections last only until the next request is due.
 	KindBucket: {Name: "bucket", CommonLeases: true, BulkLeases: true, Overrides: true},
 	KindMeter:  {Name: "meter", Leases: true, BulkLeases: true, Records: true},
 	// Every unit that it loses costs the customer money, and only the log can choose between it and the balance.
-	KindAllowance: {Name: "allowance", Leases: true, Records: true, RemembersRejection: true, Overrides: true, Money: true},
+	KindAllowance: {
+		Name:               "allowance",
+		Leases:             true,
+		Records:            true,
+		RemembersRejection: true,
+		Overrides:          true,
+		Money:              true,
+	},
 	// A top-up must apply to the next request on every node.
 	KindBalance: {Name: "balance", Records: true, Money: true},
 	// A failed node must lose nothing but its reservations, and the customer's own limits have recorded the request.

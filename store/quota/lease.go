@@ -11,35 +11,41 @@ const (
 )
 
 // LeaseMillis returns the duration of a lease on a window. The arguments give the window's age in ms (elapsed),
-// its remaining units (pool) and its limit (most). The lease lasts a twentieth of the time that the pool will
+// its remaining units (pool) and its limit (capacity). The lease lasts a twentieth of the time that the pool will
 // last at the current rate, within the bounds set by p.
 //
 // Leases must be short when the limit is nearly reached, because requests have to wait for a lost holder's
 // lease to expire. Far from the limit they should be long, because short leases on many counters would expire
 // unused or need constant renewal.
-func (l *Limit) LeaseMillis(p Params, elapsed int64, pool, most uint64) int64 {
+func (l *Limit) LeaseMillis(p Params, elapsed int64, pool, capacity uint64) int64 {
 	tenth := max(MinLeaseMillis, l.Seconds()*1000/10)
 	shortest := max(MinLeaseMillis, min(int64(p.LeaseMillis), tenth))
 	longest := min(max(int64(p.LongLeaseMillis), shortest), tenth)
-	// times is the ratio of remaining to consumed units, capped at 1000.
-	times := min(pool/max(most-min(most, pool), 1), 1000)
-	return max(shortest, min(longest, max(elapsed, 0)*int64(times)/20))
+
+	// ratio compares the remaining units with the consumed ones, and is capped at 1000.
+	consumed := max(minus(capacity, pool), 1)
+	ratio := min(pool/consumed, 1000)
+	return max(shortest, min(longest, max(elapsed, 0)*int64(ratio)/20))
 }
 
 // leaseMillis returns the duration of a lease granted now.
 func (c *counter) leaseMillis(s *State) int64 {
 	w := &c.window
 	if c.isCommon(s) && c.isShort() { // the holder has every unit, so it never renews
-		rest := w.ends - s.now
-		return rest + rest/50 + MinLeaseMillis // the holder's clock may run 1% fast
+		return leaseMillisUntilEnd(w.ends - s.now)
 	}
 	return c.rule.limit.LeaseMillis(s.params, s.now-w.start, w.pool(), w.max())
 }
 
+// leaseMillisUntilEnd returns the duration of a lease that outlasts its window, even if the holder's clock runs 1% fast.
+func leaseMillisUntilEnd(endsIn int64) int64 { return endsIn + endsIn/50 + MinLeaseMillis }
+
 // renew records that the lease was just granted or renewed for t ms. The holder may keep using an earlier,
 // longer grant until it hears of this one, so the longer of the two counts.
 func (l *lease) renew(s *State, t int64) {
-	l.expires, l.term = l.waitedUntil(&s.terms), s.terms.latest
+	l.expires = l.waitedUntil(&s.terms)
+	l.term = s.terms.latest
+
 	until := s.now + waitFor(t)
 	l.length = max(l.length, t)
 	if until >= l.expires {
@@ -93,12 +99,14 @@ func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 	if c.isBucket() {
 		return c.grantBucket(s, h, r)
 	}
+
 	if s.version >= VersionCallers {
 		c.writeOffForgotten(s, h, r)
 	}
 	if r.Next {
 		return c.openNext(s, h)
 	}
+
 	if r.Dollars && w.leasedTo(h) > c.mostDollars(s) { // the limit was lowered, so the holder must start over
 		r.Want = 0
 		r.Renew = false
@@ -106,11 +114,14 @@ func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 	if r.Want > 0 {
 		c.grant(s, h, r)
 	}
+
 	g := Grant{Phase: w.phase, Window: w.windowID, EndsIn: w.ends - s.now, Max: w.whole(), Used: w.shownUsed(s)}
 	if s.version >= VersionRefunds {
 		g.Added = w.added()
 	}
-	if l := w.leaseOf(h); l != nil && l.units > 0 && (r.Renew || r.Want > 0) && w.phase == Leasing {
+
+	wantsLease := r.Renew || r.Want > 0
+	if l := w.leaseOf(h); l != nil && l.units > 0 && wantsLease && w.phase == Leasing {
 		g.LeaseMillis = c.leaseMillis(s)
 		l.renew(s, g.LeaseMillis)
 		g.Units = l.units
@@ -147,16 +158,19 @@ func (c *counter) applyReport(s *State, h holder, r Report) {
 		c.applyLateReport(s, h, r)
 		return
 	}
+
 	l := w.leaseOf(h)
 	if l == nil || w.windowID != r.Window || !c.running(s.now) {
 		return
 	}
+
 	spent := min(r.Spent, l.units)
 	back := min(r.Back, l.units-spent)
 	w.used += spent
 	l.units -= spent + back
 	l.reserved += min(r.Reserved, spent)
 	w.prune(h)
+
 	if back > 0 {
 		c.payDebt()
 	}
@@ -179,11 +193,13 @@ func (c *counter) settleReserved(s *State, h holder, r Settle) {
 	if !c.running(s.now) || !c.hasWindowID(s, r.Window) {
 		return
 	}
+
 	r = c.withoutRefunded(s, h, r)
 	if l := w.leaseOf(h); l != nil {
 		l.reserved -= min(l.reserved, r.Reserved)
 		w.prune(h)
 	}
+
 	if r.Over > 0 { // the request was already admitted, so charge even an empty pool
 		w.used += r.Over
 		c.drainExcess(s)
@@ -204,10 +220,13 @@ func (c *counter) grant(s *State, h holder, r Report) {
 	if c.window.phase != Leasing || c.shared {
 		return
 	}
-	if r.Renew && r.Window != c.window.windowID && (c.window.first != 0 || s.keepsBook(c)) { // the holder must account for its old window first
-		return
+	renewsOldWindow := r.Renew && r.Window != c.window.windowID
+	if renewsOldWindow && (c.window.first != 0 || s.keepsBook(c)) {
+		return // the holder must account for its old window first
 	}
-	want, share := uint64(r.Want), c.share(s)
+
+	want := uint64(r.Want)
+	share := c.share(s)
 	switch common := c.isCommon(s); {
 	case common != r.Common:
 		return
@@ -217,6 +236,7 @@ func (c *counter) grant(s *State, h holder, r Report) {
 		c.drain(s)
 		return
 	}
+
 	if r.Dollars {
 		want = min(want, c.mostDollars(s)-c.window.leasedTo(h))
 	}
@@ -245,6 +265,7 @@ func (c *counter) lend(s *State, h holder, units uint64) {
 	if units == 0 {
 		return
 	}
+
 	w := &c.window
 	i, ok := w.findLease(h)
 	if !ok {
@@ -295,6 +316,7 @@ func (c *counter) commonShare(h holder, want uint64) (uint64, uint64) {
 			return 0, 0
 		}
 	}
+
 	if c.isShort() {
 		return w.pool(), w.pool()
 	}
@@ -305,35 +327,51 @@ func (c *counter) commonShare(h holder, want uint64) (uint64, uint64) {
 // open windows for many callers. Limits with plans are excluded, because a downgrade must take effect in the
 // next window and only a request reveals the plan.
 func (c *counter) openNext(s *State, h holder) Grant {
-	w, limit := &c.window, &c.rule.limit
+	w := &c.window
+	limit := &c.rule.limit
 	if c.next == nil {
 		if !c.isCommon(s) || !c.isShort() || len(limit.Plans) > 0 || limit.Period.Unit != NoUnit || c.override() != nil {
 			return Grant{Phase: w.phase}
 		}
+
 		c.next = &window{
-			windowID: s.nextWindowID(), start: w.ends, ends: w.ends + limit.Seconds()*1000, limitValue: limit.Max,
-			leases: []lease{{holder: h, units: limit.Max, term: s.terms.latest}},
+			windowID:   s.nextWindowID(),
+			start:      w.ends,
+			ends:       w.ends + limit.Seconds()*1000,
+			limitValue: limit.Max,
+			leases:     []lease{{holder: h, units: limit.Max, term: s.terms.latest}},
 		}
 		if s.version >= VersionBudgets { // a bulk lease may pay for a request just as this window starts
-			aside, _ := (&counter{rule: c.rule, caller: c.caller, window: *c.next}).aside()
+			upcoming := counter{rule: c.rule, caller: c.caller, window: *c.next}
+			aside, _ := upcoming.aside()
 			c.next.leases[0].units -= min(aside, limit.Max-1)
 		}
 	}
+
 	next := c.next
 	l := next.leaseOf(h)
 	if l == nil {
 		return Grant{Phase: w.phase}
 	}
-	rest := next.ends - s.now
-	t := rest + rest/50 + MinLeaseMillis
-	l.renew(s, t)
-	return Grant{Units: l.units, LeaseMillis: t, Window: next.windowID, EndsIn: rest, Max: next.max(), Phase: next.phase}
+
+	endsIn := next.ends - s.now
+	length := leaseMillisUntilEnd(endsIn)
+	l.renew(s, length)
+	return Grant{
+		Units:       l.units,
+		LeaseMillis: length,
+		Window:      next.windowID,
+		EndsIn:      endsIn,
+		Max:         next.max(),
+		Phase:       next.phase,
+	}
 }
 
 // turn switches to the next window once the current one has ended.
 func (c *counter) turn(now int64) {
 	if c.next != nil && now >= c.window.ends {
-		c.window, c.next = *c.next, nil
+		c.window = *c.next
+		c.next = nil
 	}
 }
 
@@ -342,9 +380,9 @@ func (c *counter) at(now int64) *counter {
 	if c.next == nil || now < c.window.ends {
 		return c
 	}
-	own := *c
-	own.turn(now)
-	return &own
+	view := *c
+	view.turn(now)
+	return &view
 }
 
 // lastEnd returns the end of the latest open window.

@@ -87,12 +87,13 @@ type Limit struct {
 
 // Bounds on the fields of a Limit.
 const (
-	DefaultMaxCallers, MaxMaxCallers = 1_000_000, 10_000_000
-	MaxAlerts                        = 8
-	MaxPlans                         = 64
-	MaxRegions                       = 16
-	MaxWeight                        = 1000
-	MaxExcept                        = 50_000
+	DefaultMaxCallers = 1_000_000
+	MaxMaxCallers     = 10_000_000
+	MaxAlerts         = 8
+	MaxPlans          = 64
+	MaxRegions        = 16
+	MaxWeight         = 1000
+	MaxExcept         = 50_000
 	// MaxUnits is the highest cost of one request.
 	MaxUnits = 1_000_000_000
 	// MeterMax is a meter's limit, which is too high to be reached.
@@ -146,7 +147,9 @@ func (l *Limit) PlanLimit(plan string) uint64 {
 		}
 		return max(limitValue, 1)
 	}
-	if i, ok := slices.BinarySearchFunc(l.Plans, plan, func(p Plan, name string) int { return strings.Compare(p.Name, name) }); ok {
+
+	byName := func(p Plan, name string) int { return strings.Compare(p.Name, name) }
+	if i, ok := slices.BinarySearchFunc(l.Plans, plan, byName); ok {
 		return l.Plans[i].Max
 	}
 	return l.Max
@@ -154,7 +157,7 @@ func (l *Limit) PlanLimit(plan string) uint64 {
 
 // IsUnlimited reports whether a value of Max stands for no limit. That includes an unlimited window that was adjusted.
 func (l *Limit) IsUnlimited(value uint64) bool {
-	return value >= Unlimited && !l.Meter || l.IsBucket() && value == MaxBurst
+	return (value >= Unlimited && !l.Meter) || (l.IsBucket() && value == MaxBurst)
 }
 
 // IsForOwn reports whether each request supplies its own limit.
@@ -162,20 +165,20 @@ func (l *Limit) IsForOwn() bool { return l.Fixed && len(l.Plans) > 0 }
 
 // Least returns the lowest limit that any caller can have.
 func (l *Limit) Least() uint64 {
-	least := l.Max
+	lowest := l.Max
 	for _, p := range l.Plans {
-		least = min(least, p.Max)
+		lowest = min(lowest, p.Max)
 	}
-	return least
+	return lowest
 }
 
 // Most returns the highest limit that any caller can have.
 func (l *Limit) Most() uint64 {
-	most := l.Max
+	highest := l.Max
 	for _, p := range l.Plans {
-		most = max(most, p.Max)
+		highest = max(highest, p.Max)
 	}
-	return most
+	return highest
 }
 
 // A limit gets a common lease if it is both small and fast. Small means that it has fewer units than
@@ -192,7 +195,12 @@ func (l *Limit) IsCommon(p Params) bool {
 	if kind := l.Kind().Traits(); !kind.CommonLeases || !kind.Leases { // there is no choice
 		return kind.CommonLeases
 	}
-	return !l.IsRecorded() && len(l.Regions) == 0 && l.Most() < commonLeases*uint64(p.MinLease) && l.Least() >= commonRate*uint64(l.Seconds())
+	if l.IsRecorded() || len(l.Regions) > 0 {
+		return false
+	}
+
+	isSmall := l.Most() < commonLeases*uint64(p.MinLease)
+	return isSmall && l.Least() >= commonRate*uint64(l.Seconds())
 }
 
 // Seconds returns the nominal window length.
@@ -203,16 +211,37 @@ func (l *Limit) Seconds() int64 {
 // IsPlain reports whether the limit is supported at feature level 1. Such a limit counts all requests before
 // authentication, in windows of ResetSeconds, and has no other option.
 func (l *Limit) IsPlain() bool {
-	return l.Period == Period{} && l.Burst == 0 && l.By == ByAll && !l.Shadow && !l.Fixed && !l.InFlight && !l.Meter && len(l.Regions) == 0 && !l.RejectAtEnd &&
-		!l.AdmittedOnly && !l.CountsRequests && !l.Prepaid && l.LowBalance == 0 && !l.ThenPrepaid && len(l.Except) == 0 && !l.AfterAuth && len(l.Plans) == 0 && l.PlanClaim == "" && l.MaxCallers == 0 && len(l.Alerts) == 0 &&
-		len(l.Statuses) == 0 && l.Wait == 0
+	plainWindow := l.Period == Period{} && l.Burst == 0 && !l.Fixed && !l.InFlight && !l.Meter
+	noCallers := l.By == ByAll && !l.AfterAuth && len(l.Plans) == 0 && l.PlanClaim == "" && l.MaxCallers == 0
+	noRegions := len(l.Regions) == 0 && !l.RejectAtEnd
+	noBalance := !l.Prepaid && l.LowBalance == 0 && !l.ThenPrepaid
+	countsAll := !l.AdmittedOnly && !l.CountsRequests && len(l.Except) == 0 && len(l.Statuses) == 0
+	onlyRejects := !l.Shadow && l.Wait == 0 && len(l.Alerts) == 0
+	return plainWindow && noCallers && noRegions && noBalance && countsAll && onlyRejects
 }
 
 // Equal reports whether two limits are identical.
 func (l Limit) Equal(o Limit) bool {
-	return l.Name() == o.Name() && l.Max == o.Max && l.Burst == o.Burst && l.Fixed == o.Fixed && l.Wait == o.Wait && l.Uncounted == o.Uncounted && l.Meter == o.Meter && slices.Equal(l.Regions, o.Regions) && l.RejectAtEnd == o.RejectAtEnd && l.AfterAuth == o.AfterAuth && l.PlanClaim == o.PlanClaim &&
-		l.AdmittedOnly == o.AdmittedOnly && l.CountsRequests == o.CountsRequests && l.LowBalance == o.LowBalance && l.ThenPrepaid == o.ThenPrepaid && slices.Equal(l.Except, o.Except) && l.MaxCallers == o.MaxCallers && slices.Equal(l.Plans, o.Plans) && slices.Equal(l.Alerts, o.Alerts) &&
-		slices.Equal(l.Statuses, o.Statuses)
+	return l.Name() == o.Name() &&
+		l.Max == o.Max &&
+		l.Burst == o.Burst &&
+		l.Fixed == o.Fixed &&
+		l.Wait == o.Wait &&
+		l.Uncounted == o.Uncounted &&
+		l.Meter == o.Meter &&
+		slices.Equal(l.Regions, o.Regions) &&
+		l.RejectAtEnd == o.RejectAtEnd &&
+		l.AdmittedOnly == o.AdmittedOnly &&
+		l.CountsRequests == o.CountsRequests &&
+		slices.Equal(l.Statuses, o.Statuses) &&
+		l.LowBalance == o.LowBalance &&
+		l.ThenPrepaid == o.ThenPrepaid &&
+		slices.Equal(l.Except, o.Except) &&
+		l.AfterAuth == o.AfterAuth &&
+		slices.Equal(l.Plans, o.Plans) &&
+		l.PlanClaim == o.PlanClaim &&
+		l.MaxCallers == o.MaxCallers &&
+		slices.Equal(l.Alerts, o.Alerts)
 }
 
 // LimitName identifies a limit within its API.
@@ -228,7 +257,16 @@ type LimitName struct {
 }
 
 func (l *Limit) Name() LimitName {
-	return LimitName{l.Endpoint, l.ResetSeconds, l.Period, l.By, l.Shadow, l.InFlight, l.IsBucket(), l.Prepaid}
+	return LimitName{
+		Endpoint:     l.Endpoint,
+		ResetSeconds: l.ResetSeconds,
+		Period:       l.Period,
+		By:           l.By,
+		Shadow:       l.Shadow,
+		InFlight:     l.InFlight,
+		Bucket:       l.IsBucket(),
+		Prepaid:      l.Prepaid,
+	}
 }
 
 // Period describes calendar windows. The zero value means that windows do not follow the calendar.

@@ -104,12 +104,12 @@ func (s *State) lossOf(r *rule, now int64) Loss {
 }
 
 // lossesOf lists the losses of an API or product, which may be nil.
-func (s *State) lossesOf(d *ownerRules, now int64) (list []Loss) {
-	if d == nil {
+func (s *State) lossesOf(deployed *ownerRules, now int64) (list []Loss) {
+	if deployed == nil {
 		return nil
 	}
 
-	for _, r := range d.rules {
+	for _, r := range deployed.rules {
 		if !s.refundsLosses(r) || r.isGone() {
 			continue
 		}
@@ -122,23 +122,23 @@ func (s *State) lossesOf(d *ownerRules, now int64) (list []Loss) {
 
 // Losses lists the limits of an API or product that have refundable losses, as of cluster time now or of the latest
 // command if that is later.
-func (s *State) Losses(key string, now int64) []Loss {
-	d, _ := s.owners.Get(key)
-	return s.lossesOf(d, max(now, s.now))
+func (s *State) Losses(owner string, now int64) []Loss {
+	deployed, _ := s.owners.Get(owner)
+	return s.lossesOf(deployed, max(now, s.now))
 }
 
 // Losses is like State.Losses. The time must not be earlier than the state's was when the snapshot was taken.
-func (v *Snapshot) Losses(key string, now int64) []Loss {
-	d, _ := v.owners.Get(key)
-	return v.holders(now).lossesOf(d, now)
+func (s *Snapshot) Losses(owner string, now int64) []Loss {
+	deployed, _ := s.owners.Get(owner)
+	return s.holders(now).lossesOf(deployed, now)
 }
 
 // AllLosses is like Losses for all APIs and products.
-func (v *Snapshot) AllLosses(now int64) (list []Loss) {
-	s := v.holders(now)
-	v.owners.Scan(func(key string, d *ownerRules) bool {
-		if key != Budgets {
-			list = append(list, s.lossesOf(d, now)...)
+func (s *Snapshot) AllLosses(now int64) (list []Loss) {
+	view := s.holders(now)
+	s.owners.Scan(func(owner string, deployed *ownerRules) bool {
+		if owner != Budgets {
+			list = append(list, view.lossesOf(deployed, now)...)
 		}
 		return true
 	})
@@ -146,25 +146,25 @@ func (v *Snapshot) AllLosses(now int64) (list []Loss) {
 }
 
 // holders returns a state that has just enough to tell which holders have failed.
-func (v *Snapshot) holders(now int64) *State {
-	s := &State{version: v.version, now: now, terms: v.terms, sessions: map[string]*session{}}
-	for node, ses := range v.sessions {
-		s.sessions[node] = &ses
+func (s *Snapshot) holders(now int64) *State {
+	view := &State{version: s.version, now: now, terms: s.terms, sessions: map[string]*session{}}
+	for node, ses := range s.sessions {
+		view.sessions[node] = &ses
 	}
-	return s
+	return view
 }
 
 // RefundLosses gives an API's or product's lost units back to their windows, and returns what it has refunded. It leaves
 // out spending caps unless caps is set.
-func (s *State) RefundLosses(key string, caps bool) (refunded []Loss) {
-	for _, loss := range s.Losses(key, s.now) {
+func (s *State) RefundLosses(owner string, caps bool) (refunded []Loss) {
+	for _, loss := range s.Losses(owner, s.now) {
 		if loss.Limit.IsCap() && !caps {
 			continue
 		}
 
-		r := s.find(key, loss.Limit.Name())
-		for _, one := range loss.Counters {
-			s.refundCounter(r, one.Caller)
+		r := s.find(owner, loss.Limit.Name())
+		for _, counterLoss := range loss.Counters {
+			s.refundCounter(r, counterLoss.Caller)
 		}
 		refunded = append(refunded, loss)
 	}

@@ -106,9 +106,11 @@ func (c *counter) predecessor(now int64) *counter {
 // inherit makes a new window continue the overflow counter's. A bucket keeps the shared bucket's units, as it does
 // after a change of plan.
 func (c *counter) inherit(shared *counter) {
-	w, from := &c.window, &shared.window
+	w := &c.window
+	from := &shared.window
 	w.used = from.used
-	w.start, w.ends = from.start, from.ends
+	w.start = from.start
+	w.ends = from.ends
 	if c.isBucket() {
 		w.limitValue = from.limitValue
 		return
@@ -136,7 +138,7 @@ func (s *State) openInherited(t Target) (opened bool) {
 	}
 
 	s.spares.free()
-	if own := r.peek(t.Caller); own != nil && own.at(s.now).running(s.now) {
+	if existing := r.peek(t.Caller); existing != nil && existing.at(s.now).running(s.now) {
 		return false
 	}
 
@@ -144,9 +146,11 @@ func (s *State) openInherited(t Target) (opened bool) {
 	if c.shared { // after the bound was lowered, removing ended counters may not make room
 		return false
 	}
-	if !c.open(s, c.lowestValue()) {
+	isOpen := c.open(s, c.lowestValue())
+	if !isOpen {
 		return false
 	}
+
 	c.window.revision = r.revision
 	c.inherit(shared)
 	s.keep(c)
@@ -155,20 +159,20 @@ func (s *State) openInherited(t Target) (opened bool) {
 
 // chargeSuccessor charges the excess of a reservation on the overflow counter to the counter that its caller has got in
 // the meantime, which has inherited only the reserved units. The overflow counter's tally bills it.
-func (s *State) chargeSuccessor(one Settle) {
-	if one.Over == 0 || s.version < VersionRefunds {
+func (s *State) chargeSuccessor(settle Settle) {
+	if settle.Over == 0 || s.version < VersionRefunds {
 		return
 	}
-	r := s.rules[one.Counter.Rule]
+	r := s.rules[settle.Counter.Rule]
 	if r == nil || r.limit.Meter || r.limit.IsBucket() { // settleBucket charges the caller's current bucket
 		return
 	}
-	if shared := r.runningOverflow(s.now); shared == nil || !shared.hasWindowID(s, one.Window) {
+	if shared := r.runningOverflow(s.now); shared == nil || !shared.hasWindowID(s, settle.Window) {
 		return
 	}
 
-	s.with(one.Counter, 0, by{}, func(c *counter) {
-		c.window.used += min(one.Over, math.MaxInt64-c.window.used)
+	s.with(settle.Counter, 0, by{}, func(c *counter) {
+		c.window.used += min(settle.Over, math.MaxInt64-c.window.used)
 		c.drainExcess(s)
 	})
 }
@@ -187,8 +191,8 @@ func (s *State) reopenAfterReset(r *rule, caller Digest) {
 
 // lowestValue returns the limit of a caller's window until a request shows its plan.
 func (c *counter) lowestValue() uint64 {
-	if own := c.override(); own != nil {
-		return own.max
+	if custom := c.override(); custom != nil {
+		return custom.max
 	}
 	return c.rule.limit.Least()
 }
@@ -225,15 +229,15 @@ func (s *State) viewNewcomer(r *rule, caller Digest, now int64) counter {
 
 // CallerViews is like Callers, but shows the counters that the caller's next request would use. If that is an overflow
 // counter, then Reading.Shared is set, and the Limit has no plans and the value that applies to that counter.
-func (s *State) CallerViews(key string, now int64, value func(By) []byte) []Reading {
-	return s.readCallers(key, now, value, s.readNext)
+func (s *State) CallerViews(owner string, now int64, value func(By) []byte) []Reading {
+	return s.readCallers(owner, now, value, s.readNext)
 }
 
 // readNext implements CallerViews for one rule.
 func (s *State) readNext(r *rule, caller Digest, now int64) Reading {
-	own := s.readOwn(r, caller, now)
-	if own.Window != 0 {
-		return own
+	reading := s.readOwn(r, caller, now)
+	if reading.Window != 0 {
+		return reading
 	}
 
 	switch c := s.viewNewcomer(r, caller, now); {
@@ -242,7 +246,7 @@ func (s *State) readNext(r *rule, caller Digest, now int64) Reading {
 	case c.running(now):
 		return c.read(s, now)
 	}
-	return own
+	return reading
 }
 
 // readShared reads a copy of an overflow counter as if its value were the limit's only one.
@@ -251,7 +255,8 @@ func (s *State) readShared(c counter, now int64) Reading {
 	limit := &flat.limit
 	if limit.IsBucket() {
 		pace := limit.Pace(limit.sharedValue())
-		limit.Max, limit.Burst = pace.Max, uint32(pace.Burst)
+		limit.Max = pace.Max
+		limit.Burst = uint32(pace.Burst)
 	} else {
 		limit.Max = limit.Least()
 	}

@@ -71,13 +71,13 @@ func (list Overrides) Has(caller Digest) bool { return list.find(caller) != nil 
 // Changed returns the callers whose overrides differ from those in a former list.
 func (list Overrides) Changed(former Overrides) (callers []Digest) {
 	for _, o := range list {
-		if was := former.find(o.digest); was == nil || *was != o {
+		if old := former.find(o.digest); old == nil || *old != o {
 			callers = append(callers, o.digest)
 		}
 	}
-	for _, was := range former {
-		if !list.Has(was.digest) {
-			callers = append(callers, was.digest)
+	for _, old := range former {
+		if !list.Has(old.digest) {
+			callers = append(callers, old.digest)
 		}
 	}
 	return callers
@@ -112,45 +112,58 @@ func (l *Limit) AllowsOverrides() bool {
 
 // SetOverride gives a caller its own limit. That applies to the running window, which keeps its count. SetOverride fails with
 // ErrNoLimit, ErrNoOverrides or ErrManyOverrides.
-func (s *State) SetOverride(domain string, o Override) error {
-	r := s.find(domain, o.Name)
+func (s *State) SetOverride(owner string, o Override) error {
+	r := s.find(owner, o.Name)
 	switch {
 	case r == nil:
 		return ErrNoLimit
 	case !r.limit.AllowsOverrides():
 		return ErrNoOverrides
 	}
-	one := override{digest: DigestOf(r.seed, []byte(o.Caller)), caller: o.Caller, max: min(max(o.Max, 1), Unlimited), since: s.entries + 1}
+
+	stored := override{
+		digest: DigestOf(r.seed, []byte(o.Caller)),
+		caller: o.Caller,
+		max:    min(max(o.Max, 1), Unlimited),
+		since:  s.entries + 1,
+	}
 	if r.limit.IsBucket() {
-		one.max, one.burst = min(one.max, MaxBurst), min(o.Burst, MaxBurst)
+		stored.max = min(stored.max, MaxBurst)
+		stored.burst = min(o.Burst, MaxBurst)
 	}
 	if r.limit.IsBucket() && o.Max >= Unlimited {
-		one.burst = MaxBurst
+		stored.burst = MaxBurst
 	}
-	at, replaces := r.overrides.search(one.digest)
+
+	at, replaces := r.overrides.search(stored.digest)
 	if !replaces && len(r.overrides) == MaxOverrides {
 		return ErrManyOverrides
 	}
+	before, after := r.overrides[:at], r.overrides[at:]
 	if replaces {
-		one.since = r.overrides[at].since
+		stored.since = after[0].since
+		after = after[1:]
 	}
-	r.overrides = slices.Concat(r.overrides[:at], Overrides{one}, r.overrides[at+int(bit(replaces)):])
-	s.changeCaller(r, one.digest, one.max)
+
+	r.overrides = slices.Concat(before, Overrides{stored}, after)
+	s.changeCaller(r, stored.digest, stored.max)
 	return nil
 }
 
 // UnsetOverride returns a caller to its plan, which it also does in the running window. If tokens name the plans, the window
 // gets the lowest limit until a request shows the plan. UnsetOverride fails with ErrNoLimit or ErrNoOverride.
-func (s *State) UnsetOverride(domain string, name LimitName, caller, plan string) error {
-	r := s.find(domain, name)
+func (s *State) UnsetOverride(owner string, name LimitName, caller, plan string) error {
+	r := s.find(owner, name)
 	if r == nil {
 		return ErrNoLimit
 	}
+
 	digest := DigestOf(r.seed, []byte(caller))
 	at, ok := r.overrides.search(digest)
 	if !ok {
 		return ErrNoOverride
 	}
+
 	r.overrides = slices.Concat(r.overrides[:at], r.overrides[at+1:])
 	value := r.limit.PlanLimit(plan)
 	if r.limit.PlanClaim != "" {
@@ -167,27 +180,32 @@ func (s *State) changeCaller(r *rule, caller Digest, limitValue uint64) {
 	if c == nil || !c.running(s.now) || c.isBucket() {
 		return
 	}
-	c.next, c.window.revision = nil, r.revision // the next window was leased under the former limit
+
+	c.next = nil // the next window was leased under the former limit
+	c.window.revision = r.revision
 	c.raise(s, limitValue, c.window.adjust)
 	s.alert(c)
 	s.keep(c)
 }
 
 // Overrides returns the overrides of an API's limits, in the order of Rules.
-func (s *State) Overrides(domain string) (list []Override) {
-	d, _ := s.owners.Get(domain)
-	if d == nil {
+func (s *State) Overrides(owner string) (list []Override) {
+	deployed, _ := s.owners.Get(owner)
+	if deployed == nil {
 		return nil
 	}
-	for _, r := range d.rules {
+
+	for _, r := range deployed.rules {
 		for i := range r.overrides {
-			list = append(list, r.overrides[i].of(r))
+			list = append(list, r.overrides[i].export(r))
 		}
 	}
 	return list
 }
 
-func (o *override) of(r *rule) Override { return Override{r.limit.Name(), o.caller, o.max, o.burst} }
+func (o *override) export(r *rule) Override {
+	return Override{Name: r.limit.Name(), Caller: o.caller, Max: o.max, Burst: o.burst}
+}
 
 // restored returns the list from a backup, whose entry numbers mean nothing here.
 func (list Overrides) restored() Overrides {
@@ -238,10 +256,14 @@ func (r reader) overrides(seed Seed) Overrides {
 	list := wire.List(r.Reader, "overrides", MaxOverrides, func() override {
 		caller := r.String("caller", 0, maxCallerBytes)
 		return override{
-			digest: DigestOf(seed, []byte(caller)), caller: caller, max: r.Uint("max", 1, Unlimited),
-			burst: uint32(r.Uint("burst", 0, MaxBurst)), since: r.Uint("since", 1, math.MaxUint64),
+			digest: DigestOf(seed, []byte(caller)),
+			caller: caller,
+			max:    r.Uint("max", 1, Unlimited),
+			burst:  uint32(r.Uint("burst", 0, MaxBurst)),
+			since:  r.Uint("since", 1, math.MaxUint64),
 		}
 	})
+
 	if len(list) == 0 || !isAscending(list, func(a, b override) int { return a.digest.compare(b.digest) }) {
 		r.Fail("a list of overrides is empty or out of order")
 	}

@@ -53,9 +53,13 @@ type Params struct {
 // expire, and also for an election if that node was the leader. With the defaults, the two together usually
 // take less than a second.
 const (
-	DefaultLeaseMillis, MinLeaseMillis, MaxLeaseMillis = 200, 10, 60_000
-	DefaultLongLeaseMillis                             = 2000
-	DefaultMinLease, MaxMinLease                       = 16, 1_000_000
+	DefaultLeaseMillis     = 200
+	DefaultLongLeaseMillis = 2000
+	MinLeaseMillis         = 10
+	MaxLeaseMillis         = 60_000
+
+	DefaultMinLease = 16
+	MaxMinLease     = 1_000_000
 )
 
 // ID identifies a counter. IDs are never reused.
@@ -75,8 +79,8 @@ type Seed [16]byte
 // DigestOf returns the digest of a caller's identifying value. A value of up to 39 bytes needs only one SHA-256
 // block.
 func DigestOf(seed Seed, value []byte) Digest {
-	var few [128]byte
-	sum := sha256.Sum256(append(append(few[:0], seed[:]...), value...))
+	var buf [128]byte
+	sum := sha256.Sum256(append(append(buf[:0], seed[:]...), value...))
 	return Digest(sum[:])
 }
 
@@ -238,12 +242,12 @@ const (
 	ScopeEndpoint
 )
 
-// Widest returns the wider of two levels, ignoring NoScope.
-func (l Scope) Widest(other Scope) Scope {
-	if l == NoScope || other != NoScope && other < l {
+// Widest returns the wider of two scopes, ignoring NoScope.
+func (s Scope) Widest(other Scope) Scope {
+	if s == NoScope || (other != NoScope && other < s) {
 		return other
 	}
-	return l
+	return s
 }
 
 // Stage is the point in the request pipeline at which a limit applies.

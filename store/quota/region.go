@@ -60,7 +60,7 @@ type TransferRequest struct {
 	Wants         []Want
 }
 
-// Sum returns a checksum of a.Wants.
+// Sum returns a checksum of r.Wants.
 func (r *TransferRequest) Sum() uint64 {
 	sum := sha256.Sum256(r.appendWants(nil))
 	return binary.LittleEndian.Uint64(sum[:])
@@ -81,7 +81,7 @@ type Want struct {
 // TransferResponse is the response to a TransferRequest.
 type TransferResponse struct {
 	From string
-	// Of is the responding region's epoch.
+	// ResponderEpoch is the responding region's epoch.
 	Of uint64
 	// Epoch and Number identify the request.
 	Epoch, Number uint64
@@ -152,7 +152,7 @@ func (s *State) peer(name string) *remoteRegion {
 }
 
 // ApplyRegions applies a region entry and returns the response to its transfer request, if it has one.
-func (s *State) ApplyRegions(e *RegionEntry) (a TransferResponse) {
+func (s *State) ApplyRegions(e *RegionEntry) (response TransferResponse) {
 	if e.Self != "" && e.Self != s.regions.self {
 		s.name(e.Self)
 	}
@@ -165,6 +165,7 @@ func (s *State) ApplyRegions(e *RegionEntry) (a TransferResponse) {
 		p.removed = max(p.removed, p.heard.Epoch, p.epoch, 1)
 		p.heard = Statement{}
 	}
+
 	if e.Reachable != nil {
 		s.setReachable(e.Reachable.Regions)
 	}
@@ -172,22 +173,24 @@ func (s *State) ApplyRegions(e *RegionEntry) (a TransferResponse) {
 		s.hear(e.Heard)
 	}
 	s.agree()
+
 	for _, t := range e.Recall {
 		s.recall(t)
 	}
 	if e.Ask != nil {
-		a = s.respond(e.Ask)
+		response = s.respond(e.Ask)
 	}
 	if e.Response != nil {
 		s.accept(e.Response)
 	}
+
 	if e.Stock != nil {
 		s.noteStock(e.Stock)
 	}
 	for _, t := range e.Settled {
 		s.settleWait(t)
 	}
-	return a
+	return response
 }
 
 // name sets this region's name.
@@ -197,6 +200,7 @@ func (s *State) name(self string) {
 	for _, id := range s.regions.rules {
 		s.rule(id).sharing.self = self
 	}
+
 	if former != "" { // the old name's shares do not carry over
 		s.loseUnits(s.now)
 	} else {
@@ -214,12 +218,14 @@ func (s *State) LoseUnits(at int64) {
 }
 
 func (s *State) loseUnits(at int64) {
-	g := &s.regions
-	g.epoch, g.lostAt = max(g.epoch+1, uint64(at)), max(g.lostAt, at, 1)
-	for _, p := range g.peers {
+	local := &s.regions
+	local.epoch = max(local.epoch+1, uint64(at))
+	local.lostAt = max(local.lostAt, at, 1)
+	for _, p := range local.peers {
 		p.accepted = 0
 	}
-	for _, id := range g.rules {
+
+	for _, id := range local.rules {
 		r := s.rule(id)
 		r.sharing.lose(r, s.now)
 		r.sharing.number = s.say()
@@ -231,12 +237,12 @@ func (s *State) loseUnits(at int64) {
 func (s *State) emptyWindows(r *rule) {
 	if r.total != nil {
 		s.close(r, r.total, &r.total.window)
-		info := r.total.info()
-		r.total.window, r.total.next = window{}, nil
-		info.Phase, info.Window, info.Ends = Leasing, s.nextWindowID(), s.now
-		s.changed = append(s.changed, info)
+		s.announceReset(r.total)
+		r.total.window = window{}
+		r.total.next = nil
 		return
 	}
+
 	for r.callers.count() > 0 {
 		first, _ := r.callers.ends.Min()
 		s.remove(r, first)
@@ -279,12 +285,14 @@ func (s *State) indexShared(r *rule) {
 	if r.sharing == nil {
 		return
 	}
+
 	add := func(list []uint64) []uint64 {
 		if i, ok := slices.BinarySearch(list, r.id); !ok {
 			list = slices.Insert(slices.Clone(list), i, r.id)
 		}
 		return list
 	}
+
 	s.regions.rules = add(s.regions.rules)
 	if r.sharing.gone {
 		s.regions.leaving = add(s.regions.leaving)
@@ -296,7 +304,8 @@ func (s *State) forgetShared(r *rule) {
 		return slices.DeleteFunc(slices.Clone(list), func(id uint64) bool { return id == r.id })
 	}
 	if r.sharing != nil {
-		s.regions.rules, s.regions.leaving = drop(s.regions.rules), drop(s.regions.leaving)
+		s.regions.rules = drop(s.regions.rules)
+		s.regions.leaving = drop(s.regions.leaving)
 	}
 }
 
@@ -341,13 +350,14 @@ type RegionMove struct {
 
 // ReadRegions describes the other regions and the shared limits.
 func (s *State) ReadRegions() RegionsReading {
-	g := &s.regions
-	out := RegionsReading{Self: g.self}
+	local := &s.regions
+	out := RegionsReading{Self: local.self}
 	names := map[string]bool{}
-	for name := range g.peers {
+	for name := range local.peers {
 		names[name] = true
 	}
-	for _, id := range g.rules {
+
+	for _, id := range local.rules {
 		r := s.rules[id]
 		for _, name := range s.partners(r) {
 			names[name] = true
@@ -355,19 +365,26 @@ func (s *State) ReadRegions() RegionsReading {
 		if r.isGone() {
 			continue
 		}
+
 		end := max(r.end(s.now), 1)
 		out.Limits = append(out.Limits, SharedReading{
-			Owner: r.owner, Limit: r.limit, Share: r.limit.Max - r.elsewhere(r.limit.Max, end),
-			Next: r.limit.Max - r.elsewhere(r.limit.Max, max(r.sharing.until, end)+1), WaitsFor: s.waitsFor(r),
+			Owner:    r.owner,
+			Limit:    r.limit,
+			Share:    r.limit.Max - r.elsewhere(r.limit.Max, end),
+			Next:     r.limit.Max - r.elsewhere(r.limit.Max, max(r.sharing.until, end)+1),
+			WaitsFor: s.waitsFor(r),
 		})
 	}
+
 	for _, name := range sorted(names) {
-		one := RegionReading{Name: name}
-		if p := g.peers[name]; p != nil {
-			one.Heard, one.Removed = p.heard.Epoch != 0, p.isRemoved()
-			one.OnTheWay, one.Unreachable = p.onTheWay(s.now), p.unreachable
+		other := RegionReading{Name: name}
+		if p := local.peers[name]; p != nil {
+			other.Heard = p.heard.Epoch != 0
+			other.Removed = p.isRemoved()
+			other.OnTheWay = p.onTheWay(s.now)
+			other.Unreachable = p.unreachable
 		}
-		out.Others = append(out.Others, one)
+		out.Others = append(out.Others, other)
 	}
 	return out
 }
@@ -392,7 +409,7 @@ func (s *State) waitsFor(r *rule) (names []string) {
 		return nil
 	}
 	for _, name := range s.partners(r) {
-		if does, _ := s.stance(r, name); does < keeps {
+		if position, _ := s.stance(r, name); position < keeps {
 			names = append(names, name)
 		}
 	}

@@ -56,11 +56,12 @@ func (r *rule) elsewhere(limitValue uint64, end int64) uint64 {
 	if len(all) == 0 {
 		return limitValue
 	}
-	least := limitValue
+
+	smallest := limitValue
 	for _, t := range all {
-		least = min(least, t.share(r.sharing.self, t.limitValue(&r.limit, limitValue)))
+		smallest = min(smallest, t.share(r.sharing.self, t.limitValue(&r.limit, limitValue)))
 	}
-	return limitValue - least
+	return limitValue - smallest
 }
 
 // end returns the current window's end, or 0 if it is unknown.
@@ -74,7 +75,8 @@ func (r *rule) end(now int64) int64 {
 // leave marks the limit as no longer deployed.
 func (sh *sharing) leave(r *rule) {
 	sh.keepNow(r.ends)
-	sh.gone, sh.later = true, nil
+	sh.gone = true
+	sh.later = nil
 }
 
 // mayRun reports whether the latest window could still be open in a region whose clock is behind.
@@ -82,7 +84,11 @@ func (r *rule) mayRun(now int64) bool { return r.ends != 0 && now < r.ends+clock
 
 // lose drops the region's share until the current window has ended and all regions have agreed again.
 func (sh *sharing) lose(r *rule, now int64) {
-	sh.now, sh.later, sh.until, sh.unsure, sh.lost = nil, nil, max(sh.until, r.end(now)), true, true
+	sh.now = nil
+	sh.later = nil
+	sh.until = max(sh.until, r.end(now))
+	sh.unsure = true
+	sh.lost = true
 }
 
 // clockMargin is the tolerated clock skew between regions, in ms. It also applies to a restored state, so a
@@ -97,7 +103,8 @@ func (s *State) learnEnd(r *rule, before int64) {
 	}
 	if lost := s.regions.lostAt; lost != 0 && r.mayHaveBegun(before, lost) {
 		if r.sharing.until < r.ends {
-			r.sharing.until, r.sharing.lost = r.ends, true
+			r.sharing.until = r.ends
+			r.sharing.lost = true
 		}
 		return // the next window may be affected too
 	}
@@ -106,16 +113,18 @@ func (s *State) learnEnd(r *rule, before int64) {
 
 // mayHaveBegun reports whether the window that ends at r.ends could have started by the given time. The before
 // argument is the previous window's end, or 0 if that is unknown.
-func (r *rule) mayHaveBegun(before, by int64) bool {
+func (r *rule) mayHaveBegun(before, at int64) bool {
 	longest := r.limit.Seconds() * 1000 * 32 / 30 // a month has up to 31 days, and a day up to 25 hours
 	begun := max(before, r.ends-longest)
-	return begun <= by+min(clockMargin, (r.ends-begun)/8)
+	return begun <= at+min(clockMargin, (r.ends-begun)/8)
 }
 
 // keepNow ensures that changes to sh.later do not affect windows that end by the given time.
 func (sh *sharing) keepNow(end int64) {
 	if sh.until < end {
-		sh.now, sh.until, sh.lost = sh.later, end, false
+		sh.now = sh.later
+		sh.until = end
+		sh.lost = false
 	}
 }
 
@@ -167,25 +176,34 @@ func (s *State) say() uint64 {
 
 // Say returns the current statement for another region.
 func (s *State) Say(to string) Statement {
-	g := &s.regions
-	st := Statement{From: g.self, Epoch: g.epoch, Number: g.said, LostAt: g.lostAt}
-	if p := g.peers[to]; p != nil {
-		st.HeardEpoch, st.Heard, st.Taken = p.heard.Epoch, p.heard.Number, p.accepted
+	local := &s.regions
+	st := Statement{From: local.self, Epoch: local.epoch, Number: local.said, LostAt: local.lostAt}
+	if p := local.peers[to]; p != nil {
+		st.HeardEpoch = p.heard.Epoch
+		st.Heard = p.heard.Number
+		st.Taken = p.accepted
 		if p.heard.Epoch == 0 && p.removed > 0 {
 			st.HeardEpoch = p.removed + 1 // forces the region to start over; see hear
 		}
 	}
-	for _, id := range g.rules {
+
+	for _, id := range local.rules {
 		r := s.rules[id]
-		sh, deployed := r.sharing, r.limit.terms()
-		one := Stated{Limit: Target{Owner: r.owner, Name: r.limit.Name()}, Capped: sh.isCapped(deployed), Until: sh.until, Lost: sh.lost}
+		sh := r.sharing
+		deployed := r.limit.terms()
+		stated := Stated{
+			Limit:  Target{Owner: r.owner, Name: r.limit.Name()},
+			Capped: sh.isCapped(deployed),
+			Until:  sh.until,
+			Lost:   sh.lost,
+		}
 		if !sh.gone {
-			one.Terms = deployed.Digest()
+			stated.Terms = deployed.Digest()
 			if slices.ContainsFunc(sh.now, deployed.equal) {
-				one.Until = 0
+				stated.Until = 0
 			}
 		}
-		st.Limits = append(st.Limits, one)
+		st.Limits = append(st.Limits, stated)
 	}
 	return st
 }
@@ -201,7 +219,13 @@ func (s *State) IsNews(st *Statement) bool {
 
 // compare orders two statements with the same sender and receiver by age.
 func (st *Statement) compare(o *Statement) int {
-	return cmp.Or(cmp.Compare(st.Epoch, o.Epoch), cmp.Compare(st.Number, o.Number), cmp.Compare(st.HeardEpoch, o.HeardEpoch), cmp.Compare(st.Heard, o.Heard), cmp.Compare(st.Taken, o.Taken))
+	return cmp.Or(
+		cmp.Compare(st.Epoch, o.Epoch),
+		cmp.Compare(st.Number, o.Number),
+		cmp.Compare(st.HeardEpoch, o.HeardEpoch),
+		cmp.Compare(st.Heard, o.Heard),
+		cmp.Compare(st.Taken, o.Taken),
+	)
 }
 
 // Says reports whether two statements with the same sender and receiver are equivalent.
@@ -212,7 +236,9 @@ func (s *State) hear(st *Statement) {
 	if st.From == "" || st.From == s.regions.self || !s.IsNews(st) {
 		return
 	}
-	p, g := s.peer(st.From), &s.regions
+
+	p := s.peer(st.From)
+	local := &s.regions
 	switch {
 	case p.heard.Epoch == 0 && p.removed == 0:
 		p.unknown = st.LostAt
@@ -220,10 +246,12 @@ func (s *State) hear(st *Statement) {
 		p.endEpoch(s.now)
 	}
 	p.heard = *st
+
 	// If the sender has seen a statement that this region does not remember making, this region has lost state.
-	forgotten := st.HeardEpoch > g.epoch || st.HeardEpoch == g.epoch && st.Heard > g.said || st.HeardEpoch != 0 && st.HeardEpoch < g.epoch && g.lostAt == 0
-	if forgotten {
-		g.epoch = max(g.epoch, st.HeardEpoch)
+	sawLater := st.HeardEpoch > local.epoch || (st.HeardEpoch == local.epoch && st.Heard > local.said)
+	sawUnknownEpoch := st.HeardEpoch != 0 && st.HeardEpoch < local.epoch && local.lostAt == 0
+	if sawLater || sawUnknownEpoch {
+		local.epoch = max(local.epoch, st.HeardEpoch)
 		s.loseUnits(s.now)
 	}
 }
@@ -243,23 +271,30 @@ func (r *rule) isAgreed() bool {
 }
 
 func (s *State) agreeOn(r *rule) {
-	all, until := true, int64(0)
+	allComply := true
+	until := int64(0)
 	for _, name := range s.partners(r) {
-		does, end := s.stance(r, name)
-		if does < wants {
+		position, end := s.stance(r, name)
+		if position < wants {
 			return
 		}
-		all, until = all && does >= keeps, max(until, end)
+		allComply = allComply && position >= keeps
+		until = max(until, end)
 	}
-	deployed, end := r.limit.terms(), r.end(s.now)
+
+	deployed := r.limit.terms()
+	end := r.end(s.now)
 	if !r.sharing.isCapped(deployed) {
 		r = s.rule(r.id)
 		r.sharing.cap(deployed, end)
 		s.say()
 	}
-	if !all || r.sharing.until < until && end < until { // another region's window ends later
+
+	otherEndsLater := r.sharing.until < until && end < until // another region's window
+	if !allComply || otherEndsLater {
 		return
 	}
+
 	r = s.rule(r.id)
 	if len(r.sharing.in(end)) > 0 { // leave the current window unchanged
 		until = max(until, end)
@@ -285,29 +320,31 @@ const (
 
 // stance returns a region's position on the deployed terms. It also returns a window end: the position applies
 // only to windows that end after that time.
-func (s *State) stance(r *rule, region string) (does stance, until int64) {
+func (s *State) stance(r *rule, region string) (position stance, until int64) {
 	p := s.regions.peers[region]
 	switch {
-	case p == nil || p.heard.Epoch == 0 && p.removed == 0:
+	case p == nil || (p.heard.Epoch == 0 && p.removed == 0):
 		return silent, 0
 	case p.heard.Epoch == 0: // the region was removed
 		return keeps, s.usedBefore(p, r)
 	}
+
 	// A statement made before the region knew our terms could be retracted without notice.
 	knows := p.heard.HeardEpoch == s.regions.epoch && p.heard.Heard >= r.sharing.number
 	capped := true
-	if said := p.said(r); said != nil {
-		until = said.Until
-		if said.Lost && s.usedBefore(p, r) == 0 {
+	if stated := p.said(r); stated != nil {
+		until = stated.Until
+		if stated.Lost && s.usedBefore(p, r) == 0 {
 			until = 0 // the limit is new in every region
 		}
-		if said.Terms != (Digest{}) {
-			capped = said.Capped
-			if said.Terms != r.limit.terms().Digest() {
+		if stated.Terms != (Digest{}) {
+			capped = stated.Capped
+			if stated.Terms != r.limit.terms().Digest() {
 				return differs, 0
 			}
 		}
 	}
+
 	until = max(until, s.usedBefore(p, r))
 	if capped && knows {
 		return keeps, until
@@ -318,8 +355,8 @@ func (s *State) stance(r *rule, region string) (does stance, until int64) {
 // said returns the region's statement about a limit, or nil if it does not have that limit.
 func (r *remoteRegion) said(rule *rule) *Stated {
 	for i := range r.heard.Limits {
-		if one := &r.heard.Limits[i]; one.Limit.Owner == rule.owner && one.Limit.Name == rule.limit.Name() {
-			return one
+		if stated := &r.heard.Limits[i]; stated.Limit.Owner == rule.owner && stated.Limit.Name == rule.limit.Name() {
+			return stated
 		}
 	}
 	return nil
@@ -334,11 +371,12 @@ func (s *State) partners(r *rule) []string {
 	}
 	for _, all := range [][]Terms{r.sharing.now, r.sharing.later, {r.limit.terms()}} {
 		for _, t := range all {
-			for _, one := range t.Regions {
-				names[one.Name] = true
+			for _, region := range t.Regions {
+				names[region.Name] = true
 			}
 		}
 	}
+
 	delete(names, r.sharing.self)
 	return slices.Sorted(maps.Keys(names))
 }
@@ -369,28 +407,34 @@ func (t Terms) share(region string, limitValue uint64) uint64 {
 	for _, r := range t.Regions {
 		sum += uint64(r.Weight)
 	}
-	own, rest, at := uint64(0), limitValue, -1
+
+	units := uint64(0)
+	leftover := limitValue
+	at := -1
 	for i, r := range t.Regions {
 		part := limitValue * uint64(r.Weight) / sum
-		rest -= part
+		leftover -= part
 		if r.Name == region {
-			own, at = part, i
+			units = part
+			at = i
 		}
 	}
 	if at < 0 {
 		return 0
 	}
+
 	remainder := func(i int) uint64 { return limitValue * uint64(t.Regions[i].Weight) % sum }
-	before := uint64(0)
+	rank := uint64(0)
 	for i := range t.Regions {
-		if a, b := remainder(i), remainder(at); a > b || a == b && i < at {
-			before++
+		if a, b := remainder(i), remainder(at); a > b || (a == b && i < at) {
+			rank++
 		}
 	}
-	if before < rest {
-		own++
+
+	if rank < leftover {
+		units++
 	}
-	return own
+	return units
 }
 
 // limitValue converts a caller's limit under the deployed Limit, which may have changed since t applied, into
@@ -399,30 +443,29 @@ func (t Terms) limitValue(limit *Limit, limitValue uint64) uint64 {
 	if t.equal(limit.terms()) {
 		return limitValue
 	}
-	of := Limit{Max: t.Max, Plans: t.Plans}
-	least := min(limitValue, of.Most())
+
+	former := Limit{Max: t.Max, Plans: t.Plans}
+	lowest := min(limitValue, former.Most())
 	if limit.Max == limitValue {
-		least = min(least, t.Max)
+		lowest = min(lowest, t.Max)
 	}
 	for _, p := range limit.Plans {
 		if p.Max == limitValue {
-			least = min(least, of.PlanLimit(p.Name))
+			lowest = min(lowest, former.PlanLimit(p.Name))
 		}
 	}
-	return least
+	return lowest
 }
 
 // sharedSeed returns a shared limit's seed. It is the same in every region, so that caller digests match.
-func sharedSeed(domain string, name LimitName) Seed {
-	sum := sha256.Sum256(Target{Owner: domain, Name: name}.Append(binary.BigEndian.AppendUint32(nil, 1)))
+func sharedSeed(owner string, name LimitName) Seed {
+	sum := sha256.Sum256(Target{Owner: owner, Name: name}.Append(binary.BigEndian.AppendUint32(nil, 1)))
 	return Seed(sum[:len(Seed{})])
 }
 
 func (t Terms) append(b []byte) []byte {
-	b = wire.AppendUints(b, t.Max, uint64(len(t.Plans)))
-	for _, p := range t.Plans {
-		b = wire.AppendUints(wire.AppendString(b, p.Name), p.Max)
-	}
+	b = wire.AppendUints(b, t.Max)
+	b = appendPlans(b, t.Plans)
 	return appendShares(b, t.Regions)
 }
 
@@ -443,10 +486,10 @@ const longestPast = int64(400 * 24 * 3_600_000)
 // endEpoch adds the limits in the region's latest statement to r.past. It replaces the list rather than
 // modifying it.
 func (r *remoteRegion) endEpoch(now int64) {
-	list := slices.DeleteFunc(slices.Clone(r.past), func(one past) bool { return one.at < now-longestPast })
+	list := slices.DeleteFunc(slices.Clone(r.past), func(old past) bool { return old.at < now-longestPast })
 	for i := range r.heard.Limits {
 		name := r.heard.Limits[i].Limit
-		if at := slices.IndexFunc(list, func(one past) bool { return one.limit == name }); at >= 0 {
+		if at := slices.IndexFunc(list, func(old past) bool { return old.limit == name }); at >= 0 {
 			list[at].at = now
 		} else {
 			list = append(list, past{name, now})
@@ -459,20 +502,21 @@ func (r *remoteRegion) endEpoch(now int64) {
 // Otherwise it returns the window's end, or a later time if a fast clock could have let the region use the next
 // window too.
 func (s *State) usedBefore(p *remoteRegion, r *rule) int64 {
-	by := p.unknown
+	lostAt := p.unknown
 	for i := range p.past {
-		if one := &p.past[i]; one.limit.Owner == r.owner && one.limit.Name == r.limit.Name() {
-			by = max(by, one.at)
+		if old := &p.past[i]; old.limit.Owner == r.owner && old.limit.Name == r.limit.Name() {
+			lostAt = max(lostAt, old.at)
 		}
 	}
+
 	switch {
-	case by == 0:
+	case lostAt == 0:
 		return 0
 	case r.end(s.now) == 0: // the current window's end is not known yet
 		return s.now + 1
-	case by+clockMargin >= r.ends:
+	case lostAt+clockMargin >= r.ends:
 		return r.ends + 1
-	case r.mayHaveBegun(0, by):
+	case r.mayHaveBegun(0, lostAt):
 		return r.ends
 	}
 	return 0

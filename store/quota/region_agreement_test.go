@@ -39,10 +39,10 @@ func TestAgreementCanFail(t *testing.T) {
 	var mutants []mutate.Mutant
 	for name, change := range map[string]mutate.Change{
 		"a statement counts that has not heard this region": {File: "region_agreement.go", Is: "	if capped && knows {\n", Becomes: "	if _ = knows; capped {\n"},
-		"a region does not wait for the others' caps":       {File: "region_agreement.go", Is: "	if !all || r.sharing.until", Becomes: "	if r.sharing.until"},
+		"a region does not wait for the others' caps":       {File: "region_agreement.go", Is: "	if !allComply || otherEndsLater", Becomes: "	if otherEndsLater"},
 		"a cap holds in the running window only":            {File: "region_agreement.go", Is: "sh.later = append(slices.Clone(sh.later), t)", Becomes: "sh.later = []Terms{t}"},
-		"a removed quota keeps its share":                   {File: "region_agreement.go", Is: "sh.gone, sh.later = true, nil", Becomes: "sh.gone = true"},
-		"lost state keeps its share":                        {File: "region_agreement.go", Is: "sh.now, sh.later, sh.until, sh.unsure, sh.lost = nil, nil,", Becomes: "sh.until, sh.unsure, sh.lost ="},
+		"a removed quota keeps its share":                   {File: "region_agreement.go", Is: "sh.gone = true\n\tsh.later = nil", Becomes: "sh.gone = true"},
+		"lost state keeps its share":                        {File: "region_agreement.go", Is: "sh.now = nil\n\tsh.later = nil", Becomes: ""},
 		"the others forget what a region had before a loss": {File: "region_agreement.go", Is: "			list = append(list, past{name, now})\n", Becomes: ""},
 	} {
 		mutants = append(mutants, mutate.Mutant{Name: name, Changes: []mutate.Change{change}, Search: mutate.Search{Test: "TestAgreement", Seeds: 30000}})

@@ -23,9 +23,11 @@ import (
 //	regions    self:s epoch:u lostAt:u said:u
 //	           peers:u { name:s removed:u statement epoch:u answer accepted:u unknown:u
 //	                     past:u { target at:u } [ unreachable:u(0|1) ] }              before the domains
-//	sharing    refuseAtEnd:u(0|1) regions:u { name:s weight:u } flags:u(1 gone, 2 unsure, 4 lost) number:u until:u now:u { terms } later:u { terms }
+//	sharing    refuseAtEnd:u(0|1) regions:u { name:s weight:u } flags:u(1 gone, 2 unsure, 4 lost) number:u until:u
+//	           now:u { terms } later:u { terms }
 //	terms      max:u plans:u { name:s max:u } regions:u { name:s weight:u }
-//	shares     elsewhere:u moves:u { region:s units:u(zigzag) } had:u asked:u flags:u(1 open, 2 last, 4 empty) [ empty:u { name:s } ]
+//	shares     elsewhere:u moves:u { region:s units:u(zigzag) } had:u asked:u flags:u(1 open, 2 last, 4 empty)
+//	           [ empty:u { name:s } ]
 //
 // If a rule has the shared flag, sharing precedes its counters, and shares follows each of its windows.
 // Feature level 7 added stock, reachable, unreachable and empty.
@@ -33,39 +35,68 @@ import (
 // MaxRegionBytes is the maximum length of a region's name.
 const MaxRegionBytes = 64
 
+// Flags for the parts of an entry.
 const (
-	partHeard     = 1
-	partAsk       = 2
-	partResponse  = 4
-	partStock     = 8
-	partReachable = 16
+	partHeard = 1 << iota
+	partAsk
+	partResponse
+	partStock
+	partReachable
+)
 
-	sharingGone   = 1
-	sharingUnsure = 2
-	sharingLost   = 4
+// Flags of a limit in a statement.
+const (
+	statedCapped = 1 << iota
+	statedLost
+)
+
+// Flags of a rule's sharing.
+const (
+	sharingGone = 1 << iota
+	sharingUnsure
+	sharingLost
+)
+
+// Flags of a window's shares.
+const (
+	sharesPending = 1 << iota
+	sharesRanOut
+	sharesEmpty
 )
 
 // Append appends the entry's encoding.
 func (e *RegionEntry) Append(b []byte) []byte {
 	b = appendNames(wire.AppendString(b, e.Self), e.Linked)
 	b = wire.AppendString(b, e.Remove)
-	b = wire.AppendUints(b, bit(e.Heard != nil)*partHeard|bit(e.Ask != nil)*partAsk|bit(e.Response != nil)*partResponse|
-		bit(e.Stock != nil)*partStock|bit(e.Reachable != nil)*partReachable)
+
+	parts := flagIf(e.Heard != nil, partHeard) |
+		flagIf(e.Ask != nil, partAsk) |
+		flagIf(e.Response != nil, partResponse) |
+		flagIf(e.Stock != nil, partStock) |
+		flagIf(e.Reachable != nil, partReachable)
+	b = wire.AppendUints(b, parts)
 	if e.Heard != nil {
 		b = e.Heard.append(b)
 	}
-	if a := e.Ask; a != nil {
-		b = a.appendWants(wire.AppendUints(wire.AppendString(b, a.From), a.Epoch, a.Number))
+	if e.Ask != nil {
+		b = wire.AppendString(b, e.Ask.From)
+		b = wire.AppendUints(b, e.Ask.Epoch, e.Ask.Number)
+		b = e.Ask.appendWants(b)
 	}
 	if e.Response != nil {
 		b = e.Response.append(b)
 	}
+
 	b = wire.AppendUints(appendTargets(b, e.Recall), uint64(len(e.Settled)))
-	for _, one := range e.Settled {
-		b = wire.AppendUints(one.Target.Append(b), uint64(one.Asked))
+	for _, settled := range e.Settled {
+		b = wire.AppendUints(settled.Target.Append(b), uint64(settled.Asked))
 	}
+
 	if e.Stock != nil {
-		b = appendTargets(appendTargets(wire.AppendUints(wire.AppendString(b, e.Stock.From), e.Stock.Taken), e.Stock.Empty), e.Stock.Unsettled)
+		b = wire.AppendString(b, e.Stock.From)
+		b = wire.AppendUints(b, e.Stock.Taken)
+		b = appendTargets(b, e.Stock.Empty)
+		b = appendTargets(b, e.Stock.Unsettled)
 	}
 	if e.Reachable != nil {
 		b = appendNames(b, e.Reachable.Regions)
@@ -81,8 +112,8 @@ func appendNames(b []byte, names []string) []byte {
 	return b
 }
 
-func (r reader) names(of string) []string {
-	return wire.List(r.Reader, of, maxCount, func() string { return r.region(of, 1) })
+func (r reader) names(field string) []string {
+	return wire.List(r.Reader, field, maxCount, func() string { return r.region(field, 1) })
 }
 
 func appendTargets(b []byte, list []Target) []byte {
@@ -93,8 +124,8 @@ func appendTargets(b []byte, list []Target) []byte {
 	return b
 }
 
-func (r reader) targets(of string) []Target {
-	return wire.List(r.Reader, of, MaxWants, func() Target { return ReadTarget(r.Reader) })
+func (r reader) targets(field string) []Target {
+	return wire.List(r.Reader, field, MaxWants, func() Target { return ReadTarget(r.Reader) })
 }
 
 func (r *TransferRequest) appendWants(b []byte) []byte {
@@ -110,54 +141,89 @@ func (r *TransferRequest) appendWants(b []byte) []byte {
 func DecodeRegionEntry(b []byte) (*RegionEntry, error) {
 	r := reader{wire.NewReader(b)}
 	e := &RegionEntry{Self: r.region("self", 0), Linked: r.names("linked"), Remove: r.region("remove", 0)}
+
 	parts := r.Uint("parts", 0, partHeard|partAsk|partResponse|partStock|partReachable)
 	if parts&partHeard != 0 {
 		st := r.statement()
 		e.Heard = &st
 	}
 	if parts&partAsk != 0 {
-		e.Ask = &TransferRequest{From: r.region("from", 1), Epoch: r.number("epoch"), Number: r.number("number"), Wants: wire.List(r.Reader, "wants", MaxWants, func() Want {
-			return Want{Target: ReadTarget(r.Reader), LimitValue: r.number("limit"), Used: r.number("used"), Last: r.flag("last")}
-		})}
+		e.Ask = &TransferRequest{
+			From:   r.region("from", 1),
+			Epoch:  r.number("epoch"),
+			Number: r.number("number"),
+			Wants: wire.List(r.Reader, "wants", MaxWants, func() Want {
+				return Want{
+					Target:     ReadTarget(r.Reader),
+					LimitValue: r.number("limit"),
+					Used:       r.number("used"),
+					Last:       r.flag("last"),
+				}
+			}),
+		}
 	}
 	if parts&partResponse != 0 {
-		a := r.response()
-		e.Response = &a
+		response := r.response()
+		e.Response = &response
 	}
+
 	e.Recall = r.targets("recall")
-	e.Settled = wire.List(r.Reader, "settled", MaxWants, func() Settled { return Settled{ReadTarget(r.Reader), r.time("asked")} })
+	e.Settled = wire.List(r.Reader, "settled", MaxWants, func() Settled {
+		return Settled{ReadTarget(r.Reader), r.time("asked")}
+	})
+
 	if parts&partStock != 0 {
-		e.Stock = &Stock{r.region("from", 1), r.number("taken"), r.targets("empty"), r.targets("unsettled")}
+		e.Stock = &Stock{
+			From:      r.region("from", 1),
+			Taken:     r.number("taken"),
+			Empty:     r.targets("empty"),
+			Unsettled: r.targets("unsettled"),
+		}
 	}
 	if parts&partReachable != 0 {
 		e.Reachable = &Reachability{r.names("reachable")}
 	}
+
 	if err := r.Done(); err != nil {
 		return nil, fmt.Errorf("an entry about regions: %w", err)
 	}
 	return e, nil
 }
 
-func (r reader) region(name string, least int) string { return r.String(name, least, MaxRegionBytes) }
+func (r reader) region(name string, minBytes int) string {
+	return r.String(name, minBytes, MaxRegionBytes)
+}
 
 func (st *Statement) append(b []byte) []byte {
-	b = wire.AppendUints(wire.AppendString(b, st.From), st.Epoch, st.Number, st.HeardEpoch, st.Heard, st.Taken, uint64(st.LostAt), uint64(len(st.Limits)))
+	b = wire.AppendString(b, st.From)
+	b = wire.AppendUints(b, st.Epoch, st.Number, st.HeardEpoch, st.Heard, st.Taken, uint64(st.LostAt))
+
+	b = wire.AppendUints(b, uint64(len(st.Limits)))
 	for i := range st.Limits {
-		c := &st.Limits[i]
-		b = append(c.Limit.Append(b), c.Terms[:]...)
-		b = wire.AppendUints(b, bit(c.Capped)|bit(c.Lost)<<1, uint64(c.Until))
+		stated := &st.Limits[i]
+		b = append(stated.Limit.Append(b), stated.Terms[:]...)
+		flags := flagIf(stated.Capped, statedCapped) | flagIf(stated.Lost, statedLost)
+		b = wire.AppendUints(b, flags, uint64(stated.Until))
 	}
 	return b
 }
 
 func (r reader) statement() Statement {
 	return Statement{
-		From: r.region("from", 0), Epoch: r.number("epoch"), Number: r.number("number"), HeardEpoch: r.number("heard epoch"), Heard: r.number("heard"), Taken: r.number("taken"),
-		LostAt: r.time("lost at"), Limits: wire.List(r.Reader, "conditions", maxCount, func() Stated {
-			one := Stated{Limit: ReadTarget(r.Reader), Terms: r.digest()}
-			flags := r.Uint("flags", 0, 3)
-			one.Capped, one.Lost, one.Until = flags&1 != 0, flags&2 != 0, r.time("until")
-			return one
+		From:       r.region("from", 0),
+		Epoch:      r.number("epoch"),
+		Number:     r.number("number"),
+		HeardEpoch: r.number("heard epoch"),
+		Heard:      r.number("heard"),
+		Taken:      r.number("taken"),
+		LostAt:     r.time("lost at"),
+		Limits: wire.List(r.Reader, "conditions", maxCount, func() Stated {
+			stated := Stated{Limit: ReadTarget(r.Reader), Terms: r.digest()}
+			flags := r.Uint("flags", 0, statedCapped|statedLost)
+			stated.Capped = flags&statedCapped != 0
+			stated.Lost = flags&statedLost != 0
+			stated.Until = r.time("until")
+			return stated
 		}),
 	}
 }
@@ -172,7 +238,12 @@ func (r *TransferResponse) append(b []byte) []byte {
 
 func (r reader) response() TransferResponse {
 	return TransferResponse{
-		From: r.region("from", 0), Of: r.number("of"), Epoch: r.number("epoch"), Number: r.number("number"), Rejected: r.flag("refused"), Sum: r.number("sum"),
+		From:     r.region("from", 0),
+		Of:       r.number("of"),
+		Epoch:    r.number("epoch"),
+		Number:   r.number("number"),
+		Rejected: r.flag("refused"),
+		Sum:      r.number("sum"),
 		Given: wire.List(r.Reader, "given", MaxWants, func() Given {
 			return Given{ReadTarget(r.Reader), r.Uint("units", 1, math.MaxInt64)}
 		}),
@@ -183,10 +254,14 @@ func (r *regions) append(b []byte, v Version) []byte {
 	b = wire.AppendUints(wire.AppendString(b, r.self), r.epoch, uint64(r.lostAt), r.said, uint64(len(r.peers)))
 	for _, name := range slices.Sorted(maps.Keys(r.peers)) {
 		p := r.peers[name]
-		b = p.heard.append(wire.AppendUints(wire.AppendString(b, name), p.removed))
-		b = wire.AppendUints(p.response.append(wire.AppendUints(b, p.epoch)), p.accepted, uint64(p.unknown), uint64(len(p.past)))
-		for _, one := range p.past {
-			b = wire.AppendUints(one.limit.Append(b), uint64(one.at))
+		b = wire.AppendString(b, name)
+		b = wire.AppendUints(b, p.removed)
+		b = p.heard.append(b)
+		b = wire.AppendUints(b, p.epoch)
+		b = p.response.append(b)
+		b = wire.AppendUints(b, p.accepted, uint64(p.unknown), uint64(len(p.past)))
+		for _, old := range p.past {
+			b = wire.AppendUints(old.limit.Append(b), uint64(old.at))
 		}
 		if v >= VersionCaps {
 			b = wire.AppendUints(b, bit(p.unreachable))
@@ -195,8 +270,12 @@ func (r *regions) append(b []byte, v Version) []byte {
 	return b
 }
 
-func (r reader) regions(g *regions, v Version) {
-	g.self, g.epoch, g.lostAt, g.said = r.region("self", 0), r.number("epoch"), r.time("lost at"), r.number("said")
+func (r reader) regions(local *regions, v Version) {
+	local.self = r.region("self", 0)
+	local.epoch = r.number("epoch")
+	local.lostAt = r.time("lost at")
+	local.said = r.number("said")
+
 	last := ""
 	for i := range r.Uint("number of peers", 0, maxCount) {
 		name := r.region("peer", 1)
@@ -208,25 +287,37 @@ func (r reader) regions(g *regions, v Version) {
 			return
 		}
 		last = name
-		g.peers[name] = &remoteRegion{removed: r.number("removed"), heard: r.statement(), epoch: r.number("epoch"), response: r.response(), accepted: r.number("accepted"), unknown: r.time("unknown"),
-			past: wire.List(r.Reader, "past", maxCount, func() past { return past{ReadTarget(r.Reader), r.time("at")} })}
-		g.peers[name].unreachable = v >= VersionCaps && r.flag("unreachable")
+
+		local.peers[name] = &remoteRegion{
+			removed:  r.number("removed"),
+			heard:    r.statement(),
+			epoch:    r.number("epoch"),
+			response: r.response(),
+			accepted: r.number("accepted"),
+			unknown:  r.time("unknown"),
+			past: wire.List(r.Reader, "past", maxCount, func() past {
+				return past{ReadTarget(r.Reader), r.time("at")}
+			}),
+		}
+		if v >= VersionCaps {
+			local.peers[name].unreachable = r.flag("unreachable")
+		}
 	}
 }
 
 func appendShares(b []byte, list []RegionShare) []byte {
 	b = wire.AppendUints(b, uint64(len(list)))
-	for _, one := range list {
-		b = wire.AppendUints(wire.AppendString(b, one.Name), uint64(one.Weight))
+	for _, region := range list {
+		b = wire.AppendUints(wire.AppendString(b, region.Name), uint64(region.Weight))
 	}
 	return b
 }
 
-func (r reader) shares(least uint64) []RegionShare {
+func (r reader) shares(minCount uint64) []RegionShare {
 	list := wire.List(r.Reader, "regions", MaxRegions, func() RegionShare {
 		return RegionShare{r.region("region", 1), uint32(r.Uint("weight", 1, MaxWeight))}
 	})
-	if uint64(len(list)) < least {
+	if uint64(len(list)) < minCount {
 		r.Fail("a shared limit without regions")
 	}
 	return list
@@ -248,14 +339,24 @@ func (r reader) terms() []Terms {
 
 func (sh *sharing) append(b []byte, limit *Limit) []byte {
 	b = appendShares(wire.AppendUints(b, bit(limit.RejectAtEnd)), limit.Regions)
-	b = wire.AppendUints(b, bit(sh.gone)*sharingGone|bit(sh.unsure)*sharingUnsure|bit(sh.lost)*sharingLost, sh.number, uint64(sh.until))
+	flags := flagIf(sh.gone, sharingGone) | flagIf(sh.unsure, sharingUnsure) | flagIf(sh.lost, sharingLost)
+	b = wire.AppendUints(b, flags, sh.number, uint64(sh.until))
 	return appendTerms(appendTerms(b, sh.now), sh.later)
 }
 
 func (r reader) sharing(limit *Limit) *sharing {
-	limit.RejectAtEnd, limit.Regions = r.flag("refuse at end"), r.shares(1)
+	limit.RejectAtEnd = r.flag("refuse at end")
+	limit.Regions = r.shares(1)
 	flags := r.Uint("flags", 0, sharingGone|sharingUnsure|sharingLost)
-	return &sharing{gone: flags&sharingGone != 0, unsure: flags&sharingUnsure != 0, lost: flags&sharingLost != 0, number: r.number("number"), until: r.time("until"), now: r.terms(), later: r.terms()}
+	return &sharing{
+		gone:   flags&sharingGone != 0,
+		unsure: flags&sharingUnsure != 0,
+		lost:   flags&sharingLost != 0,
+		number: r.number("number"),
+		until:  r.time("until"),
+		now:    r.terms(),
+		later:  r.terms(),
+	}
 }
 
 func (w *window) appendShares(b []byte) []byte {
@@ -263,7 +364,9 @@ func (w *window) appendShares(b []byte) []byte {
 	for _, m := range w.moves {
 		b = wire.AppendUints(wire.AppendString(b, m.region), wire.Zigzag(m.units))
 	}
-	b = wire.AppendUints(b, w.had, uint64(w.asked), bit(w.open)|bit(w.last)<<1|bit(len(w.empty) > 0)<<2)
+
+	flags := flagIf(w.open, sharesPending) | flagIf(w.last, sharesRanOut) | flagIf(len(w.empty) > 0, sharesEmpty)
+	b = wire.AppendUints(b, w.had, uint64(w.asked), flags)
 	if len(w.empty) > 0 {
 		b = appendNames(b, w.empty)
 	}
@@ -272,13 +375,19 @@ func (w *window) appendShares(b []byte) []byte {
 
 func (r reader) windowShares(w *window) {
 	w.elsewhere = r.number("elsewhere")
-	w.moves = wire.List(r.Reader, "moves", maxCount, func() move { return move{r.region("region", 1), wire.Unzigzag(r.number("units"))} })
-	w.had, w.asked = r.number("had"), r.time("asked")
-	flags := r.Uint("flags", 0, 7)
-	w.open, w.last = flags&1 != 0, flags&2 != 0
-	if flags&4 == 0 {
+	w.moves = wire.List(r.Reader, "moves", maxCount, func() move {
+		return move{r.region("region", 1), wire.Unzigzag(r.number("units"))}
+	})
+	w.had = r.number("had")
+	w.asked = r.time("asked")
+
+	flags := r.Uint("flags", 0, sharesPending|sharesRanOut|sharesEmpty)
+	w.open = flags&sharesPending != 0
+	w.last = flags&sharesRanOut != 0
+	if flags&sharesEmpty == 0 {
 		return
 	}
+
 	w.empty = r.names("empty")
 	if len(w.empty) == 0 || !slices.IsSorted(w.empty) {
 		r.Fail("the list of empty regions is empty or not sorted")

@@ -1,7 +1,6 @@
 package quota
 
 import (
-	"math/bits"
 	"slices"
 	"strings"
 )
@@ -38,13 +37,16 @@ func (w *window) moved() (n int64) {
 
 // addMove records a transfer from a region. It replaces the list, which snapshots may share.
 func (w *window) addMove(region string, units int64) {
-	i, ok := slices.BinarySearchFunc(w.moves, region, func(m move, name string) int { return strings.Compare(m.region, name) })
-	own := slices.Clone(w.moves)
+	i, ok := slices.BinarySearchFunc(w.moves, region, func(m move, name string) int {
+		return strings.Compare(m.region, name)
+	})
+
+	moves := slices.Clone(w.moves)
 	if !ok {
-		own = slices.Insert(own, i, move{region: region})
+		moves = slices.Insert(moves, i, move{region: region})
 	}
-	own[i].units += units
-	w.moves = own
+	moves[i].units += units
+	w.moves = moves
 }
 
 // isShared reports whether the counter's units can move between regions.
@@ -57,11 +59,13 @@ func (s *State) watchUnits(c *counter) {
 	if !c.isShared() || !c.running(s.now) || w.phase == Exhausted {
 		return
 	}
-	free, had := w.free(), w.had
-	if had == 0 {
-		had = w.max()
+
+	free := w.free()
+	baseline := w.had
+	if baseline == 0 {
+		baseline = w.max()
 	}
-	if free > 0 && free <= had/4 {
+	if free > 0 && free <= baseline/4 {
 		s.ask(c, false)
 	}
 }
@@ -69,9 +73,15 @@ func (s *State) watchUnits(c *counter) {
 // free returns the number of unused units, including leased ones.
 func (w *window) free() uint64 { return w.max() - min(w.max(), w.used) }
 
-func (s *State) want(c *counter, last bool) {
+func (s *State) want(c *counter, ranOut bool) {
 	w := &c.window
-	s.regions.needs = append(s.regions.needs, Want{Target: c.target(), LimitValue: w.limitValue, Used: w.used, Last: last, Asked: w.asked})
+	s.regions.needs = append(s.regions.needs, Want{
+		Target:     c.target(),
+		LimitValue: w.limitValue,
+		Used:       w.used,
+		Last:       ranOut,
+		Asked:      w.asked,
+	})
 }
 
 // target identifies the counter to other regions.
@@ -80,14 +90,15 @@ func (c *counter) target() Target {
 }
 
 // ask starts a transfer request unless one is in flight, and queues the counter for TakeWants.
-func (s *State) ask(c *counter, last bool) {
+func (s *State) ask(c *counter, ranOut bool) {
 	if w := &c.window; !w.isAsking(s.now) {
-		if !last && w.asked != 0 && s.now < w.asked+askInterval {
+		if !ranOut && w.asked != 0 && s.now < w.asked+askInterval {
 			return
 		}
-		w.asked, w.open = max(s.now, 1), true
+		w.asked = max(s.now, 1)
+		w.open = true
 	}
-	s.want(c, last)
+	s.want(c, ranOut)
 }
 
 // isAsking reports whether a transfer request is in flight.
@@ -97,8 +108,10 @@ func (w *window) isAsking(now int64) bool { return w.open && now < w.asked+askWi
 // level 7, when such requests wait for at most askWithin and are then rejected.
 func (s *State) mayAsk(c *counter) bool {
 	w := &c.window
-	return !c.rule.limit.RejectAtEnd && (!w.last || w.isAsking(s.now) || !w.open && s.now >= w.asked+askInterval) &&
-		(s.regions.self == "" || len(s.regions.peers) > 0)
+	retryDue := !w.open && s.now >= w.asked+askInterval
+	mayGetUnits := !w.last || w.isAsking(s.now) || retryDue
+	mayHavePeers := s.regions.self == "" || len(s.regions.peers) > 0
+	return !c.rule.limit.RejectAtEnd && mayGetUnits && mayHavePeers
 }
 
 // askOnce starts the transfer request that mayAsk allows.
@@ -106,16 +119,18 @@ func (s *State) askOnce(c *counter) {
 	w := &c.window
 	first := !w.last || !w.isAsking(s.now)
 	if first {
-		w.last, w.open = true, false
+		w.last = true
+		w.open = false
 	}
 	s.ask(c, first)
 }
 
 // settleWait completes a counter's transfer request.
-func (s *State) settleWait(one Settled) {
-	s.withShared(one.Target, func(c *counter) {
-		if w := &c.window; w.asked == one.Asked {
-			w.open, w.had = false, max(w.free(), 1)
+func (s *State) settleWait(settled Settled) {
+	s.withShared(settled.Target, func(c *counter) {
+		if w := &c.window; w.asked == settled.Asked {
+			w.open = false
+			w.had = max(w.free(), 1)
 		}
 	})
 }
@@ -124,9 +139,10 @@ func (s *State) settleWait(one Settled) {
 // and ends at t.Window.
 func (s *State) withShared(t Target, do func(*counter)) {
 	r := s.findShared(t.Owner, t.Name)
-	if r == nil || (r.total == nil) == (t.Caller == Digest{}) {
+	if r == nil || !r.hasCounterFor(t.Caller) {
 		return
 	}
+
 	s.spares.free()
 	c := r.total
 	if c == nil {
@@ -135,6 +151,7 @@ func (s *State) withShared(t Target, do func(*counter)) {
 	if c == nil || !c.running(s.now) || c.window.ends != t.Window {
 		return
 	}
+
 	do(c)
 	if r.callers != nil {
 		s.keep(c)
@@ -142,28 +159,50 @@ func (s *State) withShared(t Target, do func(*counter)) {
 }
 
 // respond serves another region's transfer request. A repeated request gets the same response.
-func (s *State) respond(a *TransferRequest) TransferResponse {
-	p := s.peer(a.From)
-	least := max(p.epoch, p.removed+1)
-	if a.Epoch < least {
-		return TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: least, Number: p.response.Number, Rejected: true}
+func (s *State) respond(req *TransferRequest) TransferResponse {
+	p := s.peer(req.From)
+	minEpoch := max(p.epoch, p.removed+1)
+	if req.Epoch < minEpoch {
+		return TransferResponse{
+			From:     s.regions.self,
+			Of:       s.regions.epoch,
+			Epoch:    minEpoch,
+			Number:   p.response.Number,
+			Rejected: true,
+		}
 	}
-	if a.Epoch > p.epoch {
-		p.epoch, p.response = a.Epoch, TransferResponse{}
+
+	if req.Epoch > p.epoch {
+		p.epoch = req.Epoch
+		p.response = TransferResponse{}
 	}
 	switch {
-	case a.Number == p.response.Number:
+	case req.Number == p.response.Number:
 		return p.response
-	case a.Number < p.response.Number:
-		return TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: p.epoch, Number: p.response.Number, Rejected: true}
+	case req.Number < p.response.Number:
+		return TransferResponse{
+			From:     s.regions.self,
+			Of:       s.regions.epoch,
+			Epoch:    p.epoch,
+			Number:   p.response.Number,
+			Rejected: true,
+		}
 	}
-	p.response = TransferResponse{From: s.regions.self, Of: s.regions.epoch, Epoch: a.Epoch, Number: a.Number, Sum: a.Sum()}
+
+	p.response = TransferResponse{
+		From:   s.regions.self,
+		Of:     s.regions.epoch,
+		Epoch:  req.Epoch,
+		Number: req.Number,
+		Sum:    req.Sum(),
+	}
 	if s.version >= VersionCaps { // even an idle region must reach drainEntries, or it could not give up on a lost node
 		s.entries++
 	}
-	for i := range a.Wants {
-		if units := s.give(a.From, &a.Wants[i]); units > 0 {
-			p.response.Given = append(p.response.Given, Given{a.Wants[i].Target, units})
+
+	for i := range req.Wants {
+		if units := s.give(req.From, &req.Wants[i]); units > 0 {
+			p.response.Given = append(p.response.Given, Given{req.Wants[i].Target, units})
 		}
 	}
 	return p.response
@@ -173,21 +212,26 @@ func (s *State) respond(a *TransferRequest) TransferResponse {
 // so they are neither used nor leased.
 func (s *State) give(to string, want *Want) (units uint64) {
 	r := s.findShared(want.Owner, want.Name)
-	if r == nil || r.end(s.now) != want.Window || want.Window == 0 || (r.total == nil) == (want.Caller == Digest{}) {
+	if r == nil || r.end(s.now) != want.Window || want.Window == 0 || !r.hasCounterFor(want.Caller) {
 		return 0
 	}
+
 	s.spares.free()
 	c := s.counter(ID{r.id, want.Caller})
 	if c.shared {
 		return 0
 	}
-	before, opened := c.window, !c.running(s.now)
-	if !c.openFor(s, c.rule.guessRevision(want.LimitValue)) {
+
+	before := c.window
+	opened := !c.running(s.now)
+	isOpen := c.openFor(s, c.rule.guessRevision(want.LimitValue))
+	if !isOpen {
 		return 0
 	}
 	if opened {
 		s.close(r, c, &before)
 	}
+
 	w := &c.window
 	// Two regions that are both short would pass the remaining units back and forth, and neither would ever
 	// be empty. Instead, the one whose name sorts first keeps what it has until its requests are decided, and the
@@ -199,6 +243,7 @@ func (s *State) give(to string, want *Want) (units uint64) {
 	default:
 		units = w.spare(want, s.now)
 	}
+
 	if units > 0 {
 		w.addMove(to, -int64(units))
 		w.setEmpty(to, false)
@@ -213,39 +258,47 @@ func (s *State) give(to string, want *Want) (units uint64) {
 // spare returns how many units the window can give. The pool is split in proportion to the two regions' usage.
 func (w *window) spare(want *Want, now int64) uint64 {
 	pool := w.pool()
-	high, low := bits.Mul64(pool, want.Used)
-	part, _ := bits.Div64(high, low, max(want.Used+w.used+w.leased(), 1)+uint64(bit(want.Used == 0)))
+	part := uint64(0)
+	if want.Used > 0 {
+		part = share(pool, want.Used, max(want.Used+w.used+w.leased(), 1))
+	}
+
 	if want.Last {
 		// Give at least half, but not everything: two regions that ask each other would have all their units in
 		// transit.
 		return max(part, pool-pool/2)
 	}
-	return min(part, pool-min(pool, (w.limitValue-w.elsewhere)/keptPart))
+	kept := (w.limitValue - w.elsewhere) / keptPart
+	return min(part, minus(pool, kept))
 }
 
 // accept applies another region's transfer response, at most once.
-func (s *State) accept(a *TransferResponse) {
-	p, g := s.peer(a.From), &s.regions
-	if a.Of <= p.removed {
+func (s *State) accept(resp *TransferResponse) {
+	p := s.peer(resp.From)
+	local := &s.regions
+	if resp.Of <= p.removed {
 		return // a removed region's units may have been reassigned
 	}
-	if a.Rejected {
+	if resp.Rejected {
 		// This region has lost track of its responses, or was removed.
-		if a.Epoch > g.epoch || a.Epoch == g.epoch && a.Number > p.accepted+1 {
-			g.epoch = max(g.epoch, a.Epoch)
+		skippedAhead := resp.Epoch == local.epoch && resp.Number > p.accepted+1
+		if resp.Epoch > local.epoch || skippedAhead {
+			local.epoch = max(local.epoch, resp.Epoch)
 			s.loseUnits(s.now)
 		}
 		return
 	}
-	if a.Epoch != g.epoch || a.Number != p.accepted+1 {
+	if resp.Epoch != local.epoch || resp.Number != p.accepted+1 {
 		return
 	}
-	p.accepted = a.Number
-	for _, one := range a.Given {
-		s.withShared(one.Target, func(c *counter) {
-			c.window.addMove(a.From, int64(one.Units))
-			c.window.setEmpty(a.From, false)
-			c.window.had, c.window.last = max(c.window.free(), 1), false // ask again when these run out
+
+	p.accepted = resp.Number
+	for _, given := range resp.Given {
+		s.withShared(given.Target, func(c *counter) {
+			c.window.addMove(resp.From, int64(given.Units))
+			c.window.setEmpty(resp.From, false)
+			c.window.had = max(c.window.free(), 1)
+			c.window.last = false // ask again when these run out
 			c.refill(s)
 		})
 	}
@@ -277,13 +330,14 @@ func (s *State) Held(wants []Want, now int64) (held []Target, coming bool) {
 	for i := range wants {
 		want := &wants[i]
 		r := s.shared(want.Owner, want.Name)
-		if !want.Last || r == nil || (r.total == nil) == (want.Caller == Digest{}) {
+		if !want.Last || r == nil || !r.hasCounterFor(want.Caller) {
 			continue
 		}
 		if now < r.ends && r.ends < want.Window {
 			coming = coming || r.ends-now <= earlyWithin
 			continue
 		}
+
 		c := r.total
 		if c == nil {
 			c = r.peek(want.Caller)
@@ -291,6 +345,7 @@ func (s *State) Held(wants []Want, now int64) (held []Target, coming bool) {
 		if c == nil || !c.running(s.now) || c.window.ends != want.Window || !c.window.gives() {
 			continue
 		}
+
 		switch c.window.phase {
 		case Leasing:
 			held = append(held, want.Target)
@@ -374,8 +429,11 @@ func (s *State) setReachable(names []string) {
 // shortage returns what happens to requests that the counter has too few units for. It changes nothing.
 func (s *State) shortage(c *counter) shortage {
 	// The overflow counter gets no transfers, but it still depends on the regions agreeing on their shares.
-	if !c.isShared() && (s.version < VersionCaps || c.rule.sharing == nil || !c.rule.awaitsShare(c.window.ends)) {
-		return rejectShort
+	if !c.isShared() {
+		awaitsShare := s.version >= VersionCaps && c.rule.sharing != nil && c.rule.awaitsShare(c.window.ends)
+		if !awaitsShare {
+			return rejectShort
+		}
 	}
 	if s.version < VersionCaps {
 		if s.mayAsk(c) {
@@ -383,7 +441,9 @@ func (s *State) shortage(c *counter) shortage {
 		}
 		return rejectShort
 	}
-	r, w := c.rule, &c.window
+
+	r := c.rule
+	w := &c.window
 	agreed := !r.awaitsShare(w.ends)
 	switch {
 	case s.regions.self == "":
@@ -391,6 +451,7 @@ func (s *State) shortage(c *counter) shortage {
 	case agreed && r.limit.RejectAtEnd:
 		return rejectShort
 	}
+
 	var reachable, unsettled, unreachable bool
 	for _, name := range s.sources(c) {
 		switch p := s.regions.peers[name]; {
@@ -398,11 +459,14 @@ func (s *State) shortage(c *counter) shortage {
 		case p == nil || p.unreachable:
 			unreachable = unreachable || !agreed || !slices.Contains(w.empty, name)
 		default:
-			reachable, unsettled = true, unsettled || !slices.Contains(w.empty, name)
+			reachable = true
+			unsettled = unsettled || !slices.Contains(w.empty, name)
 		}
 	}
+
 	// Reachable regions are asked even if they were empty earlier, because they may have received units since.
-	due := !w.last || w.open || unsettled && s.now >= w.asked+askAgainAfter
+	retryDue := unsettled && s.now >= w.asked+askAgainAfter
+	due := !w.last || w.open || retryDue
 	switch {
 	case reachable && due && !r.limit.RejectAtEnd && c.isShared():
 		return askForUnits
@@ -416,14 +480,17 @@ func (s *State) shortage(c *counter) shortage {
 
 // requestUnits is like shortage, and also starts or repeats the transfer request if one is due.
 func (s *State) requestUnits(c *counter) shortage {
-	outcome, w := s.shortage(c), &c.window
+	outcome := s.shortage(c)
+	w := &c.window
 	switch {
 	case outcome != askForUnits:
 	case s.version < VersionCaps:
 		s.askOnce(c)
 	default:
 		if !w.last || !w.open {
-			w.last, w.open, w.asked = true, true, max(s.now, w.asked+1)
+			w.last = true
+			w.open = true
+			w.asked = max(s.now, w.asked+1)
 		}
 		s.want(c, true) // repeated while requests wait, so that a new leader hears of it
 	}
@@ -440,17 +507,19 @@ func (r *rule) awaitsShare(end int64) bool {
 // sources returns the other regions on which the counter's window depends. These are the regions that may hold
 // its units or, if the shares are not agreed yet, all the regions that must agree.
 func (s *State) sources(c *counter) (names []string) {
-	r, w := c.rule, &c.window
+	r := c.rule
+	w := &c.window
 	if r.awaitsShare(w.ends) {
 		return s.partners(r)
 	}
+
 	terms := r.sharing.in(w.ends)
 	if len(terms) == 0 {
 		terms = []Terms{r.limit.terms()}
 	}
 	for _, t := range terms {
-		for _, one := range t.Regions {
-			names = append(names, one.Name)
+		for _, region := range t.Regions {
+			names = append(names, region.Name)
 		}
 	}
 	for _, m := range w.moves {
@@ -466,8 +535,12 @@ func (s *State) noteStock(st *Stock) {
 	p := s.peer(st.From)
 	inTransit := p.inTransit(st.Taken)
 	outdated := p.heard.Epoch == p.epoch && st.Taken+1 < p.response.Number // only the latest transfer is remembered
+
 	for _, t := range st.Empty {
-		s.withShared(t, func(c *counter) { c.window.setEmpty(st.From, !outdated && !inTransit[t] && p.said(c.rule) != nil) })
+		s.withShared(t, func(c *counter) {
+			isEmpty := !outdated && !inTransit[t] && p.said(c.rule) != nil
+			c.window.setEmpty(st.From, isEmpty)
+		})
 	}
 	for _, t := range st.Unsettled {
 		s.withShared(t, func(c *counter) { c.window.setEmpty(st.From, false) })
@@ -488,8 +561,8 @@ func (w *window) setEmpty(region string, empty bool) {
 // The response may have been lost, so it is sent again with every message until it is confirmed.
 func (s *State) Unconfirmed(to string) *TransferResponse {
 	if p := s.regions.peers[to]; p != nil && p.onTheWay(s.now) > 0 {
-		a := p.response
-		return &a
+		response := p.response
+		return &response
 	}
 	return nil
 }
@@ -514,10 +587,11 @@ func (s *State) Unsettled(wants []Want) (list []Target) {
 	for _, p := range s.regions.peers { // the order does not matter
 		inTransit = append(inTransit, p.inTransit(p.heard.Taken))
 	}
+
 	for i := range wants {
 		want := &wants[i]
-		travels := slices.ContainsFunc(inTransit, func(set map[Target]bool) bool { return set[want.Target] })
-		if want.Last && (travels || s.mayHaveUnits(want)) {
+		isInTransit := slices.ContainsFunc(inTransit, func(set map[Target]bool) bool { return set[want.Target] })
+		if want.Last && (isInTransit || s.mayHaveUnits(want)) {
 			list = append(list, want.Target)
 		}
 	}
@@ -536,13 +610,15 @@ func (s *State) mayHaveUnits(want *Want) bool {
 	case r.awaitsShare(want.Window):
 		return true
 	}
+
 	c := r.total
 	if c == nil {
 		c = r.peek(want.Caller)
 	}
 	if c == nil || !c.running(s.now) { // a caller beyond MaxCallers has no units that could move
-		return r.callers == nil || !s.isFull(r) && !s.mustShare(r, s.now)
+		return r.callers == nil || (!s.isFull(r) && !s.mustShare(r, s.now))
 	}
+
 	w := &c.window
 	mayReturn := w.leased()
 	if w.phase != Exhausted {

@@ -16,7 +16,11 @@ func (c *counter) lacksUntil(s *State, units uint32) int64 {
 		}
 		return 0
 	}
-	if w.rejects(units) || uint64(units) > w.max()-min(w.used, w.max())+c.mayReturn(s) && s.shortage(c) == rejectShort {
+
+	if w.rejects(units) {
+		return w.ends
+	}
+	if uint64(units) > w.free()+c.mayReturn(s) && s.shortage(c) == rejectShort {
 		return w.ends
 	}
 	return 0
@@ -30,6 +34,7 @@ func (s *State) LacksUntil(item Item, units uint32) (until, now int64) {
 	if r == nil {
 		return 0, s.now
 	}
+
 	c := s.viewCounter(r, item.ID.Caller)
 	value, known := r.current(item.LimitValue)
 	switch {
@@ -37,8 +42,8 @@ func (s *State) LacksUntil(item Item, units uint32) (until, now int64) {
 		return 0, s.now
 	case r.total != nil && !c.isBucket(), c.shared, r.limit.IsBudget():
 	case c.isBucket():
-		if own := c.override(); own != nil {
-			value = own.replace(&r.limit, value)
+		if custom := c.override(); custom != nil {
+			value = custom.replace(&r.limit, value)
 		}
 		if value != c.window.limitValue { // the next request changes the pace
 			return 0, s.now
@@ -48,6 +53,7 @@ func (s *State) LacksUntil(item Item, units uint32) (until, now int64) {
 	default:
 		c.preview(value)
 	}
+
 	return c.lacksUntil(s, units), s.now
 }
 
@@ -60,6 +66,7 @@ func (s *State) viewCounter(r *rule, caller Digest) (c counter) {
 	} else if rec, ok := r.callers.resting.Get(record{caller: caller}); ok {
 		c = rec.counter(r)
 	}
+
 	c.turn(s.now)
 	if !c.running(s.now) && r.runningOverflow(s.now) != nil {
 		return s.viewNewcomer(r, caller, s.now)

@@ -54,41 +54,49 @@ func (i Item) revision() uint16 { return uint16(i.LimitValue >> valueBits) }
 
 // revise starts a new revision if the limit that is about to be deployed has other values.
 func (r *rule) revise(s *State, next *Limit) {
-	if s.version < VersionBudgets || !next.hasRevisions() || next.Max == r.limit.Max && slices.Equal(next.Plans, r.limit.Plans) {
+	if s.version < VersionBudgets || !next.hasRevisions() {
 		return
 	}
+	if next.Max == r.limit.Max && slices.Equal(next.Plans, r.limit.Plans) {
+		return
+	}
+
 	r.revision++
-	r.former = slices.Concat([]values{{r.limit.Max, r.limit.Plans}}, r.former[:min(len(r.former), keptRevisions-1)])
+	kept := r.former[:min(len(r.former), keptRevisions-1)]
+	r.former = slices.Concat([]values{{r.limit.Max, r.limit.Plans}}, kept)
 }
 
 // successors returns the lowest and the highest current limit of the plans that had a value in some revision. If there
 // were none, or the revision is forgotten, both are the lowest limit that any caller has.
-func (r *rule) successors(value uint64, revision uint16) (least, most uint64) {
+func (r *rule) successors(value uint64, revision uint16) (lowest, highest uint64) {
 	age := int(r.revision - revision)
 	if age == 0 {
 		return value, value
 	}
-	add := func(now uint64) {
-		if most == 0 || now < least {
-			least = now
+
+	add := func(current uint64) {
+		if highest == 0 || current < lowest {
+			lowest = current
 		}
-		most = max(most, now)
+		highest = max(highest, current)
 	}
+
 	if age <= len(r.former) {
-		then := r.former[age-1]
-		if then.max == value {
+		former := r.former[age-1]
+		if former.max == value {
 			add(r.limit.Max)
 		}
-		for _, p := range then.plans {
+		for _, p := range former.plans {
 			if p.Max == value {
 				add(r.limit.PlanLimit(p.Name))
 			}
 		}
 	}
-	if most == 0 {
+
+	if highest == 0 {
 		add(min(value, r.limit.Least()))
 	}
-	return least, most
+	return lowest, highest
 }
 
 // current returns the current limit of the plan that an Item.LimitValue stands for. It returns false, along with the lowest
@@ -98,8 +106,8 @@ func (r *rule) current(shown uint64) (value uint64, ok bool) {
 		return shown, true
 	}
 	item := Item{LimitValue: shown}
-	least, most := r.successors(item.Value(), item.revision())
-	return least, least == most
+	lowest, highest := r.successors(item.Value(), item.revision())
+	return lowest, lowest == highest
 }
 
 // guessRevision adds a revision to a value that came without one, which is the latest in which some plan had the value.
@@ -107,6 +115,7 @@ func (r *rule) guessRevision(value uint64) uint64 {
 	if len(r.former) == 0 {
 		return value
 	}
+
 	has := func(v values) bool {
 		return v.max == value || slices.ContainsFunc(v.plans, func(p Plan) bool { return p.Max == value })
 	}
@@ -125,8 +134,8 @@ func (r *rule) keptLimit(value uint64, revision uint16) uint64 {
 	case len(r.limit.Plans) == 0:
 		return min(value, r.limit.Max)
 	}
-	least, _ := r.successors(value, revision)
-	return min(value, least)
+	lowest, _ := r.successors(value, revision)
+	return min(value, lowest)
 }
 
 // isOutdated reports whether a deploy may have lowered the window's limit.
@@ -156,28 +165,31 @@ func (c *counter) preview(limitValue uint64) {
 	if c.isBucket() || c.shared || c.override() != nil || next == w.limitValue {
 		return
 	}
+
 	if next > w.limitValue && w.rejectedCost != 0 {
-		w.rejectedCost, w.phase = 0, Strict
+		w.rejectedCost = 0
+		w.phase = Strict
 	}
-	w.limitValue, w.elsewhere = next, c.rule.elsewhere(next, w.ends)
+	w.limitValue = next
+	w.elsewhere = c.rule.elsewhere(next, w.ends)
 }
 
 // appendRevisions appends revision:u former:u { max:u plans:u { name:s max:u } }, the latest first.
 func (r *rule) appendRevisions(b []byte) []byte {
 	b = wire.AppendUints(b, uint64(r.revision), uint64(len(r.former)))
 	for _, v := range r.former {
-		b = wire.AppendUints(b, v.max, uint64(len(v.plans)))
-		for _, p := range v.plans {
-			b = wire.AppendUints(wire.AppendString(b, p.Name), p.Max)
-		}
+		b = wire.AppendUints(b, v.max)
+		b = appendPlans(b, v.plans)
 	}
 	return b
 }
 
-func (r reader) revisions(of *rule) {
-	of.revision = r.revision()
-	of.former = wire.List(r.Reader, "revisions", keptRevisions, func() values { return values{r.number("max"), r.plans()} })
-	if len(of.former) == 0 {
+func (r reader) revisions(dst *rule) {
+	dst.revision = r.revision()
+	dst.former = wire.List(r.Reader, "revisions", keptRevisions, func() values {
+		return values{r.number("max"), r.plans()}
+	})
+	if len(dst.former) == 0 {
 		r.Fail("an empty list of revisions")
 	}
 }

@@ -12,7 +12,7 @@ import (
 type rule struct {
 	epoch uint64 // State.epoch when the rule was created or copied
 	owner string
-	at    int // index in domain.rules
+	at    int // index in ownerRules.rules
 
 	id    uint64
 	limit Limit
@@ -41,11 +41,14 @@ type rule struct {
 // compareRules defines the order of an API's rules.
 func compareRules(a, b *rule) int {
 	x, y := &a.limit, &b.limit
-	shadow := func(c *Limit) uint64 { return bit(c.Shadow) }
 	return cmp.Or(
-		strings.Compare(x.Endpoint, y.Endpoint), cmp.Compare(x.ResetSeconds, y.ResetSeconds),
-		cmp.Compare(x.Period.Unit, y.Period.Unit), strings.Compare(x.Period.Zone, y.Period.Zone),
-		strings.Compare(string(x.By), string(y.By)), cmp.Compare(shadow(x), shadow(y)), cmp.Compare(bit(x.IsBucket()), bit(y.IsBucket())),
+		strings.Compare(x.Endpoint, y.Endpoint),
+		cmp.Compare(x.ResetSeconds, y.ResetSeconds),
+		cmp.Compare(x.Period.Unit, y.Period.Unit),
+		strings.Compare(x.Period.Zone, y.Period.Zone),
+		strings.Compare(string(x.By), string(y.By)),
+		cmp.Compare(bit(x.Shadow), bit(y.Shadow)),
+		cmp.Compare(bit(x.IsBucket()), bit(y.IsBucket())),
 		cmp.Compare(a.id, b.id), // a removed rule can coexist with its successor
 	)
 }
@@ -55,6 +58,9 @@ type ownerRules struct {
 	epoch uint64
 	rules []*rule
 }
+
+// hasCounterFor reports whether a digest suits the rule: it must be zero if, and only if, the counter is limit-wide.
+func (r *rule) hasCounterFor(caller Digest) bool { return (r.total != nil) == (caller == Digest{}) }
 
 // nextEnd returns the end of a window that opens now, or 0 if it is unknown.
 func (r *rule) nextEnd(now int64) int64 {
@@ -69,66 +75,77 @@ func (r *rule) nextEnd(now int64) int64 {
 	return 0
 }
 
+// ruleKey is what a limit must keep across a deploy in order to keep its rule.
+type ruleKey struct {
+	LimitName
+	shared bool // a limit that becomes shared starts from zero
+}
+
+func (l *Limit) ruleKey() ruleKey { return ruleKey{l.Name(), len(l.Regions) > 0} }
+
 // SetLimits deploys an API's limits, or removes the API if the list is empty. A limit keeps its counters and
 // usage as long as its name stays the same. Other counters are removed, although shared ones are kept until
 // their windows end. New rules mix salt into their digests.
-func (s *State) SetLimits(key string, limits []Limit, salt string) {
-	type form struct {
-		LimitName
-		shared bool // a limit that becomes shared starts from zero
+func (s *State) SetLimits(owner string, limits []Limit, salt string) {
+	var oldRules []*rule
+	old, existed := s.owners.Delete(owner)
+	if existed {
+		oldRules = old.rules
 	}
-	formOf := func(c *Limit) form { return form{c.Name(), len(c.Regions) > 0} }
-	kept := map[form]*rule{}
-	old, ok := s.owners.Delete(key)
-	if ok {
-		for _, r := range old.rules {
-			kept[formOf(&r.limit)] = r
-			s.forgetRule(r)
-		}
+	unmatched := map[ruleKey]*rule{}
+	for _, r := range oldRules {
+		unmatched[r.limit.ruleKey()] = r
+		s.forgetRule(r)
 	}
-	d := &ownerRules{}
+
+	deployed := &ownerRules{}
 	for _, limit := range limits {
-		r := kept[formOf(&limit)]
+		r := unmatched[limit.ruleKey()]
 		if r == nil {
 			s.lastID++
-			r = newRule(s, key, limit, salt)
+			r = newRule(s, owner, limit, salt)
 		} else {
-			delete(kept, formOf(&limit))
+			delete(unmatched, limit.ruleKey())
 			r = r.clone(s.epoch)
 			r.revise(s, &limit)
 			s.relieveOverflow(r, &limit)
 		}
-		if r.sharing != nil && (r.sharing.gone || !r.limit.terms().equal(limit.terms())) {
-			r.sharing.gone, r.sharing.number = false, s.say()
-		}
-		r.limit = limit
-		if !limit.AllowsOverrides() {
-			r.overrides = nil
-		}
-		if r.total != nil && !limit.IsBucket() {
-			r.total.setLimit(s, limit.Max)
-		}
-		d.rules = append(d.rules, r)
+		r.setLimit(s, limit)
+		deployed.rules = append(deployed.rules, r)
 	}
-	if ok {
-		for _, r := range old.rules {
-			if kept[formOf(&r.limit)] == r && r.sharing != nil && r.mayRun(s.now) {
-				d.rules = append(d.rules, s.leave(r))
-				delete(kept, formOf(&r.limit))
-			}
+
+	for _, r := range oldRules {
+		if unmatched[r.limit.ruleKey()] == r && r.sharing != nil && r.mayRun(s.now) {
+			deployed.rules = append(deployed.rules, s.leave(r))
+			delete(unmatched, r.limit.ruleKey())
 		}
 	}
-	if len(d.rules) > 0 {
-		s.add(key, d)
+	if len(deployed.rules) > 0 {
+		s.add(owner, deployed)
 	}
-	if ok {
-		for _, r := range old.rules {
-			if kept[formOf(&r.limit)] == r {
-				s.retire(r)
-			}
+
+	for _, r := range oldRules {
+		if unmatched[r.limit.ruleKey()] == r {
+			s.retire(r)
 		}
 	}
 	s.agree()
+}
+
+// setLimit gives a mutable rule its newly deployed limit.
+func (r *rule) setLimit(s *State, limit Limit) {
+	if r.sharing != nil && (r.sharing.gone || !r.limit.terms().equal(limit.terms())) {
+		r.sharing.gone = false
+		r.sharing.number = s.say()
+	}
+
+	r.limit = limit
+	if !limit.AllowsOverrides() {
+		r.overrides = nil
+	}
+	if r.total != nil && !limit.IsBucket() {
+		r.total.setLimit(s, limit.Max)
+	}
 }
 
 // leave keeps the rule of a shared limit that is no longer deployed.
@@ -148,23 +165,25 @@ func (s *State) dropLeft() {
 		if r.mayRun(s.now) {
 			continue
 		}
+
 		old, _ := s.owners.Delete(r.owner)
-		d := &ownerRules{}
-		for _, one := range old.rules {
-			s.forgetRule(one)
-			if one != r {
-				d.rules = append(d.rules, one)
+		deployed := &ownerRules{}
+		for _, other := range old.rules {
+			s.forgetRule(other)
+			if other != r {
+				deployed.rules = append(deployed.rules, other)
 			}
 		}
-		if len(d.rules) > 0 {
-			s.add(r.owner, d)
+		if len(deployed.rules) > 0 {
+			s.add(r.owner, deployed)
 		}
+
 		s.retire(r)
 		s.say()
 	}
 }
 
-func newRule(s *State, domain string, limit Limit, salt string) *rule {
+func newRule(s *State, owner string, limit Limit, salt string) *rule {
 	r := &rule{epoch: s.epoch, id: s.lastID, limit: limit}
 	r.since = s.recordsSince(&limit)
 	if len(limit.Regions) > 0 {
@@ -174,13 +193,14 @@ func newRule(s *State, domain string, limit Limit, salt string) *rule {
 		r.total = &counter{epoch: s.epoch, rule: r}
 		return r
 	}
-	r.seed = sharedSeed(domain, limit.Name())
+
+	r.seed = sharedSeed(owner, limit.Name())
 	if r.sharing == nil {
 		sum := sha256.Sum256(binary.BigEndian.AppendUint64([]byte(salt), r.id))
 		r.seed = Seed(sum[:len(r.seed)])
 	}
 	if limit.Prepaid {
-		r.seed = balanceSeed(domain)
+		r.seed = balanceSeed(owner)
 	}
 	r.callers = newCallers()
 	return r
@@ -191,27 +211,30 @@ func (r *rule) clone(epoch uint64) *rule {
 	if r.epoch == epoch {
 		return r
 	}
-	own := *r
-	own.epoch = epoch
+
+	copied := *r
+	copied.epoch = epoch
 	if r.sharing != nil {
 		sh := *r.sharing
-		own.sharing = &sh
+		copied.sharing = &sh
 	}
 	if r.total != nil {
-		own.total = r.total.clone(epoch, &own)
+		copied.total = r.total.clone(epoch, &copied)
 	} else {
-		own.callers, own.bulk = r.callers.clone(), cloneBulk(r.bulk)
+		copied.callers = r.callers.clone()
+		copied.bulk = cloneBulk(r.bulk)
 	}
-	return &own
+	return &copied
 }
 
 // add inserts an API into the state.
-func (s *State) add(key string, d *ownerRules) {
-	slices.SortFunc(d.rules, compareRules)
-	d.epoch = s.epoch
-	s.owners.Set(key, d)
-	for i, r := range d.rules {
-		r.owner, r.at = key, i
+func (s *State) add(owner string, deployed *ownerRules) {
+	slices.SortFunc(deployed.rules, compareRules)
+	deployed.epoch = s.epoch
+	s.owners.Set(owner, deployed)
+	for i, r := range deployed.rules {
+		r.owner = owner
+		r.at = i
 		s.rules[r.id] = r
 		s.index(r)
 	}
@@ -257,23 +280,25 @@ func (s *State) rule(id uint64) *rule {
 
 // ownRule copies a rule that is shared with a snapshot, puts the copy in its place, and returns the copy.
 func (s *State) ownRule(r *rule) *rule {
-	d, _ := s.owners.Get(r.owner)
-	if d.epoch != s.epoch {
-		d = &ownerRules{epoch: s.epoch, rules: slices.Clone(d.rules)}
-		s.owners.Set(r.owner, d)
+	deployed, _ := s.owners.Get(r.owner)
+	if deployed.epoch != s.epoch {
+		deployed = &ownerRules{epoch: s.epoch, rules: slices.Clone(deployed.rules)}
+		s.owners.Set(r.owner, deployed)
 	}
+
 	r = r.clone(s.epoch)
-	d.rules[r.at], s.rules[r.id] = r, r
+	deployed.rules[r.at] = r
+	s.rules[r.id] = r
 	return r
 }
 
 // find returns the mutable rule for the named limit, or nil.
-func (s *State) find(key string, name LimitName) *rule {
-	d, _ := s.owners.Get(key)
-	if d == nil {
+func (s *State) find(owner string, name LimitName) *rule {
+	deployed, _ := s.owners.Get(owner)
+	if deployed == nil {
 		return nil
 	}
-	for _, r := range d.rules {
+	for _, r := range deployed.rules {
 		if r.limit.Name() == name && !r.isGone() {
 			return s.rule(r.id)
 		}
@@ -282,20 +307,20 @@ func (s *State) find(key string, name LimitName) *rule {
 }
 
 // findShared is like find for a shared limit, which may no longer be deployed.
-func (s *State) findShared(key string, name LimitName) *rule {
-	if r := s.shared(key, name); r != nil {
+func (s *State) findShared(owner string, name LimitName) *rule {
+	if r := s.shared(owner, name); r != nil {
 		return s.rule(r.id)
 	}
 	return nil
 }
 
 // shared is the read-only form of findShared.
-func (s *State) shared(key string, name LimitName) *rule {
-	d, _ := s.owners.Get(key)
-	if d == nil {
+func (s *State) shared(owner string, name LimitName) *rule {
+	deployed, _ := s.owners.Get(owner)
+	if deployed == nil {
 		return nil
 	}
-	for _, r := range d.rules {
+	for _, r := range deployed.rules {
 		if r.limit.Name() == name && r.sharing != nil {
 			return r
 		}
@@ -313,7 +338,7 @@ type ruleEnd struct {
 }
 
 func (a ruleEnd) before(b ruleEnd) bool {
-	return a.at < b.at || a.at == b.at && a.rule < b.rule
+	return a.at < b.at || (a.at == b.at && a.rule < b.rule)
 }
 
 // CalendarEnd is the end of a rule's calendar window.
@@ -339,14 +364,18 @@ func (s *State) CalendarDue(at int64, n int) (due []CalendarEnd, periods []Perio
 // SetEnd sets the end of a rule's current calendar window. It has no effect if that end is in the past or the
 // previous window is still open.
 func (s *State) SetEnd(e CalendarEnd) {
-	if known := s.rules[e.Rule]; known == nil || known.limit.Period.Unit == NoUnit || known.isGone() || e.End <= s.now || known.ends > s.now {
+	known := s.rules[e.Rule]
+	hasCalendar := known != nil && known.limit.Period.Unit != NoUnit && !known.isGone()
+	if !hasCalendar || e.End <= s.now || known.ends > s.now {
 		return
 	}
+
 	r := s.rule(e.Rule)
 	s.calendar.Delete(ruleEnd{r.ends, r.id})
 	before := r.ends
 	r.ends = e.End
 	s.calendar.Set(ruleEnd{r.ends, r.id})
+
 	if r.sharing != nil {
 		s.learnEnd(r, before)
 		s.agree()

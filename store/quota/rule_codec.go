@@ -33,27 +33,85 @@ import (
 // ends with revision:u. Three more flags of that level each add a field before the bulk leases: 4096 the statuses, 8192 wait:u,
 // and 16384 the overrides. From level 9, the overflow counter adds its overflowState to shared.
 
+// Flags of a rule.
 const (
-	flagRevisions = 2048 << iota
-	flagStatuses
-	flagWait
-	flagOverrides
+	ruleAfterAuth = 1 << iota
+	ruleFixed
+	ruleMeter
+	ruleShared
+	ruleAdmittedOnly
+	ruleCountsRequests
+	ruleExcept
+	ruleBulk
+	ruleBucket
+	rulePrepaid
+	ruleThenPrepaid
+	ruleRevisions
+	ruleStatuses
+	ruleWait
+	ruleOverrides
 )
+
+// Flags of a counter.
+const (
+	counterNext = 1 << iota
+	counterBulkRecalled
+	counterBulkClosed
+	counterWriteOffs
+	counterInherited
+)
+
+// The kinds of caller.
+const (
+	callerResting = 0
+	callerBusy    = 1
+)
+
+// knownRuleFlags returns the flags that a rule may have in a version.
+func knownRuleFlags(v Version) uint64 {
+	flags := uint64(ruleAfterAuth | ruleFixed)
+	if v >= VersionCommonLeases {
+		flags |= ruleMeter | ruleShared
+	}
+	if v >= VersionCaps {
+		flags |= ruleAdmittedOnly | ruleCountsRequests | ruleExcept | ruleBulk | ruleBucket | rulePrepaid | ruleThenPrepaid
+	}
+	if v >= VersionBudgets {
+		flags |= ruleRevisions | ruleStatuses | ruleWait | ruleOverrides
+	}
+	return flags
+}
+
+func (r *rule) flags() uint64 {
+	limit := &r.limit
+	return flagIf(limit.AfterAuth, ruleAfterAuth) |
+		flagIf(limit.Fixed, ruleFixed) |
+		flagIf(limit.Meter, ruleMeter) |
+		flagIf(r.sharing != nil, ruleShared) |
+		flagIf(limit.AdmittedOnly, ruleAdmittedOnly) |
+		flagIf(limit.CountsRequests, ruleCountsRequests) |
+		flagIf(len(limit.Except) > 0, ruleExcept) |
+		flagIf(len(r.bulk) > 0, ruleBulk) |
+		flagIf(limit.IsBucket(), ruleBucket) |
+		flagIf(limit.Prepaid, rulePrepaid) |
+		flagIf(limit.ThenPrepaid, ruleThenPrepaid) |
+		flagIf(len(r.former) > 0, ruleRevisions) |
+		flagIf(len(limit.Statuses) > 0, ruleStatuses) |
+		flagIf(limit.Wait > 0, ruleWait) |
+		flagIf(len(r.overrides) > 0, ruleOverrides)
+}
 
 func (r *rule) append(c *chunks, t *terms, v Version) {
 	limit := &r.limit
-	b := wire.AppendString(wire.AppendUints(c.b, r.id), limit.Endpoint)
+	b := wire.AppendUints(c.b, r.id)
+	b = wire.AppendString(b, limit.Endpoint)
 	b = wire.AppendUints(b, uint64(limit.ResetSeconds), uint64(limit.Period.Unit))
 	b = wire.AppendString(wire.AppendString(b, limit.Period.Zone), string(limit.By))
-	flags := bit(limit.AfterAuth) | bit(limit.Fixed)<<1 | bit(limit.Meter)<<2 | bit(r.sharing != nil)<<3 | bit(limit.AdmittedOnly)<<4 | bit(limit.CountsRequests)<<5 |
-		bit(len(limit.Except) > 0)<<6 | bit(len(r.bulk) > 0)<<7 | bit(limit.IsBucket())<<8 | bit(limit.Prepaid)<<9 | bit(limit.ThenPrepaid)<<10 |
-		flagRevisions*bit(len(r.former) > 0) | flagStatuses*bit(len(limit.Statuses) > 0) | flagWait*bit(limit.Wait > 0) | flagOverrides*bit(len(r.overrides) > 0)
-	b = wire.AppendUints(b, bit(limit.Shadow), flags, limit.Max, uint64(len(limit.Plans)))
-	for _, p := range limit.Plans {
-		b = wire.AppendUints(wire.AppendString(b, p.Name), p.Max)
-	}
+	b = wire.AppendUints(b, bit(limit.Shadow), r.flags(), limit.Max)
+	b = appendPlans(b, limit.Plans)
 	b = wire.AppendUints(wire.AppendString(b, limit.PlanClaim), uint64(limit.MaxCallers))
 	b = wire.AppendUints(wire.AppendString(b, limit.Alerts), uint64(r.ends))
+
 	if limit.IsBucket() {
 		b = wire.AppendUints(b, uint64(limit.Burst))
 		for _, p := range limit.Plans {
@@ -69,6 +127,7 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 	if limit.Prepaid {
 		b = wire.AppendUints(b, limit.LowBalance)
 	}
+
 	c.b = append(b, r.seed[:]...)
 	if len(r.former) > 0 {
 		c.b = r.appendRevisions(c.b)
@@ -88,23 +147,41 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 	if r.sharing != nil {
 		c.b = r.sharing.append(c.b, limit)
 	}
+
 	if r.total != nil {
 		c.b = r.total.append(c.b, t, v)
-		return
+	} else {
+		r.appendCallers(c, t, v)
 	}
+}
+
+// appendPlans appends plans:u { name:s max:u }.
+func appendPlans(b []byte, plans []Plan) []byte {
+	b = wire.AppendUints(b, uint64(len(plans)))
+	for _, p := range plans {
+		b = wire.AppendString(b, p.Name)
+		b = wire.AppendUints(b, p.Max)
+	}
+	return b
+}
+
+func (r *rule) appendCallers(c *chunks, t *terms, v Version) {
 	c.b = wire.AppendUints(c.b, uint64(r.callers.count()))
 	r.callers.each(func(rec record, busy *counter) bool {
 		if busy != nil {
-			c.b = append(append(c.b, busy.caller[:]...), 1)
+			c.b = append(c.b, busy.caller[:]...)
+			c.b = append(c.b, callerBusy)
 			c.b = busy.append(c.b, t, v)
 		} else {
-			c.b = append(append(c.b, rec.caller[:]...), 0)
+			c.b = append(c.b, rec.caller[:]...)
+			c.b = append(c.b, callerResting)
 			c.b = wire.AppendUints(c.b, uint64(rec.windowID), uint64(rec.ends), rec.limitValue, rec.used,
 				uint64(rec.rejectedCost), uint64(rec.phase), uint64(rec.alerted))
 			if v >= VersionCommonLeases {
 				c.b = wire.AppendUints(c.b, wire.Zigzag(rec.served))
 			}
 		}
+
 		if len(r.former) > 0 && busy != nil {
 			c.b = wire.AppendUints(c.b, uint64(busy.window.revision))
 		} else if len(r.former) > 0 {
@@ -112,6 +189,7 @@ func (r *rule) append(c *chunks, t *terms, v Version) {
 		}
 		return c.flush(chunk)
 	})
+
 	if shared := r.callers.shared; shared != nil {
 		c.b = shared.append(wire.AppendUints(c.b, 1+uint64(shared.overflow)), t, v)
 	} else {
@@ -124,10 +202,15 @@ func (c *counter) append(b []byte, t *terms, v Version) []byte {
 	if v < VersionCommonLeases {
 		return b
 	}
+
 	recalled := c.window.bulkRecalled
-	flags := bit(c.next != nil) | bit(recalled != 0)<<1 | bit(c.window.bulkClosed)<<2 |
-		bit(len(c.window.writeOffs) > 0)<<3 | bit(c.window.inherited > 0)<<4
+	flags := flagIf(c.next != nil, counterNext) |
+		flagIf(recalled != 0, counterBulkRecalled) |
+		flagIf(c.window.bulkClosed, counterBulkClosed) |
+		flagIf(len(c.window.writeOffs) > 0, counterWriteOffs) |
+		flagIf(c.window.inherited > 0, counterInherited)
 	b = wire.AppendUints(b, flags)
+
 	if c.next != nil {
 		b = c.next.append(b, t)
 	}
@@ -140,6 +223,7 @@ func (c *counter) append(b []byte, t *terms, v Version) []byte {
 	if c.window.inherited > 0 {
 		b = wire.AppendUints(b, c.window.inherited)
 	}
+
 	if c.rule.sharing != nil {
 		b = c.window.appendShares(b)
 	}
@@ -147,35 +231,44 @@ func (c *counter) append(b []byte, t *terms, v Version) []byte {
 }
 
 func (w *window) append(b []byte, t *terms) []byte {
-	b = wire.AppendUints(b, uint64(w.windowID), uint64(w.formerWindowID), uint64(w.start), uint64(w.ends), w.limitValue, wire.Zigzag(w.adjust),
-		w.used, w.lost, w.debt, uint64(w.rejectedCost), uint64(w.phase), uint64(w.alerted), w.drained, uint64(len(w.leases)))
+	b = wire.AppendUints(b, uint64(w.windowID), uint64(w.formerWindowID), uint64(w.start), uint64(w.ends))
+	b = wire.AppendUints(b, w.limitValue, wire.Zigzag(w.adjust), w.used, w.lost, w.debt)
+	b = wire.AppendUints(b, uint64(w.rejectedCost), uint64(w.phase), uint64(w.alerted), w.drained)
+
+	b = wire.AppendUints(b, uint64(len(w.leases)))
 	for _, l := range w.leases {
-		b = wire.AppendString(b, l.holder.node)
-		b = wire.AppendUints(b, l.holder.incarnation, l.holder.forgets, l.units, l.reserved, uint64(l.length), uint64(l.waitedUntil(t)))
+		b = l.holder.append(b)
+		b = wire.AppendUints(b, l.units, l.reserved, uint64(l.length), uint64(l.waitedUntil(t)))
 	}
 	return b
 }
 
-func (r reader) counter(of *rule, s *State) *counter {
-	c := &counter{rule: of, window: r.window(s.terms.latest)}
+func (r reader) counter(parent *rule, s *State) *counter {
+	c := &counter{rule: parent, window: r.window(s.terms.latest)}
 	flags := uint64(0)
 	if s.version >= VersionCommonLeases {
-		flags = r.Uint("flags", 0, 1|bit(s.version >= VersionCaps)*(2|4)|bit(s.version >= VersionRefunds)*(8|16))
+		known := counterNext |
+			flagIf(s.version >= VersionCaps, counterBulkRecalled|counterBulkClosed) |
+			flagIf(s.version >= VersionRefunds, counterWriteOffs|counterInherited)
+		flags = r.Uint("flags", 0, known)
 	}
-	if flags&1 != 0 {
+
+	if flags&counterNext != 0 {
 		next := r.window(s.terms.latest)
 		c.next = &next
 	}
-	if flags&2 != 0 {
-		c.window.bulkRecalled, c.window.bulkClosed = r.Uint("bulk recall", 1, math.MaxUint64), flags&4 != 0
+	if flags&counterBulkRecalled != 0 {
+		c.window.bulkRecalled = r.Uint("bulk recall", 1, math.MaxUint64)
+		c.window.bulkClosed = flags&counterBulkClosed != 0
 	}
-	if flags&8 != 0 {
+	if flags&counterWriteOffs != 0 {
 		c.window.writeOffs = r.writeOffs()
 	}
-	if flags&16 != 0 {
+	if flags&counterInherited != 0 {
 		c.window.inherited = r.Uint("inherited", 1, math.MaxUint64)
 	}
-	if of.sharing != nil {
+
+	if parent.sharing != nil {
 		r.windowShares(&c.window)
 	}
 	if s.version >= VersionCommonLeases {
@@ -186,33 +279,51 @@ func (r reader) counter(of *rule, s *State) *counter {
 
 func (r reader) window(term uint64) window {
 	return window{
-		windowID: r.time("serial"), formerWindowID: r.time("was"), start: r.time("start"), ends: r.time("ends"),
-		limitValue: r.number("limit"), adjust: wire.Unzigzag(r.number("adjust")),
-		used: r.number("used"), lost: r.number("lost"), debt: r.number("debt"),
-		rejectedCost: uint32(r.Uint("refused from", 0, MaxUnits)), phase: r.phase(),
-		alerted: uint8(r.Uint("alerted", 0, math.MaxUint8)), drained: r.number("drained"),
+		windowID:       r.time("serial"),
+		formerWindowID: r.time("was"),
+		start:          r.time("start"),
+		ends:           r.time("ends"),
+		limitValue:     r.number("limit"),
+		adjust:         wire.Unzigzag(r.number("adjust")),
+		used:           r.number("used"),
+		lost:           r.number("lost"),
+		debt:           r.number("debt"),
+		rejectedCost:   uint32(r.Uint("refused from", 0, MaxUnits)),
+		phase:          r.phase(),
+		alerted:        uint8(r.Uint("alerted", 0, math.MaxUint8)),
+		drained:        r.number("drained"),
 		leases: wire.List(r.Reader, "leases", maxCount, func() lease {
 			return lease{
-				holder: holder{r.String("node", 0, maxNodeBytes), r.number("incarnation"), r.number("forgets")},
-				units:  r.number("units"), reserved: r.number("reserved"),
-				length: r.time("length"), expires: r.time("expires"), term: term,
+				holder:   r.holder(),
+				units:    r.number("units"),
+				reserved: r.number("reserved"),
+				length:   r.time("length"),
+				expires:  r.time("expires"),
+				term:     term,
 			}
 		}),
 	}
 }
 
 func (r reader) ruleThird(s *State) *rule {
-	one := &rule{id: r.Uint("id", 0, maxRule)}
-	limit := &one.limit
+	decoded := &rule{id: r.Uint("id", 0, maxRule)}
+	limit := &decoded.limit
 	limit.Endpoint = r.String("endpoint", 0, maxEndpointBytes)
 	limit.ResetSeconds = uint32(r.Uint("reset", 0, math.MaxUint32))
 	limit.Period.Unit = Unit(r.Uint("unit", 0, uint64(Month)))
 	limit.Period.Zone = r.String("zone", 0, maxNameBytes)
 	limit.By = By(r.String("by", 0, maxByBytes))
 	limit.Shadow = r.flag("shadow")
-	flags := r.Uint("flags", 0, 3|bit(s.version >= VersionCommonLeases)*(4|8)|bit(s.version >= VersionCaps)*(16|32|64|128|256|512|1024)|bit(s.version >= VersionBudgets)*(flagRevisions|flagStatuses|flagWait|flagOverrides))
-	limit.AfterAuth, limit.Fixed, limit.Meter = flags&1 != 0, flags&2 != 0, flags&4 != 0
-	limit.AdmittedOnly, limit.CountsRequests = flags&16 != 0, flags&32 != 0
+
+	flags := r.Uint("flags", 0, knownRuleFlags(s.version))
+	limit.AfterAuth = flags&ruleAfterAuth != 0
+	limit.Fixed = flags&ruleFixed != 0
+	limit.Meter = flags&ruleMeter != 0
+	limit.AdmittedOnly = flags&ruleAdmittedOnly != 0
+	limit.CountsRequests = flags&ruleCountsRequests != 0
+	limit.Prepaid = flags&rulePrepaid != 0
+	limit.ThenPrepaid = flags&ruleThenPrepaid != 0
+
 	limit.Max = r.number("max")
 	limit.Plans = r.plans()
 	limit.PlanClaim = r.String("plan claim", 0, maxByBytes)
@@ -220,96 +331,120 @@ func (r reader) ruleThird(s *State) *rule {
 	if alerts := r.String("alerts", 0, MaxAlerts); alerts != "" {
 		limit.Alerts = []uint8(alerts)
 	}
-	one.ends = r.time("ends")
-	if flags&256 != 0 {
+	decoded.ends = r.time("ends")
+
+	if flags&ruleBucket != 0 {
 		limit.Burst = uint32(r.Uint("burst", 1, MaxBurst))
 		for i := range limit.Plans {
 			limit.Plans[i].Burst = uint32(r.Uint("burst", 0, MaxBurst))
 		}
 	}
-	if flags&64 != 0 {
-		limit.Except = wire.List(r.Reader, "excepted APIs", MaxExcept, func() string { return r.String("API", 1, maxNameBytes) })
+	if flags&ruleExcept != 0 {
+		limit.Except = wire.List(r.Reader, "excepted APIs", MaxExcept, func() string {
+			return r.String("API", 1, maxNameBytes)
+		})
 	}
-	limit.Prepaid, limit.ThenPrepaid = flags&512 != 0, flags&1024 != 0
 	if limit.Prepaid {
 		limit.LowBalance = r.Uint("low balance", 0, MaxTopUp)
 	}
-	one.seed = Seed(r.digest())
-	if flags&flagRevisions != 0 {
-		r.revisions(one)
+
+	decoded.seed = Seed(r.digest())
+	if flags&ruleRevisions != 0 {
+		r.revisions(decoded)
 	}
-	if flags&flagStatuses != 0 {
+	if flags&ruleStatuses != 0 {
 		limit.Statuses = r.statuses()
 	}
-	if flags&flagWait != 0 {
+	if flags&ruleWait != 0 {
 		limit.Wait = uint32(r.Uint("wait", 1, MaxWaitMillis))
 	}
-	if flags&flagOverrides != 0 {
-		one.overrides = r.overrides(one.seed)
+	if flags&ruleOverrides != 0 {
+		decoded.overrides = r.overrides(decoded.seed)
 	}
-	if flags&128 != 0 {
-		one.bulk = r.bulkLeases(s.terms.latest)
+	if flags&ruleBulk != 0 {
+		decoded.bulk = r.bulkLeases(s.terms.latest)
 	}
-	one.since = s.recordsSince(limit)
-	if flags&8 != 0 {
-		one.sharing = r.sharing(limit)
-		one.sharing.self = s.regions.self
+
+	decoded.since = s.recordsSince(limit)
+	if flags&ruleShared != 0 {
+		decoded.sharing = r.sharing(limit)
+		decoded.sharing.self = s.regions.self
 	}
+
 	if limit.By == ByAll {
-		one.total = r.counter(one, s)
+		decoded.total = r.counter(decoded, s)
 	} else {
-		r.readCallers(one, s)
+		r.readCallers(decoded, s)
 	}
-	return one
+	return decoded
 }
 
 func (r reader) plans() []Plan {
-	return wire.List(r.Reader, "plans", MaxPlans, func() Plan { return Plan{Name: r.String("plan", 1, maxNameBytes), Max: r.number("max")} })
+	return wire.List(r.Reader, "plans", MaxPlans, func() Plan {
+		return Plan{Name: r.String("plan", 1, maxNameBytes), Max: r.number("max")}
+	})
 }
 
-func (r reader) readCallers(of *rule, s *State) {
+func (r reader) readCallers(parent *rule, s *State) {
 	cs := newCallers()
-	of.callers = cs
+	parent.callers = cs
+
 	var last Digest
 	for i := range r.Uint("number of callers", 0, maxCount) {
-		d := r.digest()
+		caller := r.digest()
 		busy := r.flag("busy")
 		if r.Err() != nil {
 			return
 		}
-		if i > 0 && d.compare(last) <= 0 {
+		if i > 0 && caller.compare(last) <= 0 {
 			r.Fail("callers are out of order")
 			return
 		}
-		last = d
+		last = caller
+
 		if busy {
-			c := r.counter(of, s)
-			if len(of.former) > 0 {
+			c := r.counter(parent, s)
+			if len(parent.former) > 0 {
 				c.window.revision = r.revision()
 			}
-			c.caller, c.indexed, c.kept = d, c.lastEnd(), amongBusy
-			cs.busy.Load(busyCaller{d, c})
-			cs.ends.Set(callerEnd{c.indexed, d})
+			c.caller = caller
+			c.indexed = c.lastEnd()
+			c.kept = amongBusy
+			cs.busy.Load(busyCaller{caller, c})
+			cs.ends.Set(callerEnd{c.indexed, caller})
 			if c.rests() {
 				r.Fail("an idle caller is encoded as a busy one")
 			}
 			continue
 		}
+
 		rec := record{
-			caller: d, windowID: r.time("serial"), ends: r.time("ends"), limitValue: r.number("limit"), used: r.number("used"),
-			rejectedCost: uint32(r.Uint("refused from", 0, MaxUnits)), phase: r.phase(), alerted: uint8(r.Uint("alerted", 0, math.MaxUint8)),
+			caller:       caller,
+			windowID:     r.time("serial"),
+			ends:         r.time("ends"),
+			limitValue:   r.number("limit"),
+			used:         r.number("used"),
+			rejectedCost: uint32(r.Uint("refused from", 0, MaxUnits)),
+			phase:        r.phase(),
+			alerted:      uint8(r.Uint("alerted", 0, math.MaxUint8)),
 		}
 		if s.version >= VersionCommonLeases {
 			rec.served = wire.Unzigzag(r.number("served"))
 		}
-		if len(of.former) > 0 {
+		if len(parent.former) > 0 {
 			rec.revision = r.revision()
 		}
+
 		cs.resting.Load(rec)
-		cs.ends.Set(callerEnd{rec.ends, d})
+		cs.ends.Set(callerEnd{rec.ends, caller})
 	}
-	if shared := r.Uint("shared", 0, 1+bit(s.version >= VersionRefunds)*uint64(overflowRelieved)); shared > 0 {
-		cs.shared = r.counter(of, s)
+
+	maxShared := uint64(1)
+	if s.version >= VersionRefunds {
+		maxShared += uint64(overflowRelieved)
+	}
+	if shared := r.Uint("shared", 0, maxShared); shared > 0 {
+		cs.shared = r.counter(parent, s)
 		cs.shared.shared = true
 		cs.shared.overflow = overflowState(shared - 1)
 	}
@@ -332,24 +467,35 @@ func (r reader) rule(s *State) *rule {
 	if s.version >= VersionCallers {
 		return r.ruleThird(s)
 	}
-	one := &rule{id: r.Uint("id", 0, maxRule), limit: Limit{
+
+	decoded := &rule{id: r.Uint("id", 0, maxRule), limit: Limit{
 		Endpoint:     r.String("endpoint", 0, maxEndpointBytes),
 		ResetSeconds: uint32(r.Uint("reset", 1, math.MaxUint32)),
 		Max:          r.number("max"),
 	}}
-	one.since = s.recordsSince(&one.limit)
-	one.total = &counter{rule: one, window: window{
-		start: r.time("start"), limitValue: r.number("max"), used: r.number("used"), lost: r.number("lost"), debt: r.number("debt"),
-		phase: r.phase(), drained: r.number("drained"),
+	decoded.since = s.recordsSince(&decoded.limit)
+	decoded.total = &counter{rule: decoded, window: window{
+		start:      r.time("start"),
+		limitValue: r.number("max"),
+		used:       r.number("used"),
+		lost:       r.number("lost"),
+		debt:       r.number("debt"),
+		phase:      r.phase(),
+		drained:    r.number("drained"),
 		leases: wire.List(r.Reader, "leases", maxCount, func() lease {
 			return lease{
-				holder: holder{node: r.String("node", 0, maxNodeBytes), incarnation: r.number("incarnation")},
-				units:  r.number("units"), length: r.time("length"), expires: r.time("expires"), term: s.terms.latest,
+				holder:  holder{node: r.String("node", 0, maxNodeBytes), incarnation: r.number("incarnation")},
+				units:   r.number("units"),
+				length:  r.time("length"),
+				expires: r.time("expires"),
+				term:    s.terms.latest,
 			}
 		}),
 	}}
-	if w := &one.total.window; w.start != 0 {
-		w.windowID, w.ends = w.start, w.start+one.limit.Seconds()*1000
+
+	if w := &decoded.total.window; w.start != 0 {
+		w.windowID = w.start
+		w.ends = w.start + decoded.limit.Seconds()*1000
 	}
-	return one
+	return decoded
 }

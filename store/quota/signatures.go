@@ -48,7 +48,7 @@ const (
 type usedSignatures struct {
 	apis  btree.Map[string, *apiSignatures]
 	count int
-	// sweep orders the APIs by when they next have something to remove. It is derived from domains.
+	// sweep orders the APIs by when they next have something to remove. It is derived from apis.
 	sweep *btree.BTreeG[signatureEnd]
 }
 
@@ -60,7 +60,7 @@ type signatureEnd struct {
 
 func newUsedSignatures() usedSignatures {
 	return usedSignatures{sweep: btree.NewBTreeGOptions(func(a, b signatureEnd) bool {
-		return a.at < b.at || a.at == b.at && a.api < b.api
+		return a.at < b.at || (a.at == b.at && a.api < b.api)
 	}, btree.Options{NoLocks: true})}
 }
 
@@ -81,10 +81,12 @@ type signature struct {
 	digest Digest
 }
 
+func (a signature) before(b signature) bool {
+	return a.at < b.at || (a.at == b.at && a.digest.compare(b.digest) < 0)
+}
+
 func newAPISignatures(epoch uint64) *apiSignatures {
-	return &apiSignatures{epoch: epoch, used: btree.NewBTreeGOptions(func(a, b signature) bool {
-		return a.at < b.at || a.at == b.at && a.digest.compare(b.digest) < 0
-	}, btree.Options{NoLocks: true})}
+	return &apiSignatures{epoch: epoch, used: btree.NewBTreeGOptions(signature.before, btree.Options{NoLocks: true})}
 }
 
 // ends returns the time at which the oldest signature can be removed. If there are no signatures, it returns
@@ -101,29 +103,32 @@ func (sig *apiSignatures) ends() int64 {
 
 // changeSignatures passes an API's mutable signatures to the change function, creating the API's entry if
 // necessary.
-func (s *State) changeSignatures(key string, change func(*apiSignatures)) {
-	sig, _ := s.signatures.apis.Get(key)
+func (s *State) changeSignatures(api string, change func(*apiSignatures)) {
+	sig, _ := s.signatures.apis.Get(api)
 	switch {
 	case sig == nil:
 		sig = newAPISignatures(s.epoch)
 	case sig.epoch != s.epoch:
-		own := *sig
-		own.epoch, own.used = s.epoch, sig.used.Copy()
-		sig = &own
+		copied := *sig
+		copied.epoch = s.epoch
+		copied.used = sig.used.Copy()
+		sig = &copied
 	}
-	s.signatures.sweep.Delete(signatureEnd{sig.ends(), key})
+
+	s.signatures.sweep.Delete(signatureEnd{sig.ends(), api})
 	change(sig)
-	s.signatures.apis.Set(key, sig)
-	s.signatures.sweep.Set(signatureEnd{sig.ends(), key})
+	s.signatures.apis.Set(api, sig)
+	s.signatures.sweep.Set(signatureEnd{sig.ends(), api})
 }
 
 // SetSingleUse enables or disables an API's replay check. skew is the plugin's clockSkew, in ms. Used
 // signatures are kept until they expire either way.
-func (s *State) SetSingleUse(key string, on bool, skew int64) {
-	if _, known := s.signatures.apis.Get(key); !known && !on {
+func (s *State) SetSingleUse(api string, on bool, skew int64) {
+	if _, known := s.signatures.apis.Get(api); !known && !on {
 		return
 	}
-	s.changeSignatures(key, func(sig *apiSignatures) {
+
+	s.changeSignatures(api, func(sig *apiSignatures) {
 		sig.on = on
 		if on {
 			sig.skew = skew
@@ -138,12 +143,15 @@ func (s *State) removeSignatures(n int) {
 		if !ok || first.at > s.now {
 			return
 		}
+
 		s.changeSignatures(first.api, func(sig *apiSignatures) {
-			if old, ok := sig.used.PopMin(); ok {
+			old, ok := sig.used.PopMin()
+			if ok {
 				sig.forgotten = max(sig.forgotten, old.at)
 				s.signatures.count--
 			}
 		})
+
 		if sig, _ := s.signatures.apis.Get(first.api); !sig.on && sig.used.Len() == 0 && sig.ends() <= s.now {
 			s.signatures.sweep.Delete(signatureEnd{sig.ends(), first.api})
 			s.signatures.apis.Delete(first.api)
@@ -152,22 +160,27 @@ func (s *State) removeSignatures(n int) {
 }
 
 // useSignature accepts or rejects one use of a signature.
-func (s *State) useSignature(c SignatureUse) SignatureResult {
+func (s *State) useSignature(use SignatureUse) SignatureResult {
 	s.removeSignatures(signaturesSwept)
-	sig, _ := s.signatures.apis.Get(c.API)
+	sig, _ := s.signatures.apis.Get(use.API)
 	if sig == nil || !sig.on {
 		return SignatureSuperseded
 	}
-	if s.now >= c.At+sig.skew+signatureMargin || c.At > s.now+sig.skew+signatureMargin || c.At <= sig.forgotten {
+
+	tolerance := sig.skew + signatureMargin
+	tooOld := s.now >= use.At+tolerance || use.At <= sig.forgotten
+	tooNew := use.At > s.now+tolerance
+	if tooOld || tooNew {
 		return SignatureRejected
 	}
-	if _, used := sig.used.Get(signature{c.At, c.Digest}); used {
+	if _, used := sig.used.Get(signature{use.At, use.Digest}); used {
 		return SignatureRejected
 	}
 	if s.signatures.count >= MaxSignatures {
 		return SignaturesFull
 	}
-	s.changeSignatures(c.API, func(sig *apiSignatures) { sig.used.Set(signature{c.At, c.Digest}) })
+
+	s.changeSignatures(use.API, func(sig *apiSignatures) { sig.used.Set(signature{use.At, use.Digest}) })
 	s.signatures.count++
 	return SignatureAccepted
 }

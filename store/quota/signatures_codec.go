@@ -6,13 +6,13 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-func appendSignatures(c *chunks, domains *btree.Map[string, *apiSignatures]) {
-	c.b = wire.AppendUints(c.b, uint64(domains.Len()))
-	domains.Scan(func(key string, sig *apiSignatures) bool {
-		c.b = wire.AppendString(c.b, key)
+func appendSignatures(c *chunks, apis *btree.Map[string, *apiSignatures]) {
+	c.b = wire.AppendUints(c.b, uint64(apis.Len()))
+	apis.Scan(func(api string, sig *apiSignatures) bool {
+		c.b = wire.AppendString(c.b, api)
 		c.b = wire.AppendUints(c.b, bit(sig.on), uint64(sig.skew), uint64(sig.forgotten), uint64(sig.used.Len()))
-		sig.used.Scan(func(one signature) bool {
-			c.b = append(wire.AppendUints(c.b, uint64(one.at)), one.digest[:]...)
+		sig.used.Scan(func(used signature) bool {
+			c.b = append(wire.AppendUints(c.b, uint64(used.at)), used.digest[:]...)
 			return c.flush(chunk)
 		})
 		return c.flush(chunk)
@@ -22,31 +22,36 @@ func appendSignatures(c *chunks, domains *btree.Map[string, *apiSignatures]) {
 func (r reader) signatures(s *State) {
 	last := ""
 	for i := range r.Uint("number of domains with claims", 0, maxCount) {
-		key := r.String("domain", 0, maxOwnerBytes)
-		if i > 0 && key <= last {
-			r.Fail("claims of %q do not come after those of %q", key, last)
+		api := r.String("domain", 0, maxOwnerBytes)
+		if i > 0 && api <= last {
+			r.Fail("claims of %q do not come after those of %q", api, last)
 		}
-		last = key
+		last = api
+
 		sig := newAPISignatures(s.epoch)
-		sig.on, sig.skew, sig.forgotten = r.flag("on"), r.time("skew"), r.time("forgotten")
-		before := signature{at: -1}
+		sig.on = r.flag("on")
+		sig.skew = r.time("skew")
+		sig.forgotten = r.time("forgotten")
+
+		previous := signature{at: -1}
 		for range r.Uint("number of claims", 0, MaxSignatures) {
-			one := signature{r.time("at"), r.digest()}
+			used := signature{r.time("at"), r.digest()}
 			if r.Err() != nil {
 				return
 			}
-			if one.at < before.at || one.at == before.at && one.digest.compare(before.digest) <= 0 {
+			if !previous.before(used) {
 				r.Fail("used signatures are out of order")
 				return
 			}
-			before = one
-			sig.used.Load(one)
+			previous = used
+			sig.used.Load(used)
 			s.signatures.count++
 		}
 		if r.Err() != nil {
 			return
 		}
-		s.signatures.apis.Set(key, sig)
-		s.signatures.sweep.Set(signatureEnd{sig.ends(), key})
+
+		s.signatures.apis.Set(api, sig)
+		s.signatures.sweep.Set(signatureEnd{sig.ends(), api})
 	}
 }

@@ -41,28 +41,40 @@ type Snapshot struct {
 
 // Snapshot captures the current state. It copies only the sessions; counters are copied on write.
 func (s *State) Snapshot() *Snapshot {
-	shared := s.view(s.owners.Copy(), s.signatures.apis.Copy())
-	shared.retired, shared.ended = maps.Clone(s.retired), s.ended.Copy()
-	shared.balances.accounts, shared.balances.books = s.balances.accounts.Copy(), s.balances.books.Copy()
+	snapshot := s.view(s.owners.Copy(), s.signatures.apis.Copy())
+	snapshot.retired = maps.Clone(s.retired)
+	snapshot.ended = s.ended.Copy()
+	snapshot.balances.accounts = s.balances.accounts.Copy()
+	snapshot.balances.books = s.balances.books.Copy()
 	s.epoch++
-	return shared
+	return snapshot
 }
 
 // view returns a Snapshot that is valid only until the state changes.
-func (s *State) view(domains *btree.Map[string, *ownerRules], claims *btree.Map[string, *apiSignatures]) *Snapshot {
-	v := &Snapshot{version: s.version, terms: s.terms, owners: domains, signatures: claims, retired: s.retired, ended: s.ended, balances: s.balances, sessions: make(map[string]session, len(s.sessions))}
-	v.head = wire.AppendUints(nil, uint64(s.now), s.entries, s.terms.latest, uint64(s.params.LeaseMillis), uint64(s.params.LongLeaseMillis), uint64(s.params.MinLease),
+func (s *State) view(owners *btree.Map[string, *ownerRules], signatures *btree.Map[string, *apiSignatures]) *Snapshot {
+	v := &Snapshot{
+		version:    s.version,
+		terms:      s.terms,
+		owners:     owners,
+		signatures: signatures,
+		retired:    s.retired,
+		ended:      s.ended,
+		balances:   s.balances,
+		sessions:   make(map[string]session, len(s.sessions)),
+	}
+
+	v.head = wire.AppendUints(nil, uint64(s.now), s.entries, s.terms.latest,
+		uint64(s.params.LeaseMillis), uint64(s.params.LongLeaseMillis), uint64(s.params.MinLease),
 		uint64(s.members), s.lastID)
 	if s.version >= VersionCallers {
 		v.head = wire.AppendUints(v.head, uint64(s.windowID), s.forgets)
 	}
 	if s.version >= VersionCommonLeases {
 		v.head = wire.AppendUints(v.head, uint64(s.recorded))
-	}
-	if s.version >= VersionCommonLeases {
 		v.head = s.regions.append(v.head, s.version)
 	}
-	v.head = wire.AppendUints(v.head, uint64(domains.Len()))
+	v.head = wire.AppendUints(v.head, uint64(owners.Len()))
+
 	for node, ses := range s.sessions {
 		v.sessions[node] = *ses
 	}
@@ -89,11 +101,12 @@ type chunks struct {
 
 // flush writes the buffer if its length has reached the given minimum. It returns false once a write has
 // failed.
-func (c *chunks) flush(least int) bool {
-	if c.err == nil && len(c.b) >= least {
+func (c *chunks) flush(minBytes int) bool {
+	if c.err == nil && len(c.b) >= minBytes {
 		var n int
 		n, c.err = c.w.Write(c.b)
-		c.written, c.b = c.written+int64(n), c.b[:0]
+		c.written = c.written + int64(n)
+		c.b = c.b[:0]
 	}
 	return c.err == nil
 }
@@ -101,10 +114,10 @@ func (c *chunks) flush(least int) bool {
 // WriteTo writes the canonical encoding.
 func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 	c := &chunks{w: w, b: append(make([]byte, 0, 2*chunk), s.head...)}
-	s.owners.Scan(func(key string, d *ownerRules) bool {
-		c.b = wire.AppendString(c.b, key)
-		c.b = wire.AppendUints(c.b, uint64(len(d.rules)))
-		for _, r := range d.rules {
+	s.owners.Scan(func(owner string, deployed *ownerRules) bool {
+		c.b = wire.AppendString(c.b, owner)
+		c.b = wire.AppendUints(c.b, uint64(len(deployed.rules)))
+		for _, r := range deployed.rules {
 			if s.version >= VersionCallers {
 				r.append(c, &s.terms, s.version)
 			} else {
@@ -116,6 +129,7 @@ func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 		}
 		return true
 	})
+
 	c.b = wire.AppendUints(c.b, uint64(len(s.sessions)))
 	for _, node := range sorted(s.sessions) {
 		ses := s.sessions[node]
@@ -132,6 +146,7 @@ func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 			break
 		}
 	}
+
 	if s.version >= VersionCallers {
 		appendSignatures(c, s.signatures)
 	}
@@ -141,6 +156,7 @@ func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 	if s.version >= VersionCaps {
 		s.balances.append(c, s.version)
 	}
+
 	c.flush(1)
 	return c.written, c.err
 }
@@ -150,7 +166,10 @@ func DecodeState(b []byte, v Version) (*State, error) {
 	r := reader{wire.NewReader(b)}
 	s := NewState()
 	s.version = v
-	s.now, s.entries, s.terms.latest = r.time("now"), r.number("entries"), r.number("term")
+
+	s.now = r.time("now")
+	s.entries = r.number("entries")
+	s.terms.latest = r.number("term")
 	s.params = Params{
 		LeaseMillis:     uint32(r.Uint("lease", 0, math.MaxUint32)),
 		LongLeaseMillis: uint32(r.Uint("long lease", 0, math.MaxUint32)),
@@ -159,43 +178,16 @@ func DecodeState(b []byte, v Version) (*State, error) {
 	s.members = int(r.Uint("members", 0, math.MaxInt32))
 	s.lastID = r.Uint("last ID", 0, maxRule)
 	if v >= VersionCallers {
-		s.windowID, s.forgets = r.time("serial"), r.number("forgets")
+		s.windowID = r.time("serial")
+		s.forgets = r.number("forgets")
 	}
 	if v >= VersionCommonLeases {
 		s.recorded = r.time("recorded")
 		r.regions(&s.regions, v)
 	}
-	previous := ""
-	for i := range r.Uint("number of domains", 0, maxCount) {
-		if r.Err() != nil {
-			break
-		}
-		key := r.String("domain", 0, maxOwnerBytes)
-		d := &ownerRules{rules: wire.List(r.Reader, "rules", maxCount, func() *rule { return r.rule(s) })}
-		known := len(s.rules)
-		if r.Err() != nil {
-			break
-		}
-		s.add(key, d)
-		if i > 0 && key <= previous || len(s.rules) != known+len(d.rules) {
-			r.Fail("API %q does not come after %q, or has a duplicate counter", key, previous)
-		}
-		previous = key
-	}
-	for range r.Uint("number of sessions", 0, maxCount) {
-		if r.Err() != nil {
-			break
-		}
-		node, ses := r.String("node", 0, maxNodeBytes), &session{incarnation: r.number("incarnation")}
-		if v >= VersionCallers {
-			ses.forgets = r.number("forgets")
-		}
-		if v >= VersionBudgets {
-			ses.heard, ses.silent = r.time("heard"), r.flag("silent")
-		}
-		ses.seq, ses.result = r.number("seq"), r.result()
-		s.sessions[node] = ses
-	}
+
+	r.owners(s)
+	r.sessions(s)
 	if v >= VersionCallers {
 		r.signatures(s)
 	}
@@ -205,8 +197,52 @@ func DecodeState(b []byte, v Version) (*State, error) {
 	if v >= VersionCaps {
 		r.balances(&s.balances, v)
 	}
+
 	if err := r.Done(); err != nil {
 		return nil, fmt.Errorf("quota state: %w", err)
 	}
 	return s, nil
+}
+
+func (r reader) owners(s *State) {
+	previous := ""
+	for i := range r.Uint("number of domains", 0, maxCount) {
+		if r.Err() != nil {
+			break
+		}
+		owner := r.String("domain", 0, maxOwnerBytes)
+		deployed := &ownerRules{rules: wire.List(r.Reader, "rules", maxCount, func() *rule { return r.rule(s) })}
+		known := len(s.rules)
+		if r.Err() != nil {
+			break
+		}
+
+		s.add(owner, deployed)
+		outOfOrder := i > 0 && owner <= previous
+		if outOfOrder || len(s.rules) != known+len(deployed.rules) {
+			r.Fail("API %q does not come after %q, or has a duplicate counter", owner, previous)
+		}
+		previous = owner
+	}
+}
+
+func (r reader) sessions(s *State) {
+	for range r.Uint("number of sessions", 0, maxCount) {
+		if r.Err() != nil {
+			break
+		}
+
+		node := r.String("node", 0, maxNodeBytes)
+		ses := &session{incarnation: r.number("incarnation")}
+		if s.version >= VersionCallers {
+			ses.forgets = r.number("forgets")
+		}
+		if s.version >= VersionBudgets {
+			ses.heard = r.time("heard")
+			ses.silent = r.flag("silent")
+		}
+		ses.seq = r.number("seq")
+		ses.result = r.result()
+		s.sessions[node] = ses
+	}
 }

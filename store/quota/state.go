@@ -106,14 +106,26 @@ func NewState() *State {
 	endings := func() *btree.BTreeG[ruleEnd] {
 		return btree.NewBTreeGOptions(ruleEnd.before, btree.Options{NoLocks: true})
 	}
+
 	return &State{
 		version: VersionInitial,
-		params:  Params{LeaseMillis: DefaultLeaseMillis, LongLeaseMillis: DefaultLongLeaseMillis, MinLease: DefaultMinLease},
-		rules:   map[uint64]*rule{}, sessions: map[string]*session{}, signatures: newUsedSignatures(), calendar: endings(), sweep: endings(),
-		ended:   btree.NewBTreeGOptions((*ended).before, btree.Options{NoLocks: true}),
-		regions: regions{peers: map[string]*remoteRegion{}},
-		looks:   btree.NewBTreeGOptions(endedLook.before, btree.Options{NoLocks: true}), closings: endings(), retired: map[uint64]*rule{},
-		balances: newBalances(), retiring: map[uint64]struct{}{},
+		params: Params{
+			LeaseMillis:     DefaultLeaseMillis,
+			LongLeaseMillis: DefaultLongLeaseMillis,
+			MinLease:        DefaultMinLease,
+		},
+		rules:      map[uint64]*rule{},
+		sessions:   map[string]*session{},
+		signatures: newUsedSignatures(),
+		calendar:   endings(),
+		sweep:      endings(),
+		ended:      btree.NewBTreeGOptions((*ended).before, btree.Options{NoLocks: true}),
+		regions:    regions{peers: map[string]*remoteRegion{}},
+		looks:      btree.NewBTreeGOptions(endedLook.before, btree.Options{NoLocks: true}),
+		closings:   endings(),
+		retired:    map[uint64]*rule{},
+		balances:   newBalances(),
+		retiring:   map[uint64]struct{}{},
 	}
 }
 
@@ -188,6 +200,7 @@ func (s *State) Forget(node string) {
 		s.forgets++
 		return
 	}
+
 	for id, r := range s.rules { // the order does not matter, because rules are independent
 		if slices.ContainsFunc(r.total.window.leases, func(l lease) bool { return l.holder.node == node }) {
 			s.rule(id).total.window.orphan(node)
@@ -199,35 +212,37 @@ func (s *State) Forget(node string) {
 func (s *State) Owners() []string { return s.owners.Keys() }
 
 // Rules returns an API's rules, with the API-wide ones before those for endpoints.
-func (s *State) Rules(key string) []Rule {
-	d, ok := s.owners.Get(key)
+func (s *State) Rules(owner string) []Rule {
+	deployed, ok := s.owners.Get(owner)
 	if !ok {
 		return nil
 	}
-	list := make([]Rule, 0, len(d.rules))
-	for _, r := range d.rules {
+
+	list := make([]Rule, 0, len(deployed.rules))
+	for _, r := range deployed.rules {
 		if r.isGone() {
 			continue
 		}
-		one := Rule{ID: r.id, Limit: r.limit, Seed: r.seed, Revision: r.revision, Overrides: r.overrides}
+		exported := Rule{ID: r.id, Limit: r.limit, Seed: r.seed, Revision: r.revision, Overrides: r.overrides}
 		if r.total != nil {
-			one.Info = r.total.at(s.now).info()
+			exported.Info = r.total.at(s.now).info()
 		}
-		list = append(list, one)
+		list = append(list, exported)
 	}
 	return list
 }
 
 // Readings returns the state of an API's limits, in the order of Rules. It reads them at the given cluster
 // time, or at the latest command's time if that is later.
-func (s *State) Readings(key string, now int64) []Reading {
-	d, ok := s.owners.Get(key)
+func (s *State) Readings(owner string, now int64) []Reading {
+	deployed, ok := s.owners.Get(owner)
 	if !ok {
 		return nil
 	}
+
 	now = max(now, s.now)
-	list := make([]Reading, 0, len(d.rules))
-	for _, r := range d.rules {
+	list := make([]Reading, 0, len(deployed.rules))
+	for _, r := range deployed.rules {
 		if r.isGone() {
 			continue
 		}
@@ -240,10 +255,11 @@ func (r *rule) read(s *State, now int64) Reading {
 	if r.total != nil {
 		return r.total.read(s, now)
 	}
-	one := r.unused()
-	one.Callers = r.callers.count()
-	one.Shared = s.overflows(r, now)
-	return one
+
+	reading := r.unused()
+	reading.Callers = r.callers.count()
+	reading.Shared = s.overflows(r, now)
+	return reading
 }
 
 // Replace swaps in the rules and counters of another state, such as a backup. It takes ownership of that state.
@@ -252,94 +268,118 @@ func (r *rule) read(s *State, now int64) Reading {
 // as used, and current leases become void because every rule and window gets a new ID. The used signatures of
 // both states are merged, so that none becomes valid again.
 //
-// Every unit is recorded once, so this state's windows are closed. The own argument says that the backup came
+// Every unit is recorded once, so this state's windows are closed. sameCluster says that the backup came
 // from this cluster. In that case the backup's windows restart with nothing served, because their requests are
 // already recorded. Another cluster's windows keep their tallies.
-func (s *State) Replace(from *State, own bool) {
+func (s *State) Replace(from *State, sameCluster bool) {
 	offset := s.lastID
 	s.lastID += from.lastID
 	s.restoreBalances(from, offset)
-	domains, claimed := from.owners, from.signatures
-	s.owners.Scan(func(_ string, d *ownerRules) bool {
-		for _, r := range d.rules {
+
+	s.owners.Scan(func(_ string, deployed *ownerRules) bool {
+		for _, r := range deployed.rules {
 			s.retire(r)
 		}
 		return true
 	})
-	if !own {
+	if !sameCluster {
 		s.adopt(from, offset)
 	}
+
 	fresh := NewState()
-	s.regions.rules, s.regions.leaving = nil, nil
-	s.owners, s.rules, s.calendar, s.sweep = fresh.owners, fresh.rules, fresh.calendar, fresh.sweep
-	s.changed, s.events = nil, nil
-	domains.Scan(func(key string, d *ownerRules) bool {
-		d.epoch = s.epoch
-		for _, r := range d.rules {
-			r.epoch, r.id = s.epoch, r.id+offset
+	s.regions.rules = nil
+	s.regions.leaving = nil
+	s.owners = fresh.owners
+	s.rules = fresh.rules
+	s.calendar = fresh.calendar
+	s.sweep = fresh.sweep
+	s.changed = nil
+	s.events = nil
+
+	from.owners.Scan(func(owner string, deployed *ownerRules) bool {
+		deployed.epoch = s.epoch
+		for _, r := range deployed.rules {
+			r.epoch = s.epoch
+			r.id = r.id + offset
 			r.since = s.recordsSince(&r.limit)
 			if r.sharing != nil {
 				r.sharing.self = s.regions.self
 			}
 			if r.total != nil {
-				s.restart(r, r.total, own)
+				s.restart(r, r.total, sameCluster)
 				continue
 			}
-			r.callers, r.overrides = s.restartAll(r, own), r.overrides.restored()
-			s.restoreBulk(r, &from.terms, own)
+			r.callers = s.restartAll(r, sameCluster)
+			r.overrides = r.overrides.restored()
+			s.restoreBulk(r, &from.terms, sameCluster)
 		}
-		s.add(key, d)
+		s.add(owner, deployed)
 		return true
 	})
-	claimed.apis.Scan(func(key string, sig *apiSignatures) bool {
-		s.changeSignatures(key, func(own *apiSignatures) {
-			own.on, own.skew = sig.on, max(sig.skew, own.skew)
-			own.forgotten = max(sig.forgotten, own.forgotten)
-			before := own.used.Len()
-			sig.used.Scan(func(one signature) bool {
-				own.used.Set(one)
-				return true
-			})
-			s.signatures.count += own.used.Len() - before
-		})
-		return true
-	})
-	var off []string // APIs that check signatures here but are missing in the other state
-	s.signatures.apis.Scan(func(key string, sig *apiSignatures) bool {
-		if _, known := claimed.apis.Get(key); !known && sig.on {
-			off = append(off, key)
-		}
-		return true
-	})
-	for _, key := range off {
-		s.SetSingleUse(key, false, 0)
-	}
+
+	s.mergeSignatures(&from.signatures)
 	s.regions.epoch = max(s.regions.epoch, from.regions.epoch)
 	s.LoseUnits(s.now)
 }
 
+// mergeSignatures adds a backup's used signatures, and takes over its choice of the APIs that check for replays.
+func (s *State) mergeSignatures(from *usedSignatures) {
+	from.apis.Scan(func(api string, sig *apiSignatures) bool {
+		s.changeSignatures(api, func(merged *apiSignatures) {
+			merged.on = sig.on
+			merged.skew = max(sig.skew, merged.skew)
+			merged.forgotten = max(sig.forgotten, merged.forgotten)
+
+			before := merged.used.Len()
+			sig.used.Scan(func(used signature) bool {
+				merged.used.Set(used)
+				return true
+			})
+			s.signatures.count += merged.used.Len() - before
+		})
+		return true
+	})
+
+	var off []string // APIs that check signatures here but are missing in the other state
+	s.signatures.apis.Scan(func(api string, sig *apiSignatures) bool {
+		if _, known := from.apis.Get(api); !known && sig.on {
+			off = append(off, api)
+		}
+		return true
+	})
+	for _, api := range off {
+		s.SetSingleUse(api, false, 0)
+	}
+}
+
 // restart continues a counter under a new window ID, without leases.
-func (s *State) restart(r *rule, c *counter, own bool) {
+func (s *State) restart(r *rule, c *counter, sameCluster bool) {
 	w := &c.window
 	c.epoch = s.epoch
 	if w.windowID == 0 {
 		return
 	}
+
 	if c.isBucket() { // the holder's latest report is as recent as the rest of the backup
-		w.leases, w.phase = nil, Leasing
+		w.leases = nil
+		w.phase = Leasing
 	}
 	c.writeOff(s)
 	for _, l := range w.leases {
 		s.noteLoss(c, loss{reserved: l.reserved})
 	}
 	c.restoreLosses(s)
+
 	if s.version >= VersionRefunds { // a window that was opened in advance is only a lease
 		c.next = nil
 	}
-	w.leases, w.formerWindowID, w.drained = nil, 0, 0
+	w.leases = nil
+	w.formerWindowID = 0
+	w.drained = 0
 	w.bulkRecalled = min(w.bulkRecalled, 1) // the backup's entry numbers mean nothing here
+
 	w.windowID = s.nextWindowID()
-	if own {
+	if sameCluster {
 		w.tally = tally{}
 	}
 	if r.records(w.windowID) {
@@ -352,19 +392,20 @@ func (s *State) restart(r *rule, c *counter, own bool) {
 }
 
 // restartAll restarts every per-caller counter of a rule.
-func (s *State) restartAll(r *rule, own bool) *callers {
+func (s *State) restartAll(r *rule, sameCluster bool) *callers {
 	cs := newCallers()
 	r.callers.each(func(rec record, busy *counter) bool {
 		if busy == nil {
 			rec.windowID = s.nextWindowID()
-			if own {
+			if sameCluster {
 				rec.served = 0
 			}
 			cs.resting.Load(rec)
 			cs.ends.Set(callerEnd{rec.ends, rec.caller})
 			return true
 		}
-		s.restart(r, busy, own)
+
+		s.restart(r, busy, sameCluster)
 		busy.indexed = busy.window.ends
 		cs.ends.Set(callerEnd{busy.window.ends, busy.caller})
 		if busy.rests() {
@@ -374,9 +415,10 @@ func (s *State) restartAll(r *rule, own bool) *callers {
 		}
 		return true
 	})
+
 	cs.shared = r.callers.shared
 	if cs.shared != nil {
-		s.restart(r, cs.shared, own)
+		s.restart(r, cs.shared, sameCluster)
 	}
 	return cs
 }
@@ -386,18 +428,21 @@ func (s *State) adopt(from *State, offset uint64) {
 	if from.version < VersionCommonLeases || s.version < VersionCommonLeases {
 		return
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(from.retired)) {
 		r := from.retired[id]
-		r.epoch, r.id = s.epoch, id+offset
+		r.epoch = s.epoch
+		r.id = id + offset
 		r.since = s.recordsSince(&r.limit)
 		s.addRetired(r)
 		s.restoreBulk(r, &from.terms, false)
 		s.indexBulk(r)
 	}
+
 	from.ended.Scan(func(e *ended) bool {
-		own := *e
-		own.rule += offset
-		s.keepEnded(&own)
+		adopted := *e
+		adopted.rule += offset
+		s.keepEnded(&adopted)
 		return true
 	})
 }

@@ -14,8 +14,9 @@ import (
 
 // The lowest and the highest HTTP status.
 const (
-	MinStatus, MaxStatus = 100, 599
-	switchingProtocols   = 101
+	MinStatus          = 100
+	MaxStatus          = 599
+	switchingProtocols = 101
 )
 
 // StatusRange is an inclusive range of HTTP statuses.
@@ -26,7 +27,8 @@ type Statuses []StatusRange
 
 // NewStatuses returns the union of the ranges.
 func NewStatuses(ranges ...StatusRange) (union Statuses) {
-	for _, r := range slices.SortedFunc(slices.Values(ranges), func(a, b StatusRange) int { return cmp.Compare(a.From, b.From) }) {
+	byStart := func(a, b StatusRange) int { return cmp.Compare(a.From, b.From) }
+	for _, r := range slices.SortedFunc(slices.Values(ranges), byStart) {
 		if last := len(union) - 1; last >= 0 && r.From <= union[last].To+1 {
 			union[last].To = max(union[last].To, r.To)
 		} else {
@@ -39,7 +41,9 @@ func NewStatuses(ranges ...StatusRange) (union Statuses) {
 // Has reports whether the set includes a status. An upgraded connection is a success, so 2xx includes 101.
 func (s Statuses) Has(status int) bool {
 	for _, r := range s {
-		if int(r.From) <= status && status <= int(r.To) || status == switchingProtocols && r.From <= 200 && r.To >= 299 {
+		inRange := int(r.From) <= status && status <= int(r.To)
+		upgradeIn2xx := status == switchingProtocols && r.From <= 200 && r.To >= 299
+		if inRange || upgradeIn2xx {
 			return true
 		}
 	}

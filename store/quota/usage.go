@@ -119,29 +119,39 @@ func (t *tally) add(h holder, e entry) {
 	if e.units == 0 && e.reserves == 0 {
 		return
 	}
-	i, ok := slices.BinarySearchFunc(t.holdings, h, func(one holding, h holder) int { return one.holder.compare(h) })
-	own := holding{holder: h}
+
+	i, ok := t.findHolding(h)
+	held := holding{holder: h}
 	if ok {
-		own = t.holdings[i]
+		held = t.holdings[i]
 	}
-	own.units -= min(own.units, e.units)
-	own.reserved += e.reserves
-	switch open := own.units != 0 || own.reserved != 0; {
+	held.units -= min(held.units, e.units)
+	held.reserved += e.reserves
+
+	switch open := held.units != 0 || held.reserved != 0; {
 	case ok && open:
-		t.holdings[i] = own
+		t.holdings[i] = held
 	case ok:
 		t.holdings = slices.Delete(t.holdings, i, i+1)
 	case open:
-		t.holdings = slices.Insert(t.holdings, i, own)
+		t.holdings = slices.Insert(t.holdings, i, held)
 	}
 }
+
+func (t *tally) findHolding(h holder) (int, bool) {
+	return slices.BinarySearchFunc(t.holdings, h, func(held holding, h holder) int { return held.holder.compare(h) })
+}
+
+// hasUsage reports whether the tally is recorded and has anything to record.
+func (t *tally) hasUsage() bool { return t.first != 0 && (t.served != 0 || len(t.holdings) > 0) }
 
 // lend records that a holder has leased units.
 func (t *tally) lend(h holder, units uint64) {
 	if t.first == 0 {
 		return
 	}
-	i, ok := slices.BinarySearchFunc(t.holdings, h, func(one holding, h holder) int { return one.holder.compare(h) })
+
+	i, ok := t.findHolding(h)
 	if !ok {
 		t.holdings = slices.Insert(t.holdings, i, holding{holder: h})
 	}
@@ -164,6 +174,9 @@ func (t *tally) take(h holder, units uint64, reserve bool) {
 func (t *tally) has(windowID, latest int64) bool {
 	return t.first != 0 && t.first <= windowID && windowID <= latest
 }
+
+// isRecorded reports whether any of the rule's windows are recorded.
+func (r *rule) isRecorded() bool { return r.since != math.MaxInt64 }
 
 // records reports whether the window with that ID is recorded.
 func (r *rule) records(windowID int64) bool { return windowID > r.since }
@@ -201,19 +214,31 @@ func (a endedLook) before(b endedLook) bool {
 	if a.at != b.at {
 		return a.at < b.at
 	}
-	return (&ended{rule: a.rule, caller: a.caller, windowID: a.windowID}).before(&ended{rule: b.rule, caller: b.caller, windowID: b.windowID})
+
+	x := ended{rule: a.rule, caller: a.caller, windowID: a.windowID}
+	y := ended{rule: b.rule, caller: b.caller, windowID: b.windowID}
+	return x.before(&y)
 }
 
 // close closes the tally of a window that has ended, was reset, or belongs to a removed limit.
 func (s *State) close(r *rule, c *counter, w *window) {
 	t := w.tally
 	w.tally = tally{}
-	if t.first == 0 || t.served == 0 && len(t.holdings) == 0 {
+	if !t.hasUsage() {
 		return
 	}
-	e := &ended{rule: r.id, caller: c.caller, windowID: w.windowID, ends: w.ends, closed: min(s.now, w.ends), tally: t}
+
+	e := &ended{
+		rule:     r.id,
+		caller:   c.caller,
+		windowID: w.windowID,
+		ends:     w.ends,
+		closed:   min(s.now, w.ends),
+		tally:    t,
+	}
 	e.look = e.closed + recordAfter
-	if !s.record(r, e) {
+	recorded := s.record(r, e)
+	if !recorded {
 		e.holdings = slices.Clone(e.holdings) // a snapshot may share the window
 		s.keepEnded(e)
 	}
@@ -229,6 +254,7 @@ func (s *State) record(r *rule, e *ended) bool {
 	if s.now < e.closed+recordAfter {
 		return false
 	}
+
 	lost := int64(0)
 	for i := range e.holdings {
 		h := &e.holdings[i]
@@ -237,16 +263,28 @@ func (s *State) record(r *rule, e *ended) bool {
 		}
 		lost += int64(h.units) + h.reserved
 	}
+
 	if e.served != 0 || lost != 0 {
 		s.addRecord(r, Record{Caller: e.caller, Window: e.windowID, Ends: e.ends, Units: e.served, Lost: lost})
 	}
 	return true
 }
 
-func (s *State) addRecord(r *rule, one Record) {
-	one.Source = Source{Rule: r.id, Seed: r.seed, Owner: r.owner, Name: r.limit.Name(), Meter: r.limit.Meter, Allowance: r.limit.ThenPrepaid}
-	one.Shared = r.callers != nil && one.Caller == Digest{}
-	s.records = append(s.records, one)
+func (r *rule) source() Source {
+	return Source{
+		Rule:      r.id,
+		Seed:      r.seed,
+		Owner:     r.owner,
+		Name:      r.limit.Name(),
+		Meter:     r.limit.Meter,
+		Allowance: r.limit.ThenPrepaid,
+	}
+}
+
+func (s *State) addRecord(r *rule, rec Record) {
+	rec.Source = r.source()
+	rec.Shared = r.callers != nil && rec.Caller == Digest{}
+	s.records = append(s.records, rec)
 }
 
 // TakeRecords returns and clears the pending records. Every replica produces the same records for the same
@@ -258,55 +296,61 @@ func (s *State) TakeRecords() []Record {
 }
 
 // settle applies an entry to the window with the given ID, and reports whether that window belongs to c.
-func (s *State) settle(r *rule, c *counter, caller Digest, window int64, of by) bool {
-	if of.entry == (entry{}) || r.since == math.MaxInt64 {
+func (s *State) settle(r *rule, c *counter, caller Digest, window int64, change by) bool {
+	if change.entry == (entry{}) || !r.isRecorded() {
 		return false
 	}
+
 	if window == 0 && c != nil && c.running(s.now) {
 		window = c.window.windowID
 	}
 	if c != nil && c.window.has(window, c.window.windowID) {
-		c.window.add(of.holder, of.entry)
+		c.window.add(change.holder, change.entry)
 		return true
 	}
-	s.settleEnded(r, caller, window, of)
+	s.settleEnded(r, caller, window, change)
 	return false
 }
 
 // owns reports whether units taken under the given window ID belong to this overflow counter. ID 0 means the
 // current window, which is the caller's own window if the caller has one open.
-func (c *counter) owns(s *State, window int64, own *counter, of by) bool {
+func (c *counter) owns(s *State, window int64, callerCounter *counter, change by) bool {
 	if window == 0 {
-		return of.entry != (entry{}) && c.running(s.now) && (own == nil || !own.running(s.now))
+		hasOwnWindow := callerCounter != nil && callerCounter.running(s.now)
+		return change.entry != (entry{}) && c.running(s.now) && !hasOwnWindow
 	}
 	return c.hasWindowID(s, window) // tally.has would also match other callers' IDs in between
 }
 
 // settleEnded applies an entry to a window that has ended. If the window was already recorded, the entry
 // produces a late Record.
-func (s *State) settleEnded(r *rule, caller Digest, window int64, of by) {
-	if window == 0 || !r.records(window) || of.entry == (entry{}) {
+func (s *State) settleEnded(r *rule, caller Digest, window int64, change by) {
+	if window == 0 || !r.records(window) || change.entry == (entry{}) {
 		return
 	}
 	if r.retired && r.callers != nil {
 		s.closeCaller(r, caller)
 	}
-	for _, who := range [...]Digest{caller, {}} { // the caller may have used the overflow counter
-		found := s.findEnded(r, who, window)
+
+	for _, candidate := range [...]Digest{caller, {}} { // the caller may have used the overflow counter
+		found := s.findEnded(r, candidate, window)
 		if found == nil {
 			continue
 		}
-		own := *found
-		own.holdings = slices.Clone(found.holdings)
-		own.add(of.holder, of.entry)
-		if s.record(r, &own) {
+
+		updated := *found
+		updated.holdings = slices.Clone(found.holdings)
+		updated.add(change.holder, change.entry)
+		recorded := s.record(r, &updated)
+		if recorded {
 			s.forgetEnded(found)
 		} else {
-			s.ended.Set(&own)
+			s.ended.Set(&updated)
 		}
 		return
 	}
-	e := of.entry
+
+	e := change.entry
 	lost := e.reserves - int64(e.units)
 	if e.served != 0 || lost != 0 {
 		s.addRecord(r, Record{Caller: caller, Window: window, Ends: s.now, Units: e.served, Lost: lost, Late: true})
@@ -315,9 +359,9 @@ func (s *State) settleEnded(r *rule, caller Digest, window int64, of by) {
 
 // findEnded returns the ended window that the ID belongs to, or nil.
 func (s *State) findEnded(r *rule, caller Digest, window int64) (found *ended) {
-	s.ended.Ascend(&ended{rule: r.id, caller: caller, windowID: window}, func(one *ended) bool {
-		if one.rule == r.id && one.caller == caller && one.has(window, one.windowID) {
-			found = one
+	s.ended.Ascend(&ended{rule: r.id, caller: caller, windowID: window}, func(e *ended) bool {
+		if e.rule == r.id && e.caller == caller && e.has(window, e.windowID) {
+			found = e
 		}
 		return false
 	})
@@ -337,15 +381,18 @@ func (s *State) recordEnded(n int) {
 		if !ok || first.at > s.now {
 			return
 		}
+
 		e, _ := s.ended.Get(&ended{rule: first.rule, caller: first.caller, windowID: first.windowID})
-		if s.record(s.ruleOf(first.rule), e) {
+		recorded := s.record(s.ruleOf(first.rule), e)
+		if recorded {
 			s.forgetEnded(e)
 			continue
 		}
+
 		s.looks.Delete(first)
-		own := *e
-		own.look = min(s.now+recordRetry, max(e.closed+recordWithin, s.now+1))
-		s.keepEnded(&own)
+		postponed := *e
+		postponed.look = min(s.now+recordRetry, max(e.closed+recordWithin, s.now+1))
+		s.keepEnded(&postponed)
 	}
 }
 
@@ -412,6 +459,7 @@ func (s *State) closeEnded(n int) {
 		if r == nil {
 			continue
 		}
+
 		c := r.total
 		if c == nil && r.callers.shared != nil {
 			r.callers.shared = r.callers.shared.clone(r.epoch, r)
@@ -421,15 +469,17 @@ func (s *State) closeEnded(n int) {
 			s.close(r, c, &c.window)
 		}
 	}
+
 	s.closeRetired(n)
 	s.recordEnded(n)
 }
 
 // retire keeps a removed limit's rule until all its windows are recorded and its grace period is over.
 func (s *State) retire(r *rule) {
-	if r.since == math.MaxInt64 {
+	if !r.isRecorded() {
 		return
 	}
+
 	r = r.clone(s.epoch)
 	r.retired = true
 	s.addRetired(r)
@@ -465,7 +515,7 @@ func (a *ended) isGracePeriod() bool { return a.windowID == 0 }
 
 // isInUse reports whether a retired rule still has callers to close or bulk leases to wait for.
 func (r *rule) isInUse() bool {
-	return r.callers != nil && r.callers.count() > 0 || r.hasBulkHolders()
+	return (r.callers != nil && r.callers.count() > 0) || r.hasBulkHolders()
 }
 
 // ruleOf returns a read-only rule, which may be retired.
@@ -494,12 +544,12 @@ func (s *State) dropRetired(id uint64) {
 	}
 	delete(s.retiring, id)
 
-	left := false
-	s.ended.Ascend(&ended{rule: id}, func(one *ended) bool {
-		left = one.rule == id
+	hasWindows := false
+	s.ended.Ascend(&ended{rule: id}, func(e *ended) bool {
+		hasWindows = e.rule == id
 		return false
 	})
-	if !left {
+	if !hasWindows {
 		delete(s.retired, id)
 	}
 }
@@ -509,6 +559,7 @@ func (s *State) closeRetired(n int) {
 	if len(s.retiring) == 0 {
 		return
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(s.retiring)) {
 		r := s.retiredRule(id)
 		for ; n > 0 && r.callers != nil && r.callers.count() > 0; n-- {
@@ -532,32 +583,41 @@ func (s *State) HasUnrecorded(at int64) bool {
 	if s.version < VersionCommonLeases {
 		return false
 	}
-	swept, sweeps := s.sweep.Min()
-	closing, closes := s.closings.Min()
-	look, looks := s.looks.Min()
+
 	for id := range s.retiring { // the order does not matter
 		if r := s.retired[id]; r.callers != nil && r.callers.count() > 0 {
 			return true
 		}
 	}
-	return sweeps && swept.at <= at || closes && closing.at <= at || looks && look.at <= at || s.hasExpiredBulk(at)
+
+	if first, ok := s.sweep.Min(); ok && first.at <= at {
+		return true
+	}
+	if first, ok := s.closings.Min(); ok && first.at <= at {
+		return true
+	}
+	if first, ok := s.looks.Min(); ok && first.at <= at {
+		return true
+	}
+	return s.hasExpiredBulk(at)
 }
 
 // Unrecorded reports whether an API or product has usage that is still waiting for its Record, in a window that
 // has ended by the given cluster time. It considers only the windows that the selects function accepts. If the
 // caller argument is not empty, it considers only that caller's windows.
-func (s *State) Unrecorded(key string, caller []byte, now int64, selects func(name LimitName, ends int64) bool) bool {
+func (s *State) Unrecorded(owner string, caller []byte, now int64, selects func(name LimitName, ends int64) bool) bool {
 	var rules []*rule
-	if d, ok := s.owners.Get(key); ok {
-		rules = append(rules, d.rules...)
+	if deployed, ok := s.owners.Get(owner); ok {
+		rules = append(rules, deployed.rules...)
 	}
 	for _, r := range s.retired { // the order does not matter
-		if r.owner == key {
+		if r.owner == owner {
 			rules = append(rules, r)
 		}
 	}
+
 	for _, r := range rules {
-		if r.since != math.MaxInt64 && s.unrecorded(r, caller, max(now, s.now), selects) {
+		if r.isRecorded() && s.unrecorded(r, caller, max(now, s.now), selects) {
 			return true
 		}
 	}
@@ -569,6 +629,7 @@ func (s *State) unrecorded(r *rule, caller []byte, now int64, selects func(Limit
 	if r.retired { // all its windows are over
 		now = math.MaxInt64
 	}
+
 	skipped := int64(0) // most windows end at the same time, so the selects function is called once for that time
 	selected := func(ends int64) bool {
 		if ends != skipped && selects(r.limit.Name(), ends) {
@@ -578,8 +639,9 @@ func (s *State) unrecorded(r *rule, caller []byte, now int64, selects func(Limit
 		return false
 	}
 	waits := func(c *counter) bool {
-		return c != nil && c.window.ends <= now && c.window.first != 0 && (c.window.served != 0 || len(c.window.holdings) > 0) && selected(c.window.ends)
+		return c != nil && c.window.ends <= now && c.window.hasUsage() && selected(c.window.ends)
 	}
+
 	if r.limit.By == ByKey { // any of the keys may be the caller's
 		caller = nil
 	}
@@ -600,8 +662,10 @@ func (s *State) unrecorded(r *rule, caller []byte, now int64, selects func(Limit
 			return !found && e.at <= now
 		})
 	}
+
 	s.ended.Ascend(&ended{rule: r.id, caller: only}, func(e *ended) bool {
-		if found || e.rule != r.id || len(caller) > 0 && e.caller != only {
+		otherCaller := len(caller) > 0 && e.caller != only
+		if found || e.rule != r.id || otherCaller {
 			return false
 		}
 		found = !e.isGracePeriod() && selected(e.ends)

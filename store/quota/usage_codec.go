@@ -19,19 +19,21 @@ import (
 func (t *tally) append(b []byte) []byte {
 	b = wire.AppendUints(b, uint64(t.first), wire.Zigzag(t.served), uint64(len(t.holdings)))
 	for _, h := range t.holdings {
-		b = wire.AppendString(b, h.holder.node)
-		b = wire.AppendUints(b, h.holder.incarnation, h.holder.forgets, h.units, wire.Zigzag(h.reserved))
+		b = h.holder.append(b)
+		b = wire.AppendUints(b, h.units, wire.Zigzag(h.reserved))
 	}
 	return b
 }
 
 func (r reader) tally() tally {
 	return tally{
-		first: r.time("first"), served: wire.Unzigzag(r.number("served")),
+		first:  r.time("first"),
+		served: wire.Unzigzag(r.number("served")),
 		holdings: wire.List(r.Reader, "holdings", maxCount, func() holding {
 			return holding{
-				holder: holder{r.String("node", 0, maxNodeBytes), r.number("incarnation"), r.number("forgets")},
-				units:  r.number("units"), reserved: wire.Unzigzag(r.number("reserved")),
+				holder:   r.holder(),
+				units:    r.number("units"),
+				reserved: wire.Unzigzag(r.number("reserved")),
 			}
 		}),
 	}
@@ -47,6 +49,7 @@ func (s *Snapshot) appendEnded(c *chunks) {
 			return
 		}
 	}
+
 	c.b = wire.AppendUints(c.b, uint64(s.ended.Len()))
 	s.ended.Scan(func(e *ended) bool {
 		c.b = append(wire.AppendUints(c.b, e.rule), e.caller[:]...)
@@ -59,31 +62,45 @@ func (s *Snapshot) appendEnded(c *chunks) {
 func (r reader) ended(s *State) {
 	last := uint64(0)
 	for i := range r.Uint("number of retired rules", 0, maxCount) {
-		domain := r.String("domain", 0, maxOwnerBytes)
-		one := r.ruleThird(s)
+		owner := r.String("domain", 0, maxOwnerBytes)
+		retired := r.ruleThird(s)
 		if r.Err() != nil {
 			return
 		}
-		if s.rules[one.id] != nil || i > 0 && one.id <= last {
-			r.Fail("retired rule %d is duplicated or out of order", one.id)
+		outOfOrder := i > 0 && retired.id <= last
+		if s.rules[retired.id] != nil || outOfOrder {
+			r.Fail("retired rule %d is duplicated or out of order", retired.id)
 			return
 		}
-		last = one.id
-		one.owner, one.retired = domain, true
-		s.addRetired(one)
-		s.indexBulk(one)
+
+		last = retired.id
+		retired.owner = owner
+		retired.retired = true
+		s.addRetired(retired)
+		s.indexBulk(retired)
 	}
-	var before *ended
+
+	var previous *ended
 	for range r.Uint("number of ended windows", 0, maxCount) {
-		e := &ended{rule: r.number("rule"), caller: r.digest(), windowID: r.time("serial"), ends: r.time("ends"), closed: r.time("closed"), look: r.time("look"), tally: r.tally()}
+		e := &ended{
+			rule:     r.number("rule"),
+			caller:   r.digest(),
+			windowID: r.time("serial"),
+			ends:     r.time("ends"),
+			closed:   r.time("closed"),
+			look:     r.time("look"),
+			tally:    r.tally(),
+		}
 		if r.Err() != nil {
 			return
 		}
-		if s.ruleOf(e.rule) == nil || before != nil && !before.before(e) {
+		outOfOrder := previous != nil && !previous.before(e)
+		if s.ruleOf(e.rule) == nil || outOfOrder {
 			r.Fail("an ended window has no rule, or is out of order")
 			return
 		}
-		before = e
+
+		previous = e
 		s.keepEnded(e)
 	}
 }

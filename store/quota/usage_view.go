@@ -8,21 +8,22 @@ import (
 
 // Provisional returns what an API or product has served in the windows that have no Record yet, whether they are still
 // running or waiting to be recorded. Reserved units are left out until they are settled, and Lost is always 0.
-func (v *Snapshot) Provisional(key string) iter.Seq[Record] {
+func (s *Snapshot) Provisional(owner string) iter.Seq[Record] {
 	rules := map[uint64]*rule{}
-	if d, ok := v.owners.Get(key); ok {
-		for _, r := range d.rules {
+	if deployed, ok := s.owners.Get(owner); ok {
+		for _, r := range deployed.rules {
 			rules[r.id] = r
 		}
 	}
-	for id, r := range v.retired {
-		if r.owner == key {
+	for id, r := range s.retired {
+		if r.owner == owner {
 			rules[id] = r
 		}
 	}
+
 	return func(yield func(Record) bool) {
 		for _, id := range slices.Sorted(maps.Keys(rules)) {
-			if r := rules[id]; r.limit.IsRecorded() && !v.provisional(r, yield) {
+			if r := rules[id]; r.limit.IsRecorded() && !s.provisional(r, yield) {
 				return
 			}
 		}
@@ -30,25 +31,34 @@ func (v *Snapshot) Provisional(key string) iter.Seq[Record] {
 }
 
 // provisional implements Provisional for one rule. It returns false once yield has.
-func (v *Snapshot) provisional(r *rule, yield func(Record) bool) bool {
-	source := Source{Rule: r.id, Seed: r.seed, Owner: r.owner, Name: r.limit.Name(), Meter: r.limit.Meter, Allowance: r.limit.ThenPrepaid}
+func (s *Snapshot) provisional(r *rule, yield func(Record) bool) bool {
+	source := r.source()
 	more := true
 	add := func(caller Digest, windowID, ends int64, t tally) bool {
 		if more && t.first != 0 && t.served != 0 {
-			more = yield(Record{Source: source, Caller: caller, Shared: r.callers != nil && caller == Digest{}, Window: windowID, Ends: ends, Units: t.served})
+			more = yield(Record{
+				Source: source,
+				Caller: caller,
+				Shared: r.callers != nil && caller == Digest{},
+				Window: windowID,
+				Ends:   ends,
+				Units:  t.served,
+			})
 		}
 		return more
 	}
 	addCounter := func(c *counter) bool {
 		return c == nil || add(c.caller, c.window.windowID, c.window.ends, c.window.tally)
 	}
-	v.ended.Ascend(&ended{rule: r.id}, func(e *ended) bool {
+
+	s.ended.Ascend(&ended{rule: r.id}, func(e *ended) bool {
 		return e.rule == r.id && add(e.caller, e.windowID, e.ends, e.tally)
 	})
 	if r.callers == nil {
 		addCounter(r.total)
 		return more
 	}
+
 	addCounter(r.callers.shared)
 	r.callers.each(func(rec record, c *counter) bool {
 		if c != nil {

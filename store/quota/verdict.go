@@ -16,7 +16,7 @@ type Verdict struct {
 	// By is the read-only limit that rejected the request. If several did, it is the key's budget, or else the one with the
 	// shortest Wait.
 	By *Limit
-	// Scope is the widest level at which a limit rejected the request, or NoScope.
+	// Scope is the widest scope in which a limit rejected the request, or NoScope.
 	Scope Scope
 	// Shadowed is set if a shadow limit would have rejected the request.
 	Shadowed bool

@@ -16,7 +16,6 @@ import (
 	"math"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/tidwall/btree"
 
@@ -87,8 +86,12 @@ type share struct {
 // NewState returns an empty state.
 func NewState() *State {
 	return &State{
-		rules: btree.NewMap[uint64, *Rule](0), owners: btree.NewMap[string, []*Rule](0), sessions: btree.NewMap[string, session](0),
-		counters: btree.NewBTreeGOptions(func(a, b semaphore) bool { return compare(a.id, b.id) < 0 }, btree.Options{NoLocks: true}),
+		rules:    btree.NewMap[uint64, *Rule](0),
+		owners:   btree.NewMap[string, []*Rule](0),
+		sessions: btree.NewMap[string, session](0),
+		counters: btree.NewBTreeGOptions(func(a, b semaphore) bool {
+			return compare(a.id, b.id) < 0
+		}, btree.Options{NoLocks: true}),
 	}
 }
 
@@ -98,7 +101,16 @@ func compare(a, b quota.ID) int {
 
 // Clone returns an independent copy.
 func (s *State) Clone() *State {
-	return &State{s.now, s.step, s.lastID, s.rules.Copy(), s.owners.Copy(), s.counters.Copy(), s.sessions.Copy(), nil, s.limitsGrants}
+	return &State{
+		now:          s.now,
+		step:         s.step,
+		lastID:       s.lastID,
+		rules:        s.rules.Copy(),
+		owners:       s.owners.Copy(),
+		counters:     s.counters.Copy(),
+		sessions:     s.sessions.Copy(),
+		limitsGrants: s.limitsGrants,
+	}
 }
 
 // LimitGrants restricts each node to one unconfirmed grant per counter, as feature level 7 requires. Snapshots
@@ -109,31 +121,33 @@ func (s *State) LimitGrants() { s.limitsGrants = true }
 func (s *State) Advance(t int64) { s.now = max(s.now, t) }
 
 // Apply applies a batch. Applying the same batch again has no effect.
-func (s *State) Apply(f *Batch) Result {
-	ses, _ := s.sessions.Get(f.Node)
+func (s *State) Apply(batch *Batch) Result {
+	ses, _ := s.sessions.Get(batch.Node)
 	switch {
-	case f.Incarnation > ses.incarnation: // the previous process has exited, along with its requests
-		s.free(f.Node)
-	case f.Incarnation < ses.incarnation || f.Seq < ses.seq:
+	case batch.Incarnation > ses.incarnation: // the previous process has exited, along with its requests
+		s.free(batch.Node)
+	case batch.Incarnation < ses.incarnation || batch.Seq < ses.seq:
 		return Result{Stale: true}
-	case f.Seq == ses.seq:
-		return s.respond(f)
+	case batch.Seq == ses.seq:
+		return s.respond(batch)
 	}
+
 	s.step++
-	s.sessions.Set(f.Node, session{f.Incarnation, f.Seq, s.now})
-	for _, item := range f.Items {
+	s.sessions.Set(batch.Node, session{batch.Incarnation, batch.Seq, s.now})
+	for _, item := range batch.Items {
 		if r, ok := s.rules.Get(item.Counter.Rule); ok {
-			s.put(s.take(s.counter(item.Counter), f.Node, item, r))
+			c := s.take(s.counter(item.Counter), batch.Node, item, r)
+			s.put(c)
 		}
 	}
-	return s.respond(f)
+	return s.respond(batch)
 }
 
 // respond returns the node's current allocation, which can only have grown since the batch was first applied.
-func (s *State) respond(f *Batch) Result {
-	res := Result{Infos: make([]Info, len(f.Items))}
-	for i, item := range f.Items {
-		res.Infos[i] = s.Info(f.Node, item.Counter)
+func (s *State) respond(batch *Batch) Result {
+	res := Result{Infos: make([]Info, len(batch.Items))}
+	for i, item := range batch.Items {
+		res.Infos[i] = s.Info(batch.Node, item.Counter)
 	}
 	return res
 }
@@ -164,6 +178,7 @@ func (s *State) eachOf(rule uint64, visit func(semaphore)) {
 		}
 		return c.id.Rule == rule
 	})
+
 	for _, c := range list {
 		visit(c)
 	}
@@ -195,6 +210,7 @@ func (s *State) free(node string) (freed bool) {
 	if len(list) == 0 {
 		return false
 	}
+
 	s.step++
 	for _, c := range list {
 		c.shares = slices.DeleteFunc(slices.Clone(c.shares), func(sh share) bool { return sh.node == node })
@@ -208,17 +224,22 @@ func (s *State) free(node string) (freed bool) {
 func (s *State) take(c semaphore, node string, item Item, r *Rule) semaphore {
 	c.limitValue = item.LimitValue
 	c.shares = slices.Clone(c.shares)
-	i, ok := slices.BinarySearchFunc(c.shares, node, func(sh share, node string) int { return strings.Compare(sh.node, node) })
+	i, ok := c.find(node)
 	if !ok {
 		c.shares = slices.Insert(c.shares, i, share{node: node})
 	}
-	own := &c.shares[i]
-	own.held = min(own.held, item.Keep)
-	own.want, own.since, own.next = item.Want, s.now-int64(item.Waited), s.now-int64(item.Next)
-	own.unconfirmed, own.granted = false, 0 // Keep either includes the grant or returns it
-	if item.Step >= own.asked {
-		own.asked = 0
+
+	reporter := &c.shares[i]
+	reporter.held = min(reporter.held, item.Keep)
+	reporter.want = item.Want
+	reporter.since = s.now - int64(item.Waited)
+	reporter.next = s.now - int64(item.Next)
+	reporter.unconfirmed = false // Keep either includes the grant or returns it
+	reporter.granted = 0
+	if item.Step >= reporter.asked {
+		reporter.asked = 0
 	}
+
 	c = s.share(c, r, node)
 	if c.waits(node) {
 		for i := range c.shares {
@@ -227,6 +248,7 @@ func (s *State) take(c semaphore, node string, item Item, r *Rule) semaphore {
 			}
 		}
 	}
+
 	if i, ok := c.find(node); ok && !slices.ContainsFunc(c.shares, s.waits) {
 		c.shares[i].held += min(item.Spare, (c.free(r)+1)/2)
 	}
@@ -249,7 +271,9 @@ func (sh share) turn() int64 {
 }
 
 func (s semaphore) find(node string) (int, bool) {
-	return slices.BinarySearchFunc(s.shares, node, func(sh share, node string) int { return strings.Compare(sh.node, node) })
+	return slices.BinarySearchFunc(s.shares, node, func(sh share, node string) int {
+		return strings.Compare(sh.node, node)
+	})
 }
 
 func (s semaphore) waits(node string) bool {
@@ -292,16 +316,19 @@ func (s *State) share(c semaphore, r *Rule, reporter string) semaphore {
 		if first == nil || first.unconfirmed {
 			break
 		}
+
 		if first.node == reporter {
 			grantedReporter = first
 		} else {
 			s.awaitConfirmation(first)
 		}
+
 		first.held++
 		first.want--
 		first.since = first.next
 		first.next += max(0, s.now-first.next) / int64(first.want+1)
 	}
+
 	if grantedReporter != nil {
 		s.awaitConfirmation(grantedReporter)
 	}
@@ -311,7 +338,8 @@ func (s *State) share(c semaphore, r *Rule, reporter string) semaphore {
 // awaitConfirmation records that a node has been granted slots.
 func (s *State) awaitConfirmation(sh *share) {
 	if s.limitsGrants {
-		sh.unconfirmed, sh.granted = true, s.now
+		sh.unconfirmed = true
+		sh.granted = s.now
 	}
 }
 
@@ -332,11 +360,11 @@ type Rule struct {
 
 // Split separates concurrency limits from quotas, preserving their order.
 func Split(all []quota.Limit) (inFlight, quotas []quota.Limit) {
-	for _, c := range all {
-		if c.InFlight {
-			inFlight = append(inFlight, c)
+	for _, limit := range all {
+		if limit.InFlight {
+			inFlight = append(inFlight, limit)
 		} else {
-			quotas = append(quotas, c)
+			quotas = append(quotas, limit)
 		}
 	}
 	return inFlight, quotas
@@ -344,33 +372,38 @@ func Split(all []quota.Limit) (inFlight, quotas []quota.Limit) {
 
 // SetLimits deploys an API's concurrency limits. A limit whose name is unchanged keeps its counters, and new
 // limits derive their seeds from salt.
-func (s *State) SetLimits(domain string, limits []quota.Limit, salt string) {
-	old, _ := s.owners.Delete(domain)
+func (s *State) SetLimits(owner string, limits []quota.Limit, salt string) {
+	old, _ := s.owners.Delete(owner)
 	if len(old) == 0 && len(limits) == 0 {
 		return
 	}
+
 	s.step++
-	kept := map[quota.LimitName]*Rule{}
+	unmatched := map[quota.LimitName]*Rule{}
 	for _, r := range old {
-		kept[r.Name()] = r
+		unmatched[r.Name()] = r
 	}
+
 	var list []*Rule
-	for _, c := range limits {
-		r := &Rule{Owner: domain, Limit: c}
-		if before := kept[c.Name()]; before != nil {
-			r.ID, r.Seed = before.ID, before.Seed
-			delete(kept, c.Name())
+	for _, limit := range limits {
+		r := &Rule{Owner: owner, Limit: limit}
+		if before := unmatched[limit.Name()]; before != nil {
+			r.ID = before.ID
+			r.Seed = before.Seed
+			delete(unmatched, limit.Name())
 		} else {
 			s.lastID++
 			r.ID = s.lastID
 			sum := sha256.Sum256(binary.BigEndian.AppendUint64([]byte(salt+" places "), r.ID))
 			r.Seed = quota.Seed(sum[:len(r.Seed)])
 		}
+
 		list = append(list, r)
 		s.rules.Set(r.ID, r)
 		s.eachOf(r.ID, func(c semaphore) { s.put(s.share(c, r, "")) }) // the limit may have changed
 	}
-	for _, r := range kept {
+
+	for _, r := range unmatched {
 		s.rules.Delete(r.ID)
 		s.eachOf(r.ID, func(c semaphore) {
 			s.counters.Delete(c)
@@ -378,13 +411,13 @@ func (s *State) SetLimits(domain string, limits []quota.Limit, salt string) {
 		})
 	}
 	if len(list) > 0 {
-		s.owners.Set(domain, list)
+		s.owners.Set(owner, list)
 	}
 }
 
 // Rules returns an API's concurrency limits in document order.
-func (s *State) Rules(domain string) []Rule {
-	known, _ := s.owners.Get(domain)
+func (s *State) Rules(owner string) []Rule {
+	known, _ := s.owners.Get(owner)
 	list := make([]Rule, len(known))
 	for i, r := range known {
 		list[i] = *r
@@ -398,69 +431,16 @@ func (s *State) Owners() []string { return s.owners.Keys() }
 // Replace replaces the limits with those from a backup. They get new IDs, so requests that are already in
 // flight don't count against them. Node sessions are kept.
 func (s *State) Replace(from *State, salt string) {
-	for _, domain := range s.Owners() {
-		s.SetLimits(domain, nil, salt)
+	for _, owner := range s.Owners() {
+		s.SetLimits(owner, nil, salt)
 	}
-	from.owners.Scan(func(domain string, rules []*Rule) bool {
+
+	from.owners.Scan(func(owner string, rules []*Rule) bool {
 		limits := make([]quota.Limit, len(rules))
 		for i, r := range rules {
 			limits[i] = r.Limit
 		}
-		s.SetLimits(domain, limits, salt)
+		s.SetLimits(owner, limits, salt)
 		return true
 	})
-}
-
-// Request asks for a slot in every concurrency limit that applies to an HTTP request.
-type Request struct {
-	// API, Endpoint, Product, Caller and ProductCaller are as in quota.Request. The callers are not used
-	// after Enter returns.
-	API, Endpoint, Product string
-	Caller, ProductCaller  quota.Caller
-	// FailClosed makes the request ignore Limit.Uncounted, so it never runs without its slots.
-	FailClosed bool
-	// Gone, if set, is closed when the request must leave the queue, for example because its client has disconnected.
-	// The request can still be admitted if a slot turns out to be free.
-	Gone <-chan struct{}
-	// End closes the backend connection. It is called if the request loses its slot because this node is
-	// partitioned. The call comes from another goroutine, at any time between Enter and Leave. End must not
-	// block.
-	End func()
-}
-
-// Verdict is the decision on a Request.
-type Verdict struct {
-	Admitted bool
-	// Pass holds an admitted request's slots. It is nil if no limit applies.
-	Pass Pass
-	// Waited is how long the request waited for its slots.
-	Waited time.Duration
-	// Rejected is the limit that rejected the request, and Level is where that limit is defined.
-	Rejected *quota.Limit
-	Scope    quota.Scope
-	// RetryAfter is how long a rejected client should wait before retrying.
-	RetryAfter time.Duration
-	// Shadowed is true if a shadow limit would have rejected the request.
-	Shadowed bool
-}
-
-// Pass holds the slots of an in-flight request.
-type Pass interface {
-	// Leave releases the slots without blocking. Call it exactly once, when the request's backend connection is
-	// idle or closed.
-	Leave()
-}
-
-// Use describes a node's usage of one counter.
-type Use struct {
-	Limit quota.LimitName
-	// Caller is the consumer ID or label value, or the digest for other kinds of caller. It is empty for a
-	// limit that all callers share.
-	Caller string
-	// Max is the limit for this caller.
-	Max uint64
-	// Running and Waiting count the in-flight and waiting requests on this node.
-	Running, Waiting int
-	// Waited is how long the oldest waiting request has waited.
-	Waited time.Duration
 }
