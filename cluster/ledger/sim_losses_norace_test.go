@@ -16,13 +16,13 @@ const (
 // lossMutations remove the rules that bound, list and refund what a limit loses with a node.
 var lossMutations = map[string]seededMutation{
 	"a lease on dollars has no bound": {7, sourceChange{
-		"../../store/quota/lease.go", "want = min(want, c.mostDollars(s)-c.window.leasedTo(h))", ""}},
+		"../../store/quota/lease.go", "want = min(want, c.maxDollarLease(s)-c.window.leasedTo(h))", ""}},
 	"a report doesn't say that it is about dollars": {7, sourceChange{
 		"dollars.go", "return p.dollars &&", "return false &&"}},
 	"a long request looks like a failure": {13, sourceChange{
 		"reservation.go", "p.rule.RefundsLosses()", "false"}},
 	"a long lease looks like a failure": {211, sourceChange{
-		quotaLosses, "l.waitedUntil(&s.terms) > now", "false"}},
+		quotaLosses, "l.deadline(&s.terms) > now", "false"}},
 	"a failed node's reservations are not listed": {6, sourceChange{
 		quotaLosses, "return l.units, l.reserved", "return l.units, 0"}},
 	"a lease that was written off is not refunded": {2, sourceChange{

@@ -34,7 +34,7 @@ var mixedMutations = map[string]seededMutation{
 	"units that come back ignore reserved payments": {51100, sourceChange{
 		quotaBooks, "min(rest, s.reservedByPresent(&a))", "0"}},
 	"an exhausted allowance ignores units that come back": {907, sourceChange{
-		quotaBooks, "c.shared || !c.hasWindowID(s, window)", "true"}},
+		quotaBooks, "c.isOverflow || !c.hasWindowID(s, window)", "true"}},
 	"a reversed payment stays in the balance's record": {10, sourceChange{
 		quotaBooks, "served: -int64(amount)", "served: 0"}},
 	"a reversed payment is missing from the allowance's record": {10, sourceChange{

@@ -35,7 +35,7 @@ func TestRegionsCanFail(t *testing.T) {
 			"region_transfer.go", "		if s.mayAsk(c) {\n", "		if false {\n", few,
 		},
 		"a region asks once, although it has got units": {
-			"region_transfer.go", "c.window.last = false", "", few,
+			"region_transfer.go", "c.window.ranOut = false", "", few,
 		},
 		"regions give each other all they have": {
 			"region_transfer.go", "return max(part, pool-pool/2)", "return pool", few,
@@ -83,8 +83,8 @@ func TestRegionOutagesCanFail(t *testing.T) {
 	for name, change := range map[string]mutate.Change{
 		"an unreachable region counts as empty":          {File: exhaust, Is: "	case unreachable:\n", Becomes: "	case unreachable && false:\n"},
 		"a region that is not ready counts as empty":     {File: exhaust, Is: "	case unsettled || !agreed:\n", Becomes: "	case !agreed:\n"},
-		"a region that is not ready is not asked again":  {File: exhaust, Is: "unsettled && s.now >= w.asked+askAgainAfter", Becomes: "false"},
-		"a region does not wait for the agreement":       {File: exhaust, Is: "return !sh.gone && end > sh.until && len(sh.later) == 0", Becomes: "return sh == nil"},
+		"a region that is not ready is not asked again":  {File: exhaust, Is: "unsettled && s.now >= w.askedAt+askAgainAfter", Becomes: "false"},
+		"a region does not wait for the agreement":       {File: exhaust, Is: "return !sh.undeployed && end > sh.until && len(sh.later) == 0", Becomes: "return sh == nil"},
 		"a region is empty before its window begins":     {File: exhaust, Is: "r == nil || r.ends < want.Window:", Becomes: "r == nil:"},
 		"a region stays unreachable":                     {File: exhaust, Is: "p.unreachable = !slices", Becomes: "p.unreachable = p.unreachable || !slices"},
 		"two regions pass the last units back and forth": {File: "region_transfer.go", Is: "short := s.version >= VersionCaps &&", Becomes: "short := s.version < VersionCaps &&"},

@@ -81,26 +81,28 @@ func (r *request) Postpone(_ []quota.ReceiptItem, units uint64) func() {
 }
 
 type reservation struct {
-	of   *request
-	name string
+	request *request
+	name    string
 }
 
-func (r reservation) Settle(units uint64)      { r.of.note("%s = %d", r.name, units) }
-func (r reservation) Split() quota.Reservation { return reservation{r.of, r.name + " count"} }
+func (r reservation) Settle(units uint64)      { r.request.note("%s = %d", r.name, units) }
+func (r reservation) Split() quota.Reservation { return reservation{r.request, r.name + " count"} }
 
 func (r reservation) Refund(byCaller bool) {
 	if byCaller {
-		r.of.note("%s refunded", r.name)
+		r.request.note("%s refunded", r.name)
 	} else {
-		r.of.note("%s rejected", r.name)
+		r.request.note("%s rejected", r.name)
 	}
 }
 
 type conditional struct{ reservation }
 
-func (c conditional) AwaitsStatus() bool                     { return true }
-func (c conditional) Release(status int, _ []quota.Standing) { c.of.note("%s see %d", c.name, status) }
-func (c conditional) Settle(units uint64, _ bool)            { c.reservation.Settle(units) }
+func (c conditional) AwaitsStatus() bool { return true }
+func (c conditional) Release(status int, _ []quota.Standing) {
+	c.request.note("%s see %d", c.name, status)
+}
+func (c conditional) Settle(units uint64, _ bool) { c.reservation.Settle(units) }
 
 var (
 	earlyLimit = quota.Limit{AdmittedOnly: true}

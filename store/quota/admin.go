@@ -76,7 +76,7 @@ func (s *State) target(t Target) (*counter, error) {
 	c := r.total
 	if c == nil {
 		s.spares.free()
-		c = s.get(r, t.Caller)
+		c = s.getCounter(r, t.Caller)
 	}
 
 	if c == nil || !c.running(s.now) {
@@ -107,7 +107,7 @@ func (s *State) Reset(t Target) error {
 	s.announceReset(c)
 
 	if c.rule.total != nil {
-		s.close(c.rule, c, &c.window)
+		s.closeWindow(c.rule, c, &c.window)
 		c.window = window{}
 		c.next = nil
 	} else {
@@ -148,7 +148,7 @@ func (s *State) Adjust(t Target, add int64) error {
 
 	s.alert(c)
 	if c.rule.callers != nil {
-		s.keep(c)
+		s.storeCounter(c)
 	}
 	return nil
 }
@@ -223,7 +223,7 @@ func (s *State) carryCaller(from, to *rule, item Carried) {
 		inherited:  c.window.inherited,
 	}
 
-	if existing := s.get(to, caller); existing != nil {
+	if existing := s.getCounter(to, caller); existing != nil {
 		// As with Reset, nodes may still spend their leases on the replaced window.
 		if existing.running(s.now) {
 			w.used += existing.mayHaveUsed()
@@ -250,7 +250,7 @@ func (s *State) carryCaller(from, to *rule, item Carried) {
 	}
 	s.openTally(carried) // earlier usage is billed under the old limit
 	s.announce(carried)
-	s.keep(carried)
+	s.storeCounter(carried)
 }
 
 // mayHaveUsed returns the window's usage if all leased units were spent.
@@ -296,7 +296,7 @@ func (s *State) readCallers(owner string, now int64, value func(By) []byte, read
 
 	now = max(now, s.now)
 	for _, r := range deployed.rules {
-		if r.callers == nil || r.isGone() {
+		if r.callers == nil || r.isUndeployed() {
 			continue
 		}
 		list = append(list, read(r, DigestOf(r.seed, value(r.limit.By)), now))
@@ -331,7 +331,7 @@ func (s *Snapshot) Top(owner string, now int64, n int, order func(*Reading) floa
 	}
 
 	for _, r := range deployed.rules {
-		if r.callers == nil || r.isGone() {
+		if r.callers == nil || r.isUndeployed() {
 			continue
 		}
 
@@ -380,7 +380,7 @@ func (r *rule) readForRanking(rec record, busy *counter, now int64) CallerReadin
 			Limit:      r.limit,
 			Used:       w.used,
 			Leased:     w.leased(),
-			WindowMax:  w.whole(),
+			WindowMax:  w.globalMax(),
 			Window:     w.windowID,
 			WindowEnds: w.ends,
 			Phase:      w.phase,

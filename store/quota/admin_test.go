@@ -6,27 +6,27 @@ import "testing"
 // with the first one's. Leased units count as used.
 func TestCarry(t *testing.T) {
 	limit := Limit{Max: 10, ResetSeconds: 60, By: ByConsumer, MaxCallers: 100}
-	d := strictDesk(t, limit)
-	d.Upgrade(VersionCommonLeases)
+	f := strictFixture(t, limit)
+	f.Upgrade(VersionCommonLeases)
 	other := limit
 	other.Plans = []Plan{{Name: "pro", Max: 8}}
-	d.SetLimits("p", []Limit{other}, "")
-	rule := map[string]Rule{"d": d.Rules("d")[0], "p": d.Rules("p")[0]}
-	use := func(key, who string, n uint32) Decision {
+	f.SetLimits("p", []Limit{other}, "")
+	rule := map[string]Rule{"d": f.Rules("d")[0], "p": f.Rules("p")[0]}
+	use := func(key, callerID string, n uint32) Decision {
 		one := take(n)
-		one.Items = []Item{{ID: ID{rule[key].ID, DigestOf(rule[key].Seed, []byte(who))}}}
+		one.Items = []Item{{ID: ID{rule[key].ID, DigestOf(rule[key].Seed, []byte(callerID))}}}
 		if key == "p" {
 			one.Items[0].LimitValue = other.PlanLimit("pro")
 		}
-		return d.decides(one)
+		return f.applyTake(one)
 	}
-	read := func(key, who string) Reading {
-		return d.Callers(key, 0, func(By) []byte { return []byte(who) })[0]
+	read := func(key, callerID string) Reading {
+		return f.Callers(key, 0, func(By) []byte { return []byte(callerID) })[0]
 	}
 	use("d", "kim", 4)
-	d.Advance(d.Now() + 20_000)
+	f.Advance(f.Now() + 20_000)
 	use("p", "p-kim", 1)
-	d.Carry("d", limit.Name(), "p", limit.Name(), []Carried{{"kim", "p-kim", "pro"}, {"nobody", "nobody", ""}})
+	f.Carry("d", limit.Name(), "p", limit.Name(), []Carried{{"kim", "p-kim", "pro"}, {"nobody", "nobody", ""}})
 	from, to := read("d", "kim"), read("p", "p-kim")
 	if to.Used != 5 || to.WindowMax != 8 || to.WindowEnds != from.WindowEnds || from.Used != 4 {
 		t.Fatalf("%+v was carried over to %+v", from, to)
@@ -37,8 +37,8 @@ func TestCarry(t *testing.T) {
 	if r := read("p", "nobody"); r.Used != 0 || r.WindowEnds != 0 {
 		t.Errorf("a caller without requests has %+v", r)
 	}
-	d.Carry("d", limit.Name(), "p", LimitName{By: ByConsumer}, []Carried{{"kim", "p-kim", ""}}) // no such limit
-	d.Advance(from.WindowEnds)
+	f.Carry("d", limit.Name(), "p", LimitName{By: ByConsumer}, []Carried{{"kim", "p-kim", ""}}) // no such limit
+	f.Advance(from.WindowEnds)
 	if got := use("p", "p-kim", 9); got.Admitted != 8 {
 		t.Errorf("in the next window, %+v", got)
 	}

@@ -68,7 +68,7 @@ func (s *State) alertRejection(c *counter, units uint32) {
 	needed := w.used - min(w.used, mayReturn) + uint64(units)
 
 	fitsOnceSettled := needed <= w.max()
-	fitsWithoutSpending := needed-min(needed, settled) <= w.whole()
+	fitsWithoutSpending := needed-min(needed, settled) <= w.globalMax()
 	if fitsOnceSettled || !fitsWithoutSpending || settled == 0 {
 		return
 	}
@@ -105,7 +105,7 @@ func (s *State) addEvent(c *counter, percent uint8, used uint64) {
 		Owner:   c.rule.owner,
 		Name:    c.rule.limit.Name(),
 		Caller:  c.caller,
-		Shared:  c.shared,
+		Shared:  c.isOverflow,
 		Percent: percent,
 		Used:    used,
 		Max:     w.max(),

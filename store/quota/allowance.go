@@ -9,9 +9,10 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// Every unit that an allowance loses is paid from the balance instead, so from VersionBudgets on, the state keeps a book for each
-// allowance window in which either has happened. The book outlives its window. It lists the lost units until their holder
-// accounts for them or they are refunded, and lets those that come back unspent reverse the window's payments.
+// Every unit that an allowance loses is paid from the balance instead, so from VersionBudgets on, the state keeps a
+// book for each allowance window in which either has happened. The book outlives its window. It lists the lost units
+// until their holder accounts for them or they are refunded, and lets those that come back unspent reverse the window's
+// payments.
 
 // book is the record of one consumer's allowance window. Snapshots share its slices, so they are copied before they are
 // changed.
@@ -19,11 +20,11 @@ type book struct {
 	bookKey
 	// last is the window's latest known ID, and ends is its end.
 	last, ends int64
-	// These fields come from the rule, which may be gone. singles is Limit.CountsRequests.
-	product string
-	seed    Seed
-	singles bool
-	losses  []loss
+	// These fields come from the rule, which may be gone. countsRequests is Limit.CountsRequests.
+	product        string
+	seed           Seed
+	countsRequests bool
+	losses         []loss
 	// payer identifies the account that has paid instead of the allowance, and payments lists what it paid, oldest first.
 	payer    Digest
 	payments []payment
@@ -73,7 +74,7 @@ func (s *State) bookOf(c *counter) book {
 	key := bookKey{c.id(), cmp.Or(w.formerWindowID, w.windowID)}
 	b, ok := s.balances.books.Get(book{bookKey: key})
 	if !ok {
-		b = book{bookKey: key, ends: w.ends, product: r.owner, seed: r.seed, singles: r.limit.CountsRequests}
+		b = book{bookKey: key, ends: w.ends, product: r.owner, seed: r.seed, countsRequests: r.limit.CountsRequests}
 	}
 	b.last = w.windowID
 	return b
@@ -95,8 +96,8 @@ func (s *State) findBook(id ID, window int64) (found book, ok bool) {
 	return found, ok
 }
 
-// keepBook stores a book, or deletes it if nothing more can be entered in it.
-func (s *State) keepBook(b book) {
+// storeBook stores a book, or deletes it if nothing more can be entered in it.
+func (s *State) storeBook(b book) {
 	paymentsOver := func() bool { return s.now >= b.ends && !s.pays(b.payer, b.bookKey) }
 	if len(b.losses) == 0 && (b.payer == Digest{} || paymentsOver()) {
 		s.balances.books.Delete(b)
@@ -138,7 +139,7 @@ func (s *State) noteLoss(c *counter, l loss) {
 	b := s.bookOf(c)
 	l.window = c.window.windowID
 	b.addLoss(l)
-	s.keepBook(b)
+	s.storeBook(b)
 }
 
 // noteUnaccounted enters the leases and reservations that are still open when a window is removed.
@@ -160,10 +161,10 @@ func (s *State) bookEnded(id ID) {
 	}
 
 	s.spares.free()
-	c := s.get(s.rule(id.Rule), id.Caller)
+	c := s.getCounter(s.rule(id.Rule), id.Caller)
 	s.noteUnaccounted(c)
 	c.window.leases = nil
-	s.keep(c)
+	s.storeCounter(c)
 }
 
 // writeOffGone stops waiting for the holders of an allowance that are gone. What they had leased or reserved counts as used
@@ -178,7 +179,7 @@ func (c *counter) writeOffGone(s *State) {
 		if !s.isGone(l.holder, s.now) {
 			continue
 		}
-		if l.waitedUntil(&s.terms) > s.now { // a process that has been replaced may still be spending them
+		if l.deadline(&s.terms) > s.now { // a process that has been replaced may still be spending them
 			l.units = 0
 		}
 
@@ -228,7 +229,7 @@ func (s *State) cover(c *counter, payer Digest) {
 
 	s.balances.accounts.Set(a)
 	for _, other := range s.booksOf(b.ID) {
-		s.keepBook(other) // which deletes the finished ones
+		s.storeBook(other) // which deletes the finished ones
 	}
 	if former, ok := s.balances.books.Get(book{bookKey: formerKey}); ok {
 		s.regained(former, 0, 0) // which releases its credit
@@ -241,7 +242,7 @@ func (s *State) uncover(a *account) {
 	if ok && s.now >= b.ends {
 		a.covers = bookKey{}
 		s.balances.accounts.Set(*a)
-		s.keepBook(b)
+		s.storeBook(b)
 	}
 }
 
@@ -275,7 +276,7 @@ func (s *State) notePayment(a *account, r Settle, units uint64) {
 	s.balances.books.Set(b)
 }
 
-// isAllowance reports whether units that come back to a counter go through State.comeBack.
+// isAllowance reports whether units that come back to a counter go through State.refillAllowance.
 func (s *State) isAllowance(id ID, window int64) bool {
 	if s.version < VersionBudgets || id.Caller == (Digest{}) {
 		return false
@@ -336,7 +337,7 @@ func (s *State) settleAllowance(h holder, r Settle) {
 	}
 
 	open := uint64(0)
-	s.with(r.Counter, r.Window, by{}, func(c *counter) {
+	s.withCounter(r.Counter, r.Window, holderEntry{}, func(c *counter) {
 		if l := c.window.leaseOf(h); l != nil && c.hasWindowID(s, r.Window) {
 			open = min(l.reserved, rest.Reserved)
 		}
@@ -346,14 +347,14 @@ func (s *State) settleAllowance(h holder, r Settle) {
 	if booked {
 		s.regained(b, r.Reserved-rest.Reserved, back)
 	} else {
-		s.comeBack(r.Counter, r.Window, back)
+		s.refillAllowance(r.Counter, r.Window, back)
 	}
-	s.with(r.Counter, r.Window, by{h, r.entry()}, func(c *counter) { c.settleReserved(s, h, rest) })
+	s.withCounter(r.Counter, r.Window, holderEntry{h, r.entry()}, func(c *counter) { c.settleReserved(s, h, rest) })
 }
 
 // returnToAllowance applies a Return.
 func (s *State) returnToAllowance(h holder, r Return) {
-	s.with(r.Counter, r.Window, by{h, entry{served: -int64(r.N)}}, func(*counter) {})
+	s.withCounter(r.Counter, r.Window, holderEntry{h, entry{served: -int64(r.N)}}, func(*counter) {})
 	s.unspend(r.Counter, r.Window, r.N)
 }
 
@@ -362,7 +363,7 @@ func (s *State) unspend(id ID, window int64, n uint64) {
 	if b, booked := s.findBook(id, window); booked {
 		s.regained(b, 0, n)
 	} else {
-		s.comeBack(id, window, n)
+		s.refillAllowance(id, window, n)
 	}
 }
 
@@ -380,10 +381,10 @@ func (s *State) regained(b book, accounted, back uint64) {
 		rest -= min(rest, s.reservedByPresent(&a))
 	}
 	b.credit -= rest
-	s.keepBook(b)
+	s.storeBook(b)
 
-	s.comeBack(b.ID, b.first, rest) // first, or an alert would take these units for settled usage
-	s.with(b.ID, b.first, by{entry: entry{served: int64(replaced)}}, func(c *counter) {
+	s.refillAllowance(b.ID, b.first, rest) // first, or an alert would take these units for settled usage
+	s.withCounter(b.ID, b.first, holderEntry{entry: entry{served: int64(replaced)}}, func(c *counter) {
 		if c.hasWindowID(s, b.first) {
 			c.window.lost -= min(accounted, c.window.lost)
 		}
@@ -397,9 +398,9 @@ func (s *State) reverse(b *book, a *account) (spent uint64) {
 		p := &b.payments[len(b.payments)-1]
 		units := min(b.credit, p.units)
 		amount := units
-		if b.singles { // each unit replaces an average payment
+		if b.countsRequests { // each unit replaces an average payment
 			units = min(b.credit, p.requests)
-			amount = share(p.units, units, p.requests)
+			amount = mulDiv(p.units, units, p.requests)
 			p.requests -= units
 		}
 
@@ -408,7 +409,7 @@ func (s *State) reverse(b *book, a *account) (spent uint64) {
 		spent += units
 		a.paid -= min(amount, a.paid)
 		s.balances.accounts.Set(*a)
-		s.with(ID{p.rule, b.payer}, p.window, by{entry: entry{served: -int64(amount)}}, func(*counter) {})
+		s.withCounter(ID{p.rule, b.payer}, p.window, holderEntry{entry: entry{served: -int64(amount)}}, func(*counter) {})
 
 		if p.units == 0 || p.requests == 0 {
 			b.payments = b.payments[:len(b.payments)-1]
@@ -429,23 +430,23 @@ func (s *State) spendCredit(payer Digest) {
 	}
 }
 
-// share returns total × part / whole, where part is at most whole.
-func share(total, part, whole uint64) uint64 {
+// mulDiv returns total × part / whole, where part is at most whole.
+func mulDiv(total, part, whole uint64) uint64 {
 	hi, lo := bits.Mul64(total, part)
 	n, _ := bits.Div64(hi, lo, whole)
 	return n
 }
 
-// comeBack returns unspent units to an allowance. Unlike other limits, it accepts them even after it has rejected a
+// refillAllowance returns unspent units to an allowance. Unlike other limits, it accepts them even after it has rejected a
 // request, because its rejections only make the balance pay.
-func (s *State) comeBack(id ID, window int64, n uint64) {
+func (s *State) refillAllowance(id ID, window int64, n uint64) {
 	if n == 0 {
 		return
 	}
 
-	s.with(id, window, by{}, func(c *counter) {
+	s.withCounter(id, window, holderEntry{}, func(c *counter) {
 		w := &c.window
-		if c.shared || !c.hasWindowID(s, window) {
+		if c.isOverflow || !c.hasWindowID(s, window) {
 			c.giveBack(s, window, n)
 			return
 		}
@@ -480,7 +481,7 @@ func (b *book) worth(units uint64) uint64 {
 		all.units = all.units + p.units
 	}
 
-	if !b.singles || all.requests == 0 {
+	if !b.countsRequests || all.requests == 0 {
 		return units
 	}
 

@@ -313,8 +313,8 @@ func (s *State) Balances(product string) (list []Balance) {
 // isDeleted reports whether the account only remembers the top-ups of a deleted consumer.
 func (a *account) isDeleted() bool { return a.former > 0 && a.former == len(a.topUps) }
 
-// DropBalance forgets a consumer's balance and lost units. From VersionBudgets on, it keeps the IDs of the top-ups, so that a payment
-// that is delivered again adds nothing to a new consumer with the same ID.
+// DropBalance forgets a consumer's balance and lost units. From VersionBudgets on, it keeps the IDs of the top-ups, so
+// that a payment that is delivered again adds nothing to a new consumer with the same ID.
 func (s *State) DropBalance(product, consumer string) {
 	a := s.accountOf(product, consumer)
 	s.balances.accounts.Delete(a)
@@ -348,7 +348,8 @@ func (s *State) DropBalance(product, consumer string) {
 // sweptPerDeletion is how many accounts are checked for expiry when one is deleted.
 const sweptPerDeletion = 16
 
-// sweepDeleted forgets some deleted accounts whose top-ups have expired. Digests are random, so in time it visits all of them.
+// sweepDeleted forgets some deleted accounts whose top-ups have expired. Digests are random, so in time it visits all
+// of them.
 func (s *State) sweepDeleted(from Digest) {
 	var next []account
 	s.balances.accounts.Ascend(account{caller: from}, func(a account) bool {
@@ -388,7 +389,7 @@ func (s *State) restoreBalances(from *State, last uint64) {
 		for _, l := range losses {
 			b.addLoss(loss{units: l.units, reserved: l.reserved})
 		}
-		s.keepBook(b)
+		s.storeBook(b)
 		return true
 	})
 }

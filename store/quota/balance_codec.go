@@ -19,11 +19,11 @@ import (
 
 const maxConsumerBytes = 1024 // a sanity limit
 
-func (bs balances) append(c *chunks, v Version) {
+func (bs balances) append(c *chunkWriter, v Version) {
 	c.b = wire.AppendUints(c.b, bs.restored, uint64(bs.accounts.Len()))
 	bs.accounts.Scan(func(a account) bool {
 		c.b = a.append(c.b, v)
-		return c.flush(chunk)
+		return c.flush(chunkBytes)
 	})
 	if v < VersionBudgets {
 		return
@@ -32,7 +32,7 @@ func (bs balances) append(c *chunks, v Version) {
 	c.b = wire.AppendUints(c.b, uint64(bs.books.Len()))
 	bs.books.Scan(func(b book) bool {
 		c.b = b.append(c.b)
-		return c.flush(chunk)
+		return c.flush(chunkBytes)
 	})
 }
 
@@ -83,7 +83,7 @@ func (b *book) append(buf []byte) []byte {
 	buf = wire.AppendUints(buf, uint64(b.last), uint64(b.ends))
 	buf = wire.AppendString(buf, b.product)
 	buf = append(buf, b.seed[:]...)
-	buf = wire.AppendBool(buf, b.singles)
+	buf = wire.AppendBool(buf, b.countsRequests)
 	buf = append(buf, b.payer[:]...)
 
 	buf = wire.AppendUints(buf, b.credit, uint64(len(b.losses)))
@@ -100,14 +100,14 @@ func (b *book) append(buf []byte) []byte {
 
 func (r reader) book() book {
 	return book{
-		bookKey: r.bookKey(),
-		last:    r.time("last"),
-		ends:    r.time("ends"),
-		product: r.String("product", 1, maxOwnerBytes),
-		seed:    Seed(r.digest()),
-		singles: r.flag("singles"),
-		payer:   r.digest(),
-		credit:  r.number("credit"),
+		bookKey:        r.bookKey(),
+		last:           r.time("last"),
+		ends:           r.time("ends"),
+		product:        r.String("product", 1, maxOwnerBytes),
+		seed:           Seed(r.digest()),
+		countsRequests: r.flag("singles"),
+		payer:          r.digest(),
+		credit:         r.number("credit"),
 		losses: wire.List(r.Reader, "losses", maxCount, func() loss {
 			return loss{
 				holder:   r.holder(),

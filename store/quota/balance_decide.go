@@ -87,7 +87,7 @@ func (s *State) leftToAllowance(t *Take, i int, payer Digest) uint32 {
 	if p.counted {
 		p.c.rejectCost(s, p.units)
 	}
-	p.done(s)
+	p.commit(s)
 	if p.counted {
 		s.cover(p.c, payer)
 	}

@@ -173,9 +173,9 @@ func (s *State) closeBooks(product, consumer string) []book {
 
 	for _, id := range counters {
 		s.spares.free()
-		c := s.get(s.rule(id.Rule), id.Caller)
+		c := s.getCounter(s.rule(id.Rule), id.Caller)
 		c.writeOffGone(s)
-		s.keep(c)
+		s.storeCounter(c)
 	}
 	return s.consumerBooks(product, consumer)
 }
@@ -183,7 +183,7 @@ func (s *State) closeBooks(product, consumer string) []book {
 // forgetLosses removes the listed losses from a book.
 func (s *State) forgetLosses(b book) {
 	b.losses = slices.DeleteFunc(slices.Clone(b.losses), func(l loss) bool { return s.isLost(l, s.now) })
-	s.keepBook(b)
+	s.storeBook(b)
 }
 
 // ForgetLosses stops listing what a product's allowances have lost. Call it once the product is deleted or all of its
@@ -238,7 +238,7 @@ func (s *State) HoldsUnits(node string) (found bool) {
 		if found || r.callers == nil {
 			continue
 		}
-		found = holds(r.callers.shared)
+		found = holds(r.callers.overflow)
 		r.callers.busy.Scan(func(c busyCaller) bool {
 			found = found || holds(c.counter)
 			return !found

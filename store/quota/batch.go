@@ -64,7 +64,8 @@ type Take struct {
 	// because it must later settle exactly what was taken, even if a deploy has changed the limit in between.
 	Singles     uint64
 	Provisional bool
-	// Conditional has bit i set if the units of Items[i] are reserved in any case, because they depend on the request's outcome.
+	// Conditional has bit i set if the units of Items[i] are reserved in any case, because they depend on the request's
+	// outcome.
 	Conditional uint64
 }
 
@@ -223,14 +224,14 @@ func (s *State) Apply(batch *Batch) Result {
 
 	ses.heard = s.now
 	ses.silent = false
-	res := s.once(holder{batch.Node, batch.Incarnation, ses.forgets}, batch)
+	res := s.applyNew(holder{batch.Node, batch.Incarnation, ses.forgets}, batch)
 	ses.seq = batch.Seq
 	ses.result = res
 	return res
 }
 
-// once applies a batch that has not been seen before.
-func (s *State) once(h holder, batch *Batch) Result {
+// applyNew applies a batch that has not been seen before.
+func (s *State) applyNew(h holder, batch *Batch) Result {
 	var bulkWindows []int64
 	for i := range batch.Bulks {
 		bulkWindows = s.applyBulk(h, &batch.Bulks[i], bulkWindows)
@@ -250,7 +251,7 @@ func (s *State) once(h holder, batch *Batch) Result {
 
 	decide := s.decide
 	if s.version < VersionCallers {
-		decide = s.decideFirst
+		decide = s.decideV1
 	} else if s.version >= VersionCaps {
 		decide = s.decidePaid
 	}
@@ -268,7 +269,7 @@ func (s *State) once(h holder, batch *Batch) Result {
 			r.Want = 0
 		}
 		res.Grants[i] = Grant{Phase: Strict}
-		s.with(r.Counter, 0, by{}, func(c *counter) { res.Grants[i] = c.respondToReport(s, h, r) })
+		s.withCounter(r.Counter, 0, holderEntry{}, func(c *counter) { res.Grants[i] = c.respondToReport(s, h, r) })
 	}
 	for i := range batch.Bulks {
 		res.Bulks = append(res.Bulks, s.grantBulk(h, &batch.Bulks[i]))
@@ -278,7 +279,7 @@ func (s *State) once(h holder, batch *Batch) Result {
 		res.Signatures = append(res.Signatures, s.useSignature(c))
 	}
 	for _, r := range batch.Corrections {
-		s.with(r.Counter, r.Window, by{h, r.entry()}, func(*counter) {})
+		s.withCounter(r.Counter, r.Window, holderEntry{h, r.entry()}, func(*counter) {})
 	}
 	return res
 }
@@ -290,8 +291,8 @@ func (s *State) applyReturns(h holder, returns []Return) {
 			continue
 		}
 
-		unserved := by{h, entry{served: -int64(r.N)}}
-		s.with(r.Counter, r.Window, unserved, func(c *counter) { c.giveBack(s, r.Window, r.N) })
+		unserved := holderEntry{h, entry{served: -int64(r.N)}}
+		s.withCounter(r.Counter, r.Window, unserved, func(c *counter) { c.giveBack(s, r.Window, r.N) })
 	}
 }
 
@@ -306,7 +307,7 @@ func (s *State) applySettles(h holder, settles []Settle) {
 		case s.isBucket(r.Counter):
 			s.settleBucket(r)
 		default:
-			s.with(r.Counter, r.Window, by{h, r.entry()}, func(c *counter) { c.settleReserved(s, h, r) })
+			s.withCounter(r.Counter, r.Window, holderEntry{h, r.entry()}, func(c *counter) { c.settleReserved(s, h, r) })
 		}
 	}
 }
@@ -315,9 +316,9 @@ func (s *State) applySettles(h holder, settles []Settle) {
 // which no longer exists.
 func (s *State) applyReports(h holder, reports []Report) (writtenOff []int) {
 	for i, r := range reports {
-		served := by{h, r.entry()}
+		served := holderEntry{h, r.entry()}
 		s.regainLease(h, &r)
-		s.with(r.Counter, r.Window, served, func(c *counter) {
+		s.withCounter(r.Counter, r.Window, served, func(c *counter) {
 			if c.renewsWrittenOff(s, h, r) {
 				writtenOff = append(writtenOff, i)
 			}
@@ -344,10 +345,10 @@ func (b *Batch) items() (n int) {
 	return n
 }
 
-// with calls the function do on the counter that id refers to, or on the overflow counter if the window belongs
+// withCounter calls the function do on the counter that id refers to, or on the overflow counter if the window belongs
 // to that one. For a per-caller counter, it makes the call only while the window is open. Either way, it adds
 // the entry to the window's tally.
-func (s *State) with(id ID, window int64, change by, do func(*counter)) {
+func (s *State) withCounter(id ID, window int64, change holderEntry, do func(*counter)) {
 	r := s.rule(id.Rule)
 	switch {
 	case r == nil:
@@ -357,25 +358,25 @@ func (s *State) with(id ID, window int64, change by, do func(*counter)) {
 		}
 	case r.total != nil:
 		if id.Caller == (Digest{}) {
-			s.settle(r, r.total, id.Caller, window, change)
+			s.applyEntry(r, r.total, id.Caller, window, change)
 			do(r.total)
 			s.alert(r.total)
 		}
 	default:
 		s.spares.free()
-		c := s.get(r, id.Caller)
-		if shared := r.callers.shared; shared != nil && shared.owns(s, window, c, change) {
+		c := s.getCounter(r, id.Caller)
+		if shared := r.callers.overflow; shared != nil && shared.owns(s, window, c, change) {
 			c = shared.clone(r.epoch, r)
 		}
 
-		changed := s.settle(r, c, id.Caller, window, change)
+		changed := s.applyEntry(r, c, id.Caller, window, change)
 		if c != nil && c.running(s.now) {
 			do(c)
 			s.alert(c)
 			changed = true
 		}
 		if changed {
-			s.keep(c)
+			s.storeCounter(c)
 		}
 	}
 }

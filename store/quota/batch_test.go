@@ -9,23 +9,23 @@ import (
 	"pgregory.net/rapid"
 )
 
-// strictly makes every window strict from its first request, because no share reaches MinLease.
-var strictly = Params{LeaseMillis: DefaultLeaseMillis, MinLease: MaxMinLease}
+// strictParams makes every window strict from its first request, because no share reaches MinLease.
+var strictParams = Params{LeaseMillis: DefaultLeaseMillis, MinLease: MaxMinLease}
 
-// machine returns a state with these limits on API "d", in strict windows.
-func machine(limits ...Limit) *State {
+// newStrictState returns a state with these limits on API "d", in strict windows.
+func newStrictState(limits ...Limit) *State {
 	s := NewState()
 	s.Upgrade(VersionCallers)
-	s.BeginBatches(strictly)
+	s.BeginBatches(strictParams)
 	s.SetMembers(3)
 	s.Advance(1_000_000)
 	s.SetLimits("d", limits, "")
 	return s
 }
 
-// on returns the rules that apply to an endpoint's requests.
-func (s *State) on(domain, endpoint string) (ids []uint64) {
-	for _, r := range s.Rules(domain) {
+// ruleIDs returns the rules that apply to an endpoint's requests.
+func (s *State) ruleIDs(owner, endpoint string) (ids []uint64) {
+	for _, r := range s.Rules(owner) {
 		if r.Endpoint == "" || r.Endpoint == endpoint {
 			ids = append(ids, r.ID)
 		}
@@ -35,7 +35,7 @@ func (s *State) on(domain, endpoint string) (ids []uint64) {
 }
 
 // requests returns n requests to an endpoint of "d".
-func (s *State) requests(endpoint string, n uint32) Take { return take(n, s.on("d", endpoint)...) }
+func (s *State) requests(endpoint string, n uint32) Take { return take(n, s.ruleIDs("d", endpoint)...) }
 
 func batchOf(node string, incarnation, seq uint64, takes ...Take) *Batch {
 	return &Batch{Node: node, Incarnation: incarnation, Seq: seq, Takes: takes}
@@ -50,7 +50,7 @@ func admitted(t *testing.T, res Result) uint32 {
 }
 
 func TestEveryLimitIsCharged(t *testing.T) {
-	s := machine(condition("", 3, 60), condition("GET /x", 10, 60))
+	s := newStrictState(windowLimit("", 3, 60), windowLimit("GET /x", 10, 60))
 	if got := admitted(t, s.Apply(batchOf("n1", 1, 1, s.requests("GET /x", 5)))); got != 3 {
 		t.Fatalf("admitted %d, want 3: the API's quota", got)
 	}
@@ -71,7 +71,7 @@ func TestCounterThatIsGoneAllowsEverything(t *testing.T) {
 // TestRuleThatIsGone checks that a request naming a removed rule gets Superseded, so that the node retries
 // under the new rules.
 func TestRuleThatIsGone(t *testing.T) {
-	s := machine(condition("", 3, 60))
+	s := newStrictState(windowLimit("", 3, 60))
 	d := s.Apply(batchOf("n1", 1, 1, take(2, 1, 77))).Decisions[0]
 	if !d.Superseded || d.Decided != 0 || s.Readings("d", 0)[0].WindowEnds != 0 {
 		t.Errorf("%+v, and a window ends at %d", d, s.Readings("d", 0)[0].WindowEnds)
@@ -79,7 +79,7 @@ func TestRuleThatIsGone(t *testing.T) {
 }
 
 func TestWindowEndsByClusterTime(t *testing.T) {
-	s := machine(condition("", 1, 2))
+	s := newStrictState(windowLimit("", 1, 2))
 	s.Apply(batchOf("n1", 1, 1, s.requests("", 1)))
 	s.Advance(s.Now() + 500)
 	res := s.Apply(batchOf("n1", 1, 2, s.requests("", 1)))
@@ -101,7 +101,7 @@ func TestWindowEndsByClusterTime(t *testing.T) {
 }
 
 func TestBatchCountsOnce(t *testing.T) {
-	s := machine(condition("", 10, 60))
+	s := newStrictState(windowLimit("", 10, 60))
 	f := batchOf("n1", 1, 1, s.requests("", 4))
 	first := s.Apply(f)
 	s.Advance(s.Now() + 5000) // the response was lost, so the node resends the batch
@@ -124,8 +124,8 @@ func TestBatchCountsOnce(t *testing.T) {
 	}
 }
 
-// returning returns a batch that gives back n units of the current window.
-func (s *State) returning(node string, seq uint64, n uint32, takes ...Take) *Batch {
+// returnBatch returns a batch that gives back n units of the current window.
+func (s *State) returnBatch(node string, seq uint64, n uint32, takes ...Take) *Batch {
 	f := batchOf(node, 1, seq, takes...)
 	info := s.Rules("d")[0].Info
 	f.Returns = []Return{{info.ID, info.Window, uint64(n)}}
@@ -133,9 +133,9 @@ func (s *State) returning(node string, seq uint64, n uint32, takes ...Take) *Bat
 }
 
 func TestUnitsAreGivenBackOnce(t *testing.T) {
-	s := machine(condition("", 10, 60))
+	s := newStrictState(windowLimit("", 10, 60))
 	s.Apply(batchOf("n1", 1, 1, s.requests("", 4)))
-	f := s.returning("n1", 2, 3)
+	f := s.returnBatch("n1", 2, 3)
 	s.Apply(f)
 	s.Apply(f)
 	if used := s.Readings("d", 0)[0].Used; used != 1 {
@@ -147,22 +147,22 @@ func TestUnitsAreGivenBackOnce(t *testing.T) {
 }
 
 func TestNothingReturnsToAnExhaustedWindow(t *testing.T) {
-	s := machine(condition("", 2, 60))
+	s := newStrictState(windowLimit("", 2, 60))
 	s.Apply(batchOf("n1", 1, 1, s.requests("", 2)))
 	s.Apply(batchOf("n2", 1, 1, s.requests("", 1))) // rejected, so n2 has returned error 20004
-	if got := admitted(t, s.Apply(s.returning("n1", 2, 2, s.requests("", 1)))); got != 0 {
+	if got := admitted(t, s.Apply(s.returnBatch("n1", 2, 2, s.requests("", 1)))); got != 0 {
 		t.Fatal("admitted after another node has rejected")
 	}
-	s.SetLimits("d", []Limit{condition("", 100, 60)}, "")
+	s.SetLimits("d", []Limit{windowLimit("", 100, 60)}, "")
 	if got := admitted(t, s.Apply(batchOf("n1", 1, 3, s.requests("", 1)))); got != 0 {
 		t.Fatal("a redeploy reopened an exhausted window")
 	}
 }
 
 func TestNothingReturnsToALaterWindow(t *testing.T) {
-	s := machine(condition("", 2, 1))
+	s := newStrictState(windowLimit("", 2, 1))
 	s.Apply(batchOf("n1", 1, 1, s.requests("", 2)))
-	f := s.returning("n1", 2, 2)
+	f := s.returnBatch("n1", 2, 2)
 	s.Advance(s.Now() + 1000)
 	s.Apply(batchOf("n2", 1, 1, s.requests("", 1)))
 	s.Apply(f)
@@ -172,22 +172,22 @@ func TestNothingReturnsToALaterWindow(t *testing.T) {
 }
 
 func TestRedeployKeepsUsage(t *testing.T) {
-	s := machine(condition("", 5, 60))
+	s := newStrictState(windowLimit("", 5, 60))
 	s.Apply(batchOf("n1", 1, 1, s.requests("", 3)))
-	s.SetLimits("d", []Limit{condition("", 4, 60)}, "")
+	s.SetLimits("d", []Limit{windowLimit("", 4, 60)}, "")
 	if got := admitted(t, s.Apply(batchOf("n1", 1, 2, s.requests("", 5)))); got != 1 {
 		t.Fatalf("admitted %d, want 1 of the lowered limit", got)
 	}
-	s = machine(condition("", 5, 60))
+	s = newStrictState(windowLimit("", 5, 60))
 	s.Apply(batchOf("n1", 1, 1, s.requests("", 5))) // used up, but no request was rejected
-	s.SetLimits("d", []Limit{condition("", 7, 60)}, "")
+	s.SetLimits("d", []Limit{windowLimit("", 7, 60)}, "")
 	if got := admitted(t, s.Apply(batchOf("n1", 1, 2, s.requests("", 5)))); got != 2 {
 		t.Fatalf("admitted %d, want 2 of the raised limit", got)
 	}
 }
 
 func TestForgottenNodeStartsAnew(t *testing.T) {
-	s := machine(condition("", 5, 60))
+	s := newStrictState(windowLimit("", 5, 60))
 	s.Apply(batchOf("n1", 7, 3, s.requests("", 1)))
 	s.Forget("n1")
 	if got := admitted(t, s.Apply(batchOf("n1", 1, 1, s.requests("", 1)))); got != 1 {
@@ -302,7 +302,7 @@ func TestBadBatchesAreRejected(t *testing.T) {
 
 // BenchmarkApply measures a batch with requests to ten endpoints.
 func BenchmarkApply(b *testing.B) {
-	s := machine(condition("", 1<<40, 3600), condition("GET /x", 1<<40, 3600))
+	s := newStrictState(windowLimit("", 1<<40, 3600), windowLimit("GET /x", 1<<40, 3600))
 	f := batchOf("n1", 1, 0)
 	for range 10 {
 		f.Takes = append(f.Takes, s.requests("GET /x", 16))

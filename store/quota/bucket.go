@@ -28,8 +28,8 @@ const (
 	leasedLinger = 60_000
 	// bucketUnits is the nominal size of a lease on a bucket, which its holder never uses up.
 	bucketUnits = 1 << 40
-	// A bucket's lease stores one of these values instead of its units. Before VersionBudgets, the holder may be a release that
-	// ignores Pace.Leasable.
+	// A bucket's lease stores one of these values instead of its units. Before VersionBudgets, the holder may be a
+	// release that ignores Pace.Leasable.
 	wholeBucket  = 1
 	partOfBucket = 2
 	// leasableParts is the inverse of the share of a slow bucket's burst that its holder may take.
@@ -143,7 +143,7 @@ func (c *counter) setBucketDebt(s *State, debt int64) {
 	if len(w.leases) > 0 {
 		pace := c.pace()
 		fillMillis := pace.Refill(pace.Burst) / millisecond
-		w.ends = max(w.ends, w.leases[0].waitedUntil(&s.terms)+fillMillis+leasedLinger)
+		w.ends = max(w.ends, w.leases[0].deadline(&s.terms)+fillMillis+leasedLinger)
 	}
 	w.start = w.ends - c.rule.limit.Seconds()*1000 // matches record.counter
 }
@@ -154,7 +154,7 @@ func (c *counter) openBucket(s *State, shown uint64) {
 	w := &c.window
 	value := limit.PlanValue("")
 	switch {
-	case c.shared:
+	case c.isOverflow:
 		value = limit.sharedValue()
 	case len(limit.Plans) > 0 && shown > 0:
 		value = shown
@@ -215,7 +215,7 @@ func (c *counter) takeFromBucket(s *State, units uint64) {
 func (c *counter) taken(s *State, units uint32) Taken {
 	w := &c.window
 	if !c.isBucket() {
-		return Taken{Window: w.windowID, EndsIn: w.ends - s.now, Max: w.whole(), Left: c.free(), Used: w.shownUsed(s)}
+		return Taken{Window: w.windowID, EndsIn: w.ends - s.now, Max: w.globalMax(), Left: c.free(), Used: w.shownUsed(s)}
 	}
 	if len(w.leases) > 0 { // another counter has rejected the requests
 		return Taken{}
@@ -247,14 +247,14 @@ func (c *counter) releaseBucket(s *State, debt int64) {
 func (c *counter) loseBucket(s *State) {
 	debt := c.bucketDebt(s.now)
 	for _, l := range c.window.leases {
-		expiry := l.waitedUntil(&s.terms)
-		debt = max((expiry-s.now)*millisecond+c.mostDebt(&l, expiry), 0)
+		expiry := l.deadline(&s.terms)
+		debt = max((expiry-s.now)*millisecond+c.worstDebt(&l, expiry), 0)
 	}
 	c.releaseBucket(s, debt)
 }
 
-// mostDebt returns the highest debt that the holder can have caused by the given cluster time.
-func (c *counter) mostDebt(l *lease, at int64) int64 {
+// worstDebt returns the highest debt that the holder can have caused by the given cluster time.
+func (c *counter) worstDebt(l *lease, at int64) int64 {
 	pace := c.pace()
 	reported := c.bucketDebt(at)
 	empty := pace.Refill(pace.Burst)
@@ -284,7 +284,7 @@ func (c *counter) grantBucket(s *State, h holder, r Report) Grant {
 		extent = partOfBucket
 	}
 
-	asks := r.Common && r.Window == 0 && len(w.leases) == 0 && !c.shared
+	asks := r.Common && r.Window == 0 && len(w.leases) == 0 && !c.isOverflow
 	mayGrant := asks && (extent == wholeBucket || c.pace().Leasable() > 0)
 	if mayGrant {
 		mayGrant = c.recallBucket(s)
@@ -317,7 +317,7 @@ func (s *State) isBucket(id ID) bool {
 
 // settleBucket replaces a reservation on a bucket with the final cost.
 func (s *State) settleBucket(settle Settle) {
-	s.with(settle.Counter, settle.Window, by{}, func(c *counter) {
+	s.withCounter(settle.Counter, settle.Window, holderEntry{}, func(c *counter) {
 		if c.window.windowID == settle.Window && len(c.window.leases) == 0 {
 			c.setBucketDebt(s, c.bucketDebt(s.now)-c.pace().Refill(min(settle.Back, settle.Reserved)))
 		}
@@ -337,7 +337,7 @@ func (c *counter) chargeBucket(s *State, units uint64) {
 
 	pace := c.pace()
 	c.takeFromBucket(s, min(units, pace.Left(c.bucketDebt(s.now))))
-	if wait := pace.Wait(c.bucketDebt(s.now), 1) / millisecond; wait > 0 && !c.shared {
+	if wait := pace.Wait(c.bucketDebt(s.now), 1) / millisecond; wait > 0 && !c.isOverflow {
 		s.changed = append(s.changed, Info{
 			ID:     c.id(),
 			Phase:  Exhausted,

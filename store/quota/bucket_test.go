@@ -12,20 +12,20 @@ func TestBucketKeepsUnitsAcrossPlans(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			limit := Limit{Max: 1, ResetSeconds: 3600, Burst: 5, By: ByConsumer, MaxCallers: 10, AdmittedOnly: true, Plans: []Plan{other}}
-			d := newDesk(t, 3)
-			d.Upgrade(VersionCaps)
-			d.BeginBatches(testLeases)
-			d.SetLimits("p", []Limit{limit}, "")
-			r := d.Rules("p")[0]
+			f := newFixture(t, 3)
+			f.Upgrade(VersionCaps)
+			f.BeginBatches(testLeases)
+			f.SetLimits("p", []Limit{limit}, "")
+			r := f.Rules("p")[0]
 			admits := func(plan string, n, want uint32) {
 				t.Helper()
 				item := Item{ID: ID{r.ID, DigestOf(r.Seed, []byte("acme"))}, LimitValue: limit.PlanValue(plan)}
-				if got := d.from("n1", Batch{Takes: []Take{{N: n, Units: 1, Items: []Item{item}}}}).Decisions[0].Admitted; got != want {
+				if got := f.send("n1", Batch{Takes: []Take{{N: n, Units: 1, Items: []Item{item}}}}).Decisions[0].Admitted; got != want {
 					t.Fatalf("plan %q: admitted %d of %d requests, want %d", plan, got, n, want)
 				}
 			}
 			admits("", 3, 3)
-			reading := d.Callers("p", d.Now(), func(By) []byte { return []byte("acme") })[0]
+			reading := f.Callers("p", f.Now(), func(By) []byte { return []byte("acme") })[0]
 			if pace, debt := reading.Bucket("other"); pace.Left(debt) != 2 {
 				t.Errorf("the other plan shows %d units, want 2", pace.Left(debt))
 			}
@@ -60,19 +60,19 @@ func TestPaceConvert(t *testing.T) {
 func TestLostBucketLease(t *testing.T) {
 	for granted, want := range map[Version]uint32{VersionCaps: 0, VersionBudgets: 944} {
 		limit := Limit{Max: 1000, ResetSeconds: 86_400, Burst: 1000, AdmittedOnly: true}
-		d := newDesk(t, 3)
-		d.Upgrade(granted)
-		d.SetLimits("p", []Limit{limit}, "")
-		id := ID{Rule: d.Rules("p")[0].ID}
+		f := newFixture(t, 3)
+		f.Upgrade(granted)
+		f.SetLimits("p", []Limit{limit}, "")
+		id := ID{Rule: f.Rules("p")[0].ID}
 		admits := func(n uint32) uint32 {
-			return d.from("n2", Batch{Takes: []Take{{N: n, Units: 1, Items: []Item{{id, limit.PlanValue("")}}}}}).Decisions[0].Admitted
+			return f.send("n2", Batch{Takes: []Take{{N: n, Units: 1, Items: []Item{{id, limit.PlanValue("")}}}}}).Decisions[0].Admitted
 		}
 		admits(6)
-		d.from("n1", Batch{Reports: []Report{{Counter: id, Want: 1, Common: true}}})
-		d.Upgrade(VersionBudgets)
-		d.after(1000)
+		f.send("n1", Batch{Reports: []Report{{Counter: id, Want: 1, Common: true}}})
+		f.Upgrade(VersionBudgets)
+		f.elapse(1000)
 		admits(1) // recalls the lease
-		d.after(0)
+		f.elapse(0)
 		if got := admits(1000); got != want {
 			t.Errorf("version %d: admitted %d requests, want %d", granted, got, want)
 		}

@@ -1,9 +1,9 @@
 package quota
 
-// A key's budget is a total that never renews. All budgets are the callers of one rule, each with a window that outlasts its
-// key and stores its own limit. Like a cap, a budget is decided only in the log and remembers no rejection, so an increase
-// applies to the next request. Like a balance, it keeps a request's units reserved until it has been served, which lists them
-// as lost if the node fails.
+// A key's budget is a total that never renews. All budgets are the callers of one rule, each with a window that
+// outlasts its key and stores its own limit. Like a cap, a budget is decided only in the log and remembers no
+// rejection, so an increase applies to the next request. Like a balance, it keeps a request's units reserved until it
+// has been served, which lists them as lost if the node fails.
 //
 // Budgets need VersionBudgets.
 
@@ -35,8 +35,8 @@ type Budget struct {
 	Units, Used, Reserved, Lost uint64
 }
 
-// SetBudget creates the budget of the keys that Caller.CallerBy identifies by id, or changes it and keeps its count. It returns
-// true if that has added the rule of Budgets.
+// SetBudget creates the budget of the keys that Caller.CallerBy identifies by id, or changes it and keeps its count. It
+// returns true if that has added the rule of Budgets.
 func (s *State) SetBudget(id string, units uint64) (first bool) {
 	first = s.find(Budgets, budgetLimit.Name()) == nil
 	if first {
@@ -46,14 +46,14 @@ func (s *State) SetBudget(id string, units uint64) (first bool) {
 	r := s.find(Budgets, budgetLimit.Name())
 	caller := DigestOf(r.seed, []byte(id))
 	s.spares.free()
-	c := s.get(r, caller)
+	c := s.getCounter(r, caller)
 	if c == nil {
 		c = &counter{epoch: r.epoch, rule: r, caller: caller}
 	}
 
 	c.open(s, 0)
 	c.window.limitValue = units
-	s.keep(c)
+	s.storeCounter(c)
 	return first
 }
 

@@ -47,7 +47,8 @@ type BulkUse struct {
 	// Units counts the admitted units. Unserved counts units of this report or an earlier one whose requests the
 	// gateway has rejected after all.
 	Units, Unserved uint32
-	// Resumed counts units that an earlier use listed as Unserved only because their requests were queued. It needs VersionBudgets.
+	// Resumed counts units that an earlier use listed as Unserved only because their requests were queued. It needs
+	// VersionBudgets.
 	Resumed uint32
 	// Reserved is the part of Units that is still to be settled; see Result.BulkWindows. It needs VersionBudgets.
 	Reserved uint32
@@ -296,14 +297,14 @@ func (s *State) ViewBulk(node string, incarnation uint64, item Item) (v BulkView
 		v.Open = false // these versions can't match a correction to a window whose end the node didn't know
 	}
 
-	v.Max = w.whole()
+	v.Max = w.globalMax()
 	v.Left = c.free()
 	v.Used = w.used
 	return v
 }
 
-// applyBulk counts a report's uses, and takes note of what the holder has confirmed or returned. It appends the report's part
-// of Result.BulkWindows.
+// applyBulk counts a report's uses, and takes note of what the holder has confirmed or returned. It appends the
+// report's part of Result.BulkWindows.
 func (s *State) applyBulk(h holder, rep *BulkReport, windows []int64) []int64 {
 	r := s.mutableRule(rep.Rule)
 	known := r != nil && r.callers != nil
@@ -326,7 +327,7 @@ func (s *State) applyBulk(h holder, rep *BulkReport, windows []int64) []int64 {
 	case !known || rep.Partial || rep.Lease == 0:
 	case rep.Want == 0:
 		if l == nil || l.lost {
-			s.settleEnded(r, UnknownCaller, rep.Lease, by{h, entry{units: uint64(rep.Budget)}})
+			s.settleEnded(r, UnknownCaller, rep.Lease, holderEntry{h, entry{units: uint64(rep.Budget)}})
 		}
 		r.bulk = slices.DeleteFunc(r.bulk, func(l bulkLease) bool { return l.id == rep.Lease })
 	case l != nil:
@@ -348,8 +349,8 @@ func (r *rule) findBulk(id int64) int {
 	return slices.IndexFunc(r.bulk, func(l bulkLease) bool { return id != 0 && l.id == id })
 }
 
-// countUse adds a use to the window in which it was admitted. The lease l is nil if the rule no longer has it. The result is
-// the ID of the window in which units are now reserved, or 0.
+// countUse adds a use to the window in which it was admitted. The lease l is nil if the rule no longer has it. The
+// result is the ID of the window in which units are now reserved, or 0.
 func (s *State) countUse(h holder, r *rule, l *bulkLease, use BulkUse) (reservedIn int64) {
 	s.spares.free()
 	if r.limit.IsBucket() {
@@ -387,7 +388,7 @@ func (s *State) countUse(h holder, r *rule, l *bulkLease, use BulkUse) (reserved
 	}
 
 	s.alert(c)
-	s.keep(c)
+	s.storeCounter(c)
 	return reservedIn
 }
 
@@ -398,7 +399,7 @@ func (s *State) windowOf(r *rule, l *bulkLease, use BulkUse) *counter {
 		return nil
 	}
 
-	c := s.get(r, use.Caller)
+	c := s.getCounter(r, use.Caller)
 	if c != nil && c.running(s.now) {
 		if use.Ends != 0 && use.Ends != c.window.ends {
 			return nil
@@ -456,9 +457,9 @@ func (s *State) billEnded(r *rule, caller Digest, ends, served int64) {
 		s.closeCaller(r, caller)
 	}
 
-	if c := s.get(r, caller); c != nil && c.window.ends == ends && c.window.first != 0 {
+	if c := s.getCounter(r, caller); c != nil && c.window.ends == ends && c.window.first != 0 {
 		c.window.served += served
-		s.keep(c)
+		s.storeCounter(c)
 		return
 	}
 
@@ -478,7 +479,7 @@ func (s *State) billEnded(r *rule, caller Digest, ends, served int64) {
 	}
 	switch {
 	case window != 0:
-		s.settleEnded(r, caller, window, by{entry: entry{served: served}})
+		s.settleEnded(r, caller, window, holderEntry{entry: entry{served: served}})
 	case served < 0 || s.now >= ends+recordWithin:
 		s.addRecord(r, Record{Caller: caller, Window: s.nextWindowID(), Ends: s.now, Units: served, Late: true})
 	default:
@@ -489,7 +490,7 @@ func (s *State) billEnded(r *rule, caller Digest, ends, served int64) {
 // closeTally queues a record for units that belong to no window in the state.
 func (s *State) closeTally(r *rule, caller Digest, id, ends int64, t tally) {
 	t.first = id
-	s.close(r, &counter{caller: caller}, &window{windowID: id, ends: ends, tally: t})
+	s.closeWindow(r, &counter{caller: caller}, &window{windowID: id, ends: ends, tally: t})
 }
 
 // grantBulk grants or renews the bulk lease that a report asks for.
@@ -563,7 +564,7 @@ func (s *State) expireBulk() {
 		for i := range r.bulk {
 			switch l := &r.bulk[i]; {
 			case l.lost:
-			case s.now < l.waitedUntil(&s.terms):
+			case s.now < l.deadline(&s.terms):
 				l.expired = 0
 			case l.expired == 0:
 				l.expired = s.entries
@@ -581,7 +582,7 @@ func (s *State) expireBulk() {
 func (s *State) loseBulk(r *rule, l *bulkLease) {
 	l.lost = true
 	l.spared = newSpared()
-	l.expires = l.waitedUntil(&s.terms)
+	l.expires = l.deadline(&s.terms)
 	if r.limit.IsBucket() { // every bucket must have time to fill after its latest decision
 		l.expires = max(l.expires, s.now)
 	}
@@ -603,7 +604,7 @@ func (s *State) hasExpiredBulk(at int64) bool {
 	return slices.ContainsFunc(s.bulk, func(id uint64) bool {
 		r := s.ruleOf(id)
 		return r != nil && slices.ContainsFunc(r.bulk, func(l bulkLease) bool {
-			return !l.lost && l.waitedUntil(&s.terms) <= at
+			return !l.lost && l.deadline(&s.terms) <= at
 		})
 	})
 }
@@ -614,7 +615,7 @@ func (s *State) restoreBulk(r *rule, backupTerms *terms, sameCluster bool) {
 	for i := range r.bulk {
 		l := &r.bulk[i]
 		if !l.lost {
-			l.expires = l.waitedUntil(backupTerms)
+			l.expires = l.deadline(backupTerms)
 			l.term = s.terms.latest
 			if sameCluster { // the holder has accounted for its units
 				l.id = 0

@@ -88,13 +88,14 @@ func (s *State) countBucketUse(r *rule, l *bulkLease, use BulkUse) {
 		c.setBucketDebt(s, c.bucketDebt(s.now)+cost-refilled)
 	}
 	c.takeFromBucket(s, 0)
-	s.keep(c)
+	s.storeCounter(c)
 }
 
-// fullFor returns how long the bucket has been full since a use was taken, in ns. It would have refilled the use in that time.
+// fullFor returns how long the bucket has been full since a use was taken, in ns. It would have refilled the use in
+// that time.
 func (c *counter) fullFor(now, taken int64) int64 {
 	since := taken * millisecond
-	if c.kept != nowhere { // a bucket that was forgotten had been full for backdatedMillis
+	if c.storage != nowhere { // a bucket that was forgotten had been full for backdatedMillis
 		since = max(since, int64(c.window.used))
 	}
 	return max(now*millisecond-since, 0)

@@ -14,9 +14,9 @@ import (
 //	leases   leases:u { node:s incarnation:u forgets:u units:u length:u expires:u id:u budget:u ends:u seen:u expired:u
 //	                    lost:u(0|1) [ spared:u { 16 bytes } ] }
 //
-// From feature level 8, a use's units may include the flag isTaken. Its time is then BulkUse.Taken instead of Ends. They may
-// also include reservedUnit times BulkUse.Reserved, in which case the grants are followed by windows:u { window:u }. A use's
-// unserved units may include resumedUnit times BulkUse.Resumed.
+// From feature level 8, a use's units may include the flag isTaken. Its time is then BulkUse.Taken instead of Ends.
+// They may also include reservedUnit times BulkUse.Reserved, in which case the grants are followed by windows:u {
+// window:u }. A use's unserved units may include resumedUnit times BulkUse.Resumed.
 
 const (
 	isTaken      = 8
@@ -146,7 +146,7 @@ func appendBulkLeases(b []byte, list []bulkLease, t *terms) []byte {
 	b = wire.AppendUints(b, uint64(len(list)))
 	for _, l := range list {
 		if !l.lost {
-			l.expires = l.waitedUntil(t)
+			l.expires = l.deadline(t)
 		}
 		b = l.holder.append(b)
 		b = wire.AppendUints(b, l.units, uint64(l.length), uint64(l.expires))

@@ -10,8 +10,8 @@ const (
 	// All bulk leases on a quota's window together, lost ones included, cover at most one part in quotaParts of the
 	// smallest plan's limit.
 	quotaParts = 100
-	// From VersionBudgets on, a limit that recovers within rateSeconds is a rate. Each of its leases covers at most one part in
-	// rateParts, and all of them together one part in allRateParts.
+	// From VersionBudgets on, a limit that recovers within rateSeconds is a rate. Each of its leases covers at most one
+	// part in rateParts, and all of them together one part in allRateParts.
 	rateSeconds  = 60
 	rateParts    = 20
 	allRateParts = 4

@@ -9,17 +9,17 @@ import (
 // Restoring another cluster's backup gives its bulk leases new IDs, which must not depend on map order, even for
 // removed limits.
 func TestRestoreOfBulkLeasesIsDeterministic(t *testing.T) {
-	fresh := func() *desk {
-		d := newDesk(t, 3)
-		d.Upgrade(VersionCaps)
-		d.BeginBatches(testLeases)
-		return d
+	fresh := func() *fixture {
+		f := newFixture(t, 3)
+		f.Upgrade(VersionCaps)
+		f.BeginBatches(testLeases)
+		return f
 	}
 	source := fresh()
 	for i := range 4 {
 		api := fmt.Sprint("api", i)
 		source.SetLimits(api, []Limit{{Max: 10_000, ResetSeconds: 3600, By: ByIP, MaxCallers: 1000}}, "")
-		if g := source.from("n1", Batch{Bulks: []BulkReport{{Rule: source.Rules(api)[0].ID, Want: 64}}}).Bulks[0]; g.Lease == 0 {
+		if g := source.send("n1", Batch{Bulks: []BulkReport{{Rule: source.Rules(api)[0].ID, Want: 64}}}).Bulks[0]; g.Lease == 0 {
 			t.Fatal("got no lease")
 		}
 		source.SetLimits(api, nil, "")
@@ -30,12 +30,12 @@ func TestRestoreOfBulkLeasesIsDeterministic(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		d := fresh()
-		d.Replace(backup, false)
+		f := fresh()
+		f.Replace(backup, false)
 		if first == nil {
-			first = d.Append(nil)
+			first = f.Append(nil)
 		}
-		if !bytes.Equal(d.Append(nil), first) {
+		if !bytes.Equal(f.Append(nil), first) {
 			t.Fatal("the same restore produced different states")
 		}
 	}
@@ -60,9 +60,9 @@ func TestLeaseLeavesWhatIsSetAside(t *testing.T) {
 // TestOverflowWaitsForBulkLeases covers a rule that the simulation doesn't reach. A holder may have admitted a caller that the log
 // doesn't know yet, who would then count in both its own window and the overflow counter.
 func TestOverflowWaitsForBulkLeases(t *testing.T) {
-	const most = 1000
+	const limitValue = 1000
 	var s scenario
-	s.deploy(VersionBudgets, []Limit{{Max: 4000, Period: Period{Hour, "UTC"}, By: ByIP, MaxCallers: most}}, 1, false)
+	s.deploy(VersionBudgets, []Limit{{Max: 4000, Period: Period{Hour, "UTC"}, By: ByIP, MaxCallers: limitValue}}, 1, false)
 	state := s.stateOf("")
 	rule := state.Rules("api")[0]
 	s.send("n1", Batch{Bulks: []BulkReport{{Rule: rule.ID, Seen: state.entries, Want: 10}}})
@@ -71,16 +71,16 @@ func TestOverflowWaitsForBulkLeases(t *testing.T) {
 		_, _ = fmt.Sscanf(s.send("n2", Batch{Takes: []Take{take}}), "admitted=%d", &admitted)
 		return admitted
 	}
-	for caller := range most {
+	for caller := range limitValue {
 		if admits(caller) != 1 {
 			t.Fatalf("caller %d was not admitted", caller)
 		}
 	}
-	if admits(most) != 0 {
+	if admits(limitValue) != 0 {
 		t.Error("the overflow counter opened while a node held a bulk lease")
 	}
 	s.send("n1", Batch{Bulks: []BulkReport{{Rule: rule.ID, Lease: s.bulk["n1"].Lease, Seen: state.entries}}})
-	if admits(most) != 1 {
+	if admits(limitValue) != 1 {
 		t.Error("the overflow counter did not open once the lease was returned")
 	}
 }

@@ -8,15 +8,15 @@ import (
 
 // callers holds a rule's per-caller counters. Most of them are at rest, meaning that no node has a lease on
 // them. These are stored as pointer-free records, so that a million callers stay cheap. How a counter is stored
-// depends only on its state (see rests).
+// depends only on its state (see isAtRest).
 type callers struct {
 	resting *btree.BTreeG[record]
 	busy    *btree.BTreeG[busyCaller]
 	// ends orders all callers by the end of their window. It is derived from resting and busy, so snapshots
 	// omit it.
 	ends *btree.BTreeG[callerEnd]
-	// shared is the overflow counter for callers beyond Limit.MaxCallers. It is nil until it is needed.
-	shared *counter
+	// overflow is the overflow counter for callers beyond Limit.MaxCallers. It is nil until it is needed.
+	overflow *counter
 }
 
 // record is the compact form of a counter at rest.
@@ -58,7 +58,7 @@ func newCallers() *callers {
 
 // clone returns a mutable copy. The copy shares ends, which snapshots never read.
 func (cs *callers) clone() *callers {
-	return &callers{resting: cs.resting.Copy(), busy: cs.busy.Copy(), ends: cs.ends, shared: cs.shared}
+	return &callers{resting: cs.resting.Copy(), busy: cs.busy.Copy(), ends: cs.ends, overflow: cs.overflow}
 }
 
 // count returns the number of callers that have their own counter.
@@ -72,8 +72,8 @@ func (cs *callers) firstEnd() int64 {
 	return math.MaxInt64
 }
 
-// get returns a mutable counter for the caller, or nil if there is none. Call keep to store changes.
-func (s *State) get(r *rule, caller Digest) *counter {
+// getCounter returns a mutable counter for the caller, or nil if there is none. Call storeCounter to keep changes.
+func (s *State) getCounter(r *rule, caller Digest) *counter {
 	cs := r.callers
 	if b, ok := cs.busy.Get(busyCaller{caller: caller}); ok {
 		c := b.clone(r.epoch, r)
@@ -82,7 +82,7 @@ func (s *State) get(r *rule, caller Digest) *counter {
 		}
 
 		former := c.window.ends
-		c.turn(s.now)
+		c.advanceWindow(s.now)
 		if c.window.ends != former && s.version >= VersionBudgets {
 			s.spare(r, callerEnd{former, caller})
 		}
@@ -112,7 +112,7 @@ func (r *rule) peek(caller Digest) *counter {
 }
 
 func (rec record) counter(r *rule) counter {
-	return counter{epoch: r.epoch, rule: r, caller: rec.caller, indexed: rec.ends, kept: atRest, window: window{
+	return counter{epoch: r.epoch, rule: r, caller: rec.caller, indexed: rec.ends, storage: atRest, window: window{
 		start:        rec.ends - r.limit.Seconds()*1000,
 		windowID:     rec.windowID,
 		ends:         rec.ends,
@@ -151,13 +151,13 @@ func (sp *spares) free() {
 	sp.used = 0
 }
 
-// rests reports whether the counter fits in a record.
-func (c *counter) rests() bool {
+// isAtRest reports whether the counter fits in a record.
+func (c *counter) isAtRest() bool {
 	w := &c.window
 	usesLeases := c.next != nil || len(w.leases) > 0 || len(w.holdings) > 0 || w.phase == Draining || w.bulkRecalled != 0
 	hasLosses := w.lost != 0 || w.debt != 0 || len(w.writeOffs) > 0
 	wasChanged := w.adjust != 0 || w.formerWindowID != 0 || w.inherited != 0
-	hasTransfers := len(w.moves) > 0 || len(w.empty) > 0 || w.had != 0 || w.asked != 0
+	hasTransfers := len(w.moves) > 0 || len(w.emptyRegions) > 0 || w.freeAfterTransfer != 0 || w.askedAt != 0
 	if usesLeases || hasLosses || wasChanged || hasTransfers {
 		return false
 	}
@@ -180,20 +180,20 @@ func (c *counter) record() record {
 	}
 }
 
-// keep stores a counter that State.get or State.caller returned.
-func (s *State) keep(c *counter) {
+// storeCounter stores a counter that State.getCounter or State.counterForRequest returned.
+func (s *State) storeCounter(c *counter) {
 	r := c.rule
 	if c.window.windowID == 0 { // the window was never opened
 		return
 	}
-	if c.shared {
+	if c.isOverflow {
 		s.storeOverflow(c)
 		return
 	}
 
 	cs := r.callers
 	if ends := c.lastEnd(); c.indexed != ends {
-		s.sweeping(r, func() {
+		s.changeCallers(r, func() {
 			if c.indexed != 0 {
 				cs.ends.Delete(callerEnd{c.indexed, c.caller})
 			}
@@ -202,19 +202,19 @@ func (s *State) keep(c *counter) {
 		c.indexed = ends
 	}
 
-	rests := c.rests()
+	rests := c.isAtRest()
 	switch {
-	case rests && c.kept == amongBusy:
+	case rests && c.storage == amongBusy:
 		cs.busy.Delete(busyCaller{caller: c.caller})
-	case !rests && c.kept == atRest:
+	case !rests && c.storage == atRest:
 		cs.resting.Delete(record{caller: c.caller})
 	}
 	switch {
 	case rests:
 		cs.resting.Set(c.record())
-	case c.kept != amongBusy: // c may be a spare, so store a copy
+	case c.storage != amongBusy: // c may be a spare, so store a copy
 		stored := *c
-		stored.kept = amongBusy
+		stored.storage = amongBusy
 		cs.busy.Set(busyCaller{c.caller, &stored})
 	}
 }
@@ -222,7 +222,7 @@ func (s *State) keep(c *counter) {
 // storeOverflow stores a rule's overflow counter. If its window is new, it emits an event and closes the previous one.
 func (s *State) storeOverflow(c *counter) {
 	r := c.rule
-	previous := r.callers.shared
+	previous := r.callers.overflow
 	sameWindow := previous != nil &&
 		(previous.window.windowID == c.window.windowID || previous.window.windowID == c.window.formerWindowID)
 
@@ -230,10 +230,10 @@ func (s *State) storeOverflow(c *counter) {
 		s.addEvent(c, 0, c.window.used)
 		if previous != nil {
 			former := previous.window
-			s.close(r, previous, &former)
+			s.closeWindow(r, previous, &former)
 		}
 	}
-	r.callers.shared = c
+	r.callers.overflow = c
 }
 
 // remove deletes a caller's counter and queues its window for recording.
@@ -241,7 +241,7 @@ func (s *State) remove(r *rule, e callerEnd) {
 	if r.isRecorded() {
 		if c := r.peek(e.caller); c != nil {
 			former := c.window
-			s.close(r, c, &former)
+			s.closeWindow(r, c, &former)
 		}
 	}
 	if r.limit.ThenPrepaid {
@@ -251,16 +251,16 @@ func (s *State) remove(r *rule, e callerEnd) {
 	}
 
 	s.spare(r, e)
-	s.sweeping(r, func() { r.callers.ends.Delete(e) })
+	s.changeCallers(r, func() { r.callers.ends.Delete(e) })
 	_, wasResting := r.callers.resting.Delete(record{caller: e.caller})
 	if !wasResting {
 		r.callers.busy.Delete(busyCaller{caller: e.caller})
 	}
 }
 
-// sweeping runs the change function, which adds or removes callers, and then updates the rule's position in
+// changeCallers runs the change function, which adds or removes callers, and then updates the rule's position in
 // State.sweep.
-func (s *State) sweeping(r *rule, change func()) {
+func (s *State) changeCallers(r *rule, change func()) {
 	before := r.callers.firstEnd()
 	change()
 	if r.callers.firstEnd() != before && !r.retired {
@@ -300,11 +300,11 @@ func (s *State) removeEnded(n int) {
 	}
 }
 
-// caller returns the mutable counter for a request from d. While the caller's window is open, that is the
+// counterForRequest returns the mutable counter for a request from d. While the caller's window is open, that is the
 // caller's own counter. Otherwise the caller gets a new counter, or the overflow counter if the rule has no room.
 // The result is nil while that has to wait for the holders of bulk leases, who may have admitted d.
-func (s *State) caller(r *rule, d Digest) *counter {
-	c := s.get(r, d)
+func (s *State) counterForRequest(r *rule, d Digest) *counter {
+	c := s.getCounter(r, d)
 	if c != nil && c.running(s.now) {
 		return c
 	}

@@ -29,7 +29,7 @@ func (r reader) time(name string) int64 { return int64(r.Uint(name, 0, math.MaxI
 // Append appends the batch, encoded according to b.Version.
 func (b *Batch) Append(buf []byte) []byte {
 	if b.Version >= VersionCallers {
-		return b.appendThird(buf)
+		return b.appendV3(buf)
 	}
 
 	buf = wire.AppendString(buf, b.Node)
@@ -76,7 +76,7 @@ func DecodeOldBatch(b []byte) (*Batch, error) {
 // BatchNode returns the sender of an encoded batch, or "" if it cannot be decoded.
 func BatchNode(b []byte) string {
 	r := wire.NewOldReader(b)
-	_ = r.Next(batchThird)
+	_ = r.Next(batchV3)
 	return r.String("node", 0, maxNodeBytes)
 }
 
@@ -87,13 +87,13 @@ func decodeBatch(b []byte, src *wire.Reader, latest Version) (*Batch, error) {
 
 	r := reader{src}
 	var batch *Batch
-	switch isV3 := r.Next(batchThird); {
+	switch isV3 := r.Next(batchV3); {
 	case isV3 && latest < VersionCallers:
 		return nil, errVersion(VersionCallers)
 	case isV3:
-		batch = r.batchThird(latest)
+		batch = r.batchV3(latest)
 	default:
-		batch = r.batchFirst()
+		batch = r.batchV1()
 	}
 
 	if err := r.Done(); err != nil {
@@ -102,28 +102,28 @@ func decodeBatch(b []byte, src *wire.Reader, latest Version) (*Batch, error) {
 	return batch, nil
 }
 
-func (r reader) batchFirst() *Batch {
+func (r reader) batchV1() *Batch {
 	return &Batch{
 		Version:     VersionInitial,
 		Node:        r.String("node", 1, maxNodeBytes),
 		Incarnation: r.number("incarnation"),
 		Seq:         r.Uint("seq", 1, 1<<63),
-		Returns:     wire.List(r.Reader, "returns", MaxBatchItems, r.giveBack),
-		Reports:     wire.List(r.Reader, "reports", MaxBatchItems, r.report),
-		Takes:       wire.List(r.Reader, "takes", MaxBatchItems, r.take),
-		Charges:     wire.List(r.Reader, "charges", MaxBatchItems, r.charge),
+		Returns:     wire.List(r.Reader, "returns", MaxBatchItems, r.returnV1),
+		Reports:     wire.List(r.Reader, "reports", MaxBatchItems, r.reportV1),
+		Takes:       wire.List(r.Reader, "takes", MaxBatchItems, r.takeV1),
+		Charges:     wire.List(r.Reader, "charges", MaxBatchItems, r.chargeV1),
 	}
 }
 
-func (r reader) first(name string) ID { return ID{Rule: r.number(name)} }
+func (r reader) idV1(name string) ID { return ID{Rule: r.number(name)} }
 
-func (r reader) giveBack() Return {
-	return Return{r.first("counter"), r.time("window"), r.Uint("units", 1, MaxRequests)}
+func (r reader) returnV1() Return {
+	return Return{r.idV1("counter"), r.time("window"), r.Uint("units", 1, MaxRequests)}
 }
 
-func (r reader) report() Report {
+func (r reader) reportV1() Report {
 	return Report{
-		Counter: r.first("counter"),
+		Counter: r.idV1("counter"),
 		Window:  r.time("window"),
 		Spent:   r.number("spent"),
 		Back:    r.number("back"),
@@ -132,9 +132,9 @@ func (r reader) report() Report {
 	}
 }
 
-// take decodes a Take whose counters are delta-encoded. Each delta must be positive, because a repeated counter
+// takeV1 decodes a Take whose counters are delta-encoded. Each delta must be positive, because a repeated counter
 // would be charged twice for one request.
-func (r reader) take() Take {
+func (r reader) takeV1() Take {
 	n := r.Uint("number of counters", 1, MaxCounters)
 	t := Take{Items: make([]Item, 0, n), Units: 1}
 	last := uint64(0)
@@ -146,14 +146,14 @@ func (r reader) take() Take {
 	return t
 }
 
-func (r reader) charge() Charge {
-	return Charge{Counter: r.first("counter"), N: r.Uint("calls", 1, MaxRequests)}
+func (r reader) chargeV1() Charge {
+	return Charge{Counter: r.idV1("counter"), N: r.Uint("calls", 1, MaxRequests)}
 }
 
 // Append appends the result, encoded according to res.Version.
 func (res Result) Append(b []byte) []byte {
 	if res.Version >= VersionCallers {
-		return res.appendThird(b)
+		return res.appendV3(b)
 	}
 
 	b = wire.AppendUints(b, bit(res.Stale), uint64(res.Now), uint64(len(res.Decisions)))
@@ -182,16 +182,16 @@ func DecodeResult(b []byte) (Result, error) {
 }
 
 func (r reader) result() Result {
-	kind := r.Uint("version and stale", 0, resultStale|resultThird|resultBulks|resultWindows|resultUsage)
+	kind := r.Uint("version and stale", 0, resultStale|resultV3|resultBulks|resultWindows|resultUsage)
 	stale := kind&resultStale != 0
-	if kind < resultThird {
+	if kind < resultV3 {
 		return r.resultV1(stale)
 	}
 
-	res := r.resultThird(stale)
+	res := r.resultV3(stale)
 	hasBulks := kind&resultBulks != 0
 	hasWindows := kind&resultWindows != 0
-	if kind&resultThird == 0 || (hasWindows && !hasBulks) {
+	if kind&resultV3 == 0 || (hasWindows && !hasBulks) {
 		r.Fail("an unknown kind of result")
 	}
 
@@ -254,8 +254,8 @@ func flagIf(set bool, flags uint64) uint64 {
 	return 0
 }
 
-// sorted returns a map's keys in order, so that encodings do not depend on map iteration.
-func sorted[V any](m map[string]V) []string {
+// sortedKeys returns a map's keys in order, so that encodings do not depend on map iteration.
+func sortedKeys[V any](m map[string]V) []string {
 	keys := make([]string, 0, len(m))
 	for k := range m {
 		keys = append(keys, k)
@@ -294,8 +294,8 @@ func sorted[V any](m map[string]V) []string {
 // The first byte identifies the version. In feature level 1, a batch begins with the length of a name, which is
 // never 0, and a result begins with 0 or 1.
 
-// batchThird is the first byte of a batch.
-const batchThird = 0
+// batchV3 is the first byte of a batch.
+const batchV3 = 0
 
 // idHasCaller is the lowest bit of an id.
 const idHasCaller = 1
@@ -321,7 +321,7 @@ const (
 // Flags in a result's kind.
 const (
 	resultStale = 1 << iota
-	resultThird
+	resultV3
 	resultBulks
 	resultWindows
 	resultUsage
@@ -378,8 +378,8 @@ func (r reader) digest() (d Digest) {
 
 func (r reader) flag(name string) bool { return r.Uint(name, 0, 1) == 1 }
 
-func (b *Batch) appendThird(buf []byte) []byte {
-	buf = append(buf, batchThird)
+func (b *Batch) appendV3(buf []byte) []byte {
+	buf = append(buf, batchV3)
 	buf = wire.AppendString(buf, b.Node)
 	buf = wire.AppendUints(buf, b.Incarnation, b.Seq, uint64(len(b.Returns)))
 	for _, r := range b.Returns {
@@ -466,7 +466,7 @@ func (r reader) limitValue(latest Version) uint64 {
 	return r.Uint("limit", 0, 1<<(2*burstBits)-1)
 }
 
-func (r reader) batchThird(latest Version) *Batch {
+func (r reader) batchV3(latest Version) *Batch {
 	var items slab[Item]
 	batch := &Batch{
 		Version:     VersionCallers,
@@ -486,7 +486,7 @@ func (r reader) batchThird(latest Version) *Batch {
 			}
 		}),
 		Reports: wire.List(r.Reader, "reports", MaxBatchItems, func() Report { return r.reportV3(latest) }),
-		Takes:   wire.List(r.Reader, "takes", MaxBatchItems, func() Take { return r.takeThird(&items, latest) }),
+		Takes:   wire.List(r.Reader, "takes", MaxBatchItems, func() Take { return r.takeV3(&items, latest) }),
 		Charges: wire.List(r.Reader, "charges", MaxBatchItems, func() Charge {
 			return Charge{r.id(0, 0), r.units("units", 1), r.limitValue(latest)}
 		}),
@@ -543,7 +543,7 @@ func (r reader) reportV3(latest Version) Report {
 	return report
 }
 
-func (r reader) takeThird(items *slab[Item], latest Version) Take {
+func (r reader) takeV3(items *slab[Item], latest Version) Take {
 	n := int(r.Uint("number of counters", 1, MaxCounters))
 	t := Take{Items: items.take(n)[:0]}
 	last := uint64(0)
@@ -602,9 +602,9 @@ func (res *Result) hasUsage() bool {
 	return false
 }
 
-func (res Result) appendThird(b []byte) []byte {
+func (res Result) appendV3(b []byte) []byte {
 	hasUsage := res.hasUsage()
-	kind := resultThird |
+	kind := resultV3 |
 		flagIf(res.Stale, resultStale) |
 		flagIf(len(res.Bulks) > 0, resultBulks) |
 		flagIf(len(res.BulkWindows) > 0, resultWindows) |
@@ -653,7 +653,7 @@ func (res Result) appendThird(b []byte) []byte {
 	return b
 }
 
-func (r reader) resultThird(stale bool) Result {
+func (r reader) resultV3(stale bool) Result {
 	var taken slab[Taken]
 	return Result{
 		Version:   VersionCallers,

@@ -11,16 +11,16 @@ import (
 type counter struct {
 	epoch uint64 // State.epoch when the counter was created or copied
 	rule  *rule  // belongs to the same epoch
-	// caller is zero for a limit-wide counter. The shared field marks the overflow counter, which is used by
+	// caller is zero for a limit-wide counter. isOverflow marks the overflow counter, which is used by
 	// all callers beyond Limit.MaxCallers.
-	caller Digest
-	shared bool
-	// overflow applies only to the overflow counter.
-	overflow overflowState
-	// indexed is the counter's key in callers.ends, or 0 if it is not listed there. The kept field says where
+	caller     Digest
+	isOverflow bool
+	// overflowState applies only to the overflow counter.
+	overflowState overflowState
+	// indexed is the counter's key in callers.ends, or 0 if it is not listed there. The storage field says where
 	// the rule's callers struct stores the counter.
 	indexed int64
-	kept    storage
+	storage storage
 
 	window window
 	// next is the following window, if a holder has opened it in advance.
@@ -73,20 +73,20 @@ type window struct {
 	// These fields apply when regions share the limit:
 	//   - elsewhere is the part of the limit that other regions started with.
 	//   - moves records the transfers since then.
-	//   - had is the number of free units after the latest transfer response, or 0 before the first.
-	//   - asked is the time of the latest transfer request, or 0 before the first.
-	//   - open is set while that request is pending.
-	//   - last is set if that request was sent because no units were left.
-	elsewhere uint64
-	moves     []move
-	had       uint64
-	asked     int64
-	open      bool
-	last      bool
-	// empty is the sorted list of regions that have reported having no units left.
-	empty []string
-	used  uint64 // can exceed the limit if the limit was lowered
-	lost  uint64 // the used units that holders did not report in time
+	//   - freeAfterTransfer is the number of free units after the latest transfer response, or 0 before the first.
+	//   - askedAt is the time of the latest transfer request, or 0 before the first.
+	//   - transferPending is set while that request is pending.
+	//   - ranOut is set if that request was sent because no units were left.
+	elsewhere         uint64
+	moves             []move
+	freeAfterTransfer uint64
+	askedAt           int64
+	transferPending   bool
+	ranOut            bool
+	// emptyRegions is the sorted list of regions that have reported having no units left.
+	emptyRegions []string
+	used         uint64 // can exceed the limit if the limit was lowered
+	lost         uint64 // the used units that holders did not report in time
 	// inherited is the part of used that was copied from the overflow counter; see counter.inherit.
 	inherited uint64
 	// debt counts the units that could not be charged for rejected requests because all remaining units were
@@ -119,7 +119,7 @@ type lease struct {
 	reserved uint64
 	length   int64 // the longest grant that the holder may still be using, in ms
 	// expires is the cluster time, in ms, at which the state machine may stop waiting for a report. It applies
-	// only within the Raft term stored next to it; a later term extends the wait (see waitedUntil).
+	// only within the Raft term stored next to it; a later term extends the wait (see deadline).
 	expires int64
 	term    uint64
 }
@@ -149,8 +149,8 @@ func (w *window) max() uint64 {
 	return uint64(max(int64(w.limitValue-w.elsewhere)+w.adjust+w.moved(), 0))
 }
 
-// whole returns the window's limit across all regions.
-func (w *window) whole() uint64 { return uint64(max(int64(w.limitValue)+w.adjust, 0)) }
+// globalMax returns the window's limit across all regions.
+func (w *window) globalMax() uint64 { return uint64(max(int64(w.limitValue)+w.adjust, 0)) }
 
 // added returns the part of the window's limit that adjustments have added.
 func (w *window) added() uint64 { return uint64(max(w.adjust, 0)) }
@@ -198,7 +198,7 @@ const drainEntries = 8
 func (w *window) awaitsHolders(s *State) bool {
 	hadChance := w.phase > Leasing && s.entries >= w.drained+drainEntries
 	return slices.ContainsFunc(w.leases, func(l lease) bool {
-		return l.units > 0 && (l.waitedUntil(&s.terms) > s.now || !hadChance)
+		return l.units > 0 && (l.deadline(&s.terms) > s.now || !hadChance)
 	})
 }
 
@@ -232,7 +232,7 @@ func (c *counter) open(s *State, limitValue uint64) bool {
 
 // startsStrict reports whether a new window is too small to lease, or is of a kind that is never leased.
 func (c *counter) startsStrict(s *State) bool {
-	if c.shared || !c.kind().Traits().Leases {
+	if c.isOverflow || !c.kind().Traits().Leases {
 		return true
 	}
 	return !c.isCommon(s) && c.share(s) < uint64(s.params.MinLease)
@@ -260,7 +260,7 @@ func (c *counter) enterPhase(s *State, p Phase) {
 // announce queues a notification about the counter for the ledgers. It skips overflow counters, which ledgers
 // do not track.
 func (s *State) announce(c *counter) {
-	if !c.shared {
+	if !c.isOverflow {
 		s.changed = append(s.changed, c.info())
 	}
 }
@@ -331,10 +331,10 @@ func (c *counter) hasWindowID(s *State, windowID int64) bool {
 	return windowID == w.windowID || (windowID == w.formerWindowID && windowID != 0)
 }
 
-// keepsFirstID reports whether formerWindowID is the window's first ID, however often that has changed. The overflow counter
-// remembers only one former ID, because those in between may belong to its callers' own windows.
+// keepsFirstID reports whether formerWindowID is the window's first ID, however often that has changed. The overflow
+// counter remembers only one former ID, because those in between may belong to its callers' own windows.
 func (c *counter) keepsFirstID(s *State) bool {
-	return c.isShared() || (s.version >= VersionBudgets && !c.shared)
+	return c.isShared() || (s.version >= VersionBudgets && !c.isOverflow)
 }
 
 // giveBack returns n units to the given window. An exhausted window ignores them, because it would otherwise
@@ -392,7 +392,7 @@ func (c *counter) raise(s *State, limitValue uint64, adjust int64) {
 
 	c.drainExcess(s)
 	if w.max() > before && c.isShared() {
-		w.last = false
+		w.ranOut = false
 		c.refill(s)
 	}
 }
@@ -400,10 +400,10 @@ func (c *counter) raise(s *State, limitValue uint64, adjust int64) {
 // reopen continues a window that has rejected requests under a new ID.
 func (c *counter) reopen(s *State) {
 	w := &c.window
-	w.last = false
+	w.ranOut = false
 	c.writeOff(s)
 	c.next = nil // window IDs must increase with time
-	c.rename(s)
+	c.renewWindowID(s)
 
 	w.rejectedCost = 0
 	w.phase = Leasing
@@ -415,15 +415,15 @@ func (c *counter) reopen(s *State) {
 	s.announce(c)
 }
 
-// rename continues the window under a new ID.
-func (c *counter) rename(s *State) {
+// renewWindowID continues the window under a new ID.
+func (c *counter) renewWindowID(s *State) {
 	w := &c.window
 	if w.formerWindowID == 0 || !c.keepsFirstID(s) {
 		w.formerWindowID = w.windowID
 	}
 	w.windowID = s.nextWindowID()
 	if s.keepsBook(c) {
-		s.keepBook(s.bookOf(c)) // which notes the ID
+		s.storeBook(s.bookOf(c)) // which notes the ID
 	}
 }
 
@@ -434,7 +434,7 @@ func (c *counter) info() Info {
 		Phase:        w.phase,
 		Window:       w.windowID,
 		Ends:         w.ends,
-		Max:          w.whole(),
+		Max:          w.globalMax(),
 		Added:        w.added(),
 		BulkRecalled: w.bulkRecalled,
 	}
@@ -469,7 +469,7 @@ func (c *counter) read(s *State, now int64) Reading {
 	r.Reserved = w.reserved(s)
 	r.Window = w.windowID
 	r.WindowEnds = w.ends
-	r.WindowMax = w.whole()
+	r.WindowMax = w.globalMax()
 	r.RejectedCost = w.rejectedCost
 	r.addFailures(s, c, now)
 	r.Here = w.max()

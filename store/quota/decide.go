@@ -91,7 +91,7 @@ func (s *State) decide(h holder, t *Take, taken []Taken) Decision {
 			d.RetryAfter = max(d.RetryAfter, p.c.lacksUntil(s, p.units)-s.now)
 		}
 
-		p.done(s)
+		p.commit(s)
 		if decided > 0 && p.c.running(s.now) {
 			d.Taken[i] = p.c.taken(s, p.units)
 		}
@@ -135,7 +135,7 @@ func (d *Decision) awaitRegions(s *State, parts []part) {
 		w := &parts[i].c.window
 		if p.fits == 0 && p.shortage != rejectShort && d.Unreachable == (p.shortage == failUnreachable) {
 			d.AwaitsRegions = true
-			d.Taken[i] = Taken{EndsIn: w.ends - s.now, Max: w.whole(), Left: w.pool()}
+			d.Taken[i] = Taken{EndsIn: w.ends - s.now, Max: w.globalMax(), Left: w.pool()}
 		}
 	}
 }
@@ -169,13 +169,13 @@ func (s *State) parts(parts []part, t *Take) ([]part, bool) {
 	return parts, true
 }
 
-// counter returns a mutable counter for id, or nil; see State.caller. The rule must exist.
+// counter returns a mutable counter for id, or nil; see State.counterForRequest. The rule must exist.
 func (s *State) counter(id ID) *counter {
 	r := s.rule(id.Rule)
 	if r.total != nil {
 		return r.total
 	}
-	return s.caller(r, id.Caller)
+	return s.counterForRequest(r, id.Caller)
 }
 
 // openFor opens a window if necessary and brings its limit up to date. If there are plans, the window gets the
@@ -195,7 +195,7 @@ func (c *counter) openFor(s *State, shown uint64) bool {
 		return c.open(s, 0)
 	case custom != nil:
 		limitValue = custom.max
-	case c.shared:
+	case c.isOverflow:
 		limitValue = limit.Least()
 	case len(limit.Plans) > 0 && shown > 0:
 		limitValue, _ = c.rule.current(shown)
@@ -212,7 +212,7 @@ func (c *counter) openFor(s *State, shown uint64) bool {
 
 	w := &c.window
 	switch {
-	case len(limit.Plans) > 0 && !c.shared && custom == nil:
+	case len(limit.Plans) > 0 && !c.isOverflow && custom == nil:
 		c.followPlan(s, limitValue)
 	case limitValue != w.limitValue && (len(limit.Plans) == 0 || s.version >= VersionBudgets):
 		c.setLimit(s, limitValue) // a deploy changed the limit since the counter was last used
@@ -288,7 +288,7 @@ func (p *part) outInBulk(s *State, need uint64) uint64 {
 	if aside == 0 {
 		return 0
 	}
-	if p.c.free() >= need && !p.c.shared { // late reports never count against the overflow counter
+	if p.c.free() >= need && !p.c.isOverflow { // late reports never count against the overflow counter
 		return aside
 	}
 
@@ -305,7 +305,7 @@ func (p *part) outInBulk(s *State, need uint64) uint64 {
 // stayOpen keeps a window that was opened for these requests, even if none of them is decided.
 func (p *part) stayOpen(s *State) {
 	if p.opened {
-		s.close(p.c.rule, p.c, &p.before)
+		s.closeWindow(p.c.rule, p.c, &p.before)
 		p.opened = false
 	}
 }
@@ -446,21 +446,21 @@ func (c *counter) chargeRejected(s *State, n uint64, units uint32) {
 	}
 }
 
-// done stores the counter. If a window was just opened but nothing was charged to it, done reverts that window
+// commit stores the counter. If a window was just opened but nothing was charged to it, commit reverts that window
 // first.
-func (p *part) done(s *State) {
+func (p *part) commit(s *State) {
 	switch {
 	case p.opened && !p.counted:
 		p.c.window = p.before
 	case p.opened:
-		s.close(p.c.rule, p.c, &p.before)
+		s.closeWindow(p.c.rule, p.c, &p.before)
 	}
 	s.alert(p.c)
 	if p.lacks {
 		s.alertRejection(p.c, p.units)
 	}
 	if p.c.rule.callers != nil {
-		s.keep(p.c)
+		s.storeCounter(p.c)
 	}
 }
 
@@ -481,7 +481,7 @@ func (s *State) charge(ch Charge) {
 	}
 	if s.version < VersionCallers {
 		r.total.open(s, r.limit.Max)
-		r.total.chargeFirst(s, ch.N)
+		r.total.chargeV1(s, ch.N)
 		return
 	}
 
@@ -498,7 +498,7 @@ func (s *State) charge(ch Charge) {
 		return
 	}
 	if opened {
-		s.close(r, c, &before)
+		s.closeWindow(r, c, &before)
 	}
 
 	switch {
@@ -512,7 +512,7 @@ func (s *State) charge(ch Charge) {
 
 	s.alert(c)
 	if r.callers != nil {
-		s.keep(c)
+		s.storeCounter(c)
 	}
 }
 
@@ -534,11 +534,11 @@ func (c *counter) chargeShadow(s *State, units uint64) {
 	}
 }
 
-// decideFirst implements decide for feature level 1. It charges every counter and admits as many requests as
+// decideV1 implements decide for feature level 1. It charges every counter and admits as many requests as
 // the tightest one allows, but decides only those whose outcome is certain on all counters. If one counter is
 // exhausted, all requests are decided and the other counters are charged without waiting. A counter that no
 // longer exists allows everything.
-func (s *State) decideFirst(_ holder, t *Take, taken []Taken) Decision {
+func (s *State) decideV1(_ holder, t *Take, taken []Taken) Decision {
 	d := Decision{Taken: taken}
 	decided := uint64(t.N)
 	rejected := false
@@ -551,7 +551,7 @@ func (s *State) decideFirst(_ holder, t *Take, taken []Taken) Decision {
 		c := r.total
 		c.open(s, c.rule.limit.Max)
 		c.endDraining(s)
-		if n := c.decidableFirst(s, uint64(t.N)); n < uint64(t.N) {
+		if n := c.decidableV1(s, uint64(t.N)); n < uint64(t.N) {
 			c.drain(s)
 			decided = min(decided, n)
 		}
@@ -572,10 +572,10 @@ func (s *State) decideFirst(_ holder, t *Take, taken []Taken) Decision {
 		d.Taken[i].Window = c.window.windowID
 		switch {
 		case rejected && c.window.phase != Exhausted && c.window.awaitsHolders(s):
-			c.chargeFirst(s, decided)
+			c.chargeV1(s, decided)
 			admitted = 0
 		default:
-			allowed := c.takeFirst(s, decided)
+			allowed := c.takeV1(s, decided)
 			admitted = min(admitted, allowed)
 			if allowed < decided {
 				d.RetryAfter = max(d.RetryAfter, c.window.ends-s.now)
@@ -588,9 +588,9 @@ func (s *State) decideFirst(_ holder, t *Take, taken []Taken) Decision {
 	return d
 }
 
-// decidableFirst returns how many of n requests can be decided now. Requests that the pool cannot cover stay
+// decidableV1 returns how many of n requests can be decided now. Requests that the pool cannot cover stay
 // undecided as long as a node may still return units.
-func (c *counter) decidableFirst(s *State, n uint64) uint64 {
+func (c *counter) decidableV1(s *State, n uint64) uint64 {
 	w := &c.window
 	if w.phase == Exhausted || !w.awaitsHolders(s) {
 		return n
@@ -598,9 +598,9 @@ func (c *counter) decidableFirst(s *State, n uint64) uint64 {
 	return min(n, w.pool())
 }
 
-// takeFirst charges n decidable requests and returns how many are allowed. A request beyond the pool is
+// takeV1 charges n decidable requests and returns how many are allowed. A request beyond the pool is
 // rejected and exhausts the window.
-func (c *counter) takeFirst(s *State, n uint64) uint64 {
+func (c *counter) takeV1(s *State, n uint64) uint64 {
 	w := &c.window
 	if w.phase == Exhausted {
 		return 0
@@ -618,11 +618,11 @@ func (c *counter) takeFirst(s *State, n uint64) uint64 {
 	return pool
 }
 
-// chargeFirst implements chargeRejected for feature level 1.
-func (c *counter) chargeFirst(s *State, n uint64) {
+// chargeV1 implements chargeRejected for feature level 1.
+func (c *counter) chargeV1(s *State, n uint64) {
 	w := &c.window
 	if w.phase == Exhausted || !w.awaitsHolders(s) {
-		c.takeFirst(s, n)
+		c.takeV1(s, n)
 		return
 	}
 

@@ -19,7 +19,7 @@ func allVersions() []Version {
 // limitsAt returns one limit of each kind and option that a version supports.
 func limitsAt(v Version) []Limit {
 	hour := Period{Hour, "UTC"}
-	limits := []Limit{condition("", 300, 60), condition("GET /x", 500, 1)}
+	limits := []Limit{windowLimit("", 300, 60), windowLimit("GET /x", 500, 1)}
 	if v >= VersionCallers {
 		limits = append(limits, byIP(500), Limit{Max: 900, Period: hour, Shadow: true, Alerts: []uint8{1}},
 			Limit{Endpoint: "fixed", Max: 50, ResetSeconds: 1, Fixed: true})

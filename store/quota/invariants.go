@@ -27,8 +27,8 @@ func (s *State) Check() error {
 	if rules != len(s.rules) {
 		fail("the APIs have %d rules, but the index has %d", rules, len(s.rules))
 	}
-	if s.ended.Len() != s.looks.Len() {
-		fail("%d windows wait to be recorded, but %d are scheduled", s.ended.Len(), s.looks.Len())
+	if s.ended.Len() != s.checks.Len() {
+		fail("%d windows wait to be recorded, but %d are scheduled", s.ended.Len(), s.checks.Len())
 	}
 
 	s.balances.accounts.Scan(func(a account) bool {
@@ -60,8 +60,8 @@ func (s *State) checkRule(r *rule, fail func(string, ...any)) {
 	}
 
 	cs := r.callers
-	if cs.shared != nil {
-		check(*cs.shared)
+	if cs.overflow != nil {
+		check(*cs.overflow)
 	}
 	if cs.ends.Len() != cs.count() {
 		fail("rule %d has %d callers, but %d are scheduled for removal", r.id, cs.count(), cs.ends.Len())
@@ -104,7 +104,7 @@ func (s *State) windowProblem(c *counter) string {
 	case c.isBucket() && len(w.leases) > 1:
 		return "has several holders"
 	case c.isBucket(), c.rule.limit.Shadow:
-	case leased > 0 && (w.phase > Draining || c.shared || !traits.Leases):
+	case leased > 0 && (w.phase > Draining || c.isOverflow || !traits.Leases):
 		return "has leased units that only the log may spend"
 	case leased > 0 && w.phase == Leasing && w.used+leased > w.max() && c.running(s.now):
 		return "has leased more than its limit, and is not recalling it"

@@ -43,7 +43,7 @@ func leaseMillisUntilEnd(endsIn int64) int64 { return endsIn + endsIn/50 + MinLe
 // renew records that the lease was just granted or renewed for t ms. The holder may keep using an earlier,
 // longer grant until it hears of this one, so the longer of the two counts.
 func (l *lease) renew(s *State, t int64) {
-	l.expires = l.waitedUntil(&s.terms)
+	l.expires = l.deadline(&s.terms)
 	l.term = s.terms.latest
 
 	until := s.now + waitFor(t)
@@ -54,9 +54,9 @@ func (l *lease) renew(s *State, t int64) {
 	l.expires = max(l.expires, until)
 }
 
-// waitedUntil returns the cluster time, in ms, at which to stop waiting for the lease. A new term restarts the
+// deadline returns the cluster time, in ms, at which to stop waiting for the lease. A new term restarts the
 // wait.
-func (l *lease) waitedUntil(t *terms) int64 {
+func (l *lease) deadline(t *terms) int64 {
 	if l.term >= t.latest {
 		return l.expires
 	}
@@ -107,7 +107,7 @@ func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 		return c.openNext(s, h)
 	}
 
-	if r.Dollars && w.leasedTo(h) > c.mostDollars(s) { // the limit was lowered, so the holder must start over
+	if r.Dollars && w.leasedTo(h) > c.maxDollarLease(s) { // the limit was lowered, so the holder must start over
 		r.Want = 0
 		r.Renew = false
 	}
@@ -115,7 +115,7 @@ func (c *counter) respondToReport(s *State, h holder, r Report) Grant {
 		c.grant(s, h, r)
 	}
 
-	g := Grant{Phase: w.phase, Window: w.windowID, EndsIn: w.ends - s.now, Max: w.whole(), Used: w.shownUsed(s)}
+	g := Grant{Phase: w.phase, Window: w.windowID, EndsIn: w.ends - s.now, Max: w.globalMax(), Used: w.shownUsed(s)}
 	if s.version >= VersionRefunds {
 		g.Added = w.added()
 	}
@@ -217,7 +217,7 @@ func (w *window) prune(h holder) {
 // grant leases up to r.Want units to the holder. If a node's share has fallen below the minimum lease, it
 // starts draining the window instead.
 func (c *counter) grant(s *State, h holder, r Report) {
-	if c.window.phase != Leasing || c.shared {
+	if c.window.phase != Leasing || c.isOverflow {
 		return
 	}
 	renewsOldWindow := r.Renew && r.Window != c.window.windowID
@@ -238,7 +238,7 @@ func (c *counter) grant(s *State, h holder, r Report) {
 	}
 
 	if r.Dollars {
-		want = min(want, c.mostDollars(s)-c.window.leasedTo(h))
+		want = min(want, c.maxDollarLease(s)-c.window.leasedTo(h))
 	}
 	c.lend(s, h, min(want, share, c.free()))
 }
@@ -247,8 +247,8 @@ func (c *counter) grant(s *State, h holder, r Report) {
 // this many.
 const DollarLeaseParts = 100
 
-// mostDollars returns the size of the largest lease on a limit in dollars.
-func (c *counter) mostDollars(s *State) uint64 {
+// maxDollarLease returns the size of the largest lease on a limit in dollars.
+func (c *counter) maxDollarLease(s *State) uint64 {
 	return c.window.max() / DollarLeaseParts / uint64(max(s.members, 1))
 }
 
@@ -302,7 +302,7 @@ const commonWhole = 2000
 
 // isCommon reports whether only the leader may lease the counter.
 func (c *counter) isCommon(s *State) bool {
-	return s.version >= VersionCommonLeases && !c.shared && c.rule.limit.IsCommon(s.params)
+	return s.version >= VersionCommonLeases && !c.isOverflow && c.rule.limit.IsCommon(s.params)
 }
 
 // isShort reports whether the leader leases each window in full.
@@ -367,8 +367,8 @@ func (c *counter) openNext(s *State, h holder) Grant {
 	}
 }
 
-// turn switches to the next window once the current one has ended.
-func (c *counter) turn(now int64) {
+// advanceWindow switches to the next window once the current one has ended.
+func (c *counter) advanceWindow(now int64) {
 	if c.next != nil && now >= c.window.ends {
 		c.window = *c.next
 		c.next = nil
@@ -381,7 +381,7 @@ func (c *counter) at(now int64) *counter {
 		return c
 	}
 	view := *c
-	view.turn(now)
+	view.advanceWindow(now)
 	return &view
 }
 
@@ -399,7 +399,7 @@ func (c *counter) isHeld(s *State) bool {
 		return false
 	}
 	for i := range c.window.leases {
-		if l := &c.window.leases[i]; l.units > 0 && l.waitedUntil(&s.terms) > s.now {
+		if l := &c.window.leases[i]; l.units > 0 && l.deadline(&s.terms) > s.now {
 			return true
 		}
 	}

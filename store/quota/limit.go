@@ -55,7 +55,8 @@ type Limit struct {
 	AdmittedOnly bool
 	// CountsRequests charges one unit per request, whatever the request costs. It needs feature level 7.
 	CountsRequests bool
-	// Statuses, if not empty, makes the limit count only the requests whose response has one of them. It needs feature level 8.
+	// Statuses, if not empty, makes the limit count only the requests whose response has one of them. It needs feature
+	// level 8.
 	Statuses Statuses
 
 	// Prepaid makes a product's meter charge each request to the consumer's balance; see BalanceLimit. An Event is

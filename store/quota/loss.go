@@ -1,9 +1,9 @@
 package quota
 
-// From VersionRefunds on, a window lists what it has lost with failed nodes, and an operator can refund that. A loss is either
-// a lease that the window has written off, or a lease or reservation that a failed node still holds. The latter needs no
-// log entry to be listed, and leaves the list if its holder returns. A holder that returns after a refund is charged for
-// what its requests really cost, and gives nothing back, so each unit is refunded once.
+// From VersionRefunds on, a window lists what it has lost with failed nodes, and an operator can refund that. A loss is
+// either a lease that the window has written off, or a lease or reservation that a failed node still holds. The latter
+// needs no log entry to be listed, and leaves the list if its holder returns. A holder that returns after a refund is
+// charged for what its requests really cost, and gives nothing back, so each unit is refunded once.
 
 // abandoned returns the units of a lease that count as lost at cluster time now. A holder has no reason to send anything
 // before its lease expires, so until then its silence says nothing about the leased units.
@@ -11,7 +11,7 @@ func (s *State) abandoned(l *lease, now int64) (leased, reserved uint64) {
 	switch {
 	case !s.isGone(l.holder, now):
 		return 0, 0
-	case s.isLatest(l.holder) && l.waitedUntil(&s.terms) > now:
+	case s.isLatest(l.holder) && l.deadline(&s.terms) > now:
 		return 0, l.reserved
 	}
 	return l.units, l.reserved
@@ -94,7 +94,7 @@ func (s *State) lossOf(r *rule, now int64) Loss {
 
 	add(r.total)
 	if r.callers != nil {
-		add(r.callers.shared)
+		add(r.callers.overflow)
 		r.callers.busy.Scan(func(busy busyCaller) bool {
 			add(busy.counter)
 			return true
@@ -110,7 +110,7 @@ func (s *State) lossesOf(deployed *ownerRules, now int64) (list []Loss) {
 	}
 
 	for _, r := range deployed.rules {
-		if !s.refundsLosses(r) || r.isGone() {
+		if !s.refundsLosses(r) || r.isUndeployed() {
 			continue
 		}
 		if loss := s.lossOf(r, now); loss.Units > 0 {
@@ -196,12 +196,12 @@ func (s *State) refundCounter(r *rule, caller Digest) {
 	}
 
 	s.spares.free()
-	c := s.get(r, caller)
+	c := s.getCounter(r, caller)
 	if c == nil {
-		c = r.callers.shared.clone(r.epoch, r)
+		c = r.callers.overflow.clone(r.epoch, r)
 	}
 	c.refund(s)
-	s.keep(c)
+	s.storeCounter(c)
 }
 
 // refund returns the lost units to the pool, and lets the window admit requests again.
@@ -215,7 +215,7 @@ func (c *counter) refund(s *State) {
 	case w.rejectedCost != 0:
 		c.reopen(s)
 	case c.isShared():
-		w.last = false
+		w.ranOut = false
 		c.refill(s)
 	default:
 		s.announce(c) // wakes the requests that were waiting for the failed holder

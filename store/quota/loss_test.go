@@ -2,107 +2,107 @@ package quota
 
 import "testing"
 
-// newLossTill returns a product "p" with one limit per consumer and no balance.
-func newLossTill(t *testing.T, version Version, limit uint64) till {
-	d := till{newDesk(t, 3), t}
-	d.Upgrade(version)
-	d.BeginBatches(testLeases)
-	d.SetLimits("p", []Limit{{Max: limit, ResetSeconds: 3600, By: ByConsumer, MaxCallers: 1, AdmittedOnly: true}}, "")
-	return d
+// newLossFixture returns a product "p" with one limit per consumer and no balance.
+func newLossFixture(t *testing.T, version Version, limit uint64) prepaidFixture {
+	f := prepaidFixture{newFixture(t, 3), t}
+	f.Upgrade(version)
+	f.BeginBatches(testLeases)
+	f.SetLimits("p", []Limit{{Max: limit, ResetSeconds: 3600, By: ByConsumer, MaxCallers: 1, AdmittedOnly: true}}, "")
+	return f
 }
 
-// refunds checks the amount of a refund, and that repeating it adds nothing.
-func (d till) refunds(units uint64) {
-	d.t.Helper()
+// expectRefund checks the amount of a refund, and that repeating it adds nothing.
+func (f prepaidFixture) expectRefund(units uint64) {
+	f.t.Helper()
 	for _, want := range []uint64{units, 0} {
 		var got uint64
-		for _, loss := range d.RefundLosses("p", false) {
+		for _, loss := range f.RefundLosses("p", false) {
 			got += loss.Units
 		}
-		if err := d.Check(); got != want || err != nil {
-			d.t.Fatalf("refunded %d units (%v), want %d", got, err, want)
+		if err := f.Check(); got != want || err != nil {
+			f.t.Fatalf("refunded %d units (%v), want %d", got, err, want)
 		}
 	}
 }
 
-// admits checks how many of 1,000 requests for one unit are admitted.
-func (d till) admits(want uint32) {
-	d.t.Helper()
-	if got, _ := d.reserve("n3", 1000, 1); got.Admitted != want {
-		d.t.Fatalf("admitted %d requests, want %d", got.Admitted, want)
+// expectAdmitted checks how many of 1,000 requests for one unit are admitted.
+func (f prepaidFixture) expectAdmitted(want uint32) {
+	f.t.Helper()
+	if got, _ := f.reserve("n3", 1000, 1); got.Admitted != want {
+		f.t.Fatalf("admitted %d requests, want %d", got.Admitted, want)
 	}
 }
 
 func TestLossesFromBeforeTheUpgradeAreRefunded(t *testing.T) {
-	d := newLossTill(t, VersionBudgets, 100)
-	d.reserve("n1", 1, 30)
-	d.silence()
-	d.refunds(0)
+	f := newLossFixture(t, VersionBudgets, 100)
+	f.reserve("n1", 1, 30)
+	f.silence()
+	f.expectRefund(0)
 
-	d.Upgrade(VersionRefunds)
-	d.refunds(30)
-	d.admits(100)
+	f.Upgrade(VersionRefunds)
+	f.expectRefund(30)
+	f.expectAdmitted(100)
 }
 
 func TestRefundReopensAnExhaustedWindow(t *testing.T) {
-	d := newLossTill(t, VersionRefunds, 100)
-	d.reserve("n1", 1, 100)
-	d.Forget("n1")
-	d.admits(0)
+	f := newLossFixture(t, VersionRefunds, 100)
+	f.reserve("n1", 1, 100)
+	f.Forget("n1")
+	f.expectAdmitted(0)
 
-	d.refunds(100)
-	d.admits(100)
+	f.expectRefund(100)
+	f.expectAdmitted(100)
 }
 
 func TestLossesEndWithTheirWindow(t *testing.T) {
-	d := newLossTill(t, VersionRefunds, 100)
-	d.reserve("n1", 1, 30)
-	d.Advance(d.Now() + 3600_000)
-	d.refunds(0)
+	f := newLossFixture(t, VersionRefunds, 100)
+	f.reserve("n1", 1, 30)
+	f.Advance(f.Now() + 3600_000)
+	f.expectRefund(0)
 
-	d.reserve("n2", 1, 40)
-	d.refunds(0)
-	d.admits(60)
+	f.reserve("n2", 1, 40)
+	f.expectRefund(0)
+	f.expectAdmitted(60)
 }
 
 func TestOverflowCounterIsRefundedOnce(t *testing.T) {
-	d := newLossTill(t, VersionRefunds, 100)
-	d.from("n2", Batch{Takes: []Take{calling(1, d.lastID, 1)}}) // takes the only counter
-	_, reservation := d.reserve("n1", 1, 30)
-	d.silence()
+	f := newLossFixture(t, VersionRefunds, 100)
+	f.send("n2", Batch{Takes: []Take{callerTake(1, f.lastID, 1)}}) // takes the only counter
+	_, reservation := f.reserve("n1", 1, 30)
+	f.silence()
 
-	d.refunds(30)
-	d.settle("n1", reservation, 25, 0)
-	d.admits(95)
+	f.expectRefund(30)
+	f.settle("n1", reservation, 25, 0)
+	f.expectAdmitted(95)
 }
 
 func TestReservationsInABackupAreRefunded(t *testing.T) {
-	d := newLossTill(t, VersionRefunds, 100)
-	d.reserve("n1", 1, 30)
-	backup, err := DecodeState(d.Append(nil), VersionRefunds)
+	f := newLossFixture(t, VersionRefunds, 100)
+	f.reserve("n1", 1, 30)
+	backup, err := DecodeState(f.Append(nil), VersionRefunds)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	d.Replace(backup, true)
-	d.refunds(30)
-	d.admits(100)
+	f.Replace(backup, true)
+	f.expectRefund(30)
+	f.expectAdmitted(100)
 }
 
 func TestLoweredDollarLimitRenewsNoLargeLease(t *testing.T) {
-	d := newLossTill(t, VersionRefunds, 300_000)
-	_, s := d.reserve("n1", 1, 1)
+	f := newLossFixture(t, VersionRefunds, 300_000)
+	_, s := f.reserve("n1", 1, 1)
 	lease := func(back, want uint64) {
 		t.Helper()
 		report := Report{Counter: s.Counter, Window: s.Window, Back: back, Want: 5000, Renew: true, Dollars: true}
-		if got := d.from("n1", Batch{Reports: []Report{report}}).Grants[0].Units; got != want {
+		if got := f.send("n1", Batch{Reports: []Report{report}}).Grants[0].Units; got != want {
 			t.Fatalf("the node may spend %d units, want %d", got, want)
 		}
 	}
 	lease(0, 1000)
 
-	target := Target{Owner: "p", Name: d.Rules("p")[0].Name(), Caller: s.Counter.Caller}
-	if err := d.Adjust(target, -270_000); err != nil {
+	target := Target{Owner: "p", Name: f.Rules("p")[0].Name(), Caller: s.Counter.Caller}
+	if err := f.Adjust(target, -270_000); err != nil {
 		t.Fatal(err)
 	}
 	lease(0, 0)

@@ -18,19 +18,19 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// condition returns a limit of that many requests per that many seconds.
-func condition(endpoint string, limit uint64, seconds uint32) Limit {
+// windowLimit returns a limit of that many requests per that many seconds.
+func windowLimit(endpoint string, limit uint64, seconds uint32) Limit {
 	return Limit{Endpoint: endpoint, Max: limit, ResetSeconds: seconds}
 }
 
-// of returns the ID of a rule's global counter.
-func of(rule uint64) ID { return ID{Rule: rule} }
+// counterID returns the ID of a rule's global counter.
+func counterID(rule uint64) ID { return ID{Rule: rule} }
 
 // take returns n requests on global counters.
 func take(n uint32, rules ...uint64) Take {
 	t := Take{N: n, Units: 1}
 	for _, id := range rules {
-		t.Items = append(t.Items, Item{ID: of(id)})
+		t.Items = append(t.Items, Item{ID: counterID(id)})
 	}
 	return t
 }

@@ -14,15 +14,15 @@ func BenchmarkMillionCallers(b *testing.B) {
 	const callers = 1_000_000
 	for b.Loop() {
 		before := heap()
-		s := machine(Limit{Max: 100, ResetSeconds: 3600, By: ByIP, MaxCallers: callers})
+		s := newStrictState(Limit{Max: 100, ResetSeconds: 3600, By: ByIP, MaxCallers: callers})
 		f := batchOf("n1", 1, 0)
 		f.Version = VersionCallers
 		took := elapsed(func() {
 			for n := range uint64(callers) {
-				f.Takes = append(f.Takes, calling(1, 1, n*0x9e3779b97f4a7c15))
+				f.Takes = append(f.Takes, callerTake(1, 1, n*0x9e3779b97f4a7c15))
 				if len(f.Takes) == 500 {
 					f.Seq++
-					s.BeginBatches(strictly)
+					s.BeginBatches(strictParams)
 					s.Apply(f)
 					f.Takes = f.Takes[:0]
 				}
@@ -43,7 +43,7 @@ func BenchmarkMillionCallers(b *testing.B) {
 		s.Advance(s.Now() + 3_600_000)
 		longest := time.Duration(0)
 		for s.rules[1].callers.count() > 0 {
-			longest = max(longest, elapsed(func() { s.BeginBatches(strictly) }))
+			longest = max(longest, elapsed(func() { s.BeginBatches(strictParams) }))
 		}
 		b.ReportMetric(longest.Seconds()*1e3, "ms/longest-entry")
 	}
@@ -68,11 +68,11 @@ func BenchmarkCallers(b *testing.B) {
 	}
 	b.Run("call", func(b *testing.B) {
 		const callers = 100_000
-		s, f, buf, next := machine(far), batchOf("n1", 1, 0), []byte(nil), uint64(0)
+		s, f, buf, next := newStrictState(far), batchOf("n1", 1, 0), []byte(nil), uint64(0)
 		some := func() {
 			f.Takes = f.Takes[:0]
 			for range aBatch {
-				f.Takes = append(f.Takes, calling(1, 1, next%callers*0x9e3779b97f4a7c15))
+				f.Takes = append(f.Takes, callerTake(1, 1, next%callers*0x9e3779b97f4a7c15))
 				next++
 			}
 			buf = apply(s, f, buf)
@@ -88,14 +88,14 @@ func BenchmarkCallers(b *testing.B) {
 	})
 	b.Run("report", func(b *testing.B) {
 		const callers = 1000
-		s, buf, next := machine(far), []byte(nil), uint64(0)
+		s, buf, next := newStrictState(far), []byte(nil), uint64(0)
 		nodes := []*Batch{batchOf("n1", 1, 0), batchOf("n2", 1, 0), batchOf("n3", 1, 0)}
 		s.SetMembers(len(nodes))
 		some := func(report Report) {
 			f := nodes[next/callers%uint64(len(nodes))]
 			f.Reports = f.Reports[:0]
 			for range aBatch {
-				report.Counter = ID{Rule: of(1).Rule, Caller: caller(next % callers * 0x9e3779b97f4a7c15)}
+				report.Counter = ID{Rule: counterID(1).Rule, Caller: caller(next % callers * 0x9e3779b97f4a7c15)}
 				f.Reports = append(f.Reports, report)
 				next++
 			}
@@ -103,7 +103,7 @@ func BenchmarkCallers(b *testing.B) {
 		}
 		opened := batchOf("n1", 1, 0)
 		for n := range uint64(callers) {
-			opened.Takes = append(opened.Takes[:0], calling(1, 1, n*0x9e3779b97f4a7c15))
+			opened.Takes = append(opened.Takes[:0], callerTake(1, 1, n*0x9e3779b97f4a7c15))
 			buf = apply(s, opened, buf)
 		}
 		nodes[0].Seq = opened.Seq

@@ -14,7 +14,7 @@ type model struct {
 	now int64
 	// raises is set if a higher limit also applies to a counter that has rejected a request.
 	raises   bool
-	counters map[string]*modelCounter // by "domain|endpoint|reset"
+	counters map[string]*modelCounter // by "owner|endpoint|reset"
 	limits   map[string][]Limit
 	made     int
 }
@@ -27,8 +27,8 @@ type modelCounter struct {
 	raised     int // how often the limit was raised after a rejection
 }
 
-func (m *model) counter(domain string, c Limit) *modelCounter {
-	key := fmt.Sprintf("%s|%s|%d", domain, c.Endpoint, c.ResetSeconds)
+func (m *model) counter(owner string, c Limit) *modelCounter {
+	key := fmt.Sprintf("%s|%s|%d", owner, c.Endpoint, c.ResetSeconds)
 	if m.counters[key] == nil {
 		m.made++
 		m.counters[key] = &modelCounter{id: m.made}
@@ -41,13 +41,13 @@ func (m *model) running(c *modelCounter, reset uint32) bool {
 }
 
 // request decides one request.
-func (m *model) request(domain, endpoint string) bool {
+func (m *model) request(owner, endpoint string) bool {
 	admitted := true
-	for _, limit := range m.limits[domain] {
+	for _, limit := range m.limits[owner] {
 		if limit.Endpoint != "" && limit.Endpoint != endpoint {
 			continue
 		}
-		c := m.counter(domain, limit)
+		c := m.counter(owner, limit)
 		if !m.running(c, limit.ResetSeconds) {
 			*c = modelCounter{id: c.id, start: m.now, max: int64(limit.Max)}
 		}
@@ -62,13 +62,13 @@ func (m *model) request(domain, endpoint string) bool {
 }
 
 // giveBack undoes an admitted request. starts holds the windows in which it was counted.
-func (m *model) giveBack(domain, endpoint string, starts map[string]modelWindow) {
-	for _, limit := range m.limits[domain] {
+func (m *model) giveBack(owner, endpoint string, starts map[string]modelWindow) {
+	for _, limit := range m.limits[owner] {
 		if limit.Endpoint != "" && limit.Endpoint != endpoint {
 			continue
 		}
-		key := fmt.Sprintf("%s|%s|%d", domain, limit.Endpoint, limit.ResetSeconds)
-		c := m.counter(domain, limit)
+		key := fmt.Sprintf("%s|%s|%d", owner, limit.Endpoint, limit.ResetSeconds)
+		c := m.counter(owner, limit)
 		if w, ok := starts[key]; ok && w.id == c.id && w.start == c.start && c.raised-w.raised < 2 && m.running(c, limit.ResetSeconds) && !c.rejected && c.used > 0 {
 			c.used--
 		}
@@ -83,22 +83,22 @@ type modelWindow struct {
 }
 
 // starts returns the windows in which a request is counted.
-func (m *model) starts(domain, endpoint string) map[string]modelWindow {
+func (m *model) starts(owner, endpoint string) map[string]modelWindow {
 	list := map[string]modelWindow{}
-	for _, limit := range m.limits[domain] {
+	for _, limit := range m.limits[owner] {
 		if limit.Endpoint == "" || limit.Endpoint == endpoint {
-			key := fmt.Sprintf("%s|%s|%d", domain, limit.Endpoint, limit.ResetSeconds)
-			c := m.counter(domain, limit)
+			key := fmt.Sprintf("%s|%s|%d", owner, limit.Endpoint, limit.ResetSeconds)
+			c := m.counter(owner, limit)
 			list[key] = modelWindow{c.id, c.start, c.raised}
 		}
 	}
 	return list
 }
 
-func (m *model) deploy(domain string, limits []Limit) {
+func (m *model) deploy(owner string, limits []Limit) {
 	kept := map[string]bool{}
 	for _, limit := range limits {
-		key := fmt.Sprintf("%s|%s|%d", domain, limit.Endpoint, limit.ResetSeconds)
+		key := fmt.Sprintf("%s|%s|%d", owner, limit.Endpoint, limit.ResetSeconds)
 		kept[key] = true
 		c := m.counters[key]
 		if c == nil || !m.running(c, limit.ResetSeconds) || c.rejected && !m.raises {
@@ -111,11 +111,11 @@ func (m *model) deploy(domain string, limits []Limit) {
 		c.max = int64(limit.Max)
 	}
 	for key := range m.counters {
-		if len(key) > len(domain) && key[:len(domain)+1] == domain+"|" && !kept[key] {
+		if len(key) > len(owner) && key[:len(owner)+1] == owner+"|" && !kept[key] {
 			delete(m.counters, key)
 		}
 	}
-	m.limits[domain] = limits
+	m.limits[owner] = limits
 }
 
 var (
@@ -128,7 +128,7 @@ func drawLimits(t *rapid.T) []Limit {
 	for _, e := range testEndpoints {
 		for _, reset := range []uint32{1, 3} {
 			if rapid.Bool().Draw(t, "has") {
-				list = append(list, condition(e, rapid.Uint64Range(1, 12).Draw(t, "max"), reset))
+				list = append(list, windowLimit(e, rapid.Uint64Range(1, 12).Draw(t, "max"), reset))
 			}
 		}
 	}
@@ -153,9 +153,9 @@ type sender struct {
 
 // modelRequest is the request that a Take represents.
 type modelRequest struct {
-	domain, endpoint string
-	n                uint32
-	starts           map[string]modelWindow
+	owner, endpoint string
+	n               uint32
+	starts          map[string]modelWindow
 }
 
 func newPair(t *rapid.T) *pair {
@@ -165,7 +165,7 @@ func newPair(t *rapid.T) *pair {
 	}
 	p.s.Upgrade(rapid.SampledFrom([]Version{VersionInitial, VersionCallers, VersionCommonLeases}).Draw(t, "version"))
 	p.m.raises = p.s.version >= VersionCommonLeases
-	p.s.BeginBatches(strictly)
+	p.s.BeginBatches(strictParams)
 	p.s.SetMembers(3)
 	p.tick(1)
 	return p
@@ -206,18 +206,18 @@ func (p *pair) batch() {
 				f.Returns = append(f.Returns, Return{item.ID, d.Taken[j].Window, uint64(back)})
 			}
 			for range back {
-				p.m.giveBack(c.domain, c.endpoint, c.starts)
+				p.m.giveBack(c.owner, c.endpoint, c.starts)
 			}
 		}
 	}
 	n.lastRequests = nil
 	for range rapid.IntRange(0, 4).Draw(p.t, "calls") {
 		c := modelRequest{
-			domain:   rapid.SampledFrom(testDomains).Draw(p.t, "domain"),
+			owner:    rapid.SampledFrom(testDomains).Draw(p.t, "domain"),
 			endpoint: rapid.SampledFrom(testEndpoints).Draw(p.t, "endpoint"),
 			n:        rapid.Uint32Range(1, 8).Draw(p.t, "n"),
 		}
-		if ids := p.s.on(c.domain, c.endpoint); len(ids) > 0 {
+		if ids := p.s.ruleIDs(c.owner, c.endpoint); len(ids) > 0 {
 			f.Takes = append(f.Takes, take(c.n, ids...))
 			n.lastRequests = append(n.lastRequests, c)
 		}
@@ -228,11 +228,11 @@ func (p *pair) batch() {
 		c := &n.lastRequests[i]
 		admitted := uint32(0)
 		for range c.n {
-			if p.m.request(c.domain, c.endpoint) {
+			if p.m.request(c.owner, c.endpoint) {
 				admitted++
 			}
 		}
-		c.starts = p.m.starts(c.domain, c.endpoint)
+		c.starts = p.m.starts(c.owner, c.endpoint)
 		d := n.lastResult.Decisions[i]
 		if d.Decided != c.n || d.Admitted != admitted {
 			p.t.Fatalf("%+v: decided %d, admitted %d, the specification says %d", c, d.Decided, d.Admitted, admitted)

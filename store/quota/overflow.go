@@ -35,16 +35,16 @@ func (b By) inCatalog() bool { return b == ByConsumer || b == ByKey }
 
 // runningOverflow returns the rule's read-only overflow counter if its window is open, and otherwise nil.
 func (r *rule) runningOverflow(now int64) *counter {
-	if r.callers == nil || r.callers.shared == nil || !r.callers.shared.running(now) {
+	if r.callers == nil || r.callers.overflow == nil || !r.callers.overflow.running(now) {
 		return nil
 	}
-	return r.callers.shared
+	return r.callers.overflow
 }
 
 // mustShare reports whether an open overflow window takes all new callers, whether or not the rule has room for them.
 func (s *State) mustShare(r *rule, now int64) bool {
 	shared := r.runningOverflow(now)
-	return shared != nil && (s.version < VersionRefunds || shared.overflow == overflowFull)
+	return shared != nil && (s.version < VersionRefunds || shared.overflowState == overflowFull)
 }
 
 // isFull reports whether a rule has as many counters as it may have, including those whose windows have ended.
@@ -58,32 +58,32 @@ func (s *State) hasRoom(r *rule, now int64) bool {
 // overflows reports whether callers are sharing the rule's overflow counter.
 func (s *State) overflows(r *rule, now int64) bool {
 	shared := r.runningOverflow(now)
-	return shared != nil && shared.overflow != overflowRelieved && !s.hasRoom(r, now)
+	return shared != nil && shared.overflowState != overflowRelieved && !s.hasRoom(r, now)
 }
 
-// overflowCounter returns the mutable counter for a caller that the rule has no room for; see State.caller.
+// overflowCounter returns the mutable counter for a caller that the rule has no room for; see State.counterForRequest.
 func (s *State) overflowCounter(r *rule) *counter {
 	switch shared := r.runningOverflow(s.now); {
 	case s.mustShare(r, s.now):
 		return shared.clone(r.epoch, r)
 	case shared != nil: // the new bound is too low as well
 		r.setOverflow(overflowFull)
-		s.addEvent(r.callers.shared, 0, shared.window.used)
-		return r.callers.shared
+		s.addEvent(r.callers.overflow, 0, shared.window.used)
+		return r.callers.overflow
 	case r.hasBulkHolders():
 		return nil
 	}
 
-	c := &counter{epoch: r.epoch, rule: r, shared: true}
+	c := &counter{epoch: r.epoch, rule: r, isOverflow: true}
 	if s.version >= VersionRefunds {
-		c.overflow = overflowFull
+		c.overflowState = overflowFull
 	}
 	return c
 }
 
 func (r *rule) setOverflow(state overflowState) {
-	r.callers.shared = r.callers.shared.clone(r.epoch, r)
-	r.callers.shared.overflow = state
+	r.callers.overflow = r.callers.overflow.clone(r.epoch, r)
+	r.callers.overflow.overflowState = state
 }
 
 // relieveOverflow lets callers leave the overflow counter if the limit that is about to be deployed has a higher bound.
@@ -97,7 +97,7 @@ func (s *State) relieveOverflow(r *rule, next *Limit) {
 // predecessor returns the overflow counter whose count this counter's next window starts from, or nil. A meter starts
 // from zero, because it admits everything anyway.
 func (c *counter) predecessor(now int64) *counter {
-	if c.running(now) || c.shared || c.rule.limit.Meter {
+	if c.running(now) || c.isOverflow || c.rule.limit.Meter {
 		return nil
 	}
 	return c.rule.runningOverflow(now)
@@ -142,8 +142,8 @@ func (s *State) openInherited(t Target) (opened bool) {
 		return false
 	}
 
-	c := s.caller(r, t.Caller)
-	if c.shared { // after the bound was lowered, removing ended counters may not make room
+	c := s.counterForRequest(r, t.Caller)
+	if c.isOverflow { // after the bound was lowered, removing ended counters may not make room
 		return false
 	}
 	isOpen := c.open(s, c.lowestValue())
@@ -153,7 +153,7 @@ func (s *State) openInherited(t Target) (opened bool) {
 
 	c.window.revision = r.revision
 	c.inherit(shared)
-	s.keep(c)
+	s.storeCounter(c)
 	return true
 }
 
@@ -171,7 +171,7 @@ func (s *State) chargeSuccessor(settle Settle) {
 		return
 	}
 
-	s.with(settle.Counter, 0, by{}, func(c *counter) {
+	s.withCounter(settle.Counter, 0, holderEntry{}, func(c *counter) {
 		c.window.used += min(settle.Over, math.MaxInt64-c.window.used)
 		c.drainExcess(s)
 	})
@@ -186,7 +186,7 @@ func (s *State) reopenAfterReset(r *rule, caller Digest) {
 	c := &counter{epoch: r.epoch, rule: r, caller: caller}
 	c.open(s, c.lowestValue())
 	c.window.revision = r.revision
-	s.keep(c)
+	s.storeCounter(c)
 }
 
 // lowestValue returns the limit of a caller's window until a request shows its plan.
@@ -210,7 +210,7 @@ func (l *Limit) sharedValue() uint64 {
 // only if it is the overflow counter or inherits from it.
 func (s *State) viewNewcomer(r *rule, caller Digest, now int64) counter {
 	if !s.hasRoom(r, now) {
-		c := counter{shared: true}
+		c := counter{isOverflow: true}
 		if shared := r.runningOverflow(now); shared != nil {
 			c = *shared
 		}
@@ -241,7 +241,7 @@ func (s *State) readNext(r *rule, caller Digest, now int64) Reading {
 	}
 
 	switch c := s.viewNewcomer(r, caller, now); {
-	case c.shared:
+	case c.isOverflow:
 		return s.readShared(c, now)
 	case c.running(now):
 		return c.read(s, now)

@@ -110,8 +110,8 @@ func (l *Limit) AllowsOverrides() bool {
 	return l.Kind().Traits().Overrides && l.By != ByAll && len(l.Regions) == 0
 }
 
-// SetOverride gives a caller its own limit. That applies to the running window, which keeps its count. SetOverride fails with
-// ErrNoLimit, ErrNoOverrides or ErrManyOverrides.
+// SetOverride gives a caller its own limit. That applies to the running window, which keeps its count. SetOverride
+// fails with ErrNoLimit, ErrNoOverrides or ErrManyOverrides.
 func (s *State) SetOverride(owner string, o Override) error {
 	r := s.find(owner, o.Name)
 	switch {
@@ -150,8 +150,8 @@ func (s *State) SetOverride(owner string, o Override) error {
 	return nil
 }
 
-// UnsetOverride returns a caller to its plan, which it also does in the running window. If tokens name the plans, the window
-// gets the lowest limit until a request shows the plan. UnsetOverride fails with ErrNoLimit or ErrNoOverride.
+// UnsetOverride returns a caller to its plan, which it also does in the running window. If tokens name the plans, the
+// window gets the lowest limit until a request shows the plan. UnsetOverride fails with ErrNoLimit or ErrNoOverride.
 func (s *State) UnsetOverride(owner string, name LimitName, caller, plan string) error {
 	r := s.find(owner, name)
 	if r == nil {
@@ -176,7 +176,7 @@ func (s *State) UnsetOverride(owner string, name LimitName, caller, plan string)
 // changeCaller sets the limit of a caller's running window. A bucket changes with its next request instead.
 func (s *State) changeCaller(r *rule, caller Digest, limitValue uint64) {
 	s.spares.free()
-	c := s.get(r, caller)
+	c := s.getCounter(r, caller)
 	if c == nil || !c.running(s.now) || c.isBucket() {
 		return
 	}
@@ -185,7 +185,7 @@ func (s *State) changeCaller(r *rule, caller Digest, limitValue uint64) {
 	c.window.revision = r.revision
 	c.raise(s, limitValue, c.window.adjust)
 	s.alert(c)
-	s.keep(c)
+	s.storeCounter(c)
 }
 
 // Overrides returns the overrides of an API's limits, in the order of Rules.

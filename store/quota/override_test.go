@@ -8,14 +8,14 @@ import (
 )
 
 // offerState returns a state with the limits, and a function that returns how many of a caller's requests one of them admits.
-func offerState(limits ...Limit) (*State, func(domain, caller string, n uint32) uint32) {
+func offerState(limits ...Limit) (*State, func(owner, caller string, n uint32) uint32) {
 	s, seq := NewState(), uint64(0)
 	s.Upgrade(VersionBudgets)
 	s.SetMembers(1)
 	s.Advance(1_000_000)
 	s.SetLimits("api", limits, "")
-	return s, func(domain, caller string, n uint32) uint32 {
-		r := s.Rules(domain)[0]
+	return s, func(owner, caller string, n uint32) uint32 {
+		r := s.Rules(owner)[0]
 		item := Item{ID{r.ID, DigestOf(r.Seed, []byte(caller))}, r.Shown(r.PlanValue(""))}
 		seq++
 		s.BeginBatches(scenarioLeases)
@@ -37,15 +37,15 @@ func restoreOwn(t *testing.T, s *State) {
 func TestOverridesSurvive(t *testing.T) {
 	limit := Limit{Max: 5, ResetSeconds: 3600, By: ByConsumer, MaxCallers: 10, Wait: 500, Statuses: NewStatuses(StatusRange{200, 299})}
 	s, admits := offerState(limit)
-	own := Override{Name: limit.Name(), Caller: "acme", Max: 8}
-	if err := s.SetOverride("api", own); err != nil {
+	custom := Override{Name: limit.Name(), Caller: "acme", Max: 8}
+	if err := s.SetOverride("api", custom); err != nil {
 		t.Fatal(err)
 	}
 	admits("api", "acme", 3)
 	limit.Max = 2
 	s.SetLimits("api", []Limit{limit}, "")
 	restoreOwn(t, s)
-	if !slices.Equal(s.Overrides("api"), []Override{own}) || !s.Rules("api")[0].Equal(limit) {
+	if !slices.Equal(s.Overrides("api"), []Override{custom}) || !s.Rules("api")[0].Equal(limit) {
 		t.Errorf("got %+v under %+v", s.Overrides("api"), s.Rules("api"))
 	}
 	if acme, other := admits("api", "acme", 9), admits("api", "other", 9); acme != 5 || other != 2 {

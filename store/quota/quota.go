@@ -216,8 +216,8 @@ type Request struct {
 	Dollars bool
 	// Budget is set if the request also counts against its key's budget, which Caller identifies with ByKey.
 	Budget bool
-	// Waited is set once the request has waited for one of its limits. If the API has none by now, they were removed, rather than
-	// not replicated yet.
+	// Waited is set once the request has waited for one of its limits. If the API has none by now, they were removed,
+	// rather than not replicated yet.
 	Waited bool
 	// Receipt may be nil. Otherwise, if the request is admitted, Receipt is filled with the recorded windows in
 	// which it was counted.
@@ -284,8 +284,8 @@ type Standing struct {
 	ResetMillis int64
 	// Known is false if this node cannot tell how much remains.
 	Known bool
-	// Estimate is the limit minus the usage that this node knows of, with the end of the window. Other nodes' latest requests may
-	// be missing from it.
+	// Estimate is the limit minus the usage that this node knows of, with the end of the window. Other nodes' latest
+	// requests may be missing from it.
 	Estimate Estimate
 }
 
@@ -331,9 +331,9 @@ type Voider interface {
 	Postpone(items []ReceiptItem, units uint64) (resume func())
 }
 
-// Postpone takes a queued request's units out of the usage records until resume is called, so that they aren't billed if the
-// node crashes. The units must not be reserved, and none of the items may be an allowance. If units is 0, it applies only to
-// the limits that count requests. Call resume before Void.
+// Postpone takes a queued request's units out of the usage records until resume is called, so that they aren't billed
+// if the node crashes. The units must not be reserved, and none of the items may be an allowance. If units is 0, it
+// applies only to the limits that count requests. Call resume before Void.
 func (r *Receipt) Postpone(units uint64) (resume func()) {
 	if len(r.Items) == 0 {
 		return func() {}
@@ -350,8 +350,9 @@ func (r *Receipt) Void(units uint64) {
 	r.Clear()
 }
 
-// ClearRefunded removes the items of a request whose Reservation was refunded, which already corrects their usage records. Unless
-// the request was Provisional, that reservation doesn't cover the limits that count requests, so their items stay.
+// ClearRefunded removes the items of a request whose Reservation was refunded, which already corrects their usage
+// records. Unless the request was Provisional, that reservation doesn't cover the limits that count requests, so their
+// items stay.
 func (r *Receipt) ClearRefunded(provisional bool) {
 	r.Items = slices.DeleteFunc(r.Items, func(item ReceiptItem) bool { return provisional || !item.Single })
 }

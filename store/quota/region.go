@@ -104,9 +104,9 @@ type regions struct {
 	self  string
 	epoch uint64
 	// lostAt is the cluster time, in ms, at which state was last lost, or 0.
-	lostAt int64
-	said   uint64 // the number of the latest statement
-	peers  map[string]*remoteRegion
+	lostAt          int64
+	statementNumber uint64 // the number of the latest statement
+	peers           map[string]*remoteRegion
 	// rules holds the sorted IDs of all shared limits, and leaving holds those that are no longer deployed but
 	// are kept until their windows end. Both lists are derived from the state's rules.
 	rules, leaving []uint64
@@ -119,10 +119,10 @@ type remoteRegion struct {
 	// removed is the epoch in which the region was removed. Messages from that epoch or earlier are ignored.
 	removed uint64
 	heard   Statement // the latest statement, or zero
-	// past lists the limits that the region had in earlier epochs. The unknown field is the time when the
+	// past lists the limits that the region had in earlier epochs. lostBeforeContact is the time when the
 	// region last lost state before its first contact with this one, or 0.
-	past    []past
-	unknown int64
+	past              []pastLimit
+	lostBeforeContact int64
 	// epoch and response belong to the region's latest transfer request. The accepted field is the number of
 	// the latest response received from the region.
 	epoch    uint64
@@ -154,7 +154,7 @@ func (s *State) peer(name string) *remoteRegion {
 // ApplyRegions applies a region entry and returns the response to its transfer request, if it has one.
 func (s *State) ApplyRegions(e *RegionEntry) (response TransferResponse) {
 	if e.Self != "" && e.Self != s.regions.self {
-		s.name(e.Self)
+		s.setRegionName(e.Self)
 	}
 	for _, name := range e.Linked {
 		s.peer(name)
@@ -170,7 +170,7 @@ func (s *State) ApplyRegions(e *RegionEntry) (response TransferResponse) {
 		s.setReachable(e.Reachable.Regions)
 	}
 	if e.Heard != nil {
-		s.hear(e.Heard)
+		s.applyStatement(e.Heard)
 	}
 	s.agree()
 
@@ -193,8 +193,8 @@ func (s *State) ApplyRegions(e *RegionEntry) (response TransferResponse) {
 	return response
 }
 
-// name sets this region's name.
-func (s *State) name(self string) {
+// setRegionName sets this region's name.
+func (s *State) setRegionName(self string) {
 	former := s.regions.self
 	s.regions.self = self
 	for _, id := range s.regions.rules {
@@ -228,7 +228,7 @@ func (s *State) loseUnits(at int64) {
 	for _, id := range local.rules {
 		r := s.rule(id)
 		r.sharing.lose(r, s.now)
-		r.sharing.number = s.say()
+		r.sharing.number = s.nextStatement()
 		s.emptyWindows(r)
 	}
 }
@@ -236,7 +236,7 @@ func (s *State) loseUnits(at int64) {
 // emptyWindows ends a rule's open windows, whose counts are out of date.
 func (s *State) emptyWindows(r *rule) {
 	if r.total != nil {
-		s.close(r, r.total, &r.total.window)
+		s.closeWindow(r, r.total, &r.total.window)
 		s.announceReset(r.total)
 		r.total.window = window{}
 		r.total.next = nil
@@ -247,10 +247,10 @@ func (s *State) emptyWindows(r *rule) {
 		first, _ := r.callers.ends.Min()
 		s.remove(r, first)
 	}
-	if c := r.callers.shared; c != nil {
+	if c := r.callers.overflow; c != nil {
 		former := c.window
-		s.close(r, c, &former)
-		r.callers.shared = nil
+		s.closeWindow(r, c, &former)
+		r.callers.overflow = nil
 	}
 }
 
@@ -294,7 +294,7 @@ func (s *State) indexShared(r *rule) {
 	}
 
 	s.regions.rules = add(s.regions.rules)
-	if r.sharing.gone {
+	if r.sharing.undeployed {
 		s.regions.leaving = add(s.regions.leaving)
 	}
 }
@@ -362,7 +362,7 @@ func (s *State) ReadRegions() RegionsReading {
 		for _, name := range s.partners(r) {
 			names[name] = true
 		}
-		if r.isGone() {
+		if r.isUndeployed() {
 			continue
 		}
 
@@ -376,12 +376,12 @@ func (s *State) ReadRegions() RegionsReading {
 		})
 	}
 
-	for _, name := range sorted(names) {
+	for _, name := range sortedKeys(names) {
 		other := RegionReading{Name: name}
 		if p := local.peers[name]; p != nil {
 			other.Heard = p.heard.Epoch != 0
 			other.Removed = p.isRemoved()
-			other.OnTheWay = p.onTheWay(s.now)
+			other.OnTheWay = p.unconfirmedUnits(s.now)
 			other.Unreachable = p.unreachable
 		}
 		out.Others = append(out.Others, other)
@@ -389,9 +389,9 @@ func (s *State) ReadRegions() RegionsReading {
 	return out
 }
 
-// onTheWay returns the unconfirmed units sent to the region for windows that are still open. If the region has
+// unconfirmedUnits returns the unconfirmed units sent to the region for windows that are still open. If the region has
 // started a new epoch, they are lost and not counted.
-func (r *remoteRegion) onTheWay(now int64) (units uint64) {
+func (r *remoteRegion) unconfirmedUnits(now int64) (units uint64) {
 	if r.hasReceived(r.heard.Taken) {
 		return 0
 	}
@@ -409,7 +409,7 @@ func (s *State) waitsFor(r *rule) (names []string) {
 		return nil
 	}
 	for _, name := range s.partners(r) {
-		if position, _ := s.stance(r, name); position < keeps {
+		if position, _ := s.stance(r, name); position < stanceComplies {
 			names = append(names, name)
 		}
 	}

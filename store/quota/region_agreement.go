@@ -20,15 +20,15 @@ import (
 type sharing struct {
 	// self is this region's name. It is not encoded with the rule.
 	self string
-	// gone is set if the limit is no longer deployed. It is kept until its windows end, in case it is deployed
+	// undeployed is set if the limit is no longer deployed. It is kept until its windows end, in case it is deployed
 	// again.
-	gone bool
+	undeployed bool
 	// number identifies the first statement that announced the deployed terms.
 	number uint64
 	// The region's share is the smallest that any of the terms in a list allows, or zero if the list is empty.
-	// Windows that end no later than the time in until use the now list, and all others use the later list.
-	now, later []Terms
-	until      int64
+	// Windows that end no later than the time in until use the current list, and all others use the later list.
+	current, later []Terms
+	until          int64
 	// lost is set if the region has lost state, and so has no share before the time in until.
 	lost bool
 	// unsure is set until the current window's end is known. If the region lost state during that window, it
@@ -39,10 +39,10 @@ type sharing struct {
 // maxTerms is the maximum length of a list of terms. A region that would need a longer list gets no share.
 const maxTerms = 4
 
-// in returns the terms for the window with the given end time.
-func (sh *sharing) in(end int64) []Terms {
+// termsFor returns the terms for the window with the given end time.
+func (sh *sharing) termsFor(end int64) []Terms {
 	if end <= sh.until {
-		return sh.now
+		return sh.current
 	}
 	return sh.later
 }
@@ -52,7 +52,7 @@ func (r *rule) elsewhere(limitValue uint64, end int64) uint64 {
 	if r.sharing == nil {
 		return 0
 	}
-	all := r.sharing.in(end)
+	all := r.sharing.termsFor(end)
 	if len(all) == 0 {
 		return limitValue
 	}
@@ -72,10 +72,10 @@ func (r *rule) end(now int64) int64 {
 	return 0
 }
 
-// leave marks the limit as no longer deployed.
-func (sh *sharing) leave(r *rule) {
+// undeploy marks the limit as no longer deployed.
+func (sh *sharing) undeploy(r *rule) {
 	sh.keepNow(r.ends)
-	sh.gone = true
+	sh.undeployed = true
 	sh.later = nil
 }
 
@@ -84,7 +84,7 @@ func (r *rule) mayRun(now int64) bool { return r.ends != 0 && now < r.ends+clock
 
 // lose drops the region's share until the current window has ended and all regions have agreed again.
 func (sh *sharing) lose(r *rule, now int64) {
-	sh.now = nil
+	sh.current = nil
 	sh.later = nil
 	sh.until = max(sh.until, r.end(now))
 	sh.unsure = true
@@ -122,7 +122,7 @@ func (r *rule) mayHaveBegun(before, at int64) bool {
 // keepNow ensures that changes to sh.later do not affect windows that end by the given time.
 func (sh *sharing) keepNow(end int64) {
 	if sh.until < end {
-		sh.now = sh.later
+		sh.current = sh.later
 		sh.until = end
 		sh.lost = false
 	}
@@ -168,22 +168,22 @@ type Stated struct {
 	Lost bool
 }
 
-// say starts a new statement and returns its number.
-func (s *State) say() uint64 {
-	s.regions.said++
-	return s.regions.said
+// nextStatement starts a new statement and returns its number.
+func (s *State) nextStatement() uint64 {
+	s.regions.statementNumber++
+	return s.regions.statementNumber
 }
 
 // Say returns the current statement for another region.
 func (s *State) Say(to string) Statement {
 	local := &s.regions
-	st := Statement{From: local.self, Epoch: local.epoch, Number: local.said, LostAt: local.lostAt}
+	st := Statement{From: local.self, Epoch: local.epoch, Number: local.statementNumber, LostAt: local.lostAt}
 	if p := local.peers[to]; p != nil {
 		st.HeardEpoch = p.heard.Epoch
 		st.Heard = p.heard.Number
 		st.Taken = p.accepted
 		if p.heard.Epoch == 0 && p.removed > 0 {
-			st.HeardEpoch = p.removed + 1 // forces the region to start over; see hear
+			st.HeardEpoch = p.removed + 1 // forces the region to start over; see applyStatement
 		}
 	}
 
@@ -197,9 +197,9 @@ func (s *State) Say(to string) Statement {
 			Until:  sh.until,
 			Lost:   sh.lost,
 		}
-		if !sh.gone {
+		if !sh.undeployed {
 			stated.Terms = deployed.Digest()
-			if slices.ContainsFunc(sh.now, deployed.equal) {
+			if slices.ContainsFunc(sh.current, deployed.equal) {
 				stated.Until = 0
 			}
 		}
@@ -231,8 +231,8 @@ func (st *Statement) compare(o *Statement) int {
 // Says reports whether two statements with the same sender and receiver are equivalent.
 func (st *Statement) Says(o *Statement) bool { return st.compare(o) == 0 }
 
-// hear applies another region's statement.
-func (s *State) hear(st *Statement) {
+// applyStatement applies another region's statement.
+func (s *State) applyStatement(st *Statement) {
 	if st.From == "" || st.From == s.regions.self || !s.IsNews(st) {
 		return
 	}
@@ -241,14 +241,14 @@ func (s *State) hear(st *Statement) {
 	local := &s.regions
 	switch {
 	case p.heard.Epoch == 0 && p.removed == 0:
-		p.unknown = st.LostAt
+		p.lostBeforeContact = st.LostAt
 	case st.Epoch > p.heard.Epoch:
 		p.endEpoch(s.now)
 	}
 	p.heard = *st
 
 	// If the sender has seen a statement that this region does not remember making, this region has lost state.
-	sawLater := st.HeardEpoch > local.epoch || (st.HeardEpoch == local.epoch && st.Heard > local.said)
+	sawLater := st.HeardEpoch > local.epoch || (st.HeardEpoch == local.epoch && st.Heard > local.statementNumber)
 	sawUnknownEpoch := st.HeardEpoch != 0 && st.HeardEpoch < local.epoch && local.lostAt == 0
 	if sawLater || sawUnknownEpoch {
 		local.epoch = max(local.epoch, st.HeardEpoch)
@@ -259,7 +259,7 @@ func (s *State) hear(st *Statement) {
 // agree advances every shared limit as far toward its deployed terms as the statements allow.
 func (s *State) agree() {
 	for _, id := range s.regions.rules {
-		if r := s.rules[id]; !r.sharing.gone && !r.sharing.unsure && !r.isAgreed() {
+		if r := s.rules[id]; !r.sharing.undeployed && !r.sharing.unsure && !r.isAgreed() {
 			s.agreeOn(r)
 		}
 	}
@@ -275,10 +275,10 @@ func (s *State) agreeOn(r *rule) {
 	until := int64(0)
 	for _, name := range s.partners(r) {
 		position, end := s.stance(r, name)
-		if position < wants {
+		if position < stanceAgrees {
 			return
 		}
-		allComply = allComply && position >= keeps
+		allComply = allComply && position >= stanceComplies
 		until = max(until, end)
 	}
 
@@ -287,7 +287,7 @@ func (s *State) agreeOn(r *rule) {
 	if !r.sharing.isCapped(deployed) {
 		r = s.rule(r.id)
 		r.sharing.cap(deployed, end)
-		s.say()
+		s.nextStatement()
 	}
 
 	otherEndsLater := r.sharing.until < until && end < until // another region's window
@@ -296,26 +296,26 @@ func (s *State) agreeOn(r *rule) {
 	}
 
 	r = s.rule(r.id)
-	if len(r.sharing.in(end)) > 0 { // leave the current window unchanged
+	if len(r.sharing.termsFor(end)) > 0 { // leave the current window unchanged
 		until = max(until, end)
 	}
 	r.sharing.keepNow(until)
 	r.sharing.later = []Terms{deployed}
-	s.say()
+	s.nextStatement()
 }
 
 // stance is another region's position on a limit's deployed terms.
 type stance uint8
 
 const (
-	// silent means that the region has not sent a statement.
-	silent stance = iota
-	// differs means that it has deployed different terms.
-	differs
-	// wants means that it has deployed the same terms, or does not have the limit.
-	wants
-	// keeps means that it also stays within these terms, and knows that this region wants them.
-	keeps
+	// stanceSilent means that the region has not sent a statement.
+	stanceSilent stance = iota
+	// stanceDiffers means that it has deployed different terms.
+	stanceDiffers
+	// stanceAgrees means that it has deployed the same terms, or does not have the limit.
+	stanceAgrees
+	// stanceComplies means that it also stays within these terms, and knows that this region wants them.
+	stanceComplies
 )
 
 // stance returns a region's position on the deployed terms. It also returns a window end: the position applies
@@ -324,15 +324,15 @@ func (s *State) stance(r *rule, region string) (position stance, until int64) {
 	p := s.regions.peers[region]
 	switch {
 	case p == nil || (p.heard.Epoch == 0 && p.removed == 0):
-		return silent, 0
+		return stanceSilent, 0
 	case p.heard.Epoch == 0: // the region was removed
-		return keeps, s.usedBefore(p, r)
+		return stanceComplies, s.usedBefore(p, r)
 	}
 
 	// A statement made before the region knew our terms could be retracted without notice.
 	knows := p.heard.HeardEpoch == s.regions.epoch && p.heard.Heard >= r.sharing.number
 	capped := true
-	if stated := p.said(r); stated != nil {
+	if stated := p.statedLimit(r); stated != nil {
 		until = stated.Until
 		if stated.Lost && s.usedBefore(p, r) == 0 {
 			until = 0 // the limit is new in every region
@@ -340,20 +340,20 @@ func (s *State) stance(r *rule, region string) (position stance, until int64) {
 		if stated.Terms != (Digest{}) {
 			capped = stated.Capped
 			if stated.Terms != r.limit.terms().Digest() {
-				return differs, 0
+				return stanceDiffers, 0
 			}
 		}
 	}
 
 	until = max(until, s.usedBefore(p, r))
 	if capped && knows {
-		return keeps, until
+		return stanceComplies, until
 	}
-	return wants, until
+	return stanceAgrees, until
 }
 
-// said returns the region's statement about a limit, or nil if it does not have that limit.
-func (r *remoteRegion) said(rule *rule) *Stated {
+// statedLimit returns the region's statement about a limit, or nil if it does not have that limit.
+func (r *remoteRegion) statedLimit(rule *rule) *Stated {
 	for i := range r.heard.Limits {
 		if stated := &r.heard.Limits[i]; stated.Limit.Owner == rule.owner && stated.Limit.Name == rule.limit.Name() {
 			return stated
@@ -369,7 +369,7 @@ func (s *State) partners(r *rule) []string {
 	for name := range s.regions.peers {
 		names[name] = true
 	}
-	for _, all := range [][]Terms{r.sharing.now, r.sharing.later, {r.limit.terms()}} {
+	for _, all := range [][]Terms{r.sharing.current, r.sharing.later, {r.limit.terms()}} {
 		for _, t := range all {
 			for _, region := range t.Regions {
 				names[region.Name] = true
@@ -473,9 +473,9 @@ func (t Terms) append(b []byte) []byte {
 // However, it announces every limit before it gets a share, so the other regions can remember which limits it
 // had in earlier epochs. Any limit that is not among those is new to every region.
 
-// past is a limit that a region had in an earlier epoch. The at field is the latest cluster time at which that
+// pastLimit is a limit that a region had in an earlier epoch. The at field is the latest cluster time at which that
 // epoch can have ended.
-type past struct {
+type pastLimit struct {
 	limit Target
 	at    int64
 }
@@ -486,13 +486,13 @@ const longestPast = int64(400 * 24 * 3_600_000)
 // endEpoch adds the limits in the region's latest statement to r.past. It replaces the list rather than
 // modifying it.
 func (r *remoteRegion) endEpoch(now int64) {
-	list := slices.DeleteFunc(slices.Clone(r.past), func(old past) bool { return old.at < now-longestPast })
+	list := slices.DeleteFunc(slices.Clone(r.past), func(old pastLimit) bool { return old.at < now-longestPast })
 	for i := range r.heard.Limits {
 		name := r.heard.Limits[i].Limit
-		if at := slices.IndexFunc(list, func(old past) bool { return old.limit == name }); at >= 0 {
+		if at := slices.IndexFunc(list, func(old pastLimit) bool { return old.limit == name }); at >= 0 {
 			list[at].at = now
 		} else {
-			list = append(list, past{name, now})
+			list = append(list, pastLimit{name, now})
 		}
 	}
 	r.past = list
@@ -502,7 +502,7 @@ func (r *remoteRegion) endEpoch(now int64) {
 // Otherwise it returns the window's end, or a later time if a fast clock could have let the region use the next
 // window too.
 func (s *State) usedBefore(p *remoteRegion, r *rule) int64 {
-	lostAt := p.unknown
+	lostAt := p.lostBeforeContact
 	for i := range p.past {
 		if old := &p.past[i]; old.limit.Owner == r.owner && old.limit.Name == r.limit.Name() {
 			lostAt = max(lostAt, old.at)

@@ -20,14 +20,14 @@ func TestAgreement(t *testing.T) {
 	t.Parallel()
 	raised := 0
 	for seed := *agreeFrom; seed < *agreeFrom+*agreeSeeds; seed++ {
-		l := newAgreement(seed)
+		a := newAgreement(seed)
 		for range 150 {
-			l.step()
-			if sum := l.check(); sum > agreeMax {
+			a.step()
+			if sum := a.check(); sum > agreeMax {
 				t.Fatalf("seed %d: the regions use %d of %d units in one window", seed, sum, agreeMax)
 			}
 		}
-		raised += l.raised
+		raised += a.raised
 	}
 	if *agreeSeeds >= 100 && raised < int(*agreeSeeds) { // a smaller sample can be unlucky
 		t.Errorf("only %d changes have held in %d schedules", raised, *agreeSeeds)
@@ -41,9 +41,9 @@ func TestAgreementCanFail(t *testing.T) {
 		"a statement counts that has not heard this region": {File: "region_agreement.go", Is: "	if capped && knows {\n", Becomes: "	if _ = knows; capped {\n"},
 		"a region does not wait for the others' caps":       {File: "region_agreement.go", Is: "	if !allComply || otherEndsLater", Becomes: "	if otherEndsLater"},
 		"a cap holds in the running window only":            {File: "region_agreement.go", Is: "sh.later = append(slices.Clone(sh.later), t)", Becomes: "sh.later = []Terms{t}"},
-		"a removed quota keeps its share":                   {File: "region_agreement.go", Is: "sh.gone = true\n\tsh.later = nil", Becomes: "sh.gone = true"},
-		"lost state keeps its share":                        {File: "region_agreement.go", Is: "sh.now = nil\n\tsh.later = nil", Becomes: ""},
-		"the others forget what a region had before a loss": {File: "region_agreement.go", Is: "			list = append(list, past{name, now})\n", Becomes: ""},
+		"a removed quota keeps its share":                   {File: "region_agreement.go", Is: "sh.undeployed = true\n\tsh.later = nil", Becomes: "sh.undeployed = true"},
+		"lost state keeps its share":                        {File: "region_agreement.go", Is: "sh.current = nil\n\tsh.later = nil", Becomes: ""},
+		"the others forget what a region had before a loss": {File: "region_agreement.go", Is: "\t\t\tlist = append(list, pastLimit{name, now})\n", Becomes: ""},
 	} {
 		mutants = append(mutants, mutate.Mutant{Name: name, Changes: []mutate.Change{change}, Search: mutate.Search{Test: "TestAgreement", Seeds: 30000}})
 	}
@@ -59,8 +59,8 @@ type agreement struct {
 	states  []*State
 	now     int64
 	choices []Limit
-	// said holds all statements so far, by receiver.
-	said map[string][]Statement
+	// statements holds all statements so far, by receiver.
+	statements map[string][]Statement
 	// stopped is set once the first region is permanently lost, which the others may then be told.
 	stopped bool
 	// copies holds an old state of each region.
@@ -71,32 +71,32 @@ type agreement struct {
 }
 
 func newAgreement(seed uint64) *agreement {
-	l := &agreement{rng: rand.New(rand.NewPCG(seed, 3)), now: 360_000_000, said: map[string][]Statement{}, used: map[int64][]uint64{}}
-	l.states = make([]*State, 2+l.rng.IntN(2))
-	l.copies = make([][]byte, len(l.states))
+	a := &agreement{rng: rand.New(rand.NewPCG(seed, 3)), now: 360_000_000, statements: map[string][]Statement{}, used: map[int64][]uint64{}}
+	a.states = make([]*State, 2+a.rng.IntN(2))
+	a.copies = make([][]byte, len(a.states))
 	for range 2 {
-		weights := make([]uint32, len(l.states))
+		weights := make([]uint32, len(a.states))
 		for i := range weights {
-			weights[i] = uint32(1 + l.rng.IntN(9))
+			weights[i] = uint32(1 + a.rng.IntN(9))
 		}
-		l.choices = append(l.choices, sharedLimit(agreeMax, weights...))
+		a.choices = append(a.choices, sharedLimit(agreeMax, weights...))
 	}
-	for i := range l.states {
-		l.states[i] = l.fresh(i)
-		l.copies[i] = l.states[i].Append(nil)
+	for i := range a.states {
+		a.states[i] = a.fresh(i)
+		a.copies[i] = a.states[i].Append(nil)
 	}
-	return l
+	return a
 }
 
 // fresh returns the state of a region without any data.
-func (l *agreement) fresh(i int) *State {
+func (a *agreement) fresh(i int) *State {
 	s := NewState()
 	s.Upgrade(VersionCommonLeases)
-	s.Advance(l.now)
-	e := &RegionEntry{Self: l.name(i)}
-	for j := range l.states {
+	s.Advance(a.now)
+	e := &RegionEntry{Self: a.name(i)}
+	for j := range a.states {
 		if j != i {
-			e.Linked = append(e.Linked, l.name(j))
+			e.Linked = append(e.Linked, a.name(j))
 		}
 	}
 	s.ApplyRegions(e)
@@ -104,107 +104,107 @@ func (l *agreement) fresh(i int) *State {
 }
 
 // lose makes a region lose its units, all changes since a copy, or its entire state.
-func (l *agreement) lose(i int) {
-	s := l.states[i]
-	switch n := l.rng.IntN(5); {
+func (a *agreement) lose(i int) {
+	s := a.states[i]
+	switch n := a.rng.IntN(5); {
 	case n == 4:
-		l.stopped = l.stopped || i == 0
+		a.stopped = a.stopped || i == 0
 	case n == 0:
 		s.LoseUnits(s.Now())
 	case n == 1:
-		l.copies[i] = s.Append(nil)
+		a.copies[i] = s.Append(nil)
 	case n == 2:
-		old, err := DecodeState(l.copies[i], VersionCommonLeases)
+		old, err := DecodeState(a.copies[i], VersionCommonLeases)
 		if err != nil {
 			panic(err)
 		}
 		s.Replace(old, true)
 	case i == 0: // one region must remember the window
-		now := max(s.Now(), l.now) + 1
-		l.now = now // each epoch needs a distinct time
-		l.states[i] = l.fresh(i)
+		now := max(s.Now(), a.now) + 1
+		a.now = now // each epoch needs a distinct time
+		a.states[i] = a.fresh(i)
 	}
 }
 
-func (l *agreement) name(i int) string { return string(rune('a' + i)) }
+func (a *agreement) name(i int) string { return string(rune('a' + i)) }
 
 // step performs a random action in one region.
-func (l *agreement) step() {
-	i := l.rng.IntN(len(l.states))
-	if i == 0 && l.stopped {
+func (a *agreement) step() {
+	i := a.rng.IntN(len(a.states))
+	if i == 0 && a.stopped {
 		i = 1
 	}
-	s, name := l.states[i], l.name(i)
-	switch n := l.rng.IntN(100); {
-	case n < 4 && l.stopped:
-		s.ApplyRegions(&RegionEntry{Remove: l.name(0)})
+	s, name := a.states[i], a.name(i)
+	switch n := a.rng.IntN(100); {
+	case n < 4 && a.stopped:
+		s.ApplyRegions(&RegionEntry{Remove: a.name(0)})
 	case n < 8:
-		s.SetLimits("d", l.choices[l.rng.IntN(len(l.choices)):][:1], "")
+		s.SetLimits("d", a.choices[a.rng.IntN(len(a.choices)):][:1], "")
 	case n < 9:
 		s.SetLimits("d", nil, "")
 	case n < 10:
-		l.lose(i)
+		a.lose(i)
 	case n < 13:
-		l.now += l.rng.Int64N(1_800_000)
-		for _, s := range l.states { // the clocks are skewed
-			s.Advance(l.now + l.rng.Int64N(clockMargin))
-			l.end(s)
+		a.now += a.rng.Int64N(1_800_000)
+		for _, s := range a.states { // the clocks are skewed
+			s.Advance(a.now + a.rng.Int64N(clockMargin))
+			a.end(s)
 		}
 	case n < 55:
-		to := l.name(l.rng.IntN(len(l.states)))
-		l.said[to] = append(l.said[to], s.Say(to))
+		to := a.name(a.rng.IntN(len(a.states)))
+		a.statements[to] = append(a.statements[to], s.Say(to))
 	default:
-		list := l.said[name]
+		list := a.statements[name]
 		if len(list) == 0 {
 			return
 		}
 		at := len(list) - 1
-		if l.rng.IntN(3) == 0 {
-			at = l.rng.IntN(len(list))
+		if a.rng.IntN(3) == 0 {
+			at = a.rng.IntN(len(list))
 		}
 		s.ApplyRegions(&RegionEntry{Heard: &list[at]})
 	}
-	l.end(l.states[i])
+	a.end(a.states[i])
 }
 
 // end tells a region the ends of its windows.
-func (l *agreement) end(s *State) {
+func (a *agreement) end(s *State) {
 	for _, end := range ends(s) {
 		s.SetEnd(end)
 	}
-	s.dropLeft()
+	s.dropUndeployed()
 }
 
 // check returns the highest total that the regions use in any one window.
-func (l *agreement) check() (most uint64) {
-	for i, s := range l.states {
-		if i == 0 && l.stopped {
+func (a *agreement) check() (highest uint64) {
+	for i, s := range a.states {
+		if i == 0 && a.stopped {
 			continue
 		}
 		for _, id := range s.regions.rules {
 			r := s.rules[id]
 			end := r.end(s.now)
-			if r.isGone() || end == 0 {
+			if r.isUndeployed() || end == 0 {
 				continue
 			}
-			if l.used[end] == nil {
-				l.used[end] = make([]uint64, len(l.states))
+			if a.used[end] == nil {
+				a.used[end] = make([]uint64, len(a.states))
 			}
-			own := &l.used[end][i]
-			*own = max(*own, agreeMax-r.elsewhere(agreeMax, end))
+			regionUsed := &a.used[end][i]
+			*regionUsed = max(*regionUsed, agreeMax-r.elsewhere(agreeMax, end))
 			if r.isAgreed() {
-				l.raised++
+				a.raised++
 			}
 		}
 	}
-	for _, shares := range l.used {
+	for _, shares := range a.used {
 		sum := uint64(0)
 		for _, n := range shares {
 			sum += n
 		}
-		most = max(most, sum)
+		highest = max(highest, sum)
 	}
-	return most
+	return highest
 }
 
 // TestNewQuotaAfterLoss checks that after a region loses state or is removed, the others get their share of a
@@ -233,19 +233,19 @@ func TestNewQuotaAfterLoss(t *testing.T) {
 			a, b := twoRegions(sharedLimit(100, 1, 1))
 			a.SetLimits("gone", []Limit{sharedLimit(100, 0, 1)}, "") // region b has all of it
 			b.SetLimits("gone", []Limit{sharedLimit(100, 0, 1)}, "")
-			talk(a, b)
+			exchangeStatements(a, b)
 			a.SetLimits("gone", nil, "")
 			for _, s := range []*State{a, b} {
 				s.Advance(s.Now() + 300_000)
 			}
 			b = lose(a, b)
-			talk(a, b)
-			for _, domain := range []string{"new", "gone"} {
+			exchangeStatements(a, b)
+			for _, owner := range []string{"new", "gone"} {
 				for _, s := range []*State{a, b} {
-					s.SetLimits(domain, []Limit{sharedLimit(100, 1, 1)}, "")
+					s.SetLimits(owner, []Limit{sharedLimit(100, 1, 1)}, "")
 				}
 			}
-			talk(a, b)
+			exchangeStatements(a, b)
 			share := map[string][2]uint64{}
 			for _, c := range a.ReadRegions().Limits {
 				share[c.Owner] = [2]uint64{c.Share, c.Next}
@@ -269,7 +269,7 @@ func TestRemovedAhead(t *testing.T) {
 	a, b := twoRegions(sharedLimit(100, 1, 1))
 	a.Advance(101*hour - 20_000)
 	b.Advance(101*hour + 1)
-	talk(a, b)
+	exchangeStatements(a, b)
 	if r := b.ReadRegions().Limits[0]; r.Share != 50 {
 		t.Fatalf("region b begins the next window with %d units", r.Share)
 	}

@@ -251,7 +251,7 @@ func (r reader) response() TransferResponse {
 }
 
 func (r *regions) append(b []byte, v Version) []byte {
-	b = wire.AppendUints(wire.AppendString(b, r.self), r.epoch, uint64(r.lostAt), r.said, uint64(len(r.peers)))
+	b = wire.AppendUints(wire.AppendString(b, r.self), r.epoch, uint64(r.lostAt), r.statementNumber, uint64(len(r.peers)))
 	for _, name := range slices.Sorted(maps.Keys(r.peers)) {
 		p := r.peers[name]
 		b = wire.AppendString(b, name)
@@ -259,7 +259,7 @@ func (r *regions) append(b []byte, v Version) []byte {
 		b = p.heard.append(b)
 		b = wire.AppendUints(b, p.epoch)
 		b = p.response.append(b)
-		b = wire.AppendUints(b, p.accepted, uint64(p.unknown), uint64(len(p.past)))
+		b = wire.AppendUints(b, p.accepted, uint64(p.lostBeforeContact), uint64(len(p.past)))
 		for _, old := range p.past {
 			b = wire.AppendUints(old.limit.Append(b), uint64(old.at))
 		}
@@ -274,7 +274,7 @@ func (r reader) regions(local *regions, v Version) {
 	local.self = r.region("self", 0)
 	local.epoch = r.number("epoch")
 	local.lostAt = r.time("lost at")
-	local.said = r.number("said")
+	local.statementNumber = r.number("said")
 
 	last := ""
 	for i := range r.Uint("number of peers", 0, maxCount) {
@@ -289,14 +289,14 @@ func (r reader) regions(local *regions, v Version) {
 		last = name
 
 		local.peers[name] = &remoteRegion{
-			removed:  r.number("removed"),
-			heard:    r.statement(),
-			epoch:    r.number("epoch"),
-			response: r.response(),
-			accepted: r.number("accepted"),
-			unknown:  r.time("unknown"),
-			past: wire.List(r.Reader, "past", maxCount, func() past {
-				return past{ReadTarget(r.Reader), r.time("at")}
+			removed:           r.number("removed"),
+			heard:             r.statement(),
+			epoch:             r.number("epoch"),
+			response:          r.response(),
+			accepted:          r.number("accepted"),
+			lostBeforeContact: r.time("unknown"),
+			past: wire.List(r.Reader, "past", maxCount, func() pastLimit {
+				return pastLimit{ReadTarget(r.Reader), r.time("at")}
 			}),
 		}
 		if v >= VersionCaps {
@@ -339,9 +339,9 @@ func (r reader) terms() []Terms {
 
 func (sh *sharing) append(b []byte, limit *Limit) []byte {
 	b = appendShares(wire.AppendUints(b, bit(limit.RejectAtEnd)), limit.Regions)
-	flags := flagIf(sh.gone, sharingGone) | flagIf(sh.unsure, sharingUnsure) | flagIf(sh.lost, sharingLost)
+	flags := flagIf(sh.undeployed, sharingGone) | flagIf(sh.unsure, sharingUnsure) | flagIf(sh.lost, sharingLost)
 	b = wire.AppendUints(b, flags, sh.number, uint64(sh.until))
-	return appendTerms(appendTerms(b, sh.now), sh.later)
+	return appendTerms(appendTerms(b, sh.current), sh.later)
 }
 
 func (r reader) sharing(limit *Limit) *sharing {
@@ -349,13 +349,13 @@ func (r reader) sharing(limit *Limit) *sharing {
 	limit.Regions = r.shares(1)
 	flags := r.Uint("flags", 0, sharingGone|sharingUnsure|sharingLost)
 	return &sharing{
-		gone:   flags&sharingGone != 0,
-		unsure: flags&sharingUnsure != 0,
-		lost:   flags&sharingLost != 0,
-		number: r.number("number"),
-		until:  r.time("until"),
-		now:    r.terms(),
-		later:  r.terms(),
+		undeployed: flags&sharingGone != 0,
+		unsure:     flags&sharingUnsure != 0,
+		lost:       flags&sharingLost != 0,
+		number:     r.number("number"),
+		until:      r.time("until"),
+		current:    r.terms(),
+		later:      r.terms(),
 	}
 }
 
@@ -365,10 +365,12 @@ func (w *window) appendShares(b []byte) []byte {
 		b = wire.AppendUints(wire.AppendString(b, m.region), wire.Zigzag(m.units))
 	}
 
-	flags := flagIf(w.open, sharesPending) | flagIf(w.last, sharesRanOut) | flagIf(len(w.empty) > 0, sharesEmpty)
-	b = wire.AppendUints(b, w.had, uint64(w.asked), flags)
-	if len(w.empty) > 0 {
-		b = appendNames(b, w.empty)
+	flags := flagIf(w.transferPending, sharesPending) |
+		flagIf(w.ranOut, sharesRanOut) |
+		flagIf(len(w.emptyRegions) > 0, sharesEmpty)
+	b = wire.AppendUints(b, w.freeAfterTransfer, uint64(w.askedAt), flags)
+	if len(w.emptyRegions) > 0 {
+		b = appendNames(b, w.emptyRegions)
 	}
 	return b
 }
@@ -378,18 +380,18 @@ func (r reader) windowShares(w *window) {
 	w.moves = wire.List(r.Reader, "moves", maxCount, func() move {
 		return move{r.region("region", 1), wire.Unzigzag(r.number("units"))}
 	})
-	w.had = r.number("had")
-	w.asked = r.time("asked")
+	w.freeAfterTransfer = r.number("had")
+	w.askedAt = r.time("asked")
 
 	flags := r.Uint("flags", 0, sharesPending|sharesRanOut|sharesEmpty)
-	w.open = flags&sharesPending != 0
-	w.last = flags&sharesRanOut != 0
+	w.transferPending = flags&sharesPending != 0
+	w.ranOut = flags&sharesRanOut != 0
 	if flags&sharesEmpty == 0 {
 		return
 	}
 
-	w.empty = r.names("empty")
-	if len(w.empty) == 0 || !slices.IsSorted(w.empty) {
+	w.emptyRegions = r.names("empty")
+	if len(w.emptyRegions) == 0 || !slices.IsSorted(w.emptyRegions) {
 		r.Fail("the list of empty regions is empty or not sorted")
 	}
 }

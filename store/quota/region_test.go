@@ -58,8 +58,8 @@ func sharesOf(limit uint64, weights []uint32) (shares []uint64) {
 }
 
 // sharedLimit returns a quota shared by regions a and b.
-func sharedLimit(most uint64, weights ...uint32) Limit {
-	c := Limit{Max: most, Period: Period{Hour, "UTC"}}
+func sharedLimit(limitValue uint64, weights ...uint32) Limit {
+	c := Limit{Max: limitValue, Period: Period{Hour, "UTC"}}
 	for i, w := range weights {
 		c.Regions = append(c.Regions, RegionShare{string(rune('a' + i)), w})
 	}
@@ -77,12 +77,12 @@ func twoRegions(limit Limit) (a, b *State) {
 		s.ApplyRegions(&RegionEntry{Self: string(rune('a' + i)), Linked: []string{string(rune('b' - i))}})
 		s.SetLimits("d", []Limit{limit}, "")
 	}
-	talk(states[0], states[1])
+	exchangeStatements(states[0], states[1])
 	return states[0], states[1]
 }
 
-// talk exchanges statements between two regions until they converge, and sets the windows' ends.
-func talk(a, b *State) {
+// exchangeStatements exchanges statements between two regions until they converge, and sets the windows' ends.
+func exchangeStatements(a, b *State) {
 	for range 6 {
 		for _, s := range []*State{a, b} {
 			for _, end := range ends(s) {
@@ -147,7 +147,7 @@ func TestGiveOnce(t *testing.T) {
 	for range 2 {
 		a.ApplyRegions(&RegionEntry{Response: &first})
 	}
-	talk(a, b)
+	exchangeStatements(a, b)
 	if r := b.ReadRegions().Others[0]; r.OnTheWay != 0 {
 		t.Errorf("when the response has arrived, region b reads %+v", r)
 	}
@@ -173,19 +173,19 @@ func TestChangedShares(t *testing.T) {
 		return [2]uint64{r.Share, r.Next}
 	}
 	a.SetLimits("d", []Limit{next}, "")
-	talk(a, b)
+	exchangeStatements(a, b)
 	if got := a.ReadRegions().Limits[0]; got.Share != 50 || got.Next != 50 || !slices.Equal(got.WaitsFor, []string{"b"}) {
 		t.Errorf("before region b has the change, region a reads %+v", got)
 	}
 	b.SetLimits("d", []Limit{next}, "")
-	talk(a, b)
+	exchangeStatements(a, b)
 	if a, b := share(a), share(b); a != [2]uint64{50, 150} || b != [2]uint64{50, 50} {
 		t.Errorf("when both have the change, the shares of this window and the next are %d and %d", a, b)
 	}
 	for _, s := range []*State{a, b} {
 		s.Advance(101*hour + 1)
 	}
-	talk(a, b)
+	exchangeStatements(a, b)
 	if a, b := share(a), share(b); a[0] != 150 || b[0] != 50 {
 		t.Errorf("in the next window, the shares are %d and %d", a, b)
 	}
@@ -203,7 +203,7 @@ func TestLostState(t *testing.T) {
 	var seq uint64
 	takeShared(a, &seq, 30)
 	a.Replace(copied, true)
-	talk(a, b)
+	exchangeStatements(a, b)
 	seq += 1000
 	if got := takeShared(a, &seq, 10); got != 0 {
 		t.Errorf("after a restore, region a admits %d requests of its own share", got)
@@ -211,7 +211,7 @@ func TestLostState(t *testing.T) {
 	for _, s := range []*State{a, b} {
 		s.Advance(102 * hour)
 	}
-	talk(a, b)
+	exchangeStatements(a, b)
 	if got := takeShared(a, &seq, 80); got != 50 {
 		t.Errorf("in the next window, region a admits %d requests of its own share, want 50", got)
 	}
@@ -222,8 +222,8 @@ func TestLostState(t *testing.T) {
 func TestRemovedRegion(t *testing.T) {
 	const hour = 3_600_000
 	a, b := twoRegions(sharedLimit(100, 1, 1))
-	alone := sharedLimit(100, 1)
-	a.SetLimits("d", []Limit{alone}, "")
+	oneRegion := sharedLimit(100, 1)
+	a.SetLimits("d", []Limit{oneRegion}, "")
 	a.ApplyRegions(&RegionEntry{Remove: "b"})
 	a.Advance(101*hour + 1)
 	for _, end := range ends(a) {
@@ -233,7 +233,7 @@ func TestRemovedRegion(t *testing.T) {
 		t.Errorf("without region b, region a reads %+v", r)
 	}
 	b.Advance(101*hour + 1)
-	talk(a, b)
+	exchangeStatements(a, b)
 	if r := b.ReadRegions(); r.Limits[0].Share != 0 || r.Limits[0].Next != 0 {
 		t.Errorf("region b comes back, and reads %+v", r)
 	}

@@ -50,7 +50,7 @@ func (w *window) addMove(region string, units int64) {
 }
 
 // isShared reports whether the counter's units can move between regions.
-func (c *counter) isShared() bool { return c.rule.sharing != nil && !c.shared }
+func (c *counter) isShared() bool { return c.rule.sharing != nil && !c.isOverflow }
 
 // watchUnits requests more units before the window runs out. It does so when the free units fall to a quarter
 // of their number after the latest transfer response.
@@ -61,26 +61,26 @@ func (s *State) watchUnits(c *counter) {
 	}
 
 	free := w.free()
-	baseline := w.had
+	baseline := w.freeAfterTransfer
 	if baseline == 0 {
 		baseline = w.max()
 	}
 	if free > 0 && free <= baseline/4 {
-		s.ask(c, false)
+		s.startTransfer(c, false)
 	}
 }
 
 // free returns the number of unused units, including leased ones.
 func (w *window) free() uint64 { return w.max() - min(w.max(), w.used) }
 
-func (s *State) want(c *counter, ranOut bool) {
+func (s *State) queueWant(c *counter, ranOut bool) {
 	w := &c.window
 	s.regions.needs = append(s.regions.needs, Want{
 		Target:     c.target(),
 		LimitValue: w.limitValue,
 		Used:       w.used,
 		Last:       ranOut,
-		Asked:      w.asked,
+		Asked:      w.askedAt,
 	})
 }
 
@@ -89,27 +89,27 @@ func (c *counter) target() Target {
 	return Target{Owner: c.rule.owner, Name: c.rule.limit.Name(), Caller: c.caller, Window: c.window.ends}
 }
 
-// ask starts a transfer request unless one is in flight, and queues the counter for TakeWants.
-func (s *State) ask(c *counter, ranOut bool) {
+// startTransfer starts a transfer request unless one is in flight, and queues the counter for TakeWants.
+func (s *State) startTransfer(c *counter, ranOut bool) {
 	if w := &c.window; !w.isAsking(s.now) {
-		if !ranOut && w.asked != 0 && s.now < w.asked+askInterval {
+		if !ranOut && w.askedAt != 0 && s.now < w.askedAt+askInterval {
 			return
 		}
-		w.asked = max(s.now, 1)
-		w.open = true
+		w.askedAt = max(s.now, 1)
+		w.transferPending = true
 	}
-	s.want(c, ranOut)
+	s.queueWant(c, ranOut)
 }
 
 // isAsking reports whether a transfer request is in flight.
-func (w *window) isAsking(now int64) bool { return w.open && now < w.asked+askWithin }
+func (w *window) isAsking(now int64) bool { return w.transferPending && now < w.askedAt+askWithin }
 
 // mayAsk reports whether requests that lack units should wait for other regions. It applies before feature
 // level 7, when such requests wait for at most askWithin and are then rejected.
 func (s *State) mayAsk(c *counter) bool {
 	w := &c.window
-	retryDue := !w.open && s.now >= w.asked+askInterval
-	mayGetUnits := !w.last || w.isAsking(s.now) || retryDue
+	retryDue := !w.transferPending && s.now >= w.askedAt+askInterval
+	mayGetUnits := !w.ranOut || w.isAsking(s.now) || retryDue
 	mayHavePeers := s.regions.self == "" || len(s.regions.peers) > 0
 	return !c.rule.limit.RejectAtEnd && mayGetUnits && mayHavePeers
 }
@@ -117,20 +117,20 @@ func (s *State) mayAsk(c *counter) bool {
 // askOnce starts the transfer request that mayAsk allows.
 func (s *State) askOnce(c *counter) {
 	w := &c.window
-	first := !w.last || !w.isAsking(s.now)
+	first := !w.ranOut || !w.isAsking(s.now)
 	if first {
-		w.last = true
-		w.open = false
+		w.ranOut = true
+		w.transferPending = false
 	}
-	s.ask(c, first)
+	s.startTransfer(c, first)
 }
 
 // settleWait completes a counter's transfer request.
 func (s *State) settleWait(settled Settled) {
 	s.withShared(settled.Target, func(c *counter) {
-		if w := &c.window; w.asked == settled.Asked {
-			w.open = false
-			w.had = max(w.free(), 1)
+		if w := &c.window; w.askedAt == settled.Asked {
+			w.transferPending = false
+			w.freeAfterTransfer = max(w.free(), 1)
 		}
 	})
 }
@@ -146,7 +146,7 @@ func (s *State) withShared(t Target, do func(*counter)) {
 	s.spares.free()
 	c := r.total
 	if c == nil {
-		c = s.get(r, t.Caller)
+		c = s.getCounter(r, t.Caller)
 	}
 	if c == nil || !c.running(s.now) || c.window.ends != t.Window {
 		return
@@ -154,7 +154,7 @@ func (s *State) withShared(t Target, do func(*counter)) {
 
 	do(c)
 	if r.callers != nil {
-		s.keep(c)
+		s.storeCounter(c)
 	}
 }
 
@@ -218,7 +218,7 @@ func (s *State) give(to string, want *Want) (units uint64) {
 
 	s.spares.free()
 	c := s.counter(ID{r.id, want.Caller})
-	if c.shared {
+	if c.isOverflow {
 		return 0
 	}
 
@@ -229,38 +229,38 @@ func (s *State) give(to string, want *Want) (units uint64) {
 		return 0
 	}
 	if opened {
-		s.close(r, c, &before)
+		s.closeWindow(r, c, &before)
 	}
 
 	w := &c.window
 	// Two regions that are both short would pass the remaining units back and forth, and neither would ever
 	// be empty. Instead, the one whose name sorts first keeps what it has until its requests are decided, and the
 	// other gives everything.
-	switch short := s.version >= VersionCaps && w.last && s.now < w.asked+askWithin; {
-	case short && s.regions.self < to && (w.open || w.rejectedCost == 0):
+	switch short := s.version >= VersionCaps && w.ranOut && s.now < w.askedAt+askWithin; {
+	case short && s.regions.self < to && (w.transferPending || w.rejectedCost == 0):
 	case short && want.Last:
 		units = w.pool()
 	default:
-		units = w.spare(want, s.now)
+		units = w.transferable(want, s.now)
 	}
 
 	if units > 0 {
 		w.addMove(to, -int64(units))
 		w.setEmpty(to, false)
-		w.had = max(w.free(), 1)
+		w.freeAfterTransfer = max(w.free(), 1)
 	}
 	if r.callers != nil {
-		s.keep(c)
+		s.storeCounter(c)
 	}
 	return units
 }
 
-// spare returns how many units the window can give. The pool is split in proportion to the two regions' usage.
-func (w *window) spare(want *Want, now int64) uint64 {
+// transferable returns how many units the window can give. The pool is split in proportion to the two regions' usage.
+func (w *window) transferable(want *Want, now int64) uint64 {
 	pool := w.pool()
 	part := uint64(0)
 	if want.Used > 0 {
-		part = share(pool, want.Used, max(want.Used+w.used+w.leased(), 1))
+		part = mulDiv(pool, want.Used, max(want.Used+w.used+w.leased(), 1))
 	}
 
 	if want.Last {
@@ -297,8 +297,8 @@ func (s *State) accept(resp *TransferResponse) {
 		s.withShared(given.Target, func(c *counter) {
 			c.window.addMove(resp.From, int64(given.Units))
 			c.window.setEmpty(resp.From, false)
-			c.window.had = max(c.window.free(), 1)
-			c.window.last = false // ask again when these run out
+			c.window.freeAfterTransfer = max(c.window.free(), 1)
+			c.window.ranOut = false // ask again when these run out
 			c.refill(s)
 		})
 	}
@@ -310,7 +310,7 @@ func (c *counter) refill(s *State) {
 	w := &c.window
 	c.payDebt()
 	if w.phase == Strict && w.rejectedCost == 0 && w.leased() == 0 && c.share(s) >= 2*uint64(s.params.MinLease) {
-		c.rename(s)
+		c.renewWindowID(s)
 		w.phase = Leasing
 	}
 	s.announce(c) // wakes waiting requests
@@ -329,7 +329,7 @@ const earlyWithin = 200
 func (s *State) Held(wants []Want, now int64) (held []Target, coming bool) {
 	for i := range wants {
 		want := &wants[i]
-		r := s.shared(want.Owner, want.Name)
+		r := s.peekShared(want.Owner, want.Name)
 		if !want.Last || r == nil || !r.hasCounterFor(want.Caller) {
 			continue
 		}
@@ -342,7 +342,7 @@ func (s *State) Held(wants []Want, now int64) (held []Target, coming bool) {
 		if c == nil {
 			c = r.peek(want.Caller)
 		}
-		if c == nil || !c.running(s.now) || c.window.ends != want.Window || !c.window.gives() {
+		if c == nil || !c.running(s.now) || c.window.ends != want.Window || !c.window.isWorthRecalling() {
 			continue
 		}
 
@@ -356,14 +356,14 @@ func (s *State) Held(wants []Want, now int64) (held []Target, coming bool) {
 	return held, coming
 }
 
-// gives reports whether a recall is worthwhile, which is the case if more units are leased than are in the
+// isWorthRecalling reports whether a recall is worthwhile, which is the case if more units are leased than are in the
 // pool.
-func (w *window) gives() bool { return w.leased() > w.pool() }
+func (w *window) isWorthRecalling() bool { return w.leased() > w.pool() }
 
 // recall drains a counter on behalf of another region.
 func (s *State) recall(t Target) {
 	s.withShared(t, func(c *counter) {
-		if c.window.gives() {
+		if c.window.isWorthRecalling() {
 			c.drain(s)
 		}
 	})
@@ -457,16 +457,16 @@ func (s *State) shortage(c *counter) shortage {
 		switch p := s.regions.peers[name]; {
 		case p != nil && p.isRemoved():
 		case p == nil || p.unreachable:
-			unreachable = unreachable || !agreed || !slices.Contains(w.empty, name)
+			unreachable = unreachable || !agreed || !slices.Contains(w.emptyRegions, name)
 		default:
 			reachable = true
-			unsettled = unsettled || !slices.Contains(w.empty, name)
+			unsettled = unsettled || !slices.Contains(w.emptyRegions, name)
 		}
 	}
 
 	// Reachable regions are asked even if they were empty earlier, because they may have received units since.
-	retryDue := unsettled && s.now >= w.asked+askAgainAfter
-	due := !w.last || w.open || retryDue
+	retryDue := unsettled && s.now >= w.askedAt+askAgainAfter
+	due := !w.ranOut || w.transferPending || retryDue
 	switch {
 	case reachable && due && !r.limit.RejectAtEnd && c.isShared():
 		return askForUnits
@@ -487,12 +487,12 @@ func (s *State) requestUnits(c *counter) shortage {
 	case s.version < VersionCaps:
 		s.askOnce(c)
 	default:
-		if !w.last || !w.open {
-			w.last = true
-			w.open = true
-			w.asked = max(s.now, w.asked+1)
+		if !w.ranOut || !w.transferPending {
+			w.ranOut = true
+			w.transferPending = true
+			w.askedAt = max(s.now, w.askedAt+1)
 		}
-		s.want(c, true) // repeated while requests wait, so that a new leader hears of it
+		s.queueWant(c, true) // repeated while requests wait, so that a new leader hears of it
 	}
 	return outcome
 }
@@ -501,7 +501,7 @@ func (s *State) requestUnits(c *counter) shortage {
 // agreement. It is false for a region that has lost state, which has no share until the window ends.
 func (r *rule) awaitsShare(end int64) bool {
 	sh := r.sharing
-	return !sh.gone && end > sh.until && len(sh.later) == 0
+	return !sh.undeployed && end > sh.until && len(sh.later) == 0
 }
 
 // sources returns the other regions on which the counter's window depends. These are the regions that may hold
@@ -513,7 +513,7 @@ func (s *State) sources(c *counter) (names []string) {
 		return s.partners(r)
 	}
 
-	terms := r.sharing.in(w.ends)
+	terms := r.sharing.termsFor(w.ends)
 	if len(terms) == 0 {
 		terms = []Terms{r.limit.terms()}
 	}
@@ -538,7 +538,7 @@ func (s *State) noteStock(st *Stock) {
 
 	for _, t := range st.Empty {
 		s.withShared(t, func(c *counter) {
-			isEmpty := !outdated && !inTransit[t] && p.said(c.rule) != nil
+			isEmpty := !outdated && !inTransit[t] && p.statedLimit(c.rule) != nil
 			c.window.setEmpty(st.From, isEmpty)
 		})
 	}
@@ -549,18 +549,18 @@ func (s *State) noteStock(st *Stock) {
 
 // setEmpty records whether a region has nothing left. It replaces the list, which snapshots may share.
 func (w *window) setEmpty(region string, empty bool) {
-	switch i, listed := slices.BinarySearch(w.empty, region); {
+	switch i, listed := slices.BinarySearch(w.emptyRegions, region); {
 	case empty && !listed:
-		w.empty = slices.Insert(slices.Clone(w.empty), i, region)
+		w.emptyRegions = slices.Insert(slices.Clone(w.emptyRegions), i, region)
 	case !empty && listed:
-		w.empty = slices.Delete(slices.Clone(w.empty), i, i+1)
+		w.emptyRegions = slices.Delete(slices.Clone(w.emptyRegions), i, i+1)
 	}
 }
 
 // Unconfirmed returns the latest response to a region if it carries units that the region has not confirmed.
 // The response may have been lost, so it is sent again with every message until it is confirmed.
 func (s *State) Unconfirmed(to string) *TransferResponse {
-	if p := s.regions.peers[to]; p != nil && p.onTheWay(s.now) > 0 {
+	if p := s.regions.peers[to]; p != nil && p.unconfirmedUnits(s.now) > 0 {
 		response := p.response
 		return &response
 	}
@@ -601,7 +601,7 @@ func (s *State) Unsettled(wants []Want) (list []Target) {
 // mayHaveUnits reports whether this region has units in the requested window, or may still get some without a
 // transfer.
 func (s *State) mayHaveUnits(want *Want) bool {
-	r := s.shared(want.Owner, want.Name)
+	r := s.peekShared(want.Owner, want.Name)
 	switch {
 	case r == nil || r.ends < want.Window: // the limit is not deployed here, or the window has not begun
 		return true

@@ -30,8 +30,8 @@ func newRegionA(t *testing.T, regions int, change func(*Limit)) *regionA {
 	for range 6 {
 		for _, from := range states {
 			for _, to := range states {
-				said := from.Say(to.regions.self)
-				to.ApplyRegions(&RegionEntry{Heard: &said})
+				statement := from.Say(to.regions.self)
+				to.ApplyRegions(&RegionEntry{Heard: &statement})
 			}
 		}
 	}
@@ -164,10 +164,10 @@ func TestIdleRegionGivesUpLostLease(t *testing.T) {
 		}
 		a.Advance(a.Now() + askAgainAfter)
 		held, _ := a.Held(wants, a.Now())
-		said := a.regions.peers["b"].heard
-		a.ApplyRegions(&RegionEntry{Recall: held, Ask: &TransferRequest{From: "b", Epoch: said.Epoch, Number: number, Wants: wants}})
-		said.Taken = number
-		a.ApplyRegions(&RegionEntry{Heard: &said})
+		statement := a.regions.peers["b"].heard
+		a.ApplyRegions(&RegionEntry{Recall: held, Ask: &TransferRequest{From: "b", Epoch: statement.Epoch, Number: number, Wants: wants}})
+		statement.Taken = number
+		a.ApplyRegions(&RegionEntry{Heard: &statement})
 	}
 	if r := a.Readings("d", 0)[0]; r.Lost != 400 || r.Pool != 0 {
 		t.Errorf("the region is empty with %+v", r)
@@ -178,15 +178,15 @@ func TestIdleRegionGivesUpLostLease(t *testing.T) {
 // transfer, even if its confirmation overtakes the report.
 func TestUnitsInTransit(t *testing.T) {
 	a := newRegionA(t, 2, func(*Limit) {})
-	rule, said := a.Rules("d")[0], a.regions.peers["b"].heard
+	rule, statement := a.Rules("d")[0], a.regions.peers["b"].heard
 	wants := []Want{{Target: Target{Owner: "d", Name: rule.Limit.Name(), Window: a.rules[rule.ID].ends}, LimitValue: 20, Used: 10, Last: true}}
-	a.ApplyRegions(&RegionEntry{Ask: &TransferRequest{From: "b", Epoch: said.Epoch, Number: 1, Wants: wants}})
+	a.ApplyRegions(&RegionEntry{Ask: &TransferRequest{From: "b", Epoch: statement.Epoch, Number: 1, Wants: wants}})
 	if again := a.Unconfirmed("b"); again == nil || again.Given[0].Units != 10 || len(a.Unsettled(wants)) != 1 {
 		t.Fatalf("after giving all its units, the region would resend %+v and report %v as unsettled", again, a.Unsettled(wants))
 	}
 	a.expect(Take{Units: 1}, "waits")
-	said.Taken = 1
-	a.ApplyRegions(&RegionEntry{Heard: &said})
+	statement.Taken = 1
+	a.ApplyRegions(&RegionEntry{Heard: &statement})
 	if a.Unconfirmed("b") != nil || len(a.Unsettled(wants)) != 0 {
 		t.Fatal("the units are still in transit after the confirmation")
 	}

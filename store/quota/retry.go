@@ -40,7 +40,7 @@ func (s *State) LacksUntil(item Item, units uint32) (until, now int64) {
 	switch {
 	case !c.running(s.now) || !known:
 		return 0, s.now
-	case r.total != nil && !c.isBucket(), c.shared, r.limit.IsBudget():
+	case r.total != nil && !c.isBucket(), c.isOverflow, r.limit.IsBudget():
 	case c.isBucket():
 		if custom := c.override(); custom != nil {
 			value = custom.replace(&r.limit, value)
@@ -67,7 +67,7 @@ func (s *State) viewCounter(r *rule, caller Digest) (c counter) {
 		c = rec.counter(r)
 	}
 
-	c.turn(s.now)
+	c.advanceWindow(s.now)
 	if !c.running(s.now) && r.runningOverflow(s.now) != nil {
 		return s.viewNewcomer(r, caller, s.now)
 	}

@@ -21,8 +21,8 @@ const (
 	valueBits = 40
 )
 
-// values holds a revision's Max and Plans.
-type values struct {
+// revisionValues holds a revision's Max and Plans.
+type revisionValues struct {
 	max   uint64
 	plans []Plan
 }
@@ -63,7 +63,7 @@ func (r *rule) revise(s *State, next *Limit) {
 
 	r.revision++
 	kept := r.former[:min(len(r.former), keptRevisions-1)]
-	r.former = slices.Concat([]values{{r.limit.Max, r.limit.Plans}}, kept)
+	r.former = slices.Concat([]revisionValues{{r.limit.Max, r.limit.Plans}}, kept)
 }
 
 // successors returns the lowest and the highest current limit of the plans that had a value in some revision. If there
@@ -116,11 +116,11 @@ func (r *rule) guessRevision(value uint64) uint64 {
 		return value
 	}
 
-	has := func(v values) bool {
+	has := func(v revisionValues) bool {
 		return v.max == value || slices.ContainsFunc(v.plans, func(p Plan) bool { return p.Max == value })
 	}
 	age := 0
-	if !has(values{r.limit.Max, r.limit.Plans}) {
+	if !has(revisionValues{r.limit.Max, r.limit.Plans}) {
 		age = slices.IndexFunc(r.former, has) + 1
 	}
 	return withRevision(value, r.revision-uint16(age))
@@ -141,7 +141,7 @@ func (r *rule) keptLimit(value uint64, revision uint16) uint64 {
 // isOutdated reports whether a deploy may have lowered the window's limit.
 func (c *counter) isOutdated() bool {
 	w := &c.window
-	return !c.shared && c.override() == nil && c.rule.keptLimit(w.limitValue, w.revision) < w.limitValue
+	return !c.isOverflow && c.override() == nil && c.rule.keptLimit(w.limitValue, w.revision) < w.limitValue
 }
 
 // followPlan updates a window for a request whose plan currently has that limit. The window keeps a higher limit from the
@@ -162,7 +162,7 @@ func (c *counter) followPlan(s *State, limitValue uint64) {
 func (c *counter) preview(limitValue uint64) {
 	w := &c.window
 	next := max(c.rule.keptLimit(w.limitValue, w.revision), limitValue)
-	if c.isBucket() || c.shared || c.override() != nil || next == w.limitValue {
+	if c.isBucket() || c.isOverflow || c.override() != nil || next == w.limitValue {
 		return
 	}
 
@@ -186,8 +186,8 @@ func (r *rule) appendRevisions(b []byte) []byte {
 
 func (r reader) revisions(dst *rule) {
 	dst.revision = r.revision()
-	dst.former = wire.List(r.Reader, "revisions", keptRevisions, func() values {
-		return values{r.number("max"), r.plans()}
+	dst.former = wire.List(r.Reader, "revisions", keptRevisions, func() revisionValues {
+		return revisionValues{r.number("max"), r.plans()}
 	})
 	if len(dst.former) == 0 {
 		r.Fail("an empty list of revisions")

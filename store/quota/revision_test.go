@@ -20,32 +20,32 @@ func TestLoweredPlan(t *testing.T) {
 		"level 7":   {VersionCaps, 1, 0, 90},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d := newDesk(t, 3)
-			d.Upgrade(c.version)
+			f := newFixture(t, 3)
+			f.Upgrade(c.version)
 			deploy := func(pro uint64) {
-				d.SetLimits("p", []Limit{{Max: 20, ResetSeconds: 3600, By: ByConsumer, MaxCallers: 10, Plans: []Plan{{Name: "pro", Max: pro}}}}, "")
+				f.SetLimits("p", []Limit{{Max: 20, ResetSeconds: 3600, By: ByConsumer, MaxCallers: 10, Plans: []Plan{{Name: "pro", Max: pro}}}}, "")
 			}
 			deploy(200)
 			deploy(100)
-			r := d.Rules("p")[0]
+			r := f.Rules("p")[0]
 			id := ID{r.ID, DigestOf(r.Seed, []byte("acme"))}
 			admits := func(n uint32) uint32 {
-				r := d.Rules("p")[0]
-				return d.from("n1", Batch{Takes: []Take{{N: n, Units: 1, Items: []Item{{id, r.Shown(r.PlanValue("pro"))}}}}}).Decisions[0].Admitted
+				r := f.Rules("p")[0]
+				return f.send("n1", Batch{Takes: []Take{{N: n, Units: 1, Items: []Item{{id, r.Shown(r.PlanValue("pro"))}}}}}).Decisions[0].Admitted
 			}
 			admits(10)
-			if err := d.Adjust(Target{Owner: "p", Name: r.Limit.Name(), Caller: id.Caller}, c.adjust); err != nil {
+			if err := f.Adjust(Target{Owner: "p", Name: r.Limit.Name(), Caller: id.Caller}, c.adjust); err != nil {
 				t.Fatal(err)
 			}
 			for i := c.deploys - 1; i >= 0; i-- {
 				deploy(50 + uint64(i))
 			}
-			encoded := d.Append(nil)
+			encoded := f.Append(nil)
 			restored, err := DecodeState(encoded, c.version)
 			if err != nil || !bytes.Equal(restored.Append(nil), encoded) {
 				t.Fatalf("the state does not survive a snapshot: %v", err)
 			}
-			d.State = restored
+			f.State = restored
 			if got := admits(1000); got != c.want {
 				t.Errorf("admitted %d requests, want %d", got, c.want)
 			}

@@ -10,9 +10,9 @@ import (
 
 // rule is a deployed limit with its counters.
 type rule struct {
-	epoch uint64 // State.epoch when the rule was created or copied
-	owner string
-	at    int // index in ownerRules.rules
+	epoch    uint64 // State.epoch when the rule was created or copied
+	owner    string
+	position int // index in ownerRules.rules
 
 	id    uint64
 	limit Limit
@@ -20,7 +20,7 @@ type rule struct {
 	// revision counts the deploys that have changed Max or Plans, and former holds the values before them, the latest
 	// first. It is never modified in place. See revision.go.
 	revision uint16
-	former   []values
+	former   []revisionValues
 	// overrides lists the callers with their own limits.
 	overrides Overrides
 	// ends is the end of the current calendar window in cluster time, or 0 while it is unknown.
@@ -116,12 +116,12 @@ func (s *State) SetLimits(owner string, limits []Limit, salt string) {
 
 	for _, r := range oldRules {
 		if unmatched[r.limit.ruleKey()] == r && r.sharing != nil && r.mayRun(s.now) {
-			deployed.rules = append(deployed.rules, s.leave(r))
+			deployed.rules = append(deployed.rules, s.undeploy(r))
 			delete(unmatched, r.limit.ruleKey())
 		}
 	}
 	if len(deployed.rules) > 0 {
-		s.add(owner, deployed)
+		s.addOwner(owner, deployed)
 	}
 
 	for _, r := range oldRules {
@@ -134,9 +134,9 @@ func (s *State) SetLimits(owner string, limits []Limit, salt string) {
 
 // setLimit gives a mutable rule its newly deployed limit.
 func (r *rule) setLimit(s *State, limit Limit) {
-	if r.sharing != nil && (r.sharing.gone || !r.limit.terms().equal(limit.terms())) {
-		r.sharing.gone = false
-		r.sharing.number = s.say()
+	if r.sharing != nil && (r.sharing.undeployed || !r.limit.terms().equal(limit.terms())) {
+		r.sharing.undeployed = false
+		r.sharing.number = s.nextStatement()
 	}
 
 	r.limit = limit
@@ -148,18 +148,18 @@ func (r *rule) setLimit(s *State, limit Limit) {
 	}
 }
 
-// leave keeps the rule of a shared limit that is no longer deployed.
-func (s *State) leave(r *rule) *rule {
+// undeploy keeps the rule of a shared limit that is no longer deployed.
+func (s *State) undeploy(r *rule) *rule {
 	r = r.clone(s.epoch)
-	if !r.sharing.gone {
-		r.sharing.leave(r)
-		s.say()
+	if !r.sharing.undeployed {
+		r.sharing.undeploy(r)
+		s.nextStatement()
 	}
 	return r
 }
 
-// dropLeft removes undeployed shared limits once their windows have ended.
-func (s *State) dropLeft() {
+// dropUndeployed removes undeployed shared limits once their windows have ended.
+func (s *State) dropUndeployed() {
 	for _, id := range s.regions.leaving {
 		r := s.rules[id]
 		if r.mayRun(s.now) {
@@ -175,11 +175,11 @@ func (s *State) dropLeft() {
 			}
 		}
 		if len(deployed.rules) > 0 {
-			s.add(r.owner, deployed)
+			s.addOwner(r.owner, deployed)
 		}
 
 		s.retire(r)
-		s.say()
+		s.nextStatement()
 	}
 }
 
@@ -187,7 +187,7 @@ func newRule(s *State, owner string, limit Limit, salt string) *rule {
 	r := &rule{epoch: s.epoch, id: s.lastID, limit: limit}
 	r.since = s.recordsSince(&limit)
 	if len(limit.Regions) > 0 {
-		r.sharing = &sharing{self: s.regions.self, number: s.say(), unsure: true}
+		r.sharing = &sharing{self: s.regions.self, number: s.nextStatement(), unsure: true}
 	}
 	if limit.By == ByAll {
 		r.total = &counter{epoch: s.epoch, rule: r}
@@ -227,14 +227,14 @@ func (r *rule) clone(epoch uint64) *rule {
 	return &copied
 }
 
-// add inserts an API into the state.
-func (s *State) add(owner string, deployed *ownerRules) {
+// addOwner inserts an API into the state.
+func (s *State) addOwner(owner string, deployed *ownerRules) {
 	slices.SortFunc(deployed.rules, compareRules)
 	deployed.epoch = s.epoch
 	s.owners.Set(owner, deployed)
 	for i, r := range deployed.rules {
 		r.owner = owner
-		r.at = i
+		r.position = i
 		s.rules[r.id] = r
 		s.index(r)
 	}
@@ -242,7 +242,7 @@ func (s *State) add(owner string, deployed *ownerRules) {
 
 // index adds a rule to the indexes that track window ends.
 func (s *State) index(r *rule) {
-	if r.limit.Period.Unit != NoUnit && !r.isGone() {
+	if r.limit.Period.Unit != NoUnit && !r.isUndeployed() {
 		s.calendar.Set(ruleEnd{r.ends, r.id})
 	}
 	s.indexShared(r)
@@ -270,16 +270,16 @@ func (s *State) rule(id uint64) *rule {
 		return nil
 	}
 	if r.epoch != s.epoch {
-		r = s.ownRule(r)
+		r = s.copyRule(r)
 	}
 	if r.total != nil {
-		r.total.turn(s.now)
+		r.total.advanceWindow(s.now)
 	}
 	return r
 }
 
-// ownRule copies a rule that is shared with a snapshot, puts the copy in its place, and returns the copy.
-func (s *State) ownRule(r *rule) *rule {
+// copyRule copies a rule that is shared with a snapshot, puts the copy in its place, and returns the copy.
+func (s *State) copyRule(r *rule) *rule {
 	deployed, _ := s.owners.Get(r.owner)
 	if deployed.epoch != s.epoch {
 		deployed = &ownerRules{epoch: s.epoch, rules: slices.Clone(deployed.rules)}
@@ -287,7 +287,7 @@ func (s *State) ownRule(r *rule) *rule {
 	}
 
 	r = r.clone(s.epoch)
-	deployed.rules[r.at] = r
+	deployed.rules[r.position] = r
 	s.rules[r.id] = r
 	return r
 }
@@ -299,7 +299,7 @@ func (s *State) find(owner string, name LimitName) *rule {
 		return nil
 	}
 	for _, r := range deployed.rules {
-		if r.limit.Name() == name && !r.isGone() {
+		if r.limit.Name() == name && !r.isUndeployed() {
 			return s.rule(r.id)
 		}
 	}
@@ -308,14 +308,14 @@ func (s *State) find(owner string, name LimitName) *rule {
 
 // findShared is like find for a shared limit, which may no longer be deployed.
 func (s *State) findShared(owner string, name LimitName) *rule {
-	if r := s.shared(owner, name); r != nil {
+	if r := s.peekShared(owner, name); r != nil {
 		return s.rule(r.id)
 	}
 	return nil
 }
 
-// shared is the read-only form of findShared.
-func (s *State) shared(owner string, name LimitName) *rule {
+// peekShared is the read-only form of findShared.
+func (s *State) peekShared(owner string, name LimitName) *rule {
 	deployed, _ := s.owners.Get(owner)
 	if deployed == nil {
 		return nil
@@ -328,8 +328,8 @@ func (s *State) shared(owner string, name LimitName) *rule {
 	return nil
 }
 
-// isGone reports whether the rule belongs to a shared limit that is no longer deployed.
-func (r *rule) isGone() bool { return r.sharing != nil && r.sharing.gone }
+// isUndeployed reports whether the rule belongs to a shared limit that is no longer deployed.
+func (r *rule) isUndeployed() bool { return r.sharing != nil && r.sharing.undeployed }
 
 // ruleEnd pairs a rule with the end of one of its windows.
 type ruleEnd struct {
@@ -365,7 +365,7 @@ func (s *State) CalendarDue(at int64, n int) (due []CalendarEnd, periods []Perio
 // previous window is still open.
 func (s *State) SetEnd(e CalendarEnd) {
 	known := s.rules[e.Rule]
-	hasCalendar := known != nil && known.limit.Period.Unit != NoUnit && !known.isGone()
+	hasCalendar := known != nil && known.limit.Period.Unit != NoUnit && !known.isUndeployed()
 	if !hasCalendar || e.End <= s.now || known.ends > s.now {
 		return
 	}

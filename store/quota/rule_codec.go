@@ -24,14 +24,14 @@ import (
 //	         phase:u alerted:u drained:u
 //	         leases:u { node:s incarnation:u forgets:u units:u reserved:u length:u expires:u }
 //
-// Callers are sorted by digest. Feature level 6 added recorded, meter, shared, served, next and tally. See
-// tally.append for tallies and what follows the signatures, and region_codec.go for regions. If a rule's flags
-// include 64, from level 7, its seed is preceded by except:u { api:s }. If they include 128, the seed is followed
-// by the bulk leases (see bulk_codec.go). If they include 256, ends is followed by burst:u and by one burst:u per plan.
-// Flag 512 marks a balance, whose seed is directly preceded by lowBalance:u, and 1024 marks an allowance. With flag
-// 2048, from level 8, the seed is directly followed by the revisions (see rule.appendRevisions), and each caller
-// ends with revision:u. Three more flags of that level each add a field before the bulk leases: 4096 the statuses, 8192 wait:u,
-// and 16384 the overrides. From level 9, the overflow counter adds its overflowState to shared.
+// Callers are sorted by digest. Feature level 6 added recorded, meter, shared, served, next and tally. See tally.append
+// for tallies and what follows the signatures, and region_codec.go for regions. If a rule's flags include 64, from
+// level 7, its seed is preceded by except:u { api:s }. If they include 128, the seed is followed by the bulk leases
+// (see bulk_codec.go). If they include 256, ends is followed by burst:u and by one burst:u per plan. Flag 512 marks a
+// balance, whose seed is directly preceded by lowBalance:u, and 1024 marks an allowance. With flag 2048, from level 8,
+// the seed is directly followed by the revisions (see rule.appendRevisions), and each caller ends with revision:u.
+// Three more flags of that level each add a field before the bulk leases: 4096 the statuses, 8192 wait:u, and 16384 the
+// overrides. From level 9, the overflow counter adds its overflowState to shared.
 
 // Flags of a rule.
 const (
@@ -101,7 +101,7 @@ func (r *rule) flags() uint64 {
 		flagIf(len(r.overrides) > 0, ruleOverrides)
 }
 
-func (r *rule) append(c *chunks, t *terms, v Version) {
+func (r *rule) append(c *chunkWriter, t *terms, v Version) {
 	limit := &r.limit
 	b := wire.AppendUints(c.b, r.id)
 	b = wire.AppendString(b, limit.Endpoint)
@@ -165,7 +165,7 @@ func appendPlans(b []byte, plans []Plan) []byte {
 	return b
 }
 
-func (r *rule) appendCallers(c *chunks, t *terms, v Version) {
+func (r *rule) appendCallers(c *chunkWriter, t *terms, v Version) {
 	c.b = wire.AppendUints(c.b, uint64(r.callers.count()))
 	r.callers.each(func(rec record, busy *counter) bool {
 		if busy != nil {
@@ -187,11 +187,11 @@ func (r *rule) appendCallers(c *chunks, t *terms, v Version) {
 		} else if len(r.former) > 0 {
 			c.b = wire.AppendUints(c.b, uint64(rec.revision))
 		}
-		return c.flush(chunk)
+		return c.flush(chunkBytes)
 	})
 
-	if shared := r.callers.shared; shared != nil {
-		c.b = shared.append(wire.AppendUints(c.b, 1+uint64(shared.overflow)), t, v)
+	if shared := r.callers.overflow; shared != nil {
+		c.b = shared.append(wire.AppendUints(c.b, 1+uint64(shared.overflowState)), t, v)
 	} else {
 		c.b = wire.AppendUints(c.b, 0)
 	}
@@ -238,7 +238,7 @@ func (w *window) append(b []byte, t *terms) []byte {
 	b = wire.AppendUints(b, uint64(len(w.leases)))
 	for _, l := range w.leases {
 		b = l.holder.append(b)
-		b = wire.AppendUints(b, l.units, l.reserved, uint64(l.length), uint64(l.waitedUntil(t)))
+		b = wire.AppendUints(b, l.units, l.reserved, uint64(l.length), uint64(l.deadline(t)))
 	}
 	return b
 }
@@ -305,7 +305,7 @@ func (r reader) window(term uint64) window {
 	}
 }
 
-func (r reader) ruleThird(s *State) *rule {
+func (r reader) ruleV3(s *State) *rule {
 	decoded := &rule{id: r.Uint("id", 0, maxRule)}
 	limit := &decoded.limit
 	limit.Endpoint = r.String("endpoint", 0, maxEndpointBytes)
@@ -409,10 +409,10 @@ func (r reader) readCallers(parent *rule, s *State) {
 			}
 			c.caller = caller
 			c.indexed = c.lastEnd()
-			c.kept = amongBusy
+			c.storage = amongBusy
 			cs.busy.Load(busyCaller{caller, c})
 			cs.ends.Set(callerEnd{c.indexed, caller})
-			if c.rests() {
+			if c.isAtRest() {
 				r.Fail("an idle caller is encoded as a busy one")
 			}
 			continue
@@ -444,13 +444,13 @@ func (r reader) readCallers(parent *rule, s *State) {
 		maxShared += uint64(overflowRelieved)
 	}
 	if shared := r.Uint("shared", 0, maxShared); shared > 0 {
-		cs.shared = r.counter(parent, s)
-		cs.shared.shared = true
-		cs.shared.overflow = overflowState(shared - 1)
+		cs.overflow = r.counter(parent, s)
+		cs.overflow.isOverflow = true
+		cs.overflow.overflowState = overflowState(shared - 1)
 	}
 }
 
-func (c *counter) appendFirst(b []byte, t *terms) []byte {
+func (c *counter) appendV1(b []byte, t *terms) []byte {
 	w, r := &c.window, c.rule
 	b = wire.AppendUints(b, r.id)
 	b = wire.AppendString(b, r.limit.Endpoint)
@@ -458,14 +458,14 @@ func (c *counter) appendFirst(b []byte, t *terms) []byte {
 		uint64(w.start), w.limitValue, w.used, w.lost, w.debt, uint64(w.phase), w.drained, uint64(len(w.leases)))
 	for _, l := range w.leases {
 		b = wire.AppendString(b, l.holder.node)
-		b = wire.AppendUints(b, l.holder.incarnation, l.units, uint64(l.length), uint64(l.waitedUntil(t)))
+		b = wire.AppendUints(b, l.holder.incarnation, l.units, uint64(l.length), uint64(l.deadline(t)))
 	}
 	return b
 }
 
 func (r reader) rule(s *State) *rule {
 	if s.version >= VersionCallers {
-		return r.ruleThird(s)
+		return r.ruleV3(s)
 	}
 
 	decoded := &rule{id: r.Uint("id", 0, maxRule), limit: Limit{

@@ -189,7 +189,7 @@ func (s *scenario) deploy(version Version, limits []Limit, members int, shared b
 				s.states[name].SetEnd(end)
 			}
 			if shared {
-				s.tell(name, peer)
+				s.sendStatement(name, peer)
 			}
 		}
 	}
@@ -310,15 +310,15 @@ func (s *scenario) status(region string, caller []byte) string {
 	return out.String()
 }
 
-// tell delivers one region's statement to the other.
-func (s *scenario) tell(from, to string) Statement {
+// sendStatement delivers one region's statement to the other.
+func (s *scenario) sendStatement(from, to string) Statement {
 	st := s.states[from].Say(to)
 	s.states[to].ApplyRegions(&RegionEntry{Heard: &st})
 	return st
 }
 
 func (s *scenario) request(from, to string) string {
-	s.tell(from, to)
+	s.sendStatement(from, to)
 	epoch, number := s.states[from].NextTransferRequest(to)
 	response := s.states[to].ApplyRegions(&RegionEntry{Ask: &TransferRequest{From: from, Epoch: epoch, Number: number, Wants: []Want{s.wants[from]}}})
 	s.inTransit[from] = response
@@ -332,12 +332,12 @@ func (s *scenario) request(from, to string) string {
 // deliver writes the entry that cluster/regions would build from the reply.
 func (s *scenario) deliver(from, to string) string {
 	response, want := s.inTransit[from], s.wants[from]
-	stock := Stock{From: to, Taken: s.tell(to, from).Taken, Unsettled: s.states[to].Unsettled([]Want{want})}
+	stock := Stock{From: to, Taken: s.sendStatement(to, from).Taken, Unsettled: s.states[to].Unsettled([]Want{want})}
 	out := "ok"
 	if want.Last && len(response.Given) == 0 && len(stock.Unsettled) == 0 {
 		stock.Empty, out = []Target{want.Target}, to+" is empty"
 	}
 	s.states[from].ApplyRegions(&RegionEntry{Response: &response, Stock: &stock, Settled: []Settled{{want.Target, want.Asked}}})
-	s.tell(from, to)
+	s.sendStatement(from, to)
 	return out
 }

@@ -6,16 +6,16 @@ import (
 	"github.com/tollgate/tollgate/store/wire"
 )
 
-func appendSignatures(c *chunks, apis *btree.Map[string, *apiSignatures]) {
+func appendSignatures(c *chunkWriter, apis *btree.Map[string, *apiSignatures]) {
 	c.b = wire.AppendUints(c.b, uint64(apis.Len()))
 	apis.Scan(func(api string, sig *apiSignatures) bool {
 		c.b = wire.AppendString(c.b, api)
 		c.b = wire.AppendUints(c.b, bit(sig.on), uint64(sig.skew), uint64(sig.forgotten), uint64(sig.used.Len()))
 		sig.used.Scan(func(used signature) bool {
 			c.b = append(wire.AppendUints(c.b, uint64(used.at)), used.digest[:]...)
-			return c.flush(chunk)
+			return c.flush(chunkBytes)
 		})
-		return c.flush(chunk)
+		return c.flush(chunkBytes)
 	})
 }
 

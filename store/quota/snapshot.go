@@ -21,8 +21,8 @@ import (
 //	         start:u windowMax:u used:u lost:u debt:u phase:u drained:u
 //	         leases:u { node:s incarnation:u units:u length:u expires:u }
 //
-// Later versions are described at rule.append. A session has forgets:u before its seq from VersionCallers on, followed by heard:u
-// silent:u from VersionBudgets on.
+// Later versions are described at rule.append. A session has forgets:u before its seq from VersionCallers on, followed
+// by heard:u silent:u from VersionBudgets on.
 
 const maxCount = math.MaxUint32 // a sanity limit on list lengths
 
@@ -88,11 +88,11 @@ func (s *State) Append(b []byte) []byte {
 	return buf.Bytes()
 }
 
-// chunk is the size of each write, in bytes.
-const chunk = 32 << 10
+// chunkBytes is the size of each write, in bytes.
+const chunkBytes = 32 << 10
 
-// chunks buffers an encoding and writes it in pieces.
-type chunks struct {
+// chunkWriter buffers an encoding and writes it in pieces.
+type chunkWriter struct {
 	w       io.Writer
 	b       []byte
 	written int64
@@ -101,7 +101,7 @@ type chunks struct {
 
 // flush writes the buffer if its length has reached the given minimum. It returns false once a write has
 // failed.
-func (c *chunks) flush(minBytes int) bool {
+func (c *chunkWriter) flush(minBytes int) bool {
 	if c.err == nil && len(c.b) >= minBytes {
 		var n int
 		n, c.err = c.w.Write(c.b)
@@ -113,7 +113,7 @@ func (c *chunks) flush(minBytes int) bool {
 
 // WriteTo writes the canonical encoding.
 func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
-	c := &chunks{w: w, b: append(make([]byte, 0, 2*chunk), s.head...)}
+	c := &chunkWriter{w: w, b: append(make([]byte, 0, 2*chunkBytes), s.head...)}
 	s.owners.Scan(func(owner string, deployed *ownerRules) bool {
 		c.b = wire.AppendString(c.b, owner)
 		c.b = wire.AppendUints(c.b, uint64(len(deployed.rules)))
@@ -121,9 +121,9 @@ func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 			if s.version >= VersionCallers {
 				r.append(c, &s.terms, s.version)
 			} else {
-				c.b = r.total.appendFirst(c.b, &s.terms)
+				c.b = r.total.appendV1(c.b, &s.terms)
 			}
-			if !c.flush(chunk) {
+			if !c.flush(chunkBytes) {
 				return false
 			}
 		}
@@ -131,7 +131,7 @@ func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 	})
 
 	c.b = wire.AppendUints(c.b, uint64(len(s.sessions)))
-	for _, node := range sorted(s.sessions) {
+	for _, node := range sortedKeys(s.sessions) {
 		ses := s.sessions[node]
 		c.b = wire.AppendString(c.b, node)
 		c.b = wire.AppendUints(c.b, ses.incarnation)
@@ -142,7 +142,7 @@ func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 			c.b = wire.AppendUints(c.b, uint64(ses.heard), bit(ses.silent))
 		}
 		c.b = ses.result.Append(wire.AppendUints(c.b, ses.seq))
-		if !c.flush(chunk) {
+		if !c.flush(chunkBytes) {
 			break
 		}
 	}
@@ -217,7 +217,7 @@ func (r reader) owners(s *State) {
 			break
 		}
 
-		s.add(owner, deployed)
+		s.addOwner(owner, deployed)
 		outOfOrder := i > 0 && owner <= previous
 		if outOfOrder || len(s.rules) != known+len(deployed.rules) {
 			r.Fail("API %q does not come after %q, or has a duplicate counter", owner, previous)

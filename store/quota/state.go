@@ -23,8 +23,8 @@ const (
 	// region has reported having no units left. It also adds Limit.AdmittedOnly, Limit.Except, Take.Singles,
 	// bulk leases and spending caps.
 	VersionCaps Version = 5
-	// VersionBudgets is the version for feature level 8. It keeps books on allowances, counts the reservations of silent nodes as
-	// lost, and remembers the top-ups of deleted consumers. It adds statuses, waits, overrides and budgets.
+	// VersionBudgets is the version for feature level 8. It keeps books on allowances, counts the reservations of silent
+	// nodes as lost, and remembers the top-ups of deleted consumers. It adds statuses, waits, overrides and budgets.
 	VersionBudgets Version = 6
 	// VersionRefunds is the version for feature level 9. It keeps a removed limit for an hour, so that late corrections are
 	// still recorded. Alerts follow settled usage, callers can leave the overflow counter, and grants show adjustments.
@@ -63,12 +63,12 @@ type State struct {
 	// calendar orders the rules with calendar windows by window end, and sweep orders per-caller rules by their
 	// earliest window end. Both are derived from rules.
 	calendar, sweep *btree.BTreeG[ruleEnd]
-	// ended holds the windows that are waiting to be recorded. Two indexes are derived from the state: looks
+	// ended holds the windows that are waiting to be recorded. Two indexes are derived from the state: checks
 	// orders those windows by their next check, and closings orders rules by when the window of their
 	// limit-wide counter or overflow counter ends. The retired map keeps removed rules until their windows are
 	// recorded and their grace period is over.
 	ended    *btree.BTreeG[*ended]
-	looks    *btree.BTreeG[endedLook]
+	checks   *btree.BTreeG[endedCheck]
 	closings *btree.BTreeG[ruleEnd]
 	retired  map[uint64]*rule
 	// retiring holds the IDs of the retired rules that may still have callers or bulk leases, so that a log entry doesn't
@@ -121,7 +121,7 @@ func NewState() *State {
 		sweep:      endings(),
 		ended:      btree.NewBTreeGOptions((*ended).before, btree.Options{NoLocks: true}),
 		regions:    regions{peers: map[string]*remoteRegion{}},
-		looks:      btree.NewBTreeGOptions(endedLook.before, btree.Options{NoLocks: true}),
+		checks:     btree.NewBTreeGOptions(endedCheck.before, btree.Options{NoLocks: true}),
 		closings:   endings(),
 		retired:    map[uint64]*rule{},
 		balances:   newBalances(),
@@ -170,7 +170,7 @@ func (s *State) BeginBatches(p Params) {
 	s.entries++
 	s.noteSilence()
 	s.expireBulk()
-	s.dropLeft()
+	s.dropUndeployed()
 	s.removeEnded(sweptPerEntry)
 	s.closeEnded(sweptPerEntry)
 	s.removeSignatures(sweptPerEntry)
@@ -220,7 +220,7 @@ func (s *State) Rules(owner string) []Rule {
 
 	list := make([]Rule, 0, len(deployed.rules))
 	for _, r := range deployed.rules {
-		if r.isGone() {
+		if r.isUndeployed() {
 			continue
 		}
 		exported := Rule{ID: r.id, Limit: r.limit, Seed: r.seed, Revision: r.revision, Overrides: r.overrides}
@@ -243,7 +243,7 @@ func (s *State) Readings(owner string, now int64) []Reading {
 	now = max(now, s.now)
 	list := make([]Reading, 0, len(deployed.rules))
 	for _, r := range deployed.rules {
-		if r.isGone() {
+		if r.isUndeployed() {
 			continue
 		}
 		list = append(list, r.read(s, now))
@@ -313,7 +313,7 @@ func (s *State) Replace(from *State, sameCluster bool) {
 			r.overrides = r.overrides.restored()
 			s.restoreBulk(r, &from.terms, sameCluster)
 		}
-		s.add(owner, deployed)
+		s.addOwner(owner, deployed)
 		return true
 	})
 
@@ -408,7 +408,7 @@ func (s *State) restartAll(r *rule, sameCluster bool) *callers {
 		s.restart(r, busy, sameCluster)
 		busy.indexed = busy.window.ends
 		cs.ends.Set(callerEnd{busy.window.ends, busy.caller})
-		if busy.rests() {
+		if busy.isAtRest() {
 			cs.resting.Load(busy.record())
 		} else {
 			cs.busy.Load(busyCaller{busy.caller, busy})
@@ -416,9 +416,9 @@ func (s *State) restartAll(r *rule, sameCluster bool) *callers {
 		return true
 	})
 
-	cs.shared = r.callers.shared
-	if cs.shared != nil {
-		s.restart(r, cs.shared, sameCluster)
+	cs.overflow = r.callers.overflow
+	if cs.overflow != nil {
+		s.restart(r, cs.overflow, sameCluster)
 	}
 	return cs
 }
@@ -442,7 +442,7 @@ func (s *State) adopt(from *State, offset uint64) {
 	from.ended.Scan(func(e *ended) bool {
 		adopted := *e
 		adopted.rule += offset
-		s.keepEnded(&adopted)
+		s.storeEnded(&adopted)
 		return true
 	})
 }

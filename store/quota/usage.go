@@ -95,8 +95,8 @@ type entry struct {
 	reserves int64
 }
 
-// by pairs an entry with the holder that sent it.
-type by struct {
+// holderEntry pairs an entry with the holder that sent it.
+type holderEntry struct {
 	holder
 	entry
 }
@@ -187,8 +187,8 @@ type ended struct {
 	caller   Digest
 	windowID int64 // its latest ID
 	ends     int64
-	// closed is when the window actually ended. The look field is the time of its next check.
-	closed, look int64
+	// closed is when the window actually ended. nextCheck is the time of its next check.
+	closed, nextCheck int64
 	tally
 }
 
@@ -202,15 +202,15 @@ func (a *ended) before(b *ended) bool {
 	return a.windowID < b.windowID
 }
 
-// endedLook schedules a check of an ended window.
-type endedLook struct {
+// endedCheck schedules a check of an ended window.
+type endedCheck struct {
 	at       int64
 	rule     uint64
 	caller   Digest
 	windowID int64
 }
 
-func (a endedLook) before(b endedLook) bool {
+func (a endedCheck) before(b endedCheck) bool {
 	if a.at != b.at {
 		return a.at < b.at
 	}
@@ -220,8 +220,8 @@ func (a endedLook) before(b endedLook) bool {
 	return x.before(&y)
 }
 
-// close closes the tally of a window that has ended, was reset, or belongs to a removed limit.
-func (s *State) close(r *rule, c *counter, w *window) {
+// closeWindow closes the tally of a window that has ended, was reset, or belongs to a removed limit.
+func (s *State) closeWindow(r *rule, c *counter, w *window) {
 	t := w.tally
 	w.tally = tally{}
 	if !t.hasUsage() {
@@ -236,17 +236,17 @@ func (s *State) close(r *rule, c *counter, w *window) {
 		closed:   min(s.now, w.ends),
 		tally:    t,
 	}
-	e.look = e.closed + recordAfter
+	e.nextCheck = e.closed + recordAfter
 	recorded := s.record(r, e)
 	if !recorded {
 		e.holdings = slices.Clone(e.holdings) // a snapshot may share the window
-		s.keepEnded(e)
+		s.storeEnded(e)
 	}
 }
 
-func (s *State) keepEnded(e *ended) {
+func (s *State) storeEnded(e *ended) {
 	s.ended.Set(e)
-	s.looks.Set(endedLook{e.look, e.rule, e.caller, e.windowID})
+	s.checks.Set(endedCheck{e.nextCheck, e.rule, e.caller, e.windowID})
 }
 
 // record emits an ended window's Record and returns true, unless the window can still change.
@@ -295,8 +295,8 @@ func (s *State) TakeRecords() []Record {
 	return list
 }
 
-// settle applies an entry to the window with the given ID, and reports whether that window belongs to c.
-func (s *State) settle(r *rule, c *counter, caller Digest, window int64, change by) bool {
+// applyEntry applies an entry to the window with the given ID, and reports whether that window belongs to c.
+func (s *State) applyEntry(r *rule, c *counter, caller Digest, window int64, change holderEntry) bool {
 	if change.entry == (entry{}) || !r.isRecorded() {
 		return false
 	}
@@ -314,7 +314,7 @@ func (s *State) settle(r *rule, c *counter, caller Digest, window int64, change 
 
 // owns reports whether units taken under the given window ID belong to this overflow counter. ID 0 means the
 // current window, which is the caller's own window if the caller has one open.
-func (c *counter) owns(s *State, window int64, callerCounter *counter, change by) bool {
+func (c *counter) owns(s *State, window int64, callerCounter *counter, change holderEntry) bool {
 	if window == 0 {
 		hasOwnWindow := callerCounter != nil && callerCounter.running(s.now)
 		return change.entry != (entry{}) && c.running(s.now) && !hasOwnWindow
@@ -324,7 +324,7 @@ func (c *counter) owns(s *State, window int64, callerCounter *counter, change by
 
 // settleEnded applies an entry to a window that has ended. If the window was already recorded, the entry
 // produces a late Record.
-func (s *State) settleEnded(r *rule, caller Digest, window int64, change by) {
+func (s *State) settleEnded(r *rule, caller Digest, window int64, change holderEntry) {
 	if window == 0 || !r.records(window) || change.entry == (entry{}) {
 		return
 	}
@@ -370,14 +370,14 @@ func (s *State) findEnded(r *rule, caller Digest, window int64) (found *ended) {
 
 func (s *State) forgetEnded(e *ended) {
 	s.ended.Delete(e)
-	s.looks.Delete(endedLook{e.look, e.rule, e.caller, e.windowID})
+	s.checks.Delete(endedCheck{e.nextCheck, e.rule, e.caller, e.windowID})
 	s.dropRetired(e.rule)
 }
 
 // recordEnded checks up to n ended windows that are due.
 func (s *State) recordEnded(n int) {
 	for range n {
-		first, ok := s.looks.Min()
+		first, ok := s.checks.Min()
 		if !ok || first.at > s.now {
 			return
 		}
@@ -389,10 +389,10 @@ func (s *State) recordEnded(n int) {
 			continue
 		}
 
-		s.looks.Delete(first)
+		s.checks.Delete(first)
 		postponed := *e
-		postponed.look = min(s.now+recordRetry, max(e.closed+recordWithin, s.now+1))
-		s.keepEnded(&postponed)
+		postponed.nextCheck = min(s.now+recordRetry, max(e.closed+recordWithin, s.now+1))
+		s.storeEnded(&postponed)
 	}
 }
 
@@ -445,7 +445,7 @@ func (s *State) indexTally(r *rule) {
 	if r.total != nil {
 		s.indexClosing(r.total)
 	} else {
-		s.indexClosing(r.callers.shared)
+		s.indexClosing(r.callers.overflow)
 	}
 }
 
@@ -461,12 +461,12 @@ func (s *State) closeEnded(n int) {
 		}
 
 		c := r.total
-		if c == nil && r.callers.shared != nil {
-			r.callers.shared = r.callers.shared.clone(r.epoch, r)
-			c = r.callers.shared
+		if c == nil && r.callers.overflow != nil {
+			r.callers.overflow = r.callers.overflow.clone(r.epoch, r)
+			c = r.callers.overflow
 		}
 		if c != nil && c.window.ends+recordAfter == first.at { // otherwise, opening the window was undone
-			s.close(r, c, &c.window)
+			s.closeWindow(r, c, &c.window)
 		}
 	}
 
@@ -488,11 +488,11 @@ func (s *State) retire(r *rule) {
 	}
 
 	if r.total != nil {
-		s.close(r, r.total, &r.total.window)
-	} else if c := r.callers.shared; c != nil {
+		s.closeWindow(r, r.total, &r.total.window)
+	} else if c := r.callers.overflow; c != nil {
 		former := c.window
-		s.close(r, c, &former)
-		r.callers.shared = nil
+		s.closeWindow(r, c, &former)
+		r.callers.overflow = nil
 	}
 	s.dropRetired(r.id)
 }
@@ -508,7 +508,7 @@ func (s *State) addRetired(r *rule) {
 //
 // The grace period is stored as an ended window without an ID or any units, which expires without producing a Record.
 func (s *State) beginGracePeriod(r *rule) {
-	s.keepEnded(&ended{rule: r.id, closed: s.now, look: s.now + recordWithin})
+	s.storeEnded(&ended{rule: r.id, closed: s.now, nextCheck: s.now + recordWithin})
 }
 
 func (a *ended) isGracePeriod() bool { return a.windowID == 0 }
@@ -596,7 +596,7 @@ func (s *State) HasUnrecorded(at int64) bool {
 	if first, ok := s.closings.Min(); ok && first.at <= at {
 		return true
 	}
-	if first, ok := s.looks.Min(); ok && first.at <= at {
+	if first, ok := s.checks.Min(); ok && first.at <= at {
 		return true
 	}
 	return s.hasExpiredBulk(at)
@@ -654,7 +654,7 @@ func (s *State) unrecorded(r *rule, caller []byte, now int64, selects func(Limit
 		found = waits(r.peek(only))
 	case r.callers == nil:
 		found = waits(r.total)
-	case waits(r.callers.shared):
+	case waits(r.callers.overflow):
 		return true
 	default:
 		r.callers.ends.Scan(func(e callerEnd) bool {

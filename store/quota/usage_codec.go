@@ -39,13 +39,13 @@ func (r reader) tally() tally {
 	}
 }
 
-func (s *Snapshot) appendEnded(c *chunks) {
+func (s *Snapshot) appendEnded(c *chunkWriter) {
 	c.b = wire.AppendUints(c.b, uint64(len(s.retired)))
 	for _, id := range slices.Sorted(maps.Keys(s.retired)) {
 		r := s.retired[id]
 		c.b = wire.AppendString(c.b, r.owner)
 		r.append(c, &s.terms, s.version)
-		if !c.flush(chunk) {
+		if !c.flush(chunkBytes) {
 			return
 		}
 	}
@@ -53,9 +53,9 @@ func (s *Snapshot) appendEnded(c *chunks) {
 	c.b = wire.AppendUints(c.b, uint64(s.ended.Len()))
 	s.ended.Scan(func(e *ended) bool {
 		c.b = append(wire.AppendUints(c.b, e.rule), e.caller[:]...)
-		c.b = wire.AppendUints(c.b, uint64(e.windowID), uint64(e.ends), uint64(e.closed), uint64(e.look))
+		c.b = wire.AppendUints(c.b, uint64(e.windowID), uint64(e.ends), uint64(e.closed), uint64(e.nextCheck))
 		c.b = e.tally.append(c.b)
-		return c.flush(chunk)
+		return c.flush(chunkBytes)
 	})
 }
 
@@ -63,7 +63,7 @@ func (r reader) ended(s *State) {
 	last := uint64(0)
 	for i := range r.Uint("number of retired rules", 0, maxCount) {
 		owner := r.String("domain", 0, maxOwnerBytes)
-		retired := r.ruleThird(s)
+		retired := r.ruleV3(s)
 		if r.Err() != nil {
 			return
 		}
@@ -83,13 +83,13 @@ func (r reader) ended(s *State) {
 	var previous *ended
 	for range r.Uint("number of ended windows", 0, maxCount) {
 		e := &ended{
-			rule:     r.number("rule"),
-			caller:   r.digest(),
-			windowID: r.time("serial"),
-			ends:     r.time("ends"),
-			closed:   r.time("closed"),
-			look:     r.time("look"),
-			tally:    r.tally(),
+			rule:      r.number("rule"),
+			caller:    r.digest(),
+			windowID:  r.time("serial"),
+			ends:      r.time("ends"),
+			closed:    r.time("closed"),
+			nextCheck: r.time("look"),
+			tally:     r.tally(),
 		}
 		if r.Err() != nil {
 			return
@@ -101,6 +101,6 @@ func (r reader) ended(s *State) {
 		}
 
 		previous = e
-		s.keepEnded(e)
+		s.storeEnded(e)
 	}
 }

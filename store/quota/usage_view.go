@@ -59,7 +59,7 @@ func (s *Snapshot) provisional(r *rule, yield func(Record) bool) bool {
 		return more
 	}
 
-	addCounter(r.callers.shared)
+	addCounter(r.callers.overflow)
 	r.callers.each(func(rec record, c *counter) bool {
 		if c != nil {
 			return addCounter(c)

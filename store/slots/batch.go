@@ -102,8 +102,8 @@ func (s *State) Info(node string, id quota.ID) Info {
 		case sh.node == node:
 			info.Held = sh.held
 			info.Asked = sh.asked > 0
-		case s.waits(sh):
-			info.Others = max(info.Others, s.now-sh.turn(), 0)
+		case s.isEligible(sh):
+			info.Others = max(info.Others, s.now-sh.queuedAt(), 0)
 		}
 		if sh.node != node && sh.asked > 0 {
 			othersAsked = true

@@ -44,9 +44,9 @@ type session struct {
 	heard            int64 // cluster time of the latest batch
 }
 
-// silent is how long a node can go without reporting before it loses its position in the queue, in ms. This
+// silenceTimeout is how long a node can go without reporting before it loses its position in the queue, in ms. This
 // keeps a paused process from being granted slots that it can't use.
-const silent = 3000
+const silenceTimeout = 3000
 
 // A node with an unconfirmed grant may be paused, so it gets nothing more until it reports again. A healthy node
 // reports within a round trip, and must not lose its turn in the meantime. Both values are in ms.
@@ -90,12 +90,12 @@ func NewState() *State {
 		owners:   btree.NewMap[string, []*Rule](0),
 		sessions: btree.NewMap[string, session](0),
 		counters: btree.NewBTreeGOptions(func(a, b semaphore) bool {
-			return compare(a.id, b.id) < 0
+			return compareIDs(a.id, b.id) < 0
 		}, btree.Options{NoLocks: true}),
 	}
 }
 
-func compare(a, b quota.ID) int {
+func compareIDs(a, b quota.ID) int {
 	return cmp.Or(cmp.Compare(a.Rule, b.Rule), strings.Compare(string(a.Caller[:]), string(b.Caller[:])))
 }
 
@@ -136,7 +136,7 @@ func (s *State) Apply(batch *Batch) Result {
 	s.sessions.Set(batch.Node, session{batch.Incarnation, batch.Seq, s.now})
 	for _, item := range batch.Items {
 		if r, ok := s.rules.Get(item.Counter.Rule); ok {
-			c := s.take(s.counter(item.Counter), batch.Node, item, r)
+			c := s.applyItem(s.counter(item.Counter), batch.Node, item, r)
 			s.put(c)
 		}
 	}
@@ -169,8 +169,8 @@ func (s *State) put(c semaphore) {
 	s.changed = append(s.changed, c.id)
 }
 
-// eachOf calls visit for each of a rule's counters. visit may modify the state.
-func (s *State) eachOf(rule uint64, visit func(semaphore)) {
+// eachCounter calls visit for each of a rule's counters. visit may modify the state.
+func (s *State) eachCounter(rule uint64, visit func(semaphore)) {
 	var list []semaphore
 	s.counters.Ascend(semaphore{id: quota.ID{Rule: rule}}, func(c semaphore) bool {
 		if c.id.Rule == rule {
@@ -215,13 +215,13 @@ func (s *State) free(node string) (freed bool) {
 	for _, c := range list {
 		c.shares = slices.DeleteFunc(slices.Clone(c.shares), func(sh share) bool { return sh.node == node })
 		r, _ := s.rules.Get(c.id.Rule)
-		s.put(s.share(c, r, ""))
+		s.put(s.allocate(c, r, ""))
 	}
 	return true
 }
 
-// take applies a node's report on one counter.
-func (s *State) take(c semaphore, node string, item Item, r *Rule) semaphore {
+// applyItem applies a node's report on one counter.
+func (s *State) applyItem(c semaphore, node string, item Item, r *Rule) semaphore {
 	c.limitValue = item.LimitValue
 	c.shares = slices.Clone(c.shares)
 	i, ok := c.find(node)
@@ -240,7 +240,7 @@ func (s *State) take(c semaphore, node string, item Item, r *Rule) semaphore {
 		reporter.asked = 0
 	}
 
-	c = s.share(c, r, node)
+	c = s.allocate(c, r, node)
 	if c.waits(node) {
 		for i := range c.shares {
 			if sh := &c.shares[i]; sh.node != node && sh.held > 0 && item.Ask {
@@ -249,21 +249,21 @@ func (s *State) take(c semaphore, node string, item Item, r *Rule) semaphore {
 		}
 	}
 
-	if i, ok := c.find(node); ok && !slices.ContainsFunc(c.shares, s.waits) {
+	if i, ok := c.find(node); ok && !slices.ContainsFunc(c.shares, s.isEligible) {
 		c.shares[i].held += min(item.Spare, (c.free(r)+1)/2)
 	}
 	return c
 }
 
-// waits reports whether a node is waiting and eligible for slots.
-func (s *State) waits(sh share) bool {
+// isEligible reports whether a node is waiting and eligible for slots.
+func (s *State) isEligible(sh share) bool {
 	ses, _ := s.sessions.Get(sh.node)
 	overdue := sh.unconfirmed && s.now-sh.granted > confirmTimeout
-	return sh.want > 0 && s.now-ses.heard <= silent && !overdue
+	return sh.want > 0 && s.now-ses.heard <= silenceTimeout && !overdue
 }
 
-// turn returns the time by which waiting nodes are ordered.
-func (sh share) turn() int64 {
+// queuedAt returns the time by which waiting nodes are ordered.
+func (sh share) queuedAt() int64 {
 	if sh.unconfirmed {
 		return sh.since + confirmSlack
 	}
@@ -298,18 +298,18 @@ func (s semaphore) free(r *Rule) uint32 {
 	return s.max(r) - min(s.max(r), held)
 }
 
-// share allocates the free slots to the nodes whose requests have waited longest. Nodes report wait times only
+// allocate allocates the free slots to the nodes whose requests have waited longest. Nodes report wait times only
 // for their first two requests, so the rest are assumed to have arrived at even intervals.
 //
 // The reporter argument is the node whose batch is being applied, if any. That node is evidently running, so
 // its grant may have any size, whereas other nodes get a single slot.
-func (s *State) share(c semaphore, r *Rule, reporter string) semaphore {
+func (s *State) allocate(c semaphore, r *Rule, reporter string) semaphore {
 	c.shares = slices.Clone(c.shares)
 	var grantedReporter *share
 	for free := c.free(r); free > 0; free-- {
 		var first *share
 		for i := range c.shares {
-			if sh := &c.shares[i]; s.waits(*sh) && (first == nil || sh.turn() < first.turn()) {
+			if sh := &c.shares[i]; s.isEligible(*sh) && (first == nil || sh.queuedAt() < first.queuedAt()) {
 				first = sh
 			}
 		}
@@ -332,7 +332,7 @@ func (s *State) share(c semaphore, r *Rule, reporter string) semaphore {
 	if grantedReporter != nil {
 		s.awaitConfirmation(grantedReporter)
 	}
-	return c.tidy()
+	return c.withoutEmptyShares()
 }
 
 // awaitConfirmation records that a node has been granted slots.
@@ -343,8 +343,8 @@ func (s *State) awaitConfirmation(sh *share) {
 	}
 }
 
-// tidy removes the shares of nodes that neither hold nor want slots.
-func (s semaphore) tidy() semaphore {
+// withoutEmptyShares removes the shares of nodes that neither hold nor want slots.
+func (s semaphore) withoutEmptyShares() semaphore {
 	s.shares = slices.DeleteFunc(s.shares, func(sh share) bool { return sh.held == 0 && sh.want == 0 })
 	return s
 }
@@ -400,12 +400,12 @@ func (s *State) SetLimits(owner string, limits []quota.Limit, salt string) {
 
 		list = append(list, r)
 		s.rules.Set(r.ID, r)
-		s.eachOf(r.ID, func(c semaphore) { s.put(s.share(c, r, "")) }) // the limit may have changed
+		s.eachCounter(r.ID, func(c semaphore) { s.put(s.allocate(c, r, "")) }) // the limit may have changed
 	}
 
 	for _, r := range unmatched {
 		s.rules.Delete(r.ID)
-		s.eachOf(r.ID, func(c semaphore) {
+		s.eachCounter(r.ID, func(c semaphore) {
 			s.counters.Delete(c)
 			s.changed = append(s.changed, c.id)
 		})

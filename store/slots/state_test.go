@@ -26,9 +26,9 @@ func TestNeverOver(t *testing.T) {
 		seqs := map[string]*Process{}
 		greatest := uint64(0)
 		deploy := func(t *rapid.T) {
-			most := rapid.Uint64Range(1, 6).Draw(t, "max")
-			greatest = max(greatest, most)
-			s.SetLimits("d", []quota.Limit{{InFlight: true, Max: most}, {InFlight: true, Max: most, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "p", Max: 7}}}}, "salt")
+			limitValue := rapid.Uint64Range(1, 6).Draw(t, "max")
+			greatest = max(greatest, limitValue)
+			s.SetLimits("d", []quota.Limit{{InFlight: true, Max: limitValue}, {InFlight: true, Max: limitValue, By: quota.ByConsumer, Plans: []quota.Plan{{Name: "p", Max: 7}}}}, "salt")
 		}
 		deploy(t)
 		t.Repeat(map[string]func(*rapid.T){
@@ -131,8 +131,8 @@ func TestBatchRoundTrip(t *testing.T) {
 func TestLowerMaximum(t *testing.T) {
 	t.Parallel()
 	s := NewState()
-	deploy := func(most uint64) {
-		s.SetLimits("d", []quota.Limit{{InFlight: true, Max: most}}, "")
+	deploy := func(limitValue uint64) {
+		s.SetLimits("d", []quota.Limit{{InFlight: true, Max: limitValue}}, "")
 	}
 	deploy(5)
 	id := quota.ID{Rule: s.Rules("d")[0].ID}
