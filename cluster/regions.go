@@ -15,8 +15,8 @@ import (
 // regionLog adapts the store to regions.Log.
 type regionLog struct{ *store.Store }
 
-func (l regionLog) Say(to string) (quota.Statement, uint64, uint64) {
-	s := l.SayRegion(to)
+func (l regionLog) StatementFor(to string) (quota.Statement, uint64, uint64) {
+	s := l.RegionStatement(to)
 	return s.Statement, s.Epoch, s.Number
 }
 

@@ -71,7 +71,7 @@ func (q *quotas) Collect(ch chan<- prometheus.Metric) {
 	left, now := q.limit, q.now()
 	for _, key := range q.store.QuotaOwners() {
 		for _, r := range withoutBalances(q.store.Readings(key, now)) {
-			if r.IsForOwn() && r.Callers == 0 { // skip unused limits, of which the rate limit service has seven per domain
+			if r.TakesMaxFromRequest() && r.Callers == 0 { // skip unused limits, of which the rate limit service has seven per domain
 				continue
 			}
 			left--

@@ -113,7 +113,7 @@ func (c *Command) LeastLevel() FeatureLevel {
 	if c.Caller != "" {
 		return max(least, Level7)
 	}
-	if c.Kind == KindRegions && c.Region.NeedsFifth() {
+	if c.Kind == KindRegions && c.Region.NeedsLevel7() {
 		return max(least, Level7)
 	}
 	if c.Kind != KindCatalog {
@@ -546,7 +546,7 @@ func (d *decoded) decodeRegions() {
 		return
 	}
 	d.Region = *e
-	if e.NeedsFifth() && d.Level < Level7 {
+	if e.NeedsLevel7() && d.Level < Level7 {
 		d.r.Fail("the entry about regions needs feature level %d", Level7)
 	}
 }

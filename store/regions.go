@@ -19,18 +19,18 @@ func (s *Store) Region(linked []string) string {
 	return read(s, func(st *state) string { return st.quota.Region(linked) })
 }
 
-// RegionSays is this region's statement for another region, along with the number of the next transfer request
+// RegionStatement is this region's statement for another region, along with the number of the next transfer request
 // to it.
-type RegionSays struct {
+type RegionStatement struct {
 	quota.Statement
 	Epoch, Number uint64
 }
 
-// SayRegion returns this region's statement for another region.
-func (s *Store) SayRegion(to string) RegionSays {
-	return read(s, func(st *state) RegionSays {
+// RegionStatement returns this region's statement for another region.
+func (s *Store) RegionStatement(to string) RegionStatement {
+	return read(s, func(st *state) RegionStatement {
 		epoch, number := st.quota.NextTransferRequest(to)
-		return RegionSays{st.quota.Say(to), epoch, number}
+		return RegionStatement{st.quota.StatementFor(to), epoch, number}
 	})
 }
 

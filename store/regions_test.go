@@ -33,7 +33,7 @@ func genRegionEntry(t *rapid.T) (e quota.RegionEntry) {
 		e.Ask = &quota.TransferRequest{From: genRegion.Draw(t, "from"), Epoch: genEpoch.Draw(t, "epoch"), Number: number.Draw(t, "number"), Wants: []quota.Want{{Target: target(), LimitValue: 5, Last: true}}}
 	case 4:
 		e.Response = &quota.TransferResponse{
-			From: genRegion.Draw(t, "from"), Of: 9, Epoch: genEpoch.Draw(t, "epoch"), Number: number.Draw(t, "number"),
+			From: genRegion.Draw(t, "from"), ResponderEpoch: 9, Epoch: genEpoch.Draw(t, "epoch"), Number: number.Draw(t, "number"),
 			Rejected: rapid.Bool().Draw(t, "refused"), Given: []quota.Given{{Target: target(), Units: 3}},
 		}
 		e.Settled = []quota.Settled{{Target: target(), Asked: rapid.Int64Range(0, 2).Draw(t, "asked")}}

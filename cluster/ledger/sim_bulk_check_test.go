@@ -170,11 +170,11 @@ func (c *checker) observe(s *quota.State, reset bool) {
 		l.silent = l.silent || s.Now() > l.until
 	}
 	for _, r := range rulesOf(s) {
-		b.rules[r.ID], b.least[r.ID] = r, max(b.least[r.ID], r.Least())
+		b.rules[r.ID], b.least[r.ID] = r, max(b.least[r.ID], r.LowestMax())
 	}
 	c.eachCaller(s, func(rule quota.Rule, id quota.ID, _ string, r quota.Reading) {
 		h := c.callerLog(id)
-		h.most = max(h.most, rule.Most(), r.WindowMax)
+		h.most = max(h.most, rule.HighestMax(), r.WindowMax)
 		var last *seenWindow
 		if len(h.windows) > 0 && !h.ended {
 			last = h.windows[len(h.windows)-1]
@@ -355,7 +355,7 @@ func (c *checker) sharedWindow(s *quota.State, rule quota.Rule) *windowLog {
 		panic(err)
 	}
 	stranger := quota.ID{Rule: rule.ID, Caller: quota.DigestOf(rule.Seed, []byte("stranger"))}
-	take := quota.Take{Items: []quota.Item{{ID: stranger, LimitValue: rule.Least()}}, N: 1, Units: 1}
+	take := quota.Take{Items: []quota.Item{{ID: stranger, LimitValue: rule.LowestMax()}}, N: 1, Units: 1}
 	res := scratch.Apply(&quota.Batch{Node: "checker", Incarnation: 1, Seq: 1, Takes: []quota.Take{take}})
 
 	return c.windowHistory(counterWindow{rule.ID, res.Decisions[0].Taken[0].Window})

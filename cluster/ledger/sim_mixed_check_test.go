@@ -117,11 +117,11 @@ func (m *simMixed) recordEntry(s *quota.State, e simEntry) {
 		for _, l := range m.plan {
 			rule, _ := s.Lookup(l.owner(), l.Name())
 			if m.byID[rule.ID] == nil {
-				m.byID[rule.ID] = &mixedRule{mixedLimit: l, id: rule.ID, lowestLimit: l.Least(), windows: map[string][]*mixedWindow{}}
+				m.byID[rule.ID] = &mixedRule{mixedLimit: l, id: rule.ID, lowestLimit: l.LowestMax(), windows: map[string][]*mixedWindow{}}
 				m.rules = append(m.rules, m.byID[rule.ID])
 			}
 			r := m.byID[rule.ID]
-			r.lowestLimit, r.highestLimit = min(r.lowestLimit, l.Least()), max(r.highestLimit, l.Most())
+			r.lowestLimit, r.highestLimit = min(r.lowestLimit, l.LowestMax()), max(r.highestLimit, l.HighestMax())
 		}
 	}
 	if len(e.batches) == 0 {

@@ -210,9 +210,9 @@ type simState struct {
 	w *world
 }
 
-func (s simState) Say(to string) (quota.Statement, uint64, uint64) {
+func (s simState) StatementFor(to string) (quota.Statement, uint64, uint64) {
 	epoch, number := s.s.NextTransferRequest(to)
-	return s.s.Say(to), epoch, number
+	return s.s.StatementFor(to), epoch, number
 }
 
 func (s simState) IsNews(st *quota.Statement) bool { return s.s.IsNews(st) }

@@ -76,7 +76,7 @@ func (c *checker) checkOverflowExit() {
 		if admitted > most {
 			c.fail("never over: %s was admitted %d times, but its limit is %d", name, admitted, most)
 		}
-		if rejectedWithRoom && !w.faults && admitted+uint64(undecided)+latest.limit.Least() < most {
+		if rejectedWithRoom && !w.faults && admitted+uint64(undecided)+latest.limit.LowestMax() < most {
 			c.fail("never early: %s was rejected after %d of %d requests, although it has room", name, admitted, most)
 		}
 	}
@@ -109,7 +109,7 @@ func (w *world) drawReservation(one *quota.Request) {
 	one.Reserve = true
 	switch {
 	case w.chance(50):
-		one.Units = uint32(w.limits[0].Most() + 1)
+		one.Units = uint32(w.limits[0].HighestMax() + 1)
 	case w.chance(3):
 		one.Units = 2
 	default:

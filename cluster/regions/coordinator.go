@@ -27,9 +27,9 @@ const (
 
 // State is the leader's read-only view of the state machine.
 type State interface {
-	// Say returns this region's statement for another region, and the epoch and number of the next transfer
+	// StatementFor returns this region's statement for another region, and the epoch and number of the next transfer
 	// request to it.
-	Say(to string) (st quota.Statement, epoch, number uint64)
+	StatementFor(to string) (st quota.Statement, epoch, number uint64)
 	// IsNews reports whether a statement contains anything that is not in the log yet.
 	IsNews(*quota.Statement) bool
 	// Held returns the counters in a transfer request whose leases must be recalled before responding. The
@@ -159,7 +159,7 @@ func (c *Coordinator) Next(to string, now time.Time) *Outgoing {
 		return nil
 	}
 
-	statement, epoch, number := c.state.Say(to)
+	statement, epoch, number := c.state.StatementFor(to)
 	unconfirmed := c.state.Unconfirmed(to)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -172,7 +172,7 @@ func (c *Coordinator) Next(to string, now time.Time) *Outgoing {
 		}
 	}
 
-	news := !statement.Says(&peer.delivered)
+	news := !statement.Equivalent(&peer.delivered)
 	interval := heartbeatInterval
 	if peer.down {
 		interval = downInterval
@@ -384,7 +384,7 @@ func (c *Coordinator) Waits(e *quota.RegionEntry) bool {
 // Reply builds the reply to a message. If the message contained a transfer request, pass that request along
 // with the log's response to it.
 func (c *Coordinator) Reply(to string, ask *quota.TransferRequest, response quota.TransferResponse) []byte {
-	statement, _, _ := c.state.Say(to)
+	statement, _, _ := c.state.StatementFor(to)
 	msg := quota.RegionEntry{Self: c.self, Heard: &statement}
 	if ask != nil {
 		msg.Response = &response

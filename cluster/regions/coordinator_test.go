@@ -12,12 +12,14 @@ import (
 // fixedState is a state machine that gives every region the same statement.
 type fixedState struct{ quota.Statement }
 
-func (f fixedState) Say(string) (quota.Statement, uint64, uint64) { return f.Statement, f.Epoch, 1 }
-func (f fixedState) IsNews(st *quota.Statement) bool              { return st.Number > 1 }
-func (f fixedState) Held([]quota.Want) ([]quota.Target, bool)     { return nil, false }
-func (f fixedState) Unsettled([]quota.Want) []quota.Target        { return nil }
-func (f fixedState) Unconfirmed(string) *quota.TransferResponse   { return nil }
-func (f fixedState) Reachable() ([]string, bool)                  { return nil, false }
+func (f fixedState) StatementFor(string) (quota.Statement, uint64, uint64) {
+	return f.Statement, f.Epoch, 1
+}
+func (f fixedState) IsNews(st *quota.Statement) bool            { return st.Number > 1 }
+func (f fixedState) Held([]quota.Want) ([]quota.Target, bool)   { return nil, false }
+func (f fixedState) Unsettled([]quota.Want) []quota.Target      { return nil }
+func (f fixedState) Unconfirmed(string) *quota.TransferResponse { return nil }
+func (f fixedState) Reachable() ([]string, bool)                { return nil, false }
 
 func statement(from string, number uint64) quota.Statement {
 	return quota.Statement{From: from, Epoch: 5, Number: number}

@@ -341,7 +341,7 @@ func (s *server) plansWithoutLimits(e *catalog.Entry) []string {
 // plansOf returns the consumer plans that the limits define.
 func plansOf(lists ...[]quota.Limit) (names []string) {
 	for _, c := range slices.Concat(lists...) {
-		if c.PlanClaim != "" || c.IsForOwn() {
+		if c.PlanClaim != "" || c.TakesMaxFromRequest() {
 			continue
 		}
 		for _, plan := range c.Plans {

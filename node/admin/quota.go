@@ -44,7 +44,7 @@ func (s *server) getQuota(r *request) (any, error) {
 	caller, asked := r.query["caller"]
 	out.HasPrepaidLosses = !asked && s.Control.HasPrepaidLosses(key)
 	for _, q := range readings {
-		if q.IsForOwn() && q.Callers == 0 {
+		if q.TakesMaxFromRequest() && q.Callers == 0 {
 			continue
 		}
 		if !asked || q.By == quota.ByAll {

@@ -53,7 +53,7 @@ func (d *Draft) NeedsLevel7() bool {
 // requests wait for units, or has an unlimited plan.
 func (d *Draft) NeedsLevel8() bool {
 	return d.Offer != nil && d.Offer.Exclusive || slices.ContainsFunc(d.Limits, func(c quota.Limit) bool {
-		return len(c.Statuses) > 0 || c.By == quota.ByKey || c.Wait > 0 && !c.InFlight || !c.Meter && c.Most() > MaxQuota
+		return len(c.Statuses) > 0 || c.By == quota.ByKey || c.Wait > 0 && !c.InFlight || !c.Meter && c.HighestMax() > MaxQuota
 	})
 }
 
@@ -174,8 +174,8 @@ func checkLimit(c *quota.Limit) error {
 		return errors.New("a meter cannot have a limit, a short window, plans or alerts")
 	case !c.Meter && (c.Max < 1 || c.Max > MaxQuota):
 		return fmt.Errorf("maxUsageQuota is %d, must be 1 to %d", c.Max, uint64(MaxQuota))
-	case c.InFlight && (c.Most() > MaxInFlight || c.Wait > MaxWaitMillis):
-		return fmt.Errorf("a concurrency limit of %d with a wait of %d ms: at most %d and %d are allowed", c.Most(), c.Wait, MaxInFlight, MaxWaitMillis)
+	case c.InFlight && (c.HighestMax() > MaxInFlight || c.Wait > MaxWaitMillis):
+		return fmt.Errorf("a concurrency limit of %d with a wait of %d ms: at most %d and %d are allowed", c.HighestMax(), c.Wait, MaxInFlight, MaxWaitMillis)
 	case c.InFlight && (c.ResetSeconds != 0 || c.Period != quota.Period{} || c.Fixed || !c.AfterAuth || len(c.Alerts) > 0):
 		return errors.New("a concurrency limit cannot have a window or alerts, or run before authentication")
 	case (c.InFlight || c.Fixed) && (c.AdmittedOnly || c.CountsRequests):
@@ -209,7 +209,7 @@ func checkLimit(c *quota.Limit) error {
 func checkVariations(c *quota.Limit) error {
 	waits, byStatus := c.Wait > 0 && !c.InFlight, len(c.Statuses) > 0
 	switch {
-	case len(c.Regions) > 0 && (waits || byStatus || c.By == quota.ByKey || c.IsUnlimited(c.Most())):
+	case len(c.Regions) > 0 && (waits || byStatus || c.By == quota.ByKey || c.IsUnlimited(c.HighestMax())):
 		return errors.New("a limit with regions cannot count by status or by key, make requests wait, or have an unlimited plan")
 	case waits && (c.Wait > MaxWaitMillis || c.Shadow || c.Meter || c.ThenPrepaid || c.Fixed):
 		return fmt.Errorf("only a limit that rejects requests can make them wait, and for at most %d ms", MaxWaitMillis)

@@ -24,7 +24,7 @@ const (
 // units, in seconds.
 func (l *Limit) extent() (units uint64, seconds int64) {
 	if !l.IsBucket() {
-		return l.Least(), l.Seconds()
+		return l.LowestMax(), l.Seconds()
 	}
 
 	refill := func(burst uint32, rate uint64) int64 { return int64((uint64(burst)*uint64(l.Seconds())-1)/rate + 1) }

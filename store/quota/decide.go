@@ -196,7 +196,7 @@ func (c *counter) openFor(s *State, shown uint64) bool {
 	case custom != nil:
 		limitValue = custom.max
 	case c.isOverflow:
-		limitValue = limit.Least()
+		limitValue = limit.LowestMax()
 	case len(limit.Plans) > 0 && shown > 0:
 		limitValue, _ = c.rule.current(shown)
 	}

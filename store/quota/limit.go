@@ -141,7 +141,7 @@ func (l *Limit) Excepts(api string) bool {
 
 // PlanLimit returns the limit for a caller on that plan, or Max if the plan is unknown.
 func (l *Limit) PlanLimit(plan string) uint64 {
-	if l.IsForOwn() { // the plan's name is the limit
+	if l.TakesMaxFromRequest() { // the plan's name is the limit
 		limitValue, err := strconv.ParseUint(plan, 10, 32)
 		if err != nil {
 			return l.Max
@@ -161,11 +161,11 @@ func (l *Limit) IsUnlimited(value uint64) bool {
 	return (value >= Unlimited && !l.Meter) || (l.IsBucket() && value == MaxBurst)
 }
 
-// IsForOwn reports whether each request supplies its own limit.
-func (l *Limit) IsForOwn() bool { return l.Fixed && len(l.Plans) > 0 }
+// TakesMaxFromRequest reports whether each request supplies its own limit.
+func (l *Limit) TakesMaxFromRequest() bool { return l.Fixed && len(l.Plans) > 0 }
 
-// Least returns the lowest limit that any caller can have.
-func (l *Limit) Least() uint64 {
+// LowestMax returns the lowest limit that any caller can have.
+func (l *Limit) LowestMax() uint64 {
 	lowest := l.Max
 	for _, p := range l.Plans {
 		lowest = min(lowest, p.Max)
@@ -173,8 +173,8 @@ func (l *Limit) Least() uint64 {
 	return lowest
 }
 
-// Most returns the highest limit that any caller can have.
-func (l *Limit) Most() uint64 {
+// HighestMax returns the highest limit that any caller can have.
+func (l *Limit) HighestMax() uint64 {
 	highest := l.Max
 	for _, p := range l.Plans {
 		highest = max(highest, p.Max)
@@ -200,8 +200,8 @@ func (l *Limit) IsCommon(p Params) bool {
 		return false
 	}
 
-	isSmall := l.Most() < commonLeases*uint64(p.MinLease)
-	return isSmall && l.Least() >= commonRate*uint64(l.Seconds())
+	isSmall := l.HighestMax() < commonLeases*uint64(p.MinLease)
+	return isSmall && l.LowestMax() >= commonRate*uint64(l.Seconds())
 }
 
 // Seconds returns the nominal window length.

@@ -194,7 +194,7 @@ func (c *counter) lowestValue() uint64 {
 	if custom := c.override(); custom != nil {
 		return custom.max
 	}
-	return c.rule.limit.Least()
+	return c.rule.limit.LowestMax()
 }
 
 // sharedValue returns the limit value of the overflow counter, which is the lowest of any plan.
@@ -258,7 +258,7 @@ func (s *State) readShared(c counter, now int64) Reading {
 		limit.Max = pace.Max
 		limit.Burst = uint32(pace.Burst)
 	} else {
-		limit.Max = limit.Least()
+		limit.Max = limit.LowestMax()
 	}
 	limit.Plans = nil
 	c.rule = &flat

@@ -167,7 +167,7 @@ func (s *State) UnsetOverride(owner string, name LimitName, caller, plan string)
 	r.overrides = slices.Concat(r.overrides[:at], r.overrides[at+1:])
 	value := r.limit.PlanLimit(plan)
 	if r.limit.PlanClaim != "" {
-		value = r.limit.Least()
+		value = r.limit.LowestMax()
 	}
 	s.changeCaller(r, digest, value)
 	return nil

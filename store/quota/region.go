@@ -34,8 +34,8 @@ type RegionEntry struct {
 	Reachable *Reachability
 }
 
-// NeedsFifth reports whether the entry has parts that need feature level 7.
-func (e *RegionEntry) NeedsFifth() bool { return e.Stock != nil || e.Reachable != nil }
+// NeedsLevel7 reports whether the entry has parts that need feature level 7.
+func (e *RegionEntry) NeedsLevel7() bool { return e.Stock != nil || e.Reachable != nil }
 
 // ChangesOutlook reports whether, after this entry, requests that were failing because of an unreachable region
 // might succeed.
@@ -82,7 +82,7 @@ type Want struct {
 type TransferResponse struct {
 	From string
 	// ResponderEpoch is the responding region's epoch.
-	Of uint64
+	ResponderEpoch uint64
 	// Epoch and Number identify the request.
 	Epoch, Number uint64
 	// Sum is the request's TransferRequest.Sum.

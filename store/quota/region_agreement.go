@@ -152,11 +152,11 @@ type Statement struct {
 	Taken uint64
 	// LostAt is when the sender last lost state, in its own cluster time, or 0.
 	LostAt int64
-	Limits []Stated
+	Limits []StatedLimit
 }
 
-// Stated is the part of a Statement about one limit.
-type Stated struct {
+// StatedLimit is the part of a Statement about one limit.
+type StatedLimit struct {
 	// Limit identifies the limit. Its Caller and Window fields are not set.
 	Limit Target
 	// Terms is the digest of the deployed terms, or zero if the limit is no longer deployed.
@@ -174,8 +174,8 @@ func (s *State) nextStatement() uint64 {
 	return s.regions.statementNumber
 }
 
-// Say returns the current statement for another region.
-func (s *State) Say(to string) Statement {
+// StatementFor returns the current statement for another region.
+func (s *State) StatementFor(to string) Statement {
 	local := &s.regions
 	st := Statement{From: local.self, Epoch: local.epoch, Number: local.statementNumber, LostAt: local.lostAt}
 	if p := local.peers[to]; p != nil {
@@ -191,7 +191,7 @@ func (s *State) Say(to string) Statement {
 		r := s.rules[id]
 		sh := r.sharing
 		deployed := r.limit.terms()
-		stated := Stated{
+		stated := StatedLimit{
 			Limit:  Target{Owner: r.owner, Name: r.limit.Name()},
 			Capped: sh.isCapped(deployed),
 			Until:  sh.until,
@@ -228,8 +228,8 @@ func (st *Statement) compare(o *Statement) int {
 	)
 }
 
-// Says reports whether two statements with the same sender and receiver are equivalent.
-func (st *Statement) Says(o *Statement) bool { return st.compare(o) == 0 }
+// Equivalent reports whether two statements with the same sender and receiver are equivalent.
+func (st *Statement) Equivalent(o *Statement) bool { return st.compare(o) == 0 }
 
 // applyStatement applies another region's statement.
 func (s *State) applyStatement(st *Statement) {
@@ -353,7 +353,7 @@ func (s *State) stance(r *rule, region string) (position stance, until int64) {
 }
 
 // statedLimit returns the region's statement about a limit, or nil if it does not have that limit.
-func (r *remoteRegion) statedLimit(rule *rule) *Stated {
+func (r *remoteRegion) statedLimit(rule *rule) *StatedLimit {
 	for i := range r.heard.Limits {
 		if stated := &r.heard.Limits[i]; stated.Limit.Owner == rule.owner && stated.Limit.Name == rule.limit.Name() {
 			return stated
@@ -445,7 +445,7 @@ func (t Terms) limitValue(limit *Limit, limitValue uint64) uint64 {
 	}
 
 	former := Limit{Max: t.Max, Plans: t.Plans}
-	lowest := min(limitValue, former.Most())
+	lowest := min(limitValue, former.HighestMax())
 	if limit.Max == limitValue {
 		lowest = min(lowest, t.Max)
 	}

@@ -152,7 +152,7 @@ func (a *agreement) step() {
 		}
 	case n < 55:
 		to := a.name(a.rng.IntN(len(a.states)))
-		a.statements[to] = append(a.statements[to], s.Say(to))
+		a.statements[to] = append(a.statements[to], s.StatementFor(to))
 	default:
 		list := a.statements[name]
 		if len(list) == 0 {

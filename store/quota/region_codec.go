@@ -217,8 +217,8 @@ func (r reader) statement() Statement {
 		Heard:      r.number("heard"),
 		Taken:      r.number("taken"),
 		LostAt:     r.time("lost at"),
-		Limits: wire.List(r.Reader, "conditions", maxCount, func() Stated {
-			stated := Stated{Limit: ReadTarget(r.Reader), Terms: r.digest()}
+		Limits: wire.List(r.Reader, "conditions", maxCount, func() StatedLimit {
+			stated := StatedLimit{Limit: ReadTarget(r.Reader), Terms: r.digest()}
 			flags := r.Uint("flags", 0, statedCapped|statedLost)
 			stated.Capped = flags&statedCapped != 0
 			stated.Lost = flags&statedLost != 0
@@ -229,7 +229,7 @@ func (r reader) statement() Statement {
 }
 
 func (r *TransferResponse) append(b []byte) []byte {
-	b = wire.AppendUints(wire.AppendString(b, r.From), r.Of, r.Epoch, r.Number, bit(r.Rejected), r.Sum, uint64(len(r.Given)))
+	b = wire.AppendUints(wire.AppendString(b, r.From), r.ResponderEpoch, r.Epoch, r.Number, bit(r.Rejected), r.Sum, uint64(len(r.Given)))
 	for i := range r.Given {
 		b = wire.AppendUints(r.Given[i].Target.Append(b), r.Given[i].Units)
 	}
@@ -238,12 +238,12 @@ func (r *TransferResponse) append(b []byte) []byte {
 
 func (r reader) response() TransferResponse {
 	return TransferResponse{
-		From:     r.region("from", 0),
-		Of:       r.number("of"),
-		Epoch:    r.number("epoch"),
-		Number:   r.number("number"),
-		Rejected: r.flag("refused"),
-		Sum:      r.number("sum"),
+		From:           r.region("from", 0),
+		ResponderEpoch: r.number("of"),
+		Epoch:          r.number("epoch"),
+		Number:         r.number("number"),
+		Rejected:       r.flag("refused"),
+		Sum:            r.number("sum"),
 		Given: wire.List(r.Reader, "given", MaxWants, func() Given {
 			return Given{ReadTarget(r.Reader), r.Uint("units", 1, math.MaxInt64)}
 		}),

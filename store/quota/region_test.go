@@ -89,7 +89,7 @@ func exchangeStatements(a, b *State) {
 				s.SetEnd(end)
 			}
 		}
-		toB, toA := a.Say("b"), b.Say("a")
+		toB, toA := a.StatementFor("b"), b.StatementFor("a")
 		a.ApplyRegions(&RegionEntry{Heard: &toA})
 		b.ApplyRegions(&RegionEntry{Heard: &toB})
 	}

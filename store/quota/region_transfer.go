@@ -164,11 +164,11 @@ func (s *State) respond(req *TransferRequest) TransferResponse {
 	minEpoch := max(p.epoch, p.removed+1)
 	if req.Epoch < minEpoch {
 		return TransferResponse{
-			From:     s.regions.self,
-			Of:       s.regions.epoch,
-			Epoch:    minEpoch,
-			Number:   p.response.Number,
-			Rejected: true,
+			From:           s.regions.self,
+			ResponderEpoch: s.regions.epoch,
+			Epoch:          minEpoch,
+			Number:         p.response.Number,
+			Rejected:       true,
 		}
 	}
 
@@ -181,20 +181,20 @@ func (s *State) respond(req *TransferRequest) TransferResponse {
 		return p.response
 	case req.Number < p.response.Number:
 		return TransferResponse{
-			From:     s.regions.self,
-			Of:       s.regions.epoch,
-			Epoch:    p.epoch,
-			Number:   p.response.Number,
-			Rejected: true,
+			From:           s.regions.self,
+			ResponderEpoch: s.regions.epoch,
+			Epoch:          p.epoch,
+			Number:         p.response.Number,
+			Rejected:       true,
 		}
 	}
 
 	p.response = TransferResponse{
-		From:   s.regions.self,
-		Of:     s.regions.epoch,
-		Epoch:  req.Epoch,
-		Number: req.Number,
-		Sum:    req.Sum(),
+		From:           s.regions.self,
+		ResponderEpoch: s.regions.epoch,
+		Epoch:          req.Epoch,
+		Number:         req.Number,
+		Sum:            req.Sum(),
 	}
 	if s.version >= VersionCaps { // even an idle region must reach drainEntries, or it could not give up on a lost node
 		s.entries++
@@ -276,7 +276,7 @@ func (w *window) transferable(want *Want, now int64) uint64 {
 func (s *State) accept(resp *TransferResponse) {
 	p := s.peer(resp.From)
 	local := &s.regions
-	if resp.Of <= p.removed {
+	if resp.ResponderEpoch <= p.removed {
 		return // a removed region's units may have been reassigned
 	}
 	if resp.Rejected {

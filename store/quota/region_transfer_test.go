@@ -30,7 +30,7 @@ func newRegionA(t *testing.T, regions int, change func(*Limit)) *regionA {
 	for range 6 {
 		for _, from := range states {
 			for _, to := range states {
-				statement := from.Say(to.regions.self)
+				statement := from.StatementFor(to.regions.self)
 				to.ApplyRegions(&RegionEntry{Heard: &statement})
 			}
 		}

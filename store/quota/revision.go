@@ -29,7 +29,9 @@ type revisionValues struct {
 
 // hasRevisions reports whether the limit's windows depend on revisions. Buckets follow their latest request instead, and
 // other gateways' requests may bring their own limit.
-func (l *Limit) hasRevisions() bool { return l.By != ByAll && !l.IsBucket() && !l.IsForOwn() }
+func (l *Limit) hasRevisions() bool {
+	return l.By != ByAll && !l.IsBucket() && !l.TakesMaxFromRequest()
+}
 
 // Lowers reports whether replacing the former limit with l lowers the limit of a per-caller window on any plan.
 func (l *Limit) Lowers(former *Limit) bool {
@@ -94,7 +96,7 @@ func (r *rule) successors(value uint64, revision uint16) (lowest, highest uint64
 	}
 
 	if highest == 0 {
-		add(min(value, r.limit.Least()))
+		add(min(value, r.limit.LowestMax()))
 	}
 	return lowest, highest
 }

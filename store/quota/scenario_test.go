@@ -312,7 +312,7 @@ func (s *scenario) status(region string, caller []byte) string {
 
 // sendStatement delivers one region's statement to the other.
 func (s *scenario) sendStatement(from, to string) Statement {
-	st := s.states[from].Say(to)
+	st := s.states[from].StatementFor(to)
 	s.states[to].ApplyRegions(&RegionEntry{Heard: &st})
 	return st
 }

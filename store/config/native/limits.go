@@ -457,7 +457,7 @@ func (p *parser) checkCost(n *node, c *config.UsageCost, q *config.UsageQuota) {
 	p.checkCostStatuses(n, c, q)
 	for _, b := range q.Limits {
 		limit := b.QuotaLimit("", "")
-		most := limit.Most()
+		most := limit.HighestMax()
 		switch {
 		case b.Shadow || b.CountsRequests:
 		case limit.IsBucket():

@@ -247,14 +247,14 @@ func (p *parser) checkQuotas(d *config.API) {
 	limits := d.AllLimits()
 	for _, c := range p.costs {
 		for _, limit := range limits {
-			if limit.Endpoint != "" && limit.Endpoint != c.endpoint || limit.Shadow || limit.InFlight || c.units <= limit.Most() {
+			if limit.Endpoint != "" && limit.Endpoint != c.endpoint || limit.Shadow || limit.InFlight || c.units <= limit.HighestMax() {
 				continue
 			}
 			if c.most {
-				p.Warn(c.at, "exceeds an applicable maxUsageQuota of %d, so no request with a large body could ever be admitted", limit.Most())
+				p.Warn(c.at, "exceeds an applicable maxUsageQuota of %d, so no request with a large body could ever be admitted", limit.HighestMax())
 				break
 			}
-			p.Fail(c.at, "exceeds an applicable maxUsageQuota of %d, so no request could ever be admitted", limit.Most())
+			p.Fail(c.at, "exceeds an applicable maxUsageQuota of %d, so no request could ever be admitted", limit.HighestMax())
 			break
 		}
 	}
