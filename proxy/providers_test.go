@@ -118,7 +118,7 @@ func providerWith(t *testing.T, status int, headers ...string) string {
 // refusingProvider is a URL that refuses connections. A port that a test has closed could be taken by another test's server.
 const refusingProvider = "http://127.0.0.1:9"
 
-func TestOverflowSettles(t *testing.T) {
+func TestFailoverSettles(t *testing.T) {
 	t.Parallel()
 	ok, busy, down := providerWith(t, 200), providerWith(t, 429, "Retry-After", "9"), refusingProvider
 	broken := startBackend(t, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })

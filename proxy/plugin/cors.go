@@ -39,11 +39,11 @@ type allowList struct {
 	names map[string]struct{}
 }
 
-func newAllowList(names []string, spell func(string) string) (l allowList) {
+func newAllowList(names []string, normalize func(string) string) (l allowList) {
 	l.names = make(map[string]struct{}, len(names))
 	for _, n := range names {
 		l.any = l.any || n == "*"
-		l.names[spell(n)] = struct{}{}
+		l.names[normalize(n)] = struct{}{}
 	}
 	return l
 }
@@ -53,17 +53,19 @@ func (l *allowList) has(name []byte) bool {
 	return ok || l.any
 }
 
-func buildCORS(d *config.API) (Step, error) {
-	from := d.Plugins.CORS
+func buildCORS(api *config.API) (Step, error) {
+	from := api.Plugins.CORS
 	if from == nil {
 		return nil, nil
 	}
+
 	methods := from.AllowedMethods
 	if len(methods) == 0 {
 		// Default to the CORS-safelisted methods, which browsers allow anyway.
 		methods = []string{"GET", "HEAD", "POST"}
 	}
-	exposed := exposedHeaders(d)
+
+	exposed := exposedHeaders(api)
 	asIs := func(s string) string { return s }
 	s := &cors{
 		origins:       newAllowList(from.AllowedOrigins, asIs),
@@ -74,11 +76,13 @@ func buildCORS(d *config.API) (Step, error) {
 		credentials:   from.AllowCredentials,
 		keepExposed:   from.KeepExposed,
 	}
+
 	s.exposeErrors = s.exposeHeaders
 	// Clients rely on these headers if they use a custom error format or discover the login.
-	if d.Plugins.Errors != nil || d.Resource() != nil {
+	if api.Plugins.Errors != nil || api.Resource() != nil {
 		s.exposeErrors = joined(slices.Concat(exposed, []string{"Retry-After", "WWW-Authenticate"}))
 	}
+
 	// If everything is allowed, echo the preflight. A "*" would not cover Authorization, and older browsers
 	// don't support it.
 	if !s.methods.any {
@@ -92,10 +96,10 @@ func buildCORS(d *config.API) (Step, error) {
 
 // exposedHeaders returns the response headers that scripts may read. For an MCP server, they always include the session
 // ID, without which a client gets no further than the handshake.
-func exposedHeaders(d *config.API) []string {
+func exposedHeaders(api *config.API) []string {
 	const session = "Mcp-Session-Id"
-	names := d.Plugins.CORS.ExposedHeaders
-	hasMCP := slices.ContainsFunc(d.Endpoints, func(e config.Endpoint) bool { return e.Plugins.MCP != nil })
+	names := api.Plugins.CORS.ExposedHeaders
+	hasMCP := slices.ContainsFunc(api.Endpoints, func(e config.Endpoint) bool { return e.Plugins.MCP != nil })
 	if !hasMCP || slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(name, session) }) {
 		return names
 	}
@@ -122,60 +126,64 @@ func preflight(r *httpreq.Request) (origin, method []byte, ok bool) {
 }
 
 // Serve responds to preflight requests.
-func (s *cors) Serve(c *Exchange) (responded bool, err error) {
-	origin, method, ok := preflight(&c.Request)
+func (c *cors) Serve(e *Exchange) (responded bool, err error) {
+	origin, method, ok := preflight(&e.Request)
 	if !ok {
 		return false, nil
 	}
-	c.preflight = true
-	if rejection := s.decide(c, origin, method); rejection != nil {
+
+	e.preflight = true
+	if rejection := c.decide(e, origin, method); rejection != nil {
 		return false, rejection
 	}
-	a := &c.Response
-	a.Make(fasthttp.StatusOK, nil)
-	a.Add(varyName, preflightVary)
-	s.allow(a, origin)
-	if s.allowMethods != nil {
-		a.Add(allowMethodsName, s.allowMethods)
+
+	resp := &e.Response
+	resp.Make(fasthttp.StatusOK, nil)
+	resp.Add(varyName, preflightVary)
+	c.allow(resp, origin)
+	if c.allowMethods != nil {
+		resp.Add(allowMethodsName, c.allowMethods)
 	} else {
-		a.Add(allowMethodsName, method)
+		resp.Add(allowMethodsName, method)
 	}
 	switch {
-	case s.allowHeaders != nil:
-		a.Add(allowHeadersName, s.allowHeaders)
-	case len(c.list) > 0:
-		a.Add(allowHeadersName, c.list)
+	case c.allowHeaders != nil:
+		resp.Add(allowHeadersName, c.allowHeaders)
+	case len(e.list) > 0:
+		resp.Add(allowHeadersName, e.list)
 	}
-	a.Add(maxAgeName, s.maxAge)
+	resp.Add(maxAgeName, c.maxAge)
 	return true, nil
 }
 
-// decide returns the error for a disallowed preflight, or nil. It collects the requested headers in c.list.
-func (s *cors) decide(c *Exchange, origin, method []byte) *apierror.Sealed {
-	if !s.origins.has(origin) {
+// decide returns the error for a disallowed preflight, or nil. It collects the requested headers in e.list.
+func (c *cors) decide(e *Exchange, origin, method []byte) *apierror.Sealed {
+	if !c.origins.has(origin) {
 		return apierror.PreflightOrigin
 	}
-	if !s.methods.has(method) || !header.IsToken(method) {
+	if !c.methods.has(method) || !header.IsToken(method) {
 		return apierror.PreflightMethod
 	}
-	c.list = c.list[:0]
-	for i := range c.Request.Fields {
-		f := &c.Request.Fields[i]
+
+	e.list = e.list[:0]
+	for i := range e.Request.Fields {
+		f := &e.Request.Fields[i]
 		if f.Traits&header.RequestHeaders == 0 {
 			continue
 		}
+
 		token, rest, done := header.NextToken(f.Value)
 		for ; !done; token, rest, done = header.NextToken(rest) {
 			if len(token) == 0 {
 				continue
 			}
-			if !header.IsToken(token) || !s.hasHeader(token) {
+			if !header.IsToken(token) || !c.hasHeader(token) {
 				return apierror.PreflightHeaders
 			}
-			if len(c.list) > 0 {
-				c.list = append(c.list, ", "...)
+			if len(e.list) > 0 {
+				e.list = append(e.list, ", "...)
 			}
-			c.list = append(c.list, token...)
+			e.list = append(e.list, token...)
 		}
 	}
 	return nil
@@ -184,85 +192,93 @@ func (s *cors) decide(c *Exchange, origin, method []byte) *apierror.Sealed {
 // maxHeaderName is the length of the longest name that allowedHeaders can match.
 const maxHeaderName = 256
 
-func (s *cors) hasHeader(name []byte) bool {
+func (c *cors) hasHeader(name []byte) bool {
 	var lower [maxHeaderName]byte
-	if s.headers.any {
+	if c.headers.any {
 		return true
 	}
 	if len(name) > len(lower) {
 		return false
 	}
+
 	n := copy(lower[:], name)
-	for i, c := range lower[:n] {
-		if 'A' <= c && c <= 'Z' {
-			lower[i] = c | 0x20
+	for i, b := range lower[:n] {
+		if 'A' <= b && b <= 'Z' {
+			lower[i] = b + 'a' - 'A'
 		}
 	}
-	return s.headers.has(lower[:n])
+	return c.headers.has(lower[:n])
 }
 
 // allow adds headers that let scripts of an allowed origin read the response.
-func (s *cors) allow(a *upstream.Response, origin []byte) {
-	if s.origins.any { // the configuration cannot combine "*" with credentials
+func (c *cors) allow(resp *upstream.Response, origin []byte) {
+	if c.origins.any { // the configuration cannot combine "*" with credentials
 		origin = asterisk
 	}
-	a.Add(allowOriginName, origin)
-	if s.credentials {
-		a.Add(allowCredentialsName, yes)
+	resp.Add(allowOriginName, origin)
+	if c.credentials {
+		resp.Add(allowCredentialsName, trueValue)
 	}
 }
 
 // Return adds the CORS headers to a response. It first removes any from the backend or MOCK, because browsers
 // reject a response with two allowed origins.
-func (s *cors) Return(c *Exchange) {
-	a := &c.Response
-	marked, varies := false, false
-	for i := range a.Fields {
-		f := &a.Fields[i]
-		marked = marked || len(f.Name) > len(ownPrefix) && bytes.EqualFold(f.Name[:len(ownPrefix)], ownPrefix)
-		varies = varies || len(f.Name) == len(varyName) && bytes.EqualFold(f.Name, varyName) && variesByOrigin(f.Value)
-	}
-	// Even responses without CORS headers need Vary, or a cache would serve them to other origins.
-	if !varies {
-		a.Add(varyName, originName)
-	}
-	if c.preflight {
-		return
-	}
-	expose := s.exposeHeaders
-	if c.Rejected {
-		expose = s.exposeErrors
-	}
-	if marked && s.keepExposed {
-		c.list = appendExposed(c.list[:0], expose, a.Fields)
-		expose = c.list
-	}
-	if marked {
-		for _, name := range ownNames {
-			a.Delete(name)
+func (c *cors) Return(e *Exchange) {
+	resp := &e.Response
+	hasCORSHeaders, varies := false, false
+	for i := range resp.Fields {
+		f := &resp.Fields[i]
+		if len(f.Name) > len(corsPrefix) && bytes.EqualFold(f.Name[:len(corsPrefix)], corsPrefix) {
+			hasCORSHeaders = true
+		}
+		if len(f.Name) == len(varyName) && bytes.EqualFold(f.Name, varyName) && variesByOrigin(f.Value) {
+			varies = true
 		}
 	}
-	origin, _ := c.Request.Fields.First(header.Origin)
-	if len(origin) == 0 || !s.origins.has(origin) {
+
+	// Even responses without CORS headers need Vary, or a cache would serve them to other origins.
+	if !varies {
+		resp.Add(varyName, originName)
+	}
+	if e.preflight {
 		return
 	}
-	s.allow(a, origin)
+
+	expose := c.exposeHeaders
+	if e.Rejected {
+		expose = c.exposeErrors
+	}
+	if hasCORSHeaders && c.keepExposed {
+		e.list = appendExposed(e.list[:0], expose, resp.Fields)
+		expose = e.list
+	}
+	if hasCORSHeaders {
+		for _, name := range corsHeaderNames {
+			resp.Delete(name)
+		}
+	}
+
+	origin, _ := e.Request.Fields.First(header.Origin)
+	if len(origin) == 0 || !c.origins.has(origin) {
+		return
+	}
+	c.allow(resp, origin)
 	if expose != nil {
-		a.Add(exposeHeadersName, expose)
+		resp.Add(exposeHeadersName, expose)
 	}
 }
 
 // appendExposed appends the gateway's own list, which must not be empty, and the other names that a response exposes. It
 // skips invalid names, because browsers would ignore the whole list.
-func appendExposed(dst, own []byte, fields header.List) []byte {
-	dst = append(dst, own...)
+func appendExposed(dst, configured []byte, fields header.List) []byte {
+	dst = append(dst, configured...)
 	for i := range fields {
 		if !bytes.EqualFold(fields[i].Name, exposeHeadersName) {
 			continue
 		}
 		name, rest, done := header.NextToken(fields[i].Value)
 		for ; !done; name, rest, done = header.NextToken(rest) {
-			if header.IsToken(name) && !listsToken(own, name) {
+			if header.IsToken(name) && !listsToken(configured, name) {
 				dst = append(append(dst, ", "...), name...)
 			}
 		}
@@ -286,24 +302,27 @@ func listsToken(list, name []byte) bool {
 }
 
 // Explain implements Step.
-func (s *cors) Explain(c *Exchange) Finding {
-	origin, method, ok := preflight(&c.Request)
+func (c *cors) Explain(e *Exchange) Finding {
+	origin, method, ok := preflight(&e.Request)
 	if !ok {
-		origin, _ = c.Request.Fields.First(header.Origin)
+		origin, _ = e.Request.Fields.First(header.Origin)
 		switch {
 		case len(origin) == 0:
 			return pass("no Origin header, so CORS does not apply")
-		case s.origins.has(origin):
+		case c.origins.has(origin):
 			return pass("the origin is allowed, so its scripts may read the response")
 		}
-		return pass("the origin is not in " + c.term("allowedOrigins", "cors.origins") + ": the request is served, but the browser hides the response from the script")
+		return pass("the origin is not in " + e.term("allowedOrigins", "cors.origins") +
+			": the request is served, but the browser hides the response from the script")
 	}
-	c.preflight = true
-	if rejection := s.decide(c, origin, method); rejection != nil {
+
+	e.preflight = true
+	if rejection := c.decide(e, origin, method); rejection != nil {
 		return reject(rejection, "the preflight asks for something that is not allowed")
 	}
 	return Finding{
-		Decision: Responded, Reason: "the preflight is allowed, and does not count against any quota",
+		Decision: Responded,
+		Reason:   "the preflight is allowed, and does not count against any quota",
 		Response: &Response{Status: fasthttp.StatusOK},
 	}
 }
@@ -317,8 +336,8 @@ var (
 	exposeHeadersName    = []byte("Access-Control-Expose-Headers")
 	maxAgeName           = []byte("Access-Control-Max-Age")
 
-	ownPrefix = []byte("Access-Control-")
-	ownNames  = [...][]byte{
+	corsPrefix      = []byte("Access-Control-")
+	corsHeaderNames = [...][]byte{
 		allowOriginName, allowCredentialsName, allowMethodsName, allowHeadersName, exposeHeadersName, maxAgeName,
 		[]byte("Access-Control-Allow-Private-Network"),
 	}
@@ -327,5 +346,5 @@ var (
 	preflightVary = []byte("Origin, Access-Control-Request-Method, Access-Control-Request-Headers")
 	originName    = []byte("Origin")
 	asterisk      = []byte("*")
-	yes           = []byte("true")
+	trueValue     = []byte("true")
 )

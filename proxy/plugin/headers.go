@@ -3,7 +3,6 @@ package plugin
 import (
 	"bytes"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/tollgate/tollgate/proxy/header"
@@ -16,9 +15,9 @@ type headers struct {
 	// names lists the request headers to set, and lines holds them in HTTP/1.1 wire format.
 	names [][]byte
 	lines []byte
-	// own records which of the gateway's generated headers are overridden by the configuration: X-Forwarded-*,
+	// overridden records which of the gateway's generated headers are overridden by the configuration: X-Forwarded-*,
 	// Forwarded and X-Request-Id.
-	own header.Traits
+	overridden header.Traits
 	// traced is true if names includes traceparent or tracestate.
 	traced bool
 	// setsPlan is true if the configuration has its own value for X-Consumer-Plan.
@@ -45,9 +44,16 @@ func newHeaderEdits(from map[string]config.HeaderEdit) (edits []headerEdit) {
 		}
 		return append([]byte{}, header.Line(*value)...)
 	}
-	for _, name := range sortedNames(from) {
+
+	for _, name := range header.SettableNames(from) {
 		if e := from[name]; e != (config.HeaderEdit{}) {
-			edits = append(edits, headerEdit{[]byte(name), header.Lookup([]byte(name)), e.Remove, line(e.IfAbsent), line(e.IfPresent)})
+			edits = append(edits, headerEdit{
+				name:      []byte(name),
+				traits:    header.Lookup([]byte(name)),
+				remove:    e.Remove,
+				ifAbsent:  line(e.IfAbsent),
+				ifPresent: line(e.IfPresent),
+			})
 		}
 	}
 	return edits
@@ -75,23 +81,32 @@ func (e *headerEdit) describe(message string) string {
 	return "sets " + name + " on the " + message + ", to a value that depends on whether it is present"
 }
 
-func buildHeader(_ *Env, _ *config.API, e *config.Endpoint) (Step, error) {
-	from := e.Plugins.Header
+func buildHeader(_ *Env, _ *config.API, endpoint *config.Endpoint) (Step, error) {
+	from := endpoint.Plugins.Header
 	if from == nil {
 		return nil, nil
 	}
-	h := &headers{setsPlan: setsPlan(from), requestEdits: newHeaderEdits(from.RequestEdits), responseEdits: newHeaderEdits(from.ResponseEdits)}
-	for _, name := range sortedNames(from.RequestHeaders) {
+
+	h := &headers{
+		setsPlan:      setsPlan(from),
+		requestEdits:  newHeaderEdits(from.RequestEdits),
+		responseEdits: newHeaderEdits(from.ResponseEdits),
+	}
+
+	for _, name := range header.SettableNames(from.RequestHeaders) {
 		value := from.RequestHeaders[name]
 		if !header.IsToken([]byte(name)) || strings.ContainsAny(value, "\r\n\x00") {
 			return nil, fmt.Errorf("requestHeaders: %q is not a header", name)
 		}
 		h.names = append(h.names, []byte(name))
 		h.lines = header.AppendLine(h.lines, []byte(name), []byte(value))
-		h.traced = h.traced || header.Lookup([]byte(name))&header.Trace != 0
-		h.own |= header.Lookup([]byte(name)) & (header.Provenance | header.RequestID)
+
+		traits := header.Lookup([]byte(name))
+		h.traced = h.traced || traits&header.Trace != 0
+		h.overridden |= traits & (header.Provenance | header.RequestID)
 	}
-	for _, name := range sortedNames(from.ResponseHeaders) {
+
+	for _, name := range header.SettableNames(from.ResponseHeaders) {
 		if !header.IsToken([]byte(name)) {
 			return nil, fmt.Errorf("responseHeaders: %q is not a header", name)
 		}
@@ -100,31 +115,20 @@ func buildHeader(_ *Env, _ *config.API, e *config.Endpoint) (Step, error) {
 	return h, nil
 }
 
-// sortedNames returns the configured header names in a stable order. It omits framing and hop-by-hop headers,
-// which the gateway computes, and Via, which is needed for loop detection.
-func sortedNames[V any](fields map[string]V) (names []string) {
-	for name := range fields {
-		if header.Lookup([]byte(name))&(header.Hop|header.ContentLength|header.Host|header.Via) == 0 {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
-func (h *headers) Serve(c *Exchange) (responded bool, err error) {
-	u := &c.Upstream
+func (h *headers) Serve(e *Exchange) (responded bool, err error) {
+	u := &e.Upstream
 	for _, name := range h.names {
 		u.Hide(name, header.Replaced)
 	}
 	if h.setsPlan {
-		c.dropPlan()
+		e.dropPlan()
 	}
+
 	u.Set = h.lines
-	u.Without |= h.own
+	u.Without |= h.overridden
 	u.Traced = h.traced
 	if h.requestEdits != nil {
-		h.editRequest(c)
+		h.editRequest(e)
 	}
 	return false, nil
 }
@@ -132,59 +136,63 @@ func (h *headers) Serve(c *Exchange) (responded bool, err error) {
 // editRequest applies requestEdits. A header counts as present if the backend would otherwise get it, so a client
 // can't suppress a default by sending the header and listing it in Connection. Spellings with underscores need no
 // care, because package httpreq rejects such headers and drops such trailers.
-func (h *headers) editRequest(c *Exchange) {
-	u, n := &c.Upstream, c.accounting()
-	n.edited = append(n.edited[:0], u.Set...)
+func (h *headers) editRequest(e *Exchange) {
+	u := &e.Upstream
+	buf := e.buffers()
+	buf.edited = append(buf.edited[:0], u.Set...)
 	for i := range h.requestEdits {
-		e := &h.requestEdits[i]
-		if e.remove {
-			u.Fields[:len(c.Request.Fields)].Mark(e.name, header.Ours) // the rest come from FORWARD_AUTH
-			u.Announced.Mark(e.name, header.Ours)
-		} else if value := e.value(u.Sends(e.name, e.traits)); value != nil {
-			u.Override(e.name, e.traits)
-			n.edited = header.AppendLine(n.edited, e.name, value)
+		edit := &h.requestEdits[i]
+		if edit.remove {
+			u.Fields[:len(e.Request.Fields)].Mark(edit.name, header.Ours) // the rest come from FORWARD_AUTH
+			u.Announced.Mark(edit.name, header.Ours)
+		} else if value := edit.value(u.Sends(edit.name, edit.traits)); value != nil {
+			u.Override(edit.name, edit.traits)
+			buf.edited = header.AppendLine(buf.edited, edit.name, value)
 		}
 	}
-	u.Set = n.edited
+	u.Set = buf.edited
 }
 
 // Return implements Returner.
-func (h *headers) Return(c *Exchange) {
+func (h *headers) Return(e *Exchange) {
 	for _, f := range h.response {
-		c.Response.Set(f[0], f[1])
+		e.Response.Set(f[0], f[1])
 	}
+
 	for i := range h.responseEdits {
-		e := &h.responseEdits[i]
-		_, present := c.Response.Fields.Value(e.name)
-		if e.remove {
-			c.Response.Delete(e.name)
-		} else if value := e.value(present); value != nil {
-			c.Response.Set(e.name, value)
+		edit := &h.responseEdits[i]
+		_, present := e.Response.Fields.Value(edit.name)
+		if edit.remove {
+			e.Response.Delete(edit.name)
+		} else if value := edit.value(present); value != nil {
+			e.Response.Set(edit.name, value)
 		}
 	}
 }
 
-func (h *headers) Explain(c *Exchange) Finding {
-	var say []string
+func (h *headers) Explain(e *Exchange) Finding {
+	var parts []string
 	if len(h.names) > 0 {
-		say = append(say, "sets "+string(bytes.Join(h.names, []byte(", ")))+" on the request")
+		parts = append(parts, "sets "+string(bytes.Join(h.names, []byte(", ")))+" on the request")
 	}
 	for i := range h.requestEdits {
-		say = append(say, h.requestEdits[i].describe("request"))
+		parts = append(parts, h.requestEdits[i].describe("request"))
 	}
+
 	if len(h.response) > 0 {
 		var names [][]byte
 		for _, f := range h.response {
 			names = append(names, f[0])
 		}
-		say = append(say, "sets "+string(bytes.Join(names, []byte(", ")))+" on the response")
+		parts = append(parts, "sets "+string(bytes.Join(names, []byte(", ")))+" on the response")
 	}
 	for i := range h.responseEdits {
-		say = append(say, h.responseEdits[i].describe("response"))
+		parts = append(parts, h.responseEdits[i].describe("response"))
 	}
-	_, _ = h.Serve(c)
-	if len(say) == 0 {
+
+	_, _ = h.Serve(e)
+	if len(parts) == 0 {
 		return pass("sets nothing")
 	}
-	return pass(strings.Join(say, "; "))
+	return pass(strings.Join(parts, "; "))
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/plugin/content"
 	"github.com/tollgate/tollgate/proxy/plugin/llm"
 	"github.com/tollgate/tollgate/proxy/telemetry/accesslog"
 	"github.com/tollgate/tollgate/proxy/upstream"
@@ -32,28 +33,39 @@ type llmStep struct {
 }
 
 // llmChain builds the steps of an endpoint up to authentication, followed by the llm step.
-func (d *API) llmChain(e *config.Endpoint) (*Chain, error) {
-	var failed error
+func (a *API) llmChain(endpoint *config.Endpoint) (*Chain, error) {
+	var firstErr error
 	split := slotOf(config.PluginJWT) + 1
 	build := func(from, to int, e config.Endpoint) *Chain {
-		ch, err := d.chainOf(from, to, func(int) *config.Endpoint { return &e })
-		failed = cmp.Or(failed, err)
+		ch, err := a.buildChain(from, to, func(int) *config.Endpoint { return &e })
+		firstErr = cmp.Or(firstErr, err)
 		return ch
 	}
-	free := *e
+
+	free := *endpoint
 	free.Free = true
 	s := &llmStep{
-		env: d.env, from: d.from.Plugins.LLM, backend: d.from.Proxy(e),
-		paid: build(split, len(order), *e), free: build(split, len(order), free), lists: map[config.ProviderType]*Chain{},
+		env:     a.env,
+		from:    a.from.Plugins.LLM,
+		backend: a.from.Proxy(endpoint),
+		paid:    build(split, len(order), *endpoint),
+		free:    build(split, len(order), free),
+		lists:   map[config.ProviderType]*Chain{},
 	}
+
 	for _, provider := range []config.ProviderType{config.OpenAI, config.Anthropic, config.Gemini} {
 		body := string(llm.ModelList(provider, s.models(provider)))
-		free.Plugins.Mock = &config.Mock{Response: config.Response{StatusCode: http.StatusOK, Headers: map[string]string{"Content-Type": "application/json"}, Body: body}}
+		free.Plugins.Mock = &config.Mock{Response: config.Response{
+			StatusCode: http.StatusOK,
+			Headers:    map[string]string{"Content-Type": "application/json"},
+			Body:       body,
+		}}
 		s.lists[provider] = build(split, len(order), free)
 	}
-	ch := build(1, split, *e)
-	if failed != nil {
-		return nil, failed
+
+	ch := build(1, split, *endpoint)
+	if firstErr != nil {
+		return nil, firstErr
 	}
 	ch.add(s, split-1)
 	return ch, nil
@@ -66,20 +78,24 @@ func (s *llmStep) models(provider config.ProviderType) []string {
 	for _, t := range s.backend.Targets {
 		names = slices.AppendSeq(names, maps.Keys(t.Models))
 	}
+
 	var list []string
 	for _, name := range names {
 		name = strings.TrimSuffix(name, "*")
 		if name == "" || strings.Contains(name, "*") || strings.ContainsAny(name[len(name)-1:], "-./:") {
 			continue
 		}
+
 		_, _, priced := s.from.PriceOf(name)
-		if priced && slices.ContainsFunc(s.backend.Targets, func(t config.Target) bool {
+		serves := func(t config.Target) bool {
 			_, served := t.ModelName(name)
 			return served && (t.Type == provider || provider == config.OpenAI)
-		}) {
+		}
+		if priced && slices.ContainsFunc(s.backend.Targets, serves) {
 			list = append(list, name)
 		}
 	}
+
 	slices.Sort(list)
 	return slices.Compact(list)
 }
@@ -102,61 +118,63 @@ type LLMCall struct {
 	client    *lingeringClient
 	// servers is set if the provider's health depends on how the response ends.
 	servers *upstream.Group
-	// shortfall explains a rejection for lack of money, and hopeless is set if retrying soon can't help.
+	// shortfall explains a rejection for lack of money, and permanent is set if retrying soon can't help.
 	shortfall string
-	hopeless  bool
+	permanent bool
 }
 
-func (s *llmStep) Serve(c *Exchange) (responded bool, err error) {
-	call, err := s.route(c)
+func (s *llmStep) Serve(e *Exchange) (responded bool, err error) {
+	call, err := s.route(e)
 	if err == nil && call.operation.Kind != llm.ListModels {
-		err = s.read(c, call)
+		err = s.read(e, call)
 	}
 	if err != nil {
-		c.By = config.PluginLLM
+		e.By = config.PluginLLM
 	}
 	return false, err
 }
 
 // route chooses the remaining steps by the request's method and path.
-func (s *llmStep) route(c *Exchange) (*LLMCall, error) {
-	operation, found := llm.Find(c.Request.Method, string(c.Request.Route), c.providerHint())
+func (s *llmStep) route(e *Exchange) (*LLMCall, error) {
+	operation, found := llm.Find(e.Request.Method, string(e.Request.Route), e.providerHint())
 	if !found {
 		return nil, apierror.NoEndpoint
 	}
-	c.LLM = &LLMCall{step: s, operation: operation, Next: s.paid}
+
+	e.LLM = &LLMCall{step: s, operation: operation, Next: s.paid}
 	switch operation.Kind {
 	case llm.CountTokens:
-		c.LLM.Next = s.free
+		e.LLM.Next = s.free
 	case llm.ListModels:
-		c.LLM.Next = s.lists[operation.Provider]
+		e.LLM.Next = s.lists[operation.Provider]
 	}
-	return c.LLM, nil
+	return e.LLM, nil
 }
 
 var anthropicVersion = []byte("Anthropic-Version")
 
 // providerHint returns the provider whose SDK has sent the request, if its headers show that.
-func (c *Exchange) providerHint() config.ProviderType {
-	if _, has := c.Request.Fields.Value(anthropicVersion); has {
+func (e *Exchange) providerHint() config.ProviderType {
+	if _, has := e.Request.Fields.Value(anthropicVersion); has {
 		return config.Anthropic
 	}
-	if _, has := c.Request.Fields.Value(googleKeyHeader); has {
+	if _, has := e.Request.Fields.Value(googleKeyHeader); has {
 		return config.Gemini
 	}
 	return ""
 }
 
 // read checks that the request has a price and a provider, and sets its reservation.
-func (s *llmStep) read(c *Exchange, call *LLMCall) error {
-	if declaresOtherFormat(c.Request.Fields) {
+func (s *llmStep) read(e *Exchange, call *LLMCall) error {
+	if content.DeclaresOtherFormat(e.Request.Fields) {
 		return errOtherFormat
 	}
-	pieces, err := c.holdAll()
+	pieces, err := e.holdAll()
 	if err != nil {
 		return err
 	}
-	r, err := call.operation.Read(bytes.TrimPrefix(c.Upstream.Query, []byte("?")), pieces, s.from.Allow)
+
+	r, err := call.operation.Read(bytes.TrimPrefix(e.Upstream.Query, []byte("?")), pieces, s.from.Allow)
 	if unpriced, ok := errors.AsType[*llm.Unpriced](err); ok {
 		return apierror.Unpriced.Because(unpriced.Error())
 	}
@@ -165,20 +183,27 @@ func (s *llmStep) read(c *Exchange, call *LLMCall) error {
 	}
 	call.request = r
 	call.Logged.Store(&accesslog.LLM{Model: r.Model})
+
 	var priced bool
 	call.priceName, call.price, priced = s.from.PriceOf(r.Model)
+	serves := func(t config.Target) bool {
+		_, served := call.nameAt(&t)
+		return served
+	}
 	switch {
 	case !priced:
-		return apierror.UnknownModel.Because(fmt.Sprintf("the gateway has no price for %q; GET /v1/models lists the models", r.Model))
+		return apierror.UnknownModel.Because(fmt.Sprintf("the gateway has no price for %q; GET /v1/models lists the models",
+			r.Model))
 	case call.price.InputOnly && r.HasOutput():
 		return apierror.UnknownModel.Because(fmt.Sprintf("the gateway has no price for the output of %q", r.Model))
-	case !slices.ContainsFunc(s.backend.Targets, func(t config.Target) bool { _, served := call.nameAt(&t); return served }):
-		return apierror.UnknownModel.Because(fmt.Sprintf("no provider serves %q in the %s format", r.Model, call.operation.Provider))
+	case !slices.ContainsFunc(s.backend.Targets, serves):
+		return apierror.UnknownModel.Because(fmt.Sprintf("no provider serves %q in the %s format",
+			r.Model, call.operation.Provider))
 	case call.operation.Kind == llm.Generate:
-		n := c.accounting()
-		n.bill.units = r.Reservation(&call.price)
-		n.charge.Estimate(uint32(n.bill.units))
-		n.charge.ExpectReport()
+		accounts := e.accounting()
+		accounts.bill.units = r.Reservation(&call.price)
+		accounts.charge.Estimate(uint32(accounts.bill.units))
+		accounts.charge.ExpectReport()
 	}
 	return nil
 }
@@ -189,9 +214,9 @@ func (call *LLMCall) nameAt(t *config.Target) (name string, served bool) {
 	return name, served && t.Type == call.operation.Provider
 }
 
-// candidates returns the targets to try. Stored responses, files and caches exist only at one provider, so a request that refers to
-// them never fails over.
-func (call *LLMCall) candidates(targets []*overflowTarget) (list []candidate) {
+// candidates returns the targets to try. Stored responses, files and caches exist only at one provider, so a request
+// that refers to them never fails over.
+func (call *LLMCall) candidates(targets []*failoverTarget) (list []candidate) {
 	for _, t := range targets {
 		name, served := call.nameAt(t.from)
 		if served && (list == nil || !call.request.Pinned) {
@@ -208,31 +233,33 @@ var steeringHeaders = []string{
 	"anthropic-workspace", "idempotency-key", "x-ms-service-tier",
 }
 
-// aim addresses the request to a provider that has its own name for the model.
-func (call *LLMCall) aim(c *Exchange, model string) {
-	u := &c.Upstream
+// addressTo addresses the request to a provider that has its own name for the model.
+func (call *LLMCall) addressTo(e *Exchange, model string) {
+	u := &e.Upstream
 	u.Path, u.Query, u.Body = call.request.For(model)
 	if len(u.Query) > 0 {
 		u.Query = append([]byte("?"), u.Query...)
 	}
+
 	for i := range u.Fields {
-		if hasPrefix(u.Fields[i].Name, steeringHeaders) {
+		if header.HasAnyPrefix(u.Fields[i].Name, steeringHeaders) {
 			u.Hide(u.Fields[i].Name, header.Replaced)
 		}
 	}
 }
 
 // Explain implements Step. A hypothetical request has no body, so its model is unknown.
-func (s *llmStep) Explain(c *Exchange) Finding {
-	call, err := s.route(c)
+func (s *llmStep) Explain(e *Exchange) Finding {
+	call, err := s.route(e)
 	switch {
 	case err != nil:
 		return reject(apierror.NoEndpoint, "an llm API serves only the paths whose cost it can compute")
 	case call.operation.Kind == llm.ListModels:
 		return pass("listing the models is free")
 	case call.operation.Provider == config.OpenAI: // its base URL includes the version
-		c.Upstream.Path = c.Upstream.Path[len("/v1"):]
+		e.Upstream.Path = e.Upstream.Path[len("/v1"):]
 	}
+
 	if call.operation.Kind == llm.CountTokens {
 		return pass("counting tokens is free")
 	}
@@ -241,9 +268,9 @@ func (s *llmStep) Explain(c *Exchange) Finding {
 }
 
 // ExplainLLM adds the steps that the llm step has chosen to the findings so far.
-func (c *Exchange) ExplainLLM(before []Finding) []Finding {
-	if c.LLM == nil {
+func (e *Exchange) ExplainLLM(before []Finding) []Finding {
+	if e.LLM == nil {
 		return before
 	}
-	return append(before, c.LLM.Next.Explain(c)...)
+	return append(before, e.LLM.Next.Explain(e)...)
 }

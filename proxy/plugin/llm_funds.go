@@ -19,17 +19,19 @@ type Funds interface {
 }
 
 // readingOf returns the caller's counter under the limit that has rejected accounting.request.
-func (c *Exchange) readingOf(funds Funds, v *quota.Verdict, now int64) (r quota.Reading, found bool) {
-	owner, caller := c.accounts.request.API, quota.Caller(c)
+func (e *Exchange) readingOf(funds Funds, v *quota.Verdict, now int64) (r quota.Reading, found bool) {
+	owner, caller := e.state.accounts.request.API, quota.Caller(e)
 	if v.Scope == quota.ScopeProduct {
-		owner, caller = c.product.Key, (*productCaller)(c)
+		owner, caller = e.product.Key, (*productCaller)(e)
 	}
+
 	var readings []quota.Reading
 	if v.By.By == quota.ByAll {
 		readings = funds.Readings(owner, now)
 	} else {
 		readings = funds.CallerReadings(owner, now, caller.CallerBy)
 	}
+
 	i := slices.IndexFunc(readings, func(r quota.Reading) bool { return r.Name() == v.By.Name() })
 	if i < 0 {
 		return r, false
@@ -41,26 +43,30 @@ func (c *Exchange) readingOf(funds Funds, v *quota.Verdict, now int64) (r quota.
 // if running requests have reserved what it lacks. A limit's rejection is final if failed nodes have.
 type llmLimits struct {
 	Quota
-	c     *Exchange
-	funds Funds
+	exchange *Exchange
+	funds    Funds
 }
 
 // Take implements Quota.
 func (l llmLimits) Take(request *quota.Request) (quota.Verdict, error) {
 	v, err := l.Quota.Take(request)
+	if err != nil || v.Reason == quota.ExceedsBurst {
+		return v, err
+	}
+
 	cost := uint64(request.Cost())
 	switch {
-	case err != nil, v.Reason == quota.ExceedsBurst:
 	case v.Insufficient:
-		b, _ := l.funds.Balance(l.c.product.Key, l.c.Consumer.ID)
+		b, _ := l.funds.Balance(l.exchange.product.Key, l.exchange.Consumer.ID)
 		if b.Free+b.Reserved >= cost {
 			v.Reason = quota.Reserved
 			v.RetryAfter = quota.RejectedForNow
 		}
-	case v.AwaitsReservations() && !v.By.ThenPrepaid && !v.By.IsBudget(): // under those two, the log itself ignores failed nodes
+	case v.AwaitsReservations() && !v.By.ThenPrepaid && !v.By.IsBudget():
+		// Under an allowance or a budget, the log itself ignores failed nodes.
 		now := time.Now().UnixMilli()
-		r, found := l.c.readingOf(l.funds, &v, now)
-		if found && r.Stranded > 0 && r.For(l.c.planUnder(&v)).WithoutStranded().Outlook(cost) == quota.Rejects {
+		r, found := l.exchange.readingOf(l.funds, &v, now)
+		if found && r.Stranded > 0 && r.For(l.exchange.planUnder(&v)).WithoutStranded().Outlook(cost) == quota.Rejects {
 			v.Reason = quota.UsedUp
 			v.RetryAfter = time.Duration(r.WindowEnds-now) * time.Millisecond
 		}

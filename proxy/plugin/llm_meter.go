@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/plugin/content"
 	"github.com/tollgate/tollgate/proxy/plugin/llm"
 	"github.com/tollgate/tollgate/proxy/telemetry/accesslog"
 	"github.com/tollgate/tollgate/proxy/upstream"
@@ -57,9 +58,9 @@ func (l *LingeringRequests) await(ctx context.Context) {
 type lingeringClient struct {
 	client upstream.Client
 	node   *LingeringRequests
-	// patient is set if only the provider's usage can show the cost. The grace period is then the provider's timeout.
-	patient bool
-	grace   time.Duration
+	// needsUsage is set if only the provider's usage can show the cost. The grace period is then the provider's timeout.
+	needsUsage bool
+	grace      time.Duration
 	// until is the end of the grace period, or nil while the client is connected.
 	until atomic.Pointer[time.Time]
 }
@@ -83,6 +84,7 @@ func (l *lingeringClient) Look() (left bool, again time.Duration) {
 			return false, cmp.Or(again, lookInterval)
 		}
 	}
+
 	rest := time.Until(l.leave())
 	return rest <= 0, min(rest, lookInterval)
 }
@@ -91,7 +93,7 @@ func (l *lingeringClient) Look() (left bool, again time.Duration) {
 func (l *lingeringClient) ending(err error) llm.Ending {
 	failed, _ := err.(*upstream.Error)
 	switch {
-	case l.hasLeft() && !l.patient:
+	case l.hasLeft() && !l.needsUsage:
 		return llm.Interrupted
 	case failed != nil && failed.Reason == upstream.Timeout, l.hasLeft() && time.Until(l.leave()) <= 0:
 		return llm.TimedOut
@@ -102,26 +104,30 @@ func (l *lingeringClient) ending(err error) llm.Ending {
 }
 
 // serve runs forward, which sends the request to its providers, and charges the result.
-func (call *LLMCall) serve(c *Exchange, forward func(*Exchange) error) error {
+func (call *LLMCall) serve(e *Exchange, forward func(*Exchange) error) error {
 	if call.operation.Kind != llm.Generate {
-		return forward(c)
+		return forward(e)
 	}
+
 	node := call.step.env.Lingering
-	call.client = &lingeringClient{client: c.Upstream.Client, node: node, grace: usageGrace}
+	call.client = &lingeringClient{client: e.Upstream.Client, node: node, grace: usageGrace}
 	if !call.request.Stream || call.price.Reasons {
-		call.client.patient, call.client.grace = true, time.Duration(call.step.backend.TimeoutMillis)*time.Millisecond
+		call.client.needsUsage = true
+		call.client.grace = time.Duration(call.step.backend.TimeoutMillis) * time.Millisecond
 	}
+
 	node.open.Add(1)
 	defer node.open.Add(-1)
-	err := forward(c)
+	err := forward(e)
 	switch {
-	case !c.accounts.charge.IsForwarded():
+	case !e.state.accounts.charge.IsForwarded():
 	case err == nil:
-		call.meterResponse(c)
+		call.meterResponse(e)
 	default:
-		m := call.newMeter(c, 0, false)
-		m.report(c, m.Bill(call.client.ending(c.Cause)))
+		m := call.newMeter(e, 0, false)
+		m.report(e, m.Bill(call.client.ending(e.Cause)))
 	}
+
 	if err == upstream.ErrLeft && !call.client.hasLeft() && node.aborted.Load() {
 		return apierror.NotReady
 	}
@@ -130,39 +136,42 @@ func (call *LLMCall) serve(c *Exchange, forward func(*Exchange) error) error {
 
 // send is like Step.Serve, except that the provider keeps its connection for a while if the client leaves. The receiver may
 // be nil.
-func (call *LLMCall) send(c *Exchange, to Step) error {
+func (call *LLMCall) send(e *Exchange, to Step) error {
 	if call != nil && call.client != nil {
 		if call.client.hasLeft() { // during the attempt at an earlier provider
-			c.accounts.charge.ReleaseTarget()
+			e.state.accounts.charge.ReleaseTarget()
 			return upstream.ErrLeft
 		}
-		c.Upstream.Client = call.client
-		defer func() { c.Upstream.Client = call.client.client }()
+		e.Upstream.Client = call.client
+		defer func() { e.Upstream.Client = call.client.client }()
 	}
-	_, err := to.Serve(c)
+	_, err := to.Serve(e)
 	return err
 }
 
 // meterResponse charges a buffered response at once, and a streamed one when it ends.
-func (call *LLMCall) meterResponse(c *Exchange) {
-	a, addedUsage := &c.Response, call.request.AddedUsage
-	m := call.newMeter(c, a.Status, isEvents(a.Fields))
-	m.compressed = isEncoded(a.Fields)
-	if addedUsage && isEvents(a.Fields) && !m.compressed {
-		defer withoutUsage(a) // after the meter has read the usage
+func (call *LLMCall) meterResponse(e *Exchange) {
+	resp := &e.Response
+	addedUsage := call.request.AddedUsage
+	m := call.newMeter(e, resp.Status, content.IsEventStream(resp.Fields))
+	m.compressed = content.IsEncoded(resp.Fields)
+	if addedUsage && content.IsEventStream(resp.Fields) && !m.compressed {
+		defer withoutUsage(resp) // after the meter has read the usage
 	}
-	if a.Coming != nil {
-		m.stream.detach(c)
+
+	if resp.Coming != nil {
+		m.stream.detach(e)
 		call.client.node.open.Add(1)
-		a.Coming.Watch(m)
+		resp.Coming.Watch(m)
 		return
 	}
-	if a.Held != nil {
-		m.Pass(a.Held.Bytes())
+
+	if resp.Held != nil {
+		m.Pass(resp.Held.Bytes())
 	} else {
-		m.Pass(a.Body)
+		m.Pass(resp.Body)
 	}
-	m.report(c, m.bill(true))
+	m.report(e, m.bill(true))
 }
 
 // llmMeter reads a request's cost from its response. It implements upstream.Follower, and may outlive the Exchange.
@@ -176,10 +185,17 @@ type llmMeter struct {
 	stream                    streamCharge
 }
 
-func (call *LLMCall) newMeter(c *Exchange, status int, events bool) *llmMeter {
+func (call *LLMCall) newMeter(e *Exchange, status int, events bool) *llmMeter {
 	r := call.request
 	call.request = nil // it refers to the body, which a long stream must not keep in memory
-	return &llmMeter{Meter: r.NewMeter(&call.price, status, events), call: call, model: r.Model, provider: c.Server, customer: c.customer(), reservation: c.accounts.bill.units}
+	return &llmMeter{
+		Meter:       r.NewMeter(&call.price, status, events),
+		call:        call,
+		model:       r.Model,
+		provider:    e.Server,
+		customer:    e.customer(),
+		reservation: e.state.accounts.bill.units,
+	}
 }
 
 // Pass implements upstream.Watcher.
@@ -190,7 +206,7 @@ func (m *llmMeter) Pass(p []byte) {
 }
 
 // NeedsEnd implements upstream.Follower.
-func (m *llmMeter) NeedsEnd() bool { return m.call.client.patient }
+func (m *llmMeter) NeedsEnd() bool { return m.call.client.needsUsage }
 
 // Follows implements upstream.Follower.
 func (m *llmMeter) Follows() (until time.Time, more bool) {
@@ -223,9 +239,11 @@ func (m *llmMeter) bill(whole bool) llm.Bill {
 	default:
 		ending = m.call.client.ending(m.failure)
 	}
+
 	if servers := m.call.servers; servers != nil {
 		status := http.StatusOK
-		if m.IsError() || ending == llm.Broken || ending == llm.TimedOut && !m.compressed {
+		timedOut := ending == llm.TimedOut && !m.compressed
+		if m.IsError() || ending == llm.Broken || timedOut {
 			status = http.StatusBadGateway
 		}
 		servers.Record(status, nil, func() string { return m.customer })
@@ -234,18 +252,23 @@ func (m *llmMeter) bill(whole bool) llm.Bill {
 }
 
 // report reports the cost of a request whose Exchange is still alive.
-func (m *llmMeter) report(c *Exchange, bill llm.Bill) {
+func (m *llmMeter) report(e *Exchange, bill llm.Bill) {
 	m.record(bill)
-	c.accounts.charge.Report(uint64(bill.Units))
+	e.state.accounts.charge.Report(uint64(bill.Units))
 }
 
 // record reports the bill to the access log and the metrics.
 func (m *llmMeter) record(bill llm.Bill) {
 	env := m.call.step.env
 	logged := &accesslog.LLM{
-		Model: m.model, Charged: true, Tokens: accesslog.Tokens(bill.Tokens), Searches: bill.Searches,
-		Units: bill.Units, Estimated: bill.Estimated,
+		Model:     m.model,
+		Charged:   true,
+		Tokens:    accesslog.Tokens(bill.Tokens),
+		Searches:  bill.Searches,
+		Units:     bill.Units,
+		Estimated: bill.Estimated,
 	}
+
 	m.call.Logged.Store(logged)
 	env.Spent(m.provider, m.call.priceName, logged)
 	if bill.Units > m.reservation {

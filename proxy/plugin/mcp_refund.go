@@ -22,8 +22,10 @@ func (ch *Chain) refundUnfinished(env *Env, cost *config.UsageCost) {
 	if ch.firstQuota < 0 {
 		return
 	}
+
 	q := ch.steps[ch.firstQuota].(*usageQuota)
 	q.needs = q.needs.WithPricing(charge.Refundable)
+
 	if cost == nil {
 		cost = new(config.UsageCost)
 	}
@@ -44,6 +46,7 @@ func (m *meter) isUnfinished() bool {
 	if !m.cost.isMCP {
 		return false
 	}
+
 	switch m.status {
 	case http.StatusTemporaryRedirect, http.StatusPermanentRedirect, http.StatusNotFound:
 		return true

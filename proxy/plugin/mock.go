@@ -15,11 +15,11 @@ type mock struct {
 	body    []byte
 }
 
-func buildMock(env *Env, d *config.API, e *config.Endpoint) (Step, error) {
-	if e.ShowsUsage {
-		return newUsagePath(env, d, e), nil
+func buildMock(env *Env, api *config.API, endpoint *config.Endpoint) (Step, error) {
+	if endpoint.ShowsUsage {
+		return newUsagePath(env, api, endpoint), nil
 	}
-	m := e.Plugins.Mock
+	m := endpoint.Plugins.Mock
 	if m == nil {
 		return nil, nil
 	}
@@ -34,16 +34,17 @@ func newMock(r *config.Response) *mock {
 			m.headers = append(m.headers, [2][]byte{[]byte(name), header.Line(value)})
 		}
 	}
+
 	slices.SortFunc(m.headers, func(a, b [2][]byte) int { // map order is random
 		return bytes.Compare(a[0], b[0])
 	})
 	return m
 }
 
-func (m *mock) Serve(c *Exchange) (responded bool, err error) {
-	c.Response.Make(m.status, m.body)
+func (m *mock) Serve(e *Exchange) (responded bool, err error) {
+	e.Response.Make(m.status, m.body)
 	for _, h := range m.headers {
-		c.Response.Add(h[0], h[1])
+		e.Response.Add(h[0], h[1])
 	}
 	return true, nil
 }
@@ -55,8 +56,8 @@ func (m *mock) Explain(*Exchange) Finding {
 // maintenance implements the MAINTENANCE plugin, which returns the same response to all of an API's requests.
 type maintenance struct{ *mock }
 
-func buildMaintenance(d *config.API) (Step, error) {
-	m := d.Plugins.Maintenance
+func buildMaintenance(api *config.API) (Step, error) {
+	m := api.Plugins.Maintenance
 	if m == nil || !m.Enabled {
 		return nil, nil
 	}
@@ -64,6 +65,7 @@ func buildMaintenance(d *config.API) (Step, error) {
 }
 
 // Explain implements Step.
-func (m maintenance) Explain(c *Exchange) Finding {
-	return respond(m.mock, c.term("isUse is true, so every request to the API gets this response", "the API is in maintenance, so every request gets this response"))
+func (m maintenance) Explain(e *Exchange) Finding {
+	return respond(m.mock, e.term("isUse is true, so every request to the API gets this response",
+		"the API is in maintenance, so every request gets this response"))
 }

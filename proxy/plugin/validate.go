@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
+	"github.com/tollgate/tollgate/proxy/plugin/content"
 	"github.com/tollgate/tollgate/proxy/plugin/schemacheck"
 	"github.com/tollgate/tollgate/proxy/upstream"
 	"github.com/tollgate/tollgate/store/config"
@@ -25,56 +26,67 @@ type validate struct {
 	// body and parameters select what to check. If report is set, invalid requests are reported and let
 	// through. If passLarge is set, bodies that cannot be checked are let through.
 	body, parameters, report, passLarge bool
-	room                                int // the largest body that is checked, in bytes
+	maxChecked                          int // the largest body that is checked, in bytes
 	endpoint                            string
 	invalid                             InvalidRequests
 }
 
-func buildValidate(env *Env, d *config.API, e *config.Endpoint) (Step, error) {
-	from := d.Validate(e)
-	if from == nil || e.Contract == nil {
+func buildValidate(env *Env, api *config.API, endpoint *config.Endpoint) (Step, error) {
+	from := api.Validate(endpoint)
+	if from == nil || endpoint.Contract == nil {
 		return nil, nil
 	}
+
 	if env.schemas == nil {
-		set, err := schemacheck.NewSet(d)
+		set, err := schemacheck.NewSet(api)
 		if err != nil {
 			return nil, err
 		}
 		env.schemas = set
 	}
+
 	if keys := env.keyParameter; keys != nil { // the request no longer has that parameter
-		endpoint, contract := *e, *e.Contract
+		withoutKey := *endpoint
+		contract := *endpoint.Contract
 		contract.Parameters = slices.DeleteFunc(slices.Clone(contract.Parameters), func(p config.Parameter) bool {
 			return p.In == config.InQuery && keys.has([]byte(p.Name))
 		})
-		endpoint.Contract, e = &contract, &endpoint
+		withoutKey.Contract = &contract
+		endpoint = &withoutKey
 	}
-	checked, err := env.schemas.Endpoint(e, env.Spelled(e.Pattern))
+
+	checked, err := env.schemas.Endpoint(endpoint, env.Spelled(endpoint.Pattern))
 	if err != nil {
 		return nil, err
 	}
 	return &validate{
-		Endpoint: checked, body: from.ChecksBody() && checked.TakesBody(), parameters: from.ChecksParameters(),
-		report: from.Mode == config.ValidateReport, passLarge: from.LargeBodies == config.LargePass,
-		room: env.BodyBuffer, endpoint: e.ID(), invalid: env.Invalid,
+		Endpoint:   checked,
+		body:       from.ChecksBody() && checked.TakesBody(),
+		parameters: from.ChecksParameters(),
+		report:     from.Mode == config.ValidateReport,
+		passLarge:  from.LargeBodies == config.LargePass,
+		maxChecked: env.BodyBuffer,
+		endpoint:   endpoint.ID(),
+		invalid:    env.Invalid,
 	}, nil
 }
 
 // Serve implements Step.
-func (v *validate) Serve(c *Exchange) (responded bool, err error) {
+func (v *validate) Serve(e *Exchange) (responded bool, err error) {
 	clientError := ""
 	if v.parameters {
-		clientError = v.Parameters(&c.Request)
+		clientError = v.Parameters(&e.Request)
 	}
 	if clientError == "" && v.body {
-		if clientError, err = v.checkBody(c); err != nil {
+		if clientError, err = v.checkBody(e); err != nil {
 			return false, err
 		}
 	}
 	if clientError == "" {
 		return false, nil
 	}
-	c.ClientError = clientError
+
+	e.ClientError = clientError
 	if v.report {
 		v.invalid.Reported(v.endpoint, clientError)
 		return false, nil
@@ -84,14 +96,16 @@ func (v *validate) Serve(c *Exchange) (responded bool, err error) {
 }
 
 // Explain implements Step.
-func (v *validate) Explain(c *Exchange) Finding {
+func (v *validate) Explain(e *Exchange) Finding {
 	if v.parameters {
-		if clientError := v.Parameters(&c.Request); clientError != "" && v.report {
+		switch clientError := v.Parameters(&e.Request); {
+		case clientError != "" && v.report:
 			return pass("the request does not match the document, which is only reported: " + clientError)
-		} else if clientError != "" {
+		case clientError != "":
 			return reject(apierror.NotInDocument(clientError), "the request does not match the document: "+clientError)
 		}
 	}
+
 	switch {
 	case v.body && !v.report:
 		return unknown("the result depends on the body, which must match the document")
@@ -112,19 +126,21 @@ func (v *validate) uncheckable() string {
 }
 
 // checkBody validates the request body. err is only set if the body cannot be read.
-func (v *validate) checkBody(c *Exchange) (clientError string, err error) {
-	if c.Request.Length == 0 {
+func (v *validate) checkBody(e *Exchange) (clientError string, err error) {
+	if e.Request.Length == 0 {
 		return v.NoBody(), nil
 	}
-	how, clientError := v.Of(c.Request.Fields.MediaType())
+
+	schema, clientError := v.Of(e.Request.Fields.MediaType())
 	// Don't read a gRPC body. It is not JSON, and the client may wait for a response before sending more.
-	if how == nil || c.Upstream.ResponseTimeout == upstream.Forever {
+	if schema == nil || e.Upstream.ResponseTimeout == upstream.Forever {
 		return clientError, nil
 	}
-	if c.Request.Length > int64(v.room) {
+	if e.Request.Length > int64(v.maxChecked) {
 		return v.uncheckable(), nil
 	}
-	pieces, whole, err := c.Bodies.HoldBody()
+
+	pieces, whole, err := e.Bodies.HoldBody()
 	if err != nil {
 		return "", err
 	}
@@ -132,43 +148,47 @@ func (v *validate) checkBody(c *Exchange) (clientError string, err error) {
 	for _, p := range pieces {
 		length += len(p)
 	}
-	if !whole || length > v.room {
+	if !whole || length > v.maxChecked {
 		return v.uncheckable(), nil
 	}
+
 	var text []byte
-	switch encoded := isEncoded(c.Request.Fields); {
+	switch encoded := content.IsEncoded(e.Request.Fields); {
 	case len(pieces) == 0:
 		return v.NoBody(), nil
 	case encoded:
-		b := buffers.Get().(*bytes.Buffer)
+		b := bodyBuffers.Get().(*bytes.Buffer)
 		defer putBuffer(b)
-		if !decode(c.Request.Fields, b, pieces, v.room) {
+		if !content.Decode(e.Request.Fields, b, pieces, v.maxChecked) {
 			return v.uncheckable(), nil
 		}
 		text = b.Bytes()
 	case len(pieces) == 1:
 		text = pieces[0]
 	default:
-		b := buffers.Get().(*bytes.Buffer)
+		b := bodyBuffers.Get().(*bytes.Buffer)
 		defer putBuffer(b)
 		for _, p := range pieces {
 			b.Write(p)
 		}
 		text = b.Bytes()
 	}
+
 	if len(text) == 0 {
 		return v.NoBody(), nil
 	}
-	return how.Check(text), nil
+	return schema.Check(text), nil
 }
 
-// buffers pools the buffers for decompressing and joining bodies.
-var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+// bodyBuffers pools the buffers for decompressing and joining bodies.
+var bodyBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+
+const maxPooledBuffer = 128 << 10
 
 // putBuffer returns a buffer to the pool, unless it has grown large.
 func putBuffer(b *bytes.Buffer) {
-	if b.Cap() <= 128<<10 {
+	if b.Cap() <= maxPooledBuffer {
 		b.Reset()
-		buffers.Put(b)
+		bodyBuffers.Put(b)
 	}
 }

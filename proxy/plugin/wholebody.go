@@ -8,6 +8,7 @@ import (
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/proxy/header"
+	"github.com/tollgate/tollgate/proxy/plugin/content"
 	"github.com/tollgate/tollgate/proxy/plugin/jsonscan"
 	"github.com/tollgate/tollgate/proxy/plugin/jsonstrict"
 	"github.com/tollgate/tollgate/proxy/upstream"
@@ -77,36 +78,38 @@ var (
 
 // holdAll returns the whole request body. A compressed body is decompressed and is also forwarded that way, so
 // that the backend reads exactly what the gateway has read.
-func (c *Exchange) holdAll() (pieces [][]byte, err error) {
-	w := &c.accounting().whole
+func (e *Exchange) holdAll() (pieces [][]byte, err error) {
+	w := &e.buffers().whole
 	if !w.held {
 		w.held = true
-		w.pieces, w.err = c.holdDecoded()
+		w.pieces, w.err = e.holdDecoded()
 	}
 	return w.pieces, w.err
 }
 
-func (c *Exchange) holdDecoded() ([][]byte, error) {
+func (e *Exchange) holdDecoded() ([][]byte, error) {
 	switch {
-	case c.TooLarge:
+	case e.TooLarge:
 		return nil, apierror.BodyTooLarge
-	case c.Upstream.ResponseTimeout == upstream.Forever || len(c.Request.Upgrade) > 0: // later messages would go unread
+	case e.Upstream.ResponseTimeout == upstream.Forever || len(e.Request.Upgrade) > 0: // later messages would go unread
 		return nil, errStreamingCall
 	}
-	pieces, whole, err := c.Bodies.HoldBody()
+
+	pieces, whole, err := e.Bodies.HoldBody()
 	switch {
 	case err != nil:
 		return nil, err
 	case !whole:
 		return nil, apierror.BodyTooLarge
-	case len(pieces) == 0 || !isEncoded(c.Request.Fields):
+	case len(pieces) == 0 || !content.IsEncoded(e.Request.Fields):
 		return pieces, nil
-	case !isGzip(c.Request.Fields):
+	case !content.IsGzip(e.Request.Fields):
 		return nil, errOtherEncoding
 	}
-	r, err := gunzip(pieces)
+
+	r, err := content.Gunzip(pieces)
 	if err == nil {
-		pieces, err = c.Bodies.HoldDecoded(r)
+		pieces, err = e.Bodies.HoldDecoded(r)
 	}
 	if err != nil {
 		if sealed, ok := errors.AsType[*apierror.Sealed](err); ok {
@@ -114,41 +117,47 @@ func (c *Exchange) holdDecoded() ([][]byte, error) {
 		}
 		return nil, errBadGzip
 	}
-	c.Upstream.Body = pieces
-	c.Upstream.Hide(contentEncoding, header.Replaced)
+
+	e.Upstream.Body = pieces
+	e.Upstream.Hide(content.EncodingHeader, header.Replaced)
 	return pieces, nil
 }
 
 // readJSON returns the fields of the request body that spec lists, or the error to respond with. A route uses
 // only one Spec.
-func (c *Exchange) readJSON(spec *jsonstrict.Spec) (*jsonstrict.Body, error) {
-	if body := c.strictBody(); body != nil {
+func (e *Exchange) readJSON(spec *jsonstrict.Spec) (*jsonstrict.Body, error) {
+	if body := e.strictBody(); body != nil {
 		return body, nil
 	}
-	if declaresOtherFormat(c.Request.Fields) {
+	if content.DeclaresOtherFormat(e.Request.Fields) {
 		return nil, errOtherFormat
 	}
-	pieces, err := c.holdAll()
+
+	pieces, err := e.holdAll()
 	if err != nil {
 		return nil, err
 	}
 	body, err := spec.Read(pieces)
 	if err != nil {
-		c.Cause = err
+		e.Cause = err
 		return nil, apierror.Malformed(err.Error())
 	}
-	c.accounts.whole.json = body
-	c.spliceUsage()
+
+	e.state.buffers.whole.json = body
+	e.spliceUsage()
 	return body, nil
 }
 
 // strictBody returns the body that readJSON has accepted, or nil.
-func (c *Exchange) strictBody() *jsonstrict.Body {
-	if c.accounts == nil {
+func (e *Exchange) strictBody() *jsonstrict.Body {
+	if e.state == nil {
 		return nil
 	}
-	return c.accounts.whole.json
+	return e.state.buffers.whole.json
 }
+
+// hasReadJSON reports whether the gateway has based a decision on reading the body as JSON.
+func (e *Exchange) hasReadJSON() bool { return e.strictBody() != nil || e.LLM != nil }
 
 // The fields that includeUsage reads and sets.
 const (
@@ -162,6 +171,7 @@ func costPointers(cost *config.UsageCost) (pointers []string) {
 	if cost == nil {
 		return nil
 	}
+
 	for _, p := range append([]string{cost.ModelFrom}, cost.UnitsFrom...) {
 		for slices.Contains(jsonpointer.Steps(p), "*") {
 			p = p[:strings.LastIndexByte(p, '/')]
@@ -170,6 +180,7 @@ func costPointers(cost *config.UsageCost) (pointers []string) {
 			pointers = append(pointers, p)
 		}
 	}
+
 	if cost.IncludeUsage {
 		pointers = append(pointers, streamPointer, optionsPointer, optionsPointer+"/include_usage")
 	}
@@ -178,19 +189,28 @@ func costPointers(cost *config.UsageCost) (pointers []string) {
 
 // spliceUsage implements includeUsage for a body that is held whole. It takes effect once the cost has asked for
 // it and the body has been read, in either order.
-func (c *Exchange) spliceUsage() {
-	body, bill := c.strictBody(), &c.accounting().bill
-	if body != nil && bill.wantsUsage && setIncludeUsage(body) {
-		c.Upstream.Body, bill.addedUsage = body.Pieces(), true
+func (e *Exchange) spliceUsage() {
+	body := e.strictBody()
+	bill := &e.accounting().bill
+	if body == nil || !bill.wantsUsage {
+		return
+	}
+
+	changed := setIncludeUsage(body)
+	if changed {
+		e.Upstream.Body = body.Pieces()
+		bill.addedUsage = true
 	}
 }
 
 // setIncludeUsage makes a streaming request ask for usage, and reports whether that has changed the body.
 func setIncludeUsage(body *jsonstrict.Body) bool {
 	stream, options := body.Index(streamPointer), body.Index(optionsPointer)
-	if body.Kind(stream) != jsonstrict.Bool || string(body.Raw(stream)) != "true" || body.Len(options) > maxStreamOptions {
+	isStream := body.Kind(stream) == jsonstrict.Bool && string(body.Raw(stream)) == "true"
+	if !isStream || body.Len(options) > maxStreamOptions {
 		return false
 	}
+
 	text := jsonscan.WithUsage(body.Raw(options))
 	if text != nil {
 		body.Set(options, text)
