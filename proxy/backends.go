@@ -275,7 +275,7 @@ func tlsOf(base *tls.Config, from *config.HTTPProxy) (*tls.Config, error) {
 // targetMetrics holds the per-target metrics of all APIs.
 type targetMetrics struct {
 	requests, failures, ejections *prometheus.CounterVec
-	overflows                     *sparseCounters
+	failovers                     *sparseCounters
 }
 
 func newTargetMetrics() *targetMetrics {
@@ -283,12 +283,12 @@ func newTargetMetrics() *targetMetrics {
 		requests:  counter("target_calls_total", "Requests sent to a backend target, whatever the result.", labelDomain, labelTarget),
 		failures:  counter("target_failures_total", "Requests to a target that got no usable response, by reason. Another target may have served them.", labelDomain, labelTarget, labelReason),
 		ejections: counter("target_ejections_total", "Times that a target was ejected after consecutive failures.", labelDomain, labelTarget),
-		overflows: newSparseCounters("target_overflows_total", "Requests that moved past a target in order, by reason: cap, backoff, overloaded or unreachable.", labelTarget, labelReason),
+		failovers: newSparseCounters("target_overflows_total", "Requests that moved past a target in order, by reason: cap, backoff, overloaded or unreachable.", labelTarget, labelReason),
 	}
 }
 
 func (m *targetMetrics) collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.requests, m.failures, m.ejections, m.overflows}
+	return []prometheus.Collector{m.requests, m.failures, m.ejections, m.failovers}
 }
 
 // forget deletes the metric series of removed targets, that is, those listed in had but not in kept.
@@ -299,7 +299,7 @@ func (m *targetMetrics) forget(domain string, had, kept []string) {
 		}
 		m.requests.DeleteLabelValues(domain, target)
 		m.ejections.DeleteLabelValues(domain, target)
-		m.overflows.forget(domain, target)
+		m.failovers.forget(domain, target)
 		for r := range upstream.Reasons {
 			m.failures.DeleteLabelValues(domain, target, r.String())
 		}
@@ -308,7 +308,7 @@ func (m *targetMetrics) forget(domain string, had, kept []string) {
 
 func (m *targetMetrics) observer(domain, target string, log *slog.Logger) *targetObserver {
 	o := &targetObserver{
-		api: domain, target: target, log: log, overflows: m.overflows,
+		api: domain, target: target, log: log, failovers: m.failovers,
 		failures: failureLog{log: log, msg: "a backend failed; trying another target", api: domain},
 		requests: m.requests.WithLabelValues(domain, target), ejections: m.ejections.WithLabelValues(domain, target),
 	}
@@ -326,7 +326,7 @@ type targetObserver struct {
 	log                 *slog.Logger
 	failures            failureLog
 	requests, ejections prometheus.Counter
-	overflows           *sparseCounters // most targets never need these series
+	failovers           *sparseCounters // most targets never need these series
 	byReason            [upstream.Reasons]prometheus.Counter
 	lines               [upstream.Events]logThrottle
 }
@@ -344,9 +344,9 @@ func (o *targetObserver) Called(err error, goesOn bool) {
 	}
 }
 
-// Overflowed implements upstream.TargetObserver.
-func (o *targetObserver) Overflowed(why upstream.Overflow) {
-	o.overflows.inc(o.api, o.target, string(why))
+// FailedOver implements upstream.TargetObserver.
+func (o *targetObserver) FailedOver(why upstream.FailoverReason) {
+	o.failovers.inc(o.api, o.target, string(why))
 }
 
 // eventLines holds the log message for each health event.

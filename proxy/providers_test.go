@@ -287,7 +287,7 @@ func TestBackoffPerModel(t *testing.T) {
 		}
 	}
 	if n := g.metric(t, "tollgate_proxy_target_overflows_total", "a", "backoff"); n != 2 {
-		t.Errorf("counted %v overflows during backoffs, want 2", n)
+		t.Errorf("counted %v failovers during backoffs, want 2", n)
 	}
 }
 

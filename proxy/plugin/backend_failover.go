@@ -177,7 +177,7 @@ func (f *failover) candidates(e *Exchange) (model string, list []candidate, err 
 // skip explains why a request moves past a target, and how long the target should take to accept it. failure is the
 // error for a target that could not be reached.
 type skip struct {
-	why     upstream.Overflow
+	why     upstream.FailoverReason
 	wait    time.Duration
 	failure error
 	// final is true if no other target can be tried, because a streamed body is consumed or the client has left.
@@ -209,7 +209,7 @@ func (f *failover) forward(e *Exchange) error {
 			return err
 		}
 
-		t.servers.Overflowed(s.why)
+		t.servers.FailedOver(s.why)
 		skips = append(skips, s)
 		if s.final {
 			break

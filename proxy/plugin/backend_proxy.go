@@ -49,7 +49,7 @@ type httpProxy struct {
 // buildEndpointProxy builds a separate step for an endpoint that overrides HTTP_PROXY, tries its targets in order, reads
 // its cost from a response header, or calls a model provider.
 func buildEndpointProxy(env *Env, api *config.API, endpoint *config.Endpoint) (Step, error) {
-	if api.Proxy(endpoint).Overflows() {
+	if api.Proxy(endpoint).FailsOver() {
 		return newFailover(env, api, endpoint)
 	}
 
@@ -71,7 +71,7 @@ func buildEndpointProxy(env *Env, api *config.API, endpoint *config.Endpoint) (S
 }
 
 func buildHTTPProxy(env *Env, api *config.API) (Step, error) {
-	if api.Plugins.HTTPProxy.Overflows() { // see buildEndpointProxy
+	if api.Plugins.HTTPProxy.FailsOver() { // see buildEndpointProxy
 		return nil, nil
 	}
 	return newHTTPProxy(env, api.Plugins.HTTPProxy)

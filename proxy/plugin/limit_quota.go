@@ -130,7 +130,7 @@ func hasLimits(q *config.UsageQuota) bool { return q != nil && len(q.Limits) > 0
 // failsOver reports whether an endpoint's requests try their targets in order.
 func failsOver(api *config.API, endpoint *config.Endpoint) bool {
 	backend := api.Proxy(endpoint)
-	return backend != nil && backend.Overflows() && reachesBackend(endpoint)
+	return backend != nil && backend.FailsOver() && reachesBackend(endpoint)
 }
 
 // showsLimits reports whether an endpoint's responses have the RateLimit headers.

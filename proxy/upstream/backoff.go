@@ -141,18 +141,18 @@ func (g *Group) Suspension(caller func() string) time.Duration {
 	return firstEjection
 }
 
-// Overflow is the reason why a request moved past a target that serves it.
-type Overflow string
+// FailoverReason is the reason why a request moved past a target that serves it.
+type FailoverReason string
 
-// The reasons for an overflow, as they appear in metrics.
+// The reasons for a failover, as they appear in metrics.
 const (
-	OverCap     Overflow = "cap"
-	BackingOff  Overflow = "backoff"
-	Overloaded  Overflow = "overloaded"
-	Unreachable Overflow = "unreachable"
+	OverCap     FailoverReason = "cap"
+	BackingOff  FailoverReason = "backoff"
+	Overloaded  FailoverReason = "overloaded"
+	Unreachable FailoverReason = "unreachable"
 	// AccountRejected means that a provider did not accept the gateway's key, or that its account is empty.
-	AccountRejected Overflow = "account"
+	AccountRejected FailoverReason = "account"
 )
 
-// Overflowed tells the observer of the Group's only target that a request moved past it.
-func (g *Group) Overflowed(why Overflow) { g.targets[0].observer.Overflowed(why) }
+// FailedOver tells the observer of the Group's only target that a request moved past it.
+func (g *Group) FailedOver(why FailoverReason) { g.targets[0].observer.FailedOver(why) }

@@ -56,8 +56,8 @@ type TargetObserver interface {
 	Called(err error, goesOn bool)
 	// Changed reports that the target has left or rejoined the rotation.
 	Changed(Change)
-	// Overflowed reports a call of Group.Overflowed.
-	Overflowed(Overflow)
+	// FailedOver reports a call of Group.FailedOver.
+	FailedOver(FailoverReason)
 }
 
 // Group balances requests across a set of backends. It is safe for concurrent use.
@@ -162,9 +162,9 @@ func (g *Group) inherit(t *target, former []*Group) {
 
 type noObserver struct{}
 
-func (noObserver) Called(error, bool)  {}
-func (noObserver) Changed(Change)      {}
-func (noObserver) Overflowed(Overflow) {}
+func (noObserver) Called(error, bool)        {}
+func (noObserver) Changed(Change)            {}
+func (noObserver) FailedOver(FailoverReason) {}
 
 var errNoTarget = errors.New("no target is available: each is failing its health check or has just refused a connection")
 

@@ -99,7 +99,7 @@ func (o *witness) Called(err error, goesOn bool) {
 	o.w.called = append(o.w.called, o.target)
 }
 
-func (o *witness) Overflowed(Overflow) {}
+func (o *witness) FailedOver(FailoverReason) {}
 
 func (o *witness) Changed(c Change) {
 	o.w.mu.Lock()

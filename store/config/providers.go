@@ -14,8 +14,8 @@ func (p *HTTPProxy) HasProviders() bool {
 	return slices.ContainsFunc(p.Targets, func(t Target) bool { return t.Models != nil || t.Limits != nil || t.RequestHeaders != nil })
 }
 
-// Overflows reports whether each request tries the targets in order.
-func (p *HTTPProxy) Overflows() bool {
+// FailsOver reports whether each request tries the targets in order.
+func (p *HTTPProxy) FailsOver() bool {
 	return p.Balance == InOrder && len(p.Targets) > 1 || p.HasProviders()
 }
 

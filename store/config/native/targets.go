@@ -109,7 +109,7 @@ func (p *parser) models(n *node) map[string]string {
 func (p *parser) checkOverflow(n *node, b *config.HTTPProxy) {
 	at := func(key string) source.Value { return cmp.Or(n.get(key), n).Value }
 	switch {
-	case !b.Overflows():
+	case !b.FailsOver():
 	case len(b.Targets) > 1 && b.Balance != config.InOrder:
 		p.conflict(at("balance"), "needs balance: inOrder, because a target has models, limits or requestHeaders")
 	case b.Retries > 0:
