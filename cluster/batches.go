@@ -40,44 +40,51 @@ func (s batchSender) Send(ctx context.Context, batch []byte, periodic bool) (quo
 }
 
 // SendSlots implements concurrency.Sender.
-func (s batchSender) SendSlots(ctx context.Context, f *slots.Batch) (slots.Result, error) {
+func (s batchSender) SendSlots(ctx context.Context, batch *slots.Batch) (slots.Result, error) {
 	return send(ctx, s.c,
-		func(ctx context.Context) (slots.Result, error) { return s.c.merger.submitSlots(ctx, f) },
+		func(ctx context.Context) (slots.Result, error) { return s.c.merger.submitSlots(ctx, batch) },
 		func(ctx context.Context, leader clusterpb.ClusterClient) (slots.Result, error) {
-			r, err := leader.SubmitPlaces(ctx, &clusterpb.SubmitPlacesRequest{Frame: f.Append(nil)})
+			r, err := leader.SubmitPlaces(ctx, &clusterpb.SubmitPlacesRequest{Frame: batch.Append(nil)})
 			if err != nil {
 				return slots.Result{}, fromWire(err)
 			}
-			return slots.DecodeResult(r.GetResult(), f)
+			return slots.DecodeResult(r.GetResult(), batch)
 		})
 }
 
 // send submits a batch to the current leader, locally or over RPC, and retries until it has been applied.
 // Resending a batch is safe.
-func send[R any](ctx context.Context, c *Cluster, here func(context.Context) (R, error), remote func(context.Context, clusterpb.ClusterClient) (R, error)) (R, error) {
+func send[R any](
+	ctx context.Context,
+	c *Cluster,
+	local func(context.Context) (R, error),
+	remote func(context.Context, clusterpb.ClusterClient) (R, error),
+) (R, error) {
 	for {
 		moved := c.leaderMoved.next()
-		res, err := sendOnce(ctx, c, moved, here, remote)
+		res, err := sendOnce(ctx, c, moved, local, remote)
 		if err == nil || errors.Is(err, ErrNotMember) || ctx.Err() != nil {
 			return res, err
 		}
+
 		c.metrics.batchRetries.Inc()
-		pause := time.NewTimer(retryInterval)
-		select {
-		case <-moved:
-		case <-pause.C:
-		case <-ctx.Done():
-		}
-		pause.Stop()
+		awaitRetry(ctx, moved)
 	}
 }
 
 // sendOnce makes one attempt, and abandons it if the leader changes.
-func sendOnce[R any](ctx context.Context, c *Cluster, moved <-chan struct{}, here func(context.Context) (R, error), remote func(context.Context, clusterpb.ClusterClient) (R, error)) (none R, err error) {
+func sendOnce[R any](
+	ctx context.Context,
+	c *Cluster,
+	moved <-chan struct{},
+	local func(context.Context) (R, error),
+	remote func(context.Context, clusterpb.ClusterClient) (R, error),
+) (none R, err error) {
 	id, addr := c.leader()
 	if id == "" {
 		return none, store.ErrNoLeader
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, batchAttemptTimeout)
 	defer cancel()
 	go func() {
@@ -87,8 +94,9 @@ func sendOnce[R any](ctx context.Context, c *Cluster, moved <-chan struct{}, her
 		case <-ctx.Done():
 		}
 	}()
+
 	if id == c.cfg.ID {
-		return here(ctx)
+		return local(ctx)
 	}
 	peer, err := c.peers.at(id, addr)
 	if err != nil {
@@ -135,18 +143,26 @@ type pendingBatch struct {
 	result quota.Result
 	// periodic is described at ledger.BatchSender.
 	periodic bool
-	// inFlight is true for a concurrency batch, whose result goes in the slots field.
-	inFlight bool
+	// forSlots is true for a concurrency batch, whose result goes in the slots field.
+	forSlots bool
 	slots    slots.Result
 	err      error
 	done     chan struct{}
 }
 
-func newMerger(log proposer, leases quota.Params, m *metrics) *merger {
+func newMerger(log proposer, leases quota.Params, metrics *metrics) *merger {
 	ctx, stop := context.WithCancel(context.Background())
-	g := &merger{log: log, leases: leases, metrics: m, wake: make(chan struct{}, 1), responded: map[string]time.Time{}, reported: map[string]time.Time{}, stop: stop}
-	g.wg.Go(func() { g.run(ctx) })
-	return g
+	m := &merger{
+		log:       log,
+		leases:    leases,
+		metrics:   metrics,
+		wake:      make(chan struct{}, 1),
+		responded: map[string]time.Time{},
+		reported:  map[string]time.Time{},
+		stop:      stop,
+	}
+	m.wg.Go(func() { m.run(ctx) })
+	return m
 }
 
 // close stops the merger after completing all pending batches.
@@ -156,8 +172,8 @@ func (m *merger) close() {
 }
 
 // submitSlots queues a batch of concurrency slots, and waits for its result.
-func (m *merger) submitSlots(ctx context.Context, f *slots.Batch) (slots.Result, error) {
-	p := m.add(&pendingBatch{node: f.Node + " in flight", batch: f.Append(nil), inFlight: true, done: make(chan struct{})})
+func (m *merger) submitSlots(ctx context.Context, batch *slots.Batch) (slots.Result, error) {
+	p := m.add(&pendingBatch{node: batch.Node + " in flight", batch: batch.Append(nil), forSlots: true, done: make(chan struct{})})
 	_, err := p.wait(ctx)
 	if err != nil {
 		return slots.Result{}, err
@@ -174,6 +190,7 @@ func (m *merger) add(p *pendingBatch) *pendingBatch {
 	m.mu.Lock()
 	m.waiting = append(m.waiting, p)
 	m.mu.Unlock()
+
 	select {
 	case m.wake <- struct{}{}:
 	default:
@@ -199,6 +216,7 @@ func (m *merger) run(ctx context.Context) {
 			return
 		case <-m.wake:
 		}
+
 		for entry := m.next(ctx); len(entry) > 0; entry = m.next(ctx) {
 			m.propose(ctx, entry)
 		}
@@ -207,25 +225,28 @@ func (m *merger) run(ctx context.Context) {
 
 // next returns the batches for the next entry, if there are any.
 //
-// Nodes that just got a result are likely to send another batch right away, and all nodes send their periodic batches at the
-// same time. Giving each its own entry would cost one disk write per node and make the nodes wait for each other, so next waits
-// briefly for their batches.
+// Nodes that just got a result are likely to send another batch right away, and all nodes send their periodic batches
+// at the same time. Giving each its own entry would cost one disk write per node and make the nodes wait for each
+// other, so next waits briefly for their batches.
 func (m *merger) next(ctx context.Context) []*pendingBatch {
 	ledger.Gather()
 	if m.hasPeriodic() {
-		m.await(ctx, m.reported, leastPeriod, mostPeriod, periodicGrace)
+		m.await(ctx, m.reported, minPeriod, maxPeriod, periodicGrace)
 	} else {
-		m.await(ctx, m.responded, 0, 4*m.took, min(m.took/2, mostGrace))
+		m.await(ctx, m.responded, 0, 4*m.took, min(m.took/2, maxGrace))
 	}
 	return m.take()
 }
 
 const (
-	// mostGrace limits how long an entry waits for batches from other nodes, and periodicGrace how long it waits for periodic
-	// ones, which busy nodes send a few milliseconds apart.
-	mostGrace, periodicGrace = 2 * time.Millisecond, 5 * time.Millisecond
-	// A node's next periodic batch is expected between leastPeriod and mostPeriod after its latest one.
-	leastPeriod, mostPeriod = 10 * time.Millisecond, 250 * time.Millisecond
+	// maxGrace limits how long an entry waits for batches from other nodes.
+	maxGrace = 2 * time.Millisecond
+	// periodicGrace limits how long it waits for periodic ones, which busy nodes send a few milliseconds apart.
+	periodicGrace = 5 * time.Millisecond
+
+	// A node's next periodic batch is expected between minPeriod and maxPeriod after its latest one.
+	minPeriod = 10 * time.Millisecond
+	maxPeriod = 250 * time.Millisecond
 )
 
 func (m *merger) hasPeriodic() bool {
@@ -234,39 +255,43 @@ func (m *merger) hasPeriodic() bool {
 	return slices.ContainsFunc(m.waiting, func(p *pendingBatch) bool { return p.periodic })
 }
 
-// await waits for a batch from each node whose time in the map is between least and most ago, but no longer than the grace.
-func (m *merger) await(ctx context.Context, nodes map[string]time.Time, least, most, grace time.Duration) {
-	missing := m.missing(nodes, least, most)
+// await waits for a batch from each node whose time in the map is between minAge and maxAge ago, but no longer than
+// the grace.
+func (m *merger) await(ctx context.Context, nodes map[string]time.Time, minAge, maxAge, grace time.Duration) {
+	missing := m.missing(nodes, minAge, maxAge)
 	if len(missing) == 0 {
 		return
 	}
-	t := time.NewTimer(grace)
-	defer t.Stop()
-	for waits := true; waits && len(missing) > 0; missing = m.missing(nodes, least, most) {
+
+	timer := time.NewTimer(grace)
+	defer timer.Stop()
+	for waiting := true; waiting && len(missing) > 0; missing = m.missing(nodes, minAge, maxAge) {
 		select {
 		case <-m.wake:
-		case <-t.C:
-			waits = false
+		case <-timer.C:
+			waiting = false
 		case <-ctx.Done():
-			waits = false
+			waiting = false
 		}
 	}
+
 	for _, node := range missing { // the node has gone idle
 		delete(nodes, node)
 	}
 }
 
 // missing returns the nodes for which await is still waiting. It returns nil if the queue is empty.
-func (m *merger) missing(nodes map[string]time.Time, least, most time.Duration) (missing []string) {
+func (m *merger) missing(nodes map[string]time.Time, minAge, maxAge time.Duration) (missing []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(m.waiting) == 0 {
 		return nil
 	}
+
 	for node, at := range nodes {
-		if age := time.Since(at); age > most {
+		if age := time.Since(at); age > maxAge {
 			delete(nodes, node)
-		} else if age >= least && !slices.ContainsFunc(m.waiting, func(p *pendingBatch) bool { return p.node == node }) {
+		} else if age >= minAge && !slices.ContainsFunc(m.waiting, func(p *pendingBatch) bool { return p.node == node }) {
 			missing = append(missing, node)
 		}
 	}
@@ -277,11 +302,13 @@ func (m *merger) missing(nodes map[string]time.Time, least, most time.Duration) 
 func (m *merger) take() []*pendingBatch {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	n, size := 0, 0
 	for n < len(m.waiting) && (n == 0 || size+len(m.waiting[n].batch) <= maxEntryBytes) {
 		size += len(m.waiting[n].batch)
 		n++
 	}
+
 	entry := m.waiting[:n:n]
 	m.waiting = m.waiting[n:]
 	return entry
@@ -292,18 +319,21 @@ func (m *merger) take() []*pendingBatch {
 func (m *merger) propose(ctx context.Context, entry []*pendingBatch) {
 	c := store.Command{Kind: store.KindBatches, Leases: m.leases}
 	for _, p := range entry {
-		if p.inFlight {
+		if p.forSlots {
 			c.Slots = append(c.Slots, p.batch)
 		} else {
 			c.Batches = append(c.Batches, p.batch)
 		}
 	}
+
 	m.metrics.entries.Inc()
 	m.metrics.entryBatches.Observe(float64(len(entry)))
+
 	begin := time.Now()
 	res, err := m.log.Propose(c).Wait(ctx)
 	end := time.Now()
 	m.took = end.Sub(begin)
+
 	for _, p := range entry {
 		m.responded[p.node] = end
 		if p.periodic {
@@ -318,7 +348,7 @@ func finish(entry []*pendingBatch, res store.Result, err error) {
 		p.err = err
 		switch {
 		case err != nil:
-		case p.inFlight:
+		case p.forSlots:
 			p.slots, res.Slots = res.Slots[0], res.Slots[1:]
 		default:
 			p.result, res.Batches = res.Batches[0], res.Batches[1:]
@@ -347,12 +377,14 @@ func (r *relay) Relay(ctx context.Context, to string, request []byte, responded 
 		life, r.cancel = context.WithCancel(context.Background())
 		r.life = life
 	}
+
 	stop := context.AfterFunc(ctx, r.cancel) // set before r.open, which blocks while connecting
 	err := r.open(life, to)
 	var res quota.Result
 	if err == nil {
 		res, err = r.exchange(&clusterpb.RelayRequest{Frame: request, Answered: responded})
 	}
+
 	if !stop() || err != nil { // a late response would be mistaken for the next request's
 		r.close()
 	}
@@ -375,10 +407,12 @@ func (r *relay) open(life context.Context, to string) error {
 	if r.stream != nil {
 		return nil
 	}
+
 	member := r.c.store.Servers().Find(to)
 	if member == nil {
 		return store.ErrNoLeader
 	}
+
 	peer, err := r.c.peers.at(to, member.Address)
 	if err != nil {
 		return err
@@ -387,6 +421,7 @@ func (r *relay) open(life context.Context, to string) error {
 	if err != nil {
 		return fromWire(err)
 	}
+
 	r.to, r.stream = to, stream
 	return nil
 }
@@ -395,7 +430,9 @@ func (r *relay) close() {
 	if r.cancel != nil {
 		r.cancel()
 	}
-	r.stream, r.life, r.cancel = nil, nil, nil
+	r.stream = nil
+	r.life = nil
+	r.cancel = nil
 }
 
 // recallTimeout is how long RecallLeases waits for a member. It is shorter than the pause during which the
@@ -406,8 +443,8 @@ const recallTimeout = 1500 * time.Millisecond
 // the log has exact counts for those limits. A member keeps its leases if it does not respond in time, or if it
 // runs release 1.0, which only reports what it has spent. RecallLeases returns the members that did not
 // respond.
-func (c *Cluster) RecallLeases(ctx context.Context, domain, product string) (silent []string) {
-	return c.recall(ctx, recallTimeout, &clusterpb.ReportRequest{Domain: domain, Recall: []string{domain, product}})
+func (c *Cluster) RecallLeases(ctx context.Context, api, product string) (silent []string) {
+	return c.recall(ctx, recallTimeout, &clusterpb.ReportRequest{Domain: api, Recall: []string{api, product}})
 }
 
 // bulkRecallTimeout is how long RecallBulkLeases waits for a member. It must fit into a shutdown.
@@ -425,6 +462,7 @@ func (c *Cluster) RecallBulkLeases(ctx context.Context) {
 func (c *Cluster) recall(ctx context.Context, timeout time.Duration, request *clusterpb.ReportRequest) (silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, s := range c.store.Servers().List {
@@ -434,6 +472,7 @@ func (c *Cluster) recall(ctx context.Context, timeout time.Duration, request *cl
 				c.ledger.ReportSpent(ctx, request.GetDomain())
 				return
 			}
+
 			peer, err := c.peers.at(s.ID, s.Address)
 			if err == nil {
 				_, err = peer.Report(ctx, request)
@@ -445,6 +484,7 @@ func (c *Cluster) recall(ctx context.Context, timeout time.Duration, request *cl
 			}
 		})
 	}
+
 	wg.Wait()
 	return silent
 }

@@ -326,7 +326,7 @@ func TestBatchIsSentAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := Open(Config{
-		ID: "n1", Store: s, Transport: tr, Others: NewOthers(tr, time.Now), Local: &rest{}, QuotaWait: patience, Leases: strictly,
+		ID: "n1", Store: s, Transport: tr, PeerClient: NewPeerClient(tr, time.Now), Local: &rest{}, QuotaWait: patience, Leases: strictly,
 		Registerer: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler),
 	})
 	defer c.Close(context.Background())

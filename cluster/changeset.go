@@ -43,14 +43,17 @@ func (c *Cluster) ApplyChangeSet(ctx context.Context, request ChangeSet) (done A
 		}
 		level = max(level, cmd.LeastLevel())
 	}
+
 	id := uuid.NewString()
 	steps, err := store.ChangeSetSteps(id, set)
 	if err != nil {
 		return Applied{}, reject("%v", err)
 	}
+
 	command := func(step store.ChangeSetCommand) store.Command {
 		return store.Command{Kind: store.KindChangeSet, Level: level, ChangeSet: step}
 	}
+
 	defer func() {
 		if err != nil && done.Index == 0 {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardTimeout)
@@ -58,16 +61,19 @@ func (c *Cluster) ApplyChangeSet(ctx context.Context, request ChangeSet) (done A
 			_, _ = c.Apply(ctx, command(store.ChangeSetCommand{Step: store.DiscardChanges, ID: id}))
 		}
 	}()
+
 	for _, step := range steps[:len(steps)-1] {
-		_, err := c.patiently(ctx, time.Now().Add(failoverWait), command(step))
+		_, err := c.applyWithRetry(ctx, time.Now().Add(failoverWait), command(step))
 		if errors.Is(err, store.ErrUnknownOutcome) {
 			return Applied{}, store.ErrNoLeader // a staged piece has no effect
 		} else if err != nil {
 			return Applied{}, err
 		}
 	}
+
 	activate := command(steps[len(steps)-1])
 	activate.By = request.By
+
 	for { // an attempt fails only if another change has succeeded
 		if request.Guarded {
 			activate.ChangeSet.Basis = c.store.Basis()
@@ -75,10 +81,12 @@ func (c *Cluster) ApplyChangeSet(ctx context.Context, request ChangeSet) (done A
 		if err := request.Verify(); err != nil {
 			return Applied{}, err
 		}
-		done, err = c.patiently(ctx, time.Now().Add(failoverWait), activate)
+
+		done, err = c.applyWithRetry(ctx, time.Now().Add(failoverWait), activate)
 		if !errors.Is(err, catalog.ErrPrecondition) {
 			return done, err
 		}
+
 		if _, err := c.Refresh(ctx); err != nil {
 			return Applied{}, err
 		}

@@ -7,7 +7,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -16,15 +15,12 @@ import (
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/tollgate/tollgate/cluster/clusterpb"
 	"github.com/tollgate/tollgate/cluster/concurrency"
 	"github.com/tollgate/tollgate/cluster/ledger"
 	"github.com/tollgate/tollgate/cluster/regions"
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/turns"
 )
@@ -40,8 +36,8 @@ type Config struct {
 	Store *store.Store
 	// Transport is the node's cluster port. The Cluster serves RPCs on it, but the caller must close it.
 	Transport *Transport
-	// Others is the RPC client that Store was opened with.
-	Others *Others
+	// PeerClient is the RPC client that Store was opened with.
+	PeerClient *PeerClient
 	// Local handles peers' requests about this node.
 	Local Local
 	// Region is this region's name, and Links connects to the other regions. Both are empty without --region.
@@ -99,7 +95,7 @@ type Cluster struct {
 
 	leaderMoved *signal
 	hint        hint
-	astray      atomic.Bool // true once the diverged field is set
+	hasDiverged atomic.Bool // true once the diverged field is set
 	closing     atomic.Bool // true once peers can no longer count on this node for their quorum
 	// changes is a semaphore that allows one membership change at a time.
 	changes chan struct{}
@@ -121,27 +117,46 @@ func Open(cfg Config) *Cluster {
 	ctx, stop := context.WithCancel(context.Background())
 	m := newMetrics(cfg.Registerer)
 	c := &Cluster{
-		cfg: cfg, store: cfg.Store, peers: cfg.Others.peers,
-		merger: newMerger(cfg.Store, cfg.Leases, m), metrics: m,
-		leaderMoved: newSignal(), changes: make(chan struct{}, 1), stop: stop,
+		cfg:         cfg,
+		store:       cfg.Store,
+		peers:       cfg.PeerClient.peers,
+		merger:      newMerger(cfg.Store, cfg.Leases, m),
+		metrics:     m,
+		leaderMoved: newSignal(),
+		changes:     make(chan struct{}, 1),
+		stop:        stop,
 	}
+
 	var replica ledger.Replica
 	if !cfg.NoBulkLeases {
 		replica = cfg.Store
 	}
 	c.ledger = ledger.Open(ledger.Config{
-		Node: cfg.ID, Incarnation: cfg.Store.Incarnation(), Wait: cfg.QuotaWait, Leases: cfg.Leases,
-		Paused:  c.hasBacklog(),
-		Replica: replica, Counts: cfg.Store, Sender: batchSender{c}, Relay: &relay{c: c}, Registerer: cfg.Registerer,
+		Node:        cfg.ID,
+		Incarnation: cfg.Store.Incarnation(),
+		Wait:        cfg.QuotaWait,
+		Leases:      cfg.Leases,
+		Paused:      c.hasBacklog(),
+		Replica:     replica,
+		Counts:      cfg.Store,
+		Sender:      batchSender{c},
+		Relay:       &relay{c: c},
+		Registerer:  cfg.Registerer,
 	})
+
 	begin := time.Now()
 	c.limiter = concurrency.Open(concurrency.Config{
-		Node: cfg.ID, Wait: cfg.QuotaWait, Sender: batchSender{c},
-		Now: func() time.Duration { return time.Since(begin) }, Ended: m.slotsLost.Inc,
+		Node:   cfg.ID,
+		Wait:   cfg.QuotaWait,
+		Sender: batchSender{c},
+		Now:    func() time.Duration { return time.Since(begin) },
+		Ended:  m.slotsLost.Inc,
 	})
+
 	registerMembership(cfg.Registerer, cfg.Transport, cfg.Store)
 	cfg.Store.ObserveQuota(c.ledger)
 	cfg.Store.ObserveSlots(c.limiter)
+
 	c.server = newRPCServer()
 	c.shareQuotas()
 	clusterpb.RegisterClusterServer(c.server, &service{c: c})
@@ -150,6 +165,7 @@ func Open(cfg Config) *Cluster {
 			cfg.Logger.Debug("cluster port: the RPC server stopped", "error", err)
 		}
 	})
+
 	c.wg.Go(func() { c.watchLeader(ctx) })
 	c.wg.Go(func() { c.watchMembership(ctx) })
 	c.wg.Go(func() { c.watchLevel(ctx) })
@@ -167,10 +183,12 @@ func (c *Cluster) Close(ctx context.Context) error {
 		if c.regions != nil {
 			c.regions.Close()
 		}
+
 		committed, err := c.closeLimits(ctx)
 		if committed { // a leader that cannot commit has no successor either
 			c.stepDownInTime(ctx)
 		}
+
 		c.stop()
 		c.merger.close()
 		c.server.Stop()
@@ -181,48 +199,48 @@ func (c *Cluster) Close(ctx context.Context) error {
 }
 
 // Take checks a request against its quotas; see ledger.Ledger.Take.
-func (c *Cluster) Take(call *quota.Request) (quota.Verdict, error) {
-	if c.astray.Load() {
+func (c *Cluster) Take(request *quota.Request) (quota.Verdict, error) {
+	if c.hasDiverged.Load() {
 		return quota.Verdict{}, ledger.ErrUndecided
 	}
-	return c.ledger.Take(call)
+	return c.ledger.Take(request)
 }
 
 // TakeEach checks several requests independently; see ledger.Ledger.TakeEach.
-func (c *Cluster) TakeEach(calls []*quota.Request, decided func(i int, v quota.Verdict, err error)) {
-	if !c.astray.Load() {
-		c.ledger.TakeEach(calls, decided)
+func (c *Cluster) TakeEach(requests []*quota.Request, decided func(i int, v quota.Verdict, err error)) {
+	if !c.hasDiverged.Load() {
+		c.ledger.TakeEach(requests, decided)
 		return
 	}
-	for i := range calls {
+	for i := range requests {
 		decided(i, quota.Verdict{}, ledger.ErrUndecided)
 	}
 }
 
 // GiveBack refunds units that requests have used; see ledger.Ledger.GiveBack.
-func (c *Cluster) GiveBack(ctx context.Context, call *quota.Request, window int64, units uint64) error {
-	if c.astray.Load() {
+func (c *Cluster) GiveBack(ctx context.Context, request *quota.Request, window int64, units uint64) error {
+	if c.hasDiverged.Load() {
 		return ledger.ErrUndecided
 	}
-	return c.ledger.GiveBack(ctx, call, window, units)
+	return c.ledger.GiveBack(ctx, request, window, units)
 }
 
 // Standings returns the status of a request's quotas; see ledger.Ledger.Standings.
-func (c *Cluster) Standings(call *quota.Request, into []quota.Standing) []quota.Standing {
-	return c.ledger.Standings(call, into)
+func (c *Cluster) Standings(request *quota.Request, into []quota.Standing) []quota.Standing {
+	return c.ledger.Standings(request, into)
 }
 
 // Queues returns the counters for which a request may wait; see ledger.Ledger.Queues.
-func (c *Cluster) Queues(call *quota.Request, into []quota.Queue) []quota.Queue {
-	return c.ledger.Queues(call, into)
+func (c *Cluster) Queues(request *quota.Request, into []quota.Queue) []quota.Queue {
+	return c.ledger.Queues(request, into)
 }
 
 // UseSignature marks a single-use signature as used; see ledger.Ledger.UseSignature.
-func (c *Cluster) UseSignature(domain string, signature []byte, at time.Time) (bool, error) {
-	if c.astray.Load() {
+func (c *Cluster) UseSignature(api string, signature []byte, at time.Time) (bool, error) {
+	if c.hasDiverged.Load() {
 		return false, ledger.ErrUndecided
 	}
-	return c.ledger.UseSignature(domain, signature, at)
+	return c.ledger.UseSignature(api, signature, at)
 }
 
 // Resume submits what the node saved when it last stopped. It then starts a new incarnation, so that this process's
@@ -257,10 +275,12 @@ func (c *Cluster) watchLeader(ctx context.Context) {
 			return
 		case <-c.store.LeaderMoved():
 		}
+
 		c.leaderMoved.notify()
 		id, _ := c.store.Leader()
 		c.ledger.Follow(id)
 		c.cfg.Logger.Info("leader", "id", id, "term", c.store.Term())
+
 		for c.store.IsLeader() && c.store.ReplicatedClusterID() == "" && ctx.Err() == nil {
 			c.nameCluster(ctx)
 		}
@@ -272,193 +292,35 @@ func (c *Cluster) watchLeader(ctx context.Context) {
 func (c *Cluster) nameCluster(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
+
 	// Apply the entries of earlier leaders before checking for an ID.
 	if _, _, err := c.store.ReadIndex(ctx); err != nil || c.store.ReplicatedClusterID() != "" {
 		return
 	}
+
 	id := c.store.ClusterID()
 	if id == "" {
 		id = uuid.NewString()
 	}
+
 	c.store.RaiseLevel(store.KnownLevels().Latest) // this node is the only member
 	if _, err := c.store.Apply(ctx, store.Command{Kind: store.KindInit, ClusterID: id}); err != nil {
 		c.cfg.Logger.Warn("cannot assign the cluster ID yet", "error", err)
 	}
 }
 
-// changing starts a membership change on the leader. It first confirms that this leader can commit and has
+// beginMembershipChange starts a membership change on the leader. It first confirms that this leader can commit and has
 // applied the entries of earlier leaders. The caller must call the returned function when the change is done.
-func (c *Cluster) changing(ctx context.Context) (done func(), err error) {
+func (c *Cluster) beginMembershipChange(ctx context.Context) (done func(), err error) {
 	select {
 	case c.changes <- struct{}{}:
 	case <-ctx.Done():
 		return nil, conflict("another membership change is in progress: try again when it has finished")
 	}
+
 	if _, _, err := c.store.ReadIndex(ctx); err != nil {
 		<-c.changes
 		return nil, err
 	}
 	return func() { <-c.changes }, nil
-}
-
-var (
-	// ErrNotMember means that the calling node has left the cluster or never joined it.
-	ErrNotMember = errors.New("the node is not a member of the cluster")
-	// ErrNoMember means that a change refers to a node that is not a member.
-	ErrNoMember = errors.New("no such member")
-	// ErrStarting means that the node is still starting up.
-	ErrStarting = errors.New("the node is still starting")
-	// errUnreachable means that the peer did not respond, so the operation may or may not have taken effect.
-	errUnreachable = errors.New("the node did not respond")
-)
-
-// Rejection is the error for a change that the cluster has rejected. Nothing was modified.
-type Rejection struct {
-	// Conflict is true if the change conflicts with the cluster's current state, and false if it is invalid in
-	// any state.
-	Conflict bool
-	// Message explains the problem and how to fix it.
-	Message string
-}
-
-func (r *Rejection) Error() string { return r.Message }
-
-func reject(format string, args ...any) error {
-	return &Rejection{Message: fmt.Sprintf(format, args...)}
-}
-
-func conflict(format string, args ...any) error {
-	return &Rejection{Conflict: true, Message: fmt.Sprintf(format, args...)}
-}
-
-// wireCodes maps errors to and from gRPC status codes. It avoids the codes that gRPC generates itself, such as
-// Unavailable and DeadlineExceeded. The texts of these errors are compared between nodes, which may run different
-// releases, so they must not change.
-var wireCodes = []struct {
-	err  error
-	code codes.Code
-}{
-	{store.ErrNotLeader, codes.FailedPrecondition},
-	{store.ErrUnknownOutcome, codes.Aborted},
-	// ErrNoLeader is sent like ErrNotLeader, since a peer that knows no leader is not the leader itself. An
-	// operation on a peer that is shutting down may have taken effect. When two errors share a code, the
-	// receiver sees the first.
-	{store.ErrNoLeader, codes.FailedPrecondition},
-	{store.ErrClosed, codes.Aborted},
-	{catalog.ErrNotFound, codes.NotFound},
-	{catalog.ErrPrecondition, codes.OutOfRange},
-	{catalog.ErrNoConsumer, codes.NotFound}, // distinguished by their messages
-	{catalog.ErrNoKey, codes.NotFound},
-	{catalog.ErrNoRevision, codes.NotFound},
-	{ErrNotMember, codes.PermissionDenied},
-	{ErrNoMember, codes.DataLoss}, // an otherwise unused code
-}
-
-// A Rejection is sent as one of these codes, along with its message.
-const (
-	codeRejected = codes.InvalidArgument
-	codeConflict = codes.AlreadyExists
-)
-
-// toWire converts an error to a gRPC status.
-func toWire(err error) error {
-	if err == nil {
-		return nil
-	}
-	var r *Rejection
-	if errors.As(err, &r) {
-		if r.Conflict {
-			return status.Error(codeConflict, r.Message)
-		}
-		return status.Error(codeRejected, r.Message)
-	}
-	for _, w := range wireCodes {
-		if errors.Is(err, w.err) {
-			return status.Error(w.code, err.Error())
-		}
-	}
-	return status.Error(codes.Internal, err.Error())
-}
-
-// fromWire is the inverse of toWire. Any status that toWire doesn't produce becomes errUnreachable.
-func fromWire(err error) error {
-	if err == nil {
-		return nil
-	}
-	st := status.Convert(err)
-	switch st.Code() {
-	case codeConflict:
-		return &Rejection{Conflict: true, Message: st.Message()}
-	case codeRejected:
-		return &Rejection{Message: st.Message()}
-	case codes.Internal:
-		return errors.New(st.Message())
-	}
-	for _, w := range wireCodes {
-		if st.Code() == codes.NotFound && w.code == codes.NotFound && st.Message() == w.err.Error() {
-			return w.err
-		}
-	}
-	for _, w := range wireCodes {
-		if st.Code() == w.code {
-			if st.Message() == w.err.Error() {
-				return w.err
-			}
-			return fmt.Errorf("%w (%s)", w.err, st.Message())
-		}
-	}
-	return fmt.Errorf("%w: %s", errUnreachable, st.Message())
-}
-
-// metrics covers the submission of batches to the log. The ledger provides the other tollgate_quota_ metrics.
-type metrics struct {
-	batchRetries, entries, slotsLost prometheus.Counter
-	entryBatches                     prometheus.Histogram
-	diverged                         prometheus.Gauge
-}
-
-func newMetrics(reg prometheus.Registerer) *metrics {
-	m := &metrics{
-		batchRetries: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "tollgate_quota_frame_retries_total",
-			Help: "Quota batches that the node resent, for example because there was no leader.",
-		}),
-		entries: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "tollgate_quota_log_entries_total",
-			Help: "Log entries that contain quota batches (leader only).",
-		}),
-		entryBatches: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name:    "tollgate_quota_log_entry_frames",
-			Help:    "Quota batches per log entry (leader only).",
-			Buckets: prometheus.ExponentialBuckets(1, 2, 8),
-		}),
-	}
-	m.diverged = prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "tollgate_state_diverged",
-		Help: "1 if this node's replicated state has diverged from the other nodes', in which case it stops deciding quotas. Please report this as a bug.",
-	})
-	m.slotsLost = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "tollgate_in_flight_ended_total",
-		Help: "In-flight requests that the node aborted while it was partitioned, so that their slots could be reassigned.",
-	})
-	reg.MustRegister(m.batchRetries, m.entries, m.slotsLost, m.entryBatches, m.diverged)
-	return m
-}
-
-// registerMembership registers the metrics about cluster members.
-func registerMembership(reg prometheus.Registerer, t *Transport, s *store.Store) {
-	reg.MustRegister(
-		prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "tollgate_cluster_claims_total",
-			Help: "Connections from nodes of another cluster that mistake this node for one of their members.",
-		}, t.conflicts.total),
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "tollgate_raft_stalled_followers",
-			Help: "Members that respond but are not storing new log entries (leader only).",
-		}, func() float64 { return float64(s.Stalled()) }),
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "tollgate_cluster_time_behind_seconds",
-			Help: "How far the leader's clock is behind cluster time, after an earlier leader's clock ran ahead. No quota window ends until it catches up (leader only).",
-		}, func() float64 { return s.TimeBehind().Seconds() }),
-	)
 }

@@ -45,7 +45,7 @@ func TestErrorsOnTheWire(t *testing.T) {
 			t.Errorf("%v came as %v", sent, got)
 		}
 	}
-	for _, sent := range []*Rejection{{true, "n1 is a member"}, {false, "cannot be reached"}, {true, ""}} {
+	for _, sent := range []*Rejection{{Conflict: true, Message: "n1 is a member"}, {Message: "cannot be reached"}, {Conflict: true}} {
 		for _, err := range []error{sent, fmt.Errorf("joining: %w", sent)} {
 			var got *Rejection
 			if came := fromWire(toWire(err)); !errors.As(came, &got) || *got != *sent {

@@ -9,13 +9,11 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"google.golang.org/grpc"
 
 	"github.com/tollgate/tollgate/cluster/clusterpb"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/quota"
-	"github.com/tollgate/tollgate/store/slots"
+	"github.com/tollgate/tollgate/store/errclass"
 )
 
 const (
@@ -50,7 +48,9 @@ func (s *signal) notify() {
 // onLeader runs an operation on the leader. It calls the local function if this node is the leader, and the
 // remote function otherwise. It retries only after ErrNotLeader, which guarantees that nothing was proposed, so
 // no operation is applied twice.
-func onLeader[T any](ctx context.Context, c *Cluster, local func() (T, error), remote func(clusterpb.ClusterClient) (T, error)) (T, error) {
+func onLeader[T any](
+	ctx context.Context, c *Cluster, local func() (T, error), remote func(clusterpb.ClusterClient) (T, error),
+) (T, error) {
 	var none T
 	until := time.Now().Add(leaderWait)
 	for {
@@ -64,30 +64,42 @@ func onLeader[T any](ctx context.Context, c *Cluster, local func() (T, error), r
 			}
 			until = until.Add(time.Since(begin)) // don't count the time spent sending a large change
 		}
-		pause := time.NewTimer(retryInterval)
-		select {
-		case <-moved:
-		case <-pause.C:
-		case <-ctx.Done():
-		}
-		pause.Stop()
+
+		awaitRetry(ctx, moved)
 		if ctx.Err() != nil || time.Now().After(until) {
 			return none, store.ErrNoLeader
 		}
 	}
 }
 
-func attempt[T any](c *Cluster, id, addr string, local func() (T, error), remote func(clusterpb.ClusterClient) (T, error)) (T, error) {
+// awaitRetry waits for retryInterval, or until the leader changes. The channel may be nil.
+func awaitRetry(ctx context.Context, leaderMoved <-chan struct{}) {
+	timer := time.NewTimer(retryInterval)
+	defer timer.Stop()
+
+	select {
+	case <-leaderMoved:
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+}
+
+func attempt[T any](
+	c *Cluster, id, addr string, local func() (T, error), remote func(clusterpb.ClusterClient) (T, error),
+) (T, error) {
 	if id == c.cfg.ID {
 		return local()
 	}
+
 	peer, err := c.peers.at(id, addr)
 	if err != nil {
 		var none T
 		return none, err
 	}
+
 	v, err := remote(peer)
-	if err = fromWire(err); errors.Is(err, errUnreachable) {
+	err = fromWire(err)
+	if errors.Is(err, errUnreachable) {
 		err = fmt.Errorf("%w (leader %s: %v)", store.ErrUnknownOutcome, id, err)
 	}
 	return v, err
@@ -108,14 +120,18 @@ type Applied struct {
 func (c *Cluster) Apply(ctx context.Context, cmd store.Command) (Applied, error) {
 	cmd = cmd.Known(c.store.Level())
 	cmd.Level = cmd.LeastLevel()
+
 	// Check the level here, because a leader on an older release can't give a useful error.
 	if !c.Supports(ctx, cmd.Level) {
 		return Applied{}, conflict("%v", store.ErrUpgrading)
 	}
+
 	encoded := cmd.Append(nil)
 	if len(encoded) > store.MaxCommandBytes {
-		return Applied{}, reject("the change needs %d bytes in the log, but the limit is %d", len(encoded), store.MaxCommandBytes)
+		return Applied{}, reject("the change needs %d bytes in the log, but the limit is %d",
+			len(encoded), store.MaxCommandBytes)
 	}
+
 	done, err := onLeader(ctx, c,
 		func() (Applied, error) { return c.applyHere(ctx, cmd) },
 		func(p clusterpb.ClusterClient) (Applied, error) {
@@ -125,6 +141,7 @@ func (c *Cluster) Apply(ctx context.Context, cmd store.Command) (Applied, error)
 	if err != nil {
 		return Applied{}, err
 	}
+
 	if err := c.store.WaitApplied(ctx, done.Index); err != nil {
 		return done, fmt.Errorf("the change is committed, but this node has not applied it yet: %w", err)
 	}
@@ -136,6 +153,7 @@ func (c *Cluster) applyHere(ctx context.Context, cmd store.Command) (Applied, er
 	if err := c.checkRegions(&cmd); err != nil {
 		return Applied{}, err
 	}
+
 	res, err := c.store.Apply(ctx, cmd)
 	if errors.Is(err, store.ErrUpgrading) { // the members may not have been polled since they were upgraded
 		c.raiseLevel(ctx)
@@ -147,24 +165,9 @@ func (c *Cluster) applyHere(ctx context.Context, cmd store.Command) (Applied, er
 	if err != nil {
 		return Applied{}, err
 	}
-	var moved *catalog.MovedError
-	switch {
-	case catalog.IsConflict(res.Err), errors.As(res.Err, &moved), errors.Is(res.Err, catalog.ErrNotOffered):
-		return Applied{}, conflict("%v", res.Err)
-	case errors.Is(res.Err, catalog.ErrExists):
-		return Applied{}, conflict("%v: choose another", res.Err)
-	case errors.Is(res.Err, quota.ErrWindow):
-		return Applied{}, conflict("%v: fetch the quota status again", res.Err)
-	case errors.Is(res.Err, quota.ErrShared):
-		return Applied{}, conflict("%v", res.Err)
-	case errors.Is(res.Err, store.ErrHasBalance), errors.Is(res.Err, quota.ErrNotPrepaid), errors.Is(res.Err, quota.ErrTopUpConflict), errors.Is(res.Err, quota.ErrOverdraft), errors.Is(res.Err, quota.ErrBalanceFull):
-		return Applied{}, conflict("%v", res.Err)
-	case errors.Is(res.Err, quota.ErrNoLimit):
-		return Applied{}, reject("%v: check the quota status", res.Err)
-	case errors.Is(res.Err, store.ErrNoRestore), errors.Is(res.Err, store.ErrNoChangeSet), errors.Is(res.Err, store.ErrDamaged), errors.Is(res.Err, store.ErrManySecrets):
-		return Applied{}, conflict("%v", res.Err)
-	case errors.Is(res.Err, catalog.ErrKeyTaken), errors.Is(res.Err, catalog.ErrManyKeys), errors.Is(res.Err, catalog.ErrClaimTaken), errors.Is(res.Err, catalog.ErrManyLabels):
-		return Applied{}, conflict("%v", res.Err)
+
+	if class := errclass.Of(res.Err); class != errclass.None {
+		return Applied{}, rejectionOf(res.Err, class)
 	}
 	return Applied{Index: res.Index, Revision: res.Catalog.Revision, Serial: res.Catalog.Serial}, res.Err
 }
@@ -176,6 +179,7 @@ func (c *Cluster) Refresh(ctx context.Context) (now int64, err error) {
 		index uint64
 		now   int64
 	}
+
 	r, err := onLeader(ctx, c,
 		func() (read, error) {
 			index, now, err := c.store.ReadIndex(ctx)
@@ -185,6 +189,7 @@ func (c *Cluster) Refresh(ctx context.Context) (now int64, err error) {
 			r, err := p.ReadIndex(ctx, &clusterpb.ReadIndexRequest{})
 			return read{r.GetIndex(), r.GetNow()}, err
 		})
+
 	if errors.Is(err, store.ErrUnknownOutcome) {
 		return 0, store.ErrNoLeader // a read changes nothing, so its outcome is never in doubt
 	} else if err != nil {
@@ -193,192 +198,35 @@ func (c *Cluster) Refresh(ctx context.Context) (now int64, err error) {
 	return r.now, c.store.WaitApplied(ctx, r.index)
 }
 
-// service implements the RPCs that peers call. It never forwards them, because finding the leader is the
-// caller's job.
-type service struct {
-	clusterpb.UnimplementedClusterServer
-	c *Cluster
-}
-
-func (s *service) Identify(ctx context.Context, r *clusterpb.IdentifyRequest) (*clusterpb.IdentifyResponse, error) {
-	if addr := r.GetAskerAddress(); addr != "" {
-		// If this fails, the caller's address in the Raft configuration still applies.
-		_ = s.c.found(ctx, r.GetAsker(), addr)
-	}
-	who := s.c.identity(r.GetAsker())
-	if r.GetLog() {
-		who.LastIndex, who.LastTerm = s.c.store.Last()
-	}
-	return who, nil
-}
-
-func (s *service) Digest(ctx context.Context, r *clusterpb.DigestRequest) (*clusterpb.DigestResponse, error) {
-	var right []byte
-	if len(r.GetDigest()) > 0 {
-		right = r.GetDigest()
-	}
-	return &clusterpb.DigestResponse{Digest: s.c.compareDigest(ctx, r.GetIndex(), right)}, nil
-}
-
-func (s *service) Served(ctx context.Context, r *clusterpb.ServedRequest) (*clusterpb.ServedResponse, error) {
-	return &clusterpb.ServedResponse{}, toWire(s.c.cfg.Local.AwaitServed(ctx, r.GetIndex()))
-}
-
-func (s *service) Stats(ctx context.Context, r *clusterpb.StatsRequest) (*clusterpb.StatsResponse, error) {
-	points, err := s.c.cfg.Local.Stats(ctx, StatsQuery{
-		API: r.GetDomain(), Endpoint: r.GetEndpoint(), From: r.GetFrom(), To: r.GetTo(), Step: r.GetStep(),
-	})
-	if err != nil {
-		return nil, toWire(err)
-	}
-	return &clusterpb.StatsResponse{Points: points}, nil
-}
-
-func (s *service) SubmitFrame(ctx context.Context, r *clusterpb.SubmitFrameRequest) (*clusterpb.SubmitFrameResponse, error) {
-	f, err := quota.DecodeBatch(r.GetFrame(), s.c.store.BatchVersion())
-	if err != nil {
-		return nil, toWire(reject("%v", err))
-	}
-	if !s.c.store.IsLeader() {
-		return nil, toWire(store.ErrNotLeader)
-	}
-	if s.c.store.Servers().Find(f.Node) == nil {
-		return nil, toWire(ErrNotMember)
-	}
-	waiting := s.c.merger.queue(r.GetFrame(), r.GetPeriodic())
-	s.c.ledger.Notice(f)
-	res, err := waiting.wait(ctx)
-	if err != nil {
-		return nil, toWire(err)
-	}
-	return &clusterpb.SubmitFrameResponse{Result: res.Append(nil)}, nil
-}
-
-func (s *service) SubmitPlaces(ctx context.Context, r *clusterpb.SubmitPlacesRequest) (*clusterpb.SubmitPlacesResponse, error) {
-	f, err := slots.DecodeBatch(r.GetFrame())
-	switch {
-	case err != nil:
-		return nil, toWire(reject("%v", err))
-	case s.c.store.BatchVersion() < quota.VersionCommonLeases:
-		return nil, toWire(store.ErrUpgrading)
-	case !s.c.store.IsLeader():
-		return nil, toWire(store.ErrNotLeader)
-	case s.c.store.Servers().Find(f.Node) == nil:
-		return nil, toWire(ErrNotMember)
-	}
-	res, err := s.c.merger.submitSlots(ctx, f)
-	if err != nil {
-		return nil, toWire(err)
-	}
-	return &clusterpb.SubmitPlacesResponse{Result: res.Append(nil)}, nil
-}
-
-func (s *service) Relay(stream grpc.BidiStreamingServer[clusterpb.RelayRequest, clusterpb.RelayResponse]) error {
-	for {
-		r, err := stream.Recv()
-		if err != nil {
-			return err
-		}
-		res, err := s.serve(r)
-		if err != nil {
-			return toWire(err)
-		}
-		if err := stream.Send(&clusterpb.RelayResponse{Result: res.Append(nil)}); err != nil {
-			return err
-		}
-	}
-}
-
-// serve handles one request on a Relay stream.
-func (s *service) serve(r *clusterpb.RelayRequest) (quota.Result, error) {
-	f, err := quota.DecodeBatch(r.GetFrame(), s.c.store.BatchVersion())
-	switch {
-	case err != nil:
-		return quota.Result{}, reject("%v", err)
-	case s.c.astray.Load():
-		return quota.Result{}, store.ErrNotLeader
-	case s.c.store.Servers().Find(f.Node) == nil:
-		return quota.Result{}, ErrNotMember
-	}
-	return s.c.ledger.Serve(f, r.GetAnswered()), nil
-}
-
-func (s *service) Report(ctx context.Context, r *clusterpb.ReportRequest) (*clusterpb.ReportResponse, error) {
-	if slices.Contains(r.GetRecall(), stayProbe) {
-		return s.c.answerStayProbe()
-	}
-
-	if keys := r.GetRecall(); len(keys) > 0 {
-		s.c.ledger.Recall(ctx, keys...)
-	}
-	s.c.ledger.ReportSpent(ctx, r.GetDomain())
-	return &clusterpb.ReportResponse{}, nil
-}
-
-func (s *service) Apply(ctx context.Context, r *clusterpb.ApplyRequest) (*clusterpb.ApplyResponse, error) {
-	cmd, err := store.DecodeCommand(r.GetCommand())
-	if err != nil {
-		return nil, toWire(reject("%v", err))
-	}
-	done, err := s.c.applyHere(ctx, cmd)
-	if err != nil {
-		return nil, toWire(err)
-	}
-	return &clusterpb.ApplyResponse{Index: done.Index, Revision: done.Revision, Serial: done.Serial}, nil
-}
-
-func (s *service) ReadIndex(ctx context.Context, _ *clusterpb.ReadIndexRequest) (*clusterpb.ReadIndexResponse, error) {
-	index, now, err := s.c.store.ReadIndex(ctx)
-	if err != nil {
-		return nil, toWire(err)
-	}
-	return &clusterpb.ReadIndexResponse{Index: index, Now: now}, nil
-}
-
-func (s *service) Join(ctx context.Context, r *clusterpb.JoinRequest) (*clusterpb.JoinResponse, error) {
-	index, err := s.c.joinHere(ctx, store.Member{
-		ID: r.GetId(), ClusterAddress: r.GetClusterAddress(),
-		AdminAddress: r.GetAdminAddress(), ProxyAddress: r.GetProxyAddress(), Voter: r.GetVoter(),
-	}, r.GetAnnounce())
-	if err != nil {
-		return nil, toWire(err)
-	}
-	return &clusterpb.JoinResponse{Index: index}, nil
-}
-
-func (s *service) Leave(ctx context.Context, r *clusterpb.LeaveRequest) (*clusterpb.LeaveResponse, error) {
-	if err := s.c.leaveHere(ctx, r.GetId()); err != nil {
-		return nil, toWire(err)
-	}
-	return &clusterpb.LeaveResponse{}, nil
-}
-
-func (s *service) Transfer(_ context.Context, r *clusterpb.TransferRequest) (*clusterpb.TransferResponse, error) {
-	if err := s.c.transferHere(r.GetId()); err != nil {
-		return nil, toWire(err)
-	}
-	return &clusterpb.TransferResponse{}, nil
-}
-
 // Restore replaces the APIs, quotas and consumers with the contents of a backup, and waits until this node has
 // applied it. The backup is sent in pieces, which are resent if the leader changes. Restore returns the same
 // errors as Apply, or store.ErrNoRestore. Every member must support the backup's feature level, because the others
 // could not read it.
-func (c *Cluster) Restore(ctx context.Context, backup *store.Restorable, by catalog.Origin) (Applied, error) {
+func (c *Cluster) Restore(ctx context.Context, backup *store.Restorable, origin catalog.Origin) (Applied, error) {
 	id := uuid.NewString()
 	err := backup.Pieces(id, func(p store.RestorePiece) error {
-		_, err := c.patiently(ctx, time.Time{}, store.Command{Kind: store.KindRestorePiece, Level: backup.Info.Level, Restore: p})
+		_, err := c.applyWithRetry(ctx, time.Time{}, store.Command{
+			Kind:    store.KindRestorePiece,
+			Level:   backup.Info.Level,
+			Restore: p,
+		})
 		return err
 	})
 	if err != nil {
 		return Applied{}, err
 	}
-	return c.Apply(ctx, store.Command{Kind: store.KindRestore, Level: backup.Info.Level, Restore: store.RestorePiece{ID: id}, By: by})
+
+	return c.Apply(ctx, store.Command{
+		Kind:    store.KindRestore,
+		Level:   backup.Info.Level,
+		Restore: store.RestorePiece{ID: id},
+		By:      origin,
+	})
 }
 
-// patiently applies an idempotent command, retrying across leader changes. It starts no attempt after the given time,
+// applyWithRetry applies an idempotent command, retrying across leader changes. It starts no attempt after the given time,
 // unless that is zero.
-func (c *Cluster) patiently(ctx context.Context, until time.Time, cmd store.Command) (Applied, error) {
+func (c *Cluster) applyWithRetry(ctx context.Context, until time.Time, cmd store.Command) (Applied, error) {
 	failure := store.ErrNoLeader
 	for {
 		done, err := c.Apply(ctx, cmd)
@@ -388,23 +236,20 @@ func (c *Cluster) patiently(ctx context.Context, until time.Time, cmd store.Comm
 		case !errors.Is(err, store.ErrNoLeader):
 			return done, err
 		}
-		if ctx.Err() != nil || !until.IsZero() && time.Now().After(until) {
+
+		expired := !until.IsZero() && time.Now().After(until)
+		if expired || ctx.Err() != nil {
 			return Applied{}, failure
 		}
-		pause := time.NewTimer(retryInterval)
-		select {
-		case <-pause.C:
-		case <-ctx.Done():
-		}
-		pause.Stop()
+		awaitRetry(ctx, nil)
 	}
 }
 
 const (
 	// servedWait limits how long a deploy waits for the members to serve it.
 	servedWait = 2 * time.Second
-	// silence is how long a deploy waits for an unresponsive member.
-	silence = time.Second
+	// unresponsiveTimeout is how long a deploy waits for an unresponsive member.
+	unresponsiveTimeout = time.Second
 )
 
 // AwaitServed waits up to 2 s for all reachable members to serve the configuration as of the given log index.
@@ -412,6 +257,7 @@ const (
 func (c *Cluster) AwaitServed(ctx context.Context, index uint64) (pending []string) {
 	ctx, cancel := context.WithTimeout(ctx, servedWait)
 	defer cancel()
+
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, s := range c.store.Servers().List {
@@ -423,6 +269,7 @@ func (c *Cluster) AwaitServed(ctx context.Context, index uint64) (pending []stri
 			}
 		})
 	}
+
 	wg.Wait()
 	slices.Sort(pending)
 	return pending
@@ -433,22 +280,26 @@ func (c *Cluster) awaitServedBy(ctx context.Context, s store.Server, index uint6
 	if s.ID == c.cfg.ID {
 		return c.cfg.Local.AwaitServed(ctx, index)
 	}
+
 	peer, err := c.peers.at(s.ID, s.Address)
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+
 	wg.Go(func() {
-		alive, done := context.WithTimeout(ctx, silence)
+		alive, done := context.WithTimeout(ctx, unresponsiveTimeout)
 		defer done()
 		if _, err := peer.Identify(alive, &clusterpb.IdentifyRequest{Asker: c.cfg.ID}); err != nil {
 			cancel()
 		}
 	})
+
 	_, err = peer.Served(ctx, &clusterpb.ServedRequest{Index: index})
 	return fromWire(err)
 }

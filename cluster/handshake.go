@@ -66,10 +66,10 @@ var (
 	errSilent = errors.New("the handshake timed out; the node may be paused or overloaded, or another program may be using its port")
 )
 
-// otherError means that a different node is listening at the address.
-type otherError struct{ id string }
+// wrongNodeError means that a different node is listening at the address.
+type wrongNodeError struct{ id string }
 
-func (e *otherError) Error() string { return "a different node is at this address, " + e.id }
+func (e *wrongNodeError) Error() string { return "a different node is at this address, " + e.id }
 
 // err returns the reason the handshake was rejected, or nil if it was accepted.
 func (r handshakeResponse) err() error {
@@ -81,7 +81,7 @@ func (r handshakeResponse) err() error {
 	case responseUninvited:
 		return errUninvited
 	case responseOther:
-		return &otherError{r.id}
+		return &wrongNodeError{r.id}
 	}
 	return errStranger
 }
@@ -93,16 +93,18 @@ func (h handshake) writeTo(c net.Conn) error {
 	return err
 }
 
-func readHandshake(c net.Conn) (g handshake, err error) {
+func readHandshake(c net.Conn) (h handshake, err error) {
 	head := make([]byte, len(handshakeMagic)+1)
 	if _, err := io.ReadFull(c, head); err != nil {
-		return g, err
+		return h, err
 	}
 	if string(head[:len(handshakeMagic)]) != handshakeMagic {
-		return g, errors.New("not a Tollgate node of this version")
+		return h, errors.New("not a Tollgate node of this version")
 	}
-	g.purpose = head[len(handshakeMagic)]
-	return g, readStrings(c, &g.cluster, &g.from, &g.to)
+
+	h.purpose = head[len(handshakeMagic)]
+	err = readStrings(c, &h.cluster, &h.from, &h.to)
+	return h, err
 }
 
 func (r handshakeResponse) writeTo(c net.Conn) error {
@@ -110,13 +112,15 @@ func (r handshakeResponse) writeTo(c net.Conn) error {
 	return err
 }
 
-func readResponse(c net.Conn) (a handshakeResponse, err error) {
+func readResponse(c net.Conn) (r handshakeResponse, err error) {
 	var verdict [1]byte
 	if _, err := io.ReadFull(c, verdict[:]); err != nil {
-		return a, err
+		return r, err
 	}
-	a.verdict = verdict[0]
-	return a, readStrings(c, &a.cluster, &a.id)
+
+	r.verdict = verdict[0]
+	err = readStrings(c, &r.cluster, &r.id)
+	return r, err
 }
 
 // appendStrings appends length-prefixed strings of at most 255 bytes, which is enough for any ID.
@@ -134,6 +138,7 @@ func readStrings(r io.Reader, list ...*string) error {
 		if _, err := io.ReadFull(r, n[:]); err != nil {
 			return err
 		}
+
 		b := make([]byte, n[0])
 		if _, err := io.ReadFull(r, b); err != nil {
 			return err
@@ -147,7 +152,8 @@ func readStrings(r io.Reader, list ...*string) error {
 // code below recognizes its nodes only to tell operators why a rolling upgrade doesn't work.
 
 // errFirstRelease means that the peer runs release 2b1396f.
-var errFirstRelease = errors.New("the node at this address runs release 2b1396f, which cannot run alongside this release: stop all nodes, then start them all with this release")
+var errFirstRelease = errors.New("the node at this address runs release 2b1396f, which cannot run alongside this " +
+	"release: stop all nodes, then start them all with this release")
 
 // firstHandshake is a handshake in the format of release 2b1396f, from a cluster named "?". A node of that
 // release rejects it with a one-byte response, while later releases just close the connection.
@@ -160,11 +166,13 @@ func (t *Transport) isFirstRelease(ctx context.Context, addr string) bool {
 		return false
 	}
 	defer c.Close()
+
 	if deadline, ok := ctx.Deadline(); ok {
 		if err := c.SetDeadline(deadline); err != nil {
 			return false
 		}
 	}
+
 	var response [1]byte
 	if _, err := io.WriteString(c, firstHandshake); err != nil {
 		return false
@@ -173,9 +181,9 @@ func (t *Transport) isFirstRelease(ctx context.Context, addr string) bool {
 	return err == nil && response[0] <= responseUninvited
 }
 
-// ofFirstRelease reports whether a certificate comes from release 2b1396f, the only release that uses Ed25519
+// isFirstReleaseChain reports whether a certificate comes from release 2b1396f, the only release that uses Ed25519
 // keys.
-func ofFirstRelease(chain []*x509.Certificate) bool {
+func isFirstReleaseChain(chain []*x509.Certificate) bool {
 	if len(chain) == 0 || chain[0].Subject.CommonName != "tollgate" {
 		return false
 	}
@@ -202,15 +210,15 @@ type conflicts struct {
 	count  uint64
 }
 
-func (c *conflicts) add(cluster, by string) {
+func (c *conflicts) add(cluster, dialer string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.latest = Conflict{cluster, by, time.Now()}
+	c.latest = Conflict{cluster, dialer, time.Now()}
 	c.count++
 }
 
-// standing returns the latest conflict if it is still active.
-func (c *conflicts) standing() (Conflict, bool) {
+// active returns the latest conflict if it is still active.
+func (c *conflicts) active() (Conflict, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.latest, c.latest.Cluster != "" && time.Since(c.latest.at) < conflictLife
@@ -222,5 +230,5 @@ func (c *conflicts) total() float64 {
 	return float64(c.count)
 }
 
-// Claimed returns the latest membership conflict if it is still active.
-func (t *Transport) Claimed() (Conflict, bool) { return t.conflicts.standing() }
+// MembershipConflict returns the latest membership conflict if it is still active.
+func (t *Transport) MembershipConflict() (Conflict, bool) { return t.conflicts.active() }

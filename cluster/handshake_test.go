@@ -65,8 +65,8 @@ func TestFirstRelease(t *testing.T) {
 	for _, key := range []string{"", tokenA} {
 		p := port(t, "red", key)
 		_, err := p.dial(t.Context(), "n2", firstNode(t, key != ""), forRaft)
-		if !errors.Is(err, errFirstRelease) || !strings.Contains(p.Stranger(), "stop all nodes, then start them all with this release") {
-			t.Errorf("key %.1q: %v; readiness says %q", key, err, p.Stranger())
+		if !errors.Is(err, errFirstRelease) || !strings.Contains(p.UnexpectedPeer(), "stop all nodes, then start them all with this release") {
+			t.Errorf("key %.1q: %v; readiness says %q", key, err, p.UnexpectedPeer())
 		}
 	}
 	// A port that sends no response is not mistaken for such a node.
@@ -103,7 +103,7 @@ func TestHandshakeTimeout(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		_, err := p.dial(ctx, "n2", paused.Addr().String(), forRaft)
 		cancel()
-		if why := p.Stranger(); errors.Is(err, errStranger) || !strings.Contains(why, "the handshake timed out") || strings.Contains(why, "cluster key") {
+		if why := p.UnexpectedPeer(); errors.Is(err, errStranger) || !strings.Contains(why, "the handshake timed out") || strings.Contains(why, "cluster key") {
 			t.Errorf("key %.1q: %v; readiness says %q", key, err, why)
 		}
 	}

@@ -53,7 +53,7 @@ func testCluster(t *testing.T) *Cluster {
 	t.Helper()
 	s, tr := testStore(t, true)
 	c := Open(Config{
-		ID: "n1", Store: s, Transport: tr, Others: NewOthers(tr, time.Now), Local: &rest{}, QuotaWait: patience, Leases: strictly, Clock: time.Now,
+		ID: "n1", Store: s, Transport: tr, PeerClient: NewPeerClient(tr, time.Now), Local: &rest{}, QuotaWait: patience, Leases: strictly, Clock: time.Now,
 		Registerer: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler),
 	})
 	t.Cleanup(func() {
@@ -214,7 +214,7 @@ func TestApplyOversized(t *testing.T) {
 func TestChangesOneAtATime(t *testing.T) {
 	t.Parallel()
 	c := testCluster(t)
-	done, err := c.changing(t.Context())
+	done, err := c.beginMembershipChange(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -280,7 +280,7 @@ func TestRightDigest(t *testing.T) {
 		{"one voter is silent, the other differs", [][]byte{a, b, nil, b}, "n1", a},
 		{"who has no vote has none here", [][]byte{a, a, nil, b}, "n2", a},
 	} {
-		if got := rightDigest(servers, c.digests, c.self); string(got) != string(c.want) {
+		if got := expectedDigest(servers, c.digests, c.self); string(got) != string(c.want) {
 			t.Errorf("%s: %s, want %s", c.name, got, c.want)
 		}
 	}

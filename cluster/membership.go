@@ -15,6 +15,7 @@ import (
 	"github.com/tollgate/tollgate/cluster/clusterpb"
 	"github.com/tollgate/tollgate/cluster/pki"
 	"github.com/tollgate/tollgate/store"
+	"github.com/tollgate/tollgate/store/errclass"
 )
 
 const (
@@ -37,14 +38,10 @@ func (c *Cluster) Announce(ctx context.Context, self store.Member) error {
 	return c.join(ctx, self, true)
 }
 
-// unreachableText is part of the rejection of a node that the leader couldn't contact. Nodes of other releases look for
-// it, so it must not change.
-const unreachableText = "cannot be reached from the leader"
-
 // IsInconclusive reports whether an announcement was rejected only because the leader couldn't contact this node at its
 // recorded address. Unlike other rejections, that can happen to a healthy member.
 func (c *Cluster) IsInconclusive(r *Rejection) bool {
-	return c.IsAddressRecorded() && strings.Contains(r.Message, unreachableText)
+	return c.IsAddressRecorded() && r.Class == errclass.Unreachable
 }
 
 // IsAddressRecorded reports whether the Raft configuration has the cluster address that this node advertises.
@@ -67,9 +64,12 @@ func (c *Cluster) join(ctx context.Context, m store.Member, announce bool) error
 		func() (uint64, error) { return c.joinHere(ctx, m, announce) },
 		func(p clusterpb.ClusterClient) (uint64, error) {
 			r, err := p.Join(ctx, &clusterpb.JoinRequest{
-				Id: m.ID, ClusterAddress: m.ClusterAddress,
-				AdminAddress: m.AdminAddress, ProxyAddress: m.ProxyAddress, Voter: m.Voter,
-				Announce: announce,
+				Id:             m.ID,
+				ClusterAddress: m.ClusterAddress,
+				AdminAddress:   m.AdminAddress,
+				ProxyAddress:   m.ProxyAddress,
+				Voter:          m.Voter,
+				Announce:       announce,
 			})
 			return r.GetIndex(), err
 		})
@@ -81,7 +81,7 @@ func (c *Cluster) join(ctx context.Context, m store.Member, announce bool) error
 
 // joinHere implements join on the leader. It returns the log index at which the node is a member.
 func (c *Cluster) joinHere(ctx context.Context, m store.Member, announce bool) (index uint64, err error) {
-	done, err := c.changing(ctx)
+	done, err := c.beginMembershipChange(ctx)
 	if err != nil {
 		if announce && ctx.Err() != nil {
 			return 0, ctx.Err() // a timeout is not a rejection
@@ -89,40 +89,45 @@ func (c *Cluster) joinHere(ctx context.Context, m store.Member, announce bool) (
 		return 0, err
 	}
 	defer done()
+
 	servers := c.store.Servers()
-	have := servers.Find(m.ID)
+	existing := servers.Find(m.ID)
 	if announce {
-		if have == nil {
+		if existing == nil {
 			return 0, ErrNotMember
 		}
-		m.Voter = have.Voter // a restart doesn't change the voter status
+		m.Voter = existing.Voter // a restart doesn't change the voter status
 	}
-	fresh := have == nil
+
+	fresh := existing == nil
 	if m.ID != c.cfg.ID || !announce { // the leader doesn't need to identify itself
 		fresh, err = c.checkJoiner(ctx, m, servers, announce)
 		if err != nil {
 			return 0, err
 		}
 	}
-	if have != nil && have.Voter && fresh {
+
+	if existing != nil && existing.Voter && fresh {
 		// The node has forgotten its vote and the entries it acknowledged, so it must not count as the same
 		// voter. Removing it is safe, because the other voters have just confirmed this leader and therefore
 		// form a quorum.
 		c.cfg.Logger.Warn("a member has lost its state; removing it and adding it as a new node", "id", m.ID)
-		if err := c.dismiss(ctx, m.ID, servers.Index); err != nil {
+		if err := c.removeMember(ctx, m.ID, servers.Index); err != nil {
 			return 0, err
 		}
-		have, servers = nil, c.store.Servers()
+		existing = nil
+		servers = c.store.Servers()
 	}
+
 	want := store.Server{ID: m.ID, Address: m.ClusterAddress, Voter: m.Voter}
 	switch {
-	case have == nil || fresh:
+	case existing == nil || fresh:
 		if err := c.admit(ctx, want, servers.Index); err != nil {
 			return 0, err
 		}
-	case have.Voter && !m.Voter:
+	case existing.Voter && !m.Voter:
 		return 0, conflict("%s is a voter: to make it a non-voter, remove it first", m.ID)
-	case *have != want:
+	case *existing != want:
 		// The node has a new address or is being promoted.
 		if err := c.store.Add(want, servers.Index); err != nil {
 			return 0, err
@@ -133,10 +138,11 @@ func (c *Cluster) joinHere(ctx context.Context, m store.Member, announce bool) (
 
 // record stores the member's listener addresses if they have changed.
 func (c *Cluster) record(ctx context.Context, m store.Member) (index uint64, err error) {
-	have, known := c.store.Members()[m.ID]
-	if known && have.AdminAddress == m.AdminAddress && have.ProxyAddress == m.ProxyAddress {
+	existing, known := c.store.Members()[m.ID]
+	if known && existing.AdminAddress == m.AdminAddress && existing.ProxyAddress == m.ProxyAddress {
 		return c.store.Applied(), nil
 	}
+
 	res, err := c.store.Apply(ctx, store.Command{Kind: store.KindMember, Member: m})
 	return res.Index, err
 }
@@ -149,40 +155,51 @@ func (c *Cluster) checkJoiner(
 ) (fresh bool, err error) {
 	for _, s := range servers.List {
 		if s.Address == m.ClusterAddress && s.ID != m.ID {
-			return false, conflict("cluster address %s belongs to %s: use the address of %s, or remove %s first", s.Address, s.ID, m.ID, s.ID)
+			return false, conflict("cluster address %s belongs to %s: use the address of %s, or remove %s first",
+				s.Address, s.ID, m.ID, s.ID)
 		}
 	}
-	have := servers.Find(m.ID)
+
+	existing := servers.Find(m.ID)
 	purpose := forRPC
-	if have == nil {
+	if existing == nil {
 		purpose = forJoin
 	}
-	who, err := c.identify(ctx, m.ID, m.ClusterAddress, purpose)
-	var other *otherError
+
+	identity, err := c.identify(ctx, m.ID, m.ClusterAddress, purpose)
+	var other *wrongNodeError
 	if errors.As(err, &other) {
 		return false, reject("the node at %s is %s, not %s: use its own ID", m.ClusterAddress, other.id, m.ID)
 	}
 	if errors.Is(err, errForeign) {
-		return false, conflict("the node at %s belongs to another cluster, and clusters cannot be merged; to add it to this one, start it with an empty data directory", m.ClusterAddress)
+		return false, conflict("the node at %s belongs to another cluster, and clusters cannot be merged; "+
+			"to add it to this one, start it with an empty data directory", m.ClusterAddress)
 	}
 	if err != nil && announce && hasEnded(ctx) {
 		return false, err // a timeout is not a rejection
 	}
 	if err != nil {
-		return false, reject("cluster address %s of %s %s %s: %v", m.ClusterAddress, m.ID, unreachableText, c.cfg.ID, err)
+		message := fmt.Sprintf("cluster address %s of %s %s %s: %v", m.ClusterAddress, m.ID, unreachableText, c.cfg.ID, err)
+		return false, &Rejection{Message: message, Class: errclass.Unreachable}
 	}
+
+	hasMoved := existing != nil && existing.Address != m.ClusterAddress
 	switch {
-	case who.GetProtocol() != protocol:
-		return false, reject("%s uses version %d of the cluster protocol, but this cluster uses version %d", m.ID, who.GetProtocol(), protocol)
-	case !levelsOf(who).Has(c.store.Level()):
-		return false, reject("%s supports %v, but this cluster is at feature level %d: start it with the same release as the other nodes", m.ID, levelsOf(who), c.store.Level())
-	case have != nil && have.Voter && who.GetFresh() && have.Address != m.ClusterAddress:
-		return false, conflict("%s is already a member, at %s: give the new node a different ID, or remove the old one first", m.ID, have.Address)
-	case have != nil && have.Address != m.ClusterAddress && m.ID != c.cfg.ID && c.responds(ctx, *have):
+	case identity.GetProtocol() != protocol:
+		return false, reject("%s uses version %d of the cluster protocol, but this cluster uses version %d",
+			m.ID, identity.GetProtocol(), protocol)
+	case !levelsOf(identity).Has(c.store.Level()):
+		return false, reject("%s supports %v, but this cluster is at feature level %d: start it with the same release as the other nodes",
+			m.ID, levelsOf(identity), c.store.Level())
+	case hasMoved && existing.Voter && identity.GetFresh():
+		return false, conflict("%s is already a member, at %s: give the new node a different ID, or remove the old one first",
+			m.ID, existing.Address)
+	case hasMoved && m.ID != c.cfg.ID && c.responds(ctx, *existing):
 		// Two nodes have the same ID and history, so the data directory was copied.
-		return false, conflict("%s is still running at %s: stop it there before moving it to %s", m.ID, have.Address, m.ClusterAddress)
+		return false, conflict("%s is still running at %s: stop it there before moving it to %s",
+			m.ID, existing.Address, m.ClusterAddress)
 	}
-	return who.GetFresh(), nil
+	return identity.GetFresh(), nil
 }
 
 // admit adds a node as a nonvoter, waits for it to catch up and then promotes it. If that fails, it removes the
@@ -193,6 +210,7 @@ func (c *Cluster) admit(ctx context.Context, want store.Server, prev uint64) err
 	if err := c.store.Add(observer, prev); err != nil {
 		return err
 	}
+
 	err := c.awaitCaughtUp(ctx, want)
 	if err == nil && want.Voter {
 		err = c.store.Add(want, c.store.Servers().Index)
@@ -200,6 +218,7 @@ func (c *Cluster) admit(ctx context.Context, want store.Server, prev uint64) err
 	if err == nil || errors.Is(err, store.ErrNotLeader) {
 		return err
 	}
+
 	if undo := c.store.Remove(want.ID, c.store.Servers().Index); undo != nil {
 		return fmt.Errorf("%w; the join could not be undone, so %s remains a non-voter: %v", err, want.ID, undo)
 	}
@@ -208,15 +227,17 @@ func (c *Cluster) admit(ctx context.Context, want store.Server, prev uint64) err
 
 // awaitCaughtUp waits until the node reaches the index that the leader had applied at the time of the call.
 func (c *Cluster) awaitCaughtUp(ctx context.Context, s store.Server) error {
-	target, applied := c.store.Applied(), uint64(0)
+	target := c.store.Applied()
+	applied := uint64(0)
 	for {
-		who, err := c.identify(ctx, s.ID, s.Address, forJoin)
+		identity, err := c.identify(ctx, s.ID, s.Address, forJoin)
 		if err == nil {
-			applied = who.GetAppliedIndex()
+			applied = identity.GetAppliedIndex()
 			if applied >= target {
 				return nil
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 			return reject("%s did not catch up with the log in time (it has applied %d of %d)", s.ID, applied, target)
@@ -231,9 +252,12 @@ func (c *Cluster) identify(ctx context.Context, id, addr string, purpose byte) (
 	return identify(ctx, c.cfg.Transport, c.peers, id, addr, purpose, &clusterpb.IdentifyRequest{Asker: c.cfg.ID})
 }
 
-func identify(ctx context.Context, t *Transport, p *peers, id, addr string, purpose byte, ask *clusterpb.IdentifyRequest) (*clusterpb.IdentifyResponse, error) {
+func identify(
+	ctx context.Context, t *Transport, p *peers, id, addr string, purpose byte, request *clusterpb.IdentifyRequest,
+) (*clusterpb.IdentifyResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
+
 	// Dial directly first, because our error distinguishes a foreign cluster from a dead address, and gRPC's
 	// does not.
 	conn, err := t.dial(ctx, id, addr, purpose)
@@ -241,16 +265,17 @@ func identify(ctx context.Context, t *Transport, p *peers, id, addr string, purp
 		return nil, err
 	}
 	conn.Close()
+
 	peer, err := p.at(id, addr)
 	if err != nil {
 		return nil, err
 	}
-	who, err := peer.Identify(ctx, ask, grpc.WaitForReady(true))
-	return who, fromWire(err)
+	identity, err := peer.Identify(ctx, request, grpc.WaitForReady(true))
+	return identity, fromWire(err)
 }
 
-// names formats the servers' IDs for an error message.
-func names(servers store.Servers) string {
+// formatIDs formats the servers' IDs for an error message.
+func formatIDs(servers store.Servers) string {
 	ids := make([]string, 0, len(servers.List))
 	for _, s := range servers.List {
 		ids = append(ids, s.ID)
@@ -274,32 +299,34 @@ func (c *Cluster) Leave(ctx context.Context, id string) error {
 // in-flight proposals. Instead it transfers leadership and returns ErrNotLeader, so that the caller retries on
 // the new leader.
 func (c *Cluster) leaveHere(ctx context.Context, id string) error {
-	done, err := c.changing(ctx)
+	done, err := c.beginMembershipChange(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
+
 	servers := c.store.Servers()
 	s := servers.Find(id)
 	if s == nil {
-		return fmt.Errorf("%w: %q; members are %s", ErrNoMember, id, names(servers))
+		return fmt.Errorf("%w: %q; members are %s", ErrNoMember, id, formatIDs(servers))
 	}
 	if s.Voter {
 		if err := c.checkQuorumWithout(ctx, id, servers); err != nil {
 			return err
 		}
 	}
+
 	if id == c.cfg.ID {
 		if err := c.handOver(nil); err != nil {
 			return err
 		}
 		return store.ErrNotLeader
 	}
-	return c.dismiss(ctx, id, servers.Index)
+	return c.removeMember(ctx, id, servers.Index)
 }
 
-// dismiss removes a member from the Raft configuration at index, and deletes its replicated state.
-func (c *Cluster) dismiss(ctx context.Context, id string, index uint64) error {
+// removeMember removes a member from the Raft configuration at index, and deletes its replicated state.
+func (c *Cluster) removeMember(ctx context.Context, id string, index uint64) error {
 	if err := c.store.Remove(id, index); err != nil {
 		return err
 	}
@@ -320,11 +347,13 @@ func (c *Cluster) checkQuorumWithout(ctx context.Context, id string, servers sto
 			alive++
 		}
 	}
+
 	if voters == 0 {
 		return conflict("%s is the last voter and cannot leave the cluster; stop the node instead", id)
 	}
 	if alive <= voters/2 {
-		return conflict("without %s, only %d of the %d remaining voters are reachable, which is not a quorum: bring the others back first", id, alive, voters)
+		return conflict("without %s, only %d of the %d remaining voters are reachable, which is not a quorum: bring the others back first",
+			id, alive, voters)
 	}
 	return nil
 }
@@ -345,6 +374,7 @@ func (c *Cluster) transferHere(id string) error {
 	if !c.store.IsLeader() {
 		return store.ErrNotLeader
 	}
+
 	servers := c.store.Servers()
 	if id == "" {
 		if len(servers.List) == 1 {
@@ -352,10 +382,11 @@ func (c *Cluster) transferHere(id string) error {
 		}
 		return c.handOver(nil)
 	}
+
 	to := servers.Find(id)
 	switch {
 	case to == nil:
-		return fmt.Errorf("%w: %q; members are %s", ErrNoMember, id, names(servers))
+		return fmt.Errorf("%w: %q; members are %s", ErrNoMember, id, formatIDs(servers))
 	case !to.Voter:
 		return conflict("%s is a non-voter and cannot become the leader", id)
 	case id == c.cfg.ID:
@@ -371,11 +402,12 @@ func (c *Cluster) handOver(to *store.Server) error {
 	if err == nil || errors.Is(err, store.ErrNotLeader) {
 		return err
 	}
-	whom := "another voter"
+
+	successor := "another voter"
 	if to != nil {
-		whom = to.ID
+		successor = to.ID
 	}
-	return conflict("%s is still the leader: cannot transfer leadership to %s: %v", c.cfg.ID, whom, err)
+	return conflict("%s is still the leader: cannot transfer leadership to %s: %v", c.cfg.ID, successor, err)
 }
 
 // stepDown makes a best-effort attempt to transfer leadership, so that stopping this node doesn't interrupt the
@@ -384,6 +416,7 @@ func (c *Cluster) stepDown() {
 	if !c.store.IsLeader() {
 		return
 	}
+
 	voters := 0
 	for _, s := range c.store.Servers().List {
 		if s.Voter {
@@ -393,6 +426,7 @@ func (c *Cluster) stepDown() {
 	if voters < 2 {
 		return
 	}
+
 	if err := c.store.Transfer(nil); err != nil {
 		c.cfg.Logger.Warn("cannot transfer leadership; the other nodes will hold an election", "error", err)
 	}
@@ -433,40 +467,50 @@ type Survivor struct {
 
 // Ahead reports whether the survivor's log is more up to date than a log that ends at index and term.
 func (s Survivor) Ahead(index, term uint64) bool {
-	return s.Err == nil && (s.Term > term || s.Term == term && s.Index > index)
+	return s.Err == nil && (s.Term > term || (s.Term == term && s.Index > index))
 }
 
 // Survey asks the members for their last log entries on behalf of a stopped member, whose ID is self. The
 // identity argument identifies the cluster. The authority is nil if there is no cluster key.
 func Survey(ctx context.Context, self, identity string, authority *pki.Authority, members []store.Server) []Survivor {
-	t := &Transport{network: TCP{}, id: self, logger: slog.New(slog.DiscardHandler), handshake: map[net.Conn]struct{}{}, self: absent(identity)}
+	t := &Transport{
+		network:   TCP{},
+		id:        self,
+		logger:    slog.New(slog.DiscardHandler),
+		handshake: map[net.Conn]struct{}{},
+		self:      stoppedIdentity(identity),
+	}
 	if authority != nil {
 		t.certificates = &certificates{authority: authority, id: self}
 	}
+
 	peers := newPeers(t)
 	defer func() { _ = peers.close() }() // all RPCs have finished
+
 	responses := make([]Survivor, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
 		wg.Go(func() {
 			responses[i] = Survivor{Server: m}
-			who, err := identify(ctx, t, peers, m.ID, m.Address, forRPC, &clusterpb.IdentifyRequest{Asker: self, Log: true})
+			identity, err := identify(ctx, t, peers, m.ID, m.Address, forRPC, &clusterpb.IdentifyRequest{Asker: self, Log: true})
 			switch {
 			case err != nil:
 				responses[i].Err = err
-			case who.GetId() != m.ID || who.GetFresh():
+			case identity.GetId() != m.ID || identity.GetFresh():
 				responses[i].Err = errors.New("it has none of the cluster's data")
 			default:
-				responses[i].Index, responses[i].Term = max(who.GetLastIndex(), who.GetAppliedIndex()), who.GetLastTerm()
+				responses[i].Index = max(identity.GetLastIndex(), identity.GetAppliedIndex())
+				responses[i].Term = identity.GetLastTerm()
 			}
 		})
 	}
+
 	wg.Wait()
 	return responses
 }
 
-// absent is the Identity of a stopped node.
-type absent string
+// stoppedIdentity is the Identity of a stopped node.
+type stoppedIdentity string
 
-func (a absent) Identity() string { return string(a) }
-func (absent) Fresh() bool        { return false }
+func (a stoppedIdentity) Identity() string { return string(a) }
+func (stoppedIdentity) Fresh() bool        { return false }

@@ -78,6 +78,7 @@ func (p *peers) conn(id, addr string) (*grpc.ClientConn, error) {
 	if p.closed {
 		return nil, errUnreachable
 	}
+
 	key := store.Server{ID: id, Address: addr}
 	conn := p.conns[key]
 	if conn == nil {
@@ -89,7 +90,12 @@ func (p *peers) conn(id, addr string) (*grpc.ClientConn, error) {
 				return p.transport.dial(ctx, id, addr, forRPC)
 			}),
 			grpc.WithConnectParams(grpc.ConnectParams{
-				Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxDialBackoff},
+				Backoff: backoff.Config{
+					BaseDelay:  20 * time.Millisecond,
+					Multiplier: 1.6,
+					Jitter:     0.2,
+					MaxDelay:   maxDialBackoff,
+				},
 				MinConnectTimeout: time.Second,
 			}),
 			grpc.WithKeepaliveParams(peerKeepalive),
@@ -109,6 +115,7 @@ func (p *peers) conn(id, addr string) (*grpc.ClientConn, error) {
 func (p *peers) close() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.closed = true
 	var errs []error
 	for _, conn := range p.conns {
@@ -118,37 +125,37 @@ func (p *peers) close() error {
 	return errors.Join(errs...)
 }
 
-// moved tracks members that were found at a different address than the one in the Raft configuration. An entry
+// movedMembers tracks members that were found at a different address than the one in the Raft configuration. An entry
 // lasts until the configuration catches up or the new address stops responding.
-type moved struct {
-	mu   sync.Mutex
-	here map[string]string // address by ID
+type movedMembers struct {
+	mu        sync.Mutex
+	addresses map[string]string // address by ID
 }
 
 // at returns the address to dial for a member whose configured address is addr.
-func (m *moved) at(id, addr string) string {
+func (m *movedMembers) at(id, addr string) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if here := m.here[id]; here != "" {
+	if here := m.addresses[id]; here != "" {
 		return here
 	}
 	return addr
 }
 
 // set redirects connections for a member to addr.
-func (m *moved) set(id, addr string) {
+func (m *movedMembers) set(id, addr string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.here == nil {
-		m.here = map[string]string{}
+	if m.addresses == nil {
+		m.addresses = map[string]string{}
 	}
-	m.here[id] = addr
+	m.addresses[id] = addr
 }
 
-func (m *moved) forget(id string) {
+func (m *movedMembers) forget(id string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	delete(m.here, id)
+	delete(m.addresses, id)
 }
 
 // hintLife is how long a leader hint remains valid.
@@ -165,7 +172,9 @@ type hint struct {
 func (h *hint) set(id, addr string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.id, h.addr, h.at = id, addr, time.Now()
+	h.id = id
+	h.addr = addr
+	h.at = time.Now()
 }
 
 func (h *hint) get() (id, addr string) {
@@ -200,21 +209,24 @@ func (c *Cluster) Meet(ctx context.Context, id, addr string) error {
 	if id == c.cfg.ID {
 		return nil
 	}
-	if err := c.found(ctx, id, addr); err != nil {
+	if err := c.redirect(ctx, id, addr); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
 	peer, err := c.peers.at(id, addr)
 	if err != nil {
 		return err
 	}
-	who, err := peer.Identify(ctx, &clusterpb.IdentifyRequest{Asker: c.cfg.ID, AskerAddress: c.cfg.Address})
+
+	identity, err := peer.Identify(ctx, &clusterpb.IdentifyRequest{Asker: c.cfg.ID, AskerAddress: c.cfg.Address})
 	if err != nil {
 		return fromWire(err)
 	}
-	if who.GetLeader() != "" && who.GetLeader() != c.cfg.ID {
-		c.hint.set(who.GetLeader(), who.GetLeaderAddress())
+
+	if identity.GetLeader() != "" && identity.GetLeader() != c.cfg.ID {
+		c.hint.set(identity.GetLeader(), identity.GetLeaderAddress())
 	}
 	return nil
 }
@@ -228,21 +240,24 @@ func (c *Cluster) MeetAll(ctx context.Context) {
 	wg.Wait()
 }
 
-// found redirects a member to addr, provided that it responds there and no longer responds at its configured
+// redirect redirects a member to addr, provided that it responds there and no longer responds at its configured
 // address. The second check keeps a node with a copied data directory from taking over the member's traffic.
-func (c *Cluster) found(ctx context.Context, id, addr string) error {
+func (c *Cluster) redirect(ctx context.Context, id, addr string) error {
 	s := c.store.Servers().Find(id)
 	if s == nil || s.Address == addr || c.cfg.Transport.moved.at(id, "") == addr {
 		return nil
 	}
+
 	conn, err := c.cfg.Transport.dialAt(ctx, id, addr, forRPC)
 	if err != nil {
 		return err
 	}
 	conn.Close()
+
 	if c.responds(ctx, *s) {
 		return conflict("%s is still running at %s", id, s.Address)
 	}
+
 	c.cfg.Transport.moved.set(id, addr)
 	c.cfg.Logger.Info("a member's address has changed", "id", id, "from", s.Address, "to", addr)
 	c.leaderMoved.notify() // wake callers that are waiting for a leader
@@ -285,6 +300,7 @@ func CheckAddress(addr string) error {
 	if err != nil {
 		return err
 	}
+
 	ip, err := netip.ParseAddr(host)
 	switch {
 	case err != nil && (len(host) > maxHostLength || !hostPattern.MatchString(host)):
@@ -304,23 +320,28 @@ func CheckListen(addr string) error {
 	if err != nil {
 		return err
 	}
-	if ip, err := netip.ParseAddr(host); host == "" || err == nil && !ip.IsMulticast() {
+
+	ip, err := netip.ParseAddr(host)
+	isUnicastOrWildcard := err == nil && !ip.IsMulticast()
+	if host == "" || isUnicastOrWildcard {
 		return nil
 	}
 	return CheckAddress(net.JoinHostPort(host, "1"))
 }
 
-// splitAddress returns the host from HOST:PORT, and checks that the port is at least leastPort.
-func splitAddress(addr string, leastPort int) (host string, err error) {
+// splitAddress returns the host from HOST:PORT, and checks that the port is at least minPort.
+func splitAddress(addr string, minPort int) (host string, err error) {
 	if strings.Contains(addr, "://") {
 		return "", errors.New(addressForm + " (without a scheme such as http://)")
 	}
+
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return "", errors.New(addressForm)
 	}
-	if n, err := strconv.Atoi(port); err != nil || !portPattern.MatchString(port) || n < leastPort || n > 65535 {
-		return "", errors.New(addressForm + " with a port from " + strconv.Itoa(leastPort) + " to 65535")
+
+	if n, err := strconv.Atoi(port); err != nil || !portPattern.MatchString(port) || n < minPort || n > 65535 {
+		return "", errors.New(addressForm + " with a port from " + strconv.Itoa(minPort) + " to 65535")
 	}
 	return host, nil
 }

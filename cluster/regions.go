@@ -78,7 +78,9 @@ func (c *Cluster) RespondToRegion(ctx context.Context, from string, message []by
 }
 
 // forwardRegionMessage forwards a region's message to a remote leader.
-func forwardRegionMessage(ctx context.Context, leader clusterpb.ClusterClient, from string, message []byte) ([]byte, error) {
+func forwardRegionMessage(
+	ctx context.Context, leader clusterpb.ClusterClient, from string, message []byte,
+) ([]byte, error) {
 	r, err := leader.AnswerRegion(ctx, &clusterpb.AnswerRegionRequest{Region: from, Message: message})
 	if status.Code(err) == codes.Unimplemented {
 		err = toWire(conflict("this region's leader runs an older release that cannot share quotas with other regions: upgrade all nodes"))
@@ -92,13 +94,16 @@ func (c *Cluster) handleRegionMessage(ctx context.Context, from string, message 
 	case !c.store.IsLeader():
 		return nil, store.ErrNotLeader
 	case c.respond == nil:
-		return nil, conflict("this region's leader, node %s, is not configured to share quotas: start all nodes with the same --region and --link", c.cfg.ID)
+		return nil, conflict("this region's leader, node %s, is not configured to share quotas: start all nodes with the same --region and --link",
+			c.cfg.ID)
 	}
 	return c.respond(ctx, from, message)
 }
 
 // AnswerRegion handles a region's message that another member has forwarded.
-func (s *service) AnswerRegion(ctx context.Context, r *clusterpb.AnswerRegionRequest) (*clusterpb.AnswerRegionResponse, error) {
+func (s *service) AnswerRegion(
+	ctx context.Context, r *clusterpb.AnswerRegionRequest,
+) (*clusterpb.AnswerRegionResponse, error) {
 	response, err := s.c.handleRegionMessage(ctx, r.GetRegion(), r.GetMessage())
 	if err != nil {
 		return nil, toWire(err)

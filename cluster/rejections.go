@@ -22,11 +22,19 @@ func (c *Cluster) Rejections(ctx context.Context, q RejectionsQuery) (responses 
 		if s.ID == c.cfg.ID {
 			return c.cfg.Local.Rejections(ctx, q)
 		}
+
 		peer, err := c.peers.at(s.ID, s.Address)
 		if err != nil {
 			return nil, err
 		}
-		r, err := peer.Rejections(ctx, &clusterpb.RejectionsRequest{Owners: q.Owners, Consumer: q.ID, Api: q.API, From: q.From.Unix(), To: q.To.Unix()})
+
+		r, err := peer.Rejections(ctx, &clusterpb.RejectionsRequest{
+			Owners:   q.Owners,
+			Consumer: q.ID,
+			Api:      q.API,
+			From:     q.From.Unix(),
+			To:       q.To.Unix(),
+		})
 		return r.GetCounts(), fromWire(err)
 	})
 }
@@ -34,7 +42,11 @@ func (c *Cluster) Rejections(ctx context.Context, q RejectionsQuery) (responses 
 // Rejections returns this node's rejections to another member.
 func (s *service) Rejections(ctx context.Context, r *clusterpb.RejectionsRequest) (*clusterpb.RejectionsResponse, error) {
 	counts, err := s.c.cfg.Local.Rejections(ctx, RejectionsQuery{
-		Owners: r.GetOwners(), ID: r.GetConsumer(), API: r.GetApi(), From: time.Unix(r.GetFrom(), 0), To: time.Unix(r.GetTo(), 0),
+		Owners: r.GetOwners(),
+		ID:     r.GetConsumer(),
+		API:    r.GetApi(),
+		From:   time.Unix(r.GetFrom(), 0),
+		To:     time.Unix(r.GetTo(), 0),
 	})
 	if err != nil {
 		return nil, toWire(err)

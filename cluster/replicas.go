@@ -30,6 +30,7 @@ func (c *Cluster) watchDigests(ctx context.Context) {
 	if every == 0 {
 		every = defaultCheckpointEvery
 	}
+
 	for {
 		pause := time.NewTimer(max(every, checkpointShare*c.store.CheckpointCost()))
 		select {
@@ -38,6 +39,7 @@ func (c *Cluster) watchDigests(ctx context.Context) {
 			return
 		case <-pause.C:
 		}
+
 		if c.store.IsLeader() && c.store.Level() >= store.Level2 {
 			c.checkpoint(ctx)
 		}
@@ -51,12 +53,15 @@ func (c *Cluster) checkpoint(ctx context.Context) {
 	if err != nil {
 		return
 	}
+
 	if behind := c.store.TimeBehind(); behind > clockSpread {
 		c.cfg.Logger.Warn("cluster time is paused and no quota window can end, because a previous leader's clock was far ahead of this one's",
 			"untilSeconds", behind.Seconds())
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, digestTimeout)
 	defer cancel()
+
 	servers := c.store.Servers().List
 	digests := make([][]byte, len(servers)) // nil for members that didn't respond
 	var wg sync.WaitGroup
@@ -64,64 +69,68 @@ func (c *Cluster) checkpoint(ctx context.Context) {
 		wg.Go(func() { digests[i] = c.digestOf(ctx, s, res.Index, nil) })
 	}
 	wg.Wait()
-	right := rightDigest(servers, digests, c.cfg.ID)
+
+	expected := expectedDigest(servers, digests, c.cfg.ID)
 	for i, s := range servers {
-		if digests[i] != nil && right != nil && !bytes.Equal(digests[i], right) {
+		if digests[i] != nil && expected != nil && !bytes.Equal(digests[i], expected) {
 			c.cfg.Logger.Error("a member's state has diverged; it no longer decides quotas", "member", s.ID, "index", res.Index)
-			c.digestOf(ctx, s, res.Index, right)
+			c.digestOf(ctx, s, res.Index, expected)
 		}
 	}
 }
 
-// rightDigest returns the digest that a majority of the responding voters agree on. Without a majority it
+// expectedDigest returns the digest that a majority of the responding voters agree on. Without a majority it
 // returns the digest of the leader, whose ID is self, because clients have seen the leader's results.
-func rightDigest(servers []store.Server, digests [][]byte, self string) (right []byte) {
-	votes, told := map[string]int{}, 0
+func expectedDigest(servers []store.Server, digests [][]byte, self string) (expected []byte) {
+	votes := map[string]int{}
+	responded := 0
 	for i, s := range servers {
 		if s.ID == self {
-			right = digests[i]
+			expected = digests[i]
 		}
 		if s.Voter && digests[i] != nil {
-			told++
+			responded++
 			votes[string(digests[i])]++
 		}
 	}
+
 	for digest, n := range votes {
-		if n > told/2 {
+		if n > responded/2 {
 			return []byte(digest)
 		}
 	}
-	return right
+	return expected
 }
 
-// digestOf returns a member's digest at a checkpoint, or nil if it is unavailable. If the right argument is not
-// nil, it tells the member which digest it should have.
-func (c *Cluster) digestOf(ctx context.Context, s store.Server, index uint64, right []byte) []byte {
+// digestOf returns a member's digest at a checkpoint, or nil if it is unavailable. If expected is not nil, it tells
+// the member which digest it should have.
+func (c *Cluster) digestOf(ctx context.Context, s store.Server, index uint64, expected []byte) []byte {
 	if s.ID == c.cfg.ID {
-		return c.compareDigest(ctx, index, right)
+		return c.compareDigest(ctx, index, expected)
 	}
+
 	peer, err := c.peers.at(s.ID, s.Address)
 	if err != nil {
 		return nil
 	}
-	r, err := peer.Digest(ctx, &clusterpb.DigestRequest{Index: index, Digest: right})
+	r, err := peer.Digest(ctx, &clusterpb.DigestRequest{Index: index, Digest: expected})
 	if err != nil || len(r.GetDigest()) == 0 {
 		return nil
 	}
 	return r.GetDigest()
 }
 
-// compareDigest returns this node's digest at a checkpoint. If the right argument is set and differs from that
-// digest, it marks the node as diverged.
-func (c *Cluster) compareDigest(ctx context.Context, index uint64, right []byte) []byte {
-	own, err := c.store.Checkpoint(ctx, index)
+// compareDigest returns this node's digest at a checkpoint. If expected is set and differs from that digest, it marks
+// the node as diverged.
+func (c *Cluster) compareDigest(ctx context.Context, index uint64, expected []byte) []byte {
+	local, err := c.store.Checkpoint(ctx, index)
 	if err != nil {
 		return nil
 	}
-	if right != nil && !bytes.Equal(own.Digest[:], right) {
+	if expected != nil && !bytes.Equal(local.Digest[:], expected) {
 		c.diverge(index)
 	}
-	return own.Digest[:]
+	return local.Digest[:]
 }
 
 // diverge stops this node from deciding quotas, because its decisions would differ from the other replicas'.
@@ -129,14 +138,16 @@ func (c *Cluster) diverge(index uint64) {
 	c.mu.Lock()
 	first := c.diverged == ""
 	if first {
-		c.diverged = fmt.Sprintf("this node's state diverged from the cluster's at log index %d: restart it with --join and an empty data directory", index)
+		c.diverged = fmt.Sprintf("this node's state diverged from the cluster's at log index %d: restart it with --join and an empty data directory",
+			index)
 	}
-	why := c.diverged
+	reason := c.diverged
 	c.mu.Unlock()
+
 	if first {
-		c.astray.Store(true)
+		c.hasDiverged.Store(true)
 		c.metrics.diverged.Set(1)
-		c.cfg.Logger.Error(why)
+		c.cfg.Logger.Error(reason)
 	}
 	c.stepDown()
 }
@@ -149,11 +160,11 @@ func (c *Cluster) Diverged() string {
 }
 
 // levelsOf returns the feature levels that a node supports. A node that reports none supports only level 1.
-func levelsOf(who *clusterpb.IdentifyResponse) store.LevelRange {
-	if who.GetRulesNewest() == 0 {
+func levelsOf(identity *clusterpb.IdentifyResponse) store.LevelRange {
+	if identity.GetRulesNewest() == 0 {
 		return store.LevelRange{Oldest: store.Level1, Latest: store.Level1}
 	}
-	return store.LevelRange{Oldest: store.FeatureLevel(who.GetRulesOldest()), Latest: store.FeatureLevel(who.GetRulesNewest())}
+	return store.LevelRange{Oldest: store.FeatureLevel(identity.GetRulesOldest()), Latest: store.FeatureLevel(identity.GetRulesNewest())}
 }
 
 // watchLevel runs on the leader and raises the feature level to the highest one that all members support. It
@@ -161,12 +172,14 @@ func levelsOf(who *clusterpb.IdentifyResponse) store.LevelRange {
 func (c *Cluster) watchLevel(ctx context.Context) {
 	tick := time.NewTicker(membershipPoll)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
+
 		if c.store.IsLeader() && c.store.Level() < store.KnownLevels().Latest {
 			c.raiseLevel(ctx)
 		}
@@ -176,11 +189,11 @@ func (c *Cluster) watchLevel(ctx context.Context) {
 // commonLevel returns the highest feature level that all members support, or 0 if any did not respond.
 func commonLevel(responses []*clusterpb.IdentifyResponse) store.FeatureLevel {
 	common := store.KnownLevels().Latest
-	for _, who := range responses {
-		if who == nil {
+	for _, identity := range responses {
+		if identity == nil {
 			return 0
 		}
-		common = min(common, levelsOf(who).Latest)
+		common = min(common, levelsOf(identity).Latest)
 	}
 	return common
 }
@@ -203,30 +216,31 @@ func (c *Cluster) raiseLevel(ctx context.Context) {
 	}
 }
 
-// Others is the RPC client that the store uses to query other nodes' clocks and logs. Closing the Cluster
+// PeerClient is the RPC client that the store uses to query other nodes' clocks and logs. Closing the Cluster
 // closes it.
-type Others struct {
+type PeerClient struct {
 	transport *Transport
 	clock     func() time.Time
 	peers     *peers
 }
 
-// NewOthers returns a client that uses the given transport and the node's clock.
-func NewOthers(t *Transport, clock func() time.Time) *Others {
-	return &Others{t, clock, newPeers(t)}
+// NewPeerClient returns a client that uses the given transport and the node's clock.
+func NewPeerClient(t *Transport, clock func() time.Time) *PeerClient {
+	return &PeerClient{t, clock, newPeers(t)}
 }
 
 // End implements store.Others.
-func (o *Others) End(ctx context.Context, id, addr string) (end store.End, ok bool) {
+func (o *PeerClient) End(ctx context.Context, id, addr string) (end store.End, ok bool) {
 	peer, err := o.peers.at(id, addr)
 	if err != nil {
 		return store.End{}, false
 	}
-	who, err := peer.Identify(ctx, &clusterpb.IdentifyRequest{Asker: o.transport.id, Log: true}, grpc.WaitForReady(true))
-	if err != nil || who.GetId() != id {
+
+	identity, err := peer.Identify(ctx, &clusterpb.IdentifyRequest{Asker: o.transport.id, Log: true}, grpc.WaitForReady(true))
+	if err != nil || identity.GetId() != id {
 		return store.End{}, false
 	}
-	return store.End{Term: who.GetLastTerm(), Index: who.GetLastIndex()}, true
+	return store.End{Term: identity.GetLastTerm(), Index: identity.GetLastIndex()}, true
 }
 
 const (
@@ -241,11 +255,12 @@ const (
 // ClockOffset implements store.Others. The offset is 0 unless the leader's clock is far from the other voters'.
 // A fast clock would end quota windows early, and a slow one would freeze cluster time until it caught up. The
 // offset is known once a majority has reported its clocks.
-func (o *Others) ClockOffset(members []store.Server) (offset time.Duration, known bool) {
+func (o *PeerClient) ClockOffset(members []store.Server) (offset time.Duration, known bool) {
 	ahead := o.askClocks(members)
 	if ahead == nil {
 		return 0, false
 	}
+
 	offset = medianOffset(ahead)
 	if offset != 0 {
 		o.transport.logger.Warn("this node's clock is far from the other voters'; using their time while it is the leader",
@@ -268,16 +283,18 @@ func medianOffset(ahead []time.Duration) time.Duration {
 // askClocks returns the offset of each voter's clock from this node's clock, including an entry for this node.
 // It returns nil if no majority responds in time. It returns as soon as a majority agrees, so it doesn't wait
 // for a voter that is down, such as the previous leader.
-func (o *Others) askClocks(members []store.Server) []time.Duration {
+func (o *PeerClient) askClocks(members []store.Server) []time.Duration {
 	ctx, cancel := context.WithTimeout(context.Background(), clockWait)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+
 	voters := slices.DeleteFunc(members, func(s store.Server) bool { return !s.Voter })
 	responses := make(chan []time.Duration, len(voters)) // each has one element, or none
 	for _, s := range voters {
 		wg.Go(func() { responses <- o.askClock(ctx, s) })
 	}
+
 	var known []time.Duration
 	for range voters {
 		known = append(known, <-responses...)
@@ -285,6 +302,7 @@ func (o *Others) askClocks(members []store.Server) []time.Duration {
 			break
 		}
 	}
+
 	if len(known) <= len(voters)/2 {
 		return nil
 	}
@@ -292,19 +310,21 @@ func (o *Others) askClocks(members []store.Server) []time.Duration {
 }
 
 // askClock returns one voter's clock offset, or nil if the voter doesn't respond.
-func (o *Others) askClock(ctx context.Context, s store.Server) []time.Duration {
+func (o *PeerClient) askClock(ctx context.Context, s store.Server) []time.Duration {
 	if s.ID == o.transport.id {
 		return []time.Duration{0}
 	}
+
 	sent := o.clock()
 	peer, err := o.peers.at(s.ID, s.Address)
 	if err != nil {
 		return nil
 	}
-	who, err := peer.Identify(ctx, &clusterpb.IdentifyRequest{Asker: o.transport.id}, grpc.WaitForReady(true))
-	if err != nil || who.GetId() != s.ID {
+	identity, err := peer.Identify(ctx, &clusterpb.IdentifyRequest{Asker: o.transport.id}, grpc.WaitForReady(true))
+	if err != nil || identity.GetId() != s.ID {
 		return nil
 	}
-	half := o.clock().Sub(sent) / 2
-	return []time.Duration{time.UnixMilli(who.GetClock()).Sub(sent.Add(half))}
+
+	halfRoundTrip := o.clock().Sub(sent) / 2
+	return []time.Duration{time.UnixMilli(identity.GetClock()).Sub(sent.Add(halfRoundTrip))}
 }

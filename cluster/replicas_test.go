@@ -38,7 +38,7 @@ func TestMedianOffset(t *testing.T) {
 func TestClocksOfAMajority(t *testing.T) {
 	t.Parallel()
 	c := testCluster(t)
-	if offset, known := c.cfg.Others.ClockOffset(c.store.Servers().List); offset != 0 || !known {
+	if offset, known := c.cfg.PeerClient.ClockOffset(c.store.Servers().List); offset != 0 || !known {
 		t.Errorf("alone: %v %v", offset, known)
 	}
 	dead, err := net.Listen("tcp", "127.0.0.1:0")
@@ -48,7 +48,7 @@ func TestClocksOfAMajority(t *testing.T) {
 	dead.Close()
 	// The change cannot commit without the new voter, but it takes effect immediately.
 	_ = c.store.Add(store.Server{ID: "n2", Address: dead.Addr().String(), Voter: true}, 0)
-	if offset, known := c.cfg.Others.ClockOffset(c.store.Servers().List); known {
+	if offset, known := c.cfg.PeerClient.ClockOffset(c.store.Servers().List); known {
 		t.Errorf("with one clock of two: %v", offset)
 	}
 }

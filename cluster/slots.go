@@ -23,11 +23,11 @@ import (
 )
 
 // Enter acquires concurrency slots for a request; see concurrency.Limiter.Enter.
-func (c *Cluster) Enter(call *slots.Request) (slots.Verdict, error) {
-	if c.astray.Load() {
+func (c *Cluster) Enter(request *slots.Request) (slots.Verdict, error) {
+	if c.hasDiverged.Load() {
 		return slots.Verdict{}, concurrency.ErrUndecided
 	}
-	return c.limiter.Enter(call)
+	return c.limiter.Enter(request)
 }
 
 // Slots returns this node's usage of an API's or product's concurrency limits.
@@ -41,15 +41,18 @@ func (c *Cluster) watchHolders(ctx context.Context) {
 	tick := time.NewTicker(holdersPoll)
 	defer tick.Stop()
 	begin := time.Now()
+
 	select {
 	case <-ctx.Done():
 		return
 	case <-c.limiter.InUse():
 	}
-	p := &prober{c: c, standing: map[string]*standing{}}
+
+	p := &prober{c: c, conns: map[string]*probeConn{}}
 	p.exits = &exitWatcher{transport: c.cfg.Transport, incarnation: c.store.SlotIncarnation}
 	defer p.exits.close()
 	defer p.forget(nil)
+
 	var failureDetector *concurrency.FailureDetector
 	term := uint64(0)
 	for {
@@ -59,6 +62,7 @@ func (c *Cluster) watchHolders(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
+
 		var holders []slots.Process
 		if c.store.IsLeader() {
 			holders = c.store.SlotHolders()
@@ -68,11 +72,16 @@ func (c *Cluster) watchHolders(ctx context.Context) {
 			failureDetector = nil
 			continue
 		}
-		if now := c.store.Term(); failureDetector == nil || now != term { // a previous leader may have heard from the nodes recently
-			failureDetector, term = concurrency.NewFailureDetector(), now
+
+		// Start afresh in a new term, because a previous leader may have heard from the nodes recently.
+		if current := c.store.Term(); failureDetector == nil || current != term {
+			failureDetector = concurrency.NewFailureDetector()
+			term = current
 		}
+
 		reach := p.reach(ctx, holders)
-		for _, lost := range failureDetector.Lost(time.Since(begin), holders, func(node string) concurrency.Reach { return reach[node] }) {
+		reachOf := func(node string) concurrency.Reach { return reach[node] }
+		for _, lost := range failureDetector.Lost(time.Since(begin), holders, reachOf) {
 			done, err := c.store.Propose(store.Command{Kind: store.KindFreeSlots, Process: lost}).Wait(ctx)
 			if err == nil && done.Freed {
 				c.cfg.Logger.Warn("a node is lost; releasing its concurrency slots", "id", lost.Node)
@@ -83,16 +92,16 @@ func (c *Cluster) watchHolders(ctx context.Context) {
 
 // prober checks whether other nodes' processes are alive.
 type prober struct {
-	c        *Cluster
-	exits    *exitWatcher
-	mu       sync.Mutex
-	standing map[string]*standing
+	c     *Cluster
+	exits *exitWatcher
+	mu    sync.Mutex
+	conns map[string]*probeConn
 }
 
-// standing is a connection that the kernel has accepted on behalf of an unresponsive process. As long as it
+// probeConn is a connection that the kernel has accepted on behalf of an unresponsive process. As long as it
 // stays open, the process still exists. The prober keeps only one per node, because more would fill up the
 // accept queue.
-type standing struct {
+type probeConn struct {
 	conn  net.Conn
 	ended chan struct{}
 }
@@ -101,6 +110,7 @@ type standing struct {
 func (p *prober) reach(ctx context.Context, holders []slots.Process) map[string]concurrency.Reach {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
+
 	result := make(map[string]concurrency.Reach, len(holders))
 	servers := p.c.store.Servers()
 	var wg sync.WaitGroup
@@ -118,18 +128,20 @@ func (p *prober) reach(ctx context.Context, holders []slots.Process) map[string]
 			default:
 				r = p.probe(ctx, s.ID, s.Address)
 			}
+
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			result[s.ID] = r
 		})
 	}
+
 	wg.Wait()
 	return result
 }
 
 func (p *prober) probe(ctx context.Context, id, addr string) concurrency.Reach {
 	p.mu.Lock()
-	known := p.standing[id]
+	known := p.conns[id]
 	p.mu.Unlock()
 	if known != nil {
 		select {
@@ -139,9 +151,11 @@ func (p *prober) probe(ctx context.Context, id, addr string) concurrency.Reach {
 			return concurrency.Paused
 		}
 	}
+
 	if _, err := p.c.identify(ctx, id, addr, forRPC); err == nil {
 		return concurrency.Responsive
 	}
+
 	t := p.c.cfg.Transport
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
@@ -152,13 +166,15 @@ func (p *prober) probe(ctx context.Context, id, addr string) concurrency.Reach {
 	if tcp, ok := conn.(*net.TCPConn); ok { // keep-alive detects a machine that has disappeared
 		_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 3})
 	}
-	s := &standing{conn, make(chan struct{})}
+
+	s := &probeConn{conn, make(chan struct{})}
 	go func() {
 		defer close(s.ended)
 		_, _ = conn.Read(make([]byte, 1)) // a node sends nothing before the handshake
 	}()
+
 	p.mu.Lock()
-	p.standing[id] = s
+	p.conns[id] = s
 	p.mu.Unlock()
 	return concurrency.Paused
 }
@@ -169,7 +185,8 @@ func (p *prober) forget(holders []slots.Process) {
 	for _, h := range holders {
 		held[h.Node] = true
 	}
-	for id := range p.standing {
+
+	for id := range p.conns {
 		if !held[id] {
 			p.drop(id)
 		}
@@ -178,9 +195,10 @@ func (p *prober) forget(holders []slots.Process) {
 
 func (p *prober) drop(id string) {
 	p.mu.Lock()
-	s := p.standing[id]
-	delete(p.standing, id)
+	s := p.conns[id]
+	delete(p.conns, id)
 	p.mu.Unlock()
+
 	if s != nil {
 		s.conn.Close()
 		<-s.ended
@@ -190,32 +208,38 @@ func (p *prober) drop(id string) {
 // SlotsInUse returns the cluster-wide usage of an API's or product's concurrency limits, along with the sorted
 // IDs of the members that did not respond within 2 s. It works without a quorum.
 func (c *Cluster) SlotsInUse(ctx context.Context, key string) (uses []slots.Use, missing []string) {
-	responses, missing := askEach(ctx, c, func(ctx context.Context, s store.Server) ([]slots.Use, error) { return c.slotsOf(ctx, s, key) })
-	for _, of := range responses {
-		uses = merged(uses, of)
+	responses, missing := askEach(ctx, c, func(ctx context.Context, s store.Server) ([]slots.Use, error) {
+		return c.slotsOf(ctx, s, key)
+	})
+	for _, response := range responses {
+		uses = mergeUses(uses, response)
 	}
 	return uses, missing
 }
 
-// merged adds one node's usage to the totals.
-func merged(all, more []slots.Use) []slots.Use {
+// mergeUses adds one node's usage to the totals.
+func mergeUses(all, more []slots.Use) []slots.Use {
 	type counter struct {
 		quota.LimitName
 		caller string
 	}
-	at := make(map[counter]int, len(all))
+	index := make(map[counter]int, len(all))
 	for i, u := range all {
-		at[counter{u.Limit, u.Caller}] = i
+		index[counter{u.Limit, u.Caller}] = i
 	}
+
 	for _, u := range more {
-		i, known := at[counter{u.Limit, u.Caller}]
+		i, known := index[counter{u.Limit, u.Caller}]
 		if !known {
 			all = append(all, u)
 			continue
 		}
+
 		sum := &all[i]
-		sum.Running, sum.Waiting = sum.Running+u.Running, sum.Waiting+u.Waiting
-		sum.Max, sum.Waited = max(sum.Max, u.Max), max(sum.Waited, u.Waited)
+		sum.Running = sum.Running + u.Running
+		sum.Waiting = sum.Waiting + u.Waiting
+		sum.Max = max(sum.Max, u.Max)
+		sum.Waited = max(sum.Waited, u.Waited)
 	}
 	return all
 }
@@ -225,6 +249,7 @@ func (c *Cluster) slotsOf(ctx context.Context, s store.Server, key string) (uses
 	if s.ID == c.cfg.ID {
 		return c.Slots(key), nil
 	}
+
 	peer, err := c.peers.at(s.ID, s.Address)
 	if err != nil {
 		return nil, err
@@ -233,11 +258,15 @@ func (c *Cluster) slotsOf(ctx context.Context, s store.Server, key string) (uses
 	if err != nil {
 		return nil, fromWire(err)
 	}
+
 	for _, u := range r.GetUses() {
 		uses = append(uses, slots.Use{
-			Limit:  quota.LimitName{Endpoint: u.GetEndpoint(), By: quota.By(u.GetBy()), Shadow: u.GetShadow(), InFlight: true},
-			Caller: u.GetCaller(), Max: u.GetMax(), Running: int(u.GetRunning()), Waiting: int(u.GetWaiting()),
-			Waited: time.Duration(u.GetWaited()) * time.Millisecond,
+			Limit:   quota.LimitName{Endpoint: u.GetEndpoint(), By: quota.By(u.GetBy()), Shadow: u.GetShadow(), InFlight: true},
+			Caller:  u.GetCaller(),
+			Max:     u.GetMax(),
+			Running: int(u.GetRunning()),
+			Waiting: int(u.GetWaiting()),
+			Waited:  time.Duration(u.GetWaited()) * time.Millisecond,
 		})
 	}
 	return uses, nil
@@ -248,8 +277,14 @@ func (s *service) Places(_ context.Context, r *clusterpb.PlacesRequest) (*cluste
 	response := &clusterpb.PlacesResponse{}
 	for _, u := range s.c.Slots(r.GetKey()) {
 		response.Uses = append(response.Uses, &clusterpb.PlaceUse{
-			Endpoint: u.Limit.Endpoint, By: string(u.Limit.By), Shadow: u.Limit.Shadow,
-			Caller: strings.ToValidUTF8(u.Caller, "\uFFFD"), Max: u.Max, Running: uint32(u.Running), Waiting: uint32(u.Waiting), Waited: u.Waited.Milliseconds(),
+			Endpoint: u.Limit.Endpoint,
+			By:       string(u.Limit.By),
+			Shadow:   u.Limit.Shadow,
+			Caller:   strings.ToValidUTF8(u.Caller, "\uFFFD"),
+			Max:      u.Max,
+			Running:  uint32(u.Running),
+			Waiting:  uint32(u.Waiting),
+			Waited:   u.Waited.Milliseconds(),
 		})
 	}
 	return response, nil
@@ -284,6 +319,7 @@ func (e *exitWatcher) follow(ctx context.Context, members []store.Server) {
 	if e.peers == nil {
 		e.peers = map[store.Server]*watchedPeer{}
 	}
+
 	var current []store.Server
 	for _, m := range members {
 		s := store.Server{ID: m.ID, Address: m.Address}
@@ -295,6 +331,7 @@ func (e *exitWatcher) follow(ctx context.Context, members []store.Server) {
 			e.wg.Go(func() { e.watch(ctx, s, &p.witness) })
 		}
 	}
+
 	for s, p := range e.peers {
 		if !slices.Contains(current, s) {
 			p.stop()
@@ -327,6 +364,7 @@ func (e *exitWatcher) watch(ctx context.Context, s store.Server, w *concurrency.
 		defer e.mu.Unlock()
 		event()
 	}
+
 	for {
 		if conn, err := e.transport.dial(ctx, s.ID, s.Address, forRPC); err != nil {
 			record(func() { w.DialFailed(errors.Is(err, syscall.ECONNREFUSED)) })
@@ -334,6 +372,7 @@ func (e *exitWatcher) watch(ctx context.Context, s store.Server, w *concurrency.
 			err := e.idle(ctx, conn, s.ID, func(incarnation uint64) { record(func() { w.Open(incarnation) }) })
 			record(func() { w.Closed(err == io.EOF) })
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -346,12 +385,14 @@ func (e *exitWatcher) watch(ctx context.Context, s store.Server, w *concurrency.
 // the peer's RPC server never closes the connection by itself.
 func (e *exitWatcher) idle(ctx context.Context, conn net.Conn, node string, stillOpen func(incarnation uint64)) error {
 	defer conn.Close()
+
 	in := bufio.NewReader(conn)
 	framer := http2.NewFramer(conn, in)
 	_, err := io.WriteString(conn, http2.ClientPreface)
 	if err == nil {
 		err = framer.WriteSettings()
 	}
+
 	for err == nil && ctx.Err() == nil {
 		incarnation := e.incarnation(node)
 		_ = conn.SetReadDeadline(time.Now().Add(exitPoll)) // on a closed connection, the read fails too

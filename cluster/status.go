@@ -45,19 +45,29 @@ type MemberStatus struct {
 
 // Status queries the status of every member.
 func (c *Cluster) Status(ctx context.Context) Status {
-	servers, known := c.store.Servers(), c.store.Members()
-	responses, ahead := make([]*clusterpb.IdentifyResponse, len(servers.List)), make([]float64, len(servers.List))
-	c.askAll(ctx, servers, func(i int, who *clusterpb.IdentifyResponse) {
-		responses[i], ahead[i] = who, time.UnixMilli(who.GetClock()).Sub(c.cfg.Clock()).Seconds()
+	servers := c.store.Servers()
+	known := c.store.Members()
+	responses := make([]*clusterpb.IdentifyResponse, len(servers.List))
+	ahead := make([]float64, len(servers.List))
+	c.askAll(ctx, servers, func(i int, identity *clusterpb.IdentifyResponse) {
+		responses[i] = identity
+		ahead[i] = time.UnixMilli(identity.GetClock()).Sub(c.cfg.Clock()).Seconds()
 	})
+
 	leader, _ := c.store.Leader()
 	st := Status{ClusterID: c.store.ClusterID(), Leader: leader, Term: c.store.Term(), Members: []MemberStatus{}}
 	for i, s := range servers.List {
 		m := MemberStatus{Member: known[s.ID], Role: "unknown"}
-		m.ID, m.ClusterAddress, m.Voter = s.ID, s.Address, s.Voter
-		if a := responses[i]; a != nil {
-			m.Role, m.Reachable, m.AppliedIndex = a.GetRole(), true, a.GetAppliedIndex()
-			m.Version, m.Rules, m.ClockAheadSeconds = a.GetVersion(), levelsOf(a).Latest, &ahead[i]
+		m.ID = s.ID
+		m.ClusterAddress = s.Address
+		m.Voter = s.Voter
+		if identity := responses[i]; identity != nil {
+			m.Role = identity.GetRole()
+			m.Reachable = true
+			m.AppliedIndex = identity.GetAppliedIndex()
+			m.Version = identity.GetVersion()
+			m.Rules = levelsOf(identity).Latest
+			m.ClockAheadSeconds = &ahead[i]
 		}
 		st.Members = append(st.Members, m)
 	}
@@ -68,15 +78,16 @@ func (c *Cluster) Status(ctx context.Context) Status {
 // members of this cluster.
 func (c *Cluster) identifyAll(ctx context.Context, servers store.Servers) []*clusterpb.IdentifyResponse {
 	responses := make([]*clusterpb.IdentifyResponse, len(servers.List))
-	c.askAll(ctx, servers, func(i int, who *clusterpb.IdentifyResponse) { responses[i] = who })
+	c.askAll(ctx, servers, func(i int, identity *clusterpb.IdentifyResponse) { responses[i] = identity })
 	return responses
 }
 
 // askAll calls Identify on all servers and passes each response to the heard callback, along with the server's
 // index. The callback may be called concurrently.
-func (c *Cluster) askAll(ctx context.Context, servers store.Servers, heard func(i int, who *clusterpb.IdentifyResponse)) {
+func (c *Cluster) askAll(ctx context.Context, servers store.Servers, heard func(i int, identity *clusterpb.IdentifyResponse)) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
+
 	var wg sync.WaitGroup
 	for i, s := range servers.List {
 		if s.ID == c.cfg.ID {
@@ -84,8 +95,8 @@ func (c *Cluster) askAll(ctx context.Context, servers store.Servers, heard func(
 			continue
 		}
 		wg.Go(func() {
-			if who, err := c.identify(ctx, s.ID, s.Address, forRPC); err == nil {
-				heard(i, who)
+			if identity, err := c.identify(ctx, s.ID, s.Address, forRPC); err == nil {
+				heard(i, identity)
 			}
 		})
 	}
@@ -94,17 +105,18 @@ func (c *Cluster) askAll(ctx context.Context, servers store.Servers, heard func(
 
 // Settle makes every reachable member report how much it has spent from its leases for an API, so that a
 // subsequent read includes all completed requests.
-func (c *Cluster) Settle(ctx context.Context, domain string) {
+func (c *Cluster) Settle(ctx context.Context, api string) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
+
 	var wg sync.WaitGroup
 	for _, s := range c.store.Servers().List {
 		wg.Go(func() {
 			if s.ID == c.cfg.ID {
-				c.ledger.ReportSpent(ctx, domain)
+				c.ledger.ReportSpent(ctx, api)
 			} else if peer, err := c.peers.at(s.ID, s.Address); err == nil {
 				// If a member doesn't respond, its previous report applies.
-				_, _ = peer.Report(ctx, &clusterpb.ReportRequest{Domain: domain})
+				_, _ = peer.Report(ctx, &clusterpb.ReportRequest{Domain: api})
 			}
 		})
 	}
@@ -116,13 +128,19 @@ func (c *Cluster) identity(asker string) *clusterpb.IdentifyResponse {
 	leader, leaderAddress := c.store.Leader()
 	known := store.KnownLevels()
 	return &clusterpb.IdentifyResponse{
-		Id: c.cfg.ID, Protocol: protocol, ClusterId: c.store.ClusterID(),
-		Fresh: c.store.Fresh(), AppliedIndex: c.store.Applied(), Role: c.store.Role(),
-		Clock:        c.cfg.Clock().UnixMilli(),
-		AskerRemoved: asker != "" && leader != "" && lacks(c.store.Servers(), asker),
-		Leader:       leader, LeaderAddress: leaderAddress,
-		RulesOldest: uint32(known.Oldest), RulesNewest: uint32(known.Latest),
-		Version: c.cfg.Version,
+		Id:            c.cfg.ID,
+		Protocol:      protocol,
+		ClusterId:     c.store.ClusterID(),
+		Fresh:         c.store.Fresh(),
+		AppliedIndex:  c.store.Applied(),
+		Role:          c.store.Role(),
+		Clock:         c.cfg.Clock().UnixMilli(),
+		AskerRemoved:  asker != "" && leader != "" && isKnownNonMember(c.store.Servers(), asker),
+		Leader:        leader,
+		LeaderAddress: leaderAddress,
+		RulesOldest:   uint32(known.Oldest),
+		RulesNewest:   uint32(known.Latest),
+		Version:       c.cfg.Version,
 	}
 }
 
@@ -134,9 +152,9 @@ func (c *Cluster) Membership() (member, removed bool) {
 	return c.store.Servers().Find(c.cfg.ID) != nil && !c.removed, c.removed
 }
 
-// lacks reports whether a node is known not to be a member. It returns false for an empty list, which is what a
+// isKnownNonMember reports whether a node is known not to be a member. It returns false for an empty list, which is what a
 // node sees just after joining.
-func lacks(members store.Servers, id string) bool {
+func isKnownNonMember(members store.Servers, id string) bool {
 	return len(members.List) > 0 && members.Find(id) == nil
 }
 
@@ -145,14 +163,16 @@ func lacks(members store.Servers, id string) bool {
 func (c *Cluster) watchMembership(ctx context.Context) {
 	tick := time.NewTicker(membershipPoll)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
+
 		servers := c.store.Servers()
-		removed := lacks(servers, c.cfg.ID)
+		removed := isKnownNonMember(servers, c.cfg.ID)
 		if leader, _ := c.store.Leader(); !removed && leader == "" {
 			for _, a := range c.identifyAll(ctx, servers) {
 				removed = removed || a.GetAskerRemoved()
@@ -241,14 +261,18 @@ func (c *Cluster) Overview(ctx context.Context) (responses []Overview, missing [
 
 // askEach queries all members concurrently. It also returns the sorted IDs of those that did not respond within
 // 2 s.
-func askEach[T any](ctx context.Context, c *Cluster, ask func(context.Context, store.Server) (T, error)) (responses []T, missing []string) {
+func askEach[T any](
+	ctx context.Context, c *Cluster, ask func(context.Context, store.Server) (T, error),
+) (responses []T, missing []string) {
 	ctx, cancel := context.WithTimeout(ctx, statsWait)
 	defer cancel()
+
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, s := range c.store.Servers().List {
 		wg.Go(func() {
 			response, err := ask(ctx, s)
+
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -258,6 +282,7 @@ func askEach[T any](ctx context.Context, c *Cluster, ask func(context.Context, s
 			}
 		})
 	}
+
 	wg.Wait()
 	slices.Sort(missing)
 	return responses, missing
@@ -268,6 +293,7 @@ func (c *Cluster) overviewOf(ctx context.Context, s store.Server) (o Overview, e
 	if s.ID == c.cfg.ID {
 		return c.cfg.Local.Overview(ctx)
 	}
+
 	peer, err := c.peers.at(s.ID, s.Address)
 	if err != nil {
 		return o, err
@@ -276,6 +302,7 @@ func (c *Cluster) overviewOf(ctx context.Context, s store.Server) (o Overview, e
 	if err != nil {
 		return o, fromWire(err)
 	}
+
 	o.Hours = r.GetHours()
 	for _, t := range r.GetDown() {
 		o.Down = append(o.Down, DownTarget{t.GetDomain(), t.GetTarget(), time.UnixMilli(t.GetSince())})
@@ -295,12 +322,18 @@ func (s *service) Overview(ctx context.Context, _ *clusterpb.OverviewRequest) (*
 	if err != nil {
 		return nil, toWire(err)
 	}
+
 	r := &clusterpb.OverviewResponse{Hours: o.Hours}
 	for _, t := range o.Down {
 		r.Down = append(r.Down, &clusterpb.DownTarget{Domain: t.API, Target: t.Target, Since: t.Since.UnixMilli()})
 	}
 	for _, t := range o.Traffic {
-		r.Traffic = append(r.Traffic, &clusterpb.TargetTraffic{Domain: t.API, Target: t.Target, Requests: t.Requests, Failures: t.Failures})
+		r.Traffic = append(r.Traffic, &clusterpb.TargetTraffic{
+			Domain:   t.API,
+			Target:   t.Target,
+			Requests: t.Requests,
+			Failures: t.Failures,
+		})
 	}
 	for _, cert := range o.Certificates {
 		r.Certificates = append(r.Certificates, cert.wire())
@@ -310,7 +343,14 @@ func (s *service) Overview(ctx context.Context, _ *clusterpb.OverviewRequest) (*
 
 // wire converts the certificate to its RPC form.
 func (c *Certificate) wire() *clusterpb.Certificate {
-	w := &clusterpb.Certificate{Use: c.Use, Domain: c.API, Names: c.Names, File: c.File, Ends: c.Ends.Unix(), Issuer: c.Issuer}
+	w := &clusterpb.Certificate{
+		Use:    c.Use,
+		Domain: c.API,
+		Names:  c.Names,
+		File:   c.File,
+		Ends:   c.Ends.Unix(),
+		Issuer: c.Issuer,
+	}
 	if !c.Renews.IsZero() {
 		w.Renews = c.Renews.Unix()
 	}
@@ -318,7 +358,14 @@ func (c *Certificate) wire() *clusterpb.Certificate {
 }
 
 func certificateOf(w *clusterpb.Certificate) Certificate {
-	c := Certificate{Use: w.GetUse(), API: w.GetDomain(), Names: w.GetNames(), File: w.GetFile(), Ends: time.Unix(w.GetEnds(), 0), Issuer: w.GetIssuer()}
+	c := Certificate{
+		Use:    w.GetUse(),
+		API:    w.GetDomain(),
+		Names:  w.GetNames(),
+		File:   w.GetFile(),
+		Ends:   time.Unix(w.GetEnds(), 0),
+		Issuer: w.GetIssuer(),
+	}
 	if at := w.GetRenews(); at != 0 {
 		c.Renews = time.Unix(at, 0)
 	}
@@ -340,11 +387,13 @@ type StatsQuery struct {
 func (c *Cluster) Stats(ctx context.Context, q StatsQuery) (responses [][]byte, missing []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, statsWait)
 	defer cancel()
+
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, s := range c.store.Servers().List {
 		wg.Go(func() {
 			response, failed := c.statsOf(ctx, s, q)
+
 			mu.Lock()
 			defer mu.Unlock()
 			var rejection *Rejection
@@ -358,6 +407,7 @@ func (c *Cluster) Stats(ctx context.Context, q StatsQuery) (responses [][]byte, 
 			}
 		})
 	}
+
 	wg.Wait()
 	slices.Sort(missing)
 	return responses, missing, err
@@ -368,10 +418,18 @@ func (c *Cluster) statsOf(ctx context.Context, s store.Server, q StatsQuery) ([]
 	if s.ID == c.cfg.ID {
 		return c.cfg.Local.Stats(ctx, q)
 	}
+
 	peer, err := c.peers.at(s.ID, s.Address)
 	if err != nil {
 		return nil, err
 	}
-	r, err := peer.Stats(ctx, &clusterpb.StatsRequest{Domain: q.API, Endpoint: q.Endpoint, From: q.From, To: q.To, Step: q.Step})
+
+	r, err := peer.Stats(ctx, &clusterpb.StatsRequest{
+		Domain:   q.API,
+		Endpoint: q.Endpoint,
+		From:     q.From,
+		To:       q.To,
+		Step:     q.Step,
+	})
 	return r.GetPoints(), fromWire(err)
 }

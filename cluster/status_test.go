@@ -24,7 +24,7 @@ func TestLacks(t *testing.T) {
 		{"a removed node", two, "n3", true},
 		{"no members known yet", store.Servers{}, "n1", false},
 	} {
-		if got := lacks(c.members, c.id); got != c.want {
+		if got := isKnownNonMember(c.members, c.id); got != c.want {
 			t.Errorf("%s: %t, want %t", c.name, got, c.want)
 		}
 	}

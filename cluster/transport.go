@@ -51,12 +51,12 @@ type Transport struct {
 	certificates *certificates
 	logger       *slog.Logger
 	conflicts    conflicts
-	moved        moved
-	// later is set once this node has heard of a later generation of its cluster.
-	later atomic.Pointer[string]
-	// stranger describes an unexpected peer that was found at a member's address. It is cleared when any member
+	moved        movedMembers
+	// laterGeneration is set once this node has heard of a later generation of its cluster.
+	laterGeneration atomic.Pointer[string]
+	// unexpectedPeer describes an unexpected peer that was found at a member's address. It is cleared when any member
 	// responds.
-	stranger atomic.Pointer[string]
+	unexpectedPeer atomic.Pointer[string]
 
 	mu        sync.Mutex
 	self      Identity
@@ -75,12 +75,15 @@ func Listen(network Network, addr, id string, authority *pki.Authority, logger *
 	if authority != nil {
 		t.certificates = &certificates{authority: authority, id: id}
 	}
+
 	ln, err := network.Listen(addr)
 	if err != nil {
 		return nil, err
 	}
+
 	t.ln = ln
-	t.raft, t.rpc = newAcceptQueue(ln.Addr()), newAcceptQueue(ln.Addr())
+	t.raft = newAcceptQueue(ln.Addr())
+	t.rpc = newAcceptQueue(ln.Addr())
 	return t, nil
 }
 
@@ -111,11 +114,13 @@ func (t *Transport) Close() error {
 		t.mu.Unlock()
 		return nil
 	}
+
 	t.closed = true
 	for c := range t.handshake {
 		c.Close()
 	}
 	t.mu.Unlock()
+
 	err := errors.Join(t.ln.Close(), t.raft.Close(), t.rpc.Close())
 	t.wg.Wait()
 	return err
@@ -134,28 +139,31 @@ func (t *Transport) accept() {
 			time.Sleep(50 * time.Millisecond)
 			continue
 		}
+
 		t.mu.Lock()
 		if t.closed {
 			c.Close()
 		} else {
 			t.handshake[c] = struct{}{}
-			t.wg.Go(func() { t.welcome(c) })
+			t.wg.Go(func() { t.handleConn(c) })
 		}
 		t.mu.Unlock()
 	}
 }
 
-// welcome performs the handshake and hands the connection to Raft or the RPC server.
-func (t *Transport) welcome(c net.Conn) {
+// handleConn performs the handshake and hands the connection to Raft or the RPC server.
+func (t *Transport) handleConn(c net.Conn) {
 	conn, purpose, err := t.receive(c)
 	t.mu.Lock()
 	delete(t.handshake, c)
 	t.mu.Unlock()
+
 	if err != nil {
 		t.logger.Debug("cluster port: connection refused", "from", c.RemoteAddr(), "error", err)
 		c.Close()
 		return
 	}
+
 	switch purpose {
 	case forRaft:
 		t.raft.put(conn)
@@ -171,6 +179,7 @@ func (t *Transport) receive(c net.Conn) (net.Conn, byte, error) {
 	if err := c.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return nil, 0, err
 	}
+
 	cluster := t.self.Identity()
 	if t.certificates != nil {
 		cfg, err := t.certificates.config(cluster)
@@ -179,23 +188,25 @@ func (t *Transport) receive(c net.Conn) (net.Conn, byte, error) {
 		}
 		c = tls.Server(c, cfg)
 	}
-	g, err := readHandshake(c)
+
+	hello, err := readHandshake(c)
 	if err != nil {
 		return nil, 0, err
 	}
 	if t.certificates != nil {
-		if err := t.certificates.check(c, g.cluster, g.from); err != nil {
+		if err := t.certificates.check(c, hello.cluster, hello.from); err != nil {
 			return nil, 0, err
 		}
 	}
-	a := handshakeResponse{t.judge(g, cluster), cluster, t.id}
-	if err := a.writeTo(c); err != nil {
+
+	response := handshakeResponse{t.verdictOn(hello, cluster), cluster, t.id}
+	if err := response.writeTo(c); err != nil {
 		return nil, 0, err
 	}
-	if err := a.err(); err != nil {
-		return nil, 0, fmt.Errorf("%s of cluster %q asks for %s: %w", g.from, g.cluster, g.to, err)
+	if err := response.err(); err != nil {
+		return nil, 0, fmt.Errorf("%s of cluster %q asks for %s: %w", hello.from, hello.cluster, hello.to, err)
 	}
-	return peerConn{c, g.from}, g.purpose, c.SetDeadline(time.Time{})
+	return peerConn{c, hello.from}, hello.purpose, c.SetDeadline(time.Time{})
 }
 
 // peerConn is a connection from an identified node.
@@ -207,25 +218,28 @@ type peerConn struct {
 // Peer implements store.Peer.
 func (p peerConn) Peer() string { return p.id }
 
-// judge returns the verdict on a handshake, given this node's cluster.
-func (t *Transport) judge(g handshake, cluster string) byte {
-	foreign := g.cluster != "" && cluster != "" && g.cluster != cluster
-	t.hearOf(g.cluster, cluster)
-	uninvited := g.purpose == forRaft && t.self.Fresh() && !t.invited.Load()
+// verdictOn returns the verdict on a handshake, given this node's cluster.
+func (t *Transport) verdictOn(hello handshake, cluster string) byte {
+	foreign := hello.cluster != "" && cluster != "" && hello.cluster != cluster
+	t.noteGeneration(hello.cluster, cluster)
+	uninvited := hello.purpose == forRaft && t.self.Fresh() && !t.invited.Load()
+
 	switch {
-	case g.to != t.id && foreign:
+	case hello.to != t.id && foreign:
 		return responseForeign
-	case g.to != t.id:
+	case hello.to != t.id:
 		return responseOther
-	case g.purpose == forJoin && !foreign:
+	case hello.purpose == forJoin && !foreign:
 		t.invited.Store(true)
 		return responseWelcome
 	}
+
 	// If the dialer is from another cluster and is not inviting this node, it must consider this node a missing
 	// member.
-	if g.purpose != forJoin && g.cluster != "" && g.cluster != cluster && !t.invited.Load() {
-		t.conflicts.add(g.cluster, g.from)
+	if hello.purpose != forJoin && hello.cluster != "" && hello.cluster != cluster && !t.invited.Load() {
+		t.conflicts.add(hello.cluster, hello.from)
 	}
+
 	switch {
 	case foreign:
 		return responseForeign
@@ -235,17 +249,17 @@ func (t *Transport) judge(g handshake, cluster string) byte {
 	return responseWelcome
 }
 
-// hearOf records the other identity if it is a later generation of this node's cluster.
-func (t *Transport) hearOf(other, own string) {
-	if store.Supersedes(other, own) {
-		t.later.Store(&other)
+// noteGeneration records the other identity if it is a later generation of this node's cluster.
+func (t *Transport) noteGeneration(other, local string) {
+	if store.Supersedes(other, local) {
+		t.laterGeneration.Store(&other)
 	}
 }
 
 // Superseded returns the identity of a later generation of this node's cluster, which means that the cluster
 // was recovered without this node. It returns "" if none has been seen.
 func (t *Transport) Superseded() string {
-	later := t.later.Load()
+	later := t.laterGeneration.Load()
 	if later == nil || !store.Supersedes(*later, t.self.Identity()) {
 		return ""
 	}
@@ -256,32 +270,34 @@ func (t *Transport) Superseded() string {
 func (t *Transport) dial(ctx context.Context, id, addr string, purpose byte) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
+
 	at := t.moved.at(id, addr)
 	conn, err := t.dialAt(ctx, id, at, purpose)
 	if err != nil && at != addr {
 		t.moved.forget(id) // it may have moved back
 	}
 	if err == nil {
-		t.stranger.Store(nil)
+		t.unexpectedPeer.Store(nil)
 		return conn, nil
 	}
+
 	if errors.Is(err, errSilent) {
-		t.stranger.Store(new(fmt.Sprintf("%s at %s does not respond: %v", id, at, errSilent)))
+		t.unexpectedPeer.Store(new(fmt.Sprintf("%s at %s does not respond: %v", id, at, errSilent)))
 	}
 	for _, known := range []error{errFirstRelease, errStranger} {
 		if errors.Is(err, known) {
 			why := fmt.Sprintf("%s is not at %s: %v", id, at, known)
-			t.stranger.Store(&why)
+			t.unexpectedPeer.Store(&why)
 			break
 		}
 	}
 	return conn, err
 }
 
-// Stranger describes an unexpected or silent peer at a member's address, such as a node with a different cluster
+// UnexpectedPeer describes an unexpected or silent peer at a member's address, such as a node with a different cluster
 // key. It returns "" once any member has responded.
-func (t *Transport) Stranger() string {
-	if why := t.stranger.Load(); why != nil {
+func (t *Transport) UnexpectedPeer() string {
+	if why := t.unexpectedPeer.Load(); why != nil {
 		return *why
 	}
 	return ""
@@ -291,10 +307,12 @@ func (t *Transport) Stranger() string {
 func (t *Transport) dialAt(ctx context.Context, id, addr string, purpose byte) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
+
 	c, err := t.network.Dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
+
 	conn, err := t.sendHandshake(ctx, c, id, purpose)
 	if err != nil {
 		c.Close()
@@ -312,6 +330,7 @@ func (t *Transport) sendHandshake(ctx context.Context, c net.Conn, id string, pu
 			return nil, err
 		}
 	}
+
 	cluster := t.self.Identity()
 	if t.certificates != nil {
 		cfg, err := t.certificates.config(cluster)
@@ -320,27 +339,30 @@ func (t *Transport) sendHandshake(ctx context.Context, c net.Conn, id string, pu
 		}
 		c = tls.Client(c, cfg)
 	}
+
 	err := handshake{purpose, cluster, t.id, id}.writeTo(c)
-	var a handshakeResponse
+	var response handshakeResponse
 	if err == nil {
-		a, err = readResponse(c)
+		response, err = readResponse(c)
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return nil, fmt.Errorf("%w: %w", errSilent, os.ErrDeadlineExceeded)
 	} else if err != nil {
 		return nil, fmt.Errorf("%w: %w", errStranger, err)
 	}
+
 	if t.certificates != nil {
-		if err := t.certificates.check(c, a.cluster, a.id); err != nil {
+		if err := t.certificates.check(c, response.cluster, response.id); err != nil {
 			return nil, err
 		}
 	}
-	t.hearOf(a.cluster, cluster)
-	if err := a.err(); err != nil {
+
+	t.noteGeneration(response.cluster, cluster)
+	if err := response.err(); err != nil {
 		return nil, err
 	}
-	if a.id != id { // the peer should have rejected the handshake itself
-		return nil, &otherError{a.id}
+	if response.id != id { // the peer should have rejected the handshake itself
+		return nil, &wrongNodeError{response.id}
 	}
 	return c, c.SetDeadline(time.Time{})
 }
@@ -416,10 +438,12 @@ func (c *certificates) config(cluster string) (*tls.Config, error) {
 	if c.cfg != nil && c.cluster == cluster {
 		return c.cfg, nil
 	}
+
 	cert, err := c.authority.Member(cluster, c.id)
 	if err != nil {
 		return nil, err
 	}
+
 	c.cluster = cluster
 	c.cfg = &tls.Config{
 		MinVersion:   tls.VersionTLS13,
@@ -430,7 +454,7 @@ func (c *certificates) config(cluster string) (*tls.Config, error) {
 		InsecureSkipVerify: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			_, _, err := c.authority.Verify(cs.PeerCertificates)
-			if err != nil && ofFirstRelease(cs.PeerCertificates) {
+			if err != nil && isFirstReleaseChain(cs.PeerCertificates) {
 				return errFirstRelease
 			}
 			return err
@@ -440,10 +464,11 @@ func (c *certificates) config(cluster string) (*tls.Config, error) {
 }
 
 // check verifies that the peer's certificate matches the identity in its handshake.
-func (c *certificates) check(cert net.Conn, cluster, id string) error {
-	haveCluster, haveID, err := c.authority.Verify(cert.(*tls.Conn).ConnectionState().PeerCertificates)
+func (c *certificates) check(conn net.Conn, cluster, id string) error {
+	haveCluster, haveID, err := c.authority.Verify(conn.(*tls.Conn).ConnectionState().PeerCertificates)
 	if err == nil && (haveCluster != cluster || haveID != id) {
-		err = fmt.Errorf("it identifies itself as %q of cluster %q, but its certificate says %q of %q", id, cluster, haveID, haveCluster)
+		err = fmt.Errorf("it identifies itself as %q of cluster %q, but its certificate says %q of %q",
+			id, cluster, haveID, haveCluster)
 	}
 	return err
 }

@@ -199,7 +199,7 @@ func TestWrongNode(t *testing.T) {
 		came := arrivals(t, n2)
 		for _, purpose := range []byte{forRaft, forRPC, forJoin} {
 			c, err := n1.dial(t.Context(), "n3", n2.Addr(), purpose)
-			var other *otherError
+			var other *wrongNodeError
 			if !errors.As(err, &other) || other.id != "n2" {
 				t.Errorf("key %.1q, for %c: %v, want another node, n2", key, purpose, err)
 			}
@@ -257,7 +257,7 @@ func TestConflicts(t *testing.T) {
 		if conn, err := portOf(t, "n2", c.theirs, c.key).dial(t.Context(), c.to, p.Addr(), c.purpose); err == nil {
 			conn.Close()
 		}
-		conflict, standing := p.conflicts.standing()
+		conflict, standing := p.conflicts.active()
 		if standing != c.claimed || standing && (conflict.Cluster != "red" || conflict.By != "n2") {
 			t.Errorf("%s: %+v %v, want %v", c.name, conflict, standing, c.claimed)
 		}

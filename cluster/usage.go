@@ -35,12 +35,14 @@ const (
 func (c *Cluster) watchUsage(ctx context.Context) {
 	pause := time.NewTimer(time.Second) // give a node that has just started time to catch up
 	defer pause.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-pause.C:
 		}
+
 		if err := c.copyUsage(ctx); err != nil && ctx.Err() == nil {
 			c.cfg.Logger.Warn("cannot copy usage records from all members; retrying", "error", err)
 		}
@@ -61,11 +63,13 @@ func (c *Cluster) copyUsage(ctx context.Context) error {
 	for _, gap := range records.Gaps(usage.Span{To: math.MaxUint64}) {
 		missing.To = gap.To
 	}
+
 	var failed error
 	for _, s := range c.store.Servers().List {
 		if s.ID == c.cfg.ID {
 			continue
 		}
+
 		gaps := records.Gaps(missing)
 		if len(gaps) == 0 {
 			gaps = []usage.Span{{}} // the member may still have new archives
@@ -76,9 +80,11 @@ func (c *Cluster) copyUsage(ctx context.Context) error {
 			}
 		}
 	}
+
 	if failed != nil || c.store.ClusterID() == "" {
 		return failed
 	}
+
 	for _, gap := range records.Gaps(missing) {
 		if err := records.GiveUp(gap); err != nil {
 			return err
@@ -93,19 +99,22 @@ func (c *Cluster) copyUsageOf(ctx context.Context, s store.Server, gap usage.Spa
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	idle := time.AfterFunc(usageIdle, cancel)
 	defer idle.Stop()
-	ask := &clusterpb.UsageRequest{From: gap.From, To: gap.To}
+
+	request := &clusterpb.UsageRequest{From: gap.From, To: gap.To}
 	records := c.store.Usage()
 	for _, a := range records.Archives() {
-		ask.Archives = append(ask.Archives, &clusterpb.UsageArchive{Cluster: a.Cluster, To: a.To})
+		request.Archives = append(request.Archives, &clusterpb.UsageArchive{Cluster: a.Cluster, To: a.To})
 	}
-	stream, err := peer.Usage(ctx, ask)
+	stream, err := peer.Usage(ctx, request)
 	if err != nil {
 		return fromWire(err)
 	}
+
 	r := usageReader{stream: stream, idle: idle}
 	for r.more() {
 		if r.cluster == "" {
@@ -117,6 +126,7 @@ func (c *Cluster) copyUsageOf(ctx context.Context, s store.Server, gap usage.Spa
 			return err
 		}
 	}
+
 	if status.Code(r.err) == codes.Unimplemented { // older releases have no usage records
 		return nil
 	}
@@ -144,7 +154,10 @@ func (r *usageReader) more() bool {
 	if r.next == nil {
 		return false
 	}
-	r.cluster, r.part, r.next = r.next.GetCluster(), r.next.GetRecords(), nil
+
+	r.cluster = r.next.GetCluster()
+	r.part = r.next.GetRecords()
+	r.next = nil
 	return true
 }
 
@@ -153,6 +166,7 @@ func (r *usageReader) receive() {
 	r.idle.Reset(usageIdle)
 	m, err := r.stream.Recv()
 	r.idle.Stop()
+
 	switch {
 	case err != nil:
 		r.err = err
@@ -174,6 +188,7 @@ func (r *usageReader) Read(b []byte) (int, error) {
 		}
 		r.receive()
 	}
+
 	n := copy(b, r.part)
 	r.part = r.part[n:]
 	return n, nil
@@ -187,12 +202,13 @@ func (s *service) Usage(r *clusterpb.UsageRequest, stream grpc.ServerStreamingSe
 			return toWire(err)
 		}
 	}
-	has := map[string]uint64{}
+
+	peerHas := map[string]uint64{}
 	for _, a := range r.GetArchives() {
-		has[a.GetCluster()] = a.GetTo()
+		peerHas[a.GetCluster()] = a.GetTo()
 	}
 	for _, a := range records.Archives() {
-		if a.To > has[a.Cluster] {
+		if a.To > peerHas[a.Cluster] {
 			if err := records.ExportArchive(&usageWriter{stream, a.Cluster}, a.Cluster); err != nil {
 				return toWire(err)
 			}
@@ -223,12 +239,14 @@ func (w *usageWriter) Write(b []byte) (int, error) {
 func (c *Cluster) watchRecords(ctx context.Context) {
 	tick := time.NewTicker(recordEvery)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
+
 		for begin := time.Now(); time.Since(begin) < recordFor && c.store.HasUnrecorded(); {
 			if _, err := c.store.Apply(ctx, store.Command{Kind: store.KindBatches, Leases: c.cfg.Leases}); err != nil {
 				break

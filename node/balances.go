@@ -9,6 +9,7 @@ import (
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config/currency"
+	"github.com/tollgate/tollgate/store/errclass"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -122,7 +123,7 @@ func (c control) CheckDelete(ctx context.Context, key string) error {
 		}
 	}
 	if err := store.CheckDeletable(list); err != nil {
-		return &admin.Rejection{Conflict: true, Message: err.Error()}
+		return &admin.Rejection{Conflict: true, Message: err.Error(), Class: errclass.Of(err)}
 	}
 	return nil
 }

@@ -442,7 +442,7 @@ func (c control) Ready() ([]admin.Check, bool) {
 	}
 	if leader, _ := n.store.Leader(); leader == "" {
 		checks[1].Problem = "no known leader"
-		if why := n.transport.Stranger(); why != "" {
+		if why := n.transport.UnexpectedPeer(); why != "" {
 			checks[1].Problem += "; " + why
 		}
 	}

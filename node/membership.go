@@ -74,7 +74,7 @@ func (n *Node) caughtUp(ctx context.Context) bool {
 // ignores the conflict if this node's own cluster has ever had other members, because it is then clear which
 // cluster the node belongs to.
 func (n *Node) membershipConflict() string {
-	claim, standing := n.transport.Claimed()
+	claim, standing := n.transport.MembershipConflict()
 	if !standing || n.store.HadOthers() {
 		return ""
 	}
@@ -185,7 +185,7 @@ func (n *Node) createCluster(ctx context.Context) error {
 	if !pause(ctx, time.Until(n.listeningSince.Add(n.cfg.FoundingWait))) {
 		return ctx.Err()
 	}
-	if claim, standing := n.transport.Claimed(); standing {
+	if claim, standing := n.transport.MembershipConflict(); standing {
 		return errors.New("--bootstrap: not creating a second cluster: " + conflictMessage(n.cfg.ID, claim))
 	}
 	if !n.store.Fresh() { // the node was added to a cluster while it waited

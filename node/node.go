@@ -42,7 +42,7 @@ type Node struct {
 	httpListener  net.Listener // optional
 	linkListener  net.Listener // optional
 	transport     *cluster.Transport
-	others        *cluster.Others
+	others        *cluster.PeerClient
 	store         *store.Store
 	links         *link.Links // nil unless other regions are configured
 	cluster       *cluster.Cluster
@@ -360,7 +360,7 @@ func listenError(flag, addr string, err error) error {
 
 func (n *Node) openStore() (func(context.Context) error, error) {
 	var err error
-	n.others = cluster.NewOthers(n.transport, n.cfg.Clock)
+	n.others = cluster.NewPeerClient(n.transport, n.cfg.Clock)
 	n.store, err = store.Open(store.Config{
 		ID: n.cfg.ID, Dir: n.cfg.DataDir, Engine: store.Engine(n.cfg.LogStore),
 		Network: n.transport.Raft(), Address: n.Self().ClusterAddress, Others: n.others,
@@ -387,7 +387,7 @@ func (n *Node) openStore() (func(context.Context) error, error) {
 
 func (n *Node) openCluster() (func(context.Context) error, error) {
 	cfg := cluster.Config{
-		ID: n.cfg.ID, Address: n.Self().ClusterAddress, Store: n.store, Transport: n.transport, Others: n.others, Local: local{n},
+		ID: n.cfg.ID, Address: n.Self().ClusterAddress, Store: n.store, Transport: n.transport, PeerClient: n.others, Local: local{n},
 		Version: n.cfg.Version, CheckpointEvery: n.cfg.CheckpointEvery, UsageDays: n.cfg.UsageDays, QuotaWait: n.cfg.QuotaWait, Leases: n.cfg.leases(),
 		NoBulkLeases: n.cfg.NoBulkLeases, Clock: n.cfg.Clock, Registerer: n.registry, Logger: n.cfg.Logger,
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/errclass"
 	"github.com/tollgate/tollgate/store/log"
 	"github.com/tollgate/tollgate/store/usage"
 	"github.com/tollgate/tollgate/store/wire"
@@ -97,7 +98,7 @@ func (s *Store) Backup(w io.Writer, version string, now time.Time) (BackupInfo, 
 }
 
 // ErrDamaged means that a backup is corrupt or truncated. Nothing from it has been restored.
-var ErrDamaged = errors.New("the backup is damaged or truncated, so nothing was restored")
+var ErrDamaged = errclass.Conflict.New("the backup is damaged or truncated, so nothing was restored")
 
 // Restorable is a backup that has been read and verified.
 type Restorable struct {
@@ -190,7 +191,7 @@ func (r *Restorable) Pieces(id string, each func(RestorePiece) error) error {
 }
 
 // ErrNoRestore means that a restore timed out or was superseded by another one.
-var ErrNoRestore = errors.New("the restore was abandoned because it timed out or another one started")
+var ErrNoRestore = errclass.Conflict.New("the restore was abandoned because it timed out or another one started")
 
 // restoreTime is how long an abandoned restore is kept, in milliseconds of cluster time.
 const restoreTime = 10 * 60 * 1000

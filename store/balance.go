@@ -2,12 +2,12 @@ package store
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"math"
 
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/errclass"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/wire"
 )
@@ -16,7 +16,7 @@ import (
 const ActionTopUp = "balance.add"
 
 // ErrHasBalance rejects the deletion of a consumer or product, because prepaid units would disappear with it.
-var ErrHasBalance = errors.New("cannot delete a prepaid balance")
+var ErrHasBalance = errclass.Balance.New("cannot delete a prepaid balance")
 
 // TopUpCommand is the payload of KindTopUp.
 type TopUpCommand struct {

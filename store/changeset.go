@@ -3,13 +3,13 @@ package store
 import (
 	"bytes"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"io"
 	"math"
 	"slices"
 
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/errclass"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/wire"
 )
@@ -27,7 +27,7 @@ const (
 )
 
 // ErrNoChangeSet means that the staged part of a change set is gone.
-var ErrNoChangeSet = errors.New("nothing was changed, because the staged changes timed out or were displaced by others; try again")
+var ErrNoChangeSet = errclass.Conflict.New("nothing was changed, because the staged changes timed out or were displaced by others; try again")
 
 // ChangeSetStep is the operation of a ChangeSetCommand.
 type ChangeSetStep uint8

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/errclass"
 	"github.com/tollgate/tollgate/store/wire"
 )
 
@@ -28,7 +29,8 @@ const (
 )
 
 // ErrManySecrets means that the store has no room for another secret.
-var ErrManySecrets = fmt.Errorf("the cluster already has %d secrets, which is the limit: delete one first", MaxSecrets)
+var ErrManySecrets = errclass.Conflict.New(
+	fmt.Sprintf("the cluster already has %d secrets, which is the limit: delete one first", MaxSecrets))
 
 // Secret is a value that APIs refer to by name. Its slices are read-only.
 type Secret struct {

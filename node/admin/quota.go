@@ -18,6 +18,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/formats"
+	"github.com/tollgate/tollgate/store/errclass"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
 )
@@ -453,9 +454,9 @@ func (s *server) windowError(r *request, t quota.Target, caller []byte, err erro
 		}
 		return notFound("%q has no limit with this route, window, by and shadow: run tollgate quota %s to list them", t.Owner, t.Owner)
 	}
-	// The error may come from the leader, in which case only its text is left.
+	// The error may come from the leader, in which case only its class and text are left.
 	var rejected *Rejection
-	if !errors.As(err, &rejected) || !strings.HasPrefix(rejected.Message, quota.ErrWindow.Error()) {
+	if !errors.As(err, &rejected) || rejected.Class != errclass.StaleWindow {
 		return noLimit(t.Owner, err)
 	}
 	subject := "this quota"

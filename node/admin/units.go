@@ -7,13 +7,13 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/currency"
 	"github.com/tollgate/tollgate/store/config/reader"
+	"github.com/tollgate/tollgate/store/errclass"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -146,7 +146,7 @@ var balanceAmount = regexp.MustCompile(`(free balance of |" has )(\d+)( free)?( 
 // units, and only its text reaches a follower.
 func (s *server) inUnitOf(r *request, product string, err error) error {
 	rejected, ok := errors.AsType[*Rejection](err)
-	if !ok || !strings.Contains(rejected.Message, "balance") || s.Control.Units(r.Context()).OfCost(product) == config.Plain {
+	if !ok || rejected.Class != errclass.Balance || s.Control.Units(r.Context()).OfCost(product) == config.Plain {
 		return err
 	}
 	return &Rejection{Conflict: rejected.Conflict, Message: balanceAmount.ReplaceAllStringFunc(rejected.Message, func(text string) string {

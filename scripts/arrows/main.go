@@ -33,7 +33,8 @@ var allowed = map[string][]string{
 var narrow = map[string][]string{
 	"store/log":                {},
 	"store/wire":               {},
-	"store/quota":              {"store/wire"},
+	"store/errclass":           {},
+	"store/quota":              {"store/wire", "store/errclass"},
 	"store/charge":             {"store/quota"},
 	"store/turns":              {"store/quota"},
 	"store/slots":              {"store/quota", "store/wire"},

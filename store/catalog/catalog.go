@@ -14,6 +14,7 @@ import (
 	"github.com/tidwall/btree"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/errclass"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -76,10 +77,10 @@ var (
 	// ErrNotFound is returned for a command on an API that does not exist.
 	ErrNotFound = errors.New("no such domain")
 	// ErrExists is returned for a Put with MustBeNew if the API already exists.
-	ErrExists = errors.New("an API or product with that name already exists")
+	ErrExists = errclass.NameTaken.New("an API or product with that name already exists")
 	// ErrOtherKind is returned for a Put that would replace an API with a product or vice versa, which would
 	// change the meaning of its consumers.
-	ErrOtherKind = errors.New("an API and a product cannot share a name or replace each other; choose another name, or delete the existing one")
+	ErrOtherKind = errclass.Conflict.New("an API and a product cannot share a name or replace each other; choose another name, or delete the existing one")
 )
 
 // State holds every API with its draft, deployed revision and consumers. Applying the same commands in the same

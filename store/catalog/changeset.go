@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/errclass"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/wire"
 )
@@ -143,6 +144,9 @@ type ConflictError struct{ Err error }
 
 // Error implements error.
 func (e *ConflictError) Error() string { return e.Err.Error() }
+
+// Class implements errclass.Error.
+func (e *ConflictError) Class() errclass.Class { return errclass.Conflict }
 
 // Unwrap returns the marked error.
 func (e *ConflictError) Unwrap() error { return e.Err }

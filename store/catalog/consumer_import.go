@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/errclass"
 	"github.com/tollgate/tollgate/store/wire"
 )
 
@@ -89,6 +90,9 @@ type KeyOwnerError struct {
 func (e *KeyOwnerError) Error() string {
 	return fmt.Sprintf("this key already belongs to consumer %q of %q", e.ID, e.Owner)
 }
+
+// Class implements errclass.Error.
+func (e *KeyOwnerError) Class() errclass.Class { return errclass.Conflict }
 
 // Is makes the error match ErrKeyTaken.
 func (e *KeyOwnerError) Is(err error) bool { return err == ErrKeyTaken }

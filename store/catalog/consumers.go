@@ -11,6 +11,7 @@ import (
 	"github.com/tidwall/btree"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/errclass"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/wire"
 )
@@ -34,13 +35,13 @@ var (
 	ErrNoKey = errors.New("no such key")
 	// ErrKeyTaken means that the key already has an owner (in any API, as of feature level 6), or that the
 	// consumer already has a key with the same prefix.
-	ErrKeyTaken = errors.New("the key is already in use")
+	ErrKeyTaken = errclass.Conflict.New("the key is already in use")
 	// ErrManyKeys means that the consumer would exceed MaxConsumerKeys.
-	ErrManyKeys = errors.New("a consumer can have at most 100 keys")
+	ErrManyKeys = errclass.Conflict.New("a consumer can have at most 100 keys")
 	// ErrClaimTaken means that another consumer of the product has the same Consumer.Claim.
-	ErrClaimTaken = errors.New("another consumer of the product already has this claim value")
+	ErrClaimTaken = errclass.Conflict.New("another consumer of the product already has this claim value")
 	// ErrManyLabels means that the consumer would exceed config.MaxLabels.
-	ErrManyLabels = errors.New("a consumer can have at most 16 labels")
+	ErrManyLabels = errclass.Conflict.New("a consumer can have at most 16 labels")
 )
 
 // Consumer is a client that uses API keys to access an API or a product. It is read-only.
@@ -364,7 +365,7 @@ func contains(s, text string) bool {
 
 // ErrNotOffered means that consumers cannot be moved, because the source is not an API or the target is not a
 // live product that includes it.
-var ErrNotOffered = errors.New("consumers can only move from an API to a live product that includes the API")
+var ErrNotOffered = errclass.Conflict.New("consumers can only move from an API to a live product that includes the API")
 
 // MovedError rejects a move because the product already has a consumer with the same ID or claim.
 type MovedError struct{ ID string }
@@ -373,6 +374,9 @@ type MovedError struct{ ID string }
 func (e *MovedError) Error() string {
 	return fmt.Sprintf("the product already has a consumer %q, or one with the same claimValue: rename or delete one of them", e.ID)
 }
+
+// Class implements errclass.Error.
+func (e *MovedError) Class() errclass.Class { return errclass.Conflict }
 
 // Move returns a command that moves an API's consumers to a product without interrupting their keys. It must be
 // followed by Carry once all nodes have applied it.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/errclass"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/wire"
 )
@@ -27,6 +28,9 @@ func (e *LimitsError) Error() string {
 	return fmt.Sprintf("a request to %q with a key from product %q would count against %d limits (%d from the API and %d from the product), but at most %d are allowed",
 		e.API, e.Product, e.APILimits+e.ProductLimits, e.APILimits, e.ProductLimits, MaxRequestLimits)
 }
+
+// Class implements errclass.Error.
+func (e *LimitsError) Class() errclass.Class { return errclass.Conflict }
 
 // offer records a product's APIs in Callers. Until a product is deployed, its keys grant access to no API.
 func (s *State) offer(e *Entry) {
@@ -121,6 +125,9 @@ func (e *URLTakenError) Error() string {
 	return fmt.Sprintf("%s is already a URL of the API %q: deploy that API without it, or delete that API, before reusing the URL", e.URL, e.Key)
 }
 
+// Class implements errclass.Error.
+func (e *URLTakenError) Class() errclass.Class { return errclass.Conflict }
+
 // NameTakenError rejects a deploy because a URL without a host would begin with the name of another live API, and
 // so take requests that are meant for that API, or lose requests to it.
 type NameTakenError struct {
@@ -131,6 +138,9 @@ type NameTakenError struct {
 func (e *NameTakenError) Error() string {
 	return fmt.Sprintf("the URL %s of the API %q begins with the name of the API %q, so the two cannot both be live: change the URL, add a host to it, or rename %[3]q", e.URL, e.Owner, e.Name)
 }
+
+// Class implements errclass.Error.
+func (e *NameTakenError) Class() errclass.Class { return errclass.Conflict }
 
 // checkURLsFree returns an error if another live API uses one of the URLs, or if a URL without a host would begin
 // with a name at which another live API is served. Public URLs require feature level 4, and those without a host level 7, so this

@@ -2,21 +2,21 @@ package quota
 
 import (
 	"cmp"
-	"errors"
 	"math"
 	"net/netip"
 	"slices"
 
+	"github.com/tollgate/tollgate/store/errclass"
 	"github.com/tollgate/tollgate/store/wire"
 )
 
 var (
 	// ErrNoLimit means that the API has no such limit.
-	ErrNoLimit = errors.New("no such limit")
+	ErrNoLimit = errclass.UnknownLimit.New("no such limit")
 	// ErrWindow means that the given window is not the current one, or that no window is open.
-	ErrWindow = errors.New("that window does not run")
+	ErrWindow = errclass.StaleWindow.New("that window does not run")
 	// ErrShared means that the window cannot be reset because other regions hold some of its units.
-	ErrShared = errors.New("a multi-region quota cannot be reset, because the other regions keep their counts; adjust the limit instead")
+	ErrShared = errclass.Conflict.New("a multi-region quota cannot be reset, because the other regions keep their counts; adjust the limit instead")
 )
 
 // Target identifies a window, either for an administrative change or in a message to another region.

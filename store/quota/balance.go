@@ -3,12 +3,13 @@ package quota
 import (
 	"cmp"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/tidwall/btree"
+
+	"github.com/tollgate/tollgate/store/errclass"
 )
 
 // A prepaid product has one limit with Limit.Prepaid. Its windows are an ordinary meter's, and only produce usage
@@ -44,11 +45,11 @@ const (
 
 // The reasons for rejecting a top-up.
 var (
-	ErrNotPrepaid    = errors.New("the product is not prepaid: deploy it with `prepaid: true` first")
-	ErrTopUpConflict = errors.New("a top-up with this ID already has a different amount")
-	ErrOverdraft     = errors.New("a negative amount cannot exceed the free balance")
-	ErrBalanceFull   = fmt.Errorf("a balance can have at most %d top-ups in %d days, and %d units in total",
-		maxTopUps, topUpDays, uint64(maxAdded))
+	ErrNotPrepaid    = errclass.Conflict.New("the product is not prepaid: deploy it with `prepaid: true` first")
+	ErrTopUpConflict = errclass.Conflict.New("a top-up with this ID already has a different amount")
+	ErrOverdraft     = errclass.Balance.New("a negative amount cannot exceed the free balance")
+	ErrBalanceFull   = errclass.Conflict.New(fmt.Sprintf(
+		"a balance can have at most %d top-ups in %d days, and %d units in total", maxTopUps, topUpDays, uint64(maxAdded)))
 )
 
 // TopUp is an amount that was added to a balance. A negative amount corrects a mistake.
