@@ -2,7 +2,7 @@
 # it, so health is for whoever runs it to ask: GET /readyz on the admin port, or
 # `tollgate ready`, as compose.yaml does.
 #
-#   docker build --build-arg VERSION=$(scripts/version) -t tollgate .
+#   docker build --build-arg VERSION=$(scripts/release/version) -t tollgate .
 
 FROM golang:1.26 AS build
 WORKDIR /src

@@ -2,7 +2,7 @@
 
 GO      ?= go
 BIN     := bin/tollgate
-VERSION := $(shell scripts/version)
+VERSION := $(shell scripts/release/version)
 COMMIT  := $(shell git rev-parse --short=12 HEAD 2>/dev/null)$(shell git diff --quiet HEAD 2>/dev/null || echo +dirty)
 RELEASE := -trimpath -ldflags '-s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)'
 # A target's first line checks for the tools it needs, and explains how to install missing ones.
@@ -18,7 +18,7 @@ FUZZED   := ./...
 FUZZTIME := 20000x
 # The benchmarks and the tests against other products are separate modules, which keeps
 # their dependencies out of the gateway.
-OTHERS       := scripts/counterparts
+OTHERS       := scripts/test/counterparts
 COUNTERPARTS := $(OTHERS) $(OTHERS)/kubernetes $(OTHERS)/llm
 MODULES      := . bench $(COUNTERPARTS)
 # make check runs two lanes of stages side by side. They are ordered so that a stage that needs the CPU overlaps with
@@ -70,7 +70,7 @@ LESS_GC := GOGC=400
 # make check divides the packages and tests among its stages. Whatever isn't listed here runs in make race.
 SIMULATED := ./cluster/ledger ./cluster/concurrency
 CHAOS     := ./cmd/tollgate/internal/chaos
-DOCS      := ./scripts/docs
+DOCS      := ./scripts/test/docs
 # These packages have none of the gateway's concurrent code, so the race detector would only slow them down.
 SEQUENTIAL := ./scripts/% ./store/config ./store/config/% ./store/quota ./store/slots ./store/wire %/kong \
 	./store/charge %/consumercsv %/httpsyntax %/jsonscan %/jsonstrict
@@ -135,7 +135,7 @@ test-counterparts: build ## run the tests against other products
 
 test-clock: ## run the short tests with Go's clock moved ahead: make test-clock [AT=2036-12-31T23:58:00Z]
 	$(NEEDS) go bash
-	@GO='$(GO)' scripts/test-clock $(AT)
+	@GO='$(GO)' scripts/test/clock $(AT)
 
 test-upgrades: build ## test the rolling upgrade from every release that supports one
 	$(NEEDS) go git
@@ -189,10 +189,10 @@ console: ## test the console in Chromium, optionally saving screenshots: make co
 	$(GO) -C $(OTHERS) test -timeout 10m -v ./console -pictures '$(abspath $(PICTURES))'
 
 check: build ## run everything that CI runs, apart from test-install and test-docker
-	@scripts/stages '$(FIRST_LANE) $(MORE_STAGES)' '$(SECOND_LANE)'
+	@scripts/test/stages '$(FIRST_LANE) $(MORE_STAGES)' '$(SECOND_LANE)'
 
 test-release: ## run the checks that are too slow or too random for CI
-	@scripts/stages '$(RELEASE_STAGES)'
+	@scripts/test/stages '$(RELEASE_STAGES)'
 
 format: ## check formatting with gofmt
 	$(NEEDS) go git
@@ -209,11 +209,11 @@ staticcheck: ## run the staticcheck version pinned in go.mod
 arrows: layers
 layers: ## check that imports follow the package layering
 	$(NEEDS) go
-	$(GO) run ./scripts/arrows
+	$(GO) run ./scripts/lint/arrows
 
 references: ## check the links, anchors and identifiers that docs and comments refer to
 	$(NEEDS) go git
-	$(GO) run ./scripts/references
+	$(GO) run ./scripts/lint/references
 
 tidy: ## check that go.mod is tidy
 	$(NEEDS) go
@@ -223,7 +223,7 @@ bench: build bin/tollgate-bench ## benchmark Tollgate against the other installe
 	bin/tollgate-bench run --short --out bench/results --page bench/RESULTS.md
 
 bench-peers: ## install the other gateways that make bench compares against
-	@scripts/bench-peers
+	@scripts/test/bench-peers
 
 micro: ## run the microbenchmarks
 	$(NEEDS) go
@@ -231,7 +231,7 @@ micro: ## run the microbenchmarks
 	$(GO) -C bench test -run '^$$' -bench . -benchmem ./load
 
 bench-diff: ## compare the microbenchmarks with another commit: make bench-diff [BASE=HEAD~1] [BENCH=.] [PKGS=...]
-	@BASE='$(BASE)' BENCH='$(BENCH)' PKGS='$(PKGS)' scripts/bench-diff
+	@BASE='$(BASE)' BENCH='$(BENCH)' PKGS='$(PKGS)' scripts/test/bench-diff
 
 scale: ## simulate 3 to 200 nodes and up to a million counters (bench/SCALE.md)
 	$(NEEDS) go
@@ -239,23 +239,23 @@ scale: ## simulate 3 to 200 nodes and up to a million counters (bench/SCALE.md)
 
 image: build ## build the container image tollgate:VERSION from bin/tollgate
 	$(NEEDS) docker
-	@scripts/image $(BIN) tollgate:$(subst +,-,$(VERSION)) $(VERSION) $(COMMIT)
+	@scripts/release/image $(BIN) tollgate:$(subst +,-,$(VERSION)) $(VERSION) $(COMMIT)
 
 test-docker: ## check that limits stay exact while three containers are killed, partitioned and recovered
 	@docker info >/dev/null 2>&1 && $(MAKE) --no-print-directory image || true
-	@scripts/test-docker $(BIN) tollgate:$(subst +,-,$(VERSION))
+	@scripts/test/docker $(BIN) tollgate:$(subst +,-,$(VERSION))
 
 test-install: build ## install Tollgate from the binary, the package, the image and the source, and test each one
 	$(NEEDS) go git curl
-	@GO='$(GO)' scripts/test-install $(BIN) $(VERSION) $(COMMIT)
+	@GO='$(GO)' scripts/test/install $(BIN) $(VERSION) $(COMMIT)
 
 dist: build ## build a release in dist/: binaries, packages, images, man pages, completions, SBOM, checksums
 	$(NEEDS) go
-	@GO='$(GO)' scripts/dist $(BIN) $(VERSION) $(COMMIT) dist $(PLATFORMS)
+	@GO='$(GO)' scripts/release/dist $(BIN) $(VERSION) $(COMMIT) dist $(PLATFORMS)
 
 release: build ## check the version numbers, run make test-release and make dist, and save the compatibility baseline: make release VERSION=1.0.0
 	$(NEEDS) go
-	@scripts/release $(VERSION)
+	@scripts/release/check-versions $(VERSION)
 	$(MAKE) test-release
 	$(MAKE) dist VERSION=$(VERSION)
 	$(GO) test -vet=off ./cmd/tollgate -run 'NothingGoes|ReleasedData' -released.binary '$(abspath $(BIN))' -released.name $(VERSION)
@@ -264,7 +264,7 @@ docs: references ## regenerate the reference tables and benchmark figures, and c
 	$(NEEDS) go
 	$(GO) test ./node/reference -update
 	$(GO) -C bench test . -run Published -update
-	$(GO) test ./scripts/docs -run 'Command|Comments|Errors|Messages|Sign|Named|Words'
+	$(GO) test ./scripts/test/docs -run 'Command|Comments|Errors|Messages|Sign|Named|Words'
 
 generate: ## regenerate the code for .proto files (requires protoc)
 	$(NEEDS) go protoc

@@ -36,12 +36,12 @@ func TestVersionOfBuild(t *testing.T) {
 // TestVersionOfCheckout checks that make and the program derive the same version.
 func TestVersionOfCheckout(t *testing.T) {
 	t.Parallel()
-	out, err := exec.CommandContext(t.Context(), "../../scripts/version").Output()
+	out, err := exec.CommandContext(t.Context(), "../../scripts/release/version").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := regexp.MustCompile(`^` + regexp.QuoteMeta(strings.TrimSpace(number)) + `(\.\d{14}\+[0-9a-f]{7}(\.dirty)?)?\n$`)
 	if !want.Match(out) {
-		t.Errorf("scripts/version prints %q, want %s", out, want)
+		t.Errorf("scripts/release/version prints %q, want %s", out, want)
 	}
 }

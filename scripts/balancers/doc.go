@@ -1,3 +1,3 @@
 // Package balancers contains sample configurations for load balancers in front of Tollgate. The docs quote from
-// them, and scripts/counterparts tests them with the real load balancers.
+// them, and scripts/test/counterparts tests them with the real load balancers.
 package balancers

@@ -44,7 +44,7 @@ var deliberate = map[string][]string{
 	// It runs without the race detector.
 	"cluster/ledger/sim_mixed_books_test.go": {"testing.Short() || simDefault < mixedDefault"},
 	// It runs before a release.
-	"scripts/counterparts/console/support_test.go": {"!*many"},
+	"scripts/test/counterparts/console/support_test.go": {"!*many"},
 	// These are the subprocesses of TestFlood.
 	"proxy/flood_test.go": {`server == ""`, `addr == ""`},
 	// The reference implementation's files are not part of this repository.

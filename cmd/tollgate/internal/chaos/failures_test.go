@@ -36,7 +36,7 @@ var rows = map[string]func(*failures){
 	"Expired certificate":                 (*failures).certificateEnded,
 	"Wrong cluster key":                   (*failures).anotherKey,
 	"Outdated node":                       (*failures).olderNode,
-	"Failed ACME order":                   elsewhere("scripts/counterparts/acme/acme_test.go", "TestErrors"),
+	"Failed ACME order":                   elsewhere("scripts/test/counterparts/acme/acme_test.go", "TestErrors"),
 	"Clock skew":                          elsewhere("node/clock_test.go", "TestLeaderAhead", "TestLeaderBehind"),
 	"Clocks set back after running ahead": elsewhere("node/clock_test.go", "TestTimeStandsStill"),
 	"Diverged replica":                    elsewhere("node/diverged_test.go", "TestDiverged"),
