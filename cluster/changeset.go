@@ -41,7 +41,7 @@ func (c *Cluster) ApplyChangeSet(ctx context.Context, request ChangeSet) (done A
 		if err := c.checkRegions(&cmd); err != nil {
 			return Applied{}, err
 		}
-		level = max(level, cmd.LeastLevel())
+		level = max(level, cmd.MinLevel())
 	}
 
 	id := uuid.NewString()

@@ -118,8 +118,8 @@ type Applied struct {
 // Apply sends a change to the leader and waits until this node has applied it too. It returns the store's
 // errors, catalog.ErrNotFound or catalog.ErrPrecondition.
 func (c *Cluster) Apply(ctx context.Context, cmd store.Command) (Applied, error) {
-	cmd = cmd.Known(c.store.Level())
-	cmd.Level = cmd.LeastLevel()
+	cmd = cmd.ForLevel(c.store.Level())
+	cmd.Level = cmd.MinLevel()
 
 	// Check the level here, because a leader on an older release can't give a useful error.
 	if !c.Supports(ctx, cmd.Level) {

@@ -267,7 +267,7 @@ func (c control) audit(ctx context.Context, action, of string) {
 	if c.n.store.Level() < store.Level3 {
 		return
 	}
-	act := store.Command{Kind: store.KindAudit, By: admin.Origin(ctx), Action: action, Of: of}
+	act := store.Command{Kind: store.KindAudit, By: admin.Origin(ctx), Action: action, Subject: of}
 	if _, err := c.n.cluster.Apply(ctx, act); err != nil {
 		c.n.cfg.Logger.Warn("cannot record an admin action in the audit log", "action", action, "of", of, "name", act.By.Name, "error", err)
 	}

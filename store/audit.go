@@ -42,26 +42,26 @@ type Audit struct {
 
 // Audit log actions.
 const (
-	ActionImport         = "import"
-	ActionDeploy         = "deploy"
-	ActionRollBack       = "rollback"
-	ActionDelete         = "delete"
-	ActionPutConsumer    = "consumer.put"
-	ActionDeleteConsumer = "consumer.delete"
-	ActionTakeIn         = "consumer.import"
-	ActionMove           = "consumer.move"
-	ActionAddKey         = "key.create"
-	ActionRotateKeys     = "key.rotate"
-	ActionPutKey         = "key.put"
-	ActionDeleteKey      = "key.delete"
-	ActionReset          = "quota.reset"
-	ActionAdjust         = "quota.adjust"
-	ActionRemoveRegion   = "region.remove"
-	ActionJoin           = "member.join"
-	ActionLeave          = "member.leave"
-	ActionTransfer       = "member.transfer"
-	ActionBackup         = "backup"
-	ActionRestore        = "restore"
+	ActionImport          = "import"
+	ActionDeploy          = "deploy"
+	ActionRollBack        = "rollback"
+	ActionDelete          = "delete"
+	ActionPutConsumer     = "consumer.put"
+	ActionDeleteConsumer  = "consumer.delete"
+	ActionImportConsumers = "consumer.import"
+	ActionMove            = "consumer.move"
+	ActionAddKey          = "key.create"
+	ActionRotateKeys      = "key.rotate"
+	ActionPutKey          = "key.put"
+	ActionDeleteKey       = "key.delete"
+	ActionReset           = "quota.reset"
+	ActionAdjust          = "quota.adjust"
+	ActionRemoveRegion    = "region.remove"
+	ActionJoin            = "member.join"
+	ActionLeave           = "member.leave"
+	ActionTransfer        = "member.transfer"
+	ActionBackup          = "backup"
+	ActionRestore         = "restore"
 )
 
 const (
@@ -70,15 +70,24 @@ const (
 	maxDetailBytes = 64 << 10
 )
 
-// record adds a change to the audit log, unless it has no origin.
-func (s *state) record(by *catalog.Origin, action, domain string, revision uint64) {
+// addAudit adds a change to the audit log, unless it has no origin.
+func (s *state) addAudit(by *catalog.Origin, action, subject string, revision uint64) {
 	if by.IsZero() {
 		return
 	}
+
 	if len(s.audit) >= 2*MaxAudit { // copy, because snapshots share the old array
 		s.audit = slices.Clone(s.audit[len(s.audit)-MaxAudit+1:])
 	}
-	s.audit = append(s.audit, Audit{At: s.quota.Now(), Name: by.Name, Role: by.Role, Address: by.Address, Action: action, Subject: domain, Revision: revision})
+	s.audit = append(s.audit, Audit{
+		At:       s.quota.Now(),
+		Name:     by.Name,
+		Role:     by.Role,
+		Address:  by.Address,
+		Action:   action,
+		Subject:  subject,
+		Revision: revision,
+	})
 }
 
 // recordConsumer adds a consumer change to the audit log. The old argument is the consumer's previous version, if any.
@@ -87,10 +96,13 @@ func (s *state) recordConsumer(by *catalog.Origin, c *catalog.ConsumerCommand, l
 	if c.OthersExpire != catalog.Never {
 		action = ActionRotateKeys
 	}
-	s.record(by, action, c.Owner, 0)
+	s.addAudit(by, action, c.Owner, 0)
+
 	if level >= Level6 && !by.IsZero() {
 		last := &s.audit[len(s.audit)-1]
-		last.Consumer, last.Key, last.Detail = c.ID, c.Prefix, spellKeySettings(c)
+		last.Consumer = c.ID
+		last.Key = c.Prefix
+		last.Detail = spellKeySettings(c)
 		if s.level >= Level8 {
 			last.Changes = fieldChanges(old, s.catalog.Consumer(c.Owner, c.ID))
 		}
@@ -120,10 +132,11 @@ func spellKeySettings(c *catalog.ConsumerCommand) string {
 
 // recordWindow records a reset or an adjustment of a quota window.
 func (s *state) recordWindow(c *Command, action string) {
-	s.record(&c.By, action, c.Target.Owner, 0)
+	s.addAudit(&c.By, action, c.Target.Owner, 0)
 	if c.Level < Level7 || c.By.IsZero() {
 		return
 	}
+
 	last := &s.audit[len(s.audit)-1]
 	last.Amount = c.Add
 	if c.Target.Name.By == quota.ByKey {
@@ -135,12 +148,12 @@ func (s *state) recordWindow(c *Command, action string) {
 	}
 }
 
-// audited returns the entries that the audit log retains, oldest first.
-func audited(list []Audit) []Audit { return list[max(0, len(list)-MaxAudit):] }
+// retainedAudit returns the entries that the audit log retains, oldest first.
+func retainedAudit(list []Audit) []Audit { return list[max(0, len(list)-MaxAudit):] }
 
 // Audit returns up to n audit log entries, latest first.
 func (s *Store) Audit(n int) []Audit {
-	list := read(s, func(st *state) []Audit { return audited(st.audit) })
+	list := read(s, func(st *state) []Audit { return retainedAudit(st.audit) })
 	list = slices.Clone(list[max(0, len(list)-n):])
 	slices.Reverse(list)
 	return list
@@ -155,21 +168,21 @@ var consumerActions = map[catalog.ConsumerOp]string{
 func (s *state) recordCatalog(c *catalog.Command, res catalog.Result, before []*catalog.Consumer) {
 	switch {
 	case c.Op == catalog.OpPut:
-		s.record(&c.By, ActionImport, res.Key, res.Revision)
+		s.addAudit(&c.By, ActionImport, res.Key, res.Revision)
 		if c.Deploy {
-			s.record(&c.By, ActionDeploy, res.Key, res.Revision)
+			s.addAudit(&c.By, ActionDeploy, res.Key, res.Revision)
 		}
 	case c.Op == catalog.OpDelete:
-		s.record(&c.By, ActionDelete, res.Key, 0)
+		s.addAudit(&c.By, ActionDelete, res.Key, 0)
 	case c.Op == catalog.OpConsumers:
 		s.recordImport(&c.By, res.Key, before)
 	case c.Op == catalog.OpMove:
-		s.record(&c.By, ActionMove, res.Key, 0)
+		s.addAudit(&c.By, ActionMove, res.Key, 0)
 	case c.Op == catalog.OpCarry: // the second half of a move
 	case c.Revision != 0:
-		s.record(&c.By, ActionRollBack, res.Key, res.Revision)
+		s.addAudit(&c.By, ActionRollBack, res.Key, res.Revision)
 	default:
-		s.record(&c.By, ActionDeploy, res.Key, res.Revision)
+		s.addAudit(&c.By, ActionDeploy, res.Key, res.Revision)
 	}
 }
 
@@ -194,6 +207,7 @@ func (p auditPart) WriteTo(w io.Writer) (int64, error) {
 			b = wire.AppendString(b, text)
 		}
 		b = wire.AppendUints(b, a.Revision)
+
 		if p.level >= Level6 {
 			b = wire.AppendString(wire.AppendString(b, a.Consumer), a.Key)
 		}
@@ -204,35 +218,48 @@ func (p auditPart) WriteTo(w io.Writer) (int64, error) {
 			b = wire.AppendString(b, a.Detail)
 		}
 	}
+
 	if p.level >= Level8 {
 		b = appendAuditChanges(b, p.list)
 	}
+
 	n, err := w.Write(b)
 	return int64(n), err
 }
 
 func decodeAudit(b []byte, level FeatureLevel) ([]Audit, error) {
 	r := wire.NewReader(b)
-	text := func(what string) string { return r.String(what, 0, maxAddressBytes) }
+	text := func(field string) string { return r.String(field, 0, maxAddressBytes) }
+
 	list := wire.List(r, "changes", MaxAudit, func() Audit {
 		a := Audit{
-			At: int64(r.Uint("at", 0, math.MaxInt64)), Name: text("name"), Role: text("role"), Address: text("address"),
-			Action: text("action"), Subject: text("domain"), Revision: r.Uint("revision", 0, math.MaxUint64),
+			At:       int64(r.Uint("at", 0, math.MaxInt64)),
+			Name:     text("name"),
+			Role:     text("role"),
+			Address:  text("address"),
+			Action:   text("action"),
+			Subject:  text("domain"),
+			Revision: r.Uint("revision", 0, math.MaxUint64),
 		}
+
 		if level >= Level6 {
-			a.Consumer, a.Key = r.String("consumer", 0, MaxCallerBytes), text("key")
+			a.Consumer = r.String("consumer", 0, MaxCallerBytes)
+			a.Key = text("key")
 		}
 		if level >= Level7 {
-			a.Label, a.Amount = r.String("label", 0, 2*MaxCallerBytes), wire.Unzigzag(r.Uint("amount", 0, math.MaxUint64))
+			a.Label = r.String("label", 0, 2*MaxCallerBytes)
+			a.Amount = wire.Unzigzag(r.Uint("amount", 0, math.MaxUint64))
 		}
 		if level >= Level8 {
 			a.Detail = r.String("detail", 0, maxDetailBytes)
 		}
 		return a
 	})
+
 	if level >= Level8 {
 		readAuditChanges(r, list)
 	}
+
 	if err := r.Done(); err != nil {
 		return nil, fmt.Errorf("audit log: %w", err)
 	}
@@ -254,28 +281,31 @@ const MaxKeyChanges = 1000
 // KeyChanges returns the API keys that a restore would change. The restored and ended results count all
 // reinstated and revoked keys, even if the list is truncated.
 func (s *Store) KeyChanges(b *Restorable) (list []KeyChange, restored, ended int, err error) {
-	now, err := s.machine.snapshot()
+	current, err := s.machine.snapshot()
 	if err != nil {
 		return nil, 0, 0, err
 	}
-	add := func(valid bool, count *int) func(c *catalog.Consumer, k, there *catalog.Key) {
-		return func(c *catalog.Consumer, k, there *catalog.Key) {
+
+	add := func(valid bool, count *int) func(c *catalog.Consumer, k, counterpart *catalog.Key) {
+		return func(c *catalog.Consumer, k, counterpart *catalog.Key) {
 			*count++
 			if *count > MaxKeyChanges {
 				return
 			}
+
 			change := KeyChange{Domain: c.Owner, Consumer: c.ID, Prefix: k.Prefix, Valid: valid}
-			if there != nil && valid {
+			if counterpart != nil && valid {
 				change.Expires = cmp.Or(k.Expires().String(), "never")
-			} else if there != nil {
-				change.Expires = there.Expires().String()
+			} else if counterpart != nil {
+				change.Expires = counterpart.Expires().String()
 			}
 			list = append(list, change)
 		}
 	}
+
 	at := s.now()
-	b.catalog.KeysOutliving(now.catalog, at, add(true, &restored))
-	now.catalog.KeysOutliving(b.catalog, at, add(false, &ended))
+	b.catalog.KeysOutliving(current.catalog, at, add(true, &restored))
+	current.catalog.KeysOutliving(b.catalog, at, add(false, &ended))
 	return list, restored, ended, nil
 }
 
@@ -300,6 +330,7 @@ func (s *Store) SuspensionChanges(b *Restorable) (changes SuspensionChanges) {
 		if c.Suspended {
 			count = &changes.Imposed
 		}
+
 		*count++
 		if *count <= MaxKeyChanges {
 			changes.List = append(changes.List, SuspensionChange{c.Owner, c.ID, c.Suspended})

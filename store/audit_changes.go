@@ -29,30 +29,34 @@ const (
 )
 
 // fieldChanges compares two versions of a consumer. The old one is nil if it was created, and the new one if it was deleted.
-func fieldChanges(old, now *catalog.Consumer) (list []FieldChange) {
+func fieldChanges(old, current *catalog.Consumer) (list []FieldChange) {
 	if old == nil {
 		old = &catalog.Consumer{}
 	}
-	if now == nil {
-		now = &catalog.Consumer{}
+	if current == nil {
+		current = &catalog.Consumer{}
 	}
-	if old.Plan != now.Plan {
-		list = append(list, FieldChange{"plan", old.Plan, now.Plan})
+
+	if old.Plan != current.Plan {
+		list = append(list, FieldChange{"plan", old.Plan, current.Plan})
 	}
-	if old.Suspended != now.Suspended {
-		list = append(list, FieldChange{"suspended", strconv.FormatBool(old.Suspended), strconv.FormatBool(now.Suspended)})
+	if old.Suspended != current.Suspended {
+		list = append(list, FieldChange{"suspended", strconv.FormatBool(old.Suspended), strconv.FormatBool(current.Suspended)})
 	}
-	if slices.Equal(old.Labels, now.Labels) {
+
+	if slices.Equal(old.Labels, current.Labels) {
 		return list
 	}
+
 	var names []string
-	for _, l := range slices.Concat(old.Labels, now.Labels) {
+	for _, l := range slices.Concat(old.Labels, current.Labels) {
 		names = append(names, l.Name)
 	}
 	slices.Sort(names)
+
 	for _, name := range slices.Compact(names) {
-		if was, is := old.Label(name), now.Label(name); was != is {
-			list = append(list, FieldChange{labelFieldPrefix + name, was, is})
+		if before, after := old.Label(name), current.Label(name); before != after {
+			list = append(list, FieldChange{labelFieldPrefix + name, before, after})
 		}
 	}
 	return list
@@ -60,26 +64,30 @@ func fieldChanges(old, now *catalog.Consumer) (list []FieldChange) {
 
 // recordImport adds an import to the audit log, given the earlier versions of the consumers that already existed. From
 // Level8, those whose plan, labels or suspension changed get an entry each, ahead of the import's own.
-func (s *state) recordImport(by *catalog.Origin, domain string, before []*catalog.Consumer) {
+func (s *state) recordImport(by *catalog.Origin, owner string, before []*catalog.Consumer) {
 	changed := 0
 	for _, old := range before {
 		if s.level < Level8 || by.IsZero() {
 			break
 		}
-		changes := fieldChanges(old, s.catalog.Consumer(domain, old.ID))
+		changes := fieldChanges(old, s.catalog.Consumer(owner, old.ID))
 		if changes == nil {
 			continue
 		}
+
 		changed++
 		if changed <= maxAuditedImports {
-			s.record(by, ActionTakeIn, domain, 0)
+			s.addAudit(by, ActionImportConsumers, owner, 0)
 			last := &s.audit[len(s.audit)-1]
-			last.Consumer, last.Changes = old.ID, changes
+			last.Consumer = old.ID
+			last.Changes = changes
 		}
 	}
-	s.record(by, ActionTakeIn, domain, 0)
+
+	s.addAudit(by, ActionImportConsumers, owner, 0)
 	if changed > maxAuditedImports {
-		s.audit[len(s.audit)-1].Detail = fmt.Sprintf("changed %d consumers, of which the first %d are listed", changed, maxAuditedImports)
+		s.audit[len(s.audit)-1].Detail = fmt.Sprintf("changed %d consumers, of which the first %d are listed",
+			changed, maxAuditedImports)
 	}
 }
 
@@ -92,6 +100,7 @@ func appendAuditChanges(b []byte, list []Audit) []byte {
 		if a.TopUp == "" && a.Changes == nil {
 			continue
 		}
+
 		b = wire.AppendString(wire.AppendUints(b, uint64(i)), a.TopUp)
 		b = wire.AppendUints(b, uint64(len(a.Changes)))
 		for _, c := range a.Changes {
@@ -103,17 +112,23 @@ func appendAuditChanges(b []byte, list []Audit) []byte {
 
 // readAuditChanges reads the output of appendAuditChanges, which must be all that is left, into the entries.
 func readAuditChanges(r *wire.Reader, list []Audit) {
-	value := func(what string) string { return r.String(what, 0, config.MaxLabelValueBytes) }
+	value := func(field string) string { return r.String(field, 0, config.MaxLabelValueBytes) }
 	for next := uint64(0); r.Left() && next < uint64(len(list)); {
 		i := r.Uint("position", next, uint64(len(list)-1))
 		if r.Err() != nil {
 			return
 		}
+
 		a := &list[i]
 		a.TopUp = r.String("top-up", 0, quota.MaxTopUpIDBytes)
 		a.Changes = wire.List(r, "changed fields", maxFieldChanges, func() FieldChange {
-			return FieldChange{r.String("field", 1, len(labelFieldPrefix)+config.MaxLabelNameBytes), value("old value"), value("new value")}
+			return FieldChange{
+				Field: r.String("field", 1, len(labelFieldPrefix)+config.MaxLabelNameBytes),
+				Old:   value("old value"),
+				New:   value("new value"),
+			}
 		})
+
 		if a.TopUp == "" && len(a.Changes) == 0 {
 			r.Fail("entry %d has neither a top-up nor changes", i)
 		}

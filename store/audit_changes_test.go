@@ -88,8 +88,8 @@ func TestAuditOfImport(t *testing.T) {
 func TestConsumerMustBeNew(t *testing.T) {
 	t.Parallel()
 	create := putting(catalog.ConsumerCommand{ID: "c", Plan: "free", MustBeNew: true})
-	if err := newAuditedState(t, Level7).try(create); err == nil || create.LeastLevel() != Level8 {
-		t.Errorf("at level 7: got %v, and the command needs level %d", err, create.LeastLevel())
+	if err := newAuditedState(t, Level7).try(create); err == nil || create.MinLevel() != Level8 {
+		t.Errorf("at level 7: got %v, and the command needs level %d", err, create.MinLevel())
 	}
 	s := newAuditedState(t, Level8)
 	s.must(create)

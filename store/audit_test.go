@@ -46,7 +46,7 @@ func TestAudit(t *testing.T) {
 		Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Owner: "a", ID: "c"}, By: kim},
 		Command{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.DeleteConsumer, Owner: "a", ID: "nobody"}, By: kim},
 		Command{Kind: KindReset, Target: quota.Target{Owner: "a", Name: quota.LimitName{ResetSeconds: 60}}, By: kim}, // there is no current window
-		Command{Kind: KindAudit, Action: ActionLeave, Of: "n3", By: kim},
+		Command{Kind: KindAudit, Action: ActionLeave, Subject: "n3", By: kim},
 		Command{Kind: KindCheckpoint},
 		by(catalog.Delete("a")),
 	)
@@ -75,7 +75,7 @@ func TestAuditBounds(t *testing.T) {
 	kim := catalog.Origin{Name: "kim"}
 	fill := func(n int) {
 		for i := range n {
-			s.record(&kim, ActionTransfer, fmt.Sprint(i), 0)
+			s.addAudit(&kim, ActionTransfer, fmt.Sprint(i), 0)
 		}
 	}
 	fill(5)
@@ -131,9 +131,9 @@ func TestAuditOfAdjustment(t *testing.T) {
 	t.Parallel()
 	for level, want := range map[FeatureLevel]Audit{Level6: {}, Level7: {Consumer: "kim", Amount: -5}} {
 		c := Command{Kind: KindAdjust, Target: quota.Target{Owner: "a", Name: quota.LimitName{ResetSeconds: 60, By: quota.ByConsumer}},
-			Add: -5, Caller: "kim", By: catalog.Origin{Name: "admin"}}.Known(level)
-		if c.LeastLevel() > level {
-			t.Errorf("at level %d, the command needs level %d", level, c.LeastLevel())
+			Add: -5, Caller: "kim", By: catalog.Origin{Name: "admin"}}.ForLevel(level)
+		if c.MinLevel() > level {
+			t.Errorf("at level %d, the command needs level %d", level, c.MinLevel())
 		}
 		c.Level = level
 		decoded, err := DecodeCommand(c.Append(nil))
@@ -161,8 +161,8 @@ func TestImportSuspensionNeedsLevel7(t *testing.T) {
 		rest, _, _ := catalog.NewState().PlanConsumerImport("a", []catalog.ConsumerImport{{ID: "kim", Suspension: suspension}})
 		change := catalog.TakeIn("a", rest)
 		c := Command{Kind: KindCatalog, Catalog: &change, Level: Level6}
-		if _, err := DecodeCommand(c.Append(nil)); c.LeastLevel() != want || (err == nil) != (want == Level6) {
-			t.Errorf("suspension %d needs level %d, want %d; decoded at level 6: %v", suspension, c.LeastLevel(), want, err)
+		if _, err := DecodeCommand(c.Append(nil)); c.MinLevel() != want || (err == nil) != (want == Level6) {
+			t.Errorf("suspension %d needs level %d, want %d; decoded at level 6: %v", suspension, c.MinLevel(), want, err)
 		}
 	}
 }

@@ -60,39 +60,50 @@ type BackupInfo struct {
 
 // Backup writes a backup of the current state without blocking updates.
 func (s *Store) Backup(w io.Writer, version string, now time.Time) (BackupInfo, error) {
-	shot, err := s.machine.snapshot()
+	snapshot, err := s.machine.snapshot()
 	if err != nil {
 		return BackupInfo{}, err
 	}
+
 	digest := sha256.New()
-	size, _ := shot.WriteTo(digest) // writing to a hash never fails
+	size, _ := snapshot.WriteTo(digest) // writing to a hash never fails
 	info := BackupInfo{
-		Format: backupFormat, Version: version, Level: shot.level, ClusterID: shot.clusterID, Index: shot.applied,
-		CreatedAt: now.UTC().Truncate(time.Second), Digest: hex.EncodeToString(digest.Sum(nil)), Size: size, APIs: len(shot.catalog.Summaries()),
+		Format:    backupFormat,
+		Version:   version,
+		Level:     snapshot.level,
+		ClusterID: snapshot.clusterID,
+		Index:     snapshot.applied,
+		CreatedAt: now.UTC().Truncate(time.Second),
+		Digest:    hex.EncodeToString(digest.Sum(nil)),
+		Size:      size,
+		APIs:      len(snapshot.catalog.Summaries()),
 	}
-	line, err := json.Marshal(info)
+	header, err := json.Marshal(info)
 	if err != nil {
 		return info, err
 	}
+
 	sum := sha256.New()
-	all := io.MultiWriter(w, sum)
-	if _, err := fmt.Fprintf(all, "%s%s\n", backupMagic, line); err != nil {
+	out := io.MultiWriter(w, sum)
+	if _, err := fmt.Fprintf(out, "%s%s\n", backupMagic, header); err != nil {
 		return info, err
 	}
-	if err := s.backupUsage(all, shot.clusterID, shot.applied); err != nil {
+	if err := s.backupUsage(out, snapshot.clusterID, snapshot.applied); err != nil {
 		return info, err
 	}
-	z, err := zstd.NewWriter(all, zstd.WithEncoderConcurrency(1))
+
+	z, err := zstd.NewWriter(out, zstd.WithEncoderConcurrency(1))
 	if err != nil {
 		return info, err
 	}
-	if _, err := shot.WriteTo(z); err != nil {
+	if _, err := snapshot.WriteTo(z); err != nil {
 		_ = z.Close()
 		return info, err
 	}
 	if err := z.Close(); err != nil {
 		return info, err
 	}
+
 	_, err = w.Write(sum.Sum(nil))
 	return info, err
 }
@@ -120,17 +131,21 @@ func ReadBackup(raw []byte) (*Restorable, error) {
 	if !ok || len(line) > maxBackupInfo {
 		return nil, ErrDamaged
 	}
+
 	r := &Restorable{}
 	err := json.Unmarshal(line, &r.Info)
 	if err != nil {
 		return nil, ErrDamaged
 	}
 	if r.Info.Format != backupFormat {
-		return nil, fmt.Errorf("the backup has format %d, written by Tollgate %s, but this release reads format %d", r.Info.Format, r.Info.Version, backupFormat)
+		return nil, fmt.Errorf("the backup has format %d, written by Tollgate %s, but this release reads format %d",
+			r.Info.Format, r.Info.Version, backupFormat)
 	}
 	if !KnownLevels().Has(r.Info.Level) {
-		return nil, fmt.Errorf("the backup was written by Tollgate %s at feature level %d, but this release supports %v; restore it with that release", r.Info.Version, r.Info.Level, KnownLevels())
+		return nil, fmt.Errorf("the backup was written by Tollgate %s at feature level %d, but this release supports %v; restore it with that release",
+			r.Info.Version, r.Info.Level, KnownLevels())
 	}
+
 	if len(rest) < sha256.Size {
 		return nil, ErrDamaged
 	}
@@ -138,6 +153,7 @@ func ReadBackup(raw []byte) (*Restorable, error) {
 	if sum := sha256.Sum256(raw[:end]); !bytes.Equal(sum[:], raw[end:]) {
 		return nil, ErrDamaged
 	}
+
 	if r.usage, r.packed, err = splitUsage(rest[:len(rest)-sha256.Size]); err != nil {
 		return nil, ErrDamaged
 	}
@@ -148,11 +164,13 @@ func ReadBackup(raw []byte) (*Restorable, error) {
 	if sum := sha256.Sum256(state); hex.EncodeToString(sum[:]) != r.Info.Digest {
 		return nil, ErrDamaged
 	}
+
 	decoded, err := decodeState(state)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
-	r.catalog, r.secrets = decoded.catalog, decoded.secrets
+	r.catalog = decoded.catalog
+	r.secrets = decoded.secrets
 	return r, nil
 }
 
@@ -163,6 +181,7 @@ func unpackState(packed []byte) ([]byte, error) {
 		return nil, err
 	}
 	defer z.Close()
+
 	state, err := io.ReadAll(io.LimitReader(z, MaxBackupBytes+1))
 	if err == nil && len(state) > MaxBackupBytes {
 		err = errors.New("the state is too large")
@@ -182,7 +201,12 @@ type RestorePiece struct {
 // Pieces calls the given function for every piece of the backup, in order.
 func (r *Restorable) Pieces(id string, each func(RestorePiece) error) error {
 	for at := 0; at < len(r.packed); at += pieceBytes {
-		p := RestorePiece{ID: id, Total: uint64(len(r.packed)), Offset: uint64(at), Bytes: r.packed[at:min(at+pieceBytes, len(r.packed))]}
+		p := RestorePiece{
+			ID:     id,
+			Total:  uint64(len(r.packed)),
+			Offset: uint64(at),
+			Bytes:  r.packed[at:min(at+pieceBytes, len(r.packed))],
+		}
 		if err := each(p); err != nil {
 			return err
 		}
@@ -210,12 +234,14 @@ func (s *state) addRestore(p RestorePiece) error {
 	if p.Offset == 0 && (r == nil || r.id != p.ID) {
 		r = &restoring{id: p.ID, total: p.Total}
 	}
+
 	switch {
 	case r == nil, r.id != p.ID, r.total != p.Total, p.Offset > uint64(len(r.bytes)):
 		return ErrNoRestore
 	case p.Offset < uint64(len(r.bytes)):
 		return nil
 	}
+
 	// Allocate a new value, because a snapshot may refer to the old one.
 	s.restoring = &restoring{r.id, r.total, s.quota.Now(), append(r.bytes, p.Bytes...)}
 	return nil
@@ -230,19 +256,21 @@ func (s *state) restore(id string) error {
 		return ErrNoRestore
 	}
 	s.restoring = nil
+
 	raw, err := unpackState(r.bytes)
 	if err != nil {
 		return ErrDamaged
 	}
-	from, err := decodeState(raw)
+	backup, err := decodeState(raw)
 	if err != nil {
 		return ErrDamaged
 	}
-	s.catalog.Replace(from.catalog)
-	s.quota.Replace(from.quota, from.clusterID == s.clusterID)
-	s.slots.Replace(from.slots, s.clusterID)
-	s.sealed.add(from.sealed)
-	s.secrets = s.secrets.restored(from.secrets)
+
+	s.catalog.Replace(backup.catalog)
+	s.quota.Replace(backup.quota, backup.clusterID == s.clusterID)
+	s.slots.Replace(backup.slots, s.clusterID)
+	s.sealed.add(backup.sealed)
+	s.secrets = s.secrets.restored(backup.secrets)
 	return nil
 }
 
@@ -260,11 +288,13 @@ func (r *restoring) WriteTo(w io.Writer) (int64, error) {
 	if r == nil {
 		return 0, nil
 	}
+
 	b := wire.AppendUints(wire.AppendString(nil, r.id), r.total, uint64(r.at), uint64(len(r.bytes)))
 	n, err := w.Write(b)
 	if err != nil {
 		return int64(n), err
 	}
+
 	m, err := w.Write(r.bytes)
 	return int64(n + m), err
 }
@@ -273,8 +303,13 @@ func decodeRestoring(b []byte) (*restoring, error) {
 	if len(b) == 0 {
 		return nil, nil
 	}
+
 	r := wire.NewReader(b)
-	got := &restoring{id: r.String("restore", 0, maxAddressBytes), total: r.Uint("total", 1, MaxBackupBytes), at: int64(r.Uint("at", 0, math.MaxInt64))}
+	got := &restoring{
+		id:    r.String("restore", 0, maxAddressBytes),
+		total: r.Uint("total", 1, MaxBackupBytes),
+		at:    int64(r.Uint("at", 0, math.MaxInt64)),
+	}
 	got.bytes = bytes.Clone(r.Bytes("bytes", 0, int(got.total)))
 	if err := r.Done(); err != nil {
 		return nil, fmt.Errorf("restore: %w", err)
@@ -319,6 +354,7 @@ func (f *usageFrames) flush() error {
 	name := wire.AppendString(nil, f.cluster)
 	heading := binary.LittleEndian.AppendUint32(nil, usageMagic)
 	heading = binary.LittleEndian.AppendUint32(heading, uint32(len(name)+len(f.buf)))
+
 	for _, b := range [][]byte{heading, name, f.buf} {
 		if _, err := f.to.Write(b); err != nil {
 			return err
@@ -335,10 +371,12 @@ func (s *Store) backupUsage(w io.Writer, clusterID string, applied uint64) error
 	if records == nil {
 		return nil
 	}
+
 	write := func(cluster string, export func(io.Writer) error) error {
 		f := &usageFrames{to: w, cluster: cluster}
 		return errors.Join(export(f), f.flush())
 	}
+
 	err := write(clusterID, func(w io.Writer) error { return records.Export(w, usage.Span{To: applied}) })
 	for _, a := range records.Archives() {
 		if err == nil {
@@ -356,11 +394,14 @@ func splitUsage(b []byte) (list []clusterUsage, state []byte, err error) {
 		if size > uint64(len(b)) {
 			return nil, nil, ErrDamaged
 		}
+
 		r := wire.NewReader(b[:size])
-		cluster, part := r.String("cluster", 0, maxAddressBytes), r.Rest()
+		cluster := r.String("cluster", 0, maxAddressBytes)
+		part := r.Rest()
 		if r.Err() != nil {
 			return nil, nil, ErrDamaged
 		}
+
 		if n := len(list); n == 0 || list[n-1].cluster != cluster {
 			list = append(list, clusterUsage{cluster: cluster})
 		}
@@ -375,7 +416,8 @@ func splitUsage(b []byte) (list []clusterUsage, state []byte, err error) {
 // Existing records are skipped. It can be called only once per Restorable.
 func (s *Store) RestoreUsage(b *Restorable) error {
 	for _, one := range b.usage {
-		all, err := io.MultiReader(one.parts...), error(nil)
+		all := io.MultiReader(one.parts...)
+		var err error
 		if one.cluster == s.ClusterID() {
 			_, err = s.machine.usage.Import(all)
 		} else {
@@ -419,15 +461,18 @@ func Recover(dir, id string, logger *slog.Logger, confirm func(Recoverable) ([]S
 		return r, err
 	}
 	defer func() { err = errors.Join(err, records.Close()) }()
+
 	m := newMachine(func(string, uint64) {}, func(err error) { stopped = err })
 	m.usage = records
 	finish := func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
+
 		s := &m.state
 		s.level = max(s.level, Level3) // generations require Level3
 		s.quota.Upgrade(s.level.quotas())
 		s.generation = max(s.generation, 1) + 1
+
 		for id := range s.members {
 			if !stays[id] {
 				delete(s.members, id)
@@ -435,10 +480,14 @@ func Recover(dir, id string, logger *slog.Logger, confirm func(Recoverable) ([]S
 				s.slots.Forget(id)
 			}
 		}
+
 		s.quota.SetMembers(len(s.members))
 		s.quota.LoseUnits(time.Now().UnixMilli())
-		r.ClusterID, r.Generation, r.APIs = s.clusterID, s.generation, len(s.catalog.Summaries())
+		r.ClusterID = s.clusterID
+		r.Generation = s.generation
+		r.APIs = len(s.catalog.Summaries())
 	}
+
 	r.Recovered, err = log.Recover(dir, id, m, logger, func(found log.Recovered) ([]Server, error) {
 		r.Recovered = found
 		id, err := found.Stable(keyClusterID)
@@ -449,6 +498,7 @@ func Recover(dir, id string, logger *slog.Logger, confirm func(Recoverable) ([]S
 		if err != nil {
 			return nil, err
 		}
+
 		others, err := confirm(Recoverable{found, identityOf(string(id), generation)})
 		stays[found.ID] = true
 		for _, o := range others {
@@ -456,6 +506,7 @@ func Recover(dir, id string, logger *slog.Logger, confirm func(Recoverable) ([]S
 		}
 		return others, err
 	}, finish)
+
 	if stopped != nil {
 		err = stopped
 	}

@@ -45,8 +45,13 @@ func (c *TopUpCommand) append(b []byte) []byte {
 }
 
 func readTopUpCommand(r *wire.Reader) TopUpCommand {
-	text := func(what string) string { return r.String(what, 0, MaxCallerBytes) }
-	c := TopUpCommand{text("product"), text("consumer"), text("top-up"), wire.Unzigzag(r.Uint("amount", 0, math.MaxUint64))}
+	text := func(field string) string { return r.String(field, 0, MaxCallerBytes) }
+	c := TopUpCommand{
+		Product:  text("product"),
+		Consumer: text("consumer"),
+		ID:       text("top-up"),
+		Amount:   wire.Unzigzag(r.Uint("amount", 0, math.MaxUint64)),
+	}
 	if err := c.Check(); err != nil {
 		r.Fail("%w", err)
 	}
@@ -61,12 +66,17 @@ func (s *state) topUp(c *TopUpCommand, by *catalog.Origin) error {
 	if s.catalog.Consumer(c.Product, c.Consumer) == nil {
 		return catalog.ErrNoConsumer
 	}
-	if repeated, err := s.quota.TopUp(c.Product, c.Consumer, quota.TopUp{ID: c.ID, Amount: c.Amount, Index: s.applied}); repeated || err != nil || by.IsZero() {
+
+	topUp := quota.TopUp{ID: c.ID, Amount: c.Amount, Index: s.applied}
+	repeated, err := s.quota.TopUp(c.Product, c.Consumer, topUp)
+	if repeated || err != nil || by.IsZero() {
 		return err
 	}
-	s.record(by, ActionTopUp, c.Product, 0)
+
+	s.addAudit(by, ActionTopUp, c.Product, 0)
 	last := &s.audit[len(s.audit)-1]
-	last.Consumer, last.Amount = c.Consumer, c.Amount
+	last.Consumer = c.Consumer
+	last.Amount = c.Amount
 	if s.level >= Level8 {
 		last.TopUp = c.ID
 	}
@@ -78,9 +88,11 @@ func CheckDeletable(list []quota.Balance) error {
 	for _, b := range list {
 		switch {
 		case b.Free > 0:
-			return fmt.Errorf("%w: consumer %q of %q has %d free units; take them back with a negative top-up first", ErrHasBalance, b.Consumer, b.Product, b.Free)
+			return fmt.Errorf("%w: consumer %q of %q has %d free units; take them back with a negative top-up first",
+				ErrHasBalance, b.Consumer, b.Product, b.Free)
 		case b.Reserved > 0:
-			return fmt.Errorf("%w: consumer %q of %q has %d units reserved on node %s; wait for its requests to end, or for a failed node's units to be listed as lost",
+			return fmt.Errorf("%w: consumer %q of %q has %d units reserved on node %s; "+
+				"wait for its requests to end, or for a failed node's units to be listed as lost",
 				ErrHasBalance, b.Consumer, b.Product, b.Holders[0].Units, b.Holders[0].Node)
 		}
 	}
@@ -96,6 +108,7 @@ func (s *state) deleteBalances(list []quota.Balance, remove func() error) error 
 	if err := remove(); err != nil {
 		return err
 	}
+
 	for _, b := range list {
 		s.quota.DropBalance(b.Product, b.Consumer)
 	}
@@ -112,6 +125,7 @@ func (s *state) applyConsumer(c *catalog.ConsumerCommand) error {
 		s.catalog.NumberNamesake(c)
 		s.catalog.ContinueKey(c)
 	}
+
 	return s.deleteBalances(deleted, func() error { return s.catalog.ApplyConsumer(*c, s.quota.Now(), s.level >= Level6) })
 }
 
@@ -125,6 +139,7 @@ func (s *state) applyCatalog(c *catalog.Command, now int64) (res catalog.Result,
 	if c.Op == catalog.OpConsumers && s.level >= Level8 {
 		s.catalog.NumberNamesakes(c.Key, c.Consumers)
 	}
+
 	err = s.deleteBalances(deleted, func() (err error) {
 		res, err = s.catalog.Apply(*c, now)
 		return err

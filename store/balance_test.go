@@ -35,7 +35,7 @@ func TestBalanceCommands(t *testing.T) {
 	deploy, first := Command{Kind: KindCatalog, Catalog: &put}, topUp("llm", "acme", "a", 500)
 	for _, c := range []Command{deploy, first} {
 		c.Level = Level6
-		if _, err := decode(c.Append(nil)); err == nil || c.LeastLevel() != Level7 {
+		if _, err := decode(c.Append(nil)); err == nil || c.MinLevel() != Level7 {
 			t.Fatalf("kind %d is accepted below feature level 7", c.Kind)
 		}
 	}

@@ -11,15 +11,16 @@ import (
 // The catalog says which keys have a budget, and package quota counts them. The functions in this file keep the two in
 // step within each log entry.
 
-// maxSweptAnEntry limits how many consumers' keys one log entry sweeps, because many keys can expire together.
-const maxSweptAnEntry = 100
+// maxSweptPerEntry limits how many consumers' keys one log entry sweeps, because many keys can expire together.
+const maxSweptPerEntry = 100
 
 // sweepKeys frees the state of disposable keys that have expired. An idle cluster does so with its checkpoints.
 func (s *state) sweepKeys(res *Result) {
-	swept := s.catalog.SweepKeys(s.quota.Now(), maxSweptAnEntry, func(id string) quota.Budget {
+	swept := s.catalog.SweepKeys(s.quota.Now(), maxSweptPerEntry, func(id string) quota.Budget {
 		b, _ := s.quota.Budget(id, s.quota.Now())
 		return b
 	})
+
 	for i := range swept {
 		s.former = append(s.former, s.changedSince(consumersBefore{some: swept[i : i+1]})...)
 		s.followConsumers(swept[i:i+1], res)
@@ -32,18 +33,20 @@ func (s *state) followConsumers(previous []*catalog.Consumer, res *Result) {
 	if s.level < Level8 {
 		return
 	}
+
 	var deleted []*catalog.Consumer
 	keys := map[string]bool{}
 	for _, old := range previous {
-		is := s.catalog.Consumer(old.Owner, old.ID)
-		s.followBudgets(old.OpenBudgets(), is.OpenBudgets(), res)
-		for _, id := range old.CountersMissingFrom(is) {
+		current := s.catalog.Consumer(old.Owner, old.ID)
+		s.followBudgets(old.OpenBudgets(), current.OpenBudgets(), res)
+		for _, id := range old.CountersMissingFrom(current) {
 			keys[id] = true
 		}
-		if is == nil {
+		if current == nil {
 			deleted = append(deleted, old)
 		}
 	}
+
 	if len(deleted)+len(keys) > 0 {
 		s.dropOverrides(previous[0].Owner, deleted, keys, res)
 	}
@@ -56,6 +59,7 @@ func (s *state) followBudgets(before, after map[string]uint64, res *Result) {
 			s.quota.DeleteBudget(id)
 		}
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(after)) {
 		if after[id] == before[id] {
 			continue

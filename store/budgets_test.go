@@ -126,8 +126,8 @@ func TestKeySettingsHaveLevel(t *testing.T) {
 		{Kind: KindKeyUses},
 	} {
 		c.Level = Level7
-		if _, err := DecodeCommand(c.Append(nil)); err == nil || c.LeastLevel() != Level8 {
-			t.Errorf("%+v: level %d, and at level 7 the error %v", c, c.LeastLevel(), err)
+		if _, err := DecodeCommand(c.Append(nil)); err == nil || c.MinLevel() != Level8 {
+			t.Errorf("%+v: level %d, and at level 7 the error %v", c, c.MinLevel(), err)
 		}
 	}
 }
@@ -301,8 +301,8 @@ func TestLimitsOfLevel8(t *testing.T) {
 	unlimited.Plans = []quota.Plan{{Name: "pro", Max: quota.Unlimited}}
 	for _, limit := range []quota.Limit{counted, waiting, unlimited, perKey} {
 		c := Command{Kind: KindCatalog, Level: Level7, Catalog: new(catalog.Put(config.Draft{Key: "d", Document: []byte("{}"), Limits: []quota.Limit{limit}}, true))}
-		if _, err := DecodeCommand(c.Append(nil)); err == nil || c.LeastLevel() != Level8 {
-			t.Errorf("%+v: level %d, and at level 7 the error %v", limit, c.LeastLevel(), err)
+		if _, err := DecodeCommand(c.Append(nil)); err == nil || c.MinLevel() != Level8 {
+			t.Errorf("%+v: level %d, and at level 7 the error %v", limit, c.MinLevel(), err)
 		}
 		r := newKeyring(t)
 		r.catalog(*c.Catalog)

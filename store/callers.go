@@ -22,8 +22,8 @@ func HasNamedCallers(by quota.By) bool {
 }
 
 // FindCaller returns the consumer that a caller's name refers to, or nil; see catalog.State.FindCaller.
-func (s *Store) FindCaller(domain, name string) *catalog.Consumer {
-	return read(s, func(st *state) *catalog.Consumer { return st.catalog.FindCaller(domain, name) })
+func (s *Store) FindCaller(owner, name string) *catalog.Consumer {
+	return read(s, func(st *state) *catalog.Consumer { return st.catalog.FindCaller(owner, name) })
 }
 
 // callerNames caches callers' names by digest. Entries never go stale, because a digest always has the same
@@ -50,24 +50,25 @@ func (n *callerNames) remember(d quota.Digest, name string, limit int) {
 
 // NameCallers fills in Value for the callers of an API's quotas by consumer, key and label, whose counters
 // store only digests. It hashes the API's consumers until every caller is found, without blocking updates.
-func (s *Store) NameCallers(domain string, list []quota.CallerReading) {
-	s.nameCounters(domain, list)
+func (s *Store) NameCallers(owner string, list []quota.CallerReading) {
+	s.nameCounters(owner, list)
+
 	state := s.machine.catalog()
 	var keys []*string
 	for i := range list {
 		switch r := &list[i]; r.By {
 		case quota.ByConsumer:
-			r.Value = state.CallerName(domain, r.Value)
+			r.Value = state.CallerName(owner, r.Value)
 		case quota.ByKey:
 			keys = append(keys, &r.Value)
 		}
 	}
-	s.NameKeys(domain, keys...)
+	s.NameKeys(owner, keys...)
 }
 
 // NameKeys replaces each CounterID with the name of its latest key at an API or product, or with "" if the key is gone.
 // It doesn't block updates.
-func (s *Store) NameKeys(domain string, ids ...*string) {
+func (s *Store) NameKeys(owner string, ids ...*string) {
 	var wanted []string
 	for _, id := range ids {
 		if *id != "" {
@@ -77,24 +78,26 @@ func (s *Store) NameKeys(domain string, ids ...*string) {
 	if wanted == nil {
 		return
 	}
-	found := s.machine.catalog().KeysByCounter(domain, wanted)
+
+	found := s.machine.catalog().KeysByCounter(owner, wanted)
 	for _, id := range ids {
 		k, ok := found[*id]
 		*id = ""
 		if ok {
-			*id = k.CallerName(domain)
+			*id = k.CallerName(owner)
 		}
 	}
 }
 
 // nameCounters sets each Value to the name that its digest was computed from.
-func (s *Store) nameCounters(domain string, list []quota.CallerReading) {
+func (s *Store) nameCounters(owner string, list []quota.CallerReading) {
 	seeds := map[quota.LimitName]quota.Seed{}
-	for _, r := range read(s, func(st *state) []quota.Rule { return st.quota.Rules(domain) }) {
+	for _, r := range read(s, func(st *state) []quota.Rule { return st.quota.Rules(owner) }) {
 		seeds[r.Name()] = r.Seed
 	}
+
 	wanted := map[quota.Digest]*quota.CallerReading{}
-	by := map[quota.By][]quota.Seed{} // seeds of the quotas with unnamed callers
+	seedsBy := map[quota.By][]quota.Seed{} // seeds of the quotas with unnamed callers
 	known := map[quota.LimitName]bool{}
 	for i := range list {
 		r := &list[i]
@@ -105,16 +108,18 @@ func (s *Store) nameCounters(domain string, list []quota.CallerReading) {
 		if r.Value != "" {
 			continue
 		}
+
 		wanted[r.Digest] = r
 		if name := r.Name(); !known[name] {
 			known[name] = true
-			by[r.By] = append(by[r.By], seeds[name])
+			seedsBy[r.By] = append(seedsBy[r.By], seeds[name])
 		}
 	}
 	if len(wanted) == 0 {
 		return
 	}
-	s.eachCaller(domain, by, func(digest quota.Digest, value string) bool {
+
+	s.eachCaller(owner, seedsBy, func(digest quota.Digest, value string) bool {
 		if wanted[digest] != nil {
 			wanted[digest].Value = value
 			s.names.remember(digest, value, maxNamed)
@@ -143,10 +148,12 @@ func (s *Store) alertedCounter(e *quota.Event) (name string) {
 	if e.Shared || e.Caller == (quota.Digest{}) || !HasNamedCallers(e.Name.By) {
 		return ""
 	}
+
 	name = s.alerted.find(e.Caller)
 	if name != "" {
 		return name
 	}
+
 	rule, ok := s.QuotaRule(e.Owner, e.Name)
 	if !ok {
 		return ""
@@ -164,14 +171,14 @@ func (s *Store) alertedCounter(e *quota.Event) (name string) {
 // eachCaller goes through the consumers that can call an API. It passes visit each digest and name under which
 // the API's quotas count a consumer, until visit returns false. The seeds argument holds the seeds of those
 // quotas.
-func (s *Store) eachCaller(domain string, seeds map[quota.By][]quota.Seed, visit func(quota.Digest, string) bool) {
+func (s *Store) eachCaller(owner string, seeds map[quota.By][]quota.Seed, visit func(quota.Digest, string) bool) {
 	all := s.machine.catalog()
 	more := true
 	var values []string
-	scan := func(of string) {
-		all.EachConsumerOf(of, func(c *catalog.Consumer) bool {
+	scan := func(key string) {
+		all.EachConsumerOf(key, func(c *catalog.Consumer) bool {
 			for by, seeds := range seeds {
-				values = appendCallerValues(values[:0], domain, c, by)
+				values = appendCallerValues(values[:0], owner, c, by)
 				for _, value := range values {
 					for _, seed := range seeds {
 						more = more && visit(quota.DigestOf(seed, []byte(value)), value)
@@ -181,21 +188,22 @@ func (s *Store) eachCaller(domain string, seeds map[quota.By][]quota.Seed, visit
 			return more
 		})
 	}
-	scan(domain)
-	for _, d := range all.Summaries() {
-		if d.Offer != nil && d.Offer.Takes(domain) {
-			scan(d.Key)
+
+	scan(owner)
+	for _, summary := range all.Summaries() {
+		if summary.Offer != nil && summary.Offer.Takes(owner) {
+			scan(summary.Key)
 		}
 	}
 }
 
 // appendCallerValues appends the values by which a limit of an API or product counts a consumer's requests.
-func appendCallerValues(values []string, domain string, c *catalog.Consumer, by quota.By) []string {
+func appendCallerValues(values []string, owner string, c *catalog.Consumer, by quota.By) []string {
 	if label, ok := by.Label(); ok {
 		return append(values, c.Label(label))
 	}
 	if by != quota.ByKey {
-		return append(values, c.CounterName(domain))
+		return append(values, c.CounterName(owner))
 	}
 	for i := range c.Keys {
 		values = append(values, c.Keys[i].CounterID())

@@ -18,38 +18,40 @@ import (
 // Apply proposes a command and waits for its result. An API change that has no effect is not written to the
 // log, and a large one is split across several entries.
 func (s *Store) Apply(ctx context.Context, c Command) (Result, error) {
-	c = c.Known(s.proposing())
+	c = c.ForLevel(s.proposalLevel())
 	switch c.Kind {
 	case KindCatalog:
 	case KindPiece: // pieces from another node would bypass validation
 		return Result{}, errors.New("only the leader may split a change into pieces")
 	default:
-		if s.proposing() < c.LeastLevel() {
+		if s.proposalLevel() < c.MinLevel() {
 			return Result{}, ErrUpgrading
 		}
 		return s.Propose(c).Wait(ctx)
 	}
-	if res, done, err := s.unchanged(ctx, c.Catalog); done || err != nil {
+
+	if res, done, err := s.skipIfUnchanged(ctx, c.Catalog); done || err != nil {
 		return res, err
 	}
-	if s.proposing() < c.LeastLevel() {
+	if s.proposalLevel() < c.MinLevel() {
 		return Result{}, ErrUpgrading
 	}
-	if s.proposing() < Level2 {
+	if s.proposalLevel() < Level2 {
 		return s.Propose(c).Wait(ctx)
 	}
+
 	change := *c.Catalog
 	change.Pack()
 	if encoded := change.Append(nil); len(encoded) > pieceBytes {
-		return s.inPieces(ctx, cut(encoded))
+		return s.proposeInPieces(ctx, splitIntoPieces(encoded))
 	}
 	return s.Propose(Command{Kind: KindCatalog, Catalog: &change}).Wait(ctx)
 }
 
-// unchanged short-circuits a command that would save a draft identical to the current one, and returns the
+// skipIfUnchanged short-circuits a command that would save a draft identical to the current one, and returns the
 // existing revision. If the command also deploys and that revision is not live yet, a small deploy entry is
 // proposed instead.
-func (s *Store) unchanged(ctx context.Context, c *catalog.Command) (res Result, done bool, err error) {
+func (s *Store) skipIfUnchanged(ctx context.Context, c *catalog.Command) (res Result, done bool, err error) {
 	if c.Op != catalog.OpPut || c.MustBeNew {
 		return Result{}, false, nil
 	}
@@ -57,6 +59,7 @@ func (s *Store) unchanged(ctx context.Context, c *catalog.Command) (res Result, 
 	if !ok || !c.If.Holds(e.Draft.Serial) || !e.HasDraft(&c.Draft) {
 		return Result{}, false, nil
 	}
+
 	if c.Deploy && e.Deployed.Serial != e.Draft.Serial {
 		deploy := catalog.Deploy(e.Key)
 		deploy.If.Serials = []uint64{e.Draft.Serial}
@@ -64,6 +67,7 @@ func (s *Store) unchanged(ctx context.Context, c *catalog.Command) (res Result, 
 		res, err = s.Propose(Command{Kind: KindCatalog, Catalog: &deploy}).Wait(ctx)
 		return res, err == nil && res.Err == nil, err // after a concurrent change, fall back to the full command
 	}
+
 	// Confirm leadership, because a deposed leader's state may be stale.
 	index, _, err := s.ReadIndex(ctx)
 	if err != nil {
@@ -72,38 +76,46 @@ func (s *Store) unchanged(ctx context.Context, c *catalog.Command) (res Result, 
 	if now, _ := s.API(e.Key); now.Draft.Serial != e.Draft.Serial || now.Deployed.Serial != e.Deployed.Serial {
 		return Result{}, false, nil
 	}
+
 	res = Result{Index: index, Catalog: catalog.Result{Key: e.Key, Revision: e.Draft.Number, Serial: e.Draft.Serial}}
 	if c.Deploy {
-		res.Catalog.Deployed, res.Catalog.Limits, res.Catalog.SingleUse = true, e.Deployed.Limits, e.Deployed.SingleUse
+		res.Catalog.Deployed = true
+		res.Catalog.Limits = e.Deployed.Limits
+		res.Catalog.SingleUse = e.Deployed.SingleUse
 	}
 	return res, true, nil
 }
 
-// inPieces proposes a change one piece at a time, so that other proposals can be interleaved. The change takes
+// proposeInPieces proposes a change one piece at a time, so that other proposals can be interleaved. The change takes
 // effect only with its last piece.
-func (s *Store) inPieces(ctx context.Context, pieces []Piece) (Result, error) {
+func (s *Store) proposeInPieces(ctx context.Context, pieces []Piece) (Result, error) {
 	select {
 	case s.large <- struct{}{}: // one at a time, because a new first piece discards the previous change
 		defer func() { <-s.large }()
 	case <-ctx.Done():
 		return Result{}, ErrNotLeader // nothing was proposed
 	}
-	var of uint64
+
+	var firstIndex uint64
 	for i, p := range pieces {
-		p.Of = of
+		p.FirstIndex = firstIndex
 		res, err := s.Propose(Command{Kind: KindPiece, Piece: p}).Wait(ctx)
+
 		last := i == len(pieces)-1
-		if err == nil && res.Err == errPiece || errors.Is(err, ErrUnknownOutcome) && !last {
+		dropped := err == nil && res.Err == errPiece
+		interrupted := errors.Is(err, ErrUnknownOutcome) && !last
+		if dropped || interrupted {
 			err = ErrNotLeader // the leader changed or time ran out, so the change was not made
 		}
 		if ctx.Err() != nil && !last { // discard the abandoned pieces
 			s.Propose(Command{Kind: KindPiece})
 		}
+
 		if err != nil || last {
 			return res, err
 		}
 		if i == 0 {
-			of = res.Index
+			firstIndex = res.Index
 		}
 	}
 	panic("a change without pieces")
@@ -117,8 +129,8 @@ const pieceBytes = 64 << 10
 // change, and the last piece applies it. Only one change is assembled at a time: a new first piece or a new
 // term discards an incomplete one.
 type Piece struct {
-	// Of is the log index of the first piece, or 0 in the first piece itself.
-	Of uint64
+	// FirstIndex is the log index of the first piece, or 0 in the first piece itself.
+	FirstIndex uint64
 	// Total is the size of the whole change, in bytes. An empty first piece just discards the incomplete
 	// change.
 	Total uint64
@@ -127,13 +139,17 @@ type Piece struct {
 
 // assembly is a partially received change. Its bytes are append-only, so snapshots can share them.
 type assembly struct {
-	term, of, total uint64
-	bytes           []byte
+	term, firstIndex, total uint64
+	bytes                   []byte
 }
 
 // decodeAssembly decodes a partially received change from a snapshot.
 func decodeAssembly(r *wire.Reader) *assembly {
-	a := &assembly{term: r.Uint("term of pieces", 0, math.MaxUint64), of: r.Uint("index of pieces", 1, math.MaxUint64), total: r.Uint("size of pieces", 2, MaxCommandBytes)}
+	a := &assembly{
+		term:       r.Uint("term of pieces", 0, math.MaxUint64),
+		firstIndex: r.Uint("index of pieces", 1, math.MaxUint64),
+		total:      r.Uint("size of pieces", 2, MaxCommandBytes),
+	}
 	if r.Err() == nil {
 		a.bytes = bytes.Clone(r.Bytes("pieces", 1, int(a.total)-1))
 	}
@@ -145,23 +161,27 @@ var errPiece = errors.New("received a piece of a change whose start was dropped"
 
 // addPiece appends a piece, and returns the whole change once it is complete.
 func (s *state) addPiece(index, term uint64, p Piece) (whole []byte, err error) {
-	if p.Of == 0 {
+	if p.FirstIndex == 0 {
 		s.pieces = nil
 		if p.Total == 0 {
 			return nil, nil
 		}
-		s.pieces = &assembly{term: term, of: index, total: p.Total}
+		s.pieces = &assembly{term: term, firstIndex: index, total: p.Total}
 	}
+
 	a := s.pieces
-	if a == nil || p.Of != 0 && p.Of != a.of || p.Total != a.total || uint64(len(a.bytes)+len(p.Bytes)) > a.total {
+	continues := a != nil && (p.FirstIndex == 0 || p.FirstIndex == a.firstIndex) && p.Total == a.total
+	if !continues || uint64(len(a.bytes)+len(p.Bytes)) > a.total {
 		return nil, errPiece
 	}
+
 	// Allocate a new value, because a snapshot may refer to the old one.
-	a = &assembly{a.term, a.of, a.total, append(a.bytes, p.Bytes...)}
+	a = &assembly{a.term, a.firstIndex, a.total, append(a.bytes, p.Bytes...)}
 	s.pieces = a
 	if uint64(len(a.bytes)) < a.total {
 		return nil, nil
 	}
+
 	s.pieces = nil
 	return a.bytes, nil
 }
@@ -173,8 +193,8 @@ func (s *state) dropPieces(term uint64) {
 	}
 }
 
-// assembled decodes a reassembled change.
-func assembled(whole []byte) catalog.Command {
+// decodeAssembled decodes a reassembled change.
+func decodeAssembled(whole []byte) catalog.Command {
 	c, err := catalog.DecodeCommand(whole)
 	if err != nil { // as for any committed entry that can't be decoded
 		panic(fmt.Sprintf("reassembled change of %d bytes: %v", len(whole), err))
@@ -182,43 +202,45 @@ func assembled(whole []byte) catalog.Command {
 	return c
 }
 
-// cut splits a change into pieces.
-func cut(change []byte) (list []Piece) {
+// splitIntoPieces splits a change into pieces.
+func splitIntoPieces(change []byte) (list []Piece) {
 	for part := range slices.Chunk(change, pieceBytes) {
 		list = append(list, Piece{Total: uint64(len(change)), Bytes: part})
 	}
 	return list
 }
 
-// maxEndsAnEntry limits how many calendar windows one log entry ends, because thousands can end at midnight.
-const maxEndsAnEntry = 1000
+// maxEndsPerEntry limits how many calendar windows one log entry ends, because thousands can end at midnight.
+const maxEndsPerEntry = 1000
 
-// ends computes the calendar window boundaries that the state machine needs at the given cluster time, in ms.
+// calendarEnds computes the calendar window boundaries that the state machine needs at the given cluster time, in ms.
 // The leader puts them in the log because replicas could have different time zone data.
-func (s *Store) ends(at int64) []quota.CalendarEnd {
+func (s *Store) calendarEnds(at int64) []quota.CalendarEnd {
 	type dueAt struct {
 		ends    []quota.CalendarEnd
 		periods []quota.Period
 	}
 	due := read(s, func(st *state) (d dueAt) {
 		at = max(at, st.quota.Now())
-		d.ends, d.periods = st.quota.CalendarDue(at, maxEndsAnEntry)
+		d.ends, d.periods = st.quota.CalendarDue(at, maxEndsPerEntry)
 		return d
 	})
+
 	for i, p := range due.periods {
-		due.ends[i].End = s.end(p, at, due.ends[i].End)
+		due.ends[i].End = s.calendarEnd(p, at, due.ends[i].End)
 	}
 	return due.ends
 }
 
-// end returns the end of the period's window that contains the given time. The last argument is the end of the
+// calendarEnd returns the end of the period's window that contains the given time. The last argument is the end of the
 // previous window. A newer release may have deployed a time zone that this one doesn't know, in which case
 // windows get their nominal length.
-func (s *Store) end(p quota.Period, at, last int64) int64 {
+func (s *Store) calendarEnd(p quota.Period, at, last int64) int64 {
 	zone, err := calendar.Load(p.Zone)
 	if err == nil {
 		return calendar.Next(p.Unit, zone, time.UnixMilli(at)).UnixMilli()
 	}
+
 	s.cfg.Logger.Warn("calendar windows will end after their nominal length", "error", err, "unit", p.Unit.String())
 	length := int64(p.Unit.Seconds()) * 1000
 	if last == 0 {

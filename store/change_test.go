@@ -43,12 +43,12 @@ func document(t *testing.T, s *Store, key string) []byte {
 func TestPieces(t *testing.T) {
 	t.Parallel()
 	whole := putOf("d", noise(3*pieceBytes, 1), true)
-	list := cut(whole.Catalog.Append(nil))
+	list := splitIntoPieces(whole.Catalog.Append(nil))
 	if len(list) != 4 {
 		t.Fatalf("%d pieces", len(list))
 	}
 	piece := func(m *machine, index, term uint64, p Piece, of uint64) Result {
-		p.Of = of
+		p.FirstIndex = of
 		c := Command{Kind: KindPiece, Level: Level2, Term: term, Time: 1000, Piece: p}
 		return m.Apply(index, term, c.Append(nil)).(Result)
 	}

@@ -80,13 +80,21 @@ func ChangeSetSteps(id string, set catalog.ChangeSet) ([]ChangeSetCommand, error
 		}
 		set[i].Pack()
 	}
+
 	encoded := set.Append(nil)
 	if len(encoded) > MaxChangeSetBytes-pieceBytes {
-		return nil, fmt.Errorf("the changes need %d bytes in the log, but the limit is %d", len(encoded), MaxChangeSetBytes-pieceBytes)
+		return nil, fmt.Errorf("the changes need %d bytes in the log, but the limit is %d",
+			len(encoded), MaxChangeSetBytes-pieceBytes)
 	}
+
 	var steps []ChangeSetCommand
 	for piece := range slices.Chunk(encoded, pieceBytes) {
-		steps = append(steps, ChangeSetCommand{Step: StageChanges, ID: id, Offset: uint64(len(steps) * pieceBytes), Bytes: piece})
+		steps = append(steps, ChangeSetCommand{
+			Step:   StageChanges,
+			ID:     id,
+			Offset: uint64(len(steps) * pieceBytes),
+			Bytes:  piece,
+		})
 	}
 	steps[len(steps)-1].Step = ActivateChanges
 	return steps, nil
@@ -120,6 +128,7 @@ func (all changeSets) without(id string) changeSets {
 // with returns a copy that ends with the given change set. It makes room by dropping those that have been idle longest.
 func (all changeSets) with(latest stagedSet) changeSets {
 	all = append(all.without(latest.id), latest)
+
 	size := 0
 	for i, set := range slices.Backward(all) {
 		size += len(set.bytes)
@@ -140,23 +149,25 @@ func (s *state) dropChangeSets() {
 // applyChangeSet applies a KindChangeSet command.
 func (s *state) applyChangeSet(c *ChangeSetCommand, by *catalog.Origin, res *Result) error {
 	staged := s.changeSets.find(c.ID)
-	have := uint64(len(staged.bytes))
+	received := uint64(len(staged.bytes))
 	switch {
 	case staged.active: // the command is a retry
 		return nil
 	case c.Step == DiscardChanges:
 		s.changeSets = s.changeSets.without(c.ID)
 		return nil
-	case c.Offset > have:
+	case c.Offset > received:
 		return ErrNoChangeSet
-	case c.Offset == have:
+	case c.Offset == received:
 		staged.bytes = append(staged.bytes, c.Bytes...)
 	}
+
 	staged.at = s.quota.Now()
 	s.changeSets = s.changeSets.with(staged)
 	if c.Step != ActivateChanges {
 		return nil
 	}
+
 	if c.Basis != nil && !bytes.Equal(c.Basis, s.basis()) {
 		return catalog.ErrPrecondition
 	}
@@ -167,6 +178,7 @@ func (s *state) applyChangeSet(c *ChangeSetCommand, by *catalog.Origin, res *Res
 	if err := s.activate(set, by, res); err != nil {
 		return err
 	}
+
 	s.changeSets = s.changeSets.with(stagedSet{id: c.ID, at: staged.at, active: true})
 	return nil
 }
@@ -176,6 +188,7 @@ func (s *state) activate(set catalog.ChangeSet, by *catalog.Origin, res *Result)
 	if _, rejected := s.catalog.After(set); rejected != nil {
 		return rejected[0]
 	}
+
 	var withdrawn []string
 	deleted := map[string]bool{}
 	for i := range set {
@@ -187,20 +200,24 @@ func (s *state) activate(set catalog.ChangeSet, by *catalog.Origin, res *Result)
 			withdrawn = append(withdrawn, c.Subject())
 		}
 	}
+
 	var balances []quota.Balance
 	if len(deleted) > 0 {
 		balances = slices.DeleteFunc(s.quota.Balances(""), func(b quota.Balance) bool { return !deleted[b.Product] })
 	}
+
 	return s.deleteBalances(balances, func() error {
 		if s.withdrawing != nil && withdrawn != nil {
 			s.withdrawing(s.applied, withdrawn)
 		}
+
 		for i := range set {
 			c := &set[i]
 			c.By = *by
 			before := s.consumersBefore(c)
 			done := s.catalog.ApplyChecked(c, s.quota.Now())
 			s.recordCatalog(c, done, nil)
+
 			former := s.changedSince(before)
 			s.former = append(s.former, former...)
 			s.followConsumers(former, res)
@@ -222,6 +239,7 @@ func (s *state) basis() []byte {
 			b = wire.AppendString(b, item)
 		}
 	}
+
 	for _, e := range s.catalog.Deployed() {
 		b = wire.AppendBool(wire.AppendString(b[:0], e.Key), e.Deployed.OnlyPublicURLs)
 		list(e.Deployed.PublicURLs)
@@ -230,6 +248,7 @@ func (s *state) basis() []byte {
 		}
 		h.Write(b)
 	}
+
 	for _, secret := range s.secrets.Sorted() {
 		b = wire.AppendUints(wire.AppendString(b[:0], secret.Name), uint64(secret.ChangedAt), uint64(len(secret.Sealed)))
 		list(secret.APIs)
@@ -246,10 +265,10 @@ func (s *Store) Catalog() *catalog.State { return s.machine.catalog() }
 
 // OnWithdrawal sets a function that is called just before the change set at a log index deletes APIs or products, or some
 // of their limits. It is called with the state machine's lock held, so it must not block or call the store.
-func (s *Store) OnWithdrawal(tell func(index uint64, keys []string)) {
+func (s *Store) OnWithdrawal(notify func(index uint64, keys []string)) {
 	s.machine.mu.Lock()
 	defer s.machine.mu.Unlock()
-	s.machine.state.withdrawing = tell
+	s.machine.state.withdrawing = notify
 }
 
 // WriteTo implements io.WriterTo:
@@ -261,6 +280,7 @@ func (all changeSets) WriteTo(w io.Writer) (written int64, err error) {
 		head := wire.AppendBool(wire.AppendUints(wire.AppendString(nil, set.id), uint64(set.at)), set.active)
 		parts = append(parts, wire.AppendUints(head, uint64(len(set.bytes))), set.bytes)
 	}
+
 	for _, part := range parts {
 		n, err := w.Write(part)
 		written += int64(n)
@@ -275,8 +295,10 @@ func decodeChangeSets(b []byte) (changeSets, error) {
 	r := wire.NewReader(b)
 	all := wire.List(r, "change sets", maxChangeSets, func() stagedSet {
 		return stagedSet{
-			id: r.String("change set", 1, maxAddressBytes), at: int64(r.Uint("at", 0, math.MaxInt64)),
-			active: r.Bool("active"), bytes: bytes.Clone(r.Bytes("pieces", 0, MaxChangeSetBytes)),
+			id:     r.String("change set", 1, maxAddressBytes),
+			at:     int64(r.Uint("at", 0, math.MaxInt64)),
+			active: r.Bool("active"),
+			bytes:  bytes.Clone(r.Bytes("pieces", 0, MaxChangeSetBytes)),
 		}
 	})
 	if err := r.Done(); err != nil {

@@ -1,11 +1,6 @@
 package store
 
 import (
-	"bytes"
-	"errors"
-	"fmt"
-	"math"
-
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
@@ -18,8 +13,8 @@ const MaxCommandBytes = 24 << 20
 
 // The first byte of a command. Level1 commands keep the encoding that predates feature levels.
 const (
-	commandFirst = 1
-	commandLevel = 2
+	commandWithoutLevel = 1
+	commandWithLevel    = 2
 )
 
 // Kind is the type of a command.
@@ -97,58 +92,60 @@ func (k Kind) since() FeatureLevel {
 	return Level1
 }
 
-// LeastLevel returns the lowest feature level at which the command can be applied, based on its contents and
+// MinLevel returns the lowest feature level at which the command can be applied, based on its contents and
 // its Level field.
-func (c *Command) LeastLevel() FeatureLevel {
-	least := max(c.Level, c.Kind.since())
+func (c *Command) MinLevel() FeatureLevel {
+	level := max(c.Level, c.Kind.since())
 	if c.Kind == KindConsumer && c.Consumer.NeedsLevel8() {
-		return max(least, Level8)
+		return max(level, Level8)
 	}
 	if c.Kind == KindConsumer && c.Consumer.NeedsLevel7() {
-		return max(least, Level7)
+		return max(level, Level7)
 	}
 	if c.Kind == KindConsumer && !c.Consumer.IsPlain() {
-		return max(least, Level6)
+		return max(level, Level6)
 	}
 	if c.Caller != "" {
-		return max(least, Level7)
+		return max(level, Level7)
 	}
 	if c.Kind == KindRegions && c.Region.NeedsLevel7() {
-		return max(least, Level7)
+		return max(level, Level7)
 	}
+
 	if c.Kind != KindCatalog {
-		return least
+		return level
 	}
 	if c.Catalog.ChangesSuspension() || c.Catalog.SetsExpiry() || c.Catalog.Draft.NeedsLevel7() {
-		least = max(least, Level7)
+		level = max(level, Level7)
 	}
 	if c.Catalog.Draft.NeedsLevel8() {
-		least = max(least, Level8)
+		level = max(level, Level8)
 	}
 	if !(c.Catalog.IsPlain() && c.Catalog.By.IsZero()) {
-		least = max(least, Level3)
+		level = max(level, Level3)
 	}
 	if c.Catalog.Draft.PublicURLs != nil {
-		least = max(least, Level4)
+		level = max(level, Level4)
 	}
 	if c.Catalog.Draft.Offer != nil || c.Catalog.Files != nil || c.Catalog.Op >= catalog.OpConsumers {
-		least = max(least, Level6)
+		level = max(level, Level6)
 	}
-	return max(least, FeatureLevel(c.Catalog.Draft.Needs))
+	return max(level, FeatureLevel(c.Catalog.Draft.Needs))
 }
 
-// Known returns a copy of the command without the optional details that feature level r doesn't support: the
+// ForLevel returns a copy of the command without the optional details that the feature level doesn't support: the
 // origin and source files of an API change, and the caller's name for the audit log.
-func (c Command) Known(r FeatureLevel) Command {
-	if r < Level7 {
+func (c Command) ForLevel(level FeatureLevel) Command {
+	if level < Level7 {
 		c.Caller = ""
 	}
-	if c.Kind != KindCatalog || r >= Level6 {
+	if c.Kind != KindCatalog || level >= Level6 {
 		return c
 	}
+
 	change := *c.Catalog
 	change.Files = nil
-	if r < Level3 {
+	if level < Level3 {
 		change.By = catalog.Origin{}
 	}
 	c.Catalog = &change
@@ -215,11 +212,11 @@ type Command struct {
 	// Caller is the consumer ID or label value behind Target.Caller, for the audit log. It may be empty.
 	Caller string
 	// By is the origin of KindConsumer, KindReset, KindAdjust and KindAudit. KindCatalog carries its origin in
-	// Catalog. For KindAudit, Action says what was done and Of names its subject.
-	By         catalog.Origin
-	Action, Of string
-	Member     Member
-	Piece      Piece
+	// Catalog. For KindAudit, Action says what was done and Subject names its subject.
+	By              catalog.Origin
+	Action, Subject string
+	Member          Member
+	Piece           Piece
 	// Restore is the payload of KindRestorePiece. KindRestore uses only its ID.
 	Restore RestorePiece
 	// Sealed is the payload of KindSealed.
@@ -257,13 +254,14 @@ const (
 // Append appends the command's encoding.
 func (c *Command) Append(b []byte) []byte {
 	if c.Level <= Level1 {
-		b = append(b, commandFirst, byte(c.Kind))
+		b = append(b, commandWithoutLevel, byte(c.Kind))
 	} else {
-		b = append(b, commandLevel, byte(c.Kind))
+		b = append(b, commandWithLevel, byte(c.Kind))
 		b = wire.AppendUints(b, uint64(c.Level))
 	}
 	b = wire.AppendUints(b, uint64(c.Time))
 	b = wire.AppendUints(b, c.Term)
+
 	switch c.Kind {
 	case KindInit:
 		b = wire.AppendString(b, c.ClusterID)
@@ -277,13 +275,13 @@ func (c *Command) Append(b []byte) []byte {
 			b = c.appendEnds(b)
 		}
 		b = wire.AppendUints(b, uint64(len(c.Batches)))
-		for _, f := range c.Batches {
-			b = wire.AppendString(b, f)
+		for _, batch := range c.Batches {
+			b = wire.AppendString(b, batch)
 		}
 		if c.Level >= Level6 {
 			b = wire.AppendUints(b, uint64(len(c.Slots)))
-			for _, f := range c.Slots {
-				b = wire.AppendString(b, f)
+			for _, batch := range c.Slots {
+				b = wire.AppendString(b, batch)
 			}
 		}
 	case KindMember:
@@ -293,7 +291,7 @@ func (c *Command) Append(b []byte) []byte {
 	case KindForget:
 		b = wire.AppendString(b, c.Member.ID)
 	case KindPiece:
-		b = wire.AppendUints(b, c.Piece.Of)
+		b = wire.AppendUints(b, c.Piece.FirstIndex)
 		b = wire.AppendUints(b, c.Piece.Total)
 		b = wire.AppendString(b, c.Piece.Bytes)
 	case KindConsumer:
@@ -308,7 +306,7 @@ func (c *Command) Append(b []byte) []byte {
 	case KindRestore:
 		b = c.By.Append(wire.AppendString(b, c.Restore.ID))
 	case KindAudit:
-		b = c.By.Append(wire.AppendString(wire.AppendString(b, c.Action), c.Of))
+		b = c.By.Append(wire.AppendString(wire.AppendString(b, c.Action), c.Subject))
 	case KindSealed:
 		b = appendSealed(b, c.Sealed)
 	case KindSecret:
@@ -348,244 +346,4 @@ func (c *Command) appendEnds(b []byte) []byte {
 		b = wire.AppendUints(b, e.Rule, uint64(e.End))
 	}
 	return b
-}
-
-// decoded is a command whose batches have been decoded too.
-type decoded struct {
-	Command
-	batches []*quota.Batch
-	slots   []*slots.Batch
-	r       *wire.Reader
-}
-
-// DecodeCommand is the inverse of Command.Append. It validates the whole command, including its batches.
-func DecodeCommand(b []byte) (Command, error) {
-	d, err := decode(b)
-	return d.Command, err
-}
-
-func decode(b []byte) (decoded, error) {
-	switch {
-	case len(b) > MaxCommandBytes:
-		return decoded{}, fmt.Errorf("command of %d bytes: must be at most %d", len(b), MaxCommandBytes)
-	case len(b) < 2:
-		return decoded{}, errors.New("command: truncated")
-	case b[0] != commandFirst && b[0] != commandLevel:
-		return decoded{}, fmt.Errorf("command version %d: this node supports versions %d and %d", b[0], commandFirst, commandLevel)
-	}
-	d := decoded{Command: Command{Kind: Kind(b[1]), Level: Level1}, r: wire.NewOldReader(b[2:])}
-	if b[0] == commandLevel {
-		d.r = wire.NewReader(b[2:])
-		d.Level = FeatureLevel(d.r.Uint("rules", uint64(Level1)+1, math.MaxUint32))
-		if d.r.Err() == nil && !KnownLevels().Has(d.Level) {
-			return d, &unknownLevel{"a command", d.Level}
-		}
-	}
-	d.Time = int64(d.r.Uint("time", 0, math.MaxInt64))
-	d.Term = d.r.Uint("term", 0, math.MaxUint64)
-	if d.r.Err() == nil && d.Level < d.Kind.since() {
-		d.r.Fail("not supported at feature level %d", d.Level)
-	}
-	d.payload()
-	if err := d.r.Done(); err != nil {
-		return decoded{}, fmt.Errorf("command kind %d: %w", d.Kind, err)
-	}
-	return d, nil
-}
-
-func (d *decoded) payload() {
-	text := func(what string) string { return d.r.String(what, 0, maxAddressBytes) }
-	switch d.Kind {
-	case KindInit:
-		d.ClusterID = text("cluster ID")
-	case KindCatalog:
-		d.decodeCatalog()
-	case KindBatches:
-		d.decodeBatches()
-	case KindMember:
-		d.Member = Member{ID: text("ID"), AdminAddress: text("admin address"), ProxyAddress: text("proxy address")}
-	case KindForget:
-		d.Member.ID = text("ID")
-	case KindCheckpoint:
-	case KindPiece:
-		d.decodePiece()
-	case KindConsumer:
-		d.Consumer = catalog.ReadConsumerCommand(d.r)
-		if d.Level < Level6 && !d.Consumer.IsPlain() {
-			d.r.Fail("consumer labels and this form of ID are not supported at feature level %d", d.Level)
-		}
-		if d.Level < Level7 && d.Consumer.NeedsLevel7() {
-			d.r.Fail("API keys cannot expire at feature level %d", d.Level)
-		}
-		if d.Level < Level8 && d.Consumer.NeedsLevel8() {
-			d.r.Fail("API keys cannot have names, budgets or scopes, and consumers cannot be created conditionally, at feature level %d", d.Level)
-		}
-		d.By = catalog.ReadOrigin(d.r)
-	case KindReset:
-		d.Target = quota.ReadTarget(d.r)
-		d.By = catalog.ReadOrigin(d.r)
-		d.decodeCaller()
-	case KindAdjust:
-		d.Target = quota.ReadTarget(d.r)
-		d.Add = wire.Unzigzag(d.r.Uint("add", 0, math.MaxUint64))
-		d.By = catalog.ReadOrigin(d.r)
-		d.decodeCaller()
-	case KindRestorePiece:
-		d.Restore = RestorePiece{ID: text("restore"), Total: d.r.Uint("total", 1, MaxBackupBytes)}
-		d.Restore.Offset = d.r.Uint("offset", 0, d.Restore.Total)
-		d.Restore.Bytes = bytes.Clone(d.r.Bytes("piece", 1, int(min(d.Restore.Total-d.Restore.Offset, MaxCommandBytes))))
-	case KindRestore:
-		d.Restore.ID = text("restore")
-		d.By = catalog.ReadOrigin(d.r)
-	case KindAudit:
-		d.Action, d.Of = d.r.String("action", 1, maxActionBytes), text("of")
-		d.By = catalog.ReadOrigin(d.r)
-	case KindSealed:
-		d.Sealed = readSealed(d.r, MaxSealedAtOnce)
-	case KindSecret:
-		d.Secret = readSecretCommand(d.r)
-		d.By = catalog.ReadOrigin(d.r)
-	case KindTopUp:
-		d.TopUp = readTopUpCommand(d.r)
-		d.By = catalog.ReadOrigin(d.r)
-	case KindChangeSet:
-		d.ChangeSet = readChangeSetCommand(d.r)
-		d.By = catalog.ReadOrigin(d.r)
-	case KindRefund:
-		d.Refund = readRefundCommand(d.r)
-		d.By = catalog.ReadOrigin(d.r)
-	case KindRefundLosses:
-		d.RefundLosses = readRefundLossesCommand(d.r)
-		d.By = catalog.ReadOrigin(d.r)
-	case KindOverride:
-		d.Override = readOverrideCommand(d.r)
-		d.By = catalog.ReadOrigin(d.r)
-	case KindKeyUses:
-		d.KeyUses = catalog.ReadKeyUses(d.r)
-	case KindFreeSlots:
-		d.Process = slots.ReadProcess(d.r)
-	case KindUsageSent:
-		d.UsageSent = readUsageSent(d.r)
-	case KindRegions:
-		d.decodeRegions()
-	default:
-		d.r.Fail("unknown kind")
-	}
-}
-
-func (d *decoded) decodeCaller() {
-	if d.Level >= Level7 {
-		d.Caller = d.r.String("caller", 0, MaxCallerBytes)
-	}
-}
-
-func (d *decoded) decodeCatalog() {
-	if d.r.Err() != nil {
-		return
-	}
-	cmd, err := catalog.DecodeCommand(d.r.Rest())
-	if err == nil && cmd.Draft.Size > 0 && d.Level < Level2 {
-		err = fmt.Errorf("compressed documents are not supported at feature level %d", d.Level)
-	}
-	if err == nil && !(cmd.IsPlain() && cmd.By.IsZero()) && d.Level < Level3 {
-		err = fmt.Errorf("per-caller limits, rollbacks and origins are not supported at feature level %d", d.Level)
-	}
-	if err == nil && cmd.Draft.PublicURLs != nil && d.Level < Level4 {
-		err = fmt.Errorf("public URLs are not supported at feature level %d", d.Level)
-	}
-	if err == nil && cmd.Draft.Offer != nil && d.Level < Level6 {
-		err = fmt.Errorf("products are not supported at feature level %d", d.Level)
-	}
-	if err == nil && cmd.Op >= catalog.OpConsumers && d.Level < Level6 {
-		err = fmt.Errorf("consumer imports are not supported at feature level %d", d.Level)
-	}
-	if err == nil && cmd.ChangesSuspension() && d.Level < Level7 {
-		err = fmt.Errorf("an import cannot suspend consumers at feature level %d", d.Level)
-	}
-	if err == nil && cmd.SetsExpiry() && d.Level < Level7 {
-		err = fmt.Errorf("API keys cannot expire at feature level %d", d.Level)
-	}
-	if err == nil && cmd.Draft.NeedsLevel7() && d.Level < Level7 {
-		err = fmt.Errorf("the URLs, limits or product of a native file are not supported at feature level %d", d.Level)
-	}
-	if err == nil && cmd.Draft.NeedsLevel8() && d.Level < Level8 {
-		err = fmt.Errorf("exclusive products, and limits with statuses, waits, keys or unlimited plans, are not supported at feature level %d", d.Level)
-	}
-	d.Catalog = &cmd
-	if err != nil {
-		d.r.Fail("%w", err)
-	}
-}
-
-func (d *decoded) decodePiece() {
-	d.Piece.Of = d.r.Uint("of", 0, math.MaxUint64)
-	d.Piece.Total = d.r.Uint("total", 0, MaxCommandBytes)
-	part := d.r.Bytes("piece", 0, int(d.Piece.Total))
-	if len(part) == 0 && (d.Piece.Of != 0 || d.Piece.Total != 0) {
-		d.r.Fail("an empty piece")
-	}
-	d.Piece.Bytes = append([]byte(nil), part...) // nil if empty
-}
-
-func (d *decoded) decodeEnds() {
-	d.Ends = wire.List(d.r, "ends of windows", maxEnds, func() quota.CalendarEnd {
-		return quota.CalendarEnd{Rule: d.r.Uint("rule", 1, math.MaxUint64), End: int64(d.r.Uint("end", 1, math.MaxInt64))}
-	})
-}
-
-func (d *decoded) decodeRegions() {
-	d.decodeEnds()
-	raw := d.r.Bytes("entry", 0, MaxCommandBytes)
-	d.By = catalog.ReadOrigin(d.r)
-	if d.r.Err() != nil {
-		return
-	}
-	e, err := quota.DecodeRegionEntry(raw)
-	if err != nil {
-		d.r.Fail("%w", err)
-		return
-	}
-	d.Region = *e
-	if e.NeedsLevel7() && d.Level < Level7 {
-		d.r.Fail("the entry about regions needs feature level %d", Level7)
-	}
-}
-
-func (d *decoded) decodeBatches() {
-	number := func(what string) uint32 { return uint32(d.r.Uint(what, 0, math.MaxUint32)) }
-	d.Leases = quota.Params{LeaseMillis: number("lease"), LongLeaseMillis: number("long lease"), MinLease: number("smallest lease")}
-	decode := quota.DecodeOldBatch
-	if d.Level >= Level2 {
-		decode = func(b []byte) (*quota.Batch, error) { return quota.DecodeBatch(b, d.Level.quotas()) }
-	}
-	if d.Level >= Level3 {
-		d.decodeEnds()
-	}
-	for range d.r.Uint("number of batches", 0, math.MaxUint64) {
-		raw := d.r.Bytes("frame", 0, MaxCommandBytes)
-		if d.r.Err() != nil {
-			return
-		}
-		f, err := decode(raw)
-		if err != nil {
-			d.r.Fail("%w", err)
-			return
-		}
-		d.Batches, d.batches = append(d.Batches, raw), append(d.batches, f)
-	}
-	if d.Level < Level6 {
-		return
-	}
-	for range d.r.Uint("number of concurrency batches", 0, math.MaxUint64) {
-		raw := d.r.Bytes("frame", 0, MaxCommandBytes)
-		if d.r.Err() != nil {
-			return
-		}
-		f, err := slots.DecodeBatch(raw)
-		if err != nil {
-			d.r.Fail("%w", err)
-			return
-		}
-		d.Slots, d.slots = append(d.Slots, raw), append(d.slots, f)
-	}
 }

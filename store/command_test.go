@@ -211,7 +211,7 @@ func genCommand(t *rapid.T) Command {
 		c.Refund = RefundCommand{"a", rapid.SampledFrom([]string{"", "kim"}).Draw(t, "consumer")}
 	case KindConsumer:
 		c.Consumer = genConsumer(t)
-		c.Level = max(c.Level, c.LeastLevel())
+		c.Level = max(c.Level, c.MinLevel())
 	case KindSealed:
 		for range rapid.IntRange(0, 2).Draw(t, "sealed") {
 			value := []byte(rapid.SampledFrom([]string{"", "a", "b"}).Draw(t, "value"))
@@ -305,14 +305,14 @@ func TestDecodeCommandRejects(t *testing.T) {
 	t.Parallel()
 	batch := (&quota.Batch{Node: "n1", Incarnation: 1, Seq: 1}).Append(nil)
 	batches := func(count uint64, list ...[]byte) []byte {
-		b := protowire.AppendVarint([]byte{commandFirst, byte(KindBatches), 0, 0, 10, 20, 1}, count)
+		b := protowire.AppendVarint([]byte{commandWithoutLevel, byte(KindBatches), 0, 0, 10, 20, 1}, count)
 		for _, f := range list {
 			b = protowire.AppendBytes(b, f)
 		}
 		return b
 	}
 	withLeases := func(params ...uint64) []byte {
-		b := []byte{commandFirst, byte(KindBatches), 0, 0}
+		b := []byte{commandWithoutLevel, byte(KindBatches), 0, 0}
 		for _, p := range append(params, 0) {
 			b = protowire.AppendVarint(b, p)
 		}
@@ -440,7 +440,7 @@ func FuzzDecodeCommand(f *testing.F) {
 		if err != nil || !reflect.DeepEqual(again, c) {
 			t.Fatalf("%+v is encoded as %+v, %v", c, again, err)
 		}
-		if whole := c.Piece; c.Kind == KindPiece && whole.Of == 0 && uint64(len(whole.Bytes)) == whole.Total {
+		if whole := c.Piece; c.Kind == KindPiece && whole.FirstIndex == 0 && uint64(len(whole.Bytes)) == whole.Total {
 			if _, err := catalog.DecodeCommand(whole.Bytes); err != nil {
 				return // leaders never produce it, and nothing else can (TestPieceFromOutside)
 			}

@@ -31,8 +31,8 @@ func TestExpiryHasLevel(t *testing.T) {
 		imported(catalog.ConsumerImport{Expiries: []catalog.ImportExpiry{{Digest: a, Expires: 200}, {Digest: c, Expires: 700}}}),
 	} {
 		cmd.Level = Level6
-		if _, err := DecodeCommand(cmd.Append(nil)); err == nil || cmd.LeastLevel() != Level7 {
-			t.Errorf("command %d: level %d, and at level 6 the error %v", i, cmd.LeastLevel(), err)
+		if _, err := DecodeCommand(cmd.Append(nil)); err == nil || cmd.MinLevel() != Level7 {
+			t.Errorf("command %d: level %d, and at level 6 the error %v", i, cmd.MinLevel(), err)
 		}
 		cmd.Level = Level7
 		d := mustDecode(t, cmd.Append(nil))

@@ -15,8 +15,8 @@ func (s *Store) now() time.Time {
 }
 
 // ConsumersFor returns the consumers with this ID that may call an API; see catalog.State.ConsumersFor.
-func (s *Store) ConsumersFor(domain, id string) []*catalog.Consumer {
-	return read(s, func(st *state) []*catalog.Consumer { return st.catalog.ConsumersFor(domain, id) })
+func (s *Store) ConsumersFor(owner, id string) []*catalog.Consumer {
+	return read(s, func(st *state) []*catalog.Consumer { return st.catalog.ConsumersFor(owner, id) })
 }
 
 // ExpiringKeys finds the keys whose warning is due, without blocking updates; see catalog.State.ExpiringKeys.
@@ -31,17 +31,17 @@ func (s *Store) ExpiryVersion() catalog.ExpiryVersion {
 
 // OnKeyExpiring sets the function that is called, once per key, when the log records the warning about its expiry. It
 // must not block.
-func (s *Store) OnKeyExpiring(tell func(catalog.ExpiringKey)) { s.machine.expiring.Store(&tell) }
+func (s *Store) OnKeyExpiring(notify func(catalog.ExpiringKey)) { s.machine.expiring.Store(&notify) }
 
 // observeKeys reports the key that a successful consumer command has published a warning about, if any.
 func (m *machine) observeKeys(c *catalog.ConsumerCommand) {
-	tell := m.expiring.Load()
-	if tell == nil || c.Notice != catalog.NoticePublished {
+	notify := m.expiring.Load()
+	if notify == nil || c.Notice != catalog.NoticePublished {
 		return
 	}
 	for _, k := range m.state.catalog.Consumer(c.Owner, c.ID).Keys {
 		if k.Prefix == c.Prefix {
-			(*tell)(catalog.ExpiringKey{Owner: c.Owner, Consumer: c.ID, Prefix: k.Prefix, Expires: k.Expires()})
+			(*notify)(catalog.ExpiringKey{Owner: c.Owner, Consumer: c.ID, Prefix: k.Prefix, Expires: k.Expires()})
 		}
 	}
 }

@@ -4,14 +4,15 @@ import "github.com/tollgate/tollgate/store/catalog"
 
 // LabelValues returns the values of a label among an API's own consumers and the consumers of the visible products that
 // include it. If every such product is visible, it skips the search and returns only all.
-func (s *Store) LabelValues(domain, label string, visible func(product string) bool) (values map[string]bool, all bool) {
-	state, owners := s.machine.catalog(), []string{domain}
+func (s *Store) LabelValues(api, label string, visible func(product string) bool) (values map[string]bool, all bool) {
+	state := s.machine.catalog()
+	owners := []string{api}
 	all = true
-	for _, d := range state.Summaries() {
+	for _, summary := range state.Summaries() {
 		switch {
-		case d.Offer == nil || !d.Offer.Takes(domain):
-		case visible(d.Key):
-			owners = append(owners, d.Key)
+		case summary.Offer == nil || !summary.Offer.Takes(api):
+		case visible(summary.Key):
+			owners = append(owners, summary.Key)
 		default:
 			all = false
 		}
@@ -19,6 +20,7 @@ func (s *Store) LabelValues(domain, label string, visible func(product string) b
 	if all {
 		return nil, true
 	}
+
 	values = map[string]bool{}
 	for _, owner := range owners {
 		state.EachConsumerOf(owner, func(c *catalog.Consumer) bool {
@@ -30,13 +32,13 @@ func (s *Store) LabelValues(domain, label string, visible func(product string) b
 }
 
 // SharesLabelValue reports whether a consumer of a product that includes the API, and is not visible, has this label value.
-func (s *Store) SharesLabelValue(domain, label, value string, visible func(product string) bool) (found bool) {
+func (s *Store) SharesLabelValue(api, label, value string, visible func(product string) bool) (found bool) {
 	state := s.machine.catalog()
-	for _, d := range state.Summaries() {
-		if found || d.Offer == nil || !d.Offer.Takes(domain) || visible(d.Key) {
+	for _, summary := range state.Summaries() {
+		if found || summary.Offer == nil || !summary.Offer.Takes(api) || visible(summary.Key) {
 			continue
 		}
-		state.EachConsumerOf(d.Key, func(c *catalog.Consumer) bool {
+		state.EachConsumerOf(summary.Key, func(c *catalog.Consumer) bool {
 			found = c.Label(label) == value
 			return !found
 		})

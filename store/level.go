@@ -110,19 +110,21 @@ func (r LevelRange) String() string {
 	return fmt.Sprintf("feature levels %d to %d", r.Oldest, r.Latest)
 }
 
-// unknownLevel is the error for an entry or snapshot at a feature level that this release doesn't support. None
+// unknownLevelError is the error for an entry or snapshot at a feature level that this release doesn't support. None
 // of it has been applied.
-type unknownLevel struct {
+type unknownLevelError struct {
 	where string
 	level FeatureLevel
 }
 
-func (e *unknownLevel) Error() string {
-	what := "it was written by a newer release of Tollgate: start this node with that release, and finish upgrading all nodes before starting another upgrade"
+func (e *unknownLevelError) Error() string {
+	advice := "it was written by a newer release of Tollgate: start this node with that release, " +
+		"and finish upgrading all nodes before starting another upgrade"
 	if e.level < oldestLevel {
-		what = "it was written by an older release of Tollgate: run this node with an intermediate release until it has taken a snapshot"
+		advice = "it was written by an older release of Tollgate: run this node with an intermediate release until it has taken a snapshot"
 	}
-	return fmt.Sprintf("%s has feature level %d, but this release supports %v, so it was not applied. %s", e.where, e.level, KnownLevels(), what)
+	return fmt.Sprintf("%s has feature level %d, but this release supports %v, so it was not applied. %s",
+		e.where, e.level, KnownLevels(), advice)
 }
 
 // Level returns the cluster's current feature level.
@@ -146,7 +148,7 @@ func (s *Store) RaiseLevel(r FeatureLevel) {
 var ErrUpgrading = errors.New("a member is unreachable or runs an older release without this feature: upgrade all nodes first")
 
 // BatchVersion returns the latest batch version that this node may propose as the leader.
-func (s *Store) BatchVersion() quota.Version { return s.proposing().quotas() }
+func (s *Store) BatchVersion() quota.Version { return s.proposalLevel().quotas() }
 
-// proposing returns the feature level of this node's next proposal.
-func (s *Store) proposing() FeatureLevel { return max(s.Level(), FeatureLevel(s.raised.Load())) }
+// proposalLevel returns the feature level of this node's next proposal.
+func (s *Store) proposalLevel() FeatureLevel { return max(s.Level(), FeatureLevel(s.raised.Load())) }

@@ -56,7 +56,7 @@ func TestLevelOfSnapshots(t *testing.T) {
 	t.Parallel()
 	m := newMachine(func(string, uint64) {}, nil)
 	first := m.state.append(nil)
-	if first[0] != stateFirst {
+	if first[0] != stateWithoutLevel {
 		t.Errorf("a state of the first rules begins with %d", first[0])
 	}
 	checkpoint := Command{Kind: KindCheckpoint, Level: Level2}
@@ -79,7 +79,7 @@ func TestKindsHaveLevel(t *testing.T) {
 	if _, err := DecodeCommand(early.Append(nil)); err == nil {
 		t.Error("a checkpoint by the first rules")
 	}
-	for _, bad := range [][]byte{{commandLevel, byte(KindCheckpoint), 1, 0, 0}, {commandLevel, byte(KindCheckpoint)}, {commandLevel, byte(KindCheckpoint), 0xff, 0xff, 0xff, 0xff, 0xff, 1, 0, 0}} {
+	for _, bad := range [][]byte{{commandWithLevel, byte(KindCheckpoint), 1, 0, 0}, {commandWithLevel, byte(KindCheckpoint)}, {commandWithLevel, byte(KindCheckpoint), 0xff, 0xff, 0xff, 0xff, 0xff, 1, 0, 0}} {
 		if _, err := DecodeCommand(bad); err == nil {
 			t.Errorf("%v was decoded", bad)
 		}
@@ -121,7 +121,7 @@ func TestNewFields(t *testing.T) {
 	lead(t, s)
 	put := catalog.Put(doc.Draft(), false)
 	c := Command{Kind: KindCatalog, Catalog: &put}
-	c.Level = c.LeastLevel()
+	c.Level = c.MinLevel()
 	// Decode it as if it came from another node.
 	sent, err := DecodeCommand(c.Append(nil))
 	if err != nil {
@@ -166,7 +166,7 @@ func TestPublicURLsHaveLevel(t *testing.T) {
 	t.Parallel()
 	put := catalog.Put(config.Draft{Key: "k", Document: []byte("{}"), PublicURLs: []string{"https://a.example"}}, true)
 	c := Command{Kind: KindCatalog, Catalog: &put}
-	if got := c.LeastLevel(); got != Level4 {
+	if got := c.MinLevel(); got != Level4 {
 		t.Errorf("public URLs need rules %d", got)
 	}
 	for level, ok := range map[FeatureLevel]bool{Level3: false, Level4: true} {

@@ -2,7 +2,6 @@ package store
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 
@@ -91,7 +90,7 @@ func (s *state) recordRefundedLoss(by *catalog.Origin, owner, detail string, uni
 		return
 	}
 
-	s.record(by, ActionRefundLosses, owner, 0)
+	s.addAudit(by, ActionRefundLosses, owner, 0)
 	last := &s.audit[len(s.audit)-1]
 	last.Amount = int64(units)
 	last.Detail = detail
@@ -99,10 +98,7 @@ func (s *state) recordRefundedLoss(by *catalog.Origin, owner, detail string, uni
 
 // spellRefundedLimit names a limit or cap in the audit log. The text is part of the replicated state.
 func spellRefundedLimit(limit *quota.Limit) string {
-	window := fmt.Sprintf("%ds", limit.ResetSeconds)
-	if limit.Period.Unit != quota.NoUnit {
-		window = limit.Period.Unit.String()
-	}
+	window := auditWindow(limit)
 	if limit.IsCap() {
 		return "cap per " + window + " on " + limit.TargetName()
 	}

@@ -89,7 +89,15 @@ type machine struct {
 }
 
 func newMachine(initialized func(string, uint64), fatal func(error)) *machine {
-	m := &machine{fatal: fatal, checkpoints: newCheckpoints(), state: newState(), deployed: make(chan struct{}, 1), initialized: initialized, observer: noQuotaObserver{}, slots: noSlots{}}
+	m := &machine{
+		fatal:       fatal,
+		checkpoints: newCheckpoints(),
+		state:       newState(),
+		deployed:    make(chan struct{}, 1),
+		initialized: initialized,
+		observer:    noQuotaObserver{},
+		slots:       noSlots{},
+	}
 	m.callers.Store(m.state.catalog.Callers())
 	return m
 }
@@ -121,21 +129,22 @@ func (noQuotaObserver) PhasesChanged([]quota.Info)                          {}
 func (m *machine) observe(res Result, before FeatureLevel) {
 	switch {
 	case res.Changed != nil || res.Rules != nil:
-		m.tellRules(slices.Compact(slices.Concat(res.Changed, res.Rules))...)
+		m.notifyRules(slices.Compact(slices.Concat(res.Changed, res.Rules))...)
 	case m.state.level != before:
-		m.tellRules()
+		m.notifyRules()
 	}
+
 	if changed := m.state.quota.TakeChanges(); len(changed) > 0 {
 		m.observer.PhasesChanged(changed)
 	}
 	if events := m.state.quota.TakeEvents(); len(events) > 0 {
-		if tell := m.events.Load(); tell != nil {
-			(*tell)(events)
+		if notify := m.events.Load(); notify != nil {
+			(*notify)(events)
 		}
 	}
 	if wants := m.state.quota.TakeWants(); len(wants) > 0 {
-		if tell := m.wants.Load(); tell != nil {
-			(*tell)(wants)
+		if notify := m.wants.Load(); notify != nil {
+			(*notify)(wants)
 		}
 	}
 }
@@ -145,11 +154,11 @@ func (m *machine) watch(o QuotaObserver) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.observer = o
-	m.tellRules(m.state.quota.Owners()...)
+	m.notifyRules(m.state.quota.Owners()...)
 }
 
-// tellRules sends the rules of the given APIs to the observer.
-func (m *machine) tellRules(keys ...string) {
+// notifyRules sends the rules of the given APIs to the observer.
+func (m *machine) notifyRules(keys ...string) {
 	all := make(map[string][]quota.Rule, len(keys))
 	for _, key := range keys {
 		all[key] = m.state.quota.Rules(key)
@@ -161,35 +170,40 @@ func (m *machine) tellRules(keys ...string) {
 // comes from a newer release.
 func (m *machine) Apply(index, term uint64, payload []byte) any {
 	cmd, err := decode(payload)
-	var unknown *unknownLevel
+	var unknown *unknownLevelError
 	if errors.As(err, &unknown) {
 		unknown.where = fmt.Sprintf("log entry %d", index)
 		m.stop(unknown)
 	} else if err != nil {
 		panic(fmt.Sprintf("raft log index %d, term %d: %v", index, term, err))
 	}
+
 	m.mu.Lock()
 	if m.stopped != nil {
 		defer m.mu.Unlock()
 		return Result{Err: m.stopped}
 	}
+
 	before := m.state.level
-	var gone, inFlight []string
+	var oldQuotaOwners, oldSlotOwners []string
 	if cmd.Kind == KindRestore {
-		gone, inFlight = m.state.quota.Owners(), m.state.slots.Owners()
+		oldQuotaOwners = m.state.quota.Owners()
+		oldSlotOwners = m.state.slots.Owners()
 	}
+
 	m.counting.Lock()
 	res := m.state.apply(index, term, &cmd)
 	m.counting.Unlock()
+
 	if res.Restored {
 		m.observer.Restored()
-		m.tellRules(append(gone, m.state.quota.Owners()...)...)
-		m.replaceSlots(inFlight)
+		m.notifyRules(append(oldQuotaOwners, m.state.quota.Owners()...)...)
+		m.replaceSlots(oldSlotOwners)
 		m.callers.Store(m.state.catalog.Callers())
 	}
 	m.observe(res, before)
 	if cmd.Kind == KindRegions && cmd.Region.ChangesOutlook() { // the ledger forgets which regions were unreachable
-		m.tellRules()
+		m.notifyRules()
 	}
 	m.observeSlots(res)
 	if res.Consumer {
@@ -198,11 +212,13 @@ func (m *machine) Apply(index, term uint64, payload []byte) any {
 	if cmd.Kind == KindRefund || cmd.Kind == KindRefundLosses {
 		m.keepRefunds(res)
 	}
+
 	m.record(index)
 	if res.Changed != nil || res.Restored || cmd.Kind == KindSecret {
 		m.changed(index)
 	}
 	m.mu.Unlock()
+
 	if cmd.Kind == KindCheckpoint {
 		m.checkpoints.take(index, m.copied)
 	}
@@ -221,6 +237,7 @@ func (m *machine) stop(err error) {
 		m.stopped = err
 	}
 	m.mu.Unlock()
+
 	if first {
 		m.fatal(err)
 	}
@@ -239,7 +256,7 @@ func (m *machine) changed(index uint64) {
 func (m *machine) Snapshot() io.WriterTo {
 	s := m.copied()
 	if whole, ok := s.(*snapshot); ok {
-		return recorded{whole, m.usage}
+		return syncedSnapshot{whole, m.usage}
 	}
 	return s
 }
@@ -248,7 +265,7 @@ func (m *machine) Snapshot() io.WriterTo {
 func (m *machine) copied() io.WriterTo {
 	s, err := m.snapshot()
 	if err != nil { // the log has moved past this state
-		return unwritten{err}
+		return failedSnapshot{err}
 	}
 	return s
 }
@@ -270,10 +287,10 @@ func (m *machine) catalog() *catalog.State {
 	return m.state.catalog.Clone()
 }
 
-// unwritten is the snapshot of a stopped machine, which always fails to write.
-type unwritten struct{ err error }
+// failedSnapshot is the snapshot of a stopped machine, which always fails to write.
+type failedSnapshot struct{ err error }
 
-func (u unwritten) WriteTo(io.Writer) (int64, error) { return 0, u.err }
+func (u failedSnapshot) WriteTo(io.Writer) (int64, error) { return 0, u.err }
 
 // Restore implements log.Machine. It decodes the entire snapshot before replacing the state.
 func (m *machine) Restore(r io.Reader) (applied uint64, err error) {
@@ -285,18 +302,22 @@ func (m *machine) Restore(r io.Reader) (applied uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
+
 	m.mu.Lock()
-	gone, inFlight := m.state.quota.Owners(), m.state.slots.Owners()
+	oldQuotaOwners := m.state.quota.Owners()
+	oldSlotOwners := m.state.slots.Owners()
 	s.withdrawing = m.state.withdrawing
 	m.counting.Lock()
 	m.state = s
 	m.counting.Unlock()
+
 	m.observer.Restored()
-	m.tellRules(append(gone, s.quota.Owners()...)...)
-	m.replaceSlots(inFlight)
+	m.notifyRules(append(oldQuotaOwners, s.quota.Owners()...)...)
+	m.replaceSlots(oldSlotOwners)
 	m.callers.Store(s.catalog.Callers()) // last, so that a request with a new key finds its consumer's limits
 	m.deployedAt.Store(s.applied)
 	m.mu.Unlock()
+
 	if err := m.usage.Restored(s.applied); err != nil {
 		m.fatal(fmt.Errorf("usage records: %w", err))
 	}
@@ -346,18 +367,21 @@ func (c *checkpoints) take(index uint64, copied func() io.WriterTo) {
 	if c.busy {
 		return
 	}
+
 	c.busy = true
 	state := copied()
 	c.wg.Go(func() {
 		begin := time.Now()
 		hash := sha256.New()
 		_, err := state.WriteTo(hash)
+
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.busy = false
 		if err != nil { // the machine has stopped
 			return
 		}
+
 		c.took = time.Since(begin)
 		if len(c.known) == keptCheckpoints {
 			c.known = c.known[1:]
@@ -374,11 +398,13 @@ func (c *checkpoints) at(ctx context.Context, index uint64) (Checkpoint, error) 
 		c.mu.Lock()
 		known, changed := c.known, c.changed
 		c.mu.Unlock()
+
 		for _, k := range known {
 			if k.Index == index {
 				return k, nil
 			}
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():

@@ -42,14 +42,21 @@ func (c *OverrideCommand) append(b []byte) []byte {
 }
 
 func readOverrideCommand(r *wire.Reader) OverrideCommand {
-	text := func(what string) string { return r.String(what, 0, MaxCallerBytes) }
+	text := func(field string) string { return r.String(field, 0, MaxCallerBytes) }
 	t := quota.ReadTarget(r)
 	if t.Caller != (quota.Digest{}) || t.Window != 0 {
 		r.Fail("an override has no window")
 	}
+
 	return OverrideCommand{
-		t.Owner, t.Name, text("owner"), text("consumer"), text("prefix"), text("caller"),
-		r.Uint("max", 0, math.MaxUint64), uint32(r.Uint("burst", 0, quota.MaxBurst)),
+		LimitOwner: t.Owner,
+		Name:       t.Name,
+		Owner:      text("owner"),
+		Consumer:   text("consumer"),
+		Prefix:     text("prefix"),
+		Value:      text("caller"),
+		Max:        r.Uint("max", 0, math.MaxUint64),
+		Burst:      uint32(r.Uint("burst", 0, quota.MaxBurst)),
 	}
 }
 
@@ -59,31 +66,39 @@ func (s *state) override(c *OverrideCommand, by *catalog.Origin, res *Result) er
 	if !ok {
 		return quota.ErrNoLimit
 	}
-	caller, plan, who := c.Value, "", s.catalog.Consumer(c.Owner, c.Consumer)
+
+	caller := c.Value
+	consumer := s.catalog.Consumer(c.Owner, c.Consumer)
 	switch {
 	case rule.By != quota.ByConsumer && rule.By != quota.ByKey:
-	case who == nil:
+	case consumer == nil:
 		return catalog.ErrNoConsumer
 	case rule.By == quota.ByConsumer:
-		caller = who.CounterName(c.LimitOwner)
-	case who.KeyByPrefix(c.Prefix) == nil:
+		caller = consumer.CounterName(c.LimitOwner)
+	case consumer.KeyByPrefix(c.Prefix) == nil:
 		return catalog.ErrNoKey
 	default:
-		caller = who.KeyByPrefix(c.Prefix).CounterID()
+		caller = consumer.KeyByPrefix(c.Prefix).CounterID()
 	}
-	if who != nil && rule.PlanClaim == "" && (who.Owner == c.LimitOwner || who.Former == c.LimitOwner) {
-		plan = who.Plan
+
+	plan := ""
+	planApplies := consumer != nil && (consumer.Owner == c.LimitOwner || consumer.Former == c.LimitOwner)
+	if planApplies && rule.PlanClaim == "" {
+		plan = consumer.Plan
 	}
+
 	var err error
 	action := ActionSetOverride
 	if c.Max == 0 {
-		action, err = ActionUnsetOverride, s.quota.UnsetOverride(c.LimitOwner, rule.Name(), caller, plan)
+		action = ActionUnsetOverride
+		err = s.quota.UnsetOverride(c.LimitOwner, rule.Name(), caller, plan)
 	} else {
 		err = s.quota.SetOverride(c.LimitOwner, quota.Override{Name: rule.Name(), Caller: caller, Max: c.Max, Burst: c.Burst})
 	}
 	if err != nil {
 		return &catalog.ConflictError{Err: err}
 	}
+
 	res.Rules = append(res.Rules, c.LimitOwner)
 	s.recordOverride(c, &rule.Limit, action, by)
 	return nil
@@ -94,9 +109,13 @@ func (s *state) recordOverride(c *OverrideCommand, limit *quota.Limit, action st
 	if by.IsZero() {
 		return
 	}
-	s.record(by, action, c.LimitOwner, 0)
+
+	s.addAudit(by, action, c.LimitOwner, 0)
 	last := &s.audit[len(s.audit)-1]
-	last.Consumer, last.Key, last.Detail = c.Consumer, c.Prefix, spellOverride(limit, c.Max, c.Burst)
+	last.Consumer = c.Consumer
+	last.Key = c.Prefix
+	last.Detail = spellOverride(limit, c.Max, c.Burst)
+
 	if c.Consumer == "" {
 		name, isLabel := limit.By.Label()
 		if !isLabel {
@@ -108,22 +127,29 @@ func (s *state) recordOverride(c *OverrideCommand, limit *quota.Limit, action st
 	}
 }
 
-// spellOverride describes an override as in "5000/month", or just its limit if most is 0.
-func spellOverride(limit *quota.Limit, most uint64, burst uint32) string {
-	text := fmt.Sprintf("%ds", limit.ResetSeconds)
+// auditWindow spells a limit's window for the audit log. The text is replicated state, so unlike the spellings in
+// package quantity, it can change only with a feature level.
+func auditWindow(limit *quota.Limit) string {
 	if limit.Period.Unit != quota.NoUnit {
-		text = limit.Period.Unit.String()
+		return limit.Period.Unit.String()
 	}
+	return fmt.Sprintf("%ds", limit.ResetSeconds)
+}
+
+// spellOverride describes an override as in "5000/month", or just its limit if value is 0.
+func spellOverride(limit *quota.Limit, value uint64, burst uint32) string {
+	text := auditWindow(limit)
 	switch {
-	case most == 0:
+	case value == 0:
 		text = "per " + text
-	case limit.IsUnlimited(most):
+	case limit.IsUnlimited(value):
 		text = "unlimited/" + text
 	case burst != 0:
-		text = fmt.Sprintf("%d/%s, burst %d", most, text, burst)
+		text = fmt.Sprintf("%d/%s, burst %d", value, text, burst)
 	default:
-		text = strconv.FormatUint(most, 10) + "/" + text
+		text = strconv.FormatUint(value, 10) + "/" + text
 	}
+
 	if limit.Endpoint != "" {
 		text += " on " + limit.Endpoint
 	}
@@ -144,26 +170,31 @@ func ShownCaller(by quota.By, value string) string {
 // dropOverrides removes the overrides of consumers and keys that have been deleted. The deleted consumers all belonged
 // to the same API or product, and keys holds the CounterIDs.
 func (s *state) dropOverrides(owner string, deleted []*catalog.Consumer, keys map[string]bool, res *Result) {
-	domains := []string{owner}
+	limitOwners := []string{owner}
 	if e, exists := s.catalog.Entry(owner); !exists || e.Draft.Offer != nil { // any API may have been part of the product
-		domains = s.quota.Owners()
+		limitOwners = s.quota.Owners()
 	}
-	for _, domain := range domains {
-		if domain == quota.Budgets {
+
+	for _, limitOwner := range limitOwners {
+		if limitOwner == quota.Budgets {
 			continue
 		}
-		list := s.quota.Overrides(domain)
+		list := s.quota.Overrides(limitOwner)
 		if len(list) == 0 {
 			continue
 		}
+
 		names := make(map[string]bool, len(deleted))
 		for _, c := range deleted {
-			names[c.CounterName(domain)] = true
+			names[c.CounterName(limitOwner)] = true
 		}
+
 		for _, o := range list {
-			if o.Name.By == quota.ByConsumer && names[o.Caller] || o.Name.By == quota.ByKey && keys[o.Caller] {
-				_ = s.quota.UnsetOverride(domain, o.Name, o.Caller, "") // cannot fail: it was just listed
-				res.Rules = append(res.Rules, domain)
+			consumerDeleted := o.Name.By == quota.ByConsumer && names[o.Caller]
+			keyDeleted := o.Name.By == quota.ByKey && keys[o.Caller]
+			if consumerDeleted || keyDeleted {
+				_ = s.quota.UnsetOverride(limitOwner, o.Name, o.Caller, "") // cannot fail: it was just listed
+				res.Rules = append(res.Rules, limitOwner)
 			}
 		}
 	}
@@ -179,15 +210,19 @@ type Override struct {
 }
 
 // Overrides returns the overrides of a live API or product. It doesn't block updates while it looks up their callers.
-func (s *Store) Overrides(domain string) []Override {
+func (s *Store) Overrides(owner string) []Override {
 	var keys []string
 	list := read(s, func(st *state) (list []Override) {
 		limits := map[quota.LimitName]*quota.Limit{}
-		for _, r := range st.quota.Rules(domain) {
+		for _, r := range st.quota.Rules(owner) {
 			limits[r.Name()] = &r.Limit
 		}
-		for _, o := range st.quota.Overrides(domain) {
-			list = append(list, Override{Override: o, Shown: ShownCaller(o.Name.By, o.Caller), Unlimited: limits[o.Name].IsUnlimited(o.Max)})
+		for _, o := range st.quota.Overrides(owner) {
+			list = append(list, Override{
+				Override:  o,
+				Shown:     ShownCaller(o.Name.By, o.Caller),
+				Unlimited: limits[o.Name].IsUnlimited(o.Max),
+			})
 			if o.Name.By == quota.ByKey {
 				keys = append(keys, o.Caller)
 			}
@@ -197,14 +232,16 @@ func (s *Store) Overrides(domain string) []Override {
 	if len(list) == 0 {
 		return nil
 	}
+
 	all := s.machine.catalog()
-	owned := all.KeysByCounter(domain, keys)
+	owned := all.KeysByCounter(owner, keys)
 	for i := range list {
 		o := &list[i]
 		if k, ok := owned[o.Caller]; ok && o.Name.By == quota.ByKey {
-			o.Shown, o.Consumer = k.CallerName(domain), k.Consumer.ID
+			o.Shown = k.CallerName(owner)
+			o.Consumer = k.Consumer.ID
 		} else if o.Name.By == quota.ByConsumer {
-			o.Shown = all.CallerName(domain, o.Caller)
+			o.Shown = all.CallerName(owner, o.Caller)
 		}
 	}
 	return list

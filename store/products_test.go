@@ -156,7 +156,7 @@ func TestProductsHaveLevel(t *testing.T) {
 		{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.PutConsumer, Owner: "k", ID: "c", Suspended: true}},
 		{Kind: KindConsumer, Consumer: catalog.ConsumerCommand{Op: catalog.DeleteConsumer, Owner: "k", ID: "c@example.com"}},
 	} {
-		if got := c.LeastLevel(); got != Level6 {
+		if got := c.MinLevel(); got != Level6 {
 			t.Errorf("%+v needs rules %d", c, got)
 		}
 		for level, ok := range map[FeatureLevel]bool{Level5: false, Level6: true} {

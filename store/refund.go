@@ -52,12 +52,14 @@ func (s *state) refund(c *RefundCommand, by *catalog.Origin) (list []Refunded, e
 	if _, ok := s.catalog.Entry(c.Product); !ok {
 		return nil, catalog.ErrNotFound
 	}
+
 	refund := func(consumer string) {
 		r, err := s.quota.RefundLost(c.Product, consumer, s.applied)
 		if r != (quota.Refund{}) || err != nil {
 			list = append(list, Refunded{consumer, r, err})
 		}
 	}
+
 	switch {
 	case c.Consumer == "":
 		s.catalog.EachConsumerOf(c.Product, func(one *catalog.Consumer) bool {
@@ -72,6 +74,7 @@ func (s *state) refund(c *RefundCommand, by *catalog.Origin) (list []Refunded, e
 	default:
 		refund(c.Consumer)
 	}
+
 	s.recordRefunds(by, c.Product, list)
 	return list, nil
 }
@@ -83,10 +86,12 @@ func (s *state) recordRefunds(by *catalog.Origin, product string, list []Refunde
 		if r.Err != nil || by.IsZero() {
 			continue
 		}
+
 		if entries <= maxAuditedRefunds {
-			s.record(by, ActionRefund, product, 0)
+			s.addAudit(by, ActionRefund, product, 0)
 			entries++
 		}
+
 		last := &s.audit[len(s.audit)-1]
 		last.Amount = int64(min(uint64(last.Amount)+r.Reserved+r.Allowance, math.MaxInt64))
 		if entries <= maxAuditedRefunds {
@@ -115,7 +120,10 @@ func (s *Store) Refunds(index uint64) ([]Refunded, error) {
 func (s *Store) refundResult(index uint64) (Result, error) {
 	s.machine.mu.RLock()
 	defer s.machine.mu.RUnlock()
-	i, found := slices.BinarySearchFunc(s.machine.refunds, index, func(r Result, index uint64) int { return cmp.Compare(r.Index, index) })
+
+	i, found := slices.BinarySearchFunc(s.machine.refunds, index, func(r Result, index uint64) int {
+		return cmp.Compare(r.Index, index)
+	})
 	if !found {
 		return Result{}, errRefundsUnknown
 	}
@@ -128,13 +136,16 @@ func (s *Store) LostUnits(now int64) map[string]uint64 {
 	if !read(s, func(st *state) bool { return st.quota.HasBalances() }) {
 		return nil
 	}
+
 	m := s.machine
 	m.mu.Lock()
 	m.counting.Lock()
 	now = max(now, m.state.quota.Now())
-	quotas, products := m.state.quota.Snapshot(), m.state.catalog.Clone()
+	quotas := m.state.quota.Snapshot()
+	products := m.state.catalog.Clone()
 	m.counting.Unlock()
 	m.mu.Unlock()
+
 	lost := quotas.LostUnits(now)
 	for product := range lost {
 		if _, ok := products.Entry(product); !ok { // a node has failed with leases from a deleted product

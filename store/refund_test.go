@@ -28,7 +28,7 @@ func TestRefundCommand(t *testing.T) {
 	}
 	early := refund("")
 	early.Level = Level7
-	if _, err := decode(early.Append(nil)); err == nil || early.LeastLevel() != Level8 {
+	if _, err := decode(early.Append(nil)); err == nil || early.MinLevel() != Level8 {
 		t.Fatal("a refund is accepted below feature level 8")
 	}
 	do(refund(""), catalog.ErrNotFound)

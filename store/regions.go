@@ -35,8 +35,8 @@ func (s *Store) RegionStatement(to string) RegionStatement {
 }
 
 // IsRegionNews reports whether a statement contains anything that is not in the log yet.
-func (s *Store) IsRegionNews(st *quota.Statement) bool {
-	return read(s, func(own *state) bool { return own.quota.IsNews(st) })
+func (s *Store) IsRegionNews(statement *quota.Statement) bool {
+	return read(s, func(st *state) bool { return st.quota.IsNews(statement) })
 }
 
 // HeldUnits returns the counters in a transfer request whose leases must be recalled before responding. The
@@ -46,7 +46,11 @@ func (s *Store) HeldUnits(wants []quota.Want) (held []quota.Target, coming bool)
 	if err != nil { // only the leader can respond
 		return nil, false
 	}
-	read(s, func(st *state) (none struct{}) { held, coming = st.quota.Held(wants, stamp.Time); return })
+
+	held = read(s, func(st *state) (targets []quota.Target) {
+		targets, coming = st.quota.Held(wants, stamp.Time)
+		return targets
+	})
 	return held, coming
 }
 
@@ -64,7 +68,10 @@ func (s *Store) UnconfirmedTransfer(to string) *quota.TransferResponse {
 // ReachableRegions returns the regions that the log considers reachable. The tracked result is false before
 // feature level 7.
 func (s *Store) ReachableRegions() (names []string, tracked bool) {
-	names = read(s, func(st *state) []string { tracked = st.quota.TracksRegions(); return st.quota.Reachable() })
+	names = read(s, func(st *state) []string {
+		tracked = st.quota.TracksRegions()
+		return st.quota.Reachable()
+	})
 	return names, tracked
 }
 
@@ -75,4 +82,4 @@ func (s *Store) Regions() quota.RegionsReading {
 
 // OnRegionWants sets the callback for counters that need units from other regions. It is called on every node,
 // with the state machine's lock held.
-func (s *Store) OnRegionWants(tell func([]quota.Want)) { s.machine.wants.Store(&tell) }
+func (s *Store) OnRegionWants(notify func([]quota.Want)) { s.machine.wants.Store(&notify) }

@@ -39,15 +39,17 @@ func (s *sealed) set(list []Sealed) error {
 	if s.tree == nil {
 		s.tree = &btree.Map[string, []byte]{}
 	}
-	more := 0
+
+	added := 0
 	for _, v := range list {
 		if len(v.Value) > 0 && s.get(v.Key) == nil {
-			more++
+			added++
 		}
 	}
-	if more > 0 && s.tree.Len()+more > maxSealed {
+	if added > 0 && s.tree.Len()+added > maxSealed {
 		return ErrManySealed
 	}
+
 	for _, v := range list {
 		if len(v.Value) == 0 {
 			s.tree.Delete(v.Key)
@@ -112,8 +114,8 @@ func appendSealed(b []byte, list []Sealed) []byte {
 	return b
 }
 
-func readSealed(r *wire.Reader, most uint64) []Sealed {
-	return wire.List(r, "sealed values", most, func() Sealed {
+func readSealed(r *wire.Reader, limit uint64) []Sealed {
+	return wire.List(r, "sealed values", limit, func() Sealed {
 		return Sealed{r.String("key", 1, maxSealedKey), append([]byte(nil), r.Bytes("value", 0, MaxSealedBytes)...)} // nil if empty
 	})
 }
@@ -124,7 +126,8 @@ func decodeSealed(b []byte) (s sealed, err error) {
 	if err := r.Done(); err != nil {
 		return s, fmt.Errorf("sealed values: %w", err)
 	}
-	return s, s.set(list)
+	err = s.set(list)
+	return s, err
 }
 
 // Sealed returns the encrypted value for a key, or nil. It returns the same slice until the value changes, and

@@ -44,7 +44,7 @@ func TestSealed(t *testing.T) {
 func TestSealedHasLevel(t *testing.T) {
 	t.Parallel()
 	c := Command{Kind: KindSealed, Sealed: []Sealed{{"k", []byte("v")}}}
-	if got := c.LeastLevel(); got != Level5 {
+	if got := c.MinLevel(); got != Level5 {
 		t.Errorf("it needs rules %d", got)
 	}
 	c.Level = Level4

@@ -98,7 +98,11 @@ func (c *SecretCommand) append(b []byte) []byte {
 }
 
 func readSecretCommand(r *wire.Reader) SecretCommand {
-	return SecretCommand{SecretOp(r.Uint("operation", 0, uint64(ResealSecret))), readSecret(r), append([]byte(nil), r.Bytes("old value", 0, MaxSealedBytes)...)}
+	return SecretCommand{
+		Op:       SecretOp(r.Uint("operation", 0, uint64(ResealSecret))),
+		Secret:   readSecret(r),
+		Replaces: append([]byte(nil), r.Bytes("old value", 0, MaxSealedBytes)...),
+	}
 }
 
 // Secrets holds secrets by name. The state replaces the map instead of modifying it, so that snapshots and readers
@@ -158,7 +162,8 @@ func (s Secrets) WriteTo(w io.Writer) (int64, error) {
 func decodeSecrets(b []byte) (Secrets, error) {
 	r := wire.NewReader(b)
 	all := Secrets{}
-	for _, secret := range wire.List(r, "secrets", math.MaxInt32, func() Secret { return readSecret(r) }) { // a restore can exceed MaxSecrets
+	// A restore can exceed MaxSecrets.
+	for _, secret := range wire.List(r, "secrets", math.MaxInt32, func() Secret { return readSecret(r) }) {
 		all[secret.Name] = secret
 	}
 	if err := r.Done(); err != nil {
@@ -175,7 +180,7 @@ func (s *state) changeSecret(c *SecretCommand, by *catalog.Origin) error {
 		if exists {
 			s.secrets = maps.Clone(s.secrets)
 			delete(s.secrets, c.Name)
-			s.record(by, ActionDeleteSecret, c.Name, 0)
+			s.addAudit(by, ActionDeleteSecret, c.Name, 0)
 		}
 		return nil
 	case ResealSecret:
@@ -190,9 +195,11 @@ func (s *state) changeSecret(c *SecretCommand, by *catalog.Origin) error {
 		if c.Op == PutSecret {
 			secret.APIs = c.APIs
 		}
-		s.record(by, ActionPutSecret, c.Name, 0)
+		s.addAudit(by, ActionPutSecret, c.Name, 0)
 	}
-	secret.Name, secret.Sealed = c.Name, c.Sealed
+
+	secret.Name = c.Name
+	secret.Sealed = c.Sealed
 	s.secrets = s.secrets.with(Secrets{c.Name: secret})
 	return nil
 }
@@ -221,10 +228,12 @@ func (r *Restorable) SetSecrets(secrets Secrets) error {
 		return err
 	}
 	s.secrets = secrets
+
 	z, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1))
 	if err != nil {
 		return err
 	}
-	r.packed, r.secrets = z.EncodeAll(s.append(nil), nil), secrets
+	r.packed = z.EncodeAll(s.append(nil), nil)
+	r.secrets = secrets
 	return z.Close()
 }

@@ -24,7 +24,7 @@ func TestSecretCommands(t *testing.T) {
 		earlier, had := s.snapshot(), string(s.secrets["k"].Sealed)
 		c := Command{Kind: KindSecret, Secret: SecretCommand{step.op, Secret{Name: "k", Sealed: []byte(step.sealed), APIs: step.apis}, []byte(step.replaces)}}
 		c.Level = Level6
-		if _, err := decode(c.Append(nil)); err == nil || c.LeastLevel() != Level7 {
+		if _, err := decode(c.Append(nil)); err == nil || c.MinLevel() != Level7 {
 			t.Fatal("a secret is accepted below feature level 7")
 		}
 		c.Level = Level7

@@ -28,11 +28,11 @@ func (s *Store) ObserveSlots(o SlotsObserver) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.slots = o
-	m.tellSlots(m.state.slots.Owners()...)
+	m.notifySlots(m.state.slots.Owners()...)
 }
 
-// tellSlots sends the concurrency limits of the given APIs to the observer.
-func (m *machine) tellSlots(keys ...string) {
+// notifySlots sends the concurrency limits of the given APIs to the observer.
+func (m *machine) notifySlots(keys ...string) {
 	if len(keys) == 0 {
 		return
 	}
@@ -45,7 +45,7 @@ func (m *machine) tellSlots(keys ...string) {
 
 // observeSlots notifies the observer of a command's changes.
 func (m *machine) observeSlots(res Result) {
-	m.tellSlots(res.Changed...)
+	m.notifySlots(res.Changed...)
 	if changed := m.state.slots.TakeChanges(); len(changed) > 0 {
 		m.slots.SlotsChanged(changed, m.state.slots.Info)
 	}
@@ -54,7 +54,7 @@ func (m *machine) observeSlots(res Result) {
 // replaceSlots notifies the observer that the state has been replaced. The argument lists the APIs that had
 // limits before.
 func (m *machine) replaceSlots(gone []string) {
-	m.tellSlots(append(gone, m.state.slots.Owners()...)...)
+	m.notifySlots(append(gone, m.state.slots.Owners()...)...)
 	m.state.slots.TakeChanges()
 	m.slots.SlotsChanged(nil, m.state.slots.Info)
 }

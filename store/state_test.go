@@ -265,7 +265,7 @@ func FuzzDecodeStoreState(f *testing.F) {
 	f.Add(busy)
 	f.Add(busy[:len(busy)-1])
 	inPieces := busyState(f)
-	inPieces.pieces = &assembly{term: 3, of: 5, total: 9, bytes: []byte("abc")}
+	inPieces.pieces = &assembly{term: 3, firstIndex: 5, total: 9, bytes: []byte("abc")}
 	f.Add(inPieces.append(nil))
 	large := catalog.Put(config.Draft{Key: "l", Document: bytes.Repeat([]byte("x"), 5000)}, true)
 	large.Pack()

@@ -119,9 +119,11 @@ func Open(cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
+
 	s := &Store{Log: l, cfg: cfg, large: make(chan struct{}, 1)}
 	s.machine = newMachine(s.rememberClusterID, l.Fail)
 	s.machine.usage = records
+
 	id, err := l.Stable(keyClusterID)
 	s.clusterID = string(id)
 	if err == nil {
@@ -154,12 +156,14 @@ func (s *Store) Close() error {
 func (s *Store) rememberClusterID(id string, generation uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if generation > s.generation {
 		if err := s.SetStable(keyGeneration, wire.AppendUints(nil, generation)); err != nil {
 			s.cfg.Logger.Error("cannot store the cluster's generation; it will be read from the log again", "error", err)
 		}
 		s.generation = generation
 	}
+
 	if s.clusterID != "" {
 		return
 	}
@@ -197,9 +201,9 @@ const generationMark = "-g"
 // Supersedes reports whether the first argument identifies a later generation of the same cluster as the
 // second.
 func Supersedes(later, identity string) bool {
-	id, a := splitIdentity(later)
-	of, b := splitIdentity(identity)
-	return id != "" && id == of && a > b
+	laterID, laterGeneration := splitIdentity(later)
+	id, generation := splitIdentity(identity)
+	return laterID != "" && laterID == id && laterGeneration > generation
 }
 
 func splitIdentity(identity string) (id string, generation uint64) {
@@ -250,9 +254,12 @@ func (s *Store) Propose(c Command) *Proposal {
 	if err != nil {
 		return &Proposal{log.Rejected(err)}
 	}
-	c.Time, c.Term, c.Level = stamp.Time, stamp.Term, s.proposing()
-	if c.Kind == KindBatches && c.Level >= Level3 || c.Kind == KindRegions {
-		c.Ends = s.ends(c.Time)
+
+	c.Time = stamp.Time
+	c.Term = stamp.Term
+	c.Level = s.proposalLevel()
+	if (c.Kind == KindBatches && c.Level >= Level3) || c.Kind == KindRegions {
+		c.Ends = s.calendarEnds(c.Time)
 	}
 	return &Proposal{s.Log.Propose(c.Append(nil))}
 }
@@ -320,7 +327,7 @@ func (s *Store) ObserveQuota(o QuotaObserver) { s.machine.watch(o) }
 
 // OnQuotaEvents sets the callback for quota events. It is called with the state machine's lock held, and must
 // not block. Events are delivered again when a replica replays the log.
-func (s *Store) OnQuotaEvents(tell func([]quota.Event)) { s.machine.events.Store(&tell) }
+func (s *Store) OnQuotaEvents(notify func([]quota.Event)) { s.machine.events.Store(&notify) }
 
 // Progress returns how far this replica has applied the log; see quota.State.Progress.
 func (s *Store) Progress(node string, incarnation uint64) (entries, seq uint64) {
@@ -351,7 +358,7 @@ func (s *Store) HasBulkHolders() bool {
 // QuotaOwners returns the names of the live APIs that have quotas, sorted.
 func (s *Store) QuotaOwners() []string {
 	all := read(s, func(st *state) []string { return st.quota.Owners() })
-	return slices.DeleteFunc(all, func(domain string) bool { return domain == quota.Budgets })
+	return slices.DeleteFunc(all, func(owner string) bool { return owner == quota.Budgets })
 }
 
 // Readings returns the status of a live API's quotas at cluster time now, in ms.
@@ -368,8 +375,8 @@ func (s *Store) CallerReadings(key string, now int64, value func(quota.By) []byt
 // TopCallers returns the top n callers of a live API's per-caller quotas; see quota.Snapshot.Top. It scans all
 // callers, but doesn't block updates.
 func (s *Store) TopCallers(key string, now int64, n int, order func(*quota.Reading) float64) []quota.CallerReading {
-	shot, _ := s.machine.snapshot()
-	return shot.quota.Top(key, now, n, order)
+	snapshot, _ := s.machine.snapshot()
+	return snapshot.quota.Top(key, now, n, order)
 }
 
 // FirstCallers returns the n callers that are closest to each per-caller limit, for each of the given APIs.
@@ -377,10 +384,11 @@ func (s *Store) FirstCallers(keys []string, now int64, n int) map[string][]quota
 	if len(keys) == 0 {
 		return nil
 	}
-	shot, _ := s.machine.snapshot()
+
+	snapshot, _ := s.machine.snapshot()
 	all := make(map[string][]quota.CallerReading, len(keys))
 	for _, key := range keys {
-		all[key] = shot.quota.Top(key, now, n, quota.Nearest)
+		all[key] = snapshot.quota.Top(key, now, n, quota.Nearest)
 	}
 	return all
 }
@@ -423,7 +431,8 @@ func (s *Store) Members() map[string]Member {
 		}
 		for _, server := range servers {
 			if member, ok := m[server.ID]; ok {
-				member.ClusterAddress, member.Voter = server.Address, server.Voter
+				member.ClusterAddress = server.Address
+				member.Voter = server.Voter
 				m[server.ID] = member
 			}
 		}
@@ -433,40 +442,40 @@ func (s *Store) Members() map[string]Member {
 
 // Caller finds the consumer of an API, or of a product that includes it, by API key digest. It takes no lock;
 // see catalog.Callers.ByKey. Expiry goes by this node's clock, so that it also works during a partition.
-func (s *Store) Caller(domain string, key [sha256.Size]byte) (*catalog.Consumer, catalog.KeyAccess) {
-	who, access := s.machine.callers.Load().ByKey(domain, key)
+func (s *Store) Caller(api string, key [sha256.Size]byte) (*catalog.Consumer, catalog.KeyAccess) {
+	consumer, access := s.machine.callers.Load().ByKey(api, key)
 	if access == catalog.KeyAllowed {
-		if e := who.KeyExpiry(key); e != catalog.Never && e.Passed(s.now()) {
-			return who, catalog.KeyExpired
+		if e := consumer.KeyExpiry(key); e != catalog.Never && e.Passed(s.now()) {
+			return consumer, catalog.KeyExpired
 		}
 	}
-	return who, access
+	return consumer, access
 }
 
 // CallerByClaim finds a product's consumer by a claim in a verified token. It takes no lock; see
 // catalog.Callers.ByClaim.
-func (s *Store) CallerByClaim(domain, issuer, claim, value string) (*catalog.Consumer, catalog.KeyAccess) {
-	return s.machine.callers.Load().ByClaim(domain, issuer, claim, value)
+func (s *Store) CallerByClaim(api, issuer, claim, value string) (*catalog.Consumer, catalog.KeyAccess) {
+	return s.machine.callers.Load().ByClaim(api, issuer, claim, value)
 }
 
 // ConsumerOf returns an API's consumer by ID, or nil.
-func (s *Store) ConsumerOf(domain, id string) *catalog.Consumer {
-	return read(s, func(st *state) *catalog.Consumer { return st.catalog.Consumer(domain, id) })
+func (s *Store) ConsumerOf(owner, id string) *catalog.Consumer {
+	return read(s, func(st *state) *catalog.Consumer { return st.catalog.Consumer(owner, id) })
 }
 
 // FindConsumers returns up to n matching consumers of an API, sorted by ID. It doesn't block updates.
-func (s *Store) FindConsumers(domain string, by catalog.ConsumerSearch, n int) []*catalog.Consumer {
-	return s.machine.catalog().FindConsumers(domain, by, n)
+func (s *Store) FindConsumers(owner string, search catalog.ConsumerSearch, n int) []*catalog.Consumer {
+	return s.machine.catalog().FindConsumers(owner, search, n)
 }
 
 // Moving reports whether a move of consumers from an API to a product is in progress.
-func (s *Store) Moving(domain, product string) bool {
-	return s.machine.catalog().Moving(domain, product)
+func (s *Store) Moving(api, product string) bool {
+	return s.machine.catalog().Moving(api, product)
 }
 
 // CountConsumers returns the number of consumers that an API has.
-func (s *Store) CountConsumers(domain string) (n int) {
-	s.machine.catalog().EachConsumerOf(domain, func(*catalog.Consumer) bool {
+func (s *Store) CountConsumers(owner string) (n int) {
+	s.machine.catalog().EachConsumerOf(owner, func(*catalog.Consumer) bool {
 		n++
 		return true
 	})
@@ -474,15 +483,17 @@ func (s *Store) CountConsumers(domain string) (n int) {
 }
 
 // PlanConsumerImport previews an import without blocking updates; see catalog.State.PlanConsumerImport.
-func (s *Store) PlanConsumerImport(domain string, list []catalog.ConsumerImport) (rest []catalog.ConsumerImport, changes []catalog.ConsumerImportChange, faults []catalog.ConsumerImportFault) {
-	return s.machine.catalog().PlanConsumerImport(domain, list)
+func (s *Store) PlanConsumerImport(
+	owner string, list []catalog.ConsumerImport,
+) (rest []catalog.ConsumerImport, changes []catalog.ConsumerImportChange, faults []catalog.ConsumerImportFault) {
+	return s.machine.catalog().PlanConsumerImport(owner, list)
 }
 
 // keyRelease is the stable store key for the version that last opened the data directory.
 var keyRelease = []byte("TollgateRelease")
 
-// beforeNumbers describes the releases that did not record their version.
-const beforeNumbers = "dde1f2a or older"
+// unversionedRelease describes the releases that did not record their version.
+const unversionedRelease = "dde1f2a or older"
 
 // TakeOver records that this version now owns the data directory. It returns the previous version, or "" if the
 // directory is new or the version is unchanged.
@@ -491,9 +502,10 @@ func (s *Store) TakeOver(version string) (former string, err error) {
 	if err != nil || string(stored) == version {
 		return "", err
 	}
+
 	former = string(stored)
 	if former == "" && s.ClusterID() != "" {
-		former = beforeNumbers
+		former = unversionedRelease
 	}
 	return former, s.SetStable(keyRelease, []byte(version))
 }

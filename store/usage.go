@@ -31,6 +31,7 @@ func (m *machine) record(index uint64) {
 			b.FormerKeys = append(b.FormerKeys, usage.RemovedKeys(old, m.state.catalog.Consumer(old.Owner, old.ID))...)
 		}
 	}
+
 	m.state.former = nil
 	m.usage.Add(b)
 }
@@ -38,8 +39,9 @@ func (m *machine) record(index uint64) {
 // consumersBefore captures the consumers that a command might change, before it is applied.
 type consumersBefore struct {
 	some []*catalog.Consumer
-	all  *catalog.State // if set, compare all consumers of the API in the "of" field, or of every API if that is empty
-	of   string
+	// If all is set, compare all of the owner's consumers instead, or every consumer if owner is empty.
+	all   *catalog.State
+	owner string
 }
 
 func (s *state) consumersBefore(c *catalog.Command) (before consumersBefore) {
@@ -51,15 +53,16 @@ func (s *state) consumersBefore(c *catalog.Command) (before consumersBefore) {
 		}
 		before.some = s.consumers(c.Key, ids...)
 	case catalog.OpDelete, catalog.OpMove:
-		before.all, before.of = s.catalog.Clone(), c.Key
+		before.all = s.catalog.Clone()
+		before.owner = c.Key
 	}
 	return before
 }
 
 // consumers returns the API's consumers with the given IDs, skipping unknown ones.
-func (s *state) consumers(domain string, ids ...string) (list []*catalog.Consumer) {
+func (s *state) consumers(owner string, ids ...string) (list []*catalog.Consumer) {
 	for _, id := range ids {
-		if c := s.catalog.Consumer(domain, id); c != nil {
+		if c := s.catalog.Consumer(owner, id); c != nil {
 			list = append(list, c)
 		}
 	}
@@ -70,21 +73,19 @@ func (s *state) consumers(domain string, ids ...string) (list []*catalog.Consume
 // show. From Level8, that includes losing the last key of a counter.
 func (s *state) changedSince(b consumersBefore) (list []*catalog.Consumer) {
 	add := func(old *catalog.Consumer) bool {
-		is := s.catalog.Consumer(old.Owner, old.ID)
-		if is == nil || is != old && (is.Name != old.Name || is.Plan != old.Plan || !slices.Equal(is.Labels, old.Labels)) {
-			list = append(list, old)
-		} else if is != old && s.level >= Level8 && old.CountersMissingFrom(is) != nil {
+		if s.affectsUsageRecords(old, s.catalog.Consumer(old.Owner, old.ID)) {
 			list = append(list, old)
 		}
 		return true
 	}
+
 	switch {
 	case b.all == nil:
 		for _, old := range b.some {
 			add(old)
 		}
-	case b.of != "":
-		b.all.EachConsumerOf(b.of, add)
+	case b.owner != "":
+		b.all.EachConsumerOf(b.owner, add)
 	default:
 		for _, d := range b.all.Summaries() {
 			b.all.EachConsumerOf(d.Key, add)
@@ -93,14 +94,27 @@ func (s *state) changedSince(b consumersBefore) (list []*catalog.Consumer) {
 	return list
 }
 
-// recorded is a snapshot that syncs the usage records before it is written.
-type recorded struct {
+// affectsUsageRecords compares two versions of a consumer for changedSince. The current one is nil after a deletion.
+func (s *state) affectsUsageRecords(old, current *catalog.Consumer) bool {
+	switch {
+	case current == nil:
+		return true
+	case current == old:
+		return false
+	case current.Name != old.Name || current.Plan != old.Plan || !slices.Equal(current.Labels, old.Labels):
+		return true
+	}
+	return s.level >= Level8 && old.CountersMissingFrom(current) != nil
+}
+
+// syncedSnapshot is a snapshot that syncs the usage records before it is written.
+type syncedSnapshot struct {
 	*snapshot
 	records *usage.Files
 }
 
 // WriteTo implements io.WriterTo.
-func (r recorded) WriteTo(w io.Writer) (int64, error) {
+func (r syncedSnapshot) WriteTo(w io.Writer) (int64, error) {
 	if err := r.records.Sync(r.applied); err != nil {
 		return 0, err
 	}
@@ -112,7 +126,7 @@ func (s *Store) Usage() *usage.Files { return s.machine.usage }
 
 // UsageSum aggregates usage records; see usage.Files.Sum.
 func (s *Store) UsageSum(q usage.Query, by usage.Group, zone *time.Location) (usage.Sums, error) {
-	return s.machine.usage.Sum(q, by, zone, s.people())
+	return s.machine.usage.Sum(q, by, zone, s.usageConsumers())
 }
 
 // UsagePending reports whether any window that matches the query has ended but is not recorded yet. The now
@@ -121,16 +135,16 @@ func (s *Store) UsagePending(q usage.Query, now int64) bool {
 	return read(s, func(st *state) bool { return st.quota.Unrecorded(q.Owner, []byte(q.Caller), now, q.Selects) })
 }
 
-// people implements usage.People using the catalog.
-type people struct{ *catalog.State }
+// catalogConsumers implements usage.People using the catalog.
+type catalogConsumers struct{ *catalog.State }
 
-func (s *Store) people() people { return people{s.machine.catalog()} }
+func (s *Store) usageConsumers() catalogConsumers { return catalogConsumers{s.machine.catalog()} }
 
 // CallersOf implements usage.People.
-func (p people) CallersOf(domain string, visit func(value string, c *catalog.Consumer) bool) {
-	p.EachConsumerOf(domain, func(c *catalog.Consumer) bool { return visit(c.CounterName(domain), c) })
+func (p catalogConsumers) CallersOf(owner string, visit func(value string, c *catalog.Consumer) bool) {
+	p.EachConsumerOf(owner, func(c *catalog.Consumer) bool { return visit(c.CounterName(owner), c) })
 	for _, d := range p.Summaries() {
-		if d.Offer != nil && d.Offer.Takes(domain) {
+		if d.Offer != nil && d.Offer.Takes(owner) {
 			p.EachConsumerOf(d.Key, func(c *catalog.Consumer) bool { return visit(d.Key+"/"+c.ID, c) })
 		}
 	}
@@ -176,7 +190,7 @@ func (s *Store) UnsentUsage(n int) ([]usage.Record, error) {
 	if !s.IsLeader() {
 		return nil, nil
 	}
-	return s.Usage().Next(sent.Index, sent.Part, n, s.people())
+	return s.Usage().Next(sent.Index, sent.Part, n, s.usageConsumers())
 }
 
 // ConfirmUsage records in the log that the usage webhook has received every record up to and including the
