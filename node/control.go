@@ -304,7 +304,7 @@ func (c control) ChangeConsumer(ctx context.Context, change catalog.ConsumerComm
 		return nil, err
 	}
 	if c.n.store.Level() < store.Level6 { // older members cannot decode a partial update
-		change = change.Whole(c.n.store.ConsumerOf(change.Owner, change.ID))
+		change = change.Resolved(c.n.store.ConsumerOf(change.Owner, change.ID))
 	}
 	done, err := c.n.cluster.Apply(ctx, store.Command{Kind: store.KindConsumer, Consumer: change, By: admin.Origin(ctx)})
 	if err != nil {
@@ -322,7 +322,7 @@ func (c control) TakeIn(ctx context.Context, domain string, list []catalog.Consu
 	if faults != nil || rest == nil {
 		return admin.Imported{Changes: changes, Faults: faults}, nil
 	}
-	change := catalog.TakeIn(domain, rest)
+	change := catalog.ImportConsumers(domain, rest)
 	change.By = admin.Origin(ctx)
 	cmd := store.Command{Kind: store.KindCatalog, Catalog: &change}
 	if size := len(cmd.Append(nil)); size > store.MaxCommandBytes {

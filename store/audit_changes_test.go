@@ -72,7 +72,7 @@ func TestAuditOfImport(t *testing.T) {
 			for i := range list {
 				list[i].ID, list[i].Plan = fmt.Sprintf("c%03d", i), plan
 			}
-			change := catalog.TakeIn("a", list)
+			change := catalog.ImportConsumers("a", list)
 			change.By = catalog.Origin{Name: "kim"}
 			s.must(Command{Kind: KindCatalog, Catalog: &change})
 		}

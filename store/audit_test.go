@@ -159,7 +159,7 @@ func TestImportSuspensionNeedsLevel7(t *testing.T) {
 	t.Parallel()
 	for suspension, want := range map[catalog.Suspension]FeatureLevel{catalog.SuspensionSet: Level7, catalog.SuspensionLifted: Level6} {
 		rest, _, _ := catalog.NewState().PlanConsumerImport("a", []catalog.ConsumerImport{{ID: "kim", Suspension: suspension}})
-		change := catalog.TakeIn("a", rest)
+		change := catalog.ImportConsumers("a", rest)
 		c := Command{Kind: KindCatalog, Catalog: &change, Level: Level6}
 		if _, err := DecodeCommand(c.Append(nil)); c.MinLevel() != want || (err == nil) != (want == Level6) {
 			t.Errorf("suspension %d needs level %d, want %d; decoded at level 6: %v", suspension, c.MinLevel(), want, err)

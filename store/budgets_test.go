@@ -156,7 +156,7 @@ func TestBudgetEndsWithLastKey(t *testing.T) {
 			r.rotate("b", "a", 2000, nil)
 			r.consumer(catalog.ConsumerCommand{Op: catalog.PutKey, Prefix: "a", Key: catalog.KeySettings{Sets: catalog.SetsBudget, Budget: 200}}, nil)
 			r.consumer(catalog.ConsumerCommand{Op: catalog.DeleteKey, Prefix: "a"}, nil)
-			r.catalog(catalog.TakeIn("geo", []catalog.ConsumerImport{{ID: "kim", Name: "Kim", Keys: [][32]byte{{1}}}}))
+			r.catalog(catalog.ImportConsumers("geo", []catalog.ConsumerImport{{ID: "kim", Name: "Kim", Keys: [][32]byte{{1}}}}))
 			r.catalog(catalog.Move("geo", "maps"))
 			r.catalog(catalog.Carry("geo", "maps"))
 			if k := r.kim().KeyByPrefix("b"); k.CounterID() != id || k.Name() != "ci" || k.Budget() != 200 || !slices.Equal(k.Scopes(), []string{"read"}) {
@@ -210,7 +210,7 @@ func TestDisposableKeysMakeRoom(t *testing.T) {
 	if faults != nil || changes[0].Fields != nil {
 		t.Fatalf("an import has the changes %v and the faults %v", changes, faults)
 	}
-	r.catalog(catalog.TakeIn("geo", rest))
+	r.catalog(catalog.ImportConsumers("geo", rest))
 }
 
 func TestRotationWithoutKey(t *testing.T) {

@@ -18,7 +18,7 @@ func TestExpiryHasLevel(t *testing.T) {
 	}
 	imported := func(in catalog.ConsumerImport) Command {
 		in.ID = "kim"
-		return Command{Kind: KindCatalog, Catalog: new(catalog.TakeIn("d", []catalog.ConsumerImport{in}))}
+		return Command{Kind: KindCatalog, Catalog: new(catalog.ImportConsumers("d", []catalog.ConsumerImport{in}))}
 	}
 	s := newState()
 	s.apply(1, 1, &decoded{Command: Command{Kind: KindCatalog, Level: Level7, Catalog: new(catalog.Put(config.Draft{Key: "d", Document: []byte("{}")}, true))}})

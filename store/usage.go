@@ -135,12 +135,12 @@ func (s *Store) UsagePending(q usage.Query, now int64) bool {
 	return read(s, func(st *state) bool { return st.quota.Unrecorded(q.Owner, []byte(q.Caller), now, q.Selects) })
 }
 
-// catalogConsumers implements usage.People using the catalog.
+// catalogConsumers implements usage.Consumers using the catalog.
 type catalogConsumers struct{ *catalog.State }
 
 func (s *Store) usageConsumers() catalogConsumers { return catalogConsumers{s.machine.catalog()} }
 
-// CallersOf implements usage.People.
+// CallersOf implements usage.Consumers.
 func (p catalogConsumers) CallersOf(owner string, visit func(value string, c *catalog.Consumer) bool) {
 	p.EachConsumerOf(owner, func(c *catalog.Consumer) bool { return visit(c.CounterName(owner), c) })
 	for _, d := range p.Summaries() {

@@ -95,7 +95,7 @@ func TestImportClearsLabels(t *testing.T) {
 			t.Fatal(err, problems)
 		}
 		rest, _, faults := s.PlanConsumerImport("a", list)
-		change := catalog.TakeIn("a", rest)
+		change := catalog.ImportConsumers("a", rest)
 		if change, err = catalog.DecodeCommand(change.Append(nil)); err != nil || faults != nil {
 			t.Fatal(err, faults)
 		}

@@ -158,9 +158,9 @@ func (h *UsageSender) send(ctx context.Context, list []usage.Record) error {
 func newUsageEvent(r *usage.Record, cluster string) api.UsageEvent {
 	e := api.UsageEvent{
 		SpecVersion: "1.0", ID: r.EventID(cluster), Source: "tollgate/" + cluster, Type: "tollgate.usage",
-		Subject: r.Who(), Time: r.EventTime(), ContentType: "application/json",
+		Subject: r.CallerName(), Time: r.EventTime(), ContentType: "application/json",
 		Data: api.UsageRecord{
-			Domain: r.Owner, Series: r.Series(), Condition: admin.NewUsageLimit(r.Name), Meter: r.Meter, Caller: r.Who(), KeyPrefix: r.Key.Prefix,
+			Domain: r.Owner, Series: r.Series(), Condition: admin.NewUsageLimit(r.Name), Meter: r.Meter, Caller: r.CallerName(), KeyPrefix: r.Key.Prefix,
 			Begin: r.Begin(), End: r.End(), Units: r.Units, Lost: r.Lost, Late: r.Late, Prepaid: r.Name.Prepaid,
 		},
 	}

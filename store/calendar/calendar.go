@@ -41,6 +41,7 @@ func Load(name string) (*time.Location, error) {
 	if loc, ok := loaded.Load(name); ok {
 		return loc.(*time.Location), nil
 	}
+
 	f := archive()[name]
 	if f == nil || f.FileInfo().IsDir() {
 		return nil, fmt.Errorf("unknown time zone %q", name)
@@ -50,6 +51,7 @@ func Load(name string) (*time.Location, error) {
 		return nil, fmt.Errorf("time zone %q: %w", name, err)
 	}
 	defer r.Close()
+
 	data, err := io.ReadAll(r)
 	if err != nil {
 		return nil, fmt.Errorf("time zone %q: %w", name, err)
@@ -58,6 +60,7 @@ func Load(name string) (*time.Location, error) {
 	if err != nil {
 		return nil, fmt.Errorf("time zone %q: %w", name, err)
 	}
+
 	loaded.Store(name, loc)
 	return loc, nil
 }
@@ -75,6 +78,7 @@ func Next(unit quota.Unit, zone *time.Location, t time.Time) time.Time {
 	case quota.Hour:
 		return nextElapsed(t, 3600)
 	}
+
 	y, m, d := t.Date()
 	switch unit {
 	case quota.Week:
@@ -96,6 +100,7 @@ func nextElapsed(t time.Time, seconds int64) time.Time {
 	if past < 0 {
 		past += seconds
 	}
+
 	end := time.Unix(t.Unix()-past+seconds, 0)
 	if _, change := t.ZoneBounds(); !change.IsZero() && change.Before(end) {
 		end = change

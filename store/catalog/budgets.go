@@ -70,20 +70,20 @@ func (k *Key) sweepAt() Expiry {
 
 // sweep is an entry in the index of consumers with disposable keys, which is derived from the consumers.
 type sweep struct {
-	at Expiry
-	of *Consumer
+	at       Expiry
+	consumer *Consumer
 }
 
-func beforeSweep(a, b sweep) bool {
+func sweepLess(a, b sweep) bool {
 	if a.at != b.at {
 		return a.at < b.at
 	}
-	return beforeConsumer(a.of, b.of)
+	return consumerLess(a.consumer, b.consumer)
 }
 
 // nextSweep returns the entry for a consumer, which may be nil. Its time is Never if the consumer needs none.
 func nextSweep(c *Consumer) sweep {
-	next := sweep{of: c}
+	next := sweep{consumer: c}
 	for i := 0; c != nil && i < len(c.Keys); i++ {
 		if at := c.Keys[i].sweepAt(); at.Before(next.at) {
 			next.at = at
@@ -93,14 +93,14 @@ func nextSweep(c *Consumer) sweep {
 }
 
 // reindex updates the indexes after a consumer has been replaced. Either argument may be nil.
-func (cs *consumers) reindex(old, made *Consumer) {
+func (cs *consumers) reindex(old, updated *Consumer) {
 	if next := nextSweep(old); next.at != Never {
 		cs.sweeps.Delete(next)
 	}
-	if next := nextSweep(made); next.at != Never {
+	if next := nextSweep(updated); next.at != Never {
 		cs.sweeps.Set(next)
 	}
-	cs.callers.replace(old, made)
+	cs.callers.replace(old, updated)
 }
 
 // SweepKeys closes or removes the expired disposable keys of up to n consumers, at the given cluster time in ms. The
@@ -112,17 +112,19 @@ func (s *State) SweepKeys(now int64, n int, budget func(id string) quota.Budget)
 		if !ok || !next.at.Passed(at) {
 			break
 		}
-		made := *next.of
-		made.Keys = slices.Clone(made.Keys)
-		for i := range made.Keys {
-			if k := &made.Keys[i]; k.hasOpenBudget() && k.Expires().Passed(at) {
+
+		updated := *next.consumer
+		updated.Keys = slices.Clone(updated.Keys)
+		for i := range updated.Keys {
+			if k := &updated.Keys[i]; k.hasOpenBudget() && k.Expires().Passed(at) {
 				b := budget(k.CounterID())
 				k.edit().final = &finalCount{b.Used, b.Lost}
 			}
 		}
-		made.Keys = slices.DeleteFunc(made.Keys, func(k Key) bool { return k.sweepAt().Passed(at) })
-		s.replace(next.of, &made)
-		changed = append(changed, next.of)
+		updated.Keys = slices.DeleteFunc(updated.Keys, func(k Key) bool { return k.sweepAt().Passed(at) })
+
+		s.replace(next.consumer, &updated)
+		changed = append(changed, next.consumer)
 	}
 	return changed
 }

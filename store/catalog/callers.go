@@ -41,7 +41,7 @@ type Callers struct {
 // indexedOffer is an Offer with its APIs indexed for fast lookup.
 type indexedOffer struct {
 	*config.Offer
-	takes func(domain string) bool
+	includes func(domain string) bool
 }
 
 func newCallers() *Callers {
@@ -78,6 +78,7 @@ func (o *owners[K]) remove(k K, c *Consumer) {
 	} else {
 		delete(o.first, k)
 	}
+
 	if len(rest) > 0 {
 		o.more[k] = rest
 	} else if o.more[k] != nil {
@@ -87,23 +88,24 @@ func (o *owners[K]) remove(k K, c *Consumer) {
 
 // find returns the owner that belongs to the given API. Failing that, it returns any other owner, or nil if
 // there is none.
-func (o *owners[K]) find(k K, domain string) *Consumer {
+func (o *owners[K]) find(k K, owner string) *Consumer {
 	first := o.first[k]
-	if first == nil || first.Owner == domain || len(o.more) == 0 {
+	if first == nil || first.Owner == owner || len(o.more) == 0 {
 		return first
 	}
 	for _, c := range o.more[k] {
-		if c.Owner == domain {
+		if c.Owner == owner {
 			return c
 		}
 	}
 	return first
 }
 
-// replace atomically swaps one consumer (old) for another (made). Either may be nil.
-func (cs *Callers) replace(old, made *Consumer) {
+// replace atomically swaps one version of a consumer for another. Either may be nil.
+func (cs *Callers) replace(old, updated *Consumer) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
+
 	if old != nil {
 		for i := range old.Keys {
 			cs.keys.remove(old.Keys[i].Digest, old)
@@ -112,27 +114,28 @@ func (cs *Callers) replace(old, made *Consumer) {
 			cs.claims.remove(old.Claim, old)
 		}
 	}
-	if made != nil {
-		made.expiring = slices.ContainsFunc(made.Keys, expires)
-		if made.expiring && (old == nil || !slices.EqualFunc(old.Keys, made.Keys, sameTerm)) {
+
+	if updated != nil {
+		updated.expiring = slices.ContainsFunc(updated.Keys, expires)
+		if updated.expiring && (old == nil || !slices.EqualFunc(old.Keys, updated.Keys, sameTerm)) {
 			cs.expiryChanges.Add(1)
 		}
-		for i := range made.Keys {
-			cs.keys.add(made.Keys[i].Digest, made)
+		for i := range updated.Keys {
+			cs.keys.add(updated.Keys[i].Digest, updated)
 		}
-		if made.Claim != "" {
-			cs.claims.add(made.Claim, made)
+		if updated.Claim != "" {
+			cs.claims.add(updated.Claim, updated)
 		}
 	}
 }
 
 // offer sets a product's APIs.
-func (cs *Callers) offer(product string, f *config.Offer) {
-	o := &indexedOffer{f, f.Index()}
+func (cs *Callers) offer(product string, offer *config.Offer) {
+	indexed := &indexedOffer{offer, offer.Index()}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	cs.exclusive.replace(cs.offers[product], o)
-	cs.offers[product] = o
+	cs.exclusive.replace(cs.offers[product], indexed)
+	cs.offers[product] = indexed
 }
 
 // withdraw removes a product.
@@ -143,12 +146,12 @@ func (cs *Callers) withdraw(product string) {
 	delete(cs.offers, product)
 }
 
-// hasKey reports whether a consumer of the API owns the key. If domain is empty, it searches all APIs.
-func (cs *Callers) hasKey(domain string, key [sha256.Size]byte) bool {
+// hasKey reports whether a consumer of the API owns the key. If owner is empty, it searches all APIs.
+func (cs *Callers) hasKey(owner string, key [sha256.Size]byte) bool {
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
-	c := cs.keys.find(key, domain)
-	return c != nil && (domain == "" || c.Owner == domain)
+	c := cs.keys.find(key, owner)
+	return c != nil && (owner == "" || c.Owner == owner)
 }
 
 // claimOwner returns another consumer of the same product that has c's claim, or nil.
@@ -168,24 +171,29 @@ func (cs *Callers) claimOwner(c *Consumer) *Consumer {
 // ByKey returns the consumer that owns the key with this digest, or nil if there is none. It also reports
 // whether the key grants access to the API. A key created below feature level 6 may have several owners, in
 // which case keyRank picks one so that all nodes agree.
-func (cs *Callers) ByKey(domain string, key [sha256.Size]byte) (*Consumer, KeyAccess) {
+func (cs *Callers) ByKey(api string, key [sha256.Size]byte) (*Consumer, KeyAccess) {
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
+
 	best := cs.keys.first[key]
 	if best == nil {
 		return nil, KeyUnknown
 	}
-	rank := cs.rank(best, domain)
+
+	rank := cs.rank(best, api)
 	if rank != ownerOfAPI && len(cs.keys.more) > 0 {
 		for _, c := range cs.keys.more[key] {
-			if r := cs.rank(c, domain); r < rank || r == rank && beforeConsumer(c, best) {
-				best, rank = c, r
+			r := cs.rank(c, api)
+			if r < rank || (r == rank && consumerLess(c, best)) {
+				best = c
+				rank = r
 			}
 		}
 	}
+
 	switch rank {
 	case ownerOfAPI:
-		if cs.exclusive.has(domain) {
+		if cs.exclusive.has(api) {
 			return best, KeyExcluded
 		}
 	case ownerOfOtherAPI:
@@ -207,16 +215,16 @@ const (
 	ownerOfOtherAPI
 )
 
-func (cs *Callers) rank(c *Consumer, domain string) keyRank {
-	if c.Owner == domain {
+func (cs *Callers) rank(c *Consumer, api string) keyRank {
+	if c.Owner == api {
 		return ownerOfAPI
 	}
 	switch o := cs.offers[c.Owner]; {
 	case o == nil:
 		return ownerOfOtherAPI
-	case !o.takes(domain):
+	case !o.includes(api):
 		return ownerInOtherProduct
-	case c.Former == domain:
+	case c.Former == api:
 		return ownerMovedFromAPI
 	}
 	return ownerInProduct
@@ -230,29 +238,33 @@ func (c *Consumer) ownsKey(digest [sha256.Size]byte) bool {
 // ByClaim returns the consumer that a verified token identifies, given the token's issuer and the name and
 // value of a claim. It also reports whether the token grants access to the API. If several matching products
 // include the API, the one whose key sorts first wins.
-func (cs *Callers) ByClaim(domain, issuer, claim, value string) (found *Consumer, access KeyAccess) {
+func (cs *Callers) ByClaim(api, issuer, claim, value string) (found *Consumer, access KeyAccess) {
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
-	look := func(c *Consumer) {
-		o := cs.offers[c.Owner]
-		if o == nil || o.Issuer != issuer || o.Claim != claim {
+
+	consider := func(c *Consumer) {
+		offer := cs.offers[c.Owner]
+		if offer == nil || offer.Issuer != issuer || offer.Claim != claim {
 			return
 		}
-		a := KeyElsewhere
-		if o.takes(domain) {
-			a = KeyAllowed
+
+		granted := KeyElsewhere
+		if offer.includes(api) {
+			granted = KeyAllowed
 		}
-		if found == nil || a < access || a == access && c.Owner < found.Owner {
-			found, access = c, a
+		if found == nil || granted < access || (granted == access && c.Owner < found.Owner) {
+			found = c
+			access = granted
 		}
 	}
+
 	c := cs.claims.first[value]
 	if c == nil || value == "" {
 		return nil, KeyUnknown
 	}
-	look(c)
+	consider(c)
 	for _, c := range cs.claims.more[value] {
-		look(c)
+		consider(c)
 	}
 	return found, access
 }

@@ -149,6 +149,7 @@ func (s *State) Apply(c Command, now int64) (Result, error) {
 		}
 		return s.put(&c, now), nil
 	}
+
 	e, ok := s.Entry(c.Key)
 	if !ok {
 		return Result{}, ErrNotFound
@@ -156,6 +157,7 @@ func (s *State) Apply(c Command, now int64) (Result, error) {
 	if !c.If.Holds(e.Draft.Serial) {
 		return Result{}, ErrPrecondition
 	}
+
 	switch c.Op {
 	case OpDeploy:
 		rev, kept := e.toDeploy(c.Revision)
@@ -176,6 +178,7 @@ func (s *State) Apply(c Command, now int64) (Result, error) {
 	case OpConsumers:
 		return Result{Key: c.Key}, s.importConsumers(e.Key, c.Consumers, now)
 	}
+
 	// DecodeCommand rejects unknown operations. Ignoring one here would make this node diverge from nodes that
 	// know it.
 	panic(fmt.Sprintf("catalog: unknown operation %d", c.Op))
@@ -186,7 +189,10 @@ func (s *State) put(c *Command, now int64) Result {
 	d := &c.Draft
 	e, _ := s.Entry(d.Key)
 	before := e.Draft
-	e.Key, e.Name, e.Endpoints = d.Key, d.Name, d.Endpoints
+
+	e.Key = d.Key
+	e.Name = d.Name
+	e.Endpoints = d.Endpoints
 	e.Draft = Revision{
 		Number:         e.Draft.Number + 1,
 		Serial:         s.serial,
@@ -201,6 +207,7 @@ func (s *State) put(c *Command, now int64) Result {
 	if now > 0 {
 		e.addToHistory(c, now, before)
 	}
+
 	s.entries.Set(d.Key, &e)
 	s.offer(&e)
 	if c.Deploy {
@@ -256,13 +263,27 @@ func (s *State) Summaries() []Summary {
 	list := make([]Summary, 0, s.entries.Len())
 	s.entries.Scan(func(_ string, e *Entry) bool {
 		past := e.Revisions()
-		sum := Summary{Key: e.Key, Name: e.Name, DraftRevision: e.Draft.Number, Endpoints: e.Endpoints, PublicURLs: e.Draft.PublicURLs, OnlyPublicURLs: e.Draft.OnlyPublicURLs, Offer: e.Draft.Offer, Files: past[len(past)-1].Files}
+		sum := Summary{
+			Key:            e.Key,
+			Name:           e.Name,
+			DraftRevision:  e.Draft.Number,
+			Endpoints:      e.Endpoints,
+			PublicURLs:     e.Draft.PublicURLs,
+			OnlyPublicURLs: e.Draft.OnlyPublicURLs,
+			Offer:          e.Draft.Offer,
+			Files:          past[len(past)-1].Files,
+		}
+
 		if e.Deployed.Number != 0 {
 			live, _ := e.Past(e.Deployed.Number)
-			sum.PublicURLs, sum.OnlyPublicURLs, sum.Offer, sum.Files = e.Deployed.PublicURLs, e.Deployed.OnlyPublicURLs, e.Deployed.Offer, live.Files
+			sum.PublicURLs = e.Deployed.PublicURLs
+			sum.OnlyPublicURLs = e.Deployed.OnlyPublicURLs
+			sum.Offer = e.Deployed.Offer
+			sum.Files = live.Files
 			number := e.Deployed.Number // a pointer into e would keep its documents in memory
 			sum.DeployedRevision = &number
 		}
+
 		list = append(list, sum)
 		return true
 	})
@@ -286,11 +307,13 @@ func (s *State) Deployed() []Entry {
 func (s *State) Replace(from *State) {
 	offset := s.serial
 	s.serial += from.serial
+
 	var all []*Entry
 	from.entries.Scan(func(_ string, e *Entry) bool {
 		all = append(all, e)
 		return true
 	})
+
 	*s = State{serial: s.serial, consumers: from.consumers}
 	for _, e := range all {
 		e.Draft.Serial += offset

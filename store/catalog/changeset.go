@@ -55,6 +55,7 @@ func DecodeChangeSet(b []byte) (ChangeSet, error) {
 		seen[c.Subject()] = true
 		return c
 	})
+
 	if err := r.Done(); err != nil {
 		return nil, fmt.Errorf("change set: %w", err)
 	}
@@ -75,6 +76,7 @@ func (e *ChangeError) Unwrap() error { return e.Err }
 // which are listed in order.
 func (s *State) After(set ChangeSet) (after *State, rejected []*ChangeError) {
 	after = &State{s.serial, *s.entries.Copy(), *s.public.Copy(), newConsumers()}
+
 	// Take everything that changes offline first, so that each deploy is checked only against revisions that stay.
 	for i := range set {
 		if e, ok := after.Entry(set[i].Subject()); ok {
@@ -83,6 +85,7 @@ func (s *State) After(set ChangeSet) (after *State, rejected []*ChangeError) {
 			after.entries.Set(e.Key, &e)
 		}
 	}
+
 	for _, c := range set {
 		if _, err := after.Apply(c, 0); err != nil {
 			rejected = append(rejected, &ChangeError{c.Subject(), err})
@@ -112,11 +115,13 @@ func (s *State) Withdraws(c *Command) bool {
 	if c.Op == OpDelete || len(e.Deployed.Limits) == 0 {
 		return c.Op == OpDelete
 	}
+
 	next := c.Draft.Limits
 	if c.Op == OpDeploy {
 		rev, _ := e.toDeploy(c.Revision)
 		next = rev.Limits
 	}
+
 	kept := make(map[quota.LimitName]bool, len(next))
 	for i := range next {
 		kept[next[i].Name()] = true
@@ -126,16 +131,19 @@ func (s *State) Withdraws(c *Command) bool {
 
 // HasDraft reports whether d is identical to the entry's current draft.
 func (e *Entry) HasDraft(d *config.Draft) bool {
-	had := &e.Draft
+	current := &e.Draft
 	switch {
-	case d.Size != 0, had.Size != 0 && had.Size != len(d.Document):
+	case d.Size != 0, current.Size != 0 && current.Size != len(d.Document):
 		return false
-	case e.Name != d.Name, e.Endpoints != d.Endpoints, had.SingleUse != d.SingleUse, had.OnlyPublicURLs != d.OnlyPublicURLs:
+	case e.Name != d.Name, e.Endpoints != d.Endpoints, current.SingleUse != d.SingleUse, current.OnlyPublicURLs != d.OnlyPublicURLs:
 		return false
-	case !had.Offer.Equal(d.Offer), !slices.Equal(had.PublicURLs, d.PublicURLs), !slices.EqualFunc(had.Limits, d.Limits, quota.Limit.Equal):
+	case !current.Offer.Equal(d.Offer), !slices.Equal(current.PublicURLs, d.PublicURLs):
+		return false
+	case !slices.EqualFunc(current.Limits, d.Limits, quota.Limit.Equal):
 		return false
 	}
-	doc, err := had.JSON()
+
+	doc, err := current.JSON()
 	return err == nil && bytes.Equal(doc, d.Document)
 }
 
@@ -157,5 +165,6 @@ func IsConflict(err error) bool {
 	var taken *URLTakenError
 	var named *NameTakenError
 	var limits *LimitsError
-	return errors.As(err, &marked) || errors.As(err, &taken) || errors.As(err, &named) || errors.As(err, &limits) || errors.Is(err, ErrOtherKind)
+	return errors.As(err, &marked) || errors.As(err, &taken) || errors.As(err, &named) || errors.As(err, &limits) ||
+		errors.Is(err, ErrOtherKind)
 }

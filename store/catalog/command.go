@@ -89,8 +89,8 @@ func RollBack(key string, revision uint64) Command {
 // Delete returns a command that removes an API.
 func Delete(key string) Command { return Command{Op: OpDelete, Key: key} }
 
-// TakeIn returns a command that imports consumers into an API or product.
-func TakeIn(key string, list []ConsumerImport) Command {
+// ImportConsumers returns a command that imports consumers into an API or product.
+func ImportConsumers(key string, list []ConsumerImport) Command {
 	return Command{Op: OpConsumers, Key: key, Consumers: list}
 }
 
@@ -98,22 +98,19 @@ func TakeIn(key string, list []ConsumerImport) Command {
 // invalid one may be impossible to decode. A command that passes the check survives encoding and decoding
 // unchanged. The draft of a parsed document always passes.
 func (c *Command) Check() error {
-	unused := func() error {
-		d := &c.Draft
-		if c.Deploy || c.MustBeNew || d.Key != "" || d.Name != "" || d.Endpoints != 0 || d.Document != nil || d.Size != 0 || d.Limits != nil || d.SingleUse != 0 || d.PublicURLs != nil || d.OnlyPublicURLs || d.Offer != nil {
-			return errUnused
-		}
-		return nil
-	}
 	if err := cmp.Or(c.If.check(), c.By.Check(), checkFiles(c.Files)); err != nil {
 		return err
 	}
-	if c.Files != nil && c.Op != OpPut {
+
+	isMove := c.Op == OpMove || c.Op == OpCarry
+	switch {
+	case c.Files != nil && c.Op != OpPut,
+		c.Revision != 0 && c.Op != OpDeploy,
+		c.Consumers != nil && c.Op != OpConsumers,
+		(c.To != "") != isMove:
 		return errUnused
 	}
-	if c.Revision != 0 && c.Op != OpDeploy || c.Consumers != nil && c.Op != OpConsumers || (c.To != "") != (c.Op == OpMove || c.Op == OpCarry) {
-		return errUnused
-	}
+
 	switch c.Op {
 	case OpPut:
 		if c.Key != "" {
@@ -121,16 +118,24 @@ func (c *Command) Check() error {
 		}
 		return c.Draft.Check()
 	case OpDeploy, OpDelete:
-		if err := unused(); err != nil {
-			return err
-		}
-		return config.CheckLength("key", len(c.Key), 1, config.MaxKeyBytes)
+		return c.checkKeyWithoutDraft()
 	case OpMove, OpCarry:
-		return cmp.Or(unused(), config.CheckLength("key", len(c.Key), 1, config.MaxKeyBytes), config.CheckLength("product", len(c.To), 1, config.MaxKeyBytes))
+		return cmp.Or(c.checkKeyWithoutDraft(), config.CheckLength("product", len(c.To), 1, config.MaxKeyBytes))
 	case OpConsumers:
-		return cmp.Or(unused(), config.CheckLength("key", len(c.Key), 1, config.MaxKeyBytes), checkConsumerImports(c.Consumers))
+		return cmp.Or(c.checkKeyWithoutDraft(), checkConsumerImports(c.Consumers))
 	}
 	return fmt.Errorf("unknown operation %d", c.Op)
+}
+
+// checkKeyWithoutDraft checks that the command has a valid Key, and none of OpPut's fields.
+func (c *Command) checkKeyWithoutDraft() error {
+	d := &c.Draft
+	hasDocument := d.Key != "" || d.Name != "" || d.Endpoints != 0 || d.Document != nil || d.Size != 0
+	hasSettings := d.Limits != nil || d.SingleUse != 0 || d.PublicURLs != nil || d.OnlyPublicURLs || d.Offer != nil
+	if c.Deploy || c.MustBeNew || hasDocument || hasSettings {
+		return errUnused
+	}
+	return config.CheckLength("key", len(c.Key), 1, config.MaxKeyBytes)
 }
 
 // Append appends the command's encoding to b. The caller is responsible for prefixing a version.
@@ -163,6 +168,7 @@ func (c *Command) Append(b []byte) []byte {
 	if c.Files != nil {
 		b = appendFiles(append(b, byte(opFrom)), c.Files)
 	}
+
 	b = append(b, byte(c.Op))
 	switch c.Op {
 	case OpPut:
@@ -173,6 +179,7 @@ func (c *Command) Append(b []byte) []byte {
 	default:
 		return wire.AppendString(b, c.Key)
 	}
+
 	var flags byte
 	if c.Deploy {
 		flags |= flagDeploy
@@ -180,6 +187,7 @@ func (c *Command) Append(b []byte) []byte {
 	if c.MustBeNew {
 		flags |= flagMustBeNew
 	}
+
 	b = wire.AppendString(append(b, flags), c.Draft.Key)
 	b = wire.AppendString(b, c.Draft.Name)
 	b = wire.AppendUints(b, uint64(c.Draft.Endpoints))
@@ -212,13 +220,15 @@ func DecodeCommand(b []byte) (Command, error) {
 			d.Fail("files belong to operation %d, must be %d", c.Op, OpPut)
 		}
 	}
+
 	switch c.Op {
 	case OpPut:
 		flags := d.Byte()
 		if flags&^(flagDeploy|flagMustBeNew) != 0 {
 			d.Fail("flags are %#x, only %#x are known", flags, flagDeploy|flagMustBeNew)
 		}
-		c.Deploy, c.MustBeNew = flags&flagDeploy != 0, flags&flagMustBeNew != 0
+		c.Deploy = flags&flagDeploy != 0
+		c.MustBeNew = flags&flagMustBeNew != 0
 		c.Draft.Key = d.String("key", 1, config.MaxKeyBytes)
 		c.Draft.Name = d.String("name", 0, config.MaxNameBytes)
 		c.Draft.Endpoints = int(d.Uint("endpoints", 0, config.MaxEndpoints))
@@ -227,16 +237,19 @@ func DecodeCommand(b []byte) (Command, error) {
 	case OpDeploy, OpDelete:
 		c.Key = d.String("key", 1, config.MaxKeyBytes)
 	case OpMove, OpCarry:
-		c.Key, c.To = d.String("key", 1, config.MaxKeyBytes), d.String("product", 1, config.MaxKeyBytes)
+		c.Key = d.String("key", 1, config.MaxKeyBytes)
+		c.To = d.String("product", 1, config.MaxKeyBytes)
 	case OpConsumers:
 		c.Key = d.String("key", 1, config.MaxKeyBytes)
 		c.Consumers = d.consumerImports()
 	case opRollBack:
 		c.Op = OpDeploy
-		c.Key, c.Revision = d.String("key", 1, config.MaxKeyBytes), d.Uint("revision", 1, math.MaxUint64)
+		c.Key = d.String("key", 1, config.MaxKeyBytes)
+		c.Revision = d.Uint("revision", 1, math.MaxUint64)
 	default:
 		d.Fail("unknown operation %d", c.Op)
 	}
+
 	if err := d.Done(); err != nil {
 		return Command{}, fmt.Errorf("catalog command: %w", err)
 	}
@@ -279,9 +292,9 @@ func (p *Precondition) Holds(serial uint64) bool {
 
 // Encoded kinds of Precondition.
 const (
-	askAbsent  = 0
-	askPresent = 1
-	askSerials = 2
+	preconditionAbsent  = 0
+	preconditionPresent = 1
+	preconditionSerials = 2
 )
 
 // append appends the encoding of a non-zero precondition.
@@ -290,11 +303,11 @@ const (
 func (p *Precondition) append(b []byte) []byte {
 	switch {
 	case p.Absent:
-		return append(b, askAbsent)
+		return append(b, preconditionAbsent)
 	case p.Present:
-		return append(b, askPresent)
+		return append(b, preconditionPresent)
 	}
-	b = wire.AppendUints(append(b, askSerials), uint64(len(p.Serials)))
+	b = wire.AppendUints(append(b, preconditionSerials), uint64(len(p.Serials)))
 	for _, serial := range p.Serials {
 		b = wire.AppendUints(b, serial)
 	}
@@ -302,22 +315,22 @@ func (p *Precondition) append(b []byte) []byte {
 }
 
 func (d *decoder) precondition() Precondition {
-	switch ask := d.Byte(); ask {
-	case askAbsent:
+	switch kind := d.Byte(); kind {
+	case preconditionAbsent:
 		return Precondition{Absent: true}
-	case askPresent:
+	case preconditionPresent:
 		return Precondition{Present: true}
-	case askSerials:
+	case preconditionSerials:
 		var p Precondition
-		least := uint64(1)
+		minSerial := uint64(1)
 		for range d.Uint("number of serials", 1, MaxPreconditionSerials) {
-			serial := d.Uint("serial", least, math.MaxUint64-1)
+			serial := d.Uint("serial", minSerial, math.MaxUint64-1)
 			p.Serials = append(p.Serials, serial)
-			least = serial + 1
+			minSerial = serial + 1
 		}
 		return p
 	default:
-		d.Fail("the precondition is of kind %d, must be 0 to 2", ask)
+		d.Fail("the precondition is of kind %d, must be 0 to 2", kind)
 	}
 	return Precondition{}
 }
@@ -330,18 +343,20 @@ func (p *Precondition) check() error {
 			kinds++
 		}
 	}
+
 	switch {
 	case kinds > 1:
 		return errors.New("the precondition combines several kinds")
 	case len(p.Serials) > MaxPreconditionSerials:
 		return fmt.Errorf("%d serials, but the limit is %d", len(p.Serials), MaxPreconditionSerials)
 	}
-	least := uint64(1)
+
+	minSerial := uint64(1)
 	for _, serial := range p.Serials {
-		if serial < least || serial == math.MaxUint64 {
+		if serial < minSerial || serial == math.MaxUint64 {
 			return errors.New("the precondition's serials must be positive and ascending")
 		}
-		least = serial + 1
+		minSerial = serial + 1
 	}
 	return nil
 }
@@ -367,7 +382,7 @@ const (
 
 // Check returns an error if the origin cannot be encoded.
 func (o *Origin) Check() error {
-	note := error(nil)
+	var note error
 	if !utf8.ValidString(o.Note) {
 		note = errors.New("the note is not UTF-8")
 	}
@@ -389,8 +404,10 @@ func (o *Origin) Append(b []byte) []byte {
 // ReadOrigin decodes the output of Origin.Append.
 func ReadOrigin(r *wire.Reader) Origin {
 	return Origin{
-		Name: r.String("name", 0, maxOriginBytes), Role: r.String("role", 0, maxOriginBytes),
-		Address: r.String("address", 0, maxOriginBytes), Note: r.String("note", 0, maxNoteBytes),
+		Name:    r.String("name", 0, maxOriginBytes),
+		Role:    r.String("role", 0, maxOriginBytes),
+		Address: r.String("address", 0, maxOriginBytes),
+		Note:    r.String("note", 0, maxNoteBytes),
 	}
 }
 

@@ -122,7 +122,7 @@ func TestCommandRoundTrip(t *testing.T) {
 		c := genCommand(t)
 		switch rapid.IntRange(0, 7).Draw(t, "consumers") {
 		case 0:
-			c = TakeIn(genKey.Draw(t, "key"), genConsumerImports(t))
+			c = ImportConsumers(genKey.Draw(t, "key"), genConsumerImports(t))
 		case 1:
 			c = Move(genKey.Draw(t, "key"), genKey.Draw(t, "product"))
 		case 2:
@@ -160,7 +160,7 @@ func TestCommandBytes(t *testing.T) {
 		"07 02 0166 0167 01 00 0161 00 00 0178 00":                     {Op: OpPut, Draft: config.Draft{Key: "a", Document: []byte("x")}, Files: []string{"f", "g"}},
 		"09 0161 0170": Move("a", "p"),
 		"0a 0161 0170": Carry("a", "p"),
-		"08 0161 02 0162 016e 0170 00 00 0163 00 00 0c 01 0178 00 05 00": TakeIn("a", []ConsumerImport{{ID: "b", Name: "n", Plan: "p"}, {ID: "c", Keep: KeepLabels | KeepName, Labels: []Label{{"x", ""}}}}),
+		"08 0161 02 0162 016e 0170 00 00 0163 00 00 0c 01 0178 00 05 00": ImportConsumers("a", []ConsumerImport{{ID: "b", Name: "n", Plan: "p"}, {ID: "c", Keep: KeepLabels | KeepName, Labels: []Label{{"x", ""}}}}),
 		"01 00 0161 00 00 00 8020 0178 00":                               Put(config.Draft{Key: "a", Document: []byte("x"), Size: 4096}, false),
 		"01 00 0161 00 00 0178 808040 3c":                                Put(config.Draft{Key: "a", Document: []byte("x"), SingleUse: 60}, false),
 		"01 00 0161 00 00 0178 01 00 00 05 00 05 0355544308636c61696d3a696403010370726f09046b696e64e80701 50": Put(config.Draft{Key: "a", Document: []byte("x"), Limits: []quota.Limit{{

@@ -8,7 +8,6 @@ import (
 	"io"
 	"math"
 	"strings"
-	"unicode/utf8"
 	"unique"
 
 	"github.com/tollgate/tollgate/store/config"
@@ -89,7 +88,9 @@ type ConsumerCommand struct {
 // ConsumerFault explains why a consumer ID is invalid, or returns "" if it is valid. Email addresses are valid
 // unless they contain characters that must be escaped in a URL.
 func ConsumerFault(id string) string {
-	if len(id) < 1 || len(id) > MaxConsumerBytes || strings.ContainsFunc(id, func(r rune) bool { return !isKeyRune(r) && !strings.ContainsRune("@+!$&'*=", r) }) || id == "." || id == ".." {
+	isForbidden := func(r rune) bool { return !isKeyRune(r) && !strings.ContainsRune("@+!$&'*=", r) }
+	isDotSegment := id == "." || id == ".."
+	if id == "" || len(id) > MaxConsumerBytes || isDotSegment || strings.ContainsFunc(id, isForbidden) {
 		return fmt.Sprintf("must be 1 to %d characters from A-Z a-z 0-9 . _ ~ - @ + ! $ & ' * =", MaxConsumerBytes)
 	}
 	return ""
@@ -100,19 +101,22 @@ const maxPlainConsumerBytes = 64
 
 // IsPlain reports whether feature level 3 can represent the command.
 func (c *ConsumerCommand) IsPlain() bool {
-	return !c.hasMore() && len(c.ID) <= maxPlainConsumerBytes && !strings.ContainsFunc(c.ID, func(r rune) bool { return !isKeyRune(r) })
+	return !c.hasMore() && len(c.ID) <= maxPlainConsumerBytes && !strings.ContainsFunc(c.ID, func(r rune) bool {
+		return !isKeyRune(r)
+	})
 }
 
 func (c *ConsumerCommand) hasMore() bool {
 	return len(c.Labels) > 0 || c.Claim != "" || c.Suspended || c.Keep != 0
 }
 
-// Whole returns an equivalent PutConsumer without Keep, by copying the kept fields from the existing consumer,
+// Resolved returns an equivalent PutConsumer without Keep, by copying the kept fields from the existing consumer,
 // old. That argument is nil for a new consumer.
-func (c ConsumerCommand) Whole(old *Consumer) ConsumerCommand {
+func (c ConsumerCommand) Resolved(old *Consumer) ConsumerCommand {
 	if old == nil {
 		old = &Consumer{}
 	}
+
 	if c.Keep&KeepName != 0 {
 		c.Name = old.Name
 	}
@@ -128,29 +132,30 @@ func (c ConsumerCommand) Whole(old *Consumer) ConsumerCommand {
 	if c.Keep&KeepSuspended != 0 {
 		c.Suspended = old.Suspended
 	}
+
 	c.Keep = 0
 	return c
 }
 
 func isKeyRune(r rune) bool {
-	return r < utf8.RuneSelf && (r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._~-", r))
+	isLetter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
+	isDigit := r >= '0' && r <= '9'
+	return isLetter || isDigit || strings.ContainsRune("._~-", r)
 }
 
 // Check returns an error if the command is invalid.
 func (c *ConsumerCommand) Check() error {
-	id := error(nil)
+	if !c.fieldsMatchOp() {
+		return errUnused
+	}
+
+	var invalidID error
 	if fault := ConsumerFault(c.ID); fault != "" {
-		id = errors.New("a consumer's ID " + fault)
-	}
-	key := c.Op == AddKey || c.Op == PutKey || c.Op == DeleteKey || c.Op == NoteKey
-	if (c.Notice != NoticeNone) != (c.Op == NoteKey) || c.Notice > NoticeDelivered || c.Op != AddKey && (c.Expires != Never && c.Op != PutKey || c.OthersExpire != Never) {
-		return errUnused
-	}
-	if c.Op != PutConsumer && c.Op != DeleteConsumer && !key || (c.Prefix != "") != key || c.Op != AddKey && c.Digest != [sha256.Size]byte{} || c.Op != PutConsumer && (c.Name+c.Plan != "" || c.hasMore() || c.MustBeNew) {
-		return errUnused
+		invalidID = errors.New("a consumer's ID " + fault)
 	}
 	return cmp.Or(
-		config.CheckLength("key", len(c.Owner), 1, config.MaxKeyBytes), id,
+		config.CheckLength("key", len(c.Owner), 1, config.MaxKeyBytes),
+		invalidID,
 		config.CheckLength("name", len(c.Name), 0, config.MaxNameBytes),
 		config.CheckLength("plan", len(c.Plan), 0, config.MaxPlanBytes),
 		config.CheckLength("prefix", len(c.Prefix), 0, maxKeyPrefixBytes),
@@ -158,6 +163,26 @@ func (c *ConsumerCommand) Check() error {
 		checkLabels(c.Labels, c.Keep&KeepLabels != 0),
 		c.Expires.check(), c.OthersExpire.check(), c.checkKeySettings(),
 	)
+}
+
+// fieldsMatchOp reports whether the operation is known, and the command has only fields that belong to it.
+func (c *ConsumerCommand) fieldsMatchOp() bool {
+	isKeyOp := c.Op == AddKey || c.Op == PutKey || c.Op == DeleteKey || c.Op == NoteKey
+	isConsumerOp := c.Op == PutConsumer || c.Op == DeleteConsumer
+	hasConsumerFields := c.Name != "" || c.Plan != "" || c.hasMore() || c.MustBeNew
+	hasNewKeyFields := c.Digest != [sha256.Size]byte{} || c.OthersExpire != Never
+
+	switch {
+	case !isKeyOp && !isConsumerOp,
+		hasConsumerFields && c.Op != PutConsumer,
+		hasNewKeyFields && c.Op != AddKey,
+		c.Expires != Never && c.Op != AddKey && c.Op != PutKey,
+		(c.Prefix != "") != isKeyOp,
+		(c.Notice != NoticeNone) != (c.Op == NoteKey),
+		c.Notice > NoticeDelivered:
+		return false
+	}
+	return true
 }
 
 // Append appends the command's encoding.
@@ -185,6 +210,7 @@ func (c *ConsumerCommand) Append(b []byte) []byte {
 	} else if op == AddKey && c.NeedsLevel7() {
 		op = addExpiring
 	}
+
 	b = wire.AppendString(wire.AppendString(append(b, byte(op)), c.Owner), c.ID)
 	switch c.Op {
 	case PutConsumer:
@@ -211,44 +237,62 @@ func (c *ConsumerCommand) Append(b []byte) []byte {
 }
 
 // ReadConsumerCommand decodes the output of ConsumerCommand.Append.
-func ReadConsumerCommand(of *wire.Reader) ConsumerCommand {
-	r := decoder{of}
-	c := ConsumerCommand{Op: ConsumerOp(r.Byte()), Owner: r.String("domain", 1, config.MaxKeyBytes), ID: r.String("consumer", 1, MaxConsumerBytes)}
+func ReadConsumerCommand(r *wire.Reader) ConsumerCommand {
+	d := decoder{r}
+	c := ConsumerCommand{
+		Op:    ConsumerOp(d.Byte()),
+		Owner: d.String("domain", 1, config.MaxKeyBytes),
+		ID:    d.String("consumer", 1, MaxConsumerBytes),
+	}
+
 	switch c.Op {
 	case PutConsumer, putMore, putNew:
-		c.Name, c.Plan = r.String("name", 0, config.MaxNameBytes), r.common("plan", 0, config.MaxPlanBytes)
+		c.Name = d.String("name", 0, config.MaxNameBytes)
+		c.Plan = d.interned("plan", 0, config.MaxPlanBytes)
 		if c.Op != PutConsumer {
-			c.Op, c.MustBeNew = PutConsumer, c.Op == putNew
+			c.MustBeNew = c.Op == putNew
+			c.Op = PutConsumer
 			var expiries bool
-			c.Labels, c.Claim, c.Suspended, c.Keep, expiries = r.more()
-			if expiries || !c.hasMore() && !c.MustBeNew {
-				of.Fail("non-canonical consumer encoding")
+			c.Labels, c.Claim, c.Suspended, c.Keep, expiries = d.more()
+			if expiries || (!c.hasMore() && !c.MustBeNew) {
+				r.Fail("non-canonical consumer encoding")
 			}
 		}
 	case AddKey, addExpiring:
-		c.Prefix, c.Digest = r.String("prefix", 1, maxKeyPrefixBytes), r.digest()
+		c.Prefix = d.String("prefix", 1, maxKeyPrefixBytes)
+		c.Digest = d.digest()
 		if c.Op == addExpiring {
-			c.Op, c.Expires, c.OthersExpire = AddKey, r.expiry(Never), r.expiry(Never)
+			c.Op = AddKey
+			c.Expires = d.expiry(Never)
+			c.OthersExpire = d.expiry(Never)
 			if !c.NeedsLevel7() {
-				of.Fail("non-canonical key encoding")
+				r.Fail("non-canonical key encoding")
 			}
 		}
 	case addDetailed:
-		c.Op, c.Prefix, c.Digest = AddKey, r.String("prefix", 1, maxKeyPrefixBytes), r.digest()
-		c.Expires, c.OthersExpire, c.Key = r.expiry(Never), r.expiry(Never), r.keySettings()
+		c.Op = AddKey
+		c.Prefix = d.String("prefix", 1, maxKeyPrefixBytes)
+		c.Digest = d.digest()
+		c.Expires = d.expiry(Never)
+		c.OthersExpire = d.expiry(Never)
+		c.Key = d.keySettings()
 		if !c.NeedsLevel8() {
-			of.Fail("non-canonical key encoding")
+			r.Fail("non-canonical key encoding")
 		}
 	case PutKey:
-		c.Prefix, c.Expires, c.Key = r.String("prefix", 1, maxKeyPrefixBytes), r.expiry(Never), r.keySettings()
+		c.Prefix = d.String("prefix", 1, maxKeyPrefixBytes)
+		c.Expires = d.expiry(Never)
+		c.Key = d.keySettings()
 	case NoteKey:
-		c.Prefix, c.Notice = r.String("prefix", 1, maxKeyPrefixBytes), Notice(r.Byte())
+		c.Prefix = d.String("prefix", 1, maxKeyPrefixBytes)
+		c.Notice = Notice(d.Byte())
 	case DeleteKey:
-		c.Prefix = r.String("prefix", 1, maxKeyPrefixBytes)
+		c.Prefix = d.String("prefix", 1, maxKeyPrefixBytes)
 	}
-	if of.Err() == nil {
+
+	if r.Err() == nil {
 		if err := c.Check(); err != nil {
-			of.Fail("%v", err)
+			r.Fail("%v", err)
 		}
 	}
 	return c
@@ -274,7 +318,9 @@ func appendMore(b []byte, labels []Label, claim string, suspended bool, keep Con
 }
 
 // appendMoreWith also sets the given bits, whose fields the caller appends.
-func appendMoreWith(b []byte, bits uint64, labels []Label, claim string, suspended bool, keep ConsumerFields, expiries bool) []byte {
+func appendMoreWith(
+	b []byte, bits uint64, labels []Label, claim string, suspended bool, keep ConsumerFields, expiries bool,
+) []byte {
 	if expiries {
 		bits |= moreExpiries
 	}
@@ -290,6 +336,7 @@ func appendMoreWith(b []byte, bits uint64, labels []Label, claim string, suspend
 	if keep != 0 {
 		bits |= moreKeeps
 	}
+
 	b = wire.AppendUints(b, bits)
 	if claim != "" {
 		b = wire.AppendString(b, claim)
@@ -308,7 +355,9 @@ func (d *decoder) more() (labels []Label, claim string, suspended bool, keep Con
 }
 
 // moreFields reads the fields that follow the bits, except for the ordinal.
-func (d *decoder) moreFields(bits uint64) (labels []Label, claim string, suspended bool, keep ConsumerFields, expiries bool) {
+func (d *decoder) moreFields(
+	bits uint64,
+) (labels []Label, claim string, suspended bool, keep ConsumerFields, expiries bool) {
 	if bits&moreClaim != 0 {
 		claim = d.String("claim", 1, MaxClaimValueBytes)
 	}
@@ -333,7 +382,8 @@ func appendStoredMore(b []byte, c *Consumer) []byte {
 	if c.ordinal == 0 {
 		return appendMoreWith(b, bits, c.Labels, c.Claim, c.Suspended, 0, c.expiring)
 	}
-	return wire.AppendUints(appendMoreWith(b, bits|moreOrdinal, c.Labels, c.Claim, c.Suspended, 0, c.expiring), uint64(c.ordinal))
+	b = appendMoreWith(b, bits|moreOrdinal, c.Labels, c.Claim, c.Suspended, 0, c.expiring)
+	return wire.AppendUints(b, uint64(c.ordinal))
 }
 
 // storedMore decodes the output of appendStoredMore.
@@ -344,15 +394,16 @@ func (d *decoder) storedMore(c *Consumer) (keyDetails bool) {
 	if keep != 0 || checkLabels(c.Labels, false) != nil {
 		d.Fail("a consumer with the labels %v that keeps %d", c.Labels, keep)
 	}
+
 	if bits&moreOrdinal != 0 {
 		c.ordinal = uint32(d.Uint("ordinal", 2, math.MaxUint32))
 	}
 	return bits&moreKeyDetails != 0
 }
 
-// common reads a string that many consumers are likely to share, and interns it.
-func (d *decoder) common(what string, least, most int) string {
-	return unique.Make(d.String(what, least, most)).Value()
+// interned reads a string that many consumers are likely to share, and interns it.
+func (d *decoder) interned(field string, minBytes, maxBytes int) string {
+	return unique.Make(d.String(field, minBytes, maxBytes)).Value()
 }
 
 func (d *decoder) digest() (sum [sha256.Size]byte) {
@@ -364,8 +415,8 @@ func (d *decoder) digest() (sum [sha256.Size]byte) {
 
 // Consumers writes the consumer section of a snapshot.
 type Consumers struct {
-	of   *consumers
-	more bool
+	consumers *consumers
+	more      bool
 }
 
 // ConsumersPart returns a writer for the state's consumers, which is valid until the state changes. If the more
@@ -379,16 +430,18 @@ func (s *State) ConsumersPart(more bool) Consumers { return Consumers{&s.consume
 //	               more | former, both as of feature level 6 | [ k × ( expiry uint | notice uint ) ] |
 //	               [ k × details, see appendKeyDetails ] )
 func (cs Consumers) WriteTo(w io.Writer) (written int64, err error) {
-	b := wire.AppendUints(nil, uint64(cs.of.byID.Len()))
-	flush := func(least int) bool {
-		if err == nil && len(b) >= least {
+	b := wire.AppendUints(nil, uint64(cs.consumers.byID.Len()))
+	flush := func(minBytes int) bool {
+		if err == nil && len(b) >= minBytes {
 			var n int
 			n, err = w.Write(b)
-			written, b = written+int64(n), b[:0]
+			written = written + int64(n)
+			b = b[:0]
 		}
 		return err == nil
 	}
-	cs.of.byID.Scan(func(c *Consumer) bool {
+
+	cs.consumers.byID.Scan(func(c *Consumer) bool {
 		b = wire.AppendString(wire.AppendString(b, c.Owner), c.ID)
 		b = wire.AppendString(wire.AppendString(b, c.Name), c.Plan)
 		b = wire.AppendUints(b, uint64(len(c.Keys)))
@@ -396,6 +449,7 @@ func (cs Consumers) WriteTo(w io.Writer) (written int64, err error) {
 			b = append(wire.AppendString(b, k.Prefix), k.Digest[:]...)
 			b = wire.AppendUints(b, uint64(k.Created))
 		}
+
 		if cs.more {
 			b = appendFormer(appendStoredMore(b, c), c)
 		}
@@ -407,6 +461,7 @@ func (cs Consumers) WriteTo(w io.Writer) (written int64, err error) {
 		}
 		return flush(32 << 10)
 	})
+
 	flush(1)
 	return written, err
 }
@@ -418,10 +473,16 @@ func (s *State) DecodeConsumers(b []byte, more bool) error {
 	last := &Consumer{}
 	for range d.Uint("number of consumers", 0, math.MaxUint32) {
 		c := &Consumer{
-			Owner: d.String("domain", 1, config.MaxKeyBytes), ID: d.String("consumer", 1, MaxConsumerBytes),
-			Name: d.String("name", 0, config.MaxNameBytes), Plan: d.common("plan", 0, config.MaxPlanBytes),
+			Owner: d.String("domain", 1, config.MaxKeyBytes),
+			ID:    d.String("consumer", 1, MaxConsumerBytes),
+			Name:  d.String("name", 0, config.MaxNameBytes),
+			Plan:  d.interned("plan", 0, config.MaxPlanBytes),
 			Keys: wire.List(d.Reader, "keys", MaxConsumerKeys, func() Key {
-				return Key{Prefix: d.String("prefix", 1, maxKeyPrefixBytes), Digest: d.digest(), Created: int64(d.Uint("created", 0, math.MaxInt64))}
+				return Key{
+					Prefix:  d.String("prefix", 1, maxKeyPrefixBytes),
+					Digest:  d.digest(),
+					Created: int64(d.Uint("created", 0, math.MaxInt64)),
+				}
 			}),
 		}
 		if more {
@@ -437,15 +498,18 @@ func (s *State) DecodeConsumers(b []byte, more bool) error {
 		if d.Err() != nil {
 			break
 		}
+
 		if c.Owner == last.Owner {
 			c.Owner = last.Owner // share one string
 		}
-		if !beforeConsumer(last, c) {
+		if !consumerLess(last, c) {
 			d.Fail("consumer %q of %q is out of order", c.ID, c.Owner)
 		}
+
 		last = c
 		s.replace(nil, c)
 	}
+
 	if err := d.Done(); err != nil {
 		return fmt.Errorf("consumers: %w", err)
 	}

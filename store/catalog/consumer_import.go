@@ -97,13 +97,21 @@ func (e *KeyOwnerError) Class() errclass.Class { return errclass.Conflict }
 // Is makes the error match ErrKeyTaken.
 func (e *KeyOwnerError) Is(err error) bool { return err == ErrKeyTaken }
 
-// putOf returns the PutConsumer command that sets the imported fields.
-func (c *ConsumerImport) putOf(domain string) ConsumerCommand {
-	return ConsumerCommand{Op: PutConsumer, Owner: domain, ID: c.ID, Name: c.Name, Plan: c.Plan, Labels: c.Labels, Keep: c.Keep | KeepClaim | KeepSuspended}
+// putCommand returns the PutConsumer command that sets the imported fields.
+func (c *ConsumerImport) putCommand(owner string) ConsumerCommand {
+	return ConsumerCommand{
+		Op:     PutConsumer,
+		Owner:  owner,
+		ID:     c.ID,
+		Name:   c.Name,
+		Plan:   c.Plan,
+		Labels: c.Labels,
+		Keep:   c.Keep | KeepClaim | KeepSuspended,
+	}
 }
 
 func (c *ConsumerImport) check() error {
-	put := c.putOf("a")
+	put := c.putCommand("a")
 	if err := put.Check(); err != nil {
 		return err
 	}
@@ -118,53 +126,68 @@ func (c *ConsumerImport) check() error {
 	return nil
 }
 
-// taken applies an import entry to the existing consumer, old, at the given cluster time, and returns the
+// imported applies an import entry to the existing consumer, old, at the given cluster time, and returns the
 // resulting consumer. There may be no existing consumer, in which case old is nil.
-func (s *State) taken(old *Consumer, domain string, in *ConsumerImport, now int64) (*Consumer, error) {
-	put := in.putOf(domain)
-	put = put.Whole(old)
-	made := &Consumer{Owner: domain, ID: in.ID, Name: put.Name, Plan: put.Plan, Labels: put.Labels, Claim: put.Claim, Suspended: put.Suspended, ordinal: in.ordinal}
-	if len(made.Labels) > config.MaxLabels {
+func (s *State) imported(old *Consumer, owner string, in *ConsumerImport, now int64) (*Consumer, error) {
+	put := in.putCommand(owner)
+	put = put.Resolved(old)
+	updated := &Consumer{
+		Owner:     owner,
+		ID:        in.ID,
+		Name:      put.Name,
+		Plan:      put.Plan,
+		Labels:    put.Labels,
+		Claim:     put.Claim,
+		Suspended: put.Suspended,
+		ordinal:   in.ordinal,
+	}
+	if len(updated.Labels) > config.MaxLabels {
 		return nil, ErrManyLabels
 	}
 	if in.Suspension != SuspensionKept {
-		made.Suspended = in.Suspension == SuspensionSet
+		updated.Suspended = in.Suspension == SuspensionSet
 	}
 	if old != nil {
-		made.Keys, made.Former, made.Moving, made.ordinal = slices.Clip(old.Keys), old.Former, old.Moving, old.ordinal
+		updated.Keys = slices.Clip(old.Keys)
+		updated.Former = old.Former
+		updated.Moving = old.Moving
+		updated.ordinal = old.ordinal
 	}
+
 	for _, digest := range in.Keys {
-		if owner := s.callers.owner(digest); owner != nil {
-			return nil, &KeyOwnerError{owner.Owner, owner.ID}
+		if holder := s.callers.owner(digest); holder != nil {
+			return nil, &KeyOwnerError{holder.Owner, holder.ID}
 		}
 		prefix := DigestPrefix(digest)
-		if slices.ContainsFunc(made.Keys, func(k Key) bool { return k.Prefix == prefix }) {
+		if slices.ContainsFunc(updated.Keys, func(k Key) bool { return k.Prefix == prefix }) {
 			return nil, ErrKeyTaken
 		}
-		made.Keys = append(made.Keys, Key{Prefix: prefix, Digest: digest, Created: now})
+		updated.Keys = append(updated.Keys, Key{Prefix: prefix, Digest: digest, Created: now})
 	}
+
 	if len(in.Expiries) > 0 && len(in.Keys) == 0 { // the keys are still shared with the old consumer
-		made.Keys = slices.Clone(made.Keys)
+		updated.Keys = slices.Clone(updated.Keys)
 	}
 	for _, e := range in.Expiries {
-		if k := made.FindKey(e.Digest); k != nil {
+		if k := updated.FindKey(e.Digest); k != nil {
 			k.shorten(e.Expires)
 		}
 	}
-	made.Keys = withoutClosed(made.Keys, MaxConsumerKeys)
-	if len(made.Keys) > MaxConsumerKeys {
+
+	updated.Keys = withoutClosed(updated.Keys, MaxConsumerKeys)
+	if len(updated.Keys) > MaxConsumerKeys {
 		return nil, ErrManyKeys
 	}
-	return made, nil
+	return updated, nil
 }
 
 // importConsumers applies either all entries or none of them.
-func (s *State) importConsumers(domain string, list []ConsumerImport, now int64) error {
-	made := make([]*Consumer, len(list))
+func (s *State) importConsumers(owner string, list []ConsumerImport, now int64) error {
+	updated := make([]*Consumer, len(list))
 	keys := make(map[[sha256.Size]byte]struct{}, len(list))
 	var err error
 	for i := range list {
-		if made[i], err = s.taken(s.Consumer(domain, list[i].ID), domain, &list[i], now); err != nil {
+		if updated[i], err = s.imported(s.Consumer(owner, list[i].ID), owner, &list[i], now); err != nil {
 			return err
 		}
 		for _, k := range list[i].Keys {
@@ -174,8 +197,9 @@ func (s *State) importConsumers(domain string, list []ConsumerImport, now int64)
 			keys[k] = struct{}{}
 		}
 	}
-	for _, c := range made {
-		s.replace(s.Consumer(domain, c.ID), c)
+
+	for _, c := range updated {
+		s.replace(s.Consumer(owner, c.ID), c)
 	}
 	return nil
 }
@@ -200,44 +224,52 @@ type ConsumerImportFault struct {
 
 // PlanConsumerImport drops the parts of an import that are already in effect, and describes the remaining
 // changes. The list must be sorted by ID.
-func (s *State) PlanConsumerImport(domain string, list []ConsumerImport) (rest []ConsumerImport, changes []ConsumerImportChange, faults []ConsumerImportFault) {
+func (s *State) PlanConsumerImport(
+	owner string, list []ConsumerImport,
+) (rest []ConsumerImport, changes []ConsumerImportChange, faults []ConsumerImportFault) {
 	given := map[[sha256.Size]byte]int32{} // indexes into list
 	for i, in := range list {
-		old := s.Consumer(domain, in.ID)
+		old := s.Consumer(owner, in.ID)
+
 		var missing [][sha256.Size]byte
-		for at, k := range in.Keys {
+		for keyIndex, k := range in.Keys {
 			if old.ownsKey(k) { // an existing key may have other owners too
 				continue
 			}
-			owner := s.callers.owner(k)
+			holder := s.callers.owner(k)
 			if first, ok := given[k]; ok {
-				owner = &Consumer{Owner: domain, ID: list[first].ID}
+				holder = &Consumer{Owner: owner, ID: list[first].ID}
 			}
 			switch {
-			case owner == nil:
+			case holder == nil:
 				missing = append(missing, k)
 				given[k] = int32(i)
-			case owner.Owner != domain || owner.ID != in.ID:
-				faults = append(faults, ConsumerImportFault{i, at, &KeyOwnerError{owner.Owner, owner.ID}})
+			case holder.Owner != owner || holder.ID != in.ID:
+				faults = append(faults, ConsumerImportFault{i, keyIndex, &KeyOwnerError{holder.Owner, holder.ID}})
 			}
 		}
+
 		in.Keys = missing
 		in.resolve(old)
 		if key, err := in.resolveExpiries(old); err != nil {
 			faults = append(faults, ConsumerImportFault{i, slices.Index(list[i].Keys, key), err})
 			continue
 		}
-		made, err := s.taken(old, domain, &in, 0)
+
+		updated, err := s.imported(old, owner, &in, 0)
 		if err != nil {
 			faults = append(faults, ConsumerImportFault{i, -1, err})
 			continue
 		}
-		change := ConsumerImportChange{ID: in.ID, Created: old == nil, Fields: changedFields(old, made), Keys: len(missing)}
+
+		change := ConsumerImportChange{ID: in.ID, Created: old == nil, Fields: changedFields(old, updated), Keys: len(missing)}
 		if change.Created || len(change.Fields) > 0 || change.Keys > 0 {
 			if rest == nil { // growing by append would allocate five times as much
-				rest, changes = make([]ConsumerImport, 0, len(list)-i), make([]ConsumerImportChange, 0, len(list)-i)
+				rest = make([]ConsumerImport, 0, len(list)-i)
+				changes = make([]ConsumerImportChange, 0, len(list)-i)
 			}
-			rest, changes = append(rest, in), append(changes, change)
+			rest = append(rest, in)
+			changes = append(changes, change)
 		}
 	}
 	return rest, changes, faults
@@ -249,11 +281,13 @@ func (c *ConsumerImport) resolve(old *Consumer) {
 	if suspended := old != nil && old.Suspended; suspended == (c.Suspension == SuspensionSet) {
 		c.Suspension = SuspensionKept
 	}
+
 	cleared := c.ClearLabels
 	c.ClearLabels = nil
 	if old == nil || len(cleared) == 0 {
 		return
 	}
+
 	c.Labels = slices.Clip(c.Labels)
 	for _, l := range old.Labels {
 		if cleared[l.Name] && !slices.ContainsFunc(c.Labels, func(set Label) bool { return set.Name == l.Name }) {
@@ -262,39 +296,43 @@ func (c *ConsumerImport) resolve(old *Consumer) {
 	}
 	SortLabels(c.Labels)
 	if len(c.Labels) > config.MaxLabels { // too many changes for one command, so send the result instead
-		c.Labels, c.Keep = changedLabels(old.Labels, c.Labels), c.Keep&^KeepLabels
+		c.Labels = changedLabels(old.Labels, c.Labels)
+		c.Keep = c.Keep &^ KeepLabels
 	}
 }
 
-func changedFields(old, made *Consumer) (fields []string) {
+func changedFields(old, updated *Consumer) (fields []string) {
 	if old == nil {
 		old = &Consumer{}
 	}
-	if old.Name != made.Name {
+
+	if old.Name != updated.Name {
 		fields = append(fields, "name")
 	}
-	if old.Plan != made.Plan {
+	if old.Plan != updated.Plan {
 		fields = append(fields, "plan")
 	}
-	if made.Suspended && !old.Suspended {
+	if updated.Suspended && !old.Suspended {
 		fields = append(fields, "suspended")
-	} else if old.Suspended && !made.Suspended {
+	} else if old.Suspended && !updated.Suspended {
 		fields = append(fields, "unsuspended")
 	}
+
 	shortened := func(k Key) bool {
-		is := made.FindKey(k.Digest)
-		return is != nil && is.Expires() != k.Expires()
+		current := updated.FindKey(k.Digest)
+		return current != nil && current.Expires() != k.Expires()
 	}
 	if slices.ContainsFunc(old.Keys, shortened) {
 		fields = append(fields, "expires")
 	}
-	for _, l := range made.Labels {
+
+	for _, l := range updated.Labels {
 		if old.Label(l.Name) != l.Value {
 			fields = append(fields, "label:"+l.Name)
 		}
 	}
 	for _, l := range old.Labels {
-		if made.Label(l.Name) == "" {
+		if updated.Label(l.Name) == "" {
 			fields = append(fields, "label:"+l.Name)
 		}
 	}
@@ -337,6 +375,7 @@ func appendConsumerImports(b []byte, list []ConsumerImport) []byte {
 		if in.Suspension != SuspensionKept {
 			b = wire.AppendUints(b, uint64(in.Suspension))
 		}
+
 		b = wire.AppendUints(b, uint64(len(in.Keys)))
 		for _, k := range in.Keys {
 			b = append(b, k[:]...)
@@ -353,8 +392,14 @@ const maxConsumerImports = 6 << 20
 
 func (d *decoder) consumerImports() []ConsumerImport {
 	list := wire.List(d.Reader, "consumers", maxConsumerImports, func() ConsumerImport {
-		in := ConsumerImport{ID: d.String("consumer", 1, MaxConsumerBytes), Name: d.String("name", 0, config.MaxNameBytes), Plan: d.common("plan", 0, config.MaxPlanBytes)}
-		claim, suspended, expiries := "", false, false
+		in := ConsumerImport{
+			ID:   d.String("consumer", 1, MaxConsumerBytes),
+			Name: d.String("name", 0, config.MaxNameBytes),
+			Plan: d.interned("plan", 0, config.MaxPlanBytes),
+		}
+
+		var claim string
+		var suspended, expiries bool
 		in.Labels, claim, suspended, in.Keep, expiries = d.more()
 		if claim != "" {
 			d.Fail("an import cannot set a claim value")
@@ -362,12 +407,14 @@ func (d *decoder) consumerImports() []ConsumerImport {
 		if suspended {
 			in.Suspension = Suspension(d.Uint("suspension", uint64(SuspensionSet), uint64(SuspensionLifted)))
 		}
+
 		in.Keys = wire.List(d.Reader, "keys", MaxConsumerKeys, d.digest)
 		if expiries {
 			in.Expiries = d.importExpiries(in.Keys)
 		}
 		return in
 	})
+
 	if d.Err() == nil {
 		if err := checkConsumerImports(list); err != nil {
 			d.Fail("%v", err)

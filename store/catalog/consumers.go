@@ -100,10 +100,10 @@ type consumers struct {
 
 func newConsumers() consumers {
 	options := btree.Options{NoLocks: true}
-	return consumers{btree.NewBTreeGOptions(beforeConsumer, options), btree.NewBTreeGOptions(beforeSweep, options), newCallers()}
+	return consumers{btree.NewBTreeGOptions(consumerLess, options), btree.NewBTreeGOptions(sweepLess, options), newCallers()}
 }
 
-func beforeConsumer(a, b *Consumer) bool {
+func consumerLess(a, b *Consumer) bool {
 	if a.Owner != b.Owner {
 		return a.Owner < b.Owner
 	}
@@ -114,35 +114,22 @@ func beforeConsumer(a, b *Consumer) bool {
 // is true, a key must be unique across all APIs. ApplyConsumer fails with ErrNotFound, ErrPrecondition or one of
 // the consumer errors, in which case the state is unchanged.
 func (s *State) ApplyConsumer(c ConsumerCommand, now int64, unique bool) error {
-	of, ok := s.entries.Get(c.Owner)
+	entry, ok := s.entries.Get(c.Owner)
 	if !ok {
 		return ErrNotFound
 	}
-	c.Owner = of.Key // share one string among all its consumers
+
+	c.Owner = entry.Key // share one string among all its consumers
 	old := s.Consumer(c.Owner, c.ID)
 	if c.Op == PutConsumer {
-		if c.MustBeNew && old != nil {
-			return ErrPrecondition
-		}
-		c = c.Whole(old)
-		made := &Consumer{Owner: c.Owner, ID: c.ID, Name: c.Name, Plan: c.Plan, Labels: c.Labels, Claim: c.Claim, Suspended: c.Suspended, ordinal: c.ordinal}
-		if len(made.Labels) > config.MaxLabels {
-			return ErrManyLabels
-		}
-		if owner := s.callers.claimOwner(made); owner != nil {
-			return fmt.Errorf("%w: %q belongs to %q", ErrClaimTaken, made.Claim, owner.ID)
-		}
-		if old != nil {
-			made.Keys, made.Former, made.Moving, made.ordinal = old.Keys, old.Former, old.Moving, old.ordinal
-		}
-		s.replace(old, made)
-		return nil
+		return s.putConsumer(old, c)
 	}
 	if old == nil {
 		return ErrNoConsumer
 	}
+
 	var err error
-	made := *old
+	updated := *old
 	i := slices.IndexFunc(old.Keys, func(k Key) bool { return k.Prefix == c.Prefix })
 	switch c.Op {
 	case DeleteConsumer:
@@ -156,37 +143,72 @@ func (s *State) ApplyConsumer(c ConsumerCommand, now int64, unique bool) error {
 		if i >= 0 || s.callers.hasKey(among, c.Digest) {
 			return ErrKeyTaken
 		}
-		made.Keys, err = withKey(old, &c, now)
+		updated.Keys, err = withKey(old, &c, now)
 	case PutKey:
-		made.Keys, err = withChangedKey(old, &c)
+		updated.Keys, err = withChangedKey(old, &c)
 	case NoteKey:
-		made.Keys, err = withNotice(old.Keys, i, c.Notice)
+		updated.Keys, err = withNotice(old.Keys, i, c.Notice)
 	case DeleteKey:
 		if i < 0 {
 			return ErrNoKey
 		}
-		made.Keys = slices.Delete(slices.Clone(old.Keys), i, i+1)
+		updated.Keys = slices.Delete(slices.Clone(old.Keys), i, i+1)
 	}
+
 	if err == nil {
-		s.replace(old, &made)
+		s.replace(old, &updated)
 	}
 	return err
 }
 
+// putConsumer executes a PutConsumer command. The old version of the consumer is nil if it is new.
+func (s *State) putConsumer(old *Consumer, c ConsumerCommand) error {
+	if c.MustBeNew && old != nil {
+		return ErrPrecondition
+	}
+
+	c = c.Resolved(old)
+	updated := &Consumer{
+		Owner:     c.Owner,
+		ID:        c.ID,
+		Name:      c.Name,
+		Plan:      c.Plan,
+		Labels:    c.Labels,
+		Claim:     c.Claim,
+		Suspended: c.Suspended,
+		ordinal:   c.ordinal,
+	}
+	if len(updated.Labels) > config.MaxLabels {
+		return ErrManyLabels
+	}
+	if owner := s.callers.claimOwner(updated); owner != nil {
+		return fmt.Errorf("%w: %q belongs to %q", ErrClaimTaken, updated.Claim, owner.ID)
+	}
+
+	if old != nil {
+		updated.Keys = old.Keys
+		updated.Former = old.Former
+		updated.Moving = old.Moving
+		updated.ordinal = old.ordinal
+	}
+	s.replace(old, updated)
+	return nil
+}
+
 // replace swaps a consumer for another with the same API and ID. Either may be nil.
-func (cs *consumers) replace(old, made *Consumer) {
-	if made != nil {
-		cs.byID.Set(made)
+func (cs *consumers) replace(old, updated *Consumer) {
+	if updated != nil {
+		cs.byID.Set(updated)
 	} else if old != nil {
 		cs.byID.Delete(old)
 	}
-	cs.reindex(old, made)
+	cs.reindex(old, updated)
 }
 
 // removeAll removes all consumers of an API.
-func (cs *consumers) removeAll(domain string) {
+func (cs *consumers) removeAll(owner string) {
 	var all []*Consumer
-	cs.scan(domain, "", func(c *Consumer) bool {
+	cs.scan(owner, "", func(c *Consumer) bool {
 		all = append(all, c)
 		return true
 	})
@@ -196,9 +218,9 @@ func (cs *consumers) removeAll(domain string) {
 }
 
 // scan visits an API's consumers in ID order, starting after the given ID.
-func (cs *consumers) scan(domain, after string, visit func(*Consumer) bool) {
-	cs.byID.Ascend(&Consumer{Owner: domain, ID: after}, func(c *Consumer) bool {
-		if c.Owner != domain {
+func (cs *consumers) scan(owner, after string, visit func(*Consumer) bool) {
+	cs.byID.Ascend(&Consumer{Owner: owner, ID: after}, func(c *Consumer) bool {
+		if c.Owner != owner {
 			return false
 		}
 		return c.ID == after || visit(c)
@@ -209,19 +231,19 @@ func (cs *consumers) scan(domain, after string, visit func(*Consumer) bool) {
 func (s *State) Callers() *Callers { return s.callers }
 
 // Consumer returns the API's consumer with the given ID, or nil.
-func (s *State) Consumer(domain, id string) *Consumer {
-	c, _ := s.byID.Get(&Consumer{Owner: domain, ID: id})
+func (s *State) Consumer(owner, id string) *Consumer {
+	c, _ := s.byID.Get(&Consumer{Owner: owner, ID: id})
 	return c
 }
 
 // ConsumersFor returns the consumers with this ID that may call an API: the API's own, and the consumers of the live products
 // that include it.
-func (s *State) ConsumersFor(domain, id string) (list []*Consumer) {
-	if c := s.Consumer(domain, id); c != nil {
+func (s *State) ConsumersFor(api, id string) (list []*Consumer) {
+	if c := s.Consumer(api, id); c != nil {
 		list = append(list, c)
 	}
 	s.entries.Scan(func(key string, e *Entry) bool {
-		if f := e.Deployed.Offer; f != nil && f.Takes(domain) && s.Consumer(key, id) != nil {
+		if offer := e.Deployed.Offer; offer != nil && offer.Takes(api) && s.Consumer(key, id) != nil {
 			list = append(list, s.Consumer(key, id))
 		}
 		return true
@@ -230,7 +252,7 @@ func (s *State) ConsumersFor(domain, id string) (list []*Consumer) {
 }
 
 // EachConsumerOf visits an API's consumers in ID order until visit returns false.
-func (s *State) EachConsumerOf(domain string, visit func(*Consumer) bool) { s.scan(domain, "", visit) }
+func (s *State) EachConsumerOf(owner string, visit func(*Consumer) bool) { s.scan(owner, "", visit) }
 
 // Label is a name-value pair attached to a consumer, such as organisation=acme-inc.
 type Label struct{ Name, Value string }
@@ -251,6 +273,7 @@ func checkLabels(list []Label, removes bool) error {
 	if len(list) > config.MaxLabels {
 		return fmt.Errorf("%d labels, but the limit is %d", len(list), config.MaxLabels)
 	}
+
 	for i, l := range list {
 		fault := config.LabelFault(l.Name)
 		if fault == "" && !(removes && l.Value == "") {
@@ -277,6 +300,7 @@ func changedLabels(old, changes []Label) (list []Label) {
 	if len(changes) == 0 {
 		return old
 	}
+
 	list = slices.Clone(old)
 	for _, l := range changes {
 		i, has := slices.BinarySearchFunc(list, l.Name, func(l Label, name string) int { return strings.Compare(l.Name, name) })
@@ -302,7 +326,7 @@ func appendLabels(b []byte, list []Label) []byte {
 
 func (d *decoder) labels() []Label {
 	return wire.List(d.Reader, "labels", config.MaxLabels, func() Label {
-		return Label{d.common("label", 1, config.MaxLabelNameBytes), d.String("label's value", 0, config.MaxLabelValueBytes)}
+		return Label{d.interned("label", 1, config.MaxLabelNameBytes), d.String("label's value", 0, config.MaxLabelValueBytes)}
 	})
 }
 
@@ -322,10 +346,10 @@ type ConsumerSearch struct {
 
 // FindConsumers returns up to n matching consumers, sorted by ID. If fewer than n match, it scans all of the
 // API's consumers.
-func (s *State) FindConsumers(domain string, by ConsumerSearch, n int) (list []*Consumer) {
-	text := strings.ToLower(by.Text)
-	s.scan(domain, by.After, func(c *Consumer) bool {
-		if by.selects(c, text) {
+func (s *State) FindConsumers(owner string, search ConsumerSearch, n int) (list []*Consumer) {
+	text := strings.ToLower(search.Text)
+	s.scan(owner, search.After, func(c *Consumer) bool {
+		if search.selects(c, text) {
 			list = append(list, c)
 		}
 		return len(list) < n
@@ -333,15 +357,18 @@ func (s *State) FindConsumers(domain string, by ConsumerSearch, n int) (list []*
 	return list
 }
 
-func (by *ConsumerSearch) selects(c *Consumer, text string) bool {
-	if by.Plan != "" && c.Plan != by.Plan || by.Suspended && !c.Suspended {
+func (s *ConsumerSearch) selects(c *Consumer, text string) bool {
+	if (s.Plan != "" && c.Plan != s.Plan) || (s.Suspended && !c.Suspended) {
 		return false
 	}
-	if by.Label.Name != "" {
-		if value := c.Label(by.Label.Name); value == "" || by.Label.Value != "" && value != by.Label.Value {
+	if s.Label.Name != "" {
+		value := c.Label(s.Label.Name)
+		differs := s.Label.Value != "" && value != s.Label.Value
+		if value == "" || differs {
 			return false
 		}
 	}
+
 	if text == "" || contains(c.ID, text) || contains(c.Name, text) {
 		return true
 	}
@@ -372,7 +399,8 @@ type MovedError struct{ ID string }
 
 // Error implements error.
 func (e *MovedError) Error() string {
-	return fmt.Sprintf("the product already has a consumer %q, or one with the same claimValue: rename or delete one of them", e.ID)
+	return fmt.Sprintf("the product already has a consumer %q, or one with the same claimValue: rename or delete one of them",
+		e.ID)
 }
 
 // Class implements errclass.Error.
@@ -380,57 +408,63 @@ func (e *MovedError) Class() errclass.Class { return errclass.Conflict }
 
 // Move returns a command that moves an API's consumers to a product without interrupting their keys. It must be
 // followed by Carry once all nodes have applied it.
-func Move(domain, product string) Command { return Command{Op: OpMove, Key: domain, To: product} }
+func Move(api, product string) Command { return Command{Op: OpMove, Key: api, To: product} }
 
 // Carry returns a command that transfers the moved consumers' quota usage from the API to the product.
-func Carry(domain, product string) Command { return Command{Op: OpCarry, Key: domain, To: product} }
+func Carry(api, product string) Command { return Command{Op: OpCarry, Key: api, To: product} }
 
 // move atomically moves all of an API's consumers to a product.
-func (s *State) move(domain *Entry, to string) error {
+func (s *State) move(api *Entry, to string) error {
 	product, ok := s.Entry(to)
 	if !ok {
 		return ErrNotFound
 	}
-	if domain.Draft.Offer != nil || product.Deployed.Offer == nil || !product.Deployed.Offer.Takes(domain.Key) {
+	if api.Draft.Offer != nil || product.Deployed.Offer == nil || !product.Deployed.Offer.Takes(api.Key) {
 		return ErrNotOffered
 	}
+
 	var all []*Consumer
 	var err error
-	s.scan(domain.Key, "", func(c *Consumer) bool {
-		made := *c
-		made.Owner, made.Former, made.Moving = product.Key, domain.Key, true
-		if s.Consumer(product.Key, c.ID) != nil || s.callers.claimOwner(&made) != nil {
+	s.scan(api.Key, "", func(c *Consumer) bool {
+		updated := *c
+		updated.Owner = product.Key
+		updated.Former = api.Key
+		updated.Moving = true
+		if s.Consumer(product.Key, c.ID) != nil || s.callers.claimOwner(&updated) != nil {
 			err = &MovedError{c.ID}
 		}
-		all = append(all, &made)
+		all = append(all, &updated)
 		return err == nil
 	})
 	if err != nil {
 		return err
 	}
-	for _, made := range all {
-		old := s.Consumer(domain.Key, made.ID)
+
+	for _, updated := range all {
+		old := s.Consumer(api.Key, updated.ID)
 		s.byID.Delete(old)
-		s.byID.Set(made)
-		s.reindex(old, made) // in one step, so that the key stays valid throughout
+		s.byID.Set(updated)
+		s.reindex(old, updated) // in one step, so that the key stays valid throughout
 	}
 	return nil
 }
 
 // carry completes a move and returns the moved consumers and their keys for quota.State.Carry.
-func (s *State) carry(domain, product string) (list, keys []quota.Carried) {
+func (s *State) carry(api, product string) (list, keys []quota.Carried) {
 	var all []*Consumer
 	s.scan(product, "", func(c *Consumer) bool {
-		if c.Moving && c.Former == domain {
+		if c.Moving && c.Former == api {
 			all = append(all, c)
 		}
 		return true
 	})
+
 	for _, old := range all {
-		made := *old
-		made.Moving = false
-		s.replace(old, &made)
-		list = append(list, quota.Carried{From: old.CounterName(domain), To: old.ID, Plan: old.Plan})
+		updated := *old
+		updated.Moving = false
+		s.replace(old, &updated)
+
+		list = append(list, quota.Carried{From: old.CounterName(api), To: old.ID, Plan: old.Plan})
 		for i := range old.Keys {
 			if id := old.Keys[i].CounterID(); old.KeyByCounter(id) == &old.Keys[i] { // once per counter
 				keys = append(keys, quota.Carried{From: id, To: id, Plan: old.Plan})
@@ -441,9 +475,9 @@ func (s *State) carry(domain, product string) (list, keys []quota.Carried) {
 }
 
 // Moving reports whether consumers that moved from the API to the product are still waiting for Carry.
-func (s *State) Moving(domain, product string) (found bool) {
+func (s *State) Moving(api, product string) (found bool) {
 	s.scan(product, "", func(c *Consumer) bool {
-		found = c.Moving && c.Former == domain
+		found = c.Moving && c.Former == api
 		return !found
 	})
 	return found
@@ -462,7 +496,7 @@ func appendFormer(b []byte, c *Consumer) []byte {
 }
 
 func (d *decoder) former(c *Consumer) {
-	c.Former = d.common("former domain", 0, config.MaxKeyBytes)
+	c.Former = d.interned("former domain", 0, config.MaxKeyBytes)
 	if c.Former != "" {
 		c.Moving = d.Uint("moving", 0, 1) == 1
 	}

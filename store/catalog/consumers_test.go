@@ -72,7 +72,7 @@ func TestMove(t *testing.T) {
 	key := sha256.Sum256([]byte("k"))
 	list := []ConsumerImport{{ID: "kim", Plan: "pro", Keys: [][sha256.Size]byte{key}}, {ID: "lee"}}
 	for domain, list := range map[string][]ConsumerImport{"shop": list, "other": {{ID: "max"}}, "p": {{ID: "lee"}}} {
-		if _, err := apply(TakeIn(domain, list)); err != nil {
+		if _, err := apply(ImportConsumers(domain, list)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -162,14 +162,14 @@ func TestTakeInAgainstSingleCommands(t *testing.T) {
 		}
 		for now := int64(2); now < 5; now++ {
 			list, before := genConsumerImports(t), consumersOf(state)
-			_, err := state.Apply(TakeIn("shop", list), now)
+			_, err := state.Apply(ImportConsumers("shop", list), now)
 			if err != nil {
 				if !errors.Is(err, ErrKeyTaken) || !bytes.Equal(consumersOf(state), before) {
 					t.Fatalf("%v, and the consumers have changed: %v", err, !bytes.Equal(consumersOf(state), before))
 				}
 			} else {
 				for _, in := range list {
-					if err := slow.ApplyConsumer(in.putOf("shop"), now, true); err != nil {
+					if err := slow.ApplyConsumer(in.putCommand("shop"), now, true); err != nil {
 						t.Fatal(err)
 					}
 					for _, k := range in.Keys {
@@ -190,7 +190,7 @@ func TestTakeInAgainstSingleCommands(t *testing.T) {
 				t.Fatalf("%d consumers change, %d changes are reported", len(rest), len(changes))
 			}
 			if rest != nil {
-				if _, err := planned.Apply(TakeIn("shop", rest), now); err != nil {
+				if _, err := planned.Apply(ImportConsumers("shop", rest), now); err != nil {
 					t.Fatalf("planned, but %v", err)
 				}
 			}
@@ -198,8 +198,8 @@ func TestTakeInAgainstSingleCommands(t *testing.T) {
 				t.Fatalf("a second time, %v remains, and %v is wrong", rest, faults)
 			}
 			for _, in := range list {
-				want := in.putOf("shop")
-				want = want.Whole(planned.Consumer("shop", in.ID))
+				want := in.putCommand("shop")
+				want = want.Resolved(planned.Consumer("shop", in.ID))
 				if !reflect.DeepEqual(want.Labels, planned.Consumer("shop", in.ID).Labels) {
 					t.Fatalf("%v has not the labels %v", planned.Consumer("shop", in.ID), want.Labels)
 				}

@@ -25,7 +25,8 @@ type LimitsError struct {
 }
 
 func (e *LimitsError) Error() string {
-	return fmt.Sprintf("a request to %q with a key from product %q would count against %d limits (%d from the API and %d from the product), but at most %d are allowed",
+	return fmt.Sprintf("a request to %q with a key from product %q would count against %d limits "+
+		"(%d from the API and %d from the product), but at most %d are allowed",
 		e.API, e.Product, e.APILimits+e.ProductLimits, e.APILimits, e.ProductLimits, MaxRequestLimits)
 }
 
@@ -49,28 +50,36 @@ func (s *State) Deployable(d *config.Draft) error {
 
 // deployable returns an error if a revision conflicts with the other live revisions. Revisions saved below
 // feature level 4 always pass.
-func (s *State) deployable(key string, urls []string, only bool, limits []quota.Limit, offer *config.Offer) error {
-	if err := s.checkURLsFree(key, urls, only, offer); err != nil {
+func (s *State) deployable(key string, urls []string, onlyPublicURLs bool, limits []quota.Limit, offer *config.Offer) error {
+	if err := s.checkURLsFree(key, urls, onlyPublicURLs, offer); err != nil {
 		return err
 	}
-	own := perRequest(limits)
-	if own <= MaxRequestLimits-config.MaxQuotaLimits && offer == nil { // even the largest product fits
+
+	count := maxLimitsPerRequest(limits)
+	if count <= MaxRequestLimits-config.MaxQuotaLimits && offer == nil { // even the largest product fits
 		return nil
 	}
-	err := error(nil)
+
+	var err error
 	s.entries.Scan(func(_ string, e *Entry) bool {
 		other := e.Deployed.Offer
 		if e.Deployed.Number == 0 || (offer == nil) == (other == nil) {
 			return true
 		}
-		if own+len(e.Deployed.Limits) <= MaxRequestLimits {
+		if count+len(e.Deployed.Limits) <= MaxRequestLimits {
 			return true
 		}
+
 		var both LimitsError
 		if offer != nil {
-			both = LimitsError{API: e.Key, Product: key, APILimits: perRequest(e.Deployed.Limits), ProductLimits: applying(limits, e.Key)}
+			both = LimitsError{
+				API:           e.Key,
+				Product:       key,
+				APILimits:     maxLimitsPerRequest(e.Deployed.Limits),
+				ProductLimits: countProductLimits(limits, e.Key),
+			}
 		} else {
-			both = LimitsError{API: key, Product: e.Key, APILimits: own, ProductLimits: applying(e.Deployed.Limits, key)}
+			both = LimitsError{API: key, Product: e.Key, APILimits: count, ProductLimits: countProductLimits(e.Deployed.Limits, key)}
 		}
 		if both.APILimits+both.ProductLimits > MaxRequestLimits && cmp.Or(offer, other).Takes(both.API) {
 			err = &both
@@ -80,8 +89,8 @@ func (s *State) deployable(key string, urls []string, only bool, limits []quota.
 	return err
 }
 
-// applying returns the number of a product's limits that apply to an API.
-func applying(limits []quota.Limit, api string) (n int) {
+// countProductLimits returns the number of a product's limits that apply to an API.
+func countProductLimits(limits []quota.Limit, api string) (n int) {
 	for i := range limits {
 		if !limits[i].Excepts(api) {
 			n++
@@ -90,23 +99,25 @@ func applying(limits []quota.Limit, api string) (n int) {
 	return n
 }
 
-// perRequest returns the largest number of limits that apply to any one endpoint.
-func perRequest(limits []quota.Limit) int {
-	common, own, most := 0, map[string]int{}, 0
+// maxLimitsPerRequest returns the largest number of limits that apply to any one endpoint.
+func maxLimitsPerRequest(limits []quota.Limit) int {
+	apiWide := 0
+	byEndpoint := map[string]int{}
+	largest := 0
 	for i := range limits {
 		if limits[i].IsCap() { // it is decided separately
 			continue
 		}
 		if endpoint := limits[i].Endpoint; endpoint == "" {
-			common++
+			apiWide++
 		} else {
-			own[endpoint]++
-			if own[endpoint] > most {
-				most = own[endpoint]
+			byEndpoint[endpoint]++
+			if byEndpoint[endpoint] > largest {
+				largest = byEndpoint[endpoint]
 			}
 		}
 	}
-	return common + most
+	return apiWide + largest
 }
 
 // URLOwner returns the key of the live API that has a public URL under either scheme, or "" if the URL is free.
@@ -122,7 +133,8 @@ type URLTakenError struct {
 }
 
 func (e *URLTakenError) Error() string {
-	return fmt.Sprintf("%s is already a URL of the API %q: deploy that API without it, or delete that API, before reusing the URL", e.URL, e.Key)
+	return fmt.Sprintf("%s is already a URL of the API %q: deploy that API without it, or delete that API, before reusing the URL",
+		e.URL, e.Key)
 }
 
 // Class implements errclass.Error.
@@ -136,7 +148,9 @@ type NameTakenError struct {
 }
 
 func (e *NameTakenError) Error() string {
-	return fmt.Sprintf("the URL %s of the API %q begins with the name of the API %q, so the two cannot both be live: change the URL, add a host to it, or rename %[3]q", e.URL, e.Owner, e.Name)
+	return fmt.Sprintf("the URL %s of the API %q begins with the name of the API %q, so the two cannot both be live: "+
+		"change the URL, add a host to it, or rename %[3]q",
+		e.URL, e.Owner, e.Name)
 }
 
 // Class implements errclass.Error.
@@ -145,21 +159,24 @@ func (e *NameTakenError) Class() errclass.Class { return errclass.Conflict }
 // checkURLsFree returns an error if another live API uses one of the URLs, or if a URL without a host would begin
 // with a name at which another live API is served. Public URLs require feature level 4, and those without a host level 7, so this
 // never rejects a command from an older log.
-func (s *State) checkURLsFree(key string, urls []string, only bool, offer *config.Offer) error {
+func (s *State) checkURLsFree(key string, urls []string, onlyPublicURLs bool, offer *config.Offer) error {
 	for _, u := range urls {
 		if other, taken := s.public.Get(config.LocationOf(u)); taken && other != key {
 			return &URLTakenError{u, other}
 		}
 		if name := firstSegment(u); name != key {
-			if e, ok := s.entries.Get(name); ok && e.Deployed.Number != 0 && usesName(name, e.Deployed.OnlyPublicURLs, e.Deployed.Offer) {
+			e, ok := s.entries.Get(name)
+			isLive := ok && e.Deployed.Number != 0
+			if isLive && usesName(name, e.Deployed.OnlyPublicURLs, e.Deployed.Offer) {
 				return &NameTakenError{u, key, name}
 			}
 		}
 	}
-	if !usesName(key, only, offer) {
+
+	if !usesName(key, onlyPublicURLs, offer) {
 		return nil
 	}
-	err := error(nil)
+	var err error
 	s.public.Ascend("/"+key, func(u, owner string) bool {
 		if owner != key && firstSegment(u) == key {
 			err = &NameTakenError{u, owner, key}

@@ -51,12 +51,12 @@ import (
 
 const maxByBytes = 128
 
-func appendLimits(b []byte, list []quota.Limit, singleUse uint32, public []string, only bool, offer *config.Offer) []byte {
+func appendLimits(b []byte, list []quota.Limit, singleUse uint32, urls []string, onlyURLs bool, offer *config.Offer) []byte {
 	n := uint64(len(list))
-	if only {
+	if onlyURLs {
 		n |= flagOnlyPublicURLs
 	}
-	if len(public) > 0 {
+	if len(urls) > 0 {
 		n |= flagPublicURLs
 	}
 	if offer != nil {
@@ -65,60 +65,64 @@ func appendLimits(b []byte, list []quota.Limit, singleUse uint32, public []strin
 	if offer != nil && offer.Exclusive {
 		n |= flagExclusive
 	}
+
 	if singleUse > 0 {
 		b = wire.AppendUints(b, n|flagSingleUse, uint64(singleUse))
 	} else {
 		b = wire.AppendUints(b, n)
 	}
-	b = appendOffer(appendPublicURLs(b, public), offer)
+	b = appendOffer(appendPublicURLs(b, urls), offer)
+
 	for i := range list {
-		c := &list[i]
-		b = wire.AppendString(b, c.Endpoint)
-		if c.IsPlain() {
-			b = wire.AppendUints(b, c.Max, uint64(c.ResetSeconds))
-			continue
+		b = appendLimit(b, &list[i])
+	}
+	return b
+}
+
+func appendLimit(b []byte, l *quota.Limit) []byte {
+	b = wire.AppendString(b, l.Endpoint)
+	if l.IsPlain() {
+		return wire.AppendUints(b, l.Max, uint64(l.ResetSeconds))
+	}
+
+	value := l.Max
+	if l.Meter { // flagMeter implies the real value
+		value = 1
+	}
+	b = wire.AppendUints(b, 0, value, uint64(l.ResetSeconds), uint64(l.Period.Unit))
+	b = wire.AppendString(wire.AppendString(b, l.Period.Zone), string(l.By))
+	b = wire.AppendUints(b, flagsOf(l), uint64(len(l.Plans)))
+	for _, p := range l.Plans {
+		b = wire.AppendUints(wire.AppendString(b, p.Name), p.Max)
+	}
+	b = wire.AppendUints(wire.AppendString(b, l.PlanClaim), uint64(l.MaxCallers))
+	b = wire.AppendString(b, l.Alerts)
+
+	if l.InFlight {
+		b = wire.AppendUints(b, uint64(l.Wait))
+		b = wire.AppendBool(b, l.Uncounted)
+	}
+	b = appendRegions(b, l)
+	if len(l.Except) > 0 {
+		b = appendAPIs(b, l.Except)
+	}
+	if l.IsBucket() {
+		b = wire.AppendUints(b, uint64(l.Burst))
+		for _, p := range l.Plans {
+			b = wire.AppendUints(b, uint64(p.Burst))
 		}
-		most := c.Max
-		if c.Meter { // flagMeter implies the real value
-			most = 1
+	}
+	if l.Prepaid {
+		b = wire.AppendUints(b, l.LowBalance)
+	}
+	if len(l.Statuses) > 0 {
+		b = wire.AppendUints(b, uint64(len(l.Statuses)))
+		for _, r := range l.Statuses {
+			b = wire.AppendUints(b, uint64(r.From), uint64(r.To))
 		}
-		b = wire.AppendUints(b, 0, most, uint64(c.ResetSeconds), uint64(c.Period.Unit))
-		b = wire.AppendString(wire.AppendString(b, c.Period.Zone), string(c.By))
-		b = wire.AppendUints(b, flagsOf(c), uint64(len(c.Plans)))
-		for _, p := range c.Plans {
-			b = wire.AppendUints(wire.AppendString(b, p.Name), p.Max)
-		}
-		b = wire.AppendUints(wire.AppendString(b, c.PlanClaim), uint64(c.MaxCallers))
-		b = wire.AppendString(b, c.Alerts)
-		if c.InFlight {
-			uncounted := uint64(0)
-			if c.Uncounted {
-				uncounted = 1
-			}
-			b = wire.AppendUints(b, uint64(c.Wait), uncounted)
-		}
-		b = appendRegions(b, c)
-		if len(c.Except) > 0 {
-			b = appendAPIs(b, c.Except)
-		}
-		if c.IsBucket() {
-			b = wire.AppendUints(b, uint64(c.Burst))
-			for _, p := range c.Plans {
-				b = wire.AppendUints(b, uint64(p.Burst))
-			}
-		}
-		if c.Prepaid {
-			b = wire.AppendUints(b, c.LowBalance)
-		}
-		if len(c.Statuses) > 0 {
-			b = wire.AppendUints(b, uint64(len(c.Statuses)))
-			for _, r := range c.Statuses {
-				b = wire.AppendUints(b, uint64(r.From), uint64(r.To))
-			}
-		}
-		if flagsOf(c)&flagWait != 0 {
-			b = wire.AppendUints(b, uint64(c.Wait))
-		}
+	}
+	if flagsOf(l)&flagWait != 0 {
+		b = wire.AppendUints(b, uint64(l.Wait))
 	}
 	return b
 }
@@ -151,49 +155,55 @@ const (
 	// These flags were added at feature level 8.
 	flagStatuses = 1 << 12
 	flagWait     = 1 << 13
+
+	allLimitFlags = flagShadow | flagAfterAuth | flagFixed | flagInFlight | flagMeter | flagRegions |
+		flagAdmittedOnly | flagCountsRequests | flagExcept | flagBurst | flagPrepaid | flagThenPrepaid |
+		flagStatuses | flagWait
 )
 
-func flagsOf(c *quota.Limit) (flags uint64) {
-	if c.Shadow {
+func flagsOf(l *quota.Limit) (flags uint64) {
+	if l.Shadow {
 		flags |= flagShadow
 	}
-	if c.AfterAuth {
+	if l.AfterAuth {
 		flags |= flagAfterAuth
 	}
-	if c.Fixed {
+	if l.Fixed {
 		flags |= flagFixed
 	}
-	if c.InFlight {
+	if l.InFlight {
 		flags |= flagInFlight
 	}
-	if c.Meter {
+	if l.Meter {
 		flags |= flagMeter
 	}
-	if len(c.Regions) > 0 {
+	if len(l.Regions) > 0 {
 		flags |= flagRegions
 	}
-	if c.AdmittedOnly {
+
+	if l.AdmittedOnly {
 		flags |= flagAdmittedOnly
 	}
-	if c.IsBucket() {
+	if l.IsBucket() {
 		flags |= flagBurst
 	}
-	if c.CountsRequests {
+	if l.CountsRequests {
 		flags |= flagCountsRequests
 	}
-	if len(c.Except) > 0 {
+	if len(l.Except) > 0 {
 		flags |= flagExcept
 	}
-	if c.Prepaid {
+	if l.Prepaid {
 		flags |= flagPrepaid
 	}
-	if c.ThenPrepaid {
+	if l.ThenPrepaid {
 		flags |= flagThenPrepaid
 	}
-	if len(c.Statuses) > 0 {
+
+	if len(l.Statuses) > 0 {
 		flags |= flagStatuses
 	}
-	if c.Wait > 0 && !c.InFlight {
+	if l.Wait > 0 && !l.InFlight {
 		flags |= flagWait
 	}
 	return flags
@@ -210,28 +220,31 @@ func (d *decoder) document() (doc []byte, size int) {
 	return append([]byte(nil), d.Bytes("document", 1, config.MaxDocumentBytes)...), size
 }
 
-func (d *decoder) limits() (_ []quota.Limit, singleUse uint32, public []string, only bool, offer *config.Offer) {
+func (d *decoder) limits() (_ []quota.Limit, singleUse uint32, urls []string, onlyURLs bool, offer *config.Offer) {
 	n := d.Uint("number of conditions", 0, flagExclusive|flagOnlyPublicURLs|flagOffer|flagPublicURLs|flagSingleUse|config.MaxLimits)
-	only, n = n&flagOnlyPublicURLs != 0, n&^flagOnlyPublicURLs
+	onlyURLs = n&flagOnlyPublicURLs != 0
+	n = n &^ flagOnlyPublicURLs
 	if n&flagSingleUse != 0 {
 		n &^= flagSingleUse
 		singleUse = uint32(d.Uint("single use", 1, config.MaxClockSkew))
 	}
 	if n&flagPublicURLs != 0 {
 		n &^= flagPublicURLs
-		public = d.publicURLs()
+		urls = d.publicURLs()
 	}
 	if n&flagOffer != 0 {
 		offer = d.offer()
 		offer.Exclusive = n&flagExclusive != 0
 		n &^= flagOffer | flagExclusive
 	}
+
 	if n > config.MaxLimits {
 		d.Fail("%d limits, but the limit is %d", n, config.MaxLimits)
 	}
 	if n == 0 || d.Err() != nil {
-		return nil, singleUse, public, only, offer
+		return nil, singleUse, urls, onlyURLs, offer
 	}
+
 	list := make([]quota.Limit, n)
 	for i := range list {
 		list[i] = d.limit()
@@ -241,102 +254,113 @@ func (d *decoder) limits() (_ []quota.Limit, singleUse uint32, public []string, 
 			d.Fail("%v", err)
 		}
 	}
-	return list, singleUse, public, only, offer
+	return list, singleUse, urls, onlyURLs, offer
 }
 
 func (d *decoder) limit() quota.Limit {
-	c := quota.Limit{Endpoint: d.String("endpoint", 0, config.MaxEndpointBytes)}
+	l := quota.Limit{Endpoint: d.String("endpoint", 0, config.MaxEndpointBytes)}
 	if !d.Next(0) {
-		c.Max = d.Uint("maxUsageQuota", 1, config.MaxQuota)
-		c.ResetSeconds = uint32(d.Uint("resetTimeSeconds", 1, config.MaxResetSeconds))
-		return c
+		l.Max = d.Uint("maxUsageQuota", 1, config.MaxQuota)
+		l.ResetSeconds = uint32(d.Uint("resetTimeSeconds", 1, config.MaxResetSeconds))
+		return l
 	}
-	c.Max = d.Uint("maxUsageQuota", 1, config.MaxQuota)
-	c.ResetSeconds = uint32(d.Uint("resetTimeSeconds", 0, config.MaxResetSeconds))
-	c.Period.Unit = quota.Unit(d.Uint("unit", 0, uint64(quota.Month)))
-	c.Period.Zone = d.String("zone", 0, config.MaxZoneBytes)
-	c.By = quota.By(d.String("by", 0, maxByBytes))
-	flags := d.Uint("flags", 0, flagShadow|flagAfterAuth|flagFixed|flagInFlight|flagMeter|flagRegions|flagAdmittedOnly|flagCountsRequests|flagBurst|flagExcept|flagPrepaid|flagThenPrepaid|flagStatuses|flagWait)
-	c.AdmittedOnly, c.CountsRequests = flags&flagAdmittedOnly != 0, flags&flagCountsRequests != 0
-	c.Shadow, c.AfterAuth, c.Fixed, c.InFlight = flags&flagShadow != 0, flags&flagAfterAuth != 0, flags&flagFixed != 0, flags&flagInFlight != 0
-	c.Meter = flags&flagMeter != 0
-	if c.Meter {
-		if c.Max != 1 {
-			d.Fail("a meter cannot have a limit, got %d", c.Max)
+
+	l.Max = d.Uint("maxUsageQuota", 1, config.MaxQuota)
+	l.ResetSeconds = uint32(d.Uint("resetTimeSeconds", 0, config.MaxResetSeconds))
+	l.Period.Unit = quota.Unit(d.Uint("unit", 0, uint64(quota.Month)))
+	l.Period.Zone = d.String("zone", 0, config.MaxZoneBytes)
+	l.By = quota.By(d.String("by", 0, maxByBytes))
+
+	flags := d.Uint("flags", 0, allLimitFlags)
+	l.AdmittedOnly = flags&flagAdmittedOnly != 0
+	l.CountsRequests = flags&flagCountsRequests != 0
+	l.Shadow = flags&flagShadow != 0
+	l.AfterAuth = flags&flagAfterAuth != 0
+	l.Fixed = flags&flagFixed != 0
+	l.InFlight = flags&flagInFlight != 0
+	l.Meter = flags&flagMeter != 0
+	if l.Meter {
+		if l.Max != 1 {
+			d.Fail("a meter cannot have a limit, got %d", l.Max)
 		}
-		c.Max = quota.MeterMax
+		l.Max = quota.MeterMax
 	}
-	c.Plans = wire.List(d.Reader, "plans", quota.MaxPlans, func() quota.Plan {
+
+	l.Plans = wire.List(d.Reader, "plans", quota.MaxPlans, func() quota.Plan {
 		return quota.Plan{Name: d.String("plan", 1, config.MaxPlanBytes), Max: d.Uint("plan's maximum", 1, quota.Unlimited)}
 	})
-	c.PlanClaim = d.String("planClaim", 0, config.MaxClaimBytes)
-	c.MaxCallers = uint32(d.Uint("maxCallers", 0, quota.MaxMaxCallers))
+	l.PlanClaim = d.String("planClaim", 0, config.MaxClaimBytes)
+	l.MaxCallers = uint32(d.Uint("maxCallers", 0, quota.MaxMaxCallers))
 	if alerts := d.String("alerts", 0, quota.MaxAlerts); alerts != "" {
-		c.Alerts = []uint8(alerts)
+		l.Alerts = []uint8(alerts)
 	}
-	if c.InFlight {
-		c.Wait, c.Uncounted = uint32(d.Uint("waitMillis", 0, config.MaxWaitMillis)), d.Uint("uncounted", 0, 1) == 1
+
+	if l.InFlight {
+		l.Wait = uint32(d.Uint("waitMillis", 0, config.MaxWaitMillis))
+		l.Uncounted = d.Uint("uncounted", 0, 1) == 1
 	}
 	if flags&flagRegions != 0 {
-		d.regions(&c)
+		d.regions(&l)
 	}
 	if flags&flagExcept != 0 {
-		c.Except = d.apis()
-		if d.Err() == nil && len(c.Except) == 0 {
+		l.Except = d.apis()
+		if d.Err() == nil && len(l.Except) == 0 {
 			d.Fail("empty list of excepted APIs")
 		}
 	}
 	if flags&flagBurst != 0 {
-		c.Burst = uint32(d.Uint("burst", 1, quota.MaxBurst))
-		for i := range c.Plans {
-			c.Plans[i].Burst = uint32(d.Uint("plan's burst", 0, quota.MaxBurst))
+		l.Burst = uint32(d.Uint("burst", 1, quota.MaxBurst))
+		for i := range l.Plans {
+			l.Plans[i].Burst = uint32(d.Uint("plan's burst", 0, quota.MaxBurst))
 		}
 	}
-	c.Prepaid, c.ThenPrepaid = flags&flagPrepaid != 0, flags&flagThenPrepaid != 0
-	if c.Prepaid {
-		c.LowBalance = d.Uint("low balance", 0, quota.MaxTopUp)
+	l.Prepaid = flags&flagPrepaid != 0
+	l.ThenPrepaid = flags&flagThenPrepaid != 0
+	if l.Prepaid {
+		l.LowBalance = d.Uint("low balance", 0, quota.MaxTopUp)
 	}
 	if flags&flagStatuses != 0 {
-		c.Statuses = wire.List(d.Reader, "statuses", quota.MaxStatus, func() quota.StatusRange {
+		l.Statuses = wire.List(d.Reader, "statuses", quota.MaxStatus, func() quota.StatusRange {
 			from := d.Uint("status", quota.MinStatus, quota.MaxStatus)
 			return quota.StatusRange{From: uint16(from), To: uint16(d.Uint("status", from, quota.MaxStatus))}
 		})
 	}
 	if flags&flagWait != 0 {
-		c.Wait = uint32(d.Uint("waitMillis", 1, config.MaxWaitMillis))
+		l.Wait = uint32(d.Uint("waitMillis", 1, config.MaxWaitMillis))
 	}
-	if d.Err() == nil && (c.IsPlain() || flagsOf(&c) != flags) {
+
+	if d.Err() == nil && (l.IsPlain() || flagsOf(&l) != flags) {
 		d.Fail("non-canonical limit encoding")
 	}
-	return c
+	return l
 }
 
 var errUnused = errors.New("a field is set that does not apply to this command")
 
 // appendRegions appends the fields that flagRegions indicates, if any.
-func appendRegions(b []byte, c *quota.Limit) []byte {
-	if len(c.Regions) == 0 {
+func appendRegions(b []byte, l *quota.Limit) []byte {
+	if len(l.Regions) == 0 {
 		return b
 	}
-	b = wire.AppendUints(b, uint64(len(c.Regions)))
-	for _, r := range c.Regions {
+
+	b = wire.AppendUints(b, uint64(len(l.Regions)))
+	for _, r := range l.Regions {
 		b = wire.AppendUints(wire.AppendString(b, r.Name), uint64(r.Weight))
 	}
-	reject := uint64(0)
-	if c.RejectAtEnd {
-		reject = 1
-	}
-	return wire.AppendUints(b, reject)
+	return wire.AppendBool(b, l.RejectAtEnd)
 }
 
-func (d *decoder) regions(c *quota.Limit) {
-	c.Regions = wire.List(d.Reader, "regions", quota.MaxRegions, func() quota.RegionShare {
-		return quota.RegionShare{Name: d.String("region", 1, config.MaxRegionBytes), Weight: uint32(d.Uint("region's weight", 1, quota.MaxWeight))}
+func (d *decoder) regions(l *quota.Limit) {
+	l.Regions = wire.List(d.Reader, "regions", quota.MaxRegions, func() quota.RegionShare {
+		return quota.RegionShare{
+			Name:   d.String("region", 1, config.MaxRegionBytes),
+			Weight: uint32(d.Uint("region's weight", 1, quota.MaxWeight)),
+		}
 	})
-	if d.Err() == nil && len(c.Regions) == 0 {
+	if d.Err() == nil && len(l.Regions) == 0 {
 		d.Fail("empty list of regions")
 	}
-	c.RejectAtEnd = d.Uint("refuse at the end", 0, 1) == 1
+	l.RejectAtEnd = d.Uint("refuse at the end", 0, 1) == 1
 }
 
 // appendOffer appends the encoding of f, or nothing if f is nil.
@@ -360,12 +384,13 @@ func (d *decoder) apis() []string {
 }
 
 func (d *decoder) offer() *config.Offer {
-	f := &config.Offer{APIs: d.apis()}
-	f.Issuer, f.Claim = d.String("issuer", 0, config.MaxIssuerBytes), d.String("claim", 0, config.MaxClaimBytes)
-	if err := f.Check(); err != nil && d.Err() == nil {
+	offer := &config.Offer{APIs: d.apis()}
+	offer.Issuer = d.String("issuer", 0, config.MaxIssuerBytes)
+	offer.Claim = d.String("claim", 0, config.MaxClaimBytes)
+	if err := offer.Check(); err != nil && d.Err() == nil {
 		d.Fail("%v", err)
 	}
-	return f
+	return offer
 }
 
 // The leader compresses a document once, before it enters the log, and the same bytes are then used in the log,
@@ -384,6 +409,7 @@ func (c *Command) Pack() {
 	if d.Size != 0 || len(d.Document) < minPacked || len(d.Document) > config.MaxDocumentBytes {
 		return
 	}
+
 	// Encoders are large and deploys are rare, so we don't keep one around.
 	enc, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(packWindow), zstd.WithLowerEncoderMem(true))
 	if err != nil {
@@ -404,12 +430,14 @@ func unpack(b []byte, size int) ([]byte, error) {
 	if size == 0 {
 		return b, nil
 	}
+
 	dec, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
 		zstd.WithDecoderMaxMemory(config.MaxDocumentBytes), zstd.WithDecoderMaxWindow(packWindow))
 	if err != nil {
 		return nil, err
 	}
 	defer dec.Close()
+
 	doc, err := dec.DecodeAll(b, make([]byte, 0, size))
 	if err == nil && len(doc) != size {
 		err = fmt.Errorf("it has %d bytes, but must have %d", len(doc), size)
@@ -456,9 +484,11 @@ func (s *State) WriteTo(w io.Writer) (written int64, err error) {
 	flush := func() bool {
 		var n int
 		n, err = w.Write(b)
-		written, b = written+int64(n), b[:0]
+		written = written + int64(n)
+		b = b[:0]
 		return err == nil
 	}
+
 	if !flush() {
 		return written, err
 	}
@@ -495,6 +525,7 @@ func DecodeState(b []byte) (*State, error) {
 	d := decoder{wire.NewReader(b)}
 	s := NewState()
 	s.serial = d.Uint("serial", 0, math.MaxUint64)
+
 	serials := map[uint64]bool{}
 	previous := ""
 	for range d.Uint("number of domains", 0, math.MaxUint64) {
@@ -502,23 +533,27 @@ func DecodeState(b []byte) (*State, error) {
 		if d.Err() != nil {
 			break
 		}
+
 		if e.Key <= previous {
 			d.Fail("the key %q does not come after %q", e.Key, previous)
 		}
-		if serials[e.Draft.Serial] || e.Deployed.Serial != e.Draft.Serial && serials[e.Deployed.Serial] {
+		if serials[e.Draft.Serial] || (e.Deployed.Serial != e.Draft.Serial && serials[e.Deployed.Serial]) {
 			d.Fail("%q reuses another revision's serial", e.Key)
 		}
 		serials[e.Draft.Serial] = true
 		if e.Deployed.Serial != 0 {
 			serials[e.Deployed.Serial] = true
 		}
-		if err := s.checkURLsFree(e.Key, e.Deployed.PublicURLs, e.Deployed.OnlyPublicURLs, e.Deployed.Offer); err != nil && e.Deployed.Number != 0 {
+		err := s.checkURLsFree(e.Key, e.Deployed.PublicURLs, e.Deployed.OnlyPublicURLs, e.Deployed.Offer)
+		if err != nil && e.Deployed.Number != 0 {
 			d.Fail("%v", err)
 		}
+
 		s.entries.Set(e.Key, &e)
 		s.claim(&e)
 		previous = e.Key
 	}
+
 	if err := d.Done(); err != nil {
 		return nil, fmt.Errorf("catalog state: %w", err)
 	}

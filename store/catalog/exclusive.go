@@ -14,8 +14,8 @@ type exclusiveAPIs struct {
 	patterns []string
 }
 
-// replace swaps one version of a product's offer (old) for another (made). Either may be nil.
-func (x *exclusiveAPIs) replace(old, made *indexedOffer) {
+// replace swaps one version of a product's offer for another. Either may be nil.
+func (x *exclusiveAPIs) replace(old, updated *indexedOffer) {
 	for _, api := range old.exclusiveAPIs() {
 		switch {
 		case strings.Contains(api, "*"):
@@ -27,7 +27,8 @@ func (x *exclusiveAPIs) replace(old, made *indexedOffer) {
 			delete(x.names, api)
 		}
 	}
-	for _, api := range made.exclusiveAPIs() {
+
+	for _, api := range updated.exclusiveAPIs() {
 		switch {
 		case strings.Contains(api, "*"):
 			x.patterns = append(x.patterns, api)
@@ -40,8 +41,10 @@ func (x *exclusiveAPIs) replace(old, made *indexedOffer) {
 }
 
 // has reports whether an exclusive product includes the API.
-func (x *exclusiveAPIs) has(domain string) bool {
-	return x.names[domain] > 0 || slices.ContainsFunc(x.patterns, func(api string) bool { return config.MatchesAPI(api, domain) })
+func (x *exclusiveAPIs) has(api string) bool {
+	return x.names[api] > 0 || slices.ContainsFunc(x.patterns, func(pattern string) bool {
+		return config.MatchesAPI(pattern, api)
+	})
 }
 
 // exclusiveAPIs returns the offer's APIs if it is exclusive. The offer may be nil.

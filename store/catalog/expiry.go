@@ -47,8 +47,8 @@ func (e Expiry) check() error {
 	return nil
 }
 
-func (d *decoder) expiry(least Expiry) Expiry {
-	return Expiry(d.Uint("expiry", uint64(least), uint64(MaxExpiry)))
+func (d *decoder) expiry(earliest Expiry) Expiry {
+	return Expiry(d.Uint("expiry", uint64(earliest), uint64(MaxExpiry)))
 }
 
 // Notice records how far the warning about a key's expiry has come. It is replicated, so that a new leader neither
@@ -120,6 +120,7 @@ func withNotice(old []Key, i int, n Notice) ([]Key, error) {
 	if !expires(old[i]) || old[i].Notice()+1 != n {
 		return nil, ErrNoticed
 	}
+
 	keys := slices.Clone(old)
 	keys[i].setTerm(keys[i].Expires(), n)
 	return keys, nil
@@ -167,16 +168,16 @@ func (cs *Callers) ExpiryVersion() ExpiryVersion { return ExpiryVersion{cs, cs.e
 
 // KeysOutliving visits each key that is valid in s at the given time, and that the other state lacks for the same API
 // or lets expire earlier. The last argument of visit is the key in the other state if it is still valid there.
-func (s *State) KeysOutliving(other *State, now time.Time, visit func(c *Consumer, k, there *Key)) {
+func (s *State) KeysOutliving(other *State, now time.Time, visit func(c *Consumer, k, counterpart *Key)) {
 	s.byID.Scan(func(c *Consumer) bool {
 		for i := range c.Keys {
 			k := &c.Keys[i]
-			switch there := other.callers.keyIn(c.Owner, k.Digest); {
+			switch counterpart := other.callers.keyIn(c.Owner, k.Digest); {
 			case k.Expires().Passed(now):
-			case there == nil || there.Expires().Passed(now):
+			case counterpart == nil || counterpart.Expires().Passed(now):
 				visit(c, k, nil)
-			case there.Expires().Before(k.Expires()):
-				visit(c, k, there)
+			case counterpart.Expires().Before(k.Expires()):
+				visit(c, k, counterpart)
 			}
 		}
 		return true
@@ -184,10 +185,10 @@ func (s *State) KeysOutliving(other *State, now time.Time, visit func(c *Consume
 }
 
 // keyIn returns the key with this digest if it belongs to a consumer of the API, or nil.
-func (cs *Callers) keyIn(domain string, digest [sha256.Size]byte) *Key {
+func (cs *Callers) keyIn(owner string, digest [sha256.Size]byte) *Key {
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
-	if c := cs.keys.find(digest, domain); c != nil && c.Owner == domain {
+	if c := cs.keys.find(digest, owner); c != nil && c.Owner == owner {
 		return c.FindKey(digest)
 	}
 	return nil
@@ -209,9 +210,11 @@ func (p *KeyPolicy) Expiry(plan string, asked Expiry) (Expiry, error) {
 	if p == nil || p.Lifetime.For(plan) == 0 {
 		return asked, nil
 	}
+
 	latest := ExpiryAt(p.Now) + Expiry(p.Lifetime.For(plan))
 	if asked > latest+lifetimeSlack {
-		return Never, fmt.Errorf("%v is later than keyLifetime allows: a new key of this consumer must expire by %v", asked, latest)
+		return Never, fmt.Errorf("%v is later than keyLifetime allows: a new key of this consumer must expire by %v",
+			asked, latest)
 	}
 	if asked.Before(latest) {
 		return asked, nil
@@ -234,18 +237,27 @@ func (c *Command) SetsExpiry() bool {
 // resolveExpiries applies the policy to the entry's new keys, and drops the expiries that change nothing. The
 // current consumer may be nil. If it fails, it also returns the offending key.
 func (c *ConsumerImport) resolveExpiries(old *Consumer) (key [sha256.Size]byte, err error) {
-	asked, policy, plan, existing := c.Expiries, c.Policy, c.Plan, cmp.Or(c.Existing, &ExistingKeys{})
-	c.Expiries, c.Policy, c.Existing = nil, nil, nil
+	asked := c.Expiries
+	policy := c.Policy
+	plan := c.Plan
+	existing := cmp.Or(c.Existing, &ExistingKeys{})
+
+	c.Expiries = nil
+	c.Policy = nil
+	c.Existing = nil
+
 	find := func(digest [sha256.Size]byte) (_ Expiry, found bool) {
 		if i := slices.IndexFunc(asked, func(e ImportExpiry) bool { return e.Digest == digest }); i >= 0 {
 			return asked[i].Expires, true
 		}
 		return Never, false
 	}
+
 	if old != nil {
 		if c.Keep&KeepPlan != 0 {
 			plan = old.Plan
 		}
+
 		all, forAll := find([sha256.Size]byte{})
 		for i := range old.Keys {
 			k := &old.Keys[i]
@@ -253,19 +265,22 @@ func (c *ConsumerImport) resolveExpiries(old *Consumer) (key [sha256.Size]byte, 
 			if !named {
 				e = all
 			}
+
 			switch {
-			case !named && !forAll || e == k.Expires():
+			case !named && !forAll, e == k.Expires():
 			case k.Expires().Before(e):
 				existing.Later.add(IgnoredExpiry{c.ID, k.Prefix, k.Expires(), e})
 			case existing.Keep:
 				existing.Earlier.add(IgnoredExpiry{c.ID, k.Prefix, k.Expires(), e})
 			case all.Passed(time.UnixMilli(k.Created)): // an old file must not end newer keys
-				return key, fmt.Errorf("the key %s… was created after this row's expiry, so the row may be out of date: clear the expiry, or delete the key", k.Prefix)
+				return key, fmt.Errorf("the key %s… was created after this row's expiry, so the row may be out of date: clear the expiry, or delete the key",
+					k.Prefix)
 			default:
 				c.Expiries = append(c.Expiries, ImportExpiry{k.Digest, e})
 			}
 		}
 	}
+
 	for _, digest := range c.Keys {
 		requested, _ := find(digest)
 		e, err := policy.Expiry(plan, requested)
@@ -310,6 +325,7 @@ func (d *decoder) importExpiries(keys [][sha256.Size]byte) []ImportExpiry {
 		}
 		return e
 	})
+
 	if len(list) == 0 {
 		d.Fail("no expiries")
 	}

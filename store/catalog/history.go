@@ -37,6 +37,7 @@ func (e *Entry) addToHistory(c *Command, now int64, before Revision) {
 		past = append(past, Past{Revision: before})
 	}
 	past = append(past, Past{e.Draft, now, c.By.Name, c.By.Note, c.Files})
+
 	size := 0
 	for i := len(past) - 1; i >= 0; i-- {
 		size += len(past[i].Document)
@@ -68,7 +69,7 @@ func (e *Entry) Revisions() []Past {
 
 // Histories writes the history section of a snapshot.
 type Histories struct {
-	of    *State
+	state *State
 	files bool
 }
 
@@ -78,9 +79,9 @@ func (s *State) HistoriesPart(files bool) Histories { return Histories{s, files}
 
 // Tags for the encoding of a revision in a history.
 const (
-	pastOwn   = 0
-	pastDraft = 1
-	pastLive  = 2
+	pastInline = 0
+	pastDraft  = 1
+	pastLive   = 2
 )
 
 // WriteTo writes every non-empty history:
@@ -92,26 +93,30 @@ const (
 // Revisions are in ascending order and are encoded as in State.Append.
 func (h Histories) WriteTo(w io.Writer) (written int64, err error) {
 	n := uint64(0)
-	h.of.entries.Scan(func(_ string, e *Entry) bool {
+	h.state.entries.Scan(func(_ string, e *Entry) bool {
 		if len(e.History) > 0 {
 			n++
 		}
 		return true
 	})
+
 	b := wire.AppendUints(nil, n)
 	flush := func() bool {
 		var n int
 		n, err = w.Write(b)
-		written, b = written+int64(n), b[:0]
+		written = written + int64(n)
+		b = b[:0]
 		return err == nil
 	}
 	if !flush() {
 		return written, err
 	}
-	h.of.entries.Scan(func(_ string, e *Entry) bool {
+
+	h.state.entries.Scan(func(_ string, e *Entry) bool {
 		if len(e.History) == 0 {
 			return true
 		}
+
 		b = wire.AppendUints(wire.AppendString(b, e.Key), uint64(len(e.History)))
 		for i := range e.History {
 			p := &e.History[i]
@@ -121,8 +126,9 @@ func (h Histories) WriteTo(w io.Writer) (written int64, err error) {
 			case e.Deployed.Serial:
 				b = append(b, pastLive)
 			default:
-				b = appendRevision(append(b, pastOwn), p.Revision)
+				b = appendRevision(append(b, pastInline), p.Revision)
 			}
+
 			b = wire.AppendUints(b, uint64(p.At))
 			b = wire.AppendString(wire.AppendString(b, p.Name), p.Note)
 			if h.files {
@@ -147,6 +153,7 @@ func (s *State) DecodeHistories(b []byte, files bool) error {
 		if d.Err() != nil {
 			break
 		}
+
 		previous = key
 		e.History = wire.List(d.Reader, "revisions", MaxHistory, func() Past { return d.past(&e, files) })
 		rising := slices.IsSortedFunc(e.History, func(a, b Past) int { return cmpSerial(a, b) })
@@ -155,6 +162,7 @@ func (s *State) DecodeHistories(b []byte, files bool) error {
 		}
 		s.entries.Set(key, &e)
 	}
+
 	if err := d.Done(); err != nil {
 		return fmt.Errorf("histories: %w", err)
 	}
@@ -178,7 +186,7 @@ func (d *decoder) past(e *Entry, files bool) (p Past) {
 		if e.Deployed.Serial == e.Draft.Serial || e.Deployed.Serial == 0 {
 			d.Fail("a revision refers to a deployed revision that is missing or is the draft")
 		}
-	case pastOwn:
+	case pastInline:
 		p.Revision = d.revision(e.Draft.Serial, e.Draft.Number)
 		if p.Serial == e.Draft.Serial || p.Serial == e.Deployed.Serial {
 			d.Fail("duplicate revision")
@@ -186,8 +194,10 @@ func (d *decoder) past(e *Entry, files bool) (p Past) {
 	default:
 		d.Fail("a revision is of kind %d, must be 0 to 2", kind)
 	}
+
 	p.At = int64(d.Uint("at", 0, math.MaxInt64))
-	p.Name, p.Note = d.String("name", 0, maxOriginBytes), d.String("note", 0, maxNoteBytes)
+	p.Name = d.String("name", 0, maxOriginBytes)
+	p.Note = d.String("note", 0, maxNoteBytes)
 	if files {
 		p.Files = d.files()
 	}

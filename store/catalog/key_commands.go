@@ -67,29 +67,43 @@ func KeyNameFault(name string) string {
 // checkKeySettings returns an error if the KeySettings are invalid, or don't belong to the operation.
 func (c *ConsumerCommand) checkKeySettings() error {
 	k := &c.Key
-	fits := !c.hasKeySettings()
-	switch c.Op {
-	case AddKey:
-		rotates := c.OthersExpire != Never
-		fits = k.Sets == 0 && (rotates && k.Budget == 0 && k.Scopes == nil || !rotates && k.Replaces == "")
-	case PutKey:
-		fits = k.Sets != 0 && k.Sets <= setsAll && k.Scopes == nil && k.Replaces == "" && (k.Sets&SetsBudget != 0) == (k.Budget != 0) &&
-			(k.Sets&SetsName != 0 || k.Name == "") && (k.Sets&SetsExpiry != 0 || c.Expires == Never)
-	}
 	switch {
-	case !fits:
+	case !c.keySettingsMatchOp():
 		return errUnused
 	case len(k.Name) > MaxKeyNameBytes || k.Budget > config.MaxQuota || len(k.Replaces) > maxKeyPrefixBytes:
 		return errors.New("the key's name, budget or predecessor is out of range")
 	case k.Scopes != nil && (len(k.Scopes) == 0 || len(k.Scopes) > MaxKeyScopes):
 		return fmt.Errorf("a narrowed key must have 1 to %d scopes", MaxKeyScopes)
 	}
+
 	for i, scope := range k.Scopes {
-		if scope == "" || len(scope) > MaxKeyScopeBytes || i > 0 && scope <= k.Scopes[i-1] {
+		outOfOrder := i > 0 && scope <= k.Scopes[i-1]
+		if scope == "" || len(scope) > MaxKeyScopeBytes || outOfOrder {
 			return fmt.Errorf("a key's scopes must be sorted, and have 1 to %d bytes", MaxKeyScopeBytes)
 		}
 	}
 	return nil
+}
+
+func (c *ConsumerCommand) keySettingsMatchOp() bool {
+	k := &c.Key
+	switch c.Op {
+	case AddKey:
+		if rotates := c.OthersExpire != Never; rotates {
+			return k.Sets == 0 && k.Budget == 0 && k.Scopes == nil
+		}
+		return k.Sets == 0 && k.Replaces == ""
+
+	case PutKey:
+		if k.Sets == 0 || k.Sets > setsAll || k.Scopes != nil || k.Replaces != "" {
+			return false
+		}
+		budgetMatches := (k.Sets&SetsBudget != 0) == (k.Budget != 0)
+		nameMatches := k.Sets&SetsName != 0 || k.Name == ""
+		expiryMatches := k.Sets&SetsExpiry != 0 || c.Expires == Never
+		return budgetMatches && nameMatches && expiryMatches
+	}
+	return !c.hasKeySettings()
 }
 
 // append appends the settings' encoding:
@@ -102,8 +116,11 @@ func (k *KeySettings) append(b []byte) []byte {
 
 func (d *decoder) keySettings() KeySettings {
 	return KeySettings{
-		Name: d.String("key's name", 0, MaxKeyNameBytes), Budget: d.Uint("budget", 0, config.MaxQuota), Scopes: d.scopes(),
-		Replaces: d.String("replaced key", 0, maxKeyPrefixBytes), Sets: KeyFields(d.Uint("changed fields", 0, setsAll)),
+		Name:     d.String("key's name", 0, MaxKeyNameBytes),
+		Budget:   d.Uint("budget", 0, config.MaxQuota),
+		Scopes:   d.scopes(),
+		Replaces: d.String("replaced key", 0, maxKeyPrefixBytes),
+		Sets:     KeyFields(d.Uint("changed fields", 0, setsAll)),
 	}
 }
 
@@ -116,7 +133,7 @@ func appendScopes(b []byte, scopes []string) []byte {
 }
 
 func (d *decoder) scopes() []string {
-	return wire.List(d.Reader, "scopes", MaxKeyScopes, func() string { return d.common("scope", 1, MaxKeyScopeBytes) })
+	return wire.List(d.Reader, "scopes", MaxKeyScopes, func() string { return d.interned("scope", 1, MaxKeyScopeBytes) })
 }
 
 // ContinueKey makes a rotation that names no key continue the consumer's latest ordinary one. It requires feature level
@@ -141,7 +158,12 @@ func withKey(old *Consumer, c *ConsumerCommand, now int64) ([]Key, error) {
 	case replaced != nil && old.hasClosedBudget(replaced):
 		return nil, &ConflictError{ErrBudgetClosed}
 	case replaced != nil:
-		added.attrs = &keyAttributes{counter: replaced.CounterID(), name: replaced.Name(), budget: replaced.Budget(), scopes: replaced.Scopes()}
+		added.attrs = &keyAttributes{
+			counter: replaced.CounterID(),
+			name:    replaced.Name(),
+			budget:  replaced.Budget(),
+			scopes:  replaced.Scopes(),
+		}
 		if c.Key.Name != "" {
 			added.attrs.name = c.Key.Name
 		}
@@ -150,6 +172,7 @@ func withKey(old *Consumer, c *ConsumerCommand, now int64) ([]Key, error) {
 	case c.NeedsLevel8():
 		added.attrs = &keyAttributes{counter: added.CounterID(), name: c.Key.Name, budget: c.Key.Budget, scopes: c.Key.Scopes}
 	}
+
 	keys := withoutClosed(old.Keys, MaxConsumerKeys-1)
 	if len(keys) >= MaxConsumerKeys {
 		// So that regular rotation never runs into the limit, a command with an expiry drops the oldest expired key.
@@ -159,6 +182,7 @@ func withKey(old *Consumer, c *ConsumerCommand, now int64) ([]Key, error) {
 		}
 		keys = slices.Concat(keys[:i], keys[i+1:])
 	}
+
 	keys = slices.Concat(keys, []Key{added})
 	for i := range len(keys) - 1 {
 		if c.Ends(&keys[i]) {
@@ -178,14 +202,16 @@ func (c *ConsumerCommand) Ends(k *Key) bool {
 
 // withChangedKey returns the consumer's keys after a PutKey command.
 func withChangedKey(old *Consumer, c *ConsumerCommand) ([]Key, error) {
-	made := Consumer{Keys: slices.Clone(old.Keys)}
-	k, sets := made.KeyByPrefix(c.Prefix), c.Key.Sets
+	updated := Consumer{Keys: slices.Clone(old.Keys)}
+	k := updated.KeyByPrefix(c.Prefix)
+	sets := c.Key.Sets
 	if k == nil {
 		return nil, ErrNoKey
 	}
 	if sets != SetsName && old.hasClosedBudget(k) {
 		return nil, &ConflictError{ErrBudgetClosed}
 	}
+
 	if sets&SetsExpiry != 0 && c.Expires != k.Expires() {
 		k.setTerm(c.Expires, NoticeNone) // the new expiry gets its own warning
 		if k.isClosed() {                // a replacement has kept the budget open
@@ -197,11 +223,11 @@ func withChangedKey(old *Consumer, c *ConsumerCommand) ([]Key, error) {
 	}
 	if sets&SetsBudget != 0 {
 		counter := k.CounterID()
-		for i := range made.Keys {
-			if made.Keys[i].countsAs(counter) {
-				made.Keys[i].edit().budget = c.Key.Budget
+		for i := range updated.Keys {
+			if updated.Keys[i].countsAs(counter) {
+				updated.Keys[i].edit().budget = c.Key.Budget
 			}
 		}
 	}
-	return made.Keys, nil
+	return updated.Keys, nil
 }

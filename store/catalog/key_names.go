@@ -13,25 +13,26 @@ type OwnedKey struct {
 
 // CallerName returns the name to show for the key under the limits of an API or product. Like a consumer's, it starts
 // with PRODUCT/ if the key belongs to a product that includes the API.
-func (o OwnedKey) CallerName(domain string) string {
-	if o.Consumer.Owner == domain {
+func (o OwnedKey) CallerName(owner string) string {
+	if o.Consumer.Owner == owner {
 		return o.Key.Prefix
 	}
 	return o.Consumer.Owner + "/" + o.Key.Prefix
 }
 
 // eachCallerOf visits the consumers of an API or product, and of the products that include it, until visit returns false.
-func (s *State) eachCallerOf(domain string, visit func(*Consumer) bool) {
+func (s *State) eachCallerOf(owner string, visit func(*Consumer) bool) {
 	more := true
-	scan := func(owner string) {
-		s.scan(owner, "", func(c *Consumer) bool {
+	scan := func(name string) {
+		s.scan(name, "", func(c *Consumer) bool {
 			more = visit(c)
 			return more
 		})
 	}
-	scan(domain)
+
+	scan(owner)
 	s.entries.Scan(func(key string, e *Entry) bool {
-		if f := e.Deployed.Offer; more && key != domain && f != nil && f.Takes(domain) {
+		if offer := e.Deployed.Offer; more && key != owner && offer != nil && offer.Takes(owner) {
 			scan(key)
 		}
 		return more
@@ -40,17 +41,18 @@ func (s *State) eachCallerOf(domain string, visit func(*Consumer) bool) {
 
 // FindKeys returns the keys that a user may mean by a name, among those that can call an API or product. It scans all
 // of their consumers.
-func (s *State) FindKeys(domain, name string) (list []OwnedKey) {
-	owner, prefix, qualified := strings.Cut(name, "/")
+func (s *State) FindKeys(owner, name string) (list []OwnedKey) {
+	product, prefix, qualified := strings.Cut(name, "/")
 	if !qualified {
-		owner, prefix = "", name
+		product, prefix = "", name
 	}
 	id, rest, qualified := strings.Cut(prefix, ":")
 	if qualified {
 		prefix = rest
 	}
-	s.eachCallerOf(domain, func(c *Consumer) bool {
-		if k := c.KeyByPrefix(prefix); k != nil && (owner == "" || c.Owner == owner) && (!qualified || c.ID == id) {
+
+	s.eachCallerOf(owner, func(c *Consumer) bool {
+		if k := c.KeyByPrefix(prefix); k != nil && (product == "" || c.Owner == product) && (!qualified || c.ID == id) {
 			list = append(list, OwnedKey{c, k})
 		}
 		return true
@@ -60,13 +62,15 @@ func (s *State) FindKeys(domain, name string) (list []OwnedKey) {
 
 // KeysByCounter returns the latest key with each of these CounterIDs, among those that can call an API or product. It
 // scans their consumers until it has found all IDs.
-func (s *State) KeysByCounter(domain string, ids []string) map[string]OwnedKey {
-	found, wanted := map[string]OwnedKey{}, map[string]bool{}
+func (s *State) KeysByCounter(owner string, ids []string) map[string]OwnedKey {
+	found := map[string]OwnedKey{}
+	wanted := map[string]bool{}
 	for _, id := range ids {
 		wanted[id] = true
 	}
+
 	var id []byte
-	s.eachCallerOf(domain, func(c *Consumer) bool {
+	s.eachCallerOf(owner, func(c *Consumer) bool {
 		for i := range c.Keys {
 			id = c.Keys[i].AppendCounterID(id[:0])
 			if wanted[string(id)] {

@@ -21,14 +21,16 @@ type KeyUse struct {
 // NoteUses advances the keys' LastUsed, at most to the given cluster time in ms. It ignores keys that no longer exist.
 func (s *State) NoteUses(list []KeyUse, now int64) {
 	for _, use := range list {
-		old, at := s.Consumer(use.Owner, use.Consumer), min(use.At, now/1000)
+		old := s.Consumer(use.Owner, use.Consumer)
+		at := min(use.At, now/1000)
 		if k := old.KeyByPrefix(use.Prefix); k == nil || k.LastUsed >= at {
 			continue
 		}
-		made := *old
-		made.Keys = slices.Clone(old.Keys)
-		made.KeyByPrefix(use.Prefix).LastUsed = at
-		s.replace(old, &made)
+
+		updated := *old
+		updated.Keys = slices.Clone(old.Keys)
+		updated.KeyByPrefix(use.Prefix).LastUsed = at
+		s.replace(old, &updated)
 	}
 }
 
@@ -48,8 +50,10 @@ func AppendKeyUses(b []byte, list []KeyUse) []byte {
 func ReadKeyUses(r *wire.Reader) []KeyUse {
 	return wire.List(r, "used keys", MaxKeyUses, func() KeyUse {
 		return KeyUse{
-			r.String("domain", 1, config.MaxKeyBytes), r.String("consumer", 1, MaxConsumerBytes), r.String("prefix", 1, maxKeyPrefixBytes),
-			int64(r.Uint("at", 0, math.MaxInt64)),
+			Owner:    r.String("domain", 1, config.MaxKeyBytes),
+			Consumer: r.String("consumer", 1, MaxConsumerBytes),
+			Prefix:   r.String("prefix", 1, maxKeyPrefixBytes),
+			At:       int64(r.Uint("at", 0, math.MaxInt64)),
 		}
 	})
 }

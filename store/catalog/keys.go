@@ -109,6 +109,7 @@ func (k *Key) AppendCounterID(b []byte) []byte {
 	if k.attrs != nil {
 		return append(b, k.attrs.counter...)
 	}
+
 	// The creation time keeps a key that is deleted and added again apart from its earlier replacements.
 	var id [CounterIDBytes / 2]byte
 	binary.BigEndian.PutUint64(id[8:], uint64(k.Created))
@@ -164,6 +165,7 @@ func appendKeyDetails(b []byte, keys []Key) []byte {
 			b = wire.AppendString(b, "")
 			continue
 		}
+
 		b = wire.AppendUints(wire.AppendString(wire.AppendString(b, a.counter), a.name), a.budget)
 		b = wire.AppendBool(appendScopes(b, a.scopes), a.final != nil)
 		if a.final != nil {
@@ -182,11 +184,18 @@ func (d *decoder) keyDetails(keys []Key) {
 		if counter == "" {
 			continue
 		}
-		k.attrs = &keyAttributes{counter: counter, name: d.String("key's name", 0, MaxKeyNameBytes), budget: d.Uint("budget", 0, config.MaxQuota), scopes: d.scopes()}
+
+		k.attrs = &keyAttributes{
+			counter: counter,
+			name:    d.String("key's name", 0, MaxKeyNameBytes),
+			budget:  d.Uint("budget", 0, config.MaxQuota),
+			scopes:  d.scopes(),
+		}
 		if d.Bool("closed") {
 			k.attrs.final = &finalCount{d.Uint("used", 0, math.MaxUint64), d.Uint("lost", 0, math.MaxUint64)}
 		}
 	}
+
 	if !hasKeyDetails(keys) {
 		d.Fail("no key details")
 	}

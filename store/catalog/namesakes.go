@@ -21,11 +21,11 @@ func (c *Consumer) AppendLocalName(b []byte) []byte {
 }
 
 // CounterName returns the name under which the limits of an API or product count the consumer.
-func (c *Consumer) CounterName(domain string) string {
+func (c *Consumer) CounterName(owner string) string {
 	switch {
-	case c.Former != domain && c.Owner != domain:
+	case c.Former != owner && c.Owner != owner:
 		return c.Owner + "/" + c.ID
-	case c.ordinal == 0, c.Former != "" && c.Former != domain:
+	case c.ordinal == 0, c.Former != "" && c.Former != owner:
 		return c.ID
 	}
 	return string(c.AppendLocalName(nil))
@@ -40,10 +40,10 @@ func (s *State) NumberNamesake(c *ConsumerCommand) {
 }
 
 // NumberNamesakes does the same for an import.
-func (s *State) NumberNamesakes(domain string, list []ConsumerImport) {
+func (s *State) NumberNamesakes(owner string, list []ConsumerImport) {
 	products := s.products()
 	for i := range list {
-		list[i].ordinal = s.nextOrdinal(products, domain, list[i].ID)
+		list[i].ordinal = s.nextOrdinal(products, owner, list[i].ID)
 	}
 }
 
@@ -59,9 +59,9 @@ func (s *State) products() (keys []string) {
 }
 
 // nextOrdinal returns the ordinal for a new consumer of an API.
-func (s *State) nextOrdinal(products []string, domain, id string) (next uint32) {
+func (s *State) nextOrdinal(products []string, owner, id string) (next uint32) {
 	for _, product := range products {
-		if c := s.Consumer(product, id); c != nil && c.Former == domain {
+		if c := s.Consumer(product, id); c != nil && c.Former == owner {
 			next = max(next, c.ordinal+1, 2)
 		}
 	}
@@ -70,24 +70,25 @@ func (s *State) nextOrdinal(products []string, domain, id string) (next uint32) 
 
 // FindCaller returns the consumer that a user means by a caller of an API or product, or nil. The name is an ID,
 // PRODUCT/ID or a CounterName. An ID means the API's own consumer, if there is one.
-func (s *State) FindCaller(domain, name string) *Consumer {
+func (s *State) FindCaller(owner, name string) *Consumer {
 	if product, id, qualified := strings.Cut(name, "/"); qualified {
 		return s.Consumer(product, id)
 	}
-	if own := s.Consumer(domain, name); own != nil {
-		return own
+	if c := s.Consumer(owner, name); c != nil {
+		return c
 	}
-	return s.countedAs(domain, name)
+	return s.countedAs(owner, name)
 }
 
 // countedAs returns the consumer with an unqualified CounterName, or nil.
-func (s *State) countedAs(domain, counter string) *Consumer {
+func (s *State) countedAs(owner, counter string) *Consumer {
 	id, _, _ := strings.Cut(counter, ordinalSeparator)
-	if own := s.Consumer(domain, id); own != nil && own.CounterName(domain) == counter {
-		return own
+	if c := s.Consumer(owner, id); c != nil && c.CounterName(owner) == counter {
+		return c
 	}
+
 	for _, product := range s.products() {
-		if c := s.Consumer(product, id); c != nil && c.CounterName(domain) == counter {
+		if c := s.Consumer(product, id); c != nil && c.CounterName(owner) == counter {
 			return c
 		}
 	}
@@ -96,15 +97,16 @@ func (s *State) countedAs(domain, counter string) *Consumer {
 
 // CallerName returns the name to show for a CounterName, which FindCaller resolves to the same consumer. The two differ
 // only among namesakes.
-func (s *State) CallerName(domain, counter string) string {
+func (s *State) CallerName(owner, counter string) string {
 	id, _, _ := strings.Cut(counter, ordinalSeparator)
-	if id == counter && s.Consumer(domain, id) == nil {
+	if id == counter && s.Consumer(owner, id) == nil {
 		return counter
 	}
-	switch c := s.countedAs(domain, counter); {
+
+	switch c := s.countedAs(owner, counter); {
 	case c == nil:
 		return counter
-	case c.Owner == domain:
+	case c.Owner == owner:
 		return c.ID
 	default:
 		return c.Owner + "/" + c.ID

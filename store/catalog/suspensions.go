@@ -4,7 +4,7 @@ package catalog
 // recognizes a consumer that has moved to a product in only one of the states.
 func (s *State) SuspensionsChanged(other *State, visit func(*Consumer)) {
 	s.byID.Scan(func(c *Consumer) bool {
-		if there := other.counterpart(c); there != nil && there.Suspended != c.Suspended {
+		if counterpart := other.counterpart(c); counterpart != nil && counterpart.Suspended != c.Suspended {
 			visit(c)
 		}
 		return true

@@ -59,6 +59,7 @@ func (l *Log) Stamp() (Stamp, error) {
 		default:
 			return Stamp{}, ErrNotLeader
 		}
+
 		term := l.raft.CurrentTerm()
 		s, q, ok := l.stamps.stampIn(term)
 		if ok {
@@ -67,6 +68,7 @@ func (l *Log) Stamp() (Stamp, error) {
 		if q == nil {
 			return Stamp{}, ErrClosed
 		}
+
 		select {
 		case <-q.done:
 		case <-l.closed:
@@ -83,10 +85,12 @@ func (l *Log) Stamp() (Stamp, error) {
 func (s *stamps) stampIn(term uint64) (stamp Stamp, q *offsetQuery, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if t := &s.term; t.term == term {
 		passed := s.clock().Sub(t.base)
 		return Stamp{t.base.Add(t.offset).UnixMilli() + passed.Milliseconds(), term}, nil, true
 	}
+
 	if s.query == nil && !s.closed {
 		q := &offsetQuery{term: term, done: make(chan struct{})}
 		s.query = q
@@ -98,12 +102,14 @@ func (s *stamps) stampIn(term uint64) (stamp Stamp, q *offsetQuery, ok bool) {
 // run calls offset and stores the result.
 func (s *stamps) run(q *offsetQuery) {
 	add, known := s.offset()
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if known {
 		s.term = stampTerm{q.term, s.clock(), add}
 	}
-	q.known, s.query = known, nil
+	q.known = known
+	s.query = nil
 	close(q.done)
 }
 

@@ -103,7 +103,8 @@ func (l *Log) otherVoters() bool {
 // DiskSlow describes the current write if it has exceeded Config.DiskTimeout, and returns "" otherwise.
 func (l *Log) DiskSlow() string {
 	if busy := l.disk.busy(); l.cfg.DiskTimeout > 0 && busy > l.cfg.DiskTimeout {
-		return fmt.Sprintf("a write to %s has taken %.1f s, more than the --disk-timeout of %v", l.cfg.Dir, busy.Seconds(), l.cfg.DiskTimeout)
+		return fmt.Sprintf("a write to %s has taken %.1f s, more than the --disk-timeout of %v",
+			l.cfg.Dir, busy.Seconds(), l.cfg.DiskTimeout)
 	}
 	return ""
 }
@@ -113,6 +114,7 @@ func (l *Log) DiskSlow() string {
 func (l *Log) watchDisk() {
 	tick := time.NewTicker(diskPoll)
 	defer tick.Stop()
+
 	reported := false
 	for {
 		select {
@@ -120,17 +122,20 @@ func (l *Log) watchDisk() {
 			return
 		case <-tick.C:
 		}
-		why := l.DiskSlow()
-		if why != "" && l.IsLeader() && l.otherVoters() {
-			l.Fail(fmt.Errorf("%w: %s, while this node is the leader", ErrDiskHung, why))
+
+		problem := l.DiskSlow()
+		if problem != "" && l.IsLeader() && l.otherVoters() {
+			l.Fail(fmt.Errorf("%w: %s, while this node is the leader", ErrDiskHung, problem))
 			return
 		}
+
 		switch {
-		case why != "" && !reported:
-			l.cfg.Logger.Warn("the disk is unresponsive; this node cannot apply log entries until it recovers", "dataDir", l.cfg.Dir, "diskTimeoutSeconds", l.cfg.DiskTimeout.Seconds())
-		case why == "" && reported:
+		case problem != "" && !reported:
+			l.cfg.Logger.Warn("the disk is unresponsive; this node cannot apply log entries until it recovers",
+				"dataDir", l.cfg.Dir, "diskTimeoutSeconds", l.cfg.DiskTimeout.Seconds())
+		case problem == "" && reported:
 			l.cfg.Logger.Info("the disk has recovered", "dataDir", l.cfg.Dir)
 		}
-		reported = why != ""
+		reported = problem != ""
 	}
 }

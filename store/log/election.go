@@ -50,10 +50,11 @@ func (l *Log) Term() uint64 { return l.raft.CurrentTerm() }
 // Last returns the index and term of the latest entry in the log or the latest snapshot.
 func (l *Log) Last() (index, term uint64) {
 	stats := l.raft.Stats()
-	for _, of := range []string{"last_snapshot_", "last_log_"} {
-		i, _ := strconv.ParseUint(stats[of+"index"], 10, 64) // these stats are always numeric
-		t, _ := strconv.ParseUint(stats[of+"term"], 10, 64)
-		index, term = max(index, i), max(term, t)
+	for _, prefix := range []string{"last_snapshot_", "last_log_"} {
+		i, _ := strconv.ParseUint(stats[prefix+"index"], 10, 64) // these stats are always numeric
+		t, _ := strconv.ParseUint(stats[prefix+"term"], 10, 64)
+		index = max(index, i)
+		term = max(term, t)
 	}
 	return index, term
 }
@@ -101,6 +102,7 @@ func (p *Proposal) Wait(ctx context.Context) (any, error) {
 	if p.err != nil {
 		return nil, p.err
 	}
+
 	done := make(chan error, 1)
 	go func() { done <- p.future.Error() }() // ends when raft responds, or at shutdown
 	select {
@@ -122,6 +124,7 @@ func (l *Log) ReadIndex(ctx context.Context) (index uint64, now int64, err error
 	done := make(chan error, 1)
 	barrier := l.raft.Barrier(enqueueTimeout)
 	go func() { done <- barrier.Error() }()
+
 	select {
 	case err := <-done:
 		if err != nil {
@@ -213,8 +216,8 @@ func (l *Log) watchConnections() {
 		select {
 		case <-l.closed:
 			return
-		case b := <-l.network.ended:
-			l.electEarly(b)
+		case ended := <-l.network.ended:
+			l.electEarly(ended)
 		}
 	}
 }
@@ -222,23 +225,28 @@ func (l *Log) watchConnections() {
 // electEarly starts an election after half an election timeout without contact, which is the earliest that raft
 // allows, instead of the usual one to two timeouts. A false alarm is harmless, because members that still hear
 // from the leader deny the pre-vote.
-func (l *Log) electEarly(b endedConn) {
-	usual := l.raft.ReloadableConfig().HeartbeatTimeout
-	if !l.follows(b.from) || !l.sleep(time.Until(b.at.Add(usual/4))) { // let messages in flight arrive
+func (l *Log) electEarly(ended endedConn) {
+	timeout := l.raft.ReloadableConfig().HeartbeatTimeout
+	if !l.follows(ended.from) || !l.sleep(time.Until(ended.at.Add(timeout/4))) { // let messages in flight arrive
 		return
 	}
-	turn := l.electionTurn(b.from, usual/4)
-	if turn < 0 || !l.sleep(time.Until(b.at.Add(usual/2+time.Duration(turn)*electionStagger))) {
+
+	turn := l.electionTurn(ended.from, timeout/4)
+	delay := timeout/2 + time.Duration(turn)*electionStagger
+	if turn < 0 || !l.sleep(time.Until(ended.at.Add(delay))) {
 		return
 	}
-	if leader, _ := l.Leader(); leader != b.from || l.raft.State() != raft.Follower || l.raft.LastContact().After(b.at) {
+
+	leader, _ := l.Leader()
+	if leader != ended.from || l.raft.State() != raft.Follower || l.raft.LastContact().After(ended.at) {
 		return
 	}
-	l.cfg.Logger.Info("lost the connection to the leader; starting an election", "leader", b.from)
+
+	l.cfg.Logger.Info("lost the connection to the leader; starting an election", "leader", ended.from)
 	l.earlyElections.Inc()
-	l.setElectionTimeout(usual / 2)
-	l.sleep(2 * usual) // long enough to elect a leader
-	l.setElectionTimeout(usual)
+	l.setElectionTimeout(timeout / 2)
+	l.sleep(2 * timeout) // long enough to elect a leader
+	l.setElectionTimeout(timeout)
 }
 
 // electAlone starts an election immediately if this node is the only member, since there is no leader to wait
@@ -262,6 +270,7 @@ func (l *Log) setElectionTimeout(d time.Duration) {
 func (l *Log) reload(r *raft.Raft, change func(*raft.ReloadableConfig)) {
 	l.reloading.Lock()
 	defer l.reloading.Unlock()
+
 	conf := r.ReloadableConfig()
 	change(&conf)
 	if err := r.ReloadConfig(conf); err != nil { // unreachable, since all values are within raft's limits
@@ -284,8 +293,10 @@ func (l *Log) electionTurn(leader string, wait time.Duration) int {
 			voters = append(voters, m)
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), wait)
 	defer cancel()
+
 	ends := make([]End, len(voters))
 	var wg sync.WaitGroup
 	for i, m := range voters {
@@ -304,6 +315,7 @@ func turnAmong(voters []raft.Server, ends []End, self string) int {
 	if at < 0 {
 		return -1
 	}
+
 	turn := 0
 	for i, m := range voters {
 		if cmp.Or(ends[i].compare(ends[at]), cmp.Compare(m.ID, voters[at].ID)) < 0 {
@@ -348,10 +360,14 @@ type stall struct {
 
 // update compares the members' progress with the previous call. It returns those that have newly stalled, and
 // the total number that are stalled.
-func (s *stalls) update(now time.Time, term, last uint64, members []raft.Server, progress func(raft.ServerID, uint64) peerProgress) (newlyStalled []raft.ServerID, stalled int) {
+func (s *stalls) update(
+	now time.Time, term, last uint64, members []raft.Server, progress func(raft.ServerID, uint64) peerProgress,
+) (newlyStalled []raft.ServerID, stalled int) {
 	if s.term != term || s.seen == nil {
-		s.term, s.seen = term, map[raft.ServerID]*stall{}
+		s.term = term
+		s.seen = map[raft.ServerID]*stall{}
 	}
+
 	for _, m := range members {
 		p := progress(m.ID, term)
 		st := s.seen[m.ID]
@@ -362,6 +378,7 @@ func (s *stalls) update(now time.Time, term, last uint64, members []raft.Server,
 		if last == st.last || now.Sub(st.since) < stallTime {
 			continue
 		}
+
 		stalled++
 		if !st.reported {
 			st.reported = true
@@ -375,6 +392,7 @@ func (s *stalls) update(now time.Time, term, last uint64, members []raft.Server,
 func (l *Log) watchFollowers() {
 	tick := time.NewTicker(stallPoll)
 	defer tick.Stop()
+
 	var seen stalls
 	for {
 		select {
@@ -386,12 +404,14 @@ func (l *Log) watchFollowers() {
 			l.stalled.Store(0)
 			continue
 		}
+
 		others := l.others()
 		newlyStalled, stalled := seen.update(time.Now(), l.Term(), l.raft.LastIndex(), others, l.replication.progress)
 		l.stalled.Store(int64(stalled))
 		for _, id := range newlyStalled {
 			l.cfg.Logger.Warn("a member responds but accepts no log entries; reconnecting", "member", string(id),
-				"matchIndex", l.replication.progress(id, l.Term()).matched, "lastIndex", l.raft.LastIndex(), "stalledSeconds", stallTime.Seconds())
+				"matchIndex", l.replication.progress(id, l.Term()).matched,
+				"lastIndex", l.raft.LastIndex(), "stalledSeconds", stallTime.Seconds())
 			l.network.reset(string(id))
 		}
 	}

@@ -92,7 +92,7 @@ type Log struct {
 
 	db          engine
 	snapshots   *snapshots
-	recent      *recent
+	recent      *tailCache
 	disk        *disk
 	network     *raftNetwork
 	replication *replication
@@ -128,16 +128,22 @@ func Open(cfg Config) (*Log, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	l := &Log{
-		cfg: cfg, timings: newTimings(),
-		earlyElections: prometheus.NewCounter(prometheus.CounterOpts{Name: "tollgate_raft_early_elections_total", Help: "Elections that this node started before --election-timeout because its connection to the leader closed."}),
-		observed:       make(chan raft.Observation, 64),
-		leaderMoved:    make(chan struct{}, 1),
-		closed:         make(chan struct{}),
-		failed:         make(chan error, 1),
+		cfg:     cfg,
+		timings: newTimings(),
+		earlyElections: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "tollgate_raft_early_elections_total",
+			Help: "Elections that this node started before --election-timeout because its connection to the leader closed.",
+		}),
+		observed:    make(chan raft.Observation, 64),
+		leaderMoved: make(chan struct{}, 1),
+		closed:      make(chan struct{}),
+		failed:      make(chan error, 1),
 	}
 	l.stamps = newStamps(cfg.Clock, l.clockOffset)
-	l.db = &guarded{engine: db, dir: cfg.Dir, fail: l.Fail}
+	l.db = &failStopEngine{engine: db, dir: cfg.Dir, fail: l.Fail}
+
 	if err := l.readDir(); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
@@ -156,11 +162,13 @@ func (l *Log) readDir() error {
 	if err != nil {
 		return fmt.Errorf("snapshots: %w", err)
 	}
+
 	state, err := raft.HasExistingState(l.db, l.db, l.snapshots)
 	if err != nil {
 		return fmt.Errorf("reading the log: %w", err)
 	}
 	l.fresh = !state
+
 	if err := l.readStable(); err != nil {
 		return fmt.Errorf("reading the stable store: %w", err)
 	}
@@ -175,12 +183,13 @@ func (l *Log) Start(m Machine) error {
 		entries = l.cfg.wrapLog(entries)
 	}
 	l.disk = newDisk(entries, l.db, l.timings.fsync)
-	recent, err := newRecent(l.disk, l.cfg.bounds.memory)
+	recent, err := newTailCache(l.disk, l.cfg.bounds.memory)
 	if err != nil {
 		return fmt.Errorf("reading the log: %w", err)
 	}
 	recent.snapshot = l.snapshots.end
 	l.recent = recent
+
 	logger := raftLogger(l.cfg.Logger)
 	l.network = newRaftNetwork(l.cfg, l.configured)
 	l.replication = &replication{
@@ -191,24 +200,32 @@ func (l *Log) Start(m Machine) error {
 			Logger:                logger,
 			ServerAddressProvider: l.network,
 		}),
-		leads: l.leads, follows: l.isFollowerIn, closed: l.closed, peers: map[raft.ServerID]*peerProgress{}, gates: map[raft.ServerID]*gate{},
+		leads:   l.leads,
+		follows: l.isFollowerIn,
+		closed:  l.closed,
+		peers:   map[raft.ServerID]*peerProgress{},
+		gates:   map[raft.ServerID]*gate{},
 	}
+
 	r, err := raft.NewRaft(l.raftConfig(logger), &l.fsm, l.recent, l.disk, l.snapshots, l.replication)
 	if err != nil {
 		return errors.Join(fmt.Errorf("starting raft: %w", err), l.replication.Close())
 	}
 	l.raft = r
 	l.running.Store(r)
+
 	l.observer = raft.NewObserver(l.observed, false, func(o *raft.Observation) bool {
 		_, ok := o.Data.(raft.LeaderObservation)
 		return ok
 	})
 	r.RegisterObserver(l.observer)
+
 	l.wg.Go(l.watchLeader)
 	l.wg.Go(l.watchConnections)
 	l.wg.Go(l.watchFollowers)
 	l.wg.Go(l.watchDisk)
 	l.wg.Go(l.watchBounds)
+
 	if err := l.register(); err != nil {
 		return fmt.Errorf("registering the metrics: %w", err)
 	}
@@ -225,6 +242,7 @@ func (l *Log) Close() error {
 			l.closeErr = errors.Join(l.raft.Shutdown().Error(), l.replication.Close())
 			l.replication.CloseStreams()
 		}
+
 		l.wg.Wait()
 		l.stamps.close()
 		close(l.failed)
@@ -261,10 +279,15 @@ func (l *Log) Fresh() bool { return l.fresh && l.raft.LastIndex() == 0 }
 func (l *Log) raftConfig(logger hclog.Logger) *raft.Config {
 	conf := raft.DefaultConfig()
 	conf.LocalID = raft.ServerID(l.cfg.ID)
+
 	election := cmp.Or(l.cfg.ElectionTimeout, DefaultElectionTimeout)
-	conf.HeartbeatTimeout, conf.ElectionTimeout = election, election
-	conf.LeaderLeaseTimeout, conf.CommitTimeout = election/2, commitTimeout
-	conf.SnapshotInterval, conf.SnapshotThreshold = snapshotInterval, snapshotThreshold
+	conf.HeartbeatTimeout = election
+	conf.ElectionTimeout = election
+	conf.LeaderLeaseTimeout = election / 2
+	conf.CommitTimeout = commitTimeout
+
+	conf.SnapshotInterval = snapshotInterval
+	conf.SnapshotThreshold = snapshotThreshold
 	conf.TrailingLogs = trailingLogs
 	conf.ShutdownOnRemove = false // a removed node keeps serving its admin API
 	conf.Logger = logger
@@ -411,11 +434,13 @@ func (p *Progress) Wait(ctx context.Context, i uint64) error {
 func (p *Progress) wait(i uint64) (reached <-chan struct{}, stop func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	done := make(chan struct{})
 	if p.index >= i {
 		close(done)
 		return done, func() {}
 	}
+
 	if p.waits == nil {
 		p.waits = map[chan struct{}]uint64{}
 	}
@@ -446,7 +471,9 @@ func translate(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress), errors.Is(err, raft.ErrEnqueueTimeout):
+	case errors.Is(err, raft.ErrNotLeader),
+		errors.Is(err, raft.ErrLeadershipTransferInProgress),
+		errors.Is(err, raft.ErrEnqueueTimeout):
 		return ErrNotLeader
 	case errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrAbortedByRestore):
 		return ErrUnknownOutcome

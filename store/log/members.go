@@ -61,11 +61,13 @@ func (l *Log) Add(srv Server, prev uint64) error {
 	if srv.Voter {
 		add = l.raft.AddVoter
 	}
+
 	id, addr := raft.ServerID(srv.ID), raft.ServerAddress(srv.Address)
 	have := l.Servers().Find(srv.ID)
 	if have == nil || have.Address == srv.Address || srv.ID == l.cfg.ID {
 		return membershipError(add(id, addr, prev, changeTimeout))
 	}
+
 	release := l.replication.pauseSender(id)
 	f := add(id, addr, prev, changeTimeout) // raft's main loop has now received the change
 	_ = l.raft.VerifyLeader().Error()       // and has now processed it, whatever the result
@@ -100,6 +102,7 @@ func (l *Log) Transfer(to *Server) error {
 	if !l.IsLeader() {
 		return ErrNotLeader
 	}
+
 	next := l.successor(to)
 	for end := time.Now().Add(respondedWithin); next == nil && time.Now().Before(end); next = l.successor(to) {
 		time.Sleep(commitTimeout) // a new leader may not have heard from anyone yet
@@ -107,6 +110,7 @@ func (l *Log) Transfer(to *Server) error {
 	if next == nil {
 		return errors.New("leadership transfer: no suitable voter has responded recently")
 	}
+
 	err := l.raft.LeadershipTransferToServer(next.ID, next.Address).Error()
 	switch {
 	case err == nil:
@@ -121,13 +125,19 @@ func (l *Log) Transfer(to *Server) error {
 
 // successor picks the voter for a transfer, or returns nil if no suitable one has responded recently.
 func (l *Log) successor(to *Server) (next *raft.Server) {
-	term, best := l.Term(), uint64(0)
+	term := l.Term()
+	best := uint64(0)
 	for _, m := range l.others() {
 		p := l.replication.progress(m.ID, term)
-		switch {
-		case m.Suffrage != raft.Voter, time.Since(p.responded) > respondedWithin, p.responded.Before(p.failed), to != nil && to.ID != string(m.ID):
-		case next == nil, p.matched > best:
-			next, best = &m, p.matched
+		responsive := time.Since(p.responded) <= respondedWithin && !p.responded.Before(p.failed)
+		wanted := to == nil || to.ID == string(m.ID)
+		if m.Suffrage != raft.Voter || !responsive || !wanted {
+			continue
+		}
+
+		if next == nil || p.matched > best {
+			next = &m
+			best = p.matched
 		}
 	}
 	return next
@@ -168,8 +178,10 @@ func (r recovering) Snapshot() io.WriterTo {
 // the log.
 //
 // The node's id may be empty, except for data from release 2b1396f, which does not store it.
-func Recover(dir, id string, m Machine, logger *slog.Logger, prepare func(Recovered) ([]Server, error), finish func()) (found Recovered, err error) {
-	if bolt, walled := enginesIn(dir); !bolt && !walled {
+func Recover(
+	dir, id string, m Machine, logger *slog.Logger, prepare func(Recovered) ([]Server, error), finish func(),
+) (found Recovered, err error) {
+	if hasBolt, hasWAL := enginesIn(dir); !hasBolt && !hasWAL {
 		return found, fmt.Errorf("%s contains no node data", dir)
 	}
 	db, err := openEngine(dir, "", nil, logger)
@@ -177,27 +189,31 @@ func Recover(dir, id string, m Machine, logger *slog.Logger, prepare func(Recove
 		return found, err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
+
 	snaps, err := raft.NewFileSnapshotStoreWithLogger(dir, retainedSnapshots, raftLogger(logger))
 	if err != nil {
 		return found, fmt.Errorf("snapshots: %w", err)
 	}
-	state, err := raft.HasExistingState(db, db, snaps)
+	hasState, err := raft.HasExistingState(db, db, snaps)
 	if err != nil {
 		return found, fmt.Errorf("reading the log: %w", err)
 	}
-	if !state {
+	if !hasState {
 		return found, errors.New("this node has never been in a cluster: there is nothing to recover")
 	}
+
 	owner, err := get(db, keyNodeID)
 	if err != nil {
 		return found, fmt.Errorf("reading the node ID: %w", err)
 	}
-	found.ID, found.stable = string(owner), db
+	found.ID = string(owner)
+	found.stable = db
 	if found.ID == "" {
 		found.ID = id
 	} else if id != "" && id != found.ID {
 		return found, fmt.Errorf("the data belongs to node %s, not to %s", found.ID, id)
 	}
+
 	if err := found.read(db, snaps); err != nil {
 		return found, err
 	}
@@ -205,16 +221,23 @@ func Recover(dir, id string, m Machine, logger *slog.Logger, prepare func(Recove
 	if err != nil {
 		return found, err
 	}
+
 	conf := (&Log{cfg: Config{ID: found.ID}}).raftConfig(raftLogger(logger))
 	addr, transport := raft.NewInmemTransport(raft.ServerAddress(found.Address))
 	members := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(found.ID), Address: addr}}}
 	for _, o := range others {
-		members.Servers = append(members.Servers, raft.Server{Suffrage: raft.Nonvoter, ID: raft.ServerID(o.ID), Address: raft.ServerAddress(o.Address)})
+		members.Servers = append(members.Servers, raft.Server{
+			Suffrage: raft.Nonvoter,
+			ID:       raft.ServerID(o.ID),
+			Address:  raft.ServerAddress(o.Address),
+		})
 	}
+
 	machine := &fsm{machine: recovering{m, finish}}
 	if err := raft.RecoverCluster(conf, machine, db, db, snaps, transport, members); err != nil {
 		return found, fmt.Errorf("recovering: %w", err)
 	}
+
 	// The node is now alone, but must remember that it once had peers.
 	return found, db.Set(keyHadOthers, []byte{1})
 }
@@ -227,8 +250,11 @@ func (r *Recovered) read(db engine, snaps raft.SnapshotStore) error {
 		return fmt.Errorf("snapshots: %w", err)
 	}
 	if len(list) > 0 {
-		members, r.Index, r.Term = list[0].Configuration, list[0].Index, list[0].Term
+		members = list[0].Configuration
+		r.Index = list[0].Index
+		r.Term = list[0].Term
 	}
+
 	first, err := db.FirstIndex()
 	if err != nil {
 		return err
@@ -249,6 +275,7 @@ func (r *Recovered) read(db engine, snaps raft.SnapshotStore) error {
 			members = raft.DecodeConfiguration(entry.Data)
 		}
 	}
+
 	if r.ID == "" && len(members.Servers) == 1 {
 		r.ID = string(members.Servers[0].ID)
 	}
@@ -258,12 +285,14 @@ func (r *Recovered) read(db engine, snaps raft.SnapshotStore) error {
 			r.Address = string(m.Address)
 		}
 	}
+
 	if r.ID == "" {
 		var ids []string
 		for _, m := range r.Before {
 			ids = append(ids, m.ID)
 		}
-		return fmt.Errorf("the data was written by an early release and has no node ID: pass it with --id; the members are %s", strings.Join(ids, ", "))
+		return fmt.Errorf("the data was written by an early release and has no node ID: pass it with --id; the members are %s",
+			strings.Join(ids, ", "))
 	}
 	if r.Address == "" {
 		return fmt.Errorf("node %s is no longer a member of its cluster: recover from another node", r.ID)

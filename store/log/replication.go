@@ -30,12 +30,12 @@ type raftNetwork struct {
 	ended chan endedConn
 
 	mu    sync.Mutex
-	conns map[string]map[*dialled]struct{}
+	conns map[string]map[*dialedConn]struct{}
 }
 
-// dialled is an outgoing connection whose deadline grows by one transportTimeout per 256 KiB sent. Raft uses a
+// dialedConn is an outgoing connection whose deadline grows by one transportTimeout per 256 KiB sent. Raft uses a
 // fixed deadline for everything but snapshots, so on a slow link it would resend a large entry forever.
-type dialled struct {
+type dialedConn struct {
 	net.Conn
 	id string
 	n  *raftNetwork
@@ -45,13 +45,15 @@ type dialled struct {
 }
 
 // SetDeadline implements net.Conn. Raft calls it before each RPC.
-func (d *dialled) SetDeadline(t time.Time) error {
-	d.deadline, d.began, d.sent = t, time.Now(), 0
+func (d *dialedConn) SetDeadline(t time.Time) error {
+	d.deadline = t
+	d.began = time.Now()
+	d.sent = 0
 	return d.Conn.SetDeadline(t)
 }
 
 // Write implements net.Conn.
-func (d *dialled) Write(b []byte) (int, error) {
+func (d *dialedConn) Write(b []byte) (int, error) {
 	d.sent += len(b)
 	more := time.Duration(d.sent / raft.DefaultTimeoutScale)
 	if t := d.began.Add((1 + more) * transportTimeout); more > 0 && !d.deadline.IsZero() && t.After(d.deadline) {
@@ -64,8 +66,14 @@ func (d *dialled) Write(b []byte) (int, error) {
 }
 
 func newRaftNetwork(cfg Config, servers func() []raft.Server) *raftNetwork {
-	return &raftNetwork{Network: cfg.Network, self: cfg.ID, address: cfg.Address, servers: servers,
-		ended: make(chan endedConn, 16), conns: map[string]map[*dialled]struct{}{}}
+	return &raftNetwork{
+		Network: cfg.Network,
+		self:    cfg.ID,
+		address: cfg.Address,
+		servers: servers,
+		ended:   make(chan endedConn, 16),
+		conns:   map[string]map[*dialedConn]struct{}{},
+	}
 }
 
 var errNoServer = errors.New("no member has this ID")
@@ -104,18 +112,19 @@ func (n *raftNetwork) Dial(addr raft.ServerAddress, timeout time.Duration) (net.
 	if err != nil {
 		return nil, err
 	}
-	d := &dialled{Conn: c, id: id, n: n}
+
+	d := &dialedConn{Conn: c, id: id, n: n}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.conns[id] == nil {
-		n.conns[id] = map[*dialled]struct{}{}
+		n.conns[id] = map[*dialedConn]struct{}{}
 	}
 	n.conns[id][d] = struct{}{}
 	return d, nil
 }
 
 // Close implements net.Conn.
-func (d *dialled) Close() error {
+func (d *dialedConn) Close() error {
 	d.n.mu.Lock()
 	delete(d.n.conns[d.id], d)
 	d.n.mu.Unlock()
@@ -209,7 +218,9 @@ func (r *replication) guarded(handle func(raft.RPC)) func(raft.RPC) {
 }
 
 // AppendEntries implements raft.Transport.
-func (r *replication) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (r *replication) AppendEntries(
+	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	args.Entries = args.Entries[:entriesPerRequest(args.Entries)] // raft sends the rest next
 	for {
 		if !isHeartbeat(args) {
@@ -223,6 +234,7 @@ func (r *replication) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 		if isHeartbeat(args) || !r.leads(args.Term, id) {
 			return err
 		}
+
 		pause := time.NewTimer(retryInterval)
 		select {
 		case <-pause.C:
@@ -245,6 +257,7 @@ func (r *replication) pauseSender(id raft.ServerID) (release func()) {
 	r.mu.Lock()
 	r.gates[id] = g
 	r.mu.Unlock()
+
 	wait := time.NewTimer(gateWait)
 	defer wait.Stop()
 	select {
@@ -252,6 +265,7 @@ func (r *replication) pauseSender(id raft.ServerID) (release func()) {
 	case <-wait.C:
 	case <-r.closed:
 	}
+
 	return func() {
 		r.mu.Lock()
 		delete(r.gates, id)
@@ -268,6 +282,7 @@ func (r *replication) waitAtGate(id raft.ServerID) {
 	if g == nil {
 		return
 	}
+
 	g.once.Do(func() { close(g.arrived) })
 	select {
 	case <-g.open:
@@ -300,11 +315,13 @@ func (r *replication) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (
 func (r *replication) responded(id raft.ServerID, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	p := r.peers[id]
 	if p == nil || p.term != args.Term {
 		p = &peerProgress{term: args.Term}
 		r.peers[id] = p
 	}
+
 	p.responded = time.Now()
 	if resp.Success && !isHeartbeat(args) {
 		p.matched = max(p.matched, args.PrevLogEntry+uint64(len(args.Entries)))

@@ -300,7 +300,7 @@ func (*deadlines) Write(b []byte) (int, error) { return len(b), nil }
 func TestLargeRequestsHaveTime(t *testing.T) {
 	t.Parallel()
 	var c deadlines
-	d := &dialled{Conn: &c}
+	d := &dialedConn{Conn: &c}
 	exchange := func(timeout time.Duration, sizes ...int) time.Duration {
 		t.Helper()
 		began := time.Now()

@@ -38,9 +38,9 @@ const entryBytes = 64
 // entrySize returns an entry's size in bytes.
 func entrySize(e *raft.Log) int { return entryBytes + len(e.Data) + len(e.Extensions) }
 
-// recent is a write-through cache for the log's tail. It also tracks the sizes of the last trailingLogs
+// tailCache is a write-through cache for the log's tail. It also tracks the sizes of the last trailingLogs
 // entries.
-type recent struct {
+type tailCache struct {
 	raft.LogStore
 	limit int
 
@@ -59,13 +59,13 @@ type recent struct {
 	snapshot func() (index, term uint64)
 }
 
-func newRecent(store raft.LogStore, limit int) (*recent, error) {
+func newTailCache(store raft.LogStore, limit int) (*tailCache, error) {
 	last, err := store.LastIndex()
-	return &recent{LogStore: store, limit: limit, last: last}, err
+	return &tailCache{LogStore: store, limit: limit, last: last}, err
 }
 
 // IsMonotonic implements raft.MonotonicLogStore.
-func (r *recent) IsMonotonic() bool { return isMonotonic(r.LogStore) }
+func (r *tailCache) IsMonotonic() bool { return isMonotonic(r.LogStore) }
 
 // isMonotonic reports whether a log store rejects gaps, as the WAL does.
 func isMonotonic(store raft.LogStore) bool {
@@ -80,7 +80,7 @@ func isMonotonic(store raft.LogStore) bool {
 // follower has stored such an entry. If the response is then lost, the follower would reject all further
 // entries and be sent the snapshot again. The missing payload is harmless: to send the synthesized entry, a
 // leader would need the entry before it.
-func (r *recent) GetLog(index uint64, entry *raft.Log) error {
+func (r *tailCache) GetLog(index uint64, entry *raft.Log) error {
 	r.mu.Lock()
 	if n := len(r.entries); n > 0 && index >= r.entries[0].Index && index <= r.entries[n-1].Index {
 		*entry = *r.entries[index-r.entries[0].Index]
@@ -88,12 +88,14 @@ func (r *recent) GetLog(index uint64, entry *raft.Log) error {
 		return nil
 	}
 	r.mu.Unlock()
+
 	err := r.LogStore.GetLog(index, entry)
 	if err == nil {
 		r.mu.Lock()
 		r.recordSize(entry)
 		r.mu.Unlock()
 	}
+
 	if errors.Is(err, raft.ErrLogNotFound) && r.snapshot != nil && index > 1 {
 		if at, term := r.snapshot(); at == index {
 			*entry = raft.Log{Index: index, Term: term}
@@ -104,22 +106,26 @@ func (r *recent) GetLog(index uint64, entry *raft.Log) error {
 }
 
 // StoreLog implements raft.LogStore.
-func (r *recent) StoreLog(entry *raft.Log) error { return r.StoreLogs([]*raft.Log{entry}) }
+func (r *tailCache) StoreLog(entry *raft.Log) error { return r.StoreLogs([]*raft.Log{entry}) }
 
 // StoreLogs implements raft.LogStore.
-func (r *recent) StoreLogs(entries []*raft.Log) error {
+func (r *tailCache) StoreLogs(entries []*raft.Log) error {
 	if err := r.LogStore.StoreLogs(entries); err != nil {
 		return err
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, e := range entries {
 		if n := len(r.entries); n > 0 && e.Index != r.entries[n-1].Index+1 {
 			r.clear()
 		}
-		r.entries, r.bytes, r.last = append(r.entries, e), r.bytes+entrySize(e), e.Index
+		r.entries = append(r.entries, e)
+		r.bytes = r.bytes + entrySize(e)
+		r.last = e.Index
 		r.recordSize(e)
 	}
+
 	drop := 0
 	for ; r.bytes > r.limit; drop++ {
 		r.bytes -= entrySize(r.entries[drop])
@@ -130,15 +136,17 @@ func (r *recent) StoreLogs(entries []*raft.Log) error {
 }
 
 // DeleteRange implements raft.LogStore.
-func (r *recent) DeleteRange(least, most uint64) error {
+func (r *tailCache) DeleteRange(from, to uint64) error {
 	r.mu.Lock()
-	if n := len(r.entries); n > 0 && most >= r.entries[0].Index {
+	if n := len(r.entries); n > 0 && to >= r.entries[0].Index {
 		r.clear()
 	}
 	r.mu.Unlock()
-	if err := r.LogStore.DeleteRange(least, most); err != nil {
+
+	if err := r.LogStore.DeleteRange(from, to); err != nil {
 		return err
 	}
+
 	last, err := r.LogStore.LastIndex()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -146,15 +154,15 @@ func (r *recent) DeleteRange(least, most uint64) error {
 	return err
 }
 
-func (r *recent) clear() { r.entries, r.bytes = nil, 0 }
+func (r *tailCache) clear() { r.entries, r.bytes = nil, 0 }
 
-func (r *recent) recordSize(e *raft.Log) {
+func (r *tailCache) recordSize(e *raft.Log) {
 	s := &r.sizes[e.Index%trailingLogs]
 	s.index, s.bytes = e.Index, entrySize(e)
 }
 
 // bytesSince returns the total size of the entries after index, as far as their sizes are known.
-func (r *recent) bytesSince(index uint64) (bytes int) {
+func (r *tailCache) bytesSince(index uint64) (bytes int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i := r.last; i > index; i-- {
@@ -168,7 +176,7 @@ func (r *recent) bytesSince(index uint64) (bytes int) {
 }
 
 // entriesWithin returns how many of the latest entries fit in that many bytes.
-func (r *recent) entriesWithin(bytes int) (entries uint64) {
+func (r *tailCache) entriesWithin(bytes int) (entries uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for ; entries < min(trailingLogs, r.last); entries++ {
@@ -185,12 +193,14 @@ func (r *recent) entriesWithin(bytes int) (entries uint64) {
 func (l *Log) watchBounds() {
 	tick := time.NewTicker(boundsPoll)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-l.closed:
 			return
 		case <-tick.C:
 		}
+
 		index, size := l.snapshots.latest()
 		if l.recent.bytesSince(index) < max(l.cfg.bounds.snapshot, int(size)) {
 			continue
@@ -201,6 +211,7 @@ func (l *Log) watchBounds() {
 			}
 			continue
 		}
+
 		// Release the truncated entries now, since an idle process would hold the memory for minutes.
 		debug.FreeOSMemory()
 	}
@@ -235,7 +246,9 @@ func newSnapshots(store raft.SnapshotStore, onWritten func()) (*snapshots, error
 	list, err := store.List()
 	s := &snapshots{SnapshotStore: store, onWritten: onWritten}
 	if len(list) > 0 {
-		s.index, s.term, s.size = list[0].Index, list[0].Term, list[0].Size
+		s.index = list[0].Index
+		s.term = list[0].Term
+		s.size = list[0].Size
 	}
 	return s, err
 }
@@ -262,7 +275,13 @@ func (s *snapshots) duration() time.Duration {
 }
 
 // Create implements raft.SnapshotStore.
-func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration, configurationIndex uint64, trans raft.Transport) (raft.SnapshotSink, error) {
+func (s *snapshots) Create(
+	version raft.SnapshotVersion,
+	index, term uint64,
+	configuration raft.Configuration,
+	configurationIndex uint64,
+	trans raft.Transport,
+) (raft.SnapshotSink, error) {
 	sink, err := s.SnapshotStore.Create(version, index, term, configuration, configurationIndex, trans)
 	if err != nil {
 		return nil, err
@@ -294,10 +313,15 @@ func (w *snapshotWriter) Close() error {
 	if err != nil || w.closed {
 		return err
 	}
+
 	w.closed = true
 	w.store.mu.Lock()
-	w.store.index, w.store.term, w.store.size, w.store.took = w.index, w.term, w.size, time.Since(w.begin)
+	w.store.index = w.index
+	w.store.term = w.term
+	w.store.size = w.size
+	w.store.took = time.Since(w.begin)
 	w.store.mu.Unlock()
+
 	w.store.onWritten()
 	return nil
 }

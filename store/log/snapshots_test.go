@@ -10,10 +10,10 @@ import (
 )
 
 // newMemoryLog returns a recent cache in front of an in-memory log.
-func newMemoryLog(t *testing.T, limit int) (*recent, *raft.InmemStore) {
+func newMemoryLog(t *testing.T, limit int) (*tailCache, *raft.InmemStore) {
 	t.Helper()
 	store := raft.NewInmemStore()
-	r, err := newRecent(store, limit)
+	r, err := newTailCache(store, limit)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +93,7 @@ func TestSizesAfterRestart(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r, err := newRecent(store, 1000)
+	r, err := newTailCache(store, 1000)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -177,7 +177,7 @@ func TestBounds(t *testing.T) {
 func TestSnapshotEnd(t *testing.T) {
 	t.Parallel()
 	store := raft.NewInmemStore()
-	r, err := newRecent(store, 0)
+	r, err := newTailCache(store, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -66,6 +66,7 @@ func openEngine(dir string, want Engine, keys [][]byte, logger *slog.Logger) (en
 			return nil, fmt.Errorf("data directory: %w", err)
 		}
 	}
+
 	hasBolt, hasWAL := enginesIn(dir)
 	want = cmp.Or(want, engineInUse(hasBolt, hasWAL))
 	switch {
@@ -78,6 +79,7 @@ func openEngine(dir string, want Engine, keys [][]byte, logger *slog.Logger) (en
 			return nil, fmt.Errorf("moving the log to %s: %w", WAL, err)
 		}
 	}
+
 	if want == WAL {
 		if err := writeMovedNote(dir); err != nil {
 			return nil, err
@@ -92,6 +94,7 @@ func openEngine(dir string, want Engine, keys [][]byte, logger *slog.Logger) (en
 func enginesIn(dir string) (hasBolt, hasWAL bool) {
 	info, err := os.Stat(filepath.Join(dir, walDir))
 	hasWAL = err == nil && info.IsDir()
+
 	file := filepath.Join(dir, boltFile)
 	if info, err = os.Stat(file); err == nil && info.Size() == int64(len(movedNote)) {
 		text, err := os.ReadFile(file)
@@ -122,11 +125,13 @@ func moveToWAL(dir string, keys [][]byte, logger *slog.Logger) error {
 	if err != nil {
 		return err
 	}
+
 	to := filepath.Join(dir, walDir)
 	dst, err := openWAL(to+".new", logger)
 	if err != nil {
 		return errors.Join(err, src.Close())
 	}
+
 	if err := errors.Join(copyLog(dst, src, keys, WAL, logger), dst.Close(), src.Close()); err != nil {
 		return err
 	}
@@ -146,6 +151,7 @@ func moveToBolt(dir string, hasBolt bool, keys [][]byte, logger *slog.Logger) er
 		if err != nil {
 			return errors.Join(err, src.Close())
 		}
+
 		if err := errors.Join(copyLog(dst, src, keys, BoltDB, logger), dst.Close(), src.Close()); err != nil {
 			return err
 		}
@@ -153,7 +159,9 @@ func moveToBolt(dir string, hasBolt bool, keys [][]byte, logger *slog.Logger) er
 			return err
 		}
 	}
-	if err := renameDurably(from, from+".old"); err != nil { // rename first, so that an interrupted removal cannot leave half a log
+
+	// Rename first, so that an interrupted removal cannot leave half a log.
+	if err := renameDurably(from, from+".old"); err != nil {
 		return err
 	}
 	return os.RemoveAll(from + ".old")
@@ -173,6 +181,7 @@ func copyLog(dst, src engine, keys [][]byte, to Engine, logger *slog.Logger) err
 	if err != nil {
 		return err
 	}
+
 	for _, key := range [][]byte{[]byte(keyTerm), []byte("LastVoteTerm"), keyIncarnation} {
 		n, err := getUint64(src, key)
 		if err == nil && n > 0 {
@@ -182,6 +191,7 @@ func copyLog(dst, src engine, keys [][]byte, to Engine, logger *slog.Logger) err
 			return fmt.Errorf("%s: %w", key, err)
 		}
 	}
+
 	for _, key := range append([][]byte{[]byte("LastVoteCand"), keyNodeID, keyHadOthers}, keys...) {
 		v, err := get(src, key)
 		if err == nil && len(v) > 0 {
@@ -191,6 +201,7 @@ func copyLog(dst, src engine, keys [][]byte, to Engine, logger *slog.Logger) err
 			return fmt.Errorf("%s: %w", key, err)
 		}
 	}
+
 	logger.Info("migrated the Raft log", "to", to, "firstIndex", first, "lastIndex", last)
 	return nil
 }
@@ -246,7 +257,9 @@ func openWAL(dir string, logger *slog.Logger) (engine, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	if err := checkNotTruncated(filepath.Join(dir, walMeta)); err != nil { // this also keeps the WAL from blocking forever if another process has the file
+
+	// This also keeps the WAL from blocking forever if another process has the file.
+	if err := checkNotTruncated(filepath.Join(dir, walMeta)); err != nil {
 		return nil, openError(dir, err)
 	}
 	w, err := wal.Open(dir, wal.WithSegmentSize(walSegment), wal.WithLogger(raftLogger(logger)))
@@ -269,11 +282,13 @@ func checkNotTruncated(path string) error {
 	if info, err := os.Stat(path); err != nil || info.Size() == 0 {
 		return nil // the file is new, or opening it will report the error
 	}
+
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second, ReadOnly: true})
 	if err != nil {
 		return err
 	}
 	defer db.Close()
+
 	return db.View(func(tx *bbolt.Tx) error {
 		info, err := os.Stat(path)
 		if err == nil && info.Size() < tx.Size() {
@@ -299,8 +314,8 @@ func logBytes(dir string) (bytes int64) {
 // keyTerm is raft's key for the current term.
 const keyTerm = "CurrentTerm"
 
-// guarded is an engine that rejects all writes after one has failed, because the state on disk is then unknown.
-type guarded struct {
+// failStopEngine is an engine that rejects all writes after one has failed, because the state on disk is then unknown.
+type failStopEngine struct {
 	engine
 	dir    string
 	fail   func(error) // receives the first error
@@ -308,14 +323,16 @@ type guarded struct {
 }
 
 // write performs a write unless an earlier one has failed.
-func (g *guarded) write(op func() error) error {
+func (g *failStopEngine) write(op func() error) error {
 	if err := g.failed.Load(); err != nil {
 		return *err
 	}
+
 	err := op()
 	if err == nil {
 		return nil
 	}
+
 	err = fmt.Errorf("a write to %s failed: %w", g.dir, err)
 	if g.failed.CompareAndSwap(nil, &err) {
 		g.fail(err)
@@ -324,32 +341,32 @@ func (g *guarded) write(op func() error) error {
 }
 
 // IsMonotonic implements raft.MonotonicLogStore.
-func (g *guarded) IsMonotonic() bool { return isMonotonic(g.engine) }
+func (g *failStopEngine) IsMonotonic() bool { return isMonotonic(g.engine) }
 
 // StoreLog implements raft.LogStore.
-func (g *guarded) StoreLog(l *raft.Log) error {
+func (g *failStopEngine) StoreLog(l *raft.Log) error {
 	return g.write(func() error { return g.engine.StoreLog(l) })
 }
 
 // StoreLogs implements raft.LogStore.
-func (g *guarded) StoreLogs(l []*raft.Log) error {
+func (g *failStopEngine) StoreLogs(l []*raft.Log) error {
 	return g.write(func() error { return g.engine.StoreLogs(l) })
 }
 
 // DeleteRange implements raft.LogStore.
-func (g *guarded) DeleteRange(least, most uint64) error {
-	return g.write(func() error { return g.engine.DeleteRange(least, most) })
+func (g *failStopEngine) DeleteRange(from, to uint64) error {
+	return g.write(func() error { return g.engine.DeleteRange(from, to) })
 }
 
 // Set implements raft.StableStore.
-func (g *guarded) Set(key, value []byte) error {
+func (g *failStopEngine) Set(key, value []byte) error {
 	return g.write(func() error { return g.engine.Set(key, value) })
 }
 
 // SetUint64 implements raft.StableStore. Raft panics if it cannot store its term, so SetUint64 hides that error
 // to let the node shut down cleanly. This is safe: the node stores no further entries or votes, so no other
 // node can come to rely on the lost term.
-func (g *guarded) SetUint64(key []byte, value uint64) error {
+func (g *failStopEngine) SetUint64(key []byte, value uint64) error {
 	err := g.write(func() error { return g.engine.SetUint64(key, value) })
 	if string(key) == keyTerm {
 		return nil
@@ -372,6 +389,7 @@ func (l *Log) readStable() error {
 	if err := l.readOwner(); err != nil {
 		return err
 	}
+
 	n, err := getUint64(l.db, keyIncarnation)
 	if err != nil {
 		return err
@@ -379,7 +397,8 @@ func (l *Log) readStable() error {
 	if n == 0 && !l.fresh {
 		// The log is missing but the snapshots are not, so this node has forgotten its vote. Its incarnation
 		// would also restart at 1, and the cluster would discard its quota batches as stale.
-		return fmt.Errorf("%s is missing, but its snapshots exist: restore it, or remove this node from the cluster and start it with an empty directory", filepath.Join(l.cfg.Dir, boltFile))
+		return fmt.Errorf("%s is missing, but its snapshots exist: restore it, or remove this node from the cluster and start it with an empty directory",
+			filepath.Join(l.cfg.Dir, boltFile))
 	}
 	return l.setIncarnation(n + 1)
 }
@@ -428,6 +447,7 @@ func (l *Log) HadOthers() bool {
 	if l.hadOthers.Load() {
 		return true
 	}
+
 	stored, err := l.Stable(keyHadOthers)
 	if err == nil && stored == nil && len(l.configured()) > 1 {
 		stored = []byte{1}

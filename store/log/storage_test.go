@@ -289,7 +289,7 @@ func TestFailedWrite(t *testing.T) {
 	t.Parallel()
 	var told []error
 	disk := &failing{}
-	g := &guarded{engine: disk, dir: "/d", fail: func(err error) { told = append(told, err) }}
+	g := &failStopEngine{engine: disk, dir: "/d", fail: func(err error) { told = append(told, err) }}
 	if err := g.StoreLogs(nil); err != nil {
 		t.Fatal(err)
 	}

@@ -60,7 +60,11 @@ type timings struct{ commit, fsync prometheus.Histogram }
 
 func newTimings() timings {
 	histogram := func(name, help string) prometheus.Histogram {
-		return prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: prometheus.ExponentialBuckets(0.0005, 2, 14)})
+		return prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name:    name,
+			Help:    help,
+			Buckets: prometheus.ExponentialBuckets(0.0005, 2, 14),
+		})
 	}
 	return timings{
 		commit: histogram("tollgate_raft_commit_duration_seconds", "Time to commit and apply a new log entry (leader only)."),
@@ -73,6 +77,7 @@ func (l *Log) register() error {
 	if l.cfg.Registerer == nil {
 		return nil
 	}
+
 	errs := []error{
 		l.cfg.Registerer.Register(l.timings.commit), l.cfg.Registerer.Register(l.timings.fsync),
 		l.cfg.Registerer.Register(followers{l}), l.cfg.Registerer.Register(l.earlyElections),
@@ -84,8 +89,8 @@ func (l *Log) register() error {
 	return errors.Join(errs...)
 }
 
-func boolean(is bool) float64 {
-	if is {
+func boolean(value bool) float64 {
+	if value {
 		return 1
 	}
 	return 0
@@ -116,6 +121,7 @@ func (f followers) Collect(ch chan<- prometheus.Metric) {
 	if f.l.raft.State() != raft.Leader {
 		return
 	}
+
 	last, term := f.l.raft.LastIndex(), f.l.Term()
 	for _, m := range f.l.others() {
 		behind := lag(last, f.l.replication.progress(m.ID, term).matched)
@@ -159,6 +165,7 @@ func plainArgs(args []any) []any {
 	for i := 1; i < len(out); i += 2 {
 		key := plainKey(fmt.Sprint(out[i-1]))
 		out[i-1] = key
+
 		switch v := out[i].(type) {
 		case time.Duration:
 			out[i-1] = key + "Seconds"

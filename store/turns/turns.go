@@ -107,16 +107,16 @@ func (c contest) add(node string, report Report, now time.Time) Position {
 		c[node] = new(contender)
 	}
 
-	own := c[node]
-	own.lead += report.Admitted
-	own.blocked = report.Blocked
-	own.reported = now
+	reporter := c[node]
+	reporter.lead += report.Admitted
+	reporter.blocked = report.Blocked
+	reporter.reported = now
 
 	contested := false
 	smallest := uint64(math.MaxUint64)
 	for _, other := range c {
 		if other.blocked {
-			contested = contested || other != own
+			contested = contested || other != reporter
 			smallest = min(smallest, other.lead)
 		}
 	}
@@ -124,5 +124,5 @@ func (c contest) add(node string, report Report, now time.Time) Position {
 	for _, other := range c {
 		other.lead -= min(other.lead, smallest)
 	}
-	return Position{Contested: contested, Lead: own.lead}
+	return Position{Contested: contested, Lead: reporter.lead}
 }

@@ -24,6 +24,7 @@ func ParseColumns(text string) (c Columns, _ error) {
 	if text == "" {
 		return c, nil
 	}
+
 	for column := range strings.SplitSeq(text, ",") {
 		column = strings.ToLower(strings.TrimSpace(column))
 		name, isLabel := strings.CutPrefix(column, groupLabel)
@@ -49,6 +50,7 @@ func (c Columns) Names(sums []Sum) (names []string) {
 	if c.Plan {
 		names = append(names, string(GroupPlan))
 	}
+
 	var others []string
 	for i := range sums {
 		if sums[i].Columns == nil {
@@ -60,6 +62,7 @@ func (c Columns) Names(sums []Sum) (names []string) {
 			}
 		}
 	}
+
 	for _, name := range slices.Concat(c.Labels, others) {
 		names = append(names, groupLabel+name)
 	}
@@ -72,16 +75,17 @@ type Attributes struct {
 	Labels []catalog.Label
 }
 
-// of returns a consumer's values, or nil if there is no consumer or no column.
-func (c Columns) of(who *catalog.Consumer) *Attributes {
-	if who == nil || c.IsZero() {
+// valuesOf returns a consumer's values, or nil if there is no consumer or no column.
+func (c Columns) valuesOf(consumer *catalog.Consumer) *Attributes {
+	if consumer == nil || c.IsZero() {
 		return nil
 	}
+
 	a := &Attributes{}
 	if c.Plan {
-		a.Plan = who.Plan
+		a.Plan = consumer.Plan
 	}
-	for _, l := range who.Labels {
+	for _, l := range consumer.Labels {
 		if c.AllLabels || slices.Contains(c.Labels, l.Name) {
 			a.Labels = append(a.Labels, l)
 		}
@@ -102,7 +106,7 @@ func (a *Attributes) id() string {
 
 // groups returns the groupings that correspond to the columns of two versions of a consumer.
 func (c Columns) groups(a, b *catalog.Consumer) (list []Group) {
-	for _, name := range c.Names([]Sum{{Columns: c.of(a)}, {Columns: c.of(b)}}) {
+	for _, name := range c.Names([]Sum{{Columns: c.valuesOf(a)}, {Columns: c.valuesOf(b)}}) {
 		list = append(list, Group(name))
 	}
 	return list
@@ -113,5 +117,10 @@ func (c Columns) groups(a, b *catalog.Consumer) (list []Group) {
 type row struct{ key, prefix, counter, columns string }
 
 func (a row) compare(b row) int {
-	return cmp.Or(strings.Compare(a.key, b.key), strings.Compare(a.prefix, b.prefix), strings.Compare(a.counter, b.counter), strings.Compare(a.columns, b.columns))
+	return cmp.Or(
+		strings.Compare(a.key, b.key),
+		strings.Compare(a.prefix, b.prefix),
+		strings.Compare(a.counter, b.counter),
+		strings.Compare(a.columns, b.columns),
+	)
 }

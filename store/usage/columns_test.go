@@ -60,9 +60,9 @@ func TestRunning(t *testing.T) {
 	f.Add(batch(1, used(monthly, "acme", january, 3), used(monthly, "kim", january, 1)))
 	open := used(monthly, "acme", january, 4)
 	f.Add(batch(2, open))
-	running := &Running{Index: 1, At: january.UnixMilli(), Records: slices.Values(slices.Repeat([]quota.Record{open}, runningAtOnce+1))}
+	running := &Running{Index: 1, At: january.UnixMilli(), Records: slices.Values(slices.Repeat([]quota.Record{open}, runningBatchSize+1))}
 	got, _ := rows(t, f, Query{Running: running}, GroupCaller, live)
-	if want := []string{fmt.Sprintf("acme  <nil> %d+0 true", 3+4*(runningAtOnce+1)), "kim  <nil> 1+0 false"}; !slices.Equal(got, want) {
+	if want := []string{fmt.Sprintf("acme  <nil> %d+0 true", 3+4*(runningBatchSize+1)), "kim  <nil> 1+0 false"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

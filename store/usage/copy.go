@@ -30,6 +30,7 @@ func (f *Files) Missing() (span Span, ok bool) {
 func (f *Files) Gaps(within Span) (gaps []Span) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	at := within.From
 	for i := range f.files {
 		if to := min(f.files[i].From, within.To); to > at {
@@ -46,7 +47,9 @@ func (f *Files) Export(w io.Writer, span Span) error {
 	if _, err := out.WriteString(magic); err != nil {
 		return err
 	}
-	enc, buf := newEncoder(), []byte(nil)
+
+	enc := newEncoder()
+	var buf []byte
 	err := f.batches(span, time.Time{}, false, func(b *Batch) error {
 		buf = enc.batch(buf[:0], b)
 		_, err := out.Write(buf)
@@ -68,12 +71,14 @@ func (f *Files) Export(w io.Writer, span Span) error {
 func (f *Files) Import(r io.Reader) (added bool, err error) {
 	f.copying.Lock()
 	defer f.copying.Unlock()
+
 	d, err := newDecoder(r)
 	if err != nil {
 		return false, err
 	}
 	part := filepath.Join(f.dir, copyName)
 	defer os.Remove(part)
+
 	for {
 		d.sources = nil
 		span, latest, err := f.importFile(d, part)
@@ -83,6 +88,7 @@ func (f *Files) Import(r io.Reader) (added bool, err error) {
 		if err != nil {
 			return added, fmt.Errorf("copying usage records: %w", err)
 		}
+
 		fresh, err := f.adopt(part, span, latest)
 		if err != nil {
 			return added, fmt.Errorf("copying usage records: %w", err)
@@ -98,7 +104,10 @@ func (f *Files) importFile(d *decoder, part string) (span Span, latest int64, er
 	if err != nil {
 		return span, 0, err
 	}
-	w, enc, buf := bufio.NewWriterSize(out, 1<<16), newEncoder(), []byte(magic)
+
+	w := bufio.NewWriterSize(out, 1<<16)
+	enc := newEncoder()
+	buf := []byte(magic)
 	var b Batch
 	for err == nil {
 		var isBatch bool
@@ -108,13 +117,15 @@ func (f *Files) importFile(d *decoder, part string) (span Span, latest int64, er
 		if span.From, span.To, isBatch, err = d.next(&b); err != nil || !isBatch {
 			break
 		}
-		latest, buf = b.At, enc.batch(buf[:0], &b)
+		latest = b.At
+		buf = enc.batch(buf[:0], &b)
 	}
+
 	if err == nil {
 		err = errors.Join(w.Flush(), out.Sync())
 	}
-	if closed := out.Close(); err == nil {
-		err = closed
+	if closeErr := out.Close(); err == nil {
+		err = closeErr
 	}
 	return span, latest, err
 }
@@ -123,11 +134,13 @@ func (f *Files) importFile(d *decoder, part string) (span Span, latest int64, er
 func (f *Files) adopt(part string, span Span, latest int64) (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	for i := range f.files {
 		if one := &f.files[i]; one.From < span.To && span.From < one.To {
 			return false, nil
 		}
 	}
+
 	one := file{Span: span}
 	if latest > 0 { // Expire uses the modification time
 		if err := os.Chtimes(part, time.Time{}, time.UnixMilli(latest)); err != nil {
@@ -137,6 +150,7 @@ func (f *Files) adopt(part string, span Span, latest int64) (bool, error) {
 	if err := errors.Join(os.Rename(part, f.path(&one)), syncDir(f.dir)); err != nil {
 		return false, err
 	}
+
 	f.files = append(f.files, one)
 	f.sort()
 	return true, nil
@@ -188,7 +202,9 @@ func (f *Files) Archives() []Archive {
 // findArchive returns the index of a cluster's archive, or the index at which to insert it. The caller must
 // hold f.mu.
 func (f *Files) findArchive(cluster string) (int, bool) {
-	return slices.BinarySearchFunc(f.archives, cluster, func(a Archive, cluster string) int { return cmp.Compare(a.Cluster, cluster) })
+	return slices.BinarySearchFunc(f.archives, cluster, func(a Archive, cluster string) int {
+		return cmp.Compare(a.Cluster, cluster)
+	})
 }
 
 // ExportArchive writes an archive in the format that ImportArchive reads.
@@ -201,7 +217,10 @@ func (f *Files) ExportArchive(w io.Writer, cluster string) error {
 	}
 	a := f.archives[i]
 	f.mu.Unlock()
-	out, enc, buf := bufio.NewWriterSize(w, 1<<16), newEncoder(), []byte(magic)
+
+	out := bufio.NewWriterSize(w, 1<<16)
+	enc := newEncoder()
+	buf := []byte(magic)
 	err := f.readArchive(&a, time.Time{}, false, func(b *Batch) error {
 		buf = enc.batch(buf, b)
 		_, err := out.Write(buf)
@@ -211,6 +230,7 @@ func (f *Files) ExportArchive(w io.Writer, cluster string) error {
 	if err != nil {
 		return err
 	}
+
 	if _, err := out.Write(appendCovered(buf, 0, a.To)); err != nil {
 		return err
 	}
@@ -223,27 +243,32 @@ func (f *Files) ImportArchive(cluster string, r io.Reader) error {
 	if cluster == "" || strings.ContainsAny(cluster, `./\`) {
 		return fmt.Errorf("usage records of a cluster with the ID %q", cluster)
 	}
+
 	f.copying.Lock()
 	defer f.copying.Unlock()
 	part := filepath.Join(f.dir, copyName)
 	defer os.Remove(part)
+
 	a := Archive{Cluster: cluster}
 	latest, err := copyArchive(part, r, &a)
 	if err != nil {
 		return fmt.Errorf("usage records of cluster %s: %w", cluster, err)
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	i, known := f.findArchive(cluster)
-	if a.To == 0 || known && f.archives[i].To >= a.To {
+	if a.To == 0 || (known && f.archives[i].To >= a.To) {
 		return nil
 	}
+
 	if latest > 0 { // Expire uses the modification time
 		err = os.Chtimes(part, time.Time{}, time.UnixMilli(latest))
 	}
 	if err = errors.Join(err, os.Rename(part, filepath.Join(f.dir, a.name())), syncDir(f.dir)); err != nil {
 		return err
 	}
+
 	if known {
 		former := f.archives[i]
 		f.archives[i] = a
@@ -263,24 +288,31 @@ func copyArchive(name string, r io.Reader, a *Archive) (latest int64, err error)
 	if err != nil {
 		return 0, err
 	}
-	w, enc, buf := bufio.NewWriterSize(out, 1<<16), newEncoder(), []byte(magic)
+
+	w := bufio.NewWriterSize(out, 1<<16)
+	enc := newEncoder()
+	buf := []byte(magic)
 	var b Batch
 	for {
 		if _, err = w.Write(buf); err != nil {
 			break
 		}
 		buf = buf[:0]
-		_, to, isBatch, next := d.next(&b)
-		if next != nil {
-			err = next
+
+		_, to, isBatch, readErr := d.next(&b)
+		if readErr != nil {
+			err = readErr
 			break
 		}
 		if isBatch {
-			latest, buf = b.At, enc.batch(buf, &b)
+			latest = b.At
+			buf = enc.batch(buf, &b)
 		} else { // source numbers restart with each range
-			d.sources, a.To = nil, max(a.To, to)
+			d.sources = nil
+			a.To = max(a.To, to)
 		}
 	}
+
 	if err == io.EOF {
 		err = errors.Join(w.Flush(), out.Sync())
 	}
@@ -300,6 +332,7 @@ func (f *Files) readArchive(a *Archive, since time.Time, onlyFormer bool, visit 
 	if info, err := in.Stat(); err != nil || info.ModTime().Before(since) {
 		return err
 	}
+
 	return read(in, location{}, Span{0, math.MaxUint64}, onlyFormer, func(b *Batch) error {
 		b.cluster = a.Cluster
 		return visit(b)

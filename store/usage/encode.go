@@ -39,7 +39,26 @@ const (
 	kindBatchOfGeneration = 4
 	kindFormerKeys        = 5
 	maxFrame              = 64 << 20
-	frameHeading          = 8
+	frameHeaderBytes      = 8
+)
+
+// The flags of a source.
+const (
+	sourceShadow = 1 << iota
+	sourceMeter
+	sourcePrepaid
+	sourceAllowance
+
+	allSourceFlags = 1<<iota - 1
+)
+
+// The flags of a record.
+const (
+	recordHasCaller = 1 << iota
+	recordLate
+	recordHasLost
+
+	allRecordFlags = 1<<iota - 1
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -55,8 +74,8 @@ func newEncoder() *encoder { return &encoder{sources: map[quota.Source]uint64{}}
 // frame appends a frame, calling the write function to append its payload.
 func frame(b []byte, write func([]byte) []byte) []byte {
 	at := len(b)
-	b = write(append(b, make([]byte, frameHeading)...))
-	payload := b[at+frameHeading:]
+	b = write(append(b, make([]byte, frameHeaderBytes)...))
+	payload := b[at+frameHeaderBytes:]
 	binary.LittleEndian.PutUint32(b[at:], uint32(len(payload)))
 	binary.LittleEndian.PutUint32(b[at+4:], crc32.Checksum(payload, castagnoli))
 	return b
@@ -72,7 +91,9 @@ func (e *encoder) batch(b []byte, batch *Batch) []byte {
 		b = frame(b, func(b []byte) []byte {
 			b = wire.AppendUints(append(b, kindFormer), batch.Index, uint64(batch.At), uint64(len(part)))
 			for _, c := range part {
-				b = wire.AppendString(wire.AppendString(wire.AppendString(wire.AppendString(b, c.Owner), c.CounterName(c.Owner)), c.Name), c.Plan)
+				for _, text := range [...]string{c.Owner, c.CounterName(c.Owner), c.Name, c.Plan} {
+					b = wire.AppendString(b, text)
+				}
 				b = wire.AppendUints(b, uint64(len(c.Labels)))
 				for _, l := range c.Labels {
 					b = wire.AppendString(wire.AppendString(b, l.Name), l.Value)
@@ -81,6 +102,7 @@ func (e *encoder) batch(b []byte, batch *Batch) []byte {
 			return b
 		})
 	}
+
 	for part := range slices.Chunk(batch.FormerKeys, formerPerFrame) {
 		b = frame(b, func(b []byte) []byte {
 			b = wire.AppendUints(append(b, kindFormerKeys), batch.Index, uint64(batch.At), uint64(len(part)))
@@ -92,6 +114,7 @@ func (e *encoder) batch(b []byte, batch *Batch) []byte {
 			return b
 		})
 	}
+
 	if batch.more {
 		return b
 	}
@@ -102,13 +125,16 @@ func (e *encoder) batch(b []byte, batch *Batch) []byte {
 			b = wire.AppendUints(append(b, kindBatchOfGeneration), batch.Index, uint64(batch.At), batch.Generation)
 		}
 		b = e.newSources(b, batch.Records)
+
 		b = wire.AppendUints(b, uint64(len(batch.Records)))
-		ends, window := batch.At, int64(0)
+		ends := batch.At
+		window := int64(0)
 		for i := range batch.Records {
 			r := &batch.Records[i]
-			caller := r.Caller != quota.Digest{}
-			b = wire.AppendUints(b, e.sources[r.Source], flag(caller, 1)|flag(r.Late, 2)|flag(r.Lost != 0, 4))
-			if caller {
+			hasCaller := r.Caller != quota.Digest{}
+			flags := flag(hasCaller, recordHasCaller) | flag(r.Late, recordLate) | flag(r.Lost != 0, recordHasLost)
+			b = wire.AppendUints(b, e.sources[r.Source], flags)
+			if hasCaller {
 				b = append(b, r.Caller[:]...)
 			}
 			b = wire.AppendUints(b, wire.Zigzag(r.Ends-ends), wire.Zigzag(r.Window-window), wire.Zigzag(r.Units))
@@ -131,13 +157,15 @@ func (e *encoder) newSources(b []byte, records []quota.Record) []byte {
 			fresh = append(fresh, s)
 		}
 	}
+
 	b = wire.AppendUints(b, uint64(len(fresh)))
 	for _, s := range fresh {
 		b = append(wire.AppendUints(b, s.Rule), s.Seed[:]...)
 		b = wire.AppendString(wire.AppendString(b, s.Owner), s.Name.Endpoint)
 		b = wire.AppendUints(b, uint64(s.Name.ResetSeconds), uint64(s.Name.Period.Unit))
 		b = wire.AppendString(wire.AppendString(b, s.Name.Period.Zone), string(s.Name.By))
-		b = wire.AppendUints(b, flag(s.Name.Shadow, 1)|flag(s.Meter, 2)|flag(s.Name.Prepaid, 4)|flag(s.Allowance, 8))
+		b = wire.AppendUints(b, flag(s.Name.Shadow, sourceShadow)|flag(s.Meter, sourceMeter)|
+			flag(s.Name.Prepaid, sourcePrepaid)|flag(s.Allowance, sourceAllowance))
 	}
 	return b
 }
@@ -181,7 +209,7 @@ func newDecoderAt(from io.Reader, first location) (*decoder, error) {
 
 // next reads one frame, which is either a batch or a covered range. It returns io.EOF after the last frame.
 func (d *decoder) next(batch *Batch) (from, to uint64, isBatch bool, err error) {
-	var heading [frameHeading]byte
+	var heading [frameHeaderBytes]byte
 	if _, err := io.ReadFull(d.from, heading[:]); err == io.EOF {
 		return 0, 0, false, io.EOF
 	} else if err != nil {
@@ -191,6 +219,7 @@ func (d *decoder) next(batch *Batch) (from, to uint64, isBatch bool, err error) 
 	if n > maxFrame {
 		return 0, 0, false, errDamaged
 	}
+
 	if d.onlyFormer {
 		if kind, err := d.from.Peek(1); err == nil && (kind[0] == kindBatch || kind[0] == kindBatchOfGeneration) {
 			if _, err := d.from.Discard(int(n)); err != nil {
@@ -199,27 +228,36 @@ func (d *decoder) next(batch *Batch) (from, to uint64, isBatch bool, err error) 
 			return 0, 0, false, nil
 		}
 	}
+
 	if cap(d.buf) < int(n) {
 		d.buf = make([]byte, n)
 	}
 	d.buf = d.buf[:n]
-	if _, err := io.ReadFull(d.from, d.buf); err != nil || crc32.Checksum(d.buf, castagnoli) != binary.LittleEndian.Uint32(heading[4:]) {
+	checksum := binary.LittleEndian.Uint32(heading[4:])
+	if _, err := io.ReadFull(d.from, d.buf); err != nil || crc32.Checksum(d.buf, castagnoli) != checksum {
 		return 0, 0, false, errDamaged
 	}
+
 	r := wire.NewReader(d.buf)
 	switch kind := r.Byte(); kind {
 	case kindBatch, kindBatchOfGeneration, kindFormer, kindFormerKeys:
-		isBatch, batch.more = true, kind == kindFormer || kind == kindFormerKeys
-		batch.Records, batch.Former, batch.FormerKeys, batch.Generation = batch.Records[:0], nil, nil, 0
-		batch.Index, batch.At = r.Uint("index", 1, math.MaxUint64), int64(r.Uint("at", 0, math.MaxInt64))
+		isBatch = true
+		batch.more = kind == kindFormer || kind == kindFormerKeys
+		batch.Records = batch.Records[:0]
+		batch.Former = nil
+		batch.FormerKeys = nil
+		batch.Generation = 0
+		batch.Index = r.Uint("index", 1, math.MaxUint64)
+		batch.At = int64(r.Uint("at", 0, math.MaxInt64))
 		if kind == kindBatchOfGeneration {
 			batch.Generation = r.Uint("generation", 1, math.MaxUint64)
 		}
+
 		switch kind {
 		case kindFormer:
-			batch.Former = wire.List(r, "former consumers", formerPerFrame, func() *catalog.Consumer { return former(r) })
+			batch.Former = wire.List(r, "former consumers", formerPerFrame, func() *catalog.Consumer { return readFormerConsumer(r) })
 		case kindFormerKeys:
-			batch.FormerKeys = wire.List(r, "former keys", formerPerFrame, func() FormerKey { return formerKey(r) })
+			batch.FormerKeys = wire.List(r, "former keys", formerPerFrame, func() FormerKey { return readFormerKey(r) })
 		default:
 			d.records(r, batch)
 		}
@@ -229,62 +267,83 @@ func (d *decoder) next(batch *Batch) (from, to uint64, isBatch bool, err error) 
 	default:
 		r.Fail("unknown kind")
 	}
+
 	if err := r.Done(); err != nil {
 		return 0, 0, false, fmt.Errorf("%w: %w", errDamaged, err)
 	}
-	d.at += frameHeading + int64(n)
+	d.at += frameHeaderBytes + int64(n)
 	return from, to, isBatch, nil
 }
 
 const maxText = 1 << 16
 
-func former(r *wire.Reader) *catalog.Consumer {
-	text := func(what string) string { return r.String(what, 0, maxText) }
+func readFormerConsumer(r *wire.Reader) *catalog.Consumer {
+	text := func(field string) string { return r.String(field, 0, maxText) }
 	c := &catalog.Consumer{Owner: text("domain"), ID: text("consumer"), Name: text("name"), Plan: text("plan")}
-	c.Labels = wire.List(r, "labels", config.MaxLabels, func() catalog.Label { return catalog.Label{Name: text("label"), Value: text("value")} })
+	c.Labels = wire.List(r, "labels", config.MaxLabels, func() catalog.Label {
+		return catalog.Label{Name: text("label"), Value: text("value")}
+	})
 	return c
 }
 
-func formerKey(r *wire.Reader) FormerKey {
-	text := func(what string) string { return r.String(what, 0, maxText) }
-	return FormerKey{Owner: text("domain"), Consumer: text("consumer"), Key: Key{CounterID: text("counter"), Prefix: text("prefix"), Name: text("name")}}
+func readFormerKey(r *wire.Reader) FormerKey {
+	text := func(field string) string { return r.String(field, 0, maxText) }
+	return FormerKey{
+		Owner:    text("domain"),
+		Consumer: text("consumer"),
+		Key:      Key{CounterID: text("counter"), Prefix: text("prefix"), Name: text("name")},
+	}
 }
 
 func (d *decoder) records(r *wire.Reader, b *Batch) {
-	text := func(what string) string { return r.String(what, 0, maxText) }
+	text := func(field string) string { return r.String(field, 0, maxText) }
 	for range r.Uint("sources", 0, maxFrame) {
 		if r.Err() != nil {
 			return
 		}
+
 		s := quota.Source{Rule: r.Uint("rule", 0, math.MaxUint64)}
 		copy(s.Seed[:], r.Fixed("seed", len(s.Seed)))
-		s.Owner, s.Name.Endpoint = text("domain"), text("endpoint")
-		s.Name.ResetSeconds, s.Name.Period.Unit = uint32(r.Uint("reset", 0, math.MaxUint32)), quota.Unit(r.Uint("unit", 0, uint64(quota.Month)))
-		s.Name.Period.Zone, s.Name.By = text("zone"), quota.By(text("by"))
-		flags := r.Uint("flags", 0, 15)
-		s.Name.Prepaid, s.Allowance = flags&4 != 0, flags&8 != 0
-		s.Name.Shadow, s.Meter = flags&1 != 0, flags&2 != 0
+		s.Owner = text("domain")
+		s.Name.Endpoint = text("endpoint")
+		s.Name.ResetSeconds = uint32(r.Uint("reset", 0, math.MaxUint32))
+		s.Name.Period.Unit = quota.Unit(r.Uint("unit", 0, uint64(quota.Month)))
+		s.Name.Period.Zone = text("zone")
+		s.Name.By = quota.By(text("by"))
+
+		flags := r.Uint("flags", 0, allSourceFlags)
+		s.Name.Shadow = flags&sourceShadow != 0
+		s.Meter = flags&sourceMeter != 0
+		s.Name.Prepaid = flags&sourcePrepaid != 0
+		s.Allowance = flags&sourceAllowance != 0
 		d.sources = append(d.sources, s)
 	}
-	ends, window := b.At, int64(0)
+
+	ends := b.At
+	window := int64(0)
 	for range r.Uint("records", 0, maxFrame) {
 		source := r.Uint("source", 0, uint64(max(len(d.sources), 1)-1))
 		if r.Err() != nil || len(d.sources) == 0 {
 			return
 		}
-		one := quota.Record{Source: d.sources[source]}
-		flags := r.Uint("flags", 0, 7)
-		if flags&1 != 0 {
-			copy(one.Caller[:], r.Fixed("caller", len(one.Caller)))
+
+		record := quota.Record{Source: d.sources[source]}
+		flags := r.Uint("flags", 0, allRecordFlags)
+		if flags&recordHasCaller != 0 {
+			copy(record.Caller[:], r.Fixed("caller", len(record.Caller)))
 		}
-		number := func(what string) int64 { return wire.Unzigzag(r.Uint(what, 0, math.MaxUint64)) }
-		one.Shared = flags&1 == 0 && one.Name.By != quota.ByAll
-		one.Late = flags&2 != 0
-		one.Ends, one.Window, one.Units = ends+number("ends"), window+number("window"), number("units")
-		if flags&4 != 0 {
-			one.Lost = number("lost")
+
+		number := func(field string) int64 { return wire.Unzigzag(r.Uint(field, 0, math.MaxUint64)) }
+		record.Shared = flags&recordHasCaller == 0 && record.Name.By != quota.ByAll
+		record.Late = flags&recordLate != 0
+		record.Ends = ends + number("ends")
+		record.Window = window + number("window")
+		record.Units = number("units")
+		if flags&recordHasLost != 0 {
+			record.Lost = number("lost")
 		}
-		ends, window = one.Ends, one.Window
-		b.Records = append(b.Records, one)
+
+		ends, window = record.Ends, record.Window
+		b.Records = append(b.Records, record)
 	}
 }

@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	// The open file is rotated when it reaches mostBytes or its oldest record is mostDays old.
-	mostBytes = 64 << 20
-	mostDays  = 31
-	// mostPending limits how many bytes are buffered in memory while disk writes fail.
-	mostPending = 64 << 20
+	// The open file is rotated when it reaches maxFileBytes or its oldest record is maxFileDays old.
+	maxFileBytes = 64 << 20
+	maxFileDays  = 31
+	// maxPendingBytes limits how many bytes are buffered in memory while disk writes fail.
+	maxPendingBytes = 64 << 20
 	// formerPerFrame limits the number of former consumers per frame.
 	formerPerFrame = 20_000
 )
@@ -92,8 +92,10 @@ func (f *Files) list() error {
 	if err != nil {
 		return err
 	}
+
 	for _, entry := range entries {
-		one, err := file{}, error(nil)
+		var one file
+		var err error
 		kind := filepath.Ext(entry.Name())
 		switch name := strings.TrimSuffix(entry.Name(), kind); strings.TrimPrefix(kind, ".") {
 		case "open":
@@ -121,8 +123,10 @@ func (f *Files) list() error {
 		}
 		f.files = append(f.files, one)
 	}
+
 	f.sort()
 	slices.SortFunc(f.archives, func(a, b Archive) int { return cmp.Compare(a.Cluster, b.Cluster) })
+
 	last := uint64(0)
 	if n := len(f.files); n > 0 {
 		if f.files[n-1].open {
@@ -135,7 +139,7 @@ func (f *Files) list() error {
 
 func (f *Files) sort() {
 	slices.SortFunc(f.files, func(a, b file) int {
-		return cmp.Or(cmp.Compare(flag(a.open, 1), flag(b.open, 1)), cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To))
+		return cmp.Or(compareBools(a.open, b.open), cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To))
 	})
 }
 
@@ -149,8 +153,13 @@ func (f *Files) resume() error {
 	if err != nil {
 		return err
 	}
+
 	one.To = one.From
-	f.out, f.enc, f.first, f.size = out, newEncoder(), 0, 0
+	f.out = out
+	f.enc = newEncoder()
+	f.first = 0
+	f.size = 0
+
 	if d, err := newDecoder(out); err == nil {
 		f.size = d.at
 		var b Batch
@@ -162,15 +171,18 @@ func (f *Files) resume() error {
 			if isBatch && b.more {
 				continue
 			}
+
 			if isBatch && f.first == 0 {
 				f.first = b.At
 			}
-			f.size, one.To = d.at, max(one.To, to)
+			f.size = d.at
+			one.To = max(one.To, to)
 			for n := len(f.enc.sources); n < len(d.sources); n++ {
 				f.enc.sources[d.sources[n]] = uint64(n)
 			}
 		}
 	}
+
 	if f.size == 0 { // the crash happened before the first frame
 		_, err = out.WriteAt([]byte(magic), 0)
 		f.size = int64(len(magic))
@@ -194,8 +206,12 @@ func (f *Files) begin(from uint64) error {
 	if _, err = out.WriteString(magic); err != nil {
 		return errors.Join(err, out.Close())
 	}
+
 	f.files = append(f.files, one)
-	f.out, f.enc, f.size, f.first = out, newEncoder(), int64(len(magic)), 0
+	f.out = out
+	f.enc = newEncoder()
+	f.size = int64(len(magic))
+	f.first = 0
 	return nil
 }
 
@@ -207,6 +223,7 @@ func (f *Files) Add(b Batch) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if f.out == nil || f.lost != nil || b.Index <= f.latest().To {
 		return
 	}
@@ -214,11 +231,13 @@ func (f *Files) Add(b Batch) {
 	if len(b.Records)+len(b.Former)+len(b.FormerKeys) == 0 {
 		return
 	}
+
 	if f.first == 0 {
 		f.first = b.At
 	}
-	f.pending, f.unwritten = f.enc.batch(f.pending, &b), cmp.Or(f.unwritten, b.Index)
-	if err := f.write(); err != nil && len(f.pending) > mostPending {
+	f.pending = f.enc.batch(f.pending, &b)
+	f.unwritten = cmp.Or(f.unwritten, b.Index)
+	if err := f.write(); err != nil && len(f.pending) > maxPendingBytes {
 		f.lost = fmt.Errorf("too many writes failed; the records will be replayed from the log after a restart: %w", err)
 		f.logger.Error("stopped writing usage records; free up disk space and restart the node", "directory", f.dir, "error", err)
 		f.pending = nil
@@ -234,8 +253,10 @@ func (f *Files) write() error {
 		f.logger.Error("cannot write usage records; retrying", "directory", f.dir, "error", err)
 		return err
 	}
+
 	f.size += int64(len(f.pending))
-	f.pending, f.unwritten = f.pending[:0], 0
+	f.pending = f.pending[:0]
+	f.unwritten = 0
 	return nil
 }
 
@@ -245,6 +266,7 @@ func (f *Files) Sync(index uint64) error {
 	if f == nil {
 		return nil
 	}
+
 	out, err := f.flush(index)
 	if err != nil {
 		return fmt.Errorf("usage records: %w", err)
@@ -252,9 +274,11 @@ func (f *Files) Sync(index uint64) error {
 	if err := out.Sync(); err != nil && !errors.Is(err, os.ErrClosed) { // files are synced before they are closed
 		return fmt.Errorf("usage records: %w", err)
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if old := f.first != 0 && time.Since(time.UnixMilli(f.first)) > mostDays*24*time.Hour; f.out == out && (old || f.size >= mostBytes) {
+	isOld := f.first != 0 && time.Since(time.UnixMilli(f.first)) > maxFileDays*24*time.Hour
+	if f.out == out && (isOld || f.size >= maxFileBytes) {
 		return f.rotate(f.latest().To) // cheap, because the file was just synced
 	}
 	return nil
@@ -283,6 +307,7 @@ func (f *Files) rotate(from uint64) error {
 	if old.To == old.From && from == old.From {
 		return nil
 	}
+
 	closed := file{Span: old.Span}
 	err := errors.Join(f.out.Sync(), f.out.Close())
 	f.out = nil
@@ -293,6 +318,7 @@ func (f *Files) rotate(from uint64) error {
 		*f.latest() = closed
 		err = os.Rename(f.path(&old), f.path(&closed))
 	}
+
 	if err == nil {
 		err = f.begin(from)
 	}
@@ -327,6 +353,7 @@ func (f *Files) Restored(index uint64) error {
 func (f *Files) Expire(before time.Time) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	var names []string
 	for i := range f.files {
 		if one := &f.files[i]; !one.open {
@@ -336,6 +363,7 @@ func (f *Files) Expire(before time.Time) error {
 	for i := range f.archives {
 		names = append(names, f.archives[i].name())
 	}
+
 	for _, name := range names {
 		name = filepath.Join(f.dir, name)
 		info, err := os.Stat(name)
@@ -364,19 +392,25 @@ func (f *Files) Close() error {
 // batches calls visit for each batch in the span, in order. The visit function must not retain the batch. Files
 // with nothing newer than the since argument are skipped. If onlyFormer is true, only former consumers are
 // decoded. The optional covered function is called after each file.
-func (f *Files) batches(span Span, since time.Time, onlyFormer bool, visit func(*Batch) error, covered func(Span) error) error {
+func (f *Files) batches(
+	span Span, since time.Time, onlyFormer bool, visit func(*Batch) error, covered func(Span) error,
+) error {
 	f.mu.Lock()
-	files, size, next := slices.Clone(f.files), f.size, f.next
+	files := slices.Clone(f.files)
+	size := f.size
+	next := f.next
 	if f.unwritten != 0 {
 		files[len(files)-1].To = f.unwritten - 1
 	}
 	f.mu.Unlock()
+
 	for i := range files {
 		one := &files[i]
 		part := Span{max(one.From, span.From), min(one.To, span.To)}
 		if part.To <= part.From {
 			continue
 		}
+
 		var from location
 		if next.isFor(one, part) {
 			from = next
@@ -395,7 +429,9 @@ func (f *Files) batches(span Span, since time.Time, onlyFormer bool, visit func(
 
 // readFile visits one file's batches, starting at the given location. The size argument is the length of the
 // open file.
-func (f *Files) readFile(one *file, first location, span Span, size int64, since time.Time, onlyFormer bool, visit func(*Batch) error) error {
+func (f *Files) readFile(
+	one *file, first location, span Span, size int64, since time.Time, onlyFormer bool, visit func(*Batch) error,
+) error {
 	in, err := os.Open(f.path(one))
 	if errors.Is(err, os.ErrNotExist) && one.open { // rotated in the meantime
 		closed := *one
@@ -410,12 +446,14 @@ func (f *Files) readFile(one *file, first location, span Span, size int64, since
 		return err
 	}
 	defer in.Close()
-	if info, err := in.Stat(); err != nil || !one.open && info.ModTime().Before(since) {
+
+	if info, err := in.Stat(); err != nil || (!one.open && info.ModTime().Before(since)) {
 		return err
 	}
 	if _, err := in.Seek(first.at, io.SeekStart); err != nil {
 		return err
 	}
+
 	from := io.Reader(in)
 	if one.open { // a write may be in progress
 		from = io.LimitReader(in, size-first.at)
@@ -429,17 +467,21 @@ func read(from io.Reader, first location, span Span, onlyFormer bool, visit func
 	if err != nil {
 		return err
 	}
+
 	d.onlyFormer = onlyFormer
 	var b Batch
 	for {
-		at, sources := d.at, slices.Clip(d.sources)
+		at := d.at
+		sources := slices.Clip(d.sources)
 		_, _, isBatch, err := d.next(&b)
 		if err == io.EOF {
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("%w: stop the node, delete the file and start the node again, which copies it from another member", err)
+			return fmt.Errorf("%w: stop the node, delete the file and start the node again, which copies it from another member",
+				err)
 		}
+
 		if isBatch && span.From < b.Index && b.Index <= span.To {
 			b.location = location{b.Index, at, sources}
 			if err := visit(&b); err != nil {
@@ -468,13 +510,14 @@ var errEnough = errors.New("enough records")
 // Next returns up to n records that follow the given record, in log order. Pass index 0 to start from the
 // beginning. Other clusters' records are left out. Next stops at the first gap, because a receiver that
 // confirmed a later record would never get the records that are copied into the gap.
-func (f *Files) Next(index uint64, part, n int, people People) (list []Record, err error) {
+func (f *Files) Next(index uint64, part, n int, consumers Consumers) (list []Record, err error) {
 	f.mu.Lock()
 	span := Span{max(index, 1) - 1, f.latest().To} // a gap that opens from now on comes after this span
 	f.mu.Unlock()
 	if gaps := f.Gaps(span); len(gaps) > 0 {
 		span.To = gaps[0].From
 	}
+
 	first := true
 	err = f.batches(span, time.Time{}, false, func(b *Batch) error {
 		if first {
@@ -483,6 +526,7 @@ func (f *Files) Next(index uint64, part, n int, people People) (list []Record, e
 			f.next = b.location
 			f.mu.Unlock()
 		}
+
 		for i := range b.Records {
 			if b.Index == index && i <= part {
 				continue
@@ -497,5 +541,5 @@ func (f *Files) Next(index uint64, part, n int, people People) (list []Record, e
 	if err != nil && !errors.Is(err, errEnough) {
 		return nil, err
 	}
-	return list, f.name(list, people, nil)
+	return list, f.resolveNames(list, consumers, nil)
 }

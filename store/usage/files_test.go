@@ -23,7 +23,7 @@ func TestNext(t *testing.T) {
 			}
 			for i := range list {
 				last = list[i]
-				got = append(got, fmt.Sprintf("%s %s %d", last.ID(), last.Who(), last.Units))
+				got = append(got, fmt.Sprintf("%s %s %d", last.ID(), last.CallerName(), last.Units))
 			}
 		}
 		for range 60 {

@@ -35,15 +35,17 @@ func (f *Files) Version() int64 {
 }
 
 // History reads the records of one limit for the windows that began recently enough to be among the latest.
-func (f *Files) History(domain string, limit quota.LimitName, now time.Time) (*History, error) {
+func (f *Files) History(owner string, limit quota.LimitName, now time.Time) (*History, error) {
 	h := &History{limit: limit, callers: map[quota.Digest][]windowUnits{}}
 	length := time.Duration(max(limit.ResetSeconds, limit.Period.Unit.Seconds())) * time.Second
-	q := Query{Owner: domain, Limits: []quota.LimitName{limit}, From: now.Add(-(HistoryWindows + 2) * length)}
+	q := Query{Owner: owner, Limits: []quota.LimitName{limit}, From: now.Add(-(HistoryWindows + 2) * length)}
+
 	return h, f.each(q, func(b *Batch, i int) error {
 		r := &b.Records[i]
 		if !slices.Contains(h.seeds, r.Seed) {
 			h.seeds = append(h.seeds, r.Seed)
 		}
+
 		list := h.callers[r.Caller]
 		switch {
 		case !r.Late:
@@ -62,6 +64,7 @@ func addUnits(list []windowUnits, w windowUnits) []windowUnits {
 		list[i].units += w.units
 		return list
 	}
+
 	list = slices.Insert(list, i, w)
 	return slices.Delete(list, 0, max(len(list)-HistoryWindows, 0))
 }
@@ -74,6 +77,7 @@ func (h *History) Of(caller []byte) (totals []Total) {
 			list = addUnits(list, w)
 		}
 	}
+
 	for _, w := range list {
 		totals = append(totals, Total{begin(h.limit, w.ends), time.UnixMilli(w.ends).UTC(), w.units})
 	}

@@ -32,6 +32,7 @@ func RemovedKeys(old, now *catalog.Consumer) (list []FormerKey) {
 	for i := 0; now != nil && i < len(now.Keys); i++ {
 		kept[now.Keys[i].CounterID()] = true
 	}
+
 	for i := range old.Keys {
 		if k := keyOf(&old.Keys[i]); !kept[k.CounterID] {
 			list = append(list, FormerKey{k, old.Owner, old.CounterName(old.Owner)})
@@ -43,7 +44,7 @@ func RemovedKeys(old, now *catalog.Consumer) (list []FormerKey) {
 func keyOf(k *catalog.Key) Key { return Key{k.CounterID(), k.Prefix, k.Name()} }
 
 // nameKeys fills in Key and Value for the records of per-key limits.
-func (f *Files) nameKeys(list []Record, people People) error {
+func (f *Files) nameKeys(list []Record, consumers Consumers) error {
 	wanted := map[quota.Digest][]*Record{}
 	var sources []quota.Source
 	var since time.Time
@@ -52,6 +53,7 @@ func (f *Files) nameKeys(list []Record, people People) error {
 		if r.Name.By != quota.ByKey || r.Caller == (quota.Digest{}) {
 			continue
 		}
+
 		if begin := r.Begin(); len(wanted) == 0 || begin.Before(since) {
 			since = begin
 		}
@@ -63,12 +65,15 @@ func (f *Files) nameKeys(list []Record, people People) error {
 	if sources == nil {
 		return nil
 	}
+
 	offer := func(s *quota.Source, owner string, k Key) { // a later offer replaces an earlier one
 		for _, r := range wanted[quota.DigestOf(s.Seed, []byte(k.CounterID))] {
-			r.Key, r.Value = k, owner
+			r.Key = k
+			r.Value = owner
 		}
 	}
-	err := f.formers(since, func(b *Batch) error {
+
+	err := f.eachFormer(since, func(b *Batch) error {
 		for _, k := range b.FormerKeys {
 			owner := catalog.Consumer{Owner: k.Owner, ID: k.Consumer}
 			for i := range sources {
@@ -77,8 +82,9 @@ func (f *Files) nameKeys(list []Record, people People) error {
 		}
 		return nil
 	})
+
 	for i := range sources {
-		people.CallersOf(sources[i].Owner, func(owner string, c *catalog.Consumer) bool {
+		consumers.CallersOf(sources[i].Owner, func(owner string, c *catalog.Consumer) bool {
 			for j := range c.Keys {
 				offer(&sources[i], owner, keyOf(&c.Keys[j]))
 			}

@@ -25,7 +25,9 @@ func splitPrepaid(all []RecordedLimit) (ordinary []RecordedLimit, prepaid []quot
 // counts other callers, because the prepaid units could not be deducted from its groups.
 func withPrepaid(chosen, prepaid []quota.LimitName, byConsumer bool) []quota.LimitName {
 	if len(prepaid) > 0 && byConsumer {
-		chosen = slices.DeleteFunc(chosen, func(n quota.LimitName) bool { return n.By != quota.ByConsumer && n.By != quota.ByKey })
+		chosen = slices.DeleteFunc(chosen, func(n quota.LimitName) bool {
+			return n.By != quota.ByConsumer && n.By != quota.ByKey
+		})
 	}
 	return append(chosen, prepaid...)
 }
@@ -35,16 +37,19 @@ func withPrepaid(chosen, prepaid []quota.LimitName, byConsumer bool) []quota.Lim
 // and what a row can't cover is taken from the other rows with its Key.
 func deductPrepaid(list []Sum) {
 	for len(list) > 0 {
-		n, excess := 0, int64(0)
+		n := 0
+		excess := int64(0)
 		for ; n < len(list) && list[n].Key == list[0].Key; n++ {
 			if s := &list[n]; s.Prepaid != 0 {
 				excess += max(s.Prepaid-s.Units, 0)
 				s.Units = max(s.Units-s.Prepaid, 0)
 			}
 		}
+
 		for i := range list[:n] {
 			taken := min(excess, max(list[i].Units, 0))
-			list[i].Units, excess = list[i].Units-taken, excess-taken
+			list[i].Units = list[i].Units - taken
+			excess = excess - taken
 		}
 		list = list[n:]
 	}

@@ -90,7 +90,7 @@ func (g Group) byConsumer() bool {
 
 // Sum is the usage of one group.
 type Sum struct {
-	// Key is the caller (Record.Who), endpoint, plan, day ("2026-12-24"), month ("2026-12") or label value. It
+	// Key is the caller (Record.CallerName), endpoint, plan, day ("2026-12-24"), month ("2026-12") or label value. It
 	// is empty for records that have none.
 	Key string
 	// Name is the consumer's name when grouping by GroupCaller or GroupKey.
@@ -130,7 +130,7 @@ type Sums struct {
 
 // Sum totals an API's or product's units by group. A window belongs to the day or month in which it begins, in
 // the given time zone. If q.Limits is nil, Sum uses Choose to pick limits that count each request once.
-func (f *Files) Sum(q Query, by Group, zone *time.Location, people People) (Sums, error) {
+func (f *Files) Sum(q Query, by Group, zone *time.Location, consumers Consumers) (Sums, error) {
 	var others []quota.LimitName
 	if q.Limits == nil {
 		all, err := f.Limits(q)
@@ -145,45 +145,51 @@ func (f *Files) Sum(q Query, by Group, zone *time.Location, people People) (Sums
 		others = unchosen(all, q.Limits)
 		q.Limits = withPrepaid(q.Limits, prepaid, by.byConsumer() || q.Caller != "")
 	}
-	sums, caveats := map[row]*Sum{}, newCaveatFinder(q, by, zone)
+
+	sums := map[row]*Sum{}
+	caveats := newCaveatFinder(q, by, zone)
 	isAllowance := false
-	err := f.Records(q, people, func(r *Record) error {
+	err := f.Records(q, consumers, func(r *Record) error {
 		if r.hidden && q.Caller != "" {
 			return ErrHiddenCaller
 		}
+
 		key, name := r.key(by, zone)
 		caveats.add(r, key)
 		var apiKey Key
 		var columns *Attributes
 		if !r.hidden {
-			columns = q.Columns.of(r.Consumer)
+			columns = q.Columns.valuesOf(r.Consumer)
 		}
 		if !r.hidden && by == GroupKey {
 			apiKey = r.Key
 		}
+
 		at := row{key, apiKey.Prefix, apiKey.CounterID, columns.id()}
-		one := sums[at]
-		if one == nil {
+		sum := sums[at]
+		if sum == nil {
 			if len(sums) == MaxSums {
 				return ErrManySums
 			}
-			one = &Sum{Key: key, APIKey: apiKey, Columns: columns}
-			sums[at] = one
+			sum = &Sum{Key: key, APIKey: apiKey, Columns: columns}
+			sums[at] = sum
 		}
-		one.Provisional = one.Provisional || r.Provisional
-		one.Name = cmp.Or(name, one.Name) // prefer the latest name
+
+		sum.Provisional = sum.Provisional || r.Provisional
+		sum.Name = cmp.Or(name, sum.Name) // prefer the latest name
 		if r.Name.Prepaid {
-			one.Prepaid += r.Units
+			sum.Prepaid += r.Units
 			return nil
 		}
 		isAllowance = isAllowance || r.Allowance
-		one.Units += r.Units
-		one.Lost += r.Lost
+		sum.Units += r.Units
+		sum.Lost += r.Lost
 		return nil
 	})
 	if err != nil {
 		return Sums{}, err
 	}
+
 	list := make([]Sum, 0, len(sums))
 	for _, at := range slices.SortedFunc(maps.Keys(sums), row.compare) {
 		list = append(list, *sums[at])
@@ -213,6 +219,7 @@ func (r *Record) key(by Group, zone *time.Location) (key, name string) {
 	if r.hidden && by.byConsumer() {
 		return Hidden, ""
 	}
+
 	switch by {
 	case GroupNone:
 		return "", ""
@@ -220,7 +227,7 @@ func (r *Record) key(by Group, zone *time.Location) (key, name string) {
 		if r.Consumer != nil {
 			name = r.Consumer.Name
 		}
-		return r.Who(), name
+		return r.CallerName(), name
 	case GroupEndpoint:
 		return r.Name.Endpoint, ""
 	case GroupDay:
@@ -228,17 +235,18 @@ func (r *Record) key(by Group, zone *time.Location) (key, name string) {
 	case GroupMonth:
 		return r.Begin().In(zone).Format("2006-01"), ""
 	}
+
 	if string(by) == string(r.Name.By) { // the limit is keyed by this label
 		return r.Value, ""
 	}
 	if r.Consumer == nil {
 		return "", ""
 	}
-	return by.of(r.Consumer), ""
+	return by.valueOf(r.Consumer), ""
 }
 
-// of returns a consumer's plan, or the value of the group's label.
-func (g Group) of(c *catalog.Consumer) string {
+// valueOf returns a consumer's plan, or the value of the group's label.
+func (g Group) valueOf(c *catalog.Consumer) string {
 	if g == GroupPlan {
 		return c.Plan
 	}
@@ -258,28 +266,34 @@ func (f *Files) Limits(q Query) ([]RecordedLimit, error) {
 	found := map[quota.LimitName]*RecordedLimit{}
 	err := f.each(q, func(b *Batch, i int) error {
 		r := &b.Records[i]
-		one := found[r.Name]
-		if one == nil {
-			one = &RecordedLimit{Name: r.Name}
-			found[r.Name] = one
+		limit := found[r.Name]
+		if limit == nil {
+			limit = &RecordedLimit{Name: r.Name}
+			found[r.Name] = limit
 		}
-		one.Meter = r.Meter
+
+		limit.Meter = r.Meter
 		ends := r.Ends
 		if b.provisional {
 			ends = min(ends, b.At)
 		}
 		if q.To.IsZero() || ends <= q.To.UnixMilli() { // otherwise some requests may be outside the range
-			one.Units += r.Units
+			limit.Units += r.Units
 		}
 		return nil
 	})
+
 	list := make([]RecordedLimit, 0, len(found))
 	for _, one := range found {
 		list = append(list, *one)
 	}
 	slices.SortFunc(list, func(a, b RecordedLimit) int {
-		return cmp.Or(strings.Compare(a.Name.Endpoint, b.Name.Endpoint), strings.Compare(string(a.Name.By), string(b.Name.By)),
-			cmp.Compare(a.seconds(), b.seconds()), strings.Compare(fmt.Sprint(a.Name), fmt.Sprint(b.Name)))
+		return cmp.Or(
+			strings.Compare(a.Name.Endpoint, b.Name.Endpoint),
+			strings.Compare(string(a.Name.By), string(b.Name.By)),
+			cmp.Compare(a.seconds(), b.seconds()),
+			strings.Compare(fmt.Sprint(a.Name), fmt.Sprint(b.Name)),
+		)
 	})
 	return list, err
 }
@@ -301,25 +315,31 @@ func (l *RecordedLimit) seconds() uint32 {
 func Choose(list []RecordedLimit, by Group, oneCaller bool) []quota.LimitName {
 	better := func(a, b *RecordedLimit) bool {
 		return cmp.Or(
-			cmp.Compare(flag(a.Name.By == quota.ByConsumer, 1), flag(b.Name.By == quota.ByConsumer, 1)),
-			cmp.Compare(flag(a.Name.By == quota.ByKey, 1), flag(b.Name.By == quota.ByKey, 1)),
-			cmp.Compare(flag(!a.Name.Shadow, 1), flag(!b.Name.Shadow, 1)),
-			cmp.Compare(flag(by == GroupDay && a.seconds() <= day, 1), flag(by == GroupDay && b.seconds() <= day, 1)),
-			cmp.Compare(a.Units, b.Units), cmp.Compare(flag(a.Meter, 1), flag(b.Meter, 1)), cmp.Compare(b.seconds(), a.seconds()),
+			compareBools(a.Name.By == quota.ByConsumer, b.Name.By == quota.ByConsumer),
+			compareBools(a.Name.By == quota.ByKey, b.Name.By == quota.ByKey),
+			compareBools(!a.Name.Shadow, !b.Name.Shadow),
+			compareBools(by == GroupDay && a.seconds() <= day, by == GroupDay && b.seconds() <= day),
+			cmp.Compare(a.Units, b.Units),
+			compareBools(a.Meter, b.Meter),
+			cmp.Compare(b.seconds(), a.seconds()),
 		) > 0
 	}
+
 	best := map[string]*RecordedLimit{} // by endpoint
 	for i := range list {
-		one := &list[i]
-		if (by.byConsumer() || oneCaller) && one.Name.By == quota.ByAll || by == GroupKey && one.Name.By != quota.ByKey {
+		limit := &list[i]
+		lacksCallers := (by.byConsumer() || oneCaller) && limit.Name.By == quota.ByAll
+		lacksKeys := by == GroupKey && limit.Name.By != quota.ByKey
+		if lacksCallers || lacksKeys {
 			continue
 		}
-		if known := best[one.Name.Endpoint]; known == nil || better(one, known) {
-			best[one.Name.Endpoint] = one
+		if known := best[limit.Name.Endpoint]; known == nil || better(limit, known) {
+			best[limit.Name.Endpoint] = limit
 		}
 	}
-	if own := best[""]; own != nil && (by != GroupEndpoint || len(best) == 1) {
-		return []quota.LimitName{own.Name}
+
+	if apiWide := best[""]; apiWide != nil && (by != GroupEndpoint || len(best) == 1) {
+		return []quota.LimitName{apiWide.Name}
 	}
 	delete(best, "")
 	names := []quota.LimitName{} // non-nil, because nil selects all limits
@@ -327,6 +347,17 @@ func Choose(list []RecordedLimit, by Group, oneCaller bool) []quota.LimitName {
 		names = append(names, best[endpoint].Name)
 	}
 	return names
+}
+
+// compareBools orders false before true.
+func compareBools(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	}
+	return -1
 }
 
 // Caveats are the reasons why Sums may be misleading. A record covers a whole window, so Sum cannot split it
@@ -363,7 +394,13 @@ type caveatFinder struct {
 }
 
 func newCaveatFinder(q Query, by Group, zone *time.Location) *caveatFinder {
-	return &caveatFinder{to: q.To, columns: q.Columns, by: by, zone: zone, perConsumer: by == GroupPlan || strings.HasPrefix(string(by), groupLabel)}
+	return &caveatFinder{
+		to:          q.To,
+		columns:     q.Columns,
+		by:          by,
+		zone:        zone,
+		perConsumer: by == GroupPlan || strings.HasPrefix(string(by), groupLabel),
+	}
 }
 
 // add checks a record that is summed under key.
@@ -375,13 +412,14 @@ func (f *caveatFinder) add(r *Record, key string) {
 	if r.hidden {
 		return
 	}
+
 	for _, c := range r.earlier {
 		shown := f.columns.groups(c, r.Consumer)
 		if f.perConsumer {
 			shown = append(shown, f.by)
 		}
 		for _, g := range shown {
-			if before, after := g.of(c), g.of(r.Consumer); before != after {
+			if before, after := g.valueOf(c), g.valueOf(r.Consumer); before != after {
 				f.Changes++
 				f.FirstChange = cmp.Or(f.FirstChange, Change{g, r.Value, before, after})
 				return
@@ -392,13 +430,15 @@ func (f *caveatFinder) add(r *Record, key string) {
 
 // crossesBoundary reports whether a record's window extends beyond the query or beyond its group.
 func (f *caveatFinder) crossesBoundary(r *Record, key string) bool {
-	if !f.to.IsZero() && r.Over().After(f.to) {
+	if !f.to.IsZero() && r.ActualEnd().After(f.to) {
 		return true
 	}
-	end := r.Over()
+
+	end := r.ActualEnd()
 	if r.Name.Period.Unit != quota.NoUnit { // all of the limit's windows are misaligned, even if this one ended early
 		end = r.End()
 	}
+
 	switch last := end.Add(-time.Millisecond); f.by {
 	case GroupDay:
 		return last.In(f.zone).Format(time.DateOnly) != key

@@ -16,15 +16,15 @@ type Running struct {
 	Records iter.Seq[quota.Record]
 }
 
-// runningAtOnce is the number of provisional records per batch.
-const runningAtOnce = 1024
+// runningBatchSize is the number of provisional records per batch.
+const runningBatchSize = 1024
 
 // batches visits the records in batches that are marked as provisional.
 func (r *Running) batches(visit func(*Batch) error) error {
 	b := &Batch{At: r.At, provisional: true}
 	for one := range r.Records {
 		b.Records = append(b.Records, one)
-		if len(b.Records) < runningAtOnce {
+		if len(b.Records) < runningBatchSize {
 			continue
 		}
 		if err := visit(b); err != nil {

@@ -87,7 +87,15 @@ type Record struct {
 
 // newRecord returns one of a batch's records, with the caller's name not yet resolved.
 func newRecord(b *Batch, part int) Record {
-	return Record{Record: b.Records[part], Index: b.Index, Part: part, Generation: b.Generation, Cluster: b.cluster, At: time.UnixMilli(b.At).UTC(), Provisional: b.provisional}
+	return Record{
+		Record:      b.Records[part],
+		Index:       b.Index,
+		Part:        part,
+		Generation:  b.Generation,
+		Cluster:     b.cluster,
+		At:          time.UnixMilli(b.At).UTC(),
+		Provisional: b.provisional,
+	}
 }
 
 // EventID identifies a record of the given cluster to billing systems, which deduplicate by this ID alone. It
@@ -104,7 +112,7 @@ func (r *Record) EventID(cluster string) string {
 // never in the future.
 func (r *Record) EventTime() time.Time {
 	if r.Late {
-		return r.Over()
+		return r.ActualEnd()
 	}
 	return time.UnixMilli(min(r.Ends-time.Second.Milliseconds(), r.At.UnixMilli())).UTC()
 }
@@ -126,6 +134,7 @@ func (r *Record) Series() string {
 	} else {
 		name += fmt.Sprintf(",window=%d", r.Name.ResetSeconds)
 	}
+
 	if r.Name.By != quota.ByAll {
 		name += ",by=" + string(r.Name.By)
 	}
@@ -144,9 +153,9 @@ func (r *Record) Series() string {
 // End returns the end of the window. For a Late record, it is when the units were reported.
 func (r *Record) End() time.Time { return time.UnixMilli(r.Ends).UTC() }
 
-// Over returns approximately when the window actually ended. That is before End if a reset or a deploy cut the
+// ActualEnd returns approximately when the window actually ended. That is before End if a reset or a deploy cut the
 // window short.
-func (r *Record) Over() time.Time { return time.UnixMilli(min(r.Ends, r.At.UnixMilli())).UTC() }
+func (r *Record) ActualEnd() time.Time { return time.UnixMilli(min(r.Ends, r.At.UnixMilli())).UTC() }
 
 // Begin returns the start of the window. For a Late record it returns End, so that units reported after an
 // invoice go on the next one.
@@ -162,10 +171,12 @@ func begin(name quota.LimitName, ends int64) time.Time {
 	if name.Period.Unit == quota.NoUnit {
 		return end.Add(-time.Duration(name.ResetSeconds) * time.Second)
 	}
+
 	zone, err := calendar.Load(name.Period.Zone)
 	if err != nil { // unreachable, because the limit was validated on deploy
 		zone = time.UTC
 	}
+
 	length := time.Duration(name.Period.Unit.Seconds()) * time.Second
 	at := calendar.Next(name.Period.Unit, zone, end.Add(-length-length/2))
 	for {
@@ -177,9 +188,9 @@ func begin(name quota.LimitName, ends int64) time.Time {
 	}
 }
 
-// Who returns a display name for the caller: Value if it is set, and otherwise "others", "all", "unknown" or a
+// CallerName returns a display name for the caller: Value if it is set, and otherwise "others", "all", "unknown" or a
 // prefix of the digest.
-func (r *Record) Who() string {
+func (r *Record) CallerName() string {
 	switch {
 	case r.Value != "":
 		return r.Value
@@ -193,22 +204,22 @@ func (r *Record) Who() string {
 	return hex.EncodeToString(r.Caller[:8])
 }
 
-// People looks up the current consumers.
-type People interface {
+// Consumers looks up the current consumers.
+type Consumers interface {
 	// CallersOf calls visit for each consumer with access to an API or product, until visit returns false. The
 	// value that it passes is the key under which per-consumer limits count the consumer.
 	CallersOf(domain string, visit func(value string, c *catalog.Consumer) bool)
 }
 
-// atOnce is how many records are buffered while their callers' names are resolved.
-const atOnce = 1 << 16
+// resolveBatchSize is how many records are buffered while their callers' names are resolved.
+const resolveBatchSize = 1 << 16
 
 // Records calls visit for each matching record, in log order and in bounded memory. visit must not retain the
 // record.
-func (f *Files) Records(q Query, people People, visit func(*Record) error) error {
+func (f *Files) Records(q Query, consumers Consumers, visit func(*Record) error) error {
 	var list []Record
 	flush := func() error {
-		if err := f.name(list, people, q.Hides); err != nil {
+		if err := f.resolveNames(list, consumers, q.Hides); err != nil {
 			return err
 		}
 		for i := range list {
@@ -222,9 +233,10 @@ func (f *Files) Records(q Query, people People, visit func(*Record) error) error
 		list = list[:0]
 		return nil
 	}
+
 	err := f.each(q, func(b *Batch, i int) error {
 		list = append(list, newRecord(b, i))
-		if len(list) == atOnce {
+		if len(list) == resolveBatchSize {
 			return flush()
 		}
 		return nil
@@ -245,16 +257,22 @@ func (f *Files) each(q Query, visit func(b *Batch, i int) error) error {
 	var last window
 	chosen := false // whether the previous record's window is in the time range
 	callers := map[quota.Seed]quota.Digest{}
+
 	choose := func(b *Batch) error {
 		for i := range b.Records {
 			r := &b.Records[i]
-			if q.Owner != "" && r.Owner != q.Owner || q.Limits != nil && !slices.Contains(q.Limits, r.Name) {
+			if q.Owner != "" && r.Owner != q.Owner {
 				continue
 			}
+			if q.Limits != nil && !slices.Contains(q.Limits, r.Name) {
+				continue
+			}
+
 			if !q.From.IsZero() || !q.To.IsZero() {
 				if now := (window{r.Name, r.Ends}); now != last || r.Late { // consecutive records usually share a window
 					at := (&Record{Record: *r}).Begin()
-					last, chosen = now, !at.Before(q.From) && (q.To.IsZero() || at.Before(q.To))
+					last = now
+					chosen = !at.Before(q.From) && (q.To.IsZero() || at.Before(q.To))
 					if r.Late {
 						last = window{}
 					}
@@ -263,6 +281,7 @@ func (f *Files) each(q Query, visit func(b *Batch, i int) error) error {
 					continue
 				}
 			}
+
 			if q.Caller != "" && r.Name.By != quota.ByKey {
 				digest, known := callers[r.Seed]
 				if !known {
@@ -273,12 +292,14 @@ func (f *Files) each(q Query, visit func(b *Batch, i int) error) error {
 					continue
 				}
 			}
+
 			if err := visit(b, i); err != nil {
 				return err
 			}
 		}
 		return nil
 	}
+
 	if err := f.archived(q.From, false, choose); err != nil {
 		return err
 	}
@@ -301,20 +322,20 @@ func (f *Files) archived(since time.Time, onlyFormer bool, visit func(*Batch) er
 	return nil
 }
 
-// lateBy is the longest that a request is assumed to keep running after its consumer has changed.
-const lateBy = 24 * time.Hour
+// maxRequestDuration is the longest that a request is assumed to keep running after its consumer has changed.
+const maxRequestDuration = 24 * time.Hour
 
-// formers visits the former consumers and keys that may have used a window that began at the given time or later.
-func (f *Files) formers(since time.Time, visit func(*Batch) error) error {
-	since = since.Add(-lateBy)
+// eachFormer visits the former consumers and keys that may have used a window that began at the given time or later.
+func (f *Files) eachFormer(since time.Time, visit func(*Batch) error) error {
+	since = since.Add(-maxRequestDuration)
 	if err := f.archived(since, true, visit); err != nil {
 		return err
 	}
 	return f.batches(Span{0, math.MaxUint64}, since, true, visit, nil)
 }
 
-// names resolves the callers of a list of records.
-type names struct {
+// nameResolver resolves the callers of a list of records.
+type nameResolver struct {
 	list []Record
 	// first and next form a linked list of the records for each digest.
 	first map[quota.Digest]int32
@@ -328,22 +349,34 @@ type names struct {
 	hides func(consumer string) bool
 }
 
-// name fills in each record's Value, Consumer and Key.
-func (f *Files) name(list []Record, people People, hides func(consumer string) bool) error {
-	if err := f.nameKeys(list, people); err != nil {
+// resolveNames fills in each record's Value, Consumer and Key.
+func (f *Files) resolveNames(list []Record, consumers Consumers, hides func(consumer string) bool) error {
+	if err := f.nameKeys(list, consumers); err != nil {
 		return err
 	}
-	n := names{list: list, hides: hides, first: map[quota.Digest]int32{}, next: make([]int32, len(list)), until: make([]int64, len(list)), begins: make([]int64, len(list))}
+
+	n := nameResolver{
+		list:   list,
+		hides:  hides,
+		first:  map[quota.Digest]int32{},
+		next:   make([]int32, len(list)),
+		until:  make([]int64, len(list)),
+		begins: make([]int64, len(list)),
+	}
 	sources := map[quota.Source]bool{}
 	since := time.UnixMilli(math.MaxInt64)
 	for i := range list {
 		r := &list[i]
 		caller := r.Caller
+		_, byLabel := r.Name.By.Label()
+		hasName := byLabel || r.Name.By == quota.ByConsumer
 		if r.Key != (Key{}) {
-			caller, r.hidden = quota.DigestOf(r.Seed, []byte(r.Value)), hides != nil && hides(r.Value)
-		} else if _, label := r.Name.By.Label(); caller == (quota.Digest{}) || !label && r.Name.By != quota.ByConsumer {
+			caller = quota.DigestOf(r.Seed, []byte(r.Value))
+			r.hidden = hides != nil && hides(r.Value)
+		} else if caller == (quota.Digest{}) || !hasName {
 			continue
 		}
+
 		sources[r.Source] = true
 		n.next[i] = n.first[caller]
 		n.first[caller] = int32(i) + 1
@@ -356,13 +389,14 @@ func (f *Files) name(list []Record, people People, hides func(consumer string) b
 	if len(sources) == 0 {
 		return nil
 	}
+
 	for s := range sources {
-		people.CallersOf(s.Owner, func(value string, c *catalog.Consumer) bool {
+		consumers.CallersOf(s.Owner, func(value string, c *catalog.Consumer) bool {
 			n.offer(&s, value, c, math.MaxInt64)
 			return true
 		})
 	}
-	return f.formers(since, func(b *Batch) error {
+	return f.eachFormer(since, func(b *Batch) error {
 		for _, c := range b.Former {
 			for s := range sources {
 				n.offer(&s, c.CounterName(s.Owner), c, b.At)
@@ -374,7 +408,7 @@ func (f *Files) name(list []Record, people People, hides func(consumer string) b
 
 // offer matches one version of a consumer against the records. The until argument is when that version was
 // replaced, in ms.
-func (n *names) offer(s *quota.Source, value string, c *catalog.Consumer, until int64) {
+func (n *nameResolver) offer(s *quota.Source, value string, c *catalog.Consumer, until int64) {
 	consumer := value
 	label, byLabel := s.Name.By.Label()
 	if byLabel {
@@ -383,20 +417,24 @@ func (n *names) offer(s *quota.Source, value string, c *catalog.Consumer, until 
 	if value == "" {
 		return
 	}
+
 	for at := n.first[quota.DigestOf(s.Seed, []byte(value))]; at != 0; at = n.next[at-1] {
 		r := &n.list[at-1]
 		if r.Source != *s {
 			continue
 		}
+
 		r.hidden = n.hides != nil && (r.hidden || r.Value == "") && n.hides(consumer)
-		over := r.Over().UnixMilli()
+		over := r.ActualEnd().UnixMilli()
 		if !byLabel && until < over && until > n.begins[at-1] {
 			r.earlier = append(r.earlier, c)
 		}
+
 		if !closer(until, n.until[at-1], over) {
 			continue
 		}
-		n.until[at-1], r.Value = until, value
+		n.until[at-1] = until
+		r.Value = value
 		if !byLabel {
 			r.Consumer = c
 		}

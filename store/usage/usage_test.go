@@ -58,7 +58,7 @@ func open(t *testing.T, dir string) *Files {
 func all(t *testing.T, f *Files, q Query, p people) (list []string) {
 	t.Helper()
 	err := f.Records(q, p, func(r *Record) error {
-		list = append(list, fmt.Sprintf("%s %s %d", r.ID(), r.Who(), r.Units))
+		list = append(list, fmt.Sprintf("%s %s %d", r.ID(), r.CallerName(), r.Units))
 		return nil
 	})
 	if err != nil {
@@ -202,7 +202,7 @@ func TestNames(t *testing.T) {
 		{GroupPlan, Query{}, []string{":9", "gold:7", "last:5", "trial:1"}},
 		{GroupLabel("team"), Query{}, []string{":9", "gold-team:7", "last-team:5", "trial-team:1"}},
 		{GroupMonth, Query{}, []string{"2026-11:1", "2026-12:21"}},
-		{GroupCaller, Query{From: december, To: january}, []string{(&Record{Record: stranger}).Who() + ":9", "gone:5", "moved:7"}},
+		{GroupCaller, Query{From: december, To: january}, []string{(&Record{Record: stranger}).CallerName() + ":9", "gone:5", "moved:7"}},
 		{GroupCaller, Query{Caller: "moved"}, []string{"moved:8"}},
 	} {
 		if got := sum(c.by, c.q); !slices.Equal(got, c.want) {

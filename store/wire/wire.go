@@ -97,19 +97,20 @@ func (r *Reader) Byte() byte {
 	return r.b[r.at-1]
 }
 
-// Uint reads a number in the range [least, most].
-func (r *Reader) Uint(what string, least, most uint64) uint64 {
+// Uint reads a number in the range [lo, hi].
+func (r *Reader) Uint(field string, lo, hi uint64) uint64 {
 	if r.err != nil {
 		return 0
 	}
+
 	v, n := binary.Uvarint(r.b[r.at:])
 	switch {
 	case n == 0:
-		r.Fail("truncated %s", what)
-	case n < 0 || n > 1 && r.b[r.at+n-1] == 0 && !r.overlong:
-		r.Fail("%s is not in its shortest encoding", what)
-	case v < least || v > most:
-		r.Fail("%s is %d, must be %d to %d", what, v, least, most)
+		r.Fail("truncated %s", field)
+	case n < 0, n > 1 && r.b[r.at+n-1] == 0 && !r.overlong:
+		r.Fail("%s is not in its shortest encoding", field)
+	case v < lo || v > hi:
+		r.Fail("%s is %d, must be %d to %d", field, v, lo, hi)
 	default:
 		r.at += n
 		return v
@@ -117,16 +118,16 @@ func (r *Reader) Uint(what string, least, most uint64) uint64 {
 	return 0
 }
 
-// Bytes reads a string whose length is in [least, most], without copying it.
-func (r *Reader) Bytes(what string, least, most int) []byte {
-	n := int(r.Uint(what+" length", uint64(least), uint64(most)))
-	return r.Fixed(what, n)
+// Bytes reads a string whose length is in [lo, hi], without copying it.
+func (r *Reader) Bytes(field string, lo, hi int) []byte {
+	n := int(r.Uint(field+" length", uint64(lo), uint64(hi)))
+	return r.Fixed(field, n)
 }
 
 // Fixed reads n bytes without copying them. It returns nil if fewer remain.
-func (r *Reader) Fixed(what string, n int) []byte {
+func (r *Reader) Fixed(field string, n int) []byte {
 	if r.err == nil && n > len(r.b)-r.at {
-		r.Fail("truncated %s", what)
+		r.Fail("truncated %s", field)
 	}
 	if r.err != nil {
 		return nil
@@ -135,21 +136,22 @@ func (r *Reader) Fixed(what string, n int) []byte {
 	return r.b[r.at-n : r.at : r.at]
 }
 
-// String reads a string whose length is in [least, most].
-func (r *Reader) String(what string, least, most int) string {
-	return string(r.Bytes(what, least, most))
+// String reads a string whose length is in [lo, hi].
+func (r *Reader) String(field string, lo, hi int) string {
+	return string(r.Bytes(field, lo, hi))
 }
 
-// roomAtOnce limits how many elements are preallocated based on an untrusted count.
-const roomAtOnce = 1024
+// maxPreallocated limits how many elements are preallocated based on an untrusted count.
+const maxPreallocated = 1024
 
 // List reads a count, which must not exceed the given maximum, followed by that many elements.
-func List[T any](r *Reader, what string, most uint64, element func() T) []T {
-	n := r.Uint("number of "+what, 0, most)
+func List[T any](r *Reader, field string, hi uint64, element func() T) []T {
+	n := r.Uint("number of "+field, 0, hi)
 	if n == 0 {
 		return nil
 	}
-	l := make([]T, 0, min(n, uint64(len(r.b)-r.at), roomAtOnce)) // each element takes at least one byte
+
+	l := make([]T, 0, min(n, uint64(len(r.b)-r.at), maxPreallocated)) // each element takes at least one byte
 	for range n {
 		if r.err != nil {
 			return nil
@@ -168,4 +170,4 @@ func AppendBool(b []byte, v bool) []byte {
 }
 
 // Bool is the inverse of AppendBool.
-func (r *Reader) Bool(what string) bool { return r.Uint(what, 0, 1) == 1 }
+func (r *Reader) Bool(field string) bool { return r.Uint(field, 0, 1) == 1 }
