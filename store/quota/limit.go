@@ -217,7 +217,7 @@ func (l *Limit) IsPlain() bool {
 	noRegions := len(l.Regions) == 0 && !l.RejectAtEnd
 	noBalance := !l.Prepaid && l.LowBalance == 0 && !l.ThenPrepaid
 	countsAll := !l.AdmittedOnly && !l.CountsRequests && len(l.Except) == 0 && len(l.Statuses) == 0
-	onlyRejects := !l.Shadow && l.Wait == 0 && len(l.Alerts) == 0
+	onlyRejects := !l.Shadow && !l.Uncounted && l.Wait == 0 && len(l.Alerts) == 0
 	return plainWindow && noCallers && noRegions && noBalance && countsAll && onlyRejects
 }
 
