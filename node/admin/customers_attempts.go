@@ -168,9 +168,9 @@ func cheapest(attempts []attempt, blocks func(attempt) bool) (d demand) {
 func (d demand) describe(unit config.Unit) string {
 	switch {
 	case d.model != "":
-		return "a request to " + some(d.models) + " without a token limit, which reserves at least " + readable(d.cost, config.Microdollars)
+		return "a request to " + some(d.models) + " without a token limit, which reserves at least " + config.Microdollars.FormatInProse(d.cost)
 	case d.byDefault:
-		return "a request that reserves the default of " + readable(d.cost, unit)
+		return "a request that reserves the default of " + unit.FormatInProse(d.cost)
 	}
-	return "a request that costs " + readable(d.cost, unit)
+	return "a request that costs " + unit.FormatInProse(d.cost)
 }

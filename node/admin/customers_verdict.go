@@ -213,7 +213,7 @@ func shortfall(left, reserved uint64, need demand, unit config.Unit) (text strin
 	case left == 0:
 		return "is used up", false
 	}
-	return fmt.Sprintf("has %s left, which is too little for %s", readable(left, unit), need.describe(unit)), false
+	return fmt.Sprintf("has %s left, which is too little for %s", unit.FormatInProse(left), need.describe(unit)), false
 }
 
 func (c *customer) budgetObstacles(attempts []attempt) (list []obstacle) {
@@ -228,7 +228,7 @@ func (c *customer) budgetObstacles(attempts []attempt) (list []obstacle) {
 		state, brief := shortfall(left, b.Reserved, need, b.Unit)
 		list = append(list, obstacle{api.Obstacle{
 			Code: apierror.BudgetExhausted.Code, Brief: brief, Remedy: "Raise the budget, or use another key.",
-			Reason: fmt.Sprintf("The budget of %s for the API key %s %s.", readable(b.Units, b.Unit), key.Prefix, state),
+			Reason: fmt.Sprintf("The budget of %s for the API key %s %s.", b.Unit.FormatInProse(b.Units), key.Prefix, state),
 		}, blocks})
 	}
 	return list

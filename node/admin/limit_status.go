@@ -2,15 +2,14 @@ package admin
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/currency"
+	"github.com/tollgate/tollgate/store/quantity"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -46,7 +45,7 @@ func (sp limitSpeller) status(q *quota.Reading, plan string) api.LimitStatus {
 	if !isUnlimited(l, most) {
 		out.Text = string(config.AppendLimit(nil, l, most, sp.measure(out.Unit)))
 		if l.IsBucket() {
-			out.Options = []string{"burst: " + spellAmount(uint64(q.PlanBurst(plan)), out.Unit)}
+			out.Options = []string{"burst: " + out.Unit.FormatInFile(uint64(q.PlanBurst(plan)))}
 		}
 	}
 	out.Options = append(out.Options, spellOptions(l)...)
@@ -76,48 +75,12 @@ func isUnlimited(l *quota.Limit, most uint64) bool {
 func spellValue(l *quota.Limit, most uint64, unit config.Unit) string {
 	text := "unlimited"
 	if !isUnlimited(l, most) {
-		text = spellAmount(most, unit)
+		text = unit.FormatInFile(most)
 	}
-	switch {
-	case l.InFlight:
+	if l.InFlight {
 		return text
-	case l.Period.Unit != quota.NoUnit:
-		return text + "/" + l.Period.Unit.String()
 	}
-	window := spellSeconds(int64(l.ResetSeconds))
-	if len(window) == len("1m") {
-		window = strings.TrimPrefix(window, "1")
-	}
-	return text + "/" + window
-}
-
-// spellAmount groups the digits of a large number with underscores, which config files allow.
-func spellAmount(n uint64, unit config.Unit) string {
-	if unit != config.Plain || n < 10_000 {
-		return unit.Format(n)
-	}
-	return strings.ReplaceAll(readable(n, unit), ",", "_")
-}
-
-// readable spells an amount for a sentence.
-func readable(n uint64, unit config.Unit) string {
-	if unit != config.Plain || n < 1000 {
-		return unit.Format(n)
-	}
-	return fmt.Sprintf("%s,%03d", readable(n/1000, unit), n%1000)
-}
-
-func spellSeconds(seconds int64) string {
-	const minute, hour, day = 60, 3600, 86_400
-	switch {
-	case seconds > day && seconds%day == 0:
-		return fmt.Sprintf("%dd", seconds/day)
-	case seconds%hour == 0:
-		return fmt.Sprintf("%dh", seconds/hour)
-	case seconds%minute == 0:
-		return fmt.Sprintf("%dm", seconds/minute)
-	}
-	return fmt.Sprintf("%ds", seconds)
+	return text + "/" + quantity.RateWindow(l.Name())
 }
 
 // spellOptions lists the keys that change which requests a limit counts or rejects.

@@ -11,6 +11,7 @@ import (
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/config"
+	"github.com/tollgate/tollgate/store/quantity"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -24,21 +25,13 @@ type Overrides interface {
 
 func newOverride(o *store.Override, unit config.Unit) api.Override {
 	out := api.Override{Consumer: o.Consumer, Unit: unit, OverrideTarget: api.OverrideTarget{
-		Endpoint: o.Name.Endpoint, By: string(o.Name.By), Caller: o.Shown, Window: api.Window(windowName(o.Name)), Shadow: o.Name.Shadow, Bucket: o.Name.Bucket,
+		Endpoint: o.Name.Endpoint, By: string(o.Name.By), Caller: o.Shown, Window: api.Window(quantity.AdminWindow(o.Name)), Shadow: o.Name.Shadow, Bucket: o.Name.Bucket,
 	}}
 	out.Unlimited = o.Unlimited
 	if !o.Unlimited {
 		out.Max, out.Burst = o.Max, o.Burst
 	}
 	return out
-}
-
-// windowName returns a limit's calendar unit, or its length in seconds.
-func windowName(name quota.LimitName) string {
-	if name.Period.Unit != quota.NoUnit {
-		return name.Period.Unit.String()
-	}
-	return strconv.Itoa(int(name.ResetSeconds))
 }
 
 // listOverrides returns the overrides that a quota status shows, sorted by caller. If who is not nil, those are the
@@ -123,7 +116,7 @@ func oneLimit(list []quota.Limit) (*quota.Limit, error) {
 	}
 	windows := make([]string, len(list))
 	for i := range list {
-		windows[i] = windowName(list[i].Name())
+		windows[i] = quantity.AdminWindow(list[i].Name())
 	}
 	return nil, &Rejection{Message: "several limits match, so name the window, which is one of " + strings.Join(windows, ", ")}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/currency"
+	"github.com/tollgate/tollgate/store/quantity"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -159,7 +160,7 @@ func planTable(live *currency.Index, view View, key string) api.PlanTable {
 		add(setting, limitDetail(&l), func(plan string) string {
 			text := spellValue(&l, l.PlanLimit(plan), unit)
 			if l.IsBucket() && !isUnlimited(&l, l.PlanLimit(plan)) {
-				text += ", burst: " + spellAmount(uint64(l.PlanBurst(plan)), unit)
+				text += ", burst: " + unit.FormatInFile(uint64(l.PlanBurst(plan)))
 			}
 			return text
 		})
@@ -167,7 +168,7 @@ func planTable(live *currency.Index, view View, key string) api.PlanTable {
 	add("scopes", "", func(plan string) string { return strings.Join(d.Grants.For(plan), ", ") })
 	add("keyLifetime", "", func(plan string) string {
 		if seconds := d.KeyLifetime.For(plan); seconds > 0 {
-			return spellSeconds(seconds)
+			return quantity.Duration(seconds)
 		}
 		return ""
 	})

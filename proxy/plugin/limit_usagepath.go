@@ -5,13 +5,13 @@ import (
 	"encoding/json"
 	"net/http"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/calendar"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/currency"
+	"github.com/tollgate/tollgate/store/quantity"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/usage"
 )
@@ -307,7 +307,7 @@ func hasBetterHistory(r *quota.Reading, earlier *quota.Limit) bool {
 
 // reportLimit describes one limit. Units that are lost or still reserved are neither used nor remaining.
 func reportLimit(r *quota.Reading, plan string, now int64) reportedLimit {
-	entry := reportedLimit{Route: r.Endpoint, Per: spellWindow(&r.Limit), Used: r.Used - min(r.Used, r.Lost+r.Reserved)}
+	entry := reportedLimit{Route: r.Endpoint, Per: quantity.ReportWindow(r.Limit.Name()), Used: r.Used - min(r.Used, r.Lost+r.Reserved)}
 	if r.Window != 0 {
 		entry.ResetsAt = time.UnixMilli(r.WindowEnds).UTC()
 	} else if zone, err := calendar.Load(r.Period.Zone); r.Period.Unit != quota.NoUnit && err == nil {
@@ -331,20 +331,6 @@ func reportLimit(r *quota.Reading, plan string, now int64) reportedLimit {
 		entry.Used = rest.Used
 	}
 	return entry
-}
-
-// spellWindow returns a limit's window as the per key spells it.
-func spellWindow(l *quota.Limit) string {
-	switch s := int(l.ResetSeconds); {
-	case l.Period.Unit != quota.NoUnit:
-		return l.Period.Unit.String()
-	case s%3600 == 0:
-		return strconv.Itoa(s/3600) + "h"
-	case s%60 == 0:
-		return strconv.Itoa(s/60) + "m"
-	default:
-		return strconv.Itoa(s) + "s"
-	}
 }
 
 // Explain implements Step.

@@ -1,11 +1,11 @@
 package config
 
 import (
-	"fmt"
 	"regexp"
 	"strconv"
 	"strings"
 
+	"github.com/tollgate/tollgate/store/quantity"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -46,6 +46,22 @@ func (u Unit) Format(units uint64) string {
 	return strconv.FormatUint(units, 10)
 }
 
+// FormatInProse is like Format, but groups the digits of a plain number with commas.
+func (u Unit) FormatInProse(units uint64) string {
+	if u == Plain {
+		return quantity.WithCommas(units)
+	}
+	return u.Format(units)
+}
+
+// FormatInFile is like Format, but groups the digits of a large plain number as a config file may.
+func (u Unit) FormatInFile(units uint64) string {
+	if u == Plain {
+		return quantity.WithUnderscores(units)
+	}
+	return u.Format(units)
+}
+
 // FormatSigned is like Format for an amount that may be negative.
 func (u Unit) FormatSigned(units int64) string {
 	if units < 0 {
@@ -67,11 +83,4 @@ func ParseDollars(number string) (units uint64, ok bool) {
 var dollarsSyntax = regexp.MustCompile(`^[0-9]+(_[0-9]+)*(\.[0-9]+)?$`)
 
 // FormatDollars spells an exact amount of units, such as $50, $0.50 or $0.000125.
-func FormatDollars(units uint64) string {
-	whole, fraction := units/UnitsPerDollar, units%UnitsPerDollar
-	if fraction == 0 {
-		return fmt.Sprintf("$%d", whole)
-	}
-	digits := fmt.Sprintf("%06d", fraction)
-	return fmt.Sprintf("$%d.%s%s", whole, digits[:2], strings.TrimRight(digits[2:], "0"))
-}
+func FormatDollars(units uint64) string { return quantity.Dollars(units) }

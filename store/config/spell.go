@@ -2,8 +2,8 @@ package config
 
 import (
 	"fmt"
-	"strconv"
 
+	"github.com/tollgate/tollgate/store/quantity"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -28,7 +28,7 @@ func (u Unit) SpellLimit(l *quota.Limit, most uint64) string {
 	case p.Unit != quota.NoUnit:
 		text += fmt.Sprintf(" per calendar %s in %s", p.Unit, p.Zone)
 	default:
-		text += " " + string(appendWindow(nil, l.ResetSeconds))
+		text += " " + string(quantity.AppendPer(nil, l.ResetSeconds))
 	}
 	if l.IsBucket() && limited {
 		text += " in bursts of " + u.Format(uint64(l.Burst))
@@ -81,7 +81,7 @@ func AppendLimit(dst []byte, l *quota.Limit, most uint64, of Measure) []byte {
 	case l.Period.Unit != quota.NoUnit:
 		return append(append(appendAmount(dst, most, of), " per "...), l.Period.Unit.String()...)
 	}
-	return appendWindow(append(appendAmount(dst, most, of), ' '), l.ResetSeconds)
+	return quantity.AppendPer(append(appendAmount(dst, most, of), ' '), l.ResetSeconds)
 }
 
 // AppendExceeded is AppendLimit for a rejection. It also says if the customer shares the limit with others that have its
@@ -96,34 +96,11 @@ func AppendExceeded(dst []byte, l *quota.Limit, value uint64, of Measure) []byte
 }
 
 func appendAmount(dst []byte, amount uint64, of Measure) []byte {
-	noun := " request"
 	switch of {
 	case Dollars:
 		return append(dst, FormatDollars(amount)...)
 	case Units:
-		noun = " unit"
+		return quantity.AppendCount(dst, amount, "unit")
 	}
-	dst = append(strconv.AppendUint(dst, amount, 10), noun...)
-	if amount != 1 {
-		dst = append(dst, 's')
-	}
-	return dst
-}
-
-func appendWindow(dst []byte, seconds uint32) []byte {
-	const minute, hour, day = 60, 3600, 86_400
-	count, unit := seconds, "second"
-	switch {
-	case seconds > day && seconds%day == 0:
-		count, unit = seconds/day, "day"
-	case seconds%hour == 0:
-		count, unit = seconds/hour, "hour"
-	case seconds%minute == 0:
-		count, unit = seconds/minute, "minute"
-	}
-	dst = append(dst, "per "...)
-	if count == 1 {
-		return append(dst, unit...)
-	}
-	return append(append(append(strconv.AppendUint(dst, uint64(count), 10), ' '), unit...), 's')
+	return quantity.AppendCount(dst, amount, "request")
 }

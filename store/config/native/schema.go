@@ -78,7 +78,7 @@ func matching(pattern string) *schema {
 }
 func refer(name string) *schema { return &schema{Ref: "#/definitions/" + name} }
 
-func quantity(units []unit) *schema {
+func quantityPattern(units []unit) *schema {
 	var suffixes []string
 	for _, u := range units {
 		suffixes = append(suffixes, u.suffix)
@@ -120,9 +120,9 @@ func (root *schema) forms(t *Type) (forms []*schema) {
 	case Boolean:
 		forms = []*schema{ofType("boolean"), matching(strings.Join(slices.Concat(trueWords, falseWords), "|")), reference}
 	case Duration:
-		forms = []*schema{quantity(timeUnits), reference}
+		forms = []*schema{quantityPattern(timeUnits), reference}
 	case Size:
-		forms = []*schema{quantity(sizeUnits), reference}
+		forms = []*schema{quantityPattern(sizeUnits), reference}
 	case Data:
 		forms = []*schema{ofType("string", "number", "boolean", "object", "array")}
 	case Spec:

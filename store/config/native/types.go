@@ -7,6 +7,7 @@ import (
 
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/source"
+	"github.com/tollgate/tollgate/store/quantity"
 )
 
 // Kind is the basic shape of a value.
@@ -166,13 +167,13 @@ const (
 // FormatDuration spells a number of milliseconds in the largest unit that fits. A single day is written as 24h,
 // which is harder to mistake for a calendar day.
 func FormatDuration(millis int64) string {
-	switch millis {
-	case 0:
+	switch {
+	case millis == 0:
 		return "0s"
-	case 24 * hour:
-		return "24h"
+	case millis%second != 0:
+		return fmt.Sprint(millis, "ms")
 	}
-	return withUnit(millis, timeUnits)
+	return quantity.Duration(millis / second)
 }
 
 // FormatSize spells a number of bytes in the largest unit that fits.
@@ -190,11 +191,5 @@ func FormatInteger(n int64) string {
 	if n < 0 {
 		return "-" + FormatInteger(-n)
 	}
-	digits := fmt.Sprint(n)
-	if len(digits) > 4 {
-		for at := len(digits) - 3; at > 0; at -= 3 {
-			digits = digits[:at] + "_" + digits[at:]
-		}
-	}
-	return digits
+	return quantity.WithUnderscores(uint64(n))
 }
