@@ -81,9 +81,9 @@ HAVE_UNRACED = $(sort $(dir $(shell grep -lsE '^func $(UNRACED)' $(CONCURRENT:=/
 # In the simulated packages, these tests run in one goroutine.
 SIMULATIONS := Simulation$$|^Test(Scale|Mixed(Pairs|FindsFaults.*)|Region(s|sAfterRemoval|Mixes|Outages))$$
 # These packages wait a lot, so they start first and overlap with the compilation of the others.
-SLOWEST := ./node ./cmd/tollgate ./proxy
-# make test leaves the chaos tests, the Kong converter and the checks of the docs and scripts to make check.
-NOT_SHORT := $(CHAOS) %/kong ./scripts/% ./node/reference
+SLOWEST := $(addprefix ./node/e2e/,cluster limits billing admin security) ./node ./cmd/tollgate ./proxy
+# make test leaves the chaos tests, the Kong converter, the corpus and the checks of the docs and scripts to make check.
+NOT_SHORT := $(CHAOS) %/kong ./scripts/% ./node/reference ./node/e2e/corpus
 
 test: build ## run the short tests
 	$(NEEDS) go bash curl openssl

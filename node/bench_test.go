@@ -15,6 +15,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/tollgate/tollgate/node/e2e"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
@@ -53,7 +54,7 @@ func benchmarkStrict(b *testing.B, engine store.Engine) {
 			c := nodetest.Start(b, 3, func(cfg *nodetest.Config) {
 				cfg.MinLease, cfg.LogStore = quota.MaxMinLease, string(engine)
 			})
-			c.Deploy(document([][2]int{{5_000_000, 3600}}, [][2]int{{5_000_000, 3600}}))
+			c.Deploy(e2e.QuotaSpec([][2]int{{5_000_000, 3600}}, [][2]int{{5_000_000, 3600}}))
 			each := make([][]time.Duration, callers)
 			next := make(chan struct{}, callers)
 			var wg sync.WaitGroup
@@ -62,7 +63,7 @@ func benchmarkStrict(b *testing.B, engine store.Engine) {
 				wg.Go(func() {
 					for range next {
 						begin := time.Now()
-						if v, err := cl.Take(&quota.Request{Owner: "d", Endpoint: endpoint}); err != nil || !v.Admitted {
+						if v, err := cl.Take(&quota.Request{Owner: "d", Endpoint: e2e.QuotaEndpoint}); err != nil || !v.Admitted {
 							b.Errorf("%+v, %v", v, err)
 						}
 						each[i] = append(each[i], time.Since(begin))
@@ -87,7 +88,7 @@ func BenchmarkLogEntries(b *testing.B) {
 	for _, rate := range []int{1000, 10_000, 100_000} { // requests per second
 		b.Run(fmt.Sprintf("rate=%d", rate), func(b *testing.B) {
 			c := nodetest.Start(b, 3)
-			c.Deploy(document([][2]int{{1_000_000_000, 3600}}, [][2]int{{1_000_000_000, 3600}}))
+			c.Deploy(e2e.QuotaSpec([][2]int{{1_000_000_000, 3600}}, [][2]int{{1_000_000_000, 3600}}))
 			offer(b, c, rate, rate) // one second of warm-up, until leases reach full size
 			before := c.Nodes[0].Store().Applied()
 			b.ResetTimer()
@@ -109,7 +110,7 @@ func offer(b *testing.B, c *nodetest.Cluster, rate, n int) {
 				if early := time.Until(due); early > time.Millisecond {
 					time.Sleep(early)
 				}
-				if v, err := nd.Cluster().Take(&quota.Request{Owner: "d", Endpoint: endpoint}); err != nil || !v.Admitted {
+				if v, err := nd.Cluster().Take(&quota.Request{Owner: "d", Endpoint: e2e.QuotaEndpoint}); err != nil || !v.Admitted {
 					b.Errorf("%+v, %v", v, err)
 				}
 			}
@@ -144,7 +145,7 @@ func BenchmarkHTTP(b *testing.B) {
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			cl := nodetest.Start(b, 3)
-			doc := strings.Replace(document(c.domain, c.endpoint), "http://127.0.0.1:1", server, 1)
+			doc := strings.Replace(e2e.QuotaSpec(c.domain, c.endpoint), "http://127.0.0.1:1", server, 1)
 			doc = strings.Replace(doc, `"MOCK":{"statusCode":200,"headers":{},"body":"ok"}`, "", 1)
 			doc = strings.Replace(doc, `{"plugins":{,`, `{"plugins":{`, 1)
 			cl.Deploy(doc)
@@ -228,7 +229,7 @@ func callerNumber(i uint64) (caller numbered) { binary.BigEndian.PutUint64(calle
 func BenchmarkBackup(b *testing.B) {
 	c := nodetest.Start(b, 3)
 	c.Raised()
-	document := strings.Replace(document([][2]int{{1_000_000_000, 3600}}, nil), `"resetTimeSeconds":3600`, `"resetTimeSeconds":3600,"by":"ip","maxCallers":1000000`, 1)
+	document := strings.Replace(e2e.QuotaSpec([][2]int{{1_000_000_000, 3600}}, nil), `"resetTimeSeconds":3600`, `"resetTimeSeconds":3600,"by":"ip","maxCallers":1000000`, 1)
 	c.Deploy(document)
 	for i := range manyDomains - 1 {
 		key := fmt.Sprintf("other-%d", i)
@@ -245,7 +246,7 @@ func BenchmarkBackup(b *testing.B) {
 			return false
 		}
 		caller := callerNumber(i)
-		if v, err := c.Nodes[w%3].Cluster().Take(&quota.Request{Owner: "d", Endpoint: endpoint, Caller: &caller}); err != nil || !v.Admitted {
+		if v, err := c.Nodes[w%3].Cluster().Take(&quota.Request{Owner: "d", Endpoint: e2e.QuotaEndpoint, Caller: &caller}); err != nil || !v.Admitted {
 			b.Errorf("%+v, %v", v, err)
 		}
 		return true
@@ -290,7 +291,7 @@ func underLoad(b *testing.B, c *nodetest.Cluster, do func()) float64 {
 		callers(workers, func(w int) bool {
 			caller := callerNumber(uint64(1 + len(took[w])%1000))
 			begin := time.Now()
-			if v, err := c.Nodes[w%3].Cluster().Take(&quota.Request{Owner: "d", Endpoint: endpoint, Caller: &caller}); err != nil || !v.Admitted {
+			if v, err := c.Nodes[w%3].Cluster().Take(&quota.Request{Owner: "d", Endpoint: e2e.QuotaEndpoint, Caller: &caller}); err != nil || !v.Admitted {
 				b.Errorf("%+v, %v", v, err)
 			}
 			took[w] = append(took[w], time.Since(begin))

@@ -1,23 +1,15 @@
 package node_test
 
 import (
-	"flag"
 	"reflect"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/tollgate/tollgate/cluster/pki"
 	"github.com/tollgate/tollgate/node"
+	"github.com/tollgate/tollgate/node/e2e"
 	"github.com/tollgate/tollgate/proxy"
 )
-
-// valid returns the smallest valid configuration.
-func valid() node.Config {
-	return node.Config{ID: "n1", DataDir: "/data", Listen: "127.0.0.1:8001", Admin: "127.0.0.1:9001", Cluster: "127.0.0.1:7001"}
-}
-
-var secret = strings.Repeat("s", pki.MinKeyLength)
 
 // TestConfigProblems checks that each error names the flag, the value and the fix, and that exposed ports
 // require secrets.
@@ -30,7 +22,7 @@ func TestConfigProblems(t *testing.T) {
 		"as it is": {func(*node.Config) {}, ""},
 		"everything": {func(c *node.Config) {
 			*c = node.Config{
-				ID: strings.Repeat("A.z_9-", 10) + "1234", DataDir: "d", Nonvoter: true, ClusterKey: secret,
+				ID: strings.Repeat("A.z_9-", 10) + "1234", DataDir: "d", Nonvoter: true, ClusterKey: e2e.ClusterKey,
 				AdminTokenFile: "t", AdminTLSCert: "c", AdminTLSKey: "k", AdminCA: "a", LameDuck: node.MaxLameDuck,
 				Listen: ":0", Admin: "0.0.0.0:9001", Cluster: "[::]:7001",
 				AdvertiseListen: "gw.example:80", AdvertiseAdmin: "10.0.0.1:9001", AdvertiseCluster: "[fd00::1]:7001",
@@ -47,21 +39,27 @@ func TestConfigProblems(t *testing.T) {
 		"ID not ASCII":  {func(c *node.Config) { c.ID = "nö" }, `--id "nö": must be 1 to 64 characters from A-Z a-z 0-9 . _ -`},
 		"no directory":  {func(c *node.Config) { c.DataDir = "" }, `--data-dir: must name a directory for this node's state`},
 
-		"founding wait":             {func(c *node.Config) { c.FoundingWait = -1 }, `--founding-wait -1ns: must be more than 0 and at most 1m0s`},
-		"disk timeout":              {func(c *node.Config) { c.DiskTimeout = time.Millisecond }, `--disk-timeout 1ms: must be 100ms to 1m0s`},
-		"log store":                 {func(c *node.Config) { c.LogStore = "rocks" }, `--log-store "rocks": must be boltdb or wal`},
-		"election timeout":          {func(c *node.Config) { c.ElectionTimeout = time.Millisecond }, `--election-timeout 1ms: must be 100ms to 30s`},
-		"founder, no vote":          {func(c *node.Config) { c.Bootstrap, c.Nonvoter = true, true }, `--bootstrap and --nonvoter: the node that creates a cluster must be a voter`},
-		"join, no scheme":           {func(c *node.Config) { c.Join = []string{"127.0.0.1:9001"} }, `--join "127.0.0.1:9001": must be a member's admin URL, such as http://127.0.0.1:9001`},
-		"join, other scheme":        {func(c *node.Config) { c.Join = []string{"ftp://x"} }, `--join "ftp://x": must be a member's admin URL, such as http://127.0.0.1:9001`},
-		"join, no host":             {func(c *node.Config) { c.Join = []string{"http:///v1"} }, `--join "http:///v1": must be a member's admin URL, such as http://127.0.0.1:9001`},
-		"join, one of two":          {func(c *node.Config) { c.Join = []string{"http://x", ""} }, `--join "": must be a member's admin URL, such as http://127.0.0.1:9001`},
-		"join in clear":             {func(c *node.Config) { c.ClusterKey, c.Join = secret, []string{"http://x"} }, `--join "http://x": must begin with https://, because the admin API uses TLS when there is a cluster key`},
-		"short key":                 {func(c *node.Config) { c.ClusterKey = secret[1:] }, "--cluster-key-file: the key has 31 characters, but needs at least 32; generate one with `tollgate keygen`"},
-		"three keys":                {func(c *node.Config) { c.ClusterKey = secret + "\n" + secret + "x\n" + secret + "y" }, "--cluster-key-file: has 3 keys, but can have at most 2: the new one and the previous one"},
-		"orders without a key":      {func(c *node.Config) { c.ACME.Email, c.ACME.CA = "a@b.example", "https://ca" }, "--acme-email: requires --cluster-key-file, because certificate keys are encrypted with the cluster key"},
-		"no address of email":       {func(c *node.Config) { c.ClusterKey, c.ACME.Email, c.ACME.CA = secret, "Kim <a@b>", "https://ca" }, `--acme-email "Kim <a@b>": must be an email address, such as ops@shop.example`},
-		"a CA in clear":             {func(c *node.Config) { c.ClusterKey, c.ACME.Email, c.ACME.CA = secret, "a@b.example", "http://ca" }, `--acme-ca "http://ca": must be the https URL of a CA's ACME directory, such as https://acme-v02.api.letsencrypt.org/directory`},
+		"founding wait":      {func(c *node.Config) { c.FoundingWait = -1 }, `--founding-wait -1ns: must be more than 0 and at most 1m0s`},
+		"disk timeout":       {func(c *node.Config) { c.DiskTimeout = time.Millisecond }, `--disk-timeout 1ms: must be 100ms to 1m0s`},
+		"log store":          {func(c *node.Config) { c.LogStore = "rocks" }, `--log-store "rocks": must be boltdb or wal`},
+		"election timeout":   {func(c *node.Config) { c.ElectionTimeout = time.Millisecond }, `--election-timeout 1ms: must be 100ms to 30s`},
+		"founder, no vote":   {func(c *node.Config) { c.Bootstrap, c.Nonvoter = true, true }, `--bootstrap and --nonvoter: the node that creates a cluster must be a voter`},
+		"join, no scheme":    {func(c *node.Config) { c.Join = []string{"127.0.0.1:9001"} }, `--join "127.0.0.1:9001": must be a member's admin URL, such as http://127.0.0.1:9001`},
+		"join, other scheme": {func(c *node.Config) { c.Join = []string{"ftp://x"} }, `--join "ftp://x": must be a member's admin URL, such as http://127.0.0.1:9001`},
+		"join, no host":      {func(c *node.Config) { c.Join = []string{"http:///v1"} }, `--join "http:///v1": must be a member's admin URL, such as http://127.0.0.1:9001`},
+		"join, one of two":   {func(c *node.Config) { c.Join = []string{"http://x", ""} }, `--join "": must be a member's admin URL, such as http://127.0.0.1:9001`},
+		"join in clear":      {func(c *node.Config) { c.ClusterKey, c.Join = e2e.ClusterKey, []string{"http://x"} }, `--join "http://x": must begin with https://, because the admin API uses TLS when there is a cluster key`},
+		"short key":          {func(c *node.Config) { c.ClusterKey = e2e.ClusterKey[1:] }, "--cluster-key-file: the key has 31 characters, but needs at least 32; generate one with `tollgate keygen`"},
+		"three keys": {func(c *node.Config) {
+			c.ClusterKey = e2e.ClusterKey + "\n" + e2e.ClusterKey + "x\n" + e2e.ClusterKey + "y"
+		}, "--cluster-key-file: has 3 keys, but can have at most 2: the new one and the previous one"},
+		"orders without a key": {func(c *node.Config) { c.ACME.Email, c.ACME.CA = "a@b.example", "https://ca" }, "--acme-email: requires --cluster-key-file, because certificate keys are encrypted with the cluster key"},
+		"no address of email": {func(c *node.Config) {
+			c.ClusterKey, c.ACME.Email, c.ACME.CA = e2e.ClusterKey, "Kim <a@b>", "https://ca"
+		}, `--acme-email "Kim <a@b>": must be an email address, such as ops@shop.example`},
+		"a CA in clear": {func(c *node.Config) {
+			c.ClusterKey, c.ACME.Email, c.ACME.CA = e2e.ClusterKey, "a@b.example", "http://ca"
+		}, `--acme-ca "http://ca": must be the https URL of a CA's ACME directory, such as https://acme-v02.api.letsencrypt.org/directory`},
 		"half an external account":  {func(c *node.Config) { c.ACME.ExternalKeyID = "7" }, "--acme-eab-kid and --acme-eab-key-file: must be set together"},
 		"an account without orders": {func(c *node.Config) { c.ACME.ExternalKeyID, c.ACME.ExternalKeyFile = "7", "k" }, "--acme-eab-kid: requires --acme-email, which enables automatic certificates"},
 		"roots without orders":      {func(c *node.Config) { c.ACME.Root = "r" }, "--acme-ca-root: requires --acme-email, which enables automatic certificates"},
@@ -125,7 +123,7 @@ func TestConfigProblems(t *testing.T) {
 		"open admin":       {func(c *node.Config) { c.Admin = "10.0.0.1:9001" }, `--admin 10.0.0.1:9001 is reachable from other machines: set --cluster-key-file and --admin-token-file, or listen on 127.0.0.1`},
 		"open cluster":     {func(c *node.Config) { c.Cluster = "[fd00::1]:7001" }, `--cluster [fd00::1]:7001 is reachable from other machines: set --cluster-key-file, or listen on 127.0.0.1`},
 		"admin by name":    {func(c *node.Config) { c.Admin = "gw.example:9001" }, `--admin gw.example:9001 is reachable from other machines: set --cluster-key-file and --admin-token-file, or listen on 127.0.0.1`},
-		"admin, key alone": {func(c *node.Config) { c.Admin, c.ClusterKey = "10.0.0.1:9001", secret }, `--admin 10.0.0.1:9001 is reachable from other machines: set --admin-token-file, or listen on 127.0.0.1`},
+		"admin, key alone": {func(c *node.Config) { c.Admin, c.ClusterKey = "10.0.0.1:9001", e2e.ClusterKey }, `--admin 10.0.0.1:9001 is reachable from other machines: set --admin-token-file, or listen on 127.0.0.1`},
 		"admin, clear":     {func(c *node.Config) { c.Admin, c.AdminTokenFile = "10.0.0.1:9001", "t" }, `--admin 10.0.0.1:9001 is reachable from other machines: set --cluster-key-file, or listen on 127.0.0.1`},
 		"admin, own cert": {func(c *node.Config) {
 			c.Admin, c.AdminTokenFile, c.AdminTLSCert, c.AdminTLSKey = "10.0.0.1:9001", "t", "c", "k"
@@ -137,11 +135,11 @@ func TestConfigProblems(t *testing.T) {
 		"open admin with all": {func(c *node.Config) { c.Admin = ":9001" }, "--admin :9001 is reachable from other machines: set --cluster-key-file and --admin-token-file, or listen on 127.0.0.1\n" +
 			"--admin :9001 is not an address that other nodes can connect to: also set --advertise-admin HOST:PORT"},
 		"open with secrets": {func(c *node.Config) {
-			c.Admin, c.Cluster, c.ClusterKey, c.AdminTokenFile = "10.0.0.1:9001", "10.0.0.1:7001", secret, "t"
+			c.Admin, c.Cluster, c.ClusterKey, c.AdminTokenFile = "10.0.0.1:9001", "10.0.0.1:7001", e2e.ClusterKey, "t"
 		}, ""},
 		// The legacy secret is still sufficient.
-		"former secret":       {func(c *node.Config) { c.Admin, c.Cluster, c.Token = "10.0.0.1:9001", "10.0.0.1:7001", secret }, ""},
-		"former secret short": {func(c *node.Config) { c.Token = secret[1:] }, "--token-file: the token has 31 characters, but needs at least 32; generate one with `openssl rand -hex 32`"},
+		"former secret":       {func(c *node.Config) { c.Admin, c.Cluster, c.Token = "10.0.0.1:9001", "10.0.0.1:7001", e2e.ClusterKey }, ""},
+		"former secret short": {func(c *node.Config) { c.Token = e2e.ClusterKey[1:] }, "--token-file: the token has 31 characters, but needs at least 32; generate one with `openssl rand -hex 32`"},
 
 		"everything at once": {func(c *node.Config) { *c = node.Config{ClusterKey: "x"} }, strings.Join([]string{
 			`--id "": must be 1 to 64 characters from A-Z a-z 0-9 . _ -`,
@@ -152,7 +150,7 @@ func TestConfigProblems(t *testing.T) {
 			`--cluster "": must be HOST:PORT, such as 10.0.0.5:7001`,
 		}, "\n")},
 	} {
-		cfg := valid()
+		cfg := e2e.MinimalConfig()
 		c.change(&cfg)
 		got := ""
 		if err := cfg.Validate(); err != nil {
@@ -173,7 +171,7 @@ func TestConfigProblems(t *testing.T) {
 // TestConfigDefaults checks that each missing value gets its default.
 func TestConfigDefaults(t *testing.T) {
 	t.Parallel()
-	cfg := valid()
+	cfg := e2e.MinimalConfig()
 	if err := cfg.Validate(); err != nil {
 		t.Fatal(err)
 	}
@@ -181,8 +179,6 @@ func TestConfigDefaults(t *testing.T) {
 		t.Errorf("the defaults are %+v", cfg)
 	}
 }
-
-var update = flag.Bool("update", false, "rewrite the results in testdata/corpus")
 
 // TestEveryLimitIsASetting checks that each data plane limit has exactly one setting.
 func TestEveryLimitIsASetting(t *testing.T) {

@@ -15,28 +15,10 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node"
+	"github.com/tollgate/tollgate/node/e2e"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/testutil/poll"
 )
-
-// alone returns a single-node configuration with ports that stay free.
-func alone(t *testing.T) node.Config {
-	return node.Config{
-		ID: "n1", DataDir: filepath.Join(t.TempDir(), "n1"), Bootstrap: true,
-		Listen: nodetest.FreeAddr(t), Admin: nodetest.FreeAddr(t), Cluster: nodetest.FreeAddr(t),
-	}
-}
-
-// listening opens a port for the test.
-func listening(t *testing.T) net.Listener {
-	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { ln.Close() })
-	return ln
-}
 
 // nothingLeft checks that a stopped node holds no ports.
 func nothingLeft(t *testing.T, cfg node.Config) {
@@ -51,21 +33,12 @@ func nothingLeft(t *testing.T, cfg node.Config) {
 	}
 }
 
-// refusesClients reports whether an address refuses connections.
-func refusesClients(addr string) bool {
-	c, err := net.Dial("tcp", addr)
-	if err == nil {
-		c.Close()
-	}
-	return errors.Is(err, syscall.ECONNREFUSED)
-}
-
 // TestPortTaken checks that a port conflict names the flag and address and leaves nothing behind, and that the
 // node starts once the port is free.
 func TestPortTaken(t *testing.T) {
 	for _, flag := range []string{"listen", "admin", "cluster"} {
 		t.Run(flag, func(t *testing.T) {
-			cfg := alone(t)
+			cfg := e2e.SingleNodeConfig(t)
 			taken, err := net.Listen("tcp", *map[string]*string{"listen": &cfg.Listen, "admin": &cfg.Admin, "cluster": &cfg.Cluster}[flag])
 			if err != nil {
 				t.Fatal(err)
@@ -122,7 +95,7 @@ func TestDataDirectory(t *testing.T) {
 		file + "/n1": "not a directory",
 		damaged:      "raft.db",
 	} {
-		cfg := alone(t)
+		cfg := e2e.SingleNodeConfig(t)
 		cfg.DataDir = dir
 		n, err := node.Open(t.Context(), cfg)
 		if err == nil {
@@ -145,9 +118,9 @@ func TestBootstrapAgain(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 1)
 	n := c.Nodes[0]
-	c.Deploy(document([][2]int{{5, 3600}}, nil))
-	var first tally
-	load(c, 1, 3, endpoint, &first)
+	c.Deploy(e2e.QuotaSpec([][2]int{{5, 3600}}, nil))
+	var first e2e.Tally
+	e2e.Load(c, 1, 3, e2e.QuotaEndpoint, &first)
 	c.Raised()
 	id, digest := n.Store().ClusterID(), c.Digest()
 	for range 2 {
@@ -161,10 +134,10 @@ func TestBootstrapAgain(t *testing.T) {
 			t.Errorf("digest %x after the restart, %x before", got, digest)
 		}
 	}
-	var second tally
-	load(c, 1, 3, endpoint, &second)
-	if second.admitted.Load() != 2 || second.refused.Load() != 1 {
-		t.Errorf("of 5, 3 were used before the restart; now %d of 3 are admitted", second.admitted.Load())
+	var second e2e.Tally
+	e2e.Load(c, 1, 3, e2e.QuotaEndpoint, &second)
+	if second.Admitted.Load() != 2 || second.Rejected.Load() != 1 {
+		t.Errorf("of 5, 3 were used before the restart; now %d of 3 are admitted", second.Admitted.Load())
 	}
 }
 
@@ -189,7 +162,7 @@ func TestMemberWithBootstrap(t *testing.T) {
 func slowDomain(t *testing.T) (document string, arrived <-chan struct{}, response chan<- struct{}) {
 	t.Helper()
 	came, do := make(chan struct{}, 16), make(chan struct{})
-	ln := listening(t)
+	ln := e2e.Listen(t)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		came <- struct{}{}
 		<-do
@@ -218,16 +191,16 @@ func TestGracefulStop(t *testing.T) {
 
 	kept := &http.Client{Timeout: nodetest.Timeout, Transport: &http.Transport{MaxIdleConnsPerHost: 4}}
 	defer kept.CloseIdleConnections()
-	if r := call(t, kept, "GET", proxy, "/none", ""); r.status != 404 { // opens the connection
+	if r := e2e.Call(t, kept, "GET", proxy, "/none", ""); r.Status != 404 { // opens the connection
 		t.Fatalf("before the stop: %v", r)
 	}
 	const calls = 4
-	inFlight := make(chan reply, calls)
+	inFlight := make(chan e2e.Response, calls)
 	for range calls {
 		go func() {
-			r, err := tryCall(web, "GET", proxy, "/slow/x", "")
+			r, err := e2e.TryCall(e2e.Client, "GET", proxy, "/slow/x", "")
 			if err != nil {
-				r.body = err.Error()
+				r.Body = err.Error()
 			}
 			inFlight <- r
 		}()
@@ -241,16 +214,16 @@ func TestGracefulStop(t *testing.T) {
 	go func() { stopped <- stopping.Close(context.Background()) }()
 	// The node reports that it is stopping.
 	poll.Until(t, "the node is not ready", func() error { return poll.That(!stopping.Ready()) })
-	if r := call(t, web, "GET", admin, "/readyz", ""); r.status != 503 || !strings.Contains(r.body, "serving: stopping\n") || r.header.Get("Retry-After") == "" {
+	if r := e2e.Call(t, e2e.Client, "GET", admin, "/readyz", ""); r.Status != 503 || !strings.Contains(r.Body, "serving: stopping\n") || r.Header.Get("Retry-After") == "" {
 		t.Errorf("/readyz: %v", r)
 	}
-	if r := call(t, web, "GET", admin, "/healthz", ""); r.status != 200 {
+	if r := e2e.Call(t, e2e.Client, "GET", admin, "/healthz", ""); r.Status != 200 {
 		t.Errorf("/healthz: %v", r)
 	}
-	poll.Until(t, "new connections are refused", func() error { return poll.That(refusesClients(proxy)) })
+	poll.Until(t, "new connections are refused", func() error { return poll.That(e2e.RefusesClients(proxy)) })
 	poll.Until(t, "a connected client has to reconnect", func() error {
-		r, err := tryCall(kept, "GET", proxy, "/none", "")
-		if err == nil && r.status != 404 {
+		r, err := e2e.TryCall(kept, "GET", proxy, "/none", "")
+		if err == nil && r.Status != 404 {
 			t.Errorf("on a connection from before the stop: %v", r)
 		}
 		return poll.That(errors.Is(err, syscall.ECONNREFUSED), err)
@@ -262,7 +235,7 @@ func TestGracefulStop(t *testing.T) {
 	}
 	close(response)
 	for range calls {
-		if r := <-inFlight; r.status != 200 || r.body != "at last" {
+		if r := <-inFlight; r.Status != 200 || r.Body != "at last" {
 			t.Errorf("a request in flight: %v", r)
 		}
 	}
@@ -276,7 +249,7 @@ func TestGracefulStop(t *testing.T) {
 	if took := time.Since(gone); took > electionTimeout {
 		t.Errorf("the others were without a leader for %v", took)
 	}
-	if r := call(t, web, "GET", next.ProxyAddr(), "/slow/x", ""); r.status != 200 {
+	if r := e2e.Call(t, e2e.Client, "GET", next.ProxyAddr(), "/slow/x", ""); r.Status != 200 {
 		t.Errorf("at the next leader: %v", r)
 	}
 	leader.Start()
@@ -296,7 +269,7 @@ func TestDrainTimeout(t *testing.T) {
 	proxy := n.ProxyAddr()
 	go func() {
 		defer close(ended)
-		_, _ = tryCall(web, "GET", proxy, "/slow/x", "")
+		_, _ = e2e.TryCall(e2e.Client, "GET", proxy, "/slow/x", "")
 	}()
 	<-arrived
 	begin := time.Now()
@@ -310,35 +283,35 @@ func TestDrainTimeout(t *testing.T) {
 // TestNotReady checks that a node without a cluster is live, refuses clients and reports why it is not ready.
 func TestNotReady(t *testing.T) {
 	defer node.ComplainAfter(time.Millisecond)()
-	var log lockedBuffer
-	n := nodetest.Start(t, 0).Add(func(cfg *nodetest.Config) { cfg.Logger = log.logger() })
+	var log e2e.LogBuffer
+	n := nodetest.Start(t, 0).Add(func(cfg *nodetest.Config) { cfg.Logger = log.Logger() })
 	n.Start()
-	if !refusesClients(n.ProxyAddr()) {
+	if !e2e.RefusesClients(n.ProxyAddr()) {
 		t.Error("the client port is open")
 	}
 	poll.Until(t, "the log says why the client port is closed", func() error {
 		return poll.Contains(log.String(), `msg="the client port is still closed" reason="member: this node is not in a cluster yet`)
 	})
-	r := api(t, n, "GET", "/readyz", "")
+	r := e2e.Admin(t, n, "GET", "/readyz", "")
 	for _, line := range []string{"member: this node is not in a cluster yet: add it with POST /v1/cluster/join on a member\n", "leader: no known leader\n", "serving: catching up with the cluster\n"} {
-		if r.status != 503 || !strings.Contains(r.body, line) {
+		if r.Status != 503 || !strings.Contains(r.Body, line) {
 			t.Errorf("/readyz: %v, want 503 and %q", r, line)
 		}
 	}
-	if r := api(t, n, "GET", "/healthz", ""); r.status != 200 || r.body != "ok\n" {
+	if r := e2e.Admin(t, n, "GET", "/healthz", ""); r.Status != 200 || r.Body != "ok\n" {
 		t.Errorf("/healthz: %v", r)
 	}
-	if r := api(t, n, "GET", "/v1/cluster", ""); r.status != 200 || !strings.Contains(r.body, `"members":[]`) {
+	if r := e2e.Admin(t, n, "GET", "/v1/cluster", ""); r.Status != 200 || !strings.Contains(r.Body, `"members":[]`) {
 		t.Errorf("/v1/cluster: %v", r)
 	}
-	if r := call(t, web, "GET", n.AdminAddr(), "/v1/domains", ""); r.status != 503 || r.code != 50300 || r.header.Get("Retry-After") == "" {
+	if r := e2e.Call(t, e2e.Client, "GET", n.AdminAddr(), "/v1/domains", ""); r.Status != 503 || r.Code != 50300 || r.Header.Get("Retry-After") == "" {
 		t.Errorf("/v1/APIs: %v", r)
 	}
 }
 
 // TestOpenGivesUp checks that a startup timeout leaves nothing behind.
 func TestOpenGivesUp(t *testing.T) {
-	cfg := alone(t)
+	cfg := e2e.SingleNodeConfig(t)
 	before := runtime.NumGoroutine()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -358,7 +331,7 @@ func TestOpenGivesUp(t *testing.T) {
 func TestLameDuck(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 1, func(cfg *nodetest.Config) { cfg.LameDuck = node.MaxLameDuck })
-	c.Deploy(swagger("live", "Live", "an answer", ""))
+	c.Deploy(e2e.Swagger("live", "Live", "an answer", ""))
 	n := c.Nodes[0]
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -366,11 +339,11 @@ func TestLameDuck(t *testing.T) {
 	running := n.Node
 	go func() { stopped <- running.Close(ctx) }()
 	poll.Until(t, "/readyz says that it stops", func() error {
-		r := api(t, n, "GET", "/readyz", "")
-		return poll.That(r.status == 503 && strings.Contains(r.body, "serving: stopping\n"), r)
+		r := e2e.Admin(t, n, "GET", "/readyz", "")
+		return poll.That(r.Status == 503 && strings.Contains(r.Body, "serving: stopping\n"), r)
 	})
 	for range 20 {
-		if r := call(t, web, "GET", n.ProxyAddr(), "/live/x", ""); r.status != 200 || r.body != "an answer" {
+		if r := e2e.Call(t, e2e.Client, "GET", n.ProxyAddr(), "/live/x", ""); r.Status != 200 || r.Body != "an answer" {
 			t.Fatalf("a draining node returns %v", r)
 		}
 	}
@@ -422,7 +395,7 @@ func TestHangingStep(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			const drain = 100 * time.Millisecond
-			cfg := alone(t)
+			cfg := e2e.SingleNodeConfig(t)
 			cfg.DrainTimeout = drain
 			n, err := node.Open(t.Context(), cfg)
 			if err != nil {
@@ -458,7 +431,7 @@ func TestStopTimesFit(t *testing.T) {
 // TestStopDuringAdminCall checks that a node stops despite an admin request whose body never arrives.
 func TestStopDuringAdminCall(t *testing.T) {
 	t.Parallel()
-	cfg := alone(t)
+	cfg := e2e.SingleNodeConfig(t)
 	cfg.DrainTimeout = 200 * time.Millisecond
 	n, err := node.Open(t.Context(), cfg)
 	if err != nil {

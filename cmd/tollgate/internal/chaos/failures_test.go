@@ -37,9 +37,9 @@ var rows = map[string]func(*failures){
 	"Wrong cluster key":                   (*failures).anotherKey,
 	"Outdated node":                       (*failures).olderNode,
 	"Failed ACME order":                   elsewhere("scripts/test/counterparts/acme/acme_test.go", "TestErrors"),
-	"Clock skew":                          elsewhere("node/clock_test.go", "TestLeaderAhead", "TestLeaderBehind"),
-	"Clocks set back after running ahead": elsewhere("node/clock_test.go", "TestTimeStandsStill"),
-	"Diverged replica":                    elsewhere("node/diverged_test.go", "TestDiverged"),
+	"Clock skew":                          elsewhere("node/e2e/cluster/clock_test.go", "TestLeaderAhead", "TestLeaderBehind"),
+	"Clocks set back after running ahead": elsewhere("node/e2e/cluster/clock_test.go", "TestTimeStandsStill"),
+	"Diverged replica":                    elsewhere("node/e2e/cluster/diverged_test.go", "TestDiverged"),
 }
 
 // TestFailures injects each failure in the table into a three-node cluster under load. It checks what clients

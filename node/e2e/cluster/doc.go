@@ -1,0 +1,2 @@
+// Package cluster tests membership, failover, shutdown, clock skew, backups and regions on real clusters.
+package cluster

@@ -1,0 +1,2 @@
+// Package security tests TLS, admin tokens, stored secrets, and consumers and their API keys on real clusters.
+package security
