@@ -534,7 +534,7 @@ type slowCluster struct {
 	err error
 }
 
-func (c slowCluster) Domain(ctx context.Context, _ string) (catalog.Entry, error) {
+func (c slowCluster) API(ctx context.Context, _ string) (catalog.Entry, error) {
 	<-ctx.Done()
 	return catalog.Entry{}, c.err
 }
