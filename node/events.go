@@ -358,3 +358,20 @@ func bearerToken(setting, file string) (string, error) {
 	}
 	return string(token), err
 }
+
+// publishLowBalance publishes the event about a balance that has fallen below its threshold.
+func (e *events) publishLowBalance(one *quota.Event) {
+	low := one.Low
+	event := api.Event{Type: api.EventLowBalance, Domain: one.Owner, Consumer: low.Consumer, Balance: &low.Balance, LowBalance: low.Threshold, WindowID: one.Window}
+	event.Unit = e.units().OfCost(one.Owner)
+	e.broadcast(event)
+	if !e.leads() {
+		return
+	}
+	if e.mayLog() {
+		e.logger.Warn("a prepaid balance is low", "domain", one.Owner, "consumer", low.Consumer, "balance", low.Balance, "lowBalance", low.Threshold, unitAttr(event.Unit))
+	}
+	if e.hook != nil && !e.hook.Enqueue(event) {
+		e.dropped.Inc()
+	}
+}

@@ -219,35 +219,3 @@ func (e *events) reportLoss(event api.Event) {
 		e.dropped.Inc()
 	}
 }
-
-// Losses implements admin.Losses.
-func (c control) Losses(ctx context.Context, key string) []store.NamedLoss {
-	now, _ := c.n.cluster.Refresh(ctx) // without a leader, the replica's own time is the best there is
-	return c.n.store.Losses(key, now)
-}
-
-// HasPrepaidLosses implements admin.Losses. It scans the balances only to confirm what the latest search has found.
-func (c control) HasPrepaidLosses(product string) bool {
-	latest := c.n.losses.byProduct.Load()
-	return latest != nil && (*latest)[product] > 0 && c.n.store.LostUnits(0)[product] > 0
-}
-
-// RefundLosses implements admin.Losses.
-func (c control) RefundLosses(ctx context.Context, refund store.RefundLossesCommand) (*store.RefundedLosses, []string, error) {
-	c.n.cluster.Settle(ctx, refund.Owner) // a node that is back may still account for its units
-	if _, err := c.API(ctx, refund.Owner); err != nil {
-		return nil, nil, err
-	}
-
-	command := store.Command{Kind: store.KindRefundLosses, RefundLosses: refund, By: admin.Origin(ctx)}
-	applied, err := c.n.cluster.Apply(ctx, command)
-	if err != nil {
-		return nil, nil, err
-	}
-
-	done, err := c.n.store.RefundedLosses(applied.Index)
-	if err != nil {
-		return nil, nil, err
-	}
-	return done, c.n.cluster.AwaitServed(ctx, applied.Index), nil
-}

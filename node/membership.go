@@ -231,11 +231,6 @@ func (n *Node) isFounder(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// Self implements admin.Control.
-func (c control) Self() api.Self {
-	return api.Self{Member: c.n.Self(), ClusterID: c.n.store.ClusterID(), Fresh: c.n.store.Fresh(), Region: c.n.cfg.Links.Region}
-}
-
 const (
 	// joinAttempt is the timeout for a join request. The leader only responds once this node has caught up.
 	joinAttempt = 40 * time.Second

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
-	"slices"
 	"strconv"
 	"time"
 
@@ -13,13 +12,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/tollgate/tollgate/cluster"
-	"github.com/tollgate/tollgate/node/admin"
 	"github.com/tollgate/tollgate/node/stats"
 	"github.com/tollgate/tollgate/proxy/telemetry/accesslog"
 	"github.com/tollgate/tollgate/proxy/telemetry/reqstats"
 	"github.com/tollgate/tollgate/proxy/telemetry/tracing"
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/quota"
 )
 
@@ -209,37 +206,6 @@ func (l local) Stats(_ context.Context, q cluster.StatsQuery) ([]byte, error) {
 	return stats.EncodePoints(points), nil
 }
 
-// Stats implements admin.Stats. It works without a leader if this node knows the API.
-func (c control) Stats(ctx context.Context, q stats.Query) ([]stats.Point, []string, error) {
-	if _, known := c.n.store.API(q.API); !known {
-		if _, err := c.API(ctx, q.API); err != nil {
-			return nil, nil, err
-		}
-	}
-	responses, missing, err := c.n.cluster.Stats(ctx, cluster.StatsQuery{API: q.API, Endpoint: q.Endpoint, From: q.From, To: q.To, Step: q.Step})
-	if err != nil {
-		return nil, nil, err
-	}
-	perNode := make([][]stats.Point, len(responses))
-	for i, response := range responses {
-		if perNode[i], err = stats.DecodePoints(response); err != nil {
-			return nil, nil, err
-		}
-	}
-	points, err := stats.Merge(q, perNode)
-	if errors.Is(err, stats.ErrTooMany) {
-		return nil, nil, &cluster.Rejection{Message: err.Error()}
-	}
-	return points, missing, err
-}
-
-// maxCallersSeen caps the number of callers that an overview scans to find those closest to their limits. An
-// API that would exceed the cap is shown without callers.
-const maxCallersSeen = 500_000
-
-// nearCallers is how many callers an overview shows for each limit.
-const nearCallers = 3
-
 // Overview implements cluster.Local.
 func (l local) Overview(context.Context) (o cluster.Overview, err error) {
 	n := l.n
@@ -255,79 +221,4 @@ func (l local) Overview(context.Context) (o cluster.Overview, err error) {
 	}
 	o.Certificates = n.certificates()
 	return o, nil
-}
-
-// Overview implements admin.Overviews. APIs and quotas come from the local replica.
-func (c control) Overview(ctx context.Context) (admin.Overview, error) {
-	responses, missing := c.n.cluster.Overview(ctx)
-	out := admin.Overview{APIs: c.n.store.APIs(), Missing: missing}
-	out.Quotas, out.Callers = c.runningQuotas()
-	hours := make([][]stats.Hour, 0, len(responses))
-	for _, response := range responses {
-		decoded, err := stats.DecodeHours(response.Hours)
-		if err != nil {
-			return out, err
-		}
-		hours = append(hours, decoded)
-		for _, t := range response.Down {
-			out.Down = append(out.Down, admin.DownTarget{API: t.API, Target: t.Target, Node: response.Node, Since: t.Since})
-		}
-		for _, cert := range response.Certificates {
-			out.Certificates = append(out.Certificates, admin.NodeCertificate{Node: response.Node, Certificate: cert})
-		}
-	}
-	for _, s := range c.n.standings() {
-		if s.Failures > 0 || s.Ends.IsZero() {
-			out.Orders = append(out.Orders, admin.CertificateOrder{Host: s.Host, Failures: s.Failures, Failed: s.Failed, Next: s.Next, Error: s.Error})
-		}
-	}
-	out.Hours = stats.MergeHours(hours)
-	return out, nil
-}
-
-// runningQuotas returns the current windows of the enforced limits that all callers share, and the callers that are closest
-// to the others, by API name.
-func (c control) runningQuotas() (map[string][]quota.Reading, map[string][]admin.NearCaller) {
-	all, now := map[string][]quota.Reading{}, c.n.cfg.Clock().UnixMilli()
-	seen := 0
-	var some []string // APIs with per-caller counters
-	for _, key := range c.n.store.QuotaOwners() {
-		callers := 0
-		for _, r := range c.n.store.Readings(key, now) {
-			switch {
-			case r.Shadow || r.Meter:
-			case r.By != quota.ByAll:
-				callers += r.Callers
-			case r.WindowEnds > now:
-				all[key] = append(all[key], r)
-			}
-		}
-		if callers > 0 && seen+callers <= maxCallersSeen {
-			seen += callers
-			some = append(some, key)
-		}
-	}
-	near := map[string][]admin.NearCaller{}
-	for key, list := range c.n.store.FirstCallers(some, now, nearCallers) {
-		list = slices.DeleteFunc(list, func(r quota.CallerReading) bool { return r.Shadow || r.Meter })
-		c.n.store.NameCallers(key, list)
-		for _, r := range list {
-			near[key] = append(near[key], admin.NearCaller{CallerReading: r, Consumer: c.ownerOf(key, &r)})
-		}
-	}
-	return all, near
-}
-
-// ownerOf returns the consumer that a named counter belongs to, or nil.
-func (c control) ownerOf(key string, r *quota.CallerReading) *catalog.Consumer {
-	switch {
-	case r.Value == "":
-	case r.By == quota.ByConsumer:
-		return c.n.store.FindCaller(key, r.Value)
-	case r.By == quota.ByKey:
-		if keys := c.FindKeys(key, r.Value); len(keys) == 1 {
-			return keys[0].Consumer
-		}
-	}
-	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tollgate/tollgate/store/config/currency"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/usage"
 )
@@ -148,3 +149,12 @@ func (s *shared[K, V]) claim(key K, isFresh func(*result[V]) bool) (r *result[V]
 	r.asked = now
 	return r, mine
 }
+
+// Balance implements plugin.Usage.
+func (u *customerUsage) Balance(product, consumer string) uint64 {
+	b, _ := u.n.store.Balance(product, consumer)
+	return b.Free
+}
+
+// Units implements plugin.Usage.
+func (u *customerUsage) Units() *currency.Index { return u.n.units.Load() }

@@ -2,15 +2,14 @@ package node
 
 import (
 	"context"
-	"slices"
+	"time"
 
 	"github.com/tollgate/tollgate/node/admin"
-	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/config/currency"
 	"github.com/tollgate/tollgate/store/errclass"
 	"github.com/tollgate/tollgate/store/quota"
+	"github.com/tollgate/tollgate/store/usage"
 )
 
 // Balance implements admin.Balances.
@@ -25,18 +24,6 @@ func (c control) Balance(ctx context.Context, product, consumer string) (quota.B
 	}
 	b, prepaid := c.n.store.BalanceAt(product, consumer, now)
 	return b, prepaid, nil
-}
-
-// refreshed brings the replica up to date, checks that a product exists, and returns the cluster time.
-func (c control) refreshed(ctx context.Context, product string) (now int64, err error) {
-	now, err = c.n.cluster.Refresh(ctx)
-	if err != nil {
-		return 0, err
-	}
-	if _, ok := c.n.store.API(product); !ok {
-		return 0, catalog.ErrNotFound
-	}
-	return now, nil
 }
 
 // Balances implements admin.Balances.
@@ -131,33 +118,64 @@ func (c control) CheckDelete(ctx context.Context, key string) error {
 // HasBalances implements admin.Balances.
 func (c control) HasBalances() bool { return len(c.n.store.Balances("")) > 0 }
 
-// Balance implements plugin.Usage.
-func (u *customerUsage) Balance(product, consumer string) uint64 {
-	b, _ := u.n.store.Balance(product, consumer)
-	return b.Free
+// Losses implements admin.Losses.
+func (c control) Losses(ctx context.Context, key string) []store.NamedLoss {
+	now, _ := c.n.cluster.Refresh(ctx) // without a leader, the replica's own time is the best there is
+	return c.n.store.Losses(key, now)
 }
 
-// Units implements plugin.Usage.
-func (u *customerUsage) Units() *currency.Index { return u.n.units.Load() }
-
-// withoutBalances removes the meter that records what balances pay, which is not a limit that anyone configured.
-func withoutBalances(list []quota.Reading) []quota.Reading {
-	return slices.DeleteFunc(list, func(r quota.Reading) bool { return r.Prepaid })
+// HasPrepaidLosses implements admin.Losses. It scans the balances only to confirm what the latest search has found.
+func (c control) HasPrepaidLosses(product string) bool {
+	latest := c.n.losses.byProduct.Load()
+	return latest != nil && (*latest)[product] > 0 && c.n.store.LostUnits(0)[product] > 0
 }
 
-// publishLowBalance publishes the event about a balance that has fallen below its threshold.
-func (e *events) publishLowBalance(one *quota.Event) {
-	low := one.Low
-	event := api.Event{Type: api.EventLowBalance, Domain: one.Owner, Consumer: low.Consumer, Balance: &low.Balance, LowBalance: low.Threshold, WindowID: one.Window}
-	event.Unit = e.units().OfCost(one.Owner)
-	e.broadcast(event)
-	if !e.leads() {
-		return
+// RefundLosses implements admin.Losses.
+func (c control) RefundLosses(ctx context.Context, refund store.RefundLossesCommand) (*store.RefundedLosses, []string, error) {
+	c.n.cluster.Settle(ctx, refund.Owner) // a node that is back may still account for its units
+	if _, err := c.API(ctx, refund.Owner); err != nil {
+		return nil, nil, err
 	}
-	if e.mayLog() {
-		e.logger.Warn("a prepaid balance is low", "domain", one.Owner, "consumer", low.Consumer, "balance", low.Balance, "lowBalance", low.Threshold, unitAttr(event.Unit))
+
+	command := store.Command{Kind: store.KindRefundLosses, RefundLosses: refund, By: admin.Origin(ctx)}
+	applied, err := c.n.cluster.Apply(ctx, command)
+	if err != nil {
+		return nil, nil, err
 	}
-	if e.hook != nil && !e.hook.Enqueue(event) {
-		e.dropped.Inc()
+
+	done, err := c.n.store.RefundedLosses(applied.Index)
+	if err != nil {
+		return nil, nil, err
 	}
+	return done, c.n.cluster.AwaitServed(ctx, applied.Index), nil
+}
+
+// Usage implements admin.Usage.
+func (c control) Usage(ctx context.Context, q usage.Query, by usage.Group, zone *time.Location) (usage.Sums, bool, error) {
+	now, err := c.n.cluster.Refresh(ctx)
+	if err != nil {
+		return usage.Sums{}, false, err
+	}
+	// Check both before summing. Otherwise a record that arrived in between would be omitted without a warning.
+	pending := c.n.store.UsagePending(q, now)
+	_, missing := c.n.store.Usage().Missing()
+	sums, err := c.n.store.UsageSum(q, by, zone)
+	if err != nil {
+		return usage.Sums{}, false, err
+	}
+	if _, known := c.n.store.API(q.Owner); !known && len(sums.Groups) == 0 && !pending { // a deleted API may still have records
+		return usage.Sums{}, false, catalog.ErrNotFound
+	}
+	sums.Pending = pending
+	return sums, !missing, nil
+}
+
+// RunningUsage implements admin.Usage.
+func (c control) RunningUsage(ctx context.Context, key string) (*usage.Running, error) {
+	c.n.cluster.Settle(ctx, key)
+	now, err := c.n.cluster.Refresh(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return c.n.store.RunningUsage(key, now), nil
 }
