@@ -73,17 +73,19 @@ func MarkGlobal(flags *pflag.FlagSet, names ...string) {
 }
 
 // SplitFlags separates a command's own flags from those that MarkGlobal has marked.
-func SplitFlags(flags *pflag.FlagSet) (own, global *pflag.FlagSet) {
-	own, global = pflag.NewFlagSet("", pflag.ContinueOnError), pflag.NewFlagSet("", pflag.ContinueOnError)
-	own.SortFlags = flags.SortFlags
+func SplitFlags(flags *pflag.FlagSet) (local, global *pflag.FlagSet) {
+	local = pflag.NewFlagSet("", pflag.ContinueOnError)
+	global = pflag.NewFlagSet("", pflag.ContinueOnError)
+	local.SortFlags = flags.SortFlags
+
 	flags.VisitAll(func(f *pflag.Flag) {
 		if f.Annotations[globalFlag] != nil {
 			global.AddFlag(f)
 		} else {
-			own.AddFlag(f)
+			local.AddFlag(f)
 		}
 	})
-	return own, global
+	return local, global
 }
 
 // SetGlobalFlags makes the help of root and its subcommands show a "Global Flags" section. The root command's help
@@ -97,9 +99,9 @@ func SetGlobalFlags(root *cobra.Command, all *pflag.FlagSet) {
 func init() { cobra.AddTemplateFunc("flagSections", flagSections) }
 
 func flagSections(cmd *cobra.Command) string {
-	own, global := SplitFlags(cmd.LocalFlags())
+	local, global := SplitFlags(cmd.LocalFlags())
 	if usages := global.FlagUsages() + cmd.Annotations[globalFlag]; usages != "" {
-		return own.FlagUsages() + "\nGlobal Flags:\n" + usages
+		return local.FlagUsages() + "\nGlobal Flags:\n" + usages
 	}
-	return own.FlagUsages()
+	return local.FlagUsages()
 }

@@ -42,6 +42,7 @@ func (p *Process) Confirm(question string) error {
 	if !p.Terminal {
 		return nil
 	}
+
 	fmt.Fprintf(p.Stderr, "%s [y/N] ", question)
 	response, err := bufio.NewReader(p.Stdin).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -88,10 +89,12 @@ func (p *Process) Root(name, short string, v Version) *cobra.Command {
 		SuggestionsMinimumDistance: 2,
 		CompletionOptions:          cobra.CompletionOptions{HiddenDefaultCmd: true},
 	}
+
 	// Declare --json as a boolean here, so that cobra treats the next word as the subcommand. The subcommand
 	// then accepts or rejects the flag.
 	root.Flags().Bool(FlagJSON, false, "")
 	_ = root.Flags().MarkHidden(FlagJSON) // cannot fail: the flag exists
+
 	root.SetHelpCommand(helpCommand(root))
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.SetIn(p.Stdin)
@@ -111,10 +114,12 @@ func (p *Process) Execute(ctx context.Context, root *cobra.Command, args []strin
 	if err == nil {
 		return Done
 	}
+
 	var status *StatusError
 	if errors.As(err, &status) {
 		return status.Status
 	}
+
 	p.Complain(command, err)
 	var usage *UsageError
 	if errors.As(err, &usage) {
@@ -130,6 +135,7 @@ func (p *Process) Complain(command *cobra.Command, err error) {
 	for _, line := range lines[1:] {
 		fmt.Fprintf(p.Stderr, "  %s\n", line)
 	}
+
 	var usage *UsageError
 	if errors.As(err, &usage) {
 		fmt.Fprintf(p.Stderr, "See: %s --help\n", command.CommandPath())
@@ -159,22 +165,26 @@ func SplitAddress(address string) (target string, host bool, err error) {
 	if strings.HasPrefix(address, "/") {
 		return address, false, nil
 	}
+
 	u, err := url.Parse(address)
 	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
-		return "", false, Usagef("%q must be a URL such as http://127.0.0.1:8001/shop/items, or only its path and query", address)
+		return "", false, Usagef("%q must be a URL such as http://127.0.0.1:8001/shop/items, or only its path and query",
+			address)
 	}
 	if u.User != nil {
-		return "", false, Usagef("%q contains a username, which would overwrite the signature in the Authorization header; remove it", address)
+		return "", false, Usagef("%q contains a username, which would overwrite the signature in the Authorization header; remove it",
+			address)
 	}
+
 	_, rest, _ := strings.Cut(address, "://")
-	at := strings.IndexAny(rest, "/?#")
+	start := strings.IndexAny(rest, "/?#")
 	switch {
-	case at < 0:
+	case start < 0:
 		return "/", true, nil
-	case rest[at] == '/':
-		return rest[at:], true, nil
+	case rest[start] == '/':
+		return rest[start:], true, nil
 	}
-	return "/" + rest[at:], true, nil
+	return "/" + rest[start:], true, nil
 }
 
 // CheckCall returns an error for a request that the gateway would reject before it even checks the signature.
@@ -205,8 +215,10 @@ type SecretKeyFlags struct{ Key, File string }
 // Add registers the flags with cmd.
 func (f *SecretKeyFlags) Add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.Key, "secret-key", "", "the API's `SECRET` key; visible to other users and in your shell history, so prefer --secret-key-file (env "+EnvSecretKey+")")
-	flags.StringVar(&f.File, "secret-key-file", "", "`FILE` containing the API's secret key; trailing newlines are ignored (env "+EnvSecretKeyFile+")")
+	flags.StringVar(&f.Key, "secret-key", "",
+		"the API's `SECRET` key; visible to other users and in your shell history, so prefer --secret-key-file (env "+EnvSecretKey+")")
+	flags.StringVar(&f.File, "secret-key-file", "",
+		"`FILE` containing the API's secret key; trailing newlines are ignored (env "+EnvSecretKeyFile+")")
 }
 
 // SecretKey returns the secret key from the flags, or else from the environment.
@@ -235,9 +247,11 @@ func readSecretKey(setting, file string) (string, error) {
 	if err != nil {
 		return "", Usagef("%s %w", setting, err)
 	}
+
 	key := strings.TrimRight(string(raw), "\r\n")
 	if strings.ContainsAny(key, "\r\n") {
-		return "", Usagef("%s %s: must contain only the key, on one line; if the key contains newlines, use --secret-key", setting, file)
+		return "", Usagef("%s %s: must contain only the key, on one line; if the key contains newlines, use --secret-key",
+			setting, file)
 	}
 	if !utf8.ValidString(key) {
 		return "", Usagef("%s %s: is not valid UTF-8, so it cannot be an API's secret key", setting, file)

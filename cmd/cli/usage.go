@@ -45,6 +45,7 @@ func Takes(names ...string) cobra.PositionalArgs {
 		if len(args) > len(names) {
 			return Usagef("unexpected argument %q; expected %s", args[len(names)], argumentList(names))
 		}
+
 		for i, name := range names {
 			switch {
 			case i < len(args) && args[i] == "":
@@ -73,6 +74,7 @@ func noSubcommand(cmd *cobra.Command, name string, arguments []string) error {
 			names = append(names, sub.Name())
 		}
 	}
+
 	otherwise := argumentList(arguments)
 	if len(arguments) > 0 {
 		otherwise = "only " + otherwise
@@ -127,10 +129,12 @@ func flagError(cmd *cobra.Command, err error) error {
 	if invalid != nil && invalid.GetFlag().Value.Type() == "amount" {
 		return Usagef("invalid --%s %s: %w", invalid.GetFlag().Name, invalid.GetValue(), invalid.Unwrap())
 	}
+
 	var unknown *pflag.NotExistError
 	if !errors.As(err, &unknown) || len(unknown.GetSpecifiedName()) < 2 {
 		return &UsageError{err}
 	}
+
 	var names, longer []string
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if f.Hidden {
@@ -141,6 +145,7 @@ func flagError(cmd *cobra.Command, err error) error {
 			longer = append(longer, "--"+f.Name)
 		}
 	})
+
 	if len(longer) > 0 { // edit distance would just pick the shortest of these
 		return Usagef("%w; did you mean %s?", err, alternatives(longer))
 	}
@@ -152,10 +157,12 @@ func flagError(cmd *cobra.Command, err error) error {
 
 // Closest returns the entry in names with the smallest edit distance to name.
 func Closest(name string, names []string) string {
-	best, least := "", len(name)+1
+	best := ""
+	bestDistance := len(name) + 1
 	for _, candidate := range names {
-		if d := spelling.Distance(name, candidate); d < least {
-			best, least = candidate, d
+		if d := spelling.Distance(name, candidate); d < bestDistance {
+			best = candidate
+			bestDistance = d
 		}
 	}
 	return best
@@ -175,18 +182,21 @@ func Table(out io.Writer, header string, rows [][]string) error {
 		}
 		lines = append(lines, line)
 	}
+
 	widths := make([]int, len(lines[0]))
 	for _, line := range lines {
 		for i, text := range line {
 			widths[i] = max(widths[i], displayed.StringWidth(text))
 		}
 	}
+
 	var b strings.Builder
 	for _, line := range lines {
 		for i, text := range line {
 			b.WriteString(text)
 			if i < len(line)-1 {
-				b.WriteString(strings.Repeat(" ", widths[i]-displayed.StringWidth(text)+2))
+				const gap = 2
+				b.WriteString(strings.Repeat(" ", widths[i]-displayed.StringWidth(text)+gap))
 			}
 		}
 		b.WriteByte('\n')
@@ -204,6 +214,7 @@ func Cell(s string) string {
 	if s == "" {
 		return "-"
 	}
+
 	var b strings.Builder
 	for _, c := range s {
 		if unicode.IsPrint(c) {

@@ -40,17 +40,24 @@ var number string
 // information. A development build combines the next release number with the commit's time and hash, as in
 // 1.0.0-dev.20261222143700+02924e3.
 func ReadVersion(program, version, commit string) Version {
-	v := Version{program: program, Version: version, Commit: commit, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
+	v := Version{
+		program:  program,
+		Version:  version,
+		Commit:   commit,
+		Go:       runtime.Version(),
+		Platform: runtime.GOOS + "/" + runtime.GOARCH,
+	}
+
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		info = &debug.BuildInfo{}
 	}
-	at, built := commitOf(info)
+	committedAt, buildCommit := commitOf(info)
 	if v.Commit == "" {
-		v.Commit = built
+		v.Commit = buildCommit
 	}
 	if v.Version == "" {
-		v.Version = versionOf(strings.TrimSpace(number), at, built)
+		v.Version = versionOf(strings.TrimSpace(number), committedAt, buildCommit)
 	}
 	return v
 }
@@ -60,6 +67,7 @@ func versionOf(number string, at time.Time, commit string) string {
 	if !strings.HasSuffix(number, "-dev") || at.IsZero() || commit == "" {
 		return number
 	}
+
 	name, dirty, _ := strings.Cut(commit, "+")
 	number += "." + at.UTC().Format("20060102150405") + "+" + name[:min(len(name), 7)]
 	if dirty != "" {
@@ -76,6 +84,7 @@ func commitOf(info *debug.BuildInfo) (at time.Time, commit string) {
 	for _, s := range info.Settings {
 		settings[s.Key] = s.Value
 	}
+
 	commit = settings["vcs.revision"]
 	if commit != "" {
 		if settings["vcs.modified"] == "true" {
@@ -84,6 +93,7 @@ func commitOf(info *debug.BuildInfo) (at time.Time, commit string) {
 		at, _ = time.Parse(time.RFC3339, settings["vcs.time"])
 		return at, commit
 	}
+
 	if version := info.Main.Version; module.IsPseudoVersion(version) {
 		at, _ = module.PseudoVersionTime(version)
 		commit, _ = module.PseudoVersionRev(version)
@@ -105,6 +115,7 @@ func (p *Process) VersionCommand(v Version) *cobra.Command {
 			return p.PrintJSON(v)
 		},
 	}
+
 	cmd.Flags().BoolVar(&asJSON, FlagJSON, false, "print the result as JSON")
 	return cmd
 }
