@@ -27,6 +27,7 @@ func parseAmount(text string) (amount, error) {
 	if !negative {
 		unsigned = strings.TrimPrefix(unsigned, "+")
 	}
+
 	number, inDollars := strings.CutPrefix(unsigned, "$")
 	if !inDollars {
 		number, inDollars = strings.CutSuffix(unsigned, "usd")
@@ -38,6 +39,7 @@ func parseAmount(text string) (amount, error) {
 		}
 		return amount{n, api.PlainUnit}, nil
 	}
+
 	units, ok := config.ParseDollars(number)
 	if !ok {
 		return amount{}, errAmount
@@ -75,7 +77,9 @@ func (p positiveAmount) Set(text string) error {
 	case a.units <= 0:
 		return errors.New("must be at least 1; " + shellHint)
 	}
-	*p.units, *p.unit = uint64(a.units), a.unit
+
+	*p.units = uint64(a.units)
+	*p.unit = a.unit
 	return nil
 }
 
@@ -94,10 +98,4 @@ func formatChange(unit config.Unit, n int64) string {
 		return unit.FormatSigned(n)
 	}
 	return "+" + unit.FormatSigned(n)
-}
-
-// lacksField reports whether a node rejected a request because it is too old to know one of its fields or parameters.
-func lacksField(err error) bool {
-	rejected, ok := errors.AsType[*rejectedError](err)
-	return ok && rejected.missing != nil && rejected.missing.field != ""
 }

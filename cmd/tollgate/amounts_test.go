@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/config"
@@ -56,7 +57,7 @@ func TestDollars(t *testing.T) {
 	c.Raised()
 	n := c.Nodes[0]
 	try := func(args string) outcome {
-		return command{args: words(args), env: []string{envAdminURL + "=" + n.AdminURL()}}.run(t.Context())
+		return command{args: words(args), env: []string{client.EnvAdminURL + "=" + n.AdminURL()}}.run(t.Context())
 	}
 	run := func(args string, status int, want string) string {
 		t.Helper()

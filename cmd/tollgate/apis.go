@@ -14,6 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/apply"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/display"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config/assembly"
@@ -22,7 +25,7 @@ import (
 
 func (a *app) importCommand() *cobra.Command {
 	var f clientFlags
-	var beside documentFlags
+	var overrides documentFlags
 	var deploy, dryRun, replace bool
 	var ifMatch, note string
 	cmd := &cobra.Command{
@@ -45,6 +48,7 @@ func (a *app) importCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			query := url.Values{}
 			if note != "" {
 				query.Set("note", note)
@@ -54,38 +58,48 @@ func (a *app) importCommand() *cobra.Command {
 					query.Set(name, "true")
 				}
 			}
-			rq := api.Request{Method: http.MethodPost, Path: api.DomainsPath, Query: query, Files: fileNames(args[0], beside.with), IfMatch: entityTag(ifMatch)}
+			rq := api.Request{
+				Method:  http.MethodPost,
+				Path:    api.DomainsPath,
+				Query:   query,
+				Files:   apply.FileNames(args[0], overrides.overlays),
+				IfMatch: entityTag(ifMatch),
+			}
+
 			if assembly.Accepts(file.Name, file.Text) {
-				entries, err := a.assemble(file, &beside)
+				entries, err := a.assemble(file, &overrides)
 				if err != nil {
 					return err
 				}
-				return a.importEntries(cmd.Context(), &f, entries, &beside, rq)
+				return a.importEntries(cmd.Context(), &f, entries, &overrides, rq)
 			}
-			document, err := a.mergeWith(file, beside.with)
+
+			document, err := a.mergeWith(file, overrides.overlays)
 			if err != nil {
 				return err
 			}
 			rq.Body = document.Text
-			maps.Copy(rq.Query, beside.query())
-			err = a.everywhere(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error {
+			maps.Copy(rq.Query, overrides.query())
+			err = a.callAllRegions(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error {
 				return a.showSaved(response, out, dryRun, document)
 			})
-			return located(err, document)
+			return client.WithDocument(err, document)
 		},
 	}
+
 	f.add(cmd)
 	cmd.Flags().BoolVar(&deploy, "deploy", false, "deploy the draft after saving it")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes without saving them")
 	cmd.Flags().BoolVar(&replace, "replace", false, "overwrite an existing draft even if it has a different title")
 	cmd.Flags().StringVar(&note, "note", "", "`TEXT` to record with the revision, up to 1,000 characters")
-	beside.add(cmd)
+	overrides.add(cmd)
 	addIfMatch(cmd, &ifMatch)
 	return cmd
 }
 
 func addIfMatch(cmd *cobra.Command, into *string) {
-	cmd.Flags().StringVar(into, "if-match", "", "fail unless the draft still has this `ETAG` (see tollgate export --etag)")
+	cmd.Flags().StringVar(into, "if-match", "",
+		"fail unless the draft still has this `ETAG` (see tollgate export --etag)")
 }
 
 // entityTag adds the quotes around an ETag if the shell has removed them.
@@ -101,21 +115,24 @@ type documentFlags struct {
 	key, name, scheme string
 	backends          []string
 	publicURLs        []string
-	with              []string
+	overlays          []string // from --with
 	// backendFlag is the flag's name in messages, if it is not --backend.
 	backendFlag string
 }
 
 func (f *documentFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	addWith(flags, &f.with)
+	addWith(flags, &f.overlays)
 	flags.StringVar(&f.key, "key", "", "override the API's `NAME`")
 	flags.StringVar(&f.name, "title", "", "override the API's `TITLE`")
 	cli.Alias(cmd, "title", "name")
 	flags.StringVar(&f.scheme, "scheme", "", "override the `SCHEME` that clients may use: http, https or \"http,https\"")
-	flags.StringArrayVar(&f.backends, "backend", nil, "override the backend `URL`; an OpenAPI document's base path is appended to it"+routeBackendHelp)
+	flags.StringArrayVar(&f.backends, "backend", nil,
+		"override the backend `URL`; an OpenAPI document's base path is appended to it"+routeBackendHelp)
 	cli.Alias(cmd, "backend", "endpoint-server")
-	flags.StringArrayVar(&f.publicURLs, "public-url", nil, "the API's public `URL`, such as https://api.shop.example/v1, or \"document\" for the URLs in the OpenAPI document; can be repeated")
+	flags.StringArrayVar(&f.publicURLs, "public-url", nil,
+		"the API's public `URL`, such as https://api.shop.example/v1, "+
+			"or \"document\" for the URLs in the OpenAPI document; can be repeated")
 }
 
 const routeBackendHelp = "; to set one route's backend, repeat the flag with 'GET /x=URL'"
@@ -139,65 +156,48 @@ func (f *documentFlags) query() url.Values {
 // showSaved prints the result of an import, starting with any warnings.
 func (a *app) showSaved(response []byte, out *bytes.Buffer, dryRun bool, document *overlay.Document) error {
 	var s api.Saved
-	if err := read(response, &s); err != nil {
+	if err := client.Decode(response, &s); err != nil {
 		return err
 	}
 	a.printSaved(&s, out, dryRun, document)
 	return nil
 }
 
-func (a *app) printSaved(s *api.Saved, out *bytes.Buffer, dryRun bool, document *overlay.Document) {
-	a.warn(s.Warnings, document)
-	key := cli.Cell(s.Key)
+func (a *app) printSaved(saved *api.Saved, out *bytes.Buffer, dryRun bool, document *overlay.Document) {
+	display.Warnings(a.Stderr, saved.Warnings, document)
+
+	key := cli.Cell(saved.Key)
 	switch {
 	case dryRun:
 		fmt.Fprintf(out, "%s: the document is valid; nothing was saved\n", key)
-	case s.Deployed:
-		fmt.Fprintf(out, "%s: revision %d is live%s\n", key, s.Revision, except(s.Pending))
+	case saved.Deployed:
+		fmt.Fprintf(out, "%s: revision %d is live%s\n", key, saved.Revision, display.NotYetOn(saved.Pending))
 	default:
-		fmt.Fprintf(out, "%s: saved as revision %d, not live yet; run `tollgate deploy %s` to deploy it\n", key, s.Revision, key)
+		fmt.Fprintf(out, "%s: saved as revision %d, not live yet; run `tollgate deploy %s` to deploy it\n",
+			key, saved.Revision, key)
 	}
-	out.WriteString(exampleLine(s.Example))
-	showPlanned(s.Diff, out)
+	out.WriteString(display.ExampleLine(saved.Example))
+	showPlanned(saved.Diff, out)
+
 	if !document.IsNative() {
 		document = nil // its notes are printed without a file and line
 	}
-	for _, n := range placed(s.Notes, document) {
-		fmt.Fprintf(a.Stderr, "note: %s\n", cli.Cell(n.String()))
+	for _, note := range display.Locate(saved.Notes, document) {
+		fmt.Fprintf(a.Stderr, "note: %s\n", cli.Cell(note.String()))
 	}
 }
 
 // showPlanned prints what a deploy would change, if the API is already deployed.
-func showPlanned(d *api.Diff, out *bytes.Buffer) {
+func showPlanned(diff *api.Diff, out *bytes.Buffer) {
 	switch {
-	case d == nil || d.DeployedRevision == nil:
-	case d.Equal:
-		fmt.Fprintf(out, "No changes from live revision %d.\n", *d.DeployedRevision)
+	case diff == nil || diff.DeployedRevision == nil:
+	case diff.Equal:
+		fmt.Fprintf(out, "No changes from live revision %d.\n", *diff.DeployedRevision)
 	default:
-		fmt.Fprintf(out, "%s from live revision %d:\n", changeCount(len(d.Changes), d.Truncated), *d.DeployedRevision)
-		writeChanges(d, out)
+		fmt.Fprintf(out, "%s from live revision %d:\n",
+			changeCount(len(diff.Changes), diff.Truncated), *diff.DeployedRevision)
+		display.WriteDiff(diff, out)
 	}
-}
-
-// exampleLine formats a sample request and its backend URL. Seeing them at import time makes a duplicated or
-// missing path prefix obvious.
-func exampleLine(example string) string {
-	if example == "" {
-		return ""
-	}
-	return "  " + cli.Cell(example) + "\n"
-}
-
-// except formats the list of nodes that have not confirmed a change.
-func except(pending []string) string {
-	if len(pending) == 0 {
-		return ""
-	}
-	names := make([]string, len(pending))
-	for i, id := range pending {
-		names[i] = cli.Cell(id)
-	}
-	return ", but not yet on " + strings.Join(names, ", ")
 }
 
 func (a *app) exportCommand() *cobra.Command {
@@ -221,7 +221,9 @@ func (a *app) exportCommand() *cobra.Command {
 			if f.json {
 				accept = ""
 			}
-			return a.callForTag(cmd, &f, api.Request{Method: http.MethodGet, Path: api.DomainPath(args[0]), Query: query, Accept: accept}, func(response *api.Answer, out *bytes.Buffer) error {
+
+			rq := api.Request{Method: http.MethodGet, Path: api.DomainPath(args[0]), Query: query, Accept: accept}
+			return a.callWithETag(cmd, &f, rq, func(response *api.Answer, out *bytes.Buffer) error {
 				if etag {
 					fmt.Fprintf(a.Stderr, "ETag: %s\n", cli.Cell(response.ETag))
 				}
@@ -230,6 +232,7 @@ func (a *app) exportCommand() *cobra.Command {
 			})
 		},
 	}
+
 	f.add(cmd)
 	cmd.Flags().BoolVar(&deployed, "deployed", false, "print the live revision instead of the draft")
 	cmd.Flags().BoolVar(&etag, "etag", false, "also print the draft's ETag to standard error, for use with --if-match")
@@ -245,9 +248,10 @@ func (a *app) deployCommand() *cobra.Command {
 		Short: "Deploy an API's draft to all nodes",
 		Args:  cli.Takes("API"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.everywhere(cmd, &f, deployRequest(args[0], ifMatch, nil), a.showDeployed)
+			return a.callAllRegions(cmd, &f, deployRequest(args[0], ifMatch, nil), a.showDeployed)
 		},
 	}
+
 	f.add(cmd)
 	addIfMatch(cmd, &ifMatch)
 	return cmd
@@ -273,32 +277,37 @@ func (a *app) apisCommand() *cobra.Command {
 			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.DomainsPath}, showAPIs)
 		},
 	}
+
 	f.add(cmd)
 	return cmd
 }
 
 func showAPIs(response []byte, out *bytes.Buffer) error {
 	var list []catalog.Summary
-	if err := read(response, &list); err != nil {
+	if err := client.Decode(response, &list); err != nil {
 		return err
 	}
 	if len(list) == 0 {
 		out.WriteString("There are no APIs yet. To create one, write a tollgate.yaml and run `tollgate apply`.\n")
 		return nil
 	}
-	rows, titles := make([][]string, len(list)), "API|TITLE|DRAFT|DEPLOYED|ROUTES"
-	isPublic := slices.ContainsFunc(list, func(d catalog.Summary) bool { return d.PublicURLs != nil })
+
+	rows := make([][]string, len(list))
+	titles := "API|TITLE|DRAFT|DEPLOYED|ROUTES"
+	isPublic := slices.ContainsFunc(list, func(summary catalog.Summary) bool { return summary.PublicURLs != nil })
 	if isPublic {
 		titles += "|PUBLIC URLS"
 	}
-	for i, d := range list {
+
+	for i, summary := range list {
 		deployed := ""
-		if d.DeployedRevision != nil {
-			deployed = strconv.FormatUint(*d.DeployedRevision, 10)
+		if summary.DeployedRevision != nil {
+			deployed = strconv.FormatUint(*summary.DeployedRevision, 10)
 		}
-		rows[i] = []string{d.Key, d.Name, strconv.FormatUint(d.DraftRevision, 10), deployed, strconv.Itoa(d.Endpoints)}
+		draft := strconv.FormatUint(summary.DraftRevision, 10)
+		rows[i] = []string{summary.Key, summary.Name, draft, deployed, strconv.Itoa(summary.Endpoints)}
 		if isPublic {
-			rows[i] = append(rows[i], strings.Join(d.PublicURLs, " "))
+			rows[i] = append(rows[i], strings.Join(summary.PublicURLs, " "))
 		}
 	}
 	return cli.Table(out, titles, rows)
@@ -316,13 +325,16 @@ func (a *app) cloneCommand() *cobra.Command {
 			if cmd.Flags().Changed("title") {
 				copied.Name = &name
 			}
+
 			body, err := json.Marshal(copied)
 			if err != nil {
 				return err
 			}
-			return a.everywhere(cmd, &f, api.Request{Method: http.MethodPost, Path: api.ClonePath(args[0]), Body: body}, a.showDeployed)
+			rq := api.Request{Method: http.MethodPost, Path: api.ClonePath(args[0]), Body: body}
+			return a.callAllRegions(cmd, &f, rq, a.showDeployed)
 		},
 	}
+
 	f.add(cmd)
 	cmd.Flags().StringVar(&name, "title", "", "`TITLE` of the new API (default: the original's title)")
 	cli.Alias(cmd, "title", "name")
@@ -341,12 +353,15 @@ func (a *app) deleteCommand() *cobra.Command {
 			if confirm != key {
 				return cli.Usagef("deleting an API cannot be undone; to proceed, add --confirm %s", cli.Cell(key))
 			}
-			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.DomainPath(key), Query: url.Values{"confirm": {key}}}, func(response []byte, out *bytes.Buffer) error {
+
+			rq := api.Request{Method: http.MethodDelete, Path: api.DomainPath(key), Query: url.Values{"confirm": {key}}}
+			return a.callAllRegions(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error {
 				var d api.Deleted
-				if err := read(response, &d); err != nil {
+				if err := client.Decode(response, &d); err != nil {
 					return err
 				}
-				a.warnOfConsumers(d.Warnings)
+
+				display.ConsumerWarnings(a.Stderr, d.Warnings)
 				fmt.Fprintf(out, "%s: deleted\n", cli.Cell(key))
 				if len(d.Products) > 0 {
 					fmt.Fprintf(out, "These products still refer to the API: %s\n", strings.Join(d.Products, ", "))
@@ -355,6 +370,7 @@ func (a *app) deleteCommand() *cobra.Command {
 			})
 		},
 	}
+
 	f.add(cmd)
 	cmd.Flags().StringVar(&confirm, "confirm", "", "repeat the name of the `API` to confirm the deletion")
 	return cmd

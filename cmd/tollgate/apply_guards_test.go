@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
@@ -35,7 +36,7 @@ products:
 // do runs a command, and checks its exit status and output. A wanted string that starts with ! must be absent.
 func (s mapsShop) do(line string, status int, wanted ...string) (stdout string) {
 	s.t.Helper()
-	got := command{args: words(line), env: []string{envAdminURL + "=" + s.c.Nodes[0].AdminURL()}}.run(s.t.Context())
+	got := command{args: words(line), env: []string{client.EnvAdminURL + "=" + s.c.Nodes[0].AdminURL()}}.run(s.t.Context())
 	text := strings.Join(words(got.out+" "+got.err), " ")
 	if got.status != status {
 		s.t.Fatalf("%s: got status %d, want %d: %s", line, got.status, status, text)

@@ -3,18 +3,13 @@ package main
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/tollgate/tollgate/cmd/cli"
 	"github.com/tollgate/tollgate/node/nodetest"
@@ -222,99 +217,6 @@ func TestApplyMovesURLs(t *testing.T) {
 	apply(cli.Done, "b: unchanged", "c: deleted", "a: revision 1 is live")
 }
 
-// TestWatcher checks that a directory is applied once it settles, reapplied after each change, and retried with
-// backoff after a failure.
-func TestWatcher(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		var says, applied string
-		var at []time.Duration
-		var reports []error
-		var busy bool
-		var fault error
-		var mu sync.Mutex // guards all the variables here
-		set := func(change func()) { mu.Lock(); defer mu.Unlock(); change() }
-		began := time.Now()
-		w := watcher{
-			look: func() [sha256.Size]byte { mu.Lock(); defer mu.Unlock(); return sha256.Sum256([]byte(says)) },
-			busy: func() bool { mu.Lock(); defer mu.Unlock(); return busy },
-			apply: func(context.Context) error {
-				mu.Lock()
-				defer mu.Unlock()
-				at = append(at, time.Since(began).Round(time.Second))
-				if fault == nil {
-					applied = says
-				}
-				return fault
-			},
-			report: func(err error) { reports = append(reports, err) },
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		var running sync.WaitGroup
-		says = "a"
-		running.Go(func() { w.run(ctx) })
-		expect := func(after time.Duration, want string, times ...time.Duration) {
-			t.Helper()
-			time.Sleep(after)
-			synctest.Wait()
-			mu.Lock()
-			defer mu.Unlock()
-			if applied != want || !slices.Equal(at, times) {
-				t.Errorf("applied %q at %v, want %q at %v", applied, at, want, times)
-			}
-			began, at = time.Now(), nil
-		}
-		expect(time.Hour+time.Second, "a", watchInterval)
-		for range 5 { // the files keep changing for a while
-			set(func() { says += "b" })
-			expect(watchInterval, "a")
-		}
-		expect(time.Minute, "abbbbb", time.Second) // the next poll
-		set(func() { says, busy = "c", true })
-		expect(3*time.Minute, "abbbbb")
-		if len(reports) != 1 || !errors.Is(reports[0], errStillChanging) {
-			t.Errorf("reported %v", reports)
-		}
-		set(func() { busy, fault = false, errors.New("no node responded") })
-		expect(3*time.Minute, "abbbbb", 1*time.Second, 3*time.Second, 7*time.Second, 15*time.Second, 31*time.Second, 63*time.Second, 123*time.Second)
-		if len(reports) != 2 || reports[1] != fault {
-			t.Errorf("reported %v, want the fault once", reports)
-		}
-		set(func() { says = "d" }) // tried immediately
-		expect(4*time.Second, "abbbbb", 3*time.Second)
-		set(func() { fault = nil })
-		expect(time.Hour, "d", time.Second)
-		cancel()
-		running.Wait()
-	})
-}
-
-// TestWatcherAfterLongAttempt checks that a change saved during a slow apply is applied immediately afterwards.
-func TestWatcherAfterLongAttempt(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		began := time.Now()
-		var says atomic.Int32
-		var at []time.Duration
-		w := watcher{
-			look: func() [sha256.Size]byte { return [sha256.Size]byte{1, byte(says.Load())} },
-			busy: func() bool { return false },
-			apply: func(context.Context) error {
-				says.Store(1)
-				time.Sleep(40 * time.Second)
-				at = append(at, time.Since(began))
-				return nil
-			},
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-		defer cancel()
-		w.run(ctx)
-		if want := []time.Duration{watchInterval + 40*time.Second, 3*watchInterval + 80*time.Second}; !slices.Equal(at, want) {
-			t.Errorf("applied at %v, want %v", at, want)
-		}
-	})
-}
-
 // TestApplyWatch watches a directory that is mounted like a Kubernetes ConfigMap. Changes are deployed, an
 // invalid spec or an unreachable cluster changes nothing, and shutdown is clean.
 func TestApplyWatch(t *testing.T) {
@@ -366,34 +268,6 @@ func TestApplyWatch(t *testing.T) {
 	}
 	if got := strings.Count(out.String(), "is live"); got != 3 {
 		t.Errorf("%d changes:\n%s", got, out.String())
-	}
-}
-
-// TestGitWrites checks that git's lock is detected in both a checkout and a worktree.
-func TestGitWrites(t *testing.T) {
-	t.Parallel()
-	root := t.TempDir()
-	main, tree := filepath.Join(root, "main"), filepath.Join(root, "tree")
-	own := filepath.Join(main, ".git", "worktrees", "tree")
-	if err := errors.Join(os.MkdirAll(own, 0o700), os.MkdirAll(filepath.Join(main, "apis"), 0o700), os.MkdirAll(filepath.Join(tree, "apis"), 0o700),
-		os.WriteFile(filepath.Join(tree, ".git"), []byte("gitdir: ../main/.git/worktrees/tree\n"), 0o600)); err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range []struct{ lock, directory string }{{filepath.Join(main, ".git"), main}, {own, tree}} {
-		apis := filepath.Join(c.directory, "apis")
-		if gitWrites(apis) {
-			t.Errorf("%s: busy without a lock", apis)
-		}
-		lock := filepath.Join(c.lock, "index.lock")
-		if err := os.WriteFile(lock, nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if !gitWrites(apis) {
-			t.Errorf("%s: not busy with %s", apis, lock)
-		}
-		if err := os.Remove(lock); err != nil {
-			t.Fatal(err)
-		}
 	}
 }
 

@@ -21,6 +21,8 @@ import (
 	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/cluster/pki"
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/display"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store"
 )
@@ -40,40 +42,44 @@ func (a *app) backupCommand() *cobra.Command {
 			if output == "" {
 				return cli.Usagef("-o is required; set it to the file to write")
 			}
+
 			c, err := a.client(&f)
 			if err != nil {
 				return err
 			}
-			size, err := c.backup(cmd.Context(), output)
+			size, err := writeBackup(cmd.Context(), c, output)
 			if err != nil {
 				return err
 			}
 			return a.Print(fmt.Appendf(nil, "%s: %d bytes\n", cli.Cell(output), size))
 		},
 	}
+
 	f.add(cmd)
 	cmd.Flags().StringVarP(&output, "output", "o", "", "write the backup to `FILE`")
 	return cmd
 }
 
-// backup writes a backup to a file with mode 0600. It replaces an existing file only once the backup is
+// writeBackup writes a backup to a file with mode 0600. It replaces an existing file only once the backup is
 // complete and synced, and preserves symlinks.
-func (c *client) backup(ctx context.Context, name string) (size int64, err error) {
+func writeBackup(ctx context.Context, c *client.Client, name string) (size int64, err error) {
 	if target, err := filepath.EvalSymlinks(name); err == nil {
 		name = target
 	}
 	info, err := os.Stat(name)
-	stream := err == nil && !info.Mode().IsRegular() // a pipe, or /dev/stdout
-	beside := filepath.Dir(name)
-	if stream {
-		beside = ""
+	isStream := err == nil && !info.Mode().IsRegular() // a pipe, or /dev/stdout
+	tempDir := filepath.Dir(name)
+	if isStream {
+		tempDir = ""
 	}
-	file, err := os.CreateTemp(beside, filepath.Base(name)+".*")
+
+	file, err := os.CreateTemp(tempDir, filepath.Base(name)+".*")
 	if err != nil {
 		return 0, err
 	}
 	defer os.Remove(file.Name()) // in case it is not renamed
-	err = c.each(ctx, c.inOrder(ctx), true, func(node *api.Client) error {
+
+	err = c.WithNode(ctx, true, func(node *api.Client) error {
 		if _, err := file.Seek(0, io.SeekStart); err != nil {
 			return err
 		}
@@ -83,17 +89,19 @@ func (c *client) backup(ctx context.Context, name string) (size int64, err error
 		size, err = node.Backup(ctx, file)
 		return err
 	})
-	if err == nil && stream {
+
+	if err == nil && isStream {
 		err = copyTo(name, file)
 	} else if err == nil {
 		err = file.Sync()
 	}
-	if closed := file.Close(); err == nil {
-		err = closed
+	if closeErr := file.Close(); err == nil {
+		err = closeErr
 	}
-	if err != nil || stream {
+	if err != nil || isStream {
 		return size, err
 	}
+
 	if err := os.Rename(file.Name(), name); err != nil {
 		return size, err
 	}
@@ -146,6 +154,7 @@ func (a *app) restoreCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			query := url.Values{}
 			if confirm {
 				query.Set("confirm", "true")
@@ -153,6 +162,7 @@ func (a *app) restoreCommand() *cobra.Command {
 			if withoutSecrets {
 				query.Set("withoutSecrets", "true")
 			}
+
 			key := ""
 			if keyFile != "" {
 				if key, err = readClusterKey("--backup-key-file", keyFile); err != nil {
@@ -162,35 +172,56 @@ func (a *app) restoreCommand() *cobra.Command {
 			if !cmd.Flags().Changed("timeout") { // allow for a slow upload
 				f.timeout = time.Hour
 			}
-			return a.call(cmd, &f, api.Request{Method: http.MethodPost, Path: api.RestorePath, Query: query, Body: raw, Type: "application/octet-stream", BackupKey: key}, func(response []byte, out *bytes.Buffer) error {
-				var r api.Restored
-				if err := read(response, &r); err != nil {
-					return err
-				}
-				fmt.Fprintf(out, "Restored the backup taken at %s from cluster %s: %s%s\n", cli.Cell(r.CreatedAt), cli.Cell(r.ClusterID), cli.Plural(r.Domains, "API"), except(r.Pending))
-				for _, w := range r.Warnings {
-					fmt.Fprintln(a.Stderr, "warning:", cli.Cell(w))
-				}
-				for _, k := range r.Keys {
-					effect := "is no longer valid"
-					if k.Valid {
-						effect = "is valid again"
-					}
-					fmt.Fprintf(out, "%s/%s: API key %s… %s\n", cli.Cell(k.Domain), cli.Cell(k.Consumer), cli.Cell(k.Prefix), cli.Cell(cmp.Or(k.ExpiryChange(), effect)))
-				}
-				if more := r.KeysRestored + r.KeysEnded - len(r.Keys); more > 0 {
-					fmt.Fprintf(out, "and %d more\n", more)
-				}
-				showSuspensions(&r, out)
-				return nil
-			})
+
+			rq := api.Request{
+				Method:    http.MethodPost,
+				Path:      api.RestorePath,
+				Query:     query,
+				Body:      raw,
+				Type:      "application/octet-stream",
+				BackupKey: key,
+			}
+			return a.call(cmd, &f, rq, a.showRestored)
 		},
 	}
 	f.add(cmd)
 	cmd.Flags().BoolVar(&confirm, "confirm", false, "restore even if the cluster already has APIs")
-	cmd.Flags().StringVar(&keyFile, "backup-key-file", "", "`FILE` containing the cluster key that encrypted the backup's secrets")
-	cmd.Flags().BoolVar(&withoutSecrets, "without-secrets", false, "skip the values of the backup's secrets but keep their --apis; an API that lacks one responds with HTTP 503 until you store it")
+	cmd.Flags().StringVar(&keyFile, "backup-key-file", "",
+		"`FILE` containing the cluster key that encrypted the backup's secrets")
+	cmd.Flags().BoolVar(&withoutSecrets, "without-secrets", false,
+		"skip the values of the backup's secrets but keep their --apis; "+
+			"an API that lacks one responds with HTTP 503 until you store it")
 	return cmd
+}
+
+// showRestored prints the result of a restore, including the API keys and suspensions that it has changed.
+func (a *app) showRestored(response []byte, out *bytes.Buffer) error {
+	var r api.Restored
+	if err := client.Decode(response, &r); err != nil {
+		return err
+	}
+
+	fmt.Fprintf(out, "Restored the backup taken at %s from cluster %s: %s%s\n",
+		cli.Cell(r.CreatedAt), cli.Cell(r.ClusterID), cli.Plural(r.Domains, "API"), display.NotYetOn(r.Pending))
+	for _, w := range r.Warnings {
+		fmt.Fprintln(a.Stderr, "warning:", cli.Cell(w))
+	}
+
+	for _, k := range r.Keys {
+		effect := "is no longer valid"
+		if k.Valid {
+			effect = "is valid again"
+		}
+		effect = cmp.Or(k.ExpiryChange(), effect)
+		fmt.Fprintf(out, "%s/%s: API key %s… %s\n",
+			cli.Cell(k.Domain), cli.Cell(k.Consumer), cli.Cell(k.Prefix), cli.Cell(effect))
+	}
+	if more := r.KeysRestored + r.KeysEnded - len(r.Keys); more > 0 {
+		fmt.Fprintf(out, "and %d more\n", more)
+	}
+
+	showSuspensions(&r, out)
+	return nil
 }
 
 // showSuspensions lists the consumers whose suspension a restore has changed.
@@ -234,9 +265,11 @@ func (a *app) recoverCommand() *cobra.Command {
 			return a.recover(cmd.Context(), &r)
 		},
 	}
+
 	cmd.Flags().StringVar(&r.dataDir, "data-dir", "", "`DIR` containing the surviving node's data")
 	cmd.Flags().StringVar(&r.id, "id", "", "the node's `ID`, needed only if its data directory is too old to record it")
-	cmd.Flags().StringSliceVar(&members, "members", nil, "the other surviving members and their cluster addresses, as `ID=ADDRESS,…`")
+	cmd.Flags().StringSliceVar(&members, "members", nil,
+		"the other surviving members and their cluster addresses, as `ID=ADDRESS,…`")
 	cmd.Flags().BoolVar(&r.yes, "yes", false, "perform the recovery instead of only describing it")
 	addKeyFile(cmd, &r.keyFile)
 	return cmd
@@ -262,6 +295,7 @@ func parseMembers(list []string) (members []store.Server, err error) {
 		if err := cluster.CheckAddress(addr); err != nil {
 			return nil, cli.Usagef("--members %s: the address %w", cli.Cell(item), err)
 		}
+
 		if slices.ContainsFunc(members, func(m store.Server) bool { return m.ID == id }) {
 			return nil, cli.Usagef("--members: %s is listed twice", id)
 		}
@@ -283,33 +317,40 @@ func (a *app) recover(ctx context.Context, r *recovery) error {
 			return err
 		}
 	}
-	done, err := store.Recover(r.dataDir, r.id, slog.New(slog.DiscardHandler), func(found store.Recoverable) ([]store.Server, error) {
+
+	confirm := func(found store.Recoverable) ([]store.Server, error) {
 		others, err := r.others(found)
 		if err != nil {
 			return nil, err
 		}
-		asked := cluster.Survey(ctx, found.ID, found.Identity, authority, others)
-		a.tell(found, asked)
-		if err := r.reject(found, asked); err != nil {
+
+		surveyed := cluster.Survey(ctx, found.ID, found.Identity, authority, others)
+		a.printSurvey(found, surveyed)
+		if err := r.checkSafe(found, surveyed); err != nil {
 			return nil, err
 		}
+
 		if !r.yes {
 			return nil, errNotConfirmed
 		}
 		return r.survivors, nil
-	})
+	}
+
+	done, err := store.Recover(r.dataDir, r.id, slog.New(slog.DiscardHandler), confirm)
 	if errors.Is(err, errNotConfirmed) {
 		return cli.Usagef("nothing was changed; add --yes to recover")
 	}
 	if err != nil {
 		return err
 	}
-	who := "now has " + cli.Cell(done.ID) + " as its only member"
+
+	membership := "now has " + cli.Cell(done.ID) + " as its only member"
 	if len(r.survivors) > 0 {
-		who = "now has " + cli.Plural(1+len(r.survivors), "member") + ", with " + cli.Cell(done.ID) + " as the only voter"
+		membership = "now has " + cli.Plural(1+len(r.survivors), "member") + ", with " + cli.Cell(done.ID) + " as the only voter"
 	}
-	return a.Print(fmt.Appendf(nil, "Cluster %s %s (generation %d, %s).\nStart this node as usual, then start the others with --join and empty data directories.\n",
-		cli.Cell(done.ClusterID), who, done.Generation, cli.Plural(done.APIs, "API")))
+	return a.Print(fmt.Appendf(nil, "Cluster %s %s (generation %d, %s).\n"+
+		"Start this node as usual, then start the others with --join and empty data directories.\n",
+		cli.Cell(done.ClusterID), membership, done.Generation, cli.Plural(done.APIs, "API")))
 }
 
 // others returns the other members, preferring the addresses in --members. It also removes this node from
@@ -327,15 +368,16 @@ func (r *recovery) others(found store.Recoverable) (others []store.Server, err e
 		}
 		others = append(others, m)
 	}
+
 	for _, s := range r.survivors {
 		if !slices.ContainsFunc(others, func(m store.Server) bool { return m.ID == s.ID }) {
-			return nil, cli.Usagef("--members: %s is not a member of this cluster; the other members are %s", s.ID, ids(others))
+			return nil, cli.Usagef("--members: %s is not a member of this cluster; the other members are %s", s.ID, memberIDs(others))
 		}
 	}
 	return others, nil
 }
 
-func ids(members []store.Server) string {
+func memberIDs(members []store.Server) string {
 	var list []string
 	for _, m := range members {
 		list = append(list, cli.Cell(m.ID))
@@ -343,44 +385,57 @@ func ids(members []store.Server) string {
 	return strings.Join(list, ", ")
 }
 
-// tell prints each node's log position and warns about possible data loss.
-func (a *app) tell(found store.Recoverable, asked []cluster.Survivor) {
+// printSurvey prints each node's log position and warns about possible data loss.
+func (a *app) printSurvey(found store.Recoverable, surveyed []cluster.Survivor) {
 	fmt.Fprintf(a.Stderr, "The log of node %s ends at entry %d (term %d). Its cluster had %s.\n",
 		cli.Cell(found.ID), found.Index, found.Term, cli.Plural(len(found.Before), "member"))
+
 	var others []store.Server
-	for _, s := range asked {
+	for _, s := range surveyed {
 		others = append(others, s.Server)
 		if s.Err != nil {
 			fmt.Fprintf(a.Stderr, "%s is unreachable: %s\n", cli.Cell(s.ID), cli.Cell(s.Err.Error()))
 		} else {
-			fmt.Fprintf(a.Stderr, "%s is reachable, and its log ends at entry %d (term %d).\n", cli.Cell(s.ID), s.Index, s.Term)
+			fmt.Fprintf(a.Stderr, "%s is reachable, and its log ends at entry %d (term %d).\n",
+				cli.Cell(s.ID), s.Index, s.Term)
 		}
 	}
+
 	if len(others) > 0 {
-		fmt.Fprintf(a.Stderr, "Recovery discards anything that reached only %s, including acknowledged changes and quota usage.\nEverything in this node's log takes effect, even if it was never committed.\nThe other nodes must be stopped, and must never restart with their old data.\n", ids(others))
+		fmt.Fprintf(a.Stderr,
+			"Recovery discards anything that reached only %s, including acknowledged changes and quota usage.\n"+
+				"Everything in this node's log takes effect, even if it was never committed.\n"+
+				"The other nodes must be stopped, and must never restart with their old data.\n",
+			memberIDs(others))
 	}
 }
 
-// reject returns an error if this node must not recover, because a quorum is still reachable or another
+// checkSafe returns an error if this node must not recover, because a quorum is still reachable or another
 // survivor has a more recent log.
-func (r *recovery) reject(found store.Recoverable, asked []cluster.Survivor) error {
-	voters, reachable := 0, []store.Server{}
+func (r *recovery) checkSafe(found store.Recoverable, surveyed []cluster.Survivor) error {
+	voters := 0
 	for _, m := range found.Before {
 		if m.Voter {
 			voters++
 		}
 	}
-	for _, s := range asked {
+
+	var reachable []store.Server
+	for _, s := range surveyed {
 		if s.Err == nil && s.Voter {
 			reachable = append(reachable, s.Server)
 		}
 	}
 	if len(reachable) > voters/2 {
-		return fmt.Errorf("the cluster still has a quorum: %s responded, out of %s; start this node as usual, and nothing will be lost", ids(reachable), cli.Plural(voters, "voter"))
+		return fmt.Errorf("the cluster still has a quorum: %s responded, out of %s; "+
+			"start this node as usual, and nothing will be lost",
+			memberIDs(reachable), cli.Plural(voters, "voter"))
 	}
-	for _, s := range asked {
+
+	for _, s := range surveyed {
 		if len(r.survivors) > 0 && s.Ahead(found.Index, found.Term) {
-			return fmt.Errorf("%s has a more recent log, which ends at entry %d (term %d); recover that node instead", cli.Cell(s.ID), s.Index, s.Term)
+			return fmt.Errorf("%s has a more recent log, which ends at entry %d (term %d); recover that node instead",
+				cli.Cell(s.ID), s.Index, s.Term)
 		}
 	}
 	return nil

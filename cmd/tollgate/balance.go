@@ -15,6 +15,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/display"
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
@@ -39,9 +41,11 @@ func (a *app) balanceCommand() *cobra.Command {
 			case csv || lost:
 				return cli.Usagef("--csv and --lost apply to the list of all balances, so omit CONSUMER")
 			}
-			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.BalancePath(args[0], args[1])}, showBalance)
+			rq := api.Request{Method: http.MethodGet, Path: api.BalancePath(args[0], args[1])}
+			return a.call(cmd, &f, rq, showBalance)
 		},
 	}
+
 	f.add(cmd)
 	cmd.Flags().BoolVar(&csv, "csv", false, "print the list as CSV for billing systems and spreadsheets")
 	cmd.Flags().BoolVar(&lost, "lost", false, "only list consumers that have lost units")
@@ -51,42 +55,42 @@ func (a *app) balanceCommand() *cobra.Command {
 
 // balanceRegion returns the one region in which to change balances. Each region has its own balances and top-up IDs, so
 // it fails if an address that doesn't respond may belong to another region. The retry argument says how to try again.
-func (a *app) balanceRegion(ctx context.Context, f *clientFlags, retry string) (region, error) {
+func (a *app) balanceRegion(ctx context.Context, f *clientFlags, retry string) (client.Region, error) {
 	regions, err := a.regionsOf(ctx, f)
 	if err != nil {
-		return region{}, err
+		return client.Region{}, err
 	}
+
 	if len(regions) > 1 {
-		return region{}, oneRegionError(regions)
+		return client.Region{}, oneRegionError(regions)
 	}
-	if missed := regions[0].missed; missed != nil {
-		missed.cure = "Each region has its own balances, so list only the nodes of the right region in --admin-url, and " + retry + "."
-		return region{}, fmt.Errorf("nothing was changed: %w", missed)
+	if missed := regions[0].Missed; missed != nil {
+		missed.Hint = "Each region has its own balances, so list only the nodes of the right region in --admin-url, and " + retry + "."
+		return client.Region{}, fmt.Errorf("nothing was changed: %w", missed)
 	}
 	return regions[0], nil
 }
 
-// withoutTopUps is the parameter that omits a consumer's history from the response to a top-up.
-const withoutTopUps = "withoutTopUps"
-
 // sendTopUp sends a top-up with its unit. Unless the response will be printed as JSON, it asks the node to omit the history.
 // If the node is too old for either, it tries again without both, because such a node has only plain units.
-func sendTopUp(ctx context.Context, r region, f *clientFlags, path string, topUp api.TopUp) (*api.Answer, error) {
+func sendTopUp(ctx context.Context, r client.Region, f *clientFlags, path string, topUp api.TopUp) (*api.Answer, error) {
 	send := func(query url.Values) (*api.Answer, error) {
 		body, err := json.Marshal(topUp)
 		if err != nil {
 			return nil, err
 		}
-		return r.do(ctx, api.Request{Method: http.MethodPost, Path: path, Query: query, Body: body})
+		return r.Do(ctx, api.Request{Method: http.MethodPost, Path: path, Query: query, Body: body})
 	}
+
 	var query url.Values
 	if !f.json {
-		query = url.Values{withoutTopUps: {"true"}}
+		query = url.Values{client.WithoutTopUps: {"true"}}
 	}
 	response, err := send(query)
-	if !lacksField(err) {
+	if !client.LacksField(err) {
 		return response, err
 	}
+
 	if topUp.Unit == api.PlainUnit {
 		topUp.Unit = ""
 	}
@@ -95,9 +99,10 @@ func sendTopUp(ctx context.Context, r region, f *clientFlags, path string, topUp
 
 func showBalance(response []byte, out *bytes.Buffer) error {
 	var b api.Balance
-	if err := read(response, &b); err != nil {
+	if err := client.Decode(response, &b); err != nil {
 		return err
 	}
+
 	terms := formatAmounts(b.Unit, b.Added, b.Paid, b.Reserved, b.Lost, b.Balance, b.Unpaid)
 	if err := cli.Table(out, "TOP-UPS|PAID|RESERVED|LOST|BALANCE|UNPAID", [][]string{terms}); err != nil {
 		return err
@@ -108,6 +113,7 @@ func showBalance(response []byte, out *bytes.Buffer) error {
 	if !b.Prepaid {
 		out.WriteString("\nThe product is no longer prepaid, so requests don't pay from this balance.\n")
 	}
+
 	if len(b.TopUps) == 0 {
 		return nil
 	}
@@ -136,32 +142,42 @@ func (a *app) topUpCommand() *cobra.Command {
 			text := strings.Replace(args[2], minusSign, "-", 1)
 			amount, err := parseAmount(text)
 			if err != nil || amount.units == 0 {
-				return cli.Usagef("invalid amount %s: must be a non-zero integer, such as 500000 or -1000; %s", cli.Cell(text), shellHint)
+				return cli.Usagef("invalid amount %s: must be a non-zero integer, such as 500000 or -1000; %s",
+					cli.Cell(text), shellHint)
 			}
 			if id == "" {
-				return cli.Usagef("--id is required, so that a retry cannot add the amount twice; use the payment's ID, such as invoice-1042")
+				return cli.Usagef("--id is required, so that a retry cannot add the amount twice; " +
+					"use the payment's ID, such as invoice-1042")
 			}
+
 			r, err := a.balanceRegion(cmd.Context(), &f, "rerun the command with the same --id, which counts only once there")
 			if err != nil {
 				return err
 			}
-			response, err := sendTopUp(cmd.Context(), r, &f, api.BalancePath(args[0], args[1]), api.TopUp{ID: id, Amount: amount.units, Unit: amount.unit})
-			return a.present(r, &f, response, withNames(err, map[string]string{"$.amount": "AMOUNT"}), func(response *api.Answer, out *bytes.Buffer) error {
+			topUp := api.TopUp{ID: id, Amount: amount.units, Unit: amount.unit}
+			response, err := sendTopUp(cmd.Context(), r, &f, api.BalancePath(args[0], args[1]), topUp)
+			err = withNames(err, map[string]string{"$.amount": "AMOUNT"})
+
+			return a.printResponse(r, &f, response, err, func(response *api.Answer, out *bytes.Buffer) error {
 				var done api.ToppedUp
-				if err := read(response.Body, &done); err != nil {
+				if err := client.Decode(response.Body, &done); err != nil {
 					return err
 				}
-				what := "added " + done.Unit.FormatSigned(amount.units)
+
+				outcome := "added " + done.Unit.FormatSigned(amount.units)
 				if done.Repeated {
-					what = cli.Cell(id) + " was already applied"
+					outcome = cli.Cell(id) + " was already applied"
 				} else if amount.units < 0 {
-					what = "removed " + done.Unit.FormatSigned(-amount.units)
+					outcome = "removed " + done.Unit.FormatSigned(-amount.units)
 				}
-				fmt.Fprintf(out, "%s/%s: %s%s; the balance is %s\n", cli.Cell(args[0]), cli.Cell(args[1]), what, except(done.Pending), done.Unit.Format(done.Balance.Balance))
+				balance := done.Unit.Format(done.Balance.Balance)
+				fmt.Fprintf(out, "%s/%s: %s%s; the balance is %s\n",
+					cli.Cell(args[0]), cli.Cell(args[1]), outcome, display.NotYetOn(done.Pending), balance)
 				return nil
 			})
 		},
 	}
+
 	f.add(cmd)
 	cmd.Flags().StringVar(&id, "id", "", "unique `ID` of this top-up, such as an invoice number (required)")
 	return cmd
@@ -177,6 +193,7 @@ func protectAmount(args []string) []string {
 	if len(args) == 0 || args[0] != "balance" {
 		return args
 	}
+
 	args = slices.Clone(args)
 	for i := 1; i < len(args); i++ {
 		if negativeAmount.MatchString(args[i]) && args[i-1] != "--id" {

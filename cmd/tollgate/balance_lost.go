@@ -12,7 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/consumercsv"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/display"
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
@@ -22,18 +24,20 @@ func (a *app) listBalances(ctx context.Context, f *clientFlags, product string, 
 	if err != nil {
 		return err
 	}
+
 	query := url.Values{"limit": {strconv.Itoa(exportPage)}}
 	if lost {
 		query.Set("lost", "true")
 	}
+
 	all := api.Balances{Balances: []api.Balance{}}
 	for {
-		response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.BalancesPath(product), Query: query})
+		response, err := c.Do(ctx, api.Request{Method: http.MethodGet, Path: api.BalancesPath(product), Query: query})
 		if err != nil {
-			return a.present(region{client: c}, f, nil, err, nil)
+			return a.printResponse(client.Region{Client: c}, f, nil, err, nil)
 		}
 		var page api.Balances
-		if err := read(response.Body, &page); err != nil {
+		if err := client.Decode(response.Body, &page); err != nil {
 			return err
 		}
 		all.Balances = append(all.Balances, page.Balances...)
@@ -42,6 +46,7 @@ func (a *app) listBalances(ctx context.Context, f *clientFlags, product string, 
 		}
 		query.Set("after", page.Next)
 	}
+
 	var out bytes.Buffer
 	switch {
 	case f.json:
@@ -65,16 +70,19 @@ func showBalances(list []api.Balance, out *bytes.Buffer) error {
 	rows := make([][]string, len(list))
 	owed := 0
 	for i, b := range list {
-		rows[i] = append([]string{b.Consumer}, formatAmounts(b.Unit, b.Added, b.Paid, b.Reserved, b.Lost, b.Balance, b.Unpaid, b.LostAllowance)...)
+		amounts := formatAmounts(b.Unit, b.Added, b.Paid, b.Reserved, b.Lost, b.Balance, b.Unpaid, b.LostAllowance)
+		rows[i] = append([]string{b.Consumer}, amounts...)
 		if b.Lost+b.LostAllowance > 0 {
 			owed++
 		}
 	}
+
 	if err := cli.Table(out, "CONSUMER|TOP-UPS|PAID|RESERVED|LOST|BALANCE|UNPAID|LOST ALLOWANCE", rows); err != nil {
 		return err
 	}
 	if owed > 0 {
-		fmt.Fprintf(out, "\nTo refund the lost units of %s, run `tollgate balance refund %s`.\n", cli.Plural(owed, "consumer"), cli.Cell(list[0].Product))
+		fmt.Fprintf(out, "\nTo refund the lost units of %s, run `tollgate balance refund %s`.\n",
+			cli.Plural(owed, "consumer"), cli.Cell(list[0].Product))
 	}
 	return nil
 }
@@ -99,15 +107,20 @@ func (a *app) refundCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			response, err := r.do(cmd.Context(), api.Request{Method: http.MethodPost, Path: api.RefundPath(args[0], consumer)})
+
+			response, err := r.Do(cmd.Context(), api.Request{Method: http.MethodPost, Path: api.RefundPath(args[0], consumer)})
 			var done api.Refunds
 			if err == nil {
-				err = read(response.Body, &done)
+				err = client.Decode(response.Body, &done)
 			}
-			err = a.present(r, &f, response, err, func(_ *api.Answer, out *bytes.Buffer) error { return showRefunds(args[0], &done, out) })
+
+			err = a.printResponse(r, &f, response, err, func(_ *api.Answer, out *bytes.Buffer) error {
+				return showRefunds(args[0], &done, out)
+			})
 			return errors.Join(err, failedRefunds(done.Failed))
 		},
 	}
+
 	f.add(cmd)
 	return cmd
 }
@@ -127,6 +140,7 @@ func showRefunds(product string, done *api.Refunds, out *bytes.Buffer) error {
 		}
 		return nil
 	}
+
 	rows := make([][]string, len(done.Refunds))
 	var total uint64
 	for i, r := range done.Refunds {
@@ -136,20 +150,24 @@ func showRefunds(product string, done *api.Refunds, out *bytes.Buffer) error {
 	if err := cli.Table(out, "CONSUMER|RESERVED|ALLOWANCE", rows); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "\n%s: refunded %s to %s%s\n", cli.Cell(product), done.Unit.Format(total), cli.Plural(len(rows), "consumer"), except(done.Pending))
+
+	fmt.Fprintf(out, "\n%s: refunded %s to %s%s\n",
+		cli.Cell(product), done.Unit.Format(total), cli.Plural(len(rows), "consumer"), display.NotYetOn(done.Pending))
 	return nil
 }
 
 // warnOfLostUnits warns if a consumer that is about to be deleted is still owed lost units, and reports whether it did. It
 // ignores errors, because most consumers have no balance, and the deletion reports any real problem.
-func (a *app) warnOfLostUnits(ctx context.Context, regions []region, product, consumer string) (warned bool) {
+func (a *app) warnOfLostUnits(ctx context.Context, regions []client.Region, product, consumer string) (warned bool) {
 	for _, r := range regions {
 		var b api.Balance
-		response, err := r.do(ctx, api.Request{Method: http.MethodGet, Path: api.BalancePath(product, consumer)})
-		if err != nil || read(response.Body, &b) != nil || b.Lost+b.LostAllowance == 0 {
+		err := r.Get(ctx, api.BalancePath(product, consumer), nil, &b)
+		if err != nil || b.Lost+b.LostAllowance == 0 {
 			continue
 		}
-		fmt.Fprintf(a.Stderr, "warning: %s is still owed lost units (%s), which are forgotten when it is deleted; to refund them, run `tollgate balance refund %s %[1]s`\n",
+
+		fmt.Fprintf(a.Stderr, "warning: %s is still owed lost units (%s), which are forgotten when it is deleted; "+
+			"to refund them, run `tollgate balance refund %s %[1]s`\n",
 			cli.Cell(consumer), b.Unit.Format(b.Lost+b.LostAllowance), cli.Cell(product))
 		warned = true
 	}

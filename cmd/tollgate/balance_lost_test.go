@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/testutil/poll"
@@ -22,7 +23,7 @@ import (
 func runAt(t *testing.T, url string) func(line string, status int, want string) string {
 	return func(line string, status int, want string) string {
 		t.Helper()
-		got := command{args: words(line), env: []string{envAdminURL + "=" + url}}.run(t.Context())
+		got := command{args: words(line), env: []string{client.EnvAdminURL + "=" + url}}.run(t.Context())
 		text := strings.Join(words(got.out+got.err), " ")
 		if got.status != status || !strings.Contains(text, want) {
 			t.Fatalf("%s: got status %d with %q, want %d with %q", line, got.status, text, status, want)
@@ -142,7 +143,7 @@ products:
 	do("balance chat", cli.Failed, "has no balances")
 
 	var asked bytes.Buffer
-	terminal := &cli.Process{Stdin: strings.NewReader("n\n"), Stdout: io.Discard, Stderr: &asked, Terminal: true, Env: cli.Environment([]string{envAdminURL + "=" + n.AdminURL()})}
+	terminal := &cli.Process{Stdin: strings.NewReader("n\n"), Stdout: io.Discard, Stderr: &asked, Terminal: true, Env: cli.Environment([]string{client.EnvAdminURL + "=" + n.AdminURL()})}
 	(&app{Process: terminal}).run(t.Context(), words("consumers delete llm lee"))
 	if before, _, ok := strings.Cut(asked.String(), "[y/N]"); !ok || !strings.Contains(before, "lee is still owed lost units (100)") {
 		t.Errorf("no warning precedes the question: %s", &asked)
@@ -182,7 +183,7 @@ func TestTopUpReplays(t *testing.T) {
 	do("balance llm acme --json", 0, `"topUps":[]`)
 
 	admin := &api.Client{URL: n.AdminURL(), HTTP: http.DefaultClient}
-	got, err := admin.Do(t.Context(), api.Request{Method: http.MethodPost, Path: api.BalancePath("llm", "acme"), Query: map[string][]string{withoutTopUps: {"true"}}, Body: []byte(`{"id":"c","amount":5}`)})
+	got, err := admin.Do(t.Context(), api.Request{Method: http.MethodPost, Path: api.BalancePath("llm", "acme"), Query: map[string][]string{client.WithoutTopUps: {"true"}}, Body: []byte(`{"id":"c","amount":5}`)})
 	if err != nil || bytes.Contains(got.Body, []byte("topUps")) {
 		t.Errorf("got %s, %v", got, err)
 	}

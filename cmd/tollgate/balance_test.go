@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/testutil/poll"
@@ -19,7 +20,7 @@ func TestBalanceCommands(t *testing.T) {
 	c := nodetest.Start(t, 1)
 	c.Raised()
 	n := c.Nodes[0]
-	env := []string{envAdminURL + "=" + n.AdminURL()}
+	env := []string{client.EnvAdminURL + "=" + n.AdminURL()}
 	try := func(line string) (status int, text string) {
 		got := command{args: words(line), env: env}.run(t.Context())
 		return got.status, strings.Join(words(got.out+got.err), " ")

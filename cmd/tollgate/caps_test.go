@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/testutil/poll"
@@ -22,7 +23,7 @@ func TestCapCommands(t *testing.T) {
 	n := c.Nodes[0]
 	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.URL.Path) }))
 	defer provider.Close()
-	env := []string{envAdminURL + "=" + n.AdminURL()}
+	env := []string{client.EnvAdminURL + "=" + n.AdminURL()}
 	try := func(line string) (status int, text string) {
 		got := command{args: words(line), env: env}.run(t.Context())
 		return got.status, strings.Join(words(got.out+got.err), " ")

@@ -154,7 +154,8 @@ func TestSilentRegion(t *testing.T) {
 		t.Errorf("%+v, asked %v", got, *asked)
 	}
 	got = command{args: words("deploy shop --admin-url " + eu + "," + down)}.run(t.Context())
-	want = "tollgate deploy: only region eu was reached; these addresses did not respond and may belong to other regions:\n  " + rejected + "\n  " + retryHint + "\n"
+	want = "tollgate deploy: only region eu was reached; these addresses did not respond and may belong to other regions:\n  " + rejected +
+		"\n  It is safe to rerun the command once the problem is fixed.\n"
 	if got != (outcome{cli.Failed, "shop: revision 4 is live\n", want}) {
 		t.Errorf("one region responds: %+v", got)
 	}

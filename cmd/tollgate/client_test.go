@@ -279,7 +279,7 @@ func TestTokenInClear(t *testing.T) {
 		var errs bytes.Buffer
 		a := &app{Process: &cli.Process{Stderr: &errs, Env: map[string]string{"TOLLGATE_TOKEN": secret32}}}
 		c, err := a.client(&clientFlags{nodeFlags: nodeFlags{adminURL: address, timeout: time.Second}})
-		if err != nil || c.token != secret32 || strings.HasPrefix(errs.String(), "warning: ") != warns {
+		if err != nil || c.Token != secret32 || strings.HasPrefix(errs.String(), "warning: ") != warns {
 			t.Errorf("%s: %v %s", address, err, errs.String())
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/config"
@@ -26,7 +27,8 @@ func (a *app) membersCommand() *cobra.Command {
 		Short: "List the cluster's nodes",
 		Args:  cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.ClusterPath}, func(response []byte, out *bytes.Buffer) error {
+			rq := api.Request{Method: http.MethodGet, Path: api.ClusterPath}
+			return a.call(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error {
 				status, err := readStatus(response)
 				if err != nil {
 					return err
@@ -35,13 +37,14 @@ func (a *app) membersCommand() *cobra.Command {
 			})
 		},
 	}
+
 	f.add(cmd)
 	return cmd
 }
 
 func readStatus(response []byte) (api.ClusterStatus, error) {
 	var status api.ClusterStatus
-	return status, read(response, &status)
+	return status, client.Decode(response, &status)
 }
 
 func showMembers(status api.ClusterStatus, out *bytes.Buffer) error {
@@ -50,24 +53,27 @@ func showMembers(status api.ClusterStatus, out *bytes.Buffer) error {
 		leader = "leader " + cli.Cell(status.Leader)
 	}
 	fmt.Fprintf(out, "Cluster %s, %s, term %d\n", cli.Cell(status.ClusterID), leader, status.Term)
+
 	rows := make([][]string, len(status.Members))
 	for i, m := range status.Members {
 		rows[i] = []string{m.ID, m.Role, cli.YesNo(m.Voter), cli.YesNo(m.Reachable), strconv.FormatUint(m.AppliedIndex, 10),
 			m.ProxyAddress, m.AdminAddress, m.ClusterAddress, m.Version, strconv.FormatUint(uint64(m.Rules), 10)}
 	}
+
 	// Add new columns at the end, because scripts rely on their positions.
 	if err := cli.Table(out, "ID|ROLE|VOTER|REACHABLE|APPLIED|PROXY|ADMIN|CLUSTER|VERSION|RULES", rows); err != nil {
 		return err
 	}
-	out.WriteString(upgrade(status.Members))
+	out.WriteString(upgradeProgress(status.Members))
 	return nil
 }
 
-// upgrade describes the progress of a rolling upgrade, or returns "" if all members run the same version.
-func upgrade(members []api.MemberStatus) string {
+// upgradeProgress describes the progress of a rolling upgrade, or returns "" if all members run the same version.
+func upgradeProgress(members []api.MemberStatus) string {
 	nodes := map[string][]string{} // by version
 	var versions []string
-	latest, oldest := uint64(0), uint64(math.MaxUint64)
+	latest := uint64(0)
+	oldest := uint64(math.MaxUint64)
 	for _, m := range members {
 		if m.Version == "" { // unreachable
 			continue
@@ -76,11 +82,13 @@ func upgrade(members []api.MemberStatus) string {
 			versions = append(versions, m.Version)
 		}
 		nodes[m.Version] = append(nodes[m.Version], cli.Cell(m.ID))
-		latest, oldest = max(latest, uint64(m.Rules)), min(oldest, uint64(m.Rules))
+		latest = max(latest, uint64(m.Rules))
+		oldest = min(oldest, uint64(m.Rules))
 	}
 	if len(versions) < 2 {
 		return ""
 	}
+
 	slices.Sort(versions)
 	parts := make([]string, len(versions))
 	for i, v := range versions {
@@ -104,7 +112,9 @@ func (a *app) joinCommand() *cobra.Command {
 			"because a node with that flag adds itself.",
 		Args: cli.Takes("ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			m.ID, m.Voter = args[0], !nonvoter
+			m.ID = args[0]
+			m.Voter = !nonvoter
+
 			var missing []string
 			for _, name := range []string{"cluster-address", "admin-address", "proxy-address"} {
 				if cmd.Flags().Lookup(name).Value.String() == "" {
@@ -112,13 +122,16 @@ func (a *app) joinCommand() *cobra.Command {
 				}
 			}
 			if missing != nil {
-				return cli.Usagef("missing %s: set the addresses at which other nodes and clients can reach %s", strings.Join(missing, ", "), cli.Cell(m.ID))
+				return cli.Usagef("missing %s: set the addresses at which other nodes and clients can reach %s",
+					strings.Join(missing, ", "), cli.Cell(m.ID))
 			}
-			return a.change(cmd, &f, api.JoinPath, m, func(api.ClusterStatus) string {
+
+			return a.changeMembership(cmd, &f, api.JoinPath, m, func(api.ClusterStatus) string {
 				return cli.Cell(m.ID) + " is a member of the cluster"
 			})
 		},
 	}
+
 	f.add(cmd)
 	flags := cmd.Flags()
 	flags.StringVar(&m.ClusterAddress, "cluster-address", "", "the `HOST:PORT` at which other nodes reach the node")
@@ -135,11 +148,12 @@ func (a *app) leaveCommand() *cobra.Command {
 		Short: "Remove a node from the cluster",
 		Args:  cli.Takes("ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.change(cmd, &f, api.LeavePath, api.MemberID{ID: args[0]}, func(api.ClusterStatus) string {
+			return a.changeMembership(cmd, &f, api.LeavePath, api.MemberID{ID: args[0]}, func(api.ClusterStatus) string {
 				return cli.Cell(args[0]) + " has left the cluster"
 			})
 		},
 	}
+
 	f.add(cmd)
 	return cmd
 }
@@ -155,7 +169,7 @@ func (a *app) transferCommand() *cobra.Command {
 			if len(args) == 1 {
 				body.ID = args[0]
 			}
-			return a.change(cmd, &f, api.TransferPath, body, func(status api.ClusterStatus) string {
+			return a.changeMembership(cmd, &f, api.TransferPath, body, func(status api.ClusterStatus) string {
 				if status.Leader == "" {
 					return "leadership was transferred; the new leader is not known yet"
 				}
@@ -163,17 +177,22 @@ func (a *app) transferCommand() *cobra.Command {
 			})
 		},
 	}
+
 	f.add(cmd)
 	return cmd
 }
 
-// change sends a membership request and prints a one-line summary.
-func (a *app) change(cmd *cobra.Command, f *clientFlags, path string, body any, sentence func(api.ClusterStatus) string) error {
+// changeMembership sends a membership request and prints a one-line summary.
+func (a *app) changeMembership(
+	cmd *cobra.Command, f *clientFlags, path string, body any, sentence func(api.ClusterStatus) string,
+) error {
 	raw, err := json.Marshal(body)
 	if err != nil {
 		return err
 	}
-	return a.call(cmd, f, api.Request{Method: http.MethodPost, Path: path, Body: raw}, func(response []byte, out *bytes.Buffer) error {
+
+	rq := api.Request{Method: http.MethodPost, Path: path, Body: raw}
+	return a.call(cmd, f, rq, func(response []byte, out *bytes.Buffer) error {
 		status, err := readStatus(response)
 		if err != nil {
 			return err
@@ -195,6 +214,7 @@ func (a *app) regionsCommand() *cobra.Command {
 			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.RegionsPath}, showRegions)
 		},
 	}
+
 	f.add(cmd)
 	cmd.AddCommand(a.removeRegionCommand())
 	return cmd
@@ -202,64 +222,78 @@ func (a *app) regionsCommand() *cobra.Command {
 
 func showRegions(response []byte, out *bytes.Buffer) error {
 	var all api.Regions
-	if err := read(response, &all); err != nil {
+	if err := client.Decode(response, &all); err != nil {
 		return err
 	}
+
 	if all.Region == "" {
-		out.WriteString("This cluster shares no quotas with other regions. To enable sharing, start its nodes with --region and --link.\n")
+		out.WriteString("This cluster shares no quotas with other regions. " +
+			"To enable sharing, start its nodes with --region and --link.\n")
 		return nil
 	}
+
 	fmt.Fprintf(out, "Region %s\n", cli.Cell(all.Region))
 	rows := make([][]string, len(all.Others))
-	for i, o := range all.Others {
-		state, last, trip := "linked", "", ""
+	for i, other := range all.Others {
+		var lastContact, roundTrip string
+		state := "linked"
 		switch {
-		case o.Removed:
+		case other.Removed:
 			state = "removed"
-		case o.Error != "":
-			state = "NO RESPONSE: " + o.Error
-		case o.Addresses == nil:
+		case other.Error != "":
+			state = "NO RESPONSE: " + other.Error
+		case other.Addresses == nil:
 			state = "NO --link TO THIS REGION"
 		}
-		if o.LastContactAt != nil {
-			last = *o.LastContactAt
+		if other.LastContactAt != nil {
+			lastContact = *other.LastContactAt
 		}
-		if o.RoundTripMillis > 0 {
-			trip = fmt.Sprintf("%.1f ms", o.RoundTripMillis)
+		if other.RoundTripMillis > 0 {
+			roundTrip = fmt.Sprintf("%.1f ms", other.RoundTripMillis)
 		}
-		rows[i] = []string{o.Name, last, trip, strconv.FormatUint(o.OnTheWay, 10), state}
+		rows[i] = []string{other.Name, lastContact, roundTrip, strconv.FormatUint(other.OnTheWay, 10), state}
 	}
 	if err := cli.Table(out, "OTHER REGION|LAST CONTACT|ROUND TRIP|ON THE WAY|STATE", rows); err != nil {
 		return err
 	}
+	return showRegionShares(&all, out)
+}
+
+// showRegionShares prints this region's share of every shared quota, followed by any hints.
+func showRegionShares(all *api.Regions, out *bytes.Buffer) error {
 	if len(all.Conditions) == 0 {
 		out.WriteString("\nNo live quota is shared between regions.\n")
 		return nil
 	}
+
 	out.WriteString("\n")
-	rows = make([][]string, len(all.Conditions))
+	rows := make([][]string, len(all.Conditions))
 	for i, c := range all.Conditions {
-		rows[i] = []string{c.Domain, routeOf(c.Endpoint), whose(&c.Condition), per(&c.Condition), c.Unit.Format(c.MaxUsageQuota), weights(config.Plain, c.Regions),
-			c.Unit.Format(c.Share), c.Unit.Format(c.NextShare), strings.Join(c.WaitsFor, ", ")}
+		rows[i] = []string{
+			c.Domain, routeOf(c.Endpoint), formatCallers(&c.Condition), formatWindow(&c.Condition),
+			c.Unit.Format(c.MaxUsageQuota), formatWeights(config.Plain, c.Regions),
+			c.Unit.Format(c.Share), c.Unit.Format(c.NextShare), strings.Join(c.WaitsFor, ", "),
+		}
 	}
 	if err := cli.Table(out, "API|ROUTE|BY|PER|MAX|REGIONS|SHARE HERE|NEXT WINDOW|WAITS FOR", rows); err != nil {
 		return err
 	}
-	var said []string
+
+	var shownHints []string
 	for _, c := range all.Conditions {
-		if c.Hint != "" && !slices.Contains(said, c.Hint) {
-			said = append(said, c.Hint)
+		if c.Hint != "" && !slices.Contains(shownHints, c.Hint) {
+			shownHints = append(shownHints, c.Hint)
 			fmt.Fprintf(out, "\n%s\n", cli.Cell(c.Hint))
 		}
 	}
 	return nil
 }
 
-// weights formats regions and their weights, such as "ap 1, eu 2".
-func weights[N uint32 | uint64](unit config.Unit, of map[string]N) string {
+// formatWeights formats regions and their weights, such as "ap 1, eu 2".
+func formatWeights[N uint32 | uint64](unit config.Unit, byRegion map[string]N) string {
 	var list []string
-	for _, name := range slices.Sorted(maps.Keys(of)) {
-		list = append(list, name+" "+unit.Format(uint64(of[name])))
+	for _, name := range slices.Sorted(maps.Keys(byRegion)) {
+		list = append(list, name+" "+unit.Format(uint64(byRegion[name])))
 	}
 	return strings.Join(list, ", ")
 }
@@ -279,8 +313,12 @@ func showShared(q *api.Quota, out *bytes.Buffer) error {
 		if c.AtEnd != "" {
 			end = "rejects"
 		}
-		rows = append(rows, []string{routeOf(c.Endpoint), whose(&c), per(&c), weights(config.Plain, c.Regions), here, weights(c.Unit, c.CameFrom), weights(c.Unit, c.WentTo), end})
+		rows = append(rows, []string{
+			routeOf(c.Endpoint), formatCallers(&c), formatWindow(&c), formatWeights(config.Plain, c.Regions),
+			here, formatWeights(c.Unit, c.CameFrom), formatWeights(c.Unit, c.WentTo), end,
+		})
 	}
+
 	if rows == nil {
 		return nil
 	}
@@ -308,12 +346,15 @@ func (a *app) removeRegionCommand() *cobra.Command {
 					return err
 				}
 			}
-			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.RegionPath(args[0])}, func(_ []byte, out *bytes.Buffer) error {
+
+			rq := api.Request{Method: http.MethodDelete, Path: api.RegionPath(args[0])}
+			return a.callAllRegions(cmd, &f, rq, func(_ []byte, out *bytes.Buffer) error {
 				fmt.Fprintf(out, "%s: removed; quota changes no longer wait for it\n", name)
 				return nil
 			})
 		},
 	}
+
 	f.add(cmd)
 	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask for confirmation")
 	return cmd

@@ -17,14 +17,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/consumercsv"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/display"
 	"github.com/tollgate/tollgate/node/admin/api"
-	"github.com/tollgate/tollgate/store/config"
 )
 
 func (a *app) consumersCommand() *cobra.Command {
 	var f clientFlags
-	asked := map[string]*string{}
+	filters := map[string]*string{}
 	var suspended bool
 	cmd := &cobra.Command{
 		Use:   "consumers API",
@@ -34,7 +35,7 @@ func (a *app) consumersCommand() *cobra.Command {
 		Args: cli.Takes("API"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query := url.Values{}
-			for name, value := range asked {
+			for name, value := range filters {
 				if *value != "" {
 					query.Set(name, *value)
 				}
@@ -42,12 +43,15 @@ func (a *app) consumersCommand() *cobra.Command {
 			if suspended {
 				query.Set("suspended", "true")
 			}
-			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.ConsumersPath(args[0]), Query: query}, func(response []byte, out *bytes.Buffer) error {
+
+			rq := api.Request{Method: http.MethodGet, Path: api.ConsumersPath(args[0]), Query: query}
+			return a.call(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error {
 				query.Del("after")
 				return showConsumers(response, out, len(query) > 0)
 			})
 		},
 	}
+
 	f.add(cmd)
 	for name, help := range map[string]string{
 		"after":  "start after this `ID`, to fetch the next page of up to 1,000 consumers",
@@ -55,10 +59,11 @@ func (a *app) consumersCommand() *cobra.Command {
 		"plan":   "only list consumers on this `PLAN`",
 		"label":  "only list consumers with this label, given as `NAME[=VALUE]`",
 	} {
-		asked[name] = cmd.Flags().String(name, "", help)
+		filters[name] = cmd.Flags().String(name, "", help)
 	}
 	cmd.Flags().BoolVar(&suspended, "suspended", false, "only list suspended consumers")
-	cmd.AddCommand(a.putConsumerCommand(), a.deleteConsumerCommand(), a.moveConsumersCommand(), a.importConsumersCommand(), a.exportConsumersCommand())
+	cmd.AddCommand(a.putConsumerCommand(), a.deleteConsumerCommand(), a.moveConsumersCommand(),
+		a.importConsumersCommand(), a.exportConsumersCommand())
 	return cmd
 }
 
@@ -66,7 +71,7 @@ func (a *app) consumersCommand() *cobra.Command {
 // true if the list is filtered.
 func showConsumers(response []byte, out *bytes.Buffer, selected bool) error {
 	var list []api.Consumer
-	if err := read(response, &list); err != nil {
+	if err := client.Decode(response, &list); err != nil {
 		return err
 	}
 	if len(list) == 0 && selected {
@@ -77,6 +82,7 @@ func showConsumers(response []byte, out *bytes.Buffer, selected bool) error {
 		out.WriteString("There are no consumers yet. To create one, run `tollgate consumers put API ID`.\n")
 		return nil
 	}
+
 	hasLabels := slices.ContainsFunc(list, func(c api.Consumer) bool { return len(c.Labels) > 0 })
 	hasSuspended := slices.ContainsFunc(list, func(c api.Consumer) bool { return c.Suspended })
 	head := "ID|NAME|PLAN"
@@ -86,6 +92,7 @@ func showConsumers(response []byte, out *bytes.Buffer, selected bool) error {
 	if hasSuspended {
 		head += "|SUSPENDED"
 	}
+
 	rows := make([][]string, len(list))
 	for i, c := range list {
 		rows[i] = []string{c.ID, c.Name, c.Plan}
@@ -93,9 +100,13 @@ func showConsumers(response []byte, out *bytes.Buffer, selected bool) error {
 			rows[i] = append(rows[i], labelsText(c.Labels))
 		}
 		if hasSuspended {
-			rows[i] = append(rows[i], map[bool]string{true: "yes"}[c.Suspended])
+			suspended := ""
+			if c.Suspended {
+				suspended = "yes"
+			}
+			rows[i] = append(rows[i], suspended)
 		}
-		rows[i] = append(rows[i], prefixes(c.Keys))
+		rows[i] = append(rows[i], keyPrefixes(c.Keys))
 	}
 	return cli.Table(out, head+"|KEYS", rows)
 }
@@ -108,7 +119,7 @@ func labelsText(labels map[string]string) string {
 	return strings.Join(list, " ")
 }
 
-func prefixes(keys []api.Key) string {
+func keyPrefixes(keys []api.Key) string {
 	list := make([]string, len(keys))
 	for i, k := range keys {
 		list[i] = k.Prefix + "…"
@@ -132,14 +143,16 @@ func (a *app) putConsumerCommand() *cobra.Command {
 		Args: cli.Takes("API", "ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			fields := map[string]any{}
-			for flag, field := range map[string]struct {
-				name  string
-				value any
-			}{"name": {"name", name}, "plan": {"plan", plan}, "claim-value": {"claimValue", claim}, "suspended": {"suspended", suspended}} {
+			setIfGiven := func(flag, field string, value any) {
 				if cmd.Flags().Changed(flag) {
-					fields[field.name] = field.value
+					fields[field] = value
 				}
 			}
+			setIfGiven("name", "name", name)
+			setIfGiven("plan", "plan", plan)
+			setIfGiven("claim-value", "claimValue", claim)
+			setIfGiven("suspended", "suspended", suspended)
+
 			if len(labels) > 0 {
 				byName := map[string]string{}
 				for _, l := range labels {
@@ -151,27 +164,37 @@ func (a *app) putConsumerCommand() *cobra.Command {
 				}
 				fields["labels"] = byName
 			}
+
 			body, err := json.Marshal(fields)
 			if err != nil {
 				return err
 			}
-			err = a.everywhere(cmd, &f, api.Request{Method: http.MethodPut, Path: api.ConsumerPath(args[0], args[1]), Body: body, CreateOnly: createOnly}, func(response []byte, out *bytes.Buffer) error {
+
+			rq := api.Request{
+				Method:     http.MethodPut,
+				Path:       api.ConsumerPath(args[0], args[1]),
+				Body:       body,
+				CreateOnly: createOnly,
+			}
+			err = a.callAllRegions(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error {
 				var c api.Consumer
-				if err := read(response, &c); err != nil {
+				if err := client.Decode(response, &c); err != nil {
 					return err
 				}
-				a.warnOfConsumers(c.Warnings)
-				state := except(c.Pending)
+
+				display.ConsumerWarnings(a.Stderr, c.Warnings)
+				state := display.NotYetOn(c.Pending)
 				if c.Suspended {
 					state = "; suspended" + cmp.Or(stillAccepted(c.Pending, "its requests"), ", so all its requests are rejected")
 				}
 				fmt.Fprintf(out, "%s: saved, with %s%s\n", cli.Cell(c.ID), cli.Plural(len(c.Keys), "key"), state)
 				return nil
 			})
-			if rejected, ok := errors.AsType[*rejectedError](err); ok {
-				for i := range rejected.response.Problems {
-					p := &rejected.response.Problems[i]
-					p.Path = cmp.Or(consumerFlag(p.Path), p.Path)
+
+			if rejected, ok := errors.AsType[*client.RejectedError](err); ok {
+				for i := range rejected.Response.Problems {
+					p := &rejected.Response.Problems[i]
+					p.Path = cmp.Or(display.ConsumerFlag(p.Path), p.Path)
 				}
 			}
 			return err
@@ -180,31 +203,15 @@ func (a *app) putConsumerCommand() *cobra.Command {
 	f.add(cmd)
 	cmd.Flags().StringVar(&name, "name", "", "the consumer's display `NAME`")
 	cmd.Flags().StringVar(&plan, "plan", "", "the consumer's `PLAN`, which determines its limits")
-	cmd.Flags().StringArrayVar(&labels, "label", nil, "set a label as `NAME=VALUE`, for limits keyed by label, or remove it with NAME=; can be repeated")
-	cmd.Flags().StringVar(&claim, "claim-value", "", "the `VALUE` of the JWT claim that identifies this consumer (the product's consumerClaim)")
-	cmd.Flags().BoolVar(&suspended, "suspended", false, "reject the consumer's requests but keep its keys and usage; undo with --suspended=false")
-	cmd.Flags().BoolVar(&createOnly, "create-only", false, "fail without changing anything if the consumer already exists")
+	cmd.Flags().StringArrayVar(&labels, "label", nil,
+		"set a label as `NAME=VALUE`, for limits keyed by label, or remove it with NAME=; can be repeated")
+	cmd.Flags().StringVar(&claim, "claim-value", "",
+		"the `VALUE` of the JWT claim that identifies this consumer (the product's consumerClaim)")
+	cmd.Flags().BoolVar(&suspended, "suspended", false,
+		"reject the consumer's requests but keep its keys and usage; undo with --suspended=false")
+	cmd.Flags().BoolVar(&createOnly, "create-only", false,
+		"fail without changing anything if the consumer already exists")
 	return cmd
-}
-
-// consumerFlag returns the flag of `consumers put` that sets the field at a JSON path, or "" if there is none.
-func consumerFlag(path string) string {
-	if label, ok := strings.CutPrefix(path, "$.labels"); ok {
-		return strings.TrimSpace("--label " + strings.Trim(label, ".[]'"))
-	}
-	return map[string]string{"$.name": "--name", "$.plan": "--plan", "$.claimValue": "--claim-value"}[path]
-}
-
-// warnOfConsumers prints warnings without their JSON paths, which refer to a request that the user never saw.
-func (a *app) warnOfConsumers(warnings []config.Problem) {
-	for _, w := range warnings {
-		if flag := consumerFlag(w.Path); flag != "" {
-			w.Message = flag + ": " + w.Message
-		} else if strings.HasPrefix(w.Message, "has no effect") { // an import's plan column
-			w.Message = "the plan " + w.Message
-		}
-		fmt.Fprintf(a.Stderr, "warning: %s\n", cli.Cell(w.Message))
-	}
 }
 
 func (a *app) deleteConsumerCommand() *cobra.Command {
@@ -222,26 +229,33 @@ func (a *app) deleteConsumerCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			warned := false
 			if !yes && a.Terminal {
 				warned = a.warnOfLostUnits(cmd.Context(), regions, args[0], args[1])
-				if err := a.Confirm(fmt.Sprintf("Delete the consumer %s of %s? Its API keys will stop working.", cli.Cell(args[1]), cli.Cell(args[0]))); err != nil {
+				question := fmt.Sprintf("Delete the consumer %s of %s? Its API keys will stop working.",
+					cli.Cell(args[1]), cli.Cell(args[0]))
+				if err := a.Confirm(question); err != nil {
 					return err
 				}
 			}
-			return a.inRegions(cmd, &f, regions, api.Request{Method: http.MethodDelete, Path: api.ConsumerPath(args[0], args[1])}, func(response []byte, out *bytes.Buffer) error {
+
+			rq := api.Request{Method: http.MethodDelete, Path: api.ConsumerPath(args[0], args[1])}
+			return a.callRegions(cmd, &f, regions, rq, func(response []byte, out *bytes.Buffer) error {
 				var d api.ConsumerDeletion
-				if err := read(response, &d); err != nil {
+				if err := client.Decode(response, &d); err != nil {
 					return err
 				}
 				if !warned {
-					a.warnOfConsumers(d.Warnings)
+					display.ConsumerWarnings(a.Stderr, d.Warnings)
 				}
-				fmt.Fprintf(out, "%s: deleted%s\n", cli.Cell(args[1]), cmp.Or(stillAccepted(d.Pending, "its API keys"), "; its API keys no longer work"))
+				effect := cmp.Or(stillAccepted(d.Pending, "its API keys"), "; its API keys no longer work")
+				fmt.Fprintf(out, "%s: deleted%s\n", cli.Cell(args[1]), effect)
 				return nil
 			})
 		},
 	}
+
 	f.add(cmd)
 	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask for confirmation")
 	return cmd
@@ -251,17 +265,14 @@ func (a *app) deleteConsumerCommand() *cobra.Command {
 const exportPage = 10_000
 
 // eachConsumer visits the consumers that match a query, which it modifies to fetch one page after another.
-func (c *client) eachConsumer(ctx context.Context, domain string, query url.Values, visit func(api.Consumer)) error {
+func eachConsumer(ctx context.Context, c *client.Client, owner string, query url.Values, visit func(api.Consumer)) error {
 	query.Set("limit", strconv.Itoa(exportPage))
 	for {
-		response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.ConsumersPath(domain), Query: query})
-		if err != nil {
-			return err
-		}
 		var page []api.Consumer
-		if err := read(response.Body, &page); err != nil {
+		if err := c.Get(ctx, api.ConsumersPath(owner), query, &page); err != nil {
 			return err
 		}
+
 		for _, consumer := range page {
 			visit(consumer)
 		}
@@ -290,10 +301,18 @@ func (a *app) exportConsumersCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			var rows []api.ConsumerRow
 			labels := map[string]bool{}
-			err = c.eachConsumer(cmd.Context(), args[0], url.Values{}, func(c api.Consumer) {
-				rows = append(rows, api.ConsumerRow{ID: c.ID, Name: &c.Name, Plan: &c.Plan, Labels: c.Labels, Suspended: &c.Suspended, Expires: lastExpiry(c.Keys)})
+			err = eachConsumer(cmd.Context(), c, args[0], url.Values{}, func(c api.Consumer) {
+				rows = append(rows, api.ConsumerRow{
+					ID:        c.ID,
+					Name:      &c.Name,
+					Plan:      &c.Plan,
+					Labels:    c.Labels,
+					Suspended: &c.Suspended,
+					Expires:   lastExpiry(c.Keys),
+				})
 				for name := range c.Labels {
 					labels[name] = true
 				}
@@ -301,17 +320,20 @@ func (a *app) exportConsumersCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			var out bytes.Buffer
 			if err := consumercsv.Write(&out, rows, false); err != nil {
 				return err
 			}
-			if len(rows) > api.MaxImportConsumers || len(labels) > api.MaxImportLabels || out.Len() > maxCustomersBytes {
-				fmt.Fprintf(a.Stderr, "warning: split this file before you import it: an import can have at most %d rows, %d label columns and %d MiB\n",
-					api.MaxImportConsumers, api.MaxImportLabels, maxCustomersBytes>>20)
+			if len(rows) > api.MaxImportConsumers || len(labels) > api.MaxImportLabels || out.Len() > maxCSVBytes {
+				fmt.Fprintf(a.Stderr, "warning: split this file before you import it: "+
+					"an import can have at most %d rows, %d label columns and %d MiB\n",
+					api.MaxImportConsumers, api.MaxImportLabels, maxCSVBytes>>20)
 			}
 			return a.Print(out.Bytes())
 		},
 	}
+
 	f.add(cmd)
 	return cmd
 }
@@ -331,19 +353,26 @@ func (a *app) moveConsumersCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.everywhere(cmd, &f, api.Request{Method: http.MethodPost, Path: api.MoveConsumersPath(args[0]), Body: body}, func(response []byte, out *bytes.Buffer) error {
+
+			rq := api.Request{Method: http.MethodPost, Path: api.MoveConsumersPath(args[0]), Body: body}
+			return a.callAllRegions(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error {
 				var m api.MovedConsumers
-				if err := read(response, &m); err != nil {
+				if err := client.Decode(response, &m); err != nil {
 					return err
 				}
-				fmt.Fprintf(out, "%s: %s moved to %s\n", cli.Cell(args[0]), cli.Plural(m.Moved, "consumer"), cli.Cell(args[1]))
+
+				fmt.Fprintf(out, "%s: %s moved to %s\n",
+					cli.Cell(args[0]), cli.Plural(m.Moved, "consumer"), cli.Cell(args[1]))
 				if len(m.Pending) > 0 {
-					fmt.Fprintf(a.Stderr, "warning: the move has not reached %s yet, so the consumers' earlier usage does not count against the product's quotas; run the command again\n", cli.Cell(strings.Join(m.Pending, ", ")))
+					fmt.Fprintf(a.Stderr, "warning: the move has not reached %s yet, "+
+						"so the consumers' earlier usage does not count against the product's quotas; run the command again\n",
+						cli.Cell(strings.Join(m.Pending, ", ")))
 				}
 				return nil
 			})
 		},
 	}
+
 	f.add(cmd)
 	return cmd
 }
@@ -360,19 +389,22 @@ func (a *app) productsCommand() *cobra.Command {
 			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.ProductsPath}, showProducts)
 		},
 	}
+
 	f.add(cmd)
 	return cmd
 }
 
 func showProducts(response []byte, out *bytes.Buffer) error {
 	var list []api.Product
-	if err := read(response, &list); err != nil {
+	if err := client.Decode(response, &list); err != nil {
 		return err
 	}
 	if len(list) == 0 {
-		out.WriteString("There are no products yet. To create one, add it under `products` in tollgate.yaml and run `tollgate apply`.\n")
+		out.WriteString("There are no products yet. " +
+			"To create one, add it under `products` in tollgate.yaml and run `tollgate apply`.\n")
 		return nil
 	}
+
 	rows := make([][]string, len(list))
 	for i, p := range list {
 		deployed := ""
@@ -384,15 +416,17 @@ func showProducts(response []byte, out *bytes.Buffer) error {
 	if err := cli.Table(out, "PRODUCT|TITLE|DRAFT|DEPLOYED|APIS", rows); err != nil {
 		return err
 	}
-	between := "\n"
+
+	separator := "\n"
 	for _, p := range list {
 		missing := slices.DeleteFunc(slices.Clone(p.APIs), func(key string) bool {
 			_, exists := slices.BinarySearch(p.Domains, key)
 			return exists || strings.Contains(key, "*")
 		})
 		if len(missing) > 0 {
-			fmt.Fprintf(out, "%s%s refers to APIs that do not exist: %s\n", between, cli.Cell(p.Key), strings.Join(missing, ", "))
-			between = ""
+			fmt.Fprintf(out, "%s%s refers to APIs that do not exist: %s\n",
+				separator, cli.Cell(p.Key), strings.Join(missing, ", "))
+			separator = ""
 		}
 	}
 	return nil

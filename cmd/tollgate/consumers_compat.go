@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
@@ -21,7 +22,7 @@ import (
 
 // consumerImport is an import into one region.
 type consumerImport struct {
-	*client
+	*client.Client
 	owner string
 	// rows is shared with other regions, so an adaptation gets a copy of the list and must not modify any map.
 	rows api.ConsumerRows
@@ -39,15 +40,17 @@ func (im *consumerImport) send(ctx context.Context, dryRun bool) (*api.Answer, e
 		`unknown field "expiresByKey"`: im.omitExpiries,
 		`got "` + api.Never + `"`:      im.omitNever,
 	}
+
 	for {
 		response, err := im.post(ctx, im.rows, dryRun)
 		var adapt func(context.Context) error
-		if rejected, ok := errors.AsType[*rejectedError](err); ok {
-			adapt = takeAdaptation(adaptations, rejected.response)
+		if rejected, ok := errors.AsType[*client.RejectedError](err); ok {
+			adapt = takeAdaptation(adaptations, rejected.Response)
 		}
 		if adapt == nil {
 			return response, err
 		}
+
 		im.rows.Consumers = slices.Clone(im.rows.Consumers)
 		if err := adapt(ctx); err != nil {
 			return nil, err
@@ -74,30 +77,37 @@ func (im *consumerImport) post(ctx context.Context, rows api.ConsumerRows, dryRu
 		return nil, err
 	}
 	if len(body) > api.MaxImportBytes {
-		return nil, fmt.Errorf("the file is %d MiB when encoded as JSON, but an import is limited to %d MiB; split the file", len(body)>>20+1, api.MaxImportBytes>>20)
+		return nil, fmt.Errorf("the file is %d MiB when encoded as JSON, but an import is limited to %d MiB; split the file",
+			len(body)>>20+1, api.MaxImportBytes>>20)
 	}
+
 	query := url.Values{}
 	if dryRun {
 		query.Set("dryRun", "true")
 	}
-	return im.do(ctx, api.Request{Method: http.MethodPost, Path: api.ConsumersPath(im.owner), Query: query, Body: body})
+	return im.Do(ctx, api.Request{Method: http.MethodPost, Path: api.ConsumersPath(im.owner), Query: query, Body: body})
 }
 
 // needsRelease is the error for a row that an older node cannot import.
 func needsRelease(id, feature, release, alternative string) error {
-	return fmt.Errorf("nothing was saved because of consumer %s: %s, or %s", cli.Cell(id), tooOld(feature, release), alternative)
+	return fmt.Errorf("nothing was saved because of consumer %s: %s, or %s",
+		cli.Cell(id), client.TooOld(feature, release), alternative)
 }
 
 // omitSuspensions removes the statuses, which must all be in effect already.
 func (im *consumerImport) omitSuspensions(ctx context.Context) error {
 	suspended := map[string]bool{}
-	err := im.eachConsumer(ctx, im.owner, url.Values{"suspended": {"true"}}, func(c api.Consumer) { suspended[c.ID] = c.Suspended })
+	err := eachConsumer(ctx, im.Client, im.owner, url.Values{"suspended": {"true"}}, func(c api.Consumer) {
+		suspended[c.ID] = c.Suspended
+	})
 	if err != nil {
 		return err
 	}
+
 	for i, row := range im.rows.Consumers {
 		if row.Suspended != nil && *row.Suspended != suspended[row.ID] {
-			return needsRelease(row.ID, "changing a suspension in an import", "1.1.0", "first change it with `tollgate consumers put --suspended="+strconv.FormatBool(*row.Suspended)+"`")
+			command := "`tollgate consumers put --suspended=" + strconv.FormatBool(*row.Suspended) + "`"
+			return needsRelease(row.ID, "changing a suspension in an import", "1.1.0", "first change it with "+command)
 		}
 		im.rows.Consumers[i].Suspended = nil
 	}
@@ -106,16 +116,19 @@ func (im *consumerImport) omitSuspensions(ctx context.Context) error {
 
 // listClearedLabels replaces ClearLabels with an empty value for each such label that a consumer has.
 func (im *consumerImport) listClearedLabels(ctx context.Context) error {
-	cleared, positions := im.rows.ClearLabels, map[string]int{}
+	cleared := im.rows.ClearLabels
+	positions := map[string]int{}
 	im.rows.ClearLabels = nil
 	for i, row := range im.rows.Consumers {
 		positions[row.ID] = i
 	}
-	return im.eachConsumer(ctx, im.owner, url.Values{}, func(c api.Consumer) {
+
+	return eachConsumer(ctx, im.Client, im.owner, url.Values{}, func(c api.Consumer) {
 		i, listed := positions[c.ID]
 		if !listed {
 			return
 		}
+
 		labels := map[string]string{}
 		for name := range c.Labels {
 			if slices.Contains(cleared, name) {
@@ -151,6 +164,7 @@ func (im *consumerImport) omitExpiries(ctx context.Context) error {
 	if err := adapt(ctx); err != nil {
 		return err
 	}
+
 	if i := slices.IndexFunc(im.rows.Consumers, hasExpiry); i >= 0 {
 		return needsRelease(im.rows.Consumers[i].ID, "keys that expire", "1.1.0", "skip the expiry column with --column ignore=NAME")
 	}
@@ -166,19 +180,24 @@ func (im *consumerImport) omitKeptExpiries(ctx context.Context) error {
 		return err
 	}
 	im.rows.KeepExpiries = false
+
 	for rows := range slices.Chunk(im.rows.Consumers, listedChanges) {
-		newKeys, err := im.countNewKeys(ctx, slices.DeleteFunc(slices.Clone(rows), func(row api.ConsumerRow) bool { return !hasExpiry(row) }))
+		expiring := slices.DeleteFunc(slices.Clone(rows), func(row api.ConsumerRow) bool { return !hasExpiry(row) })
+		newKeys, err := im.countNewKeys(ctx, expiring)
 		if err != nil {
 			return err
 		}
+
 		for i, row := range rows {
 			switch n := newKeys[row.ID]; {
 			case !hasExpiry(row):
 			case n == 0:
-				rows[i].Expires, rows[i].ExpiresByKey = "", nil
+				rows[i].Expires = ""
+				rows[i].ExpiresByKey = nil
 				im.ignoredExpiries++
 			case n < len(row.SHA256):
-				return needsRelease(row.ID, "an expiry for only the new keys of a consumer", "1.2.0", "remove the existing keys from the file")
+				return needsRelease(row.ID, "an expiry for only the new keys of a consumer", "1.2.0",
+					"remove the existing keys from the file")
 			}
 		}
 	}
@@ -195,10 +214,12 @@ func (im *consumerImport) countNewKeys(ctx context.Context, rows []api.ConsumerR
 	if keys.Consumers == nil {
 		return counts, nil
 	}
+
 	response, err := im.post(ctx, keys, true)
-	if rejected, ok := errors.AsType[*rejectedError](err); ok { // its paths refer to this list, not to the file
-		for i := range rejected.response.Problems {
-			p, row := &rejected.response.Problems[i], 0
+	if rejected, ok := errors.AsType[*client.RejectedError](err); ok { // its paths refer to this list, not to the file
+		for i := range rejected.Response.Problems {
+			p := &rejected.Response.Problems[i]
+			row := 0
 			if _, err := fmt.Sscanf(p.Path, "$.consumers[%d]", &row); err == nil && row < len(keys.Consumers) {
 				p.Path = "consumer " + keys.Consumers[row].ID
 			}
@@ -207,8 +228,9 @@ func (im *consumerImport) countNewKeys(ctx context.Context, rows []api.ConsumerR
 	if err != nil {
 		return nil, err
 	}
+
 	var planned api.TakenIn
-	if err := read(response.Body, &planned); err != nil {
+	if err := client.Decode(response.Body, &planned); err != nil {
 		return nil, err
 	}
 	for _, c := range planned.Changes {

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/display"
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/kong"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/store/config"
@@ -20,14 +21,21 @@ import (
 // convertDocuments converts TOAST documents and products into a native file in the output directory.
 func (a *app) convertDocuments(files []string, flags *documentFlags, requireHTTPS bool, output string, force bool) error {
 	opts := node.ParseOptions()
-	opts.Key, opts.Name, opts.Scheme = flags.key, flags.name, flags.scheme
-	opts.PublicURLs, opts.Beside, opts.KeepPlaceholders = flags.publicURLs, flags.with != nil, true
-	if len(files) > 1 && (opts.Key != "" || opts.Name != "" || opts.Beside || opts.PublicURLs != nil || flags.backends != nil) {
+	opts.Key = flags.key
+	opts.Name = flags.name
+	opts.Scheme = flags.scheme
+	opts.PublicURLs = flags.publicURLs
+	opts.Beside = flags.overlays != nil
+	opts.KeepPlaceholders = true
+
+	hasOverrides := opts.Key != "" || opts.Name != "" || opts.Beside || opts.PublicURLs != nil || flags.backends != nil
+	if len(files) > 1 && hasOverrides {
 		return cli.Usagef("--with, --key, --title, --public-url and --backend apply to one document; convert the files one at a time")
 	}
 	if err := opts.GiveServers(flags.backends); err != nil {
 		return cli.Usagef("%v", err)
 	}
+
 	var docs []*reader.Document
 	for _, file := range files {
 		input, err := a.readInput(file)
@@ -35,20 +43,22 @@ func (a *app) convertDocuments(files []string, flags *documentFlags, requireHTTP
 			return err
 		}
 		if formats.IsNative(input.Text) {
-			return fmt.Errorf("%s is already in the native format", documentName(file))
+			return fmt.Errorf("%s is already in the native format", display.DocumentName(file))
 		}
-		document, err := a.mergeWith(input, flags.with)
+
+		document, err := a.mergeWith(input, flags.overlays)
 		if err != nil {
 			return err
 		}
 		doc, err := formats.Parse(document.Text, opts)
 		if problems, ok := errors.AsType[config.Problems](err); ok {
-			return &invalidError{documentName(file), document.Locate(problems)}
+			return &invalidError{display.DocumentName(file), document.Locate(problems)}
 		} else if err != nil {
 			return err
 		}
 		docs = append(docs, doc)
 	}
+
 	result, err := convert.Write(docs, convert.Options{RequireHTTPS: requireHTTPS, Check: node.ParseOptions()})
 	if err != nil {
 		return err
@@ -60,8 +70,10 @@ func (a *app) convertDocuments(files []string, flags *documentFlags, requireHTTP
 	if err := writeConverted(output, written, result.Report, force); err != nil {
 		return err
 	}
+
+	specs := cli.Plural(len(result.Specs), "OpenAPI document")
 	return a.Print(fmt.Appendf(nil, "%s\n%s: wrote %s and %s. The report is in %s.\nNext: tollgate apply -f %s\n",
-		result.Report, cli.Cell(output), assembly.DefaultName, cli.Plural(len(result.Specs), "OpenAPI document"), reportFile, output))
+		result.Report, cli.Cell(output), assembly.DefaultName, specs, reportFile, output))
 }
 
 func (a *app) schemaCommand() *cobra.Command {

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/apply"
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/dev"
 	"github.com/tollgate/tollgate/store/config/assembly"
 	"github.com/tollgate/tollgate/store/config/formats"
@@ -44,6 +45,7 @@ func (a *app) devCommand() *cobra.Command {
 			if a.Env[envContainer] != "" {
 				inContainer(&cfg)
 			}
+
 			var err error
 			switch isQuick := cmd.Flags().Changed("backend"); {
 			case demo && (isQuick || len(args) > 0):
@@ -60,24 +62,34 @@ func (a *app) devCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if cfg.Secrets, err = a.devSecrets(secrets); err != nil {
+
+			cfg.Secrets, err = a.devSecrets(secrets)
+			if err != nil {
 				return err
 			}
 			return a.runDev(cmd.Context(), cfg)
 		},
 	}
+
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&quick.Backend, "backend", "", "`URL` of a backend to serve at /, without a config file; FILE is then its OpenAPI document")
-	flags.StringArrayVar(&quick.Limits, "limit", nil, "`LIMIT` for --backend, such as 100/m or '10/s by ip'; can be repeated")
+	flags.StringVar(&quick.Backend, "backend", "",
+		"`URL` of a backend to serve at /, without a config file; FILE is then its OpenAPI document")
+	flags.StringArrayVar(&quick.Limits, "limit", nil,
+		"`LIMIT` for --backend, such as 100/m or '10/s by ip'; can be repeated")
 	flags.BoolVar(&demo, "demo", false, "run the demo, even if there is a ./tollgate.yaml")
-	flags.StringArrayVar(&secrets, "secret", nil, "read the value of ${secret:NAME} from a file, as `NAME=FILE`, and keep it only in memory; can be repeated")
+	flags.StringArrayVar(&secrets, "secret", nil,
+		"read the value of ${secret:NAME} from a file, as `NAME=FILE`, and keep it only in memory; can be repeated")
 	addWith(flags, &cfg.With)
-	flags.StringArrayVar(&cfg.Backends, "endpoint-server", nil, "override the backend `URL` in a TOAST document"+routeBackendHelp)
+	flags.StringArrayVar(&cfg.Backends, "endpoint-server", nil,
+		"override the backend `URL` in a TOAST document"+routeBackendHelp)
 	flags.IntVar(&cfg.Nodes, "nodes", 1, "number of nodes, 1 to 9; they share the quotas")
-	flags.IntVar(&cfg.Port, "port", 0, "`PORT` for clients (default 8001, or the next free range); also takes PORT+1000 for the admin API, "+
-		"PORT-1000 for cluster traffic and PORT+99 for the demo's backend; each additional node takes the next port in the first three ranges")
-	flags.StringVar(&cfg.DataDir, "data-dir", "", "keep APIs and quota usage in `DIR` between runs (default: discard them on exit)")
+	flags.IntVar(&cfg.Port, "port", 0,
+		"`PORT` for clients (default 8001, or the next free range); also takes PORT+1000 for the admin API, "+
+			"PORT-1000 for cluster traffic and PORT+99 for the demo's backend; "+
+			"each additional node takes the next port in the first three ranges")
+	flags.StringVar(&cfg.DataDir, "data-dir", "",
+		"keep APIs and quota usage in `DIR` between runs (default: discard them on exit)")
 	return cmd
 }
 
@@ -90,13 +102,16 @@ func (a *app) useQuick(cfg *dev.Config, quick dev.Quick) error {
 	case cfg.Backends != nil:
 		return cli.Usagef("--endpoint-server cannot be combined with --backend; use only --backend")
 	case formats.IsNative(text):
-		return cli.Usagef("--backend takes an OpenAPI document as FILE, but %s is a config file; set backend in it instead", cli.Cell(cfg.File))
+		return cli.Usagef("--backend takes an OpenAPI document as FILE, but %s is a config file; set backend in it instead",
+			cli.Cell(cfg.File))
 	}
 	if err := quick.Check(); err != nil {
 		return &cli.UsageError{Err: err}
 	}
+
 	quick.OpenAPI = cfg.File
-	cfg.Quick, cfg.File = &quick, ""
+	cfg.Quick = &quick
+	cfg.File = ""
 	return nil
 }
 
@@ -111,8 +126,13 @@ func (a *app) useFile(cfg *dev.Config) error {
 		a.warnOfUnused(cfg.File, cfg.With)
 		return nil
 	}
-	_, err := a.assemble(overlay.File{Name: cfg.File, Text: text}, &documentFlags{with: cfg.With, backends: cfg.Backends, backendFlag: "--endpoint-server"})
-	if usage := new(cli.UsageError); errors.As(err, &usage) {
+
+	_, err := a.assemble(overlay.File{Name: cfg.File, Text: text}, &documentFlags{
+		overlays:    cfg.With,
+		backends:    cfg.Backends,
+		backendFlag: "--endpoint-server",
+	})
+	if _, isUsage := errors.AsType[*cli.UsageError](err); isUsage {
 		return err
 	}
 	return nil
@@ -123,7 +143,7 @@ func (a *app) readDevFile(name string) (text []byte, ok bool) {
 	if info, err := os.Stat(name); err != nil || !info.Mode().IsRegular() {
 		return nil, false
 	}
-	text, err := a.readDocument(name)
+	text, err := apply.ReadFile(name, a.Stdin)
 	return text, err == nil
 }
 
@@ -143,6 +163,7 @@ func (a *app) runDev(ctx context.Context, cfg dev.Config) error {
 	if err := errors.Join(servers.GiveServers(cfg.Backends), servers.CheckServers()); err != nil {
 		return cli.Usagef("--endpoint-server: %v", err)
 	}
+
 	if !signal.Ignored(syscall.SIGHUP) { // respect nohup
 		var cancel context.CancelFunc
 		ctx, cancel = signal.NotifyContext(ctx, syscall.SIGHUP)
@@ -150,7 +171,8 @@ func (a *app) runDev(ctx context.Context, cfg dev.Config) error {
 	}
 	// If the output pipe closes, let the write fail so that we shut down cleanly.
 	signal.Ignore(syscall.SIGPIPE)
-	a.tidies.Store(true)
+
+	a.cleaningUp.Store(true)
 	limitMemory(slog.New(slog.DiscardHandler), memlimit.FromCgroup)
 	return dev.Run(ctx, cfg)
 }

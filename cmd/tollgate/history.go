@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -14,8 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/display"
 	"github.com/tollgate/tollgate/node/admin/api"
-	"github.com/tollgate/tollgate/store/config"
 )
 
 func (a *app) revisionsCommand() *cobra.Command {
@@ -32,6 +32,7 @@ func (a *app) revisionsCommand() *cobra.Command {
 			if len(args) == 1 {
 				return a.call(cmd, &f, rq, showRevisions)
 			}
+
 			rq.Path += "/" + url.PathEscape(args[1])
 			if !f.json {
 				rq.Accept = api.AcceptAsItCame
@@ -42,20 +43,24 @@ func (a *app) revisionsCommand() *cobra.Command {
 			})
 		},
 	}
+
 	f.add(cmd)
 	return cmd
 }
 
 func showRevisions(response []byte, out *bytes.Buffer) error {
 	var list []api.Revision
-	if err := read(response, &list); err != nil {
+	if err := client.Decode(response, &list); err != nil {
 		return err
 	}
-	rows, titles := make([][]string, len(list)), "REVISION|LIVE|SAVED|BY|NOTE"
+
+	rows := make([][]string, len(list))
+	titles := "REVISION|LIVE|SAVED|BY|NOTE"
 	fromFiles := slices.ContainsFunc(list, func(r api.Revision) bool { return r.Files != nil })
 	if fromFiles {
 		titles += "|FILES"
 	}
+
 	for i, r := range list {
 		live := ""
 		if r.Deployed {
@@ -83,11 +88,13 @@ func (a *app) rollbackCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			revision, err := strconv.ParseUint(args[1], 10, 64)
 			if err != nil || revision == 0 {
-				return cli.Usagef("invalid revision %s: must be a positive integer; run `tollgate revisions %s` for a list", cli.Cell(args[1]), cli.Cell(args[0]))
+				return cli.Usagef("invalid revision %s: must be a positive integer; run `tollgate revisions %s` for a list",
+					cli.Cell(args[1]), cli.Cell(args[0]))
 			}
 			return a.rollBack(cmd, &f, args[0], revision, ifMatch)
 		},
 	}
+
 	f.add(cmd)
 	addIfMatch(cmd, &ifMatch)
 	return cmd
@@ -106,11 +113,14 @@ func (a *app) auditCommand() *cobra.Command {
 			if consumer != "" {
 				query.Set("consumer", consumer)
 			}
-			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.AuditPath, Query: query}, func(response []byte, out *bytes.Buffer) error {
+
+			rq := api.Request{Method: http.MethodGet, Path: api.AuditPath, Query: query}
+			return a.call(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error {
 				return showAudit(response, out, consumer)
 			})
 		},
 	}
+
 	f.add(cmd)
 	cmd.Flags().IntVar(&limit, "limit", 50, "show the latest `N` changes, up to 10000")
 	cmd.Flags().StringVar(&consumer, "consumer", "", "only show changes to the consumer with this `ID`, or PRODUCT/ID")
@@ -127,7 +137,8 @@ func auditDetail(e api.AuditEntry) string {
 		parts = append(parts, "top-up "+e.TopUpID)
 	}
 	for _, c := range e.Changes {
-		parts = append(parts, fmt.Sprintf("%s: %s -> %s", strings.Replace(c.Field, ":", " ", 1), cmp.Or(c.Old, "(none)"), cmp.Or(c.New, "(none)")))
+		field := strings.Replace(c.Field, ":", " ", 1)
+		parts = append(parts, fmt.Sprintf("%s: %s -> %s", field, cmp.Or(c.Old, "(none)"), cmp.Or(c.New, "(none)")))
 	}
 	return strings.Join(parts, ", ")
 }
@@ -135,7 +146,7 @@ func auditDetail(e api.AuditEntry) string {
 // showAudit prints the audit log, omitting optional columns that are empty. If consumer is set, the list is filtered by it.
 func showAudit(response []byte, out *bytes.Buffer, consumer string) error {
 	var list []api.AuditEntry
-	if err := read(response, &list); err != nil {
+	if err := client.Decode(response, &list); err != nil {
 		return err
 	}
 	if len(list) == 0 && consumer != "" {
@@ -146,31 +157,35 @@ func showAudit(response []byte, out *bytes.Buffer, consumer string) error {
 		out.WriteString("The audit log is empty.\n")
 		return nil
 	}
-	rows, hasConsumers := make([][]string, len(list)), slices.ContainsFunc(list, func(c api.AuditEntry) bool { return c.Consumer != "" || c.Key != "" })
-	hasLabels := slices.ContainsFunc(list, func(c api.AuditEntry) bool { return c.Label != "" })
-	hasAmounts := slices.ContainsFunc(list, func(c api.AuditEntry) bool { return c.Amount != 0 })
-	hasDetails := slices.ContainsFunc(list, func(c api.AuditEntry) bool { return auditDetail(c) != "" })
-	for i, c := range list {
+
+	hasConsumers := slices.ContainsFunc(list, func(e api.AuditEntry) bool { return e.Consumer != "" || e.Key != "" })
+	hasLabels := slices.ContainsFunc(list, func(e api.AuditEntry) bool { return e.Label != "" })
+	hasAmounts := slices.ContainsFunc(list, func(e api.AuditEntry) bool { return e.Amount != 0 })
+	hasDetails := slices.ContainsFunc(list, func(e api.AuditEntry) bool { return auditDetail(e) != "" })
+
+	rows := make([][]string, len(list))
+	for i, e := range list {
 		revision := ""
-		if c.Revision > 0 {
-			revision = strconv.FormatUint(c.Revision, 10)
+		if e.Revision > 0 {
+			revision = strconv.FormatUint(e.Revision, 10)
 		}
-		rows[i] = []string{c.At, c.Name, c.Role, c.Address, c.Action, c.Domain, revision}
+		rows[i] = []string{e.At, e.Name, e.Role, e.Address, e.Action, e.Domain, revision}
 		if hasConsumers {
-			rows[i] = append(rows[i], c.Consumer, c.Key)
+			rows[i] = append(rows[i], e.Consumer, e.Key)
 		}
 		if hasLabels {
-			rows[i] = append(rows[i], c.Label)
+			rows[i] = append(rows[i], e.Label)
 		}
-		if c.Amount != 0 {
-			rows[i] = append(rows[i], formatChange(c.Unit, c.Amount))
+		if e.Amount != 0 {
+			rows[i] = append(rows[i], formatChange(e.Unit, e.Amount))
 		} else if hasAmounts {
 			rows[i] = append(rows[i], "")
 		}
 		if hasDetails {
-			rows[i] = append(rows[i], auditDetail(c))
+			rows[i] = append(rows[i], auditDetail(e))
 		}
 	}
+
 	titles := "AT|NAME|ROLE|ADDRESS|ACTION|OF|REVISION"
 	if hasConsumers {
 		titles += "|CONSUMER|API KEY"
@@ -189,27 +204,27 @@ func showAudit(response []byte, out *bytes.Buffer, consumer string) error {
 
 // showRevisionDiff prints the differences between two revisions.
 func showRevisionDiff(key string, response []byte, out *bytes.Buffer) error {
-	var d api.RevisionDiff
-	if err := read(response, &d); err != nil {
+	var diff api.RevisionDiff
+	if err := client.Decode(response, &diff); err != nil {
 		return err
 	}
+
 	key = cli.Cell(key)
-	if d.Equal {
-		fmt.Fprintf(out, "%s: revision %d is the same as revision %d\n", key, d.To, d.From)
+	if diff.Equal {
+		fmt.Fprintf(out, "%s: revision %d is the same as revision %d\n", key, diff.To, diff.From)
 		return nil
 	}
-	fmt.Fprintf(out, "%s: from revision %d to revision %d: %s\n", key, d.From, d.To, changeCount(len(d.Changes), d.Truncated))
-	for _, c := range d.Changes {
-		writeChange(api.Change{Path: c.Path, Draft: c.To, Deployed: c.From}, out)
+
+	fmt.Fprintf(out, "%s: from revision %d to revision %d: %s\n",
+		key, diff.From, diff.To, changeCount(len(diff.Changes), diff.Truncated))
+	for _, c := range diff.Changes {
+		display.WriteChange(api.Change{Path: c.Path, Draft: c.To, Deployed: c.From}, out)
 	}
-	if d.Truncated {
+	if diff.Truncated {
 		out.WriteString("The list is truncated. To see a full revision, run `tollgate revisions API REVISION`.\n")
 	}
 	return nil
 }
-
-// maxDiffValue is the number of characters at which a diff truncates a value.
-const maxDiffValue = 200
 
 func (a *app) diffCommand() *cobra.Command {
 	var f clientFlags
@@ -231,11 +246,14 @@ func (a *app) diffCommand() *cobra.Command {
 					show = showRevisionDiff
 				}
 			}
-			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.DiffPath(args[0]), Query: query}, func(response []byte, out *bytes.Buffer) error {
+
+			rq := api.Request{Method: http.MethodGet, Path: api.DiffPath(args[0]), Query: query}
+			return a.call(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error {
 				return show(args[0], response, out)
 			})
 		},
 	}
+
 	f.add(cmd)
 	cmd.Flags().Uint64Var(&from, "from", 0, "the old `REVISION` (default: the live one)")
 	cmd.Flags().Uint64Var(&to, "to", 0, "the new `REVISION` (default: the draft)")
@@ -243,23 +261,28 @@ func (a *app) diffCommand() *cobra.Command {
 }
 
 func showDiff(key string, response []byte, out *bytes.Buffer) error {
-	var d api.Diff
-	if err := read(response, &d); err != nil {
+	var diff api.Diff
+	if err := client.Decode(response, &diff); err != nil {
 		return err
 	}
+
 	key = cli.Cell(key)
 	switch {
-	case d.DeployedRevision == nil:
-		fmt.Fprintf(out, "%s: nothing is live yet; run `tollgate deploy %s` to deploy the draft (revision %d)\n", key, key, d.DraftRevision)
+	case diff.DeployedRevision == nil:
+		fmt.Fprintf(out, "%s: nothing is live yet; run `tollgate deploy %s` to deploy the draft (revision %d)\n",
+			key, key, diff.DraftRevision)
 		return nil
-	case d.Equal:
-		fmt.Fprintf(out, "%s: the draft (revision %d) is the same as live revision %d\n", key, d.DraftRevision, *d.DeployedRevision)
+	case diff.Equal:
+		fmt.Fprintf(out, "%s: the draft (revision %d) is the same as live revision %d\n",
+			key, diff.DraftRevision, *diff.DeployedRevision)
 		return nil
 	}
-	count := changeCount(len(d.Changes), d.Truncated)
-	fmt.Fprintf(out, "%s: from live revision %d to the draft (revision %d): %s\n", key, *d.DeployedRevision, d.DraftRevision, count)
-	writeChanges(&d, out)
-	if d.Truncated {
+
+	count := changeCount(len(diff.Changes), diff.Truncated)
+	fmt.Fprintf(out, "%s: from live revision %d to the draft (revision %d): %s\n",
+		key, *diff.DeployedRevision, diff.DraftRevision, count)
+	display.WriteDiff(&diff, out)
+	if diff.Truncated {
 		out.WriteString("The list is truncated. To see both versions in full, run `tollgate export` with and without --deployed.\n")
 	}
 	return nil
@@ -272,36 +295,4 @@ func changeCount(n int, truncated bool) string {
 		count = "more than " + count
 	}
 	return count
-}
-
-// writeChanges writes one line per change.
-func writeChanges(d *api.Diff, out *bytes.Buffer) {
-	for _, c := range d.Changes {
-		writeChange(c, out)
-	}
-}
-
-func writeChange(c api.Change, out *bytes.Buffer) {
-	path, draft, live := cli.Cell(c.Path), diffValue(c.Draft), diffValue(c.Deployed)
-	switch {
-	case c.Deployed == nil:
-		fmt.Fprintf(out, "+ %s: %s\n", path, draft)
-	case c.Draft == nil:
-		fmt.Fprintf(out, "- %s: %s\n", path, live)
-	case isMask(c.Draft) && isMask(c.Deployed):
-		fmt.Fprintf(out, "~ %s: secret changed\n", path)
-	default:
-		fmt.Fprintf(out, "~ %s: %s -> %s\n", path, live, draft)
-	}
-}
-
-func isMask(value json.RawMessage) bool { return string(value) == `"`+config.SecretPlaceholder+`"` }
-
-// diffValue formats a value on one line, truncating it if necessary.
-func diffValue(value json.RawMessage) string {
-	text := []rune(string(value))
-	if len(text) <= maxDiffValue {
-		return cli.Cell(string(text))
-	}
-	return strings.TrimRight(cli.Cell(string(text[:maxDiffValue])), " ") + "…"
 }

@@ -14,7 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/consumercsv"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/display"
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
@@ -25,9 +27,11 @@ func (a *app) keysCommand() *cobra.Command {
 		Short: "List, create, change, rotate or delete a consumer's API keys",
 		Args:  cli.Takes("API", "CONSUMER"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.ConsumerPath(args[0], args[1])}, showKeys)
+			rq := api.Request{Method: http.MethodGet, Path: api.ConsumerPath(args[0], args[1])}
+			return a.call(cmd, &f, rq, showKeys)
 		},
 	}
+
 	f.add(cmd)
 	cmd.AddCommand(a.addKeyCommand(), a.putKeyCommand(), a.rotateKeysCommand(), a.deleteKeyCommand())
 	return cmd
@@ -35,7 +39,7 @@ func (a *app) keysCommand() *cobra.Command {
 
 func showKeys(response []byte, out *bytes.Buffer) error {
 	var c api.Consumer
-	if err := read(response, &c); err != nil {
+	if err := client.Decode(response, &c); err != nil {
 		return err
 	}
 	if len(c.Keys) == 0 {
@@ -47,7 +51,7 @@ func showKeys(response []byte, out *bytes.Buffer) error {
 
 func (a *app) addKeyCommand() *cobra.Command {
 	var rq api.KeyRequest
-	cmd := a.issuesKey(&rq, api.KeysPath, &cobra.Command{
+	cmd := a.newKeyCommand(&rq, api.KeysPath, &cobra.Command{
 		Use:   "add API CONSUMER",
 		Short: "Create an API key, or add an existing one",
 		Long: "Create an API key and print it. The key cannot be shown again. To add a key that the client already uses, for\n" +
@@ -57,14 +61,17 @@ func (a *app) addKeyCommand() *cobra.Command {
 			"  tollgate keys add ai kim --name agent --budget 5usd\n" +
 			"  tollgate keys add partners acme --key-file acme.key",
 	})
-	cmd.Flags().Var(positiveAmount{&rq.Budget, &rq.Unit}, "budget", "let the key spend this `AMOUNT` in total, within its consumer's limits: units, or dollars such as 5usd; it never renews")
-	cmd.Flags().Var(scopeFlag{&rq.Scopes}, "scope", "narrow the key to this `SCOPE` of its consumer; can be repeated or separated by commas")
+
+	cmd.Flags().Var(positiveAmount{&rq.Budget, &rq.Unit}, "budget",
+		"let the key spend this `AMOUNT` in total, within its consumer's limits: units, or dollars such as 5usd; it never renews")
+	cmd.Flags().Var(scopeFlag{&rq.Scopes}, "scope",
+		"narrow the key to this `SCOPE` of its consumer; can be repeated or separated by commas")
 	return cmd
 }
 
 func (a *app) rotateKeysCommand() *cobra.Command {
 	var rq api.KeyRequest
-	cmd := a.issuesKey(&rq, api.RotateKeysPath, &cobra.Command{
+	cmd := a.newKeyCommand(&rq, api.RotateKeysPath, &cobra.Command{
 		Use:   "rotate API CONSUMER",
 		Short: "Create an API key and let the old ones expire",
 		Long: "Create an API key and print it. The old keys expire at the end of the overlap, unless they already expire earlier.\n" +
@@ -73,47 +80,59 @@ func (a *app) rotateKeysCommand() *cobra.Command {
 		Example: "  tollgate keys rotate shop kim --overlap 7d\n" +
 			"  tollgate keys rotate shop kim --key tg_4fGh81Kz",
 	})
+
 	cmd.Flags().StringVar(&rq.Key, "key", "", "replace only the key with this `PREFIX`")
-	cmd.Flags().StringVar(&rq.Overlap, "overlap", api.DefaultOverlap, "how long the old keys keep working, as a `DURATION` such as 12h; 0s ends them at once")
+	cmd.Flags().StringVar(&rq.Overlap, "overlap", api.DefaultOverlap,
+		"how long the old keys keep working, as a `DURATION` such as 12h; 0s ends them at once")
 	return cmd
 }
 
-// issuesKey completes a command that posts rq to the given path.
-func (a *app) issuesKey(rq *api.KeyRequest, path func(domain, consumer string) string, cmd *cobra.Command) *cobra.Command {
+// newKeyCommand completes a command that posts rq to the given path.
+func (a *app) newKeyCommand(rq *api.KeyRequest, path func(owner, consumer string) string, cmd *cobra.Command) *cobra.Command {
 	var f clientFlags
-	var had existingKey
+	var existing existingKey
 	cmd.Args = cli.Takes("API", "CONSUMER")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if err := checkKeyFlags(cmd); err != nil {
 			return err
 		}
-		if rq.SHA256, rq.Prefix, err = had.given(a.Stderr); err != nil {
+		rq.SHA256, rq.Prefix, err = existing.digest(a.Stderr)
+		if err != nil {
 			return err
 		}
+
 		regions, err := a.regionsOf(cmd.Context(), &f)
 		if err != nil {
 			return err
 		}
-		if len(regions) > 1 && rq.Budget != 0 {
+
+		owner, consumer := args[0], args[1]
+		switch {
+		case len(regions) == 1:
+			err = a.addKey(cmd.Context(), &f, regions[0], path(owner, consumer), consumer, *rq)
+		case rq.Budget != 0:
 			return errBudgetInRegions
-		} else if len(regions) > 1 {
-			err = a.addKeyEverywhere(cmd.Context(), &f, regions, path(args[0], args[1]), args[0], args[1], *rq)
-		} else {
-			err = a.addKey(cmd.Context(), &f, regions[0], path(args[0], args[1]), args[1], *rq)
+		default:
+			err = a.addKeyEverywhere(cmd.Context(), &f, regions, path(owner, consumer), owner, consumer, *rq)
 		}
 		return withKeyFlags(err)
 	}
+
 	f.add(cmd)
-	cmd.Flags().StringVar(&rq.Expires, "expires", "", "`WHEN` the new key expires: a duration such as 90d, a date (at 00:00 UTC) or an RFC 3339 time; defaults to keyLifetime")
+	cmd.Flags().StringVar(&rq.Expires, "expires", "",
+		"`WHEN` the new key expires: a duration such as 90d, a date (at 00:00 UTC) or an RFC 3339 time; defaults to keyLifetime")
 	cmd.Flags().StringVar(&rq.Name, "name", "", "a `NAME` that says what the new key is for")
-	cmd.Flags().StringVar(&had.file, "key-file", "", "`FILE` containing an existing API key on a single line")
-	cmd.Flags().StringVar(&had.sha256, "sha256", "", "SHA-256 hash of an existing API key, as 64 `HEX` digits")
-	cmd.Flags().BoolVar(&had.weak, "weak", false, fmt.Sprintf("accept a key shorter than %d characters, even though it may be guessable", consumercsv.MinKeyChars))
+	cmd.Flags().StringVar(&existing.file, "key-file", "", "`FILE` containing an existing API key on a single line")
+	cmd.Flags().StringVar(&existing.sha256, "sha256", "", "SHA-256 hash of an existing API key, as 64 `HEX` digits")
+	cmd.Flags().BoolVar(&existing.weak, "weak", false,
+		fmt.Sprintf("accept a key shorter than %d characters, even though it may be guessable", consumercsv.MinKeyChars))
 	return cmd
 }
 
 // addKey adds a key in the only region. Nothing but a generated key goes to standard output with it.
-func (a *app) addKey(ctx context.Context, f *clientFlags, r region, path, consumer string, key api.KeyRequest) (err error) {
+func (a *app) addKey(
+	ctx context.Context, f *clientFlags, r client.Region, path, consumer string, key api.KeyRequest,
+) (err error) {
 	var body []byte
 	key.Prefix = ""
 	if key != (api.KeyRequest{}) { // older nodes reject the prefix
@@ -121,31 +140,36 @@ func (a *app) addKey(ctx context.Context, f *clientFlags, r region, path, consum
 			return err
 		}
 	}
-	err = a.ask(ctx, r, f, api.Request{Method: http.MethodPost, Path: path, Body: body}, func(response *api.Answer, out *bytes.Buffer) error {
-		var k api.KeyRotation
-		if err := read(response.Body, &k); err != nil {
+
+	rq := api.Request{Method: http.MethodPost, Path: path, Body: body}
+	err = a.callRegion(ctx, r, f, rq, func(response *api.Answer, out *bytes.Buffer) error {
+		var added api.KeyRotation
+		if err := client.Decode(response.Body, &added); err != nil {
 			return err
 		}
-		a.warnOfKey(k.Warnings)
-		a.noteOldKeys(k.OldKeys)
+
+		a.warnOfKey(added.Warnings)
+		a.noteOldKeys(added.OldKeys)
 		switch {
-		case k.Key == "":
-			fmt.Fprintf(out, "%s: %s\n", cli.Cell(consumer), keyState(&k.KeyAddition))
+		case added.Key == "":
+			fmt.Fprintf(out, "%s: %s\n", cli.Cell(consumer), keyState(&added.KeyAddition))
 			return nil
-		case len(k.Pending) > 0:
-			fmt.Fprintf(a.Stderr, "warning: %s\n", keyState(&k.KeyAddition))
-		case k.ExpiresAt != "":
-			fmt.Fprintf(a.Stderr, "note: the new key expires at %s\n", cli.Cell(k.ExpiresAt))
+		case len(added.Pending) > 0:
+			fmt.Fprintf(a.Stderr, "warning: %s\n", keyState(&added.KeyAddition))
+		case added.ExpiresAt != "":
+			fmt.Fprintf(a.Stderr, "note: the new key expires at %s\n", cli.Cell(added.ExpiresAt))
 		}
+
 		a.announceKey()
-		fmt.Fprintln(out, k.Key)
+		fmt.Fprintln(out, added.Key)
 		return nil
 	})
-	if err == nil && r.missed != nil {
+
+	if err == nil && r.Missed != nil {
 		if key.SHA256 == "" {
-			r.missed.cure = keyFileHint
+			r.Missed.Hint = keyFileHint
 		}
-		return r.missed
+		return r.Missed
 	}
 	return err
 }
@@ -179,7 +203,8 @@ func lastExpiry(keys []api.Key) (last string) {
 
 // keyState says where a new key works.
 func keyState(k *api.KeyAddition) string {
-	state := fmt.Sprintf("the key is valid%s; its prefix is %s", cmp.Or(except(k.Pending), " on all nodes"), cli.Cell(k.Prefix))
+	state := fmt.Sprintf("the key is valid%s; its prefix is %s",
+		cmp.Or(display.NotYetOn(k.Pending), " on all nodes"), cli.Cell(k.Prefix))
 	if k.ExpiresAt != "" {
 		state += "; it expires at " + cli.Cell(k.ExpiresAt)
 	}
@@ -199,8 +224,8 @@ type existingKey struct {
 	weak         bool
 }
 
-// given returns the digest and prefix of the key to add, or nothing if the node should generate one.
-func (k *existingKey) given(stderr io.Writer) (sha256, prefix string, err error) {
+// digest returns the digest and prefix of the key to add, or nothing if the node should generate one.
+func (k *existingKey) digest(stderr io.Writer) (sha256, prefix string, err error) {
 	switch {
 	case k.file != "" && k.sha256 != "":
 		return "", "", cli.Usagef("--key-file cannot be combined with --sha256")
@@ -211,11 +236,13 @@ func (k *existingKey) given(stderr io.Writer) (sha256, prefix string, err error)
 		if err != nil {
 			return "", "", err
 		}
+
 		if fault := consumercsv.KeyFault(key, k.weak); fault != "" {
 			return "", "", cli.Usagef("--key-file %s: the key %s", k.file, fault)
 		}
 		if strings.HasPrefix(key, `"`) && strings.HasSuffix(key, `"`) {
-			fmt.Fprintf(stderr, "warning: --key-file %s: the quotation marks count as part of the key, so clients must send them too\n", k.file)
+			fmt.Fprintf(stderr, "warning: --key-file %s: the quotation marks count as part of the key, "+
+				"so clients must send them too\n", k.file)
 		}
 		return consumercsv.SHA256(key), api.CreatedKeyPrefix(key), nil
 	}
@@ -231,9 +258,10 @@ func (a *app) deleteKeyCommand() *cobra.Command {
 			"That node may keep accepting the key until it catches up.",
 		Args: cli.Takes("API", "CONSUMER", "PREFIX"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.everywhere(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.KeyPath(args[0], args[1], args[2])}, func(response []byte, out *bytes.Buffer) error {
+			rq := api.Request{Method: http.MethodDelete, Path: api.KeyPath(args[0], args[1], args[2])}
+			return a.callAllRegions(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error {
 				var d api.KeyDeletion
-				if err := read(response, &d); err != nil {
+				if err := client.Decode(response, &d); err != nil {
 					return err
 				}
 				fmt.Fprintf(out, "%s…: deleted%s\n", cli.Cell(args[2]), stillAccepted(d.Pending, "the key"))
@@ -241,14 +269,15 @@ func (a *app) deleteKeyCommand() *cobra.Command {
 			})
 		},
 	}
+
 	f.add(cmd)
 	return cmd
 }
 
 // stillAccepted names the nodes that have not confirmed a revocation, and what they may still accept.
-func stillAccepted(pending []string, what string) string {
+func stillAccepted(pending []string, revoked string) string {
 	if len(pending) == 0 {
 		return ""
 	}
-	return except(pending) + ", which may still accept " + what
+	return display.NotYetOn(pending) + ", which may still accept " + revoked
 }

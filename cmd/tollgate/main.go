@@ -32,20 +32,28 @@ func main() {
 func supervise(open openFunc) int {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	process := &cli.Process{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Env: cli.Environment(os.Environ()),
-		Terminal: cli.IsTerminal(os.Stdin) && cli.IsTerminal(os.Stderr)}
+
+	process := &cli.Process{
+		Stdin:    os.Stdin,
+		Stdout:   os.Stdout,
+		Stderr:   os.Stderr,
+		Env:      cli.Environment(os.Environ()),
+		Terminal: cli.IsTerminal(os.Stdin) && cli.IsTerminal(os.Stderr),
+	}
 	a := &app{Process: process, open: open, exit: os.Exit}
+
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	go func() { // runs until the process exits
 		<-signals
 		cancel()
 		for range signals {
-			if !a.tidies.Load() {
+			if !a.cleaningUp.Load() {
 				os.Exit(cli.Failed)
 			}
 		}
 	}()
+
 	return a.run(ctx, os.Args[1:])
 }
 
@@ -55,14 +63,18 @@ type app struct {
 	open openFunc
 	// exit terminates the process immediately.
 	exit func(status int)
-	// tidies is set by a command whose cleanup has its own timeout and must not be interrupted. It is needed
+	// cleaningUp is set by a command whose cleanup has its own timeout and must not be interrupted. It is needed
 	// because programs such as timeout(1) send their signal twice.
-	tidies atomic.Bool
+	cleaningUp atomic.Bool
 }
 
 // run runs the program with the given streams and environment, and returns its exit status.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer, env []string) int {
-	a := &app{Process: &cli.Process{Stdin: stdin, Stdout: stdout, Stderr: stderr, Env: cli.Environment(env)}, open: openNode, exit: os.Exit}
+	a := &app{
+		Process: &cli.Process{Stdin: stdin, Stdout: stdout, Stderr: stderr, Env: cli.Environment(env)},
+		open:    openNode,
+		exit:    os.Exit,
+	}
 	return a.run(ctx, args)
 }
 
@@ -79,28 +91,30 @@ const documentation = "https://github.com/tollgate/tollgate/tree/main/docs"
 func (a *app) rootCommand() *cobra.Command {
 	v := readVersion()
 	root := a.Root("tollgate", "A clustered API gateway with exact rate limits", v)
-	for _, g := range []struct {
-		title    string
-		commands []*cobra.Command
-	}{
-		{"Start here:", []*cobra.Command{a.devCommand(), a.nodeCommand()}},
-		{"Manage APIs:", []*cobra.Command{
-			a.importCommand(), a.applyCommand(), a.validateCommand(), a.convertCommand(), a.pricesCommand(), a.schemaCommand(), a.exportCommand(), a.diffCommand(), a.deployCommand(),
-			a.revisionsCommand(), a.rollbackCommand(), a.apisCommand(),
-			a.productsCommand(), a.cloneCommand(), a.deleteCommand(), a.secretsCommand(), a.explainCommand()}},
-		{"Quotas and consumers:", []*cobra.Command{
-			a.quotaCommand(), a.balanceCommand(), a.usageCommand(), a.eventsCommand(), a.rateLimitCommand(), a.consumersCommand(), a.keysCommand(), a.signCommand(), a.tokenCommand()}},
-		{"Manage the cluster:", []*cobra.Command{
-			a.membersCommand(), a.joinCommand(), a.leaveCommand(), a.transferCommand(), a.regionsCommand(), a.keygenCommand(), a.caCommand(), a.certificatesCommand()}},
-		{"Operate:", []*cobra.Command{
-			a.statusCommand(), a.readyCommand(), a.statsCommand(), a.rejectionsCommand(), a.auditCommand(), a.backupCommand(), a.restoreCommand(), a.recoverCommand()}},
-	} {
-		root.AddGroup(&cobra.Group{ID: g.title, Title: g.title})
-		for _, c := range g.commands {
-			c.GroupID = g.title
-			root.AddCommand(c)
+	addGroup := func(title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: title, Title: title})
+		for _, cmd := range commands {
+			cmd.GroupID = title
+			root.AddCommand(cmd)
 		}
 	}
+
+	addGroup("Start here:", a.devCommand(), a.nodeCommand())
+	addGroup("Manage APIs:",
+		a.importCommand(), a.applyCommand(), a.validateCommand(), a.convertCommand(), a.pricesCommand(),
+		a.schemaCommand(), a.exportCommand(), a.diffCommand(), a.deployCommand(),
+		a.revisionsCommand(), a.rollbackCommand(), a.apisCommand(),
+		a.productsCommand(), a.cloneCommand(), a.deleteCommand(), a.secretsCommand(), a.explainCommand())
+	addGroup("Quotas and consumers:",
+		a.quotaCommand(), a.balanceCommand(), a.usageCommand(), a.eventsCommand(), a.rateLimitCommand(),
+		a.consumersCommand(), a.keysCommand(), a.signCommand(), a.tokenCommand())
+	addGroup("Manage the cluster:",
+		a.membersCommand(), a.joinCommand(), a.leaveCommand(), a.transferCommand(), a.regionsCommand(),
+		a.keygenCommand(), a.caCommand(), a.certificatesCommand())
+	addGroup("Operate:",
+		a.statusCommand(), a.readyCommand(), a.statsCommand(), a.rejectionsCommand(), a.auditCommand(),
+		a.backupCommand(), a.restoreCommand(), a.recoverCommand())
+
 	root.Long = root.Short + ". To get started, run `tollgate dev`.\n" +
 		"The global flags apply to every command that connects to a node's admin API.\n\nDocumentation: " + documentation
 	cli.SetGlobalFlags(root, connectionFlags())
@@ -111,7 +125,9 @@ func (a *app) rootCommand() *cobra.Command {
 // formerBenchCommand forwards `tollgate bench` to the separate benchmark program.
 func (a *app) formerBenchCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "bench", Hidden: true, DisableFlagParsing: true,
+		Use:                "bench",
+		Hidden:             true,
+		DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			program, err := findBench()
 			if err != nil && len(args) > 0 && slices.Contains([]string{"--help", "-h", "help"}, args[0]) {
@@ -120,16 +136,20 @@ func (a *app) formerBenchCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			if len(args) == 0 || !slices.Contains([]string{"compare", "load", "page"}, args[0]) {
 				args = append([]string{"run"}, args...)
 			}
 			bench := exec.CommandContext(cmd.Context(), program, args...)
-			bench.Stdin, bench.Stdout, bench.Stderr = a.Stdin, a.Stdout, a.Stderr
+			bench.Stdin = a.Stdin
+			bench.Stdout = a.Stdout
+			bench.Stderr = a.Stderr
 			bench.Cancel = func() error { return bench.Process.Signal(os.Interrupt) }
+
 			err = bench.Run()
-			var ended *exec.ExitError
-			if errors.As(err, &ended) {
-				return &cli.StatusError{Status: ended.ExitCode()} // it has already printed the error
+			var exit *exec.ExitError
+			if errors.As(err, &exit) {
+				return &cli.StatusError{Status: exit.ExitCode()} // it has already printed the error
 			}
 			return err
 		},
@@ -141,14 +161,16 @@ const benchName = "tollgate-bench"
 // findBench looks for the benchmark next to this executable, and then in PATH.
 func findBench() (string, error) {
 	if self, err := os.Executable(); err == nil {
-		beside := filepath.Join(filepath.Dir(self), benchName)
-		if info, err := os.Stat(beside); err == nil && info.Mode().IsRegular() {
-			return beside, nil
+		sibling := filepath.Join(filepath.Dir(self), benchName)
+		if info, err := os.Stat(sibling); err == nil && info.Mode().IsRegular() {
+			return sibling, nil
 		}
 	}
+
 	found, err := exec.LookPath(benchName)
 	if err != nil {
-		return "", cli.Usagef("%s was not found next to this program or in PATH; build it with `make bin/%s`", benchName, benchName)
+		return "", cli.Usagef("%s was not found next to this program or in PATH; build it with `make bin/%s`",
+			benchName, benchName)
 	}
 	return found, nil
 }
@@ -170,9 +192,15 @@ func (a *app) manCommand() *cobra.Command {
 			if err := os.MkdirAll(args[0], 0o755); err != nil {
 				return err
 			}
+
 			root := cmd.Root()
 			root.DisableAutoGenTag = true // keeps builds reproducible
-			return doc.GenManTree(root, &doc.GenManHeader{Title: "TOLLGATE", Section: "1", Source: "Tollgate " + readVersion().Version, Manual: "Tollgate"}, args[0])
+			return doc.GenManTree(root, &doc.GenManHeader{
+				Title:   "TOLLGATE",
+				Section: "1",
+				Source:  "Tollgate " + readVersion().Version,
+				Manual:  "Tollgate",
+			}, args[0])
 		},
 	}
 }

@@ -235,22 +235,6 @@ func TestNativeOnOlderNode(t *testing.T) {
 	p.run("import @/tollgate.yaml", cli.Failed, "upgrade all nodes first")
 }
 
-// TestWatchNamedFiles checks that apply --watch notices a change in a file that a native file names, even if that
-// file is outside the directory.
-func TestWatchNamedFiles(t *testing.T) {
-	p := newProject(t, "")
-	p.write("dir/tollgate.yaml", "apis: {a: {openapi: ../openapi.json}}")
-	seen := map[[32]byte]bool{}
-	for _, text := range []string{ordersOpenAPI, strings.Replace(ordersOpenAPI, "post", "get", 1), "{"} {
-		p.write("openapi.json", text)
-		read, err := (&applyRun{app: &app{Process: &cli.Process{}}}).read(filepath.Join(p.dir, "dir"), false, false)
-		seen[read.digest(err)] = true
-	}
-	if len(seen) != 3 {
-		t.Errorf("three versions have %d digests", len(seen))
-	}
-}
-
 func TestConvertTOAST(t *testing.T) {
 	t.Parallel()
 	p := newProject(t, "")

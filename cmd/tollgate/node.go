@@ -64,29 +64,33 @@ func (a *app) nodeCommand() *cobra.Command {
 			defer signal.Stop(hangUps)
 			// Likewise, don't die if the process that reads standard output goes away.
 			signal.Ignore(syscall.SIGPIPE)
-			all, err := settingsOf(cmd.Flags(), a.Env)
+
+			resolved, err := resolveSettings(cmd.Flags(), a.Env)
 			if err != nil {
 				return err
 			}
-			cfg, err := all.config()
+			cfg, err := resolved.config()
 			if err != nil {
 				return err
 			}
 			cfg.Version = readVersion().Version
-			cfg.Logger = logger(a.Stderr, all.text(node.LogLevel), all.text(node.LogFormat))
+			cfg.Logger = newLogger(a.Stderr, resolved.text(node.LogLevel), resolved.text(node.LogFormat))
+
 			if check {
 				a.warnOfEnvironment(cfg)
-				all.warnOfFormer(cfg)
-				return a.checkNode(all, cfg)
+				resolved.warnOfLegacySecret(cfg)
+				return a.checkNode(resolved, cfg)
 			}
+
 			if err := cfg.Validate(); err != nil {
-				return &cli.UsageError{Err: headline(err)}
+				return &cli.UsageError{Err: withProblemCount(err)}
 			}
 			a.warnOfEnvironment(cfg)
-			all.warnOfFormer(cfg)
+			resolved.warnOfLegacySecret(cfg)
 			return a.runNode(cmd.Context(), cfg, hangUps)
 		},
 	}
+
 	cmd.SetHelpFunc(nodeHelp)
 	flags := cmd.Flags()
 	flags.SortFlags = false
@@ -97,7 +101,8 @@ func (a *app) nodeCommand() *cobra.Command {
 		}
 	}
 	flags.String(flagConfig, "", "read settings from this YAML `FILE`")
-	flags.BoolVar(&check, flagCheck, false, "validate the settings and the files they refer to, print the effective values, and exit")
+	flags.BoolVar(&check, flagCheck, false,
+		"validate the settings and the files they refer to, print the effective values, and exit")
 	for _, s := range node.Former {
 		flags.Var(&flagValue{Setting: s}, s.Name, s.Help)
 		_ = flags.MarkHidden(s.Name) // cannot fail: the flag exists
@@ -111,6 +116,7 @@ func (a *app) runNode(ctx context.Context, cfg node.Config, hangUps <-chan os.Si
 	watch := &watchdog{app: a, limit: cfg.LameDuck + cfg.DrainTimeout + stopTime - stopReserve}
 	defer watch.end()
 	defer context.AfterFunc(ctx, watch.begin)()
+
 	n, err := a.open(ctx, cfg)
 	if err != nil {
 		if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
@@ -127,6 +133,7 @@ func (a *app) runNode(ctx context.Context, cfg node.Config, hangUps <-chan os.Si
 		disconnect()
 		return fatal // a graceful shutdown would write to the disk, and the cluster is waiting for this node to exit
 	}
+
 	watch.begin()
 	notify(cfg.Logger, daemon.SdNotifyStopping)
 	stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), cfg.LameDuck+cfg.DrainTimeout+node.StopGrace)
@@ -155,7 +162,8 @@ func (a *app) waitForEnd(ctx context.Context, cfg node.Config, n runningNode, ha
 			cfg.Logger.Info("reloading certificates and token files, reopening the access log", "id", cfg.ID)
 			_ = n.Reload() // Reload logs its own errors
 		case <-ctx.Done():
-			cfg.Logger.Info("node stopping", "id", cfg.ID, "lameDuckSeconds", cfg.LameDuck.Seconds(), "drainTimeoutSeconds", cfg.DrainTimeout.Seconds())
+			cfg.Logger.Info("node stopping", "id", cfg.ID,
+				"lameDuckSeconds", cfg.LameDuck.Seconds(), "drainTimeoutSeconds", cfg.DrainTimeout.Seconds())
 			return nil
 		case <-n.Done():
 			fatal := n.Err()
@@ -167,16 +175,16 @@ func (a *app) waitForEnd(ctx context.Context, cfg node.Config, n runningNode, ha
 	}
 }
 
-// headline adds a summary line to an error that lists several problems.
-func headline(err error) error {
+// withProblemCount adds a summary line to an error that lists several problems.
+func withProblemCount(err error) error {
 	if n := strings.Count(err.Error(), "\n") + 1; n > 1 {
 		return fmt.Errorf("the node's settings have %d problems\n%w", n, err)
 	}
 	return err
 }
 
-// logger returns a logger that writes to w. The level and format must already be validated.
-func logger(w io.Writer, level, format string) *slog.Logger {
+// newLogger returns a logger that writes to w. The level and format must already be validated.
+func newLogger(w io.Writer, level, format string) *slog.Logger {
 	var opts slog.HandlerOptions
 	var l slog.Level
 	if l.UnmarshalText([]byte(level)) == nil {
@@ -192,6 +200,7 @@ func logger(w io.Writer, level, format string) *slog.Logger {
 func nodeHelp(cmd *cobra.Command, _ []string) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Example:\n%s\n\n%s\n\nUsage:\n  %s\n\nFlags:\n", cmd.Example, cmd.Long, cmd.UseLine())
+
 	others := pflag.NewFlagSet("", pflag.ContinueOnError)
 	others.SortFlags = false
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
@@ -199,6 +208,7 @@ func nodeHelp(cmd *cobra.Command, _ []string) {
 			others.AddFlag(f)
 		}
 	})
+
 	for _, group := range node.SettingGroups {
 		flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 		flags.SortFlags = false
@@ -228,22 +238,24 @@ const maskedSecret = "********"
 
 // checkNode validates the settings and prints their effective values as a config file, with each value's source
 // in a comment.
-func (a *app) checkNode(all *settings, cfg node.Config) error {
+func (a *app) checkNode(resolved *settings, cfg node.Config) error {
 	if err := node.Check(&cfg); err != nil {
-		return &cli.UsageError{Err: headline(err)}
+		return &cli.UsageError{Err: withProblemCount(err)}
 	}
+
 	var rows [][2]string
 	widest := 0
 	for _, s := range node.Settings {
-		at, ok := all.given[s.Name]
+		setting, ok := resolved.given[s.Name]
 		switch {
 		case !ok: // the key came from the environment
 			rows = append(rows, [2]string{"# cluster key: " + maskedSecret, envClusterKey})
 			continue
 		case s.Value(&cfg) != nil:
-			at.value = s.Value(&cfg) // includes derived defaults
+			setting.value = s.Value(&cfg) // includes derived defaults
 		}
-		text, err := yamlLine(s, at.value)
+
+		text, err := yamlLine(s, setting.value)
 		if err != nil {
 			return err
 		}
@@ -251,11 +263,12 @@ func (a *app) checkNode(all *settings, cfg node.Config) error {
 			continue
 		}
 		widest = max(widest, len(text))
-		rows = append(rows, [2]string{text, at.from})
+		rows = append(rows, [2]string{text, setting.from})
 	}
-	if all.token.from != "" {
-		rows = append(rows, [2]string{"# deprecated secret: " + maskedSecret, all.token.from})
+	if resolved.token.from != "" {
+		rows = append(rows, [2]string{"# deprecated secret: " + maskedSecret, resolved.token.from})
 	}
+
 	var out bytes.Buffer
 	for _, row := range rows {
 		fmt.Fprintf(&out, "%-*s  # %s\n", widest, row[0], row[1])
@@ -278,11 +291,11 @@ func yamlLine(s node.Setting, value any) (string, error) {
 		}
 		item, err := flowList(v)
 		return s.Name + ": " + item, err
-	case bool:
+	case bool: // marshaled below, like a string
 	default:
-		value = fmt.Sprint(v) // such as 2s or 10MiB
-		return fmt.Sprintf("%s: %s", s.Name, value), nil
+		return fmt.Sprintf("%s: %v", s.Name, v), nil // such as 2s or 10MiB
 	}
+
 	line, err := yaml.Marshal(map[string]any{s.Name: value})
 	return string(bytes.TrimSpace(line)), err
 }
@@ -382,15 +395,17 @@ func (w *watchdog) forceExit() {
 	if n := w.running.Load(); n != nil {
 		step = (*n).Stopping()
 	}
-	said := make(chan struct{})
+
+	printed := make(chan struct{})
 	go func() {
-		defer close(said)
+		defer close(printed)
 		fmt.Fprintf(w.app.Stderr, "tollgate node: shutdown is stuck at: %s; exiting anyway\n", step)
 	}()
 	select {
-	case <-said:
+	case <-printed:
 	case <-time.After(stopReserve / 2): // stderr itself may be blocked
 	}
+
 	w.app.exit(cli.Failed)
 }
 

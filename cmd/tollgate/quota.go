@@ -2,9 +2,11 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -15,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/config"
 )
@@ -42,28 +45,33 @@ func (a *app) quotaCommand() *cobra.Command {
 			if nearest {
 				query.Set("nearest", "true")
 			}
+
 			show := func() error {
-				return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.QuotaPath(args[0]), Query: query}, func(response []byte, out *bytes.Buffer) error {
+				rq := api.Request{Method: http.MethodGet, Path: api.QuotaPath(args[0]), Query: query}
+				return a.call(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error {
 					return showQuota(args[0], response, out)
 				})
 			}
 			if watch <= 0 {
 				return show()
 			}
-			return again(cmd.Context(), watch, show)
+			return repeatEvery(cmd.Context(), watch, show)
 		},
 	}
+
 	f.add(cmd)
-	cmd.Flags().StringVar(&caller, "caller", "", "show usage for one `CALLER`: an IP address, a consumer ID, a key's prefix, or the value of a header, label or claim")
+	cmd.Flags().StringVar(&caller, "caller", "",
+		"show usage for one `CALLER`: an IP address, a consumer ID, a key's prefix, or the value of a header, label or claim")
 	cmd.Flags().IntVar(&top, "top", 0, "also show the `N` callers with the highest usage of each limit")
 	cmd.Flags().BoolVar(&nearest, "nearest", false, "with --top, rank callers by how close they are to their limit")
 	cmd.Flags().DurationVar(&watch, "watch", 0, "refresh at this `INTERVAL`, such as 2s, until you press Ctrl-C")
-	cmd.AddCommand(a.resetQuotaCommand(), a.adjustQuotaCommand(), a.refundQuotaCommand(), a.setQuotaCommand(), a.unsetQuotaCommand())
+	cmd.AddCommand(a.resetQuotaCommand(), a.adjustQuotaCommand(), a.refundQuotaCommand(),
+		a.setQuotaCommand(), a.unsetQuotaCommand())
 	return cmd
 }
 
-// again calls the given function periodically until the function fails. It returns nil when ctx is canceled.
-func again(ctx context.Context, every time.Duration, do func() error) error {
+// repeatEvery calls the given function periodically until the function fails. It returns nil when ctx is canceled.
+func repeatEvery(ctx context.Context, every time.Duration, do func() error) error {
 	ticker := time.NewTicker(every)
 	defer ticker.Stop()
 	for {
@@ -78,70 +86,25 @@ func again(ctx context.Context, every time.Duration, do func() error) error {
 	}
 }
 
-func showQuota(key string, response []byte, out *bytes.Buffer) (err error) {
+func showQuota(key string, response []byte, out *bytes.Buffer) error {
 	var quota api.Quota
-	if err := read(response, &quota); err != nil {
+	if err := client.Decode(response, &quota); err != nil {
 		return err
 	}
+
 	if quota.Region != "" && len(quota.Conditions)+len(quota.InFlight) > 0 {
 		fmt.Fprintf(out, "Region %s (usage in other regions is not included):\n", cli.Cell(quota.Region))
 	}
-	if len(quota.InFlight) > 0 {
-		defer func() {
-			if err == nil {
-				err = showInFlight(&quota, out)
-			}
-		}()
-	}
+
 	if len(quota.Conditions) == 0 {
 		if len(quota.InFlight) == 0 {
 			fmt.Fprintf(out, "%s: no limits are in effect\n", cli.Cell(key))
 		}
 		showPrepaidLossHint(key, &quota, out)
-		return nil
+		return showInFlight(&quota, out)
 	}
-	// Only show the BY column if a quota needs it.
-	callers := slices.ContainsFunc(quota.Conditions, func(c api.Condition) bool { return whose(&c) != "" })
-	by := ""
-	if callers {
-		by = "|BY"
-	}
-	spelled := ""
-	if quota.Native {
-		spelled = "|LIMIT"
-	}
-	head := "ROUTE" + by + "|USED|LEASED|LOST|MAX|PER|PHASE|WINDOW ENDS" + spelled
-	hasEach := false // whether any limit has per-caller counters
-	rows := make([][]string, len(quota.Conditions))
-	for i, c := range quota.Conditions {
-		phase, ends := "", ""
-		if c.WindowEndsAt != nil {
-			ends = *c.WindowEndsAt
-		}
-		if c.Phase != nil {
-			phase = *c.Phase
-		}
-		most := c.MaxUsageQuota
-		if c.WindowMax != nil {
-			most = *c.WindowMax
-		}
-		rows[i] = []string{routeOf(c.Endpoint)}
-		if callers {
-			rows[i] = append(rows[i], whose(&c))
-		}
-		numbers := formatAmounts(c.Unit, c.Used, c.Leased, c.Lost)
-		if c.Callers != nil && c.Caller == "" && c.Used == 0 {
-			numbers, hasEach = []string{"", "", ""}, true
-			if c.Lost > 0 {
-				numbers[2] = c.Unit.Format(c.Lost)
-			}
-		}
-		rows[i] = append(append(rows[i], numbers...), maximum(c.Unit, most, c.Unlimited), per(&c), phase, ends)
-		if quota.Native {
-			rows[i] = append(rows[i], spell(&c, most))
-		}
-	}
-	if err := cli.Table(out, head, rows); err != nil {
+
+	if err := showLimits(&quota, out); err != nil {
 		return err
 	}
 	if err := showShared(&quota, out); err != nil {
@@ -152,26 +115,82 @@ func showQuota(key string, response []byte, out *bytes.Buffer) (err error) {
 	}
 	showLosses(key, quota.Losses, out)
 	showPrepaidLossHint(key, &quota, out)
+	if err := showTopCallers(key, &quota, out); err != nil {
+		return err
+	}
+	return showInFlight(&quota, out)
+}
+
+// showLimits prints one row per limit. It only shows the BY column if a limit needs it.
+func showLimits(quota *api.Quota, out *bytes.Buffer) error {
+	hasCallers := slices.ContainsFunc(quota.Conditions, func(c api.Condition) bool { return formatCallers(&c) != "" })
+	titles := "ROUTE"
+	if hasCallers {
+		titles += "|BY"
+	}
+	titles += "|USED|LEASED|LOST|MAX|PER|PHASE|WINDOW ENDS"
+	if quota.Native {
+		titles += "|LIMIT"
+	}
+
+	var rows [][]string
+	for _, c := range quota.Conditions {
+		windowMax := c.MaxUsageQuota
+		if c.WindowMax != nil {
+			windowMax = *c.WindowMax
+		}
+
+		row := []string{routeOf(c.Endpoint)}
+		if hasCallers {
+			row = append(row, formatCallers(&c))
+		}
+		row = append(row, usageCells(c)...)
+		row = append(row, formatMax(c.Unit, windowMax, c.Unlimited), formatWindow(&c), orEmpty(c.Phase), orEmpty(c.WindowEndsAt))
+		if quota.Native {
+			row = append(row, spellLimit(&c, windowMax))
+		}
+		rows = append(rows, row)
+	}
+	return cli.Table(out, titles, rows)
+}
+
+// isPerCaller reports whether a limit has no usage to show, because it is all in per-caller counters.
+func isPerCaller(c api.Condition) bool { return c.Callers != nil && c.Caller == "" && c.Used == 0 }
+
+// usageCells formats a limit's USED, LEASED and LOST columns.
+func usageCells(c api.Condition) []string {
+	switch {
+	case !isPerCaller(c):
+		return formatAmounts(c.Unit, c.Used, c.Leased, c.Lost)
+	case c.Lost > 0:
+		return []string{"", "", c.Unit.Format(c.Lost)}
+	}
+	return []string{"", "", ""}
+}
+
+// showTopCallers prints the callers that --top asked for, or suggests that flag.
+func showTopCallers(key string, quota *api.Quota, out *bytes.Buffer) error {
 	if len(quota.Top) == 0 {
-		if hasEach {
-			fmt.Fprintf(out, "\nUsage is counted per caller. To see the heaviest users, run `tollgate quota %s --top 10`.\n", cli.Cell(key))
+		if slices.ContainsFunc(quota.Conditions, isPerCaller) {
+			fmt.Fprintf(out, "\nUsage is counted per caller. To see the heaviest users, run `tollgate quota %s --top 10`.\n",
+				cli.Cell(key))
 		}
 		return nil
 	}
+
 	out.WriteString("\n")
-	rows = make([][]string, len(quota.Top))
+	rows := make([][]string, len(quota.Top))
 	for i, c := range quota.Top {
-		name := c.Caller
-		if name == "" {
-			name = c.Digest
+		rows[i] = []string{
+			routeOf(c.Endpoint), c.By, windowText(c.Window), cmp.Or(c.Caller, c.Digest),
+			c.Unit.Format(c.Used), formatMax(c.Unit, c.WindowMax, c.Unlimited), c.WindowEndsAt,
 		}
-		rows[i] = []string{routeOf(c.Endpoint), c.By, windowText(c.Window), name, c.Unit.Format(c.Used), maximum(c.Unit, c.WindowMax, c.Unlimited), c.WindowEndsAt}
 	}
 	return cli.Table(out, "ROUTE|BY|WINDOW|CALLER OR DIGEST|USED|MAX|WINDOW ENDS", rows)
 }
 
-// maximum formats a window's limit, or "-" for a meter.
-func maximum(unit config.Unit, n uint64, unlimited bool) string {
+// formatMax formats a window's limit, or "-" for a meter.
+func formatMax(unit config.Unit, n uint64, unlimited bool) string {
 	if unlimited {
 		return "unlimited"
 	}
@@ -189,32 +208,33 @@ func routeOf(endpoint *string) string {
 	return *endpoint
 }
 
-// spell describes a limit in words. most is its value in the current window.
-func spell(c *api.Condition, most uint64) string {
-	b := config.Limit{ResetTimeSeconds: c.ResetTimeSeconds, By: c.By, Meter: c.Meter || c.Unlimited, Burst: uint32(c.Burst)}
+// spellLimit describes a limit in words. windowMax is its value in the current window.
+func spellLimit(c *api.Condition, windowMax uint64) string {
+	configured := config.Limit{ResetTimeSeconds: c.ResetTimeSeconds, By: c.By, Meter: c.Meter || c.Unlimited, Burst: uint32(c.Burst)}
 	if c.Period != nil {
-		b.Period = &config.Period{Unit: c.Period.Unit, TimeZone: c.Period.TimeZone}
+		configured.Period = &config.Period{Unit: c.Period.Unit, TimeZone: c.Period.TimeZone}
 	}
-	limit := b.QuotaLimit("", "")
+
+	limit := configured.QuotaLimit("", "")
 	if c.Override {
-		return c.Unit.SpellLimit(&limit, most) + " (override)"
+		return c.Unit.SpellLimit(&limit, windowMax) + " (override)"
 	}
-	return c.Unit.SpellLimit(&limit, most)
+	return c.Unit.SpellLimit(&limit, windowMax)
 }
 
-// whose formats what a limit is keyed by, followed by the caller or the number of callers.
-func whose(c *api.Condition) string {
-	said := c.By
+// formatCallers formats what a limit is keyed by, followed by the caller or the number of callers.
+func formatCallers(c *api.Condition) string {
+	text := c.By
 	switch {
 	case c.Caller != "":
-		said += " " + c.Caller
+		text += " " + c.Caller
 	case c.Callers != nil:
-		said += fmt.Sprintf(" (%d)", *c.Callers)
+		text += fmt.Sprintf(" (%d)", *c.Callers)
 	}
 	if c.Shadow {
-		said += " shadow"
+		text += " shadow"
 	}
-	return said
+	return text
 }
 
 // windowText formats a window, which is either a period unit or a number of seconds that JSON decoded as a
@@ -226,7 +246,7 @@ func windowText(window any) string {
 	return fmt.Sprint(window)
 }
 
-func per(c *api.Condition) string {
+func formatWindow(c *api.Condition) string {
 	if c.Period != nil {
 		return c.Period.Unit + " " + c.Period.TimeZone
 	}
@@ -242,20 +262,25 @@ type windowFlags struct {
 
 func (f *windowFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.window, "window", "", "the limit's `WINDOW`: its length in seconds, or a calendar unit such as month")
-	flags.StringVar(&f.endpoint, "route", "", "`ROUTE` that the limit is set on, such as \"GET /items/{id}\" (default: the API itself)")
+	flags.StringVar(&f.window, "window", "",
+		"the limit's `WINDOW`: its length in seconds, or a calendar unit such as month")
+	flags.StringVar(&f.endpoint, "route", "",
+		"`ROUTE` that the limit is set on, such as \"GET /items/{id}\" (default: the API itself)")
 	cli.Alias(cmd, "route", "endpoint")
 	flags.StringVar(&f.target, "target", "", "select the spending cap of the backend target with this `NAME`")
 	flags.StringVar(&f.by, "by", "", "what the limit is keyed `BY`, such as consumer or ip")
-	flags.StringVar(&f.caller, "caller", "", "with --by, the `CALLER` whose window to change, as in tollgate quota --caller")
+	flags.StringVar(&f.caller, "caller", "",
+		"with --by, the `CALLER` whose window to change, as in tollgate quota --caller")
 	flags.BoolVar(&f.shadow, "shadow", false, "select the limit that is in shadow mode")
-	flags.BoolVar(&f.bucket, "bucket", false, "select the token bucket, if a fixed window has the same length and callers")
-	flags.Int64Var(&f.windowID, "window-id", 0, "change the window only if it still has this `ID`, which makes retries safe (see tollgate quota --json)")
+	flags.BoolVar(&f.bucket, "bucket", false,
+		"select the token bucket, if a fixed window has the same length and callers")
+	flags.Int64Var(&f.windowID, "window-id", 0,
+		"change the window only if it still has this `ID`, which makes retries safe (see tollgate quota --json)")
 	_ = cmd.MarkFlagRequired("window")
 }
 
 // body builds the request body, including any extra fields that are passed in.
-func (f *windowFlags) body(more map[string]any) ([]byte, error) {
+func (f *windowFlags) body(extra map[string]any) ([]byte, error) {
 	fields := map[string]any{"window": f.window}
 	if n, err := strconv.ParseUint(f.window, 10, 32); err == nil {
 		fields["window"] = n
@@ -265,6 +290,7 @@ func (f *windowFlags) body(more map[string]any) ([]byte, error) {
 			fields[name] = value
 		}
 	}
+
 	if f.shadow {
 		fields["shadow"] = true
 	}
@@ -274,9 +300,8 @@ func (f *windowFlags) body(more map[string]any) ([]byte, error) {
 	if f.windowID != 0 {
 		fields["windowId"] = f.windowID
 	}
-	for name, value := range more {
-		fields[name] = value
-	}
+
+	maps.Copy(fields, extra)
 	return json.Marshal(fields)
 }
 
@@ -293,12 +318,15 @@ func (a *app) resetQuotaCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.call(cmd, &f, api.Request{Method: http.MethodPost, Path: api.QuotaPath(args[0]) + "/reset", Body: body}, func(_ []byte, out *bytes.Buffer) error {
+
+			rq := api.Request{Method: http.MethodPost, Path: api.QuotaPath(args[0]) + "/reset", Body: body}
+			return a.call(cmd, &f, rq, func(_ []byte, out *bytes.Buffer) error {
 				fmt.Fprintf(out, "%s: the window was reset; the next request starts a new one\n", cli.Cell(args[0]))
 				return nil
 			})
 		},
 	}
+
 	f.add(cmd)
 	w.add(cmd)
 	return cmd
@@ -319,64 +347,84 @@ func (a *app) adjustQuotaCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.checkOneRegion(cmd.Context(), c); err != nil {
+			if err := checkOneRegion(cmd.Context(), c); err != nil {
 				return err
 			}
+
 			send := func(fields map[string]any) (*api.Answer, error) {
 				body, err := w.body(fields)
 				if err != nil {
 					return nil, err
 				}
-				return c.do(cmd.Context(), api.Request{Method: http.MethodPost, Path: api.QuotaPath(args[0]) + "/adjust", Body: body})
+				return c.Do(cmd.Context(), api.Request{
+					Method: http.MethodPost,
+					Path:   api.QuotaPath(args[0]) + "/adjust",
+					Body:   body,
+				})
 			}
+
 			response, err := send(map[string]any{"add": add.units, "unit": add.unit})
-			if lacksField(err) && add.unit == api.PlainUnit { // an older node has only plain units
+			if client.LacksField(err) && add.unit == api.PlainUnit { // an older node has only plain units
 				response, err = send(map[string]any{"add": add.units})
 			}
-			return a.present(region{client: c}, &f, response, withNames(err, map[string]string{"$.add": "--add"}), func(_ *api.Answer, out *bytes.Buffer) error {
+			err = withNames(err, map[string]string{"$.add": "--add"})
+
+			return a.printResponse(client.Region{Client: c}, &f, response, err, func(_ *api.Answer, out *bytes.Buffer) error {
 				fmt.Fprintf(out, "%s: %s for the current window\n", cli.Cell(args[0]), formatChange(add.unit, add.units))
 				return nil
 			})
 		},
 	}
+
 	f.add(cmd)
 	w.add(cmd)
-	cmd.Flags().Var(&add, "add", "raise the limit by this `AMOUNT` of units, or of dollars as in 20usd; a negative one lowers it")
+	cmd.Flags().Var(&add, "add",
+		"raise the limit by this `AMOUNT` of units, or of dollars as in 20usd; a negative one lowers it")
 	_ = cmd.MarkFlagRequired("add")
 	return cmd
 }
 
 // showInFlight prints the concurrency limits, with one row per limit or active caller.
 func showInFlight(q *api.Quota, out *bytes.Buffer) error {
+	if len(q.InFlight) == 0 {
+		return nil
+	}
 	if len(q.Conditions) > 0 {
 		out.WriteString("\n")
 	}
+
 	var rows [][]string
-	row := func(l *api.InFlight, whose string, most uint64, used api.InUse) {
+	addRow := func(limit *api.InFlight, callers string, maxRunning uint64, used api.InUse) {
 		waited := ""
 		if used.Waiting > 0 {
 			waited = fmt.Sprintf("%.1fs", used.WaitedSeconds)
 		}
-		rows = append(rows, []string{routeOf(l.Endpoint), whose, strconv.Itoa(used.Running), strconv.FormatUint(most, 10), strconv.Itoa(used.Waiting), waited})
+		rows = append(rows, []string{
+			routeOf(limit.Endpoint), callers, strconv.Itoa(used.Running), strconv.FormatUint(maxRunning, 10),
+			strconv.Itoa(used.Waiting), waited,
+		})
 	}
+
 	for i := range q.InFlight {
-		l := &q.InFlight[i]
-		by := l.By
-		if l.Shadow {
-			by = strings.TrimSpace(by + " shadow")
+		limit := &q.InFlight[i]
+		keyedBy := limit.By
+		if limit.Shadow {
+			keyedBy = strings.TrimSpace(keyedBy + " shadow")
 		}
-		if len(l.Callers) == 0 {
-			row(l, by, l.Max, l.InUse)
+		if len(limit.Callers) == 0 {
+			addRow(limit, keyedBy, limit.Max, limit.InUse)
 		}
-		for _, c := range l.Callers {
-			row(l, by+" "+c.Caller, c.Max, c.InUse)
+		for _, c := range limit.Callers {
+			addRow(limit, keyedBy+" "+c.Caller, c.Max, c.InUse)
 		}
 	}
+
 	if err := cli.Table(out, "CONCURRENCY LIMIT ON|BY|RUNNING|MAX|WAITING|FOR", rows); err != nil {
 		return err
 	}
 	if len(q.Missing) > 0 {
-		fmt.Fprintf(out, "\nRequests on %s are not included, because there was no response.\n", strings.Join(q.Missing, ", "))
+		fmt.Fprintf(out, "\nRequests on %s are not included, because there was no response.\n",
+			strings.Join(q.Missing, ", "))
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -11,6 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/display"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/quota"
 )
@@ -25,12 +28,16 @@ type overrideFlags struct {
 func (f *overrideFlags) add(cmd *cobra.Command) {
 	f.clientFlags.add(cmd)
 	flags := cmd.Flags()
-	flags.StringVar(&f.target.By, "by", "", "what the limit is keyed `BY`, such as consumer, key, label:team or claim:org")
-	flags.StringVar(&f.target.Caller, "caller", "", "the `CALLER`: a consumer ID, a key's prefix, or the value of the label or claim")
-	flags.StringVar(&f.target.Endpoint, "route", "", "`ROUTE` that the limit is set on, such as \"GET /items/{id}\" (default: the API itself)")
+	flags.StringVar(&f.target.By, "by", "",
+		"what the limit is keyed `BY`, such as consumer, key, label:team or claim:org")
+	flags.StringVar(&f.target.Caller, "caller", "",
+		"the `CALLER`: a consumer ID, a key's prefix, or the value of the label or claim")
+	flags.StringVar(&f.target.Endpoint, "route", "",
+		"`ROUTE` that the limit is set on, such as \"GET /items/{id}\" (default: the API itself)")
 	flags.StringVar(&f.window, "window", "", "the limit's `WINDOW`, such as month or 15m, if several limits match")
 	flags.BoolVar(&f.target.Shadow, "shadow", false, "select the limit that is in shadow mode")
-	flags.BoolVar(&f.target.Bucket, "bucket", false, "select the token bucket, if a fixed window has the same length and callers")
+	flags.BoolVar(&f.target.Bucket, "bucket", false,
+		"select the token bucket, if a fixed window has the same length and callers")
 	_ = cmd.MarkFlagRequired("by")
 	_ = cmd.MarkFlagRequired("caller")
 }
@@ -43,6 +50,7 @@ func parseWindow(text string) (api.Window, error) {
 	if _, isCalendar := quota.ParseUnit(text); isCalendar || text == "" {
 		return api.Window(text), nil
 	}
+
 	unit := strings.TrimLeft(text, "0123456789")
 	count, err := strconv.ParseUint(strings.TrimSuffix(text, unit), 10, 32)
 	switch {
@@ -51,7 +59,8 @@ func parseWindow(text string) (api.Window, error) {
 	case unit == text && unit != "d" && windowSeconds[unit] != 0: // a bare d could also mean the calendar day
 		count = 1
 	case err != nil || windowSeconds[unit] == 0:
-		return "", cli.Usagef("invalid window %q: must be a calendar unit such as day or month, or a duration such as s, 15m or 24h", text)
+		return "", cli.Usagef("invalid window %q: must be a calendar unit such as day or month, or a duration such as s, 15m or 24h",
+			text)
 	}
 	return api.Window(strconv.FormatUint(count*windowSeconds[unit], 10)), nil
 }
@@ -70,31 +79,41 @@ func (a *app) setQuotaCommand() *cobra.Command {
 			"  tollgate quota set maps --by key --caller tg_4fGh81Kz 50/s --burst 100",
 		Args: cli.Takes("API", "LIMIT"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			most, window, hasWindow := strings.Cut(args[1], "/")
-			o := api.Override{OverrideTarget: f.target, Unlimited: most == "unlimited", Burst: uint32(burst.units)}
-			err = positiveAmount{&o.Max, &o.Unit}.Set(most)
+			value, window, hasWindow := strings.Cut(args[1], "/")
+			override := api.Override{OverrideTarget: f.target, Unlimited: value == "unlimited", Burst: uint32(burst.units)}
+			err = positiveAmount{&override.Max, &override.Unit}.Set(value)
+
+			badValue := err != nil && !override.Unlimited
+			emptyWindow := hasWindow && window == ""
 			switch {
-			case !o.Unlimited && err != nil || hasWindow && window == "":
-				return cli.Usagef("invalid limit %q: must be a positive number or unlimited, and a window, such as 5000/month; for dollars, write 50usd/month", args[1])
+			case badValue || emptyWindow:
+				return cli.Usagef("invalid limit %q: must be a positive number or unlimited, and a window, "+
+					"such as 5000/month; for dollars, write 50usd/month", args[1])
 			case cmd.Flags().Changed("burst") && (burst.units < 1 || burst.units > quota.MaxBurst):
-				return cli.Usagef("invalid --burst %s: must be at least 1 and at most %s", burst.unit.FormatSigned(burst.units), burst.unit.Format(quota.MaxBurst))
-			case burst.units != 0 && !o.Unlimited && burst.unit != o.Unit:
+				return cli.Usagef("invalid --burst %s: must be at least 1 and at most %s",
+					burst.unit.FormatSigned(burst.units), burst.unit.Format(quota.MaxBurst))
+			case burst.units != 0 && !override.Unlimited && burst.unit != override.Unit:
 				return cli.Usagef("--burst and the limit %q must both be in dollars, or neither", args[1])
 			case hasWindow && f.window != "":
 				return cli.Usagef("--window cannot be combined with the window in %q", args[1])
 			}
-			if o.Window, err = parseWindow(window + f.window); err != nil {
-				return err
-			}
-			body, err := json.Marshal(o)
+
+			override.Window, err = parseWindow(window + f.window)
 			if err != nil {
 				return err
 			}
-			return withNames(a.changeOverride(cmd, &f, args[0], "/set", body, "now has"), map[string]string{"$.max": "LIMIT"})
+			body, err := json.Marshal(override)
+			if err != nil {
+				return err
+			}
+			err = a.changeOverride(cmd, &f, args[0], "/set", body, "now has")
+			return withNames(err, map[string]string{"$.max": "LIMIT"})
 		},
 	}
+
 	f.add(cmd)
-	cmd.Flags().Var(&burst, "burst", "for a token bucket, the caller's burst as an `AMOUNT` of units or dollars (default: that of its plan)")
+	cmd.Flags().Var(&burst, "burst",
+		"for a token bucket, the caller's burst as an `AMOUNT` of units or dollars (default: that of its plan)")
 	return cmd
 }
 
@@ -111,7 +130,9 @@ func (a *app) unsetQuotaCommand() *cobra.Command {
 			} else if len(args) > 1 { // also accept the LIMIT of quota set
 				f.window = args[1][strings.Index(args[1], "/")+1:]
 			}
-			if f.target.Window, err = parseWindow(f.window); err != nil {
+
+			f.target.Window, err = parseWindow(f.window)
+			if err != nil {
 				return err
 			}
 			body, err := json.Marshal(f.target)
@@ -121,18 +142,21 @@ func (a *app) unsetQuotaCommand() *cobra.Command {
 			return a.changeOverride(cmd, &f, args[0], "/unset", body, "no longer has")
 		},
 	}
+
 	f.add(cmd)
 	return cmd
 }
 
 // changeOverride posts a change to a path below the API's quota.
 func (a *app) changeOverride(cmd *cobra.Command, f *overrideFlags, key, path string, body []byte, verb string) error {
-	return a.call(cmd, &f.clientFlags, api.Request{Method: http.MethodPost, Path: api.QuotaPath(key) + path, Body: body}, func(response []byte, out *bytes.Buffer) error {
+	rq := api.Request{Method: http.MethodPost, Path: api.QuotaPath(key) + path, Body: body}
+	return a.call(cmd, &f.clientFlags, rq, func(response []byte, out *bytes.Buffer) error {
 		var o api.ChangedOverride
-		if err := read(response, &o); err != nil {
+		if err := client.Decode(response, &o); err != nil {
 			return err
 		}
-		fmt.Fprintf(out, "%s: %s %s %s the individual limit %s%s\n", cli.Cell(key), cli.Cell(o.By), cli.Cell(o.Caller), verb, cli.Cell(spellOverride(&o.Override)), except(o.Pending))
+		fmt.Fprintf(out, "%s: %s %s %s the individual limit %s%s\n",
+			cli.Cell(key), cli.Cell(o.By), cli.Cell(o.Caller), verb, cli.Cell(spellOverride(&o.Override)), display.NotYetOn(o.Pending))
 		return nil
 	})
 }
@@ -158,20 +182,21 @@ func showOverrides(list []api.Override, out *bytes.Buffer) error {
 	if len(list) == 0 {
 		return nil
 	}
+
 	rows := make([][]string, len(list))
 	for i, o := range list {
-		route, by, caller := routeOf(nil), o.By, o.Caller
-		if o.Endpoint != "" {
-			route = o.Endpoint
-		}
+		route := cmp.Or(o.Endpoint, routeOf(nil))
+		keyedBy := o.By
 		if o.Shadow {
-			by += " shadow"
+			keyedBy += " shadow"
 		}
+		caller := o.Caller
 		if o.Consumer != "" {
 			caller += " (" + o.Consumer + ")"
 		}
-		rows[i] = []string{route, by, caller, spellOverride(&o)}
+		rows[i] = []string{route, keyedBy, caller, spellOverride(&o)}
 	}
+
 	out.WriteString("\n")
 	return cli.Table(out, "ROUTE|BY|CALLER|OVERRIDE", rows)
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/display"
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
@@ -37,18 +39,18 @@ func (a *app) refundQuotaCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.checkOneRegion(cmd.Context(), c); err != nil {
+			if err := checkOneRegion(cmd.Context(), c); err != nil {
 				return err
 			}
 
 			var done api.QuotaRefunded
 			request := api.Request{Method: http.MethodPost, Path: api.QuotaRefundPath(args[0]), Body: body}
-			response, err := c.do(cmd.Context(), request)
+			response, err := c.Do(cmd.Context(), request)
 			if err == nil {
-				err = read(response.Body, &done)
+				err = client.Decode(response.Body, &done)
 			}
 
-			err = a.present(region{client: c}, &f, response, err, func(_ *api.Answer, out *bytes.Buffer) error {
+			err = a.printResponse(client.Region{Client: c}, &f, response, err, func(_ *api.Answer, out *bytes.Buffer) error {
 				return showQuotaRefund(args[0], &done, out)
 			})
 			return errors.Join(err, failedRefunds(done.Failed))
@@ -61,7 +63,8 @@ func (a *app) refundQuotaCommand() *cobra.Command {
 }
 
 func showQuotaRefund(key string, done *api.QuotaRefunded, out *bytes.Buffer) error {
-	name, pending := cli.Cell(key), except(done.Pending)
+	name := cli.Cell(key)
+	pending := display.NotYetOn(done.Pending)
 	for _, loss := range done.Limits {
 		fmt.Fprintf(out, "%s: refunded %s to %s%s\n", name, loss.Unit.Format(loss.Lost), limitOfLoss(loss), pending)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/node/admin/api"
 )
 
@@ -30,33 +31,44 @@ func (a *app) rejectionsCommand() *cobra.Command {
 		Args: cli.Takes("API"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if caller == "" {
-				return cli.Usagef("--caller is required: run `tollgate consumers %s --search TEXT` to find the consumer's ID", cli.Cell(args[0]))
+				return cli.Usagef("--caller is required: run `tollgate consumers %s --search TEXT` to find the consumer's ID",
+					cli.Cell(args[0]))
 			}
-			query, now := url.Values{"caller": {caller}}, time.Now()
+
+			query := url.Values{"caller": {caller}}
+			now := time.Now()
 			for _, flag := range []struct{ name, text string }{{"from", from}, {"to", to}} {
 				if flag.text == "" {
 					continue
 				}
 				at, ok := pastTime(flag.text, now)
 				if !ok {
-					return cli.Usagef("invalid --%s %s: must be a duration such as 2h or 3d, a date such as 2026-12-24, or a time such as 2026-12-24T14:00:00Z", flag.name, cli.Cell(flag.text))
+					return cli.Usagef("invalid --%s %s: must be a duration such as 2h or 3d, a date such as 2026-12-24, "+
+						"or a time such as 2026-12-24T14:00:00Z", flag.name, cli.Cell(flag.text))
 				}
 				query.Set(flag.name, at.UTC().Format(time.RFC3339))
 			}
+
 			rq := api.Request{Method: http.MethodGet, Path: api.RejectionsPath(args[0]), Query: query}
-			return a.call(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error { return showRejections(response, out, query) })
+			return a.call(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error {
+				return showRejections(response, out, query)
+			})
 		},
 	}
+
 	f.add(cmd)
-	cmd.Flags().StringVar(&caller, "caller", "", "the consumer's `ID`, or PRODUCT/ID if several products have that ID (required)")
-	cmd.Flags().StringVar(&from, "from", "", "start at this `TIME`: an RFC 3339 time, a date in UTC, or a duration ago such as 2h (default: seven days ago)")
+	cmd.Flags().StringVar(&caller, "caller", "",
+		"the consumer's `ID`, or PRODUCT/ID if several products have that ID (required)")
+	cmd.Flags().StringVar(&from, "from", "",
+		"start at this `TIME`: an RFC 3339 time, a date in UTC, or a duration ago such as 2h (default: seven days ago)")
 	cmd.Flags().StringVar(&to, "to", "", "end at this `TIME` (default: now)")
 	return cmd
 }
 
 // pastTime parses a time, a date, Unix seconds, or a duration before now. A time without a zone is in UTC, like the output.
 func pastTime(text string, now time.Time) (time.Time, bool) {
-	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly} {
+	layouts := []string{time.RFC3339, "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly}
+	for _, layout := range layouts {
 		if at, err := time.Parse(layout, strings.Replace(text, " ", "T", 1)); err == nil {
 			return at, true
 		}
@@ -64,9 +76,11 @@ func pastTime(text string, now time.Time) (time.Time, bool) {
 	if seconds, err := strconv.ParseUint(text, 10, 32); err == nil {
 		return time.Unix(int64(seconds), 0), true
 	}
+
 	text = strings.TrimPrefix(text, "-")
 	if number, ok := strings.CutSuffix(text, "d"); ok {
-		days, err := strconv.ParseUint(number, 10, 12)
+		const dayBits = 12 // up to 4,095 days, which cannot overflow a Duration
+		days, err := strconv.ParseUint(number, 10, dayBits)
 		return now.Add(-time.Duration(days) * 24 * time.Hour), err == nil
 	}
 	ago, err := time.ParseDuration(text)
@@ -75,7 +89,7 @@ func pastTime(text string, now time.Time) (time.Time, bool) {
 
 func showRejections(response []byte, out *bytes.Buffer, query url.Values) error {
 	var history api.Rejections
-	if err := read(response, &history); err != nil {
+	if err := client.Decode(response, &history); err != nil {
 		return err
 	}
 	if len(history.Minutes) == 0 {
@@ -87,11 +101,14 @@ func showRejections(response []byte, out *bytes.Buffer, query url.Values) error 
 	} else if err := writeRejections(history.Minutes, out); err != nil {
 		return err
 	}
+
 	if len(history.Missing) > 0 {
-		fmt.Fprintf(out, "Rejections may be missing, because these nodes didn't respond: %s.\n", cli.Cell(strings.Join(history.Missing, ", ")))
+		fmt.Fprintf(out, "Rejections may be missing, because these nodes didn't respond: %s.\n",
+			cli.Cell(strings.Join(history.Missing, ", ")))
 	}
 	if !history.IncompleteBefore.IsZero() {
-		fmt.Fprintf(out, "Rejections before %s may be missing, because a node's history was full.\n", history.IncompleteBefore.Format(time.RFC3339))
+		fmt.Fprintf(out, "Rejections before %s may be missing, because a node's history was full.\n",
+			history.IncompleteBefore.Format(time.RFC3339))
 	}
 	return nil
 }
@@ -102,9 +119,11 @@ func writeRejections(list []api.RejectionCount, out *bytes.Buffer) error {
 	if hasProducts {
 		titles += "|PRODUCT"
 	}
+
 	rows := make([][]string, len(list))
 	for i, c := range list {
-		rows[i] = []string{c.Time.Format(time.RFC3339), c.API, strconv.FormatUint(c.Count, 10), strconv.Itoa(c.Code), c.Reason, c.Limit}
+		count := strconv.FormatUint(c.Count, 10)
+		rows[i] = []string{c.Time.Format(time.RFC3339), c.API, count, strconv.Itoa(c.Code), c.Reason, c.Limit}
 		if hasProducts {
 			rows[i] = append(rows[i], c.Product)
 		}

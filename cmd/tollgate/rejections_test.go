@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/node/nodetest"
 	"github.com/tollgate/tollgate/store/testutil/poll"
 )
@@ -17,7 +18,7 @@ func TestSupportCommands(t *testing.T) {
 	c.Deploy(`{"apis":{"geo":{"backend":"http://127.0.0.1:1","auth":"apiKey"}}}`)
 	c.Deploy(`{"products":{"maps":{"apis":"geo","prepaid":true}}}`)
 	run := func(line string) (status int, text string) {
-		got := command{args: words(line), env: []string{envAdminURL + "=" + c.Nodes[0].AdminURL()}}.run(t.Context())
+		got := command{args: words(line), env: []string{client.EnvAdminURL + "=" + c.Nodes[0].AdminURL()}}.run(t.Context())
 		return got.status, strings.Join(words(got.out+got.err), " ")
 	}
 	do := func(line string, status int, want string) string {

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
@@ -38,8 +39,8 @@ func olderNode(t *testing.T, admin, unknown string) string {
 			reject(http.StatusNotFound, "no such call: "+r.URL.Path, "", "")
 		case r.URL.Query().Has("withoutSecrets"):
 			reject(http.StatusUnprocessableEntity, "the query is wrong", "?withoutSecrets", "unknown parameter; this call takes confirm")
-		case r.URL.Query().Has(withoutTopUps):
-			reject(http.StatusUnprocessableEntity, "the query is wrong", "?"+withoutTopUps, "unknown parameter")
+		case r.URL.Query().Has(client.WithoutTopUps):
+			reject(http.StatusUnprocessableEntity, "the query is wrong", "?"+client.WithoutTopUps, "unknown parameter")
 		case m == nil || r.Method == http.MethodPut:
 			node.ServeHTTP(w, r)
 		case m[2] != "":

@@ -88,9 +88,9 @@ func readSecret(setting, file string) (string, error) {
 	return oneSecret(setting+" "+file, raw)
 }
 
-// readFormerSecret reads a legacy secret file. It skips the permission check, which earlier releases did not
+// readLegacySecret reads a legacy secret file. It skips the permission check, which earlier releases did not
 // have.
-func readFormerSecret(setting, file string) (string, error) {
+func readLegacySecret(setting, file string) (string, error) {
 	raw, err := node.ReadTextFile(file, maxSecretBytes)
 	if err != nil {
 		return "", cli.Usagef("%s %w", setting, err)
@@ -152,6 +152,7 @@ func (a *app) caCommand() *cobra.Command {
 			if err := pki.CheckKeys(key); err != nil {
 				return cli.Usagef("--%s: %w", node.ClusterKeyFile, err)
 			}
+
 			authority, err := pki.Derive(key)
 			if err != nil {
 				return err
@@ -159,6 +160,7 @@ func (a *app) caCommand() *cobra.Command {
 			return a.Print(cli.Line(authority.CertificatePEM()))
 		},
 	}
+
 	addKeyFile(cmd, &keyFile)
 	return cmd
 }

@@ -16,6 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/node"
 	"github.com/tollgate/tollgate/store/config/spelling"
 )
@@ -82,127 +83,142 @@ func (s *settings) text(name string) string {
 	return text
 }
 
-// byDefault is the source of a default value.
-const byDefault = "default"
+// sourceDefault is the source of a default value.
+const sourceDefault = "default"
 
-// settingsOf resolves the node's settings. From highest to lowest precedence, they come from flags, the
+// resolveSettings resolves the node's settings. From highest to lowest precedence, they come from flags, the
 // environment, the config file and the defaults. All errors in the environment and the file are reported
 // together.
-func settingsOf(flags *pflag.FlagSet, env map[string]string) (*settings, error) {
+func resolveSettings(flags *pflag.FlagSet, env map[string]string) (*settings, error) {
 	file, fileErr := fromFile(configFile(flags, env))
 	environ, envErr := fromEnv(env)
 	if err := errors.Join(envErr, fileErr); err != nil {
 		return nil, &cli.UsageError{Err: err}
 	}
-	all := &settings{given: map[string]given{}}
-	sources := []source{file, environ, fromFlags(flags)} // in increasing precedence
+
+	resolved := &settings{given: map[string]given{}}
+	commandLine := fromFlags(flags)
+	sources := []source{file, environ, commandLine} // in increasing precedence
 	for _, s := range node.Settings {
-		all.given[s.Name] = given{s.Default, byDefault}
+		resolved.given[s.Name] = given{s.Default, sourceDefault}
 		for _, src := range sources {
 			if value, ok := src.values[s.Name]; ok {
-				all.given[s.Name] = given{value, src.name(s)}
+				resolved.given[s.Name] = given{value, src.name(s)}
 			}
 		}
 	}
-	if err := all.settleToken(sources); err != nil {
+
+	if err := resolved.resolveToken(sources); err != nil {
 		return nil, err
 	}
-	if err := all.settleKey(env, sources); err != nil {
+	if err := resolved.resolveKey(env, environ, commandLine); err != nil {
 		return nil, err
 	}
-	all.findCredentials(env)
-	return all, nil
+	resolved.findCredentials(env)
+	return resolved, nil
 }
 
 // envCredentials is the directory where systemd puts a unit's credentials (LoadCredential=).
 const envCredentials = "CREDENTIALS_DIRECTORY"
 
 // findCredentials falls back to systemd credentials for secrets that are not configured.
-func (all *settings) findCredentials(env map[string]string) {
+func (s *settings) findCredentials(env map[string]string) {
 	dir := env[envCredentials]
-	if dir == "" || all.token.from != "" {
+	if dir == "" || s.token.from != "" {
 		return
 	}
+
 	for name, file := range map[string]string{node.ClusterKeyFile: "cluster.key", node.AdminTokenFile: "admin.tokens"} {
 		path := filepath.Join(dir, file)
-		if all.text(name) != "" || name == node.ClusterKeyFile && all.key != "" {
+		keyFromEnv := name == node.ClusterKeyFile && s.key != ""
+		if s.text(name) != "" || keyFromEnv {
 			continue
 		}
 		if _, err := os.Stat(path); err == nil {
-			all.given[name] = given{path, envCredentials}
+			s.given[name] = given{path, envCredentials}
 		}
 	}
 }
 
-// settleToken takes the legacy secret, as a value or a file, from the source with the highest precedence. If an
+// resolveToken takes the legacy secret, as a value or a file, from the source with the highest precedence. If an
 // admin token file is configured, it ignores the environment, because the token variables are then meant for
 // client commands.
-func (all *settings) settleToken(weakestFirst []source) error {
+func (s *settings) resolveToken(weakestFirst []source) error {
 	token, tokenFile := node.Former[0], node.Former[1]
-	for i, src := range weakestFirst {
+	for _, src := range weakestFirst {
+		if src.isEnv && s.text(node.AdminTokenFile) != "" {
+			continue
+		}
+
 		value, isToken := src.values[token.Name]
 		path, isFile := src.values[tokenFile.Name]
-		switch environ := i == 1; {
-		case environ && all.text(node.AdminTokenFile) != "":
+		switch {
 		case isToken && isFile:
 			return cli.Usagef("%s cannot be combined with %s", src.name(token), src.name(tokenFile))
 		case isToken:
-			all.token, all.tokenIsFile = given{value, src.name(token)}, false
+			s.token = given{value, src.name(token)}
+			s.tokenIsFile = false
 		case isFile:
-			all.token, all.tokenIsFile = given{path, src.name(tokenFile)}, true
+			s.token = given{path, src.name(tokenFile)}
+			s.tokenIsFile = true
 		}
 	}
 	return nil
 }
 
-// warnOfFormer warns that the legacy secret is deprecated, and names its replacements.
-func (all *settings) warnOfFormer(cfg node.Config) {
-	if all.token.from == "" {
+// warnOfLegacySecret warns that the legacy secret is deprecated, and names its replacements.
+func (s *settings) warnOfLegacySecret(cfg node.Config) {
+	if s.token.from == "" {
 		return
 	}
-	cfg.Logger.Warn("this setting is deprecated: set the cluster key with --"+node.ClusterKeyFile+" (generate one with `tollgate keygen`) and the admin tokens with --"+
-		node.AdminTokenFile+" (one ROLE NAME TOKEN per line); its value is used for whichever of the two is not set", "setting", all.token.from)
+	message := "this setting is deprecated: set the cluster key with --" + node.ClusterKeyFile +
+		" (generate one with `tollgate keygen`) and the admin tokens with --" + node.AdminTokenFile +
+		" (one ROLE NAME TOKEN per line); its value is used for whichever of the two is not set"
+	cfg.Logger.Warn(message, "setting", s.token.from)
 }
 
-// settleKey decides where the cluster key comes from. The flag overrides the environment, which overrides the
+// resolveKey decides where the cluster key comes from. The flag overrides the environment, which overrides the
 // config file. Only one of the two environment variables may be set.
-func (all *settings) settleKey(env map[string]string, weakestFirst []source) error {
+func (s *settings) resolveKey(env map[string]string, environ, flags source) error {
 	key := env[envClusterKey]
 	if key == "" {
 		return nil
 	}
+
 	file, _ := node.SettingNamed(node.ClusterKeyFile)
-	environ, flags := weakestFirst[1], weakestFirst[2]
 	if _, ok := flags.values[file.Name]; ok {
 		return nil
 	}
 	if _, ok := environ.values[file.Name]; ok {
 		return cli.Usagef("%s and %s are both set; unset one of them", envClusterKey, environ.name(file))
 	}
-	all.key = key
-	delete(all.given, file.Name)
+
+	s.key = key
+	delete(s.given, file.Name)
 	return nil
 }
 
 // config builds a node.Config, reading the cluster key from its file.
-func (all *settings) config() (node.Config, error) {
+func (s *settings) config() (node.Config, error) {
 	var cfg node.Config
-	for _, s := range node.Settings {
-		s.Put(&cfg, all.given[s.Name].value)
+	for _, setting := range node.Settings {
+		setting.Put(&cfg, s.given[setting.Name].value)
 	}
+
 	var err error
-	if all.key != "" {
-		cfg.ClusterKey, err = checkClusterKey(envClusterKey, all.key)
-	} else if file := all.text(node.ClusterKeyFile); file != "" {
+	if s.key != "" {
+		cfg.ClusterKey, err = checkClusterKey(envClusterKey, s.key)
+	} else if file := s.text(node.ClusterKeyFile); file != "" {
 		cfg.ClusterKey, err = readClusterKey("--"+node.ClusterKeyFile, file)
 	}
-	if err != nil || all.token.from == "" {
+	if err != nil || s.token.from == "" {
 		return cfg, err
 	}
-	if text := all.token.value.(string); all.tokenIsFile {
-		cfg.Token, err = readFormerSecret(all.token.from, text)
+
+	if text := s.token.value.(string); s.tokenIsFile {
+		cfg.Token, err = readLegacySecret(s.token.from, text)
 	} else {
-		cfg.Token, err = checkSecret(all.token.from, text)
+		cfg.Token, err = checkSecret(s.token.from, text)
 	}
 	return cfg, err
 }
@@ -212,6 +228,7 @@ type source struct {
 	// name returns a setting's name as it is written in this source.
 	name   func(node.Setting) string
 	values map[string]any
+	isEnv  bool
 }
 
 func fromFlags(flags *pflag.FlagSet) source {
@@ -221,7 +238,7 @@ func fromFlags(flags *pflag.FlagSet) source {
 			values[f.Name] = v.value
 		}
 	})
-	return source{func(s node.Setting) string { return "--" + s.Name }, values}
+	return source{name: func(s node.Setting) string { return "--" + s.Name }, values: values}
 }
 
 // fromEnv reads settings from the environment, ignoring empty variables.
@@ -240,7 +257,7 @@ func fromEnv(env map[string]string) (source, error) {
 		}
 		values[s.Name] = value
 	}
-	return source{node.Setting.Env, values}, errors.Join(errs...)
+	return source{name: node.Setting.Env, values: values, isEnv: true}, errors.Join(errs...)
 }
 
 // configFile returns the config file's path, or "".
@@ -257,7 +274,7 @@ const maxConfigBytes = 1 << 20
 // fromFile reads a YAML config file. It rejects unknown keys, so that a misspelled setting doesn't silently
 // keep its default.
 func fromFile(path string) (source, error) {
-	src := source{func(s node.Setting) string { return s.Name + " in " + path }, map[string]any{}}
+	src := source{name: func(s node.Setting) string { return s.Name + " in " + path }, values: map[string]any{}}
 	if path == "" {
 		return src, nil
 	}
@@ -268,24 +285,26 @@ func fromFile(path string) (source, error) {
 	if root == nil {
 		return src, nil
 	}
+
 	var errs []error
-	bad := func(where *yaml.Node, format string, args ...any) {
+	report := func(where *yaml.Node, format string, args ...any) {
 		errs = append(errs, fmt.Errorf("%s:%d: %s", path, where.Line, fmt.Sprintf(format, args...)))
 	}
 	for i := 0; i+1 < len(root.Content); i += 2 {
-		key, at := root.Content[i], root.Content[i+1]
+		key, valueNode := root.Content[i], root.Content[i+1]
 		s, known := node.SettingNamed(key.Value)
 		if !known {
-			bad(key, "unknown setting %q%s", key.Value, didYouMean(key.Value))
+			report(key, "unknown setting %q%s", key.Value, didYouMean(key.Value))
 			continue
 		}
 		if _, twice := src.values[s.Name]; twice {
-			bad(key, "%s is given twice", s.Name)
+			report(key, "%s is given twice", s.Name)
 			continue
 		}
-		value, err := fromYAML(s, at)
+
+		value, err := fromYAML(s, valueNode)
 		if err != nil {
-			bad(at, "%s %v", s.Name, err)
+			report(valueNode, "%s %v", s.Name, err)
 			continue
 		}
 		src.values[s.Name] = value
@@ -302,19 +321,23 @@ func readYAML(path string) (*yaml.Node, error) {
 	if !utf8.Valid(raw) {
 		return nil, fmt.Errorf("%s: is not valid UTF-8; save it as UTF-8", path)
 	}
+
 	dec := yaml.NewDecoder(bytes.NewReader(raw))
 	var doc, second yaml.Node
 	if err := dec.Decode(&doc); errors.Is(err, io.EOF) {
 		return nil, nil
 	} else if err != nil {
 		if before, _, found := bytes.Cut(raw, []byte("\u00a0")); found {
-			return nil, fmt.Errorf("%s:%d: contains a no-break space, probably pasted from a web page or word processor; replace it with an ordinary space", path, 1+bytes.Count(before, []byte("\n")))
+			return nil, fmt.Errorf("%s:%d: contains a no-break space, probably pasted from a web page or word processor; "+
+				"replace it with an ordinary space",
+				path, 1+bytes.Count(before, []byte("\n")))
 		}
 		return nil, fmt.Errorf("%s: is not valid YAML: %s", path, strings.TrimPrefix(err.Error(), "yaml: "))
 	}
 	if err := dec.Decode(&second); !errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("%s: must contain only one YAML document", path)
 	}
+
 	root := doc.Content[0]
 	if root.Kind == yaml.ScalarNode && root.Tag == "!!null" {
 		return nil, nil
@@ -326,17 +349,18 @@ func readYAML(path string) (*yaml.Node, error) {
 }
 
 // fromYAML parses a setting from a YAML node. A number is accepted verbatim where a string is expected.
-func fromYAML(s node.Setting, at *yaml.Node) (any, error) {
-	if at.Kind == yaml.AliasNode {
-		at = at.Alias
+func fromYAML(s node.Setting, value *yaml.Node) (any, error) {
+	if value.Kind == yaml.AliasNode {
+		value = value.Alias
 	}
-	if at.Kind == yaml.SequenceNode && s.Kind.IsList() {
-		return listFromYAML(at)
+	if value.Kind == yaml.SequenceNode && s.Kind.IsList() {
+		return listFromYAML(value)
 	}
-	if at.Kind != yaml.ScalarNode {
-		return nil, fmt.Errorf("must be %s, got %s", nounFor(s), nounOf(at))
+	if value.Kind != yaml.ScalarNode {
+		return nil, fmt.Errorf("must be %s, got %s", nounFor(s), nounOf(value))
 	}
-	switch at.Tag {
+
+	switch value.Tag {
 	case "!!null":
 		return nil, errors.New("has no value; add one, or remove the line")
 	case "!!bool":
@@ -345,15 +369,15 @@ func fromYAML(s node.Setting, at *yaml.Node) (any, error) {
 		}
 	default:
 		if s.Kind == node.Toggle {
-			return nil, fmt.Errorf("must be true or false, got %q", at.Value)
+			return nil, fmt.Errorf("must be true or false, got %q", value.Value)
 		}
 	}
-	return s.Parse(at.Value)
+	return s.Parse(value.Value)
 }
 
-func listFromYAML(at *yaml.Node) (any, error) {
-	list := make([]string, len(at.Content))
-	for i, item := range at.Content {
+func listFromYAML(sequence *yaml.Node) (any, error) {
+	list := make([]string, len(sequence.Content))
+	for i, item := range sequence.Content {
 		if item.Kind != yaml.ScalarNode || item.Tag != "!!str" || item.Value == "" {
 			return nil, fmt.Errorf("item %d must be a non-empty string", i+1)
 		}
@@ -398,10 +422,13 @@ func didYouMean(key string) string {
 }
 
 // clientVariables lists the known environment variables that are not node settings.
-var clientVariables = []string{envAdminURL, envToken, envTokenFile, cli.EnvSecretKey, cli.EnvSecretKeyFile, envContainer}
+var clientVariables = []string{
+	client.EnvAdminURL, client.EnvToken, envTokenFile, cli.EnvSecretKey, cli.EnvSecretKeyFile, envContainer,
+}
 
 // serviceVariable matches the variables that Kubernetes injects for a Service named tollgate or tollgate-*.
-var serviceVariable = regexp.MustCompile(`^TOLLGATE_([A-Z0-9_]+_)?(SERVICE_(HOST|PORT)(_[A-Z0-9_]+)?|PORT(_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)$`)
+var serviceVariable = regexp.MustCompile(
+	`^TOLLGATE_([A-Z0-9_]+_)?(SERVICE_(HOST|PORT)(_[A-Z0-9_]+)?|PORT(_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)$`)
 
 // nodeVariables returns the environment variables that a node reads.
 func nodeVariables() []string {
@@ -429,6 +456,7 @@ func unknownVariables(env map[string]string) []string {
 // default.
 func (a *app) warnOfEnvironment(cfg node.Config) {
 	for _, name := range unknownVariables(a.Env) {
-		cfg.Logger.Warn("ignoring unknown environment variable", "variable", name, "didYouMean", cli.Closest(name, append(nodeVariables(), clientVariables...)))
+		closest := cli.Closest(name, append(nodeVariables(), clientVariables...))
+		cfg.Logger.Warn("ignoring unknown environment variable", "variable", name, "didYouMean", closest)
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/tollgate/tollgate/proxy/plugin/jwtauth"
 )
 
-// signedCall is the output of `tollgate sign --json`.
-type signedCall struct {
+// signedRequest is the output of `tollgate sign --json`.
+type signedRequest struct {
 	Method string `json:"method"`
 	// Target is the signed path and query, exactly as they must appear on the request line.
 	Target        string `json:"target"`
@@ -41,26 +41,24 @@ func (a *app) signCommand() *cobra.Command {
 			if curl && asJSON {
 				return cli.Usagef("--curl cannot be combined with --json, whose output already includes the curl command")
 			}
-			call, err := a.sign(&secret, args[0], args[1], timestamp)
+			signed, err := a.sign(&secret, args[0], args[1], timestamp)
 			if err != nil {
 				return err
 			}
+
 			switch {
 			case asJSON:
-				b, err := json.Marshal(call)
-				if err != nil {
-					return err
-				}
-				return a.Print(cli.Line(b))
-			case curl && call.Curl == "":
+				return a.PrintJSON(signed)
+			case curl && signed.Curl == "":
 				return cli.Usagef("--curl requires a full URL, including the scheme and host")
 			case curl:
-				return a.Print([]byte(call.Curl + "\n"))
+				return a.Print([]byte(signed.Curl + "\n"))
 			}
 			return a.Print(fmt.Appendf(nil, "%s: %s\n%s: %s\n",
-				hmacsign.TimestampField, call.Timestamp, hmacsign.AuthorizationField, call.Authorization))
+				hmacsign.TimestampField, signed.Timestamp, hmacsign.AuthorizationField, signed.Authorization))
 		},
 	}
+
 	secret.Add(cmd)
 	flags := cmd.Flags()
 	flags.StringVar(&timestamp, "timestamp", "", "the request's `TIME`, such as 2016-07-23T12:20:02+09:00 (default now)")
@@ -70,51 +68,58 @@ func (a *app) signCommand() *cobra.Command {
 }
 
 // sign signs a request. An empty timestamp means the current time.
-func (a *app) sign(secret *cli.SecretKeyFlags, method, address, timestamp string) (*signedCall, error) {
-	target, host, err := cli.SplitAddress(address)
+func (a *app) sign(secret *cli.SecretKeyFlags, method, address, timestamp string) (*signedRequest, error) {
+	target, hasHost, err := cli.SplitAddress(address)
 	if err != nil {
 		return nil, err
 	}
 	if err := cli.CheckCall(method, target); err != nil {
 		return nil, err
 	}
+
 	if timestamp == "" {
 		// Nanoseconds keep signatures unique, because an API may accept each one only once.
 		timestamp = time.Now().UTC().Format("2006-01-02T15:04:05.000000000Z")
 	}
 	if _, ok := hmacsign.ParseTimestamp([]byte(timestamp)); !ok {
-		return nil, cli.Usagef("invalid --timestamp %q: must look like 2016-07-23T12:20:02+09:00; the offset can also be +0900 or Z", timestamp)
+		return nil, cli.Usagef("invalid --timestamp %q: must look like 2016-07-23T12:20:02+09:00; the offset can also be +0900 or Z",
+			timestamp)
 	}
+
 	key, err := a.SecretKey(secret)
 	if err != nil {
 		return nil, err
 	}
-	call := &signedCall{
-		Method: method, Target: target, Timestamp: timestamp,
+	signed := &signedRequest{
+		Method:        method,
+		Target:        target,
+		Timestamp:     timestamp,
 		StringToSign:  hmacsign.StringToSign(method, target, timestamp),
 		Authorization: hmacsign.Sign(key, method, target, timestamp),
 	}
-	if host {
-		call.Curl = curlLine(call, address)
+	if hasHost {
+		signed.Curl = curlLine(signed, address)
 	}
-	return call, nil
+	return signed, nil
 }
 
 // curlLine returns a curl command for a POSIX shell. It disables path normalization and globbing, which would
 // alter the signed target.
-func curlLine(call *signedCall, address string) string {
+func curlLine(signed *signedRequest, address string) string {
 	words := []string{"curl", "--globoff", "--path-as-is"}
-	switch call.Method {
+	switch signed.Method {
 	case "GET":
 	case "HEAD": // with --request HEAD, curl would wait for a body
 		words = append(words, "--head")
 	default:
-		words = append(words, "--request", call.Method)
+		words = append(words, "--request", signed.Method)
 	}
-	for _, field := range [][2]string{{hmacsign.TimestampField, call.Timestamp}, {hmacsign.AuthorizationField, call.Authorization}} {
-		words = append(words, "--header", cli.ShellQuote(field[0]+": "+field[1]))
-	}
-	return strings.Join(append(words, cli.ShellQuote(address)), " ")
+
+	words = append(words,
+		"--header", cli.ShellQuote(hmacsign.TimestampField+": "+signed.Timestamp),
+		"--header", cli.ShellQuote(hmacsign.AuthorizationField+": "+signed.Authorization),
+		cli.ShellQuote(address))
+	return strings.Join(words, " ")
 }
 
 // defaultTokenTTL is short because these tokens are only for testing.
@@ -138,8 +143,9 @@ func (a *app) tokenCommand() *cobra.Command {
 		Short: "Create a JWT for testing an API",
 		Long: "Create a JWT for testing an API that uses JWT authentication. The token is signed with HS256 and includes the\n" +
 			"iat and exp claims. In production, your identity provider issues the tokens.",
-		Example: "  curl -H \"Authorization: $(tollgate token --secret-key-file key --issuer me --claim sub=7)\" http://127.0.0.1:8001/shop/items",
-		Args:    cli.Takes(),
+		Example: "  curl -H \"Authorization: " +
+			"$(tollgate token --secret-key-file key --issuer me --claim sub=7)\" http://127.0.0.1:8001/shop/items",
+		Args: cli.Takes(),
 		RunE: func(*cobra.Command, []string) error {
 			extra, err := readClaims(claims)
 			if err != nil {
@@ -148,6 +154,7 @@ func (a *app) tokenCommand() *cobra.Command {
 			if ttl > -time.Second && ttl < time.Second { // JWT times have a resolution of one second
 				return cli.Usagef("invalid --ttl %v: must be at least 1s, or at most -1s for an expired token", ttl)
 			}
+
 			key, err := a.SecretKey(&secret)
 			if err != nil {
 				return err
@@ -157,21 +164,21 @@ func (a *app) tokenCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			if !asJSON {
 				return a.Print([]byte(token + "\n"))
 			}
-			b, err := json.Marshal(issuedToken{token, now.Add(ttl).UTC().Format(time.RFC3339)})
-			if err != nil {
-				return err
-			}
-			return a.Print(cli.Line(b))
+			return a.PrintJSON(issuedToken{Token: token, ExpiresAt: now.Add(ttl).UTC().Format(time.RFC3339)})
 		},
 	}
+
 	secret.Add(cmd)
 	flags := cmd.Flags()
-	flags.StringVar(&issuer, "issuer", "", "the `ISSUER` for the iss claim, which must match the API's issuer if it has one")
+	flags.StringVar(&issuer, "issuer", "",
+		"the `ISSUER` for the iss claim, which must match the API's issuer if it has one")
 	flags.DurationVar(&ttl, "ttl", defaultTokenTTL, "how long the token is valid; -1s creates an expired token")
-	flags.StringArrayVar(&claims, "claim", nil, "add a string claim as `NAME=TEXT`, or any other value as NAME:=JSON; can be repeated")
+	flags.StringArrayVar(&claims, "claim", nil,
+		"add a string claim as `NAME=TEXT`, or any other value as NAME:=JSON; can be repeated")
 	flags.BoolVar(&asJSON, "json", false, "print the result as JSON")
 	return cmd
 }
@@ -192,16 +199,18 @@ func readClaims(args []string) (map[string]any, error) {
 		if !ok || name == "" {
 			return nil, cli.Usagef("--claim %q: must be NAME=TEXT or NAME:=JSON", arg)
 		}
-		if by, taken := setByFlags[name]; taken {
-			return nil, cli.Usagef("--claim %s: %s", name, by)
+		if reason, taken := setByFlags[name]; taken {
+			return nil, cli.Usagef("--claim %s: %s", name, reason)
 		}
 		if _, twice := claims[name]; twice {
 			return nil, cli.Usagef("--claim %s is given twice", cli.Cell(name))
 		}
+
 		claims[name] = text
 		if isJSON {
 			if !json.Valid([]byte(text)) {
-				return nil, cli.Usagef("--claim %s: %s is not valid JSON; for a string, use %s=%s", cli.Cell(name), cli.Cell(text), cli.Cell(name), cli.Cell(text))
+				return nil, cli.Usagef("--claim %s: %s is not valid JSON; for a string, use %s=%s",
+					cli.Cell(name), cli.Cell(text), cli.Cell(name), cli.Cell(text))
 			}
 			claims[name] = json.RawMessage(text)
 		}

@@ -59,7 +59,7 @@ func TestSignedTarget(t *testing.T) {
 		"http://h/%7ea;p=1/'$(id)'":         "/%7ea;p=1/'$(id)'",
 	} {
 		got := command{args: []string{"sign", "--secret-key", "k", "--json", "POST", address}}.run(t.Context())
-		var call signedCall
+		var call signedRequest
 		if err := json.Unmarshal([]byte(got.out), &call); err != nil || got.status != cli.Done || call.Target != want {
 			t.Errorf("%s: %+v, want %s", address, got, want)
 		}
@@ -95,7 +95,7 @@ func TestCurlLine(t *testing.T) {
 		"HEAD": "curl --globoff --path-as-is --head --header 'X-TC-Timestamp: T' --header 'Authorization: A' 'http://h/'\\''$(id)'\\'''",
 		"POST": "curl --globoff --path-as-is --request POST --header 'X-TC-Timestamp: T' --header 'Authorization: A' 'http://h/'\\''$(id)'\\'''",
 	} {
-		if got := curlLine(&signedCall{Method: method, Timestamp: "T", Authorization: "A"}, "http://h/'$(id)'"); got != want {
+		if got := curlLine(&signedRequest{Method: method, Timestamp: "T", Authorization: "A"}, "http://h/'$(id)'"); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}
 	}

@@ -17,18 +17,19 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
 const (
-	// The status lists quotas whose usage is at least nearEnd percent, and shows no more than mostNear of them.
-	nearEnd  = 80
-	mostNear = 10
+	// The status lists quotas whose usage is at least nearPercent percent, and shows no more than maxNearShown of them.
+	nearPercent  = 80
+	maxNearShown = 10
 	// topCallers is the number of callers checked per limit.
 	topCallers = 20
-	// mostAsked is the maximum number of APIs whose quotas are checked.
-	mostAsked = 200
+	// maxChecked is the maximum number of APIs whose quotas are checked.
+	maxChecked = 200
 )
 
 // overview is the output of `tollgate status --json`.
@@ -37,7 +38,7 @@ type overview struct {
 	Scope   string            `json:"scope,omitempty"`
 	Cluster api.ClusterStatus `json:"cluster"`
 	APIs    []catalog.Summary `json:"domains"`
-	// NearEnd lists the limits that are at least nearEnd percent used, fullest first.
+	// NearEnd lists the limits that are at least nearPercent percent used, fullest first.
 	NearEnd []nearQuota `json:"nearEnd"`
 	// Overflows lists the limits whose callers beyond maxCallers share a counter.
 	Overflows []nearQuota `json:"overflows,omitempty"`
@@ -83,8 +84,9 @@ func (a *app) statusCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			show := func() error {
-				o, err := c.overview(cmd.Context())
+				o, err := fetchOverview(cmd.Context(), c)
 				if isUnavailable(err) {
 					return a.showUnavailable(&o, err, f.json)
 				}
@@ -92,12 +94,9 @@ func (a *app) statusCommand() *cobra.Command {
 					return err
 				}
 				if f.json {
-					b, err := json.Marshal(o)
-					if err != nil {
-						return err
-					}
-					return a.Print(cli.Line(b))
+					return a.PrintJSON(o)
 				}
+
 				var out bytes.Buffer
 				if watch > 0 {
 					out.WriteString("\x1b[H\x1b[2J") // clear the screen
@@ -107,12 +106,14 @@ func (a *app) statusCommand() *cobra.Command {
 				}
 				return a.Print(out.Bytes())
 			}
+
 			if watch <= 0 {
 				return show()
 			}
-			return again(cmd.Context(), watch, show)
+			return repeatEvery(cmd.Context(), watch, show)
 		},
 	}
+
 	f.add(cmd)
 	cmd.Flags().DurationVar(&watch, "watch", 0, "refresh at this `INTERVAL`, such as 2s, until you press Ctrl-C")
 	return cmd
@@ -120,18 +121,19 @@ func (a *app) statusCommand() *cobra.Command {
 
 // isUnavailable reports whether a node responded, but could not read the cluster's state.
 func isUnavailable(err error) bool {
-	rejected, ok := errors.AsType[*rejectedError](err)
-	return ok && rejected.response.Status == http.StatusServiceUnavailable
+	return client.HasStatus(err, http.StatusServiceUnavailable)
 }
 
 // showUnavailable prints the members, which a node knows even without a leader, and adds advice to the error.
 func (a *app) showUnavailable(o *overview, cause error, asJSON bool) error {
 	if o.Scope != "" {
-		return fmt.Errorf("%w\nIf this lasts, have an operator run tollgate status with an unscoped token, which shows the members", cause)
+		return fmt.Errorf("%w\nIf this lasts, have an operator run tollgate status with an unscoped token, which shows the members",
+			cause)
 	}
 	if len(o.Cluster.Members) == 0 {
 		return cause
 	}
+
 	var out bytes.Buffer
 	var err error
 	if asJSON {
@@ -156,97 +158,115 @@ func quorumAdvice(members []api.MemberStatus) string {
 			reachable++
 		}
 	}
+
 	quorum := voters/2 + 1
 	if reachable >= quorum {
-		return "This node reaches a quorum, so try again in a few seconds. If that doesn't help, check tollgate ready and the nodes' logs"
+		return "This node reaches a quorum, so try again in a few seconds. " +
+			"If that doesn't help, check tollgate ready and the nodes' logs"
 	}
-	return fmt.Sprintf("This node reaches %d of %s, but a quorum needs %d. Restart the unreachable members, or repair the network between them.\n"+
-		"If they are permanently lost, use tollgate recover: see \"Recover from a loss of quorum\" in docs/operations/backup.md", reachable, cli.Plural(voters, "voter"), quorum)
+	return fmt.Sprintf("This node reaches %d of %s, but a quorum needs %d. "+
+		"Restart the unreachable members, or repair the network between them.\n"+
+		"If they are permanently lost, use tollgate recover: "+
+		"see \"Recover from a loss of quorum\" in docs/operations/backup.md",
+		reachable, cli.Plural(voters, "voter"), quorum)
 }
 
-// overview fetches the data for the status command.
-func (c *client) overview(ctx context.Context) (o overview, err error) {
-	o.NearEnd = []nearQuota{}
-	ask := func(path string, into any, query url.Values) error {
-		response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: path, Query: query})
-		if err != nil {
+// fetchOverview fetches the data for the status command. After an error, it returns the data that it has so far.
+func fetchOverview(ctx context.Context, c *client.Client) (overview, error) {
+	o := overview{NearEnd: []nearQuota{}}
+	if err := o.fetchCluster(ctx, c); err != nil {
+		return o, err
+	}
+	if err := c.Get(ctx, api.DomainsPath, nil, &o.APIs); err != nil {
+		return o, err
+	}
+	if err := o.fetchProblems(ctx, c); err != nil {
+		return o, err
+	}
+	err := o.fetchQuotas(ctx, c)
+	return o, err
+}
+
+// fetchCluster fetches the members, or the token's scope if that hides them.
+func (o *overview) fetchCluster(ctx context.Context, c *client.Client) error {
+	clusterErr := c.Get(ctx, api.ClusterPath, nil, &o.Cluster)
+	if !client.HasStatus(clusterErr, http.StatusForbidden) {
+		return clusterErr
+	}
+
+	var token api.Whoami
+	if err := c.Get(ctx, api.WhoamiPath, nil, &token); err != nil || token.Scope == "" {
+		return clusterErr
+	}
+	o.Scope = token.Scope
+	o.Cluster.Members = []api.MemberStatus{}
+	return nil
+}
+
+// fetchQuotas finds the limits of live APIs and products that are nearly exhausted or have too many callers.
+func (o *overview) fetchQuotas(ctx context.Context, c *client.Client) error {
+	products, err := c.Products(ctx)
+	if err != nil {
+		return err
+	}
+
+	var owners []string
+	for _, summary := range o.APIs {
+		if summary.DeployedRevision != nil {
+			owners = append(owners, summary.Key)
+		}
+	}
+	for _, product := range products {
+		if product.DeployedRevision != nil {
+			owners = append(owners, product.Key)
+		}
+	}
+	if len(owners) > maxChecked {
+		o.NotAsked = len(owners) - maxChecked
+		owners = owners[:maxChecked]
+	}
+
+	query := url.Values{"top": {strconv.Itoa(topCallers)}}
+	if len(products) > 0 { // a node that has products also supports this parameter
+		query.Set("nearest", "true")
+	}
+	for _, owner := range owners {
+		var quota api.Quota
+		if err := c.Get(ctx, api.QuotaPath(owner), query, &quota); err != nil {
 			return err
 		}
-		return read(response.Body, into)
-	}
-	if err := ask(api.ClusterPath, &o.Cluster, nil); err != nil {
-		var rejected *rejectedError
-		var who api.Whoami
-		if !errors.As(err, &rejected) || rejected.response.Status != http.StatusForbidden || ask(api.WhoamiPath, &who, nil) != nil || who.Scope == "" {
-			return o, err
-		}
-		o.Scope, o.Cluster.Members = who.Scope, []api.MemberStatus{}
-	}
-	if err := ask(api.DomainsPath, &o.APIs, nil); err != nil {
-		return o, err
-	}
-	if err := c.addProblems(ctx, &o); err != nil {
-		return o, err
-	}
-	products, err := c.products(ctx)
-	if err != nil {
-		return o, err
-	}
-	all := slices.Clone(o.APIs)
-	for _, p := range products {
-		all = append(all, catalog.Summary{Key: p.Key, DeployedRevision: p.DeployedRevision})
-	}
-	asked := 0
-	for _, d := range all {
-		if d.DeployedRevision == nil {
-			continue
-		}
-		asked++
-		if asked > mostAsked {
-			o.NotAsked++
-			continue
-		}
-		query := url.Values{"top": {strconv.Itoa(topCallers)}}
-		if len(products) > 0 { // a node that has products also supports this parameter
-			query.Set("nearest", "true")
-		}
-		var q api.Quota
-		if err := ask(api.QuotaPath(d.Key), &q, query); err != nil {
-			return o, err
-		}
-		for _, one := range q.Conditions {
-			o.addNear(nearQuota{d.Key, one})
-			if one.Shared {
-				o.Overflows = append(o.Overflows, nearQuota{d.Key, one})
+		for _, limit := range quota.Conditions {
+			o.addNear(nearQuota{owner, limit})
+			if limit.Shared {
+				o.Overflows = append(o.Overflows, nearQuota{owner, limit})
 			}
 		}
-		for _, caller := range q.Top {
-			o.addNear(nearQuota{d.Key, limitOf(&caller)})
+		for _, caller := range quota.Top {
+			o.addNear(nearQuota{owner, limitOf(&caller)})
 		}
 	}
-	fullness := func(q nearQuota) float64 { return float64(q.Used) / float64(q.most()) }
+
+	fullness := func(q nearQuota) float64 { return float64(q.Used) / float64(q.currentMax()) }
 	slices.SortStableFunc(o.NearEnd, func(a, b nearQuota) int { return cmp.Compare(fullness(b), fullness(a)) })
-	return o, nil
+	return nil
 }
 
-// addProblems fetches the unreachable backends and the certificates that need attention.
-func (c *client) addProblems(ctx context.Context, o *overview) error {
-	response, err := c.do(ctx, api.Request{Method: http.MethodGet, Path: api.OverviewPath})
-	var rejected *rejectedError
-	if errors.As(err, &rejected) && rejected.response.Status == http.StatusNotFound {
+// fetchProblems fetches the unreachable backends and the certificates that need attention.
+func (o *overview) fetchProblems(ctx context.Context, c *client.Client) error {
+	var all api.Overview
+	err := c.Get(ctx, api.OverviewPath, nil, &all)
+	if client.HasStatus(err, http.StatusNotFound) {
 		return nil // older releases have no overview
 	}
 	if err != nil {
 		return err
 	}
-	var all api.Overview
-	if err := read(response.Body, &all); err != nil {
-		return err
-	}
-	o.Down, o.Certificates = []downBackend{}, []expiringCertificate{}
-	for _, d := range all.Domains {
-		for _, b := range d.Down {
-			o.Down = append(o.Down, downBackend{d.Key, b})
+
+	o.Down = []downBackend{}
+	o.Certificates = []expiringCertificate{}
+	for _, summary := range all.Domains {
+		for _, b := range summary.Down {
+			o.Down = append(o.Down, downBackend{summary.Key, b})
 		}
 	}
 	for _, cert := range all.Certificates {
@@ -259,14 +279,17 @@ func (o *overview) showCertificates(out *bytes.Buffer) error {
 	if len(o.Certificates) == 0 {
 		return nil
 	}
+
 	var rows [][]string
 	for _, c := range o.Certificates {
 		state := "expires soon"
 		if c.Expired {
 			state = "expired"
 		}
-		rows = append(rows, []string{strings.Join(c.Names, ","), state, time.Unix(c.EndsAt, 0).UTC().Format(time.RFC3339), strings.TrimSpace(c.Use + " " + c.Domain), strings.Join(c.Nodes, ", ")})
+		use := strings.TrimSpace(c.Use + " " + c.Domain)
+		rows = append(rows, []string{strings.Join(c.Names, ","), state, formatUnix(c.EndsAt), use, strings.Join(c.Nodes, ", ")})
 	}
+
 	out.WriteString("\n")
 	if err := cli.Table(out, "CERTIFICATE|STATE|VALID UNTIL|USE|NODES", rows); err != nil {
 		return err
@@ -290,13 +313,13 @@ func (o *overview) showOverflows(out *bytes.Buffer) {
 
 // addNear records a limit if it is nearly exhausted.
 func (o *overview) addNear(q nearQuota) {
-	if most := q.most(); most > 0 && q.Used*100 >= most*nearEnd {
+	if limit := q.currentMax(); limit > 0 && q.Used*100 >= limit*nearPercent {
 		o.NearEnd = append(o.NearEnd, q)
 	}
 }
 
-// most returns the current window's limit.
-func (q *nearQuota) most() uint64 {
+// currentMax returns the current window's limit.
+func (q *nearQuota) currentMax() uint64 {
 	if q.RegionMax != nil {
 		return *q.RegionMax
 	}
@@ -308,15 +331,24 @@ func (q *nearQuota) most() uint64 {
 
 // limitOf converts a caller's counter to an api.Condition.
 func limitOf(c *api.Caller) api.Condition {
-	return api.Condition{Endpoint: c.Endpoint, By: c.By, Caller: cmp.Or(c.Caller, c.Digest), MaxUsageQuota: c.WindowMax, Used: c.Used, Unit: c.Unit, WindowEndsAt: &c.WindowEndsAt, WindowID: &c.WindowID}
+	return api.Condition{
+		Endpoint:      c.Endpoint,
+		By:            c.By,
+		Caller:        cmp.Or(c.Caller, c.Digest),
+		MaxUsageQuota: c.WindowMax,
+		Used:          c.Used,
+		Unit:          c.Unit,
+		WindowEndsAt:  &c.WindowEndsAt,
+		WindowID:      &c.WindowID,
+	}
 }
 
-// phaseText returns a quota's phase, or "" if it has none.
-func phaseText(phase *string) string {
-	if phase == nil {
+// orEmpty returns an optional string, or "" if it is absent.
+func orEmpty(text *string) string {
+	if text == nil {
 		return ""
 	}
-	return *phase
+	return *text
 }
 
 func (o *overview) showCluster(out *bytes.Buffer) error {
@@ -324,23 +356,29 @@ func (o *overview) showCluster(out *bytes.Buffer) error {
 		fmt.Fprintf(out, "This token is limited to %s, so the cluster and other APIs are not shown.\n", cli.Cell(o.Scope))
 		return nil
 	}
+
 	leader := "NO KNOWN LEADER"
 	if o.Cluster.Leader != "" {
 		leader = "leader " + cli.Cell(o.Cluster.Leader)
 	}
-	reachable, latest := 0, uint64(0)
+	reachable := 0
+	latest := uint64(0)
 	for _, m := range o.Cluster.Members {
 		latest = max(latest, m.AppliedIndex)
 		if m.Reachable {
 			reachable++
 		}
 	}
-	fmt.Fprintf(out, "Cluster %s, %s, term %d, %d of %d members reachable\n", cli.Cell(o.Cluster.ClusterID), leader, o.Cluster.Term, reachable, len(o.Cluster.Members))
+	fmt.Fprintf(out, "Cluster %s, %s, term %d, %d of %d members reachable\n",
+		cli.Cell(o.Cluster.ClusterID), leader, o.Cluster.Term, reachable, len(o.Cluster.Members))
+
 	rows := make([][]string, len(o.Cluster.Members))
 	for i, m := range o.Cluster.Members {
-		lag, role := strconv.FormatUint(latest-m.AppliedIndex, 10), m.Role
+		lag := strconv.FormatUint(latest-m.AppliedIndex, 10)
+		role := m.Role
 		if !m.Reachable {
-			lag, role = "?", "UNREACHABLE"
+			lag = "?"
+			role = "UNREACHABLE"
 		}
 		rows[i] = []string{m.ID, role, lag, m.Version, strconv.FormatUint(uint64(m.Rules), 10), m.ProxyAddress}
 	}
@@ -351,50 +389,69 @@ func (o *overview) show(out *bytes.Buffer) error {
 	if err := o.showCluster(out); err != nil {
 		return err
 	}
-	var rows [][]string
-	live, waiting := 0, 0
-	for _, d := range o.APIs {
-		if d.DeployedRevision != nil {
+
+	var live, undeployed int
+	for _, summary := range o.APIs {
+		if summary.DeployedRevision != nil {
 			live++
-			if *d.DeployedRevision != d.DraftRevision {
-				waiting++
+			if *summary.DeployedRevision != summary.DraftRevision {
+				undeployed++
 			}
 		}
 	}
-	fmt.Fprintf(out, "\n%s, %d live, %d with undeployed changes\n", cli.Plural(len(o.APIs), "API"), live, waiting)
+	fmt.Fprintf(out, "\n%s, %d live, %d with undeployed changes\n", cli.Plural(len(o.APIs), "API"), live, undeployed)
 	if o.NotAsked > 0 {
 		fmt.Fprintf(out, "The quotas of %d more live APIs were not checked.\n", o.NotAsked)
 	}
+
 	o.showOverflows(out)
 	if err := o.showCertificates(out); err != nil {
 		return err
 	}
-	if len(o.Down) > 0 {
-		rows = nil
-		for _, b := range o.Down {
-			rows = append(rows, []string{b.API, b.Target, time.Unix(b.Since, 0).UTC().Format(time.RFC3339), strings.Join(b.Nodes, ", ")})
-		}
-		out.WriteString("\n")
-		if err := cli.Table(out, "BACKEND DOWN|TARGET|SINCE|FOR NODES", rows); err != nil {
-			return err
-		}
-		out.WriteString("\n")
+	if err := o.showDownBackends(out); err != nil {
+		return err
 	}
-	if len(o.NearEnd) == 0 {
-		fmt.Fprintf(out, "No quota has reached %d%% of its limit.\n", nearEnd)
+	return o.showNearLimits(out)
+}
+
+func (o *overview) showDownBackends(out *bytes.Buffer) error {
+	if len(o.Down) == 0 {
 		return nil
 	}
+
+	var rows [][]string
+	for _, b := range o.Down {
+		rows = append(rows, []string{b.API, b.Target, formatUnix(b.Since), strings.Join(b.Nodes, ", ")})
+	}
+	out.WriteString("\n")
+	if err := cli.Table(out, "BACKEND DOWN|TARGET|SINCE|FOR NODES", rows); err != nil {
+		return err
+	}
+	out.WriteString("\n")
+	return nil
+}
+
+func (o *overview) showNearLimits(out *bytes.Buffer) error {
+	if len(o.NearEnd) == 0 {
+		fmt.Fprintf(out, "No quota has reached %d%% of its limit.\n", nearPercent)
+		return nil
+	}
+
 	if len(o.Down) == 0 {
 		out.WriteString("\n")
 	}
-	rows = nil
-	for _, q := range o.NearEnd[:min(len(o.NearEnd), mostNear)] {
-		rows = append(rows, []string{q.Owner, routeOf(q.Endpoint), strconv.FormatUint(q.Used*100/q.most(), 10) + " %", q.Unit.Format(q.Used) + " of " + q.Unit.Format(q.most()), phaseText(q.Phase), whose(&q.Condition)})
+	var rows [][]string
+	for _, q := range o.NearEnd[:min(len(o.NearEnd), maxNearShown)] {
+		percent := strconv.FormatUint(q.Used*100/q.currentMax(), 10) + " %"
+		units := q.Unit.Format(q.Used) + " of " + q.Unit.Format(q.currentMax())
+		rows = append(rows, []string{
+			q.Owner, routeOf(q.Endpoint), percent, units, orEmpty(q.Phase), formatCallers(&q.Condition),
+		})
 	}
 	if err := cli.Table(out, "QUOTA NEAR ITS LIMIT|ROUTE|USED|UNITS|PHASE|BY", rows); err != nil {
 		return err
 	}
-	if more := len(o.NearEnd) - mostNear; more > 0 {
+	if more := len(o.NearEnd) - maxNearShown; more > 0 {
 		fmt.Fprintf(out, "and %d more\n", more)
 	}
 	return nil
@@ -410,50 +467,62 @@ func (a *app) certificatesCommand() *cobra.Command {
 			"its error.",
 		Args: cli.Takes(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.CertificatesPath}, func(response []byte, out *bytes.Buffer) error {
+			rq := api.Request{Method: http.MethodGet, Path: api.CertificatesPath}
+			return a.call(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error {
 				var all api.Certificates
-				if err := read(response, &all); err != nil {
+				if err := client.Decode(response, &all); err != nil {
 					return err
 				}
 				return showCertificates(all, out)
 			})
 		},
 	}
+
 	f.add(cmd)
 	return cmd
 }
 
 func showCertificates(all api.Certificates, out *bytes.Buffer) error {
 	if len(all.Missing) > 0 {
-		fmt.Fprintf(out, "Certificates on %s are not included, because there was no response.\n", strings.Join(all.Missing, ", "))
+		fmt.Fprintf(out, "Certificates on %s are not included, because there was no response.\n",
+			strings.Join(all.Missing, ", "))
 	}
-	moment := func(at int64) string {
+
+	formatTime := func(at int64) string {
 		if at == 0 {
 			return "-"
 		}
-		return time.Unix(at, 0).UTC().Format(time.RFC3339)
+		return formatUnix(at)
 	}
+
 	var rows [][]string
 	failed := map[string]api.CertificateOrder{}
-	for _, o := range all.Orders {
-		failed[o.Host] = o
+	for _, order := range all.Orders {
+		failed[order.Host] = order
 	}
 	for _, c := range all.Certificates {
-		problem, renews := "", c.RenewsAt
+		problem := ""
+		renews := c.RenewsAt
 		if c.RenewsAt != 0 && len(c.Names) > 0 { // an ACME certificate, which has a single host
-			o := failed[c.Names[0]]
-			problem, renews = o.Error, max(renews, o.NextAt)
+			order := failed[c.Names[0]]
+			problem = order.Error
+			renews = max(renews, order.NextAt)
 			delete(failed, c.Names[0])
 		}
-		rows = append(rows, []string{strings.Join(c.Names, ","), c.Issuer, moment(c.EndsAt), moment(renews), c.Use, strings.Join(c.Nodes, ","), problem})
+		rows = append(rows, []string{
+			strings.Join(c.Names, ","), c.Issuer, formatTime(c.EndsAt), formatTime(renews),
+			c.Use, strings.Join(c.Nodes, ","), problem,
+		})
 	}
-	var none [][]string
-	for _, o := range all.Orders {
-		if _, without := failed[o.Host]; without {
-			none = append(none, []string{o.Host, "-", "-", moment(o.NextAt), "clients", "-", cmp.Or(o.Error, "none: the order is in progress")})
+
+	var unissued [][]string
+	for _, order := range all.Orders {
+		if _, ok := failed[order.Host]; ok {
+			problem := cmp.Or(order.Error, "none: the order is in progress")
+			unissued = append(unissued, []string{order.Host, "-", "-", formatTime(order.NextAt), "clients", "-", problem})
 		}
 	}
-	return cli.Table(out, "NAMES|ISSUER|EXPIRES|RENEWS|USE|NODES|ERROR", append(none, rows...))
+	return cli.Table(out, "NAMES|ISSUER|EXPIRES|RENEWS|USE|NODES|ERROR", append(unissued, rows...))
 }
 
 // defaultReadyTimeout is short enough for a health check.
@@ -473,10 +542,11 @@ func (a *app) readyCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			checks, ready, err := c.ready(cmd.Context())
+			checks, ready, err := c.Ready(cmd.Context())
 			if err != nil {
 				return err
 			}
+
 			if err := a.Print(checks); err != nil {
 				return err
 			}
@@ -486,28 +556,7 @@ func (a *app) readyCommand() *cobra.Command {
 			return nil
 		},
 	}
+
 	f.add(cmd, defaultReadyTimeout)
 	return cmd
-}
-
-// ready checks the readiness of the first reachable node.
-func (c *client) ready(ctx context.Context) (checks []byte, ready bool, err error) {
-	var text string
-	err = c.each(ctx, c.urls, true, func(node *api.Client) error {
-		text, ready, err = node.Ready(ctx)
-		// Without the node's secrets, we cannot know in advance whether a local node uses TLS.
-		if speaksTLS(err) && loopbackURL(node.URL) {
-			node.URL = "https" + strings.TrimPrefix(node.URL, "http")
-			text, ready, err = node.Ready(ctx)
-		}
-		return err
-	})
-	if err != nil {
-		return nil, false, err
-	}
-	var lines strings.Builder
-	for l := range strings.Lines(text) {
-		lines.WriteString(cli.Cell(strings.TrimRight(l, "\n")) + "\n")
-	}
-	return []byte(lines.String()), ready, nil
 }

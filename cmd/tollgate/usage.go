@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"net/http"
@@ -16,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/consumercsv"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/config"
@@ -25,7 +25,7 @@ func (a *app) usageCommand() *cobra.Command {
 	var f clientFlags
 	var csv, running bool
 	var columns []string
-	asked := map[string]*string{}
+	parameters := map[string]*string{}
 	cmd := &cobra.Command{
 		Use:   "usage API",
 		Short: "Report the usage of an API or product, for billing",
@@ -40,8 +40,9 @@ func (a *app) usageCommand() *cobra.Command {
 			if csv && f.json {
 				return cli.Usagef("--csv cannot be combined with --json")
 			}
+
 			query := url.Values{"domain": {args[0]}}
-			for name, text := range asked {
+			for name, text := range parameters {
 				if *text != "" {
 					query.Set(name, *text)
 				}
@@ -56,44 +57,56 @@ func (a *app) usageCommand() *cobra.Command {
 			if byRoute {
 				query.Set("by", "endpoint") // the admin API's name for it
 			}
-			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.UsagePath, Query: query}, func(response []byte, out *bytes.Buffer) error {
-				var u api.Usage
-				if err := read(response, &u); err != nil {
+
+			rq := api.Request{Method: http.MethodGet, Path: api.UsagePath, Query: query}
+			return a.call(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error {
+				var usage api.Usage
+				if err := client.Decode(response, &usage); err != nil {
 					return err
 				}
 				if byRoute {
-					u.By = "route"
+					usage.By = "route"
 				}
-				if u.Incomplete {
-					fmt.Fprintln(a.Stderr, "warning: this node is still copying records from other nodes, so some usage is missing; try again later")
+
+				if usage.Incomplete {
+					fmt.Fprintln(a.Stderr, "warning: this node is still copying records from other nodes, "+
+						"so some usage is missing; try again later")
 				}
-				if len(u.Others) > 0 {
-					fmt.Fprintf(a.Stderr, "warning: a deploy changed the limits, so this report may omit requests that were counted only by: %s. Use --window to report on those\n", limitsText(u.Others))
+				if len(usage.Others) > 0 {
+					fmt.Fprintf(a.Stderr, "warning: a deploy changed the limits, "+
+						"so this report may omit requests that were counted only by: %s. Use --window to report on those\n",
+						limitsText(usage.Others))
 				}
-				for _, w := range u.Warnings {
+				for _, w := range usage.Warnings {
 					fmt.Fprintln(a.Stderr, "warning:", cli.Cell(w.Message))
 				}
+
 				if csv {
-					return consumercsv.WriteUsage(out, &u)
+					return consumercsv.WriteUsage(out, &usage)
 				}
-				return showUsage(&u, out)
+				return showUsage(&usage, out)
 			})
 		},
 	}
+
 	f.add(cmd)
 	for _, flag := range []struct{ name, query, help string }{
 		{"month", "month", "`MONTH` to report on, such as 2026-12 (default: the current month)"},
 		{"from", "from", "start `DATE`, such as 2026-12-24, or a time such as 2026-12-24T09:00:00Z"},
 		{"to", "to", "end `DATE` or time, exclusive (default: now)"},
-		{"time-zone", "timeZone", "time `ZONE` for days and months, such as Asia/Seoul (default: the quotas' time zone, or UTC if they differ)"},
+		{"time-zone", "timeZone",
+			"time `ZONE` for days and months, such as Asia/Seoul (default: the quotas' time zone, or UTC if they differ)"},
 		{"by", "by", "break usage down by `GROUP`: consumer, key, route, plan, day, month or label:NAME"},
 		{"caller", "caller", "only include this `CONSUMER`"},
-		{"window", "window", "report on the limit with this `WINDOW`: its length in seconds, or a calendar unit such as month (default: the limit with the most usage)"},
+		{"window", "window", "report on the limit with this `WINDOW`: " +
+			"its length in seconds, or a calendar unit such as month (default: the limit with the most usage)"},
 	} {
-		asked[flag.query] = cmd.Flags().String(flag.name, "", flag.help)
+		parameters[flag.query] = cmd.Flags().String(flag.name, "", flag.help)
 	}
-	cmd.Flags().StringSliceVar(&columns, "columns", nil, "add `COLUMNS` to a report by consumer or key: plan, labels or label:NAME, separated by commas")
-	cmd.Flags().BoolVar(&running, "running", false, "include the running window, and mark the rows that it affects as provisional")
+	cmd.Flags().StringSliceVar(&columns, "columns", nil,
+		"add `COLUMNS` to a report by consumer or key: plan, labels or label:NAME, separated by commas")
+	cmd.Flags().BoolVar(&running, "running", false,
+		"include the running window, and mark the rows that it affects as provisional")
 	cmd.Flags().BoolVar(&csv, "csv", false, "print CSV for billing systems and spreadsheets")
 	return cmd
 }
@@ -102,7 +115,9 @@ func showUsage(u *api.Usage, out *bytes.Buffer) error {
 	zone := u.From.Location()
 	period := fmt.Sprintf("%s to %s", u.From.In(zone).Format(time.RFC3339), u.To.In(zone).Format(time.RFC3339))
 	if len(u.Groups) == 0 {
-		fmt.Fprintf(out, "%s: no usage recorded from %s. Usage is recorded when a window ends, and only for windows of an hour or more.\n", cli.Cell(u.Domain), period)
+		fmt.Fprintf(out, "%s: no usage recorded from %s. "+
+			"Usage is recorded when a window ends, and only for windows of an hour or more.\n",
+			cli.Cell(u.Domain), period)
 		if u.By == "key" {
 			fmt.Fprintln(out, "A report by key needs a limit or meter with by: key.")
 		}
@@ -111,12 +126,21 @@ func showUsage(u *api.Usage, out *bytes.Buffer) error {
 		}
 		return nil
 	}
+
 	columns := usageColumns(u)
 	groups := u.Groups
 	if len(groups) > 1 {
-		groups = append(slices.Clip(groups), api.UsageGroup{Key: "(sum)", Units: u.Units, Lost: u.Lost, Prepaid: u.Prepaid, Provisional: u.Provisional})
+		groups = append(slices.Clip(groups), api.UsageGroup{
+			Key:         "(sum)",
+			Units:       u.Units,
+			Lost:        u.Lost,
+			Prepaid:     u.Prepaid,
+			Provisional: u.Provisional,
+		})
 	}
-	head, rows := make([]string, len(columns)), make([][]string, len(groups))
+
+	head := make([]string, len(columns))
+	rows := make([][]string, len(groups))
 	for i, c := range columns {
 		head[i] = strings.ToUpper(c.title)
 		for j := range groups {
@@ -126,6 +150,7 @@ func showUsage(u *api.Usage, out *bytes.Buffer) error {
 	if err := cli.Table(out, strings.Join(head, "|"), rows); err != nil {
 		return err
 	}
+
 	fmt.Fprintf(out, "\nWindows that began from %s, counted by: %s\n", period, limitsText(u.Conditions))
 	if u.Provisional {
 		fmt.Fprintln(out, "The provisional rows include windows that are not recorded yet, so their numbers can still change.")
@@ -149,6 +174,7 @@ func usageColumns(u *api.Usage) (list []usageColumn) {
 	optional := func(title string, cell func(*api.UsageGroup) string) {
 		add(title, slices.ContainsFunc(u.Groups, func(g api.UsageGroup) bool { return cell(&g) != "" }), cell)
 	}
+
 	first := u.By
 	if u.By == "key" {
 		first = "consumer"
@@ -160,6 +186,7 @@ func usageColumns(u *api.Usage) (list []usageColumn) {
 	for _, name := range u.Columns {
 		add(name, true, func(g *api.UsageGroup) string { return g.Column(name) })
 	}
+
 	amount := "units"
 	if u.Unit == config.Microdollars {
 		amount = "cost"
@@ -190,6 +217,7 @@ func limitsText(list []api.UsageCondition) string {
 		if c.By != "" {
 			name += " by " + cli.Cell(c.By)
 		}
+
 		if c.Period != nil {
 			name += fmt.Sprintf(" per %s (%s)", c.Period.Unit, c.Period.TimeZone)
 		} else {
@@ -225,20 +253,24 @@ func (a *app) statsCommand() *cobra.Command {
 				}
 				query.Set(flag, strconv.FormatInt(at, 10))
 			}
+
 			if step != 0 {
 				query.Set("step", strconv.Itoa(step))
 			}
 			if endpoint != "" {
 				query.Set("endpoint", endpoint)
 			}
-			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.StatsPath(args[0]), Query: query}, showStats)
+			rq := api.Request{Method: http.MethodGet, Path: api.StatsPath(args[0]), Query: query}
+			return a.call(cmd, &f, rq, showStats)
 		},
 	}
+
 	f.add(cmd)
 	flags := cmd.Flags()
 	flags.StringVar(&from, "from", "", "start `TIME` (default: an hour before --to)")
 	flags.StringVar(&to, "to", "", "end `TIME` (default: now)")
-	flags.IntVar(&step, "step", 0, "`SECONDS` per row: 60, 600 or 86400 (default: the finest resolution still stored for --from)")
+	flags.IntVar(&step, "step", 0,
+		"`SECONDS` per row: 60, 600 or 86400 (default: the finest resolution still stored for --from)")
 	flags.StringVar(&endpoint, "route", "", "show only this `ROUTE`, such as \"GET /items/{id}\"")
 	cli.Alias(cmd, "route", "endpoint")
 	return cmd
@@ -255,28 +287,27 @@ func unixSeconds(text string) (int64, error) {
 
 func showStats(response []byte, out *bytes.Buffer) error {
 	var s api.Stats
-	if err := read(response, &s); err != nil {
+	if err := client.Decode(response, &s); err != nil {
 		return err
 	}
 	if len(s.Points) == 0 {
-		fmt.Fprintf(out, "%s: no requests from %s to %s\n", cli.Cell(s.Domain), utc(s.From), utc(s.To))
+		fmt.Fprintf(out, "%s: no requests from %s to %s\n", cli.Cell(s.Domain), formatUnix(s.From), formatUnix(s.To))
 	} else {
 		rows := make([][]string, 0, len(s.Points)+1)
 		for i := range s.Points {
 			p := &s.Points[i]
-			endpoint := p.Endpoint
-			if endpoint == "" {
-				endpoint = "(none)"
-			}
-			rows = append(rows, statsRow(utc(p.At), endpoint, &p.CallStats))
+			rows = append(rows, statsRow(formatUnix(p.At), cmp.Or(p.Endpoint, "(none)"), &p.CallStats))
 		}
 		rows = append(rows, statsRow("(sum)", "", &s.Sum))
-		if err := cli.Table(out, "AT|ROUTE|TOTAL|SUCCESSES|FAILURES|BY GATEWAY|MEAN MS|P50 MS|P99 MS|BYTES OUT|REJECTIONS", rows); err != nil {
+		const titles = "AT|ROUTE|TOTAL|SUCCESSES|FAILURES|BY GATEWAY|MEAN MS|P50 MS|P99 MS|BYTES OUT|REJECTIONS"
+		if err := cli.Table(out, titles, rows); err != nil {
 			return err
 		}
 	}
+
 	if len(s.Missing) > 0 {
-		fmt.Fprintf(out, "\nRequests on %s are not included, because there was no response.\n", cli.Cell(strings.Join(s.Missing, ", ")))
+		fmt.Fprintf(out, "\nRequests on %s are not included, because there was no response.\n",
+			cli.Cell(strings.Join(s.Missing, ", ")))
 	}
 	return nil
 }
@@ -289,6 +320,7 @@ func statsRow(at, endpoint string, c *api.CallStats) []string {
 	for _, ms := range []float64{c.MeanMillis, c.P50Millis, c.P99Millis} {
 		row = append(row, strconv.FormatFloat(ms, 'f', 3, 64))
 	}
+
 	var rejections []string
 	for _, code := range slices.Sorted(maps.Keys(c.Refusals)) {
 		rejections = append(rejections, fmt.Sprintf("%s: %d", code, c.Refusals[code]))
@@ -296,8 +328,8 @@ func statsRow(at, endpoint string, c *api.CallStats) []string {
 	return append(row, strconv.FormatUint(c.BytesOut, 10), strings.Join(rejections, ", "))
 }
 
-// utc formats Unix seconds as an RFC 3339 time.
-func utc(at int64) string { return time.Unix(at, 0).UTC().Format(time.RFC3339) }
+// formatUnix formats Unix seconds as an RFC 3339 time.
+func formatUnix(at int64) string { return time.Unix(at, 0).UTC().Format(time.RFC3339) }
 
 func (a *app) eventsCommand() *cobra.Command {
 	var f clientFlags
@@ -313,20 +345,18 @@ func (a *app) eventsCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.each(cmd.Context(), c.inOrder(cmd.Context()), true, func(node *api.Client) error {
+
+			return c.WithNode(cmd.Context(), true, func(node *api.Client) error {
 				return node.Events(cmd.Context(), func(e api.Event) error {
 					if f.json {
-						line, err := json.Marshal(e)
-						if err != nil {
-							return err
-						}
-						return a.Print(append(line, '\n'))
+						return a.PrintJSON(e)
 					}
 					return a.Print([]byte(eventLine(&e)))
 				})
 			})
 		},
 	}
+
 	f.add(cmd)
 	return cmd
 }
@@ -334,26 +364,31 @@ func (a *app) eventsCommand() *cobra.Command {
 // eventLine formats an event for the terminal.
 func eventLine(e *api.Event) string {
 	if e.Type == api.EventKeyExpiring {
-		return fmt.Sprintf("%s: the API key %s… of %s expires at %s\n", cli.Cell(e.Domain), cli.Cell(e.KeyPrefix), cli.Cell(e.Consumer), cli.Cell(e.ExpiresAt))
+		return fmt.Sprintf("%s: the API key %s… of %s expires at %s\n",
+			cli.Cell(e.Domain), cli.Cell(e.KeyPrefix), cli.Cell(e.Consumer), cli.Cell(e.ExpiresAt))
 	}
 	if e.Type == api.EventLowBalance && e.Balance != nil {
-		return fmt.Sprintf("%s: the balance of %s is %s, which is below %s\n", cli.Cell(e.Domain), cli.Cell(e.Consumer), e.Unit.Format(*e.Balance), e.Unit.Format(e.LowBalance))
+		return fmt.Sprintf("%s: the balance of %s is %s, which is below %s\n",
+			cli.Cell(e.Domain), cli.Cell(e.Consumer), e.Unit.Format(*e.Balance), e.Unit.Format(e.LowBalance))
 	}
 	if e.Type == api.EventLostUnits && e.Window != nil {
 		limit := limitOfLoss(api.Loss{Endpoint: e.Endpoint, Target: e.Target, By: e.By, Window: e.Window})
 		return fmt.Sprintf("%s: %s has lost %s with failed nodes\n", cli.Cell(e.Domain), limit, e.Unit.Format(e.Lost))
 	}
 	if e.Type == api.EventLostUnits {
-		return fmt.Sprintf("%s: the prepaid units that were lost with failed nodes have reached %s\n", cli.Cell(e.Domain), e.Unit.Format(e.Lost))
+		return fmt.Sprintf("%s: the prepaid units that were lost with failed nodes have reached %s\n",
+			cli.Cell(e.Domain), e.Unit.Format(e.Lost))
 	}
-	of := routeOf(e.Endpoint)
+
+	subject := routeOf(e.Endpoint)
 	if e.Percent == 0 {
-		return fmt.Sprintf("%s %s: the number of callers by %s exceeds maxCallers; new ones share a counter until %s\n", cli.Cell(e.Domain), cli.Cell(of), cli.Cell(e.By), cli.Cell(e.WindowEndsAt))
+		return fmt.Sprintf("%s %s: the number of callers by %s exceeds maxCallers; new ones share a counter until %s\n",
+			cli.Cell(e.Domain), cli.Cell(subject), cli.Cell(e.By), cli.Cell(e.WindowEndsAt))
 	}
 	if e.By != "" {
-		of += " by " + e.By + " " + cmp.Or(e.Caller, e.CallerDigest, "others") // the overflow counter has neither
+		subject += " by " + e.By + " " + cmp.Or(e.Caller, e.CallerDigest, "others") // the overflow counter has neither
 	}
 	return fmt.Sprintf("%s %s: %d %% of %s in the window %s, which ends at %s (%s used)\n",
-		cli.Cell(e.Domain), cli.Cell(of), e.Percent, e.Unit.Format(e.MaxUsageQuota), windowText(e.Window), cli.Cell(e.WindowEndsAt),
-		e.Unit.Format(e.Used))
+		cli.Cell(e.Domain), cli.Cell(subject), e.Percent, e.Unit.Format(e.MaxUsageQuota),
+		windowText(e.Window), cli.Cell(e.WindowEndsAt), e.Unit.Format(e.Used))
 }

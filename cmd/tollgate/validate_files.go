@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/apply"
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/rollout"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/currency"
@@ -28,38 +29,44 @@ func (a *app) parseFiles(paths []string, recursive bool, flags *documentFlags) (
 	switch {
 	case slices.Contains(paths, "-"):
 		return nil, cli.Usagef("- reads standard input, and cannot be combined with other files")
-	case len(flags.query()) > 0 || flags.with != nil:
+	case len(flags.query()) > 0 || flags.overlays != nil:
 		return nil, cli.Usagef("--with and the flags that override a setting work only on a single file")
 	}
-	ap := &applyRun{app: a}
-	read, err := ap.readPaths("", paths, recursive, false)
+
+	files, err := apply.Load(a.Process, paths, apply.Options{Recursive: recursive})
 	if err != nil {
 		return nil, err
 	}
 	invalid := &invalidError{files: "the configuration in " + strings.Join(paths, ", ")}
-	for _, err := range read.wrong {
+	for _, err := range files.Errors {
 		invalid.add(err)
 	}
-	files := map[string]string{}
-	var plans []*plannedChange
-	for _, p := range read.documents {
-		doc, err := (&documentFlags{with: p.With}).parse(p.document)
+
+	fileByKey := map[string]string{}
+	for _, source := range files.Sources {
+		sourceFlags := documentFlags{overlays: source.Overlays}
+		doc, err := sourceFlags.parse(source.Document)
 		if problems, ok := errors.AsType[config.Problems](err); ok {
-			invalid.add(p.document.Locate(problems))
+			invalid.add(source.Document.Locate(problems))
 			continue
 		} else if err != nil {
 			return nil, err
 		}
+
 		key := doc.API.Key
-		if earlier := files[key]; earlier != "" {
-			invalid.addTo(p.File, ap.declaredTwice(key, p.File, earlier))
+		if earlier := fileByKey[key]; earlier != "" {
+			invalid.addTo(source.File, apply.DuplicateError(key, source.File, earlier))
 			continue
 		}
-		files[key], p.publicURLs = p.File, doc.API.PublicURLStrings()
-		list, plans = append(list, parsed{doc, p.document, p.File}), append(plans, p)
+		fileByKey[key] = source.File
+		list = append(list, parsed{doc, source.Document, source.File})
 	}
-	for _, err := range sharedURLs(plans) {
-		invalid.add(err)
+
+	urls := apply.URLIndex{}
+	for _, p := range list {
+		for _, err := range urls.Add(p.file, p.from, p.API.PublicURLStrings()) {
+			invalid.add(err)
+		}
 	}
 	invalid.problems = append(invalid.problems, conflicts(list)...)
 	if len(invalid.problems) > 0 {
@@ -71,12 +78,20 @@ func (a *app) parseFiles(paths []string, recursive bool, flags *documentFlags) (
 // conflicts returns the problems of the native APIs whose URLs or names collide with another API in the list, and
 // of the products that count the cost of its APIs in the wrong unit.
 func conflicts(list []parsed) (found overlay.Problems) {
-	changes, docs := make([]rollout.Change, len(list)), make([]*reader.Document, len(list))
+	changes := make([]rollout.Change, len(list))
+	docs := make([]*reader.Document, len(list))
 	for i, p := range list {
-		d := p.API
+		api := p.API
 		docs[i] = p.Document
-		changes[i] = rollout.Change{Key: d.Key, URLs: d.PublicURLStrings(), OnlyURLs: d.OnlyPublicURLs, Product: d.Product != nil, Native: p.Native}
+		changes[i] = rollout.Change{
+			Key:      api.Key,
+			URLs:     api.PublicURLStrings(),
+			OnlyURLs: api.OnlyPublicURLs,
+			Product:  api.Product != nil,
+			Native:   p.Native,
+		}
 	}
+
 	for i, problems := range rollout.Conflicts(changes, nil) {
 		found = append(found, list[i].from.Locate(problems)...)
 	}

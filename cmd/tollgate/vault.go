@@ -14,7 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/cmd/tollgate/internal/dev"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/display"
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store/config"
 )
@@ -31,6 +33,7 @@ func (a *app) secretsCommand() *cobra.Command {
 			return a.call(cmd, &f, api.Request{Method: http.MethodGet, Path: api.SecretsPath}, showSecrets)
 		},
 	}
+
 	f.add(cmd)
 	cmd.AddCommand(a.putSecretCommand(), a.deleteSecretCommand())
 	return cmd
@@ -38,20 +41,25 @@ func (a *app) secretsCommand() *cobra.Command {
 
 func showSecrets(response []byte, out *bytes.Buffer) error {
 	var list []api.Secret
-	if err := read(response, &list); err != nil {
+	if err := client.Decode(response, &list); err != nil {
 		return err
 	}
 	if len(list) == 0 {
 		out.WriteString("There are no secrets.\n")
 		return nil
 	}
-	rows, notes := make([][]string, len(list)), ""
+
+	rows := make([][]string, len(list))
+	notes := ""
 	for i, s := range list {
-		rows[i] = []string{s.Name, s.ChangedAt.Format(time.RFC3339), cmp.Or(strings.Join(s.APIs, ","), "any"), strings.Join(s.UsedBy, ",")}
+		allowed := cmp.Or(strings.Join(s.APIs, ","), "any")
+		rows[i] = []string{s.Name, s.ChangedAt.Format(time.RFC3339), allowed, strings.Join(s.UsedBy, ",")}
 		if s.Unreadable {
-			notes += fmt.Sprintf("This node cannot decrypt %s; store it again with tollgate secrets put %[1]s.\n", cli.Cell(s.Name))
+			notes += fmt.Sprintf("This node cannot decrypt %s; store it again with tollgate secrets put %[1]s.\n",
+				cli.Cell(s.Name))
 		}
 	}
+
 	err := cli.Table(out, "NAME|CHANGED|ALLOWED APIS|USED BY", rows)
 	out.WriteString(notes)
 	return err
@@ -80,27 +88,32 @@ func (a *app) putSecretCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			to := api.SecretChange{Value: value}
+
+			change := api.SecretChange{Value: value}
 			if cmd.Flags().Changed("apis") {
-				to.APIs = append([]string{}, apis...)
+				change.APIs = append([]string{}, apis...)
 			}
-			body, err := json.Marshal(to)
+			body, err := json.Marshal(change)
 			if err != nil {
 				return err
 			}
-			return a.call(cmd, &f, api.Request{Method: http.MethodPut, Path: api.SecretPath(args[0]), Body: body}, func(response []byte, out *bytes.Buffer) error {
+
+			rq := api.Request{Method: http.MethodPut, Path: api.SecretPath(args[0]), Body: body}
+			return a.call(cmd, &f, rq, func(response []byte, out *bytes.Buffer) error {
 				var saved api.SecretSaved
-				if err := read(response, &saved); err != nil {
+				if err := client.Decode(response, &saved); err != nil {
 					return err
 				}
-				fmt.Fprintf(out, "%s: stored%s\n", args[0], cmp.Or(except(saved.Pending), " on all nodes"))
+				fmt.Fprintf(out, "%s: stored%s\n", args[0], cmp.Or(display.NotYetOn(saved.Pending), " on all nodes"))
 				return nil
 			})
 		},
 	}
+
 	f.add(cmd)
 	cmd.Flags().StringVar(&file, "file", "", "read the value from `FILE` instead of standard input")
-	cmd.Flags().StringSliceVar(&apis, "apis", nil, "allow only these APIs to use the secret, as `NAME,…`; a name may contain *")
+	cmd.Flags().StringSliceVar(&apis, "apis", nil,
+		"allow only these APIs to use the secret, as `NAME,…`; a name may contain *")
 	return cmd
 }
 
@@ -114,12 +127,14 @@ func (a *app) deleteSecretCommand() *cobra.Command {
 			if err := checkSecretName(args[0]); err != nil {
 				return err
 			}
-			return a.call(cmd, &f, api.Request{Method: http.MethodDelete, Path: api.SecretPath(args[0])}, func(_ []byte, out *bytes.Buffer) error {
+			rq := api.Request{Method: http.MethodDelete, Path: api.SecretPath(args[0])}
+			return a.call(cmd, &f, rq, func(_ []byte, out *bytes.Buffer) error {
 				fmt.Fprintf(out, "%s: deleted\n", args[0])
 				return nil
 			})
 		},
 	}
+
 	f.add(cmd)
 	return cmd
 }
@@ -135,21 +150,25 @@ func checkSecretName(name string) error {
 // readSecretValue reads a secret's value from a file, or from standard input for "-". Like ${file:NAME}, it drops
 // one final newline.
 func (a *app) readSecretValue(file string) (string, error) {
-	in, from := a.Stdin, "standard input"
+	in := a.Stdin
+	from := "standard input"
 	if file != "-" {
 		f, err := os.Open(file)
 		if err != nil {
 			return "", err
 		}
 		defer f.Close()
-		in, from = f, cli.Cell(file)
+		in = f
+		from = cli.Cell(file)
 	} else if a.Terminal {
 		fmt.Fprintln(a.Stderr, "Enter the value, then press Enter and Ctrl-D:")
 	}
+
 	raw, err := io.ReadAll(io.LimitReader(in, int64(config.MaxSecretValueBytes+len("\r\n")+1)))
 	if err != nil {
 		return "", fmt.Errorf("cannot read %s: %w", from, err)
 	}
+
 	value := strings.TrimPrefix(string(raw), "\ufeff")
 	if line, cut := strings.CutSuffix(value, "\n"); cut {
 		value = strings.TrimSuffix(line, "\r")
@@ -171,6 +190,7 @@ func (a *app) devSecrets(flags []string) (map[string]dev.Secret, error) {
 		if _, twice := secrets[name]; twice {
 			return nil, cli.Usagef("--secret %s is given twice", name)
 		}
+
 		value, err := a.readSecretValue(file)
 		if err != nil {
 			return nil, fmt.Errorf("--secret %s: %w", name, err)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/cmd/cli"
+	"github.com/tollgate/tollgate/cmd/tollgate/internal/client"
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
@@ -19,7 +20,7 @@ func TestSecretCommands(t *testing.T) {
 	cluster := func(key string) func(stdin, line string, status int, want string) {
 		c := nodetest.Start(t, 1, func(c *nodetest.Config) { c.ClusterKey = key })
 		c.Raised()
-		env := []string{envAdminURL + "=" + c.Nodes[0].AdminURL(), envClusterKey + "=" + key}
+		env := []string{client.EnvAdminURL + "=" + c.Nodes[0].AdminURL(), envClusterKey + "=" + key}
 		return func(stdin, line string, status int, want string) {
 			t.Helper()
 			got := command{args: words(line), stdin: stdin, env: env}.run(t.Context())

@@ -1,6 +1,7 @@
-package main
+package client
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"regexp"
@@ -39,26 +40,54 @@ var (
 		{regexp.MustCompile(`/(balance|quota/adjust)$`), "$.unit", "amounts in dollars", "1.2.0"},
 		{regexp.MustCompile(`/balances$`), "", "listing balances", "1.2.0"},
 		{regexp.MustCompile(`/balances?/refund$`), "", "refunds", "1.2.0"},
-		{regexp.MustCompile(`/consumers/[^/]+/balance$`), "?" + withoutTopUps, "omitting top-ups", "1.2.0"},
+		{regexp.MustCompile(`/consumers/[^/]+/balance$`), "?" + WithoutTopUps, "omitting top-ups", "1.2.0"},
 	}
 )
 
 // missingFrom returns the addition whose absence explains a rejection, or nil.
 func missingFrom(rq api.Request, e *api.Error) *addition {
-	noRoute := e.Status == http.StatusMethodNotAllowed ||
-		e.Status == http.StatusNotFound && (strings.Contains(e.Message, "no such call: ") || strings.Contains(e.Message, "no such route: "))
 	for i, a := range additions {
-		unknown := func(p config.Problem) bool {
-			return p.Path == a.field && (strings.HasPrefix(p.Message, "unknown field") || strings.HasPrefix(p.Message, "unknown parameter"))
+		if !a.path.MatchString(rq.Path) {
+			continue
 		}
-		if a.path.MatchString(rq.Path) && (a.field == "" && noRoute || slices.ContainsFunc(e.Problems, unknown)) {
+		lacksRoute := a.field == "" && isUnknownRoute(e)
+		if lacksRoute || isUnknownField(e, a.field) {
 			return &additions[i]
 		}
 	}
 	return nil
 }
 
-// tooOld says which release a node needs for a feature.
-func tooOld(feature, release string) string {
-	return fmt.Sprintf("the node runs an older release that does not support %s; upgrade all nodes to %s or later", feature, release)
+func isUnknownRoute(e *api.Error) bool {
+	if e.Status == http.StatusNotFound {
+		return strings.Contains(e.Message, "no such call: ") || strings.Contains(e.Message, "no such route: ")
+	}
+	return e.Status == http.StatusMethodNotAllowed
+}
+
+func isUnknownField(e *api.Error, field string) bool {
+	return slices.ContainsFunc(e.Problems, func(p config.Problem) bool {
+		unknown := strings.HasPrefix(p.Message, "unknown field") || strings.HasPrefix(p.Message, "unknown parameter")
+		return unknown && p.Path == field
+	})
+}
+
+// TooOld says which release a node needs for a feature.
+func TooOld(feature, release string) string {
+	return fmt.Sprintf("the node runs an older release that does not support %s; upgrade all nodes to %s or later",
+		feature, release)
+}
+
+// WithoutTopUps is the parameter that omits a consumer's history from the response to a top-up.
+const WithoutTopUps = "withoutTopUps"
+
+// LacksField reports whether a node rejected a request because it is too old to know one of its fields or parameters.
+func LacksField(err error) bool {
+	rejected, ok := errors.AsType[*RejectedError](err)
+	return ok && rejected.missing != nil && rejected.missing.field != ""
+}
+
+// isFromOlderNode reports whether a node rejected a native document because it predates the format.
+func isFromOlderNode(problems []config.Problem) bool {
+	return slices.ContainsFunc(problems, func(p config.Problem) bool { return p.Path == "$.swagger" })
 }

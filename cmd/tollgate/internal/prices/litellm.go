@@ -1,4 +1,4 @@
-package main
+package prices
 
 import (
 	"cmp"
@@ -17,13 +17,14 @@ import (
 	"github.com/tollgate/tollgate/store/config/reader"
 )
 
-// priceList is LiteLLM's model_prices_and_context_window.json, keyed by model.
-type priceList map[string]listedModel
+// List is LiteLLM's model_prices_and_context_window.json, keyed by model.
+type List map[string]listedModel
 
 // listedModel holds the fields of one entry. They are decoded on demand, so that a flaw in one entry doesn't affect the others.
 type listedModel map[string]json.RawMessage
 
-func parsePriceList(text []byte) (priceList, error) {
+// Parse parses LiteLLM's file, skipping entries that don't describe a model.
+func Parse(text []byte) (List, error) {
 	var entries map[string]json.RawMessage
 	if err := json.Unmarshal(text, &entries); err != nil {
 		if _, invalid := errors.AsType[*json.SyntaxError](err); invalid {
@@ -32,7 +33,8 @@ func parsePriceList(text []byte) (priceList, error) {
 		return nil, errors.New("it is not a JSON object")
 	}
 	delete(entries, "sample_spec") // documents the fields
-	list := priceList{}
+
+	list := List{}
 	for key, raw := range entries {
 		var m listedModel
 		if json.Unmarshal(raw, &m) == nil && (m.has("litellm_provider") || m.has("input_cost_per_token")) {
@@ -89,6 +91,7 @@ func (m listedModel) convert() (p listedPrice, err error) {
 	if !slices.Contains([]string{"", "chat", "responses", "completion", "embedding"}, mode) {
 		return p, fmt.Errorf("has the mode %q, but llm serves only text generation and embeddings", mode)
 	}
+
 	p.rates = map[int64]map[string]config.Decimal{}
 	if err := cmp.Or(p.readRanges(m), p.readRates(m, 0)); err != nil {
 		return p, err
@@ -96,15 +99,18 @@ func (m listedModel) convert() (p listedPrice, err error) {
 	p.readSearchFee(m)
 	slices.Sort(p.omitted)
 	p.omitted = slices.Compact(p.omitted)
+
 	if _, priced := p.rates[0]["input"]; !priced {
 		return p, errors.New("has no input_cost_per_token")
 	}
 	if len(p.rates) > 1+reader.MaxTiers {
 		return p, fmt.Errorf("has more than %d tiers", reader.MaxTiers)
 	}
-	if p.maxInput, err = m.tokens("max_input_tokens"); err != nil {
+	p.maxInput, err = m.tokens("max_input_tokens")
+	if err != nil {
 		return p, err
 	}
+
 	if mode == "embedding" {
 		for above, rates := range p.rates {
 			maps.DeleteFunc(rates, func(name string, _ config.Decimal) bool { return name == "output" || name == "reasoning" })
@@ -114,12 +120,15 @@ func (m listedModel) convert() (p listedPrice, err error) {
 		}
 		return p, nil
 	}
+
 	if _, priced := p.rates[0]["output"]; !priced {
 		return p, errors.New("has no output_cost_per_token")
 	}
 	_, pricesReasoning := p.rates[0]["reasoning"]
 	p.reasons = pricesReasoning || string(m["supports_reasoning"]) == "true"
-	if p.maxOutput, err = m.tokens("max_output_tokens"); err == nil && p.maxOutput == 0 {
+
+	p.maxOutput, err = m.tokens("max_output_tokens")
+	if err == nil && p.maxOutput == 0 {
 		p.maxOutput, err = m.tokens("max_tokens")
 	}
 	if err == nil && p.maxOutput == 0 {
@@ -135,19 +144,25 @@ func (p *listedPrice) readRates(fields listedModel, from int64) error {
 		if !fields.has(field) {
 			continue
 		}
-		base, above := field, from
+
+		base := field
+		above := from
 		if found := tierSuffix.FindStringSubmatch(field); found != nil {
 			thousands, _ := strconv.ParseInt(found[1], 10, 64) // the pattern admits only digits
-			base, above = strings.TrimSuffix(field, found[0]), thousands*1000
+			base = strings.TrimSuffix(field, found[0])
+			above = thousands * 1000
 		}
+
 		name := rateOfField[base]
 		if name == "" {
-			isPrice := strings.Contains(field, "cost") || strings.Contains(field, "multiplier") || strings.Contains(field, "pricing") && field != rangesField
-			if n, isNumber := exactNumber(fields[field]); isPrice && (!isNumber || n.Sign() != 0) {
+			n, isNumber := exactNumber(fields[field])
+			isFree := isNumber && n.Sign() == 0
+			if isPriceField(field) && !isFree {
 				p.omitted = append(p.omitted, field)
 			}
 			continue
 		}
+
 		rate, ok := priceOf(1_000_000, fields[field])
 		if !ok {
 			return fmt.Errorf("has an invalid %s: must be a number from 0 to %v", field, float64(reader.MaxPrice)/1e6)
@@ -155,12 +170,21 @@ func (p *listedPrice) readRates(fields listedModel, from int64) error {
 		if name == "reasoning" && rate == 0 { // a placeholder, since no provider gives reasoning away
 			continue
 		}
+
 		if p.rates[above] == nil {
 			p.rates[above] = map[string]config.Decimal{}
 		}
 		p.rates[above][name] = max(p.rates[above][name], rate)
 	}
 	return nil
+}
+
+// isPriceField reports whether a field's name suggests a price. It excludes rangesField, which readRanges handles.
+func isPriceField(field string) bool {
+	if field == rangesField {
+		return false
+	}
+	return strings.Contains(field, "cost") || strings.Contains(field, "multiplier") || strings.Contains(field, "pricing")
 }
 
 // searchField lists the dollars per web search for each size of the search context.
@@ -174,6 +198,7 @@ func (p *listedPrice) readSearchFee(m listedModel) {
 	if !slices.Contains(searchProviders, provider) || json.Unmarshal(m[searchField], &fees) != nil {
 		return
 	}
+
 	var highest config.Decimal
 	for _, raw := range fees {
 		fee, ok := priceOf(1000, raw)
@@ -182,6 +207,7 @@ func (p *listedPrice) readSearchFee(m listedModel) {
 		}
 		highest = max(highest, fee)
 	}
+
 	p.webSearch = highest
 	p.omitted = slices.DeleteFunc(p.omitted, func(field string) bool { return field == searchField })
 }
@@ -196,11 +222,13 @@ func (p *listedPrice) readRanges(m listedModel) error {
 	if !m.has(rangesField) {
 		return nil
 	}
+
 	invalid := errors.New("has an invalid " + rangesField + ": must be a list of prices, each with a range of tokens")
 	var tiers []listedModel
 	if json.Unmarshal(m[rangesField], &tiers) != nil {
 		return invalid
 	}
+
 	for _, tier := range tiers {
 		var span []float64
 		if json.Unmarshal(tier["range"], &span) != nil || len(span) != 2 || span[0] < 0 || span[0] > reader.MaxTokens {
@@ -222,6 +250,7 @@ func priceOf(count int64, raw json.RawMessage) (config.Decimal, bool) {
 	if !ok || n.Sign() < 0 || n.Cmp(big.NewRat(reader.MaxPrice, count)) > 0 {
 		return 0, false
 	}
+
 	n.Mul(n, big.NewRat(count*int64(config.One), 1))
 	rate := new(big.Int).Quo(n.Num(), n.Denom()).Int64()
 	if !n.IsInt() {
@@ -252,6 +281,7 @@ func (p listedPrice) yaml() string {
 		}
 		return fields
 	}
+
 	fields := rates(0)
 	if p.webSearch > 0 {
 		fields = append(fields, "webSearch: "+p.webSearch.String())
@@ -265,6 +295,7 @@ func (p listedPrice) yaml() string {
 	if p.reasons {
 		fields = append(fields, "reasons: true")
 	}
+
 	var tiers []string
 	for _, above := range slices.Sorted(maps.Keys(p.rates))[1:] {
 		tiers = append(tiers, "{above: "+native.FormatInteger(above)+", "+strings.Join(rates(above), ", ")+"}")
