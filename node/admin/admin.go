@@ -18,7 +18,6 @@ import (
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config/reader"
-	"github.com/tollgate/tollgate/store/quota"
 )
 
 // Request timeouts.
@@ -64,10 +63,10 @@ type Config struct {
 type server struct {
 	Config
 	// unfiltered is the node's Control. Config.Control hides whatever is outside a request's scope.
-	unfiltered Control
-	mux        *http.ServeMux
-	rejections *rejections
-	plans      plans
+	unfiltered   Control
+	mux          *http.ServeMux
+	authFailures *authFailures
+	parsed       parseCache
 }
 
 // New returns the handler for the admin listener. It is safe for concurrent use.
@@ -84,8 +83,9 @@ func New(cfg Config) http.Handler {
 	if cfg.JoinTimeout == 0 {
 		cfg.JoinTimeout = DefaultJoinTimeout
 	}
-	s := &server{Config: cfg, unfiltered: cfg.Control, mux: http.NewServeMux(), rejections: newRejections(cfg.Logger)}
-	s.Control = scopedControl{cfg.Control}
+
+	s := &server{Config: cfg, unfiltered: cfg.Control, mux: http.NewServeMux(), authFailures: newAuthFailures(cfg.Logger)}
+	s.Control = scopedControl{node: cfg.Control}
 	s.mount()
 	return s
 }
@@ -114,7 +114,36 @@ type Rejection = cluster.Rejection
 // Control is the admin API's interface to its node. Methods may be called concurrently and must return by ctx's
 // deadline. Reads of APIs and quotas are linearizable: they see every write that any node acknowledged before
 // the read began. Use Origin to get the caller's identity from the context.
+//
+// Each part is declared beside the handlers that use it. A new method must also be added to scopedControl.
 type Control interface {
+	Membership
+	Regions
+	APIs
+	ChangeSets
+	Secrets
+	Backups
+
+	Consumers
+	Keys
+	Balances
+	Quotas
+	Overrides
+	Losses
+	Units
+
+	Audit
+	Diagnostics
+	Events
+	Overviews
+	RejectionHistory
+	Replica
+	Stats
+	Usage
+}
+
+// Membership is the part of Control that manages the cluster's members.
+type Membership interface {
 	// Cluster returns this node's view of the cluster. It needs no quorum.
 	Cluster(ctx context.Context) api.ClusterStatus
 	// Self describes this node. It needs no quorum.
@@ -126,7 +155,10 @@ type Control interface {
 	Leave(ctx context.Context, id string) error
 	// Transfer transfers leadership to the given member, or to any voter if id is empty.
 	Transfer(ctx context.Context, id string) error
+}
 
+// APIs is the part of Control that reads and changes one API or product at a time.
+type APIs interface {
 	// APIs lists all APIs, sorted by name.
 	APIs(ctx context.Context) ([]catalog.Summary, error)
 	// API returns an API's draft and deployed revision.
@@ -134,7 +166,7 @@ type Control interface {
 	// PutAPI saves a validated spec as its API's draft.
 	PutAPI(ctx context.Context, doc *reader.Document, opts PutOptions) (Saved, error)
 	// Deployable returns an error if doc cannot be deployed alongside the other APIs. It only consults the
-	// local replica, so call Domain first to bring that up to date.
+	// local replica, so call API first to bring that up to date.
 	Deployable(doc *reader.Document) error
 	// URLOwner returns the name of the live API that has a public URL, or "" if the URL is free. Like Deployable,
 	// it only consults the local replica.
@@ -144,26 +176,10 @@ type Control interface {
 	DeployAPI(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (Saved, error)
 	// DeleteAPI deletes an API and its quotas. The precondition is checked atomically with the change.
 	DeleteAPI(ctx context.Context, key string, cond catalog.Precondition) error
-	// Quota returns the current state of a deployed API's limits.
-	Quota(ctx context.Context, key string) ([]quota.Reading, error)
-	ChangeSets
-	Quotas
-	Overrides
-	Keys
-	Consumers
-	Balances
-	Losses
-	Events
-	Audit
-	Backups
-	Secrets
-	Stats
-	RejectionHistory
-	Usage
-	Overviews
-	Regions
-	Units
-	Replica
+}
+
+// Diagnostics is the part of Control that reports whether and how this node would serve a request.
+type Diagnostics interface {
 
 	// Explain describes how this node would handle a request, or returns ErrNotServing. It contacts no backend,
 	// consumes no quota and needs no quorum. The result contains no secrets.

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"strconv"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/review"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/formats"
@@ -33,9 +35,9 @@ func (r *request) newSaved(key string, done Saved, deployed bool, warnings []con
 func (s *server) listAPIs(r *request) (any, error) {
 	all, err := s.Control.APIs(r.Context())
 	list := make([]catalog.Summary, 0, len(all))
-	for _, d := range all {
-		if d.Offer == nil && config.IsLimitsKey(d.Key) == r.query.is("ratelimit") {
-			list = append(list, d)
+	for _, summary := range all {
+		if summary.Offer == nil && config.IsLimitsKey(summary.Key) == r.query.is("ratelimit") {
+			list = append(list, summary)
 		}
 	}
 	return list, err
@@ -59,6 +61,7 @@ func (s *server) getAPI(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	rev := entry.Draft
 	if r.query.is("deployed") {
 		rev = entry.Deployed
@@ -66,6 +69,7 @@ func (s *server) getAPI(r *request) (any, error) {
 			return nil, notFound("API %q is not deployed", entry.Key)
 		}
 	}
+
 	if !r.query.is("deployed") {
 		setETag(r.w, entry.Draft.Serial)
 	}
@@ -78,10 +82,12 @@ func (s *server) export(r *request, key string, rev catalog.Revision) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	export, asYAML := formats.Export, wantsYAML(r.Header, stored)
+	export := formats.Export
+	asYAML := wantsYAML(r.Header, stored)
 	if asYAML {
 		export = formats.ExportYAML
 	}
+
 	r.w.Header().Set("Vary", "Accept")
 	out := export(stored, r.query.is("secrets"))
 	if out == nil {
@@ -108,12 +114,14 @@ func (s *server) deleteAPI(r *request) (any, error) {
 	if err := s.permitChanges(r, nil, []string{key}); err != nil {
 		return nil, err
 	}
+
 	if r.query.is("dryRun") { // needs no confirmation
 		if err := s.Control.CheckDelete(r.Context(), key); err != nil {
 			return nil, noSuchAPI(key, s.inUnitOf(r, key, err))
 		}
 		return api.Deleted{Key: key, Products: s.productsWith(r, key), Warnings: s.owedWarnings(r, key, "")}, nil
 	}
+
 	if got := r.query["confirm"]; got != key {
 		message := "must repeat the API's name: ?confirm=" + key
 		if got != "" {
@@ -121,6 +129,7 @@ func (s *server) deleteAPI(r *request) (any, error) {
 		}
 		return nil, invalidInput("the delete request", []config.Problem{{Path: "?confirm", Message: message}})
 	}
+
 	warnings := s.owedWarnings(r, key, "")
 	if err := s.Control.DeleteAPI(r.Context(), key, r.cond); err != nil {
 		return nil, noSuchAPI(key, s.inUnitOf(r, key, err))
@@ -133,20 +142,23 @@ func (s *server) deployAPI(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var given json.RawMessage
 	problems, err := r.command(field{"revision", (*rawValue)(&given)})
 	if err != nil {
 		return nil, err
 	}
+
 	revision := uint64(0)
 	if given != nil && string(given) != "null" {
 		if revision, err = strconv.ParseUint(string(given), 10, 64); err != nil || revision == 0 {
-			problems = append(problems, config.Problem{Path: "$.revision", Message: "must be a revision number, 1 or higher"})
+			problems = append(problems, problemf("$.revision", "must be a revision number, 1 or higher"))
 		}
 	}
 	if problems != nil {
 		return nil, invalidInput("the deploy request", problems)
 	}
+
 	for range maxSaveTries {
 		response, err := s.deploy(r, key, revision)
 		// Retry if the draft changed after it was checked, unless the precondition came from the caller.
@@ -163,7 +175,9 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	rev, cond := entry.Draft, r.cond
+
+	rev := entry.Draft
+	cond := r.cond
 	if revision != 0 {
 		past, ok := entry.Past(revision)
 		if !ok {
@@ -176,12 +190,14 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 	if !r.cond.IsZero() && !r.cond.Holds(entry.Draft.Serial) {
 		return nil, ErrPrecondition
 	}
+
 	if err := s.permitDeploy(r, outline{key, rev.PublicURLs, rev.OnlyPublicURLs, rev.Offer}); err != nil {
 		return nil, err
 	}
 	if r.scope().Limited() { // deploy only what was just checked, even if the caller's precondition is looser
 		cond = catalog.Precondition{Serials: []uint64{entry.Draft.Serial}}
 	}
+
 	doc := s.reread(rev)
 	if err := s.checkDeploy(doc, entry.Deployed); err != nil {
 		return nil, err
@@ -193,6 +209,7 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	warnings := append(s.deployWarnings(r, entry, rev, doc), aboutUnits...)
 	done, err := s.Control.DeployAPI(r.Context(), key, revision, cond)
 	err = r.scope().redactRejection(err)
@@ -200,7 +217,7 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 	case errors.Is(err, catalog.ErrNoRevision): // concurrent saves evicted the revision
 		return nil, noRevision(&entry, revision)
 	case err != nil && doc != nil:
-		return nil, noSuchAPI(key, dialectOf(doc).rejection(err))
+		return nil, noSuchAPI(key, review.DialectOf(doc).RewordError(err))
 	case err != nil:
 		return nil, noSuchAPI(key, err)
 	}
@@ -210,26 +227,51 @@ func (s *server) deploy(r *request, key string, revision uint64) (any, error) {
 // deployWarnings returns the warnings for a deploy. It repeats the warnings from saving the revision, and also
 // warns if the deploy removes anything or the draft differs from the revision. Errors are ignored so that they
 // don't block the deploy.
-func (s *server) deployWarnings(r *request, entry catalog.Entry, rev catalog.Revision, doc *reader.Document) (warnings []config.Problem) {
+func (s *server) deployWarnings(
+	r *request, entry catalog.Entry, rev catalog.Revision, doc *reader.Document,
+) []config.Problem {
 	if doc == nil {
 		return nil
 	}
-	d, before := s.liveDialect(r, doc), parseEarlier(doc, entry.Deployed)
-	warnings = slices.Concat(doc.Warnings, s.customerWarnings(r, doc, entry.Deployed, before), lostSettings(doc, before))
-	warnings = append(warnings, d.removedQuotas(rev.Limits, s.countedQuotas(r, entry.Key, d), entry.Deployed)...)
-	warnings = append(warnings, lostURLs(doc, entry.Deployed, before)...)
-	warnings = append(warnings, s.movedPaths(entry.Deployed, doc)...)
-	warnings = append(warnings, s.regionWarnings(doc)...)
-	others := s.liveNeighbors(r.Context())
-	warnings = append(warnings, others.productWarnings(doc, entry.Deployed)...)
-	warnings = append(warnings, others.burstWarnings(doc)...)
-	if rev.Number != entry.Draft.Number {
-		if c, err := compareRevisions(entry.Key, entry.Draft, rev); err == nil && len(c.changes) > 0 {
-			warnings = append(warnings, config.Problem{Path: "$", Message: fmt.Sprintf(
-				"the draft is still revision %d, which differs from the live revision %d; a deploy without a revision makes the draft live", entry.Draft.Number, rev.Number)})
-		}
+
+	change := review.Change{Document: doc, Limits: rev.Limits, Live: entry.Deployed, Deploy: true}
+	reviewer := s.reviewer(r, s.liveNeighbors(r.Context()))
+	warnings := slices.Concat(doc.Warnings, reviewer.Warnings(r.Context(), change))
+	if rev.Number == entry.Draft.Number {
+		return warnings
+	}
+
+	if diff, err := compareRevisions(entry.Key, entry.Draft, rev); err == nil && len(diff.changes) > 0 {
+		warnings = append(warnings, problemf("$",
+			"the draft is still revision %d, which differs from the live revision %d; "+
+				"a deploy without a revision makes the draft live",
+			entry.Draft.Number, rev.Number))
 	}
 	return warnings
+}
+
+// reviewer returns a Reviewer that sees only what is in the request's scope.
+func (s *server) reviewer(r *request, neighbors *review.Neighbors) *review.Reviewer {
+	return &review.Reviewer{
+		Customers: s.Control,
+		Limits:    s.Control,
+		Neighbors: neighbors,
+		InScope:   r.scope().Includes,
+		Parse:     s.reread,
+	}
+}
+
+// liveNeighbors returns the neighbors for the deploy of a single document.
+func (s *server) liveNeighbors(ctx context.Context) *review.Neighbors {
+	list := func() []catalog.Summary {
+		all, _ := s.Control.APIs(ctx)
+		return all
+	}
+	lookUp := func(key string) (catalog.Entry, bool) {
+		entry, err := s.Control.API(ctx, key)
+		return entry, err == nil
+	}
+	return review.NewNeighbors(list, lookUp)
 }
 
 // reread parses a stored revision to recover its warnings. It returns nil if that fails.
@@ -238,8 +280,10 @@ func (s *server) reread(rev catalog.Revision) *reader.Document {
 	if err != nil {
 		return nil
 	}
+
 	opts := s.Parse
-	opts.New, opts.Target = false, nil // these checks only apply on import
+	opts.New = false
+	opts.Target = nil // these checks only apply on import
 	doc, err := formats.Parse(stored, opts)
 	if err != nil {
 		return nil
@@ -252,10 +296,11 @@ func (s *server) reread(rev catalog.Revision) *reader.Document {
 // regions.
 func (s *server) checkDeploy(doc *reader.Document, live catalog.Revision) error {
 	if doc != nil {
-		if problems := s.unknownRegions(doc); problems != nil {
+		if problems := review.UnknownRegions(s.Control, doc); problems != nil {
 			return invalidInput("the deploy request", problems)
 		}
 	}
+
 	if doc == nil || len(doc.API.Endpoints) > 0 || doc.API.Limits != nil || doc.API.Product != nil {
 		return nil
 	}
@@ -264,11 +309,9 @@ func (s *server) checkDeploy(doc *reader.Document, live catalog.Revision) error 
 			return nil
 		}
 	}
-	problems := []config.Problem{{Path: "$.paths", Message: "has no routes, so it was not deployed: every request would fail with HTTP 404 (error 40401); to close an API, deploy it with the " + config.PluginMaintenance + " plugin, or delete it"}}
-	if d := dialectOf(doc); d.native {
-		problems[0] = config.Problem{Path: d.root + ".openapi", Message: "has no operations, so every request would fail with HTTP 404 (error 40401); to close the API, set maintenance: true or delete it"}
-	}
-	return invalidInput("the deploy request", merge(problems, doc.Warnings))
+
+	problems := []config.Problem{review.DialectOf(doc).NoRoutes()}
+	return invalidInput("the deploy request", mergeProblems(problems, doc.Warnings))
 }
 
 // cloneAPI copies an API's draft, including its secrets, to a new name.
@@ -276,29 +319,37 @@ func (s *server) cloneAPI(r *request) (any, error) {
 	if _, err := r.apiName(); err != nil {
 		return nil, err
 	}
+
 	var key, name *string
 	problems, err := r.command(field{"key", &key}, field{"name", &name})
 	if err != nil {
 		return nil, err
 	}
+
 	entry, err := s.entry(r)
 	if err != nil {
 		return nil, err
 	}
+
 	if key == nil {
 		key = new(string)
-		problems = merge(problems, []config.Problem{{Path: "$.key", Message: "is missing: must be the new API's name, " + keyForm}})
+		problems = mergeProblems(problems, []config.Problem{{Path: "$.key", Message: "is missing: must be " +
+			"the new API's name, " + keyForm}})
 	}
 	if name == nil {
 		name = &entry.Name
 	}
+
 	if config.IsLimitsKey(entry.Key) {
-		return nil, rejection(http.StatusUnprocessableEntity, "a rate limit service config cannot be cloned, because it contains its domain: change the domain in the file and import it")
+		return nil, rejection(http.StatusUnprocessableEntity,
+			"a rate limit service config cannot be cloned, because it contains its domain: "+
+				"change the domain in the file and import it")
 	}
 	stored, err := storedDocument(entry.Key, entry.Draft)
 	if err != nil {
 		return nil, err
 	}
+
 	renamed, err := formats.Rename(stored, *key, *name)
 	problems, err = addProblems(problems, err)
 	if err != nil {
@@ -307,6 +358,7 @@ func (s *server) cloneAPI(r *request) (any, error) {
 	if problems != nil {
 		return nil, invalidInput("the clone request", problems)
 	}
+
 	opts := s.Parse
 	opts.New = false
 	doc, err := formats.Parse(renamed, opts)
@@ -316,16 +368,19 @@ func (s *server) cloneAPI(r *request) (any, error) {
 	if problems != nil {
 		return nil, invalidInput("the document to clone", problems)
 	}
-	if err := r.reachAll(outlineOf(doc)); err != nil {
+
+	if err := r.checkOutlineScope(outlineOf(doc)); err != nil {
 		return nil, err
 	}
 	warnings, err := s.checkSecrets(r, doc, false)
 	if err != nil {
 		return nil, err
 	}
-	done, err := s.Control.PutAPI(r.Context(), doc, PutOptions{MustBeNew: true, Note: fmt.Sprintf("a copy of %s, revision %d", entry.Key, entry.Draft.Number)})
+
+	note := fmt.Sprintf("a copy of %s, revision %d", entry.Key, entry.Draft.Number)
+	done, err := s.Control.PutAPI(r.Context(), doc, PutOptions{MustBeNew: true, Note: note})
 	if err != nil {
-		return nil, dialectOf(doc).rejection(err)
+		return nil, review.DialectOf(doc).RewordError(err)
 	}
 	return r.newSaved(*key, done, false, append(doc.Warnings, warnings...)), nil
 }
@@ -334,7 +389,7 @@ func (s *server) cloneAPI(r *request) (any, error) {
 func addProblems(problems []config.Problem, err error) ([]config.Problem, error) {
 	var more config.Problems
 	if errors.As(err, &more) {
-		return merge(problems, more), nil
+		return mergeProblems(problems, more), nil
 	}
 	return problems, err
 }

@@ -10,12 +10,12 @@ import (
 	"unicode/utf8"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/review"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/reader"
 	"github.com/tollgate/tollgate/store/config/source"
-	"github.com/tollgate/tollgate/store/quota"
 )
 
 // maxSaveTries is the maximum number of attempts when a save or deploy races with concurrent changes.
@@ -25,15 +25,17 @@ const maxSaveTries = 20
 // replace is set, it won't overwrite a draft that has a different title.
 func (s *server) save(r *request, key string, replace bool) (any, error) {
 	if r.query.is("diff") && !r.query.is("dryRun") {
-		return nil, invalidInput("the query", []config.Problem{{Path: "?diff", Message: "requires dryRun=true; after a real import, use GET …/diff instead"}})
+		return nil, invalidParam("?diff", "requires dryRun=true; after a real import, use GET …/diff instead")
 	}
 	if _, err := r.query.note(); err != nil {
 		return nil, err
 	}
+
 	raw, err := r.read(config.MaxDocumentBytes)
 	if err != nil {
 		return nil, err
 	}
+
 	for range maxSaveTries {
 		im := &importAttempt{s: s, r: r, key: key, files: storableFiles(api.SplitFiles(r.Header.Get(api.FilesHeader)))}
 		response, err := im.save(raw, replace)
@@ -55,108 +57,174 @@ type importAttempt struct {
 	// from, if set, is the state in which to look up the existing API, instead of the node's latest one.
 	from *catalog.State
 
-	// bound is set if the import depends on the existing draft. The import can then only commit if that draft
+	// dependsOnDraft is set if the import depends on the existing draft. The import can then only commit if that draft
 	// has not changed.
-	bound  bool
-	entry  catalog.Entry // the existing API, or zero for a new one
-	stored []byte        // the existing draft's spec
-	known  bool          // whether entry has been loaded
-	err    error         // the error from loading it
+	dependsOnDraft bool
+	entry          catalog.Entry // the existing API, or zero for a new one
+	stored         []byte        // the existing draft's spec
+	loaded         bool          // whether entry has been loaded
+	err            error         // the error from loading it
 }
 
+// save checks a spec and, unless the request is a dry run, saves it.
 func (im *importAttempt) save(raw []byte, replace bool) (any, error) {
-	r := im.r
 	doc, err := im.parse(raw)
 	if err != nil {
 		return nil, err
 	}
-	key := doc.API.Key
-	d, dryRun := dialectOf(doc), r.query.is("dryRun")
-	if err := r.reachAll(outlineOf(doc)); err != nil {
+	if err := im.r.checkOutlineScope(outlineOf(doc)); err != nil {
 		return nil, err
 	}
-	im.read(key)
+	if err := im.checkExisting(doc, replace); err != nil {
+		return nil, err
+	}
+
+	warnings, err := im.checkContents(doc)
+	if err != nil {
+		return nil, err
+	}
+	if !im.r.query.is("dryRun") {
+		return im.commit(doc, warnings)
+	}
+
+	response := im.respond(doc, Saved{}, false, warnings)
+	if im.r.query.is("diff") {
+		if im.entry.Draft.Serial != 0 {
+			setETag(im.r.w, im.entry.Draft.Serial)
+		}
+		err = im.compare(doc, &response)
+	}
+	return response, err
+}
+
+// checkExisting loads the API that a document names, and returns an error if the document may not replace its draft.
+func (im *importAttempt) checkExisting(doc *reader.Document, replace bool) error {
+	im.loadExisting(doc.API.Key)
 	if im.err != nil {
-		return nil, im.err
+		return im.err
 	}
-	im.bound = im.bound || !replace
-	if !r.cond.IsZero() && (im.known || dryRun) && !r.cond.Holds(im.entry.Draft.Serial) {
-		return nil, ErrPrecondition
+	if cond := im.r.cond; !cond.IsZero() && !cond.Holds(im.entry.Draft.Serial) {
+		return ErrPrecondition
 	}
-	if im.entry.Key != "" && !replace {
-		// A TOAST document has both a title and a display name, and a converted one keeps only the latter.
-		switch had := formats.TitleOf(im.stored); {
-		case had == doc.Title:
-		case doc.Native != formats.IsNative(im.stored) && im.entry.Name == doc.API.Name:
-		case doc.Native:
-			return nil, rejection(http.StatusConflict, "%q already exists with the title %q, but the file has the title %q; to replace the existing one, use tollgate apply, tollgate import --replace or ?replace=true; to keep both, choose another name", key, printable(had), printable(doc.Title))
-		default:
-			return nil, rejection(http.StatusConflict, "API %q has the title %q, but the document has the title %q; to replace the API, use tollgate import --replace, ?replace=true or PUT /v1/apis/%s; to create a separate API, choose another name (--key, ?key=)", key, printable(had), printable(doc.Title), key)
+
+	if !replace {
+		im.dependsOnDraft = true
+		if err := im.checkTitle(doc); err != nil {
+			return err
 		}
 	}
-	if err := im.checkKind(doc); err != nil {
-		return nil, err
+	return im.checkKind(doc)
+}
+
+// checkTitle rejects a document whose title differs from the existing draft's, since it probably describes another API.
+func (im *importAttempt) checkTitle(doc *reader.Document) error {
+	if im.entry.Key == "" {
+		return nil
 	}
+
+	key := doc.API.Key
+	title := formats.TitleOf(im.stored)
+	switch {
+	case title == doc.Title:
+		return nil
+	case doc.Native != formats.IsNative(im.stored) && im.entry.Name == doc.API.Name:
+		// A TOAST document has both a title and a display name, and a converted one keeps only the latter.
+		return nil
+	case doc.Native:
+		return rejection(http.StatusConflict,
+			"%q already exists with the title %q, but the file has the title %q; "+
+				"to replace the existing one, use tollgate apply, tollgate import --replace or ?replace=true; "+
+				"to keep both, choose another name",
+			key, printable(title), printable(doc.Title))
+	}
+	return rejection(http.StatusConflict,
+		"API %q has the title %q, but the document has the title %q; "+
+			"to replace the API, use tollgate import --replace, ?replace=true or PUT /v1/apis/%s; "+
+			"to create a separate API, choose another name (--key, ?key=)",
+		key, printable(title), printable(doc.Title), key)
+}
+
+// checkContents checks a document's secrets, URLs and units, and returns all warnings about it.
+func (im *importAttempt) checkContents(doc *reader.Document) ([]config.Problem, error) {
+	s, r := im.s, im.r
 	deploy := r.query.is("deploy")
-	aboutSecrets, err := im.s.checkSecrets(r, doc, deploy)
+
+	aboutSecrets, err := s.checkSecrets(r, doc, deploy)
 	if err != nil {
 		return nil, err
 	}
 	warnings := append(doc.Warnings, aboutSecrets...)
-	var counted func(quota.LimitName) string
+
 	if deploy {
-		if err := im.s.permitDeploy(r, outlineOf(doc)); err != nil {
+		if err := s.permitDeploy(r, outlineOf(doc)); err != nil {
 			return nil, err
 		}
-		if err := im.s.checkDeploy(doc, im.entry.Deployed); err != nil {
+		if err := s.checkDeploy(doc, im.entry.Deployed); err != nil {
 			return nil, err
 		}
-		counted = im.s.countedQuotas(r, key, im.s.liveDialect(r, doc))
 	} else {
-		warnings = append(warnings, im.s.scopeWarnings(r, doc)...)
+		warnings = append(warnings, s.scopeWarnings(r, doc)...)
 	}
-	aboutUnits, err := im.s.checkDeployUnits(r, doc, deploy)
+
+	aboutUnits, err := s.checkDeployUnits(r, doc, deploy)
 	if err != nil {
 		return nil, err
 	}
 	warnings = append(warnings, aboutUnits...)
-	warnings = append(warnings, im.warnings(doc, counted, im.s.liveNeighbors(r.Context()))...)
-	if !deploy || dryRun {
-		warnings = append(warnings, im.s.takenURLs(r, doc)...)
-		var full *catalog.LimitsError
-		var named *catalog.NameTakenError
-		if err := im.s.Control.Deployable(doc); errors.As(err, &full) {
-			warnings = append(warnings, config.Problem{Path: d.whole(), Message: r.scope().redact(d.reword(full.Error())) + "; until then, this document cannot be deployed"})
-		} else if errors.As(err, &named) {
-			warnings = append(warnings, config.Problem{Path: d.whole(), Message: "cannot be deployed yet, because " + r.scope().redact(named.Error())})
-		}
+
+	warnings = append(warnings, im.warnings(doc, deploy, s.liveNeighbors(r.Context()))...)
+	if !deploy || r.query.is("dryRun") {
+		warnings = append(warnings, s.conflictWarnings(r, doc)...)
 	}
-	if dryRun {
-		response := im.respond(doc, Saved{}, false, warnings)
-		if r.query.is("diff") {
-			if im.entry.Draft.Serial != 0 {
-				setETag(r.w, im.entry.Draft.Serial)
-			}
-			err = im.compare(doc, &response)
-		}
-		return response, err
-	}
-	cond := r.cond
-	if cond.IsZero() && im.bound {
-		cond = asRead(&im.entry)
-	}
-	done, err := im.s.Control.PutAPI(r.Context(), doc, PutOptions{Deploy: deploy, If: cond, Note: r.query["note"], Files: im.files})
-	if err != nil {
-		return nil, d.rejection(r.scope().redactRejection(err))
-	}
-	if r.query["note"] != "" && im.entry.Draft.Serial == done.Serial && im.entry.Deployed.Serial == done.Serial {
-		warnings = append(warnings, config.Problem{Path: "?note", Message: "was not saved: the document is unchanged, so there is no new revision to attach the note to"})
-	}
-	return im.respond(doc, done, deploy, warnings), nil
+	return warnings, nil
 }
 
-// asRead returns the precondition that an API, which may not exist, still has the draft that it had when it was read.
-func asRead(e *catalog.Entry) catalog.Precondition {
+// conflictWarnings warns about conflicts with other deployed APIs, which would make a deploy fail. If an API outside
+// the token's scope has one of the URLs, scopeWarnings warns instead.
+func (s *server) conflictWarnings(r *request, doc *reader.Document) (warnings []config.Problem) {
+	d := review.DialectOf(doc)
+	scope := r.scope()
+	for _, url := range doc.API.Mounts() {
+		if owner := s.Control.URLOwner(url.String()); owner != "" && owner != doc.API.Key && scope.Includes(owner) {
+			warnings = append(warnings, problemf(d.URLsPath(),
+				"%s is a URL of the API %q; until that changes, this document cannot be deployed", url, owner))
+		}
+	}
+
+	err := s.Control.Deployable(doc)
+	if full, ok := errors.AsType[*catalog.LimitsError](err); ok {
+		message := scope.redact(d.Reword(full.Error())) + "; until then, this document cannot be deployed"
+		warnings = append(warnings, config.Problem{Path: d.RootPath(), Message: message})
+	} else if taken, ok := errors.AsType[*catalog.NameTakenError](err); ok {
+		message := "cannot be deployed yet, because " + scope.redact(taken.Error())
+		warnings = append(warnings, config.Problem{Path: d.RootPath(), Message: message})
+	}
+	return warnings
+}
+
+// commit saves a checked document, and deploys it if the request says so.
+func (im *importAttempt) commit(doc *reader.Document, warnings []config.Problem) (any, error) {
+	r := im.r
+	opts := PutOptions{Deploy: r.query.is("deploy"), If: r.cond, Note: r.query["note"], Files: im.files}
+	if opts.If.IsZero() && im.dependsOnDraft {
+		opts.If = ifUnchanged(&im.entry)
+	}
+
+	done, err := im.s.Control.PutAPI(r.Context(), doc, opts)
+	if err != nil {
+		return nil, review.DialectOf(doc).RewordError(r.scope().redactRejection(err))
+	}
+
+	unchanged := im.entry.Draft.Serial == done.Serial && im.entry.Deployed.Serial == done.Serial
+	if opts.Note != "" && unchanged {
+		warnings = append(warnings, problemf("?note",
+			"was not saved: the document is unchanged, so there is no new revision to attach the note to"))
+	}
+	return im.respond(doc, done, opts.Deploy, warnings), nil
+}
+
+// ifUnchanged returns the precondition that an API, which may not exist, still has the draft that it had when it was read.
+func ifUnchanged(e *catalog.Entry) catalog.Precondition {
 	if e.Draft.Serial == 0 {
 		return catalog.Precondition{Absent: true}
 	}
@@ -165,36 +233,29 @@ func asRead(e *catalog.Entry) catalog.Precondition {
 
 // checkKind rejects a document that would replace an API with a product, or a product with an API.
 func (im *importAttempt) checkKind(doc *reader.Document) error {
-	had := &im.entry
-	if had.Key == "" || (had.Draft.Offer == nil) == (doc.API.Product == nil) {
+	existing := &im.entry
+	if existing.Key == "" || (existing.Draft.Offer == nil) == (doc.API.Product == nil) {
 		return nil
 	}
-	is, other := "an API", "a product"
-	if had.Draft.Offer != nil {
-		is, other = other, is
+
+	existingKind, newKind := "an API", "a product"
+	if existing.Draft.Offer != nil {
+		existingKind, newKind = newKind, existingKind
 	}
-	return rejection(http.StatusConflict, "%q is %s, but the document declares %s with the same name: choose another name, or delete %[1]q first", had.Key, is, other)
+	return rejection(http.StatusConflict,
+		"%q is %s, but the document declares %s with the same name: choose another name, or delete %[1]q first",
+		existing.Key, existingKind, newKind)
 }
 
-// warnings compares a document with the API's earlier revisions and with its neighbors. The counted argument, which
-// removedQuotas describes, is nil unless the document is being deployed.
-func (im *importAttempt) warnings(doc *reader.Document, counted func(quota.LimitName) string, others *neighbors) []config.Problem {
-	live, draft := im.entry.Deployed, im.entry.Draft
-	before := parseEarlier(doc, live, draft)
-	var costly []config.Problem
-	if counted != nil {
-		costly = im.s.customerWarnings(im.r, doc, live, before)
-	}
-	return slices.Concat(
-		costly,
-		lostSettings(doc, before),
-		im.s.liveDialect(im.r, doc).removedQuotas(doc.API.AllLimits(), counted, live, draft),
-		lostURLs(doc, live, before),
-		im.s.movedPaths(live, doc),
-		im.s.regionWarnings(doc),
-		others.productWarnings(doc, live),
-		others.burstWarnings(doc),
-	)
+// warnings compares a document with the API's earlier revisions and with its neighbors.
+func (im *importAttempt) warnings(doc *reader.Document, deploy bool, neighbors *review.Neighbors) []config.Problem {
+	return im.s.reviewer(im.r, neighbors).Warnings(im.r.Context(), review.Change{
+		Document: doc,
+		Limits:   doc.API.AllLimits(),
+		Live:     im.entry.Deployed,
+		Draft:    im.entry.Draft,
+		Deploy:   deploy,
+	})
 }
 
 // isLive reports whether the document is both the API's draft and its live revision.
@@ -209,8 +270,11 @@ func (im *importAttempt) isLive(doc *reader.Document) (bool, error) {
 
 func (im *importAttempt) respond(doc *reader.Document, done Saved, deployed bool, warnings []config.Problem) api.Saved {
 	response := im.r.newSaved(doc.API.Key, done, deployed, warnings)
-	response.Example, response.Product = formats.Example(doc), doc.API.Product != nil
-	response.Notes, response.PublicURLs = dialectOf(doc).notes(doc.API, im.known && im.entry.Key == ""), doc.API.PublicURLStrings()
+	response.Example = formats.Example(doc)
+	response.Product = doc.API.Product != nil
+	isNew := im.loaded && im.entry.Key == ""
+	response.Notes = review.DialectOf(doc).Notes(doc.API, isNew)
+	response.PublicURLs = doc.API.PublicURLStrings()
 	response.OnlyPublicURLs = doc.API.OnlyPublicURLs
 	return response
 }
@@ -221,34 +285,44 @@ func (im *importAttempt) compare(doc *reader.Document, into *api.Saved) error {
 	if err != nil {
 		return err
 	}
-	e := im.entry
-	e.Key, e.Draft.Document, e.Draft.Size = doc.API.Key, doc.JSON, 0
-	d, err := difference(e)
-	into.Unchanged, into.Diff = &unchanged, &d
+
+	entry := im.entry
+	entry.Key = doc.API.Key
+	entry.Draft.Document = doc.JSON
+	entry.Draft.Size = 0
+	diff, err := diffDraft(entry)
+	into.Unchanged = &unchanged
+	into.Diff = &diff
 	return err
 }
 
 // parse parses and validates the spec, or reuses the result of a preceding dry run.
 func (im *importAttempt) parse(raw []byte) (*reader.Document, error) {
-	sum := im.sumOf(raw)
-	if doc := im.planned(sum); doc != nil {
-		im.plan(sum, raw, doc)
+	sum := im.cacheKey(raw)
+	if doc := im.cachedDocument(sum); doc != nil {
+		im.cacheDocument(sum, raw, doc)
 		return doc, nil
 	}
+
 	opts := im.s.Parse
 	q := im.r.query
-	opts.Key, opts.Name, opts.Scheme = im.key, q["name"], q["scheme"]
-	opts.PublicURLs, opts.Beside = q.all("publicUrl"), len(im.files) > 1
+	opts.Key = im.key
+	opts.Name = q["name"]
+	opts.Scheme = q["scheme"]
+	opts.PublicURLs = q.all("publicUrl")
+	opts.Beside = len(im.files) > 1
 	opts.Stored = func(key string) []byte {
-		im.read(key)
-		im.bound = true
+		im.loadExisting(key)
+		im.dependsOnDraft = true
 		return im.stored
 	}
+
 	err := opts.GiveServers(q.all("endpointServer"))
 	var doc *reader.Document
 	if err == nil {
 		doc, err = formats.Parse(raw, opts)
 	}
+
 	problems, err := addProblems(nil, err)
 	switch {
 	case err != nil:
@@ -257,7 +331,7 @@ func (im *importAttempt) parse(raw []byte) (*reader.Document, error) {
 		return nil, im.err
 	case problems == nil:
 		doc.Warnings = slices.Clip(doc.Warnings) // each request appends to the cached slice
-		im.plan(sum, raw, doc)
+		im.cacheDocument(sum, raw, doc)
 		return doc, nil
 	case !source.Readable(raw):
 		return nil, rejection(http.StatusBadRequest, "%s", problems[0].Message)
@@ -265,17 +339,19 @@ func (im *importAttempt) parse(raw []byte) (*reader.Document, error) {
 	return nil, invalidInput("the document", problems)
 }
 
-// read loads the existing API, at most once.
-func (im *importAttempt) read(key string) {
-	if im.known {
+// loadExisting loads the existing API, at most once.
+func (im *importAttempt) loadExisting(key string) {
+	if im.loaded {
 		return
 	}
-	im.known = true
+
+	im.loaded = true
 	if im.from == nil {
 		im.entry, im.err = im.s.Control.API(im.r.Context(), key)
 	} else if im.r.scope().Includes(key) {
 		im.entry, _ = im.from.Entry(key)
 	}
+
 	if errors.Is(im.err, ErrNotFound) {
 		im.entry, im.err = catalog.Entry{}, nil
 	}
@@ -311,7 +387,8 @@ func wantsYAML(h http.Header, stored []byte) bool {
 	var json, yaml bool
 	for part := range strings.SplitSeq(strings.Join(h.Values("Accept"), ","), ",") {
 		mediaType, args, err := mime.ParseMediaType(part)
-		if err != nil || strings.Trim(args["q"], "0.") == "" && args["q"] != "" {
+		zeroWeight := args["q"] != "" && strings.Trim(args["q"], "0.") == ""
+		if err != nil || zeroWeight {
 			continue
 		}
 		json = json || mediaType == typeJSON

@@ -236,7 +236,7 @@ func TestApplyReadsOnce(t *testing.T) {
 		entry.Draft.Serial++
 		fake.domains["shop"] = entry
 		call("", masked, 1) // the secrets may have changed
-		time.Sleep(planTime)
+		time.Sleep(parseCacheTTL)
 		synctest.Wait()
 		call("", shop, 1) // the cache entry has expired
 	})

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/review"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/formats"
@@ -324,7 +325,7 @@ func TestSameDocumentRemovesNothing(t *testing.T) {
 	doc := mustParse(t, secretShop, reader.Options{})
 	rev := catalog.Revision{Number: 1, Document: doc.JSON}
 	other := mustParse(t, strings.Replace(secretShop, "s3cret", "another", 1), reader.Options{})
-	if warnings := lostSettings(other, parseEarlier(other, rev)); warnings != nil {
+	if warnings := review.Removals(other, nil, rev, nil); warnings != nil {
 		t.Errorf("%v", warnings)
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/review"
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
@@ -47,11 +48,13 @@ func (s *server) apply(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if (body.Prune || len(body.Delete) > 0) && !r.query.is("dryRun") {
 		if err := s.permit(r.Request, RoleAdmin, byHandler, false); err != nil {
 			return nil, err
 		}
 	}
+
 	for range maxSaveTries {
 		a := &applyAttempt{s: s, r: r, owed: map[string][]config.Problem{}}
 		response, err := a.run(body, note)
@@ -68,15 +71,20 @@ func (r *request) applyBody() (body api.Apply, err error) {
 	if err != nil {
 		return body, err
 	}
+
 	dec := json.NewDecoder(bytes.NewReader(raw))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(&body); err != nil || dec.More() {
-		return body, rejection(http.StatusBadRequest, `the body must be JSON such as {"documents": [{"content": "BASE64"}], "delete": ["old"]}: %v`, cmp.Or(err, errors.New("more follows the object")))
+		return body, rejection(http.StatusBadRequest,
+			`the body must be JSON such as {"documents": [{"content": "BASE64"}], "delete": ["old"]}: %v`,
+			cmp.Or(err, errors.New("more follows the object")))
 	}
+
 	var problems []config.Problem
 	for i, key := range body.Delete {
 		if !keyPattern.MatchString(key) {
-			problems = append(problems, config.Problem{Path: fmt.Sprintf("$.delete[%d]", i), Message: "must be the name of an API or product, " + keyForm})
+			path := fmt.Sprintf("$.delete[%d]", i)
+			problems = append(problems, problemf(path, "must be the name of an API or product, %s", keyForm))
 		}
 	}
 	if problems != nil {
@@ -122,8 +130,10 @@ func (a *applyAttempt) run(body api.Apply, note string) (*api.Applied, error) {
 		return nil, err
 	}
 	if !a.s.Control.SupportsChangeSets(ctx) {
-		return nil, rejection(http.StatusConflict, "an atomic apply needs feature level %d on every node, but %v", store.Level8, store.ErrUpgrading)
+		return nil, rejection(http.StatusConflict, "an atomic apply needs feature level %d on every node, but %v",
+			store.Level8, store.ErrUpgrading)
 	}
+
 	a.declared = make(map[string]int, len(body.Documents))
 	for i, d := range body.Documents {
 		if err := ctx.Err(); err != nil {
@@ -134,6 +144,7 @@ func (a *applyAttempt) run(body api.Apply, note string) (*api.Applied, error) {
 	if a.rejected != nil { // the resulting state is unknown, and so is what to prune
 		return nil, a.failure()
 	}
+
 	a.addDeletions(body)
 	after, err := a.check(a.before)
 	if err != nil {
@@ -143,23 +154,32 @@ func (a *applyAttempt) run(body api.Apply, note string) (*api.Applied, error) {
 	if err != nil || a.r.query.is("dryRun") || len(a.set) == 0 {
 		return response, err
 	}
-	by := Origin(ctx)
-	by.Note = note
+
+	origin := Origin(ctx)
+	origin.Note = note
 	usesSecrets := slices.ContainsFunc(a.documents, func(d *appliedDocument) bool { return len(d.doc.API.Secrets) > 0 })
-	pending, err := a.s.Control.ApplyChangeSet(ctx, cluster.ChangeSet{Changes: a.set, By: by, Guarded: usesSecrets || a.r.scope().Limited(), Verify: func() error {
-		now, err := a.s.Control.Catalog(ctx)
-		if err == nil {
-			_, err = a.check(now)
-		}
-		return err
-	}})
+	pending, err := a.s.Control.ApplyChangeSet(ctx, cluster.ChangeSet{
+		Changes: a.set,
+		By:      origin,
+		Guarded: usesSecrets || a.r.scope().Limited(),
+		Verify: func() error {
+			now, err := a.s.Control.Catalog(ctx)
+			if err == nil {
+				_, err = a.check(now)
+			}
+			return err
+		},
+	})
 	if err != nil {
 		return nil, a.r.scope().redactRejection(err)
 	}
+
 	response.Pending = append(response.Pending, pending...)
 	for i, d := range a.documents {
 		saved := &response.Documents[i]
-		saved.Revision, saved.Deployed, saved.Pending = d.revision, true, response.Pending
+		saved.Revision = d.revision
+		saved.Deployed = true
+		saved.Pending = response.Pending
 	}
 	return response, nil
 }
@@ -167,77 +187,97 @@ func (a *applyAttempt) run(body api.Apply, note string) (*api.Applied, error) {
 // addDocument parses a document, checks everything that doesn't depend on the other changes, and adds its change.
 func (a *applyAttempt) addDocument(position int, from api.ApplyDocument) error {
 	if len(from.Content) > config.MaxDocumentBytes {
-		return rejection(http.StatusRequestEntityTooLarge, "the document has %d bytes, but at most %d are allowed", len(from.Content), config.MaxDocumentBytes)
+		return rejection(http.StatusRequestEntityTooLarge, "the document has %d bytes, but at most %d are allowed",
+			len(from.Content), config.MaxDocumentBytes)
 	}
+
 	im := &importAttempt{s: a.s, r: a.r, files: storableFiles(from.Files), from: a.before}
 	doc, err := im.parse(from.Content)
 	if err != nil {
 		return err
 	}
+
 	key := doc.API.Key
-	if err := a.r.reachAll(outlineOf(doc)); err != nil {
+	if err := a.r.checkOutlineScope(outlineOf(doc)); err != nil {
 		return err
 	}
 	if first, twice := a.declared[key]; twice {
-		twin := a.rejectionOf(rejection(http.StatusUnprocessableEntity, "documents %d and %d both declare %q", first, position, key), &position, key)
+		err := rejection(http.StatusUnprocessableEntity, "documents %d and %d both declare %q", first, position, key)
+		twin := a.rejectionOf(err, &position, key)
 		twin.SameAs = &first
 		a.rejected = append(a.rejected, twin)
 		return nil
 	}
+
 	a.declared[key] = position
-	im.read(key)
+	im.loadExisting(key)
 	if err := cmp.Or(im.err, im.checkKind(doc), a.s.checkDeploy(doc, im.entry.Deployed)); err != nil {
 		return err
 	}
-	had := &im.entry
-	if from.IfMatch != "" && from.IfMatch != etag(had.Draft.Serial) {
+
+	existing := &im.entry
+	if from.IfMatch != "" && from.IfMatch != etag(existing.Draft.Serial) {
 		return staleDraft(key)
 	}
-	d := &appliedDocument{importAttempt: im, doc: doc, conditional: from.IfMatch != "", revision: had.Deployed.Number}
-	a.documents = append(a.documents, d)
-	if d.unchanged, err = im.isLive(doc); d.unchanged || err != nil {
+
+	applied := &appliedDocument{
+		importAttempt: im,
+		doc:           doc,
+		conditional:   from.IfMatch != "",
+		revision:      existing.Deployed.Number,
+	}
+	a.documents = append(a.documents, applied)
+	applied.unchanged, err = im.isLive(doc)
+	if applied.unchanged || err != nil {
 		return err
 	}
+
 	draft := doc.Draft()
 	change := catalog.Put(draft, true)
-	change.Files, d.revision = im.files, had.Draft.Number+1
-	if had.HasDraft(&draft) {
-		change, d.revision = catalog.Deploy(key), had.Draft.Number
+	change.Files = im.files
+	applied.revision = existing.Draft.Number + 1
+	if existing.HasDraft(&draft) {
+		change = catalog.Deploy(key)
+		applied.revision = existing.Draft.Number
 	}
-	change.If = asRead(had)
+	change.If = ifUnchanged(existing)
 	a.set = append(a.set, change)
 	return nil
 }
 
 func staleDraft(key string) error {
-	return rejection(http.StatusPreconditionFailed, "the draft of %q has been changed or deleted since it was compared with this document; check the changes, and apply it again", key)
+	return rejection(http.StatusPreconditionFailed,
+		"the draft of %q has been changed or deleted since it was compared with this document; "+
+			"check the changes, and apply it again",
+		key)
 }
 
 // addDeletions adds the changes that delete APIs and products.
 func (a *applyAttempt) addDeletions(body api.Apply) {
 	keys := slices.Clone(body.Delete)
 	if body.Prune {
-		for _, d := range a.r.scope().summaries(a.before.Summaries()) {
-			if _, kept := a.declared[d.Key]; !kept && !config.IsLimitsKey(d.Key) {
-				keys = append(keys, d.Key)
+		for _, summary := range a.r.scope().summaries(a.before.Summaries()) {
+			if _, kept := a.declared[summary.Key]; !kept && !config.IsLimitsKey(summary.Key) {
+				keys = append(keys, summary.Key)
 			}
 		}
 	}
+
 	slices.Sort(keys)
 	var apis []string
 	for _, key := range slices.Compact(keys) {
-		e, exists := a.before.Entry(key)
+		entry, exists := a.before.Entry(key)
 		_, kept := a.declared[key]
-		switch err := a.r.reach(key); {
+		switch err := a.r.checkScope(key); {
 		case err != nil:
 			a.reject(key, err)
 		case kept:
 			a.reject(key, rejection(http.StatusUnprocessableEntity, "%q cannot be both deployed and deleted", key))
 		case exists: // otherwise, the result is already as requested
 			change := catalog.Delete(key)
-			change.If = asRead(&e)
+			change.If = ifUnchanged(&entry)
 			a.set = append(a.set, change)
-			if e.Draft.Offer == nil {
+			if entry.Draft.Offer == nil {
 				apis = append(apis, key)
 				continue
 			}
@@ -256,11 +296,8 @@ func (a *applyAttempt) addDeletions(body api.Apply) {
 func (a *applyAttempt) check(now *catalog.State) (*catalog.State, error) {
 	after, conflicts := now.After(a.set)
 	denied := a.denied(now)
-	docs := make([]*reader.Document, len(a.documents))
-	for i, d := range a.documents {
-		docs[i] = d.doc
-	}
-	units := a.s.checkUnits(a.r, docs, a.deleted)
+
+	units := a.s.checkUnits(a.r, a.parsedDocuments(), a.deleted)
 	for i, d := range a.documents {
 		d.aboutUnits = units[i].Warnings
 		if denied[d.doc.API.Key] == nil {
@@ -268,9 +305,11 @@ func (a *applyAttempt) check(now *catalog.State) (*catalog.State, error) {
 			a.rejectDocument(i, cmp.Or(err, unitError(units[i])))
 		}
 	}
+
 	for _, c := range a.set {
 		a.reject(c.Subject(), denied[c.Subject()])
 	}
+
 	for _, c := range conflicts {
 		i, declared := a.declared[c.Key]
 		switch {
@@ -283,10 +322,19 @@ func (a *applyAttempt) check(now *catalog.State) (*catalog.State, error) {
 			return nil, errOutdated
 		}
 	}
+
 	if a.rejected != nil {
 		return nil, a.failure()
 	}
 	return after, nil
+}
+
+func (a *applyAttempt) parsedDocuments() []*reader.Document {
+	docs := make([]*reader.Document, len(a.documents))
+	for i, d := range a.documents {
+		docs[i] = d.doc
+	}
+	return docs
 }
 
 // denied returns the reasons, by name, why the token may not make some of the changes in the given state.
@@ -294,6 +342,7 @@ func (a *applyAttempt) denied(now *catalog.State) map[string]error {
 	if !a.r.scope().Limited() {
 		return nil
 	}
+
 	var next []outline
 	for _, d := range a.documents {
 		if !d.unchanged {
@@ -305,24 +354,30 @@ func (a *applyAttempt) denied(now *catalog.State) map[string]error {
 
 // conflict explains why a document cannot be live beside the others.
 func (a *applyAttempt) conflict(doc *reader.Document, err error) error {
-	d, scope := dialectOf(doc), a.r.scope()
+	d := review.DialectOf(doc)
+	scope := a.r.scope()
 	shown := func(key string) string {
 		if !scope.Includes(key) {
 			return hiddenName
 		}
 		return key
 	}
-	problem := config.Problem{Path: d.whole(), Message: scope.redact(d.reword(err.Error()))}
+
+	problem := config.Problem{Path: d.RootPath(), Message: scope.redact(d.Reword(err.Error()))}
 	taken, isTaken := errors.AsType[*catalog.URLTakenError](err)
 	named, isNamed := errors.AsType[*catalog.NameTakenError](err)
 	switch {
 	case isTaken:
-		problem = config.Problem{Path: d.urlsPath(), Message: fmt.Sprintf("%s is also a URL of the API %s; a URL can belong to only one API", taken.URL, shown(taken.Key))}
+		problem = problemf(d.URLsPath(), "%s is also a URL of the API %s; a URL can belong to only one API",
+			taken.URL, shown(taken.Key))
 	case isNamed && named.Owner == doc.API.Key:
-		problem = config.Problem{Path: d.urlsPath(), Message: fmt.Sprintf("%s begins with the name of the API %s; choose another path, or add a host", named.URL, shown(named.Name))}
+		problem = problemf(d.URLsPath(), "%s begins with the name of the API %s; choose another path, or add a host",
+			named.URL, shown(named.Name))
 	case isNamed:
-		problem.Message = fmt.Sprintf("the API %s has a URL that begins with /%s; change that URL, or choose another name", shown(named.Owner), named.Name)
+		problem.Message = fmt.Sprintf("the API %s has a URL that begins with /%s; change that URL, or choose another name",
+			shown(named.Owner), named.Name)
 	}
+
 	e := rejection(http.StatusConflict, "the document conflicts with another API or product")
 	e.Details = []config.Problem{problem}
 	return e
@@ -331,18 +386,23 @@ func (a *applyAttempt) conflict(doc *reader.Document, err error) error {
 // describe returns the response to a dry run, with the warnings about the resulting state.
 func (a *applyAttempt) describe(after *catalog.State) (*api.Applied, error) {
 	scope := a.r.scope()
-	others := newNeighbors(func() []catalog.Summary { return scope.summaries(after.Summaries()) }, func(key string) (catalog.Entry, bool) {
-		e, ok := after.Entry(key)
-		return e, ok && scope.Includes(key)
-	})
-	for _, d := range a.documents {
-		others.documents[d.doc.API.Key] = d.doc
+	list := func() []catalog.Summary { return scope.summaries(after.Summaries()) }
+	lookUp := func(key string) (catalog.Entry, bool) {
+		entry, ok := after.Entry(key)
+		return entry, ok && scope.Includes(key)
 	}
-	response := &api.Applied{DeletionWarnings: a.owed, Documents: make([]api.AppliedDocument, len(a.documents)), Deleted: append([]string{}, a.deleted...), Pending: []string{}}
+	neighbors := review.NewNeighbors(list, lookUp, a.parsedDocuments()...)
+
+	response := &api.Applied{
+		DeletionWarnings: a.owed,
+		Documents:        make([]api.AppliedDocument, len(a.documents)),
+		Deleted:          append([]string{}, a.deleted...),
+		Pending:          []string{},
+	}
 	for i, d := range a.documents {
-		counted := a.s.countedQuotas(a.r, d.doc.API.Key, a.s.liveDialect(a.r, d.doc))
+		warnings := slices.Concat(d.doc.Warnings, d.aboutUnits, d.warnings(d.doc, true, neighbors))
 		out := &response.Documents[i]
-		out.Saved = d.respond(d.doc, Saved{}, false, slices.Concat(d.doc.Warnings, d.aboutUnits, d.warnings(d.doc, counted, others)))
+		out.Saved = d.respond(d.doc, Saved{}, false, warnings)
 		out.Unchanged = &d.unchanged
 		if d.entry.Key != "" {
 			out.ETag = etag(d.entry.Draft.Serial)
@@ -374,7 +434,14 @@ func (a *applyAttempt) rejectDocument(position int, err error) {
 
 func (a *applyAttempt) rejectionOf(err error, document *int, key string) api.ApplyRejection {
 	e := rejectionOf(a.r.Request, err)
-	return api.ApplyRejection{Document: document, Key: key, Status: e.Status, Code: e.Code, Message: e.Message, Problems: e.Details}
+	return api.ApplyRejection{
+		Document: document,
+		Key:      key,
+		Status:   e.Status,
+		Code:     e.Code,
+		Message:  e.Message,
+		Problems: e.Details,
+	}
 }
 
 // applyError is the response to an apply with rejected parts.
@@ -386,8 +453,14 @@ type applyError struct {
 // failure returns the error for the rejected parts. A missing permission determines its status, and otherwise the first
 // rejection does.
 func (a *applyAttempt) failure() error {
-	main := a.rejected[max(0, slices.IndexFunc(a.rejected, func(r api.ApplyRejection) bool { return r.Status == http.StatusForbidden }))]
-	summary := rejection(main.Status, "nothing was changed, because %d of the changes cannot be made: %s", len(a.rejected), main.Message)
+	main := a.rejected[0]
+	isForbidden := func(r api.ApplyRejection) bool { return r.Status == http.StatusForbidden }
+	if i := slices.IndexFunc(a.rejected, isForbidden); i >= 0 {
+		main = a.rejected[i]
+	}
+
+	summary := rejection(main.Status, "nothing was changed, because %d of the changes cannot be made: %s",
+		len(a.rejected), main.Message)
 	summary.Details = main.Problems
 	return &applyError{summary, a.rejected}
 }

@@ -2,13 +2,11 @@ package admin
 
 import (
 	"context"
-	"fmt"
 	"strconv"
 	"strings"
 
 	"github.com/tollgate/tollgate/node/admin/api"
 	"github.com/tollgate/tollgate/store"
-	"github.com/tollgate/tollgate/store/config"
 )
 
 // Audit is the part of Control that reads the audit log.
@@ -22,18 +20,34 @@ func (s *server) getAudit(r *request) (any, error) {
 	if limit := r.query["limit"]; limit != "" {
 		var err error
 		if n, err = strconv.Atoi(limit); err != nil || n < 1 || n > store.MaxAudit {
-			return nil, invalidInput("the query", []config.Problem{{Path: "?limit", Message: fmt.Sprintf("must be an integer from 1 to %d", store.MaxAudit)}})
+			return nil, invalidParam("?limit", "must be an integer from 1 to %d",
+				store.MaxAudit)
 		}
 	}
+
 	list, err := s.auditEntries(r, n)
 	if err != nil {
 		return nil, err
 	}
-	out, units := make([]api.AuditEntry, len(list)), s.Control.Units(r.Context())
+
+	out := make([]api.AuditEntry, len(list))
+	units := s.Control.Units(r.Context())
 	for i, a := range list {
 		out[i].Audit = api.Audit{
-			At: timeOf(a.At), Name: a.Name, Role: a.Role, Address: a.Address, Action: a.Action, Domain: a.Subject, Revision: a.Revision,
-			Consumer: a.Consumer, Key: a.Key, Label: a.Label, Amount: a.Amount, Detail: a.Detail, Unit: auditUnit(units, &a), TopUpID: a.TopUp,
+			At:       timeOf(a.At),
+			Name:     a.Name,
+			Role:     a.Role,
+			Address:  a.Address,
+			Action:   a.Action,
+			Domain:   a.Subject,
+			Revision: a.Revision,
+			Consumer: a.Consumer,
+			Key:      a.Key,
+			Label:    a.Label,
+			Amount:   a.Amount,
+			Detail:   a.Detail,
+			Unit:     auditUnit(units, &a),
+			TopUpID:  a.TopUp,
 		}
 		for _, c := range a.Changes {
 			out[i].Changes = append(out[i].Changes, api.AuditChange(c))
@@ -48,13 +62,15 @@ func (s *server) auditEntries(r *request, n int) ([]store.Audit, error) {
 	if wanted == "" {
 		return s.Control.Audit(r.Context(), n)
 	}
-	if err := r.reachConsumer(wanted); err != nil {
+	if err := r.checkConsumerScope(wanted); err != nil {
 		return nil, err
 	}
+
 	all, err := s.Control.Audit(r.Context(), store.MaxAudit)
 	if err != nil {
 		return nil, err
 	}
+
 	owner, id := splitConsumer(wanted)
 	former := owner
 	if owner != "" { // a consumer that has been deleted still has entries
@@ -62,9 +78,11 @@ func (s *server) auditEntries(r *request, n int) ([]store.Audit, error) {
 			former = c.Former
 		}
 	}
+
 	list := without(all, func(a store.Audit) bool {
-		of, subject := auditedConsumer(&a)
-		return subject != id || owner != "" && of != owner && of != former
+		entryOwner, entryID := auditedConsumer(&a)
+		ownerMatches := owner == "" || entryOwner == owner || entryOwner == former
+		return entryID != id || !ownerMatches
 	})
 	return list[:min(n, len(list))], nil
 }

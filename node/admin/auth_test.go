@@ -320,10 +320,10 @@ func TestWrongTokens(t *testing.T) {
 func TestRejectionsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		r := newRejections(slog.New(slog.NewTextHandler(&log, nil)))
+		r := newAuthFailures(slog.New(slog.NewTextHandler(&log, nil)))
 		err := errors.New("no")
 		for i := range 3 * maxFailedSources {
-			r.rejected(fmt.Sprintf("10.%d.%d.1:1", i>>8, i&0xff), err)
+			r.record(fmt.Sprintf("10.%d.%d.1:1", i>>8, i&0xff), err)
 		}
 		if len(r.sources) > maxFailedSources+1 {
 			t.Errorf("%d addresses are remembered", len(r.sources))
@@ -333,9 +333,9 @@ func TestRejectionsAreBounded(t *testing.T) {
 		if !strings.Contains(log.String(), "address=others count="+fmt.Sprint(2*maxFailedSources-1)) {
 			t.Error("the addresses beyond the bound have no line")
 		}
-		r.rejected("[2001:db8::1]:1", err)
-		r.rejected("[2001:db8::ffff]:1", err)
-		r.rejected("[2001:db8:0:1::1]:1", err)
+		r.record("[2001:db8::1]:1", err)
+		r.record("[2001:db8::ffff]:1", err)
+		r.record("[2001:db8:0:1::1]:1", err)
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
 		if text := log.String(); !strings.Contains(text, "address=2001:db8::/64 count=1") || !strings.Contains(text, "address=2001:db8:0:1::/64 count=1") {

@@ -31,8 +31,8 @@ type Backups interface {
 	Restore(ctx context.Context, b *store.Restorable) (index uint64, pending []string, err error)
 }
 
-// backupWrite is the timeout for each write of a backup stream.
-const backupWrite = 30 * time.Second
+// backupWriteTimeout is the timeout for each write of a backup stream.
+const backupWriteTimeout = 30 * time.Second
 
 // restoreTimeout is the timeout for a restore, not counting the extra time allowed for the request body.
 const restoreTimeout = time.Minute
@@ -48,6 +48,7 @@ func (s *server) mountBackup() {
 			s.reject(w, r, err)
 			return
 		}
+
 		control := http.NewResponseController(w)
 		begun := false
 		begin := func() {
@@ -60,7 +61,8 @@ func (s *server) mountBackup() {
 			begin()
 			return
 		}
-		err := s.Control.Backup(r.Context(), &backupWriter{s, r, w, control}, begin)
+
+		err := s.Control.Backup(r.Context(), &backupWriter{server: s, r: r, w: w, control: control}, begin)
 		switch {
 		case err != nil && !begun:
 			s.reject(w, r, err)
@@ -80,31 +82,118 @@ type backupWriter struct {
 	control *http.ResponseController
 }
 
-func (p *backupWriter) Write(b []byte) (int, error) {
-	if _, err := p.server.reauthorize(p.r, RoleAdmin, unscopedOnly); err != nil {
+func (w *backupWriter) Write(b []byte) (int, error) {
+	if _, err := w.server.reauthorize(w.r, RoleAdmin, unscopedOnly); err != nil {
 		return 0, err
 	}
-	_ = p.control.SetWriteDeadline(time.Now().Add(backupWrite))
-	return p.w.Write(b)
+	_ = w.control.SetWriteDeadline(time.Now().Add(backupWriteTimeout))
+	return w.w.Write(b)
 }
 
 // restore restores the backup in the request body. Overwriting existing APIs requires confirmation.
 func (s *server) restore(r *request) (any, error) {
-	if given := r.Header.Get("Content-Type"); given != "" {
-		if media, _, err := mime.ParseMediaType(given); err != nil || media != "application/octet-stream" {
-			return nil, rejection(http.StatusUnsupportedMediaType, "unsupported Content-Type %s: send the backup as application/octet-stream", printable(given))
-		}
-	} else if r.Header.Get("Authorization") == "" { // a web page could send such a request
-		return nil, rejection(http.StatusUnsupportedMediaType, "Content-Type is missing: send the backup as application/octet-stream")
+	if err := checkBackupType(r.Header); err != nil {
+		return nil, err
 	}
-	domains, err := s.Control.APIs(r.Context())
+	existing, err := s.Control.APIs(r.Context())
 	if err != nil {
 		return nil, err
 	}
+
 	control := http.NewResponseController(r.w)
 	if control.SetReadDeadline(r.deadline) == nil {
 		defer func() { _ = control.SetReadDeadline(time.Time{}) }()
 	}
+	backup, err := r.readBackup()
+	if err != nil {
+		return nil, err
+	}
+	if err := s.prepareSecrets(r, backup); err != nil {
+		return nil, err
+	}
+
+	var keys []store.KeyChange
+	var restored, ended int
+	var suspensions store.SuspensionChanges
+	hadBalances := s.Control.HasBalances()
+	if len(existing) > 0 {
+		if keys, restored, ended, err = s.Control.KeyChanges(r.Context(), backup); err != nil {
+			return nil, err
+		}
+		suspensions = s.Control.SuspensionChanges(backup)
+		if !r.query.is("confirm") {
+			return nil, unconfirmedRestore(len(existing), keys, restored, ended, suspensions, hadBalances)
+		}
+	}
+
+	index, pending, err := s.Control.Restore(r.Context(), backup)
+	if err != nil {
+		return nil, fmt.Errorf("restore: %w", err)
+	}
+	if pending == nil {
+		pending = []string{}
+	}
+
+	var warnings []string
+	if hadBalances || s.Control.HasBalances() {
+		warnings = []string{rewindsBalances}
+	}
+	if suspensions.Lifted > 0 {
+		warnings = append(warnings, fmt.Sprintf(
+			"the restore lifted suspensions that the backup doesn't have (consumers: %d); "+
+				"to suspend a consumer again, run tollgate consumers put with --suspended",
+			suspensions.Lifted))
+	}
+
+	changed := make([]api.RestoredKey, len(keys))
+	for i, k := range keys {
+		changed[i] = api.RestoredKey(k)
+	}
+	var consumers []api.RestoredSuspension
+	for _, c := range suspensions.List {
+		consumers = append(consumers, api.RestoredSuspension(c))
+	}
+
+	info := backup.Info
+	return api.Restored{
+		SuspensionsLifted:  suspensions.Lifted,
+		SuspensionsImposed: suspensions.Imposed,
+		Suspensions:        consumers,
+		KeysRestored:       restored,
+		KeysEnded:          ended,
+		Keys:               changed,
+		Warnings:           warnings,
+		Index:              index,
+		Domains:            info.APIs,
+		Pending:            pending,
+		CreatedAt:          info.CreatedAt.Format(timeForm),
+		ClusterID:          info.ClusterID,
+		BackupIndex:        info.Index,
+		Digest:             info.Digest,
+	}, nil
+}
+
+// checkBackupType checks the Content-Type of a restore.
+func checkBackupType(h http.Header) error {
+	contentType := h.Get("Content-Type")
+	if contentType == "" {
+		if h.Get("Authorization") == "" { // a web page could send such a request
+			return rejection(http.StatusUnsupportedMediaType,
+				"Content-Type is missing: send the backup as application/octet-stream")
+		}
+		return nil
+	}
+
+	if media, _, err := mime.ParseMediaType(contentType); err != nil || media != "application/octet-stream" {
+		return rejection(http.StatusUnsupportedMediaType,
+			"unsupported Content-Type %s: send the backup as application/octet-stream",
+			printable(contentType))
+	}
+	return nil
+}
+
+// readBackup reads and decodes the backup in the request body.
+func (r *request) readBackup() (*store.Restorable, error) {
 	raw, err := io.ReadAll(http.MaxBytesReader(r.w, r.Body, store.MaxBackupBytes))
 	var tooLarge *http.MaxBytesError
 	switch {
@@ -113,64 +202,25 @@ func (s *server) restore(r *request) (any, error) {
 	case err != nil:
 		return nil, rejection(http.StatusBadRequest, "the backup upload is incomplete: %v", err)
 	}
+
 	backup, err := store.ReadBackup(raw)
 	if err != nil {
 		return nil, rejection(http.StatusUnprocessableEntity, "%v", err)
 	}
-	if err := s.prepareSecrets(r, backup); err != nil {
-		return nil, err
-	}
-	var keys []store.KeyChange
-	var restored, ended int
-	var suspensions store.SuspensionChanges
-	hadBalances := s.Control.HasBalances()
-	if len(domains) > 0 {
-		if keys, restored, ended, err = s.Control.KeyChanges(r.Context(), backup); err != nil {
-			return nil, err
-		}
-		suspensions = s.Control.SuspensionChanges(backup)
-		if !r.query.is("confirm") {
-			return nil, unconfirmed(len(domains), keys, restored, ended, suspensions, hadBalances)
-		}
-	}
-	index, pending, err := s.Control.Restore(r.Context(), backup)
-	if err != nil {
-		return nil, fmt.Errorf("restore: %w", err)
-	}
-	if pending == nil {
-		pending = []string{}
-	}
-	info := backup.Info
-	changed := make([]api.RestoredKey, len(keys))
-	for i, k := range keys {
-		changed[i] = api.RestoredKey(k)
-	}
-	var warnings []string
-	if hadBalances || s.Control.HasBalances() {
-		warnings = []string{rewindsBalances}
-	}
-	if suspensions.Lifted > 0 {
-		warnings = append(warnings, fmt.Sprintf("the restore lifted suspensions that the backup doesn't have (consumers: %d); to suspend a consumer again, run tollgate consumers put with --suspended", suspensions.Lifted))
-	}
-	var consumers []api.RestoredSuspension
-	for _, c := range suspensions.List {
-		consumers = append(consumers, api.RestoredSuspension(c))
-	}
-	return api.Restored{
-		SuspensionsLifted: suspensions.Lifted, SuspensionsImposed: suspensions.Imposed, Suspensions: consumers,
-		KeysRestored: restored, KeysEnded: ended, Keys: changed, Warnings: warnings,
-		Index: index, Domains: info.APIs, Pending: pending, CreatedAt: info.CreatedAt.Format(timeForm),
-		ClusterID: info.ClusterID, BackupIndex: info.Index, Digest: info.Digest,
-	}, nil
+	return backup, nil
 }
 
-// unconfirmed rejects an unconfirmed restore over existing APIs, listing the API keys and suspensions that it would affect.
-func unconfirmed(domains int, keys []store.KeyChange, restored, ended int, suspensions store.SuspensionChanges, hasBalances bool) error {
-	what := fmt.Sprintf("%d APIs, which a restore would replace along with their quotas and consumers", domains)
-	if domains == 1 {
-		what = "an API, which a restore would replace along with its quotas and consumers"
+// unconfirmedRestore rejects an unconfirmed restore over existing APIs, listing the API keys and suspensions that
+// it would affect.
+func unconfirmedRestore(
+	apis int, keys []store.KeyChange, restored, ended int, suspensions store.SuspensionChanges, hasBalances bool,
+) error {
+	existing := fmt.Sprintf("%d APIs, which a restore would replace along with their quotas and consumers", apis)
+	if apis == 1 {
+		existing = "an API, which a restore would replace along with its quotas and consumers"
 	}
-	e := rejection(http.StatusConflict, "the cluster has %s: pass --confirm (confirm=true) to proceed", what)
+
+	e := rejection(http.StatusConflict, "the cluster has %s: pass --confirm (confirm=true) to proceed", existing)
 	if restored+ended > 0 {
 		e.Message += fmt.Sprintf(". API keys that become valid again: %d; API keys that are revoked: %d", restored, ended)
 	}
@@ -178,18 +228,21 @@ func unconfirmed(domains int, keys []store.KeyChange, restored, ended int, suspe
 		e.Message += " (including keys whose expiry changes)"
 	}
 	if suspensions.List != nil {
-		e.Message += fmt.Sprintf(". Suspensions that are lifted: %d; consumers that are suspended again: %d", suspensions.Lifted, suspensions.Imposed)
+		e.Message += fmt.Sprintf(". Suspensions that are lifted: %d; consumers that are suspended again: %d",
+			suspensions.Lifted, suspensions.Imposed)
 	}
 	if hasBalances {
 		e.Message += ". Warning: " + rewindsBalances
 	}
+
 	for _, k := range keys {
 		effect := "is revoked"
 		if k.Valid {
 			effect = "becomes valid again"
 		}
 		effect = cmp.Or(api.RestoredKey(k).ExpiryChange(), effect)
-		e.Details = append(e.Details, config.Problem{Path: k.Domain + "/" + k.Consumer, Message: fmt.Sprintf("the key %s… %s", k.Prefix, effect)})
+		e.Details = append(e.Details, problemf(k.Domain+"/"+k.Consumer, "the key %s… %s",
+			k.Prefix, effect))
 	}
 	for _, c := range suspensions.List {
 		effect := "the suspension is lifted"

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"time"
 	"unicode"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/describe"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
@@ -44,26 +44,23 @@ type ToppedUp struct {
 }
 
 // rewindsBalances is the warning about a restore that involves balances.
-const rewindsBalances = "a restore rewinds prepaid balances to the time of the backup, so it forgets later payments, and you must repeat later top-ups"
+const rewindsBalances = "a restore rewinds prepaid balances to the time of the backup, so it forgets later payments, " +
+	"and you must repeat later top-ups"
 
 func (s *server) getBalance(r *request) (any, error) {
 	key, id, err := r.consumer()
 	if err != nil {
 		return nil, err
 	}
+
 	b, prepaid, err := s.Control.Balance(r.Context(), key, id)
 	switch {
 	case err != nil:
 		return nil, noConsumer(key, id, err)
-	case !prepaid && isUnused(&b) && !r.query.is("optional"):
+	case !prepaid && describe.IsUnused(&b) && !r.query.is("optional"):
 		return nil, noBalances(key)
 	}
-	return newBalance(key, id, &b, s.Control.Units(r.Context()).OfCost(key), prepaid, true), nil
-}
-
-// isUnused reports whether a balance has never been topped up and is owed nothing.
-func isUnused(b *quota.Balance) bool {
-	return b.Added == 0 && len(b.TopUps) == 0 && b.LostAllowance == 0
+	return describe.Balance(key, id, &b, s.Control.Units(r.Context()).OfCost(key), prepaid, true), nil
 }
 
 func noBalances(key string) error {
@@ -81,23 +78,28 @@ func (s *server) listBalances(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	after := r.query["after"]
 	list, prepaid, err := s.Control.Balances(r.Context(), key, after, n)
 	if err != nil {
 		return nil, noSuchAPI(key, err)
 	}
+
 	page := api.Balances{Balances: []api.Balance{}}
 	if len(list) == n {
 		page.Next = list[n-1].Consumer
 	}
-	used, unit := prepaid, s.Control.Units(r.Context()).OfCost(key)
+
+	used := prepaid
+	unit := s.Control.Units(r.Context()).OfCost(key)
 	for i := range list {
 		b := &list[i]
-		used = used || !isUnused(b)
+		used = used || !describe.IsUnused(b)
 		if b.Lost+b.LostAllowance > 0 || !r.query.is("lost") {
-			page.Balances = append(page.Balances, newBalance(key, b.Consumer, b, unit, prepaid, false))
+			page.Balances = append(page.Balances, describe.Balance(key, b.Consumer, b, unit, prepaid, false))
 		}
 	}
+
 	if !used && after == "" && page.Next == "" {
 		return nil, noBalances(key)
 	}
@@ -106,16 +108,17 @@ func (s *server) listBalances(r *request) (any, error) {
 
 // refund refunds the lost units of the consumer in the path, or of all consumers if the path has none.
 func (s *server) refund(r *request) (any, error) {
-	var c store.RefundCommand
+	var command store.RefundCommand
 	var err error
 	if r.PathValue("id") == "" {
-		c.Product, err = r.apiName()
+		command.Product, err = r.apiName()
 	} else {
-		c.Product, c.Consumer, err = r.consumer()
+		command.Product, command.Consumer, err = r.consumer()
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	problems, err := r.command()
 	if err != nil {
 		return nil, err
@@ -123,26 +126,37 @@ func (s *server) refund(r *request) (any, error) {
 	if problems != nil {
 		return nil, invalidInput("the refund", problems)
 	}
-	list, pending, err := s.Control.Refund(r.Context(), c)
+
+	list, pending, err := s.Control.Refund(r.Context(), command)
 	if err != nil {
-		return nil, noConsumer(c.Product, c.Consumer, err)
+		return nil, noConsumer(command.Product, command.Consumer, err)
 	}
 
-	done := newRefunds(list, pending, s.Control.Units(r.Context()).OfCost(c.Product))
-	if c.Consumer != "" && len(done.Failed) > 0 {
+	done := newRefunds(list, pending, s.Control.Units(r.Context()).OfCost(command.Product))
+	if command.Consumer != "" && len(done.Failed) > 0 {
 		return nil, &Rejection{Conflict: true, Message: done.Failed[0].Message}
 	}
 	return done, nil
 }
 
 func newRefunds(list []store.Refunded, pending []string, unit config.Unit) api.Refunds {
-	done := api.Refunds{Refunds: []api.Refund{}, Failed: []api.FailedRefund{}, Pending: append([]string{}, pending...), Unit: unit}
-	for _, one := range list {
-		if one.Err != nil {
-			done.Failed = append(done.Failed, api.FailedRefund{Consumer: one.Consumer, Message: one.Err.Error()})
+	done := api.Refunds{
+		Refunds: []api.Refund{},
+		Failed:  []api.FailedRefund{},
+		Pending: append([]string{}, pending...),
+		Unit:    unit,
+	}
+
+	for _, refund := range list {
+		if refund.Err != nil {
+			done.Failed = append(done.Failed, api.FailedRefund{Consumer: refund.Consumer, Message: refund.Err.Error()})
 			continue
 		}
-		done.Refunds = append(done.Refunds, api.Refund{Consumer: one.Consumer, Reserved: one.Reserved, Allowance: one.Allowance})
+		done.Refunds = append(done.Refunds, api.Refund{
+			Consumer:  refund.Consumer,
+			Reserved:  refund.Reserved,
+			Allowance: refund.Allowance,
+		})
 	}
 	return done
 }
@@ -154,27 +168,14 @@ func (s *server) owedWarnings(r *request, product, consumer string) []config.Pro
 	if owed == 0 {
 		return nil
 	}
-	who := fmt.Sprintf("the consumers of %q are", product)
+
+	subject := fmt.Sprintf("the consumers of %q are", product)
 	if consumer != "" {
-		who = fmt.Sprintf("consumer %q is", consumer)
+		subject = fmt.Sprintf("consumer %q is", consumer)
 	}
 	amount := s.Control.Units(r.Context()).OfCost(product).Format(owed)
-	return []config.Problem{{Path: "$", Message: fmt.Sprintf("%s still owed lost units (%s), which the deletion discards without a refund", who, amount)}}
-}
-
-func newBalance(product, consumer string, b *quota.Balance, unit config.Unit, prepaid, withTopUps bool) api.Balance {
-	out := api.Balance{
-		Product: product, Consumer: consumer, Prepaid: prepaid, Balance: b.Free, Added: b.Added, Paid: b.Paid, Reserved: b.Reserved, Lost: b.Lost,
-		Unpaid: b.Unpaid, LostAllowance: b.LostAllowance, LowBalance: b.LowBalance, Unit: unit,
-	}
-	if !withTopUps {
-		return out
-	}
-	out.TopUps = make([]api.TopUp, len(b.TopUps))
-	for i, t := range b.TopUps {
-		out.TopUps[i] = api.TopUp{ID: t.ID, Amount: t.Amount, At: time.UnixMilli(t.At).UTC()}
-	}
-	return out
+	return []config.Problem{problemf("$", "%s still owed lost units (%s), which the deletion discards without a refund",
+		subject, amount)}
 }
 
 func (s *server) topUp(r *request) (any, error) {
@@ -182,29 +183,38 @@ func (s *server) topUp(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := store.TopUpCommand{Product: key, Consumer: id}
+
+	command := store.TopUpCommand{Product: key, Consumer: id}
 	var amount json.RawMessage
 	var stated statedUnit
-	problems, err := r.command(field{"id", &c.ID}, field{"amount", (*rawValue)(&amount)}, stated.field())
+	problems, err := r.command(field{"id", &command.ID}, field{"amount", (*rawValue)(&amount)}, stated.field())
 	if err != nil {
 		return nil, err
 	}
-	if c.ID == "" || len(c.ID) > quota.MaxTopUpIDBytes || strings.ContainsFunc(c.ID, unicode.IsControl) {
-		problems = append(problems, config.Problem{Path: "$.id", Message: fmt.Sprintf("must identify the payment, as an invoice number does, in 1 to %d bytes without control characters", quota.MaxTopUpIDBytes)})
+
+	if command.ID == "" || len(command.ID) > quota.MaxTopUpIDBytes || strings.ContainsFunc(command.ID, unicode.IsControl) {
+		problems = append(problems, problemf("$.id",
+			"must identify the payment, as an invoice number does, in 1 to %d bytes without control characters",
+			quota.MaxTopUpIDBytes))
 	}
-	if c.Amount, err = strconv.ParseInt(string(amount), 10, 64); err != nil || c.Amount == 0 || c.Amount > quota.MaxTopUp || c.Amount < -quota.MaxTopUp {
-		problems = append(problems, config.Problem{Path: "$.amount", Message: fmt.Sprintf("must be a non-zero integer from -%d to %[1]d", int64(quota.MaxTopUp))})
+	command.Amount, err = strconv.ParseInt(string(amount), 10, 64)
+	if err != nil || command.Amount == 0 || command.Amount > quota.MaxTopUp || command.Amount < -quota.MaxTopUp {
+		problems = append(problems, problemf("$.amount", "must be a non-zero integer from -%d to %[1]d",
+			int64(quota.MaxTopUp)))
 	}
 	if problems != nil {
 		return nil, invalidInput("the top-up", problems)
 	}
-	if err := s.checkTopUpUnit(r, stated, &c); err != nil {
+	if err := s.checkTopUpUnit(r, stated, &command); err != nil {
 		return nil, err
 	}
-	done, err := s.Control.TopUp(r.Context(), c)
+
+	done, err := s.Control.TopUp(r.Context(), command)
 	if err != nil {
 		return nil, noConsumer(key, id, s.inUnitOf(r, key, err))
 	}
-	balance := newBalance(key, id, &done.Balance, s.Control.Units(r.Context()).OfCost(key), done.Prepaid, !r.query.is("withoutTopUps"))
+
+	unit := s.Control.Units(r.Context()).OfCost(key)
+	balance := describe.Balance(key, id, &done.Balance, unit, done.Prepaid, !r.query.is("withoutTopUps"))
 	return api.ToppedUp{Balance: balance, Repeated: done.Repeated, Pending: append([]string{}, done.Pending...)}, nil
 }

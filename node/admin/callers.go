@@ -33,15 +33,20 @@ func (s *server) findCaller(r *request, key, name string) (namedCaller, error) {
 
 // findKey resolves a key's name among the consumers in the token's scope. The result is zero if there is no such key.
 func (s *server) findKey(r *request, key, name string) (catalog.OwnedKey, error) {
-	list := without(s.Control.FindKeys(key, name), func(k catalog.OwnedKey) bool { return !r.scope().Includes(k.Consumer.Owner) })
+	list := without(s.Control.FindKeys(key, name), func(k catalog.OwnedKey) bool {
+		return !r.scope().Includes(k.Consumer.Owner)
+	})
 	switch len(list) {
 	case 0:
 		return catalog.OwnedKey{}, nil
 	case 1:
 		return list[0], nil
 	}
+
 	c := list[0].Consumer
-	return catalog.OwnedKey{}, &Rejection{Message: fmt.Sprintf("%d keys have this prefix, so add the consumer, as in %s/%s:%s", len(list), c.Owner, c.ID, list[0].Key.Prefix)}
+	return catalog.OwnedKey{}, &Rejection{Message: fmt.Sprintf(
+		"%d keys have this prefix, so add the consumer, as in %s/%s:%s",
+		len(list), c.Owner, c.ID, list[0].Key.Prefix)}
 }
 
 // requireKey is like findKey, but returns HTTP 404 if there is no such key. It doesn't repeat the name, which may be a
@@ -57,9 +62,14 @@ func (s *server) requireKey(r *request, key, name string) (catalog.OwnedKey, err
 // keys returns the keys whose counters the caller stands for: the named one, or the latest key of each of the consumer's
 // counters.
 func (c *namedCaller) keys() (list []catalog.OwnedKey) {
-	for i := 0; c.consumer != nil && i < len(c.consumer.Keys); i++ {
+	if c.consumer == nil {
+		return nil
+	}
+
+	for i := range c.consumer.Keys {
 		k := &c.consumer.Keys[i]
-		if (c.apiKey == nil || c.apiKey.CounterID() == k.CounterID()) && c.consumer.KeyByCounter(k.CounterID()) == k {
+		selected := c.apiKey == nil || c.apiKey.CounterID() == k.CounterID()
+		if selected && c.consumer.KeyByCounter(k.CounterID()) == k {
 			list = append(list, catalog.OwnedKey{Consumer: c.consumer, Key: k})
 		}
 	}
@@ -71,8 +81,8 @@ func (c *namedCaller) isCountedAs(by quota.By, value string) bool {
 	if by == quota.ByKey {
 		return slices.ContainsFunc(c.keys(), func(k catalog.OwnedKey) bool { return k.Key.CounterID() == value })
 	}
-	own, ok := callerValue(by, c.counted(by))
-	return ok && string(own) == value && !c.isHidden(by)
+	counted, ok := callerValue(by, c.counted(by))
+	return ok && string(counted) == value && !c.isHidden(by)
 }
 
 // holdsSlots reports whether the caller is the one that Control.InFlight names under a concurrency limit.
@@ -85,7 +95,10 @@ func (c *namedCaller) holdsSlots(by quota.By, name string) bool {
 
 // foreignCaller returns HTTP 403 for a caller outside the scope, without revealing whose it is.
 func (r *request) foreignCaller(name string) error {
-	return callerOf(r.Request).outOfScope("the caller %q does not belong to a consumer in scope, so this requires access to every product that includes the API", printable(name))
+	return callerOf(r.Request).outOfScope(
+		"the caller %q does not belong to a consumer in scope, "+
+			"so this requires access to every product that includes the API",
+		printable(name))
 }
 
 // shown returns the caller as a limit with this kind of key shows it. A limit by label shows a consumer's label value.
@@ -113,43 +126,49 @@ func (c *namedCaller) isHidden(by quota.By) bool { return c.hides(c.key, by, c.s
 // isForeign reports whether the name is a hidden label value, and cannot mean anything else under these kinds of keys.
 // It makes no difference whether any consumer has the value, so that a token cannot probe for other teams' values.
 func (c *namedCaller) isForeign(kinds []quota.By) bool {
-	return c.consumer == nil && slices.ContainsFunc(kinds, c.isHidden) && !slices.ContainsFunc(kinds, func(by quota.By) bool {
+	isVisibleValue := func(by quota.By) bool {
 		_, valid := callerValue(by, c.name)
 		return valid && by != quota.ByAll && by != quota.ByConsumer && by != quota.ByKey && !c.isHidden(by)
-	})
+	}
+	return c.consumer == nil && slices.ContainsFunc(kinds, c.isHidden) && !slices.ContainsFunc(kinds, isVisibleValue)
 }
 
 // counterToChange returns the value that identifies a caller's counter for a reset or an adjustment, or HTTP 403 if that
 // counter is not the token's to change. A label value must not be shared with consumers outside the scope, or a team could
 // take over a counter by giving its value to one of their own consumers.
-func (s *server) counterToChange(r *request, t quota.Target, value []byte) ([]byte, error) {
+func (s *server) counterToChange(r *request, target quota.Target, value []byte) ([]byte, error) {
 	name := string(value)
-	if t.Name.By == quota.ByConsumer {
-		c, err := s.findCaller(r, t.Owner, name)
+	if target.Name.By == quota.ByConsumer {
+		c, err := s.findCaller(r, target.Owner, name)
 		return []byte(c.counted(quota.ByConsumer)), err
 	}
-	if t.Name.By == quota.ByKey {
-		if _, err := s.Control.API(r.Context(), t.Owner); err != nil { // this also brings the replica up to date
-			return nil, noSuchAPI(t.Owner, err)
+
+	if target.Name.By == quota.ByKey {
+		if _, err := s.Control.API(r.Context(), target.Owner); err != nil { // this also brings the replica up to date
+			return nil, noSuchAPI(target.Owner, err)
 		}
-		k, err := s.requireKey(r, t.Owner, name)
+		k, err := s.requireKey(r, target.Owner, name)
 		if err != nil {
 			return nil, err
 		}
 		return []byte(k.Key.CounterID()), nil
 	}
-	label, byLabel := t.Name.By.Label()
+
+	label, byLabel := target.Name.By.Label()
 	if !byLabel || !r.scope().Limited() {
 		return value, nil
 	}
-	if _, err := s.Control.API(r.Context(), t.Owner); err != nil { // this also brings the replica up to date
-		return nil, noSuchAPI(t.Owner, err)
+	if _, err := s.Control.API(r.Context(), target.Owner); err != nil { // this also brings the replica up to date
+		return nil, noSuchAPI(target.Owner, err)
 	}
+
 	switch {
-	case r.scope().callerFilter(s.Control)(t.Owner, t.Name.By, name):
+	case r.scope().callerFilter(s.Control)(target.Owner, target.Name.By, name):
 		return nil, r.foreignCaller(name)
-	case s.Control.SharesLabelValue(t.Owner, label, name, r.scope().Includes):
-		return nil, callerOf(r.Request).outOfScope("consumers of another product also count as %q, so changing their counter requires access to that product", printable(name))
+	case s.Control.SharesLabelValue(target.Owner, label, name, r.scope().Includes):
+		return nil, callerOf(r.Request).outOfScope(
+			"consumers of another product also count as %q, so changing their counter requires access to that product",
+			printable(name))
 	}
 	return value, nil
 }

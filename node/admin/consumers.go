@@ -13,30 +13,31 @@ import (
 	"strings"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/describe"
+	"github.com/tollgate/tollgate/node/admin/review"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/reader"
-	"github.com/tollgate/tollgate/store/quota"
 )
 
 // Consumers is the part of Control that manages consumers. Reads see every acknowledged write, and a write
 // returns once all reachable members enforce it.
 type Consumers interface {
 	// Consumers returns up to n of an API's consumers that match the search, sorted by ID.
-	Consumers(ctx context.Context, domain string, by catalog.ConsumerSearch, n int) ([]*catalog.Consumer, error)
+	Consumers(ctx context.Context, owner string, search catalog.ConsumerSearch, n int) ([]*catalog.Consumer, error)
 	// Consumer returns one consumer, or catalog.ErrNoConsumer.
-	Consumer(ctx context.Context, domain, id string) (*catalog.Consumer, error)
+	Consumer(ctx context.Context, key, id string) (*catalog.Consumer, error)
 	// ChangeConsumer applies a change, and returns the members that have not confirmed it. It returns errors from
 	// catalog.State as well as the usual write errors.
 	ChangeConsumer(ctx context.Context, c catalog.ConsumerCommand) (pending []string, err error)
 	// TakeIn atomically creates or updates many consumers. The list must be sorted by ID. Nothing changes if
 	// there are faults or if dryRun is set.
-	TakeIn(ctx context.Context, domain string, list []catalog.ConsumerImport, dryRun bool) (Imported, error)
+	TakeIn(ctx context.Context, key string, list []catalog.ConsumerImport, dryRun bool) (Imported, error)
 	// MoveConsumers moves an API's consumers to a product and returns how many it moved. The late result lists
 	// the members that have not applied the move. The consumers' existing usage does not count toward the
 	// product's quotas until a call returns no such members.
-	MoveConsumers(ctx context.Context, domain, product string) (moved int, late []string, err error)
+	MoveConsumers(ctx context.Context, key, product string) (moved int, late []string, err error)
 }
 
 // Imported is the result of a bulk import of consumers.
@@ -71,7 +72,7 @@ func (r *request) consumersPerPage() (int, error) {
 	}
 	n, err := strconv.Atoi(limit)
 	if err != nil || n < 1 || n > maxConsumers {
-		return 0, invalidInput("the query", []config.Problem{{Path: "?limit", Message: "must be an integer from 1 to 10000"}})
+		return 0, invalidParam("?limit", "must be an integer from 1 to 10000")
 	}
 	return n, nil
 }
@@ -85,10 +86,17 @@ func (s *server) listConsumers(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	by := catalog.ConsumerSearch{After: r.query["after"], Text: r.query["search"], Plan: r.query["plan"], Suspended: r.query.is("suspended")}
+
+	search := catalog.ConsumerSearch{
+		After:     r.query["after"],
+		Text:      r.query["search"],
+		Plan:      r.query["plan"],
+		Suspended: r.query.is("suspended"),
+	}
 	name, value, _ := strings.Cut(r.query["label"], "=")
-	by.Label = catalog.Label{Name: strings.ToLower(name), Value: value}
-	list, err := s.Control.Consumers(r.Context(), key, by, n)
+	search.Label = catalog.Label{Name: strings.ToLower(name), Value: value}
+
+	list, err := s.Control.Consumers(r.Context(), key, search, n)
 	if err != nil {
 		return nil, noSuchAPI(key, err)
 	}
@@ -144,12 +152,17 @@ func (s *server) deleteConsumer(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	warnings := s.owedWarnings(r, key, id)
 	pending, err := s.changeConsumer(r, catalog.ConsumerCommand{Op: catalog.DeleteConsumer, Owner: key, ID: id})
 	if err != nil {
 		return nil, err
 	}
-	return api.ConsumerDeletion{DeletedConsumer: api.DeletedConsumer{ID: id, Deleted: true}, Pending: pending, Warnings: warnings}, nil
+	return api.ConsumerDeletion{
+		DeletedConsumer: api.DeletedConsumer{ID: id, Deleted: true},
+		Pending:         pending,
+		Warnings:        warnings,
+	}, nil
 }
 
 // noConsumer converts consumer lookup errors to HTTP 404 responses.
@@ -179,6 +192,7 @@ func (s *server) putConsumer(r *request) (any, error) {
 	if problems != nil {
 		return nil, invalidInput("the consumer", problems)
 	}
+
 	sold, err := s.sellersOf(r, key)
 	if err != nil {
 		return nil, err
@@ -190,24 +204,33 @@ func (s *server) putConsumer(r *request) (any, error) {
 	if err != nil {
 		return nil, noSuchAPI(key, err)
 	}
+
 	put.MustBeNew = r.cond.Absent
 	pending, err := s.changeConsumer(r, put)
 	if errors.Is(err, ErrPrecondition) {
-		return nil, rejection(http.StatusPreconditionFailed, "consumer %q of %q already exists, so nothing was changed", id, key)
+		return nil, rejection(http.StatusPreconditionFailed, "consumer %q of %q already exists, so nothing was changed",
+			id, key)
 	}
 	if err != nil {
 		return nil, err
 	}
-	c, err := s.Control.Consumer(r.Context(), key, id)
+
+	consumer, err := s.Control.Consumer(r.Context(), key, id)
 	if err != nil {
 		return nil, noConsumer(key, id, err)
 	}
-	described, err := s.describeConsumers(r, c)
+	described, err := s.describeConsumers(r, consumer)
 	if err != nil {
 		return nil, err
 	}
+
 	out := described[0]
-	out.Warnings, out.Pending = slices.Concat(sold.warnings(), s.consumerWarnings(r, c, &put), s.trialWarnings(r, before, c)), pending
+	out.Warnings = slices.Concat(
+		sold.warnings(),
+		s.consumerWarnings(r, consumer, &put),
+		s.trialWarnings(r, before, consumer),
+	)
+	out.Pending = pending
 	return out, nil
 }
 
@@ -222,29 +245,32 @@ func (r *request) consumerChange(key, id string) (put catalog.ConsumerCommand, p
 	if err != nil {
 		return put, nil, err
 	}
+
 	bad := func(path, message string) { problems = append(problems, config.Problem{Path: path, Message: message}) }
 	if given != nil && *given != id {
 		bad("$.id", "must match the ID in the path, or be omitted")
 	}
-	text := func(into *string, from *string, keep catalog.ConsumerFields) bool {
-		if from == nil {
+
+	valueOrKeep := func(value *string, keep catalog.ConsumerFields) string {
+		if value == nil {
 			put.Keep |= keep
-			return false
 		}
-		*into = *from
-		return true
+		return valueOf(value)
 	}
-	text(&put.Name, name, catalog.KeepName)
-	if catalog.NameOfConsumerFault(put.Name) != "" {
-		bad("$.name", catalog.NameOfConsumerFault(put.Name))
+	put.Name = valueOrKeep(name, catalog.KeepName)
+	put.Plan = valueOrKeep(plan, catalog.KeepPlan)
+	put.Claim = valueOrKeep(claim, catalog.KeepClaim)
+
+	if fault := catalog.NameOfConsumerFault(put.Name); fault != "" {
+		bad("$.name", fault)
 	}
-	text(&put.Plan, plan, catalog.KeepPlan)
-	if catalog.PlanFault(put.Plan) != "" {
-		bad("$.plan", catalog.PlanFault(put.Plan))
+	if fault := catalog.PlanFault(put.Plan); fault != "" {
+		bad("$.plan", fault)
 	}
-	if text(&put.Claim, claim, catalog.KeepClaim) && len(put.Claim) > catalog.MaxClaimValueBytes {
+	if len(put.Claim) > catalog.MaxClaimValueBytes {
 		bad("$.claimValue", fmt.Sprintf("must be at most %d bytes", catalog.MaxClaimValueBytes))
 	}
+
 	if suspended == nil {
 		put.Keep |= catalog.KeepSuspended
 	} else {
@@ -260,23 +286,29 @@ func readLabels(raw json.RawMessage, problems []config.Problem) (list []catalog.
 	if len(raw) == 0 || bytes.Equal(raw, []byte("null")) {
 		return nil, problems
 	}
-	members := membersOf(raw)
+
+	members := fieldsOf(raw)
 	for _, name := range slices.Sorted(maps.Keys(members)) {
 		l := catalog.Label{Name: strings.ToLower(name)}
 		fault := config.LabelFault(l.Name)
-		if err := json.Unmarshal(members[name], &l.Value); fault == "" && (err != nil || l.Value != "") {
+		err := json.Unmarshal(members[name], &l.Value)
+		removesLabel := err == nil && l.Value == ""
+		if fault == "" && !removesLabel {
 			fault = config.LabelValueFault(l.Value)
 		}
 		if fault == "" && slices.ContainsFunc(list, func(other catalog.Label) bool { return other.Name == l.Name }) {
 			fault = "appears twice, differing only in case"
 		}
 		if fault != "" {
-			problems = append(problems, config.Problem{Path: "$.labels" + step(printable(name)), Message: fault})
+			path := "$.labels" + describe.PathSegment(printable(name))
+			problems = append(problems, config.Problem{Path: path, Message: fault})
 		}
 		list = append(list, l)
 	}
+
 	if len(list) > config.MaxLabels {
-		problems = append(problems, config.Problem{Path: "$.labels", Message: fmt.Sprintf("has %d labels, but the limit is %d per consumer", len(list), config.MaxLabels)})
+		problems = append(problems, problemf("$.labels", "has %d labels, but the limit is %d per consumer",
+			len(list), config.MaxLabels))
 	}
 	catalog.SortLabels(list)
 	return list, problems
@@ -284,42 +316,53 @@ func readLabels(raw json.RawMessage, problems []config.Problem) (list []catalog.
 
 // consumerWarnings warns about consumer settings that have no effect: keys for an API that requires none, a
 // plan that no quota defines, or a claim value that is never checked.
-func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.ConsumerCommand) (warnings []config.Problem) {
-	e, err := s.Control.API(r.Context(), c.Owner)
+func (s *server) consumerWarnings(
+	r *request, consumer *catalog.Consumer, put *catalog.ConsumerCommand,
+) (warnings []config.Problem) {
+	entry, err := s.Control.API(r.Context(), consumer.Owner)
 	if err != nil {
 		return nil // the change has already succeeded
 	}
+
 	warn := func(path, format string, args ...any) {
-		warnings = append(warnings, config.Problem{Path: path, Message: fmt.Sprintf(format, args...)})
+		warnings = append(warnings, problemf(path, format, args...))
 	}
-	what := "API"
-	if e.Draft.Offer != nil {
-		what = "product"
+	ownerKind := "API"
+	if entry.Draft.Offer != nil {
+		ownerKind = "product"
 	}
-	stored, err := e.Draft.JSON()
-	if err == nil && e.Draft.Offer == nil && formats.IsNative(stored) {
-		what = "API"
-	}
+
 	if put.Plan != "" {
-		known := plansOf(e.Deployed.Limits, e.Draft.Limits)
+		known := describe.Plans(entry.Deployed.Limits, entry.Draft.Limits)
 		if !slices.Contains(known, put.Plan) { // only then is it worth parsing the document
-			known = slices.Compact(slices.Sorted(slices.Values(append(known, s.plansWithoutLimits(&e)...))))
+			known = append(known, s.plansWithoutLimits(&entry)...)
+			slices.Sort(known)
+			known = slices.Compact(known)
 		}
 		if len(known) == 0 {
-			warn("$.plan", "changes no limit: the %s has no limits with plans", what)
+			warn("$.plan", "changes no limit: the %s has no limits with plans", ownerKind)
 		} else if !slices.Contains(known, put.Plan) {
-			warn("$.plan", "the %s has no limit with plan %q; its plans are %s", what, printable(put.Plan), some(known))
+			warn("$.plan",
+				"the %s has no limit with plan %q; its plans are %s",
+				ownerKind, printable(put.Plan), describe.List(known))
 		}
 	}
-	if put.Claim != "" && (e.Draft.Offer == nil || e.Draft.Offer.Claim == "") {
+
+	if put.Claim != "" && (entry.Draft.Offer == nil || entry.Draft.Offer.Claim == "") {
 		warn("$.claimValue", "has no effect: only products with consumerClaim identify consumers by token")
 	}
-	if e.Draft.Offer != nil || err != nil {
+
+	stored, err := entry.Draft.JSON()
+	if entry.Draft.Offer != nil || err != nil {
 		return warnings
 	}
+
 	doc, err := formats.Parse(stored, reader.Options{})
 	if err == nil && doc.API.Plugins.APIKey == nil {
-		warn("$.keys", "keys have no effect: %s", dialectOf(doc).pick("the API's document does not have the "+config.PluginAPIKey+" plugin", "the API does not have auth: apiKey"))
+		reason := review.DialectOf(doc).Pick(
+			"the API's document does not have the "+config.PluginAPIKey+" plugin",
+			"the API does not have auth: apiKey")
+		warn("$.keys", "keys have no effect: %s", reason)
 	}
 	return warnings
 }
@@ -327,49 +370,36 @@ func (s *server) consumerWarnings(r *request, c *catalog.Consumer, put *catalog.
 // plansWithoutLimits returns the plans that set a keyLifetime or grant scopes, which may be all that they do. It reads the
 // live revision, or the draft if there is none.
 func (s *server) plansWithoutLimits(e *catalog.Entry) []string {
-	rev := e.Deployed
-	if rev.Number == 0 {
-		rev = e.Draft
-	}
-	doc := s.reread(rev)
+	doc := s.reread(*effectiveRevision(e))
 	if doc == nil {
 		return nil
 	}
 	return slices.AppendSeq(slices.Collect(maps.Keys(doc.API.KeyLifetime.Plans)), maps.Keys(doc.API.Grants.Plans))
 }
 
-// plansOf returns the consumer plans that the limits define.
-func plansOf(lists ...[]quota.Limit) (names []string) {
-	for _, c := range slices.Concat(lists...) {
-		if c.PlanClaim != "" || c.TakesMaxFromRequest() {
-			continue
-		}
-		for _, plan := range c.Plans {
-			names = append(names, plan.Name)
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
-}
-
-// isAPI reports whether a catalog entry serves requests. Products and domains of the rate limit service do not.
-func isAPI(d *catalog.Summary) bool { return d.Offer == nil && !config.IsLimitsKey(d.Key) }
-
 func (s *server) listProducts(r *request) (any, error) {
 	all, err := s.Control.APIs(r.Context())
 	list := []api.Product{}
-	for _, d := range all {
-		if d.Offer == nil {
+	for _, summary := range all {
+		if summary.Offer == nil {
 			continue
 		}
-		p := api.Product{Key: d.Key, Name: d.Name, DraftRevision: d.DraftRevision, DeployedRevision: d.DeployedRevision, APIs: d.Offer.APIs, Domains: []string{}}
-		takes := d.Offer.Index()
+
+		product := api.Product{
+			Key:              summary.Key,
+			Name:             summary.Name,
+			DraftRevision:    summary.DraftRevision,
+			DeployedRevision: summary.DeployedRevision,
+			APIs:             summary.Offer.APIs,
+			Domains:          []string{},
+		}
+		includes := summary.Offer.Index()
 		for i := range all {
-			if isAPI(&all[i]) && takes(all[i].Key) {
-				p.Domains = append(p.Domains, all[i].Key)
+			if describe.IsAPI(&all[i]) && includes(all[i].Key) {
+				product.Domains = append(product.Domains, all[i].Key)
 			}
 		}
-		list = append(list, p)
+		list = append(list, product)
 	}
 	return list, err
 }
@@ -380,9 +410,9 @@ func (s *server) productsWith(r *request, key string) (list []string) {
 	if err != nil {
 		return nil
 	}
-	for _, d := range all {
-		if d.Offer != nil && d.DeployedRevision != nil && slices.Contains(d.Offer.APIs, key) {
-			list = append(list, d.Key)
+	for _, summary := range all {
+		if summary.Offer != nil && summary.DeployedRevision != nil && slices.Contains(summary.Offer.APIs, key) {
+			list = append(list, summary.Key)
 		}
 	}
 	return list

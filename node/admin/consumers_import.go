@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/describe"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 )
@@ -32,6 +33,7 @@ func (s *server) importConsumers(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	policy := &catalog.KeyPolicy{Now: s.Clock()}
 	list, problems, err := readImport(raw, policy.Now)
 	if err != nil {
@@ -42,12 +44,14 @@ func (s *server) importConsumers(r *request) (any, error) {
 	if problems != nil {
 		return nil, invalidInput("the consumer list", truncateProblems(problems))
 	}
+
 	if policy.Lifetime, err = s.keyLifetime(r, key); err != nil {
 		return nil, err
 	}
 	for i := range list {
 		list[i].Policy = policy
 	}
+
 	sold, err := s.checkSold(r, key)
 	if err != nil {
 		return nil, err
@@ -56,29 +60,51 @@ func (s *server) importConsumers(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	done, err := s.Control.TakeIn(r.Context(), key, list, r.query.is("dryRun"))
 	if err != nil {
 		return nil, noSuchAPI(key, err)
 	}
 	if done.Faults != nil {
-		for _, f := range done.Faults {
-			path := fmt.Sprintf("$.consumers[%d]", order[f.Index])
-			if f.Key >= 0 {
-				path += fmt.Sprintf(".sha256[%d]", f.Key)
-			}
-			problems = append(problems, config.Problem{Path: path, Message: f.Err.Error()})
-		}
-		e := rejection(http.StatusConflict, "nothing was changed: %d consumers in the list cannot be imported", len(done.Faults))
-		e.Details = truncateProblems(problems)
-		return nil, e
+		return nil, importConflict(done.Faults, order)
 	}
-	out := api.TakenIn{Unchanged: len(list) - len(done.Changes), Changes: []api.ConsumerChange{}, Warnings: s.importWarnings(r, key, list)}
-	out.Warnings = append(append(out.Warnings, sold...), trials...)
-	existing := list[0].Existing
-	out.IgnoredExpiries = existing.Later.Count + existing.Earlier.Count
-	out.Warnings = warnOfIgnored(out.Warnings, existing.Later, "later", "an import never extends a key's life, so issue a new key instead")
-	out.Warnings = warnOfIgnored(out.Warnings, existing.Earlier, "earlier", api.KeptExpiryHint)
-	out.Pending = append([]string{}, done.Pending...)
+
+	warnings := s.importWarnings(r, key, list)
+	warnings = append(warnings, sold...)
+	warnings = append(warnings, trials...)
+	return describeImport(list, done, warnings), nil
+}
+
+// importConflict returns the error for consumers that cannot be imported. The order is from sortConsumerImports.
+func importConflict(faults []catalog.ConsumerImportFault, order []int) error {
+	var problems []config.Problem
+	for _, f := range faults {
+		path := fmt.Sprintf("$.consumers[%d]", order[f.Index])
+		if f.Key >= 0 {
+			path += fmt.Sprintf(".sha256[%d]", f.Key)
+		}
+		problems = append(problems, config.Problem{Path: path, Message: f.Err.Error()})
+	}
+
+	e := rejection(http.StatusConflict, "nothing was changed: %d consumers in the list cannot be imported", len(faults))
+	e.Details = truncateProblems(problems)
+	return e
+}
+
+// describeImport builds the response to a successful import.
+func describeImport(list []catalog.ConsumerImport, done Imported, warnings []config.Problem) api.TakenIn {
+	existing := list[0].Existing // shared by all consumers
+	warnings = warnOfIgnored(warnings, existing.Later, "later",
+		"an import never extends a key's life, so issue a new key instead")
+	warnings = warnOfIgnored(warnings, existing.Earlier, "earlier", api.KeptExpiryHint)
+
+	out := api.TakenIn{
+		Unchanged:       len(list) - len(done.Changes),
+		Changes:         []api.ConsumerChange{},
+		Warnings:        warnings,
+		IgnoredExpiries: existing.Later.Count + existing.Earlier.Count,
+		Pending:         append([]string{}, done.Pending...),
+	}
 	for _, c := range done.Changes {
 		if c.Created {
 			out.Created++
@@ -87,10 +113,15 @@ func (s *server) importConsumers(r *request) (any, error) {
 		}
 		out.Keys += c.Keys
 		if len(out.Changes) < maxListed {
-			out.Changes = append(out.Changes, api.ConsumerChange{ID: c.ID, Created: c.Created, Fields: append([]string{}, c.Fields...), Keys: c.Keys})
+			out.Changes = append(out.Changes, api.ConsumerChange{
+				ID:      c.ID,
+				Created: c.Created,
+				Fields:  append([]string{}, c.Fields...),
+				Keys:    c.Keys,
+			})
 		}
 	}
-	return out, nil
+	return out
 }
 
 // warnOfIgnored appends warnings about expiries that were ignored for the same reason.
@@ -100,11 +131,12 @@ func warnOfIgnored(warnings []config.Problem, ignored catalog.IgnoredExpiries, d
 		if e.Kept != catalog.Never {
 			kept = "keeps the expiry " + e.Kept.String()
 		}
-		warnings = append(warnings, config.Problem{Path: "$.consumers", Message: fmt.Sprintf("%s: ignored the %s date (%s), and the key %s… %s: %s",
-			e.Consumer, direction, cmp.Or(e.Asked.String(), api.Never), e.Prefix, kept, reason)})
+		warnings = append(warnings, problemf("$.consumers", "%s: ignored the %s date (%s), and the key %s… %s: %s",
+			e.Consumer, direction, cmp.Or(e.Asked.String(), api.Never), e.Prefix, kept, reason))
 	}
 	if ignored.Count > len(ignored.First) {
-		warnings = append(warnings, config.Problem{Path: "$.consumers", Message: fmt.Sprintf("in total, the %s dates of %d keys were ignored", direction, ignored.Count)})
+		warnings = append(warnings, problemf("$.consumers", "in total, the %s dates of %d keys were ignored",
+			direction, ignored.Count))
 	}
 	return warnings
 }
@@ -121,9 +153,11 @@ func sortConsumerImports(list []catalog.ConsumerImport) (order []int, problems [
 		order[i] = i
 	}
 	sort.Sort(consumerImportsByID{list, order})
+
 	for i := 1; i < len(list) && len(problems) < maxListed; i++ {
 		if list[i].ID == list[i-1].ID {
-			problems = append(problems, config.Problem{Path: fmt.Sprintf("$.consumers[%d].id", order[i]), Message: fmt.Sprintf("is also the ID of $.consumers[%d]", order[i-1])})
+			path := fmt.Sprintf("$.consumers[%d].id", order[i])
+			problems = append(problems, problemf(path, "is also the ID of $.consumers[%d]", order[i-1]))
 		}
 	}
 	return order, problems
@@ -138,8 +172,10 @@ type consumerImportsByID struct {
 func (s consumerImportsByID) Len() int { return len(s.list) }
 
 func (s consumerImportsByID) Less(i, j int) bool {
-	c := strings.Compare(s.list[i].ID, s.list[j].ID)
-	return c < 0 || c == 0 && s.order[i] < s.order[j]
+	if c := strings.Compare(s.list[i].ID, s.list[j].ID); c != 0 {
+		return c < 0
+	}
+	return s.order[i] < s.order[j]
 }
 
 func (s consumerImportsByID) Swap(i, j int) {
@@ -149,36 +185,39 @@ func (s consumerImportsByID) Swap(i, j int) {
 
 // consumerImport validates and converts one row.
 func consumerImport(row *api.ConsumerRow, now time.Time, bad func(field, message string)) catalog.ConsumerImport {
-	in := catalog.ConsumerImport{ID: row.ID}
+	consumer := catalog.ConsumerImport{ID: row.ID}
 	if fault := catalog.ConsumerFault(row.ID); fault != "" {
 		bad("id", fault)
 	}
+
 	if row.Name == nil {
-		in.Keep |= catalog.KeepName
+		consumer.Keep |= catalog.KeepName
 	} else {
-		in.Name = *row.Name
-		if fault := catalog.NameOfConsumerFault(in.Name); fault != "" {
+		consumer.Name = *row.Name
+		if fault := catalog.NameOfConsumerFault(consumer.Name); fault != "" {
 			bad("name", fault)
 		}
 	}
 	if row.Plan == nil {
-		in.Keep |= catalog.KeepPlan
+		consumer.Keep |= catalog.KeepPlan
 	} else {
-		in.Plan = *row.Plan
-		if fault := catalog.PlanFault(in.Plan); fault != "" {
+		consumer.Plan = *row.Plan
+		if fault := catalog.PlanFault(consumer.Plan); fault != "" {
 			bad("plan", fault)
 		}
 	}
+
 	if row.Suspended != nil {
-		in.Suspension = catalog.SuspensionLifted
+		consumer.Suspension = catalog.SuspensionLifted
 		if *row.Suspended {
-			in.Suspension = catalog.SuspensionSet
+			consumer.Suspension = catalog.SuspensionSet
 		}
 	}
-	in.Keep |= catalog.KeepLabels
+
+	consumer.Keep |= catalog.KeepLabels
 	if len(row.Labels) > config.MaxLabels {
 		bad("labels", catalog.ErrManyLabels.Error())
-		return in
+		return consumer
 	}
 	for _, name := range slices.Sorted(maps.Keys(row.Labels)) {
 		l := catalog.Label{Name: strings.ToLower(name), Value: row.Labels[name]}
@@ -186,31 +225,32 @@ func consumerImport(row *api.ConsumerRow, now time.Time, bad func(field, message
 		if fault == "" && l.Value != "" {
 			fault = config.LabelValueFault(l.Value)
 		}
-		if fault == "" && slices.ContainsFunc(in.Labels, func(other catalog.Label) bool { return other.Name == l.Name }) {
+		if fault == "" && slices.ContainsFunc(consumer.Labels, func(other catalog.Label) bool { return other.Name == l.Name }) {
 			fault = "appears twice, differing only in case"
 		}
 		if fault != "" {
-			bad("labels"+step(printable(name)), fault)
+			bad("labels"+describe.PathSegment(printable(name)), fault)
 		}
-		in.Labels = append(in.Labels, l)
+		consumer.Labels = append(consumer.Labels, l)
 	}
-	catalog.SortLabels(in.Labels)
+	catalog.SortLabels(consumer.Labels)
+
 	if len(row.SHA256) > catalog.MaxConsumerKeys {
 		bad("sha256", catalog.ErrManyKeys.Error())
-		return in
+		return consumer
 	}
 	for i, text := range row.SHA256 {
 		digest, fault := readDigest(text)
-		if fault == "" && slices.Contains(in.Keys, digest) {
+		if fault == "" && slices.Contains(consumer.Keys, digest) {
 			fault = "appears twice"
 		}
 		if fault != "" {
 			bad(fmt.Sprintf("sha256[%d]", i), fault)
 		}
-		in.Keys = append(in.Keys, digest)
+		consumer.Keys = append(consumer.Keys, digest)
 	}
-	in.Expiries = importExpiries(row, in.Keys, now, bad)
-	return in
+	consumer.Expiries = importExpiries(row, consumer.Keys, now, bad)
+	return consumer
 }
 
 // maxPlansWarned is the maximum number of plans that a response warns about.
@@ -224,6 +264,7 @@ func (s *server) importWarnings(r *request, key string, list []catalog.ConsumerI
 			plans[list[i].Plan] = true
 		}
 	}
+
 	warnings := []config.Problem{}
 	for _, plan := range slices.Sorted(maps.Keys(plans)) {
 		for _, w := range s.consumerWarnings(r, &catalog.Consumer{Owner: key}, &catalog.ConsumerCommand{Plan: plan}) {
@@ -254,7 +295,10 @@ type importReader struct {
 // longestList returns the length of the longest list among the fields of a JSON object, without decoding or
 // validating anything. An empty list counts as 1.
 func longestList(raw []byte) (longest int) {
-	depth, length, inString := 0, 0, false
+	const fieldDepth = 2 // inside the object, and inside one of its values
+	var depth, length int
+	inString := false
+
 	for i := 0; i < len(raw); i++ {
 		switch c := raw[i]; {
 		case c == '\\':
@@ -264,12 +308,12 @@ func longestList(raw []byte) (longest int) {
 		case inString:
 		case c == '[' || c == '{':
 			depth++
-			if depth == 2 {
+			if depth == fieldDepth {
 				length = 1
 			}
 		case c == ']' || c == '}':
 			depth--
-		case c == ',' && depth == 2:
+		case c == ',' && depth == fieldDepth:
 			length++
 		}
 		longest = max(longest, length)
@@ -282,25 +326,37 @@ func longestList(raw []byte) (longest int) {
 func readImport(raw []byte, now time.Time) ([]catalog.ConsumerImport, []config.Problem, error) {
 	longest := longestList(raw)
 	if longest > api.MaxImportConsumers {
-		return nil, nil, rejection(http.StatusRequestEntityTooLarge, "an import can have at most %d consumers: split the list", api.MaxImportConsumers)
+		return nil, nil, rejection(http.StatusRequestEntityTooLarge,
+			"an import can have at most %d consumers: split the list",
+			api.MaxImportConsumers)
 	}
-	ir := importReader{now: now, list: make([]catalog.ConsumerImport, 0, longest), source: &io.LimitedReader{R: bytes.NewReader(raw), N: maxImportValueBytes}}
+
+	ir := importReader{
+		now:    now,
+		list:   make([]catalog.ConsumerImport, 0, longest),
+		source: &io.LimitedReader{R: bytes.NewReader(raw), N: maxImportValueBytes},
+	}
 	ir.dec = json.NewDecoder(ir.source)
 	ir.dec.DisallowUnknownFields()
 	switch err := ir.body(); {
 	case err != nil && ir.source.N == 0:
-		return nil, nil, rejection(http.StatusRequestEntityTooLarge, "a consumer can have at most %d bytes of JSON, and $.consumers[%d] is larger", maxImportValueBytes, len(ir.list))
+		return nil, nil, rejection(http.StatusRequestEntityTooLarge,
+			"a consumer can have at most %d bytes of JSON, and $.consumers[%d] is larger",
+			maxImportValueBytes, len(ir.list))
 	case err != nil:
 		if err := checkJSON(raw); err != nil {
 			return nil, nil, err
 		}
-		return nil, nil, invalidInput("the consumer list", []config.Problem{{Path: "$", Message: strings.TrimPrefix(err.Error(), "json: ")}})
+		message := strings.TrimPrefix(err.Error(), "json: ")
+		return nil, nil, invalidInput("the consumer list", []config.Problem{{Path: "$", Message: message}})
 	case len(ir.list) == 0:
-		return nil, []config.Problem{{Path: "$.consumers", Message: "must be a list of at least one consumer"}}, nil
+		return nil, []config.Problem{problemf("$.consumers", "must be a list of at least one consumer")}, nil
 	}
+
 	existing := &catalog.ExistingKeys{Keep: ir.keepExpiries}
 	for i := range ir.list {
-		ir.list[i].ClearLabels, ir.list[i].Existing = ir.cleared, existing
+		ir.list[i].ClearLabels = ir.cleared
+		ir.list[i].Existing = existing
 	}
 	return ir.list, ir.problems, nil
 }
@@ -309,6 +365,7 @@ func (ir *importReader) body() error {
 	if token, err := ir.dec.Token(); err != nil || token != json.Delim('{') {
 		return errors.New("must be an object with a consumers field")
 	}
+
 	for ir.dec.More() {
 		token, err := ir.dec.Token()
 		switch name, _ := token.(string); {
@@ -326,6 +383,7 @@ func (ir *importReader) body() error {
 			return err
 		}
 	}
+
 	_, err := ir.dec.Token() // the closing brace
 	return err
 }
@@ -334,22 +392,29 @@ func (ir *importReader) consumers() error {
 	if token, err := ir.dec.Token(); err != nil || token != json.Delim('[') {
 		return errors.New("consumers must be a list")
 	}
-	ir.list, ir.problems = ir.list[:0], nil // if the field is repeated, the last one wins
+
+	ir.list = ir.list[:0]
+	ir.problems = nil // if the field is repeated, the last one wins
 	bad := func(field, message string) {
-		ir.problems = append(ir.problems, config.Problem{Path: fmt.Sprintf("$.consumers[%d].%s", len(ir.list), field), Message: message})
+		path := fmt.Sprintf("$.consumers[%d].%s", len(ir.list), field)
+		ir.problems = append(ir.problems, config.Problem{Path: path, Message: message})
 	}
+
 	var row api.ConsumerRow
 	for ir.dec.More() {
-		row, ir.source.N = api.ConsumerRow{}, maxImportValueBytes
+		row = api.ConsumerRow{}
+		ir.source.N = maxImportValueBytes
 		if err := ir.dec.Decode(&row); err != nil {
 			return fmt.Errorf("consumers[%d]: %s", len(ir.list), strings.TrimPrefix(err.Error(), "json: "))
 		}
-		in := catalog.ConsumerImport{ID: row.ID}
+
+		consumer := catalog.ConsumerImport{ID: row.ID}
 		if len(ir.problems) < maxListed { // beyond that, the import fails and further problems are not reported
-			in = consumerImport(&row, ir.now, bad)
+			consumer = consumerImport(&row, ir.now, bad)
 		}
-		ir.list = append(ir.list, in)
+		ir.list = append(ir.list, consumer)
 	}
+
 	_, err := ir.dec.Token() // the closing bracket
 	return err
 }
@@ -363,6 +428,7 @@ func (ir *importReader) clearLabels() error {
 	if len(names) > api.MaxImportLabels {
 		return fmt.Errorf("clearLabels can have at most %d names", api.MaxImportLabels)
 	}
+
 	ir.cleared = make(map[string]bool, len(names))
 	for _, name := range names {
 		name = strings.ToLower(name)
@@ -380,20 +446,22 @@ func (s *server) moveConsumers(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var to *string
 	problems, err := r.command(field{"to", &to})
 	if err != nil {
 		return nil, err
 	}
 	if problems == nil && (to == nil || *to == "") {
-		problems = []config.Problem{{Path: "$.to", Message: "is missing: must be the name of a product"}}
+		problems = []config.Problem{problemf("$.to", "is missing: must be the name of a product")}
 	}
 	if problems != nil {
 		return nil, invalidInput("the move request", problems)
 	}
-	if err := r.reach(*to); err != nil {
+	if err := r.checkScope(*to); err != nil {
 		return nil, err
 	}
+
 	moved, late, err := s.Control.MoveConsumers(r.Context(), key, *to)
 	if errors.Is(err, ErrNotFound) {
 		return nil, notFound("API %q or product %q does not exist", key, printable(*to))

@@ -1,10 +1,10 @@
 package admin
 
 import (
-	"fmt"
 	"net/http"
 	"slices"
 
+	"github.com/tollgate/tollgate/node/admin/describe"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 )
@@ -27,19 +27,21 @@ func (s *server) sellersOf(r *request, key string) (sellers, error) {
 	if err != nil {
 		return found, err
 	}
-	if !slices.ContainsFunc(all, func(d catalog.Summary) bool { return d.Key == key && isAPI(&d) }) {
+	if !slices.ContainsFunc(all, func(summary catalog.Summary) bool { return summary.Key == key && describe.IsAPI(&summary) }) {
 		return found, nil
 	}
-	for _, d := range all {
-		if d.Offer == nil || d.DeployedRevision == nil || !d.Offer.Takes(key) {
+
+	for _, summary := range all {
+		if summary.Offer == nil || summary.DeployedRevision == nil || !summary.Offer.Takes(key) {
 			continue
 		}
+
 		name := hiddenName
-		if r.scope().Includes(d.Key) {
-			name = d.Key
+		if r.scope().Includes(summary.Key) {
+			name = summary.Key
 		}
 		found.products = append(found.products, name)
-		if d.Offer.Exclusive {
+		if summary.Offer.Exclusive {
 			found.exclusive = name
 		}
 	}
@@ -60,19 +62,25 @@ func (s sellers) rejection() error {
 	if s.exclusive == "" {
 		return nil
 	}
-	return rejection(http.StatusConflict, "API %q can't have its own consumers, because product %q sells it with exclusive: true; name the product instead of the API", s.api, s.exclusive)
+	return rejection(http.StatusConflict,
+		"API %q can't have its own consumers, because product %q sells it with exclusive: true; "+
+			"name the product instead of the API",
+		s.api, s.exclusive)
 }
 
 // warnings says what the products mean for the API's own consumers.
 func (s sellers) warnings() []config.Problem {
 	switch {
 	case s.exclusive != "":
-		return []config.Problem{{Path: "$", Message: fmt.Sprintf(
-			"product %q sells API %q with exclusive: true, so the API's own consumers get HTTP 403; to make them customers, run tollgate consumers move %[2]s %[1]s", s.exclusive, s.api)}}
+		return []config.Problem{problemf("$",
+			"product %q sells API %q with exclusive: true, so the API's own consumers get HTTP 403; "+
+				"to make them customers, run tollgate consumers move %[2]s %[1]s",
+			s.exclusive, s.api)}
 	case s.products != nil:
-		return []config.Problem{{Path: "$", Message: fmt.Sprintf(
-			"API %q is sold through a product (%s), whose limits and billing don't apply to the API's own consumers; for a customer, name the product instead of the API, and set exclusive: true on it to prevent this",
-			s.api, some(s.products))}}
+		return []config.Problem{problemf("$",
+			"API %q is sold through a product (%s), whose limits and billing don't apply to the API's own consumers; "+
+				"for a customer, name the product instead of the API, and set exclusive: true on it to prevent this",
+			s.api, describe.List(s.products))}
 	}
 	return nil
 }

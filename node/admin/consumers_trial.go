@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tollgate/tollgate/node/admin/describe"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 )
@@ -17,6 +18,7 @@ func (s *server) trialWarnings(r *request, before, after *catalog.Consumer) (war
 	if before == nil || before.Plan == after.Plan {
 		return nil
 	}
+
 	lifetime, _ := s.keyLifetime(r, after.Owner) // if it is unknown, every expiry is worth a warning
 	now := s.Clock()
 	for _, k := range trialKeys(before, after.Plan, lifetime, now) {
@@ -24,9 +26,10 @@ func (s *server) trialWarnings(r *request, before, after *catalog.Consumer) (war
 		if k.Expires().Passed(now) {
 			expires = "expired"
 		}
-		warnings = append(warnings, config.Problem{Path: "$.plan", Message: fmt.Sprintf(
-			"the key %s… %s at %v, because a new plan doesn't extend existing keys; to keep it working, run tollgate keys put %s %s %[1]s --expires %[6]s",
-			k.Prefix, expires, k.Expires(), after.Owner, after.ID, longestExpiry(lifetime.For(after.Plan)))})
+		warnings = append(warnings, problemf("$.plan",
+			"the key %s… %s at %v, because a new plan doesn't extend existing keys; "+
+				"to keep it working, run tollgate keys put %s %s %[1]s --expires %[6]s",
+			k.Prefix, expires, k.Expires(), after.Owner, after.ID, longestExpiry(lifetime.For(after.Plan))))
 	}
 	return warnings
 }
@@ -44,42 +47,54 @@ func longestExpiry(seconds int64) string {
 }
 
 // importedTrialWarnings is trialWarnings for an import that has not been applied yet.
-func (s *server) importedTrialWarnings(r *request, key string, list []catalog.ConsumerImport, policy *catalog.KeyPolicy) ([]config.Problem, error) {
+func (s *server) importedTrialWarnings(
+	r *request, key string, list []catalog.ConsumerImport, policy *catalog.KeyPolicy,
+) ([]config.Problem, error) {
 	setsPlan := func(in catalog.ConsumerImport) bool { return in.Keep&catalog.KeepPlan == 0 }
 	if !slices.ContainsFunc(list, setsPlan) {
 		return nil, nil
 	}
+
 	state, err := s.Control.Catalog(r.Context())
 	if err != nil {
 		return nil, err
 	}
+
 	var ids []string
 	for _, in := range list {
-		if c := state.Consumer(key, in.ID); c != nil && setsPlan(in) && trialKeys(c, in.Plan, policy.Lifetime, policy.Now) != nil {
+		c := state.Consumer(key, in.ID)
+		if c != nil && setsPlan(in) && trialKeys(c, in.Plan, policy.Lifetime, policy.Now) != nil {
 			ids = append(ids, in.ID)
 		}
 	}
 	if ids == nil {
 		return nil, nil
 	}
-	return []config.Problem{{Path: "$.consumers", Message: fmt.Sprintf(
-		"a new plan doesn't extend existing keys, so the keys of %s still expire (%s); to keep them working, use tollgate keys put --expires", consumersText(len(ids)), some(ids))}}, nil
+	return []config.Problem{problemf("$.consumers",
+		"a new plan doesn't extend existing keys, so the keys of %s still expire (%s); "+
+			"to keep them working, use tollgate keys put --expires",
+		describe.Consumers(len(ids)), describe.List(ids))}, nil
 }
 
 // trialKeys returns the consumer's keys that expire although keys on its next plan last longer. It leaves out keys that
 // are meant to expire: those with a budget, those that were replaced, and expired ones if another key still works.
 func trialKeys(c *catalog.Consumer, plan string, lifetime config.KeyLifetime, now time.Time) (list []*catalog.Key) {
-	was, next := lifetime.For(c.Plan), lifetime.For(plan)
-	if plan == c.Plan || next != 0 && (was == 0 || next <= was) {
+	current, next := lifetime.For(c.Plan), lifetime.For(plan) // 0 means forever
+	lastsLonger := next == 0 || (current != 0 && next > current)
+	if plan == c.Plan || !lastsLonger {
 		return nil
 	}
+
 	hasAccess := slices.ContainsFunc(c.Keys, func(k catalog.Key) bool { return !k.Expires().Passed(now) })
 	for i := range c.Keys {
 		k := &c.Keys[i]
-		if k.Expires() == catalog.Never || k.Budget() != 0 || hasAccess && k.Expires().Passed(now) {
+		superseded := hasAccess && k.Expires().Passed(now)
+		if k.Expires() == catalog.Never || k.Budget() != 0 || superseded {
 			continue
 		}
-		if !slices.ContainsFunc(c.Keys[i+1:], func(later catalog.Key) bool { return later.CounterID() == k.CounterID() }) {
+
+		replacesKey := func(later catalog.Key) bool { return later.CounterID() == k.CounterID() }
+		if !slices.ContainsFunc(c.Keys[i+1:], replacesKey) {
 			list = append(list, k)
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/support"
 	"github.com/tollgate/tollgate/store/catalog"
-	"github.com/tollgate/tollgate/store/quota"
 )
 
 // Replica is the part of Control for requests that read many APIs at once.
@@ -19,17 +19,11 @@ type Replica interface {
 
 // View reads the local replica without contacting other members. It ignores the token's scope.
 type View interface {
-	// Now is the cluster time in ms at which the replica was up to date.
-	Now() int64
+	support.Counters
 	// Consumers returns all of an API's or product's consumers that match, sorted by ID.
-	Consumers(key string, by catalog.ConsumerSearch) []*catalog.Consumer
+	Consumers(key string, search catalog.ConsumerSearch) []*catalog.Consumer
 	// FindCaller is as in Quotas.
 	FindCaller(key, name string) *catalog.Consumer
-	// Readings returns the state of all quotas, and CallerReadings one caller's state under those that are per caller.
-	Readings(key string) []quota.Reading
-	CallerReadings(key string, value func(quota.By) []byte) []quota.Reading
-	// Balance returns a consumer's prepaid balance.
-	Balance(product, consumer string) quota.Balance
 }
 
 // defaultFound is how many consumers a search returns without a limit.
@@ -44,7 +38,8 @@ func (s *server) searchConsumers(r *request) (any, error) {
 	if r.query["limit"] == "" {
 		n = defaultFound
 	}
-	domains, err := s.Control.APIs(r.Context())
+
+	owners, err := s.Control.APIs(r.Context())
 	if err != nil {
 		return nil, err
 	}
@@ -52,18 +47,20 @@ func (s *server) searchConsumers(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	text := strings.TrimSpace(r.query["search"])
 	text = cmp.Or(api.CreatedKeyPrefix(text), text)
 	out := api.FoundConsumers{Consumers: []api.FoundConsumer{}}
 	var ranked [matchElsewhere + 1][]*catalog.Consumer
-	for _, d := range domains {
-		for _, c := range matchingConsumers(view, d.Key, text) {
+	for _, owner := range owners {
+		for _, c := range matchingConsumers(view, owner.Key, text) {
 			out.Total++
 			if rank := rankMatch(c, text); len(ranked[rank]) < n {
 				ranked[rank] = append(ranked[rank], c)
 			}
 		}
 	}
+
 	best := slices.Concat(ranked[:]...)
 	best = best[:min(n, len(best))]
 	described, err := s.describeConsumers(r, best...)

@@ -19,12 +19,12 @@ type Events interface {
 }
 
 const (
-	// eventPing is the interval between keep-alive comments on an event stream.
-	eventPing = 15 * time.Second
-	// eventRecheck is how often an idle event stream verifies its token.
-	eventRecheck = time.Second
-	// eventWrite is the timeout for each write to an event stream.
-	eventWrite = 10 * time.Second
+	// eventPingInterval is the interval between keep-alive comments on an event stream.
+	eventPingInterval = 15 * time.Second
+	// eventRecheckInterval is how often an idle event stream verifies its token.
+	eventRecheckInterval = time.Second
+	// eventWriteTimeout is the timeout for each write to an event stream.
+	eventWriteTimeout = 10 * time.Second
 )
 
 // mountEvents registers the server-sent events stream (WHATWG HTML, 9.2), which has no overall deadline.
@@ -53,19 +53,22 @@ func (s *server) stream(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodHead {
 		return
 	}
+
 	events, stop := s.Control.Listen()
 	defer stop()
-	ping := time.NewTicker(eventPing)
+	ping := time.NewTicker(eventPingInterval)
 	defer ping.Stop()
-	recheck := time.NewTicker(eventRecheck)
+	recheck := time.NewTicker(eventRecheckInterval)
 	defer recheck.Stop()
+
 	send := func(text string) error {
-		_ = control.SetWriteDeadline(time.Now().Add(eventWrite))
+		_ = control.SetWriteDeadline(time.Now().Add(eventWriteTimeout))
 		if _, err := io.WriteString(w, text); err != nil {
 			return err
 		}
 		return control.Flush()
 	}
+
 	for err := send(": tollgate\n\n"); err == nil; {
 		select {
 		case <-r.Context().Done():
@@ -84,8 +87,9 @@ func (s *server) stream(w http.ResponseWriter, r *http.Request) {
 			}
 		}
 	}
+
 	// The latest write's deadline may have passed, which would keep the server from ending the response cleanly.
-	_ = control.SetWriteDeadline(time.Now().Add(eventWrite))
+	_ = control.SetWriteDeadline(time.Now().Add(eventWriteTimeout))
 }
 
 // eventText formats an event for a stream, or returns "" if the token's current scope hides it. It fails if the token
@@ -95,6 +99,7 @@ func (s *server) eventText(r *http.Request, e *api.Event) (string, error) {
 	if err != nil || ScopeOf(current.Context()).eventFilter(s.Control)(e) {
 		return "", err
 	}
+
 	body, err := json.Marshal(e)
 	if err != nil {
 		return "", err

@@ -33,10 +33,12 @@ func (s *server) explain(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	asked := proxy.ExplainRequest{Consumer: valueOf(consumer)}
 	bad := func(path, message string) {
-		problems = merge(problems, []config.Problem{{Path: path, Message: message}})
+		problems = mergeProblems(problems, []config.Problem{{Path: path, Message: message}})
 	}
+
 	asked.Method = valueOf(method)
 	if asked.Method == "" {
 		bad("$.method", "is missing: must be the request method, such as GET")
@@ -50,19 +52,21 @@ func (s *server) explain(r *request) (any, error) {
 			bad("$.clientIp", fmt.Sprintf("must be an IP address, such as 203.0.113.7, got %q", printable(text)))
 		}
 	}
+
 	var more []config.Problem
-	asked.Headers, more = headers(fields)
-	problems = merge(problems, more)
+	asked.Headers, more = parseHeaders(fields)
+	problems = mergeProblems(problems, more)
 	if problems != nil {
 		return nil, invalidInput("the explain request", problems)
 	}
-	e, err := s.Control.Explain(r.Context(), asked)
-	if r.scope().Limited() && (err == nil || e.API != nil) {
-		if err := permitExplanation(r, &e); err != nil {
+
+	explanation, err := s.Control.Explain(r.Context(), asked)
+	if r.scope().Limited() && (err == nil || explanation.API != nil) {
+		if err := permitExplanation(r, &explanation); err != nil {
 			return nil, err
 		}
 	}
-	return e, err
+	return explanation, err
 }
 
 func valueOf(s *string) string {
@@ -72,12 +76,13 @@ func valueOf(s *string) string {
 	return *s
 }
 
-// headers parses the headers in an explain request. The raw JSON may be an object, null or empty.
-func headers(raw json.RawMessage) (map[string]string, []config.Problem) {
+// parseHeaders parses the headers in an explain request. The raw JSON may be an object, null or empty.
+func parseHeaders(raw json.RawMessage) (map[string]string, []config.Problem) {
 	fields := map[string]string{}
 	if len(raw) == 0 || kindOf(raw) != "an object" {
 		return fields, nil
 	}
+
 	var problems []config.Problem
 	seen := map[string]string{} // lowercase name to first spelling
 	dec := json.NewDecoder(bytes.NewReader(raw))
@@ -87,6 +92,7 @@ func headers(raw json.RawMessage) (map[string]string, []config.Problem) {
 		name, _ := token.(string)
 		var value json.RawMessage
 		_ = dec.Decode(&value)
+
 		bad := func(message string) {
 			problems = append(problems, config.Problem{Path: "$.headers" + pathOf(name)[len("$"):], Message: message})
 		}
@@ -95,7 +101,8 @@ func headers(raw json.RawMessage) (map[string]string, []config.Problem) {
 			continue
 		}
 		seen[strings.ToLower(name)] = name
-		values, ok := texts(value)
+
+		values, ok := parseStrings(value)
 		if !ok {
 			bad("must be a string or a non-empty list of strings")
 			continue
@@ -105,8 +112,8 @@ func headers(raw json.RawMessage) (map[string]string, []config.Problem) {
 	return fields, problems
 }
 
-// texts parses a string or a non-empty list of strings.
-func texts(raw json.RawMessage) (list []string, ok bool) {
+// parseStrings parses a string or a non-empty list of strings.
+func parseStrings(raw json.RawMessage) (list []string, ok bool) {
 	switch kindOf(raw) {
 	case "a string":
 		var text string
@@ -144,5 +151,5 @@ func addField(fields map[string]string, name string, values []string) {
 	}
 }
 
-// reads reports whether a request is read-only, whatever its method.
-func reads(r *http.Request) bool { return safe(r.Method) || r.URL.Path == api.ExplainPath }
+// isReadOnly reports whether a request is read-only, whatever its method.
+func isReadOnly(r *http.Request) bool { return isSafeMethod(r.Method) || r.URL.Path == api.ExplainPath }

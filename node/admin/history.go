@@ -13,6 +13,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/describe"
+	"github.com/tollgate/tollgate/node/admin/review"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/convert"
@@ -37,7 +39,14 @@ func (s *server) listRevisions(r *request) (any, error) {
 	}
 	out := []api.Revision{}
 	for _, p := range slices.Backward(entry.Revisions()) {
-		out = append(out, api.Revision{Revision: p.Number, At: timeOf(p.At), Name: p.Name, Note: p.Note, Files: p.Files, Deployed: entry.Deployed.Number != 0 && p.Serial == entry.Deployed.Serial})
+		out = append(out, api.Revision{
+			Revision: p.Number,
+			At:       timeOf(p.At),
+			Name:     p.Name,
+			Note:     p.Note,
+			Files:    p.Files,
+			Deployed: entry.Deployed.Number != 0 && p.Serial == entry.Deployed.Serial,
+		})
 	}
 	return out, nil
 }
@@ -48,18 +57,20 @@ func (s *server) getRevision(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	past, err := kept(&entry, r.PathValue("n"))
+	past, err := findRevision(&entry, r.PathValue("n"))
 	if err != nil {
 		return nil, err
 	}
 	return s.export(r, entry.Key, past.Revision)
 }
 
-// kept parses a revision number and looks it up in the API's history.
-func kept(e *catalog.Entry, number string) (catalog.Past, error) {
+// findRevision parses a revision number and looks it up in the API's history.
+func findRevision(e *catalog.Entry, number string) (catalog.Past, error) {
 	n, err := strconv.ParseUint(number, 10, 64)
 	if err != nil || n == 0 {
-		return catalog.Past{}, rejection(http.StatusUnprocessableEntity, "invalid revision %q: revisions are numbered from 1", printable(number))
+		return catalog.Past{}, rejection(http.StatusUnprocessableEntity,
+			"invalid revision %q: revisions are numbered from 1",
+			printable(number))
 	}
 	past, ok := e.Past(n)
 	if !ok {
@@ -70,39 +81,51 @@ func kept(e *catalog.Entry, number string) (catalog.Past, error) {
 
 func noRevision(e *catalog.Entry, n uint64) error {
 	numbers := e.Revisions()
-	return notFound("API %q has no revision %d; revisions %d to %d are available", e.Key, n, numbers[0].Number, numbers[len(numbers)-1].Number)
+	return notFound("API %q has no revision %d; revisions %d to %d are available",
+		e.Key, n, numbers[0].Number, numbers[len(numbers)-1].Number)
 }
 
 // diffRevisions compares two revisions. The "from" parameter defaults to the deployed revision, and "to"
 // defaults to the draft.
-func (s *server) diffRevisions(r *request, e *catalog.Entry) (any, error) {
-	from, to := catalog.Past{Revision: e.Deployed}, catalog.Past{Revision: e.Draft}
+func (s *server) diffRevisions(r *request, entry *catalog.Entry) (any, error) {
+	from := catalog.Past{Revision: entry.Deployed}
+	to := catalog.Past{Revision: entry.Draft}
 	for name, rev := range map[string]*catalog.Past{"from": &from, "to": &to} {
 		given, ok := r.query[name]
 		if !ok {
 			continue
 		}
 		var err error
-		if *rev, err = kept(e, given); err != nil {
+		if *rev, err = findRevision(entry, given); err != nil {
 			return nil, err
 		}
 	}
 	if from.Number == 0 {
-		return nil, notFound("API %q is not deployed: use ?from= to choose the revision to compare with", e.Key)
+		return nil, notFound("API %q is not deployed: use ?from= to choose the revision to compare with", entry.Key)
 	}
-	c, err := compareRevisions(e.Key, to.Revision, from.Revision)
+
+	diff, err := compareRevisions(entry.Key, to.Revision, from.Revision)
 	if err != nil {
 		return nil, err
 	}
-	out := api.RevisionDiff{Key: e.Key, From: from.Number, To: to.Number, Equal: len(c.changes) == 0, Changes: []api.RevisionChange{}, Truncated: c.truncated}
+	out := api.RevisionDiff{
+		Key:       entry.Key,
+		From:      from.Number,
+		To:        to.Number,
+		Equal:     len(diff.changes) == 0,
+		Changes:   []api.RevisionChange{},
+		Truncated: diff.truncated,
+	}
+
 	document, err := to.JSON()
 	if err != nil {
 		return nil, err
 	}
 	if doc, err := formats.Parse(document, reader.Options{}); err == nil {
-		out.Warnings = append(lostSettings(doc, parseEarlier(doc, from.Revision)), s.liveDialect(r, doc).removedQuotas(to.Limits, nil, from.Revision)...)
+		out.Warnings = review.Removals(doc, to.Limits, from.Revision, s.Control.Units(r.Context()))
 	}
-	for _, change := range c.changes {
+
+	for _, change := range diff.changes {
 		out.Changes = append(out.Changes, api.RevisionChange{Path: change.Path, From: change.Deployed, To: change.Draft})
 	}
 	return out, nil
@@ -112,18 +135,14 @@ func (s *server) diffRevisions(r *request, e *catalog.Entry) (any, error) {
 func (q query) note() (string, error) {
 	note := q["note"]
 	if !utf8.ValidString(note) || utf8.RuneCountInString(note) > catalog.MaxNoteRunes {
-		return "", invalidInput("the query", []config.Problem{{Path: "?note", Message: fmt.Sprintf("must be at most %d characters of UTF-8", catalog.MaxNoteRunes)}})
+		return "", invalidParam("?note", "must be at most %d characters of UTF-8",
+			catalog.MaxNoteRunes)
 	}
 	return note, nil
 }
 
-const (
-	// maxChanges is the maximum number of changes in a diff.
-	maxChanges = 1000
-	// maxPathKey caps the length in bytes of each field name in a path, because every change repeats the names
-	// of its parent fields.
-	maxPathKey = 200
-)
+// maxChanges is the maximum number of changes in a diff.
+const maxChanges = 1000
 
 // diffAPI compares the draft with the deployed revision, or any two revisions.
 func (s *server) diffAPI(r *request) (any, error) {
@@ -134,21 +153,24 @@ func (s *server) diffAPI(r *request) (any, error) {
 	if r.query["from"] != "" || r.query["to"] != "" {
 		return s.diffRevisions(r, &entry)
 	}
-	return difference(entry)
+	return diffDraft(entry)
 }
 
-// difference compares an API's draft with its deployed revision.
-func difference(entry catalog.Entry) (api.Diff, error) {
+// diffDraft compares an API's draft with its deployed revision.
+func diffDraft(entry catalog.Entry) (api.Diff, error) {
 	out := api.Diff{Key: entry.Key, DraftRevision: entry.Draft.Number, Changes: []api.Change{}}
 	if entry.Deployed.Number == 0 {
 		return out, nil
 	}
+
 	out.DeployedRevision = &entry.Deployed.Number
-	c, err := compareRevisions(entry.Key, entry.Draft, entry.Deployed)
+	diff, err := compareRevisions(entry.Key, entry.Draft, entry.Deployed)
 	if err != nil {
 		return out, err
 	}
-	out.Changes, out.Truncated, out.Equal = c.changes, c.truncated, len(c.changes) == 0
+	out.Changes = diff.changes
+	out.Truncated = diff.truncated
+	out.Equal = len(diff.changes) == 0
 	return out, nil
 }
 
@@ -157,6 +179,7 @@ func compareRevisions(key string, draft, deployed catalog.Revision) (comparison,
 	if bytes.Equal(draft.Document, deployed.Document) && draft.Size == deployed.Size {
 		return c, nil
 	}
+
 	a, err := storedDocument(key, draft)
 	if err != nil {
 		return c, err
@@ -170,6 +193,7 @@ func compareRevisions(key string, draft, deployed catalog.Revision) (comparison,
 			return c, fmt.Errorf("API %q: cannot read the stored document (%s)", key, name)
 		}
 	}
+
 	if formats.IsNative(a) != formats.IsNative(b) {
 		a, b = asNative(a), asNative(b)
 	}
@@ -218,25 +242,32 @@ type comparison struct {
 // byte-identical subtrees are skipped without decoding. The owner argument is the name of the field at path,
 // and the secret argument is true if that field's value must be masked.
 func (c *comparison) compare(path string, secret bool, owner string, draft, deployed json.RawMessage) {
-	if c.truncated || draft != nil && bytes.Equal(draft, deployed) {
+	identical := draft != nil && bytes.Equal(draft, deployed)
+	if c.truncated || identical {
 		return
 	}
+
 	if !secret && draft != nil && deployed != nil {
 		switch a, b := kindOf(draft), kindOf(deployed); {
 		case a == "an object" && b == a:
-			c.objects(path, owner, membersOf(draft), membersOf(deployed))
+			c.objects(path, owner, fieldsOf(draft), fieldsOf(deployed))
 			return
 		case a == "an array" && b == a:
 			c.arrays(path, owner, itemsOf(draft), itemsOf(deployed))
 			return
 		}
 	}
+
 	switch {
-	case same(draft, deployed):
+	case equalJSON(draft, deployed):
 	case len(c.changes) == maxChanges:
 		c.truncated = true
 	default:
-		c.changes = append(c.changes, api.Change{Path: path, Draft: shown(secret, owner, draft), Deployed: shown(secret, owner, deployed)})
+		c.changes = append(c.changes, api.Change{
+			Path:     path,
+			Draft:    maskedJSON(secret, owner, draft),
+			Deployed: maskedJSON(secret, owner, deployed),
+		})
 	}
 }
 
@@ -244,25 +275,25 @@ func (c *comparison) objects(path, owner string, draft, deployed map[string]json
 	names := slices.AppendSeq(slices.Collect(maps.Keys(draft)), maps.Keys(deployed))
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		c.compare(path+step(name), toast.IsSecret(owner, name), name, draft[name], deployed[name])
+		c.compare(path+describe.PathSegment(name), toast.IsSecret(owner, name), name, draft[name], deployed[name])
 	}
 }
 
 func (c *comparison) arrays(path, owner string, draft, deployed []json.RawMessage) {
 	for i := range max(len(draft), len(deployed)) {
-		c.compare(path+"["+strconv.Itoa(i)+"]", false, owner, item(draft, i), item(deployed, i))
+		c.compare(path+"["+strconv.Itoa(i)+"]", false, owner, itemAt(draft, i), itemAt(deployed, i))
 	}
 }
 
-func item(list []json.RawMessage, i int) json.RawMessage {
+func itemAt(list []json.RawMessage, i int) json.RawMessage {
 	if i < len(list) {
 		return list[i]
 	}
 	return nil
 }
 
-// membersOf and itemsOf split JSON that is known to be valid, so they cannot fail.
-func membersOf(object json.RawMessage) (members map[string]json.RawMessage) {
+// fieldsOf and itemsOf split JSON that is known to be valid, so they cannot fail.
+func fieldsOf(object json.RawMessage) (members map[string]json.RawMessage) {
 	_ = json.Unmarshal(object, &members)
 	return members
 }
@@ -280,8 +311,8 @@ func goValue(raw json.RawMessage) (v any) {
 	return v
 }
 
-// same reports whether two values are equal. It normally only sees values that compare could not descend into.
-func same(a, b json.RawMessage) bool {
+// equalJSON reports whether two values are equal. It normally only sees values that compare could not descend into.
+func equalJSON(a, b json.RawMessage) bool {
 	if a == nil || b == nil {
 		return false
 	}
@@ -290,26 +321,28 @@ func same(a, b json.RawMessage) bool {
 	return errX == nil && errY == nil && bytes.Equal(x, y)
 }
 
-// shown returns a value with its secrets masked, or nil if raw is nil.
-func shown(secret bool, owner string, raw json.RawMessage) json.RawMessage {
+// maskedJSON returns a value with its secrets masked, or nil if raw is nil.
+func maskedJSON(secret bool, owner string, raw json.RawMessage) json.RawMessage {
 	if raw == nil {
 		return nil
 	}
+
 	v := goValue(raw)
 	if secret {
 		v = config.SecretPlaceholder
 	}
+
 	var buf bytes.Buffer
 	enc := json.NewEncoder(&buf)
-	enc.SetEscapeHTML(false)                 // match the enclosing response
-	if enc.Encode(masked(owner, v)) != nil { // cannot fail: v was decoded from JSON
+	enc.SetEscapeHTML(false)                      // match the enclosing response
+	if enc.Encode(maskSecrets(owner, v)) != nil { // cannot fail: v was decoded from JSON
 		return nil
 	}
 	return bytes.TrimSuffix(buf.Bytes(), []byte("\n"))
 }
 
-// masked replaces the secrets in v at any depth, modifying it in place.
-func masked(owner string, v any) any {
+// maskSecrets replaces the secrets in v at any depth, modifying it in place.
+func maskSecrets(owner string, v any) any {
 	switch v := v.(type) {
 	case string:
 		if strings.HasPrefix(v, secretTag) {
@@ -320,26 +353,13 @@ func masked(owner string, v any) any {
 			if toast.IsSecret(owner, name) {
 				v[name] = config.SecretPlaceholder
 			} else {
-				v[name] = masked(name, value)
+				v[name] = maskSecrets(name, value)
 			}
 		}
 	case []any:
 		for i := range v {
-			v[i] = masked(owner, v[i])
+			v[i] = maskSecrets(owner, v[i])
 		}
 	}
 	return v
-}
-
-var pathQuoter = strings.NewReplacer(`\`, `\\`, `'`, `\'`)
-
-// step returns the JSON path segment for a field name.
-func step(name string) string {
-	if plainName.MatchString(name) && len(name) <= maxPathKey {
-		return "." + name
-	}
-	if len(name) > maxPathKey {
-		name = strings.ToValidUTF8(name[:maxPathKey], "") + "…"
-	}
-	return "['" + pathQuoter.Replace(name) + "']"
 }

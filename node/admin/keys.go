@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
@@ -41,58 +40,75 @@ func (s *server) rotateKeys(r *request) (any, error) { return s.addKey(r, true) 
 func (s *server) addKey(r *request, rotate bool) (done api.KeyRotation, err error) {
 	policy := catalog.KeyPolicy{Now: s.Clock()}
 	var unit statedUnit
-	add, made, err := r.keyAddition(rotate, policy.Now, &unit)
+	add, secret, err := r.keyAddition(rotate, policy.Now, &unit)
 	if err != nil {
 		return done, err
 	}
+
 	if policy.Lifetime, err = s.keyLifetime(r, add.Owner); err != nil {
 		return done, err
 	}
-	c, err := s.Control.Consumer(r.Context(), add.Owner, add.ID)
+	consumer, err := s.Control.Consumer(r.Context(), add.Owner, add.ID)
 	if err != nil {
 		return done, noConsumer(add.Owner, add.ID, err)
 	}
-	if add.Expires, err = policy.Expiry(c.Plan, add.Expires); err != nil {
+
+	if add.Expires, err = policy.Expiry(consumer.Plan, add.Expires); err != nil {
 		return done, invalidInput("the new key", []config.Problem{{Path: "$.expires", Message: err.Error()}})
 	}
-	if add.Key.Replaces != "" && c.KeyByPrefix(add.Key.Replaces) == nil {
-		return done, noKey(c, add.Key.Replaces)
+	if add.Key.Replaces != "" && consumer.KeyByPrefix(add.Key.Replaces) == nil {
+		return done, noKey(consumer, add.Key.Replaces)
 	}
-	if done.Warnings, err = s.checkKeySettings(r, c, &add.Key); err != nil {
+	if done.Warnings, err = s.checkKeySettings(r, consumer, &add.Key); err != nil {
 		return done, err
 	}
 	if err := s.checkBudgetUnit(r, add.Owner, unit, add.Key.Budget); err != nil {
 		return done, err
 	}
+
 	sold, err := s.checkSold(r, add.Owner)
 	if err != nil {
 		return done, err
 	}
 	done.Warnings = append(done.Warnings, sold...)
-	if rotate && add.Key.Replaces == "" && len(c.Keys) > 0 && !slices.ContainsFunc(c.Keys, func(k catalog.Key) bool { return k.IsOrdinary() }) {
-		done.Warnings = append(done.Warnings, config.Problem{Path: "$.key", Message: "the new key has no budget and is not narrowed, and replaces none of " +
-			"the consumer's keys, because each of those has a budget or scopes; to replace one, delete the new key and pass --key PREFIX"})
+	isOrdinary := func(k catalog.Key) bool { return k.IsOrdinary() }
+	replacesOrdinary := rotate && add.Key.Replaces == ""
+	if replacesOrdinary && len(consumer.Keys) > 0 && !slices.ContainsFunc(consumer.Keys, isOrdinary) {
+		done.Warnings = append(done.Warnings, problemf("$.key",
+			"the new key has no budget and is not narrowed, and replaces none of the consumer's keys, "+
+				"because each of those has a budget or scopes; "+
+				"to replace one, delete the new key and pass --key PREFIX"))
 	}
+
 	if done.Pending, err = s.changeConsumer(r, add); err != nil {
 		return done, err
 	}
+
 	var keys []api.Key
 	if rotate {
-		c, keys, err = s.keysOf(r, add.Owner, add.ID)
+		consumer, keys, err = s.keysOf(r, add.Owner, add.ID)
 	} else { // the response has no budgets
-		c, err = s.Control.Consumer(r.Context(), add.Owner, add.ID)
+		consumer, err = s.Control.Consumer(r.Context(), add.Owner, add.ID)
 	}
 	if err != nil {
 		return done, noConsumer(add.Owner, add.ID, err)
 	}
-	i := slices.IndexFunc(c.Keys, func(k catalog.Key) bool { return k.Prefix == add.Prefix })
+
+	i := slices.IndexFunc(consumer.Keys, func(k catalog.Key) bool { return k.Prefix == add.Prefix })
 	if i < 0 {
 		return done, notFound("the key was deleted right after it was created")
 	}
-	added := describeKey(&c.Keys[i], nil)
-	done.NewKey, done.OldKeys = api.NewKey{Key: made, Prefix: add.Prefix, CreatedAt: added.CreatedAt, ExpiresAt: added.ExpiresAt}, []api.Key{}
+	added := describeKey(&consumer.Keys[i], nil)
+	done.NewKey = api.NewKey{
+		Key:       secret,
+		Prefix:    add.Prefix,
+		CreatedAt: added.CreatedAt,
+		ExpiresAt: added.ExpiresAt,
+	}
+
+	done.OldKeys = []api.Key{}
 	for at := range i {
-		if add.Ends(&c.Keys[at]) {
+		if add.Ends(&consumer.Keys[at]) {
 			done.OldKeys = append(done.OldKeys, keys[at])
 		}
 	}
@@ -100,14 +116,17 @@ func (s *server) addKey(r *request, rotate bool) (done api.KeyRotation, err erro
 }
 
 // keyAddition parses an api.KeyRequest. It also returns the key if it had to generate one.
-func (r *request) keyAddition(rotate bool, now time.Time, unit *statedUnit) (add catalog.ConsumerCommand, made string, err error) {
+func (r *request) keyAddition(
+	rotate bool, now time.Time, unit *statedUnit,
+) (add catalog.ConsumerCommand, secret string, err error) {
 	add.Op = catalog.AddKey
 	if add.Owner, add.ID, err = r.consumer(); err != nil {
 		return add, "", err
 	}
-	var given, prefix, expires, overlap, replaces *string
+
+	var digestText, prefix, expires, overlap, replaces *string
 	var settings keyFields
-	fields := []field{{"sha256", &given}, {"prefix", &prefix}, {"expires", &expires}, {"name", &settings.name}}
+	fields := []field{{"sha256", &digestText}, {"prefix", &prefix}, {"expires", &expires}, {"name", &settings.name}}
 	if rotate {
 		fields = append(fields, field{"overlap", &overlap}, field{"key", &replaces})
 	} else {
@@ -117,24 +136,29 @@ func (r *request) keyAddition(rotate bool, now time.Time, unit *statedUnit) (add
 	if err != nil {
 		return add, "", err
 	}
+
 	bad := func(path, message string) { problems = append(problems, config.Problem{Path: path, Message: message}) }
-	if given == nil {
-		made = newKey()
-		add.Prefix, add.Digest = api.CreatedKeyPrefix(made), sha256.Sum256([]byte(made))
-	} else if digest, fault := readDigest(*given); fault != "" {
+	if digestText == nil {
+		secret = newKey()
+		add.Prefix = api.CreatedKeyPrefix(secret)
+		add.Digest = sha256.Sum256([]byte(secret))
+	} else if digest, fault := readDigest(*digestText); fault != "" {
 		bad("$.sha256", fault)
 	} else {
-		add.Prefix, add.Digest = catalog.DigestPrefix(digest), digest
+		add.Prefix = catalog.DigestPrefix(digest)
+		add.Digest = digest
 	}
+
 	switch {
 	case prefix == nil:
-	case given == nil:
+	case digestText == nil:
 		bad("$.prefix", "requires sha256, because a generated key gets its own prefix")
 	case !api.IsCreatedKeyPrefix(*prefix):
 		bad("$.prefix", "must be the prefix of a key created in another region, such as tg_4fGh81Kz")
 	default:
 		add.Prefix = *prefix
 	}
+
 	if expires != nil {
 		add.Expires = futureExpiry(*expires, now, bad)
 	}
@@ -144,15 +168,21 @@ func (r *request) keyAddition(rotate bool, now time.Time, unit *statedUnit) (add
 		bad("$.key", "must be the prefix of the key to replace")
 	}
 	if rotate {
-		text, ok := *cmp.Or(overlap, new(api.DefaultOverlap)), false
-		if add.OthersExpire, ok = expiryAfter(text, now); !ok {
+		text := api.DefaultOverlap
+		if overlap != nil {
+			text = *overlap
+		}
+		var ok bool
+		add.OthersExpire, ok = expiryAfter(text, now)
+		if !ok {
 			bad("$.overlap", fmt.Sprintf("must be a duration such as 7d, 12h or 0s, got %q", printable(text)))
 		}
 	}
+
 	if problems != nil {
 		return add, "", invalidInput("the new key", problems)
 	}
-	return add, made, nil
+	return add, secret, nil
 }
 
 var (
@@ -180,7 +210,10 @@ func readExpiry(text string, now time.Time) (_ catalog.Expiry, fault string) {
 	if e, ok := expiryAfter(text, now); ok {
 		return e, ""
 	}
-	return catalog.Never, fmt.Sprintf("must be a duration such as 90d or 12h, a date such as 2030-06-30, or a time such as 2030-06-30T12:00:00Z, got %q", printable(text))
+	return catalog.Never, fmt.Sprintf(
+		"must be a duration such as 90d or 12h, a date such as 2030-06-30, or a time such as 2030-06-30T12:00:00Z, "+
+			"got %q",
+		printable(text))
 }
 
 // futureExpiry parses the expires field of a key.
@@ -203,8 +236,8 @@ func (s *server) keyLifetime(r *request, key string) (config.KeyLifetime, error)
 	return keyLifetime(&e)
 }
 
-// governing returns the revision that applies to new keys: the live one, or the draft if there is none yet.
-func governing(e *catalog.Entry) *catalog.Revision {
+// effectiveRevision returns the revision that applies to new keys: the live one, or the draft if there is none yet.
+func effectiveRevision(e *catalog.Entry) *catalog.Revision {
 	if e.Deployed.Number == 0 {
 		return &e.Draft
 	}
@@ -212,7 +245,7 @@ func governing(e *catalog.Entry) *catalog.Revision {
 }
 
 func keyLifetime(e *catalog.Entry) (none config.KeyLifetime, _ error) {
-	stored, err := governing(e).JSON()
+	stored, err := effectiveRevision(e).JSON()
 	if err != nil || !formats.IsNative(stored) {
 		return none, err
 	}
@@ -224,7 +257,9 @@ func keyLifetime(e *catalog.Entry) (none config.KeyLifetime, _ error) {
 }
 
 // importExpiries validates and converts the expiries in an import row, given its keys.
-func importExpiries(row *api.ConsumerRow, keys [][sha256.Size]byte, now time.Time, bad func(field, message string)) (list []catalog.ImportExpiry) {
+func importExpiries(
+	row *api.ConsumerRow, keys [][sha256.Size]byte, now time.Time, bad func(field, message string),
+) (list []catalog.ImportExpiry) {
 	add := func(field string, digest [sha256.Size]byte, text string) {
 		e, fault := readExpiry(text, now) // e is catalog.Never after a fault
 		if fault != "" && text != api.Never {
@@ -232,6 +267,7 @@ func importExpiries(row *api.ConsumerRow, keys [][sha256.Size]byte, now time.Tim
 		}
 		list = append(list, catalog.ImportExpiry{Digest: digest, Expires: e})
 	}
+
 	if row.Expires != "" && len(row.ExpiresByKey) > 0 {
 		bad("expiresByKey", "cannot be combined with expires")
 		return nil
@@ -242,6 +278,7 @@ func importExpiries(row *api.ConsumerRow, keys [][sha256.Size]byte, now time.Tim
 			list = append(list[:i], catalog.ImportExpiry{Digest: digest, Expires: list[0].Expires})
 		}
 	}
+
 	if len(row.ExpiresByKey) == 0 {
 		return list
 	}
@@ -274,11 +311,13 @@ func (s *server) deleteKey(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	prefix := r.PathValue("prefix")
 	remove := catalog.ConsumerCommand{Op: catalog.DeleteKey, Owner: key, ID: id, Prefix: prefix}
 	if err := remove.Check(); err != nil {
 		return nil, notFound("consumer %q has no key %q", id, printable(prefix))
 	}
+
 	pending, err := s.changeConsumer(r, remove)
 	if err != nil {
 		return nil, err

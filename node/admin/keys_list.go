@@ -32,6 +32,7 @@ func (s *server) describeConsumers(r *request, list ...*catalog.Consumer) (out [
 			return nil, err
 		}
 	}
+
 	out = make([]api.Consumer, len(list))
 	for i, c := range list {
 		out[i] = newConsumer(c)
@@ -49,8 +50,11 @@ func (s *server) describeConsumers(r *request, list ...*catalog.Consumer) (out [
 // describeKey converts a key, given the open budgets by counter ID.
 func describeKey(k *catalog.Key, budgets map[string]quota.Budget) api.Key {
 	out := api.Key{
-		Prefix: k.Prefix, CreatedAt: time.UnixMilli(k.Created).UTC().Format(timeForm), ExpiresAt: k.Expires().String(),
-		Name: k.Name(), Scopes: api.NewScopes(k.Scopes()...),
+		Prefix:    k.Prefix,
+		CreatedAt: time.UnixMilli(k.Created).UTC().Format(timeForm),
+		ExpiresAt: k.Expires().String(),
+		Name:      k.Name(),
+		Scopes:    api.NewScopes(k.Scopes()...),
 	}
 	if k.LastUsed != 0 {
 		out.LastUsedAt = time.Unix(k.LastUsed, 0).UTC().Format(time.RFC3339)
@@ -58,6 +62,7 @@ func describeKey(k *catalog.Key, budgets map[string]quota.Budget) api.Key {
 	if k.Budget() == 0 {
 		return out
 	}
+
 	b := budgets[k.CounterID()]
 	if b.Units == 0 {
 		b, _ = k.FinalBudget()

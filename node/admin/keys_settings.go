@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/describe"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/formats"
@@ -28,12 +29,14 @@ func (f *keyFields) read(bad func(path, message string)) (k catalog.KeySettings)
 	if fault := catalog.KeyNameFault(k.Name); fault != "" {
 		bad("$.name", fault)
 	}
+
 	if f.budget.isSet() {
 		k.Budget, _ = strconv.ParseUint(string(f.budget), 10, 64) // out of range after an error
 		if k.Budget < 1 || k.Budget > config.MaxQuota {
 			bad("$.budget", fmt.Sprintf("must be an integer from 1 to %d", int64(config.MaxQuota)))
 		}
 	}
+
 	if !f.scopes.isSet() {
 		return k
 	}
@@ -44,9 +47,12 @@ func (f *keyFields) read(bad func(path, message string)) (k catalog.KeySettings)
 		bad("$.scopes", fmt.Sprintf("must be a list of 1 to %d scopes", catalog.MaxKeyScopes))
 		return k
 	}
+
 	for _, scope := range k.Scopes {
 		if !reader.IsScope(scope) || len(scope) > catalog.MaxKeyScopeBytes {
-			bad("$.scopes", fmt.Sprintf("%q is not a scope: must be 1 to %d ASCII characters without spaces, quotes or backslashes", printable(scope), catalog.MaxKeyScopeBytes))
+			bad("$.scopes", fmt.Sprintf(
+				"%q is not a scope: must be 1 to %d ASCII characters without spaces, quotes or backslashes",
+				printable(scope), catalog.MaxKeyScopeBytes))
 		}
 	}
 	return k
@@ -54,33 +60,44 @@ func (f *keyFields) read(bad func(path, message string)) (k catalog.KeySettings)
 
 // checkKeySettings rejects a budget or scopes for a consumer of a TOAST API, and warns about settings that do less than
 // they seem to.
-func (s *server) checkKeySettings(r *request, c *catalog.Consumer, k *catalog.KeySettings) (warnings []config.Problem, _ error) {
+func (s *server) checkKeySettings(
+	r *request, c *catalog.Consumer, k *catalog.KeySettings,
+) (warnings []config.Problem, _ error) {
 	if k.Budget == 0 && k.Scopes == nil {
 		return nil, nil
 	}
+
 	e, err := s.Control.API(r.Context(), c.Owner)
 	if err != nil {
 		return nil, noSuchAPI(c.Owner, err)
 	}
-	stored, err := governing(&e).JSON()
+	stored, err := effectiveRevision(&e).JSON()
 	if err != nil {
 		return nil, err
 	}
 	if !formats.IsNative(stored) {
-		return nil, &Rejection{Message: fmt.Sprintf("a key's budget and scopes require the native format, but %q is a TOAST document: convert it first", c.Owner)}
+		return nil, &Rejection{Message: fmt.Sprintf(
+			"a key's budget and scopes require the native format, but %q is a TOAST document: convert it first",
+			c.Owner)}
 	}
+
 	if region := s.Control.Self().Region; k.Budget != 0 && region != "" {
-		warnings = append(warnings, config.Problem{Path: "$.budget", Message: fmt.Sprintf("counts only the requests to region %s, because budgets are not shared between regions", region)})
+		warnings = append(warnings, problemf("$.budget",
+			"counts only the requests to region %s, because budgets are not shared between regions",
+			region))
 	}
 	if k.Scopes == nil {
 		return warnings, nil
 	}
+
 	doc, err := formats.Parse(stored, reader.Options{})
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the scopes of %s: %v", e.Key, err)
 	}
-	if missing := without(k.Scopes, func(scope string) bool { return doc.API.Grants.Has(c.Plan, scope) }); len(missing) > 0 {
-		message := fmt.Sprintf("a key can only narrow its consumer's scopes, and %s doesn't have %s", c.ID, some(missing))
+	missing := without(k.Scopes, func(scope string) bool { return doc.API.Grants.Has(c.Plan, scope) })
+	if len(missing) > 0 {
+		message := fmt.Sprintf(
+			"a key can only narrow its consumer's scopes, and %s doesn't have %s", c.ID, describe.List(missing))
 		warnings = append(warnings, config.Problem{Path: "$.scopes", Message: message})
 	}
 	return warnings, nil
@@ -94,36 +111,40 @@ func (s *server) putKey(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := s.Control.Consumer(r.Context(), put.Owner, put.ID)
+
+	consumer, err := s.Control.Consumer(r.Context(), put.Owner, put.ID)
 	if err != nil {
 		return nil, noConsumer(put.Owner, put.ID, err)
 	}
-	k := c.KeyByPrefix(put.Prefix)
+	k := consumer.KeyByPrefix(put.Prefix)
 	if k == nil {
-		return nil, noKey(c, put.Prefix)
+		return nil, noKey(consumer, put.Prefix)
 	}
+
 	if put.Key.Sets&catalog.SetsExpiry != 0 && k.Expires().Before(put.Expires) {
-		if put.Expires, err = s.extendedExpiry(r, c, k, put.Expires); err != nil {
+		if put.Expires, err = s.extendedExpiry(r, consumer, k, put.Expires); err != nil {
 			return nil, err
 		}
 	}
 	var done api.ChangedKey
-	if done.Warnings, err = s.checkKeySettings(r, c, &put.Key); err != nil {
+	if done.Warnings, err = s.checkKeySettings(r, consumer, &put.Key); err != nil {
 		return nil, err
 	}
 	if err := s.checkBudgetUnit(r, put.Owner, unit, put.Key.Budget); err != nil {
 		return nil, err
 	}
+
 	if done.Pending, err = s.changeConsumer(r, put); err != nil {
 		return nil, err
 	}
-	c, keys, err := s.keysOf(r, put.Owner, put.ID)
+
+	consumer, keys, err := s.keysOf(r, put.Owner, put.ID)
 	if err != nil {
 		return nil, err
 	}
 	i := slices.IndexFunc(keys, func(k api.Key) bool { return k.Prefix == put.Prefix })
 	if i < 0 {
-		return nil, noKey(c, put.Prefix)
+		return nil, noKey(consumer, put.Prefix)
 	}
 	done.Key = keys[i]
 	return done, nil
@@ -134,10 +155,10 @@ func noKey(c *catalog.Consumer, prefix string) error {
 }
 
 // keysOf returns a consumer, and its keys as a response shows them.
-func (s *server) keysOf(r *request, domain, id string) (*catalog.Consumer, []api.Key, error) {
-	c, err := s.Control.Consumer(r.Context(), domain, id)
+func (s *server) keysOf(r *request, owner, id string) (*catalog.Consumer, []api.Key, error) {
+	c, err := s.Control.Consumer(r.Context(), owner, id)
 	if err != nil {
-		return nil, nil, noConsumer(domain, id, err)
+		return nil, nil, noConsumer(owner, id, err)
 	}
 	shown, err := s.describeConsumers(r, c)
 	if err != nil {
@@ -148,16 +169,21 @@ func (s *server) keysOf(r *request, domain, id string) (*catalog.Consumer, []api
 
 // extendedExpiry checks a later expiry against keyLifetime. That counts from the key's creation, or extensions could keep
 // a key alive forever.
-func (s *server) extendedExpiry(r *request, c *catalog.Consumer, k *catalog.Key, asked catalog.Expiry) (catalog.Expiry, error) {
+func (s *server) extendedExpiry(
+	r *request, c *catalog.Consumer, k *catalog.Key, asked catalog.Expiry,
+) (catalog.Expiry, error) {
 	lifetime, err := s.keyLifetime(r, c.Owner)
 	if err != nil || lifetime.For(c.Plan) == 0 {
 		return asked, err
 	}
+
 	policy := catalog.KeyPolicy{Lifetime: lifetime, Now: time.UnixMilli(k.Created)}
 	allowed, err := policy.Expiry(c.Plan, asked)
 	if err != nil || asked == catalog.Never {
 		latest, _ := policy.Expiry(c.Plan, catalog.Never)
-		message := fmt.Sprintf("is later than keyLifetime allows: this key must expire by %v, so rotate it to go beyond that", latest)
+		message := fmt.Sprintf(
+			"is later than keyLifetime allows: this key must expire by %v, so rotate it to go beyond that",
+			latest)
 		return asked, invalidInput("the key", []config.Problem{{Path: "$.expires", Message: message}})
 	}
 	return allowed, nil
@@ -169,12 +195,14 @@ func (r *request) keyChange(now time.Time, unit *statedUnit) (put catalog.Consum
 	if put.Owner, put.ID, err = r.consumer(); err != nil {
 		return put, err
 	}
+
 	var expires *string
 	var f keyFields
 	problems, err := r.command(field{"expires", &expires}, field{"budget", &f.budget}, field{"name", &f.name}, unit.field())
 	if err != nil {
 		return put, err
 	}
+
 	bad := func(path, message string) { problems = append(problems, config.Problem{Path: path, Message: message}) }
 	put.Key = f.read(bad)
 	if f.name != nil {
@@ -189,6 +217,7 @@ func (r *request) keyChange(now time.Time, unit *statedUnit) (put catalog.Consum
 	if expires != nil && *expires != api.Never {
 		put.Expires = futureExpiry(*expires, now, bad)
 	}
+
 	if put.Key.Sets == 0 && problems == nil {
 		bad("$", "must set expires, budget or name")
 	}

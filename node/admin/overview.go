@@ -79,48 +79,69 @@ const (
 )
 
 func (s *server) getOverview(r *request) (any, error) {
-	known, err := s.Control.Overview(r.Context())
+	overview, err := s.Control.Overview(r.Context())
 	if err != nil {
 		return nil, err
 	}
+
 	now := s.Clock().Unix()
-	to := now - now%60 + 60
-	out := api.Overview{From: to - 60*stats.HourMinutes, To: to, Now: now, Cluster: s.status(r), Missing: append([]string{}, known.Missing...), Domains: make([]api.DomainOverview, 0, len(known.APIs)), Certificates: []api.Certificate{}}
+	to := now - now%60 + 60 // the end of the current minute
+	out := api.Overview{
+		From:         to - 60*stats.HourMinutes,
+		To:           to,
+		Now:          now,
+		Cluster:      s.status(r),
+		Missing:      append([]string{}, overview.Missing...),
+		Domains:      make([]api.DomainOverview, 0, len(overview.APIs)),
+		Certificates: []api.Certificate{},
+	}
+
 	hours := map[string]*stats.Hour{}
-	for i := range known.Hours {
-		hours[known.Hours[i].API] = &known.Hours[i]
+	for i := range overview.Hours {
+		hours[overview.Hours[i].API] = &overview.Hours[i]
 	}
 	down := map[string][]api.DownBackend{}
-	for _, t := range known.Down {
+	for _, t := range overview.Down {
 		down[t.API] = addDown(down[t.API], t)
 	}
+
 	units := s.Control.Units(r.Context())
-	recent := float64(now - to + 60*stats.RecentMinutes + 1)
-	for _, d := range known.APIs {
-		if config.IsLimitsKey(d.Key) { // serves no requests
+	recentSeconds := float64(now - to + 60*stats.RecentMinutes + 1)
+	for _, summary := range overview.APIs {
+		if config.IsLimitsKey(summary.Key) { // serves no requests
 			continue
 		}
-		one := api.DomainOverview{
-			Key: d.Key, Name: d.Name, Product: d.Offer != nil, PublicURLs: d.PublicURLs, Live: d.DeployedRevision != nil,
-			Requests: []uint64{}, ClientErrors: []uint64{}, ServerErrors: []uint64{},
-			Down: append([]api.DownBackend{}, down[d.Key]...), Quota: nearest(d.Key, known.Quotas[d.Key], units),
+
+		row := api.DomainOverview{
+			Key:          summary.Key,
+			Name:         summary.Name,
+			Product:      summary.Offer != nil,
+			PublicURLs:   summary.PublicURLs,
+			Live:         summary.DeployedRevision != nil,
+			Requests:     []uint64{},
+			ClientErrors: []uint64{},
+			ServerErrors: []uint64{},
+			Down:         append([]api.DownBackend{}, down[summary.Key]...),
+			Quota:        nearestQuota(summary.Key, overview.Quotas[summary.Key], units),
 		}
-		h := hours[d.Key]
-		if h == nil {
-			h = &stats.Hour{}
+
+		hour := hours[summary.Key]
+		if hour == nil {
+			hour = &stats.Hour{}
 		}
-		addHour(&one, h, out.From, recent)
-		one.Problems = apiProblems(&one, h.Minutes, enforcedShare(&h.Recent, units.API(d.Key)))
-		addCallers(&one, known.Callers[d.Key], units)
-		out.Domains = append(out.Domains, one)
+		addHour(&row, hour, out.From, recentSeconds)
+		row.Problems = apiProblems(&row, hour.Minutes, enforcedShare(&hour.Recent, units.API(summary.Key)))
+		addCallers(&row, overview.Callers[summary.Key], units)
+		out.Domains = append(out.Domains, row)
 	}
 	slices.SortStableFunc(out.Domains, bySeverity)
-	for _, c := range newCertificates(known.Certificates) {
+
+	for _, c := range newCertificates(overview.Certificates) {
 		if c.EndsAt < now+int64(certificateSoon.Seconds()) && c.RenewsAt <= now {
 			out.Certificates = append(out.Certificates, c)
 		}
 	}
-	out.CertificateOrders = newOrders(known.Orders)
+	out.CertificateOrders = newOrders(overview.Orders)
 	return out, nil
 }
 
@@ -136,29 +157,30 @@ func addDown(list []api.DownBackend, t DownTarget) []api.DownBackend {
 }
 
 // addHour adds an API's request statistics. The seconds argument is the time span that h.Recent covers.
-func addHour(to *api.DomainOverview, h *stats.Hour, from int64, seconds float64) {
+func addHour(row *api.DomainOverview, h *stats.Hour, from int64, seconds float64) {
 	for _, m := range h.Minutes {
 		i := (m.At - from) / 60
 		if i < 0 || i >= stats.HourMinutes { // another member's clock is skewed
 			continue
 		}
-		put(&to.Requests, i, m.Requests)
-		put(&to.ClientErrors, i, m.ClientErrors)
-		put(&to.ServerErrors, i, m.ServerErrors)
+		setMinute(&row.Requests, i, m.Requests)
+		setMinute(&row.ClientErrors, i, m.ClientErrors)
+		setMinute(&row.ServerErrors, i, m.ServerErrors)
 	}
+
 	total := float64(h.Recent.Total())
 	if total == 0 {
 		return
 	}
-	to.RequestsPerSecond = total / seconds
-	to.ServerErrorShare = float64(h.Recent.ServerErrors) / total
-	to.ClientErrorShare = float64(h.Recent.Failures-h.Recent.ServerErrors) / total
+	row.RequestsPerSecond = total / seconds
+	row.ServerErrorShare = float64(h.Recent.ServerErrors) / total
+	row.ClientErrorShare = float64(h.Recent.Failures-h.Recent.ServerErrors) / total
 	p99 := millis(h.Recent.Quantile(0.99))
-	to.P99Millis = &p99
+	row.P99Millis = &p99
 }
 
-// put sets one minute's count. The list stays empty until it has a non-zero count.
-func put(list *[]uint64, i int64, n uint64) {
+// setMinute sets one minute's count. The list stays empty until it has a non-zero count.
+func setMinute(list *[]uint64, i int64, n uint64) {
 	if n == 0 {
 		return
 	}
@@ -168,9 +190,9 @@ func put(list *[]uint64, i int64, n uint64) {
 	(*list)[i] = n
 }
 
-// nearest returns the quota with the smallest fraction left. It skips spending caps, because a full one only sends
+// nearestQuota returns the quota with the smallest fraction left. It skips spending caps, because a full one only sends
 // requests to the next target.
-func nearest(key string, list []quota.Reading, units *currency.Index) (found *api.NearestQuota) {
+func nearestQuota(key string, list []quota.Reading, units *currency.Index) (found *api.NearestQuota) {
 	for _, q := range list {
 		if q.Here > 0 { // the rest belongs to other regions
 			q.WindowMax = q.Here
@@ -192,8 +214,14 @@ func fullness(q *api.NearestQuota) float64 {
 
 func newNearestQuota(key string, q *quota.Reading, units *currency.Index) *api.NearestQuota {
 	out := &api.NearestQuota{
-		Endpoint: q.Endpoint, By: string(q.By), Allowance: q.ThenPrepaid, Window: q.ResetSeconds, Used: q.Used, WindowMax: q.WindowMax,
-		WindowEndsAt: time.UnixMilli(q.WindowEnds).UTC().Format(timeForm), Unit: units.OfLimit(key, &q.Limit),
+		Endpoint:     q.Endpoint,
+		By:           string(q.By),
+		Allowance:    q.ThenPrepaid,
+		Window:       q.ResetSeconds,
+		Used:         q.Used,
+		WindowMax:    q.WindowMax,
+		WindowEndsAt: time.UnixMilli(q.WindowEnds).UTC().Format(timeForm),
+		Unit:         units.OfLimit(key, &q.Limit),
 	}
 	if q.Period.Unit != quota.NoUnit {
 		out.Window = q.Period.Unit.String()
@@ -202,76 +230,84 @@ func newNearestQuota(key string, q *quota.Reading, units *currency.Index) *api.N
 }
 
 // addCallers adds the callers that are closest to their limits. It must be called after the problems are known.
-func addCallers(d *api.DomainOverview, callers []NearCaller, units *currency.Index) {
-	isProblem := fullness(d.Quota) >= badQuota
+func addCallers(row *api.DomainOverview, callers []NearCaller, units *currency.Index) {
+	isProblem := fullness(row.Quota) >= badQuota
 	for _, c := range callers {
 		if c.WindowMax == 0 {
 			continue
 		}
-		q := newNearestQuota(d.Key, &c.Reading, units)
+
+		q := newNearestQuota(row.Key, &c.Reading, units)
 		q.Caller = c.Value
-		if who := c.Consumer; who != nil {
-			q.Consumer = &api.ConsumerRef{Domain: who.Owner, ID: who.ID, Name: who.Name}
+		if consumer := c.Consumer; consumer != nil {
+			q.Consumer = &api.ConsumerRef{Domain: consumer.Owner, ID: consumer.ID, Name: consumer.Name}
 		}
-		if !isProblem && fullness(q) > fullness(d.Quota) {
-			d.Quota = q
+		if !isProblem && fullness(q) > fullness(row.Quota) {
+			row.Quota = q
 		}
 		if fullness(q) >= badQuota {
-			d.Callers = append(d.Callers, *q)
+			row.Callers = append(row.Callers, *q)
 		}
 	}
-	slices.SortStableFunc(d.Callers, func(a, b api.NearestQuota) int { return cmp.Compare(fullness(&b), fullness(&a)) })
+
+	slices.SortStableFunc(row.Callers, func(a, b api.NearestQuota) int { return cmp.Compare(fullness(&b), fullness(&a)) })
 }
 
 // enforcedShare returns the fraction of requests that were rejected for a caller's limits, balance or suspension, which is
 // the gateway working as intended. A full quota that all callers share is reported as a problem by itself, but a full
-// concurrency limit is not, so its rejections are left out only if d has no shared one. d may be nil.
-func enforcedShare(counts *reqstats.Counts, d *config.API) float64 {
-	var n uint64
+// concurrency limit is not, so its rejections are left out only if the live API, which may be nil, has no shared one.
+func enforcedShare(counts *reqstats.Counts, live *config.API) float64 {
+	isSharedConcurrency := func(l quota.Limit) bool { return l.InFlight && l.By == quota.ByAll }
+
+	var enforced uint64
 	for _, r := range counts.Rejections {
 		switch int(r.Of) {
-		case apierror.QuotaExceeded.Code, apierror.InsufficientBalance.Code, apierror.BudgetExhausted.Code, apierror.Suspended.Code:
-			n += r.N
+		case apierror.QuotaExceeded.Code, apierror.InsufficientBalance.Code,
+			apierror.BudgetExhausted.Code, apierror.Suspended.Code:
+			enforced += r.N
 		case apierror.CodeNoSlot:
-			if d != nil && !slices.ContainsFunc(d.AllLimits(), func(l quota.Limit) bool { return l.InFlight && l.By == quota.ByAll }) {
-				n += r.N
+			if live != nil && !slices.ContainsFunc(live.AllLimits(), isSharedConcurrency) {
+				enforced += r.N
 			}
 		}
 	}
-	return share(n, max(counts.Total(), 1))
+	return share(enforced, max(counts.Total(), 1))
 }
 
 func share(part, whole uint64) float64 { return float64(part) / float64(whole) }
 
 // apiProblems lists an API's problems, worst first. The enforced argument is the result of enforcedShare.
-func apiProblems(d *api.DomainOverview, minutes []stats.Minute, enforced float64) []api.DomainProblem {
+func apiProblems(row *api.DomainOverview, minutes []stats.Minute, enforced float64) []api.DomainProblem {
 	list := []api.DomainProblem{}
 	add := func(kind string, since *int64) { list = append(list, api.DomainProblem{Kind: kind, Since: since}) }
-	if len(d.Down) > 0 {
-		first := slices.MinFunc(d.Down, func(a, b api.DownBackend) int { return cmp.Compare(a.Since, b.Since) })
+
+	if len(row.Down) > 0 {
+		first := slices.MinFunc(row.Down, func(a, b api.DownBackend) int { return cmp.Compare(a.Since, b.Since) })
 		add(api.ProblemBackendDown, &first.Since)
 	}
-	if d.ServerErrorShare >= badServerErrors {
-		add(api.ProblemServerErrors, begin(minutes, badServerErrors, func(m stats.Minute) uint64 { return m.ServerErrors }))
+	if row.ServerErrorShare >= badServerErrors {
+		since := errorsSince(minutes, badServerErrors, func(m stats.Minute) uint64 { return m.ServerErrors })
+		add(api.ProblemServerErrors, since)
 	}
-	if d.Quota != nil && d.Quota.Used >= d.Quota.WindowMax {
+	if row.Quota != nil && row.Quota.Used >= row.Quota.WindowMax {
 		add(api.ProblemQuotaExhausted, nil)
 	}
-	if d.ClientErrorShare-enforced >= badClientErrors {
-		add(api.ProblemClientErrors, begin(minutes, badClientErrors, func(m stats.Minute) uint64 { return m.ClientErrors }))
+	if row.ClientErrorShare-enforced >= badClientErrors {
+		since := errorsSince(minutes, badClientErrors, func(m stats.Minute) uint64 { return m.ClientErrors })
+		add(api.ProblemClientErrors, since)
 	}
-	if d.Quota != nil && d.Quota.Used < d.Quota.WindowMax && share(d.Quota.Used, d.Quota.WindowMax) >= badQuota {
+	if row.Quota != nil && row.Quota.Used < row.Quota.WindowMax && share(row.Quota.Used, row.Quota.WindowMax) >= badQuota {
 		add(api.ProblemQuotaNearEnd, nil)
 	}
 	return list
 }
 
-// begin returns the start of the latest run of minutes whose error rate is at or above the given threshold.
+// errorsSince returns the start of the latest run of minutes whose error rate is at or above the given threshold.
 // Minutes without requests don't end a run. Trailing minutes below the threshold are skipped, because the
 // latest minute may be too short to contain an error.
-func begin(minutes []stats.Minute, least float64, errors func(stats.Minute) uint64) (since *int64) {
+func errorsSince(minutes []stats.Minute, threshold float64, errors func(stats.Minute) uint64) (since *int64) {
 	for i, m := range slices.Backward(minutes) {
-		if share(errors(m), m.Requests) >= least {
+		if share(errors(m), m.Requests) >= threshold {
 			since = &minutes[i].At
 		} else if since != nil {
 			break
@@ -285,13 +321,15 @@ func begin(minutes []stats.Minute, least float64, errors func(stats.Minute) uint
 func bySeverity(a, b api.DomainOverview) int {
 	rank := func(d api.DomainOverview) int {
 		if len(d.Problems) > 0 {
-			return max(slices.Index(api.ProblemKinds, d.Problems[0].Kind), slices.Index(api.ProblemKinds, api.ProblemServerErrors))
+			worst := slices.Index(api.ProblemKinds, d.Problems[0].Kind)
+			return max(worst, slices.Index(api.ProblemKinds, api.ProblemServerErrors))
 		}
 		if d.Live {
 			return len(api.ProblemKinds)
 		}
 		return len(api.ProblemKinds) + 1
 	}
+
 	return cmp.Or(
 		cmp.Compare(rank(a), rank(b)),
 		cmp.Compare(b.RequestsPerSecond*b.ServerErrorShare, a.RequestsPerSecond*a.ServerErrorShare),
@@ -309,38 +347,54 @@ func (s *server) getCertificates(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return api.Certificates{Missing: append([]string{}, known.Missing...), Certificates: newCertificates(known.Certificates), Orders: newOrders(known.Orders)}, nil
+	return api.Certificates{
+		Missing:      append([]string{}, known.Missing...),
+		Certificates: newCertificates(known.Certificates),
+		Orders:       newOrders(known.Orders),
+	}, nil
 }
 
-func newOrders(known []CertificateOrder) []api.CertificateOrder {
+func newOrders(orders []CertificateOrder) []api.CertificateOrder {
 	list := []api.CertificateOrder{}
-	for _, o := range known {
-		one := api.CertificateOrder{Host: o.Host, Failures: o.Failures, Error: o.Error}
+	for _, o := range orders {
+		order := api.CertificateOrder{Host: o.Host, Failures: o.Failures, Error: o.Error}
 		if o.Failures > 0 {
-			one.FailedAt, one.NextAt = o.Failed.Unix(), o.Next.Unix()
+			order.FailedAt = o.Failed.Unix()
+			order.NextAt = o.Next.Unix()
 		}
-		list = append(list, one)
+		list = append(list, order)
 	}
 	return list
 }
 
 // newCertificates lists certificates by expiry, earliest first, merging those that several members present.
-func newCertificates(known []NodeCertificate) []api.Certificate {
+func newCertificates(presented []NodeCertificate) []api.Certificate {
 	list := []api.Certificate{}
-	for _, c := range known {
-		one := api.Certificate{Use: c.Use, Domain: c.API, Names: c.Names, File: c.File, EndsAt: c.Ends.Unix(), Issuer: c.Issuer, Nodes: []string{c.Node}}
-		if !c.Renews.IsZero() {
-			one.RenewsAt = c.Renews.Unix()
+	for _, c := range presented {
+		cert := api.Certificate{
+			Use:    c.Use,
+			Domain: c.API,
+			Names:  c.Names,
+			File:   c.File,
+			EndsAt: c.Ends.Unix(),
+			Issuer: c.Issuer,
+			Nodes:  []string{c.Node},
 		}
-		i := slices.IndexFunc(list, func(had api.Certificate) bool {
-			return had.Use == one.Use && had.Domain == one.Domain && had.File == one.File && had.EndsAt == one.EndsAt && slices.Equal(had.Names, one.Names)
+		if !c.Renews.IsZero() {
+			cert.RenewsAt = c.Renews.Unix()
+		}
+
+		i := slices.IndexFunc(list, func(other api.Certificate) bool {
+			sameSource := other.Use == cert.Use && other.Domain == cert.Domain && other.File == cert.File
+			return sameSource && other.EndsAt == cert.EndsAt && slices.Equal(other.Names, cert.Names)
 		})
 		if i >= 0 {
 			list[i].Nodes = append(list[i].Nodes, c.Node)
 			continue
 		}
-		list = append(list, one)
+		list = append(list, cert)
 	}
+
 	slices.SortStableFunc(list, func(a, b api.Certificate) int { return cmp.Compare(a.EndsAt, b.EndsAt) })
 	return list
 }

@@ -8,7 +8,7 @@ import (
 
 func TestEveryCodeHasAReason(t *testing.T) {
 	for _, code := range apierror.Codes {
-		if reasons[code] == "" {
+		if rejectionReasons[code] == "" {
 			t.Errorf("error %d has no reason", code)
 		}
 	}

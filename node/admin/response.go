@@ -8,10 +8,9 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
-	"strings"
-	"unicode"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/describe"
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/config"
@@ -27,7 +26,7 @@ const (
 	keyName   = "name" // the caller's name
 	keyRole   = "role"
 
-	keyDomain   = "domain"
+	keyAPI      = "domain"
 	keyRevision = "revision"
 	keyDeployed = "deployed"
 )
@@ -52,6 +51,7 @@ func (s *server) respond(w http.ResponseWriter, r *http.Request, resource any) {
 		}
 		body = bytes.TrimSuffix(buf.Bytes(), []byte("\n"))
 	}
+
 	s.audit(r, http.StatusOK, nil, resource)
 	if doc.yaml {
 		w.Header().Set("Content-Type", api.TypeYAML)
@@ -65,12 +65,14 @@ func (s *server) reject(w http.ResponseWriter, r *http.Request, err error) {
 	if e.Status == http.StatusInternalServerError {
 		s.Logger.Error("admin request failed", keyMethod, r.Method, keyPath, loggedPath(r), keyError, err)
 	}
+
 	switch e.Status {
 	case http.StatusUnauthorized:
 		w.Header().Set("WWW-Authenticate", `Bearer realm="tollgate admin"`)
 	case http.StatusServiceUnavailable:
 		w.Header().Set("Retry-After", "1")
 	}
+
 	s.audit(r, e.Status, e, nil)
 	if several, ok := errors.AsType[*applyError](err); ok {
 		write(w, e.Status, several.JSON())
@@ -80,18 +82,20 @@ func (s *server) reject(w http.ResponseWriter, r *http.Request, err error) {
 }
 
 // audit logs every write request and every forbidden request. Authentication failures are logged separately, by
-// the rejections type.
+// authFailures.
 func (s *server) audit(r *http.Request, status int, err error, resource any) {
-	if status == http.StatusUnauthorized || reads(r) && status != http.StatusForbidden {
+	permittedRead := isReadOnly(r) && status != http.StatusForbidden
+	if status == http.StatusUnauthorized || permittedRead {
 		return
 	}
+
 	attrs := []any{keyMethod, r.Method, keyPath, loggedPath(r), keyRemote, r.RemoteAddr}
 	if caller := callerOf(r); caller.Name != "" {
 		attrs = append(attrs, keyName, caller.Name, keyRole, string(caller.Role))
 	}
 	attrs = append(attrs, keyStatus, status)
 	if done, ok := resource.(api.Saved); ok {
-		attrs = append(attrs, keyDomain, done.Key, keyRevision, done.Revision, keyDeployed, done.Deployed)
+		attrs = append(attrs, keyAPI, done.Key, keyRevision, done.Revision, keyDeployed, done.Deployed)
 	}
 	if err != nil {
 		attrs = append(attrs, keyError, err)
@@ -109,13 +113,14 @@ func write(w http.ResponseWriter, status int, body []byte) {
 	_, _ = w.Write(body) // fails only if the client has disconnected
 }
 
-// safe reports whether a method is read-only.
-func safe(method string) bool { return method == http.MethodGet || method == http.MethodHead }
+// isSafeMethod reports whether a method is read-only.
+func isSafeMethod(method string) bool { return method == http.MethodGet || method == http.MethodHead }
 
 // rejectionOf maps an error to the response that the client sees.
 func rejectionOf(r *http.Request, err error) *apierror.Error {
 	var e *apierror.Error
 	var rejected *Rejection
+
 	switch {
 	case errors.As(err, &e):
 		return e
@@ -123,22 +128,24 @@ func rejectionOf(r *http.Request, err error) *apierror.Error {
 		return rejection(http.StatusConflict, "%s", rejected.Message)
 	case errors.As(err, &rejected):
 		return rejection(http.StatusUnprocessableEntity, "%s", rejected.Message)
+
 	case errors.Is(err, ErrNotFound), errors.Is(err, ErrNoMember):
 		return rejection(http.StatusNotFound, "%s", err.Error())
 	case errors.Is(err, ErrPrecondition):
 		return rejection(http.StatusPreconditionFailed, "%s", preconditionText(r))
+
 	case errors.Is(err, ErrNoLeader), errors.Is(err, store.ErrNotLeader):
 		return rejection(http.StatusServiceUnavailable, "%s", ErrNoLeader.Error())
 	case errors.Is(err, ErrNotServing):
 		return rejection(http.StatusServiceUnavailable, "%s", ErrNotServing.Error())
 	case errors.Is(err, ErrUnknownOutcome):
 		return unknownOutcome("leadership was lost while the change was in flight")
-	case errors.Is(err, store.ErrClosed) && reads(r):
+	case errors.Is(err, store.ErrClosed) && isReadOnly(r):
 		return rejection(http.StatusServiceUnavailable, "the node is stopping")
 	case errors.Is(err, store.ErrClosed):
 		return unknownOutcome("the node is stopping")
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		if reads(r) {
+		if isReadOnly(r) {
 			return rejection(http.StatusServiceUnavailable, "the cluster did not respond in time")
 		}
 		return unknownOutcome("the cluster did not respond in time")
@@ -160,7 +167,9 @@ func blameTimeout(err error) error {
 }
 
 func unknownOutcome(why string) *apierror.Error {
-	return rejection(http.StatusServiceUnavailable, "the outcome is unknown: %s; check whether the change was applied before you retry", why)
+	return rejection(http.StatusServiceUnavailable,
+		"the outcome is unknown: %s; check whether the change was applied before you retry",
+		why)
 }
 
 // rejection returns an error response whose code is the HTTP status times 100.
@@ -178,24 +187,24 @@ func notFound(format string, args ...any) *apierror.Error {
 }
 
 // invalidInput returns an HTTP 422 error that lists validation problems.
-func invalidInput(what string, problems []config.Problem) *apierror.Error {
+func invalidInput(subject string, problems []config.Problem) *apierror.Error {
 	count := fmt.Sprintf("%d problems", len(problems))
 	if len(problems) == 1 {
 		count = "1 problem"
 	}
-	e := rejection(http.StatusUnprocessableEntity, "%s was rejected: %s", what, count)
+	e := rejection(http.StatusUnprocessableEntity, "%s was rejected: %s", subject, count)
 	e.Details = problems
 	return e
 }
 
-// printable makes caller input safe to include in a message by truncating it and escaping control characters.
-func printable(s string) string {
-	const most = 100
-	if len(s) > most {
-		s = strings.ToValidUTF8(s[:most], "") + "…"
-	}
-	if strings.IndexFunc(s, func(c rune) bool { return !unicode.IsPrint(c) }) >= 0 {
-		return strconv.Quote(s)
-	}
-	return s
+// invalidParam is invalidInput for a single query parameter, whose path is ?NAME.
+func invalidParam(path, format string, args ...any) *apierror.Error {
+	return invalidInput("the query", []config.Problem{problemf(path, format, args...)})
 }
+
+// problemf and printable abbreviate the two functions that nearly every handler's messages need.
+func problemf(path, format string, args ...any) config.Problem {
+	return describe.Problemf(path, format, args...)
+}
+
+func printable(s string) string { return describe.Printable(s) }

@@ -1,19 +1,11 @@
 package admin
 
 import (
-	"cmp"
-	"context"
-	"io"
 	"maps"
 	"net/http"
-	"slices"
-	"strings"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus/promhttp"
-
 	"github.com/tollgate/tollgate/node/admin/api"
-	"github.com/tollgate/tollgate/node/admin/console"
 	"github.com/tollgate/tollgate/store/catalog"
 )
 
@@ -52,437 +44,568 @@ type request struct {
 
 // routes returns the routing table. GET routes also serve HEAD, and a zero timeout means Config.Timeout.
 func (s *server) routes() []route {
-	put := params{"deploy": boolean, "dryRun": boolean, "name": text, "scheme": text, "endpointServer": repeatedText, "note": text, "diff": boolean, "publicUrl": repeatedText}
+	put := params{
+		"deploy":         boolean,
+		"dryRun":         boolean,
+		"name":           text,
+		"scheme":         text,
+		"endpointServer": repeatedText,
+		"note":           text,
+		"diff":           boolean,
+		"publicUrl":      repeatedText,
+	}
 	save := params{"key": text, "replace": boolean}
 	maps.Copy(save, put)
 	show := params{"deployed": boolean, "secrets": boolean}
+
 	return []route{
-		{method: http.MethodGet, path: api.ClusterPath, role: RoleRead, params: params{"clocks": boolean}, do: s.getCluster,
-			help: "Lists the nodes with their roles, addresses and versions."},
-		{method: http.MethodGet, path: api.SelfPath, role: RoleRead, scope: anyScope, nodes: true, do: s.getSelf,
-			help: "Describes the node that handles the request."},
-		{method: http.MethodGet, path: api.WhoamiPath, role: RoleMetrics, scope: anyScope, do: s.whoami,
-			help: "Returns the token's name, role and scope."},
-		{method: http.MethodPost, path: api.JoinPath, role: RoleAdmin, nodes: true, timeout: s.JoinTimeout, do: s.join,
-			help: "Adds a node. A node started with `--join` sends this request itself."},
-		{method: http.MethodPost, path: api.LeavePath, role: RoleAdmin, do: s.leave,
-			help: "Removes a node: `{\"id\": \"n3\"}`."},
-		{method: http.MethodPost, path: api.TransferPath, role: RoleAdmin, do: s.transfer,
-			help: "Transfers leadership to `{\"id\": \"n2\"}`, or to any other voter with `{}`."},
-		{method: http.MethodGet, path: api.OverviewPath, role: RoleRead, scope: byHandler, do: s.getOverview,
-			help: "Summarizes the [health of every API](../operations/monitoring.md), with problems first."},
-		{method: http.MethodGet, path: api.CertificatesPath, role: RoleRead, scope: byHandler, do: s.getCertificates,
-			help: "Lists the certificates that the nodes serve, in order of expiry."},
-		{method: http.MethodGet, path: api.RecentEventsPath, role: RoleRead, scope: byHandler, do: s.recentEvents,
-			help: "Lists the last 1,000 [events](../operations/monitoring.md) since the node started."},
-		{method: http.MethodGet, path: api.DomainsPath, role: RoleRead, scope: byHandler, params: params{"ratelimit": boolean}, do: s.listAPIs,
-			help: "Lists all APIs or, with `ratelimit=true`, the domains of the [rate limit service](../migration/envoy-ratelimit.md)."},
-		{method: http.MethodGet, path: api.ProductsPath, role: RoleRead, scope: byHandler, do: s.listProducts,
-			help: "Lists all [products](../guides/products.md) with their APIs. To manage a product, use its name in the `/v1/apis` routes."},
-		{method: http.MethodPost, path: api.DomainsPath, role: RoleRead, scope: byHandler, raise: saving, conditional: true, params: save, do: s.postAPI,
-			help: "Saves the request body as a draft, under the name from the document or from `key`. The optional `Tollgate-Files` header records its source files."},
-		{method: http.MethodPost, path: api.ApplyPath, role: RoleRead, scope: byHandler, raise: saving, params: params{"dryRun": boolean, "note": text}, timeout: applyTimeout, do: s.apply,
-			help: "Deploys and deletes [several APIs and products in one change](#atomic-apply). Deleting needs the `admin` role."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}", role: RoleRead, scope: byPath, raise: showing, params: show, do: s.getAPI,
-			help: "Returns an API's draft. Send `Accept: application/yaml` to get YAML."},
-		{method: http.MethodPut, path: api.DomainsPath + "/{key}", role: RoleRead, scope: byPath, raise: saving, conditional: true, params: put, do: s.putAPI,
-			help: "Saves the request body as this API's draft."},
-		{method: http.MethodDelete, path: api.DomainsPath + "/{key}", role: RoleAdmin, scope: byPath, conditional: true, params: params{"confirm": text, "dryRun": boolean}, do: s.deleteAPI,
-			help: "Deletes an API along with its quotas and consumers."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/deploy", role: RoleDeploy, scope: byPath, conditional: true, do: s.deployAPI,
-			help: "Deploys the draft, or rolls back to an earlier revision: `{\"revision\": 7}`."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/clone", role: RoleDeploy, scope: byPath, do: s.cloneAPI,
-			help: "Copies the draft to a new API: `{\"key\": \"copy\"}`."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/quota", role: RoleRead, scope: byPath, params: params{"caller": text, "top": text, "nearest": boolean, "holders": boolean}, do: s.getQuota,
-			help: "Returns the current usage of each limit, the individual limits as `overrides`, and the refundable `losses`."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/quota/reset", role: RoleSupport, scope: byPath, do: s.resetQuota,
-			help: "Ends a quota's current window: `{\"window\": 86400}`. Add `endpoint`, `target`, `by`, `shadow`, `caller` and `windowId` as needed."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/quota/adjust", role: RoleSupport, scope: byPath, do: s.adjustQuota,
-			help: "Raises or lowers the limit for the current window. Takes the same fields as a reset, plus `\"add\": 1000`."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/quota/refund", role: RoleSupport, scope: byPath, do: s.refundLosses,
-			help: "Refunds the units [lost with failed nodes](../operations/lost-units.md), once. To include spending caps, send `{\"caps\": true}`."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/quota/set", role: RoleSupport, scope: byPath, do: s.setOverride,
-			help: "Gives one caller an [individual limit](../guides/individual-limits.md): `{\"by\": \"consumer\", \"caller\": \"acme\", \"window\": \"month\", \"max\": 5000}`. Also accepts `unlimited`, `burst`, `endpoint`, `shadow` and `bucket`."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/quota/unset", role: RoleSupport, scope: byPath, do: s.unsetOverride,
-			help: "Removes an individual limit: `{\"by\": \"consumer\", \"caller\": \"acme\"}`. Add `window`, `endpoint`, `shadow` and `bucket` as needed."},
-		{method: http.MethodGet, path: api.ConsumerSearchPath, role: RoleRead, scope: byHandler, params: params{"search": text, "limit": text}, do: s.searchConsumers,
-			help: "Searches the consumers of all APIs and products. Returns the best 50 `consumers` unless you set a `limit`, each with its `domain`, and the `total` number of matches."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/consumers", role: RoleRead, scope: byPath, params: params{"after": text, "limit": text, "search": text, "plan": text, "label": text, "suspended": boolean}, do: s.listConsumers,
-			help: "Lists the consumers of an API or product."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/consumers", role: RoleSupport, scope: byPath, params: params{"dryRun": boolean}, do: s.importConsumers,
-			help: "Creates or updates many consumers atomically: `{\"consumers\": [{\"id\": \"kim\", \"plan\": \"pro\", \"sha256\": [\"…\"]}]}`. Each can also have `name`, `labels`, `suspended` and `expires`. A top-level `clearLabels` lists labels to remove from consumers that don't set them, and `keepExpiries` applies `expires` only to new keys."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleRead, scope: byPath, do: s.getConsumer,
-			help: "Returns a consumer and its API keys, each with its prefix, `name`, `scopes`, `budget` and `lastUsedAt`."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/consumers/{id}/status", role: RoleRead, scope: byPath, do: s.getConsumerStatus,
-			help: "Says [whether a consumer can make a request](#consumer-status) right now, and if not, why and until when."},
-		{method: http.MethodPut, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleSupport, scope: byPath, creates: true, do: s.putConsumer,
-			help: "Creates or updates a consumer: `{\"name\": \"Kim\", \"plan\": \"pro\"}`. Also accepts `labels`, `claimValue` and `suspended`. Omitted fields keep their values. With `If-None-Match: *`, it fails with HTTP 412 if the consumer exists."},
-		{method: http.MethodDelete, path: api.DomainsPath + "/{key}/consumers/{id}", role: RoleSupport, scope: byPath, do: s.deleteConsumer,
-			help: "Deletes a consumer along with its API keys."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/consumers/{id}/keys", role: RoleSupport, scope: byPath, do: s.postKey,
-			help: "Creates an API key, which appears only in this response, as `key`. To register an existing key, send `{\"sha256\": \"…\"}`, and add its `prefix` if it was created in another region. `expires` takes `90d`, a date or a time. A key can also have a `name`, a [`budget`](../guides/key-limits.md) and a list of `scopes`."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/consumers/{id}/keys/rotate", role: RoleSupport, scope: byPath, do: s.rotateKeys,
-			help: "Creates an API key in the same way, and makes those without a budget or scopes expire: `{\"overlap\": \"7d\"}`. With a prefix in `key`, it replaces only that key."},
-		{method: http.MethodPut, path: api.DomainsPath + "/{key}/consumers/{id}/keys/{prefix}", role: RoleSupport, scope: byPath, do: s.putKey,
-			help: "Changes an API key: `{\"expires\": \"never\", \"budget\": 2000}`. Also accepts `name`. Omitted fields keep their values."},
-		{method: http.MethodDelete, path: api.DomainsPath + "/{key}/consumers/{id}/keys/{prefix}", role: RoleSupport, scope: byPath, do: s.deleteKey,
-			help: "Deletes an API key."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/consumers/{id}/balance", role: RoleRead, scope: byPath, params: params{"optional": boolean}, do: s.getBalance,
-			help: "Returns a consumer's [prepaid](../guides/prepaid.md) `balance`, which is `added` − `paid` − `reserved` − `lost`, along with `unpaid`, `lostAllowance` and the `topUps`."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/consumers/{id}/balance", role: RoleSupport, scope: byPath, params: params{"withoutTopUps": boolean}, do: s.topUp,
-			help: "Tops up a balance: `{\"id\": \"invoice-1042\", \"amount\": 500000}`. A known `id` adds nothing and returns `\"repeated\": true`, or HTTP 409 if the amount differs."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/consumers/{id}/balance/refund", role: RoleSupport, scope: byPath, do: s.refund,
-			help: "Refunds a consumer's [lost units](../guides/prepaid.md#refund-lost-units). Repeating it adds nothing."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/balances", role: RoleRead, scope: byPath, params: params{"after": text, "limit": text, "lost": boolean}, do: s.listBalances,
-			help: "Lists the `balances` of a product's consumers, without their top-ups. If the response has `next`, pass it as `after` to get the next page."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/balances/refund", role: RoleSupport, scope: byPath, do: s.refund,
-			help: "Refunds the lost units of all consumers. Returns the `refunds`, and lists any balance that could not take its refund under `failed`."},
-		{method: http.MethodPost, path: api.DomainsPath + "/{key}/move", role: RoleSupport, scope: byPath, do: s.moveConsumers,
-			help: "Moves an API's consumers and their keys to a product: `{\"to\": \"partners\"}`."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/summary", role: RoleRead, scope: byPath, do: s.getSummary,
-			help: "Lists the live `backends` with their health, caps and requests since each node started, and compares the `plans`."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/statement", role: RoleRead, scope: byPath, do: s.getStatement,
-			params: params{"month": text, "window": text, "search": text, "sort": text, "offset": text, "limit": text, "csv": boolean},
-			help:   "Lists a month's usage by consumer, including the running windows, with each one's current plan and balance. `search` matches IDs and names."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/diff", role: RoleRead, scope: byPath, params: params{"from": text, "to": text}, do: s.diffAPI,
-			help: "Compares the draft with the live revision, or any two revisions."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/revisions", role: RoleRead, scope: byPath, do: s.listRevisions,
-			help: "Lists an API's saved revisions."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/revisions/{n}", role: RoleRead, scope: byPath, raise: showing, params: params{"secrets": boolean}, do: s.getRevision,
-			help: "Returns a revision's document."},
-		{method: http.MethodGet, path: api.SecretsPath, role: RoleRead, do: s.listSecrets,
-			help: "Lists the [secrets](../guides/secrets.md) with their change times and the APIs that use them, but never their values."},
-		{method: http.MethodPut, path: api.SecretsPath + "/{name}", role: RoleAdmin, do: s.putSecret,
-			help: "Creates or replaces a secret: `{\"value\": \"…\", \"apis\": [\"chat*\"]}`. Without `apis`, it keeps its restriction, which `[]` removes."},
-		{method: http.MethodDelete, path: api.SecretsPath + "/{name}", role: RoleAdmin, do: s.deleteSecret,
-			help: "Deletes a secret that no live API or draft uses."},
-		{method: http.MethodGet, path: api.UsagePath, role: RoleRead, scope: byHandler, do: s.getUsage,
-			params: params{"domain": text, "month": text, "from": text, "to": text, "timeZone": text, "by": text, "caller": text, "window": text, "columns": text, "running": boolean},
-			help:   "Reports the [usage](../guides/billing.md) of the API or product named by `domain`, for a `month` or between `from` and `to`."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/stats", role: RoleRead, scope: byPath, params: params{"from": text, "to": text, "step": text, "endpoint": text}, do: s.getStats,
-			help: "Returns [request statistics](#statistics) across all nodes."},
-		{method: http.MethodGet, path: api.DomainsPath + "/{key}/rejections", role: RoleRead, scope: byPath, params: params{"caller": text, "from": text, "to": text}, do: s.getRejections,
-			help: "Returns the [rejections](../operations/troubleshooting.md#why-was-a-customer-rejected) of the consumer named by `caller` across all nodes, as `minutes` with a `time`, `api`, `code`, `reason`, `limit` and `count`. `missing` lists the nodes that didn't respond."},
-		{method: http.MethodGet, path: api.RegionsPath, role: RoleRead, do: s.getRegions,
-			help: "Lists the [regions](../operations/regions.md) that share quotas with this one, and each quota's units."},
-		{method: http.MethodDelete, path: api.RegionsPath + "/{name}", role: RoleAdmin, do: s.removeRegion,
-			help: "Stops waiting for a [permanently lost region](../operations/regions.md)."},
-		{method: http.MethodGet, path: api.AuditPath, role: RoleRead, scope: byHandler, params: params{"limit": text, "consumer": text}, do: s.getAudit,
-			help: "Returns the audit log, latest change first. An entry's `changes` have the `old` and `new` values of a consumer's plan, labels and suspension, and a top-up has its `topUpId`."},
-		{method: http.MethodPost, path: api.RestorePath, role: RoleAdmin, params: params{"confirm": boolean, "withoutSecrets": boolean}, timeout: restoreTimeout, do: s.restore,
-			help: "Replaces all APIs, quotas and consumers with the backup in the request body. If another cluster key encrypted its secrets, send that key in the `Tollgate-Backup-Key` header."},
-		{method: http.MethodPost, path: api.ExplainPath, role: RoleRead, scope: byHandler, do: s.explain,
-			help: "Explains how the node would handle a request: `{\"method\": \"GET\", \"url\": \"/shop/items/7\"}`. Add `consumer` to assume its API key."},
+		{
+			method: http.MethodGet,
+			path:   api.ClusterPath,
+			role:   RoleRead,
+			params: params{"clocks": boolean},
+			do:     s.getCluster,
+			help:   "Lists the nodes with their roles, addresses and versions.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.SelfPath,
+			role:   RoleRead,
+			scope:  anyScope,
+			nodes:  true,
+			do:     s.getSelf,
+			help:   "Describes the node that handles the request.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.WhoamiPath,
+			role:   RoleMetrics,
+			scope:  anyScope,
+			do:     s.whoami,
+			help:   "Returns the token's name, role and scope.",
+		},
+		{
+			method:  http.MethodPost,
+			path:    api.JoinPath,
+			role:    RoleAdmin,
+			nodes:   true,
+			timeout: s.JoinTimeout,
+			do:      s.join,
+			help:    "Adds a node. A node started with `--join` sends this request itself.",
+		},
+		{
+			method: http.MethodPost,
+			path:   api.LeavePath,
+			role:   RoleAdmin,
+			do:     s.leave,
+			help:   "Removes a node: `{\"id\": \"n3\"}`.",
+		},
+		{
+			method: http.MethodPost,
+			path:   api.TransferPath,
+			role:   RoleAdmin,
+			do:     s.transfer,
+			help:   "Transfers leadership to `{\"id\": \"n2\"}`, or to any other voter with `{}`.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.OverviewPath,
+			role:   RoleRead,
+			scope:  byHandler,
+			do:     s.getOverview,
+			help:   "Summarizes the [health of every API](../operations/monitoring.md), with problems first.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.CertificatesPath,
+			role:   RoleRead,
+			scope:  byHandler,
+			do:     s.getCertificates,
+			help:   "Lists the certificates that the nodes serve, in order of expiry.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.RecentEventsPath,
+			role:   RoleRead,
+			scope:  byHandler,
+			do:     s.recentEvents,
+			help:   "Lists the last 1,000 [events](../operations/monitoring.md) since the node started.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.DomainsPath,
+			role:   RoleRead,
+			scope:  byHandler,
+			params: params{"ratelimit": boolean},
+			do:     s.listAPIs,
+			help: "Lists all APIs or, with `ratelimit=true`, " +
+				"the domains of the [rate limit service](../migration/envoy-ratelimit.md).",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.ProductsPath,
+			role:   RoleRead,
+			scope:  byHandler,
+			do:     s.listProducts,
+			help: "Lists all [products](../guides/products.md) with their APIs. " +
+				"To manage a product, use its name in the `/v1/apis` routes.",
+		},
+		{
+			method:      http.MethodPost,
+			path:        api.DomainsPath,
+			role:        RoleRead,
+			scope:       byHandler,
+			raise:       importRole,
+			conditional: true,
+			params:      save,
+			do:          s.postAPI,
+			help: "Saves the request body as a draft, under the name from the document or from `key`. " +
+				"The optional `Tollgate-Files` header records its source files.",
+		},
+		{
+			method:  http.MethodPost,
+			path:    api.ApplyPath,
+			role:    RoleRead,
+			scope:   byHandler,
+			raise:   importRole,
+			params:  params{"dryRun": boolean, "note": text},
+			timeout: applyTimeout,
+			do:      s.apply,
+			help: "Deploys and deletes [several APIs and products in one change](#atomic-apply). " +
+				"Deleting needs the `admin` role.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.DomainsPath + "/{key}",
+			role:   RoleRead,
+			scope:  byPath,
+			raise:  exportRole,
+			params: show,
+			do:     s.getAPI,
+			help:   "Returns an API's draft. Send `Accept: application/yaml` to get YAML.",
+		},
+		{
+			method:      http.MethodPut,
+			path:        api.DomainsPath + "/{key}",
+			role:        RoleRead,
+			scope:       byPath,
+			raise:       importRole,
+			conditional: true,
+			params:      put,
+			do:          s.putAPI,
+			help:        "Saves the request body as this API's draft.",
+		},
+		{
+			method:      http.MethodDelete,
+			path:        api.DomainsPath + "/{key}",
+			role:        RoleAdmin,
+			scope:       byPath,
+			conditional: true,
+			params:      params{"confirm": text, "dryRun": boolean},
+			do:          s.deleteAPI,
+			help:        "Deletes an API along with its quotas and consumers.",
+		},
+		{
+			method:      http.MethodPost,
+			path:        api.DomainsPath + "/{key}/deploy",
+			role:        RoleDeploy,
+			scope:       byPath,
+			conditional: true,
+			do:          s.deployAPI,
+			help:        "Deploys the draft, or rolls back to an earlier revision: `{\"revision\": 7}`.",
+		},
+		{
+			method: http.MethodPost,
+			path:   api.DomainsPath + "/{key}/clone",
+			role:   RoleDeploy,
+			scope:  byPath,
+			do:     s.cloneAPI,
+			help:   "Copies the draft to a new API: `{\"key\": \"copy\"}`.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.DomainsPath + "/{key}/quota",
+			role:   RoleRead,
+			scope:  byPath,
+			params: params{"caller": text, "top": text, "nearest": boolean, "holders": boolean},
+			do:     s.getQuota,
+			help: "Returns the current usage of each limit, the individual limits as `overrides`, " +
+				"and the refundable `losses`.",
+		},
+		{
+			method: http.MethodPost,
+			path:   api.DomainsPath + "/{key}/quota/reset",
+			role:   RoleSupport,
+			scope:  byPath,
+			do:     s.resetQuota,
+			help: "Ends a quota's current window: `{\"window\": 86400}`. " +
+				"Add `endpoint`, `target`, `by`, `shadow`, `caller` and `windowId` as needed.",
+		},
+		{
+			method: http.MethodPost,
+			path:   api.DomainsPath + "/{key}/quota/adjust",
+			role:   RoleSupport,
+			scope:  byPath,
+			do:     s.adjustQuota,
+			help: "Raises or lowers the limit for the current window. " +
+				"Takes the same fields as a reset, plus `\"add\": 1000`.",
+		},
+		{
+			method: http.MethodPost,
+			path:   api.DomainsPath + "/{key}/quota/refund",
+			role:   RoleSupport,
+			scope:  byPath,
+			do:     s.refundLosses,
+			help: "Refunds the units [lost with failed nodes](../operations/lost-units.md), once. " +
+				"To include spending caps, send `{\"caps\": true}`.",
+		},
+		{
+			method: http.MethodPost,
+			path:   api.DomainsPath + "/{key}/quota/set",
+			role:   RoleSupport,
+			scope:  byPath,
+			do:     s.setOverride,
+			help: "Gives one caller an [individual limit](../guides/individual-limits.md): " +
+				"`{\"by\": \"consumer\", \"caller\": \"acme\", \"window\": \"month\", \"max\": 5000}`. " +
+				"Also accepts `unlimited`, `burst`, `endpoint`, `shadow` and `bucket`.",
+		},
+		{
+			method: http.MethodPost,
+			path:   api.DomainsPath + "/{key}/quota/unset",
+			role:   RoleSupport,
+			scope:  byPath,
+			do:     s.unsetOverride,
+			help: "Removes an individual limit: `{\"by\": \"consumer\", \"caller\": \"acme\"}`. " +
+				"Add `window`, `endpoint`, `shadow` and `bucket` as needed.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.ConsumerSearchPath,
+			role:   RoleRead,
+			scope:  byHandler,
+			params: params{"search": text, "limit": text},
+			do:     s.searchConsumers,
+			help: "Searches the consumers of all APIs and products. " +
+				"Returns the best 50 `consumers` unless you set a `limit`, each with its `domain`, " +
+				"and the `total` number of matches.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.DomainsPath + "/{key}/consumers",
+			role:   RoleRead,
+			scope:  byPath,
+			params: params{"after": text, "limit": text, "search": text, "plan": text, "label": text, "suspended": boolean},
+			do:     s.listConsumers,
+			help:   "Lists the consumers of an API or product.",
+		},
+		{
+			method: http.MethodPost,
+			path:   api.DomainsPath + "/{key}/consumers",
+			role:   RoleSupport,
+			scope:  byPath,
+			params: params{"dryRun": boolean},
+			do:     s.importConsumers,
+			help: "Creates or updates many consumers atomically: " +
+				"`{\"consumers\": [{\"id\": \"kim\", \"plan\": \"pro\", \"sha256\": [\"…\"]}]}`. " +
+				"Each can also have `name`, `labels`, `suspended` and `expires`. " +
+				"A top-level `clearLabels` lists labels to remove from consumers that don't set them, " +
+				"and `keepExpiries` applies `expires` only to new keys.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.DomainsPath + "/{key}/consumers/{id}",
+			role:   RoleRead,
+			scope:  byPath,
+			do:     s.getConsumer,
+			help: "Returns a consumer and its API keys, each with its prefix, `name`, `scopes`, " +
+				"`budget` and `lastUsedAt`.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.DomainsPath + "/{key}/consumers/{id}/status",
+			role:   RoleRead,
+			scope:  byPath,
+			do:     s.getConsumerStatus,
+			help: "Says [whether a consumer can make a request](#consumer-status) right now, and if not, " +
+				"why and until when.",
+		},
+		{
+			method:  http.MethodPut,
+			path:    api.DomainsPath + "/{key}/consumers/{id}",
+			role:    RoleSupport,
+			scope:   byPath,
+			creates: true,
+			do:      s.putConsumer,
+			help: "Creates or updates a consumer: `{\"name\": \"Kim\", \"plan\": \"pro\"}`. " +
+				"Also accepts `labels`, `claimValue` and `suspended`. Omitted fields keep their values. " +
+				"With `If-None-Match: *`, it fails with HTTP 412 if the consumer exists.",
+		},
+		{
+			method: http.MethodDelete,
+			path:   api.DomainsPath + "/{key}/consumers/{id}",
+			role:   RoleSupport,
+			scope:  byPath,
+			do:     s.deleteConsumer,
+			help:   "Deletes a consumer along with its API keys.",
+		},
+		{
+			method: http.MethodPost,
+			path:   api.DomainsPath + "/{key}/consumers/{id}/keys",
+			role:   RoleSupport,
+			scope:  byPath,
+			do:     s.postKey,
+			help: "Creates an API key, which appears only in this response, as `key`. " +
+				"To register an existing key, send `{\"sha256\": \"…\"}`, " +
+				"and add its `prefix` if it was created in another region. `expires` takes `90d`, a date or a time. " +
+				"A key can also have a `name`, a [`budget`](../guides/key-limits.md) and a list of `scopes`.",
+		},
+		{
+			method: http.MethodPost,
+			path:   api.DomainsPath + "/{key}/consumers/{id}/keys/rotate",
+			role:   RoleSupport,
+			scope:  byPath,
+			do:     s.rotateKeys,
+			help: "Creates an API key in the same way, and makes those without a budget or scopes expire: " +
+				"`{\"overlap\": \"7d\"}`. With a prefix in `key`, it replaces only that key.",
+		},
+		{
+			method: http.MethodPut,
+			path:   api.DomainsPath + "/{key}/consumers/{id}/keys/{prefix}",
+			role:   RoleSupport,
+			scope:  byPath,
+			do:     s.putKey,
+			help: "Changes an API key: `{\"expires\": \"never\", \"budget\": 2000}`. Also accepts `name`. " +
+				"Omitted fields keep their values.",
+		},
+		{
+			method: http.MethodDelete,
+			path:   api.DomainsPath + "/{key}/consumers/{id}/keys/{prefix}",
+			role:   RoleSupport,
+			scope:  byPath,
+			do:     s.deleteKey,
+			help:   "Deletes an API key.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.DomainsPath + "/{key}/consumers/{id}/balance",
+			role:   RoleRead,
+			scope:  byPath,
+			params: params{"optional": boolean},
+			do:     s.getBalance,
+			help: "Returns a consumer's [prepaid](../guides/prepaid.md) `balance`, " +
+				"which is `added` − `paid` − `reserved` − `lost`, along with `unpaid`, " +
+				"`lostAllowance` and the `topUps`.",
+		},
+		{
+			method: http.MethodPost,
+			path:   api.DomainsPath + "/{key}/consumers/{id}/balance",
+			role:   RoleSupport,
+			scope:  byPath,
+			params: params{"withoutTopUps": boolean},
+			do:     s.topUp,
+			help: "Tops up a balance: `{\"id\": \"invoice-1042\", \"amount\": 500000}`. " +
+				"A known `id` adds nothing and returns `\"repeated\": true`, or HTTP 409 if the amount differs.",
+		},
+		{
+			method: http.MethodPost,
+			path:   api.DomainsPath + "/{key}/consumers/{id}/balance/refund",
+			role:   RoleSupport,
+			scope:  byPath,
+			do:     s.refund,
+			help:   "Refunds a consumer's [lost units](../guides/prepaid.md#refund-lost-units). Repeating it adds nothing.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.DomainsPath + "/{key}/balances",
+			role:   RoleRead,
+			scope:  byPath,
+			params: params{"after": text, "limit": text, "lost": boolean},
+			do:     s.listBalances,
+			help: "Lists the `balances` of a product's consumers, without their top-ups. " +
+				"If the response has `next`, pass it as `after` to get the next page.",
+		},
+		{
+			method: http.MethodPost,
+			path:   api.DomainsPath + "/{key}/balances/refund",
+			role:   RoleSupport,
+			scope:  byPath,
+			do:     s.refund,
+			help: "Refunds the lost units of all consumers. " +
+				"Returns the `refunds`, and lists any balance that could not take its refund under `failed`.",
+		},
+		{
+			method: http.MethodPost,
+			path:   api.DomainsPath + "/{key}/move",
+			role:   RoleSupport,
+			scope:  byPath,
+			do:     s.moveConsumers,
+			help:   "Moves an API's consumers and their keys to a product: `{\"to\": \"partners\"}`.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.DomainsPath + "/{key}/summary",
+			role:   RoleRead,
+			scope:  byPath,
+			do:     s.getSummary,
+			help: "Lists the live `backends` with their health, caps and requests since each node started, " +
+				"and compares the `plans`.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.DomainsPath + "/{key}/statement",
+			role:   RoleRead,
+			scope:  byPath,
+			do:     s.getStatement,
+			params: params{
+				"month": text, "window": text, "search": text, "sort": text,
+				"offset": text, "limit": text, "csv": boolean,
+			},
+			help: "Lists a month's usage by consumer, including the running windows, " +
+				"with each one's current plan and balance. `search` matches IDs and names.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.DomainsPath + "/{key}/diff",
+			role:   RoleRead,
+			scope:  byPath,
+			params: params{"from": text, "to": text},
+			do:     s.diffAPI,
+			help:   "Compares the draft with the live revision, or any two revisions.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.DomainsPath + "/{key}/revisions",
+			role:   RoleRead,
+			scope:  byPath,
+			do:     s.listRevisions,
+			help:   "Lists an API's saved revisions.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.DomainsPath + "/{key}/revisions/{n}",
+			role:   RoleRead,
+			scope:  byPath,
+			raise:  exportRole,
+			params: params{"secrets": boolean},
+			do:     s.getRevision,
+			help:   "Returns a revision's document.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.SecretsPath,
+			role:   RoleRead,
+			do:     s.listSecrets,
+			help: "Lists the [secrets](../guides/secrets.md) with their change times and the APIs that use them, " +
+				"but never their values.",
+		},
+		{
+			method: http.MethodPut,
+			path:   api.SecretsPath + "/{name}",
+			role:   RoleAdmin,
+			do:     s.putSecret,
+			help: "Creates or replaces a secret: `{\"value\": \"…\", \"apis\": [\"chat*\"]}`. " +
+				"Without `apis`, it keeps its restriction, which `[]` removes.",
+		},
+		{
+			method: http.MethodDelete,
+			path:   api.SecretsPath + "/{name}",
+			role:   RoleAdmin,
+			do:     s.deleteSecret,
+			help:   "Deletes a secret that no live API or draft uses.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.UsagePath,
+			role:   RoleRead,
+			scope:  byHandler,
+			do:     s.getUsage,
+			params: params{
+				"domain": text, "month": text, "from": text, "to": text, "timeZone": text,
+				"by": text, "caller": text, "window": text, "columns": text, "running": boolean,
+			},
+			help: "Reports the [usage](../guides/billing.md) of the API or product named by `domain`, " +
+				"for a `month` or between `from` and `to`.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.DomainsPath + "/{key}/stats",
+			role:   RoleRead,
+			scope:  byPath,
+			params: params{"from": text, "to": text, "step": text, "endpoint": text},
+			do:     s.getStats,
+			help:   "Returns [request statistics](#statistics) across all nodes.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.DomainsPath + "/{key}/rejections",
+			role:   RoleRead,
+			scope:  byPath,
+			params: params{"caller": text, "from": text, "to": text},
+			do:     s.getRejections,
+			help: "Returns the [rejections](../operations/troubleshooting.md#why-was-a-customer-rejected) of the " +
+				"consumer named by `caller` across all nodes, as `minutes` with a `time`, `api`, `code`, `reason`, " +
+				"`limit` and `count`. `missing` lists the nodes that didn't respond.",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.RegionsPath,
+			role:   RoleRead,
+			do:     s.getRegions,
+			help: "Lists the [regions](../operations/regions.md) that share quotas with this one, " +
+				"and each quota's units.",
+		},
+		{
+			method: http.MethodDelete,
+			path:   api.RegionsPath + "/{name}",
+			role:   RoleAdmin,
+			do:     s.removeRegion,
+			help:   "Stops waiting for a [permanently lost region](../operations/regions.md).",
+		},
+		{
+			method: http.MethodGet,
+			path:   api.AuditPath,
+			role:   RoleRead,
+			scope:  byHandler,
+			params: params{"limit": text, "consumer": text},
+			do:     s.getAudit,
+			help: "Returns the audit log, latest change first. " +
+				"An entry's `changes` have the `old` and `new` values of a consumer's plan, labels and suspension, " +
+				"and a top-up has its `topUpId`.",
+		},
+		{
+			method:  http.MethodPost,
+			path:    api.RestorePath,
+			role:    RoleAdmin,
+			params:  params{"confirm": boolean, "withoutSecrets": boolean},
+			timeout: restoreTimeout,
+			do:      s.restore,
+			help: "Replaces all APIs, quotas and consumers with the backup in the request body. " +
+				"If another cluster key encrypted its secrets, send that key in the `Tollgate-Backup-Key` header.",
+		},
+		{
+			method: http.MethodPost,
+			path:   api.ExplainPath,
+			role:   RoleRead,
+			scope:  byHandler,
+			do:     s.explain,
+			help: "Explains how the node would handle a request: " +
+				"`{\"method\": \"GET\", \"url\": \"/shop/items/7\"}`. Add `consumer` to assume its API key.",
+		},
 	}
 }
 
-// saving returns the role that an import requires. A dry run only needs read access.
-func saving(q query) Role {
+// importRole returns the role that an import requires. A dry run only needs read access.
+func importRole(q query) Role {
 	if q.is("dryRun") {
 		return RoleRead
 	}
 	return RoleDeploy
 }
 
-// showing returns the role that an export requires.
-func showing(q query) Role {
+// exportRole returns the role that an export requires.
+func exportRole(q query) Role {
 	if q.is("secrets") {
 		return RoleAdmin
 	}
 	return RoleRead
-}
-
-// apisPath is an alias of api.DomainsPath, and the spelling that the docs show. Our own clients keep sending
-// api.DomainsPath, because nodes of earlier releases don't know the alias.
-const apisPath = "/v1/apis"
-
-// loggedPath returns the request's path with the alias resolved, so that one search of the log finds every
-// request to a route.
-func loggedPath(r *http.Request) string {
-	if rest, ok := strings.CutPrefix(r.URL.Path, apisPath); ok && (rest == "" || rest[0] == '/') {
-		return api.DomainsPath + rest
-	}
-	return r.URL.Path
-}
-
-// mount registers all routes. The patterns omit the method, because the mux's own 404 and 405 responses don't
-// use our error format.
-func (s *server) mount() {
-	byPath := map[string]map[string]route{}
-	for _, rt := range s.routes() {
-		if byPath[rt.path] == nil {
-			byPath[rt.path] = map[string]route{}
-		}
-		byPath[rt.path][rt.method] = rt
-	}
-	for path, methods := range byPath {
-		s.mux.Handle(path, s.dispatch(methods))
-		if rest, ok := strings.CutPrefix(path, api.DomainsPath); ok {
-			s.mux.Handle(apisPath+rest, s.dispatch(methods))
-		}
-	}
-	s.mountProbes()
-	s.mountEvents()
-	s.mountBackup()
-	s.mountConsole()
-	s.mux.HandleFunc("/", s.noSuchCall)
-}
-
-// dispatch returns a handler that selects one path's route by method.
-func (s *server) dispatch(methods map[string]route) http.Handler {
-	allowed := slices.Collect(maps.Keys(methods))
-	if _, ok := methods[http.MethodGet]; ok {
-		allowed = append(allowed, http.MethodHead)
-	}
-	slices.Sort(allowed)
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		method := r.Method
-		if method == http.MethodHead {
-			method = http.MethodGet
-		}
-		rt, ok := methods[method]
-		if !ok {
-			s.reject(w, r, methodNotAllowed(w, r, allowed))
-			return
-		}
-		s.serve(w, r, rt)
-	})
-}
-
-// serve runs a route with its timeout and writes the response.
-func (s *server) serve(w http.ResponseWriter, r *http.Request, rt route) {
-	timeout := rt.timeout
-	if timeout == 0 {
-		timeout = s.Timeout
-	}
-	if r.ContentLength > 0 { // a large body takes longer to replicate
-		timeout += time.Duration(r.ContentLength/minBytesPerSecond) * time.Second
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), timeout)
-	defer cancel()
-	deadline, _ := ctx.Deadline()
-	req := &request{Request: r.WithContext(ctx), w: w, deadline: deadline}
-
-	response, err := s.do(req, rt)
-	if err != nil && !time.Now().Before(deadline) {
-		err = blameTimeout(err)
-	}
-	if err != nil {
-		s.reject(w, r, err)
-		return
-	}
-	s.respond(w, r, response)
-}
-
-// do authorizes a request, parses its query and preconditions, and calls the handler.
-func (s *server) do(r *request, rt route) (_ any, err error) {
-	if err := s.permit(r.Request, rt.role, rt.scope, rt.nodes); err != nil {
-		return nil, err
-	}
-	if r.query, err = rt.params.read(r.URL.RawQuery); err != nil {
-		return nil, err
-	}
-	if rt.raise != nil {
-		if err := s.permit(r.Request, rt.raise(r.query), rt.scope, false); err != nil {
-			return nil, err
-		}
-	}
-	switch {
-	case rt.conditional:
-		if r.cond, err = precondition(r.Header); err != nil {
-			return nil, err
-		}
-	case rt.creates:
-		if r.cond, err = creationPrecondition(r.Header); err != nil {
-			return nil, err
-		}
-	case !reads(r.Request):
-		if err := rejectPrecondition(r.Header); err != nil {
-			return nil, err
-		}
-	}
-	return rt.do(r)
-}
-
-// getOnly restricts a handler to GET and HEAD.
-func (s *server) getOnly(h http.HandlerFunc) http.Handler {
-	return s.only(h, http.MethodGet, http.MethodHead)
-}
-
-// only restricts a handler to the given methods.
-func (s *server) only(h http.HandlerFunc, methods ...string) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !slices.Contains(methods, r.Method) {
-			s.reject(w, r, methodNotAllowed(w, r, methods))
-			return
-		}
-		h(w, r)
-	})
-}
-
-func (s *server) noSuchCall(w http.ResponseWriter, r *http.Request) {
-	s.reject(w, r, notFound("no such route: %s %s; the admin API includes /v1/cluster, /v1/apis, /v1/explain, /healthz, /readyz and /metrics", r.Method, printable(r.URL.Path)))
-}
-
-func methodNotAllowed(w http.ResponseWriter, r *http.Request, allowed []string) error {
-	list := strings.Join(allowed, ", ")
-	w.Header().Set("Allow", list)
-	return rejection(http.StatusMethodNotAllowed, "method %s is not allowed for %s; allowed: %s", printable(r.Method), printable(r.URL.Path), list)
-}
-
-// Call describes an admin API endpoint for docs/reference/admin-api.md.
-type Call struct {
-	Method, Path string
-	// Role is the required role, or empty if no token is needed.
-	Role Role
-	// With maps a boolean parameter to the role that is required when the parameter is true. It only lists
-	// roles that differ from Role.
-	With map[string]Role
-	// Params lists the query parameter names.
-	Params []string
-	// Help is a Markdown sentence, with links relative to docs/reference.
-	Help string
-}
-
-// Calls lists every endpoint: the routing table, followed by streams, probes and the console.
-func Calls() []Call {
-	var all []Call
-	for _, rt := range (&server{}).routes() {
-		c := Call{Method: rt.method, Path: rt.path, Role: rt.role, With: map[string]Role{}, Params: slices.Sorted(maps.Keys(rt.params)), Help: rt.help}
-		if rt.raise != nil {
-			c.Role = rt.raise(query{})
-			for _, name := range c.Params {
-				if role := rt.raise(query{name: "true"}); role != c.Role {
-					c.With[name] = role
-				}
-			}
-		}
-		all = append(all, c)
-	}
-	return append(all,
-		Call{Method: http.MethodGet, Path: api.EventsPath, Role: RoleRead, Help: "Streams [events](../operations/monitoring.md) as server-sent events."},
-		Call{Method: http.MethodGet, Path: api.BackupPath, Role: RoleAdmin, Help: "Returns a backup of the cluster."},
-		Call{Method: http.MethodGet, Path: api.MetricsPath, Role: RoleMetrics, Help: "Returns the node's [Prometheus metrics](metrics.md)."},
-		Call{Method: http.MethodGet, Path: api.ReadyPath, Help: "Returns HTTP 200 if the node is ready to serve requests and HTTP 503 if not, with one line per check."},
-		Call{Method: http.MethodGet, Path: api.HealthPath, Help: "Returns HTTP 200 as long as the process is running."},
-		Call{Method: http.MethodGet, Path: console.Path, Help: "Serves the [web console](../operations/console.md)."},
-	)
-}
-
-// ParamHelp documents each query parameter.
-var ParamHelp = map[string]string{
-	"after":          "the last consumer ID on the previous page",
-	"by":             "groups usage by `consumer`, `key`, `endpoint`, `plan`, `day`, `month` or `label:NAME`",
-	"caller":         "returns only this caller's counters, usage or rejections",
-	"clocks":         "`true` adds `clockAheadSeconds` to each node",
-	"columns":        "adds `plan`, `labels` or `label:NAME`, separated by commas, to usage by consumer or key",
-	"confirm":        "for a delete, the API's name; for a restore, `true` allows existing APIs to be replaced",
-	"consumer":       "returns only the audit log entries about this consumer: `ID`, or `NAME/ID` for the consumer of one API or product",
-	"csv":            "`true` returns all matching rows as a CSV file",
-	"deploy":         "`true` also deploys the draft",
-	"deployed":       "`true` returns the live revision instead of the draft",
-	"diff":           "`true` includes the changes in a dry run's response",
-	"domain":         "the name of the API or product",
-	"dryRun":         "`true` validates the request without saving anything",
-	"endpoint":       "returns statistics for one route, such as `GET /items/{id}`",
-	"endpointServer": "the backend URL, or `GET /x=URL` for a single route's backend. Can be repeated",
-	"from":           "for a diff, the first revision; for statistics, the start in Unix seconds (default: an hour before `to`); for usage and rejections, a date such as `2026-12-24` or a timestamp",
-	"holders":        "`true` adds the units that each node holds",
-	"key":            "the API's name",
-	"label":          "filters consumers by label: `NAME` or `NAME=VALUE`",
-	"limit":          "the maximum number of entries, up to 10,000 (default for consumers: 1,000)",
-	"lost":           "`true` lists only balances with lost units, so a page can be empty without being the last",
-	"month":          "the month to report, such as `2026-12`",
-	"name":           "the API's title",
-	"offset":         "the number of rows to skip",
-	"optional":       "`true` returns an empty balance instead of HTTP 404 if the product has no balances",
-	"nearest":        "`true` makes `top` list the callers that are closest to their limit",
-	"note":           "a note to show in the revision history",
-	"plan":           "filters consumers by plan",
-	"ratelimit":      "`true` lists the rate limit service's domains instead of APIs",
-	"publicUrl":      "a public URL for the API, or `document` to use the URLs in the OpenAPI document. Can be repeated",
-	"replace":        "`true` replaces an existing draft even if its title differs",
-	"running":        "`true` includes the windows that are not recorded yet, and marks the groups that they affect as provisional",
-	"scheme":         "`http`, `https` or `http,https`",
-	"search":         "filters consumers by a substring of their ID, name, labels, or keys' prefixes and names",
-	"secrets":        "`true` returns the keys that are written in the document instead of `********`, but never the value of a `${secret:NAME}`",
-	"sort":           "`consumer`, `name`, `plan`, `units`, `lost`, `prepaid` or `balance`, with a leading `-` for descending order (default: `-units`)",
-	"step":           "the resolution of statistics in seconds: 60, 600 or 86400 (default: the finest that is still stored for `from`)",
-	"suspended":      "`true` lists only suspended consumers",
-	"to":             "for a diff, the second revision; for statistics, the end in Unix seconds (default: now); for usage and rejections, a date or timestamp",
-	"timeZone":       "the time zone for day and month boundaries, such as `Asia/Seoul` (default: the quotas' time zone, or `UTC` if they differ)",
-	"top":            "how many of the busiest callers to list, up to 1,000",
-	"withoutSecrets": "`true` restores a backup without its secrets",
-	"withoutTopUps":  "`true` omits the consumer's `topUps` from the response",
-	"window":         "reports only limits with this window, given as a calendar unit or in seconds",
-}
-
-// mountProbes registers the health, readiness and metrics endpoints. They ignore the query string, since probes
-// often add one.
-func (s *server) mountProbes() {
-	s.mux.Handle(api.HealthPath, s.probe(func(w http.ResponseWriter, _ *http.Request) {
-		plain(w, http.StatusOK, "ok\n")
-	}))
-	s.mux.Handle(api.ReadyPath, s.probe(s.ready))
-	if s.Gatherer != nil {
-		metrics := promhttp.HandlerFor(s.Gatherer, promhttp.HandlerOpts{})
-		s.mux.Handle(api.MetricsPath, s.getOnly(func(w http.ResponseWriter, r *http.Request) {
-			if err := s.permit(r, RoleMetrics, byHandler, false); err != nil {
-				s.reject(w, r, err)
-				return
-			}
-			if scope := ScopeOf(r.Context()); scope.Limited() {
-				promhttp.HandlerFor(scope.metrics(s.Gatherer), promhttp.HandlerOpts{}).ServeHTTP(w, r)
-				return
-			}
-			metrics.ServeHTTP(w, r)
-		}))
-	}
-}
-
-// probe wraps a health check handler. It also allows OPTIONS, which HAProxy's checks use by default.
-func (s *server) probe(h http.HandlerFunc) http.Handler {
-	return s.only(h, http.MethodGet, http.MethodHead, http.MethodOptions)
-}
-
-// ready writes one line per check, with its name and either "ok" or the problem.
-func (s *server) ready(w http.ResponseWriter, _ *http.Request) {
-	checks, ready := s.Control.Ready()
-	var lines strings.Builder
-	for _, c := range checks {
-		state := "ok"
-		if said := cmp.Or(c.Problem, c.Note); said != "" {
-			state = strings.Join(strings.Fields(said), " ") // keep each check on one line
-		}
-		lines.WriteString(c.Name + ": " + state + "\n")
-	}
-	status := http.StatusOK
-	if !ready {
-		status = http.StatusServiceUnavailable
-		w.Header().Set("Retry-After", "1")
-	}
-	plain(w, status, lines.String())
-}
-
-func plain(w http.ResponseWriter, status int, text string) {
-	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	w.WriteHeader(status)
-	_, _ = io.WriteString(w, text)
-}
-
-// isConsole reports whether path belongs to the console. Its static files are public, because they contain no
-// data and a browser has no token when it loads them.
-func isConsole(path string) bool { return strings.HasPrefix(path+"/", console.Path) }
-
-// mountConsole registers the web console.
-func (s *server) mountConsole() {
-	serve := s.getOnly(console.Handler(s.noSuchCall))
-	s.mux.Handle(console.Path, serve)
-	s.mux.Handle(strings.TrimSuffix(console.Path, "/"), serve)
-}
-
-// whoami returns the name, role and scope of the request's token.
-func (s *server) whoami(r *request) (any, error) {
-	caller := callerOf(r.Request)
-	return api.Whoami{Name: caller.Name, Role: string(caller.Role), Scope: string(caller.Scope)}, nil
 }

@@ -18,7 +18,7 @@ type Scope string
 // ScopeOf returns the scope of the token that sent a request, given the request's context. Handlers can use
 // request.scope instead.
 func ScopeOf(ctx context.Context) Scope {
-	a, _ := ctx.Value(askerKey{}).(asker)
+	a, _ := ctx.Value(requesterKey{}).(requester)
 	return a.Scope
 }
 
@@ -51,10 +51,14 @@ func parseScope(text string) (Scope, error) {
 			continue
 		}
 		if !scopePattern.MatchString(entry) {
-			return "", fmt.Errorf("invalid scope %q: must be API or product names and URL prefixes separated by commas, such as shop-*,cart,https://api.example/shop", printable(text))
+			return "", fmt.Errorf(
+				"invalid scope %q: must be API or product names and URL prefixes separated by commas, "+
+					"such as shop-*,cart,https://api.example/shop",
+				printable(text))
 		}
 		hasName = true
 	}
+
 	if !hasName {
 		return "", fmt.Errorf("invalid scope %q: must also name APIs or products, such as shop-*", printable(text))
 	}
@@ -82,16 +86,16 @@ func (sc scoping) check(r *http.Request) error {
 	case !caller.Scope.Limited(), sc == byHandler, sc == anyScope:
 		return nil
 	case sc == byPath && r.PathValue("key") != "":
-		return caller.reach(r.PathValue("key"))
+		return caller.checkScope(r.PathValue("key"))
 	}
 	return caller.outOfScope("this requires an unscoped token")
 }
 
-// reach returns HTTP 403 unless the named API or product is in the token's scope. The error is the same whether or
+// checkScope returns HTTP 403 unless the named API or product is in the token's scope. The error is the same whether or
 // not the name exists.
-func (r *request) reach(name string) error { return callerOf(r.Request).reach(name) }
+func (r *request) checkScope(name string) error { return callerOf(r.Request).checkScope(name) }
 
-func (c Caller) reach(name string) error {
+func (c Caller) checkScope(name string) error {
 	if c.Scope.Includes(name) {
 		return nil
 	}
@@ -100,5 +104,6 @@ func (c Caller) reach(name string) error {
 
 // outOfScope returns HTTP 403, with a message that also names the token's scope.
 func (c Caller) outOfScope(format string, args ...any) error {
-	return rejection(http.StatusForbidden, "%s, but %s's token is limited to %s", fmt.Sprintf(format, args...), c.Name, c.Scope)
+	return rejection(http.StatusForbidden, "%s, but %s's token is limited to %s",
+		fmt.Sprintf(format, args...), c.Name, c.Scope)
 }

@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/tollgate/tollgate/node/admin/review"
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
@@ -20,28 +21,28 @@ type outline struct {
 }
 
 func outlineOf(doc *reader.Document) outline {
-	d := doc.API
-	o := outline{key: d.Key, urls: d.PublicURLStrings(), onlyURLs: d.OnlyPublicURLs}
-	if d.Product != nil {
-		o.offer = &d.Product.Offer
+	api := doc.API
+	o := outline{key: api.Key, urls: api.PublicURLStrings(), onlyURLs: api.OnlyPublicURLs}
+	if api.Product != nil {
+		o.offer = &api.Product.Offer
 	}
 	return o
 }
 
-func liveOutline(d *catalog.Summary) outline {
-	return outline{d.Key, d.PublicURLs, d.OnlyPublicURLs, d.Offer}
+func liveOutline(summary *catalog.Summary) outline {
+	return outline{summary.Key, summary.PublicURLs, summary.OnlyPublicURLs, summary.Offer}
 }
 
-// reachAll returns HTTP 403 unless a revision's name is in scope, along with every API that it includes as a product.
-func (r *request) reachAll(o outline) error { return callerOf(r.Request).reachAll(o) }
+// checkOutlineScope returns HTTP 403 unless a revision's name is in scope, along with every API that it includes as a product.
+func (r *request) checkOutlineScope(o outline) error { return callerOf(r.Request).checkOutlineScope(o) }
 
-func (c Caller) reachAll(o outline) error {
+func (c Caller) checkOutlineScope(o outline) error {
 	names := []string{o.key}
 	if o.offer != nil {
 		names = append(names, o.offer.APIs...)
 	}
 	for _, name := range names {
-		if err := c.reach(name); err != nil {
+		if err := c.checkScope(name); err != nil {
 			return err
 		}
 	}
@@ -59,6 +60,7 @@ func (s *server) permitChanges(r *request, deployed []outline, deleted []string)
 	if !r.scope().Limited() {
 		return nil
 	}
+
 	all, err := s.unfiltered.APIs(r.Context())
 	if err != nil {
 		return err
@@ -71,24 +73,30 @@ func (s *server) permitChanges(r *request, deployed []outline, deleted []string)
 
 // denied returns HTTP 403, by name, for each of the changes that a scoped token may not make in the given state.
 func (c Caller) denied(deployed []outline, deleted []string, all []catalog.Summary) map[string]error {
-	reasons, changed := map[string]error{}, map[string]bool{}
+	reasons := map[string]error{}
+	changed := map[string]bool{}
 	for key, why := range c.Scope.forbiddenURLs(deployed, all) {
 		reasons[key] = c.outOfScope("%s", why)
 	}
+
 	for _, key := range deleted {
 		changed[key] = true
 	}
 	for _, o := range deployed {
 		changed[o.key] = true
-		if err := c.reachAll(o); err != nil {
+		if err := c.checkOutlineScope(o); err != nil {
 			reasons[o.key] = err
 		}
 	}
+
 	// An API that leaves a product loses the product's limits and prices, so its live APIs must be in scope too.
 	for i := range all {
-		d := &all[i]
-		if changed[d.Key] && reasons[d.Key] == nil && d.DeployedRevision != nil && c.reachAll(liveOutline(d)) != nil {
-			reasons[d.Key] = c.outOfScope("the live product %q includes an API of another team, so only a token that covers both can change it", d.Key)
+		live := &all[i]
+		changesLive := changed[live.Key] && live.DeployedRevision != nil
+		if changesLive && reasons[live.Key] == nil && c.checkOutlineScope(liveOutline(live)) != nil {
+			reasons[live.Key] = c.outOfScope(
+				"the live product %q includes an API of another team, so only a token that covers both can change it",
+				live.Key)
 		}
 	}
 	return reasons
@@ -100,7 +108,7 @@ func (s *server) scopeWarnings(r *request, doc *reader.Document) []config.Proble
 	if !errors.As(s.permitDeploy(r, outlineOf(doc)), &forbidden) {
 		return nil
 	}
-	return []config.Problem{{Path: dialectOf(doc).urlsPath(), Message: forbidden.Message}}
+	return []config.Problem{{Path: review.DialectOf(doc).URLsPath(), Message: forbidden.Message}}
 }
 
 var quotedName = regexp.MustCompile(`"[A-Za-z0-9._~-]+"`)

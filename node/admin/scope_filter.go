@@ -11,9 +11,12 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	history "github.com/tollgate/tollgate/node/rejections"
 	"github.com/tollgate/tollgate/proxy"
+	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store"
 	"github.com/tollgate/tollgate/store/catalog"
+	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
 	"github.com/tollgate/tollgate/store/slots"
 	"github.com/tollgate/tollgate/store/usage"
@@ -21,7 +24,10 @@ import (
 
 // scopedControl removes everything outside the request's scope from what a Control returns. Handlers read through
 // it, so their lists, warnings and hints cannot name an API that the token may not see.
-type scopedControl struct{ Control }
+//
+// It deliberately embeds nothing, so that a new method of Control doesn't compile until you either filter it here, or
+// add it to scope_passthrough.go with the reason why that is safe.
+type scopedControl struct{ node Control }
 
 // hiddenName replaces a name that is outside the token's scope.
 const hiddenName = usage.Hidden
@@ -39,7 +45,8 @@ func (s Scope) hides(consumer string) bool {
 }
 
 // callerFilter returns a function that reports whether the scope hides the caller of an API's limit. That is a consumer
-// or key of a product outside the scope, or a label value that only such consumers have. The function caches the label values,
+// or key of a product outside the scope, or a label value that only such consumers have. The function caches the
+// label values,
 // so it must not be kept.
 func (s Scope) callerFilter(q Quotas) func(key string, by quota.By, caller string) bool {
 	type source struct{ key, label string }
@@ -48,24 +55,26 @@ func (s Scope) callerFilter(q Quotas) func(key string, by quota.By, caller strin
 		all    bool
 	}
 	cache := map[source]known{}
+
 	return func(key string, by quota.By, caller string) bool {
 		label, byLabel := by.Label()
 		if !byLabel || !s.Limited() || caller == "" {
 			return (by == quota.ByConsumer || by == quota.ByKey) && s.hides(caller)
 		}
-		k, ok := cache[source{key, label}]
+
+		labels, ok := cache[source{key, label}]
 		if !ok {
-			k.values, k.all = q.LabelValues(key, label, s.Includes)
-			cache[source{key, label}] = k
+			labels.values, labels.all = q.LabelValues(key, label, s.Includes)
+			cache[source{key, label}] = labels
 		}
-		return !k.all && !k.values[caller]
+		return !labels.all && !labels.values[caller]
 	}
 }
 
-// reachConsumer returns HTTP 403 if the token's scope hides a consumer.
-func (r *request) reachConsumer(consumer string) error {
+// checkConsumerScope returns HTTP 403 if the token's scope hides a consumer.
+func (r *request) checkConsumerScope(consumer string) error {
 	if product, _, qualified := strings.Cut(consumer, "/"); qualified {
-		return r.reach(product)
+		return r.checkScope(product)
 	}
 	return nil
 }
@@ -74,11 +83,11 @@ func (c scopedControl) Cluster(ctx context.Context) api.ClusterStatus {
 	if ScopeOf(ctx).Limited() {
 		return api.ClusterStatus{}
 	}
-	return c.Control.Cluster(ctx)
+	return c.node.Cluster(ctx)
 }
 
 func (c scopedControl) APIs(ctx context.Context) ([]catalog.Summary, error) {
-	all, err := c.Control.APIs(ctx)
+	all, err := c.node.APIs(ctx)
 	return ScopeOf(ctx).summaries(all), err
 }
 
@@ -93,76 +102,96 @@ func (c scopedControl) API(ctx context.Context, key string) (catalog.Entry, erro
 	if !ScopeOf(ctx).Includes(key) {
 		return catalog.Entry{}, ErrNotFound
 	}
-	return c.Control.API(ctx, key)
+	return c.node.API(ctx, key)
 }
 
 // Overview builds a new value, so that a field is hidden until it is filtered here.
 func (c scopedControl) Overview(ctx context.Context) (Overview, error) {
-	all, err := c.Control.Overview(ctx)
-	s := ScopeOf(ctx)
-	if err != nil || !s.Limited() {
+	all, err := c.node.Overview(ctx)
+	scope := ScopeOf(ctx)
+	if err != nil || !scope.Limited() {
 		return all, err
 	}
-	// Hours, Down and Quotas are only looked up by the names in Domains.
-	own := Overview{APIs: s.summaries(all.APIs), Hours: all.Hours, Down: all.Down, Quotas: all.Quotas, Missing: all.Missing}
-	own.Callers = map[string][]NearCaller{}
-	hides := s.callerFilter(c)
-	for _, d := range own.APIs {
-		for _, near := range all.Callers[d.Key] {
-			if hides(d.Key, near.By, near.Value) || near.Consumer != nil && !s.Includes(near.Consumer.Owner) {
-				near.Value, near.Consumer = hiddenName, nil
+
+	// Hours, Down and Quotas are only looked up by the names in APIs.
+	visible := Overview{
+		APIs:    scope.summaries(all.APIs),
+		Hours:   all.Hours,
+		Down:    all.Down,
+		Quotas:  all.Quotas,
+		Missing: all.Missing,
+	}
+	visible.Callers = map[string][]NearCaller{}
+	hides := scope.callerFilter(c)
+	for _, summary := range visible.APIs {
+		for _, near := range all.Callers[summary.Key] {
+			foreignConsumer := near.Consumer != nil && !scope.Includes(near.Consumer.Owner)
+			if hides(summary.Key, near.By, near.Value) || foreignConsumer {
+				near.Value = hiddenName
+				near.Consumer = nil
 			}
-			own.Callers[d.Key] = append(own.Callers[d.Key], near)
+			visible.Callers[summary.Key] = append(visible.Callers[summary.Key], near)
 		}
 	}
+
 	hosts := map[string]bool{}
-	for _, d := range own.APIs {
-		for _, u := range d.PublicURLs {
-			hosts[prefixOf(u).host] = d.DeployedRevision != nil || hosts[prefixOf(u).host]
+	for _, summary := range visible.APIs {
+		if summary.DeployedRevision == nil {
+			continue
+		}
+		for _, u := range summary.PublicURLs {
+			hosts[prefixOf(u).host] = true
 		}
 	}
-	own.Orders = without(all.Orders, func(o CertificateOrder) bool { return !hosts[o.Host] })
-	own.Certificates = without(all.Certificates, func(c NodeCertificate) bool {
+	visible.Orders = without(all.Orders, func(o CertificateOrder) bool { return !hosts[o.Host] })
+	visible.Certificates = without(all.Certificates, func(c NodeCertificate) bool {
 		if c.API != "" {
-			return !s.Includes(c.API)
+			return !scope.Includes(c.API)
 		}
 		return len(c.Names) == 0 || slices.ContainsFunc(c.Names, func(name string) bool { return !hosts[name] })
 	})
-	return own, nil
+	return visible, nil
 }
 
 func (c scopedControl) Audit(ctx context.Context, n int) ([]store.Audit, error) {
-	s := ScopeOf(ctx)
-	if !s.Limited() {
-		return c.Control.Audit(ctx, n)
+	scope := ScopeOf(ctx)
+	if !scope.Limited() {
+		return c.node.Audit(ctx, n)
 	}
-	all, err := c.Control.Audit(ctx, store.MaxAudit)
-	own := without(all, func(a store.Audit) bool { return !isAboutAPI(a.Action) || !s.Includes(a.Subject) })
-	own, hides := own[:min(n, len(own))], s.callerFilter(c)
-	for i := range own {
-		a := &own[i]
-		if s.hides(a.Key) || a.Key != "" && s.hides(a.Consumer) {
+
+	all, err := c.node.Audit(ctx, store.MaxAudit)
+	visible := without(all, func(a store.Audit) bool { return !isAboutAPI(a.Action) || !scope.Includes(a.Subject) })
+	visible = visible[:min(n, len(visible))]
+	hides := scope.callerFilter(c)
+	for i := range visible {
+		a := &visible[i]
+		if scope.hides(a.Key) || (a.Key != "" && scope.hides(a.Consumer)) {
 			a.Key = hiddenName
 		}
-		if s.hides(a.Consumer) {
+		if scope.hides(a.Consumer) {
 			a.Consumer = hiddenName
 		}
 		if label, value, ok := strings.Cut(a.Label, "="); ok && hides(a.Subject, quota.ByLabel(label), value) {
 			a.Label = label + "=" + hiddenName
 		}
 	}
-	return own, err
+	return visible, err
 }
 
-// isAboutAPI reports whether the Domain of an audit entry with this action names an API or product. For other
+// isAboutAPI reports whether the Subject of an audit entry with this action names an API or product. For other
 // actions it names something else, such as a node, which a scope may match by accident.
 func isAboutAPI(action string) bool {
 	subject, _, _ := strings.Cut(action, ".")
-	return slices.Contains([]string{store.ActionImport, store.ActionDeploy, store.ActionRollBack, store.ActionDelete, "balance", "consumer", "key", "quota"}, subject)
+	switch subject {
+	case store.ActionImport, store.ActionDeploy, store.ActionRollBack, store.ActionDelete,
+		"balance", "consumer", "key", "quota":
+		return true
+	}
+	return false
 }
 
 func (c scopedControl) Top(ctx context.Context, key string, n int, nearest bool) ([]quota.CallerReading, error) {
-	top, err := c.Control.Top(ctx, key, n, nearest)
+	top, err := c.node.Top(ctx, key, n, nearest)
 	hides := ScopeOf(ctx).callerFilter(c)
 	for i := range top {
 		if hides(key, top[i].By, top[i].Value) {
@@ -173,7 +202,7 @@ func (c scopedControl) Top(ctx context.Context, key string, n int, nearest bool)
 }
 
 func (c scopedControl) Losses(ctx context.Context, key string) []store.NamedLoss {
-	losses := c.Control.Losses(ctx, key)
+	losses := c.node.Losses(ctx, key)
 	hides := ScopeOf(ctx).callerFilter(c)
 	for _, loss := range losses {
 		for i := range loss.Callers {
@@ -186,7 +215,7 @@ func (c scopedControl) Losses(ctx context.Context, key string) []store.NamedLoss
 }
 
 func (c scopedControl) InFlight(ctx context.Context, key string) ([]quota.Limit, []slots.Use, []string) {
-	limits, uses, missing := c.Control.InFlight(ctx, key)
+	limits, uses, missing := c.node.InFlight(ctx, key)
 	hides := ScopeOf(ctx).callerFilter(c)
 	for i := range uses {
 		if hides(key, uses[i].Limit.By, uses[i].Caller) {
@@ -198,18 +227,21 @@ func (c scopedControl) InFlight(ctx context.Context, key string) ([]quota.Limit,
 
 // Overrides masks only the names that are meant for people, so Caller must not reach a response.
 func (c scopedControl) Overrides(ctx context.Context, key string) []store.Override {
-	list := c.Control.Overrides(ctx, key)
+	list := c.node.Overrides(ctx, key)
 	hides := ScopeOf(ctx).callerFilter(c)
 	for i := range list {
 		if o := &list[i]; hides(key, o.Name.By, o.Shown) {
-			o.Shown, o.Consumer = hiddenName, ""
+			o.Shown = hiddenName
+			o.Consumer = ""
 		}
 	}
 	return list
 }
 
 // Usage merges the hidden consumers into one group, which keeps the totals correct.
-func (c scopedControl) Usage(ctx context.Context, q usage.Query, by usage.Group, zone *time.Location) (usage.Sums, bool, error) {
+func (c scopedControl) Usage(
+	ctx context.Context, q usage.Query, by usage.Group, zone *time.Location,
+) (usage.Sums, bool, error) {
 	s := ScopeOf(ctx)
 	if !s.Includes(q.Owner) {
 		return usage.Sums{}, false, ErrNotFound
@@ -217,12 +249,14 @@ func (c scopedControl) Usage(ctx context.Context, q usage.Query, by usage.Group,
 	if s.Limited() {
 		q.Hides = s.hides
 	}
-	return c.Control.Usage(ctx, q, by, zone)
+	return c.node.Usage(ctx, q, by, zone)
 }
 
-func (c scopedControl) TakeIn(ctx context.Context, domain string, list []catalog.ConsumerImport, dryRun bool) (Imported, error) {
+func (c scopedControl) TakeIn(
+	ctx context.Context, key string, list []catalog.ConsumerImport, dryRun bool,
+) (Imported, error) {
 	s := ScopeOf(ctx)
-	done, err := c.Control.TakeIn(ctx, domain, list, dryRun)
+	done, err := c.node.TakeIn(ctx, key, list, dryRun)
 	for i, f := range done.Faults {
 		var owner *catalog.KeyOwnerError
 		if errors.As(f.Err, &owner) && !s.Includes(owner.Owner) {
@@ -237,26 +271,43 @@ func (c scopedControl) TakeIn(ctx context.Context, domain string, list []catalog
 func (s Scope) eventFilter(q Quotas) func(*api.Event) bool {
 	hides := s.callerFilter(q)
 	return func(e *api.Event) bool {
-		return s.Limited() && (e.Domain == "" || !s.Includes(e.Domain) || e.Product != "" && !s.Includes(e.Product) || hides(e.Domain, quota.By(e.By), e.Caller))
+		if !s.Limited() {
+			return false
+		}
+		return !s.includesBoth(e.Domain, e.Product) || hides(e.Domain, quota.By(e.By), e.Caller)
 	}
+}
+
+// includesBoth reports whether an event or a metric names an API in scope, and no product outside it.
+func (s Scope) includesBoth(apiName, product string) bool {
+	if apiName == "" || !s.Includes(apiName) {
+		return false
+	}
+	return product == "" || s.Includes(product)
 }
 
 // metrics returns a Gatherer with only the request and quota metrics of the APIs in scope. The domain label of other
 // metrics, such as the rate limit service's, does not name an API.
 func (s Scope) metrics(all prometheus.Gatherer) prometheus.Gatherer {
-	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
+	isHidden := func(m *dto.Metric) bool {
+		labels := map[string]string{}
+		for _, l := range m.GetLabel() {
+			labels[l.GetName()] = l.GetValue()
+		}
+		return !s.includesBoth(labels["domain"], labels["product"])
+	}
+
+	return prometheus.GathererFunc(func() (visible []*dto.MetricFamily, _ error) {
 		families, err := all.Gather()
-		return slices.DeleteFunc(families, func(f *dto.MetricFamily) bool {
-			f.Metric = slices.DeleteFunc(f.Metric, func(m *dto.Metric) bool {
-				labels := map[string]string{}
-				for _, l := range m.GetLabel() {
-					labels[l.GetName()] = l.GetValue()
-				}
-				domain, product := labels["domain"], labels["product"]
-				return domain == "" || !s.Includes(domain) || product != "" && !s.Includes(product)
-			})
-			return len(f.Metric) == 0 || !strings.HasPrefix(f.GetName(), "tollgate_proxy_") && !strings.HasPrefix(f.GetName(), "tollgate_quota_")
-		}), err
+		for _, family := range families {
+			name := family.GetName()
+			aboutAPIs := strings.HasPrefix(name, "tollgate_proxy_") || strings.HasPrefix(name, "tollgate_quota_")
+			family.Metric = slices.DeleteFunc(family.Metric, isHidden)
+			if aboutAPIs && len(family.Metric) > 0 {
+				visible = append(visible, family)
+			}
+		}
+		return visible, err
 	})
 }
 
@@ -269,8 +320,79 @@ func permitExplanation(r *request, e *proxy.Explanation) error {
 	}
 	for _, owner := range e.Owners {
 		if !caller.Scope.Includes(owner) {
-			return caller.outOfScope("these credentials belong to another product, so explaining the request requires access to it")
+			return caller.outOfScope(
+				"these credentials belong to another product, so explaining the request requires access to it")
 		}
 	}
 	return nil
+}
+
+// Rejections keeps the counts for APIs outside the scope, since they are about the token's own consumer, but hides their
+// names and limits. The limits of the consumer's product, its balance and its keys' budgets stay visible.
+func (c scopedControl) Rejections(ctx context.Context, q RejectionsQuery) (history.Result, []string, error) {
+	result, missing, err := c.node.Rejections(ctx, q)
+	scope := ScopeOf(ctx)
+	if !scope.Limited() {
+		return result, missing, err
+	}
+
+	texts := map[string]map[string]bool{}
+	hasLimit := func(key, text string) bool {
+		if texts[key] == nil {
+			texts[key] = c.limitTexts(ctx, key)
+		}
+		return texts[key][text]
+	}
+
+	for i := range result.Counts {
+		count := &result.Counts[i]
+		if scope.Includes(count.API) {
+			continue
+		}
+
+		// The history doesn't record whose limit it was, so its description is shown only if the product alone accounts for it.
+		aboutFunds := count.Code == apierror.InsufficientBalance.Code || count.Code == apierror.BudgetExhausted.Code
+		aboutProduct := aboutFunds ||
+			(count.Limit != "" && hasLimit(count.Owner, count.Limit) && !hasLimit(count.API, count.Limit))
+		if !aboutProduct || !scope.Includes(count.Owner) {
+			count.Limit = ""
+		}
+		count.Owner = q.APIOrProduct
+		count.API = hiddenName
+	}
+
+	result.Counts = history.Sum(result.Counts)
+	return result, missing, err
+}
+
+// limitTexts returns the ways in which a rejection can name the live limits of an API or product, for any plan or
+// individual limit.
+func (c scopedControl) limitTexts(ctx context.Context, key string) map[string]bool {
+	texts := map[string]bool{}
+	owner := c.node.Units(ctx).API(key)
+	if owner == nil {
+		return texts
+	}
+
+	overrides := c.node.Overrides(ctx, key)
+	for _, l := range owner.AllLimits() {
+		values := map[uint64]bool{l.Max: true}
+		name := l.Name()
+		for _, p := range l.Plans {
+			values[l.PlanLimit(p.Name)] = true
+		}
+		for _, o := range overrides {
+			if o.Name == name {
+				values[uint64(o.Override.Max)] = true
+			}
+		}
+
+		for value := range values {
+			for _, measure := range []config.Measure{config.Requests, config.Units, config.Dollars} {
+				texts[string(config.AppendLimit(nil, &l, value, measure))] = true // as nodes of release 1.2 name it
+				texts[string(config.AppendExceeded(nil, &l, value, measure))] = true
+			}
+		}
+	}
+	return texts
 }

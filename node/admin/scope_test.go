@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"errors"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -207,5 +208,16 @@ func (r redrafted) DeployAPI(_ context.Context, key string, _ uint64, cond catal
 func TestScopedDeployIsPinned(t *testing.T) {
 	if w := sendAs(t, Config{Control: redrafted{newFake()}}, "deploy:shop", "POST /v1/apis/shop/deploy", `{"revision":2}`); w.Code != 409 {
 		t.Errorf("%d %s", w.Code, w.Body)
+	}
+}
+
+// TestScopedControlEmbedsNothing guards the rule that each method of Control is scoped on purpose. An embedded
+// interface would pass its future methods through unfiltered.
+func TestScopedControlEmbedsNothing(t *testing.T) {
+	typ := reflect.TypeFor[scopedControl]()
+	for i := range typ.NumField() {
+		if f := typ.Field(i); f.Anonymous {
+			t.Errorf("scopedControl embeds %v: filter its methods, or list them in scope_passthrough.go", f.Type)
+		}
 	}
 }

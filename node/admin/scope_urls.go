@@ -38,9 +38,12 @@ func prefixOf(stored string) prefix {
 func (o outline) prefixes() (list []prefix) {
 	add := func(stored string, isName bool) {
 		p := prefixOf(stored)
-		p.key, p.isName, p.native = o.key, isName, o.onlyURLs
+		p.key = o.key
+		p.isName = isName
+		p.native = o.onlyURLs
 		list = append(list, p)
 	}
+
 	for _, u := range o.urls {
 		add(u, false)
 	}
@@ -69,7 +72,7 @@ func (p prefix) sharesHost(others []prefix) bool {
 		isWhole[other.host] = isWhole[other.host] || other.path == ""
 	}
 	return slices.ContainsFunc(others, func(other prefix) bool {
-		return other.matchesHost(p.host) || p.matchesHost(other.host) && !isWhole[other.host]
+		return other.matchesHost(p.host) || (p.matchesHost(other.host) && !isWhole[other.host])
 	})
 }
 
@@ -100,34 +103,45 @@ func (s Scope) urlPrefixes() (list []prefix) {
 // forbiddenURLs returns the reason, by name, why a revision may not be deployed with one of its new URLs. A URL is not
 // new if any API in scope is live at it, so a team keeps what an unscoped token has once deployed for it.
 func (s Scope) forbiddenURLs(next []outline, all []catalog.Summary) map[string]string {
-	var foreign, own, added []prefix
-	isOwn := map[string]bool{}
+	var foreign, inScope, added []prefix
+	isLive := map[string]bool{}
 	for i := range all {
-		d := &all[i]
+		summary := &all[i]
 		switch {
-		case d.DeployedRevision == nil:
-		case s.Includes(d.Key):
-			own = append(own, liveOutline(d).prefixes()...)
+		case summary.DeployedRevision == nil:
+		case s.Includes(summary.Key):
+			inScope = append(inScope, liveOutline(summary).prefixes()...)
 		default:
-			foreign = append(foreign, liveOutline(d).prefixes()...)
+			foreign = append(foreign, liveOutline(summary).prefixes()...)
 		}
 	}
-	for _, p := range own {
-		isOwn[config.LocationOf(p.url)] = true
+
+	for _, p := range inScope {
+		isLive[config.LocationOf(p.url)] = true
 	}
 	for _, o := range next {
-		added = append(added, slices.DeleteFunc(o.prefixes(), func(p prefix) bool { return isOwn[config.LocationOf(p.url)] })...)
+		added = append(added, slices.DeleteFunc(o.prefixes(), func(p prefix) bool {
+			return isLive[config.LocationOf(p.url)]
+		})...)
 	}
-	reasons, allowed := map[string]string{}, s.urlPrefixes()
+
+	reasons := map[string]string{}
+	allowed := s.urlPrefixes()
 	for _, p := range added {
 		switch {
 		case allowed != nil && !p.isName && !slices.ContainsFunc(allowed, func(a prefix) bool { return a.contains(p) }):
-			reasons[p.key] = fmt.Sprintf("the URL %s is not below any URL prefix in the scope, so only an unscoped token can add it", p.url)
+			reasons[p.key] = fmt.Sprintf(
+				"the URL %s is not below any URL prefix in the scope, so only an unscoped token can add it",
+				p.url)
 		case p.path == "" && (p.host == "" || p.sharesHost(foreign)):
-			reasons[p.key] = fmt.Sprintf("the URL %s would receive every request that no other API serves, so only an unscoped token can add it", p.url)
+			reasons[p.key] = fmt.Sprintf(
+				"the URL %s would receive every request that no other API serves, "+
+					"so only an unscoped token can add it",
+				p.url)
 		}
 	}
-	for _, p := range append(takeovers(added, own, foreign, false), takeovers(added, own, foreign, true)...) {
+
+	for _, p := range append(takeovers(added, inScope, foreign, false), takeovers(added, inScope, foreign, true)...) {
 		why := "would take requests from another API"
 		if p.host != "" && p.path == "" {
 			why += " (one that is served on every host, for example)"
@@ -140,10 +154,11 @@ func (s Scope) forbiddenURLs(next []outline, all []catalog.Summary) map[string]s
 // takeovers returns the added prefixes that would take a request from a foreign one. It asks the gateway's own router,
 // since precedence is subtle: the first URL on a host, for example, hides a TOAST API's URLs on the wildcard that covers the
 // host, but not a native API's. The allNative argument says what to assume of the APIs whose format is unknown.
-func takeovers(added, own, foreign []prefix, allNative bool) (list []prefix) {
+func takeovers(added, inScope, foreign []prefix, allNative bool) (list []prefix) {
 	if len(added) == 0 || len(foreign) == 0 {
 		return nil
 	}
+
 	// If two prefixes are equal after folding, the first one wins.
 	type api struct{ foreign, native bool }
 	var before, after vhost.Table[api]
@@ -156,24 +171,30 @@ func takeovers(added, own, foreign []prefix, allNative bool) (list []prefix) {
 	mount(&after, added, false)
 	for _, t := range []*vhost.Table[api]{&before, &after} {
 		mount(t, foreign, true)
-		mount(t, own, false)
+		mount(t, inScope, false)
 	}
-	byURL, byHost := map[string]prefix{}, map[string][]prefix{}
+
+	byURL := map[string]prefix{}
+	byHost := map[string][]prefix{}
 	for _, p := range added {
-		byURL[p.url], byHost[p.host] = p, append(byHost[p.host], p)
+		byURL[p.url] = p
+		byHost[p.host] = append(byHost[p.host], p)
 	}
+
 	// A request can only change hands on a new prefix's host, and its path then matches that prefix or a foreign one
 	// like the longer of the two does. As a host name, "*.example.com" matches nothing but the wildcard.
 	for host, onHost := range byHost {
 		for _, candidates := range [][]prefix{foreign, onHost} {
 			for _, at := range candidates {
 				path := []byte(at.path + "/")
-				was, _, _ := before.Find([]byte(host), path, path)
-				is, _, _ := after.Find([]byte(host), path, path)
-				if !was.API.foreign || is.API.foreign && is.URL == was.URL {
+				oldMatch, _, _ := before.Find([]byte(host), path, path)
+				newMatch, _, _ := after.Find([]byte(host), path, path)
+				unchanged := newMatch.API.foreign && newMatch.URL == oldMatch.URL
+				if !oldMatch.API.foreign || unchanged {
 					continue
 				}
-				taker, takes := byURL[is.URL]
+
+				taker, takes := byURL[newMatch.URL]
 				if !takes { // the request is lost, because the host now hides a wildcard
 					taker = onHost[0]
 				}

@@ -27,7 +27,7 @@ type Secrets interface {
 	// DeleteSecret deletes a secret that no live API or draft uses. It may return ErrNoSecret.
 	DeleteSecret(ctx context.Context, name string) error
 	// SecretsFor returns all secrets in their encrypted form, and a *config.SecretError if the API could not be
-	// served with them. It only consults the local replica, so call Domain first to bring that up to date.
+	// served with them. It only consults the local replica, so call API first to bring that up to date.
 	SecretsFor(d *config.API) (all store.Secrets, unusable error)
 	// AdoptSecrets re-encrypts a backup's secrets for this cluster. The backupKey argument is optional, and holds
 	// the cluster key that they were encrypted with.
@@ -43,7 +43,8 @@ func (s *server) listSecrets(r *request) (any, error) { return s.Control.Secrets
 func (r *request) secretName() (string, error) {
 	name := r.PathValue("name")
 	if !config.IsSecretName(name) {
-		return "", rejection(http.StatusUnprocessableEntity, "invalid secret name %q: must be %s", printable(name), config.WantSecretName)
+		return "", rejection(http.StatusUnprocessableEntity, "invalid secret name %q: must be %s",
+			printable(name), config.WantSecretName)
 	}
 	return name, nil
 }
@@ -60,30 +61,39 @@ func (s *server) putSecret(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// The usual messages about a request body quote from it, and could therefore reveal the value.
-	var to api.SecretChange
+	var change api.SecretChange
 	var apis json.RawMessage
 	var value *string
-	if !json.Valid(raw) || decode(raw, []field{{"value", &value}, {"apis", (*rawValue)(&apis)}}) != nil || value == nil || json.Unmarshal(raw, &to) != nil {
-		return nil, rejection(http.StatusBadRequest, `the body must be JSON such as {"value": "…", "apis": ["chat*"]}, where apis is optional`)
+	fields := []field{{"value", &value}, {"apis", (*rawValue)(&apis)}}
+	wellFormed := json.Valid(raw) && decode(raw, fields) == nil && value != nil
+	if !wellFormed || json.Unmarshal(raw, &change) != nil {
+		return nil, rejection(http.StatusBadRequest,
+			`the body must be JSON such as {"value": "…", "apis": ["chat*"]}, where apis is optional`)
 	}
+
 	var problems []config.Problem
-	if err := config.CheckSecretValue(to.Value); err != nil {
+	if err := config.CheckSecretValue(change.Value); err != nil {
 		problems = append(problems, config.Problem{Path: "$.value", Message: err.Error()})
 	}
-	if len(to.APIs) > store.MaxSecretAPIs {
-		problems = append(problems, config.Problem{Path: "$.apis", Message: fmt.Sprintf("has %d entries, but at most %d are allowed; use a pattern such as chat*", len(to.APIs), store.MaxSecretAPIs)})
-		to.APIs = nil
+	if len(change.APIs) > store.MaxSecretAPIs {
+		problems = append(problems, problemf("$.apis",
+			"has %d entries, but at most %d are allowed; use a pattern such as chat*",
+			len(change.APIs), store.MaxSecretAPIs))
+		change.APIs = nil
 	}
-	for i, pattern := range to.APIs {
+	for i, pattern := range change.APIs {
 		if !keyPattern.MatchString(strings.ReplaceAll(pattern, "*", "x")) {
-			problems = append(problems, config.Problem{Path: fmt.Sprintf("$.apis[%d]", i), Message: "must be an API's name, or a pattern such as chat*"})
+			path := fmt.Sprintf("$.apis[%d]", i)
+			problems = append(problems, problemf(path, "must be an API's name, or a pattern such as chat*"))
 		}
 	}
 	if problems != nil {
 		return nil, invalidInput("the secret", problems)
 	}
-	pending, err := s.Control.PutSecret(r.Context(), name, to)
+
+	pending, err := s.Control.PutSecret(r.Context(), name, change)
 	return api.SecretSaved{Name: name, Pending: append([]string{}, pending...)}, err
 }
 
@@ -101,28 +111,32 @@ func (s *server) deleteSecret(r *request) (any, error) {
 // checkSecrets rejects a document that refers to a secret which its API or the caller may not use. A secret that
 // is missing or unsuitable prevents a deploy, but is only a warning for a draft.
 func (s *server) checkSecrets(r *request, doc *reader.Document, deploy bool) (warnings []config.Problem, err error) {
-	d := doc.API
-	if len(d.Secrets) == 0 {
+	owner := doc.API
+	if len(owner.Secrets) == 0 {
 		return nil, nil
 	}
-	all, unusable := s.Control.SecretsFor(d)
+
+	all, unusable := s.Control.SecretsFor(owner)
 	var forbidden, problems []config.Problem
-	for _, name := range d.Secrets {
+	for _, name := range owner.Secrets {
 		add := func(to *[]config.Problem, format string, args ...any) {
-			*to = append(*to, config.Problem{Path: doc.SecretPaths[name], Message: fmt.Sprintf(format, args...)})
+			*to = append(*to, problemf(doc.SecretPaths[name], format, args...))
 		}
 		switch secret, exists := all[name]; {
-		case r.scope().Limited() && !secret.Lists(d.Key): // doesn't reveal whether the secret exists
-			add(&forbidden, "a token that is limited to some APIs can use the secret %q only if its --apis names the API %q", name, d.Key)
+		case r.scope().Limited() && !secret.Lists(owner.Key): // doesn't reveal whether the secret exists
+			add(&forbidden,
+				"a token that is limited to some APIs can use the secret %q only if its --apis names the API %q",
+				name, owner.Key)
 		case !exists:
 			add(&problems, "the secret %q does not exist; create it with tollgate secrets put %[1]s", name)
-		case !secret.Allows(d.Key):
-			add(&forbidden, "the secret %q is restricted to other APIs; to use it, add %q to its --apis", name, d.Key)
+		case !secret.Allows(owner.Key):
+			add(&forbidden, "the secret %q is restricted to other APIs; to use it, add %q to its --apis", name, owner.Key)
 		}
 	}
 	if unfit, ok := errors.AsType[*config.SecretError](unusable); ok && problems == nil {
 		problems = []config.Problem{{Path: doc.SecretPaths[unfit.Name], Message: unfit.Error()}}
 	}
+
 	switch {
 	case forbidden != nil:
 		e := invalidInput("the document", forbidden)
@@ -154,10 +168,12 @@ func (s *server) checkStoredSecrets(r *request, key string, rev catalog.Revision
 
 // prepareSecrets makes a backup's secrets readable in this cluster, or removes their values if the request says so.
 func (s *server) prepareSecrets(r *request, backup *store.Restorable) error {
-	key, without := strings.Join(strings.Fields(r.Header.Get(api.BackupKeyHeader)), "\n"), r.query.is("withoutSecrets")
+	key := strings.Join(strings.Fields(r.Header.Get(api.BackupKeyHeader)), "\n")
+	without := r.query.is("withoutSecrets")
 	switch {
 	case key != "" && without:
-		return rejection(http.StatusUnprocessableEntity, "withoutSecrets=true cannot be combined with the %s header", api.BackupKeyHeader)
+		return rejection(http.StatusUnprocessableEntity, "withoutSecrets=true cannot be combined with the %s header",
+			api.BackupKeyHeader)
 	case len(backup.Secrets()) == 0:
 		return nil
 	case without:

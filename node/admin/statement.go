@@ -39,17 +39,20 @@ func (s *server) getStatement(r *request) (any, error) {
 	}
 	offset, err := strconv.Atoi(cmp.Or(r.query["offset"], "0"))
 	if err != nil || offset < 0 {
-		return nil, invalidInput("the query", []config.Problem{{Path: "?offset", Message: "must be an integer of at least 0"}})
+		return nil, invalidParam("?offset", "must be an integer of at least 0")
 	}
 	column, descending := strings.CutPrefix(cmp.Or(r.query["sort"], "-units"), "-")
 	order := statementOrders[column]
 	if order == nil {
-		return nil, invalidInput("the query", []config.Problem{{Path: "?sort", Message: "must be consumer, name, plan, units, lost, prepaid or balance, with a leading - for descending order"}})
+		return nil, invalidParam("?sort",
+			"must be consumer, name, plan, units, lost, prepaid or balance, with a leading - for descending order")
 	}
+
 	out, rows, err := s.statement(r, key)
 	if err != nil {
 		return nil, err
 	}
+
 	if text := strings.ToLower(r.query["search"]); text != "" {
 		rows = slices.DeleteFunc(rows, func(row *api.StatementRow) bool {
 			return !strings.Contains(strings.ToLower(row.Consumer), text) && !strings.Contains(strings.ToLower(row.Name), text)
@@ -65,11 +68,14 @@ func (s *server) getStatement(r *request) (any, error) {
 		}
 		return result
 	})
+
 	if r.query.is("csv") {
 		r.w.Header().Set("Content-Type", "text/csv; charset=utf-8")
 		return document{body: statementCSV(&out, rows)}, nil
 	}
-	out.Total, out.Rows = len(rows), []api.StatementRow{}
+
+	out.Total = len(rows)
+	out.Rows = []api.StatementRow{}
 	for i, row := range rows {
 		out.Sum.Units += row.Units
 		out.Sum.Lost += row.Lost
@@ -85,8 +91,14 @@ func (s *server) getStatement(r *request) (any, error) {
 // statement returns a statement's heading, and a row for each consumer that has usage or a balance.
 func (s *server) statement(r *request, key string) (out api.Statement, rows []*api.StatementRow, err error) {
 	byConsumer := *r
-	byConsumer.query = query{"domain": key, "month": r.query["month"], "window": r.query["window"], "by": string(usage.GroupCaller), "running": "true"}
-	byConsumer.query["columns"] = string(usage.GroupPlan) // which warns about a change of plan within a window
+	byConsumer.query = query{
+		"domain":  key,
+		"month":   r.query["month"],
+		"window":  r.query["window"],
+		"by":      string(usage.GroupCaller),
+		"running": "true",
+		"columns": string(usage.GroupPlan), // which warns about a change of plan within a window
+	}
 	used, err := s.usageReport(&byConsumer)
 	if err != nil {
 		return out, nil, err
@@ -95,16 +107,25 @@ func (s *server) statement(r *request, key string) (out api.Statement, rows []*a
 	if err != nil {
 		return out, nil, err
 	}
+
 	live := s.Control.Units(r.Context())
-	d := live.API(key)
+	owner := live.API(key)
+	isPrepaid := owner != nil && owner.Product != nil && owner.Product.Prepaid
 	out = api.Statement{
-		Domain: key, From: used.From, To: used.To, Unit: used.Unit, BalanceUnit: live.OfCost(key),
-		HasBalances: used.Prepaid != 0 || d != nil && d.Product != nil && d.Product.Prepaid,
-		Provisional: used.Provisional, Incomplete: used.Incomplete, Warnings: used.Warnings,
+		Domain:      key,
+		From:        used.From,
+		To:          used.To,
+		Unit:        used.Unit,
+		BalanceUnit: live.OfCost(key),
+		HasBalances: used.Prepaid != 0 || isPrepaid,
+		Provisional: used.Provisional,
+		Incomplete:  used.Incomplete,
+		Warnings:    used.Warnings,
 	}
 	if len(used.Conditions) == 0 {
 		out.Unit = out.BalanceUnit
 	}
+
 	byName := make(map[string]*api.StatementRow, len(used.Groups))
 	for _, g := range used.Groups {
 		row := byName[g.Key] // a consumer has one group per plan
@@ -117,8 +138,12 @@ func (s *server) statement(r *request, key string) (out api.Statement, rows []*a
 		row.Lost += g.Lost
 		row.Prepaid += g.Prepaid
 	}
+
 	identify := func(row *api.StatementRow, c *catalog.Consumer) {
-		row.Domain, row.ID, row.Name, row.Plan = c.Owner, c.ID, c.Name, c.Plan
+		row.Domain = c.Owner
+		row.ID = c.ID
+		row.Name = c.Name
+		row.Plan = c.Plan
 	}
 	anyBalances := s.Control.HasBalances()
 	for _, c := range view.Consumers(key, catalog.ConsumerSearch{}) {
@@ -135,16 +160,20 @@ func (s *server) statement(r *request, key string) (out api.Statement, rows []*a
 			rows = append(rows, row)
 		}
 		identify(row, c)
-		row.Balance, out.HasBalances = balance, out.HasBalances || balance > 0
+		row.Balance = balance
+		out.HasBalances = out.HasBalances || balance > 0
 	}
+
 	for _, row := range rows {
 		if row.ID != "" {
 			continue
 		}
-		if c := view.FindCaller(key, row.Consumer); c != nil && c.CounterName(key) == row.Consumer && r.scope().Includes(c.Owner) {
+		c := view.FindCaller(key, row.Consumer)
+		if c != nil && c.CounterName(key) == row.Consumer && r.scope().Includes(c.Owner) {
 			identify(row, c)
 		}
 	}
+
 	out.Warnings = append(out.Warnings, formerPlanWarnings(used.Groups, byName)...)
 	return out, rows, nil
 }
@@ -174,30 +203,40 @@ func formerPlanWarnings(groups []api.UsageGroup, rows map[string]*api.StatementR
 }
 
 // statementCSV writes the rows for a spreadsheet. Amounts in dollars are decimal numbers, in columns that say so.
-func statementCSV(of *api.Statement, rows []*api.StatementRow) []byte {
+func statementCSV(statement *api.Statement, rows []*api.StatementRow) []byte {
 	type column struct {
 		plain, dollars string
 		unit           config.Unit
 		value          func(*api.StatementRow) int64
 	}
 	columns := []column{
-		{"units", "dollars", of.Unit, func(row *api.StatementRow) int64 { return row.Units }},
-		{"lost", "lostDollars", of.Unit, func(row *api.StatementRow) int64 { return row.Lost }},
+		{"units", "dollars", statement.Unit, func(row *api.StatementRow) int64 { return row.Units }},
+		{"lost", "lostDollars", statement.Unit, func(row *api.StatementRow) int64 { return row.Lost }},
 	}
-	if of.HasBalances {
+	if statement.HasBalances {
+		unit := statement.BalanceUnit
 		columns = append(columns,
-			column{"prepaid", "prepaidDollars", of.BalanceUnit, func(row *api.StatementRow) int64 { return row.Prepaid }},
-			column{"balance", "balanceDollars", of.BalanceUnit, func(row *api.StatementRow) int64 { return row.Balance }})
+			column{"prepaid", "prepaidDollars", unit, func(row *api.StatementRow) int64 { return row.Prepaid }},
+			column{"balance", "balanceDollars", unit, func(row *api.StatementRow) int64 { return row.Balance }})
 	}
+
 	body := bytes.NewBufferString("\ufeff")
 	out := csv.NewWriter(body)
 	cells := []string{"consumer", "name", "plan"}
 	for _, c := range columns {
-		cells = append(cells, map[config.Unit]string{config.Plain: c.plain, config.Microdollars: c.dollars}[c.unit])
+		if c.unit == config.Microdollars {
+			cells = append(cells, c.dollars)
+		} else {
+			cells = append(cells, c.plain)
+		}
 	}
 	_ = out.Write(append(cells, "provisional")) // writing to a buffer cannot fail
+
 	for _, row := range rows {
-		cells = append(cells[:0], spreadsheet.EscapeFormulas(row.Consumer), spreadsheet.EscapeFormulas(row.Name), spreadsheet.EscapeFormulas(row.Plan))
+		cells = append(cells[:0],
+			spreadsheet.EscapeFormulas(row.Consumer),
+			spreadsheet.EscapeFormulas(row.Name),
+			spreadsheet.EscapeFormulas(row.Plan))
 		for _, c := range columns {
 			if c.unit == config.Microdollars {
 				cells = append(cells, config.Decimal(c.value(row)).String())
@@ -205,8 +244,9 @@ func statementCSV(of *api.Statement, rows []*api.StatementRow) []byte {
 				cells = append(cells, strconv.FormatInt(c.value(row), 10))
 			}
 		}
-		_ = out.Write(append(cells, strconv.FormatBool(of.Provisional)))
+		_ = out.Write(append(cells, strconv.FormatBool(statement.Provisional)))
 	}
+
 	out.Flush()
 	return body.Bytes()
 }

@@ -3,12 +3,11 @@ package admin
 import (
 	"cmp"
 	"maps"
-	"net"
-	"net/url"
 	"slices"
 	"strings"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/describe"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/config/currency"
@@ -18,17 +17,19 @@ import (
 
 // getSummary describes the backends and plans of a live API or product.
 func (s *server) getSummary(r *request) (any, error) {
-	e, err := s.entry(r)
+	entry, err := s.entry(r)
 	if err != nil {
 		return nil, err
 	}
+
 	out := api.Summary{Backends: []api.Backend{}, Plans: []api.PlanTable{}, Missing: []string{}}
 	live := s.Control.Units(r.Context())
-	d := live.API(e.Key)
-	if d == nil {
+	owner := live.API(entry.Key)
+	if owner == nil {
 		return out, nil
 	}
-	sold, err := s.sellersOf(r, e.Key)
+
+	sold, err := s.sellersOf(r, entry.Key)
 	if err != nil {
 		return nil, err
 	}
@@ -36,36 +37,41 @@ func (s *server) getSummary(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, key := range append([]string{e.Key}, sold.products...) {
+	for _, key := range append([]string{entry.Key}, sold.products...) {
 		if table := planTable(live, view, key); table.Rows != nil {
 			out.Plans = append(out.Plans, table)
 		}
 	}
-	if d.Product != nil {
+	if owner.Product != nil {
 		return out, nil
 	}
-	traffic, down, missing := s.Control.Backends(r.Context(), e.Key)
+
+	traffic, down, missing := s.Control.Backends(r.Context(), entry.Key)
 	var merged []api.DownBackend
 	for _, t := range down {
 		merged = addDown(merged, t)
 	}
-	out.Backends, out.Missing = backendsOf(d), append(out.Missing, missing...)
-	speller, readings := limitSpeller{e.Key, live, hasCosts(d)}, view.Readings(e.Key)
+
+	out.Backends = backendsOf(owner)
+	out.Missing = append(out.Missing, missing...)
+	speller := describe.LimitSpeller{Owner: entry.Key, Units: live, HasCosts: describe.HasCosts(owner)}
+	readings := view.Readings(entry.Key)
 	for i := range out.Backends {
-		b := &out.Backends[i]
+		backend := &out.Backends[i]
 		for _, t := range traffic {
-			if t.Target == b.Name {
-				b.Requests, b.Failures = b.Requests+t.Requests, b.Failures+t.Failures
+			if t.Target == backend.Name {
+				backend.Requests += t.Requests
+				backend.Failures += t.Failures
 			}
 		}
-		if at := slices.IndexFunc(merged, func(t api.DownBackend) bool { return t.Target == b.Name }); at >= 0 {
-			b.Down = &merged[at]
+		if at := slices.IndexFunc(merged, func(t api.DownBackend) bool { return t.Target == backend.Name }); at >= 0 {
+			backend.Down = &merged[at]
 		}
 		for _, q := range readings {
-			if q.TargetName() == b.Name {
-				one := speller.status(&q, "")
-				one.Counter = counterOf(&q, "")
-				b.Caps = append(b.Caps, one)
+			if q.TargetName() == backend.Name {
+				status := speller.Status(&q, "")
+				status.Counter = describe.Counter(&q, "")
+				backend.Caps = append(backend.Caps, status)
 			}
 		}
 	}
@@ -73,101 +79,93 @@ func (s *server) getSummary(r *request) (any, error) {
 }
 
 // backendsOf lists an API's backends in the order of its config, followed by those of single routes.
-func backendsOf(d *config.API) []api.Backend {
-	list, seen := []api.Backend{}, map[string]bool{}
+func backendsOf(live *config.API) []api.Backend {
+	list := []api.Backend{}
+	seen := map[string]bool{}
 	add := func(p *config.HTTPProxy) {
 		if p == nil {
 			return
 		}
 		targets := p.Servers()
 		for i, t := range targets {
-			name := targetLabel(targets, i)
+			name := describe.TargetLabel(targets, i)
 			if t.URL == "" || seen[name] {
 				continue
 			}
 			seen[name] = true
 			list = append(list, api.Backend{
-				Name: name, URL: t.URL, Type: string(t.Type), Models: slices.Sorted(maps.Keys(t.Models)),
-				Drained: t.Share() == 0, Checked: p.HealthCheck != nil, Caps: []api.LimitStatus{},
+				Name:    name,
+				URL:     t.URL,
+				Type:    string(t.Type),
+				Models:  slices.Sorted(maps.Keys(t.Models)),
+				Drained: t.Share() == 0,
+				Checked: p.HealthCheck != nil,
+				Caps:    []api.LimitStatus{},
 			})
 		}
 	}
-	add(d.Plugins.HTTPProxy)
-	for i := range d.Endpoints {
-		add(d.Endpoints[i].Plugins.HTTPProxy)
+
+	add(live.Plugins.HTTPProxy)
+	for i := range live.Endpoints {
+		add(live.Endpoints[i].Plugins.HTTPProxy)
 	}
 	return list
 }
 
-// targetLabel returns the label that upstream.Group gives to the ith target: its name, or else its address, or its URL if
-// another target has the same address.
-func targetLabel(targets []config.Target, i int) string {
-	address := func(t config.Target) string {
-		u, err := url.Parse(t.URL)
-		if err != nil {
-			return t.URL
-		}
-		return net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme]))
-	}
-	own := targets[i]
-	if own.Name != "" {
-		return own.Name
-	}
-	for other := range targets {
-		if other != i && address(targets[other]) == address(own) {
-			return strings.TrimRight(own.URL, "/")
-		}
-	}
-	return address(own)
-}
-
 // planTable compares the plans of a live API or product. The table has no rows if there is nothing to compare.
 func planTable(live *currency.Index, view View, key string) api.PlanTable {
-	d := live.API(key)
-	if d == nil {
+	owner := live.API(key)
+	if owner == nil {
 		return api.PlanTable{}
 	}
-	limits := d.AllLimits()
-	plans := append(d.PlanNames(), "")
+
+	limits := owner.AllLimits()
+	plans := append(owner.PlanNames(), "")
 	for _, l := range limits { // also those that a token selects
 		for _, p := range l.Plans {
 			plans = append(plans, p.Name)
 		}
 	}
 	slices.SortFunc(plans, func(a, b string) int { return comparePlans(limits, a, b) })
+
 	table := api.PlanTable{Domain: key, Plans: slices.Compact(plans)}
 	table.Consumers = make([]int, len(table.Plans))
 	for _, c := range view.Consumers(key, catalog.ConsumerSearch{}) {
-		table.Consumers[max(slices.Index(table.Plans, c.Plan), 0)]++
+		column := max(slices.Index(table.Plans, c.Plan), 0) // an unknown plan counts as the default
+		table.Consumers[column]++
 	}
+
 	add := func(setting, detail string, value func(plan string) string) {
 		row := api.PlanRow{Setting: setting, Detail: detail}
 		for _, plan := range table.Plans {
 			row.Values = append(row.Values, value(plan))
 		}
-		if slices.Max(row.Values) != "" {
+		if slices.ContainsFunc(row.Values, func(v string) bool { return v != "" }) {
 			table.Rows = append(table.Rows, row)
 		}
 	}
+
 	for _, l := range limits {
 		if l.Prepaid || l.IsCap() {
 			continue
 		}
-		setting, unit := "limits", live.OfLimit(key, &l)
+		setting := "limits"
+		unit := live.OfLimit(key, &l)
 		if l.InFlight {
 			setting = "concurrency"
 		}
 		add(setting, limitDetail(&l), func(plan string) string {
-			text := spellValue(&l, l.PlanLimit(plan), unit)
-			if l.IsBucket() && !isUnlimited(&l, l.PlanLimit(plan)) {
+			text := describe.LimitValue(&l, l.PlanLimit(plan), unit)
+			if l.IsBucket() && !describe.IsUnlimited(&l, l.PlanLimit(plan)) {
 				text += ", burst: " + unit.FormatInFile(uint64(l.PlanBurst(plan)))
 			}
 			return text
 		})
 	}
-	add("scopes", "", func(plan string) string { return strings.Join(d.Grants.For(plan), ", ") })
+
+	add("scopes", "", func(plan string) string { return strings.Join(owner.Grants.For(plan), ", ") })
 	add("keyLifetime", "", func(plan string) string {
-		if seconds := d.KeyLifetime.For(plan); seconds > 0 {
+		if seconds := owner.KeyLifetime.For(plan); seconds > 0 {
 			return quantity.Duration(seconds)
 		}
 		return ""
@@ -181,7 +179,7 @@ func limitDetail(l *quota.Limit) string {
 	if l.By != quota.ByAll {
 		by = "by " + string(l.By)
 	}
-	parts := append([]string{by}, spellOptions(l)...)
+	parts := append([]string{by}, describe.LimitOptions(l)...)
 	if l.Endpoint != "" {
 		parts = slices.Insert(parts, 0, l.Endpoint)
 	}

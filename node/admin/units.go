@@ -20,7 +20,7 @@ import (
 // Units is the part of Control that knows which amounts are in dollars.
 type Units interface {
 	// Units returns the live APIs and products, whatever the caller's scope. It only consults the local replica, so call
-	// Domain first to bring that up to date.
+	// API first to bring that up to date.
 	Units(ctx context.Context) *currency.Index
 }
 
@@ -40,6 +40,7 @@ func (s *server) checkDeployUnits(r *request, doc *reader.Document, deploy bool)
 	if doc == nil {
 		return nil, nil
 	}
+
 	report := s.checkUnits(r, []*reader.Document{doc}, nil)[0]
 	if deploy {
 		return report.Warnings, unitError(report)
@@ -64,6 +65,7 @@ func (s *server) unitsFor(r *request, key string) (*currency.Index, error) {
 	if err != nil {
 		return nil, noSuchAPI(key, err)
 	}
+
 	units := s.Control.Units(r.Context())
 	if e.Deployed.Number != 0 {
 		return units, nil
@@ -88,12 +90,16 @@ func (u statedUnit) check(actual config.Unit, subject, path string, amount int64
 	case u.text == nil || config.Unit(*u.text) == api.StatedUnit(actual):
 		return nil
 	case config.Unit(*u.text) == config.Microdollars:
-		problem.Message = fmt.Sprintf("is in dollars, but %s is not, because it doesn't count the cost of an API with llm; pass a plain number", subject)
+		problem.Message = fmt.Sprintf(
+			"is in dollars, but %s is not, because it doesn't count the cost of an API with llm; pass a plain number",
+			subject)
 	case config.Unit(*u.text) == api.PlainUnit:
-		problem.Message = fmt.Sprintf("must be in dollars, such as 5usd or 0.5usd, because %s counts the cost of an API with llm; a plain %d would be only %s",
+		problem.Message = fmt.Sprintf(
+			"must be in dollars, such as 5usd or 0.5usd, because %s counts the cost of an API with llm; "+
+				"a plain %d would be only %s",
 			subject, amount, actual.FormatSigned(amount))
 	default:
-		problem = config.Problem{Path: "$.unit", Message: fmt.Sprintf("must be %q or %q", api.PlainUnit, config.Microdollars)}
+		problem = problemf("$.unit", "must be %q or %q", api.PlainUnit, config.Microdollars)
 	}
 	return invalidInput("the amount", []config.Problem{problem})
 }
@@ -103,13 +109,16 @@ func (s *server) checkBudgetUnit(r *request, key string, stated statedUnit, budg
 	if budget == 0 {
 		return nil
 	}
+
 	units, err := s.unitsFor(r, key)
 	if err != nil {
 		return err
 	}
 	if units.IsMixed(key) {
-		return invalidInput("the amount", []config.Problem{{Path: "$.budget", Message: fmt.Sprintf(
-			"would add dollars to plain units, because the product %q includes APIs with and without llm; sell them through separate products, or use a limit by key with except or counts: requests", key)}})
+		return invalidInput("the amount", []config.Problem{problemf("$.budget",
+			"would add dollars to plain units, because the product %q includes APIs with and without llm; "+
+				"sell them through separate products, or use a limit by key with except or counts: requests",
+			key)})
 	}
 	return stated.check(units.OfCost(key), fmt.Sprintf("a budget at %q", key), "$.budget", int64(budget))
 }
@@ -131,6 +140,7 @@ func (s *server) checkAdjustmentUnit(r *request, stated statedUnit, t quota.Targ
 	if stated.text == nil {
 		return nil
 	}
+
 	limits, _ := s.selectedLimits(r, &overrideRequest{key: t.Owner, name: t.Name})
 	i := slices.IndexFunc(limits, func(l quota.Limit) bool { return !l.IsBucket() && !l.Meter })
 	if i < 0 {
@@ -149,11 +159,14 @@ func (s *server) inUnitOf(r *request, product string, err error) error {
 	if !ok || rejected.Class != errclass.Balance || s.Control.Units(r.Context()).OfCost(product) == config.Plain {
 		return err
 	}
-	return &Rejection{Conflict: rejected.Conflict, Message: balanceAmount.ReplaceAllStringFunc(rejected.Message, func(text string) string {
+
+	inDollars := func(text string) string {
 		m := balanceAmount.FindStringSubmatch(text)
 		units, _ := strconv.ParseUint(m[2], 10, 64) // it was printed from a uint64
 		return m[1] + config.FormatDollars(units) + m[3]
-	})}
+	}
+	message := balanceAmount.ReplaceAllStringFunc(rejected.Message, inDollars)
+	return &Rejection{Conflict: rejected.Conflict, Message: message}
 }
 
 // addUsageUnits sets the units of a usage report that sums the given limits.
@@ -168,6 +181,7 @@ func addUsageUnits(out *api.Usage, units *currency.Index, summed []quota.LimitNa
 			found = append(found, unit)
 		}
 	}
+
 	switch len(found) {
 	case 0:
 		out.Unit = out.PrepaidUnit
@@ -175,7 +189,8 @@ func addUsageUnits(out *api.Usage, units *currency.Index, summed []quota.LimitNa
 		out.Unit = found[0]
 	default:
 		out.Warnings = append(out.Warnings, api.UsageWarning{Code: api.UsageMixedUnits,
-			Message: "this report adds limits in dollars to limits in plain units. Choose one of them with --window, or group by route"})
+			Message: "this report adds limits in dollars to limits in plain units. " +
+				"Choose one of them with --window, or group by route"})
 	}
 }
 

@@ -1,7 +1,6 @@
-package admin
+package support
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tollgate/tollgate/node/admin/api"
+	"github.com/tollgate/tollgate/node/admin/describe"
 	"github.com/tollgate/tollgate/proxy/apierror"
 	"github.com/tollgate/tollgate/store/config"
 	"github.com/tollgate/tollgate/store/quota"
@@ -25,9 +25,10 @@ type obstacle struct {
 func always(attempt) bool { return true }
 
 // judge fills in the verdict with its obstacles and notes.
-func (c *customer) judge(out *api.ConsumerStatus) {
+func (c *Customer) judge(out *api.ConsumerStatus) {
 	attempts := c.attempts()
 	out.Notes = append(c.accountNotes(), c.overflowNotes()...)
+
 	// Routes that the plan doesn't include are no fault, unless it includes none.
 	ofPlan, ofKeys := c.scopeObstacles(attempts)
 	included := slices.DeleteFunc(slices.Clone(attempts), func(a attempt) bool {
@@ -37,26 +38,42 @@ func (c *customer) judge(out *api.ConsumerStatus) {
 		for _, o := range ofPlan {
 			out.Notes = append(out.Notes, o.Reason)
 		}
-		attempts, ofPlan = included, nil
+		attempts = included
+		ofPlan = nil
 	}
-	out.Verdict, out.Until, out.Obstacles = c.weigh(attempts, slices.Concat(c.accountObstacles(), ofPlan, ofKeys,
-		c.budgetObstacles(attempts), c.limitObstacles(attempts), c.balanceObstacles(attempts), c.apiObstacles(attempts)))
+
+	obstacles := slices.Concat(
+		c.accountObstacles(),
+		ofPlan,
+		ofKeys,
+		c.budgetObstacles(attempts),
+		c.limitObstacles(attempts),
+		c.balanceObstacles(attempts),
+		c.apiObstacles(attempts),
+	)
+	out.Verdict, out.Until, out.Obstacles = c.verdict(attempts, obstacles)
 }
 
-// weigh returns the verdict, when a VerdictNo ends, and the reasons.
-func (c *customer) weigh(attempts []attempt, obstacles []obstacle) (verdict api.Verdict, until time.Time, reasons []api.Obstacle) {
+// verdict returns the verdict, when a VerdictNo ends, and the reasons.
+func (c *Customer) verdict(
+	attempts []attempt, obstacles []obstacle,
+) (verdict api.Verdict, until time.Time, reasons []api.Obstacle) {
+	// The obstacles that block everything come first.
 	reasons = []api.Obstacle{}
+	var partial []api.Obstacle
 	for _, o := range obstacles {
 		o.Everything = !slices.ContainsFunc(attempts, func(a attempt) bool { return !o.blocks(a) })
-		reasons = append(reasons, o.Obstacle)
+		if o.Everything {
+			reasons = append(reasons, o.Obstacle)
+		} else {
+			partial = append(partial, o.Obstacle)
+		}
 	}
-	slices.SortStableFunc(reasons, func(a, b api.Obstacle) int {
-		rank := map[bool]int{false: 1}
-		return cmp.Compare(rank[a.Everything], rank[b.Everything])
-	})
+	reasons = append(reasons, partial...)
 	if len(reasons) == 0 {
 		return api.VerdictYes, time.Time{}, reasons
 	}
+
 	for _, a := range attempts {
 		blocked, ends := c.blockedUntil(a, obstacles)
 		if !blocked {
@@ -70,7 +87,7 @@ func (c *customer) weigh(attempts []attempt, obstacles []obstacle) (verdict api.
 }
 
 // blockedUntil returns when the last obstacle to an attempt ends, or zero if one doesn't end by itself.
-func (c *customer) blockedUntil(a attempt, obstacles []obstacle) (blocked bool, until time.Time) {
+func (c *Customer) blockedUntil(a attempt, obstacles []obstacle) (blocked bool, until time.Time) {
 	until = c.now
 	for _, o := range obstacles {
 		switch {
@@ -87,10 +104,11 @@ func (c *customer) blockedUntil(a attempt, obstacles []obstacle) (blocked bool, 
 }
 
 // accountObstacles lists what keeps the consumer from being identified or admitted at all.
-func (c *customer) accountObstacles() (list []obstacle) {
+func (c *Customer) accountObstacles() (list []obstacle) {
 	add := func(code int, remedy, format string, args ...any) {
 		list = append(list, obstacle{api.Obstacle{Code: code, Reason: fmt.Sprintf(format, args...), Remedy: remedy}, always})
 	}
+
 	if c.Suspended {
 		add(apierror.Suspended.Code, "Lift the suspension.", "The customer is suspended.")
 	}
@@ -98,10 +116,14 @@ func (c *customer) accountObstacles() (list []obstacle) {
 	case c.owner == nil:
 		add(0, "Deploy it.", "No revision of %s is live.", c.Owner)
 	case c.exclusive != "":
-		add(apierror.ProductRequired.Code, "Move the customer to the product.", "%s is sold only through the product %s.", c.Owner, c.exclusive)
+		add(apierror.ProductRequired.Code, "Move the customer to the product.", "%s is sold only through the product %s.",
+			c.Owner, c.exclusive)
 	case len(c.apis)+len(c.hidden) == 0:
-		add(0, "Deploy an API with auth: apiKey.", "%s has no live API that checks API keys, so no request counts as this customer's.", c.Owner)
+		add(0, "Deploy an API with auth: apiKey.",
+			"%s has no live API that checks API keys, so no request counts as this customer's.",
+			c.Owner)
 	}
+
 	switch {
 	case c.validKeys() != nil || c.hasToken():
 	case len(c.Keys) == 0:
@@ -115,15 +137,17 @@ func (c *customer) accountObstacles() (list []obstacle) {
 }
 
 // accountNotes lists what may surprise a customer although it keeps no valid key from working.
-func (c *customer) accountNotes() []string {
+func (c *Customer) accountNotes() []string {
 	notes := []string{}
 	fromPlan := func(l appliedLimit) bool { return l.Source == api.SourcePlan }
-	if c.Plan != "" && c.owner != nil && !slices.Contains(c.owner.PlanNames(), c.Plan) && !slices.ContainsFunc(c.limits, fromPlan) {
+	unknownPlan := c.Plan != "" && c.owner != nil && !slices.Contains(c.owner.PlanNames(), c.Plan)
+	if unknownPlan && !slices.ContainsFunc(c.limits, fromPlan) {
 		notes = append(notes, fmt.Sprintf("%s has no plan named %s, so its defaults apply.", c.Owner, c.Plan))
 	}
 	if c.validKeys() == nil && !c.hasToken() { // an obstacle says so
 		return notes
 	}
+
 	var expired []string
 	for i := range c.Keys {
 		if c.Keys[i].Expires().Passed(c.now) {
@@ -131,13 +155,14 @@ func (c *customer) accountNotes() []string {
 		}
 	}
 	if expired != nil {
-		notes = append(notes, fmt.Sprintf("Requests that still use an expired API key (%s) are rejected.", some(expired)))
+		notes = append(notes, fmt.Sprintf(
+			"Requests that still use an expired API key (%s) are rejected.", describe.List(expired)))
 	}
 	return notes
 }
 
 // overflowNotes lists the limits that have no separate counter for the customer.
-func (c *customer) overflowNotes() (notes []string) {
+func (c *Customer) overflowNotes() (notes []string) {
 	for i := range c.limits {
 		if l := &c.limits[i]; l.reading.Shared && l.Counter != nil {
 			notes = append(notes, fmt.Sprintf("The limit %s of %s has more callers than maxCallers, so the customer "+
@@ -166,41 +191,55 @@ func requiredScopes(e *config.Endpoint) (sets [][]string) {
 	return sets
 }
 
+// hasScopes reports whether the consumer has all scopes in one of the sets. Unless keyScopes is nil, only the scopes that
+// it lists count.
+func (c *Customer) hasScopes(sets [][]string, keyScopes []string) bool {
+	lacks := func(scope string) bool {
+		keyLacks := keyScopes != nil && !slices.Contains(keyScopes, scope)
+		return !c.owner.Grants.Has(c.Plan, scope) || keyLacks
+	}
+	return slices.ContainsFunc(sets, func(set []string) bool { return !slices.ContainsFunc(set, lacks) })
+}
+
 // scopeObstacles lists the scopes that routes require, but that the consumer or one of its keys lacks.
-func (c *customer) scopeObstacles(attempts []attempt) (ofPlan, ofKeys []obstacle) {
-	type lack struct{ scopes, prefix string } // the prefix is empty if the consumer itself lacks the scopes
-	routes, blocked := map[lack][]string{}, map[attempt]lack{}
+func (c *Customer) scopeObstacles(attempts []attempt) (ofPlan, ofKeys []obstacle) {
+	type missingScopes struct{ scopes, prefix string } // the prefix is empty if the consumer itself lacks the scopes
+	routes := map[missingScopes][]string{}
+	blocked := map[attempt]missingScopes{}
 	for _, a := range attempts {
 		sets := requiredScopes(a.endpoint)
-		if sets == nil || a.key == nil {
+		if sets == nil || a.key == nil || c.hasScopes(sets, a.key.Scopes()) {
 			continue
 		}
-		has := func(narrowed []string) bool {
-			lacks := func(scope string) bool {
-				return !c.owner.Grants.Has(c.Plan, scope) || narrowed != nil && !slices.Contains(narrowed, scope)
-			}
-			return slices.ContainsFunc(sets, func(set []string) bool { return !slices.ContainsFunc(set, lacks) })
-		}
-		if has(a.key.Scopes()) {
-			continue
-		}
+
 		var names []string
 		for _, set := range sets {
 			names = append(names, strings.Join(set, " and "))
 		}
-		l := lack{scopes: strings.Join(names, " or ")}
-		if has(nil) {
-			l.prefix = a.key.Prefix
+		missing := missingScopes{scopes: strings.Join(names, " or ")}
+		if c.hasScopes(sets, nil) {
+			missing.prefix = a.key.Prefix
 		}
-		routes[l], blocked[a] = append(routes[l], a.endpoint.ID()+" on "+a.api), l
+		routes[missing] = append(routes[missing], a.endpoint.ID()+" on "+a.api)
+		blocked[a] = missing
 	}
-	for _, l := range slices.SortedFunc(maps.Keys(routes), func(a, b lack) int { return strings.Compare(a.prefix+a.scopes, b.prefix+b.scopes) }) {
-		list, who, remedy := &ofPlan, "The customer's plan doesn't include", "Choose a plan that has the scope."
-		if l.prefix != "" {
-			list, who, remedy = &ofKeys, "The API key "+l.prefix+" lacks", "Use a key that has the scope."
+
+	byPrefix := func(a, b missingScopes) int { return strings.Compare(a.prefix+a.scopes, b.prefix+b.scopes) }
+	for _, missing := range slices.SortedFunc(maps.Keys(routes), byPrefix) {
+		where := describe.List(slices.Compact(routes[missing]))
+		newObstacle := func(subject, remedy string) obstacle {
+			reason := fmt.Sprintf("%s the scope %s, which is required for %s.", subject, missing.scopes, where)
+			return obstacle{
+				Obstacle: api.Obstacle{Code: apierror.KeyScopeMissing.Code, Reason: reason, Remedy: remedy},
+				blocks:   func(a attempt) bool { return blocked[a] == missing },
+			}
 		}
-		reason := fmt.Sprintf("%s the scope %s, which is required for %s.", who, l.scopes, some(slices.Compact(routes[l])))
-		*list = append(*list, obstacle{api.Obstacle{Code: apierror.KeyScopeMissing.Code, Reason: reason, Remedy: remedy}, func(a attempt) bool { return blocked[a] == l }})
+
+		if missing.prefix == "" {
+			ofPlan = append(ofPlan, newObstacle("The customer's plan doesn't include", "Choose a plan that has the scope."))
+		} else {
+			ofKeys = append(ofKeys, newObstacle("The API key "+missing.prefix+" lacks", "Use a key that has the scope."))
+		}
 	}
 	return ofPlan, ofKeys
 }
@@ -216,33 +255,41 @@ func shortfall(left, reserved uint64, need demand, unit config.Unit) (text strin
 	return fmt.Sprintf("has %s left, which is too little for %s", unit.FormatInProse(left), need.describe(unit)), false
 }
 
-func (c *customer) budgetObstacles(attempts []attempt) (list []obstacle) {
+func (c *Customer) budgetObstacles(attempts []attempt) (list []obstacle) {
 	for i := range c.Keys {
-		key, b := &c.Keys[i], c.keys[i].Budget
+		key := &c.Keys[i]
+		b := c.keys[i].Budget
 		left := b.Units - min(b.Units, b.Used)
 		blocks := func(a attempt) bool { return a.key == key && b.Units > 0 && left < a.cost }
 		need := cheapest(attempts, blocks)
 		if need.cost == 0 {
 			continue
 		}
+
 		state, brief := shortfall(left, b.Reserved, need, b.Unit)
 		list = append(list, obstacle{api.Obstacle{
-			Code: apierror.BudgetExhausted.Code, Brief: brief, Remedy: "Raise the budget, or use another key.",
-			Reason: fmt.Sprintf("The budget of %s for the API key %s %s.", b.Unit.FormatInProse(b.Units), key.Prefix, state),
+			Code:   apierror.BudgetExhausted.Code,
+			Brief:  brief,
+			Remedy: "Raise the budget, or use another key.",
+			Reason: fmt.Sprintf(
+				"The budget of %s for the API key %s %s.", b.Unit.FormatInProse(b.Units), key.Prefix, state),
 		}, blocks})
 	}
 	return list
 }
 
 // counts reports whether an attempt would use the limit's counter.
-func (c *customer) counts(l *appliedLimit, a attempt) bool {
+func (c *Customer) counts(l *appliedLimit, a attempt) bool {
 	if l.counterID != "" && (a.key == nil || a.key.CounterID() != l.counterID) {
 		return false
 	}
 	if l.Domain == c.Owner && c.owner.Product != nil {
 		return !l.reading.Excepts(a.api)
 	}
-	return l.Domain == a.api && (l.Endpoint == "" || a.endpoint != nil && a.endpoint.RouteID() == l.Endpoint)
+	if l.Domain != a.api {
+		return false
+	}
+	return l.Endpoint == "" || (a.endpoint != nil && a.endpoint.RouteID() == l.Endpoint)
 }
 
 // costOf returns what an attempt takes from the limit.
@@ -267,12 +314,13 @@ func (l *appliedLimit) lacks(cost uint64) bool {
 }
 
 // limitObstacles lists the limits that reject requests. Allowances and caps don't, because something else takes over.
-func (c *customer) limitObstacles(attempts []attempt) (list []obstacle) {
+func (c *Customer) limitObstacles(attempts []attempt) (list []obstacle) {
 	for i := range c.limits {
 		l := &c.limits[i]
 		if l.reading.ThenPrepaid || l.reading.IsCap() {
 			continue
 		}
+
 		blocks := func(a attempt) bool { return c.counts(l, a) && l.lacks(a.cost) }
 		need := cheapest(attempts, blocks)
 		if need.cost == 0 && l.Endpoint != "" && l.lacks(1) { // the limit of an MCP tool, or of a public route
@@ -285,17 +333,20 @@ func (c *customer) limitObstacles(attempts []attempt) (list []obstacle) {
 	return list
 }
 
-func (c *customer) limitObstacle(l *appliedLimit, need demand) api.Obstacle {
+func (c *Customer) limitObstacle(l *appliedLimit, need demand) api.Obstacle {
 	if cost := l.costOf(need.cost); cost != need.cost {
 		need = demand{destination: destination{cost: cost}}
 	}
+
 	o := api.Obstacle{Code: apierror.QuotaExceeded.Code}
 	state := "is reached"
 	switch {
 	case l.reading.InFlight:
-		o.Code, o.Brief = apierror.CodeNoSlot, true
+		o.Code = apierror.CodeNoSlot
+		o.Brief = true
 	case need.cost > max(l.Counter.Max, l.nextMax()):
-		state, o.Remedy = "is too low for "+need.describe(l.Unit), "Raise the limit, or choose another plan."
+		state = "is too low for " + need.describe(l.Unit)
+		o.Remedy = "Raise the limit, or choose another plan."
 	case l.reading.IsBucket():
 		pace, debt := l.reading.Bucket(l.plan)
 		o.Until = c.now.Add(time.Duration(pace.Wait(debt, uint32(need.cost))))
@@ -309,7 +360,8 @@ func (c *customer) limitObstacle(l *appliedLimit, need demand) api.Obstacle {
 			o.Until = l.Counter.ResetsAt
 		}
 	}
-	o.Reason = fmt.Sprintf("The limit of %s%s %s.", l.enforced, c.whose(l), state)
+
+	o.Reason = fmt.Sprintf("The limit of %s%s %s.", l.enforced, c.limitQualifier(l), state)
 	if l.reading.Shared {
 		o.Remedy = "Raise maxCallers."
 	}
@@ -319,14 +371,15 @@ func (c *customer) limitObstacle(l *appliedLimit, need demand) api.Obstacle {
 	return o
 }
 
-// whose says where a limit applies and who shares it, unless it is simply the consumer's own.
-func (c *customer) whose(l *appliedLimit) (text string) {
+// limitQualifier says where a limit applies and who shares it, unless it is simply the consumer's own.
+func (c *Customer) limitQualifier(l *appliedLimit) (text string) {
 	if l.Endpoint != "" {
 		text = " for " + l.Endpoint
 	}
 	if l.Domain != c.Owner {
 		text += " on " + l.Domain
 	}
+
 	label, byLabel := l.reading.By.Label()
 	switch {
 	case l.reading.Shared:
@@ -344,11 +397,12 @@ func (c *customer) whose(l *appliedLimit) (text string) {
 }
 
 // balanceObstacles reports a balance that cannot pay for the requests that no allowance covers.
-func (c *customer) balanceObstacles(attempts []attempt) []obstacle {
+func (c *Customer) balanceObstacles(attempts []attempt) []obstacle {
 	b := c.balance
 	if b == nil || !b.Prepaid {
 		return nil
 	}
+
 	allowanceOf := func(a attempt) *appliedLimit {
 		for i := range c.limits {
 			if l := &c.limits[i]; l.reading.ThenPrepaid && c.counts(l, a) {
@@ -357,20 +411,28 @@ func (c *customer) balanceObstacles(attempts []attempt) []obstacle {
 		}
 		return nil
 	}
+
 	// The two differ in when they end, so they are separate obstacles.
 	uncovered := func(a attempt) bool { return b.Balance < a.cost && allowanceOf(a) == nil }
 	spent := func(a attempt) bool { return b.Balance < a.cost && !uncovered(a) && allowanceOf(a).lacks(a.cost) }
+
 	var list []obstacle
 	for _, blocks := range []func(attempt) bool{uncovered, spent} {
 		need := cheapest(attempts, blocks)
 		if need.cost == 0 {
 			continue
 		}
+
 		state, brief := shortfall(b.Balance, b.Reserved, need, b.Unit)
 		if b.Balance == 0 && !brief {
 			state = "is empty"
 		}
-		o := api.Obstacle{Code: apierror.InsufficientBalance.Code, Brief: brief, Reason: "The prepaid balance " + state + ".", Remedy: "Top up the balance."}
+		o := api.Obstacle{
+			Code:   apierror.InsufficientBalance.Code,
+			Brief:  brief,
+			Reason: "The prepaid balance " + state + ".",
+			Remedy: "Top up the balance.",
+		}
 		if l := allowanceOf(attempts[slices.IndexFunc(attempts, blocks)]); l != nil {
 			allowance := c.limitObstacle(l, need)
 			o.Reason = fmt.Sprintf("The allowance of %s is used up, and the prepaid balance %s.", l.enforced, state)

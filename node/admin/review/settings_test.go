@@ -1,9 +1,10 @@
-package admin
+package review
 
 import (
 	"slices"
 	"testing"
 
+	"github.com/tollgate/tollgate/store/config/formats"
 	"github.com/tollgate/tollgate/store/config/reader"
 )
 
@@ -36,11 +37,22 @@ func TestLostHost(t *testing.T) {
 		{"replaced by a TOAST document", fixed, toast, []string{noHost}},
 	} {
 		var got []string
-		for _, w := range lostSettings(parse(c.after), []earlier{{1, parse(c.before)}}) {
+		for _, w := range lostSettings(parse(c.after), []parsedRevision{{1, parse(c.before)}}) {
 			got = append(got, w.Message)
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}
+}
+
+const shop = `{"swagger":"2.0","info":{"title":"Shop"},"basePath":"/shop","schemes":["http"],"paths":{"/x":{"get":{}}},"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:8080"}}}}`
+
+func mustParse(t *testing.T, raw string, opts reader.Options) *reader.Document {
+	t.Helper()
+	doc, err := formats.Parse([]byte(raw), opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return doc
 }

@@ -1,9 +1,10 @@
-package admin
+package support
 
 import (
 	"maps"
 	"slices"
 
+	"github.com/tollgate/tollgate/node/admin/describe"
 	"github.com/tollgate/tollgate/store/catalog"
 	"github.com/tollgate/tollgate/store/config"
 )
@@ -32,10 +33,10 @@ type attempt struct {
 }
 
 // attempts lists the kinds of request that the consumer could make. There is always at least one.
-func (c *customer) attempts() (list []attempt) {
+func (c *Customer) attempts() (list []attempt) {
 	var destinations []destination
-	for _, d := range c.apis {
-		destinations = append(destinations, destinationsOf(d)...)
+	for _, api := range c.apis {
+		destinations = append(destinations, destinationsOf(api)...)
 	}
 	for _, name := range c.hidden {
 		destinations = append(destinations, destination{api: name, cost: 1})
@@ -43,10 +44,12 @@ func (c *customer) attempts() (list []attempt) {
 	if destinations == nil {
 		destinations = []destination{{cost: 1}}
 	}
+
 	keys := c.validKeys()
 	if keys == nil || c.hasToken() {
 		keys = append(keys, nil)
 	}
+
 	for i := range destinations {
 		for _, k := range keys {
 			list = append(list, attempt{&destinations[i], k})
@@ -55,7 +58,7 @@ func (c *customer) attempts() (list []attempt) {
 	return list
 }
 
-func (c *customer) validKeys() (list []*catalog.Key) {
+func (c *Customer) validKeys() (list []*catalog.Key) {
 	for i := range c.Keys {
 		if !c.Keys[i].Expires().Passed(c.now) {
 			list = append(list, &c.Keys[i])
@@ -67,47 +70,63 @@ func (c *customer) validKeys() (list []*catalog.Key) {
 // destinationsOf returns an API's routes, apart from the closed, free and public ones. Routes without their own limits,
 // scopes or backends share their destinations if they cost the same. A route whose cost depends on the request has one
 // destination for the cheapest request, and others for the requests that leave their size open, as most clients do.
-func destinationsOf(d *config.API) (list []destination) {
-	plain := map[[2]uint64]bool{}
-	for i := range d.Endpoints {
-		e := &d.Endpoints[i]
-		if e.Closed || e.Free || e.Access != nil && len(e.Access.Ways) == 0 {
+func destinationsOf(api *config.API) (list []destination) {
+	type costs struct{ minimum, usual uint64 }
+	seen := map[costs]bool{} // among the plain routes
+	for i := range api.Endpoints {
+		e := &api.Endpoints[i]
+		isPublic := e.Access != nil && len(e.Access.Ways) == 0
+		if e.Closed || e.Free || isPublic {
 			continue
 		}
-		least, usual := reservations(e.Plugins.UsageCost)
-		if p := &e.Plugins; p.UsageQuota == nil && p.Concurrency == nil && p.HTTPProxy == nil && p.Mock == nil && !e.ShowsUsage && requiredScopes(e) == nil {
-			if plain[[2]uint64{least, usual}] {
+
+		minimum, usual := reservations(e.Plugins.UsageCost)
+		if isPlainRoute(e) {
+			if seen[costs{minimum, usual}] {
 				continue
 			}
-			plain[[2]uint64{least, usual}] = true
+			seen[costs{minimum, usual}] = true
 		}
-		to := destination{api: d.Key, endpoint: e, cost: least}
+
+		dest := destination{api: api.Key, endpoint: e, cost: minimum}
 		if e.Plugins.Mock == nil && !e.ShowsUsage {
-			to.backend = d.Proxy(e)
+			dest.backend = api.Proxy(e)
 		}
-		list = append(list, to)
-		if d.Plugins.LLM != nil {
-			list = append(list, to.perModel(d.Plugins.LLM)...)
-		} else if usual > least {
-			to.cost, to.byDefault = usual, true
-			list = append(list, to)
+		list = append(list, dest)
+		if api.Plugins.LLM != nil {
+			list = append(list, dest.perModel(api.Plugins.LLM)...)
+		} else if usual > minimum {
+			dest.cost = usual
+			dest.byDefault = true
+			list = append(list, dest)
 		}
 	}
 	if list == nil {
-		return []destination{{api: d.Key, cost: 1}}
+		return []destination{{api: api.Key, cost: 1}}
 	}
 	return list
 }
 
+// isPlainRoute reports whether a route has no limits, backend or scopes apart from its API's.
+func isPlainRoute(e *config.Endpoint) bool {
+	p := &e.Plugins
+	hasLimits := p.UsageQuota != nil || p.Concurrency != nil
+	usesAPIBackend := p.HTTPProxy == nil && p.Mock == nil && !e.ShowsUsage
+	return !hasLimits && usesAPIBackend && requiredScopes(e) == nil
+}
+
 // reservations returns the least that a request can reserve, and what it reserves if its body states no size or model.
-func reservations(cost *config.UsageCost) (least, usual uint64) {
+func reservations(cost *config.UsageCost) (minimum, usual uint64) {
 	switch {
 	case cost == nil:
 		return 1, 1
 	case len(cost.UnitsFrom) == 0 && len(cost.ModelWeights) == 0:
-		return uint64(max(cost.Units, 1)), uint64(max(cost.Units, 1))
+		fixed := uint64(max(cost.Units, 1))
+		return fixed, fixed
 	}
-	return 1, max(min(weighted(cost.Units, cost.ModelWeight("")), uint64(cost.MaxUnits)), 1)
+
+	usual = min(weighted(cost.Units, cost.ModelWeight("")), uint64(cost.MaxUnits))
+	return 1, max(usual, 1)
 }
 
 func weighted(n int64, weight config.Decimal) uint64 {
@@ -115,26 +134,27 @@ func weighted(n int64, weight config.Decimal) uint64 {
 }
 
 // perModel returns a destination for each model that the route serves, priced at the model's longest output.
-func (to destination) perModel(llm *config.LLM) (list []destination) {
+func (d destination) perModel(llm *config.LLM) (list []destination) {
 	for _, model := range slices.Sorted(maps.Keys(llm.Prices)) {
 		price := llm.Prices[model]
-		to.model, to.cost = model, weighted(price.MaxOutput, price.Output)
-		if to.cost > 1 && to.targets() != nil {
-			list = append(list, to)
+		d.model = model
+		d.cost = weighted(price.MaxOutput, price.Output)
+		if d.cost > 1 && d.targets() != nil {
+			list = append(list, d)
 		}
 	}
 	return list
 }
 
 // targets returns the names of the backends that can serve the destination, as they appear in metrics.
-func (to *destination) targets() (names []string) {
-	if to.backend == nil {
+func (d *destination) targets() (names []string) {
+	if d.backend == nil {
 		return nil
 	}
-	all := to.backend.Servers()
+	all := d.backend.Servers()
 	for i := range all {
-		if all[i].Share() > 0 && (to.model == "" || all[i].MayServe(to.model)) {
-			names = append(names, targetLabel(all, i))
+		if all[i].Share() > 0 && (d.model == "" || all[i].MayServe(d.model)) {
+			names = append(names, describe.TargetLabel(all, i))
 		}
 	}
 	return names
@@ -159,6 +179,7 @@ func cheapest(attempts []attempt, blocks func(attempt) bool) (d demand) {
 			d.models = append(d.models, a.model)
 		}
 	}
+
 	slices.Sort(d.models)
 	d.models = slices.Compact(d.models)
 	return d
@@ -168,7 +189,8 @@ func cheapest(attempts []attempt, blocks func(attempt) bool) (d demand) {
 func (d demand) describe(unit config.Unit) string {
 	switch {
 	case d.model != "":
-		return "a request to " + some(d.models) + " without a token limit, which reserves at least " + config.Microdollars.FormatInProse(d.cost)
+		cost := config.Microdollars.FormatInProse(d.cost)
+		return "a request to " + describe.List(d.models) + " without a token limit, which reserves at least " + cost
 	case d.byDefault:
 		return "a request that reserves the default of " + unit.FormatInProse(d.cost)
 	}

@@ -1,4 +1,4 @@
-package admin
+package review
 
 import (
 	"strings"
@@ -14,9 +14,9 @@ func TestUpgradeRejection(t *testing.T) {
 		`"http://10.0.0.5"`: "the native format needs feature level 7 on every node, but a member",
 		`{"url": "http://10.0.0.5", "host": "shop.internal"}`: "this document uses a setting that needs feature level 8 on every node, but a member",
 	} {
-		d := dialectOf(mustParse(t, `{"apis": {"shop": {"backend": `+backend+`}}}`, reader.Options{}))
+		d := DialectOf(mustParse(t, `{"apis": {"shop": {"backend": `+backend+`}}}`, reader.Options{}))
 		for _, message := range []string{store.ErrUpgrading.Error(), oldUpgrading} {
-			if got := d.reword(message); !strings.HasPrefix(got, want) {
+			if got := d.Reword(message); !strings.HasPrefix(got, want) {
 				t.Errorf("backend %s: got %q, want %q", backend, got, want)
 			}
 		}
