@@ -107,18 +107,21 @@ func limitText(limit *quota.Limit) string {
 // countedText describes the usage that is lost by removing a limit, or returns "" if it is unused.
 func (d Dialect) countedText(reading *quota.Reading) string {
 	const dropped = "this deploy drops the limit %q, %s; to keep counting, keep its window, timeZone, by, shadow and route"
+
 	switch {
 	case reading.IsCap() && reading.Used > 0:
 		return fmt.Sprintf(
 			"this deploy drops the spending cap %q of the target %q, which has counted %s in its current window; "+
 				"to keep counting, keep its window, timeZone and target name",
 			d.spell(&reading.Limit), reading.TargetName(), d.unitOf(&reading.Limit).Format(reading.Used))
+
 	case d.native && reading.By != quota.ByAll && reading.Callers > 0:
 		usage := fmt.Sprintf("along with its callers' counters (%d)", reading.Callers)
 		return fmt.Sprintf(dropped, d.spell(&reading.Limit), usage)
 	case d.native && reading.Used > 0:
 		usage := fmt.Sprintf("which has counted %s in its current window", d.unitOf(&reading.Limit).Format(reading.Used))
 		return fmt.Sprintf(dropped, d.spell(&reading.Limit), usage)
+
 	case reading.By != quota.ByAll && reading.Callers > 0:
 		return fmt.Sprintf(
 			"this deploy drops the live limit by %s, along with its callers' counters (%d); "+
