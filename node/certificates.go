@@ -43,6 +43,7 @@ type ACMEConfig struct {
 
 func (c *Config) acmeProblems() (errs []error) {
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+
 	if c.ACME.Email != "" {
 		if a, err := mail.ParseAddress(c.ACME.Email); err != nil || a.Address != c.ACME.Email {
 			bad("--%s %q: must be an email address, such as ops@shop.example", flagACMEEmail, c.ACME.Email)
@@ -56,17 +57,20 @@ func (c *Config) acmeProblems() (errs []error) {
 	} else if c.ACME.Root != "" {
 		bad("--%s: requires --%s, which enables automatic certificates", flagACMERoot, flagACMEEmail)
 	}
+
 	if (c.ACME.ExternalKeyID == "") != (c.ACME.ExternalKeyFile == "") {
 		bad("--%s and --%s: must be set together", flagEABKeyID, flagEABKeyFile)
 	} else if c.ACME.ExternalKeyID != "" && c.ACME.Email == "" {
 		bad("--%s: requires --%s, which enables automatic certificates", flagEABKeyID, flagACMEEmail)
 	}
+
 	if c.HTTPListen != "" {
 		if err := cluster.CheckListen(c.HTTPListen); err != nil {
 			bad("--%s %q: %w", flagHTTPListen, c.HTTPListen, err)
 		}
 		if !c.clientsUseTLS() {
-			bad("--%s: requires --%s or --%s, because it redirects to https and the client port has no certificate", flagHTTPListen, flagClientCert, flagACMEEmail)
+			bad("--%s: requires --%s or --%s, because it redirects to https and the client port has no certificate",
+				flagHTTPListen, flagClientCert, flagACMEEmail)
 		}
 	}
 	return errs
@@ -78,10 +82,12 @@ func (n *Node) readExternalAccount() error {
 	if file == "" {
 		return nil
 	}
+
 	raw, err := ReadSecretFile(file, maxTokenFileBytes)
 	if err != nil {
 		return fmt.Errorf("--%s %w", flagEABKeyFile, err)
 	}
+
 	n.secrets.external, err = acme.NewExternalAccount(n.cfg.ACME.ExternalKeyID, string(raw))
 	if err != nil {
 		return fmt.Errorf("--%s %s: %w", flagEABKeyFile, file, err)
@@ -93,18 +99,30 @@ func (n *Node) readExternalAccount() error {
 func (c *Config) clientsUseTLS() bool { return len(c.TLSCert) > 0 || c.ACME.Email != "" }
 
 // openCertificates starts ordering certificates if ACME is enabled.
-func (n *Node) openCertificates() (func(context.Context) error, error) {
+func (n *Node) openCertificates() (stopFunc, error) {
 	if n.cfg.ACME.Email == "" {
 		return nil, nil
 	}
+
 	cfg := acme.Config{
-		Store: n.store, Keys: n.secrets.authority, Email: n.cfg.ACME.Email, CA: n.cfg.ACME.CA, External: n.secrets.external,
-		Await: func(ctx context.Context, index uint64) { n.cluster.AwaitServed(ctx, index) },
-		Roots: n.secrets.acme, Covered: n.hasCertificate, HTTP: n.httpListener != nil, Pause: n.cfg.ACME.Pause,
-		MetricsHosts: n.cfg.DataPlane.MetricsEndpoints, Registerer: n.registry, Clock: n.cfg.Clock, Logger: n.cfg.Logger,
+		Store:        n.store,
+		Keys:         n.secrets.authority,
+		Email:        n.cfg.ACME.Email,
+		CA:           n.cfg.ACME.CA,
+		External:     n.secrets.external,
+		Await:        func(ctx context.Context, index uint64) { n.cluster.AwaitServed(ctx, index) },
+		Roots:        n.secrets.acme,
+		Covered:      n.hasCertificate,
+		HTTP:         n.httpListener != nil,
+		Pause:        n.cfg.ACME.Pause,
+		MetricsHosts: n.cfg.DataPlane.MetricsEndpoints,
+		Registerer:   n.registry,
+		Clock:        n.cfg.Clock,
+		Logger:       n.cfg.Logger,
 	}
+
 	certificates := acme.Open(cfg)
-	n.ordered.Store(certificates)
+	n.acme.Store(certificates)
 	return func(context.Context) error {
 		certificates.Close()
 		return nil
@@ -117,6 +135,7 @@ func (n *Node) hasCertificate(host string) bool {
 	if c == nil {
 		return false
 	}
+
 	for i := range c.Certificates {
 		if c.Certificates[i].Leaf.VerifyHostname(host) == nil {
 			return true
@@ -139,8 +158,9 @@ func (n *Node) chooseCertificate(c *tls.Config) {
 				}
 			}
 		}
-		if ordered := n.ordered.Load(); ordered != nil {
-			return ordered.GetCertificate(hello)
+
+		if certificates := n.acme.Load(); certificates != nil {
+			return certificates.GetCertificate(hello)
 		}
 		return nil, nil
 	}
@@ -158,43 +178,59 @@ func (n *Node) checkPublicHost(host string) error {
 
 // certificates returns the certificates that this node currently presents.
 func (n *Node) certificates() (list []cluster.Certificate) {
-	add := func(use, domain, file string, cert *tls.Certificate) {
+	add := func(use, apiName, file string, cert *tls.Certificate) {
 		if cert != nil && cert.Leaf != nil {
-			list = append(list, cluster.Certificate{Use: use, API: domain, Names: namesOf(cert.Leaf), File: file, Ends: cert.Leaf.NotAfter, Issuer: acme.IssuerOf(cert.Leaf)})
+			list = append(list, cluster.Certificate{
+				Use:    use,
+				API:    apiName,
+				Names:  certificateNames(cert.Leaf),
+				File:   file,
+				Ends:   cert.Leaf.NotAfter,
+				Issuer: acme.IssuerOf(cert.Leaf),
+			})
 		}
 	}
+
 	if c := n.secrets.clients.Load(); c != nil {
 		for i := range c.Certificates {
 			add(cluster.CertificateClients, "", n.cfg.TLSCert[i], &c.Certificates[i])
 		}
 	}
-	for _, s := range n.standings() {
+	for _, s := range n.acmeStatuses() {
 		if !s.Ends.IsZero() {
-			list = append(list, cluster.Certificate{Use: cluster.CertificateClients, Names: []string{s.Host}, Ends: s.Ends, Issuer: s.Issuer, Renews: s.Renews})
+			list = append(list, cluster.Certificate{
+				Use:    cluster.CertificateClients,
+				Names:  []string{s.Host},
+				Ends:   s.Ends,
+				Issuer: s.Issuer,
+				Renews: s.Renews,
+			})
 		}
 	}
-	if c := n.secrets.limits.Load(); c != nil { // the rate limit service
+
+	if c := n.secrets.rateLimits.Load(); c != nil { // the rate limit service
 		add(cluster.CertificateClients, "", n.cfg.RateLimit.TLSCert, &c.Certificates[0])
 	}
 	add(cluster.CertificateAdmin, "", n.cfg.AdminTLSCert, n.secrets.certificate.Load())
-	for domain, certs := range n.proxy.ClientCertificates() {
+
+	for apiName, certs := range n.proxy.ClientCertificates() {
 		for _, cert := range certs {
-			add(cluster.CertificateBackend, domain, "", &cert)
+			add(cluster.CertificateBackend, apiName, "", &cert)
 		}
 	}
 	return list
 }
 
-// standings returns the status of each ACME certificate.
-func (n *Node) standings() []acme.Standing {
-	if ordered := n.ordered.Load(); ordered != nil {
-		return ordered.Standings()
+// acmeStatuses returns the status of each ACME certificate.
+func (n *Node) acmeStatuses() []acme.HostStatus {
+	if certificates := n.acme.Load(); certificates != nil {
+		return certificates.Statuses()
 	}
 	return nil
 }
 
-// namesOf returns a certificate's DNS names and IP addresses.
-func namesOf(leaf *x509.Certificate) []string {
+// certificateNames returns a certificate's DNS names and IP addresses.
+func certificateNames(leaf *x509.Certificate) []string {
 	names := append([]string{}, leaf.DNSNames...)
 	for _, ip := range leaf.IPAddresses {
 		names = append(names, ip.String())
@@ -206,7 +242,8 @@ func namesOf(leaf *x509.Certificate) []string {
 }
 
 var certificateEnds = prometheus.NewDesc("tollgate_certificate_ends_seconds",
-	"Unix time at which a certificate from a file or an API's config expires. The use label is clients, admin or backend.", []string{"use", "domain", "file"}, nil)
+	"Unix time at which a certificate from a file or an API's config expires. The use label is clients, admin or backend.",
+	[]string{"use", "domain", "file"}, nil)
 
 // certificateMetrics exports the expiry times of certificates that must be renewed manually.
 type certificateMetrics struct{ *Node }
@@ -217,18 +254,23 @@ func (certificateMetrics) Describe(ch chan<- *prometheus.Desc) { ch <- certifica
 // Collect implements prometheus.Collector. For an API with several certificates, it reports the earliest
 // expiry.
 func (m certificateMetrics) Collect(ch chan<- prometheus.Metric) {
-	type key struct{ use, domain, file string }
+	type key struct{ use, api, file string }
 	ends := map[key]float64{}
 	for _, c := range m.certificates() {
 		if c.File == "" && c.API == "" { // renewed automatically
 			continue
 		}
-		k, at := key{c.Use, c.API, c.File}, float64(c.Ends.Unix())
-		if had, ok := ends[k]; !ok && len(ends) < m.cfg.DataPlane.MetricsEndpoints || ok && at < had {
+
+		k := key{c.Use, c.API, c.File}
+		at := float64(c.Ends.Unix())
+		if earliest, ok := ends[k]; ok {
+			ends[k] = min(earliest, at)
+		} else if len(ends) < m.cfg.DataPlane.MetricsEndpoints {
 			ends[k] = at
 		}
 	}
+
 	for k, at := range ends {
-		ch <- prometheus.MustNewConstMetric(certificateEnds, prometheus.GaugeValue, at, k.use, k.domain, k.file)
+		ch <- prometheus.MustNewConstMetric(certificateEnds, prometheus.GaugeValue, at, k.use, k.api, k.file)
 	}
 }

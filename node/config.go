@@ -174,6 +174,7 @@ func (c *Config) Validate() error {
 	if c.Clock == nil {
 		c.Clock = time.Now
 	}
+
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 
@@ -186,35 +187,34 @@ func (c *Config) Validate() error {
 	if c.LogStore != "" && c.LogStore != string(store.BoltDB) && c.LogStore != string(store.WAL) {
 		bad("--log-store %q: must be %s or %s", c.LogStore, store.BoltDB, store.WAL)
 	}
+
 	if c.Bootstrap && c.Nonvoter {
 		bad("--bootstrap and --nonvoter: the node that creates a cluster must be a voter")
 	}
 	for _, u := range c.Join {
 		p, err := url.Parse(u)
 		switch {
-		case err != nil || (p.Scheme != "http" && p.Scheme != "https") || p.Host == "":
+		case err != nil || !isHTTPURL(p):
 			bad("--join %q: must be a member's admin URL, such as %s://127.0.0.1:9001", u, c.adminScheme())
 		case c.ClusterKey != "" && p.Scheme == "http":
 			bad("--join %q: must begin with https://, because the admin API uses TLS when there is a cluster key", u)
 		}
 	}
+
 	if err := pki.CheckKeys(c.ClusterKey); err != nil {
 		bad("--%s: %w", ClusterKeyFile, err)
 	}
 	if c.Token != "" && len(c.Token) < pki.MinKeyLength {
-		bad("--token-file: the token has %d characters, but needs at least %d; generate one with `openssl rand -hex 32`", len(c.Token), pki.MinKeyLength)
+		bad("--token-file: the token has %d characters, but needs at least %d; generate one with `openssl rand -hex 32`",
+			len(c.Token), pki.MinKeyLength)
 	}
+
 	if c.UsageWebhookTokenFile != "" && c.UsageWebhook == "" {
 		bad("--usage-webhook-token-file: requires --usage-webhook, which is where the token is sent")
 	}
-	for _, hook := range []struct{ name, url, keyFile string }{{"event-webhook", c.EventWebhook, c.EventWebhookKeyFile}, {"usage-webhook", c.UsageWebhook, c.UsageWebhookKeyFile}} {
-		if u, err := url.Parse(hook.url); hook.url != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil) {
-			bad("--%s: must be a URL without credentials, such as https://alerts.example/tollgate", hook.name)
-		}
-		if hook.keyFile != "" && hook.url == "" {
-			bad("--%s-key-file: requires --%[1]s, whose requests it signs", hook.name)
-		}
-	}
+	errs = append(errs, webhookProblems("event-webhook", c.EventWebhook, c.EventWebhookKeyFile)...)
+	errs = append(errs, webhookProblems("usage-webhook", c.UsageWebhook, c.UsageWebhookKeyFile)...)
+
 	if c.OTLPEndpoint != "" {
 		if err := tracing.CheckEndpoint(c.OTLPEndpoint); err != nil {
 			bad("--otlp-endpoint: %w", err) // omit the URL, which may contain a password
@@ -223,23 +223,47 @@ func (c *Config) Validate() error {
 	if (c.AdminTLSCert == "") != (c.AdminTLSKey == "") {
 		bad("--%s and --%s: must be set together", flagTLSCert, flagTLSKey)
 	}
+
 	errs = append(errs, c.clientProblems()...)
 	errs = append(errs, c.acmeProblems()...)
 	errs = append(errs, c.RateLimit.problems()...)
 	errs = append(errs, c.Links.problems()...)
 	errs = append(errs, c.applyDefaults()...)
-	return errors.Join(append(errs, c.addressProblems()...)...)
+	errs = append(errs, c.addressProblems()...)
+	return errors.Join(errs...)
+}
+
+// webhookProblems validates the URL and key file of the webhook that a flag configures.
+func webhookProblems(flag, rawURL, keyFile string) []error {
+	if rawURL == "" {
+		if keyFile != "" {
+			return []error{fmt.Errorf("--%s-key-file: requires --%[1]s, whose requests it signs", flag)}
+		}
+		return nil
+	}
+
+	if u, err := url.Parse(rawURL); err != nil || !isHTTPURL(u) || u.User != nil {
+		return []error{fmt.Errorf("--%s: must be a URL without credentials, such as https://alerts.example/tollgate", flag)}
+	}
+	return nil
+}
+
+func isHTTPURL(u *url.URL) bool {
+	return (u.Scheme == "http" || u.Scheme == "https") && u.Host != ""
 }
 
 // clientProblems validates the client port settings and copies the trusted proxies to DataPlane.
 func (c *Config) clientProblems() (errs []error) {
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+
 	if certs, keys := len(c.TLSCert), len(c.TLSKey); certs != keys {
-		bad("--%s and --%s: each certificate needs a key, in the same order; got %d and %d", flagClientCert, flagClientKey, certs, keys)
+		bad("--%s and --%s: each certificate needs a key, in the same order; got %d and %d",
+			flagClientCert, flagClientKey, certs, keys)
 	}
 	if c.ClientCA != "" && !c.clientsUseTLS() {
 		bad("--%s: client certificates need TLS, so also set --%s and --%s", flagClientCA, flagClientCert, flagClientKey)
 	}
+
 	c.DataPlane.TrustedProxies = nil
 	for _, text := range c.TrustedProxies {
 		p, err := subnet.Parse(text)
@@ -259,27 +283,32 @@ func (c *Config) clientProblems() (errs []error) {
 // without the secret that protects them.
 func (c *Config) addressProblems() (errs []error) {
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
-	for _, a := range []struct {
+
+	ports := []struct {
 		flag, listen, advertise string
 		missing                 string // flags required before the port may be exposed
 	}{
 		{"listen", c.Listen, c.AdvertiseListen, ""},
 		{"admin", c.Admin, c.AdvertiseAdmin, c.missingForAdmin()},
 		{"cluster", c.Cluster, c.AdvertiseCluster, c.missingForCluster()},
-	} {
+	}
+
+	for _, a := range ports {
 		if err := cluster.CheckListen(a.listen); err != nil {
 			bad("--%s %q: %w", a.flag, a.listen, err)
 			continue
 		}
-		if a.missing != "" && !loopback(a.listen) {
+		if a.missing != "" && !isLoopback(a.listen) {
 			bad("--%s %s is reachable from other machines: set %s, or listen on 127.0.0.1", a.flag, a.listen, a.missing)
 		}
+
 		if a.advertise != "" {
 			if err := cluster.CheckAddress(a.advertise); err != nil {
 				bad("--advertise-%s %q: %w", a.flag, a.advertise, err)
 			}
-		} else if !reachable(a.listen) {
-			bad("--%s %s is not an address that other nodes can connect to: also set --advertise-%s HOST:PORT", a.flag, a.listen, a.flag)
+		} else if !isReachable(a.listen) {
+			bad("--%s %s is not an address that other nodes can connect to: also set --advertise-%s HOST:PORT",
+				a.flag, a.listen, a.flag)
 		}
 	}
 	return errs
@@ -289,7 +318,7 @@ func (c *Config) addressProblems() (errs []error) {
 func (c *Config) missingForAdmin() string {
 	var missing []string
 	// Clusters that use the legacy token may expose this port without TLS, and they must still start.
-	if c.nodesSecret() == "" && c.AdminTLSCert == "" {
+	if c.nodeSecret() == "" && c.AdminTLSCert == "" {
 		missing = append(missing, "--"+ClusterKeyFile)
 	}
 	if c.AdminTokenFile == "" && c.Token == "" {
@@ -300,14 +329,14 @@ func (c *Config) missingForAdmin() string {
 
 // missingForCluster returns the flag that must be set before the cluster port may be exposed.
 func (c *Config) missingForCluster() string {
-	if c.nodesSecret() == "" {
+	if c.nodeSecret() == "" {
 		return "--" + ClusterKeyFile
 	}
 	return ""
 }
 
-// nodesSecret returns the secret from which node certificates are derived, if any.
-func (c *Config) nodesSecret() string { return cmp.Or(c.ClusterKey, c.Token) }
+// nodeSecret returns the secret from which node certificates are derived, if any.
+func (c *Config) nodeSecret() string { return cmp.Or(c.ClusterKey, c.Token) }
 
 func (c *Config) adminScheme() string {
 	if c.ClusterKey != "" || c.AdminTLSCert != "" {
@@ -318,33 +347,34 @@ func (c *Config) adminScheme() string {
 
 func (c *Config) leases() quota.Params {
 	return quota.Params{
-		LeaseMillis: uint32(c.LeaseTime.Milliseconds()), LongLeaseMillis: uint32(c.LongLeaseTime.Milliseconds()),
-		MinLease: uint32(c.MinLease),
+		LeaseMillis:     uint32(c.LeaseTime.Milliseconds()),
+		LongLeaseMillis: uint32(c.LongLeaseTime.Milliseconds()),
+		MinLease:        uint32(c.MinLease),
 	}
 }
 
-// reachable reports whether other machines could dial the host of a listen address.
-func reachable(listen string) bool {
+// isReachable reports whether other machines could dial the host of a listen address.
+func isReachable(listen string) bool {
 	host, _, err := net.SplitHostPort(listen)
 	return err == nil && cluster.CheckAddress(net.JoinHostPort(host, "1")) == nil
 }
 
-func unspecified(addr string) bool {
+func isUnspecified(addr string) bool {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		return false
 	}
 	ip, err := netip.ParseAddr(host)
-	return host == "" || err == nil && ip.IsUnspecified()
+	return host == "" || (err == nil && ip.IsUnspecified())
 }
 
-func loopback(addr string) bool {
+func isLoopback(addr string) bool {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		return false
 	}
 	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.IsLoopback()
+	return host == "localhost" || (err == nil && ip.IsLoopback())
 }
 
 // Check validates the settings and the files they name without starting a node. It fills in cfg's defaults and
@@ -361,7 +391,8 @@ func Check(cfg *Config) error {
 // that any spec that is accepted can also be served.
 func ParseOptions() reader.Options {
 	return reader.Options{
-		New: true, Advise: true,
+		New:    true,
+		Advise: true,
 		Pattern: func(pattern string) error {
 			_, err := route.Compile(pattern)
 			return err

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tollgate/tollgate/cluster"
 	"github.com/tollgate/tollgate/cluster/regions/link"
 	"github.com/tollgate/tollgate/node/admin"
 	"github.com/tollgate/tollgate/node/admin/api"
@@ -40,6 +39,7 @@ func (c control) Leave(ctx context.Context, id string) error {
 		c.audit(ctx, store.ActionLeave, id)
 		return c.n.cluster.Leave(ctx, id)
 	}
+
 	err := c.n.cluster.Leave(ctx, id)
 	if err == nil {
 		c.audit(ctx, store.ActionLeave, id)
@@ -70,6 +70,7 @@ func (c control) Backup(ctx context.Context, w io.Writer, begin func()) error {
 	if _, err := c.n.cluster.Refresh(ctx); err != nil {
 		return err
 	}
+
 	c.audit(ctx, store.ActionBackup, "")
 	begin()
 	_, err := c.n.store.Backup(w, c.n.cfg.Version, c.n.cfg.Clock())
@@ -85,6 +86,7 @@ func (c control) Restore(ctx context.Context, b *store.Restorable) (uint64, []st
 	if err := c.n.store.RestoreUsage(b); err != nil {
 		return 0, nil, fmt.Errorf("APIs, quotas and consumers were restored, but usage records were not: %w", err)
 	}
+
 	if err := c.n.publisher.await(ctx, done.Index); err != nil {
 		return 0, nil, err
 	}
@@ -93,65 +95,26 @@ func (c control) Restore(ctx context.Context, b *store.Restorable) (uint64, []st
 
 // audit records an admin action in the audit log. A failure is only logged, because the action itself has
 // already succeeded.
-func (c control) audit(ctx context.Context, action, of string) {
+func (c control) audit(ctx context.Context, action, subject string) {
 	if c.n.store.Level() < store.Level3 {
 		return
 	}
-	act := store.Command{Kind: store.KindAudit, By: admin.Origin(ctx), Action: action, Subject: of}
-	if _, err := c.n.cluster.Apply(ctx, act); err != nil {
-		c.n.cfg.Logger.Warn("cannot record an admin action in the audit log", "action", action, "of", of, "name", act.By.Name, "error", err)
-	}
-}
 
-// Ready implements admin.Control.
-func (c control) Ready() ([]admin.Check, bool) {
-	n := c.n
-	checks := []admin.Check{{Name: "member"}, {Name: "leader"}, {Name: "serving"}}
-	if member, removed := n.cluster.Membership(); removed {
-		checks[0].Problem = "this node was removed from the cluster; restart it with --join to rejoin"
-	} else if why := n.whyNotJoined(); !member && why != "" {
-		checks[0].Problem = "this node is not in a cluster yet and is still trying to join: " + why
-	} else if !member {
-		checks[0].Problem = "this node is not in a cluster yet: add it with POST /v1/cluster/join on a member"
-	} else if refused := n.rejectionReason(); refused != "" {
-		checks[0].Problem = "the cluster rejected this node: " + refused
-	} else if claimed := n.membershipConflict(); claimed != "" {
-		checks[0].Problem = claimed
-	} else if diverged := n.cluster.Diverged(); diverged != "" {
-		checks[0].Problem = diverged
+	cmd := store.Command{Kind: store.KindAudit, By: admin.Origin(ctx), Action: action, Subject: subject}
+	if _, err := c.n.cluster.Apply(ctx, cmd); err != nil {
+		c.n.cfg.Logger.Warn("cannot record an admin action in the audit log",
+			"action", action, "of", subject, "name", cmd.By.Name, "error", err)
 	}
-	if leader, _ := n.store.Leader(); leader == "" {
-		checks[1].Problem = "no known leader"
-		if why := n.transport.UnexpectedPeer(); why != "" {
-			checks[1].Problem += "; " + why
-		}
-	}
-	checks[2].Problem = n.publisher.problem()
-	switch n.currentPhase() {
-	case starting:
-		checks[2].Problem = n.whyStarting()
-	case stopping:
-		checks[2].Problem = "stopping"
-	}
-	if slow := n.store.DiskSlow(); slow != "" {
-		checks = append(checks, admin.Check{Name: "disk", Problem: slow})
-	}
-	if note := n.brokenFiles(); note != "" {
-		checks = append(checks, admin.Check{Name: "files", Note: note})
-	}
-	if note := n.events.sharedCounters(); note != "" {
-		checks = append(checks, admin.Check{Name: "callers", Note: note})
-	}
-	ready := true
-	for _, check := range checks {
-		ready = ready && check.Problem == ""
-	}
-	return checks, ready
 }
 
 // Self implements admin.Control.
 func (c control) Self() api.Self {
-	return api.Self{Member: c.n.Self(), ClusterID: c.n.store.ClusterID(), Fresh: c.n.store.Fresh(), Region: c.n.cfg.Links.Region}
+	return api.Self{
+		Member:    c.n.Self(),
+		ClusterID: c.n.store.ClusterID(),
+		Fresh:     c.n.store.Fresh(),
+		Region:    c.n.cfg.Links.Region,
+	}
 }
 
 // lostAfter is how long a region must be silent before it can be removed. Regions exchange heartbeats every
@@ -161,8 +124,10 @@ const lostAfter = 5 * time.Second
 // Regions implements admin.Regions.
 func (c control) Regions() (out admin.RegionsReading) {
 	now := c.n.cfg.Clock().UnixMilli()
-	out.RegionsReading, out.Contacts = c.n.store.Regions(), c.n.Contacts()
+	out.RegionsReading = c.n.store.Regions()
+	out.Contacts = c.n.Contacts()
 	out.Self = c.n.cfg.Links.Region
+
 	windows := map[string][]quota.Reading{} // by API name
 	for _, shared := range out.Limits {
 		if windows[shared.Owner] == nil {
@@ -174,6 +139,7 @@ func (c control) Regions() (out admin.RegionsReading) {
 				window = r
 			}
 		}
+
 		out.Windows = append(out.Windows, window)
 	}
 	return out
@@ -184,23 +150,31 @@ func (c control) RemoveRegion(ctx context.Context, name string) error {
 	if _, err := c.n.cluster.Refresh(ctx); err != nil {
 		return err
 	}
+
 	contacts := c.n.Contacts()
 	linked := slices.IndexFunc(contacts, func(c link.Contact) bool { return c.Region == name })
-	if linked < 0 && !slices.ContainsFunc(c.n.store.Regions().Others, func(r quota.RegionReading) bool { return r.Name == name }) {
+	hasName := func(r quota.RegionReading) bool { return r.Name == name }
+	if linked < 0 && !slices.ContainsFunc(c.n.store.Regions().Others, hasName) {
 		return admin.ErrNoRegion
 	}
 	if linked >= 0 && time.Since(contacts[linked].Last) < lostAfter {
-		return &cluster.Rejection{Conflict: true, Message: fmt.Sprintf("region %s is still running: it was in contact within the last %v, and only a lost region can be removed. To withdraw its share, deploy the quotas without it in every region", name, lostAfter)}
+		return conflictf("region %s is still running: it was in contact within the last %v, and only a lost region "+
+			"can be removed. To withdraw its share, deploy the quotas without it in every region", name, lostAfter)
 	}
-	done, err := c.n.cluster.Apply(ctx, store.Command{Kind: store.KindRegions, Region: quota.RegionEntry{Remove: name}, By: admin.Origin(ctx)})
+
+	done, err := c.n.cluster.Apply(ctx, store.Command{
+		Kind:   store.KindRegions,
+		Region: quota.RegionEntry{Remove: name},
+		By:     admin.Origin(ctx),
+	})
 	if err == nil {
 		c.n.cluster.AwaitServed(ctx, done.Index)
 	}
 	return err
 }
 
-// refreshed brings the replica up to date, checks that a product exists, and returns the cluster time.
-func (c control) refreshed(ctx context.Context, product string) (now int64, err error) {
+// refreshFor brings the replica up to date, checks that a product exists, and returns the cluster time.
+func (c control) refreshFor(ctx context.Context, product string) (now int64, err error) {
 	now, err = c.n.cluster.Refresh(ctx)
 	if err != nil {
 		return 0, err
@@ -209,4 +183,37 @@ func (c control) refreshed(ctx context.Context, product string) (now int64, err 
 		return 0, catalog.ErrNotFound
 	}
 	return now, nil
+}
+
+// conflictf rejects a request that conflicts with the cluster's current state.
+func conflictf(format string, args ...any) error {
+	return &admin.Rejection{Conflict: true, Message: fmt.Sprintf(format, args...)}
+}
+
+// invalidf rejects a request as invalid.
+func invalidf(format string, args ...any) error {
+	return &admin.Rejection{Message: fmt.Sprintf(format, args...)}
+}
+
+// Ready implements admin.Control.
+func (c control) Ready() ([]admin.Check, bool) {
+	n := c.n
+	checks := []admin.Check{
+		{Name: "member", Problem: n.membershipProblem()},
+		{Name: "leader", Problem: n.leaderProblem()},
+		{Name: "serving", Problem: n.servingProblem()},
+	}
+
+	if slow := n.store.DiskSlow(); slow != "" {
+		checks = append(checks, admin.Check{Name: "disk", Problem: slow})
+	}
+	if note := n.brokenFiles(); note != "" {
+		checks = append(checks, admin.Check{Name: "files", Note: note})
+	}
+	if note := n.events.sharedCounters(); note != "" {
+		checks = append(checks, admin.Check{Name: "callers", Note: note})
+	}
+
+	failing := slices.ContainsFunc(checks, func(check admin.Check) bool { return check.Problem != "" })
+	return checks, !failing
 }

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -31,6 +30,7 @@ func (c control) API(ctx context.Context, key string) (catalog.Entry, error) {
 	if _, err := c.n.cluster.Refresh(ctx); err != nil {
 		return catalog.Entry{}, err
 	}
+
 	e, ok := c.n.store.API(key)
 	if !ok {
 		return catalog.Entry{}, catalog.ErrNotFound
@@ -41,7 +41,10 @@ func (c control) API(ctx context.Context, key string) (catalog.Entry, error) {
 // PutAPI implements admin.Control.
 func (c control) PutAPI(ctx context.Context, doc *reader.Document, opts admin.PutOptions) (admin.Saved, error) {
 	put := catalog.Put(doc.Draft(), opts.Deploy)
-	put.MustBeNew, put.If, put.By.Note, put.Files = opts.MustBeNew, opts.If, opts.Note, opts.Files
+	put.MustBeNew = opts.MustBeNew
+	put.If = opts.If
+	put.By.Note = opts.Note
+	put.Files = opts.Files
 	return c.change(ctx, put, opts.Deploy)
 }
 
@@ -61,7 +64,9 @@ func (c control) Units(ctx context.Context) *currency.Index {
 func (c control) URLOwner(url string) string { return c.n.store.URLOwner(url) }
 
 // DeployAPI implements admin.Control.
-func (c control) DeployAPI(ctx context.Context, key string, revision uint64, cond catalog.Precondition) (admin.Saved, error) {
+func (c control) DeployAPI(
+	ctx context.Context, key string, revision uint64, cond catalog.Precondition,
+) (admin.Saved, error) {
 	deploy := catalog.RollBack(key, revision)
 	deploy.If = cond
 	return c.change(ctx, deploy, true)
@@ -81,14 +86,24 @@ func (c control) change(ctx context.Context, cmd catalog.Command, live bool) (ad
 	note := cmd.By.Note
 	cmd.By = admin.Origin(ctx)
 	cmd.By.Note = note
+
 	done, err := c.n.cluster.Apply(ctx, store.Command{Kind: store.KindCatalog, Catalog: &cmd})
 	saved := admin.Saved{Revision: done.Revision, Serial: done.Serial}
-	if err == nil && live {
-		if err = c.n.publisher.await(ctx, done.Index); err == nil {
-			saved.Pending = c.n.cluster.AwaitServed(ctx, done.Index)
-		}
+	if err != nil || !live {
+		return saved, err
 	}
+
+	saved.Pending, err = c.awaitPublished(ctx, done.Index)
 	return saved, err
+}
+
+// awaitPublished waits until this node, and then all reachable members, serve the APIs as of a log index. It returns
+// the members that did not confirm that.
+func (c control) awaitPublished(ctx context.Context, index uint64) (pending []string, err error) {
+	if err := c.n.publisher.await(ctx, index); err != nil {
+		return nil, err
+	}
+	return c.n.cluster.AwaitServed(ctx, index), nil
 }
 
 // Catalog implements admin.ChangeSets.
@@ -110,10 +125,8 @@ func (c control) ApplyChangeSet(ctx context.Context, set cluster.ChangeSet) (pen
 	if err != nil {
 		return nil, err
 	}
-	if err := c.n.publisher.await(ctx, done.Index); err != nil {
-		return nil, err
-	}
-	return c.n.cluster.AwaitServed(ctx, done.Index), nil
+
+	return c.awaitPublished(ctx, done.Index)
 }
 
 // Explain implements admin.Control.
@@ -121,8 +134,9 @@ func (c control) Explain(ctx context.Context, r proxy.ExplainRequest) (proxy.Exp
 	if c.n.currentPhase() == starting {
 		return proxy.Explanation{}, admin.ErrNotServing
 	}
-	r.Counters = func(domain string, caller func(quota.By) []byte) (int64, []quota.Reading, error) {
-		return c.counters(ctx, domain, caller)
+
+	r.Counters = func(apiName string, caller func(quota.By) []byte) (int64, []quota.Reading, error) {
+		return c.counters(ctx, apiName, caller)
 	}
 	r.InFlight = func(key string) []slots.Use {
 		ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
@@ -135,32 +149,40 @@ func (c control) Explain(ctx context.Context, r proxy.ExplainRequest) (proxy.Exp
 		stored, err := e.Deployed.JSON()
 		return err == nil && formats.IsNative(stored)
 	}
+
 	var err error
-	if scope := admin.ScopeOf(ctx); r.Consumer != "" {
-		r.FindConsumer = func(domain string) (who *catalog.Consumer) {
-			if scope.Includes(domain) { // otherwise, the error would name an API that the caller may not know about
-				who, err = c.explainedConsumer(domain, r.Consumer, scope.Includes)
+	if r.Consumer != "" {
+		scope := admin.ScopeOf(ctx)
+		r.FindConsumer = func(apiName string) (consumer *catalog.Consumer) {
+			if scope.Includes(apiName) { // otherwise, the error would name an API that the caller may not know about
+				consumer, err = c.explainedConsumer(apiName, r.Consumer, scope.Includes)
 			}
-			return who
+			return consumer
 		}
 	}
+
 	e := c.n.proxy.Explain(r)
 	return e, err
 }
 
 // counters implements plugin.Counters. It uses a short timeout so that a missing leader does not delay the rest
 // of the explanation.
-func (c control) counters(ctx context.Context, key string, caller func(quota.By) []byte) (now int64, list []quota.Reading, err error) {
+func (c control) counters(
+	ctx context.Context, key string, caller func(quota.By) []byte,
+) (now int64, list []quota.Reading, err error) {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
+
 	c.n.cluster.Settle(ctx, key)
 	if now, err = c.n.cluster.Refresh(ctx); err != nil {
 		return 0, nil, err
 	}
-	own := c.n.store.CallerReadings(key, now, caller)
+
+	callerReadings := c.n.store.CallerReadings(key, now, caller)
 	for _, r := range c.n.store.Readings(key, now) {
-		if at := slices.IndexFunc(own, func(o quota.Reading) bool { return o.Name() == r.Name() }); at >= 0 {
-			r = own[at]
+		i := slices.IndexFunc(callerReadings, func(other quota.Reading) bool { return other.Name() == r.Name() })
+		if i >= 0 {
+			r = callerReadings[i]
 		}
 		list = append(list, r)
 	}
@@ -169,19 +191,23 @@ func (c control) counters(ctx context.Context, key string, caller func(quota.By)
 
 // explainedConsumer finds the consumer that an explain request for an API names, as ID or PRODUCT/ID. The API's own
 // consumer comes first. The visible function says which APIs and products the caller may know about.
-func (c control) explainedConsumer(domain, name string, visible func(key string) bool) (*catalog.Consumer, error) {
+func (c control) explainedConsumer(apiName, name string, visible func(key string) bool) (*catalog.Consumer, error) {
 	owner, id, qualified := strings.Cut(name, "/")
 	if !qualified {
 		id = name
 	}
-	found := slices.DeleteFunc(c.n.store.ConsumersFor(domain, id), func(who *catalog.Consumer) bool {
-		return qualified && who.Owner != owner || !visible(who.Owner)
+
+	found := slices.DeleteFunc(c.n.store.ConsumersFor(apiName, id), func(consumer *catalog.Consumer) bool {
+		hasOtherOwner := qualified && consumer.Owner != owner
+		return hasOtherOwner || !visible(consumer.Owner)
 	})
+
 	switch {
 	case len(found) == 0:
-		return nil, &admin.Rejection{Message: fmt.Sprintf("neither the API %q nor a product that includes it has a consumer %q", domain, name)}
-	case len(found) > 1 && found[0].Owner != domain:
-		return nil, &admin.Rejection{Message: fmt.Sprintf("several products have a consumer %q: write %s/%[1]s or %[3]s/%[1]s", id, found[0].Owner, found[1].Owner)}
+		return nil, invalidf("neither the API %q nor a product that includes it has a consumer %q", apiName, name)
+	case len(found) > 1 && found[0].Owner != apiName:
+		return nil, invalidf("several products have a consumer %q: write %s/%[1]s or %[3]s/%[1]s",
+			id, found[0].Owner, found[1].Owner)
 	}
 	return found[0], nil
 }

@@ -15,13 +15,14 @@ import (
 // Balance implements admin.Balances.
 func (c control) Balance(ctx context.Context, product, consumer string) (quota.Balance, bool, error) {
 	c.n.cluster.Settle(ctx, product)
-	now, err := c.refreshed(ctx, product)
+	now, err := c.refreshFor(ctx, product)
 	if err != nil {
 		return quota.Balance{}, false, err
 	}
 	if c.n.store.ConsumerOf(product, consumer) == nil {
 		return quota.Balance{}, false, catalog.ErrNoConsumer
 	}
+
 	b, prepaid := c.n.store.BalanceAt(product, consumer, now)
 	return b, prepaid, nil
 }
@@ -31,14 +32,15 @@ func (c control) Balances(ctx context.Context, product, after string, n int) ([]
 	if after == "" { // once per listing, because it waits for a node that hangs
 		c.n.cluster.Settle(ctx, product)
 	}
-	now, err := c.refreshed(ctx, product)
+	now, err := c.refreshFor(ctx, product)
 	if err != nil {
 		return nil, false, err
 	}
+
 	consumers := c.n.store.FindConsumers(product, catalog.ConsumerSearch{After: after}, n)
 	list := make([]quota.Balance, len(consumers))
-	for i, one := range consumers {
-		list[i], _ = c.n.store.BalanceAt(product, one.ID, now)
+	for i, consumer := range consumers {
+		list[i], _ = c.n.store.BalanceAt(product, consumer.ID, now)
 	}
 	return list, c.n.store.IsPrepaid(product), nil
 }
@@ -48,6 +50,7 @@ func (c control) Owed(ctx context.Context, product, consumer string) uint64 {
 	if e, ok := c.n.store.API(product); !ok || e.Draft.Offer == nil {
 		return 0
 	}
+
 	now, _ := c.n.cluster.Refresh(ctx) // without a leader, the replica's own time is the best there is
 	if consumer == "" {
 		return c.n.store.LostUnits(now)[product]
@@ -66,10 +69,12 @@ func (c control) Refund(ctx context.Context, refund store.RefundCommand) ([]stor
 	if err != nil {
 		return nil, nil, err
 	}
+
 	done, err := c.n.cluster.Apply(ctx, store.Command{Kind: store.KindRefund, Refund: refund, By: admin.Origin(ctx)})
 	if err != nil {
 		return nil, nil, err
 	}
+
 	list, err := c.n.store.Refunds(done.Index)
 	if err != nil || len(list) == 0 {
 		return nil, nil, err
@@ -85,6 +90,7 @@ func (c control) TopUp(ctx context.Context, topUp store.TopUpCommand) (admin.Top
 	if _, err := c.Consumer(ctx, topUp.Product, topUp.Consumer); err != nil {
 		return admin.ToppedUp{}, err
 	}
+
 	done, err := c.n.cluster.Apply(ctx, store.Command{Kind: store.KindTopUp, TopUp: topUp, By: admin.Origin(ctx)})
 	if err != nil {
 		return admin.ToppedUp{}, err
@@ -92,6 +98,7 @@ func (c control) TopUp(ctx context.Context, topUp store.TopUpCommand) (admin.Top
 	if err := c.n.store.WaitApplied(ctx, done.Index); err != nil {
 		return admin.ToppedUp{}, err
 	}
+
 	out := admin.ToppedUp{Repeated: done.Repeated, Pending: c.n.cluster.AwaitServed(ctx, done.Index)}
 	out.Balance, out.Prepaid = c.n.store.Balance(topUp.Product, topUp.Consumer)
 	return out, nil
@@ -99,16 +106,18 @@ func (c control) TopUp(ctx context.Context, topUp store.TopUpCommand) (admin.Top
 
 // CheckDelete implements admin.Balances.
 func (c control) CheckDelete(ctx context.Context, key string) error {
-	now, err := c.refreshed(ctx, key)
+	now, err := c.refreshFor(ctx, key)
 	if err != nil {
 		return err
 	}
+
 	list := c.n.store.Balances(key)
 	for i, b := range list {
 		if b.Reserved > 0 { // its node may have fallen silent since the latest command
 			list[i], _ = c.n.store.BalanceAt(key, b.Consumer, now)
 		}
 	}
+
 	if err := store.CheckDeletable(list); err != nil {
 		return &admin.Rejection{Conflict: true, Message: err.Error(), Class: errclass.Of(err)}
 	}
@@ -131,7 +140,9 @@ func (c control) HasPrepaidLosses(product string) bool {
 }
 
 // RefundLosses implements admin.Losses.
-func (c control) RefundLosses(ctx context.Context, refund store.RefundLossesCommand) (*store.RefundedLosses, []string, error) {
+func (c control) RefundLosses(
+	ctx context.Context, refund store.RefundLossesCommand,
+) (*store.RefundedLosses, []string, error) {
 	c.n.cluster.Settle(ctx, refund.Owner) // a node that is back may still account for its units
 	if _, err := c.API(ctx, refund.Owner); err != nil {
 		return nil, nil, err
@@ -151,21 +162,26 @@ func (c control) RefundLosses(ctx context.Context, refund store.RefundLossesComm
 }
 
 // Usage implements admin.Usage.
-func (c control) Usage(ctx context.Context, q usage.Query, by usage.Group, zone *time.Location) (usage.Sums, bool, error) {
+func (c control) Usage(ctx context.Context, q usage.Query, group usage.Group, zone *time.Location) (usage.Sums, bool, error) {
 	now, err := c.n.cluster.Refresh(ctx)
 	if err != nil {
 		return usage.Sums{}, false, err
 	}
+
 	// Check both before summing. Otherwise a record that arrived in between would be omitted without a warning.
 	pending := c.n.store.UsagePending(q, now)
 	_, missing := c.n.store.Usage().Missing()
-	sums, err := c.n.store.UsageSum(q, by, zone)
+	sums, err := c.n.store.UsageSum(q, group, zone)
 	if err != nil {
 		return usage.Sums{}, false, err
 	}
-	if _, known := c.n.store.API(q.Owner); !known && len(sums.Groups) == 0 && !pending { // a deleted API may still have records
+
+	_, exists := c.n.store.API(q.Owner)
+	hasRecords := len(sums.Groups) > 0 || pending
+	if !exists && !hasRecords { // a deleted API may still have records
 		return usage.Sums{}, false, catalog.ErrNotFound
 	}
+
 	sums.Pending = pending
 	return sums, !missing, nil
 }

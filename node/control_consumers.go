@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"math"
 	"slices"
 	"sync"
@@ -14,7 +13,9 @@ import (
 )
 
 // KeyChanges implements admin.Backups.
-func (c control) KeyChanges(ctx context.Context, b *store.Restorable) (list []store.KeyChange, restored, ended int, err error) {
+func (c control) KeyChanges(
+	ctx context.Context, b *store.Restorable,
+) (list []store.KeyChange, restored, ended int, err error) {
 	if _, err := c.n.cluster.Refresh(ctx); err != nil {
 		return nil, 0, 0, err
 	}
@@ -22,19 +23,21 @@ func (c control) KeyChanges(ctx context.Context, b *store.Restorable) (list []st
 }
 
 // Consumers implements admin.Consumers.
-func (c control) Consumers(ctx context.Context, domain string, by catalog.ConsumerSearch, n int) ([]*catalog.Consumer, error) {
-	if _, err := c.API(ctx, domain); err != nil {
+func (c control) Consumers(
+	ctx context.Context, owner string, search catalog.ConsumerSearch, n int,
+) ([]*catalog.Consumer, error) {
+	if _, err := c.API(ctx, owner); err != nil {
 		return nil, err
 	}
-	return c.n.store.FindConsumers(domain, by, n), nil
+	return c.n.store.FindConsumers(owner, search, n), nil
 }
 
 // Consumer implements admin.Consumers.
-func (c control) Consumer(ctx context.Context, domain, id string) (*catalog.Consumer, error) {
-	if _, err := c.API(ctx, domain); err != nil {
+func (c control) Consumer(ctx context.Context, owner, id string) (*catalog.Consumer, error) {
+	if _, err := c.API(ctx, owner); err != nil {
 		return nil, err
 	}
-	if found := c.n.store.ConsumerOf(domain, id); found != nil {
+	if found := c.n.store.ConsumerOf(owner, id); found != nil {
 		return found, nil
 	}
 	return nil, catalog.ErrNoConsumer
@@ -48,6 +51,7 @@ func (c control) ChangeConsumer(ctx context.Context, change catalog.ConsumerComm
 	if c.n.store.Level() < store.Level6 { // older members cannot decode a partial update
 		change = change.Resolved(c.n.store.ConsumerOf(change.Owner, change.ID))
 	}
+
 	done, err := c.n.cluster.Apply(ctx, store.Command{Kind: store.KindConsumer, Consumer: change, By: admin.Origin(ctx)})
 	if err != nil {
 		return nil, err
@@ -56,24 +60,30 @@ func (c control) ChangeConsumer(ctx context.Context, change catalog.ConsumerComm
 }
 
 // TakeIn implements admin.Consumers.
-func (c control) TakeIn(ctx context.Context, domain string, list []catalog.ConsumerImport, dryRun bool) (admin.Imported, error) {
-	if _, err := c.API(ctx, domain); err != nil {
+func (c control) TakeIn(
+	ctx context.Context, owner string, list []catalog.ConsumerImport, dryRun bool,
+) (admin.Imported, error) {
+	if _, err := c.API(ctx, owner); err != nil {
 		return admin.Imported{}, err
 	}
-	rest, changes, faults := c.n.store.PlanConsumerImport(domain, list)
-	if faults != nil || rest == nil {
+
+	changed, changes, faults := c.n.store.PlanConsumerImport(owner, list)
+	if faults != nil || changed == nil {
 		return admin.Imported{Changes: changes, Faults: faults}, nil
 	}
-	change := catalog.ImportConsumers(domain, rest)
+
+	change := catalog.ImportConsumers(owner, changed)
 	change.By = admin.Origin(ctx)
 	cmd := store.Command{Kind: store.KindCatalog, Catalog: &change}
 	if size := len(cmd.Append(nil)); size > store.MaxCommandBytes {
 		parts := size/store.MaxCommandBytes + 1
-		return admin.Imported{}, &admin.Rejection{Message: fmt.Sprintf("%d consumers are too many for one change: split the list into %d parts", len(rest), parts)}
+		return admin.Imported{}, invalidf("%d consumers are too many for one change: split the list into %d parts",
+			len(changed), parts)
 	}
 	if dryRun {
 		return admin.Imported{Changes: changes}, nil
 	}
+
 	done, err := c.n.cluster.Apply(ctx, cmd)
 	if err != nil {
 		return admin.Imported{}, err
@@ -82,32 +92,36 @@ func (c control) TakeIn(ctx context.Context, domain string, list []catalog.Consu
 }
 
 // MoveConsumers implements admin.Consumers.
-func (c control) MoveConsumers(ctx context.Context, domain, product string) (moved int, late []string, err error) {
-	for _, key := range []string{domain, product} {
+func (c control) MoveConsumers(ctx context.Context, apiName, product string) (moved int, late []string, err error) {
+	for _, key := range []string{apiName, product} {
 		if _, err := c.API(ctx, key); err != nil {
 			return 0, nil, err
 		}
 	}
-	moved = c.n.store.CountConsumers(domain)
+
+	moved = c.n.store.CountConsumers(apiName)
 	change := func(cmd catalog.Command) (uint64, error) {
 		cmd.By = admin.Origin(ctx)
 		done, err := c.n.cluster.Apply(ctx, store.Command{Kind: store.KindCatalog, Catalog: &cmd})
 		return done.Index, err
 	}
-	index, err := change(catalog.Move(domain, product))
-	if err != nil || !c.n.store.Moving(domain, product) {
+
+	index, err := change(catalog.Move(apiName, product))
+	if err != nil || !c.n.store.Moving(apiName, product) {
 		return moved, nil, err
 	}
+
 	// A node that has not applied the move does not count requests against the product, so we don't carry the
 	// counts over while such a node is serving. An unreachable node is different: it can only spend its leases,
 	// which already count as used. Waiting for that node would give the consumers a fresh quota for as long as
 	// it is down.
 	late = c.n.cluster.AwaitServed(ctx, index)
-	silent := c.n.cluster.RecallLeases(ctx, domain, product)
+	silent := c.n.cluster.RecallLeases(ctx, apiName, product)
 	if slices.ContainsFunc(late, func(id string) bool { return !slices.Contains(silent, id) }) {
 		return moved, late, nil
 	}
-	index, err = change(catalog.Carry(domain, product))
+
+	index, err = change(catalog.Carry(apiName, product))
 	if err == nil {
 		c.n.cluster.AwaitServed(ctx, index)
 	}
@@ -153,6 +167,7 @@ func (c control) View(ctx context.Context, settle ...string) (admin.View, error)
 		wg.Go(func() { c.n.cluster.Settle(ctx, key) })
 	}
 	wg.Wait()
+
 	now, err := c.n.cluster.Refresh(ctx)
 	return view{c.n.store, now}, err
 }
@@ -165,8 +180,8 @@ type view struct {
 
 func (v view) Now() int64 { return v.now }
 
-func (v view) Consumers(key string, by catalog.ConsumerSearch) []*catalog.Consumer {
-	return v.store.FindConsumers(key, by, math.MaxInt)
+func (v view) Consumers(key string, search catalog.ConsumerSearch) []*catalog.Consumer {
+	return v.store.FindConsumers(key, search, math.MaxInt)
 }
 
 func (v view) FindCaller(key, name string) *catalog.Consumer { return v.store.FindCaller(key, name) }

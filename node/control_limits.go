@@ -14,12 +14,9 @@ import (
 // Quota implements admin.Control.
 func (c control) Quota(ctx context.Context, key string) ([]quota.Reading, error) {
 	c.n.cluster.Settle(ctx, key)
-	now, err := c.n.cluster.Refresh(ctx)
+	now, err := c.refreshFor(ctx, key)
 	if err != nil {
 		return nil, err
-	}
-	if _, ok := c.n.store.API(key); !ok {
-		return nil, catalog.ErrNotFound
 	}
 	return withoutBalances(c.n.store.Readings(key, now)), nil
 }
@@ -39,11 +36,14 @@ func (c control) Top(ctx context.Context, key string, n int, nearest bool) ([]qu
 	if err != nil {
 		return nil, err
 	}
+
 	order := quota.MostUsed
 	if nearest {
 		order = quota.Nearest
 	}
-	top := slices.DeleteFunc(c.n.store.TopCallers(key, now, n, order), func(r quota.CallerReading) bool { return r.Prepaid })
+
+	top := c.n.store.TopCallers(key, now, n, order)
+	top = slices.DeleteFunc(top, func(r quota.CallerReading) bool { return r.Prepaid })
 	c.n.store.NameCallers(key, top)
 	return top, nil
 }
@@ -64,6 +64,7 @@ func (c control) changeWindow(ctx context.Context, cmd store.Command, value []by
 	if _, err := c.n.cluster.Refresh(ctx); err != nil {
 		return err
 	}
+
 	rule, ok := c.n.store.QuotaRule(cmd.Target.Owner, cmd.Target.Name)
 	if !ok {
 		if _, exists := c.n.store.API(cmd.Target.Owner); !exists {
@@ -71,23 +72,27 @@ func (c control) changeWindow(ctx context.Context, cmd store.Command, value []by
 		}
 		return quota.ErrNoLimit
 	}
+
 	if rule.Meter && cmd.Kind == store.KindAdjust {
 		return &admin.Rejection{Message: "this is a meter, which only counts and has no limit to adjust"}
 	}
 	if rule.IsBucket() && cmd.Kind == store.KindAdjust {
 		return &admin.Rejection{Message: "this is a token bucket, which has no window to adjust; reset it to fill it"}
 	}
+
 	if store.HasNamedCallers(rule.By) && len(value) <= store.MaxCallerBytes {
 		cmd.Caller = string(value)
 	}
 	if rule.By == quota.ByKey {
 		c.n.store.NameKeys(cmd.Target.Owner, &cmd.Caller)
 	}
+
 	cmd.Target.Name = rule.Limit.Name()
 	if rule.By != quota.ByAll {
 		cmd.Target.Caller = quota.DigestOf(rule.Seed, value)
 		c.n.cluster.Settle(ctx, cmd.Target.Owner) // the window may exist only in an unreported bulk lease
 	}
+
 	cmd.By = admin.Origin(ctx)
 	done, err := c.n.cluster.Apply(ctx, cmd)
 	if err == nil {
@@ -99,6 +104,7 @@ func (c control) changeWindow(ctx context.Context, cmd store.Command, value []by
 // InFlight implements admin.Quotas.
 func (c control) InFlight(ctx context.Context, key string) (limits []quota.Limit, uses []slots.Use, missing []string) {
 	limits, uses, missing = c.slotsInUse(ctx, key)
+
 	var keys []*string
 	for i := range uses {
 		if uses[i].Limit.By == quota.ByKey {
@@ -111,8 +117,8 @@ func (c control) InFlight(ctx context.Context, key string) (limits []quota.Limit
 
 // slotsInUse is like InFlight, but identifies keys by their counter IDs.
 func (c control) slotsInUse(ctx context.Context, key string) (limits []quota.Limit, uses []slots.Use, missing []string) {
-	e, _ := c.n.store.API(key)
-	limits = slices.DeleteFunc(slices.Clone(e.Deployed.Limits), func(of quota.Limit) bool { return !of.InFlight })
+	entry, _ := c.n.store.API(key)
+	limits = slices.DeleteFunc(slices.Clone(entry.Deployed.Limits), func(l quota.Limit) bool { return !l.InFlight })
 	if len(limits) > 0 {
 		uses, missing = c.n.cluster.SlotsInUse(ctx, key)
 	}
@@ -140,6 +146,7 @@ func (c control) Budgets(ctx context.Context, ids []string) (map[string]quota.Bu
 	if err != nil {
 		return nil, err
 	}
+
 	all := make(map[string]quota.Budget, len(ids))
 	for _, id := range ids {
 		all[id] = c.n.store.Budget(id, now)

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -24,6 +23,7 @@ func (c control) secretsInUse(ctx context.Context) (store.Secrets, []vault.Use, 
 	if err != nil {
 		return nil, nil, err
 	}
+
 	entries := make([]catalog.Entry, len(list))
 	for i := range list {
 		entries[i], _ = c.n.store.API(list[i].Key) // a deleted API has no revisions
@@ -37,8 +37,8 @@ func usersOf(uses []vault.Use) map[string][]string {
 	users := map[string][]string{}
 	for _, use := range uses {
 		for _, name := range use.Secrets {
-			if had := users[name]; len(had) == 0 || had[len(had)-1] != use.Key { // a draft follows its live revision
-				users[name] = append(had, use.Key)
+			if apis := users[name]; len(apis) == 0 || apis[len(apis)-1] != use.Key { // a draft follows its live revision
+				users[name] = append(apis, use.Key)
 			}
 		}
 	}
@@ -51,50 +51,57 @@ func (c control) Secrets(ctx context.Context) ([]api.Secret, error) {
 	if err != nil {
 		return nil, err
 	}
-	users, list := usersOf(uses), []api.Secret{}
+
+	users := usersOf(uses)
+	list := []api.Secret{}
 	for _, s := range all.Sorted() {
 		_, _, err := c.n.vault().Open(s)
 		list = append(list, api.Secret{
-			Name: s.Name, ChangedAt: time.UnixMilli(s.ChangedAt).UTC().Truncate(time.Second), Unreadable: err != nil,
-			APIs: append([]string{}, s.APIs...), UsedBy: append([]string{}, users[s.Name]...),
+			Name:       s.Name,
+			ChangedAt:  time.UnixMilli(s.ChangedAt).UTC().Truncate(time.Second),
+			Unreadable: err != nil,
+			APIs:       append([]string{}, s.APIs...),
+			UsedBy:     append([]string{}, users[s.Name]...),
 		})
 	}
 	return list, nil
 }
 
-func secretConflict(format string, args ...any) error {
-	return &admin.Rejection{Conflict: true, Message: fmt.Sprintf(format, args...)}
-}
-
 // PutSecret implements admin.Secrets.
-func (c control) PutSecret(ctx context.Context, name string, to api.SecretChange) (pending []string, err error) {
-	sealed, err := c.n.vault().Seal(name, to.Value)
+func (c control) PutSecret(ctx context.Context, name string, update api.SecretChange) (pending []string, err error) {
+	sealed, err := c.n.vault().Seal(name, update.Value)
 	if err != nil {
-		return nil, secretConflict("%v", err)
+		return nil, conflictf("%v", err)
 	}
 	all, uses, err := c.secretsInUse(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	change := store.SecretCommand{Op: store.PutSecretValue, Secret: store.Secret{Name: name, Sealed: sealed}}
-	if to.APIs != nil {
-		change.Op, change.APIs = store.PutSecret, to.APIs
+	if update.APIs != nil {
+		change.Op = store.PutSecret
+		change.APIs = update.APIs
 	}
+
 	for _, use := range uses {
 		if !use.Live || !slices.Contains(use.Secrets, name) {
 			continue
 		}
 		if !change.Allows(use.Key) {
-			return nil, secretConflict("the live API %q uses the secret %q: include it in --apis, or deploy it without the secret first", use.Key, name)
+			return nil, conflictf("the live API %q uses the secret %q: include it in --apis, or deploy it without the secret first",
+				use.Key, name)
 		}
+
 		values := c.n.vault().Values(use.API, all)
-		values[name] = to.Value
+		values[name] = update.Value
 		// A problem with another secret must not keep this one from being repaired.
 		_, err := use.WithSecrets(values)
-		if unfit, ok := errors.AsType[*config.SecretError](err); ok && unfit.Name == name {
-			return nil, &admin.Rejection{Message: fmt.Sprintf("the live API %q cannot use the new value, because it %s", use.Key, unfit.Reason)}
+		if invalid, ok := errors.AsType[*config.SecretError](err); ok && invalid.Name == name {
+			return nil, invalidf("the live API %q cannot use the new value, because it %s", use.Key, invalid.Reason)
 		}
 	}
+
 	return c.changeSecret(ctx, change)
 }
 
@@ -104,12 +111,15 @@ func (c control) DeleteSecret(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+
 	if _, ok := all[name]; !ok {
 		return admin.ErrNoSecret
 	}
 	if users := usersOf(uses)[name]; users != nil {
-		return secretConflict("the secret %q is used by %s: remove the references from the live revisions and drafts first", name, strings.Join(users, ", "))
+		return conflictf("the secret %q is used by %s: remove the references from the live revisions and drafts first",
+			name, strings.Join(users, ", "))
 	}
+
 	_, err = c.changeSecret(ctx, store.SecretCommand{Op: store.DeleteSecret, Secret: store.Secret{Name: name}})
 	return err
 }
@@ -120,55 +130,62 @@ func (c control) changeSecret(ctx context.Context, change store.SecretCommand) (
 	if err != nil {
 		return nil, err
 	}
-	if err := c.n.publisher.await(ctx, done.Index); err != nil {
-		return nil, err
-	}
-	return c.n.cluster.AwaitServed(ctx, done.Index), nil
+	return c.awaitPublished(ctx, done.Index)
 }
 
 // SecretsFor implements admin.Secrets.
-func (c control) SecretsFor(d *config.API) (all store.Secrets, unusable error) {
+func (c control) SecretsFor(spec *config.API) (all store.Secrets, unusable error) {
 	all = c.n.store.Secrets()
-	_, unusable = d.WithSecrets(c.n.vault().Values(d, all))
+	_, unusable = spec.WithSecrets(c.n.vault().Values(spec, all))
 	return all, unusable
 }
 
 // AdoptSecrets implements admin.Secrets.
 func (c control) AdoptSecrets(b *store.Restorable, backupKey string) error {
-	own, other := c.n.vault(), vault.Vault{}
+	current := c.n.vault()
 	sealed := slices.DeleteFunc(b.Secrets().Sorted(), func(s store.Secret) bool { return len(s.Sealed) == 0 })
-	if own.Keys == nil && len(sealed) > 0 {
-		return secretConflict("the backup has secrets, but %v; to restore everything else, pass --without-secrets (withoutSecrets=true)", vault.ErrNoKey)
+	if current.Keys == nil && len(sealed) > 0 {
+		return conflictf("the backup has secrets, but %v; to restore everything else, pass --without-secrets (withoutSecrets=true)",
+			vault.ErrNoKey)
 	}
+
+	var previous vault.Vault
 	if backupKey != "" {
 		keys, err := pki.Derive(backupKey)
 		if err != nil {
 			return &admin.Rejection{Message: "invalid --backup-key-file: " + err.Error()}
 		}
-		other.Keys = keys
+		previous.Keys = keys
 	}
+
 	secrets := maps.Clone(b.Secrets())
 	var unreadable []string
 	for _, s := range sealed {
-		value, _, err := own.Open(s)
+		value, _, err := current.Open(s)
 		if err != nil {
-			value, _, err = other.Open(s)
+			value, _, err = previous.Open(s)
 		}
 		if err != nil {
 			unreadable = append(unreadable, s.Name)
 			continue
 		}
-		if s.Sealed, err = own.Seal(s.Name, value); err != nil {
+
+		if s.Sealed, err = current.Seal(s.Name, value); err != nil {
 			return err
 		}
 		secrets[s.Name] = s
 	}
+
 	if unreadable == nil {
 		return b.SetSecrets(secrets)
 	}
-	if shown := 10; len(unreadable) > shown {
-		unreadable = append(unreadable[:shown], "…")
+
+	const maxShown = 10
+	if len(unreadable) > maxShown {
+		unreadable = append(unreadable[:maxShown], "…")
 	}
-	return secretConflict("nothing was restored, because the backup has secrets that were encrypted with another cluster key (%s): pass that key with --backup-key-file (the %s header), or skip the secrets with --without-secrets (withoutSecrets=true)",
+	return conflictf("nothing was restored, because the backup has secrets that were encrypted with another "+
+		"cluster key (%s): pass that key with --backup-key-file (the %s header), or skip the secrets with "+
+		"--without-secrets (withoutSecrets=true)",
 		strings.Join(unreadable, ", "), api.BackupKeyHeader)
 }

@@ -21,16 +21,25 @@ func (c control) Stats(ctx context.Context, q stats.Query) ([]stats.Point, []str
 			return nil, nil, err
 		}
 	}
-	responses, missing, err := c.n.cluster.Stats(ctx, cluster.StatsQuery{API: q.API, Endpoint: q.Endpoint, From: q.From, To: q.To, Step: q.Step})
+
+	responses, missing, err := c.n.cluster.Stats(ctx, cluster.StatsQuery{
+		API:      q.API,
+		Endpoint: q.Endpoint,
+		From:     q.From,
+		To:       q.To,
+		Step:     q.Step,
+	})
 	if err != nil {
 		return nil, nil, err
 	}
+
 	perNode := make([][]stats.Point, len(responses))
 	for i, response := range responses {
 		if perNode[i], err = stats.DecodePoints(response); err != nil {
 			return nil, nil, err
 		}
 	}
+
 	points, err := stats.Merge(q, perNode)
 	if errors.Is(err, stats.ErrTooMany) {
 		return nil, nil, &cluster.Rejection{Message: err.Error()}
@@ -38,9 +47,9 @@ func (c control) Stats(ctx context.Context, q stats.Query) ([]stats.Point, []str
 	return points, missing, err
 }
 
-// maxCallersSeen caps the number of callers that an overview scans to find those closest to their limits. An
+// maxScannedCallers caps the number of callers that an overview scans to find those closest to their limits. An
 // API that would exceed the cap is shown without callers.
-const maxCallersSeen = 500_000
+const maxScannedCallers = 500_000
 
 // nearCallers is how many callers an overview shows for each limit.
 const nearCallers = 3
@@ -50,6 +59,7 @@ func (c control) Overview(ctx context.Context) (admin.Overview, error) {
 	responses, missing := c.n.cluster.Overview(ctx)
 	out := admin.Overview{APIs: c.n.store.APIs(), Missing: missing}
 	out.Quotas, out.Callers = c.runningQuotas()
+
 	hours := make([][]stats.Hour, 0, len(responses))
 	for _, response := range responses {
 		decoded, err := stats.DecodeHours(response.Hours)
@@ -57,6 +67,7 @@ func (c control) Overview(ctx context.Context) (admin.Overview, error) {
 			return out, err
 		}
 		hours = append(hours, decoded)
+
 		for _, t := range response.Down {
 			out.Down = append(out.Down, admin.DownTarget{API: t.API, Target: t.Target, Node: response.Node, Since: t.Since})
 		}
@@ -64,11 +75,19 @@ func (c control) Overview(ctx context.Context) (admin.Overview, error) {
 			out.Certificates = append(out.Certificates, admin.NodeCertificate{Node: response.Node, Certificate: cert})
 		}
 	}
-	for _, s := range c.n.standings() {
+
+	for _, s := range c.n.acmeStatuses() {
 		if s.Failures > 0 || s.Ends.IsZero() {
-			out.Orders = append(out.Orders, admin.CertificateOrder{Host: s.Host, Failures: s.Failures, Failed: s.Failed, Next: s.Next, Error: s.Error})
+			out.Orders = append(out.Orders, admin.CertificateOrder{
+				Host:     s.Host,
+				Failures: s.Failures,
+				Failed:   s.Failed,
+				Next:     s.Next,
+				Error:    s.Error,
+			})
 		}
 	}
+
 	out.Hours = stats.MergeHours(hours)
 	return out, nil
 }
@@ -76,9 +95,10 @@ func (c control) Overview(ctx context.Context) (admin.Overview, error) {
 // runningQuotas returns the current windows of the enforced limits that all callers share, and the callers that are closest
 // to the others, by API name.
 func (c control) runningQuotas() (map[string][]quota.Reading, map[string][]admin.NearCaller) {
-	all, now := map[string][]quota.Reading{}, c.n.cfg.Clock().UnixMilli()
+	shared := map[string][]quota.Reading{}
+	now := c.n.cfg.Clock().UnixMilli()
 	seen := 0
-	var some []string // APIs with per-caller counters
+	var perCaller []string // APIs with per-caller counters
 	for _, key := range c.n.store.QuotaOwners() {
 		callers := 0
 		for _, r := range c.n.store.Readings(key, now) {
@@ -87,23 +107,25 @@ func (c control) runningQuotas() (map[string][]quota.Reading, map[string][]admin
 			case r.By != quota.ByAll:
 				callers += r.Callers
 			case r.WindowEnds > now:
-				all[key] = append(all[key], r)
+				shared[key] = append(shared[key], r)
 			}
 		}
-		if callers > 0 && seen+callers <= maxCallersSeen {
+
+		if callers > 0 && seen+callers <= maxScannedCallers {
 			seen += callers
-			some = append(some, key)
+			perCaller = append(perCaller, key)
 		}
 	}
+
 	near := map[string][]admin.NearCaller{}
-	for key, list := range c.n.store.FirstCallers(some, now, nearCallers) {
+	for key, list := range c.n.store.FirstCallers(perCaller, now, nearCallers) {
 		list = slices.DeleteFunc(list, func(r quota.CallerReading) bool { return r.Shadow || r.Meter })
 		c.n.store.NameCallers(key, list)
 		for _, r := range list {
 			near[key] = append(near[key], admin.NearCaller{CallerReading: r, Consumer: c.ownerOf(key, &r)})
 		}
 	}
-	return all, near
+	return shared, near
 }
 
 // ownerOf returns the consumer that a named counter belongs to, or nil.
@@ -121,7 +143,9 @@ func (c control) ownerOf(key string, r *quota.CallerReading) *catalog.Consumer {
 }
 
 // Backends implements admin.Overviews.
-func (c control) Backends(ctx context.Context, key string) (traffic []cluster.TargetTraffic, down []admin.DownTarget, missing []string) {
+func (c control) Backends(
+	ctx context.Context, key string,
+) (traffic []cluster.TargetTraffic, down []admin.DownTarget, missing []string) {
 	responses, missing := c.n.cluster.Overview(ctx)
 	for _, response := range responses {
 		for _, t := range response.Traffic {
@@ -139,14 +163,15 @@ func (c control) Backends(ctx context.Context, key string) (traffic []cluster.Ta
 }
 
 // Rejections implements admin.RejectionHistory. It works without a leader if this node knows the API and the consumer.
-func (c control) Rejections(ctx context.Context, ask admin.RejectionsQuery) (rejections.Result, []string, error) {
-	q, known := c.resolveRejections(ctx, ask)
+func (c control) Rejections(ctx context.Context, request admin.RejectionsQuery) (rejections.Result, []string, error) {
+	q, known := c.resolveRejections(ctx, request)
 	if !known { // the replica may be behind
-		if _, err := c.API(ctx, ask.APIOrProduct); err != nil {
+		if _, err := c.API(ctx, request.APIOrProduct); err != nil {
 			return rejections.Result{}, nil, err
 		}
-		q, known = c.resolveRejections(ctx, ask)
+		q, known = c.resolveRejections(ctx, request)
 	}
+
 	responses, missing := c.n.cluster.Rejections(ctx, q)
 	result, err := rejections.Merge(responses)
 	if err == nil && !known && len(result.Counts) == 0 { // a deleted consumer's history remains available
@@ -156,32 +181,37 @@ func (c control) Rejections(ctx context.Context, ask admin.RejectionsQuery) (rej
 }
 
 // resolveRejections finds the owners under which a caller's rejections are recorded, and reports whether the caller exists.
-func (c control) resolveRejections(ctx context.Context, ask admin.RejectionsQuery) (q cluster.RejectionsQuery, known bool) {
-	entry, ok := c.n.store.API(ask.APIOrProduct)
+func (c control) resolveRejections(ctx context.Context, request admin.RejectionsQuery) (q cluster.RejectionsQuery, known bool) {
+	entry, ok := c.n.store.API(request.APIOrProduct)
 	if !ok {
 		return q, false
 	}
-	q = cluster.RejectionsQuery{Owners: []string{ask.APIOrProduct}, ID: ask.ID, From: ask.From, To: ask.To}
+
+	q = cluster.RejectionsQuery{Owners: []string{request.APIOrProduct}, ID: request.ID, From: request.From, To: request.To}
 	if entry.Draft.Offer == nil {
 		// A product that doesn't include the API counts too, because that is itself a reason for rejections.
-		q.API = ask.APIOrProduct
-		for _, d := range c.n.store.APIs() {
-			if d.Offer != nil && admin.ScopeOf(ctx).Includes(d.Key) {
-				q.Owners = append(q.Owners, d.Key)
+		q.API = request.APIOrProduct
+		for _, summary := range c.n.store.APIs() {
+			if summary.Offer != nil && admin.ScopeOf(ctx).Includes(summary.Key) {
+				q.Owners = append(q.Owners, summary.Key)
 			}
 		}
 	}
-	if ask.Owner != "" {
-		q.Owners = slices.DeleteFunc(q.Owners, func(owner string) bool { return owner != ask.Owner })
+	if request.Owner != "" {
+		q.Owners = slices.DeleteFunc(q.Owners, func(owner string) bool { return owner != request.Owner })
 	}
+
 	for _, owner := range slices.Clone(q.Owners) {
-		consumer := c.n.store.ConsumerOf(owner, ask.ID)
+		consumer := c.n.store.ConsumerOf(owner, request.ID)
 		if consumer == nil {
 			continue
 		}
 		known = true
+
 		// What happened before a move is recorded under the former API, where a new consumer may have taken the ID.
-		if former := consumer.Former; former != "" && c.n.store.ConsumerOf(former, ask.ID) == nil && !slices.Contains(q.Owners, former) {
+		former := consumer.Former
+		hasFormerHistory := former != "" && c.n.store.ConsumerOf(former, request.ID) == nil
+		if hasFormerHistory && !slices.Contains(q.Owners, former) {
 			q.Owners = append(q.Owners, former)
 		}
 	}

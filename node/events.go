@@ -33,19 +33,20 @@ const (
 	maxEventLogsPerSecond = 10
 )
 
-// events distributes quota events and warnings about expiring keys to the leader's log, a metric, admin API subscribers and the webhook.
+// events distributes quota events and warnings about expiring keys to the leader's log, a metric, admin API
+// subscribers and the webhook.
 type events struct {
-	leads func() bool
-	// name returns the consumer ID or label value that an event is about, or "".
-	name     func(*quota.Event) string
-	readings func(key string, now int64) []quota.Reading
-	units    func() *currency.Index
-	logger   *slog.Logger
-	alerts   prometheus.Counter
-	dropped  prometheus.Counter
-	queue    chan quota.Event
-	keys     chan catalog.ExpiringKey
-	hook     *webhook.EventSender // nil if no webhook is configured
+	isLeader func() bool
+	// callerName returns the consumer ID or label value that an event is about, or "".
+	callerName func(*quota.Event) string
+	readings   func(key string, now int64) []quota.Reading
+	units      func() *currency.Index
+	logger     *slog.Logger
+	alerts     prometheus.Counter
+	dropped    prometheus.Counter
+	queue      chan quota.Event
+	keys       chan catalog.ExpiringKey
+	hook       *webhook.EventSender // nil if no webhook is configured
 
 	mu        sync.Mutex
 	listeners map[chan api.Event]bool
@@ -59,15 +60,31 @@ type events struct {
 	linesInSecond int
 }
 
-func newEvents(st *store.Store, units func() *currency.Index, logger *slog.Logger, reg prometheus.Registerer, hook *webhook.EventSender) *events {
+func newEvents(
+	st *store.Store,
+	units func() *currency.Index,
+	logger *slog.Logger,
+	reg prometheus.Registerer,
+	hook *webhook.EventSender,
+) *events {
 	e := &events{
-		leads: st.IsLeader, name: st.NameAlerted, readings: st.Readings, sharedUntil: map[string]time.Time{},
-		units: units, logger: logger, hook: hook, queue: make(chan quota.Event, eventQueue), keys: make(chan catalog.ExpiringKey, eventQueue), listeners: map[chan api.Event]bool{},
+		isLeader:    st.IsLeader,
+		callerName:  st.NameAlerted,
+		readings:    st.Readings,
+		sharedUntil: map[string]time.Time{},
+		units:       units,
+		logger:      logger,
+		hook:        hook,
+		queue:       make(chan quota.Event, eventQueue),
+		keys:        make(chan catalog.ExpiringKey, eventQueue),
+		listeners:   map[chan api.Event]bool{},
 		alerts: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "tollgate_quota_alerts_total", Help: "Quota windows that reached an alert threshold (leader only). The log and /v1/events identify them.",
+			Name: "tollgate_quota_alerts_total",
+			Help: "Quota windows that reached an alert threshold (leader only). The log and /v1/events identify them.",
 		}),
 		dropped: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "tollgate_events_dropped_total", Help: "Events that a subscriber or the webhook missed because it or the node was too slow.",
+			Name: "tollgate_events_dropped_total",
+			Help: "Events that a subscriber or the webhook missed because it or the node was too slow.",
 		}),
 	}
 	reg.MustRegister(e.alerts, e.dropped)
@@ -75,7 +92,7 @@ func newEvents(st *store.Store, units func() *currency.Index, logger *slog.Logge
 }
 
 // openEvents starts event delivery.
-func (n *Node) openEvents() (func(context.Context) error, error) {
+func (n *Node) openEvents() (stopFunc, error) {
 	var hook *webhook.EventSender
 	if url := n.cfg.EventWebhook; url != "" {
 		key, err := signingKey("event-webhook-key-file", n.cfg.EventWebhookKeyFile)
@@ -85,17 +102,14 @@ func (n *Node) openEvents() (func(context.Context) error, error) {
 		hook = webhook.NewEventSender(url, key, n.cfg.Logger)
 	}
 	n.events = newEvents(n.store, n.units.Load, n.cfg.Logger, n.registry, hook)
-	ctx, cancel := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	wg.Go(func() { n.events.run(ctx) })
-	wg.Go(func() { n.publishKeyWarnings(ctx) })
 	n.registry.MustRegister(&n.losses)
-	wg.Go(func() { n.watchLosses(ctx) })
-	wg.Go(func() { n.tickNewTerms(ctx) })
+
+	tasks := []func(context.Context){n.events.run, n.publishKeyWarnings, n.watchLosses, n.tickNewTerms}
 	if hook != nil {
-		wg.Go(func() { hook.Run(ctx) })
-		wg.Go(func() { n.deliverKeyWarnings(ctx, hook) })
+		tasks = append(tasks, hook.Run, func(ctx context.Context) { n.deliverKeyWarnings(ctx, hook) })
 	}
+	stop := runInBackground(tasks...)
+
 	n.store.OnKeyExpiring(func(k catalog.ExpiringKey) {
 		if n.currentPhase() != serving { // as below
 			return
@@ -111,18 +125,14 @@ func (n *Node) openEvents() (func(context.Context) error, error) {
 			n.events.enqueue(list)
 		}
 	})
-	return func(context.Context) error {
-		cancel()
-		wg.Wait()
-		return nil
-	}, nil
+	return stop, nil
 }
 
 // enqueue queues events. It must not block, because it is called while a log entry is being applied.
 func (e *events) enqueue(list []quota.Event) {
-	for _, one := range list {
+	for _, event := range list {
 		select {
-		case e.queue <- one:
+		case e.queue <- event:
 		default:
 			e.dropped.Inc()
 		}
@@ -135,8 +145,8 @@ func (e *events) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case one := <-e.queue:
-			e.publish(one)
+		case event := <-e.queue:
+			e.publish(event)
 		case k := <-e.keys:
 			e.publishKey(k)
 		}
@@ -147,10 +157,12 @@ func (e *events) run(ctx context.Context) {
 func (e *events) broadcast(event api.Event) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	if len(e.recent) == maxRecentEvents {
 		e.recent = append(e.recent[:0], e.recent[maxRecentEvents/10:]...)
 	}
 	e.recent = append(e.recent, api.RecentEvent{At: time.Now().Unix(), Event: event})
+
 	for l := range e.listeners {
 		select {
 		case l <- event:
@@ -160,36 +172,56 @@ func (e *events) broadcast(event api.Event) {
 	}
 }
 
-func (e *events) publish(one quota.Event) {
-	if one.Low != nil {
-		e.publishLowBalance(&one)
+func (e *events) publish(source quota.Event) {
+	if source.Low != nil {
+		e.publishLowBalance(&source)
 		return
 	}
-	event := newEvent(one, e.name(&one))
-	event.Unit = e.units().OfName(one.Owner, one.Name)
-	if one.Percent == 0 {
-		e.noteShared(one.Owner, time.UnixMilli(one.Ends))
+
+	event := newEvent(source, e.callerName(&source))
+	event.Unit = e.units().OfName(source.Owner, source.Name)
+	exceedsMaxCallers := source.Percent == 0
+	if exceedsMaxCallers {
+		e.noteShared(source.Owner, time.UnixMilli(source.Ends))
 	}
 	e.broadcast(event)
-	if !e.leads() { // every node sees the event, but only the leader logs it and calls the webhook
+
+	if !e.isLeader() { // every node sees the event, but only the leader logs it and calls the webhook
 		return
 	}
-	if one.Percent == 0 {
-		e.logger.Warn("a quota has exceeded maxCallers; new callers share a counter and may be rejected early", "domain", event.Domain, "endpoint", one.Name.Endpoint,
-			"window", event.Window, "by", event.By, "maxUsageQuota", one.Max, "windowEndsAt", event.WindowEndsAt)
+	if exceedsMaxCallers {
+		e.logger.Warn("a quota has exceeded maxCallers; new callers share a counter and may be rejected early",
+			"domain", event.Domain, "endpoint", source.Name.Endpoint, "window", event.Window, "by", event.By,
+			"maxUsageQuota", source.Max, "windowEndsAt", event.WindowEndsAt)
 		return
 	}
+
 	e.alerts.Inc()
 	if e.mayLog() {
-		attrs := []any{"domain", event.Domain, "endpoint", one.Name.Endpoint, "window", event.Window, "by", event.By}
-		for _, a := range []slog.Attr{slog.String("consumer", event.Consumer), slog.String("product", event.Product), slog.String("caller", event.Caller)} {
-			if a.Value.String() != "" {
-				attrs = append(attrs, a)
-			}
-		}
-		e.logger.Warn("a quota reached an alert threshold", append(attrs,
-			"callerDigest", event.CallerDigest, "percent", one.Percent, "used", one.Used, "maxUsageQuota", one.Max, unitAttr(event.Unit), "windowEndsAt", event.WindowEndsAt)...)
+		e.logAlert(event, source.Name.Endpoint)
 	}
+	e.sendToWebhook(event)
+}
+
+func (e *events) logAlert(event api.Event, endpoint string) {
+	attrs := []any{"domain", event.Domain, "endpoint", endpoint, "window", event.Window, "by", event.By}
+	if event.Consumer != "" {
+		attrs = append(attrs, "consumer", event.Consumer)
+	}
+	if event.Product != "" {
+		attrs = append(attrs, "product", event.Product)
+	}
+	if event.Caller != "" {
+		attrs = append(attrs, "caller", event.Caller)
+	}
+	attrs = append(attrs, "callerDigest", event.CallerDigest, "percent", event.Percent, "used", event.Used,
+		"maxUsageQuota", event.MaxUsageQuota, unitAttr(event.Unit), "windowEndsAt", event.WindowEndsAt)
+
+	e.logger.Warn("a quota reached an alert threshold", attrs...)
+}
+
+// sendToWebhook queues an event for the webhook, if one is configured.
+func (e *events) sendToWebhook(event api.Event) {
 	if e.hook != nil && !e.hook.Enqueue(event) {
 		e.dropped.Inc()
 	}
@@ -208,6 +240,7 @@ func (e *events) list() []api.RecentEvent {
 	if e == nil { // the node is starting
 		return []api.RecentEvent{}
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	list := append([]api.RecentEvent{}, e.recent...)
@@ -244,16 +277,19 @@ func (e *events) sharedCounters() string {
 			until = ends
 		}
 	}
+
 	if !time.Now().Before(until) {
 		return ""
 	}
-	return fmt.Sprintf("a limit has more callers than maxCallers allows, so new ones share a counter until %s: see the metric tollgate_quota_callers_shared", until.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("a limit has more callers than maxCallers allows, so new ones share a counter until %s: see the metric tollgate_quota_callers_shared",
+		until.UTC().Format(time.RFC3339))
 }
 
 // mayLog reports whether another event may be logged in the current second.
 func (e *events) mayLog() bool {
 	if now := time.Now(); now.Sub(e.secondBegan) >= time.Second {
-		e.secondBegan, e.linesInSecond = now, 0
+		e.secondBegan = now
+		e.linesInSecond = 0
 	}
 	e.linesInSecond++
 	return e.linesInSecond <= maxEventLogsPerSecond
@@ -276,9 +312,18 @@ func (e *events) listen() (list <-chan api.Event, stop func()) {
 // computed from, if known.
 func newEvent(e quota.Event, caller string) api.Event {
 	out := api.Event{
-		Type: typeOf(&e), Domain: e.Owner, By: string(e.Name.By), Shadow: e.Name.Shadow, Percent: int(e.Percent), Used: e.Used, MaxUsageQuota: e.Max,
-		Window: e.Name.ResetSeconds, WindowID: e.Window, WindowEndsAt: time.UnixMilli(e.Ends).UTC().Format(time.RFC3339),
+		Type:          eventType(&e),
+		Domain:        e.Owner,
+		By:            string(e.Name.By),
+		Shadow:        e.Name.Shadow,
+		Percent:       int(e.Percent),
+		Used:          e.Used,
+		MaxUsageQuota: e.Max,
+		Window:        e.Name.ResetSeconds,
+		WindowID:      e.Window,
+		WindowEndsAt:  time.UnixMilli(e.Ends).UTC().Format(time.RFC3339),
 	}
+
 	if e.Name.Endpoint != "" {
 		out.Endpoint = &e.Name.Endpoint
 	}
@@ -288,8 +333,10 @@ func newEvent(e quota.Event, caller string) api.Event {
 	if e.Name.Period.Unit != quota.NoUnit {
 		out.Window = e.Name.Period.Unit.String()
 	}
+
 	if e.Caller != (quota.Digest{}) {
-		out.Caller, out.CallerDigest = caller, hex.EncodeToString(e.Caller[:])
+		out.Caller = caller
+		out.CallerDigest = hex.EncodeToString(e.Caller[:])
 	}
 	if e.Name.By == quota.ByConsumer {
 		out.Consumer = caller
@@ -300,7 +347,7 @@ func newEvent(e quota.Event, caller string) api.Event {
 	return out
 }
 
-func typeOf(e *quota.Event) string {
+func eventType(e *quota.Event) string {
 	if e.Percent == 0 {
 		return "quotaCallers"
 	}
@@ -308,10 +355,11 @@ func typeOf(e *quota.Event) string {
 }
 
 // openUsageHook starts sending usage records if a usage webhook is configured.
-func (n *Node) openUsageHook() (func(context.Context) error, error) {
+func (n *Node) openUsageHook() (stopFunc, error) {
 	if n.cfg.UsageWebhook == "" {
 		return nil, nil
 	}
+
 	key, err := signingKey("usage-webhook-key-file", n.cfg.UsageWebhookKeyFile)
 	if err != nil {
 		return nil, err
@@ -320,21 +368,17 @@ func (n *Node) openUsageHook() (func(context.Context) error, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := webhook.NewUsageSender(webhook.UsageConfig{
-		URL: n.cfg.UsageWebhook, Key: key, Token: token,
-		Log: n.store, ClusterID: n.store.ClusterID, Logger: n.cfg.Logger, Registry: n.registry,
+
+	sender := webhook.NewUsageSender(webhook.UsageConfig{
+		URL:       n.cfg.UsageWebhook,
+		Key:       key,
+		Token:     token,
+		Log:       n.store,
+		ClusterID: n.store.ClusterID,
+		Logger:    n.cfg.Logger,
+		Registry:  n.registry,
 	})
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		h.Run(ctx)
-	}()
-	return func(context.Context) error {
-		cancel()
-		<-done
-		return nil
-	}, nil
+	return runInBackground(sender.Run), nil
 }
 
 // signingKey reads a key file, or returns nil if the file name is empty. Errors refer to the flag named by the
@@ -353,25 +397,37 @@ func signingKey(setting, file string) ([]byte, error) {
 // bearerToken reads and validates a token file, or returns "" if the file name is empty.
 func bearerToken(setting, file string) (string, error) {
 	token, err := signingKey(setting, file)
-	if err == nil && file != "" && (len(token) == 0 || bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' })) {
+	if err != nil || file == "" {
+		return "", err
+	}
+
+	isInvalid := func(r rune) bool { return r <= ' ' || r > '~' }
+	if len(token) == 0 || bytes.ContainsFunc(token, isInvalid) {
 		err = fmt.Errorf("--%s %s: must contain only the token, without \"Bearer\", spaces or further lines", setting, file)
 	}
 	return string(token), err
 }
 
 // publishLowBalance publishes the event about a balance that has fallen below its threshold.
-func (e *events) publishLowBalance(one *quota.Event) {
-	low := one.Low
-	event := api.Event{Type: api.EventLowBalance, Domain: one.Owner, Consumer: low.Consumer, Balance: &low.Balance, LowBalance: low.Threshold, WindowID: one.Window}
-	event.Unit = e.units().OfCost(one.Owner)
+func (e *events) publishLowBalance(source *quota.Event) {
+	low := source.Low
+	event := api.Event{
+		Type:       api.EventLowBalance,
+		Domain:     source.Owner,
+		Consumer:   low.Consumer,
+		Balance:    &low.Balance,
+		LowBalance: low.Threshold,
+		WindowID:   source.Window,
+	}
+	event.Unit = e.units().OfCost(source.Owner)
 	e.broadcast(event)
-	if !e.leads() {
+
+	if !e.isLeader() {
 		return
 	}
 	if e.mayLog() {
-		e.logger.Warn("a prepaid balance is low", "domain", one.Owner, "consumer", low.Consumer, "balance", low.Balance, "lowBalance", low.Threshold, unitAttr(event.Unit))
+		e.logger.Warn("a prepaid balance is low", "domain", source.Owner, "consumer", low.Consumer,
+			"balance", low.Balance, "lowBalance", low.Threshold, unitAttr(event.Unit))
 	}
-	if e.hook != nil && !e.hook.Enqueue(event) {
-		e.dropped.Inc()
-	}
+	e.sendToWebhook(event)
 }

@@ -32,30 +32,34 @@ const (
 func (n *Node) advanceNotices(ctx context.Context, stage catalog.Notice, advance func([]catalog.ExpiringKey) error) {
 	var seen catalog.ExpiryVersion
 	var next catalog.Expiry
-	for wait, backoff := noticeInterval, noticeInterval; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(wait):
-		}
+	wait := noticeInterval
+	backoff := noticeInterval
+
+	for sleep(ctx, wait) {
 		wait = noticeInterval
-		version, now := n.store.ExpiryVersion(), n.cfg.Clock()
-		if n.currentPhase() != serving || !n.store.IsLeader() || version == seen && !next.Passed(now.Add(catalog.NoticePeriod)) {
+		version := n.store.ExpiryVersion()
+		now := n.cfg.Clock()
+		nothingNew := version == seen && !next.Passed(now.Add(catalog.NoticePeriod))
+		if n.currentPhase() != serving || !n.store.IsLeader() || nothingNew {
 			continue
 		}
+
 		began := time.Now()
 		var due []catalog.ExpiringKey
 		due, next = n.store.ExpiringKeys(stage, now, noticeBatch)
 		if len(due) == 0 {
-			seen, wait = version, min(max(wait, noticeIdleFactor*time.Since(began)), maxNoticeBackoff)
+			seen = version
+			wait = min(max(wait, noticeIdleFactor*time.Since(began)), maxNoticeBackoff)
 			continue
 		}
+
 		seen = catalog.ExpiryVersion{} // look again, whatever becomes of these keys
 		if err := advance(due); err == nil {
 			backoff = noticeInterval
 		} else if ctx.Err() == nil {
 			n.cfg.Logger.Warn("cannot send a warning about an expiring API key; will retry", "error", err, "after", backoff)
-			wait, backoff = backoff, min(2*backoff, maxNoticeBackoff)
+			wait = backoff
+			backoff = min(2*backoff, maxNoticeBackoff)
 		}
 	}
 }
@@ -68,6 +72,7 @@ func (n *Node) noteKeys(ctx context.Context, stage catalog.Notice, keys []catalo
 		note := catalog.ConsumerCommand{Op: catalog.NoteKey, Owner: k.Owner, ID: k.Consumer, Prefix: k.Prefix, Notice: stage}
 		proposals[i] = n.store.Propose(store.Command{Kind: store.KindConsumer, Consumer: note})
 	}
+
 	for _, p := range proposals {
 		if _, err := p.Wait(ctx); err != nil {
 			return err
@@ -89,10 +94,12 @@ func (n *Node) deliverKeyWarnings(ctx context.Context, hook *webhook.EventSender
 		for i, k := range due {
 			err := hook.Send(ctx, keyEvent(k))
 			if errors.Is(err, webhook.ErrUnwanted) { // retrying would hold up all other keys
-				n.cfg.Logger.Error("cannot deliver an event to the webhook", "error", err, "domain", k.Owner, "consumer", k.Consumer, "keyPrefix", k.Prefix)
+				n.cfg.Logger.Error("cannot deliver an event to the webhook",
+					"error", err, "domain", k.Owner, "consumer", k.Consumer, "keyPrefix", k.Prefix)
 			} else if err != nil {
 				return err
 			}
+
 			if err := n.noteKeys(ctx, catalog.NoticeDelivered, due[i:i+1]); err != nil {
 				return err
 			}
@@ -104,11 +111,18 @@ func (n *Node) deliverKeyWarnings(ctx context.Context, hook *webhook.EventSender
 // publishKey publishes the warning about a key on this node.
 func (e *events) publishKey(k catalog.ExpiringKey) {
 	e.broadcast(keyEvent(k))
-	if e.leads() && e.mayLog() {
-		e.logger.Warn("an API key expires soon", "domain", k.Owner, "consumer", k.Consumer, "keyPrefix", k.Prefix, "expiresAt", k.Expires.String())
+	if e.isLeader() && e.mayLog() {
+		e.logger.Warn("an API key expires soon",
+			"domain", k.Owner, "consumer", k.Consumer, "keyPrefix", k.Prefix, "expiresAt", k.Expires.String())
 	}
 }
 
 func keyEvent(k catalog.ExpiringKey) api.Event {
-	return api.Event{Type: api.EventKeyExpiring, Domain: k.Owner, Consumer: k.Consumer, KeyPrefix: k.Prefix, ExpiresAt: k.Expires.String()}
+	return api.Event{
+		Type:      api.EventKeyExpiring,
+		Domain:    k.Owner,
+		Consumer:  k.Consumer,
+		KeyPrefix: k.Prefix,
+		ExpiresAt: k.Expires.String(),
+	}
 }

@@ -41,15 +41,26 @@ type keyUses struct {
 func (u *keyUses) refresh() { u.staleBefore.Store(u.clock().Add(-keyUseStale).Unix()) }
 
 // note implements proxy.Config.KeyUsed.
-func (u *keyUses) note(who *catalog.Consumer, key *catalog.Key) {
+func (u *keyUses) note(consumer *catalog.Consumer, key *catalog.Key) {
 	staleBefore := u.staleBefore.Load()
 	if key.LastUsed >= staleBefore {
 		return
 	}
-	if known, ok := u.unsent.Load(key); ok && known.(*catalog.KeyUse).At >= staleBefore || !ok && u.count.Load() >= maxKeyUses {
+
+	report, isQueued := u.unsent.Load(key)
+	if isQueued && report.(*catalog.KeyUse).At >= staleBefore {
 		return
 	}
-	_, replaced := u.unsent.Swap(key, &catalog.KeyUse{Owner: who.Owner, Consumer: who.ID, Prefix: key.Prefix, At: u.clock().Unix()})
+	if !isQueued && u.count.Load() >= maxKeyUses {
+		return
+	}
+
+	_, replaced := u.unsent.Swap(key, &catalog.KeyUse{
+		Owner:    consumer.Owner,
+		Consumer: consumer.ID,
+		Prefix:   key.Prefix,
+		At:       u.clock().Unix(),
+	})
 	if !replaced {
 		u.count.Add(1)
 	}
@@ -62,14 +73,17 @@ func (u *keyUses) flush(send func([]catalog.KeyUse) error) {
 		var batch []catalog.KeyUse
 		for key, value := range u.unsent.Range {
 			use := value.(*catalog.KeyUse)
-			taken[key.(*catalog.Key)], batch = use, append(batch, *use)
+			taken[key.(*catalog.Key)] = use
+			batch = append(batch, *use)
 			if len(batch) == catalog.MaxKeyUses {
 				break
 			}
 		}
+
 		if len(batch) == 0 || send(batch) != nil {
 			return
 		}
+
 		for key, use := range taken {
 			sent := u.unsent.CompareAndDelete(key, use)
 			if sent {
@@ -83,9 +97,10 @@ func (u *keyUses) flush(send func([]catalog.KeyUse) error) {
 }
 
 // openKeyUses starts reporting the keys that this node's requests use.
-func (n *Node) openKeyUses() (func(context.Context) error, error) {
+func (n *Node) openKeyUses() (stopFunc, error) {
 	n.keyUses = &keyUses{clock: n.cfg.Clock}
 	n.keyUses.refresh()
+
 	flush := func(ctx context.Context, timeout time.Duration) {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
@@ -97,23 +112,17 @@ func (n *Node) openKeyUses() (func(context.Context) error, error) {
 			return err
 		})
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(keyUseInterval):
-			}
+
+	stop := runInBackground(func(ctx context.Context) {
+		for sleep(ctx, keyUseInterval) {
 			n.keyUses.refresh()
 			flush(ctx, keyUseTimeout)
 		}
 	})
+
 	return func(ctx context.Context) error {
-		cancel()
-		wg.Wait()
+		err := stop(ctx)
 		flush(ctx, lastKeyUsesWait)
-		return nil
+		return err
 	}, nil
 }

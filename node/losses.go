@@ -30,7 +30,8 @@ const (
 )
 
 var lostUnits = prometheus.NewDesc("tollgate_quota_prepaid_lost_units",
-	"Units that a prepaid product's balances and allowances have lost with failed nodes, and that have not been refunded.", []string{"domain"}, nil)
+	"Units that a prepaid product's balances and allowances have lost with failed nodes, and that have not been refunded.",
+	[]string{"domain"}, nil)
 
 // lossGauge exports the result of the latest search, so that a scrape never scans the balances.
 type lossGauge struct {
@@ -87,12 +88,8 @@ func (f *foundLosses) grownSince(earlier foundLosses) (events []api.Event) {
 // A new leader reports the outstanding losses again, because its predecessor may have failed before it could.
 func (n *Node) watchLosses(ctx context.Context) {
 	var seen, reported foundLosses
-	for wait := lossInterval; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(wait):
-		}
+	wait := lossInterval
+	for sleep(ctx, wait) {
 		if n.currentPhase() != serving {
 			continue
 		}
@@ -147,7 +144,7 @@ func (n *Node) tick(ctx context.Context) error {
 // A node's silence is counted from the term's first command, which an idle cluster would otherwise write much later.
 func (n *Node) tickNewTerms(ctx context.Context) {
 	var handled uint64
-	for ; ctx.Err() == nil; pause(ctx, termInterval) {
+	for ; ctx.Err() == nil; sleep(ctx, termInterval) {
 		if n.currentPhase() != serving || n.store.Level() < store.Level8 {
 			continue
 		}
@@ -215,7 +212,5 @@ func (e *events) reportLoss(event api.Event) {
 			"domain", event.Domain, "window", event.Window, "lost", event.Lost)
 	}
 
-	if e.hook != nil && !e.hook.Enqueue(event) {
-		e.dropped.Inc()
-	}
+	e.sendToWebhook(event)
 }

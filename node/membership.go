@@ -16,25 +16,27 @@ import (
 const refreshTimeout = 2 * time.Second
 
 // openMembership starts joining the cluster, and keeps the client port open while the node is a member.
-func (n *Node) openMembership() (func(context.Context) error, error) {
-	ctx, cancel := context.WithCancel(context.Background())
+func (n *Node) openMembership() (stopFunc, error) {
 	restarted := !n.store.Fresh()
 	n.announcing.Store(restarted)
 
-	var wg sync.WaitGroup
-	wg.Go(func() { n.findCluster(ctx, restarted) })
-	wg.Go(func() { n.watchReadiness(ctx) })
-	return func(context.Context) error {
-		cancel()
-		wg.Wait()
-		return nil
-	}, nil
+	findCluster := func(ctx context.Context) { n.findCluster(ctx, restarted) }
+	return runInBackground(findCluster, n.watchReadiness), nil
 }
 
 // findCluster announces a restarted member to its cluster. A new node joins or creates a cluster instead.
 func (n *Node) findCluster(ctx context.Context, restarted bool) {
+	if restarted {
+		isMember := n.announce(ctx)
+		if isMember {
+			return
+		}
+	}
+	if ctx.Err() != nil {
+		return
+	}
+
 	switch {
-	case restarted && n.announce(ctx), ctx.Err() != nil:
 	case len(n.cfg.Join) > 0:
 		n.join(ctx)
 	case restarted:
@@ -44,16 +46,18 @@ func (n *Node) findCluster(ctx context.Context, restarted bool) {
 			n.fail(err)
 		}
 	default:
-		n.cfg.Logger.Info("waiting to join a cluster", "hint", "send POST /v1/cluster/join to a member, or restart with --bootstrap or --join")
+		n.cfg.Logger.Info("waiting to join a cluster",
+			"hint", "send POST /v1/cluster/join to a member, or restart with --bootstrap or --join")
 	}
 }
 
-// caughtUp waits until the replica and the proxy have reached the leader's current state, and reports whether
+// catchUp waits until the replica and the proxy have reached the leader's current state, and reports whether
 // they did. It also ensures that this node's new quota batches are ordered after those it sent before a
 // restart.
-func (n *Node) caughtUp(ctx context.Context) bool {
+func (n *Node) catchUp(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
+
 	if _, err := n.cluster.Refresh(ctx); err != nil {
 		return false
 	}
@@ -63,6 +67,7 @@ func (n *Node) caughtUp(ctx context.Context) bool {
 		}
 		return false
 	}
+
 	if err := n.publisher.await(ctx, n.store.DeployedIndex()); err != nil {
 		return false
 	}
@@ -74,11 +79,11 @@ func (n *Node) caughtUp(ctx context.Context) bool {
 // ignores the conflict if this node's own cluster has ever had other members, because it is then clear which
 // cluster the node belongs to.
 func (n *Node) membershipConflict() string {
-	claim, standing := n.transport.MembershipConflict()
-	if !standing || n.store.HadOthers() {
+	conflict, found := n.transport.MembershipConflict()
+	if !found || n.store.HadOthers() {
 		return ""
 	}
-	return conflictMessage(n.cfg.ID, claim)
+	return conflictMessage(n.cfg.ID, conflict)
 }
 
 func conflictMessage(id string, c cluster.Conflict) string {
@@ -96,9 +101,11 @@ type rejection struct {
 
 // rejectionReason returns the reason the cluster rejects this node, or "".
 func (n *Node) rejectionReason() string {
-	if later := n.transport.Superseded(); later != "" {
-		return "the cluster was recovered without this node and now runs as " + later + ": empty this node's data directory and start it with --join"
+	if successor := n.transport.Superseded(); successor != "" {
+		return "the cluster was recovered without this node and now runs as " + successor +
+			": empty this node's data directory and start it with --join"
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.rejection.inconclusive {
@@ -159,8 +166,8 @@ func (n *Node) setJoinFailure(err error) {
 	}
 }
 
-// pause sleeps for d. It returns false if ctx is canceled first.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleep sleeps for d. It returns false if ctx is canceled first.
+func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -182,11 +189,12 @@ func pause(ctx context.Context, d time.Duration) bool {
 
 // createCluster bootstraps a cluster, unless an existing one lists this node as a member.
 func (n *Node) createCluster(ctx context.Context) error {
-	if !pause(ctx, time.Until(n.listeningSince.Add(n.cfg.FoundingWait))) {
+	if !sleep(ctx, time.Until(n.listeningSince.Add(n.cfg.FoundingWait))) {
 		return ctx.Err()
 	}
-	if claim, standing := n.transport.MembershipConflict(); standing {
-		return errors.New("--bootstrap: not creating a second cluster: " + conflictMessage(n.cfg.ID, claim))
+
+	if conflict, found := n.transport.MembershipConflict(); found {
+		return errors.New("--bootstrap: not creating a second cluster: " + conflictMessage(n.cfg.ID, conflict))
 	}
 	if !n.store.Fresh() { // the node was added to a cluster while it waited
 		return nil
@@ -196,6 +204,7 @@ func (n *Node) createCluster(ctx context.Context) error {
 			return errors.Join(err, errNotFounder)
 		}
 	}
+
 	if err := n.store.Bootstrap(); err != nil {
 		return fmt.Errorf("--bootstrap: %w", err)
 	}
@@ -210,32 +219,36 @@ var errNotFounder = errors.New("another node in --join will create the cluster")
 // any of them already belongs to a cluster, because this node should join that cluster instead. Otherwise it
 // returns an error as long as any of them fails to respond.
 func (n *Node) isFounder(ctx context.Context) (bool, error) {
-	others, err := n.askAll(ctx)
-	for _, o := range others {
-		if o.ID != "" && !o.Fresh {
+	others, err := n.fetchJoinNodes(ctx)
+	for _, other := range others {
+		if other.ID != "" && !other.Fresh {
 			return false, nil
 		}
 	}
 	if err != nil {
-		return false, fmt.Errorf("--bootstrap with --join: waiting for every node in --join to respond before creating the cluster: %w", err)
+		return false, fmt.Errorf("--bootstrap with --join: waiting for every node in --join to respond before creating the cluster: %w",
+			err)
 	}
+
 	self := n.Self()
-	for _, o := range others {
+	for _, other := range others {
 		switch {
-		case o.ID == self.ID && o.ClusterAddress != self.ClusterAddress:
-			return false, fmt.Errorf("--bootstrap with --join: the node at %s also has the ID %s: each node needs its own ID", o.ClusterAddress, o.ID)
-		case o.ID < self.ID:
-			return false, fmt.Errorf("--bootstrap with --join: waiting for %s to create the cluster, because it has the smallest ID", o.ID)
+		case other.ID == self.ID && other.ClusterAddress != self.ClusterAddress:
+			return false, fmt.Errorf("--bootstrap with --join: the node at %s also has the ID %s: each node needs its own ID",
+				other.ClusterAddress, other.ID)
+		case other.ID < self.ID:
+			return false, fmt.Errorf("--bootstrap with --join: waiting for %s to create the cluster, because it has the smallest ID",
+				other.ID)
 		}
 	}
 	return true, nil
 }
 
 const (
-	// joinAttempt is the timeout for a join request. The leader only responds once this node has caught up.
-	joinAttempt = 40 * time.Second
-	// askTimeout is the timeout for querying another node's state.
-	askTimeout = 2 * time.Second
+	// joinTimeout is the timeout for a join request. The leader only responds once this node has caught up.
+	joinTimeout = 40 * time.Second
+	// fetchTimeout is the timeout for querying another node's state.
+	fetchTimeout = 2 * time.Second
 	// joinInterval is the delay between passes over the --join URLs.
 	joinInterval = 500 * time.Millisecond
 	// maxResponse is the maximum size of another node's response, in bytes.
@@ -251,15 +264,17 @@ func (n *Node) join(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+
 		n.setJoinFailure(err)
 		if err == nil {
 			return
 		}
+
 		if err.Error() != last { // log each reason once
 			last = err.Error()
 			n.cfg.Logger.Warn("cannot join the cluster; retrying", "error", err)
 		}
-		if !pause(ctx, joinInterval) {
+		if !sleep(ctx, joinInterval) {
 			return
 		}
 	}
@@ -268,12 +283,14 @@ func (n *Node) join(ctx context.Context) {
 func (n *Node) joinOnce(ctx context.Context) error {
 	if n.cfg.Bootstrap && n.store.Fresh() {
 		isFounder, err := n.isFounder(ctx)
-		if err == nil && isFounder {
-			return n.createCluster(ctx)
-		} else if err != nil {
+		if err != nil {
 			return err
 		}
+		if isFounder {
+			return n.createCluster(ctx)
+		}
 	}
+
 	var errs []error
 	for _, url := range n.cfg.Join {
 		err := n.joinThrough(ctx, url)
@@ -288,8 +305,9 @@ func (n *Node) joinOnce(ctx context.Context) error {
 
 // joinThrough sends a join request to one member.
 func (n *Node) joinThrough(ctx context.Context, url string) error {
-	ctx, cancel := context.WithTimeout(ctx, joinAttempt)
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
+
 	member, err := n.adminClient(url)
 	if err != nil {
 		return err
@@ -297,24 +315,27 @@ func (n *Node) joinThrough(ctx context.Context, url string) error {
 	return member.Join(ctx, n.Self())
 }
 
-// askSelf fetches the state of the node at an admin URL.
-func (n *Node) askSelf(ctx context.Context, url string) (who api.Self, err error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+// fetchSelf fetches the state of the node at an admin URL.
+func (n *Node) fetchSelf(ctx context.Context, url string) (self api.Self, err error) {
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
+
 	other, err := n.adminClient(url)
 	if err != nil {
-		return who, err
+		return self, err
 	}
 	return other.Self(ctx)
 }
 
-// askAll fetches the state of all --join nodes concurrently.
-func (n *Node) askAll(ctx context.Context) ([]api.Self, error) {
-	responses, errs := make([]api.Self, len(n.cfg.Join)), make([]error, len(n.cfg.Join))
+// fetchJoinNodes fetches the state of all --join nodes concurrently.
+func (n *Node) fetchJoinNodes(ctx context.Context) ([]api.Self, error) {
+	responses := make([]api.Self, len(n.cfg.Join))
+	errs := make([]error, len(n.cfg.Join))
+
 	var wg sync.WaitGroup
 	for i, url := range n.cfg.Join {
 		wg.Go(func() {
-			responses[i], errs[i] = n.askSelf(ctx, url)
+			responses[i], errs[i] = n.fetchSelf(ctx, url)
 			if errs[i] != nil {
 				errs[i] = fmt.Errorf("%s: %w", url, errs[i])
 			}
@@ -363,9 +384,9 @@ func (n *Node) announce(ctx context.Context) bool {
 			return false
 		case errors.As(err, &rejected):
 			n.setRejection(rejection{message: rejected.Message, inconclusive: n.cluster.IsInconclusive(rejected)})
-			pause(ctx, rejectedBackoff)
+			sleep(ctx, rejectedBackoff)
 		default:
-			pause(ctx, announceInterval)
+			sleep(ctx, announceInterval)
 		}
 	}
 	return true
@@ -384,8 +405,8 @@ func (n *Node) meetMembers(ctx context.Context) {
 	wg.Go(func() { n.cluster.MeetAll(ctx) })
 	for _, url := range n.cfg.Join {
 		wg.Go(func() {
-			if who, err := n.askSelf(ctx, url); err == nil && who.ClusterID == n.store.ClusterID() {
-				_ = n.cluster.Meet(ctx, who.ID, who.ClusterAddress) // another member may respond
+			if peer, err := n.fetchSelf(ctx, url); err == nil && peer.ClusterID == n.store.ClusterID() {
+				_ = n.cluster.Meet(ctx, peer.ID, peer.ClusterAddress) // another member may respond
 			}
 		})
 	}

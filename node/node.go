@@ -42,20 +42,20 @@ type Node struct {
 	httpListener  net.Listener // optional
 	linkListener  net.Listener // optional
 	transport     *cluster.Transport
-	others        *cluster.PeerClient
+	peers         *cluster.PeerClient
 	store         *store.Store
 	links         *link.Links // nil unless other regions are configured
 	cluster       *cluster.Cluster
 	proxy         *proxy.Proxy
 	admin         *http.Server
 	publisher     *publisher
-	limits        *ratelimit.Service
+	rateLimits    *ratelimit.Service
 
 	// references knows which APIs refer to which secrets.
 	references vault.References
 
-	// ordered manages the ACME certificates. It is nil if ACME is disabled.
-	ordered atomic.Pointer[acme.Certificates]
+	// acme manages the ACME certificates. It is nil if ACME is disabled.
+	acme atomic.Pointer[acme.Certificates]
 
 	rateLimitAddr, rateLimitHTTPAddr string
 	events                           *events
@@ -64,7 +64,7 @@ type Node struct {
 	// prepared is closed once all the components that the local type depends on exist.
 	prepared chan struct{}
 
-	calls      *reqstats.Recorder
+	recorder   *reqstats.Recorder
 	stats      *stats.Stats
 	rejections *rejections.Log
 
@@ -112,10 +112,28 @@ const (
 // step starts one component and returns the function that stops it.
 type step struct {
 	name  string
-	start func() (stop func(context.Context) error, err error)
+	start func() (stopFunc, error)
 	// stopWithin is the time the component gets to stop once the drain timeout has expired. The sum over all
 	// steps must be less than StopGrace.
 	stopWithin time.Duration
+}
+
+// stopFunc stops a component. The context carries the deadline for doing so.
+type stopFunc func(context.Context) error
+
+// runInBackground runs each task in its own goroutine. The returned function cancels the tasks and waits for them.
+func runInBackground(tasks ...func(context.Context)) stopFunc {
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	for _, task := range tasks {
+		wg.Go(func() { task(ctx) })
+	}
+
+	return func(context.Context) error {
+		cancel()
+		wg.Wait()
+		return nil
+	}
 }
 
 // steps returns the components in startup order. They stop in reverse order.
@@ -129,6 +147,7 @@ func (n *Node) steps() []step {
 		// once no client is waiting on this node.
 		{"access log", n.openAccessLog, 100 * time.Millisecond},
 		{"traces", n.openTraces, 100 * time.Millisecond},
+
 		// Before anything that reads or changes the state.
 		{"store", n.openStore, 1000 * time.Millisecond},
 		// Before the cluster, which sends requests to other regions until it stops.
@@ -136,6 +155,7 @@ func (n *Node) steps() []step {
 		// The cluster decides quotas, so it stops after all requests have finished. Its last act is to transfer
 		// leadership.
 		{"cluster", n.openCluster, 1500 * time.Millisecond},
+
 		// After the store, which emits the quota events.
 		{"events", n.openEvents, 50 * time.Millisecond},
 		{"usage webhook", n.openUsageHook, 50 * time.Millisecond},
@@ -144,10 +164,12 @@ func (n *Node) steps() []step {
 		{"rejections", n.openRejections, 50 * time.Millisecond},
 		// For the same reason. It sends its last batch only in the time that draining has left.
 		{"key uses", n.openKeyUses, 0},
+
 		// Before the admin API and the client port, which use it. The clients step shuts it down.
 		{"data plane", n.makeProxy, 0},
 		// Early, so that /healthz and /readyz respond while the remaining components start and stop.
 		{"admin", n.openAdmin, 250 * time.Millisecond},
+
 		// Before the client port, which needs certificates for its first connection. This position also makes a
 		// leader stop ordering certificates before it transfers leadership.
 		{"certificates", n.openCertificates, 100 * time.Millisecond},
@@ -158,6 +180,7 @@ func (n *Node) steps() []step {
 		{"redirects", n.openRedirects, 100 * time.Millisecond},
 		// The service rejects requests until the node is ready.
 		{"rate limits", n.openRateLimits, 100 * time.Millisecond},
+
 		// After the proxy and the rate limit service, to which it publishes the deployed APIs.
 		{"domains", n.openPublisher, 100 * time.Millisecond},
 		// Last, because it opens the client port once the node has joined and caught up.
@@ -171,8 +194,10 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+
 	n := &Node{cfg: cfg, registry: prometheus.NewRegistry(), prepared: make(chan struct{}), failed: make(chan struct{})}
 	n.registerProcess()
+
 	for _, s := range n.steps() {
 		stop, err := s.start()
 		if err == nil {
@@ -294,7 +319,7 @@ func (n *Node) Self() store.Member {
 	}
 }
 
-func (n *Node) openListeners() (func(context.Context) error, error) {
+func (n *Node) openListeners() (stopFunc, error) {
 	network := n.cfg.Network
 	var err error
 	if n.proxyListener, err = listener.Hold(network.Listen, n.cfg.Listen); err != nil {
@@ -303,6 +328,7 @@ func (n *Node) openListeners() (func(context.Context) error, error) {
 	if n.adminListener, err = network.Listen(n.cfg.Admin); err != nil {
 		return n.closeListeners, listenError("admin", n.cfg.Admin, err)
 	}
+
 	if n.cfg.HTTPListen != "" {
 		if n.httpListener, err = network.Listen(n.cfg.HTTPListen); err != nil {
 			return n.closeListeners, listenError(flagHTTPListen, n.cfg.HTTPListen, err)
@@ -313,6 +339,7 @@ func (n *Node) openListeners() (func(context.Context) error, error) {
 			return n.closeListeners, listenError(flagLinkListen, addr, err)
 		}
 	}
+
 	if err = n.issueCertificates(); err != nil {
 		return n.closeListeners, err
 	}
@@ -347,6 +374,7 @@ func listenError(flag, addr string, err error) error {
 	if ok {
 		err = errno // the wrappers only repeat the address
 	}
+
 	switch errno {
 	case syscall.EADDRINUSE:
 		remedy = "; stop the process that is using the port, or choose another port"
@@ -358,23 +386,40 @@ func listenError(flag, addr string, err error) error {
 	return fmt.Errorf("--%s %s: cannot listen: %w%s", flag, addr, err, remedy)
 }
 
-func (n *Node) openStore() (func(context.Context) error, error) {
+func (n *Node) openStore() (stopFunc, error) {
 	var err error
-	n.others = cluster.NewPeerClient(n.transport, n.cfg.Clock)
+	n.peers = cluster.NewPeerClient(n.transport, n.cfg.Clock)
 	n.store, err = store.Open(store.Config{
-		ID: n.cfg.ID, Dir: n.cfg.DataDir, Engine: store.Engine(n.cfg.LogStore),
-		Network: n.transport.Raft(), Address: n.Self().ClusterAddress, Others: n.others,
-		Logger: n.cfg.Logger, Clock: n.cfg.Clock, DiskTimeout: n.cfg.DiskTimeout, ElectionTimeout: n.cfg.ElectionTimeout, Registerer: n.registry,
+		ID:              n.cfg.ID,
+		Dir:             n.cfg.DataDir,
+		Engine:          store.Engine(n.cfg.LogStore),
+		Network:         n.transport.Raft(),
+		Address:         n.Self().ClusterAddress,
+		Others:          n.peers,
+		Logger:          n.cfg.Logger,
+		Clock:           n.cfg.Clock,
+		DiskTimeout:     n.cfg.DiskTimeout,
+		ElectionTimeout: n.cfg.ElectionTimeout,
+		Registerer:      n.registry,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("--data-dir %s: %w", n.cfg.DataDir, err)
 	}
-	if former, err := n.store.TakeOver(n.cfg.Version); err != nil {
+
+	former, err := n.store.TakeOver(n.cfg.Version)
+	if err != nil {
 		return nil, errors.Join(fmt.Errorf("--data-dir %s: %w", n.cfg.DataDir, err), n.store.Close())
-	} else if former != "" {
+	}
+	if former != "" {
 		n.cfg.Logger.Info("this node's data was written by a different release", "release", former, "now", n.cfg.Version)
 	}
-	n.registry.MustRegister(&quotas{n.store, func() int64 { return n.cfg.Clock().UnixMilli() }, n.cfg.DataPlane.MetricsEndpoints})
+
+	n.registry.MustRegister(&quotaMetrics{
+		store: n.store,
+		now:   func() int64 { return n.cfg.Clock().UnixMilli() },
+		limit: n.cfg.DataPlane.MetricsEndpoints,
+	})
+
 	n.transport.Serve(n.store)
 	n.listeningSince = time.Now()
 	go func() { // runs until the store fails or the process exits
@@ -385,14 +430,28 @@ func (n *Node) openStore() (func(context.Context) error, error) {
 	return func(context.Context) error { return n.store.Close() }, nil
 }
 
-func (n *Node) openCluster() (func(context.Context) error, error) {
+func (n *Node) openCluster() (stopFunc, error) {
 	cfg := cluster.Config{
-		ID: n.cfg.ID, Address: n.Self().ClusterAddress, Store: n.store, Transport: n.transport, PeerClient: n.others, Local: local{n},
-		Version: n.cfg.Version, CheckpointEvery: n.cfg.CheckpointEvery, UsageDays: n.cfg.UsageDays, QuotaWait: n.cfg.QuotaWait, Leases: n.cfg.leases(),
-		NoBulkLeases: n.cfg.NoBulkLeases, Clock: n.cfg.Clock, Registerer: n.registry, Logger: n.cfg.Logger,
+		ID:              n.cfg.ID,
+		Address:         n.Self().ClusterAddress,
+		Store:           n.store,
+		Transport:       n.transport,
+		PeerClient:      n.peers,
+		Local:           local{n},
+		Version:         n.cfg.Version,
+		CheckpointEvery: n.cfg.CheckpointEvery,
+		UsageDays:       n.cfg.UsageDays,
+		QuotaWait:       n.cfg.QuotaWait,
+		Leases:          n.cfg.leases(),
+		NoBulkLeases:    n.cfg.NoBulkLeases,
+		Clock:           n.cfg.Clock,
+		Registerer:      n.registry,
+		Logger:          n.cfg.Logger,
 	}
+
 	if n.links != nil {
-		cfg.Region, cfg.Links = n.cfg.Links.Region, n.links
+		cfg.Region = n.cfg.Links.Region
+		cfg.Links = n.links
 	}
 	n.cluster = cluster.Open(cfg)
 	return n.closeCluster, nil
@@ -401,7 +460,7 @@ func (n *Node) openCluster() (func(context.Context) error, error) {
 // closeCluster first lets the requests that were aborted at the drain timeout notice that, and settle their costs.
 func (n *Node) closeCluster(ctx context.Context) error {
 	if aborted := n.abortedAt.Load(); aborted != nil {
-		pause(ctx, time.Until(aborted.Add(upstream.AbortTime)))
+		sleep(ctx, time.Until(aborted.Add(upstream.AbortTime)))
 	}
 	return n.cluster.Close(ctx)
 }
@@ -416,7 +475,7 @@ const closeGrace = 250 * time.Millisecond
 // startedStep pairs a running step with its stop function.
 type startedStep struct {
 	step
-	stop func(context.Context) error
+	stop stopFunc
 }
 
 // Close shuts the node down gracefully. First /readyz starts failing and every response closes its connection.
@@ -432,10 +491,11 @@ func (n *Node) Close(ctx context.Context) error {
 		n.setPhase(stopping)
 		if wasServing {
 			n.proxy.Leave()
-			n.limits.Leave()
+			n.rateLimits.Leave()
 			n.lameDuck(ctx)
 			n.refuseClients(ctx)
 		}
+
 		drainDeadline := time.Now().Add(n.cfg.DrainTimeout)
 		lastDeadline := drainDeadline.Add(StopGrace)
 		var errs []error
@@ -452,6 +512,7 @@ func (n *Node) lameDuck(ctx context.Context) {
 	if n.cfg.LameDuck == 0 {
 		return
 	}
+
 	n.stoppingStep.Store("lame duck")
 	wait := time.NewTimer(n.cfg.LameDuck)
 	defer wait.Stop()
@@ -470,12 +531,13 @@ func (n *Node) stop(ctx context.Context, i int, drainDeadline, lastDeadline time
 	n.stoppingStep.Store(s.name)
 
 	deadline := drainDeadline
-	if own := time.Now().Add(s.stopWithin); own.After(deadline) {
-		deadline = own
+	if earliest := time.Now().Add(s.stopWithin); earliest.After(deadline) {
+		deadline = earliest
 	}
 	if deadline.After(lastDeadline) {
 		deadline = lastDeadline
 	}
+
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	done := make(chan error, 1)

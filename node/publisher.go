@@ -26,11 +26,11 @@ import (
 
 // publisher publishes the deployed APIs to the proxy and the rate limit service.
 type publisher struct {
-	store  *store.Store
-	proxy  *proxy.Proxy
-	limits *ratelimit.Service
-	logger *slog.Logger
-	vault  vault.Vault
+	store      *store.Store
+	proxy      *proxy.Proxy
+	rateLimits *ratelimit.Service
+	logger     *slog.Logger
+	vault      vault.Vault
 	// published is the latest log index that the proxy's routes reflect.
 	published store.Progress
 	// served caches the published APIs by name, so that a deploy only parses the spec that changed.
@@ -39,7 +39,7 @@ type publisher struct {
 	units *atomic.Pointer[currency.Index]
 	// unreadable counts the APIs that are not served because this release cannot parse their specs.
 	unreadable atomic.Int64
-	// caughtUp is set once the node has reached the cluster's state. Until then, served may hold any old revision
+	// catchUp is set once the node has reached the cluster's state. Until then, served may hold any old revision
 	// from a snapshot or the log.
 	caughtUp atomic.Bool
 
@@ -48,52 +48,64 @@ type publisher struct {
 	withdrawn map[uint64]func()
 }
 
-func newPublisher(s *store.Store, p *proxy.Proxy, limits *ratelimit.Service, v vault.Vault, units *atomic.Pointer[currency.Index], logger *slog.Logger) *publisher {
-	d := &publisher{store: s, proxy: p, limits: limits, vault: v, units: units, logger: logger, served: map[string]proxy.Deployment{}, withdrawn: map[uint64]func(){}}
-	s.OnWithdrawal(d.withdraw)
-	return d
+func newPublisher(
+	s *store.Store,
+	dataPlane *proxy.Proxy,
+	limits *ratelimit.Service,
+	v vault.Vault,
+	units *atomic.Pointer[currency.Index],
+	logger *slog.Logger,
+) *publisher {
+	p := &publisher{
+		store:      s,
+		proxy:      dataPlane,
+		rateLimits: limits,
+		vault:      v,
+		units:      units,
+		logger:     logger,
+		served:     map[string]proxy.Deployment{},
+		withdrawn:  map[uint64]func(){},
+	}
+	s.OnWithdrawal(p.withdraw)
+	return p
 }
 
 // withdraw holds the requests to some APIs until the routes reflect the given log index.
-func (d *publisher) withdraw(index uint64, keys []string) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.withdrawn[index] = d.proxy.Withdraw(keys)
+func (p *publisher) withdraw(index uint64, keys []string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.withdrawn[index] = p.proxy.Withdraw(keys)
 }
 
 // release lets the requests continue that were waiting for the routes up to the given log index.
-func (d *publisher) release(published uint64) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for index, release := range d.withdrawn {
+func (p *publisher) release(published uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for index, release := range p.withdrawn {
 		if index <= published {
 			release()
-			delete(d.withdrawn, index)
+			delete(p.withdrawn, index)
 		}
 	}
 }
 
 // openPublisher starts the goroutines that publish each deploy and re-encrypt the secrets.
-func (n *Node) openPublisher() (func(context.Context) error, error) {
-	ctx, cancel := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	wg.Go(func() { n.publisher.run(ctx) })
-	wg.Go(func() { n.keepSealed(ctx) })
+func (n *Node) openPublisher() (stopFunc, error) {
+	stop := runInBackground(n.publisher.run, n.keepSealed)
 	return func(ctx context.Context) error {
-		cancel()
-		wg.Wait()
+		err := stop(ctx)
 		n.reseal(ctx) // the node may be restarted without the old key
-		return nil
+		return err
 	}, nil
 }
 
-func (d *publisher) run(ctx context.Context) {
+func (p *publisher) run(ctx context.Context) {
 	for {
-		d.publish()
+		p.publish()
 		select {
 		case <-ctx.Done():
 			return
-		case <-d.store.DeployedChanged():
+		case <-p.store.DeployedChanged():
 		}
 	}
 }
@@ -101,53 +113,61 @@ func (d *publisher) run(ctx context.Context) {
 // publish passes the deployed APIs to the proxy. Specs are validated on import, but possibly by a different
 // release, so parsing can still fail here. In that case the previous revision keeps serving, unless the node
 // only came across it while catching up.
-func (d *publisher) publish() {
-	index := d.store.Applied() // read first, so that the published state is at least this recent
-	live, secrets := d.store.DeployedWithSecrets()
+func (p *publisher) publish() {
+	index := p.store.Applied() // read first, so that the published state is at least this recent
+	live, secrets := p.store.DeployedWithSecrets()
+
 	served := make(map[string]proxy.Deployment, len(live))
-	set := make([]proxy.Deployment, 0, len(live))
+	deployments := make([]proxy.Deployment, 0, len(live))
 	var limits, published []*config.API
 	var unreadable int64
-	for _, e := range live {
-		dep, had := d.served[e.Key]
-		if !had || dep.Serial != e.Deployed.Serial {
-			doc, err := parseStored(&e.Deployed)
+	for _, entry := range live {
+		dep, wasServed := p.served[entry.Key]
+		if !wasServed || dep.Serial != entry.Deployed.Serial {
+			doc, err := parseStored(&entry.Deployed)
 			switch {
 			case err == nil:
-				dep = proxy.Deployment{API: doc.API, Serial: e.Deployed.Serial}
-			case had && d.caughtUp.Load():
-				d.logger.Error("this release cannot read the deployed revision; still serving the previous one", "domain", e.Key, "revision", e.Deployed.Number, "error", err)
+				dep = proxy.Deployment{API: doc.API, Serial: entry.Deployed.Serial}
+			case wasServed && p.caughtUp.Load():
+				p.logger.Error("this release cannot read the deployed revision; still serving the previous one",
+					"domain", entry.Key, "revision", entry.Deployed.Number, "error", err)
 			default:
-				d.logger.Error("this release cannot read the deployed revision; the API is not being served", "domain", e.Key, "revision", e.Deployed.Number, "error", err)
+				p.logger.Error("this release cannot read the deployed revision; the API is not being served",
+					"domain", entry.Key, "revision", entry.Deployed.Number, "error", err)
 				unreadable++
 				continue
 			}
 		}
-		dep.Secrets = d.vault.Values(dep.API, secrets)
-		served[e.Key] = dep
+
+		dep.Secrets = p.vault.Values(dep.API, secrets)
+		served[entry.Key] = dep
 		if dep.API.Limits != nil {
 			limits = append(limits, dep.API)
 		} else {
-			set, published = append(set, dep), append(published, dep.API)
+			deployments = append(deployments, dep)
+			published = append(published, dep.API)
 		}
 	}
-	d.units.Store(new(currency.Index).With(published, nil))
-	if err := d.proxy.Publish(set); err != nil {
-		d.logger.Error("cannot serve the deployed revision; still serving the previous one", "error", err)
+
+	p.units.Store(new(currency.Index).With(published, nil))
+	if err := p.proxy.Publish(deployments); err != nil {
+		p.logger.Error("cannot serve the deployed revision; still serving the previous one", "error", err)
 	}
-	d.release(index)
-	d.limits.Publish(limits)
-	d.served = served
-	d.unreadable.Store(unreadable)
-	d.published.Reach(index)
+	p.release(index)
+	p.rateLimits.Publish(limits)
+
+	p.served = served
+	p.unreadable.Store(unreadable)
+	p.published.Reach(index)
 }
 
 // problem returns the reason this node should receive no traffic, if any. A node that cannot serve an API would
 // respond with HTTP 404 (error 40400) while other nodes serve it normally. The reason names no API, because /readyz
 // needs no token.
-func (d *publisher) problem() string {
-	if n := d.unreadable.Load(); n > 0 {
-		return fmt.Sprintf("this release cannot read the live documents of %d of the APIs: see the log for details, and run the same release as the other nodes", n)
+func (p *publisher) problem() string {
+	if n := p.unreadable.Load(); n > 0 {
+		return fmt.Sprintf("this release cannot read the live documents of %d of the APIs: see the log for details, and run the same release as the other nodes",
+			n)
 	}
 	return ""
 }
@@ -162,12 +182,12 @@ func parseStored(r *catalog.Revision) (*reader.Document, error) {
 }
 
 // await waits until the proxy serves every deploy up to index.
-func (d *publisher) await(ctx context.Context, index uint64) error {
-	if err := d.store.WaitApplied(ctx, index); err != nil {
+func (p *publisher) await(ctx context.Context, index uint64) error {
+	if err := p.store.WaitApplied(ctx, index); err != nil {
 		return err
 	}
-	// Nothing was deployed after DeployedIndex, so d.published may never advance beyond that index.
-	return d.published.Wait(ctx, min(index, d.store.DeployedIndex()))
+	// Nothing was deployed after DeployedIndex, so p.published may never advance beyond that index.
+	return p.published.Wait(ctx, min(index, p.store.DeployedIndex()))
 }
 
 // awaitRoutes implements proxy.Config.AwaitRoutes.
@@ -183,7 +203,8 @@ func (n *Node) awaitRoutes(timeout time.Duration) bool {
 // any member, and each public host must be able to get a certificate.
 func (n *Node) importOptions() reader.Options {
 	opts := ParseOptions()
-	opts.Target, opts.PublicHost = n.checkTarget, n.checkPublicHost
+	opts.Target = n.checkTarget
+	opts.PublicHost = n.checkPublicHost
 	return opts
 }
 
@@ -193,18 +214,26 @@ func (n *Node) importOptions() reader.Options {
 func (n *Node) checkTarget(u *url.URL) error {
 	port := u.Port()
 	if port == "" {
-		port = map[string]string{"http": "80", "https": "443"}[strings.ToLower(u.Scheme)]
-	}
-	target := net.JoinHostPort(u.Hostname(), port)
-	self := n.Self()
-	for _, own := range []struct{ what, addr string }{
-		{"admin", n.AdminAddr()}, {"admin", self.AdminAddress},
-		{"cluster", n.ClusterAddr()}, {"cluster", self.ClusterAddress},
-	} {
-		if sameAddress(target, own.addr) || listensAt(own.addr, target) {
-			return fmt.Errorf("is this node's %s address, which clients must not reach: use the backend's URL", own.what)
+		switch strings.ToLower(u.Scheme) {
+		case "http":
+			port = "80"
+		case "https":
+			port = "443"
 		}
 	}
+	target := net.JoinHostPort(u.Hostname(), port)
+
+	self := n.Self()
+	private := []struct{ name, addr string }{
+		{"admin", n.AdminAddr()}, {"admin", self.AdminAddress},
+		{"cluster", n.ClusterAddr()}, {"cluster", self.ClusterAddress},
+	}
+	for _, p := range private {
+		if sameAddress(target, p.addr) || listensAt(p.addr, target) {
+			return fmt.Errorf("is this node's %s address, which clients must not reach: use the backend's URL", p.name)
+		}
+	}
+
 	for id, m := range n.store.Members() {
 		if sameAddress(target, m.AdminAddress) {
 			return fmt.Errorf("is the admin address of member %s, which clients must not reach: use the backend's URL", id)
@@ -244,15 +273,18 @@ func listensAt(addr, target string) bool {
 	if err != nil || targetErr != nil || port != targetPort {
 		return false
 	}
+
 	ip, err := netip.ParseAddr(host)
-	// Dialing 0.0.0.0 or [::] connects to the local machine.
-	if normalizeHost(host) == "localhost" || err == nil && ip.Unmap().IsUnspecified() {
-		return loopback(addr) || unspecified(addr)
+	isIP := err == nil
+	isWildcard := isIP && ip.Unmap().IsUnspecified() // dialing 0.0.0.0 or [::] connects to the local machine
+	if normalizeHost(host) == "localhost" || isWildcard {
+		return isLoopback(addr) || isUnspecified(addr)
 	}
-	if !unspecified(addr) {
+
+	if !isUnspecified(addr) {
 		return false
 	}
-	if err == nil {
+	if isIP {
 		return ip.Unmap().IsLoopback() || isLocalAddress(ip.Unmap())
 	}
 	name, err := os.Hostname()

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/tollgate/tollgate/cluster"
@@ -48,6 +47,7 @@ func (c *LinkConfig) peers() (map[string][]string, error) {
 		if item == "" {
 			continue
 		}
+
 		name, url, named := strings.Cut(item, "=")
 		switch {
 		case !named && last == "":
@@ -57,12 +57,14 @@ func (c *LinkConfig) peers() (map[string][]string, error) {
 		case peers[name] != nil:
 			return nil, fmt.Errorf("region %s appears twice: list all its URLs in one --%s %s=URL,URL", name, flagLink, name)
 		}
+
 		if fault := config.RegionFault(name); fault != "" {
 			return nil, fmt.Errorf("%q: %s", item, fault)
 		}
 		if err := link.CheckURL(url); err != nil {
 			return nil, fmt.Errorf("region %s: %q %w", name, url, err)
 		}
+
 		last = name
 		peers[name] = append(peers[name], url)
 	}
@@ -71,10 +73,12 @@ func (c *LinkConfig) peers() (map[string][]string, error) {
 
 func (c *LinkConfig) problems() (errs []error) {
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+
 	peers, err := c.peers()
 	if err != nil {
 		bad("--%s: %w", flagLink, err)
 	}
+
 	fault := config.RegionFault(c.Region)
 	switch {
 	case c.Region != "" && fault != "":
@@ -88,6 +92,7 @@ func (c *LinkConfig) problems() (errs []error) {
 	case len(peers) >= quota.MaxRegions:
 		bad("--%s: lists %d regions, but the limit is %d", flagLink, len(peers), quota.MaxRegions-1)
 	}
+
 	if c.Listen != "" {
 		if err := cluster.CheckListen(c.Listen); err != nil {
 			bad("--%s %q: %w", flagLinkListen, c.Listen, err)
@@ -105,10 +110,12 @@ func (n *Node) readLinkKey() error {
 	if file == "" {
 		return nil
 	}
+
 	raw, err := ReadSecretFile(file, maxTokenFileBytes)
 	if err != nil {
 		return fmt.Errorf("--%s %w", flagLinkKeyFile, err)
 	}
+
 	keys := strings.Fields(string(raw))
 	n.secrets.link = strings.Join(keys, "\n")
 	switch err := pki.CheckKeys(n.secrets.link); {
@@ -117,39 +124,46 @@ func (n *Node) readLinkKey() error {
 	case err != nil:
 		return fmt.Errorf("--%s %s: %w", flagLinkKeyFile, file, err)
 	}
-	for _, key := range pki.SplitKeys(n.cfg.nodesSecret()) {
+
+	for _, key := range pki.SplitKeys(n.cfg.nodeSecret()) {
 		if slices.Contains(keys, key) {
-			return fmt.Errorf("--%s %s: is the cluster key, which must not be shared with other regions; generate a separate key with `tollgate keygen`", flagLinkKeyFile, file)
+			return fmt.Errorf("--%s %s: is the cluster key, which must not be shared with other regions; generate a separate key with `tollgate keygen`",
+				flagLinkKeyFile, file)
 		}
 	}
 	return nil
 }
 
 // openLinks connects the node to the other regions.
-func (n *Node) openLinks() (func(context.Context) error, error) {
+func (n *Node) openLinks() (stopFunc, error) {
 	if n.cfg.Links.Region == "" {
 		return nil, nil
 	}
+
 	peers, err := n.cfg.Links.peers()
 	if err != nil {
 		return nil, err
 	}
+
 	n.links, err = link.Open(link.Config{
-		Region: n.cfg.Links.Region, Cluster: n.store.ClusterID, Key: n.secrets.link, Listener: n.linkListener, Peers: peers,
-		Respond: n.respondToRegion, Logger: n.cfg.Logger,
+		Region:   n.cfg.Links.Region,
+		Cluster:  n.store.ClusterID,
+		Key:      n.secrets.link,
+		Listener: n.linkListener,
+		Peers:    peers,
+		Respond:  n.respondToRegion,
+		Logger:   n.cfg.Logger,
 	})
 	if err != nil {
 		return nil, err
 	}
 	n.registry.MustRegister(n.links)
-	ctx, cancel := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	wg.Go(func() { n.compareRegion(ctx) })
-	return func(context.Context) error {
-		cancel()
-		wg.Wait()
+
+	stop := runInBackground(n.compareRegion)
+	return func(ctx context.Context) error {
+		err := stop(ctx)
 		n.links.Close()
-		return nil
+		return err
 	}, nil
 }
 
@@ -162,15 +176,19 @@ const regionCheckInterval = time.Second
 func (n *Node) compareRegion(ctx context.Context) {
 	tick := time.NewTicker(regionCheckInterval)
 	defer tick.Stop()
-	for own := n.cfg.Links.Region; ; {
+
+	configured := n.cfg.Links.Region
+	for {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return
 		}
-		if name := n.store.Region(nil); name != "" && name != own {
-			n.cfg.Logger.Warn("this node's --region differs from its cluster's; use the same value on all nodes, or the region will lose its units when the leader changes",
-				"node", own, "cluster", name)
+
+		if name := n.store.Region(nil); name != "" && name != configured {
+			n.cfg.Logger.Warn("this node's --region differs from its cluster's; use the same value on all nodes, "+
+				"or the region will lose its units when the leader changes",
+				"node", configured, "cluster", name)
 			return
 		}
 	}
@@ -181,9 +199,10 @@ func (n *Node) respondToRegion(ctx context.Context, from string, message []byte)
 	if !n.isPrepared() {
 		return nil, fmt.Errorf("%w: %w", cluster.ErrStarting, link.ErrAskAnother)
 	}
+
 	response, err := n.cluster.RespondToRegion(ctx, from, message)
-	for _, here := range []error{store.ErrNoLeader, store.ErrUnknownOutcome, store.ErrClosed, cluster.ErrNotMember} {
-		if errors.Is(err, here) {
+	for _, localErr := range []error{store.ErrNoLeader, store.ErrUnknownOutcome, store.ErrClosed, cluster.ErrNotMember} {
+		if errors.Is(err, localErr) {
 			return nil, fmt.Errorf("%w: %w", err, link.ErrAskAnother)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // openRejections starts recording the rejection history.
-func (n *Node) openRejections() (func(context.Context) error, error) {
+func (n *Node) openRejections() (stopFunc, error) {
 	n.rejections = rejections.Open(rejections.Config{Dir: n.cfg.DataDir, Clock: n.cfg.Clock, Logger: n.cfg.Logger})
 	return func(context.Context) error { // Node.Close abandons it if the disk hangs
 		n.rejections.Close()

@@ -23,7 +23,8 @@ func ReadSecretFile(path string, limit int64) ([]byte, error) {
 	return readText(path, limit, func(info fs.FileInfo) error {
 		// Only check regular files, since shells also pass pipes.
 		if perm := info.Mode().Perm(); info.Mode().IsRegular() && perm&0o006 != 0 {
-			return fmt.Errorf("%s: is readable or writable by every user on this machine (mode %04o): run chmod o-rw %s", path, perm, path)
+			return fmt.Errorf("%s: is readable or writable by every user on this machine (mode %04o): run chmod o-rw %s",
+				path, perm, path)
 		}
 		return nil
 	})
@@ -38,9 +39,10 @@ func ReadTextFile(path string, limit int64) ([]byte, error) {
 func readText(path string, limit int64, check func(fs.FileInfo) error) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, pathOnce(path, err)
+		return nil, withPath(path, err)
 	}
 	defer f.Close()
+
 	info, err := f.Stat()
 	if err != nil {
 		return nil, err
@@ -56,15 +58,17 @@ func ReadText(path string, from io.Reader, limit int64) ([]byte, error) {
 	raw, err := io.ReadAll(io.LimitReader(from, limit+1))
 	switch {
 	case err != nil:
-		return nil, pathOnce(path, err)
+		return nil, withPath(path, err)
 	case int64(len(raw)) > limit:
 		return nil, fmt.Errorf("%s: is larger than %d bytes; check that it is the right file", path, limit)
 	}
-	for _, start := range []string{"PK\x03\x04", "\xd0\xcf\x11\xe0"} { // current and legacy Office formats
-		if bytes.HasPrefix(raw, []byte(start)) {
+
+	for _, magic := range []string{"PK\x03\x04", "\xd0\xcf\x11\xe0"} { // current and legacy Office formats
+		if bytes.HasPrefix(raw, []byte(magic)) {
 			return nil, fmt.Errorf("%s: is a spreadsheet or an archive, not a text file: save spreadsheets as “CSV UTF-8”", path)
 		}
 	}
+
 	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), raw)
 	switch {
 	case err != nil:
@@ -75,14 +79,14 @@ func ReadText(path string, from io.Reader, limit int64) ([]byte, error) {
 	return text, nil
 }
 
-// pathOnce prefixes err with path, without repeating a path that err already contains.
-func pathOnce(path string, err error) error {
+// withPath prefixes err with path, without repeating a path that err already contains.
+func withPath(path string, err error) error {
 	if err == nil {
 		return nil
 	}
-	var at *fs.PathError
-	if errors.As(err, &at) {
-		err = at.Err
+	var pathErr *fs.PathError
+	if errors.As(err, &pathErr) {
+		err = pathErr.Err
 	}
 	return fmt.Errorf("%s: %w", path, err)
 }
@@ -93,7 +97,7 @@ const fileInterval = time.Second
 // watchedFiles is a set of files that are reloaded together when any of them changes. If a reload fails, the
 // previous content stays in use.
 type watchedFiles struct {
-	what  string // the setting, for the log
+	flag  string // the setting, for the log
 	paths []string
 	load  func() error
 
@@ -105,8 +109,8 @@ type watchedFiles struct {
 }
 
 // watchFiles calls load now, and again whenever one of the files changes.
-func (n *Node) watchFiles(what string, load func() error, paths ...string) error {
-	w := &watchedFiles{what: what, paths: paths, load: load}
+func (n *Node) watchFiles(flag string, load func() error, paths ...string) error {
+	w := &watchedFiles{flag: flag, paths: paths, load: load}
 	w.changed()
 	if err := load(); err != nil {
 		return err
@@ -117,17 +121,18 @@ func (n *Node) watchFiles(what string, load func() error, paths ...string) error
 
 // changed reports whether a file has changed since the last call.
 func (w *watchedFiles) changed() bool {
-	now := make([]os.FileInfo, len(w.paths))
+	current := make([]os.FileInfo, len(w.paths))
 	changed := w.seen == nil
 	for i, path := range w.paths {
 		if info, err := os.Stat(path); err == nil {
-			now[i] = info
+			current[i] = info
 		}
-		if w.seen != nil && !sameFile(w.seen[i], now[i]) {
+		if w.seen != nil && !sameFile(w.seen[i], current[i]) {
 			changed = true
 		}
 	}
-	w.seen = now
+
+	w.seen = current
 	return changed
 }
 
@@ -142,20 +147,24 @@ func sameFile(a, b os.FileInfo) bool {
 func (n *Node) reload(w *watchedFiles, always bool) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	// Stat before reading, so that the next check notices a change made in between.
-	if changed := w.changed(); !changed && !always {
+	changed := w.changed()
+	if !changed && !always {
 		return nil
 	}
+
 	if err := w.load(); err != nil {
 		if w.broken == nil {
 			w.brokenSince = n.cfg.Clock()
 		}
 		w.broken = err
-		n.cfg.Logger.Error("cannot reload a file; keeping the previous contents", "what", w.what, "error", err)
-		return fmt.Errorf("%s: %w", w.what, err)
+		n.cfg.Logger.Error("cannot reload a file; keeping the previous contents", "what", w.flag, "error", err)
+		return fmt.Errorf("%s: %w", w.flag, err)
 	}
+
 	w.broken = nil
-	n.cfg.Logger.Info("reloaded", "what", w.what)
+	n.cfg.Logger.Info("reloaded", "what", w.flag)
 	return nil
 }
 
@@ -173,7 +182,8 @@ func (n *Node) brokenFiles() string {
 }
 
 var fileBroken = prometheus.NewDesc("tollgate_file_broken_since_seconds",
-	"Unix time at which a token or certificate file became unusable, by setting, or 0 if the file is valid.", []string{"setting"}, nil)
+	"Unix time at which a token or certificate file became unusable, by setting, or 0 if the file is valid.",
+	[]string{"setting"}, nil)
 
 // fileMetrics exports which files failed to reload.
 type fileMetrics struct{ *Node }
@@ -190,7 +200,7 @@ func (m fileMetrics) Collect(ch chan<- prometheus.Metric) {
 			since = float64(w.brokenSince.Unix())
 		}
 		w.mu.Unlock()
-		ch <- prometheus.MustNewConstMetric(fileBroken, prometheus.GaugeValue, since, strings.TrimPrefix(w.what, "--"))
+		ch <- prometheus.MustNewConstMetric(fileBroken, prometheus.GaugeValue, since, strings.TrimPrefix(w.flag, "--"))
 	}
 }
 
@@ -205,33 +215,31 @@ func (n *Node) Reload() error {
 }
 
 // watchSecrets loads all secrets and starts watching their files.
-func (n *Node) watchSecrets() (func(context.Context) error, error) {
+func (n *Node) watchSecrets() (stopFunc, error) {
 	if err := n.loadSecrets(); err != nil {
 		return nil, err
 	}
 	if len(n.files) == 0 {
 		return nil, nil
 	}
+
 	n.registry.MustRegister(fileMetrics{n})
-	ctx, cancel := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		tick := time.NewTicker(fileInterval)
-		defer tick.Stop()
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-tick.C:
-				for _, w := range n.files {
-					_ = n.reload(w, false) // reload has logged the error
-				}
+	return runInBackground(n.reloadChangedFiles), nil
+}
+
+// reloadChangedFiles polls the watched files until ctx is canceled.
+func (n *Node) reloadChangedFiles(ctx context.Context) {
+	tick := time.NewTicker(fileInterval)
+	defer tick.Stop()
+
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+			for _, w := range n.files {
+				_ = n.reload(w, false) // reload has logged the error
 			}
 		}
-	})
-	return func(context.Context) error {
-		cancel()
-		wg.Wait()
-		return nil
-	}, nil
+	}
 }

@@ -38,8 +38,8 @@ type secrets struct {
 	member *tls.Certificate
 	// clients is the client port's TLS configuration, or nil for plain HTTP.
 	clients atomic.Pointer[tls.Config]
-	// limits is the rate limit service's TLS configuration, or nil if TLS is disabled.
-	limits atomic.Pointer[tls.Config]
+	// rateLimits is the rate limit service's TLS configuration, or nil if TLS is disabled.
+	rateLimits atomic.Pointer[tls.Config]
 	// upstreams is the TLS configuration for backends, or nil to trust the system roots.
 	upstreams *tls.Config
 	// acme verifies the --acme-ca server, or is nil to trust the system roots.
@@ -52,12 +52,13 @@ type secrets struct {
 
 // loadSecrets loads every configured secret.
 func (n *Node) loadSecrets() error {
-	if key := n.cfg.nodesSecret(); key != "" {
+	if key := n.cfg.nodeSecret(); key != "" {
 		var err error
 		if n.secrets.authority, err = pki.Derive(key); err != nil {
 			return fmt.Errorf("--cluster-key-file: %w", err)
 		}
 	}
+
 	if file := n.cfg.AdminTokenFile; file != "" {
 		if err := n.watchFiles("--"+AdminTokenFile, n.loadTokens, file); err != nil {
 			return err
@@ -68,6 +69,7 @@ func (n *Node) loadSecrets() error {
 	if _, err := AdminTrust(n.cfg.AdminCA, n.cfg.ClusterKey); err != nil {
 		return err
 	}
+
 	if file := n.cfg.UpstreamCA; file != "" {
 		roots, err := readRoots(file)
 		if err != nil {
@@ -75,6 +77,7 @@ func (n *Node) loadSecrets() error {
 		}
 		n.secrets.upstreams = &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots}
 	}
+
 	if file := n.cfg.ACME.Root; file != "" {
 		var err error
 		if n.secrets.acme, err = readRoots(file); err != nil {
@@ -84,9 +87,11 @@ func (n *Node) loadSecrets() error {
 	if err := n.readExternalAccount(); err != nil {
 		return err
 	}
+
 	if err := n.readLinkKey(); err != nil {
 		return err
 	}
+
 	if n.cfg.clientsUseTLS() {
 		if err := n.watchClientTLS(); err != nil {
 			return err
@@ -107,13 +112,15 @@ func (n *Node) loadTokens() error {
 	if err != nil {
 		return fmt.Errorf("--%s %w", AdminTokenFile, err)
 	}
+
 	var tokens *admin.Tokens
-	had := n.secrets.tokens.Load()
-	if had == nil { // at startup, any error in the file is fatal
+	previous := n.secrets.tokens.Load()
+	if previous == nil { // at startup, any error in the file is fatal
 		tokens, err = admin.ParseTokens(string(raw))
 	} else {
-		tokens, err = had.Reread(string(raw))
+		tokens, err = previous.Reread(string(raw))
 	}
+
 	if tokens != nil {
 		n.secrets.tokens.Store(tokens)
 		attrs := []any{"file", file, "tokens", tokens.Len()}
@@ -122,13 +129,15 @@ func (n *Node) loadTokens() error {
 		}
 		n.cfg.Logger.Info("loaded admin tokens", attrs...)
 	}
+
 	switch {
 	case err == nil:
 		return nil
-	case had == nil:
+	case previous == nil:
 		return fmt.Errorf("--%s %s: %w", AdminTokenFile, file, err)
 	}
-	return fmt.Errorf("--%s %s: %w\nTokens that the file still lists remain valid; all others are revoked", AdminTokenFile, file, err)
+	return fmt.Errorf("--%s %s: %w\nTokens that the file still lists remain valid; all others are revoked",
+		AdminTokenFile, file, err)
 }
 
 func (n *Node) loadCertificate() error {
@@ -151,6 +160,7 @@ func readPair(certFlag, certFile, keyFlag, keyFile string) (tls.Certificate, err
 	if err != nil {
 		return none, fmt.Errorf("--%s %w", certFlag, err)
 	}
+
 	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
 		return none, fmt.Errorf("--%s %s, --%s %s: %w", certFlag, certFile, keyFlag, keyFile, err)
@@ -160,17 +170,19 @@ func readPair(certFlag, certFile, keyFlag, keyFile string) (tls.Certificate, err
 
 // watchClientTLS loads and watches the client port's TLS files. With ACME, there may be none.
 func (n *Node) watchClientTLS() error {
-	files, what := slices.Concat(n.cfg.TLSCert, n.cfg.TLSKey), flagClientCert
+	files := slices.Concat(n.cfg.TLSCert, n.cfg.TLSKey)
 	if n.cfg.ClientCA != "" {
 		files = append(files, n.cfg.ClientCA)
 	}
-	switch {
-	case len(files) == 0:
+	if len(files) == 0 {
 		return n.loadClientTLS()
-	case len(n.cfg.TLSCert) == 0:
-		what = flagClientCA
 	}
-	return n.watchFiles("--"+what, n.loadClientTLS, files...)
+
+	flag := flagClientCert
+	if len(n.cfg.TLSCert) == 0 {
+		flag = flagClientCA
+	}
+	return n.watchFiles("--"+flag, n.loadClientTLS, files...)
 }
 
 // loadClientTLS builds the TLS configuration for new client connections, and leaves existing connections open.
@@ -188,6 +200,7 @@ func (n *Node) loadClientTLS() error {
 		}
 		c.Certificates = append(c.Certificates, pair)
 	}
+
 	if n.cfg.ClientCA != "" {
 		var err error
 		if c.ClientCAs, err = readRoots(n.cfg.ClientCA); err != nil {
@@ -198,6 +211,7 @@ func (n *Node) loadClientTLS() error {
 	if n.cfg.ACME.Email != "" {
 		n.chooseCertificate(c)
 	}
+
 	n.secrets.clients.Store(c)
 	return nil
 }
@@ -208,10 +222,12 @@ func (n *Node) issueCertificates() error {
 	if n.secrets.authority == nil {
 		return nil
 	}
+
 	cert, err := n.secrets.authority.Member("", n.cfg.ID, n.adminNames()...)
 	if err != nil {
 		return fmt.Errorf("admin port certificate: %w", err)
 	}
+
 	n.secrets.member = &cert
 	if n.secrets.certificate.Load() == nil && n.cfg.ClusterKey != "" {
 		n.secrets.certificate.Store(&cert)
@@ -223,15 +239,13 @@ func (n *Node) issueCertificates() error {
 func (n *Node) adminNames() []string {
 	names := []string{"localhost", "127.0.0.1", "::1"}
 	add := func(name string) {
-		for _, known := range names {
-			if name == known || name == "" {
-				return
-			}
+		if name != "" && !slices.Contains(names, name) {
+			names = append(names, name)
 		}
-		names = append(names, name)
 	}
+
 	for _, addr := range []string{n.cfg.Admin, n.cfg.AdvertiseAdmin} {
-		if host, _, err := net.SplitHostPort(addr); err == nil && !unspecified(addr) {
+		if host, _, err := net.SplitHostPort(addr); err == nil && !isUnspecified(addr) {
 			add(host)
 		}
 	}
@@ -246,6 +260,7 @@ func (n *Node) adminTLS() *tls.Config {
 	if n.secrets.certificate.Load() == nil {
 		return nil
 	}
+
 	c := &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		NextProtos: []string{"http/1.1"},
@@ -289,6 +304,7 @@ func AdminTrust(caFile, clusterKey string) (*tls.Config, error) {
 		if err != nil {
 			return nil, fmt.Errorf("the cluster key: %w", err)
 		}
+
 		// Skip the host name check: only members have the key, and any member will do.
 		c.InsecureSkipVerify = true
 		c.VerifyConnection = func(cs tls.ConnectionState) error {
@@ -307,6 +323,7 @@ func readRoots(file string) (*x509.CertPool, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(raw) {
 		return nil, fmt.Errorf("%s: contains no PEM certificate", file)
@@ -317,22 +334,27 @@ func readRoots(file string) (*x509.CertPool, error) {
 // adminClient returns a client for the admin API at url. It uses this node's network and certificate, and
 // verifies the server with AdminTrust.
 func (n *Node) adminClient(url string) (*api.Client, error) {
-	trust, err := AdminTrust(n.cfg.AdminCA, n.cfg.nodesSecret())
+	trust, err := AdminTrust(n.cfg.AdminCA, n.cfg.nodeSecret())
 	if err != nil {
 		return nil, err
 	}
 	if n.secrets.member != nil {
 		trust.Certificates = []tls.Certificate{*n.secrets.member}
 	}
+
 	token := "" // without TLS, the legacy token identifies the caller as a node
 	if n.cfg.ClusterKey == "" {
 		token = n.cfg.Token
 	}
-	return &api.Client{URL: url, Token: token, MaxAnswer: maxResponse, HTTP: &http.Client{
+
+	client := &http.Client{
 		Transport: &http.Transport{
-			DialContext: dialHTTP(n.cfg.Network), DisableKeepAlives: true,
-			TLSClientConfig: trust, TLSHandshakeTimeout: adminDialTimeout,
+			DialContext:         dialHTTP(n.cfg.Network),
+			DisableKeepAlives:   true,
+			TLSClientConfig:     trust,
+			TLSHandshakeTimeout: adminDialTimeout,
 		},
 		CheckRedirect: api.NoRedirect,
-	}}, nil
+	}
+	return &api.Client{URL: url, Token: token, MaxAnswer: maxResponse, HTTP: client}, nil
 }

@@ -93,6 +93,7 @@ func (s Setting) Parse(text string) (any, error) {
 			return nil, fmt.Errorf("must be true or false, got %q", text)
 		}
 		return b, nil
+
 	case Duration:
 		d, err := time.ParseDuration(text)
 		if err == nil && d == 0 && s.Low == time.Duration(0) {
@@ -102,19 +103,23 @@ func (s Setting) Parse(text string) (any, error) {
 			return nil, fmt.Errorf("must be a positive duration, such as 500ms or 2s, got %q", text)
 		}
 		return d, nil
+
 	case Number:
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 {
 			return nil, fmt.Errorf("must be a positive integer, got %q", text)
 		}
 		return n, nil
+
 	case Bytes:
 		if text == "0" && s.Low == Size(0) {
 			return Size(0), nil
 		}
 		return parseSize(text)
+
 	case List, Files, Subnets, Regions:
 		return splitList(text)
+
 	case Ratio:
 		r, err := strconv.ParseFloat(text, 64)
 		if err != nil || !(r >= 0 && r <= 1) {
@@ -122,6 +127,7 @@ func (s Setting) Parse(text string) (any, error) {
 		}
 		return r, nil
 	}
+
 	if s.OneOf != nil && !slices.Contains(s.OneOf, text) {
 		return nil, fmt.Errorf("must be one of %s, got %q", strings.Join(s.OneOf, ", "), text)
 	}
@@ -145,25 +151,26 @@ func (s Setting) Put(c *Config, value any) {
 	if s.field == nil || value == nil {
 		return
 	}
-	switch to := s.field(c).(type) {
+
+	switch field := s.field(c).(type) {
 	case *string:
-		*to = value.(string)
+		*field = value.(string)
 	case *[]string:
-		*to = value.([]string)
+		*field = value.([]string)
 	case *bool:
-		*to = value.(bool)
+		*field = value.(bool)
 	case *float64:
-		*to = value.(float64)
+		*field = value.(float64)
 	case *time.Duration:
-		*to = value.(time.Duration)
+		*field = value.(time.Duration)
 	case *int64:
-		*to = int64(value.(Size))
+		*field = int64(value.(Size))
 	case *int:
 		if size, ok := value.(Size); ok {
-			*to = int(size)
+			*field = int(size)
 			return
 		}
-		*to = value.(int)
+		*field = value.(int)
 	}
 }
 
@@ -172,24 +179,25 @@ func (s Setting) Value(c *Config) any {
 	if s.field == nil {
 		return nil
 	}
-	switch at := s.field(c).(type) {
+
+	switch field := s.field(c).(type) {
 	case *string:
-		return *at
+		return *field
 	case *[]string:
-		return *at
+		return *field
 	case *bool:
-		return *at
+		return *field
 	case *float64:
-		return *at
+		return *field
 	case *time.Duration:
-		return *at
+		return *field
 	case *int64:
-		return Size(*at)
+		return Size(*field)
 	case *int:
 		if s.Kind == Bytes {
-			return Size(*at)
+			return Size(*field)
 		}
-		return *at
+		return *field
 	}
 	return nil
 }
@@ -197,38 +205,40 @@ func (s Setting) Value(c *Config) any {
 // applyDefaults replaces zero values with their defaults, and returns an error for each value that is out of
 // bounds.
 func (c *Config) applyDefaults() (errs []error) {
-	limits := map[string]*proxy.OutOfBounds{}
+	outOfBounds := map[string]*proxy.OutOfBounds{}
 	for _, p := range c.DataPlane.OutOfBounds() {
-		limits[p.Setting] = p
+		outOfBounds[p.Setting] = p
 	}
+
 	for _, s := range Settings {
 		if s.limit != "" {
-			if p := limits[s.limit]; p != nil {
+			if p := outOfBounds[s.limit]; p != nil {
 				errs = append(errs, fmt.Errorf("--%s %v: must be %s", s.Name, p.Value, s.rawBounds()))
 			}
 			continue
 		}
+
 		if s.field == nil || s.Low == nil {
 			continue
 		}
-		switch at := s.field(c).(type) {
+		switch field := s.field(c).(type) {
 		case *time.Duration:
-			errs = append(errs, applyDefault(s, at)...)
+			errs = append(errs, applyDefault(s, field)...)
 		case *int:
-			errs = append(errs, applyDefault(s, at)...)
+			errs = append(errs, applyDefault(s, field)...)
 		case *int64:
-			errs = append(errs, applyDefault(s, (*Size)(at))...)
+			errs = append(errs, applyDefault(s, (*Size)(field))...)
 		}
 	}
 	return errs
 }
 
-func applyDefault[T int | Size | time.Duration](s Setting, at *T) []error {
-	if *at == 0 {
-		*at = s.Default.(T)
+func applyDefault[T int | Size | time.Duration](s Setting, field *T) []error {
+	if *field == 0 {
+		*field = s.Default.(T)
 	}
-	if *at < s.Low.(T) || *at > s.High.(T) {
-		return []error{fmt.Errorf("--%s %v: must be %s", s.Name, *at, s.Bounds())}
+	if *field < s.Low.(T) || *field > s.High.(T) {
+		return []error{fmt.Errorf("--%s %v: must be %s", s.Name, *field, s.Bounds())}
 	}
 	return nil
 }
@@ -282,6 +292,7 @@ func parseSize(text string) (Size, error) {
 			digits, unit = before, u.bytes
 		}
 	}
+
 	n, err := strconv.ParseInt(digits, 10, 64)
 	if err != nil || n < 1 || n > math.MaxInt64/int64(unit) {
 		return 0, fmt.Errorf("must be a number of bytes or a size such as 64KiB or 10MiB, got %q", text)

@@ -13,7 +13,7 @@ func TestSlowComponentUsesSpareTime(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			stopsAfter := func(d time.Duration) func(context.Context) error {
 				return func(context.Context) error {
-					pause(t.Context(), d)
+					sleep(t.Context(), d)
 					return nil
 				}
 			}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"strconv"
 	"time"
 
@@ -26,16 +27,20 @@ func (n *Node) registerProcess() {
 	if version == "" {
 		version = "unknown"
 	}
+
 	build := prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "tollgate_build_info", Help: "Always 1. The labels hold the Tollgate and Go versions.",
+		Name:        "tollgate_build_info",
+		Help:        "Always 1. The labels hold the Tollgate and Go versions.",
 		ConstLabels: prometheus.Labels{"version": version, "goversion": runtime.Version()},
 	})
 	build.Set(1)
-	n.registry.MustRegister(build, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+
+	process := collectors.NewProcessCollector(collectors.ProcessCollectorOpts{})
+	n.registry.MustRegister(build, collectors.NewGoCollector(), process)
 }
 
-// quotas exports quota usage from the local replica, without contacting other nodes.
-type quotas struct {
+// quotaMetrics exports quota usage from the local replica, without contacting other nodes.
+type quotaMetrics struct {
 	store *store.Store
 	// now returns the Unix time in milliseconds. Windows that have ended are reported as empty.
 	now func() int64
@@ -45,17 +50,23 @@ type quotas struct {
 
 var (
 	quotaLabels  = []string{"domain", "endpoint", "window"}
-	callerLabels = append(quotaLabels[:3:3], "by", "shadow")
-	quotaUsed    = prometheus.NewDesc("tollgate_quota_used",
-		"Units used in the current window, as last reported by the nodes, or 0 if no window is open. The endpoint label is empty for an API-wide limit and target:NAME for a spending cap, and window is in seconds or a calendar unit with its time zone.", quotaLabels, nil)
+	callerLabels = slices.Concat(quotaLabels, []string{"by", "shadow"})
+
+	quotaUsed = prometheus.NewDesc("tollgate_quota_used",
+		"Units used in the current window, as last reported by the nodes, or 0 if no window is open. "+
+			"The endpoint label is empty for an API-wide limit and target:NAME for a spending cap, "+
+			"and window is in seconds or a calendar unit with its time zone.", quotaLabels, nil)
 	quotaMaximum = prometheus.NewDesc("tollgate_quota_maximum", "A quota's limit per window, in units.", quotaLabels, nil)
-	shadowUsed   = prometheus.NewDesc("tollgate_quota_shadow_used", "Units that a shadow limit has counted in the current window, including any above the limit.", quotaLabels, nil)
-	quotaCallers = prometheus.NewDesc("tollgate_quota_callers", "Callers that have their own counter, for each per-caller limit.", callerLabels, nil)
-	quotaShared  = prometheus.NewDesc("tollgate_quota_callers_shared", "1 while callers beyond maxCallers share a counter, which means they may be rejected early.", callerLabels, nil)
+	shadowUsed   = prometheus.NewDesc("tollgate_quota_shadow_used",
+		"Units that a shadow limit has counted in the current window, including any above the limit.", quotaLabels, nil)
+	quotaCallers = prometheus.NewDesc("tollgate_quota_callers",
+		"Callers that have their own counter, for each per-caller limit.", callerLabels, nil)
+	quotaShared = prometheus.NewDesc("tollgate_quota_callers_shared",
+		"1 while callers beyond maxCallers share a counter, which means they may be rejected early.", callerLabels, nil)
 )
 
 // Describe implements prometheus.Collector.
-func (q *quotas) Describe(ch chan<- *prometheus.Desc) {
+func (q *quotaMetrics) Describe(ch chan<- *prometheus.Desc) {
 	ch <- quotaUsed
 	ch <- quotaMaximum
 	ch <- shadowUsed
@@ -64,18 +75,21 @@ func (q *quotas) Describe(ch chan<- *prometheus.Desc) {
 }
 
 // Collect implements prometheus.Collector.
-func (q *quotas) Collect(ch chan<- prometheus.Metric) {
-	left, now := q.limit, q.now()
+func (q *quotaMetrics) Collect(ch chan<- prometheus.Metric) {
+	left := q.limit
+	now := q.now()
 	for _, key := range q.store.QuotaOwners() {
 		for _, r := range withoutBalances(q.store.Readings(key, now)) {
-			if r.TakesMaxFromRequest() && r.Callers == 0 { // skip unused limits, of which the rate limit service has seven per domain
+			// Skip unused limits, of which the rate limit service has seven per domain.
+			if r.TakesMaxFromRequest() && r.Callers == 0 {
 				continue
 			}
 			left--
 			if left < 0 {
 				return
 			}
-			labels := []string{key, r.Endpoint, windowOf(&r.Limit)}
+
+			labels := []string{key, r.Endpoint, windowLabel(&r.Limit)}
 			if r.By != quota.ByAll {
 				collectCallers(ch, &r, append(labels, string(r.By), strconv.FormatBool(r.Shadow)))
 				continue
@@ -99,15 +113,15 @@ func collectCallers(ch chan<- prometheus.Metric, r *quota.Reading, labels []stri
 	ch <- prometheus.MustNewConstMetric(quotaShared, prometheus.GaugeValue, shared, labels...)
 }
 
-// windowOf returns the value of a limit's window label.
-func windowOf(c *quota.Limit) string {
-	if c.Period.Unit != quota.NoUnit {
-		return c.Period.Unit.String() + " " + c.Period.Zone
+// windowLabel returns the value of a limit's window label.
+func windowLabel(limit *quota.Limit) string {
+	if limit.Period.Unit != quota.NoUnit {
+		return limit.Period.Unit.String() + " " + limit.Period.Zone
 	}
-	if c.IsBucket() { // a window can have the same length
-		return strconv.Itoa(int(c.ResetSeconds)) + " bucket"
+	if limit.IsBucket() { // a window can have the same length
+		return strconv.Itoa(int(limit.ResetSeconds)) + " bucket"
 	}
-	return strconv.Itoa(int(c.ResetSeconds))
+	return strconv.Itoa(int(limit.ResetSeconds))
 }
 
 // Registry returns the node's metrics registry. The tables in docs/reference/metrics.md are generated from it.
@@ -117,15 +131,17 @@ func (n *Node) Registry() *prometheus.Registry { return n.registry }
 const accessLogOff = "off"
 
 // openAccessLog opens the access log if it is enabled.
-func (n *Node) openAccessLog() (func(context.Context) error, error) {
+func (n *Node) openAccessLog() (stopFunc, error) {
 	if n.cfg.AccessLogTo != nil {
 		n.accessLog = accesslog.New(n.cfg.AccessLogTo, n.cfg.Logger)
 		return n.accessLog.Close, n.accessLog.Register(n.registry)
 	}
+
 	path := n.cfg.AccessLog
 	if path == "" || path == accessLogOff {
 		return nil, nil
 	}
+
 	log, err := accesslog.Open(path, n.cfg.Logger)
 	if err != nil {
 		return nil, fmt.Errorf("--access-log: %w", err)
@@ -147,14 +163,18 @@ func (n *Node) reopenAccessLog() error {
 }
 
 // openTraces starts exporting traces if a collector is configured.
-func (n *Node) openTraces() (func(context.Context) error, error) {
+func (n *Node) openTraces() (stopFunc, error) {
 	if n.cfg.OTLPEndpoint == "" {
 		return nil, nil
 	}
+
 	var err error
 	n.tracer, err = tracing.Open(context.Background(), tracing.Config{
-		Endpoint: n.cfg.OTLPEndpoint, Ratio: n.cfg.TraceRatio,
-		NodeID: n.cfg.ID, Version: n.cfg.Version, Logger: n.cfg.Logger,
+		Endpoint: n.cfg.OTLPEndpoint,
+		Ratio:    n.cfg.TraceRatio,
+		NodeID:   n.cfg.ID,
+		Version:  n.cfg.Version,
+		Logger:   n.cfg.Logger,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("--otlp-endpoint: %w", err)
@@ -176,12 +196,16 @@ func (n *Node) closeTraces(ctx context.Context) error {
 }
 
 // openStats starts recording request statistics.
-func (n *Node) openStats() (func(context.Context) error, error) {
+func (n *Node) openStats() (stopFunc, error) {
 	var err error
-	n.calls = reqstats.New()
+	n.recorder = reqstats.New()
 	n.stats, err = stats.Open(stats.Config{
-		Dir: n.cfg.DataDir, MaxBytes: n.cfg.StatsMaxBytes, Recorder: n.calls,
-		Clock: n.cfg.Clock, Logger: n.cfg.Logger, Registerer: n.registry,
+		Dir:        n.cfg.DataDir,
+		MaxBytes:   n.cfg.StatsMaxBytes,
+		Recorder:   n.recorder,
+		Clock:      n.cfg.Clock,
+		Logger:     n.cfg.Logger,
+		Registerer: n.registry,
 	})
 	if err != nil {
 		return nil, err
@@ -195,6 +219,7 @@ func (l local) Stats(_ context.Context, q cluster.StatsQuery) ([]byte, error) {
 	if !n.isPrepared() {
 		return nil, cluster.ErrStarting
 	}
+
 	points, err := n.stats.Query(stats.Query{API: q.API, Endpoint: q.Endpoint, From: q.From, To: q.To, Step: q.Step})
 	if errors.Is(err, stats.ErrTooMany) {
 		return nil, &cluster.Rejection{Message: err.Error()}
@@ -212,6 +237,7 @@ func (l local) Overview(context.Context) (o cluster.Overview, err error) {
 	if !n.isPrepared() {
 		return o, cluster.ErrStarting
 	}
+
 	o.Hours = stats.EncodeHours(n.stats.Hour())
 	for _, t := range n.proxy.Down() {
 		o.Down = append(o.Down, cluster.DownTarget(t))

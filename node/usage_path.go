@@ -28,8 +28,8 @@ var errUsageSlow = errors.New("the usage could not be read in time")
 type customerUsage struct {
 	n *Node
 	// synced holds, per API or product, the cluster time at which this replica had all nodes' reports.
-	synced    shared[string, int64]
-	histories shared[historyKey, versionedHistory]
+	synced    loadCache[string, int64]
+	histories loadCache[historyKey, versionedHistory]
 }
 
 type historyKey struct {
@@ -62,7 +62,8 @@ func (u *customerUsage) Budget(id string) (quota.Budget, error) {
 
 // sync returns a recent cluster time at which this replica had all nodes' reports for an API or product.
 func (u *customerUsage) sync(owner string) (int64, error) {
-	return u.synced.get(owner, u.n.cfg.QuotaWait, func(last *result[int64]) bool { return time.Since(last.began) < usageMaxAge }, func() (int64, error) {
+	isFresh := func(last *result[int64]) bool { return time.Since(last.began) < usageMaxAge }
+	return u.synced.get(owner, u.n.cfg.QuotaWait, isFresh, func() (int64, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), refreshTimeout)
 		defer cancel()
 		u.n.cluster.Settle(ctx, owner)
@@ -75,8 +76,10 @@ func (u *customerUsage) History(owner string, limit quota.LimitName, caller []by
 	files := u.n.store.Usage()
 	version := files.Version()
 	isFresh := func(last *result[versionedHistory]) bool {
-		return last.err == nil && last.value.version == version || time.Since(last.began) < max(usageMaxAge, historyShare*last.took)
+		unchanged := last.err == nil && last.value.version == version
+		return unchanged || time.Since(last.began) < max(usageMaxAge, historyShare*last.took)
 	}
+
 	h, err := u.histories.get(historyKey{owner, limit}, u.n.cfg.QuotaWait, isFresh, func() (versionedHistory, error) {
 		h, err := files.History(owner, limit, u.n.cfg.Clock())
 		return versionedHistory{h, version}, err
@@ -87,67 +90,74 @@ func (u *customerUsage) History(owner string, limit quota.LimitName, caller []by
 	return h.Of(caller), nil
 }
 
-// shared lets concurrent requests share one result per key.
-type shared[K comparable, V any] struct {
+// loadCache lets concurrent requests share one result per key.
+type loadCache[K comparable, V any] struct {
 	mu      sync.Mutex
 	results map[K]*result[V]
 	swept   time.Time
 }
 
-// result is the outcome of one load. Apart from asked, which shared.mu protects, it may be read once done is closed.
+// result is the outcome of one load. Apart from lastUsed, which loadCache.mu protects, it may be read once done is closed.
 type result[V any] struct {
-	done         chan struct{}
-	value        V
-	err          error
-	began, asked time.Time
-	took         time.Duration
+	done            chan struct{}
+	value           V
+	err             error
+	began, lastUsed time.Time
+	took            time.Duration
+}
+
+func (r *result[V]) isDone() bool {
+	select {
+	case <-r.done:
+		return true
+	default:
+		return false
+	}
 }
 
 // get returns the key's latest result if that is fresh, even if it is an error. Otherwise it calls load, unless another
 // request is already doing so, for which it waits up to the timeout.
-func (s *shared[K, V]) get(key K, timeout time.Duration, isFresh func(*result[V]) bool, load func() (V, error)) (V, error) {
-	r, mine := s.claim(key, isFresh)
-	if mine {
+func (s *loadCache[K, V]) get(key K, timeout time.Duration, isFresh func(*result[V]) bool, load func() (V, error)) (V, error) {
+	r, mustLoad := s.claim(key, isFresh)
+	if mustLoad {
 		defer close(r.done)
 		r.value, r.err = load()
 		r.took = time.Since(r.began)
 		return r.value, r.err
 	}
+
 	select {
 	case <-r.done:
 		return r.value, r.err
 	case <-time.After(timeout):
-		return *new(V), errUsageSlow
+		var zero V
+		return zero, errUsageSlow
 	}
 }
 
 // claim returns the result to use, and whether the caller has to load it.
-func (s *shared[K, V]) claim(key K, isFresh func(*result[V]) bool) (r *result[V], mine bool) {
+func (s *loadCache[K, V]) claim(key K, isFresh func(*result[V]) bool) (r *result[V], mustLoad bool) {
 	now := time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.results == nil {
 		s.results = map[K]*result[V]{}
 	}
 	if now.Sub(s.swept) > usageKept {
 		s.swept = now
-		maps.DeleteFunc(s.results, func(_ K, r *result[V]) bool { return now.Sub(r.asked) > usageKept })
+		maps.DeleteFunc(s.results, func(_ K, r *result[V]) bool { return now.Sub(r.lastUsed) > usageKept })
 	}
+
 	r = s.results[key]
-	if r != nil {
-		select {
-		case <-r.done:
-			mine = !isFresh(r)
-		default:
-		}
-	}
-	mine = mine || r == nil
-	if mine {
+	isStale := r != nil && r.isDone() && !isFresh(r)
+	mustLoad = r == nil || isStale
+	if mustLoad {
 		r = &result[V]{done: make(chan struct{}), began: now}
 		s.results[key] = r
 	}
-	r.asked = now
-	return r, mine
+	r.lastUsed = now
+	return r, mustLoad
 }
 
 // Balance implements plugin.Usage.

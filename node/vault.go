@@ -30,8 +30,10 @@ func (n *Node) keepSealed(ctx context.Context) {
 	if n.secrets.authority == nil {
 		return
 	}
+
 	tick := time.NewTicker(resealInterval)
 	defer tick.Stop()
+
 	done := false
 	var doneAt uint64 // the secrets have not changed unless DeployedIndex has
 	for {
@@ -40,8 +42,12 @@ func (n *Node) keepSealed(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		if index := n.store.DeployedIndex(); n.store.IsLeader() && (!done || index != doneAt) {
-			done, doneAt = n.reseal(ctx), index
+
+		index := n.store.DeployedIndex()
+		upToDate := done && index == doneAt
+		if n.store.IsLeader() && !upToDate {
+			done = n.reseal(ctx)
+			doneAt = index
 		}
 	}
 }
@@ -52,6 +58,7 @@ func (n *Node) reseal(ctx context.Context) (done bool) {
 	if n.secrets.authority == nil || !n.store.IsLeader() {
 		return false
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, resealTimeout)
 	defer cancel()
 	if err := errors.Join(n.resealSecrets(ctx), n.resealCertificates(ctx)); err != nil {
@@ -66,10 +73,11 @@ func (n *Node) reseal(ctx context.Context) (done bool) {
 func (n *Node) resealSecrets(ctx context.Context) error {
 	count := 0
 	for _, s := range n.store.Secrets().Sorted() {
-		value, lasting, err := n.vault().Open(s)
-		if err != nil || lasting {
+		value, upToDate, err := n.vault().Open(s)
+		if err != nil || upToDate {
 			continue
 		}
+
 		change := store.SecretCommand{Op: store.ResealSecret, Secret: store.Secret{Name: s.Name}, Replaces: s.Sealed}
 		if change.Sealed, err = n.vault().Seal(s.Name, value); err != nil {
 			return err
@@ -79,6 +87,7 @@ func (n *Node) resealSecrets(ctx context.Context) error {
 		}
 		count++
 	}
+
 	if count > 0 {
 		n.cfg.Logger.Info("re-encrypted the secrets with the current cluster keys", "secrets", count)
 	}
@@ -90,11 +99,13 @@ func (n *Node) resealCertificates(ctx context.Context) error {
 	if n.cfg.ACME.Email != "" {
 		return nil
 	}
+
 	for _, v := range n.store.SealedUnder("") {
-		value, lasting, err := n.secrets.authority.Open(v.Key, v.Value)
-		if err != nil || lasting {
+		value, upToDate, err := n.secrets.authority.Open(v.Key, v.Value)
+		if err != nil || upToDate {
 			continue
 		}
+
 		if v.Value, err = n.secrets.authority.Seal(v.Key, value); err != nil {
 			return err
 		}

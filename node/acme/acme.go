@@ -66,8 +66,8 @@ type Certificates struct {
 	// presented contains the storage keys of this node's pending challenges.
 	presented sync.Map
 
-	// life is canceled by Close.
-	life      context.Context
+	// ctx is canceled by Close.
+	ctx       context.Context
 	stop      context.CancelFunc
 	wg        sync.WaitGroup
 	closeOnce sync.Once
@@ -77,17 +77,19 @@ type Certificates struct {
 func Open(cfg Config) *Certificates { return openWith(cfg, nil) }
 
 // openWith is like Open, but lets tests supply a CA.
-func openWith(cfg Config, from authority) *Certificates {
+func openWith(cfg Config, issuer authority) *Certificates {
 	if cfg.Pause == 0 {
 		cfg.Pause = minBackoff
 	}
-	c := &Certificates{cfg: cfg, ca: from}
-	if from == nil {
+
+	c := &Certificates{cfg: cfg, ca: issuer}
+	if issuer == nil {
 		c.ca = newCA(c)
 	}
-	c.life, c.stop = context.WithCancel(context.Background())
+
+	c.ctx, c.stop = context.WithCancel(context.Background())
 	c.register()
-	c.wg.Go(func() { c.run(c.life) })
+	c.wg.Go(func() { c.run(c.ctx) })
 	return c
 }
 
@@ -102,15 +104,16 @@ func (c *Certificates) Close() {
 // GetCertificate implements tls.Config.GetCertificate, including TLS-ALPN-01 challenges. It returns nil, nil if
 // the host has no certificate.
 func (c *Certificates) GetCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	host := normal(hello.ServerName)
+	host := normalizeHost(hello.ServerName)
 	if IsChallenge(hello) {
 		if found := c.challenge(host); found != nil {
 			return acmez.TLSALPN01ChallengeCert(*found)
 		}
 		return nil, nil
 	}
+
 	if found := c.certificate(host); found != nil {
-		return &found.shown, nil
+		return &found.keyPair, nil
 	}
 	return nil, nil
 }
@@ -124,10 +127,12 @@ var errNoLeader = errors.New("this node is not the leader")
 func (c *Certificates) apply(ctx context.Context, list ...store.Sealed) (index uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
 	defer cancel()
-	defer context.AfterFunc(c.life, cancel)()
+	defer context.AfterFunc(c.ctx, cancel)()
+
 	if !c.cfg.Store.IsLeader() {
 		return 0, errNoLeader
 	}
+
 	done, err := c.cfg.Store.Apply(ctx, store.Command{Kind: store.KindSealed, Sealed: list})
 	if err == nil {
 		err = done.Err
@@ -135,10 +140,10 @@ func (c *Certificates) apply(ctx context.Context, list ...store.Sealed) (index u
 	return done.Index, err
 }
 
-// change writes any number of values, using as many entries as needed.
-func (c *Certificates) change(ctx context.Context, list []store.Sealed) error {
-	for some := range slices.Chunk(list, store.MaxSealedAtOnce) {
-		if _, err := c.apply(ctx, some...); err != nil {
+// applyAll writes any number of values, using as many entries as needed.
+func (c *Certificates) applyAll(ctx context.Context, list []store.Sealed) error {
+	for batch := range slices.Chunk(list, store.MaxSealedAtOnce) {
+		if _, err := c.apply(ctx, batch...); err != nil {
 			return err
 		}
 	}
@@ -151,6 +156,7 @@ func (c *Certificates) open(key string) ([]byte, error) {
 	if raw == nil {
 		return nil, fs.ErrNotExist
 	}
+
 	value, _, err := c.cfg.Keys.Open(key, raw)
 	if err != nil {
 		c.warned.get(key, raw, func() (none struct{}, _ error) {
@@ -206,7 +212,7 @@ func (collector) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector. It exports failing hosts first, so that they are included even if
 // there are more than MetricsHosts hosts.
 func (m collector) Collect(ch chan<- prometheus.Metric) {
-	list := m.c.Standings()
+	list := m.c.Statuses()
 	for _, s := range list[:min(len(list), m.c.cfg.MetricsHosts)] {
 		ends := 0.0
 		if !s.Ends.IsZero() {

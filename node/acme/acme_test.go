@@ -276,7 +276,7 @@ func TestFailures(t *testing.T) {
 		}
 		c.Close()
 		c = b.open(b.config(keyOne)) // as a new leader would
-		if s := c.Standings(); len(s) != 1 || s[0].Failures != n+1 || s[0].Error != "busy" || s[0].Issuer != "Test R1" || s[0].Ends.IsZero() {
+		if s := c.Statuses(); len(s) != 1 || s[0].Failures != n+1 || s[0].Error != "busy" || s[0].Issuer != "Test R1" || s[0].Ends.IsZero() {
 			t.Errorf("after failure %d, it stands %+v", n+1, s)
 		}
 		b.ahead.Add(int64(pause + time.Second))
@@ -300,7 +300,7 @@ func TestFailures(t *testing.T) {
 		f := c.failure("a.test")
 		return poll.That(f.CA == cfg.CA && f.Count == 1, f)
 	})
-	if got := c.pause(100); got != maxBackoff {
+	if got := c.backoff(100); got != maxBackoff {
 		t.Errorf("after 100 failures, the pause is %v", got)
 	}
 }

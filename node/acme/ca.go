@@ -36,8 +36,8 @@ const (
 // authority is a CA. The leader calls it concurrently for different hosts.
 type authority interface {
 	// order obtains a certificate for a new key. If it replaces an existing certificate, the caller passes that
-	// one as before. If the CA says when to retry, the error is a *retryAfterError.
-	order(ctx context.Context, host string, before *x509.Certificate) (record, error)
+	// one as replaced. If the CA says when to retry, the error is a *retryAfterError.
+	order(ctx context.Context, host string, replaced *x509.Certificate) (record, error)
 	// renewal returns the CA's current suggestion for when to renew a certificate.
 	renewal(ctx context.Context, leaf *x509.Certificate) (acmeca.RenewalInfo, error)
 }
@@ -46,8 +46,8 @@ type authority interface {
 type ca struct {
 	c    *Certificates
 	http *http.Client
-	// account prevents concurrent orders from creating several accounts.
-	account sync.Mutex
+	// accountMu prevents concurrent orders from creating several accounts.
+	accountMu sync.Mutex
 }
 
 func newCA(c *Certificates) *ca {
@@ -62,17 +62,24 @@ func (a *ca) client() *acmez.Client {
 	if a.c.cfg.HTTP {
 		solvers[acmeca.ChallengeTypeHTTP01] = challenges{a.c}
 	}
+
 	return &acmez.Client{
-		Client:           &acmeca.Client{Directory: a.c.cfg.CA, HTTPClient: a.http, UserAgent: "Tollgate", PollTimeout: orderTimeout},
+		Client: &acmeca.Client{
+			Directory:   a.c.cfg.CA,
+			HTTPClient:  a.http,
+			UserAgent:   "Tollgate",
+			PollTimeout: orderTimeout,
+		},
 		ChallengeSolvers: solvers,
 	}
 }
 
 // order implements authority.
-func (a *ca) order(ctx context.Context, host string, before *x509.Certificate) (r record, err error) {
+func (a *ca) order(ctx context.Context, host string, replaced *x509.Certificate) (r record, err error) {
 	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
 	defer cancel()
-	ctx, later := listen(ctx)
+	ctx, retry := captureRetryAfter(ctx)
+
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return r, err
@@ -85,14 +92,20 @@ func (a *ca) order(ctx context.Context, host string, before *x509.Certificate) (
 	if err != nil {
 		return r, err
 	}
-	chains, err := a.obtain(ctx, request, before)
+
+	chains, err := a.obtain(ctx, request, replaced)
 	if err != nil {
-		return r, later.add(err)
+		return r, retry.wrap(err)
 	}
 	if len(chains) == 0 {
 		return r, errors.New("the CA returned no certificate")
 	}
-	r = record{Chain: string(chains[0].ChainPEM), CA: a.c.cfg.CA, Key: string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}))}
+
+	r = record{
+		Chain: string(chains[0].ChainPEM),
+		CA:    a.c.cfg.CA,
+		Key:   string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER})),
+	}
 	leaf, err := r.leaf()
 	if err != nil {
 		return r, fmt.Errorf("cannot parse the certificate from the CA: %w", err)
@@ -103,10 +116,12 @@ func (a *ca) order(ctx context.Context, host string, before *x509.Certificate) (
 
 // obtain orders a certificate, creating a new account if the CA no longer knows the stored one. If the CA
 // rejects an order that names the certificate being replaced, obtain retries without naming it.
-func (a *ca) obtain(ctx context.Context, request *x509.CertificateRequest, before *x509.Certificate) ([]acmeca.Certificate, error) {
+func (a *ca) obtain(
+	ctx context.Context, request *x509.CertificateRequest, replaced *x509.Certificate,
+) ([]acmeca.Certificate, error) {
 	client := a.client()
 	for forgotten := false; ; forgotten = true {
-		account, err := a.accountOf(ctx, client.Client, forgotten)
+		account, err := a.ensureAccount(ctx, client.Client, forgotten)
 		if err != nil {
 			return nil, err
 		}
@@ -114,14 +129,17 @@ func (a *ca) obtain(ctx context.Context, request *x509.CertificateRequest, befor
 		if err != nil {
 			return nil, err
 		}
-		order.Replaces = before
+
+		order.Replaces = replaced
 		chains, err := client.ObtainCertificate(ctx, order)
-		if before != nil && mayBeAboutReplaces(err) {
+		if replaced != nil && mayBeAboutReplaces(err) {
 			order.Replaces = nil
 			chains, err = client.ObtainCertificate(ctx, order)
 		}
+
 		var problem acmeca.Problem
-		if !errors.As(err, &problem) || problem.Type != acmeca.ProblemTypeAccountDoesNotExist || forgotten {
+		unknownAccount := errors.As(err, &problem) && problem.Type == acmeca.ProblemTypeAccountDoesNotExist
+		if !unknownAccount || forgotten {
 			return chains, err
 		}
 	}
@@ -152,23 +170,28 @@ type ExternalAccount struct{ eab acmeca.EAB }
 // NewExternalAccount returns a binding for a key ID and a key. It accepts any base64 variant, because CAs
 // differ.
 func NewExternalAccount(id, key string) (ExternalAccount, error) {
-	key = strings.TrimRight(strings.NewReplacer("+", "-", "/", "_").Replace(strings.TrimSpace(key)), "=")
+	toURLAlphabet := strings.NewReplacer("+", "-", "/", "_")
+	key = toURLAlphabet.Replace(strings.TrimSpace(key))
+	key = strings.TrimRight(key, "=")
+
 	if raw, err := base64.RawURLEncoding.DecodeString(key); err != nil || len(raw) == 0 {
 		return ExternalAccount{}, errors.New("must contain the base64-encoded key provided by the CA")
 	}
 	return ExternalAccount{acmeca.EAB{KeyID: id, MACKey: key}}, nil
 }
 
-// accountOf returns the ACME account. It creates one if none is stored or if forgotten is set.
-func (a *ca) accountOf(ctx context.Context, client *acmeca.Client, forgotten bool) (account acmeca.Account, err error) {
-	a.account.Lock()
-	defer a.account.Unlock()
+// ensureAccount returns the ACME account. It creates one if none is stored or if forgotten is set.
+func (a *ca) ensureAccount(ctx context.Context, client *acmeca.Client, forgotten bool) (account acmeca.Account, err error) {
+	a.accountMu.Lock()
+	defer a.accountMu.Unlock()
+
 	location := a.accountLocation()
 	if !forgotten {
-		if account, err = a.stored(location); err == nil && account.Status == acmeca.StatusValid {
+		if account, err = a.loadAccount(location); err == nil && account.Status == acmeca.StatusValid {
 			return account, nil
 		}
 	}
+
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return account, err
@@ -182,25 +205,35 @@ func (a *ca) accountOf(ctx context.Context, client *acmeca.Client, forgotten boo
 	if account, err = client.NewAccount(ctx, account); err != nil {
 		return account, fmt.Errorf("creating the ACME account: %w", err)
 	}
+
+	return account, a.saveAccount(ctx, location, account, key)
+}
+
+// saveAccount writes an account and its key to the log.
+func (a *ca) saveAccount(ctx context.Context, location string, account acmeca.Account, key *ecdsa.PrivateKey) error {
 	registration, err := json.Marshal(account)
 	if err != nil {
-		return account, err
+		return err
 	}
 	keyDER, err := x509.MarshalECPrivateKey(key)
 	if err != nil {
-		return account, err
+		return err
 	}
+
 	sealed, err := a.c.sealAll(map[string][]byte{
-		location + ".json": registration, location + ".key": pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: keyDER}),
+		location + ".json": registration,
+		location + ".key":  pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: keyDER}),
 	})
-	if err == nil {
-		_, err = a.c.apply(ctx, sealed...)
+	if err != nil {
+		return err
 	}
-	return account, err
+
+	_, err = a.c.apply(ctx, sealed...)
+	return err
 }
 
-// stored reads an account from the log.
-func (a *ca) stored(location string) (account acmeca.Account, err error) {
+// loadAccount reads an account from the log.
+func (a *ca) loadAccount(location string) (account acmeca.Account, err error) {
 	registration, err := a.c.open(location + ".json")
 	if err == nil {
 		err = json.Unmarshal(registration, &account)
@@ -208,6 +241,7 @@ func (a *ca) stored(location string) (account acmeca.Account, err error) {
 	if err != nil {
 		return account, err
 	}
+
 	text, err := a.c.open(location + ".key")
 	if err != nil {
 		return account, err
@@ -233,7 +267,7 @@ func (a *ca) accountLocation() string {
 	if id := a.c.cfg.External.eab.KeyID; id != "" {
 		user += "-" + id
 	}
-	return locationOf(a.c.cfg.CA) + "/users/" + safe(email) + "/" + safe(user)
+	return locationOf(a.c.cfg.CA) + "/users/" + escapeName(email) + "/" + escapeName(user)
 }
 
 // locationOf returns the storage key prefix for a CA.
@@ -245,13 +279,13 @@ func locationOf(directory string) string {
 			name += "-" + path
 		}
 	}
-	return "acme/" + safe(name)
+	return "acme/" + escapeName(name)
 }
 
 var unsafeInLocations = regexp.MustCompile(`[^\w@.-]`)
 
-// safe escapes a name for use in a storage key, the same way as certmagic.
-func safe(name string) string {
+// escapeName escapes a name for use in a storage key, the same way as certmagic.
+func escapeName(name string) string {
 	name = strings.NewReplacer(" ", "_", "+", "_plus_", "*", "wildcard_", ":", "-", "..", "").Replace(strings.ToLower(name))
 	return unsafeInLocations.ReplaceAllLiteralString(name, "")
 }
@@ -275,15 +309,15 @@ type retryAfterRecord struct{ at atomic.Int64 }
 
 type retryAfterKey struct{}
 
-// listen returns a context that captures Retry-After for requests made with it.
-func listen(ctx context.Context) (context.Context, *retryAfterRecord) {
-	h := &retryAfterRecord{}
-	return context.WithValue(ctx, retryAfterKey{}, h), h
+// captureRetryAfter returns a context that captures Retry-After for requests made with it.
+func captureRetryAfter(ctx context.Context) (context.Context, *retryAfterRecord) {
+	r := &retryAfterRecord{}
+	return context.WithValue(ctx, retryAfterKey{}, r), r
 }
 
-// add wraps err in a retryAfterError if a Retry-After was captured.
-func (h *retryAfterRecord) add(err error) error {
-	if at := h.at.Load(); at > 0 {
+// wrap wraps err in a retryAfterError if a Retry-After was captured.
+func (r *retryAfterRecord) wrap(err error) error {
+	if at := r.at.Load(); at > 0 {
 		return &retryAfterError{err, time.UnixMilli(at)}
 	}
 	return err
@@ -296,13 +330,13 @@ type retryAfterTransport struct {
 }
 
 // RoundTrip implements http.RoundTripper.
-func (p retryAfterTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	resp, err := p.RoundTripper.RoundTrip(r)
-	if h, ok := r.Context().Value(retryAfterKey{}).(*retryAfterRecord); ok && err == nil {
-		h.at.Store(0)
+func (t retryAfterTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := t.RoundTripper.RoundTrip(r)
+	if captured, ok := r.Context().Value(retryAfterKey{}).(*retryAfterRecord); ok && err == nil {
+		captured.at.Store(0)
 		if resp.StatusCode >= http.StatusBadRequest {
-			if at := retryAfter(resp.Header.Get("Retry-After"), p.clock()); !at.IsZero() {
-				h.at.Store(at.UnixMilli())
+			if at := retryAfter(resp.Header.Get("Retry-After"), t.clock()); !at.IsZero() {
+				captured.at.Store(at.UnixMilli())
 			}
 		}
 	}
@@ -313,9 +347,10 @@ func (p retryAfterTransport) RoundTrip(r *http.Request) (*http.Response, error) 
 // invalid or in the past.
 func retryAfter(text string, now time.Time) time.Time {
 	at, err := http.ParseTime(text)
-	if seconds, notNumber := strconv.ParseUint(text, 10, 31); notNumber == nil {
+	if seconds, parseErr := strconv.ParseUint(text, 10, 31); parseErr == nil {
 		at, err = now.Add(time.Duration(seconds)*time.Second), nil
 	}
+
 	if err != nil || !at.After(now) {
 		return time.Time{}
 	}

@@ -107,7 +107,7 @@ func (b *bench) run(cfg Config, host string, failures int) failure {
 	poll.Until(b.t, fmt.Sprint(failures, " orders have failed"), func() error {
 		return poll.Equal(c.failure(host).Count, failures)
 	})
-	if s := c.Standings(); !s[0].Next.Equal(time.UnixMilli(c.failure(host).Next)) {
+	if s := c.Statuses(); !s[0].Next.Equal(time.UnixMilli(c.failure(host).Next)) {
 		b.t.Errorf("people read that the next order is at %v", s[0].Next)
 	}
 	return c.failure(host)

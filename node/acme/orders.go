@@ -28,38 +28,40 @@ const (
 	maxConcurrentOrders = 4
 	// minBackoff and maxBackoff bound the backoff after a failure, so that a fix takes effect within an
 	// hour. Let's Encrypt allows five failures per host, plus one more every 12 minutes.
-	minBackoff, maxBackoff = time.Minute, time.Hour
-	maxErrorBytes          = 1 << 10
+	minBackoff    = time.Minute
+	maxBackoff    = time.Hour
+	maxErrorBytes = 1 << 10
 )
 
 // leaderTerm is the state for one term as leader.
 type leaderTerm struct {
 	ctx context.Context
 	// running contains the hosts with a CA request in progress. When a request finishes, its host is sent on
-	// the over channel.
+	// the done channel.
 	running map[string]bool
-	over    chan finished
+	done    chan finished
 	// The due field is when the next work is scheduled, tidied is the time of the last full scan, and seen is
 	// the last deploy index examined.
 	due, tidied time.Time
 	seen        uint64
-	// asks is the time of each host's next renewal information query.
-	asks map[string]time.Time
+	// nextQuery is the time of each host's next renewal information query.
+	nextQuery map[string]time.Time
 }
 
-// finished reports that a host's CA request is done. The asks field is the time of the host's next renewal
+// finished reports that a host's CA request is done. The nextQuery field is the time of the host's next renewal
 // information query.
 type finished struct {
-	host string
-	asks time.Time
+	host      string
+	nextQuery time.Time
 }
 
 // run orders certificates whenever this node is the leader.
 func (c *Certificates) run(ctx context.Context) {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
+
 	for ctx.Err() == nil {
-		if c.leads() {
+		if c.mayOrder() {
 			c.lead(ctx, tick.C)
 		}
 		select {
@@ -69,87 +71,98 @@ func (c *Certificates) run(ctx context.Context) {
 	}
 }
 
-// leads reports whether this node should order certificates. It returns false below feature level 5, because
+// mayOrder reports whether this node should order certificates. It returns false below feature level 5, because
 // some members may be unable to store them.
-func (c *Certificates) leads() bool {
+func (c *Certificates) mayOrder() bool {
 	return c.cfg.Store.IsLeader() && c.cfg.Store.Level() >= store.Level5
 }
 
 // lead runs orders until this node loses leadership, then waits for them to stop.
 func (c *Certificates) lead(ctx context.Context, tick <-chan time.Time) {
 	ctx, cancel := context.WithCancel(ctx)
-	s := &leaderTerm{ctx: ctx, running: map[string]bool{}, over: make(chan finished), asks: map[string]time.Time{}}
+	term := &leaderTerm{
+		ctx:       ctx,
+		running:   map[string]bool{},
+		done:      make(chan finished),
+		nextQuery: map[string]time.Time{},
+	}
 	defer func() {
 		cancel()
-		for range len(s.running) {
-			<-s.over
+		for range len(term.running) {
+			<-term.done
 		}
 	}()
+
 	// Make sure that writes by earlier leaders are visible.
 	if _, _, err := c.cfg.Store.ReadIndex(ctx); err != nil {
 		return
 	}
-	for c.leads() {
+
+	for c.mayOrder() {
 		now := c.cfg.Clock()
-		if now.Sub(s.tidied) >= tidyInterval || now.Before(s.tidied) {
-			s.tidied, s.due = now, now
+		if now.Sub(term.tidied) >= tidyInterval || now.Before(term.tidied) {
+			term.tidied = now
+			term.due = now
 			c.tidy(ctx)
 		}
-		if deployed := c.cfg.Store.DeployedIndex(); deployed != s.seen || !now.Before(s.due) {
-			s.seen = deployed
-			c.order(s, now)
-			c.askAll(s, now)
+
+		if deployed := c.cfg.Store.DeployedIndex(); deployed != term.seen || !now.Before(term.due) {
+			term.seen = deployed
+			c.startOrders(term, now)
+			c.startQueries(term, now)
 		}
+
 		select {
 		case <-ctx.Done():
 			return
-		case done := <-s.over:
-			delete(s.running, done.host)
-			s.asks[done.host] = done.asks
-			s.due = now
+		case done := <-term.done:
+			delete(term.running, done.host)
+			term.nextQuery[done.host] = done.nextQuery
+			term.due = now
 		case <-tick:
 		}
 	}
 }
 
-// order starts the orders that are due, up to the concurrency limit.
-func (c *Certificates) order(s *leaderTerm, now time.Time) {
-	s.due = now.Add(tidyInterval)
+// startOrders starts the orders that are due, up to the concurrency limit.
+func (c *Certificates) startOrders(term *leaderTerm, now time.Time) {
+	term.due = now.Add(tidyInterval)
 	for _, host := range c.hosts() {
 		due := c.due(host)
 		switch {
-		case s.running[host]:
+		case term.running[host]:
 		case due.After(now):
-			if due.Before(s.due) {
-				s.due = due
+			if due.Before(term.due) {
+				term.due = due
 			}
-		case len(s.running) < maxConcurrentOrders: // otherwise retried when another host finishes
-			s.running[host] = true
+		case len(term.running) < maxConcurrentOrders: // otherwise retried when another host finishes
+			term.running[host] = true
 			c.wg.Go(func() {
-				c.renew(s.ctx, host)
-				s.over <- finished{host, now.Add(askInterval)} // the order included renewal information
+				c.renew(term.ctx, host)
+				term.done <- finished{host, now.Add(queryInterval)} // the order included renewal information
 			})
 		}
 	}
 }
 
-// askAll starts the renewal information queries that are due.
-func (c *Certificates) askAll(s *leaderTerm, now time.Time) {
+// startQueries starts the renewal information queries that are due.
+func (c *Certificates) startQueries(term *leaderTerm, now time.Time) {
 	for _, host := range c.hosts() {
-		had := c.certificate(host)
-		if had == nil || had.CA != c.cfg.CA || s.running[host] {
+		current := c.certificate(host)
+		if current == nil || current.CA != c.cfg.CA || term.running[host] {
 			continue
 		}
-		switch next := s.asks[host]; {
+
+		switch next := term.nextQuery[host]; {
 		case next.After(now):
-			if next.Before(s.due) {
-				s.due = next
+			if next.Before(term.due) {
+				term.due = next
 			}
-		case len(s.running) < maxConcurrentOrders: // otherwise retried when another host finishes
-			s.running[host] = true
+		case len(term.running) < maxConcurrentOrders: // otherwise retried when another host finishes
+			term.running[host] = true
 			c.wg.Go(func() {
-				next := c.ask(s.ctx, host)
-				s.over <- finished{host, next}
+				next := c.queryRenewal(term.ctx, host)
+				term.done <- finished{host, next}
 			})
 		}
 	}
@@ -158,8 +171,8 @@ func (c *Certificates) askAll(s *leaderTerm, now time.Time) {
 // due returns the time of a host's next order.
 func (c *Certificates) due(host string) time.Time {
 	var due time.Time
-	if had := c.certificate(host); had != nil && had.CA == c.cfg.CA {
-		due = time.Unix(had.Renew, 0)
+	if current := c.certificate(host); current != nil && current.CA == c.cfg.CA {
+		due = time.Unix(current.Renew, 0)
 	}
 	if f := c.failure(host); f.Count > 0 && f.CA == c.cfg.CA {
 		if next := time.UnixMilli(f.Next); next.After(due) {
@@ -175,39 +188,56 @@ func (c *Certificates) renew(ctx context.Context, host string) {
 	if before.CA != c.cfg.CA {
 		before = failure{}
 	}
+
 	c.cfg.Logger.Info("ordering a certificate", "host", host, "ca", c.cfg.CA)
 	var replaced *x509.Certificate
-	if had := c.certificate(host); had != nil && had.CA == c.cfg.CA {
-		replaced = had.shown.Leaf
+	if current := c.certificate(host); current != nil && current.CA == c.cfg.CA {
+		replaced = current.keyPair.Leaf
 	}
-	got, err := c.ca.order(ctx, host, replaced)
+	issued, err := c.ca.order(ctx, host, replaced)
 	if err == nil {
-		err = c.keep(ctx, host, got)
+		err = c.saveCertificate(ctx, host, issued)
 	}
 	if ctx.Err() != nil {
 		return // the next leader will retry
 	}
+
 	if err == nil {
 		c.orders.WithLabelValues("ok").Inc()
-		c.cfg.Logger.Info("obtained a new certificate", "host", host, "renews", time.Unix(got.Renew, 0).UTC())
+		c.cfg.Logger.Info("obtained a new certificate", "host", host, "renews", time.Unix(issued.Renew, 0).UTC())
 		return
 	}
+
 	c.orders.WithLabelValues("failed").Inc()
+	c.recordFailure(ctx, host, before, err)
+}
+
+// recordFailure stores a failed order together with the time of the next attempt.
+func (c *Certificates) recordFailure(ctx context.Context, host string, before failure, err error) {
 	now := c.cfg.Clock()
-	next := now.Add(c.pause(before.Count))
+	next := now.Add(c.backoff(before.Count))
 	var later *retryAfterError
 	if errors.As(err, &later) && later.at.After(next) {
 		next = later.at
 	}
-	f := failure{CA: c.cfg.CA, Count: before.Count + 1, At: now.UnixMilli(), Next: next.UnixMilli(), Error: shorten(err.Error())}
-	c.cfg.Logger.Warn("cannot obtain a certificate; keeping the previous one", "host", host, "failures", f.Count, "next", time.UnixMilli(f.Next).UTC(), "error", err)
+
+	f := failure{
+		CA:    c.cfg.CA,
+		Count: before.Count + 1,
+		At:    now.UnixMilli(),
+		Next:  next.UnixMilli(),
+		Error: shorten(err.Error()),
+	}
+	c.cfg.Logger.Warn("cannot obtain a certificate; keeping the previous one",
+		"host", host, "failures", f.Count, "next", time.UnixMilli(f.Next).UTC(), "error", err)
+
 	sealed, err := c.seal(keyFailures+host, f)
 	if err == nil {
 		_, err = c.apply(ctx, sealed)
 	}
 	if err != nil && ctx.Err() == nil {
 		c.cfg.Logger.Warn("cannot record a failed certificate order", "host", host, "error", err)
-		wait := time.NewTimer(c.pause(before.Count)) // back off here, since the log has no record of the failure
+		wait := time.NewTimer(c.backoff(before.Count)) // back off here, since the log has no record of the failure
 		defer wait.Stop()
 		select {
 		case <-wait.C:
@@ -216,16 +246,16 @@ func (c *Certificates) renew(ctx context.Context, host string) {
 	}
 }
 
-// pause returns the backoff after a failure, given the number of earlier ones.
-func (c *Certificates) pause(before int) time.Duration {
-	pause := c.cfg.Pause
-	for range before {
-		pause *= 2
-		if pause >= maxBackoff {
+// backoff returns the backoff after a failure, given the number of earlier ones.
+func (c *Certificates) backoff(failures int) time.Duration {
+	backoff := c.cfg.Pause
+	for range failures {
+		backoff *= 2
+		if backoff >= maxBackoff {
 			return maxBackoff
 		}
 	}
-	return pause
+	return backoff
 }
 
 func shorten(text string) string {
@@ -236,13 +266,14 @@ func shorten(text string) string {
 	return strings.ToValidUTF8(text[:maxErrorBytes], "") + "…"
 }
 
-// keep stores a certificate and clears the host's failures. It returns once all reachable members serve the
+// saveCertificate stores a certificate and clears the host's failures. It returns once all reachable members serve the
 // certificate.
-func (c *Certificates) keep(ctx context.Context, host string, r record) error {
+func (c *Certificates) saveCertificate(ctx context.Context, host string, r record) error {
 	sealed, err := c.seal(keyCertificates+host, r)
 	if err != nil {
 		return err
 	}
+
 	index, err := c.apply(ctx, sealed, store.Sealed{Key: keyFailures + host})
 	if err == nil {
 		c.cfg.Await(ctx, index)
@@ -258,7 +289,7 @@ type challenges struct{ c *Certificates }
 
 // challengeLocation returns the storage key for a host's challenge. Older releases use the same key.
 func (c *Certificates) challengeLocation(host string) string {
-	return locationOf(c.cfg.CA) + keyChallenges + safe(host) + ".json"
+	return locationOf(c.cfg.CA) + keyChallenges + escapeName(host) + ".json"
 }
 
 // Present implements acmez.Solver. It waits until all reachable members have the challenge, because the CA may
@@ -273,6 +304,7 @@ func (s challenges) Present(ctx context.Context, challenge acmeca.Challenge) err
 	if err != nil {
 		return err
 	}
+
 	s.c.presented.Store(location, true)
 	index, err := s.c.apply(ctx, sealed...)
 	if err == nil {
@@ -295,6 +327,7 @@ func (c *Certificates) challenge(host string) *acmeca.Challenge {
 	if err != nil {
 		return nil
 	}
+
 	var found acmeca.Challenge
 	if json.Unmarshal(value, &found) != nil {
 		return nil
@@ -315,7 +348,7 @@ func (c *Certificates) Challenges(next http.Handler) http.Handler {
 			if name, _, err := net.SplitHostPort(host); err == nil {
 				host = name
 			}
-			if found := c.challenge(normal(host)); found != nil && r.URL.Path == found.HTTP01ResourcePath() {
+			if found := c.challenge(normalizeHost(host)); found != nil && r.URL.Path == found.HTTP01ResourcePath() {
 				w.Header().Set("Content-Type", "text/plain")
 				_, _ = io.WriteString(w, found.KeyAuthorization) // on failure, the CA retries
 				return
@@ -326,24 +359,25 @@ func (c *Certificates) Challenges(next http.Handler) http.Handler {
 }
 
 const (
-	// askInterval is the interval between renewal information queries. The CA can extend it, up to
-	// maxAskInterval (RFC 9773 4.3.2).
-	askInterval, maxAskInterval = 12 * time.Hour, 24 * time.Hour
-	// askAgain is the retry delay after a failed query.
-	askAgain = time.Hour
+	// queryInterval is the interval between renewal information queries. The CA can extend it, up to
+	// maxQueryInterval (RFC 9773 4.3.2).
+	queryInterval    = 12 * time.Hour
+	maxQueryInterval = 24 * time.Hour
+	// queryRetryDelay is the retry delay after a failed query.
+	queryRetryDelay = time.Hour
 )
 
 // firstRenewal returns when to renew a new certificate: at the CA's suggested time, or else two thirds of the
 // way through its lifetime. An extreme suggestion is ignored, because it could make us order certificates
 // endlessly or renew too late.
-func firstRenewal(leaf *x509.Certificate, said *acmeca.RenewalInfo) time.Time {
-	life := leaf.NotAfter.Sub(leaf.NotBefore)
-	if said != nil && said.HasWindow() {
-		if at := said.SelectedTime; at.After(leaf.NotBefore.Add(life/3)) && !at.After(lastRenewal(leaf)) {
+func firstRenewal(leaf *x509.Certificate, info *acmeca.RenewalInfo) time.Time {
+	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
+	if info != nil && info.HasWindow() {
+		if at := info.SelectedTime; at.After(leaf.NotBefore.Add(lifetime/3)) && !at.After(lastRenewal(leaf)) {
 			return at
 		}
 	}
-	return leaf.NotBefore.Add(life * 2 / 3)
+	return leaf.NotBefore.Add(lifetime * 2 / 3)
 }
 
 // lastRenewal returns the latest renewal time that we accept from a CA.
@@ -353,49 +387,54 @@ func lastRenewal(leaf *x509.Certificate) time.Time {
 
 // newRenewal updates a planned renewal time from the CA's latest suggestion, keeping the plan if it falls
 // within the suggested window. A CA that is about to revoke a certificate suggests a window in the past.
-func newRenewal(leaf *x509.Certificate, planned time.Time, said *acmeca.RenewalInfo) time.Time {
-	if !planned.Before(said.SuggestedWindow.Start) && !planned.After(said.SuggestedWindow.End) {
+func newRenewal(leaf *x509.Certificate, planned time.Time, info *acmeca.RenewalInfo) time.Time {
+	if !planned.Before(info.SuggestedWindow.Start) && !planned.After(info.SuggestedWindow.End) {
 		return planned
 	}
-	if last := lastRenewal(leaf); said.SelectedTime.After(last) {
+	if last := lastRenewal(leaf); info.SelectedTime.After(last) {
 		return last
 	}
-	return said.SelectedTime
+	return info.SelectedTime
 }
 
-// ask fetches a host's renewal information and reschedules the renewal if necessary. It returns the time of the
+// queryRenewal fetches a host's renewal information and reschedules the renewal if necessary. It returns the time of the
 // next query.
-func (c *Certificates) ask(ctx context.Context, host string) (next time.Time) {
+func (c *Certificates) queryRenewal(ctx context.Context, host string) (next time.Time) {
 	now := c.cfg.Clock()
-	had := c.certificate(host)
-	if had == nil {
-		return now.Add(askInterval)
+	current := c.certificate(host)
+	if current == nil {
+		return now.Add(queryInterval)
 	}
-	said, err := c.ca.renewal(ctx, had.shown.Leaf)
+
+	info, err := c.ca.renewal(ctx, current.keyPair.Leaf)
 	switch {
 	case errors.Is(err, acmeca.ErrUnsupported):
-		return now.Add(askInterval)
+		return now.Add(queryInterval)
 	case err != nil:
 		c.cfg.Logger.Debug("the CA provided no renewal information", "host", host, "error", err)
-		return now.Add(askAgain)
+		return now.Add(queryRetryDelay)
 	}
-	planned := time.Unix(had.Renew, 0)
-	if at := newRenewal(had.shown.Leaf, planned, &said); !at.Equal(planned) {
-		c.cfg.Logger.Info("the CA suggested a different renewal time", "host", host, "renews", at.UTC(), "planned", planned.UTC(), "explanation", said.ExplanationURL)
-		plan := had.record
+
+	planned := time.Unix(current.Renew, 0)
+	if at := newRenewal(current.keyPair.Leaf, planned, &info); !at.Equal(planned) {
+		c.cfg.Logger.Info("the CA suggested a different renewal time",
+			"host", host, "renews", at.UTC(), "planned", planned.UTC(), "explanation", info.ExplanationURL)
+
+		plan := current.record
 		plan.Renew = at.Unix()
 		sealed, err := c.seal(keyCertificates+host, plan)
 		if err == nil {
 			_, err = c.apply(ctx, sealed)
 		}
 		if err != nil {
-			return now.Add(askAgain)
+			return now.Add(queryRetryDelay)
 		}
 	}
-	next = now.Add(askInterval)
-	if said.RetryAfter != nil && said.RetryAfter.After(next) {
-		next = *said.RetryAfter
-		if last := now.Add(maxAskInterval); next.After(last) {
+
+	next = now.Add(queryInterval)
+	if info.RetryAfter != nil && info.RetryAfter.After(next) {
+		next = *info.RetryAfter
+		if last := now.Add(maxQueryInterval); next.After(last) {
 			next = last
 		}
 	}

@@ -46,7 +46,7 @@ func (r *record) leaf() (*x509.Certificate, error) {
 // certificate is a parsed record.
 type certificate struct {
 	record
-	shown tls.Certificate
+	keyPair tls.Certificate
 }
 
 // failure records a host's failed orders since its last success.
@@ -63,8 +63,8 @@ type failure struct {
 
 // decodeCache caches decoded values until their ciphertext changes. The zero value is ready to use.
 type decodeCache[T any] struct {
-	mu sync.Mutex
-	of map[string]cacheEntry[T]
+	mu      sync.Mutex
+	entries map[string]cacheEntry[T]
 }
 
 type cacheEntry[T any] struct {
@@ -76,22 +76,24 @@ type cacheEntry[T any] struct {
 func (m *decodeCache[T]) get(key string, raw []byte, read func() (T, error)) (value T) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	had, ok := m.of[key]
+
+	entry, ok := m.entries[key]
 	switch {
 	case raw == nil:
-		delete(m.of, key)
+		delete(m.entries, key)
 		return value
-	case ok && &had.raw[0] == &raw[0]: // the store returns the same slice until the value changes
-		return had.value
+	case ok && &entry.raw[0] == &raw[0]: // the store returns the same slice until the value changes
+		return entry.value
 	}
+
 	if value, err := read(); err == nil {
-		had.value = value
+		entry.value = value
 	}
-	if m.of == nil {
-		m.of = map[string]cacheEntry[T]{}
+	if m.entries == nil {
+		m.entries = map[string]cacheEntry[T]{}
 	}
-	m.of[key] = cacheEntry[T]{raw, had.value}
-	return had.value
+	m.entries[key] = cacheEntry[T]{raw, entry.value}
+	return entry.value
 }
 
 // read decrypts and decodes a JSON value. Callers cache the result, so a failure is logged only once.
@@ -115,8 +117,9 @@ func (c *Certificates) certificate(host string) *certificate {
 		if err := c.read(key, raw, &found.record); err != nil {
 			return nil, err
 		}
+
 		var err error
-		found.shown, err = tls.X509KeyPair([]byte(found.Chain), []byte(found.Key))
+		found.keyPair, err = tls.X509KeyPair([]byte(found.Chain), []byte(found.Key))
 		return &found, err
 	})
 }
@@ -133,6 +136,7 @@ func (c *Certificates) seal(key string, value any) (store.Sealed, error) {
 	if value == nil {
 		return store.Sealed{Key: key}, nil
 	}
+
 	plain, err := json.Marshal(value)
 	if err != nil {
 		return store.Sealed{}, err
@@ -155,15 +159,16 @@ func (c *Certificates) hosts() (hosts []string) {
 			}
 		}
 	}
+
 	slices.Sort(hosts)
 	return slices.Compact(hosts)
 }
 
-// normal normalizes a host name for lookup.
-func normal(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }
+// normalizeHost normalizes a host name for lookup.
+func normalizeHost(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }
 
-// Standing is the status of a host's certificate.
-type Standing struct {
+// HostStatus is the status of a host's certificate.
+type HostStatus struct {
 	Host string
 	// Issuer, Ends and Renews are the certificate's issuer, expiry and renewal time. They are zero until there
 	// is a certificate.
@@ -176,23 +181,29 @@ type Standing struct {
 	Error        string
 }
 
-// Standings returns the status of every host that has or needs an ACME certificate. Failing hosts come first,
+// Statuses returns the status of every host that has or needs an ACME certificate. Failing hosts come first,
 // followed by the earliest to expire.
-func (c *Certificates) Standings() []Standing {
+func (c *Certificates) Statuses() []HostStatus {
 	hosts := c.hosts()
-	list := make([]Standing, 0, len(hosts))
+	list := make([]HostStatus, 0, len(hosts))
 	for _, host := range hosts {
-		s := Standing{Host: host}
+		s := HostStatus{Host: host}
 		if found := c.certificate(host); found != nil {
-			leaf := found.shown.Leaf
-			s.Issuer, s.Ends, s.Renews = IssuerOf(leaf), leaf.NotAfter, time.Unix(found.Renew, 0)
+			leaf := found.keyPair.Leaf
+			s.Issuer = IssuerOf(leaf)
+			s.Ends = leaf.NotAfter
+			s.Renews = time.Unix(found.Renew, 0)
 		}
 		if f := c.failure(host); f.Count > 0 {
-			s.Failures, s.Failed, s.Next, s.Error = f.Count, time.UnixMilli(f.At), time.UnixMilli(f.Next), f.Error
+			s.Failures = f.Count
+			s.Failed = time.UnixMilli(f.At)
+			s.Next = time.UnixMilli(f.Next)
+			s.Error = f.Error
 		}
 		list = append(list, s)
 	}
-	slices.SortStableFunc(list, func(a, b Standing) int {
+
+	slices.SortStableFunc(list, func(a, b HostStatus) int {
 		return cmp.Or(cmp.Compare(b.Failures, a.Failures), a.Ends.Compare(b.Ends))
 	})
 	return list
@@ -204,22 +215,24 @@ func (c *Certificates) tidy(ctx context.Context) {
 	hosts := c.hosts()
 	var changed []store.Sealed
 	for _, v := range c.cfg.Store.SealedUnder("") {
-		switch value, lasting, err := c.cfg.Keys.Open(v.Key, v.Value); {
+		value, upToDate, err := c.cfg.Keys.Open(v.Key, v.Value)
+		switch {
 		case c.stale(v.Key, hosts):
 			changed = append(changed, store.Sealed{Key: v.Key})
-		case err == nil && !lasting:
-			again, err := c.cfg.Keys.Seal(v.Key, value)
+		case err == nil && !upToDate:
+			resealed, err := c.cfg.Keys.Seal(v.Key, value)
 			if err != nil {
 				c.cfg.Logger.Warn("cannot re-encrypt a stored value with the new cluster key", "key", v.Key, "error", err)
 				continue
 			}
-			changed = append(changed, store.Sealed{Key: v.Key, Value: again})
+			changed = append(changed, store.Sealed{Key: v.Key, Value: resealed})
 		}
 	}
+
 	if len(changed) == 0 {
 		return
 	}
-	if err := c.change(ctx, changed); err != nil && ctx.Err() == nil {
+	if err := c.applyAll(ctx, changed); err != nil && ctx.Err() == nil {
 		c.cfg.Logger.Warn("cannot clean up stored certificate data", "error", err)
 	}
 }
@@ -232,16 +245,17 @@ func (c *Certificates) stale(key string, hosts []string) bool {
 		_, found := slices.BinarySearch(hosts, host)
 		return found
 	}
+
 	if strings.Contains(key, keyChallenges) {
-		_, underWay := c.presented.Load(key)
-		return !underWay
+		_, pending := c.presented.Load(key)
+		return !pending
 	}
 	if host, ok := strings.CutPrefix(key, keyFailures); ok {
 		return !live(host)
 	}
 	if host, ok := strings.CutPrefix(key, keyCertificates); ok && !live(host) {
-		had := c.certificate(host)
-		return had != nil && c.cfg.Clock().After(had.shown.Leaf.NotAfter)
+		cert := c.certificate(host)
+		return cert != nil && c.cfg.Clock().After(cert.keyPair.Leaf.NotAfter)
 	}
 	return false
 }

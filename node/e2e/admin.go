@@ -26,7 +26,7 @@ func Admin(t *testing.T, n *nodetest.Node, method, path, body string) Response {
 	return r
 }
 
-// AdminAtOnce is like api, but returns as soon as the node responds.
+// AdminAtOnce is like Admin, but returns as soon as the node responds.
 func AdminAtOnce(t *testing.T, n *nodetest.Node, method, path, body string) Response {
 	t.Helper()
 	r, err := WithLeader(t, func() (Response, error) { return TryCall(Client, method, n.AdminAddr(), path, body) })
@@ -57,19 +57,20 @@ func WithLeader(t testing.TB, send func() (Response, error)) (r Response, err er
 	}
 }
 
+// Deploy imports and deploys a spec through the first node's admin API.
 func Deploy(t *testing.T, c *nodetest.Cluster, document string) {
 	t.Helper()
 	Admin(t, c.Nodes[0], "POST", "/v1/domains?deploy=true", document).WantStatus(t, 200)
 }
 
 // NewKey creates a consumer and returns its API key.
-func NewKey(t *testing.T, n *nodetest.Node, of, consumer string) string {
+func NewKey(t *testing.T, n *nodetest.Node, owner, consumer string) string {
 	t.Helper()
-	var made struct{ Key string }
-	path := "/v1/domains/" + of + "/consumers/" + consumer
+	var created struct{ Key string }
+	path := "/v1/domains/" + owner + "/consumers/" + consumer
 	Admin(t, n, "PUT", path, "{}").WantStatus(t, 200)
-	Admin(t, n, "POST", path+"/keys", "").Into(t, &made)
-	return made.Key
+	Admin(t, n, "POST", path+"/keys", "").Into(t, &created)
+	return created.Key
 }
 
 // IssueKey posts to a consumer's keys, or to a path below them.
@@ -97,6 +98,7 @@ func Backup(t *testing.T, n *nodetest.Node) []byte {
 // Restore sends a backup to a node.
 func Restore(t *testing.T, n *nodetest.Node, file []byte, query string) Response {
 	t.Helper()
+
 	begin := time.Now()
 	r, err := WithLeader(t, func() (Response, error) {
 		req, err := http.NewRequest("POST", n.AdminURL()+"/v1/restore"+query, bytes.NewReader(file))
@@ -109,6 +111,7 @@ func Restore(t *testing.T, n *nodetest.Node, file []byte, query string) Response
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	awaitMembers(n, r, begin)
 	return r
 }
@@ -117,6 +120,7 @@ func Restore(t *testing.T, n *nodetest.Node, file []byte, query string) Response
 func ClusterState(t *testing.T, n *nodetest.Node) string {
 	t.Helper()
 	var out strings.Builder
+
 	// A busy machine can change the leader at any time.
 	read := func(path string) (r Response) {
 		poll.Until(t, n.ID+" responds to GET "+path, func() error {
@@ -125,15 +129,17 @@ func ClusterState(t *testing.T, n *nodetest.Node) string {
 		})
 		return r
 	}
-	var domains []struct{ Key string }
+
+	var apis []struct{ Key string }
 	list := read("/v1/domains")
-	list.Into(t, &domains)
+	list.Into(t, &apis)
 	out.WriteString(list.Body + "\n")
-	for _, d := range domains {
+	for _, api := range apis {
 		for _, path := range []string{"?secrets=true", "?secrets=true&deployed=true", "/quota"} {
-			out.WriteString(read("/v1/domains/"+d.Key+path).String() + "\n")
+			out.WriteString(read("/v1/domains/"+api.Key+path).String() + "\n")
 		}
 	}
+
 	for _, s := range n.Store().Servers().List {
 		fmt.Fprintf(&out, "%+v\n", s)
 	}

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -12,7 +13,7 @@ import (
 )
 
 // StatusBackend responds with the status in the last segment of the path. Below /slow/ it first waits for the test to send to
-// release, or for the gateway to give up.
+// Release, or for the gateway to give up.
 type StatusBackend struct {
 	*httptest.Server
 	Release chan struct{}
@@ -24,7 +25,7 @@ type StatusBackend struct {
 func (b *StatusBackend) Arrivals(name string) []time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.seen[name][:len(b.seen[name]):len(b.seen[name])]
+	return slices.Clip(b.seen[name])
 }
 
 // API returns a native file with an API in front of the backend.
@@ -32,18 +33,21 @@ func (b *StatusBackend) API(name, keys string) string {
 	return `{"apis":{"` + name + `":{"backend":"` + b.URL + `","requestHeaders":{"X-Test":"` + name + `"},` + keys + `}}}`
 }
 
+// NewStatusBackend starts a backend that runs until the test ends.
 func NewStatusBackend(t *testing.T) *StatusBackend {
 	b := &StatusBackend{Release: make(chan struct{}), seen: map[string][]time.Time{}}
 	b.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		b.mu.Lock()
 		b.seen[r.Header.Get("X-Test")] = append(b.seen[r.Header.Get("X-Test")], time.Now())
 		b.mu.Unlock()
+
 		if strings.HasPrefix(r.URL.Path, "/slow/") {
 			select {
 			case <-b.Release:
 			case <-r.Context().Done():
 			}
 		}
+
 		status, _ := strconv.Atoi(path.Base(r.URL.Path))
 		w.Header().Set("X-Cost", "2")
 		w.WriteHeader(status)

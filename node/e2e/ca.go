@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// CA is a CA for one test, with its files in dir.
+// CA is a certificate authority for one test, with its files in Dir.
 type CA struct {
 	t    testing.TB
 	Dir  string
@@ -33,6 +33,7 @@ func (ca *CA) sign(template, parent *x509.Certificate, key *ecdsa.PrivateKey) *x
 	if parent == nil {
 		parent = template
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), ca.key)
 	if err != nil {
 		ca.t.Fatal(err)
@@ -51,10 +52,15 @@ func (ca *CA) Pair(file string, names ...string) (cert, key string) {
 	if err != nil {
 		ca.t.Fatal(err)
 	}
+
 	leaf := ca.sign(&x509.Certificate{
-		Subject: pkix.Name{CommonName: names[0]}, DNSNames: names, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, KeyUsage: x509.KeyUsageDigitalSignature,
+		Subject:     pkix.Name{CommonName: names[0]},
+		DNSNames:    names,
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}, ca.cert, private)
+
 	der, err := x509.MarshalPKCS8PrivateKey(private)
 	if err != nil {
 		ca.t.Fatal(err)
@@ -73,6 +79,7 @@ func (ca *CA) write(name, kind string, der []byte) string {
 	return path
 }
 
+// NewCA creates a CA, and writes its certificate to File.
 func NewCA(t testing.TB) *CA {
 	t.Helper()
 	ca := &CA{t: t, Dir: t.TempDir(), Pool: x509.NewCertPool()}
@@ -80,7 +87,12 @@ func NewCA(t testing.TB) *CA {
 	if ca.key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader); err != nil {
 		t.Fatal(err)
 	}
-	ca.cert = ca.sign(&x509.Certificate{Subject: pkix.Name{CommonName: "test CA"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}, nil, ca.key)
+	ca.cert = ca.sign(&x509.Certificate{
+		Subject:               pkix.Name{CommonName: "test CA"},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign,
+	}, nil, ca.key)
 	ca.Pool.AddCert(ca.cert)
 	ca.File = ca.write("ca.pem", "CERTIFICATE", ca.cert.Raw)
 	return ca

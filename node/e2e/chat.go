@@ -19,7 +19,7 @@ import (
 )
 
 // ChatProvider speaks Chat Completions, and reports 100 input and 50 output tokens. The request's user field lists its steps:
-// "text" streams 40 bytes, "hold" waits for the test to send to release, "pause" for longer than the gateway reads on, and "break"
+// "text" streams 40 bytes, "hold" waits for the test to send to Release, "pause" for longer than the gateway reads on, and "break"
 // aborts the response. "fail" begins an HTTP 400, and "busy" sends an HTTP 429.
 type ChatProvider struct {
 	*httptest.Server
@@ -37,6 +37,7 @@ func (p *ChatProvider) serve(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusUnauthorized)
 		return
 	}
+
 	for step := range strings.FieldsSeq(request.User) {
 		var resume <-chan time.Time
 		release := p.Release
@@ -60,6 +61,7 @@ func (p *ChatProvider) serve(w http.ResponseWriter, r *http.Request) {
 		case "pause":
 			resume, release = time.After(4*time.Second), nil
 		}
+
 		p.holding.Add(1)
 		select {
 		case <-resume:
@@ -68,6 +70,7 @@ func (p *ChatProvider) serve(w http.ResponseWriter, r *http.Request) {
 		}
 		p.holding.Add(-1)
 	}
+
 	const usage = `{"choices":[],"usage":{"prompt_tokens":100,"completion_tokens":50}}`
 	if request.Stream {
 		w.Header().Set("Content-Type", "text/event-stream")
@@ -79,10 +82,12 @@ func (p *ChatProvider) serve(w http.ResponseWriter, r *http.Request) {
 
 // API returns a native file with the API ai, given its further keys, those of llm, and the providers before this one.
 func (p *ChatProvider) API(keys, llmKeys, before string) string {
-	return `{"apis":{"ai":{"auth":"apiKey",` + keys + `"llm":{` + llmKeys + `"providers":[` + before + `{"name":"main","type":"openai","url":"` + p.URL + `/v1"}],
+	return `{"apis":{"ai":{"auth":"apiKey",` + keys + `"llm":{` + llmKeys +
+		`"providers":[` + before + `{"name":"main","type":"openai","url":"` + p.URL + `/v1"}],
 		"prices":{"embed":{"input":1},"plain*":{"input":1,"output":10,"maxOutput":1000},"thinker":{"input":1,"output":10,"maxOutput":1000,"reasons":true}}}}}}`
 }
 
+// AwaitHeld waits until the provider holds this many requests.
 func (p *ChatProvider) AwaitHeld(t *testing.T, requests int64) {
 	t.Helper()
 	poll.Until(t, fmt.Sprint("the provider to hold ", requests, " requests"), func() error {
@@ -90,6 +95,7 @@ func (p *ChatProvider) AwaitHeld(t *testing.T, requests int64) {
 	})
 }
 
+// NewChatProvider starts a provider that runs until the test ends.
 func NewChatProvider(t *testing.T) *ChatProvider {
 	p := &ChatProvider{Release: make(chan struct{})}
 	p.Server = httptest.NewServer(http.HandlerFunc(p.serve))
@@ -97,7 +103,7 @@ func NewChatProvider(t *testing.T) *ChatProvider {
 	return p
 }
 
-// ChatCost is the price of that usage under the prices of ChatProvider.api.
+// ChatCost is the price of a ChatProvider's response under the prices of ChatProvider.API.
 const ChatCost = 100*1 + 50*10
 
 // ChatEstimate is the charge for a chat that is interrupted after one step of text.
@@ -109,14 +115,19 @@ type Chat struct {
 	Stream               bool
 }
 
+// Body returns the request's JSON body.
 func (c Chat) Body() string {
-	return fmt.Sprintf(`{"model":%q,"user":%q,"stream":%t,%s"messages":[{"role":"user","content":%q}]}`, c.Model, c.Steps, c.Stream, c.Fields, strings.Repeat("word ", 80))
+	return fmt.Sprintf(`{"model":%q,"user":%q,"stream":%t,%s"messages":[{"role":"user","content":%q}]}`,
+		c.Model, c.Steps, c.Stream, c.Fields, strings.Repeat("word ", 80))
 }
 
+// Reservation returns the amount that the request reserves if it has no token limit.
 func (c Chat) Reservation() uint64 { return uint64(len(c.Body())) + 1000*10 }
 
+// Request returns the HTTP request for the API ai on a node.
 func (c Chat) Request(ctx context.Context, n *nodetest.Node, key string) *http.Request {
-	req, _ := http.NewRequestWithContext(ctx, "POST", "http://"+n.ProxyAddr()+"/ai/v1/chat/completions", strings.NewReader(c.Body()))
+	url := "http://" + n.ProxyAddr() + "/ai/v1/chat/completions"
+	req, _ := http.NewRequestWithContext(ctx, "POST", url, strings.NewReader(c.Body()))
 	req.Header.Set("Authorization", "Bearer "+key)
 	return req
 }
@@ -134,6 +145,7 @@ func (c Chat) Want(t *testing.T, n *nodetest.Node, key string, status int, text 
 // Begin sends the request, and returns once the provider holds it and any text before that has arrived.
 func (c Chat) Begin(t *testing.T, p *ChatProvider, n *nodetest.Node, key string) (hangUp func()) {
 	t.Helper()
+
 	ctx, cancel := context.WithCancel(t.Context())
 	begun := make(chan struct{})
 	var wg sync.WaitGroup
@@ -146,10 +158,12 @@ func (c Chat) Begin(t *testing.T, p *ChatProvider, n *nodetest.Node, key string)
 		close(begun)
 		<-ctx.Done()
 	})
+
 	if strings.HasPrefix(c.Steps, "text") {
 		<-begun
 	}
 	p.AwaitHeld(t, 1)
+
 	return func() {
 		cancel()
 		wg.Wait()

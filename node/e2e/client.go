@@ -30,6 +30,7 @@ func Call(t *testing.T, client *http.Client, method, addr, path, body string) Re
 	return r
 }
 
+// TryCall is like Call, but returns an error instead of failing the test.
 func TryCall(client *http.Client, method, addr, path, body string) (Response, error) {
 	req, err := http.NewRequest(method, "http://"+addr+path, strings.NewReader(body))
 	if err != nil {
@@ -48,10 +49,12 @@ func Send(client *http.Client, req *http.Request) (Response, error) {
 		return Response{}, err
 	}
 	defer resp.Body.Close()
+
 	raw, err := io.ReadAll(resp.Body)
 	if err != nil {
 		return Response{}, err
 	}
+
 	r := Response{Status: resp.StatusCode, Header: resp.Header, Body: string(raw)}
 	var e struct {
 		Header struct {
@@ -61,12 +64,14 @@ func Send(client *http.Client, req *http.Request) (Response, error) {
 		Errors []struct{ Path, Message string } `json:"errors"`
 	}
 	if json.Unmarshal(raw, &e) == nil {
-		r.Code, r.Message, r.Errors = e.Header.ResultCode, e.Header.ResultMessage, e.Errors
+		r.Code = e.Header.ResultCode
+		r.Message = e.Header.ResultMessage
+		r.Errors = e.Errors
 	}
 	return r, nil
 }
 
-// Get sends a request with headers.
+// Get sends a request to a node's client port. The headers are pairs of names and values.
 func Get(t *testing.T, n *nodetest.Node, path string, headers ...string) Response {
 	t.Helper()
 	r, err := TryGet(n, path, headers...)
@@ -76,6 +81,7 @@ func Get(t *testing.T, n *nodetest.Node, path string, headers ...string) Respons
 	return r
 }
 
+// TryGet is like Get, but returns an error instead of failing the test.
 func TryGet(n *nodetest.Node, path string, headers ...string) (Response, error) {
 	req, err := http.NewRequest(http.MethodGet, "http://"+n.ProxyAddr()+path, nil)
 	if err != nil {

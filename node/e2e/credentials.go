@@ -15,6 +15,7 @@ import (
 	"github.com/tollgate/tollgate/node/nodetest"
 )
 
+// ClusterKey is the cluster key of the nodes that Secured configures.
 var ClusterKey = strings.Repeat("s", pki.MinKeyLength)
 
 // Token returns a token for a role.
@@ -28,6 +29,7 @@ func TokenFile(t *testing.T, roles ...string) string {
 	return path
 }
 
+// WriteTokens replaces a file with one that has a token for each role.
 func WriteTokens(t *testing.T, path string, roles ...string) {
 	t.Helper()
 	var text strings.Builder
@@ -68,6 +70,7 @@ func SecureClient(t *testing.T, key string, certs ...tls.Certificate) *http.Clie
 // SecureAdmin calls the admin API. An empty token is not sent.
 func SecureAdmin(t *testing.T, client *http.Client, n *nodetest.Node, token, method, path, body string) Response {
 	t.Helper()
+
 	begin := time.Now()
 	r, err := WithLeader(t, func() (Response, error) {
 		req, err := http.NewRequest(method, n.AdminURL()+path, strings.NewReader(body))
@@ -82,6 +85,7 @@ func SecureAdmin(t *testing.T, client *http.Client, n *nodetest.Node, token, met
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if method != http.MethodGet {
 		awaitMembers(n, r, begin)
 	}

@@ -11,30 +11,34 @@ import (
 
 // QuotaSpec returns an API named "d" with API-level quotas and quotas for GET /x/**. Each is a limit and a
 // window in seconds.
-func QuotaSpec(domain, endpoint [][2]int) string {
-	beans := func(list [][2]int) string {
+func QuotaSpec(apiLimits, endpointLimits [][2]int) string {
+	encode := func(list [][2]int) string {
 		s := ""
-		for i, b := range list {
+		for i, limit := range list {
 			if i > 0 {
 				s += ","
 			}
-			s += fmt.Sprintf(`{"maxUsageQuota":%d,"resetTimeSeconds":%d}`, b[0], b[1])
+			s += fmt.Sprintf(`{"maxUsageQuota":%d,"resetTimeSeconds":%d}`, limit[0], limit[1])
 		}
 		return s
 	}
+
 	plugins := `"HTTP_PROXY":{"url":"http://127.0.0.1:1"}`
-	if len(domain) > 0 {
-		plugins += `,"USAGE_QUOTA":{"usageQuotaBeans":[` + beans(domain) + `]}`
+	if len(apiLimits) > 0 {
+		plugins += `,"USAGE_QUOTA":{"usageQuotaBeans":[` + encode(apiLimits) + `]}`
 	}
-	own := `"MOCK":{"statusCode":200,"headers":{},"body":"ok"}`
-	if len(endpoint) > 0 {
-		own += `,"ENDPOINT_USAGE_QUOTA":{"usageQuotaBeans":[` + beans(endpoint) + `]}`
+
+	endpointPlugins := `"MOCK":{"statusCode":200,"headers":{},"body":"ok"}`
+	if len(endpointLimits) > 0 {
+		endpointPlugins += `,"ENDPOINT_USAGE_QUOTA":{"usageQuotaBeans":[` + encode(endpointLimits) + `]}`
 	}
+
 	return `{"swagger":"2.0","info":{"title":"d","version":"1"},"basePath":"/d","schemes":["http"],
-		"paths":{"/x/**":{"get":{"x-toastcloud-apigw":{"plugins":{` + own + `}}}}},
+		"paths":{"/x/**":{"get":{"x-toastcloud-apigw":{"plugins":{` + endpointPlugins + `}}}}},
 		"x-toastcloud-apigw":{"plugins":{` + plugins + `}}}`
 }
 
+// QuotaEndpoint is the only endpoint of QuotaSpec.
 const QuotaEndpoint = "GET /x/**"
 
 type takeFunc = func(*quota.Request) (quota.Verdict, error)
@@ -48,15 +52,16 @@ type Tally struct {
 	Exhausted atomic.Bool
 }
 
+// Take has one request to the API of QuotaSpec decided, and counts the result.
 func (t *Tally) Take(take takeFunc, endpoint string) {
-	after := t.Exhausted.Load()
+	wasExhausted := t.Exhausted.Load()
 	v, err := take(&quota.Request{Owner: "d", Endpoint: endpoint})
 	switch {
 	case err != nil:
 		t.Undecided.Add(1)
 	case v.Admitted:
 		t.Admitted.Add(1)
-		if after {
+		if wasExhausted {
 			t.Late.Add(1)
 		}
 	default:

@@ -15,14 +15,24 @@ import (
 
 // MinimalConfig returns the smallest valid configuration.
 func MinimalConfig() node.Config {
-	return node.Config{ID: "n1", DataDir: "/data", Listen: "127.0.0.1:8001", Admin: "127.0.0.1:9001", Cluster: "127.0.0.1:7001"}
+	return node.Config{
+		ID:      "n1",
+		DataDir: "/data",
+		Listen:  "127.0.0.1:8001",
+		Admin:   "127.0.0.1:9001",
+		Cluster: "127.0.0.1:7001",
+	}
 }
 
 // SingleNodeConfig returns a single-node configuration with ports that stay free.
 func SingleNodeConfig(t *testing.T) node.Config {
 	return node.Config{
-		ID: "n1", DataDir: filepath.Join(t.TempDir(), "n1"), Bootstrap: true,
-		Listen: nodetest.FreeAddr(t), Admin: nodetest.FreeAddr(t), Cluster: nodetest.FreeAddr(t),
+		ID:        "n1",
+		DataDir:   filepath.Join(t.TempDir(), "n1"),
+		Bootstrap: true,
+		Listen:    nodetest.FreeAddr(t),
+		Admin:     nodetest.FreeAddr(t),
+		Cluster:   nodetest.FreeAddr(t),
 	}
 }
 
@@ -40,13 +50,17 @@ func Listen(t *testing.T) net.Listener {
 // StartRegions starts a cluster of the given size for each region, and links them all.
 func StartRegions(t *testing.T, sizes map[string]int, opts ...nodetest.Option) map[string]*nodetest.Cluster {
 	t.Helper()
-	key, ports, urls := KeyFile(t, LinkKey), map[string][]string{}, map[string]string{}
+
+	key := KeyFile(t, LinkKey)
+	ports := map[string][]string{}
+	urls := map[string]string{}
 	for name, n := range sizes {
 		for range n {
 			ports[name] = append(ports[name], nodetest.FreeAddr(t))
 		}
 		urls[name] = name + "=https://" + strings.Join(ports[name], ",https://")
 	}
+
 	clusters := map[string]*nodetest.Cluster{}
 	for name := range sizes {
 		next := 0
@@ -58,6 +72,7 @@ func StartRegions(t *testing.T, sizes map[string]int, opts ...nodetest.Option) m
 				}
 			}
 			next++
+
 			for _, o := range opts {
 				o(cfg)
 			}
@@ -66,6 +81,7 @@ func StartRegions(t *testing.T, sizes map[string]int, opts ...nodetest.Option) m
 	return clusters
 }
 
+// LinkKey is the key that the regions of StartRegions share.
 const LinkKey = "link-56789abcdef0123456789abcdef0"
 
 // KeyFile writes text to a file that only its owner can read.
@@ -97,4 +113,5 @@ func (b *LogBuffer) String() string {
 	return b.text.String()
 }
 
+// Logger returns a logger that writes to the buffer.
 func (b *LogBuffer) Logger() *slog.Logger { return slog.New(slog.NewTextHandler(b, nil)) }

@@ -14,7 +14,7 @@ type Response struct {
 	Status int
 	Header http.Header
 	Body   string
-	// Code and message are set for a gateway error.
+	// Code and Message are set for a gateway error.
 	Code    int
 	Message string
 	Errors  []struct{ Path, Message string }
@@ -43,6 +43,7 @@ func (r Response) Into(t *testing.T, v any) {
 	}
 }
 
+// Decode returns the JSON body of a successful response.
 func Decode[T any](t *testing.T, r Response) (v T) {
 	t.Helper()
 	if r.Status != http.StatusOK {
@@ -84,7 +85,9 @@ func (r Response) WantNative(t *testing.T, status int, texts ...string) {
 			t.Errorf("%q is missing in %v", text, r)
 		}
 	}
-	if name := toastNames.FindString(regexp.MustCompile(`"plugins":\[.*?\]`).ReplaceAllString(r.Body, "")); name != "" {
+
+	body := regexp.MustCompile(`"plugins":\[.*?\]`).ReplaceAllString(r.Body, "")
+	if name := toastNames.FindString(body); name != "" {
 		t.Errorf("the TOAST name %q is in %v", name, r)
 	}
 }

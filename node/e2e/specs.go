@@ -17,6 +17,7 @@ func Swagger(key, title, body, plugins string) string {
 		"x-toastcloud-apigw":{"plugins":{"HTTP_PROXY":{"url":"http://127.0.0.1:1"}%s}}}`, title, key, body, plugins)
 }
 
+// QuotaPlugin returns a quota for the plugins argument of Swagger.
 func QuotaPlugin(limit, seconds string) string {
 	return fmt.Sprintf(`"USAGE_QUOTA":{"usageQuotaBeans":[{"maxUsageQuota":%s,"resetTimeSeconds":%s}]}`, limit, seconds)
 }

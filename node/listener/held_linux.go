@@ -20,6 +20,7 @@ func suspend(ln net.Listener) (net.Listener, error) {
 	if !ok {
 		return nil, ln.Close()
 	}
+
 	err := control(tcp, func(fd int) error {
 		if err := unix.Shutdown(fd, unix.SHUT_RD); err != nil {
 			return fmt.Errorf("cannot close the port: %w", err)
@@ -36,6 +37,7 @@ func resume(ln net.Listener) error {
 	if err := tcp.SetDeadline(time.Time{}); err != nil {
 		return err
 	}
+
 	return control(tcp, func(fd int) error {
 		_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0) // fails harmlessly if there is no filter
 		setMinTTL(fd, 0)
@@ -73,8 +75,8 @@ var attachSYNFilter = func(fd int) error {
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, K: flags},
 		{Code: unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K, K: syn, Jf: 1},
-		{Code: unix.BPF_RET | unix.BPF_K, K: 0},
-		{Code: unix.BPF_RET | unix.BPF_K, K: 1<<32 - 1},
+		{Code: unix.BPF_RET | unix.BPF_K, K: 0},         // drop the packet
+		{Code: unix.BPF_RET | unix.BPF_K, K: 1<<32 - 1}, // keep all of it
 	}
 	program := &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, program)
@@ -105,6 +107,7 @@ func anyWaiting(ln net.Listener) bool {
 	if !ok {
 		return false
 	}
+
 	waiting := 0
 	_ = control(tcp, func(fd int) (err error) { // a closed listener has none
 		waiting, err = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
@@ -119,9 +122,10 @@ func control(tcp syscall.Conn, do func(fd int) error) error {
 	if err != nil {
 		return err
 	}
-	var failed error
-	if err := raw.Control(func(fd uintptr) { failed = do(int(fd)) }); err != nil {
+
+	var doErr error
+	if err := raw.Control(func(fd uintptr) { doErr = do(int(fd)) }); err != nil {
 		return err
 	}
-	return failed
+	return doErr
 }

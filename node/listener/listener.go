@@ -11,12 +11,12 @@ import (
 	"time"
 )
 
-// handshakes is how long Shut lets TCP handshakes complete before it closes the port. It is short because
+// handshakeGrace is how long Shut lets TCP handshakes complete before it closes the port. It is short because
 // connections that start during this time are delayed by a second.
-const handshakes = 3 * time.Millisecond
+const handshakeGrace = 3 * time.Millisecond
 
-// lastAccept bounds how long Shut waits for the goroutine that calls Accept.
-const lastAccept = 2 * time.Second
+// shutTimeout bounds how long Shut waits for the goroutine that calls Accept.
+const shutTimeout = 2 * time.Second
 
 // Listen creates an ordinary listener.
 type Listen func(addr string) (net.Listener, error)
@@ -27,8 +27,8 @@ type Listener struct {
 	listen Listen
 	addr   net.Addr
 
-	// moving serializes Open and Shut.
-	moving sync.Mutex
+	// transition serializes Open and Shut.
+	transition sync.Mutex
 
 	mu      sync.Mutex
 	changed sync.Cond    // signals changes to the fields below
@@ -46,11 +46,12 @@ type Listener struct {
 func Hold(listen Listen, addr string) (*Listener, error) {
 	ln, err := listen(addr)
 	if err == nil {
-		ln, err = named(listen, ln, addr)
+		ln, err = pinPort(listen, ln, addr)
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	l := &Listener{listen: listen, addr: ln.Addr()}
 	l.changed.L = &l.mu
 	if l.ln, err = suspend(ln); err != nil {
@@ -59,20 +60,22 @@ func Hold(listen Listen, addr string) (*Listener, error) {
 	return l, nil
 }
 
-// named takes a listener that was opened on port 0 and rebinds it to its actual port number. This is needed
+// pinPort takes a listener that was opened on port 0 and rebinds it to its actual port number. This is needed
 // because the kernel releases an ephemeral port when the socket stops listening.
-func named(listen Listen, ln net.Listener, addr string) (net.Listener, error) {
+func pinPort(listen Listen, ln net.Listener, addr string) (net.Listener, error) {
 	for {
 		if _, port, err := net.SplitHostPort(addr); err != nil || port != "0" {
 			return ln, err
 		}
+
 		if err := ln.Close(); err != nil {
 			return nil, err
 		}
-		again, err := listen(ln.Addr().String())
-		if err == nil || !errors.Is(err, syscall.EADDRINUSE) {
-			return again, err
+		rebound, err := listen(ln.Addr().String())
+		if !errors.Is(err, syscall.EADDRINUSE) {
+			return rebound, err
 		}
+
 		if ln, err = listen(addr); err != nil { // another process took the port
 			return nil, err
 		}
@@ -81,13 +84,15 @@ func named(listen Listen, ln net.Listener, addr string) (net.Listener, error) {
 
 // Open starts accepting connections. It is idempotent.
 func (l *Listener) Open() error {
-	l.moving.Lock()
-	defer l.moving.Unlock()
+	l.transition.Lock()
+	defer l.transition.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.open || l.closed {
 		return nil
 	}
+
 	var err error
 	if l.ln == nil {
 		l.ln, err = l.listen(l.addr.String())
@@ -97,6 +102,7 @@ func (l *Listener) Open() error {
 	if err != nil {
 		return err
 	}
+
 	l.open = true
 	l.draining = false
 	l.changed.Broadcast()
@@ -104,47 +110,66 @@ func (l *Listener) Open() error {
 }
 
 // Shut starts refusing connections. It first lets Accept drain the queue, and returns once Accept has been
-// called again after the last connection. If that takes longer than lastAccept or ctx is canceled, queued
+// called again after the last connection. If that takes longer than shutTimeout or ctx is canceled, queued
 // connections are lost. Shut is idempotent.
 func (l *Listener) Shut(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, lastAccept)
+	ctx, cancel := context.WithTimeout(ctx, shutTimeout)
 	defer cancel()
-	l.moving.Lock()
-	defer l.moving.Unlock()
+
+	l.transition.Lock()
+	defer l.transition.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if !l.open || l.closed {
 		return nil
 	}
+
 	ln := l.ln
 	l.draining = true
 	l.mu.Unlock()
-	dropSYNs(ln)
-	for begin := time.Now(); ctx.Err() == nil && (time.Since(begin) < handshakes || anyWaiting(ln)); {
-		time.Sleep(time.Millisecond)
-	}
+	drainQueue(ctx, ln)
 	l.mu.Lock()
 	if l.closed {
 		return nil
 	}
+
 	l.open = false
 	var err error
 	l.ln, err = suspend(ln)
-	defer context.AfterFunc(ctx, func() {
+	l.awaitIdle(ctx)
+	return err
+}
+
+// drainQueue stops new handshakes, and waits until Accept has taken the connections that are already on their way.
+func drainQueue(ctx context.Context, ln net.Listener) {
+	dropSYNs(ln)
+
+	begin := time.Now()
+	for ctx.Err() == nil && (time.Since(begin) < handshakeGrace || anyWaiting(ln)) {
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// awaitIdle waits until Accept is called again, the listener is closed or ctx is canceled. The caller must hold l.mu.
+func (l *Listener) awaitIdle(ctx context.Context) {
+	stop := context.AfterFunc(ctx, func() {
 		l.mu.Lock() // prevents a missed wakeup in the loop below
 		defer l.mu.Unlock()
 		l.changed.Broadcast()
-	})()
+	})
+	defer stop()
+
 	for l.busy && !l.closed && ctx.Err() == nil {
 		l.changed.Wait()
 	}
-	return err
 }
 
 // Accept implements net.Listener. It waits while the port is shut.
 func (l *Listener) Accept() (net.Conn, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for {
 		l.busy = false
 		l.changed.Broadcast()
@@ -154,11 +179,13 @@ func (l *Listener) Accept() (net.Conn, error) {
 		if l.closed {
 			return nil, net.ErrClosed
 		}
+
 		ln := l.ln
 		l.busy = true
 		l.mu.Unlock()
 		c, err := ln.Accept()
 		l.mu.Lock()
+
 		if err == nil {
 			if l.draining {
 				clearMinTTL(c)
@@ -177,9 +204,11 @@ func (l *Listener) Accept() (net.Conn, error) {
 func (l *Listener) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.closed {
 		return net.ErrClosed
 	}
+
 	l.closed = true
 	l.changed.Broadcast()
 	if l.ln == nil {

@@ -68,6 +68,7 @@ func Start(t testing.TB, n int, opts ...Option) *Cluster {
 		}
 		nd.Start()
 		nd.WaitReady()
+
 		// A node becomes ready before all its join entries are committed.
 		poll.Until(t, nd.ID+" has settled in", func() error {
 			known := c.Nodes[0].Store()
@@ -91,17 +92,22 @@ func (c *Cluster) Add(opts ...Option) *Node {
 		DiskTimeout:     node.MaxDiskTimeout, // the nodes share one busy disk
 		ElectionTimeout: 4 * time.Second,     // the nodes share one busy process
 		QuotaWait:       20 * time.Second,
-		ID:              id, DataDir: filepath.Join(c.t.TempDir(), id),
-		Listen: FreeAddr(c.t), Admin: FreeAddr(c.t), Cluster: FreeAddr(c.t),
+		ID:              id,
+		DataDir:         filepath.Join(c.t.TempDir(), id),
+		Listen:          FreeAddr(c.t),
+		Admin:           FreeAddr(c.t),
+		Cluster:         FreeAddr(c.t),
 	}}
 	nd.cfg.Logger = nd.log.logger(id)
+
 	for _, o := range opts {
 		o(&nd.cfg)
 	}
 	nd.ID = nd.cfg.ID
 	if nd.cfg.Network == nil {
-		nd.cfg.Network = port{c.net, nd.ID}
+		nd.cfg.Network = nodeNetwork{c.net, nd.ID}
 	}
+
 	c.Nodes = append(c.Nodes, nd)
 	return nd
 }
@@ -121,6 +127,7 @@ func (n *Node) Start() {
 	n.c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
+
 	var err error
 	if n.Node, err = node.Open(ctx, n.cfg); err != nil {
 		n.c.t.Fatalf("%s: starting: %v", n.ID, err)
@@ -150,7 +157,7 @@ func (n *Node) Kill() {
 func (n *Node) Isolate() {
 	for _, other := range n.c.Nodes {
 		if other != n {
-			n.c.net.sever(n.ID, other.ID)
+			n.c.net.partition(n.ID, other.ID)
 		}
 	}
 }
@@ -159,7 +166,7 @@ func (n *Node) Isolate() {
 func (c *Cluster) Misdirect(from, to *Node) {
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
-	c.net.leads[from.ClusterAddr()] = to.ClusterAddr()
+	c.net.redirects[from.ClusterAddr()] = to.ClusterAddr()
 }
 
 // Throttle limits each link to rate bytes per second in each direction. Zero removes the limit.
@@ -172,13 +179,15 @@ func (c *Cluster) Throttle(rate int) {
 // Rejoin undoes Isolate.
 func (n *Node) Rejoin() {
 	for _, other := range n.c.Nodes {
-		n.c.net.mend(n.ID, other.ID)
+		n.c.net.heal(n.ID, other.ID)
 	}
 }
 
 // Move assigns new addresses to a node that is down.
 func (n *Node) Move() {
-	n.cfg.Listen, n.cfg.Admin, n.cfg.Cluster = FreeAddr(n.c.t), FreeAddr(n.c.t), FreeAddr(n.c.t)
+	n.cfg.Listen = FreeAddr(n.c.t)
+	n.cfg.Admin = FreeAddr(n.c.t)
+	n.cfg.Cluster = FreeAddr(n.c.t)
 }
 
 // Config returns the configuration for the node's next start.
@@ -243,8 +252,10 @@ func (c *Cluster) Deploy(document string) {
 	if err != nil {
 		c.t.Fatalf("document: %v", err)
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
+
 	cmd := catalog.Put(doc.Draft(), true)
 	var done cluster.Applied
 	poll.Until(c.t, "the domain is deployed", func() error {
@@ -255,6 +266,7 @@ func (c *Cluster) Deploy(document string) {
 		}
 		return err
 	})
+
 	for _, n := range c.Up() {
 		if err := n.AwaitServed(ctx, done.Index); err != nil {
 			c.t.Fatalf("%s does not serve the domain: %v", n.ID, err)
@@ -267,6 +279,7 @@ func (n *Node) Spread() {
 	n.c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
+
 	index := n.Store().Applied()
 	for _, m := range n.c.Up() {
 		if n.Store().Servers().Find(m.ID) == nil {
@@ -280,11 +293,11 @@ func (n *Node) Spread() {
 
 // Settled waits until all leases for an API are returned. After that, replicas only change if there are
 // requests.
-func (c *Cluster) Settled(domain string) {
+func (c *Cluster) Settled(owner string) {
 	c.t.Helper()
 	poll.Until(c.t, "all leases are given back", func() error {
 		for _, n := range c.Up() {
-			for _, r := range n.Store().Readings(domain, 0) {
+			for _, r := range n.Store().Readings(owner, 0) {
 				if r.Leased > 0 {
 					return fmt.Errorf("%s sees %d leased units", n.ID, r.Leased)
 				}
@@ -305,6 +318,7 @@ func (c *Cluster) Raised() {
 		}
 		return nil
 	})
+
 	// A duplicate of the log entry that raises the feature level may still be pending.
 	poll.Until(c.t, "it is applied", func() error {
 		_, err := c.Leader().Cluster().Refresh(c.t.Context())
@@ -320,6 +334,7 @@ func (c *Cluster) Digest() [32]byte {
 	poll.Until(c.t, "all replicas at one index", func() error {
 		first, s := c.Up()[0].Store().Digest()
 		sum = s
+
 		for _, n := range c.Up()[1:] {
 			index, s := n.Store().Digest()
 			if index != first {

@@ -19,23 +19,29 @@ import (
 // network is a TCP network with fault injection. Faults are applied at the dialing end, which sees the traffic
 // in both directions.
 type network struct {
-	mu    sync.Mutex
-	owner map[string]string // node by address
-	leads map[string]string // misdirected addresses
-	cut   map[[2]string]bool
-	conns map[*faultyConn]struct{}
-	// rate is each link's bandwidth per direction in bytes per second, or 0 for no limit. The busy map records
+	mu        sync.Mutex
+	owner     map[string]string // node by address
+	redirects map[string]string // misdirected addresses
+	cut       map[[2]string]bool
+	conns     map[*faultyConn]struct{}
+	// rate is each link's bandwidth per direction in bytes per second, or 0 for no limit. The busyUntil map records
 	// when each link will finish sending its backlog.
-	rate int
-	busy map[[2]string]time.Time
+	rate      int
+	busyUntil map[[2]string]time.Time
 }
 
 func newNetwork() *network {
-	return &network{owner: map[string]string{}, leads: map[string]string{}, cut: map[[2]string]bool{}, conns: map[*faultyConn]struct{}{}, busy: map[[2]string]time.Time{}}
+	return &network{
+		owner:     map[string]string{},
+		redirects: map[string]string{},
+		cut:       map[[2]string]bool{},
+		conns:     map[*faultyConn]struct{}{},
+		busyUntil: map[[2]string]time.Time{},
+	}
 }
 
-// port is one node's view of the network. It implements cluster.Network.
-type port struct {
+// nodeNetwork is one node's view of the network. It implements cluster.Network.
+type nodeNetwork struct {
 	*network
 	node string
 }
@@ -45,12 +51,13 @@ type port struct {
 const inheritedFor = 2 * time.Second
 
 // Listen implements cluster.Network.
-func (p port) Listen(addr string) (net.Listener, error) {
+func (p nodeNetwork) Listen(addr string) (net.Listener, error) {
 	ln, err := cluster.TCP{}.Listen(addr)
 	for end := time.Now().Add(inheritedFor); errors.Is(err, syscall.EADDRINUSE) && time.Now().Before(end); {
 		time.Sleep(10 * time.Millisecond) // polling interval
 		ln, err = cluster.TCP{}.Listen(addr)
 	}
+
 	if err == nil {
 		p.mu.Lock()
 		p.owner[ln.Addr().String()] = p.node
@@ -60,23 +67,26 @@ func (p port) Listen(addr string) (net.Listener, error) {
 }
 
 // Dial implements cluster.Network.
-func (p port) Dial(ctx context.Context, addr string) (net.Conn, error) {
+func (p nodeNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	p.mu.Lock()
-	if there := p.leads[addr]; there != "" {
-		addr = there
+	if redirect := p.redirects[addr]; redirect != "" {
+		addr = redirect
 	}
 	to := p.owner[addr]
 	severed := p.cut[[2]string{p.node, to}]
 	p.mu.Unlock()
+
 	if severed { // simulate dropped packets by hanging until the deadline
 		<-ctx.Done()
 		return nil, fmt.Errorf("dial %s: %w", addr, ctx.Err())
 	}
+
 	var d net.Dialer
 	c, err := d.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil, err
 	}
+
 	wrapped := &faultyConn{Conn: c, net: p.network, from: p.node, to: to}
 	p.mu.Lock()
 	p.conns[wrapped] = struct{}{}
@@ -84,21 +94,23 @@ func (p port) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return wrapped, nil
 }
 
-// sever silently drops all traffic between two nodes.
-func (n *network) sever(a, b string) {
+// partition silently drops all traffic between two nodes.
+func (n *network) partition(a, b string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.cut[[2]string{a, b}], n.cut[[2]string{b, a}] = true, true
+	n.cut[[2]string{a, b}] = true
+	n.cut[[2]string{b, a}] = true
 }
 
-// mend undoes sever. It closes the existing connections, which may have lost data.
-func (n *network) mend(a, b string) {
+// heal undoes partition. It closes the existing connections, which may have lost data.
+func (n *network) heal(a, b string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.cut, [2]string{a, b})
 	delete(n.cut, [2]string{b, a})
+
 	for c := range n.conns {
-		if c.from == a && c.to == b || c.from == b && c.to == a {
+		if (c.from == a && c.to == b) || (c.from == b && c.to == a) {
 			c.Conn.Close()
 		}
 	}
@@ -117,8 +129,8 @@ type faultyConn struct {
 	from, to string
 }
 
-// packet is how many bytes a throttled link sends for one connection before it switches to another.
-const packet = 4 << 10
+// packetBytes is how many bytes a throttled link sends for one connection before it switches to another.
+const packetBytes = 4 << 10
 
 // burst is how much sending credit an idle link accumulates. The credit compensates for sleeps that overrun on
 // a busy machine.
@@ -130,11 +142,14 @@ func (c *faultyConn) Write(b []byte) (sent int, err error) {
 		if c.net.isCut(c.from, c.to) {
 			return len(b), nil
 		}
+
 		part := b[sent:]
-		if wait, slow := c.net.carry(c.from, c.to, min(len(part), packet)); slow {
-			part = part[:min(len(part), packet)]
+		wait, throttled := c.net.transmit(c.from, c.to, min(len(part), packetBytes))
+		if throttled {
+			part = part[:min(len(part), packetBytes)]
 			time.Sleep(wait) // simulated transmission time
 		}
+
 		n, err := c.Conn.Write(part)
 		sent += n
 		if err != nil {
@@ -144,19 +159,22 @@ func (c *faultyConn) Write(b []byte) (sent int, err error) {
 	return sent, nil
 }
 
-// carry queues bytes on a link. It returns the delay until they arrive, and whether the link is throttled.
-func (n *network) carry(from, to string, bytes int) (time.Duration, bool) {
+// transmit queues bytes on a link. It returns the delay until they arrive, and whether the link is throttled.
+func (n *network) transmit(from, to string, bytes int) (time.Duration, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if n.rate == 0 {
 		return 0, false
 	}
-	link, now := [2]string{from, to}, time.Now()
-	if idle := now.Add(-burst); n.busy[link].Before(idle) {
-		n.busy[link] = idle
+
+	link := [2]string{from, to}
+	now := time.Now()
+	if idle := now.Add(-burst); n.busyUntil[link].Before(idle) {
+		n.busyUntil[link] = idle
 	}
-	n.busy[link] = n.busy[link].Add(time.Duration(bytes) * time.Second / time.Duration(n.rate))
-	return n.busy[link].Sub(now), true
+	n.busyUntil[link] = n.busyUntil[link].Add(time.Duration(bytes) * time.Second / time.Duration(n.rate))
+	return n.busyUntil[link].Sub(now), true
 }
 
 // Read discards data during a partition, until the deadline or Close.
@@ -193,15 +211,18 @@ func FreeAddr(t testing.TB) string {
 	if taken.ports == nil {
 		taken.ports = map[int]bool{}
 	}
+
 	pid := os.Getpid()
-	own := fmt.Sprintf("127.%d.%d.%d", 1+pid>>16&0x7f, pid>>8&0xff, pid&0xff)
+	processIP := fmt.Sprintf("127.%d.%d.%d", 1+(pid>>16)&0x7f, byte(pid>>8), byte(pid))
+
 	for range 1000 {
 		// Stay below the kernel's ephemeral port range.
 		port := 10_000 + rand.IntN(20_000)
 		if taken.ports[port] {
 			continue
 		}
-		for _, host := range []string{own, "127.0.0.1"} {
+
+		for _, host := range []string{processIP, "127.0.0.1"} {
 			addr := fmt.Sprintf("%s:%d", host, port)
 			if process.CheckFree(addr) == nil {
 				taken.ports[port] = true
@@ -209,6 +230,7 @@ func FreeAddr(t testing.TB) string {
 			}
 		}
 	}
+
 	t.Fatal("found no free port between 10000 and 30000")
 	return ""
 }

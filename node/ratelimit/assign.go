@@ -29,10 +29,14 @@ const (
 	// A grant is sized to last for grantReports usage reports. It is replaced when what remains would not last
 	// until the next report, and that remainder is lost. To leave units for other clients, a grant never
 	// exceeds 1/grantShare of the units left in the window.
-	grantReports, grantShare = 8, 4
+	grantReports = 8
+	grantShare   = 4
 	// marginMillis makes a grant expire this long before its window ends, to allow for delivery delay.
 	marginMillis = 1000
 )
+
+// bucketAction tells a client what to do with one bucket.
+type bucketAction = pb.RateLimitQuotaResponse_BucketAction
 
 // quotaService implements Envoy's RateLimitQuotaService, which grants units to clients in advance.
 type quotaService struct {
@@ -48,16 +52,20 @@ type bucket struct {
 	// ends, in cluster time.
 	left uint64
 	ends int64
-	// wants is the number of requests in the last report, whether allowed or denied.
-	wants uint64
-	idle  int
-	// open is when the bucket's allow-all assignment expires.
-	open time.Time
+	// demand is the number of requests in the last report, whether allowed or denied.
+	demand uint64
+	idle   int
+	// openUntil is when the bucket's allow-all assignment expires.
+	openUntil time.Time
 }
 
-// StreamRateLimitQuotas implements RateLimitQuotaService.
-func (q *quotaService) StreamRateLimitQuotas(stream pb.RateLimitQuotaService_StreamRateLimitQuotasServer) error {
-	reports, failed := make(chan *pb.RateLimitQuotaUsageReports), make(chan error, 1)
+// receiveReports reads a stream in the background, until it fails or ends.
+func receiveReports(
+	stream pb.RateLimitQuotaService_StreamRateLimitQuotasServer,
+) (<-chan *pb.RateLimitQuotaUsageReports, <-chan error) {
+	reports := make(chan *pb.RateLimitQuotaUsageReports)
+	failed := make(chan error, 1)
+
 	go func() { // exits when the stream ends
 		for {
 			r, err := stream.Recv()
@@ -65,6 +73,7 @@ func (q *quotaService) StreamRateLimitQuotas(stream pb.RateLimitQuotaService_Str
 				failed <- err
 				return
 			}
+
 			select {
 			case reports <- r:
 			case <-stream.Context().Done():
@@ -72,11 +81,18 @@ func (q *quotaService) StreamRateLimitQuotas(stream pb.RateLimitQuotaService_Str
 			}
 		}
 	}()
-	a := quotaStream{s: q.s, ctx: stream.Context(), buckets: map[string]*bucket{}}
+	return reports, failed
+}
+
+// StreamRateLimitQuotas implements RateLimitQuotaService.
+func (q *quotaService) StreamRateLimitQuotas(stream pb.RateLimitQuotaService_StreamRateLimitQuotasServer) error {
+	reports, failed := receiveReports(stream)
+	state := quotaStream{s: q.s, ctx: stream.Context(), buckets: map[string]*bucket{}}
 	renewal := time.NewTicker(time.Second)
 	defer renewal.Stop()
+
 	for {
-		var actions []*pb.RateLimitQuotaResponse_BucketAction
+		var actions []*bucketAction
 		var err error
 		select {
 		case err = <-failed:
@@ -84,16 +100,17 @@ func (q *quotaService) StreamRateLimitQuotas(stream pb.RateLimitQuotaService_Str
 				return nil
 			}
 			return err
-		case <-q.s.left:
+		case <-q.s.stopping:
 			return status.Error(codes.Unavailable, "this node is stopping")
 		case r := <-reports:
-			actions, err = a.report(r)
+			actions, err = state.report(r)
 		case <-renewal.C:
-			actions = a.renew()
+			actions = state.renew()
 		}
 		if err != nil {
 			return err
 		}
+
 		if len(actions) == 0 {
 			continue
 		}
@@ -114,137 +131,178 @@ type quotaStream struct {
 }
 
 // report processes a usage report and returns any new assignments.
-func (a *quotaStream) report(r *pb.RateLimitQuotaUsageReports) (actions []*pb.RateLimitQuotaResponse_BucketAction, err error) {
-	if a.domain == "" {
-		a.domain = r.GetDomain()
+func (q *quotaStream) report(r *pb.RateLimitQuotaUsageReports) (actions []*bucketAction, err error) {
+	if q.domain == "" {
+		q.domain = r.GetDomain()
 	}
 	switch {
-	case a.domain == "":
+	case q.domain == "":
 		return nil, status.Error(codes.InvalidArgument, "the first report has no domain")
-	case r.GetDomain() != "" && r.GetDomain() != a.domain:
+	case r.GetDomain() != "" && r.GetDomain() != q.domain:
 		return nil, status.Error(codes.InvalidArgument, "a stream cannot change its domain")
-	case !a.s.open.Load():
+	case !q.s.open.Load():
 		return nil, status.Error(codes.Unavailable, "this node is not ready")
 	}
-	a.now = 0
+
+	q.now = 0
 	for _, usage := range r.GetBucketQuotaUsages() {
-		var entries [][2]string
-		name := []byte{}
-		for _, key := range slices.Sorted(maps.Keys(usage.GetBucketId().GetBucket())) {
-			entries = append(entries, [2]string{key, usage.GetBucketId().GetBucket()[key]})
+		b, name, err := q.bucketFor(usage.GetBucketId())
+		if err != nil {
+			return nil, err
 		}
-		name = config.AppendEntries(name, entries)
-		if len(entries) == 0 || len(entries) > maxEntries || len(name) > maxEntryBytes {
-			return nil, status.Errorf(codes.InvalidArgument, "a bucket has %d entries, but must have 1 to %d, totaling at most %d bytes", len(entries), maxEntries, maxEntryBytes)
-		}
-		b := a.buckets[string(name)]
-		if b == nil {
-			if len(a.buckets) == maxBuckets {
-				return nil, status.Errorf(codes.ResourceExhausted, "a stream can have at most %d buckets", maxBuckets)
-			}
-			b = &bucket{id: usage.GetBucketId(), entries: entries}
-			a.buckets[string(name)] = b
-		}
+
 		b.left -= min(b.left, usage.GetNumRequestsAllowed())
-		b.wants = usage.GetNumRequestsAllowed() + usage.GetNumRequestsDenied()
-		if b.wants > 0 {
+		b.demand = usage.GetNumRequestsAllowed() + usage.GetNumRequestsDenied()
+		if b.demand > 0 {
 			b.idle = 0
 		} else {
 			b.idle++
-			if b.idle == idleReports {
-				delete(a.buckets, string(name))
-				actions = append(actions, &pb.RateLimitQuotaResponse_BucketAction{
-					BucketId: b.id, BucketAction: &pb.RateLimitQuotaResponse_BucketAction_AbandonAction_{AbandonAction: &pb.RateLimitQuotaResponse_BucketAction_AbandonAction{}},
-				})
-				continue
-			}
 		}
-		actions = append(actions, a.assign(b)...)
+
+		if b.idle == idleReports {
+			delete(q.buckets, string(name))
+			actions = append(actions, abandon(b.id))
+			continue
+		}
+		actions = append(actions, q.assign(b)...)
 	}
 	return actions, nil
 }
 
+// bucketFor finds or creates a bucket. It also returns the bucket's key in q.buckets.
+func (q *quotaStream) bucketFor(id *pb.BucketId) (b *bucket, name []byte, err error) {
+	var entries [][2]string
+	for _, key := range slices.Sorted(maps.Keys(id.GetBucket())) {
+		entries = append(entries, [2]string{key, id.GetBucket()[key]})
+	}
+	name = config.AppendEntries(nil, entries)
+	if len(entries) == 0 || len(entries) > maxEntries || len(name) > maxEntryBytes {
+		return nil, nil, status.Errorf(codes.InvalidArgument,
+			"a bucket has %d entries, but must have 1 to %d, totaling at most %d bytes",
+			len(entries), maxEntries, maxEntryBytes)
+	}
+
+	b = q.buckets[string(name)]
+	if b == nil {
+		if len(q.buckets) == maxBuckets {
+			return nil, nil, status.Errorf(codes.ResourceExhausted, "a stream can have at most %d buckets", maxBuckets)
+		}
+		b = &bucket{id: id, entries: entries}
+		q.buckets[string(name)] = b
+	}
+	return b, name, nil
+}
+
 // renew makes assignments for buckets whose window has rolled over since the last report.
-func (a *quotaStream) renew() (actions []*pb.RateLimitQuotaResponse_BucketAction) {
-	a.now = 0
-	now := a.s.Clock().UnixMilli()
-	for _, b := range a.buckets {
-		if b.wants > 0 && b.ends != 0 && now >= b.ends {
-			actions = append(actions, a.assign(b)...)
+func (q *quotaStream) renew() (actions []*bucketAction) {
+	q.now = 0
+	now := q.s.Clock().UnixMilli()
+	for _, b := range q.buckets {
+		if b.demand > 0 && b.ends != 0 && now >= b.ends {
+			actions = append(actions, q.assign(b)...)
 		}
 	}
 	return actions
 }
 
 // assign returns a bucket's next assignment, or nil if its current one is sufficient.
-func (a *quotaStream) assign(b *bucket) []*pb.RateLimitQuotaResponse_BucketAction {
-	domain := (*a.s.domains.Load())[a.domain]
-	var found *config.Descriptor
-	h := &hit{}
-	if domain != nil {
-		found, h.entries = domain.Limits.FindBucket(b.entries)
-		if found != nil {
-			_, h.caller = domain.Limits.Find(h.entries, nil)
-		}
+func (q *quotaStream) assign(b *bucket) []*bucketAction {
+	domain := (*q.s.domains.Load())[q.domain]
+	if domain == nil {
+		return q.allowAll(b)
 	}
+	found, entries := domain.Limits.FindBucket(b.entries)
 	if found == nil || found.Limit.Unlimited || found.Limit.Shadow {
-		now := a.s.Clock()
-		if b.open.Sub(now) > openAssignment/2 {
-			return nil
-		}
-		b.open, b.ends, b.left = now.Add(openAssignment), 0, 0
-		return []*pb.RateLimitQuotaResponse_BucketAction{blanket(b.id, typev3.RateLimitStrategy_ALLOW_ALL, openAssignment)}
+		return q.allowAll(b)
 	}
-	length := int64(config.LimitSeconds[found.Limit.Unit]) * 1000
-	if a.now == 0 { // fetch once for all buckets, since it contacts the leader
-		var err error
-		if a.now, err = a.s.Now(a.ctx); err != nil {
-			a.now = 0
+
+	if q.now == 0 { // fetch once for all buckets, since it contacts the leader
+		now, err := q.s.Now(q.ctx)
+		if err != nil {
 			return nil // keep the current assignment and retry on the next report
 		}
+		q.now = now
 	}
-	now := a.now
-	ends := now - now%length + length
-	h.call = quota.Request{Owner: domain.Key, Endpoint: found.Limit.Rule, Caller: h, Reserve: true}
-	units := uint64(0)
-	if b.wants > 0 && ends-now > 2*marginMillis && found.Limit.Max > 0 {
-		units = min(b.wants*grantReports, max(h.remaining(a.s.Reading(&h.call, a.now))/grantShare, 1), uint64(found.Limit.Max), quota.MaxUnits)
+
+	h := &hit{entries: entries, descriptor: found}
+	_, h.caller = domain.Limits.Find(entries, nil)
+	h.request = quota.Request{Owner: domain.Key, Endpoint: found.Limit.Rule, Caller: h, Reserve: true}
+	return q.assignUnits(b, domain, h)
+}
+
+// allowAll is the part of assign for a bucket that has no enforced limit.
+func (q *quotaStream) allowAll(b *bucket) []*bucketAction {
+	now := q.s.Clock()
+	if b.openUntil.Sub(now) > openAssignment/2 {
+		return nil
+	}
+
+	b.openUntil = now.Add(openAssignment)
+	b.ends = 0
+	b.left = 0
+	return []*bucketAction{blanket(b.id, typev3.RateLimitStrategy_ALLOW_ALL, openAssignment)}
+}
+
+// assignUnits is the part of assign for a bucket with a limit. It grants units of the current window, or denies all
+// requests until the window ends.
+func (q *quotaStream) assignUnits(b *bucket, domain *config.API, h *hit) []*bucketAction {
+	limit := h.descriptor.Limit
+	windowMillis := int64(config.LimitSeconds[limit.Unit]) * 1000
+	now := q.now
+	ends := now - now%windowMillis + windowMillis
+
+	var units uint64
+	if b.demand > 0 && ends-now > 2*marginMillis && limit.Max > 0 {
+		remaining := h.remaining(q.s.Reading(&h.request, now))
+		share := max(remaining/grantShare, 1)
+		units = min(b.demand*grantReports, share, uint64(limit.Max), quota.MaxUnits)
 	}
 	if ends == b.ends && b.left > 0 && units < b.left*grantReports {
 		return nil // a new grant would waste too much of the current one
 	}
-	wasOpen := !b.open.IsZero()
-	b.open = time.Time{}
-	granted, after := a.take(&h.call, units), now
+
+	wasOpen := !b.openUntil.IsZero()
+	b.openUntil = time.Time{}
+
+	granted := q.take(&h.request, units)
 	if granted > 0 {
-		var err error
-		if after, err = a.s.Now(a.ctx); err != nil || after >= ends { // the units may belong to either window
-			granted, after = 0, now
+		if after, err := q.s.Now(q.ctx); err == nil && after < ends {
+			now = after
+		} else {
+			granted = 0 // the units may belong to either window
 		}
 	}
-	left := (ends - after - marginMillis) / 1000
-	if granted > 0 && left >= 1 {
-		b.left, b.ends = granted, ends
-		h.found, h.hits = found, granted
-		a.s.metrics.counted(domain, h)
-		return grant(b.id, granted, time.Duration(left)*time.Second, time.Duration(2*length)*time.Millisecond)
+
+	secondsLeft := (ends - now - marginMillis) / 1000
+	if granted > 0 && secondsLeft >= 1 {
+		b.left = granted
+		b.ends = ends
+		h.hits = granted
+		q.s.metrics.countHits(domain, h)
+
+		refill := time.Duration(2*windowMillis) * time.Millisecond
+		return grant(b.id, granted, time.Duration(secondsLeft)*time.Second, refill)
 	}
+
 	if b.ends == ends && !wasOpen {
 		return nil // the client has the remaining units, or already knows that there are none
 	}
-	b.left, b.ends = 0, ends
-	return []*pb.RateLimitQuotaResponse_BucketAction{blanket(b.id, typev3.RateLimitStrategy_DENY_ALL, time.Duration(max(left, 0)+2)*time.Second)}
+	b.left = 0
+	b.ends = ends
+	ttl := time.Duration(max(secondsLeft, 0)+2) * time.Second // adds back the margin and the rounding
+	return []*bucketAction{blanket(b.id, typev3.RateLimitStrategy_DENY_ALL, ttl)}
 }
 
 // take reserves up to the given number of units and returns how many it got. It halves the request until it
 // fits in the window.
-func (a *quotaStream) take(c *quota.Request, units uint64) uint64 {
+func (q *quotaStream) take(request *quota.Request, units uint64) uint64 {
 	for ; units > 0; units /= 2 {
-		c.Units = uint32(units)
-		v, err := a.s.Quota.Take(c)
+		request.Units = uint32(units)
+		v, err := q.s.Quota.Take(request)
 		if err != nil {
 			return 0
 		}
+
 		if v.Admitted {
 			charge.Grant(&v, units) // the client may use them all
 			return units
@@ -256,8 +314,8 @@ func (a *quotaStream) take(c *quota.Request, units uint64) uint64 {
 // grant assigns a token bucket with the given units, which is not refilled during its TTL. A deny-all action is
 // sent first so that the bucket starts full. Without it, the client would fill the new bucket only to the same
 // fraction as the old one, or would keep the old bucket if the two were identical.
-func grant(id *pb.BucketId, units uint64, ttl, refill time.Duration) []*pb.RateLimitQuotaResponse_BucketAction {
-	return []*pb.RateLimitQuotaResponse_BucketAction{
+func grant(id *pb.BucketId, units uint64, ttl, refill time.Duration) []*bucketAction {
+	return []*bucketAction{
 		blanket(id, typev3.RateLimitStrategy_DENY_ALL, ttl),
 		action(id, ttl, &typev3.RateLimitStrategy{Strategy: &typev3.RateLimitStrategy_TokenBucket{
 			TokenBucket: &typev3.TokenBucket{MaxTokens: uint32(units), FillInterval: durationpb.New(refill)},
@@ -265,12 +323,27 @@ func grant(id *pb.BucketId, units uint64, ttl, refill time.Duration) []*pb.RateL
 	}
 }
 
-func blanket(id *pb.BucketId, rule typev3.RateLimitStrategy_BlanketRule, ttl time.Duration) *pb.RateLimitQuotaResponse_BucketAction {
+func blanket(id *pb.BucketId, rule typev3.RateLimitStrategy_BlanketRule, ttl time.Duration) *bucketAction {
 	return action(id, ttl, &typev3.RateLimitStrategy{Strategy: &typev3.RateLimitStrategy_BlanketRule_{BlanketRule: rule}})
 }
 
-func action(id *pb.BucketId, ttl time.Duration, s *typev3.RateLimitStrategy) *pb.RateLimitQuotaResponse_BucketAction {
-	return &pb.RateLimitQuotaResponse_BucketAction{BucketId: id, BucketAction: &pb.RateLimitQuotaResponse_BucketAction_QuotaAssignmentAction_{
-		QuotaAssignmentAction: &pb.RateLimitQuotaResponse_BucketAction_QuotaAssignmentAction{AssignmentTimeToLive: durationpb.New(ttl), RateLimitStrategy: s},
-	}}
+func action(id *pb.BucketId, ttl time.Duration, s *typev3.RateLimitStrategy) *bucketAction {
+	assignment := &pb.RateLimitQuotaResponse_BucketAction_QuotaAssignmentAction{
+		AssignmentTimeToLive: durationpb.New(ttl),
+		RateLimitStrategy:    s,
+	}
+	return &bucketAction{
+		BucketId:     id,
+		BucketAction: &pb.RateLimitQuotaResponse_BucketAction_QuotaAssignmentAction_{QuotaAssignmentAction: assignment},
+	}
+}
+
+// abandon tells the client to stop reporting a bucket.
+func abandon(id *pb.BucketId) *bucketAction {
+	return &bucketAction{
+		BucketId: id,
+		BucketAction: &pb.RateLimitQuotaResponse_BucketAction_AbandonAction_{
+			AbandonAction: &pb.RateLimitQuotaResponse_BucketAction_AbandonAction{},
+		},
+	}
 }

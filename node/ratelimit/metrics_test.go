@@ -32,7 +32,7 @@ func TestDeletedLimitsFreeTheirNames(t *testing.T) {
 	count := func(d *config.API, key string) {
 		entries := [][2]string{{key, "kim"}}
 		found, _ := d.Limits.Find(entries, nil)
-		s.metrics.counted(d, &hit{entries: entries, found: found, hits: 1})
+		s.metrics.countHits(d, &hit{entries: entries, descriptor: found, hits: 1})
 	}
 	expect := func(want ...string) {
 		t.Helper()

@@ -66,13 +66,13 @@ type Service struct {
 	// The open flag is set while the node can make decisions. The leaving flag is set once the node starts to
 	// shut down.
 	open, leaving atomic.Bool
-	// The left channel is closed when the leaving flag is set.
-	left chan struct{}
+	// The stopping channel is closed when the leaving flag is set.
+	stopping chan struct{}
 }
 
 // New returns a service with no limits.
 func New(cfg Config) *Service {
-	s := &Service{Config: cfg, metrics: newMetrics(cfg.Registerer, cfg.MetricsLimits), left: make(chan struct{})}
+	s := &Service{Config: cfg, metrics: newMetrics(cfg.Registerer, cfg.MetricsLimits), stopping: make(chan struct{})}
 	s.Publish(nil)
 	return s
 }
@@ -84,7 +84,7 @@ func (s *Service) Publish(domains []*config.API) {
 		byName[d.Limits.Domain] = d
 	}
 	s.domains.Store(&byName)
-	s.metrics.keep(byName)
+	s.metrics.prune(byName)
 }
 
 // SetOpen enables or disables request handling.
@@ -93,7 +93,7 @@ func (s *Service) SetOpen(open bool) { s.open.Store(open) }
 // Leave fails health checks and ends streams. Individual requests are still served.
 func (s *Service) Leave() {
 	if s.leaving.CompareAndSwap(false, true) {
-		close(s.left)
+		close(s.stopping)
 	}
 }
 
@@ -104,17 +104,18 @@ func (s *Service) Ready() bool { return s.open.Load() && !s.leaving.Load() }
 // quota.Request.
 type hit struct {
 	entries [][2]string
-	// found is the configured limit, or nil if none matches or the descriptor overrides it.
-	found *config.Descriptor
+	// descriptor is the configured limit, or nil if none matches or the descriptor overrides it.
+	descriptor *config.Descriptor
 	// limit is the effective limit, if any.
 	limit   *pb.RateLimitResponse_RateLimit
 	seconds int64
 	hits    uint64
-	// returns is true for negative hits, which are refunded.
-	returns bool
-	call    quota.Request
-	caller  []byte
-	own     string
+	// isRefund is true for negative hits, which are refunded.
+	isRefund bool
+	request  quota.Request
+	caller   []byte
+	// override is the limit that the descriptor's override sets, as a decimal number.
+	override string
 
 	over bool
 	left uint64
@@ -122,12 +123,12 @@ type hit struct {
 }
 
 func (h *hit) CallerBy(quota.By) []byte { return h.caller }
-func (h *hit) CallerPlan(string) string { return h.own }
+func (h *hit) CallerPlan(string) string { return h.override }
 
 // ShouldRateLimit implements RateLimitService. Each descriptor has its own verdict.
 func (s *Service) ShouldRateLimit(ctx context.Context, r *pb.RateLimitRequest) (*pb.RateLimitResponse, error) {
 	response, err := s.decide(ctx, r)
-	s.metrics.responded(response, err)
+	s.metrics.countResponse(response, err)
 	return response, err
 }
 
@@ -138,6 +139,7 @@ func (s *Service) decide(ctx context.Context, r *pb.RateLimitRequest) (*pb.RateL
 	if !s.open.Load() {
 		return nil, status.Error(codes.Unavailable, "this node is not ready")
 	}
+
 	domain := (*s.domains.Load())[r.GetDomain()]
 	hits := make([]hit, len(r.GetDescriptors()))
 	if domain != nil {
@@ -146,15 +148,16 @@ func (s *Service) decide(ctx context.Context, r *pb.RateLimitRequest) (*pb.RateL
 				return nil, err
 			}
 		}
-		replace(hits)
+		dropReplaced(hits)
 		s.count(ctx, hits)
 	}
+
 	for i := range hits {
 		if hits[i].err != nil {
 			return nil, status.Error(codes.Unavailable, hits[i].err.Error())
 		}
-		if hits[i].limit != nil && hits[i].hits > 0 && !hits[i].returns {
-			s.metrics.counted(domain, &hits[i])
+		if hits[i].limit != nil && hits[i].hits > 0 && !hits[i].isRefund {
+			s.metrics.countHits(domain, &hits[i])
 		}
 	}
 	return s.respond(hits), nil
@@ -163,6 +166,7 @@ func (s *Service) decide(ctx context.Context, r *pb.RateLimitRequest) (*pb.RateL
 // check validates a request independently of the configured limits.
 func check(r *pb.RateLimitRequest) error {
 	reject := func(format string, args ...any) error { return status.Errorf(codes.InvalidArgument, format, args...) }
+
 	switch n := len(r.GetDescriptors()); {
 	case r.GetDomain() == "":
 		return reject("the domain is empty")
@@ -171,6 +175,7 @@ func check(r *pb.RateLimitRequest) error {
 	case n > maxDescriptors:
 		return reject("there are %d descriptors, but the limit is %d", n, maxDescriptors)
 	}
+
 	for i, d := range r.GetDescriptors() {
 		if n := len(d.GetEntries()); n > maxEntries {
 			return reject("descriptor %d has %d entries, but the limit is %d", i+1, n, maxEntries)
@@ -187,71 +192,77 @@ func check(r *pb.RateLimitRequest) error {
 // read looks up a descriptor's limit. The addend is the request's default hit count.
 func (h *hit) read(domain *config.API, d *common.RateLimitDescriptor, addend uint32) error {
 	h.hits = uint64(max(addend, 1))
-	if own := d.GetHitsAddend(); own != nil {
-		h.hits = own.GetValue()
+	if override := d.GetHitsAddend(); override != nil {
+		h.hits = override.GetValue()
 	}
-	h.returns = d.GetIsNegativeHits()
+	h.isRefund = d.GetIsNegativeHits()
+
 	h.entries = make([][2]string, len(d.GetEntries()))
 	for i, e := range d.GetEntries() {
 		h.entries[i] = [2]string{e.GetKey(), e.GetValue()}
 	}
-	h.call = quota.Request{Owner: domain.Key, Caller: h}
+
+	h.request = quota.Request{Owner: domain.Key, Caller: h}
 	if d.GetLimit() != nil {
 		return h.applyOverride(d.GetLimit())
 	}
-	h.found, h.caller = domain.Limits.Find(h.entries, nil)
-	if h.found == nil || h.found.Limit.Unlimited {
+
+	h.descriptor, h.caller = domain.Limits.Find(h.entries, nil)
+	if h.descriptor == nil || h.descriptor.Limit.Unlimited {
 		return nil
 	}
-	return h.take(h.found.Limit.Rule, h.found.Limit.Unit, h.found.Limit.Max)
+	return h.prepare(h.descriptor.Limit.Rule, h.descriptor.Limit.Unit, h.descriptor.Limit.Max)
 }
 
 // applyOverride applies a descriptor's limit override.
-func (h *hit) applyOverride(own *common.RateLimitDescriptor_RateLimitOverride) error {
-	unit := own.GetUnit().String()
-	unit, known := unitNames[unit]
+func (h *hit) applyOverride(override *common.RateLimitDescriptor_RateLimitOverride) error {
+	unit, known := unitNames[override.GetUnit().String()]
 	if !known {
-		return status.Errorf(codes.InvalidArgument, "a descriptor's limit has an unknown unit: %s", own.GetUnit())
+		return status.Errorf(codes.InvalidArgument, "a descriptor's limit has an unknown unit: %s", override.GetUnit())
 	}
-	if m := own.GetUnitMultiplier(); m != nil && m.GetValue() != 1 {
-		return status.Errorf(codes.Unimplemented, "a descriptor's limit has unit_multiplier %d; only 1 is supported", m.GetValue())
+	if m := override.GetUnitMultiplier(); m != nil && m.GetValue() != 1 {
+		return status.Errorf(codes.Unimplemented, "a descriptor's limit has unit_multiplier %d; only 1 is supported",
+			m.GetValue())
 	}
-	h.own = strconv.FormatUint(uint64(own.GetRequestsPerUnit()), 10)
-	h.caller = config.AppendEntries(append(append([]byte{}, h.own...), ' '), h.entries)
-	return h.take(config.OwnLimit(unit), unit, own.GetRequestsPerUnit())
+
+	h.override = strconv.FormatUint(uint64(override.GetRequestsPerUnit()), 10)
+	prefix := append([]byte(h.override), ' ')
+	h.caller = config.AppendEntries(prefix, h.entries)
+	return h.prepare(config.OwnLimit(unit), unit, override.GetRequestsPerUnit())
 }
 
-// take prepares the quota request that counts the hits.
-func (h *hit) take(rule, unit string, limit uint32) error {
+// prepare prepares the quota request that counts the hits.
+func (h *hit) prepare(rule, unit string, limit uint32) error {
 	h.limit = &pb.RateLimitResponse_RateLimit{RequestsPerUnit: limit, Unit: units[unit]}
-	if h.found != nil {
-		h.limit.Name = h.found.Limit.Name
+	if h.descriptor != nil {
+		h.limit.Name = h.descriptor.Limit.Name
 	}
 	h.seconds = int64(config.LimitSeconds[unit])
-	h.call.Endpoint = rule
-	cost := h.hits
-	if h.returns {
+	h.request.Endpoint = rule
+	if h.isRefund {
 		return nil
 	}
+
+	cost := h.hits
 	if cost > uint64(limit) { // will be rejected anyway; a limit of 0 is stored as 1
 		cost = max(uint64(limit), 1) + 1
 	}
 	if cost > quota.MaxUnits {
 		return status.Errorf(codes.InvalidArgument, "hits_addend is %d, but the limit is %d", h.hits, quota.MaxUnits)
 	}
-	h.call.Units = uint32(cost)
+	h.request.Units = uint32(cost)
 	return nil
 }
 
-// replace drops each limit that is replaced by another limit in the same request.
-func replace(hits []hit) {
+// dropReplaced drops each limit that is replaced by another limit in the same request.
+func dropReplaced(hits []hit) {
 	for i := range hits {
-		if hits[i].found == nil {
+		if hits[i].descriptor == nil {
 			continue
 		}
-		for _, name := range hits[i].found.Limit.Replaces {
+		for _, name := range hits[i].descriptor.Limit.Replaces {
 			for k := range hits {
-				if of := hits[k].found; of != nil && of.Limit.Name == name && !of.Limit.Unlimited {
+				if other := hits[k].descriptor; other != nil && other.Limit.Name == name && !other.Limit.Unlimited {
 					hits[k].limit = nil
 				}
 			}
@@ -262,104 +273,130 @@ func replace(hits []hit) {
 // count decides all hits in a request concurrently.
 func (s *Service) count(ctx context.Context, hits []hit) {
 	var wg sync.WaitGroup
-	calls, of := make([]*quota.Request, 0, len(hits)), make([]*hit, 0, len(hits))
+	requests := make([]*quota.Request, 0, len(hits))
+	counted := make([]*hit, 0, len(hits))
+
 	for i := range hits {
 		switch h := &hits[i]; {
 		case h.limit == nil:
-		case h.returns || h.hits == 0:
-			wg.Go(func() { h.err = s.look(ctx, h) })
+		case h.isRefund || h.hits == 0:
+			wg.Go(func() { h.err = s.readStatus(ctx, h) })
 		default:
-			calls, of = append(calls, &h.call), append(of, h)
+			requests = append(requests, &h.request)
+			counted = append(counted, h)
 		}
 	}
-	s.Quota.TakeEach(calls, func(i int, v quota.Verdict, err error) { s.decided(of[i], v, err) })
+
+	s.Quota.TakeEach(requests, func(i int, v quota.Verdict, err error) { s.recordVerdict(counted[i], v, err) })
 	wg.Wait()
 }
 
-// decided records a descriptor's verdict.
-func (s *Service) decided(h *hit, v quota.Verdict, err error) {
-	h.over, h.err = !v.Admitted, err
+// recordVerdict records a descriptor's verdict.
+func (s *Service) recordVerdict(h *hit, v quota.Verdict, err error) {
+	h.over = !v.Admitted
+	h.err = err
 	if h.over || h.err != nil {
 		return
 	}
-	var few [1]quota.Standing
-	for _, st := range s.Quota.Standings(&h.call, few[:0]) {
+
+	var buf [1]quota.Standing
+	for _, st := range s.Quota.Standings(&h.request, buf[:0]) {
 		if st.Known || st.ResetMillis > 0 {
 			h.left = st.Remaining
 			return
 		}
 	}
-	h.left = h.remaining(s.Reading(&h.call, s.Clock().UnixMilli()))
+	h.left = h.remaining(s.Reading(&h.request, s.Clock().UnixMilli()))
 }
 
-// look reads a limit's status, after refunding any negative hits. The limit counts as exceeded if the current
+// readStatus reads a limit's status, after refunding any negative hits. The limit counts as exceeded if the current
 // window has rejected a request.
-func (s *Service) look(ctx context.Context, h *hit) error {
+func (s *Service) readStatus(ctx context.Context, h *hit) error {
 	ctx, cancel := context.WithTimeout(ctx, s.Wait)
 	defer cancel()
+
 	now, err := s.Now(ctx)
 	if err != nil {
 		return err
 	}
-	r := s.Reading(&h.call, now)
-	if h.returns && h.hits > 0 && r.Window != 0 && r.Phase != quota.Exhausted {
-		if err := s.Quota.GiveBack(ctx, &h.call, r.Window, h.hits); err != nil {
+
+	r := s.Reading(&h.request, now)
+	if h.isRefund && h.hits > 0 && r.Window != 0 && r.Phase != quota.Exhausted {
+		if err := s.Quota.GiveBack(ctx, &h.request, r.Window, h.hits); err != nil {
 			return err
 		}
 		if now, err = s.Now(ctx); err != nil {
 			return err
 		}
-		r = s.Reading(&h.call, now)
+		r = s.Reading(&h.request, now)
 	}
-	h.over, h.left = r.Window != 0 && r.Phase == quota.Exhausted, h.remaining(r)
+
+	h.over = r.Window != 0 && r.Phase == quota.Exhausted
+	h.left = h.remaining(r)
 	return nil
 }
 
 // remaining returns a lower bound on the remaining units. Leased units are excluded because they may already be
 // spent.
-func (h *hit) remaining(r quota.Reading) uint64 { return r.For(h.own).Unleased() }
+func (h *hit) remaining(r quota.Reading) uint64 { return r.For(h.override).Unleased() }
 
 // respond combines the verdicts. The request is over its limit if any ordinary descriptor is over its limit, or
 // if all the descriptors in quota mode are over theirs.
 func (s *Service) respond(hits []hit) *pb.RateLimitResponse {
-	response := &pb.RateLimitResponse{OverallCode: pb.RateLimitResponse_OK, Statuses: make([]*pb.RateLimitResponse_DescriptorStatus, len(hits))}
+	response := &pb.RateLimitResponse{
+		OverallCode: pb.RateLimitResponse_OK,
+		Statuses:    make([]*pb.RateLimitResponse_DescriptorStatus, len(hits)),
+	}
 	now := s.Clock().Unix()
 	var nearest *pb.RateLimitResponse_DescriptorStatus
-	rejected, inQuotaMode, rejectedInQuotaMode := false, 0, 0
+	var rejected bool
+	var inQuotaMode, rejectedInQuotaMode int
+
 	for i := range hits {
 		h := &hits[i]
-		one := &pb.RateLimitResponse_DescriptorStatus{Code: pb.RateLimitResponse_OK}
-		response.Statuses[i] = one
+		result := &pb.RateLimitResponse_DescriptorStatus{Code: pb.RateLimitResponse_OK}
+		response.Statuses[i] = result
 		if h.limit == nil {
-			if h.found != nil && h.found.Limit.Unlimited {
-				one.LimitRemaining = math.MaxUint32
+			if h.descriptor != nil && h.descriptor.Limit.Unlimited {
+				result.LimitRemaining = math.MaxUint32
 			}
 			continue
 		}
-		one.CurrentLimit = h.limit
-		one.DurationUntilReset = &durationpb.Duration{Seconds: h.seconds - now%h.seconds}
+
+		result.CurrentLimit = h.limit
+		result.DurationUntilReset = &durationpb.Duration{Seconds: h.seconds - now%h.seconds}
 		if !h.over {
-			one.LimitRemaining = uint32(min(h.left, uint64(h.limit.GetRequestsPerUnit())))
+			result.LimitRemaining = uint32(min(h.left, uint64(h.limit.GetRequestsPerUnit())))
 		}
-		quotaMode := h.found != nil && h.found.QuotaMode
+
+		quotaMode := h.descriptor != nil && h.descriptor.QuotaMode
 		if quotaMode {
 			inQuotaMode++
 		}
-		over := h.over && (h.found == nil || !h.found.Limit.Shadow)
+		over := h.over && (h.descriptor == nil || !h.descriptor.Limit.Shadow)
 		if over {
-			one.Code = pb.RateLimitResponse_OVER_LIMIT
+			result.Code = pb.RateLimitResponse_OVER_LIMIT
 			if quotaMode {
 				rejectedInQuotaMode++
 			}
 		}
-		if over && !quotaMode || nearest == nil || !rejected && one.GetLimitRemaining() < nearest.GetLimitRemaining() {
-			nearest = one
+
+		switch {
+		case over && !quotaMode:
+			rejected = true
+			nearest = result
+		case nearest == nil:
+			nearest = result
+		case !rejected && result.GetLimitRemaining() < nearest.GetLimitRemaining():
+			nearest = result
 		}
-		rejected = rejected || over && !quotaMode
 	}
-	if rejected || inQuotaMode > 0 && inQuotaMode == rejectedInQuotaMode {
+
+	allQuotasOver := inQuotaMode > 0 && inQuotaMode == rejectedInQuotaMode
+	if rejected || allQuotasOver {
 		response.OverallCode = pb.RateLimitResponse_OVER_LIMIT
 	}
+
 	if s.Headers && nearest != nil {
 		response.ResponseHeadersToAdd = headers(nearest)
 	}
@@ -367,11 +404,11 @@ func (s *Service) respond(hits []hit) *pb.RateLimitResponse {
 }
 
 // headers returns the RateLimit headers for the limit that is closest to exhaustion.
-func headers(of *pb.RateLimitResponse_DescriptorStatus) []*core.HeaderValue {
+func headers(nearest *pb.RateLimitResponse_DescriptorStatus) []*core.HeaderValue {
 	return []*core.HeaderValue{
-		{Key: "RateLimit-Limit", Value: strconv.FormatUint(uint64(of.GetCurrentLimit().GetRequestsPerUnit()), 10)},
-		{Key: "RateLimit-Remaining", Value: strconv.FormatUint(uint64(of.GetLimitRemaining()), 10)},
-		{Key: "RateLimit-Reset", Value: strconv.FormatInt(of.GetDurationUntilReset().GetSeconds(), 10)},
+		{Key: "RateLimit-Limit", Value: strconv.FormatUint(uint64(nearest.GetCurrentLimit().GetRequestsPerUnit()), 10)},
+		{Key: "RateLimit-Remaining", Value: strconv.FormatUint(uint64(nearest.GetLimitRemaining()), 10)},
+		{Key: "RateLimit-Reset", Value: strconv.FormatInt(nearest.GetDurationUntilReset().GetSeconds(), 10)},
 	}
 }
 
@@ -379,9 +416,13 @@ func headers(of *pb.RateLimitResponse_DescriptorStatus) []*core.HeaderValue {
 // configured name.
 var (
 	units = map[string]pb.RateLimitResponse_RateLimit_Unit{
-		"second": pb.RateLimitResponse_RateLimit_SECOND, "minute": pb.RateLimitResponse_RateLimit_MINUTE,
-		"hour": pb.RateLimitResponse_RateLimit_HOUR, "day": pb.RateLimitResponse_RateLimit_DAY, "week": pb.RateLimitResponse_RateLimit_WEEK,
-		"month": pb.RateLimitResponse_RateLimit_MONTH, "year": pb.RateLimitResponse_RateLimit_YEAR,
+		"second": pb.RateLimitResponse_RateLimit_SECOND,
+		"minute": pb.RateLimitResponse_RateLimit_MINUTE,
+		"hour":   pb.RateLimitResponse_RateLimit_HOUR,
+		"day":    pb.RateLimitResponse_RateLimit_DAY,
+		"week":   pb.RateLimitResponse_RateLimit_WEEK,
+		"month":  pb.RateLimitResponse_RateLimit_MONTH,
+		"year":   pb.RateLimitResponse_RateLimit_YEAR,
 	}
 	unitNames = func() map[string]string {
 		names := map[string]string{}

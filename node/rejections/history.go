@@ -48,18 +48,20 @@ type history struct {
 func newHistory(b bounds) *history { return &history{bounds: b, callers: map[Caller]*series{}} }
 
 // add adds rows to a caller's counts, and advances its series.incomplete.
-func (h *history) add(who Caller, incomplete minute, rows ...row) {
-	s := h.callers[who]
+func (h *history) add(caller Caller, incomplete minute, rows ...row) {
+	s := h.callers[caller]
 	if s == nil {
 		s = &series{}
-		h.callers[who] = s
+		h.callers[caller] = s
 	}
 	s.incomplete = max(s.incomplete, incomplete)
+
 	h.rows -= len(s.rows)
 	for _, r := range rows {
 		s.add(r)
 	}
 	h.rows += len(s.rows)
+
 	if len(s.rows) > h.bounds.rowsPerCaller {
 		h.trim(s, afterEviction(h.bounds.rowsPerCaller))
 	}
@@ -76,6 +78,7 @@ func (s *series) add(r row) {
 	if end > 0 && s.rows[end-1].minute > r.minute {
 		end = s.search(r.minute + 1)
 	}
+
 	for i := end - 1; i >= 0 && s.rows[i].minute == r.minute; i-- {
 		if same := &s.rows[i]; same.reason == r.reason {
 			same.count = uint32(min(uint64(same.count)+uint64(r.count), math.MaxUint32))
@@ -110,7 +113,9 @@ func (h *history) evictRows() {
 		lengths = append(lengths, len(s.rows))
 	}
 	slices.Sort(lengths)
-	room, share := afterEviction(h.bounds.rows), 0
+
+	room := afterEviction(h.bounds.rows)
+	share := 0
 	for i, n := range lengths {
 		share = room / (len(lengths) - i)
 		if n > share {
@@ -118,6 +123,7 @@ func (h *history) evictRows() {
 		}
 		room -= n
 	}
+
 	for _, s := range h.callers {
 		h.trim(s, max(share, 1))
 	}
@@ -126,30 +132,31 @@ func (h *history) evictRows() {
 // evictCallers forgets the callers whose last rejection is the oldest.
 func (h *history) evictCallers() {
 	type seen struct {
-		who  Caller
-		last minute
+		caller Caller
+		last   minute
 	}
 	all := make([]seen, 0, len(h.callers))
-	for who, s := range h.callers {
-		all = append(all, seen{who, s.rows[len(s.rows)-1].minute})
+	for caller, s := range h.callers {
+		all = append(all, seen{caller, s.rows[len(s.rows)-1].minute})
 	}
 	slices.SortFunc(all, func(a, b seen) int { return int(a.last) - int(b.last) })
+
 	for _, c := range all[:len(all)-afterEviction(h.bounds.callers)] {
-		h.rows -= len(h.callers[c.who].rows)
+		h.rows -= len(h.callers[c.caller].rows)
 		h.incomplete = max(h.incomplete, c.last+1)
-		delete(h.callers, c.who)
+		delete(h.callers, c.caller)
 	}
 }
 
 // deleteBefore deletes the rows before a minute, and reports whether there were any.
 func (h *history) deleteBefore(m minute) bool {
 	before := h.rows
-	for who, s := range h.callers {
+	for caller, s := range h.callers {
 		if n := s.search(m); n > 0 {
 			h.deleteFirst(s, n)
 		}
 		if len(s.rows) == 0 {
-			delete(h.callers, who)
+			delete(h.callers, caller)
 		}
 	}
 	return h.rows < before
@@ -159,8 +166,8 @@ func (h *history) deleteBefore(m minute) bool {
 func (h *history) encode() []byte {
 	var w frameWriter
 	w.markIncomplete(h.incomplete)
-	for who, s := range h.callers {
-		w.add(who, s.incomplete, s.rows...)
+	for caller, s := range h.callers {
+		w.add(caller, s.incomplete, s.rows...)
 	}
 	return w.finish()
 }

@@ -18,7 +18,8 @@ const (
 	maxFileBytes = 512 << 20
 )
 
-// journal is the file that lets the history survive a restart. It holds an encoded history, followed by the increments since then.
+// journal is the file that lets the history survive a restart. It holds an encoded history, followed by the
+// increments since then.
 type journal struct {
 	path string
 	// size is the file's size, and compactSize is the size that the history had at startup or at the last rewrite.
@@ -28,6 +29,7 @@ type journal struct {
 // load adds the file's contents to a history. If it returns an error, it has still added all that is readable.
 func (j *journal) load(h *history) error {
 	_ = os.Remove(j.path + newSuffix) // exists only after a crash during a rewrite
+
 	f, err := os.Open(j.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -36,10 +38,12 @@ func (j *journal) load(h *history) error {
 		return err
 	}
 	defer f.Close()
+
 	frames, readErr := io.ReadAll(io.LimitReader(f, maxFileBytes))
 	incomplete, err := readFrames(frames, h.add)
 	h.incomplete = max(h.incomplete, incomplete)
-	j.size, j.compactSize = len(frames), len(h.encode())
+	j.size = len(frames)
+	j.compactSize = len(h.encode())
 	return errors.Join(readErr, err)
 }
 
@@ -52,6 +56,7 @@ func (j *journal) append(frames []byte) error {
 	if len(frames) == 0 {
 		return nil
 	}
+
 	f, err := os.OpenFile(j.path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
@@ -67,6 +72,7 @@ func (j *journal) replace(frames []byte) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = f.Write(frames)
 	err = errors.Join(err, f.Sync(), f.Close())
 	if err == nil {
@@ -76,6 +82,8 @@ func (j *journal) replace(frames []byte) error {
 		_ = os.Remove(f.Name()) // frees the space, in case the disk is full
 		return err
 	}
-	j.size, j.compactSize = len(frames), len(frames)
+
+	j.size = len(frames)
+	j.compactSize = len(frames)
 	return nil
 }

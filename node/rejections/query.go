@@ -37,25 +37,31 @@ type Result struct {
 // Query returns this node's counts, including the latest requests, encoded for Merge.
 func (l *Log) Query(q Query) []byte {
 	l.collect()
-	from, to := max(minuteOf(q.From), l.oldest()), minuteOf(q.To.Add(time.Minute-time.Nanosecond))
+	from := max(minuteOf(q.From), l.oldest())
+	to := minuteOf(q.To.Add(time.Minute - time.Nanosecond))
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	var w frameWriter
 	incomplete := l.history.incomplete
 	for _, owner := range q.Owners {
-		who := Caller{owner, q.ID}
-		s := l.history.callers[who]
+		caller := Caller{owner, q.ID}
+		s := l.history.callers[caller]
 		if s == nil {
 			continue
 		}
+
 		incomplete = max(incomplete, s.incomplete)
 		rows := slices.DeleteFunc(slices.Clone(s.rows[s.search(from):]), func(r row) bool {
-			return r.minute >= to || q.API != "" && r.reason.Value().API != q.API
+			isOtherAPI := q.API != "" && r.reason.Value().API != q.API
+			return r.minute >= to || isOtherAPI
 		})
 		if len(rows) > 0 {
-			w.add(who, 0, rows...)
+			w.add(caller, 0, rows...)
 		}
 	}
+
 	if incomplete > from {
 		w.markIncomplete(incomplete)
 	}
@@ -67,9 +73,10 @@ func Merge(responses [][]byte) (Result, error) {
 	var result Result
 	var incomplete minute
 	for _, response := range responses {
-		before, err := readFrames(response, func(who Caller, _ minute, rows ...row) {
+		before, err := readFrames(response, func(caller Caller, _ minute, rows ...row) {
 			for _, r := range rows {
-				result.Counts = append(result.Counts, Count{r.minute.time(), who.Owner, r.reason.Value(), uint64(r.count)})
+				count := Count{Minute: r.minute.time(), Owner: caller.Owner, Reason: r.reason.Value(), N: uint64(r.count)}
+				result.Counts = append(result.Counts, count)
 			}
 		})
 		if err != nil {
@@ -77,6 +84,7 @@ func Merge(responses [][]byte) (Result, error) {
 		}
 		incomplete = max(incomplete, before)
 	}
+
 	if incomplete != 0 {
 		result.IncompleteBefore = incomplete.time()
 	}
@@ -99,5 +107,11 @@ func Sum(counts []Count) []Count {
 }
 
 func compareCounts(a, b Count) int {
-	return cmp.Or(a.Minute.Compare(b.Minute), cmp.Compare(a.API, b.API), cmp.Compare(a.Owner, b.Owner), cmp.Compare(a.Code, b.Code), cmp.Compare(a.Limit, b.Limit))
+	return cmp.Or(
+		a.Minute.Compare(b.Minute),
+		cmp.Compare(a.API, b.API),
+		cmp.Compare(a.Owner, b.Owner),
+		cmp.Compare(a.Code, b.Code),
+		cmp.Compare(a.Limit, b.Limit),
+	)
 }

@@ -37,7 +37,7 @@ type table struct {
 // counter is immutable once it is in a table, except for n.
 type counter struct {
 	hash   uint64
-	who    Caller
+	caller Caller
 	reason unique.Handle[Reason]
 	next   *counter
 	n      atomic.Uint32 // since the last drain
@@ -47,26 +47,29 @@ func newRecorder(maxCounters int) *recorder {
 	return &recorder{seed: maphash.MakeSeed(), maxCounters: int64(maxCounters)}
 }
 
-func (r *recorder) record(now minute, who Caller, api string, code int, limit []byte) {
+func (r *recorder) record(now minute, caller Caller, api string, code int, limit []byte) {
 	t := r.latest.Load()
 	if t == nil || t.minute != now {
 		t = r.tableOf(now)
 	}
-	hash := maphash.String(r.seed, who.ID) + 31*maphash.String(r.seed, api) + uint64(code)
+
+	hash := maphash.String(r.seed, caller.ID) + 31*maphash.String(r.seed, api) + uint64(code)
 	head := &t.heads[hash%buckets]
 	for {
 		first := head.Load()
 		for c := first; c != nil; c = c.next {
-			if c.hash == hash && c.who == who && c.isFor(api, code, limit) {
+			if c.hash == hash && c.caller == caller && c.isFor(api, code, limit) {
 				c.n.Add(1)
 				return
 			}
 		}
+
 		if t.size.Load() >= r.maxCounters {
 			t.overflowed.Store(true)
 			return
 		}
-		c := &counter{hash: hash, who: who, reason: unique.Make(Reason{api, code, string(limit)}), next: first}
+
+		c := &counter{hash: hash, caller: caller, reason: unique.Make(Reason{api, code, string(limit)}), next: first}
 		c.n.Store(1)
 		if head.CompareAndSwap(first, c) {
 			t.size.Add(1)
@@ -84,11 +87,13 @@ func (c *counter) isFor(api string, code int, limit []byte) bool {
 func (r *recorder) tableOf(m minute) *table {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	i := slices.IndexFunc(r.tables, func(t *table) bool { return t.minute == m })
 	if i < 0 {
 		i = len(r.tables)
 		r.tables = append(r.tables, &table{minute: m})
 	}
+
 	r.tables[i].ended = false
 	r.latest.Store(r.tables[i])
 	return r.tables[i]
@@ -101,7 +106,7 @@ func (r *recorder) drain(now minute, visit func(Caller, row)) (overflowed minute
 		for i := range t.heads {
 			for c := t.heads[i].Load(); c != nil; c = c.next {
 				if c.n.Load() > 0 {
-					visit(c.who, row{minute: t.minute, count: c.n.Swap(0), reason: c.reason})
+					visit(c.caller, row{minute: t.minute, count: c.n.Swap(0), reason: c.reason})
 				}
 			}
 		}
@@ -116,6 +121,7 @@ func (r *recorder) drain(now minute, visit func(Caller, row)) (overflowed minute
 func (r *recorder) retire(now minute) []*table {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	all := r.tables
 	r.tables = nil
 	for _, t := range all {

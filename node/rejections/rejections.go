@@ -85,11 +85,14 @@ func open(cfg Config, b bounds) *Log {
 	ctx, stop := context.WithCancel(context.Background())
 	l := &Log{cfg: cfg, recorder: newRecorder(b.counters), history: newHistory(b), stop: stop}
 	l.journal.path = filepath.Join(cfg.Dir, fileName)
+
 	if err := l.journal.load(l.history); err != nil {
-		cfg.Logger.Warn("cannot read all of the rejection history; continuing with the rest", "file", l.journal.path, "error", err)
+		cfg.Logger.Warn("cannot read all of the rejection history; continuing with the rest",
+			"file", l.journal.path, "error", err)
 		l.stale = true
 	}
 	l.expire()
+
 	// Saving has its own goroutine, so that the recorder is still drained while the disk hangs.
 	l.wg.Go(func() { every(ctx, saveInterval, l.collect) })
 	l.wg.Go(func() { every(ctx, saveInterval, l.saveUnlessFailing) })
@@ -112,26 +115,29 @@ func every(ctx context.Context, interval time.Duration, do func()) {
 
 // Record counts one rejected request. Only the first rejection per minute with the same arguments allocates, and it doesn't
 // keep limit.
-func (l *Log) Record(who Caller, api string, code int, limit []byte) {
-	l.recorder.record(minuteOf(l.cfg.Clock()), who, api, code, limit)
+func (l *Log) Record(caller Caller, api string, code int, limit []byte) {
+	l.recorder.record(minuteOf(l.cfg.Clock()), caller, api, code, limit)
 }
 
 // collect moves the recorder's counts to the history, and queues them for the journal.
 func (l *Log) collect() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	w := frameWriter{out: l.unsaved}
-	overflowed := l.recorder.drain(minuteOf(l.cfg.Clock()), func(who Caller, r row) {
-		l.history.add(who, 0, r)
-		w.add(who, 0, r)
+	overflowed := l.recorder.drain(minuteOf(l.cfg.Clock()), func(caller Caller, r row) {
+		l.history.add(caller, 0, r)
+		w.add(caller, 0, r)
 	})
 	if overflowed > l.history.incomplete {
 		l.history.incomplete = overflowed
 		w.markIncomplete(overflowed)
 	}
+
 	l.unsaved = w.finish()
 	if l.stale || len(l.unsaved) > maxUnsavedBytes {
-		l.unsaved, l.stale = nil, true
+		l.unsaved = nil
+		l.stale = true
 	}
 }
 
@@ -156,12 +162,15 @@ func (l *Log) saveUnlessFailing() {
 func (l *Log) save() {
 	l.collect()
 	err := l.write()
+
 	switch failing := !l.failedAt.IsZero(); {
 	case err != nil && !failing:
-		l.cfg.Logger.Error("cannot write the rejection history; retrying every minute, requests are unaffected", "file", l.journal.path, "error", err)
+		l.cfg.Logger.Error("cannot write the rejection history; retrying every minute, requests are unaffected",
+			"file", l.journal.path, "error", err)
 	case err == nil && failing:
 		l.cfg.Logger.Info("writing the rejection history succeeded again", "file", l.journal.path)
 	}
+
 	l.failedAt = time.Time{}
 	if err != nil {
 		l.failedAt = time.Now()
@@ -171,12 +180,16 @@ func (l *Log) save() {
 // write appends the unsaved frames, or rewrites the journal if it is stale or has grown too much.
 func (l *Log) write() error {
 	l.mu.Lock()
-	frames, write := l.unsaved, l.journal.append
+	frames := l.unsaved
+	write := l.journal.append
 	if l.stale || !l.failedAt.IsZero() || l.journal.isBloatedBy(len(frames)) {
-		frames, write = l.history.encode(), l.journal.replace
+		frames = l.history.encode()
+		write = l.journal.replace
 	}
-	l.unsaved, l.stale = nil, false
+	l.unsaved = nil
+	l.stale = false
 	l.mu.Unlock()
+
 	return write(frames)
 }
 

@@ -30,13 +30,13 @@ const (
 	lockTimeout = time.Second
 	// minFile is the size of the smallest valid database, which is two meta pages.
 	minFile = 8 << 10
-	// reserve sets the fraction of the size limit that is kept free, which is 1/reserve. A transaction needs
+	// reserveDivisor sets the fraction of the size limit that is kept free, which is 1/reserveDivisor. A transaction needs
 	// this space because it allocates new pages before it frees the old ones.
-	reserve = 8
+	reserveDivisor = 8
 	// maxDrop caps the points deleted per write, to keep transactions short.
 	maxDrop = 50_000
-	// leastSteps is the number of recent steps that are evicted only as a last resort.
-	leastSteps = 60
+	// protectedSteps is the number of recent steps that are evicted only as a last resort.
+	protectedSteps = 60
 	// pointOverhead is the size in bytes of a point's bbolt leaf element, excluding its key and value.
 	pointOverhead = 16
 )
@@ -55,20 +55,20 @@ var (
 // name, a zero byte and the endpoint, so points sort by time and then by API.
 func bucketName(step int64) []byte { return strconv.AppendInt(nil, step, 10) }
 
-// openName returns the bucket for the unfinished points of a step longer than a minute. These points grow every
+// openBucketName returns the bucket for the unfinished points of a step longer than a minute. These points grow every
 // minute, so keeping them with the finished points would split pages and leave those pages permanently half
 // empty.
-func openName(step int64) []byte { return append([]byte("open-"), bucketName(step)...) }
+func openBucketName(step int64) []byte { return append([]byte("open-"), bucketName(step)...) }
 
 // file is the on-disk statistics store. It supports one writer and concurrent readers.
 type file struct {
 	db       *bbolt.DB
 	path     string
 	maxBytes int64
-	// opened is the last batch number at the time the file was opened.
-	opened uint64
-	// left is the Unix time up to which the data is complete, or 0 if the file was closed cleanly.
-	left int64
+	// lastBatch is the last batch number at the time the file was opened.
+	lastBatch uint64
+	// completeUntil is the Unix time up to which the data is complete, or 0 if the file was closed cleanly.
+	completeUntil int64
 }
 
 // openFile opens or creates the file at path. It returns errDamaged if the file is corrupt.
@@ -80,7 +80,9 @@ func openFile(path string, maxBytes int64) (f *file, err error) {
 			return err
 		}
 		f.db = db
-		if err = f.settle(); err == nil && f.size() > maxBytes {
+
+		err = f.initialize()
+		if err == nil && f.size() > maxBytes {
 			err = f.shrink()
 		}
 		if err != nil {
@@ -88,6 +90,7 @@ func openFile(path string, maxBytes int64) (f *file, err error) {
 		}
 		return err
 	})
+
 	// Other errors, such as a full disk or a locked file, don't indicate corruption.
 	for _, bad := range []error{bbolterrors.ErrInvalid, bbolterrors.ErrVersionMismatch, bbolterrors.ErrChecksum} {
 		if errors.Is(err, bad) {
@@ -109,7 +112,12 @@ func openDB(path string, maxBytes int64) (*bbolt.DB, error) {
 			maxBytes = 0 // unlimited until it has been shrunk
 		}
 	}
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType, MaxSize: int(maxBytes)})
+
+	db, err := bbolt.Open(path, 0o600, &bbolt.Options{
+		Timeout:      lockTimeout,
+		FreelistType: bbolt.FreelistMapType,
+		MaxSize:      int(maxBytes),
+	})
 	if err == nil && maxBytes > 0 {
 		db.AllocSize = int(min(1<<20, maxBytes/64))
 	}
@@ -128,29 +136,42 @@ func (f *file) size() int64 {
 // shrink evicts points and compacts the file after the size limit is lowered, because bbolt never releases
 // space by itself.
 func (f *file) shrink() error {
-	for over := int64(1); over > 0; {
+	for {
+		var excess int64
 		err := f.db.Update(func(tx *bbolt.Tx) (err error) {
 			at := int64(math.MaxInt64)
 			if k, _ := tx.Bucket(bucketName(minute)).Cursor().Last(); k != nil {
 				at = timeOf(k)
 			}
-			over, err = f.drop(tx, at, time.Unix(0, 0), f.maxBytes/reserve) // evict by size only, not by age
+			excess, err = f.drop(tx, at, time.Unix(0, 0), f.maxBytes/reserveDivisor) // evict by size only, not by age
 			return err
 		})
 		if err != nil {
 			return err
 		}
+
+		if excess <= 0 {
+			return f.compact()
+		}
 	}
-	if err := os.Remove(f.path + newSuffix); err != nil && !errors.Is(err, fs.ErrNotExist) { // left over from an interrupted start
+}
+
+// compact replaces the database with a copy that has no free pages.
+func (f *file) compact() error {
+	err := os.Remove(f.path + newSuffix) // left over from an interrupted start
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	small, err := bbolt.Open(f.path+newSuffix, 0o600, nil)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(bbolt.Compact(small, f.db, 1<<20), small.Close(), f.db.Close()); err != nil {
+	const txMaxBytes = 1 << 20
+	if err := errors.Join(bbolt.Compact(small, f.db, txMaxBytes), small.Close(), f.db.Close()); err != nil {
 		return err
 	}
+
 	if err := os.Rename(f.path+newSuffix, f.path); err != nil {
 		return err
 	}
@@ -161,58 +182,70 @@ func (f *file) shrink() error {
 	return err
 }
 
-// settle runs a quick integrity check and creates the buckets in a new file. It does not write to an existing
+// initialize runs a quick integrity check and creates the buckets in a new file. It does not write to an existing
 // file, because the disk may be full.
-func (f *file) settle() error {
-	made := false
+func (f *file) initialize() error {
+	initialized := false
 	err := f.db.View(func(tx *bbolt.Tx) error {
 		if size := f.size(); tx.Size() > size {
 			return fmt.Errorf("%w: it has %d of %d bytes", errDamaged, size, tx.Size())
 		}
+
 		meta := tx.Bucket(metaBucket)
-		made = meta != nil
-		if !made {
+		initialized = meta != nil
+		if !initialized {
 			return nil
 		}
 		if v := meta.Get(formatKey); !bytes.Equal(v, []byte{format}) {
 			// Set it aside like a corrupt file. Another release may still be able to read it.
 			return fmt.Errorf("%w: it has format %x, but this version reads format %d", errDamaged, v, format)
 		}
+
 		if v := meta.Get(lastKey); len(v) == 8 {
-			f.opened = binary.BigEndian.Uint64(v)
+			f.lastBatch = binary.BigEndian.Uint64(v)
 		}
 		if v := meta.Get(openKey); len(v) == 8 {
-			f.left = int64(binary.BigEndian.Uint64(v))
+			f.completeUntil = int64(binary.BigEndian.Uint64(v))
 		}
-		for _, s := range Steps {
-			c := tx.Bucket(bucketName(s.Seconds)).Cursor()
-			for _, end := range []func() ([]byte, []byte){c.First, c.Last} {
-				if k, v := end(); k != nil {
-					if _, err := decodeCounts(v); err != nil {
-						return fmt.Errorf("%w: %w", errDamaged, err)
-					}
-				}
-			}
-		}
-		return nil
+
+		return checkEnds(tx)
 	})
-	if err != nil || made {
+	if err != nil || initialized {
 		return err
 	}
-	return f.db.Update(func(tx *bbolt.Tx) error {
-		for _, s := range Steps {
-			for _, name := range [][]byte{bucketName(s.Seconds), openName(s.Seconds)} {
-				if _, err := tx.CreateBucket(name); err != nil {
-					return err
+
+	return f.db.Update(createBuckets)
+}
+
+// checkEnds checks that the first and last point of each step can be decoded.
+func checkEnds(tx *bbolt.Tx) error {
+	for _, s := range Steps {
+		c := tx.Bucket(bucketName(s.Seconds)).Cursor()
+		for _, end := range []func() ([]byte, []byte){c.First, c.Last} {
+			if k, v := end(); k != nil {
+				if _, err := decodeCounts(v); err != nil {
+					return fmt.Errorf("%w: %w", errDamaged, err)
 				}
 			}
 		}
-		meta, err := tx.CreateBucket(metaBucket)
-		if err != nil {
-			return err
+	}
+	return nil
+}
+
+func createBuckets(tx *bbolt.Tx) error {
+	for _, s := range Steps {
+		for _, name := range [][]byte{bucketName(s.Seconds), openBucketName(s.Seconds)} {
+			if _, err := tx.CreateBucket(name); err != nil {
+				return err
+			}
 		}
-		return meta.Put(formatKey, []byte{format})
-	})
+	}
+
+	meta, err := tx.CreateBucket(metaBucket)
+	if err != nil {
+		return err
+	}
+	return meta.Put(formatKey, []byte{format})
 }
 
 // guarded runs a file operation and turns a panic into errDamaged. bbolt panics on corrupt files, and its
@@ -228,8 +261,8 @@ func guarded(do func() error) (err error) {
 	return do()
 }
 
-// last returns the last batch number visible in tx, or 0.
-func last(tx *bbolt.Tx) (n uint64, err error) {
+// lastBatchIn returns the last batch number visible in tx, or 0.
+func lastBatchIn(tx *bbolt.Tx) (n uint64, err error) {
 	err = guarded(func() error {
 		if v := tx.Bucket(metaBucket).Get(lastKey); len(v) == 8 {
 			n = binary.BigEndian.Uint64(v)
@@ -243,8 +276,13 @@ func last(tx *bbolt.Tx) (n uint64, err error) {
 // not fit, it evicts more and retries.
 func (f *file) write(b *batch, now time.Time) error {
 	err := f.add(b, now)
-	for free := f.maxBytes / reserve * 2; errors.Is(err, bbolterrors.ErrMaxSizeReached) && free <= f.maxBytes; free *= 2 {
-		if err = f.makeRoom(b.at, now, free); err == nil {
+	for free := f.maxBytes / reserveDivisor * 2; free <= f.maxBytes; free *= 2 {
+		if !errors.Is(err, bbolterrors.ErrMaxSizeReached) {
+			break
+		}
+
+		err = f.makeRoom(b.at, now, free)
+		if err == nil {
 			err = f.add(b, now)
 		}
 	}
@@ -265,13 +303,14 @@ func (f *file) add(b *batch, now time.Time) error {
 	return guarded(func() error {
 		return f.db.Update(func(tx *bbolt.Tx) error {
 			for _, s := range Steps {
-				if err := add(tx, s.Seconds, b); err != nil {
+				if err := addToStep(tx, s.Seconds, b); err != nil {
 					return err
 				}
 			}
-			if _, err := f.drop(tx, b.at, now, f.maxBytes/reserve); err != nil {
+			if _, err := f.drop(tx, b.at, now, f.maxBytes/reserveDivisor); err != nil {
 				return err
 			}
+
 			meta := tx.Bucket(metaBucket)
 			if err := meta.Put(openKey, timeValue(b.at+minute)); err != nil {
 				return err
@@ -281,8 +320,8 @@ func (f *file) add(b *batch, now time.Time) error {
 	})
 }
 
-// mark records that the file is in use as of now.
-func (f *file) mark(now time.Time) error {
+// markOpen records that the file is in use as of now.
+func (f *file) markOpen(now time.Time) error {
 	return guarded(func() error {
 		return f.db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(metaBucket).Put(openKey, timeValue(now.Unix())) })
 	})
@@ -302,27 +341,29 @@ func (f *file) close() error {
 // timeValue encodes a time in Unix seconds.
 func timeValue(at int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(at)) }
 
-// add adds a batch to the points of one step.
-func add(tx *bbolt.Tx, step int64, b *batch) error {
-	at, to := floor(b.at, step), tx.Bucket(bucketName(step))
-	to.FillPercent = 0.95 // writes are append-only
+// addToStep adds a batch to the points of one step.
+func addToStep(tx *bbolt.Tx, step int64, b *batch) error {
+	at := floor(b.at, step)
+	bucket := tx.Bucket(bucketName(step))
+	bucket.FillPercent = 0.95 // writes are append-only
 	if step != minute {
-		open := tx.Bucket(openName(step))
-		if err := shut(open, to, at); err != nil {
+		open := tx.Bucket(openBucketName(step))
+		if err := finishPoints(open, bucket, at); err != nil {
 			return err
 		}
-		to = open
+		bucket = open
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(b.counts)) {
-		if err := put(to, append(binary.BigEndian.AppendUint32(nil, uint32(at/minute)), key...), *b.counts[key]); err != nil {
+		if err := addToPoint(bucket, pointKey(at, key), *b.counts[key]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// shut moves the points that start before the given time from the open bucket to the finished one.
-func shut(open, to *bbolt.Bucket, at int64) error {
+// finishPoints moves the points that start before the given time from the open bucket to the finished one.
+func finishPoints(open, finished *bbolt.Bucket, at int64) error {
 	var keys [][]byte // deleting while iterating would skip keys
 	c := open.Cursor()
 	for k, v := c.First(); k != nil && timeOf(k) < at; k, v = c.Next() {
@@ -330,12 +371,14 @@ func shut(open, to *bbolt.Bucket, at int64) error {
 		if err != nil {
 			return fmt.Errorf("%w: %w", errDamaged, err)
 		}
+
 		key := bytes.Clone(k)
-		if err := put(to, key, counts); err != nil {
+		if err := addToPoint(finished, key, counts); err != nil {
 			return err
 		}
 		keys = append(keys, key)
 	}
+
 	for _, k := range keys {
 		if err := open.Delete(k); err != nil {
 			return err
@@ -344,75 +387,90 @@ func shut(open, to *bbolt.Bucket, at int64) error {
 	return nil
 }
 
-// put adds counts to a point, creating it if necessary.
-func put(to *bbolt.Bucket, key []byte, sum reqstats.Counts) error {
-	if had := to.Get(key); had != nil {
-		c, err := decodeCounts(had)
+// addToPoint adds counts to a point, creating it if necessary.
+func addToPoint(bucket *bbolt.Bucket, key []byte, sum reqstats.Counts) error {
+	if stored := bucket.Get(key); stored != nil {
+		c, err := decodeCounts(stored)
 		if err != nil {
 			return fmt.Errorf("%w: %w", errDamaged, err)
 		}
 		sum.Add(&c)
 	}
-	return to.Put(key, appendCounts(nil, &sum))
+	return bucket.Put(key, appendCounts(nil, &sum))
 }
 
 // drop deletes expired points. If the space left under the size limit is less than the free argument, it also
 // evicts the oldest points before the given time, finest step first. The last 60 points of each step are
 // evicted only when nothing else is left. It returns the number of bytes that still need freeing, or 0 if it
 // could not evict anything.
-func (f *file) drop(tx *bbolt.Tx, at int64, now time.Time, free int64) (over int64, err error) {
-	room, dropped := maxDrop, int64(0)
+func (f *file) drop(tx *bbolt.Tx, at int64, now time.Time, free int64) (excess int64, err error) {
+	deletionsLeft := maxDrop
+	dropped := int64(0)
 	for _, s := range Steps {
-		if _, err := dropOldest(tx, s.Seconds, now.Add(-s.Keep).Unix()-s.Seconds, nil, &room); err != nil {
+		expired := now.Add(-s.Keep).Unix() - s.Seconds
+		if _, err := dropOldest(tx, s.Seconds, expired, nil, &deletionsLeft); err != nil {
 			return 0, err
 		}
 	}
+
 	stats := f.db.Stats()
 	used := tx.Size() - int64(stats.FreePageN+stats.PendingPageN)*int64(f.db.Info().PageSize)
-	over = used - (f.maxBytes - free)
-	for _, least := range [...]int64{leastSteps, 1} {
+	excess = used - (f.maxBytes - free)
+
+	for _, keptSteps := range [...]int64{protectedSteps, 1} {
 		for _, s := range Steps {
-			if over <= 0 {
+			if excess <= 0 {
 				return 0, nil
 			}
-			freed, err := dropOldest(tx, s.Seconds, floor(at, s.Seconds)-least*s.Seconds, &over, &room)
+
+			upTo := floor(at, s.Seconds) - keptSteps*s.Seconds
+			freed, err := dropOldest(tx, s.Seconds, upTo, &excess, &deletionsLeft)
 			if err != nil {
 				return 0, err
 			}
 			dropped += freed
-			over -= freed
+			excess -= freed
 		}
 	}
+
 	if dropped == 0 {
 		return 0, nil
 	}
-	return over, nil
+	return excess, nil
 }
 
 // dropOldest deletes a step's points, oldest first, up to and including those that start at the time "last". If
 // enough is not nil, it stops at the first time boundary after freeing *enough bytes. Each deletion decrements
-// *room, and dropOldest also stops when that reaches zero.
-func dropOldest(tx *bbolt.Tx, step, last int64, enough *int64, room *int) (freed int64, err error) {
+// *deletionsLeft, and dropOldest also stops when that reaches zero.
+func dropOldest(tx *bbolt.Tx, step, last int64, enough *int64, deletionsLeft *int) (freed int64, err error) {
 	b := tx.Bucket(bucketName(step))
 	var keys [][]byte // deleting while iterating would skip keys
-	var before int64 = -1
+	var previous int64 = -1
 	c := b.Cursor()
-	for k, v := c.First(); k != nil && *room > 0; k, v = c.Next() {
+	for k, v := c.First(); k != nil && *deletionsLeft > 0; k, v = c.Next() {
 		at := timeOf(k)
-		if at > last || enough != nil && freed >= *enough && at != before {
+		freedEnough := enough != nil && freed >= *enough
+		if at > last || (freedEnough && at != previous) {
 			break
 		}
-		before = at
+
+		previous = at
 		keys = append(keys, bytes.Clone(k))
 		freed += int64(len(k)+len(v)) + pointOverhead
-		*room--
+		*deletionsLeft--
 	}
+
 	for _, k := range keys {
 		if err := b.Delete(k); err != nil {
 			return 0, err
 		}
 	}
 	return freed, nil
+}
+
+// pointKey returns the key of a series' point at a time in Unix seconds.
+func pointKey(at int64, series string) []byte {
+	return append(binary.BigEndian.AppendUint32(nil, uint32(at/minute)), series...)
 }
 
 // timeOf returns a key's time in Unix seconds.
@@ -433,34 +491,36 @@ func (f *file) begin() (tx *bbolt.Tx, err error) {
 }
 
 // read collects the points in tx that match a query.
-func read(tx *bbolt.Tx, g *accumulator) error {
+func read(tx *bbolt.Tx, result *accumulator) error {
 	return guarded(func() error {
-		err := scan(tx.Bucket(bucketName(g.query.Step)).Cursor(), g)
+		err := scan(tx.Bucket(bucketName(result.query.Step)).Cursor(), result)
 		if err == nil {
-			err = scan(tx.Bucket(openName(g.query.Step)).Cursor(), g)
+			err = scan(tx.Bucket(openBucketName(result.query.Step)).Cursor(), result)
 		}
 		return err
 	})
 }
 
-func scan(c *bbolt.Cursor, g *accumulator) error {
-	q := g.query
+func scan(c *bbolt.Cursor, result *accumulator) error {
+	q := result.query
 	for at := q.From; at < q.To; {
-		prefix := append(binary.BigEndian.AppendUint32(nil, uint32(at/minute)), keyOf(q.API, "")...)
+		prefix := pointKey(at, seriesKey(q.API, ""))
 		k, v := c.Seek(append(bytes.Clone(prefix), q.Endpoint...))
 		for ; bytes.HasPrefix(k, prefix); k, v = c.Next() {
 			endpoint := string(k[len(prefix):])
 			if q.Endpoint != "" && endpoint != q.Endpoint {
 				break
 			}
+
 			counts, err := decodeCounts(v)
 			if err != nil {
 				return fmt.Errorf("%w: %w", errDamaged, err)
 			}
-			if err := g.add(at, endpoint, &counts); err != nil {
+			if err := result.add(at, endpoint, &counts); err != nil {
 				return err
 			}
 		}
+
 		if k == nil {
 			return nil
 		}
@@ -469,12 +529,12 @@ func scan(c *bbolt.Cursor, g *accumulator) error {
 	return nil
 }
 
-// keyOf builds a series key, and split takes it apart.
-func keyOf(domain, endpoint string) string { return domain + "\x00" + endpoint }
+// seriesKey builds a series key, and splitKey takes it apart.
+func seriesKey(api, endpoint string) string { return api + "\x00" + endpoint }
 
-func split(key string) (domain, endpoint string) {
-	domain, endpoint, _ = strings.Cut(key, "\x00")
-	return domain, endpoint
+func splitKey(key string) (api, endpoint string) {
+	api, endpoint, _ = strings.Cut(key, "\x00")
+	return api, endpoint
 }
 
 // batch contains one minute's counts, by series key.

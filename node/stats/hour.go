@@ -4,10 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 
 	"go.etcd.io/bbolt"
@@ -51,13 +49,14 @@ type minuteRing struct {
 }
 
 // add adds counts to a minute.
-func (h hours) add(at int64, domain string, c *reqstats.Counts) {
-	of := h[domain]
-	if of == nil {
-		of = &minuteRing{}
-		h[domain] = of
+func (h hours) add(at int64, api string, c *reqstats.Counts) {
+	ring := h[api]
+	if ring == nil {
+		ring = &minuteRing{}
+		h[api] = ring
 	}
-	m := &of.minutes[at/minute%HourMinutes]
+
+	m := &ring.minutes[at/minute%HourMinutes]
 	if m.At > at {
 		return // the clock was set back by an hour
 	}
@@ -67,9 +66,11 @@ func (h hours) add(at int64, domain string, c *reqstats.Counts) {
 	m.Requests += c.Total()
 	m.ClientErrors += c.Failures - min(c.Failures, c.ServerErrors)
 	m.ServerErrors += c.ServerErrors
-	r := &of.recent[at/minute%RecentMinutes]
+
+	r := &ring.recent[at/minute%RecentMinutes]
 	if r.at < at {
-		r.at, r.Counts = at, reqstats.Counts{}
+		r.at = at
+		r.Counts = reqstats.Counts{}
 	}
 	if r.at == at {
 		r.Add(c)
@@ -78,8 +79,8 @@ func (h hours) add(at int64, domain string, c *reqstats.Counts) {
 
 // forget drops APIs that had no requests in the hour that ends with the given minute.
 func (h hours) forget(now int64) {
-	maps.DeleteFunc(h, func(_ string, of *minuteRing) bool {
-		return !slices.ContainsFunc(of.minutes[:], func(m Minute) bool { return m.inHour(now) })
+	maps.DeleteFunc(h, func(_ string, ring *minuteRing) bool {
+		return !slices.ContainsFunc(ring.minutes[:], func(m Minute) bool { return m.inHour(now) })
 	})
 }
 
@@ -91,22 +92,25 @@ func (m Minute) inHour(now int64) bool {
 // list returns a copy of the hour that ends with the given minute.
 func (h hours) list(now int64) []Hour {
 	list := make([]Hour, 0, len(h))
-	for domain, of := range h {
-		one := Hour{API: domain}
+	for api, ring := range h {
+		hour := Hour{API: api}
 		for i := range int64(HourMinutes) { // oldest first
-			if m := of.minutes[(now/minute+1+i)%HourMinutes]; m.inHour(now) {
-				one.Minutes = append(one.Minutes, m)
+			if m := ring.minutes[(now/minute+1+i)%HourMinutes]; m.inHour(now) {
+				hour.Minutes = append(hour.Minutes, m)
 			}
 		}
-		for i := range of.recent {
-			if r := &of.recent[i]; r.at <= now && r.at > now-RecentMinutes*minute {
-				one.Recent.Add(&r.Counts)
+
+		for i := range ring.recent {
+			if r := &ring.recent[i]; r.at <= now && r.at > now-RecentMinutes*minute {
+				hour.Recent.Add(&r.Counts)
 			}
 		}
-		if len(one.Minutes) > 0 {
-			list = append(list, one)
+
+		if len(hour.Minutes) > 0 {
+			list = append(list, hour)
 		}
 	}
+
 	slices.SortFunc(list, func(a, b Hour) int { return cmp.Compare(a.API, b.API) })
 	return list
 }
@@ -116,18 +120,21 @@ func (h hours) list(now int64) []Hour {
 func (s *Stats) Hour() []Hour {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	running := hours{}
-	s.cfg.Recorder.ReadAll(func(domain, _ string, c *reqstats.Counts) { running.add(s.minute, domain, c) })
+	s.cfg.Recorder.ReadAll(func(api, _ string, c *reqstats.Counts) { running.add(s.minute, api, c) })
 	return MergeHours([][]Hour{s.hours.list(s.minute), running.list(s.minute)})
 }
 
-// recall loads the last hour from a file that this process has not yet written to.
-func (s *Stats) recall(f *file) error {
+// loadLastHour loads the last hour from a file that this process has not yet written to.
+func (s *Stats) loadLastHour(f *file) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	return guarded(func() error {
 		return f.db.View(func(tx *bbolt.Tx) error {
-			c, domain := tx.Bucket(bucketName(minute)).Cursor(), ""
+			c := tx.Bucket(bucketName(minute)).Cursor()
+			api := ""
 			from := binary.BigEndian.AppendUint32(nil, uint32(max(0, s.minute/minute-HourMinutes+1)))
 			for k, v := c.Seek(from); len(k) > len(from); k, v = c.Next() {
 				decode := decodeTotals
@@ -138,10 +145,11 @@ func (s *Stats) recall(f *file) error {
 				if err != nil {
 					return fmt.Errorf("%w: %w", errDamaged, err)
 				}
-				if name, _, _ := bytes.Cut(k[len(from):], []byte{0}); string(name) != domain {
-					domain = string(name)
+
+				if name, _, _ := bytes.Cut(k[len(from):], []byte{0}); string(name) != api { // saves an allocation
+					api = string(name)
 				}
-				s.hours.add(timeOf(k), domain, &counts)
+				s.hours.add(timeOf(k), api, &counts)
 			}
 			return nil
 		})
@@ -162,9 +170,10 @@ func MergeHours(responses [][]Hour) []Hour {
 			sum.Recent.Add(&h.Recent)
 		}
 	}
+
 	list := make([]Hour, 0, len(all))
-	for _, domain := range slices.Sorted(maps.Keys(all)) {
-		list = append(list, *all[domain])
+	for _, api := range slices.Sorted(maps.Keys(all)) {
+		list = append(list, *all[api])
 	}
 	return list
 }
@@ -183,202 +192,4 @@ func mergeMinutes(a, b []Minute) (sum []Minute) {
 		sum = append(sum, m)
 	}
 	return sum
-}
-
-// EncodeHours encodes hours for another node. After the format byte, each hour consists of its length-prefixed
-// API name, the number of minutes, each minute's time delta and counts, and finally Recent.
-func EncodeHours(list []Hour) []byte {
-	b := []byte{format}
-	for i := range list {
-		h := &list[i]
-		b = binary.AppendUvarint(b, uint64(len(h.API)))
-		b = append(b, h.API...)
-		b = binary.AppendUvarint(b, uint64(len(h.Minutes)))
-		last := int64(0)
-		for _, m := range h.Minutes {
-			for _, n := range [...]uint64{uint64(m.At - last), m.Requests, m.ClientErrors, m.ServerErrors} {
-				b = binary.AppendUvarint(b, n)
-			}
-			last = m.At
-		}
-		b = appendCounts(b, &h.Recent)
-	}
-	return b
-}
-
-// DecodeHours decodes the output of EncodeHours.
-func DecodeHours(b []byte) ([]Hour, error) {
-	if len(b) == 0 || b[0] != format {
-		return nil, fmt.Errorf("%w: expected format %d", errEncoding, format)
-	}
-	var list []Hour
-	for r := (reader{b: b[1:]}); len(r.b) > 0; {
-		h := Hour{API: r.text()}
-		last := uint64(0)
-		for range min(r.uvarint(), HourMinutes) {
-			last += r.uvarint()
-			h.Minutes = append(h.Minutes, Minute{At: int64(last & math.MaxInt64), Requests: r.uvarint(), ClientErrors: r.uvarint(), ServerErrors: r.uvarint()})
-		}
-		h.Recent = r.counts()
-		if r.err != nil {
-			return nil, r.err
-		}
-		list = append(list, h)
-	}
-	return list, nil
-}
-
-// Counts are encoded as uvarints, both on disk and between nodes:
-//
-//	successes, failures, byGateway, micros, bytesOut
-//	number of result codes, then for each: delta from the previous code, count
-//	  (serverErrors comes first, as code 5)
-//	number of buckets, then for each: delta from the previous bucket, count
-
-// format is the version of this encoding and of the file layout.
-const format = 1
-
-// serverErrors is an otherwise unused result code. Counts.ServerErrors is encoded as the number of rejections
-// with this code, so that releases without that field can read the same format.
-const serverErrors = 5
-
-var errEncoding = errors.New("invalid statistics encoding")
-
-func appendCounts(b []byte, c *reqstats.Counts) []byte {
-	for _, n := range [...]uint64{c.Successes, c.Failures, c.ByGateway, c.Micros, c.BytesOut} {
-		b = binary.AppendUvarint(b, n)
-	}
-	rejections := c.Rejections
-	if c.ServerErrors > 0 {
-		rejections = append([]reqstats.Count{{Of: serverErrors, N: c.ServerErrors}}, rejections...)
-	}
-	return appendList(appendList(b, rejections), c.Times)
-}
-
-func appendList(b []byte, list []reqstats.Count) []byte {
-	b = binary.AppendUvarint(b, uint64(len(list)))
-	last := uint32(0)
-	for _, c := range list {
-		b = binary.AppendUvarint(b, uint64(c.Of-last))
-		b = binary.AppendUvarint(b, c.N)
-		last = c.Of
-	}
-	return b
-}
-
-// reader consumes values from b. After an error it returns zeros.
-type reader struct {
-	b   []byte
-	err error
-}
-
-func (r *reader) uvarint() uint64 {
-	n, size := binary.Uvarint(r.b)
-	if size <= 0 {
-		r.err, r.b = errEncoding, nil
-		return 0
-	}
-	r.b = r.b[size:]
-	return n
-}
-
-func (r *reader) text() string {
-	n := r.uvarint()
-	if n > uint64(len(r.b)) {
-		r.err, r.b = errEncoding, nil
-		return ""
-	}
-	s := string(r.b[:n])
-	r.b = r.b[n:]
-	return s
-}
-
-func (r *reader) counts() (c reqstats.Counts) {
-	for _, n := range [...]*uint64{&c.Successes, &c.Failures, &c.ByGateway, &c.Micros, &c.BytesOut} {
-		*n = r.uvarint()
-	}
-	c.Rejections, c.Times = r.list(), r.list()
-	if len(c.Rejections) > 0 && c.Rejections[0].Of == serverErrors {
-		c.ServerErrors = c.Rejections[0].N
-		c.Rejections = c.Rejections[1:]
-		if len(c.Rejections) == 0 {
-			c.Rejections = nil
-		}
-	}
-	return c
-}
-
-// list reads a list in ascending order. Each entry takes at least two bytes, which bounds the allocation that a
-// corrupt length can cause.
-func (r *reader) list() []reqstats.Count {
-	n := r.uvarint()
-	if n == 0 || n > uint64(len(r.b)/2) {
-		if n != 0 {
-			r.err, r.b = errEncoding, nil
-		}
-		return nil
-	}
-	list := make([]reqstats.Count, 0, n)
-	of := uint64(0)
-	for i := range n {
-		step := r.uvarint()
-		of += step
-		if step > math.MaxUint32 || of > math.MaxUint32 || i > 0 && step == 0 {
-			r.err, r.b = errEncoding, nil
-			return nil
-		}
-		list = append(list, reqstats.Count{Of: uint32(of), N: r.uvarint()})
-	}
-	return list
-}
-
-// decodeTotals decodes only the totals and ServerErrors, without allocating.
-func decodeTotals(b []byte) (reqstats.Counts, error) {
-	r := reader{b: b}
-	c := reqstats.Counts{Successes: r.uvarint(), Failures: r.uvarint(), ByGateway: r.uvarint(), Micros: r.uvarint(), BytesOut: r.uvarint()}
-	if r.uvarint() > 0 && r.uvarint() == serverErrors {
-		c.ServerErrors = r.uvarint()
-	}
-	return c, r.err
-}
-
-// decodeCounts decodes the output of appendCounts and rejects trailing bytes.
-func decodeCounts(b []byte) (reqstats.Counts, error) {
-	r := reader{b: b}
-	c := r.counts()
-	if r.err == nil && len(r.b) > 0 {
-		r.err = errEncoding
-	}
-	return c, r.err
-}
-
-// EncodePoints encodes points for another node. After the format byte, each point consists of its time as a
-// uvarint, its length-prefixed endpoint and its counts.
-func EncodePoints(points []Point) []byte {
-	b := []byte{format}
-	for i := range points {
-		p := &points[i]
-		b = binary.AppendUvarint(b, uint64(p.At))
-		b = binary.AppendUvarint(b, uint64(len(p.Endpoint)))
-		b = append(b, p.Endpoint...)
-		b = appendCounts(b, &p.Counts)
-	}
-	return b
-}
-
-// DecodePoints decodes the output of EncodePoints.
-func DecodePoints(b []byte) ([]Point, error) {
-	if len(b) == 0 || b[0] != format {
-		return nil, fmt.Errorf("%w: expected format %d", errEncoding, format)
-	}
-	var points []Point
-	for r := (reader{b: b[1:]}); len(r.b) > 0; {
-		p := Point{At: int64(r.uvarint() & math.MaxInt64), Endpoint: r.text()}
-		p.Counts = r.counts()
-		if r.err != nil {
-			return nil, r.err
-		}
-		points = append(points, p)
-	}
-	return points, nil
 }

@@ -57,6 +57,7 @@ func (q *Query) Complete(now time.Time) {
 	if from == Unset {
 		from = max(0, to-defaultSpan)
 	}
+
 	if q.Step == 0 {
 		q.Step = Steps[len(Steps)-1].Seconds
 		for _, s := range slices.Backward(Steps[:]) {
@@ -65,10 +66,12 @@ func (q *Query) Complete(now time.Time) {
 			}
 		}
 	}
+
 	if from >= to {
 		q.From, q.To = from, to
 		return
 	}
+
 	q.To = floor(to+q.Step-1, q.Step)
 	if q.From == Unset { // keep the default span from gaining an extra step
 		from = max(0, q.To-defaultSpan)
@@ -79,8 +82,8 @@ func (q *Query) Complete(now time.Time) {
 // MaxTime is the latest time that can be queried, the end of the year 9999.
 const MaxTime = 253_402_300_799
 
-// whole reports whether the query is valid and aligned to its step.
-func (q *Query) whole() bool {
+// isValid reports whether the query is valid and aligned to its step.
+func (q *Query) isValid() bool {
 	return slices.ContainsFunc(Steps[:], func(s Step) bool { return s.Seconds == q.Step }) &&
 		q.From >= 0 && q.From%q.Step == 0 && q.To%q.Step == 0 && q.To <= MaxTime+q.Step
 }
@@ -98,7 +101,7 @@ type Point struct {
 // accumulator accumulates a query's result, with one entry per time and endpoint.
 type accumulator struct {
 	query Query
-	at    map[position]*reqstats.Counts
+	sums  map[position]*reqstats.Counts
 }
 
 type position struct {
@@ -109,48 +112,52 @@ type position struct {
 func newAccumulator(q Query) *accumulator { return &accumulator{q, map[position]*reqstats.Counts{}} }
 
 // add adds counts that match the query. It returns ErrTooMany if the result is full.
-func (g *accumulator) add(at int64, endpoint string, c *reqstats.Counts) error {
-	at = floor(at, g.query.Step)
-	if at < g.query.From || at >= g.query.To || g.query.Endpoint != "" && g.query.Endpoint != endpoint {
+func (a *accumulator) add(at int64, endpoint string, c *reqstats.Counts) error {
+	at = floor(at, a.query.Step)
+	inRange := at >= a.query.From && at < a.query.To
+	isSelected := a.query.Endpoint == "" || a.query.Endpoint == endpoint
+	if !inRange || !isSelected {
 		return nil
 	}
-	to := g.at[position{at, endpoint}]
-	if to == nil {
-		if len(g.at) == MaxPoints {
+
+	sum := a.sums[position{at, endpoint}]
+	if sum == nil {
+		if len(a.sums) == MaxPoints {
 			return ErrTooMany
 		}
-		to = &reqstats.Counts{}
-		g.at[position{at, endpoint}] = to
+		sum = &reqstats.Counts{}
+		a.sums[position{at, endpoint}] = sum
 	}
-	to.Add(c)
+	sum.Add(c)
 	return nil
 }
 
 // points returns the result, sorted by time and then by endpoint.
-func (g *accumulator) points() []Point {
-	list := make([]Point, 0, len(g.at))
-	for p, c := range g.at {
+func (a *accumulator) points() []Point {
+	list := make([]Point, 0, len(a.sums))
+	for p, c := range a.sums {
 		if c.Total() > 0 {
 			list = append(list, Point{p.at, p.endpoint, *c})
 		}
 	}
-	slices.SortFunc(list, func(a, b Point) int {
-		return cmp.Or(cmp.Compare(a.At, b.At), strings.Compare(a.Endpoint, b.Endpoint))
+
+	slices.SortFunc(list, func(x, y Point) int {
+		return cmp.Or(cmp.Compare(x.At, y.At), strings.Compare(x.Endpoint, y.Endpoint))
 	})
 	return list
 }
 
 // Merge sums the members' results for one query.
 func Merge(q Query, responses [][]Point) ([]Point, error) {
-	g := newAccumulator(q)
+	result := newAccumulator(q)
 	for _, points := range responses {
 		for i := range points {
-			if err := g.add(points[i].At, points[i].Endpoint, &points[i].Counts); err != nil {
+			if err := result.add(points[i].At, points[i].Endpoint, &points[i].Counts); err != nil {
 				return nil, err
 			}
 		}
 	}
-	return g.points(), nil
+	return result.points(), nil
 }
 
 // Sum returns the total over all points.

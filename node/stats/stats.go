@@ -56,14 +56,14 @@ type Stats struct {
 
 	// mu guarantees that its holder sees each request exactly once: in the recorder, in a pending batch or in
 	// the file.
-	mu      sync.Mutex
-	minute  int64 // the current minute, in Unix seconds
-	number  uint64
-	pending []*batch // unwritten or just-written batches, oldest first
-	hours   hours    // includes what the file contained at startup
-	file    *file    // nil if it cannot be opened; to change it, also hold the writing mutex
-	failing bool     // whether the last write failed
-	damage  error    // set if the file must be set aside
+	mu        sync.Mutex
+	minute    int64 // the current minute, in Unix seconds
+	lastBatch uint64
+	pending   []*batch // unwritten or just-written batches, oldest first
+	hours     hours    // includes what the file contained at startup
+	file      *file    // nil if it cannot be opened; to change it, also hold the writing mutex
+	failing   bool     // whether the last write failed
+	damage    error    // set if the file must be set aside
 
 	stop      context.CancelFunc
 	wg        sync.WaitGroup
@@ -80,13 +80,16 @@ func Open(cfg Config) (*Stats, error) {
 		stop()
 		return nil, err
 	}
+
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	if err := s.open(); err != nil {
-		s.fails(err)
-	} else if s.file.left > 0 {
-		cfg.Logger.Warn("this node did not shut down cleanly, so its most recent statistics are missing", "since", time.Unix(s.file.left, 0).UTC())
+		s.logFailure(err)
+	} else if s.file.completeUntil > 0 {
+		cfg.Logger.Warn("this node did not shut down cleanly, so its most recent statistics are missing",
+			"since", time.Unix(s.file.completeUntil, 0).UTC())
 	}
+
 	s.wg.Go(func() { s.run(ctx) })
 	return s, nil
 }
@@ -95,34 +98,36 @@ func (s *Stats) path() string { return filepath.Join(s.cfg.Dir, fileName) }
 
 // open opens the file, replacing it if it is corrupt. The caller must hold s.writing.
 func (s *Stats) open() error {
-	f, err := s.openRecalled()
+	f, err := s.openAndLoad()
 	if errors.Is(err, errDamaged) {
 		if err = s.setAside(err); err == nil {
-			f, err = s.openRecalled()
+			f, err = s.openAndLoad()
 		}
 	}
 	if err != nil {
 		return err
 	}
-	_ = f.mark(s.cfg.Clock()) // the first write will report a failing disk
+	_ = f.markOpen(s.cfg.Clock()) // the first write will report a failing disk
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.file, s.damage = f, nil
-	if s.number < f.opened { // renumber pending batches so that they follow the file's
-		s.number = f.opened
+	s.file = f
+	s.damage = nil
+	if s.lastBatch < f.lastBatch { // renumber pending batches so that they follow the file's
+		s.lastBatch = f.lastBatch
 		for _, b := range s.pending {
-			s.number++
-			b.number = s.number
+			s.lastBatch++
+			b.number = s.lastBatch
 		}
 	}
 	return nil
 }
 
-// openRecalled opens the file and loads its last hour. The caller must hold s.writing.
-func (s *Stats) openRecalled() (*file, error) {
+// openAndLoad opens the file and loads its last hour. The caller must hold s.writing.
+func (s *Stats) openAndLoad() (*file, error) {
 	f, err := openFile(s.path(), s.cfg.MaxBytes)
 	if err == nil {
-		err = s.recall(f) // a corrupt file must not be closed; see guarded
+		err = s.loadLastHour(f) // a corrupt file must not be closed; see guarded
 	}
 	return f, err
 }
@@ -130,7 +135,8 @@ func (s *Stats) openRecalled() (*file, error) {
 // setAside renames a corrupt file, overwriting any earlier one.
 func (s *Stats) setAside(damage error) error {
 	to := s.path() + damagedSuffix
-	s.cfg.Logger.Error("the statistics file is damaged; moved it aside and started a new one", "file", s.path(), "setAside", to, "error", damage)
+	s.cfg.Logger.Error("the statistics file is damaged; moved it aside and started a new one",
+		"file", s.path(), "setAside", to, "error", damage)
 	if err := os.Rename(s.path(), to); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -157,47 +163,53 @@ func (s *Stats) run(ctx context.Context) {
 func (s *Stats) Flush(all bool) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
+
 	now := s.cfg.Clock()
 	s.mu.Lock()
 	ended := all || floor(now.Unix(), minute) != s.minute
 	if ended {
-		s.take(floor(now.Unix(), minute))
+		s.finishMinute(floor(now.Unix(), minute))
 	}
-	todo, healthy := slices.Clone(s.pending), s.file != nil && s.damage == nil
+	todo := slices.Clone(s.pending)
+	healthy := s.file != nil && s.damage == nil
 	s.mu.Unlock()
-	if !ended || len(todo) == 0 && healthy {
+
+	upToDate := len(todo) == 0 && healthy
+	if !ended || upToDate {
 		return // failed writes are only retried once per minute
 	}
+
 	if err := s.write(todo, now); err != nil {
 		s.metrics.failures.Inc()
-		s.fails(err)
+		s.logFailure(err)
 	} else if s.failing {
 		s.failing = false
 		s.cfg.Logger.Info("writing statistics succeeded again", "file", s.path())
 	}
 }
 
-// take turns the current minute's counts into a batch and starts the next minute. The caller must hold s.mu.
-func (s *Stats) take(next int64) {
+// finishMinute turns the current minute's counts into a batch and starts the next minute. The caller must hold s.mu.
+func (s *Stats) finishMinute(next int64) {
 	counts := map[string]*reqstats.Counts{}
-	s.cfg.Recorder.Take(func(domain, endpoint string, c *reqstats.Counts) {
-		s.hours.add(s.minute, domain, c)
-		key := keyOf(domain, endpoint)
-		if to := counts[key]; to != nil {
-			to.Add(c)
+	s.cfg.Recorder.Take(func(api, endpoint string, c *reqstats.Counts) {
+		s.hours.add(s.minute, api, c)
+		key := seriesKey(api, endpoint)
+		if sum := counts[key]; sum != nil {
+			sum.Add(c)
 		} else {
 			counts[key] = c
 		}
 	})
 	if len(counts) > 0 {
-		s.number++
-		s.pending = append(s.pending, &batch{s.number, s.minute, counts})
+		s.lastBatch++
+		s.pending = append(s.pending, &batch{s.lastBatch, s.minute, counts})
 	}
+
 	s.minute = next
 	s.hours.forget(next)
-	if over := len(s.pending) - maxPending; over > 0 {
-		s.metrics.lost.Add(float64(over))
-		s.pending = slices.Delete(s.pending, 0, over)
+	if excess := len(s.pending) - maxPending; excess > 0 {
+		s.metrics.lost.Add(float64(excess))
+		s.pending = slices.Delete(s.pending, 0, excess)
 	}
 }
 
@@ -206,24 +218,29 @@ func (s *Stats) write(todo []*batch, now time.Time) error {
 	s.mu.Lock()
 	damage := s.damage
 	s.mu.Unlock()
+
 	if damage != nil {
 		if err := s.setAside(damage); err != nil {
 			return err
 		}
 		s.mu.Lock()
-		s.file, s.damage = nil, nil // must not be closed; see guarded
+		s.file = nil // must not be closed; see guarded
+		s.damage = nil
 		s.mu.Unlock()
 	}
+
 	if s.file == nil {
 		if err := s.open(); err != nil {
 			return err
 		}
 	}
+
 	for _, b := range todo {
 		if err := s.file.write(b, now); err != nil {
-			s.note(err)
+			s.noteDamage(err)
 			return err
 		}
+
 		// Until the batch is removed here, readers skip it because the file already records its batch number.
 		s.mu.Lock()
 		s.pending = slices.DeleteFunc(s.pending, func(p *batch) bool { return p == b })
@@ -232,8 +249,8 @@ func (s *Stats) write(todo []*batch, now time.Time) error {
 	return nil
 }
 
-// note schedules a corrupt file to be set aside at the next write.
-func (s *Stats) note(err error) {
+// noteDamage schedules a corrupt file to be set aside at the next write.
+func (s *Stats) noteDamage(err error) {
 	if errors.Is(err, errDamaged) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -241,20 +258,22 @@ func (s *Stats) note(err error) {
 	}
 }
 
-// fails logs the start of a write outage. The caller must hold s.writing.
-func (s *Stats) fails(err error) {
+// logFailure logs the start of a write outage. The caller must hold s.writing.
+func (s *Stats) logFailure(err error) {
 	if !s.failing {
 		s.failing = true
-		s.cfg.Logger.Error("cannot write statistics; retrying every minute, requests are unaffected", "file", s.path(), "keptMinutes", maxPending, "error", err)
+		s.cfg.Logger.Error("cannot write statistics; retrying every minute, requests are unaffected",
+			"file", s.path(), "keptMinutes", maxPending, "error", err)
 	}
 }
 
 // Query returns this node's points, including counts that have not been written yet. It may return ErrTooMany.
 func (s *Stats) Query(q Query) ([]Point, error) {
-	if !q.whole() {
+	if !q.isValid() {
 		return nil, fmt.Errorf("invalid statistics query: %+v", q)
 	}
-	g := newAccumulator(q)
+
+	result := newAccumulator(q)
 	s.mu.Lock()
 	if s.file == nil || s.damage != nil {
 		s.mu.Unlock()
@@ -263,48 +282,52 @@ func (s *Stats) Query(q Query) ([]Point, error) {
 	tx, err := s.file.begin()
 	if err != nil {
 		s.mu.Unlock()
-		s.note(err)
+		s.noteDamage(err)
 		return nil, err
 	}
-	pending, running := slices.Clone(s.pending), s.minute
+
+	pending := slices.Clone(s.pending)
+	running := s.minute
 	s.cfg.Recorder.Read(q.API, func(endpoint string, c *reqstats.Counts) {
 		if err == nil {
-			err = g.add(running, endpoint, c)
+			err = result.add(running, endpoint, c)
 		}
 	})
 	s.mu.Unlock()
+
 	if err == nil {
-		err = collect(tx, g, pending)
+		err = collect(tx, result, pending)
 	}
 	if errors.Is(err, errDamaged) {
-		s.note(err) // the transaction must not be rolled back; see guarded
+		s.noteDamage(err) // the transaction must not be rolled back; see guarded
 		return nil, err
 	}
 	if err := errors.Join(err, tx.Rollback()); err != nil {
 		return nil, err
 	}
-	return g.points(), nil
+	return result.points(), nil
 }
 
 // collect reads points from tx and from the pending batches that tx does not include.
-func collect(tx *bbolt.Tx, g *accumulator, pending []*batch) error {
-	written, err := last(tx)
+func collect(tx *bbolt.Tx, result *accumulator, pending []*batch) error {
+	written, err := lastBatchIn(tx)
 	if err != nil {
 		return err
 	}
+
 	for _, b := range pending {
 		if b.number <= written {
 			continue
 		}
 		for key, c := range b.counts {
-			if domain, endpoint := split(key); domain == g.query.API {
-				if err := g.add(b.at, endpoint, c); err != nil {
+			if api, endpoint := splitKey(key); api == result.query.API {
+				if err := result.add(b.at, endpoint, c); err != nil {
 					return err
 				}
 			}
 		}
 	}
-	return read(tx, g)
+	return read(tx, result)
 }
 
 // Close flushes the remaining counts, however long the disk takes. Requests counted afterwards are lost. It is
@@ -324,6 +347,7 @@ func (s *Stats) close() error {
 	defer s.writing.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	f := s.file
 	s.file = nil
 	if f == nil || s.damage != nil {
@@ -346,13 +370,16 @@ type metrics struct{ failures, lost prometheus.Counter }
 
 func (m *metrics) register(reg prometheus.Registerer, size func() float64) error {
 	m.failures = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "tollgate_stats_write_failures_total", Help: "Failed writes to the statistics file. The node retries a minute later.",
+		Name: "tollgate_stats_write_failures_total",
+		Help: "Failed writes to the statistics file. The node retries a minute later.",
 	})
 	m.lost = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "tollgate_stats_lost_minutes_total", Help: "Minutes of statistics lost because writes kept failing.",
+		Name: "tollgate_stats_lost_minutes_total",
+		Help: "Minutes of statistics lost because writes kept failing.",
 	})
 	bytes := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "tollgate_stats_file_bytes", Help: "Size of the statistics file (limit: --stats-max-bytes).",
+		Name: "tollgate_stats_file_bytes",
+		Help: "Size of the statistics file (limit: --stats-max-bytes).",
 	}, size)
 	return errors.Join(reg.Register(m.failures), reg.Register(m.lost), reg.Register(bytes))
 }

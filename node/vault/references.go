@@ -29,24 +29,28 @@ type References struct {
 func (r *References) Uses(entries []catalog.Entry) (uses []Use, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	parsed := map[uint64]*config.API{}
 	for _, e := range entries {
 		for _, rev := range []catalog.Revision{e.Deployed, e.Draft} {
 			if _, done := parsed[rev.Serial]; done || rev.Number == 0 {
 				continue
 			}
-			d, known := r.parsed[rev.Serial]
+
+			api, known := r.parsed[rev.Serial]
 			if !known {
-				if d, err = parseIfReferring(&rev); err != nil {
+				if api, err = parseIfReferring(&rev); err != nil {
 					return nil, fmt.Errorf("API %q, revision %d: cannot read the stored document: %w", e.Key, rev.Number, err)
 				}
 			}
-			parsed[rev.Serial] = d
-			if d != nil {
-				uses = append(uses, Use{d, rev.Serial == e.Deployed.Serial})
+
+			parsed[rev.Serial] = api
+			if api != nil {
+				uses = append(uses, Use{api, rev.Serial == e.Deployed.Serial})
 			}
 		}
 	}
+
 	r.parsed = parsed
 	return uses, nil
 }
@@ -57,10 +61,13 @@ func parseIfReferring(rev *catalog.Revision) (*config.API, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// JSON can spell any character of a reference as \u00XX.
-	if !bytes.Contains(stored, []byte("${secret:")) && !bytes.Contains(stored, []byte(`\u00`)) || !formats.IsNative(stored) {
+	mayRefer := bytes.Contains(stored, []byte("${secret:")) || bytes.Contains(stored, []byte(`\u00`))
+	if !mayRefer || !formats.IsNative(stored) {
 		return nil, nil
 	}
+
 	doc, err := formats.Parse(stored, reader.Options{})
 	if err != nil || len(doc.API.Secrets) == 0 {
 		return nil, err

@@ -1,5 +1,5 @@
 // Package vault encrypts and decrypts the secrets that APIs refer to as ${secret:NAME}. Package store replicates
-// only the ciphertext, and config.Domain.WithSecrets inserts the values into an API.
+// only the ciphertext, and config.API.WithSecrets inserts the values into an API.
 package vault
 
 import (
@@ -21,7 +21,8 @@ type Keys interface {
 }
 
 // ErrNoKey means that the node has nothing to encrypt secrets with.
-var ErrNoKey = errors.New("this cluster has no cluster key to encrypt secrets with: generate one with tollgate keygen, and start every node with --cluster-key-file")
+var ErrNoKey = errors.New("this cluster has no cluster key to encrypt secrets with: " +
+	"generate one with tollgate keygen, and start every node with --cluster-key-file")
 
 // Vault seals and opens secrets. With nil Keys, it can do neither.
 type Vault struct{ Keys Keys }
@@ -46,15 +47,16 @@ func (v Vault) Open(s store.Secret) (value string, lasting bool, err error) {
 	return string(raw), lasting, err
 }
 
-// Values returns the values for config.Domain.WithSecrets. It leaves out the secrets that don't exist, cannot be
+// Values returns the values for config.API.WithSecrets. It leaves out the secrets that don't exist, cannot be
 // decrypted or don't allow the API.
-func (v Vault) Values(d *config.API, all store.Secrets) map[string]string {
-	if len(d.Secrets) == 0 {
+func (v Vault) Values(api *config.API, all store.Secrets) map[string]string {
+	if len(api.Secrets) == 0 {
 		return nil
 	}
+
 	values := map[string]string{}
-	for _, name := range d.Secrets {
-		if s, ok := all[name]; ok && s.Allows(d.Key) {
+	for _, name := range api.Secrets {
+		if s, ok := all[name]; ok && s.Allows(api.Key) {
 			if value, _, err := v.Open(s); err == nil {
 				values[name] = value
 			}

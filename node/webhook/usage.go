@@ -40,12 +40,12 @@ type UsageLog interface {
 type UsageSender struct {
 	receiver
 	log          UsageLog
-	cluster      func() string // returns the cluster's ID
+	clusterID    func() string // returns the cluster's ID
 	logger       *slog.Logger
 	pollInterval time.Duration
 	failures     prometheus.Counter
 	failingSince prometheus.Gauge
-	fails        bool // whether the latest attempt failed
+	failing      bool // whether the latest attempt failed
 }
 
 // UsageConfig configures a UsageSender.
@@ -65,90 +65,106 @@ type UsageConfig struct {
 func NewUsageSender(cfg UsageConfig) *UsageSender {
 	to := newReceiver(cfg.URL, cfg.Key, usageTimeout)
 	to.token = cfg.Token
-	h := &UsageSender{
-		receiver: to, log: cfg.Log, cluster: cfg.ClusterID, logger: cfg.Logger, pollInterval: usagePollInterval,
+
+	s := &UsageSender{
+		receiver:     to,
+		log:          cfg.Log,
+		clusterID:    cfg.ClusterID,
+		logger:       cfg.Logger,
+		pollInterval: usagePollInterval,
 		failures: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "tollgate_usage_webhook_failures_total", Help: "Failed attempts to send usage records to --usage-webhook.",
+			Name: "tollgate_usage_webhook_failures_total",
+			Help: "Failed attempts to send usage records to --usage-webhook.",
 		}),
 		failingSince: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "tollgate_usage_webhook_failing_since_seconds", Help: "Unix time since which usage records have been waiting for --usage-webhook to accept them. It is 0 when delivery works, and on followers.",
+			Name: "tollgate_usage_webhook_failing_since_seconds",
+			Help: "Unix time since which usage records have been waiting for --usage-webhook to accept them. " +
+				"It is 0 when delivery works, and on followers.",
 		}),
 	}
-	cfg.Registry.MustRegister(h.failures, h.failingSince)
-	return h
+
+	cfg.Registry.MustRegister(s.failures, s.failingSince)
+	return s
 }
 
 // Run sends records until ctx is canceled.
-func (h *UsageSender) Run(ctx context.Context) {
-	pause, requested := h.pollInterval, time.Duration(0)
+func (s *UsageSender) Run(ctx context.Context) {
+	delay := s.pollInterval
+	requested := time.Duration(0)
 	for {
-		t := time.NewTimer(max(pause, requested))
+		t := time.NewTimer(max(delay, requested))
 		select {
 		case <-ctx.Done():
 			t.Stop()
 			return
 		case <-t.C:
 		}
-		n, err := h.sendAll(ctx)
-		h.note(err)
+
+		n, err := s.sendAll(ctx)
+		s.recordAttempt(err)
 		requested = retryAfter(err, usageRetryAfter)
+
 		switch {
 		case err != nil:
-			pause = min(max(2*pause, h.pollInterval), usageMaxBackoff)
+			delay = min(max(2*delay, s.pollInterval), usageMaxBackoff)
 			if ctx.Err() == nil {
-				h.logger.Warn("cannot deliver usage records to --usage-webhook; retrying", "error", err, "pause", max(pause, requested).String())
+				s.logger.Warn("cannot deliver usage records to --usage-webhook; retrying",
+					"error", err, "pause", max(delay, requested).String())
 			}
 		case n == usageAhead: // there are more
-			pause = 0
+			delay = 0
 		default:
-			pause = h.pollInterval
+			delay = s.pollInterval
 		}
 	}
 }
 
-// note updates the metrics after an attempt.
-func (h *UsageSender) note(err error) {
+// recordAttempt updates the metrics after an attempt.
+func (s *UsageSender) recordAttempt(err error) {
 	switch {
 	case err == nil:
-		h.failingSince.Set(0)
-	case !h.fails:
-		h.failingSince.SetToCurrentTime()
+		s.failingSince.Set(0)
+	case !s.failing:
+		s.failingSince.SetToCurrentTime()
 	}
-	h.fails = err != nil
-	if h.fails {
-		h.failures.Inc()
+
+	s.failing = err != nil
+	if s.failing {
+		s.failures.Inc()
 	}
 }
 
 // sendAll sends the next records in batches and returns how many it sent.
-func (h *UsageSender) sendAll(ctx context.Context) (int, error) {
-	list, err := h.log.UnsentUsage(usageAhead)
+func (s *UsageSender) sendAll(ctx context.Context) (int, error) {
+	list, err := s.log.UnsentUsage(usageAhead)
 	if err != nil {
 		return 0, err
 	}
+
 	for batch := range slices.Chunk(list, usageBatch) {
-		if err := h.send(ctx, batch); err != nil {
+		if err := s.send(ctx, batch); err != nil {
 			return 0, err
 		}
-		h.note(nil)
+		s.recordAttempt(nil)
 	}
 	return len(list), nil
 }
 
 // send posts one batch and marks it as delivered.
-func (h *UsageSender) send(ctx context.Context, list []usage.Record) error {
+func (s *UsageSender) send(ctx context.Context, list []usage.Record) error {
 	events := make([]api.UsageEvent, len(list))
 	for i := range list {
-		events[i] = newUsageEvent(&list[i], h.cluster())
+		events[i] = newUsageEvent(&list[i], s.clusterID())
 	}
 	body, err := json.Marshal(events)
 	if err != nil {
 		return err
 	}
-	if err := h.post(ctx, "application/cloudevents-batch+json", body); err != nil {
+
+	if err := s.post(ctx, "application/cloudevents-batch+json", body); err != nil {
 		return err
 	}
-	if err := h.log.ConfirmUsage(ctx, &list[len(list)-1]); err != nil {
+	if err := s.log.ConfirmUsage(ctx, &list[len(list)-1]); err != nil {
 		return fmt.Errorf("the receiver accepted them, but will get them again: %w", err)
 	}
 	return nil
@@ -157,13 +173,29 @@ func (h *UsageSender) send(ctx context.Context, list []usage.Record) error {
 // newUsageEvent converts a record to a CloudEvent whose ID is stable across retries and nodes.
 func newUsageEvent(r *usage.Record, cluster string) api.UsageEvent {
 	e := api.UsageEvent{
-		SpecVersion: "1.0", ID: r.EventID(cluster), Source: "tollgate/" + cluster, Type: "tollgate.usage",
-		Subject: r.CallerName(), Time: r.EventTime(), ContentType: "application/json",
+		SpecVersion: "1.0",
+		ID:          r.EventID(cluster),
+		Source:      "tollgate/" + cluster,
+		Type:        "tollgate.usage",
+		Subject:     r.CallerName(),
+		Time:        r.EventTime(),
+		ContentType: "application/json",
 		Data: api.UsageRecord{
-			Domain: r.Owner, Series: r.Series(), Condition: admin.NewUsageLimit(r.Name), Meter: r.Meter, Caller: r.CallerName(), KeyPrefix: r.Key.Prefix,
-			Begin: r.Begin(), End: r.End(), Units: r.Units, Lost: r.Lost, Late: r.Late, Prepaid: r.Name.Prepaid,
+			Domain:    r.Owner,
+			Series:    r.Series(),
+			Condition: admin.NewUsageLimit(r.Name),
+			Meter:     r.Meter,
+			Caller:    r.CallerName(),
+			KeyPrefix: r.Key.Prefix,
+			Begin:     r.Begin(),
+			End:       r.End(),
+			Units:     r.Units,
+			Lost:      r.Lost,
+			Late:      r.Late,
+			Prepaid:   r.Name.Prepaid,
 		},
 	}
+
 	if c := r.Consumer; c != nil {
 		e.Data.Consumer = &api.UsageConsumer{Name: c.Name, Plan: c.Plan, Labels: map[string]string{}}
 		for _, l := range c.Labels {

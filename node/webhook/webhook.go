@@ -45,7 +45,7 @@ func (e *statusError) Error() string { return fmt.Sprintf("the receiver returned
 
 // retryAfter returns the Retry-After delay in err, capped at limit.
 func retryAfter(err error, limit time.Duration) time.Duration {
-	if failed := (*statusError)(nil); errors.As(err, &failed) {
+	if failed, ok := errors.AsType[*statusError](err); ok {
 		return min(failed.retryAfter, limit)
 	}
 	return 0
@@ -63,7 +63,13 @@ func parseRetryAfter(value string) time.Duration {
 }
 
 func newReceiver(url string, key []byte, timeout time.Duration) receiver {
-	return receiver{url: url, key: key, client: &http.Client{Timeout: timeout, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}}
+	return receiver{
+		url: url,
+		key: key,
+		client: &http.Client{Timeout: timeout, CheckRedirect: func(*http.Request, []*http.Request) error {
+			return http.ErrUseLastResponse
+		}},
+	}
 }
 
 // post makes one delivery attempt. The signature covers the timestamp as well as the body, which lets receivers
@@ -71,38 +77,45 @@ func newReceiver(url string, key []byte, timeout time.Duration) receiver {
 func (r receiver) post(ctx context.Context, contentType string, body []byte) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.url, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
-	at := strconv.FormatInt(time.Now().Unix(), 10)
+
+	timestamp := strconv.FormatInt(time.Now().Unix(), 10)
 	req.Header.Set("Content-Type", contentType)
 	req.Header.Set("User-Agent", "tollgate-events")
-	req.Header.Set("X-Tollgate-Timestamp", at)
+	req.Header.Set("X-Tollgate-Timestamp", timestamp)
 	if r.token != "" {
 		req.Header.Set("Authorization", "Bearer "+r.token)
 	}
 	if len(r.key) > 0 {
 		mac := hmac.New(sha256.New, r.key)
-		mac.Write(append([]byte(at+"."), body...))
+		mac.Write(append([]byte(timestamp+"."), body...))
 		req.Header.Set("X-Tollgate-Signature", "sha256="+hex.EncodeToString(mac.Sum(nil)))
 	}
+
 	resp, err := r.client.Do(req)
-	if failed := (*url.Error)(nil); errors.As(err, &failed) {
+	if failed, ok := errors.AsType[*url.Error](err); ok {
 		return failed.Err // omit the URL, which may contain a secret
 	}
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	// Drain the body so that the connection can be reused. Only the status decides the outcome.
-	defer time.AfterFunc(drainTimeout, cancel).Stop()
+	timeout := time.AfterFunc(drainTimeout, cancel)
+	defer timeout.Stop()
 	_, _ = io.Copy(io.Discard, io.LimitReader(resp.Body, 64<<10))
+
 	switch resp.StatusCode / 100 {
 	case 2:
 		return nil
 	case 3:
-		return fmt.Errorf("the receiver returned HTTP %d, and redirects are not followed: configure the final URL", resp.StatusCode)
+		return fmt.Errorf("the receiver returned HTTP %d, and redirects are not followed: configure the final URL",
+			resp.StatusCode)
 	}
 	return &statusError{resp.StatusCode, parseRetryAfter(resp.Header.Get("Retry-After"))}
 }
@@ -122,22 +135,25 @@ const (
 // EventSender delivers events to a URL, one at a time.
 type EventSender struct {
 	receiver
-	logger *slog.Logger
-	queue  chan api.Event
-	pause  time.Duration
+	logger  *slog.Logger
+	queue   chan api.Event
+	backoff time.Duration
 }
 
 // NewEventSender returns a sender that signs its requests with key, unless key is empty. Call Run to start it.
 func NewEventSender(url string, key []byte, logger *slog.Logger) *EventSender {
 	return &EventSender{
-		receiver: newReceiver(url, key, eventTimeout), logger: logger, queue: make(chan api.Event, eventQueue), pause: eventBackoff,
+		receiver: newReceiver(url, key, eventTimeout),
+		logger:   logger,
+		queue:    make(chan api.Event, eventQueue),
+		backoff:  eventBackoff,
 	}
 }
 
 // Enqueue queues an event for delivery. It returns false if the queue is full.
-func (h *EventSender) Enqueue(e api.Event) bool {
+func (s *EventSender) Enqueue(e api.Event) bool {
 	select {
-	case h.queue <- e:
+	case s.queue <- e:
 		return true
 	default:
 		return false
@@ -145,13 +161,13 @@ func (h *EventSender) Enqueue(e api.Event) bool {
 }
 
 // Run delivers events until ctx is canceled.
-func (h *EventSender) Run(ctx context.Context) {
+func (s *EventSender) Run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case e := <-h.queue:
-			h.deliver(ctx, e)
+		case e := <-s.queue:
+			s.deliver(ctx, e)
 		}
 	}
 }
@@ -160,12 +176,13 @@ func (h *EventSender) Run(ctx context.Context) {
 var ErrUnwanted = errors.New("the event is unwanted")
 
 // Send makes one attempt to deliver an event, for callers that keep track of retries themselves.
-func (h *EventSender) Send(ctx context.Context, e api.Event) error {
+func (s *EventSender) Send(ctx context.Context, e api.Event) error {
 	body, err := json.Marshal(e)
 	if err != nil {
 		return err
 	}
-	err = h.post(ctx, "application/json", body)
+
+	err = s.post(ctx, "application/json", body)
 	if failed, ok := errors.AsType[*statusError](err); ok {
 		switch failed.status {
 		case http.StatusBadRequest, http.StatusConflict, http.StatusUnprocessableEntity:
@@ -176,27 +193,31 @@ func (h *EventSender) Send(ctx context.Context, e api.Event) error {
 }
 
 // deliver tries to deliver an event up to eventAttempts times.
-func (h *EventSender) deliver(ctx context.Context, e api.Event) {
+func (s *EventSender) deliver(ctx context.Context, e api.Event) {
 	body, err := json.Marshal(e)
 	if err != nil { // cannot happen: it has only plain fields
 		return
 	}
-	pause := h.pause
+
+	backoff := s.backoff
 	for attempt := 1; ; attempt++ {
-		if err = h.post(ctx, "application/json", body); err == nil || ctx.Err() != nil {
+		err = s.post(ctx, "application/json", body)
+		if err == nil || ctx.Err() != nil {
 			return
 		}
 		if attempt == eventAttempts {
-			h.logger.Error("cannot deliver an event to the webhook", "error", err, "attempts", attempt, "domain", e.Domain, "percent", e.Percent)
+			s.logger.Error("cannot deliver an event to the webhook",
+				"error", err, "attempts", attempt, "domain", e.Domain, "percent", e.Percent)
 			return
 		}
-		t := time.NewTimer(max(pause, retryAfter(err, eventRetryAfter)))
+
+		t := time.NewTimer(max(backoff, retryAfter(err, eventRetryAfter)))
 		select {
 		case <-ctx.Done():
 			t.Stop()
 			return
 		case <-t.C:
 		}
-		pause *= 2
+		backoff *= 2
 	}
 }

@@ -16,7 +16,16 @@ func terminate(p *os.Process) { _ = p.Signal(syscall.SIGTERM) }
 // exitedCleanly reports whether a process exited cleanly after SIGTERM. Dying of the signal counts, because the
 // process may not have installed its handler yet.
 func exitedCleanly(state *os.ProcessState) bool {
+	if state.Success() {
+		return true
+	}
 	status, ok := state.Sys().(syscall.WaitStatus)
-	return state.Success() || ok && (status.Signaled() && status.Signal() == syscall.SIGTERM ||
-		status.Exited() && status.ExitStatus() == 128+int(syscall.SIGTERM)) // the convention of shells and HAProxy
+	if !ok {
+		return false
+	}
+
+	if status.Signaled() {
+		return status.Signal() == syscall.SIGTERM
+	}
+	return status.Exited() && status.ExitStatus() == 128+int(syscall.SIGTERM) // the convention of shells and HAProxy
 }

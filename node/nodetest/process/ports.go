@@ -28,21 +28,24 @@ var handedOut = struct {
 func FreePort() (int, error) {
 	handedOut.Lock()
 	defer handedOut.Unlock()
-	var last error
+
+	var lastErr error
 	for range portAttempts {
 		port := lowestPort + rand.IntN(highestPort-lowestPort)
 		if handedOut.ports[port] {
 			continue
 		}
-		last = CheckFree(address(port))
-		if last != nil {
+		lastErr = CheckFree(address(port))
+		if lastErr != nil {
 			continue
 		}
+
 		handedOut.ports[port] = true
 		return port, nil
 	}
+
 	return 0, fmt.Errorf("found no free port between %d and %d in %d attempts, %d are handed out; the last error: %w",
-		lowestPort, highestPort-1, portAttempts, len(handedOut.ports), last)
+		lowestPort, highestPort-1, portAttempts, len(handedOut.ports), lastErr)
 }
 
 // FreeAddress returns a loopback host:port using FreePort.
@@ -65,6 +68,7 @@ func CheckFree(address string) error {
 	if err != nil {
 		return err
 	}
+
 	err = bind(parsed)
 	if err != nil {
 		return fmt.Errorf("bind %s: %w", address, err)

@@ -47,9 +47,9 @@ type Process struct {
 	died func(*Process)
 	// signals is a lock that prevents signaling the process while it is being reaped, since its PID could then
 	// be reused.
-	signals sync.Mutex
-	ended   bool // reaped, so it must not be signaled
-	wanted  bool // the exit is expected
+	signals      sync.Mutex
+	ended        bool // reaped, so it must not be signaled
+	exitExpected bool // the exit is expected
 }
 
 // Start runs a command in a new process group, so that Ctrl-C reaches only the parent, which then stops its
@@ -60,12 +60,14 @@ func Start(c Command) (*Process, error) {
 		return nil, fmt.Errorf("%s: its log: %w", c.Name, err)
 	}
 	defer out.Close() // the child has its own descriptor
+
 	cmd := exec.Command(c.Path, c.Args...)
 	c.prepare(cmd)
 	cmd.Stdout, cmd.Stderr = out, out
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("%s does not start: %w", c.Name, err)
 	}
+
 	p := &Process{name: c.Name, log: c.Log, cmd: cmd, done: make(chan struct{}), died: c.Died}
 	go p.wait() // Stop and Kill wait for it
 	return p, nil
@@ -85,6 +87,7 @@ func (c *Command) prepare(cmd *exec.Cmd) {
 	if orphaned == 0 {
 		orphaned = syscall.SIGKILL
 	}
+
 	cmd.Dir = c.Dir
 	cmd.Env = append(withoutSettings(os.Environ()), c.Env...)
 	cmd.SysProcAttr = attributes(orphaned)
@@ -93,16 +96,18 @@ func (c *Command) prepare(cmd *exec.Cmd) {
 // wait reaps the process and reports its exit.
 func (p *Process) wait() {
 	awaitEnd(p.cmd)
+
 	p.signals.Lock()
 	if p.cmd.ProcessState == nil { // not reaped yet, so the PID is still valid
 		signalGroup(p.cmd.Process, syscall.SIGKILL) // kill any remaining children
 		_ = p.cmd.Wait()                            // the result is in ProcessState
 	}
 	p.ended = true
-	wanted := p.wanted
+	expected := p.exitExpected
 	p.signals.Unlock()
+
 	close(p.done)
-	if !wanted && p.died != nil {
+	if !expected && p.died != nil {
 		p.died(p)
 	}
 }
@@ -157,13 +162,13 @@ func (p *Process) Signal(s syscall.Signal) {
 func (p *Process) MayEnd() {
 	p.signals.Lock()
 	defer p.signals.Unlock()
-	p.wanted = true
+	p.exitExpected = true
 }
 
 // Kill sends SIGKILL to the process group and waits for the process to exit. It is idempotent.
 func (p *Process) Kill() {
 	p.signals.Lock()
-	p.wanted = true
+	p.exitExpected = true
 	if !p.ended {
 		signalGroup(p.cmd.Process, syscall.SIGKILL)
 	}
@@ -177,18 +182,21 @@ func (p *Process) Stop(ctx context.Context) error {
 	if err := p.Err(); err != nil {
 		return err
 	}
+
 	p.signals.Lock()
-	p.wanted = true
+	p.exitExpected = true
 	if !p.ended {
 		terminate(p.cmd.Process)
 	}
 	p.signals.Unlock()
+
 	select {
 	case <-p.done:
 	case <-ctx.Done():
 		p.Kill()
 		return fmt.Errorf("%s did not stop in time and was killed\n%s", p.name, Tail(p.log))
 	}
+
 	if exitedCleanly(p.cmd.ProcessState) {
 		return nil
 	}
@@ -202,30 +210,34 @@ const (
 )
 
 // Await calls the try function until it succeeds. Await fails if the timeout expires, ctx is canceled or the
-// process exits. The context passed to try covers one attempt. The "what" string completes the error message
+// process exits. The context passed to try covers one attempt. The condition completes the error message
 // "waited 10s until …".
-func (p *Process) Await(ctx context.Context, timeout time.Duration, what string, try func(context.Context) error) error {
+func (p *Process) Await(ctx context.Context, timeout time.Duration, condition string, try func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	began := time.Now()
-	pause := time.NewTicker(pollInterval)
-	defer pause.Stop()
+	tick := time.NewTicker(pollInterval)
+	defer tick.Stop()
+
 	for {
-		attempt, done := context.WithTimeout(ctx, tryTimeout)
+		attempt, cancelAttempt := context.WithTimeout(ctx, tryTimeout)
 		err := try(attempt)
-		done()
-		if died := p.Err(); died != nil { // even a success doesn't count, since another process may have responded
-			return died
+		cancelAttempt()
+
+		if exitErr := p.Err(); exitErr != nil { // even a success doesn't count, since another process may have responded
+			return exitErr
 		}
 		if err == nil {
 			return nil
 		}
+
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("waited %v until %s: %w; the last of the output of %s:\n%s",
-				time.Since(began).Round(time.Millisecond), what, err, p.name, Tail(p.log))
+				time.Since(began).Round(time.Millisecond), condition, err, p.name, Tail(p.log))
 		case <-p.done:
-		case <-pause.C:
+		case <-tick.C:
 		}
 	}
 }
@@ -249,6 +261,7 @@ func (p *Process) AwaitOK(ctx context.Context, timeout time.Duration, url string
 		if err != nil {
 			return err
 		}
+
 		resp, err := client.Do(req)
 		if err != nil {
 			return err
@@ -276,21 +289,23 @@ func Tail(path string) string {
 	if strings.TrimSpace(text) == "" {
 		return "  (it wrote nothing)"
 	}
+
 	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
 	lines = lines[max(0, len(lines)-lastLines):]
 	return "  " + strings.Join(lines, "\n  ")
 }
 
-func readLast(path string, most int64) (string, error) {
+func readLast(path string, maxBytes int64) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return "", err
 	}
 	defer f.Close()
+
 	info, err := f.Stat()
 	if err != nil {
 		return "", err
 	}
-	raw, err := io.ReadAll(io.NewSectionReader(f, max(0, info.Size()-most), most))
+	raw, err := io.ReadAll(io.NewSectionReader(f, max(0, info.Size()-maxBytes), maxBytes))
 	return string(raw), err
 }

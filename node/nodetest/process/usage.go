@@ -13,7 +13,8 @@ var ErrNoProc = errors.New("what a process uses is read from /proc, which is Lin
 // exited, only the children that it reaped are still included, so the total can decrease if it leaves others
 // behind.
 func CPU(processes ...*Process) (float64, error) {
-	total, running := 0.0, map[int]*Process{}
+	total := 0.0
+	running := map[int]*Process{}
 	for _, p := range processes {
 		select {
 		case <-p.done:
@@ -25,10 +26,12 @@ func CPU(processes ...*Process) (float64, error) {
 	if len(running) == 0 {
 		return total, nil
 	}
+
 	used, err := groupCPU(running)
 	if err != nil {
 		return 0, err
 	}
+
 	for pid, p := range running {
 		if seconds, ok := used[pid]; ok {
 			total += seconds
@@ -69,10 +72,11 @@ func (p *Process) DiskWritten() (uint64, error) {
 		return endedDiskWritten(p.cmd.ProcessState)
 	default:
 	}
+
 	if err == nil {
 		return n, nil
 	}
-	if over(p.PID()) {
+	if hasExited(p.PID()) {
 		<-p.done
 		return endedDiskWritten(p.cmd.ProcessState)
 	}
@@ -80,9 +84,9 @@ func (p *Process) DiskWritten() (uint64, error) {
 }
 
 // unavailableError returns the error for a measurement that is unavailable.
-func (p *Process) unavailableError(what string, err error) error {
+func (p *Process) unavailableError(measurement string, err error) error {
 	if ended := p.Err(); ended != nil {
 		err = ended
 	}
-	return fmt.Errorf("%s: %s: %w", p.name, what, err)
+	return fmt.Errorf("%s: %s: %w", p.name, measurement, err)
 }

@@ -37,7 +37,9 @@ func groupCPU(running map[int]*Process) (map[int]float64, error) {
 	if len(all) == 0 {
 		return nil, fmt.Errorf("%w (it is empty)", ErrNoProc)
 	}
-	ticks, leader := map[int]uint64{}, map[int]bool{}
+
+	ticks := map[int]uint64{}
+	leader := map[int]bool{}
 	for _, candidate := range all {
 		stat, err := candidate.Stat()
 		switch {
@@ -50,12 +52,16 @@ func groupCPU(running map[int]*Process) (map[int]float64, error) {
 		case running[stat.PGRP] == nil:
 			continue
 		}
+
 		// A child's time moves into CUTime when it is reaped.
-		ticks[stat.PGRP] += uint64(stat.UTime) + uint64(stat.STime) + uint64(max(stat.CUTime, 0)) + uint64(max(stat.CSTime, 0))
+		self := uint64(stat.UTime) + uint64(stat.STime)
+		children := uint64(max(stat.CUTime, 0)) + uint64(max(stat.CSTime, 0))
+		ticks[stat.PGRP] += self + children
 		if candidate.PID == stat.PGRP {
 			leader[stat.PGRP] = true
 		}
 	}
+
 	used := map[int]float64{}
 	for pid := range leader {
 		used[pid] = float64(ticks[pid]) / userHZ
@@ -68,14 +74,16 @@ func gone(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ESRCH)
 }
 
-// over reports whether a process has exited, even if it has not been reaped.
-func over(pid int) bool {
+// hasExited reports whether a process has exited, even if it has not been reaped.
+func hasExited(pid int) bool {
 	running, err := openProcess(pid)
 	if err != nil {
 		return gone(err)
 	}
+
 	stat, err := running.Stat()
-	return err != nil && gone(err) || stat.State == "Z" || stat.State == "X"
+	isZombieOrDead := stat.State == "Z" || stat.State == "X"
+	return gone(err) || isZombieOrDead
 }
 
 func openProcess(pid int) (procfs.Proc, error) {
@@ -92,6 +100,7 @@ func peakMemory(pid int) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	status, err := running.NewStatus()
 	if err != nil {
 		return 0, err
@@ -117,5 +126,7 @@ func endedDiskWritten(state *os.ProcessState) (uint64, error) {
 	if !ok {
 		return 0, errors.New("the system does not tell what a process wrote that has ended")
 	}
-	return uint64(usage.Oublock) * 512, nil
+
+	const blockBytes = 512
+	return uint64(usage.Oublock) * blockBytes, nil
 }

@@ -6,7 +6,7 @@ import "os"
 
 func groupCPU(map[int]*Process) (map[int]float64, error) { return nil, ErrNoProc }
 
-func over(int) bool { return false }
+func hasExited(int) bool { return false }
 
 func peakMemory(int) (uint64, error) { return 0, ErrNoProc }
 
