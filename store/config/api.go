@@ -72,7 +72,7 @@ type Endpoint struct {
 	Route string `json:",omitempty"`
 	// Closed rejects the endpoint's requests as if it didn't exist, instead of leaving them to a wider endpoint.
 	Closed bool `json:",omitempty"`
-	// ExtendsCatchAll is set under Domain.AllowEncodedSlashes if the endpoint only adds restrictions to an implicit
+	// ExtendsCatchAll is set under API.AllowEncodedSlashes if the endpoint only adds restrictions to an implicit
 	// catch-all. Its requests then gain nothing if a backend reads their path as one of the catch-all's.
 	ExtendsCatchAll bool `json:",omitempty"`
 	// Free exempts the endpoint from the quotas of its API and of products, though not from concurrency limits.
@@ -272,43 +272,51 @@ var ErrorValues = []string{"code", "status", "message", "requestId", "retryAfter
 // Example returns a sample request and its destination, such as "GET /shop/items →
 // http://10.0.0.5:8080/v1/items", so that users can check the backend path after an import. It returns "" if no
 // endpoint uses a backend.
-func (d *API) Example() string {
+func (a *API) Example() string {
 	var found *Endpoint
-	for i := range d.Endpoints {
-		e := &d.Endpoints[i]
-		if e.Plugins.Mock == nil && !e.Closed && (found == nil || d.rank(e) < d.rank(found)) {
+	for i := range a.Endpoints {
+		e := &a.Endpoints[i]
+		if e.Plugins.Mock == nil && !e.Closed && (found == nil || a.rank(e) < a.rank(found)) {
 			found = e
 		}
 	}
 	if found == nil {
 		return ""
 	}
-	here := "/" + d.Key
-	if d.PublicURLs != nil {
-		here = strings.TrimSuffix(d.PublicURLs[0].String(), "/")
+
+	baseURL := "/" + a.Key
+	if a.PublicURLs != nil {
+		baseURL = strings.TrimSuffix(a.PublicURLs[0].String(), "/")
 	}
-	if d.Plugins.LLM != nil {
-		return d.Plugins.HTTPProxy.Targets[0].example(here)
+	if a.Plugins.LLM != nil {
+		return a.Plugins.HTTPProxy.Targets[0].example(baseURL)
 	}
-	example := cmp.Or(found.Method, "GET") + " " + here + found.Pattern + " → " + strings.TrimRight(d.Proxy(found).Servers()[0].URL, "/") + found.Pattern
-	if d.rewrites(found) {
+
+	backendURL := strings.TrimRight(a.Proxy(found).Servers()[0].URL, "/")
+	example := cmp.Or(found.Method, "GET") + " " + baseURL + found.Pattern + " → " + backendURL + found.Pattern
+	if a.rewrites(found) {
 		example += ", unless " + PluginURIRewrite + " changes the path"
 	}
 	return example
 }
 
 // rank scores how good an example the endpoint would make. Lower is better.
-func (d *API) rank(e *Endpoint) (rank int) {
-	for i, worse := range []bool{e.Method != "GET" && e.Method != AnyMethod, strings.ContainsAny(e.Pattern, "{*?"), d.rewrites(e)} {
-		if worse {
-			rank |= 1 << i
-		}
+func (a *API) rank(e *Endpoint) (rank int) {
+	// Each drawback outweighs all of the ones before it.
+	if e.Method != "GET" && e.Method != AnyMethod {
+		rank++
+	}
+	if strings.ContainsAny(e.Pattern, "{*?") {
+		rank += 2
+	}
+	if a.rewrites(e) {
+		rank += 4
 	}
 	return rank
 }
 
-func (d *API) rewrites(e *Endpoint) bool {
-	return d.Plugins.URIRewrite != nil || e.Plugins.URIRewrite != nil
+func (a *API) rewrites(e *Endpoint) bool {
+	return a.Plugins.URIRewrite != nil || e.Plugins.URIRewrite != nil
 }
 
 const (

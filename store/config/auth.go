@@ -67,19 +67,31 @@ func (j *JWT) ReadsTokenFrom(in, name string) bool {
 	if j.From == "" {
 		return in == "header" && strings.EqualFold(name, "Authorization")
 	}
-	location, of, _ := strings.Cut(j.From, ":")
-	return location == in && (name == of || in == "header" && strings.EqualFold(name, of))
+
+	location, wanted, _ := strings.Cut(j.From, ":")
+	if location != in {
+		return false
+	}
+	if in == InHeader {
+		return strings.EqualFold(name, wanted)
+	}
+	return name == wanted
 }
 
 // ReadsKeyFrom reports whether API keys are read from the given header or query parameter.
 func (k *APIKey) ReadsKeyFrom(in, name string) bool {
-	if k.InAuthorization() && in == InHeader && strings.EqualFold(name, "Authorization") {
+	if in != InHeader {
+		return in == InQuery && name != "" && name == k.Query
+	}
+
+	isNamed := func(header string) bool { return strings.EqualFold(name, header) }
+	if k.InAuthorization() && isNamed("Authorization") {
 		return true
 	}
-	if k.SDKs && in == InHeader && slices.ContainsFunc(SDKKeyHeaders, func(h string) bool { return strings.EqualFold(name, h) }) {
+	if k.SDKs && slices.ContainsFunc(SDKKeyHeaders, isNamed) {
 		return true
 	}
-	return name != "" && (in == InHeader && strings.EqualFold(name, k.HeaderName()) || in == InQuery && name == k.Query)
+	return name != "" && isNamed(k.HeaderName())
 }
 
 // InAuthorization reports whether API keys are read from the Authorization header.
@@ -95,6 +107,7 @@ func (k *APIKey) Sources() string {
 	} else if !k.QueryOnly {
 		all = append(all, "the "+k.HeaderName()+" header")
 	}
+
 	if k.Bearer {
 		all = append(all, "the Authorization: Bearer header")
 	}
@@ -218,6 +231,7 @@ func (p *Provider) KeySet() (*jwks.Set, error) {
 	if p.Keys[0] != '"' {
 		return jwks.Parse(p.Keys)
 	}
+
 	var text string
 	if err := json.Unmarshal(p.Keys, &text); err != nil {
 		return nil, errors.New("is not a string")

@@ -92,11 +92,11 @@ type ClientCertificate struct {
 }
 
 // Proxy returns the backend configuration that applies to an endpoint.
-func (d *API) Proxy(e *Endpoint) *HTTPProxy {
+func (a *API) Proxy(e *Endpoint) *HTTPProxy {
 	if e.Plugins.HTTPProxy != nil {
 		return e.Plugins.HTTPProxy
 	}
-	return d.Plugins.HTTPProxy
+	return a.Plugins.HTTPProxy
 }
 
 // MaxTargets is the maximum number of targets per HTTP_PROXY.

@@ -1,9 +1,9 @@
-// Package config defines the configuration model of an API: a [Domain] with its endpoints and plugin settings,
+// Package config defines the configuration model of an API: an [API] with its endpoints and plugin settings,
 // or else a [Product] or a [RateLimitConfig]. It also holds the size limits that readers and the replicated
 // state share.
 //
-// The model is independent of any file format and has no state. A reader such as package toast produces a
-// Domain, the proxy serves it, and package catalog stores it as a [Draft].
+// The model is independent of any file format and has no state. A reader such as package toast produces an
+// API, the proxy serves it, and package catalog stores it as a [Draft].
 package config
 
 import (
@@ -22,9 +22,9 @@ const (
 	MaxDocumentBytes = 20 << 20
 	// MaxDepth limits the nesting of objects and arrays in a document.
 	MaxDepth = 100
-	// MaxKeyBytes limits the length of Domain.Key.
+	// MaxKeyBytes limits the length of API.Key.
 	MaxKeyBytes = 64
-	// MaxNameRunes limits the length of Domain.Name, in characters.
+	// MaxNameRunes limits the length of API.Name, in characters.
 	MaxNameRunes = 256
 	// MaxPatternBytes limits the length of an endpoint's path pattern.
 	MaxPatternBytes = 1024
@@ -51,7 +51,8 @@ const (
 // LabelFault explains why a label name is invalid, or returns "" if it is valid. Names must be lowercase
 // because they become part of case-insensitive header names.
 func LabelFault(name string) string {
-	if len(name) < 1 || len(name) > MaxLabelNameBytes || strings.ContainsFunc(name, func(r rune) bool { return r != '-' && (r < '0' || r > '9') && (r < 'a' || r > 'z') }) {
+	isInvalid := func(r rune) bool { return r != '-' && (r < '0' || r > '9') && (r < 'a' || r > 'z') }
+	if len(name) < 1 || len(name) > MaxLabelNameBytes || strings.ContainsFunc(name, isInvalid) {
 		return fmt.Sprintf("a label name must be 1 to %d characters from a-z 0-9 -", MaxLabelNameBytes)
 	}
 	return ""
@@ -60,10 +61,15 @@ func LabelFault(name string) string {
 // LabelValueFault explains why a label value is invalid, or returns "" if it is valid. Values must be safe to
 // send in a header.
 func LabelValueFault(value string) string {
-	if len(value) < 1 || len(value) > MaxLabelValueBytes || !utf8.ValidString(value) || strings.TrimSpace(value) != value || strings.ContainsFunc(value, unicode.IsControl) {
-		return fmt.Sprintf("a label value must be 1 to %d bytes, without control characters or surrounding spaces", MaxLabelValueBytes)
+	if len(value) < 1 || len(value) > MaxLabelValueBytes || !isTrimmedText(value) {
+		return fmt.Sprintf("a label value must be 1 to %d bytes, without control characters or surrounding spaces",
+			MaxLabelValueBytes)
 	}
 	return ""
+}
+
+func isTrimmedText(s string) bool {
+	return utf8.ValidString(s) && strings.TrimSpace(s) == s && !strings.ContainsFunc(s, unicode.IsControl)
 }
 
 // Bounds for the HMAC, JWT, CORS and IPACL plugins.

@@ -3,7 +3,7 @@ package config
 import "strings"
 
 // Contract describes the valid requests for an endpoint. An endpoint has one only if the VALIDATE plugin
-// applies to it. Schemas are given as indexes into Domain.Schemas.
+// applies to it. Schemas are given as indexes into API.Schemas.
 type Contract struct {
 	Parameters []Parameter `json:",omitempty"`
 	// Query, if not nil, describes the entire query string as a single value.
@@ -114,12 +114,12 @@ func (v *Validate) ChecksBody() bool { return v.Body == nil || *v.Body }
 func (v *Validate) ChecksParameters() bool { return v.Parameters == nil || *v.Parameters }
 
 // Validate returns the VALIDATE configuration for an endpoint, or nil if nothing is validated.
-func (d *API) Validate(e *Endpoint) *Validate {
+func (a *API) Validate(e *Endpoint) *Validate {
 	v := e.Plugins.Validate
 	if v == nil {
-		v = d.Plugins.Validate
+		v = a.Plugins.Validate
 	}
-	if v == nil || !v.ChecksBody() && !v.ChecksParameters() {
+	if v == nil || (!v.ChecksBody() && !v.ChecksParameters()) {
 		return nil
 	}
 	return v
@@ -127,7 +127,7 @@ func (d *API) Validate(e *Endpoint) *Validate {
 
 // SchemaFault explains why a schema, or part of one, cannot be used.
 type SchemaFault struct {
-	// Schema is an index into Domain.Schemas, and Pointer is the location within that schema.
+	// Schema is an index into API.Schemas, and Pointer is the location within that schema.
 	Schema  int
 	Pointer []string
 	Message string

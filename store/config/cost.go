@@ -57,17 +57,18 @@ func (c *UsageCost) ReadsBody() bool {
 // ModelWeight returns a model's cost factor. An exact name wins, followed by the longest matching pattern. The
 // default is One.
 func (c *UsageCost) ModelWeight(model string) Decimal {
-	weight, length := One, -1
+	weight, longest := One, -1
 	for pattern, w := range c.ModelWeights {
 		if pattern == model {
 			return w
 		}
+
 		n := len(pattern)
-		if n < length || !matches(pattern, model) {
+		if n < longest || !matches(pattern, model) {
 			continue
 		}
-		if n > length || w > weight { // break ties deterministically
-			weight, length = w, n
+		if n > longest || w > weight { // break ties deterministically
+			weight, longest = w, n
 		}
 	}
 	return weight
@@ -83,27 +84,6 @@ func (c *UsageCost) TopWeight() Decimal {
 		top = max(top, w)
 	}
 	return top
-}
-
-// matches reports whether a pattern with * wildcards matches the entire text.
-func matches(pattern, text string) bool {
-	parts := strings.Split(pattern, "*")
-	first, last := parts[0], parts[len(parts)-1]
-	if len(parts) == 1 {
-		return pattern == text
-	}
-	if len(text) < len(first)+len(last) || !strings.HasPrefix(text, first) || !strings.HasSuffix(text, last) {
-		return false
-	}
-	rest := text[len(first) : len(text)-len(last)]
-	for _, part := range parts[1 : len(parts)-1] {
-		at := strings.Index(rest, part)
-		if at < 0 {
-			return false
-		}
-		rest = rest[at+len(part):]
-	}
-	return true
 }
 
 // Decimal is a fixed-point number with six decimal places, stored in millionths.
@@ -128,9 +108,11 @@ func ParseDecimal(text string) (d Decimal, ok bool) {
 func (d Decimal) String() string {
 	sign := ""
 	if d < 0 {
-		sign, d = "-", -d
+		sign = "-"
+		d = -d
 	}
-	return strings.TrimRight(strings.TrimRight(fmt.Sprintf("%s%d.%06d", sign, d/One, d%One), "0"), ".")
+	padded := fmt.Sprintf("%s%d.%06d", sign, d/One, d%One)
+	return strings.TrimRight(strings.TrimRight(padded, "0"), ".")
 }
 
 // MarshalJSON implements json.Marshaler.

@@ -12,8 +12,8 @@ type KeyLifetime struct {
 
 // For returns the lifetime for consumers on the given plan.
 func (l KeyLifetime) For(plan string) int64 {
-	if own, ok := l.Plans[plan]; ok {
-		return own
+	if seconds, ok := l.Plans[plan]; ok {
+		return seconds
 	}
 	return l.Seconds
 }

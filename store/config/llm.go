@@ -1,8 +1,6 @@
 package config
 
 import (
-	"cmp"
-	"strings"
 	"time"
 )
 
@@ -79,22 +77,23 @@ func (l *LLM) PriceOf(model string) (name string, price Price, priced bool) {
 	if price, exact := l.Prices[model]; exact {
 		return model, price, true
 	}
+
 	for pattern := range l.Prices {
-		if cmp.Or(len(pattern)-len(name), strings.Compare(name, pattern)) > 0 && matches(pattern, model) {
+		if outranks(pattern, name) && matches(pattern, model) {
 			name = pattern
 		}
 	}
 	return name, l.Prices[name], name != ""
 }
 
-// example is Domain.Example for a provider of an API that is served at the given URL.
-func (t *Target) example(here string) string {
+// example is API.Example for a provider of an API that is served at the given URL.
+func (t *Target) example(baseURL string) string {
 	path := "/v1beta/models/MODEL:generateContent"
 	switch t.Type {
 	case OpenAI: // its URL includes the version
-		return "POST " + here + "/v1/chat/completions → " + t.URL + "/chat/completions"
+		return "POST " + baseURL + "/v1/chat/completions → " + t.URL + "/chat/completions"
 	case Anthropic:
 		path = "/v1/messages"
 	}
-	return "POST " + here + path + " → " + t.URL + path
+	return "POST " + baseURL + path + " → " + t.URL + path
 }

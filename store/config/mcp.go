@@ -42,7 +42,12 @@ type Tool struct {
 // one, then the more expensive one, then the one with more scopes.
 func RankTools(tools []Tool) {
 	slices.SortFunc(tools, func(a, b Tool) int {
-		return cmp.Or(len(b.Name)-len(a.Name), cmp.Compare(b.price(), a.price()), len(b.Scopes)-len(a.Scopes), strings.Compare(a.Name, b.Name))
+		return cmp.Or(
+			len(b.Name)-len(a.Name),
+			cmp.Compare(b.price(), a.price()),
+			len(b.Scopes)-len(a.Scopes),
+			strings.Compare(a.Name, b.Name),
+		)
 	})
 }
 
@@ -64,7 +69,10 @@ func (t *Tool) price() int64 {
 // were ignored, because the server might ignore them too.
 func (m *MCP) Find(name string) int {
 	i := m.match(name, func(s string) string { return s })
-	if i < 0 || m.Tools[i].Closed || m.Tools[i].Name != name && m.match(strings.TrimSpace(name), foldCase) != i {
+	if i < 0 || m.Tools[i].Closed {
+		return -1
+	}
+	if m.Tools[i].Name != name && m.match(strings.TrimSpace(name), foldCase) != i {
 		return -1
 	}
 	return i
@@ -72,12 +80,15 @@ func (m *MCP) Find(name string) int {
 
 func foldCase(s string) string { return strings.ToLower(strings.ToUpper(s)) }
 
-func (m *MCP) match(name string, spell func(string) string) int {
-	name = spell(name)
-	if i := slices.IndexFunc(m.Tools, func(t Tool) bool { return len(t.Name) == len(name) && spell(t.Name) == name }); i >= 0 {
+func (m *MCP) match(name string, normalize func(string) string) int {
+	name = normalize(name)
+	isExact := func(t Tool) bool { return len(t.Name) == len(name) && normalize(t.Name) == name }
+	if i := slices.IndexFunc(m.Tools, isExact); i >= 0 {
 		return i
 	}
-	return slices.IndexFunc(m.Tools, func(t Tool) bool { return strings.Contains(t.Name, "*") && matches(spell(t.Name), name) })
+	return slices.IndexFunc(m.Tools, func(t Tool) bool {
+		return strings.Contains(t.Name, "*") && matches(normalize(t.Name), name)
+	})
 }
 
 // toolSeparator can occur neither in an MCP route's key nor in a tool entry.
@@ -104,8 +115,12 @@ func (e *Endpoint) Tools() []Tool {
 // ForTool returns the endpoint under which a tool's calls count against quotas. It has no concurrency limits, since
 // those belong to the route.
 func (e *Endpoint) ForTool(t *Tool) *Endpoint {
-	own := *e
-	own.Route, own.Free = e.ToolID(t), t.Free
-	own.Plugins.UsageQuota, own.Plugins.UsageCost, own.Plugins.Concurrency, own.Plugins.MCP = t.UsageQuota, t.UsageCost, nil, nil
-	return &own
+	endpoint := *e
+	endpoint.Route = e.ToolID(t)
+	endpoint.Free = t.Free
+	endpoint.Plugins.UsageQuota = t.UsageQuota
+	endpoint.Plugins.UsageCost = t.UsageCost
+	endpoint.Plugins.Concurrency = nil
+	endpoint.Plugins.MCP = nil
+	return &endpoint
 }

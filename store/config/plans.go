@@ -32,9 +32,9 @@ func (g Grants) Equal(other Grants) bool {
 
 // PlanNames returns the sorted names of the plans that make a difference to the API's or product's own consumers. That
 // excludes plans which only a token's planClaim can select.
-func (d *API) PlanNames() []string {
-	names := slices.AppendSeq(slices.Collect(maps.Keys(d.Grants.Plans)), maps.Keys(d.KeyLifetime.Plans))
-	for _, limit := range d.AllLimits() {
+func (a *API) PlanNames() []string {
+	names := slices.AppendSeq(slices.Collect(maps.Keys(a.Grants.Plans)), maps.Keys(a.KeyLifetime.Plans))
+	for _, limit := range a.AllLimits() {
 		if limit.PlanClaim != "" {
 			continue
 		}
@@ -42,6 +42,7 @@ func (d *API) PlanNames() []string {
 			names = append(names, plan.Name)
 		}
 	}
+
 	slices.Sort(names)
 	return slices.Compact(names)
 }

@@ -18,20 +18,24 @@ const (
 )
 
 // Lacks returns a protection of the other endpoint that a request to e need not pass, or "" if there is none.
-func (d *API) Lacks(e, other *Endpoint) Protection {
+func (a *API) Lacks(e, other *Endpoint) Protection {
 	switch {
 	case e.Closed:
 		return ""
 	case other.Closed:
 		return ByClosing
 	}
-	wanted := d.ways(other)
-	for _, given := range d.ways(e) {
+
+	wanted := a.ways(other)
+	for _, given := range a.ways(e) {
 		hasCredentials := func(w Way) bool { return given.Needs.Has(w.Needs) }
 		hasScopes := func(w Way) bool {
 			sameHolder := given.Needs.Has(WithToken) == w.Needs.Has(WithToken)
-			return hasCredentials(w) && !slices.ContainsFunc(w.Scopes, func(s string) bool { return !sameHolder || !slices.Contains(given.Scopes, s) })
+			return hasCredentials(w) && !slices.ContainsFunc(w.Scopes, func(s string) bool {
+				return !sameHolder || !slices.Contains(given.Scopes, s)
+			})
 		}
+
 		if !slices.ContainsFunc(wanted, hasCredentials) {
 			return ByAuth
 		}
@@ -39,7 +43,8 @@ func (d *API) Lacks(e, other *Endpoint) Protection {
 			return ByScopes
 		}
 	}
-	if url := d.forwardAuthURL(other); url != "" && url != d.forwardAuthURL(e) {
+
+	if url := a.forwardAuthURL(other); url != "" && url != a.forwardAuthURL(e) {
 		return ByForwardAuth
 	}
 	if check := other.Plugins.PreAPI; check != nil && (e.Plugins.PreAPI == nil || e.Plugins.PreAPI.URL != check.URL) {
@@ -49,18 +54,18 @@ func (d *API) Lacks(e, other *Endpoint) Protection {
 }
 
 // ways returns the sets of credentials that an endpoint admits. For a public endpoint, that is the empty set.
-func (d *API) ways(e *Endpoint) []Way {
+func (a *API) ways(e *Endpoint) []Way {
 	switch {
 	case e.Access == nil:
-		return []Way{{Needs: d.Plugins.Credentials()}}
+		return []Way{{Needs: a.Plugins.Credentials()}}
 	case e.Access.Optional || len(e.Access.Ways) == 0:
 		return []Way{{}}
 	}
 	return e.Access.Ways
 }
 
-func (d *API) forwardAuthURL(e *Endpoint) string {
-	if f := cmp.Or(e.Plugins.ForwardAuth, d.Plugins.ForwardAuth); f != nil && f.Asks() {
+func (a *API) forwardAuthURL(e *Endpoint) string {
+	if f := cmp.Or(e.Plugins.ForwardAuth, a.Plugins.ForwardAuth); f != nil && f.Asks() {
 		return f.URL
 	}
 	return ""

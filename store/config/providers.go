@@ -3,7 +3,6 @@ package config
 import (
 	"cmp"
 	"slices"
-	"strings"
 )
 
 // DefaultModelFrom is where a request names its model, unless UsageCost.ModelFrom says otherwise.
@@ -11,12 +10,14 @@ const DefaultModelFrom = "/model"
 
 // HasProviders reports whether the targets are providers, which serve the gateway's account rather than the client's.
 func (p *HTTPProxy) HasProviders() bool {
-	return slices.ContainsFunc(p.Targets, func(t Target) bool { return t.Models != nil || t.Limits != nil || t.RequestHeaders != nil })
+	return slices.ContainsFunc(p.Targets, func(t Target) bool {
+		return t.Models != nil || t.Limits != nil || t.RequestHeaders != nil
+	})
 }
 
 // FailsOver reports whether each request tries the targets in order.
 func (p *HTTPProxy) FailsOver() bool {
-	return p.Balance == InOrder && len(p.Targets) > 1 || p.HasProviders()
+	return (p.Balance == InOrder && len(p.Targets) > 1) || p.HasProviders()
 }
 
 // RoutesByModel reports whether the model that a request names decides its target.
@@ -35,9 +36,10 @@ func (t *Target) ModelName(model string) (name string, served bool) {
 	if name, exact := t.Models[model]; exact || t.Models == nil {
 		return cmp.Or(name, model), true
 	}
+
 	best := ""
 	for pattern := range t.Models {
-		if (len(pattern) > len(best) || len(pattern) == len(best) && pattern < best) && matches(pattern, model) {
+		if outranks(pattern, best) && matches(pattern, model) {
 			best = pattern
 		}
 	}
@@ -46,38 +48,30 @@ func (t *Target) ModelName(model string) (name string, served bool) {
 
 // MayServe reports whether the target serves any of the models that a pattern with * wildcards matches.
 func (t *Target) MayServe(pattern string) bool {
-	for own := range t.Models {
-		if overlap(own, pattern) {
+	for served := range t.Models {
+		if overlap(served, pattern) {
 			return true
 		}
 	}
 	return t.Models == nil
 }
 
-// overlap reports whether some name matches both patterns. If both have a wildcard, only their ends can rule that out.
-func overlap(a, b string) bool {
-	x, y := strings.Split(a, "*"), strings.Split(b, "*")
-	if len(x) == 1 || len(y) == 1 {
-		return matches(a, b) || matches(b, a)
-	}
-	endX, endY := x[len(x)-1], y[len(y)-1]
-	return (strings.HasPrefix(x[0], y[0]) || strings.HasPrefix(y[0], x[0])) && (strings.HasSuffix(endX, endY) || strings.HasSuffix(endY, endX))
-}
-
 // CappedTargets returns the targets that have limits, once per name, because targets with the same name share their
 // counters.
-func (d *API) CappedTargets() (targets []*Target) {
+func (a *API) CappedTargets() (targets []*Target) {
 	seen := map[string]bool{}
 	add := func(p *HTTPProxy) {
 		for i := 0; p != nil && i < len(p.Targets); i++ {
 			if t := &p.Targets[i]; t.Limits != nil && !seen[t.Name] {
-				seen[t.Name], targets = true, append(targets, t)
+				seen[t.Name] = true
+				targets = append(targets, t)
 			}
 		}
 	}
-	add(d.Plugins.HTTPProxy)
-	for i := range d.Endpoints {
-		add(d.Endpoints[i].Plugins.HTTPProxy)
+
+	add(a.Plugins.HTTPProxy)
+	for i := range a.Endpoints {
+		add(a.Endpoints[i].Plugins.HTTPProxy)
 	}
 	return targets
 }

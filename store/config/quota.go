@@ -80,84 +80,107 @@ type Period struct {
 
 // AllLimits returns the limits that a deploy passes to the quota state machine: first the API-level ones, then
 // each route's in the order of the endpoints, then the targets' caps.
-func (d *API) AllLimits() []quota.Limit {
-	if d.Limits != nil {
-		return d.Limits.Limits()
+func (a *API) AllLimits() []quota.Limit {
+	if a.Limits != nil {
+		return a.Limits.Limits()
 	}
-	if d.Product != nil {
-		return d.Product.limits()
+	if a.Product != nil {
+		return a.Product.limits()
 	}
+
 	var list []quota.Limit
 	add := func(endpoint string, q *UsageQuota) {
 		if q == nil {
 			return
 		}
-		for _, b := range q.Limits {
-			list = append(list, b.QuotaLimit(endpoint, q.Order))
+		for _, limit := range q.Limits {
+			list = append(list, limit.QuotaLimit(endpoint, q.Order))
 		}
 	}
-	add("", d.Plugins.UsageQuota)
-	inFlight, onUnavailable := d.Plugins.Concurrency, ""
+
+	add("", a.Plugins.UsageQuota)
+	inFlight := a.Plugins.Concurrency
+	onUnavailable := ""
 	if inFlight != nil {
 		onUnavailable = inFlight.OnUnavailable
 	}
 	list = append(list, inFlight.limits("", "")...)
-	shared := map[string]bool{}
-	for i := range d.Endpoints {
-		e := &d.Endpoints[i]
-		if e.Plugins.UsageQuota == nil && e.Plugins.Concurrency == nil && e.Plugins.MCP == nil || shared[e.RouteID()] {
+
+	seenRoutes := map[string]bool{}
+	for i := range a.Endpoints {
+		e := &a.Endpoints[i]
+		hasLimits := e.Plugins.UsageQuota != nil || e.Plugins.Concurrency != nil || e.Plugins.MCP != nil
+		if !hasLimits || seenRoutes[e.RouteID()] {
 			continue
 		}
-		shared[e.RouteID()] = true
+		seenRoutes[e.RouteID()] = true
 		add(e.RouteID(), e.Plugins.UsageQuota)
 		list = append(list, e.Plugins.Concurrency.limits(e.RouteID(), onUnavailable)...)
 		for _, t := range e.Tools() {
 			add(e.ToolID(&t), t.UsageQuota)
 		}
 	}
-	for _, t := range d.CappedTargets() {
+
+	for _, t := range a.CappedTargets() {
 		add(quota.TargetEndpoint(t.Name), &UsageQuota{Limits: t.Limits, Order: OrderAfterAuthentication})
 	}
 	return list
 }
 
-// QuotaLimit converts b to the form that the quota state machine uses.
-func (b *Limit) QuotaLimit(endpoint, order string) quota.Limit {
-	c := quota.Limit{
-		Endpoint: endpoint, Max: b.Max, ResetSeconds: b.ResetTimeSeconds,
-		By: quota.By(b.By), Shadow: b.Shadow, PlanClaim: b.PlanClaim, Alerts: b.AlertPercent, Meter: b.Meter,
-		Regions: b.shares(), RejectAtEnd: b.AtEnd == AtEndRefuse, AdmittedOnly: b.AdmittedOnly, CountsRequests: b.CountsRequests,
-		Except: b.Except, ThenPrepaid: b.ThenPrepaid, Burst: b.Burst, Statuses: b.Statuses, Wait: b.WaitMillis,
+// QuotaLimit converts l to the form that the quota state machine uses.
+func (l *Limit) QuotaLimit(endpoint, order string) quota.Limit {
+	converted := quota.Limit{
+		Endpoint:       endpoint,
+		Max:            l.Max,
+		ResetSeconds:   l.ResetTimeSeconds,
+		By:             quota.By(l.By),
+		Shadow:         l.Shadow,
+		PlanClaim:      l.PlanClaim,
+		Alerts:         l.AlertPercent,
+		Meter:          l.Meter,
+		Regions:        l.shares(),
+		RejectAtEnd:    l.AtEnd == AtEndRefuse,
+		AdmittedOnly:   l.AdmittedOnly,
+		CountsRequests: l.CountsRequests,
+		Except:         l.Except,
+		ThenPrepaid:    l.ThenPrepaid,
+		Burst:          l.Burst,
+		Statuses:       l.Statuses,
+		Wait:           l.WaitMillis,
 	}
-	if b.Meter {
-		c.Max = quota.MeterMax
+
+	if l.Meter {
+		converted.Max = quota.MeterMax
 	}
-	if b.Period != nil {
-		c.Period.Unit, _ = quota.ParseUnit(b.Period.Unit)
-		c.Period.Zone = b.Period.TimeZone
+	if l.Period != nil {
+		converted.Period.Unit, _ = quota.ParseUnit(l.Period.Unit)
+		converted.Period.Zone = l.Period.TimeZone
 	}
-	for _, name := range slices.Sorted(maps.Keys(b.Plans)) {
-		c.Plans = append(c.Plans, quota.Plan{Name: name, Max: b.Plans[name], Burst: b.PlanBursts[name]})
+
+	for _, name := range slices.Sorted(maps.Keys(l.Plans)) {
+		converted.Plans = append(converted.Plans, quota.Plan{Name: name, Max: l.Plans[name], Burst: l.PlanBursts[name]})
 	}
-	if c.By != quota.ByAll {
-		c.MaxCallers = cmp.Or(b.MaxCallers, quota.DefaultMaxCallers)
+	if converted.By != quota.ByAll {
+		converted.MaxCallers = cmp.Or(l.MaxCallers, quota.DefaultMaxCallers)
 	}
-	c.AfterAuth = order == OrderAfterAuthentication && !b.BeforeAuth || c.By.NeedsAuth()
-	return c
+
+	wantsAfterAuth := order == OrderAfterAuthentication && !l.BeforeAuth
+	converted.AfterAuth = wantsAfterAuth || converted.By.NeedsAuth()
+	return converted
 }
 
 // AdmitsUndecided reports whether a request to the endpoint is admitted when its quotas cannot be decided in
 // time. Every quota that applies must allow this, and an endpoint quota without a setting inherits the API's.
 // An API quota without limits only provides that default.
-func (d *API) AdmitsUndecided(e *Endpoint) bool {
-	domain, endpoint := d.Plugins.UsageQuota, e.Plugins.UsageQuota
+func (a *API) AdmitsUndecided(e *Endpoint) bool {
+	apiQuota, endpointQuota := a.Plugins.UsageQuota, e.Plugins.UsageQuota
 	switch {
-	case domain != nil && len(domain.Limits) > 0 && domain.OnUnavailable != "admit":
+	case apiQuota != nil && len(apiQuota.Limits) > 0 && apiQuota.OnUnavailable != "admit":
 		return false
-	case endpoint != nil && endpoint.OnUnavailable != "":
-		return endpoint.OnUnavailable == "admit"
+	case endpointQuota != nil && endpointQuota.OnUnavailable != "":
+		return endpointQuota.OnUnavailable == "admit"
 	}
-	return domain != nil && domain.OnUnavailable == "admit"
+	return apiQuota != nil && apiQuota.OnUnavailable == "admit"
 }
 
 // Bounds for the CONCURRENCY plugin.
@@ -208,10 +231,12 @@ func (c *Concurrency) limits(endpoint, onUnavailable string) (list []quota.Limit
 
 // QuotaLimit converts l to the form that the state machine uses.
 func (l *ConcurrencyLimit) QuotaLimit(endpoint, onUnavailable string) quota.Limit {
-	b := Limit{Max: l.Max, By: l.By, Plans: l.Plans, PlanClaim: l.PlanClaim, MaxCallers: l.MaxCallers, Shadow: l.Shadow}
-	c := b.QuotaLimit(endpoint, OrderAfterAuthentication)
-	c.InFlight, c.Wait, c.Uncounted = true, l.WaitMillis, onUnavailable == "admit"
-	return c
+	common := Limit{Max: l.Max, By: l.By, Plans: l.Plans, PlanClaim: l.PlanClaim, MaxCallers: l.MaxCallers, Shadow: l.Shadow}
+	converted := common.QuotaLimit(endpoint, OrderAfterAuthentication)
+	converted.InFlight = true
+	converted.Wait = l.WaitMillis
+	converted.Uncounted = onUnavailable == "admit"
+	return converted
 }
 
 // Values of Limit.AtEnd.
@@ -225,108 +250,19 @@ const MaxRegionBytes = 64
 
 // RegionFault explains why a region name is invalid, or returns "" if it is valid.
 func RegionFault(name string) string {
-	isOther := func(r rune) bool {
+	isInvalid := func(r rune) bool {
 		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '-' && r != '_' && r != '.'
 	}
-	if len(name) < 1 || len(name) > MaxRegionBytes || strings.ContainsFunc(name, isOther) {
+	if len(name) < 1 || len(name) > MaxRegionBytes || strings.ContainsFunc(name, isInvalid) {
 		return fmt.Sprintf("a region name must be 1 to %d letters, digits, -, _ or .", MaxRegionBytes)
 	}
 	return ""
 }
 
 // shares returns the regions sorted by name.
-func (b *Limit) shares() (list []quota.RegionShare) {
-	for _, name := range slices.Sorted(maps.Keys(b.Regions)) {
-		list = append(list, quota.RegionShare{Name: name, Weight: b.Regions[name]})
+func (l *Limit) shares() (list []quota.RegionShare) {
+	for _, name := range slices.Sorted(maps.Keys(l.Regions)) {
+		list = append(list, quota.RegionShare{Name: name, Weight: l.Regions[name]})
 	}
 	return list
-}
-
-// Product is a bundle of APIs that customers subscribe to. It has its own consumers, keys and quotas.
-type Product struct {
-	Offer
-	// Quotas count the consumers' requests across all of the product's APIs.
-	Quotas []Limit
-	// Concurrency limits in-flight requests across all of the product's APIs.
-	Concurrency *Concurrency `json:",omitempty"`
-	// PassLabels names the consumer labels that are forwarded to backends, in lowercase.
-	PassLabels []string `json:",omitempty"`
-	// Prepaid makes requests pay from their consumer's balance. An event is sent when one falls below LowBalance.
-	Prepaid    bool   `json:",omitempty"`
-	LowBalance uint64 `json:",omitempty"`
-	// LowBalanceInDollars is set if LowBalance was written in dollars.
-	LowBalanceInDollars bool `json:",omitempty"`
-}
-
-// Offer is the part of a product that the catalog needs to know without parsing the document.
-type Offer struct {
-	// APIs lists the included APIs by Domain.Key. A * matches zero or more characters.
-	APIs []string
-	// Issuer and Claim let a verified token replace a consumer's API key. The token's iss claim must equal
-	// Issuer, and Claim names the claim that identifies the consumer. Both are empty if the product accepts
-	// only keys.
-	Issuer, Claim string `json:",omitempty"`
-	// Exclusive rejects the API keys of the included APIs' own consumers. It needs feature level 8.
-	Exclusive bool `json:",omitempty"`
-}
-
-// Size limits for products.
-const (
-	// MaxProductAPIs limits the length of Offer.APIs. Below feature level 7, and in TOAST product files, the limit
-	// is MaxTOASTProductAPIs.
-	MaxProductAPIs      = quota.MaxExcept
-	MaxTOASTProductAPIs = 1000
-	// MaxProductPatterns limits the wildcard entries, since each request may be compared with all of them.
-	MaxProductPatterns = 32
-	MaxIssuerBytes     = 1024
-)
-
-// Takes reports whether the product includes an API.
-func (o *Offer) Takes(domain string) bool {
-	return slices.ContainsFunc(o.APIs, func(api string) bool { return MatchesAPI(api, domain) })
-}
-
-// Index returns a function that is equivalent to Takes, but whose time doesn't grow with the number of names.
-func (o *Offer) Index() func(domain string) bool {
-	names, patterns := make(map[string]bool, len(o.APIs)), &Offer{}
-	for _, api := range o.APIs {
-		if strings.Contains(api, "*") {
-			patterns.APIs = append(patterns.APIs, api)
-		} else {
-			names[api] = true
-		}
-	}
-	return func(domain string) bool { return names[domain] || patterns.Takes(domain) }
-}
-
-// TakesLater reports whether the product includes an API only through a wildcard.
-func (o *Offer) TakesLater(domain string) bool {
-	return !slices.Contains(o.APIs, domain) && o.Takes(domain)
-}
-
-// MatchesAPI reports whether an entry of Offer.APIs matches an API. Wildcards never match rate limit
-// configurations.
-func MatchesAPI(api, domain string) bool {
-	return api == domain || strings.Contains(api, "*") && !IsLimitsKey(domain) && hasPattern(api, domain)
-}
-
-// limits returns the product's quota and concurrency limits.
-func (p *Product) limits() (all []quota.Limit) {
-	for i := range p.Quotas {
-		limit := p.Quotas[i].QuotaLimit("", OrderAfterAuthentication)
-		limit.AfterAuth = true // only authentication reveals the product
-		all = append(all, limit)
-	}
-	if p.Prepaid {
-		all = append(all, p.balanceLimit(all))
-	}
-	return append(all, p.Concurrency.limits("", "")...)
-}
-
-// Equal reports whether two offers are equal. Either may be nil.
-func (o *Offer) Equal(other *Offer) bool {
-	if o == nil || other == nil {
-		return o == other
-	}
-	return o.Issuer == other.Issuer && o.Claim == other.Claim && o.Exclusive == other.Exclusive && slices.Equal(o.APIs, other.APIs)
 }

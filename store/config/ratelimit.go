@@ -56,7 +56,13 @@ type DescriptorLimit struct {
 // LimitSeconds maps each unit to its window length. Windows are aligned to the Unix epoch. As in the reference
 // implementation, a month has 30 days and a year has 365.
 var LimitSeconds = map[string]uint32{
-	"second": 1, "minute": 60, "hour": 3600, "day": 86_400, "week": 7 * 86_400, "month": 30 * 86_400, "year": 365 * 86_400,
+	"second": 1,
+	"minute": 60,
+	"hour":   3600,
+	"day":    86_400,
+	"week":   7 * 86_400,
+	"month":  30 * 86_400,
+	"year":   365 * 86_400,
 }
 
 // ByDescriptor keys a limit by the descriptor's values.
@@ -72,7 +78,8 @@ func LimitsKey(domain string) string {
 	var b strings.Builder
 	b.WriteString(LimitsPrefix)
 	for _, c := range []byte(domain) {
-		if c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '-' || c == '.' {
+		isAlphanumeric := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9')
+		if isAlphanumeric || c == '-' || c == '.' {
 			b.WriteByte(c)
 		} else {
 			fmt.Fprintf(&b, "~%02x", c)
@@ -92,17 +99,27 @@ func IsLimitsKey(key string) bool { return strings.HasPrefix(key, LimitsPrefix) 
 func (c *RateLimitConfig) Limits() (all []quota.Limit) {
 	for _, unit := range slices.Sorted(maps.Keys(LimitSeconds)) {
 		all = append(all, quota.Limit{
-			Endpoint: OwnLimit(unit), Max: 1, ResetSeconds: LimitSeconds[unit], Fixed: true, By: ByDescriptor, MaxCallers: quota.DefaultMaxCallers,
-			Plans: []quota.Plan{{Name: "own", Max: math.MaxUint32}},
+			Endpoint:     OwnLimit(unit),
+			Max:          1,
+			ResetSeconds: LimitSeconds[unit],
+			Fixed:        true,
+			By:           ByDescriptor,
+			MaxCallers:   quota.DefaultMaxCallers,
+			Plans:        []quota.Plan{{Name: "own", Max: math.MaxUint32}},
 		})
 	}
+
 	var add func([]Descriptor)
 	add = func(list []Descriptor) {
 		for i := range list {
 			if limit := list[i].Limit; limit != nil && limit.Rule != "" {
 				all = append(all, quota.Limit{
-					Endpoint: limit.Rule, Max: max(uint64(limit.Max), 1), ResetSeconds: LimitSeconds[limit.Unit], Fixed: true,
-					By: ByDescriptor, MaxCallers: quota.DefaultMaxCallers,
+					Endpoint:     limit.Rule,
+					Max:          max(uint64(limit.Max), 1),
+					ResetSeconds: LimitSeconds[limit.Unit],
+					Fixed:        true,
+					By:           ByDescriptor,
+					MaxCallers:   quota.DefaultMaxCallers,
 				})
 			}
 			add(list[i].Descriptors)
@@ -131,7 +148,9 @@ func (c *RateLimitConfig) Find(entries [][2]string, caller []byte) (found *Descr
 
 // appendEntry appends an entry to a counter key, prefixing the value with its length.
 func appendEntry(b []byte, key, value string) []byte {
-	b = append(strconv.AppendInt(append(b, key...), int64(len(value)), 10), ':')
+	b = append(b, key...)
+	b = strconv.AppendInt(b, int64(len(value)), 10)
+	b = append(b, ':')
 	return append(b, value...)
 }
 
@@ -155,9 +174,11 @@ func findBucket(list []Descriptor, rest, before [][2]string) (found *Descriptor,
 		if d == nil {
 			continue
 		}
+
 		path := append(slices.Clone(before), e)
 		if len(rest) > 1 {
-			if found, ordered := findBucket(d.Descriptors, slices.Delete(slices.Clone(rest), i, i+1), path); found != nil {
+			others := slices.Delete(slices.Clone(rest), i, i+1)
+			if found, ordered := findBucket(d.Descriptors, others, path); found != nil {
 				return found, ordered
 			}
 		} else if d.Limit != nil {
@@ -182,6 +203,7 @@ func (c *RateLimitConfig) MetricName(entries [][2]string) string {
 		}
 		return b
 	}
+
 	c.walk(entries, func(d *Descriptor, key, value string) {
 		shown := d.Value
 		if d.ValueToMetric && !d.ShareThreshold {
@@ -190,8 +212,11 @@ func (c *RateLimitConfig) MetricName(entries [][2]string) string {
 		if d.ShareThreshold {
 			value = d.Value
 		}
-		plain, detailed, isDetailed = add(plain, key, shown), add(detailed, key, value), d.DetailedMetric
+		plain = add(plain, key, shown)
+		detailed = add(detailed, key, value)
+		isDetailed = d.DetailedMetric
 	})
+
 	if isDetailed {
 		return string(detailed)
 	}
@@ -208,6 +233,7 @@ func (c *RateLimitConfig) walk(entries [][2]string, visit func(d *Descriptor, ke
 		}
 		list = d.Descriptors
 	}
+
 	list = c.Descriptors
 	for _, e := range entries {
 		d := match(list, e[0], e[1])
@@ -218,41 +244,22 @@ func (c *RateLimitConfig) walk(entries [][2]string, visit func(d *Descriptor, ke
 
 // match returns the best match for an entry within one level, or nil.
 func match(list []Descriptor, key, value string) *Descriptor {
-	var pattern, whole *Descriptor
+	var byWildcard, byKey *Descriptor
 	for i := range list {
 		d := &list[i]
 		switch {
 		case d.Key != key:
 		case d.Value == "":
-			whole = d
+			byKey = d
 		case d.Value == value:
 			return d
-		case pattern == nil && strings.Contains(d.Value, "*") && hasPattern(d.Value, value):
-			pattern = d
+		case byWildcard == nil && strings.Contains(d.Value, "*") && matches(d.Value, value):
+			byWildcard = d
 		}
 	}
-	if pattern != nil {
-		return pattern
-	}
-	return whole
-}
 
-// hasPattern reports whether value matches a pattern that contains at least one * wildcard.
-func hasPattern(pattern, value string) bool {
-	first, rest, _ := strings.Cut(pattern, "*")
-	value, ok := strings.CutPrefix(value, first)
-	if !ok {
-		return false
+	if byWildcard != nil {
+		return byWildcard
 	}
-	for {
-		part, more, isMore := strings.Cut(rest, "*")
-		if !isMore {
-			return strings.HasSuffix(value, part)
-		}
-		at := strings.Index(value, part)
-		if at < 0 {
-			return false
-		}
-		value, rest = value[at+len(part):], more
-	}
+	return byKey
 }

@@ -18,26 +18,26 @@ type Resource struct {
 }
 
 // Resource returns the API's protected resource, or nil.
-func (d *API) Resource() *Resource {
-	if d.Plugins.JWT == nil {
+func (a *API) Resource() *Resource {
+	if a.Plugins.JWT == nil {
 		return nil
 	}
-	return d.Plugins.JWT.Resource
+	return a.Plugins.JWT.Resource
 }
 
 // Mounts returns the URLs that the API occupies besides /{key}: its public URLs, followed by its resource metadata
 // URL.
-func (d *API) Mounts() []PublicURL {
-	if r := d.Resource(); r != nil {
-		return append(slices.Clip(d.PublicURLs), r.Mount)
+func (a *API) Mounts() []PublicURL {
+	if r := a.Resource(); r != nil {
+		return append(slices.Clip(a.PublicURLs), r.Mount)
 	}
-	return d.PublicURLs
+	return a.PublicURLs
 }
 
 // Scopes returns the sorted scopes that any of the API's requests can require.
-func (d *API) Scopes() (scopes []string) {
-	for i := range d.Endpoints {
-		e := &d.Endpoints[i]
+func (a *API) Scopes() (scopes []string) {
+	for i := range a.Endpoints {
+		e := &a.Endpoints[i]
 		if e.Closed {
 			continue
 		}
@@ -52,6 +52,7 @@ func (d *API) Scopes() (scopes []string) {
 			}
 		}
 	}
+
 	slices.Sort(scopes)
 	return slices.Compact(scopes)
 }

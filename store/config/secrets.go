@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 )
 
-// A string in a Domain refers to a secret by holding its name between two secretMarks. No other string can contain
+// A string in an API refers to a secret by holding its name between two secretMarks. No other string can contain
 // that byte, because it is invalid in UTF-8, which the readers insist on. References therefore survive the merging
 // of an API's settings into its routes, and need no escaping.
 const secretMark = "\xff"
@@ -32,10 +32,10 @@ var secretName = regexp.MustCompile(`^` + SecretNamePattern + `$`)
 // IsSecretName reports whether a secret can have this name.
 func IsSecretName(name string) bool { return secretName.MatchString(name) }
 
-// SecretReference returns the string that stands for a secret in a Domain, until WithSecrets replaces it.
+// SecretReference returns the string that stands for a secret in an API, until WithSecrets replaces it.
 func SecretReference(name string) string { return secretMark + name + secretMark }
 
-// SecretsIn returns the names of the secrets that a string of a Domain refers to.
+// SecretsIn returns the names of the secrets that a string of an API refers to.
 func SecretsIn(text string) (names []string) {
 	for i, part := range strings.Split(text, secretMark) {
 		if i%2 == 1 {
@@ -57,13 +57,14 @@ func CheckSecretValue(value string) error {
 		return errors.New("is not text in UTF-8")
 	case strings.ContainsFunc(value, isControl):
 		if block, _ := pem.Decode([]byte(value)); block == nil {
-			return errors.New("contains a line break or another control character, which is not valid in a header: must be one line of text, or a private key in PEM")
+			return errors.New("contains a line break or another control character, which is not valid in a header: " +
+				"must be one line of text, or a private key in PEM")
 		}
 	}
 	return nil
 }
 
-func isControl(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }
+func isControl(r rune) bool { return (r < ' ' && r != '\t') || r == 0x7f }
 
 // SecretError says why an API cannot use a secret. It reveals nothing about the value.
 type SecretError struct {
@@ -74,22 +75,24 @@ type SecretError struct {
 
 func (e *SecretError) Error() string { return fmt.Sprintf("the secret %q %s", e.Name, e.Reason) }
 
-// WithSecrets returns the API with its references replaced by the given values. It doesn't modify d, and returns d
-// itself if there are no references.
+// WithSecrets returns the API with its references replaced by the given values. It doesn't modify the receiver, and
+// returns the receiver itself if there are no references.
 //
 // The error, a *SecretError, means that a value is missing or doesn't suit its location. The returned API can then
 // still be compiled, so that its URLs and error format apply, but it must not serve requests.
-func (d *API) WithSecrets(values map[string]string) (*API, error) {
-	if len(d.Secrets) == 0 {
-		return d, nil
+func (a *API) WithSecrets(values map[string]string) (*API, error) {
+	if len(a.Secrets) == 0 {
+		return a, nil
 	}
+
 	r := resolver{values: values, backends: map[*HTTPProxy]*HTTPProxy{}, headers: map[*Header]*Header{}}
-	for _, name := range d.Secrets {
+	for _, name := range a.Secrets {
 		if values[name] == "" {
 			r.fail(name, "cannot be read")
 		}
 	}
-	resolved := *d
+
+	resolved := *a
 	p := &resolved.Plugins
 	if p.HMAC != nil {
 		p.HMAC = new(*p.HMAC)
@@ -100,15 +103,17 @@ func (d *API) WithSecrets(values map[string]string) (*API, error) {
 		p.JWT.SecretKey = r.text(p.JWT.SecretKey, MaxSigningKeyBytes, "secretKey")
 	}
 	p.HTTPProxy = r.backend(p.HTTPProxy)
-	resolved.Endpoints = slices.Clone(d.Endpoints)
+
+	resolved.Endpoints = slices.Clone(a.Endpoints)
 	for i := range resolved.Endpoints {
 		e := &resolved.Endpoints[i].Plugins
-		e.HTTPProxy, e.Header = r.backend(e.HTTPProxy), r.header(e.Header)
+		e.HTTPProxy = r.backend(e.HTTPProxy)
+		e.Header = r.header(e.Header)
 	}
 	return &resolved, r.err
 }
 
-// resolver copies the parts of a Domain that can refer to secrets, and inserts their values.
+// resolver copies the parts of an API that can refer to secrets, and inserts their values.
 type resolver struct {
 	values map[string]string
 	// backends and headers map originals to their copies, because many endpoints can share one.
@@ -119,12 +124,12 @@ type resolver struct {
 
 func (r *resolver) fail(name, reason string) {
 	if r.err == nil {
-		r.err = &SecretError{name, reason}
+		r.err = &SecretError{Name: name, Reason: reason}
 	}
 }
 
 // text resolves a string that may grow to the given number of bytes. After a failure, it returns its input.
-func (r *resolver) text(text string, most int, what string) string {
+func (r *resolver) text(text string, maxBytes int, what string) string {
 	parts := strings.Split(text, secretMark)
 	size := 0
 	for i := range parts {
@@ -133,8 +138,9 @@ func (r *resolver) text(text string, most int, what string) string {
 		}
 		size += len(parts[i])
 	}
-	if len(parts) > 1 && size > most {
-		r.fail(SecretsIn(text)[0], fmt.Sprintf("is too long for %s, which can have at most %d bytes", what, most))
+
+	if len(parts) > 1 && size > maxBytes {
+		r.fail(SecretsIn(text)[0], fmt.Sprintf("is too long for %s, which can have at most %d bytes", what, maxBytes))
 	}
 	if r.err != nil {
 		return text
@@ -155,19 +161,23 @@ func (r *resolver) header(from *Header) *Header {
 	if h, done := r.headers[from]; done || from == nil {
 		return h
 	}
+
 	h := new(*from)
-	h.RequestHeaders, h.RequestEdits = maps.Clone(h.RequestHeaders), maps.Clone(h.RequestEdits)
+	h.RequestHeaders = maps.Clone(h.RequestHeaders)
+	h.RequestEdits = maps.Clone(h.RequestEdits)
 	for name, value := range h.RequestHeaders {
 		h.RequestHeaders[name] = r.headerValue(value)
 	}
 	for name, edit := range h.RequestEdits {
-		for _, value := range []**string{&edit.IfAbsent, &edit.IfPresent} {
-			if *value != nil {
-				*value = new(r.headerValue(**value))
-			}
+		if edit.IfAbsent != nil {
+			edit.IfAbsent = new(r.headerValue(*edit.IfAbsent))
+		}
+		if edit.IfPresent != nil {
+			edit.IfPresent = new(r.headerValue(*edit.IfPresent))
 		}
 		h.RequestEdits[name] = edit
 	}
+
 	r.headers[from] = h
 	return h
 }
@@ -176,14 +186,18 @@ func (r *resolver) backend(from *HTTPProxy) *HTTPProxy {
 	if b, done := r.backends[from]; done || from == nil {
 		return b
 	}
+
 	b := new(*from)
 	if c := from.ClientCertificate; c != nil && SecretsIn(c.Key) != nil {
-		b.ClientCertificate = &ClientCertificate{c.Certificate, r.text(c.Key, MaxSecretValueBytes, "a private key")}
+		key := r.text(c.Key, MaxSecretValueBytes, "a private key")
+		b.ClientCertificate = &ClientCertificate{Certificate: c.Certificate, Key: key}
 		if _, err := b.ClientCertificate.Pair(); err != nil {
 			r.fail(SecretsIn(c.Key)[0], err.Error())
-			b.ClientCertificate, b.HealthCheck = nil, nil // the checks would fail without the certificate
+			b.ClientCertificate = nil
+			b.HealthCheck = nil // the checks would fail without the certificate
 		}
 	}
+
 	b.Targets = slices.Clone(b.Targets)
 	for i := range b.Targets {
 		t := &b.Targets[i]
@@ -192,6 +206,7 @@ func (r *resolver) backend(from *HTTPProxy) *HTTPProxy {
 			t.RequestHeaders[name] = r.headerValue(value)
 		}
 	}
+
 	r.backends[from] = b
 	return b
 }
@@ -202,7 +217,6 @@ func (h *Header) HasSecret(name string) bool {
 		return false
 	}
 	edit := h.RequestEdits[name]
-	return slices.ContainsFunc([]*string{new(h.RequestHeaders[name]), edit.IfAbsent, edit.IfPresent}, func(value *string) bool {
-		return value != nil && strings.Contains(*value, secretMark)
-	})
+	hasMark := func(value *string) bool { return value != nil && strings.Contains(*value, secretMark) }
+	return strings.Contains(h.RequestHeaders[name], secretMark) || hasMark(edit.IfAbsent) || hasMark(edit.IfPresent)
 }

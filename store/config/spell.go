@@ -7,21 +7,22 @@ import (
 	"github.com/tollgate/tollgate/store/quota"
 )
 
-// SpellLimit describes a limit in words, such as "100 per minute, shared by all callers". most is the value to
-// show, which may be that of a plan.
-func SpellLimit(l *quota.Limit, most uint64) string { return Plain.SpellLimit(l, most) }
+// SpellLimit describes a limit in words, such as "100 per minute, shared by all callers". It shows the given value,
+// which may be a plan's.
+func SpellLimit(l *quota.Limit, value uint64) string { return Plain.SpellLimit(l, value) }
 
 // SpellLimit is like the function of that name, given that u is the unit of the cost that the limit could count.
-func (u Unit) SpellLimit(l *quota.Limit, most uint64) string {
+func (u Unit) SpellLimit(l *quota.Limit, value uint64) string {
 	u = u.OfLimit(l)
-	text := u.Format(most)
-	limited := !l.Meter && !l.IsUnlimited(most)
+	text := u.Format(value)
+	limited := !l.Meter && !l.IsUnlimited(value)
 	if !limited {
 		text = "any number"
 		if u == Microdollars {
 			text = "any amount"
 		}
 	}
+
 	switch p := l.Period; {
 	case l.InFlight:
 		text += " at a time"
@@ -33,6 +34,7 @@ func (u Unit) SpellLimit(l *quota.Limit, most uint64) string {
 	if l.IsBucket() && limited {
 		text += " in bursts of " + u.Format(uint64(l.Burst))
 	}
+
 	switch l.By {
 	case quota.ByAll:
 		text += ", shared by all callers"
@@ -41,6 +43,7 @@ func (u Unit) SpellLimit(l *quota.Limit, most uint64) string {
 	default:
 		text += ", per " + string(l.By)
 	}
+
 	if len(l.Statuses) > 0 {
 		text += ", for the statuses " + l.Statuses.String()
 	}
@@ -66,28 +69,33 @@ const (
 	Dollars
 )
 
-// AppendLimit describes a limit to a customer, such as "100 requests per minute". most is its value for that customer.
-func AppendLimit(dst []byte, l *quota.Limit, most uint64, of Measure) []byte {
-	if l.CountsRequests || l.InFlight {
-		of = Requests
-	}
-	switch {
-	case l.Prepaid:
+// AppendLimit describes a limit to a customer, such as "100 requests per minute", given its value for that customer.
+func AppendLimit(dst []byte, l *quota.Limit, value uint64, measure Measure) []byte {
+	if l.Prepaid {
 		return append(dst, "prepaid balance"...)
-	case l.IsBudget():
-		return append(appendAmount(dst, most, of), " for this API key"...)
-	case l.InFlight:
-		return append(appendAmount(dst, most, of), " at a time"...)
-	case l.Period.Unit != quota.NoUnit:
-		return append(append(appendAmount(dst, most, of), " per "...), l.Period.Unit.String()...)
 	}
-	return quantity.AppendPer(append(appendAmount(dst, most, of), ' '), l.ResetSeconds)
+
+	if l.CountsRequests || l.InFlight {
+		measure = Requests
+	}
+	dst = appendAmount(dst, value, measure)
+
+	switch {
+	case l.IsBudget():
+		return append(dst, " for this API key"...)
+	case l.InFlight:
+		return append(dst, " at a time"...)
+	case l.Period.Unit != quota.NoUnit:
+		dst = append(dst, " per "...)
+		return append(dst, l.Period.Unit.String()...)
+	}
+	return quantity.AppendPer(append(dst, ' '), l.ResetSeconds)
 }
 
 // AppendExceeded is AppendLimit for a rejection. It also says if the customer shares the limit with others that have its
 // label, because its own usage would not explain the rejection.
-func AppendExceeded(dst []byte, l *quota.Limit, value uint64, of Measure) []byte {
-	dst = AppendLimit(dst, l, value, of)
+func AppendExceeded(dst []byte, l *quota.Limit, value uint64, measure Measure) []byte {
+	dst = AppendLimit(dst, l, value, measure)
 	if label, isShared := l.By.Label(); isShared {
 		dst = append(dst, ", shared by your "...)
 		dst = append(dst, label...)
@@ -95,8 +103,8 @@ func AppendExceeded(dst []byte, l *quota.Limit, value uint64, of Measure) []byte
 	return dst
 }
 
-func appendAmount(dst []byte, amount uint64, of Measure) []byte {
-	switch of {
+func appendAmount(dst []byte, amount uint64, measure Measure) []byte {
+	switch measure {
 	case Dollars:
 		return append(dst, FormatDollars(amount)...)
 	case Units:

@@ -4,7 +4,6 @@
 package assembly
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -71,16 +70,25 @@ type Entry struct {
 // assembled, so that their problems can be reported as well, but none of them may be deployed.
 func Assemble(file overlay.File, env map[string]string, files Files) (*File, error) {
 	parsed, err := source.ReadNative(file.Text)
-	a := &assembler{whole: overlay.Native(file.Name, parsed), env: env, files: files,
-		texts: map[request]result{}, decoded: map[string]string{}, inlined: map[string]*overlay.Inlined{}}
+	a := &assembler{
+		whole:   overlay.Native(file.Name, parsed),
+		env:     env,
+		files:   files,
+		texts:   map[fileRequest]fileResult{},
+		decoded: map[string]string{},
+		inlined: map[string]*overlay.Inlined{},
+	}
+
 	var problems config.Problems
 	if errors.As(err, &problems) {
 		return &File{Unreadable: true}, a.whole.Locate(problems)
 	}
+
 	root := source.Value{Raw: parsed.JSON}
 	if excess := a.measure(root); excess != nil {
 		return &a.File, a.whole.Locate(excess)
 	}
+
 	a.topLevel(root)
 	if all := append(a.whole.Locate(a.report.Problems()), a.elsewhere...); len(all) > 0 {
 		return &a.File, all
@@ -94,7 +102,7 @@ type assembler struct {
 	whole   *overlay.Document
 	env     map[string]string
 	files   Files
-	texts   map[request]result
+	texts   map[fileRequest]fileResult
 	decoded map[string]string           // by path
 	inlined map[string]*overlay.Inlined // by path; nil if the file has a syntax error
 
@@ -113,7 +121,11 @@ type assembler struct {
 func (a *assembler) measure(root source.Value) config.Problems {
 	a.measuring = true
 	a.topLevel(root)
-	a.measuring, a.report, a.failures, a.total = false, source.Report{}, 0, 0
+
+	a.measuring = false
+	a.report = source.Report{}
+	a.failures = 0
+	a.total = 0
 	return a.excess.Problems()
 }
 
@@ -129,6 +141,7 @@ func (a *assembler) topLevel(root source.Value) {
 		a.fail(root, "must be a map with apis or products")
 		return
 	}
+
 	names := map[string]bool{}
 	for _, section := range root.Fields() {
 		switch {
@@ -154,17 +167,29 @@ func (a *assembler) topLevel(root source.Value) {
 			}
 		}
 	}
+
 	if len(names) == 0 && a.failures == 0 {
 		a.fail(root, "declares no API and no product; add at least one under apis or products")
 	}
-	rank := map[bool]int{false: 0, true: 1}
-	slices.SortStableFunc(a.Entries, func(x, y Entry) int { return cmp.Compare(rank[x.Product], rank[y.Product]) })
+
+	slices.SortStableFunc(a.Entries, apisFirst)
+}
+
+func apisFirst(a, b Entry) int {
+	switch {
+	case a.Product == b.Product:
+		return 0
+	case a.Product:
+		return 1
+	}
+	return -1
 }
 
 // entry assembles one API or product, and adds it to the result unless it has a problem.
 func (a *assembler) entry(section string, entry source.Field) {
 	failures := a.failures
 	a.inserted = 0
+
 	var edits []source.Edit
 	var openAPI *overlay.Inlined
 	if entry.Kind() == source.KindObject {
@@ -183,6 +208,7 @@ func (a *assembler) entry(section string, entry source.Field) {
 	if a.failures > failures || a.measuring {
 		return
 	}
+
 	for i := range edits {
 		edits[i].From -= entry.At
 		edits[i].To -= entry.At
@@ -192,7 +218,12 @@ func (a *assembler) entry(section string, entry source.Field) {
 		a.fail(entry.Value, "is too large: with the files that it names, it exceeds %d MiB", config.MaxDocumentBytes>>20)
 		return
 	}
-	a.Entries = append(a.Entries, Entry{entry.Key, section == "products", a.whole.Entry(section, source.DecodeString(entry.RawKey), text, openAPI)})
+
+	a.Entries = append(a.Entries, Entry{
+		Name:     entry.Key,
+		Product:  section == "products",
+		Document: a.whole.Entry(section, source.DecodeString(entry.RawKey), text, openAPI),
+	})
 }
 
 func replace(v source.Value, json string) source.Edit {
@@ -205,13 +236,18 @@ func (a *assembler) insert(v source.Value, size int) bool {
 	case a.isFull():
 		// It has been reported.
 	case a.inserted+size > config.MaxDocumentBytes:
-		a.excess.Add(v.At, v.Path, fmt.Sprintf("makes its API or product too large: the limit is %d MiB", config.MaxDocumentBytes>>20))
+		a.excess.Add(v.At, v.Path, fmt.Sprintf("makes its API or product too large: the limit is %d MiB",
+			config.MaxDocumentBytes>>20))
 	case a.total+size > maxTotalBytes:
-		a.excess.Add(v.At, v.Path, fmt.Sprintf("makes the file too large: all APIs and products together may have %d MiB, so split the file", maxTotalBytes>>20))
+		a.excess.Add(v.At, v.Path, fmt.Sprintf("makes the file too large: "+
+			"all APIs and products together may have %d MiB, so split the file",
+			maxTotalBytes>>20))
 	default:
-		a.inserted, a.total = a.inserted+size, a.total+size
+		a.inserted += size
+		a.total += size
 		return true
 	}
+
 	a.failures++
 	a.inserted += size
 	if a.total+size > maxTotalBytes {
@@ -231,6 +267,7 @@ func (a *assembler) openAPI(v source.Value) *overlay.Inlined {
 	if v.Kind() != source.KindString || a.isFull() {
 		return nil
 	}
+
 	expanded, ok := a.expand(v)
 	name := unescape(expanded)
 	switch {
@@ -243,7 +280,8 @@ func (a *assembler) openAPI(v source.Value) *overlay.Inlined {
 		a.fail(v, "must be a file name, not a URL; download the OpenAPI document first")
 		return nil
 	}
-	file, ok := a.read(v, request{name, false})
+
+	file, ok := a.read(v, fileRequest{name: name})
 	if !ok {
 		return nil
 	}
@@ -251,11 +289,13 @@ func (a *assembler) openAPI(v source.Value) *overlay.Inlined {
 	if !known {
 		var err error
 		var problems overlay.Problems
-		if inlined, err = overlay.Inline(file); errors.As(err, &problems) {
+		inlined, err = overlay.Inline(file)
+		if errors.As(err, &problems) {
 			a.elsewhere = append(a.elsewhere, problems...)
 		}
 		a.inlined[file.Name] = inlined
 	}
+
 	if inlined == nil {
 		a.failures++
 	} else if inlined.JSON()[0] != '{' {
@@ -265,26 +305,28 @@ func (a *assembler) openAPI(v source.Value) *overlay.Inlined {
 	return inlined
 }
 
-type request struct {
+type fileRequest struct {
 	name     string
 	confined bool
 }
 
-type result struct {
+type fileResult struct {
 	file overlay.File
 	err  error
 }
 
 // read returns a file that the value v names. Each file is read once, so that all entries see the same content.
-func (a *assembler) read(v source.Value, rq request) (overlay.File, bool) {
-	r, known := a.texts[request{filepath.Clean(rq.name), rq.confined}]
+func (a *assembler) read(v source.Value, rq fileRequest) (overlay.File, bool) {
+	key := fileRequest{name: filepath.Clean(rq.name), confined: rq.confined}
+	r, known := a.texts[key]
 	if !known {
 		r.file, r.err = a.files.Read(rq.name, rq.confined)
-		a.texts[request{filepath.Clean(rq.name), rq.confined}] = r
+		a.texts[key] = r
 		if r.file.Name != "" && !slices.ContainsFunc(a.Named, func(f overlay.File) bool { return f.Name == r.file.Name }) {
 			a.Named = append(a.Named, r.file)
 		}
 	}
+
 	if r.err != nil {
 		a.fail(v, "cannot read %s: %v", source.Shorten(rq.name, source.MaxPathKey), r.err)
 	}

@@ -32,6 +32,7 @@ func (d Directory) Read(name string, confined bool) (overlay.File, error) {
 	if !filepath.IsAbs(name) {
 		file.Name = filepath.Join(string(d), name)
 	}
+
 	open := os.Open
 	if confined {
 		if !isBelow(string(d), file.Name) {
@@ -39,6 +40,7 @@ func (d Directory) Read(name string, confined bool) (overlay.File, error) {
 		}
 		open = d.openConfined
 	}
+
 	if info, err := os.Stat(file.Name); err == nil && !info.Mode().IsRegular() { // opening a pipe would block
 		return overlay.File{}, errors.New("it is not a regular file")
 	}
@@ -47,6 +49,7 @@ func (d Directory) Read(name string, confined bool) (overlay.File, error) {
 		return file, withoutPath(err)
 	}
 	defer f.Close()
+
 	text, err := io.ReadAll(io.LimitReader(f, config.MaxDocumentBytes+1))
 	switch {
 	case err != nil:
@@ -69,6 +72,7 @@ func (d Directory) openConfined(name string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	relative, err := filepath.Rel(dir, target)
 	if err != nil || !filepath.IsLocal(relative) {
 		return nil, errOutside

@@ -14,16 +14,19 @@ func (a *assembler) fields(v source.Value) []source.Field {
 	if !slices.ContainsFunc(list, func(f source.Field) bool { return strings.Contains(f.Key, "${") }) {
 		return list
 	}
+
 	written := make(map[string]string, len(list)) // by resolved key
 	for i, f := range list {
 		key := a.expandKey(f)
 		if other, taken := written[key]; taken {
-			a.fail(f.Value, "is a duplicate key: once references are resolved, it is the same as %s", source.Shorten(other, source.MaxShown))
+			a.fail(f.Value, "is a duplicate key: once references are resolved, it is the same as %s",
+				source.Shorten(other, source.MaxShown))
 		}
 		if key != f.Key && !a.measuring {
 			a.whole.ResolveKey(f.KeyAt, key)
 		}
-		written[key], list[i].Key = f.Key, key
+		written[key] = f.Key
+		list[i].Key = key
 	}
 	return list
 }
@@ -43,6 +46,7 @@ func (a *assembler) expandKey(f source.Field) string {
 		text, _ := a.expand(source.Value{Raw: source.Quote(reference), At: f.At, Path: f.Path})
 		return unescape(text)
 	})
+
 	if a.failures == failures && !a.measuring && hasReference(key) {
 		a.fail(f.Value, "has a reference in its key whose value is another reference, which is not supported")
 	}
@@ -53,7 +57,9 @@ func (a *assembler) expandKey(f source.Field) string {
 }
 
 func hasReference(key string) bool {
-	return slices.ContainsFunc(native.KeyReference.FindAllString(key, -1), func(reference string) bool { return !isEscaped(reference) })
+	return slices.ContainsFunc(native.KeyReference.FindAllString(key, -1), func(reference string) bool {
+		return !isEscaped(reference)
+	})
 }
 
 func isEscaped(reference string) bool { return strings.HasPrefix(reference, "$$") }

@@ -16,6 +16,7 @@ func (a *assembler) expandAll(v source.Value, edits []source.Edit) []source.Edit
 	if !strings.Contains(v.Raw, "${") {
 		return edits
 	}
+
 	switch v.Kind() {
 	case source.KindObject:
 		for _, f := range a.fields(v) {
@@ -45,7 +46,7 @@ func (a *assembler) substitute(v source.Value, keep bool) (text string, ok bool)
 	ok = true
 	for rest := v.Text(); rest != ""; {
 		before, after, found := strings.Cut(rest, "${")
-		if escaped, is := strings.CutSuffix(before, "$"); is && found {
+		if escaped, afterDollar := strings.CutSuffix(before, "$"); afterDollar && found {
 			literal.WriteString(escaped + "${")
 			rest = after
 			continue
@@ -54,6 +55,7 @@ func (a *assembler) substitute(v source.Value, keep bool) (text string, ok bool)
 		if !found {
 			break
 		}
+
 		reference, after, closed := strings.Cut(after, "}")
 		rest = after
 		switch {
@@ -65,7 +67,11 @@ func (a *assembler) substitute(v source.Value, keep bool) (text string, ok bool)
 			return "", false
 		case !strings.HasPrefix(reference, "secret:"):
 			inserted, resolved := a.resolve(v, reference)
-			ok = ok && resolved && a.insert(v, len(inserted))
+			if !resolved {
+				ok = false
+			} else if ok {
+				ok = a.insert(v, len(inserted))
+			}
 			if ok && keep {
 				literal.WriteString(inserted)
 			}
@@ -88,11 +94,13 @@ func (a *assembler) resolve(v source.Value, reference string) (text string, ok b
 	case kind == "file" && name != "":
 		return a.fileText(v, name)
 	}
+
 	shown := source.Shorten(reference, source.MaxShown)
 	if variableName.MatchString(reference) {
 		a.fail(v, "${%s} is not a reference; write ${env:%[1]s} for an environment variable, or $${ for a literal ${", shown)
 	} else {
-		a.fail(v, "${%s} is not a reference; write ${env:NAME}, ${env:NAME:-default} or ${file:NAME}, or $${ for a literal ${", shown)
+		a.fail(v, "${%s} is not a reference; write ${env:NAME}, ${env:NAME:-default} or ${file:NAME}, or $${ for a literal ${",
+			shown)
 	}
 	return "", false
 }
@@ -106,11 +114,13 @@ const ownPrefix = "TOLLGATE_"
 func (a *assembler) variable(v source.Value, reference string) (text string, ok bool) {
 	name, fallback, hasDefault := strings.Cut(reference, ":-")
 	text, isSet := a.env[name]
+
 	switch shown := source.Shorten(name, source.MaxShown); {
 	case !variableName.MatchString(name):
 		a.fail(v, "%q is not the name of an environment variable; write ${env:NAME} or ${env:NAME:-default}", shown)
 	case strings.HasPrefix(strings.ToUpper(name), ownPrefix):
-		a.fail(v, "cannot use the environment variable %s, because %s variables may hold the admin token; use another name", shown, ownPrefix)
+		a.fail(v, "cannot use the environment variable %s, because %s variables may hold the admin token; use another name",
+			shown, ownPrefix)
 	case text == "" && hasDefault:
 		return fallback, true
 	case !isSet:
@@ -131,10 +141,11 @@ func (a *assembler) fileText(v source.Value, name string) (text string, ok bool)
 	if a.isFull() {
 		return "", a.insert(v, 0)
 	}
-	file, ok := a.read(v, request{name, true})
+	file, ok := a.read(v, fileRequest{name: name, confined: true})
 	if !ok {
 		return "", false
 	}
+
 	text, ok = a.decoded[file.Name]
 	if !ok {
 		text, ok = source.Text(file.Text)
@@ -146,6 +157,7 @@ func (a *assembler) fileText(v source.Value, name string) (text string, ok bool)
 	if len(a.decoded) < maxDecoded {
 		a.decoded[file.Name] = text
 	}
+
 	if line, cut := strings.CutSuffix(text, "\n"); cut {
 		text = strings.TrimSuffix(line, "\r")
 	}

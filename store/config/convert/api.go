@@ -22,38 +22,43 @@ type writer struct {
 
 // api writes an API, given the value of its openapi key.
 func (w *writer) api(spec value) value {
-	d, p := w.model, &w.model.Plugins
+	api := w.model
+	plugins := &w.model.Plugins
+
 	var o object
-	o.putIf(d.Name != d.Key, "title", text(d.Name))
-	o.putIf(d.PublicURLs != nil, "urls", list(append(d.PublicURLStrings(), "/"+d.Key), text))
+	o.putIf(api.Name != api.Key, "title", text(api.Name))
+	o.putIf(api.PublicURLs != nil, "urls", list(append(api.PublicURLStrings(), "/"+api.Key), text))
 	o.put("openapi", spec)
-	o.put("backend", w.backend(p.HTTPProxy, &config.HTTPProxy{}, ""))
-	o.putIf(w.requireHTTPS && isHTTPSOnly(d), "httpsOnly", boolean(true))
-	if acl := p.IPACL; acl != nil {
+	o.put("backend", w.backend(plugins.HTTPProxy, &config.HTTPProxy{}, ""))
+
+	o.putIf(w.requireHTTPS && isHTTPSOnly(api), "httpsOnly", boolean(true))
+	if acl := plugins.IPACL; acl != nil {
 		ips := list(acl.IPList, func(in config.IPIn) value { return text(in.IP) })
 		o.putIf(acl.Allow, "allowIps", ips)
 		o.putIf(!acl.Allow, "denyIps", ips)
 	}
-	o.put("cors", cors(p.CORS))
-	if m := p.Maintenance; m != nil {
+	o.put("cors", cors(plugins.CORS))
+	if m := plugins.Maintenance; m != nil {
 		response := response(m.Response)
 		response.put("enabled", boolean(m.Enabled))
 		o.put("maintenance", response.json())
 	}
-	o.put("errors", errorFormat(p.Errors))
+	o.put("errors", errorFormat(plugins.Errors))
 	o.put("auth", w.auth())
-	putLimits(&o, p.UsageQuota, p.Concurrency)
-	limits, inFlight := failsOpen(p.UsageQuota, p.Concurrency, false, false)
+
+	putLimits(&o, plugins.UsageQuota, plugins.Concurrency)
+	limits, inFlight := failsOpen(plugins.UsageQuota, plugins.Concurrency, false, false)
 	o.putIf(limits || inFlight, "failOpen", failOpen(limits, inFlight))
-	o.put("rateLimitHeaders", boolean(hasHeaders(p.UsageQuota)))
-	o.putIf(p.ForwardAuth != nil && p.ForwardAuth.Asks(), "forwardAuth", forwardAuth(p.ForwardAuth))
-	o.put("validate", validate(p.Validate))
-	o.put("rewrite", rewrite(p.URIRewrite))
+	o.put("rateLimitHeaders", boolean(hasHeaders(plugins.UsageQuota)))
+
+	o.putIf(plugins.ForwardAuth != nil && plugins.ForwardAuth.Asks(), "forwardAuth", forwardAuth(plugins.ForwardAuth))
+	o.put("validate", validate(plugins.Validate))
+	o.put("rewrite", rewrite(plugins.URIRewrite))
 	o.put("routes", w.routes())
 	return o.json()
 }
 
-func isHTTPSOnly(d *config.API) bool { return slices.Equal(d.Schemes, []string{"https"}) }
+func isHTTPSOnly(api *config.API) bool { return slices.Equal(api.Schemes, []string{"https"}) }
 
 // routes writes a route for each endpoint with its own settings. A route that ends in /** also names the
 // operations below it, so those get a route too, which keeps them as they were.
@@ -67,18 +72,22 @@ func (w *writer) routes() value {
 			wide = append(wide, i)
 		}
 	}
+
 	var all object
 	for i := range endpoints {
-		e, route := &endpoints[i], routes[i]
+		e := &endpoints[i]
+		route := routes[i]
 		needed := route.keys != nil
 		for _, j := range wide {
 			if endpoints[j].Method != e.Method || !native.Names(endpoints[j].Pattern, e.Pattern) {
 				continue
 			}
+
 			needed = true
-			route.putIf(routes[j].has("cost") && !route.has("cost"), "cost", number(1))
-			route.putIf(routes[j].has("preCheck") && !route.has("preCheck"), "preCheck", text("none"))
-			route.putIf(routes[j].has("forwardAuth") && !route.has("forwardAuth"), "forwardAuth", cmp.Or(forwardAuth(w.model.Plugins.ForwardAuth), text("none")))
+			optOut := func(key string, v value) { route.putIf(routes[j].has(key) && !route.has(key), key, v) }
+			optOut("cost", number(1))
+			optOut("preCheck", text("none"))
+			optOut("forwardAuth", cmp.Or(forwardAuth(w.model.Plugins.ForwardAuth), text("none")))
 		}
 		all.putIf(needed, e.ID(), route.json())
 	}
@@ -86,32 +95,36 @@ func (w *writer) routes() value {
 }
 
 func (w *writer) route(e *config.Endpoint) (o object) {
-	api, p := &w.model.Plugins, &e.Plugins
-	if p.HTTPProxy != nil {
-		o.put("backend", w.backend(p.HTTPProxy, api.HTTPProxy, e.ID()+" "))
+	inherited := &w.model.Plugins
+	plugins := &e.Plugins
+	if plugins.HTTPProxy != nil {
+		o.put("backend", w.backend(plugins.HTTPProxy, inherited.HTTPProxy, e.ID()+" "))
 	}
-	putLimits(&o, p.UsageQuota, p.Concurrency)
-	apiLimits, apiInFlight := failsOpen(api.UsageQuota, api.Concurrency, false, false)
-	limits, inFlight := failsOpen(p.UsageQuota, p.Concurrency, apiLimits, apiInFlight)
+
+	putLimits(&o, plugins.UsageQuota, plugins.Concurrency)
+	apiLimits, apiInFlight := failsOpen(inherited.UsageQuota, inherited.Concurrency, false, false)
+	limits, inFlight := failsOpen(plugins.UsageQuota, plugins.Concurrency, apiLimits, apiInFlight)
 	o.putIf(limits != apiLimits || inFlight != apiInFlight, "failOpen", failOpen(limits, inFlight))
-	o.putIf(hasHeaders(p.UsageQuota) && !hasHeaders(api.UsageQuota), "rateLimitHeaders", boolean(true))
-	o.put("cost", cost(p.UsageCost))
-	o.put("forwardAuth", forwardAuth(p.ForwardAuth))
-	if pre := p.PreAPI; pre != nil {
+	o.putIf(hasHeaders(plugins.UsageQuota) && !hasHeaders(inherited.UsageQuota), "rateLimitHeaders", boolean(true))
+	o.put("cost", cost(plugins.UsageCost))
+
+	o.put("forwardAuth", forwardAuth(plugins.ForwardAuth))
+	if pre := plugins.PreAPI; pre != nil {
 		var check object
 		check.put("url", text(pre.URL))
 		check.putIf(pre.Method != http.MethodGet, "method", text(pre.Method))
 		check.putIf(pre.TimeoutMillis != 0, "timeout", duration(pre.TimeoutMillis))
 		o.put("preCheck", check.short("url"))
 	}
-	o.put("validate", validate(p.Validate))
-	o.put("rewrite", rewrite(p.URIRewrite))
-	if h := p.Header; h != nil {
+
+	o.put("validate", validate(plugins.Validate))
+	o.put("rewrite", rewrite(plugins.URIRewrite))
+	if h := plugins.Header; h != nil {
 		o.put("requestHeaders", sorted(h.RequestHeaders, text))
 		o.put("responseHeaders", sorted(h.ResponseHeaders, text))
 	}
-	if p.Mock != nil {
-		response := response(p.Mock.Response)
+	if plugins.Mock != nil {
+		response := response(plugins.Mock.Response)
 		o.put("respond", response.json())
 	}
 	return o
@@ -142,6 +155,7 @@ func (w *writer) backend(b, base *config.HTTPProxy, owner string) value {
 		o.put("balance", text(b.Balance))
 		o.put("hashHeader", optionalText(b.HashHeader))
 	}
+
 	if h := b.HealthCheck; !reflect.DeepEqual(h, base.HealthCheck) {
 		var check object
 		check.put("path", optionalText(h.Path))
@@ -151,6 +165,7 @@ func (w *writer) backend(b, base *config.HTTPProxy, owner string) value {
 		check.putIf(h.TimeoutMillis != 0, "timeout", duration(h.TimeoutMillis))
 		o.put("healthCheck", check.short("path"))
 	}
+
 	o.putIf(b.TimeoutMillis != base.TimeoutMillis, "timeout", duration(b.TimeoutMillis))
 	o.putIf(b.Retries != base.Retries, "retries", number(b.Retries))
 	o.putIf(!slices.Equal(b.RetryOn, base.RetryOn), "retryOn", list(b.RetryOn, number))
@@ -159,6 +174,7 @@ func (w *writer) backend(b, base *config.HTTPProxy, owner string) value {
 	preserve := b.HostHeader == config.HostOfClient
 	o.putIf(preserve != (base.HostHeader == config.HostOfClient), "preserveHost", boolean(preserve))
 	o.putIf(b.RewritesRedirects() != base.RewritesRedirects(), "rewriteRedirects", boolean(b.RewritesRedirects()))
+
 	o.putIf(b.CACertificate != base.CACertificate, "caCertificate", text(b.CACertificate))
 	if c := b.ClientCertificate; !reflect.DeepEqual(c, base.ClientCertificate) {
 		var pair object
@@ -166,6 +182,7 @@ func (w *writer) backend(b, base *config.HTTPProxy, owner string) value {
 		pair.put("key", w.secret(c.Key, owner+"client key"))
 		o.put("clientCertificate", pair.json())
 	}
+
 	if o.keys == nil {
 		return ""
 	}
@@ -173,17 +190,17 @@ func (w *writer) backend(b, base *config.HTTPProxy, owner string) value {
 }
 
 func (w *writer) auth() value {
-	p := &w.model.Plugins
+	plugins := &w.model.Plugins
 	var o object
-	if k := p.APIKey; k != nil {
+	if k := plugins.APIKey; k != nil {
 		var key object
 		key.put("header", optionalText(k.Header))
 		o.put("apiKey", key.json())
 	}
-	if j := p.JWT; j != nil {
+	if j := plugins.JWT; j != nil {
 		o.put("jwt", w.jwt(j))
 	}
-	if h := p.HMAC; h != nil {
+	if h := plugins.HMAC; h != nil {
 		var hmac object
 		hmac.put("secretKey", w.secret(h.SecretKey, "HMAC secret"))
 		hmac.putIf(h.ClockSkew == 0, "clockSkew", text("none"))
@@ -191,6 +208,7 @@ func (w *writer) auth() value {
 		hmac.putIf(h.SingleUse, "singleUse", boolean(true))
 		o.put("hmac", hmac.json())
 	}
+
 	switch {
 	case o.keys == nil:
 	case slices.ContainsFunc(w.model.Endpoints, func(e config.Endpoint) bool { return e.Access != nil }):
@@ -220,6 +238,7 @@ func (w *writer) jwt(j *config.JWT) value {
 	default:
 		o = provider(j.Provider)
 	}
+
 	o.putIf(j.ClockSkew != defaultSkew, "clockSkew", duration(1000*j.ClockSkew))
 	if in, name, ok := strings.Cut(j.From, ":"); ok {
 		o.put(in, text(name))
@@ -263,20 +282,24 @@ func errorFormat(e *config.Errors) value {
 	if e == nil {
 		return text(config.ErrorsToast)
 	}
+
 	var o object
 	o.putIf(e.Body == nil, "format", text(cmp.Or(e.Format, config.ErrorsToast)))
 	o.put("body", value(native.Escape(string(e.Body))))
+
 	statuses := map[string]int{}
 	for code, status := range e.Statuses {
 		statuses[string(number(code))] = status
 	}
-	if code := string(number(native.QuotaExceeded)); e.Body != nil || e.Format == config.ErrorsProblem {
+	if e.Body != nil || e.Format == config.ErrorsProblem {
+		code := string(number(native.QuotaExceeded))
 		statuses[code] = cmp.Or(statuses[code], http.StatusForbidden)
 		if statuses[code] == http.StatusTooManyRequests {
 			delete(statuses, code)
 		}
 	}
 	o.put("statuses", sorted(statuses, number))
+
 	// Customized errors make CORS expose Retry-After, even if they look like the default ones.
 	o.putIf(o.short("format") == text(config.ErrorsToast), "statuses", "{}")
 	return o.short("format")
@@ -309,6 +332,7 @@ func validate(v *config.Validate) value {
 	case !v.ChecksBody() && !v.ChecksParameters():
 		return boolean(false)
 	}
+
 	var o object
 	o.putIf(!v.ChecksBody(), "body", boolean(false))
 	o.putIf(!v.ChecksParameters(), "parameters", boolean(false))

@@ -63,14 +63,23 @@ type endpointEffect struct {
 	HasContract                     bool
 }
 
-func effectOfAPI(d *config.API) apiEffect {
-	e := apiEffect{Key: d.Key, Name: d.Name, PublicURLs: d.PublicURLs, OnlyPublicURLs: d.OnlyPublicURLs, Offer: d.Offer()}
-	if f := d.Product; f != nil {
-		e.PassLabels, e.Limits = f.PassLabels, limitsOf(productQuota(f), f.Concurrency, nil)
+func effectOfAPI(api *config.API) apiEffect {
+	e := apiEffect{
+		Key:            api.Key,
+		Name:           api.Name,
+		PublicURLs:     api.PublicURLs,
+		OnlyPublicURLs: api.OnlyPublicURLs,
+		Offer:          api.Offer(),
+	}
+	if product := api.Product; product != nil {
+		e.PassLabels = product.PassLabels
+		e.Limits = limitsOf(productQuota(product), product.Concurrency, nil)
 		return e
 	}
-	p := &d.Plugins
-	e.Limits, e.Methods = limitsOf(p.UsageQuota, p.Concurrency, nil), []bool{p.APIKey != nil, p.JWT != nil, p.HMAC != nil}
+
+	p := &api.Plugins
+	e.Limits = limitsOf(p.UsageQuota, p.Concurrency, nil)
+	e.Methods = []bool{p.APIKey != nil, p.JWT != nil, p.HMAC != nil}
 	e.Plugins = config.APIPlugins{IPACL: p.IPACL, Maintenance: p.Maintenance, HMAC: p.HMAC, JWT: p.JWT, APIKey: p.APIKey}
 	if p.CORS != nil {
 		e.Plugins.CORS = new(*p.CORS)
@@ -79,10 +88,12 @@ func effectOfAPI(d *config.API) apiEffect {
 	if p.Errors == nil {
 		return e
 	}
+
 	errors := *p.Errors
 	statuses := map[int]int{native.QuotaExceeded: http.StatusForbidden}
 	maps.Copy(statuses, errors.Statuses)
-	errors.Format, errors.Statuses = cmp.Or(errors.Format, config.ErrorsToast), statuses
+	errors.Format = cmp.Or(errors.Format, config.ErrorsToast)
+	errors.Statuses = statuses
 	e.Plugins.Errors = &errors
 	return e
 }
@@ -90,9 +101,9 @@ func effectOfAPI(d *config.API) apiEffect {
 // limitsOf returns the limits at one level. For a route, base is the API's concurrency.
 func limitsOf(q *config.UsageQuota, c, base *config.Concurrency) (list []quota.Limit) {
 	if q != nil {
-		for _, b := range q.Limits {
-			b.AdmittedOnly = b.AdmittedOnly && b.By == "" // see the report
-			list = append(list, b.QuotaLimit("", q.Order))
+		for _, l := range q.Limits {
+			l.AdmittedOnly = l.AdmittedOnly && l.By == "" // see the report
+			list = append(list, l.QuotaLimit("", q.Order))
 		}
 	}
 	if c != nil {
@@ -103,30 +114,48 @@ func limitsOf(q *config.UsageQuota, c, base *config.Concurrency) (list []quota.L
 	return list
 }
 
-func effectOf(d *config.API, e *config.Endpoint) endpointEffect {
-	api, own := &d.Plugins, &e.Plugins
+func effectOf(model *config.API, e *config.Endpoint) endpointEffect {
+	inherited := &model.Plugins
+	declared := &e.Plugins
 	effect := endpointEffect{
-		ID: e.ID(), Route: e.RouteID(), Closed: e.Closed, Free: e.Free, HasContract: e.Contract != nil,
-		Headers: *cmp.Or(e.RateLimitHeaders, new(hasHeaders(api.UsageQuota) || hasHeaders(own.UsageQuota))), FailOpen: d.AdmitsUndecided(e),
-		Limits: limitsOf(own.UsageQuota, own.Concurrency, api.Concurrency),
+		ID:          e.ID(),
+		Route:       e.RouteID(),
+		Closed:      e.Closed,
+		Free:        e.Free,
+		HasContract: e.Contract != nil,
+		Headers:     *cmp.Or(e.RateLimitHeaders, new(hasHeaders(inherited.UsageQuota) || hasHeaders(declared.UsageQuota))),
+		FailOpen:    model.AdmitsUndecided(e),
+		Limits:      limitsOf(declared.UsageQuota, declared.Concurrency, inherited.Concurrency),
 	}
-	if api.APIKey != nil || api.JWT != nil || api.HMAC != nil {
+	if inherited.APIKey != nil || inherited.JWT != nil || inherited.HMAC != nil {
 		effect.Access = e.Access
 	}
-	backend := *d.Proxy(e)
-	backend.HostHeader, backend.RewriteRedirects = cmp.Or(backend.HostHeader, config.HostOfTarget), new(backend.RewritesRedirects())
-	backend.URL, backend.Targets = "", slices.Clone(backend.Servers())
+
+	backend := *model.Proxy(e)
+	backend.HostHeader = cmp.Or(backend.HostHeader, config.HostOfTarget)
+	backend.RewriteRedirects = new(backend.RewritesRedirects())
+	backend.Targets = slices.Clone(backend.Servers())
+	backend.URL = ""
+
 	p := &effect.Plugins
-	p.HTTPProxy, p.PreAPI, p.Mock, p.URIRewrite = &backend, own.PreAPI, own.Mock, cmp.Or(own.URIRewrite, api.URIRewrite)
-	p.Header = cmp.Or(own.Header, &config.Header{})
-	if c := own.UsageCost; c != nil && (c.Units != 1 || c.ReadsBody() || c.SettleHeader != "" || c.SettleFrom != nil) {
+	p.HTTPProxy = &backend
+	p.PreAPI = declared.PreAPI
+	p.Mock = declared.Mock
+	p.URIRewrite = cmp.Or(declared.URIRewrite, inherited.URIRewrite)
+	p.Header = cmp.Or(declared.Header, &config.Header{})
+	if c := declared.UsageCost; c != nil && (c.Units != 1 || c.ReadsBody() || c.SettleHeader != "" || c.SettleFrom != nil) {
 		p.UsageCost = c
 	}
-	if f := cmp.Or(own.ForwardAuth, api.ForwardAuth); f != nil && f.Asks() {
+	if f := cmp.Or(declared.ForwardAuth, inherited.ForwardAuth); f != nil && f.Asks() {
 		p.ForwardAuth = &config.ForwardAuth{URL: f.URL, PassHeaders: f.PassHeaders}
 	}
-	if v := d.Validate(e); v != nil {
-		p.Validate = &config.Validate{Body: new(v.ChecksBody()), Parameters: new(v.ChecksParameters()), Mode: cmp.Or(v.Mode, config.ValidateRefuse), LargeBodies: cmp.Or(v.LargeBodies, config.LargeRefuse)}
+	if v := model.Validate(e); v != nil {
+		p.Validate = &config.Validate{
+			Body:        new(v.ChecksBody()),
+			Parameters:  new(v.ChecksParameters()),
+			Mode:        cmp.Or(v.Mode, config.ValidateRefuse),
+			LargeBodies: cmp.Or(v.LargeBodies, config.LargeRefuse),
+		}
 	}
 	return effect
 }

@@ -51,10 +51,12 @@ func Write(docs []*reader.Document, opts Options) (*Result, error) {
 		if apis.has(key) || products.has(key) {
 			return nil, fmt.Errorf("two documents have the name %s", key)
 		}
+
 		w := &writer{model: doc.API, requireHTTPS: opts.RequireHTTPS}
 		if _, err := w.verified(doc, opts.Check); err != nil {
 			return nil, err
 		}
+
 		w.variables = map[string]string{}
 		if doc.API.Product != nil {
 			products.put(key, w.product())
@@ -68,10 +70,12 @@ func Write(docs []*reader.Document, opts Options) (*Result, error) {
 		}
 		report.add(w)
 	}
+
 	var file object
 	file.put("apis", apis.optional())
 	file.put("products", products.optional())
-	result.YAML, result.Report = append([]byte(native.SchemaComment), source.ToYAML(string(file.json()))...), report.String()
+	result.YAML = append([]byte(native.SchemaComment), source.ToYAML(string(file.json()))...)
+	result.Report = report.String()
 	return result, nil
 }
 
@@ -82,27 +86,28 @@ func Document(doc *reader.Document) (*reader.Document, error) {
 
 // verified writes a self-contained native document, reads it back, and compares it with the original.
 func (w *writer) verified(doc *reader.Document, opts reader.Options) (*reader.Document, error) {
-	d := w.model
+	api := w.model
 	var entries, file object
 	switch {
 	case doc.Native:
-		return nil, fmt.Errorf("%s is already in the native format", d.Key)
-	case d.Limits != nil:
-		return nil, fmt.Errorf("%s configures the rate limit service, whose files keep Envoy's format", d.Key)
-	case d.Product != nil:
-		entries.put(d.Key, w.product())
+		return nil, fmt.Errorf("%s is already in the native format", api.Key)
+	case api.Limits != nil:
+		return nil, fmt.Errorf("%s configures the rate limit service, whose files keep Envoy's format", api.Key)
+	case api.Product != nil:
+		entries.put(api.Key, w.product())
 		file.put("products", entries.json())
 	default:
-		entries.put(d.Key, w.api(value(plainSpec(doc))))
+		entries.put(api.Key, w.api(value(plainSpec(doc))))
 		file.put("apis", entries.json())
 	}
+
 	opts.KeepPlaceholders = true
 	converted, err := native.Parse([]byte(file.json()), opts)
 	if err != nil {
-		return nil, fmt.Errorf("%s can't be written in the native format:\n%w", d.Key, err)
+		return nil, fmt.Errorf("%s can't be written in the native format:\n%w", api.Key, err)
 	}
-	if where := difference(d, converted.API); where != "" {
-		return nil, fmt.Errorf("%s can't be written in the native format, because %s would behave differently", d.Key, where)
+	if where := difference(api, converted.API); where != "" {
+		return nil, fmt.Errorf("%s can't be written in the native format, because %s would behave differently", api.Key, where)
 	}
 	return converted, nil
 }
@@ -114,9 +119,13 @@ func plainSpec(doc *reader.Document) string {
 }
 
 func withoutExtension(v source.Value) string {
-	if v.Kind() != source.KindObject || !strings.Contains(v.Raw, source.Extension) && !strings.Contains(v.Raw, source.ExtensionAlias) {
+	if v.Kind() != source.KindObject {
 		return v.Raw
 	}
+	if !strings.Contains(v.Raw, source.Extension) && !strings.Contains(v.Raw, source.ExtensionAlias) {
+		return v.Raw
+	}
+
 	var fields []string
 	for _, m := range v.Fields() {
 		if !source.IsExtension(m.Key) {
@@ -133,13 +142,16 @@ func (w *writer) secret(secret, what string) value {
 	if secret != config.SecretPlaceholder || w.variables == nil {
 		return text(secret)
 	}
-	name := strings.Trim(notInVariable.ReplaceAllString(strings.ToUpper(w.model.Key+"_"+what), "_"), "_")
+
+	name := strings.ToUpper(w.model.Key + "_" + what)
+	name = strings.Trim(notInVariable.ReplaceAllString(name, "_"), "_")
 	if name[0] <= '9' || strings.HasPrefix(name, "TOLLGATE_") { // the command would refuse these
 		name = "API_" + name
 	}
 	for w.variables[name] != "" {
 		name += "_2"
 	}
+
 	w.variables[name] = what
 	return value(source.Quote("${env:" + name + "}"))
 }
@@ -156,7 +168,8 @@ type object struct {
 // put adds a key, unless its value is empty.
 func (o *object) put(key string, v value) {
 	if v != "" {
-		o.keys, o.values = append(o.keys, key), append(o.values, v)
+		o.keys = append(o.keys, key)
+		o.values = append(o.values, v)
 	}
 }
 

@@ -11,25 +11,28 @@ import (
 )
 
 func (w *writer) product() value {
-	d, f := w.model, w.model.Product
+	model := w.model
+	product := w.model.Product
+
 	var o object
-	o.putIf(d.Name != d.Key, "title", text(d.Name))
-	o.put("apis", list(f.APIs, text))
-	if f.Claim != "" {
+	o.putIf(model.Name != model.Key, "title", text(model.Name))
+	o.put("apis", list(product.APIs, text))
+	if product.Claim != "" {
 		var claim object
-		claim.put("issuer", text(f.Issuer))
-		claim.put("claim", text(f.Claim))
+		claim.put("issuer", text(product.Issuer))
+		claim.put("claim", text(product.Claim))
 		o.put("consumerClaim", claim.json())
 	}
-	o.put("passLabels", optionalList(f.PassLabels, text))
-	putLimits(&o, productQuota(f), f.Concurrency)
-	_, inFlight := failsOpen(nil, f.Concurrency, false, false)
+	o.put("passLabels", optionalList(product.PassLabels, text))
+
+	putLimits(&o, productQuota(product), product.Concurrency)
+	_, inFlight := failsOpen(nil, product.Concurrency, false, false)
 	o.putIf(inFlight, "failOpen", failOpen(false, true))
 	return o.json()
 }
 
-func productQuota(f *config.Product) *config.UsageQuota {
-	return &config.UsageQuota{Limits: f.Quotas, Order: config.OrderAfterAuthentication}
+func productQuota(product *config.Product) *config.UsageQuota {
+	return &config.UsageQuota{Limits: product.Quotas, Order: config.OrderAfterAuthentication}
 }
 
 func hasHeaders(q *config.UsageQuota) bool { return q != nil && q.Headers }
@@ -62,11 +65,14 @@ type planItems map[string][]value
 func putLimits(o *object, q *config.UsageQuota, c *config.Concurrency) {
 	rates, slots := planItems{}, planItems{}
 	if q != nil {
-		o.put("limits", optionalList(q.Limits, func(b config.Limit) value { return limit(&b, q, rates) }))
+		o.put("limits", optionalList(q.Limits, func(l config.Limit) value { return limit(&l, q, rates) }))
 	}
 	if c != nil {
-		o.put("concurrency", optionalList(c.Limits, func(l config.ConcurrencyLimit) value { return concurrencyLimit(&l, c, slots) }))
+		o.put("concurrency", optionalList(c.Limits, func(l config.ConcurrencyLimit) value {
+			return concurrencyLimit(&l, c, slots)
+		}))
 	}
+
 	names := slices.Concat(slices.Collect(maps.Keys(rates)), slices.Collect(maps.Keys(slots)))
 	slices.Sort(names)
 	var plans object
@@ -79,11 +85,11 @@ func putLimits(o *object, q *config.UsageQuota, c *config.Concurrency) {
 	o.put("plans", plans.optional())
 }
 
-func window(b *config.Limit) string {
-	if b.Period != nil {
-		return b.Period.Unit
+func window(l *config.Limit) string {
+	if l.Period != nil {
+		return l.Period.Unit
 	}
-	per := native.FormatDuration(1000 * int64(b.ResetTimeSeconds))
+	per := native.FormatDuration(1000 * int64(l.ResetTimeSeconds))
 	if len(per) == len("1m") {
 		return strings.TrimPrefix(per, "1")
 	}
@@ -92,63 +98,66 @@ func window(b *config.Limit) string {
 
 // shorthand writes a limit as MAX/WINDOW by CALLER if it has no other keys. The window is empty for a
 // concurrency limit.
-func shorthand(o *object, most, window, by string) value {
-	if slices.ContainsFunc(o.keys, func(key string) bool { return key != "max" && key != "per" && key != "by" }) || strings.ContainsAny(by, " \t\r\n\f") {
+func shorthand(o *object, amount, window, by string) value {
+	needsMap := func(key string) bool { return key != "max" && key != "per" && key != "by" }
+	if slices.ContainsFunc(o.keys, needsMap) || strings.ContainsAny(by, " \t\r\n\f") {
 		return o.json()
 	}
 	if window == "" && !o.has("by") {
-		return value(most)
+		return value(amount)
 	}
+
 	if window != "" {
-		most += "/" + window
+		amount += "/" + window
 	}
 	if o.has("by") {
-		most += " by " + by
+		amount += " by " + by
 	}
-	return text(most)
+	return text(amount)
 }
 
-func limit(b *config.Limit, q *config.UsageQuota, plans planItems) value {
+func limit(l *config.Limit, q *config.UsageQuota, plans planItems) value {
 	var o object
-	most := fmt.Sprint(b.Max)
-	if b.Meter {
-		most = "unlimited"
+	amount := fmt.Sprint(l.Max)
+	if l.Meter {
+		amount = "unlimited"
 	}
-	o.putIf(b.Meter, "max", text(most))
-	o.putIf(!b.Meter, "max", value(most))
-	o.put("per", text(window(b)))
-	if b.Period != nil {
-		o.putIf(b.Period.TimeZone != "UTC", "timeZone", text(b.Period.TimeZone))
+	o.putIf(l.Meter, "max", text(amount))
+	o.putIf(!l.Meter, "max", value(amount))
+	o.put("per", text(window(l)))
+	if l.Period != nil {
+		o.putIf(l.Period.TimeZone != "UTC", "timeZone", text(l.Period.TimeZone))
 	}
-	putCallers(&o, b)
-	o.putIf(!b.QuotaLimit("", q.Order).AfterAuth, "beforeAuth", boolean(true))
-	o.putIf(b.By == "", "countRejected", boolean(true))
-	o.put("alertAt", optionalList(b.AlertPercent, func(percent uint8) value { return text(fmt.Sprint(percent, "%")) }))
-	o.put("regions", sorted(b.Regions, number))
-	o.putIf(b.AtEnd == config.AtEndRefuse, "atEnd", text("reject"))
 
-	rivals := slices.DeleteFunc(slices.Clone(q.Limits), func(other config.Limit) bool { return window(&other) != window(b) })
-	for name, most := range b.Plans {
+	putCallers(&o, l)
+	o.putIf(!l.QuotaLimit("", q.Order).AfterAuth, "beforeAuth", boolean(true))
+	o.putIf(l.By == "", "countRejected", boolean(true))
+	o.put("alertAt", optionalList(l.AlertPercent, func(percent uint8) value { return text(fmt.Sprint(percent, "%")) }))
+	o.put("regions", sorted(l.Regions, number))
+	o.putIf(l.AtEnd == config.AtEndRefuse, "atEnd", text("reject"))
+
+	rivals := slices.DeleteFunc(slices.Clone(q.Limits), func(other config.Limit) bool { return window(&other) != window(l) })
+	for name, amount := range l.Plans {
 		var item object
-		item.put("max", number(most))
-		item.put("per", text(window(b)))
+		item.put("max", number(amount))
+		item.put("per", text(window(l)))
 		if len(rivals) > 1 {
-			item.put("by", text(b.By))
-			item.put("shadow", boolean(b.Shadow))
-			if b.Period != nil {
-				item.put("timeZone", text(b.Period.TimeZone))
+			item.put("by", text(l.By))
+			item.put("shadow", boolean(l.Shadow))
+			if l.Period != nil {
+				item.put("timeZone", text(l.Period.TimeZone))
 			}
 		}
-		plans[name] = append(plans[name], shorthand(&item, fmt.Sprint(most), window(b), b.By))
+		plans[name] = append(plans[name], shorthand(&item, fmt.Sprint(amount), window(l), l.By))
 	}
-	return shorthand(&o, most, window(b), b.By)
+	return shorthand(&o, amount, window(l), l.By)
 }
 
-func putCallers(o *object, b *config.Limit) {
-	o.put("by", optionalText(b.By))
-	o.put("planClaim", optionalText(b.PlanClaim))
-	o.putIf(b.MaxCallers != 0, "maxCallers", number(b.MaxCallers))
-	o.putIf(b.Shadow, "shadow", boolean(true))
+func putCallers(o *object, l *config.Limit) {
+	o.put("by", optionalText(l.By))
+	o.put("planClaim", optionalText(l.PlanClaim))
+	o.putIf(l.MaxCallers != 0, "maxCallers", number(l.MaxCallers))
+	o.putIf(l.Shadow, "shadow", boolean(true))
 }
 
 func concurrencyLimit(l *config.ConcurrencyLimit, c *config.Concurrency, plans planItems) value {
@@ -156,12 +165,13 @@ func concurrencyLimit(l *config.ConcurrencyLimit, c *config.Concurrency, plans p
 	o.put("max", number(l.Max))
 	o.putIf(l.WaitMillis != 0, "wait", duration(int64(l.WaitMillis)))
 	putCallers(&o, &config.Limit{By: l.By, PlanClaim: l.PlanClaim, MaxCallers: l.MaxCallers, Shadow: l.Shadow})
-	for name, most := range l.Plans {
+
+	for name, amount := range l.Plans {
 		var item object
-		item.put("max", number(most))
+		item.put("max", number(amount))
 		item.putIf(len(c.Limits) > 1, "by", text(l.By))
 		item.putIf(len(c.Limits) > 1, "shadow", boolean(l.Shadow))
-		plans[name] = append(plans[name], shorthand(&item, fmt.Sprint(most), "", l.By))
+		plans[name] = append(plans[name], shorthand(&item, fmt.Sprint(amount), "", l.By))
 	}
 	return shorthand(&o, fmt.Sprint(l.Max), "", l.By)
 }
@@ -177,6 +187,7 @@ func cost(c *config.UsageCost) value {
 	if c == nil {
 		return ""
 	}
+
 	var o, reserve object
 	reserve.put("from", optionalList(c.UnitsFrom, text))
 	reserve.put("weight", decimal(c.UnitsWeight))
@@ -184,6 +195,7 @@ func cost(c *config.UsageCost) value {
 	reserve.put("perByte", decimal(c.UnitsPerByte))
 	reserve.putIf(c.MaxUnits != 0, "max", number(c.MaxUnits))
 	o.put("reserve", reserve.short("default"))
+
 	o.putIf(c.SettleHeader != "", "charge", text("header:"+c.SettleHeader))
 	o.put("charge", optionalList(c.SettleFrom, func(s config.Settlement) value {
 		if len(s.At) == 1 && s.Weight == nil {
@@ -194,6 +206,7 @@ func cost(c *config.UsageCost) value {
 		item.put("weight", decimal(s.Weight))
 		return item.json()
 	}))
+
 	o.putIf(c.IncludeUsage, "includeUsage", boolean(true))
 	if c.ModelFrom != "" {
 		var models object
@@ -201,6 +214,7 @@ func cost(c *config.UsageCost) value {
 		models.put("weights", sorted(c.ModelWeights, func(d config.Decimal) value { return decimal(&d) }))
 		o.put("models", models.json())
 	}
+
 	if len(reserve.keys) == 1 {
 		return o.short("reserve")
 	}

@@ -17,18 +17,21 @@ type report struct {
 }
 
 func (r *report) add(w *writer) {
-	d := w.model
-	if d.Product == nil {
+	api := w.model
+	if api.Product == nil {
 		r.apis++
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(w.variables)) {
-		r.todo = append(r.todo, fmt.Sprintf("Set %s to the %s of %s, which was masked in the document.", name, w.variables[name], d.Key))
+		r.todo = append(r.todo, fmt.Sprintf("Set %s to the %s of %s, which was masked in the document.",
+			name, w.variables[name], api.Key))
 	}
-	if isHTTPSOnly(d) && !w.requireHTTPS {
-		r.todo = append(r.todo, d.Key+" lists only the https scheme, which nodes enforce only with --require-https. If yours do, add httpsOnly: true, or convert with --require-https.")
+	if isHTTPSOnly(api) && !w.requireHTTPS {
+		r.todo = append(r.todo, api.Key+" lists only the https scheme, which nodes enforce only with "+
+			"--require-https. If yours do, add httpsOnly: true, or convert with --require-https.")
 	}
-	if slices.ContainsFunc(d.AllLimits(), func(l quota.Limit) bool { return l.By != quota.ByAll && !l.InFlight }) {
-		r.differences = append(r.differences, d.Key+": a limit with by no longer counts any request that another limit rejects.")
+	if slices.ContainsFunc(api.AllLimits(), func(l quota.Limit) bool { return l.By != quota.ByAll && !l.InFlight }) {
+		r.differences = append(r.differences, api.Key+": a limit with by no longer counts any request that another limit rejects.")
 	}
 }
 
@@ -36,9 +39,11 @@ func (r *report) add(w *writer) {
 var routingDifferences = []string{
 	"A GET operation also serves HEAD, unless its path has a HEAD operation.",
 	"/login and /login/ are the same operation, unless the document has both.",
-	"A path is rejected with HTTP 400 (error 40000) if it would reach another operation or API when letter case, ; parameters and repeated slashes are ignored.",
+	"A path is rejected with HTTP 400 (error 40000) if it would reach another operation or API when letter case, ; " +
+		"parameters and repeated slashes are ignored.",
 	"A request for the API's URL itself reaches the backend's URL without a slash added.",
-	"A method other than GET, POST, PUT, DELETE, HEAD, PATCH, OPTIONS, CONNECT and TRACE fails with HTTP 404 (error 40401) instead of HTTP 501 (error 50100).",
+	"A method other than GET, POST, PUT, DELETE, HEAD, PATCH, OPTIONS, " +
+		"CONNECT and TRACE fails with HTTP 404 (error 40401) instead of HTTP 501 (error 50100).",
 	"The backend receives the consumer's plan in X-Consumer-Plan, and never a client's header of that name.",
 }
 
@@ -59,6 +64,7 @@ func (r *report) String() string {
 			fmt.Fprintf(&b, "%s\n  - %s\n\n", title, strings.Join(lines, "\n  - "))
 		}
 	}
+
 	section("Before you apply the file:", r.todo)
 	differences := r.differences
 	if r.apis > 0 {

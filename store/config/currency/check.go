@@ -25,21 +25,25 @@ func (x *Index) Check(docs []*reader.Document, deleted []string, shown func(name
 	if shown == nil {
 		c.shown = func(name string) string { return name }
 	}
-	domains := make([]*config.API, len(docs))
+
+	deployed := make([]*config.API, len(docs))
 	for i, doc := range docs {
-		domains[i], c.positions[doc.API.Key] = doc.API, i
+		deployed[i] = doc.API
+		c.positions[doc.API.Key] = i
 	}
-	c.after = x.With(domains, deleted)
+	c.after = x.With(deployed, deleted)
+
 	var products []string
-	for key, d := range c.after.apis {
-		if d.Product != nil {
+	for key, api := range c.after.apis {
+		if api.Product != nil {
 			products = append(products, key)
 		}
 	}
 	slices.Sort(products)
-	for _, d := range domains {
-		if d.Product == nil {
-			c.warnOfChange(d.Key)
+
+	for _, api := range deployed {
+		if api.Product == nil {
+			c.warnOfChange(api.Key)
 		}
 	}
 	for _, key := range products {
@@ -72,11 +76,14 @@ type counter struct {
 }
 
 func countersOf(p *config.Product) (list []counter) {
-	for _, b := range p.Quotas {
-		if l := b.QuotaLimit("", ""); !l.CountsRequests {
+	for _, declared := range p.Quotas {
+		if l := declared.QuotaLimit("", ""); !l.CountsRequests {
 			list = append(list, counter{
-				subject: fmt.Sprintf("the limit %q", config.DollarsIf(b.Dollars).SpellLimit(&l, l.Max)), key: "limits",
-				hasAmount: !b.Meter, inDollars: b.Dollars, excepts: l.Excepts,
+				subject:    fmt.Sprintf("the limit %q", config.DollarsIf(declared.Dollars).SpellLimit(&l, l.Max)),
+				key:        "limits",
+				hasAmount:  !declared.Meter,
+				inDollars:  declared.Dollars,
+				excepts:    l.Excepts,
 				toDollars:  "write its max in dollars, such as $50, or give it counts: requests",
 				toSeparate: "list one kind of API under the limit's except, or count requests instead with counts: requests",
 			})
@@ -85,13 +92,19 @@ func countersOf(p *config.Product) (list []counter) {
 	if !p.Prepaid {
 		return list
 	}
+
 	balance := counter{
-		subject: "the prepaid balance", key: "prepaid", excepts: func(string) bool { return false },
+		subject:    "the prepaid balance",
+		key:        "prepaid",
+		excepts:    func(string) bool { return false },
 		toDollars:  "write lowBalance in dollars, such as $5",
 		toSeparate: "sell APIs with and without llm through separate products",
 	}
 	if p.LowBalance > 0 {
-		balance.subject, balance.key, balance.hasAmount, balance.inDollars = "lowBalance", "lowBalance", true, p.LowBalanceInDollars
+		balance.subject = "lowBalance"
+		balance.key = "lowBalance"
+		balance.hasAmount = true
+		balance.inDollars = p.LowBalanceInDollars
 	}
 	return append(list, balance)
 }
@@ -102,20 +115,27 @@ func (c *check) product(key string) {
 	if allPriced == nil && allPlain == nil {
 		return
 	}
-	for _, n := range countersOf(c.after.apis[key].Product) {
-		priced, plain := slices.DeleteFunc(slices.Clone(allPriced), n.excepts), slices.DeleteFunc(slices.Clone(allPlain), n.excepts)
-		subject := fmt.Sprintf("%s of the product %s", n.subject, c.shown(key))
+
+	for _, counter := range countersOf(c.after.apis[key].Product) {
+		priced := slices.DeleteFunc(slices.Clone(allPriced), counter.excepts)
+		plain := slices.DeleteFunc(slices.Clone(allPlain), counter.excepts)
+		subject := fmt.Sprintf("%s of the product %s", counter.subject, c.shown(key))
 		if c.shown(key) != key {
 			subject = "a limit or balance of a product outside your scope"
 		}
+
 		switch {
 		case len(priced) > 0 && len(plain) > 0:
-			c.fail(key, n.key, slices.Concat(priced, plain), "%s would add the dollars of the llm API %s to the plain units of the API %s; %s",
-				subject, c.name(priced), c.name(plain), n.toSeparate)
-		case n.hasAmount && !n.inDollars && len(priced) > 0:
-			c.fail(key, n.key, priced, "%s must be in dollars, because it counts the cost of the llm API %s; %s", subject, c.name(priced), n.toDollars)
-		case n.inDollars && len(plain) > 0:
-			c.fail(key, n.key, plain, "%s is in dollars, but it counts the cost of the API %s, which has no llm; write a number of units, or %s", subject, c.name(plain), n.toSeparate)
+			c.fail(key, counter.key, slices.Concat(priced, plain), "%s would add the dollars of the llm API %s to "+
+				"the plain units of the API %s; %s",
+				subject, c.name(priced), c.name(plain), counter.toSeparate)
+		case counter.hasAmount && !counter.inDollars && len(priced) > 0:
+			c.fail(key, counter.key, priced, "%s must be in dollars, because it counts the cost of the llm API %s; %s",
+				subject, c.name(priced), counter.toDollars)
+		case counter.inDollars && len(plain) > 0:
+			c.fail(key, counter.key, plain, "%s is in dollars, but it counts the cost of the API %s, "+
+				"which has no llm; write a number of units, or %s",
+				subject, c.name(plain), counter.toSeparate)
 		}
 	}
 }
@@ -137,10 +157,12 @@ func (c *check) fail(product, key string, apis []string, format string, args ...
 		c.reports[i].Problems = append(c.reports[i].Problems, config.Problem{Path: pathOf(c.docs[i], key), Message: message})
 		return
 	}
+
 	for _, api := range apis {
 		if i, ok := c.positions[api]; ok {
 			c.reports[i].Problems = append(c.reports[i].Problems, config.Problem{
-				Path: pathOf(c.docs[i]), Message: message + "; to change the product in the same step, deploy both with tollgate apply",
+				Path:    pathOf(c.docs[i]),
+				Message: message + "; to change the product in the same step, deploy both with tollgate apply",
 			})
 		}
 	}
@@ -150,25 +172,28 @@ func (c *check) fail(product, key string, apis []string, format string, args ...
 func (c *check) warnOfChange(key string) {
 	const keeps = "; its current counts, usage records, individual limits, key budgets and balances keep their numbers, so check them"
 	message := ""
-	switch was, is := c.before.OfCost(key), c.after.OfCost(key); {
+	switch before, after := c.before.OfCost(key), c.after.OfCost(key); {
 	case c.before.API(key) == nil:
 		return
-	case was == config.Plain && is != was:
+	case before == config.Plain && after != before:
 		message = "this deploy makes a unit of %s a millionth of a dollar" + keeps
-	case is != was:
+	case after != before:
 		message = "after this deploy, a unit of %s is no longer a millionth of a dollar" + keeps
 	case c.after.IsMixed(key) && !c.before.IsMixed(key):
-		message = "after this deploy, %s includes APIs with and without llm, so any key budgets of its consumers add dollars to plain units"
+		message = "after this deploy, %s includes APIs with and without llm, " +
+			"so any key budgets of its consumers add dollars to plain units"
 	default:
 		return
 	}
+
 	i, ok := c.positions[key]
 	if !ok { // a product, which one of its APIs has changed
 		takes := c.after.apis[key].Product.Index()
 		i = slices.IndexFunc(c.docs, func(doc *reader.Document) bool { return takes(doc.API.Key) })
 	}
 	if i >= 0 {
-		c.reports[i].Warnings = append(c.reports[i].Warnings, config.Problem{Path: pathOf(c.docs[i]), Message: fmt.Sprintf(message, c.shown(key))})
+		warning := config.Problem{Path: pathOf(c.docs[i]), Message: fmt.Sprintf(message, c.shown(key))}
+		c.reports[i].Warnings = append(c.reports[i].Warnings, warning)
 	}
 }
 

@@ -28,11 +28,12 @@ func (x *Index) With(deployed []*config.API, deleted []string) *Index {
 	for _, key := range deleted {
 		delete(next.apis, key)
 	}
-	for _, d := range deployed {
-		next.apis[d.Key] = d
+	for _, api := range deployed {
+		next.apis[api.Key] = api
 	}
-	for key, d := range next.apis {
-		if d.Plugins.LLM != nil {
+
+	for key, api := range next.apis {
+		if api.Plugins.LLM != nil {
 			next.priced = append(next.priced, key)
 		}
 	}
@@ -52,8 +53,8 @@ func (x *Index) API(key string) *config.API {
 func (x *Index) APIsOf(p *config.Product) (list []*config.API) {
 	takes := p.Index()
 	for _, key := range slices.Sorted(maps.Keys(x.apis)) {
-		if d := x.apis[key]; d.Product == nil && takes(key) {
-			list = append(list, d)
+		if api := x.apis[key]; api.Product == nil && takes(key) {
+			list = append(list, api)
 		}
 	}
 	return list
@@ -61,13 +62,21 @@ func (x *Index) APIsOf(p *config.Product) (list []*config.API) {
 
 // OfCost returns the unit of the balances and key budgets of an API or product.
 func (x *Index) OfCost(key string) config.Unit {
-	d := x.API(key)
-	return config.DollarsIf(d != nil && (d.Plugins.LLM != nil || d.Product != nil && (statesDollars(d.Product) || slices.ContainsFunc(x.priced, d.Product.Takes))))
+	owner := x.API(key)
+	switch {
+	case owner == nil:
+		return config.Plain
+	case owner.Plugins.LLM != nil:
+		return config.Microdollars
+	case owner.Product == nil:
+		return config.Plain
+	}
+	return config.DollarsIf(statesDollars(owner.Product) || slices.ContainsFunc(x.priced, owner.Product.Takes))
 }
 
 // statesDollars reports whether a product has an amount in dollars, which decides its unit while its APIs aren't live.
 func statesDollars(p *config.Product) bool {
-	return p.LowBalanceInDollars || slices.ContainsFunc(p.Quotas, func(b config.Limit) bool { return b.Dollars })
+	return p.LowBalanceInDollars || slices.ContainsFunc(p.Quotas, func(l config.Limit) bool { return l.Dollars })
 }
 
 // OfLimit returns the unit of a limit of an API or product.
@@ -76,8 +85,11 @@ func (x *Index) OfLimit(key string, l *quota.Limit) config.Unit {
 	if unit == config.Plain || l.Prepaid || x.apis[key].Product == nil {
 		return unit
 	}
+
 	p := x.apis[key].Product
-	isStated := func(b config.Limit) bool { return b.Dollars && new(b.QuotaLimit("", "")).Name() == l.Name() }
+	isStated := func(declared config.Limit) bool {
+		return declared.Dollars && new(declared.QuotaLimit("", "")).Name() == l.Name()
+	}
 	isCounted := func(api string) bool { return p.Takes(api) && !l.Excepts(api) }
 	return config.DollarsIf(slices.ContainsFunc(p.Quotas, isStated) || slices.ContainsFunc(x.priced, isCounted))
 }
@@ -97,9 +109,11 @@ func (x *Index) OfName(key string, name quota.LimitName) config.Unit {
 
 // OfAllLimits returns dollars if all limits of an API or product are in dollars, apart from its concurrency limits.
 func (x *Index) OfAllLimits(key string) config.Unit {
-	return config.DollarsIf(x.OfCost(key) != config.Plain && !slices.ContainsFunc(x.apis[key].AllLimits(), func(l quota.Limit) bool {
-		return !l.InFlight && x.OfLimit(key, &l) == config.Plain
-	}))
+	if x.OfCost(key) == config.Plain {
+		return config.Plain
+	}
+	isPlain := func(l quota.Limit) bool { return !l.InFlight && x.OfLimit(key, &l) == config.Plain }
+	return config.DollarsIf(!slices.ContainsFunc(x.apis[key].AllLimits(), isPlain))
 }
 
 // IsMixed reports whether a product includes APIs with llm as well as others that have a cost.
@@ -114,24 +128,27 @@ func (x *Index) apisOf(product string) (priced, plain []string) {
 	if x.OfCost(product) == config.Plain || x.apis[product].Product == nil {
 		return nil, nil
 	}
+
 	takes := x.apis[product].Product.Index()
-	for key, d := range x.apis {
+	for key, api := range x.apis {
 		switch {
 		case !takes(key):
-		case d.Plugins.LLM != nil:
+		case api.Plugins.LLM != nil:
 			priced = append(priced, key)
-		case hasCost(d):
+		case hasCost(api):
 			plain = append(plain, key)
 		}
 	}
+
 	slices.Sort(priced)
 	slices.Sort(plain)
 	return priced, plain
 }
 
 // hasCost reports whether limits count any request to an API. A product has no endpoints, and therefore no cost.
-func hasCost(d *config.API) bool {
-	return slices.ContainsFunc(d.Endpoints, func(e config.Endpoint) bool {
-		return !e.Closed && (!e.Free || slices.ContainsFunc(e.Tools(), func(t config.Tool) bool { return !t.Closed && !t.Free }))
+func hasCost(api *config.API) bool {
+	toolHasCost := func(t config.Tool) bool { return !t.Closed && !t.Free }
+	return slices.ContainsFunc(api.Endpoints, func(e config.Endpoint) bool {
+		return !e.Closed && (!e.Free || slices.ContainsFunc(e.Tools(), toolHasCost))
 	})
 }

@@ -50,7 +50,7 @@ func ExportYAML(stored []byte, secrets bool) []byte {
 // PrefersYAML reports whether a stored document is exported as YAML by default.
 func PrefersYAML(stored []byte) bool { return IsNative(stored) || toast.CameAsYAML(stored) }
 
-// Example is config.Domain.Example in the terms of the document's format.
+// Example is config.API.Example in the terms of the document's format.
 func Example(doc *reader.Document) string {
 	example := doc.API.Example()
 	if doc.Native {

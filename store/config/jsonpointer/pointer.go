@@ -29,7 +29,7 @@ func Valid(pointer string) bool {
 		if !escaped {
 			return true
 		}
-		if after == "" || after[0] != '0' && after[0] != '1' {
+		if after == "" || (after[0] != '0' && after[0] != '1') {
 			return false
 		}
 		rest = after

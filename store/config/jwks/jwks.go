@@ -36,7 +36,13 @@ const MaxTried = 16
 
 // Algorithms lists the supported signature algorithms. Ed25519 and EdDSA are two names for the same one (RFC
 // 9864).
-var Algorithms = []string{"RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA", "Ed25519"}
+var Algorithms = slices.Concat(rsaAlgorithms, []string{"ES256", "ES384", "ES512"}, ed25519Algorithms)
+
+var (
+	rsaAlgorithms     = []string{"RS256", "RS384", "RS512", "PS256", "PS384", "PS512"}
+	ed25519Algorithms = []string{"EdDSA", "Ed25519"}
+	algorithmByCurve  = map[string]string{"P-256": "ES256", "P-384": "ES384", "P-521": "ES512"}
+)
 
 // Set holds one provider's signature verification keys. It is read-only.
 type Set struct {
@@ -65,13 +71,14 @@ func Parse(text []byte) (*Set, error) {
 	if len(in.Keys) > MaxKeys {
 		return nil, fmt.Errorf("has %d keys, but the limit is %d", len(in.Keys), MaxKeys)
 	}
+
 	var keys []key
-	var why error
+	var skipReason error
 	odd := false
 	for _, raw := range in.Keys {
 		k, err := readKey(raw)
 		if err != nil {
-			why = err
+			skipReason = err
 			continue
 		}
 		if isPrivate(k.Key) {
@@ -80,14 +87,17 @@ func Parse(text []byte) (*Set, error) {
 		if k.Use != "" && k.Use != "sig" {
 			continue
 		}
-		if own, err := newKey(&k); err == nil {
-			keys = append(keys, own)
-			odd = odd || json.Unmarshal(raw, new(jose.JSONWebKey)) != nil
-		} else {
-			why = err
+
+		parsed, err := newKey(&k)
+		if err != nil {
+			skipReason = err
+			continue
 		}
+		keys = append(keys, parsed)
+		odd = odd || json.Unmarshal(raw, new(jose.JSONWebKey)) != nil
 	}
-	set, err := newSet(keys, why)
+
+	set, err := newSet(keys, skipReason)
 	if err == nil {
 		set.Odd = odd
 	}
@@ -104,6 +114,7 @@ func readKey(raw json.RawMessage) (k jose.JSONWebKey, err error) {
 	if err := json.Unmarshal(raw, &all); err != nil {
 		return k, errors.New("a key is not an object")
 	}
+
 	maps.DeleteFunc(all, func(name string, _ json.RawMessage) bool { return !slices.Contains(keyFields, name) })
 	text, err := json.Marshal(all)
 	if err != nil {
@@ -122,20 +133,23 @@ func ParsePEM(text []byte) (*Set, error) {
 		if block == nil {
 			break
 		}
+
 		public, err := readBlock(block)
 		if err != nil {
 			return nil, err
 		}
-		own, err := newKey(&jose.JSONWebKey{Key: public})
+		parsed, err := newKey(&jose.JSONWebKey{Key: public})
 		if err != nil {
 			return nil, fmt.Errorf("key %d: %w", n, err)
 		}
+
 		for _, other := range keys {
-			if other.algorithms[0] == own.algorithms[0] {
-				return nil, errors.New("has two keys of the same type, so a token cannot select one: use a JWK set in which each key has a kid")
+			if other.algorithms[0] == parsed.algorithms[0] {
+				return nil, errors.New("has two keys of the same type, so a token cannot select one: " +
+					"use a JWK set in which each key has a kid")
 			}
 		}
-		keys = append(keys, own)
+		keys = append(keys, parsed)
 	}
 	return newSet(keys, nil)
 }
@@ -147,7 +161,7 @@ func readBlock(block *pem.Block) (public any, err error) {
 	case "RSA PUBLIC KEY":
 		public, err = x509.ParsePKCS1PublicKey(block.Bytes)
 	case "CERTIFICATE":
-		public, err = certified(block.Bytes)
+		public, err = certificateKey(block.Bytes)
 	case "PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY", "ENCRYPTED PRIVATE KEY":
 		return nil, errPrivate
 	default:
@@ -159,9 +173,9 @@ func readBlock(block *pem.Block) (public any, err error) {
 	return public, nil
 }
 
-// certified extracts the public key from a certificate and ignores the rest. Package x509 would reject the
+// certificateKey extracts the public key from a certificate and ignores the rest. Package x509 would reject the
 // negative serial numbers that some providers use.
-func certified(der []byte) (any, error) {
+func certificateKey(der []byte) (any, error) {
 	var certificate struct {
 		Signed struct {
 			Version                                           int `asn1:"optional,explicit,default:0,tag:0"`
@@ -175,46 +189,52 @@ func certified(der []byte) (any, error) {
 	return x509.ParsePKIXPublicKey(certificate.Signed.Key.FullBytes)
 }
 
-var errPrivate = errors.New("contains a private key, which must never leave the identity provider: list only public keys, and rotate this one")
+var errPrivate = errors.New("contains a private key, which must never leave the identity provider: " +
+	"list only public keys, and rotate this one")
 
 func isPrivate(k any) bool {
 	_, signs := k.(crypto.Signer)
 	return signs
 }
 
-func newKey(k *jose.JSONWebKey) (own key, err error) {
-	own = key{id: k.KeyID}
+func newKey(k *jose.JSONWebKey) (parsed key, err error) {
+	parsed = key{id: k.KeyID}
 	switch public := k.Key.(type) {
 	case *rsa.PublicKey:
 		if bits := public.N.BitLen(); bits < minRSABits || bits > maxRSABits {
-			return own, fmt.Errorf("an RSA key has %d bits, but must have %d to %d", bits, minRSABits, maxRSABits)
+			return parsed, fmt.Errorf("an RSA key has %d bits, but must have %d to %d", bits, minRSABits, maxRSABits)
 		}
-		own.public, own.algorithms = public, Algorithms[:6]
+		parsed.public = public
+		parsed.algorithms = rsaAlgorithms
 	case *ecdsa.PublicKey:
-		algorithm, ok := map[string]string{"P-256": "ES256", "P-384": "ES384", "P-521": "ES512"}[public.Curve.Params().Name]
+		algorithm, ok := algorithmByCurve[public.Curve.Params().Name]
 		if !ok {
-			return own, errors.New("an EC key is neither P-256, P-384 nor P-521")
+			return parsed, errors.New("an EC key is neither P-256, P-384 nor P-521")
 		}
-		own.public, own.algorithms = public, []string{algorithm}
+		parsed.public = public
+		parsed.algorithms = []string{algorithm}
 	case ed25519.PublicKey:
-		own.public, own.algorithms = public, Algorithms[9:]
+		parsed.public = public
+		parsed.algorithms = ed25519Algorithms
 	default:
-		return own, errors.New("a key cannot verify signatures")
+		return parsed, errors.New("a key cannot verify signatures")
 	}
+
 	if only := k.Algorithm; only != "" {
-		if !slices.Contains(own.algorithms, only) {
-			return own, errors.New("a key's alg does not match its type, or is not a signature algorithm")
+		if !slices.Contains(parsed.algorithms, only) {
+			return parsed, errors.New("a key's alg does not match its type, or is not a signature algorithm")
 		}
-		if _, ed := own.public.(ed25519.PublicKey); !ed {
-			own.algorithms = []string{only}
+		if _, isEd25519 := parsed.public.(ed25519.PublicKey); !isEd25519 {
+			parsed.algorithms = []string{only}
 		}
 	}
-	print, err := (&jose.JSONWebKey{Key: own.public}).Thumbprint(crypto.SHA256)
+
+	thumbprint, err := (&jose.JSONWebKey{Key: parsed.public}).Thumbprint(crypto.SHA256)
 	if err != nil {
-		return own, errors.New("a key cannot be read")
+		return parsed, errors.New("a key cannot be read")
 	}
-	own.digest = sha256.Sum256(fmt.Appendf(print, "%q%q", own.id, own.algorithms))
-	return own, nil
+	parsed.digest = sha256.Sum256(fmt.Appendf(thumbprint, "%q%q", parsed.id, parsed.algorithms))
+	return parsed, nil
 }
 
 // newSet builds a set. If there are no keys, it returns an error that includes the why argument, which explains
@@ -256,10 +276,12 @@ func (s *Set) Find(id, algorithm string) (fitting []crypto.PublicKey, sure bool,
 	named := id != "" && slices.ContainsFunc(s.keys, func(k key) bool { return k.id == id })
 	for i := range s.keys {
 		k := &s.keys[i]
-		if fits := id == "" || k.id == id || !named && k.id == ""; fits && slices.Contains(k.algorithms, algorithm) {
+		idFits := id == "" || k.id == id || (!named && k.id == "")
+		if idFits && slices.Contains(k.algorithms, algorithm) {
 			fitting = append(fitting, k.public)
 		}
 	}
+
 	switch {
 	case len(fitting) > MaxTried:
 		return nil, false, ErrSeveral

@@ -18,38 +18,52 @@ func (p *parser) api(n *node) {
 	if n == nil {
 		return
 	}
-	d := p.model
-	d.Name, d.Schemes = p.title(n), []string{"http", "https"}
-	d.GuardRoutes, d.VerbatimPath, d.IsNative = true, true, true
-	d.HTTPSOnly = n.get("httpsOnly").isTrue()
-	if d.HTTPSOnly {
-		d.Schemes = []string{"https"}
+
+	api := p.model
+	api.Name = p.title(n)
+	api.Schemes = []string{"http", "https"}
+	api.GuardRoutes = true
+	api.VerbatimPath = true
+	api.IsNative = true
+	api.HTTPSOnly = n.get("httpsOnly").isTrue()
+	if api.HTTPSOnly {
+		api.Schemes = []string{"https"}
 	}
+
 	p.urls(n.get("urls"))
-	d.RequireSlash, d.AllowEncodedSlashes = n.get("requireSlash").isTrue(), n.get("allowEncodedSlashes").isTrue()
+	api.RequireSlash = n.get("requireSlash").isTrue()
+	api.AllowEncodedSlashes = n.get("allowEncodedSlashes").isTrue()
+
 	p.authMethods(n.get("auth")) // first, because other keys must not set the headers that carry claims
 	if n.get("llm") != nil {
 		p.llm(n)
 	} else {
-		d.Plugins.HTTPProxy = p.backend(n, nil)
+		api.Plugins.HTTPProxy = p.backend(n, nil)
 	}
-	d.Plugins.IPACL = p.addresses(n)
-	d.Plugins.CORS = p.cors(n.get("cors"))
-	d.Plugins.Errors = p.errors(n.get("errors"))
+
+	api.Plugins.IPACL = p.addresses(n)
+	api.Plugins.CORS = p.cors(n.get("cors"))
+	api.Plugins.Errors = p.errors(n.get("errors"))
 	if m := n.get("maintenance"); m != nil {
-		d.Plugins.Maintenance = &config.Maintenance{Enabled: !m.get("enabled").isFalse(), Response: p.response(m, http.StatusServiceUnavailable)}
+		api.Plugins.Maintenance = &config.Maintenance{
+			Enabled:  !m.get("enabled").isFalse(),
+			Response: p.response(m, http.StatusServiceUnavailable),
+		}
 	}
-	d.KeyLifetime, d.Grants.Plans = p.keyLifetime(n), p.planScopes(n)
+
+	api.KeyLifetime = p.keyLifetime(n)
+	api.Grants.Plans = p.planScopes(n)
 	p.routes(n)
 	p.usagePath(n)
-	if !reader.UsesTLS(d) {
+
+	if !reader.UsesTLS(api) {
 		for _, key := range []string{"caCertificate", "clientCertificate", "serverName"} {
 			if v := n.get("backend").get(key); v != nil {
 				p.Warn(v.Value, "has no effect, because none of the API's backends uses https")
 			}
 		}
 	}
-	if count := len(d.AllLimits()); count > config.MaxLimits {
+	if count := len(api.AllLimits()); count > config.MaxLimits {
 		p.Fail(n.Value, "has %d limits, but at most %d are allowed", count, config.MaxLimits)
 	}
 }
@@ -59,8 +73,9 @@ func (p *parser) urls(n *node) {
 	if n == nil {
 		return
 	}
-	d := p.model
-	d.OnlyPublicURLs = true
+
+	api := p.model
+	api.OnlyPublicURLs = true
 	for _, item := range n.all() {
 		parse := reader.ParsePublicPath
 		if strings.Contains(item.text, "://") {
@@ -70,10 +85,10 @@ func (p *parser) urls(n *node) {
 		switch {
 		case err != nil:
 			p.Fail(item.Value, "%s %v", reader.ShowURL(item.text), err)
-		case u.Host == "" && u.Path == "/"+d.Key:
-			d.OnlyPublicURLs = false
+		case u.Host == "" && u.Path == "/"+api.Key:
+			api.OnlyPublicURLs = false
 		default:
-			d.PublicURLs = append(d.PublicURLs, u)
+			api.PublicURLs = append(api.PublicURLs, u)
 			if u.Host != "" && p.Opts.PublicHost != nil {
 				if err := p.Opts.PublicHost(u.Host); err != nil {
 					p.Warn(item.Value, "%s: %v", u, err)
@@ -81,9 +96,10 @@ func (p *parser) urls(n *node) {
 			}
 		}
 	}
-	d.PublicURLs = reader.DistinctURLs(d.PublicURLs)
-	if len(d.PublicURLs) > config.MaxPublicURLs {
-		p.Fail(n.Value, "has %d URLs besides /%s, but at most %d are allowed", len(d.PublicURLs), d.Key, config.MaxPublicURLs)
+
+	api.PublicURLs = reader.DistinctURLs(api.PublicURLs)
+	if len(api.PublicURLs) > config.MaxPublicURLs {
+		p.Fail(n.Value, "has %d URLs besides /%s, but at most %d are allowed", len(api.PublicURLs), api.Key, config.MaxPublicURLs)
 	}
 }
 
@@ -93,20 +109,23 @@ const usagePathPattern = `(/\.?[A-Za-z0-9_~-][A-Za-z0-9._~-]*)+`
 var usagePathSyntax = regexp.MustCompile(`^` + usagePathPattern + `$`)
 
 // usagePath reads the key of that name for an API or product.
-func (p *parser) usagePath(of *node) {
-	n, d := of.get("usagePath"), p.model
+func (p *parser) usagePath(owner *node) {
+	n := owner.get("usagePath")
+	api := p.model
 	if n == nil {
 		return
 	}
-	d.UsagePath = n.text
+	api.UsagePath = n.text
+
+	isShadowed := func(e config.Endpoint) bool {
+		return e.Pattern == n.text && (e.Method == http.MethodGet || e.Method == config.AnyMethod)
+	}
 	switch {
 	case !usagePathSyntax.MatchString(n.text) || len(n.text) > config.MaxPatternBytes:
 		p.Fail(n.Value, "must be a path such as /usage, without wildcards or a trailing slash")
-	case d.Product == nil && d.Plugins.APIKey == nil && d.Plugins.JWT == nil:
+	case api.Product == nil && api.Plugins.APIKey == nil && api.Plugins.JWT == nil:
 		p.conflict(n.Value, "needs to know who is asking; define auth.apiKey or auth.jwt")
-	case slices.ContainsFunc(d.Endpoints, func(e config.Endpoint) bool {
-		return e.Pattern == n.text && (e.Method == http.MethodGet || e.Method == config.AnyMethod)
-	}):
+	case slices.ContainsFunc(api.Endpoints, isShadowed):
 		p.Warn(n.Value, "takes the GET requests of the route or operation with the same path")
 	}
 }
@@ -116,6 +135,7 @@ func (p *parser) addresses(api *node) *config.IPACL {
 	if allow == nil && deny == nil {
 		return nil
 	}
+
 	p.exclusive(api, "allowIps", "denyIps")
 	acl := &config.IPACL{Allow: allow != nil}
 	for _, v := range cmp.Or(allow, deny).values() {
@@ -163,14 +183,18 @@ func (p *parser) cors(n *node) *config.CORS {
 	if n == nil {
 		return nil
 	}
-	c := &config.CORS{MaxCredentialsAge: n.get("maxAge").numberOr(0) / second, AllowCredentials: n.get("credentials").isTrue()}
-	read := func(key string, fault func(string) string, unset ...string) []string {
+
+	c := &config.CORS{
+		MaxCredentialsAge: n.get("maxAge").numberOr(0) / second,
+		AllowCredentials:  n.get("credentials").isTrue(),
+	}
+	read := func(key string, fault func(string) string, defaults ...string) []string {
 		v := n.get(key)
 		if v == nil {
-			if c.AllowCredentials && unset[0] == "*" {
+			if c.AllowCredentials && defaults[0] == "*" {
 				p.missing(n, key, "with credentials, browsers need an explicit list")
 			}
-			return unset
+			return defaults
 		}
 		return p.strings(v, func(s string) string {
 			if s == "*" && c.AllowCredentials { // browsers would take it literally (Fetch standard, 3.3.3)
@@ -179,6 +203,7 @@ func (p *parser) cors(n *node) *config.CORS {
 			return fault(s)
 		})
 	}
+
 	c.AllowedOrigins = read("origins", reader.OriginFault)
 	c.AllowedMethods = read("methods", reader.MethodFault, "*")
 	c.AllowedHeaders = read("headers", reader.TokenFault, "*")
@@ -196,15 +221,19 @@ func (p *parser) errors(n *node) *config.Errors {
 		if n.get("statuses") == nil && n.get("body") == nil {
 			return nil
 		}
-		e.Format, e.Statuses = config.ErrorsToast, map[int]int{}
+		e.Format = config.ErrorsToast
+		e.Statuses = map[int]int{}
 	}
+
 	if v := n.get("body"); v != nil {
 		p.exclusive(n, "format", "body")
-		e.Format, e.Body = "", p.ErrorBody(v.Value)
+		e.Format = ""
+		e.Body = p.ErrorBody(v.Value)
 	}
+
 	maps.Copy(e.Statuses, p.ErrorStatuses(n.get("statuses").fields()))
 	for _, v := range n.get("statuses").all() {
-		if v.number == http.StatusUnauthorized && p.defined() == nil { // there would be no challenge (RFC 9110, 15.5.2)
+		if v.number == http.StatusUnauthorized && p.definedMethods() == nil { // there would be no challenge (RFC 9110, 15.5.2)
 			p.conflict(v.Value, "401 asks the client for credentials, but the API has no auth; use another status")
 		}
 	}
@@ -213,11 +242,15 @@ func (p *parser) errors(n *node) *config.Errors {
 
 // response reads a fixed response.
 func (p *parser) response(n *node, defaultStatus int64) config.Response {
-	r := config.Response{StatusCode: int(n.get("status").numberOr(defaultStatus)), Headers: p.Headers(n.get("headers").fields(), false)}
+	r := config.Response{
+		StatusCode: int(n.get("status").numberOr(defaultStatus)),
+		Headers:    p.Headers(n.get("headers").fields(), false),
+	}
 	body := n.get("body")
 	if body == nil {
 		return r
 	}
+
 	r.Body = body.text
 	if !isScalar(body.Value) {
 		r.Body = strings.Clone(body.Raw)
@@ -236,7 +269,11 @@ func (p *parser) forwardAuth(n *node) *config.ForwardAuth {
 	case n.is(none):
 		return &config.ForwardAuth{Enabled: new(false)}
 	}
-	f := &config.ForwardAuth{URL: p.URL(n.get("url").Value, true), PassHeaders: p.strings(n.get("passHeaders"), reader.PassHeaderFault)}
+
+	f := &config.ForwardAuth{
+		URL:         p.URL(n.get("url").Value, true),
+		PassHeaders: p.strings(n.get("passHeaders"), reader.PassHeaderFault),
+	}
 	if f.PassHeaders != nil {
 		p.CheckPassHeaders(n.get("passHeaders").Value, f.PassHeaders)
 	}
@@ -247,7 +284,11 @@ func (p *parser) preCheck(n *node) *config.PreAPI {
 	if n == nil || n.is(none) {
 		return nil
 	}
-	return &config.PreAPI{URL: p.URL(n.get("url").Value, true), Method: cmp.Or(n.get("method").str(), http.MethodGet), TimeoutMillis: n.get("timeout").numberOr(0)}
+	return &config.PreAPI{
+		URL:           p.URL(n.get("url").Value, true),
+		Method:        cmp.Or(n.get("method").str(), http.MethodGet),
+		TimeoutMillis: n.get("timeout").numberOr(0),
+	}
 }
 
 func (p *parser) respond(n *node) *config.Mock {
@@ -262,6 +303,7 @@ func (p *parser) rewrite(n *node, wide bool) *config.URIRewrite {
 	if n == nil || n.is(none) {
 		return nil
 	}
+
 	r := &config.URIRewrite{URIPattern: n.get("from").text, RewriteURI: n.get("to").text}
 	if size := max(len(r.URIPattern), len(r.RewriteURI)); size > reader.MaxRewriteBytes {
 		p.Fail(n.Value, "has a pattern of %d bytes, but at most %d are allowed", size, reader.MaxRewriteBytes)
@@ -288,6 +330,7 @@ func (p *parser) validate(n *node) *config.Validate {
 	if n == nil {
 		return nil
 	}
+
 	v := &config.Validate{Body: n.get("body").flag(), Parameters: n.get("parameters").flag()}
 	if n.get("mode").is(config.ValidateReport) {
 		v.Mode = config.ValidateReport
@@ -295,6 +338,7 @@ func (p *parser) validate(n *node) *config.Validate {
 	if n.get("largeBodies").is(config.LargePass) {
 		v.LargeBodies = config.LargePass
 	}
+
 	if p.spec == nil && (v.ChecksBody() || v.ChecksParameters()) {
 		p.conflict(n.Value, "needs a document to validate against; name one with openapi")
 	}

@@ -19,7 +19,11 @@ const (
 )
 
 // credentials maps each authentication method to what it verifies.
-var credentials = map[string]config.Credentials{methodKey: config.WithKey, methodJWT: config.WithToken, methodHMAC: config.WithSignature}
+var credentials = map[string]config.Credentials{
+	methodKey:  config.WithKey,
+	methodJWT:  config.WithToken,
+	methodHMAC: config.WithSignature,
+}
 
 // DefaultHMACSkew is the default of auth.hmac.clockSkew, in seconds.
 const DefaultHMACSkew = 300
@@ -29,41 +33,44 @@ func (p *parser) authMethods(n *node) {
 	if n == nil || n.is(none) {
 		return
 	}
-	d := &p.model.Plugins
+
+	plugins := &p.model.Plugins
 	if v := n.get(methodKey); v != nil {
-		d.APIKey = p.apiKey(v)
+		plugins.APIKey = p.apiKey(v)
 	}
 	if v := n.get(methodJWT); v != nil {
-		d.JWT = p.jwt(v)
+		plugins.JWT = p.jwt(v)
 	}
 	if v := n.get(methodHMAC); v != nil {
-		d.HMAC = p.hmac(v)
+		plugins.HMAC = p.hmac(v)
 	}
+
 	p.exclusive(n, methodJWT, methodHMAC)
 	p.checkAuthorization(n.get(methodKey).get("bearer"))
 	p.checkAuthorization(n.get(methodKey).get("basic"))
-	switch defined := p.defined(); {
+
+	switch defined := p.definedMethods(); {
 	case defined == nil:
 		p.Fail(n.Value, "defines no method; add apiKey, jwt or hmac, or write auth: none")
-	case len(defined) == 2 && d.APIKey != nil && n.get("require") == nil:
+	case len(defined) == 2 && plugins.APIKey != nil && n.get("require") == nil:
 		rules := strings.Join(defined, " and ")
-		if d.JWT != nil {
+		if plugins.JWT != nil {
 			rules += ", or require: " + strings.Join(defined, " or ")
 		}
 		p.missing(n, "require", "with two methods, write require: %s", rules)
 	}
 }
 
-// defined returns the API's authentication methods.
-func (p *parser) defined() (methods []string) {
-	d := &p.model.Plugins
-	if d.APIKey != nil {
+// definedMethods returns the API's authentication methods.
+func (p *parser) definedMethods() (methods []string) {
+	plugins := &p.model.Plugins
+	if plugins.APIKey != nil {
 		methods = append(methods, methodKey)
 	}
-	if d.JWT != nil {
+	if plugins.JWT != nil {
 		methods = append(methods, methodJWT)
 	}
-	if d.HMAC != nil {
+	if plugins.HMAC != nil {
 		methods = append(methods, methodHMAC)
 	}
 	return methods
@@ -72,11 +79,12 @@ func (p *parser) defined() (methods []string) {
 // needsMethod reports that the value at n depends on an authentication method that the API doesn't define.
 // Products are exempt, because their APIs do the authenticating.
 func (p *parser) needsMethod(n *node, method, why string) {
-	if p.model.Product != nil || slices.Contains(p.defined(), method) {
+	if p.model.Product != nil || slices.Contains(p.definedMethods(), method) {
 		return
 	}
+
 	fix := "define auth." + method + " on the API"
-	if method == methodKey && p.defined() == nil {
+	if method == methodKey && p.definedMethods() == nil {
 		fix = "add auth: apiKey to the API"
 	}
 	p.conflict(n.Value, "%s; %s", why, fix)
@@ -92,6 +100,7 @@ func (p *parser) apiKey(n *node) *config.APIKey {
 			p.Fail(v.Value, "must be a name of 1 to 64 letters, digits and ._~-, not %s", show(v.Value))
 		}
 	}
+
 	switch v := n.get("header"); {
 	case v.is(none):
 		k.QueryOnly = true
@@ -112,7 +121,8 @@ func (p *parser) hmac(n *node) *config.HMAC {
 		SingleUse: n.get("singleUse").isTrue(),
 	}
 	if h.SingleUse && h.ClockSkew == 0 {
-		p.Fail(n.get("singleUse").Value, "can't be combined with clockSkew: none, because signatures that never expire would have to be remembered forever")
+		p.Fail(n.get("singleUse").Value, "can't be combined with clockSkew: "+
+			"none, because signatures that never expire would have to be remembered forever")
 	} else if h.SingleUse {
 		p.WarnOfSingleUse(n.get("singleUse").Value, h.ClockSkew)
 	}
@@ -123,25 +133,20 @@ func (p *parser) jwt(n *node) *config.JWT {
 	j := &config.JWT{ClockSkew: config.DefaultTokenSkew}
 	switch providers := n.get("providers"); {
 	case n.get("secretKey") != nil:
-		j.SecretKey, j.ClockSkew, j.Provider = p.secret(n.get("secretKey"), reader.MaxSecretBytes), 0, p.claims(n, n)
+		j.SecretKey = p.secret(n.get("secretKey"), reader.MaxSecretBytes)
+		j.ClockSkew = 0
+		j.Provider = p.claims(n, n)
 		p.exclusive(n, "secretKey", "jwksUrl", "keys", "providers")
 	case providers != nil:
 		p.exclusive(n, "providers", "issuer", "audience", "jwksUrl", "keys")
-		for _, item := range providers.all() {
-			if issuer := item.get("issuer"); issuer.str() == "" {
-				p.missing(item, "issuer", "must be the iss claim of this provider's tokens")
-			} else if slices.ContainsFunc(j.Providers, func(other config.Provider) bool { return other.Issuer == issuer.text }) {
-				p.Fail(issuer.Value, "is also the issuer of another provider; each needs a different one")
-			} else {
-				j.Providers = append(j.Providers, p.provider(item, n))
-			}
-		}
+		j.Providers = p.identityProviders(providers, n)
 	case cmp.Or(n.get("jwksUrl"), n.get("keys"), n.get("issuer")) == nil:
 		p.missing(n, "issuer", "must be the URL of your identity provider; for HS256 tokens, set secretKey instead")
 	default:
 		j.Provider = p.provider(n, n)
 	}
 	j.ClockSkew = n.get("clockSkew").numberOr(j.ClockSkew*second) / second
+
 	p.exclusive(n, "header", "cookie")
 	if v := n.get("header"); v != nil {
 		j.From = config.TokenInHeader + v.text
@@ -154,6 +159,7 @@ func (p *parser) jwt(n *node) *config.JWT {
 			p.InvalidValue(v.Value, "a cookie name")
 		}
 	}
+
 	if v := n.get("claimHeaders"); v != nil {
 		j.ClaimHeaders = p.ClaimHeaders(v.fields())
 	}
@@ -165,35 +171,56 @@ func (p *parser) jwt(n *node) *config.JWT {
 	return j
 }
 
+// identityProviders reads the list of providers under the jwt node.
+func (p *parser) identityProviders(list, jwt *node) (providers []config.Provider) {
+	for _, item := range list.all() {
+		issuer := item.get("issuer")
+		sameIssuer := func(other config.Provider) bool { return other.Issuer == issuer.text }
+		switch {
+		case issuer.str() == "":
+			p.missing(item, "issuer", "must be the iss claim of this provider's tokens")
+		case slices.ContainsFunc(providers, sameIssuer):
+			p.Fail(issuer.Value, "is also the issuer of another provider; each needs a different one")
+		default:
+			providers = append(providers, p.provider(item, jwt))
+		}
+	}
+	return providers
+}
+
 // claims reads the issuer and audience that tokens must have.
 func (p *parser) claims(n, jwt *node) config.Provider {
 	if issuer := n.get("issuer"); issuer != nil && issuer.text == "" { // as from an empty environment variable
 		p.Fail(issuer.Value, "is empty, which would accept any issuer; set it to the iss claim of your tokens, or remove it")
 	}
-	return config.Provider{Issuer: n.get("issuer").str(), Audience: p.strings(audience(n, jwt), func(s string) string {
+
+	audiences := p.strings(audience(n, jwt), func(s string) string {
 		if s == "" {
 			return "is empty: must be a value of the aud claim"
 		}
 		return ""
-	})}
+	})
+	return config.Provider{Issuer: n.get("issuer").str(), Audience: audiences}
 }
 
 // provider reads an identity provider, which is either the jwt node itself or one of its providers.
 func (p *parser) provider(n, jwt *node) config.Provider {
-	t := p.claims(n, jwt)
+	provider := p.claims(n, jwt)
 	if audience(n, jwt) == nil {
-		p.missing(n, "audience", "must be the aud claim of tokens for this API; to also accept tokens that were issued for other services, write audience: any")
+		p.missing(n, "audience", "must be the aud claim of tokens for this API; "+
+			"to also accept tokens that were issued for other services, write audience: any")
 	}
+
 	p.exclusive(n, "keys", "jwksUrl")
 	if v := n.get("keys"); v != nil {
-		t.Keys = p.KeySet(v.Value)
+		provider.Keys = p.KeySet(v.Value)
 	} else if v := n.get("jwksUrl"); v != nil {
-		t.JWKSURL = p.URL(v.Value, true)
-		p.CheckKeySource(v.Value, &t)
+		provider.JWKSURL = p.URL(v.Value, true)
+		p.CheckKeySource(v.Value, &provider)
 	} else {
-		p.CheckKeySource(n.get("issuer").Value, &t)
+		p.CheckKeySource(n.get("issuer").Value, &provider)
 	}
-	return t
+	return provider
 }
 
 // requirement is a parsed rule, together with the scopes that apply.
@@ -222,22 +249,28 @@ func (p *parser) rule(n *node) (r requirement) {
 	case none:
 		return requirement{access: &config.Access{}}
 	}
+
 	r.access = &config.Access{}
 	if count := len(words); count > 2 && words[count-2] == "or" && words[count-1] == none {
-		r.access.Optional, words = true, words[:count-2]
+		r.access.Optional = true
+		words = words[:count-2]
 	}
-	methods, either := words, false
+	methods := words
+	either := false
 	if len(words) == 3 && (words[1] == "and" || words[1] == "or") && words[0] != words[2] {
-		methods, either = []string{words[0], words[2]}, words[1] == "or"
+		methods = []string{words[0], words[2]}
+		either = words[1] == "or"
 	} else if len(words) != 1 {
 		p.reject(n.Value, "must be %s, not %s", rule.Want, show(n.Value))
 		return r
 	}
+
 	known := []string{methodKey, methodJWT, methodHMAC}
 	var together config.Credentials
 	for _, method := range methods {
 		if !slices.Contains(known, method) {
-			p.reject(n.Value, "must be %s, not %s%s", rule.Want, show(n.Value), suggestion(method, append(known, none, ruleOpenAPI)))
+			hint := suggestion(method, append(known, none, ruleOpenAPI))
+			p.reject(n.Value, "must be %s, not %s%s", rule.Want, show(n.Value), hint)
 			return r
 		}
 		p.needsMethod(n, method, "uses "+method+", which the API doesn't define")
@@ -246,11 +279,14 @@ func (p *parser) rule(n *node) (r requirement) {
 			r.access.Ways = append(r.access.Ways, config.Way{Needs: credentials[method]})
 		}
 	}
-	switch all := !either && !r.access.Optional && len(methods) == len(p.defined()); {
-	case all:
+
+	needsAll := !either && !r.access.Optional && len(methods) == len(p.definedMethods())
+	switch {
+	case needsAll:
 		r.access = nil
 	case p.model.Plugins.HMAC != nil:
-		p.conflict(n.Value, "must be %s or none, because hmac can't be optional or one of several alternatives", strings.Join(p.defined(), " and "))
+		p.conflict(n.Value, "must be %s or none, because hmac can't be optional or one of several alternatives",
+			strings.Join(p.definedMethods(), " and "))
 	case !either:
 		r.access.Ways = []config.Way{{Needs: together}}
 	}
@@ -264,18 +300,23 @@ func (p *parser) requirement(rule, scopes *node, base requirement) requirement {
 	if rule != nil {
 		r = p.rule(rule)
 		if !isOpen(r.access) {
-			r.scopes, r.scopesAt = base.scopes, base.scopesAt
+			r.scopes = base.scopes
+			r.scopesAt = base.scopesAt
 		}
 	}
 	if scopes != nil {
-		r.scopes, r.scopesAt = p.scopes(scopes), scopes
+		r.scopes = p.scopes(scopes)
+		r.scopesAt = scopes
 	}
-	if r.scopes == nil || r.fromSpec || rule == nil && scopes == nil {
+
+	inheritsBoth := rule == nil && scopes == nil
+	if r.scopes == nil || r.fromSpec || inheritsBoth {
 		return r
 	}
 	if _, ok := p.withScopes(r.access, r.scopes); ok {
 		return r
 	}
+
 	const why = "every alternative of the auth rule must include apiKey or jwt, or other requests could skip the scopes"
 	if scopes != nil {
 		p.conflict(scopes.Value, why)
@@ -304,6 +345,7 @@ func (p *parser) withScopes(a *config.Access, scopes []string) (_ *config.Access
 	if a == nil {
 		a = &config.Access{Ways: []config.Way{{Needs: p.model.Plugins.Credentials()}}}
 	}
+
 	scoped := &config.Access{}
 	for _, way := range a.Ways {
 		switch {
@@ -313,6 +355,7 @@ func (p *parser) withScopes(a *config.Access, scopes []string) (_ *config.Access
 		default:
 			return a, false
 		}
+
 		way.Scopes = slices.Clone(way.Scopes)
 		for _, scope := range scopes {
 			if !slices.Contains(way.Scopes, scope) {

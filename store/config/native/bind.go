@@ -12,88 +12,6 @@ import (
 	"github.com/tollgate/tollgate/store/config/spelling"
 )
 
-// node is a value that has the shape its Type demands, with shorthands expanded. Its methods accept a nil
-// receiver, which stands for a key that is not set.
-type node struct {
-	// Value locates the node in the document. Its Raw is normalized, so that it can be passed to package reader:
-	// text is a JSON string without the $${ escape, and a number is a JSON number.
-	source.Value
-	// word is set if the value is one of Type.Words, in which case the fields below are not.
-	word string
-	text string
-	// template is the text of a credential in the model's form, in which it can refer to secrets.
-	template string
-	// number is an Integer, the milliseconds of a Duration, the bytes of a Size, or 1 for true.
-	number int64
-	// dollars is set if an Integer was written in dollars. Its number is in units all the same.
-	dollars bool
-	// children holds the items of a List, or the values of a Map or Object in document order.
-	children []*node
-	// key is the node's key in its parent.
-	key string
-}
-
-// get returns the value of a key.
-func (n *node) get(key string) *node {
-	for _, child := range n.all() {
-		if child.key == key {
-			return child
-		}
-	}
-	return nil
-}
-
-func (n *node) all() []*node {
-	if n == nil {
-		return nil
-	}
-	return n.children
-}
-
-// is reports whether the value is the given keyword.
-func (n *node) is(word string) bool { return n != nil && n.word == word }
-
-// str returns the text or keyword.
-func (n *node) str() string {
-	if n == nil {
-		return ""
-	}
-	return n.text + n.word
-}
-
-func (n *node) numberOr(unset int64) int64 {
-	if n == nil {
-		return unset
-	}
-	return n.number
-}
-
-func (n *node) isTrue() bool  { return n != nil && n.number == 1 }
-func (n *node) isFalse() bool { return n != nil && n.number == 0 && n.word == "" }
-
-// flag returns a Boolean in the form that the model uses for settings that default to true.
-func (n *node) flag() *bool {
-	if n == nil {
-		return nil
-	}
-	return new(n.isTrue())
-}
-
-// values and fields return the children in the forms that package reader takes.
-func (n *node) values() (list []source.Value) {
-	for _, child := range n.all() {
-		list = append(list, child.Value)
-	}
-	return list
-}
-
-func (n *node) fields() (list []source.Field) {
-	for _, child := range n.all() {
-		list = append(list, source.Field{Key: child.key, Value: child.Value})
-	}
-	return list
-}
-
 // bind checks v against t. If v doesn't fit, bind reports why and returns nil.
 func (p *parser) bind(v source.Value, t *Type) *node {
 	n := &node{Value: v}
@@ -101,6 +19,7 @@ func (p *parser) bind(v source.Value, t *Type) *node {
 		p.inCredential = true
 		defer func() { p.inCredential = false }()
 	}
+
 	switch kind := v.Kind(); {
 	case kind == source.KindNull:
 		return p.reject(v, "has no value%s: set it to %s, or remove it", keyHint(v.Path), t.Describe())
@@ -108,6 +27,7 @@ func (p *parser) bind(v source.Value, t *Type) *node {
 		n.word = strings.Clone(v.Text())
 		return n
 	}
+
 	switch t.Kind {
 	case List:
 		return p.bindList(n, t)
@@ -120,6 +40,12 @@ func (p *parser) bind(v source.Value, t *Type) *node {
 	case Spec:
 		return p.bindSpec(n, t)
 	}
+	return p.bindLeaf(n, t)
+}
+
+// bindLeaf binds a value whose type demands a scalar.
+func (p *parser) bindLeaf(n *node, t *Type) *node {
+	v := n.Value
 	if !isScalar(v) {
 		hint := ""
 		if t.Kind == Text && v.Kind() == source.KindObject {
@@ -127,6 +53,7 @@ func (p *parser) bind(v source.Value, t *Type) *node {
 		}
 		return p.reject(v, "must be %s, not %s%s", t.Describe(), show(v), hint)
 	}
+
 	if t.Kind == Text && p.inCredential {
 		return p.bindCredential(n, t)
 	}
@@ -136,13 +63,16 @@ func (p *parser) bind(v source.Value, t *Type) *node {
 	}
 	if t.Kind == Text {
 		n.Raw = source.Quote(text)
-		if n.text, ok = p.Text(n.Value, t.Describe()); !ok {
+		n.text, ok = p.Text(n.Value, t.Describe())
+		if !ok {
 			p.incomplete = true
 			return nil
 		}
 		return n
 	}
-	if hint, ok := bindScalar(n, t, text); !ok {
+
+	hint, ok := bindScalar(n, t, text)
+	if !ok {
 		return p.reject(v, "must be %s, not %s%s", t.Describe(), show(v), hint)
 	}
 	if n.dollars {
@@ -220,6 +150,7 @@ func bindScalar(n *node, t *Type, text string) (hint string, ok bool) {
 			hint = "; write true or false"
 		}
 		return hint, n.number == 1 || slices.Contains(falseWords, text)
+
 	case Integer:
 		n.number, ok = parseInteger(text)
 		n.Raw = strconv.FormatInt(n.number, 10)
@@ -228,23 +159,29 @@ func bindScalar(n *node, t *Type, text string) (hint string, ok bool) {
 		} else if t.Dollars && !ok {
 			hint, ok = bindDollars(n, text)
 		}
+
 	case Decimal: // reader.Parser.Decimal checks the range
 		if t.Dollars {
 			text = strings.TrimPrefix(text, "$")
 		}
 		n.Raw = strings.ReplaceAll(text, "_", "")
 		return "", decimalForm.MatchString(text)
+
 	case Duration:
-		if n.number, ok = parseQuantity(text, timeUnits); !ok {
+		n.number, ok = parseQuantity(text, timeUnits)
+		if !ok {
 			return "; write an integer followed by ms, s, m, h or d", false
 		}
 		if t.WholeSeconds && n.number%second != 0 {
 			return "; it must be in whole seconds", false
 		}
+
 	case Size:
-		if n.number, ok = parseQuantity(text, sizeUnits); !ok {
+		n.number, ok = parseQuantity(text, sizeUnits)
+		if !ok {
 			return "; write an integer followed by B, KiB, MiB or GiB", false
 		}
+
 	case Word:
 		return suggestion(text, t.Words), false
 	}
@@ -289,7 +226,9 @@ func (p *parser) unescape(v source.Value, text string) (string, bool) {
 		case kind == "secret":
 			p.rejectSecret(v)
 		case kind == "env" || kind == "file":
-			p.reject(v, "contains ${%s:…}, but nodes read neither variables nor files; deploy the file with tollgate apply, which resolves references", kind)
+			p.reject(v, "contains ${%s:…}, but nodes read neither variables nor files; "+
+				"deploy the file with tollgate apply, which resolves references",
+				kind)
 		default:
 			p.reject(v, "contains ${, which must begin ${env:NAME}, ${file:NAME} or ${secret:NAME}; write $${ for a literal ${")
 		}
@@ -309,6 +248,7 @@ func (p *parser) bindList(n *node, t *Type) *node {
 		}
 		items = n.Items()
 	}
+
 	for _, item := range items {
 		n.children = append(n.children, p.bind(item, t.Elem))
 	}
@@ -328,6 +268,7 @@ func (p *parser) checkLength(v source.Value, t *Type, entries string) bool {
 			count++
 		}
 	}
+
 	switch {
 	case count < t.Min:
 		p.reject(v, "is empty: must be %s", t.Describe())
@@ -349,16 +290,17 @@ func (p *parser) bindMap(n *node, t *Type) *node {
 	if !p.checkLength(n.Value, t, "entries") {
 		return nil
 	}
-	for _, m := range n.Fields() {
-		m.Key = p.mapKey(m)
-		if t.Blank && m.Kind() == source.KindNull {
-			m.Raw = "{}"
+
+	for _, field := range n.Fields() {
+		field.Key = p.mapKey(field)
+		if t.Blank && field.Kind() == source.KindNull {
+			field.Raw = "{}"
 		}
-		if t.Elem == route && !p.checkRouteKey(m) {
+		if t.Elem == route && !p.checkRouteKey(field) {
 			continue
 		}
-		if child := p.bind(m.Value, t.Elem); child != nil {
-			child.key = strings.Clone(m.Key)
+		if child := p.bind(field.Value, t.Elem); child != nil {
+			child.key = strings.Clone(field.Key)
 			n.children = append(n.children, child)
 		}
 	}
@@ -382,34 +324,40 @@ func (p *parser) bindObject(n *node, t *Type) *node {
 			return p.rejectShorthand(n.Value, t)
 		}
 	}
+
 	ok := true
 	var meant []string
-	for _, m := range fields {
-		f := t.field(m.Key)
-		if f == nil {
-			message, name := unknownKey(m, t)
-			p.reject(m.Value, "%s", message)
-			meant, ok = append(meant, name), false
+	for _, field := range fields {
+		known := t.field(field.Key)
+		if known == nil {
+			message, name := unknownKey(field, t)
+			p.reject(field.Value, "%s", message)
+			meant = append(meant, name)
+			ok = false
 			continue
 		}
-		p.Needs = max(p.Needs, f.Level)
-		child := p.bind(m.Value, f.Type)
+
+		p.Needs = max(p.Needs, known.Level)
+		child := p.bind(field.Value, known.Type)
 		if child == nil {
 			ok = false
 			continue
 		}
-		child.key = f.Name
+		child.key = known.Name
 		n.children = append(n.children, child)
 	}
-	for _, f := range t.Fields {
-		satisfies := func(key string) bool { return key == f.Name || key == f.Unless && key != "" }
-		present := slices.ContainsFunc(fields, func(m source.Field) bool { return satisfies(m.Key) })
-		if f.Required && !present && !slices.ContainsFunc(meant, satisfies) {
-			p.reject(source.Value{At: n.At, Path: n.Path.Field(f.Name)}, "is missing: must be %s", f.Type.Describe())
+
+	for _, known := range t.Fields {
+		satisfies := func(key string) bool { return key == known.Name || (key == known.Unless && key != "") }
+		present := slices.ContainsFunc(fields, func(field source.Field) bool { return satisfies(field.Key) })
+		if known.Required && !present && !slices.ContainsFunc(meant, satisfies) {
+			p.reject(source.Value{At: n.At, Path: n.Path.Field(known.Name)}, "is missing: must be %s", known.Type.Describe())
 			ok = false
 		}
 	}
-	if !ok && t != api && t != route && t != product {
+
+	keepsValidKeys := t == api || t == route || t == product
+	if !ok && !keepsValidKeys {
 		return nil
 	}
 	return n
@@ -437,35 +385,39 @@ func (p *parser) rejectShorthand(v source.Value, t *Type) *node {
 }
 
 // unknownKey explains a key that t doesn't have. It also returns the key that was probably meant, if any.
-func unknownKey(m source.Field, t *Type) (message, meant string) {
+func unknownKey(field source.Field, t *Type) (message, meant string) {
 	var names []string
 	for _, f := range t.Fields {
 		names = append(names, f.Name)
 	}
-	before, _, hasColon := strings.Cut(m.Key, ":")
+
+	before, _, hasColon := strings.Cut(field.Key, ":")
 	switch {
-	case slices.Contains(reservedKeys[t.Name], m.Key):
+	case slices.Contains(reservedKeys[t.Name], field.Key):
 		return "is " + notInRelease, ""
-	case t == api && isRouteKey(m.Key):
+	case t == api && isRouteKey(field.Key):
 		return "looks like a route; indent it under routes", ""
 	case hasColon && t.field(before) != nil:
 		return "is unknown; put a space after the colon", before
-	case m.Kind() == source.KindNull && m.Key != "" && strings.Trim(m.Key, "0123456789") == "":
+	case field.Kind() == source.KindNull && field.Key != "" && strings.Trim(field.Key, "0123456789") == "":
 		return "is unknown; " + thousandsHint, ""
-	case t == targetLimit && limits.Elem.field(m.Key) != nil:
-		return "can't set " + m.Key + " on a target's limit, which caps all requests to the target together; the keys here are " + strings.Join(names, ", "), ""
-	case t == route && api.field(m.Key) != nil:
+	case t == targetLimit && limits.Elem.field(field.Key) != nil:
+		return "can't set " + field.Key + " on a target's limit, which caps all requests to the target together; " +
+			"the keys here are " + strings.Join(names, ", "), ""
+	case t == route && api.field(field.Key) != nil:
 		return "can only be set on the API, not on a route", ""
-	case t == api && route.field(m.Key) != nil:
+	case t == api && route.field(field.Key) != nil:
 		return "can only be set on a route", ""
 	}
-	meant = synonyms[strings.ToLower(m.Key)]
-	if t.field(meant) == nil && len(m.Key) <= source.MaxShown {
-		meant = spelling.Nearest(m.Key, names)
+
+	meant = synonyms[strings.ToLower(field.Key)]
+	if t.field(meant) == nil && len(field.Key) <= source.MaxShown {
+		meant = spelling.Nearest(field.Key, names)
 	}
 	if t.field(meant) != nil {
 		return "is unknown; did you mean " + meant + "?", meant
 	}
+
 	message = "is unknown; the keys here are " + strings.Join(names, ", ")
 	if t == headerEdit {
 		message += quoteHint
@@ -489,6 +441,7 @@ func (p *parser) bindData(n *node) *node {
 	if !strings.Contains(n.Raw, "${") {
 		return n
 	}
+
 	var edits []source.Edit
 	ok := true
 	var walk func(v source.Value)
@@ -497,7 +450,11 @@ func (p *parser) bindData(n *node) *node {
 		case source.KindObject:
 			for _, m := range v.Fields() {
 				if key := p.mapKey(m); key != m.Key {
-					edits = append(edits, source.Edit{From: m.KeyAt - n.At, To: m.KeyAt - n.At + len(m.RawKey), With: source.Quote(key)})
+					edits = append(edits, source.Edit{
+						From: m.KeyAt - n.At,
+						To:   m.KeyAt - n.At + len(m.RawKey),
+						With: source.Quote(key),
+					})
 				}
 				walk(m.Value)
 			}
@@ -511,6 +468,7 @@ func (p *parser) bindData(n *node) *node {
 			edits = append(edits, source.Edit{From: v.At - n.At, To: v.At - n.At + len(v.Raw), With: source.Quote(s)})
 		}
 	}
+
 	walk(n.Value)
 	if !ok {
 		return nil
@@ -529,8 +487,8 @@ func (p *parser) bindSpec(n *node, t *Type) *node {
 	return p.reject(n.Value, "must be %s, not %s", t.Describe(), show(n.Value))
 }
 
-// as returns the field that the shorthand v stands for.
-func as(key string, v source.Value) []source.Field { return []source.Field{{Key: key, Value: v}} }
+// asField returns the field that the shorthand v stands for.
+func asField(key string, v source.Value) []source.Field { return []source.Field{{Key: key, Value: v}} }
 
 // part returns a field for one part of the shorthand v.
 func part(key, text string, v source.Value) source.Field {
@@ -544,7 +502,7 @@ func scalarAs(key string) func(source.Value) []source.Field {
 		if !isScalar(v) {
 			return nil
 		}
-		return as(key, v)
+		return asField(key, v)
 	}
 }
 

@@ -28,6 +28,7 @@ func (p *parser) statuses(n *node) quota.Statuses {
 			p.InvalidValue(item.Value, statusOrClass.Want)
 			continue
 		}
+
 		text := strings.ToLower(item.text)
 		from, _ := strconv.Atoi(strings.ReplaceAll(text, "x", "0"))
 		to, _ := strconv.Atoi(strings.ReplaceAll(text, "x", "9"))
@@ -40,16 +41,17 @@ func (p *parser) statuses(n *node) quota.Statuses {
 }
 
 // countsByStatus reads the statuses key of a limit.
-func (p *parser) countsByStatus(n *node, b *config.Limit) {
+func (p *parser) countsByStatus(n *node, limit *config.Limit) {
 	v := n.get("statuses")
-	b.Statuses = p.statuses(v)
+	limit.Statuses = p.statuses(v)
 	switch {
 	case v == nil:
-	case b.Regions != nil:
+	case limit.Regions != nil:
 		p.Fail(v.Value, notWithRegions)
-	case b.ThenPrepaid:
-		p.Fail(v.Value, "can't be set on an allowance, which must count the same requests as the balance; set cost.statuses on the product's APIs instead")
-	case !b.AdmittedOnly:
+	case limit.ThenPrepaid:
+		p.Fail(v.Value, "can't be set on an allowance, which must count the same requests as the balance; "+
+			"set cost.statuses on the product's APIs instead")
+	case !limit.AdmittedOnly:
 		p.Fail(v.Value, "can't be combined with countRejected, because a rejected request gets no status from the backend")
 	}
 }
@@ -60,18 +62,23 @@ var successes = quota.NewStatuses(quota.StatusRange{From: quota.MinStatus, To: 3
 // checkCostStatuses reports the limits in q that can't work with the statuses of the cost c, which is at n.
 func (p *parser) checkCostStatuses(n *node, c *config.UsageCost, q *config.UsageQuota) {
 	at := cmp.Or(n.get("statuses"), n).Value
-	for _, b := range q.Limits {
+	for _, limit := range q.Limits {
 		switch {
-		case b.CountsRequests:
+		case limit.CountsRequests:
 			continue
-		case c.Statuses != nil && b.Regions != nil:
-			p.conflict(at, "applies to a limit with regions, but multi-region limits can't count by status; remove one of them, or give that limit counts: requests")
-		case b.Statuses == nil:
+		case c.Statuses != nil && limit.Regions != nil:
+			p.conflict(at, "applies to a limit with regions, but multi-region limits can't count by status; "+
+				"remove one of them, or give that limit counts: requests")
+		case limit.Statuses == nil:
 			continue
-		case c.Statuses != nil && !c.Statuses.Overlaps(b.Statuses):
-			p.conflict(at, "charges only for %s, so the limit with the statuses %s would never count a request; give that limit counts: requests", c.Statuses, b.Statuses)
-		case n.get("charge") != nil && !successes.Overlaps(b.Statuses):
-			p.Warn(n.get("charge").Value, "makes errors free unless they report a cost, so the limit with the statuses %s may never count a request; give that limit counts: requests", b.Statuses)
+		case c.Statuses != nil && !c.Statuses.Overlaps(limit.Statuses):
+			p.conflict(at, "charges only for %s, so the limit with the statuses %s would never count a request; "+
+				"give that limit counts: requests",
+				c.Statuses, limit.Statuses)
+		case n.get("charge") != nil && !successes.Overlaps(limit.Statuses):
+			p.Warn(n.get("charge").Value, "makes errors free unless they report a cost, "+
+				"so the limit with the statuses %s may never count a request; give that limit counts: requests",
+				limit.Statuses)
 		default:
 			continue
 		}
@@ -80,21 +87,21 @@ func (p *parser) checkCostStatuses(n *node, c *config.UsageCost, q *config.Usage
 }
 
 // wait reads the wait key of a limit or spending cap.
-func (p *parser) wait(n *node, b *config.Limit) {
+func (p *parser) wait(n *node, limit *config.Limit) {
 	v := n.get("wait")
-	b.WaitMillis = uint32(v.numberOr(0))
+	limit.WaitMillis = uint32(v.numberOr(0))
 	switch {
-	case b.WaitMillis == 0:
-		if v != nil && b.Dollars && b.Regions == nil && !b.Shadow && !b.ThenPrepaid {
-			b.WaitMillis = config.NoWaitMillis
+	case limit.WaitMillis == 0:
+		if v != nil && limit.Dollars && limit.Regions == nil && !limit.Shadow && !limit.ThenPrepaid {
+			limit.WaitMillis = config.NoWaitMillis
 		}
-	case b.Regions != nil:
+	case limit.Regions != nil:
 		p.Fail(v.Value, notWithRegions)
-	case b.Meter:
+	case limit.Meter:
 		p.Fail(v.Value, "can't be combined with max: unlimited, which never rejects a request")
-	case b.Shadow:
+	case limit.Shadow:
 		p.Fail(v.Value, "can't be combined with shadow, which never rejects a request")
-	case b.ThenPrepaid:
+	case limit.ThenPrepaid:
 		p.Fail(v.Value, "can't be set on an allowance, because the balance pays for the requests that would wait")
 	}
 }
@@ -119,10 +126,12 @@ func (p *parser) checkKeyLimits(s *settings) {
 	if access == nil || access.Takes(config.WithKey) || p.model.Plugins.APIKey == nil {
 		return
 	}
+
 	for _, owner := range append([]*node{s.node}, s.get("mcp").get("tools").all()...) {
 		for _, limit := range slices.Concat(owner.get("limits").all(), owner.get("concurrency").all()) {
 			if by := limit.get("by"); by.str() == string(quota.ByKey) {
-				p.conflict(by.Value, "counts by API key, but the route's auth rule takes none; add apiKey to the rule, or count by ip or by a claim")
+				p.conflict(by.Value, "counts by API key, but the route's auth rule takes none; "+
+					"add apiKey to the rule, or count by ip or by a claim")
 			}
 		}
 	}

@@ -12,6 +12,7 @@ func (p *parser) warnOfDetours(base *settings) {
 	if p.Opts.Detours == nil || !p.Problems.Empty() {
 		return
 	}
+
 	short := func(s string) string { return source.Shorten(s, source.MaxShown) }
 	reported := map[[2]string]bool{}
 	for _, d := range p.Opts.Detours(p.model) {
@@ -20,10 +21,16 @@ func (p *parser) warnOfDetours(base *settings) {
 			continue
 		}
 		reported[pair] = true
+
 		through, protected := p.declared[pair[0]], p.declared[pair[1]]
-		at := cmp.Or(through.get("rewrite"), protected.get("rewrite"), base.get("rewrite"), through.get("backend"), protected.get("backend"), base.node)
-		p.Warn(at.Value, "lets %s %s reach the same backend path as %s, and so bypass %s on %s, because %s serves it; protect that path too, or close it with serve: false",
-			d.Method, short(d.Path), short(d.ProtectedPath), p.model.Lacks(d.Through, d.Protected), p.routeName(pair[1]), p.routeName(pair[0]))
+		at := cmp.Or(
+			through.get("rewrite"), protected.get("rewrite"), base.get("rewrite"),
+			through.get("backend"), protected.get("backend"), base.node,
+		)
+		bypassed := p.model.Lacks(d.Through, d.Protected)
+		p.Warn(at.Value, "lets %s %s reach the same backend path as %s, and so bypass %s on %s, "+
+			"because %s serves it; protect that path too, or close it with serve: false",
+			d.Method, short(d.Path), short(d.ProtectedPath), bypassed, p.routeName(pair[1]), p.routeName(pair[0]))
 	}
 }
 

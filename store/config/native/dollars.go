@@ -32,30 +32,37 @@ func bindDollars(n *node, text string) (hint string, ok bool) {
 	if _, fraction, _ := strings.Cut(number, "."); len(fraction) > config.DecimalDigits {
 		return "; the smallest unit is " + config.FormatDollars(1), false
 	}
+
 	units, ok := config.ParseDollars(number)
-	n.number, n.dollars, n.Raw = int64(units), true, strconv.FormatUint(units, 10)
+	n.number = int64(units)
+	n.dollars = true
+	n.Raw = strconv.FormatUint(units, 10)
 	return "", ok
 }
 
 // checkCurrency checks that a limit is in dollars exactly if it counts the cost of an API with llm. The owner is the node
 // that has the limit. A product's APIs are in other documents, so package currency completes the check for those.
-func (p *parser) checkCurrency(n *node, b *config.Limit, owner *node) {
-	most, isProvider := n.get("max"), owner.get("type") != nil
+func (p *parser) checkCurrency(n *node, limit *config.Limit, owner *node) {
+	maxNode := n.get("max")
+	isProvider := owner.get("type") != nil
 	switch priced := p.model.Plugins.LLM != nil || isProvider; {
-	case b.Dollars && b.CountsRequests:
+	case limit.Dollars && limit.CountsRequests:
 		p.Fail(n.get("counts").Value, "can't be requests, because max is in dollars; remove counts, or make max a number of requests")
-	case b.Dollars && !priced && p.model.Product == nil:
-		p.conflict(most.Value, "is in dollars, but only an API with llm has a cost in dollars; write a number of units")
-	case b.Dollars && !b.AdmittedOnly:
+	case limit.Dollars && !priced && p.model.Product == nil:
+		p.conflict(maxNode.Value, "is in dollars, but only an API with llm has a cost in dollars; write a number of units")
+	case limit.Dollars && !limit.AdmittedOnly:
 		p.Fail(n.get("countRejected").Value, "can't be set on a limit in dollars, because a rejected request costs nothing")
-	case !priced || b.CountsRequests:
-	case isProvider && !b.Dollars:
-		p.Fail(most.Value, "must be in dollars, such as $500/month, because a provider's limits cap its cost; to limit requests, give the API a limit with counts: requests")
-	case !b.Dollars && !b.Meter:
-		p.Fail(most.Value, "must be in dollars, such as $50/month, because it counts the cost of an API with llm; to limit requests instead, write {max: %s, per: %s, counts: requests}",
-			FormatInteger(most.number), n.get("per").text)
-	case b.BeforeAuth:
-		p.Fail(n.get("beforeAuth").Value, "needs counts: requests on an API with llm, because the cost is known only after authentication")
+	case !priced || limit.CountsRequests:
+	case isProvider && !limit.Dollars:
+		p.Fail(maxNode.Value, "must be in dollars, such as $500/month, because a provider's limits cap its cost; "+
+			"to limit requests, give the API a limit with counts: requests")
+	case !limit.Dollars && !limit.Meter:
+		p.Fail(maxNode.Value, "must be in dollars, such as $50/month, because it counts the cost of an API with "+
+			"llm; to limit requests instead, write {max: %s, per: %s, counts: requests}",
+			FormatInteger(maxNode.number), n.get("per").text)
+	case limit.BeforeAuth:
+		p.Fail(n.get("beforeAuth").Value, "needs counts: requests on an API with llm, "+
+			"because the cost is known only after authentication")
 	}
 }
 

@@ -8,8 +8,8 @@ import (
 	"github.com/tollgate/tollgate/store/config/source"
 )
 
-// open returns the JSON and the entry of a stored document.
-func open(stored []byte) (text string, e entry, ok bool) {
+// openStored returns the JSON and the entry of a stored document.
+func openStored(stored []byte) (text string, e entry, ok bool) {
 	file, err := source.ReadNative(stored)
 	if err != nil {
 		return "", e, false
@@ -22,7 +22,7 @@ func open(stored []byte) (text string, e entry, ok bool) {
 // unless the secrets argument is true. It returns false if the input is not a stored document.
 func Export(stored []byte, secrets bool) (string, bool) {
 	if secrets {
-		text, _, ok := open(stored)
+		text, _, ok := openStored(stored)
 		return text, ok
 	}
 	return ReplaceSecrets(stored, func(string) string { return config.SecretPlaceholder })
@@ -30,15 +30,17 @@ func Export(stored []byte, secrets bool) (string, bool) {
 
 // ReplaceSecrets returns a stored document as compact JSON, replacing each secret that Export masks with the
 // function's result for it. It returns false if the input is not a stored document.
-func ReplaceSecrets(stored []byte, with func(secret string) string) (string, bool) {
-	text, e, ok := open(stored)
+func ReplaceSecrets(stored []byte, replace func(secret string) string) (string, bool) {
+	text, e, ok := openStored(stored)
 	if !ok {
 		return text, false
 	}
+
 	var edits []source.Edit
 	for _, v := range secretsIn(e.Value, api, "") {
 		if !v.isReference() {
-			edits = append(edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: source.Quote(with(spelledAs(v.Value)))})
+			replacement := source.Quote(replace(spelledAs(v.Value)))
+			edits = append(edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: replacement})
 		}
 	}
 	return string(source.Apply(text, edits)), true
@@ -46,7 +48,7 @@ func ReplaceSecrets(stored []byte, with func(secret string) string) (string, boo
 
 // TitleOf returns the title of a stored document.
 func TitleOf(stored []byte) string {
-	_, e, ok := open(stored)
+	_, e, ok := openStored(stored)
 	if !ok {
 		return ""
 	}
@@ -69,7 +71,10 @@ type storedSecret struct {
 // isReference reports whether the value has nothing to hide. A header may add text such as Bearer to its reference.
 func (s storedSecret) isReference() bool {
 	text := spelledAs(s.Value)
-	return isSecretReference(text) || s.owner != "" && slices.ContainsFunc(secretReference.FindAllString(text, -1), isSecretReference)
+	if isSecretReference(text) {
+		return true
+	}
+	return s.owner != "" && slices.ContainsFunc(secretReference.FindAllString(text, -1), isSecretReference)
 }
 
 // secretsIn returns the secrets in v, which has the type t.
@@ -77,8 +82,10 @@ func secretsIn(v source.Value, t *Type, owner string) (list []storedSecret) {
 	switch {
 	case t.Secret:
 		return []storedSecret{{v, owner}}
+
 	case t == backend && v.Kind() == source.KindArray:
 		return secretsIn(v, t.field("targets").Type, owner)
+
 	case t.Elem == llmProvider:
 		items := []source.Value{v}
 		if v.Kind() == source.KindArray {
@@ -87,12 +94,15 @@ func secretsIn(v source.Value, t *Type, owner string) (list []storedSecret) {
 		for i, owner := range providerOwners(items) {
 			list = append(list, secretsIn(items[i], llmProvider, owner)...)
 		}
+
 	case t.Kind == List && v.Kind() == source.KindArray:
 		for _, item := range v.Items() {
 			list = append(list, secretsIn(item, t.Elem, owner)...)
 		}
+
 	case t.Kind == List:
 		return secretsIn(v, t.Elem, owner)
+
 	case (t.Kind == Map || t.Kind == Object) && v.Kind() == source.KindObject:
 		if t == target {
 			owner = targetOwner(v)
@@ -110,15 +120,15 @@ func secretsIn(v source.Value, t *Type, owner string) (list []storedSecret) {
 
 // secret reads a secret of at most the given number of bytes. The placeholder of an export stands for the
 // secret that the stored document has in the same location.
-func (p *parser) secret(n *node, most int) string { return p.secretOf("", n, most) }
+func (p *parser) secret(n *node, maxBytes int) string { return p.secretOf("", n, maxBytes) }
 
 // secretOf is like secret, but only restores a stored secret that has the given owner.
-func (p *parser) secretOf(owner string, n *node, most int) string {
-	s := p.Secret(n.Value, most, func(at *source.Path) (string, bool) {
-		if p.kept == nil {
+func (p *parser) secretOf(owner string, n *node, maxBytes int) string {
+	s := p.Secret(n.Value, maxBytes, func(at *source.Path) (string, bool) {
+		if p.storedSecrets == nil {
 			p.loadSecrets()
 		}
-		raw, ok := p.kept[owner+withinEntry(at)]
+		raw, ok := p.storedSecrets[owner+withinEntry(at)]
 		return raw, ok
 	})
 	if n.text == config.SecretPlaceholder {
@@ -128,13 +138,13 @@ func (p *parser) secretOf(owner string, n *node, most int) string {
 }
 
 func (p *parser) loadSecrets() {
-	p.kept = map[string]string{}
+	p.storedSecrets = map[string]string{}
 	if p.Opts.Stored == nil {
 		return
 	}
-	if _, e, ok := open(p.Opts.Stored(p.model.Key)); ok {
+	if _, e, ok := openStored(p.Opts.Stored(p.model.Key)); ok {
 		for _, v := range secretsIn(e.Value, api, "") {
-			p.kept[v.owner+withinEntry(v.Path)] = source.Quote(spelledAs(v.Value))
+			p.storedSecrets[v.owner+withinEntry(v.Path)] = source.Quote(spelledAs(v.Value))
 		}
 	}
 }

@@ -16,11 +16,15 @@ func (p *parser) headers(n *node, inherited *config.Header) *config.Header {
 	if request.all() == nil && response.all() == nil {
 		return inherited
 	}
+
 	h := *cmp.Or(inherited, &config.Header{})
 	values, edits := p.headerEntries(request, true)
-	h.RequestHeaders, h.RequestEdits = mergeHeaders(h.RequestHeaders, values, request), mergeHeaders(h.RequestEdits, edits, request)
+	h.RequestHeaders = mergeHeaders(h.RequestHeaders, values, request)
+	h.RequestEdits = mergeHeaders(h.RequestEdits, edits, request)
+
 	values, edits = p.headerEntries(response, false)
-	h.ResponseHeaders, h.ResponseEdits = mergeHeaders(h.ResponseHeaders, values, response), mergeHeaders(h.ResponseEdits, edits, response)
+	h.ResponseHeaders = mergeHeaders(h.ResponseHeaders, values, response)
+	h.ResponseEdits = mergeHeaders(h.ResponseEdits, edits, response)
 	return &h
 }
 
@@ -46,6 +50,7 @@ func (p *parser) headerEntries(n *node, request bool) (values map[string]string,
 		if request && v.get("remove") == nil { // removing the client's header doesn't affect the claim's
 			p.CheckNotClaimHeader(v.Value, v.key)
 		}
+
 		if isScalar(v.Value) {
 			values[v.key] = p.headerValue(v)
 			continue
@@ -62,13 +67,16 @@ func (p *parser) headerEntries(n *node, request bool) (values map[string]string,
 }
 
 // generatedHeaders lists the request headers that the gateway always replaces with its own.
-var generatedHeaders = []string{"via", "forwarded", "x-forwarded-for", "x-forwarded-proto", "x-forwarded-host", "x-forwarded-prefix", "x-request-id"}
+var generatedHeaders = []string{
+	"via", "forwarded", "x-forwarded-for", "x-forwarded-proto", "x-forwarded-host", "x-forwarded-prefix", "x-request-id",
+}
 
 func (p *parser) headerEdit(n *node) config.HeaderEdit {
 	if n.all() == nil {
 		p.Fail(n.Value, "is empty: must be %s", headerEdit.Want)
 	}
 	p.exclusive(n, "remove", "ifAbsent", "ifPresent")
+
 	value := func(key string) *string {
 		v := n.get(key)
 		if v == nil {
@@ -79,8 +87,8 @@ func (p *parser) headerEdit(n *node) config.HeaderEdit {
 	return config.HeaderEdit{Remove: n.get("remove").isTrue(), IfAbsent: value("ifAbsent"), IfPresent: value("ifPresent")}
 }
 
-// mergeHeaders adds the entries of base to own, except for the names that n has in any letter case.
-func mergeHeaders[V any](base, own map[string]V, n *node) map[string]V {
+// mergeHeaders adds the entries of base to merged, except for the names that n has in any letter case.
+func mergeHeaders[V any](base, merged map[string]V, n *node) map[string]V {
 	if n.all() == nil && len(base) > 0 {
 		return base
 	}
@@ -88,10 +96,10 @@ func mergeHeaders[V any](base, own map[string]V, n *node) map[string]V {
 		if slices.ContainsFunc(n.all(), func(other *node) bool { return strings.EqualFold(name, other.key) }) {
 			continue
 		}
-		if own == nil {
-			own = map[string]V{}
+		if merged == nil {
+			merged = map[string]V{}
 		}
-		own[name] = value
+		merged[name] = value
 	}
-	return own
+	return merged
 }

@@ -25,7 +25,8 @@ func (p *parser) mapKey(m source.Field) string {
 		case strings.HasPrefix(reference, "$$"):
 			return reference[1:]
 		case !strings.HasPrefix(reference, "${secret:"):
-			p.Warn(m.Value, "has a reference in its key, which is taken literally because nodes read neither variables nor files; deploy the file with tollgate apply, which resolves references")
+			p.Warn(m.Value, "has a reference in its key, which is taken literally because nodes read neither "+
+				"variables nor files; deploy the file with tollgate apply, which resolves references")
 		case p.Opts.New:
 			p.Fail(m.Value, SecretInKey)
 		}
@@ -38,6 +39,7 @@ var bareVariable = regexp.MustCompile(`\$\{([A-Z_][A-Z0-9_]*)(:-[^}]*)?\}`)
 // warnOfBareVariable warns about a route such as /${STAFF_PATH}/**, which doesn't match the paths that its author meant.
 func (p *parser) warnOfBareVariable(route source.Field) {
 	if m := bareVariable.FindStringSubmatch(route.Key); m != nil {
-		p.Warn(route.Value, "matches a literal $ followed by a path parameter; for an environment variable, write ${env:%s}", source.Shorten(m[1], source.MaxShown))
+		p.Warn(route.Value, "matches a literal $ followed by a path parameter; for an environment variable, write ${env:%s}",
+			source.Shorten(m[1], source.MaxShown))
 	}
 }

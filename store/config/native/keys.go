@@ -7,23 +7,24 @@ import (
 )
 
 // keyLifetime reads the keyLifetime of an API or product and of its plans.
-func (p *parser) keyLifetime(owner *node) (l config.KeyLifetime) {
+func (p *parser) keyLifetime(owner *node) (lifetime config.KeyLifetime) {
 	read := func(n *node) int64 {
 		if n != nil {
 			p.needsMethod(n, methodKey, "applies to API keys")
 		}
 		return n.numberOr(0) / second
 	}
-	l.Seconds = read(owner.get("keyLifetime"))
+
+	lifetime.Seconds = read(owner.get("keyLifetime"))
 	for _, plan := range owner.get("plans").all() {
-		if own := read(plan.get("keyLifetime")); own != 0 {
-			if l.Plans == nil {
-				l.Plans = map[string]int64{}
+		if planSeconds := read(plan.get("keyLifetime")); planSeconds != 0 {
+			if lifetime.Plans == nil {
+				lifetime.Plans = map[string]int64{}
 			}
-			l.Plans[plan.key] = own
+			lifetime.Plans[plan.key] = planSeconds
 		}
 	}
-	return l
+	return lifetime
 }
 
 // planScopes reads the scopes that the plans of an API or product grant.
@@ -62,11 +63,13 @@ func (p *parser) checkNarrowPlans(owner *node, kind string) {
 
 // checkAuthorization rejects auth.apiKey.bearer or basic if another method also reads the Authorization header.
 func (p *parser) checkAuthorization(scheme *node) {
-	switch d := &p.model.Plugins; {
+	switch plugins := &p.model.Plugins; {
 	case !scheme.isTrue():
-	case d.HMAC != nil:
+	case plugins.HMAC != nil:
 		p.Fail(scheme.Value, "can't be combined with hmac, which also reads the Authorization header; remove one of them")
-	case d.JWT != nil && d.JWT.ReadsTokenFrom(config.InHeader, "Authorization"):
-		p.Fail(scheme.Value, "can't be combined with jwt, which also reads the Authorization header; remove %s, or set jwt.header or jwt.cookie", scheme.key)
+	case plugins.JWT != nil && plugins.JWT.ReadsTokenFrom(config.InHeader, "Authorization"):
+		p.Fail(scheme.Value, "can't be combined with jwt, which also reads the Authorization header; "+
+			"remove %s, or set jwt.header or jwt.cookie",
+			scheme.key)
 	}
 }

@@ -37,20 +37,25 @@ var notWithLLM = []struct{ key, reason string }{
 
 // llm reads the llm key of an API, whose authentication methods have been read.
 func (p *parser) llm(api *node) {
-	n, d := api.get("llm"), &p.model.Plugins
+	n := api.get("llm")
+	plugins := &p.model.Plugins
 	p.dropNotWithLLM(api)
 	for _, route := range api.get("routes").all() {
 		p.dropNotWithLLM(route)
 	}
-	d.HTTPProxy = &config.HTTPProxy{
-		Targets: p.providers(n.get("providers")), Balance: config.InOrder, RewriteRedirects: new(false),
-		TimeoutMillis:  n.get("timeout").numberOr(config.DefaultLLMTimeout.Milliseconds()),
-		MaxRequestBody: n.get("maxRequestBody").numberOr(config.DefaultLLMRequestBody),
+
+	plugins.HTTPProxy = &config.HTTPProxy{
+		Targets:          p.providers(n.get("providers")),
+		Balance:          config.InOrder,
+		RewriteRedirects: new(false),
+		TimeoutMillis:    n.get("timeout").numberOr(config.DefaultLLMTimeout.Milliseconds()),
+		MaxRequestBody:   n.get("maxRequestBody").numberOr(config.DefaultLLMRequestBody),
 	}
-	p.host(api, d.HTTPProxy)
-	p.certificates(n, d.HTTPProxy)
-	d.LLM = &config.LLM{
-		Prices: p.prices(n.get("prices"), d.HTTPProxy.Targets),
+	p.host(api, plugins.HTTPProxy)
+	p.certificates(n, plugins.HTTPProxy)
+
+	plugins.LLM = &config.LLM{
+		Prices: p.prices(n.get("prices"), plugins.HTTPProxy.Targets),
 		Wait:   time.Duration(n.get("wait").numberOr(config.DefaultLLMWait.Milliseconds())) * time.Millisecond,
 		Allow: p.strings(n.get("allow"), func(s string) string {
 			if s == "" || len(s) > reader.MaxAllowedName || strings.ContainsAny(s, ", ") {
@@ -60,9 +65,11 @@ func (p *parser) llm(api *node) {
 		}),
 	}
 	p.acceptSDKKeys(api.get("auth"))
+
 	forwardAuth := api.get("forwardAuth")
 	if api.get("auth") == nil && api.get("allowIps") == nil && (forwardAuth == nil || forwardAuth.is(none)) {
-		p.Warn(n.Value, "has no auth, so anyone who can reach the gateway can spend your money at the providers; add auth: apiKey, or auth: none if that is intended")
+		p.Warn(n.Value, "has no auth, so anyone who can reach the gateway can spend your money at the providers; "+
+			"add auth: apiKey, or auth: none if that is intended")
 	}
 }
 
@@ -78,26 +85,43 @@ func (p *parser) dropNotWithLLM(owner *node) {
 
 // acceptSDKKeys reads API keys from wherever the providers' SDKs send them, unless the API chooses a location itself.
 func (p *parser) acceptSDKKeys(auth *node) {
-	n, d := auth.get(methodKey), &p.model.Plugins
+	n := auth.get(methodKey)
+	plugins := &p.model.Plugins
 	if n == nil || len(n.all()) > 0 {
 		return
 	}
-	hasToken := func(header string) bool { return d.JWT != nil && d.JWT.ReadsTokenFrom(config.InHeader, header) }
-	d.APIKey.SDKs, d.APIKey.Query = true, "key"
-	d.APIKey.Bearer = d.HMAC == nil && !hasToken("Authorization")
-	if slices.ContainsFunc(config.SDKKeyHeaders, hasToken) {
-		p.Fail(auth.get(methodJWT).get("header").Value, "is where an SDK sends its API key; choose another header, or set apiKey.header")
+
+	hasToken := func(header string) bool {
+		return plugins.JWT != nil && plugins.JWT.ReadsTokenFrom(config.InHeader, header)
 	}
-	if !d.APIKey.Bearer && slices.ContainsFunc(d.HTTPProxy.Targets, func(t config.Target) bool { return t.Type == config.OpenAI }) {
-		p.Warn(n.Value, "can't read the Authorization header, where OpenAI's SDKs send their key, because the API's other method uses it; those clients must send the key in %s", config.DefaultAPIKeyHeader)
+	plugins.APIKey.SDKs = true
+	plugins.APIKey.Query = "key"
+	plugins.APIKey.Bearer = plugins.HMAC == nil && !hasToken("Authorization")
+	if slices.ContainsFunc(config.SDKKeyHeaders, hasToken) {
+		p.Fail(auth.get(methodJWT).get("header").Value, "is where an SDK sends its API key; "+
+			"choose another header, or set apiKey.header")
+	}
+
+	hasOpenAI := slices.ContainsFunc(plugins.HTTPProxy.Targets, func(t config.Target) bool { return t.Type == config.OpenAI })
+	if !plugins.APIKey.Bearer && hasOpenAI {
+		p.Warn(n.Value, "can't read the Authorization header, where OpenAI's SDKs send their key, "+
+			"because the API's other method uses it; those clients must send the key in %s",
+			config.DefaultAPIKeyHeader)
 	}
 }
 
 // providers reads llm.providers as the targets of the API's backend.
 func (p *parser) providers(n *node) (targets []config.Target) {
-	owners, names := providerOwners(n.values()), p.providerNames(n)
+	owners := providerOwners(n.values())
+	names := p.providerNames(n)
 	for i, item := range n.all() {
-		t := config.Target{Type: config.ProviderType(item.get("type").word), Name: names[i], Models: p.models(item.get("models")), RequestHeaders: map[string]string{}}
+		t := config.Target{
+			Type:           config.ProviderType(item.get("type").word),
+			Name:           names[i],
+			Models:         p.models(item.get("models")),
+			RequestHeaders: map[string]string{},
+		}
+
 		kind := providerTypes[t.Type]
 		t.URL = p.providerURL(item, kind)
 		if key := item.get("key"); key != nil {
@@ -105,6 +129,7 @@ func (p *parser) providers(n *node) (targets []config.Target) {
 		} else if item.get("url") == nil {
 			p.missing(item, "key", "must be your API key at the provider, or ${secret:NAME}; only a provider with a url may have none")
 		}
+
 		t.Limits, _ = p.limits(item)
 		targets = append(targets, t)
 	}
@@ -130,6 +155,7 @@ func (p *parser) providerNames(n *node) []string {
 		names[i] = name.text
 		claims[name.text]++
 	}
+
 	for i, item := range n.all() {
 		if item.get("name") != nil {
 			continue
@@ -140,8 +166,11 @@ func (p *parser) providerNames(n *node) []string {
 			name = fmt.Sprintf("%s-%d", kind, number)
 		}
 		names[i] = name
+
 		if item.get("limits") != nil && claims[kind] > 1 {
-			p.missing(item, "name", "it identifies the counters of the provider's limits, and the default would change with the order of the %s providers", kind)
+			p.missing(item, "name", "it identifies the counters of the provider's limits, "+
+				"and the default would change with the order of the %s providers",
+				kind)
 		}
 	}
 	return names
@@ -155,6 +184,7 @@ func (p *parser) providerURL(provider *node, kind providerType) string {
 		}
 		return kind.url
 	}
+
 	url := strings.TrimRight(p.URL(v.Value, false), "/")
 	if kind.version != "" && strings.HasSuffix(url, kind.version) {
 		p.Warn(v.Value, "ends in %s, which the gateway appends again, as the provider's SDK would; remove it", kind.version)
@@ -174,12 +204,15 @@ func (p *parser) providerKey(n *node, owner string) string {
 // Providers with the same type, name and URL are told apart by their models and then by their order, which is only
 // trusted for as long as their number stays the same.
 func providerOwners(providers []source.Value) []string {
-	owners, twins, seen := make([]string, len(providers)), map[string]int{}, map[string]int{}
+	owners := make([]string, len(providers))
+	twins := map[string]int{}
+	seen := map[string]int{}
 	for i, v := range providers {
 		kind, _ := child(v, "type")
 		owners[i] = "type" + kind.Raw + targetOwner(v)
 		twins[owners[i]]++
 	}
+
 	for i, v := range providers {
 		if count := twins[owners[i]]; count > 1 {
 			models, _ := child(v, "models")

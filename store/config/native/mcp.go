@@ -21,18 +21,24 @@ func (p *parser) mcp(s, base *settings) {
 	if n == nil {
 		return
 	}
+
 	p.needsCatchAll(base.node, n, "reach the MCP server without passing the tool list")
 	switch {
 	case s.method != config.AnyMethod:
-		p.Fail(n.Value, "must be on a route for all methods, because MCP uses POST, GET and DELETE; write the route as %s", s.pattern)
+		p.Fail(n.Value, "must be on a route for all methods, because MCP uses POST, GET and DELETE; write the route as %s",
+			s.pattern)
 	case strings.Contains(s.key, "#") || len(s.key)+1+config.MaxToolBytes > config.MaxEndpointBytes:
-		p.Fail(n.Value, "needs a route without # and of at most %d bytes, because each tool is counted as ROUTE#TOOL", config.MaxEndpointBytes-1-config.MaxToolBytes)
+		p.Fail(n.Value, "needs a route without # and of at most %d bytes, because each tool is counted as ROUTE#TOOL",
+			config.MaxEndpointBytes-1-config.MaxToolBytes)
 	case base.get("openapi") != nil && (strings.ContainsAny(s.pattern, "{*?") || s.get("serve") == nil):
-		p.Fail(n.Value, "needs a route with a literal path and serve: true, or the operations of the openapi document could take some of its requests")
+		p.Fail(n.Value, "needs a route with a literal path and serve: "+
+			"true, or the operations of the openapi document could take some of its requests")
 	case len(s.get("limits").all()) > 0:
-		p.Fail(s.get("limits").Value, "can't be combined with mcp, because each call counts under its tool instead of the route; move the limits to the API or to the tools")
+		p.Fail(s.get("limits").Value, "can't be combined with mcp, "+
+			"because each call counts under its tool instead of the route; move the limits to the API or to the tools")
 	}
 	p.checkMCPCost(s.cost, s.template.Plugins.UsageCost)
+
 	m := &config.MCP{}
 	for _, item := range n.get("tools").all() {
 		m.Tools = append(m.Tools, p.tool(item, s))
@@ -44,18 +50,32 @@ func (p *parser) mcp(s, base *settings) {
 
 func (p *parser) tool(n *node, route *settings) config.Tool {
 	e := &route.template
-	t := config.Tool{Name: n.key, Closed: n.get("serve").isFalse(), Free: e.Free, UsageCost: e.Plugins.UsageCost, UsageQuota: e.Plugins.UsageQuota}
-	if !toolSyntax.MatchString(n.key) {
-		p.Fail(n.Value, "must be a tool name of 1 to %d letters, digits and _-./:@, in which * matches anything", config.MaxToolBytes)
+	t := config.Tool{
+		Name:       n.key,
+		Closed:     n.get("serve").isFalse(),
+		Free:       e.Free,
+		UsageCost:  e.Plugins.UsageCost,
+		UsageQuota: e.Plugins.UsageQuota,
 	}
+	if !toolSyntax.MatchString(n.key) {
+		p.Fail(n.Value, "must be a tool name of 1 to %d letters, digits and _-./:@, in which * matches anything",
+			config.MaxToolBytes)
+	}
+
 	cost := cmp.Or(n.get("cost"), route.cost)
 	if n.get("cost") != nil {
-		t.UsageCost, t.Free = p.cost(cost, t.UsageCost), isFree(cost)
+		t.UsageCost = p.cost(cost, t.UsageCost)
+		t.Free = isFree(cost)
 		p.checkCost(cost, t.UsageCost, p.model.Plugins.UsageQuota)
 		p.checkMCPCost(cost, t.UsageCost)
 	}
+
 	if rates, _ := p.limits(n); rates != nil {
-		t.UsageQuota = &config.UsageQuota{Limits: rates, Order: config.OrderAfterAuthentication, OnUnavailable: onUnavailable(route.get("failOpen"), failLimits)}
+		t.UsageQuota = &config.UsageQuota{
+			Limits:        rates,
+			Order:         config.OrderAfterAuthentication,
+			OnUnavailable: onUnavailable(route.get("failOpen"), failLimits),
+		}
 		p.checkCost(cost, t.UsageCost, t.UsageQuota)
 		if t.Free {
 			p.conflict(n.get("limits").Value, "can't be combined with cost: 0, which exempts the tool from all limits")
@@ -66,6 +86,7 @@ func (p *parser) tool(n *node, route *settings) config.Tool {
 			p.Fail(v.Value, "can't be set on a tool, because the request body is read only after authentication")
 		}
 	}
+
 	p.checkNarrowPlans(n, "tool")
 	if v := n.get("scopes"); v != nil {
 		if p.model.Plugins.JWT == nil {
@@ -85,8 +106,11 @@ func (p *parser) checkMCPCost(n *node, c *config.UsageCost) {
 	if c.IncludeUsage {
 		p.Fail(n.get("includeUsage").Value, "can't be combined with mcp, because it only applies to OpenAI-style requests")
 	}
-	if q := p.model.Plugins.UsageQuota; q != nil && slices.ContainsFunc(q.Limits, func(b config.Limit) bool { return b.BeforeAuth && !b.CountsRequests }) {
-		p.conflict(n.Value, "is known only once the MCP message has been read, which is too late for the API's limit with beforeAuth; give that limit counts: requests")
+
+	needsCostEarly := func(l config.Limit) bool { return l.BeforeAuth && !l.CountsRequests }
+	if q := p.model.Plugins.UsageQuota; q != nil && slices.ContainsFunc(q.Limits, needsCostEarly) {
+		p.conflict(n.Value, "is known only once the MCP message has been read, "+
+			"which is too late for the API's limit with beforeAuth; give that limit counts: requests")
 	}
 }
 
@@ -96,10 +120,14 @@ func (p *parser) checkMCPBackend(n *node, s *settings) {
 	if backend == nil || s.template.Closed || s.template.Plugins.Mock != nil {
 		return
 	}
+
 	if backend.TimeoutMillis == 0 {
 		p.Warn(n.Value, "uses the default timeout of 30s (--upstream-timeout), which cuts off slow tools; set backend.timeout")
 	}
-	if len(backend.Servers()) > 1 && (backend.Balance != config.Hash || strings.EqualFold(backend.HashHeader, "Mcp-Session-Id")) {
-		p.Warn(n.Value, "has several targets, but a session exists on only one of them, and its first request has no Mcp-Session-Id; unless the server is stateless, set backend.balance to hash, without hashHeader")
+	isSticky := backend.Balance == config.Hash && !strings.EqualFold(backend.HashHeader, "Mcp-Session-Id")
+	if len(backend.Servers()) > 1 && !isSticky {
+		p.Warn(n.Value, "has several targets, but a session exists on only one of them, "+
+			"and its first request has no Mcp-Session-Id; "+
+			"unless the server is stateless, set backend.balance to hash, without hashHeader")
 	}
 }

@@ -24,20 +24,25 @@ type reach struct {
 }
 
 // reaches returns where an endpoint's requests can go. A rewrite adds to this, since it may not match every request.
-func reaches(d *config.API, e *config.Endpoint) (all []reach) {
+func reaches(api *config.API, e *config.Endpoint) (all []reach) {
 	if e.Closed || e.Plugins.Mock != nil {
 		return nil
 	}
 	rewrite := e.Plugins.URIRewrite
 	if rewrite == nil {
-		rewrite = d.Plugins.URIRewrite
+		rewrite = api.Plugins.URIRewrite
 	}
-	for _, t := range d.Proxy(e).Servers() {
+
+	for _, t := range api.Proxy(e).Servers() {
 		u, err := url.Parse(t.URL)
 		if err != nil {
 			continue
 		}
-		r := reach{server: strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(u.Host), ":80"), ":443"), base: strings.TrimRight(u.Path, "/")}
+
+		server := strings.ToLower(u.Host)
+		server = strings.TrimSuffix(server, ":80")
+		server = strings.TrimSuffix(server, ":443")
+		r := reach{server: server, base: strings.TrimRight(u.Path, "/")}
 		all = append(all, r.below(e.Pattern, "{*?%;"))
 		r.rewritten = true
 		if rewrite != nil {
@@ -51,9 +56,12 @@ func reaches(d *config.API, e *config.Endpoint) (all []reach) {
 // below completes a reach with a pattern or template, which is literal up to the first of the special characters.
 func (r reach) below(pattern, special string) reach {
 	if i := strings.IndexAny(pattern, special); i >= 0 {
-		pattern, r.open = pattern[:i], true
+		pattern = pattern[:i]
+		r.open = true
 	}
-	r.path = strings.ToLower(strings.Join(strings.FieldsFunc(r.base+pattern, func(c rune) bool { return c == '/' }), "/"))
+
+	segments := strings.FieldsFunc(r.base+pattern, func(c rune) bool { return c == '/' })
+	r.path = strings.ToLower(strings.Join(segments, "/"))
 	if r.path != "" && (!r.open || strings.HasSuffix(pattern, "/")) {
 		r.path += "/"
 	}
@@ -62,11 +70,22 @@ func (r reach) below(pattern, special string) reach {
 
 // meets reports whether requests to two different endpoints could have the same backend URL. If both forward the
 // client's path to the same base, the router keeps their patterns apart, except for what only backends treat alike.
-func (r reach) meets(o reach) bool {
-	if r.server != o.server || r.base == o.base && !r.rewritten && !o.rewritten && (r.open || o.open) {
+func (r reach) meets(other reach) bool {
+	if r.server != other.server {
 		return false
 	}
-	return r.path == o.path || r.open && strings.HasPrefix(o.path, r.path) || o.open && strings.HasPrefix(r.path, o.path)
+	forwardAlike := r.base == other.base && !r.rewritten && !other.rewritten
+	if forwardAlike && (r.open || other.open) {
+		return false
+	}
+	return r.includes(other.path) || other.includes(r.path)
+}
+
+func (r reach) includes(path string) bool {
+	if r.open {
+		return strings.HasPrefix(path, r.path)
+	}
+	return path == r.path
 }
 
 // checkMCPBypass reports the MCP routes whose backend path is also reachable through an endpoint without mcp.
@@ -76,29 +95,37 @@ func (p *parser) checkMCPBypass(routes []*settings) {
 		return
 	}
 	if len(routes) > config.MaxMCPRoutes {
-		p.Fail(routes[config.MaxMCPRoutes].Value, "is one of %d routes with mcp, but an API can have at most %d", len(routes), config.MaxMCPRoutes)
+		p.Fail(routes[config.MaxMCPRoutes].Value, "is one of %d routes with mcp, but an API can have at most %d",
+			len(routes), config.MaxMCPRoutes)
 		return
 	}
-	d := p.model
+
+	api := p.model
 	guarded := make([][]reach, len(routes))
 	for i, s := range routes {
 		e := s.template
 		e.Pattern = s.pattern
-		guarded[i] = reaches(d, &e)
+		guarded[i] = reaches(api, &e)
 	}
-	for i := range d.Endpoints {
-		e := &d.Endpoints[i]
+
+	for i := range api.Endpoints {
+		e := &api.Endpoints[i]
 		if e.Plugins.MCP != nil {
 			continue
 		}
-		for _, r := range reaches(d, e) {
+		for _, r := range reaches(api, e) {
+			if onlyReads(e.Method) && r.open {
+				continue
+			}
 			for j, s := range routes {
-				if (!onlyReads(e.Method) || !r.open) && slices.ContainsFunc(guarded[j], r.meets) {
+				if slices.ContainsFunc(guarded[j], r.meets) {
 					hint := ""
 					if r.rewritten && r.open {
 						hint = "; if its rewrite only adds a prefix, put it in the backend's URL instead"
 					}
-					p.Fail(s.get("mcp").Value, "could be bypassed through %s, which can reach the same backend path; give that route mcp too, serve: false, or another backend%s", source.Shorten(e.ID(), source.MaxShown), hint)
+					p.Fail(s.get("mcp").Value, "could be bypassed through %s, which can reach the same backend "+
+						"path; give that route mcp too, serve: false, or another backend%s",
+						source.Shorten(e.ID(), source.MaxShown), hint)
 					guarded[j] = nil
 				}
 			}

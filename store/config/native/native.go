@@ -5,7 +5,7 @@
 // with a single entry. It reads no clock and does no I/O.
 //
 // Reading takes two passes. The first checks each value against the table of keys in [File], and expands
-// shorthands. The second checks how the keys relate to each other, and builds the [config.Domain].
+// shorthands. The second checks how the keys relate to each other, and builds the [config.API].
 package native
 
 import (
@@ -41,8 +41,8 @@ type parser struct {
 	spec *openapi.Document
 	// foundExtension is set once rejectExtension has reported the document.
 	foundExtension bool
-	// kept holds the stored document's secrets by path. It is loaded lazily.
-	kept map[string]string
+	// storedSecrets holds the stored document's secrets by path. It is loaded lazily.
+	storedSecrets map[string]string
 	// inCredential is set while binding a Type.Credential, and secretPaths becomes reader.Document.SecretPaths.
 	inCredential bool
 	secretPaths  map[string]string
@@ -81,9 +81,12 @@ func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 	if !ok {
 		return nil, p.Problems.Problems()
 	}
+
 	key := p.key(e)
 	text := document(e.section, e.RawKey, p.override(e, key))
-	e.Field = source.Value{Raw: text}.Fields()[0].Fields()[0]
+	section := source.Value{Raw: text}.Fields()[0]
+	e.Field = section.Fields()[0]
+
 	p.model.Key = key
 	if e.section == keyProducts {
 		p.product(p.bind(e.Value, product))
@@ -93,6 +96,7 @@ func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 	if problems := p.Problems.Problems(); problems != nil {
 		return nil, problems
 	}
+
 	if key != e.Key { // renamed last, so that problems have the author's paths
 		p.Edits = append(p.Edits, source.Edit{From: e.KeyAt, To: e.KeyAt + len(e.RawKey), With: source.Quote(key)})
 	}
@@ -100,7 +104,16 @@ func Parse(raw []byte, opts reader.Options) (*reader.Document, error) {
 	if len(stored) > config.MaxDocumentBytes {
 		return nil, source.RootProblem("the API has %d bytes, but at most %d are allowed", len(stored), config.MaxDocumentBytes)
 	}
-	return &reader.Document{JSON: stored, Title: p.model.Name, API: p.model, Native: true, Needs: p.Needs, Warnings: p.Warnings.Problems(), SecretPaths: p.secretPaths}, nil
+
+	return &reader.Document{
+		JSON:        stored,
+		Title:       p.model.Name,
+		API:         p.model,
+		Native:      true,
+		Needs:       p.Needs,
+		Warnings:    p.Warnings.Problems(),
+		SecretPaths: p.secretPaths,
+	}, nil
 }
 
 // document returns the JSON of a document with one entry.
@@ -119,6 +132,7 @@ func (p *parser) findEntry(text string) (entry, bool) {
 		p.Fail(v, "marks a Swagger 1.2 document, which Tollgate can't read; upgrade it to Swagger 2.0 or OpenAPI 3")
 		return entry{}, false
 	}
+
 	var entries []entry
 	for _, m := range root.Fields() {
 		switch f := File.field(m.Key); {
@@ -134,12 +148,15 @@ func (p *parser) findEntry(text string) (entry, bool) {
 			}
 		}
 	}
+
 	switch {
 	case !p.Problems.Empty():
 	case len(entries) == 0:
 		p.Fail(root, "declares no API and no product")
 	case len(entries) > 1:
-		p.Fail(root, "declares %d APIs and products, but a node takes one at a time; deploy the file with tollgate apply, which splits it", len(entries))
+		p.Fail(root, "declares %d APIs and products, but a node takes one at a time; "+
+			"deploy the file with tollgate apply, which splits it",
+			len(entries))
 	default:
 		return entries[0], true
 	}
@@ -201,6 +218,7 @@ func (p *parser) except(n *node) []string {
 		p.Fail(n.Value, "can only be set on a product's limit; to exempt a route from all limits, give it cost: 0")
 		return nil
 	}
+
 	takes := p.model.Product.Index()
 	for _, name := range n.all() {
 		if !strings.Contains(name.text, "*") && !takes(name.text) {
@@ -214,38 +232,46 @@ func (p *parser) product(n *node) {
 	if n == nil {
 		return
 	}
-	f := &config.Product{}
-	p.model.Name, p.model.Product = p.title(n), f
-	f.APIs, f.Exclusive = p.apiNames(n.get("apis")), n.get("exclusive").isTrue()
+
+	product := &config.Product{}
+	p.model.Name = p.title(n)
+	p.model.Product = product
+	product.APIs = p.apiNames(n.get("apis"))
+	product.Exclusive = n.get("exclusive").isTrue()
 	p.model.Grants = config.Grants{All: p.granted(n.get("scopes")), Plans: p.planScopes(n)}
 	p.model.KeyLifetime = p.keyLifetime(n)
 	p.usagePath(n)
+
 	if c := n.get("consumerClaim"); c != nil {
 		issuer := c.get("issuer")
-		f.Issuer = issuer.text
-		if f.Issuer == "" || len(f.Issuer) > config.MaxIssuerBytes {
-			p.Fail(issuer.Value, "has %d bytes: must be the iss claim of the tokens, of 1 to %d bytes", len(f.Issuer), config.MaxIssuerBytes)
+		product.Issuer = issuer.text
+		if product.Issuer == "" || len(product.Issuer) > config.MaxIssuerBytes {
+			p.Fail(issuer.Value, "has %d bytes: must be the iss claim of the tokens, of 1 to %d bytes",
+				len(product.Issuer), config.MaxIssuerBytes)
 		}
-		f.Claim, _ = p.Claim(c.get("claim").Value)
+		product.Claim, _ = p.Claim(c.get("claim").Value)
 	}
+
 	for _, label := range n.get("passLabels").all() {
-		f.PassLabels = p.AddLabel(f.PassLabels, label.Value, label.text)
+		product.PassLabels = p.AddLabel(product.PassLabels, label.Value, label.text)
 	}
+
 	for _, limit := range n.get("limits").all() {
 		if before := limit.get("beforeAuth"); before.isTrue() {
 			p.Fail(before.Value, "can't be set on a product, because a request's product is known only after authentication")
 		}
 	}
 	var inFlight []config.ConcurrencyLimit
-	f.Quotas, inFlight = p.limits(n)
+	product.Quotas, inFlight = p.limits(n)
 	if inFlight != nil {
-		f.Concurrency = &config.Concurrency{Limits: inFlight}
+		product.Concurrency = &config.Concurrency{Limits: inFlight}
 	}
-	p.prepaid(n, f)
-	switch open := n.get("failOpen"); {
-	case open.isTrue():
-		p.Fail(open.Value, "must be %s or false on a product, whose limits never fail open", failConcurrency)
-	case open.is(failConcurrency) && inFlight != nil:
-		f.Concurrency.OnUnavailable = admit
+	p.prepaid(n, product)
+
+	switch failOpen := n.get("failOpen"); {
+	case failOpen.isTrue():
+		p.Fail(failOpen.Value, "must be %s or false on a product, whose limits never fail open", failConcurrency)
+	case failOpen.is(failConcurrency) && inFlight != nil:
+		product.Concurrency.OnUnavailable = admit
 	}
 }

@@ -14,7 +14,12 @@ import (
 )
 
 // terms names the format's keys for package openapi.
-var terms = openapi.Terms{Validate: "validate", APIKey: "auth.apiKey", JWT: "auth.jwt", StopEnforcing: "write an auth rule other than openapi"}
+var terms = openapi.Terms{
+	Validate:      "validate",
+	APIKey:        "auth.apiKey",
+	JWT:           "auth.jwt",
+	StopEnforcing: "write an auth rule other than openapi",
+}
 
 // NotInDocument begins the message for a route that names no operation. The command replaces its last words
 // with the name of the file.
@@ -30,9 +35,13 @@ func (p *parser) openSpec(n *node) {
 		p.incomplete = true
 		return
 	}
+
 	if strings.Contains(n.Raw, source.ExtensionAlias) || strings.Contains(n.Raw, source.Extension) {
 		root := []source.Value{n.Value}
-		for _, v := range source.Find(slices.Concat(root, source.Find(root, []string{"paths"}), source.Find(root, []string{"paths"}, nil)), []string{source.Extension, source.ExtensionAlias}) {
+		paths := source.Find(root, []string{"paths"})
+		pathItems := source.Find(root, []string{"paths"}, nil)
+		owners := slices.Concat(root, paths, pathItems)
+		for _, v := range source.Find(owners, []string{source.Extension, source.ExtensionAlias}) {
 			p.rejectExtension(v)
 		}
 	}
@@ -41,8 +50,10 @@ func (p *parser) openSpec(n *node) {
 // rejectExtension reports gateway settings in the OpenAPI document. Ignoring them could leave the API open.
 func (p *parser) rejectExtension(v source.Value) {
 	if !p.foundExtension {
-		p.foundExtension, v.Path = true, v.Path.Parent
-		p.Fail(v, "contains gateway settings in the older format, which would be ignored here; run tollgate convert on the document to move them into tollgate.yaml")
+		p.foundExtension = true
+		v.Path = v.Path.Parent
+		p.Fail(v, "contains gateway settings in the older format, which would be ignored here; "+
+			"run tollgate convert on the document to move them into tollgate.yaml")
 	}
 }
 
@@ -50,7 +61,15 @@ func (p *parser) rejectExtension(v source.Value) {
 // routes add with serve: true.
 func (p *parser) serveOperations(base *settings, routes []*settings) {
 	operations := p.spec.Operations(p.otherField, p.spec.PathItem)
-	s := &served{parser: p, base: base, index: newRouteIndex(routes), used: map[*settings]bool{}, ids: map[string]bool{}, compared: map[comparison]bool{}}
+	s := &operationBinder{
+		parser:   p,
+		base:     base,
+		index:    newRouteIndex(routes),
+		used:     map[*settings]bool{},
+		ids:      map[string]bool{},
+		compared: map[comparison]bool{},
+	}
+
 	for i := range operations {
 		op := &operations[i]
 		for _, v := range source.Find([]source.Value{op.Value}, []string{source.Extension, source.ExtensionAlias}) {
@@ -59,17 +78,19 @@ func (p *parser) serveOperations(base *settings, routes []*settings) {
 		s.add(op.Method, op.Path, op, op.Value)
 	}
 	s.addPatterns(routes)
+
 	p.checkVariables(routes, operations)
 	for _, r := range routes {
 		if !s.used[r] {
 			p.Fail(r.Value, "%s%s", NotInDocument, s.nearest(r, operations))
 		}
 	}
-	d := p.model
-	if len(d.Endpoints) > config.MaxEndpoints {
-		p.Fail(base.Value, "has %d operations and routes, but at most %d are allowed", len(d.Endpoints), config.MaxEndpoints)
+
+	api := p.model
+	if len(api.Endpoints) > config.MaxEndpoints {
+		p.Fail(base.Value, "has %d operations and routes, but at most %d are allowed", len(api.Endpoints), config.MaxEndpoints)
 	}
-	d.Schemas = p.spec.Schemas()
+	api.Schemas = p.spec.Schemas()
 	p.warnOfUnreachable(s.locations)
 	if p.Opts.Advise && p.Problems.Empty() {
 		p.spec.Advise(operations)
@@ -84,13 +105,15 @@ func (p *parser) otherField(m source.Field) (handled bool) {
 	}
 	handled = m.Key == "query" || m.Key == "additionalOperations"
 	if handled { // OpenAPI 3.2
-		p.Warn(m.Value, "is not served, because only %s are read from a document; to serve other methods, add a route with serve: true", strings.Join(reader.Methods, ", "))
+		p.Warn(m.Value, "is not served, because only %s are read from a document; "+
+			"to serve other methods, add a route with serve: true",
+			strings.Join(reader.Methods, ", "))
 	}
 	return handled
 }
 
-// served assigns endpoints to routes.
-type served struct {
+// operationBinder assigns endpoints to routes.
+type operationBinder struct {
 	*parser
 	base  *settings
 	index routeIndex
@@ -108,25 +131,30 @@ type served struct {
 }
 
 // add adds an endpoint for an operation, or for a pattern that the document lacks if op is nil.
-func (s *served) add(method, path string, op *openapi.Operation, at source.Value) {
+func (s *operationBinder) add(method, path string, op *openapi.Operation, at source.Value) {
 	id := (&config.Endpoint{Method: method, Pattern: path}).ID()
 	if s.ids[id] {
 		return
 	}
-	s.ids[id], s.locations = true, append(s.locations, at)
+	s.ids[id] = true
+	s.locations = append(s.locations, at)
+
 	winner := s.base
 	naming := s.index.naming(method, path)
-	if i := slices.IndexFunc(naming, func(r *settings) bool { return r.method == method || r.method == config.AnyMethod }); i >= 0 {
+	takesMethod := func(r *settings) bool { return r.method == method || r.method == config.AnyMethod }
+	if i := slices.IndexFunc(naming, takesMethod); i >= 0 {
 		winner = naming[i]
 	}
+
 	for _, r := range naming {
-		fits := r.method == method || r.method == config.AnyMethod
+		fits := takesMethod(r)
 		s.used[r] = s.used[r] || fits
 		// A route for one method on the same pattern gets its own endpoint, so it loses nothing to this one.
 		if r != winner && (fits || r.pattern != path) {
 			s.compare(winner, r, s.compared)
 		}
 	}
+
 	access := winner.requirement.access
 	if winner.requirement.fromSpec {
 		access = s.accessOf(op, id, winner)
@@ -138,26 +166,31 @@ func (s *served) add(method, path string, op *openapi.Operation, at source.Value
 }
 
 // accessOf returns what the document requires for an operation, or for any other request if op is nil.
-func (s *served) accessOf(op *openapi.Operation, id string, r *settings) *config.Access {
+func (s *operationBinder) accessOf(op *openapi.Operation, id string, r *settings) *config.Access {
 	if s.security == nil {
 		s.security = s.spec.Security(&s.model.Plugins)
 		s.common = s.security.Of(s.base.get("openapi").Value)
 	}
+
 	access := s.common
 	if op != nil {
 		access = cmp.Or(s.security.Of(op.Value), access)
 	}
+
 	// Like auth: none, a public operation drops the scopes that it would inherit from the API.
 	inherited := r.requirement.scopesAt == s.base.requirement.scopesAt
-	if _, ok := s.withScopes(access, r.requirement.scopes); !ok && !(isOpen(access) && inherited) {
-		s.conflict(r.requirement.scopesAt.Value, "can't be enforced, because the document lets %s pass without an API key or a JWT; give that route another auth rule, or scopes: none", source.Shorten(id, source.MaxShown))
+	dropsScopes := isOpen(access) && inherited
+	if _, ok := s.withScopes(access, r.requirement.scopes); !ok && !dropsScopes {
+		s.conflict(r.requirement.scopesAt.Value, "can't be enforced, because the document lets %s pass without an "+
+			"API key or a JWT; give that route another auth rule, or scopes: none",
+			source.Shorten(id, source.MaxShown))
 	}
 	return access
 }
 
 // addPatterns adds the patterns of the routes with serve: true. Such a pattern may be a catch-all, so the routes
 // below it become patterns too. Otherwise they would protect only the operations that the document lists.
-func (s *served) addPatterns(routes []*settings) {
+func (s *operationBinder) addPatterns(routes []*settings) {
 	var patterns []*settings
 	for _, r := range routes {
 		isPattern := r.get("serve").isTrue()
@@ -198,36 +231,41 @@ func shape(pattern string) string {
 // Names reports whether a route's pattern names the operations with the given path.
 func Names(pattern, path string) bool {
 	prefix, wide := strings.CutSuffix(pattern, catchAll)
-	return pattern == path || wide && strings.HasPrefix(shape(path)+"/", shape(prefix)+"/")
+	return pattern == path || (wide && strings.HasPrefix(shape(path)+"/", shape(prefix)+"/"))
 }
 
 func newRouteIndex(routes []*settings) routeIndex {
-	x := routeIndex{exact: map[string][]*settings{}, below: map[string][]*settings{}}
-	// Routes with a method come first.
-	for _, r := range slices.SortedStableFunc(slices.Values(routes), func(a, b *settings) int { return cmp.Compare(b.method, a.method) }) {
+	index := routeIndex{exact: map[string][]*settings{}, below: map[string][]*settings{}}
+	withMethodFirst := func(a, b *settings) int { return cmp.Compare(b.method, a.method) }
+	for _, r := range slices.SortedStableFunc(slices.Values(routes), withMethodFirst) {
 		if prefix, ok := strings.CutSuffix(r.pattern, catchAll); ok {
-			x.below[shape(prefix)] = append(x.below[shape(prefix)], r)
+			index.below[shape(prefix)] = append(index.below[shape(prefix)], r)
 		} else {
-			x.exact[r.pattern] = append(x.exact[r.pattern], r)
+			index.exact[r.pattern] = append(index.exact[r.pattern], r)
 		}
 	}
-	return x
+	return index
 }
 
 // naming returns the routes that name a path and agree with the method, from the most specific to the least.
-func (x routeIndex) naming(method, path string) []*settings {
-	list := slices.Clone(x.exact[path])
-	for prefix := shape(path); len(x.below) > 0; prefix = prefix[:strings.LastIndexByte(prefix, '/')] {
+func (ri routeIndex) naming(method, path string) []*settings {
+	list := slices.Clone(ri.exact[path])
+	for prefix := shape(path); len(ri.below) > 0; prefix = prefix[:strings.LastIndexByte(prefix, '/')] {
 		from := len(list)
-		list = append(list, x.below[prefix]...)
+		list = append(list, ri.below[prefix]...)
 		// Patterns of the same shape differ only in their variables, so the one that is spelled alike wins.
 		slices.SortStableFunc(list[from:], func(a, b *settings) int {
-			return cmp.Or(cmp.Compare(b.method, a.method), cmp.Compare(differs(a, path), differs(b, path)), cmp.Compare(a.pattern, b.pattern))
+			return cmp.Or(
+				cmp.Compare(b.method, a.method),
+				cmp.Compare(differs(a, path), differs(b, path)),
+				cmp.Compare(a.pattern, b.pattern),
+			)
 		})
 		if !strings.Contains(prefix, "/") {
 			break
 		}
 	}
+
 	return slices.DeleteFunc(list, func(r *settings) bool {
 		return r.method != method && r.method != config.AnyMethod && method != config.AnyMethod
 	})
@@ -242,23 +280,25 @@ func differs(r *settings, path string) int {
 }
 
 // nearest suggests the operation that a route was probably meant to name.
-func (s *served) nearest(r *settings, operations []openapi.Operation) string {
+func (s *operationBinder) nearest(r *settings, operations []openapi.Operation) string {
 	const maxSearches, maxCompared = 20, 100 // each search looks at every operation
 	s.searched++
 	if s.searched > maxSearches || len(operations) == 0 {
 		return ""
 	}
+
 	pattern := source.Shorten(strings.TrimSuffix(r.pattern, catchAll), maxCompared)
 	var best *openapi.Operation
-	least := 0
+	bestDistance := 0
 	for i := range operations {
 		op := &operations[i]
 		distance := 2 * spelling.Distance(pattern, source.Shorten(op.Path, maxCompared))
 		if r.method != config.AnyMethod && r.method != op.Method {
 			distance++
 		}
-		if best == nil || distance < least {
-			best, least = op, distance
+		if best == nil || distance < bestDistance {
+			best = op
+			bestDistance = distance
 		}
 	}
 	return "; the nearest operation is " + best.Method + " " + source.Shorten(best.Path, source.MaxPathKey)
@@ -268,17 +308,20 @@ func (s *served) nearest(r *settings, operations []openapi.Operation) string {
 func (p *parser) adviseOnSpec(spec source.Value, operations []openapi.Operation) {
 	backend := p.model.Plugins.HTTPProxy.Servers()[0].URL
 	if path, at := p.spec.BasePath(); path != "" && openapi.PathOf(backend) == "" {
-		p.Warn(at, "has the path %s, which is ignored; if the backend expects it, write backend: %s%s", source.Shorten(path, source.MaxShown), strings.TrimRight(backend, "/"), source.Shorten(path, source.MaxShown))
+		p.Warn(at, "has the path %s, which is ignored; if the backend expects it, write backend: %s%s",
+			source.Shorten(path, source.MaxShown), strings.TrimRight(backend, "/"), source.Shorten(path, source.MaxShown))
 	}
-	if p.defined() != nil || p.model.Plugins.ForwardAuth != nil {
+
+	if p.definedMethods() != nil || p.model.Plugins.ForwardAuth != nil {
 		return
 	}
 	owners := []source.Value{spec}
 	for i := range operations {
 		owners = append(owners, operations[i].Value)
 	}
+	isAnonymous := func(item source.Value) bool { return item.Raw == "{}" }
 	for _, v := range source.Find(owners, []string{"security"}) {
-		if v.Kind() == source.KindArray && v.Raw != "[]" && !slices.ContainsFunc(v.Items(), func(item source.Value) bool { return item.Raw == "{}" }) {
+		if v.Kind() == source.KindArray && v.Raw != "[]" && !slices.ContainsFunc(v.Items(), isAnonymous) {
 			p.Warn(v, "requires credentials, but the API has no auth, so only the backend can check them")
 			return
 		}

@@ -23,12 +23,15 @@ var foreignVariable = regexp.MustCompile(`/:([A-Za-z_]\w*)`)
 func (p *parser) checkPatterns(routes []*settings, compared map[comparison]bool) {
 	for _, s := range routes {
 		if found := foreignWildcard.FindString(s.pattern); found != "" {
-			p.Fail(s.Value, "%s would match exactly one segment; write ** for the rest of the path, or nothing to end it", source.Shorten(found, source.MaxShown))
+			p.Fail(s.Value, "%s would match exactly one segment; write ** for the rest of the path, or nothing to end it",
+				source.Shorten(found, source.MaxShown))
 		} else if found := foreignVariable.FindStringSubmatch(s.pattern); found != nil {
-			p.Fail(s.Value, ":%s would match only itself; for a variable, write {%[1]s}", source.Shorten(found[1], source.MaxShown))
+			p.Fail(s.Value, ":%s would match only itself; for a variable, write {%[1]s}",
+				source.Shorten(found[1], source.MaxShown))
 		}
 	}
 	p.checkTwins(routes)
+
 	if p.Opts.Overlaps == nil || !p.Problems.Empty() || !slices.ContainsFunc(routes, (*settings).restricts) {
 		return
 	}
@@ -46,15 +49,20 @@ func (p *parser) checkPatterns(routes []*settings, compared map[comparison]bool)
 func (p *parser) checkTwins(routes []*settings) {
 	byPattern := map[string][]*settings{}
 	for _, s := range routes {
-		byPattern[strings.TrimSuffix(s.pattern, "/")] = append(byPattern[strings.TrimSuffix(s.pattern, "/")], s)
+		pattern := strings.TrimSuffix(s.pattern, "/")
+		byPattern[pattern] = append(byPattern[pattern], s)
 	}
+
 	for _, s := range routes {
 		for _, twin := range byPattern[strings.TrimSuffix(s.pattern, "/")] {
 			sameMethods := s.method == twin.method || s.method == config.AnyMethod || twin.method == config.AnyMethod
-			isTwin := s.pattern != twin.pattern && sameMethods || s.method == http.MethodHead && twin.method == http.MethodGet
+			differsBySlash := s.pattern != twin.pattern && sameMethods
+			isHeadOfGet := s.method == http.MethodHead && twin.method == http.MethodGet
+			isTwin := differsBySlash || isHeadOfGet
 			lacks := slices.IndexFunc(accessKeys, func(key string) bool { return twin.get(key) != nil && s.get(key) == nil })
 			if isTwin && lacks >= 0 && !s.template.Closed {
-				p.Warn(s.Value, "doesn't set %s as the route %s does, although many backends treat the two alike", accessKeys[lacks], source.Shorten(twin.key, source.MaxShown))
+				p.Warn(s.Value, "doesn't set %s as the route %s does, although many backends treat the two alike",
+					accessKeys[lacks], source.Shorten(twin.key, source.MaxShown))
 				break
 			}
 		}
@@ -65,12 +73,15 @@ func (p *parser) checkTwins(routes []*settings) {
 // below it. For example, GET /{page} also serves /admin, whatever the route /admin/** says.
 func (p *parser) checkVariables(routes []*settings, operations []openapi.Operation) {
 	routes = slices.DeleteFunc(slices.Clone(routes), func(s *settings) bool {
-		guards := s.template.Closed || slices.ContainsFunc(accessKeys, func(key string) bool { return s.get(key) != nil && !s.get(key).is(none) && s.get(key).text != none })
+		guards := s.template.Closed || slices.ContainsFunc(accessKeys, func(key string) bool {
+			return s.get(key) != nil && !s.get(key).is(none) && s.get(key).text != none
+		})
 		return !guards || s.pattern == catchAll || !strings.HasSuffix(s.pattern, catchAll)
 	})
 	if len(routes) == 0 || p.Opts.Overlaps == nil || !p.Problems.Empty() {
 		return
 	}
+
 	var patterns []config.Endpoint
 	for _, s := range routes {
 		patterns = append(patterns, config.Endpoint{Method: s.method, Pattern: s.pattern})
@@ -80,12 +91,16 @@ func (p *parser) checkVariables(routes []*settings, operations []openapi.Operati
 			patterns = append(patterns, config.Endpoint{Method: op.Method, Pattern: op.Path})
 		}
 	}
+
 	warned := map[int]bool{}
 	for _, o := range p.Opts.Overlaps(patterns) {
 		r, op := min(o.Winner, o.Loser), max(o.Winner, o.Loser)
-		if r < len(routes) && op >= len(routes) && !warned[r] && !Names(routes[r].pattern, patterns[op].Pattern) {
+		isRouteAndOperation := r < len(routes) && op >= len(routes)
+		if isRouteAndOperation && !warned[r] && !Names(routes[r].pattern, patterns[op].Pattern) {
 			warned[r] = true
-			p.Warn(routes[r].Value, "doesn't apply to the operation %s, which also matches some of these paths; if that matters, give the operation a route too", source.Shorten(patterns[op].ID(), source.MaxShown))
+			p.Warn(routes[r].Value, "doesn't apply to the operation %s, which also matches some of these paths; "+
+				"if that matters, give the operation a route too",
+				source.Shorten(patterns[op].ID(), source.MaxShown))
 		}
 	}
 }
@@ -98,7 +113,9 @@ var (
 )
 
 func (s *settings) restricts() bool {
-	return s.template.Closed || s.get("mcp") != nil || slices.ContainsFunc(s.all(), func(n *node) bool { return slices.Contains(accessKeys, n.key) || slices.Contains(countedKeys, n.key) })
+	return s.template.Closed || s.get("mcp") != nil || slices.ContainsFunc(s.all(), func(n *node) bool {
+		return slices.Contains(accessKeys, n.key) || slices.Contains(countedKeys, n.key)
+	})
 }
 
 // comparison identifies a key that has been reported as missing from a route.
@@ -112,37 +129,65 @@ func (p *parser) compare(winner, loser *settings, reported map[comparison]bool) 
 	if winner.template.Closed {
 		return
 	}
+	if loser.template.Closed {
+		p.warnOfReopening(winner, loser, reported)
+	}
+	p.checkEscapedKeys(winner, loser, reported)
+}
+
+// warnOfReopening warns if a route seems to serve the requests of a closed one by accident.
+func (p *parser) warnOfReopening(winner, loser *settings, reported map[comparison]bool) {
 	// A literal exception to a closed route is intended, but one through a variable may not be.
-	if id := (comparison{winner, "serve"}); loser.template.Closed && !reported[id] && strings.HasSuffix(loser.pattern, catchAll) && !Names(loser.pattern, winner.pattern) {
+	id := comparison{winner, "serve"}
+	if !reported[id] && strings.HasSuffix(loser.pattern, catchAll) && !Names(loser.pattern, winner.pattern) {
 		reported[id] = true
 		p.Warn(winner.Value, "also serves some paths below the closed route %s", source.Shorten(loser.key, source.MaxShown))
 	}
+
 	// A route for any method is rarely meant as an exception to one that closes a single method.
-	if own := loser.method + " " + winner.pattern; loser.template.Closed && winner.method == config.AnyMethod && loser.method != config.AnyMethod && p.declared[own] == nil {
-		if id := (comparison{winner, loser.method}); !reported[id] {
-			reported[id] = true
-			p.Warn(winner.Value, `reopens %s requests that the route %s closes, because routes inherit only from the API; add "%s: {serve: false}", or give that route other settings if they should be served`,
-				loser.method, source.Shorten(loser.key, source.MaxShown), source.Shorten(own, source.MaxShown))
-		}
+	id = comparison{winner, loser.method}
+	closingRoute := loser.method + " " + winner.pattern
+	reopensMethod := winner.method == config.AnyMethod && loser.method != config.AnyMethod
+	if reopensMethod && p.declared[closingRoute] == nil && !reported[id] {
+		reported[id] = true
+		p.Warn(winner.Value, `reopens %s requests that the route %s closes, because routes inherit only from the `+
+			`API; add "%s: {serve: false}", or give that route other settings if they should be served`,
+			loser.method, source.Shorten(loser.key, source.MaxShown), source.Shorten(closingRoute, source.MaxShown))
 	}
+}
+
+// checkEscapedKeys reports the loser's keys that don't apply to the requests that the winner takes.
+func (p *parser) checkEscapedKeys(winner, loser *settings, reported map[comparison]bool) {
 	for _, n := range loser.all() {
-		id, name := comparison{winner, n.key}, source.Shorten(loser.key, source.MaxShown)
+		id := comparison{winner, n.key}
 		if winner.get(n.key) != nil || reported[id] {
 			continue
 		}
+
+		name := source.Shorten(loser.key, source.MaxShown)
+		hasLimits := n.key != "cost" && slices.Contains(countedKeys, n.key) && len(n.all()) > 0
+		isExempt := n.key == "limits" && winner.template.Free
 		switch {
 		case n.key == "scopes" && winner.get("auth") != nil && isOpen(winner.requirement.access): // auth: none says it already
 			continue
 		case n.key == "mcp" && p.bypassesMCP(winner, loser):
-			p.conflict(winner.Value, "takes requests from the route %s, so tool calls could bypass its mcp; set mcp here too, or serve: false", name)
+			p.conflict(winner.Value, "takes requests from the route %s, so tool calls could bypass its mcp; "+
+				"set mcp here too, or serve: false",
+				name)
 		case slices.Contains(accessKeys, n.key):
-			p.conflict(winner.Value, "takes requests from the route %s, which sets %s, but routes inherit only from the API; set %s here too, or serve: false", name, n.key, n.key)
+			p.conflict(winner.Value, "takes requests from the route %s, which sets %s, "+
+				"but routes inherit only from the API; set %s here too, or serve: false",
+				name, n.key, n.key)
 		case n.key == "cost" && loser.template.Plugins.UsageCost != nil:
 			p.Warn(winner.Value, "takes requests from the route %s, whose cost won't apply to them; set cost here too", name)
 		case n.key == "limits" && winner.get("mcp") != nil && len(n.all()) > 0:
-			p.Warn(winner.Value, "takes requests from the route %s, whose limits won't count them; move the limits to the API if they should", name)
-		case n.key != "cost" && slices.Contains(countedKeys, n.key) && len(n.all()) > 0 && (n.key != "limits" || !winner.template.Free):
-			p.Warn(winner.Value, "takes requests from the route %s, whose %s won't count them; set %s here too, or move them to the API", name, n.key, n.key)
+			p.Warn(winner.Value, "takes requests from the route %s, whose limits won't count them; "+
+				"move the limits to the API if they should",
+				name)
+		case hasLimits && !isExempt:
+			p.Warn(winner.Value, "takes requests from the route %s, whose %s won't count them; "+
+				"set %s here too, or move them to the API",
+				name, n.key, n.key)
 		default:
 			continue
 		}

@@ -15,29 +15,32 @@ import (
 // result is checked, stored and exported like anything else that the author wrote. The key is the entry's final
 // name.
 func (p *parser) override(e entry, key string) string {
-	o, v := &p.Opts, e.Value
+	opts := &p.Opts
+	v := e.Value
 	if v.Kind() != source.KindObject {
 		return v.Raw
 	}
-	if o.Name != "" {
-		v = with(v, "title", quote(o.Name))
+
+	if opts.Name != "" {
+		v = withField(v, "title", quote(opts.Name))
 	}
 	if e.section == keyProducts {
-		if o.Backend != "" || o.Scheme != "" || o.PublicURLs != nil || len(o.OwnServers) > 0 {
+		if opts.Backend != "" || opts.Scheme != "" || opts.PublicURLs != nil || len(opts.OwnServers) > 0 {
 			p.Fail(v, "is a product, which has no backend and no URLs to override")
 		}
 		return v.Raw
 	}
-	if o.Scheme != "" {
+
+	if opts.Scheme != "" {
 		v = p.overrideScheme(v)
 	}
-	if key != e.Key || o.PublicURLs != nil {
+	if key != e.Key || opts.PublicURLs != nil {
 		v = p.overrideURLs(v, e.Key, key)
 	}
-	if o.Backend != "" {
-		v = withBackend(v, o.Backend)
+	if opts.Backend != "" {
+		v = withBackend(v, opts.Backend)
 	}
-	if o.Backend != "" || len(o.OwnServers) > 0 {
+	if opts.Backend != "" || len(opts.OwnServers) > 0 {
 		v = p.overrideRoutes(v)
 	}
 	return v.Raw
@@ -52,10 +55,11 @@ func (p *parser) overrideScheme(v source.Value) source.Value {
 		}
 		plain = plain || scheme == "http"
 	}
+
 	if plain {
-		return without(v, "httpsOnly")
+		return withoutField(v, "httpsOnly")
 	}
-	return with(v, "httpsOnly", "true")
+	return withField(v, "httpsOnly", "true")
 }
 
 // overrideURLs applies reader.Options.PublicURLs. Like the flag in any format, it leaves the API at /NAME if it was
@@ -66,18 +70,20 @@ func (p *parser) overrideURLs(v source.Value, oldKey, key string) source.Value {
 	if !present && given == nil {
 		return v
 	}
+
 	var list []string
 	for _, s := range given {
 		if s != reader.OwnPublicURLs {
 			list = append(list, quote(s))
 		} else if spec, ok := child(v, "openapi"); !ok || spec.Kind() != source.KindObject {
 			p.Fail(v, "--public-url %s needs an OpenAPI document; name one with openapi, or set urls", s)
-		} else if d := openapi.Open(&p.Parser, spec, terms, true); d != nil {
-			for _, u := range d.PublicURLs() {
+		} else if doc := openapi.Open(&p.Parser, spec, terms, true); doc != nil {
+			for _, u := range doc.PublicURLs() {
 				list = append(list, quote(u.String()))
 			}
 		}
 	}
+
 	items := []source.Value{{Raw: quote("/" + oldKey)}}
 	if present {
 		items[0] = urls
@@ -92,7 +98,7 @@ func (p *parser) overrideURLs(v source.Value, oldKey, key string) source.Value {
 			list = append(list, item.Raw)
 		}
 	}
-	return with(v, "urls", "["+strings.Join(list, ",")+"]")
+	return withField(v, "urls", "["+strings.Join(list, ",")+"]")
 }
 
 // overrideRoutes applies reader.Options.OwnServers. If the API's backend is overridden, so must be every
@@ -110,13 +116,15 @@ func (p *parser) overrideRoutes(v source.Value) source.Value {
 			case given:
 				m.Value = withBackend(m.Value, url)
 			case p.Opts.Backend != "" && hasOwnURL(m.Value):
-				p.Fail(m.Value, "has its own backend, which --endpoint-server doesn't replace; override it too, or set the backends in the file with ${env:NAME}")
+				p.Fail(m.Value, "has its own backend, which --endpoint-server doesn't replace; "+
+					"override it too, or set the backends in the file with ${env:NAME}")
 			}
 			delete(unused, m.Key)
 			list = append(list, m.RawKey+":"+m.Raw)
 		}
-		v = with(v, "routes", "{"+strings.Join(list, ",")+"}")
+		v = withField(v, "routes", "{"+strings.Join(list, ",")+"}")
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(unused)) {
 		p.Fail(v, "has no route %s, for which --endpoint-server names a backend; add it under routes", reader.Quoted(key))
 	}
@@ -131,9 +139,11 @@ func hasOwnURL(route source.Value) bool {
 // withBackend replaces the backend URLs of an API or route, and keeps the other backend settings.
 func withBackend(v source.Value, url string) source.Value {
 	if b, ok := child(v, "backend"); ok && b.Kind() == source.KindObject {
-		return with(v, "backend", with(without(b, "targets"), "url", quote(url)).Raw)
+		b = withoutField(b, "targets")
+		b = withField(b, "url", quote(url))
+		return withField(v, "backend", b.Raw)
 	}
-	return with(v, "backend", quote(url))
+	return withField(v, "backend", quote(url))
 }
 
 // quote returns text as a JSON string for a native document.
@@ -146,8 +156,8 @@ func child(object source.Value, key string) (source.Value, bool) {
 	return source.Value{}, false
 }
 
-// with returns a copy of an object in which a key has the given JSON.
-func with(object source.Value, key, raw string) source.Value {
+// withField returns a copy of an object in which a key has the given JSON.
+func withField(object source.Value, key, raw string) source.Value {
 	end := len(object.Raw) - 1
 	switch old, ok := child(object, key); {
 	case ok:
@@ -161,8 +171,8 @@ func with(object source.Value, key, raw string) source.Value {
 	return object
 }
 
-// without returns a copy of an object that lacks the key.
-func without(object source.Value, key string) source.Value {
+// withoutField returns a copy of an object that lacks the key.
+func withoutField(object source.Value, key string) source.Value {
 	fields := source.Value{Raw: object.Raw}.Fields()
 	if i := slices.IndexFunc(fields, func(m source.Field) bool { return m.Key == key }); i >= 0 {
 		object.Raw = string(source.Apply(object.Raw, []source.Edit{source.Cut(fields, i)}))
@@ -184,15 +194,17 @@ func Rename(stored []byte, key, title string) ([]byte, error) {
 	if problems != nil {
 		return nil, problems
 	}
-	_, e, ok := open(stored)
+
+	_, e, ok := openStored(stored)
 	if !ok {
 		return nil, source.RootProblem("the stored document is unreadable")
 	}
-	v := without(e.Value, "urls")
+
+	v := withoutField(e.Value, "urls")
 	if title == key {
-		v = without(v, "title")
+		v = withoutField(v, "title")
 	} else {
-		v = with(v, "title", quote(title))
+		v = withField(v, "title", quote(title))
 	}
 	return []byte(document(e.section, source.Quote(key), v.Raw)), nil
 }

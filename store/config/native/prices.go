@@ -25,12 +25,16 @@ func (p *parser) prices(n *node, providers []config.Target) map[string]config.Pr
 
 func (p *parser) price(n *node) config.Price {
 	price := config.Price{
-		Rates: p.rates(n, config.Rates{}), Reasons: n.get("reasons").isTrue(), InputOnly: n.get("output") == nil,
-		MaxInput: n.get("maxInput").numberOr(config.DefaultMaxInput), MaxOutput: n.get("maxOutput").numberOr(0),
+		Rates:     p.rates(n, config.Rates{}),
+		Reasons:   n.get("reasons").isTrue(),
+		InputOnly: n.get("output") == nil,
+		MaxInput:  n.get("maxInput").numberOr(config.DefaultMaxInput),
+		MaxOutput: n.get("maxOutput").numberOr(0),
 	}
 	if fee := p.decimal(n.get("webSearch"), 0, reader.MaxPrice); fee != nil {
 		price.WebSearch = *fee
 	}
+
 	tiers := slices.Clone(n.get("tiers").all())
 	slices.SortStableFunc(tiers, func(a, b *node) int { return cmp.Compare(a.get("above").number, b.get("above").number) })
 	below := config.Tier{Rates: price.Rates}
@@ -43,12 +47,16 @@ func (p *parser) price(n *node) config.Price {
 		case len(item.all()) == 1:
 			p.Fail(item.Value, "has no rates; add at least input or output")
 		case above.number >= price.MaxInput && n.get("maxInput") == nil:
-			p.Warn(above.Value, "is not below the default maxInput of %s, so requests in this tier reserve too little; set maxInput to the model's context window", FormatInteger(price.MaxInput))
+			p.Warn(above.Value, "is not below the default maxInput of %s, "+
+				"so requests in this tier reserve too little; set maxInput to the model's context window",
+				FormatInteger(price.MaxInput))
 		}
+
 		below = config.Tier{Above: above.number, Rates: p.rates(item, below.Rates)}
 		price.Tiers = append(price.Tiers, below)
 		billsOutput = billsOutput || below.Output > 0 || below.Reasoning > 0
 	}
+
 	switch {
 	case n.get("output") == nil && (billsOutput || price.MaxOutput > 0 || price.Reasons):
 		p.missing(n, "output", "must be the dollars per million output tokens; if they are free, write output: 0")
@@ -62,13 +70,16 @@ func (p *parser) price(n *node) config.Price {
 // below the one that it replaces, unless it follows an input or output that the tier lowers on purpose.
 func (p *parser) rates(n *node, below config.Rates) config.Rates {
 	read := func(key string) *config.Decimal { return p.decimal(n.get(key), 0, reader.MaxPrice) }
+
 	r := below
 	if input := read("input"); input != nil {
-		r.Input, r.CachedInput = *input, max(*input, below.CachedInput)
+		r.Input = *input
+		r.CachedInput = max(*input, below.CachedInput)
 	}
 	r.CachedInput = *cmp.Or(read("cachedInput"), &r.CachedInput)
 	r.CacheWrite = cmp.Or(read("cacheWrite"), raised(below.CacheWrite, below.Input, r.Input))
 	r.CacheWrite1h = cmp.Or(read("cacheWrite1h"), raised(below.CacheWrite1h, below.Input, r.Input))
+
 	r.Output = *cmp.Or(read("output"), &below.Output)
 	r.Reasoning = r.Output
 	if below.Reasoning != below.Output {

@@ -28,7 +28,7 @@ type settings struct {
 
 func isRouteKey(key string) bool {
 	method, _, _ := strings.Cut(key, " /")
-	return strings.HasPrefix(key, "/") || reader.IsMethod(method) && method != key
+	return strings.HasPrefix(key, "/") || (reader.IsMethod(method) && method != key)
 }
 
 // splitRouteKey returns the method and pattern of a valid route key.
@@ -44,6 +44,7 @@ func splitRouteKey(key string) (method, pattern string) {
 func (p *parser) checkRouteKey(m source.Field) bool {
 	method, pattern := splitRouteKey(m.Key)
 	pattern = strings.TrimSpace(pattern)
+
 	switch {
 	case strings.TrimSpace(m.Key) != m.Key:
 		p.reject(m.Value, "begins or ends with a space; remove it")
@@ -66,9 +67,9 @@ func (p *parser) checkRouteKey(m source.Field) bool {
 
 // routes reads the keys that routes can inherit, then the routes, and builds the API's endpoints.
 func (p *parser) routes(api *node) {
-	d := p.model
 	p.openSpec(api.get("openapi"))
 	base := p.apiSettings(api)
+
 	var routes []*settings
 	p.declared = map[string]*node{}
 	for _, n := range api.get("routes").all() {
@@ -76,35 +77,48 @@ func (p *parser) routes(api *node) {
 		routes = append(routes, p.routeSettings(n, base))
 	}
 	p.checkProviders(append([]*settings{base}, routes...))
-	// The model can't switch off an API's rewrite for one endpoint, so in that case it stays on the endpoints.
-	shareRewrite := !slices.ContainsFunc(routes, func(r *settings) bool { return r.get("rewrite").is(none) })
-	if rewrite := base.template.Plugins.URIRewrite; shareRewrite && rewrite != nil {
-		d.Plugins.URIRewrite = rewrite
-		for _, s := range append(routes, base) {
-			if s.template.Plugins.URIRewrite == rewrite {
-				s.template.Plugins.URIRewrite = nil
-			}
-		}
-	}
-	if limits := api.get("limits"); isFree(base.cost) && len(limits.all()) > 0 && !slices.ContainsFunc(routes, func(r *settings) bool { return !r.template.Free }) {
+	p.shareRewrite(base, routes)
+
+	allFree := isFree(base.cost) && !slices.ContainsFunc(routes, func(r *settings) bool { return !r.template.Free })
+	if limits := api.get("limits"); allFree && len(limits.all()) > 0 {
 		p.Warn(limits.Value, "count no request, because the API has cost: 0 and no route has another cost")
 	}
+
 	if api.get("openapi") == nil {
 		p.servePatterns(base, routes)
 	} else if p.spec != nil {
 		p.serveOperations(base, routes)
 	}
-	reader.SortEndpoints(d.Endpoints)
+	reader.SortEndpoints(p.model.Endpoints)
+
 	p.checkMCPBypass(routes)
 	p.warnOfDetours(base)
 	p.checkResourceRoute(api.get("auth").get("jwt").get("resource"), routes)
 }
 
+// shareRewrite moves the API's rewrite from the endpoints to the API. The model can't switch off an API's rewrite for
+// one endpoint, so it stays on the endpoints if a route has rewrite: none.
+func (p *parser) shareRewrite(base *settings, routes []*settings) {
+	rewrite := base.template.Plugins.URIRewrite
+	if rewrite == nil || slices.ContainsFunc(routes, func(r *settings) bool { return r.get("rewrite").is(none) }) {
+		return
+	}
+
+	p.model.Plugins.URIRewrite = rewrite
+	for _, s := range append(routes, base) {
+		if s.template.Plugins.URIRewrite == rewrite {
+			s.template.Plugins.URIRewrite = nil
+		}
+	}
+}
+
 // apiSettings reads the API's keys that routes can override or add to.
 func (p *parser) apiSettings(n *node) *settings {
-	d := &p.model.Plugins
-	d.UsageQuota, d.Concurrency = p.counters(n, false)
-	d.ForwardAuth, d.Validate = p.forwardAuth(n.get("forwardAuth")), p.validate(n.get("validate"))
+	plugins := &p.model.Plugins
+	plugins.UsageQuota, plugins.Concurrency = p.counters(n, false)
+	plugins.ForwardAuth = p.forwardAuth(n.get("forwardAuth"))
+	plugins.Validate = p.validate(n.get("validate"))
+
 	s := &settings{node: n, requirement: p.requirement(n.get("auth").get("require"), n.get("scopes"), requirement{})}
 	s.template.RateLimitHeaders = new(true)
 	p.inheritable(s, true)
@@ -124,13 +138,17 @@ func (p *parser) inheritable(s *settings, wide bool) {
 	if n := s.get("rewrite"); n != nil {
 		e.Plugins.URIRewrite = p.rewrite(n, wide)
 	}
+
 	if n := s.get("cost"); n != nil {
-		s.cost, e.Plugins.UsageCost, e.Free = n, p.cost(n, e.Plugins.UsageCost), isFree(n)
+		s.cost = n
+		e.Plugins.UsageCost = p.cost(n, e.Plugins.UsageCost)
+		e.Free = isFree(n)
 		p.checkCost(n, e.Plugins.UsageCost, p.model.Plugins.UsageQuota)
 	}
 	if p.model.Plugins.LLM != nil {
 		e.Free = e.Plugins.Mock != nil
 	}
+
 	e.Plugins.Header = p.headers(s.node, e.Plugins.Header)
 }
 
@@ -139,12 +157,16 @@ func (p *parser) routeSettings(n *node, base *settings) *settings {
 	s.method, s.pattern = splitRouteKey(n.key)
 	s.requirement = p.requirement(n.get("auth"), n.get("scopes"), base.requirement)
 	p.inheritable(s, strings.ContainsAny(s.pattern, "*?{"))
+
 	e := &s.template
-	e.Route, e.Closed = n.key, n.get("serve").isFalse()
-	e.Plugins.ForwardAuth, e.Plugins.Validate = p.forwardAuth(n.get("forwardAuth")), p.validate(n.get("validate"))
+	e.Route = n.key
+	e.Closed = n.get("serve").isFalse()
+	e.Plugins.ForwardAuth = p.forwardAuth(n.get("forwardAuth"))
+	e.Plugins.Validate = p.validate(n.get("validate"))
 	if n.get("backend") != nil || hostEntry(n) != nil {
 		e.Plugins.HTTPProxy = p.backend(n, p.model.Plugins.HTTPProxy)
 	}
+
 	e.Plugins.UsageQuota, e.Plugins.Concurrency = p.counters(n, true)
 	p.checkCost(s.cost, e.Plugins.UsageCost, e.Plugins.UsageQuota)
 	if e.Free && len(n.get("limits").all()) > 0 {
@@ -154,6 +176,7 @@ func (p *parser) routeSettings(n *node, base *settings) *settings {
 		}
 		p.conflict(n.get("limits").Value, "can't be combined with %s, which exempts the route from all limits", cause)
 	}
+
 	p.mcp(s, base)
 	p.checkKeyLimits(s)
 	p.checkNarrowPlans(n, "route")
@@ -166,16 +189,19 @@ func (p *parser) warnOfAnonymous(s *settings) {
 	if !isOpen(s.requirement.access) || s.template.Free || s.template.Closed {
 		return
 	}
+
 	for _, q := range []*config.UsageQuota{p.model.Plugins.UsageQuota, s.template.Plugins.UsageQuota} {
 		if q == nil {
 			continue
 		}
-		if i := slices.IndexFunc(q.Limits, func(b config.Limit) bool { return isIdentity(quota.By(b.By)) }); i >= 0 {
+		if i := slices.IndexFunc(q.Limits, func(l config.Limit) bool { return isIdentity(quota.By(l.By)) }); i >= 0 {
 			fix := "to exempt the route, add cost: 0"
 			if p.model.Plugins.LLM != nil {
 				fix = "require an API key, or give the route a fixed response with respond"
 			}
-			p.Warn(cmp.Or(s.get("auth"), s.node).Value, "has no authentication but counts against a limit by %s, so all anonymous requests share one counter and can exhaust it; %s", q.Limits[i].By, fix)
+			p.Warn(cmp.Or(s.get("auth"), s.node).Value, "has no authentication but counts against a limit by %s, "+
+				"so all anonymous requests share one counter and can exhaust it; %s",
+				q.Limits[i].By, fix)
 			return
 		}
 	}
@@ -185,11 +211,12 @@ func (p *parser) warnOfAnonymous(s *settings) {
 // before scopes are added.
 func (p *parser) addEndpoint(s *settings, method, pattern string, access *config.Access) *config.Endpoint {
 	e := s.template
-	e.Method, e.Pattern = method, pattern
+	e.Method = method
+	e.Pattern = pattern
 	if e.Route == e.ID() {
 		e.Route = ""
 	}
-	if p.defined() != nil {
+	if p.definedMethods() != nil {
 		e.Access, _ = p.withScopes(access, s.requirement.scopes)
 	}
 	p.model.Endpoints = append(p.model.Endpoints, e)
@@ -206,12 +233,13 @@ func (p *parser) servePatterns(base *settings, routes []*settings) {
 	}
 	p.checkPatterns(routes, map[comparison]bool{})
 	p.warnOfUnreachable(locations)
+
 	if !slices.ContainsFunc(routes, func(s *settings) bool { return s.key == catchAll }) {
 		rest := p.addEndpoint(base, config.AnyMethod, catchAll, base.requirement.access)
 		for i, s := range routes {
 			e := &p.model.Endpoints[i]
-			e.ExtendsCatchAll = p.model.AllowEncodedSlashes && p.model.Lacks(e, rest) == "" &&
-				!slices.ContainsFunc(s.all(), func(n *node) bool { return slices.Contains(privilegeKeys, n.key) })
+			isPrivileged := slices.ContainsFunc(s.all(), func(n *node) bool { return slices.Contains(privilegeKeys, n.key) })
+			e.ExtendsCatchAll = p.model.AllowEncodedSlashes && p.model.Lacks(e, rest) == "" && !isPrivileged
 		}
 	}
 }
@@ -225,6 +253,7 @@ func (p *parser) warnOfUnreachable(locations []source.Value) {
 	if p.Opts.Endpoints == nil || !p.Problems.Empty() {
 		return
 	}
+
 	endpoints := p.model.Endpoints
 	if p.model.AllowEncodedSlashes {
 		endpoints = slices.Clone(endpoints)

@@ -47,13 +47,25 @@ type schema struct {
 // file that the reader accepts, but doesn't check how keys relate to each other.
 func Schema() []byte {
 	root := &schema{Definitions: map[string]*schema{
-		"reference": {Description: "Text with ${env:NAME} or ${file:NAME}.", Type: []string{"string"}, Pattern: referencePattern},
-		"merge":     {Description: "A YAML merge key, which copies the keys of other maps.", Type: []string{"object", "array"}, Items: ofType("object")},
+		"reference": {
+			Description: "Text with ${env:NAME} or ${file:NAME}.",
+			Type:        []string{"string"},
+			Pattern:     referencePattern,
+		},
+		"merge": {
+			Description: "A YAML merge key, which copies the keys of other maps.",
+			Type:        []string{"object", "array"},
+			Items:       ofType("object"),
+		},
 	}}
+
 	file := root.object(File)
-	file.Dialect, file.Title, file.Definitions = "http://json-schema.org/draft-07/schema#", "Tollgate configuration", root.Definitions
+	file.Dialect = "http://json-schema.org/draft-07/schema#"
+	file.Title = "Tollgate configuration"
+	file.Definitions = root.Definitions
 	file.PatternProperties["^x-"] = &schema{Description: "Ignored, so that it can hold YAML anchors."}
 	file.AnyOf = []*schema{{Required: []string{keyAPIs}}, {Required: []string{keyProducts}}}
+
 	var text strings.Builder
 	e := json.NewEncoder(&text)
 	e.SetEscapeHTML(false)
@@ -73,9 +85,11 @@ func mapping() *schema {
 }
 
 func ofType(types ...string) *schema { return &schema{Type: types} }
+
 func matching(pattern string) *schema {
 	return &schema{Type: []string{"string"}, Pattern: "^(" + pattern + ")$"}
 }
+
 func refer(name string) *schema { return &schema{Ref: "#/definitions/" + name} }
 
 func quantityPattern(units []unit) *schema {
@@ -86,8 +100,8 @@ func quantityPattern(units []unit) *schema {
 	return matching(digitsPattern + "(" + strings.Join(suffixes, "|") + ")")
 }
 
-// of returns the schema of a type, and adds the objects that it uses to the definitions.
-func (root *schema) of(t *Type) *schema {
+// forType returns the schema of a type, and adds the objects that it uses to the definitions.
+func (root *schema) forType(t *Type) *schema {
 	forms := root.forms(t)
 	var distinct []*schema
 	for _, form := range forms {
@@ -128,7 +142,12 @@ func (root *schema) forms(t *Type) (forms []*schema) {
 	case Spec:
 		forms = []*schema{ofType("string", "object")}
 	case List:
-		forms = append(root.forms(t.Elem), &schema{Type: []string{"array"}, Items: root.of(t.Elem), MinItems: t.Min, MaxItems: t.Max})
+		forms = append(root.forms(t.Elem), &schema{
+			Type:     []string{"array"},
+			Items:    root.forType(t.Elem),
+			MinItems: t.Min,
+			MaxItems: t.Max,
+		})
 	case Map:
 		forms = []*schema{root.mapOf(t)}
 		for _, short := range t.Short {
@@ -141,12 +160,14 @@ func (root *schema) forms(t *Type) (forms []*schema) {
 		forms = []*schema{refer(t.Name)}
 		for _, short := range t.Short {
 			if short.Kind == List && short.Elem.Kind == Object { // a map is the object itself, never a single item
-				forms = append(forms, root.forms(short)[len(root.forms(short.Elem)):]...)
+				singleItemForms := len(root.forms(short.Elem))
+				forms = append(forms, root.forms(short)[singleItemForms:]...)
 			} else {
 				forms = append(forms, root.forms(short)...)
 			}
 		}
 	}
+
 	if t.Dollars {
 		forms = append(forms, matching(dollarsPattern))
 	}
@@ -157,10 +178,11 @@ func (root *schema) forms(t *Type) (forms []*schema) {
 }
 
 func (root *schema) mapOf(t *Type) *schema {
-	value := root.of(t.Elem)
+	value := root.forType(t.Elem)
 	if t.Blank {
 		value.AnyOf = append(value.AnyOf, ofType("null"))
 	}
+
 	s := mapping()
 	s.MinProperties, s.MaxProperties = t.Min, t.Max
 	s.Additional, _ = json.Marshal(value) // the value always encodes
@@ -172,14 +194,16 @@ func (root *schema) mapOf(t *Type) *schema {
 
 func (root *schema) object(t *Type) *schema {
 	s := mapping()
-	s.Properties, s.Additional = map[string]*schema{}, json.RawMessage("false")
+	s.Properties = map[string]*schema{}
+	s.Additional = json.RawMessage("false")
 	for _, f := range t.Fields {
-		property := root.of(f.Type)
+		property := root.forType(f.Type)
 		property.Description = f.Help
 		if f.Default != "" {
 			property.Description += " Default: " + f.Default + "."
 		}
 		s.Properties[f.Name] = property
+
 		if f.Unless != "" {
 			s.AnyOf = []*schema{{Required: []string{f.Name}}, {Required: []string{f.Unless}}}
 		} else if f.Required {

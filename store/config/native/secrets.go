@@ -27,6 +27,7 @@ func (p *parser) markSecrets(v source.Value, text string) string {
 		if !ok { // escaped
 			return reference
 		}
+
 		name = strings.Clone(name)
 		if at, known := slices.BinarySearch(p.model.Secrets, name); !known {
 			p.model.Secrets = slices.Insert(p.model.Secrets, at, name)
@@ -46,8 +47,11 @@ func (p *parser) bindCredential(n *node, t *Type) *node {
 	if !ok {
 		return nil
 	}
-	n.Raw, n.template = source.Quote(literal(spelled)), strings.Clone(template)
-	if n.text, ok = p.Text(n.Value, t.Describe()); !ok {
+
+	n.Raw = source.Quote(literal(spelled))
+	n.template = strings.Clone(template)
+	n.text, ok = p.Text(n.Value, t.Describe())
+	if !ok {
 		p.incomplete = true
 		return nil
 	}
@@ -59,7 +63,8 @@ func (p *parser) rejectSecret(v source.Value) {
 	if p.inCredential {
 		p.reject(v, "has an invalid ${secret:NAME}: the value must be a string, and NAME must be %s", config.WantSecretName)
 	} else {
-		p.reject(v, "can't contain ${secret:NAME}: a secret is only allowed in requestHeaders, secretKey, clientCertificate.key and a provider's key, which clients never see")
+		p.reject(v, "can't contain ${secret:NAME}: a secret is only allowed in requestHeaders, secretKey, "+
+			"clientCertificate.key and a provider's key, which clients never see")
 	}
 }
 

@@ -19,9 +19,11 @@ var targetNameSyntax = regexp.MustCompile(`^` + targetNamePattern + `$`)
 
 // targets reads the targets of a backend. The inOrder argument is true if the backend has balance: inOrder.
 func (p *parser) targets(n *node, inOrder bool) (targets []config.Target) {
-	names, servers := map[string]bool{}, map[string]config.Target{}
+	names := map[string]bool{}
+	servers := map[string]config.Target{}
 	for _, item := range n.all() {
-		t, url := p.target(item), item.get("url")
+		t := p.target(item)
+		url := item.get("url")
 		if names[t.Name] && t.Name != "" {
 			p.Fail(item.get("name").Value, "is also the name of an earlier target; give each target a different name")
 		}
@@ -31,9 +33,12 @@ func (p *parser) targets(n *node, inOrder bool) (targets []config.Target) {
 		case twice && (t.Name == "" || earlier.Name == ""):
 			p.Fail(url.Value, "%s is listed twice; give both targets a name", reader.ShowURL(t.URL))
 		}
-		names[t.Name], servers[reader.SameServer(t.URL)] = true, t
+
+		names[t.Name] = true
+		servers[reader.SameServer(t.URL)] = t
 		targets = append(targets, t)
 	}
+
 	if !slices.ContainsFunc(targets, func(t config.Target) bool { return t.Share() > 0 }) {
 		p.Fail(n.Value, "all have weight 0, so no request could be forwarded")
 	}
@@ -48,14 +53,16 @@ func (p *parser) target(n *node) config.Target {
 	if name := n.get("name"); name != nil && !targetNameSyntax.MatchString(t.Name) {
 		p.InvalidValue(name.Value, targetName.Want)
 	}
-	spelled := map[string]string{}
+
+	spellings := map[string]string{}
 	for _, v := range n.get("requestHeaders").all() {
 		if strings.EqualFold(v.key, "Host") {
 			p.Fail(v.Value, "can't be set for a single target; to send it to all targets, set backend.host")
 			continue
 		}
-		p.HeaderName(source.Field{Key: v.key, Value: v.Value}, true, spelled)
+		p.HeaderName(source.Field{Key: v.key, Value: v.Value}, true, spellings)
 		p.CheckNotClaimHeader(v.Value, v.key)
+
 		if t.RequestHeaders == nil {
 			t.RequestHeaders = map[string]string{}
 		}
@@ -64,6 +71,7 @@ func (p *parser) target(n *node) config.Target {
 			t.RequestHeaders[v.key] = p.secretOf(targetOwner(n.Value), v, reader.MaxHeaderValueBytes)
 		}
 	}
+
 	t.Limits, _ = p.limits(n)
 	if t.Limits == nil {
 		return t
@@ -72,7 +80,9 @@ func (p *parser) target(n *node) config.Target {
 	case t.Name == "":
 		p.missing(n, "name", "a target with limits needs a name, which identifies its counters")
 	case known && !reflect.DeepEqual(earlier, t.Limits):
-		p.Fail(n.get("limits").Value, "differ from the limits of another target named %s; targets with the same name share their limits, so state them once or use another name", t.Name)
+		p.Fail(n.get("limits").Value, "differ from the limits of another target named %s; "+
+			"targets with the same name share their limits, so state them once or use another name",
+			t.Name)
 	case p.caps == nil:
 		p.caps = map[string][]config.Limit{t.Name: t.Limits}
 	default:
@@ -86,6 +96,7 @@ func (p *parser) models(n *node) map[string]string {
 	if n == nil {
 		return nil
 	}
+
 	models := map[string]string{}
 	for _, v := range n.all() {
 		pattern, name := v.text, ""
@@ -105,31 +116,33 @@ func (p *parser) models(n *node) map[string]string {
 	return models
 }
 
-// checkOverflow checks the keys of a backend, including those that it inherits, against its kind of targets.
-func (p *parser) checkOverflow(n *node, b *config.HTTPProxy) {
+// checkFailover checks the keys of a backend, including those that it inherits, against its kind of targets.
+func (p *parser) checkFailover(n *node, proxy *config.HTTPProxy) {
 	at := func(key string) source.Value { return cmp.Or(n.get(key), n).Value }
 	switch {
-	case !b.FailsOver():
-	case len(b.Targets) > 1 && b.Balance != config.InOrder:
+	case !proxy.FailsOver():
+	case len(proxy.Targets) > 1 && proxy.Balance != config.InOrder:
 		p.conflict(at("balance"), "needs balance: inOrder, because a target has models, limits or requestHeaders")
-	case b.Retries > 0:
+	case proxy.Retries > 0:
 		p.conflict(at("retries"), "can't have retries, because a request tries each of these targets once; set retries: 0")
-	case slices.ContainsFunc(b.Targets, func(t config.Target) bool { return t.Share() > 1 }):
-		p.conflict(at("targets"), "has a weight above 1, but the order of these targets decides; remove the weight, or set it to 0 to skip a target")
+	case slices.ContainsFunc(proxy.Targets, func(t config.Target) bool { return t.Share() > 1 }):
+		p.conflict(at("targets"), "has a weight above 1, but the order of these targets decides; "+
+			"remove the weight, or set it to 0 to skip a target")
 	}
 }
 
 // shareCaps gives every target the limits that were stated for its name, so that no route can bypass them.
-func (p *parser) shareCaps(n *node, b *config.HTTPProxy) {
-	if b == nil || n == nil || p.caps == nil {
+func (p *parser) shareCaps(n *node, proxy *config.HTTPProxy) {
+	if proxy == nil || n == nil || p.caps == nil {
 		return
 	}
-	checked := b.HasProviders()
-	for i := range b.Targets {
-		b.Targets[i].Limits = p.caps[b.Targets[i].Name]
+
+	checked := proxy.HasProviders()
+	for i := range proxy.Targets {
+		proxy.Targets[i].Limits = p.caps[proxy.Targets[i].Name]
 	}
 	if !checked {
-		p.checkOverflow(n, b)
+		p.checkFailover(n, proxy)
 	}
 }
 
@@ -138,28 +151,32 @@ func (p *parser) checkProviders(all []*settings) {
 	if p.model.Plugins.LLM != nil { // such an API has one set of targets, and closes the paths that it doesn't know
 		return
 	}
+
 	p.shareCaps(all[0].get("backend"), p.model.Plugins.HTTPProxy)
 	if i := slices.IndexFunc(all, func(s *settings) bool { return p.model.Proxy(&s.template).RoutesByModel() }); i >= 0 {
 		p.needsCatchAll(all[0].node, all[i].get("backend"), "be forwarded too, possibly with a provider's key")
 	}
+
 	for _, s := range all {
 		e := &s.template
 		p.shareCaps(cmp.Or(s.get("backend"), hostEntry(s.node)), e.Plugins.HTTPProxy)
-		b := p.model.Proxy(e)
+		proxy := p.model.Proxy(e)
 		if e.Closed || e.Plugins.Mock != nil {
 			continue
 		}
-		for i := range b.Targets {
-			p.checkCostFitsCaps(s.cost, e.Plugins.UsageCost, &b.Targets[i])
+
+		for i := range proxy.Targets {
+			p.checkCostFitsCaps(s.cost, e.Plugins.UsageCost, &proxy.Targets[i])
 		}
-		if e.Free && s != all[0] && b.RoutesByModel() && b.HasCaps() {
+		if e.Free && s != all[0] && proxy.RoutesByModel() && proxy.HasCaps() {
 			p.Warn(s.Value, "has cost 0, so the targets' limits don't cap what you spend on its requests")
 		}
-		if e.Plugins.MCP != nil && (b.RoutesByModel() || b.HasCaps()) {
+		if e.Plugins.MCP != nil && (proxy.RoutesByModel() || proxy.HasCaps()) {
 			p.conflict(s.get("mcp").Value, "can't be combined with targets that have models or limits; give the route another backend")
 		}
-		if b.RoutesByModel() && slices.Contains([]string{http.MethodGet, http.MethodHead, http.MethodDelete}, s.method) {
-			p.Warn(s.Value, "rejects requests without a JSON body, because its targets have models; give the route a backend with one target and no models")
+		if proxy.RoutesByModel() && slices.Contains([]string{http.MethodGet, http.MethodHead, http.MethodDelete}, s.method) {
+			p.Warn(s.Value, "rejects requests without a JSON body, because its targets have models; "+
+				"give the route a backend with one target and no models")
 		}
 	}
 }
@@ -169,13 +186,17 @@ func (p *parser) checkCostFitsCaps(n *node, c *config.UsageCost, t *config.Targe
 	if c == nil {
 		return
 	}
-	for _, b := range t.Limits {
-		switch most := b.QuotaLimit("", "").Max; {
-		case uint64(c.Units) > most && n.get("reserve").get("default") != nil:
-			p.conflict(n.Value, "reserves %d units, but the target %s allows only %d, so it would always be skipped; a target's limits count cost, not requests", c.Units, t.Name, most)
+	for _, limit := range t.Limits {
+		switch allowed := limit.QuotaLimit("", "").Max; {
+		case uint64(c.Units) > allowed && n.get("reserve").get("default") != nil:
+			p.conflict(n.Value, "reserves %d units, but the target %s allows only %d, "+
+				"so it would always be skipped; a target's limits count cost, not requests",
+				c.Units, t.Name, allowed)
 			return
-		case uint64(c.MaxUnits) > most:
-			p.Warn(n.get("reserve").get("max").Value, "is more than the limit of %d on the target %s, so the largest requests always skip that target", most, t.Name)
+		case uint64(c.MaxUnits) > allowed:
+			p.Warn(n.get("reserve").get("max").Value, "is more than the limit of %d on the target %s, "+
+				"so the largest requests always skip that target",
+				allowed, t.Name)
 			return
 		}
 	}

@@ -60,7 +60,7 @@ type Type struct {
 	// Secret marks Text that exports and messages must not show.
 	Secret bool
 	// Credential allows ${secret:NAME} in all Text within the value. Clients must never see such a value, and
-	// config.Domain.WithSecrets must resolve it.
+	// config.API.WithSecrets must resolve it.
 	Credential bool
 	// Blank allows the keys of a Map to have no value.
 	Blank bool
@@ -110,6 +110,7 @@ func (t *Type) Describe() string {
 		forms = append(forms, form)
 	}
 	forms = append(forms, t.Words...)
+
 	if last := len(forms) - 1; last > 0 {
 		if t.Kind != Word {
 			return forms[0] + ", or " + strings.Join(forms[1:], " or ")
@@ -123,12 +124,14 @@ func (t *Type) describeKind() string {
 	if t.Want != "" {
 		return t.Want
 	}
+
 	switch t.Kind {
 	case Text:
 		return "a string"
 	case Integer:
 		if t.Dollars {
-			return fmt.Sprintf("an integer from %s to %s, or dollars such as $0.50, up to $%s", FormatInteger(t.Min), FormatInteger(t.Max), FormatInteger(t.Max/config.UnitsPerDollar))
+			return fmt.Sprintf("an integer from %s to %s, or dollars such as $0.50, up to $%s",
+				FormatInteger(t.Min), FormatInteger(t.Max), FormatInteger(t.Max/config.UnitsPerDollar))
 		}
 		return fmt.Sprintf("an integer from %s to %s", FormatInteger(t.Min), FormatInteger(t.Max))
 	case Decimal:

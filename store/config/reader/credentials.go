@@ -55,6 +55,7 @@ func (p *Parser) KeySet(v source.Value) json.RawMessage {
 		p.Fail(v, "has %d bytes, but the limit is %d", len(v.Raw), MaxJWKSBytes)
 		return nil
 	}
+
 	raw := json.RawMessage(v.Raw)
 	set, err := (&config.Provider{Keys: raw}).KeySet()
 	switch {
@@ -68,15 +69,17 @@ func (p *Parser) KeySet(v source.Value) json.RawMessage {
 
 // CheckKeySource checks the URL from which a provider's keys are fetched, if any. The v argument is the location
 // of that URL.
-func (p *Parser) CheckKeySource(v source.Value, t *config.Provider) (ok bool) {
-	from := t.JWKSURL
-	if from == "" && t.Keys == nil {
-		from = t.Issuer
+func (p *Parser) CheckKeySource(v source.Value, provider *config.Provider) (ok bool) {
+	from := provider.JWKSURL
+	if from == "" && provider.Keys == nil {
+		from = provider.Issuer
 		if fault := p.TargetFault(from, false); fault != "" {
-			p.Fail(v, "%s %s: the keys are discovered at this URL, unless you also set secretKey, jwksUrl or keys", ShowURL(from), fault)
+			p.Fail(v, "%s %s: the keys are discovered at this URL, unless you also set secretKey, jwksUrl or keys",
+				ShowURL(from), fault)
 			return false
 		}
 	}
+
 	if u, err := url.Parse(from); err == nil && strings.EqualFold(u.Scheme, "http") && !isLocal(u.Hostname()) {
 		p.Warn(v, "is fetched without TLS, so an attacker on the network could replace the keys and forge tokens: use https")
 	}
@@ -85,12 +88,15 @@ func (p *Parser) CheckKeySource(v source.Value, t *config.Provider) (ok bool) {
 
 func isLocal(host string) bool {
 	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.IsLoopback()
+	return host == "localhost" || (err == nil && ip.IsLoopback())
 }
 
 // WarnOfSingleUse explains at v what single-use signatures demand of clients, given the clock skew in seconds.
 func (p *Parser) WarnOfSingleUse(v source.Value, skew int64) {
-	p.Warn(v, "two requests with the same method, target and timestamp have the same signature, and the second is rejected: clients must send unique fractional timestamps, such as 2016-07-23T12:20:02.123456789Z. The cluster remembers %d used signatures, which allows up to %d requests per second with a clockSkew of %d s; a smaller one allows more",
+	p.Warn(v, "two requests with the same method, target and timestamp have the same signature, "+
+		"and the second is rejected: clients must send unique fractional timestamps, such as "+
+		"2016-07-23T12:20:02.123456789Z. The cluster remembers %d used signatures, "+
+		"which allows up to %d requests per second with a clockSkew of %d s; a smaller one allows more",
 		quota.MaxSignatures, quota.MaxSignatures/(2*skew+10), skew)
 }
 
@@ -107,6 +113,7 @@ func (p *Parser) Certificates(v source.Value) string {
 		p.Fail(v, "has %d bytes, but the limit is %d", len(text), MaxPEMBytes)
 		return ""
 	}
+
 	n := 0
 	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
 		n++
@@ -115,7 +122,8 @@ func (p *Parser) Certificates(v source.Value) string {
 			return ""
 		}
 		if _, err := x509.ParseCertificate(block.Bytes); err != nil {
-			p.Fail(v, "certificate %d cannot be read (%s): must be %s", n, source.Shorten(err.Error(), source.MaxShown), WantCertificates)
+			p.Fail(v, "certificate %d cannot be read (%s): must be %s",
+				n, source.Shorten(err.Error(), source.MaxShown), WantCertificates)
 			return ""
 		}
 	}

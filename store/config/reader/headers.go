@@ -48,6 +48,7 @@ func HeaderFault(name string, request bool) string {
 	case strings.HasPrefix(lower, "proxy-"):
 		return hopByHop
 	}
+
 	switch lower {
 	case "content-length", "transfer-encoding", "connection", "keep-alive", "te", "trailer", "upgrade":
 		return hopByHop
@@ -61,7 +62,8 @@ func HeaderFault(name string, request bool) string {
 
 // Headers reads the headers to set on a request or response. Call ClaimHeaders first, so that conflicts are found.
 func (p *Parser) Headers(fields []source.Field, request bool) map[string]string {
-	headers, spelled := map[string]string{}, map[string]string{}
+	headers := map[string]string{}
+	spelled := map[string]string{}
 	for _, m := range fields {
 		p.HeaderName(m, request, spelled)
 		if request {
@@ -101,7 +103,7 @@ func (p *Parser) HeaderValue(v source.Value) (string, bool) {
 	case !ok:
 	case len(s) > MaxHeaderValueBytes:
 		p.Fail(v, "has %d bytes, but a header value can have at most %d", len(s), MaxHeaderValueBytes)
-	case strings.ContainsFunc(s, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }):
+	case strings.ContainsFunc(s, func(r rune) bool { return (r < ' ' && r != '\t') || r == 0x7f }):
 		p.Fail(v, "contains a control character: must be one line of text")
 	default:
 		return s, true
@@ -121,6 +123,7 @@ func (p *Parser) ClaimHeaders(fields []source.Field) map[string]string {
 			p.Fail(m.Value, "duplicates another header: keep one")
 		}
 		p.claimHeaders = append(p.claimHeaders, lower)
+
 		if claim, ok := p.Claim(m.Value); ok {
 			headers[strings.Clone(m.Key)] = claim
 		}

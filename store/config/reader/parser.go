@@ -67,19 +67,21 @@ func (p *Parser) Text(v source.Value, want string) (string, bool) {
 }
 
 // WholeNumber parses an integer within the given bounds. It returns 0 and false for any other value.
-func WholeNumber(v source.Value, least, most int64) (n int64, ok bool) {
+func WholeNumber(v source.Value, low, high int64) (n int64, ok bool) {
 	n, err := strconv.ParseInt(v.Raw, 10, 64)
-	if v.Kind() != source.KindNumber || err != nil || n < least || n > most {
+	if v.Kind() != source.KindNumber || err != nil || n < low || n > high {
 		return 0, false
 	}
 	return n, true
 }
 
 // Decimal reads a number within the given bounds.
-func (p *Parser) Decimal(v source.Value, least, most int64) *config.Decimal {
+func (p *Parser) Decimal(v source.Value, low, high int64) *config.Decimal {
 	d, ok := config.ParseDecimal(v.Raw)
-	if v.Kind() != source.KindNumber || !ok || d < config.Decimal(least)*config.One || d > config.Decimal(most)*config.One {
-		p.InvalidValue(v, fmt.Sprintf("a number from %d to %d with at most %d decimal places", least, most, config.DecimalDigits))
+	inRange := d >= config.Decimal(low)*config.One && d <= config.Decimal(high)*config.One
+	if v.Kind() != source.KindNumber || !ok || !inRange {
+		p.InvalidValue(v, fmt.Sprintf("a number from %d to %d with at most %d decimal places",
+			low, high, config.DecimalDigits))
 		return nil
 	}
 	return &d
@@ -88,12 +90,13 @@ func (p *Parser) Decimal(v source.Value, least, most int64) *config.Decimal {
 // Secret reads a secret of at most the given number of bytes, and keeps it out of error messages. If v is
 // config.SecretPlaceholder, Secret calls stored for the JSON of the secret that it stands for, and schedules an
 // edit that restores it.
-func (p *Parser) Secret(v source.Value, most int, stored func(*source.Path) (raw string, ok bool)) string {
+func (p *Parser) Secret(v source.Value, maxBytes int, stored func(*source.Path) (raw string, ok bool)) string {
 	const want = "a non-empty string"
 	if v.Kind() != source.KindString {
 		p.Fail(v, "must be %s, not %s", want, v.Kind())
 		return ""
 	}
+
 	s, ok := p.Text(v, want)
 	switch {
 	case ok && s == "":
@@ -101,13 +104,14 @@ func (p *Parser) Secret(v source.Value, most int, stored func(*source.Path) (raw
 	case s == config.SecretPlaceholder && !p.Opts.KeepPlaceholders:
 		kept, ok := stored(v.Path)
 		if !ok {
-			p.Fail(v, "is the placeholder for a secret that an export masked, but no secret is stored for this field: export with secrets, or enter the secret here")
+			p.Fail(v, "is the placeholder for a secret that an export masked, "+
+				"but no secret is stored for this field: export with secrets, or enter the secret here")
 			return ""
 		}
 		p.Edits = append(p.Edits, source.Edit{From: v.At, To: v.At + len(v.Raw), With: kept})
 		return strings.Clone(source.DecodeString(kept))
-	case len(s) > most:
-		p.Fail(v, "has %d bytes, but the limit is %d", len(s), most)
+	case len(s) > maxBytes:
+		p.Fail(v, "has %d bytes, but the limit is %d", len(s), maxBytes)
 	}
 	return s
 }

@@ -11,7 +11,6 @@ import (
 	"golang.org/x/net/idna"
 
 	"github.com/tollgate/tollgate/store/config"
-	"github.com/tollgate/tollgate/store/config/source"
 )
 
 const (
@@ -41,11 +40,12 @@ func ParsePublicURL(s string) (config.PublicURL, error) {
 	case u.RawQuery != "" || u.ForceQuery || u.Fragment != "" || strings.HasSuffix(s, "#"):
 		return config.PublicURL{}, errors.New("must not have a query or fragment")
 	}
-	p := config.PublicURL{Scheme: u.Scheme}
-	if p.Host, err = publicHost(u.Host); err != nil {
+
+	host, err := publicHost(u.Host)
+	if err != nil {
 		return config.PublicURL{}, err
 	}
-	return withPath(p, u)
+	return withPath(config.PublicURL{Scheme: u.Scheme, Host: host}, u)
 }
 
 // ParsePublicPath parses a public URL that consists of only a path, and so applies to every host.
@@ -62,7 +62,8 @@ func ParsePublicPath(s string) (config.PublicURL, error) {
 
 // withPath completes p with the path of u.
 func withPath(p config.PublicURL, u *url.URL) (_ config.PublicURL, err error) {
-	if p.Path, err = publicPath(u); err != nil {
+	p.Path, err = publicPath(u)
+	if err != nil {
 		return config.PublicURL{}, err
 	}
 	if n := len(p.String()); n > config.MaxPublicURLBytes {
@@ -71,24 +72,33 @@ func withPath(p config.PublicURL, u *url.URL) (_ config.PublicURL, err error) {
 	return p, nil
 }
 
-// names converts internationalized host names to ASCII, as browsers do.
-var names = idna.New(idna.MapForLookup(), idna.BidiRule(), idna.Transitional(false), idna.StrictDomainName(false), idna.CheckHyphens(false))
+// idnaProfile converts internationalized host names to ASCII, as browsers do.
+var idnaProfile = idna.New(
+	idna.MapForLookup(),
+	idna.BidiRule(),
+	idna.Transitional(false),
+	idna.StrictDomainName(false),
+	idna.CheckHyphens(false),
+)
 
 // publicHost validates and normalizes a public URL's host.
 func publicHost(host string) (string, error) {
 	name, wildcard := strings.CutPrefix(host, "*.")
-	wrong := fmt.Errorf("has the host %s, which is not a valid host name", source.Shorten(source.Quote(host), source.MaxShown))
+	errInvalid := fmt.Errorf("has the host %s, which is not a valid host name", Quoted(host))
 	if strings.ContainsFunc(name, func(r rune) bool { return r >= utf8.RuneSelf }) {
 		var err error
-		if name, err = names.ToASCII(name); err != nil {
-			return "", wrong
+		name, err = idnaProfile.ToASCII(name)
+		if err != nil {
+			return "", errInvalid
 		}
 	}
+
 	name = strings.TrimSuffix(strings.ToLower(name), ".")
-	last := name[strings.LastIndexByte(name, '.')+1:]
-	if strings.Trim(last, "0123456789") == "" || strings.HasPrefix(name, "[") {
+	lastLabel := name[strings.LastIndexByte(name, '.')+1:]
+	if strings.Trim(lastLabel, "0123456789") == "" || strings.HasPrefix(name, "[") {
 		return "", errors.New("must have a host name: clients that use an IP address reach an API by its path alone")
 	}
+
 	if wildcard {
 		name = "*." + name
 	}
@@ -100,11 +110,19 @@ func publicHost(host string) (string, error) {
 		case i == 0 && wildcard:
 		case strings.Contains(label, "*"):
 			return "", errors.New("can use * only as the first label of a longer host, as in https://*.shop.example")
-		case label == "" || len(label) > maxLabelBytes || strings.Trim(label, "abcdefghijklmnopqrstuvwxyz0123456789-_") != "" || label[0] == '-' || label[len(label)-1] == '-':
-			return "", wrong
+		case !isHostLabel(label):
+			return "", errInvalid
 		}
 	}
 	return name, nil
+}
+
+// isHostLabel reports whether a lowercase string can be a label of a host name.
+func isHostLabel(label string) bool {
+	if label == "" || len(label) > maxLabelBytes || label[0] == '-' || label[len(label)-1] == '-' {
+		return false
+	}
+	return strings.Trim(label, "abcdefghijklmnopqrstuvwxyz0123456789-_") == ""
 }
 
 // publicPath returns a public URL's decoded path. It rejects paths that would be invalid or ambiguous in a
@@ -117,9 +135,13 @@ func publicPath(u *url.URL) (string, error) {
 	if strings.ContainsAny(path, `*{}`) {
 		return "", errors.New("must have a literal path, without variables or *")
 	}
-	if strings.Count(u.EscapedPath(), "/") != strings.Count(u.Path, "/") || strings.ContainsAny(path, `\;`) || !utf8.ValidString(path) || strings.ContainsFunc(path, unicode.IsControl) {
+
+	hasEncodedSlash := strings.Count(u.EscapedPath(), "/") != strings.Count(u.Path, "/")
+	isText := utf8.ValidString(path) && !strings.ContainsFunc(path, unicode.IsControl)
+	if hasEncodedSlash || !isText || strings.ContainsAny(path, `\;`) {
 		return "", errors.New("must not have a slash, backslash, semicolon or control character within a path segment")
 	}
+
 	for _, segment := range strings.Split(path[1:], "/") {
 		if segment == "" || segment == "." || segment == ".." {
 			return "", errors.New("must not have an empty, . or .. segment in its path")

@@ -29,7 +29,7 @@ type Document struct {
 	Needs uint32
 	// Warnings lists settings that are accepted but probably don't do what the author intended.
 	Warnings []config.Problem
-	// SecretPaths maps each of Domain.Secrets to the JSON path of its first reference.
+	// SecretPaths maps each of API.Secrets to the JSON path of its first reference.
 	SecretPaths map[string]string
 }
 
@@ -80,9 +80,9 @@ type Options struct {
 	// Endpoints returns a warning for each endpoint that requests would not reach as intended, and "" for the
 	// others.
 	Endpoints func([]config.Endpoint) []string
-	// Overlaps lists the pairs of endpoints that some request matches both of, under Domain.GuardRoutes.
+	// Overlaps lists the pairs of endpoints that some request matches both of, under API.GuardRoutes.
 	Overlaps func([]config.Endpoint) []Overlap
-	// Detours lists ways around the protection of an API's endpoints, under Domain.GuardRoutes.
+	// Detours lists ways around the protection of an API's endpoints, under API.GuardRoutes.
 	Detours func(*config.API) []Detour
 	// Rewrite checks the syntax of a URI_REWRITE. An error becomes a warning.
 	Rewrite func(uriPattern, rewriteURI string) error
@@ -96,7 +96,7 @@ type Options struct {
 	PublicHost func(host string) error
 	// ErrorCode checks whether an error code's HTTP status may be overridden. An error becomes a problem.
 	ErrorCode func(code int) error
-	// Schemas checks that Domain.Schemas can be used. Each fault becomes a problem, or a warning if it is
+	// Schemas checks that API.Schemas can be used. Each fault becomes a problem, or a warning if it is
 	// marked Skipped.
 	Schemas func([]string) []config.SchemaFault
 	// Built reports whether the data plane implements a plugin. Documents that use any other plugin are
@@ -119,18 +119,24 @@ type Detour struct {
 // GiveServers sets Backend and OwnServers from --endpoint-server values, which are "URL" for the API or "GET
 // /x=URL" for one endpoint. Its error is of type config.Problems.
 func (o *Options) GiveServers(given []string) error {
-	o.Backend, o.OwnServers = "", nil
+	o.Backend = ""
+	o.OwnServers = nil
+
 	for _, s := range given {
 		method, rest, _ := strings.Cut(s, " ")
-		pattern, url, isOwn := cutServer(rest)
+		pattern, url, hasPattern := cutServer(rest)
 		switch endpoint := strings.ToUpper(method) + " " + pattern; {
-		case !IsMethod(strings.ToUpper(method)) || !isOwn:
+		case !IsMethod(strings.ToUpper(method)) || !hasPattern:
 			if o.Backend != "" {
-				return source.RootProblem("two backends were passed with the document, %s and %s: pass one for the API, and the others per route, as in --backend 'GET /reports=http://10.0.0.9:8080' (?endpointServer=)", ShowURL(o.Backend), ShowURL(s))
+				return source.RootProblem("two backends were passed with the document, %s and %s: "+
+					"pass one for the API, and the others per route, "+
+					"as in --backend 'GET /reports=http://10.0.0.9:8080' (?endpointServer=)",
+					ShowURL(o.Backend), ShowURL(s))
 			}
 			o.Backend = s
 		case o.OwnServers[endpoint] != "":
-			return source.RootProblem("two backends were passed with the document for %s: pass only one", source.Shorten(source.Quote(endpoint), source.MaxShown))
+			return source.RootProblem("two backends were passed with the document for %s: pass only one",
+				source.Shorten(source.Quote(endpoint), source.MaxShown))
 		default:
 			if o.OwnServers == nil {
 				o.OwnServers = map[string]string{}
@@ -173,7 +179,7 @@ func cutServer(s string) (pattern, url string, ok bool) {
 	return strings.Cut(s, "=")
 }
 
-// SortEndpoints puts endpoints in the order that config.Domain requires.
+// SortEndpoints puts endpoints in the order that config.API requires.
 func SortEndpoints(list []config.Endpoint) {
 	slices.SortFunc(list, func(a, b config.Endpoint) int {
 		return cmp.Or(cmp.Compare(a.Pattern, b.Pattern), cmp.Compare(a.Method, b.Method))

@@ -32,6 +32,7 @@ func (p *Parser) TargetFault(s string, query bool) string {
 	if fault != "" || p.Opts.Target == nil {
 		return fault
 	}
+
 	u, err := url.Parse(s)
 	if err == nil {
 		err = p.Opts.Target(u)
@@ -59,11 +60,13 @@ func ProtocolFault(p *config.HTTPProxy) string {
 }
 
 // UsesTLS reports whether any of an API's backends uses https.
-func UsesTLS(d *config.API) bool {
+func UsesTLS(api *config.API) bool {
 	uses := func(p *config.HTTPProxy) bool {
 		return p != nil && slices.ContainsFunc(p.Servers(), func(t config.Target) bool { return isHTTPS(t.URL) })
 	}
-	return uses(d.Plugins.HTTPProxy) || slices.ContainsFunc(d.Endpoints, func(e config.Endpoint) bool { return uses(e.Plugins.HTTPProxy) })
+	return uses(api.Plugins.HTTPProxy) || slices.ContainsFunc(api.Endpoints, func(e config.Endpoint) bool {
+		return uses(e.Plugins.HTTPProxy)
+	})
 }
 
 // ShowURL formats a URL for an error message, hiding it if it may contain a password.
@@ -78,7 +81,7 @@ func ShowURL(s string) string {
 // allowed.
 func URLFault(s string, query bool) string {
 	scheme, rest, ok := strings.Cut(s, "://")
-	if !ok || !strings.EqualFold(scheme, "http") && !strings.EqualFold(scheme, "https") {
+	if !ok || (!strings.EqualFold(scheme, "http") && !strings.EqualFold(scheme, "https")) {
 		return `must start with "http://" or "https://"`
 	}
 	if len(s) > MaxURLBytes {
@@ -89,6 +92,7 @@ func URLFault(s string, query bool) string {
 			return "has a character that must be percent-encoded in a URL"
 		}
 	}
+
 	if strings.Contains(s, "#") {
 		return "has a fragment: remove the # and everything after it"
 	}
@@ -96,6 +100,7 @@ func URLFault(s string, query bool) string {
 	if isQuery && !query {
 		return "has a query: remove the ? and everything after it"
 	}
+
 	authority, path, _ := strings.Cut(target, "/")
 	if strings.Contains(authority, "@") {
 		return "has a user name before the host: remove everything up to the @"
@@ -103,6 +108,7 @@ func URLFault(s string, query bool) string {
 	if fault := AuthorityFault(authority); fault != "" {
 		return fault
 	}
+
 	for step := range strings.SplitSeq(path, "/") {
 		step = strings.ReplaceAll(strings.ToLower(step), "%2e", ".")
 		if step == "." || step == ".." {
@@ -124,6 +130,7 @@ func AuthorityFault(authority string) string {
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
 		return "has the port " + source.Shorten(source.Quote(port), source.MaxShown) + ": must be 1 to 65535"
 	}
+
 	if host == "" {
 		return "has no host"
 	}
@@ -139,9 +146,10 @@ func AuthorityFault(authority string) string {
 
 func hostFault(host string) string {
 	const fault = "has a host that is neither a name (letters, digits, - and . only) nor an IP address"
-	if len(host) > 253 {
+	if len(host) > maxHostBytes {
 		return fault
 	}
+
 	last := ""
 	for label := range strings.SplitSeq(strings.TrimSuffix(host, "."), ".") {
 		for _, c := range []byte(label) {
@@ -149,11 +157,12 @@ func hostFault(host string) string {
 				return fault
 			}
 		}
-		if label == "" || len(label) > 63 {
+		if label == "" || len(label) > maxLabelBytes {
 			return fault
 		}
 		last = label
 	}
+
 	// A name that ends in a number is treated as an IPv4 address (RFC 3986, 3.2.2).
 	if _, err := strconv.ParseUint(last, 0, 64); err == nil {
 		if _, err := netip.ParseAddr(host); err != nil {
@@ -173,6 +182,7 @@ func OriginFault(s string) string {
 	if !ok || !isScheme(scheme) {
 		return `must be "*" or an origin, such as "https://example.com"`
 	}
+
 	switch {
 	case strings.ContainsAny(authority, "/?#@"):
 		return "is not just an origin: must be scheme://host or scheme://host:port, without a trailing slash"
@@ -187,8 +197,11 @@ func OriginFault(s string) string {
 // isScheme reports whether s is a scheme as defined by RFC 3986. Browser apps can use custom schemes.
 func isScheme(s string) bool {
 	for i, c := range []byte(s) {
-		letter := isAlnum(c) && (c < '0' || c > '9')
-		if !letter && (i == 0 || !isAlnum(c) && strings.IndexByte("+-.", c) < 0) {
+		isLetter := isAlnum(c) && (c < '0' || c > '9')
+		if i == 0 && !isLetter {
+			return false
+		}
+		if !isAlnum(c) && strings.IndexByte("+-.", c) < 0 {
 			return false
 		}
 	}
@@ -196,7 +209,7 @@ func isScheme(s string) bool {
 }
 
 func isAlnum(c byte) bool {
-	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9'
+	return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9')
 }
 
 func isHTTPS(url string) bool {

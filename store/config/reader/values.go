@@ -32,10 +32,10 @@ func NameFault(name string) string {
 	return ""
 }
 
-// WantKey describes a valid config.Domain.Key.
+// WantKey describes a valid config.API.Key.
 const WantKey = "1 to 64 characters from A-Z a-z 0-9 . _ ~ -"
 
-// KeyFault explains why a config.Domain.Key is invalid, or returns "". The noun is what the format calls it.
+// KeyFault explains why a config.API.Key is invalid, or returns "". The noun is what the format calls it.
 func KeyFault(key, noun string) string {
 	switch {
 	case key == "":
@@ -47,6 +47,7 @@ func KeyFault(key, noun string) string {
 	case len(key) > config.MaxKeyBytes:
 		return Quoted(key) + " is too long for a " + noun
 	}
+
 	for _, r := range key {
 		if !IsUnreserved(r) {
 			return source.Quote(string(r)) + " is not allowed in a " + noun
@@ -58,7 +59,7 @@ func KeyFault(key, noun string) string {
 // IsUnreserved reports whether r is one of RFC 3986's unreserved characters, which have only one spelling in a
 // URL.
 func IsUnreserved(r rune) bool {
-	return r < utf8.RuneSelf && isAlnum(byte(r)) || strings.ContainsRune("._~-", r)
+	return (r < utf8.RuneSelf && isAlnum(byte(r))) || strings.ContainsRune("._~-", r)
 }
 
 // Methods lists the methods that an endpoint can name.
@@ -90,17 +91,20 @@ func (p *Parser) IP(v source.Value) string {
 	if !ok {
 		return ""
 	}
+
 	addr, err := netip.ParseAddr(s)
 	var subnet netip.Prefix
 	if err != nil {
 		subnet, err = netip.ParsePrefix(s)
 		addr = subnet.Addr()
 	}
+
+	const mappedPrefixBits = 96 // ::ffff:0:0/96
 	switch {
 	case err != nil || addr.Zone() != "":
 		p.InvalidValue(v, WantIP)
-	case addr.Is4In6() && subnet.Bits() >= 96:
-		p.Fail(v, "%s is IPv4 written as IPv6: write %s/%d", Show(v), addr.Unmap(), subnet.Bits()-96)
+	case addr.Is4In6() && subnet.Bits() >= mappedPrefixBits:
+		p.Fail(v, "%s is IPv4 written as IPv6: write %s/%d", Show(v), addr.Unmap(), subnet.Bits()-mappedPrefixBits)
 	case addr.Is4In6():
 		p.Fail(v, "%s is IPv4 written as IPv6: write %s", Show(v), addr.Unmap())
 	}
@@ -117,6 +121,7 @@ func (p *Parser) By(v source.Value) quota.By {
 	if !ok {
 		return quota.ByAll
 	}
+
 	by := quota.By(s)
 	if header, ok := by.Header(); ok {
 		if !IsToken(header) || len(header) > MaxHeaderNameBytes/4 {
@@ -124,6 +129,7 @@ func (p *Parser) By(v source.Value) quota.By {
 		}
 		return quota.ByHeader(strings.ToLower(header))
 	}
+
 	if label, ok := by.Label(); ok {
 		label = strings.ToLower(label)
 		if fault := config.LabelFault(label); fault != "" {
@@ -132,6 +138,7 @@ func (p *Parser) By(v source.Value) quota.By {
 		p.Needs = max(p.Needs, 6)
 		return quota.ByLabel(label)
 	}
+
 	claim, ok := by.Claim()
 	switch {
 	case ok && (claim == "" || len(claim) > config.MaxClaimBytes):
@@ -209,6 +216,7 @@ func (p *Parser) ErrorStatuses(fields []source.Field) map[int]int {
 				p.Fail(m.Value, "%s", err)
 			}
 		}
+
 		status, ok := WholeNumber(m.Value, MinErrorStatus, MaxErrorStatus)
 		if !ok {
 			p.InvalidValue(m.Value, fmt.Sprintf("an integer from %d to %d", MinErrorStatus, MaxErrorStatus))
@@ -262,7 +270,8 @@ func ForbidsBody(status int) bool { return status == 204 || status == 205 || sta
 // format calls an API's key.
 func (p *Parser) ProductAPIs(items []source.Value, apis []string, noun string) {
 	want := "the " + noun + " of an API, or a pattern such as orders-*"
-	patterns, seen := 0, make(map[string]bool, len(apis))
+	patterns := 0
+	seen := make(map[string]bool, len(apis))
 	for i, api := range apis {
 		fault := KeyFault(strings.ReplaceAll(api, "*", "x"), noun)
 		switch {
@@ -276,6 +285,7 @@ func (p *Parser) ProductAPIs(items []source.Value, apis []string, noun string) {
 			p.Fail(items[i], ListedTwice)
 		}
 		seen[api] = true
+
 		if strings.Contains(api, "*") {
 			patterns++
 			if patterns == config.MaxProductPatterns+1 {

@@ -7,14 +7,17 @@ import "strings"
 // candidate is close if it differs in at most two letters or a third of the letters, ignoring case and word
 // separators.
 func Nearest(name string, names []string) string {
-	plain := func(s string) string {
+	normalize := func(s string) string {
 		return strings.ToLower(strings.NewReplacer("-", "", "_", "", ".", "").Replace(s))
 	}
-	best, least := "", max(2, len(name)/3)+1
+
+	best := ""
+	bestDistance := max(2, len(name)/3) + 1
 	for _, candidate := range names {
-		d := Distance(plain(name), plain(candidate))
-		if d < least && d < len(plain(candidate)) {
-			best, least = candidate, d
+		d := Distance(normalize(name), normalize(candidate))
+		if d < bestDistance && d < len(normalize(candidate)) {
+			best = candidate
+			bestDistance = d
 		}
 	}
 	return best
@@ -22,21 +25,28 @@ func Nearest(name string, names []string) string {
 
 // Distance returns the edit distance between a and b in bytes. Swapping two adjacent bytes counts as one edit.
 func Distance(a, b string) int {
-	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
+	twoAbove := make([]int, len(b)+1)
+	above := make([]int, len(b)+1)
+	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j
 	}
+
 	for i := range len(a) {
-		before, last, row = last, row, before
+		reused := twoAbove
+		twoAbove = above
+		above = row
+		row = reused
+
 		row[0] = i + 1
 		for j := range len(b) {
-			change := last[j]
+			change := above[j]
 			if a[i] != b[j] {
 				change++
 			}
-			row[j+1] = min(change, row[j]+1, last[j+1]+1)
+			row[j+1] = min(change, row[j]+1, above[j+1]+1)
 			if i > 0 && j > 0 && a[i] == b[j-1] && a[i-1] == b[j] {
-				row[j+1] = min(row[j+1], before[j-1]+1)
+				row[j+1] = min(row[j+1], twoAbove[j-1]+1)
 			}
 		}
 	}
